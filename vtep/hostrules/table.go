@@ -260,21 +260,17 @@ func remove(conn *nftables.Conn, chains []*nftables.Chain) {
 }
 
 // is reports whether the kernel still has a part as it was written, judging by the number and the comments of its
-// rules.
-func (p *written) is(conn *nftables.Conn, owner string) (bool, error) {
-	chains, err := chainsOf(conn, owner)
-	if err != nil || len(chains) != len(p.rules) {
-		return false, err
-	}
-	for _, c := range chains {
-		rules, err := conn.GetRules(c.Table, c)
+// rules. It asks for each chain by its name: a list of all has gaps and repeats while other tables change.
+func (p *written) is(conn *nftables.Conn, table *nftables.Table) (bool, error) {
+	for name, comments := range p.rules {
+		rules, err := conn.GetRules(table, &nftables.Chain{Name: name})
 		if errors.Is(err, unix.ENOENT) {
 			return false, nil
 		}
 		if err != nil {
-			return false, fmt.Errorf("list the rules of %s: %w", c.Name, err)
+			return false, fmt.Errorf("list the rules of %s: %w", name, known(err))
 		}
-		same := slices.EqualFunc(rules, p.rules[c.Name], func(r *nftables.Rule, comment []byte) bool { return bytes.Equal(r.UserData, comment) })
+		same := slices.EqualFunc(rules, comments, func(r *nftables.Rule, comment []byte) bool { return bytes.Equal(r.UserData, comment) })
 		if !same {
 			return false, nil
 		}
@@ -286,14 +282,14 @@ func (p *written) is(conn *nftables.Conn, owner string) (bool, error) {
 func (t *Table) repair() error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	conn, _, err := open()
+	conn, table, err := open()
 	if err != nil {
 		return err
 	}
 	var errs []error
 	for _, owner := range slices.Sorted(maps.Keys(t.parts)) {
 		p := t.parts[owner]
-		is, err := p.is(conn, owner)
+		is, err := p.is(conn, table)
 		if err == nil && !is {
 			if err = t.set(owner, p.Part); err == nil {
 				t.log.Warn("restored nftables rules of overlayd that something else had removed", "table", "inet "+TableName, "chains", owner+"_*")
