@@ -161,6 +161,9 @@ func (v *VTEP) translate() (changed bool, err error) {
 		return false, fmt.Errorf("opening the way between containers and the rest of the world: %w", err)
 	}
 	v.outside.none, v.outside.stated, v.outside.due = len(networks) == 0, true, time.Now().Add(lookEvery)
+	if v.outside.none { // nobody would read the notifications
+		return changed, v.outside.rules.Close()
+	}
 	return changed, nil
 }
 
@@ -486,5 +489,5 @@ func (v *VTEP) closeWays() (err error) {
 		err = errors.Join(err, c.Close())
 	}
 	v.outside.reserved = nil
-	return err
+	return errors.Join(err, v.outside.rules.Close())
 }

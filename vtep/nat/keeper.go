@@ -1,35 +1,45 @@
 package nat
 
 import (
-	"encoding/binary"
 	"errors"
 	"fmt"
 
 	"github.com/google/nftables"
-	"github.com/mdlayher/netlink"
 	"golang.org/x/sys/unix"
 )
 
-// Keeper keeps the table of one network namespace. It remembers what it wrote, and reads the table only when rules have changed
-// otherwise since: with a thousand networks that takes seconds. The zero Keeper knows nothing yet.
+// Keeper keeps the table of one network namespace. It remembers what it wrote, and reads the table only when somebody else has
+// changed it since: with a thousand networks that takes most of a second. The zero Keeper knows nothing yet. Close it after use.
 type Keeper struct {
-	chains     map[string][]*chain // ruleset.byNetwork of the last call
+	networks   map[string]*networkRules // ruleset.byNetwork of the last call
 	known      *found
-	generation uint32 // that of all rules of the network namespace when the table was as known
+	changes    *changes // nil until the first call
+	generation uint64   // of changes when the table was as known
+}
+
+// Close forgets the table, which stays as it is.
+func (k *Keeper) Close() (err error) {
+	if k.changes != nil {
+		err = k.changes.close()
+	}
+	*k = Keeper{}
+	return err
 }
 
 // Apply makes the table that for networks, and reports whether it was another, or none. Without networks there is no table.
 // On an error nothing has changed.
 func (k *Keeper) Apply(networks []Network) (changed bool, err error) {
-	conn, err := open(nftables.AsLasting()) // for as many questions as there are chains
+	conn, err := open(nftables.AsLasting())
 	if err != nil {
 		return false, err
 	}
 	defer conn.CloseLasting()
-	before, err := generation()
-	if err != nil {
-		return false, err
+	if k.changes == nil {
+		if k.changes, err = followChanges(); err != nil {
+			return false, err
+		}
 	}
+	before := k.changes.generation()
 	have := k.known
 	if have == nil || k.generation != before {
 		if have, err = read(conn); err != nil {
@@ -44,8 +54,8 @@ func (k *Keeper) Apply(networks []Network) (changed bool, err error) {
 		k.known = nil
 		return true, Remove()
 	}
-	want := compose(networks, k.chains)
-	k.chains = want.byNetwork
+	want := compose(networks, k.networks)
+	k.networks = want.byNetwork
 	if have.is(want) {
 		return false, nil
 	}
@@ -61,51 +71,8 @@ func (k *Keeper) Apply(networks []Network) (changed bool, err error) {
 	if err != nil {
 		return false, fmt.Errorf("writing the table inet %s to nftables: %w", tableName, err)
 	}
-	if after, err := generation(); err == nil && after == before+1 { // or else somebody may have changed the table as well
+	if after := k.changes.generation(); after == before+1 { // or else somebody may have changed the table as well
 		k.known, k.generation = want.found(), after
 	}
 	return true, nil
-}
-
-// nfgenmsgLen is the length of the header that messages of netfilter have behind that of netlink (struct nfgenmsg).
-const nfgenmsgLen = 4
-
-// generation returns a number that goes up by one with each transaction of nftables in this network namespace.
-func generation() (uint32, error) {
-	id, err := askGeneration()
-	if err != nil {
-		return 0, fmt.Errorf("asking nftables whether rules have changed: %w", err)
-	}
-	return id, nil
-}
-
-func askGeneration() (uint32, error) {
-	conn, err := netlink.Dial(unix.NETLINK_NETFILTER, nil)
-	if err != nil {
-		return 0, err
-	}
-	defer conn.Close()
-	answers, err := conn.Execute(netlink.Message{
-		Header: netlink.Header{Type: unix.NFNL_SUBSYS_NFTABLES<<8 | unix.NFT_MSG_GETGEN, Flags: netlink.Request},
-		Data:   make([]byte, nfgenmsgLen), // of any family
-	})
-	if err != nil {
-		return 0, err
-	}
-	for _, a := range answers {
-		if len(a.Data) < nfgenmsgLen {
-			continue
-		}
-		d, err := netlink.NewAttributeDecoder(a.Data[nfgenmsgLen:])
-		if err != nil {
-			return 0, err
-		}
-		d.ByteOrder = binary.BigEndian
-		for d.Next() {
-			if d.Type() == unix.NFTA_GEN_ID {
-				return d.Uint32(), d.Err()
-			}
-		}
-	}
-	return 0, errors.New("the answer has no number")
 }

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
+	"slices"
 	"strings"
 
 	"github.com/google/nftables"
@@ -63,7 +64,22 @@ func open(options ...nftables.ConnOption) (*nftables.Conn, error) {
 
 // Apply makes the table that for networks, and reports whether it was another, or none. Without networks there is no table.
 // On an error nothing has changed.
-func Apply(networks []Network) (changed bool, err error) { return new(Keeper).Apply(networks) }
+func Apply(networks []Network) (changed bool, err error) {
+	var k Keeper
+	changed, err = k.Apply(networks)
+	return changed, errors.Join(err, k.Close())
+}
+
+// clone returns a copy that shares no memory with n.
+func (n *Network) clone() Network {
+	c := *n
+	c.Subnets, c.Host, c.Containers, c.Aside = slices.Clone(n.Subnets), slices.Clone(n.Host), slices.Clone(n.Containers), slices.Clone(n.Aside)
+	c.Published = slices.Clone(n.Published)
+	for i := range c.Published {
+		c.Published[i].To = slices.Clone(c.Published[i].To)
+	}
+	return c
+}
 
 // own is the name of something of the network in the table. It has no hyphens, which nft would not read again.
 func (n *Network) own(name string) string { return named(n.Device, name) }

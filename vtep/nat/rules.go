@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"net"
 	"net/netip"
+	"reflect"
 	"slices"
 
 	"github.com/google/nftables"
@@ -23,10 +24,12 @@ const (
 	intoNetwork = "into_network" // when addresses are translated
 )
 
-// compose returns the table for networks. It takes the chains of unchanged networks from last, which may be nil.
-func compose(networks []Network, last map[string][]*chain) *ruleset {
-	w := &ruleset{counters: map[string]bool{}, byNetwork: make(map[string][]*chain, len(networks))}
-	w.ways = []*way{{fromNetwork, map[string]string{}}, {toNetwork, map[string]string{}}, {intoNetwork, map[string]string{}}}
+// compose returns the table for networks. It takes the rules of unchanged networks from last, which may be nil.
+func compose(networks []Network, last map[string]*networkRules) *ruleset {
+	w := &ruleset{counters: make(map[string]bool, len(reasons)*len(networks)), byNetwork: make(map[string]*networkRules, len(networks))}
+	for _, name := range []string{fromNetwork, toNetwork, intoNetwork} {
+		w.ways = append(w.ways, &way{name, make(map[string]string, len(networks))})
+	}
 	in := w.base("from_outside", nftables.ChainTypeNAT, nftables.ChainHookPrerouting, nftables.ChainPriorityNATDest)
 	own := w.base("from_host", nftables.ChainTypeNAT, nftables.ChainHookOutput, nftables.ChainPriorityNATDest)
 	for _, c := range []*chain{in, own} {
@@ -49,10 +52,14 @@ func compose(networks []Network, last map[string][]*chain) *ruleset {
 	ports := w.chain(published)
 	for i := range networks {
 		n := &networks[i]
-		w.add(n, last)
-		out.made = digest(n.Subnets)
-		for _, s := range n.Subnets {
-			out.add("what leaves the network gets an address of this host", within(source, s), not(to(anyPort)), not(to("lo")), masquerade)
+		own := last[n.Device]
+		if own == nil || !reflect.DeepEqual(&own.of, n) {
+			own = rulesOf(n)
+		}
+		w.add(own)
+		out.made = own.subnets
+		for _, r := range own.leaving {
+			out.add("what leaves the network gets an address of this host", r.parts...)
 		}
 		if len(n.Published) > 0 {
 			ports.made = digest(n.Device)
@@ -77,26 +84,41 @@ func (w *ruleset) base(name string, kind nftables.ChainType, hook *nftables.Chai
 	return c
 }
 
-// add adds what belongs to one network.
-func (w *ruleset) add(n *Network, last map[string][]*chain) {
-	for i, name := range []string{"from", "to", "into"} {
-		w.ways[i].to[n.Device] = n.own(name)
-	}
-	for _, r := range reasons {
-		w.counters[n.own(r.String())] = true
-	}
-	key, first := digest(*n), len(w.chains)
-	if chains := last[key]; chains != nil {
-		w.chains, w.byNetwork[key] = append(w.chains, chains...), chains
-		return
-	}
+// networkRules is what belongs to one network.
+type networkRules struct {
+	of       Network
+	chains   []*chain // the first ones are those that the maps lead to, in their order
+	counters []string
+	leaving  []rule // for each subnet, in the chain that all networks share
+	subnets  string // digest of what these are made for
+}
+
+func rulesOf(n *Network) *networkRules {
+	var w ruleset
 	n.closeFrom(w.chain(n.own("from"), n.Device, n.Metadata))
 	n.closeTo(w.chain(n.own("to"), n.Device))
 	n.translate(w.chain(n.own("into"), *n))
 	if len(n.Published) > 0 {
 		n.publish(w.chain(n.own("ports"), n.Published))
 	}
-	w.byNetwork[key] = slices.Clone(w.chains[first:])
+	own := &networkRules{of: n.clone(), chains: w.chains, subnets: digest(n.Subnets)}
+	for _, r := range reasons {
+		own.counters = append(own.counters, n.own(r.String()))
+	}
+	for _, s := range n.Subnets {
+		own.leaving = append(own.leaving, rule{[]part{within(source, s), not(to(anyPort)), not(to("lo")), masquerade}})
+	}
+	return own
+}
+
+func (w *ruleset) add(own *networkRules) {
+	for i, way := range w.ways {
+		way.to[own.of.Device] = own.chains[i].Name
+	}
+	for _, name := range own.counters {
+		w.counters[name] = true
+	}
+	w.chains, w.byNetwork[own.of.Device] = append(w.chains, own.chains...), own
 }
 
 // metadata are the addresses at which clouds tell a host about itself, with keys that act for it. Azure has two, and Alibaba one of its own.

@@ -21,7 +21,7 @@ type ruleset struct {
 	chains    []*chain
 	ways      []*way
 	counters  map[string]bool
-	byNetwork map[string][]*chain // the chains of each network, by its digest
+	byNetwork map[string]*networkRules // by device
 }
 
 // way is a map of nftables from devices to the chains for them.
@@ -86,23 +86,9 @@ func read(conn *nftables.Conn) (*found, error) {
 	if t == nil || err != nil {
 		return nil, err
 	}
-	chains, err := conn.ListChainsOfTableFamily(nftables.TableFamilyINet)
-	if err != nil {
-		return nil, fmt.Errorf("listing the chains of nftables: %w", err)
-	}
-	f := &found{rules: map[string][]string{}, ways: map[string]map[string]string{}, counters: map[string]bool{}}
-	for _, c := range chains {
-		if c.Table.Name != tableName {
-			continue
-		}
-		rules, err := conn.GetRules(t, c)
-		if err != nil {
-			return nil, fmt.Errorf("listing the rules of nftables: %w", err)
-		}
-		f.rules[c.Name] = nil
-		for _, r := range rules {
-			f.rules[c.Name] = append(f.rules[c.Name], string(r.UserData))
-		}
+	f := &found{ways: map[string]map[string]string{}, counters: map[string]bool{}}
+	if f.rules, err = ruleNotes(); err != nil {
+		return nil, fmt.Errorf("listing the chains and rules of nftables: %w", err)
 	}
 	sets, err := conn.GetSets(t)
 	if err != nil {
