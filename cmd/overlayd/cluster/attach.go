@@ -252,6 +252,15 @@ func (f *Follower) hasAttached(network string) bool {
 	return false
 }
 
+// attachedNetworks is hasAttached for all networks at once.
+func (f *Follower) attachedNetworks() map[string]bool {
+	out := map[string]bool{}
+	for _, a := range f.attached {
+		out[a.Network] = true
+	}
+	return out
+}
+
 // dropStale removes the interfaces of endpoints that the managers have removed or moved to another host. After a
 // crash, the copy on disk may be older than the last attachment. An endpoint that it does not know yet is kept, and
 // so is one that the managers have lost: see claim.

@@ -101,7 +101,7 @@ func (f *Follower) nameAttached() {
 		link.Identity
 		path string // where the file of an earlier version has no identity
 	}
-	containers := map[container][]*attachment{}
+	containers := make(map[container][]*attachment, len(f.attached))
 	for _, a := range f.attached {
 		c := container{Identity: a.Namespace}
 		if c.Identity == (link.Identity{}) {
@@ -109,7 +109,7 @@ func (f *Follower) nameAttached() {
 		}
 		containers[c] = append(containers[c], a)
 	}
-	shared, resolvers := map[string][]string{}, map[string][]netip.Addr{}
+	shared, resolvers := make(map[string][]string, len(f.attached)), make(map[string][]netip.Addr, len(containers))
 	for _, all := range containers {
 		slices.SortFunc(all, func(a, b *attachment) int { return strings.Compare(a.ID, b.ID) })
 		var networks []string

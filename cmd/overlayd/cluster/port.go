@@ -186,11 +186,12 @@ func (f *Follower) leasePorts(ctx context.Context) {
 	var missing []*statev1.Network
 	idle := map[string]string{} // networks by the ID of the endpoint
 	f.mu.Lock()
+	attached := f.attachedNetworks()
 	for id, n := range f.networks {
 		if n.state == nil || self == "" {
 			continue
 		}
-		port, needed := n.ports[self], n.state.WayOut && f.hasAttached(id)
+		port, needed := n.ports[self], n.state.WayOut && attached[id]
 		switch {
 		case needed || port == nil:
 			n.resting = time.Time{}

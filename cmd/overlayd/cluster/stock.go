@@ -271,11 +271,12 @@ func (f *Follower) stockTaking(mine []*statev1.Endpoint, drained bool) (missing 
 	index := f.cp.Tables().Index()
 	maps.DeleteFunc(f.stock.leaving, func(id string, a *attachment) bool { return !there[id] && index >= a.Index })
 	var retired []*statev1.Endpoint
+	attached := f.attachedNetworks()
 	for id, n := range f.networks {
 		if n.state == nil {
 			continue
 		}
-		if f.hasAttached(id) {
+		if attached[id] {
 			n.busy = time.Now()
 		}
 		keep, more := roomFor(n.state, len(n.endpoints))

@@ -51,7 +51,13 @@ func (f *Follower) tidy(ctx context.Context) {
 			f.settle(id)
 		}
 	}
-	for _, a := range f.attached {
+	for _, a := range f.list() {
+		// A search for a thousand namespaces takes long, so containers that start get their turn in between.
+		f.mu.Unlock()
+		f.mu.Lock()
+		if f.attached[a.ID] != a {
+			continue
+		}
 		n := f.networks[a.Network]
 		known := n != nil && n.endpoints[a.ID] != nil
 		switch {

@@ -9,6 +9,7 @@ import (
 	"net/netip"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 
@@ -64,10 +65,15 @@ func (f *Files) Set(resolvers map[string][]netip.Addr, search []string) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	var errs []error
-	want := map[string]string{}
+	want := make(map[string]string, len(resolvers))
+	var last []netip.Addr // nearly all namespaces have the same resolvers
+	text := content(last, search)
 	for ns, servers := range resolvers {
+		if !slices.Equal(servers, last) {
+			last, text = servers, content(servers, search)
+		}
 		if name, ok := netnsName(ns); ok {
-			want[name] = content(servers, search)
+			want[name] = text
 		}
 	}
 	for name, text := range want {
