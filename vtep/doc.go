@@ -23,6 +23,7 @@
 //     batch from a socket, has forward.Ingress turn it into items, and writes these to the TAPs.
 //   - watch, one: when links, addresses or routes change, it derives the MTUs again, moves to another underlay
 //     address if necessary, and wakes the prober.
+//   - ports, one: after watch, tells reconcile which of the host's ports on networks somebody has changed.
 //   - age, one: removes learned MAC addresses that have been silent.
 //   - announcer, one: tells containers of this host when an IP address has moved to another station.
 //   - keys, one: requests keys for encrypted networks and drops expired ones; see keys.go.

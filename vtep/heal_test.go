@@ -3,6 +3,7 @@ package vtep
 import (
 	"errors"
 	"net/netip"
+	"os"
 	"slices"
 	"strings"
 	"testing"
@@ -91,6 +92,24 @@ func TestNetworksHeal(t *testing.T) {
 	}
 	h.tell("stop")
 	conserved(t, "blue", h.network().Counters)
+}
+
+// A module that is loaded after a sandbox was made, such as br_netfilter, turns its sysctls on there. The routine check turns them off.
+func TestSandboxSysctlsAreRestored(t *testing.T) {
+	c := newCluster(t)
+	names := []string{"net/ipv4/ip_forward"}
+	if _, err := os.Stat("/proc/sys/net/bridge"); err == nil {
+		names = append(names, "net/bridge/bridge-nf-call-iptables")
+	}
+	for _, name := range names {
+		c.inSandbox(t, 0, func() { linktest.Setting(t, name, "1") })
+		c.hosts[0].must(request{Op: "reconcile"})
+		c.inSandbox(t, 0, func() {
+			if b, err := os.ReadFile("/proc/sys/" + name); err != nil || string(b) != "0\n" {
+				t.Errorf("%s is %q, %v", name, b, err)
+			}
+		})
+	}
 }
 
 // A container that vanishes is noticed by itself, and so is that it is back.

@@ -288,6 +288,9 @@ func (v *VTEP) healKernel(n *network, now time.Time, thorough bool) (healed []st
 			n.lost.Store(true) // the worker has not noticed yet; the next check replaces it
 		}
 	}
+	if thorough { // the kernel reports no change of a sysctl
+		err = errors.Join(err, n.sandbox.RestoreSysctls())
+	}
 	inside, insideErr := v.healContainers(n, missing, thorough)
 	return append(healed, inside...), errors.Join(err, guardErr, insideErr)
 }

@@ -38,7 +38,9 @@ func (v *VTEP) Run(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
-	g.Go(func() error { v.watch(ctx, changes); return nil })
+	ports := make(chan struct{}, 1)
+	g.Go(func() error { v.watch(ctx, changes, ports); return nil })
+	g.Go(func() error { repeat(ctx, ports, reconcileMost, v.followHostPorts); return nil })
 	g.Go(func() error { v.age(ctx); return nil })
 	if v.prober != nil {
 		g.Go(func() error { return v.prober.Run(ctx) })
@@ -132,27 +134,35 @@ func (v *VTEP) onWorkers(f func(w *worker) error) error {
 }
 
 // followPause is the least time between two reads of links, addresses and routes. Some hosts change thousands of
-// routes a minute. A read of thousands of devices takes long, so the pause grows with it, up to maxFollowPause.
-const (
-	followPause    = 100 * time.Millisecond
-	maxFollowPause = time.Second
-)
+// routes a minute.
+const followPause = 100 * time.Millisecond
 
-// watch follows changes of links, addresses and routes since New.
-func (v *VTEP) watch(ctx context.Context, changes <-chan struct{}) {
+// watch follows changes of links, addresses and routes since New, and passes each wake-up on to ports.
+func (v *VTEP) watch(ctx context.Context, changes <-chan struct{}, ports chan<- struct{}) {
+	repeat(ctx, changes, time.Second, func() {
+		v.follow()
+		select {
+		case ports <- struct{}{}:
+		default:
+		}
+	})
+}
+
+// repeat calls read at once and after each wake-up, until ctx ends or wake is closed. A read of thousands of devices takes
+// long, so the pause after it grows with it, from followPause to longest.
+func repeat(ctx context.Context, wake <-chan struct{}, longest time.Duration, read func()) {
 	for {
 		begin := time.Now()
-		v.follow()
-		v.followHostPorts()
+		read()
 		select {
 		case <-ctx.Done():
 			return
-		case <-time.After(min(max(followPause, 9*time.Since(begin)), maxFollowPause)):
+		case <-time.After(min(max(followPause, reconcileShare*time.Since(begin)), longest)):
 		}
 		select {
 		case <-ctx.Done():
 			return
-		case _, ok := <-changes:
+		case _, ok := <-wake:
 			if !ok {
 				return
 			}

@@ -9,6 +9,9 @@ import (
 	"github.com/google/nftables/xt"
 )
 
+// ownNAT is the table of package nat. It chooses all ports at random, and may have thousands of chains.
+const ownNAT = "overlayd-nat"
+
 // predictable lists the chains, as "ip nat POSTROUTING", with rules that masquerade without choosing ports at random. Two connections
 // to one server at the same time may then get the same port, and one of them loses its first packet. Rules of the older iptables, which
 // are not in nftables, are not seen.
@@ -25,6 +28,9 @@ func predictable() []string {
 	for _, c := range chains {
 		if c.Type != nftables.ChainTypeNAT && c.Hooknum != nil {
 			continue // it masquerades nothing
+		}
+		if c.Table.Name == ownNAT {
+			continue
 		}
 		rules, err := conn.GetRules(c.Table, c)
 		if err != nil {

@@ -13,6 +13,8 @@ import (
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
+
+	"github.com/overlayd/overlayd/vtep/link"
 )
 
 // answerTime is how long another machine has to answer for an address of this host.
@@ -51,13 +53,8 @@ func findTwin(ctx context.Context, a netip.Addr) (*twin, error) {
 	if err != nil {
 		return nil, err
 	}
-	i := slices.IndexFunc(devices, func(d net.Interface) bool {
-		own, _ := d.Addrs() // a device that is gone has none
-		return slices.ContainsFunc(own, func(x net.Addr) bool {
-			p, err := netip.ParsePrefix(x.String())
-			return err == nil && p.Addr() == a
-		})
-	})
+	name, _ := link.HasAddress(a)
+	i := slices.IndexFunc(devices, func(d net.Interface) bool { return d.Name == name })
 	if i < 0 || len(devices[i].HardwareAddr) != 6 || devices[i].Flags&net.FlagBroadcast == 0 {
 		return nil, nil
 	}

@@ -53,10 +53,6 @@ func (m Missing) Error() string { return "there is no device " + strings.Join(m,
 // The error is Missing if everything is right except for missing ports.
 func (s *Sandbox) Repair(want Layout) (repaired []string, err error) {
 	err = s.Do(func() error {
-		// A module that is loaded later, such as br_netfilter, adds sysctls with its own defaults.
-		if err := quieten(); err != nil {
-			return err
-		}
 		links, err := whole(netlink.LinkList)
 		if err != nil {
 			return fmt.Errorf("list the devices of sandbox %s: %w", s.name, err)
@@ -300,6 +296,10 @@ func addBridge() error {
 	}
 	return nil // the spanning tree protocol is off unless asked for
 }
+
+// RestoreSysctls gives the sandbox the sysctls that it was made with. A module that is loaded later, such as br_netfilter,
+// adds some with its own defaults. Repair leaves this out, because the kernel searches all network namespaces for each file.
+func (s *Sandbox) RestoreSysctls() error { return s.Do(quieten) }
 
 // quieten makes the network namespace of the thread forward frames and do nothing else: no packet filter sees them,
 // nothing is routed, and no device sends packets of its own.

@@ -122,7 +122,10 @@ func (r *repair) ownAddresses(l netlink.Link, v Veth, made bool) {
 	for _, s := range []struct{ name, value string }{{"accept_ra", "0"}, {"addr_gen_mode", "0"}} {
 		r.fail(setting(conf+s.name, s.value))
 	}
-	have, err := whole(func() ([]netlink.Addr, error) { return netlink.AddrList(nil, netlink.FAMILY_ALL) })
+	have, err := whole(func() ([]netlink.Addr, error) { return addressesOf(l) })
+	if err == nil && !made && slices.ContainsFunc(v.Addresses, func(p netip.Prefix) bool { return !hasAddress(have, l, p) }) {
+		have, err = whole(func() ([]netlink.Addr, error) { return netlink.AddrList(nil, netlink.FAMILY_ALL) })
+	}
 	if err != nil {
 		r.fail(fmt.Errorf("device %q: list its addresses: %w", name, err))
 		return

@@ -11,6 +11,7 @@ import (
 	"syscall"
 
 	"github.com/vishvananda/netlink"
+	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
 
 	"github.com/overlayd/overlayd/dataplane/header"
@@ -177,4 +178,37 @@ func routesOf(l netlink.Link, table int) ([]netlink.Route, error) {
 		return h.RouteListFiltered(netlink.FAMILY_ALL, &netlink.Route{LinkIndex: l.Attrs().Index}, netlink.RT_FILTER_OIF|netlink.RT_FILTER_TABLE)
 	})
 	return slices.DeleteFunc(all, func(r netlink.Route) bool { return table != unix.RT_TABLE_UNSPEC && r.Table != table }), err
+}
+
+// addressesOf returns the addresses of a device, with only IPNet and LinkIndex set. It has the kernel select them, which
+// netlink.AddrList does not. A kernel before 4.20 sends those of all devices.
+func addressesOf(l netlink.Link) ([]netlink.Addr, error) {
+	s, err := nl.Subscribe(unix.NETLINK_ROUTE) // to no group
+	if err != nil {
+		return nil, err
+	}
+	defer s.Close()
+	_ = unix.SetsockoptInt(s.GetFd(), unix.SOL_NETLINK, unix.NETLINK_GET_STRICT_CHK, 1)
+	req, which := nl.NewNetlinkRequest(unix.RTM_GETADDR, unix.NLM_F_DUMP), nl.NewIfAddrmsg(netlink.FAMILY_ALL)
+	req.Sockets, which.Index = map[int]*nl.SocketHandle{unix.NETLINK_ROUTE: {Socket: s}}, uint32(l.Attrs().Index)
+	req.AddData(which)
+	messages, err := req.Execute(unix.NETLINK_ROUTE, unix.RTM_NEWADDR)
+	if err != nil {
+		return nil, err
+	}
+	var out []netlink.Addr
+	for _, m := range messages {
+		head := nl.DeserializeIfAddrmsg(m)
+		attributes, err := nl.ParseRouteAttrAsMap(m[head.Len():])
+		if err != nil {
+			return nil, err
+		}
+		own, ok := attributes[unix.IFA_LOCAL] // with it, IFA_ADDRESS may be that of a peer
+		if !ok {
+			own = attributes[unix.IFA_ADDRESS]
+		}
+		mask := net.CIDRMask(int(head.Prefixlen), 8*len(own.Value))
+		out = append(out, netlink.Addr{IPNet: &net.IPNet{IP: own.Value, Mask: mask}, LinkIndex: int(head.Index)})
+	}
+	return out, nil
 }

@@ -86,6 +86,7 @@ func TestRepairMakesTheLayout(t *testing.T) {
 	}
 	// What a module has turned on that was loaded later is turned off again.
 	linktest.In(t, s.Name(), func() { linktest.Setting(t, "net/ipv4/ip_forward", "1") })
+	linktest.Must(t, s.RestoreSysctls())
 	if n, err := s.Repair(want); err != nil || len(n) != 0 {
 		t.Errorf("%q repaired that were well, %v", n, err)
 	}
