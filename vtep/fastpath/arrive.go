@@ -118,7 +118,7 @@ func (t *Table) unwrapping(f family) *program {
 		p.add(asm.And.Imm(asm.R4, ^decapIPv4))
 	}
 	// If the card has verified the inner checksum too, the receiver need not.
-	p.add(asm.Or.Imm(asm.R4, keepChecksum))
+	p.add(asm.Or.Imm(asm.R4, keepChecksum|t.decapUDP))
 	p.roomAs(-f.encap, "slow")
 	p.add(asm.Mov.Reg(asm.R1, ctx), asm.Mov.Imm(asm.R2, checksumDown), asm.FnCsumLevel.Call())
 	p.store(eth, header.EthernetLen)

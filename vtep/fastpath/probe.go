@@ -8,6 +8,7 @@ import (
 	"net/netip"
 
 	"github.com/cilium/ebpf"
+	"github.com/cilium/ebpf/asm"
 
 	"github.com/overlayd/overlayd/dataplane/addr"
 	"github.com/overlayd/overlayd/dataplane/checksum"
@@ -68,6 +69,22 @@ func (t *Table) probe() error {
 		return fmt.Errorf("2 packets were counted as %d", n)
 	}
 	return nil
+}
+
+// probeDecapUDP returns the flag decapUDP if the kernel has it, otherwise 0. Without it an unwrapped superframe stays marked as
+// one of a tunnel. If a station routes it on, a device without tunnel offload has the kernel segment it, and a TAP leaves it to
+// the slow path.
+func probeDecapUDP() int32 {
+	p := new(program)
+	p.add(asm.Mov.Reg(ctx, asm.R1))
+	p.room(-encapLen, fixedGSO|decapUDP, "refused")
+	p.add(asm.Mov.Imm(asm.R0, redirected), asm.Return())
+	p.at("refused")
+	p.add(asm.Mov.Imm(asm.R0, next), asm.Return())
+	if _, err := try(p, "overlayd_probe", append(echo(), make([]byte, encapLen)...), -encapLen); err != nil {
+		return 0
+	}
+	return decapUDP
 }
 
 // try runs a program on a packet that is to grow by so many bytes, and returns what became of it.

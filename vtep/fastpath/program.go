@@ -27,6 +27,7 @@ const (
 	encapEther   = 1 << 6
 	decapIPv4    = 1 << 7
 	decapIPv6    = 1 << 8
+	decapUDP     = 1 << 10
 	encapL2Bits  = 56 // where the length of the inner Ethernet header goes
 
 	redirectIngress = 1 // BPF_F_INGRESS

@@ -37,6 +37,7 @@ type Table struct {
 	counters    memory[counter] // maxSlots for the first core, then as many for the second, and so on
 	spare       []Slot          // counters that no entry has
 	lastTAPID   atomic.Uint32
+	decapUDP    int32 // that flag, or 0 if the kernel refuses it
 }
 
 // Slot is the place of an entry's counters.
@@ -89,6 +90,7 @@ func Open(port uint16) (*Table, error) {
 	t := &Table{port: port}
 	err := t.open()
 	if err == nil {
+		t.decapUDP = probeDecapUDP()
 		err = t.probe()
 	}
 	if err != nil {

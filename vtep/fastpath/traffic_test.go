@@ -201,7 +201,7 @@ func nextPacket(t *testing.T, fd int, dst, src net.HardwareAddr) (header.VirtioN
 }
 
 // TestForwardedOn has the receiving host forward what has come to it to a third one, by a device that takes no superframes
-// and sums nothing.
+// and sums nothing, and then by one that takes those of plain TCP.
 func TestForwardedOn(t *testing.T) {
 	h := newHosts(t, plainTAP, plainTAP)
 	third := linktest.New(t)
@@ -245,6 +245,37 @@ func TestForwardedOn(t *testing.T) {
 	for _, a := range h[here].inner {
 		transfer(t, inThird, h[here].inside, a)
 	}
+
+	h[there].enter(t)
+	offload(t, "down0", true, "tx-checksum-ip-generic", "tx-tcp-segmentation", "tx-tcp6-segmentation")
+	offload(t, "down0", false, "tx-udp_tnl-segmentation", "tx-udp_tnl-csum-segmentation")
+	for _, a := range end {
+		before := linktest.Device(t, "down0").Attrs().Statistics.TxPackets
+		transfer(t, h[here].inside, inThird, a)
+		if n := linktest.Device(t, "down0").Attrs().Statistics.TxPackets - before; n >= stream/maxMSS && kernelHasDecapUDP() {
+			t.Errorf("to %v: %d packets, so the kernel has segmented the superframes", a, n)
+		}
+	}
+}
+
+// kernelHasDecapUDP looks for the flag in the kernel's type information.
+func kernelHasDecapUDP() bool {
+	types, err := os.ReadFile("/sys/kernel/btf/vmlinux")
+	return err == nil && bytes.Contains(types, []byte("BPF_F_ADJ_ROOM_DECAP_L4_UDP"))
+}
+
+// TestInnerMark has the sender's packets marked, and a routing rule send what has that mark to a router that does not exist.
+// The datagrams that carry them have no mark.
+func TestInnerMark(t *testing.T) {
+	h := newHosts(t, plainTAP, plainTAP)
+	h[here].enter(t)
+	linktest.NFT(t, "table ip marks { chain out { type filter hook output priority 0; oifname tap0 meta mark set 7; }; }")
+	rule := netlink.NewRule()
+	rule.Mark, rule.Table = 7, 100
+	linktest.Must(t, netlink.RuleAdd(rule), netlink.RouteAdd(&netlink.Route{
+		Table: rule.Table, LinkIndex: h[here].eth0, Dst: netlink.NewIPNet(h[there].outer.AsSlice()), Gw: net.IPv4(192, 0, 2, 99),
+	}))
+	ping(t, h[here], h[there].inner[0], 100, false)
 }
 
 func subnet(a netip.Addr) *net.IPNet {
