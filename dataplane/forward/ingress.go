@@ -385,14 +385,22 @@ func (in *Ingress) source(n *Network, mac addr.MAC) bool {
 	return true
 }
 
+// sumOnceFrom is the payload, in bytes, from which a verified TCP segment goes to the TAP with a partial checksum, as a
+// superframe does. A TAP ignores header.VirtioFlagDataValid, so the kernel would sum the segment again. UDP keeps its checksum,
+// because programs that read raw sockets, such as DHCP clients, reject a partial one.
+const sumOnceFrom = 512
+
 // deliver hands the frame in the datagram b on in the form that the TAP takes.
 func (in *Ingress) deliver(o *sink, b []byte, size int, sum gso.Checksum) {
 	p, tap := &in.p, &o.net.TAP
 	f := b[header.VXLANLen:]
 	if size == 0 {
-		if sum == gso.Partial && !tap.Checksum {
+		switch {
+		case sum == gso.Partial && !tap.Checksum:
 			gso.CompleteTransport(f, p)
 			sum = gso.Complete
+		case sum == gso.Complete && tap.Checksum && p.Proto == header.ProtoTCP && gso.Payload(p) >= sumOnceFrom:
+			sum = gso.Partial // Add makes it so
 		}
 		o.gro.Add(f, p, sum)
 		in.lead, in.leadHeader = o, binary.BigEndian.Uint64(b)

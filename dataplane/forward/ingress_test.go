@@ -13,6 +13,27 @@ import (
 	"github.com/overlayd/overlayd/dataplane/header"
 )
 
+// The kernel need not verify a large TCP segment again. Other frames, and all for a TAP without offloads, keep their checksum.
+func TestIngressSumsLargeSegmentsOnce(t *testing.T) {
+	large := frametest.Opts{Payload: 1000}
+	for name, c := range map[string]struct {
+		tap     Offload
+		frame   []byte
+		partial bool
+	}{
+		"TCP":           {full, frametest.TCP4(large).Bytes(), true},
+		"TCP over IPv6": {full, frametest.TCP6(large).Bytes(), true},
+		"small":         {full, frametest.TCP4(frametest.Opts{Payload: 10}).Bytes(), false},
+		"UDP":           {full, frametest.UDP4(large).Bytes(), false},
+		"no offloads":   {Offload{}, frametest.TCP4(large).Bytes(), false},
+	} {
+		items := newWorld(t, c.tap, peerA).receive(Received{From: peerA, Data: encap(testVNI, c.frame)})
+		if len(items) != 1 || !bytes.Equal(onTheWire(&items[0]), c.frame) || (items[0].Offload.Flags == header.VirtioFlagNeedsCsum) != c.partial {
+			t.Errorf("%s: %+v", name, items)
+		}
+	}
+}
+
 func TestIngressUnwrapsAndLearns(t *testing.T) {
 	w := newWorld(t, full, peerA, peerB)
 	f := frametest.UDP4(frametest.Opts{Payload: 100}).Bytes()

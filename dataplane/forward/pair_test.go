@@ -13,6 +13,8 @@ import (
 	"github.com/overlayd/overlayd/dataplane/addr"
 	"github.com/overlayd/overlayd/dataplane/fdb"
 	"github.com/overlayd/overlayd/dataplane/frametest"
+	"github.com/overlayd/overlayd/dataplane/gro"
+	"github.com/overlayd/overlayd/dataplane/gso"
 	"github.com/overlayd/overlayd/dataplane/header"
 	"github.com/overlayd/overlayd/dataplane/mtu"
 )
@@ -253,8 +255,16 @@ func (w *world) deliveredAs(vni addr.VNI, outer netip.Addr, tos uint8, b []byte)
 	r := train(outer, encap(vni, b))
 	r.TOS = tos
 	items := w.receive(r)
-	return len(items) == 1 && items[0].Frames == 1 && bytes.Equal(bytes.Join(items[0].Pieces, nil), b) &&
-		w.tally(0).others == before
+	return len(items) == 1 && items[0].Frames == 1 && bytes.Equal(onTheWire(&items[0]), b) && w.tally(0).others == before
+}
+
+// onTheWire returns the frame of an item, with the checksum completed if it asks for that.
+func onTheWire(it *gro.Item) []byte {
+	b := bytes.Join(it.Pieces, nil)
+	if it.Offload.Flags&header.VirtioFlagNeedsCsum != 0 {
+		gso.CompleteOffload(b, &it.Offload)
+	}
+	return b
 }
 
 // ecnOf returns the ECN field of the IP packet in the untagged frame b.
