@@ -111,6 +111,32 @@ func TestPairsFollowRoutes(t *testing.T) {
 	}
 }
 
+// An IPsec policy that comes while the kernel forwards ends the fast path, which would bypass it, until the policy goes.
+func TestPairsFollowIPsecPolicies(t *testing.T) {
+	p := newPair(t)
+	hosts := p.startBoth(t, "IPv4", FeaturePathProbes) // lost probes would have the routes read again, too
+	p.across(t, 0, 1, every(leisure))
+	hosts[0].gains(fastOut, 1000, nil) // and so would new devices and their addresses, which settle meanwhile
+	ends := underlays["IPv4"]
+	policy := &netlink.XfrmPolicy{
+		Src: netlink.NewIPNet(ends[0].AsSlice()), Dst: netlink.NewIPNet(ends[1].AsSlice()), Dir: netlink.XFRM_DIR_OUT,
+		Tmpls: []netlink.XfrmPolicyTmpl{{Proto: netlink.XFRM_PROTO_ESP, Mode: netlink.XFRM_MODE_TRANSPORT}},
+	}
+	p.enter(t, 0)
+	linktest.Must(t, netlink.XfrmPolicyAdd(policy))
+	linktest.Await(t, "end of the fast path", func() bool { return hosts[0].network().Pairs == 0 })
+	// The policy has no key, so nothing may reach the other host.
+	sent := func(n NetworkStatus) uint64 { return n.Counters.TAPIn.Frames }
+	hosts[0].gains(sent, 20, nil)
+	before := hosts[1].network().Counters.UnderlayIn.Frames
+	hosts[0].gains(sent, 100, nil)
+	if n := hosts[1].network().Counters.UnderlayIn.Frames - before; n > 0 {
+		t.Errorf("%d frames have bypassed the policy", n)
+	}
+	linktest.Must(t, netlink.XfrmPolicyDel(policy))
+	hosts[0].gains(fastOut, 10, nil)
+}
+
 // Where the peer's underlay address has to be resolved anew, packets of fast pairs wait for that like any others.
 func TestPairsResolveTheirPeer(t *testing.T) {
 	p := newPair(t)
