@@ -16,6 +16,7 @@ type wire struct {
 	name, about string
 	offloads    map[string]bool // what differs from a veth as the kernel makes it; see testbed.HostSpec
 	ipv6        bool            // the hosts have IPv6 addresses, and none of IPv4
+	card        bool            // a bridge joins the hosts, which receive as from a network card; see testbed.HostSpec
 }
 
 // address returns that of the host with the number n.
@@ -31,6 +32,7 @@ var (
 	wireOffload = wire{name: "offload", about: "wire with tunnel offload, as a veth is by default"}
 	wireBare    = wire{name: "bare", about: "wire without tunnel offload", offloads: map[string]bool{"tunnel": false}}
 	wireIPv6    = wire{name: "ipv6", about: "wire with tunnel offload and IPv6 between the hosts", ipv6: true}
+	wireCard    = wire{name: "card", about: "bridge that delivers single frames to devices with GRO, as network cards do", card: true}
 )
 
 // contender is one way to join two hosts.
@@ -51,6 +53,7 @@ const (
 	kernelContainers   = "kernel-containers"
 	kernelBareName     = "kernel-bare"
 	kernelIPv6         = "kernel-ipv6"
+	kernelCard         = "kernel-card"
 	overlaydName       = "overlayd"
 	overlaydContainers = "overlayd-containers"
 	overlaydEncrypted  = "overlayd-encrypted"
@@ -85,7 +88,9 @@ func contenders() []contender {
 		contender{name: kernelBareName, about: "the kernel's vxlan device, on a wire without tunnel offload", wire: wireBare, kind: testbed.Kernel, baseline: kernelBareName, byDefault: true},
 		contender{name: overlaydBare, about: "overlayd with all that this kernel can do, on a wire without tunnel offload", wire: wireBare, kind: testbed.Overlayd, baseline: kernelBareName, byDefault: true},
 		contender{name: kernelIPv6, about: "the kernel's vxlan device, over IPv6", wire: wireIPv6, kind: testbed.Kernel, baseline: kernelIPv6},
-		contender{name: "overlayd-ipv6", about: "overlayd with all that this kernel can do, over IPv6", wire: wireIPv6, kind: testbed.Overlayd, baseline: kernelIPv6})
+		contender{name: "overlayd-ipv6", about: "overlayd with all that this kernel can do, over IPv6", wire: wireIPv6, kind: testbed.Overlayd, baseline: kernelIPv6},
+		contender{name: kernelCard, about: "the kernel's vxlan device, receiving as from a network card", wire: wireCard, kind: testbed.Kernel, baseline: kernelCard},
+		contender{name: "overlayd-card", about: "overlayd with all that this kernel can do, receiving as from a network card", wire: wireCard, kind: testbed.Overlayd, baseline: kernelCard})
 }
 
 // Words that stand for several contenders.
@@ -146,6 +151,7 @@ func (c *contender) hosts(name string, n int, t testbed.Topology) testbed.Scenar
 			Name:     fmt.Sprintf("h%d", i+1),
 			Underlay: []netip.Prefix{c.wire.address(byte(i + 1))},
 			Offloads: c.wire.offloads,
+			Card:     c.wire.card,
 			Overlayd: testbed.OverlaydSettings{Disable: c.disable, BusyPoll: c.busyPoll},
 		})
 	}
@@ -164,6 +170,9 @@ func (c *contender) network(name string, vni uint32, members ...testbed.HostSpec
 // scenario is the lab of a contender: two hosts.
 func (c *contender) scenario() testbed.Scenario {
 	sc := c.hosts("bench-"+c.name, 2, testbed.Direct)
+	if c.wire.card {
+		sc.Topology = testbed.Bridged
+	}
 	switch {
 	case c.kind == "", c.containers && c.kind == testbed.Kernel: // what there is in the way of networks is made of cabins
 	case c.containers:

@@ -37,6 +37,7 @@
 //	    loss: 0.5%                      # of what crosses the link, each way
 //	    floating: 203.0.113.1           # bridged only: what the router translates to the host, which advertises it
 //	    offloads: {tunnel: off}         # names that ethtool -k shows, or those of OffloadGroups
+//	    card: true                      # it receives single frames, at a device with GRO; not with topology direct
 //	    overlayd:                       # for the configuration of its daemon
 //	      disable: [udp-gso]
 //	      queues: 2                     # not in a cluster

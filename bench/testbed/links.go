@@ -73,6 +73,14 @@ func (l *Lab) connect(h *Host) error {
 	if err := setOffloads(l.router, spec.Name, spec.Offloads); err != nil {
 		return err
 	}
+	if spec.Card {
+		if err := errors.Join(
+			setOffloads(l.router, spec.Name, map[string]bool{"tso": false, "uso": false, "tunnel": false}),
+			setOffloads(&h.Namespace, hostLink, map[string]bool{"gro": true}),
+		); err != nil {
+			return err
+		}
+	}
 	if err := l.router.up(spec.Name); err != nil {
 		return err
 	}

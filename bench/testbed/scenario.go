@@ -74,6 +74,8 @@ type HostSpec struct {
 	Loss     Loss             `yaml:"loss,omitempty"`     // of what crosses the link, in each direction
 	Offloads map[string]bool  `yaml:"offloads,omitempty"` // of both ends of the link: kernel feature names or OffloadGroups
 	Overlayd OverlaydSettings `yaml:"overlayd,omitempty"`
+	// Card has the host receive as from a network card: the router's end of the link segments all superframes, and eth0 has GRO.
+	Card bool `yaml:"card,omitempty"`
 	// Floating is an address that only leads to the host: the router translates it, for the others on the subnet as well. A
 	// host of the cluster advertises that alone, and the others join by that of the first.
 	Floating Address `yaml:"floating,omitempty"`

@@ -148,6 +148,7 @@ hosts:
 		"":                              "",
 		"    mtu: 1400\n":               "share a link",
 		"    offloads: {tunnel: off}\n": "share a link",
+		"    card: true\n":              "no router",
 		"  - name: c\n    underlay: [192.0.2.3/24]\n": "not 3",
 	} {
 		_, err := Parse([]byte(direct + change))

@@ -136,6 +136,9 @@ func (sc *Scenario) disjoint(a, b *HostSpec) error {
 	if sc.Topology == Direct && (a.MTU != b.MTU || !maps.Equal(a.Offloads, b.Offloads)) {
 		return fmt.Errorf("mtu and offloads: directly joined hosts share a link; give %s the same", b.Name)
 	}
+	if sc.Topology == Direct && (a.Card || b.Card) {
+		return errors.New("card: directly joined hosts have no router that could segment; choose another topology")
+	}
 	if a.Floating.IsValid() && a.Floating == b.Floating {
 		return fmt.Errorf("floating: %s is that of %s, too", a.Floating, b.Name)
 	}
