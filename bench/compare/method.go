@@ -19,7 +19,7 @@ func (p *plan) method() report.Method {
 		Notes: []string{
 			fmt.Sprintf("Rounds: %d. Each takes the workloads one after the other and, within each, all contenders in turn. "+
 				"Shown are the median and the extremes of the rounds. x KERNEL is the median as a multiple of that of the kernel's device on the same wire, attached in the same way, of this run.", p.Rounds),
-			"Each contender has two network namespaces of its own at the two ends of one veth, without a router or a bridge in between. " +
+			"Each contender has two network namespaces of its own at the two ends of one veth, without a router or a bridge in between, or at a bridge if its wire says so. " +
 				"All are up during the whole run; one at a time has traffic. Those with containers have one on each host, joined by a veth to a bridge in a namespace " +
 				"that also has the vxlan device or the TAP.",
 			fmt.Sprintf("Measured for %v each time, after %v of the same traffic that is left out: in TCP in the same connections, so that no slow start is measured. "+

@@ -209,6 +209,10 @@ func (p *plan) take(ctx context.Context, b *bystanders, w *workload, s *stand) (
 			}
 			err = errors.Join(err, at.close())
 		}()
+		// Daemons that have just started probe all their paths, all on the same cores.
+		if _, err := busyNow(ctx, p.quiet()); err != nil {
+			return nil, err
+		}
 	}
 	if err := errors.Join(at.alive(), at.watchPeaks()); err != nil {
 		return nil, err
