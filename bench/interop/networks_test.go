@@ -5,10 +5,13 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
 	"time"
+
+	"golang.org/x/sys/unix"
 
 	lab "github.com/overlayd/overlayd/bench/testbed"
 	"github.com/overlayd/overlayd/vtep/link/linktest"
@@ -39,8 +42,8 @@ func kernelMemory(t *testing.T) int {
 	return sum
 }
 
-// TestManyNetworks makes a thousand networks, or OVERLAYD_NETWORKS, with an endpoint each on one host, and says what they take. The kernel's
-// memory is that of the whole machine, so nothing else should be running.
+// TestManyNetworks makes a thousand networks, or OVERLAYD_NETWORKS, with an endpoint each on one host, and says what they take, also in a
+// restart. The kernel's memory is that of the whole machine, so nothing else should be running.
 func TestManyNetworks(t *testing.T) {
 	count, err := strconv.Atoi(cmp.Or(os.Getenv("OVERLAYD_NETWORKS"), "1000"))
 	if err != nil {
@@ -89,4 +92,34 @@ func TestManyNetworks(t *testing.T) {
 	if taken := k - kernel + p - process; taken > networksMost {
 		t.Errorf("%d networks take %d MB, want at most %d", count, taken/megabyte, networksMost/megabyte)
 	}
+	begin := time.Now()
+	m.ctl("status")
+	t.Logf("status takes %v", time.Since(begin).Round(time.Second))
+
+	stop := func() {
+		m.signal(unix.SIGTERM)
+		<-m.daemon.ended
+	}
+	begin = time.Now()
+	stop()
+	t.Logf("the stop takes %v", time.Since(begin).Round(time.Second))
+	begin = time.Now()
+	m.start()
+	defer stop() // which removes the containers' resolv.conf
+	for tick := time.Tick(time.Second); relays(t, m.daemon.cmd.Process.Pid) < count; <-tick {
+		if time.Since(begin) > 10*time.Minute {
+			t.Fatalf("only %d networks forward again", relays(t, m.daemon.cmd.Process.Pid))
+		}
+	}
+	t.Logf("the start takes %v", time.Since(begin).Round(time.Second))
+}
+
+// relays counts the networks that have their relay in the network namespace of a process.
+func relays(t *testing.T, pid int) int {
+	t.Helper()
+	devices, err := os.ReadDir(filepath.Join("/proc", strconv.Itoa(pid), "net/dev_snmp6"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return len(slices.DeleteFunc(devices, func(d os.DirEntry) bool { return !strings.HasPrefix(d.Name(), "ovl-") }))
 }

@@ -58,10 +58,10 @@ var reasons = [...]forward.DropReason{
 // port has some sixty; the default buffers of a socket have no room for those of a few ports that are new at the same time.
 const buffer = 256 << 20
 
-func open() (*nftables.Conn, error) {
-	conn, err := nftables.New(nftables.WithSockOptions(func(c *nlsocket.Conn) error {
+func open(options ...nftables.ConnOption) (*nftables.Conn, error) {
+	conn, err := nftables.New(append(options, nftables.WithSockOptions(func(c *nlsocket.Conn) error {
 		return errors.Join(c.SetReadBuffer(buffer), c.SetWriteBuffer(buffer))
-	}))
+	}))...)
 	if err != nil {
 		return nil, fmt.Errorf("opening nftables: %w", err)
 	}
@@ -228,10 +228,11 @@ func table(conn *nftables.Conn) (*nftables.Table, error) {
 
 // Counts returns what was dropped so far, by reason; nothing where Apply was never called.
 func Counts() (map[forward.DropReason]Count, error) {
-	conn, err := open()
+	conn, err := open(nftables.AsLasting())
 	if err != nil {
 		return nil, err
 	}
+	defer conn.CloseLasting()
 	t, err := table(conn)
 	if t == nil || err != nil {
 		return nil, err
@@ -264,10 +265,11 @@ func strangersOf(t *nftables.Table) *nftables.Set {
 // Strangers returns, for drops under forward.SourceSpoofed, how many came from which MAC address. Addresses that have
 // been silent for some minutes are forgotten.
 func Strangers() (map[addr.MAC]Count, error) {
-	conn, err := open()
+	conn, err := open(nftables.AsLasting())
 	if err != nil {
 		return nil, err
 	}
+	defer conn.CloseLasting()
 	t, err := table(conn)
 	if t == nil || err != nil {
 		return nil, err

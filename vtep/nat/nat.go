@@ -88,10 +88,11 @@ func named(device, name string) string { return strings.ReplaceAll(device, "-", 
 
 // Counts returns what was dropped so far of the packets of the network on which the host has that port.
 func Counts(device string) (map[forward.DropReason]Count, error) {
-	conn, err := open()
+	conn, err := open(nftables.AsLasting())
 	if err != nil {
 		return nil, err
 	}
+	defer conn.CloseLasting()
 	t := &nftables.Table{Family: nftables.TableFamilyINet, Name: tableName}
 	out := map[forward.DropReason]Count{}
 	for _, r := range reasons {
