@@ -12,7 +12,7 @@
 //
 // All rules are in the table "overlayd-nat" of the family inet, which changes in one transaction. Each rule has a
 // comment that says what it is for. Most are in chains of their network, and only the chains of changed networks are
-// written. The counters last as long as the table.
+// written. The counters last as long as the table. A Keeper reads the table again only after somebody else has changed it.
 //
 // Functions act on the network namespace of the calling thread, which the caller has locked or which is that of the
 // process. Any goroutine may call them, one at a time for each namespace. The package starts no goroutines. It
