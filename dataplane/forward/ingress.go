@@ -399,8 +399,8 @@ func (in *Ingress) deliver(o *sink, b []byte, size int, sum gso.Checksum) {
 		case sum == gso.Partial && !tap.Checksum:
 			gso.CompleteTransport(f, p)
 			sum = gso.Complete
-		case sum == gso.Complete && tap.Checksum && p.Proto == header.ProtoTCP && gso.Payload(p) >= sumOnceFrom:
-			sum = gso.Partial // Add makes it so
+		case sum == gso.Complete && tap.Checksum && p.Proto == header.ProtoTCP && gso.Payload(p) >= sumOnceFrom && p.End == len(f):
+			sum = gso.Partial // Add makes it so; a device that completes it would sum a trailer, too
 		}
 		o.gro.Add(f, p, sum)
 		in.lead, in.leadHeader = o, binary.BigEndian.Uint64(b)

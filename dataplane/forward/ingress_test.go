@@ -21,11 +21,12 @@ func TestIngressSumsLargeSegmentsOnce(t *testing.T) {
 		frame   []byte
 		partial bool
 	}{
-		"TCP":           {full, frametest.TCP4(large).Bytes(), true},
-		"TCP over IPv6": {full, frametest.TCP6(large).Bytes(), true},
-		"small":         {full, frametest.TCP4(frametest.Opts{Payload: 10}).Bytes(), false},
-		"UDP":           {full, frametest.UDP4(large).Bytes(), false},
-		"no offloads":   {Offload{}, frametest.TCP4(large).Bytes(), false},
+		"TCP":            {full, frametest.TCP4(large).Bytes(), true},
+		"TCP over IPv6":  {full, frametest.TCP6(large).Bytes(), true},
+		"small":          {full, frametest.TCP4(frametest.Opts{Payload: 10}).Bytes(), false},
+		"with a trailer": {full, append(frametest.TCP4(large).Bytes(), 1, 2, 3, 4), false},
+		"UDP":            {full, frametest.UDP4(large).Bytes(), false},
+		"no offloads":    {Offload{}, frametest.TCP4(large).Bytes(), false},
 	} {
 		items := newWorld(t, c.tap, peerA).receive(Received{From: peerA, Data: encap(testVNI, c.frame)})
 		if len(items) != 1 || !bytes.Equal(onTheWire(&items[0]), c.frame) || (items[0].Offload.Flags == header.VirtioFlagNeedsCsum) != c.partial {
