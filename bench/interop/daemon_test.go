@@ -152,6 +152,7 @@ func TestTaken(t *testing.T) {
 		t.Cleanup(func() { on(t, h1, func() error { return netlink.LinkDel(dev) }) })
 	}
 	port := []string{"4789", underlay(h1).String()}
+	const byDaemon = "port by another overlayd"
 	for name, c := range map[string]struct {
 		take func(*testing.T)
 		want []string
@@ -164,7 +165,7 @@ func TestTaken(t *testing.T) {
 			add(t, dev)
 			on(t, h1, func() error { return netlink.LinkSetUp(dev) }) // it has no socket before
 		}, append(port, "vxlan device vx7")},
-		"port by another overlayd": {func(t *testing.T) {
+		byDaemon: {func(t *testing.T) {
 			start(t, h1, strings.ReplaceAll(simple(h1), device, "other0"))
 		}, append(port, "overlayd (process ")},
 		"device by a bridge": {func(t *testing.T) {
@@ -192,7 +193,11 @@ func TestTaken(t *testing.T) {
 				}
 				d := launch(t, h1, simple(h1), "", args...)
 				d.fails(t, 1, c.want...)
-				unchanged(t, h1, before)
+				if name == byDaemon {
+					unchangedBesideDaemon(t, h1, before)
+				} else {
+					unchanged(t, h1, before)
+				}
 				if left := findingsOf(t, d.dir); len(left) != 1 {
 					t.Errorf("files left behind: %q", left)
 				}
@@ -227,11 +232,7 @@ func TestSecondDaemon(t *testing.T) {
 	before := findings(t, h1)
 	second := launch(t, h1, simple(h1), "", "--socket", first.socket)
 	second.fails(t, 1, first.socket)
-	// The sockets of the second daemon have ended with it. The first one opens and closes its own at any time.
-	eventually(t, "h1 to be as it was found", func() (bool, string) {
-		d := slices.DeleteFunc(differences(before, findings(t, h1)), func(d string) bool { return strings.Contains(d, " socket ") })
-		return len(d) == 0, strings.Join(d, "\n")
-	})
+	unchangedBesideDaemon(t, h1, before)
 	if got := statusOf(t, first.socket).GetPid(); int(got) != first.cmd.Process.Pid {
 		t.Errorf("process %d answers, want %d", got, first.cmd.Process.Pid)
 	}

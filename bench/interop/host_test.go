@@ -8,6 +8,7 @@ import (
 	"net/netip"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -235,20 +236,29 @@ func differences(before, after []string) []string {
 	return out
 }
 
-// closed reports whether a difference is a socket that is gone. No process closes those of another: it was open for a
-// moment, as a daemon that runs there opens some.
-func closed(difference string) bool {
-	what, gone := strings.CutPrefix(difference, "gone: ")
-	_, rest, _ := strings.Cut(what, " ")
-	return gone && strings.HasPrefix(rest, "socket ")
-}
-
 // unchanged waits until a host is as it was found. Some of it goes with a delay: the kernel removes a device
 // after the descriptor was closed.
 func unchanged(t *testing.T, h *lab.Host, before []string, folders ...string) {
 	t.Helper()
+	unchangedBut(t, h, before, closedSocket, folders...)
+}
+
+// unchangedBesideDaemon is unchanged for a host on which a daemon runs. That daemon opens and closes sockets at any time.
+func unchangedBesideDaemon(t *testing.T, h *lab.Host, before []string) {
+	t.Helper()
+	unchangedBut(t, h, before, anySocket)
+}
+
+var (
+	anySocket = regexp.MustCompile(`^\w+: \w+ socket `)
+	// No process closes the sockets of another one, so such a socket was only open for a moment.
+	closedSocket = regexp.MustCompile(`^gone: \w+ socket `)
+)
+
+func unchangedBut(t *testing.T, h *lab.Host, before []string, harmless *regexp.Regexp, folders ...string) {
+	t.Helper()
 	eventually(t, h.Name()+" to be as it was found", func() (bool, string) {
-		d := slices.DeleteFunc(differences(before, findings(t, h, folders...)), closed)
+		d := slices.DeleteFunc(differences(before, findings(t, h, folders...)), harmless.MatchString)
 		return len(d) == 0, strings.Join(d, "\n")
 	})
 }
