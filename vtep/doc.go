@@ -28,7 +28,8 @@
 //   - announcer, one: tells containers of this host when an IP address has moved to another station.
 //   - keys, one: requests keys for encrypted networks and drops expired ones; see keys.go.
 //   - pairs, one: decides which pairs of stations the kernel forwards by itself; see package pairs.
-//   - floods, one: asks other VTEPs for trains of datagrams if a program here accepts them; see trains.go.
+//   - floods, one: tells the inviter which UDP flows arrive in quick succession; see trains.go.
+//   - inviter, one: asks other VTEPs for trains of datagrams while a program here keeps up with them; see inviter.go.
 //   - reconcile, one: compares the tables with the configured state every two to four seconds while there are
 //     networks, and repairs them. It checks a sandbox when the kernel reports a change there, or after some minutes.
 //     It retries failed repairs less and less often.

@@ -175,13 +175,21 @@ func (v *VTEP) reportAhead(missed bool) {
 
 // containerOf returns the ID of the container whose interface has the MAC address, or "".
 func (n *network) containerOf(v *VTEP, mac addr.MAC) string {
+	if a := n.attachmentOf(v, mac); a != nil && !a.Router {
+		return a.ID
+	}
+	return ""
+}
+
+// attachmentOf returns the attachment whose interface has the MAC address, or nil.
+func (n *network) attachmentOf(v *VTEP, mac addr.MAC) *attachment {
 	v.mu.RLock()
 	attached := n.attached
 	v.mu.RUnlock()
-	for id, a := range attached {
-		if a.MAC == mac && !a.Router {
-			return id
+	for _, a := range attached {
+		if a.MAC == mac {
+			return a
 		}
 	}
-	return ""
+	return nil
 }

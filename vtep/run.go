@@ -8,6 +8,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/overlayd/overlayd/vtep/fastpath"
 	"github.com/overlayd/overlayd/vtep/link"
 	"github.com/overlayd/overlayd/vtep/underlay"
 )
@@ -50,7 +51,9 @@ func (v *VTEP) Run(ctx context.Context) (err error) {
 		g.Go(func() error { v.pairs.Run(ctx, v.reportAhead); return nil })
 	}
 	if v.pairs != nil && v.prober != nil {
-		g.Go(func() error { v.followFloods(ctx); return nil })
+		floods := make(chan fastpath.Flood, maxInvitations)
+		g.Go(func() error { v.followFloods(ctx, floods); return nil })
+		g.Go(func() error { newInviter(v.prober, v.receiveBuffer).run(ctx, floods); return nil })
 	}
 	g.Go(func() error { v.reconcile(ctx); return nil })
 	g.Go(func() error { v.announcer(ctx); return nil })

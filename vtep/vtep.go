@@ -114,6 +114,7 @@ type VTEP struct {
 	dests       []underlay.Destination
 	uncutLimits []int         // as forward.Egress wants it
 	retired     atomic.Uint64 // receive overflow of endpoints that are gone
+	hurry       atomic.Int64  // see hurryFor; by the clock of the packet path
 
 	mu       sync.RWMutex
 	networks []*network // in the order in which they were added; replaced as a whole

@@ -145,6 +145,7 @@ func (w *worker) run() error {
 			return err
 		}
 		w.await()
+		w.pace.Hurry(w.v.hurry.Load())
 		if preferred && w.pace.Note(w.v.now(), w.read, w.moved) {
 			_ = sched.SetPatient(w.pace.Patient()) // it could before, and does not depend on it
 		}

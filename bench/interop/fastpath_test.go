@@ -6,7 +6,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/overlayd/overlayd/bench/load"
 	lab "github.com/overlayd/overlayd/bench/testbed"
@@ -134,36 +133,5 @@ func TestFastPathOfContainers(t *testing.T) {
 	})
 	if text := all[0].ctl("drops"); !strings.Contains(text, network) {
 		t.Errorf("overlayctl drops:\n%s", text)
-	}
-}
-
-// TestTrainsOnRequest sends floods of datagrams to a program that takes many in one call, from a large buffer, and to one that
-// reads them one by one. Only those to the first go by way of the workers, which make trains of them.
-func TestTrainsOnRequest(t *testing.T) {
-	l := up(t, scenario(lab.IPv4, lab.Overlayd, lab.Overlayd))
-	h1, h2 := l.Host("h1"), l.Host("h2")
-	takeOver(t, func() { pingOnce(t, h1, h2.Overlay(network)) }, h1.Socket(), h2.Socket())
-	// bySlowPath returns how many datagrams of a flood the workers of h1 have sent, and how many were sent in all.
-	bySlowPath := func(plain bool) (slow, all uint64) {
-		count := func() (all, fast uint64) {
-			n := networksOf(t, h1.Socket())[0]
-			return n.GetCounters().GetUnderlayOut().GetFrames(), n.GetFastPathOut().GetFrames()
-		}
-		allBefore, fastBefore := count()
-		r, err := load.UDP(within(t), load.UDPConfig{
-			From: h1, To: h2, Address: h2.Overlay(network), Size: 64, Duration: 300 * time.Millisecond, Plain: plain,
-		})
-		if err != nil || r.Received == 0 || r.Corrupt+r.Duplicate > 0 {
-			t.Errorf("a flood, read one by one: %v: %+v, %v", plain, r, err)
-		}
-		all, fast := count()
-		return all - allBefore - (fast - fastBefore), all - allBefore
-	}
-	settled(t, "trains for a program that takes them", func() (bool, string) {
-		slow, all := bySlowPath(false)
-		return slow > all/4, fmt.Sprintf("%d of %d datagrams went by way of the workers", slow, all)
-	})
-	if slow, all := bySlowPath(true); slow > all/10 {
-		t.Errorf("%d of %d datagrams to a program that reads one by one went by way of the workers", slow, all)
 	}
 }

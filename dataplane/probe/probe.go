@@ -42,6 +42,7 @@ const (
 	Test   Type = 4 // asks for an answer as large as itself and of the same shape; not every release knows it
 	Answer Type = 5 // answers a test
 	Rekey  Type = 6 // says to the sender of sealed datagrams that their key is not known here; not every release knows it
+	Single Type = 7 // withdraws an invitation, so that the datagrams of the flow come one by one; not every release knows it
 )
 
 func (t Type) String() string {
@@ -58,6 +59,8 @@ func (t Type) String() string {
 		return "answer"
 	case Rekey:
 		return "request for a key"
+	case Single:
+		return "withdrawal"
 	default:
 		return fmt.Sprintf("Type(%d)", uint8(t))
 	}
@@ -67,7 +70,7 @@ func (t Type) String() string {
 type Message struct {
 	Type     Type
 	Size     int        // bytes of the outer IP packet, as the probe was sent or as it arrived; at most 65535
-	Nonce    uint64     // chosen by who sent the probe; in an invitation: the flow; in a request for a key: the index of the old one
+	Nonce    uint64     // chosen by who sent the probe; in an invitation or withdrawal: the flow; in a request for a key: the index of the old one
 	Sender   netip.Addr // the address by which others name the node that sends this; invalid = none
 	Observed netip.Addr // in an acknowledgement: where the probe came from; invalid = not said
 	Shape    Shape      // of a test or an answer
@@ -136,8 +139,8 @@ func (k Keys) Parse(datagram []byte) (Message, error) {
 		return Message{}, ErrTruncated
 	}
 	t := Type(datagram[offType])
-	fixed := t == Ack || t == Trains || t == Rekey
-	if t < Probe || t > Rekey || datagram[offReserved] != 0 || fixed && len(datagram) != Len || shape != ShapePlain && t != Test && t != Answer {
+	fixed := t == Ack || t == Trains || t == Rekey || t == Single
+	if t < Probe || t > Single || datagram[offReserved] != 0 || fixed && len(datagram) != Len || shape != ShapePlain && t != Test && t != Answer {
 		return Message{}, ErrType
 	}
 	key, ok := k.opening([keyIDLen]byte(datagram[offKey:]))

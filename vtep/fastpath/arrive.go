@@ -140,11 +140,12 @@ func (t *Table) unwrapping(f family) *program {
 
 // deliver ends the program: it gives an unwrapped packet to the TAP or the relay of its entry. floods may be nil for TCP.
 func (p *program) deliver(floods *ebpf.Map) {
-	p.add(asm.LoadMem(asm.R1, entry, valueRelay, asm.Word), asm.JNE.Imm(asm.R1, 0, "relay"))
 	if floods != nil {
 		p.flood(floods)
 	}
 	p.add(
+		asm.LoadMem(asm.R1, entry, valueRelay, asm.Word),
+		asm.JNE.Imm(asm.R1, 0, "relay"),
 		asm.LoadMem(asm.R1, entry, valueDevice, asm.Word),
 		asm.Mov.Imm(asm.R2, redirectIngress),
 		asm.FnRedirect.Call(),

@@ -36,8 +36,8 @@
 //
 // # Concurrency
 //
-// Leaving, LeftDone, Arriving, ArrivedDone, Invite and Count may be called from any goroutine and take no lock. Watch has a
-// goroutine of its caller's to itself. All else is for one goroutine at a time. The package starts none.
+// Leaving, LeftDone, Arriving, ArrivedDone, Invite, Withdraw and Count may be called from any goroutine and take no lock. Watch
+// has a goroutine of its caller's to itself. All else is for one goroutine at a time. The package starts none.
 //
 // The programs are written down with cilium/ebpf's assembler, as nothing that has to be compiled beforehand is in the
 // repository. leave.go and arrive.go read from top to bottom; program.go has what they share. The package imports dataplane

@@ -12,6 +12,7 @@ import (
 	"github.com/cilium/ebpf/ringbuf"
 	"golang.org/x/sys/unix"
 
+	"github.com/overlayd/overlayd/dataplane/addr"
 	"github.com/overlayd/overlayd/dataplane/header"
 )
 
@@ -21,8 +22,8 @@ const (
 	floodEvery = 16384 // a power of two
 	// floodBytes is for how many bytes of news there is room: a multiple of the size of a page, and a power of two.
 	floodBytes = 64 << 10
-	// trainsLast is how long an invitation holds.
-	trainsLast = 10 * time.Second
+	// TrainsLast is how long an invitation holds.
+	TrainsLast = 10 * time.Second
 )
 
 // Flood is UDP that comes to a station of this host in quick succession, by the fast path.
@@ -30,6 +31,8 @@ type Flood struct {
 	VTEP, Local netip.Addr     // whose datagrams carry it, and to which address of this host
 	Flow        uint32         // by which Table.Invite at the VTEP knows it
 	From, To    netip.AddrPort // of its packets
+	Network     addr.VNI
+	Receiver    addr.MAC
 }
 
 // Watch tells f of floods, and again while they last, until ctx ends.
@@ -71,6 +74,7 @@ func (t *Table) flood(b []byte) (f Flood, ok bool) {
 	return Flood{
 		VTEP: vtep, Local: local, Flow: uint32(hash),
 		From: netip.AddrPortFrom(key.Pair().From, ports.SrcPort()), To: netip.AddrPortFrom(to, ports.DstPort()),
+		Network: key.Network(), Receiver: key.Pair().Dst,
 	}, true
 }
 
@@ -81,6 +85,11 @@ func (t *Table) Invite(flow uint32) error {
 	if err := unix.ClockGettime(unix.CLOCK_MONOTONIC, &now); err != nil {
 		return fmt.Errorf("reading the clock of BPF programs: %w", err)
 	}
-	atomic.StoreUint64(&t.leaveGates.all[gateOf(flow)].trains, uint64(now.Nano()+int64(trainsLast)))
+	atomic.StoreUint64(&t.leaveGates.all[gateOf(flow)].trains, uint64(now.Nano()+int64(TrainsLast)))
 	return nil
+}
+
+// Withdraw ends Invite early.
+func (t *Table) Withdraw(flow uint32) {
+	atomic.StoreUint64(&t.leaveGates.all[gateOf(flow)].trains, 0)
 }

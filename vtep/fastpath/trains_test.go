@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/overlayd/overlayd/dataplane/addr"
 	"github.com/overlayd/overlayd/dataplane/frametest"
 	"github.com/overlayd/overlayd/dataplane/header"
 	"github.com/overlayd/overlayd/vtep/link/linktest"
@@ -69,7 +70,7 @@ func TestWatch(t *testing.T) {
 				to = netip.AddrFrom16([16]byte(s.frame[at-16:]))
 			}
 			want := Flood{
-				VTEP: there4, Local: here4, Flow: flow,
+				VTEP: there4, Local: here4, Flow: flow, Network: 0x123456, Receiver: addr.MAC(s.frame),
 				From: netip.AddrPortFrom(s.from, binary.BigEndian.Uint16(s.frame[at:])),
 				To:   netip.AddrPortFrom(to, binary.BigEndian.Uint16(s.frame[at+2:])),
 			}

@@ -32,12 +32,19 @@ func (q *socketQuery) Serialize() []byte {
 
 const (
 	socketAnswerLen = 72 // struct inet_diag_msg, which attributes follow
+	queuedAt        = 0  // SK_MEMINFO_RMEM_ALLOC
 	receiveBufferAt = 4  // SK_MEMINFO_RCVBUF, in an array of 32-bit numbers
 )
 
-// ReceiveBuffer returns the size in bytes of the receive buffer (SO_RCVBUF in socket(7)) of the socket that gets UDP
-// datagrams between these addresses, or 0 if there is none in the calling thread's network namespace.
-func ReceiveBuffer(from, to netip.AddrPort) (int, error) {
+// Buffer is the receive buffer of a socket, in bytes.
+type Buffer struct {
+	Size   int // SO_RCVBUF in socket(7)
+	Queued int // taken by datagrams that are not read yet
+}
+
+// ReceiveBuffer returns the buffer of the socket that gets UDP datagrams between these addresses. Its size is 0 if there
+// is no such socket in the calling thread's network namespace.
+func ReceiveBuffer(from, to netip.AddrPort) (Buffer, error) {
 	q := &socketQuery{Family: unix.AF_INET6, Protocol: unix.IPPROTO_UDP, Attributes: 1 << (netlink.INET_DIAG_SKMEMINFO - 1), States: ^uint32(0)}
 	if to.Addr().Is4() {
 		q.Family = unix.AF_INET
@@ -51,10 +58,10 @@ func ReceiveBuffer(from, to netip.AddrPort) (int, error) {
 	req.AddData(q)
 	answers, err := req.Execute(unix.NETLINK_SOCK_DIAG, 0)
 	if errors.Is(err, unix.ENOENT) {
-		return 0, nil
+		return Buffer{}, nil
 	}
 	if err != nil {
-		return 0, fmt.Errorf("looking for the UDP socket at %v: %w", to, err)
+		return Buffer{}, fmt.Errorf("looking for the UDP socket at %v: %w", to, err)
 	}
 	for _, b := range answers {
 		if len(b) < socketAnswerLen {
@@ -62,13 +69,16 @@ func ReceiveBuffer(from, to netip.AddrPort) (int, error) {
 		}
 		attrs, err := nl.ParseRouteAttr(b[socketAnswerLen:])
 		if err != nil {
-			return 0, fmt.Errorf("reading what the kernel says of the UDP socket at %v: %w", to, err)
+			return Buffer{}, fmt.Errorf("reading what the kernel says of the UDP socket at %v: %w", to, err)
 		}
 		for _, a := range attrs {
 			if a.Attr.Type == netlink.INET_DIAG_SKMEMINFO && len(a.Value) >= receiveBufferAt+4 {
-				return int(binary.NativeEndian.Uint32(a.Value[receiveBufferAt:])), nil
+				return Buffer{
+					Size:   int(binary.NativeEndian.Uint32(a.Value[receiveBufferAt:])),
+					Queued: int(binary.NativeEndian.Uint32(a.Value[queuedAt:])),
+				}, nil
 			}
 		}
 	}
-	return 0, nil
+	return Buffer{}, nil
 }

@@ -25,12 +25,18 @@ func TestReceiveBuffer(t *testing.T) {
 			linktest.Must(t, raw.Control(func(fd uintptr) { want, err = unix.GetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_RCVBUF) }), err)
 			to := c.LocalAddr().(*net.UDPAddr).AddrPort()
 			from := netip.AddrPortFrom(to.Addr(), 9)
-			if got, err := ReceiveBuffer(from, to); err != nil || got != want || got < size {
-				t.Errorf("%v: %d, %v, want %d", to, got, err, want)
+			if got, err := ReceiveBuffer(from, to); err != nil || got != (Buffer{Size: want}) || want < size {
+				t.Errorf("%v: %+v, %v, want %d", to, got, err, want)
 			}
+			_, err = c.WriteToUDPAddrPort(make([]byte, 5000), to)
+			linktest.Must(t, err)
+			linktest.Await(t, "the datagram to count", func() bool {
+				got, err := ReceiveBuffer(from, to)
+				return err == nil && got.Queued >= 5000 && got.Queued < want
+			})
 			linktest.Must(t, c.Close())
-			if got, err := ReceiveBuffer(from, to); err != nil || got != 0 {
-				t.Errorf("%v, which is closed: %d, %v", to, got, err)
+			if got, err := ReceiveBuffer(from, to); err != nil || got != (Buffer{}) {
+				t.Errorf("%v, which is closed: %+v, %v", to, got, err)
 			}
 		}
 	}

@@ -18,3 +18,6 @@ func (p *Forwarder) WatchFloods(ctx context.Context, f func(*fastpath.Flood)) er
 
 // Invite leaves a flow to the workers for some seconds, because its receiver has asked for trains.
 func (p *Forwarder) Invite(flow uint32) error { return p.table.Invite(flow) }
+
+// Withdraw ends Invite early.
+func (p *Forwarder) Withdraw(flow uint32) { p.table.Withdraw(flow) }

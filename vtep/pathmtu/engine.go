@@ -49,11 +49,11 @@ type engine struct {
 	nextTraffic time.Time
 	askRoutes   bool // a candidate has a route to be looked up
 	nextRoutes  time.Time
-	probes      []Probe    // scratch
-	out         []outgoing // to be sent
-	changes     []Choice   // to be told
-	invited     []uint64   // flows, to be told
-	rekeyed     []uint32   // indices of keys, to be told
+	probes      []Probe         // scratch
+	out         []outgoing      // to be sent
+	changes     []Choice        // to be told
+	invited     []probe.Message // invitations and withdrawals, to be told
+	rekeyed     []uint32        // indices of keys, to be told
 	counters    Counters
 	test        *test     // nil = there is none
 	retest      time.Time // when the next one begins by itself; zero = never
@@ -301,7 +301,7 @@ func (e *engine) failed(now time.Time, o *outgoing, err error) {
 		e.counters.AcksSent--
 		e.counters.SendErrors++
 		return
-	case probe.Trains, probe.Rekey:
+	case probe.Trains, probe.Single, probe.Rekey:
 		e.counters.SendErrors++
 		return
 	}

@@ -28,9 +28,9 @@ type Config struct {
 	Traffic func(peer netip.Addr) uint64
 	// Changed gets each new choice for a peer, the first one included, but not the removal of a peer.
 	Changed func(Choice)
-	// Invited is called when a peer asks for trains of a flow, with the number that Prober.Invite got there; nil =
-	// ignore.
-	Invited func(flow uint64)
+	// Invited is called when a peer asks for trains of a flow, with the number that Prober.Invite got there. trains is
+	// false after Prober.Withdraw. nil = ignore.
+	Invited func(flow uint64, trains bool)
 	// Rekeyed is called when a peer does not know a key with which datagrams to it are sealed, with the index that
 	// Prober.Rekey got there; nil = ignore.
 	Rekeyed func(index uint32)

@@ -92,9 +92,9 @@ func (p *Prober) step() (now, next time.Time) {
 		}
 	}
 	p.mu.Unlock()
-	for _, flow := range p.engine.invited {
+	for _, m := range p.engine.invited {
 		if p.cfg.Invited != nil {
-			p.cfg.Invited(flow)
+			p.cfg.Invited(m.Nonce, m.Type == probe.Trains)
 		}
 	}
 	p.engine.invited = p.engine.invited[:0]
@@ -269,6 +269,11 @@ func (p *Prober) Hint(remote netip.Addr, path int, quoted []byte) {
 // Invite asks the peer at remote, from which datagrams come to local, for trains of a flow. There is no confirmation.
 func (p *Prober) Invite(local, remote netip.Addr, flow uint64) {
 	p.enqueue(local, remote, probe.Message{Type: probe.Trains, Nonce: flow})
+}
+
+// Withdraw ends what Invite has asked for. There is no confirmation.
+func (p *Prober) Withdraw(local, remote netip.Addr, flow uint64) {
+	p.enqueue(local, remote, probe.Message{Type: probe.Single, Nonce: flow})
 }
 
 // Rekey tells the peer at remote, from which sealed datagrams come to local, that this node does not know the key

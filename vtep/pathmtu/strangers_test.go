@@ -108,4 +108,16 @@ func TestInvite(t *testing.T) {
 	if len(x.invited) != 1 {
 		t.Errorf("a stranger invites: %v", x.invited)
 	}
+	withdrawal := secretKeys(t, "k").Append(nil, probe.Message{Type: probe.Single, Nonce: 7, Sender: addrB}, 0)
+	x.prober.Receive(addrA, stranger, withdrawal, 100)
+	x.wake()
+	if len(x.invited) != 1 {
+		t.Error("a stranger has withdrawn the invitation of a peer")
+	}
+	y.prober.Withdraw(addrB, addrA, 7)
+	y.wake()
+	w.run(time.Second)
+	if len(x.invited) != 0 {
+		t.Errorf("invited after the withdrawal: %v", x.invited)
+	}
 }

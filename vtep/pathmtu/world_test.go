@@ -150,7 +150,13 @@ func (w *world) host(device int, addresses ...netip.Addr) *host {
 			h.told[c.Peer] = c
 			h.history = append(h.history, moment{w.now, c})
 		},
-		Invited: func(flow uint64) { h.invited = append(h.invited, flow) },
+		Invited: func(flow uint64, trains bool) {
+			if trains {
+				h.invited = append(h.invited, flow)
+			} else {
+				h.invited = slices.DeleteFunc(h.invited, func(f uint64) bool { return f == flow })
+			}
+		},
 		Rekeyed: func(index uint32) { h.rekeyed = append(h.rekeyed, index) },
 	}, w.rng.Uint64)
 	if err != nil {

@@ -121,8 +121,12 @@ const (
 type Pace struct {
 	start   int64 // of the time that is looked back at
 	units   int   // of work in it
+	hurry   int64 // until when the worker is not patient
 	patient bool
 }
+
+// Hurry keeps the worker from being patient until a time of the packet path's clock.
+func (p *Pace) Hurry(until int64) { p.hurry = until }
 
 // Note adds what a round had to do, which ended at now, in nanoseconds of the packet path's clock. It reports whether the
 // worker is to become patient, or no longer to be.
@@ -136,7 +140,7 @@ func (p *Pace) Note(now int64, frames, bytes int) (changed bool) {
 	if p.patient {
 		enough = paceFew
 	}
-	busy := int64(p.units)*int64(paceEvery) >= enough*past
+	busy := now >= p.hurry && int64(p.units)*int64(paceEvery) >= enough*past
 	changed = busy != p.patient
 	p.start, p.units, p.patient = now, 0, busy
 	return changed

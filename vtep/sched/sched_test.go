@@ -92,3 +92,15 @@ func TestPace(t *testing.T) {
 		t.Error("a worker is still patient after the first packet after a pause")
 	}
 }
+
+func TestHurry(t *testing.T) {
+	var p Pace
+	p.Note(1e6, 10*paceMany, 0)
+	p.Hurry(3e6)
+	if !p.Note(2e6, 10*paceMany, 0) || p.Patient() {
+		t.Error("a worker in a hurry is patient")
+	}
+	if !p.Note(3e6, 10*paceMany, 0) || !p.Patient() {
+		t.Error("a busy worker is not patient after the hurry")
+	}
+}
