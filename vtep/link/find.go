@@ -119,8 +119,8 @@ func Survivors(host uint64, known map[string]bool) ([]Survivor, error) {
 func (s *Sandbox) survivors(vni addr.VNI, known map[string]bool) (out []Survivor, err error) {
 	in := map[int][]string{} // by the number that the container's namespace has in the sandbox
 	err = s.Do(func() error {
-		links, err := netlink.LinkList()
-		if err != nil && !errors.Is(err, netlink.ErrDumpInterrupted) {
+		links, err := whole(netlink.LinkList)
+		if err != nil {
 			return fmt.Errorf("list the devices of sandbox %s: %w", s.name, err)
 		}
 		for _, l := range links {

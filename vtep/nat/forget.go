@@ -10,16 +10,24 @@ import (
 	"golang.org/x/sys/unix"
 )
 
+// addressLists is how often Forget lists the addresses at most. A list may skip an address while others change.
+const addressLists = 3
+
 // Forget removes tracked UDP flows to this port of the host. The kernel does not read rules for flows that it tracks,
 // so they would still go to their old destination.
 func Forget(port uint16) error {
-	own, err := netlink.AddrList(nil, netlink.FAMILY_ALL)
-	if err != nil && !errors.Is(err, netlink.ErrDumpInterrupted) {
-		return fmt.Errorf("listing the addresses of this host: %w", err)
-	}
 	to := datagramsTo{port: port}
-	for _, a := range own {
-		to.host = append(to.host, a.IP)
+	for range addressLists {
+		own, err := netlink.AddrList(nil, netlink.FAMILY_ALL)
+		for _, a := range own {
+			to.host = append(to.host, a.IP)
+		}
+		if err == nil {
+			break
+		}
+		if !errors.Is(err, netlink.ErrDumpInterrupted) {
+			return fmt.Errorf("listing the addresses of this host: %w", err)
+		}
 	}
 	for _, family := range []netlink.InetFamily{unix.AF_INET, unix.AF_INET6} {
 		if _, err := netlink.ConntrackDeleteFilters(netlink.ConntrackTable, family, to); err != nil {
