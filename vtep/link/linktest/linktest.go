@@ -99,7 +99,10 @@ func Named(t testing.TB, hint string) string {
 		t.Skip("needs root: network namespaces")
 	}
 	Must(t, err)
-	t.Cleanup(func() { Delete(t, name) })
+	t.Cleanup(func() {
+		Delete(t, name)
+		Must(t, os.RemoveAll("/etc/netns/"+name)) // a daemon writes the resolv.conf of a container there
+	})
 	In(t, name, func() { Must(t, netlink.LinkSetUp(Device(t, "lo"))) })
 	return name
 }
