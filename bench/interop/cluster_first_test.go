@@ -29,8 +29,6 @@ const (
 	newcomerPort = 80
 	// firstAnswer is how long the first packets of a container may be under way. What is lost does not come at all.
 	firstAnswer = 10 * time.Second
-	// synRepeated is a little less than the second after which Linux repeats a SYN.
-	synRepeated = 900 * time.Millisecond
 )
 
 // TestFirstPackets has a container on one host and starts 49 on two others at once. As soon as `endpoint add` has returned, each
@@ -163,15 +161,17 @@ func (c *newcomer) greet(to netip.Addr) error {
 	if err != nil {
 		return err
 	}
-	var info *unix.TCPInfo
+	var again uint32
 	if cerr := raw.Control(func(fd uintptr) {
-		info, err = unix.GetsockoptTCPInfo(int(fd), unix.IPPROTO_TCP, unix.TCP_INFO)
+		var info *unix.TCPInfo
+		if info, err = unix.GetsockoptTCPInfo(int(fd), unix.IPPROTO_TCP, unix.TCP_INFO); err == nil {
+			again = info.Total_retrans
+		}
 	}); cerr != nil || err != nil {
 		return errors.Join(cerr, err)
 	}
-	// A SYN that waits for a busy manager is repeated, too. Its answer then shows a long round trip by its timestamp.
-	if rtt := time.Duration(info.Rtt) * time.Microsecond; info.Total_retrans != 0 && rtt < synRepeated {
-		return fmt.Errorf("the connection took %d retransmissions, with a round trip of %v", info.Total_retrans, rtt)
+	if again != 0 {
+		return fmt.Errorf("the connection took %d retransmissions", again)
 	}
 	if err := udp.SetReadDeadline(time.Now().Add(firstAnswer)); err != nil {
 		return err
