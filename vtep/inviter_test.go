@@ -48,7 +48,7 @@ func (r *inviterRig) buffer(*fastpath.Flood) (b link.Buffer) {
 	return b
 }
 
-// hold lets the socket be like this for a while.
+// hold sets the state of the socket and advances the virtual clock by d.
 func (r *inviterRig) hold(size, queued int, d time.Duration) {
 	r.with(func() { r.socket = link.Buffer{Size: size, Queued: queued} })
 	time.Sleep(d)

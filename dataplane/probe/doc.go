@@ -22,7 +22,7 @@
 // otherwise.
 //
 // An invitation asks the VTEP from which a flow of UDP comes to send several of its datagrams in one piece. A withdrawal
-// ends an invitation early. Who does not know these takes them for malformed probes, and ignores them. A request for a key tells a
+// ends an invitation early. Older releases ignore both as malformed probes. A request for a key tells a
 // VTEP that what it has sealed cannot be opened, as its key is not known.
 //
 // Addresses are 16 bytes, those of IPv4 mapped into IPv6 (RFC 4291, section 2.5.5.2).

@@ -36,13 +36,13 @@ type Type uint8
 
 // The types of message.
 const (
-	Probe  Type = 1 // asks for an acknowledgement
-	Ack    Type = 2 // answers a probe
-	Trains Type = 3 // asks the sender of a flow for trains of datagrams
-	Test   Type = 4 // asks for an answer as large as itself and of the same shape; not every release knows it
-	Answer Type = 5 // answers a test
-	Rekey  Type = 6 // says to the sender of sealed datagrams that their key is not known here; not every release knows it
-	Single Type = 7 // withdraws an invitation, so that the datagrams of the flow come one by one; not every release knows it
+	Probe      Type = 1 // asks for an acknowledgement
+	Ack        Type = 2 // answers a probe
+	Trains     Type = 3 // asks the sender of a flow for trains of datagrams
+	Test       Type = 4 // asks for an answer as large as itself and of the same shape; not every release knows it
+	Answer     Type = 5 // answers a test
+	Rekey      Type = 6 // says to the sender of sealed datagrams that their key is not known here; not every release knows it
+	Withdrawal Type = 7 // ends an invitation early; not every release knows it
 )
 
 func (t Type) String() string {
@@ -59,7 +59,7 @@ func (t Type) String() string {
 		return "answer"
 	case Rekey:
 		return "request for a key"
-	case Single:
+	case Withdrawal:
 		return "withdrawal"
 	default:
 		return fmt.Sprintf("Type(%d)", uint8(t))
@@ -139,8 +139,8 @@ func (k Keys) Parse(datagram []byte) (Message, error) {
 		return Message{}, ErrTruncated
 	}
 	t := Type(datagram[offType])
-	fixed := t == Ack || t == Trains || t == Rekey || t == Single
-	if t < Probe || t > Single || datagram[offReserved] != 0 || fixed && len(datagram) != Len || shape != ShapePlain && t != Test && t != Answer {
+	fixed := t == Ack || t == Trains || t == Rekey || t == Withdrawal
+	if t < Probe || t > Withdrawal || datagram[offReserved] != 0 || fixed && len(datagram) != Len || shape != ShapePlain && t != Test && t != Answer {
 		return Message{}, ErrType
 	}
 	key, ok := k.opening([keyIDLen]byte(datagram[offKey:]))

@@ -38,7 +38,7 @@ var samples = []struct {
 	{Message{Type: Probe, Size: 65535, Nonce: 1 << 63}, MaxLen - 20},
 	{Message{Type: Ack, Size: 1499, Nonce: 7, Sender: netip.MustParseAddr("192.0.2.2"), Observed: netip.MustParseAddr("203.0.113.9")}, Len},
 	{Message{Type: Trains, Nonce: 0x12345678, Sender: netip.MustParseAddr("192.0.2.2")}, Len},
-	{Message{Type: Single, Nonce: 0x76543210, Sender: netip.MustParseAddr("192.0.2.2")}, Len},
+	{Message{Type: Withdrawal, Nonce: 0x76543210, Sender: netip.MustParseAddr("192.0.2.2")}, Len},
 	{Message{Type: Rekey, Nonce: 0xfedcba98, Sender: netip.MustParseAddr("192.0.2.2")}, Len},
 	{Message{Type: Ack, Size: 120, Nonce: 7, Sender: netip.MustParseAddr("2001:db8::2"), Observed: netip.MustParseAddr("2001:db8:f::9")}, Len},
 }
@@ -163,9 +163,9 @@ func TestErrors(t *testing.T) {
 		{"endless", make([]byte, MaxLen+1), ErrNotProbe},
 		{"too long", append(bytes.Clone(good), make([]byte, MaxLen)...), ErrTruncated},
 		{"type 0", sealed(Message{}, 100), ErrType},
-		{"type 6", sealed(Message{Type: 6}, 100), ErrType},
+		{"a type above the last", sealed(Message{Type: Withdrawal + 1}, Len), ErrType},
 		{"a padded invitation", sealed(Message{Type: Trains}, 100), ErrType},
-		{"a padded withdrawal", sealed(Message{Type: Single}, 100), ErrType},
+		{"a padded withdrawal", sealed(Message{Type: Withdrawal}, 100), ErrType},
 		{"a padded request for a key", sealed(Message{Type: Rekey}, 100), ErrType},
 		{"a padded acknowledgement", sealed(Message{Type: Ack}, 100), ErrType},
 		{"the reserved byte", with(offReserved, 1), ErrType},
@@ -194,7 +194,7 @@ func TestQuotedNonce(t *testing.T) {
 }
 
 func TestType(t *testing.T) {
-	for want, typ := range map[string]Type{"probe": Probe, "acknowledgement": Ack, "invitation": Trains, "withdrawal": Single, "request for a key": Rekey, "Type(9)": 9} {
+	for want, typ := range map[string]Type{"probe": Probe, "acknowledgement": Ack, "invitation": Trains, "withdrawal": Withdrawal, "request for a key": Rekey, "Type(9)": 9} {
 		if typ.String() != want {
 			t.Errorf("%v, want %s", typ, want)
 		}

@@ -301,7 +301,7 @@ func (e *engine) failed(now time.Time, o *outgoing, err error) {
 		e.counters.AcksSent--
 		e.counters.SendErrors++
 		return
-	case probe.Trains, probe.Single, probe.Rekey:
+	case probe.Trains, probe.Withdrawal, probe.Rekey:
 		e.counters.SendErrors++
 		return
 	}

@@ -273,7 +273,7 @@ func (p *Prober) Invite(local, remote netip.Addr, flow uint64) {
 
 // Withdraw ends what Invite has asked for. There is no confirmation.
 func (p *Prober) Withdraw(local, remote netip.Addr, flow uint64) {
-	p.enqueue(local, remote, probe.Message{Type: probe.Single, Nonce: flow})
+	p.enqueue(local, remote, probe.Message{Type: probe.Withdrawal, Nonce: flow})
 }
 
 // Rekey tells the peer at remote, from which sealed datagrams come to local, that this node does not know the key

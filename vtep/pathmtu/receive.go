@@ -67,9 +67,9 @@ func (e *engine) receive(now time.Time, local, remote netip.Addr, payload []byte
 		e.ignore(IgnoreMalformed)
 	case m.Type == probe.Probe:
 		e.receiveProbe(now, local, remote, &m, size)
-	case (m.Type == probe.Trains || m.Type == probe.Single || m.Type == probe.Rekey) && len(e.byRemote[remote]) == 0:
+	case (m.Type == probe.Trains || m.Type == probe.Withdrawal || m.Type == probe.Rekey) && len(e.byRemote[remote]) == 0:
 		e.ignore(IgnoreStranger)
-	case m.Type == probe.Trains, m.Type == probe.Single:
+	case m.Type == probe.Trains, m.Type == probe.Withdrawal:
 		e.invited = append(e.invited, m)
 	case m.Type == probe.Rekey:
 		e.rekeyed = append(e.rekeyed, uint32(m.Nonce))

@@ -108,7 +108,7 @@ func TestInvite(t *testing.T) {
 	if len(x.invited) != 1 {
 		t.Errorf("a stranger invites: %v", x.invited)
 	}
-	withdrawal := secretKeys(t, "k").Append(nil, probe.Message{Type: probe.Single, Nonce: 7, Sender: addrB}, 0)
+	withdrawal := secretKeys(t, "k").Append(nil, probe.Message{Type: probe.Withdrawal, Nonce: 7, Sender: addrB}, 0)
 	x.prober.Receive(addrA, stranger, withdrawal, 100)
 	x.wake()
 	if len(x.invited) != 1 {
