@@ -106,6 +106,7 @@ type Alias = Interface
 func TestCompare(t *testing.T) {
 	old := write(t, map[string]string{
 		"m.go": before, "svc1connect/svc.go": "package svc1connect\ntype Service interface{ Do() }", "gone/gone.go": "package gone", "command/main.go": "package main\nfunc main() {}\ntype Gone int",
+		"internal/gone/gone.go": "package gone",
 	})
 	now := write(t, map[string]string{
 		"m.go": after, "command/main.go": "package main\nfunc main() {}",

@@ -9,6 +9,7 @@ import (
 	"go/types"
 	"io"
 	"os"
+	"slices"
 	"strings"
 )
 
@@ -30,7 +31,7 @@ func load(dir string) (*module, error) {
 	for s := bufio.NewScanner(bytes.NewReader(list)); s.Scan(); {
 		f := strings.Split(s.Text(), "\t")
 		exports[f[0]] = f[1]
-		if f[2] == "true" {
+		if f[2] == "true" && !slices.Contains(strings.Split(f[0], "/"), "internal") {
 			m.paths = append(m.paths, f[0])
 		}
 	}

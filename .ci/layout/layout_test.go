@@ -169,8 +169,8 @@ func TestEachRuleFails(t *testing.T) {
 			"vtep/x.go:5: any importer can change the exported variable Limit"},
 		{"a folder that says nothing", "vtep/utils/doc.go", "// Package utils is here.\npackage utils\n",
 			"vtep/utils:1: a folder called utils"},
-		{"a closed folder", "cmd/internal/notes.txt", "x",
-			"cmd/internal:1: a folder called internal"},
+		{"a folder without Go files", "cmd/common/notes.txt", "x",
+			"cmd/common:1: a folder called common"},
 		{"a syntax error", "vtep/x.go", "package vtep\n\nfunc {\n",
 			"vtep/x.go:3: it does not parse"},
 	}

@@ -70,10 +70,9 @@ var decoderFree = []string{"dataplane", "vtep", daemonDir}
 
 const daemonDir = "cmd/overlayd"
 
-// badFolders are names that say nothing of what is inside, so that anything ends up there, and
-// internal, which would close the packages to the students who are to import them.
+// badFolders are names that say nothing of what is inside, so that anything ends up there.
 var badFolders = map[string]bool{
-	"common": true, "helper": true, "helpers": true, "internal": true, "pkg": true,
+	"common": true, "helper": true, "helpers": true, "pkg": true,
 	"types": true, "util": true, "utils": true,
 }
 
