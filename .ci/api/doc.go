@@ -1,5 +1,5 @@
-// Command api checks that Go programs written for the released version of the module still compile. It
-// compares the exported names of that version, which it takes from the git history, with those of the working
+// Command api checks that Go programs written for any release of the module still compile. It
+// compares the exported names of each release, which it takes from the git history, with those of the working
 // tree. It prints one line a finding and exits 1 if there is any, 2 if it could not compare. `make lint` runs
 // it; by hand, from the root of the module:
 //

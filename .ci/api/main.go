@@ -8,8 +8,8 @@ import (
 	"path/filepath"
 )
 
-// released is the commit whose exported names are promised.
-const released = "0dd08cc"
+// releases are the commits whose exported names are promised, oldest first.
+var releases = []string{"0dd08cc", "e12dd05"}
 
 func main() {
 	findings, err := check(".")
@@ -21,28 +21,43 @@ func main() {
 		fmt.Println(f)
 	}
 	if len(findings) > 0 {
-		fmt.Fprintf(os.Stderr, "api: programs written for %s may no longer compile; .ci/api/doc.go says what may change\n", released)
+		fmt.Fprintln(os.Stderr, "api: programs written for these releases may no longer compile; .ci/api/doc.go says what may change")
 		os.Exit(1)
 	}
 }
 
-// check compares the module in dir with its released version.
+// check compares the module in dir with each release. A finding begins with its release.
 func check(dir string) ([]string, error) {
+	now, err := load(dir)
+	if err != nil {
+		return nil, err
+	}
+	var all []string
+	for _, release := range releases {
+		findings, err := compareRelease(dir, release, now)
+		if err != nil {
+			return nil, err
+		}
+		for _, f := range findings {
+			all = append(all, release+": "+f)
+		}
+	}
+	return all, nil
+}
+
+// compareRelease compares a commit of the repository in dir with now.
+func compareRelease(dir, release string, now *module) ([]string, error) {
 	temp, err := os.MkdirTemp("", "overlayd-api-")
 	if err != nil {
 		return nil, err
 	}
 	defer os.RemoveAll(temp)
-	if err := extract(dir, released, temp); err != nil {
-		return nil, fmt.Errorf("read the released version from the git history: %w; `git fetch --unshallow` completes a shallow clone", err)
+	if err := extract(dir, release, temp); err != nil {
+		return nil, fmt.Errorf("read release %s from the git history: %w; `git fetch --unshallow` completes a shallow clone", release, err)
 	}
 	old, err := load(temp)
 	if err != nil {
-		return nil, fmt.Errorf("load the released version %s: %w", released, err)
-	}
-	now, err := load(dir)
-	if err != nil {
-		return nil, err
+		return nil, fmt.Errorf("load release %s: %w", release, err)
 	}
 	return compare(old, now)
 }
