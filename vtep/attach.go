@@ -290,6 +290,7 @@ func (v *VTEP) Detach(network, id string) error {
 			v.markDirty(n)
 		}
 		v.withdrawn(a)
+		keepResolverRoute(v, a)
 	}
 	return nil
 }

@@ -54,6 +54,21 @@ func (v *VTEP) onLink(a *attachment) []netip.Addr {
 	return []netip.Addr{ResolverFor(a.Addresses)}
 }
 
+// keepResolverRoute gives the remaining interfaces of a tool's container their routes to the DNS server now. The interface that
+// is gone may have had the only one, and the next periodic check is a second or more away. v.change is held.
+func keepResolverRoute(v *VTEP, gone *attachment) {
+	if !gone.Handover {
+		return // Attach has given each interface its route
+	}
+	for _, n := range v.networks {
+		for _, a := range n.attached {
+			if a.Handover && a.NetNS == gone.NetNS {
+				v.updateContainer(n, a)
+			}
+		}
+	}
+}
+
 // ListenDNS opens the port of DNS at all addresses of the bridge of a network with a sandbox, for UDP and TCP. Only its
 // containers on this host get there. The sockets are the caller's to close, before the network is removed. The error wraps
 // ErrNoNetwork, or ErrNoDNS.

@@ -104,7 +104,7 @@ func (r *repair) identify(l netlink.Link, v Veth, out *Connected) {
 		}
 	}
 	for _, to := range v.OnLink {
-		r.onLink(l, to, v.MTU, routes)
+		r.onLink(l, to, l.Attrs().Index, v.MTU, routes)
 	}
 	if v.Apart {
 		r.apart(l, v)
@@ -246,16 +246,16 @@ func (r *repair) gateway(l netlink.Link, g netip.Addr, out *Connected) {
 	})
 }
 
-// onLink adds a route to one address by the interface. A container may have one by each of its interfaces. The index
+// onLink adds a route to one address by the interface. A container may have one by each of its interfaces. The metric
 // tells them apart, and the kernel uses the first one that is up.
-func (r *repair) onLink(l netlink.Link, to netip.Addr, size int, routes []netlink.Route) {
+func (r *repair) onLink(l netlink.Link, to netip.Addr, metric, size int, routes []netlink.Route) {
 	if to.Is6() && size < int(mtu.MinIPv6) {
 		return
 	}
 	p := netip.PrefixFrom(to, to.BitLen())
 	r.do(leadsTo(routes, p), fmt.Sprintf("route to %v by %s", to, l.Attrs().Name), func() error {
 		err := netlink.RouteReplace(&netlink.Route{
-			LinkIndex: l.Attrs().Index, Scope: netlink.SCOPE_LINK, Priority: l.Attrs().Index, Dst: netOf(p),
+			LinkIndex: l.Attrs().Index, Scope: netlink.SCOPE_LINK, Priority: metric, Dst: netOf(p),
 		})
 		if err != nil {
 			return fmt.Errorf("device %q: add a route to %v: %w", l.Attrs().Name, to, err)

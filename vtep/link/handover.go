@@ -83,7 +83,7 @@ type Given struct {
 // such veth.
 //
 // In netns it also compares the interface with v.Given. If something is missing, it sets Connected.Lacks, and with
-// v.Again it restores it.
+// v.Again it restores it. It adds the routes of v.OnLink that the tool has not added.
 func (s *Sandbox) Resize(netns string, v Veth) (out Connected, err error) {
 	for _, path := range []string{netns, hostNamespace} {
 		c, err := OpenNamespace(path)
@@ -119,6 +119,9 @@ func (s *Sandbox) Resize(netns string, v Veth) (out Connected, err error) {
 	return out, fmt.Errorf("%w than %s: its container is about to start or to end", ErrMoved, netns)
 }
 
+// toolMetric is the highest metric that the kernel gives to a route for which a tool names none (IP6_RT_PRIO_USER).
+const toolMetric = 1024
+
 // given compares the interface with what a tool has set on it. The first time it only notes the present state.
 func (r *repair) given(l netlink.Link, v Veth, out *Connected) {
 	a := l.Attrs()
@@ -143,6 +146,12 @@ func (r *repair) given(l netlink.Link, v Veth, out *Connected) {
 		r.fail(fmt.Errorf("device %q: list its routes: %w", a.Name, err))
 		return
 	}
+	// A tool adds these routes to one interface at most. Adding them to the others is no repair.
+	extra := repair{}
+	for _, to := range v.OnLink {
+		extra.onLink(l, to, toolMetric+a.Index, v.MTU, routes)
+	}
+	r.fail(extra.err)
 	lacks := repair{look: !v.Again}
 	for _, p := range v.Given.Addresses {
 		if p.Addr().Is6() && v.MTU < int(mtu.MinIPv6) || hasElsewhere(have, l, p.Addr()) {

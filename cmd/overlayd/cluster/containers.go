@@ -174,10 +174,20 @@ func (c Containers) Connect(ctx context.Context, endpoint, device, netns string)
 	if err != nil {
 		return resolver, plain(err)
 	}
-	if text := c.follow.resolver(e); text != "" {
+	if text := c.follow.resolver(e); text != "" && c.firstToResolver(endpoint) {
 		resolver, err = netip.ParseAddr(text)
 	}
 	return resolver, err
+}
+
+// firstToResolver reports whether no other interface of an endpoint's container leads to the same DNS server address.
+func (c Containers) firstToResolver(endpoint string) bool {
+	c.follow.mu.Lock()
+	defer c.follow.mu.Unlock()
+	own := c.follow.attached[endpoint]
+	return own != nil && !slices.ContainsFunc(c.follow.list(), func(a *attachment) bool {
+		return a != own && a.Handover && !a.taken && !a.Removing && a.NetNS == own.NetNS && a.resolver() == own.resolver()
+	})
 }
 
 // SetNames gives an endpoint further names. That the cluster works by rules that do not know them yet, the operator ends: not

@@ -110,6 +110,9 @@ type joinRequest struct{ NetworkID, EndpointID, SandboxKey string }
 
 // join makes the interface. The engine moves it into the container, names it and gives it its addresses. Without a gateway in
 // the answer the engine adds an interface on its own bridge for the way to the outside.
+//
+// The engine adds the route to the DNS server for the first interface, so that it is there before the container's first lookup.
+// The VTEP adds those of further interfaces, each with its own metric, which the protocol cannot express.
 func (p *Plugin) join(ctx context.Context, in *joinRequest) (any, error) {
 	p.mu.Lock()
 	id := p.joined[in.EndpointID]

@@ -57,8 +57,9 @@ type Cluster interface {
 	// Endpoint finds an endpoint of this host by its address.
 	Endpoint(network string, ip netip.Addr) (Endpoint, bool)
 	// Connect makes the interface of an endpoint in the host's namespace, called device, for the engine to move into the
-	// container, whose namespace will be at the path netns. It returns the address at which the container finds the DNS server
-	// of the network; invalid = none.
+	// container, whose namespace will be at the path netns. It returns the address of the network's DNS server, to which the
+	// engine is to add a route. It is invalid if there is no server, or if another interface of the container has that route:
+	// the engine fails to add a route twice.
 	Connect(ctx context.Context, endpoint, device, netns string) (resolver netip.Addr, err error)
 	// SetNames has the containers of all hosts find an endpoint by these names. Others may have the same.
 	SetNames(ctx context.Context, endpoint string, names []string) error
