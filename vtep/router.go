@@ -365,7 +365,7 @@ func (v *VTEP) reserve(at *attachment, ports []Published) (taken []reservation, 
 		if p.Port == 0 || p.ToPort == 0 {
 			return taken, &ConfigError{field, errors.New("0 is not a port: choose one from 1 to 65535")}
 		}
-		if other := slices.IndexFunc(ports[:i], p.collides); other >= 0 {
+		if other := slices.IndexFunc(ports[:i], p.contradicts); other >= 0 {
 			return taken, &ConfigError{field, fmt.Errorf("%v leads to port %d there already: unpublish %v first, or choose another port", p, ports[other].ToPort, ports[other].Port)}
 		}
 		for _, n := range v.networks {

@@ -13,7 +13,7 @@ const maxPublished = 512
 // PublishedPort is a port of a host that leads to one of an endpoint.
 type PublishedPort struct {
 	UDP     bool       // or else TCP
-	Address netip.Addr // of the host; invalid = all of its addresses
+	Address netip.Addr // of the host; 0.0.0.0 and :: = all of that family; invalid = all of both
 	Port    uint16     // of the host
 	ToPort  uint16     // of the endpoint; 0 where only that of the host is meant
 }
@@ -73,9 +73,7 @@ func (p *PublishedPort) host(s, text string) (err error) {
 	if err != nil || a.Zone() != "" || a.Is4In6() || a.IsMulticast() || a.Is6() != bracketed {
 		return fmt.Errorf("%s: %s is not an address of a host; write it as in 192.0.2.1:8080:80 or [2001:db8::1]:8080:80", show(s), show(text[:at]))
 	}
-	if !a.IsUnspecified() {
-		p.Address = a
-	}
+	p.Address = a
 	return nil
 }
 

@@ -32,7 +32,7 @@ type Network struct {
 // Published is a port of the host that leads to a container.
 type Published struct {
 	UDP     bool
-	Address netip.Addr // of the host; unspecified or invalid = all of its addresses
+	Address netip.Addr // of the host; 0.0.0.0 and :: = all of that family; invalid = all of both
 	Port    uint16
 	To      []netip.Addr // of the container, at most one of each family
 	ToPort  uint16

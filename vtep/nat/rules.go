@@ -158,11 +158,11 @@ func (n *Network) publish(c *chain) {
 			protocol = unix.IPPROTO_UDP
 		}
 		for _, a := range p.To {
+			if p.Address.IsValid() && p.Address.Is4() != a.Is4() {
+				continue
+			}
 			where := ofFamily(a)
 			if own := p.address(); len(own) > 0 {
-				if own[0].Is4() != a.Is4() {
-					continue
-				}
 				where = within(destination, netip.PrefixFrom(own[0], own[0].BitLen()))
 			} else if a.Is6() {
 				// The kernel routes nothing from ::1, and so there is no answer to it.

@@ -276,9 +276,18 @@ func (s *Service) republish(e *statev1.Endpoint, req *overlaydv1.UpdateEndpointR
 			return nil, err
 		}
 		had := len(ports)
-		ports = slices.DeleteFunc(ports, func(q vtep.Published) bool {
-			return q.UDP == p.UDP && q.Address == p.Address && q.Port == p.Port && (p.ToPort == 0 || q.ToPort == p.ToPort)
-		})
+		remove := func(address netip.Addr) {
+			ports = slices.DeleteFunc(ports, func(q vtep.Published) bool {
+				return q.UDP == p.UDP && q.Address == address && q.Port == p.Port && (p.ToPort == 0 || q.ToPort == p.ToPort)
+			})
+		}
+		switch remove(p.Address); {
+		case !p.Address.IsValid():
+			remove(netip.IPv4Unspecified())
+			remove(netip.IPv6Unspecified())
+		case p.Address.IsUnspecified() && len(ports) == had: // e12dd05 stored 0.0.0.0 and :: as no address
+			remove(netip.Addr{})
+		}
 		if len(ports) == had {
 			return nil, api.Errorf(api.NotFound, fmt.Sprintf("unpublish[%d]", i), "%s does not lead to it: see `overlayctl endpoint ls`", t)
 		}
