@@ -3,7 +3,7 @@
 //
 //   - The MSS of the connections that the host forwards for its ports on overlayd's networks, and for the bridges that the operator
 //     names, is lowered to what the route carries.
-//   - VXLAN takes no entries of the table of connections: each would be one that never sees an answer.
+//   - VXLAN bypasses conntrack, except with peers whose datagrams the host's firewall accepts only when they are tracked.
 //   - A Host tells of bridges wider than the way out, of tables of connections and neighbours that fill or lose packets, of masquerade
 //     rules that make connections collide, of datagrams that came with a wrong checksum, and of another machine that has an address of
 //     this host, each with what helps.

@@ -1,8 +1,6 @@
 package hostnet
 
 import (
-	"encoding/binary"
-	"net/netip"
 	"strings"
 
 	"github.com/google/nftables"
@@ -80,37 +78,5 @@ func mssOfRoute() []expr.Any {
 		&expr.Rt{Register: 1, Key: expr.RtTCPMSS},
 		&expr.Byteorder{SourceRegister: 1, DestRegister: 1, Op: expr.ByteorderHton, Len: size, Size: size},
 		&expr.Exthdr{SourceRegister: 1, Type: kind, Offset: offset, Len: size, Op: expr.ExthdrOpTcpopt},
-	}
-}
-
-// untracked keeps the datagrams of the VTEP out of the table of connections. It names the addresses: others may pass here that the
-// host translates for a machine behind it.
-func untracked(addresses []netip.Addr, port uint16) hostrules.Part {
-	chain := func(name string, hook *nftables.ChainHook, offset4, offset6 uint32) hostrules.Chain {
-		return hostrules.Chain{Name: name, Type: nftables.ChainTypeFilter, Hook: hook, Priority: nftables.ChainPriorityRaw, Rules: func(w *hostrules.Writer) {
-			for _, a := range addresses {
-				family, offset := byte(unix.NFPROTO_IPV4), offset4
-				if a.Is6() {
-					family, offset = unix.NFPROTO_IPV6, offset6
-				}
-				w.Rule("VXLAN is not tracked",
-					hostrules.Is(expr.MetaKeyNFPROTO, []byte{family}),
-					field(expr.PayloadBaseNetworkHeader, offset, a.AsSlice()),
-					hostrules.Is(expr.MetaKeyL4PROTO, []byte{unix.IPPROTO_UDP}),
-					field(expr.PayloadBaseTransportHeader, 2, binary.BigEndian.AppendUint16(nil, port)), // to the port
-					[]expr.Any{&expr.Notrack{}})
-			}
-		}}
-	}
-	return hostrules.Part{Chains: []hostrules.Chain{
-		chain("in", nftables.ChainHookPrerouting, 16, 24), // offsets of the destination
-		chain("out", nftables.ChainHookOutput, 12, 8),     // and of the source
-	}}
-}
-
-func field(base expr.PayloadBase, offset uint32, value []byte) []expr.Any {
-	return []expr.Any{
-		&expr.Payload{DestRegister: 1, Base: base, Offset: offset, Len: uint32(len(value))},
-		&expr.Cmp{Op: expr.CmpOpEq, Register: 1, Data: value},
 	}
 }

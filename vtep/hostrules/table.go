@@ -24,6 +24,9 @@ var ErrNoNftables = errors.New("the kernel has no nftables, or not all of it: lo
 // Part holds the rules for one subject, its owner.
 type Part struct {
 	Chains []Chain
+	// Sets are sets that the rules fill, by their names behind the owner's and an underscore. Elements have timeouts.
+	// The sets are empty whenever the part is written.
+	Sets map[string]nftables.SetDatatype
 	// Stays means that the rules are still needed when this process has ended, for example by running containers. The
 	// next process replaces them.
 	Stays bool
@@ -94,8 +97,18 @@ func (t *Table) set(owner string, p Part) error {
 	if err != nil {
 		return err
 	}
+	oldSets, err := setsOf(conn, table, owner)
+	if err != nil {
+		return err
+	}
 	conn.AddTable(table) // which is no error if it is there
-	remove(conn, old)
+	remove(conn, old, oldSets)
+	for _, name := range slices.Sorted(maps.Keys(p.Sets)) {
+		set := &nftables.Set{Table: table, Name: owner + "_" + name, KeyType: p.Sets[name], Dynamic: true, HasTimeout: true}
+		if err := conn.AddSet(set, nil); err != nil {
+			return fmt.Errorf("make the set %s: %w", set.Name, err)
+		}
+	}
 	now := &written{Part: p, rules: map[string][][]byte{}}
 	chains := make([]*nftables.Chain, len(p.Chains))
 	for i, c := range p.Chains { // all of them before any rule, which may jump to another
@@ -140,7 +153,11 @@ func (t *Table) remove(owner string) error {
 		if err != nil {
 			return err
 		}
-		remove(conn, old)
+		sets, err := setsOf(conn, table, owner)
+		if err != nil {
+			return err
+		}
+		remove(conn, old, sets)
 		for name := range counters {
 			if strings.HasPrefix(name, owner+"_") {
 				conn.DeleteObject(&nftables.NamedObj{Table: table, Name: name, Type: nftables.ObjTypeCounter})
@@ -249,13 +266,32 @@ func chainsOf(conn *nftables.Conn, owner string) ([]*nftables.Chain, error) {
 	}), nil
 }
 
-// remove takes chains away that may jump to each other.
-func remove(conn *nftables.Conn, chains []*nftables.Chain) {
+// setsOf lists the named sets of an owner; none if there is no table.
+func setsOf(conn *nftables.Conn, table *nftables.Table, owner string) ([]*nftables.Set, error) {
+	tables, err := conn.ListTablesOfFamily(table.Family)
+	if err != nil {
+		return nil, fmt.Errorf("list the tables of nftables: %w", known(err))
+	}
+	if !slices.ContainsFunc(tables, func(t *nftables.Table) bool { return t.Name == table.Name }) {
+		return nil, nil // GetSets would fail with an error that does not wrap ENOENT
+	}
+	all, err := conn.GetSets(table)
+	if err != nil {
+		return nil, fmt.Errorf("list the sets of nftables: %w", err)
+	}
+	return slices.DeleteFunc(all, func(s *nftables.Set) bool { return !strings.HasPrefix(s.Name, owner+"_") }), nil
+}
+
+// remove takes chains away that may jump to each other, and the sets that they use.
+func remove(conn *nftables.Conn, chains []*nftables.Chain, sets []*nftables.Set) {
 	for _, c := range chains {
 		conn.FlushChain(c)
 	}
 	for _, c := range chains {
 		conn.DelChain(c)
+	}
+	for _, s := range sets {
+		conn.DelSet(s)
 	}
 }
 

@@ -1,0 +1,168 @@
+package hostnet
+
+import (
+	"encoding/binary"
+	"math"
+	"net/netip"
+	"slices"
+	"time"
+
+	"github.com/google/nftables"
+	"github.com/google/nftables/expr"
+	"golang.org/x/sys/unix"
+
+	"github.com/overlayd/overlayd/vtep/hostrules"
+)
+
+// VXLAN should bypass conntrack: each flow would take an entry that never sees a reply, and a full table would drop
+// new flows. But a firewall that opens the port with "ct state new" drops untracked datagrams, and one that opens it
+// with "ct state untracked" drops tracked ones. Reading the firewall would take an interpreter for nftables and
+// iptables, so the rules here try it out instead, in the kernel, for each peer and direction:
+//
+//   - Before conntrack, a datagram starts a check unless the peer has had one within checkEvery. The peer is then pending.
+//   - After the firewall, any datagram of the peer ends the check.
+//   - A peer that is still pending at its next check has lost all datagrams since. It changes its mode.
+//
+// The state is kept by peer, so a stranger whom the firewall drops does not change the mode of the others. If a set is
+// full, further peers are untracked.
+
+const (
+	checkEvery = 250 * time.Millisecond
+	// pendingTime is how long a check waits for the peer's next datagram.
+	pendingTime = time.Minute
+	// trackedTime is how long an idle peer stays tracked. Each set has one timeout: nft cannot load a saved element
+	// that expires later than its first timeout.
+	trackedTime = time.Hour
+
+	// afterFirewall is the last priority before conntrack confirms a connection (NF_IP_PRI_CONNTRACK_CONFIRM).
+	afterFirewall = math.MaxInt32 - 1
+	// dynsetDelete is NFT_DYNSET_OP_DELETE of include/uapi/linux/netfilter/nf_tables.h.
+	dynsetDelete = 2
+)
+
+// family describes an IP header.
+type family struct {
+	name                string
+	number              byte
+	key                 nftables.SetDatatype
+	source, destination uint32 // offsets in bytes
+}
+
+func familyOf(a netip.Addr) family {
+	if a.Is4() {
+		return family{"4", unix.NFPROTO_IPV4, nftables.TypeIPAddr, 12, 16}
+	}
+	return family{"6", unix.NFPROTO_IPV6, nftables.TypeIP6Addr, 8, 24}
+}
+
+// flows are the VXLAN datagrams of one direction and address family.
+type flows struct {
+	family
+	incoming bool
+}
+
+// direction begins the names of the base chains.
+func direction(incoming bool) string {
+	if incoming {
+		return "in"
+	}
+	return "out"
+}
+
+// chain is the name of the chain that chooses the mode. It also begins the names of the sets.
+func (f flows) chain() string { return direction(f.incoming) + f.name }
+
+// load loads the address of this host, or that of the peer.
+func (f flows) load(peer bool) []expr.Any {
+	offset := f.destination
+	if peer == f.incoming {
+		offset = f.source
+	}
+	return []expr.Any{&expr.Payload{DestRegister: 1, Base: expr.PayloadBaseNetworkHeader, Offset: offset, Len: f.key.Bytes}}
+}
+
+func (f flows) isFamily() []expr.Any { return hostrules.Is(expr.MetaKeyNFPROTO, []byte{f.number}) }
+
+// isVXLAN matches the datagrams of the VTEP. It names the address, because the host may translate other datagrams to
+// that port for a machine behind it.
+func (f flows) isVXLAN(own netip.Addr, port uint16) []expr.Any {
+	const destinationPort = 2 // offset in the UDP header
+	return slices.Concat(f.isFamily(), f.load(false), []expr.Any{&expr.Cmp{Op: expr.CmpOpEq, Register: 1, Data: own.AsSlice()}},
+		hostrules.Is(expr.MetaKeyL4PROTO, []byte{unix.IPPROTO_UDP}),
+		[]expr.Any{
+			&expr.Payload{DestRegister: 1, Base: expr.PayloadBaseTransportHeader, Offset: destinationPort, Len: 2},
+			&expr.Cmp{Op: expr.CmpOpEq, Register: 1, Data: binary.BigEndian.AppendUint16(nil, port)},
+		})
+}
+
+// The sets of peers.
+const (
+	checked = "_checked"
+	pending = "_pending"
+	tracked = "_tracked"
+)
+
+func (f flows) setName(set string) string { return vxlanPart + "_" + f.chain() + set }
+
+// in matches if whether the peer is in a set is as wanted.
+func (f flows) in(set string, wanted bool) []expr.Any {
+	return append(f.load(true), &expr.Lookup{SourceRegister: 1, SetName: f.setName(set), Invert: !wanted})
+}
+
+// put adds the peer to a set, or renews its timeout.
+func (f flows) put(set string, timeout time.Duration) []expr.Any {
+	return append(f.load(true), &expr.Dynset{SrcRegKey: 1, SetName: f.setName(set), Operation: unix.NFT_DYNSET_OP_UPDATE, Timeout: timeout})
+}
+
+func (f flows) remove(set string) []expr.Any {
+	return append(f.load(true), &expr.Dynset{SrcRegKey: 1, SetName: f.setName(set), Operation: dynsetDelete})
+}
+
+// choose writes the rules before conntrack. A check puts the peer into checked first and into pending second, and the
+// rules read them in the opposite order. So no CPU takes a check that another has just begun for one that has failed.
+func (f flows) choose(w *hostrules.Writer) {
+	failed, begin := slices.Concat(f.isFamily(), f.in(pending, true), f.in(checked, false)), f.put(checked, checkEvery)
+	w.Rule("tracked VXLAN of this peer was dropped: try untracked", failed, f.in(tracked, true), begin, f.remove(tracked))
+	w.Rule("untracked VXLAN of this peer was dropped: try tracked", failed, begin, f.put(tracked, trackedTime))
+	w.Rule("check whether VXLAN of this peer passes the firewall", f.isFamily(), f.in(checked, false), begin, f.put(pending, pendingTime))
+	w.Rule("VXLAN is not tracked", f.isFamily(), f.in(tracked, false), []expr.Any{&expr.Notrack{}})
+}
+
+// untracked returns the rules that exempt the VTEP's datagrams from conntrack where the firewall allows it.
+func untracked(addresses []netip.Addr, port uint16) hostrules.Part {
+	part := hostrules.Part{Sets: map[string]nftables.SetDatatype{}}
+	for _, d := range []struct {
+		incoming      bool
+		before, after *nftables.ChainHook
+	}{{true, nftables.ChainHookPrerouting, nftables.ChainHookInput}, {false, nftables.ChainHookOutput, nftables.ChainHookPostrouting}} {
+		part.Chains = append(part.Chains, hostrules.Chain{
+			Name: direction(d.incoming), Type: nftables.ChainTypeFilter, Hook: d.before, Priority: nftables.ChainPriorityRaw,
+			Rules: func(w *hostrules.Writer) {
+				for _, a := range addresses {
+					f := flows{familyOf(a), d.incoming}
+					w.Rule("VXLAN bypasses conntrack if the firewall allows it", f.isVXLAN(a, port), w.Jump(f.chain()))
+				}
+			},
+		}, hostrules.Chain{
+			Name: direction(d.incoming) + "_passed", Type: nftables.ChainTypeFilter, Hook: d.after, Priority: nftables.ChainPriorityRef(afterFirewall),
+			Rules: func(w *hostrules.Writer) {
+				for _, a := range addresses {
+					f := flows{familyOf(a), d.incoming}
+					w.Rule("VXLAN of this peer passes the firewall: keep its mode",
+						f.isVXLAN(a, port), f.in(pending, true), f.remove(pending), f.in(tracked, true), f.put(tracked, trackedTime))
+				}
+			},
+		})
+		for _, a := range addresses {
+			f := flows{familyOf(a), d.incoming}
+			if slices.ContainsFunc(part.Chains, func(c hostrules.Chain) bool { return c.Name == f.chain() }) {
+				continue
+			}
+			part.Chains = append(part.Chains, hostrules.Chain{Name: f.chain(), Rules: f.choose})
+			for _, set := range []string{checked, pending, tracked} {
+				part.Sets[f.chain()+set] = f.key
+			}
+		}
+	}
+	return part
+}
