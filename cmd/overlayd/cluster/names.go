@@ -8,20 +8,34 @@ import (
 	"strings"
 	"sync/atomic"
 
+	"golang.org/x/sync/singleflight"
+
 	"github.com/overlayd/overlayd/cmd/overlayd/names"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
 	"github.com/overlayd/overlayd/vtep"
 	"github.com/overlayd/overlayd/vtep/link"
 )
 
-// naming is the DNS server of each network that is up here. But for shared it is guarded by Follower.mu.
+// naming is the DNS server of each network that is up here. Except for clients and uplinks it is guarded by Follower.mu.
 type naming struct {
 	forwarder *names.Forwarder
 	files     *names.Files
-	servers   map[string]*names.Server // by the ID of the network
-	// shared holds the networks of each attached container, by the ID of any of its endpoints. The container may ask
-	// for the names on them. It is replaced as a whole, so reads do not wait for changes.
-	shared atomic.Pointer[map[string][]string]
+	servers   map[string]*names.Server   // by the ID of the network
+	clients   atomic.Pointer[dnsClients] // replaced as a whole, so queries do not wait for changes
+	uplinks   singleflight.Group         // by the path of a container's namespace
+}
+
+// dnsClients are the containers of this host, as the DNS servers need them.
+type dnsClients struct {
+	byEndpoint map[string]*dnsClient // by the ID of any of its endpoints
+	permitted  map[string][]string   // IDs of the endpoints that are allowed further addresses, by the ID of the network
+}
+
+// dnsClient is one container.
+type dnsClient struct {
+	networks  []string      // IDs; it may ask for the names on them
+	path      string        // of its network namespace
+	namespace link.Identity // zero if unknown
 }
 
 // ServeNames gives the containers of this host a DNS server on each network. The server asks the resolvers in
@@ -34,7 +48,7 @@ func (f *Follower) ServeNames(resolvConf, netnsDir string, log *slog.Logger) {
 	}
 	n := &naming{files: names.NewFiles(netnsDir, log, earlier...), servers: map[string]*names.Server{}}
 	n.forwarder = names.NewForwarder(resolvConf, f.answersAt, log)
-	n.shared.Store(&map[string][]string{})
+	n.clients.Store(&dnsClients{})
 	f.naming = n
 }
 
@@ -97,24 +111,19 @@ func (f *Follower) nameAttached() {
 	if f.naming == nil {
 		return
 	}
-	type container struct {
-		link.Identity
-		path string // where the file of an earlier version has no identity
-	}
-	containers := make(map[container][]*attachment, len(f.attached))
-	for _, a := range f.attached {
-		c := container{Identity: a.Namespace}
-		if c.Identity == (link.Identity{}) {
-			c.path = names.NetNS(a.NetNS)
-		}
-		containers[c] = append(containers[c], a)
-	}
-	shared, resolvers := make(map[string][]string, len(f.attached)), make(map[string][]netip.Addr, len(containers))
+	containers := byContainer(f.attached)
+	clients := &dnsClients{byEndpoint: make(map[string]*dnsClient, len(f.attached)), permitted: map[string][]string{}}
+	resolvers := make(map[string][]netip.Addr, len(containers))
 	for _, all := range containers {
-		slices.SortFunc(all, func(a, b *attachment) int { return strings.Compare(a.ID, b.ID) })
-		var networks []string
+		c := &dnsClient{path: all[0].path(), namespace: all[0].Namespace}
 		for _, a := range all {
-			networks = append(networks, a.Network)
+			if a.Removing || a.taken {
+				continue // the container has left this network
+			}
+			c.networks, clients.byEndpoint[a.ID] = append(c.networks, a.Network), c
+			if len(a.Allowed) > 0 {
+				clients.permitted[a.Network] = append(clients.permitted[a.Network], a.ID)
+			}
 			if f.naming.servers[a.Network] == nil {
 				continue
 			}
@@ -122,12 +131,35 @@ func (f *Follower) nameAttached() {
 				resolvers[a.NetNS] = append(resolvers[a.NetNS], r)
 			}
 		}
-		for _, a := range all {
-			shared[a.ID] = networks
-		}
 	}
-	f.naming.shared.Store(&shared)
+	f.naming.clients.Store(clients)
 	f.naming.files.Set(resolvers, f.naming.forwarder.Search())
+}
+
+// containerKey tells containers apart.
+type containerKey struct {
+	link.Identity
+	boot string // identities repeat after a reboot
+	path string // where there is no identity: a tool has the interface, or an earlier version wrote the file
+}
+
+// byContainer groups attachments by their container. Each group is sorted by ID.
+func byContainer(attached map[string]*attachment) map[containerKey][]*attachment {
+	out := make(map[containerKey][]*attachment, len(attached))
+	for _, a := range attached {
+		out[a.container()] = append(out[a.container()], a)
+	}
+	for _, all := range out {
+		slices.SortFunc(all, func(a, b *attachment) int { return strings.Compare(a.ID, b.ID) })
+	}
+	return out
+}
+
+func (a *attachment) container() containerKey {
+	if a.Namespace == (link.Identity{}) {
+		return containerKey{path: names.NetNS(a.NetNS)}
+	}
+	return containerKey{Identity: a.Namespace, boot: a.Boot}
 }
 
 // resolver returns the address at which a container finds the DNS server of the network.
@@ -165,9 +197,11 @@ func (d directory) networks(client netip.Addr) []*statev1.Network {
 	t := d.f.cp.Tables()
 	ids := []string{d.network}
 	if e := t.EndpointByIP(d.network, client); e != nil {
-		for _, id := range (*d.f.naming.shared.Load())[e.Id] {
-			if !slices.Contains(ids, id) {
-				ids = append(ids, id)
+		if c := d.f.naming.clients.Load().byEndpoint[e.Id]; c != nil {
+			for _, id := range c.networks {
+				if !slices.Contains(ids, id) {
+					ids = append(ids, id)
+				}
 			}
 		}
 	}

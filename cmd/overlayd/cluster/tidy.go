@@ -178,6 +178,7 @@ func (f *Follower) Release(ctx context.Context, id string) error {
 			}
 		}
 		a.there = false
+		f.nameAttached()
 		if err := f.save(); err != nil {
 			f.mu.Unlock()
 			return err

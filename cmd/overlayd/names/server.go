@@ -32,6 +32,12 @@ type Directory interface {
 	Name(client, address netip.Addr) (name string, inside bool)
 }
 
+// Policy is implemented by a Directory that restricts forwarding. Without it, every client's queries are forwarded.
+type Policy interface {
+	// MayForward reports whether the queries of a client may leave the host.
+	MayForward(client netip.Addr) bool
+}
+
 // Server answers the containers of one network on this host.
 type Server struct {
 	directory Directory
@@ -111,13 +117,13 @@ func (s *Server) answer(client netip.Addr, q *dns.Msg, protocol string) *dns.Msg
 	if r := s.own(client, q, question, name); r != nil {
 		return r
 	}
+	if p, ok := s.directory.(Policy); ok && !p.MayForward(client) {
+		// Not REFUSED: musl ends its search list at that, before it has asked for the bare name of an endpoint.
+		return explained(closed(reply(q, dns.RcodeNameError)), dns.ExtendedErrorCodeProhibited, "the network is internal")
+	}
 	r, err := s.forwarder.Forward(s.ctx, client, q, protocol)
 	if err != nil {
-		r = reply(q, dns.RcodeServerFailure)
-		if o := r.IsEdns0(); o != nil {
-			o.Option = append(o.Option, &dns.EDNS0_EDE{InfoCode: dns.ExtendedErrorCodeNetworkError, ExtraText: err.Error()})
-		}
-		return r
+		return explained(reply(q, dns.RcodeServerFailure), dns.ExtendedErrorCodeNetworkError, err.Error())
 	}
 	if strings.Count(name, ".") <= 1 && len(r.Answer) == 0 {
 		// There may be an endpoint of this name in a moment, and nobody is to remember for a day that there is none.
@@ -174,6 +180,14 @@ func reply(q *dns.Msg, rcode int) *dns.Msg {
 	r.RecursionAvailable = true
 	if o := q.IsEdns0(); o != nil {
 		r.SetEdns0(safeSize, o.Do())
+	}
+	return r
+}
+
+// explained adds an extended error (RFC 8914) to an answer, if the client uses EDNS.
+func explained(r *dns.Msg, code uint16, text string) *dns.Msg {
+	if o := r.IsEdns0(); o != nil {
+		o.Option = append(o.Option, &dns.EDNS0_EDE{InfoCode: code, ExtraText: text})
 	}
 	return r
 }
