@@ -23,8 +23,8 @@
 //   - the leader's duties: seat.go, secrets.go (gossip keys, certificates, tokens), authority.go, archive.go (backup)
 //   - addresses: reach.go (which one works), claim.go (two nodes want the same), double.go (two hosts with one
 //     identity)
-//   - requests to other nodes: server.go and client.go; rules.go, sealkeys.go, capture.go, diagnose.go, explain.go,
-//     figures.go, yield.go
+//   - requests to other nodes: server.go, caller.go and client.go; rules.go, sealkeys.go, capture.go, diagnose.go,
+//     explain.go, figures.go, yield.go
 //
 // Node.Run is the goroutine that owns a membership. It starts the listener of the control port and the HTTP server on
 // it, acceptRaft, the gossip (talk), and the loops role, sync, copy, keys, renewal, double and meet. meet has another

@@ -42,6 +42,8 @@ type CaptureConfig struct {
 	MAC    addr.MAC // of the container's interface; zero = all
 	Filter *packetfilter.Filter
 	Snap   int // bytes of each packet that are wanted
+	// SkipSealed leaves out the packets and drops of sealed networks.
+	SkipSealed bool
 }
 
 // Captured is a packet that a station of this host has sent or got, or that was dropped here.
@@ -195,7 +197,7 @@ func (r *recording) read(at interfaceOf, p *place, each func(Captures) error) er
 func (r *recording) follow() error {
 	wanted := map[interfaceOf]*attachment{}
 	for _, n := range r.v.all() {
-		if r.cfg.VNI != 0 && n.cfg.VNI != r.cfg.VNI {
+		if r.cfg.VNI != 0 && n.cfg.VNI != r.cfg.VNI || r.cfg.SkipSealed && n.cfg.Sealed {
 			continue
 		}
 		if n.sandbox == nil && r.cfg.MAC.IsZero() {
@@ -276,6 +278,9 @@ func (r *recording) drops() {
 }
 
 func (r *recording) wants(s *DropSample) bool {
+	if r.cfg.SkipSealed && s.Sealed {
+		return false
+	}
 	if n, err := r.v.named(s.Network); r.cfg.VNI != 0 && (err != nil || n.cfg.VNI != r.cfg.VNI) {
 		return false
 	}

@@ -250,7 +250,7 @@ func (v *VTEP) Samples(after uint64) []DropSample {
 	for _, s := range v.samples.After(after) {
 		out = append(out, DropSample{
 			Seq: s.Seq, Time: v.start.Add(time.Duration(s.Time)), Network: s.Network, Reason: s.Reason,
-			Egress: s.Egress, Outer: s.Outer, Peer: s.Peer, Length: s.Length, Data: slices.Clone(s.Data[:s.Kept]),
+			Egress: s.Egress, Outer: s.Outer, Sealed: s.Sealed, Peer: s.Peer, Length: s.Length, Data: slices.Clone(s.Data[:s.Kept]),
 		})
 	}
 	return out

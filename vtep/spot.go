@@ -20,13 +20,14 @@ import (
 
 // Spotter looks out for one packet at the container of an endpoint, on both sides of its port, and among what this host drops.
 type Spotter struct {
-	v    *VTEP
-	p    Packet
-	last uint64 // sequence number of the last drop before
-	ears [2]*link.Ear
-	seen [2]atomic.Bool // at the port of the bridge, and in the container
-	work sync.WaitGroup
-	end  func() // of having packets pass the port
+	v       *VTEP
+	network string
+	p       Packet
+	last    uint64 // sequence number of the last drop before
+	ears    [2]*link.Ear
+	seen    [2]atomic.Bool // at the port of the bridge, and in the container
+	work    sync.WaitGroup
+	end     func() // of having packets pass the port
 }
 
 // Spot begins to look out for a packet, of which all fields but DstPort of a ping are stated. Close ends it. The errors are those of Depart.
@@ -39,7 +40,7 @@ func (v *VTEP) Spot(network, id string, p Packet) (*Spotter, error) {
 		return nil, c.Lost
 	}
 	defer ns.Close()
-	s := &Spotter{v: v, p: p, end: v.pairs.WatchPorts()}
+	s := &Spotter{v: v, network: n.cfg.Name, p: p, end: v.pairs.WatchPorts()}
 	if all := v.samples.After(0); len(all) > 0 {
 		s.last = all[len(all)-1].Seq
 	}
@@ -66,6 +67,9 @@ func (s *Spotter) Seen() (port, container bool) { return s.seen[0].Load(), s.see
 // Dropped returns why overlayd has dropped the packet here, or NotDropped.
 func (s *Spotter) Dropped() forward.DropReason {
 	for _, d := range s.v.samples.After(s.last) {
+		if d.Sealed && d.Network != s.network { // the caller may have no right to know
+			continue
+		}
 		b := d.Data[:d.Kept]
 		if d.Outer {
 			b = b[min(len(b), header.VXLANLen):]

@@ -117,6 +117,7 @@ type DropSample struct {
 	Length  int        // bytes of the whole
 	Data    []byte     // its first bytes
 	Outer   bool       // Data begins with the VXLAN header; otherwise with Ethernet
+	Sealed  bool       // Data may be clear text of a sealed network
 }
 
 // Status is a snapshot of the VTEP as a whole.

@@ -46,7 +46,8 @@ Dropped packets follow with their reason. Nothing on the way of a packet changes
 Without a network or endpoint, it shows all networks of this host. An endpoint is
 a name, ID or address, or NETWORK/ENDPOINT. It is captured on the host where it
 runs, whichever host you are on. --cluster and --host merge the packets of
-several hosts by their clocks.
+several hosts by their clocks. Only a manager can capture encrypted networks on
+other hosts.
 
 The filter has the words of tcpdump: host, net, port, portrange, proto, tcp, udp,
 icmp, icmp6, arp, ip, ip6, ether, src, dst, and, or, not, and parentheses. A

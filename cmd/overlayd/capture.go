@@ -84,7 +84,7 @@ func outward(ctx context.Context, err error) error {
 // captureOn captures on one node of the cluster; nil is this one.
 func (n *node) captureOn(ctx context.Context, x *statev1.Node, spec *peerv1.CaptureRequest, send func(*overlaydv1.CaptureResponse) error) error {
 	if x == nil || n.isSelf(x.Id) {
-		return n.captureHere(ctx, spec, send)
+		return n.captureHere(ctx, spec, false, send)
 	}
 	if err := n.member.cp.Capture(ctx, x.Id, spec, send); err != nil {
 		return fmt.Errorf("node %s: %w", x.Name, err)
@@ -100,13 +100,32 @@ func (n *node) isSelf(id string) bool {
 	return id == self
 }
 
-// captureHere captures on this host.
-func (n *node) captureHere(ctx context.Context, spec *peerv1.CaptureRequest, send func(*overlaydv1.CaptureResponse) error) error {
+// captureForPeer captures on this host for another node. Only managers get packets of encrypted networks.
+func (n *node) captureForPeer(ctx context.Context, spec *peerv1.CaptureRequest, send func(*overlaydv1.CaptureResponse) error) error {
+	cp := n.member.cp
+	if _, worker := cp.CallingWorker(ctx); worker {
+		for _, x := range cp.Tables().Networks() {
+			if x.Encrypted && x.Vni == spec.Vni {
+				return api.Errorf(api.Refused, "", "network %s is encrypted, and a worker cannot capture it on other hosts: run the capture on a manager, or on that host", x.Name)
+			}
+		}
+		return n.captureHere(ctx, spec, true, send)
+	}
+	return n.captureHere(ctx, spec, false, func(res *overlaydv1.CaptureResponse) error {
+		if _, worker := cp.CallingWorker(ctx); worker {
+			return api.Errorf(api.Refused, "", "the capturing node is no longer a manager: start the capture again")
+		}
+		return send(res)
+	})
+}
+
+// captureHere captures on this host. skipEncrypted leaves out encrypted networks.
+func (n *node) captureHere(ctx context.Context, spec *peerv1.CaptureRequest, skipEncrypted bool, send func(*overlaydv1.CaptureResponse) error) error {
 	f, err := filter.Parse(spec.Filter)
 	if err != nil {
 		return api.Errorf(api.Invalid, "filter", "%w", err)
 	}
-	cfg := vtep.CaptureConfig{VNI: addr.VNI(spec.Vni), Filter: f, Snap: int(min(max(spec.SnapLength, 1), api.MaxSnap))}
+	cfg := vtep.CaptureConfig{VNI: addr.VNI(spec.Vni), Filter: f, Snap: int(min(max(spec.SnapLength, 1), api.MaxSnap)), SkipSealed: skipEncrypted}
 	copy(cfg.MAC[:], spec.Mac)
 	t, ok := n.tun.(capturer)
 	if !ok {

@@ -121,7 +121,7 @@ func serve(ctx context.Context, cfg *config.Config, sys system, log *slog.Logger
 		shown.member = member
 		member.cp.SetExaminer(shown.examine)
 		member.cp.SetFigures(shown.figures)
-		member.cp.SetCapturer(shown.captureHere)
+		member.cp.SetCapturer(shown.captureForPeer)
 	}
 	if sys.host != nil {
 		shown.host = sys.host(hostnet.Config{

@@ -524,7 +524,7 @@ func (e *Egress) emit(s Send, first, frames, hlen, size, payload int) {
 
 func (e *Egress) drop(reason DropReason, frames int, b []byte, to *VTEP) {
 	e.net.Counters.Drops.Add(reason, frames, e.now)
-	s := Sample{Time: e.now, Network: e.net.Name, Reason: reason, Egress: true}
+	s := Sample{Time: e.now, Network: e.net.Name, Reason: reason, Egress: true, Sealed: e.net.Sealed}
 	if to != nil {
 		s.Peer = to.Addr
 	}
@@ -546,7 +546,7 @@ func (e *Egress) Report(s *Send, frames, bytes int, outcome DropReason) {
 		first, at = e.clear.pieces, s.clear
 	}
 	e.samples.Add(Sample{
-		Time: e.now, Network: e.net.Name, Reason: outcome, Egress: true, Outer: true, Peer: to.Addr,
+		Time: e.now, Network: e.net.Name, Reason: outcome, Egress: true, Outer: true, Sealed: e.net.Sealed, Peer: to.Addr,
 	}, first[at])
 }
 
@@ -557,5 +557,5 @@ func (e *Egress) ReportAnswer(answer []byte, outcome DropReason) {
 		return
 	}
 	e.net.Counters.Drops.Add(outcome, 1, e.now)
-	e.samples.Add(Sample{Time: e.now, Network: e.net.Name, Reason: outcome}, answer)
+	e.samples.Add(Sample{Time: e.now, Network: e.net.Name, Reason: outcome, Sealed: e.net.Sealed}, answer)
 }

@@ -444,12 +444,12 @@ func (in *Ingress) sink(vni addr.VNI) *sink {
 
 func (in *Ingress) drop(n *Network, reason DropReason, frames int, b []byte) {
 	n.Counters.Drops.Add(reason, frames, in.now)
-	in.samples.Add(Sample{Time: in.now, Network: n.Name, Reason: reason, Outer: true, Peer: in.from}, b)
+	in.samples.Add(Sample{Time: in.now, Network: n.Name, Reason: reason, Outer: true, Sealed: n.Sealed || in.sealed.key != nil, Peer: in.from}, b)
 }
 
 func (in *Ingress) dropOuter(reason DropReason, frames int, b []byte) {
 	in.drops.Add(reason, frames, in.now)
-	in.samples.Add(Sample{Time: in.now, Reason: reason, Outer: true, Peer: in.from}, b)
+	in.samples.Add(Sample{Time: in.now, Reason: reason, Outer: true, Sealed: in.sealed.key != nil, Peer: in.from}, b)
 }
 
 // Report counts the outcome of writing item to the TAP of n: NotDropped when the kernel took it.
@@ -459,5 +459,5 @@ func (in *Ingress) Report(n *Network, item *gro.Item, outcome DropReason) {
 		return
 	}
 	n.Counters.Drops.Add(outcome, item.Frames, in.now)
-	in.samples.Add(Sample{Time: in.now, Network: n.Name, Reason: outcome, Peer: in.from}, item.Pieces[0])
+	in.samples.Add(Sample{Time: in.now, Network: n.Name, Reason: outcome, Sealed: n.Sealed, Peer: in.from}, item.Pieces[0])
 }

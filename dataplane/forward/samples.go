@@ -17,6 +17,7 @@ type Sample struct {
 	Reason  DropReason
 	Egress  bool       // it came from the TAP
 	Outer   bool       // Data begins with a VXLAN header
+	Sealed  bool       // Data may be clear text of a sealed network
 	Peer    netip.Addr // VTEP that it came from or was meant for, if known
 	Length  int        // bytes of the whole
 	Kept    int        // bytes of Data that are filled

@@ -275,7 +275,9 @@ func (in *Ingress) receiveOpened(r *Received) {
 	in.from, in.known, in.tos, in.lead = r.From, false, r.TOS, nil
 	in.Datagrams++
 	if in.view.keys.opening[r.key.Index()] != r.key {
+		in.sealed.key = r.key // marks the sample: the datagram is decrypted
 		in.dropOuter(SealUnknown, 1, r.Data)
+		in.sealed.key = nil
 		return
 	}
 	in.opened(r.key, r.Data, r.Stride)

@@ -101,6 +101,9 @@ func (x *Explainer) Watches(ctx context.Context, req *peerv1.WatchRequest, seen 
 	if to == nil {
 		return unknownEnd("endpoint", req.Endpoint)
 	}
+	if err := x.mayWatch(ctx, to, p); err != nil {
+		return err
+	}
 	network, id, ok := x.Directory.InVTEP(to)
 	if !ok || host == nil {
 		return api.Errorf(api.Refused, "", "%w", errDetached)

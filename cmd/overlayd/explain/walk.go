@@ -95,6 +95,9 @@ func (x *Explainer) follow(ctx context.Context, req *overlaydv1.ExplainRequest) 
 	if to == nil {
 		return nil, unknownEnd("to", req.To)
 	}
+	if err := x.maySend(ctx, req, from); err != nil {
+		return nil, err
+	}
 	w := x.newWalk(from, to, req)
 	p, err := packetOf(req, from, to)
 	if err != nil {
