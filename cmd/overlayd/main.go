@@ -20,6 +20,9 @@ import (
 const gcPercent = 25
 
 func main() {
+	if err := abortOnCrash(); err != nil {
+		fmt.Fprintf(os.Stderr, "overlayd: a crash may write keys to a core dump: %v\n", err)
+	}
 	limitGarbage()
 	os.Exit(run(context.Background(), os.Args[1:], os.Stdout, os.Stderr, system{
 		open: func(cfg vtep.Config) (tunnel, error) {
