@@ -51,6 +51,7 @@ contents:
   - dst: /etc/overlayd
     type: dir
 scripts:
+  preinstall: package/preinstall.sh
   postinstall: package/postinstall.sh
   preremove: package/preremove.sh
   postremove: package/postremove.sh

@@ -1,12 +1,23 @@
 #!/bin/sh
-# Starts overlayd. dpkg passes "configure" and the version that was there, rpm the number of versions that are there now.
+# Enables and starts overlayd after an installation, and restarts it after an upgrade.
+# rpm passes the number of installed versions. dpkg passes "configure" and the last configured version, even if that has been removed
+# since: preremove.sh and preinstall.sh record a removal in a file.
 set -e
-[ -d /run/systemd/system ] || exit 0
-systemctl daemon-reload
-if [ "$1" = configure ] && [ -z "$2" ] || [ "$1" = 1 ]; then
-	/usr/libexec/overlayd/forwarding save
-	systemctl enable --now overlayd.service
-else
-	# Containers keep their interfaces meanwhile. A service that an operator has stopped stays so.
-	systemctl try-restart overlayd.service
+removed=/var/lib/overlayd/package-removed
+
+installed() { [ "$1" = 1 ] || { [ "$1" = configure ] && { [ -z "$2" ] || [ -e $removed ]; }; }; }
+masked() { systemctl is-enabled overlayd.service 2>/dev/null | grep -q ^masked; }
+
+if [ -d /run/systemd/system ]; then
+	systemctl daemon-reload
+	if installed "$@"; then
+		/usr/libexec/overlayd/forwarding save
+		masked || systemctl enable --now overlayd.service
+	elif [ "$1" = abort-remove ] && grep -qsx enabled $removed; then
+		systemctl enable --now overlayd.service
+	else
+		# Containers keep their interfaces meanwhile. A service that an operator has stopped stays so.
+		masked || systemctl try-restart overlayd.service
+	fi
 fi
+rm -f $removed

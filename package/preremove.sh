@@ -4,6 +4,11 @@
 set -e
 case "$1" in remove | 0) ;; *) exit 0 ;; esac
 if [ -d /run/systemd/system ]; then
+	if [ "$1" = remove ]; then
+		# postinstall.sh reads this: dpkg calls it if the removal fails, and when the package is installed again.
+		(umask 077 && mkdir -p /var/lib/overlayd)
+		systemctl is-enabled overlayd.service >/var/lib/overlayd/package-removed || true
+	fi
 	systemctl disable --now overlayd.service
 fi
 overlayctl uninstall

@@ -20,7 +20,7 @@ mount -t tmpfs none "$root/run"
 mount -t tmpfs none "$root/tmp"
 mkdir "$root/out"
 mount --bind "$folder/out" "$root/out"
-cp "$here/inside.sh" "$folder/out/inside.sh"
+cp "$here/inside.sh" "$here/preremove-e12dd05.sh" "$folder/out"
 cp "$deb" "$folder/out/overlayd.deb"
 cp "$(dirname "$deb")"/*.rpm "$folder/out/overlayd.rpm"
 

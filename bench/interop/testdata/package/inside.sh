@@ -1,4 +1,5 @@
-# Installs the package, has two containers talk through an upgrade, and purges it. The first step that fails ends it.
+# Installs the package, has two containers talk through an upgrade, crashes the daemon, removes the package, installs it again and
+# purges it. The first step that fails ends it.
 set -euxo pipefail
 
 # host prints what overlayd could leave on the host.
@@ -8,6 +9,15 @@ host() {
 	nft list tables
 	grep . /proc/sys/net/ipv[46]/conf/{all,default,eth0}/{forwarding,accept_r*,*_redirects}
 	find /etc /var/lib /usr/bin /usr/lib/cni /usr/libexec /opt /run -name '*overlayd*' 2>/dev/null | grep -v '/dpkg/\|/systemd/' || true
+}
+
+# await CONDITION waits until a shell command succeeds.
+await() { timeout 60 sh -c "until $1; do sleep 0.2; done"; }
+
+# service_is ACTIVE [ENABLED] compares what systemctl is-active and is-enabled print.
+service_is() {
+	[ "$(systemctl is-active overlayd)" = "$1" ]
+	[ $# = 1 ] || [ "$(systemctl is-enabled overlayd)" = "$2" ]
 }
 
 ip link set lo up
@@ -47,14 +57,50 @@ kill -INT "$ping"
 wait "$ping" || true
 grep ' 0% packet loss' /out/ping
 
-systemctl stop overlayd
-systemctl disable overlayd
-apt-get install -y --reinstall --no-install-recommends /out/overlayd.deb
-if systemctl is-active overlayd || systemctl is-enabled overlayd; then
-	echo 'an upgrade starts a service that the operator has stopped'
-	exit 1
-fi
+# systemd restarts overlayd after a crash and after a signal that it counts as clean, but not after a configuration error.
+for signal in SEGV HUP; do
+	pid=$(systemctl show -P MainPID overlayd)
+	kill -$signal "$pid"
+	await "[ ! -e /proc/$pid ] && systemctl is-active overlayd"
+done
+echo 'vni: 42' >/etc/overlayd/overlayd.yaml
+systemctl restart overlayd || true
+await 'systemctl is-failed overlayd'
+[ "$(systemctl show -P ExecMainStatus overlayd)" = 2 ]
+rm /etc/overlayd/overlayd.yaml
 systemctl start overlayd
+for unit in docker podman-restart containerd crio nomad; do
+	systemctl show -P Before overlayd | grep -w $unit.service
+done
+
+# A package that is removed and installed again runs, also if the script of release e12dd05 has removed it.
+dpkg --remove overlayd
+service_is inactive
+dpkg --install /out/overlayd.deb
+service_is active enabled
+overlayctl network inspect blue
+cp /out/preremove-e12dd05.sh /var/lib/dpkg/info/overlayd.prerm
+dpkg --remove overlayd
+dpkg --install /out/overlayd.deb
+service_is active enabled
+
+# A removal that fails leaves the service running.
+ln -s /bin/false /usr/local/bin/overlayctl
+if dpkg --remove overlayd; then exit 1; fi
+rm /usr/local/bin/overlayctl
+service_is active enabled
+
+# An upgrade does not start a service that the operator has disabled, and an installation does not start a masked one.
+systemctl disable --now overlayd
+dpkg --install /out/overlayd.deb
+service_is inactive disabled
+systemctl mask overlayd
+dpkg --remove overlayd
+dpkg --install /out/overlayd.deb
+service_is inactive masked
+systemctl unmask overlayd
+systemctl start overlayd
+overlayctl endpoint add blue --netns c1 --name again
 
 apt-get purge -y overlayd
 for _ in {1..300}; do # the kernel removes the devices of a namespace with a delay
@@ -65,6 +111,12 @@ host | diff /out/before -
 
 # The .rpm, on a host where something that came later needs forwarding.
 rpm --install --nodeps /out/overlayd.rpm
+systemctl disable --now overlayd
+rpm --reinstall --nodeps /out/overlayd.rpm # which runs the scripts as an upgrade does
+service_is inactive disabled
+rpm --erase overlayd
+rpm --install --nodeps /out/overlayd.rpm
+service_is active enabled
 overlayctl init --advertise 192.0.2.1
 overlayctl network create blue --subnet 10.42.0.0/24
 overlayctl endpoint add blue --netns c1
