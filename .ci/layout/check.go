@@ -71,7 +71,7 @@ func (t *tree) checkArrows(s *source) {
 	from := top(s.dir)
 	may, known := layers[from]
 	if !known {
-		t.report(s, s.line(s.ast.Name), "package %s is in none of the module's layers; move it under cmd, dataplane, controlplane, vtep or bench", s.ast.Name.Name)
+		t.report(s, s.line(s.ast.Name), "package %s is in none of the module's layers; move it under cmd, dataplane, controlplane, vtep, bench or internal", s.ast.Name.Name)
 		return
 	}
 	for _, i := range s.imports {
@@ -92,7 +92,7 @@ func arrowAdvice(from, to string) string {
 	switch {
 	case from == ".ci":
 		return "the checks use the standard library only"
-	case from == "dataplane":
+	case from == "dataplane", from == "internal":
 		return "pass the value in as an argument, or move this code to " + to
 	case to == "bench":
 		return "only cmd uses bench: move this code there, or move what it needs down"

@@ -4,12 +4,13 @@ package main
 // import. It holds for test files too: a test that reaches upward ties the layers together as
 // firmly as the product would.
 var layers = map[string][]string{
-	"dataplane":    {"dataplane"},                                         // pure: runs anywhere, knows nobody
-	"vtep":         {"dataplane", "vtep"},                                 // the seam to controlplane is a stream of deltas
-	"controlplane": {"dataplane", "controlplane"},                         // may one day be another process than vtep
-	"bench":        {"dataplane", "vtep", "controlplane", "bench"},        // sees everything, seen by cmd alone
-	"cmd":          {"dataplane", "vtep", "controlplane", "bench", "cmd"}, // alone joins the planes
-	".ci":          {},                                                    // runs on a tree that does not compile
+	"dataplane":    {"dataplane"},                                                     // pure: runs anywhere, knows nobody
+	"internal":     {"internal"},                                                      // reads and prints text for all layers above
+	"vtep":         {"dataplane", "internal", "vtep"},                                 // the seam to controlplane is a stream of deltas
+	"controlplane": {"dataplane", "internal", "controlplane"},                         // may one day be another process than vtep
+	"bench":        {"dataplane", "internal", "vtep", "controlplane", "bench"},        // sees everything, seen by cmd alone
+	"cmd":          {"dataplane", "internal", "vtep", "controlplane", "bench", "cmd"}, // alone joins the planes
+	".ci":          {},                                                                // runs on a tree that does not compile
 }
 
 // dataplaneOrder is the order of packages inside dataplane: a package imports only those on a

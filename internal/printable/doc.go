@@ -1,0 +1,9 @@
+// Package printable makes text from outside safe to show: the names of other programs, devices and nftables objects, and the content
+// of files.
+//
+// Line, Text and Writer escape control characters (C0, DEL and C1), Unicode's bidirectional controls and line separators, and bytes
+// that are not UTF-8. They leave backslashes alone, so escaping twice changes nothing. Within a JSON string the escapes are valid
+// JSON with the same value. Shell quotes a name for a command that an operator may paste.
+//
+// Concurrency: there is no state and there are no goroutines. The package imports only the standard library.
+package printable
