@@ -17,6 +17,7 @@ import (
 	"github.com/overlayd/overlayd/bench/compare"
 	"github.com/overlayd/overlayd/bench/lab"
 	"github.com/overlayd/overlayd/controlplane/api"
+	"github.com/overlayd/overlayd/internal/number"
 )
 
 // The exit codes.
@@ -159,6 +160,7 @@ command line is wrong.`,
 		lab.Command(), compare.Command(), a.uninstallCommand(), manCommand(),
 	)
 	a.prepare(root)
+	number.DecimalFlags(root)
 	return root
 }
 

@@ -14,6 +14,7 @@ import (
 
 	"github.com/overlayd/overlayd/cmd/overlayd/config"
 	"github.com/overlayd/overlayd/controlplane/api"
+	"github.com/overlayd/overlayd/internal/number"
 	"github.com/overlayd/overlayd/vtep"
 	"github.com/overlayd/overlayd/vtep/hostnet"
 )
@@ -141,6 +142,7 @@ or the configuration file is wrong.`,
 		}
 		return serve(cmd.Context(), cfg, sys, newLogger(cmd.ErrOrStderr(), cfg.Log))
 	}
+	number.DecimalFlags(cmd)
 	return cmd
 }
 
