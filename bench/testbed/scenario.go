@@ -1,11 +1,8 @@
 package testbed
 
 import (
-	"bytes"
 	"embed"
-	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"math"
 	"net/netip"
@@ -14,9 +11,8 @@ import (
 	"strconv"
 	"strings"
 
-	"gopkg.in/yaml.v3"
-
 	"github.com/overlayd/overlayd/dataplane/mtu"
+	"github.com/overlayd/overlayd/internal/yamlfile"
 )
 
 // Scenario describes a lab. Load and Parse return it complete and checked; one that is written in Go is
@@ -198,7 +194,7 @@ func Load(nameOrPath string) (Scenario, error) {
 	var text []byte
 	var err error
 	if strings.ContainsRune(nameOrPath, '/') || strings.HasSuffix(nameOrPath, ".yaml") || strings.HasSuffix(nameOrPath, ".yml") {
-		if text, err = os.ReadFile(nameOrPath); err != nil {
+		if text, err = readFile(nameOrPath); err != nil {
 			return Scenario{}, fmt.Errorf("read the scenario: %w", err)
 		}
 	} else if text, err = embedded.ReadFile(path.Join("scenarios", nameOrPath+".yaml")); err != nil {
@@ -212,25 +208,11 @@ func Load(nameOrPath string) (Scenario, error) {
 	return sc, nil
 }
 
-// Parse decodes a scenario strictly, fills in the defaults and checks it.
-func Parse(text []byte) (Scenario, error) {
-	var sc Scenario
-	d := yaml.NewDecoder(bytes.NewReader(text))
-	d.KnownFields(true)
-	if err := d.Decode(&sc); err != nil {
-		if errors.Is(err, io.EOF) {
-			err = errors.New("the file is empty")
-		}
-		return Scenario{}, readable(err)
+func readFile(name string) ([]byte, error) {
+	f, err := os.Open(name)
+	if err != nil {
+		return nil, err
 	}
-	if err := decimal(text); err != nil {
-		return Scenario{}, err
-	}
-	if err := d.Decode(new(yaml.Node)); !errors.Is(err, io.EOF) {
-		return Scenario{}, errors.New("there is a second YAML document: a file holds one scenario")
-	}
-	if err := sc.complete(); err != nil {
-		return Scenario{}, err
-	}
-	return sc, nil
+	defer f.Close()
+	return yamlfile.Read(f)
 }

@@ -94,9 +94,8 @@ networks:
 func TestParseRefuses(t *testing.T) {
 	for _, c := range []struct{ old, new, want string }{
 		{good, "", "empty"},
-		{"name: t", "name: t\ncolour: red", "line 3: there is no key colour"},
-		{"vni: 42", "vni: '42'", "`42` is text, and a number is wanted"},
-		{"vni: 42", "vni: 042", "042 begins with 0: write 42"},
+		{"name: t", "name: t\ncolour: red", "line 3: colour: unknown key"},
+		{"vni: 42", "vni: 42.9", `line 14: networks[0].vni: "42.9" is not a whole number`},
 		{"loss: 0.5%", "los: 1%", "los"},
 		{"members: {", "mambers: {", "mambers"},
 		{"name: t", "name: ../t", "name"},

@@ -22,7 +22,7 @@ var (
 	networkNames  = regexp.MustCompile(`^[a-z][a-z0-9-]{0,12}$`)
 )
 
-// complete fills in the defaults and checks the whole.
+// complete fills in the defaults and checks the whole. Each error begins with the key at fault, by which Parse finds its line.
 func (sc *Scenario) complete() error {
 	if !scenarioNames.MatchString(sc.Name) {
 		return fmt.Errorf("name %q: use small letters, digits and hyphens, at most 40", sc.Name)

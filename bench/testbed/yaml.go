@@ -1,68 +1,56 @@
 package testbed
 
 import (
-	"cmp"
 	"errors"
-	"fmt"
 	"regexp"
 	"strings"
 
-	"gopkg.in/yaml.v3"
+	"github.com/overlayd/overlayd/internal/yamlfile"
 )
 
-// What the parser says of keys and values, in its own terms.
-var (
-	unknownKey = regexp.MustCompile(`field (\S+) not found in type \S+`)
-	wrongValue = regexp.MustCompile("cannot unmarshal !!(\\w+) (?:(`.*`) )?into (\\S+)")
-)
-
-// readable puts an error of the parser into words for whoever wrote the file.
-func readable(err error) error {
-	var types *yaml.TypeError
-	if !errors.As(err, &types) {
-		return err
-	}
-	var out []string
-	for _, text := range types.Errors {
-		text = unknownKey.ReplaceAllString(text, "there is no key $1")
-		text = wrongValue.ReplaceAllStringFunc(text, func(s string) string {
-			m := wrongValue.FindStringSubmatch(s)
-			is := map[string]string{"str": "text", "seq": "a list", "map": "a group of keys", "int": "a number"}[m[1]]
-			wanted := "something else"
-			switch to := strings.TrimLeft(m[3], "u"); {
-			case strings.HasPrefix(to, "[]"):
-				wanted = "a list"
-			case strings.HasPrefix(to, "int"), strings.HasPrefix(to, "mtu."):
-				wanted = "a number"
-			case to == "bool":
-				wanted = "true or false"
-			}
-			return fmt.Sprintf("%s is %s, and %s is wanted", cmp.Or(m[2], "the value"), cmp.Or(is, "of another kind"), wanted)
-		})
-		out = append(out, text)
-	}
-	return errors.New(strings.Join(out, "; "))
-}
-
-// decimal refuses numbers that begin with 0: some readers of YAML take them for octal ones.
-func decimal(text []byte) error {
-	var doc yaml.Node
-	if err := yaml.Unmarshal(text, &doc); err != nil {
-		return err
-	}
-	return decimalBelow(&doc)
-}
-
-func decimalBelow(n *yaml.Node) error {
-	if n.Kind == yaml.ScalarNode && n.Tag == "!!int" {
-		if digits := strings.TrimLeft(n.Value, "0"); len(digits) < len(n.Value) && strings.Trim(digits, "0123456789") == "" && digits != "" {
-			return fmt.Errorf("line %d: %s begins with 0: write %s", n.Line, n.Value, digits)
+// decoder reads scenarios.
+var decoder = yamlfile.Decoder{
+	Scalar: func(dst any) func(string) error {
+		a, ok := dst.(*Address)
+		if !ok {
+			return nil
 		}
-	}
-	for _, x := range n.Content {
-		if err := decimalBelow(x); err != nil {
+		return func(s string) (err error) {
+			if s != "" {
+				a.Addr, err = yamlfile.ParseAddr(s)
+			}
 			return err
 		}
+	},
+}
+
+// Parse decodes a scenario strictly, fills in the defaults and checks it. An error names the line.
+func Parse(text []byte) (Scenario, error) {
+	var sc Scenario
+	lines, err := decoder.Decode(text, &sc)
+	if err != nil {
+		return Scenario{}, err
 	}
-	return nil
+	if lines.Empty() {
+		return Scenario{}, errors.New("the file is empty")
+	}
+	if err := sc.complete(); err != nil {
+		line, _ := lines.Find(pathOf(err))
+		return Scenario{}, &yamlfile.Error{Line: line, Err: err}
+	}
+	return sc, nil
+}
+
+// leadingKey matches the start of the errors of Scenario.complete, such as "hosts[0] (h1): " or "mtu: ".
+var leadingKey = regexp.MustCompile(`^([a-z_.]+(?:\[\d+\])?)(?: \(.*?\))?:? `)
+
+// pathOf returns the path of the key that an error of Scenario.complete begins with. Words of the message may follow the path: they
+// are not in the file, so Lines.Find ignores them.
+func pathOf(err error) string {
+	var steps []string
+	text := err.Error()
+	for m := leadingKey.FindStringSubmatch(text); m != nil; m = leadingKey.FindStringSubmatch(text) {
+		steps, text = append(steps, m[1]), text[len(m[0]):]
+	}
+	return strings.Join(steps, ".")
 }

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
+	"os"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -12,6 +13,7 @@ import (
 	"strings"
 
 	"github.com/overlayd/overlayd/dataplane/mtu"
+	"github.com/overlayd/overlayd/internal/yamlfile"
 )
 
 const (
@@ -37,7 +39,7 @@ func (c *Config) check(facts Facts) error {
 	}
 	for i, f := range c.Disable {
 		if !slices.Contains(facts.Features, f) {
-			return c.At(fmt.Sprintf("disable[%d]", i), unknown(fmt.Sprintf("feature %q", f), f, facts.Features))
+			return c.At(fmt.Sprintf("disable[%d]", i), yamlfile.Unknown(fmt.Sprintf("feature %q", f), f, facts.Features))
 		}
 	}
 	if c.Queues < 0 || c.Queues > maxQueues {
@@ -65,6 +67,7 @@ func (c *Config) check(facts Facts) error {
 			return c.At(key, err)
 		}
 	}
+	facts.HasAddress = cached(facts.HasAddress)
 	seen := taken{names: map[string]string{}, vnis: map[string]string{}, devices: map[string]string{}, addresses: map[netip.Addr]string{}}
 	for i := range c.Networks {
 		if err := c.checkNetwork(i, facts, seen); err != nil {
@@ -72,6 +75,18 @@ func (c *Config) check(facts Facts) error {
 		}
 	}
 	return nil
+}
+
+// cached asks the kernel once for each address, however many networks have it as a peer.
+func cached(hasAddress func(netip.Addr) (string, bool)) func(netip.Addr) (string, bool) {
+	foreign := make(map[netip.Addr]bool)
+	return func(a netip.Addr) (device string, local bool) {
+		if !foreign[a] {
+			device, local = hasAddress(a)
+			foreign[a] = !local
+		}
+		return device, local
+	}
 }
 
 func (c *Config) checkUnderlay() error {
@@ -103,6 +118,12 @@ func (c *Config) checkUnderlay() error {
 func (c *Config) checkCluster() error {
 	if c.DataDir == "" && len(c.Networks) == 0 {
 		return c.failf("data_dir", "there is neither a network nor a data directory for a cluster: set networks or data_dir")
+	}
+	// A directory that exists under this very name may hold the node's state, so overlayd has to start with it.
+	if strings.HasPrefix(c.DataDir, "~") || strings.HasPrefix(c.DataDir, "$") {
+		if _, err := os.Stat(c.DataDir); err != nil {
+			return c.failf("data_dir", "%q begins with %c, which only a shell expands: write the absolute path", c.DataDir, c.DataDir[0])
+		}
 	}
 	k := &c.Cluster
 	for _, p := range []struct {

@@ -3,7 +3,6 @@ package config
 import (
 	"errors"
 	"fmt"
-	"io"
 	"log/slog"
 	"net/netip"
 	"os"
@@ -12,6 +11,7 @@ import (
 
 	"github.com/overlayd/overlayd/dataplane/addr"
 	"github.com/overlayd/overlayd/dataplane/mtu"
+	"github.com/overlayd/overlayd/internal/yamlfile"
 )
 
 // The defaults of keys that are not in the file.
@@ -32,9 +32,6 @@ const (
 	DefaultEngine = "/run/docker.sock"
 )
 
-// maxFile bounds the file, in bytes: enough for some hundred thousand static endpoints.
-const maxFile = 32 << 20
-
 // Config is the whole configuration of the daemon.
 type Config struct {
 	Node     string     `yaml:"node"`    // default: the host name
@@ -51,8 +48,9 @@ type Config struct {
 	Docker   Docker     `yaml:"docker"`
 	Networks []Network  `yaml:"networks"`
 
-	file   string
-	places map[string]place // by path, such as networks[0].vni
+	file  string
+	lines yamlfile.Lines
+	flags map[string]string // the flag that overrides a key of the top level
 }
 
 // Underlay says how datagrams travel between hosts.
@@ -126,12 +124,6 @@ type Facts struct {
 	HasAddress func(netip.Addr) (device string, local bool) // whether an address is on an interface of this host
 }
 
-// place is where a value comes from: a line of the file, or a flag.
-type place struct {
-	line int
-	flag string
-}
-
 // Error says what is wrong with the configuration, or went wrong because of it, and where.
 type Error struct {
 	Where string // FILE:LINE, FILE or a flag
@@ -140,10 +132,7 @@ type Error struct {
 }
 
 func (e *Error) Error() string {
-	if e.Key == "" {
-		return e.Where + ": " + e.Err.Error()
-	}
-	return e.Where + ": " + e.Key + ": " + e.Err.Error()
+	return e.Where + ": " + (&yamlfile.Error{Key: e.Key, Err: e.Err}).Error()
 }
 
 func (e *Error) Unwrap() error { return e.Err }
@@ -159,10 +148,7 @@ func Load(path string, overrides []Override, facts Facts) (*Config, error) {
 		return nil, &Error{Where: path, Err: fmt.Errorf("read the configuration: %w; name the file with --config", err)}
 	}
 	defer f.Close()
-	data, err := io.ReadAll(io.LimitReader(f, maxFile+1))
-	if err == nil && len(data) > maxFile {
-		err = fmt.Errorf("it is larger than %d MiB; is it the right file?", maxFile>>20)
-	}
+	data, err := yamlfile.Read(f)
 	if err != nil {
 		return nil, &Error{Where: path, Err: fmt.Errorf("read the configuration: %w", err)}
 	}
@@ -176,7 +162,7 @@ func Defaults(overrides []Override, facts Facts) (*Config, error) {
 
 // parse is Load for a file that has been read.
 func parse(file string, data []byte, overrides []Override, facts Facts) (*Config, error) {
-	c := &Config{file: file, places: make(map[string]place), Node: facts.Hostname}
+	c := &Config{file: file, flags: make(map[string]string), Node: facts.Hostname}
 	c.setDefaults()
 	if err := c.decode(data); err != nil {
 		return nil, err
@@ -186,7 +172,7 @@ func parse(file string, data []byte, overrides []Override, facts Facts) (*Config
 			return nil, err
 		}
 	}
-	if _, stated := c.places["data_dir"]; !stated && len(c.Networks) == 0 {
+	if !c.configured("data_dir") && len(c.Networks) == 0 {
 		c.DataDir = DefaultDataDir
 	}
 	if err := c.check(facts); err != nil {
@@ -212,26 +198,37 @@ func (c *Config) failf(path, format string, args ...any) error {
 // where is the place of a key, and whether that is a flag; of a key that is not there it is that of the
 // nearest one above.
 func (c *Config) where(path string) (where string, flag bool) {
-	for path != "" {
-		if p, ok := c.places[path]; ok {
-			if p.flag != "" {
-				return p.flag, true
-			}
-			return c.file + ":" + strconv.Itoa(p.line), false
-		}
-		path = path[:max(strings.LastIndexAny(path, ".["), 0)]
+	if flag, ok := c.flagOf(path); ok {
+		return flag, true
 	}
-	return c.file, false
+	line, _ := c.lines.Find(path)
+	return c.line(line), false
+}
+
+// flagOf returns the flag that overrides a key, or the list that it is an item of.
+func (c *Config) flagOf(path string) (flag string, ok bool) {
+	key, _, _ := strings.Cut(path, "[")
+	flag, ok = c.flags[key]
+	return flag, ok
+}
+
+// line names a line of the file, or the whole file for 0.
+func (c *Config) line(n int) string {
+	if n == 0 {
+		return c.file
+	}
+	return c.file + ":" + strconv.Itoa(n)
+}
+
+// configured reports whether the file or a flag sets a key.
+func (c *Config) configured(path string) bool {
+	_, inFile := c.lines.Find(path)
+	_, byFlag := c.flagOf(path)
+	return inFile || byFlag
 }
 
 // PluginStated reports whether the socket for the Docker engine was stated, and is not just the default.
-func (c *Config) PluginStated() bool {
-	_, ok := c.places["docker.plugin"]
-	return ok
-}
+func (c *Config) PluginStated() bool { return c.configured("docker.plugin") }
 
 // NodeStated reports whether the name of the node was stated, and is not just that of the host.
-func (c *Config) NodeStated() bool {
-	_, ok := c.places["node"]
-	return ok
-}
+func (c *Config) NodeStated() bool { return c.configured("node") }

@@ -98,7 +98,7 @@ func (c *Config) checkPeers(n *Network, base string, facts Facts) error {
 // checkMTU checks an MTU that the operator fixed. Whether the underlay carries it is for the VTEP to say.
 func (c *Config) checkMTU(n *Network, base string) error {
 	path := base + ".mtu"
-	if _, stated := c.places[path]; !stated {
+	if !c.configured(path) {
 		return nil
 	}
 	outer := mtu.IPv4
@@ -130,7 +130,7 @@ func (c *Config) checkMTU(n *Network, base string) error {
 // checkMSS checks an MSS that the operator fixed, which has to fit into an MTU that is fixed too.
 func (c *Config) checkMSS(n *Network, base string) error {
 	path := base + ".mss"
-	if _, stated := c.places[path]; !stated {
+	if !c.configured(path) {
 		return nil
 	}
 	if err := mtu.CheckMSS(int64(n.MSS), n.MTU); err != nil {
@@ -145,9 +145,13 @@ func (c *Config) checkEndpoints(n *Network, base string) error {
 	for j, p := range n.Addresses {
 		ips[p.Addr()] = fmt.Sprintf("%s.address[%d]", base, j)
 	}
+	peers := make(map[netip.Addr]bool, len(n.Peers))
+	for _, a := range n.Peers {
+		peers[a] = true
+	}
 	for j, e := range n.Endpoints {
 		at := fmt.Sprintf("%s.endpoints[%d]", base, j)
-		if _, stated := c.places[at+".mac"]; !stated {
+		if !c.configured(at + ".mac") {
 			return c.failf(at+".mac", "it is missing: give the MAC address of the station")
 		}
 		if e.MAC.IsZero() || e.MAC.IsMulticast() {
@@ -168,7 +172,7 @@ func (c *Config) checkEndpoints(n *Network, base string) error {
 		if !e.VTEP.IsValid() {
 			return c.failf(at+".vtep", "it is missing: give the address of one of the peers")
 		}
-		if !slices.Contains(n.Peers, e.VTEP) {
+		if !peers[e.VTEP] {
 			return c.failf(at+".vtep", "%v is none of the peers of this network: add it to %s.peers, or choose one of them", e.VTEP, base)
 		}
 	}

@@ -1,13 +1,13 @@
-package config
+package yamlfile
 
 import (
 	"fmt"
 	"strings"
 )
 
-// unknown says that a word is none of those known, and which one may have been meant. what says what the
+// Unknown says that a word is none of those known, and which one may have been meant. what says what the
 // word was to be.
-func unknown(what, word string, known []string) error {
+func Unknown(what, word string, known []string) error {
 	if near, ok := nearest(word, known); ok {
 		return fmt.Errorf("unknown %s: did you mean %s?", what, near)
 	}
@@ -18,6 +18,9 @@ func unknown(what, word string, known []string) error {
 func nearest(word string, known []string) (string, bool) {
 	best, bestCost := "", max(len(word)/3, 2)+1
 	for _, k := range known {
+		if len(word) >= 2*len(k) { // it takes at least len(k) edits
+			continue
+		}
 		if cost := edits(strings.ToLower(word), k); cost < bestCost && cost < len(k) {
 			best, bestCost = k, cost
 		}

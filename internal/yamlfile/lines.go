@@ -1,0 +1,34 @@
+package yamlfile
+
+import (
+	"slices"
+	"strconv"
+	"strings"
+)
+
+// Lines records where the keys and list items of a file are. The zero value is that of an empty file.
+type Lines struct {
+	line  int
+	key   string  // "" for an item of a list
+	below []Lines // keys, or items in their order
+}
+
+// Empty reports whether the file has no document.
+func (l Lines) Empty() bool { return l.line == 0 }
+
+// Find returns the line of a path such as networks[0].vni, and whether the file has that path. If it does not, the line is that of
+// the nearest key above, or 0.
+func (l Lines) Find(path string) (line int, present bool) {
+	for step := range strings.FieldsFuncSeq(path, func(r rune) bool { return r == '.' || r == '[' }) {
+		i, err := strconv.Atoi(strings.TrimSuffix(step, "]"))
+		if err != nil {
+			i = slices.IndexFunc(l.below, func(b Lines) bool { return b.key == step })
+		}
+		if i < 0 || i >= len(l.below) {
+			return line, false
+		}
+		l = l.below[i]
+		line = l.line
+	}
+	return line, line != 0
+}

@@ -1,0 +1,101 @@
+package yamlfile
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"io"
+	"regexp"
+	"strconv"
+	"strings"
+	"unicode"
+	"unicode/utf8"
+
+	encodings "golang.org/x/text/encoding/unicode"
+	"golang.org/x/text/transform"
+	"gopkg.in/yaml.v3"
+)
+
+// MaxSize limits a file, in bytes. It is enough for some hundred thousand static endpoints.
+const MaxSize = 32 << 20
+
+var errTooLarge = fmt.Errorf("it is larger than %d MiB; is it the right file?", MaxSize>>20)
+
+// Read reads a file of at most MaxSize bytes.
+func Read(r io.Reader) ([]byte, error) {
+	data, err := io.ReadAll(io.LimitReader(r, MaxSize+1))
+	if err == nil && len(data) > MaxSize {
+		return nil, errTooLarge
+	}
+	return data, err
+}
+
+// parse returns the only document that is not empty, or nil if there is none.
+func parse(data []byte) (*yaml.Node, *Error) {
+	if len(data) > MaxSize {
+		return nil, &Error{Err: errTooLarge}
+	}
+	var root *yaml.Node
+	for dec := yaml.NewDecoder(bytes.NewReader(data)); ; {
+		var doc yaml.Node
+		switch err := dec.Decode(&doc); {
+		case errors.Is(err, io.EOF):
+			return root, nil
+		case err != nil:
+			return nil, syntaxError(err)
+		case isNull(doc.Content[0]):
+		case root != nil:
+			return nil, &Error{Line: doc.Line, Err: errors.New("a second YAML document begins here: overlayd reads one; take out the line ---")}
+		default:
+			root = doc.Content[0]
+		}
+	}
+}
+
+var parserLine = regexp.MustCompile(`^line (\d+): (.*)$`)
+
+// syntaxError converts an error of the YAML parser.
+func syntaxError(err error) *Error {
+	line, what := 0, strings.TrimPrefix(err.Error(), "yaml: ")
+	if m := parserLine.FindStringSubmatch(what); m != nil {
+		line, _ = strconv.Atoi(m[1]) // the parser has printed an int
+		what = m[2]
+	}
+	what = "not valid YAML: " + strings.ReplaceAll(what, "\n", "; ")
+	if strings.Contains(what, "cannot start any token") || strings.Contains(what, "tab character") {
+		what += "; indent with spaces, not with tabs"
+	}
+	return &Error{Line: line, Err: errors.New(what)}
+}
+
+// hardSpace finds a no-break space where YAML needs a space: in the indentation, or after a colon or a dash.
+var hardSpace = regexp.MustCompile(`^[\s-]*([\w"']+:)?[\x{A0}\x{2007}\x{202F}\x{3000}]`)
+
+// damage looks for what an editor, a web page or a terminal has done to a file that does not decode. The parser reports such damage
+// without a line, or at a later one. It returns nil if it finds nothing.
+func damage(data []byte) *Error {
+	if text, _, err := transform.Bytes(encodings.BOMOverride(transform.Nop), data); err == nil {
+		data = text
+	}
+	number := 0
+	for line := range bytes.Lines(data) {
+		number++
+		what := ""
+		control := bytes.IndexFunc(line, func(r rune) bool { return unicode.IsControl(r) && !strings.ContainsRune("\t\r\n\u0085", r) })
+		switch {
+		case !utf8.Valid(line) || bytes.IndexByte(line, 0) >= 0:
+			what = "this line is not UTF-8 text: save the file as UTF-8"
+		case control >= 0:
+			r, _ := utf8.DecodeRune(line[control:])
+			what = fmt.Sprintf("this line has the control character %U: remove it", r)
+		case bytes.HasPrefix(bytes.TrimSpace(line), []byte("```")):
+			what = "this line is a Markdown fence: take it out"
+		case hardSpace.Match(line):
+			what = "this line has a no-break space: replace it by a normal one"
+		default:
+			continue
+		}
+		return &Error{Line: number, Err: errors.New(what)}
+	}
+	return nil
+}
