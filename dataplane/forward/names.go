@@ -51,6 +51,8 @@ var reasons = [NumReasons]struct{ name, help string }{
 	TAPDown:            {"tap_down", "The TAP is down: run ip link set DEVICE up."},
 	TAPFull:            {"tap_full", "The kernel had no room for the frame behind the TAP."},
 	TAPRejected:        {"tap_rejected", "The kernel refused the frame at the TAP; the log has the error."},
+	LoopbackClosed:     {"loopback_closed", "From a container to or from 127.0.0.0/8: the loopback addresses of the host are closed to containers."},
+	ConntrackInvalid:   {"conntrack_invalid", "From a container to the outside, and invalid or untracked for conntrack, so it cannot be masqueraded: mostly a late FIN or RST, which is harmless."},
 }
 
 // String returns the reason as it stands in metrics and listings: snake_case, stable.

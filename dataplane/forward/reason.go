@@ -69,5 +69,9 @@ const (
 	TAPFull         // the TAP's queue is full
 	TAPRejected     // any other error of the write to the TAP
 
+	// Routed by the host, continued.
+	LoopbackClosed   // from a container, to or from 127.0.0.0/8
+	ConntrackInvalid // from a container, and of no tracked connection, so it cannot be masqueraded
+
 	NumReasons // how many there are; not a reason
 )

@@ -47,7 +47,7 @@ type Count struct {
 const tableName = "overlayd-nat"
 
 // reasons are those that packets are dropped for here.
-var reasons = [...]forward.DropReason{forward.OtherNetwork, forward.MetadataClosed, forward.NotPublished}
+var reasons = [...]forward.DropReason{forward.OtherNetwork, forward.MetadataClosed, forward.NotPublished, forward.LoopbackClosed, forward.ConntrackInvalid}
 
 // buffer bounds, in bytes, what the kernel holds of one transaction at a time: all of its messages, and an answer to each.
 const buffer = 256 << 20

@@ -17,6 +17,10 @@ import (
 // published is the chain that translates what is for an address of the host.
 const published = "published"
 
+var localnet = netip.MustParsePrefix("127.0.0.0/8")
+
+const loopbackClosed = "127.0.0.0/8 of this host is closed to containers"
+
 // The maps that lead packets to the chains of their network, by the device that they come from or go to.
 const (
 	fromNetwork = "from_network"
@@ -32,11 +36,18 @@ func compose(networks []Network, last map[string]*networkRules) *ruleset {
 	}
 	in := w.base("from_outside", nftables.ChainTypeNAT, nftables.ChainHookPrerouting, nftables.ChainPriorityNATDest)
 	own := w.base("from_host", nftables.ChainTypeNAT, nftables.ChainHookOutput, nftables.ChainPriorityNATDest)
+	// DNAT precedes the kernel's check for martian addresses. Connections of the host itself got their DNAT in from_host.
+	in.add("ports on 127.0.0.0/8 are for this host only", within(destination, localnet), accept)
 	for _, c := range []*chain{in, own} {
 		c.add("to an address of this host: look for a published port", toHost, jump(published))
 	}
 	loopback := w.base("loopback", nftables.ChainTypeFilter, nftables.ChainHookPrerouting, nftables.ChainPriorityRaw)
-	loopback.add("127.0.0.0/8 of this host is closed to containers", from(anyPort), within(destination, netip.MustParsePrefix("127.0.0.0/8")), drop)
+	// The gateway interfaces have route_localnet, which turns the kernel's check off for both addresses. This chain runs before
+	// conntrack, so it does not see the 127.0.0.1 that a reply gets back.
+	for _, f := range []field{destination, source} {
+		loopback.add("count under the network", from(anyPort), within(f, localnet), by(expr.MetaKeyIIFNAME, fromNetwork))
+		loopback.add(loopbackClosed, from(anyPort), within(f, localnet), drop)
+	}
 	apart := w.base("apart", nftables.ChainTypeFilter, nftables.ChainHookForward, nftables.ChainPriorityFilter)
 	apart.add("the MSS that containers state is what the route carries", from(anyPort), syn, mssOfRoute)
 	apart.add("the MSS that is stated to containers is what the route carries", to(anyPort), syn, mssOfRoute)
@@ -134,6 +145,11 @@ func metadata() []netip.Prefix {
 
 // closeFrom drops what the host is not to route for containers.
 func (n *Network) closeFrom(c *chain) {
+	for _, f := range []field{destination, source} {
+		c.add(loopbackClosed, within(f, localnet), n.count(forward.LoopbackClosed), drop)
+	}
+	// Such packets skip NAT. They would also pass the rules below: a test of ct status or ct direction never matches them.
+	c.add("what conntrack does not track cannot be masqueraded", stateless, not(to(n.Device)), n.count(forward.ConntrackInvalid), drop)
 	c.add("networks are kept apart", to(anyPort), not(to(n.Device)), not(translated), n.count(forward.OtherNetwork), drop)
 	if !n.Metadata {
 		for _, p := range metadata() {
@@ -145,6 +161,7 @@ func (n *Network) closeFrom(c *chain) {
 
 // closeTo drops what the host is not to route to containers.
 func (n *Network) closeTo(c *chain) {
+	c.add("what conntrack does not track is not for a published port", not(from(anyPort)), stateless, n.count(forward.NotPublished), drop)
 	c.add("ports that are not published are closed", not(from(anyPort)), not(known), not(translated), n.count(forward.NotPublished), drop)
 }
 
@@ -198,7 +215,7 @@ func (n *Network) translate(c *chain) {
 			}
 		}
 		if four {
-			c.add("nobody can answer to 127.0.0.1", within(source, netip.MustParsePrefix("127.0.0.0/8")), masquerade)
+			c.add("nobody can answer to 127.0.0.1", within(source, localnet), masquerade)
 		}
 		if len(aside) > 0 {
 			c.add("to a container whose default route is elsewhere", among(destination, aside), masquerade)
@@ -263,6 +280,8 @@ var (
 	// answers holds for packets to those who began the connection.
 	answers = exprs(&expr.Ct{Key: expr.CtKeyDIRECTION, Register: 1}, &expr.Cmp{Op: expr.CmpOpEq, Register: 1, Data: []byte{1}})
 	known   = bits(expr.CtKeySTATE, expr.CtStateBitESTABLISHED|expr.CtStateBitRELATED)
+	// stateless holds for packets without a conntrack entry.
+	stateless = bits(expr.CtKeySTATE, expr.CtStateBitINVALID|expr.CtStateBitUNTRACKED)
 
 	// toHost holds for packets to an address of the host.
 	toHost = exprs(&expr.Fib{Register: 1, ResultADDRTYPE: true, FlagDADDR: true},
