@@ -75,8 +75,9 @@ func (v *VTEP) openWay(n *network, a *Attachment) error {
 			return &HostError{fmt.Sprintf("addresses[%d]", i), fmt.Errorf("the subnet %v overlaps with the route %s of this host, which could not tell the two apart: remove that route, or use another subnet", p.Masked(), r)}
 		}
 	}
+	v.outside.none, v.outside.stated = false, false // if the attachment fails, translate turns forwarding off again
 	for _, p := range a.Addresses {
-		changed, err := link.StartForwarding(p.Addr().Is6())
+		changed, err := link.BorrowForwarding(p.Addr().Is6())
 		if err != nil {
 			return &HostError{"router", err}
 		}
@@ -153,6 +154,12 @@ func (v *VTEP) translate() (changed bool, err error) {
 			return false, err // it is tried again
 		}
 	}
+	if len(networks) == 0 { // before the rules go that keep others from using it
+		if err := link.ReturnForwarding(); err != nil {
+			return false, err
+		}
+	}
+	v.outside.rules.NoTransit = borrowedForwarding()
 	changed, err = v.outside.rules.Apply(networks)
 	if len(networks) == 0 && nat.Unsupported(err) {
 		err = nil // a kernel without nftables has no rules either
@@ -165,6 +172,10 @@ func (v *VTEP) translate() (changed bool, err error) {
 		return changed, v.outside.rules.Close()
 	}
 	return changed, nil
+}
+
+func borrowedForwarding() nat.Families {
+	return nat.Families{IPv4: link.ForwardingBorrowed(false), IPv6: link.ForwardingBorrowed(true)}
 }
 
 // unclaimed reports whether something that an earlier VTEP had attached is not attached again yet, and may have rules.
@@ -237,12 +248,16 @@ func (v *VTEP) healRoutes(now time.Time, anyway bool) (healed int) {
 		})
 		o.due = time.Time{} // nobody has told of what happened before
 	}
+	if needed && o.rules.NoTransit != borrowedForwarding() { // the kernel does not announce a change from one nonzero value to another
+		o.stated = false
+	}
 	if !o.dirty.Swap(false) && !anyway && o.watching != nil && o.stated && now.Before(o.due) {
 		return 0
 	}
 	const topic = "rules of the host"
 	stated := o.stated
 	healed, err := v.forwardOn()
+	stated = stated && o.rules.NoTransit == borrowedForwarding()
 	changed, terr := v.translate()
 	err = errors.Join(err, terr)
 	if err != nil {
@@ -268,7 +283,7 @@ func (v *VTEP) forwardOn() (healed int, err error) {
 		}) {
 			continue
 		}
-		changed, serr := link.StartForwarding(six)
+		changed, serr := link.BorrowForwarding(six)
 		if err = errors.Join(err, serr); changed {
 			v.log.Warn("turned IP forwarding on again, which something had turned off; containers need it to reach the outside", "IPv6", six)
 			healed++

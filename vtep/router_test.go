@@ -218,7 +218,7 @@ func TestRulesOfHost(t *testing.T) {
 		for _, name := range routing {
 			linktest.Await(t, name, func() bool {
 				got, err := os.ReadFile("/proc/sys/" + name)
-				return err == nil && string(got) == "1\n"
+				return err == nil && string(got) == "2\n"
 			})
 		}
 	})

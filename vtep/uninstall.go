@@ -11,7 +11,8 @@ import (
 )
 
 // Uninstall removes what VTEPs leave on this host when they end, so that containers can go on: the sandboxes of networks with
-// the interfaces of their containers, and the nftables rules. No VTEP may run on the host.
+// the interfaces of their containers, IP forwarding that only they needed, and the nftables rules.
+// No VTEP may run on the host.
 func Uninstall() error {
 	host, err := link.NamespaceID()
 	if err != nil {
@@ -22,7 +23,7 @@ func Uninstall() error {
 	for _, vni := range vnis {
 		errs = append(errs, link.RemoveSandbox(vni, host))
 	}
-	for _, remove := range []func() error{nat.Remove, hostrules.Delete} {
+	for _, remove := range []func() error{link.ReturnForwarding, nat.Remove, hostrules.Delete} {
 		// A kernel without nftables holds no rules.
 		if err := remove(); err != nil && !nat.Unsupported(err) {
 			errs = append(errs, err)

@@ -10,6 +10,7 @@
 // Where to look:
 //
 //   - the host's side: device.go, route.go, watch.go, station.go (TAPs), owner.go, reserve.go (published ports),
+//     forwarding.go,
 //     router.go (the way out)
 //   - sandboxes: sandbox.go, bridge.go, relay.go, sandbox_watch.go
 //   - containers: veth.go and container.go (addresses, MTU, routes), handover.go (interfaces that a container tool

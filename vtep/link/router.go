@@ -6,8 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
-	"os"
-	"path/filepath"
 	"strings"
 
 	"github.com/vishvananda/netlink"
@@ -97,46 +95,4 @@ func ShadowedRoute(p netip.Prefix, dev string) string {
 		l, err := netlink.LinkByIndex(r.LinkIndex)
 		return err != nil || l.Attrs().Name != dev
 	})
-}
-
-// StartForwarding turns on IP forwarding of one family on this host, and reports whether it was off. The kernel
-// ignores router advertisements on a host that forwards, so devices that use them get accept_ra=2.
-func StartForwarding(six bool) (changed bool, err error) {
-	if !six {
-		return switchOn("net/ipv4/ip_forward", "net/ipv4/conf")
-	}
-	const conf = "/proc/sys/net/ipv6/conf"
-	if have, err := os.ReadFile(conf + "/all/forwarding"); err != nil || strings.TrimSpace(string(have)) != "0" {
-		return false, nil // on, or a kernel without IPv6
-	}
-	devices, err := os.ReadDir(conf)
-	if err != nil {
-		return false, fmt.Errorf("list what IPv6 is set to: %w", err)
-	}
-	for _, d := range devices {
-		have, err := os.ReadFile(filepath.Join(conf, d.Name(), "accept_ra"))
-		if d.Name() == "all" || err != nil || strings.TrimSpace(string(have)) != "1" {
-			continue
-		}
-		if err := setting("net/ipv6/conf/"+d.Name()+"/accept_ra", "2"); err != nil {
-			return false, err
-		}
-	}
-	return switchOn("net/ipv6/conf/all/forwarding", "net/ipv6/conf")
-}
-
-// switchOn turns forwarding on for all devices, relays apart.
-func switchOn(name, conf string) (changed bool, err error) {
-	have, err := os.ReadFile("/proc/sys/" + name)
-	if err != nil || strings.TrimSpace(string(have)) != "0" {
-		return false, nil
-	}
-	if err := setting(name, "1"); err != nil {
-		return false, err
-	}
-	relays, err := filepath.Glob("/proc/sys/" + conf + "/" + relayPrefix + "*")
-	for _, r := range relays {
-		err = errors.Join(err, setting(conf+"/"+filepath.Base(r)+"/forwarding", "0"))
-	}
-	return true, err
 }

@@ -9,6 +9,7 @@
 //     get the host's address on the network.
 //   - Networks are separated, ports that are not published are closed, and so is the metadata service of a cloud,
 //     which takes a container for its host. Such drops are counted.
+//   - A host that forwards only for containers does not route between its other interfaces.
 //
 // All rules are in the table "overlayd-nat" of the family inet, which changes in one transaction. Each rule has a
 // comment that says what it is for. Most are in chains of their network, and only the chains of changed networks are

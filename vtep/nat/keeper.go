@@ -11,6 +11,9 @@ import (
 // Keeper keeps the table of one network namespace. It remembers what it wrote, and reads the table only when somebody else has
 // changed it since: with a thousand networks that takes most of a second. The zero Keeper knows nothing yet. Close it after use.
 type Keeper struct {
+	// NoTransit says in which families the host forwards for containers only. Apply reads it.
+	NoTransit Families
+
 	networks   map[string]*networkRules // ruleset.byNetwork of the last call
 	known      *found
 	changes    *changes // nil until the first call
@@ -55,6 +58,7 @@ func (k *Keeper) Apply(networks []Network) (changed bool, err error) {
 		return true, Remove()
 	}
 	want := compose(networks, k.networks)
+	want.closeTransit(k.NoTransit)
 	k.networks = want.byNetwork
 	if have.is(want) {
 		return false, nil

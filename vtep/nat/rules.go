@@ -6,6 +6,7 @@ import (
 	"net/netip"
 	"reflect"
 	"slices"
+	"strings"
 
 	"github.com/google/nftables"
 	"github.com/google/nftables/expr"
@@ -241,8 +242,8 @@ const anyPort = DevicePrefix + "*"
 func device(key expr.MetaKey, name string) part {
 	data := make([]byte, unix.IFNAMSIZ)
 	copy(data, name)
-	if name == anyPort {
-		data = []byte(DevicePrefix) // what is shorter than the name is compared with its beginning
+	if prefix, ok := strings.CutSuffix(name, "*"); ok {
+		data = []byte(prefix) // what is shorter than the name is compared with its beginning
 	}
 	return exprs(&expr.Meta{Key: key, Register: 1}, &expr.Cmp{Op: expr.CmpOpEq, Register: 1, Data: data})
 }

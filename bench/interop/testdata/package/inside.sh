@@ -39,7 +39,7 @@ overlayctl init --advertise 192.0.2.1
 overlayctl network create blue --subnet 10.42.0.0/24 --subnet fd00:42::/64
 overlayctl endpoint add blue --netns c1 --name one --ip 10.42.0.11
 overlayctl endpoint add blue --netns c2 --name two --ip 10.42.0.12
-grep -x 1 /proc/sys/net/ipv4/ip_forward
+grep -x 2 /proc/sys/net/ipv4/ip_forward
 overlayctl cni install blue
 /usr/libexec/netavark/overlayd info # as Podman does
 [ -x /usr/bin/overlayd-swarm ]
@@ -121,6 +121,7 @@ overlayctl init --advertise 192.0.2.1
 overlayctl network create blue --subnet 10.42.0.0/24
 overlayctl endpoint add blue --netns c1
 ip link add docker0 type bridge
+echo 1 >/proc/sys/net/ipv4/ip_forward # as Docker does
 rpm --erase overlayd
 [ "$(systemctl is-active overlayd)" = inactive ]
 timeout 30 sh -c 'while ip -n c1 -o link show type veth | grep .; do sleep 0.1; done'

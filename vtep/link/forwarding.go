@@ -1,0 +1,89 @@
+//go:build linux
+
+package link
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+)
+
+// borrowed is the value of a forwarding sysctl that is on for overlayd's containers only. The kernel forwards at any value but 0.
+// Docker, CNI plugins and operators write 1 when they need forwarding, so the value tells whose it is, also after a restart. Docker
+// sets the policy of FORWARD to DROP only if it finds another value than 1.
+const borrowed = "2"
+
+// forwardingOf returns the sysctl that turns forwarding on for all devices, and the folder with the settings of each.
+func forwardingOf(six bool) (all, conf string) {
+	if six {
+		return "net/ipv6/conf/all/forwarding", "net/ipv6/conf"
+	}
+	return "net/ipv4/ip_forward", "net/ipv4/conf"
+}
+
+// sysctl returns the value of a kernel variable, or "" if there is none.
+func sysctl(name string) string {
+	value, _ := os.ReadFile("/proc/sys/" + name) // such as in a kernel without IPv6
+	return strings.TrimSpace(string(value))
+}
+
+// StartForwarding turns on IP forwarding of one family on this host, and reports whether it was off. The kernel
+// ignores router advertisements on a host that forwards, so devices that use them get accept_ra=2.
+func StartForwarding(six bool) (changed bool, err error) { return startForwarding(six, false) }
+
+// BorrowForwarding is StartForwarding for a host that is not meant to be a router: ForwardingBorrowed is true afterwards, until
+// somebody else turns forwarding on. A host that already forwards, also on single devices, keeps routing for everybody.
+func BorrowForwarding(six bool) (changed bool, err error) { return startForwarding(six, true) }
+
+// ForwardingBorrowed reports whether only BorrowForwarding has turned forwarding on.
+func ForwardingBorrowed(six bool) bool {
+	all, _ := forwardingOf(six)
+	return sysctl(all) == borrowed
+}
+
+// ReturnForwarding turns forwarding off in each family in which it is borrowed.
+func ReturnForwarding() (err error) {
+	for _, six := range []bool{false, true} {
+		if !ForwardingBorrowed(six) {
+			continue
+		}
+		const redirects = "net/ipv4/conf/all/accept_redirects" // ip_forward=0 turns it on, also on a host that had it off
+		all, _ := forwardingOf(six)
+		before := sysctl(redirects)
+		err = errors.Join(err, setting(all, "0"), setting(redirects, before))
+	}
+	return err
+}
+
+func startForwarding(six, borrow bool) (changed bool, err error) {
+	all, conf := forwardingOf(six)
+	if sysctl(all) != "0" {
+		return false, nil
+	}
+	devices, err := os.ReadDir("/proc/sys/" + conf)
+	if err != nil {
+		return false, fmt.Errorf("list the forwarding settings of the devices: %w", err)
+	}
+	for _, d := range devices {
+		if name := conf + "/" + d.Name() + "/accept_ra"; six && d.Name() != "all" && sysctl(name) == "1" {
+			if err := setting(name, "2"); err != nil {
+				return false, err
+			}
+		}
+	}
+	// In IPv4 the setting of one device is enough to forward what arrives there.
+	routes := !six && slices.ContainsFunc(devices, func(d os.DirEntry) bool { return sysctl(conf+"/"+d.Name()+"/forwarding") == "1" })
+	if !borrow || routes || setting(all, borrowed) != nil { // a kernel may accept only 0 and 1
+		if err := setting(all, "1"); err != nil {
+			return false, err
+		}
+	}
+	relays, err := filepath.Glob("/proc/sys/" + conf + "/" + relayPrefix + "*")
+	for _, r := range relays {
+		err = errors.Join(err, setting(conf+"/"+filepath.Base(r)+"/forwarding", "0"))
+	}
+	return true, err
+}
