@@ -530,6 +530,13 @@ func (n *Node) saveCopy() error {
 	})
 }
 
+// ReadCopy returns the copy of the state in a data directory, and changes nothing there. The copy is empty if there is
+// no file.
+func ReadCopy(dir string) (*state.Replica, error) {
+	n := &Node{cfg: Config{Dir: dir}, replica: state.NewReplica()}
+	return n.replica, n.loadCopy()
+}
+
 func (n *Node) loadCopy() error {
 	f, err := os.Open(n.cfg.copyFile())
 	if errors.Is(err, fs.ErrNotExist) {

@@ -11,6 +11,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/overlayd/overlayd/cmd/internal/unreachable"
 	"github.com/overlayd/overlayd/cmd/overlayd/names"
 	"github.com/overlayd/overlayd/controlplane/api"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
@@ -22,8 +23,9 @@ func (a *app) uninstallCommand() *cobra.Command {
 		Use:   "uninstall",
 		Short: "Remove what a stopped overlayd has left on this host",
 		Long: `uninstall removes what overlayd leaves on the host when it stops, so that containers
-can go on: their interfaces, the way out of their networks, nftables rules, and the
-configuration of container runtimes. Stop overlayd first.
+can go on: their interfaces, the way out of their networks, nftables rules, the
+routes of encrypted subnets, and the configuration of container runtimes. Stop
+overlayd first.
 
 It keeps /var/lib/overlayd and /etc/overlayd. If the host is to leave its cluster,
 run overlayctl leave before you stop overlayd.`,
@@ -37,7 +39,7 @@ run overlayctl leave before you stop overlayd.`,
 			if _, err := client.GetNode(ctx, &overlaydv1.GetNodeRequest{}); err == nil {
 				return errors.New("overlayd is running on this host: stop it first, as by systemctl stop overlayd")
 			}
-			if err := errors.Join(vtep.Uninstall(), removeResolvConfs(), removeCNI(cniConfigs, cniPrograms)); err != nil {
+			if err := errors.Join(vtep.Uninstall(), unreachable.Set(nil, nil), removeResolvConfs(), removeCNI(cniConfigs, cniPrograms)); err != nil {
 				return fmt.Errorf("remove what overlayd has left on this host: %w", err)
 			}
 			return nil

@@ -12,7 +12,7 @@
 // Where to look:
 //
 //   - start and end: command.go (flags), serve.go, late.go (a host gets its VTEP when it joins a cluster), member.go
-//     (its part in one)
+//     (its part in one), routes.go (unreachable routes for encrypted subnets)
 //   - what the local API shows of this host: node.go, paths.go, live.go; diagnose.go, explain.go and capture.go also
 //     ask other hosts
 //   - the cluster: package cluster below

@@ -28,6 +28,7 @@ type member struct {
 	serves *cluster.Service
 	at     *cluster.Addresses
 	docker *dockerEngine
+	routes *encryptedRoutes // nil: the daemon leaves the host's network alone
 
 	explains *explain.Explainer
 }
@@ -102,6 +103,9 @@ func (m *member) Run(ctx context.Context) error {
 	group.Go(func() error { return m.cp.Run(ctx) })
 	group.Go(func() error { return m.follow.Run(ctx) })
 	group.Go(func() error { return m.at.Run(ctx) })
+	if m.routes != nil {
+		group.Go(func() error { return m.routes.Run(ctx) })
+	}
 	if m.docker != nil {
 		group.Go(func() error { return m.docker.run(ctx) })
 	}

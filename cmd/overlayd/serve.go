@@ -109,6 +109,9 @@ func serve(ctx context.Context, cfg *config.Config, sys system, log *slog.Logger
 		return failure{cfg.At("data_dir", err)}
 	}
 	if member != nil {
+		if sys.host != nil {
+			member.routes = newEncryptedRoutes(member.cp, log)
+		}
 		if member.docker, err = newDockerEngine(cfg, cluster.Containers{Service: member.serves}, log); err != nil {
 			return failure{cfg.At("docker.plugin", err)}
 		}

@@ -1,0 +1,152 @@
+package main
+
+import (
+	"context"
+	"log/slog"
+	"net/netip"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/overlayd/overlayd/cmd/internal/unreachable"
+	"github.com/overlayd/overlayd/cmd/overlayd/names"
+	"github.com/overlayd/overlayd/controlplane"
+	"github.com/overlayd/overlayd/controlplane/api"
+	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
+	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+)
+
+const (
+	// routesEvery is the interval for changes that cause no event, such as a new resolver.
+	routesEvery = 30 * time.Second
+	// routesPause is the least time between two reconciliations. It limits a fight with another program.
+	routesPause = 20 * time.Millisecond
+)
+
+// encryptedRoutes keeps the host's unreachable routes in line with the encrypted networks of the cluster.
+type encryptedRoutes struct {
+	cp      *controlplane.Node
+	log     *slog.Logger
+	wake    chan struct{}          // capacity 1
+	problem atomic.Pointer[string] // why the last reconciliation failed; nil = it did not
+	active  bool                   // there are routes to maintain
+	cleaned bool                   // the routes of an earlier daemon have been reconciled
+}
+
+// newEncryptedRoutes installs the routes for the local copy of the state. It does so before the daemon reports that it
+// is ready, because Docker starts containers then.
+func newEncryptedRoutes(cp *controlplane.Node, log *slog.Logger) *encryptedRoutes {
+	r := &encryptedRoutes{cp: cp, log: log, wake: make(chan struct{}, 1)}
+	r.reconcile()
+	return r
+}
+
+// Run maintains the routes until ctx ends, and leaves them in place.
+func (r *encryptedRoutes) Run(ctx context.Context) error {
+	var watching sync.WaitGroup
+	defer watching.Wait()
+	watching.Go(func() { r.watchState(ctx) })
+	watching.Go(func() {
+		if err := unreachable.Watch(ctx, r.poke); err != nil {
+			r.log.Warn("cannot watch the routes of encrypted subnets; checking them periodically", "error", err, "interval", routesEvery)
+		}
+	})
+	for ctx.Err() == nil {
+		var tick <-chan time.Time
+		if r.active {
+			tick = time.After(routesEvery)
+		}
+		select {
+		case <-r.wake:
+		case <-tick:
+		case <-ctx.Done(): // reconcile once more: the node may have left just now
+		}
+		r.reconcile()
+		time.Sleep(routesPause)
+	}
+	return nil
+}
+
+func (r *encryptedRoutes) poke() {
+	select {
+	case r.wake <- struct{}{}:
+	default:
+	}
+}
+
+func (r *encryptedRoutes) watchState(ctx context.Context) {
+	w := r.cp.Watch()
+	defer w.Close()
+	for {
+		u, err := w.Next(ctx)
+		if err != nil {
+			return // ctx has ended
+		}
+		changed := u.Replaced
+		for _, d := range u.Deltas {
+			changed = changed || d.Network.GetEncrypted() || d.RemovedNetwork != "" || d.Node != nil
+		}
+		if changed {
+			r.poke()
+		}
+	}
+}
+
+func (r *encryptedRoutes) reconcile() {
+	t := r.cp.Tables()
+	if self, _ := r.cp.Self(); self != "" && t.Index() == 0 {
+		return // a member that has lost its copy keeps its routes until it has fetched the state
+	}
+	subnets := encryptedSubnets(t.Networks())
+	if len(subnets) == 0 && !r.active && r.cleaned {
+		return
+	}
+	err := unreachable.Set(subnets, names.HostResolvers())
+	r.active, r.cleaned = len(subnets) > 0 || err != nil, true
+	if err == nil {
+		r.problem.Store(nil)
+	} else if old := r.problem.Swap(new(err.Error())); old == nil {
+		r.log.Error("cannot update the routes of encrypted subnets; will retry", "error", err, "retry", routesEvery)
+	}
+}
+
+// findings reports a failure to doctor. r may be nil.
+func (r *encryptedRoutes) findings() []*overlaydv1.Finding {
+	if r == nil {
+		return nil
+	}
+	problem := r.problem.Load()
+	if problem == nil {
+		return nil
+	}
+	return []*overlaydv1.Finding{{
+		Weight: api.WeightRisk, Check: "encrypted_routes",
+		Problem: "cannot update the routes of encrypted subnets: " + *problem,
+		Effect:  "packets for these subnets may leave in clear text by the default route",
+		Remedy:  "run overlayd with CAP_NET_ADMIN, on a kernel with policy routing",
+	}}
+}
+
+func encryptedSubnets(networks []*statev1.Network) []netip.Prefix {
+	var out []netip.Prefix
+	for _, n := range networks {
+		for _, s := range n.Subnets {
+			if p, err := netip.ParsePrefix(s); err == nil && n.Encrypted {
+				out = append(out, p)
+			}
+		}
+	}
+	return out
+}
+
+// installRoutes implements --routes-only. It installs the routes for the copy of the state in a data directory.
+func installRoutes(dataDir string) error {
+	if dataDir == "" {
+		return nil
+	}
+	t, err := controlplane.ReadCopy(dataDir)
+	if err != nil || t.Index() == 0 {
+		return err
+	}
+	return unreachable.Set(encryptedSubnets(t.Networks()), names.HostResolvers())
+}
