@@ -10,6 +10,6 @@
 // is no moment without them. The counters last as long as the namespace.
 //
 // Functions act on the network namespace of the calling thread, which the caller has locked. Any goroutine may call
-// them, one at a time for each namespace. The package starts no goroutines. It imports dataplane and nothing else of
+// them, one at a time for each namespace. The package starts no goroutines. It imports dataplane and vtep/internal/nft, and nothing else of
 // this module. Linux only.
 package guard

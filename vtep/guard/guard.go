@@ -17,6 +17,7 @@ import (
 
 	"github.com/overlayd/overlayd/dataplane/addr"
 	"github.com/overlayd/overlayd/dataplane/forward"
+	"github.com/overlayd/overlayd/vtep/internal/nft"
 )
 
 // Port is the host's end of a container's veth, with the addresses that the container may use.
@@ -59,7 +60,7 @@ var reasons = [...]forward.DropReason{
 const buffer = 256 << 20
 
 func open(options ...nftables.ConnOption) (*nftables.Conn, error) {
-	conn, err := nftables.New(append(options, nftables.WithSockOptions(func(c *nlsocket.Conn) error {
+	conn, err := nft.Open(append(options, nftables.WithSockOptions(func(c *nlsocket.Conn) error {
 		return errors.Join(c.SetReadBuffer(buffer), c.SetWriteBuffer(buffer))
 	}))...)
 	if err != nil {

@@ -9,6 +9,6 @@
 //     this host, each with what helps.
 //
 // The rules are parts of package hostrules. Run looks every half minute; other methods may be called by any number of goroutines.
-// Functions act in the network namespace of the process, and ReadTracking in that of the calling thread. The package imports vtep/hostrules and vtep/link of this module, and
+// Functions act in the network namespace of the process, and ReadTracking in that of the calling thread. The package imports vtep/hostrules, vtep/internal/nft and vtep/link of this module, and
 // nothing else. Linux only.
 package hostnet

@@ -7,6 +7,8 @@ import (
 	"github.com/google/nftables"
 	"github.com/google/nftables/expr"
 	"github.com/google/nftables/xt"
+
+	"github.com/overlayd/overlayd/vtep/internal/nft"
 )
 
 // ownNAT is the table of package nat. It chooses all ports at random, and may have thousands of chains.
@@ -16,7 +18,7 @@ const ownNAT = "overlayd-nat"
 // to one server at the same time may then get the same port, and one of them loses its first packet. Rules of the older iptables, which
 // are not in nftables, are not seen.
 func predictable() []string {
-	conn, err := nftables.New()
+	conn, err := nft.Open()
 	if err != nil {
 		return nil
 	}

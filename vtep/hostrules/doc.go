@@ -5,6 +5,6 @@
 // again. The table goes with the last part.
 //
 // A Table may be used by any number of goroutines. Table.Run restores what somebody removes; a goroutine of package
-// link wakes it. Functions act in the network namespace of the process. The package imports vtep/link of this module,
+// link wakes it. Functions act in the network namespace of the process. The package imports vtep/link and vtep/internal/nft of this module,
 // and nothing else. Linux only.
 package hostrules

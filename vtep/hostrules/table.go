@@ -13,6 +13,8 @@ import (
 	"github.com/google/nftables"
 	"github.com/google/nftables/expr"
 	"golang.org/x/sys/unix"
+
+	"github.com/overlayd/overlayd/vtep/internal/nft"
 )
 
 // TableName is the name of the table, of the family inet.
@@ -63,7 +65,7 @@ type written struct {
 func New(log *slog.Logger) *Table { return &Table{log: log, parts: map[string]*written{}} }
 
 func open() (*nftables.Conn, *nftables.Table, error) {
-	conn, err := nftables.New()
+	conn, err := nft.Open()
 	if err != nil {
 		return nil, nil, fmt.Errorf("open nftables: %w", known(err))
 	}
@@ -197,13 +199,7 @@ func dropEmpty(conn *nftables.Conn, table *nftables.Table) error {
 
 // Delete removes the table with all its parts, also those that stay. There need not be one.
 func Delete() error {
-	conn, table, err := open()
-	if err != nil {
-		return err
-	}
-	conn.AddTable(table) // a table that is not there cannot be deleted
-	conn.DelTable(table)
-	if err := conn.Flush(); err != nil {
+	if err := nft.DeleteTable(TableName); err != nil {
 		return fmt.Errorf("remove the table inet %s from nftables: %w", TableName, known(err))
 	}
 	return nil

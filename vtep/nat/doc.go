@@ -17,5 +17,5 @@
 //
 // Functions act on the network namespace of the calling thread, which the caller has locked or which is that of the
 // process. Any goroutine may call them, one at a time for each namespace. The package starts no goroutines. It
-// imports dataplane and nothing else of this module. Linux only.
+// imports dataplane and vtep/internal/nft, and nothing else of this module. Linux only.
 package nat

@@ -1,8 +1,12 @@
 package nat
 
 import (
+	"time"
+
 	"github.com/mdlayher/netlink"
 	"golang.org/x/sys/unix"
+
+	"github.com/overlayd/overlayd/vtep/internal/nft"
 )
 
 // nfgenmsgLen is the length of the header that messages of netfilter have behind that of netlink (struct nfgenmsg).
@@ -19,6 +23,9 @@ func dump(kind netlink.HeaderType, attributes []netlink.Attribute, each func(*ne
 		return err
 	}
 	defer conn.Close()
+	if err := conn.SetDeadline(time.Now().Add(nft.Timeout)); err != nil {
+		return err
+	}
 	answers, err := conn.Execute(netlink.Message{
 		Header: netlink.Header{Type: unix.NFNL_SUBSYS_NFTABLES<<8 | kind, Flags: netlink.Request | netlink.Dump},
 		Data:   append([]byte{unix.NFPROTO_INET, unix.NFNETLINK_V0, 0, 0}, data...),

@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/overlayd/overlayd/dataplane/forward"
+	"github.com/overlayd/overlayd/vtep/internal/nft"
 )
 
 // DevicePrefix is what the names of the host's ports begin with; the VNI follows.
@@ -53,7 +54,7 @@ var reasons = [...]forward.DropReason{forward.OtherNetwork, forward.MetadataClos
 const buffer = 256 << 20
 
 func open(options ...nftables.ConnOption) (*nftables.Conn, error) {
-	conn, err := nftables.New(append(options, nftables.WithSockOptions(func(c *nlsocket.Conn) error {
+	conn, err := nft.Open(append(options, nftables.WithSockOptions(func(c *nlsocket.Conn) error {
 		return errors.Join(c.SetReadBuffer(buffer), c.SetWriteBuffer(buffer))
 	}))...)
 	if err != nil {
@@ -112,17 +113,9 @@ func Counts(device string) (map[forward.DropReason]Count, error) {
 	return out, nil
 }
 
-// Remove takes the table away, with the counters. That there is none is no error: it is made before it is deleted, so that nobody
-// who removes it too can come in between.
+// Remove takes the table away, with the counters. That there is none is no error.
 func Remove() error {
-	conn, err := open()
-	if err != nil {
-		return err
-	}
-	t := &nftables.Table{Family: nftables.TableFamilyINet, Name: tableName}
-	conn.AddTable(t)
-	conn.DelTable(t)
-	if err := conn.Flush(); err != nil {
+	if err := nft.DeleteTable(tableName); err != nil {
 		return fmt.Errorf("removing the table inet %s from nftables: %w", tableName, err)
 	}
 	return nil
