@@ -35,7 +35,8 @@ type attachment struct {
 	Stations  []string         `json:"stations,omitempty"`  // MAC addresses of further ones behind the interface
 	Forwards  bool             `json:"forwards,omitempty"`  // for networks behind it
 
-	PortsHeld bool `json:"ports_held,omitempty"` // by whoever started the container
+	PortsHeld bool             `json:"ports_held,omitempty"` // by whoever started the container
+	Standby   []vtep.Published `json:"standby,omitempty"`    // ports of its container that it does not publish now; see standby.go
 
 	Namespace link.Identity `json:"namespace,omitzero"` // the path may lead elsewhere one day
 	Boot      string        `json:"boot,omitempty"`     // in which the namespace was seen last; see bootID
@@ -62,6 +63,8 @@ type attachment struct {
 	// claimed again.
 	dismissed, lost bool
 	unlisted        bool // it was found by its interface, and the managers have not said yet that they know it
+
+	standbyProblem string // as logged last
 }
 
 // key is the ID by which the VTEP knows the interface.

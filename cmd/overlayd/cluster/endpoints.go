@@ -36,6 +36,10 @@ func (s *Service) AddEndpoint(ctx context.Context, req *overlaydv1.AddEndpointRe
 	if err != nil {
 		return nil, err
 	}
+	if silent && s.needsLeader(req) && s.cp.Fresh(ctx) == nil { // at boot, an election may take longer than silent waits
+		s.follow.stock.silence.Store(nil)
+		silent = false
+	}
 	n, err := s.networkNamed("network", req.Network)
 	if err != nil {
 		return nil, err
@@ -53,7 +57,7 @@ func (s *Service) AddEndpoint(ctx context.Context, req *overlaydv1.AddEndpointRe
 	if err != nil {
 		return nil, err
 	}
-	if len(ports) > 0 && !n.WayOut {
+	if len(ports) > 0 && !n.WayOut && !req.PublishHeld {
 		return nil, api.Errorf(api.Refused, "publish", "network %s has no way out, and so none in: give it one by `overlayctl network update %s --internal=false`", n.Name, n.Name)
 	}
 	if req.AliasesOptional && s.cp.Tables().Rules() < aliasRules {
@@ -118,8 +122,18 @@ func (s *Service) AddEndpoint(ctx context.Context, req *overlaydv1.AddEndpointRe
 		return nil, errors.Join(api.Errorf(api.Refused, "netns", "attach %s to %s: %w", req.Netns, n.Name, err), s.release(e.Id))
 	}
 	if len(ports) > 0 {
-		if err := s.follow.Publish(e.Id, ports); err != nil {
+		var closed []vtep.Published
+		if req.PublishHeld {
+			ports, closed, err = publishForRuntime(s.follow, e.Id, ports)
+		} else {
+			err = s.follow.Publish(e.Id, ports)
+		}
+		if err != nil {
 			return nil, errors.Join(publishError(err, 0), s.release(e.Id))
+		}
+		if len(closed) > 0 {
+			warnings = append(warnings, standbyWarning(n, closed))
+			s.log.Info("a container's ports are not published yet", "endpoint", cmp.Or(e.Name, e.Id), "reason", standbyWarning(n, closed))
 		}
 		got.Published = ports
 	}
@@ -128,6 +142,21 @@ func (s *Service) AddEndpoint(ctx context.Context, req *overlaydv1.AddEndpointRe
 		done.Warnings = warnings
 	}
 	return done, err
+}
+
+// needsLeader reports whether this node's copy alone would refuse a request that the managers may grant: the copy lacks the network,
+// or the container's name or address still belongs to its endpoint from before a reboot.
+func (s *Service) needsLeader(req *overlaydv1.AddEndpointRequest) bool {
+	n, err := s.networkNamed("network", req.Network)
+	if err != nil {
+		return true
+	}
+	s.follow.mu.Lock()
+	defer s.follow.mu.Unlock()
+	return slices.ContainsFunc(s.follow.list(), func(a *attachment) bool {
+		wanted := req.Name != "" && a.Name == req.Name || slices.ContainsFunc(req.Ips, func(ip string) bool { return slices.Contains(a.IPs, ip) })
+		return wanted && a.Network == n.Id && !a.Removing && s.follow.locate(a) == absent
+	})
 }
 
 // stocked returns an endpoint of this host's stock for a new container; nil if there is none. It checks with this
@@ -297,10 +326,16 @@ func (s *Service) republish(e *statev1.Endpoint, req *overlaydv1.UpdateEndpointR
 	if err != nil {
 		return nil, err
 	}
-	if err := s.follow.Publish(e.Id, append(ports, more...)); err != nil {
+	ports = append(ports, more...)
+	restore := dropStandby(s.follow, e.Id, ports)
+	if err := s.follow.Publish(e.Id, ports); err != nil {
+		restore()
 		return nil, publishError(err, kept)
 	}
-	return func() error { return s.follow.Publish(e.Id, before) }, nil
+	return func() error {
+		defer restore()
+		return s.follow.Publish(e.Id, before)
+	}, nil
 }
 
 // endpointNamed finds an endpoint, and its network, by their names or IDs.

@@ -231,6 +231,7 @@ func (f *Follower) applyUpdate(u controlplane.Update) {
 	}
 	if len(dirty) > 0 {
 		f.nameAttached()
+		reconcileStandby(f)
 	}
 	f.forgetNodes()
 	f.caught.Broadcast()
@@ -385,6 +386,7 @@ func (f *Follower) openUnderlay() {
 func (f *Follower) settle(id string) {
 	f.settleWithoutDNS(id)
 	f.nameAttached()
+	reconcileStandby(f)
 }
 
 // settleWithoutDNS leaves nameAttached, which looks at all networks, to the caller.

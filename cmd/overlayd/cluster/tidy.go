@@ -51,6 +51,7 @@ func (f *Follower) tidy(ctx context.Context) {
 			f.settle(id)
 		}
 	}
+	reconcileStandby(f)
 	for _, a := range f.list() {
 		// A search for a thousand namespaces takes long, so containers that start get their turn in between.
 		f.mu.Unlock()
@@ -179,6 +180,7 @@ func (f *Follower) Release(ctx context.Context, id string) error {
 		}
 		a.there = false
 		f.nameAttached()
+		reconcileStandby(f)
 		if err := f.save(); err != nil {
 			f.mu.Unlock()
 			return err
