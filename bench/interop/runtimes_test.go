@@ -136,15 +136,9 @@ func withContainerd(t *testing.T, hosts []*toolHost) {
 	})
 }
 
-// withPodman has Podman 4 use its CNI backend: a port of the host, a stated address, and names.
-func withPodman(t *testing.T, hosts []*toolHost) {
-	podman := func(h *toolHost, args ...string) string {
-		t.Helper()
-		return h.must(t, "env", append([]string{"CONTAINERS_CONF=" + h.dir + "/containers.conf", "podman", "--root", h.dir + "/data",
-			"--runroot", h.dir + "/state", "--storage-driver", "vfs"}, args...)...)
-	}
-	for _, h := range hosts {
-		if err := os.WriteFile(h.dir+"/containers.conf", fmt.Appendf(nil, `[containers]
+// podman configures Podman 4 on the host for its CNI backend, and returns a function that runs it.
+func (h *toolHost) podman(t *testing.T) func(args ...string) string {
+	if err := os.WriteFile(h.dir+"/containers.conf", fmt.Appendf(nil, `[containers]
 default_ulimits = ["nofile=1024:1024", "nproc=1024:1024"] # the default may be more than this machine permits
 [network]
 network_backend = "cni"
@@ -155,20 +149,29 @@ runtime = "runc"
 cgroup_manager = "cgroupfs"
 events_logger = "none"
 `, h.bin, h.conf), 0o600); err != nil {
-			t.Fatal(err)
-		}
+		t.Fatal(err)
 	}
-	podman(hosts[0], "run", "-d", "--network", network, "--name", "web", "--ip", "10.42.0.77", "-p", "8080:80", "--rootfs", hosts[0].root, "/bin/busybox", "httpd", "-f", "-h", "/etc")
+	return func(args ...string) string {
+		t.Helper()
+		return h.must(t, "env", append([]string{"CONTAINERS_CONF=" + h.dir + "/containers.conf", "podman", "--root", h.dir + "/data",
+			"--runroot", h.dir + "/state", "--storage-driver", "vfs"}, args...)...)
+	}
+}
+
+// withPodman has Podman 4 use its CNI backend: a port of the host, a stated address, and names.
+func withPodman(t *testing.T, hosts []*toolHost) {
+	first, second := hosts[0].podman(t), hosts[1].podman(t)
+	first("run", "-d", "--network", network, "--name", "web", "--ip", "10.42.0.77", "-p", "8080:80", "--rootfs", hosts[0].root, "/bin/busybox", "httpd", "-f", "-h", "/etc")
 	if got := hosts[0].only(); got != "10.42.0.77" {
 		t.Errorf("the container has %s", got)
 	}
-	if out := podman(hosts[1], "run", "--rm", "--network", network, "--rootfs", hosts[1].root, "/bin/busybox", "ping", "-c", "3", "-W", "5", "web"); !strings.Contains(out, " 0% packet loss") {
+	if out := second("run", "--rm", "--network", network, "--rootfs", hosts[1].root, "/bin/busybox", "ping", "-c", "3", "-W", "5", "web"); !strings.Contains(out, " 0% packet loss") {
 		t.Errorf("ping between the hosts:\n%s", out)
 	}
 	if out := hosts[1].get(t, net.JoinHostPort(hosts[0].address(), "8080"), "/hello"); !strings.HasSuffix(out, "hello") {
 		t.Errorf("the published port answers %q", out)
 	}
-	podman(hosts[0], "rm", "-f", "-t", "0", "web")
+	first("rm", "-f", "-t", "0", "web")
 	if left := hosts[0].ends(); len(left) > 0 {
 		t.Errorf("left are %v", left)
 	}

@@ -48,8 +48,8 @@ type arguments struct {
 
 func readConfig(a *skel.CmdArgs) (*config, *arguments, error) {
 	c, args := new(config), new(arguments)
-	if err := json.Unmarshal(a.StdinData, c); err != nil {
-		return nil, nil, types.NewError(types.ErrDecodingFailure, "the network configuration cannot be read", err.Error())
+	if err := decode(a.StdinData, c); err != nil {
+		return nil, nil, err
 	}
 	if c.Network == "" {
 		return nil, nil, types.NewError(types.ErrInvalidNetworkConfig, fmt.Sprintf("the network configuration %q names no network of the cluster", c.Name),
@@ -101,7 +101,8 @@ func (c *config) readAliases(own string) error {
 		by := map[string][]string{}
 		if json.Unmarshal(c.Runtime.Aliases, &list) != nil {
 			if err := json.Unmarshal(c.Runtime.Aliases, &by); err != nil {
-				return types.NewError(types.ErrDecodingFailure, "the aliases of the container cannot be read", err.Error())
+				return types.NewError(types.ErrDecodingFailure, "the aliases of the container cannot be read",
+					"runtimeConfig.aliases takes a list of strings, or such lists by the name of the network")
 			}
 		}
 		all = slices.Concat(all, list, by[c.Name])
@@ -120,12 +121,13 @@ func aliasesOf(list []string) (out []string) {
 	return out
 }
 
-// published is a port of the host and that of a container, as the daemon takes them.
+// published is a port of the host and that of a container, as the daemon takes them. 0.0.0.0 and :: mean one address
+// family each, and no address means both.
 func published(address string, port, to uint16, protocol string) (string, error) {
 	text := fmt.Sprintf("%d:%d", port, to)
-	if ip, err := netip.ParseAddr(address); err == nil && !ip.IsUnspecified() {
-		text = netip.AddrPortFrom(ip, port).String() + ":" + fmt.Sprint(to)
-	} else if err != nil && address != "" {
+	if ip, err := netip.ParseAddr(address); err == nil {
+		text = netip.AddrPortFrom(ip.Unmap(), port).String() + ":" + fmt.Sprint(to)
+	} else if address != "" {
 		return "", types.NewError(types.ErrInvalidNetworkConfig, fmt.Sprintf("%q, for port %d, is no IP address of this host", address, port), "write it as 192.0.2.1, or leave it out")
 	}
 	switch strings.ToLower(protocol) {

@@ -28,6 +28,12 @@ func attachmentEnd(config, container, iface string) string {
 	return "cni" + hex.EncodeToString(sum[:6])
 }
 
+// listMark is the alias of the interfaces that a configuration list has made. An alias has at most 255 bytes, and a name no limit.
+func listMark(list string) string {
+	sum := sha256.Sum256([]byte(list))
+	return "overlayd-cni " + hex.EncodeToString(sum[:6])
+}
+
 // attachmentName is the name of an endpoint. It begins with what people call the container, as far as a name can hold that.
 func attachmentName(container, end string) string {
 	if m := made.FindStringSubmatch(container); m != nil {

@@ -2,11 +2,11 @@ package main
 
 import (
 	"cmp"
-	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 
 	"github.com/containernetworking/cni/pkg/skel"
@@ -31,9 +31,13 @@ const (
 
 // podmanNetwork is a network of Podman, as far as it matters here.
 type podmanNetwork struct {
-	Name    string            `json:"name"`
-	Options map[string]string `json:"options"`
-	Subnets []json.RawMessage `json:"subnets"`
+	Name     string            `json:"name"`
+	Options  map[string]string `json:"options"`
+	Subnets  []json.RawMessage `json:"subnets"`
+	Routes   []json.RawMessage `json:"routes"`
+	Servers  []string          `json:"network_dns_servers"`
+	Internal bool              `json:"internal"`
+	IPv6     bool              `json:"ipv6_enabled"`
 }
 
 // podmanContainer is a container that comes to a network, or leaves it.
@@ -99,7 +103,7 @@ func netavarkAnswer(args []string, in io.Reader) (any, error) {
 			return nil, err
 		}
 		defer s.client.Close()
-		return nil, s.remove(func(name string) bool { return strings.HasSuffix(name, s.end) })
+		return nil, s.disconnect()
 	}
 	return nil, fmt.Errorf("overlayd-cni does not know the command %q: container runtimes call it, not people", strings.Join(args, " "))
 }
@@ -131,15 +135,33 @@ func createNetwork(in io.Reader) (any, error) {
 			return nil, fmt.Errorf("there is no option %q: use %s or %s", name, optionNetwork, optionSocket)
 		}
 	}
+	if len(n.Routes)+len(n.Servers) > 0 {
+		return nil, errors.New("overlayd sets the routes and the DNS server of its networks: leave out --route and --dns")
+	}
 	s := n.session()
 	defer s.client.Close()
-	ctx, cancel := context.WithTimeout(context.Background(), addTime)
-	defer cancel()
-	if _, err := s.client.GetNetwork(ctx, &overlaydv1.GetNetworkRequest{Network: s.Network}); err != nil {
-		return nil, failed("look up network "+s.Network+" of overlayd", err)
+	cluster, err := n.lookUp(s)
+	if err != nil {
+		return nil, err
+	}
+	if n.IPv6 && !slices.ContainsFunc(cluster.GetSubnets(), func(s string) bool { return strings.Contains(s, ":") }) {
+		return nil, fmt.Errorf("network %s of the cluster has no IPv6 subnet: leave out --ipv6, or create a network that has one", s.Network)
 	}
 	all["ipam_options"], all["dns_enabled"] = map[string]string{"driver": "none"}, false
 	return all, nil
+}
+
+// lookUp returns the cluster's network. It fails if Podman's network is internal and that one is not: egress is a setting of the
+// whole network, on all hosts.
+func (n podmanNetwork) lookUp(s *session) (*overlaydv1.ClusterNetwork, error) {
+	res, err := whenStarted(s.client.GetNetwork, &overlaydv1.GetNetworkRequest{Network: s.Network})
+	if err != nil {
+		return nil, failed("look up network "+s.Network+" of overlayd", err)
+	}
+	if n.Internal && res.GetNetwork().GetWayOut() {
+		return nil, fmt.Errorf("network %s is internal in Podman, but network %[2]s of the cluster is not: run `overlayctl network update %[2]s --internal`, or create the Podman network without --internal", n.Name, s.Network)
+	}
+	return res.GetNetwork(), nil
 }
 
 func (n podmanNetwork) session() *session {
@@ -158,18 +180,23 @@ func openPodman(in io.Reader) (*session, *podmanContainer, error) {
 	s.args.K8S_POD_NAME = types.UnmarshallableString(c.Name)
 	s.Runtime.IPs, s.Runtime.MAC = c.Options.IPs, c.Options.MAC
 	s.Runtime.aliases = aliasesOf(append([]string{c.Name}, c.Options.Aliases...))
+	return s, c, nil
+}
+
+// published returns the container's ports as the daemon takes them.
+func (c *podmanContainer) published() (out []string, err error) {
 	for _, p := range c.Ports {
 		for i := range max(1, p.Range) {
 			for protocol := range strings.SplitSeq(p.Protocol, ",") {
 				text, err := published(p.HostIP, p.HostPort+i, p.ContainerPort+i, protocol)
 				if err != nil {
-					return nil, nil, err
+					return nil, err
 				}
-				s.Runtime.publish = append(s.Runtime.publish, text)
+				out = append(out, text)
 			}
 		}
 	}
-	return s, c, nil
+	return out, nil
 }
 
 // setup connects a container.
@@ -179,6 +206,14 @@ func setup(netns string, in io.Reader) (any, error) {
 		return nil, err
 	}
 	defer s.client.Close()
+	if s.Runtime.publish, err = c.published(); err != nil {
+		return nil, err
+	}
+	if c.Network.Internal { // the cluster's network may have changed since create
+		if _, err := c.Network.lookUp(s); err != nil {
+			return nil, err
+		}
+	}
 	got, err := s.connect(&skel.CmdArgs{ContainerID: c.ID, Netns: netns, IfName: c.Options.Interface})
 	if err != nil {
 		return nil, err

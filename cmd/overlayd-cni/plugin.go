@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
+	"os"
 	"slices"
 	"strings"
 	"time"
@@ -14,7 +15,6 @@ import (
 	"github.com/containernetworking/cni/pkg/skel"
 	"github.com/containernetworking/cni/pkg/types"
 	current "github.com/containernetworking/cni/pkg/types/100"
-	"github.com/containernetworking/cni/pkg/version"
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
@@ -28,6 +28,10 @@ const (
 	addTime = 30 * time.Second
 	// delTime bounds DEL and GC. The daemon removes what they could not, once the container's namespace is gone.
 	delTime = 10 * time.Second
+	// startTime is how long ADD waits for a daemon that does not listen yet. At boot, runtimes start each container only once.
+	startTime = 10 * time.Second
+	// retryPause is the time between two attempts.
+	retryPause = 200 * time.Millisecond
 )
 
 // Errors of the protocol that the library does not name.
@@ -67,19 +71,76 @@ func failed(doing string, err error) error {
 
 // add connects a container.
 func add(a *skel.CmdArgs) error {
+	ignored := ignoredKeys(a.StdinData)
+	warn(ignored)
+	out, version, err := addResult(a)
+	if e, ok := errors.AsType[*types.Error](err); ok && len(ignored) > 0 { // runtimes drop stderr then, and the key may be the cause
+		e.Details += " (" + strings.Join(ignored, "; ") + ")"
+	}
+	if err != nil {
+		return err
+	}
+	return types.PrintResult(out, version)
+}
+
+// addResult does the work of ADD, and returns the version in which the runtime wants the result.
+func addResult(a *skel.CmdArgs) (out *current.Result, version string, err error) {
 	s, err := open(a)
 	if err != nil {
-		return err
+		return nil, "", err
 	}
 	defer s.client.Close()
-	if err := areFree(s.Runtime.publish); err != nil {
-		return err
+	prev, err := previous(s.config)
+	if err != nil {
+		return nil, "", err
 	}
-	out, err := s.connect(a)
+	// `podman network connect` passes the ports of a running container, which that container holds.
+	if err := areFree(s.Runtime.publish); err != nil && !hasConmon(a.ContainerID) {
+		return nil, "", err
+	}
+	if out, err = s.connect(a); err != nil {
+		return nil, "", err
+	}
+	if err := mark(a, s.Name); err != nil {
+		warn([]string{"cannot mark the interface for GC: " + err.Error()})
+	}
+	return merge(prev, out), s.CNIVersion, nil
+}
+
+// warn writes to stderr, which runtimes show or log.
+func warn(warnings []string) {
+	for _, w := range warnings {
+		fmt.Fprintln(os.Stderr, "overlayd-cni: warning:", w)
+	}
+}
+
+// mark notes in the alias of a container's interface which configuration list made it.
+func mark(a *skel.CmdArgs, list string) error {
+	ns, err := link.OpenNamespace(a.Netns)
 	if err != nil {
 		return err
 	}
-	return types.PrintResult(out, s.CNIVersion)
+	defer ns.Close()
+	return ns.Do(func() error {
+		l, err := netlink.LinkByName(a.IfName)
+		if err != nil {
+			return err
+		}
+		return netlink.LinkSetAlias(l, listMark(list))
+	})
+}
+
+// whenStarted repeats a call for up to startTime while no daemon listens. Such a call has not reached it.
+func whenStarted[In, Out any](call func(context.Context, In) (Out, error), in In) (Out, error) {
+	for end := time.Now().Add(startTime); ; time.Sleep(retryPause) {
+		ctx, cancel := context.WithTimeout(context.Background(), addTime)
+		out, err := call(ctx, in)
+		cancel()
+		e, absent := errors.AsType[*api.DialError](err)
+		if !absent || !errors.Is(e, unix.ENOENT) && !errors.Is(e, unix.ECONNREFUSED) || time.Now().After(end) {
+			return out, err
+		}
+	}
 }
 
 // areFree returns an error if somebody has one of the ports of this host. Runtimes that keep others from them, such as Podman 4, take
@@ -106,9 +167,7 @@ func areFree(ports []string) error {
 
 // connect has the daemon connect a container.
 func (s *session) connect(a *skel.CmdArgs) (*current.Result, error) {
-	ctx, cancel := context.WithTimeout(context.Background(), addTime)
-	defer cancel()
-	res, err := s.client.AddEndpoint(ctx, &overlaydv1.AddEndpointRequest{
+	res, err := whenStarted(s.client.AddEndpoint, &overlaydv1.AddEndpointRequest{
 		Network: s.Network, Netns: a.Netns, Interface: a.IfName, Ips: s.Runtime.IPs, Mac: s.Runtime.MAC,
 		Name: attachmentName(cmp.Or(string(s.args.K8S_POD_NAME), a.ContainerID), s.end), Publish: s.Runtime.publish,
 		Aliases: s.Runtime.aliases, AliasesOptional: true, PublishHeld: true,
@@ -117,6 +176,7 @@ func (s *session) connect(a *skel.CmdArgs) (*current.Result, error) {
 	if err != nil {
 		return nil, failed("connect the container to network "+s.Network+" of overlayd", err)
 	}
+	warn(res.Warnings)
 	out, err := result(res.Endpoint, a)
 	if err != nil {
 		return nil, types.NewError(types.ErrInternal, "read the addresses and routes of the container", err.Error())
@@ -129,63 +189,10 @@ func (s *session) connect(a *skel.CmdArgs) (*current.Result, error) {
 	return out, nil
 }
 
-// result says what a container has got: the addresses of its interface, and the default routes that the daemon made.
-func result(e *overlaydv1.Endpoint, a *skel.CmdArgs) (*current.Result, error) {
-	out := &current.Result{CNIVersion: current.ImplementedSpecVersion, Interfaces: []*current.Interface{{
-		Name: e.GetInterface(), Mac: e.GetMac(), Mtu: int(e.GetMtu()), Sandbox: a.Netns,
-	}}}
-	ns, err := link.OpenNamespace(a.Netns)
-	if err != nil {
-		return nil, err
-	}
-	defer ns.Close()
-	return out, ns.Do(func() error {
-		l, err := netlink.LinkByName(e.GetInterface())
-		if err != nil {
-			return err
-		}
-		for _, family := range []int{unix.AF_INET, unix.AF_INET6} {
-			if err := describe(out, l, family, e.GetIps()); err != nil {
-				return err
-			}
-		}
-		return nil
-	})
-}
-
-// describe adds the address of one family, if there is one, and its default route.
-func describe(out *current.Result, l netlink.Link, family int, ips []string) error {
-	addresses, err := netlink.AddrList(l, family)
-	if err != nil {
-		return err
-	}
-	addresses = slices.DeleteFunc(addresses, func(a netlink.Addr) bool { return !slices.Contains(ips, a.IP.String()) })
-	if len(addresses) == 0 {
-		return nil
-	}
-	c := &current.IPConfig{Interface: current.Int(0), Address: *addresses[0].IPNet}
-	out.IPs = append(out.IPs, c)
-	everything := net.IPNet{IP: net.IPv6zero, Mask: net.CIDRMask(0, 128)}
-	if family == unix.AF_INET {
-		everything = net.IPNet{IP: net.IPv4zero.To4(), Mask: net.CIDRMask(0, 32)}
-	}
-	routes, err := netlink.RouteList(l, family)
-	if err != nil {
-		return err
-	}
-	for _, r := range routes {
-		if r.Gw != nil && (r.Dst == nil || r.Dst.String() == everything.String()) {
-			c.Gateway = r.Gw
-			out.Routes = append(out.Routes, &types.Route{Dst: everything, GW: r.Gw})
-		}
-	}
-	return nil
-}
-
-// endpoints returns those of this host on the network that this plugin made, whose names pass.
-func (s *session) endpoints(ctx context.Context, pass func(name string) bool) ([]*overlaydv1.Endpoint, error) {
+// endpoints returns those of this host that this plugin made, whose names pass. The network "" means all.
+func (s *session) endpoints(ctx context.Context, network string, pass func(name string) bool) ([]*overlaydv1.Endpoint, error) {
 	var out []*overlaydv1.Endpoint
-	for e, err := range s.client.Endpoints(ctx, s.Network, api.ThisNode) {
+	for e, err := range s.client.Endpoints(ctx, network, api.ThisNode) {
 		if err != nil {
 			return nil, err
 		}
@@ -194,61 +201,6 @@ func (s *session) endpoints(ctx context.Context, pass func(name string) bool) ([
 		}
 	}
 	return out, nil
-}
-
-// del disconnects a container. It succeeds whatever is missing: the daemon removes endpoints whose container is gone.
-func del(a *skel.CmdArgs) error {
-	s, err := open(a)
-	if err != nil {
-		return err
-	}
-	defer s.client.Close()
-	return s.remove(func(name string) bool { return strings.HasSuffix(name, s.end) })
-}
-
-// gc removes what belongs to no attachment that the runtime knows.
-func gc(a *skel.CmdArgs) error {
-	s, err := open(a)
-	if err != nil {
-		return err
-	}
-	defer s.client.Close()
-	valid := map[string]bool{}
-	for _, v := range s.ValidAttachments {
-		valid[attachmentEnd(s.Name, v.ContainerID, v.IfName)] = true
-	}
-	return s.remove(func(name string) bool { return !valid[name[len(name)-len(s.end):]] })
-}
-
-func (s *session) remove(pass func(name string) bool) error {
-	ctx, cancel := context.WithTimeout(context.Background(), delTime)
-	defer cancel()
-	all, err := s.endpoints(ctx, pass)
-	if err != nil {
-		return forgiven("look for the container's endpoint on network "+s.Network+" of overlayd", err)
-	}
-	var errs []error
-	for _, e := range all {
-		_, err := s.client.RemoveEndpoint(ctx, &overlaydv1.RemoveEndpointRequest{Network: e.GetNetworkId(), Endpoint: e.GetId()})
-		errs = append(errs, forgiven("remove endpoint "+e.GetName()+" of overlayd", err))
-	}
-	return errors.Join(errs...)
-}
-
-// forgiven leaves out errors after which nothing is left to do for the runtime: what is missing is what it wants, and what
-// the daemon cannot do now it does later.
-func forgiven(doing string, err error) error {
-	if err == nil {
-		return nil
-	}
-	kind, _ := api.Info(err)
-	_, absent := errors.AsType[*api.DialError](err)
-	if absent || errors.Is(err, context.DeadlineExceeded) || slices.Contains([]api.Kind{
-		overlaydv1.ErrorInfo_KIND_NOT_FOUND, overlaydv1.ErrorInfo_KIND_NOT_MEMBER, overlaydv1.ErrorInfo_KIND_UNAVAILABLE,
-	}, kind) {
-		return nil
-	}
-	return failed(doing, err)
 }
 
 // check compares a container with what ADD returned.
@@ -260,7 +212,7 @@ func check(a *skel.CmdArgs) error {
 	defer s.client.Close()
 	ctx, cancel := context.WithTimeout(context.Background(), addTime)
 	defer cancel()
-	all, err := s.endpoints(ctx, func(name string) bool { return strings.HasSuffix(name, s.end) })
+	all, err := s.endpoints(ctx, s.Network, func(name string) bool { return strings.HasSuffix(name, s.end) })
 	if err != nil {
 		return failed("look for the container's endpoint on network "+s.Network+" of overlayd", err)
 	}
@@ -279,16 +231,16 @@ func wanted(c *config, a *skel.CmdArgs) ([]*current.IPConfig, error) {
 	if c.RawPrevResult == nil {
 		return nil, types.NewError(types.ErrInvalidNetworkConfig, "CHECK needs the result of ADD", "the configuration has no prevResult")
 	}
-	err := version.ParsePrevResult(&c.PluginConf)
-	var prev *current.Result
-	if err == nil {
-		prev, err = current.NewResultFromResult(c.PrevResult)
-	}
+	prev, err := previous(c)
 	if err != nil {
-		return nil, types.NewError(types.ErrDecodingFailure, "the result of ADD cannot be read", err.Error())
+		return nil, err
 	}
 	return slices.DeleteFunc(prev.IPs, func(ip *current.IPConfig) bool {
-		return ip.Interface == nil || *ip.Interface < 0 || *ip.Interface >= len(prev.Interfaces) || prev.Interfaces[*ip.Interface].Name != a.IfName
+		if ip.Interface == nil || *ip.Interface < 0 || *ip.Interface >= len(prev.Interfaces) {
+			return true
+		}
+		i := prev.Interfaces[*ip.Interface]
+		return i.Name != a.IfName || i.Sandbox == "" // an earlier plugin may list a device of the host with the same name
 	}), nil
 }
 

@@ -1,0 +1,131 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/containernetworking/cni/pkg/skel"
+	"github.com/vishvananda/netlink"
+
+	settings "github.com/overlayd/overlayd/cmd/overlayd/config"
+	"github.com/overlayd/overlayd/controlplane/api"
+	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	"github.com/overlayd/overlayd/vtep/link"
+)
+
+// collectTime is how long GC waits for the daemon, which looks for deleted namespaces every 5 s.
+const collectTime = 6 * time.Second
+
+// openLeniently is open for commands that clean up. They have to work with a configuration that ADD has refused.
+func openLeniently(a *skel.CmdArgs) *session {
+	c := new(config)
+	_ = json.Unmarshal(a.StdinData, c) // it skips values of the wrong type; skel has checked the syntax and the name
+	return &session{config: c, client: api.NewClient(cmp.Or(c.Socket, settings.DefaultSocket)), end: attachmentEnd(c.Name, a.ContainerID, a.IfName)}
+}
+
+// del disconnects a container. It succeeds whatever is missing: the daemon removes endpoints whose container is gone.
+func del(a *skel.CmdArgs) error {
+	s := openLeniently(a)
+	defer s.client.Close()
+	return s.disconnect()
+}
+
+// disconnect removes the endpoint of the attachment, on whichever network: the configuration may have changed since ADD.
+func (s *session) disconnect() error {
+	ctx, cancel := context.WithTimeout(context.Background(), delTime)
+	defer cancel()
+	all, err := s.endpoints(ctx, "", func(name string) bool { return strings.HasSuffix(name, s.end) })
+	if err != nil {
+		return forgiven("look for the container's endpoint in overlayd", err)
+	}
+	return s.remove(ctx, all)
+}
+
+// gc removes the stale attachments of one configuration list. The runtime's valid attachments cover only that list and that runtime,
+// so an endpoint that is not among them may well be in use.
+func gc(a *skel.CmdArgs) error {
+	s := openLeniently(a)
+	defer s.client.Close()
+	// Removing by a part of the valid attachments would hit the rest.
+	var attachments struct {
+		Valid json.RawMessage `json:"cni.dev/valid-attachments"`
+	}
+	if err := json.Unmarshal(a.StdinData, &attachments); err != nil || attachments.Valid != nil && json.Unmarshal(attachments.Valid, &s.ValidAttachments) != nil {
+		return decode(a.StdinData, new(config))
+	}
+	if s.Network == "" {
+		return nil // ADD refuses such a list
+	}
+	valid := map[string]bool{}
+	for _, v := range s.ValidAttachments {
+		valid[attachmentEnd(s.Name, v.ContainerID, v.IfName)] = true
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), collectTime+delTime)
+	defer cancel()
+	for end := time.Now().Add(collectTime); ; time.Sleep(retryPause) {
+		all, err := s.endpoints(ctx, s.Network, func(name string) bool { return !valid[name[len(name)-len(s.end):]] })
+		if err != nil {
+			return forgiven("list the endpoints on network "+s.Network+" of overlayd", err)
+		}
+		// Only the daemon can tell whether a namespace without a path still has processes.
+		pending := false
+		err = s.remove(ctx, slices.DeleteFunc(all, func(e *overlaydv1.Endpoint) bool {
+			stale, err := s.isStale(e)
+			pending = pending || errors.Is(err, link.ErrNoNamespace)
+			return !stale
+		}))
+		if err != nil || !pending || time.Now().After(end) {
+			return err
+		}
+	}
+}
+
+// isStale reports whether an endpoint that the runtime does not know is safe to remove: it has had no interface since a reboot, or this
+// list made it and nothing runs in its namespace.
+func (s *session) isStale(e *overlaydv1.Endpoint) (bool, error) {
+	if e.GetNetns() == "" {
+		return e.GetStatus() == api.EndpointDetached, nil // or else it is being attached
+	}
+	ns, err := link.OpenNamespace(e.GetNetns())
+	if err != nil {
+		return false, err
+	}
+	defer ns.Close()
+	own := false
+	err = ns.Do(func() error {
+		l, err := netlink.LinkByName(e.GetInterface())
+		own = err == nil && l.Attrs().Alias == listMark(s.Name)
+		return err
+	})
+	return own && !hasProcess(e.GetNetns()), err
+}
+
+func (s *session) remove(ctx context.Context, all []*overlaydv1.Endpoint) error {
+	var errs []error
+	for _, e := range all {
+		_, err := s.client.RemoveEndpoint(ctx, &overlaydv1.RemoveEndpointRequest{Network: e.GetNetworkId(), Endpoint: e.GetId()})
+		errs = append(errs, forgiven("remove endpoint "+e.GetName()+" of overlayd", err))
+	}
+	return errors.Join(errs...)
+}
+
+// forgiven leaves out errors after which nothing is left to do for the runtime: what is missing is what it wants, and what
+// the daemon cannot do now it does later.
+func forgiven(doing string, err error) error {
+	if err == nil {
+		return nil
+	}
+	kind, _ := api.Info(err)
+	_, absent := errors.AsType[*api.DialError](err)
+	if absent || errors.Is(err, context.DeadlineExceeded) || slices.Contains([]api.Kind{
+		overlaydv1.ErrorInfo_KIND_NOT_FOUND, overlaydv1.ErrorInfo_KIND_NOT_MEMBER, overlaydv1.ErrorInfo_KIND_UNAVAILABLE,
+	}, kind) {
+		return nil
+	}
+	return failed(doing, err)
+}
