@@ -144,7 +144,7 @@ func (v *VTEP) veth(n *network, a *attachment) link.Veth {
 		MTU: int(n.fwd.MTU()), TxQueueLen: queueLength, GSOMaxSize: gso,
 		Apart:   n.hasOther(a),
 		Lowered: a.lowered, Given: a.given, Again: a.lacks, OnLink: v.onLink(a), Router: a.Router, Former: n.cfg.Gateways,
-		Proxy: a.ns == v.host && len(a.Permit.Addresses) > 0,
+		Proxy: a.ns == v.host && len(a.Permit.Addresses) > 0, Preferred: routingGateways(n),
 	}
 }
 
@@ -285,6 +285,7 @@ func (v *VTEP) Detach(network, id string) error {
 	if a := n.attached[id]; a != nil {
 		n.stations.Remove(n.fwd, a.MAC, true)
 		n.drop(v, id)
+		redirectGateway(v, n)
 		if _, err := v.guard(n); err != nil {
 			v.log.Debug("cannot remove the rules of a port that is gone; will retry", "network", network, "endpoint", id, "error", err)
 			v.markDirty(n)

@@ -173,6 +173,10 @@ func (v *VTEP) updateContainer(n *network, a *attachment) (got link.Connected) {
 		if next.took(got); got.Aside {
 			next.aside = a.aside
 		}
+		if !slices.Equal(next.aside, a.aside) { // the container has changed its default route, and SNAT depends on that
+			v.outside.stated = false
+			v.wake()
+		}
 		next.given, next.lacks = got.Given, got.Lacks
 		next.stale = got.Lacks
 		if got.Down {

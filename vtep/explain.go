@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
+	"slices"
 
 	"github.com/overlayd/overlayd/dataplane/addr"
 	"github.com/overlayd/overlayd/dataplane/forward"
@@ -83,6 +84,13 @@ func (v *VTEP) Depart(network, id string, p Packet) (*Departure, error) {
 	t := v.tables.TryLeave(n.fwd, inFrame(c.Inside.MAC, d.MAC, d.Packet), v.cfg.Underlay.Port)
 	if d.Reason = t.Reason; t.Reason == forward.DestinationLocal {
 		d.Here, d.HostPort = v.attachedAs(n, d.MAC)
+		if d.MAC == gatewayMAC(n.cfg.VNI) && !slices.Contains(bridgeAddresses(n), p.Dst) { // see redirectGateway
+			v.mu.RLock()
+			if port := hostPortOf(n.attached); port != nil {
+				d.Here, d.HostPort = port.ID, port.iface
+			}
+			v.mu.RUnlock()
+		}
 		return d, nil
 	}
 	if d.Uplink, err = n.sandbox.PortState(n.cfg.Device); err != nil || len(t.VTEPs) == 0 {

@@ -267,6 +267,7 @@ func (v *VTEP) up(n *network, at string) error {
 		if _, err := v.guard(n); err != nil {
 			return &HostError{at + "sandbox", err}
 		}
+		redirectGateway(v, n)
 		var missing link.Missing // containers that are gone
 		if _, err := n.sandbox.Repair(v.layout(n)); err != nil && !errors.As(err, &missing) {
 			return &HostError{at + "sandbox", err}

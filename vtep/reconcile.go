@@ -279,6 +279,9 @@ func (v *VTEP) healKernel(n *network, now time.Time, thorough bool) (healed []st
 		healed = append(healed, "rules at the ports")
 	}
 	v.countGuarded(n)
+	if redirectGateway(v, n) {
+		healed = append(healed, "rules of the gateway")
+	}
 	repaired, err := n.sandbox.Repair(v.layout(n))
 	healed = append(healed, repaired...)
 	var missing link.Missing

@@ -63,14 +63,26 @@ func (r *repair) ownTable(l netlink.Link, v Veth, p netip.Prefix) error {
 	}
 	what := "routes from " + p.Addr().String()
 	wanted := []netlink.Route{{LinkIndex: l.Attrs().Index, Table: table, Dst: netOf(p.Masked()), Scope: netlink.SCOPE_LINK}}
-	for _, g := range v.Gateways {
+	gateways := v.Gateways
+	if d, err := defaultRoute(p.Addr()); err != nil {
+		return err
+	} else if d != nil && d.Protocol != routeOrigin {
+		if g, ok := netip.AddrFromSlice(d.Gw); ok && p.Contains(g.Unmap()) {
+			gateways = []netip.Addr{g.Unmap()} // the container has chosen a router on this network
+		}
+	}
+	for _, g := range gateways {
 		if g.Is4() == p.Addr().Is4() {
 			wanted = append(wanted, netlink.Route{LinkIndex: l.Attrs().Index, Table: table, Dst: everything(g), Gw: g.AsSlice()})
 		}
 	}
 	for _, w := range wanted {
 		key, _ := keyOf(&w)
-		r.do(leadsTo(routes, key.dst), what, func() error { return netlink.RouteReplace(&w) })
+		alike := slices.DeleteFunc(slices.Clone(routes), func(x netlink.Route) bool { return !x.Gw.Equal(w.Gw) })
+		r.do(leadsTo(alike, key.dst), what, func() error { return netlink.RouteReplace(&w) })
+	}
+	if i := slices.IndexFunc(routes, func(x netlink.Route) bool { return isDefault(&x) }); i >= 0 && len(wanted) == 1 {
+		r.do(false, what, func() error { return removeDefaultRoute(l, &routes[i]) })
 	}
 	// Packets to the subnet leave by this interface, those to other networks that the container knows as usual, and
 	// all others by this interface.

@@ -97,12 +97,8 @@ func (r *repair) identify(l netlink.Link, v Veth, out *Connected) {
 	for _, p := range v.Addresses {
 		r.subnet(l, p, v.MTU, routes)
 	}
-	r.fail(dropFormerRoutes(l, v, routes))
-	for _, g := range v.Gateways {
-		if g.Is4() || v.MTU >= int(mtu.MinIPv6) {
-			r.gateway(l, g, out)
-		}
-	}
+	usable := slices.DeleteFunc(slices.Clone(v.Gateways), func(g netip.Addr) bool { return g.Is6() && v.MTU < int(mtu.MinIPv6) })
+	r.defaultRoutes(l, v, usable, routes, out)
 	for _, to := range v.OnLink {
 		r.onLink(l, to, l.Attrs().Index, v.MTU, routes)
 	}
@@ -203,46 +199,6 @@ func leadsTo(routes []netlink.Route, p netip.Prefix) bool {
 	return slices.ContainsFunc(routes, func(r netlink.Route) bool {
 		key, ok := keyOf(&r)
 		return ok && key.dst == p
-	})
-}
-
-// routeOrigin marks the default routes that overlayd makes. `ip route` shows it behind "proto". Any number will do
-// that no routing daemon uses.
-const routeOrigin = 111
-
-// dropFormerRoutes removes default routes that overlayd made by this interface and that lead to an old gateway.
-func dropFormerRoutes(l netlink.Link, v Veth, routes []netlink.Route) error {
-	for i := range routes {
-		r := &routes[i]
-		g, ok := netip.AddrFromSlice(r.Gw)
-		g = g.Unmap()
-		if !ok || !isDefault(r) || slices.Contains(v.Gateways, g) || r.Protocol != routeOrigin && !slices.Contains(v.Former, g) {
-			continue
-		}
-		if err := netlink.RouteDel(r); err != nil && !errors.Is(err, unix.ESRCH) {
-			return fmt.Errorf("device %q: remove the default route by way of %v: %w", l.Attrs().Name, g, err)
-		}
-	}
-	return nil
-}
-
-// gateway adds a default route by way of g, unless the container already has one.
-func (r *repair) gateway(l netlink.Link, g netip.Addr, out *Connected) {
-	d, err := defaultRoute(g)
-	if err != nil {
-		r.fail(err)
-		return
-	}
-	if d != nil && (d.LinkIndex != l.Attrs().Index || !d.Gw.Equal(g.AsSlice())) {
-		out.Elsewhere = append(out.Elsewhere, g)
-		out.note("there is a default route already, so none was added by way of %v: see `ip route` in the container", g)
-	}
-	r.do(d != nil, "default route by way of "+g.String(), func() error {
-		err := netlink.RouteAdd(&netlink.Route{LinkIndex: l.Attrs().Index, Dst: everything(g), Gw: g.AsSlice(), Protocol: routeOrigin})
-		if err != nil {
-			return fmt.Errorf("device %q: add a default route by way of %v: %w", l.Attrs().Name, g, err)
-		}
-		return nil
 	})
 }
 

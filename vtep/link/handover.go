@@ -178,7 +178,7 @@ func (r *repair) given(l netlink.Link, v Veth, out *Connected) {
 		}
 		for _, g := range v.Given.Gateways {
 			if g.Is4() == family.Is4() {
-				lacks.gateway(l, g, out)
+				lacks.gateway(l, g, 0, false, out) // with the metric that a tool gives it
 				out.Given.Gateways = append(out.Given.Gateways, g)
 			}
 		}

@@ -42,6 +42,9 @@ type Veth struct {
 	GSOMaxSize int // as in SetGSOMaxSize, where that can be had; 0 = as it is
 	// Former are gateways that default routes by way of the interface may still lead to. These are changed.
 	Former []netip.Addr
+	// Preferred are gateways whose default routes win over those that the container has from other networks.
+	Preferred []netip.Addr
+
 	Apart  bool // the container has other interfaces on the network
 	Router bool // it is the host's port on the network, by which it routes for the containers; Interface is stated
 	Proxy  bool // it is the host's, which routes to containers behind it that the network does not know

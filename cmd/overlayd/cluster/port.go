@@ -19,8 +19,8 @@ import (
 )
 
 // On a network with a way out, a host that has containers there has its own port: an endpoint like any other for the
-// managers. The default route of the containers leads to it. The host leases the port before its first container
-// comes, or when the network gets a way out.
+// managers. The default route of the containers leads to it, or to a configured gateway, for which the host routes. The
+// host leases the port before its first container comes, or when the network gets a way out.
 
 // portRest is how long a host keeps its port on a network after its last container there has gone, so that a
 // container which is made again finds the same address.
@@ -106,12 +106,16 @@ func prefixes(n *statev1.Network, e *statev1.Endpoint) (out []netip.Prefix, err 
 	return out, nil
 }
 
-// routers returns the gateways of the default routes of this host's containers on a network.
+// routers returns the gateways of the default routes of this host's containers on a network. For each address family
+// that is the configured gateway, or else the host's port.
 func (n *network) routers() []netip.Addr {
-	if n.port.id != "" {
-		return n.port.addresses
+	out := slices.DeleteFunc(gateways(n.state), func(a netip.Addr) bool { return !a.IsValid() })
+	for _, a := range n.port.addresses {
+		if !slices.ContainsFunc(out, func(g netip.Addr) bool { return g.Is4() == a.Is4() }) {
+			out = append(out, a)
+		}
 	}
-	return slices.DeleteFunc(gateways(n.state), func(a netip.Addr) bool { return !a.IsValid() })
+	return out
 }
 
 // LeasePort requests this host's port on a network, if that has a way out and the host has no port yet.

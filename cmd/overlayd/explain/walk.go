@@ -155,8 +155,12 @@ func (w *walk) bridged(ctx context.Context, host Host, network string, d *vtep.D
 	if d.Reason == forward.DestinationLocal {
 		e := w.Cluster.Tables().EndpointByIP(w.from.Network, d.Way.NextHop)
 		switch {
-		case e.GetHost() && e.Id != w.to.Id:
-			step(passes("forward", "the bridge of the network hands it to this host", fmt.Sprintf("%v is the host's address there", d.Way.NextHop)))
+		case e.GetHost() && e.Id != w.to.Id, e == nil && d.HostPort != "":
+			why := "%v is the host's address there"
+			if e == nil {
+				why = "the host routes for the network's gateway %v"
+			}
+			step(passes("forward", "the bridge of the network hands it to this host", fmt.Sprintf(why, d.Way.NextHop)))
 			if p, err := vtep.ParsePacket(d.Packet); err == nil {
 				w.pass(ctx, host, d.HostPort, p)
 			}

@@ -1,0 +1,99 @@
+//go:build linux
+
+package link
+
+import (
+	"errors"
+	"fmt"
+	"net/netip"
+	"slices"
+
+	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
+)
+
+// routeOrigin marks the default routes that overlayd makes. `ip route` shows it behind "proto". Any number will do
+// that no routing daemon uses.
+const routeOrigin = 111
+
+// The metrics of these routes are above those that `ip route add default` gets: 0 for IPv4 and 1024 for IPv6. So that
+// command works in a container, and its route wins.
+const (
+	preferredMetric = 2048 // by way of one of Veth.Preferred
+	defaultMetric   = 4096
+)
+
+// defaultRoutes gives the interface its default routes. routes are those that it has.
+func (r *repair) defaultRoutes(l netlink.Link, v Veth, gateways []netip.Addr, routes []netlink.Route, out *Connected) {
+	r.fail(dropFormerRoutes(l, v, routes))
+	for _, g := range gateways {
+		metric := defaultMetric
+		if slices.Contains(v.Preferred, g) {
+			metric = preferredMetric
+		}
+		i := slices.IndexFunc(routes, func(x netlink.Route) bool {
+			return isDefault(&x) && x.Protocol == routeOrigin && x.Gw.Equal(g.AsSlice())
+		})
+		if i >= 0 && routes[i].Priority != metric {
+			r.fail(changeMetric(l, g, &routes[i], metric))
+		}
+		r.gateway(l, g, metric, i >= 0, out)
+	}
+}
+
+// dropFormerRoutes removes default routes that overlayd made by this interface and that lead to an old gateway.
+func dropFormerRoutes(l netlink.Link, v Veth, routes []netlink.Route) error {
+	for i := range routes {
+		r := &routes[i]
+		g, ok := netip.AddrFromSlice(r.Gw)
+		g = g.Unmap()
+		if !ok || !isDefault(r) || slices.Contains(v.Gateways, g) || r.Protocol != routeOrigin && !slices.Contains(v.Former, g) {
+			continue
+		}
+		if err := removeDefaultRoute(l, r); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// changeMetric replaces a default route without a gap. If another default route has that metric, it takes over.
+func changeMetric(l netlink.Link, g netip.Addr, old *netlink.Route, metric int) error {
+	if err := addDefaultRoute(l, g, metric); err != nil && !errors.Is(err, unix.EEXIST) {
+		return err
+	}
+	return removeDefaultRoute(l, old)
+}
+
+// gateway adds a default route by way of g, unless the container already has one. A route of overlayd with a higher
+// metric does not count. added says that the route by way of g is there, whether or not it is in use.
+func (r *repair) gateway(l netlink.Link, g netip.Addr, metric int, added bool, out *Connected) {
+	d, err := defaultRoute(g)
+	if err != nil {
+		r.fail(err)
+		return
+	}
+	missing := d == nil || d.Protocol == routeOrigin && d.Priority > metric
+	if !missing && (d.LinkIndex != l.Attrs().Index || !d.Gw.Equal(g.AsSlice())) {
+		out.Elsewhere = append(out.Elsewhere, g)
+		if !added {
+			out.note("there is a default route already, so none was added by way of %v: see `ip route` in the container", g)
+		}
+	}
+	r.do(!missing, "default route by way of "+g.String(), func() error { return addDefaultRoute(l, g, metric) })
+}
+
+func addDefaultRoute(l netlink.Link, g netip.Addr, metric int) error {
+	err := netlink.RouteAdd(&netlink.Route{LinkIndex: l.Attrs().Index, Dst: everything(g), Gw: g.AsSlice(), Protocol: routeOrigin, Priority: metric})
+	if err != nil {
+		return fmt.Errorf("device %q: add a default route by way of %v: %w", l.Attrs().Name, g, err)
+	}
+	return nil
+}
+
+func removeDefaultRoute(l netlink.Link, r *netlink.Route) error {
+	if err := netlink.RouteDel(r); err != nil && !errors.Is(err, unix.ESRCH) {
+		return fmt.Errorf("device %q: remove the default route by way of %v: %w", l.Attrs().Name, r.Gw, err)
+	}
+	return nil
+}
