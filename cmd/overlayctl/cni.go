@@ -2,12 +2,12 @@ package main
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 
 	"github.com/spf13/cobra"
 
@@ -41,7 +41,7 @@ func (a *app) cniInstallCommand() *cobra.Command {
 		Short: "Let container runtimes on this host use a network of the cluster",
 		Long: `install lets the container runtimes of this host use a network. It writes their
 configuration and links the plugin overlayd-cni into their plugin folders. Run it
-on each host, and again after you change a flag.
+on each host, and again after you change a flag. Your edits of the file stay.
 
 With --routed, the host gets a block of addresses of the network. Containers then
 start without overlayd, and their traffic passes the firewall of their host, as
@@ -62,32 +62,40 @@ package containernetworking-plugins.`,
 					return err
 				}
 				name := res.GetNetwork().GetName()
-				file := cniConfigFile(configs, name)
+				list, err := readConflist(cniConfigFile(configs, name))
+				if err != nil {
+					return err
+				}
+				setDefault(list.keys, "name", name)
+				block := ""
 				if r.on {
-					if err := haveRoutedPlugins(folders); err != nil {
-						return err
-					}
-					p, err := r.takePart(ctx, c, res.GetNetwork())
+					prefix, err := r.install(ctx, c, res.GetNetwork(), list, folders)
 					if err != nil {
 						return err
 					}
-					if err := writeCNIConfig(file, map[string]any{"cniVersion": "1.0.0", "name": name, "plugins": p.plugins()}); err != nil {
-						return fmt.Errorf("write the configuration of network %s: %w", name, err)
+					block = fmt.Sprintf(" Its containers have %v.", prefix)
+				} else {
+					if err := useOverlayd(list, name, a.socket); err != nil {
+						return err
 					}
-					return a.answer(res, "Container runtimes on this host find network %s: %s. Its containers have %v.", name, file, p.block)
-				}
-				if program, err = findBeside(cniProgram, program); err != nil {
-					return err
-				}
-				for _, dir := range folders {
-					if err := linkTo(program, filepath.Join(dir, cniType)); err != nil {
-						return fmt.Errorf("install the plugin: %w", err)
+					if program, err = findBeside(cniProgram, program); err != nil {
+						return err
+					}
+					for _, dir := range folders {
+						if err := linkTo(program, filepath.Join(dir, cniType)); err != nil {
+							return fmt.Errorf("install the plugin: %w", err)
+						}
 					}
 				}
-				if err := writeCNIConfig(file, overlaydConfig(name, a.socket)); err != nil {
+				if err := list.write(); err != nil {
 					return fmt.Errorf("write the configuration of network %s: %w", name, err)
 				}
-				return a.answer(res, "Container runtimes on this host find network %s: %s.", name, file)
+				for _, w := range list.warnings {
+					if _, err := fmt.Fprintf(a.stderr, "warning: %s: %s\n", list.file, w); err != nil {
+						return err
+					}
+				}
+				return a.answer(res, "Container runtimes on this host find network %s: %s.%s", name, list.file, block)
 			})
 		},
 	}
@@ -167,33 +175,28 @@ func linkTo(program, link string) error {
 	return nil
 }
 
-// overlaydConfig has the plugin overlayd connect containers.
-func overlaydConfig(network, socket string) map[string]any {
-	plugin := map[string]any{
-		"type": cniType, "network": network, "capabilities": map[string]bool{"ips": true, "mac": true, "portMappings": true, "aliases": true},
+// useOverlayd has the plugin overlayd connect the containers of a list.
+func useOverlayd(list *conflist, network, socket string) error {
+	if list.plugin("ptp") != nil && list.plugin(cniType) == nil { // it was routed
+		list.plugins = slices.DeleteFunc(list.plugins, func(p map[string]any) bool { return asJSON(p) == asJSON(portmapPlugin()) })
 	}
-	if socket != "" && socket != defaultSocket {
-		plugin["socket"] = socket
-	}
-	return map[string]any{
-		"cniVersion": "1.0.0", "cniVersions": []string{"0.4.0", "1.0.0", "1.1.0"}, // runtimes older than 1.1.0 read the first key alone
-		"name": network, "plugins": []any{plugin},
-	}
-}
-
-// writeCNIConfig writes the file under another name in the same folder first: containerd heeds renames there, and not that a
-// file was made.
-func writeCNIConfig(file string, config map[string]any) error {
-	b, err := json.MarshalIndent(config, "", "  ")
-	if err != nil {
+	if err := list.replace("ptp", cniType, "ipMasq", "mtu", "ipam", "dns"); err != nil {
 		return err
 	}
-	if err := os.MkdirAll(filepath.Dir(file), 0o755); err != nil {
-		return err
+	if _, has := list.keys["cniVersion"]; !has {
+		list.keys["cniVersion"] = "1.0.0" // runtimes older than 1.1.0 read this key alone
+		setDefault(list.keys, "cniVersions", []string{"0.4.0", "1.0.0", "1.1.0"})
 	}
-	fresh := filepath.Join(filepath.Dir(file), "."+filepath.Base(file)+".tmp")
-	if err := os.WriteFile(fresh, append(b, '\n'), 0o644); err != nil {
-		return err
+	plugin, fresh := list.own(cniType)
+	if fresh {
+		plugin["capabilities"] = map[string]bool{"ips": true, "mac": true, "portMappings": true, "aliases": true}
 	}
-	return os.Rename(fresh, file)
+	list.set(plugin, "network", network)
+	switch {
+	case socket != "" && socket != defaultSocket:
+		list.set(plugin, "socket", socket)
+	case plugin["socket"] != defaultSocket:
+		list.set(plugin, "socket", nil)
+	}
+	return nil
 }

@@ -2,13 +2,18 @@ package main
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"math/rand/v2"
 	"net/netip"
 	"os"
 	"path/filepath"
+	"slices"
+	"strconv"
 	"strings"
+
+	"github.com/containernetworking/cni/pkg/invoke"
 
 	"github.com/overlayd/overlayd/controlplane/api"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
@@ -22,6 +27,8 @@ const (
 	hostNamespace = "/proc/1/ns/net"
 	// routedDevice begins the name of the host's interface; the VNI follows.
 	routedDevice = "ovr-"
+	// routedVersion is the version of CNI that a routed network gets if its plugins know it.
+	routedVersion = "1.0.0"
 	// Of the prefix length of a block: a subnet has at least 16 blocks, of 16 to 256 addresses.
 	blocksBits, largestBlock, smallestBlock = 4, 24, 28
 )
@@ -40,6 +47,23 @@ type routed struct {
 type routedPart struct {
 	subnet, block netip.Prefix
 	host          *overlaydv1.Endpoint
+}
+
+// install gives this host a block of a routed network, which it returns, and has the list use it.
+func (r routed) install(ctx context.Context, c *api.Client, n *overlaydv1.ClusterNetwork, list *conflist, folders []string) (netip.Prefix, error) {
+	versions, err := routedVersions(ctx, folders)
+	if err == nil {
+		err = list.replace(cniType, "ptp", "network", "socket", "capabilities")
+	}
+	if err != nil {
+		return netip.Prefix{}, err
+	}
+	p, err := r.takePart(ctx, c, n)
+	if err != nil {
+		return netip.Prefix{}, err
+	}
+	p.configure(list, versions)
+	return p.block, nil
 }
 
 // takePart makes this host an endpoint of a routed network, with a block. What it has already stays.
@@ -144,36 +168,90 @@ func plus(a netip.Addr, n uint32) netip.Addr {
 	return netip.AddrFrom4([4]byte{byte(n >> 24), byte(n >> 16), byte(n >> 8), byte(n)})
 }
 
-// plugins are those that connect a container. Its host is its router, and masquerades what leaves the network.
-func (p *routedPart) plugins() []any {
-	first := p.block.Addr()
-	ptp := map[string]any{
-		"type": "ptp", "ipMasq": true, "mtu": p.host.GetMtu(),
-		"ipam": map[string]any{
-			"type": "host-local", "routes": []map[string]string{{"dst": "0.0.0.0/0"}},
-			"ranges": [][]map[string]string{{{
-				"subnet": p.subnet.String(), "gateway": first.Next().String(),
-				"rangeStart": first.Next().Next().String(), "rangeEnd": plus(first, 1<<(32-p.block.Bits())-2).String(),
-			}}},
-		},
+// configure has the plugins of the CNI project connect the containers of a list. Their host is their router, and masquerades what
+// leaves the network. versions are those of CNI that the plugins know, oldest first.
+func (p *routedPart) configure(list *conflist, versions []string) {
+	if v, _ := list.keys["cniVersion"].(string); !slices.Contains(versions, v) {
+		// Runtimes older than 1.1.0 know no later version.
+		usable := slices.DeleteFunc(slices.Clone(versions), func(v string) bool { return v > routedVersion })
+		list.set(list.keys, "cniVersion", usable[len(usable)-1])
 	}
-	if r := p.host.GetResolver(); r != "" {
-		ptp["dns"] = map[string]any{"nameservers": []string{r}}
+	ptp, fresh := list.own("ptp")
+	if fresh {
+		ptp["ipMasq"] = true
+		if r := p.host.GetResolver(); r != "" {
+			ptp["dns"] = map[string]any{"nameservers": []string{r}}
+		}
+		if list.plugin("portmap") == nil {
+			list.plugins = append(list.plugins, portmapPlugin())
+		}
 	}
-	return []any{ptp, map[string]any{"type": "portmap", "snat": true, "capabilities": map[string]bool{"portMappings": true}}}
+	if mtu, err := strconv.ParseUint(asJSON(ptp["mtu"]), 10, 32); err == nil && mtu > 0 && mtu < uint64(p.host.GetMtu()) {
+		list.warnings = append(list.warnings, fmt.Sprintf(`"mtu": %d stays, though the network carries %d: remove the key and install again to use that`, mtu, p.host.GetMtu()))
+	} else {
+		list.set(ptp, "mtu", p.host.GetMtu())
+	}
+	ipam, isObject := ptp["ipam"].(map[string]any)
+	if !isObject {
+		ipam = map[string]any{"routes": []map[string]string{{"dst": "0.0.0.0/0"}}}
+		list.set(ptp, "ipam", ipam)
+	}
+	setDefault(ipam, "type", "host-local")
+	if ipam["type"] == "host-local" && !p.covers(ipam["ranges"]) {
+		first := p.block.Addr()
+		list.set(ipam, "ranges", [][]map[string]string{{{
+			"subnet": p.subnet.String(), "gateway": first.Next().String(),
+			"rangeStart": first.Next().Next().String(), "rangeEnd": plus(first, 1<<(32-p.block.Bits())-2).String(),
+		}}})
+	}
 }
 
-// haveRoutedPlugins looks whether runtimes find the plugins of the CNI project.
-func haveRoutedPlugins(folders []string) error {
-	for _, name := range routedPlugins {
-		found := false
-		for _, dir := range folders {
-			_, err := os.Stat(filepath.Join(dir, name))
-			found = found || err == nil
-		}
-		if !found {
-			return fmt.Errorf("there is no plugin %s in %s: install the package containernetworking-plugins, or give its folder with --bin-dir", name, strings.Join(folders, " or "))
+// covers reports whether the first set of ranges of host-local is in the host's block. An operator may have narrowed it.
+func (p *routedPart) covers(ranges any) bool {
+	var sets [][]struct {
+		Subnet                        netip.Prefix
+		Gateway, RangeStart, RangeEnd netip.Addr
+	}
+	if json.Unmarshal([]byte(asJSON(ranges)), &sets) != nil || len(sets) == 0 || len(sets[0]) == 0 {
+		return false
+	}
+	for _, r := range sets[0] {
+		if r.Subnet != p.subnet || !p.block.Contains(r.Gateway) || !p.block.Contains(r.RangeStart) || !p.block.Contains(r.RangeEnd) {
+			return false
 		}
 	}
-	return nil
+	return true
+}
+
+func portmapPlugin() map[string]any {
+	return map[string]any{"type": "portmap", "snat": true, "capabilities": map[string]bool{"portMappings": true}}
+}
+
+// routedVersions looks for the plugins of the CNI project, and returns the versions of CNI that all of them know, oldest first. At
+// least one is not newer than routedVersion.
+func routedVersions(ctx context.Context, folders []string) ([]string, error) {
+	versions := []string{"0.3.0", "0.3.1", "0.4.0", routedVersion, "1.1.0"} // chains need 0.3.0
+	for _, name := range routedPlugins {
+		found := false
+		for _, dir := range folders { // each runtime has its own
+			path := filepath.Join(dir, name)
+			if _, err := os.Stat(path); err != nil {
+				continue
+			}
+			found = true
+			info, err := invoke.GetVersionInfo(ctx, path, nil)
+			if err != nil {
+				continue // the folder may be a mount for a runtime elsewhere, in which nothing can be run here
+			}
+			versions = slices.DeleteFunc(versions, func(v string) bool { return !slices.Contains(info.SupportedVersions(), v) })
+			if len(versions) == 0 || versions[0] > routedVersion {
+				return nil, fmt.Errorf("plugin %s knows the CNI versions %s, and a routed network needs one from 0.3.0 to %s that all its plugins know: install the package containernetworking-plugins again",
+					path, strings.Join(info.SupportedVersions(), ", "), routedVersion)
+			}
+		}
+		if !found {
+			return nil, fmt.Errorf("there is no plugin %s in %s: install the package containernetworking-plugins, or give its folder with --bin-dir", name, strings.Join(folders, " or "))
+		}
+	}
+	return versions, nil
 }

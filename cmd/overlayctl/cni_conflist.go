@@ -1,0 +1,181 @@
+package main
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+)
+
+// maxConflist bounds the size of a conflist, in bytes.
+const maxConflist = 1 << 20
+
+// conflist is the CNI configuration file of a network. Operators edit it, so `cni install` changes only what it has to.
+type conflist struct {
+	file     string
+	keys     map[string]any // empty for a new file
+	plugins  []map[string]any
+	mode     fs.FileMode
+	before   []byte // the file as write would encode it; nil if it has to be written
+	warnings []string
+}
+
+// readConflist reads a file, which need not exist.
+func readConflist(file string) (*conflist, error) {
+	c := &conflist{file: file, keys: map[string]any{}, mode: 0o644}
+	fi, err := os.Stat(file)
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		return c, nil
+	case err != nil:
+		return nil, err
+	case !fi.Mode().IsRegular() || fi.Size() > maxConflist:
+		return nil, c.damaged(errors.New("it is not a regular file of at most 1 MiB"))
+	}
+	b, err := os.ReadFile(file)
+	if err != nil {
+		return nil, err
+	}
+	c.mode = fi.Mode().Perm()
+	if err := c.parse(b); err != nil {
+		return nil, c.damaged(err)
+	}
+	return c, nil
+}
+
+func (c *conflist) damaged(why error) error {
+	return fmt.Errorf("cannot update %s: %w: correct the file, or remove it to get a new one", c.file, why)
+}
+
+func (c *conflist) parse(b []byte) error {
+	if bytes.HasPrefix(b, []byte("\xff\xfe")) || bytes.HasPrefix(b, []byte("\xfe\xff")) {
+		return errors.New("it is UTF-16, and runtimes read only UTF-8")
+	}
+	b, bom := bytes.CutPrefix(b, []byte("\ufeff")) // runtimes fail on it, so the file is written without
+	if len(bytes.TrimSpace(b)) == 0 {
+		return nil
+	}
+	if e, ok := errors.AsType[*json.SyntaxError](json.Unmarshal(b, new(json.RawMessage))); ok {
+		return fmt.Errorf("line %d is not JSON (%w)", 1+bytes.Count(b[:max(0, e.Offset-1)], []byte("\n")), e)
+	}
+	d := json.NewDecoder(bytes.NewReader(b))
+	d.UseNumber() // large numbers stay as they are
+	if d.Decode(&c.keys) != nil || c.keys == nil {
+		return errors.New("it is not a JSON object")
+	}
+	list, isList := c.keys["plugins"].([]any)
+	if !isList && len(c.keys) > 0 {
+		return errors.New(`it has no list "plugins"`)
+	}
+	for i, p := range list {
+		plugin, ok := p.(map[string]any)
+		if !ok {
+			return fmt.Errorf(`entry %d of "plugins" is not an object`, i+1)
+		}
+		c.plugins = append(c.plugins, plugin)
+	}
+	var err error
+	if !bom {
+		c.before, err = c.encode()
+	}
+	return err
+}
+
+// plugin returns the first plugin of a type, or nil.
+func (c *conflist) plugin(kind string) map[string]any {
+	if i := slices.IndexFunc(c.plugins, isPlugin(kind)); i >= 0 {
+		return c.plugins[i]
+	}
+	return nil
+}
+
+func isPlugin(kind string) func(map[string]any) bool {
+	return func(p map[string]any) bool { return p["type"] == kind }
+}
+
+// replace prepares the change between a routed network and a plain one, in which the plugin to takes the place of from. It refuses if
+// from has other keys than those that `cni install` writes.
+func (c *conflist) replace(from, to string, generated ...string) error {
+	old := c.plugin(from)
+	if old == nil || c.plugin(to) != nil {
+		return nil
+	}
+	edits := slices.DeleteFunc(slices.Sorted(maps.Keys(old)), func(k string) bool { return k == "type" || slices.Contains(generated, k) })
+	if len(edits) > 0 {
+		return fmt.Errorf("%s has your settings %s for plugin %s, which would be replaced by %s: remove them first, or the file",
+			c.file, strings.Join(edits, ", "), from, to)
+	}
+	clear(old)
+	old["type"] = to
+	delete(c.keys, "cniVersion") // the two know different versions
+	delete(c.keys, "cniVersions")
+	return nil
+}
+
+// own returns the plugin of a type, which it adds at the head of the chain if there is none, and whether it has no settings yet.
+func (c *conflist) own(kind string) (plugin map[string]any, fresh bool) {
+	if plugin = c.plugin(kind); plugin == nil {
+		plugin = map[string]any{"type": kind}
+		c.plugins = slices.Insert(c.plugins, 0, plugin)
+	}
+	return plugin, len(plugin) == 1
+}
+
+// set gives a key the value that it needs, and warns if it had another. nil removes the key.
+func (c *conflist) set(object map[string]any, key string, value any) {
+	if old, had := object[key]; had && asJSON(old) != asJSON(value) {
+		change := "replaced by " + asJSON(value)
+		if value == nil {
+			change = "removed"
+		}
+		c.warnings = append(c.warnings, fmt.Sprintf("%q: %s was %s", key, asJSON(old), change))
+	}
+	if object[key] = value; value == nil {
+		delete(object, key)
+	}
+}
+
+func asJSON(value any) string {
+	b, _ := json.Marshal(value) // it is made of what JSON has
+	return string(b)
+}
+
+// setDefault gives a key a value unless it has one.
+func setDefault(object map[string]any, key string, value any) {
+	if _, has := object[key]; !has {
+		object[key] = value
+	}
+}
+
+func (c *conflist) encode() ([]byte, error) {
+	c.keys["plugins"] = c.plugins
+	var b bytes.Buffer
+	e := json.NewEncoder(&b)
+	e.SetIndent("", "  ")
+	e.SetEscapeHTML(false)
+	err := e.Encode(c.keys)
+	return b.Bytes(), err
+}
+
+// write leaves a file alone whose content would mean the same. Otherwise it writes under another name in the same folder first:
+// containerd watches for renames there, and not for new files.
+func (c *conflist) write() error {
+	b, err := c.encode()
+	if err != nil || bytes.Equal(b, c.before) {
+		return err
+	}
+	if err := os.MkdirAll(filepath.Dir(c.file), 0o755); err != nil {
+		return err
+	}
+	fresh := filepath.Join(filepath.Dir(c.file), "."+filepath.Base(c.file)+".tmp")
+	if err := os.WriteFile(fresh, b, c.mode); err != nil {
+		return err
+	}
+	return os.Rename(fresh, c.file)
+}
