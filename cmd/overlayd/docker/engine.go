@@ -69,6 +69,15 @@ func (e engine) networks(ctx context.Context) ([]engineNetwork, error) {
 }
 
 func (e engine) create(ctx context.Context, n engineNetwork) error {
+	if n.EnableIPv4 != nil && !*n.EnableIPv4 { // an older engine ignores the field, and asks for an IPv4 subnet
+		v, err := e.version(ctx)
+		if err != nil {
+			return err
+		}
+		if v.major == 1 && v.minor < minorWithoutIPv4 {
+			return errors.New("a network without IPv4 needs Docker 28 or later: upgrade the engine, or use a network that has an IPv4 subnet too")
+		}
+	}
 	return e.do(ctx, http.MethodPost, "/networks/create", struct {
 		engineNetwork
 		CheckDuplicate bool
@@ -77,6 +86,40 @@ func (e engine) create(ctx context.Context, n engineNetwork) error {
 
 func (e engine) remove(ctx context.Context, id string) error {
 	return e.do(ctx, http.MethodDelete, "/networks/"+url.PathEscape(id), nil, nil)
+}
+
+// apiVersion is a version of the engine's API. The zero value means that the engine names none.
+type apiVersion struct{ major, minor int }
+
+// minorWithoutIPv4 is the minor version of the API of Docker 28, which has EnableIPv4.
+const minorWithoutIPv4 = 48
+
+// version asks for the newest version that the engine speaks. It is not cached: the engine may be replaced between two requests.
+func (e engine) version(ctx context.Context) (v apiVersion, err error) {
+	req, err := http.NewRequestWithContext(ctx, http.MethodHead, "http://docker/_ping", nil)
+	if err != nil {
+		return v, err
+	}
+	res, err := e.client.Do(req)
+	if err != nil {
+		return v, err
+	}
+	if _, err := fmt.Sscanf(res.Header.Get("Api-Version"), "%d.%d", &v.major, &v.minor); err != nil {
+		v = apiVersion{} // a proxy may hide it
+	}
+	return v, res.Body.Close()
+}
+
+// request returns a request in the engine's version of the API. Docker has deprecated those without a version.
+func (e engine) request(ctx context.Context, method, path string, body io.Reader) (*http.Request, error) {
+	v, err := e.version(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if v != (apiVersion{}) {
+		path = fmt.Sprintf("/v%d.%d%s", v.major, v.minor, path)
+	}
+	return http.NewRequestWithContext(ctx, method, "http://docker"+path, body)
 }
 
 // refusal is an answer of the engine that says no. Anything else that goes wrong means that it is not there.
@@ -101,7 +144,7 @@ func (e engine) do(ctx context.Context, method, path string, in, out any) error 
 }
 
 func (e engine) send(ctx context.Context, method, path, kind string, body io.Reader, out any) error {
-	req, err := http.NewRequestWithContext(ctx, method, "http://docker"+path, body)
+	req, err := e.request(ctx, method, path, body)
 	if err != nil {
 		return err
 	}

@@ -180,7 +180,7 @@ func (e engine) containers(ctx context.Context) ([]string, error) {
 // events follows what is connected to networks. The answer goes on until it is closed, or ctx or the engine ends.
 func (e engine) events(ctx context.Context) (io.ReadCloser, error) {
 	const connected = `{"type":["network"],"event":["connect"]}`
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://docker/events?filters="+url.QueryEscape(connected), nil)
+	req, err := e.request(ctx, http.MethodGet, "/events?filters="+url.QueryEscape(connected), nil)
 	if err != nil {
 		return nil, err
 	}

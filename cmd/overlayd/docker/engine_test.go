@@ -1,0 +1,41 @@
+package docker
+
+import (
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"net/netip"
+	"path/filepath"
+	"strings"
+	"testing"
+)
+
+// The client speaks the version that the engine names, and does not ask an old engine for a network without IPv4.
+func TestEngineVersion(t *testing.T) {
+	for _, c := range []struct{ version, subnet, path, refusal string }{
+		{"1.41", "10.42.0.0/24", "/v1.41/networks/create", ""},
+		{"1.47", "fd00:42::/64", "", "needs Docker 28"},
+		{"1.48", "fd00:42::/64", "/v1.48/networks/create", ""},
+		{"", "fd00:42::/64", "/networks/create", ""},
+	} {
+		socket := filepath.Join(t.TempDir(), "d.sock")
+		l, err := net.Listen("unix", socket)
+		if err != nil {
+			t.Fatal(err)
+		}
+		path := ""
+		server := &httptest.Server{Listener: l, Config: &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			if w.Header().Set("Api-Version", c.version); r.URL.Path != "/_ping" {
+				path = r.URL.Path
+			}
+		})}}
+		server.Start()
+		var n engineNetwork
+		n.take(Network{Subnets: []netip.Prefix{netip.MustParsePrefix(c.subnet)}}, "overlayd")
+		err = newEngine(socket).create(t.Context(), n)
+		server.Close()
+		if path != c.path || (err != nil) != (c.refusal != "") || err != nil && !strings.Contains(err.Error(), c.refusal) {
+			t.Errorf("%s with API %q: asked for %q, %v", c.subnet, c.version, path, err)
+		}
+	}
+}
