@@ -252,6 +252,9 @@ func TestTokenFile(t *testing.T) {
 		{"--token-file", write("windows", "\ufeff\""+token+"\"\r\n"), "", ""},
 		{"--token-file", write("powershell", "\xff\xfe"+strings.Join(strings.Split(token+"\r\n", ""), "\x00")+"\x00"), "", ""},
 		{"--token", "'" + token + "'", "", ""},
+		{"--token", "‘" + token + "’", "", ""},
+		{"--token", "«\u202f" + token + "\u200b\u00a0»", "", ""},
+		{"--token-file", write("env", "export TOKEN="+token+";\n"), "", ""},
 		{"--token-file", write("two", token+"\n"+token+"2"), "", "read the token: " + dir + "/two holds 2 tokens: leave the one of the role in it that this node is to have"},
 	} {
 		socket := serveCluster(t, apitest.NewCluster(now, apitest.ClusterContent{}))

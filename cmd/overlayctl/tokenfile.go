@@ -7,8 +7,9 @@ import (
 	"os"
 	"slices"
 	"strings"
+	"unicode"
 
-	"golang.org/x/text/encoding/unicode"
+	encodings "golang.org/x/text/encoding/unicode"
 	"golang.org/x/text/transform"
 )
 
@@ -38,7 +39,7 @@ func (a *app) readToken(file string) (string, error) {
 		return "", fmt.Errorf("read the token: %s has more than %d bytes: it should hold the token alone", from, maxTokenFile)
 	}
 	// Editors and shells of Windows write UTF-16, or a byte order mark.
-	if text, _, err := transform.Bytes(unicode.BOMOverride(transform.Nop), b); err == nil {
+	if text, _, err := transform.Bytes(encodings.BOMOverride(transform.Nop), b); err == nil {
 		b = text
 	}
 	token, err := findToken(string(b))
@@ -50,7 +51,17 @@ func (a *app) readToken(file string) (string, error) {
 
 // findToken returns the token in a text, which may be all that `overlayctl token show` prints for one role.
 func findToken(text string) (string, error) {
-	words := strings.FieldsFunc(text, func(r rune) bool { return strings.ContainsRune(" \t\r\n\"'`“”", r) })
+	// Chats and web pages add their own quotes and spaces, and invisible characters such as soft hyphens.
+	text = strings.Map(func(r rune) rune {
+		switch {
+		case unicode.Is(unicode.Cf, r):
+			return -1
+		case unicode.Is(unicode.Quotation_Mark, r), strings.ContainsRune("`=:,;", r): // as in TOKEN=..., YAML or JSON
+			return ' '
+		}
+		return r
+	}, text)
+	words := strings.Fields(text)
 	tokens := slices.DeleteFunc(slices.Clone(words), func(w string) bool { return !strings.HasPrefix(w, tokenPrefix) })
 	slices.Sort(tokens)
 	tokens = slices.Compact(tokens)
