@@ -53,12 +53,21 @@ func checkName(field, s string) error {
 		return nil
 	}
 	if len(s) > maxName || !namePattern.MatchString(s) {
-		return invalid(field, "%s is no name; use 1 to %d lower-case letters, digits and hyphens, with no hyphen at either end", show(s), maxName)
+		return invalid(field, "%s is no name; use 1 to %d lower-case letters, digits and hyphens, with no hyphen at either end%s", show(s), maxName, suggestName(s))
 	}
 	if isID(s) {
 		return invalid(field, "%s has the form of an ID; choose a name that cannot be taken for one", show(s))
 	}
 	return nil
+}
+
+// suggestName returns the end of an error that offers a valid name like s, or "" if there is none.
+func suggestName(s string) string {
+	words := strings.FieldsFunc(strings.ToLower(s), func(r rune) bool { return strings.ContainsRune("-_. ", r) })
+	if name := strings.Join(words, "-"); namePattern.MatchString(name) && !isID(name) {
+		return ", such as " + name
+	}
+	return ""
 }
 
 // checkRef checks what names something that there is.
