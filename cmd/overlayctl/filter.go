@@ -9,6 +9,8 @@ import (
 	"github.com/spf13/cobra"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
+
+	"github.com/overlayd/overlayd/internal/number"
 )
 
 // filter says which things of a listing are shown. It is a pflag.Value.
@@ -50,6 +52,11 @@ func (f *filter) Set(s string) error {
 	}
 	if _, err := path.Match(pattern, ""); err != nil {
 		return fmt.Errorf("%q is no pattern: write \\[ for a bracket", pattern)
+	}
+	if slices.ContainsFunc(f.fields, func(x protoreflect.FieldDescriptor) bool {
+		return string(x.Name()) == name && x.Kind() != protoreflect.StringKind
+	}) {
+		pattern = number.Unpad(pattern) // vni=042 is vni=42
 	}
 	f.wanted[name] = append(f.wanted[name], pattern)
 	return nil

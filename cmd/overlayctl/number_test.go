@@ -6,6 +6,8 @@ import (
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
+
+	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 )
 
 // TestFlagsAreDecimal tries every flag of every command. No flag may read 010 as 8, and integer flags still take hexadecimal.
@@ -34,5 +36,13 @@ func TestFlagsAreDecimal(t *testing.T) {
 	walk((&app{environment: environment{getenv: func(string) string { return "" }}}).newRoot())
 	if integers == 0 {
 		t.Error("there is no integer flag")
+	}
+}
+
+func TestFilterIsDecimal(t *testing.T) {
+	network := &overlaydv1.ClusterNetwork{Name: "007", Vni: 42}
+	f := addFilter(new(cobra.Command), network)
+	if err := firstError(f.Set("vni=042"), f.Set("name=007")); err != nil || !f.keeps(network) {
+		t.Errorf("the filter %v drops the network, %v", f.wanted, err)
 	}
 }
