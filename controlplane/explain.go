@@ -11,6 +11,7 @@ import (
 
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1/peerv1connect"
+	"github.com/overlayd/overlayd/internal/printable"
 )
 
 // explainTime limits the request to one node, which may exchange test packets with others, and ask them, first.
@@ -74,7 +75,9 @@ func (s explainService) Explain(ctx context.Context, req *peerv1.ExplainRequest)
 	if err != nil {
 		return nil, err
 	}
-	return e.Leaves(ctx, req)
+	res, err := e.Leaves(ctx, req)
+	printable.Encodable(res)
+	return res, err
 }
 
 func (s explainService) Arrive(ctx context.Context, req *peerv1.ArriveRequest) (*peerv1.ArriveResponse, error) {
@@ -82,7 +85,9 @@ func (s explainService) Arrive(ctx context.Context, req *peerv1.ArriveRequest) (
 	if err != nil {
 		return nil, err
 	}
-	return e.Arrives(ctx, req)
+	res, err := e.Arrives(ctx, req)
+	printable.Encodable(res)
+	return res, err
 }
 
 func (s explainService) Watch(ctx context.Context, req *peerv1.WatchRequest, stream *connect.ServerStream[peerv1.WatchResponse]) error {

@@ -10,6 +10,8 @@ import (
 	"unicode/utf8"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/overlayd/overlayd/internal/printable"
 )
 
 // pageWidth is where text is wrapped, in characters.
@@ -25,7 +27,7 @@ type page struct {
 // newPage colours what goes to a terminal, unless the user does not want that (no-color.org).
 func newPage(w io.Writer) *page {
 	p := &page{w: w}
-	if f, ok := w.(*os.File); ok && os.Getenv("NO_COLOR") == "" && os.Getenv("TERM") != "dumb" {
+	if f, ok := printable.Raw(w).(*os.File); ok && os.Getenv("NO_COLOR") == "" && os.Getenv("TERM") != "dumb" {
 		_, err := unix.IoctlGetTermios(int(f.Fd()), unix.TCGETS)
 		p.colour = err == nil
 	}
@@ -40,16 +42,37 @@ const (
 	green = "32"
 )
 
-func (p *page) style(code, text string) string {
+// styled is escaped text with the page's own styles.
+type styled string
+
+func (p *page) style(code, text string) styled {
+	text = printable.Text(text)
 	if !p.colour || text == "" {
-		return text
+		return styled(text)
 	}
-	return "\x1b[" + code + "m" + text + "\x1b[0m"
+	return styled("\x1b[" + code + "m" + text + "\x1b[0m")
 }
 
+// escaped formats a value and escapes the result.
+type escaped struct{ value any }
+
+func (e escaped) Format(f fmt.State, verb rune) {
+	fmt.Fprint(f, printable.Text(fmt.Sprintf(fmt.FormatString(f, verb), e.value)))
+}
+
+// printf escapes all arguments that are not styled.
 func (p *page) printf(format string, args ...any) {
+	safe := make([]any, len(args))
+	for i, arg := range args {
+		switch arg.(type) {
+		case styled, int: // an int may be the width of %*s
+			safe[i] = arg
+		default:
+			safe[i] = escaped{arg}
+		}
+	}
 	if p.err == nil {
-		_, p.err = fmt.Fprintf(p.w, format, args...)
+		_, p.err = fmt.Fprintf(printable.Raw(p.w), format, safe...)
 	}
 }
 
@@ -105,9 +128,10 @@ func (p *page) table(r rows) {
 		}
 		text := strings.TrimRight(line.String(), " ")
 		if n == 0 {
-			text = p.style(faint, text)
+			p.printf("%s\n", p.style(faint, text))
+		} else {
+			p.printf("%s\n", text)
 		}
-		p.printf("%s\n", text)
 	}
 }
 

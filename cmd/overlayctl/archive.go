@@ -16,6 +16,7 @@ import (
 	"github.com/overlayd/overlayd/controlplane/api"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 	"github.com/overlayd/overlayd/controlplane/durable"
+	"github.com/overlayd/overlayd/internal/printable"
 )
 
 func (a *app) backupCommand() *cobra.Command {
@@ -36,7 +37,7 @@ password.`,
 			client := api.NewClient(a.socket)
 			defer client.Close()
 			if args[0] == "-" {
-				return client.BackupTo(cmd.Context(), a.stdout)
+				return client.BackupTo(cmd.Context(), printable.Raw(a.stdout))
 			}
 			return a.backup(cmd.Context(), client, args[0])
 		},
@@ -46,7 +47,7 @@ password.`,
 }
 
 func isTerminal(w io.Writer) bool {
-	f, ok := w.(*os.File)
+	f, ok := printable.Raw(w).(*os.File)
 	if !ok {
 		return false
 	}

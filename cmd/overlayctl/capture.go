@@ -19,6 +19,7 @@ import (
 	"github.com/overlayd/overlayd/cmd/overlayctl/pcapng"
 	"github.com/overlayd/overlayd/controlplane/api"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	"github.com/overlayd/overlayd/internal/printable"
 )
 
 // filterWords are those with which a filter begins.
@@ -174,7 +175,7 @@ func (r *captureRun) open() error {
 		r.sink = &textSink{w: bufio.NewWriter(r.stdout), several: r.o.req.Cluster || len(r.o.req.Hosts) > 1, location: r.now().Location(), liner: decode.NewLiner()}
 		return nil
 	}
-	to := r.stdout
+	to := printable.Raw(r.stdout)
 	if r.o.file != "-" {
 		f, err := os.OpenFile(r.o.file, os.O_CREATE|os.O_TRUNC|os.O_WRONLY, 0o600)
 		if err != nil {

@@ -18,6 +18,7 @@ import (
 	"github.com/overlayd/overlayd/bench/lab"
 	"github.com/overlayd/overlayd/controlplane/api"
 	"github.com/overlayd/overlayd/internal/number"
+	"github.com/overlayd/overlayd/internal/printable"
 )
 
 // The exit codes.
@@ -110,6 +111,8 @@ func alternatives(words []string) string {
 
 // run is the program: it returns the exit code.
 func run(ctx context.Context, args []string, env environment) int {
+	// All text is escaped here. Only binary output, and text that was escaped before it got its colours, goes to printable.Raw.
+	env.stdout, env.stderr = printable.Writer(env.stdout), printable.Writer(env.stderr)
 	a := &app{environment: env, output: formatTable, colors: env.hasColors(), width: env.screenWidth()}
 	root := a.newRoot()
 	root.SetArgs(args)

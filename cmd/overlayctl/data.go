@@ -13,6 +13,7 @@ import (
 	"gopkg.in/yaml.v3"
 
 	"github.com/overlayd/overlayd/controlplane/api"
+	"github.com/overlayd/overlayd/internal/printable"
 )
 
 // data says whether a format is for programs.
@@ -99,7 +100,7 @@ func (a *app) printData(line []byte) error {
 // writeYAML writes JSON, which is YAML as well, in the usual style of YAML.
 func writeYAML(w io.Writer, line []byte) error {
 	var doc yaml.Node
-	if err := yaml.Unmarshal(line, &doc); err != nil {
+	if err := yaml.Unmarshal([]byte(printable.Text(string(line))), &doc); err != nil {
 		return fmt.Errorf("write YAML: %w", err)
 	}
 	plainStyle(&doc)
@@ -116,7 +117,8 @@ var oldBools = []string{"y", "n", "yes", "no", "on", "off"}
 
 // plainStyle takes the quotes and braces of JSON away. The encoder quotes other strings that would read as something else.
 func plainStyle(n *yaml.Node) {
-	if len(n.Content) > 0 || n.Kind == yaml.ScalarNode && !slices.Contains(oldBools, strings.ToLower(n.Value)) {
+	escapes := printable.Text(n.Value) != n.Value // they keep their meaning only within double quotes
+	if len(n.Content) > 0 || n.Kind == yaml.ScalarNode && !escapes && !slices.Contains(oldBools, strings.ToLower(n.Value)) {
 		n.Style = 0
 	}
 	for _, below := range n.Content {

@@ -6,6 +6,8 @@
 // cluster, `status` and `network ls` have a further field "cluster". The exit code is 0 for success, 1 if something
 // failed, and 2 if the command line is wrong.
 //
+// run wraps stdout and stderr in a printable.Writer, so no command prints control characters by accident.
+//
 // `lab` is in bench/lab, and `bench` in bench/compare. They need no daemon on this host, and neither does `cluster
 // recover`, which works on the data of a stopped one.
 //

@@ -12,6 +12,7 @@ import (
 
 	"github.com/overlayd/overlayd/controlplane/api"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	"github.com/overlayd/overlayd/internal/printable"
 )
 
 // errLoss ends the program with exitFailure. What there is to say has been printed.
@@ -78,6 +79,7 @@ func known(ctx context.Context, c *api.Client) *overlaydv1.DiagnoseResponse {
 const stepIndent = "   "
 
 func (a *app) printFindings(res *overlaydv1.DiagnoseResponse) error {
+	printable.Message(res) // before the colours are added
 	var out strings.Builder
 	for i, f := range res.Findings {
 		weight := capital(f.Weight)
@@ -97,6 +99,6 @@ func (a *app) printFindings(res *overlaydv1.DiagnoseResponse) error {
 	} else {
 		fmt.Fprintf(&out, "Examined: %s.\n", list(res.Nodes))
 	}
-	_, err := io.WriteString(a.stdout, out.String())
+	_, err := io.WriteString(printable.Raw(a.stdout), out.String())
 	return err
 }

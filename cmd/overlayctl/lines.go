@@ -9,6 +9,9 @@ import (
 	"text/template"
 
 	"github.com/spf13/cobra"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/overlayd/overlayd/internal/printable"
 )
 
 // addLines gives a listing the flags --quiet and --format, which print one line for each row.
@@ -31,6 +34,7 @@ func (a *app) addLines(cmd *cobra.Command) {
 
 // listed is a node, a network or an endpoint.
 type listed interface {
+	proto.Message
 	GetName() string
 	GetId() string
 }
@@ -39,6 +43,7 @@ type listed interface {
 func printLines[T listed](a *app, rows []T) error {
 	var out strings.Builder
 	for _, row := range rows {
+		printable.Message(row) // not the output: the user's template may have control characters of its own
 		if a.line == nil {
 			out.WriteString(cmp.Or(row.GetName(), row.GetId()))
 		} else if err := a.line.Execute(&out, row); err != nil {
@@ -46,6 +51,6 @@ func printLines[T listed](a *app, rows []T) error {
 		}
 		out.WriteByte('\n')
 	}
-	_, err := io.WriteString(a.stdout, out.String())
+	_, err := io.WriteString(printable.Raw(a.stdout), out.String())
 	return err
 }

@@ -1,12 +1,15 @@
 package main
 
 import (
+	"cmp"
 	"fmt"
 	"io"
 	"strconv"
 	"strings"
 	"time"
 	"unicode/utf8"
+
+	"github.com/overlayd/overlayd/internal/printable"
 )
 
 // column is one column of a table.
@@ -67,9 +70,7 @@ func (c column) or(spare int) column {
 // add puts one row into the table. An empty cell is shown as a dash.
 func (t *table) add(cells ...string) {
 	for i, c := range cells {
-		if c == "" {
-			cells[i] = "-"
-		}
+		cells[i] = cmp.Or(printable.Line(c), "-")
 	}
 	t.rows = append(t.rows, cells)
 }
@@ -125,7 +126,7 @@ func (t *table) flush() error {
 		}
 	}
 	t.rows, t.notes = nil, make(map[int][]string)
-	_, err := io.WriteString(t.w, out.String())
+	_, err := io.WriteString(printable.Raw(t.w), out.String()) // add and fold have escaped the text
 	return err
 }
 

@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/overlayd/overlayd/controlplane/api"
+	"github.com/overlayd/overlayd/internal/printable"
 )
 
 // watchInterval is how often --watch asks again.
@@ -40,7 +41,7 @@ func (a *app) watch(cmd *cobra.Command, show func() error) error {
 	defer tick.Stop()
 	for first := true; ; first = false {
 		out := bytes.NewBufferString(clean)
-		a.stdout = out
+		a.stdout = printable.Writer(out)
 		err := show()
 		switch {
 		case cmd.Context().Err() != nil:
@@ -48,9 +49,9 @@ func (a *app) watch(cmd *cobra.Command, show func() error) error {
 		case err != nil && first:
 			return err
 		case err != nil:
-			fmt.Fprintf(out, "overlayctl: %s\n", api.Message(err))
+			fmt.Fprintf(a.stdout, "overlayctl: %s\n", api.Message(err))
 		}
-		if _, err := io.Copy(to, out); err != nil {
+		if _, err := io.Copy(printable.Raw(to), out); err != nil {
 			return err
 		}
 		select {

@@ -7,6 +7,8 @@ import (
 	"unicode/utf8"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/overlayd/overlayd/internal/printable"
 )
 
 // proseWidth is how long lines of prose are at most where nobody says how wide the screen is.
@@ -15,7 +17,7 @@ const proseWidth = 100
 // screenWidth returns how many characters a line of the terminal has. It is 0 where the output goes elsewhere, as to a script: that gets
 // every column.
 func (e *environment) screenWidth() int {
-	f, ok := e.stdout.(*os.File)
+	f, ok := printable.Raw(e.stdout).(*os.File)
 	if !ok {
 		return 0
 	}
@@ -39,7 +41,7 @@ func (a *app) prose() int {
 func fold(out *strings.Builder, begin, indent, text string, most int) {
 	out.WriteString(begin)
 	at, empty := width(begin), true
-	for i, word := range strings.Split(text, " ") { // spaces that line things up stay
+	for i, word := range strings.Split(printable.Line(text), " ") { // spaces that line things up stay
 		n := utf8.RuneCountInString(word)
 		switch {
 		case i == 0:

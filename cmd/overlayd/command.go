@@ -15,6 +15,7 @@ import (
 	"github.com/overlayd/overlayd/cmd/overlayd/config"
 	"github.com/overlayd/overlayd/controlplane/api"
 	"github.com/overlayd/overlayd/internal/number"
+	"github.com/overlayd/overlayd/internal/printable"
 	"github.com/overlayd/overlayd/vtep"
 	"github.com/overlayd/overlayd/vtep/hostnet"
 )
@@ -46,6 +47,7 @@ func (e usageError) Unwrap() error { return e.err }
 
 // run is the program: it returns the exit code.
 func run(ctx context.Context, args []string, stdout, stderr io.Writer, sys system) int {
+	stdout, stderr = printable.Writer(stdout), printable.Writer(stderr) // errors and the log repeat names that other programs chose
 	cmd := newCommand(sys)
 	cmd.SetArgs(args)
 	cmd.SetOut(stdout)

@@ -10,6 +10,7 @@ import (
 	"github.com/overlayd/overlayd/controlplane/api"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 	"github.com/overlayd/overlayd/controlplane/state"
+	"github.com/overlayd/overlayd/internal/printable"
 	"github.com/overlayd/overlayd/vtep/link"
 )
 
@@ -53,6 +54,7 @@ func (n *node) examine(ctx context.Context, test bool) []*overlaydv1.Finding {
 	findings := doctor.Examine(h)
 	for _, f := range findings {
 		f.Node = n.member.name(n.name)
+		printable.Encodable(f) // other nodes ask too
 	}
 	return findings
 }

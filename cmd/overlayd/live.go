@@ -8,6 +8,7 @@ import (
 
 	"github.com/overlayd/overlayd/controlplane/api"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	"github.com/overlayd/overlayd/internal/printable"
 )
 
 var _ api.Live = (*node)(nil)
@@ -57,5 +58,6 @@ func (n *node) figures() *overlaydv1.Figures {
 		}
 		out.Paths = append(out.Paths, f)
 	}
+	printable.Encodable(out) // other nodes ask too
 	return out
 }

@@ -3,12 +3,14 @@ package main
 import (
 	"context"
 	"fmt"
+	"log"
 	"os"
 	"runtime/debug"
 
 	"github.com/coreos/go-systemd/v22/daemon"
 
 	"github.com/overlayd/overlayd/cmd/overlayd/config"
+	"github.com/overlayd/overlayd/internal/printable"
 	"github.com/overlayd/overlayd/vtep"
 	"github.com/overlayd/overlayd/vtep/hostnet"
 	"github.com/overlayd/overlayd/vtep/link"
@@ -24,6 +26,7 @@ func main() {
 		fmt.Fprintf(os.Stderr, "overlayd: a crash may write keys to a core dump: %v\n", err)
 	}
 	limitGarbage()
+	log.SetOutput(printable.Writer(os.Stderr)) // for libraries that use the default logger
 	os.Exit(run(context.Background(), os.Args[1:], os.Stdout, os.Stderr, system{
 		open: func(cfg vtep.Config) (tunnel, error) {
 			v, err := vtep.New(cfg)

@@ -61,6 +61,7 @@ func (s *Server) handler() http.Handler {
 		connect.WithReadMaxBytes(maxRequest),
 		connect.WithCompression("gzip", nil, nil), // nothing to win on a unix socket
 		connect.WithRecover(recovered(s.log)),
+		connect.WithInterceptors(connect.UnaryInterceptorFunc(encodable)),
 	}
 	mux := http.NewServeMux()
 	mux.Handle(overlaydv1connect.NewNodeServiceHandler(nodeService{node: s.node, stop: s.stop},

@@ -13,6 +13,8 @@ import (
 	"os"
 	"path/filepath"
 	"syscall"
+
+	"github.com/overlayd/overlayd/internal/printable"
 )
 
 // ErrNone says that there are no credentials: the node is in no cluster.
@@ -142,7 +144,7 @@ func readPrivate(dir, path string) ([]byte, error) {
 		return nil, errors.New("it is not a regular file")
 	case st.Mode().Perm()&^fileMode != 0:
 		return nil, fmt.Errorf("its mode is %04o, so that others can read or write the key: rotate the tokens and let the node join again if they may have, then run `chmod %04o %s`",
-			st.Mode().Perm(), fileMode, path)
+			st.Mode().Perm(), fileMode, printable.Shell(path))
 	}
 	data, err := io.ReadAll(io.LimitReader(f, maxFile+1))
 	if err != nil {
@@ -163,7 +165,7 @@ func checkDirectory(dir string) error {
 	case !st.IsDir():
 		return fmt.Errorf("%s is not a directory", dir)
 	case st.Mode().Perm()&^directoryMode != 0:
-		return fmt.Errorf("the mode of the directory %s is %04o, so that others can look into it: run `chmod %04o %s`", dir, st.Mode().Perm(), directoryMode, dir)
+		return fmt.Errorf("the mode of the directory %s is %04o, so that others can look into it: run `chmod %04o %s`", dir, st.Mode().Perm(), directoryMode, printable.Shell(dir))
 	}
 	return nil
 }

@@ -3,7 +3,8 @@
 //
 // Line, Text and Writer escape control characters (C0, DEL and C1), Unicode's bidirectional controls and line separators, and bytes
 // that are not UTF-8. They leave backslashes alone, so escaping twice changes nothing. Within a JSON string the escapes are valid
-// JSON with the same value. Shell quotes a name for a command that an operator may paste.
+// JSON with the same value. Message escapes the strings of a protobuf message. Shell quotes a name for a command that an
+// operator may paste.
 //
-// Concurrency: there is no state and there are no goroutines. The package imports only the standard library.
+// Concurrency: there is no state and there are no goroutines. The package must not import other packages of this module.
 package printable

@@ -17,6 +17,8 @@ import (
 	"strings"
 
 	"github.com/vishvananda/netlink"
+
+	"github.com/overlayd/overlayd/internal/printable"
 )
 
 // DeviceOwner describes for an error message what the device is and, when it is a TAP, which processes have it
@@ -197,7 +199,8 @@ func holdersOf(match func(pid, fd string) bool) (near, far []string) {
 		}
 		name := "process " + pid
 		if comm, err := os.ReadFile(filepath.Join("/proc", pid, "comm")); err == nil {
-			name = fmt.Sprintf("%s (process %s)", strings.TrimSpace(string(comm)), pid)
+			// Any process can choose its name, and Docker and Podman print the error as it is.
+			name = fmt.Sprintf("%s (process %s)", printable.Line(strings.TrimSpace(string(comm))), pid)
 		}
 		if ns, err := os.Readlink(filepath.Join("/proc", pid, "ns/net")); err == nil && ns == here {
 			near = append(near, name)

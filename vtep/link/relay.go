@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/overlayd/overlayd/dataplane/addr"
+	"github.com/overlayd/overlayd/internal/printable"
 )
 
 const (
@@ -159,13 +160,13 @@ func nameOwner(name string) string {
 		return ""
 	}
 	if own := l.Attrs().Name; own != name {
-		return fmt.Sprintf("it is another name of device %q: remove it there: ip link property del dev %s altname %s", own, own, name)
+		return fmt.Sprintf("it is another name of device %q: remove it there: ip link property del dev %s altname %s", own, printable.Shell(own), printable.Shell(name))
 	}
 	alias := ""
 	if a := l.Attrs().Alias; a != "" {
 		alias = fmt.Sprintf(" with the alias %q", a)
 	}
-	return fmt.Sprintf("%s%s has the name: rename that, or remove it: ip link delete %s", DeviceOwner(name), alias, name)
+	return fmt.Sprintf("%s%s has the name: rename that, or remove it: ip link delete %s", DeviceOwner(name), alias, printable.Shell(name))
 }
 
 // prepareRelayEnd applies relaySettings to an end of a relay and brings it up.

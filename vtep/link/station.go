@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/overlayd/overlayd/dataplane/addr"
+	"github.com/overlayd/overlayd/internal/printable"
 )
 
 // Station is the wanted state of a device by which the host itself takes part in a network.
@@ -75,7 +76,7 @@ func (d *Devices) Faults(want Station) (all []Fault) {
 	}
 	if !d.IsUp(want.Device) {
 		fault("being up", func() error {
-			return fmt.Errorf("device %s is down: run `ip link set %s up`", want.Device, want.Device)
+			return fmt.Errorf("device %s is down: run `ip link set %s up`", want.Device, printable.Shell(want.Device))
 		})
 		return all
 	}

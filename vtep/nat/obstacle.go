@@ -10,6 +10,8 @@ import (
 	"github.com/google/nftables"
 	"github.com/google/nftables/expr"
 	"golang.org/x/sys/unix"
+
+	"github.com/overlayd/overlayd/internal/printable"
 )
 
 // Obstacles lists the rules of other programs that drop packets which the host routes for containers, with remedies.
@@ -149,7 +151,7 @@ func (r remedy) of(f filter, c *nftables.Chain, suffix string) string {
 		if r.all {
 			device += "+"
 		}
-		return "run `firewall-cmd --permanent --zone=trusted --add-interface=" + device + " && firewall-cmd --reload`"
+		return "run `firewall-cmd --permanent --zone=trusted --add-interface=" + printable.Shell(device) + " && firewall-cmd --reload`"
 	}
 	if c.Name == forwardChain && c.Table.Name == filterTable {
 		chain := forwardChain
@@ -157,15 +159,14 @@ func (r remedy) of(f filter, c *nftables.Chain, suffix string) string {
 			chain = "DOCKER-USER"
 		}
 		if !r.all {
-			return fmt.Sprintf("run `%[1]s -I %[2]s -i %[3]s -o %[3]s -j ACCEPT`", tool(c.Table.Family, suffix), chain, r.device)
+			return fmt.Sprintf("run `%[1]s -I %[2]s -i %[3]s -o %[3]s -j ACCEPT`", tool(c.Table.Family, suffix), chain, printable.Shell(r.device))
 		}
-		return fmt.Sprintf("run `%[1]s -I %[2]s -i %[3]s+ -j ACCEPT; %[1]s -I %[2]s -o %[3]s+ -j ACCEPT`", tool(c.Table.Family, suffix), chain, r.device)
+		return fmt.Sprintf("run `%[1]s -I %[2]s -i %[3]s+ -j ACCEPT; %[1]s -I %[2]s -o %[3]s+ -j ACCEPT`", tool(c.Table.Family, suffix), chain, printable.Shell(r.device))
 	}
-	rule := fmt.Sprintf("insert rule %s %s %s", familyName(c.Table.Family), c.Table.Name, c.Name)
 	if !r.all {
-		return fmt.Sprintf(`run `+"`"+`nft '%[1]s iifname "%[2]s" oifname "%[2]s" accept'`+"`", rule, r.device)
+		return "run `" + acceptCommand(c, r.device, []string{"iifname", "oifname"}) + "`"
 	}
-	return fmt.Sprintf(`run `+"`"+`nft '%[1]s iifname "%[2]s*" accept; %[1]s oifname "%[2]s*" accept'`+"`", rule, r.device)
+	return "run `" + acceptCommand(c, r.device+"*", []string{"iifname"}, []string{"oifname"}) + "`"
 }
 
 // tool is the iptables for a family. Where there is only one, it has no suffix.

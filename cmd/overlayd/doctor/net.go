@@ -4,6 +4,7 @@ import (
 	"fmt"
 
 	"github.com/overlayd/overlayd/controlplane/api"
+	"github.com/overlayd/overlayd/internal/printable"
 )
 
 // net tells of the host's network.
@@ -20,7 +21,7 @@ func (h *Host) net(f *findings) {
 			f.add(api.WeightRisk, "bridge_wide",
 				fmt.Sprintf("the bridge %s carries packets of %d bytes, and the way out by %s only %d", b.Device, b.MTU, b.Uplink, b.UplinkMTU),
 				"connections of containers on that bridge can hang",
-				fmt.Sprintf("start overlayd with `--clamp-mss %s`, or state clamp_mss: [%s] in its configuration", b.Device, b.Device))
+				fmt.Sprintf("start overlayd with `--clamp-mss %s`, or state clamp_mss: [%s] in its configuration", printable.Shell(b.Device), b.Device))
 		}
 	}
 	if rules := h.Net.Tracking.Predictable; len(rules) > 0 {

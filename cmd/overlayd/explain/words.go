@@ -13,6 +13,7 @@ import (
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 	"github.com/overlayd/overlayd/dataplane/forward"
 	"github.com/overlayd/overlayd/dataplane/probe"
+	"github.com/overlayd/overlayd/internal/printable"
 	"github.com/overlayd/overlayd/vtep"
 	"github.com/overlayd/overlayd/vtep/link"
 	"github.com/overlayd/overlayd/vtep/pathmtu"
@@ -55,7 +56,7 @@ func interfaceOf(c *vtep.Container) *overlaydv1.Step {
 	case c.Lost != nil:
 		return lost("", "", c.Lost)
 	case !c.Up:
-		return drops("interface", fmt.Sprintf("its interface %s passes nothing", c.Inside.Interface), "somebody has set it down", fmt.Sprintf("run `%s`", c.Command("ip link set "+c.Inside.Interface+" up")))
+		return drops("interface", fmt.Sprintf("its interface %s passes nothing", c.Inside.Interface), "somebody has set it down", fmt.Sprintf("run `%s`", c.Command("ip link set "+printable.Shell(c.Inside.Interface)+" up")))
 	case c.Port != "":
 		return drops("port", "it does not get from the container to the bridge of the network", "of the interface between them: "+c.Port, "overlayd mends that within seconds; if it does not, restart it")
 	}
@@ -85,7 +86,7 @@ func leave(d *vtep.Departure, p vtep.Packet) []*overlaydv1.Step {
 		sends.Reason = fmt.Sprintf("the route to %v leads to the gateway %v", p.Dst, d.Way.NextHop)
 	}
 	steps := []*overlaydv1.Step{sends}
-	switch forget := fmt.Sprintf("run `%s`", c.Command(fmt.Sprintf("ip neigh del %v dev %s", d.Way.NextHop, d.Way.Device))); {
+	switch forget := fmt.Sprintf("run `%s`", c.Command(fmt.Sprintf("ip neigh del %v dev %s", d.Way.NextHop, printable.Shell(d.Way.Device)))); {
 	case d.Unanswered != forward.NotDropped:
 		s := dropped("neighbor", d.Unanswered)
 		s.Decision = fmt.Sprintf("nobody answers when it asks who has %v: overlayd drops the question as %v", d.Way.NextHop, d.Unanswered)
@@ -127,9 +128,9 @@ func deliver(a *vtep.Arrival) []*overlaydv1.Step {
 	p := a.Packet
 	switch {
 	case c.Master == "" && !slices.Contains(c.Inside.Addresses, p.Dst):
-		return []*overlaydv1.Step{drops("address", "the container does not take it", fmt.Sprintf("its interface %s does not have the address %v", c.Inside.Interface, p.Dst), fmt.Sprintf("run `%s`", c.Command(fmt.Sprintf("ip addr add %v dev %s", prefixOf(c, p.Dst), c.Inside.Interface))))}
+		return []*overlaydv1.Step{drops("address", "the container does not take it", fmt.Sprintf("its interface %s does not have the address %v", c.Inside.Interface, p.Dst), fmt.Sprintf("run `%s`", c.Command(fmt.Sprintf("ip addr add %v dev %s", prefixOf(c, p.Dst), printable.Shell(c.Inside.Interface)))))}
 	case c.Master == "" && c.Inside.MAC != c.Attached.MAC:
-		return []*overlaydv1.Step{drops("address", "the container does not take it", fmt.Sprintf("its interface %s has the MAC address %v in place of %v", c.Inside.Interface, c.Inside.MAC, c.Attached.MAC), fmt.Sprintf("run `%s`", c.Command(fmt.Sprintf("ip link set %s address %v", c.Inside.Interface, c.Attached.MAC))))}
+		return []*overlaydv1.Step{drops("address", "the container does not take it", fmt.Sprintf("its interface %s has the MAC address %v in place of %v", c.Inside.Interface, c.Inside.MAC, c.Attached.MAC), fmt.Sprintf("run `%s`", c.Command(fmt.Sprintf("ip link set %s address %v", printable.Shell(c.Inside.Interface), c.Attached.MAC))))}
 	case a.Filtered:
 		return []*overlaydv1.Step{drops("rp_filter", "the container drops it", fmt.Sprintf("its route back to %v does not lead by %s, and rp_filter is on there", p.Src, c.Inside.Interface), fmt.Sprintf("see `%s`", c.Command("ip route get "+p.Src.String())))}
 	case !a.Listens:
