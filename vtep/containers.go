@@ -8,6 +8,7 @@ import (
 	"strings"
 	"sync"
 
+	"github.com/overlayd/overlayd/internal/printable"
 	"github.com/overlayd/overlayd/vtep/link"
 )
 
@@ -180,7 +181,7 @@ func (v *VTEP) updateContainer(n *network, a *attachment) (got link.Connected) {
 		next.given, next.lacks = got.Given, got.Lacks
 		next.stale = got.Lacks
 		if got.Down {
-			next.trouble = fmt.Sprintf("its interface %[1]s is down: run `%[2]s ip link set %[1]s up`", got.Interface, enter(a.NetNS))
+			next.trouble = fmt.Sprintf("its interface %s is down: run `%s ip link set %s up`", got.Interface, enter(a.NetNS), printable.Shell(got.Interface))
 		}
 	}
 	next.problem = phrases(next.problem, next.trouble)
@@ -222,9 +223,9 @@ func phrases(all ...string) string {
 // enter is the beginning of a command that runs another one in a network namespace.
 func enter(nameOrPath string) string {
 	if strings.Contains(nameOrPath, "/") {
-		return "nsenter --net=" + nameOrPath
+		return "nsenter --net=" + printable.Shell(nameOrPath)
 	}
-	return "ip netns exec " + nameOrPath
+	return "ip netns exec " + printable.Shell(nameOrPath)
 }
 
 // troubles says what is amiss with the containers of a network that only people can put right. v.mu is held.
