@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -19,6 +18,7 @@ import (
 	"go.uber.org/goleak"
 	"golang.org/x/sys/unix"
 
+	"github.com/overlayd/overlayd/bench/internal/programtest"
 	"github.com/overlayd/overlayd/bench/report"
 )
 
@@ -29,15 +29,12 @@ func TestMain(m *testing.M) { os.Exit(testMain(m)) }
 
 func testMain(m *testing.M) int {
 	if os.Geteuid() == 0 {
-		dir, err := os.MkdirTemp("", "overlayd-bench-test")
-		if err != nil {
+		defer programtest.Remove()
+		var err, toolErr error
+		binary, err = programtest.Path("overlayd")
+		tool, toolErr = programtest.Path("overlayctl")
+		if err := errors.Join(err, toolErr); err != nil {
 			fmt.Fprintln(os.Stderr, err)
-			return 1
-		}
-		defer os.RemoveAll(dir)
-		binary, tool = filepath.Join(dir, "overlayd"), filepath.Join(dir, "overlayctl")
-		if out, err := exec.Command("go", "build", "-buildvcs=false", "-o", dir, "../../cmd/overlayd", "../../cmd/overlayctl").CombinedOutput(); err != nil {
-			fmt.Fprintf(os.Stderr, "build overlayd and overlayctl: %v\n%s", err, out)
 			return 1
 		}
 	}

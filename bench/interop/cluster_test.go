@@ -11,7 +11,6 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
@@ -24,17 +23,6 @@ import (
 	"github.com/overlayd/overlayd/vtep/link"
 	"github.com/overlayd/overlayd/vtep/link/linktest"
 )
-
-// buildCtl makes the operator's command line, once.
-var buildCtl = sync.OnceValues(func() (string, error) {
-	path := filepath.Join(buildDir, "overlayctl")
-	cmd := exec.Command("go", "build", "-trimpath", "-o", path, "github.com/overlayd/overlayd/cmd/overlayctl")
-	cmd.Env = append(os.Environ(), "CGO_ENABLED=0")
-	if out, err := cmd.CombinedOutput(); err != nil {
-		return "", fmt.Errorf("build overlayctl: %w\n%s", err, out)
-	}
-	return path, nil
-})
 
 // member is a host of a cluster: its daemon has a data directory and no networks stated by hand.
 type member struct {

@@ -18,6 +18,7 @@ import (
 	_ "github.com/containernetworking/cni/pkg/types/create" // the versions of results
 	"golang.org/x/sync/errgroup"
 
+	"github.com/overlayd/overlayd/bench/internal/programtest"
 	lab "github.com/overlayd/overlayd/bench/testbed"
 	"github.com/overlayd/overlayd/vtep/link"
 	"github.com/overlayd/overlayd/vtep/link/linktest"
@@ -35,11 +36,9 @@ type runtime struct {
 func pluginFolder(t *testing.T) string {
 	t.Helper()
 	dir := t.TempDir()
-	cmd := exec.Command("go", "build", "-trimpath", "-o", filepath.Join(dir, "overlayd"), "github.com/overlayd/overlayd/cmd/overlayd-cni")
-	cmd.Env = append(os.Environ(), "CGO_ENABLED=0")
-	if out, err := cmd.CombinedOutput(); err != nil {
-		t.Fatalf("build overlayd-cni: %v\n%s", err, out)
-	}
+	plugin, err := programtest.Path("overlayd-cni")
+	linktest.Must(t, err)
+	linktest.Must(t, os.Link(plugin, filepath.Join(dir, "overlayd")))
 	return dir
 }
 
@@ -97,20 +96,14 @@ func (r *runtime) add(t *testing.T, c *libcni.RuntimeConf) *container {
 func gocni(t *testing.T, mod string) string {
 	t.Helper()
 	program := filepath.Join(t.TempDir(), "gocni")
-	cmd := exec.Command("go", "build", "-modfile", mod, "-o", program, ".")
-	cmd.Dir, cmd.Env = "testdata/gocni", append(os.Environ(), "CGO_ENABLED=0")
-	if out, err := cmd.CombinedOutput(); err != nil {
-		t.Fatalf("build gocni with %s: %v\n%s", mod, err, out)
-	}
+	linktest.Must(t, programtest.Build("testdata/gocni", program, "-modfile", mod, "."))
 	return program
 }
 
 // cnitool has the command with which the CNI project tries plugins connect a container, look after it and delete it.
 func cnitool(t *testing.T, r *runtime) {
 	program := filepath.Join(t.TempDir(), "cnitool")
-	if out, err := exec.Command("go", "build", "-o", program, "github.com/containernetworking/cni/cnitool").CombinedOutput(); err != nil {
-		t.Fatalf("build cnitool: %v\n%s", err, out)
-	}
+	linktest.Must(t, programtest.Build("", program, "github.com/containernetworking/cni/cnitool"))
 	// Nomad runs each plugin like this, to find out its version.
 	if out, err := exec.Command(filepath.Join(r.bin, "overlayd")).CombinedOutput(); err != nil || !strings.HasPrefix(string(out), "CNI overlayd plugin") {
 		t.Errorf("without a command the plugin says %q, %v", out, err)

@@ -3,24 +3,12 @@ package interop
 import (
 	"fmt"
 	"os"
-	"os/exec"
-	"path/filepath"
 	"strings"
-	"sync"
 	"testing"
 
 	"github.com/overlayd/overlayd/bench/engine"
+	"github.com/overlayd/overlayd/bench/internal/programtest"
 )
-
-// buildRelay makes the program of the managed plugin, once, beside overlayctl, which looks for it there.
-var buildRelay = sync.OnceValue(func() error {
-	cmd := exec.Command("go", "build", "-trimpath", "-o", filepath.Join(buildDir, "overlayd-swarm"), "github.com/overlayd/overlayd/cmd/overlayd-swarm")
-	cmd.Env = append(os.Environ(), "CGO_ENABLED=0")
-	if out, err := cmd.CombinedOutput(); err != nil {
-		return fmt.Errorf("build overlayd-swarm: %w\n%s", err, out)
-	}
-	return nil
-})
 
 // TestSwarm runs services of a Swarm on a network of the cluster: tasks on three nodes find each other by the name of the service,
 // also when it is scaled, a node is drained and the leader of the Swarm is lost.
@@ -37,7 +25,7 @@ func TestSwarm(t *testing.T) {
 	hosts[0].docker("swarm", "leave", "--force")
 	hosts[0].ctl("network", "rm", "other")
 	swarm(t, hosts)
-	if err := buildRelay(); err != nil {
+	if _, err := programtest.Path("overlayd-swarm"); err != nil { // overlayctl looks for it in its own folder
 		t.Fatal(err)
 	}
 	for _, h := range hosts {

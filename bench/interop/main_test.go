@@ -7,15 +7,13 @@ import (
 	"fmt"
 	"net/netip"
 	"os"
-	"os/exec"
-	"path/filepath"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
 	"go.uber.org/goleak"
 
+	"github.com/overlayd/overlayd/bench/internal/programtest"
 	lab "github.com/overlayd/overlayd/bench/testbed"
 )
 
@@ -28,19 +26,11 @@ const (
 // megabyte is 2^20 bytes.
 const megabyte = 1 << 20
 
-var (
-	// build makes the daemon's binary, once.
-	build = sync.OnceValues(func() (string, error) {
-		path := filepath.Join(buildDir, "overlayd")
-		cmd := exec.Command("go", "build", "-trimpath", "-o", path, "github.com/overlayd/overlayd/cmd/overlayd")
-		cmd.Env = append(os.Environ(), "CGO_ENABLED=0")
-		if out, err := cmd.CombinedOutput(); err != nil {
-			return "", fmt.Errorf("build overlayd: %w\n%s", err, out)
-		}
-		return path, nil
-	})
-	buildDir string
-)
+// buildDir is a folder for this process.
+var buildDir string
+
+func build() (string, error)    { return programtest.Path("overlayd") }
+func buildCtl() (string, error) { return programtest.Path("overlayctl") }
 
 func TestMain(m *testing.M) {
 	if part := os.Getenv(actAsEnv); part != "" {
@@ -56,6 +46,7 @@ func runTests(m *testing.M) int {
 		return 1
 	}
 	defer os.RemoveAll(buildDir)
+	defer programtest.Remove()
 	code := m.Run()
 	if code == 0 {
 		if err := goleak.Find(); err != nil {

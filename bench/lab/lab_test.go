@@ -4,46 +4,31 @@ import (
 	"context"
 	"crypto/rand"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
 	"go.uber.org/goleak"
 
+	"github.com/overlayd/overlayd/bench/internal/programtest"
 	"github.com/overlayd/overlayd/bench/testbed"
 )
 
-// buildDir has the programs, once a test needs them.
-var buildDir string
-
 func TestMain(m *testing.M) {
 	goleak.VerifyTestMain(m, goleak.Cleanup(func(code int) {
-		os.RemoveAll(buildDir)
+		programtest.Remove()
 		os.Exit(code)
 	}))
 }
 
-// build makes the daemon as it is now.
-var build = sync.OnceValues(func() (string, error) {
-	var err error
-	if buildDir, err = os.MkdirTemp("", "overlayd-lab-test-"); err != nil {
-		return "", err
-	}
-	cmd := exec.Command("go", "build", "-trimpath", "-o", buildDir, "github.com/overlayd/overlayd/cmd/overlayd")
-	cmd.Env = append(os.Environ(), "CGO_ENABLED=0")
-	out, err := cmd.CombinedOutput()
-	return string(out), err
-})
-
 func programsOf(t *testing.T) testbed.Options {
 	t.Helper()
-	if out, err := build(); err != nil {
-		t.Fatalf("build overlayd: %v\n%s", err, out)
+	path, err := programtest.Path("overlayd")
+	if err != nil {
+		t.Fatal(err)
 	}
-	return testbed.Options{Overlayd: filepath.Join(buildDir, "overlayd")}
+	return testbed.Options{Overlayd: path}
 }
 
 // root skips a test that makes namespaces, or fails it where CI=true.

@@ -10,41 +10,26 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
 	"golang.org/x/sys/unix"
 	"gopkg.in/yaml.v3"
 
+	"github.com/overlayd/overlayd/bench/internal/programtest"
 	"github.com/overlayd/overlayd/bench/load"
 	"github.com/overlayd/overlayd/vtep/link"
 )
 
-// buildDir has the programs, once a test needs them.
-var buildDir string
-
-var build = sync.OnceValues(func() (Options, error) {
-	var err error
-	if buildDir, err = os.MkdirTemp("", "overlayd-lab-test-"); err != nil {
-		return Options{}, err
-	}
-	cmd := exec.Command("go", "build", "-trimpath", "-o", buildDir, "github.com/overlayd/overlayd/cmd/overlayd", "github.com/overlayd/overlayd/cmd/overlayctl")
-	cmd.Env = append(os.Environ(), "CGO_ENABLED=0")
-	if out, err := cmd.CombinedOutput(); err != nil {
-		return Options{}, errors.New(string(out))
-	}
-	return Options{Overlayd: filepath.Join(buildDir, "overlayd"), Overlayctl: filepath.Join(buildDir, "overlayctl")}, nil
-})
-
 // programsOf are the daemon and the command line as they are now.
 func programsOf(t *testing.T) Options {
 	t.Helper()
-	o, err := build()
-	if err != nil {
-		t.Fatalf("build overlayd and overlayctl: %v", err)
+	daemon, err := programtest.Path("overlayd")
+	ctl, ctlErr := programtest.Path("overlayctl")
+	if err := errors.Join(err, ctlErr); err != nil {
+		t.Fatal(err)
 	}
-	return o
+	return Options{Overlayd: daemon, Overlayctl: ctl}
 }
 
 // long bounds what takes elections, on a machine that has other things to do.

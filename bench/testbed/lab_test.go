@@ -16,6 +16,7 @@ import (
 	"github.com/safchain/ethtool"
 	"go.uber.org/goleak"
 
+	"github.com/overlayd/overlayd/bench/internal/programtest"
 	"github.com/overlayd/overlayd/bench/load"
 	"github.com/overlayd/overlayd/vtep/link/netname"
 )
@@ -27,7 +28,7 @@ func TestMain(m *testing.M) {
 	switch os.Getenv(actAsEnv) {
 	case "":
 		goleak.VerifyTestMain(m, goleak.Cleanup(func(code int) {
-			os.RemoveAll(buildDir)
+			programtest.Remove()
 			os.Exit(code)
 		}))
 	case "overlayd": // says that it is ready and waits for the end
