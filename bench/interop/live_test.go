@@ -133,13 +133,13 @@ func TestMTUUnderLoad(t *testing.T) {
 	if err := l.SetLinkMTU("h1", 1500); err != nil {
 		t.Fatal(err)
 	}
-	hasMTU(t, h1, h1.Socket(), 1450)
-	// It may have learned last that the path is narrow, and finds out within 11 s of traffic that it is not.
-	settled(t, "h2 to use the whole path again", func() (bool, string) {
+	// Either host may have probed last while the path was narrow. It finds out within 11 s of traffic that the path is wide again.
+	settled(t, "both hosts to use the whole path again", func() (bool, string) {
 		pingOnce(t, h1, h2.Overlay(network))
-		got := mtuOf(t, h2)
-		return got == 1450, fmt.Sprintf("an MTU of %d", got)
+		got1, got2 := mtuOf(t, h1), mtuOf(t, h2)
+		return got1 == 1450 && got2 == 1450, fmt.Sprintf("MTUs of %d and %d", got1, got2)
 	})
+	hasMTU(t, h1, h1.Socket(), 1450)
 	whole(t, l)
 }
 
