@@ -1,20 +1,25 @@
-// Command runner runs `go test` several times and holds it to account for what did not run.
+// Command runner runs the tests of the module side by side, and reports those that did not run.
 //
-//	go run ./.ci/runner [-strict] -- 'ARGS OF GO TEST' ['ARGS OF GO TEST' ...]
+//	go run ./.ci/runner [-strict] [-jobs N] [-timeout D] -- 'PASS' ['PASS' ...]
 //
-// Each argument is one pass: what would follow `go test` on the command line, split at spaces. The
-// passes run one after another, all of them, also when one fails. What is printed is what `go test`
-// prints: one line a package, and the output of tests that failed.
+// Each argument is one pass, split at spaces:
 //
-// A test counts as left out if it skipped itself in every pass that it was part of; a test of
-// allocations that skips under the race detector but runs without has run. What was left out is
-// said in one line at the end. With -strict it is listed test by test and is a failure: a test that
-// has quietly stopped running protects nothing. So is a pass in which no test ran at all.
+//	[-race] [-alone] [-run REGEXP] [-skip REGEXP] PACKAGE ...
 //
-// The exit code is 0 if all is well, 1 if a test failed or (with -strict) was left out, 2 if the
-// arguments are wrong. On SIGINT or SIGTERM, go test is interrupted too and given time to let tests
-// clean up.
+// -run and -skip select top-level tests by name. Most tests wait for timers and packets, so each runs in a process of its own,
+// and another one starts whenever a core is idle, up to -jobs at once. They start in the order of passes and packages. The tests
+// of a pass with -alone need the cores for themselves: they run at the end, one at a time.
 //
-// Goroutines: none beyond those of os/exec and os/signal. It must import nothing but the standard
-// library. It lives under .ci for the reason given in .ci/layout.
+// As root, each test gets PID and mount namespaces with an empty /run and /etc/netns. Tests cannot see each other's processes and
+// named network namespaces, and leave none behind. OVERLAYD_TEST_SHARED names a folder for the programs that tests build.
+//
+// The runner prints one line a package, the output of failed tests, and the times of slow ones. A test is left out if it skipped
+// itself in every pass: a test of allocations that skips only under the race detector has run. The last lines say what was left
+// out and why. With -strict that is a failure, and so is a pass without tests.
+//
+// The exit code is 0 if all is well, 1 if a test failed or (with -strict) was left out, 2 if the arguments are wrong. On SIGINT or
+// SIGTERM the running tests are interrupted, and no more start.
+//
+// Goroutines: one for each running test. The command must import nothing but the standard library. It lives under .ci for the
+// reason given in .ci/layout.
 package main

@@ -6,94 +6,73 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"os/exec"
 	"os/signal"
-	"strings"
+	"runtime"
 	"syscall"
 	"time"
 )
 
-// grace is how long an interrupted go test may take to let its tests clean up.
-const grace = 30 * time.Second
-
 func main() {
+	actAsInit()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
-	code := run(ctx, os.Args[1:], goTest, os.Stdout, os.Stderr)
+	code := run(ctx, os.Args[1:], os.Stdout)
 	stop()
 	os.Exit(code)
 }
 
-// tester runs go test with args and writes its JSON events to events. Its error says that the tests
-// failed or could not be run.
-type tester func(ctx context.Context, args []string, events, errs io.Writer) error
-
-// goTest is the tester that runs the real thing.
-func goTest(ctx context.Context, args []string, events, errs io.Writer) error {
-	cmd := exec.CommandContext(ctx, "go", append([]string{"test", "-json"}, args...)...)
-	cmd.Stdout, cmd.Stderr = events, errs
-	cmd.Cancel = func() error { return cmd.Process.Signal(os.Interrupt) }
-	cmd.WaitDelay = grace
-	return cmd.Run()
-}
-
 // run makes all passes and returns the exit code.
-func run(ctx context.Context, argv []string, test tester, out, errs io.Writer) int {
+func run(ctx context.Context, argv []string, out io.Writer) int {
 	flags := flag.NewFlagSet("runner", flag.ContinueOnError)
-	flags.SetOutput(errs)
+	flags.SetOutput(out)
 	strict := flags.Bool("strict", false, "fail if a test was left out")
+	most := flags.Int("jobs", min(4*runtime.NumCPU(), 32), "how many tests may run at once")
+	timeout := flags.Duration("timeout", 10*time.Minute, "time limit of each test")
 	if err := flags.Parse(argv); err != nil {
 		return 2
 	}
-	if flags.NArg() == 0 {
-		fmt.Fprintln(errs, "runner: nothing to do; give the arguments of each go test as one argument")
+	passes, err := parsePasses(flags.Args())
+	if err != nil {
+		fmt.Fprintln(out, "runner:", err)
 		return 2
 	}
+	began := time.Now()
+	dir, err := os.MkdirTemp("", "overlayd-test-")
+	if err != nil {
+		fmt.Fprintln(out, "runner:", err)
+		return 1
+	}
+	defer os.RemoveAll(dir)
+
 	failed := false
-	book := newBook(out)
-	for _, pass := range flags.Args() {
-		fmt.Fprintf(out, "# go test %s\n", pass)
-		before := book.ran
-		err := test(ctx, strings.Fields(pass), book, errs)
-		book.flush()
+	var together, alone []job
+	for _, p := range passes {
+		jobs, err := p.jobs(ctx, dir, out)
+		if err == nil && *strict && len(jobs) == 0 {
+			err = errNoTests
+		}
 		if err != nil {
 			failed = true
-			fmt.Fprintf(errs, "runner: go test %s: %v\n", pass, err)
-		} else if *strict && book.ran == before {
-			failed = true
-			fmt.Fprintf(errs, "runner: go test %s: no test ran; correct the list of packages\n", pass)
+			fmt.Fprintf(out, "runner: pass %q: %v\n", p.text, err)
 		}
-		if ctx.Err() != nil {
-			return 1
-		}
-	}
-	if left := book.leftOut(); len(left) > 0 {
-		if *strict {
-			failed = true
-			for _, s := range left {
-				fmt.Fprintf(errs, "runner: left out: %s: %s\n", s.name, s.reason)
-			}
-			fmt.Fprintf(errs, "runner: %d test(s) left out; supply what they ask for\n", len(left))
+		if p.alone {
+			alone = append(alone, jobs...)
 		} else {
-			fmt.Fprintln(out, summary(left, os.Geteuid()))
+			together = append(together, jobs...)
 		}
 	}
-	if failed {
+	fmt.Fprintf(out, "# built %d tests in %.0f s\n", len(together)+len(alone), time.Since(began).Seconds())
+
+	l := newLauncher(dir, *timeout)
+	defer l.close()
+	r := newReport(out, together, alone)
+	test := func(j job) { r.add(l.run(ctx, j)) }
+	schedule(ctx, together, *most, idleMeter(), test)
+	if len(alone) > 0 {
+		fmt.Fprintf(out, "# %d tests run alone, after %.0f s\n", len(alone), time.Since(began).Seconds())
+		schedule(ctx, alone, 1, idleMeter(), test)
+	}
+	if ctx.Err() != nil || !r.finish(time.Since(began), *strict) || failed {
 		return 1
 	}
 	return 0
-}
-
-// summary says in one line what did not run. euid is the user that the tests ran as.
-func summary(left []skip, euid int) string {
-	var packages []string
-	for _, s := range left {
-		if n := len(packages); n == 0 || packages[n-1] != s.pkg {
-			packages = append(packages, s.pkg)
-		}
-	}
-	line := fmt.Sprintf("left out: %d test(s) in %s", len(left), strings.Join(packages, ", "))
-	if euid != 0 {
-		return line + "; those that make network namespaces need root: sudo make test"
-	}
-	return line + "; go test -v says why"
 }

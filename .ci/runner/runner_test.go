@@ -1,140 +1,31 @@
 package main
 
 import (
-	"context"
-	"errors"
-	"io"
+	"fmt"
 	"os"
 	"path/filepath"
-	"slices"
+	"runtime"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"testing"
+	"time"
 )
 
-// script answers passes by their arguments with recorded events.
-type script map[string]string
-
-func (s script) test(_ context.Context, args []string, events, _ io.Writer) error {
-	text, ok := s[strings.Join(args, " ")]
-	if !ok {
-		return errors.New("no such pass in the script")
-	}
-	for chunk := range slices.Chunk([]byte(text), 7) { // events arrive in pieces
-		if _, err := events.Write(chunk); err != nil {
-			return err
-		}
-	}
-	if strings.Contains(text, `"fail"`) {
-		return errors.New("exit status 1")
-	}
-	return nil
+func TestMain(m *testing.M) {
+	actAsInit()
+	m.Run()
 }
 
-const (
-	passes = `{"Action":"run","Package":"p","Test":"TestA"}
-{"Action":"output","Package":"p","Test":"TestA","Output":"=== RUN   TestA\n"}
-{"Action":"output","Package":"p","Test":"TestA","Output":"chatter\n"}
-{"Action":"pass","Package":"p","Test":"TestA"}
-{"Action":"output","Package":"p","Output":"PASS\n"}
-{"Action":"output","Package":"p","Output":"ok  \tp\t0.1s\n"}
-{"Action":"pass","Package":"p"}
-`
-	slowly = `{"Action":"pass","Package":"p","Test":"TestA/part","Elapsed":12.3}
-{"Action":"pass","Package":"p","Test":"TestA","Elapsed":12.3}
-`
-	skips = `{"Action":"output","Package":"p","Test":"TestA","Output":"=== RUN   TestA\n"}
-{"Action":"output","Package":"p","Test":"TestA","Output":"    a_test.go:5: needs root\n"}
-{"Action":"output","Package":"p","Test":"TestA","Output":"--- SKIP: TestA (0.00s)\n"}
-{"Action":"skip","Package":"p","Test":"TestA"}
-{"Action":"output","Package":"p","Output":"ok  \tp\t0.1s\n"}
-{"Action":"pass","Package":"p"}
-`
-	fails = `{"Action":"output","Package":"p","Test":"TestA","Output":"    a_test.go:5: wrong\n"}
-{"Action":"output","Package":"p","Test":"TestA","Output":"--- FAIL: TestA (0.00s)\n"}
-{"Action":"fail","Package":"p","Test":"TestA"}
-{"Action":"output","Package":"p","Output":"FAIL\tp\t0.1s\n"}
-{"Action":"fail","Package":"p"}
-`
-	unended = `{"Action":"output","Package":"p","Test":"TestA","Output":"panic: deep in it\n"}
-{"Action":"output","Package":"p","Output":"FAIL\tp\t0.1s\n"}
-{"Action":"fail","Package":"p"}
-`
-	unbuilt = `{"ImportPath":"p","Action":"build-output","Output":"a.go:2:1: syntax error\n"}
-{"Action":"output","Package":"p","Output":"FAIL\tp [build failed]\n"}
-{"Action":"fail","Package":"p"}
-`
-	untested = `{"Action":"output","Package":"q","Output":"?   \tq\t[no test files]\n"}
-{"Action":"skip","Package":"q"}
-`
-)
-
-func TestRun(t *testing.T) {
-	s := script{"pass": passes, "slow": slowly, "skip": skips, "fail": fails, "panic": unended, "build": unbuilt, "none": untested, "text": "go: a plain line"}
-	tests := []struct {
-		name string
-		argv string // arguments, by commas
-		code int
-		out  []string // must be in the output, in this order
-		not  string   // must not be
-	}{
-		{"all well", "pass", 0, []string{"# go test pass", "ok  \tp"}, "chatter"},
-		{"a slow test is named", "slow", 0, []string{"TestA took 12 s"}, "part"},
-		{"all well, strict", "-strict,pass", 0, []string{"ok  \tp"}, "left out"},
-		{"a failure shows why", "fail", 1, []string{"a_test.go:5: wrong", "--- FAIL: TestA", "FAIL\tp"}, "left out"},
-		{"a failure does not end the run", "fail,pass", 1, []string{"FAIL\tp", "# go test pass", "ok  \tp"}, ""},
-		{"a panic shows why", "panic", 1, []string{"panic: deep in it", "FAIL\tp"}, ""},
-		{"a build failure shows why", "build", 1, []string{"a.go:2:1: syntax error", "[build failed]"}, ""},
-		{"go's own lines pass", "text", 0, []string{"go: a plain line"}, ""},
-		{"go itself fails", "unknown", 1, []string{"no such pass"}, ""},
-		{"a skip is said", "skip", 0, []string{"left out: 1 test(s) in p"}, "a_test.go"},
-		{"a skip is a failure, strict", "-strict,skip", 1, []string{"left out: p TestA: a_test.go:5: needs root"}, ""},
-		{"a skip made up for later", "-strict,skip,pass", 0, []string{"ok  \tp"}, "left out"},
-		{"a skip made up for before", "-strict,pass,skip", 0, []string{"ok  \tp"}, "left out"},
-		{"a package without tests", "-strict,pass,none", 1, []string{"# go test none", "no test ran"}, "left out"},
-		{"a package without tests, lenient", "none", 0, []string{"[no test files]"}, "left out"},
-		{"no pass", "-strict", 2, []string{"nothing to do"}, ""},
-		{"unknown flag", "-wrong", 2, []string{"-wrong"}, ""},
-	}
-	for _, tt := range tests {
-		t.Run(tt.name, func(t *testing.T) {
-			var out strings.Builder
-			if code := run(t.Context(), strings.Split(tt.argv, ","), s.test, &out, &out); code != tt.code {
-				t.Errorf("exit code %d, want %d", code, tt.code)
-			}
-			rest := out.String()
-			for _, want := range tt.out {
-				_, after, ok := strings.Cut(rest, want)
-				if !ok {
-					t.Fatalf("output lacks %q at its place:\n%s", want, out.String())
-				}
-				rest = after
-			}
-			if tt.not != "" && strings.Contains(out.String(), tt.not) {
-				t.Errorf("output must not hold %q:\n%s", tt.not, out.String())
-			}
-		})
-	}
-}
-
-func TestSummary(t *testing.T) {
-	left := []skip{{"p", "p TestA", "x"}, {"p", "p TestB", "x"}, {"q", "q TestA", "x"}}
-	if got, want := summary(left, 1000), "left out: 3 test(s) in p, q; those that make network namespaces need root: sudo make test"; got != want {
-		t.Errorf("got  %s\nwant %s", got, want)
-	}
-	if got, want := summary(left, 0), "left out: 3 test(s) in p, q; go test -v says why"; got != want {
-		t.Errorf("got  %s\nwant %s", got, want)
-	}
-}
-
-// TestRealGo holds the recorded events above to what the go command really writes.
-func TestRealGo(t *testing.T) {
+// module makes a module the working directory. Each text is the tests of a package.
+func module(t *testing.T, packages map[string]string) {
+	t.Helper()
 	t.Chdir(t.TempDir())
-	for name, text := range map[string]string{
-		"go.mod":      "module example.org/m\n\ngo 1.26\n",
-		"a/a_test.go": "package a\n\nimport \"testing\"\n\nfunc TestA(*testing.T) {}\n\nfunc TestB(t *testing.T) { t.Skip(\"not today\") }\n",
-		"b/b_test.go": "package b\n\nimport \"testing\"\n\nfunc TestC(t *testing.T) { t.Run(\"part\", func(t *testing.T) { t.Error(\"wrong\") }) }\n",
-		"c/c_test.go": "package c\n\nfunc f() int { return \"\" }\n",
-	} {
+	files := map[string]string{"go.mod": "module example.org/m\n\ngo 1.26\n"}
+	for dir, text := range packages {
+		files[dir+"/x_test.go"] = "package x\n\nimport (\n\t\"os\"\n\t\"testing\"\n)\n\nvar _ = os.Exit\n" + text
+	}
+	for name, text := range files {
 		if err := os.MkdirAll(filepath.Dir(name), 0o755); err != nil {
 			t.Fatal(err)
 		}
@@ -142,14 +33,112 @@ func TestRealGo(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	var out strings.Builder
-	if code := run(t.Context(), []string{"-strict", "--", "-count=1 ./..."}, goTest, &out, &out); code != 1 {
-		t.Errorf("exit code %d, want 1", code)
+}
+
+func TestRun(t *testing.T) {
+	module(t, map[string]string{
+		"good":       `func TestA(t *testing.T) { t.Log("chatter") }`,
+		"other/good": `func TestOther(t *testing.T) { t.Error("of the same name") }`,
+		"skips": `func TestA(t *testing.T) { t.Skip("needs nft") }
+			func TestB(t *testing.T) { t.Run("part", func(t *testing.T) { t.Log("first"); t.Skip("needs dig") }); t.Log("last") }`,
+		"once": `func TestA(t *testing.T) { if os.Mkdir("ran", 0o755) == nil { t.Skip("not yet") } }`,
+		"fails": `func TestA(t *testing.T) { t.Run("part", func(t *testing.T) { t.Error("wrong") }) }
+			func TestPanic(t *testing.T) { panic("deep in it") }
+			func FuzzSeed(f *testing.F) { f.Add(1); f.Fuzz(func(t *testing.T, _ int) { t.Error("bad seed") }) }`,
+		"exits":  `func TestMain(m *testing.M) { if len(os.Args) == 3 { m.Run() } }; func TestA(*testing.T) {}`,
+		"broken": `func f() int { return "" }; func TestA(*testing.T) {}`,
+	})
+	for _, tt := range []struct {
+		name string
+		argv string // arguments, by commas
+		code int
+		out  []string // must be in the output
+		not  string   // must not be
+	}{
+		{"all well", "-strict,./good", 0, []string{"ok\tgood"}, "chatter"},
+		{"packages of one name", "./good ./other/good", 1, []string{"ok\tgood", "of the same name", "failed: other/good TestOther"}, ""},
+		{"failures show why", "./fails", 1, []string{"wrong", "--- FAIL: TestA/part", "panic: deep in it", "bad seed"}, "ok\tfails"},
+		{"a test that does not run", "./exits", 1, []string{"has not reported a result"}, ""},
+		{"a build failure does not end the run", "./broken,./good", 1, []string{"x_test.go:9:", "ok\tgood"}, ""},
+		{"skips and their reasons", "./skips", 0, []string{"left out: needs nft: skips TestA\n", "left out: needs dig: skips TestB/part\n"}, ""},
+		{"a skip is a failure, strict", "-strict,./skips", 1, []string{"left out: needs nft"}, ""},
+		{"a skip made up for later", "-strict,--,./once,-alone ./once", 0, []string{"ok\tonce"}, "left out"},
+		{"tests are selected", "--,-run TestA|Panic -skip TestA ./fails", 1, []string{"deep in it"}, "wrong"},
+		{"a pass without tests", "-strict,--,-run None ./good", 1, []string{"it has no tests"}, ""},
+		{"no pass", "-strict", 2, []string{"nothing to do"}, ""},
+		{"an unknown flag of a pass", "--,-wrong ./good", 2, []string{"-wrong"}, ""},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			var out strings.Builder
+			if code := run(t.Context(), strings.Split(tt.argv, ","), &out); code != tt.code {
+				t.Errorf("exit code %d, want %d:\n%s", code, tt.code, &out)
+			}
+			for _, want := range tt.out {
+				if !strings.Contains(out.String(), want) {
+					t.Errorf("the output lacks %q:\n%s", want, &out)
+				}
+			}
+			if tt.not != "" && strings.Contains(out.String(), tt.not) {
+				t.Errorf("the output has %q:\n%s", tt.not, &out)
+			}
+		})
 	}
-	for _, want := range []string{"ok  \texample.org/m/a", "b_test.go:5: wrong", "--- FAIL: TestC/part", "FAIL\texample.org/m/b",
-		"c/c_test.go:3:", "FAIL\texample.org/m/c [build failed]", "left out: example.org/m/a TestB: a_test.go:7: not today", "1 test(s) left out"} {
-		if !strings.Contains(out.String(), want) {
-			t.Errorf("output lacks %q:\n%s", want, out.String())
+}
+
+// TestIsolation has two tests make the same files. Neither sees those of the other, and none are left.
+func TestIsolation(t *testing.T) {
+	if os.Geteuid() != 0 {
+		t.Skip("needs root")
+	}
+	name := fmt.Sprint("runner-test-", time.Now().UnixNano())
+	module(t, map[string]string{"x": fmt.Sprintf(`func TestA(t *testing.T) {
+			for _, dir := range []string{"/run/", "/etc/netns/"} { if err := os.Mkdir(dir+%q, 0o755); err != nil { t.Error(err) } }
+			if os.Getppid() != 1 { t.Error("its parent is not process 1") }
 		}
+		func TestB(t *testing.T) { TestA(t) }`, name)})
+	var out strings.Builder
+	if code := run(t.Context(), []string{"./x"}, &out); code != 0 {
+		t.Errorf("exit code %d:\n%s", code, &out)
+	}
+	for _, dir := range []string{"/run/", "/etc/netns/"} {
+		if os.Remove(dir+name) == nil {
+			t.Errorf("%s was left in %s", name, dir)
+		}
+	}
+}
+
+// TestSchedule has jobs wait until as many run as may. No more may start.
+func TestSchedule(t *testing.T) {
+	cores := runtime.NumCPU()
+	for _, tt := range []struct {
+		name       string
+		idle       float64
+		most, want int
+	}{
+		{"idle cores", 1, cores + 2, cores + 2},
+		{"busy cores", 0, cores + 2, cores},
+		{"alone", 1, 1, 1},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			var running, started, readings atomic.Int32
+			release := make(chan struct{})
+			var once sync.Once
+			idle := func() float64 {
+				if int(running.Load()) >= tt.want && readings.Add(1) > 2 {
+					once.Do(func() {
+						if got := int(running.Load()); got != tt.want {
+							t.Errorf("%d jobs run, want %d", got, tt.want)
+						}
+						close(release)
+					})
+				}
+				return tt.idle
+			}
+			jobs := make([]job, tt.most+5)
+			schedule(t.Context(), jobs, tt.most, idle, func(job) { started.Add(1); running.Add(1); <-release })
+			if got := int(started.Load()); got != len(jobs) {
+				t.Errorf("%d of %d jobs have run", got, len(jobs))
+			}
+		})
 	}
 }

@@ -1,0 +1,79 @@
+package main
+
+import (
+	"context"
+	"os"
+	"runtime"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+)
+
+const (
+	// window is the time over which idle cores are measured. One more test may start after each.
+	window = 250 * time.Millisecond
+	// spare is how many cores have to be idle for that.
+	spare = 0.5
+)
+
+// schedule calls test for each job, for at most so many at once. One job a core may always run. More start while cores are idle:
+// tests that wait then overlap, and tests that compute do not starve the others.
+func schedule(ctx context.Context, jobs []job, most int, idle func() float64, test func(job)) {
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	ended := make(chan struct{}, len(jobs))
+	tick := time.NewTicker(window)
+	defer tick.Stop()
+	least := min(runtime.NumCPU(), most)
+	running, limit := 0, least
+	for len(jobs) > 0 && ctx.Err() == nil {
+		if running < limit {
+			j := jobs[0]
+			jobs = jobs[1:]
+			running++
+			wg.Go(func() { test(j); ended <- struct{}{} })
+			continue
+		}
+		select {
+		case <-ended:
+			running--
+		case <-tick.C:
+			if idle() >= spare {
+				limit = min(running+1, most)
+			} else {
+				limit = max(running-1, least)
+			}
+		case <-ctx.Done():
+		}
+	}
+}
+
+// idleMeter returns a function that says how many cores were idle since its last call.
+func idleMeter() func() float64 {
+	idle, all := cpuTicks()
+	return func() float64 {
+		idleBefore, allBefore := idle, all
+		if idle, all = cpuTicks(); all <= allBefore {
+			return 0
+		}
+		return float64(runtime.NumCPU()) * (idle - idleBefore) / (all - allBefore)
+	}
+}
+
+// cpuTicks reads the first line of /proc/stat: user, nice, system, idle, iowait, irq, softirq and steal.
+func cpuTicks() (idle, all float64) {
+	text, _ := os.ReadFile("/proc/stat") // without it, no core counts as idle
+	line, _, _ := strings.Cut(string(text), "\n")
+	for i, field := range strings.Fields(line) {
+		n, err := strconv.ParseFloat(field, 64)
+		if err != nil || i > 8 {
+			continue
+		}
+		all += n
+		if i == 4 || i == 5 {
+			idle += n
+		}
+	}
+	return idle, all
+}
