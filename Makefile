@@ -33,8 +33,10 @@ NFPM      := $(GO) tool -modfile=package/nfpm.mod nfpm
 MODULE := github.com/overlayd/overlayd
 # Packages that need neither root nor Linux, tested under the race detector too.
 PURE   := ./dataplane/... ./controlplane/...
-# Packages whose tests make network namespaces: one package at a time, or they disturb each other.
-NETNS  := ./vtep/... ./bench/... ./cmd/...
+# Packages whose tests make network namespaces. Those with the longest tests come first, so that they start first.
+NETNS  := ./bench/... ./vtep/... ./cmd/...
+# Tests that need the cores for themselves: they count lost or reordered packets under load, or compare delays.
+ALONE  := ^(TestFirstPackets)$$
 # Tests of half a minute and more, of what changes seldom: make soak runs them, make test does not.
 LONG   := ^(TestBesideDockersOverlay|TestCaptureCost|TestFeaturesOff|TestManyNetworks|TestMemory|TestMTUStories|TestOutsideScenes|TestProbingCost|TestWorkloads)$$
 # Tests of the control plane that wait for real clocks: once is enough, with the race detector where there is one.
@@ -83,20 +85,22 @@ lab: build ## a cluster of five hosts with containers that talk; its leader is k
 	@$(need-root)
 	@exec bin/overlayctl lab run cluster
 
-# Allocations are counted and assembly is timed only without the race detector, so the pure packages
-# run both ways. Without root, tests that need namespaces skip themselves, and the runner says so in
-# its last line; with CI=true a test that skips is a failure. make lint vets all code, so go test need not.
+.PHONY: deps
+deps: ## install the programs that tests and linters need (root); without apt, list them
+	@.ci/deps
+
+# Allocations are counted and assembly is timed only without the race detector, so the pure packages run both ways. A test skips
+# itself if it lacks root or a program, and the runner says so in its last lines; with CI=true that is a failure.
 .PHONY: test
 test: ## run all tests but the longest, which make soak has (root for those in network namespaces)
-	@pure='-count=1 -vet=off -timeout 5m $(PURE) $(CHECKS)'; passes=(); \
+	@passes=('-skip $(LONG)|$(ALONE) $(NETNS) $(CHECKS)' '-alone -run $(ALONE) $(NETNS)'); \
 	if [ '$(CI)' = true ] || command -v "$$($(GO) env CC)" >/dev/null; then \
-		passes+=('-count=1 -vet=off -race -timeout 8m $(PURE)'); \
-		pure='-skip $(WAITING) '"$$pure"; \
+		passes+=('-race $(PURE)' '-skip $(WAITING) $(PURE)'); \
 	else \
-		echo 'left out: the race detector, which needs a C compiler; install gcc'; \
+		passes+=('$(PURE)'); \
+		trap 'echo "left out: needs a C compiler: the race detector"' EXIT; \
 	fi; \
-	passes+=("$$pure" '-count=1 -vet=off -p 1 -timeout 35m -skip $(LONG) $(NETNS)'); \
-	$(GO) run ./.ci/runner $(if $(filter true,$(CI)),-strict) -- "$${passes[@]}"
+	CGO_ENABLED=0 $(GO) run -trimpath ./.ci/runner $(if $(filter true,$(CI)),-strict) -- "$${passes[@]}"
 
 .PHONY: bench
 bench: build ## compare with the kernel's VXLAN side by side, write bench.json (root)
