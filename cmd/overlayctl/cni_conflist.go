@@ -146,9 +146,9 @@ func asJSON(value any) string {
 	return string(b)
 }
 
-// setDefault gives a key a value unless it has one.
+// setDefault gives a key a value unless it has one other than null and "".
 func setDefault(object map[string]any, key string, value any) {
-	if _, has := object[key]; !has {
+	if old := object[key]; old == nil || old == "" {
 		object[key] = value
 	}
 }

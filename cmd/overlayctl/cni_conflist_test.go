@@ -43,6 +43,7 @@ func TestConflistKeepsEdits(t *testing.T) {
 			`"cniVersion":"0.4.0","disableCheck":true,"name":"mine","plugins":[{"type":"first"},{"capabilities":{"ips":true},`,
 			`"router":true,"socket":"/run/other.sock","type":"overlayd"},{"big":18446744073709551615,"type":"tuning"}]`,
 		}},
+		"empty type":    {before: `{"plugins":[{"type":"ptp","ipam":{"type":""}}]}`, install: current, has: []string{`"type":"host-local"`}},
 		"other network": {before: `{"plugins":[{"type":"overlayd","network":"red"}]}`, install: installPlain, has: []string{`"network": "red" was replaced by "blue"`}},
 		"routed, new":   {install: current, has: []string{`"cniVersion":"1.0.0"`, `"rangeStart":"10.42.7.2"`, `"ipMasq":true`, `"portmap"`}},
 		"routed, edited": {before: fmt.Sprintf(routed, 1300, 7), install: current, lacks: []string{"portmap"},
