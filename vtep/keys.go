@@ -5,6 +5,7 @@ import (
 	"crypto/sha256"
 	"errors"
 	"fmt"
+	"log/slog"
 	"net/netip"
 	"slices"
 	"sync"
@@ -14,6 +15,7 @@ import (
 	"github.com/overlayd/overlayd/dataplane/fdb"
 	"github.com/overlayd/overlayd/dataplane/forward"
 	"github.com/overlayd/overlayd/dataplane/seal"
+	"github.com/overlayd/overlayd/vtep/internal/revert"
 )
 
 // Sealed networks need two keys for each pair of hosts, one for each direction. The VTEP says which it lacks and uses those that it
@@ -38,6 +40,9 @@ const (
 	keySpare = 10 * time.Minute
 	// oldKeyFor is how long datagrams under an old key are taken after the first under a newer one.
 	oldKeyFor = 30 * time.Second
+	// unknownKeyFor is how long a key is still used if its receiver does not know it and no other can be had. It does not end
+	// at once, because a datagram that somebody copies to a third host causes the same report.
+	unknownKeyFor = 2 * time.Second
 	// keysTaken is under how many keys of one VTEP datagrams are taken at most. What pushes one out is that others were asked for
 	// since.
 	keysTaken = 16
@@ -47,6 +52,7 @@ const (
 type keyring struct {
 	tables *forward.Tables
 	lanes  int // workers
+	log    *slog.Logger
 	wanted atomic.Pointer[func([]netip.Addr)]
 	news   chan struct{} // holds one when it is to be looked at
 
@@ -56,13 +62,16 @@ type keyring struct {
 
 // peerKeys are those that this host shares with one VTEP.
 type peerKeys struct {
-	vtep    fdb.VTEPID
-	sealing *seal.Sealing // nil: none
-	since   time.Time     // when that was given
-	bytes   uint64        // sealed with it until the last look
-	due     bool          // another is wanted
-	last    [sha256.Size]byte
-	opening []*openingKey // oldest first
+	vtep     fdb.VTEPID
+	sealing  *seal.Sealing // nil: none
+	since    time.Time     // when that was given
+	bytes    uint64        // sealed with it until the last look
+	due      bool          // another is wanted
+	replayed bool          // the receiver has reported replays
+	unknown  bool          // the receiver does not know the key
+	end      time.Time     // when the key stops being used
+	last     [sha256.Size]byte
+	opening  []*openingKey // oldest first
 }
 
 type openingKey struct {
@@ -71,8 +80,8 @@ type openingKey struct {
 	outdated time.Time // since when a newer one is in use; zero: none is
 }
 
-func newKeyring(t *forward.Tables, lanes int) *keyring {
-	return &keyring{tables: t, lanes: lanes, news: make(chan struct{}, 1), peers: map[netip.Addr]*peerKeys{}}
+func newKeyring(t *forward.Tables, lanes int, log *slog.Logger) *keyring {
+	return &keyring{tables: t, lanes: lanes, log: log, news: make(chan struct{}, 1), peers: map[netip.Addr]*peerKeys{}}
 }
 
 // OnKeysWanted has f called with the peers for which this host needs a key to send: those that take part in a sealed network of
@@ -189,7 +198,8 @@ func (k *keyring) seal(id fdb.VTEPID, peer netip.Addr, key seal.Key, now time.Ti
 	if sum == p.last {
 		return errors.New("this key was given before: agree on a new one")
 	}
-	p.sealing, p.since, p.bytes, p.due, p.last = s, now, 0, false, sum
+	p.sealing, p.since, p.bytes, p.last = s, now, 0, sum
+	p.due, p.replayed, p.unknown, p.end = false, false, false, now.Add(keyLife)
 	k.tables.SealWith(id, s)
 	return nil
 }
@@ -210,26 +220,35 @@ func (k *keyring) forget(peer netip.Addr) {
 	p.sealing, p.opening = nil, nil
 }
 
-// lost notes that the receiver of a key does not know it.
+// lost notes that the receiver of a key does not know it. The receiver has restarted, or this host was reverted to a
+// snapshot and repeats nonces.
 func (k *keyring) lost(index uint32) {
 	k.mu.Lock()
 	for _, p := range k.peers {
 		if p.sealing != nil && p.sealing.Index() == index {
-			p.due = true
+			p.due, p.unknown = true, true
 		}
 	}
 	k.mu.Unlock()
 	k.wake()
 }
 
-// unknownKey has the sender of sealed datagrams told that they cannot be opened, once a second at most, whoever pretends to be the
-// sender. Without path probes it is not told, and asks for another key when this one is 120 seconds old.
+// unknownKey has the sender of sealed datagrams told that they cannot be opened.
+// Without path probes it is not told, and asks for another key when this one is 120 seconds old.
 func (in *socketReader) unknownKey(k *forward.UnknownKey) {
-	v, at, second := in.w.v, k.From.As16()[15], in.w.v.now()/1e9+1
-	if v.prober != nil && in.told[at] != second {
-		in.told[at] = second
-		v.prober.Rekey(in.local, k.From, k.Index)
+	if in.mayTell(k.From) {
+		in.w.v.prober.Rekey(in.local, k.From, k.Index)
 	}
+}
+
+// mayTell allows one message about keys a second to an address, because anybody can send datagrams from it.
+func (in *socketReader) mayTell(to netip.Addr) bool {
+	at, second := to.As16()[15], in.w.v.now()/1e9+1
+	if in.w.v.prober == nil || in.told[at] == second {
+		return false
+	}
+	in.told[at] = second
+	return true
 }
 
 // wake has the goroutine keys look at once.
@@ -261,14 +280,18 @@ func (k *keyring) tendSealing(p *peerKeys, now time.Time) {
 		return
 	}
 	age, bytes := now.Sub(p.since), p.sealing.Bytes()
-	if age >= keyLife || bytes >= seal.MaxBytes {
+	if soon := now.Add(unknownKeyFor); p.unknown && soon.Before(p.end) {
+		p.end = soon
+	}
+	if !now.Before(p.end) || bytes >= seal.MaxBytes {
 		k.tables.SealWith(p.vtep, nil)
 		p.sealing = nil
 		return
 	}
 	busy := bytes != p.bytes
 	p.bytes = bytes
-	p.due = p.due || busy && age >= renewAfter || bytes >= seal.RenewBytes || age >= keyLife-keySpare
+	p.due = p.due || busy && age >= renewAfter || bytes >= seal.RenewBytes || age >= keyLife-keySpare ||
+		p.replayed && age >= renewReplayedAfter
 }
 
 func (k *keyring) tendOpening(p *peerKeys, now time.Time) {
@@ -290,8 +313,15 @@ func (k *keyring) tendOpening(p *peerKeys, now time.Time) {
 
 // followKeys is the goroutine that tends the keys, and says which are wanted.
 func (v *VTEP) followKeys(ctx context.Context) {
+	var generation sync.WaitGroup
+	defer generation.Wait()
+	watchGeneration := sync.OnceFunc(func() { generation.Go(func() { v.keys.watchGeneration(ctx) }) })
+	var clock revert.Clock
 	for {
 		now := time.Now()
+		if jump := clock.Check(now); jump != "" {
+			v.keys.reset(jump)
+		}
 		partners := v.sealedPartners()
 		if wanted := v.keys.tend(partners, now); len(wanted) > 0 {
 			if f := v.keys.wanted.Load(); f != nil {
@@ -301,6 +331,9 @@ func (v *VTEP) followKeys(ctx context.Context) {
 		var tick <-chan time.Time // nil: there are no sealed networks, and nothing to do
 		if len(partners) > 0 || v.keys.any() {
 			tick = time.After(keysEvery - now.Sub(now.Truncate(keysEvery)))
+			watchGeneration()
+		} else {
+			clock = revert.Clock{}
 		}
 		select {
 		case <-ctx.Done():

@@ -2,6 +2,7 @@ package vtep
 
 import (
 	"errors"
+	"log/slog"
 	"net/netip"
 	"slices"
 	"testing"
@@ -23,7 +24,7 @@ func newRing() *ring {
 	r := &ring{now: time.Now(), peer: netip.MustParseAddr("192.0.2.2")}
 	t := forward.NewTables()
 	t.AddVTEP(r.peer, 1500)
-	r.keyring = newKeyring(t, 2)
+	r.keyring = newKeyring(t, 2, slog.New(slog.DiscardHandler))
 	return r
 }
 
@@ -108,7 +109,7 @@ func jumped(t *testing.T, now time.Time, seconds int64) time.Time {
 	return then
 }
 
-// The wall clock jumps by hours while hosts talk, and keys live as long as ever.
+// The age of a key does not follow the wall clock. What a jump means besides is for package revert to say.
 func TestKeysWhenTheClockJumps(t *testing.T) {
 	for _, hours := range []int64{-2, 2} {
 		r := newRing()

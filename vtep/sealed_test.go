@@ -234,10 +234,10 @@ func TestSealedOnTheWire(t *testing.T) {
 			linktest.Await(t, "what is said after a restart", func() bool { s.say(t, 0); return s.hear(t, 1, time.Second) })
 
 			// The other host is removed.
+			before := hosts[0].dropped(forward.SealUnknown)
 			hosts[0].must(request{Op: "forget keys", Peers: []netip.Addr{underlays["IPv4"][1]}})
 			for s.hear(t, 0, 10*time.Millisecond) { // what was on its way
 			}
-			before := hosts[0].dropped(forward.SealUnknown)
 			linktest.Await(t, "drop of what the removed host says", func() bool {
 				s.say(t, 1)
 				return hosts[0].dropped(forward.SealUnknown) > before

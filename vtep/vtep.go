@@ -165,7 +165,7 @@ func New(cfg Config) (*VTEP, error) {
 	for range cfg.Queues {
 		v.memory = append(v.memory, tap.NewMemory())
 	}
-	v.keys = newKeyring(v.tables, cfg.Queues)
+	v.keys = newKeyring(v.tables, cfg.Queues, v.log)
 	if err := v.open(); err != nil {
 		return nil, errors.Join(err, v.abandon())
 	}

@@ -405,7 +405,7 @@ type socketReader struct {
 	receiver *underlay.Receiver
 	ingress  *forward.Ingress
 	named    pairs.Received
-	told     [256]int64 // when hosts were last told that their key is not known, by the last byte of their address; in seconds, from 1
+	told     [256]int64 // when hosts were last told of a problem with their key, by the last byte of their address; in seconds, from 1
 }
 
 func (w *worker) newSocketReader(e *underlay.Endpoint, i int) *socketReader {
@@ -442,6 +442,9 @@ func (in *socketReader) handle() error {
 	}
 	for i := range in.ingress.UnknownKeys {
 		in.unknownKey(&in.ingress.UnknownKeys[i])
+	}
+	for i := range in.ingress.ReplayedKeys {
+		in.replayedKey(&in.ingress.ReplayedKeys[i])
 	}
 	in.deliver()
 	v.pairs.Arrived(&in.named, in.local, in.w.buffers[:k])

@@ -67,6 +67,8 @@ type Ingress struct {
 	Moved []Station
 	// UnknownKeys are those under which sealed datagrams came, in the last batch, that this host does not know.
 	UnknownKeys []UnknownKey
+	// ReplayedKeys are those under which sealed datagrams came a second time, in the last batch.
+	ReplayedKeys []ReplayedKey
 	// Datagrams counts the datagrams of the last batch.
 	Datagrams int
 
@@ -133,7 +135,7 @@ func (in *Ingress) Retry(most int, now int64, last bool) {
 func (in *Ingress) begin(now int64) {
 	in.view, in.now, in.seconds = in.tables.view.Load(), now, uint32(now/1e9)
 	in.Deliveries, in.Probes, in.used, in.cut = in.Deliveries[:0], in.Probes[:0], in.used[:0], in.cut[:0]
-	in.Moved, in.UnknownKeys = in.Moved[:0], in.UnknownKeys[:0]
+	in.Moved, in.UnknownKeys, in.ReplayedKeys = in.Moved[:0], in.UnknownKeys[:0], in.ReplayedKeys[:0]
 	in.sealed.last = nil
 	in.arena.Reset()
 	if in.removed != in.view.removals {

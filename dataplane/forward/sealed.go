@@ -209,6 +209,12 @@ type UnknownKey struct {
 	Index uint32
 }
 
+// ReplayedKey names a key under which a datagram came a second time. The datagram was not authenticated.
+type ReplayedKey struct {
+	From netip.Addr // outer source
+	Key  *seal.Opening
+}
+
 // sealedIn is what an Ingress knows of sealed datagrams.
 type sealedIn struct {
 	opener seal.Opener
@@ -246,6 +252,9 @@ func (in *Ingress) open(b []byte) {
 		in.dropOuter(SealForged, 1, b)
 		return
 	case seal.Replayed:
+		if r := (ReplayedKey{in.from, k.Opening}); len(in.ReplayedKeys) == 0 || in.ReplayedKeys[len(in.ReplayedKeys)-1] != r {
+			in.ReplayedKeys = append(in.ReplayedKeys, r)
+		}
 		in.dropOuter(SealReplayed, 1, b)
 		return
 	}

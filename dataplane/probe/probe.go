@@ -41,7 +41,7 @@ const (
 	Trains     Type = 3 // asks the sender of a flow for trains of datagrams
 	Test       Type = 4 // asks for an answer as large as itself and of the same shape; not every release knows it
 	Answer     Type = 5 // answers a test
-	Rekey      Type = 6 // says to the sender of sealed datagrams that their key is not known here; not every release knows it
+	Rekey      Type = 6 // says to the sender of sealed datagrams that their key is not known here, or that some came twice; not every release knows it
 	Withdrawal Type = 7 // ends an invitation early; not every release knows it
 )
 

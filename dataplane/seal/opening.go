@@ -40,6 +40,18 @@ func (o *Opening) Index() uint32 { return o.index }
 // Used reports whether a datagram has been opened.
 func (o *Opening) Used() bool { return o.used.Load() }
 
+// Seen returns how many datagrams the sender has sealed at least, by the highest number that was opened on each lane.
+// It exceeds the sender's Sealing.Datagrams only if the sender's counters went back. It reads 4 KB for each lane in use.
+func (o *Opening) Seen() uint64 {
+	var n uint64
+	for i := range o.windows {
+		if w := o.windows[i].Load(); w != nil {
+			n += w.end()
+		}
+	}
+	return n
+}
+
 // Opener is the memory that one goroutine needs to open datagrams. The zero Opener is ready.
 type Opener struct{ nonce [nonceLen]byte }
 

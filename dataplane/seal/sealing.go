@@ -23,6 +23,7 @@ type Lane struct {
 	end   uint64         // and after the last
 	bytes uint64
 	told  atomic.Uint64 // bytes, as others may read them
+	count atomic.Uint64 // datagrams, as others may read them
 	_     [64]byte      // so that workers do not write to one cache line
 }
 
@@ -61,8 +62,20 @@ func (s *Sealing) Bytes() uint64 {
 	return n
 }
 
+// Datagrams returns how many datagrams have been sealed, as far as workers have called Account. Any goroutine may ask.
+func (s *Sealing) Datagrams() uint64 {
+	var n uint64
+	for i := range s.lanes {
+		n += s.lanes[i].count.Load()
+	}
+	return n
+}
+
 // Account publishes how much the lane has sealed: after each train, as it costs what a few bytes of it do.
-func (l *Lane) Account() { l.told.Store(l.bytes) }
+func (l *Lane) Account() {
+	l.told.Store(l.bytes)
+	l.count.Store(l.next & (1<<laneBits - 1))
+}
 
 // Seal appends the sealed datagram to dst and returns it. It does not allocate if dst has room for it, with Overhead bytes more.
 // datagram may lie where it is to be sealed, HeaderLen bytes behind the end of dst, and must not overlap with it otherwise.

@@ -1,6 +1,9 @@
 package seal
 
-import "sync/atomic"
+import (
+	"math/bits"
+	"sync/atomic"
+)
 
 // Window is how far a datagram may be behind the newest of its lane and still be taken. The flows of one worker reach several
 // sockets, which are emptied at different times, and each holds thousands of datagrams.
@@ -20,6 +23,18 @@ type window struct{ words [words]atomic.Uint64 }
 func split(number uint64) (at int, lap, bit uint64) {
 	block := number / perWord
 	return int(block % words), block / words, 1 << (number % perWord)
+}
+
+// end returns the number after the highest one that was taken, or 0.
+func (w *window) end() uint64 {
+	var end uint64
+	for at := range w.words {
+		if word := w.words[at].Load(); uint32(word) != 0 {
+			block := word>>32*words + uint64(at)
+			end = max(end, block*perWord+uint64(bits.Len32(uint32(word))))
+		}
+	}
+	return end
 }
 
 // isNew reports whether take may still take number. It saves the work of opening what will not be taken.

@@ -53,7 +53,7 @@ type engine struct {
 	out         []outgoing      // to be sent
 	changes     []Choice        // to be told
 	invited     []probe.Message // invitations and withdrawals, to be told
-	rekeyed     []uint32        // indices of keys, to be told
+	rekeyed     []uint64        // nonces of requests for keys, to be told
 	counters    Counters
 	test        *test     // nil = there is none
 	retest      time.Time // when the next one begins by itself; zero = never

@@ -34,8 +34,10 @@ type Config struct {
 	// Rekeyed is called when a peer does not know a key with which datagrams to it are sealed, with the index that
 	// Prober.Rekey got there; nil = ignore.
 	Rekeyed func(index uint32)
-	Log     *slog.Logger     // nil = slog.Default
-	Now     func() time.Time // nil = time.Now
+	// Replayed is called with what Prober.Replayed got at a peer; nil = ignore.
+	Replayed func(index, seen uint32)
+	Log      *slog.Logger     // nil = slog.Default
+	Now      func() time.Time // nil = time.Now
 }
 
 // validate checks a Config and fills in what may be left out.

@@ -98,9 +98,12 @@ func (p *Prober) step() (now, next time.Time) {
 		}
 	}
 	p.engine.invited = p.engine.invited[:0]
-	for _, index := range p.engine.rekeyed {
-		if p.cfg.Rekeyed != nil {
+	for _, nonce := range p.engine.rekeyed {
+		switch index, seen := uint32(nonce), uint32(nonce>>32); {
+		case seen == 0 && p.cfg.Rekeyed != nil:
 			p.cfg.Rekeyed(index)
+		case seen != 0 && p.cfg.Replayed != nil:
+			p.cfg.Replayed(index, seen)
 		}
 	}
 	p.engine.rekeyed = p.engine.rekeyed[:0]
@@ -280,6 +283,16 @@ func (p *Prober) Withdraw(local, remote netip.Addr, flow uint64) {
 // with this index. There is no confirmation: repeat it while such datagrams come, but not for each of them.
 func (p *Prober) Rekey(local, remote netip.Addr, index uint32) {
 	p.enqueue(local, remote, probe.Message{Type: probe.Rekey, Nonce: uint64(index)})
+}
+
+// Replayed tells the peer at remote that datagrams under the key with this index came to local twice, and how many it
+// has sent at least, modulo 2^32. The message is that of Rekey with seen in the upper half of its nonce. A release
+// that ignores that half replaces the key.
+func (p *Prober) Replayed(local, remote netip.Addr, index, seen uint32) {
+	if seen == 0 { // would mean an unknown key; one less is still a lower bound
+		seen--
+	}
+	p.enqueue(local, remote, probe.Message{Type: probe.Rekey, Nonce: uint64(seen)<<32 | uint64(index)})
 }
 
 func (p *Prober) enqueue(local, remote netip.Addr, m probe.Message) {

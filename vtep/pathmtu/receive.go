@@ -72,7 +72,7 @@ func (e *engine) receive(now time.Time, local, remote netip.Addr, payload []byte
 	case m.Type == probe.Trains, m.Type == probe.Withdrawal:
 		e.invited = append(e.invited, m)
 	case m.Type == probe.Rekey:
-		e.rekeyed = append(e.rekeyed, uint32(m.Nonce))
+		e.rekeyed = append(e.rekeyed, m.Nonce)
 	case m.Type == probe.Test:
 		e.answerTest(now, local, remote, &m, size)
 	case m.Type == probe.Answer:

@@ -230,6 +230,7 @@ func (r *keyring) begin(ask func(id string, p *keyPeer, askBack bool)) time.Dura
 	defer r.mu.Unlock()
 	r.takeWanted()
 	next := time.Hour
+	keyless := sync.OnceValue(r.keyless)
 	for id, p := range r.peers {
 		if p.asking || p.due.IsZero() {
 			continue
@@ -244,9 +245,20 @@ func (r *keyring) begin(ask func(id string, p *keyPeer, askBack bool)) time.Dura
 			continue
 		}
 		p.asking = true
-		ask(id, p, !p.given)
+		ask(id, p, !p.given || keyless()[p.address])
 	}
 	return next
+}
+
+// keyless returns the peers from which the VTEP accepts nothing, as after it has forgotten its keys. r.mu is held.
+func (r *keyring) keyless() map[netip.Addr]bool {
+	out := map[netip.Addr]bool{}
+	if r.vtep != nil {
+		for _, k := range r.vtep.Keys() {
+			out[k.Peer] = k.Opens == 0
+		}
+	}
+	return out
 }
 
 // end handles the answer of a node.

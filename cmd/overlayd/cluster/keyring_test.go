@@ -61,7 +61,7 @@ func (k *fakeKeys) Keys() (out []vtep.KeyStatus) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	for a := range k.partners {
-		s := vtep.KeyStatus{Peer: a}
+		s := vtep.KeyStatus{Peer: a, Opens: len(k.opens[a])}
 		if _, sealed := k.seals[a]; sealed {
 			s.Sealed = time.Now()
 		}
@@ -216,6 +216,10 @@ func TestKeyring(t *testing.T) {
 	old := a.sealedFor(b.at)
 	a.needs(b.at) // the end of the key is near
 	until(t, "another key", func() bool { return a.sealedFor(b.at) != old })
+
+	a.fake.ForgetKeys(b.at) // as after a revert to a snapshot: both directions get new keys
+	a.needs(b.at)
+	w.agree("a", "b")
 
 	b.stop()
 	b = w.start("b", b.at)
