@@ -71,6 +71,8 @@ type member struct {
 	behind     chan struct{}                      // capacity 1: ask a manager for changes
 	asks       asks                               // limits requests that packets cause
 	early      early                              // batches that arrived before their predecessors
+	journal    journal                            // signed batches, for workers that reach no manager
+	relay      relayClient                        // asks other workers while this one reaches no manager
 	unsaved    chan struct{}                      // capacity 1: the copy on disk is old
 	found      func(context.Context, *seat) error // makes the cluster whose first manager this is; nil = it exists
 	gone       chan struct{}                      // closed when the node is no longer a member
@@ -106,6 +108,7 @@ func newMember(n *Node, l *local, creds *identity.Credentials) *member {
 		moved:    make(chan struct{}, 1),
 		calledAt: make(chan struct{}, 1),
 	}
+	m.relay.member, m.relay.wake = m, make(chan struct{}, 1)
 	m.clear()
 	m.creds.Vouch(m.vouch)
 	m.peers = newClients(m.dialManager, &m.clocks)
@@ -211,6 +214,7 @@ func (m *member) run(ctx context.Context, started func(error)) (err error) {
 	m.node.member.Store(m)
 	for name, loop := range map[string]func(context.Context) error{
 		"role": func(ctx context.Context) error { return m.roleLoop(ctx, listener) }, "sync": m.syncLoop, "copy": m.copyLoop, "keys": m.keysLoop, "double": m.doubleLoop, "renewal": m.renewLoop, "meet": m.meet,
+		"relay": m.relay.run,
 	} {
 		group.Go(func() error { return ended("the "+name+" loop", loop(ctx), ctx) })
 	}

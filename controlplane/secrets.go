@@ -76,6 +76,9 @@ func (m *member) fetchKeys(ctx context.Context) error {
 			res, err = p.GetKeys(ctx, &peerv1.GetKeysRequest{Index: m.secretsAt.Load()})
 			return err
 		}); err != nil {
+			if isTransient(err) && m.seat.Load() == nil {
+				err = errors.Join(err, m.relay.fetchKeys(ctx))
+			}
 			return err
 		}
 	}

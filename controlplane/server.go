@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"connectrpc.com/connect"
+	"golang.org/x/sync/semaphore"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1"
@@ -49,6 +50,9 @@ func (m *member) handler() http.Handler {
 	mux.Handle(m.forMembers(peerv1connect.NewSealServiceHandler(sealService{m}, limit)))
 	mux.Handle(m.forMembers(peerv1connect.NewCaptureServiceHandler(captureService{m}, limit)))
 	mux.Handle(m.forMembers(peerv1connect.NewAuthorityServiceHandler(authorityService{m}, limit)))
+	relay := relayServer{m, semaphore.NewWeighted(maxRelayed)}
+	mux.Handle(m.forMembers("POST "+relayPath, http.HandlerFunc(relay.relay)))
+	mux.Handle(m.forMembers("GET "+journalPath, http.HandlerFunc(relay.journal)))
 	return mux
 }
 
@@ -70,7 +74,9 @@ func (m *member) forMembers(path string, service http.Handler) (string, http.Han
 			http.Error(w, err.Error(), http.StatusForbidden)
 			return
 		}
-		m.called(peer.NodeID, r.RemoteAddr)
+		if r.Host != relayedHost {
+			m.called(peer.NodeID, r.RemoteAddr)
+		}
 		ctx := context.WithValue(context.WithValue(r.Context(), peerKey{}, peer), shownKey{}, r.TLS.PeerCertificates[0])
 		service.ServeHTTP(w, r.WithContext(ctx))
 	})

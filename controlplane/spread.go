@@ -108,7 +108,6 @@ func (m *member) deliver(message []byte) (spread bool) {
 		m.log.Warn("dropped a gossip message", "error", err)
 		return false
 	}
-	known := m.node.replica.Index() >= b.Index
 	switch err := m.apply(b); {
 	case errors.Is(err, state.ErrDiverged):
 		m.differs.Store(true)
@@ -116,21 +115,24 @@ func (m *member) deliver(message []byte) (spread bool) {
 	case errors.Is(err, state.ErrGap):
 		m.early.add(b)
 		m.lacks(b.Index)
+		m.relay.want(b.Index, "")
 	case m.foreign.Load() != nil:
 		poke(m.behind) // another release may understand it
 	case err != nil:
 		m.log.Warn("dropped a gossip message", "error", err)
 		return false
 	}
-	return !known
+	// The copy may have had the batch already, from Raft or from a manager. Other nodes still depend on this one.
+	return m.journal.add(b.Previous, b.Index, message)
 }
 
 // onBehind handles the report of another node that it has a newer copy, or a different one with the same index.
-func (m *member) onBehind(_ string, theirs gossip.Digest) {
+func (m *member) onBehind(node string, theirs gossip.Digest) {
 	index, sum := m.node.replica.Position()
 	switch {
 	case theirs.Index > index:
 		m.lacks(theirs.Index)
+		m.relay.want(theirs.Index, node)
 	case theirs.Index == index && theirs.Sum != sum:
 		m.differs.Store(true)
 		poke(m.behind)
@@ -241,7 +243,9 @@ func (m *member) replace(f func() ([]*statev1.Delta, error)) error {
 	m.node.hub.change(true, func() (uint64, []*statev1.Delta) {
 		var deltas []*statev1.Delta
 		if deltas, err = f(); err == nil {
-			m.early.forget() // they may have another history
+			// Their batches may have another history.
+			m.early.forget()
+			m.journal.forget()
 		}
 		return m.node.replica.Index(), deltas
 	})
@@ -275,6 +279,7 @@ func (m *member) syncLoop(ctx context.Context) error {
 			m.confirm()
 		} else if ctx.Err() == nil {
 			m.log.Debug("cannot ask the managers for changes", "error", err)
+			m.relay.want(m.node.replica.Index()+1, "")
 			if m.removed(ctx) {
 				m.log.Warn("this node was removed from the cluster while it was away; deleting its keys, and no longer forwarding for the cluster")
 				m.leave()
@@ -358,29 +363,7 @@ func (m *member) sync(ctx context.Context) error {
 		m.log.Warn("the local copy of the state differs from another node's; fetching it again")
 	}
 	ask := func(ctx context.Context, p peerv1connect.PeerServiceClient) error {
-		stream, err := p.Sync(ctx, &peerv1.SyncRequest{Since: m.node.replica.Index(), Whole: whole})
-		if err != nil {
-			return err
-		}
-		defer stream.Close()
-		var snapshot bytes.Buffer // load it only when it is complete: loading blocks others
-		for stream.Receive() {
-			switch msg := stream.Msg(); {
-			case msg.Batch != nil:
-				if msg.Batch.ClusterId != m.local.ClusterID {
-					return fmt.Errorf("the batch is of cluster %s", msg.Batch.ClusterId)
-				}
-				if err := m.apply(msg.Batch); err != nil {
-					return err
-				}
-			default:
-				snapshot.Write(msg.Snapshot)
-			}
-		}
-		if err := stream.Err(); err != nil || snapshot.Len() == 0 {
-			return err
-		}
-		return m.load(&snapshot)
+		return fetchChanges(ctx, m, p, whole)
 	}
 	err := m.askManagers(ctx, syncTime, ask)
 	if err == nil || !isTransient(err) {
@@ -412,6 +395,33 @@ func (m *member) sync(ctx context.Context) error {
 		}
 	}
 	return err
+}
+
+// fetchChanges updates the copy from one manager. whole asks for a snapshot even if batches would do.
+func fetchChanges(ctx context.Context, m *member, p peerv1connect.PeerServiceClient, whole bool) error {
+	stream, err := p.Sync(ctx, &peerv1.SyncRequest{Since: m.node.replica.Index(), Whole: whole})
+	if err != nil {
+		return err
+	}
+	defer stream.Close()
+	var snapshot bytes.Buffer // load it only when it is complete: loading blocks others
+	for stream.Receive() {
+		switch msg := stream.Msg(); {
+		case msg.Batch != nil:
+			if msg.Batch.ClusterId != m.local.ClusterID {
+				return fmt.Errorf("the batch is of cluster %s", msg.Batch.ClusterId)
+			}
+			if err := m.apply(msg.Batch); err != nil {
+				return err
+			}
+		default:
+			snapshot.Write(msg.Snapshot)
+		}
+	}
+	if err := stream.Err(); err != nil || snapshot.Len() == 0 {
+		return err
+	}
+	return m.load(&snapshot)
 }
 
 // askAround asks some workers for the addresses of the managers. While this host was off, all managers may have been
@@ -611,11 +621,14 @@ func (m *member) digest() gossip.Digest {
 }
 
 // gossipManagers returns the gossip addresses of the managers. A manager that is alone calls other nodes as well:
-// after a restore at another address they do not know it.
+// after a restore at another address they do not know it. So does a worker that hears no manager.
 func (m *member) gossipManagers() []netip.AddrPort {
-	alone := m.seat.Load() != nil
+	alone, worker := true, m.seat.Load() == nil
 	for id, alive := range m.node.Alive() {
-		alone = alone && (id == m.local.NodeID || !alive)
+		if alive && id != m.local.NodeID && (!worker || m.node.replica.Node(id).GetRole() == statev1.Role_ROLE_MANAGER) {
+			alone = false
+			break
+		}
 	}
 	var managers, others []netip.AddrPort
 	for _, n := range m.node.replica.Nodes() {

@@ -26,7 +26,7 @@ func (n *Network) connect(ctx context.Context, address string, cfg *tls.Config, 
 	cfg.NextProtos = []string{protocol}
 	ctx, cancel := context.WithTimeout(ctx, dialTime)
 	defer cancel()
-	raw, err := n.dial(ctx, address)
+	raw, err := n.DialTCP(ctx, address)
 	if err != nil {
 		return nil, err
 	}

@@ -27,7 +27,8 @@ func (n *Network) listen(at netip.AddrPort) (net.Listener, error) {
 	return ln, nil
 }
 
-func (n *Network) dial(ctx context.Context, address string) (net.Conn, error) {
+// DialTCP connects to host:port on this network, without TLS.
+func (n *Network) DialTCP(ctx context.Context, address string) (net.Conn, error) {
 	if n != nil {
 		return n.Dial(ctx, address)
 	}
