@@ -72,7 +72,7 @@ package: ## build dist/overlayd_*.deb and .rpm for this machine, or for ARCH=arm
 	for shell in bash zsh fish; do $$ctl completion $$shell > completion/overlayctl.$$shell; done; \
 	SOURCE_DATE_EPOCH="$$(git log -1 --format=%ct 2>/dev/null || echo 0)" $$ctl man man; \
 	cp $(CURDIR)/package/overlayd.8 man; gzip -9n man/*; \
-	sed 's|/usr/local/bin|/usr/bin|' $(CURDIR)/docs/deploy/overlayd.service > overlayd.service
+	for unit in overlayd.service overlayd-routes.service; do sed 's|/usr/local/bin|/usr/bin|' $(CURDIR)/docs/deploy/$$unit > $$unit; done
 	@version="$$($(GO) version -m dist/build/bin/overlayd | awk '$$1 == "mod" { print $$3 }')"; \
 	[ "$$version" != '(devel)' ] || version=v0.0.0; \
 	for kind in deb rpm; do \

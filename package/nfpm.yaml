@@ -20,6 +20,9 @@ contents:
   - src: ${BUILD}/overlayd.service
     dst: /usr/lib/systemd/system/overlayd.service
     expand: true
+  - src: ${BUILD}/overlayd-routes.service
+    dst: /usr/lib/systemd/system/overlayd-routes.service
+    expand: true
   - src: ${BUILD}/man/*
     dst: /usr/share/man/man8/
     expand: true

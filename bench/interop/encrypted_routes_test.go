@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	lab "github.com/overlayd/overlayd/bench/testbed"
+	"github.com/overlayd/overlayd/controlplane"
 	"github.com/overlayd/overlayd/vtep/link/linktest"
 )
 
@@ -129,9 +130,22 @@ func TestEncryptedSubnetRoutes(t *testing.T) {
 	create()
 	await("of the same subnets again", true)
 
+	settled(t, "the copy on disk to have the network", func() (bool, string) {
+		saved, err := controlplane.ReadCopy(h.dir)
+		return err == nil && saved.NetworkByName(network) != nil, fmt.Sprint(err)
+	})
 	h.daemon.terminate(t)
 	now("while the daemon is stopped", true)
 	manager.daemon.terminate(t)
+	empty := filepath.Join(t.TempDir(), "overlayd.yaml")
+	if err := os.WriteFile(empty, []byte("log: info\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	reboot()
+	if out, err := try(program(t), "--routes-only", "--config", empty, "--data-dir", h.dir); err != nil {
+		t.Fatalf("--routes-only: %v: %s", err, out)
+	}
+	now("early in the boot", true)
 	reboot()
 	h.start()
 	now("when the daemon is ready, without a manager", true)

@@ -80,7 +80,7 @@ func newCommand(sys system) *cobra.Command {
 	var (
 		file, logLevel, socket, metrics, dataDir string
 		disable, clampMSS                        []string
-		check                                    bool
+		check, routesOnly                        bool
 	)
 	cmd := &cobra.Command{
 		Use:   "overlayd",
@@ -105,6 +105,7 @@ or the configuration file is wrong.`,
 	flags.StringVar(&dataDir, "data-dir", "", "`directory` of the control plane; overrides the key data_dir")
 	flags.StringVar(&logLevel, "log", "info", "debug, info, warn or error; overrides the key log")
 	flags.StringVar(&metrics, "metrics", config.DefaultMetrics, "`address` for Prometheus, empty for none; overrides the key metrics")
+	flags.BoolVar(&routesOnly, "routes-only", false, "make encrypted subnets unreachable by the default route, and exit")
 	flags.StringVar(&socket, "socket", config.DefaultSocket, "`path` of the local API's socket; overrides the key socket")
 	cmd.SetVersionTemplate("overlayd {{.Version}}\n")
 	cmd.SetFlagErrorFunc(func(_ *cobra.Command, err error) error { return usageError{err} })
@@ -141,6 +142,9 @@ or the configuration file is wrong.`,
 		if check {
 			_, err := fmt.Fprintln(cmd.OutOrStdout(), "The configuration is valid.")
 			return err
+		}
+		if routesOnly {
+			return installRoutes(cfg.DataDir)
 		}
 		return serve(cmd.Context(), cfg, sys, newLogger(cmd.ErrOrStderr(), cfg.Log))
 	}

@@ -49,7 +49,7 @@ func (n *node) examine(ctx context.Context, test bool) []*overlaydv1.Finding {
 		h.Net = n.host.Status()
 	}
 	if n.member != nil {
-		h.Nodes, h.Cluster = n.member.neighbors(), n.member.serves.Findings(ctx)
+		h.Nodes, h.Cluster = n.member.neighbors(), append(n.member.serves.Findings(ctx), n.member.routes.findings()...)
 	}
 	findings := doctor.Examine(h)
 	for _, f := range findings {
