@@ -7,8 +7,8 @@
 //     for news: waits.go
 //   - networks: networks.go (add, remove, change), network.go (the TAP), package stations (who is behind which VTEP),
 //     announce.go
-//   - containers: attach.go, containers.go, guarding.go (what they may send), router.go and published.go (the way out
-//     and in), resolver.go (DNS)
+//   - containers: attach.go, containers.go, guarding.go (what they may send), router.go (egress), published.go and
+//     reservations.go (published ports), resolver.go (DNS)
 //   - MTUs: mtu.go (of a network), routes.go and probing.go (what the paths carry)
 //   - remote hosts: nodes.go (their addresses), injection.go (how superframes go there), keys.go (encryption),
 //     trains.go
@@ -45,6 +45,9 @@
 //     waits.go.
 //   - halt, one: wakes the workers when the context ends.
 //   - "link watch" of package link, up to three: wake watch.
+//
+// A change of the NAT rules may start a sweep of the conntrack table; see package internal/conntrack. The VTEP waits for it when it
+// ends.
 //
 // Capture reads packets on the goroutine of its caller.
 //

@@ -4,15 +4,14 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"io"
 	"net/netip"
 	"slices"
-	"strings"
 	"sync/atomic"
 	"time"
 
 	"github.com/overlayd/overlayd/dataplane/forward"
 	"github.com/overlayd/overlayd/vtep/guard"
+	"github.com/overlayd/overlayd/vtep/internal/conntrack"
 	"github.com/overlayd/overlayd/vtep/link"
 	"github.com/overlayd/overlayd/vtep/nat"
 )
@@ -37,13 +36,8 @@ type outside struct {
 	stated   bool            // the table was as it ought to be when it was last looked at
 	left     map[string]bool // ports of the host that are not attached again yet; nil before they are listed
 	claimed  time.Time       // when one of them was last attached
-	reserved map[reservation]io.Closer
-}
-
-// reservation is a port of the host that is kept for a container.
-type reservation struct {
-	udp  bool
-	port netip.AddrPort
+	held     reservations
+	flows    *conntrack.Sweeper // nil before the first rules
 }
 
 // hostPort returns the host's port on the network, or nil. v.change is held.
@@ -116,25 +110,15 @@ func (n *network) routed() (out nat.Network, ok bool) {
 		own := addressesOf(a.Addresses)
 		out.Containers, out.Aside = append(out.Containers, own...), append(out.Aside, a.aside...)
 		for _, p := range a.Published {
-			out.Published = append(out.Published, nat.Published{UDP: p.UDP, Address: p.Address, Port: p.Port, To: own, ToPort: p.ToPort})
+			out.Published = append(out.Published, nat.Published{UDP: p.UDP, SCTP: p.SCTP, Address: p.Address, Port: p.Port, To: own, ToPort: p.ToPort})
 		}
 	}
 	slices.SortFunc(out.Containers, netip.Addr.Compare)
 	slices.SortFunc(out.Aside, netip.Addr.Compare)
 	slices.SortFunc(out.Published, func(a, b nat.Published) int {
-		return cmp.Or(cmp.Compare(a.Port, b.Port), a.Address.Compare(b.Address), slices.CompareFunc(a.To, b.To, netip.Addr.Compare), protocolOrder(a.UDP, b.UDP))
+		return cmp.Or(cmp.Compare(a.Port, b.Port), a.Address.Compare(b.Address), slices.CompareFunc(a.To, b.To, netip.Addr.Compare), cmp.Compare(a.Protocol(), b.Protocol()))
 	})
 	return out, true
-}
-
-func protocolOrder(a, b bool) int {
-	switch {
-	case a == b:
-		return 0
-	case b:
-		return -1
-	}
-	return 1
 }
 
 // translate makes the rules of the host agree with what is attached, and reports whether they did not. v.change is held.
@@ -166,6 +150,12 @@ func (v *VTEP) translate() (changed bool, err error) {
 	}
 	if err != nil {
 		return false, fmt.Errorf("opening the way between containers and the rest of the world: %w", err)
+	}
+	if gap := v.outside.rules.Interrupted(); changed || gap {
+		if v.outside.flows == nil {
+			v.outside.flows = conntrack.NewSweeper(v.log)
+		}
+		v.outside.flows.Update(networks, gap)
 	}
 	v.outside.none, v.outside.stated, v.outside.due = len(networks) == 0, true, time.Now().Add(lookEvery)
 	if v.outside.none { // nobody would read the notifications
@@ -313,166 +303,6 @@ func (v *VTEP) countRouted(n *network) {
 	v.addDrops(n, n.unrouted.fresh(now))
 }
 
-// Publish replaces the ports of this host that lead to a container. The error wraps ErrNoNetwork or a *ConfigError, and then all is as
-// it was.
-func (v *VTEP) Publish(network, id string, ports []Published) error {
-	v.change.Lock()
-	defer v.change.Unlock()
-	n, err := v.named(network)
-	if err != nil {
-		return err
-	}
-	if err := v.publish(n, id, slices.Clone(ports)); err != nil {
-		return fmt.Errorf("publishing ports of endpoint %q of network %q: %w", id, network, err)
-	}
-	return nil
-}
-
-func (v *VTEP) publish(n *network, id string, ports []Published) error {
-	at := n.attached[id]
-	switch {
-	case at == nil || at.Router:
-		return &ConfigError{"id", fmt.Errorf("no container %s is attached: attach it first", id)}
-	case slices.Equal(at.Published, ports):
-		return nil
-	case len(ports) > 0 && n.hostPort() == nil:
-		return &ConfigError{"published", errors.New("the network has no way out, and so none in: give it one")}
-	}
-	reserved, err := v.reserve(at, ports)
-	undo := func(err error) error {
-		for _, r := range reserved {
-			err = errors.Join(err, v.outside.reserved[r].Close())
-			delete(v.outside.reserved, r)
-		}
-		return err
-	}
-	if err != nil {
-		return undo(err)
-	}
-	next := *at
-	next.Published = ports
-	n.keep(v, &next)
-	if _, err := v.translate(); err != nil {
-		n.keep(v, at)
-		return undo(err)
-	}
-	v.released(at.Published, ports)
-	return nil
-}
-
-// publishLeft publishes what a container had published, as far as nobody has taken it since.
-func (v *VTEP) publishLeft(at *attachment) {
-	wanted := at.Published
-	at.Published = nil
-	for _, p := range wanted {
-		if _, err := v.reserve(at, append(at.Published, p)); err != nil {
-			at.problem = strings.TrimPrefix(fmt.Sprintf("%s; %v is not published: %v", at.problem, p, err), "; ")
-			continue
-		}
-		at.Published = append(at.Published, p)
-	}
-}
-
-// reserve takes the ports of the host that a container is to have and has not. On an error, too, it returns those that it took.
-func (v *VTEP) reserve(at *attachment, ports []Published) (taken []reservation, err error) {
-	for i, p := range ports {
-		field := fmt.Sprintf("publish[%d]", i)
-		if p.Port == 0 || p.ToPort == 0 {
-			return taken, &ConfigError{field, errors.New("0 is not a port: choose one from 1 to 65535")}
-		}
-		if other := slices.IndexFunc(ports[:i], p.contradicts); other >= 0 {
-			return taken, &ConfigError{field, fmt.Errorf("%v leads to port %d there already: unpublish %v first, or choose another port", p, ports[other].ToPort, ports[other].Port)}
-		}
-		for _, n := range v.networks {
-			for id, other := range n.attached {
-				if id != at.ID && slices.ContainsFunc(other.Published, p.collides) {
-					return taken, &ConfigError{field, fmt.Errorf("%v leads to endpoint %s of network %s: choose another port, or take that one away there", p, cmp.Or(other.Name, id), n.cfg.Name)}
-				}
-			}
-		}
-		for _, r := range p.reservations(at) {
-			if v.holds(r) {
-				continue
-			}
-			c, err := link.ReservePort(r.udp, r.port)
-			if err != nil {
-				return taken, &ConfigError{field, err}
-			}
-			v.outside.reserved[r] = c
-			taken = append(taken, r)
-		}
-	}
-	return taken, nil
-}
-
-// holds reports whether a port is reserved, be it for all addresses in place of the one, or the other way round.
-func (v *VTEP) holds(want reservation) bool {
-	for r := range v.outside.reserved {
-		a, b := r.port.Addr(), want.port.Addr()
-		if r.udp == want.udp && r.port.Port() == want.port.Port() && a.Is4() == b.Is4() && (a == b || a.IsUnspecified() || b.IsUnspecified()) {
-			return true
-		}
-	}
-	return false
-}
-
-// reservations are the ports at which nobody else is to listen.
-func (p Published) reservations(at *attachment) (out []reservation) {
-	if at.PortsHeld {
-		return nil
-	}
-	for _, a := range at.Addresses {
-		switch {
-		case p.everywhere() && a.Addr().Is4():
-			out = append(out, reservation{p.UDP, netip.AddrPortFrom(netip.IPv4Unspecified(), p.Port)})
-		case p.everywhere():
-			out = append(out, reservation{p.UDP, netip.AddrPortFrom(netip.IPv6Unspecified(), p.Port)})
-		case p.Address.Is4() == a.Addr().Is4():
-			out = append(out, reservation{p.UDP, netip.AddrPortFrom(p.Address, p.Port)})
-		}
-	}
-	return out
-}
-
-// released gives back the ports that a container had and has no more, and has the kernel forget where datagrams for those that have
-// changed went: it would go on with that as long as any come.
-func (v *VTEP) released(before, after []Published) {
-	wanted := map[reservation]bool{}
-	for _, n := range v.networks {
-		for _, a := range n.attached {
-			for _, p := range a.Published {
-				for _, r := range p.reservations(a) {
-					wanted[r] = true
-				}
-			}
-		}
-	}
-	for r, c := range v.outside.reserved {
-		if !wanted[r] {
-			_ = c.Close() // a socket that nothing was written to
-			delete(v.outside.reserved, r)
-		}
-	}
-	for r := range wanted { // what went may have stood for it
-		if v.holds(r) {
-			continue
-		}
-		c, err := link.ReservePort(r.udp, r.port)
-		if err != nil {
-			v.log.Debug("cannot reserve a published port; another program may take it", "error", err)
-			continue
-		}
-		v.outside.reserved[r] = c
-	}
-	for _, p := range append(slices.Clone(before), after...) {
-		if p.UDP && slices.Contains(before, p) != slices.Contains(after, p) {
-			if err := nat.Forget(p.Port); err != nil {
-				v.log.Debug("cannot reset connection tracking for a published port; clients may still reach the old endpoint", "port", p.Port, "error", err)
-			}
-		}
-	}
-}
-
 // Obstacles says which firewall rules of others keep containers from the rest of the world, each with the remedy.
 func (v *VTEP) Obstacles() []string {
 	if !v.hasHostPorts() {
@@ -499,10 +329,9 @@ func (v *VTEP) bridgeObstacles(n *network) []string {
 }
 
 // closeWays lets go of what is held for the way out. The rules and the host's ports stay for the next VTEP.
-func (v *VTEP) closeWays() (err error) {
-	for _, c := range v.outside.reserved {
-		err = errors.Join(err, c.Close())
+func (v *VTEP) closeWays() error {
+	if v.outside.flows != nil {
+		v.outside.flows.Close()
 	}
-	v.outside.reserved = nil
-	return errors.Join(err, v.outside.rules.Close())
+	return errors.Join(v.outside.held.keepOnly(nil), v.outside.rules.Close())
 }

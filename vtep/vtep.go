@@ -3,7 +3,6 @@ package vtep
 import (
 	"errors"
 	"fmt"
-	"io"
 	"log/slog"
 	"maps"
 	"net/netip"
@@ -160,7 +159,6 @@ func New(cfg Config) (*VTEP, error) {
 
 		announcements: announcements{came: make(chan struct{}, 1)},
 		dirty:         make(chan struct{}, 1),
-		outside:       outside{reserved: map[reservation]io.Closer{}},
 	}
 	for range cfg.Queues {
 		v.memory = append(v.memory, tap.NewMemory())

@@ -16,6 +16,8 @@ type PublishedPort struct {
 	Address netip.Addr // of the host; 0.0.0.0 and :: = all of that family; invalid = all of both
 	Port    uint16     // of the host
 	ToPort  uint16     // of the endpoint; 0 where only that of the host is meant
+	SCTP    bool
+	Ranged  bool
 }
 
 // ParsePublished reads [ADDRESS:]PORT:PORT[/tcp|/udp].

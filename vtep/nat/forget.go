@@ -15,6 +15,8 @@ const addressLists = 3
 
 // Forget removes tracked UDP flows to this port of the host. The kernel does not read rules for flows that it tracks,
 // so they would still go to their old destination.
+//
+// Deprecated: each call reads the whole conntrack table. A VTEP removes stale flows by itself.
 func Forget(port uint16) error {
 	to := datagramsTo{port: port}
 	for range addressLists {

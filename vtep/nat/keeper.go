@@ -18,6 +18,7 @@ type Keeper struct {
 	known      *found
 	changes    *changes // nil until the first call
 	generation uint64   // of changes when the table was as known
+	reread     bool     // since the last call of Interrupted
 }
 
 // Close forgets the table, which stays as it is.
@@ -27,6 +28,14 @@ func (k *Keeper) Close() (err error) {
 	}
 	*k = Keeper{}
 	return err
+}
+
+// Interrupted reports whether the rules may have been missing at some time since its last call: Apply had to read the table, because it
+// was new to the Keeper or somebody else had changed it.
+func (k *Keeper) Interrupted() bool {
+	was := k.reread
+	k.reread = false
+	return was
 }
 
 // Apply makes the table that for networks, and reports whether it was another, or none. Without networks there is no table.
@@ -45,6 +54,7 @@ func (k *Keeper) Apply(networks []Network) (changed bool, err error) {
 	before := k.changes.generation()
 	have := k.known
 	if have == nil || k.generation != before {
+		k.reread = true
 		if have, err = read(conn); err != nil {
 			return false, err
 		}

@@ -37,6 +37,7 @@ type Published struct {
 	Port    uint16
 	To      []netip.Addr // of the container, at most one of each family
 	ToPort  uint16
+	SCTP    bool // in place of TCP
 }
 
 // Count is what was dropped for one reason.

@@ -109,7 +109,7 @@ func rulesOf(n *Network) *networkRules {
 	var w ruleset
 	n.closeFrom(w.chain(n.own("from"), n.Device, n.Metadata))
 	n.closeTo(w.chain(n.own("to"), n.Device))
-	n.translate(w.chain(n.own("into"), *n))
+	n.translate(w.chain(n.own("into"), n.Host, n.Subnets, n.Containers, n.Aside))
 	if len(n.Published) > 0 {
 		n.publish(w.chain(n.own("ports"), n.Published))
 	}
@@ -164,39 +164,6 @@ func (n *Network) closeFrom(c *chain) {
 func (n *Network) closeTo(c *chain) {
 	c.add("what conntrack does not track is not for a published port", not(from(anyPort)), stateless, n.count(forward.NotPublished), drop)
 	c.add("ports that are not published are closed", not(from(anyPort)), not(known), not(translated), n.count(forward.NotPublished), drop)
-}
-
-// publish leads the published ports to the containers. That of one address comes before that of all.
-func (n *Network) publish(c *chain) {
-	ports := slices.Clone(n.Published)
-	slices.SortStableFunc(ports, func(a, b Published) int { return len(a.address()) - len(b.address()) })
-	for _, p := range ports {
-		protocol := byte(unix.IPPROTO_TCP)
-		if p.UDP {
-			protocol = unix.IPPROTO_UDP
-		}
-		for _, a := range p.To {
-			if p.Address.IsValid() && p.Address.Is4() != a.Is4() {
-				continue
-			}
-			where := ofFamily(a)
-			if own := p.address(); len(own) > 0 {
-				where = within(destination, netip.PrefixFrom(own[0], own[0].BitLen()))
-			} else if a.Is6() {
-				// The kernel routes nothing from ::1, and so there is no answer to it.
-				where = not(within(destination, netip.PrefixFrom(netip.IPv6Loopback(), 128)))
-			}
-			c.add("published", ofFamily(a), where, upper(protocol), toPort(p.Port), lead(a, p.ToPort))
-		}
-	}
-}
-
-// address returns the one address of the host that the port is published at; none if it is at all.
-func (p *Published) address() []netip.Addr {
-	if !p.Address.IsValid() || p.Address.IsUnspecified() {
-		return nil
-	}
-	return []netip.Addr{p.Address}
 }
 
 // translate gives the host's addresses to what goes into the network and may not keep its own.
@@ -366,19 +333,3 @@ func upper(protocol byte) part {
 }
 
 const dns = 53
-
-// toPort is for packets of TCP and UDP, which have the destination port at the same place.
-func toPort(port uint16) part {
-	return exprs(&expr.Payload{DestRegister: 1, Base: expr.PayloadBaseTransportHeader, Offset: 2, Len: 2},
-		&expr.Cmp{Op: expr.CmpOpEq, Register: 1, Data: binary.BigEndian.AppendUint16(nil, port)})
-}
-
-// lead gives a packet another destination.
-func lead(a netip.Addr, port uint16) part {
-	family := uint32(unix.NFPROTO_IPV6)
-	if a.Is4() {
-		family = unix.NFPROTO_IPV4
-	}
-	return exprs(&expr.Immediate{Register: 1, Data: a.AsSlice()}, &expr.Immediate{Register: 2, Data: binary.BigEndian.AppendUint16(nil, port)},
-		&expr.NAT{Type: expr.NATTypeDestNAT, Family: family, RegAddrMin: 1, RegProtoMin: 2, Specified: true})
-}

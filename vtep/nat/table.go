@@ -63,7 +63,7 @@ func (c *chain) add(comment string, parts ...part) {
 
 const (
 	// version changes with the rules, so that those of another version of this program are replaced.
-	version = 6
+	version = 7
 	// madeFor is the type of the attribute of a rule that holds its digest. nft ignores those that it does not know.
 	madeFor userdata.Type = 100
 )

@@ -38,7 +38,7 @@ type Fate struct {
 // Trial follows packets through the rules of this package that the kernel had when Read was called.
 type Trial struct {
 	rules filter
-	sets  map[string]map[string]string // the chain that an element leads to, "" for a plain set, by its key
+	sets  map[string]map[string]string // the value of each element, "" in a plain set, by its key
 }
 
 // Read reads the rules. Without a table, nothing is done to any packet.
@@ -70,7 +70,7 @@ func Read() (*Trial, error) {
 		}
 		t.sets[s.Name] = map[string]string{}
 		for _, e := range elements {
-			t.sets[s.Name][keyOf(e.Key)] = chainOf(e.Val)
+			t.sets[s.Name][keyOf(e.Key)] = string(e.Val)
 		}
 	}
 	return t, nil
@@ -188,12 +188,14 @@ func (t *Trial) apply(r *nftables.Rule, p *Packet) expr.Any {
 				return nil
 			}
 		case *expr.Lookup:
-			chain, found := t.sets[e.SetName][keyOf(registers[e.SourceRegister])]
+			value, found := t.sets[e.SetName][keyOf(registers[e.SourceRegister])]
 			switch {
 			case found == e.Invert:
 				return nil
+			case e.IsDestRegSet && e.DestRegister == unix.NFT_REG_VERDICT:
+				return &expr.Verdict{Kind: expr.VerdictJump, Chain: chainOf([]byte(value))}
 			case e.IsDestRegSet:
-				return &expr.Verdict{Kind: expr.VerdictJump, Chain: chain}
+				registers[e.DestRegister] = []byte(value)
 			}
 		case *expr.NAT:
 			a, ok := netip.AddrFromSlice(registers[e.RegAddrMin])

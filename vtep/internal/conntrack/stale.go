@@ -1,0 +1,143 @@
+package conntrack
+
+import (
+	"errors"
+	"fmt"
+	"net/netip"
+	"slices"
+
+	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
+
+	"github.com/overlayd/overlayd/vtep/nat"
+)
+
+// port is a port of the host.
+type port struct {
+	protocol byte
+	number   uint16
+}
+
+// mapping is a published port for one address of its container.
+type mapping struct {
+	port
+	host netip.Addr // as nat.Published.Address
+	to   netip.AddrPort
+}
+
+// keepsPorts reports whether clients of a protocol go on with the same tuple when they get no answer. TCP clients reconnect.
+func keepsPorts(protocol byte) bool {
+	return protocol == unix.IPPROTO_UDP || protocol == unix.IPPROTO_SCTP
+}
+
+// mappingsOf returns the published ports of networks, except those of TCP.
+func mappingsOf(networks []nat.Network) map[mapping]bool {
+	out := map[mapping]bool{}
+	for _, n := range networks {
+		for _, p := range n.Published {
+			for _, a := range p.To {
+				if keepsPorts(p.Protocol()) && (!p.Address.IsValid() || p.Address.Is4() == a.Is4()) {
+					out[mapping{port{p.Protocol(), p.Port}, p.Address, netip.AddrPortFrom(a, p.ToPort)}] = true
+				}
+			}
+		}
+	}
+	return out
+}
+
+// changes is what has happened to the rules since the last sweep.
+type changes struct {
+	gap   bool                // rules were missing for some time, or may have been
+	ports map[port]bool       // published, unpublished or moved
+	gone  map[netip.Addr]bool // addresses of detached containers, which the next container may get
+}
+
+// judge finds the flows that the rules would translate otherwise today.
+type judge struct {
+	changes
+	published      map[port][]mapping
+	subnets, local prefixes
+}
+
+func newJudge(c changes, networks []nat.Network, local prefixes) *judge {
+	j := &judge{changes: c, published: map[port][]mapping{}, local: local}
+	for m := range mappingsOf(networks) {
+		j.published[m.port] = append(j.published[m.port], m)
+	}
+	for _, n := range networks {
+		for _, s := range n.Subnets {
+			j.subnets.add(s)
+		}
+	}
+	return j
+}
+
+func (j *judge) stale(f flow) bool {
+	from, to := f.original.src.Addr(), f.reply.src.Addr()
+	if keepsPorts(f.original.protocol) && (j.gone[from] || j.gone[to] || j.wrongDNAT(f)) {
+		return true
+	}
+	if !j.gap || j.local.contain(from) || j.local.contain(to) {
+		return false
+	}
+	leaves, enters := j.subnets.contain(from), j.subnets.contain(to)
+	return leaves && !enters && f.reply.dst.Addr() == from || // it is not masqueraded
+		enters && !leaves && !f.dnat() // it came in while unpublished ports were open
+}
+
+// wrongDNAT reports whether a flow to a port of the host goes elsewhere than that port is published.
+func (j *judge) wrongDNAT(f flow) bool {
+	dst := f.original.dst.Addr()
+	p := port{f.original.protocol, f.original.dst.Port()}
+	if !j.gap && !j.ports[p] || !j.local.contain(dst) {
+		return false
+	}
+	for _, m := range j.published[p] {
+		if m.to.Addr().Is4() == dst.Is4() && (!m.host.IsValid() || m.host.IsUnspecified() || m.host == dst) {
+			return f.reply.src != m.to
+		}
+	}
+	return f.dnat() && j.subnets.contain(f.reply.src.Addr()) // the DNAT of other programs, to other places, stays
+}
+
+// prefixes is a set whose lookups cost one step for each prefix length in it. The zero value is empty.
+type prefixes struct {
+	all     map[netip.Prefix]bool
+	lengths []int
+}
+
+func (s *prefixes) add(p netip.Prefix) {
+	if s.all == nil {
+		s.all = map[netip.Prefix]bool{}
+	}
+	s.all[p.Masked()] = true
+	if !slices.Contains(s.lengths, p.Bits()) {
+		s.lengths = append(s.lengths, p.Bits())
+	}
+}
+
+func (s *prefixes) contain(a netip.Addr) bool {
+	return slices.ContainsFunc(s.lengths, func(bits int) bool {
+		return bits <= a.BitLen() && s.all[netip.PrefixFrom(a, bits).Masked()]
+	})
+}
+
+// localPrefixes returns the destinations that the kernel takes for this host.
+func localPrefixes() (local prefixes, err error) {
+	for range 3 { // a dump may skip a route while others change
+		filter := &netlink.Route{Table: unix.RT_TABLE_LOCAL, Type: unix.RTN_LOCAL}
+		err = netlink.RouteListFilteredIter(netlink.FAMILY_ALL, filter, netlink.RT_FILTER_TABLE|netlink.RT_FILTER_TYPE, func(r netlink.Route) bool {
+			if p, err := netip.ParsePrefix(r.Dst.String()); err == nil {
+				local.add(p)
+			}
+			return true
+		})
+		if !errors.Is(err, netlink.ErrDumpInterrupted) {
+			break
+		}
+	}
+	if err != nil {
+		return local, fmt.Errorf("listing the addresses of this host: %w", err)
+	}
+	return local, nil
+}

@@ -1,0 +1,135 @@
+package conntrack
+
+import (
+	"log/slog"
+	"net/netip"
+	"sync"
+	"time"
+
+	"github.com/overlayd/overlayd/vtep/nat"
+)
+
+// retryAfter is the pause after a sweep that has failed.
+const retryAfter = 5 * time.Second
+
+// Sweeper deletes stale entries in the background. One dump of the table serves all updates since the last one.
+type Sweeper struct {
+	log     *slog.Logger
+	closed  chan struct{}
+	close   sync.Once
+	workers sync.WaitGroup
+
+	mu       sync.Mutex
+	networks []nat.Network // as in the rules
+	pending  changes
+	running  bool
+	sweeps   int
+}
+
+// NewSweeper returns a Sweeper that knows no rules yet. Close it after use.
+func NewSweeper(log *slog.Logger) *Sweeper {
+	return &Sweeper{log: log, closed: make(chan struct{}), pending: noChanges()}
+}
+
+func noChanges() changes { return changes{ports: map[port]bool{}, gone: map[netip.Addr]bool{}} }
+
+func (c changes) none() bool { return !c.gap && len(c.ports) == 0 && len(c.gone) == 0 }
+
+// Update reports that the rules for networks are in force, and returns without waiting for the kernel. gap says that the rules may
+// have been missing before. The caller does not change networks afterwards.
+func (s *Sweeper) Update(networks []nat.Network, gap bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.pending.note(s.networks, networks)
+	s.pending.gap = s.pending.gap || gap && len(networks) > 0
+	s.networks = networks
+	if !s.running && !s.pending.none() {
+		s.running = true
+		s.workers.Go(s.run)
+	}
+}
+
+// note adds the differences between two versions of the rules.
+func (c *changes) note(before, after []nat.Network) {
+	was, is := mappingsOf(before), mappingsOf(after)
+	for _, all := range []map[mapping]bool{was, is} {
+		for m := range all {
+			if was[m] != is[m] {
+				c.ports[m.port] = true
+			}
+		}
+	}
+	subnets, containers := map[netip.Prefix]bool{}, map[netip.Addr]bool{}
+	for _, n := range before {
+		for _, s := range n.Subnets {
+			subnets[s] = true
+		}
+	}
+	for _, n := range after {
+		for _, s := range n.Subnets {
+			c.gap = c.gap || !subnets[s]
+		}
+		for _, a := range n.Containers {
+			containers[a] = true
+		}
+	}
+	for _, n := range before {
+		for _, a := range n.Containers {
+			if !containers[a] {
+				c.gone[a] = true
+			}
+		}
+	}
+}
+
+func (s *Sweeper) run() {
+	for told := false; ; {
+		s.mu.Lock()
+		c, networks := s.pending, s.networks
+		if s.running = !c.none(); !s.running {
+			s.mu.Unlock()
+			return
+		}
+		s.pending = noChanges()
+		s.sweeps++
+		s.mu.Unlock()
+
+		err := s.sweep(c, networks)
+		if err == nil {
+			continue
+		}
+		if !told {
+			s.log.Warn("cannot delete stale conntrack entries; UDP flows may miss their container; will retry", "error", err)
+			told = true
+		}
+		s.mu.Lock()
+		s.pending.gap = true // which covers all ports
+		for a := range c.gone {
+			s.pending.gone[a] = true
+		}
+		s.mu.Unlock()
+		select {
+		case <-time.After(retryAfter):
+		case <-s.closed:
+			return
+		}
+	}
+}
+
+func (s *Sweeper) sweep(c changes, networks []nat.Network) error {
+	local, err := localPrefixes()
+	if err != nil {
+		return err
+	}
+	deleted, err := deleteFlows(newJudge(c, networks, local).stale)
+	if deleted > 0 {
+		s.log.Debug("deleted conntrack entries that disagree with the NAT rules", "entries", deleted)
+	}
+	return err
+}
+
+// Close waits for the sweeps that are due, but does not retry one that fails.
+func (s *Sweeper) Close() {
+	s.close.Do(func() { close(s.closed) })
+	s.workers.Wait()
+}
