@@ -211,7 +211,7 @@ func checkAddEndpoint(req *overlaydv1.AddEndpointRequest) error {
 	if err := checkMACs("allow_macs", req.AllowMacs); err != nil {
 		return err
 	}
-	return checkPorts("publish", req.Publish, ParsePublished)
+	return checkPorts("publish", req.Publish, ParsePortSpec)
 }
 
 func checkUpdateEndpoint(req *overlaydv1.UpdateEndpointRequest) error {
@@ -236,10 +236,10 @@ func checkUpdateEndpoint(req *overlaydv1.UpdateEndpointRequest) error {
 	if err := checkAllowed("disallow_addresses", req.DisallowAddresses); err != nil {
 		return err
 	}
-	if err := checkPorts("publish", req.Publish, ParsePublished); err != nil {
+	if err := checkPorts("publish", req.Publish, ParsePortSpec); err != nil {
 		return err
 	}
-	return checkPorts("unpublish", req.Unpublish, ParseHostPort)
+	return checkPorts("unpublish", req.Unpublish, ParseHostPortSpec)
 }
 
 func checkListEndpoints(req *overlaydv1.ListEndpointsRequest) error {
