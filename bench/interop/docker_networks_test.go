@@ -59,6 +59,16 @@ func TestDockerOnSeveralNetworks(t *testing.T) {
 	h.docker("restart", "app")
 	works("after its restart", "front", "back")
 
+	// On internal networks alone, the engine's own included, the DNS server does not forward.
+	leave("front")
+	h.docker("network", "create", "--internal", "closed")
+	h.docker("network", "connect", "closed", "app")
+	if out, _ := h.run("exec", "app", "busybox", "nslookup", "-type=a", "www.example.com", "169.254.53.53"); !strings.Contains(out, "NXDOMAIN") {
+		t.Errorf("a container on internal networks asks for an outside name:\n%s", out)
+	}
+	h.docker("network", "disconnect", "closed", "app")
+	h.docker("network", "connect", "front", "app")
+
 	h.kill()
 	h.start()
 	works("after a restart of overlayd", "front", "back")

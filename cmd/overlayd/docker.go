@@ -53,6 +53,7 @@ func newDockerEngine(cfg *config.Config, c cluster.Containers, log *slog.Logger)
 		d.publisher = docker.NewPublisher(c, cfg.Docker.Engine, docker.Driver(socket), int(cfg.Underlay.Port), log)
 		d.namer = docker.NewNamer(c, cfg.Docker.Engine, log)
 		c.Report(d.publisher.Problems)
+		c.UseBridges(docker.NewBridges(cfg.Docker.Engine))
 	}
 	return d, nil
 }

@@ -9,15 +9,18 @@ import (
 	"github.com/vishvananda/netlink"
 )
 
-// HasForeignUplink reports whether the namespace has a default route by a device that somebody else gave it: a physical one, or a
-// veth, macvlan or the like whose other side is in the namespace of the calling thread. A container cannot create such a device.
-// Interfaces of overlayd do not count, since their other side is in a sandbox.
-func (n *Namespace) HasForeignUplink() (has bool, err error) {
+// ForeignUplinks lists the default routes of the namespace by devices that somebody else gave it: physical ones, and veths, macvlans
+// and the like whose other side is in the namespace of the calling thread. A container cannot create such a device. Interfaces of
+// overlayd do not count, since their other side is in a sandbox.
+//
+// For each route it returns the name of the other side, or of the bridge that this is a port of; "" for a physical device.
+func (n *Namespace) ForeignUplinks() (names []string, err error) {
 	host, err := OpenNamespace(hostNamespace)
 	if err != nil {
-		return false, err
+		return nil, err
 	}
 	defer host.Close()
+	var parents []int
 	err = n.Do(func() error {
 		routes, err := whole(func() ([]netlink.Route, error) { return netlink.RouteList(nil, netlink.FAMILY_ALL) })
 		if err != nil {
@@ -36,18 +39,29 @@ func (n *Namespace) HasForeignUplink() (has bool, err error) {
 				return err
 			}
 			number, err := netlink.GetNetNsIdByFd(host.fd)
-			if err != nil {
+			switch a := l.Attrs(); {
+			case err != nil:
 				return err
-			}
-			physical := l.Type() == "device" && l.Attrs().Flags&net.FlagLoopback == 0
-			if has = physical || number >= 0 && l.Attrs().NetNsID == number; has {
-				break
+			case l.Type() == "device" && a.Flags&net.FlagLoopback == 0:
+				names = append(names, "")
+			case number >= 0 && a.NetNsID == number && a.ParentIndex > 0:
+				parents = append(parents, a.ParentIndex)
 			}
 		}
 		return nil
 	})
 	if err != nil {
-		return false, fmt.Errorf("read the default routes of %s: %w", n.path, err)
+		return nil, fmt.Errorf("read the default routes of %s: %w", n.path, err)
 	}
-	return has, nil
+	for _, index := range parents {
+		l, err := netlink.LinkByIndex(index)
+		if err == nil && l.Attrs().MasterIndex != 0 {
+			l, err = netlink.LinkByIndex(l.Attrs().MasterIndex)
+		}
+		if err != nil {
+			return nil, fmt.Errorf("find the host's side of the default route of %s: %w", n.path, err)
+		}
+		names = append(names, l.Attrs().Name)
+	}
+	return names, nil
 }

@@ -214,6 +214,14 @@ func (c Containers) Remove(ctx context.Context, endpoint string) error {
 // Report has the problems that f returns appear in the status of the cluster.
 func (c Containers) Report(f func() []string) { c.others = append(c.others, f) }
 
+// UseBridges has the DNS servers ask b whether a container's default route is by an internal network of the engine. Call it before
+// the follower runs.
+func (c Containers) UseBridges(b *docker.Bridges) {
+	if n := c.follow.naming; n != nil {
+		n.bridges = b
+	}
+}
+
 // Changed has something whenever the networks of the cluster may have changed, until ctx ends.
 func (c Containers) Changed(ctx context.Context) <-chan struct{} {
 	out := make(chan struct{}, 1)

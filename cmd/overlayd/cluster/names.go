@@ -10,19 +10,21 @@ import (
 
 	"golang.org/x/sync/singleflight"
 
+	"github.com/overlayd/overlayd/cmd/overlayd/docker"
 	"github.com/overlayd/overlayd/cmd/overlayd/names"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
 	"github.com/overlayd/overlayd/vtep"
 	"github.com/overlayd/overlayd/vtep/link"
 )
 
-// naming is the DNS server of each network that is up here. Except for clients and uplinks it is guarded by Follower.mu.
+// naming is the DNS server of each network that is up here. Follower.mu guards files and servers.
 type naming struct {
 	forwarder *names.Forwarder
 	files     *names.Files
 	servers   map[string]*names.Server   // by the ID of the network
 	clients   atomic.Pointer[dnsClients] // replaced as a whole, so queries do not wait for changes
 	uplinks   singleflight.Group         // by the path of a container's namespace
+	bridges   *docker.Bridges            // nil: there is no engine to ask
 }
 
 // dnsClients are the containers of this host, as the DNS servers need them.
@@ -36,6 +38,7 @@ type dnsClient struct {
 	networks  []string      // IDs; it may ask for the names on them
 	path      string        // of its network namespace
 	namespace link.Identity // zero if unknown
+	docker    bool
 }
 
 // ServeNames gives the containers of this host a DNS server on each network. The server asks the resolvers in
@@ -115,7 +118,7 @@ func (f *Follower) nameAttached() {
 	clients := &dnsClients{byEndpoint: make(map[string]*dnsClient, len(f.attached)), permitted: map[string][]string{}}
 	resolvers := make(map[string][]netip.Addr, len(containers))
 	for _, all := range containers {
-		c := &dnsClient{path: all[0].path(), namespace: all[0].Namespace}
+		c := &dnsClient{path: all[0].path(), namespace: all[0].Namespace, docker: all[0].Handover}
 		for _, a := range all {
 			if a.Removing || a.taken {
 				continue // the container has left this network

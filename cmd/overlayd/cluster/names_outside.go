@@ -53,7 +53,11 @@ func (d directory) hasEgress(c *dnsClient) bool {
 		if c.namespace.Cookie != 0 && ns.ID() != c.namespace.Cookie {
 			return false, nil // the path leads to another container now
 		}
-		return ns.HasForeignUplink()
+		devices, err := ns.ForeignUplinks()
+		bridges := d.f.naming.bridges
+		return slices.ContainsFunc(devices, func(device string) bool {
+			return device == "" || !c.docker || bridges == nil || !bridges.Internal(device)
+		}), err
 	})
 	return has == true
 }

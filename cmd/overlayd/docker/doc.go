@@ -2,7 +2,7 @@
 //
 // Plugin answers the engine's plugin protocol on a unix socket: it is the network driver and the IPAM driver. Publisher
 // makes a Docker network for each network of the cluster, by the engine's own API, and removes it again. Namer tells the cluster
-// the names of containers.
+// the names of containers. Bridges tells the DNS servers which of the engine's own networks are internal.
 //
 // Services of a Swarm need a managed plugin, which the engine runs in a container. InstallSwarm makes it; Relay is what runs there,
 // and passes the calls on to Plugin.

@@ -1,6 +1,7 @@
 package docker
 
 import (
+	"io"
 	"net"
 	"net/http"
 	"net/http/httptest"
@@ -36,6 +37,29 @@ func TestEngineVersion(t *testing.T) {
 		server.Close()
 		if path != c.path || (err != nil) != (c.refusal != "") || err != nil && !strings.Contains(err.Error(), c.refusal) {
 			t.Errorf("%s with API %q: asked for %q, %v", c.subnet, c.version, path, err)
+		}
+	}
+}
+
+func TestBridges(t *testing.T) {
+	socket := filepath.Join(t.TempDir(), "d.sock")
+	if !NewBridges(socket).Internal("docker0") {
+		t.Error("without an engine, a bridge counts as open")
+	}
+	l, err := net.Listen("unix", socket)
+	if err != nil {
+		t.Fatal(err)
+	}
+	server := &httptest.Server{Listener: l, Config: &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		_, _ = io.WriteString(w, `[{"Id":"0123456789abcdef","Internal":true},{"Id":"fedcba9876543210"},
+			{"Id":"1111111111111111","Internal":true,"Options":{"com.docker.network.bridge.name":"vault"}}]`)
+	})}}
+	server.Start()
+	defer server.Close()
+	b := NewBridges(socket)
+	for device, want := range map[string]bool{"br-0123456789ab": true, "vault": true, "br-fedcba987654": false, "docker0": false} {
+		if got := b.Internal(device); got != want {
+			t.Errorf("%s is internal: %v", device, got)
 		}
 	}
 }

@@ -1,0 +1,61 @@
+package docker
+
+import (
+	"context"
+	"maps"
+	"net/http"
+	"strings"
+	"sync"
+	"time"
+)
+
+const (
+	// bridgeTime bounds a request of Bridges to the engine. A DNS client waits for it.
+	bridgeTime = 3 * time.Second
+	// bridgeAge is how long Bridges keeps an answer.
+	bridgeAge = 5 * time.Second
+)
+
+// Bridges knows which devices of the host belong to the engine's own internal networks. Older engines give a container a default
+// route by such a bridge, and drop its packets in the firewall.
+type Bridges struct {
+	engine engine
+
+	mu    sync.Mutex // held during a request, so that DNS queries do not flood the engine
+	known map[string]bridge
+}
+
+type bridge struct {
+	internal bool
+	asked    time.Time
+}
+
+// NewBridges returns one for the engine that listens on a socket.
+func NewBridges(engine string) *Bridges {
+	return &Bridges{engine: newEngine(engine), known: map[string]bridge{}}
+}
+
+// Internal reports whether a device is that of an internal network. If the engine does not answer, it says yes.
+func (b *Bridges) Internal(device string) bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	maps.DeleteFunc(b.known, func(_ string, x bridge) bool { return time.Since(x.asked) > bridgeAge })
+	if x, ok := b.known[device]; ok {
+		return x.internal
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), bridgeTime)
+	defer cancel()
+	var all []struct {
+		ID       string `json:"Id"`
+		Internal bool
+		Options  map[string]string
+	}
+	internal := b.engine.do(ctx, http.MethodGet, "/networks", nil, &all) != nil
+	for _, n := range all {
+		// The drivers name their devices br-, dm- or di- and the short ID.
+		own := strings.HasSuffix(device, "-"+n.ID[:min(12, len(n.ID))]) || device == n.Options["com.docker.network.bridge.name"]
+		internal = internal || n.Internal && own
+	}
+	b.known[device] = bridge{internal, time.Now()}
+	return internal
+}
