@@ -159,7 +159,7 @@ func TestCNIRefusals(t *testing.T) {
 	refused("10.43.0.1 is in no subnet of network blue", blue, capability("ips", []string{"10.43.0.1"}))
 	refused("write it as 10.42.0.5", blue, capability("ips", []string{"ten"}))
 	refused("is not a MAC address", blue, capability("mac", "x"))
-	refused("no way out", blue, capability("portMappings", []map[string]any{{"hostPort": 80, "containerPort": 80}}))
+	refused("use tcp or udp", blue, capability("portMappings", []map[string]any{{"hostPort": 80, "containerPort": 80, "protocol": "sctp"}}))
 	refused("there is no network namespace", blue, func(c *libcni.RuntimeConf) { c.NetNS = "/run/netns/none" })
 	if text := hosts[0].ctl("endpoint", "ls"); strings.Contains(text, "-cni") {
 		t.Errorf("left are\n%s", text)
