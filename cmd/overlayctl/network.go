@@ -59,7 +59,7 @@ bytes of each packet.`,
 		},
 	}
 	f := cmd.Flags()
-	f.StringSliceVar(&req.Subnets, "subnet", nil, "`prefix` of its addresses, at most one of IPv4 and one of IPv6 (default: a free IPv4 /24)")
+	f.StringSliceVar(&req.Subnets, "subnet", nil, "`prefix` of its addresses, at most one of IPv4 and one of IPv6 (default: a free IPv4 /24 that this host does not use)")
 	f.StringSliceVar(&req.Gateways, "gateway", nil, "`address` in a subnet for the default route (default: the address of each host, none with --internal)")
 	f.Uint32Var(&req.Vni, "vni", 0, "VXLAN network identifier, 1 to 16777215 (default: one that is free)")
 	f.Uint32Var(&req.Mtu, "mtu", 0, "largest IP packet in `bytes` (default: derived from the underlay)")

@@ -10,6 +10,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/overlayd/overlayd/cmd/internal/hostaddr"
 	"github.com/overlayd/overlayd/cmd/overlayd/cluster"
 	"github.com/overlayd/overlayd/cmd/overlayd/config"
 	"github.com/overlayd/overlayd/cmd/overlayd/explain"
@@ -117,7 +118,7 @@ func (m *member) Run(ctx context.Context) error {
 }
 
 // clusterHost is this host as a cluster.Service asks for it.
-type clusterHost struct{}
+type clusterHost struct{ hostaddr.Local }
 
 func (clusterHost) HasAddress(a netip.Addr) (string, bool) { return link.HasAddress(a) }
 

@@ -72,11 +72,11 @@ func (s *Service) CreateNetwork(ctx context.Context, req *overlaydv1.CreateNetwo
 		create.WayOut = false // the default must not prevent nodes from going back to their old release
 		warnings = append(warnings, fmt.Sprintf("%s has no way out, because the upgrade of the cluster is not finished: once all nodes run this release, give it one by `overlayctl network update %s --internal=false`", req.Name, req.Name))
 	}
-	res, err := s.cp.Propose(ctx, &statev1.Command{Kind: &statev1.Command_CreateNetwork{CreateNetwork: create}})
+	res, err := s.createNetwork(ctx, create)
 	if err != nil {
 		return nil, known(err)
 	}
-	return &overlaydv1.CreateNetworkResponse{Network: s.showNetwork(res.Network), Warnings: append(warnings, s.tight()...)}, nil
+	return &overlaydv1.CreateNetworkResponse{Network: s.showNetwork(res.Network), Warnings: slices.Concat(warnings, s.subnetWarnings(res.Network), s.tight())}, nil
 }
 
 // UpdateNetwork changes what is set in the request.

@@ -436,7 +436,7 @@ func (s *Service) problems() []*overlaydv1.Finding {
 	for _, text := range s.cp.Doubles() {
 		out = append(out, &overlaydv1.Finding{Weight: api.WeightLoss, Check: "node_copied", Problem: text})
 	}
-	out = slices.Concat(out, s.cp.Findings(), s.follow.Findings())
+	out = slices.Concat(out, s.cp.Findings(), s.follow.Findings(), s.hiddenServers(s.cp.Tables().Networks()...))
 	for _, f := range s.others {
 		for _, text := range f() {
 			out = append(out, &overlaydv1.Finding{Weight: api.WeightRisk, Check: "docker", Problem: text})
