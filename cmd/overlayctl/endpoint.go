@@ -332,6 +332,9 @@ func (a *app) endpointRemoveCommand() *cobra.Command {
 				if err != nil {
 					return err
 				}
+				if res.GetDeferred() {
+					return a.answer(res, "%s is the port of a host. It goes after that host's last container on %s.", endpoint, args[0])
+				}
 				return a.answer(res, "Removed %s from %s.", endpoint, args[0])
 			})
 		},

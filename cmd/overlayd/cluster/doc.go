@@ -15,9 +15,9 @@
 //     containers.go (Docker and CNI), names.go, names_outside.go and aliases.go (DNS)
 //   - repairs, and reports to the managers: tidy.go, whereabouts.go
 //   - addresses that hosts keep: stock.go (for containers that start without a leader), port.go (the host's own),
-//     yield.go (given back)
+//     yield.go (given back), hostentry.go (removed on request)
 //   - addresses of this host: candidates.go, readdress.go
-//   - other requests: service.go, nodes.go, networks.go, find.go, live.go, authority.go
+//   - other requests: service.go, nodes.go, networks.go, subnets.go, find.go, live.go, authority.go
 //
 // Follower.Run handles the updates of the control plane in order. A second goroutine, tidy, retries what failed and
 // reports to the managers, so that slow answers do not delay updates. A third, keys, asks other nodes for keys of

@@ -538,7 +538,7 @@ func (s *Service) ListEndpoints(ctx context.Context, req *overlaydv1.ListEndpoin
 }
 
 // RemoveEndpoint removes an endpoint, and its interface if that is here. For an endpoint of this host, the managers
-// may be told later.
+// may be told later. The port of a host goes with the host's last container on the network.
 func (s *Service) RemoveEndpoint(ctx context.Context, req *overlaydv1.RemoveEndpointRequest) (*overlaydv1.RemoveEndpointResponse, error) {
 	silent, err := s.follow.silent(ctx)
 	if err != nil {
@@ -548,15 +548,23 @@ func (s *Service) RemoveEndpoint(ctx context.Context, req *overlaydv1.RemoveEndp
 	if err != nil {
 		return nil, err
 	}
-	if e.Host {
-		return nil, api.Errorf(api.Refused, "endpoint", "it is a node's own port, which goes by itself: `overlayctl network update %s --internal` takes the way out away", n.Name)
-	}
 	remove := s.follow.Remove
 	if _, here := s.follow.Published(e.Id); here && silent {
 		remove = s.follow.Release
 	}
-	if err := remove(ctx, e.Id); err != nil && !errors.Is(err, errToldLater) {
+	if e.Host {
+		s.ports.ask(e.Id)
+	} else if err := remove(ctx, e.Id); err != nil && !errors.Is(err, errToldLater) {
 		return nil, known(err)
+	}
+	gone := false
+	if !silent {
+		if gone, err = s.ports.finish(ctx, s.cp, n.Id, e.Node); err != nil {
+			s.log.Debug("cannot remove the port of a host now; its host will give it back", "network", n.Name, "error", err)
+		}
+	}
+	if e.Host && !gone {
+		return &overlaydv1.RemoveEndpointResponse{Deferred: new(true)}, nil
 	}
 	return &overlaydv1.RemoveEndpointResponse{}, nil
 }

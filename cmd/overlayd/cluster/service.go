@@ -38,6 +38,7 @@ type Service struct {
 	name   string // of this node, unless a request says otherwise; "" = the control plane's choice
 	log    *slog.Logger
 	turns  turns
+	ports  portRemovals
 	others []func() []string // further problems of this host, for its status
 }
 

@@ -2618,7 +2618,9 @@ func (x *RemoveEndpointRequest) GetEndpoint() string {
 }
 
 type RemoveEndpointResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The endpoint is the port of a host, and is still there. It goes after the host's last container on the network.
+	Deferred      *bool `protobuf:"varint,1,opt,name=deferred,proto3,oneof" json:"deferred,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2651,6 +2653,13 @@ func (x *RemoveEndpointResponse) ProtoReflect() protoreflect.Message {
 // Deprecated: Use RemoveEndpointResponse.ProtoReflect.Descriptor instead.
 func (*RemoveEndpointResponse) Descriptor() ([]byte, []int) {
 	return file_overlayd_v1_cluster_proto_rawDescGZIP(), []int{40}
+}
+
+func (x *RemoveEndpointResponse) GetDeferred() bool {
+	if x != nil && x.Deferred != nil {
+		return *x.Deferred
+	}
+	return false
 }
 
 type GetClusterStatusRequest struct {
@@ -3556,8 +3565,10 @@ const file_overlayd_v1_cluster_proto_rawDesc = "" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\"M\n" +
 	"\x15RemoveEndpointRequest\x12\x18\n" +
 	"\anetwork\x18\x01 \x01(\tR\anetwork\x12\x1a\n" +
-	"\bendpoint\x18\x02 \x01(\tR\bendpoint\"\x18\n" +
-	"\x16RemoveEndpointResponse\"\x19\n" +
+	"\bendpoint\x18\x02 \x01(\tR\bendpoint\"F\n" +
+	"\x16RemoveEndpointResponse\x12\x1f\n" +
+	"\bdeferred\x18\x01 \x01(\bH\x00R\bdeferred\x88\x01\x01B\v\n" +
+	"\t_deferred\"\x19\n" +
 	"\x17GetClusterStatusRequest\"N\n" +
 	"\x18GetClusterStatusResponse\x122\n" +
 	"\x06status\x18\x01 \x01(\v2\x1a.overlayd.v1.ClusterStatusR\x06status\"\xe4\x03\n" +
@@ -3790,6 +3801,7 @@ func file_overlayd_v1_cluster_proto_init() {
 	file_overlayd_v1_authority_proto_init()
 	file_overlayd_v1_cluster_proto_msgTypes[28].OneofWrappers = []any{}
 	file_overlayd_v1_cluster_proto_msgTypes[35].OneofWrappers = []any{}
+	file_overlayd_v1_cluster_proto_msgTypes[40].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
