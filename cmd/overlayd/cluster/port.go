@@ -130,6 +130,16 @@ func (f *Follower) LeasePort(ctx context.Context, n *statev1.Network) error {
 		if attempt < portAttempts-1 { // at the last attempt the managers choose
 			add.Ips = f.highAddress(n, self, portQuarter)
 		}
+		// The managers might choose an address that this host has just given back.
+		if len(add.Ips) == 0 && ipv4(n).IsValid() && len(f.others(n.Id)) > 0 {
+			for quarter := uint32(portQuarter); quarter > 0 && len(add.Ips) == 0; quarter-- {
+				add.Ips = f.highAddress(n, self, quarter)
+			}
+			if len(add.Ips) == 0 {
+				return controlplane.Refusal{Kind: statev1.Error_KIND_EXHAUSTED, Message: fmt.Sprintf(
+					"containers have all addresses of %v: remove one, or do without egress by `overlayctl network update %s --internal`", ipv4(n), n.Name)}
+			}
+		}
 		_, err := f.cp.Propose(ctx, &statev1.Command{Kind: &statev1.Command_AddEndpoint{AddEndpoint: add}})
 		switch r, refused := errors.AsType[controlplane.Refusal](err); {
 		case refused && r.Kind == statev1.Error_KIND_EXISTS && strings.HasPrefix(r.Field, "add_endpoint.ips"):
@@ -175,7 +185,7 @@ func (f *Follower) highAddress(n *statev1.Network, self string, quarter uint32) 
 	start := binary.BigEndian.Uint32(sum[:]) % max(1, size)
 	for i := range size {
 		ip := netip.AddrFrom4([4]byte(binary.BigEndian.AppendUint32(nil, last-(start+i)%size)))
-		if !taken[ip.String()] && !slices.ContainsFunc(allowed, func(p netip.Prefix) bool { return p.Contains(ip) }) {
+		if ip.Compare(subnet.Addr()) > 0 && !taken[ip.String()] && !slices.ContainsFunc(allowed, func(p netip.Prefix) bool { return p.Contains(ip) }) {
 			return []string{ip.String()}
 		}
 	}

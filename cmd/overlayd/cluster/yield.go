@@ -13,6 +13,7 @@ import (
 
 	"github.com/overlayd/overlayd/controlplane"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
+	"github.com/overlayd/overlayd/controlplane/state"
 )
 
 // Hosts keep addresses for themselves: in stock, and as their ports. Somebody who states an address for a container takes precedence.
@@ -43,6 +44,13 @@ func (f *Follower) proposeYielding(ctx context.Context, network string, c *state
 	for attempt := 1; ; attempt++ {
 		res, err := f.cp.Propose(ctx, proto.CloneOf(c)) // a command is applied once
 		r, refused := errors.AsType[controlplane.Refusal](err)
+		if refused && r.Kind == statev1.Error_KIND_EXHAUSTED && r.Field == "add_endpoint.ips" {
+			if attempt == 1 && reclaim(ctx, f, network) {
+				continue
+			}
+			r.Message += heldByHosts(f.cp.Tables(), network)
+			return nil, r
+		}
 		if !refused || r.Kind != statev1.Error_KIND_EXISTS || attempt > yieldAttempts {
 			return res, err
 		}
@@ -57,6 +65,41 @@ func (f *Follower) proposeYielding(ctx context.Context, network string, c *state
 			}
 		}
 	}
+}
+
+// reclaim asks hosts for the addresses that they can do without on a full network: their stock, and their ports if the
+// network is internal. It reports whether a host gave any back.
+func reclaim(ctx context.Context, f *Follower, network string) (got bool) {
+	t := f.cp.Tables()
+	wayOut := t.Network(network).GetWayOut()
+	byNode := map[string][]netip.Prefix{}
+	for _, e := range t.Endpoints(network, "") {
+		if a, err := netip.ParseAddr(e.Ips[0]); err == nil && (e.Spare || e.Host && !wayOut) {
+			byNode[e.Node] = append(byNode[e.Node], netip.PrefixFrom(a, a.BitLen()))
+		}
+	}
+	self, _ := f.cp.Self()
+	alive := f.cp.Alive()
+	for node, prefixes := range byNode {
+		if node == self || alive[node] {
+			got = f.askFor(ctx, node, prefixes[0].Addr(), network, prefixes) == "" || got
+		}
+	}
+	return got
+}
+
+// heldByHosts ends the error about a full network: it says how to get the addresses of the hosts' ports, if there are any.
+func heldByHosts(t *state.Replica, network string) string {
+	n, ports := t.Network(network), 0
+	for _, e := range t.Endpoints(network, "") {
+		if e.Host {
+			ports++
+		}
+	}
+	if ports == 0 || !n.GetWayOut() {
+		return ""
+	}
+	return fmt.Sprintf("; hosts have %d of the addresses, for egress: `overlayctl network update %s --internal` frees them", ports, n.Name)
 }
 
 // stated returns the addresses that a command gives or permits to a container.
@@ -165,7 +208,11 @@ func (f *Follower) yield(ctx context.Context, network string, prefixes []netip.P
 	if err := f.Remove(ctx, port); err != nil {
 		return err
 	}
-	return f.LeasePort(ctx, n) // by another address
+	err = f.LeasePort(ctx, n) // by another address
+	if r, refused := errors.AsType[controlplane.Refusal](err); refused && r.Kind == statev1.Error_KIND_EXHAUSTED {
+		return nil // the address is given back; leasePorts reports the missing port
+	}
+	return err
 }
 
 // retire notes on disk that no container gets some endpoints of the stock any more. Only then the managers may be asked to remove them:
