@@ -214,6 +214,7 @@ func TestChangedHandoversHeal(t *testing.T) {
 			healed := false
 			linktest.In(t, container, func() {
 				routes, err := netlink.RouteList(linktest.Device(t, "eth0"), netlink.FAMILY_V4)
+				routes = slices.DeleteFunc(routes, func(r netlink.Route) bool { return r.Dst != nil && r.Dst.IP.IsLinkLocalUnicast() }) // to the DNS server
 				healed = err == nil && len(routes) == 2 && slices.ContainsFunc(routes, func(r netlink.Route) bool { return r.Gw.Equal(gateway4.AsSlice()) })
 			})
 			return healed
