@@ -14,14 +14,23 @@ import (
 	lab "github.com/overlayd/overlayd/bench/testbed"
 )
 
-// firstRelease is the commit of the oldest release with which this one works in one cluster.
-const firstRelease = "0dd08cc"
+// The commits of the releases with which this one works in one cluster.
+const (
+	firstRelease  = "0dd08cc"
+	secondRelease = "e12dd05"
+)
 
 // release is the programs of one; "" = those of this code.
 type release struct{ overlayd, overlayctl string }
 
-// buildFirst makes the programs of the first release from the history, once.
-var buildFirst = sync.OnceValues(func() (release, error) {
+// These make the programs of a release, once.
+var (
+	buildFirst  = sync.OnceValues(func() (release, error) { return buildRelease(firstRelease) })
+	buildSecond = sync.OnceValues(func() (release, error) { return buildRelease(secondRelease) })
+)
+
+// buildRelease makes the programs of a commit from the history. With -trimpath, Go's cache serves repeats.
+func buildRelease(commit string) (release, error) {
 	run := func(dir, line string) ([]byte, error) {
 		cmd := exec.Command("bash", "-o", "pipefail", "-c", line)
 		cmd.Dir, cmd.Env = dir, append(os.Environ(), "CGO_ENABLED=0")
@@ -35,16 +44,16 @@ var buildFirst = sync.OnceValues(func() (release, error) {
 	if err != nil {
 		return release{}, err
 	}
-	dir := filepath.Join(buildDir, firstRelease)
+	dir := filepath.Join(buildDir, commit)
 	if err := os.Mkdir(dir, 0o700); err != nil {
 		return release{}, err
 	}
-	if _, err := run(strings.TrimSpace(string(top)), "git archive "+firstRelease+" | tar -x -C "+dir); err != nil {
+	if _, err := run(strings.TrimSpace(string(top)), "git archive "+commit+" | tar -x -C "+dir); err != nil {
 		return release{}, fmt.Errorf("%w: a clone without the history lacks it, run `git fetch --unshallow`", err)
 	}
 	_, err = run(dir, "go build -trimpath -o bin/ ./cmd/overlayd ./cmd/overlayctl")
 	return release{filepath.Join(dir, "bin", "overlayd"), filepath.Join(dir, "bin", "overlayctl")}, err
-})
+}
 
 // replace ends the daemon in order and starts that of another release on what it has left.
 func (m *member) replace(r release) {

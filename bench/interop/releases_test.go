@@ -1,0 +1,270 @@
+package interop
+
+import (
+	"encoding/json"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+	"testing"
+
+	lab "github.com/overlayd/overlayd/bench/testbed"
+	"github.com/overlayd/overlayd/vtep/link/linktest"
+)
+
+// script runs the command lines of a release on two hosts, and checks their effects.
+type script struct {
+	t        *testing.T
+	h1, h2   *member
+	outsider *member
+}
+
+// sh runs a command line of overlayctl, which has to succeed.
+func (m *member) sh(format string, args ...any) string {
+	m.t.Helper()
+	return m.ctl(strings.Fields(fmt.Sprintf(format, args...))...)
+}
+
+// listed returns what `endpoint ls -o json` lists, the entries of hosts too.
+func (m *member) listed(network string) []end {
+	m.t.Helper()
+	var out struct{ Endpoints []end }
+	linktest.Must(m.t, json.Unmarshal([]byte(m.sh("endpoint ls %s -o json", network)), &out))
+	return out.Endpoints
+}
+
+// add attaches a new container.
+func (s script) add(m *member, network, name, more string) *container {
+	s.t.Helper()
+	c := emptyContainer(s.t, name)
+	m.sh("endpoint add %s --netns %s --name %s %s", network, c.name, name, more)
+	all := m.listed(network)
+	c.ip = netip.MustParseAddr(all[slices.IndexFunc(all, func(e end) bool { return e.Name == name })].Ips[0])
+	return c
+}
+
+// clear removes all listed endpoints, those of hosts first or last, and then the network.
+func (s script) clear(network string, hostsFirst bool) {
+	s.t.Helper()
+	all := s.h1.listed(network)
+	for _, named := range []bool{!hostsFirst, hostsFirst} { // the first release's listing has no field "host"
+		for _, e := range all {
+			if (e.Name != "") == named {
+				s.h1.sh("endpoint rm %s %s", network, e.Id)
+			}
+		}
+	}
+	if left := s.h1.listed(network); len(left) > 0 {
+		s.t.Errorf("all listed endpoints were removed, and %s has %+v", network, left)
+	}
+	s.h1.sh("network rm %s", network)
+}
+
+// shows expects that a command prints the words in this order.
+func (s script) shows(m *member, line string, words ...string) {
+	s.t.Helper()
+	text := strings.Join(strings.Fields(m.sh("%s", line)), " ")
+	rest := text
+	for _, w := range words {
+		var found bool
+		if _, rest, found = strings.Cut(rest, w); !found {
+			s.t.Errorf("overlayctl %s does not print %q where it should: %s", line, w, text)
+			return
+		}
+	}
+}
+
+// first has the command lines of the first release's README, manual and help.
+func (s script) first() {
+	t, h1, h2 := s.t, s.h1, s.h2
+	h1.sh("network create blue --subnet 10.42.0.0/24 --subnet fd00:42::/64 --vni 42 --mtu 1400")
+	web, db := s.add(h1, "blue", "web", "--ip 10.42.0.10"), s.add(h2, "blue", "db", "--interface net0 --mac 02:00:00:00:00:07")
+	sees(t, db, "10.42.0.10:80", db.ip.String())
+	if text := shellIn(t, db, "ip -o link show net0"); !strings.Contains(text, "mtu 1400") || !strings.Contains(text, "02:00:00:00:00:07") {
+		t.Errorf("the interface is %s", text)
+	}
+	shellIn(t, web, "ip route add default via 10.42.0.100; ip -6 route add default via fd00:42::100")
+	routesVia(t, web, "10.42.0.100")
+	routesVia(t, web, "fd00:42::100")
+	s.shows(h1, "status", "underlay", "datagrams", "received,", "sent", "VNI 42")
+	s.shows(h1, "network ls", "NETWORK VNI FROM SUBNET ENDPOINTS DEVICE MTU PEERS", "blue 42 cluster 10.42.0.0/24,fd00:42::/64 2")
+	s.shows(h1, "node ls", "n1", "n2")
+	s.shows(h1, "fdb blue", "02:00:00:00:00:07", h2.address())
+	s.shows(h1, "peers", h2.address())
+	s.shows(h1, "mtu", "blue", "1400")
+	s.shows(h2, "cluster status", "n1")
+	h1.sh("drops")
+	s.clear("blue", true)
+	if indexOf(t, web.name, "eth0") != 0 {
+		t.Error("the container still has its interface")
+	}
+
+	h1.sh("network create routed --subnet 10.44.0.0/24 --gateway 10.44.0.1")
+	routesVia(t, s.add(h2, "routed", "app", ""), "10.44.0.1")
+	s.clear("routed", false)
+
+	// A script that states all addresses of a /29 gets them, also those that hosts have taken meanwhile.
+	h1.sh("network create tiny --subnet 10.45.0.0/29")
+	var six []*container
+	for i := range 6 {
+		six = append(six, s.add([]*member{h1, h2}[i%2], "tiny", fmt.Sprint("c", i), fmt.Sprintf("--ip 10.45.0.%d", i+1)))
+	}
+	meet(t, six[4:])
+	for i := range six {
+		h1.sh("endpoint rm tiny c%d", i)
+	}
+	h1.sh("network rm tiny")
+}
+
+// second has those of the second release.
+func (s script) second() {
+	t, h1, h2, outsider := s.t, s.h1, s.h2, s.outsider
+	h1.sh("network create blue --subnet 10.42.0.0/24 --gateway 10.42.0.1")
+	web, db := s.add(h1, "blue", "web", "--publish 8080:80"), s.add(h2, "blue", "db", "--allow-address 10.42.0.100")
+	sees(t, web, outsider.address()+":80", h1.address())
+	sees(t, outsider.host, h1.address()+":8080", outsider.address())
+	sees(t, h1.host, "127.0.0.1:8080", hostAddress(t, h1, "blue", "n1"))
+	h1.sh("endpoint update blue web --publish 8443:80 --unpublish 8080")
+	sees(t, outsider.host, h1.address()+":8443", outsider.address())
+	shellIn(t, db, "ip address add 10.42.0.100/24 dev eth0")
+	sees(t, web, "10.42.0.100:80", web.ip.String())
+	s.shows(h1, "explain web blue/db tcp/80", "It arrives")
+	s.shows(h1, "endpoint ls blue", "(host)")
+	s.shows(h1, "endpoint ls --filter name=web* --format {{.Name}}", "web")
+	s.shows(h1, "network ls", "MTU PEERS DROPPED ENCRYPTED")
+	s.shows(h1, "network ls -o wide", "MTU PEERS FDB TAP IN TAP OUT UNDERLAY IN UNDERLAY OUT DROPPED")
+	s.shows(h1, "status", "frames", "received from peers")
+	h1.sh("endpoint rm blue %s", h1.sh("endpoint ls blue --node n2 --quiet"))
+	hostAddress(t, h1, "blue", "n2") // a host keeps its address for the next container
+	s.clear("blue", false)
+
+	h1.sh("network create vault --encrypted")
+	a, b := s.add(h1, "vault", "a", ""), s.add(h2, "vault", "b", "")
+	sees(t, a, b.ip.String()+":80", a.ip.String())
+	s.shows(h2, "network inspect vault", "encrypted yes")
+	s.clear("vault", true)
+
+	// Hosts take addresses of a /29. The error names the flag that frees them.
+	h1.sh("network create tiny --subnet 10.45.0.0/29")
+	for i := range 4 {
+		s.add([]*member{h1, h2}[i%2], "tiny", fmt.Sprint("c", i), "")
+	}
+	h1.refuses([]string{"hosts have 2 of the addresses", "`overlayctl network update tiny --internal`"}, "endpoint", "add", "tiny", "--netns", emptyContainer(t, "late").name)
+	h1.sh("network update tiny --internal")
+	meet(t, []*container{s.add(h1, "tiny", "c4", ""), s.add(h2, "tiny", "c5", "")})
+	s.clear("tiny", true)
+}
+
+// hostAddress returns the address of a node on a network.
+func hostAddress(t *testing.T, m *member, network, node string) string {
+	t.Helper()
+	all := m.listed(network)
+	i := slices.IndexFunc(all, func(e end) bool { return e.Host && e.Node == node })
+	if i < 0 {
+		t.Fatalf("%s has no entry of node %s: %+v", network, node, all)
+	}
+	return all[i].Ips[0]
+}
+
+// TestCommandLinesOfReleases runs what users of each release have typed against this code's daemon: with that release's
+// overlayctl, and with this code's. The hosts' firewalls open the VXLAN port as users of either release have.
+func TestCommandLinesOfReleases(t *testing.T) {
+	root(t)
+	linktest.Need(t, "ip", "nft")
+	for _, x := range []struct {
+		commit string
+		build  func() (release, error)
+		state  string
+		run    func(script)
+	}{{firstRelease, buildFirst, "new", script.first}, {secondRelease, buildSecond, "untracked", script.second}} {
+		for _, client := range []string{"its overlayctl", "this overlayctl"} {
+			t.Run(x.commit+"/"+client, func(t *testing.T) {
+				old, err := x.build()
+				linktest.Must(t, err)
+				all, _ := places(t, lab.IPv4, 3, nil)
+				for _, m := range all[:2] {
+					shellIn(t, m.host, `nft 'table inet fw { chain in { type filter hook input priority 0; udp dport 4789 ct state `+x.state+` accept; udp dport 4789 drop; }; }'`)
+					if client == "its overlayctl" {
+						m.release.overlayctl = old.overlayctl
+					}
+					m.start()
+				}
+				on(t, all[2].host, func() error { linktest.Serve(t, 80); return nil })
+				join(t, all[:2], 1)
+				x.run(script{t, all[0], all[1], all[2]})
+			})
+		}
+	}
+}
+
+// TestUpgradeOfSecondRelease takes a manager and a worker of the second release to this one, back, and forward again. In each
+// mixture containers keep their interfaces and connections, and both nodes make changes.
+func TestUpgradeOfSecondRelease(t *testing.T) {
+	root(t)
+	linktest.Need(t, "ip")
+	old, err := buildSecond()
+	linktest.Must(t, err)
+	all, _ := places(t, lab.IPv4, 3, nil)
+	h1, h2, outsider := all[0], all[1], all[2]
+	for _, m := range all[:2] {
+		m.release = old
+		m.start()
+	}
+	on(t, outsider.host, func() error { linktest.Serve(t, 80); return nil })
+	join(t, all[:2], 1)
+	s := script{t, h1, h2, outsider}
+	h1.sh("network create blue --subnet 10.42.0.0/24,fd00:42::/64")
+	h1.sh("network create vault --subnet 10.43.0.0/24 --gateway 10.43.0.1 --encrypted")
+	blue := []*container{s.add(h1, "blue", "web", "--publish 8080:80"), s.add(h2, "blue", "db", "--publish 8080:80")}
+	vault := []*container{s.add(h1, "vault", "a", "--publish 8081:80"), s.add(h2, "vault", "b", "--publish 8081:80")}
+	meet(t, blue)
+	meet(t, vault)
+	cards := func() (out []string) {
+		for _, c := range slices.Concat(blue, vault) {
+			out = append(out, c.card(t))
+		}
+		return out
+	}
+	wasCards, was := cards(), essence(t, h1)
+	backup := t.TempDir() + "/backup"
+	h1.sh("backup %s", backup)
+
+	now := release{}
+	for i, step := range []struct {
+		m  *member
+		to release
+	}{{h2, now}, {h2, old}, {h1, now}, {h2, now}} {
+		what := fmt.Sprintf("step %d", i+1)
+		step.m.replace(step.to)
+		step.m.led("")
+		meet(t, blue)
+		meet(t, vault)
+		for j, m := range all[:2] {
+			sees(t, blue[j], outsider.address()+":80", m.address())
+			sees(t, vault[j], outsider.address()+":80", m.address())
+			sees(t, outsider.host, m.address()+":8080", outsider.address())
+			sees(t, outsider.host, m.address()+":8081", outsider.address())
+			late := s.add(m, "vault", "late", "")
+			meet(t, []*container{late, vault[1-j]})
+			m.sh("endpoint rm vault late")
+		}
+		if got := cards(); !slices.Equal(got, wasCards) {
+			t.Errorf("%s: the interfaces are %q, and were %q", what, got, wasCards)
+		}
+		if got := essence(t, h1); got != was {
+			t.Errorf("%s: the cluster is\n%s\nand was\n%s", what, got, was)
+		}
+	}
+	// Containers that the second release attached have the routes of this one.
+	routesVia(t, vault[1], "10.43.0.1")
+	if text := shellIn(t, blue[1], "ip route show default; ip -6 route show default"); len(lines(text)) != 2 {
+		t.Errorf("the default routes are\n%s", text)
+	}
+	shellIn(t, blue[1], "ip route add default via 10.42.0.100; ip -6 route add default via fd00:42::100")
+	routesVia(t, blue[1], "10.42.0.100")
+	routesVia(t, blue[1], "fd00:42::100")
+
+	outsider.start()
+	outsider.sh("restore %s", backup)
+	s.shows(outsider, "network inspect vault", "gateway 10.43.0.1", "encrypted yes")
+}
