@@ -74,7 +74,8 @@ func (a *app) status(ctx context.Context, c *api.Client) error {
 		addresses = strings.Join(u.GetAddresses(), ", ")
 	}
 	p.add("underlay", "%s, UDP port %d", addresses, u.GetPort())
-	// Not datagrams: those received include probes and their answers, those sent do not.
+	p.add("datagrams", "%s received, %s sent", count(u.GetDatagramsIn()), count(u.GetDatagramsOut()))
+	// The datagrams received include probes and their answers, and those sent do not. The frames can be compared.
 	var in, out uint64
 	for _, n := range networks.Networks {
 		in += n.GetCounters().GetUnderlayIn().GetFrames()
