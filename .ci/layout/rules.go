@@ -5,7 +5,7 @@ package main
 // firmly as the product would.
 var layers = map[string][]string{
 	"dataplane":    {"dataplane"},                                                     // pure: runs anywhere, knows nobody
-	"internal":     {"internal"},                                                      // reads and prints text for all layers above
+	"internal":     {"internal"},                                                      // small parts that several layers share
 	"vtep":         {"dataplane", "internal", "vtep"},                                 // the seam to controlplane is a stream of deltas
 	"controlplane": {"dataplane", "internal", "controlplane"},                         // may one day be another process than vtep
 	"bench":        {"dataplane", "internal", "vtep", "controlplane", "bench"},        // sees everything, seen by cmd alone

@@ -7,7 +7,6 @@ import (
 	"net/netip"
 	"os"
 	"path/filepath"
-	"runtime"
 	"strings"
 
 	"github.com/vishvananda/netlink"
@@ -17,6 +16,7 @@ import (
 	"github.com/overlayd/overlayd/bench/testbed"
 	"github.com/overlayd/overlayd/dataplane/header"
 	"github.com/overlayd/overlayd/dataplane/mtu"
+	"github.com/overlayd/overlayd/internal/osthread"
 	"github.com/overlayd/overlayd/vtep/link"
 )
 
@@ -28,17 +28,12 @@ type space struct {
 
 func newSpace() (*space, error) {
 	s := &space{handle: netns.None()}
-	made := make(chan error, 1)
-	go func() {
-		// Never unlocked: the thread, which lies in the new namespace, ends with the goroutine.
-		runtime.LockOSThread()
-		var err error
+	if err := osthread.Disposable(func() (err error) {
 		if s.handle, err = netns.New(); err == nil {
 			s.Namespace, err = link.OpenNamespace("/proc/thread-self/ns/net")
 		}
-		made <- err
-	}()
-	if err := <-made; err != nil {
+		return err
+	}); err != nil {
 		return nil, errors.Join(fmt.Errorf("make a network namespace: %w", err), s.close())
 	}
 	return s, nil

@@ -9,25 +9,22 @@ import (
 
 	"github.com/vishvananda/netns"
 	"golang.org/x/sys/unix"
+
+	"github.com/overlayd/overlayd/internal/osthread"
 )
 
 // Start starts a command on the host: in its namespace, and under its host name. Files and mounts are those of this
 // process.
 func (h *Host) Start(cmd *exec.Cmd) error {
-	done := make(chan error, 1)
-	go func() {
-		// Never unlocked: the thread, which has become part of the host, ends with the goroutine.
-		runtime.LockOSThread()
-		err := netns.Set(h.handle)
-		if err == nil {
-			err = takeName(h.name)
+	return osthread.Disposable(func() error {
+		if err := netns.Set(h.handle); err != nil {
+			return err
 		}
-		if err == nil {
-			err = cmd.Start() // forked from this thread
+		if err := takeName(h.name); err != nil {
+			return err
 		}
-		done <- err
-	}()
-	return <-done
+		return cmd.Start() // forked from this thread
+	})
 }
 
 // takeName gives the calling thread a host name of its own, which is that of what it starts.

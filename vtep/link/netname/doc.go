@@ -6,5 +6,5 @@
 // namespace that lasts, if there is another one with the same /run/netns: that of process 1, or of the process that we
 // descend from, or of any that does not itself follow others' mounts. From there they reach all that listen to it.
 //
-// All functions are safe for concurrent use. The package imports nothing of this module.
+// All functions are safe for concurrent use. The package imports nothing of vtep.
 package netname

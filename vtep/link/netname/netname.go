@@ -8,12 +8,13 @@ import (
 	"iter"
 	"os"
 	"path/filepath"
-	"runtime"
 	"slices"
 	"strconv"
 	"strings"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/overlayd/overlayd/internal/osthread"
 )
 
 // Dir is where the names are.
@@ -44,7 +45,7 @@ func Lock() (unlock func(), err error) {
 // Make makes a network namespace with a name, which must be new. The calling thread stays where it is. The devices of the
 // namespace, which are loopback and what some drivers add, are down.
 func Make(name string) error {
-	err := onSpentThread(func() error {
+	err := osthread.Disposable(func() error {
 		if err := unix.Unshare(unix.CLONE_NEWNET); err != nil {
 			return err
 		}
@@ -133,7 +134,7 @@ func whereNamesLast(f func() error) error {
 	}
 	defer unix.Close(fd)
 	moved := false
-	err = onSpentThread(func() error {
+	err = osthread.Disposable(func() error {
 		// A thread shares its root and working directory with all others, until it is told not to.
 		if unix.Unshare(unix.CLONE_FS) != nil || unix.Setns(fd, unix.CLONE_NEWNS) != nil {
 			return nil
@@ -252,21 +253,4 @@ func propagation(pid string) (shared, follows bool) {
 func sameFile(a, b string) bool {
 	var x, y unix.Stat_t
 	return unix.Stat(a, &x) == nil && unix.Stat(b, &y) == nil && x.Dev == y.Dev && x.Ino == y.Ino
-}
-
-// onSpentThread calls f on a thread that is never used again, so that f may change anything of it. It is not the
-// first thread of the process, which cannot end.
-func onSpentThread(f func() error) error {
-	result := make(chan error, 1)
-	go func() {
-		runtime.LockOSThread()
-		if unix.Gettid() == unix.Getpid() {
-			// This one is kept busy meanwhile, so that it is not given to us again.
-			result <- onSpentThread(f)
-			runtime.UnlockOSThread()
-			return
-		}
-		result <- f()
-	}()
-	return <-result
 }
