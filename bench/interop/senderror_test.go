@@ -178,11 +178,13 @@ func tooBig(t *testing.T, l *lab.Lab, outer lab.Family) {
 		family = netlink.FAMILY_V6
 	}
 	var gateway net.IP
+	var gatewayMAC net.HardwareAddr
 	on(t, l.Router(), func() error {
 		dev, err := netlink.LinkByName(h1.Name())
 		if err != nil {
 			return err
 		}
+		gatewayMAC = dev.Attrs().HardwareAddr
 		addrs, err := entire(func() ([]netlink.Addr, error) { return netlink.AddrList(dev, family) })
 		for _, a := range addrs {
 			if outer == lab.IPv4 || a.IP.IsLinkLocalUnicast() {
@@ -206,6 +208,10 @@ func tooBig(t *testing.T, l *lab.Lab, outer lab.Family) {
 		}
 		if err := netlink.LinkSetUp(dev); err != nil {
 			return err
+		}
+		// A path probe is small enough to leave by this device. ARP for it would give the router the wrong MAC address for h1.
+		if err := netlink.NeighAdd(&netlink.Neigh{LinkIndex: dev.Index, IP: gateway, HardwareAddr: gatewayMAC, State: netlink.NUD_PERMANENT}); err != nil {
+			return fmt.Errorf("neighbour %v: %w", gateway, err)
 		}
 		r := netlink.Route{LinkIndex: dev.Index, Gw: gateway, Table: table}
 		if outer == lab.IPv4 {
