@@ -36,7 +36,7 @@ PURE   := ./dataplane/... ./controlplane/... ./internal/...
 # Packages whose tests make network namespaces. Those with the longest tests come first, so that they start first.
 NETNS  := ./bench/... ./vtep/... ./cmd/...
 # Tests that need the cores for themselves: they count lost or reordered packets under load, or compare delays.
-ALONE  := ^(TestFirstPackets)$$
+ALONE  := ^(TestBusyBetweenBulk|TestFirstPackets|TestTrainsOnRequest)$$
 # Tests of half a minute and more, of what changes seldom: make soak runs them, make test does not.
 LONG   := ^(TestBesideDockersOverlay|TestCaptureCost|TestFeaturesOff|TestManyNetworks|TestMemory|TestMTUStories|TestOutsideScenes|TestProbingCost|TestWorkloads)$$
 # Tests of the control plane that wait for real clocks: once is enough, with the race detector where there is one.
@@ -165,7 +165,7 @@ generate: ## generate Go code from the .proto files (needs protoc)
 
 .PHONY: fuzz
 fuzz: ## run each fuzz target for FUZZTIME=20s in turn
-	@targets=$$(grep -rHoE '^func Fuzz\w+' --include='*_test.go' cmd dataplane controlplane vtep bench | sed 's/func //' | grep -E ':.*($(FUZZ))' | sort) || { \
+	@targets=$$(grep -rHoE '^func Fuzz\w+' --include='*_test.go' cmd dataplane controlplane internal vtep bench | sed 's/func //' | grep -E ':.*($(FUZZ))' | sort) || { \
 		echo "no fuzz target matches '$(FUZZ)'" >&2; exit 1; }; \
 	for t in $$targets; do \
 		echo "# $${t##*:} in $$(dirname "$$t")"; \

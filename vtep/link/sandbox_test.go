@@ -45,6 +45,7 @@ func open(t *testing.T, vni addr.VNI, host uint64) (*Sandbox, bool) {
 func TestSandboxesOfTwoHosts(t *testing.T) {
 	linktest.Enter(t)
 	vni, hosts := newVNI(), [2]uint64{1 << 40, 1<<40 + 1}
+	linktest.Must(t, os.MkdirAll(netname.Dir, 0o755))
 	linktest.Must(t, os.WriteFile(filepath.Join(netname.Dir, "overlayd-"+vni.String()), nil, 0o644)) // left from before a restart
 	names := [2]string{"overlayd-" + vni.String(), fmt.Sprintf("overlayd-%v-%d", vni, hosts[1])}
 	var ids [2]uint64

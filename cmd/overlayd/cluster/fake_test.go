@@ -16,12 +16,15 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/overlayd/overlayd/controlplane"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
+	statev1 "github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
 	"github.com/overlayd/overlayd/dataplane/addr"
 	"github.com/overlayd/overlayd/vtep"
 )
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+func TestMain(m *testing.M) {
+	// memberlist does not wait for a probe that is under way when it shuts down; it ends with its own timeout.
+	goleak.VerifyTestMain(m, goleak.IgnoreAnyFunction("github.com/hashicorp/memberlist.(*Memberlist).probeNode"))
+}
 
 // fake is a VTEP and its Underlay. It has what it was told, and refuses what a real one does.
 type fake struct {
