@@ -34,8 +34,9 @@ The namespace is a name that ip netns lists, or an absolute path such as
 If the namespace has this endpoint already, add changes nothing. A container
 that was made again under the same name gets the addresses of the old one.
 
---publish leads a port of this host to one of the endpoint, at all addresses of
-the host or at one.
+--publish forwards ports of this host to the endpoint. It takes what docker run
+-p takes: 8080:80, 127.0.0.1:53:53/udp, 8000-8010:8000-8010, or 80 alone for a
+free port of the host.
 
 overlayd drops what a container sends from an address that is not its own.
 --allow-address permits a floating address, as of keepalived (VRRP): give it to
@@ -61,13 +62,11 @@ virtual machine in the container; allow its IP address, too.`,
 					return err
 				}
 				e := res.GetEndpoint()
-				for _, w := range res.GetWarnings() {
-					if _, err := fmt.Fprintln(a.stderr, "warning: "+w); err != nil {
-						return err
-					}
+				if err := a.warn(append(res.GetWarnings(), portWarnings(req.Publish, e)...)); err != nil {
+					return err
 				}
-				return a.answer(res, "%s in %s is on %s: %s, MAC %s, MTU %d, endpoint %s.",
-					e.GetInterface(), e.GetNetns(), e.GetNetwork(), strings.Join(e.GetIps(), ", "), e.GetMac(), e.GetMtu(), endpointName(e))
+				return a.answer(res, "%s in %s is on %s: %s, MAC %s, MTU %d, endpoint %s.%s",
+					e.GetInterface(), e.GetNetns(), e.GetNetwork(), strings.Join(e.GetIps(), ", "), e.GetMac(), e.GetMtu(), endpointName(e), chosenPorts(req.Publish, e))
 			})
 		},
 	}
@@ -78,7 +77,7 @@ virtual machine in the container; allow its IP address, too.`,
 	f.StringSliceVar(&req.Ips, "ip", nil, "IP `address`, at most one of IPv4 and one of IPv6 (default: a free one of each subnet)")
 	f.StringVar(&req.Mac, "mac", "", "MAC `address` (default: made up)")
 	f.StringVar(&req.Interface, "interface", "", "`name` of the interface in the namespace (default: the first of eth0, eth1, ... that is free)")
-	f.StringSliceVar(&req.Publish, "publish", nil, publishHelp)
+	addPortsFlag(f, &req.Publish, "publish", publishHelp)
 	f.StringSliceVar(&req.AllowAddresses, "allow-address", nil, allowHelp)
 	f.StringSliceVar(&req.AllowMacs, "allow-mac", nil, allowMACHelp)
 	f.BoolVar(&req.Router, "router", false, routerHelp)
@@ -102,8 +101,7 @@ func notEmpty(cmd *cobra.Command) error {
 }
 
 const (
-	publishHelp = "`port` of this host and that of the endpoint: [ADDRESS:]PORT:PORT[/udp]"
-	allowHelp   = "further `address` or prefix that it may use, such as a floating one; other endpoints may be allowed the same"
+	allowHelp = "further `address` or prefix that it may use, such as a floating one; other endpoints may be allowed the same"
 
 	allowMACHelp = "MAC `address` of a further station behind its interface, such as a macvlan or a virtual machine"
 
@@ -138,6 +136,9 @@ the host of the endpoint, so run the command there to change them.`,
 					return err
 				}
 				e := res.GetEndpoint()
+				if err := a.warn(portWarnings(req.Publish, e)); err != nil {
+					return err
+				}
 				switch ports := len(req.Publish) + len(req.Unpublish); {
 				case ports == 0:
 					return a.answer(res, "Besides its own addresses, %s may use: %s.", endpointName(e), cmp.Or(allowed(e), "none"))
@@ -148,8 +149,8 @@ the host of the endpoint, so run the command there to change them.`,
 			})
 		},
 	}
-	cmd.Flags().StringSliceVar(&req.Publish, "publish", nil, publishHelp)
-	cmd.Flags().StringSliceVar(&req.Unpublish, "unpublish", nil, "published `port` of this host to remove: [ADDRESS:]PORT[/udp]")
+	addPortsFlag(cmd.Flags(), &req.Publish, "publish", publishHelp)
+	addPortsFlag(cmd.Flags(), &req.Unpublish, "unpublish", unpublishHelp)
 	cmd.Flags().StringSliceVar(&req.AllowAddresses, "allow-address", nil, allowHelp)
 	cmd.Flags().StringSliceVar(&req.DisallowAddresses, "disallow-address", nil, "`address` or prefix that it may no longer use")
 	cmd.Flags().StringSliceVar(&req.AllowMacs, "allow-mac", nil, allowMACHelp)

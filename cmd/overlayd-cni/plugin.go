@@ -143,6 +143,18 @@ func whenStarted[In, Out any](call func(context.Context, In) (Out, error), in In
 	}
 }
 
+// asRanges shortens a long list of ports, which would not fit a request. Runtimes pass a range port by port.
+func asRanges(list []string) []string {
+	ports := make([]api.PublishedPort, len(list))
+	for i, text := range list {
+		var err error
+		if ports[i], err = api.ParsePublished(text); err != nil {
+			return list // the daemon names the mistake
+		}
+	}
+	return api.FormatPublished(ports)
+}
+
 // areFree returns an error if somebody has one of the ports of this host. Runtimes that keep others from them, such as Podman 4, take
 // them after ADD.
 func areFree(ports []string) error {
@@ -169,7 +181,7 @@ func areFree(ports []string) error {
 func (s *session) connect(a *skel.CmdArgs) (*current.Result, error) {
 	res, err := whenStarted(s.client.AddEndpoint, &overlaydv1.AddEndpointRequest{
 		Network: s.Network, Netns: a.Netns, Interface: a.IfName, Ips: s.Runtime.IPs, Mac: s.Runtime.MAC,
-		Name: attachmentName(cmp.Or(string(s.args.K8S_POD_NAME), a.ContainerID), s.end), Publish: s.Runtime.publish,
+		Name: attachmentName(cmp.Or(string(s.args.K8S_POD_NAME), a.ContainerID), s.end), Publish: asRanges(s.Runtime.publish),
 		Aliases: s.Runtime.aliases, AliasesOptional: true, PublishHeld: true,
 		AllowAddresses: s.AllowAddresses, Router: s.Router,
 	})

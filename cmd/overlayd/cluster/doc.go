@@ -11,7 +11,7 @@
 //   - changes on their way to the VTEP: follow.go; where other hosts are: reach.go; keys of encrypted networks:
 //     keyring.go
 //   - containers: endpoints.go (requests), attach.go (interfaces), attachments.go (the file), permits.go,
-//     standby.go (ports of a container on several networks),
+//     published.go and standby.go (ports, also of a container on several networks),
 //     containers.go (Docker and CNI), names.go, names_outside.go and aliases.go (DNS)
 //   - repairs, and reports to the managers: tidy.go, whereabouts.go
 //   - addresses that hosts keep: stock.go (for containers that start without a leader), port.go (the host's own),

@@ -14,6 +14,7 @@ import (
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/overlayd/overlayd/cmd/internal/publish"
 	"github.com/overlayd/overlayd/controlplane"
 	"github.com/overlayd/overlayd/controlplane/api"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
@@ -53,11 +54,7 @@ func (s *Service) AddEndpoint(ctx context.Context, req *overlaydv1.AddEndpointRe
 	case s.follow.isHost(req.Netns, ns):
 		return nil, api.Errorf(api.Invalid, "netns", "%s is the network namespace of the host itself: give that of the container, or /proc/1/ns/net if you mean the host", req.Netns)
 	}
-	ports, err := portsOf(req.Publish)
-	if err != nil {
-		return nil, err
-	}
-	if len(ports) > 0 && !n.WayOut && !req.PublishHeld {
+	if len(req.Publish) > 0 && !n.WayOut && !req.PublishHeld {
 		return nil, api.Errorf(api.Refused, "publish", "network %s has no way out, and so none in: give it one by `overlayctl network update %s --internal=false`", n.Name, n.Name)
 	}
 	if req.AliasesOptional && s.cp.Tables().Rules() < aliasRules {
@@ -121,15 +118,10 @@ func (s *Service) AddEndpoint(ctx context.Context, req *overlaydv1.AddEndpointRe
 	if err != nil {
 		return nil, errors.Join(api.Errorf(api.Refused, "netns", "attach %s to %s: %w", req.Netns, n.Name, err), s.release(e.Id))
 	}
-	if len(ports) > 0 {
-		var closed []vtep.Published
-		if req.PublishHeld {
-			ports, closed, err = publishForRuntime(s.follow, e.Id, ports)
-		} else {
-			err = s.follow.Publish(e.Id, ports)
-		}
+	if len(req.Publish) > 0 {
+		ports, closed, err := s.publishFirst(ctx, e.Id, req)
 		if err != nil {
-			return nil, errors.Join(publishError(err, 0), s.release(e.Id))
+			return nil, errors.Join(err, s.release(e.Id))
 		}
 		if len(closed) > 0 {
 			warnings = append(warnings, standbyWarning(n, closed))
@@ -205,31 +197,6 @@ func (s *Service) confirmed(ctx context.Context, e *statev1.Endpoint, got vtep.A
 	return &overlaydv1.AddEndpointResponse{Endpoint: s.showEndpoint(e, map[string]vtep.Attached{e.Id: got})}, nil
 }
 
-// portsOf reads ports to be published, which were checked.
-func portsOf(list []string) (out []vtep.Published, err error) {
-	for _, t := range list {
-		p, err := api.ParsePublished(t)
-		if err != nil {
-			return nil, err
-		}
-		out = append(out, vtep.Published(p))
-	}
-	return out, nil
-}
-
-// publishError names the port of the request that could not be published. kept were there before those of the request.
-func publishError(err error, kept int) error {
-	c, ok := errors.AsType[*vtep.ConfigError](err)
-	if !ok {
-		return err
-	}
-	field, i := "publish", 0
-	if _, scanErr := fmt.Sscanf(c.Field, "publish[%d]", &i); scanErr == nil && i >= kept {
-		field = fmt.Sprintf("publish[%d]", i-kept)
-	}
-	return api.Errorf(api.Refused, field, "%w", c.Err)
-}
-
 // UpdateEndpoint changes the published ports and the permissions of an endpoint, either all or nothing.
 func (s *Service) UpdateEndpoint(ctx context.Context, req *overlaydv1.UpdateEndpointRequest) (*overlaydv1.UpdateEndpointResponse, error) {
 	if err := s.fresh(ctx); err != nil {
@@ -245,7 +212,7 @@ func (s *Service) UpdateEndpoint(ctx context.Context, req *overlaydv1.UpdateEndp
 	}
 	undo := func() error { return nil }
 	if len(req.Publish)+len(req.Unpublish) > 0 {
-		if undo, err = s.republish(e, req); err != nil {
+		if undo, err = s.republish(ctx, e, req); err != nil {
 			return nil, err
 		}
 	}
@@ -285,56 +252,6 @@ func permitted(e *statev1.Endpoint, req *overlaydv1.UpdateEndpointRequest) (*sta
 	return &statev1.UpdateEndpoint{
 		Id: e.Id, Router: req.Router, AllowAddresses: &statev1.Addresses{Prefixes: append(all, req.AllowAddresses...)},
 		AllowMacs: &statev1.MACs{Macs: macsOf(append(macs, req.AllowMacs...))},
-	}, nil
-}
-
-// republish changes the published ports of an endpoint, and returns a function that reverts that.
-func (s *Service) republish(e *statev1.Endpoint, req *overlaydv1.UpdateEndpointRequest) (undo func() error, err error) {
-	ports, here := s.follow.Published(e.Id)
-	if !here {
-		where := e.Node
-		if n := s.cp.Tables().Node(e.Node); n != nil {
-			where = n.Name
-		}
-		return nil, api.Errorf(api.Refused, "endpoint", "it is on node %s, whose ports it is about: run this there", where)
-	}
-	before := slices.Clone(ports)
-	for i, t := range req.Unpublish {
-		p, err := api.ParseHostPort(t)
-		if err != nil {
-			return nil, err
-		}
-		had := len(ports)
-		remove := func(address netip.Addr) {
-			ports = slices.DeleteFunc(ports, func(q vtep.Published) bool {
-				return q.UDP == p.UDP && q.Address == address && q.Port == p.Port && (p.ToPort == 0 || q.ToPort == p.ToPort)
-			})
-		}
-		switch remove(p.Address); {
-		case !p.Address.IsValid():
-			remove(netip.IPv4Unspecified())
-			remove(netip.IPv6Unspecified())
-		case p.Address.IsUnspecified() && len(ports) == had: // e12dd05 stored 0.0.0.0 and :: as no address
-			remove(netip.Addr{})
-		}
-		if len(ports) == had {
-			return nil, api.Errorf(api.NotFound, fmt.Sprintf("unpublish[%d]", i), "%s does not lead to it: see `overlayctl endpoint ls`", t)
-		}
-	}
-	kept := len(ports)
-	more, err := portsOf(req.Publish)
-	if err != nil {
-		return nil, err
-	}
-	ports = append(ports, more...)
-	restore := dropStandby(s.follow, e.Id, ports)
-	if err := s.follow.Publish(e.Id, ports); err != nil {
-		restore()
-		return nil, publishError(err, kept)
-	}
-	return func() error {
-		defer restore()
-		return s.follow.Publish(e.Id, before)
 	}, nil
 }
 
@@ -476,9 +393,7 @@ func (s *Service) showEndpoint(e *statev1.Endpoint, here map[string]vtep.Attache
 		if a.Router {
 			out.Netns = "" // this host's own
 		}
-		for _, p := range a.Published {
-			out.Published = append(out.Published, api.PublishedPort(p).String())
-		}
+		out.Published = publish.List(a.Published)
 	}
 	return out
 }

@@ -2105,8 +2105,8 @@ type AddEndpointRequest struct {
 	Interface       string                 `protobuf:"bytes,6,opt,name=interface,proto3" json:"interface,omitempty"`                                      // in the namespace; empty = the first of eth0, eth1, ... that is free
 	Aliases         []string               `protobuf:"bytes,25,rep,name=aliases,proto3" json:"aliases,omitempty"`                                         // further names, which other endpoints may have too; the DNS server returns all of them
 	AliasesOptional bool                   `protobuf:"varint,26,opt,name=aliases_optional,json=aliasesOptional,proto3" json:"aliases_optional,omitempty"` // leave them out if not all nodes are known to be upgraded, instead of an error
-	// Ports of this host that lead to ports of the endpoint: [ADDRESS:]PORT:PORT[/udp], such as 8080:80. An address of IPv6 stands in
-	// brackets; without one it is all addresses of the host.
+	// Ports of this host that lead to ports of the endpoint: [[ADDRESS:][PORTS]:]PORTS[/udp|/sctp], as for `docker run -p`. PORTS is a
+	// port or a range. 0.0.0.0 and [::] mean all addresses of one family, and no address those of both.
 	Publish []string `protobuf:"bytes,20,rep,name=publish,proto3" json:"publish,omitempty"`
 	// The caller keeps others from these ports itself, as some container tools do, and may have taken them already.
 	PublishHeld bool `protobuf:"varint,27,opt,name=publish_held,json=publishHeld,proto3" json:"publish_held,omitempty"`
@@ -2297,7 +2297,7 @@ type UpdateEndpointRequest struct {
 	Network           string                 `protobuf:"bytes,1,opt,name=network,proto3" json:"network,omitempty"`                                              // name or ID
 	Endpoint          string                 `protobuf:"bytes,2,opt,name=endpoint,proto3" json:"endpoint,omitempty"`                                            // name or ID
 	Publish           []string               `protobuf:"bytes,3,rep,name=publish,proto3" json:"publish,omitempty"`                                              // further ports, as in AddEndpointRequest
-	Unpublish         []string               `protobuf:"bytes,4,rep,name=unpublish,proto3" json:"unpublish,omitempty"`                                          // ports of this host that are to lead there no more: [ADDRESS:]PORT[/udp]
+	Unpublish         []string               `protobuf:"bytes,4,rep,name=unpublish,proto3" json:"unpublish,omitempty"`                                          // ports of this host that are to lead there no more: [ADDRESS:]PORTS[/udp|/sctp]
 	AllowAddresses    []string               `protobuf:"bytes,5,rep,name=allow_addresses,json=allowAddresses,proto3" json:"allow_addresses,omitempty"`          // further ones, as in AddEndpointRequest
 	DisallowAddresses []string               `protobuf:"bytes,6,rep,name=disallow_addresses,json=disallowAddresses,proto3" json:"disallow_addresses,omitempty"` // those that it may use no more
 	Router            *bool                  `protobuf:"varint,7,opt,name=router,proto3,oneof" json:"router,omitempty"`                                         // as in AddEndpointRequest; unset = as it is
