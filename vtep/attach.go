@@ -1,6 +1,7 @@
 package vtep
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"maps"
@@ -87,7 +88,7 @@ func (v *VTEP) attach(n *network, a Attachment) (*attachment, error) {
 	fresh := newAddresses(n, a.MAC, addressesOf(a.Addresses))
 	undo := n.stations.Swap(n.fwd, a.MAC, fdb.Local, addressesOf(a.Addresses), a.Permit)
 	if old != nil {
-		at.lowered, at.given = old.lowered, old.given
+		at.iface, at.lowered, at.given = old.iface, old.lowered, old.given
 	}
 	got, err := connect()
 	if err == nil {
@@ -124,7 +125,7 @@ func (v *VTEP) attach(n *network, a Attachment) (*attachment, error) {
 
 // took notes what came of connecting the container.
 func (a *attachment) took(got link.Connected) {
-	a.iface, a.problem, a.lowered, a.aside = got.Interface, got.Note, got.Lowered, nil
+	a.iface, a.problem, a.lowered, a.aside = cmp.Or(got.Interface, a.iface), got.Note, got.Lowered, nil
 	for _, p := range a.Addresses {
 		// Where a tool has the default route lead, is not known.
 		if a.Handover || slices.ContainsFunc(got.Elsewhere, func(g netip.Addr) bool { return g.Is4() == p.Addr().Is4() }) {
