@@ -2109,6 +2109,7 @@ type AddEndpointRequest struct {
 	// port or a range. 0.0.0.0 and [::] mean all addresses of one family, and no address those of both.
 	Publish []string `protobuf:"bytes,20,rep,name=publish,proto3" json:"publish,omitempty"`
 	// The caller keeps others from these ports itself, as some container tools do, and may have taken them already.
+	// They are the ports of the container then: of its endpoints that list a port, one publishes it, and an internal network is no error.
 	PublishHeld bool `protobuf:"varint,27,opt,name=publish_held,json=publishHeld,proto3" json:"publish_held,omitempty"`
 	// Further addresses or prefixes that it may use, such as 10.42.0.200. Other endpoints may be allowed the same, so that an address can
 	// move between them, but none may have it as its own.
