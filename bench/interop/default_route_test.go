@@ -100,11 +100,13 @@ func TestConfiguredGateway(t *testing.T) {
 
 	// The gateway of an internal network leads nowhere, so the other network takes over.
 	m.ctl("network", "update", network, "--internal")
-	settled(t, "the default route to leave the internal network", func() (bool, string) {
-		text := shellIn(t, web, "ip route show default")
-		return strings.Contains(text, "via 10.43.0.") && !strings.Contains(text, "10.42.0.1"), text
-	})
 	sees(t, web, "[2001:db8:2::1]:80", "")
+	sees(t, web, outsider.address()+":80", m.address())
+	later := emptyContainer(t, "later") // whichever network came first
+	m.ctl("endpoint", "add", network, "--netns", later.name)
+	routesVia(t, later, "10.42.0.1")
+	m.ctl("endpoint", "add", "plain", "--netns", later.name)
+	sees(t, later, outsider.address()+":80", m.address())
 	m.ctl("network", "update", network, "--internal=false")
 	open()
 

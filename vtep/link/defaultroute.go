@@ -21,6 +21,7 @@ const routeOrigin = 111
 const (
 	preferredMetric = 2048 // by way of one of Veth.Preferred
 	defaultMetric   = 4096
+	deadEndMetric   = 8192 // by way of another gateway of the network: it answers, and routes nothing
 )
 
 // defaultRoutes gives the interface its default routes. routes are those that it has.
@@ -30,6 +31,8 @@ func (r *repair) defaultRoutes(l netlink.Link, v Veth, gateways []netip.Addr, ro
 		metric := defaultMetric
 		if slices.Contains(v.Preferred, g) {
 			metric = preferredMetric
+		} else if slices.Contains(v.Former, g) {
+			metric = deadEndMetric
 		}
 		i := slices.IndexFunc(routes, func(x netlink.Route) bool {
 			return isDefault(&x) && x.Protocol == routeOrigin && x.Gw.Equal(g.AsSlice())

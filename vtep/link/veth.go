@@ -40,7 +40,7 @@ type Veth struct {
 	MTU        int
 	TxQueueLen int // frames
 	GSOMaxSize int // as in SetGSOMaxSize, where that can be had; 0 = as it is
-	// Former are gateways that default routes by way of the interface may still lead to. These are changed.
+	// Former are the network's configured gateways. A default route by way of one that is not among Gateways is removed.
 	Former []netip.Addr
 	// Preferred are gateways whose default routes win over those that the container has from other networks.
 	Preferred []netip.Addr
