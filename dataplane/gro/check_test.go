@@ -190,7 +190,15 @@ func (x *bench) single(n int, it *Item, whole []byte, p *frame.Parsed, in *input
 		x.t.Fatalf("item %d\n got % x\nwant % x", n, whole, in.raw)
 	}
 	want := header.VirtioNet{}
-	switch gso.Verify(whole, p) {
+	sum := gso.Verify(whole, p)
+	if sum == gso.Partial && it.Offload.Flags == header.VirtioFlagDataValid {
+		// One complete checksum in 65,536 equals the sum of the pseudo-header. Then both are right.
+		completed := bytes.Clone(whole)
+		if gso.CompleteTransport(completed, p); bytes.Equal(completed, whole) {
+			sum = gso.Complete
+		}
+	}
+	switch sum {
 	case gso.Partial:
 		want.Flags, want.CsumStart, want.CsumOffset = header.VirtioFlagNeedsCsum, p.L4Off, 16
 		if p.Proto == header.ProtoUDP {
