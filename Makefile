@@ -4,7 +4,8 @@
 #   BENCHTIME  of each micro-benchmark (1s)     BENCH     which of them, a pattern (.)
 #   COSTTIME   of each one of bench-costs (300ms), which has six rounds
 #   FUZZTIME   of each fuzz target (20s)        FUZZ      which of them, a pattern (.)
-#   ARCH      of the packages, amd64 or arm64 (that of this machine)
+#   SEED       of the property tests in make test (1); 0 chooses one at random
+#   ARCH       of the packages, amd64 or arm64 (that of this machine)
 #   SOAKTIME   of the soak, in seconds (600)  CHURN     containers that it makes and ends (300), by Docker as well
 
 SHELL       := /bin/bash
@@ -23,6 +24,7 @@ BENCHTIME ?= 1s
 BENCH     ?= .
 COSTTIME  ?= 300ms
 FUZZTIME  ?= 20s
+SEED      ?= 1
 FUZZ      ?= .
 SOAKTIME  ?= 600
 CHURN     ?= 300
@@ -36,7 +38,7 @@ PURE   := ./dataplane/... ./controlplane/... ./internal/...
 # Packages whose tests make network namespaces. Those with the longest tests come first, so that they start first.
 NETNS  := ./bench/... ./vtep/... ./cmd/...
 # Tests that need the cores for themselves: they count lost or reordered packets under load, or compare delays.
-ALONE  := ^(TestBusyBetweenBulk|TestFirstPackets|TestTrainsOnRequest)$$
+ALONE  := ^(TestBusyBetweenBulk|TestDismissedUnheard|TestFirstPackets|TestTrainsOnRequest)$$
 # Tests of half a minute and more, of what changes seldom: make soak runs them, make test does not.
 LONG   := ^(TestBesideDockersOverlay|TestCaptureCost|TestFeaturesOff|TestManyNetworks|TestMemory|TestMTUStories|TestOutsideScenes|TestProbingCost|TestWorkloads)$$
 # Tests of the control plane that wait for real clocks: once is enough, with the race detector where there is one.
@@ -93,14 +95,14 @@ deps: ## install the programs that tests and linters need (root); without apt, l
 # itself if it lacks root or a program, and the runner says so in its last lines; with CI=true that is a failure.
 .PHONY: test
 test: ## run all tests but the longest, which make soak has (root for those in network namespaces)
-	@passes=('-skip $(LONG)|$(ALONE) $(NETNS) $(CHECKS)' '-alone -run $(ALONE) $(NETNS)'); \
+	@passes=('-skip $(LONG) $(NETNS) $(CHECKS)'); \
 	if [ '$(CI)' = true ] || command -v "$$($(GO) env CC)" >/dev/null; then \
 		passes+=('-race $(PURE)' '-skip $(WAITING) $(PURE)'); \
 	else \
 		passes+=('$(PURE)'); \
 		trap 'echo "left out: needs a C compiler: the race detector"' EXIT; \
 	fi; \
-	CGO_ENABLED=0 $(GO) run -trimpath ./.ci/runner $(if $(filter true,$(CI)),-strict) -- "$${passes[@]}"
+	RAPID_SEED=$(SEED) CGO_ENABLED=0 $(GO) run -trimpath ./.ci/runner $(if $(filter true,$(CI)),-strict) -alone '$(ALONE)' -- "$${passes[@]}"
 
 .PHONY: bench
 bench: build ## compare with the kernel's VXLAN side by side, write bench.json (root)

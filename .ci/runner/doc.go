@@ -1,14 +1,14 @@
 // Command runner runs the tests of the module side by side, and reports those that did not run.
 //
-//	go run ./.ci/runner [-strict] [-jobs N] [-timeout D] -- 'PASS' ['PASS' ...]
+//	go run ./.ci/runner [-strict] [-alone REGEXP] [-jobs N] [-timeout D] -- 'PASS' ['PASS' ...]
 //
 // Each argument is one pass, split at spaces:
 //
-//	[-race] [-alone] [-run REGEXP] [-skip REGEXP] PACKAGE ...
+//	[-race] [-run REGEXP] [-skip REGEXP] PACKAGE ...
 //
 // -run and -skip select top-level tests by name. Most tests wait for timers and packets, so each runs in a process of its own,
 // and another one starts whenever a core is idle, up to -jobs at once. They start in the order of passes and packages. The tests
-// of a pass with -alone need the cores for themselves: they run at the end, one at a time.
+// that -alone matches need the cores for themselves: they run at the end, one at a time.
 //
 // As root, each test gets PID and mount namespaces with an empty /run and /etc/netns. Tests cannot see each other's processes and
 // named network namespaces, and leave none behind. OVERLAYD_TEST_SHARED names a folder for the programs that tests build.

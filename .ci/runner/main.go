@@ -7,6 +7,7 @@ import (
 	"io"
 	"os"
 	"os/signal"
+	"regexp"
 	"runtime"
 	"syscall"
 	"time"
@@ -27,6 +28,8 @@ func run(ctx context.Context, argv []string, out io.Writer) int {
 	strict := flags.Bool("strict", false, "fail if a test was left out")
 	most := flags.Int("jobs", min(4*runtime.NumCPU(), 32), "how many tests may run at once")
 	timeout := flags.Duration("timeout", 10*time.Minute, "time limit of each test")
+	var quiet *regexp.Regexp
+	flags.Func("alone", "tests that need the cores for themselves", pattern(&quiet))
 	if err := flags.Parse(argv); err != nil {
 		return 2
 	}
@@ -54,10 +57,12 @@ func run(ctx context.Context, argv []string, out io.Writer) int {
 			failed = true
 			fmt.Fprintf(out, "runner: pass %q: %v\n", p.text, err)
 		}
-		if p.alone {
-			alone = append(alone, jobs...)
-		} else {
-			together = append(together, jobs...)
+		for _, j := range jobs {
+			if quiet != nil && quiet.MatchString(j.test) {
+				alone = append(alone, j)
+			} else {
+				together = append(together, j)
+			}
 		}
 	}
 	fmt.Fprintf(out, "# built %d tests in %.0f s\n", len(together)+len(alone), time.Since(began).Seconds())

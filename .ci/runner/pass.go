@@ -19,10 +19,10 @@ var errNoTests = errors.New("it has no tests; correct its packages or patterns")
 
 // pass selects tests and says how they are built.
 type pass struct {
-	text        string
-	race, alone bool
-	run, skip   *regexp.Regexp // nil if not given
-	patterns    []string
+	text      string
+	race      bool
+	run, skip *regexp.Regexp // nil if not given
+	patterns  []string
 }
 
 // suite is the test binary of a package.
@@ -49,9 +49,8 @@ func parsePasses(args []string) ([]pass, error) {
 		flags := flag.NewFlagSet("pass", flag.ContinueOnError)
 		flags.SetOutput(io.Discard)
 		flags.BoolVar(&p.race, "race", false, "")
-		flags.BoolVar(&p.alone, "alone", false, "")
-		flags.Func("run", "", func(s string) (err error) { p.run, err = regexp.Compile(s); return err })
-		flags.Func("skip", "", func(s string) (err error) { p.skip, err = regexp.Compile(s); return err })
+		flags.Func("run", "", pattern(&p.run))
+		flags.Func("skip", "", pattern(&p.skip))
 		if err := flags.Parse(strings.Fields(text)); err != nil {
 			return nil, fmt.Errorf("pass %q: %w", text, err)
 		}
@@ -59,6 +58,14 @@ func parsePasses(args []string) ([]pass, error) {
 		passes = append(passes, p)
 	}
 	return passes, nil
+}
+
+// pattern parses the value of a flag into re.
+func pattern(re **regexp.Regexp) func(string) error {
+	return func(s string) (err error) {
+		*re, err = regexp.Compile(s)
+		return err
+	}
 }
 
 // jobs builds the test binaries of the pass below dir and lists their tests. With an error it still returns the tests of the
