@@ -1,0 +1,226 @@
+package combination
+
+import (
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/miekg/dns"
+)
+
+// answerDeadline is when a probe gives up.
+func answerDeadline() time.Time { return time.Now().Add(time.Second) }
+
+// probe is one promise about a container.
+type probe struct {
+	what  string
+	works bool         // whether it should
+	try   func() error // nil = it works
+}
+
+// probe waits until all that should work does. All that should be closed has to be closed in every attempt.
+func (w *world) probe(r runtime) {
+	w.t.Helper()
+	await(w.t, func() error {
+		var probes []probe
+		for i, c := range w.containers {
+			netns, err := r.netns(c)
+			if err != nil {
+				return err
+			}
+			stop, err := serve(netns)
+			if err != nil {
+				return err
+			}
+			defer stop()
+			stranger := w.containers[(i+1)%len(w.containers)]
+			for _, p := range slices.Concat(w.overlayProbes(r.traits(), c, stranger, netns), w.egressProbes(r.traits(), c, netns), w.ingressProbes(r.traits(), c, netns)) {
+				p.what = fmt.Sprintf("%s %+v: %s", c.name, c.scenario, p.what)
+				probes = append(probes, p)
+			}
+		}
+		errs := make([]error, len(probes))
+		var wg sync.WaitGroup
+		for i, p := range probes {
+			wg.Go(func() {
+				if err := p.try(); err != nil && p.works {
+					errs[i] = fmt.Errorf("%s fails: %w", p.what, err)
+				} else if err == nil && !p.works {
+					w.t.Errorf("%s works, and should be closed", p.what)
+				}
+			})
+		}
+		wg.Wait()
+		if w.t.Failed() {
+			w.t.FailNow()
+		}
+		return errors.Join(errs...)
+	})
+	if !r.traits().overlay {
+		return
+	}
+	await(w.t, w.checkEndpoints)
+	for _, n := range w.networks() {
+		if _, readable := w.readable.Load(n.name); readable == n.encrypted {
+			w.t.Errorf("network %s: encrypted is %t, and readable on the LAN is %t", n.name, n.encrypted, readable)
+		}
+	}
+}
+
+// checkEndpoints checks that each network has the peer and the container, and no endpoint of an earlier life.
+func (w *world) checkEndpoints() error {
+	listing := w.ctl(w.manager, "endpoint", "ls")
+	count := map[string]int{}
+	for line := range strings.Lines(listing) {
+		if f := strings.Fields(line); f[2] != "(host)" {
+			count[f[1]]++
+		}
+	}
+	for _, n := range w.networks() {
+		if count[n.name] != 2 {
+			return fmt.Errorf("network %s should have two endpoints:\n%s", n.name, listing)
+		}
+	}
+	return nil
+}
+
+// overlayProbes reach the peers on the other host, by address and by name. Those of a stranger's networks are closed.
+func (w *world) overlayProbes(tr traits, c, stranger container, netns string) (probes []probe) {
+	if !tr.overlay {
+		return nil
+	}
+	for _, n := range c.networks {
+		for i, peer := range n.peer() {
+			probes = append(probes, probe{fmt.Sprint("TCP to the peer ", peer), true,
+				connect(netns, "tcp", peer, servedPort, n.name, n.subnets[i])})
+		}
+		probes = append(probes, probe{"the name of the peer on " + n.name, true, resolve(netns, tr.resolver, "peer-"+n.name+".", n.peer()[0])})
+	}
+	for _, n := range stranger.networks {
+		for _, peer := range n.peer() {
+			probes = append(probes, probe{fmt.Sprint("UDP to another network's ", peer), false, connect(netns, "udp", peer, servedPort, n.name)})
+		}
+		probes = append(probes, probe{"a name of another network", false, resolve(netns, tr.resolver, "peer-"+n.name+"."+n.name+".", n.peer()[0])})
+		if n.encrypted {
+			probes = append(probes, probe{"UDP from the host to " + n.name, !n.internal, connect(w.host.netns(), "udp", n.peer()[0], servedPort, n.name)})
+		}
+	}
+	return probes
+}
+
+// egressProbes reach the LAN, which has to see the address of the host.
+func (w *world) egressProbes(tr traits, c container, netns string) []probe {
+	as := func(a netip.Addr) []netip.Prefix {
+		if !c.open() {
+			return nil // any answer is one too many
+		}
+		return []netip.Prefix{netip.PrefixFrom(a, a.BitLen())}
+	}
+	w.lookups++
+	name := fmt.Sprintf("q%d.example.com.", w.lookups)
+	lookup := resolve(netns, tr.resolver, name, outsideAnswer)
+	probes := []probe{
+		{"TCP to the LAN", c.open(), connect(netns, "tcp", w.lan.ip4(), servedPort, "", as(w.host.ip4())...)},
+		{"UDP to the LAN", c.open(), connect(netns, "udp", w.lan.ip4(), servedPort, "", as(w.host.ip4())...)},
+		{"the metadata service", c.open() && tr.dockerNAT, connect(netns, "tcp", metadata, servedPort, "")},
+		{"an outside name", c.open(), func() error {
+			err := lookup()
+			if _, asked := w.asked.Load(name); asked && !c.open() {
+				return nil // the question alone carries data out
+			}
+			return err
+		}},
+	}
+	if !tr.dockerNAT { // Docker masquerades no IPv6 by default
+		probes = append(probes, probe{"TCP to the LAN by IPv6", c.open() && c.Dual, connect(netns, "tcp", w.lan.ip6(), servedPort, "", as(w.host.ip6())...)})
+	}
+	return probes
+}
+
+// ingressProbes reach the container from the LAN and from its host.
+func (w *world) ingressProbes(tr traits, c container, netns string) (probes []probe) {
+	lan, loopback := w.lan.netns(), netip.MustParseAddr("127.0.0.1")
+	for _, p := range c.ports {
+		if p.address != "" && !tr.hostAddresses {
+			continue
+		}
+		try := func(from string, to netip.Addr) func() error { return connect(from, p.protocol, to, p.number, "") }
+		probes = append(probes,
+			probe{fmt.Sprint(p, " from the host's loopback"), true, try(w.host.netns(), loopback)},
+			probe{fmt.Sprint(p, " from the LAN"), p.address != "127.0.0.1", try(lan, w.host.ip4())})
+		if c.Dual && (p.address != "" || !tr.dockerNAT) { // Docker's versions differ in what they publish for IPv6
+			probes = append(probes, probe{fmt.Sprint(p, " from the LAN by IPv6"), p.address == "", try(lan, w.host.ip6())})
+		}
+		if !tr.dockerNAT { // Docker's own rules let this pass before version 28
+			probes = append(probes, probe{fmt.Sprint(p, " from the LAN to 127.0.0.1"), false, try(lan, loopback)})
+		}
+	}
+	var addrs []net.Addr
+	err := in(netns, func() (err error) { addrs, err = net.InterfaceAddrs(); return err })
+	probes = append(probes, probe{"listing its addresses", true, func() error { return err }})
+	for _, a := range addrs {
+		// Docker opens the container's side of a published port, and does not filter IPv6 by default.
+		if own := netip.MustParsePrefix(a.String()).Addr(); own.IsPrivate() && (!tr.dockerNAT || own.Is4() && !c.Published) {
+			probes = append(probes, probe{fmt.Sprint("TCP from the LAN to its own address ", own), false, connect(lan, "tcp", own, servedPort, "")})
+		}
+	}
+	return probes
+}
+
+// connect returns a probe of a server that serve has started. It sends the name of a network as payload. With seenAs, the server
+// has to see a client in that prefix.
+func connect(netns, protocol string, to netip.Addr, port uint16, network string, seenAs ...netip.Prefix) func() error {
+	return func() error {
+		c, err := dial(netns, protocol, netip.AddrPortFrom(to, port))
+		if err != nil {
+			return err
+		}
+		defer c.Close()
+		if _, err := c.Write([]byte(payload + network)); err != nil {
+			return err
+		}
+		b := make([]byte, 64)
+		n, err := c.Read(b)
+		if err != nil {
+			return err
+		}
+		if client, err := netip.ParseAddr(string(b[:n])); err != nil || len(seenAs) > 0 && !seenAs[0].Contains(client) {
+			return fmt.Errorf("the server sees the client as %s, want %v", b[:n], seenAs)
+		}
+		return nil
+	}
+}
+
+// resolve returns a probe that asks a resolver for the IPv4 address of a name.
+func resolve(netns string, resolver netip.Addr, name string, want netip.Addr) func() error {
+	return func() error {
+		c, err := dial(netns, "udp", netip.AddrPortFrom(resolver, 53))
+		if err != nil {
+			return err
+		}
+		defer c.Close()
+		r, _, err := (&dns.Client{Timeout: time.Until(answerDeadline())}).ExchangeWithConn(new(dns.Msg).SetQuestion(name, dns.TypeA), &dns.Conn{Conn: c})
+		if err != nil {
+			return err
+		}
+		if len(r.Answer) != 1 || dns.Field(r.Answer[0], 1) != want.String() {
+			return fmt.Errorf("%s: %s %v, want %v", name, dns.RcodeToString[r.Rcode], r.Answer, want)
+		}
+		return nil
+	}
+}
+
+func dial(netns, protocol string, to netip.AddrPort) (c net.Conn, err error) {
+	err = in(netns, func() (err error) {
+		if c, err = (&net.Dialer{Deadline: answerDeadline()}).Dial(protocol, to.String()); err != nil {
+			return err
+		}
+		return c.SetDeadline(answerDeadline())
+	})
+	return c, err
+}

@@ -1,0 +1,334 @@
+package combination
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"net/netip"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/containernetworking/cni/libcni"
+	"github.com/containernetworking/cni/pkg/types"
+	"github.com/containernetworking/cni/pkg/version"
+
+	"github.com/overlayd/overlayd/vtep/link/linktest"
+)
+
+// runtime starts the containers of a world on its host, as a user of that runtime does.
+type runtime interface {
+	programs() []string // that it needs on the PATH
+	traits() traits
+	setUp(*world)
+	start()
+	restartContainers()
+	restartEngine()
+	boot() // does what the runtime does when the host boots
+	netns(container) (string, error)
+}
+
+// traits are the documented differences between runtimes.
+type traits struct {
+	overlay       bool // the networks are overlayd's
+	dockerNAT     bool // egress and published ports go by a bridge of Docker
+	hostAddresses bool // a port can be published at one address of the host
+	resolver      netip.Addr
+}
+
+var overlaydTraits = traits{overlay: true, hostAddresses: true, resolver: netip.MustParseAddr("169.254.53.53")}
+
+// namespaces is a runtime whose containers are named network namespaces.
+type namespaces struct{ *world }
+
+func (*namespaces) programs() []string { return nil }
+func (*namespaces) traits() traits     { return overlaydTraits }
+func (r *namespaces) netns(c container) (string, error) {
+	return r.host.path("/run/netns/" + c.name), nil
+}
+func (r *namespaces) create(c container) {
+	r.host.sh("ip netns add %s; ip -n %[1]s link set lo up", c.name)
+}
+
+// byHand is `overlayctl endpoint add`. It has no engine.
+type byHand struct{ namespaces }
+
+func (r *byHand) setUp(w *world) { r.world = w }
+func (r *byHand) restartEngine() {}
+func (r *byHand) boot()          { r.start() }
+
+func (r *byHand) start() {
+	for _, c := range r.containers {
+		r.create(c)
+		ports := c.ports
+		for _, n := range c.networks {
+			args := []string{"endpoint", "add", n.name, "--netns", c.name, "--name", c.name}
+			if !n.internal {
+				args, ports = append(args, flags("--publish", ports)...), nil
+			}
+			r.ctl(r.host, args...)
+		}
+	}
+}
+
+func (r *byHand) restartContainers() {
+	for _, c := range r.containers {
+		r.host.run("ip", "netns", "delete", c.name)
+	}
+	r.start()
+}
+
+// installCNI installs the plugin and a configuration list for each network.
+func (w *world) installCNI() {
+	for _, n := range w.networks() {
+		w.host.await(w.overlayctl, "network", "inspect", n.name)
+		w.ctl(w.host, "cni", "install", n.name, "--plugin", w.program("overlayd-cni"), "--bin-dir", "/opt/cni/bin")
+	}
+}
+
+// plainCNI calls the plugin through libcni. It passes all ports to each network, as Multus and nerdctl do.
+type plainCNI struct {
+	namespaces
+	version.PluginDecoder
+	cni *libcni.CNIConfig
+}
+
+func (r *plainCNI) setUp(w *world) {
+	r.world, r.cni = w, libcni.NewCNIConfigWithCacheDir([]string{"/opt/cni/bin"}, w.t.TempDir(), r)
+	w.installCNI()
+}
+
+// FindInPath and ExecPlugin make libcni run plugins on the host.
+func (r *plainCNI) FindInPath(plugin string, paths []string) (string, error) {
+	return filepath.Join(paths[0], plugin), nil
+}
+
+func (r *plainCNI) ExecPlugin(ctx context.Context, path string, stdin []byte, env []string) ([]byte, error) {
+	cmd := r.host.command(ctx, path)
+	cmd.Stdin, cmd.Env = bytes.NewReader(stdin), env
+	out, err := cmd.Output()
+	if err != nil {
+		err = fmt.Errorf("%w: %s", err, out)
+	}
+	return out, err
+}
+
+// each calls f for each interface of each container.
+func (r *plainCNI) each(f func(context.Context, *libcni.NetworkConfigList, *libcni.RuntimeConf) error) {
+	r.t.Helper()
+	for _, c := range r.containers {
+		var ports []map[string]any
+		for _, p := range c.ports {
+			ports = append(ports, map[string]any{"hostIP": p.address, "hostPort": p.number, "containerPort": servedPort, "protocol": p.protocol})
+		}
+		for i, n := range c.networks {
+			list, err := libcni.LoadNetworkConf(r.host.path("/etc/cni/net.d"), n.name)
+			linktest.Must(r.t, err)
+			linktest.Must(r.t, f(r.t.Context(), list, &libcni.RuntimeConf{ContainerID: c.name, NetNS: "/run/netns/" + c.name,
+				IfName: fmt.Sprint("eth", i), CapabilityArgs: map[string]any{"portMappings": ports}}))
+		}
+	}
+}
+
+func (r *plainCNI) start() {
+	for _, c := range r.containers {
+		r.create(c)
+	}
+	r.each(func(ctx context.Context, list *libcni.NetworkConfigList, rt *libcni.RuntimeConf) error {
+		_, err := r.cni.AddNetworkList(ctx, list, rt)
+		return err
+	})
+}
+
+func (r *plainCNI) restartContainers() {
+	r.each(r.cni.DelNetworkList)
+	for _, c := range r.containers {
+		r.host.run("ip", "netns", "delete", c.name)
+	}
+	r.start()
+}
+
+// restartEngine sends GC and CHECK, as CRI-O does when it starts.
+func (r *plainCNI) restartEngine() {
+	r.each(func(ctx context.Context, list *libcni.NetworkConfigList, rt *libcni.RuntimeConf) error {
+		valid := &libcni.GCArgs{ValidAttachments: []types.GCAttachment{{ContainerID: rt.ContainerID, IfName: rt.IfName}}}
+		return errors.Join(r.cni.GCNetworkList(ctx, list, valid), r.cni.CheckNetworkList(ctx, list, rt))
+	})
+}
+
+func (r *plainCNI) boot() {
+	r.each(r.cni.DelNetworkList)
+	r.start()
+}
+
+// sleeper is the command of all containers that an engine runs.
+var sleeper = []string{"/bin/busybox", "sh", "-c", "trap exit TERM; busybox sleep 10000 & wait"}
+
+// rootfs returns a folder with nothing but busybox.
+func (w *world) rootfs() string {
+	box, err := exec.LookPath("busybox")
+	linktest.Must(w.t, err)
+	w.host.run("install", "-D", box, "/var/lib/rootfs/bin/busybox")
+	return "/var/lib/rootfs"
+}
+
+func (w *world) names() (names []string) {
+	for _, c := range w.containers {
+		names = append(names, c.name)
+	}
+	return names
+}
+
+func (c container) networkNames(suffix string) (names []string) {
+	for _, n := range c.networks {
+		names = append(names, n.name+suffix)
+	}
+	return names
+}
+
+// netnsOf asks Docker or Podman for the network namespace of a container.
+func (w *world) netnsOf(engine, container string) (string, error) {
+	pid, err := w.host.try(engine, "inspect", "--format", "{{.State.Pid}}", container)
+	return w.host.path("/proc/" + pid + "/ns/net"), err
+}
+
+// podman is Podman 4 with its CNI backend. It has no engine that keeps running.
+type podman struct{ *world }
+
+func (*podman) programs() []string                  { return []string{"podman", "runc", "busybox"} }
+func (*podman) traits() traits                      { return overlaydTraits }
+func (r *podman) netns(c container) (string, error) { return r.netnsOf("podman", c.name) }
+func (r *podman) restartContainers()                { r.host.run("podman", "restart", "--all") }
+func (r *podman) boot()                             { r.host.run("podman", "start", "--all") }
+
+// restartEngine does what a user does after a reload of the firewall.
+func (r *podman) restartEngine() { r.host.run("podman", "network", "reload", "--all") }
+
+func (r *podman) setUp(w *world) {
+	r.world = w
+	w.installCNI()
+	linktest.Must(w.t, os.MkdirAll(w.host.path("/etc/containers"), 0o755),
+		os.WriteFile(w.host.path("/etc/containers/storage.conf"), []byte(`[storage]
+driver = "vfs"
+runroot = "/run/containers/storage"
+graphroot = "/var/lib/containers/storage"
+`), 0o644),
+		os.WriteFile(w.host.path("/etc/containers/containers.conf"), []byte(`[containers]
+default_ulimits = [] # the default may be more than this machine permits
+[network]
+network_backend = "cni"
+cni_plugin_dirs = ["/opt/cni/bin"]
+[engine]
+runtime = "runc"
+cgroup_manager = "cgroupfs"
+events_logger = "none"
+`), 0o644))
+}
+
+func (r *podman) start() {
+	rootfs := r.rootfs()
+	for _, c := range r.containers {
+		r.host.run(slices.Concat([]string{"podman", "run", "--detach", "--name", c.name, "--cgroup-parent", "/" + r.cgroup,
+			"--network", strings.Join(c.networkNames(""), ",")}, flags("--publish", c.ports), []string{"--rootfs", rootfs}, sleeper)...)
+	}
+}
+
+// docker is a Docker engine with its default settings. With bridge it uses its own networks in place of overlayd's.
+type docker struct {
+	*world
+	bridge bool
+}
+
+func (*docker) programs() []string                  { return []string{"dockerd", "docker", "iptables", "busybox"} }
+func (r *docker) netns(c container) (string, error) { return r.netnsOf("docker", c.name) }
+func (r *docker) restartContainers() {
+	r.host.run(append([]string{"docker", "restart"}, r.names()...)...)
+}
+func (r *docker) restartEngine() { r.host.stopService("dockerd"); r.boot() }
+
+func (r *docker) traits() traits {
+	return traits{overlay: !r.bridge, dockerNAT: true, hostAddresses: true, resolver: netip.MustParseAddr("127.0.0.11")}
+}
+
+func (r *docker) boot() {
+	r.host.startService("dockerd", "env", "DOCKER_SERVICE_PREFER_OFFLINE_IMAGE=1", // there is no registry
+		"dockerd", "--log-level", "warn", "--storage-driver", "vfs", "--cgroup-parent", "/"+r.cgroup, "--exec-opt", "native.cgroupdriver=cgroupfs")
+	r.host.await("docker", "info")
+	if policy := r.host.run("iptables", "--list-rules", "FORWARD"); !strings.HasPrefix(policy, "-P FORWARD DROP") {
+		r.t.Errorf("Docker has left FORWARD open:\n%s", policy)
+	}
+}
+
+func (r *docker) setUp(w *world) {
+	r.world = w
+	w.host.sh("rm -f /etc/docker/daemon.json")
+	r.boot()
+	w.host.sh("tar -C %s -c . | docker import - box", w.rootfs())
+}
+
+func (r *docker) start() {
+	for _, n := range r.networks() {
+		if r.bridge {
+			r.host.run(append([]string{"docker", "network", "create", n.name, fmt.Sprint("--internal=", n.internal),
+				fmt.Sprint("--ipv6=", len(n.subnets) > 1)}, flags("--subnet", n.subnets)...)...)
+		}
+		r.host.await("docker", "network", "inspect", n.name)
+	}
+	for _, c := range r.containers {
+		args := []string{"docker", "create", "--name", c.name, "--restart", "always", "--network", c.networks[0].name}
+		if !r.bridge {
+			args = append(args, "--dns", overlaydTraits.resolver.String())
+		}
+		r.host.run(slices.Concat(args, flags("--publish", c.ports), []string{"box"}, sleeper)...)
+		for _, n := range c.networks[1:] {
+			r.host.run("docker", "network", "connect", n.name, c.name)
+		}
+	}
+	r.host.run(append([]string{"docker", "start"}, r.names()...)...)
+}
+
+// swarm runs a service with one task for each container, in a Swarm of one node.
+type swarm struct{ docker }
+
+func (r *swarm) traits() traits {
+	tr := r.docker.traits()
+	tr.hostAddresses = false
+	return tr
+}
+
+func (r *swarm) setUp(w *world) {
+	r.docker.setUp(w)
+	w.host.run("docker", "swarm", "init", "--advertise-addr", w.host.ip4().String(), "--data-path-port", "4790")
+	w.ctl(w.host, "docker", "install-swarm-plugin", "--plugin", w.program("overlayd-swarm"))
+}
+
+func (r *swarm) start() {
+	for _, c := range r.containers {
+		args := []string{"docker", "service", "create", "--detach", "--no-resolve-image", "--name", c.name, "--restart-delay", "500ms",
+			"--dns", overlaydTraits.resolver.String()}
+		for _, n := range c.networkNames("_swarm") {
+			r.host.await("docker", "network", "inspect", n)
+			args = append(args, "--network", n)
+		}
+		for _, p := range c.ports {
+			if p.address == "" {
+				args = append(args, "--publish", fmt.Sprintf("mode=host,published=%d,target=%d,protocol=%s", p.number, servedPort, p.protocol))
+			}
+		}
+		r.host.run(slices.Concat(args, []string{"box"}, sleeper)...)
+	}
+}
+
+func (r *swarm) restartContainers() { r.host.sh("docker stop $(docker ps --quiet)") }
+
+func (r *swarm) netns(c container) (string, error) {
+	task, err := r.host.try("docker", "ps", "--quiet", "--filter", "label=com.docker.swarm.service.name="+c.name)
+	if err != nil || task == "" {
+		tasks, _ := r.host.try("docker", "service", "ps", "--no-trunc", c.name)
+		return "", fmt.Errorf("service %s has no task that runs (%v):\n%s", c.name, err, tasks)
+	}
+	return r.netnsOf("docker", task)
+}
