@@ -154,7 +154,7 @@ func (w *world) ingressProbes(tr traits, c container, netns string) (probes []pr
 			probe{fmt.Sprint(p, " from the host's loopback"), true, try(w.host.netns(), loopback)},
 			probe{fmt.Sprint(p, " from the LAN"), p.address != "127.0.0.1", try(lan, w.host.ip4())})
 		if c.Dual && (p.address != "" || !tr.dockerNAT) { // Docker's versions differ in what they publish for IPv6
-			probes = append(probes, probe{fmt.Sprint(p, " from the LAN by IPv6"), p.address == "", try(lan, w.host.ip6())})
+			probes = append(probes, probe{fmt.Sprint(p, " from the LAN by IPv6"), p.address == "" || p.address == "0.0.0.0" && tr.anyIsBoth, try(lan, w.host.ip6())})
 		}
 		if !tr.dockerNAT { // Docker's own rules let this pass before version 28
 			probes = append(probes, probe{fmt.Sprint(p, " from the LAN to 127.0.0.1"), false, try(lan, loopback)})

@@ -36,6 +36,7 @@ type traits struct {
 	overlay       bool // the networks are overlayd's
 	dockerNAT     bool // egress and published ports go by a bridge of Docker
 	hostAddresses bool // a port can be published at one address of the host
+	anyIsBoth     bool // the runtime drops the host address 0.0.0.0, which opens the port for IPv6 too
 	resolver      netip.Addr
 }
 
@@ -199,10 +200,15 @@ func (w *world) netnsOf(engine, container string) (string, error) {
 type podman struct{ *world }
 
 func (*podman) programs() []string                  { return []string{"podman", "runc", "busybox"} }
-func (*podman) traits() traits                      { return overlaydTraits }
 func (r *podman) netns(c container) (string, error) { return r.netnsOf("podman", c.name) }
 func (r *podman) restartContainers()                { r.host.run("podman", "restart", "--all") }
 func (r *podman) boot()                             { r.host.run("podman", "start", "--all") }
+
+func (*podman) traits() traits {
+	tr := overlaydTraits
+	tr.anyIsBoth = true
+	return tr
+}
 
 // restartEngine does what a user does after a reload of the firewall.
 func (r *podman) restartEngine() { r.host.run("podman", "network", "reload", "--all") }
