@@ -211,6 +211,20 @@ func (c Containers) Remove(ctx context.Context, endpoint string) error {
 	return nil
 }
 
+// EngineUp releases the engine's endpoints of earlier boots. The engine answers only after its own cleanup, which misses the tasks of
+// a Swarm.
+func (c Containers) EngineUp() {
+	f := c.follow
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	for _, a := range f.attached {
+		if a.Handover && a.Boot != f.boot && !a.Ended {
+			a.Ended, f.changed = true, true
+			f.hurry()
+		}
+	}
+}
+
 // Report has the problems that f returns appear in the status of the cluster.
 func (c Containers) Report(f func() []string) { c.others = append(c.others, f) }
 

@@ -92,8 +92,11 @@ func (f *Follower) locate(a *attachment) whereabouts {
 }
 
 // locateHandover goes by the interface, since a container tool may move it between namespaces. After a restart of the host the
-// tool itself releases what it had.
+// tool itself releases what it had. Containers.EngineUp ends the rest.
 func (f *Follower) locateHandover(a *attachment) whereabouts {
+	if a.Boot != f.boot && a.Ended {
+		return gone
+	}
 	if a.Boot != f.boot {
 		return absent
 	}

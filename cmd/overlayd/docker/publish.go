@@ -68,6 +68,9 @@ func (p *Publisher) publish(ctx context.Context) {
 	if err != nil {
 		return
 	}
+	if c, ok := p.cluster.(interface{ EngineUp() }); ok { // Cluster is released, and cannot gain a method
+		c.EngineUp()
+	}
 	problems := map[string]string{}
 	there = p.tidy(ctx, networks, there, problems)
 	for _, n := range networks {
