@@ -17,6 +17,7 @@ import (
 
 	"github.com/overlayd/overlayd/bench/load"
 	lab "github.com/overlayd/overlayd/bench/testbed"
+	"github.com/overlayd/overlayd/vtep/link/linktest"
 )
 
 // output is what a program has written so far.
@@ -64,6 +65,7 @@ func (c *capturing) interrupt() (out, errs string) {
 
 // TestCapture has overlayctl capture show what containers of two hosts exchange, on the fast path, and what is dropped.
 func TestCapture(t *testing.T) {
+	linktest.Need(t, "tcpdump", "ping")
 	all, _ := members(t, lab.IPv4, 2, nil)
 	join(t, all, 1)
 	h1 := all[0]

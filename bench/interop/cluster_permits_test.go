@@ -21,6 +21,7 @@ import (
 
 // TestPermits has containers do what is dropped unless it is permitted: take over an address, forward for others, and flood.
 func TestPermits(t *testing.T) {
+	linktest.Need(t, "ip", "keepalived")
 	all, _ := members(t, testbed.IPv4, 3, nil)
 	join(t, all, 1)
 	all[0].ctl("network", "create", network, "--subnet", "10.42.0.0/24", "--subnet", "fd00:42::/64")

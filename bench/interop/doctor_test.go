@@ -21,6 +21,7 @@ import (
 	"github.com/overlayd/overlayd/dataplane/header"
 	"github.com/overlayd/overlayd/dataplane/mtu"
 	"github.com/overlayd/overlayd/vtep/hostnet"
+	"github.com/overlayd/overlayd/vtep/link/linktest"
 )
 
 // finding is what overlayctl doctor says of one fault.
@@ -71,6 +72,7 @@ var number = regexp.MustCompile(`\d+`)
 // TestDoctor puts one fault after the other into a healthy cluster. Each has to be the first finding, in overlayctl status too, and
 // go when it is mended.
 func TestDoctor(t *testing.T) {
+	linktest.Need(t, "ip", "nft", "iptables")
 	all, l := places(t, lab.IPv4, 3, nil)
 	small := all[0].dir // the manager has a disk of its own
 	if err := unix.Mount("small", small, "tmpfs", 0, "size=80m,mode=700"); err != nil {

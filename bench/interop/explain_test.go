@@ -16,7 +16,7 @@ import (
 
 	lab "github.com/overlayd/overlayd/bench/testbed"
 	"github.com/overlayd/overlayd/controlplane/api"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	overlaydv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 	"github.com/overlayd/overlayd/vtep/link/linktest"
 )
 
@@ -125,6 +125,7 @@ func agrees(ctx context.Context, from, to *ear) (drops string, err error) {
 // TestExplain puts random faults into a cluster, and compares what overlayctl explain says of random pairs of containers with what becomes of
 // real datagrams. The soak has 200 pairs, other runs as many as come in some seconds.
 func TestExplain(t *testing.T) {
+	linktest.Need(t, "ip", "nft")
 	const (
 		atOnce = 10
 		soaked = 200

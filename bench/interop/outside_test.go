@@ -28,6 +28,7 @@ func sees(t *testing.T, client place, to string, from string) {
 // TestOutside has the containers of two hosts reach the rest of the world, and the other way round: while the daemon is away as
 // well, and until the network loses its way out.
 func TestOutside(t *testing.T) {
+	linktest.Need(t, "ip", "nft", "iptables")
 	hosts, _ := members(t, testbed.IPv4, 3, nil)
 	all, outsider := hosts[:2], hosts[2]
 	join(t, all, 1)

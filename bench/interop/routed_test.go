@@ -115,6 +115,7 @@ func proxy(t *testing.T, all []*routedHost, to *container) {
 // TestRoutedNetwork has the plugins of the CNI project connect containers to a network on which each host has a block of addresses. All
 // that they send passes the routing of their host, and servers see the containers that ask them, also behind a virtual address.
 func TestRoutedNetwork(t *testing.T) {
+	linktest.Need(t, "ip", "nft")
 	root(t)
 	if _, err := os.Stat("/usr/lib/cni/ptp"); err != nil {
 		if os.Getenv("CI") == "true" {

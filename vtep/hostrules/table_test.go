@@ -36,6 +36,7 @@ func counting(name string) Part {
 
 func ping(t *testing.T) {
 	t.Helper()
+	linktest.Need(t, "ping")
 	if out, err := exec.Command("ping", "-c1", "-W5", "127.0.0.1").CombinedOutput(); err != nil {
 		t.Fatalf("ping: %v: %s", err, out)
 	}

@@ -454,6 +454,7 @@ func TestObstacles(t *testing.T) {
 
 // TestBridgeObstacles has the rules found that drop what passes a bridge once br_netfilter is on, until the remedy was applied.
 func TestBridgeObstacles(t *testing.T) {
+	linktest.Need(t, "ip", "nft", "iptables")
 	linktest.Enter(t)
 	const switched = "net/bridge/bridge-nf-call-iptables"
 	if _, err := os.Stat("/proc/sys/" + switched); err != nil {

@@ -2,7 +2,6 @@ package cluster
 
 import (
 	"context"
-	"errors"
 	"log/slog"
 	"net/netip"
 	"os"
@@ -12,7 +11,7 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	overlaydv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 	"github.com/overlayd/overlayd/vtep"
 	"github.com/overlayd/overlayd/vtep/link/linktest"
 )
@@ -51,6 +50,7 @@ func (r *real) Close() error {
 
 // Containers find each other by name on the networks that they are on, and on no others, also when the managers are gone.
 func TestNames(t *testing.T) {
+	linktest.Need(t, "ip", "dig")
 	if !linktest.Alone(t) {
 		return
 	}
@@ -94,9 +94,6 @@ func TestNames(t *testing.T) {
 			server, args = args[0][1:], args[1:]
 		}
 		out, err := exec.Command("ip", append([]string{"netns", "exec", ns[in], "dig", "+short", "+tries=1", "+timeout=9", "@" + server}, args...)...).CombinedOutput()
-		if err != nil && os.Getenv("CI") != "true" && (errors.Is(err, exec.ErrNotFound) || strings.Contains(string(out), "exec of \"dig\" failed")) {
-			t.Skip("needs ip and dig: install iproute2 and bind9-dnsutils")
-		}
 		if got := strings.Join(strings.Fields(string(out)), " "); err != nil || got != want {
 			t.Errorf("%s asks %s for %v and gets %q, %v, not %q", in, server, args, got, err, want)
 		}

@@ -36,7 +36,9 @@ func Alone(t *testing.T) bool {
 		t.Skip("needs root: network namespaces")
 	}
 	if err == nil && strings.Contains(string(out), "--- SKIP: "+t.Name()) {
-		t.Skipf("in a process of its own:\n%s", out)
+		before, _, _ := strings.Cut(string(out), "\n--- SKIP: "+t.Name())
+		_, reason, _ := strings.Cut(before[strings.LastIndex(before, "\n")+1:], ": ") // behind file and line
+		t.Skip(reason)
 	}
 	if err != nil || !strings.Contains(string(out), "--- PASS: "+t.Name()) {
 		t.Fatalf("in a process of its own: %v\n%s", err, out)

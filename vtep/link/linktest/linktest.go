@@ -177,12 +177,10 @@ func Setting(t testing.TB, name, value string) {
 // NFT has nft run a script in the namespace that the test is in, and returns what it prints.
 func NFT(t testing.TB, script string) string {
 	t.Helper()
+	Need(t, "nft")
 	cmd := exec.Command("nft", "-f", "-")
 	cmd.Stdin = strings.NewReader(script)
 	out, err := cmd.CombinedOutput()
-	if errors.Is(err, exec.ErrNotFound) && os.Getenv("CI") != "true" {
-		t.Skip("needs nft: install nftables")
-	}
 	if err != nil {
 		t.Fatalf("%s: %v: %s", script, err, out)
 	}
