@@ -1,6 +1,7 @@
 package pathmtu
 
 import (
+	"maps"
 	"net/netip"
 	"slices"
 	"time"
@@ -403,15 +404,13 @@ func (s *Search) interval() (floor, bound int) {
 func (s *Search) SetRoute(remote netip.Addr, route mtu.UnderlayMTU) {
 	was := s.ceil
 	s.limits = limitsOf(remote, route)
-	switch {
-	case s.ceil == was:
+	if s.ceil == was {
 		return
+	}
+	// Larger sizes are not searched for, or were refused by the old route and not by the path.
+	maps.DeleteFunc(s.losses, func(size, _ int) bool { return size > min(was, s.ceil) })
+	switch {
 	case s.ceil < was:
-		for size := range s.losses {
-			if size > s.ceil {
-				delete(s.losses, size)
-			}
-		}
 		s.lo, s.hi = min(s.lo, s.ceil), min(s.hi, s.ceil+1)
 		s.fullLosses, s.under = 0, 0
 	case s.hi > was:

@@ -160,3 +160,28 @@ func TestBaseIsAssumed(t *testing.T) {
 		t.Fatalf("path %d, settled %v", s.Path(), s.Settled())
 	}
 }
+
+// A probe that the device refused while its MTU was small says nothing once the MTU is large again.
+func TestRefusalOfNarrowDevice(t *testing.T) {
+	now := time.Unix(1_800_000_000, 0)
+	s := NewSearch(addrB, 1500, false)
+	probes := s.Poll(now, nil)
+	s.SetRoute(addrB, 1400)
+	for _, p := range probes {
+		if p.Size > 1400 {
+			s.TooLarge(now, p)
+		} else {
+			s.Acked(now.Add(ms), p)
+		}
+	}
+	s.SetRoute(addrB, 1500)
+	for range 30 {
+		now = now.Add(40 * ms)
+		for _, p := range s.Poll(now, nil) {
+			s.Acked(now.Add(ms), p)
+		}
+	}
+	if s.Path() != 1500 {
+		t.Errorf("the path is %d, want 1500", s.Path())
+	}
+}
