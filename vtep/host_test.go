@@ -325,12 +325,12 @@ func descriptors() (string, error) {
 func (h *host) descriptors() string {
 	seen := map[string]int{}
 	usual := ""
-	for range 20 {
+	for range 50 {
 		text := h.tell("descriptors").Text
 		if seen[text]++; seen[text] > seen[usual] {
 			usual = text
 		}
-		time.Sleep(2 * time.Millisecond) // so that a moment is not all that is looked at
+		time.Sleep(20 * time.Millisecond) // on busy cores, one netlink request can take 100 ms
 	}
 	return usual
 }
