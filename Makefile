@@ -30,7 +30,7 @@ SOAKTIME  ?= 600
 CHURN     ?= 300
 ARCH      ?= $(shell $(GO) env GOARCH)
 # The program that makes packages has a module file of its own: users of overlayd's Go packages need none of what it is built from.
-NFPM      := $(GO) tool -modfile=package/nfpm.mod nfpm
+NFPM      := CGO_ENABLED=0 GOFLAGS=-trimpath $(GO) tool -modfile=package/nfpm.mod nfpm
 
 MODULE := github.com/overlayd/overlayd
 # Packages that need neither root nor Linux, tested under the race detector too.
@@ -70,7 +70,7 @@ build: ## build overlayd, overlayctl, overlayd-cni and overlayd-swarm into bin
 package: ## build dist/overlayd_*.deb and .rpm for this machine, or for ARCH=arm64
 	@rm -rf dist && mkdir -p dist/build/bin dist/build/man dist/build/completion
 	CGO_ENABLED=0 GOARCH=$(ARCH) $(GO) build -trimpath $(STAMP) -ldflags "-s -w" -o dist/build/bin/ ./cmd/overlayd ./cmd/overlayctl ./cmd/overlayd-cni ./cmd/overlayd-swarm
-	@cd dist/build; ctl="$(GO) run $(STAMP) $(CURDIR)/cmd/overlayctl"; \
+	@cd dist/build; ctl="env CGO_ENABLED=0 $(GO) run -trimpath $(STAMP) $(CURDIR)/cmd/overlayctl"; \
 	for shell in bash zsh fish; do $$ctl completion $$shell > completion/overlayctl.$$shell; done; \
 	SOURCE_DATE_EPOCH="$$(git log -1 --format=%ct 2>/dev/null || echo 0)" $$ctl man man; \
 	cp $(CURDIR)/package/overlayd.8 man; gzip -9n man/*; \

@@ -26,7 +26,7 @@ func run(ctx context.Context, argv []string, out io.Writer) int {
 	flags := flag.NewFlagSet("runner", flag.ContinueOnError)
 	flags.SetOutput(out)
 	strict := flags.Bool("strict", false, "fail if a test was left out")
-	most := flags.Int("jobs", min(4*runtime.NumCPU(), 32), "how many tests may run at once")
+	most := flags.Int("jobs", min(6*runtime.NumCPU(), 32), "how many tests may run at once")
 	timeout := flags.Duration("timeout", 10*time.Minute, "time limit of each test")
 	var quiet *regexp.Regexp
 	flags.Func("alone", "tests that need the cores for themselves", pattern(&quiet))

@@ -129,8 +129,8 @@ func (p pass) build(ctx context.Context, suites []*suite, out io.Writer) error {
 	}
 	var errs []error
 	for folder, pkgs := range byFolder {
-		// make lint vets all code. Without DWARF, linking takes half as long.
-		args := append([]string{"-c", "-vet=off", "-ldflags=-w", "-o", folder}, pkgs...)
+		// make lint vets all code. Linking is faster without symbols, and stack traces do not need them.
+		args := append([]string{"-c", "-vet=off", "-ldflags=-s", "-o", folder}, pkgs...)
 		if err := p.goCommand(ctx, out, "test", args).Run(); err != nil {
 			errs = append(errs, fmt.Errorf("build the tests: %w", err))
 		}

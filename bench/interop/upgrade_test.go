@@ -51,7 +51,7 @@ func buildRelease(commit string) (release, error) {
 	if _, err := run(strings.TrimSpace(string(top)), "git archive "+commit+" | tar -x -C "+dir); err != nil {
 		return release{}, fmt.Errorf("%w: a clone without the history lacks it, run `git fetch --unshallow`", err)
 	}
-	_, err = run(dir, "go build -trimpath -o bin/ ./cmd/overlayd ./cmd/overlayctl")
+	_, err = run(dir, "go build -trimpath -ldflags=-s -o bin/ ./cmd/overlayd ./cmd/overlayctl")
 	return release{filepath.Join(dir, "bin", "overlayd"), filepath.Join(dir, "bin", "overlayctl")}, err
 }
 

@@ -22,7 +22,7 @@ func Path(name string) (string, error) {
 
 // Build runs go build in dir as `make build` does, so that both use the same entries of the build cache.
 func Build(dir, to string, args ...string) error {
-	cmd := exec.Command("go", append([]string{"build", "-trimpath", "-o", to}, args...)...)
+	cmd := exec.Command("go", append([]string{"build", "-trimpath", "-ldflags=-s", "-o", to}, args...)...)
 	cmd.Dir, cmd.Env = dir, append(os.Environ(), "CGO_ENABLED=0")
 	if out, err := cmd.CombinedOutput(); err != nil {
 		return fmt.Errorf("%v: %w\n%s", cmd.Args, err, out)
