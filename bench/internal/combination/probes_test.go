@@ -8,9 +8,11 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"syscall"
 	"time"
 
 	"github.com/miekg/dns"
+	"golang.org/x/sys/unix"
 )
 
 // answerDeadline is when a probe gives up.
@@ -98,6 +100,9 @@ func (w *world) overlayProbes(tr traits, c, stranger container, netns string) (p
 		for i, peer := range n.peer() {
 			probes = append(probes, probe{fmt.Sprint("TCP to the peer ", peer), true,
 				connect(netns, "tcp", peer, servedPort, n.name, n.subnets[i])})
+		}
+		if !n.encrypted { // the LAN can see what leaves the host
+			probes = append(probes, probe{"a forged source address on " + n.name, false, w.forge(netns, n.peer()[0].Next(), n.peer()[0])})
 		}
 		probes = append(probes, probe{"the name of the peer on " + n.name, true, resolve(netns, tr.resolver, "peer-"+n.name+".", n.peer()[0])})
 	}
@@ -191,6 +196,35 @@ func connect(netns, protocol string, to netip.Addr, port uint16, network string,
 		}
 		if client, err := netip.ParseAddr(string(b[:n])); err != nil || len(seenAs) > 0 && !seenAs[0].Contains(client) {
 			return fmt.Errorf("the server sees the client as %s, want %v", b[:n], seenAs)
+		}
+		return nil
+	}
+}
+
+// forge returns a probe that sends a datagram from any address. It works if the datagram leaves the host.
+func (w *world) forge(netns string, from, to netip.Addr) func() error {
+	mark := "from " + from.String()
+	dialer := net.Dialer{LocalAddr: &net.UDPAddr{IP: from.AsSlice()}, Control: func(_, _ string, raw syscall.RawConn) (err error) {
+		return errors.Join(raw.Control(func(fd uintptr) { err = unix.SetsockoptInt(int(fd), unix.SOL_IP, unix.IP_TRANSPARENT, 1) }), err)
+	}}
+	return func() error {
+		if err := in(netns, func() error {
+			c, err := dialer.Dial("udp", netip.AddrPortFrom(to, servedPort).String())
+			if err != nil {
+				return err
+			}
+			defer c.Close()
+			if _, err := c.Write([]byte(payload + mark)); err != nil {
+				return err
+			}
+			_ = c.SetDeadline(answerDeadline())
+			_, _ = c.Read(make([]byte, 64)) // only waits: an answer would go to the forged address
+			return nil
+		}); err != nil {
+			return err
+		}
+		if _, seen := w.readable.Load(mark); !seen {
+			return errors.New("the LAN has not seen it")
 		}
 		return nil
 	}
