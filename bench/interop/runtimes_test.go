@@ -19,6 +19,7 @@ import (
 	"google.golang.org/protobuf/types/known/emptypb"
 
 	lab "github.com/overlayd/overlayd/bench/testbed"
+	"github.com/overlayd/overlayd/vtep/link/linktest"
 )
 
 // The container tools that people have, as Debian ships them, with networks that `overlayctl cni install` has set up.
@@ -34,14 +35,7 @@ type toolHost struct {
 // toolHosts makes a cluster with the network blue.
 func toolHosts(t *testing.T, n int, tools ...string) []*toolHost {
 	t.Helper()
-	for _, name := range append(tools, "busybox") {
-		if _, err := exec.LookPath(name); err != nil {
-			if os.Getenv("CI") == "true" {
-				t.Fatal(err)
-			}
-			t.Skip(err)
-		}
-	}
+	linktest.Need(t, append(tools, "busybox")...)
 	all, _ := members(t, lab.IPv4, n, nil)
 	join(t, all, 1)
 	all[0].ctl("network", "create", network, "--subnet", "10.42.0.0/24")

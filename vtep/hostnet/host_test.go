@@ -18,10 +18,12 @@ import (
 
 func run(t *testing.T, script string) string {
 	t.Helper()
-	out, err := exec.Command("sh", "-ec", script).CombinedOutput()
-	if strings.Contains(string(out), "not found") && os.Getenv("CI") != "true" {
-		t.Skipf("needs ip, nft and iptables: %s", out)
+	for _, program := range []string{"ip", "nft", "iptables"} {
+		if strings.Contains(script, program+" ") {
+			linktest.Need(t, program)
+		}
 	}
+	out, err := exec.Command("sh", "-ec", script).CombinedOutput()
 	if err != nil {
 		t.Fatalf("%s: %v: %s", script, err, out)
 	}

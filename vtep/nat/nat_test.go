@@ -399,6 +399,7 @@ func TestMeddling(t *testing.T) {
 
 // TestObstacles has the rules of others found that drop what the host routes, until the remedy that is named was applied.
 func TestObstacles(t *testing.T) {
+	linktest.Need(t, "nft", "iptables", "iptables-legacy")
 	for name, rules := range map[string]string{
 		"Docker": "iptables -N DOCKER-USER; iptables -A DOCKER-USER -j RETURN; iptables -A FORWARD -j DOCKER-USER; " +
 			"iptables -A FORWARD -o docker0 -m conntrack --ctstate RELATED,ESTABLISHED -j ACCEPT; iptables -A FORWARD -i docker0 ! -o docker0 -j ACCEPT; iptables -P FORWARD DROP",
@@ -423,9 +424,6 @@ func TestObstacles(t *testing.T) {
 			shell := func(command string) {
 				linktest.In(t, w.host, func() {
 					if out, err := exec.Command("sh", "-ec", command).CombinedOutput(); err != nil {
-						if strings.Contains(string(out), "not found") && os.Getenv("CI") != "true" {
-							t.Skipf("%s: %s", command, out)
-						}
 						t.Fatalf("%s: %v: %s", command, err, out)
 					}
 				})
