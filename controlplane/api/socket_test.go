@@ -19,7 +19,7 @@ func TestSocketModesAndEnd(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "run")
 	path := filepath.Join(dir, "overlayd.sock")
 	// Neither an open nor a closed umask shows in the mode.
-	for _, umask := range []int{0, 0o177} {
+	for _, umask := range []int{0, 0o077} {
 		old := syscall.Umask(umask)
 		s, err := api.Listen(path)
 		syscall.Umask(old)

@@ -229,6 +229,7 @@ func TestWatchFallsBackToPolling(t *testing.T) {
 }
 
 func TestWatchEndsWithoutAReader(t *testing.T) {
+	linktest.Root(t)
 	ctx, cancel := context.WithCancel(t.Context())
 	wake, err := Watch(ctx, slog.New(slog.DiscardHandler))
 	if err != nil {

@@ -50,9 +50,7 @@ type world struct {
 }
 
 func newWorld(t *testing.T, r runtime) *world {
-	if os.Geteuid() != 0 {
-		linktest.Skip(t, "needs root")
-	}
+	linktest.Root(t)
 	linktest.Need(t, append(r.programs(), "ip", "nsenter")...)
 	w := &world{t: t, containers: containers(), cgroup: "overlayd-test-" + filepath.Base(filepath.Dir(t.TempDir()))}
 	w.overlayd, w.overlayctl = w.program("overlayd"), w.program("overlayctl")

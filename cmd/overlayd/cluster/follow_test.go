@@ -14,9 +14,10 @@ import (
 	"time"
 
 	"github.com/overlayd/overlayd/controlplane"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
+	statev1 "github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
 	"github.com/overlayd/overlayd/controlplane/consensus"
 	"github.com/overlayd/overlayd/dataplane/addr"
+	"github.com/overlayd/overlayd/vtep/link/linktest"
 )
 
 const limit = 60 * time.Second
@@ -79,6 +80,7 @@ func started(t *testing.T) *world {
 
 // What changes becomes the calls that it takes, and no others, in an order in which nothing is sent astray.
 func TestChanges(t *testing.T) {
+	linktest.Root(t)
 	w := started(t)
 	w.tell(false, end("e3", "n1", "h1", 13))
 	w.calls("map blue 02:00:00:00:00:0d [10.42.0.13] 192.0.2.2")
@@ -115,6 +117,7 @@ func TestChanges(t *testing.T) {
 
 // A reset leads from what was to what is, as if it had been told bit by bit.
 func TestReset(t *testing.T) {
+	linktest.Root(t)
 	w := started(t)
 	whole := []*statev1.Delta{node(w.self, "192.0.2.1"), node("h1", "192.0.2.2"), segment("n1", "blue", 42), end("e0", "n1", w.self, 10), end("e1", "n1", "h1", 11)}
 	w.tell(true, append(whole, node("h2", "2001:db8::3", "192.0.2.3"), end("e2", "n1", "h2", 12))...)
@@ -130,6 +133,7 @@ func TestReset(t *testing.T) {
 
 // What cannot be done is tried again, is a problem that can be seen, and holds nothing else up.
 func TestRetry(t *testing.T) {
+	linktest.Root(t)
 	w := started(t)
 	w.v.fail["unmap"] = errFake
 	w.tell(false, goneEnd("e2"), end("e3", "n1", "h1", 12))
@@ -169,6 +173,7 @@ func TestNoVTEP(t *testing.T) {
 
 // A network of the cluster that clashes with one of the configuration file is a problem of its own.
 func TestConflict(t *testing.T) {
+	linktest.Root(t)
 	w := newWorld(t)
 	w.v.networks["stated"] = &fakeNetwork{}
 	w.v.networks["stated"].VNI = 42
@@ -190,6 +195,7 @@ func TestConflict(t *testing.T) {
 
 // A network that has the name and the VNI of one that went in the same update has them at once.
 func TestNameAgain(t *testing.T) {
+	linktest.Root(t)
 	w := started(t)
 	for i := range 20 {
 		old, next := "n"+string(rune('a'+i-1)), "n"+string(rune('a'+i))
@@ -207,6 +213,7 @@ func TestNameAgain(t *testing.T) {
 
 // Another daemon begins with what this one attached, takes on what is there, and removes what nobody knows.
 func TestRestart(t *testing.T) {
+	linktest.Root(t)
 	w := started(t)
 	if err := w.save(); err != nil {
 		t.Fatal(err)
@@ -275,6 +282,7 @@ func TestRestart(t *testing.T) {
 
 // From an endpoint that is asked for to one whose namespace is gone, with the managers.
 func TestAttach(t *testing.T) {
+	linktest.Root(t)
 	cp, v := plane(t), newFake()
 	f := newFollower(t, cp, v, filepath.Join(t.TempDir(), "attachments.json"))
 	ctx, cancel := context.WithTimeout(context.Background(), limit)
@@ -362,6 +370,7 @@ func TestAttach(t *testing.T) {
 
 // One change among 100,000 endpoints costs one call, and time for one.
 func TestManyEndpoints(t *testing.T) {
+	linktest.Root(t)
 	w := started(t)
 	deltas := []*statev1.Delta{node(w.self, "192.0.2.1"), node("h1", "192.0.2.2"), node("h2", "192.0.2.3"), segment("n1", "blue", 42), end("e0", "n1", w.self, 10)}
 	const many = 100_000

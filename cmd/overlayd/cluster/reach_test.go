@@ -8,7 +8,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
+	statev1 "github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
+	"github.com/overlayd/overlayd/vtep/link/linktest"
 )
 
 func places(f *fake) []string {
@@ -51,6 +52,7 @@ func TestNodesAreStated(t *testing.T) {
 // A node that gets another first address gets another name: it is stated before a network uses it, and forgotten when none
 // does any more.
 func TestNameOfANodeChanges(t *testing.T) {
+	linktest.Root(t)
 	w := started(t)
 	w.v.traced = true
 	w.tell(false, node("h1", "203.0.113.2", "192.0.2.2"))

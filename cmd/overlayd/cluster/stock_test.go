@@ -12,12 +12,14 @@ import (
 	"time"
 
 	"github.com/overlayd/overlayd/controlplane/api"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	statev1 "github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
+	overlaydv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	"github.com/overlayd/overlayd/vtep/link/linktest"
 )
 
 // Containers come and go while the managers are silent, and no address is given twice or lost.
 func TestStock(t *testing.T) {
+	linktest.Root(t)
 	cp, v := plane(t), newFake()
 	f := newFollower(t, cp, v, filepath.Join(t.TempDir(), "attachments.json"))
 	ctx, cancel := context.WithTimeout(t.Context(), limit)

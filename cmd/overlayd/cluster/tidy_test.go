@@ -11,12 +11,14 @@ import (
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
+	statev1 "github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
+	"github.com/overlayd/overlayd/vtep/link/linktest"
 )
 
 // A lease that ends before the managers could be told that the endpoint is attached costs the container neither its interface nor
 // its addresses, unless somebody else has them now.
 func TestClaim(t *testing.T) {
+	linktest.Root(t)
 	cp, v := plane(t), newFake()
 	f := newFollower(t, cp, v, filepath.Join(t.TempDir(), "attachments.json"))
 	ctx, cancel := context.WithTimeout(t.Context(), limit)

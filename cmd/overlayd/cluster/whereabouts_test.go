@@ -56,6 +56,7 @@ func TestHostThatStartedAgain(t *testing.T) {
 
 // The next daemon has to tell a container that ended from one that has not started since the boot. Only the latter keeps its address.
 func TestEndOfAContainerSurvivesRestarts(t *testing.T) {
+	linktest.Root(t)
 	w := newWorld(t)
 	netns := filepath.Join(t.TempDir(), "netns")
 	w.hold("e0", "n1")

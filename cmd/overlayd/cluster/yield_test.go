@@ -13,9 +13,10 @@ import (
 	"time"
 
 	"github.com/overlayd/overlayd/controlplane"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	statev1 "github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
+	overlaydv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 	"github.com/overlayd/overlayd/controlplane/consensus"
+	"github.com/overlayd/overlayd/vtep/link/linktest"
 )
 
 // worker is a second host, in the cluster of first. What it has ends with end.
@@ -49,6 +50,7 @@ func worker(ctx context.Context, t *testing.T, first *controlplane.Node) (cp *co
 
 // Whoever states an address for a container gets it, though a host keeps it in stock or as its own, and no container has it twice.
 func TestStatedAddressHasPrecedence(t *testing.T) {
+	linktest.Root(t)
 	ctx, cancel := context.WithTimeout(t.Context(), limit)
 	defer cancel()
 	log := slog.New(slog.NewTextHandler(io.Discard, nil))

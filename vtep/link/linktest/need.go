@@ -9,6 +9,14 @@ import (
 	"testing"
 )
 
+// Root skips the test unless it runs as root.
+func Root(t testing.TB) {
+	t.Helper()
+	if os.Geteuid() != 0 {
+		Skip(t, "needs root")
+	}
+}
+
 // Need skips the test unless all programs are on the PATH.
 func Need(t testing.TB, programs ...string) {
 	t.Helper()
