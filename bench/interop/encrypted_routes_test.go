@@ -130,10 +130,11 @@ func TestEncryptedSubnetRoutes(t *testing.T) {
 	create()
 	await("of the same subnets again", true)
 
-	settled(t, "the copy on disk to have the network", func() (bool, string) {
-		saved, err := controlplane.ReadCopy(h.dir)
-		return err == nil && saved.NetworkByName(network) != nil, fmt.Sprint(err)
-	})
+	saved := func() (bool, string) {
+		copied, err := controlplane.ReadCopy(h.dir)
+		return err == nil && copied.NetworkByName(network) != nil, fmt.Sprint(err)
+	}
+	settled(t, "the copy on disk to have the network", saved)
 	h.daemon.terminate(t)
 	now("while the daemon is stopped", true)
 	manager.daemon.terminate(t)
@@ -156,10 +157,7 @@ func TestEncryptedSubnetRoutes(t *testing.T) {
 	h.start()
 	now("without a copy of the state", true)
 	manager.start()
-	settled(t, "the copy", func() (bool, string) {
-		_, err := os.Stat(filepath.Join(h.dir, "copy.pb"))
-		return err == nil, fmt.Sprint(err)
-	})
+	settled(t, "the copy to have the network again", saved)
 	h.daemon.terminate(t)
 
 	// uninstall also removes files, so it gets empty directories.
