@@ -15,7 +15,8 @@
 //
 // The runner prints one line a package, the output of failed tests, and the times of slow ones. A test is left out if it skipped
 // itself in every pass: a test of allocations that skips only under the race detector has run. The last lines say what was left
-// out and why. With -strict that is a failure, and so is a pass without tests.
+// out and why, and repeat the messages of failed tests. With -strict a test that is left out is a failure, and so is a pass without
+// tests.
 //
 // The exit code is 0 if all is well, 1 if a test failed or (with -strict) was left out, 2 if the arguments are wrong. On SIGINT or
 // SIGTERM the running tests are interrupted, and no more start.

@@ -20,6 +20,8 @@ const (
 	marker = "\x16"
 	// named is how many tests the summary names for one reason.
 	named = 4
+	// recalled is how many messages of a failed test the summary repeats, and width how many characters of each.
+	recalled, width = 12, 300
 )
 
 var (
@@ -34,7 +36,7 @@ type report struct {
 	out     io.Writer
 	pending map[string]int    // jobs without a result, by suite
 	bad     map[string]bool   // suites with a failure
-	failed  []string          // suite and test
+	failed  []string          // suite and test, with its last messages
 	ran     map[string]bool   // by package and test, subtests too
 	skipped map[string]string // reasons, by the same key
 	cpu     time.Duration
@@ -58,7 +60,7 @@ func (r *report) add(res result) {
 	}
 	if res.err != nil {
 		r.bad[res.name] = true
-		r.failed = append(r.failed, res.name+" "+res.test)
+		r.failed = append(r.failed, res.name+" "+res.test+recall(text))
 		fmt.Fprintf(r.out, "%sFAIL\t%s %s: %v\n", text, res.name, res.test, res.err)
 	} else if res.wall >= slow {
 		fmt.Fprintf(r.out, "    %s %s took %.0f s, with %.0f s of CPU time\n", res.name, res.test, res.wall.Seconds(), res.cpu.Seconds())
@@ -97,6 +99,19 @@ func (r *report) read(res result) (text string, ended bool) {
 		}
 	}
 	return b.String(), ended
+}
+
+// recall returns the first line of each of the last messages in a test's output. Logs of daemons can bury them, and CI keeps only
+// the end of a long output.
+func recall(text string) string {
+	var lines []string
+	for line := range strings.Lines(text) {
+		line = strings.TrimSpace(line)
+		if short := fmt.Sprintf("\n    %.*s", width, line); position.MatchString(line) && !slices.Contains(lines, short) {
+			lines = append(lines, short)
+		}
+	}
+	return strings.Join(lines[max(0, len(lines)-recalled):], "")
 }
 
 // finish prints the summary, and reports whether all is well.

@@ -56,7 +56,7 @@ func TestRun(t *testing.T) {
 		not  string   // must not be
 	}{
 		{"all well", "-strict,./good", 0, []string{"ok\tgood"}, "chatter"},
-		{"packages of one name", "./good ./other/good", 1, []string{"ok\tgood", "of the same name", "failed: other/good TestOther"}, ""},
+		{"packages of one name", "./good ./other/good", 1, []string{"ok\tgood", "of the same name", "failed: other/good TestOther\n    x_test.go:9: of the same name\n"}, ""},
 		{"failures show why", "./fails", 1, []string{"wrong", "--- FAIL: TestA/part", "panic: deep in it", "bad seed"}, "ok\tfails"},
 		{"a test that does not run", "./exits", 1, []string{"has not reported a result"}, ""},
 		{"a build failure does not end the run", "./broken,./good", 1, []string{"x_test.go:9:", "ok\tgood"}, ""},
