@@ -247,6 +247,12 @@ func TestUpgradeOfSecondRelease(t *testing.T) {
 			late := s.add(m, "vault", "late", "")
 			meet(t, []*container{late, vault[1-j]})
 			m.sh("endpoint rm vault late")
+			if m.release == old { // it reports a removal late if it has missed the leader in the last 5 s
+				settled(t, "the removal to reach the manager", func() (bool, string) {
+					text := h1.sh("endpoint ls vault")
+					return !strings.Contains(text, "late"), text
+				})
+			}
 		}
 		if got := cards(); !slices.Equal(got, wasCards) {
 			t.Errorf("%s: the interfaces are %q, and were %q", what, got, wasCards)

@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -294,8 +295,17 @@ func newFollower(t *testing.T, cp *controlplane.Node, v *fake, file string) *Fol
 	if err != nil {
 		t.Fatal(err)
 	}
+	f.stock.fresh = func(ctx context.Context) error {
+		if is, _ := leaderless.Load(f); is == true {
+			return context.DeadlineExceeded
+		}
+		return cp.Fresh(ctx)
+	}
 	return f
 }
+
+// leaderless says of each follower whether it finds no leader when it asks for one.
+var leaderless sync.Map
 
 func newWorld(t *testing.T) *world {
 	cp, v := plane(t), newFake()

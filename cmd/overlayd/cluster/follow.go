@@ -118,7 +118,7 @@ func NewFollower(cp *controlplane.Node, u Underlay, file string, log *slog.Logge
 		cp: cp, underlay: u, file: file, log: log, reached: newReached(),
 		nodes: map[string]*statev1.Node{}, networks: map[string]*network{}, at: map[string]*network{},
 		known: make(chan struct{}, 1), aliases: aliases{by: map[string][]string{}}, untidy: make(chan struct{}, 1),
-		stock: stock{kept: map[string]time.Time{}, leaving: map[string]*attachment{}, wanted: map[claimed]time.Time{}},
+		stock: stock{fresh: cp.Fresh, kept: map[string]time.Time{}, leaving: map[string]*attachment{}, wanted: map[claimed]time.Time{}},
 	}
 	f.caught = sync.NewCond(&f.mu)
 	f.keys = newKeyring(cp, log)

@@ -31,17 +31,19 @@ const (
 	leastSubnet = 64
 	// leaderTime is how long a container waits for the managers before it gets an address from the stock.
 	leaderTime = 3 * time.Second
-	// silenceTime is how long nobody waits for the managers again.
+	// recheckTime replaces leaderTime for silenceTime after the managers have not answered. A leader that is back
+	// answers within it.
+	recheckTime = 200 * time.Millisecond
 	silenceTime = 5 * time.Second
 )
 
-// stock is what this host has given out of its stock without the managers knowing. Except for silence, it is guarded
-// by Follower.mu.
+// stock is what this host has given out of its stock without the managers knowing. Follower.mu guards the maps.
 type stock struct {
-	kept    map[string]time.Time      // until when endpoints are kept for containers that are about to come, by ID
-	leaving map[string]*attachment    // endpoints that no container gets any more, by ID: see retire
-	wanted  map[claimed]time.Time     // until when addresses are left to others
-	silence atomic.Pointer[time.Time] // until when nobody waits for the managers, whatever the clock is set to; nil = somebody may
+	fresh   func(context.Context) error // asks the leader: controlplane.Node.Fresh
+	kept    map[string]time.Time        // until when endpoints are kept for containers that are about to come, by ID
+	leaving map[string]*attachment      // endpoints that no container gets any more, by ID: see retire
+	wanted  map[claimed]time.Time       // until when addresses are left to others
+	silence atomic.Pointer[time.Time]   // until when the managers get only recheckTime; nil = they have answered
 }
 
 // errToldLater means that all is done on this host, and that the managers are told when they answer again.
@@ -54,16 +56,22 @@ func (f *Follower) silent(ctx context.Context) (bool, error) {
 	if err := f.cp.Sole(ctx); err != nil {
 		return false, known(err)
 	}
+	wait := leaderTime
 	if until := f.stock.silence.Load(); until != nil && time.Now().Before(*until) {
-		return true, nil
+		wait = recheckTime
 	}
-	soon, cancel := context.WithTimeout(ctx, leaderTime)
+	soon, cancel := context.WithTimeout(ctx, wait)
 	defer cancel()
-	err := known(f.cp.Fresh(soon))
+	err := known(f.stock.fresh(soon))
+	if err == nil {
+		f.stock.silence.Store(nil)
+	}
 	if kind, _ := api.Info(err); err == nil || api.Kind(kind) != api.Unavailable || ctx.Err() != nil {
 		return false, err
 	}
-	f.stock.silence.Store(new(time.Now().Add(silenceTime)))
+	if wait == leaderTime {
+		f.stock.silence.Store(new(time.Now().Add(silenceTime)))
+	}
 	return true, nil
 }
 

@@ -78,12 +78,7 @@ func TestStock(t *testing.T) {
 		}
 		return out
 	}
-	silent := func(is bool) {
-		f.stock.silence.Store(nil)
-		if is {
-			f.stock.silence.Store(new(time.Now().Add(time.Hour)))
-		}
-	}
+	silent := func(is bool) { leaderless.Store(f, is) }
 
 	stocked(0)
 	must("web")
@@ -118,7 +113,20 @@ func TestStock(t *testing.T) {
 		t.Fatal("the managers know of it, which proves nothing")
 	}
 
+	// The first request after the leader's return reaches it, so the name is free on every host.
 	silent(false)
+	must("brief")
+	if cp.Tables().EndpointByName(blue, "brief") == nil {
+		t.Error("the managers answer, and do not know a new endpoint")
+	}
+	silent(true)
+	must("other")
+	remove("other")
+	silent(false)
+	remove("brief")
+	if e := cp.Tables().EndpointByName(blue, "brief"); e != nil {
+		t.Errorf("the managers answer, and still have %v", e)
+	}
 	f.tidy(ctx)
 	for _, name := range []string{"db", "job"} {
 		if e := cp.Tables().EndpointByName(blue, name); e == nil || e.Spare || e.LeaseEnd != nil {

@@ -74,7 +74,7 @@ func TestEndOfAContainerSurvivesRestarts(t *testing.T) {
 	}
 	expect("a restart of the daemon", w.boot, gone)
 	expect("a power cut", "later", absent)
-	w.stock.silence.Store(new(time.Now().Add(time.Hour))) // the managers have no leader
+	leaderless.Store(w.Follower, true)
 	w.tidy(t.Context())
 	expect("a noticed end and a power cut", "later", gone)
 }

@@ -129,7 +129,7 @@ func TestStatedAddressHasPrecedence(t *testing.T) {
 
 	// What a container has got from the stock, the managers do not know yet: it keeps it.
 	stock, _ := keeps(1)
-	followers[1].stock.silence.Store(new(time.Now().Add(time.Hour)))
+	leaderless.Store(followers[1], true)
 	if err := add(services[1], "late", stock[0]); err != nil {
 		t.Fatal(err)
 	}
