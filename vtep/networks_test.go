@@ -393,25 +393,20 @@ func TestContainersFollowTheMTU(t *testing.T) {
 			linktest.Must(t, link.SetMTU("eth0", m))
 		}
 		want := m - 50
-		linktest.Await(t, fmt.Sprintf("MTU of %d", want), func() bool {
+		// One condition: the MTU can change more than once, because the hosts do not change in the same moment.
+		linktest.Await(t, fmt.Sprintf("MTU of %d on all devices, with IPv6 from 1280 on", want), func() bool {
 			a := c.hosts[0].must(request{Op: "attachments", Name: "blue"}).Attached
-			return len(a) == 1 && int(a[0].MTU) == want && a[0].Problem == ""
-		})
-		linktest.In(t, c.containers[0], func() {
-			if got := linktest.Device(t, "eth0").Attrs().MTU; got != want {
-				t.Errorf("the container has %d, not %d", got, want)
-			}
-			_, has := link.HasAddress(inside6(0))
-			if has != (want >= 1280) {
-				t.Errorf("at %d the container has its IPv6 address: %v", want, has)
-			}
-		})
-		c.inSandbox(t, 0, func() {
-			for _, name := range []string{"tap0", "br0", link.HostEnd(endpoint(0, "").ID)} {
-				if got := linktest.Device(t, name).Attrs().MTU; got != want {
-					t.Errorf("%s has %d, not %d", name, got, want)
+			ok := len(a) == 1 && int(a[0].MTU) == want && a[0].Problem == ""
+			linktest.In(t, c.containers[0], func() {
+				_, has := link.HasAddress(inside6(0))
+				ok = ok && linktest.Device(t, "eth0").Attrs().MTU == want && has == (want >= 1280)
+			})
+			c.inSandbox(t, 0, func() {
+				for _, name := range []string{"tap0", "br0", link.HostEnd(endpoint(0, "").ID)} {
+					ok = ok && linktest.Device(t, name).Attrs().MTU == want
 				}
-			}
+			})
+			return ok
 		})
 		reaches(t, c.containers[0], inside4(1), want-28)
 		if want >= 1280 {

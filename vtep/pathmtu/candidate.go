@@ -103,11 +103,16 @@ func (c *candidate) path() mtu.PathMTU {
 	return c.search.Path()
 }
 
-// prompt probes the address at once if it does not answer. A probe that came from there is a reason to try, but no
-// proof: anybody may have sent it.
-func (c *candidate) prompt(now time.Time) {
-	if c.search != nil && c.search.State() != StateReachable {
+// prompt takes a sign of life from the address: a probe of that size, or another one (0). The address is probed at
+// once if it does not answer, or if the probe is larger than the path. The sign is a reason to try, but no proof:
+// anybody may have sent it.
+func (c *candidate) prompt(now time.Time, size int) {
+	switch {
+	case c.search == nil:
+	case c.search.State() != StateReachable:
 		c.search.Prompt(now)
+		c.peer.next = time.Time{}
+	case c.search.hear(size):
 		c.peer.next = time.Time{}
 	}
 }

@@ -140,7 +140,7 @@ func (e *engine) setKeys(now time.Time, keys probe.Keys, self netip.Addr) {
 	e.keys, e.self = keys, self
 	for _, p := range e.order {
 		for _, c := range p.candidates {
-			c.prompt(now)
+			c.prompt(now, 0)
 		}
 	}
 }

@@ -100,7 +100,7 @@ func (e *engine) startTest(now time.Time, waiting []chan struct{}) {
 		}
 		c.told = time.Time{}
 		c.search.Revalidate()
-		c.prompt(now)
+		c.prompt(now, 0)
 		p.next = time.Time{}
 		t := &tested{candidate: c, stage: 1, until: now.Add(testWait)}
 		e.test.peers = append(e.test.peers, t)

@@ -91,7 +91,7 @@ func (e *engine) receiveProbe(now time.Time, local, remote netip.Addr, m *probe.
 	e.acknowledge(now, local, remote, m.Nonce, size, reserve)
 	if e.keys.Public() {
 		for _, c := range known {
-			c.prompt(now)
+			c.prompt(now, size)
 		}
 		return
 	}
@@ -101,7 +101,7 @@ func (e *engine) receiveProbe(now time.Time, local, remote netip.Addr, m *probe.
 	}
 	for _, c := range known {
 		if c.peer == p {
-			c.prompt(now)
+			c.prompt(now, size)
 			return
 		}
 	}

@@ -73,6 +73,7 @@ type Search struct {
 	silent  int    // rounds in a row of which nothing came back
 	rounds  int    // since the search began
 	hint    int    // a size that a router claims to be the largest; 0 = none
+	heard   int    // the largest probe of the remote since the search began
 
 	confirmed  time.Time // when the size was found out or confirmed last
 	lastSmall  time.Time // when each kind was sent last
@@ -365,7 +366,7 @@ func (s *Search) finishSilent(now time.Time) {
 
 // search begins a search between lo and hi.
 func (s *Search) search() {
-	s.phase, s.complete, s.rounds = phaseSearch, false, 0
+	s.phase, s.complete, s.rounds, s.heard = phaseSearch, false, 0, 0
 }
 
 // fall begins a search below a size that is known no longer to pass.
@@ -386,6 +387,9 @@ func (s *Search) settle(now time.Time) {
 	s.fullLosses, s.under = 0, 0
 	clear(s.losses)
 	s.confirmed, s.lastSmall, s.lastFull, s.lastRaise = now, now, now, now
+	if s.heard > s.lo {
+		s.Raise() // the losses may be older than that probe
+	}
 }
 
 // interval returns the sizes between which the answer is: the largest that is known to pass, or one below
@@ -407,6 +411,7 @@ func (s *Search) SetRoute(remote netip.Addr, route mtu.UnderlayMTU) {
 	if s.ceil == was {
 		return
 	}
+	s.heard = 0
 	// Larger sizes are not searched for, or were refused by the old route and not by the path.
 	maps.DeleteFunc(s.losses, func(size, _ int) bool { return size > min(was, s.ceil) })
 	switch {
@@ -449,6 +454,17 @@ func (s *Search) Hint(size int) bool {
 	}
 	s.hint = size
 	s.lastFull = time.Time{}
+	return true
+}
+
+// hear takes the size of a probe that has arrived from the remote. If the path back carries more than this one, both may have
+// become wider, so larger sizes are tried at once. A size counts once, because paths can differ for good.
+func (s *Search) hear(size int) (news bool) {
+	if size <= max(s.lo, s.heard) {
+		return false
+	}
+	s.heard = size
+	s.Raise()
 	return true
 }
 

@@ -197,6 +197,40 @@ func TestRouteMTU(t *testing.T) {
 	}
 }
 
+// An operator raises the MTU of two idle hosts, one after the other. The first follows the second at once, whenever that is.
+func TestRaisedOneByOne(t *testing.T) {
+	for seed := range uint64(200) {
+		w, x, y, there, back := two(t, seed, 1300, addrA, addrB, path{mtu: 1300, delay: 5 * ms})
+		exactly(t, w, x, y, addrA, addrB, 1300, 3*time.Second)
+		raise := func(h *host, local addrOf) {
+			h.ways = func(addrOf) (Route, error) { return Route{Local: local, Device: "eth0", MTU: 1500}, nil }
+			h.device = 1500
+			h.prober.RoutesChanged()
+			h.wake()
+		}
+		raise(x, addrA)
+		w.run(time.Duration(seed*seed) * ms / 10) // during the search, and after it
+		there.mtu, back.mtu = 1500, 1500
+		raise(y, addrB)
+		if _, ok := w.runUntil(2*time.Second, func() bool { return x.settledAt(addrB, 1500)() && y.settledAt(addrA, 1500)() }); !ok {
+			t.Fatalf("seed %d: %+v and %+v", seed, x.told[addrB], y.told[addrA])
+		}
+	}
+}
+
+// The large probes that arrive by a wide path do not keep the narrow path back busy.
+func TestBudgetOfOneNarrowDirection(t *testing.T) {
+	w, x, y, there, _ := two(t, 1, 1500, addrA, addrB, path{mtu: 1500, delay: 5 * ms})
+	there.mtu = 1400
+	x.stream[addrB], y.stream[addrA] = true, true
+	w.run(30 * time.Second)
+	x.sent = 0
+	w.run(100 * time.Second)
+	if !x.settledAt(addrB, 1400)() || x.sent/100 >= 2000 {
+		t.Errorf("%d bytes/s for %+v", x.sent/100, x.told[addrB])
+	}
+}
+
 // A device that takes less than the route says is found out without three losses.
 func TestDeviceRefuses(t *testing.T) {
 	w := newWorld(t, 1)
