@@ -138,9 +138,10 @@ func TestOwnDefaultRoute(t *testing.T) {
 			})
 			return strings.HasPrefix(text, "10.42.0."), text // by SNAT, since the replies would go astray
 		})
-		if text := shellIn(t, web, "ip route get 203.0.113.200 from "+m.ends()["second"].Ips[0]); !strings.Contains(text, "via 10.42.0.100 ") {
-			t.Errorf("the second interface on the network has the route %s", text)
-		}
+		settled(t, "the second interface on the network to follow", func() (bool, string) {
+			text := shellIn(t, web, "ip route get 203.0.113.200 from "+m.ends()["second"].Ips[0])
+			return strings.Contains(text, "via 10.42.0.100 "), text
+		})
 	}
 	m.replace(release{}) // which repairs all interfaces
 	own()
