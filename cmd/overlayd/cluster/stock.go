@@ -251,6 +251,10 @@ func (f *Follower) keepStock(ctx context.Context) {
 		if len(add.Ips) == 0 && ipv4(n).IsValid() {
 			continue // the others are for people to choose
 		}
+		if len(add.Ips) > 0 { // a container that asks for this address gets the same MAC, which peers know already
+			mac := macFor(n.Id, add.Ips[0])
+			add.Mac = mac[:]
+		}
 		if _, err := f.cp.Propose(ctx, &statev1.Command{Kind: &statev1.Command_AddEndpoint{AddEndpoint: add}}); err != nil {
 			f.log.Debug("cannot put an address in stock yet", "network", n.Name, "error", err)
 			continue

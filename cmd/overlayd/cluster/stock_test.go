@@ -71,6 +71,9 @@ func TestStock(t *testing.T) {
 		for _, e := range cp.Tables().Endpoints(blue, "") {
 			if e.Spare {
 				out = append(out, e.Ips...)
+				if mac := macFor(blue, e.Ips[0]); !slices.Equal(e.Mac, mac[:]) {
+					t.Errorf("a container with the spare address of %v would get the MAC %v", e, mac)
+				}
 			}
 		}
 		if len(out) != want {
