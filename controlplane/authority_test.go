@@ -294,7 +294,6 @@ func TestGossipIsNoAuthority(t *testing.T) {
 		"another cluster":                      sign(next(func(b *statev1.Batch) { b.ClusterId = identity.NewID() }), from, a.id()),
 		"a gap":                                sign(next(func(b *statev1.Batch) { b.Previous++ }), from, a.id()),
 		"old":                                  sign(next(func(b *statev1.Batch) { b.Previous, b.Index = 0, 1 }), from, a.id()),
-		"another line":                         sign(next(func(b *statev1.Batch) { b.Previous-- }), from, a.id()),
 		"deltas of another batch":              sign(next(func(b *statev1.Batch) { b.Deltas[0].Index-- }), from, a.id()),
 		"that leads nowhere":                   sign(next(func(b *statev1.Batch) { b.Previous = b.Index }), from, a.id()),
 		"of a network that cannot be (no VNI)": sign(next(func(b *statev1.Batch) { b.Deltas[0].Network.Vni = 0 }), from, a.id()),
@@ -304,8 +303,12 @@ func TestGossipIsNoAuthority(t *testing.T) {
 		if i, s := w.Tables().Position(); i != index || s != sum {
 			t.Errorf("%s: the copy changed", name)
 		}
-		if spread && name != "a gap" && name != "another line" { // of a manager, and news: for others perhaps not a gap
+		// A manager has signed these, and other nodes may need them. They are passed on unless gossip has brought them before.
+		if spread && name != "a gap" && name != "old" {
 			t.Errorf("%s: it is passed on", name)
+		}
+		if m.deliver(message) {
+			t.Errorf("%s: it is passed on the second time", name)
 		}
 	}
 	if !m.deliver(good) || w.Tables().NetworkByName("blue").Mtu == 0 {
@@ -314,6 +317,11 @@ func TestGossipIsNoAuthority(t *testing.T) {
 	index := w.Tables().Index()
 	if m.deliver(good) || w.Tables().Index() != index {
 		t.Error("a message that comes again is news")
+	}
+	// This comes last: it makes the node fetch the state again, and forget what it has passed on.
+	m.deliver(sign(next(func(b *statev1.Batch) { b.Previous-- }), from, a.id()))
+	if w.Tables().Index() > index {
+		t.Error("a batch of another line has changed the copy")
 	}
 }
 
