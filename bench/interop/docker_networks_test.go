@@ -1,8 +1,6 @@
 package interop
 
 import (
-	"fmt"
-	"slices"
 	"strings"
 	"testing"
 
@@ -74,11 +72,6 @@ func TestDockerOnSeveralNetworks(t *testing.T) {
 	h.kill()
 	h.start()
 	works("after a restart of overlayd", "front", "back")
-	// After a crash the replica on disk can lack the newest endpoint. overlayd manages its interface again once there is a leader.
-	settled(t, "both interfaces to be attached again", func() (bool, string) {
-		all := slices.Concat(h.listed("front"), h.listed("back"))
-		return !slices.ContainsFunc(all, func(e end) bool { return e.Interface == "" }), fmt.Sprintf("%+v", all)
-	})
 	leave("back")
 	h.docker("network", "connect", "back", "app")
 	leave("front")

@@ -193,9 +193,27 @@ func (a *attachment) know(e *statev1.Endpoint) {
 	a.Allowed, a.Stations, a.Forwards = e.AllowAddresses, macTexts(e.AllowMacs), e.Router
 }
 
-// attach makes the VTEP create or check the interface of an attachment.
+// endpoint returns the endpoint of an attachment as of the replica's index, or nil.
+//
+// After a crash the replica on disk can be older than the attachment. The saved record then stands in for the endpoint, unless the
+// replica lacks the gateway interface too: the container would lose its default route.
+func (a *attachment) endpoint(n *network, index uint64) *statev1.Endpoint {
+	if e := n.endpoints[a.ID]; e != nil || index >= a.Index {
+		return e
+	}
+	mac, err := addr.ParseMAC(a.MAC) // the first release saved none
+	if err != nil || n.state.WayOut && n.port.id == "" {
+		return nil
+	}
+	return &statev1.Endpoint{
+		Id: a.ID, Name: a.Name, Aliases: a.Aliases, Mac: mac[:], Ips: a.IPs,
+		AllowAddresses: a.Allowed, AllowMacs: macsOf(a.Stations), Router: a.Forwards,
+	}
+}
+
+// attach makes the VTEP create or check the interface of an attachment that has an endpoint.
 func (f *Follower) attach(n *network, a *attachment) error {
-	e := n.endpoints[a.ID]
+	e := a.endpoint(n, f.index)
 	a.know(e)
 	spec := vtep.Attachment{
 		ID: a.key(), Name: a.Name, NetNS: a.path(), Interface: a.Interface, MAC: addr.MAC(e.Mac), Published: a.Published,
@@ -233,7 +251,7 @@ func (f *Follower) attach(n *network, a *attachment) error {
 func (f *Follower) attachAll(id string, n *network) error {
 	var errs []error
 	for _, a := range f.attached {
-		if a.Network == id && !a.there && !a.Removing && n.endpoints[a.ID] != nil && f.locate(a) == here {
+		if a.Network == id && !a.there && !a.Removing && a.endpoint(n, f.index) != nil && f.locate(a) == here {
 			if err := f.attach(n, a); err != nil {
 				errs = append(errs, fmt.Errorf("attach %s: %w", cmp.Or(a.Name, a.ID), err))
 			}

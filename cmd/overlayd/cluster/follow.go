@@ -467,11 +467,8 @@ func (f *Follower) updateNetwork(id string, n *network) error {
 		}
 		n.peers = peers
 	}
-	portErr := f.settlePort(id, n)
-	if err := f.attachAll(id, n); err != nil {
-		return errors.Join(portErr, err)
-	}
-	return errors.Join(portErr, f.dropUnclaimed(n), f.startNames(id, n))
+	// One container that cannot be attached does not keep DNS from the others.
+	return errors.Join(f.settlePort(id, n), f.attachAll(id, n), f.dropUnclaimed(n), f.startNames(id, n))
 }
 
 // settleMappings updates only the mappings that may have changed: there may be 100,000.

@@ -248,7 +248,7 @@ func TestRestart(t *testing.T) {
 	old.calls("open ")
 	old.tell(false, segment("n1", "blue", 42))
 	old.tell(false, end("e0", "n1", w.self, 10))
-	old.calls("add blue 42", "unclaimed blue", "attach blue /proc/self/ns/net [10.42.0.10/24]")
+	old.calls("add blue 42", "attach blue /proc/self/ns/net [10.42.0.10/24]", "unclaimed blue")
 	// If they do not know it either, it is gone.
 	v = newFake()
 	old = &world{Follower: newFollower(t, w.cp, v, w.file), t: t, v: v, self: w.self, index: 5}
