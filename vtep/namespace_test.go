@@ -42,7 +42,7 @@ func newPair(t *testing.T) *pair {
 	}
 	for i := range p.ns {
 		p.enter(t, i)
-		linktest.Await(t, "carrier", func() bool { return linktest.Device(t, "eth0").Attrs().OperState == netlink.OperUp })
+		linktest.Carrier(t, "eth0")
 		for _, ends := range underlays {
 			linktest.Must(t, link.AddAddress("eth0", netip.PrefixFrom(ends[i], map[bool]int{false: 24, true: 64}[ends[i].Is6()])))
 		}

@@ -43,6 +43,7 @@ func TestHostIsNoRouter(t *testing.T) {
 	linktest.In(t, far, func() {
 		shell(`ip link set eth0 up; ip address add 203.0.113.2/24 dev eth0; ip address add 2001:db8:f::2/64 dev eth0 nodad
 			ip route add default via 203.0.113.1; ip route add default via 2001:db8:f::1`)
+		linktest.Carrier(t, "eth0")
 		linktest.Serve(t, 80)
 	})
 	ends := [][2]netip.Addr{underlays["IPv4"], underlays["IPv6"]}

@@ -40,6 +40,7 @@ func newWire(t *testing.T) *wire {
 			t.Fatal(err)
 		}
 	}
+	linktest.Carrier(t, "a", "b")
 	var err error
 	if w.send, err = unix.Socket(unix.AF_PACKET, unix.SOCK_RAW, 0); err != nil {
 		t.Fatal(err)

@@ -98,10 +98,8 @@ func newHostsAt(t *testing.T, first, second netip.Addr, kinds ...kind) [2]*host 
 		x.open(t, id, h[1-i])
 	}
 	for i, x := range h {
-		linktest.Await(t, "carrier", func() bool {
-			x.enter(t)
-			return linktest.Device(t, "eth0").Attrs().OperState == netlink.OperUp
-		})
+		x.enter(t)
+		linktest.Carrier(t, "eth0")
 		x.inside(t, func() {
 			for _, a := range h[1-i].inner {
 				neighbor(t, "tap0", a, h[1-i].mac)
@@ -179,7 +177,8 @@ func (h *host) contain(t *testing.T, relay *link.Relay) {
 	linktest.Must(t, err)
 	t.Cleanup(func() { linktest.Must(t, h.ports.Close()) })
 	h.station, h.target.Port = h.connect(t, "port0")
-	h.inside(t, func() { h.prepare(t) })
+	h.inside(t, func() { h.prepare(t); linktest.Carrier(t, "tap0") })
+	linktest.In(t, h.sandbox.Name(), func() { linktest.Carrier(t, "port0") })
 }
 
 // connect makes a container whose interface tap0 is connected to a port in the sandbox, and returns the index of the port.

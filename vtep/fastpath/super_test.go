@@ -187,6 +187,7 @@ func TestTagged(t *testing.T) {
 		linktest.Must(t, netlink.LinkSetMaster(linktest.Device(t, name), linktest.Device(t, "br0")))
 	}
 	linktest.Must(t, netlink.LinkSetUp(linktest.Device(t, "port0")), netlink.LinkSetUp(linktest.Device(t, "far0")))
+	linktest.Carrier(t, "port0", "far0")
 	container := packets(t, "far0")
 	// admit adds an entry for the frame from another station.
 	admit := func(station byte) ([]byte, Slot) {

@@ -231,7 +231,8 @@ func TestForwardedOn(t *testing.T) {
 		linktest.Must(t, netlink.RouteAdd(&netlink.Route{LinkIndex: linktest.Device(t, "tap0").Attrs().Index, Dst: subnet(a), Gw: h[there].inner[f].AsSlice()}))
 		linktest.Must(t, netns.Set(third))
 	}
-	linktest.Await(t, "carrier", func() bool { return linktest.Device(t, "eth0").Attrs().OperState == netlink.OperUp })
+	linktest.Carrier(t, "eth0")
+	linktest.Return(t, func() { h[there].enter(t); linktest.Carrier(t, "down0") })
 	inThird := func(t *testing.T, f func()) {
 		linktest.Return(t, func() { linktest.Must(t, netns.Set(third)); f() })
 	}

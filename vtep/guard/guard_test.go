@@ -64,7 +64,7 @@ func wire(t *testing.T) *station {
 	linktest.Must(t, netlink.LinkAdd(&netlink.Bridge{LinkAttrs: netlink.LinkAttrs{Name: "br0"}}))
 	bridge := linktest.Device(t, "br0")
 	linktest.Must(t, netlink.LinkSetMaster(linktest.Device(t, "h0"), bridge), netlink.LinkSetUp(bridge), netlink.SetPromiscOn(bridge))
-	linktest.Await(t, "carrier", func() bool { return linktest.Device(t, "br0").Attrs().OperState == netlink.OperUp })
+	linktest.Carrier(t, "c0", "h0", "br0")
 	return &station{send: packetSocket(t, "c0"), receive: packetSocket(t, "br0")}
 }
 

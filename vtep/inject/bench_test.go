@@ -39,7 +39,7 @@ func benchHosts(b *testing.B) (p *Path, socket int) {
 	linktest.Must(b, netlink.NeighSet(&netlink.Neigh{
 		LinkIndex: eth0, State: netlink.NUD_PERMANENT, IP: there4.AsSlice(), HardwareAddr: far,
 	}))
-	linktest.Await(b, "carrier", func() bool { return linktest.Device(b, "eth0").Attrs().OperState == netlink.OperUp })
+	linktest.Carrier(b, "eth0")
 	dev, err := Open(nil)
 	if err != nil {
 		b.Skipf("this kernel takes no superframes uncut: %v", err)

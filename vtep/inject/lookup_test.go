@@ -63,7 +63,7 @@ func second(t *testing.T) netlink.Link {
 	t.Helper()
 	must(t, netlink.LinkAdd(&netlink.Veth{LinkAttrs: netlink.LinkAttrs{Name: "eth1"}, PeerName: "far1"}))
 	must(t, netlink.LinkSetUp(device(t, "eth1")), netlink.LinkSetUp(device(t, "far1")))
-	linktest.Await(t, "carrier", func() bool { return device(t, "eth1").Attrs().OperState == netlink.OperUp })
+	linktest.Carrier(t, "eth1")
 	return device(t, "eth1")
 }
 

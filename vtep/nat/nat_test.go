@@ -95,7 +95,8 @@ func (w *world) join(t *testing.T, device string, own [2]netip.Addr, other strin
 		}))
 	})
 	linktest.In(t, other, func() { give("eth0", theirs) })
-	linktest.In(t, w.host, func() { give(device, own) })
+	linktest.In(t, w.host, func() { give(device, own); linktest.Carrier(t, device) })
+	linktest.In(t, other, func() { linktest.Carrier(t, "eth0") })
 }
 
 func (w *world) apply(t *testing.T) (changed bool) {

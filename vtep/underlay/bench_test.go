@@ -76,7 +76,7 @@ func newWire(b *testing.B, l load, arrive bool) *wire {
 	linktest.Must(b, netlink.NeighSet(&netlink.Neigh{
 		LinkIndex: eth0, State: netlink.NUD_PERMANENT, IP: there4.AsSlice(), HardwareAddr: to[:],
 	}))
-	linktest.Await(b, "carrier", func() bool { return linktest.Device(b, "eth0").Attrs().OperState == netlink.OperUp })
+	linktest.Carrier(b, "eth0")
 	w.dest = destinations(benchEndpoint(b, all(here4)), there4)
 	if l.whole {
 		dev, err := inject.Open(nil)

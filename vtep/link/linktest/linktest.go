@@ -154,6 +154,15 @@ func Device(t testing.TB, name string) netlink.Link {
 	return l
 }
 
+// Carrier waits until devices of the current namespace can send. The kernel activates a device's queue some time after its carrier
+// comes, and drops frames without an error until then.
+func Carrier(t testing.TB, names ...string) {
+	t.Helper()
+	for _, name := range names {
+		Await(t, "carrier on "+name, func() bool { return Device(t, name).Attrs().OperState == netlink.OperUp })
+	}
+}
+
 // Devices returns the names of all devices of the namespace that the test is in.
 func Devices(t testing.TB) (names []string) {
 	t.Helper()
