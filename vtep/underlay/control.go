@@ -34,15 +34,13 @@ func (e *Endpoint) SendZeroChecksum(a netip.Addr, payload []byte) error {
 
 func (e *Endpoint) sendFrom(fd int, a netip.Addr, payload []byte) error {
 	to := socketAddress(a, e.port)
-	tried := false
+	var retry echoRetry
 	for {
 		err := unix.Sendto(fd, payload, unix.MSG_DONTWAIT, to)
 		errno, _ := err.(unix.Errno)
 		switch {
 		case errno == unix.EINTR:
-		case errno != 0 && !tried && mayBeEcho(errno):
-			e.drainErrors(fd) // as in Sender.flush
-			tried = true
+		case errno != 0 && retry.again(e, fd, errno):
 		default:
 			return err
 		}
@@ -96,6 +94,7 @@ func (e *Endpoint) noteExtendedError(peer netip.Addr, b, quoted []byte) {
 		return
 	}
 	errno := unix.Errno(binary.NativeEndian.Uint32(b))
+	e.icmpErrors.Add(1)
 	e.notePeerError(peer, errno)
 	if errno == unix.EMSGSIZE && e.hint != nil {
 		// An absurd number is one that does not fit, and stays absurd.

@@ -8,6 +8,7 @@ import (
 	"net/netip"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -64,6 +65,8 @@ type Endpoint struct {
 	owned   []int    // file descriptors to close
 	gso     bool
 	failed  sync.Once // the log has been told of an error without a drop reason of its own
+
+	icmpErrors atomic.Uint64 // how many were taken off the sockets
 
 	mu       sync.Mutex
 	icmp     map[netip.Addr]PeerError

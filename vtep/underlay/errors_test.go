@@ -6,8 +6,10 @@ import (
 	"log/slog"
 	"net"
 	"net/netip"
+	"os"
 	"runtime"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -261,6 +263,39 @@ func TestErrorsDoNotKeepTheReaderAwake(t *testing.T) {
 			}
 		})
 	}
+}
+
+// A dead peer answers a burst of datagrams with a burst of ICMP errors. Sends to other peers go through meanwhile.
+func TestBurstOfErrorsCostsNothing(t *testing.T) {
+	h := newHosts(t)
+	h.enter(t, there)
+	must(t, os.WriteFile("/proc/sys/net/ipv4/icmp_ratemask", []byte("0"), 0))
+	c := all(here4)
+	c.Sources = 1
+	h.openAt(t, there, all(there4))
+	a := h.openAt(t, here, c)
+	dest := destinations(a, there4, silent4)
+	var lost, good traffic
+	lost.add(1, 0, 0, 1, 200)
+	good.add(0, 0, 0, 1, 200)
+	var stop atomic.Bool
+	var burst sync.WaitGroup
+	defer burst.Wait()
+	defer stop.Store(true)
+	burst.Go(func() {
+		for s := NewSender(); !stop.Load(); {
+			lost.send(s, dest)
+		}
+	})
+	s, r := NewSender(), newReport()
+	sent, end := 0, time.Now().Add(patience)
+	for ; a.icmpErrors.Load() < 10_000; sent++ {
+		if time.Now().After(end) {
+			t.Fatalf("only %d ICMP errors came", a.icmpErrors.Load())
+		}
+		s.Send(good.sends, good.pieces, dest, r)
+	}
+	r.want(t, map[forward.DropReason]int{forward.NotDropped: sent})
 }
 
 // shape limits eth0 to a rate in bytes a second, with a queue of so many bytes before it.

@@ -234,7 +234,7 @@ func appendControl(b []byte, level, typ int32, size int) []byte {
 func (s *Sender) flush(to Reporter) {
 	n := s.n
 	s.n, s.niov = 0, 0
-	tried := false
+	var retry echoRetry
 	for i := 0; i < n; {
 		r, errno := s.sendmmsg(i, n)
 		if errno == 0 {
@@ -243,7 +243,7 @@ func (s *Sender) flush(to Reporter) {
 				to.Report(m.send, m.frames, m.bytes, forward.NotDropped)
 				i++
 			}
-			tried = false
+			retry = echoRetry{}
 			continue
 		}
 		m := &s.meta[i]
@@ -253,11 +253,7 @@ func (s *Sender) flush(to Reporter) {
 		case errno == unix.EIO && m.frames > 1:
 			s.from.refuse(m.to.refusal)
 			s.redo = append(s.redo, m.send)
-		case !tried && mayBeEcho(errno):
-			// It may be the echo of an earlier datagram: an ICMP error that the kernel hands to the next send,
-			// which it then does not do.
-			s.from.drainErrors(s.fd)
-			tried = true
+		case retry.again(s.from, s.fd, errno):
 			continue
 		default:
 			o := outcome(errno)
@@ -266,7 +262,7 @@ func (s *Sender) flush(to Reporter) {
 			}
 			to.Report(m.send, m.frames, m.bytes, o)
 		}
-		tried = false
+		retry = echoRetry{}
 		i++
 	}
 }
@@ -284,15 +280,6 @@ func (s *Sender) sendmmsg(i, n int) (int, unix.Errno) {
 	r, _, errno = unix.Syscall6(unix.SYS_SENDMMSG, uintptr(s.fd), uintptr(unsafe.Pointer(&s.msgs[i])), 1, 0, 0, 0)
 	s.wait = errno != unix.EAGAIN
 	return int(r), errno
-}
-
-// mayBeEcho reports whether errno can have come with an ICMP message, rather than from this send.
-func mayBeEcho(errno unix.Errno) bool {
-	switch errno {
-	case unix.ENOBUFS, unix.EAGAIN, unix.ENOMEM, unix.EPERM, unix.EINVAL:
-		return false
-	}
-	return true
 }
 
 // outcome names the reason for an error of a send.
