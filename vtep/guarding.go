@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
-	"sync"
 
 	"golang.org/x/sys/unix"
 
@@ -13,13 +12,6 @@ import (
 	"github.com/overlayd/overlayd/vtep/guard"
 	"github.com/overlayd/overlayd/vtep/link"
 )
-
-// guarded counts what the rules at the ports of a sandbox have dropped.
-type guarded struct {
-	mu      sync.Mutex
-	counted map[forward.DropReason]guard.Count // guarded by mu
-	foreign map[addr.MAC]guard.Count           // of forward.SourceSpoofed, by source; guarded by mu
-}
 
 // guard updates the rules at the containers' ports, and reports whether they have changed. A new container cannot
 // send before that, because its port is not yet part of the bridge. If the kernel has no such rules, only frames that
@@ -110,60 +102,17 @@ func (v *VTEP) addDrops(n *network, fresh map[forward.DropReason]guard.Count) {
 }
 
 func (v *VTEP) newlyGuarded(n *network) (map[forward.DropReason]guard.Count, error) {
-	var now map[forward.DropReason]guard.Count
-	var foreign map[addr.MAC]guard.Count
-	err := n.in(func() (err error) {
-		if foreign, err = guard.Strangers(); err == nil { // read this first: it is a part of the other counter
-			now, err = guard.Counts()
-		}
-		return err
-	})
+	fresh, err := n.guarded.since(func() (c ruleCounters, err error) {
+		err = n.in(func() (err error) {
+			if c.byReason, err = guard.Counts(); err == nil {
+				c.byMAC, err = guard.Strangers()
+			}
+			return err
+		})
+		return c, err
+	}, func(m addr.MAC) bool { _, is := n.fwd.FDB.LookupStatic(m); return is })
 	if err != nil {
 		return nil, fmt.Errorf("network %s: %w", n.cfg.Name, err)
 	}
-	fresh := n.guarded.fresh(now)
-	if spoofed := fresh[forward.SourceSpoofed]; spoofed.Frames > 0 {
-		// The rules know only the stations of their own port. A MAC address that nobody has is unknown, not spoofed.
-		unknown := n.guarded.unknown(foreign, func(m addr.MAC) bool { _, is := n.fwd.FDB.LookupStatic(m); return is })
-		unknown.Frames, unknown.Bytes = min(unknown.Frames, spoofed.Frames), min(unknown.Bytes, spoofed.Bytes)
-		fresh[forward.SourceMACUnknown] = unknown
-		fresh[forward.SourceSpoofed] = guard.Count{Frames: spoofed.Frames - unknown.Frames, Bytes: spoofed.Bytes - unknown.Bytes}
-	}
 	return fresh, nil
-}
-
-// unknown returns how much has come from MAC addresses that are not registered since it was last called.
-func (g *guarded) unknown(now map[addr.MAC]guard.Count, registered func(addr.MAC) bool) (sum guard.Count) {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	for mac, c := range now {
-		old := g.foreign[mac]
-		if c.Frames < old.Frames {
-			old = guard.Count{} // it was forgotten meanwhile
-		}
-		if !registered(mac) {
-			sum.Frames += c.Frames - old.Frames
-			sum.Bytes += c.Bytes - old.Bytes
-		}
-	}
-	g.foreign = now
-	return sum
-}
-
-// fresh returns what was counted since the last call.
-func (g *guarded) fresh(now map[forward.DropReason]guard.Count) map[forward.DropReason]guard.Count {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	fresh := map[forward.DropReason]guard.Count{}
-	for reason, c := range now {
-		old := g.counted[reason]
-		if c.Frames < old.Frames {
-			old = guard.Count{} // somebody has removed the table
-		}
-		if c.Frames > old.Frames {
-			fresh[reason] = guard.Count{Frames: c.Frames - old.Frames, Bytes: c.Bytes - old.Bytes}
-		}
-	}
-	g.counted = now
-	return fresh
 }

@@ -70,8 +70,8 @@ type network struct {
 	sandbox  *link.Sandbox // nil: the TAP is an interface of the host
 	adopted  bool          // the sandbox was there before
 	claimed  bool          // all that was left in the sandbox is attached again; guarded by VTEP.change
-	guarded  guarded
-	unrouted guarded // what the rules of the host have dropped
+	guarded  ruleDrops     // what the rules at the ports have dropped
+	unrouted ruleDrops     // what the rules of the host have dropped
 
 	attention attention
 

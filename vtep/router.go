@@ -291,16 +291,18 @@ func (v *VTEP) countRouted(n *network) {
 	if r == nil {
 		return
 	}
-	counts, err := nat.Counts(r.iface)
+	fresh, err := n.unrouted.since(func() (ruleCounters, error) {
+		counts, err := nat.Counts(r.iface)
+		now := map[forward.DropReason]guard.Count{}
+		for reason, c := range counts {
+			now[reason] = guard.Count(c)
+		}
+		return ruleCounters{byReason: now}, err
+	}, nil)
 	if err != nil {
 		v.log.Debug("cannot read the drop counters of the host's rules", "network", n.cfg.Name, "error", err)
-		return
 	}
-	now := map[forward.DropReason]guard.Count{}
-	for reason, c := range counts {
-		now[reason] = guard.Count(c)
-	}
-	v.addDrops(n, n.unrouted.fresh(now))
+	v.addDrops(n, fresh)
 }
 
 // Obstacles says which firewall rules of others keep containers from the rest of the world, each with the remedy.
