@@ -45,8 +45,7 @@ func (a *arrivals) watch(srv *http.Server) {
 
 // await waits until all have come, or for the limit: some connect and say nothing.
 func (a *arrivals) await(limit time.Duration) {
-	for end := time.Now().Add(limit); time.Now().Before(end); {
-		time.Sleep(time.Millisecond) // also at first: one may have been accepted just now
+	for end := time.Now().Add(limit); time.Now().Before(end); time.Sleep(time.Millisecond) {
 		a.mu.Lock()
 		n := len(a.conns)
 		a.mu.Unlock()

@@ -125,8 +125,9 @@ func (s *Server) Serve(ctx context.Context, sock *Socket) error {
 	srv.BaseContext = func(net.Listener) context.Context { return requests }
 	var coming arrivals
 	coming.watch(srv)
+	ln := netutil.LimitListener(sock.ln, maxConnections)
 	failed := make(chan error, 1)
-	go func() { failed <- srv.Serve(netutil.LimitListener(sock.ln, maxConnections)) }() // api accept
+	go func() { failed <- srv.Serve(ln) }() // api accept
 
 	var err error
 	select {
@@ -138,6 +139,8 @@ func (s *Server) Serve(ctx context.Context, sock *Socket) error {
 		if derr := sock.drain(); derr != nil {
 			s.log.Debug("some clients of the API may get no answer", "error", derr)
 		}
+		_ = ln.Close()
+		err = <-failed // every accepted connection is known now
 		coming.await(drainTimeout)
 	}
 	_ = sock.Close()
@@ -146,9 +149,6 @@ func (s *Server) Serve(ctx context.Context, sock *Socket) error {
 		if !finish(srv, tellTimeout) {
 			_ = srv.Close()
 		}
-	}
-	if err == nil {
-		err = <-failed
 	}
 	if errors.Is(err, http.ErrServerClosed) || ctx.Err() != nil && errors.Is(err, net.ErrClosed) {
 		return nil

@@ -151,8 +151,8 @@ func (s *Socket) drain() error {
 	for end := time.Now().Add(drainTimeout); time.Now().Before(end); time.Sleep(time.Millisecond) {
 		waiting := 0
 		if err := raw.Control(func(fd uintptr) {
-			waiting, _ = unix.Poll([]unix.PollFd{{Fd: int32(fd), Events: unix.POLLIN}}, 0) // EINTR is as good as none
-		}); err != nil || waiting <= 0 {
+			waiting, _ = unix.Poll([]unix.PollFd{{Fd: int32(fd), Events: unix.POLLIN}}, 0) // -1 after EINTR: poll again
+		}); err != nil || waiting == 0 {
 			return err
 		}
 	}
