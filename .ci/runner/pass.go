@@ -15,6 +15,10 @@ import (
 	"strings"
 )
 
+// uninstrumented keeps the race detector out of hashicorp/raft. When a server's address changes, v1.8.0 reads the server's ID
+// without its lock (updateLastAppended). The ID does not change, so the race is harmless, but it would fail tests at random.
+const uninstrumented = "-gcflags=github.com/hashicorp/raft=-race=false"
+
 var errNoTests = errors.New("it has no tests; correct its packages or patterns")
 
 // pass selects tests and says how they are built.
@@ -142,7 +146,7 @@ func (p pass) build(ctx context.Context, suites []*suite, out io.Writer) error {
 func (p pass) goCommand(ctx context.Context, out io.Writer, verb string, args []string) *exec.Cmd {
 	flags, cgo := []string{verb, "-trimpath"}, "CGO_ENABLED=0"
 	if p.race {
-		flags, cgo = append(flags, "-race"), "CGO_ENABLED=1"
+		flags, cgo = append(flags, "-race", uninstrumented), "CGO_ENABLED=1"
 	}
 	cmd := exec.CommandContext(ctx, "go", append(flags, args...)...)
 	cmd.Env, cmd.Stderr = append(os.Environ(), cgo), out
