@@ -134,13 +134,14 @@ func TestWorkerProposals(t *testing.T) {
 	blue := w.propose(network("blue", 1)).Network.Id
 	web := a.propose(endpoint(blue, a.id(), "web")).Endpoint.Id
 	own := w.propose(endpoint(blue, w.id(), "own")).Endpoint.Id
+	m := w.member.Load() // the node drops it when it learns of its removal
+	manager := m.managers()[0]
 	ask := func(c *statev1.Command, forwarded bool) error {
 		c = proto.CloneOf(c)
 		complete(c)
-		m := w.member.Load()
 		ctx, cancel := context.WithTimeout(t.Context(), limit)
 		defer cancel()
-		res, err := m.peers.peer(m.managers()[0]).Propose(ctx, &peerv1.ProposeRequest{Command: c, Forwarded: forwarded, Origin: a.id()})
+		res, err := m.peers.peer(manager).Propose(ctx, &peerv1.ProposeRequest{Command: c, Forwarded: forwarded, Origin: a.id()})
 		if err == nil {
 			err = refusal(res.Result)
 		}
