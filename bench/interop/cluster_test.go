@@ -225,14 +225,19 @@ func attach(t *testing.T, all []*member) []*container {
 // settled waits until a condition holds, as eventually does, with the patience that elections ask for on a busy machine.
 func settled(t *testing.T, what string, holds func() (ok bool, state string)) {
 	t.Helper()
-	end := time.Now().Add(time.Minute)
+	settledWithin(t, time.Minute, what, holds)
+}
+
+func settledWithin(t *testing.T, patience time.Duration, what string, holds func() (ok bool, state string)) {
+	t.Helper()
+	end := time.Now().Add(patience)
 	for {
 		ok, state := holds()
 		if ok {
 			return
 		}
 		if time.Now().After(end) {
-			t.Fatalf("waited a minute for %s; it is still: %s", what, state)
+			t.Fatalf("waited %v for %s; it is still: %s", patience, what, state)
 		}
 		time.Sleep(20 * time.Millisecond) // the condition asks a daemon
 	}

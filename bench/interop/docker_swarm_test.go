@@ -5,6 +5,7 @@ import (
 	"os"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/overlayd/overlayd/bench/engine"
 	"github.com/overlayd/overlayd/bench/internal/programtest"
@@ -86,8 +87,10 @@ for a in $(busybox nslookup web 127.0.0.11 | busybox sed -n 's/^Address: \(10[.]
 	busybox ping -c 1 -W 1 $a >/dev/null && n=$((n + 1)) || echo $a does not answer
 done
 echo $n tasks`
+	// Docker's own timers take up to a minute to elect a leader, mark the old one's node as down and replace its tasks.
+	const patience = 3 * time.Minute
 	for _, h := range hosts {
-		settled(t, fmt.Sprintf("%d tasks to be found from %s", want, h.host.Name()), func() (bool, string) {
+		settledWithin(t, patience, fmt.Sprintf("%d tasks to be found from %s", want, h.host.Name()), func() (bool, string) {
 			tasks, err := h.run("ps", "--quiet", "--filter", "label=com.docker.swarm.service.name=web")
 			if err != nil || tasks == "" {
 				return false, fmt.Sprint("no task runs here: ", err)
