@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"go.uber.org/goleak"
+	"golang.org/x/sys/unix"
 
 	"github.com/overlayd/overlayd/dataplane/addr"
 	"github.com/overlayd/overlayd/dataplane/fdb"
@@ -365,7 +366,14 @@ func startHost(t *testing.T) *host {
 			t.Errorf("the child: %v", err)
 		}
 	})
-	return &host{t: t, in: json.NewEncoder(in), out: json.NewDecoder(out), kill: func() { killed.Store(true); cmd.Process.Kill() }, killed: killed, signal: cmd.Process.Signal}
+	kill := func() {
+		killed.Store(true)
+		cmd.Process.Kill()
+		// Its sockets and programs last until its last thread has ended. The cleanup reaps it.
+		for unix.Waitid(unix.P_PID, cmd.Process.Pid, new(unix.Siginfo), unix.WEXITED|unix.WNOWAIT, nil) == unix.EINTR {
+		}
+	}
+	return &host{t: t, in: json.NewEncoder(in), out: json.NewDecoder(out), kill: kill, killed: killed, signal: cmd.Process.Signal}
 }
 
 // ask has the child do something and returns what came of it.
