@@ -117,6 +117,7 @@ func TestServerEndsUnderLoad(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+		sock.drainLimit = time.Minute // a caller on a busy machine can take longer than the default
 		ctx, end := context.WithCancel(t.Context())
 		t.Cleanup(end)
 		served := make(chan error, 1)

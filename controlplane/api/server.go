@@ -141,7 +141,7 @@ func (s *Server) Serve(ctx context.Context, sock *Socket) error {
 		}
 		_ = ln.Close()
 		err = <-failed // every accepted connection is known now
-		coming.await(drainTimeout)
+		coming.await(sock.drainLimit)
 	}
 	_ = sock.Close()
 	if !finish(srv, endTimeout) {

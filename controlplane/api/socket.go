@@ -41,6 +41,8 @@ type Socket struct {
 	file   fs.FileInfo // of the socket as it was made, to know it again
 	made   string      // the directory that Listen made, "" if it was there
 	closed sync.Once
+
+	drainLimit time.Duration // drainTimeout, except in tests
 }
 
 // Listen claims the path for this process. It makes the directory of the path if there is none, takes over
@@ -59,7 +61,7 @@ func listen(path string) (_ *Socket, err error) {
 		return nil, fmt.Errorf("the path has %d bytes, a socket's has 1 to %d: choose another one", len(path), maxSocketPath)
 	}
 	dir := filepath.Dir(path)
-	s := &Socket{path: path}
+	s := &Socket{drainLimit: drainTimeout, path: path}
 	if err := os.Mkdir(dir, directoryMode); err == nil {
 		s.made = dir
 	} else if !errors.Is(err, fs.ErrExist) {
@@ -148,7 +150,7 @@ func (s *Socket) drain() error {
 	if err != nil {
 		return err
 	}
-	for end := time.Now().Add(drainTimeout); time.Now().Before(end); time.Sleep(time.Millisecond) {
+	for end := time.Now().Add(s.drainLimit); time.Now().Before(end); time.Sleep(time.Millisecond) {
 		waiting := 0
 		if err := raw.Control(func(fd uintptr) {
 			waiting, _ = unix.Poll([]unix.PollFd{{Fd: int32(fd), Events: unix.POLLIN}}, 0) // -1 after EINTR: poll again
