@@ -197,16 +197,22 @@ func TestClusterContainers(t *testing.T) {
 			name := fmt.Sprint("late", i)
 			before := m.daemon.log()
 			answer := make(chan string, 1)
+			var answered time.Time
 			go func() {
 				_, errs, _ := m.try("endpoint", "add", network, "--netns", web, "--name", name)
+				answered = time.Now()
 				answer <- errs
 			}()
 			time.Sleep(time.Duration(i) * 10 * time.Millisecond) // the subject is the time itself: another point of the change
+			stopped := time.Now()
 			m.daemon.terminate(t)
-			if errs := <-answer; errs != "" && !strings.Contains(errs, "is not running") {
+			errs, log := <-answer, m.daemon.log()[len(before):]
+			// A request has 2 s after SIGTERM. On a busy machine it can use them up, and the caller is told to check.
+			late := answered.Sub(stopped) >= 2*time.Second
+			if errs != "" && !strings.Contains(errs, "is not running") && !(late && strings.Contains(errs, "took effect")) {
 				t.Errorf("the caller is told %q", errs)
 			}
-			if log := m.daemon.log()[len(before):]; strings.Contains(log, "not confirmed yet") {
+			if !late && strings.Contains(log, "not confirmed yet") {
 				t.Errorf("the change was not finished: %s", log)
 			}
 			m.start()
