@@ -2,14 +2,16 @@ package controlplane
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"log/slog"
 	"math/rand/v2"
+	"net"
 	"net/netip"
 	"path/filepath"
 	"slices"
-	"sync/atomic"
+	"syscall"
 	"testing"
 	"time"
 
@@ -39,16 +41,21 @@ type site struct {
 	next byte
 }
 
-// sites are those of this process so far; others of the machine begin elsewhere.
-var (
-	sites     atomic.Uint32
-	firstSite = rand.N(uint32(250 * 250))
-)
-
+// newSite reserves a loopback subnet. An abstract socket holds it against other test processes until the test ends.
 func newSite(t *testing.T) *site {
 	t.Parallel()
-	n := (firstSite + sites.Add(1)) % (250 * 250)
-	return &site{t: t, base: [4]byte{127, byte(1 + n/250), byte(n % 250), 0}}
+	for {
+		n := rand.N(250 * 250)
+		lock, err := net.Listen("unix", fmt.Sprint("@overlayd-test-site-", n))
+		if errors.Is(err, syscall.EADDRINUSE) {
+			continue
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() { lock.Close() })
+		return &site{t: t, base: [4]byte{127, byte(1 + n/250), byte(n % 250), 0}}
+	}
 }
 
 // host is a Node that runs, or not.
