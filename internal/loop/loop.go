@@ -1,0 +1,76 @@
+package loop
+
+import (
+	"context"
+	"math"
+	"math/rand/v2"
+	"time"
+)
+
+// Signal wakes one loop. Notifications that arrive while the loop works count as one.
+type Signal chan struct{}
+
+// NewSignal returns a Signal with nothing pending.
+func NewSignal() Signal { return make(Signal, 1) }
+
+// Notify wakes the loop. It never blocks.
+func (s Signal) Notify() {
+	select {
+	case s <- struct{}{}:
+	default:
+	}
+}
+
+// Idle is the delay of a step that needs to run only after a notification.
+const Idle = time.Duration(math.MaxInt64)
+
+// Run calls step at once, and again after a notification or after the delay that step returned, until ctx ends. wake may be nil.
+func Run(ctx context.Context, wake <-chan struct{}, step func() time.Duration) {
+	for ctx.Err() == nil && Wait(ctx, wake, step()) {
+	}
+}
+
+// Wait waits for a notification, but at most for d. It returns false if ctx has ended or wake is closed.
+func Wait(ctx context.Context, wake <-chan struct{}, d time.Duration) bool {
+	var due <-chan time.Time
+	if d != Idle {
+		due = time.After(d)
+	}
+	select {
+	case _, open := <-wake:
+		return open
+	case <-due:
+		return true
+	case <-ctx.Done():
+		return false
+	}
+}
+
+// Sleep waits for d. It returns false if ctx has ended.
+func Sleep(ctx context.Context, d time.Duration) bool { return Wait(ctx, nil, d) }
+
+// Backoff schedules retries. The delay starts at Min and doubles up to Max.
+type Backoff struct {
+	Min, Max time.Duration
+	Jitter   bool // spreads each delay from half to one and a half times its length, so that nodes do not retry in step
+
+	delay time.Duration // 0 = nothing has failed
+	at    time.Time
+}
+
+// Fail records a failure and returns the delay until the next attempt.
+func (b *Backoff) Fail(now time.Time) time.Duration {
+	b.delay = min(max(2*b.delay, b.Min), b.Max)
+	d := b.delay
+	if b.Jitter {
+		d = d/2 + rand.N(d)
+	}
+	b.at = now.Add(d)
+	return d
+}
+
+// Reset records a success.
+func (b *Backoff) Reset() { b.delay = 0 }
+
+// Due reports whether something has failed and its delay has passed.
+func (b *Backoff) Due(now time.Time) bool { return b.delay > 0 && !now.Before(b.at) }
