@@ -19,6 +19,7 @@ import (
 	"github.com/overlayd/overlayd/dataplane/forward"
 	"github.com/overlayd/overlayd/dataplane/header"
 	"github.com/overlayd/overlayd/dataplane/mtu"
+	"github.com/overlayd/overlayd/internal/health"
 	"github.com/overlayd/overlayd/vtep/link"
 	"github.com/overlayd/overlayd/vtep/pairs"
 	"github.com/overlayd/overlayd/vtep/pathmtu"
@@ -67,6 +68,7 @@ var ErrNoNetwork = errors.New("no such network")
 type VTEP struct {
 	cfg      Config
 	log      *slog.Logger
+	health   *health.Tracker
 	start    time.Time // zero of the packet path's clock
 	features *features
 	tables   *forward.Tables
@@ -146,7 +148,7 @@ func New(cfg Config) (*VTEP, error) {
 		return nil, err
 	}
 	v := &VTEP{
-		cfg: cfg, log: cfg.Log, start: time.Now(),
+		cfg: cfg, log: cfg.Log, health: health.New(cfg.Log), start: time.Now(),
 		features: f,
 		tables:   forward.NewTables(),
 		samples:  forward.NewSamples(sampleCount),

@@ -1,0 +1,3 @@
+package vtep
+
+// This file holds the released names whose code is in packages under internal.
