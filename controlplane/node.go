@@ -12,6 +12,7 @@ import (
 
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	"github.com/overlayd/overlayd/controlplane/gossip"
 	"github.com/overlayd/overlayd/controlplane/identity"
 	"github.com/overlayd/overlayd/controlplane/state"
 )
@@ -52,6 +53,9 @@ type Node struct {
 	figures atomic.Pointer[func() *overlaydv1.Figures]
 	opener  atomic.Pointer[SealOpener]
 	capture atomic.Pointer[Capturer]
+
+	saveMu sync.Mutex    // serialises writing and removing the file of the replica
+	synced gossip.Digest // of the replica that SaveReplica wrote; zero = the file may be older
 
 	mu     sync.Mutex // serialises Init, Join and Leave
 	member atomic.Pointer[member]
@@ -183,6 +187,9 @@ func (n *Node) start(ctx context.Context, m *member) error {
 // forget deletes everything that this node stores of its cluster. It deletes the files before it ends the membership,
 // because Init and Join may write new ones right after that.
 func (n *Node) forget() error {
+	n.saveMu.Lock()
+	defer n.saveMu.Unlock()
+	n.synced = gossip.Digest{}
 	var errs []error
 	// Delete the file that shows a membership first, so that a crash leaves none.
 	for _, path := range []string{n.cfg.localFile(), n.cfg.identityDir(), n.cfg.raftDir(), n.cfg.copyFile()} {

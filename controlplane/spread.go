@@ -508,7 +508,7 @@ func (m *member) copyLoop(ctx context.Context) error {
 		case <-ctx.Done():
 			return nil
 		}
-		if err := m.node.saveCopy(); err == nil {
+		if err := m.node.saveCopy(false); err == nil {
 			m.noCopy.Store(nil)
 		} else {
 			if m.noCopy.Swap(&err) == nil {
@@ -521,7 +521,7 @@ func (m *member) copyLoop(ctx context.Context) error {
 		case <-ctx.Done():
 			select {
 			case <-m.unsaved:
-				return m.node.saveCopy()
+				return m.node.saveCopy(false)
 			default:
 				return nil
 			}
@@ -529,15 +529,32 @@ func (m *member) copyLoop(ctx context.Context) error {
 	}
 }
 
-func (n *Node) saveCopy() error {
-	if n.replica.Index() == 0 {
+// SaveReplica writes the replica to disk and waits for the disk, unless the file is up to date. After a crash, the next
+// start sees at least what Tables showed before the call. Outside a cluster it does nothing.
+func (n *Node) SaveReplica() error { return n.saveCopy(true) }
+
+func (n *Node) saveCopy(wait bool) error {
+	n.saveMu.Lock()
+	defer n.saveMu.Unlock()
+	var at gossip.Digest
+	at.Index, at.Sum = n.replica.Position() // read first: the file may be newer than this, never older
+	if at.Index == 0 || at == n.synced {
 		return nil
 	}
-	// No need to wait for the disk: the checksum reveals damage, and a manager has everything.
-	return durable.WriteSoon(n.cfg.copyFile(), func(w io.Writer) error {
+	// The loop does not wait for the disk: the checksum reveals damage, and a manager has everything.
+	write := durable.WriteSoon
+	if wait {
+		write = durable.Write
+	}
+	n.synced = gossip.Digest{}
+	err := write(n.cfg.copyFile(), func(w io.Writer) error {
 		_, err := n.replica.WriteTo(w)
 		return err
 	})
+	if err == nil && wait {
+		n.synced = at
+	}
+	return err
 }
 
 // ReadCopy returns the copy of the state in a data directory, and changes nothing there. The copy is empty if there is

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	"github.com/overlayd/overlayd/internal/health"
 )
 
 // The words of Finding.weight, the gravest first.
@@ -27,6 +28,19 @@ func SortFindings(findings []*overlaydv1.Finding) {
 	slices.SortStableFunc(findings, func(a, b *overlaydv1.Finding) int {
 		return cmp.Compare(slices.Index(weights, a.Weight), slices.Index(weights, b.Weight))
 	})
+}
+
+// FindingsOf returns a finding for each problem of a health tracker, in the same order.
+func FindingsOf(problems []health.Problem) []*overlaydv1.Finding {
+	var out []*overlaydv1.Finding
+	for _, p := range problems {
+		f := &overlaydv1.Finding{Weight: WeightRisk, Check: p.Name, Problem: p.Text, Effect: p.Effect, Remedy: p.Remedy}
+		if p.Loss {
+			f.Weight = WeightLoss
+		}
+		out = append(out, f)
+	}
+	return out
 }
 
 // FindingLine puts a finding on one line: what is wrong, what that does, and what mends it.
