@@ -83,9 +83,8 @@ type interfaceOf struct {
 
 // place is an interface whose packets are captured.
 type place struct {
-	of    *attachment // nil: the host itself
-	index int         // of the interface
-	ring  *capture.Ring
+	name string // of the container, or of the TAP
+	ring *capture.Ring
 }
 
 // Capture hands packets to each until ctx ends, or until each fails, whose error it returns. Networks and containers may come and go
@@ -178,15 +177,12 @@ func (r *recording) wait(limit time.Duration) error {
 // read hands over the packets of a part of a ring, if one is full.
 func (r *recording) read(at interfaceOf, p *place, each func(Captures) error) error {
 	return p.ring.Read(func(packets []capture.Packet) error {
-		name, host := at.device, p.of == nil
-		if !host {
-			name = p.of.called()
-		}
+		host := at.n.sandbox == nil
 		for i := range packets {
 			x := &packets[i]
 			r.current.Packets = append(r.current.Packets, Captured{
 				// What the sandbox sends by the port is for the container.
-				Time: x.Time, Network: at.n.cfg.Name, Endpoint: name, Sent: x.Sent == host, Length: x.Length, Data: x.Data,
+				Time: x.Time, Network: at.n.cfg.Name, Endpoint: p.name, Sent: x.Sent == host, Length: x.Length, Data: x.Data,
 			})
 		}
 		return r.hand(each)
@@ -195,36 +191,34 @@ func (r *recording) read(at interfaceOf, p *place, each func(Captures) error) er
 
 // follow begins and ends to capture at interfaces, as networks and containers come and go.
 func (r *recording) follow() error {
-	wanted := map[interfaceOf]*attachment{}
+	wanted := map[interfaceOf]string{}
 	for _, n := range r.v.all() {
 		if r.cfg.VNI != 0 && n.cfg.VNI != r.cfg.VNI || r.cfg.SkipSealed && n.cfg.Sealed {
 			continue
 		}
 		if n.sandbox == nil && r.cfg.MAC.IsZero() {
-			wanted[interfaceOf{n, n.cfg.Device}] = nil
+			wanted[interfaceOf{n, n.cfg.Device}] = n.cfg.Device
 		}
-		r.v.mu.RLock()
-		attached := n.attached
-		r.v.mu.RUnlock()
-		for id, a := range attached {
+		for _, a := range r.v.Attachments(n.cfg.Name) {
 			if !a.Router && (r.cfg.MAC.IsZero() || a.MAC == r.cfg.MAC) {
-				wanted[interfaceOf{n, link.HostEnd(id)}] = a
+				wanted[interfaceOf{n, link.HostEnd(a.ID)}] = displayName(&a)
 			}
 		}
 	}
 	if most := ringsSize / capture.MinSize; len(wanted) > most {
 		return fmt.Errorf("there are %d containers, and at most %d can be captured at a time: choose a network or an endpoint", len(wanted), most)
 	}
-	for at := range r.places {
-		if _, still := wanted[at]; !still {
+	for at, p := range r.places {
+		if _, still := wanted[at]; !still || !bound(p.ring) {
 			r.end(at)
 		}
 	}
-	for at, a := range wanted {
-		if p := r.places[at]; p != nil && p.of == a {
+	for at, name := range wanted {
+		if p := r.places[at]; p != nil {
+			p.name = name
 			continue
 		}
-		err := at.n.in(func() error { return r.begin(at, a, min(ringSize, ringsSize/len(wanted))) })
+		err := at.n.in(func() error { return r.begin(at, name, min(ringSize, ringsSize/len(wanted))) })
 		if err != nil && !errors.Is(err, os.ErrClosed) { // which means that the network has just gone
 			return fmt.Errorf("capture on network %s: %w", at.n.cfg.Name, err)
 		}
@@ -232,28 +226,28 @@ func (r *recording) follow() error {
 	return nil
 }
 
-// begin captures at an interface, unless it is the one that is captured already.
-func (r *recording) begin(at interfaceOf, a *attachment, size int) error {
+// bound reports whether the interface of a ring still exists. The kernel unbinds a packet socket from a deleted interface.
+func bound(ring *capture.Ring) bool {
+	sa, _ := unix.Getsockname(ring.FD())
+	at, ok := sa.(*unix.SockaddrLinklayer)
+	return ok && at.Ifindex > 0
+}
+
+// begin starts to capture at an interface.
+func (r *recording) begin(at interfaceOf, name string, size int) error {
 	i, err := net.InterfaceByName(at.device)
 	if err != nil {
 		return nil // it is about to come, or to go
 	}
-	if p := r.places[at]; p != nil {
-		if p.index == i.Index {
-			p.of = a
-			return nil
-		}
-		r.end(at)
-	}
 	ring, err := capture.Open(i.Index, r.code, size)
 	if err == nil {
-		r.places[at] = &place{of: a, index: i.Index, ring: ring}
+		r.places[at] = &place{name, ring}
 	}
 	return err
 }
 
-// called is the container's name, or what else tells it from others.
-func (a *attachment) called() string {
+// displayName is the container's name, or else its address or ID.
+func displayName(a *Attached) string {
 	if a.Name == "" && len(a.Addresses) > 0 {
 		return a.Addresses[0].Addr().String()
 	}

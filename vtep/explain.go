@@ -83,13 +83,14 @@ func (v *VTEP) Depart(network, id string, p Packet) (*Departure, error) {
 	d.Packet = p.Bytes(0)
 	t := v.tables.TryLeave(n.fwd, inFrame(c.Inside.MAC, d.MAC, d.Packet), v.cfg.Underlay.Port)
 	if d.Reason = t.Reason; t.Reason == forward.DestinationLocal {
-		d.Here, d.HostPort = v.attachedAs(n, d.MAC)
-		if d.MAC == gatewayMAC(n.cfg.VNI) && !slices.Contains(bridgeAddresses(n), p.Dst) { // see redirectGateway
-			v.mu.RLock()
-			if port := hostPortOf(n.attached); port != nil {
-				d.Here, d.HostPort = port.ID, port.iface
+		// A packet for the gateway's MAC address goes to the gateway interface, unless it is for the bridge itself.
+		routed := d.MAC == n.fwd.GatewayMAC && !slices.Contains(bridgeAddresses(n), p.Dst)
+		for _, a := range v.Attachments(network) {
+			if a.MAC == d.MAC || routed && a.Router {
+				if d.Here = a.ID; a.Router {
+					d.HostPort = a.Interface
+				}
 			}
-			v.mu.RUnlock()
 		}
 		return d, nil
 	}
@@ -123,22 +124,6 @@ func (v *VTEP) answerTo(n *network, asker addr.MAC, sender, target netip.Addr) (
 		return addr.Broadcast, forward.NotDropped
 	}
 	return addr.MAC{}, t.Reason
-}
-
-// attachedAs returns the ID of the endpoint of this host that has a MAC address, or "", and the device if that is the host's own port.
-func (v *VTEP) attachedAs(n *network, mac addr.MAC) (id, hostPort string) {
-	v.mu.RLock()
-	defer v.mu.RUnlock()
-	for id, a := range n.attached {
-		switch {
-		case a.MAC != mac:
-		case a.Router:
-			return id, a.iface
-		default:
-			return id, ""
-		}
-	}
-	return "", ""
 }
 
 // Arrival is the way of a datagram on the host that it comes to, as things are now. What comes behind an obstacle is not filled in.
@@ -204,14 +189,13 @@ func (v *VTEP) container(network, id string) (*network, *link.Namespace, Contain
 	if err != nil {
 		return nil, nil, Container{}, err
 	}
-	v.mu.RLock()
-	at := n.attached[id]
-	v.mu.RUnlock()
-	if at == nil {
+	all := v.Attachments(network)
+	i := slices.IndexFunc(all, func(a Attached) bool { return a.ID == id })
+	if i < 0 {
 		return nil, nil, Container{}, fmt.Errorf("endpoint %s is not attached to network %s on this host", id, network)
 	}
-	c := Container{Attached: at.status()}
-	ns, err := link.OpenNamespace(at.NetNS)
+	c := Container{Attached: all[i]}
+	ns, err := link.OpenNamespace(c.NetNS)
 	if err == nil {
 		if c.Inside, err = n.sandbox.Look(ns, id); err == nil {
 			c.Port, err = n.sandbox.PortState(link.HostEnd(id))

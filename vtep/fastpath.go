@@ -175,20 +175,17 @@ func (v *VTEP) reportAhead(missed bool) {
 
 // containerOf returns the ID of the container whose interface has the MAC address, or "".
 func (n *network) containerOf(v *VTEP, mac addr.MAC) string {
-	if a := n.attachmentOf(v, mac); a != nil && !a.Router {
+	if a := v.attachedAt(n.cfg.Name, mac); a != nil && !a.Router {
 		return a.ID
 	}
 	return ""
 }
 
-// attachmentOf returns the attachment whose interface has the MAC address, or nil.
-func (n *network) attachmentOf(v *VTEP, mac addr.MAC) *attachment {
-	v.mu.RLock()
-	attached := n.attached
-	v.mu.RUnlock()
-	for _, a := range attached {
+// attachedAt returns the attachment whose interface has the MAC address, or nil.
+func (v *VTEP) attachedAt(network string, mac addr.MAC) *Attached {
+	for _, a := range v.Attachments(network) {
 		if a.MAC == mac {
-			return a
+			return &a
 		}
 	}
 	return nil

@@ -40,7 +40,7 @@ func (v *VTEP) receiveBuffer(f *fastpath.Flood) (b link.Buffer) {
 		return err
 	}
 	var err error
-	switch a := all[i].attachmentOf(v, f.Receiver); {
+	switch a := v.attachedAt(all[i].cfg.Name, f.Receiver); {
 	case all[i].sandbox == nil, a != nil && a.Router:
 		err = read()
 	case a != nil:
