@@ -59,7 +59,7 @@ protoc = protoc -I $(PROTO) \
 .PHONY: help
 help: ## say what can be made
 	@echo 'overlayd: userspace VXLAN overlay. Targets:'
-	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  %-12s %s\n", $$1, $$2 }' $(firstword $(MAKEFILE_LIST))
+	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  %-13s %s\n", $$1, $$2 }' $(firstword $(MAKEFILE_LIST))
 
 .PHONY: build
 build: ## build overlayd, overlayctl, overlayd-cni and overlayd-swarm into bin
@@ -118,6 +118,11 @@ bench-micro: ## run the Go benchmarks of the packet path and the control plane: 
 bench-costs: ## measure what each system call of the packet path costs, in some two minutes (root)
 	@$(need-root)
 	$(GO) test -run '^$$' -bench '$(BENCH)' -benchtime $(COSTTIME) -count 6 -timeout 30m -p 1 ./vtep/tap ./vtep/underlay ./vtep/inject ./vtep/poll ./vtep/fastpath
+
+.PHONY: bench-restart
+bench-restart: ## measure the daemon's CPU time for a start and for requests on large hosts; BENCH=networks/status narrows it (root)
+	@$(need-root)
+	$(GO) test -run '^$$' -bench '^BenchmarkRestart$$/$(BENCH)' -benchtime 1x -timeout 60m ./bench/interop
 
 .PHONY: lint lint-format lint-vet lint-staticcheck lint-layout lint-api lint-generated lint-page
 lint: lint-format lint-vet lint-staticcheck lint-layout lint-api lint-generated lint-page ## check format, vet, staticcheck, structure, exported names, generated code, types of the live page
