@@ -26,8 +26,8 @@
 //   - ports, one: after watch, tells reconcile which of the host's ports on networks somebody has changed.
 //   - age, one: removes learned MAC addresses that have been silent.
 //   - announcer, one: tells containers of this host when an IP address has moved to another station.
-//   - keys, one: requests keys for encrypted networks and drops expired ones; see keys.go.
-//   - generation, one from the first encrypted network on: reads the kernel log; see keys_revert.go.
+//   - keys, one: requests keys for encrypted networks and drops expired ones; see package internal/keys.
+//   - generation, one from the first encrypted network on: reads the kernel log for the same package.
 //   - pairs, one: decides which pairs of stations the kernel forwards by itself; see package pairs.
 //   - floods, one: tells the inviter which UDP flows arrive in quick succession; see trains.go.
 //   - inviter, one: asks other VTEPs for trains of datagrams while a program here keeps up with them; see inviter.go.

@@ -1,7 +1,6 @@
 package vtep
 
 import (
-	"errors"
 	"net/netip"
 	"testing"
 	"time"
@@ -47,45 +46,4 @@ func TestPausedHost(t *testing.T) {
 		is := h.tell("keys").Keys[0]
 		return is.Sealed.IsZero() && is.Opens == 0
 	})
-}
-
-// Duplicates cause a new key now and then, and never stop the traffic.
-func TestReplaysWithoutRevert(t *testing.T) {
-	r := newRing()
-	if err := errors.Join(r.seal(0, r.peer, key(1), r.now), r.open(0, r.peer, key(2), r.now)); err != nil {
-		t.Fatal(err)
-	}
-	r.use()
-	r.use()
-	p := r.peers[r.peer]
-	r.replayed(7, 100) // another key
-	r.replayed(1, 1)
-	r.replayed(1, 2)
-	if r.wants() {
-		t.Error("a young key is replaced")
-	}
-	r.now = r.now.Add(renewReplayedAfter)
-	if !r.wants() || p.sealing == nil || len(p.opening) != 1 {
-		t.Errorf("want a request for a new key while the old ones stay: %+v", p)
-	}
-	r.replayed(1, 3)
-	if p.sealing != nil || len(p.opening) != 0 {
-		t.Errorf("keys stay although the peer has seen more than was sent: %+v", p)
-	}
-}
-
-// A key that the receiver does not know ends even if no other can be had: after a revert its nonces would repeat.
-func TestUnknownKeyEnds(t *testing.T) {
-	r := newRing()
-	if err := r.seal(0, r.peer, key(1), r.now); err != nil {
-		t.Fatal(err)
-	}
-	r.lost(1)
-	if !r.wants() {
-		t.Error("no other key is wanted")
-	}
-	r.now = r.now.Add(unknownKeyFor)
-	if !r.wants() || r.peers[r.peer].sealing != nil {
-		t.Error("the key is still in use")
-	}
 }

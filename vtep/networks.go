@@ -229,7 +229,7 @@ func (v *VTEP) setPeers(n *network, peers []netip.Addr) {
 	n.peers, n.members = slices.Clone(peers), members
 	v.mu.Unlock()
 	if n.cfg.Sealed {
-		v.keys.wake()
+		v.keys.Wake()
 	}
 	v.feed()
 	v.tablesChanged()

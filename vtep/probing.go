@@ -53,8 +53,8 @@ func (v *VTEP) openProber() error {
 	}
 	v.findings = findings{news: map[netip.Addr]pathmtu.Choice{}, wake: make(chan struct{}, 1)}
 	cfg := pathmtu.Config{
-		Route: v.probeRoute, Traffic: v.trafficTo, Changed: v.findings.put, Invited: v.invited, Rekeyed: v.keys.lost,
-		Replayed: v.keys.replayed, Log: v.log,
+		Route: v.probeRoute, Traffic: v.trafficTo, Changed: v.findings.put, Invited: v.invited, Rekeyed: v.keys.Unknown,
+		Replayed: v.keys.Replayed, Log: v.log,
 		Send: func(local, remote netip.Addr, payload []byte) error {
 			return v.sendProbe((*underlay.Endpoint).Send, local, remote, payload)
 		},

@@ -20,6 +20,7 @@ import (
 	"github.com/overlayd/overlayd/dataplane/frametest"
 	"github.com/overlayd/overlayd/dataplane/header"
 	"github.com/overlayd/overlayd/dataplane/seal"
+	"github.com/overlayd/overlayd/vtep/internal/keys"
 	"github.com/overlayd/overlayd/vtep/link"
 	"github.com/overlayd/overlayd/vtep/link/linktest"
 )
@@ -286,7 +287,7 @@ func (p *pair) bulkFlow(t *testing.T) (flush func()) {
 	}
 }
 
-// Both sides get new keys under a bulk flow, and lose nothing. A receiver keeps only keysTaken keys, so each round waits
+// Both sides get new keys under a bulk flow, and lose nothing. A receiver keeps only keys.MaxReceiving keys, so each round waits
 // for its packets: on a busy machine the test could otherwise replace them all while one packet is in a queue.
 func TestSealedNewKeys(t *testing.T) {
 	p := newPair(t)
@@ -294,7 +295,7 @@ func TestSealedNewKeys(t *testing.T) {
 	flush := p.bulkFlow(t)
 	s := p.talk(t)
 	const window = 32 // datagrams under way: what sockets hold
-	for round := range 3 * keysTaken {
+	for round := range 3 * keys.MaxReceiving {
 		for i := range hosts {
 			var saying sync.WaitGroup
 			saying.Go(func() {
@@ -316,7 +317,7 @@ func TestSealedNewKeys(t *testing.T) {
 		if n := h.dropped(forward.SealUnknown) + h.dropped(forward.SealForged) + h.dropped(forward.SealReplayed); n > 0 {
 			t.Errorf("host %d could not open %d datagrams: %+v", i, n, h.tell("drops").Drops)
 		}
-		if k := h.tell("keys").Keys; len(k) != 1 || k[0].Opens > keysTaken || k[0].Sealed.IsZero() {
+		if k := h.tell("keys").Keys; len(k) != 1 || k[0].Opens > keys.MaxReceiving || k[0].Sealed.IsZero() {
 			t.Errorf("host %d: %+v", i, k)
 		}
 	}

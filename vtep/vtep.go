@@ -20,6 +20,7 @@ import (
 	"github.com/overlayd/overlayd/dataplane/header"
 	"github.com/overlayd/overlayd/dataplane/mtu"
 	"github.com/overlayd/overlayd/internal/health"
+	"github.com/overlayd/overlayd/vtep/internal/keys"
 	"github.com/overlayd/overlayd/vtep/link"
 	"github.com/overlayd/overlayd/vtep/pairs"
 	"github.com/overlayd/overlayd/vtep/pathmtu"
@@ -101,7 +102,7 @@ type VTEP struct {
 
 	underlayHooksAgain backoff // when programs that could not be attached to underlay devices are tried again
 
-	keys     *keyring
+	keys     *keys.Ring
 	prober   *pathmtu.Prober // nil: path probes are off
 	findings findings
 
@@ -165,7 +166,7 @@ func New(cfg Config) (*VTEP, error) {
 	for range cfg.Queues {
 		v.memory = append(v.memory, tap.NewMemory())
 	}
-	v.keys = newKeyring(v.tables, cfg.Queues, v.log)
+	v.keys = keys.New(v.tables, cfg.Queues, v.log)
 	if err := v.open(); err != nil {
 		return nil, errors.Join(err, v.abandon())
 	}

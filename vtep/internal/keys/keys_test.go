@@ -1,4 +1,4 @@
-package vtep
+package keys
 
 import (
 	"errors"
@@ -13,9 +13,9 @@ import (
 	"github.com/overlayd/overlayd/dataplane/seal"
 )
 
-// ring is a keyring at one end of a pair, and the receiver's half of what it seals with.
+// ring is a Ring at one end of a pair, and the receiver's half of what it seals with.
 type ring struct {
-	*keyring
+	*Ring
 	now  time.Time
 	peer netip.Addr
 }
@@ -24,14 +24,15 @@ func newRing() *ring {
 	r := &ring{now: time.Now(), peer: netip.MustParseAddr("192.0.2.2")}
 	t := forward.NewTables()
 	t.AddVTEP(r.peer, 1500)
-	r.keyring = newKeyring(t, 2, slog.New(slog.DiscardHandler))
+	r.Ring = New(t, 2, slog.New(slog.DiscardHandler))
 	return r
 }
 
 func key(n byte) seal.Key { return seal.Key{Index: uint32(n), Secret: [seal.SecretLen]byte{n, 1}} }
 
 func (r *ring) wants() bool {
-	return slices.Equal(r.tend([]netip.Addr{r.peer}, r.now), []netip.Addr{r.peer})
+	wanted, _ := r.expire([]netip.Addr{r.peer}, r.now)
+	return slices.Equal(wanted, []netip.Addr{r.peer})
 }
 
 // use seals a datagram.
@@ -45,7 +46,7 @@ func TestKeysWanted(t *testing.T) {
 	r := newRing()
 	give := func(n byte) {
 		t.Helper()
-		if err := r.seal(0, r.peer, key(n), r.now); err != nil {
+		if err := r.Seal(0, r.peer, key(n), r.now); err != nil {
 			t.Fatal(err)
 		}
 		if r.wants() {
@@ -67,14 +68,14 @@ func TestKeysWanted(t *testing.T) {
 		}
 	}
 	give(2)
-	if err := r.seal(0, r.peer, key(2), r.now); err == nil {
+	if err := r.Seal(0, r.peer, key(2), r.now); err == nil {
 		t.Error("a key was taken twice")
 	}
-	r.lost(1)
+	r.Unknown(1)
 	if r.wants() {
 		t.Error("another is wanted because the old one is not known")
 	}
-	r.lost(2)
+	r.Unknown(2)
 	if !r.wants() {
 		t.Error("none is wanted though the peer does not know it")
 	}
@@ -88,11 +89,11 @@ func TestKeysWanted(t *testing.T) {
 		t.Error("the key is used after its end")
 	}
 	give(4)
-	r.forget(r.peer)
+	r.Forget(r.peer)
 	if !r.wants() || r.peers[r.peer].sealing != nil {
 		t.Error("the key is used though it was to be forgotten")
 	}
-	if err := r.seal(0, r.peer, key(4), r.now); err == nil {
+	if err := r.Seal(0, r.peer, key(4), r.now); err == nil {
 		t.Error("a key was taken again that had been forgotten")
 	}
 }
@@ -113,7 +114,7 @@ func jumped(t *testing.T, now time.Time, seconds int64) time.Time {
 func TestKeysWhenTheClockJumps(t *testing.T) {
 	for _, hours := range []int64{-2, 2} {
 		r := newRing()
-		if err := errors.Join(r.seal(0, r.peer, key(1), r.now), r.open(0, r.peer, key(2), r.now)); err != nil {
+		if err := errors.Join(r.Seal(0, r.peer, key(1), r.now), r.Open(0, r.peer, key(2), r.now)); err != nil {
 			t.Fatal(err)
 		}
 		r.use()
@@ -146,7 +147,7 @@ func TestOldKeysAreTaken(t *testing.T) {
 		}
 	}
 	taken := func() (all []uint32) {
-		r.tend(nil, r.now)
+		r.expire(nil, r.now)
 		for _, o := range r.peers[r.peer].opening {
 			all = append(all, o.Index())
 		}
@@ -160,12 +161,12 @@ func TestOldKeysAreTaken(t *testing.T) {
 	}
 	open := func(n byte) {
 		t.Helper()
-		if err := r.open(0, r.peer, key(n), r.now); err != nil {
+		if err := r.Open(0, r.peer, key(n), r.now); err != nil {
 			t.Fatal(err)
 		}
 	}
 	open(1)
-	if err := r.open(0, r.peer, key(1), r.now); !errors.Is(err, ErrKeyIndex) {
+	if err := r.Open(0, r.peer, key(1), r.now); !errors.Is(err, ErrIndex) {
 		t.Errorf("a second key of one index: %v", err)
 	}
 	send(1)
@@ -177,10 +178,10 @@ func TestOldKeysAreTaken(t *testing.T) {
 	r.now = r.now.Add(oldKeyFor)
 	want("for a while", 2)
 	// Answers that are lost do not push out the key that is in use.
-	for n := byte(3); n < 3+3*keysTaken; n++ {
+	for n := byte(3); n < 3+3*MaxReceiving; n++ {
 		open(n)
 	}
-	if got := taken(); len(got) != keysTaken || got[0] != 2 || got[keysTaken-1] != 2+3*keysTaken {
+	if got := taken(); len(got) != MaxReceiving || got[0] != 2 || got[MaxReceiving-1] != 2+3*MaxReceiving {
 		t.Errorf("after many that nobody used: %v", got)
 	}
 	r.now = r.now.Add(keyLife + oldKeyFor)
@@ -190,15 +191,15 @@ func TestOldKeysAreTaken(t *testing.T) {
 // The control port is cut for ten minutes under traffic. The peer's answers get lost, so it takes keys that nobody uses.
 func TestKeysWithoutControlPort(t *testing.T) {
 	r := newRing()
-	if err := errors.Join(r.seal(0, r.peer, key(1), r.now), r.open(0, r.peer, key(1), r.now)); err != nil {
+	if err := errors.Join(r.Seal(0, r.peer, key(1), r.now), r.Open(0, r.peer, key(1), r.now)); err != nil {
 		t.Fatal(err)
 	}
 	p := r.peers[r.peer]
-	for age := keysEvery; age <= 10*time.Minute; age += keysEvery {
+	for age := checkEvery; age <= 10*time.Minute; age += checkEvery {
 		r.use()
-		r.now = r.now.Add(keysEvery)
+		r.now = r.now.Add(checkEvery)
 		if r.wants() {
-			if err := r.open(0, r.peer, freshKey(t), r.now); err != nil {
+			if err := r.Open(0, r.peer, seal.Key{Index: uint32(age/checkEvery) + 1, Secret: key(2).Secret}, r.now); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -209,5 +210,46 @@ func TestKeysWithoutControlPort(t *testing.T) {
 		if _, fault := new(seal.Opener).Open(p.opening[0].Opening, datagram); fault != seal.Sound {
 			t.Fatalf("after %v the receiver has lost the key in use", age)
 		}
+	}
+}
+
+// Duplicates cause a new key now and then, and never stop the traffic.
+func TestReplaysWithoutRevert(t *testing.T) {
+	r := newRing()
+	if err := errors.Join(r.Seal(0, r.peer, key(1), r.now), r.Open(0, r.peer, key(2), r.now)); err != nil {
+		t.Fatal(err)
+	}
+	r.use()
+	r.use()
+	p := r.peers[r.peer]
+	r.Replayed(7, 100) // another key
+	r.Replayed(1, 1)
+	r.Replayed(1, 2)
+	if r.wants() {
+		t.Error("a young key is replaced")
+	}
+	r.now = r.now.Add(renewReplayedAfter)
+	if !r.wants() || p.sealing == nil || len(p.opening) != 1 {
+		t.Errorf("want a request for a new key while the old ones stay: %+v", p)
+	}
+	r.Replayed(1, 3)
+	if p.sealing != nil || len(p.opening) != 0 {
+		t.Errorf("keys stay although the peer has seen more than was sent: %+v", p)
+	}
+}
+
+// A key that the receiver does not know ends even if no other can be had: after a revert its nonces would repeat.
+func TestUnknownKeyEnds(t *testing.T) {
+	r := newRing()
+	if err := r.Seal(0, r.peer, key(1), r.now); err != nil {
+		t.Fatal(err)
+	}
+	r.Unknown(1)
+	if !r.wants() {
+		t.Error("no other key is wanted")
+	}
+	r.now = r.now.Add(unknownKeyFor)
+	if !r.wants() || r.peers[r.peer].sealing != nil {
+		t.Error("the key is still in use")
 	}
 }

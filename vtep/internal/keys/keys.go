@@ -1,0 +1,277 @@
+package keys
+
+import (
+	"context"
+	"crypto/sha256"
+	"errors"
+	"log/slog"
+	"net/netip"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/overlayd/overlayd/dataplane/fdb"
+	"github.com/overlayd/overlayd/dataplane/forward"
+	"github.com/overlayd/overlayd/dataplane/seal"
+	"github.com/overlayd/overlayd/internal/loop"
+	"github.com/overlayd/overlayd/vtep/internal/revert"
+)
+
+const (
+	checkEvery = time.Second
+	// renewAfter is the age from which a key is replaced if there is traffic.
+	renewAfter = 120 * time.Second
+	// keyLife is how long a key is used at most. A new one is requested keySpare earlier, even without traffic.
+	keyLife  = time.Hour
+	keySpare = 10 * time.Minute
+	// oldKeyFor is how long an old key is accepted after the first datagram under a newer one.
+	oldKeyFor = 30 * time.Second
+	// unknownKeyFor is how long a key is still used if its receiver does not know it and no other can be had. It does not end
+	// at once, because a datagram that somebody copies to a third host causes the same report.
+	unknownKeyFor = 2 * time.Second
+	// MaxReceiving limits the receiving keys of one peer. New ones push out the oldest.
+	MaxReceiving = 16
+)
+
+// ErrIndex means that another key has the index already.
+var ErrIndex = errors.New("there is a key of this index: choose another at random")
+
+// Ring holds the keys that this host shares with its peers.
+type Ring struct {
+	tables *forward.Tables
+	lanes  int // workers
+	log    *slog.Logger
+	wanted atomic.Pointer[func([]netip.Addr)]
+	wake   loop.Signal
+
+	mu    sync.Mutex
+	peers map[netip.Addr]*peerKeys // by the name of the VTEP
+}
+
+// peerKeys are the keys of one peer.
+type peerKeys struct {
+	vtep     fdb.VTEPID
+	sealing  *seal.Sealing // the sending key, or nil
+	since    time.Time     // when it was installed
+	bytes    uint64        // sealed with it until the last check
+	due      bool          // another is wanted
+	replayed bool          // the receiver has reported replays
+	unknown  bool          // the receiver does not know the key
+	end      time.Time     // when the key expires
+	last     [sha256.Size]byte
+	opening  []*openingKey // the receiving keys, oldest first
+}
+
+type openingKey struct {
+	*seal.Opening
+	since    time.Time
+	outdated time.Time // since when a newer one is in use; zero: none is
+}
+
+// New returns a Ring that installs its keys in t, for that many workers.
+func New(t *forward.Tables, workers int, log *slog.Logger) *Ring {
+	return &Ring{tables: t, lanes: workers, log: log, wake: loop.NewSignal(), peers: map[netip.Addr]*peerKeys{}}
+}
+
+// OnWanted sets the function that Run calls with the peers that need a sending key.
+func (r *Ring) OnWanted(f func(peers []netip.Addr)) { r.wanted.Store(&f) }
+
+// Wake makes Run check the keys at once.
+func (r *Ring) Wake() { r.wake.Notify() }
+
+// of returns the keys of a peer. r.mu is held.
+func (r *Ring) of(id fdb.VTEPID, peer netip.Addr) *peerKeys {
+	p := r.peers[peer]
+	if p == nil {
+		p = &peerKeys{vtep: id}
+		r.peers[peer] = p
+	}
+	return p
+}
+
+// Open adds a receiving key.
+func (r *Ring) Open(id fdb.VTEPID, peer netip.Addr, key seal.Key, now time.Time) error {
+	o, err := seal.NewOpening(key)
+	if err != nil {
+		return err
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	p := r.of(id, peer)
+	if !r.tables.OpenWith(id, o) {
+		return ErrIndex
+	}
+	p.opening = append(p.opening, &openingKey{Opening: o, since: now})
+	if len(p.opening) > MaxReceiving {
+		at := 0
+		if p.newestUsed() == 0 { // the sender still uses the oldest
+			at = 1
+		}
+		r.tables.CloseKeys(p.opening[at].Index())
+		p.opening = slices.Delete(p.opening, at, at+1)
+	}
+	return nil
+}
+
+// newestUsed returns the position of the newest receiving key that has been used, or -1.
+func (p *peerKeys) newestUsed() int {
+	for i, o := range slices.Backward(p.opening) {
+		if o.Used() {
+			return i
+		}
+	}
+	return -1
+}
+
+// Seal replaces the sending key.
+func (r *Ring) Seal(id fdb.VTEPID, peer netip.Addr, key seal.Key, now time.Time) error {
+	s, err := seal.NewSealing(key, r.lanes)
+	if err != nil {
+		return err
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	p := r.of(id, peer)
+	sum := sha256.Sum256(key.Secret[:])
+	if sum == p.last {
+		return errors.New("this key was given before: agree on a new one")
+	}
+	*p = peerKeys{vtep: id, sealing: s, since: now, end: now.Add(keyLife), last: sum, opening: p.opening}
+	r.tables.SealWith(id, s)
+	return nil
+}
+
+// Forget removes all keys of a peer. A worker may use them until its batch ends.
+func (r *Ring) Forget(peer netip.Addr) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if p := r.peers[peer]; p != nil {
+		r.forget(p)
+	}
+}
+
+func (r *Ring) forget(p *peerKeys) {
+	r.tables.SealWith(p.vtep, nil)
+	indices := make([]uint32, 0, len(p.opening))
+	for _, o := range p.opening {
+		indices = append(indices, o.Index())
+	}
+	r.tables.CloseKeys(indices...)
+	p.sealing, p.opening = nil, nil
+}
+
+// Unknown handles a receiver's report that it does not know a key. The receiver has restarted, or this host was
+// reverted to a snapshot and repeats nonces.
+func (r *Ring) Unknown(index uint32) {
+	defer r.Wake()
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, p := range r.peers {
+		if p.sealing != nil && p.sealing.Index() == index {
+			p.due, p.unknown = true, true
+		}
+	}
+}
+
+// Run expires keys and requests new ones until ctx ends. partners returns the peers of all encrypted networks.
+func (r *Ring) Run(ctx context.Context, partners func() []netip.Addr) {
+	var generation sync.WaitGroup
+	defer generation.Wait()
+	watchGeneration := sync.OnceFunc(func() { generation.Go(func() { r.watchGeneration(ctx) }) })
+	var clock revert.Clock
+	loop.Run(ctx, r.wake, func() time.Duration {
+		now := time.Now()
+		if jump := clock.Check(now); jump != "" {
+			r.reset(jump)
+		}
+		partners := partners()
+		wanted, inUse := r.expire(partners, now)
+		if f := r.wanted.Load(); f != nil && len(wanted) > 0 {
+			(*f)(wanted)
+		}
+		if len(partners) == 0 && !inUse {
+			clock = revert.Clock{}
+			return loop.Idle
+		}
+		watchGeneration()
+		return checkEvery - now.Sub(now.Truncate(checkEvery))
+	})
+}
+
+// expire removes expired keys. It returns the partners that need a sending key, and whether any key is left.
+func (r *Ring) expire(partners []netip.Addr, now time.Time) (wanted []netip.Addr, inUse bool) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, p := range r.peers {
+		r.expireSealing(p, now)
+		r.expireOpening(p, now)
+		inUse = inUse || p.sealing != nil || len(p.opening) > 0
+	}
+	for _, a := range partners {
+		if p := r.peers[a]; p == nil || p.sealing == nil || p.due {
+			wanted = append(wanted, a)
+		}
+	}
+	return wanted, inUse
+}
+
+func (r *Ring) expireSealing(p *peerKeys, now time.Time) {
+	if p.sealing == nil {
+		return
+	}
+	age, bytes := now.Sub(p.since), p.sealing.Bytes()
+	if soon := now.Add(unknownKeyFor); p.unknown && soon.Before(p.end) {
+		p.end = soon
+	}
+	if !now.Before(p.end) || bytes >= seal.MaxBytes {
+		r.tables.SealWith(p.vtep, nil)
+		p.sealing = nil
+		return
+	}
+	busy := bytes != p.bytes
+	p.bytes = bytes
+	p.due = p.due || busy && age >= renewAfter || bytes >= seal.RenewBytes || age >= keyLife-keySpare ||
+		p.replayed && age >= renewReplayedAfter
+}
+
+func (r *Ring) expireOpening(p *peerKeys, now time.Time) {
+	for _, o := range p.opening[:max(0, p.newestUsed())] {
+		if o.outdated.IsZero() {
+			o.outdated = now
+		}
+	}
+	p.opening = slices.DeleteFunc(p.opening, func(o *openingKey) bool {
+		expired := !o.outdated.IsZero() && now.Sub(o.outdated) >= oldKeyFor || now.Sub(o.since) >= keyLife+oldKeyFor
+		if expired {
+			r.tables.CloseKeys(o.Index())
+		}
+		return expired
+	})
+}
+
+// Status describes the keys that this host shares with a VTEP.
+type Status struct {
+	Peer   netip.Addr
+	Sealed time.Time // when the sending key was installed; zero: there is none, and frames for the peer are dropped
+	Bytes  uint64    // sealed with it
+	Opens  int       // number of receiving keys
+}
+
+// Status returns the status of each of the peers.
+func (r *Ring) Status(peers []netip.Addr) []Status {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	out := make([]Status, 0, len(peers))
+	for _, a := range peers {
+		s := Status{Peer: a}
+		if p := r.peers[a]; p != nil {
+			s.Opens = len(p.opening)
+			if p.sealing != nil {
+				s.Sealed, s.Bytes = p.since, p.sealing.Bytes()
+			}
+		}
+		out = append(out, s)
+	}
+	return out
+}
