@@ -14,6 +14,7 @@ type Check struct {
 	Level    slog.Level
 	Message  string // logged when the problem appears or changes; "" = nothing
 	Resolved string // logged when it ends; "" = nothing
+	Once     bool   // a change is not logged, as for errors that name a temporary file
 
 	Name           string // of the finding in status and doctor; "" = the problem is only logged
 	Loss           bool   // packets or requests are lost now; otherwise that is a risk
@@ -65,7 +66,7 @@ func (t *Tracker) SetText(c *Check, subject, text string, attrs ...any) bool {
 	switch {
 	case text == old:
 		return false
-	case text != "" && c.Message != "":
+	case text != "" && c.Message != "" && (old == "" || !c.Once):
 		t.log.Log(context.Background(), c.Level, c.Message, attrs...)
 	case text == "" && c.Resolved != "":
 		t.log.Info(c.Resolved, attrs...)

@@ -51,3 +51,14 @@ func TestProblems(t *testing.T) {
 		t.Errorf("after Forget: %v", p)
 	}
 }
+
+func TestOnce(t *testing.T) {
+	var out strings.Builder
+	tr, c := New(slog.New(slog.NewTextHandler(&out, nil))), &Check{Message: "broken", Once: true}
+	for _, text := range []string{"one", "two", "", "three", "four"} {
+		tr.SetText(c, "", text)
+	}
+	if strings.Count(out.String(), "broken") != 2 || tr.Text(c, "") != "four" {
+		t.Errorf("the problem is %q, and the log has\n%s", tr.Text(c, ""), &out)
+	}
+}

@@ -49,10 +49,23 @@ func Wait(ctx context.Context, wake <-chan struct{}, d time.Duration) bool {
 // Sleep waits for d. It returns false if ctx has ended.
 func Sleep(ctx context.Context, d time.Duration) bool { return Wait(ctx, nil, d) }
 
+// Until polls done, at once and then at every interval. It returns false if ctx ends before done holds.
+func Until(ctx context.Context, interval time.Duration, done func() bool) bool {
+	for !done() {
+		if !Sleep(ctx, interval) {
+			return false
+		}
+	}
+	return true
+}
+
+// Jitter returns a random delay from half to one and a half times d, so that nodes do not act in step.
+func Jitter(d time.Duration) time.Duration { return d/2 + rand.N(d) }
+
 // Backoff schedules retries. The delay starts at Min and doubles up to Max.
 type Backoff struct {
 	Min, Max time.Duration
-	Jitter   bool // spreads each delay from half to one and a half times its length, so that nodes do not retry in step
+	Jitter   bool // varies each delay: see Jitter
 
 	delay time.Duration // 0 = nothing has failed
 	at    time.Time
@@ -63,7 +76,7 @@ func (b *Backoff) Fail(now time.Time) time.Duration {
 	b.delay = min(max(2*b.delay, b.Min), b.Max)
 	d := b.delay
 	if b.Jitter {
-		d = d/2 + rand.N(d)
+		d = Jitter(d)
 	}
 	b.at = now.Add(d)
 	return d

@@ -54,3 +54,17 @@ func TestBackoff(t *testing.T) {
 		t.Error("no jitter")
 	}
 }
+
+func TestUntil(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		begin, calls := time.Now(), 0
+		if !Until(ctx, time.Second, func() bool { calls++; return calls == 3 }) || time.Since(begin) != 2*time.Second {
+			t.Errorf("%d calls in %v, want 3 in 2 s", calls, time.Since(begin))
+		}
+		if Until(ctx, time.Second, func() bool { return false }) || !Until(ctx, time.Second, func() bool { return true }) {
+			t.Error("after the context has ended, only the condition must count")
+		}
+	})
+}
