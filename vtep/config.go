@@ -20,6 +20,8 @@ type Config struct {
 	BusyPoll time.Duration
 	// FloodRate is Network.FloodRate of the networks with a sandbox that state none; 0 = 1000.
 	FloodRate int
+	// PathsFile keeps the path MTUs across a restart; "" = they start as those of the routes. Its directory must exist.
+	PathsFile string
 	Log       *slog.Logger // nil = slog.Default()
 }
 

@@ -1,3 +1,31 @@
 package vtep
 
+import "github.com/overlayd/overlayd/vtep/internal/peers"
+
 // This file holds the released names whose code is in packages under internal.
+
+type (
+	// Node is a remote host with all the underlay addresses at which it may be reached.
+	Node = peers.Node
+	// PeerStatus is one remote VTEP.
+	PeerStatus = peers.Status
+	// PathStatus is how one remote VTEP is reached.
+	PathStatus = peers.PathStatus
+	// CandidateStatus is one underlay address of a remote VTEP.
+	CandidateStatus = peers.CandidateStatus
+)
+
+// How a path MTU was learned.
+const (
+	LearnedRoute = peers.LearnedRoute // it is that of the route
+	LearnedProbe = peers.LearnedProbe // the VTEP has acknowledged a datagram of this size
+)
+
+// StateNotProbed is the state of a candidate where path probes are off.
+const StateNotProbed = peers.StateNotProbed
+
+// Peers returns what is known of every remote VTEP that takes part in a network, sorted by address.
+func (v *VTEP) Peers() []PeerStatus { return v.peers.Peers() }
+
+// Paths returns how each remote VTEP is reached that is probed or takes part in a network, sorted by name.
+func (v *VTEP) Paths() []PathStatus { return v.peers.Paths() }

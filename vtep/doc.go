@@ -3,17 +3,17 @@
 //
 // Where to look:
 //
-//   - frames on their way: worker.go; on the fast path: fastpath.go and package pairs; frames that wait
+//   - frames on their way: worker.go; on the fast path: packages pairs and internal/hooks; frames that wait
 //     for news: waits.go
 //   - networks: networks.go (add, remove, change), network.go (the TAP), package stations (who is behind which VTEP),
 //     announce.go
 //   - containers: attach.go, containers.go, guarding.go (what they may send), router.go (egress), published.go and
 //     reservations.go (published ports), resolver.go (DNS)
-//   - MTUs: mtu.go (of a network), routes.go and probing.go (what the paths carry)
-//   - remote hosts: nodes.go (their addresses), injection.go (how superframes go there), keys.go (encryption),
-//     trains.go
+//   - MTUs: mtu.go (of a network's interfaces), package internal/peers (what the paths carry)
+//   - remote hosts: package internal/peers (addresses, routes, probes), keys.go (encryption),
+//     package internal/trains; this host's addresses: readdress.go
 //   - repairs: reconcile.go. Start and end: vtep.go, run.go, features.go, validate.go
-//   - for operators: snapshot.go, status.go, paths.go; explain.go, passage.go, specimen.go and spot.go follow a
+//   - for operators: snapshot.go, status.go; explain.go, passage.go, specimen.go and spot.go follow a
 //     packet; capturing.go
 //
 // Run starts these goroutines and waits for them before it returns:
@@ -29,8 +29,7 @@
 //   - keys, one: requests keys for encrypted networks and drops expired ones; see package internal/keys.
 //   - generation, one from the first encrypted network on: reads the kernel log for the same package.
 //   - pairs, one: decides which pairs of stations the kernel forwards by itself; see package pairs.
-//   - floods, one: tells the inviter which UDP flows arrive in quick succession; see trains.go.
-//   - inviter, one: asks other VTEPs for trains of datagrams while a program here keeps up with them; see inviter.go.
+//   - requester and bursts, one each: request trains of datagrams from other VTEPs; see package internal/trains.
 //   - reconcile, one: compares the tables with the configured state every two to four seconds while there are
 //     networks, and repairs them. It checks a sandbox when the kernel reports a change there, or after some minutes.
 //     It retries failed repairs less and less often.

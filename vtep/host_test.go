@@ -216,7 +216,12 @@ func (s *served) do(q *request, a *response) (err error) {
 	case "next look":
 		a.Number, err = s.timeOf(q, func(n *network) int64 { return n.attention.due.UnixMilli() })
 	case "hook wait":
-		a.Number, err = s.timeOf(q, func(n *network) int64 { return n.tap.Load().again.wait.Milliseconds() })
+		a.Number, err = s.timeOf(q, func(n *network) int64 {
+			if s.v.hooks.Due(n.fast, time.Now().Add(reconcileEvery)) {
+				return 0
+			}
+			return 2 * reconcileEvery.Milliseconds() // at least
+		})
 	case "spoil":
 		err = s.spoil(q)
 	case "churn":

@@ -3,7 +3,6 @@ package vtep
 import (
 	"bytes"
 	"encoding/binary"
-	"errors"
 	"fmt"
 	"net"
 	"net/netip"
@@ -23,7 +22,6 @@ import (
 	"github.com/overlayd/overlayd/vtep/link"
 	"github.com/overlayd/overlayd/vtep/link/linktest"
 	"github.com/overlayd/overlayd/vtep/pathmtu"
-	"github.com/overlayd/overlayd/vtep/underlay"
 )
 
 // sourcesOf returns the UDP ports that a VTEP at a sends from, in the namespace that the test is in. Whoever tries all of
@@ -260,47 +258,5 @@ func TestForgedAcknowledgements(t *testing.T) {
 	}
 	if n := l.told.Load(); c.ProbesAcked == 0 || int64(c.ProbesAcked) > n {
 		t.Errorf("%d acknowledged, of %d", c.ProbesAcked, n)
-	}
-}
-
-// A probe for which there is no room is a lost probe, and not one that the host cannot send.
-func TestProbesLostForWantOfRoom(t *testing.T) {
-	for name, c := range map[string]struct {
-		limit uint32
-		want  unix.Errno
-	}{
-		"in the device's queue": {20_000, unix.ENOBUFS}, "in the socket's buffer": {1 << 30, unix.EAGAIN},
-	} {
-		t.Run(name, func(t *testing.T) {
-			p := newPair(t)
-			ends := underlays["IPv4"]
-			p.enter(t, 0)
-			linktest.Must(t, netlink.QdiscReplace(&netlink.Tbf{
-				QdiscAttrs: netlink.QdiscAttrs{LinkIndex: linktest.Device(t, "eth0").Attrs().Index, Handle: netlink.MakeHandle(1, 0), Parent: netlink.HANDLE_ROOT},
-				Rate:       10_000, Limit: c.limit, Buffer: netlink.Xmittime(10_000, 2000),
-			}))
-			e, err := underlay.Open(underlay.Config{Local: ends[0], Port: header.VXLANPort, TTL: 64, Checksum: true, Receivers: 1, Sources: 1})
-			linktest.Must(t, err)
-			defer e.Close()
-			v := &VTEP{endpoints: []*underlay.Endpoint{e}}
-			payload := make([]byte, 1472)
-			for range 100000 {
-				if err = e.Send(ends[1], payload); err != nil {
-					break
-				}
-			}
-			if !errors.Is(err, c.want) {
-				t.Fatalf("%v, want %v", err, c.want)
-			}
-			if err := v.sendProbe((*underlay.Endpoint).Send, ends[0], ends[1], payload); err != nil {
-				t.Errorf("no room: %v", err)
-			}
-			if err := v.sendProbe((*underlay.Endpoint).Send, ends[0], ends[1], make([]byte, 1473)); !errors.Is(err, pathmtu.ErrTooLarge) && !errors.Is(err, unix.EMSGSIZE) {
-				t.Errorf("too large: %v", err)
-			}
-			if err := v.sendProbe((*underlay.Endpoint).Send, ends[1], ends[0], payload); err == nil {
-				t.Error("from an address that is not there")
-			}
-		})
 	}
 }

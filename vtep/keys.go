@@ -76,15 +76,10 @@ func (v *VTEP) ForgetKeys(peer netip.Addr) {
 
 // keyPartner returns the number of the VTEP with this name, which may not take part in any network yet.
 func (v *VTEP) keyPartner(peer netip.Addr) (fdb.VTEPID, error) {
-	if id, ok := v.idOf(peer); ok {
-		return id, nil
-	}
 	if err := unicast(peer); err != nil {
 		return 0, err
 	}
-	v.change.Lock()
-	defer v.change.Unlock()
-	return v.number([]netip.Addr{peer})[0], nil
+	return v.peers.Add(peer), nil
 }
 
 // sealedPartners returns the peers of all sealed networks.

@@ -1,24 +1,20 @@
 package vtep
 
 import (
-	"fmt"
-	"net/netip"
+	"log/slog"
 
-	"github.com/overlayd/overlayd/dataplane/fdb"
 	"github.com/overlayd/overlayd/dataplane/header"
 	"github.com/overlayd/overlayd/dataplane/mtu"
+	"github.com/overlayd/overlayd/internal/health"
 	"github.com/overlayd/overlayd/vtep/link"
-	"github.com/overlayd/overlayd/vtep/pathmtu"
 	"github.com/overlayd/overlayd/vtep/underlay"
 )
 
-// The MTU of a network. overlayMTU derives it from the paths to the peers, and applyMTU sets it on all interfaces of the network.
-// Containers that are attached later get it from VTEP.veth. What the paths carry is in routes.go.
+var mtuFailed = &health.Check{Level: slog.LevelWarn, Message: "cannot adjust the MTU of a network to its underlay; large frames may be dropped"}
 
 // applyMTU gives a network the MTU that the paths carry now: its TAP and, by resize, the bridge and the containers.
 func (v *VTEP) applyMTU(n *network) error {
-	v.warnFixed(n)
-	m, err := v.overlayMTU(n)
+	m, err := v.peers.MTU(n.cfg.Name)
 	if err != nil {
 		return err
 	}
@@ -51,71 +47,21 @@ func (v *VTEP) applyMTU(n *network) error {
 	return nil
 }
 
-// followMTU is applyMTU, but keeps the old MTU if that fails.
-func (v *VTEP) followMTU(n *network) {
-	if err := v.applyMTU(n); err != nil {
-		v.log.Warn("cannot adjust the MTU of a network to its underlay; large frames may be dropped", "network", n.cfg.Name, "error", err)
+// followMTU is applyMTU for peers.Table.Resize. After a failure the network keeps its MTU. v.change is held.
+func (v *VTEP) followMTU(name string) (done bool) {
+	var err error
+	if n := v.names[name]; n != nil {
+		err = v.applyMTU(n)
 	}
+	v.health.Set(mtuFailed, name, err, "network", name)
+	return err == nil
 }
 
-// overlayMTU returns the MTU of n: the one that the operator fixed, or the largest that fits the path to every peer.
-func (v *VTEP) overlayMTU(n *network) (mtu.OverlayMTU, error) {
-	if n.cfg.MTU != 0 {
-		return n.cfg.MTU, nil
-	}
-	var least mtu.OverlayMTU
-	for i, p := range n.peers {
-		m, err := v.fitting(n, n.members[i])
-		if err != nil {
-			return 0, fmt.Errorf("deriving the MTU: the path to %v: %w", p, err)
-		}
-		if least == 0 || m < least {
-			least = m
-		}
-	}
-	if least == 0 {
-		return v.mtuWithoutPeers(n)
-	}
-	return least, nil
-}
-
-// fitting returns the largest MTU of n that fits the path to a VTEP.
-func (v *VTEP) fitting(n *network, id fdb.VTEPID) (mtu.OverlayMTU, error) {
-	return n.overlayOf(v.remotes[id].fits, v.tables.VTEP(id).Addr)
-}
-
-// overlayOf returns the MTU that a path to a leaves to n.
-func (n *network) overlayOf(path mtu.PathMTU, a netip.Addr) (mtu.OverlayMTU, error) {
-	if n.cfg.Sealed {
-		path = mtu.Sealed(path)
-	}
-	return mtu.OverlayOf(path, mtu.FamilyOf(a))
-}
-
-// mtuWithoutPeers returns the MTU that a network without peers will probably have later, so that it need not change then. It
-// follows from the underlay device and from the paths to nodes that are probed already.
-func (v *VTEP) mtuWithoutPeers(n *network) (mtu.OverlayMTU, error) {
-	local := v.endpoints[0].Local
-	if n.sandbox == nil {
-		return n.overlayOf(fallbackPath, local)
-	}
-	if v.devicePath == 0 { // the same for all networks
-		v.devicePath = fallbackPath
-		if dev, ok := link.HasAddress(local); ok && dev != "lo" {
-			if m, err := link.MTU(dev); err == nil {
-				v.devicePath = mtu.PathMTU(m)
-			}
-		}
-	}
-	least, err := n.overlayOf(v.devicePath, local)
-	for _, c := range v.choices {
-		if c.Settled && c.Learned == pathmtu.LearnedProbe && c.State == pathmtu.StateReachable {
-			if m, err := n.overlayOf(c.Path, c.Remote); err == nil {
-				least = min(least, m)
-			}
-		}
-	}
-	return least, err
+// resize applies new path MTUs to the networks.
+func (v *VTEP) resize() {
+	v.change.Lock()
+	defer v.change.Unlock()
+	v.peers.Resize(v.followMTU)
 }
 
 // warnMTU warns if an MTU is too small for the addresses of a network.
@@ -125,23 +71,6 @@ func (v *VTEP) warnMTU(n *network, m mtu.OverlayMTU) {
 			v.log.Warn("the MTU is too small for IPv6, which will not work on this network; raise the MTU of the underlay",
 				"network", n.cfg.Name, "mtu", m, "minimum", mtu.MinIPv6)
 			break
-		}
-	}
-}
-
-// warnFixed warns about paths that carry less than the MTU that the operator fixed.
-func (v *VTEP) warnFixed(n *network) {
-	if n.cfg.MTU == 0 {
-		return
-	}
-	for i, p := range n.peers {
-		topic := fixedTopic(n.cfg.Name, p)
-		fits, err := v.fitting(n, n.members[i])
-		if err != nil || n.cfg.MTU <= fits {
-			delete(v.logged, topic)
-		} else if v.logOnce(topic, fmt.Sprint(fits)) {
-			v.log.Warn("the fixed MTU is larger than a path carries, so senders that ignore ICMP errors lose large packets; lower mtu or leave it out",
-				"network", n.cfg.Name, "mtu", n.cfg.MTU, "peer", p, "fits", fits)
 		}
 	}
 }

@@ -51,8 +51,7 @@ type openedTAP struct {
 	writing []sync.Mutex // serialises the writers of each queue
 	first   int          // the worker that reads the first queue; the next one reads the second
 
-	tapID uint32  // number of the TAP on the fast path; 0 = none
-	again backoff // when hooks that could not be attached are tried again; guarded by VTEP.change
+	tapID uint32 // number of the TAP on the fast path; 0 = none
 }
 
 // network is one VNI of this host: its TAP and its forwarding state.
@@ -134,7 +133,9 @@ func (v *VTEP) openPort(n *network) error {
 		return nil
 	})
 	if err == nil {
-		v.hookTAP(n, opened)
+		if !n.cfg.Sealed && v.features.on(FeatureFastPath) { // BPF cannot encrypt
+			opened.tapID = v.hooks.AddTAP(n.fast)
+		}
 		n.tap.Store(opened)
 	}
 	return err
@@ -143,7 +144,7 @@ func (v *VTEP) openPort(n *network) error {
 // closePort removes the TAP. No worker may be using it.
 func (v *VTEP) closePort(n *network) error {
 	if p := n.tap.Swap(nil); p != nil {
-		return errors.Join(v.pairs.Detach(n.fast), p.Close())
+		return errors.Join(v.hooks.RemoveTAP(n.fast), p.Close())
 	}
 	return nil
 }

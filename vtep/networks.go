@@ -8,8 +8,8 @@ import (
 	"slices"
 
 	"github.com/overlayd/overlayd/dataplane/addr"
-	"github.com/overlayd/overlayd/dataplane/fdb"
 	"github.com/overlayd/overlayd/dataplane/seal"
+	"github.com/overlayd/overlayd/vtep/internal/peers"
 	"github.com/overlayd/overlayd/vtep/link"
 )
 
@@ -28,7 +28,7 @@ func (v *VTEP) AddNetwork(n Network) error {
 	if err := v.addNetwork(n, ""); err != nil {
 		return fmt.Errorf("adding network %q: %w", n.Name, err)
 	}
-	v.followAddresses() // the peers may use a new address family
+	v.followAddresses(false) // the peers may use a new address family
 	return nil
 }
 
@@ -47,7 +47,7 @@ func (v *VTEP) admit(n *Network) error {
 			return &ConfigError{"device", fmt.Errorf("%v is that of network %s: choose another", n.Device, o.cfg.Name)}
 		}
 	}
-	return n.validate("", v.cfg.Underlay.Addresses, v.nodes)
+	return n.validate("", v.cfg.Underlay.Addresses, v.peers.Nodes())
 }
 
 // addNetwork is AddNetwork for a valid network. at is the prefix of its fields in errors. v.change is held.
@@ -74,7 +74,6 @@ func (v *VTEP) addNetwork(c Network, at string) (err error) {
 	if err := v.begin(n, at); err != nil {
 		return errors.Join(err, v.withdraw(n), v.discard(n))
 	}
-	v.logNarrowStart(n)
 	v.markDirty(n)
 	return nil
 }
@@ -116,12 +115,8 @@ func (v *VTEP) withdraw(n *network) error {
 	v.networks = networks
 	delete(v.names, n.cfg.Name)
 	v.mu.Unlock()
-	for _, p := range n.peers {
-		delete(v.logged, fixedTopic(n.cfg.Name, p))
-	}
-	delete(v.logged, hookTopic(n))
 	delete(v.logged, watchTopic(n))
-	v.feed()
+	v.peers.RemoveNetwork(n.cfg.Name)
 	return err
 }
 
@@ -201,50 +196,32 @@ func (v *VTEP) SetPeers(network string, peers []netip.Addr) error {
 	if err != nil {
 		return err
 	}
-	if err := validatePeers("", peers, v.cfg.Underlay.Addresses, v.nodes); err != nil {
+	if err := validatePeers("", peers, v.cfg.Underlay.Addresses, v.peers.Nodes()); err != nil {
 		return fmt.Errorf("setting the peers of network %q: %w", network, err)
 	}
 	for i, p := range peers {
-		if v.endpointAt(p) != nil {
+		if v.endpoints.At(p) != nil {
 			return fmt.Errorf("setting the peers of network %q: %w", network,
 				&ConfigError{fmt.Sprintf("peers[%d]", i), fmt.Errorf("%v is this host's own address: list remote hosts only", p)})
 		}
 	}
 	v.setPeers(n, peers)
-	v.followAddresses()
-	v.followMTU(n)
+	v.followAddresses(false)
+	v.followMTU(network)
 	return nil
 }
 
 // setPeers gives the peers their numbers and publishes them. v.change is held.
-func (v *VTEP) setPeers(n *network, peers []netip.Addr) {
-	members := v.number(peers)
-	for _, p := range n.peers {
-		if !slices.Contains(peers, p) {
-			delete(v.logged, fixedTopic(n.cfg.Name, p))
-		}
-	}
+func (v *VTEP) setPeers(n *network, names []netip.Addr) {
+	members := v.peers.SetMembers(peers.Network{Name: n.cfg.Name, Device: n.cfg.Device, Sandbox: n.cfg.Sandbox, Sealed: n.cfg.Sealed, MTU: n.cfg.MTU}, names)
 	n.fwd.SetMembers(members)
 	v.mu.Lock()
-	n.peers, n.members = slices.Clone(peers), members
+	n.peers, n.members = slices.Clone(names), members
 	v.mu.Unlock()
 	if n.cfg.Sealed {
 		v.keys.Wake()
 	}
-	v.feed()
 	v.tablesChanged()
-}
-
-// number returns the numbers of VTEPs. New ones get a number, and a route is looked up. v.change is held.
-func (v *VTEP) number(addresses []netip.Addr) []fdb.VTEPID {
-	ids, old := make([]fdb.VTEPID, 0, len(addresses)), fdb.VTEPID(v.tables.VTEPs())
-	for _, a := range addresses {
-		ids = append(ids, v.tables.AddVTEP(a, fallbackPath))
-	}
-	if added := slices.DeleteFunc(slices.Clone(ids), func(id fdb.VTEPID) bool { return id < old }); len(added) > 0 {
-		v.updateRemotes(added)
-	}
-	return ids
 }
 
 // SetFloodRate changes the flood rate of a network while it is in use, and sets the burst to its default. The error
@@ -278,12 +255,7 @@ func (v *VTEP) SetMapping(network string, m addr.Mapping) error {
 	if err := v.checkMapping(n, &m); err != nil {
 		return fmt.Errorf("adding %v to network %q: %w", m.MAC, network, err)
 	}
-	id, ok := v.idOf(m.VTEP)
-	if !ok {
-		v.change.Lock()
-		id = v.number([]netip.Addr{m.VTEP})[0]
-		v.change.Unlock()
-	}
+	id := v.peers.Add(m.VTEP)
 	fresh := newAddresses(n, m.MAC, m.IPs)
 	n.stations.Set(n.fwd, m.MAC, id, m.IPs, m.Permit)
 	v.tablesChanged()
@@ -310,7 +282,7 @@ func (v *VTEP) checkMapping(n *network, m *addr.Mapping) error {
 	}
 	v.sendMu.RLock()
 	defer v.sendMu.RUnlock()
-	if v.endpointAt(m.VTEP) != nil {
+	if v.endpoints.At(m.VTEP) != nil {
 		return &ConfigError{"vtep", fmt.Errorf("%v is this host's own address: attach the station here", m.VTEP)}
 	}
 	return nil

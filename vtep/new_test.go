@@ -266,7 +266,7 @@ func TestPeerInsideTheOverlayIsAProblem(t *testing.T) {
 	linktest.Must(t, netlink.RouteAdd(&netlink.Route{
 		LinkIndex: linktest.Device(t, "blue0").Attrs().Index, Dst: &net.IPNet{IP: net.IPv4(10, 42, 0, 9).To4(), Mask: net.CIDRMask(32, 32)},
 	}))
-	v.readRoutes()
+	v.peers.Refresh()
 	if p := v.Peers()[0]; !strings.Contains(p.Problem, "into the overlay itself") {
 		t.Errorf("peer %+v", p)
 	}

@@ -3,7 +3,6 @@ package vtep
 import (
 	"bytes"
 	"fmt"
-	"log/slog"
 	"net"
 	"net/netip"
 	"slices"
@@ -12,13 +11,9 @@ import (
 
 	"github.com/vishvananda/netlink"
 
-	"github.com/overlayd/overlayd/dataplane/forward"
-	"github.com/overlayd/overlayd/dataplane/mtu"
-	"github.com/overlayd/overlayd/vtep/inject"
 	"github.com/overlayd/overlayd/vtep/link"
 	"github.com/overlayd/overlayd/vtep/link/linktest"
 	"github.com/overlayd/overlayd/vtep/pathmtu"
-	"github.com/overlayd/overlayd/vtep/underlay"
 )
 
 // A node whose name is of a family that this host does not have is reached at another of its addresses, whether that is
@@ -124,78 +119,5 @@ func TestInterfacesFollowOnlyWhatIsSettled(t *testing.T) {
 	})
 	if text := hosts[0].tell("log").Text; strings.Contains(text, "mtu=1450 was=") {
 		t.Errorf("the interfaces went up and down:\n%s", text)
-	}
-}
-
-// What the interfaces are to fit, step by step as a path is found out. Datagrams are what is proven at once.
-func TestWhatInterfacesFit(t *testing.T) {
-	p := newPair(t)
-	p.enter(t, 0)
-	ends := underlays["IPv4"]
-	v := &VTEP{
-		tables: forward.NewTables(), choices: map[netip.Addr]pathmtu.Choice{}, logged: map[string]string{},
-		endpoints: []*underlay.Endpoint{{Local: ends[0]}}, log: slog.New(slog.DiscardHandler), prober: new(pathmtu.Prober),
-	}
-	id := v.tables.AddVTEP(ends[1], fallbackPath)
-	for _, c := range []struct {
-		step       string
-		choice     *pathmtu.Choice
-		fits, path mtu.PathMTU
-	}{
-		{"nothing is known", nil, 1500, 1500},
-		{"searched, less so far", &pathmtu.Choice{State: pathmtu.StateReachable, Learned: pathmtu.LearnedProbe, Path: 1280}, 1500, 1280},
-		{"settled", &pathmtu.Choice{State: pathmtu.StateReachable, Learned: pathmtu.LearnedProbe, Path: 1400, Settled: true}, 1400, 1400},
-		{"narrower, and searched", &pathmtu.Choice{State: pathmtu.StateReachable, Learned: pathmtu.LearnedProbe, Path: 1290}, 1400, 1290},
-		{"wider, and searched", &pathmtu.Choice{State: pathmtu.StateReachable, Learned: pathmtu.LearnedProbe, Path: 1450}, 1400, 1450},
-		{"asked anew, from elsewhere", &pathmtu.Choice{State: pathmtu.StateUnanswered, Path: 1500}, 1400, 1500},
-		{"settled on more", &pathmtu.Choice{State: pathmtu.StateReachable, Learned: pathmtu.LearnedProbe, Path: 1450, Settled: true}, 1450, 1450},
-		{"beyond the route", &pathmtu.Choice{State: pathmtu.StateReachable, Learned: pathmtu.LearnedProbe, Path: 1600, Settled: true}, 1500, 1500},
-		{"settled on less", &pathmtu.Choice{State: pathmtu.StateReachable, Learned: pathmtu.LearnedProbe, Path: 1337, Settled: true}, 1337, 1337},
-		{"lost", &pathmtu.Choice{State: pathmtu.StateLost, Learned: pathmtu.LearnedProbe, Path: 1337, Settled: true}, 1500, 1337},
-		{"less again", &pathmtu.Choice{State: pathmtu.StateReachable, Learned: pathmtu.LearnedProbe, Path: 1337, Settled: true}, 1337, 1337},
-		{"nobody answers any more from here", &pathmtu.Choice{State: pathmtu.StateUnanswered, Path: 1500, Settled: true}, 1500, 1500},
-	} {
-		if c.choice != nil {
-			c.choice.Remote = ends[1]
-			v.choices[ends[1]] = *c.choice
-		}
-		s := v.readRoute(id)
-		if got := v.remotes[id].fits; got != c.fits || s.PathMTU != c.path || v.tables.VTEP(id).Path != c.path {
-			t.Errorf("%s: interfaces fit %d, want %d; packets %d, want %d", c.step, got, c.fits, s.PathMTU, c.path)
-		}
-	}
-}
-
-// Superframes go whole only between the addresses for which it was found out that they can.
-func TestWayIsThatOfThePeer(t *testing.T) {
-	ends, path := underlays["IPv4"], new(inject.Path)
-	v := new(VTEP)
-	v.remotes = []remote{{bypass: bypass{path: path, config: inject.PathConfig{Local: ends[0], Peer: ends[1]}}}}
-	e := &underlay.Endpoint{Local: ends[0]}
-	for name, c := range map[string]struct {
-		got, want *inject.Path
-	}{
-		"as found out":     {v.pathTo(0, e, ends[1]), path},
-		"another peer":     {v.pathTo(0, e, directs[1]), nil},
-		"another endpoint": {v.pathTo(0, &underlay.Endpoint{Local: directs[0]}, ends[1]), nil},
-		"no endpoint":      {v.pathTo(0, nil, ends[1]), nil},
-		"another VTEP":     {v.pathTo(1, e, ends[1]), nil},
-	} {
-		if c.got != c.want {
-			t.Errorf("%s: %p, want %p", name, c.got, c.want)
-		}
-	}
-}
-
-// What path probes find out too late, of a VTEP that is not probed any more, is not kept.
-func TestFindingsThatComeTooLate(t *testing.T) {
-	ends := underlays["IPv4"]
-	v := &VTEP{
-		choices: map[netip.Addr]pathmtu.Choice{}, logged: map[string]string{}, tables: forward.NewTables(),
-		nodes: map[netip.Addr]Node{ends[0]: {Address: ends[0]}},
-	}
-	v.applyFindings(map[netip.Addr]pathmtu.Choice{ends[0]: {Peer: ends[0]}, ends[1]: {Peer: ends[1]}})
-	if _, ok := v.choices[ends[0]]; !ok || len(v.choices) != 1 {
-		t.Errorf("choices %+v", v.choices)
 	}
 }

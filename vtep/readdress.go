@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
+
+	"github.com/overlayd/overlayd/vtep/internal/peers"
 )
 
 // SetAddresses states the local underlay addresses in place of those of Config.Underlay.Addresses, while Run runs or not, as
@@ -21,15 +23,73 @@ func (v *VTEP) SetAddresses(addresses []netip.Addr) error {
 		return err
 	}
 	v.cfg.Underlay.Addresses = slices.Clone(addresses)
-	v.followAddresses()
-	v.readRoutes()
-	if v.prober != nil {
-		v.prober.RoutesChanged()
-	}
+	v.followRoutes()
 	for _, a := range addresses {
-		if v.endpointAt(a) == nil {
+		if v.endpoints.At(a) == nil {
 			return fmt.Errorf("cannot use the underlay address %v: see the log for the reason", a)
 		}
 	}
 	return nil
+}
+
+// followRoutes applies a change of the host's addresses or routes. v.change is held.
+func (v *VTEP) followRoutes() {
+	v.followAddresses(true)
+	v.peers.Refresh()
+	v.peers.Resize(v.followMTU)
+}
+
+// localAddresses returns the configured underlay addresses, or else derives them from the routes to the peers.
+func (v *VTEP) localAddresses(routesChanged bool) (locals []netip.Addr, err error) {
+	switch {
+	case len(v.cfg.Underlay.Addresses) > 0:
+		return v.cfg.Underlay.Addresses, nil
+	case v.peers != nil:
+		locals, err = v.peers.Sources(routesChanged)
+	default: // New has not added the networks yet
+		var all []netip.Addr
+		for _, n := range v.cfg.Networks {
+			all = append(all, n.Peers...)
+		}
+		locals, err = peers.Sources(all)
+	}
+	if err != nil {
+		return nil, &HostError{"underlay.addresses", fmt.Errorf("none is stated, and none can be derived: %w", err)}
+	}
+	return locals, nil
+}
+
+// moveEndpoints opens endpoints for new local addresses. It returns the new endpoints and those that nobody sends through any more.
+func (v *VTEP) moveEndpoints(routesChanged bool) (opened, closed peers.Endpoints, err error) {
+	locals, err := v.localAddresses(routesChanged)
+	if errors.Is(err, peers.ErrNoPeers) {
+		return nil, nil, nil
+	}
+	var next peers.Endpoints
+	for _, a := range locals {
+		e := v.endpoints.At(a)
+		if e == nil {
+			if e, err = v.openEndpoint(a); err != nil {
+				break
+			}
+			opened = append(opened, e)
+		}
+		next = append(next, e)
+	}
+	if err != nil || len(opened) == 0 && len(next) == len(v.endpoints) {
+		for _, e := range opened {
+			_ = e.Close() // err is the error that matters
+		}
+		return nil, nil, err
+	}
+	for _, e := range v.endpoints {
+		if !slices.Contains(next, e) {
+			closed = append(closed, e)
+		}
+	}
+	v.sendMu.Lock()
+	v.endpoints = next
+	v.sendMu.Unlock()
+	v.peers.SetEndpoints(next)
+	return opened, closed, nil
 }

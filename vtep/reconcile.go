@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"github.com/overlayd/overlayd/dataplane/addr"
-	"github.com/overlayd/overlayd/dataplane/fdb"
 	"github.com/overlayd/overlayd/vtep/link"
 )
 
@@ -80,7 +79,7 @@ func (v *VTEP) reconcile(ctx context.Context) {
 		v.watchContainers()
 		// Errors are logged for each network.
 		_, looked, _ = v.reconcileOnce(begin, false)
-		v.logSilentPeers()
+		v.peers.Check(begin)
 		wait = untilNext(begin, time.Now())
 	}
 }
@@ -154,7 +153,7 @@ func watchTopic(n *network) string { return "watch of " + n.cfg.Name }
 func (v *VTEP) needsCheck(n *network, now time.Time) bool {
 	a := &n.attention
 	switch {
-	case v.needsHooks(n, now):
+	case v.hooks.Due(n.fast, now):
 		return true
 	case n.sandbox == nil:
 		return a.dirty.Load() || a.again.due(now)
@@ -187,9 +186,9 @@ func (v *VTEP) reconcileOnce(now time.Time, all bool) (healed int, looked bool, 
 			v.log.Warn("repaired settings that something else had changed", "network", n.cfg.Name, "entries", k, "settings", strings.Join(settings, ", "))
 		}
 	}
-	v.rehookUnderlay(now)
+	v.hooks.RepairUnderlay(now, false)
 	healed += v.healRoutes(now, all)
-	return healed + v.healDestinations(), looked, errors.Join(errs...)
+	return healed, looked, errors.Join(errs...)
 }
 
 // checkNetwork repairs what the kernel has of a network, if that is due or if anyway is set, and schedules the next
@@ -248,9 +247,7 @@ func (b *backoff) due(now time.Time) bool { return b.wait > 0 && !now.Before(b.a
 // is set. It returns a few words for each repair. v.change is held.
 func (v *VTEP) healKernel(n *network, now time.Time, thorough bool) (healed []string, err error) {
 	if n.sandbox == nil {
-		if v.needsHooks(n, now) {
-			v.attachTAP(n, n.tap.Load(), now)
-		}
+		_, _ = v.hooks.Repair(n.fast, now) // only a sandbox has a transit veth that could fail
 		return v.healTAP(n)
 	}
 	n.fwd.SetMembers(n.members) // it is cheap, and cannot be compared
@@ -267,9 +264,7 @@ func (v *VTEP) healKernel(n *network, now time.Time, thorough bool) (healed []st
 	if renamed {
 		healed = append(healed, "name of the sandbox")
 	}
-	if v.needsHooks(n, now) {
-		v.attachTAP(n, n.tap.Load(), now)
-	} else if remade, err := v.healRelay(n, now); err != nil {
+	if remade, err := v.hooks.Repair(n.fast, now); err != nil {
 		return healed, err
 	} else if remade {
 		healed = append(healed, "relay to the sandbox")
@@ -335,7 +330,7 @@ func (v *VTEP) replacePort(n *network) error {
 	old := n.tap.Swap(nil) // frames for it now count as dropped, because the TAP is down
 	err := v.onWorkers(func(w *worker) error { return w.unplug(n) })
 	if old != nil {
-		err = errors.Join(err, v.pairs.Detach(n.fast), old.Close())
+		err = errors.Join(err, v.hooks.RemoveTAP(n.fast), old.Close())
 	}
 	if err != nil {
 		return err
@@ -352,18 +347,4 @@ func (v *VTEP) replacePort(n *network) error {
 		n.lost.Store(true) // nobody reads the new one
 	}
 	return err
-}
-
-// healDestinations checks that every VTEP can be reached from the right source address.
-func (v *VTEP) healDestinations() int {
-	v.change.Lock()
-	defer v.change.Unlock()
-	for id := fdb.VTEPID(0); int(id) < v.tables.VTEPs(); id++ {
-		if int(id) >= len(v.dests) || v.dests[id].Endpoint != v.endpointTo(id) {
-			v.publishDestinations()
-			v.log.Warn("corrected the source address for some VTEPs")
-			return 1
-		}
-	}
-	return 0
 }

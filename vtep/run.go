@@ -8,7 +8,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/overlayd/overlayd/vtep/fastpath"
+	"github.com/overlayd/overlayd/internal/loop"
 	"github.com/overlayd/overlayd/vtep/link"
 	"github.com/overlayd/overlayd/vtep/underlay"
 )
@@ -39,21 +39,19 @@ func (v *VTEP) Run(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
-	ports := make(chan struct{}, 1)
-	g.Go(func() error { v.watch(ctx, changes, ports); return nil })
+	ports := loop.NewSignal()
+	g.Go(func() error { repeat(ctx, changes, time.Second, func() { v.follow(); ports.Notify() }); return nil })
 	g.Go(func() error { repeat(ctx, ports, reconcileMost, v.followHostPorts); return nil })
 	g.Go(func() error { v.age(ctx); return nil })
 	if v.prober != nil {
 		g.Go(func() error { return v.prober.Run(ctx) })
-		g.Go(func() error { v.followPaths(ctx); return nil })
+		g.Go(func() error { v.peers.Run(ctx, v.resize); return nil })
 	}
 	if v.pairs != nil {
 		g.Go(func() error { v.pairs.Run(ctx, v.reportAhead); return nil })
 	}
-	if v.pairs != nil && v.prober != nil {
-		floods := make(chan fastpath.Flood, maxInvitations)
-		g.Go(func() error { v.followFloods(ctx, floods); return nil })
-		g.Go(func() error { newInviter(v.prober, v.receiveBuffer).run(ctx, floods); return nil })
+	if v.trains != nil && v.prober != nil {
+		g.Go(func() error { v.trains.Run(ctx, v.prober); return nil })
 	}
 	g.Go(func() error { v.reconcile(ctx); return nil })
 	g.Go(func() error { v.announcer(ctx); return nil })
@@ -140,55 +138,26 @@ func (v *VTEP) onWorkers(f func(w *worker) error) error {
 // routes a minute.
 const followPause = 100 * time.Millisecond
 
-// watch follows changes of links, addresses and routes since New, and passes each wake-up on to ports.
-func (v *VTEP) watch(ctx context.Context, changes <-chan struct{}, ports chan<- struct{}) {
-	repeat(ctx, changes, time.Second, func() {
-		v.follow()
-		select {
-		case ports <- struct{}{}:
-		default:
-		}
-	})
-}
-
 // repeat calls read at once and after each wake-up, until ctx ends or wake is closed. A read of thousands of devices takes
 // long, so the pause after it grows with it, from followPause to longest.
 func repeat(ctx context.Context, wake <-chan struct{}, longest time.Duration, read func()) {
-	for {
+	loop.Run(ctx, wake, func() time.Duration {
 		begin := time.Now()
 		read()
-		select {
-		case <-ctx.Done():
-			return
-		case <-time.After(min(max(followPause, reconcileShare*time.Since(begin)), longest)):
-		}
-		select {
-		case <-ctx.Done():
-			return
-		case _, ok := <-wake:
-			if !ok {
-				return
-			}
-		}
-	}
+		loop.Sleep(ctx, min(max(followPause, reconcileShare*time.Since(begin)), longest))
+		return loop.Idle
+	})
 }
 
 // follow reads links, addresses and routes.
 func (v *VTEP) follow() {
 	v.change.Lock()
 	defer v.change.Unlock()
-	for name := range v.nodes {
-		v.findSources(name)
-	}
-	v.followAddresses()
-	v.readRoutes()
+	v.followRoutes()
 	v.followTAPs()
-	v.hookUnderlay() // a new device may have the index of an old one
+	v.hooks.RepairUnderlay(time.Now(), true)
 	for _, e := range v.endpoints {
 		e.Retry()
-	}
-	if v.prober != nil {
-		v.prober.RoutesChanged()
 	}
 }
 
@@ -238,8 +207,8 @@ func (v *VTEP) followHostPorts() {
 }
 
 // followAddresses starts to use new underlay addresses, if they are derived and have changed. v.change is held.
-func (v *VTEP) followAddresses() {
-	opened, closed, err := v.moveEndpoints()
+func (v *VTEP) followAddresses(routesChanged bool) {
+	opened, closed, err := v.moveEndpoints(routesChanged)
 	if err != nil {
 		v.log.Warn("this host's addresses changed, but no new underlay address works; keeping the old one", "error", err)
 		return
@@ -267,15 +236,7 @@ func (v *VTEP) retire(e *underlay.Endpoint) error {
 
 // age removes old learned addresses.
 func (v *VTEP) age(ctx context.Context) {
-	t := time.NewTicker(ageEvery)
-	defer t.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-t.C:
-		}
-		v.filtered.rising(time.Now())
+	for loop.Sleep(ctx, ageEvery) {
 		now := uint32(v.now() / 1e9)
 		for _, n := range v.all() {
 			n.fwd.FDB.Expire(now, uint32(ageLimit/time.Second))

@@ -7,17 +7,10 @@ import (
 	"strings"
 	"time"
 
-	"golang.org/x/sys/unix"
-
 	"github.com/overlayd/overlayd/dataplane/fdb"
 	"github.com/overlayd/overlayd/dataplane/forward"
 	"github.com/overlayd/overlayd/vtep/link"
-	"github.com/overlayd/overlayd/vtep/pathmtu"
-	"github.com/overlayd/overlayd/vtep/underlay"
 )
-
-// peerErrorAge is how long an ICMP error from a peer is worth reporting.
-const peerErrorAge = 30 * time.Second
 
 // Status returns a snapshot of the VTEP as a whole.
 func (v *VTEP) Status() Status {
@@ -158,57 +151,6 @@ func (v *VTEP) here() netip.Addr {
 	return v.endpoints[0].Local
 }
 
-// Peers returns what is known of every remote VTEP that takes part in a network, sorted by address.
-func (v *VTEP) Peers() []PeerStatus {
-	v.pairs.Count()
-	probed, unprobed := v.probed(), StateNotProbed
-	if v.prober != nil {
-		unprobed = pathmtu.StateUnanswered.String() // the prober has not come to it
-	}
-	filtered := v.filterProblem()
-	v.sendMu.RLock()
-	errs := map[netip.Addr]underlay.PeerError{}
-	for _, e := range v.endpoints {
-		for a, pe := range e.PeerErrors() {
-			errs[a] = pe
-		}
-	}
-	v.sendMu.RUnlock()
-	v.mu.RLock()
-	defer v.mu.RUnlock()
-	networks := map[netip.Addr][]string{}
-	for _, n := range v.networks {
-		for _, p := range n.peers {
-			networks[p] = append(networks[p], n.cfg.Name)
-		}
-	}
-	var out []PeerStatus
-	for a, in := range networks {
-		s := v.peers[a]
-		s.Networks = in
-		s.Candidates = []CandidateStatus{{
-			Remote: s.Remote, Local: s.Local, Origin: pathmtu.OriginStated.String(), State: unprobed, PathMTU: s.PathMTU, Chosen: true,
-		}}
-		if i, ok := slices.BinarySearchFunc(probed, a, func(p pathmtu.PeerStatus, a netip.Addr) int { return p.Peer.Compare(a) }); ok {
-			s.Candidates = candidatesOf(&probed[i])
-		}
-		if id, ok := v.tables.Lookup(a); ok {
-			if heard := v.tables.VTEP(id).Heard(); heard != 0 {
-				s.Heard = v.start.Add(time.Duration(heard))
-			}
-		}
-		if pe, ok := errs[s.Remote]; ok && s.Problem == "" && time.Since(pe.Time) < peerErrorAge && pe.Time.After(s.Heard) {
-			s.Problem = icmpProblem(pe.Err)
-		}
-		if s.Problem == "" && s.Remote.Is4() && time.Since(s.Heard) > silentFor {
-			s.Problem, s.Filtered = filtered, filtered != ""
-		}
-		out = append(out, s)
-	}
-	slices.SortFunc(out, func(a, b PeerStatus) int { return a.Address.Compare(b.Address) })
-	return out
-}
-
 // Drops returns one row for every reason that has counted anything, networks in the order in which they were added
 // and what belongs to none last.
 func (v *VTEP) Drops() []DropCount {
@@ -227,21 +169,6 @@ func (v *VTEP) Drops() []DropCount {
 	}
 	add("", &v.drops)
 	return out
-}
-
-// icmpProblem says what an ICMP error that came back for our datagrams means.
-func icmpProblem(err unix.Errno) string {
-	switch err {
-	case unix.ECONNREFUSED:
-		return "nothing listens on its VXLAN port: check that overlayd or another VTEP runs there"
-	case unix.EHOSTUNREACH, unix.ENETUNREACH:
-		return "a router reports that it is unreachable: " + err.Error()
-	case unix.EMSGSIZE:
-		return "a router reports that datagrams are too big for the path"
-	case unix.EACCES, unix.EPERM:
-		return "a firewall on the way refuses the datagrams"
-	}
-	return "ICMP error for datagrams to it: " + err.Error()
 }
 
 // Samples returns the beginnings of recently dropped frames with a Seq above after, oldest first.

@@ -80,24 +80,6 @@ type FDBEntry struct {
 	IPs    []netip.Addr  // known addresses of a static entry
 }
 
-// PeerStatus is one remote VTEP.
-type PeerStatus struct {
-	Address     netip.Addr // names it
-	Remote      netip.Addr // datagrams go there
-	Local       netip.Addr // outer source towards it
-	Device      string     // underlay device towards it
-	UnderlayMTU mtu.UnderlayMTU
-	PathMTU     mtu.PathMTU
-	Learned     string         // how the path MTU was: LearnedRoute or LearnedProbe
-	Overhead    int            // bytes of encapsulation towards it
-	OverlayMTU  mtu.OverlayMTU // what fits towards it
-	Networks    []string
-	Heard       time.Time // when the last datagram came from it; zero if none has
-	Problem     string    // why it cannot be reached now (no route); "" when nothing is known against it
-	Filtered    bool      // Problem is that this host drops what comes from it, by rp_filter
-	Candidates  []CandidateStatus
-}
-
 // DropCount is one reason's sum.
 type DropCount struct {
 	Network string // "" for datagrams that belong to no network

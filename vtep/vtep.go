@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"maps"
 	"net/netip"
 	"runtime"
 	"slices"
@@ -15,12 +14,14 @@ import (
 	"golang.org/x/sync/errgroup"
 	"golang.org/x/sys/unix"
 
-	"github.com/overlayd/overlayd/dataplane/fdb"
 	"github.com/overlayd/overlayd/dataplane/forward"
 	"github.com/overlayd/overlayd/dataplane/header"
-	"github.com/overlayd/overlayd/dataplane/mtu"
 	"github.com/overlayd/overlayd/internal/health"
+	"github.com/overlayd/overlayd/vtep/inject"
+	"github.com/overlayd/overlayd/vtep/internal/hooks"
 	"github.com/overlayd/overlayd/vtep/internal/keys"
+	"github.com/overlayd/overlayd/vtep/internal/peers"
+	"github.com/overlayd/overlayd/vtep/internal/trains"
 	"github.com/overlayd/overlayd/vtep/link"
 	"github.com/overlayd/overlayd/vtep/pairs"
 	"github.com/overlayd/overlayd/vtep/pathmtu"
@@ -58,9 +59,6 @@ func (e *HostError) Error() string { return e.Field + ": " + e.Err.Error() }
 // Unwrap returns what is in the way.
 func (e *HostError) Unwrap() error { return e.Err }
 
-// errNoPeers is why no address of the underlay can be derived.
-var errNoPeers = errors.New("no network has a peer")
-
 // ErrNoNetwork means that no network has the name that was asked for.
 var ErrNoNetwork = errors.New("no such network")
 
@@ -87,42 +85,33 @@ type VTEP struct {
 	unknown atomic.Pointer[func()]    // see OnUnknown
 	memory  [][]byte                  // into which each worker reads TAPs
 	// All of these are guarded by change, too.
-	injection injection
-	pairs     *pairs.Forwarder              // nil: the feature is off
-	nodes     map[netip.Addr]Node           // as stated, by what names them
-	sources   map[netip.Addr][]netip.Addr   // of the routes to each node
-	choices   map[netip.Addr]pathmtu.Choice // what path probes say, by what names the VTEP
-	remotes   []remote                      // indexed by VTEPID
-	// devicePath is what the device with the first underlay address carries; 0 if it has to be looked up.
-	devicePath mtu.PathMTU
+	injector   *inject.Device    // nil: the feature is off
+	pairs      *pairs.Forwarder  // nil: the feature is off
 	logged     map[string]string // what the log has been told last, by topic
-
 	outside    outside
 	containers containers
 
-	underlayHooksAgain backoff // when programs that could not be attached to underlay devices are tried again
-
-	keys     *keys.Ring
-	prober   *pathmtu.Prober // nil: path probes are off
-	findings findings
+	keys   *keys.Ring
+	prober *pathmtu.Prober // nil: path probes are off
+	peers  *peers.Table
+	hooks  *hooks.Set      // nil without a fast path
+	trains *trains.Service // the same
 
 	announcements announcements
-	filtered      filtered
 	dirty         chan struct{} // holds one while a network is to be looked at
 
 	// sendMu is held for reading while a batch is being sent, and for writing to replace what is below.
 	sendMu      sync.RWMutex
-	endpoints   []*underlay.Endpoint
+	endpoints   peers.Endpoints
 	dests       []underlay.Destination
 	uncutLimits []int         // as forward.Egress wants it
 	retired     atomic.Uint64 // receive overflow of endpoints that are gone
-	hurry       atomic.Int64  // see hurryFor; by the clock of the packet path
+	hurry       atomic.Int64  // see package trains; by the clock of the packet path
 
 	mu       sync.RWMutex
 	networks []*network // in the order in which they were added; replaced as a whole
 	names    map[string]*network
-	peers    map[netip.Addr]PeerStatus // by the address of any VTEP, as found at the last look at the routes
-	sent     uint64                    // datagrams of networks that are gone
+	sent     uint64 // datagrams of networks that are gone
 }
 
 // New makes everything that cfg names: sockets, TAPs with their addresses and MTU. What it made is ready to
@@ -154,10 +143,6 @@ func New(cfg Config) (*VTEP, error) {
 		tables:   forward.NewTables(),
 		samples:  forward.NewSamples(sampleCount),
 		names:    map[string]*network{},
-		peers:    map[netip.Addr]PeerStatus{},
-		nodes:    map[netip.Addr]Node{},
-		sources:  map[netip.Addr][]netip.Addr{},
-		choices:  map[netip.Addr]pathmtu.Choice{},
 		logged:   map[string]string{},
 
 		announcements: announcements{came: make(chan struct{}, 1)},
@@ -178,7 +163,7 @@ func (v *VTEP) open() error {
 	if v.host, err = link.NamespaceID(); err != nil {
 		return err
 	}
-	locals, err := v.localAddresses()
+	locals, err := v.localAddresses(true)
 	if err != nil {
 		return err
 	}
@@ -200,7 +185,7 @@ func (v *VTEP) open() error {
 	defer v.change.Unlock()
 	v.openInjection()
 	v.openPairs()
-	if err := v.openProber(); err != nil {
+	if err := v.openPeers(); err != nil {
 		return err
 	}
 	for i := range v.cfg.Networks {
@@ -259,9 +244,14 @@ func (v *VTEP) Close() error {
 	if err := v.pairs.Close(); err != nil {
 		errs = append(errs, fmt.Errorf("ending the %s: %w", FeatureFastPath, err))
 	}
-	v.pairs = nil
-	if err := v.closeInjection(); err != nil {
-		errs = append(errs, fmt.Errorf("removing the device of %s: %w", FeatureTunnelGSO, err))
+	if v.injector != nil {
+		if err := v.injector.Close(); err != nil {
+			errs = append(errs, fmt.Errorf("removing the device of %s: %w", FeatureTunnelGSO, err))
+		}
+	}
+	v.pairs, v.injector = nil, nil
+	if v.peers != nil {
+		v.peers.Close()
 	}
 	v.mu.Lock()
 	v.networks, v.names = nil, map[string]*network{}
@@ -270,59 +260,6 @@ func (v *VTEP) Close() error {
 	v.endpoints = nil
 	v.sendMu.Unlock()
 	return errors.Join(errs...)
-}
-
-// localAddresses returns the configured addresses or, without any, the source address of the route to the
-// first peer of each family that has one, and those of the routes to the addresses of stated nodes.
-func (v *VTEP) localAddresses() ([]netip.Addr, error) {
-	if a := v.cfg.Underlay.Addresses; len(a) > 0 {
-		return a, nil
-	}
-	byFamily := map[mtu.Family]netip.Addr{}
-	var order []netip.Addr
-	var failed error
-	for _, peers := range v.allPeers() {
-		for _, p := range peers {
-			if byFamily[mtu.FamilyOf(p)].IsValid() {
-				continue
-			}
-			r, err := link.RouteTo(p)
-			if err != nil {
-				failed = err
-				continue
-			}
-			byFamily[mtu.FamilyOf(p)] = r.Src
-			order = append(order, r.Src)
-		}
-	}
-	for _, name := range slices.SortedFunc(maps.Keys(v.sources), netip.Addr.Compare) {
-		for _, a := range v.sources[name] {
-			if len(order) < maxDerived && !slices.Contains(order, a) {
-				order = append(order, a)
-			}
-		}
-	}
-	if len(order) == 0 {
-		if failed == nil {
-			failed = errNoPeers
-		}
-		return nil, &HostError{"underlay.addresses", fmt.Errorf("none is stated, and none can be derived: %w", failed)}
-	}
-	return order, nil
-}
-
-// allPeers returns the peers of each network, and at the start those that the configuration names.
-func (v *VTEP) allPeers() [][]netip.Addr {
-	var all [][]netip.Addr
-	for _, n := range v.networks {
-		all = append(all, n.peers)
-	}
-	if len(v.networks) == 0 {
-		for _, n := range v.cfg.Networks {
-			all = append(all, n.Peers)
-		}
-	}
-	return all
 }
 
 // openEndpoint opens the sockets at the local address a.
@@ -372,31 +309,12 @@ func (v *VTEP) buckets() int {
 // now returns the time of the packet path's clock, in nanoseconds since New.
 func (v *VTEP) now() int64 { return int64(time.Since(v.start)) }
 
-// publishDestinations makes senders use the current endpoints for all VTEPs.
-func (v *VTEP) publishDestinations() {
-	v.replaceDestinations()
-	v.hookUnderlay()
-}
-
-func (v *VTEP) replaceDestinations() {
-	v.sendMu.Lock()
-	defer v.sendMu.Unlock()
-	v.dests = v.dests[:0:0]
-	for id := fdb.VTEPID(0); int(id) < v.tables.VTEPs(); id++ {
-		a := v.tables.VTEP(id).Addr
-		d := underlay.NewDestination(v.endpointTo(id), a, v.cfg.Underlay.Port)
-		d.Whole = v.pathTo(id, d.Endpoint, a)
-		v.dests = append(v.dests, d)
+// logOnce reports whether a message about a topic differs from the last one and so has to be logged. It remembers the message.
+// v.change is held.
+func (v *VTEP) logOnce(topic, what string) bool {
+	if v.logged[topic] == what {
+		return false
 	}
-	v.uncutLimits = wholeLimits(v.dests)
-}
-
-// endpointFor returns the first endpoint of a's family, or nil.
-func (v *VTEP) endpointFor(a netip.Addr) *underlay.Endpoint {
-	for _, e := range v.endpoints {
-		if mtu.FamilyOf(e.Local) == mtu.FamilyOf(a) {
-			return e
-		}
-	}
-	return nil
+	v.logged[topic] = what
+	return true
 }

@@ -1,16 +1,28 @@
 package main
 
 import (
+	"log/slog"
+	"path/filepath"
 	"slices"
 
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/overlayd/overlayd/cmd/overlayd/config"
 	"github.com/overlayd/overlayd/cmd/overlayd/metrics"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 	"github.com/overlayd/overlayd/vtep"
 	"github.com/overlayd/overlayd/vtep/pathmtu"
 )
+
+// vtepConfig adds the file that keeps the path MTUs. Without a data directory it is beside the socket, and lasts until a reboot.
+func vtepConfig(cfg *config.Config, log *slog.Logger) vtep.Config {
+	v := cfg.VTEP(log)
+	if v.PathsFile = cfg.Socket + ".paths.json"; cfg.DataDir != "" {
+		v.PathsFile = filepath.Join(cfg.DataDir, "paths.json")
+	}
+	return v
+}
 
 func (n *node) Paths() []*overlaydv1.Path {
 	var out []*overlaydv1.Path

@@ -89,7 +89,7 @@ func serve(ctx context.Context, cfg *config.Config, sys system, log *slog.Logger
 	if err != nil {
 		return err
 	}
-	tun, err := newLate(cfg.VTEP(log), sys, facts.HasAddress)
+	tun, err := newLate(vtepConfig(cfg, log), sys, facts.HasAddress)
 	if err != nil {
 		if at, ok := errors.AsType[*vtep.ConfigError](err); ok {
 			return cfg.At(at.Field, at.Err)

@@ -1,0 +1,107 @@
+package peers
+
+import (
+	"log/slog"
+	"net/netip"
+
+	"github.com/overlayd/overlayd/internal/health"
+	"github.com/overlayd/overlayd/vtep/fastpath"
+	"github.com/overlayd/overlayd/vtep/inject"
+	"github.com/overlayd/overlayd/vtep/underlay"
+)
+
+var (
+	offloaded    = &health.Check{Message: "segmentation is offloaded to the device", Level: slog.LevelInfo}
+	notOffloaded = &health.Check{Message: "segmenting superframes in userspace for this device", Level: slog.LevelInfo}
+)
+
+// bypass is how packets reach a peer without a socket: as whole superframes, or on the fast path.
+type bypass struct {
+	config inject.PathConfig
+	whole  *inject.Path  // nil = superframes are segmented in userspace
+	direct *fastpath.Way // nil = the fast path must not send there
+}
+
+// between returns the parts of the bypass that hold for an endpoint and an address. After a change of either, and until the
+// routes are read again, the bypass is that of the old pair.
+func (b *bypass) between(e *underlay.Endpoint, remote netip.Addr) (whole *inject.Path, direct *fastpath.Way) {
+	if e != nil && b.config.Local == e.Local && b.config.Peer == remote {
+		whole = b.whole
+	}
+	if e != nil && b.direct != nil && b.direct.Local == e.Local && b.direct.Peer == remote {
+		direct = new(*b.direct)
+		direct.Sources = e.Ports()
+	}
+	return whole, direct
+}
+
+func (b *bypass) equal(o *bypass) bool {
+	return (b.whole == nil) == (o.whole == nil) && b.config == o.config &&
+		(b.direct == o.direct || b.direct != nil && o.direct != nil && b.direct.Same(o.direct))
+}
+
+// publish hands the destinations of all peers to the workers and the fast path.
+func (t *Table) publish() {
+	var locals []netip.Addr
+	for _, e := range t.host.endpoints {
+		locals = append(locals, e.Local)
+	}
+	dests, direct := make([]underlay.Destination, len(t.peers)), make([]*fastpath.Way, len(t.peers))
+	for id, p := range t.peers {
+		e := t.host.endpoints.from(p.status.Local, p.status.Remote)
+		dests[id] = underlay.NewDestination(e, p.status.Remote, t.cfg.Port)
+		dests[id].Whole, direct[id] = p.bypass.between(e, p.status.Remote)
+	}
+	t.cfg.Publish(locals, dests, direct)
+}
+
+// updateBypasses updates the bypasses of some peers, and reports whether any has changed.
+func (t *Table) updateBypasses(peers []*peer) (changed bool) {
+	if t.cfg.Injector == nil && t.cfg.Pairs == nil {
+		return false
+	}
+	s, err := inject.NewSurvey()
+	if err != nil {
+		t.cfg.Log.Warn("cannot find out which devices segment superframes; keeping the present setting", "error", err)
+		return false
+	}
+	defer s.Close()
+	s.Port = t.cfg.Port
+	for _, p := range peers {
+		if next := t.findBypass(s, p); !next.equal(&p.bypass) {
+			p.bypass, changed = next, true
+		}
+	}
+	return changed
+}
+
+func (t *Table) findBypass(s *inject.Survey, p *peer) (b bypass) {
+	remote := p.status.Remote
+	e := t.host.endpoints.from(p.status.Local, remote)
+	if e == nil {
+		return b
+	}
+	out, err := s.Direct(e.Local, remote)
+	if err == nil && t.cfg.FastPath() && p.zeroChecksum {
+		b.direct = &fastpath.Way{Device: out.Index, Local: e.Local, Peer: remote, TTL: t.cfg.TTL}
+		if out.Tunnels { // otherwise the kernel would segment superframes, which costs more than a train of the workers
+			b.direct.MaxSuper = fastpath.MaxSuperTo(remote, out.MaxPacket)
+		}
+	}
+	if t.cfg.Injector == nil || !t.cfg.Injector.Usable() {
+		return b
+	}
+	checksum := t.cfg.Checksum || remote.Is6()
+	if err == nil {
+		err = s.Segments(out, checksum)
+	}
+	if err == nil {
+		b.config = inject.PathConfig{Local: e.Local, Peer: remote, Port: t.cfg.Port, TTL: t.cfg.TTL, Checksum: checksum, Device: out.Index, MaxPacket: out.MaxPacket}
+		b.whole, err = t.cfg.Injector.NewPath(b.config)
+	}
+	if out.Device != "" { // a missing route is reported elsewhere
+		t.cfg.Health.SetText(offloaded, "device "+out.Device, textIf(err == nil, "yes"), "device", out.Device)
+		t.cfg.Health.SetText(notOffloaded, "device "+out.Device, textIf(err != nil, err), "device", out.Device, "reason", err)
+	}
+	return b
+}

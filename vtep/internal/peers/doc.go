@@ -1,0 +1,7 @@
+// Package peers tracks the remote VTEPs: which address reaches each, by which route, and what the path carries.
+//
+// A Table owns the nodes, the members of each network, the prober and its results, and the file that keeps these results
+// across a restart. From them it derives the destinations of the workers, the routes of the fast path and the MTU of each
+// network. Any goroutine may use a Table; workers and the prober never wait for its lock. The package starts no goroutine
+// and must not import vtep.
+package peers

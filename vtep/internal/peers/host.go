@@ -1,0 +1,161 @@
+package peers
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"net/netip"
+	"slices"
+	"sync"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/overlayd/overlayd/dataplane/mtu"
+	"github.com/overlayd/overlayd/vtep/link"
+	"github.com/overlayd/overlayd/vtep/underlay"
+)
+
+// maxDerived limits the local addresses that are derived from routes.
+const maxDerived = 8
+
+// ErrNoPeers means that no local address can be derived, because there is no route to look up.
+var ErrNoPeers = errors.New("no network has a peer")
+
+// Endpoints are the sockets of this host's underlay addresses, in order of preference.
+type Endpoints []*underlay.Endpoint
+
+// At returns the endpoint with the address a, or nil.
+func (all Endpoints) At(a netip.Addr) *underlay.Endpoint {
+	for _, e := range all {
+		if e.Local == a {
+			return e
+		}
+	}
+	return nil
+}
+
+// from returns the endpoint at local, or else the first one of remote's family, or nil.
+func (all Endpoints) from(local, remote netip.Addr) *underlay.Endpoint {
+	if e := all.At(local); e != nil {
+		return e
+	}
+	for _, e := range all {
+		if mtu.FamilyOf(e.Local) == mtu.FamilyOf(remote) {
+			return e
+		}
+	}
+	return nil
+}
+
+// host is the local side of all paths. It has its own lock, because the prober must not wait for the Table.
+type host struct {
+	mu        sync.RWMutex
+	endpoints Endpoints // written with Table.mu held, too
+	taps      sync.Map  // names of the TAPs that are interfaces of the host
+}
+
+func (h *host) isTAP(device string) bool {
+	_, ok := h.taps.Load(device)
+	return ok
+}
+
+// route returns how the host sends to remote. The source is that of the kernel's route if there is an endpoint at it, and
+// otherwise the first local address of the family.
+func (h *host) route(remote netip.Addr) (link.Route, error) {
+	r, err := link.RouteTo(remote)
+	if err != nil {
+		return r, err
+	}
+	h.mu.RLock()
+	e, own := h.endpoints.from(r.Src, remote), h.endpoints.At(remote) != nil
+	h.mu.RUnlock()
+	switch {
+	case e == nil:
+		return r, fmt.Errorf("this host has no %v address in its underlay", mtu.FamilyOf(remote))
+	case own:
+		return r, fmt.Errorf("%v is an address of this host", remote)
+	case e.Local != r.Src:
+		if from, err := link.RouteFrom(e.Local, remote); err == nil {
+			r = from
+		}
+		r.Src = e.Local
+	}
+	if h.isTAP(r.Device) {
+		return r, fmt.Errorf("the route to %v leads into the overlay itself (%s): use overlay addresses that no peer has", remote, r.Device)
+	}
+	return r, nil
+}
+
+// sender returns a function that sends probes by a method of an endpoint. A probe for which the kernel or a device has no
+// room counts as lost on the way.
+func (h *host) sender(send func(*underlay.Endpoint, netip.Addr, []byte) error) func(local, remote netip.Addr, payload []byte) error {
+	return func(local, remote netip.Addr, payload []byte) error {
+		h.mu.RLock()
+		defer h.mu.RUnlock()
+		e := h.endpoints.At(local)
+		if e == nil {
+			return fmt.Errorf("%v is no longer an underlay address", local)
+		}
+		if err := send(e, remote, payload); !errors.Is(err, unix.ENOBUFS) && !errors.Is(err, unix.EAGAIN) {
+			return err
+		}
+		return nil
+	}
+}
+
+// SetEndpoints replaces the endpoints. When it returns, nobody sends through the old ones.
+func (t *Table) SetEndpoints(endpoints Endpoints) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.host.mu.Lock()
+	t.host.endpoints = endpoints
+	t.host.mu.Unlock()
+	t.device = 0
+	t.publish()
+	t.feed()
+}
+
+// Sources returns the source address of the route to the first peer of each family that has a route.
+func Sources(peers []netip.Addr) (found []netip.Addr, err error) {
+	err = ErrNoPeers
+	for _, p := range peers {
+		if slices.ContainsFunc(found, func(a netip.Addr) bool { return mtu.FamilyOf(a) == mtu.FamilyOf(p) }) {
+			continue
+		}
+		var r link.Route
+		if r, err = link.RouteTo(p); err == nil {
+			found = append(found, r.Src)
+		}
+	}
+	if len(found) > 0 {
+		return found, nil
+	}
+	return nil, err
+}
+
+// Sources derives the local addresses from the routes to the members of networks, and to all addresses of nodes. It looks up
+// the routes to a node once, or again if reread is set.
+func (t *Table) Sources(reread bool) ([]netip.Addr, error) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	found, err := Sources(t.members())
+	if t.Prober == nil { // only probes choose among several addresses
+		return found, err
+	}
+	for _, name := range slices.SortedFunc(maps.Keys(t.nodes), netip.Addr.Compare) {
+		if _, cached := t.sources[name]; reread || !cached {
+			t.sources[name] = nil
+			for _, a := range t.nodes[name].Candidates {
+				if r, err := link.RouteTo(a); err == nil && r.Device != "lo" {
+					t.sources[name] = append(t.sources[name], r.Src)
+				}
+			}
+		}
+		for _, a := range t.sources[name] {
+			if len(found) < maxDerived && !slices.Contains(found, a) {
+				found, err = append(found, a), nil
+			}
+		}
+	}
+	return found, err
+}

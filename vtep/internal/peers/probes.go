@@ -1,0 +1,202 @@
+package peers
+
+import (
+	"context"
+	"log/slog"
+	"maps"
+	"net/netip"
+	"slices"
+	"time"
+
+	"github.com/overlayd/overlayd/dataplane/mtu"
+	"github.com/overlayd/overlayd/internal/health"
+	"github.com/overlayd/overlayd/internal/loop"
+	"github.com/overlayd/overlayd/vtep/pathmtu"
+	"github.com/overlayd/overlayd/vtep/underlay"
+)
+
+const (
+	// maxIdleNodes is the largest number of known nodes at which all of them are probed, even without a common
+	// network. That lets a new network start with the right MTU. With more nodes it would cost too much traffic.
+	maxIdleNodes = 64
+	// searchGrace is how long an intermediate result of the prober is held back. Most searches are over by then. A sender
+	// that was told a smaller size keeps to it for ten minutes (RFC 1191, section 6.3; RFC 8201, section 4).
+	searchGrace = 300 * time.Millisecond
+)
+
+var (
+	narrowPath = &health.Check{
+		Level: slog.LevelWarn, Message: "the path to a VTEP carries less than its device; adjusted the overlay, nothing to do",
+		Resolved: "the path to a VTEP carries as much as its device again",
+	}
+	noAnswer = &health.Check{
+		Level:   slog.LevelInfo,
+		Message: "a VTEP does not answer path probes, so its path MTU is that of the route; if a router on the way carries less, set that MTU on the route",
+	}
+)
+
+// probed is a peer or node that the prober knows.
+type probed struct {
+	choice    pathmtu.Choice  // the result in use; zero = none yet
+	held      *pathmtu.Choice // a newer one that is held back
+	heldUntil time.Time
+	muteSince time.Time // since when it sends frames but answers no probes
+}
+
+func subject(name netip.Addr) string { return "path to " + name.String() }
+
+// isProof reports whether a choice is the result of a finished search.
+func isProof(c *pathmtu.Choice) bool {
+	return c.Settled && c.State == pathmtu.StateReachable && c.Learned == pathmtu.LearnedProbe
+}
+
+func (t *Table) choice(name netip.Addr) (pathmtu.Choice, bool) {
+	if p := t.probed[name]; p != nil {
+		return p.choice, p.choice.Remote.IsValid()
+	}
+	return pathmtu.Choice{}, false
+}
+
+func (t *Table) openProber(cfg pathmtu.Config) (err error) {
+	cfg.Log, cfg.Send = t.cfg.Log, t.host.sender((*underlay.Endpoint).Send)
+	if t.cfg.ZeroChecksum {
+		cfg.SendZeroChecksum = t.host.sender((*underlay.Endpoint).SendZeroChecksum)
+	}
+	cfg.Route = func(remote netip.Addr) (pathmtu.Route, error) {
+		r, err := t.host.route(remote)
+		return pathmtu.Route{Local: r.Src, Device: r.Device, MTU: r.MTU}, err
+	}
+	cfg.Traffic = func(name netip.Addr) uint64 {
+		if id, ok := t.ID(name); ok {
+			return t.cfg.Tables.VTEP(id).Sent()
+		}
+		return 0
+	}
+	// The prober must not wait for a result to be applied, or it would take its own delay for that of the path.
+	cfg.Changed = func(c pathmtu.Choice) {
+		t.results.Store(c.Peer, c)
+		t.wake.Notify()
+	}
+	t.Prober, err = pathmtu.New(cfg)
+	return err
+}
+
+// feed tells the prober which peers to probe.
+func (t *Table) feed() {
+	if t.Prober == nil {
+		return
+	}
+	names := t.members()
+	if len(t.nodes) <= maxIdleNodes {
+		names = slices.AppendSeq(names, maps.Keys(t.nodes))
+	}
+	slices.SortFunc(names, netip.Addr.Compare)
+	old, list := t.probed, []pathmtu.Peer(nil)
+	t.probed = map[netip.Addr]*probed{}
+	for _, name := range slices.Compact(names) {
+		if t.probed[name] = old[name]; old[name] == nil {
+			t.probed[name] = new(probed)
+		}
+		delete(old, name)
+		// An address that this host has, too, would lead back here.
+		own := func(a netip.Addr) bool { return t.host.endpoints.At(a) != nil }
+		list = append(list, pathmtu.Peer{Address: name, Candidates: slices.DeleteFunc(slices.Clone(t.nodes[name].Candidates), own)})
+	}
+	t.Prober.SetPeers(list)
+	for name := range old {
+		t.cfg.Health.Forget(subject(name))
+	}
+	t.updateExpected()
+}
+
+// Run applies and saves the results of the prober until ctx ends. It calls resize when the MTU of a network may have changed.
+func (t *Table) Run(ctx context.Context, resize func()) {
+	saved := t.records()
+	loop.Run(ctx, t.wake, func() time.Duration {
+		wait, resized := t.applyResults(time.Now())
+		if now := t.records(); !maps.Equal(now, saved) && t.save(now) {
+			saved = now
+		}
+		if resized {
+			resize()
+		}
+		return wait
+	})
+}
+
+// applyResults updates the addresses and sizes that datagrams use. It returns when the next held result is due.
+func (t *Table) applyResults(now time.Time) (wait time.Duration, resized bool) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for name := range t.results.Range {
+		c, _ := t.results.LoadAndDelete(name)
+		if p := t.probed[name.(netip.Addr)]; p != nil { // otherwise the result comes too late
+			if p.held == nil {
+				p.heldUntil = now.Add(searchGrace)
+			}
+			p.held = new(c.(pathmtu.Choice))
+		}
+	}
+	wait = loop.Idle
+	var changed []netip.Addr
+	for name, p := range t.probed {
+		if p.held == nil {
+			continue
+		}
+		if now.Before(p.heldUntil) && t.isPremature(p.held) {
+			wait = min(wait, p.heldUntil.Sub(now))
+			continue
+		}
+		p.choice, p.held, changed = *p.held, nil, append(changed, name)
+		if c := &p.choice; isProof(c) {
+			t.proven[name] = provenPath{Remote: c.Remote, Local: c.Local, MTU: c.Path}
+			t.cfg.Health.SetText(narrowPath, subject(name), textIf(mtu.UnderlayMTU(c.Path) < c.Underlay, c.Remote, c.Path),
+				"peer", name, "address", c.Remote, "device", c.Device, "underlay_mtu", c.Underlay, "path_mtu", c.Path)
+		}
+	}
+	t.update(t.find(changed...)...)
+	t.updateExpected()
+	return wait, len(t.resized) > 0
+}
+
+// isPremature reports whether a choice is likely to be replaced at once: it makes packets smaller while the search goes on,
+// or it leaves the address that was used before a restart, whose answer may still be on its way.
+func (t *Table) isPremature(c *pathmtu.Choice) bool {
+	if known, ok := t.provenTo(c.Peer); ok && known.restored {
+		return c.State == pathmtu.StateReachable && c.Remote != known.Remote
+	}
+	id, ok := t.ID(c.Peer)
+	return ok && !c.Settled && c.Learned == pathmtu.LearnedProbe && t.peers[id].status.Remote == c.Remote && c.Path < t.peers[id].status.PathMTU
+}
+
+// Check finds peers that send frames but answer no probes, and drops outdated paths. Call it every few seconds.
+func (t *Table) Check(now time.Time) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if now.Sub(t.filter.read) >= filterEvery {
+		t.filter.drops(now)
+	}
+	for name, p := range t.probed {
+		id, ok := t.ID(name)
+		switch c := &p.choice; {
+		case c.State != pathmtu.StateUnanswered:
+			p.muteSince = time.Time{}
+			t.cfg.Health.SetText(noAnswer, subject(name), "")
+		case !ok || !c.Settled || t.cfg.Tables.VTEP(id).Heard() == 0:
+		case !t.proven[name].restored:
+			t.cfg.Health.SetText(noAnswer, subject(name), "unanswered", "peer", name, "device", c.Device, "mtu", c.Path)
+		case p.muteSince.IsZero():
+			p.muteSince = now
+		case now.Sub(p.muteSince) >= restoreFor: // it runs without probes now, so nothing would ever correct the old result
+			delete(t.proven, name)
+			t.update(t.peers[id])
+			t.wake.Notify()
+		}
+	}
+	for name, known := range t.proven {
+		if t.probed[name] == nil && (!known.restored || now.Sub(t.cfg.Start) >= restoreFor) {
+			delete(t.proven, name)
+			t.wake.Notify()
+		}
+	}
+}

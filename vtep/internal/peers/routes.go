@@ -1,0 +1,130 @@
+package peers
+
+import (
+	"cmp"
+	"fmt"
+	"log/slog"
+	"net/netip"
+
+	"github.com/overlayd/overlayd/dataplane/forward"
+	"github.com/overlayd/overlayd/dataplane/mtu"
+	"github.com/overlayd/overlayd/internal/health"
+	"github.com/overlayd/overlayd/vtep/pathmtu"
+)
+
+// fallbackPath is the path MTU of a peer without a route: that of Ethernet. Nothing can be sent there anyway.
+const fallbackPath mtu.PathMTU = 1500
+
+var narrowDevice = &health.Check{Level: slog.LevelWarn, Message: "the underlay carries less than the usual 1500 bytes; adjusted the overlay, nothing to do"}
+
+// Refresh looks up all routes again. The caller then calls Resize.
+func (t *Table) Refresh() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.device = 0
+	t.update(t.peers...)
+	t.updateExpected()
+	if t.Prober != nil {
+		t.Prober.RoutesChanged()
+	}
+}
+
+// RefreshNode applies a change by SetNode. The caller then calls Resize.
+func (t *Table) RefreshNode(name netip.Addr) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.feed()
+	t.update(t.find(name)...)
+}
+
+// update finds out how to reach some peers and what their paths carry, and publishes that.
+func (t *Table) update(peers ...*peer) {
+	if len(peers) == 0 {
+		return
+	}
+	moved := false
+	for _, p := range peers {
+		was, size := p.status, p.size()
+		t.readRoute(p)
+		moved = moved || p.status.Remote != was.Remote || p.status.Local != was.Local
+		if p.size() != size {
+			for n := range p.networks {
+				t.resized[n.Name] = true
+			}
+		}
+	}
+	if t.updateBypasses(peers) || moved {
+		t.publish()
+	}
+	t.cfg.Pairs.CatchUp()
+}
+
+// readRoute looks up the route to a peer, and sets its address and path MTU in the forwarding tables.
+func (t *Table) readRoute(p *peer) {
+	name := p.status.Address
+	a := forward.VTEPAddress{Addr: t.assumed(name), Path: t.cfg.Tables.VTEP(p.id).Path, Accept: t.nodes[name].Candidates}
+	c, probed := t.choice(name)
+	if probed {
+		a.Addr, a.Accept = c.Remote, c.Accept
+	}
+	restored, ok := t.restored(name, &c)
+	if ok {
+		a.Addr = restored.Remote
+	}
+	r, err := t.host.route(a.Addr)
+	route := mtu.PathMTU(r.MTU)
+	s := Status{Address: name, Remote: a.Addr, Local: r.Src, Device: r.Device, UnderlayMTU: r.MTU, Learned: LearnedRoute}
+	p.zeroChecksum = a.Addr.Is4() || c.ZeroChecksum && c.Local == r.Src && c.Remote == a.Addr
+	switch {
+	case err != nil:
+		s.Problem = err.Error()
+		if e := t.host.endpoints.from(netip.Addr{}, a.Addr); e != nil {
+			s.Local = e.Local
+		}
+	case ok:
+		s.Learned, a.Path = LearnedProbe, min(restored.MTU, route)
+		p.fits = a.Path
+	case c.Learned == pathmtu.LearnedProbe:
+		// Interfaces keep their size during a search, and while the peer is silent: it may only be restarting.
+		s.Learned, a.Path = LearnedProbe, min(c.Path, route)
+		if p.fits = min(p.fits, route); isProof(&c) {
+			p.fits = a.Path
+		}
+	case probed && !c.Settled && p.routed:
+		// The prober has started again, for example with another local address. Keep the size until the peer answers or not.
+		a.Path, p.fits = route, min(p.fits, route)
+	default:
+		a.Path, p.fits = route, route
+	}
+	if err == nil {
+		p.routed = true
+		t.cfg.Health.SetText(narrowDevice, "device "+r.Device, textIf(route < fallbackPath, route), "device", r.Device, "underlay_mtu", r.MTU)
+	}
+	family := mtu.FamilyOf(a.Addr)
+	s.PathMTU, s.Overhead = a.Path, mtu.Overhead(family, 0)
+	if s.OverlayMTU, err = mtu.OverlayOf(a.Path, family); err != nil {
+		s.Problem = cmp.Or(s.Problem, err.Error())
+	}
+	p.status = s
+	t.cfg.Tables.SetVTEP(p.id, a)
+}
+
+// assumed returns the address to use for a peer before path probes have a result, or without them.
+func (t *Table) assumed(name netip.Addr) netip.Addr {
+	if local := t.host.endpoints; local.from(netip.Addr{}, name) == nil {
+		for _, a := range t.nodes[name].Candidates {
+			if local.from(netip.Addr{}, a) != nil && local.At(a) == nil {
+				return a
+			}
+		}
+	}
+	return name
+}
+
+// textIf returns the text of a problem for the health tracker, or "" if there is no problem.
+func textIf(problem bool, details ...any) string {
+	if !problem {
+		return ""
+	}
+	return fmt.Sprint(details...)
+}

@@ -1,0 +1,242 @@
+package peers
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"net/netip"
+	"slices"
+	"strings"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/overlayd/overlayd/dataplane/mtu"
+	"github.com/overlayd/overlayd/vtep/link"
+	"github.com/overlayd/overlayd/vtep/pathmtu"
+	"github.com/overlayd/overlayd/vtep/underlay"
+)
+
+const (
+	icmpErrorAge = 30 * time.Second // how long an ICMP error about a peer is reported
+	filterEvery  = 10 * time.Second // how often the counter of rp_filter is read
+	filterAge    = time.Minute      // how long drops by rp_filter explain why a peer is silent
+	silentAfter  = 8 * time.Second  // without a datagram, a peer counts as silent
+)
+
+// Status is one remote VTEP.
+type Status struct {
+	Address     netip.Addr // names it
+	Remote      netip.Addr // datagrams go there
+	Local       netip.Addr // outer source towards it
+	Device      string     // underlay device towards it
+	UnderlayMTU mtu.UnderlayMTU
+	PathMTU     mtu.PathMTU
+	Learned     string         // how the path MTU was: LearnedRoute or LearnedProbe
+	Overhead    int            // bytes of encapsulation towards it
+	OverlayMTU  mtu.OverlayMTU // what fits towards it
+	Networks    []string
+	Heard       time.Time // when the last datagram came from it; zero if none has
+	Problem     string    // why it cannot be reached now (no route); "" when nothing is known against it
+	Filtered    bool      // Problem is that this host drops what comes from it, by rp_filter
+	Candidates  []CandidateStatus
+}
+
+// How a path MTU was learned.
+const (
+	LearnedRoute = "route" // it is that of the route
+	LearnedProbe = "probe" // the VTEP has acknowledged a datagram of this size
+)
+
+// StateNotProbed is the state of a candidate where path probes are off.
+const StateNotProbed = "not probed"
+
+// PathStatus is how one remote VTEP is reached.
+type PathStatus struct {
+	Peer        netip.Addr // names it: see Node
+	Remote      netip.Addr // datagrams go there
+	Local       netip.Addr // and have this outer source
+	Device      string     // underlay device towards it
+	UnderlayMTU mtu.UnderlayMTU
+	PathMTU     mtu.PathMTU
+	Learned     string     // LearnedRoute or LearnedProbe
+	LearnedAt   time.Time  // or confirmed for the last time; zero when that is not known
+	Settled     bool       // no other path MTU is being searched for
+	Since       time.Time  // when Remote was chosen; zero when that is not known
+	Overhead    []mtu.Term // from the outside inwards
+	OverlayMTU  mtu.OverlayMTU
+	MSSv4       mtu.MSS // of TCP over IPv4 in the overlay
+	MSSv6       mtu.MSS // of TCP over IPv6 in the overlay
+	BlackHoles  uint64  // times that a proven path turned out to have become narrower, unannounced
+	Moves       uint64  // times that another candidate was chosen after the first
+	Candidates  []CandidateStatus
+	Networks    []string             // in which it takes part; none for a stated node that shares no network with this host
+	Problem     string               // why it cannot be reached now; "" when nothing is known against it
+	Tests       []pathmtu.TestResult // of the last TestPaths
+	Sent        uint64               // bytes of inner frames that were sent there
+}
+
+// CandidateStatus is one underlay address of a remote VTEP.
+type CandidateStatus struct {
+	Remote  netip.Addr
+	Local   netip.Addr    // what goes there has this outer source; invalid without a route
+	Origin  string        // "stated" (configured), or "observed": its probes came from there
+	State   string        // "reachable", "unanswered", "lost", "no route" or StateNotProbed
+	RTT     time.Duration // there and back, the least of the last few; 0 = not known
+	PathMTU mtu.PathMTU
+	SeenAs  netip.Addr // the address from which the peer sees our probes come; invalid = not known
+	Chosen  bool
+	Why     string // why it is not chosen, or what is wrong with it
+	Untold  bool   // its path is narrower than the route, and no ICMP error says so
+	Asked   int    // probes of the last minute, of sizes that are known to pass
+	Lost    int    // those of them that were not acknowledged
+}
+
+// Peers returns the status of every peer that is in a network, sorted by name.
+func (t *Table) Peers() []Status { return t.statuses(t.proberStatus()) }
+
+func (t *Table) statuses(probed map[netip.Addr]*pathmtu.PeerStatus) (out []Status) {
+	t.cfg.Pairs.Count()
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	filtered, unprobed := t.filterProblem(), StateNotProbed
+	if t.Prober != nil {
+		unprobed = pathmtu.StateUnanswered.String() // the prober has not come to it
+	}
+	errs := map[netip.Addr]underlay.PeerError{}
+	for _, e := range t.host.endpoints {
+		maps.Copy(errs, e.PeerErrors())
+	}
+	for _, p := range t.find(t.members()...) {
+		s := p.status
+		for _, n := range slices.SortedFunc(maps.Keys(p.networks), func(a, b *network) int { return a.order - b.order }) {
+			s.Networks = append(s.Networks, n.Name)
+		}
+		s.Candidates = []CandidateStatus{{Remote: s.Remote, Local: s.Local, Origin: pathmtu.OriginStated.String(), State: unprobed, PathMTU: s.PathMTU, Chosen: true}}
+		if at := probed[s.Address]; at != nil {
+			s.Candidates = candidatesOf(at)
+		}
+		if heard := t.cfg.Tables.VTEP(p.id).Heard(); heard != 0 {
+			s.Heard = t.cfg.Start.Add(time.Duration(heard))
+		}
+		if e, ok := errs[s.Remote]; ok && s.Problem == "" && time.Since(e.Time) < icmpErrorAge && e.Time.After(s.Heard) {
+			s.Problem = icmpProblem(e.Err)
+		}
+		if s.Problem == "" && s.Remote.Is4() && time.Since(s.Heard) > silentAfter {
+			s.Problem, s.Filtered = filtered, filtered != ""
+		}
+		out = append(out, s)
+	}
+	slices.SortFunc(out, func(a, b Status) int { return a.Address.Compare(b.Address) })
+	return out
+}
+
+// Paths returns the path to every peer that is probed or in a network, sorted by name.
+func (t *Table) Paths() []PathStatus {
+	probed, out := t.proberStatus(), []PathStatus{}
+	all := map[netip.Addr]Status{}
+	for name, s := range probed {
+		all[name] = Status{
+			Address: name, Remote: s.Remote, Local: s.Local, Device: s.Device, UnderlayMTU: s.Underlay, PathMTU: s.Path,
+			Learned: s.Learned.String(), Candidates: candidatesOf(s),
+		}
+	}
+	for _, s := range t.statuses(probed) {
+		all[s.Address] = s
+	}
+	for _, name := range slices.SortedFunc(maps.Keys(all), netip.Addr.Compare) {
+		p := pathOf(new(all[name]))
+		p.Settled = t.Prober == nil
+		if s := probed[name]; s != nil {
+			p.Settled, p.LearnedAt, p.Since, p.BlackHoles, p.Moves, p.Tests = s.Settled, s.LearnedAt, s.Since, s.BlackHoles, s.Moves, s.Tests
+		}
+		if id, ok := t.ID(name); ok {
+			p.Sent = t.cfg.Tables.VTEP(id).SentBytes()
+		}
+		out = append(out, p)
+	}
+	return out
+}
+
+func (t *Table) proberStatus() map[netip.Addr]*pathmtu.PeerStatus {
+	all := map[netip.Addr]*pathmtu.PeerStatus{}
+	if t.Prober != nil {
+		for _, s := range t.Prober.Status() {
+			all[s.Peer] = &s
+		}
+	}
+	return all
+}
+
+// pathOf completes what is known of a peer.
+func pathOf(s *Status) PathStatus {
+	family := mtu.FamilyOf(s.Remote)
+	p := PathStatus{
+		Peer: s.Address, Remote: s.Remote, Local: s.Local, Device: s.Device, UnderlayMTU: s.UnderlayMTU, PathMTU: s.PathMTU,
+		Learned: s.Learned, Overhead: mtu.Terms(family, 0),
+		Candidates: s.Candidates, Networks: s.Networks, Problem: s.Problem,
+	}
+	m, err := mtu.OverlayOf(s.PathMTU, family)
+	if err != nil {
+		p.Problem = cmp.Or(p.Problem, err.Error())
+		return p
+	}
+	p.OverlayMTU, p.MSSv4, p.MSSv6 = m, mtu.MSSOf(m, mtu.IPv4), mtu.MSSOf(m, mtu.IPv6)
+	return p
+}
+
+func candidatesOf(s *pathmtu.PeerStatus) []CandidateStatus {
+	out := make([]CandidateStatus, 0, len(s.Candidates))
+	for _, c := range s.Candidates {
+		out = append(out, CandidateStatus{
+			Remote: c.Remote, Local: c.Local, Origin: c.Origin.String(), State: c.State.String(), RTT: c.RTT,
+			PathMTU: c.Path, SeenAs: c.SeenAs, Chosen: c.Chosen, Why: c.Why, Untold: c.Untold,
+			Asked: c.Asked, Lost: c.Lost,
+		})
+	}
+	return out
+}
+
+// icmpProblem says what an ICMP error that came back for our datagrams means.
+func icmpProblem(err unix.Errno) string {
+	switch err {
+	case unix.ECONNREFUSED:
+		return "nothing listens on its VXLAN port: check that overlayd or another VTEP runs there"
+	case unix.EHOSTUNREACH, unix.ENETUNREACH:
+		return "a router reports that it is unreachable: " + err.Error()
+	case unix.EMSGSIZE:
+		return "a router reports that datagrams are too big for the path"
+	case unix.EACCES, unix.EPERM:
+		return "a firewall on the way refuses the datagrams"
+	}
+	return "ICMP error for datagrams to it: " + err.Error()
+}
+
+// rpFilter watches how many packets the kernel drops by rp_filter.
+type rpFilter struct {
+	count      uint64
+	read, rose time.Time
+}
+
+// drops reads the counter, and reports whether it has risen lately.
+func (f *rpFilter) drops(now time.Time) bool {
+	n := link.FilteredBySource()
+	if !f.read.IsZero() && n > f.count {
+		f.rose = now
+	}
+	f.read, f.count = now, n
+	return now.Sub(f.rose) < filterAge
+}
+
+// filterProblem names the devices at which the kernel may be dropping packets by rp_filter, or returns "".
+func (t *Table) filterProblem() string {
+	if !t.filter.drops(time.Now()) {
+		return ""
+	}
+	devices := slices.DeleteFunc(link.FilterBySource(), t.host.isTAP)
+	if len(devices) == 0 {
+		return ""
+	}
+	return fmt.Sprintf("nothing comes from it, and this host drops packets by rp_filter, as the way back to their source is another than they came by: "+
+		"run `sysctl net.ipv4.conf.DEVICE.rp_filter=2` for the device where they arrive (%s), or make both ways the same", strings.Join(devices, ", "))
+}

@@ -1,0 +1,188 @@
+package peers
+
+import (
+	"log/slog"
+	"maps"
+	"net/netip"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/overlayd/overlayd/dataplane/fdb"
+	"github.com/overlayd/overlayd/dataplane/forward"
+	"github.com/overlayd/overlayd/dataplane/mtu"
+	"github.com/overlayd/overlayd/internal/health"
+	"github.com/overlayd/overlayd/internal/loop"
+	"github.com/overlayd/overlayd/vtep/fastpath"
+	"github.com/overlayd/overlayd/vtep/inject"
+	"github.com/overlayd/overlayd/vtep/pairs"
+	"github.com/overlayd/overlayd/vtep/pathmtu"
+	"github.com/overlayd/overlayd/vtep/underlay"
+)
+
+// Config connects a Table with its VTEP.
+type Config struct {
+	Tables   *forward.Tables
+	Start    time.Time // zero of the packet path's clock
+	Port     uint16
+	TTL      int
+	Checksum bool // IPv4 datagrams have an outer UDP checksum
+
+	// Probes has the callbacks for messages of peers; the Table sets the other fields. nil = path probes are off.
+	Probes       *pathmtu.Config
+	ZeroChecksum bool   // find out which IPv6 paths carry datagrams without a UDP checksum
+	File         string // keeps the results of probes across a restart; "" = none
+
+	Injector *inject.Device   // nil = superframes are always segmented in userspace
+	Pairs    *pairs.Forwarder // nil = there is no fast path
+	FastPath func() bool      // reports whether the fast path still works
+	// Publish gets the new destinations and fast-path routes, both indexed by fdb.VTEPID. It must not call the Table.
+	Publish func(locals []netip.Addr, dests []underlay.Destination, direct []*fastpath.Way)
+
+	Health *health.Tracker
+	Log    *slog.Logger
+}
+
+// Node is a remote host with all the underlay addresses at which it may be reached.
+type Node struct {
+	// Address names the VTEP: in the peers of networks, in mappings and in every listing.
+	Address netip.Addr
+	// Candidates are its underlay addresses in order of preference, Address among them; empty = Address alone.
+	Candidates []netip.Addr
+}
+
+// Table holds the remote VTEPs.
+type Table struct {
+	Prober *pathmtu.Prober // nil = path probes are off
+
+	cfg     Config
+	host    host
+	results sync.Map    // the prober's latest pathmtu.Choice for each peer, until Run takes it
+	wake    loop.Signal // of Run
+
+	mu       sync.Mutex
+	peers    []*peer                     // indexed by fdb.VTEPID
+	nodes    map[netip.Addr]Node         // by name
+	sources  map[netip.Addr][]netip.Addr // of the routes to each node; a cache
+	probed   map[netip.Addr]*probed      // by name
+	proven   map[netip.Addr]provenPath   // by name
+	networks map[string]*network
+	added    int             // networks so far
+	alone    map[string]bool // networks without peers
+	resized  map[string]bool // networks whose MTU may have changed
+	device   mtu.PathMTU     // of the device with the first local address; 0 = not looked up
+	expected size            // for networks without peers
+	filter   rpFilter
+}
+
+// peer is a VTEP that has a number in the forwarding tables.
+type peer struct {
+	id       fdb.VTEPID
+	status   Status // as of the last route lookup
+	networks map[*network]bool
+	// fits is the size for the interfaces of its networks: the result of the last search, or the MTU of the route.
+	fits         mtu.PathMTU
+	routed       bool // there has been a route, so fits is not a guess
+	zeroChecksum bool // datagrams without a UDP checksum arrive there, as the fast path sends them
+	bypass       bypass
+}
+
+// New returns a Table without peers, for a VTEP with these endpoints.
+func New(cfg Config, endpoints Endpoints) (*Table, error) {
+	t := &Table{
+		cfg: cfg, host: host{endpoints: endpoints}, wake: loop.NewSignal(),
+		nodes: map[netip.Addr]Node{}, sources: map[netip.Addr][]netip.Addr{},
+		probed: map[netip.Addr]*probed{}, proven: map[netip.Addr]provenPath{},
+		networks: map[string]*network{}, alone: map[string]bool{}, resized: map[string]bool{},
+	}
+	if cfg.Probes == nil {
+		return t, nil
+	}
+	t.load()
+	return t, t.openProber(*cfg.Probes)
+}
+
+// Close forgets the members of all networks, so that Peers lists none. Run must have returned.
+func (t *Table) Close() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for _, p := range t.peers {
+		clear(p.networks)
+	}
+}
+
+// SetNode records the addresses of a node, or removes a node without candidates, and reports whether that is a change. The
+// caller then opens the endpoints that the node needs, and calls RefreshNode.
+func (t *Table) SetNode(n Node) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if slices.Equal(t.nodes[n.Address].Candidates, n.Candidates) {
+		return false
+	}
+	t.nodes = maps.Clone(t.nodes)
+	if t.nodes[n.Address] = n; len(n.Candidates) == 0 {
+		delete(t.nodes, n.Address)
+	}
+	delete(t.sources, n.Address)
+	return true
+}
+
+// Nodes returns the nodes by name. The map does not change.
+func (t *Table) Nodes() map[netip.Addr]Node {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.nodes
+}
+
+// ID returns the number of the VTEP with this name. It takes no lock.
+func (t *Table) ID(name netip.Addr) (fdb.VTEPID, bool) {
+	id, ok := t.cfg.Tables.Lookup(name)
+	return id, ok && t.cfg.Tables.VTEP(id).Name == name
+}
+
+// Add returns the number of a VTEP. A new one gets a number and a route.
+func (t *Table) Add(name netip.Addr) fdb.VTEPID {
+	if id, ok := t.ID(name); ok {
+		return id
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.add(name)[0].id
+}
+
+func (t *Table) add(names ...netip.Addr) (all []*peer) {
+	old := len(t.peers)
+	for _, name := range names {
+		path := fallbackPath
+		if known, ok := t.provenTo(name); ok {
+			path = known.MTU
+		}
+		id := t.cfg.Tables.AddVTEP(name, path)
+		if int(id) == len(t.peers) {
+			t.peers = append(t.peers, &peer{id: id, status: Status{Address: name}, networks: map[*network]bool{}, fits: path})
+		}
+		all = append(all, t.peers[id])
+	}
+	t.update(t.peers[old:]...)
+	return all
+}
+
+// find returns the peers with these names, as far as they have a number.
+func (t *Table) find(names ...netip.Addr) (found []*peer) {
+	for _, name := range names {
+		if id, ok := t.ID(name); ok {
+			found = append(found, t.peers[id])
+		}
+	}
+	return found
+}
+
+// members returns the names of the peers that are in a network.
+func (t *Table) members() (names []netip.Addr) {
+	for _, p := range t.peers {
+		if len(p.networks) > 0 {
+			names = append(names, p.status.Address)
+		}
+	}
+	return names
+}

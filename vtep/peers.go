@@ -1,0 +1,145 @@
+package vtep
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/netip"
+	"slices"
+
+	"github.com/overlayd/overlayd/dataplane/header"
+	"github.com/overlayd/overlayd/dataplane/probe"
+	"github.com/overlayd/overlayd/vtep/internal/peers"
+	"github.com/overlayd/overlayd/vtep/pathmtu"
+)
+
+// maxCandidates is how many addresses a node may have: each is probed.
+const maxCandidates = 16
+
+// openPeers makes the table of remote VTEPs. The endpoints and the fast path are open.
+func (v *VTEP) openPeers() (err error) {
+	cfg := peers.Config{
+		Tables: v.tables, Start: v.start, Port: v.cfg.Underlay.Port, TTL: v.cfg.Underlay.TTL, Checksum: v.cfg.Underlay.Checksum != ChecksumOff,
+		ZeroChecksum: v.pairs != nil && v.features.on(FeatureSourcePorts), File: v.cfg.PathsFile,
+		Injector: v.injector, Pairs: v.pairs, FastPath: func() bool { return v.features.on(FeatureFastPath) }, Publish: v.setDestinations,
+		Health: v.health, Log: v.log,
+	}
+	if v.features.on(FeaturePathProbes) {
+		cfg.Probes = &pathmtu.Config{Rekeyed: v.keys.Unknown, Replayed: v.keys.Replayed}
+		if v.trains != nil {
+			cfg.Probes.Invited = v.trains.Requested
+		}
+	}
+	if v.peers, err = peers.New(cfg, v.endpoints); err == nil {
+		v.prober = v.peers.Prober
+	}
+	return err
+}
+
+// SetNode sets the addresses at which a remote host may be reached, in place of earlier ones. A peer without a node
+// is reached at the address that names it. Path probes choose among the addresses. Without them it is the one that
+// names the host, or else the first of a family that this host has. The error is a *ConfigError, and then nothing has
+// changed.
+func (v *VTEP) SetNode(n Node) error {
+	n.Candidates = slices.Clone(n.Candidates)
+	if len(n.Candidates) == 0 {
+		n.Candidates = []netip.Addr{n.Address}
+	}
+	v.change.Lock()
+	defer v.change.Unlock()
+	if err := v.checkNode(&n); err != nil {
+		return fmt.Errorf("setting the addresses of host %v: %w", n.Address, err)
+	}
+	v.setNode(n)
+	return nil
+}
+
+func (v *VTEP) checkNode(n *Node) error {
+	if err := unicast(n.Address); err != nil {
+		return &ConfigError{"address", err}
+	}
+	if v.endpoints.At(n.Address) != nil {
+		return &ConfigError{"address", fmt.Errorf("%v is this host's own address: list remote hosts only", n.Address)}
+	}
+	if len(n.Candidates) > maxCandidates {
+		return &ConfigError{"candidates", fmt.Errorf("there are %d, but at most %d are tried: leave out those that nobody can use", len(n.Candidates), maxCandidates)}
+	}
+	for i, a := range n.Candidates {
+		at := fmt.Sprintf("candidates[%d]", i)
+		if err := unicast(a); err != nil {
+			return &ConfigError{at, err}
+		}
+		if slices.Contains(n.Candidates[:i], a) {
+			return &ConfigError{at, fmt.Errorf("%v is listed twice: remove one", a)}
+		}
+	}
+	if !slices.Contains(n.Candidates, n.Address) {
+		return &ConfigError{"candidates", errors.New("the address that names the host is missing: add it")}
+	}
+	return nil
+}
+
+// RemoveNode removes a host that SetNode has set, if there is one.
+func (v *VTEP) RemoveNode(address netip.Addr) {
+	v.change.Lock()
+	defer v.change.Unlock()
+	v.setNode(Node{Address: address})
+}
+
+// setNode sets a node, or removes one without candidates. v.change is held.
+func (v *VTEP) setNode(n Node) {
+	if v.peers.SetNode(n) {
+		v.followAddresses(false)
+		v.peers.RefreshNode(n.Address)
+		v.peers.Resize(v.followMTU)
+	}
+}
+
+// SetProbeKeys sets the keys, of 32 bytes each, that seal path probes: the first one seals, and all of them open.
+// self is the address by which other nodes know this one; the zero Addr = the local address of each path. A new VTEP
+// has no keys, and then anybody on the path can answer. The error is about a key, and then nothing has changed.
+func (v *VTEP) SetProbeKeys(keys [][]byte, self netip.Addr) error {
+	k, err := probe.NewKeys(keys)
+	if err != nil {
+		return fmt.Errorf("setting the keys of path probes: %w", err)
+	}
+	if v.prober != nil {
+		v.prober.SetKeys(k, self)
+	}
+	return nil
+}
+
+// TestPaths exchanges test packets with the VTEPs, of full size too, and confirms the paths to them. Paths has the results. It
+// returns when that is over, after at most 3 s, or when ctx ends.
+func (v *VTEP) TestPaths(ctx context.Context) {
+	if v.prober != nil {
+		v.prober.Test(ctx)
+	}
+}
+
+// ProbeCounters returns what path probes have counted; zero where they are off.
+func (v *VTEP) ProbeCounters() pathmtu.Counters {
+	if v.prober == nil {
+		return pathmtu.Counters{}
+	}
+	return v.prober.Counters()
+}
+
+// receivedProbe passes a probe that a worker has received to the prober.
+func (v *VTEP) receivedProbe(local, remote netip.Addr, payload []byte) {
+	if v.prober == nil {
+		return
+	}
+	size := len(payload) + header.UDPLen + header.IPv4MinLen
+	if local.Is6() {
+		size += header.IPv6Len - header.IPv4MinLen
+	}
+	v.prober.Receive(local, remote, payload, size)
+}
+
+// hint is underlay.Config.Hint.
+func (v *VTEP) hint(remote netip.Addr, path int, quoted []byte) {
+	if v.prober != nil {
+		v.prober.Hint(remote, path, quoted)
+	}
+}
