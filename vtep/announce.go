@@ -10,6 +10,7 @@ import (
 	"github.com/overlayd/overlayd/dataplane/forward"
 	"github.com/overlayd/overlayd/dataplane/gro"
 	"github.com/overlayd/overlayd/dataplane/suppress"
+	"github.com/overlayd/overlayd/internal/loop"
 	"github.com/overlayd/overlayd/vtep/stations"
 )
 
@@ -29,7 +30,7 @@ type announcement struct {
 type announcements struct {
 	mu      sync.Mutex
 	waiting []announcement
-	came    chan struct{} // capacity 1: there is one
+	came    loop.Signal
 }
 
 // newAddresses returns the addresses that the tables of n do not assign to mac. It does not check whether they
@@ -55,21 +56,13 @@ func (v *VTEP) announce(n *network, mac addr.MAC, ips []netip.Addr) {
 		a.waiting = append(a.waiting, announcement{n, ip, mac})
 	}
 	a.mu.Unlock()
-	select {
-	case a.came <- struct{}{}:
-	default:
-	}
+	a.came.Notify()
 }
 
 // announcer is the goroutine that sends announcements.
 func (v *VTEP) announcer(ctx context.Context) {
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-v.announcements.came:
-			v.makeAnnouncements()
-		}
+	for loop.Wait(ctx, v.announcements.came, loop.Idle) {
+		v.makeAnnouncements()
 	}
 }
 

@@ -388,13 +388,13 @@ func TestContainersThatAreGone(t *testing.T) {
 		})
 	}
 	// A path that leads elsewhere now is not followed.
-	n := v.names["blue"]
 	path := "/run/netns/" + third
 	alive, err := os.Open(path) // without its name the namespace would end, and the interface with it
 	linktest.Must(t, err)
 	defer alive.Close()
 	linktest.Must(t, unix.Unmount(path, unix.MNT_DETACH), unix.Mount("/run/netns/"+second, path, "", unix.MS_BIND, ""))
-	v.updateContainer(n, n.attached[endpoint(1, "").ID])
+	_, err = v.Reconcile()
+	linktest.Must(t, err)
 	if a := v.Attachments("blue"); !strings.Contains(a[0].Problem, "another container") {
 		t.Errorf("attachments %+v", a)
 	}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/overlayd/overlayd/dataplane/addr"
 	"github.com/overlayd/overlayd/dataplane/mtu"
+	"github.com/overlayd/overlayd/vtep/internal/egress"
 )
 
 // Config is what a VTEP is made from. It is checked once, by New.
@@ -62,7 +63,7 @@ type Network struct {
 
 	Sandbox bool // the TAP lives in a network namespace of its own, on a bridge for containers
 	// Isolate drops frames whose source MAC or IP is not registered behind the VTEP, or on this side of the
-	// TAP, that they come from: see SetMapping and Attach. In a sandbox the bridge then knows only the stations
+	// TAP, that they come from: see Mappings and Attachment. In a sandbox the bridge then knows only the stations
 	// that are attached.
 	Isolate bool
 	// Subnets are those of the containers, from which a router may not send for others; see addr.Permit.
@@ -91,17 +92,20 @@ type Attachment struct {
 	// the name Interface; the tool moves it into NetNS, which need not be there yet, and configures it. Only its MTU stays
 	// ours. With no Interface, the one that was handed over before is taken on, and it is an error if that is gone.
 	Handover bool
-	// Router makes it the host's own port on the network, by which it routes for the containers that it has there: their way to the
-	// rest of the world, and back. NetNS and Interface follow from that, and there are no Gateways.
+	// Router makes it the gateway interface, by which the host routes between its containers and the outside. NetNS and
+	// Interface follow from that, and there are no Gateways.
 	Router   bool
 	Metadata bool // with Router: containers may use the metadata service of a cloud, which takes them for the host
-	// Published are ports of this host that lead to the container, as VTEP.Publish has stated them. One that somebody has taken
-	// since is left out, and Attached.Problem says so.
+	// Published are the container's ports on this host. One that is taken is left out, and Attached.Problem says so.
 	Published []Published
 	// PortsHeld says that the tool which started the container keeps others from its published ports, as Podman does. The VTEP then
 	// leaves them free for the tool.
 	PortsHeld bool
 }
+
+// Published is a port of this host that DNAT forwards to a container: Port at Address of the host, to ToPort of the container. An
+// invalid Address means all. The protocol is TCP unless UDP or SCTP is set. Ranged marks a port of a range, for listings.
+type Published = egress.Port
 
 // Attached is an attachment as it is now.
 type Attached struct {
@@ -113,7 +117,7 @@ type Attached struct {
 	Gateways  []netip.Addr
 	Permit    addr.Permit
 	Router    bool
-	Published []Published    // see VTEP.Publish
+	Published []Published    // those of Attachment.Published that were free
 	MTU       mtu.OverlayMTU // of the interface
 	Problem   string         // what is not as it was asked for; "" when nothing is known against it
 	Gone      bool           // the interface is gone, mostly with its container

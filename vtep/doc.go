@@ -5,10 +5,11 @@
 //
 //   - frames on their way: worker.go; on the fast path: packages pairs and internal/hooks; frames that wait
 //     for news: waits.go
-//   - networks: networks.go (add, remove, change), network.go (the TAP), package stations (who is behind which VTEP),
-//     announce.go
-//   - containers: attach.go, containers.go, guarding.go (what they may send), router.go (egress), published.go and
-//     reservations.go (published ports), resolver.go (DNS)
+//   - desired state: spec.go, apply.go (Apply and Prune)
+//   - networks: networks.go (add, remove, peers, mappings), network.go (the TAP), package stations (who is behind which
+//     VTEP), announce.go
+//   - containers: attach.go, and from there packages internal/sandbox (bridge, veths, guard rules) and internal/egress
+//     (masquerade, DNAT for published ports); resolver.go (DNS)
 //   - MTUs: mtu.go (of a network's interfaces), package internal/peers (what the paths carry)
 //   - remote hosts: package internal/peers (addresses, routes, probes), keys.go (encryption),
 //     package internal/trains; this host's addresses: readdress.go
@@ -23,7 +24,7 @@
 //     batch from a socket, has forward.Ingress turn it into items, and writes these to the TAPs.
 //   - watch, one: when links, addresses or routes change, it derives the MTUs again, moves to another underlay
 //     address if necessary, and wakes the prober.
-//   - ports, one: after watch, tells reconcile which of the host's ports on networks somebody has changed.
+//   - ports, one: after watch, tells reconcile which gateway interfaces somebody has changed.
 //   - age, one: removes learned MAC addresses that have been silent.
 //   - announcer, one: tells containers of this host when an IP address has moved to another station.
 //   - keys, one: requests keys for encrypted networks and drops expired ones; see package internal/keys.
@@ -48,15 +49,18 @@
 // A change of the NAT rules may start a sweep of the conntrack table; see package internal/conntrack. The VTEP waits for it when it
 // ends.
 //
+// Apply and Close work on up to 16 networks at a time, and wait for these goroutines.
+//
 // Capture reads packets on the goroutine of its caller.
 //
-// Networks, their peers, stations and attached containers come and go at any time: see AddNetwork and its siblings. A
+// Networks, their peers, stations and attached containers come and go at any time: see Apply. A
 // network of the host has its TAP among the host's interfaces. A network with a sandbox has it in its own network
 // namespace, on a bridge with a port for each container; see package link. Package link works in a sandbox on threads
 // that enter it, with a goroutine for each piece of work, and waits for that.
 //
 // The configured state of a network (types stations.Table, Network, Attachment) is kept apart from its actual state, so
-// that reconcile can compare them. One mutex, VTEP.change, serialises all changes. Workers learn of a change by a
+// that reconcile can compare them. The mutex VTEP.change serialises changes, but not the checks of sandboxes.
+// Workers learn of a change by a
 // function that they call between two batches. What is taken away from a worker is closed only after that, so no
 // frame is written to a closed TAP.
 //

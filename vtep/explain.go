@@ -10,6 +10,7 @@ import (
 	"github.com/overlayd/overlayd/dataplane/forward"
 	"github.com/overlayd/overlayd/dataplane/header"
 	"github.com/overlayd/overlayd/dataplane/suppress"
+	"github.com/overlayd/overlayd/vtep/internal/sandbox"
 	"github.com/overlayd/overlayd/vtep/link"
 )
 
@@ -22,7 +23,7 @@ type Container struct {
 }
 
 // Command returns the command line that runs a command in the container's network namespace.
-func (c *Container) Command(line string) string { return enter(c.NetNS) + " " + line }
+func (c *Container) Command(line string) string { return sandbox.Enter(c.NetNS) + " " + line }
 
 // Departure is the way of a packet from a container as far as overlayd has sent it, as things are now. What comes behind an obstacle is
 // not filled in.
@@ -84,7 +85,7 @@ func (v *VTEP) Depart(network, id string, p Packet) (*Departure, error) {
 	t := v.tables.TryLeave(n.fwd, inFrame(c.Inside.MAC, d.MAC, d.Packet), v.cfg.Underlay.Port)
 	if d.Reason = t.Reason; t.Reason == forward.DestinationLocal {
 		// A packet for the gateway's MAC address goes to the gateway interface, unless it is for the bridge itself.
-		routed := d.MAC == n.fwd.GatewayMAC && !slices.Contains(bridgeAddresses(n), p.Dst)
+		routed := d.MAC == n.fwd.GatewayMAC && !slices.Contains(n.cfg.Gateways, p.Dst) && !IsResolver(p.Dst)
 		for _, a := range v.Attachments(network) {
 			if a.MAC == d.MAC || routed && a.Router {
 				if d.Here = a.ID; a.Router {

@@ -6,6 +6,7 @@ import (
 
 	"github.com/overlayd/overlayd/dataplane/addr"
 	"github.com/overlayd/overlayd/vtep/internal/hooks"
+	"github.com/overlayd/overlayd/vtep/internal/sandbox"
 	"github.com/overlayd/overlayd/vtep/internal/trains"
 	"github.com/overlayd/overlayd/vtep/pairs"
 )
@@ -55,9 +56,9 @@ func (v *VTEP) netNSOf(vni addr.VNI, mac addr.MAC) (netns string, found bool) {
 }
 
 // containerOf returns the ID of the container whose interface has the MAC address, or "".
-func (n *network) containerOf(v *VTEP, mac addr.MAC) string {
-	if a := v.attachedAt(n.cfg.Name, mac); !a.Router {
-		return a.ID
+func (n *network) containerOf(mac addr.MAC) string {
+	if i := n.sandbox.Find(func(i *sandbox.Interface) bool { return i.MAC == mac && !i.Router }); i != nil {
+		return i.ID
 	}
 	return ""
 }

@@ -3,87 +3,34 @@ package vtep
 import (
 	"errors"
 	"fmt"
-	"net/netip"
+	"slices"
 
 	"golang.org/x/sys/unix"
 
 	"github.com/overlayd/overlayd/dataplane/addr"
 	"github.com/overlayd/overlayd/dataplane/forward"
 	"github.com/overlayd/overlayd/vtep/guard"
+	"github.com/overlayd/overlayd/vtep/internal/sandbox"
 	"github.com/overlayd/overlayd/vtep/link"
+	"github.com/overlayd/overlayd/vtep/nat"
 )
 
-// guard updates the rules at the containers' ports, and reports whether they have changed. A new container cannot
-// send before that, because its port is not yet part of the bridge. If the kernel has no such rules, only frames that
-// leave the host are checked. After any other error, try again.
-func (v *VTEP) guard(n *network) (changed bool, err error) {
-	if n.sandbox == nil || !n.cfg.Isolate || !v.features.on(FeaturePortGuard) {
-		return false, nil
-	}
-	var ports []guard.Port
-	for id, a := range n.attached {
-		p := guard.Port{Device: link.HostEnd(id), MAC: a.MAC, MACs: a.Permit.MACs, Addresses: addressesOf(a.Addresses), Allowed: a.Permit.Addresses}
-		switch {
-		case a.Router:
-			p.Routes = subnetsOf(a.Addresses)
-		case a.Permit.Router:
-			p.Routes = append(subnetsOf(a.Addresses), notRouted()...)
-		}
-		ports = append(ports, p)
-	}
-	err = n.in(func() (err error) {
-		changed, err = guard.Apply(ports)
-		return err
-	})
-	if noNftables(err) {
-		v.features.missing(FeaturePortGuard, err)
-		v.log.Warn("cannot keep the containers of this host from spoofing each other; traffic between hosts is still checked", "network", n.cfg.Name, "error", err)
-		return false, nil
-	}
-	if err != nil {
-		err = fmt.Errorf("keeping the containers of this host from posing as each other, which --disable port-guard does without: %w", err)
-	}
-	return changed, err
-}
-
-// notRouted are sources that no container may forward: addresses that are valid on one link or host only, and the DNS
-// server of the network.
-func notRouted() []netip.Prefix {
-	return []netip.Prefix{
-		netip.MustParsePrefix("0.0.0.0/8"), netip.MustParsePrefix("127.0.0.0/8"), netip.MustParsePrefix("169.254.0.0/16"),
-		netip.MustParsePrefix("224.0.0.0/3"), netip.MustParsePrefix("::/8"), netip.MustParsePrefix("ff00::/8"),
-		netip.MustParsePrefix(resolver6 + "/128"),
-	}
-}
-
-// unguard removes the rules of an earlier VTEP if this one should have none. Otherwise it ignores what they have
-// counted so far.
-func (v *VTEP) unguard(n *network) {
-	if n.sandbox == nil {
+// ignoreOldDrops reads what the guard rules have counted for an earlier process. It also finds out whether the kernel has such rules.
+func (v *VTEP) ignoreOldDrops(n *network) {
+	if !n.sandbox.Guarded() {
 		return
 	}
-	if !n.cfg.Isolate || !v.features.on(FeaturePortGuard) {
-		if err := n.in(guard.Remove); err != nil { // a kernel without nftables has no rules either
-			v.log.Debug("cannot remove the rules at the containers' ports", "network", n.cfg.Name, "error", err)
-		}
-		return
-	}
-	if _, err := v.newlyGuarded(n); noNftables(err) || errors.Is(err, unix.EINVAL) { // which is how nfnetlink says it
+	if _, err := v.newlyGuarded(n); sandbox.NoNftables(err) || errors.Is(err, unix.EINVAL) { // which is how nfnetlink says it
 		v.features.missing(FeaturePortGuard, err)
 	} else if err != nil {
 		v.log.Warn("cannot read the drop counters at the containers' ports; older drops will count as new ones", "network", n.cfg.Name, "error", err)
 	}
 }
 
-// noNftables reports whether err means that the kernel has no nftables, or not of the family netdev.
-func noNftables(err error) bool {
-	return errors.Is(err, unix.EOPNOTSUPP) || errors.Is(err, unix.EPROTONOSUPPORT)
-}
-
 // countGuarded adds new drops by the rules to the network's counters, as frames that came from containers and were
 // dropped.
 func (v *VTEP) countGuarded(n *network) {
-	if n.sandbox == nil || !n.cfg.Isolate || !v.features.on(FeaturePortGuard) {
+	if !n.sandbox.Guarded() {
 		return
 	}
 	fresh, err := v.newlyGuarded(n)
@@ -115,4 +62,54 @@ func (v *VTEP) newlyGuarded(n *network) (map[forward.DropReason]guard.Count, err
 		return nil, fmt.Errorf("network %s: %w", n.cfg.Name, err)
 	}
 	return fresh, nil
+}
+
+// countRouted adds what the host's rules have dropped since it was last called to the network's counters: as frames that came from
+// this host's side and were dropped.
+func (v *VTEP) countRouted(n *network) {
+	r := n.sandbox.Gateway()
+	if r == nil {
+		return
+	}
+	fresh, err := n.unrouted.since(func() (ruleCounters, error) {
+		counts, err := nat.Counts(r.Device)
+		now := map[forward.DropReason]guard.Count{}
+		for reason, c := range counts {
+			now[reason] = guard.Count(c)
+		}
+		return ruleCounters{byReason: now}, err
+	}, nil)
+	if err != nil {
+		v.log.Debug("cannot read the drop counters of the host's rules", "network", n.cfg.Name, "error", err)
+	}
+	v.addDrops(n, fresh)
+}
+
+// Obstacles says which firewall rules of others keep containers from the rest of the world, each with the remedy.
+func (v *VTEP) Obstacles() []string {
+	if !v.hasGateways() {
+		return nil
+	}
+	out, err := nat.Obstacles()
+	if err != nil {
+		v.log.Debug("cannot look for firewall rules that block containers", "error", err)
+	}
+	return out
+}
+
+// bridgeObstacles says which firewall rules of others keep a TAP of the host from the other ports of its bridge, each with the remedy.
+func (v *VTEP) bridgeObstacles(n *network) []string {
+	bridge := link.BridgeOf(n.cfg.Device)
+	if bridge == "" {
+		return nil
+	}
+	out, err := nat.BridgeObstacles(bridge)
+	if err != nil {
+		v.log.Debug("cannot look for firewall rules that block a bridge", "bridge", bridge, "error", err)
+	}
+	return out
+}
+
+func (v *VTEP) hasGateways() bool {
+	return slices.ContainsFunc(v.all(), func(n *network) bool { return n.sandbox.Gateway() != nil })
 }

@@ -136,7 +136,7 @@ func TestPermitsOnOneHost(t *testing.T) {
 			text string
 		}{
 			{floating, "floating"}, {beyond, "beyond"}, {inside4(1), "another container"}, {gateway4, "the gateway"},
-			{netip.MustParseAddr(resolver4), "the DNS server"}, {inside4(0), "the end"},
+			{ResolverFor(nil), "the DNS server"}, {inside4(0), "the end"},
 		} {
 			sendRaw(t, c.containers[0], frametest.Ethernet(a.MAC, posing.MAC).IPv4(w.from, inside4(2)).UDP(guardPort, guardPort).Data([]byte(w.text)).Bytes())
 		}

@@ -14,6 +14,7 @@ import (
 
 	"github.com/overlayd/overlayd/dataplane/addr"
 	"github.com/overlayd/overlayd/vtep/guard"
+	"github.com/overlayd/overlayd/vtep/internal/sandbox"
 	"github.com/overlayd/overlayd/vtep/link"
 	"github.com/overlayd/overlayd/vtep/link/linktest"
 )
@@ -70,7 +71,7 @@ func TestNetworksHeal(t *testing.T) {
 		t.Run(s.name, func(t *testing.T) {
 			before := h.network().Healed
 			s.spoil()
-			// Run takes up to reconcileMost after the turn that is under way; lookEvery is more than is waited for here.
+			// Run takes up to reconcileMost after the turn that is under way; checkEvery is more than is waited for here.
 			linktest.Await(t, "healing", func() bool {
 				if !s.wait {
 					h.must(request{Op: "reconcile"})
@@ -125,7 +126,7 @@ func TestVanishedContainers(t *testing.T) {
 	}
 	for range 2 {
 		linktest.Delete(t, c.containers[0])
-		linktest.Await(t, "word of the container that is gone", func() bool { return problem() == interfaceGone })
+		linktest.Await(t, "word of the container that is gone", func() bool { return problem() == sandbox.Gone })
 		c.containers[0] = linktest.Named(t, "again")
 		a := endpoint(0, c.containers[0])
 		h.must(request{Op: "attach", Name: "blue", Attach: &a})

@@ -214,7 +214,7 @@ func (s *served) do(q *request, a *response) (err error) {
 	case "reconcile":
 		a.Number, err = s.v.Reconcile()
 	case "next look":
-		a.Number, err = s.timeOf(q, func(n *network) int64 { return n.attention.due.UnixMilli() })
+		a.Number, err = s.timeOf(q, func(n *network) int64 { return n.checked.UnixMilli() })
 	case "hook wait":
 		a.Number, err = s.timeOf(q, func(n *network) int64 {
 			if s.v.hooks.Due(n.fast, time.Now().Add(reconcileEvery)) {
@@ -259,8 +259,8 @@ func (s *served) spoil(q *request) error {
 	return nil
 }
 
-// timeOf returns a time, in milliseconds, that a network keeps to: when its sandbox will be looked into though nothing changes
-// there, or how long it waits until it tries again to attach programs.
+// timeOf returns a time, in milliseconds, that a network keeps to: when its sandbox was last checked,
+// or how long it waits until it tries again to attach programs.
 func (s *served) timeOf(q *request, what func(n *network) int64) (int, error) {
 	n, err := s.v.named(q.Name)
 	if err != nil {

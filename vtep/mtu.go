@@ -38,7 +38,9 @@ func (v *VTEP) applyMTU(n *network) error {
 		}
 	}
 	if n.sandbox != nil && old != 0 {
-		v.applySandboxMTU(n)
+		if err := n.sandbox.SetMTU(m, v.gsoMaxSize(n)); err != nil {
+			v.log.Warn("cannot set the MTU in a sandbox; will retry", "network", n.cfg.Name, "error", err)
+		}
 	}
 	v.warnMTU(n, m)
 	if old != 0 {
@@ -83,16 +85,6 @@ func (v *VTEP) gsoMaxSize(n *network) int {
 	return gsoMaxSize(n.fwd.MTU(), n.cfg.Sealed)
 }
 
-// towardsContainers returns the gso_max_size of an interface that leads to containers of this host. Packets from outside arrive
-// joined to up to 64 KiB, and with a lower limit the kernel would cut them into single packets.
-func towardsContainers(gso int) int {
-	const most = 65536
-	if gso == 0 {
-		return 0
-	}
-	return most
-}
-
 // gsoMaxSize returns the size of TCP superframes for which one superframe, cut and wrapped, fills one send
 // and does not spill into a second one.
 func gsoMaxSize(m mtu.OverlayMTU, sealed bool) int {
@@ -110,14 +102,4 @@ func gsoMaxSize(m mtu.OverlayMTU, sealed bool) int {
 	}
 	segments := min(underlay.MaxSegments, maxSend/datagram)
 	return min(65536, segments*(int(m)-headers)+slack)
-}
-
-// applySandboxMTU brings the network's MTU to everything in its sandbox and to the containers. v.change is held.
-func (v *VTEP) applySandboxMTU(n *network) {
-	if err := v.up(n, ""); err != nil {
-		v.log.Warn("cannot set the MTU in a sandbox; will retry", "network", n.cfg.Name, "error", err)
-	}
-	for _, a := range n.attached {
-		v.updateContainer(n, a)
-	}
 }

@@ -10,6 +10,7 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -18,6 +19,8 @@ import (
 	"github.com/overlayd/overlayd/dataplane/forward"
 	"github.com/overlayd/overlayd/dataplane/gro"
 	"github.com/overlayd/overlayd/dataplane/mtu"
+	"github.com/overlayd/overlayd/internal/loop"
+	"github.com/overlayd/overlayd/vtep/internal/sandbox"
 	"github.com/overlayd/overlayd/vtep/link"
 	"github.com/overlayd/overlayd/vtep/pairs"
 	"github.com/overlayd/overlayd/vtep/stations"
@@ -56,7 +59,7 @@ type openedTAP struct {
 
 // network is one VNI of this host: its TAP and its forwarding state.
 type network struct {
-	cfg      Network // as it was added; Peers and Mappings are not kept up to date
+	cfg      Network // as it was added, without Mappings; Peers is not kept up to date
 	fwd      *forward.Network
 	tap      atomic.Pointer[openedTAP] // nil while there is no TAP
 	single   bool                      // the TAP has one queue
@@ -66,44 +69,74 @@ type network struct {
 	healed   atomic.Uint64
 	fast     *pairs.Network
 
-	sandbox  *link.Sandbox // nil: the TAP is an interface of the host
-	adopted  bool          // the sandbox was there before
-	claimed  bool          // all that was left in the sandbox is attached again; guarded by VTEP.change
-	guarded  ruleDrops     // what the rules at the ports have dropped
-	unrouted ruleDrops     // what the rules of the host have dropped
+	sandbox  *sandbox.Sandbox // nil: the TAP is an interface of the host
+	guarded  ruleDrops        // what the rules at the ports have dropped
+	unrouted ruleDrops        // what the rules of the host have dropped
+	dirty    atomic.Bool      // the TAP or its programs are to be checked
 
-	attention attention
+	// Guarded by VTEP.change.
+	floodRate int             // as in the last spec
+	wanted    map[string]bool // IDs of the interfaces that the last spec has named
+	checked   time.Time       // of the last check
+	retry     loop.Backoff    // of a failed repair of the TAP
 
 	// As v.networks: guarded by VTEP.mu, and written with VTEP.change held.
-	peers    []netip.Addr
-	members  []fdb.VTEPID
-	attached map[string]*attachment // by ID
+	peers   []netip.Addr
+	members []fdb.VTEPID
 }
 
-// newNetwork makes the tables of c, and its sandbox, or finds the one that was left.
-func (v *VTEP) newNetwork(c Network) (*network, error) {
-	n := &network{cfg: c, single: len(v.networks) >= manyQueues, attached: map[string]*attachment{}}
-	if c.Sandbox {
-		var err error
-		if n.sandbox, n.adopted, err = link.OpenSandbox(c.VNI, v.host); err != nil {
-			return nil, err
-		}
+// newNetwork makes the empty tables of a network that comes after so many others.
+func (v *VTEP) newNetwork(c Network, others int) *network {
+	n := &network{single: others >= manyQueues, floodRate: c.FloodRate, retry: loop.Backoff{Min: reconcileEvery, Max: checkEvery}}
+	if c.Sandbox && c.FloodRate == 0 {
+		c.FloodRate = v.cfg.FloodRate
 	}
+	c.Mappings = nil
+	c.setDefaults()
+	n.cfg = c
 	n.fwd = &forward.Network{
-		Name: c.Name, VNI: c.VNI,
+		Name: c.Name, VNI: c.VNI, LocalMAC: stationMAC(c.VNI, v.endpoints[0].Local, machineID()),
 		Learning: c.Learning, Isolate: c.Isolate, AllowNested: c.AllowNested, Sealed: c.Sealed, Subnets: c.Subnets,
 		FDB:       fdb.NewTable(maxLearned),
 		Neighbors: fdb.NewNeighbors(),
 		Counters:  new(forward.Counters),
 		Limit:     forward.NewLimiter(c.FloodRate, c.FloodBurst),
 	}
-	n.fast = &pairs.Network{
-		Tables: n.fwd, Device: c.Device, Sandbox: n.sandbox,
-		ContainerOf: func(mac addr.MAC) string { return n.containerOf(v, mac) },
-	}
+	n.fast = &pairs.Network{Tables: n.fwd, Device: c.Device, ContainerOf: n.containerOf}
 	v.pairs.WatchTables(n.fast)
 	n.fwd.SetMSS(c.MSS)
-	return n, nil
+	return n
+}
+
+// openNetwork opens the sandbox and the TAP of a new network. at is the prefix of its fields in errors.
+func (v *VTEP) openNetwork(n *network, at string) (err error) {
+	if c := &n.cfg; c.Sandbox {
+		n.sandbox, err = v.sandboxes.Open(sandbox.Config{
+			Network: c.Name, VNI: c.VNI, TAP: c.Device, TxQueueLen: queueLength, Isolate: c.Isolate, GatewayMAC: gatewayMAC(c.VNI), Gateways: c.Gateways,
+			Reconnected: func(mac addr.MAC) { v.pairs.Reconnected(n.fast, mac) },
+		})
+		if err != nil {
+			return &HostError{at + "sandbox", err}
+		}
+		n.fast.Sandbox = n.sandbox.Sandbox
+	}
+	if err := v.createTAP(n); err != nil {
+		return &HostError{at + "device", err}
+	}
+	n.fwd.TAP = n.tap.Load().offload()
+	return nil
+}
+
+// closeNetwork undoes openNetwork. The sandbox stays for the next process, unless remove is set.
+func (v *VTEP) closeNetwork(n *network, remove bool) error {
+	err := v.closeTAP(n)
+	switch {
+	case n.sandbox == nil:
+		return err
+	case remove:
+		return errors.Join(err, n.sandbox.Remove())
+	}
+	return errors.Join(err, n.sandbox.Close())
 }
 
 // in calls f in the network namespace in which the TAP is.
@@ -114,10 +147,9 @@ func (n *network) in(f func() error) error {
 	return n.sandbox.Do(f)
 }
 
-// openPort makes the TAP. The interface is not up yet.
-func (v *VTEP) openPort(n *network) error {
-	var opened *openedTAP
-	err := n.in(func() error {
+// createTAP creates the TAP. The interface is not up yet.
+func (v *VTEP) createTAP(n *network) error {
+	return n.in(func() error {
 		first := 0
 		if n.single {
 			first = int(n.cfg.VNI) % v.cfg.Queues // so that each worker has as many
@@ -129,20 +161,20 @@ func (v *VTEP) openPort(n *network) error {
 		if err := errors.Join(link.SetMAC(n.cfg.Device, n.fwd.LocalMAC), link.SetNoQueue(n.cfg.Device)); err != nil {
 			return errors.Join(err, dev.Close())
 		}
-		opened = &openedTAP{Device: dev, writing: make([]sync.Mutex, len(dev.Queues)), first: first}
+		n.tap.Store(&openedTAP{Device: dev, writing: make([]sync.Mutex, len(dev.Queues)), first: first})
 		return nil
 	})
-	if err == nil {
-		if !n.cfg.Sealed && v.features.on(FeatureFastPath) { // BPF cannot encrypt
-			opened.tapID = v.hooks.AddTAP(n.fast)
-		}
-		n.tap.Store(opened)
-	}
-	return err
 }
 
-// closePort removes the TAP. No worker may be using it.
-func (v *VTEP) closePort(n *network) error {
+// hookTAP puts a new TAP on the fast path. With later set, reconcile attaches the programs.
+func (v *VTEP) hookTAP(n *network, later bool) {
+	if !n.cfg.Sealed && v.features.on(FeatureFastPath) { // BPF cannot encrypt
+		n.tap.Load().tapID = v.hooks.AddTAP(n.fast, later)
+	}
+}
+
+// closeTAP removes the TAP. No worker may be using it.
+func (v *VTEP) closeTAP(n *network) error {
 	if p := n.tap.Swap(nil); p != nil {
 		return errors.Join(v.hooks.RemoveTAP(n.fast), p.Close())
 	}
@@ -211,11 +243,11 @@ func (p *openedTAP) offload() forward.Offload {
 	}
 }
 
-// fillTables states what the configuration says: the peers, the stations behind them and the gateways.
-func (v *VTEP) fillTables(n *network) error {
+// fillTables gives a new network its peers, the stations behind them, and the addresses of its bridge.
+func (v *VTEP) fillTables(n *network, mappings []addr.Mapping) error {
 	v.setPeers(n, n.cfg.Peers)
 	byMAC := map[addr.MAC][]netip.Addr{}
-	for _, m := range n.cfg.Mappings {
+	for _, m := range mappings {
 		id, ok := v.tables.Lookup(m.VTEP)
 		if !ok {
 			return fmt.Errorf("endpoint %v: %v is not a peer", m.MAC, m.VTEP)
@@ -225,7 +257,7 @@ func (v *VTEP) fillTables(n *network) error {
 	}
 	own := slices.Clone(n.cfg.Gateways)
 	if n.sandbox != nil && v.features.on(FeatureDNS) {
-		own = append(own, netip.MustParseAddr(resolver4), netip.MustParseAddr(resolver6))
+		own = append(own, sandbox.Resolvers()...)
 	}
 	if len(own) > 0 {
 		n.fwd.GatewayMAC = gatewayMAC(n.cfg.VNI)
@@ -255,22 +287,17 @@ func gatewayMAC(vni addr.VNI) addr.MAC {
 }
 
 // machineID tells this machine from others.
-func machineID() []byte {
+var machineID = sync.OnceValue(func() []byte {
 	// Without the file, as on a host that has no systemd and no D-Bus, the address has to do.
 	id, _ := os.ReadFile("/etc/machine-id")
 	return id
-}
+})
 
 // up gives the interface its addresses and sets it up; in a sandbox, it makes it a port of the bridge. at is what the
 // names of the network's fields begin with in errors.
 func (v *VTEP) up(n *network, at string) error {
 	if n.sandbox != nil {
-		if _, err := v.guard(n); err != nil {
-			return &HostError{at + "sandbox", err}
-		}
-		redirectGateway(v, n)
-		var missing link.Missing // containers that are gone
-		if _, err := n.sandbox.Repair(v.layout(n)); err != nil && !errors.As(err, &missing) {
+		if err := n.sandbox.Start(n.fwd.MTU(), v.gsoMaxSize(n)); err != nil {
 			return &HostError{at + "sandbox", err}
 		}
 		return nil
@@ -299,27 +326,4 @@ func (n *network) giveAddresses(at string, m mtu.OverlayMTU) error {
 		}
 	}
 	return nil
-}
-
-// layout describes the sandbox as it ought to be. In an isolated network the bridge is told of all stations and
-// learns nothing, so that whom it does not know is behind the TAP, and no container can draw the frames of another.
-func (v *VTEP) layout(n *network) link.Layout {
-	m, gso := int(n.fwd.MTU()), v.gsoMaxSize(n)
-	l := link.Layout{
-		Further: map[string][]addr.MAC{},
-		Bridge:  link.Bridge{MAC: gatewayMAC(n.cfg.VNI), MTU: m, Addresses: append(slices.Clone(n.cfg.Gateways), v.services(n)...)},
-		Ports: []link.Port{{
-			Device: n.cfg.Device, MTU: m, TxQueueLen: queueLength, GSOMaxSize: gso, Learning: !n.cfg.Isolate, Flood: true,
-		}},
-	}
-	for id, a := range n.attached {
-		if len(a.Permit.MACs) > 0 {
-			l.Further[link.HostEnd(id)] = a.Permit.MACs
-		}
-		l.Ports = append(l.Ports, link.Port{
-			Device: link.HostEnd(id), MTU: m, TxQueueLen: queueLength, GSOMaxSize: towardsContainers(gso),
-			Learning: !n.cfg.Isolate, Flood: !n.cfg.Isolate, MAC: a.MAC,
-		})
-	}
-	return l
 }

@@ -4,96 +4,85 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"maps"
 	"net/netip"
 	"slices"
 
 	"github.com/overlayd/overlayd/dataplane/addr"
+	"github.com/overlayd/overlayd/dataplane/fdb"
 	"github.com/overlayd/overlayd/dataplane/seal"
 	"github.com/overlayd/overlayd/vtep/internal/peers"
 	"github.com/overlayd/overlayd/vtep/link"
 )
 
-// AddNetwork adds a network, as New does, whether Run runs or not. If Run runs, the network forwards when AddNetwork
-// returns. It takes over the sandbox that an earlier VTEP on this host left for this VNI, with the bridge and the
-// containers' interfaces. Unclaimed lists these interfaces until Attach or Detach decides on them. The TAP is always
-// new, because a TAP ends with its process.
-//
-// On an error nothing is left behind. The error wraps a *ConfigError or *HostError that names the field.
-func (v *VTEP) AddNetwork(n Network) error {
-	v.change.Lock()
-	defer v.change.Unlock()
-	if err := v.admit(&n); err != nil {
-		return fmt.Errorf("adding network %q: %w", n.Name, err)
+// addNetworks creates the networks of jobs, or adopts their sandboxes. Of one that fails nothing new is left behind, and its
+// error is a *ConfigError or *HostError. The steps that wait for the kernel overlap. v.change is held.
+func (v *VTEP) addNetworks(jobs []*job) {
+	if len(jobs) == 0 {
+		return
 	}
-	if err := v.addNetwork(n, ""); err != nil {
-		return fmt.Errorf("adding network %q: %w", n.Name, err)
+	good := func() []*job { return slices.DeleteFunc(slices.Clone(jobs), func(j *job) bool { return j.Err != nil }) }
+	others := slices.Clone(v.networks)
+	for _, j := range jobs {
+		if j.Err = v.admit(&j.spec.Network, j.at, others); j.Err == nil {
+			j.n = v.newNetwork(j.spec.Network, len(others))
+			others = append(others, j.n)
+		}
+	}
+	overlap(good(), func(j *job) { j.Err = v.openNetwork(j.n, j.at) })
+	for _, j := range good() {
+		// Attaching the fast path's programs takes tens of milliseconds, and the workers forward without them.
+		v.hookTAP(j.n, len(jobs) > 1 || j.n.sandbox != nil && j.n.sandbox.Adopted)
+		v.list(j.n)
+		if err := v.fillTables(j.n, j.spec.Mappings); err != nil {
+			j.Err = &HostError{j.at + "device", err}
+		} else if err := v.applyMTU(j.n); err != nil {
+			j.Err = &HostError{j.at + "mtu", err}
+		}
+	}
+	overlap(good(), func(j *job) {
+		v.ignoreOldDrops(j.n)
+		j.Err = v.up(j.n, j.at)
+	})
+	for _, j := range jobs {
+		if j.Err == nil {
+			j.Err = v.onWorkers(func(w *worker) error { return w.serve(j.n) })
+		}
+		if j.Err == nil {
+			j.Err = v.tables.AddNetwork(j.n.fwd)
+		}
+		if j.Err == nil {
+			v.markDirty(j.n)
+			maps.DeleteFunc(v.failed, func(name string, vni addr.VNI) bool { return name == j.spec.Name || vni == j.spec.VNI })
+		} else if j.n != nil {
+			j.Err, j.n = errors.Join(j.Err, v.withdraw(j.n), v.closeNetwork(j.n, j.n.sandbox != nil && !j.n.sandbox.Adopted)), nil
+		}
 	}
 	v.followAddresses(false) // the peers may use a new address family
-	return nil
 }
 
-// admit checks a network against the existing ones.
-func (v *VTEP) admit(n *Network) error {
-	if n.Name == "" {
+// admit checks a new network by itself, and against the others.
+func (v *VTEP) admit(c *Network, at string, others []*network) error {
+	if c.Name == "" && at == "" {
 		return &ConfigError{"name", errors.New("the name is missing")}
 	}
-	for _, o := range v.networks {
+	for _, o := range others {
 		switch {
-		case o.cfg.Name == n.Name:
+		case o.cfg.Name == c.Name:
 			return &ConfigError{"name", errors.New("there is a network of this name: remove it first, or choose another")}
-		case o.cfg.VNI == n.VNI:
-			return &ConfigError{"vni", fmt.Errorf("%v is that of network %s: choose another", n.VNI, o.cfg.Name)}
-		case !n.Sandbox && !o.cfg.Sandbox && o.cfg.Device == n.Device:
-			return &ConfigError{"device", fmt.Errorf("%v is that of network %s: choose another", n.Device, o.cfg.Name)}
+		case o.cfg.VNI == c.VNI:
+			return &ConfigError{"vni", fmt.Errorf("%v is that of network %s: choose another", c.VNI, o.cfg.Name)}
+		case !c.Sandbox && !o.cfg.Sandbox && o.cfg.Device == c.Device:
+			return &ConfigError{"device", fmt.Errorf("%v is that of network %s: choose another", c.Device, o.cfg.Name)}
 		}
 	}
-	return n.validate("", v.cfg.Underlay.Addresses, v.peers.Nodes())
-}
-
-// addNetwork is AddNetwork for a valid network. at is the prefix of its fields in errors. v.change is held.
-func (v *VTEP) addNetwork(c Network, at string) (err error) {
-	if c.Sandbox && c.FloodRate == 0 {
-		c.FloodRate = v.cfg.FloodRate
+	if err := c.validate(at, v.cfg.Underlay.Addresses, v.peers.Nodes()); err != nil || !c.Sealed {
+		return err
 	}
-	c.setDefaults()
-	if c.Sealed {
-		if err := seal.Check(); err != nil {
-			return &HostError{at + "sealed", fmt.Errorf("this host cannot encrypt, so it cannot take part: %w", err)}
-		}
+	if err := seal.Check(); err != nil {
+		return &HostError{at + "sealed", fmt.Errorf("this host cannot encrypt, so it cannot take part: %w", err)}
 	}
-	n, err := v.newNetwork(c)
-	if err != nil {
-		return &HostError{at + "sandbox", err}
-	}
-	n.fwd.LocalMAC = stationMAC(c.VNI, v.endpoints[0].Local, machineID())
-	if err := v.openPort(n); err != nil {
-		return errors.Join(&HostError{at + "device", err}, v.discard(n))
-	}
-	n.fwd.TAP = n.tap.Load().offload()
-	v.list(n)
-	if err := v.begin(n, at); err != nil {
-		return errors.Join(err, v.withdraw(n), v.discard(n))
-	}
-	v.markDirty(n)
 	return nil
-}
-
-// begin makes a listed network forward.
-func (v *VTEP) begin(n *network, at string) error {
-	if err := v.fillTables(n); err != nil {
-		return &HostError{at + "device", err}
-	}
-	if err := v.applyMTU(n); err != nil {
-		return &HostError{at + "mtu", err}
-	}
-	v.unguard(n)
-	if err := v.up(n, at); err != nil {
-		return err
-	}
-	if err := v.onWorkers(func(w *worker) error { return w.serve(n) }); err != nil {
-		return err
-	}
-	return v.tables.AddNetwork(n.fwd)
 }
 
 // list publishes a further network.
@@ -106,7 +95,6 @@ func (v *VTEP) list(n *network) {
 
 // withdraw removes n from the workers and the listings. When it returns, nobody uses its TAP any more.
 func (v *VTEP) withdraw(n *network) error {
-	n.unwatch()
 	v.tables.RemoveNetwork(n.fwd.VNI)
 	err := v.onWorkers(func(w *worker) error { return w.leave(n) })
 	networks := slices.DeleteFunc(slices.Clone(v.networks), func(o *network) bool { return o == n })
@@ -115,21 +103,8 @@ func (v *VTEP) withdraw(n *network) error {
 	v.networks = networks
 	delete(v.names, n.cfg.Name)
 	v.mu.Unlock()
-	delete(v.logged, watchTopic(n))
 	v.peers.RemoveNetwork(n.cfg.Name)
-	return err
-}
-
-// discard removes the TAP and, unless it was there before, the sandbox of a network that could not be added.
-func (v *VTEP) discard(n *network) error {
-	err := v.closePort(n)
-	switch {
-	case n.sandbox == nil:
-	case n.adopted:
-		err = errors.Join(err, n.sandbox.Close())
-	default:
-		err = errors.Join(err, n.sandbox.Remove())
-	}
+	v.health.Forget(n.cfg.Name)
 	return err
 }
 
@@ -140,24 +115,25 @@ func (v *VTEP) RemoveNetwork(name string) error {
 	v.change.Lock()
 	defer v.change.Unlock()
 	n, err := v.named(name)
-	if err != nil {
+	vni, failed := v.failed[name]
+	switch {
+	case failed:
+		delete(v.failed, name)
+		err = link.RemoveSandbox(vni, v.host)
+	case err != nil:
 		return err
-	}
-	var errs []error
-	if n.tap.Load() != nil && !n.lost.Load() {
-		// Nothing more comes in, and what is there will be read.
-		errs = append(errs, n.in(func() error { return link.SetDown(n.cfg.Device) }))
-	}
-	errs = append(errs, v.withdraw(n), v.closePort(n))
-	if n.sandbox != nil {
-		errs = append(errs, n.sandbox.Remove())
-	}
-	for _, a := range n.attached {
-		if a.Router || len(a.Published) > 0 {
-			v.withdrawn(a)
+	default:
+		if vni = n.cfg.VNI; n.tap.Load() != nil && !n.lost.Load() {
+			// Nothing more comes in, and what is there will be read.
+			err = n.in(func() error { return link.SetDown(n.cfg.Device) })
 		}
+		err = errors.Join(err, v.withdraw(n), v.closeNetwork(n, true))
 	}
-	if err := errors.Join(errs...); err != nil {
+	v.egress.Retain(vni, func(string) bool { return false })
+	if v.egress.Write() != nil {
+		v.dirty.Notify()
+	}
+	if err != nil {
 		return fmt.Errorf("removing network %q: %w", name, err)
 	}
 	return nil
@@ -186,29 +162,27 @@ func (v *VTEP) all() []*network {
 	return v.networks
 }
 
-// SetPeers sets the VTEPs of a network. Broadcast, multicast and unknown unicast frames go to each of them, and
-// frames are accepted only from them. The MTU follows. The error wraps ErrNoNetwork or a *ConfigError, and then
-// nothing has changed.
-func (v *VTEP) SetPeers(network string, peers []netip.Addr) error {
-	v.change.Lock()
-	defer v.change.Unlock()
-	n, err := v.named(network)
-	if err != nil {
-		return err
-	}
+// checkPeers validates the new peers of a network. v.change is held.
+func (v *VTEP) checkPeers(peers []netip.Addr) error {
 	if err := validatePeers("", peers, v.cfg.Underlay.Addresses, v.peers.Nodes()); err != nil {
-		return fmt.Errorf("setting the peers of network %q: %w", network, err)
+		return err
 	}
 	for i, p := range peers {
 		if v.endpoints.At(p) != nil {
-			return fmt.Errorf("setting the peers of network %q: %w", network,
-				&ConfigError{fmt.Sprintf("peers[%d]", i), fmt.Errorf("%v is this host's own address: list remote hosts only", p)})
+			return &ConfigError{fmt.Sprintf("peers[%d]", i), fmt.Errorf("%v is this host's own address: list remote hosts only", p)}
 		}
 	}
-	v.setPeers(n, peers)
-	v.followAddresses(false)
-	v.followMTU(network)
 	return nil
+}
+
+// followPeers updates the underlay addresses, and the MTUs of networks whose peers have changed. v.change is held.
+func (v *VTEP) followPeers(networks ...string) {
+	if len(networks) > 0 {
+		v.followAddresses(false) // the peers may use a new address family
+	}
+	for _, name := range networks {
+		v.followMTU(name)
+	}
 }
 
 // setPeers gives the peers their numbers and publishes them. v.change is held.
@@ -224,42 +198,28 @@ func (v *VTEP) setPeers(n *network, names []netip.Addr) {
 	v.tablesChanged()
 }
 
-// SetFloodRate changes the flood rate of a network while it is in use, and sets the burst to its default. The error
-// wraps ErrNoNetwork or a *ConfigError.
-func (v *VTEP) SetFloodRate(network string, rate int) error {
-	v.change.Lock()
-	defer v.change.Unlock()
-	n, err := v.named(network)
-	if err != nil {
-		return err
-	}
+// setFloodRate changes the flood rate of a network, and sets the burst to its default.
+func (v *VTEP) setFloodRate(n *network, rate int) error {
 	c := Network{Sandbox: n.cfg.Sandbox, FloodRate: cmp.Or(rate, v.cfg.FloodRate)}
 	c.setDefaults()
 	if rate < 0 || n.fwd.Limit == nil || c.FloodRate == 0 {
-		return &ConfigError{"flood_rate", fmt.Errorf("%d frames a second cannot be set for network %q: it began without a limit, or the number is out of range", rate, network)}
+		return &ConfigError{"flood_rate", fmt.Errorf("%d frames a second cannot be set for network %q: it began without a limit, or the number is out of range", rate, n.cfg.Name)}
 	}
 	n.fwd.Limit.Set(c.FloodRate, c.FloodBurst)
+	n.floodRate = rate
 	return nil
 }
 
-// SetMapping sets a station behind another host, in place of an earlier mapping of its MAC. Frames for it go to
-// m.VTEP, overlayd answers ARP for its addresses, and on an isolated network nobody else may use them. An address
-// belongs to the station that got it last, and the containers of this host are told. m.VTEP need not be a peer yet,
-// but frames from it are accepted only when it is. The error wraps ErrNoNetwork or a *ConfigError, and then nothing
-// has changed.
-func (v *VTEP) SetMapping(network string, m addr.Mapping) error {
-	n, err := v.named(network)
-	if err != nil {
-		return err
-	}
+// setMapping sets a station behind another host, in place of an earlier mapping of its MAC. An address belongs to the station
+// that got it last, and the containers of this host are told. v.change is held.
+func (v *VTEP) setMapping(n *network, m addr.Mapping) error {
 	if err := v.checkMapping(n, &m); err != nil {
-		return fmt.Errorf("adding %v to network %q: %w", m.MAC, network, err)
+		return fmt.Errorf("adding %v to network %q: %w", m.MAC, n.cfg.Name, err)
 	}
-	id := v.peers.Add(m.VTEP)
-	fresh := newAddresses(n, m.MAC, m.IPs)
-	n.stations.Set(n.fwd, m.MAC, id, m.IPs, m.Permit)
+	moved := newAddresses(n, m.MAC, m.IPs)
+	n.stations.Set(n.fwd, m.MAC, v.peers.Add(m.VTEP), m.IPs, m.Permit)
 	v.tablesChanged()
-	v.announce(n, m.MAC, fresh)
+	v.announce(n, m.MAC, moved)
 	return nil
 }
 
@@ -288,13 +248,19 @@ func (v *VTEP) checkMapping(n *network, m *addr.Mapping) error {
 	return nil
 }
 
-// RemoveMapping removes a station behind another host. It is no error if the station is unknown, or attached to this
-// host now. The error wraps ErrNoNetwork.
-func (v *VTEP) RemoveMapping(network string, mac addr.MAC) error {
-	n, err := v.named(network)
-	if err != nil {
-		return err
+// stationsBesides returns the stations behind other hosts that mappings lacks.
+func (n *network) stationsBesides(mappings []addr.Mapping) (out []addr.MAC) {
+	wanted := make(map[addr.MAC]bool, len(mappings))
+	for i := range mappings {
+		wanted[mappings[i].MAC] = true
+		for _, mac := range mappings[i].Permit.MACs {
+			wanted[mac] = true
+		}
 	}
-	n.stations.Remove(n.fwd, mac, false)
-	return nil
+	for e := range n.fwd.FDB.All() {
+		if e.Static && e.VTEP != fdb.Local && !wanted[e.MAC] {
+			out = append(out, e.MAC)
+		}
+	}
+	return out
 }

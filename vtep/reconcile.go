@@ -4,13 +4,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"net/netip"
-	"slices"
 	"strings"
-	"sync/atomic"
 	"time"
 
 	"github.com/overlayd/overlayd/dataplane/addr"
+	"github.com/overlayd/overlayd/internal/health"
+	"github.com/overlayd/overlayd/internal/loop"
 	"github.com/overlayd/overlayd/vtep/link"
 )
 
@@ -25,62 +26,37 @@ const (
 	reconcilePause = 50 * time.Millisecond
 )
 
-// A check of a sandbox costs some milliseconds and wakes several threads. So it runs only when the kernel reports a
-// change there: after reconcilePause, or with the next comparison of the tables if there was a check just before. As
-// a safety net it also runs every lookEvery, or less often where that would cost more than a 500th of a core, but at
-// least every lookMost. That limit grows with the place of a network in the list: hundreds of checks in a row would
-// keep containers from starting.
+// A sandbox is checked when the kernel reports a change there: after reconcilePause, or with the next comparison of the tables
+// if there was a check just before. As a safety net it gets a full check every checkEvery. That costs some milliseconds for each
+// network and container, so the interval grows by checkEach with each of them, up to checkMost. The limit grows with the place of a
+// network in the list, which spreads the checks.
 const (
-	lookEvery = 30 * time.Second
-	lookMost  = 5 * time.Minute
-	lookShare = 500
+	checkEvery = 30 * time.Second
+	checkEach  = 2 * time.Second
+	checkMost  = 5 * time.Minute
 )
 
-// attention is when to check what the kernel has of a network. Except for dirty, it is guarded by VTEP.change.
-type attention struct {
-	dirty    atomic.Bool    // something has changed there
-	watching *link.Watching // nil: nothing reports changes
-	named    bool           // the sandbox had its name at the last check
-	due      time.Time      // time of the next check without any change
-	again    backoff        // time of the next attempt after a failed repair
-	trouble  string         // what failed, as logged; written with VTEP.mu held as well
+var cannotRepair = &health.Check{Level: slog.LevelWarn, Message: "cannot repair a network's settings; will retry"}
 
-	observed map[string]observed // containers, by ID of the attachment
-	changed  map[string]bool     // those that have changed, by the same ID
-}
-
-// reconcile is the goroutine that restores the configured state.
+// reconcile is the goroutine that restores the desired state.
 func (v *VTEP) reconcile(ctx context.Context) {
-	defer v.unwatch()
-	defer v.unwatchContainers()
-	wait, looked := time.Duration(0), false
+	defer v.egress.Unwatch()
+	defer v.sandboxes.Unwatch()
 	for {
-		var tick <-chan time.Time
-		if len(v.all()) > 0 {
-			tick = time.After(wait)
-		}
-		dirty := v.dirty
-		if looked && tick != nil {
-			dirty = nil // wait for the tick, so that constant changes do not keep this goroutine busy
-		}
-		select {
-		case <-ctx.Done():
-			return
-		case <-tick:
-		case <-dirty:
-			select {
-			case <-ctx.Done():
-				return
-			case <-time.After(reconcilePause):
-			}
-		}
 		begin := time.Now()
-		v.watchSandboxes()
-		v.watchContainers()
-		// Errors are logged for each network.
-		_, looked, _ = v.reconcileOnce(begin, false)
+		v.sandboxes.Watch()
+		_, checked, _ := v.reconcileOnce(ctx, begin, false) // errors are logged for each network
 		v.peers.Check(begin)
-		wait = untilNext(begin, time.Now())
+		wait, wake := untilNext(begin, time.Now()), v.dirty
+		if len(v.all()) == 0 {
+			wait = loop.Idle
+		} else if checked {
+			wake = nil // constant changes must not keep this goroutine busy
+		}
+		end := time.Now()
+		if !loop.Wait(ctx, wake, wait) || time.Since(end) < wait && !loop.Sleep(ctx, reconcilePause) {
+			return
+		}
 	}
 }
 
@@ -93,212 +69,121 @@ func untilNext(begin, now time.Time) time.Duration {
 	return reconcileEvery - now.Sub(now.Truncate(reconcileEvery))
 }
 
-// markDirty requests a check of a network. It never blocks.
+// markDirty requests a check of a network's TAP. It never blocks.
 func (v *VTEP) markDirty(n *network) {
-	n.attention.dirty.Store(true)
-	v.wake()
+	n.dirty.Store(true)
+	v.dirty.Notify()
 }
 
-func (v *VTEP) wake() {
-	select {
-	case v.dirty <- struct{}{}:
-	default:
-	}
-}
-
-// watchSandboxes starts to watch new sandboxes. The check that is due then finds earlier changes.
-func (v *VTEP) watchSandboxes() {
-	v.change.Lock()
-	defer v.change.Unlock()
-	for _, n := range v.networks {
-		a := &n.attention
-		if n.sandbox == nil || a.watching != nil {
-			continue
-		}
-		var err error
-		topic := watchTopic(n)
-		if a.watching, err = n.sandbox.Watch(v.log, func() { v.markDirty(n) }); err == nil {
-			delete(v.logged, topic)
-			a.due = time.Time{}
-		} else if v.logOnce(topic, err.Error()) {
-			v.log.Warn("no change notifications from a sandbox; polling it instead", "network", n.cfg.Name, "error", err)
-		}
-	}
-}
-
-// unwatch stops watching the sandboxes.
-func (v *VTEP) unwatch() {
-	v.change.Lock()
-	defer v.change.Unlock()
-	for _, n := range v.networks {
-		n.unwatch()
-	}
-	if w := v.outside.watching; w != nil {
-		v.outside.watching = nil
-		w.Close()
-	}
-}
-
-// unwatch stops watching the sandbox. v.change is held, and the watch does not take it.
-func (n *network) unwatch() {
-	if w := n.attention.watching; w != nil {
-		n.attention.watching = nil
-		w.Close()
-	}
-}
-
-func watchTopic(n *network) string { return "watch of " + n.cfg.Name }
-
-// needsCheck reports whether to check what the kernel has of a network. v.change is held.
-func (v *VTEP) needsCheck(n *network, now time.Time) bool {
-	a := &n.attention
-	switch {
-	case v.hooks.Due(n.fast, now):
-		return true
-	case n.sandbox == nil:
-		return a.dirty.Load() || a.again.due(now)
-	}
-	return a.dirty.Load() || a.watching == nil || n.lost.Load() || !now.Before(a.due) || a.again.due(now) || a.named && !n.sandbox.Named()
-}
-
-// Reconcile compares the tables of every network, and what is in its sandbox (the TAP, the bridge, and the
-// containers' interfaces), with the configured state. It repairs differences and returns how many there were. You
-// need not call it while Run runs, which does this by itself: see reconcileEvery.
+// Reconcile compares the tables of every network, its sandbox and its containers with the desired state. It repairs
+// differences and returns how many there were. Run does this by itself.
 func (v *VTEP) Reconcile() (healed int, err error) {
-	healed, _, err = v.reconcileOnce(time.Now(), true)
+	healed, _, err = v.reconcileOnce(context.Background(), time.Now(), true)
 	return healed, err
 }
 
-// reconcileOnce is Reconcile, but checks only the sandboxes that are due, unless all is set. It reports whether it
+// reconcileOnce is Reconcile, but checks only the networks that are due, unless force is set. It reports whether it
 // checked any.
-func (v *VTEP) reconcileOnce(now time.Time, all bool) (healed int, looked bool, err error) {
-	var errs []error
-	for _, n := range v.all() {
-		k := n.stations.Heal(n.fwd)
-		settings, did, err := v.checkNetwork(n, now, all)
-		looked = looked || did
-		if err != nil {
-			errs = append(errs, fmt.Errorf("network %s: %w", n.cfg.Name, err))
+func (v *VTEP) reconcileOnce(ctx context.Context, now time.Time, force bool) (repairs int, checked bool, err error) {
+	networks := v.all()
+	size := len(networks)
+	for _, n := range networks {
+		size += len(n.sandbox.All())
+	}
+	for i, n := range networks {
+		if ctx.Err() != nil {
+			return repairs, checked, err
 		}
-		if j := k + len(settings); j > 0 {
-			n.healed.Add(uint64(j))
-			healed += j
-			v.log.Warn("repaired settings that something else had changed", "network", n.cfg.Name, "entries", k, "settings", strings.Join(settings, ", "))
+		every := min(max(checkEvery, checkEach*time.Duration(size)), checkMost+reconcileMost*time.Duration(i))
+		if force {
+			every = 0
+		}
+		entries := n.stations.Heal(n.fwd)
+		settings, did, failed := v.checkNetwork(ctx, n, now, every)
+		if checked = checked || did; failed != nil {
+			err = errors.Join(err, fmt.Errorf("network %s: %w", n.cfg.Name, failed))
+		}
+		if k := entries + len(settings); k > 0 {
+			n.healed.Add(uint64(k))
+			repairs += k
+			v.log.Warn("repaired settings that something else had changed", "network", n.cfg.Name, "entries", entries, "settings", strings.Join(settings, ", "))
 		}
 	}
 	v.hooks.RepairUnderlay(now, false)
-	healed += v.healRoutes(now, all)
-	return healed, looked, errors.Join(errs...)
+	return repairs + v.egress.Reconcile(now, force), checked, err
 }
 
-// checkNetwork repairs what the kernel has of a network, if that is due or if anyway is set, and schedules the next
-// check.
-func (v *VTEP) checkNetwork(n *network, now time.Time, anyway bool) (healed []string, looked bool, err error) {
+// checkNetwork repairs what the kernel has of a network, if that is due. A full check is due after every. It returns a few
+// words for each repair. v.change is not held while the sandbox is checked, so Apply does not wait for all containers.
+func (v *VTEP) checkNetwork(ctx context.Context, n *network, now time.Time, every time.Duration) (repaired []string, checked bool, err error) {
+	due, full := every == 0, every == 0
+	if n.sandbox != nil && !full {
+		due, full = n.sandbox.Due(now, every)
+	}
 	v.change.Lock()
 	defer v.change.Unlock()
-	if !slices.Contains(v.networks, n) || !anyway && !v.needsCheck(n, now) {
+	if v.names[n.cfg.Name] != n || !n.dirty.Swap(false) && !due && !n.lost.Load() && !n.retry.Due(now) && !v.hooks.Due(n.fast, now) {
 		return nil, false, nil
 	}
-	begin, a := time.Now(), &n.attention
-	a.dirty.Store(false) // later changes cause another check
-	healed, err = v.healKernel(n, now, anyway || !now.Before(a.due))
-	if n.sandbox != nil {
-		a.named = n.sandbox.Named()
-		share := lookShare * time.Since(begin) * time.Duration(len(v.networks)) // assume that the other networks take as long
-		a.due = now.Add(min(max(lookEvery, share), lookMost+reconcileMost*time.Duration(slices.Index(v.networks, n))))
-	}
-	stale := false
-	for _, at := range n.attached {
-		stale = stale || at.stale
-	}
-	if err != nil || stale {
-		a.again.failed(now)
+	if repaired, err = v.checkTAP(n, now); err != nil {
+		n.retry.Fail(now)
 	} else {
-		a.again = backoff{}
+		n.retry.Reset()
 	}
-	trouble := ""
-	if err != nil {
-		trouble = err.Error()
-	}
-	if err != nil && trouble != a.trouble {
-		v.log.Warn("cannot repair a network's settings; will retry", "network", n.cfg.Name, "error", err)
-	}
-	v.mu.Lock()
-	a.trouble = trouble
-	v.mu.Unlock()
-	return healed, true, err
-}
-
-// backoff schedules retries: after reconcileEvery, and then after twice as long each time, up to lookEvery. Its zero
-// value means that nothing has failed.
-type backoff struct {
-	at   time.Time
-	wait time.Duration
-}
-
-func (b *backoff) failed(now time.Time) {
-	b.wait = min(max(2*b.wait, reconcileEvery), lookEvery)
-	b.at = now.Add(b.wait)
-}
-
-func (b *backoff) due(now time.Time) bool { return b.wait > 0 && !now.Before(b.at) }
-
-// healKernel repairs what the kernel has of a network. It checks only containers that have changed, unless thorough
-// is set. It returns a few words for each repair. v.change is held.
-func (v *VTEP) healKernel(n *network, now time.Time, thorough bool) (healed []string, err error) {
-	if n.sandbox == nil {
-		_, _ = v.hooks.Repair(n.fast, now) // only a sandbox has a transit veth that could fail
-		return v.healTAP(n)
-	}
-	n.fwd.SetMembers(n.members) // it is cheap, and cannot be compared
-	if n.lost.Load() {
-		if err := v.replacePort(n); err != nil {
-			return nil, err
+	if n.checked = now; n.sandbox != nil {
+		v.change.Unlock()
+		v.countGuarded(n)
+		more, noTAP, failed := n.sandbox.Check(ctx, now, full)
+		v.change.Lock()
+		if v.names[n.cfg.Name] != n {
+			return nil, true, nil
 		}
-		healed = append(healed, "the TAP")
-	}
-	renamed, err := n.sandbox.Rename()
-	if err != nil {
-		return healed, err
-	}
-	if renamed {
-		healed = append(healed, "name of the sandbox")
-	}
-	if remade, err := v.hooks.Repair(n.fast, now); err != nil {
-		return healed, err
-	} else if remade {
-		healed = append(healed, "relay to the sandbox")
-	}
-	changed, guardErr := v.guard(n)
-	if changed {
-		healed = append(healed, "rules at the ports")
-	}
-	v.countGuarded(n)
-	if redirectGateway(v, n) {
-		healed = append(healed, "rules of the gateway")
-	}
-	repaired, err := n.sandbox.Repair(v.layout(n))
-	healed = append(healed, repaired...)
-	var missing link.Missing
-	if errors.As(err, &missing) {
-		err = nil
-		if slices.Contains(missing, n.cfg.Device) {
+		if noTAP {
 			n.lost.Store(true) // the worker has not noticed yet; the next check replaces it
 		}
+		for _, i := range n.sandbox.All() {
+			if !i.Router {
+				v.egress.SetAside(n.cfg.VNI, i.ID, i.Aside)
+			}
+		}
+		repaired, err = append(repaired, more...), errors.Join(err, failed)
 	}
-	if thorough { // the kernel reports no change of a sysctl
-		err = errors.Join(err, n.sandbox.RestoreSysctls())
-	}
-	inside, insideErr := v.healContainers(n, missing, thorough)
-	return append(healed, inside...), errors.Join(err, guardErr, insideErr)
+	v.health.Set(cannotRepair, n.cfg.Name, err, "network", n.cfg.Name)
+	return repaired, true, err
 }
 
-// station returns the wanted state of a TAP that is an interface of the host.
-func (v *VTEP) station(n *network) link.Station {
-	return n.stationAt(n.cfg.Device, n.fwd.LocalMAC, n.cfg.Addresses)
+// checkTAP repairs the TAP of a network, and its fast path. v.change is held.
+func (v *VTEP) checkTAP(n *network, now time.Time) (repaired []string, err error) {
+	n.fwd.SetMembers(n.members) // it is cheap, and cannot be compared
+	if n.lost.Load() {
+		if err := v.replaceTAP(n); err != nil {
+			return nil, err
+		}
+		repaired = append(repaired, "the TAP")
+	}
+	replaced, err := v.hooks.Repair(n.fast, now)
+	if replaced {
+		repaired = append(repaired, "relay to the sandbox")
+	}
+	if n.sandbox != nil {
+		return repaired, err
+	}
+	devices, err := link.ListDevices()
+	if err != nil {
+		return nil, err
+	}
+	for _, f := range devices.Faults(n.station(n.cfg.Device, n.fwd.LocalMAC, n.cfg.Addresses)) {
+		if failed := f.Mend(); failed != nil {
+			err = errors.Join(err, failed)
+		} else {
+			repaired = append(repaired, f.What)
+		}
+	}
+	return repaired, err
 }
 
-func (n *network) stationAt(device string, mac addr.MAC, addresses []netip.Prefix) link.Station {
+// station returns the desired state of a device by which the host takes part in the network.
+func (n *network) station(device string, mac addr.MAC, addresses []netip.Prefix) link.Station {
 	m := n.fwd.MTU()
 	s := link.Station{Device: device, MAC: mac, MTU: int(m), TxQueueLen: queueLength}
 	for _, p := range addresses {
@@ -309,24 +194,8 @@ func (n *network) stationAt(device string, mac addr.MAC, addresses []netip.Prefi
 	return s
 }
 
-// healTAP repairs a TAP that is an interface of the host.
-func (v *VTEP) healTAP(n *network) (healed []string, err error) {
-	now, err := link.ListDevices()
-	if err != nil {
-		return nil, err
-	}
-	for _, f := range now.Faults(v.station(n)) {
-		if failed := f.Mend(); failed != nil {
-			err = errors.Join(err, failed)
-		} else {
-			healed = append(healed, f.What)
-		}
-	}
-	return healed, err
-}
-
-// replacePort replaces a TAP that was deleted. v.change is held.
-func (v *VTEP) replacePort(n *network) error {
+// replaceTAP replaces a TAP that was deleted. v.change is held.
+func (v *VTEP) replaceTAP(n *network) error {
 	old := n.tap.Swap(nil) // frames for it now count as dropped, because the TAP is down
 	err := v.onWorkers(func(w *worker) error { return w.unplug(n) })
 	if old != nil {
@@ -335,9 +204,10 @@ func (v *VTEP) replacePort(n *network) error {
 	if err != nil {
 		return err
 	}
-	if err := v.openPort(n); err != nil {
+	if err := v.createTAP(n); err != nil {
 		return err
 	}
+	v.hookTAP(n, false)
 	n.lost.Store(false)
 	err = v.up(n, "")
 	if err == nil {

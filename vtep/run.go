@@ -41,7 +41,7 @@ func (v *VTEP) Run(ctx context.Context) (err error) {
 	}
 	ports := loop.NewSignal()
 	g.Go(func() error { repeat(ctx, changes, time.Second, func() { v.follow(); ports.Notify() }); return nil })
-	g.Go(func() error { repeat(ctx, ports, reconcileMost, v.followHostPorts); return nil })
+	g.Go(func() error { repeat(ctx, ports, reconcileMost, v.followGateways); return nil })
 	g.Go(func() error { v.age(ctx); return nil })
 	if v.prober != nil {
 		g.Go(func() error { return v.prober.Run(ctx) })
@@ -179,29 +179,26 @@ func (v *VTEP) followTAPs() {
 		if down := !now.IsUp(n.cfg.Device); n.fast.Down.Swap(down) != down && v.pairs != nil {
 			v.pairs.Changed()
 		}
-		if n.attention.trouble != "" || len(now.Faults(v.station(n))) > 0 {
+		if v.health.Text(cannotRepair, n.cfg.Name) != "" || len(now.Faults(n.station(n.cfg.Device, n.fwd.LocalMAC, n.cfg.Addresses))) > 0 {
 			v.markDirty(n)
 		}
 	}
 }
 
-// followHostPorts marks the host's ports that are not in the wanted state. It lists the devices without v.change, because
-// there may be thousands. A port that changes meanwhile is only checked once too often.
-func (v *VTEP) followHostPorts() {
-	if !v.hasHostPorts() {
+// followGateways schedules a check of the gateway interfaces that are not in the desired state. It does not take v.change,
+// because there may be thousands of devices. An interface that changes meanwhile is only checked once too often.
+func (v *VTEP) followGateways() {
+	if !v.hasGateways() {
 		return
 	}
 	now, err := link.ListDevices()
 	if err != nil {
-		v.log.Debug("cannot check the host's ports", "error", err)
+		v.log.Debug("cannot check the gateway interfaces", "error", err)
 		return
 	}
-	v.change.Lock()
-	defer v.change.Unlock()
-	for _, n := range v.networks {
-		if port := n.hostPort(); port != nil && len(now.Faults(n.stationAt(port.iface, port.MAC, port.Addresses))) > 0 {
-			n.heed(port.ID)
-			v.wake()
+	for _, n := range v.all() {
+		if g := n.sandbox.Gateway(); g != nil && len(now.Faults(n.station(g.Device, g.MAC, g.Addresses))) > 0 {
+			n.sandbox.Recheck(g.ID)
 		}
 	}
 }

@@ -61,11 +61,12 @@ func (v *VTEP) Networks() []NetworkStatus {
 			s.Backend, s.Queues = p.Backend, len(p.Queues)
 		}
 		v.mu.RLock()
-		s.Peers, s.Attachments, s.Problem = slices.Clone(n.peers), len(n.attached), phrases(n.attention.trouble, n.troubles())
-		if hostPortOf(n.attached) != nil {
+		s.Peers = slices.Clone(n.peers)
+		v.mu.RUnlock()
+		s.Attachments, s.Problem = len(n.sandbox.All()), phrases(v.health.Text(cannotRepair, n.cfg.Name), n.sandbox.Troubles())
+		if n.sandbox.Gateway() != nil {
 			s.Attachments-- // it is no container
 		}
-		v.mu.RUnlock()
 		if n.sandbox != nil {
 			s.Sandbox = n.sandbox.Name()
 		} else {

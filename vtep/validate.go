@@ -5,10 +5,13 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/overlayd/overlayd/dataplane/addr"
 	"github.com/overlayd/overlayd/dataplane/mtu"
+	"github.com/overlayd/overlayd/vtep/internal/sandbox"
+	"github.com/overlayd/overlayd/vtep/tap"
 )
 
 // validate checks what can be checked without touching the host.
@@ -162,8 +165,7 @@ func (n *Network) setDefaults() {
 	if n.FloodBurst == 0 {
 		n.FloodBurst = 2 * n.FloodRate
 	}
-	n.Peers, n.Mappings = slices.Clone(n.Peers), slices.Clone(n.Mappings)
-	n.Addresses, n.Gateways = slices.Clone(n.Addresses), slices.Clone(n.Gateways)
+	n.Peers, n.Addresses, n.Gateways = slices.Clone(n.Peers), slices.Clone(n.Addresses), slices.Clone(n.Gateways)
 }
 
 func validatePeers(at string, peers, local []netip.Addr, nodes map[netip.Addr]Node) error {
@@ -200,6 +202,90 @@ func unicast(a netip.Addr) error {
 		return fmt.Errorf("%v is an IPv4 address in IPv6 form: write %v", a, a.Unmap())
 	case a.Zone() != "":
 		return fmt.Errorf("%v is link-local with a zone: use a global address", a)
+	}
+	return nil
+}
+
+const idLetters = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-_"
+
+// checkAttachment checks an attachment by itself, and against the others of its network.
+func (n *network) checkAttachment(a *sandbox.Spec) error {
+	if n.sandbox == nil {
+		return &ConfigError{"network", errors.New("containers cannot be attached to this network, because its TAP is on the host: create a network in the cluster")}
+	}
+	if a.ID == "" || len(a.ID) > 64 || strings.Trim(a.ID, idLetters) != "" {
+		return &ConfigError{"id", fmt.Errorf("%q is not 1 to 64 letters, digits, - or _", a.ID)}
+	}
+	if a.Interface != "" {
+		if err := tap.ValidName(a.Interface); err != nil {
+			return &ConfigError{"interface", fmt.Errorf("%q cannot be the name of an interface: %w", a.Interface, err)}
+		}
+	}
+	switch {
+	case a.MAC.IsMulticast() || a.MAC.IsZero():
+		return &ConfigError{"mac", fmt.Errorf("%v is not the address of one station", a.MAC)}
+	case a.MAC == gatewayMAC(n.cfg.VNI) || a.MAC == n.fwd.LocalMAC:
+		return &ConfigError{"mac", fmt.Errorf("%v is that of the network's gateway or TAP: choose another", a.MAC)}
+	}
+	if err := checkAddresses(a.Addresses); err != nil {
+		return err
+	}
+	if o := n.sandbox.Find(func(o *sandbox.Interface) bool { return o.MAC == a.MAC && o.ID != a.ID }); o != nil {
+		return &ConfigError{"mac", fmt.Errorf("%v is that of endpoint %s: choose another", a.MAC, o.ID)}
+	}
+	for i, p := range a.Addresses {
+		field, same := fmt.Sprintf("addresses[%d]", i), func(q netip.Prefix) bool { return q.Addr() == p.Addr() }
+		if slices.Contains(n.cfg.Gateways, p.Addr()) {
+			return &ConfigError{field, fmt.Errorf("%v is that of the network's gateway: choose another", p.Addr())}
+		}
+		if o := n.sandbox.Find(func(o *sandbox.Interface) bool { return slices.ContainsFunc(o.Addresses, same) && o.ID != a.ID }); o != nil {
+			return &ConfigError{field, fmt.Errorf("%v is that of endpoint %s: choose another", p.Addr(), o.ID)}
+		}
+	}
+	if g := n.sandbox.Gateway(); a.Router && g != nil && g.ID != a.ID {
+		return &ConfigError{"router", fmt.Errorf("the host has the gateway interface %s on this network already: detach endpoint %s first", g.Device, g.ID)}
+	}
+	for i, m := range a.Permit.MACs {
+		if m.IsMulticast() || m.IsZero() || m == gatewayMAC(n.cfg.VNI) || m == n.fwd.LocalMAC || m == a.MAC {
+			return &ConfigError{fmt.Sprintf("permit.macs[%d]", i), fmt.Errorf("%v is not the address of a further station: choose another", m)}
+		}
+	}
+	for i, p := range a.Permit.Addresses {
+		if !p.IsValid() || p != p.Masked() {
+			return &ConfigError{fmt.Sprintf("permit.addresses[%d]", i), fmt.Errorf("%v is no prefix, or has host bits set: write it as in 10.42.0.200/32", p)}
+		}
+	}
+	if err := onePerFamily("gateways", a.Gateways); err != nil {
+		return err
+	}
+	for i, g := range a.Gateways {
+		field := fmt.Sprintf("gateways[%d]", i)
+		if !slices.ContainsFunc(a.Addresses, func(p netip.Prefix) bool { return p.Contains(g) }) {
+			return &ConfigError{field, fmt.Errorf("%v is in no subnet of the addresses, so it could not be reached", g)}
+		}
+		if slices.Contains(addressesOf(a.Addresses), g) {
+			return &ConfigError{field, fmt.Errorf("%v is an address of the endpoint itself", g)}
+		}
+	}
+	return nil
+}
+
+// checkAddresses checks the addresses of an attachment.
+func checkAddresses(addresses []netip.Prefix) error {
+	for i, p := range addresses {
+		err := unicast(p.Addr())
+		switch {
+		case !p.IsValid():
+			err = errors.New("the address is missing, or its prefix length is out of range")
+		case err != nil:
+		case p.Addr().IsLoopback() || p.Addr().IsLinkLocalUnicast():
+			err = fmt.Errorf("%v is not an address of a network: choose another", p.Addr())
+		case slices.Contains(addressesOf(addresses[:i]), p.Addr()):
+			err = fmt.Errorf("%v is listed twice: remove one", p.Addr())
+		}
+		if err != nil {
+			return &ConfigError{fmt.Sprintf("addresses[%d]", i), err}
+		}
 	}
 	return nil
 }

@@ -11,16 +11,19 @@ import (
 	"sync/atomic"
 	"time"
 
-	"golang.org/x/sync/errgroup"
 	"golang.org/x/sys/unix"
 
+	"github.com/overlayd/overlayd/dataplane/addr"
 	"github.com/overlayd/overlayd/dataplane/forward"
 	"github.com/overlayd/overlayd/dataplane/header"
 	"github.com/overlayd/overlayd/internal/health"
+	"github.com/overlayd/overlayd/internal/loop"
 	"github.com/overlayd/overlayd/vtep/inject"
+	"github.com/overlayd/overlayd/vtep/internal/egress"
 	"github.com/overlayd/overlayd/vtep/internal/hooks"
 	"github.com/overlayd/overlayd/vtep/internal/keys"
 	"github.com/overlayd/overlayd/vtep/internal/peers"
+	"github.com/overlayd/overlayd/vtep/internal/sandbox"
 	"github.com/overlayd/overlayd/vtep/internal/trains"
 	"github.com/overlayd/overlayd/vtep/link"
 	"github.com/overlayd/overlayd/vtep/pairs"
@@ -85,20 +88,22 @@ type VTEP struct {
 	unknown atomic.Pointer[func()]    // see OnUnknown
 	memory  [][]byte                  // into which each worker reads TAPs
 	// All of these are guarded by change, too.
-	injector   *inject.Device    // nil: the feature is off
-	pairs      *pairs.Forwarder  // nil: the feature is off
-	logged     map[string]string // what the log has been told last, by topic
-	outside    outside
-	containers containers
+	injector *inject.Device      // nil: the feature is off
+	pairs    *pairs.Forwarder    // nil: the feature is off
+	pruned   bool                // see Prune
+	failed   map[string]addr.VNI // networks that Apply could not create, by name
+	claim    *time.Timer         // see guessEndOfRestart
 
-	keys   *keys.Ring
-	prober *pathmtu.Prober // nil: path probes are off
-	peers  *peers.Table
-	hooks  *hooks.Set      // nil without a fast path
-	trains *trains.Service // the same
+	sandboxes *sandbox.Host
+	egress    *egress.Egress
+	keys      *keys.Ring
+	prober    *pathmtu.Prober // nil: path probes are off
+	peers     *peers.Table
+	hooks     *hooks.Set      // nil without a fast path
+	trains    *trains.Service // the same
 
 	announcements announcements
-	dirty         chan struct{} // holds one while a network is to be looked at
+	dirty         loop.Signal // wakes reconcile
 
 	// sendMu is held for reading while a batch is being sent, and for writing to replace what is below.
 	sendMu      sync.RWMutex
@@ -143,15 +148,16 @@ func New(cfg Config) (*VTEP, error) {
 		tables:   forward.NewTables(),
 		samples:  forward.NewSamples(sampleCount),
 		names:    map[string]*network{},
-		logged:   map[string]string{},
+		failed:   map[string]addr.VNI{},
 
-		announcements: announcements{came: make(chan struct{}, 1)},
-		dirty:         make(chan struct{}, 1),
+		announcements: announcements{came: loop.NewSignal()},
+		dirty:         loop.NewSignal(),
 	}
 	for range cfg.Queues {
 		v.memory = append(v.memory, tap.NewMemory())
 	}
 	v.keys = keys.New(v.tables, cfg.Queues, v.log)
+	v.egress = egress.New(v.log, v.health, v.dirty.Notify)
 	if err := v.open(); err != nil {
 		return nil, errors.Join(err, v.abandon())
 	}
@@ -162,6 +168,11 @@ func (v *VTEP) open() error {
 	var err error
 	if v.host, err = link.NamespaceID(); err != nil {
 		return err
+	}
+	v.sandboxes = &sandbox.Host{
+		Namespace: v.host, DNS: v.features.on(FeatureDNS), Wake: v.dirty.Notify, Log: v.log, Health: v.health,
+		Guard:   func() bool { return v.features.on(FeaturePortGuard) },
+		NoGuard: func(err error) { v.features.missing(FeaturePortGuard, err) },
 	}
 	locals, err := v.localAddresses(true)
 	if err != nil {
@@ -188,9 +199,14 @@ func (v *VTEP) open() error {
 	if err := v.openPeers(); err != nil {
 		return err
 	}
-	for i := range v.cfg.Networks {
-		if err := v.addNetwork(v.cfg.Networks[i], fmt.Sprintf("networks[%d].", i)); err != nil {
-			return err
+	var jobs []*job
+	for i, c := range v.cfg.Networks {
+		jobs = append(jobs, &job{spec: &NetworkSpec{Network: c}, at: fmt.Sprintf("networks[%d].", i)})
+	}
+	v.addNetworks(jobs)
+	for _, j := range jobs {
+		if j.Err != nil {
+			return j.Err
 		}
 	}
 	if v.features.on(FeaturePrecedence) {
@@ -203,8 +219,8 @@ func (v *VTEP) open() error {
 func (v *VTEP) abandon() error {
 	var errs []error
 	for _, n := range v.networks {
-		if n.sandbox != nil && !n.adopted {
-			errs = append(errs, v.closePort(n), n.sandbox.Remove())
+		if n.sandbox != nil && !n.sandbox.Adopted {
+			errs = append(errs, v.closeNetwork(n, true))
 		}
 	}
 	return errors.Join(append(errs, v.Close())...)
@@ -212,33 +228,26 @@ func (v *VTEP) abandon() error {
 
 // Close removes the interfaces of the host's own networks and closes all sockets. Of a network with a sandbox
 // only the TAP goes: the sandbox, its bridge and the interfaces of the containers stay for the next VTEP on
-// this host, which takes them over in AddNetwork; RemoveNetwork and RemoveOrphans remove them. Run must have
+// this host, which adopts them in Apply; RemoveNetwork and Prune remove them. Run must have
 // returned, or never been called.
 func (v *VTEP) Close() error {
 	v.change.Lock()
 	defer v.change.Unlock()
-	errs := make([]error, len(v.networks))
-	var closing errgroup.Group
-	closing.SetLimit(32) // the kernel waits some ten milliseconds for each device, and these waits can overlap
-	for i, n := range v.networks {
-		closing.Go(func() error {
-			err := v.closePort(n)
-			if n.sandbox != nil {
-				err = errors.Join(err, n.sandbox.Close())
-			}
-			if err != nil {
-				errs[i] = fmt.Errorf("network %s: removing %s: %w", n.cfg.Name, n.cfg.Device, err)
-			}
-			return nil
-		})
-	}
-	_ = closing.Wait() // errs has the errors
+	var errs []error
+	var mu sync.Mutex
+	overlap(v.networks, func(n *network) {
+		if err := v.closeNetwork(n, false); err != nil {
+			mu.Lock()
+			defer mu.Unlock()
+			errs = append(errs, fmt.Errorf("network %s: removing %s: %w", n.cfg.Name, n.cfg.Device, err))
+		}
+	})
 	for _, e := range v.endpoints {
 		if err := e.Close(); err != nil {
 			errs = append(errs, fmt.Errorf("closing the sockets of %v: %w", e.Local, err))
 		}
 	}
-	if err := v.closeWays(); err != nil {
+	if err := v.egress.Close(); err != nil {
 		errs = append(errs, fmt.Errorf("releasing published ports: %w", err))
 	}
 	if err := v.pairs.Close(); err != nil {
@@ -308,13 +317,3 @@ func (v *VTEP) buckets() int {
 
 // now returns the time of the packet path's clock, in nanoseconds since New.
 func (v *VTEP) now() int64 { return int64(time.Since(v.start)) }
-
-// logOnce reports whether a message about a topic differs from the last one and so has to be logged. It remembers the message.
-// v.change is held.
-func (v *VTEP) logOnce(topic, what string) bool {
-	if v.logged[topic] == what {
-		return false
-	}
-	v.logged[topic] = what
-	return true
-}

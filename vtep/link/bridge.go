@@ -12,6 +12,7 @@ import (
 	"strings"
 
 	"github.com/vishvananda/netlink"
+	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
 
 	"github.com/overlayd/overlayd/dataplane/addr"
@@ -50,28 +51,22 @@ type Missing []string
 func (m Missing) Error() string { return "there is no device " + strings.Join(m, ", ") }
 
 // Repair compares the sandbox with a layout and corrects the differences. It returns a few words for each of them.
-// The error is Missing if everything is right except for missing ports.
+// The error is Missing if everything is right except for missing ports. Other ports are not read, and cost nothing.
 func (s *Sandbox) Repair(want Layout) (repaired []string, err error) {
 	err = s.Do(func() error {
-		links, err := whole(netlink.LinkList)
-		if err != nil {
-			return fmt.Errorf("list the devices of sandbox %s: %w", s.name, err)
-		}
-		byName := make(map[string]netlink.Link, len(links))
-		for _, l := range links {
-			byName[l.Attrs().Name] = l
-		}
-		r := repair{links: byName}
+		var r repair
 		r.bridge(want.Bridge)
 		var missing Missing
 		for _, p := range want.Ports {
-			if l, ok := byName[p.Device]; ok {
-				r.port(l, p)
-			} else {
+			l, err := linkByName(p.Device)
+			if errors.Is(err, errNoDevice) {
 				missing = append(missing, p.Device)
+			} else if err != nil {
+				r.fail(fmt.Errorf("device %q: %w", p.Device, err))
+			} else {
+				r.port(l, p, want.Further[p.Device])
 			}
 		}
-		r.stations(want.Ports, want.Further)
 		repaired = r.done
 		switch {
 		case r.err != nil:
@@ -100,11 +95,10 @@ func whole[T any](list func() ([]T, error)) (out []T, err error) {
 
 // repair is a Repair in progress, in the namespace of the sandbox.
 type repair struct {
-	links map[string]netlink.Link
-	br    int  // index of the bridge
-	look  bool // only compare: done then has what a repair would do
-	done  []string
-	err   error // the first error; later steps are still tried
+	br   int  // index of the bridge
+	look bool // only compare: done then has what a repair would do
+	done []string
+	err  error // the first error; later steps are still tried
 }
 
 // do calls f and notes what it has done, unless everything is right already.
@@ -128,7 +122,12 @@ func (r *repair) fail(err error) {
 }
 
 func (r *repair) bridge(want Bridge) {
-	l, ok := r.links[SandboxBridge]
+	l, err := linkByName(SandboxBridge)
+	ok := err == nil
+	if !ok && !errors.Is(err, errNoDevice) {
+		r.err = fmt.Errorf("device %q: %w", SandboxBridge, err)
+		return
+	}
 	if ok && l.Type() != "bridge" {
 		r.err = fmt.Errorf("device %q is of type %s: remove it", SandboxBridge, l.Type())
 		return
@@ -219,7 +218,7 @@ func everything(a netip.Addr) *net.IPNet {
 	return &net.IPNet{IP: net.IPv6zero, Mask: net.CIDRMask(0, 128)}
 }
 
-func (r *repair) port(l netlink.Link, want Port) {
+func (r *repair) port(l netlink.Link, want Port, further []addr.MAC) {
 	a := l.Attrs()
 	of := " of " + want.Device
 	r.do(a.MTU == want.MTU, "MTU"+of, func() error { return SetMTU(want.Device, want.MTU) })
@@ -237,39 +236,24 @@ func (r *repair) port(l netlink.Link, want Port) {
 		return errors.Join(netlink.LinkSetLearning(l, want.Learning), netlink.LinkSetFlood(l, want.Flood))
 	})
 	r.do(a.RawFlags&unix.IFF_UP != 0, want.Device+" being up", func() error { return SetUp(want.Device) })
-}
-
-// stations adds the stations at each port to the bridge's table. The entries are sticky: a frame from another port
-// does not move them.
-func (r *repair) stations(ports []Port, further map[string][]addr.MAC) {
-	if !slices.ContainsFunc(ports, func(p Port) bool { return !p.MAC.IsZero() }) {
-		return
-	}
-	entries, err := whole(func() ([]netlink.Neigh, error) {
-		return netlink.NeighListExecute(netlink.Ndmsg{Family: unix.AF_BRIDGE})
-	})
-	if err != nil {
-		r.fail(fmt.Errorf("list what the bridge knows: %w", err))
-		return
-	}
-	for _, p := range ports {
-		l, ok := r.links[p.Device]
-		if !ok || p.MAC.IsZero() {
-			continue
-		}
-		for _, mac := range append([]addr.MAC{p.MAC}, further[p.Device]...) {
-			r.station(l, mac, entries)
+	if !want.MAC.IsZero() {
+		for _, mac := range append([]addr.MAC{want.MAC}, further...) {
+			r.station(l, mac)
 		}
 	}
 }
 
-// station adds one station to the bridge's table, unless it is among the entries.
-func (r *repair) station(l netlink.Link, mac addr.MAC, entries []netlink.Neigh) {
-	device := l.Attrs().Name
-	is := slices.ContainsFunc(entries, func(e netlink.Neigh) bool {
-		return e.LinkIndex == l.Attrs().Index && e.State&netlink.NUD_NOARP != 0 && e.Flags&netlink.NTF_STICKY != 0 &&
-			e.HardwareAddr.String() == mac.String()
-	})
+// station adds a station to the bridge's FDB. The entry is sticky: a frame from another port does not move it. It is
+// read by itself, because the kernel walks the whole FDB for each port in a dump.
+func (r *repair) station(l netlink.Link, mac addr.MAC) {
+	device, is := l.Attrs().Name, false
+	get := nl.NewNetlinkRequest(unix.RTM_GETNEIGH, 0)
+	get.AddData(&netlink.Ndmsg{Family: unix.AF_BRIDGE, Index: uint32(l.Attrs().Index), Flags: netlink.NTF_MASTER})
+	get.AddData(nl.NewRtAttr(netlink.NDA_LLADDR, mac[:]))
+	if found, err := get.Execute(unix.NETLINK_ROUTE, unix.RTM_NEWNEIGH); err == nil && len(found) == 1 {
+		e, err := netlink.NeighDeserialize(found[0])
+		is = err == nil && e.LinkIndex == l.Attrs().Index && e.State&netlink.NUD_NOARP != 0 && e.Flags&netlink.NTF_STICKY != 0
+	}
 	r.do(is, "station at "+device, func() error {
 		err := netlink.NeighSet(&netlink.Neigh{
 			LinkIndex: l.Attrs().Index, Family: unix.AF_BRIDGE, HardwareAddr: mac[:],

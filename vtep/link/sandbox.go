@@ -230,6 +230,11 @@ func (s *Sandbox) Remove() error {
 
 // Sandboxes lists the VNIs for which host has a sandbox.
 func Sandboxes(host uint64) ([]addr.VNI, error) {
+	return SandboxesExcept(host, func(addr.VNI) bool { return false })
+}
+
+// SandboxesExcept is Sandboxes, but does not enter the namespaces of VNIs that skip accepts.
+func SandboxesExcept(host uint64, skip func(addr.VNI) bool) ([]addr.VNI, error) {
 	entries, err := os.ReadDir(netname.Dir)
 	if errors.Is(err, os.ErrNotExist) {
 		return nil, nil
@@ -245,7 +250,7 @@ func Sandboxes(host uint64) ([]addr.VNI, error) {
 		}
 		number, owner, long := strings.Cut(rest, "-")
 		vni, err := addr.ParseVNI(number)
-		if err != nil || long && owner != strconv.FormatUint(host, 10) {
+		if err != nil || long && owner != strconv.FormatUint(host, 10) || skip(vni) {
 			continue
 		}
 		s, err := findSandbox(vni, host)

@@ -13,6 +13,8 @@ import (
 	"sync"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/overlayd/overlayd/dataplane/addr"
 )
 
 // Watching is a running watch.
@@ -21,13 +23,23 @@ type Watching struct {
 	readers sync.WaitGroup
 }
 
-// Watch calls changed soon after something changes in the sandbox: a device, an address, a route, a station that the
-// bridge knows, or a rule of nftables. It also does so when it may have missed a change. That covers what Repair
-// checks, except the name of the sandbox (see Named) and the GSO size of a device, which the kernel does not report.
-// Goroutines of the watch call changed, which must not block. There is no call for the initial state.
+// Change says what has changed in a sandbox. The zero value stands for an address or a route.
+type Change struct {
+	Device string
+	MAC    addr.MAC // of an entry of the bridge's FDB
+	All    bool     // another process has changed nftables rules, or changes may have been missed
+}
+
+// WatchChanges calls changed soon after something changes in the sandbox. That covers what Repair checks, except the name
+// of the sandbox (see Named) and the GSO size of a device, which the kernel does not report. Goroutines of the watch call
+// changed, which must not block. There is no call for the initial state.
 //
-// If listening fails for good, Watch logs this once and calls changed every five seconds.
-func (s *Sandbox) Watch(log *slog.Logger, changed func()) (*Watching, error) {
+// If listening fails for good, the watch logs this once and calls changed every five seconds.
+func (s *Sandbox) WatchChanges(log *slog.Logger, changed func(Change)) (*Watching, error) {
+	return s.watchChanges(log, changed, foreignRules)
+}
+
+func (s *Sandbox) watchChanges(log *slog.Logger, changed func(Change), rules func([]byte) bool) (*Watching, error) {
 	var route, filter *os.File
 	err := s.Do(func() (err error) {
 		if route, err = subscribe(unix.NETLINK_ROUTE, insideGroups); err != nil {
@@ -47,9 +59,15 @@ func (s *Sandbox) Watch(log *slog.Logger, changed func()) (*Watching, error) {
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	w := &Watching{end: cancel}
-	w.follow(ctx, route, bridgeStations, changed, log)
+	all := func() { changed(Change{All: true}) }
+	w.follow(ctx, route, func(message []byte) bool {
+		if bridgeStations(message) {
+			changed(changeOf(message))
+		}
+		return false
+	}, all, log)
 	if filter != nil {
-		w.follow(ctx, filter, func([]byte) bool { return true }, changed, log)
+		w.follow(ctx, filter, rules, all, log)
 	}
 	return w, nil
 }
@@ -96,4 +114,38 @@ func bridgeStations(message []byte) bool {
 	}
 	k := binary.NativeEndian.Uint16(message[kind:])
 	return k != unix.RTM_NEWNEIGH && k != unix.RTM_DELNEIGH || message[family] == unix.AF_BRIDGE
+}
+
+// changeOf decodes the beginning of a message of rtnetlink.
+func changeOf(message []byte) Change {
+	var header, wanted int
+	switch binary.NativeEndian.Uint16(message[4:]) {
+	case unix.RTM_NEWLINK, unix.RTM_DELLINK:
+		header, wanted = unix.SizeofIfInfomsg, unix.IFLA_IFNAME
+	case unix.RTM_NEWNEIGH, unix.RTM_DELNEIGH:
+		header, wanted = unix.SizeofNdMsg, unix.NDA_LLADDR
+	default:
+		return Change{}
+	}
+	for at := unix.SizeofNlMsghdr + header; at+unix.SizeofRtAttr <= len(message); {
+		size, kind := int(binary.NativeEndian.Uint16(message[at:])), int(binary.NativeEndian.Uint16(message[at+2:]))
+		if size < unix.SizeofRtAttr || at+size > len(message) {
+			break
+		}
+		switch value := message[at+unix.SizeofRtAttr : at+size]; {
+		case kind != wanted:
+		case wanted == unix.IFLA_IFNAME:
+			return Change{Device: unix.ByteSliceToString(value)}
+		case len(value) == len(addr.MAC{}):
+			return Change{MAC: addr.MAC(value)}
+		}
+		at += (size + 3) &^ 3
+	}
+	return Change{All: true}
+}
+
+// foreignRules reports whether a message of nftables may be due to another process. It has the port ID of the socket that
+// made the change. The kernel gives the process ID to the first socket of a process in a namespace; see subscribe.
+func foreignRules(message []byte) bool {
+	return len(message) < unix.SizeofNlMsghdr || binary.NativeEndian.Uint32(message[12:]) != uint32(os.Getpid())
 }

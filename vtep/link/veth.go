@@ -253,22 +253,39 @@ func removeDevice(dev string) error {
 	return nil
 }
 
-// Endpoints lists the IDs of the interfaces that have an end in the sandbox: those of containers, and the host's port.
-func (s *Sandbox) Endpoints() ([]string, error) {
-	var ids []string
-	err := s.Do(func() error {
+// Inventory returns the tags of the interfaces that have an end in the sandbox, by ID, and the MTU of the bridge, or 0.
+func (s *Sandbox) Inventory() (tags map[string]uint32, mtu int, err error) {
+	tags = map[string]uint32{}
+	err = s.Do(func() error {
 		links, err := whole(netlink.LinkList)
 		if err != nil {
 			return fmt.Errorf("list the devices of sandbox %s: %w", s.name, err)
 		}
 		for _, l := range links {
+			a := l.Attrs()
+			if a.Name == SandboxBridge {
+				mtu = a.MTU
+			}
 			for _, mark := range []string{endpointMark, routerMark} {
-				if id, ok := strings.CutPrefix(l.Attrs().Alias, mark); ok && l.Attrs().Name == HostEnd(id) {
-					ids = append(ids, id)
+				if id, ok := strings.CutPrefix(a.Alias, mark); ok && a.Name == HostEnd(id) {
+					tags[id] = a.Group
 				}
 			}
 		}
 		return nil
 	})
-	return ids, err
+	return tags, mtu, err
+}
+
+// SetTag stores a number with an interface for the next process, as the device group of its end in the sandbox.
+func (s *Sandbox) SetTag(id string, tag uint32) error {
+	return s.Do(func() error {
+		return change(HostEnd(id), "set its group", func(l netlink.Link) error { return netlink.LinkSetGroup(l, int(tag)) })
+	})
+}
+
+// EndsIn returns nil if the interface with this ID is in c. Otherwise the error is ErrNotConnected or ErrMoved.
+func (s *Sandbox) EndsIn(c *Namespace, id string) error {
+	_, err := s.farEnd(c, id)
+	return err
 }

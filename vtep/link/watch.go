@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"math/rand/v2"
 	"os"
 	"time"
 
@@ -104,7 +105,10 @@ func subscribe(protocol int, groups uint32) (*os.File, error) {
 	if err != nil {
 		return nil, os.NewSyscallError("socket(AF_NETLINK)", err)
 	}
-	if err := unix.Bind(fd, &unix.SockaddrNetlink{Family: unix.AF_NETLINK, Groups: groups}); err != nil {
+	for err = unix.EADDRINUSE; err == unix.EADDRINUSE; { // a random port ID leaves the process ID to sockets that write
+		err = unix.Bind(fd, &unix.SockaddrNetlink{Family: unix.AF_NETLINK, Groups: groups, Pid: 1<<30 | rand.Uint32N(1<<30)})
+	}
+	if err != nil {
 		unix.Close(fd)
 		return nil, os.NewSyscallError("bind(AF_NETLINK)", err)
 	}

@@ -59,14 +59,19 @@ func New(p *pairs.Forwarder, h *health.Tracker, disable func(error)) *Set {
 }
 
 // AddTAP attaches the programs of a TAP that is open and not up. It returns the number of the TAP on the fast path.
-func (s *Set) AddTAP(n *pairs.Network) uint32 {
+// With later set, Repair attaches them.
+func (s *Set) AddTAP(n *pairs.Network, later bool) uint32 {
 	if s == nil {
 		return 0
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.taps[n] = &tap{id: s.pairs.NewTAPID(), retry: retry}
-	s.attach(n, time.Now())
+	if later {
+		s.taps[n].retry.Fail(time.Time{})
+	} else {
+		s.attach(n, time.Now())
+	}
 	return s.taps[n].id
 }
 

@@ -1,0 +1,144 @@
+package vtep
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"maps"
+	"net/netip"
+	"slices"
+	"sync"
+	"sync/atomic"
+
+	"github.com/overlayd/overlayd/dataplane/addr"
+	"github.com/overlayd/overlayd/internal/health"
+	"github.com/overlayd/overlayd/vtep/link"
+)
+
+// job is one NetworkSpec on its way through Apply.
+type job struct {
+	spec *NetworkSpec
+	NetworkResult
+	n  *network // nil: the network does not exist
+	at string   // prefix of the network's fields in errors
+	// force makes an attachment follow its NetNS path, and gives it the ports that are free.
+	force bool
+	// undo takes back what depends on NAT rules that could not be written.
+	undo []func(error)
+}
+
+// Apply brings networks to their desired state, and returns a result for each spec. It is idempotent, and an unchanged
+// attachment costs no system call. Networks that are not named stay as they are: see RemoveNetwork. Run need not run yet.
+//
+// A missing network is created. If an earlier process left its sandbox, Apply adopts that and only registers the interfaces
+// in it, which Run checks later. Whatever else that process left stays until Prune, and so do its NAT rules. An attached
+// interface that is in neither Attachments nor Keep is detached. One attachment that fails does not stop the others.
+func (v *VTEP) Apply(specs ...NetworkSpec) []NetworkResult {
+	v.change.Lock()
+	defer v.change.Unlock()
+	var jobs, missing []*job
+	var newPeers []string
+	for i := range specs {
+		j := &job{spec: &specs[i], n: v.names[specs[i].Name]}
+		switch jobs = append(jobs, j); {
+		case j.n == nil && j.spec.Partial:
+			j.Err = fmt.Errorf("%w: %s: it needs a spec with all mappings", ErrNoNetwork, j.spec.Name)
+		case j.n == nil:
+			missing = append(missing, j)
+		case j.n.cfg.VNI != j.spec.VNI || j.n.cfg.Sealed != j.spec.Sealed || j.n.cfg.Sandbox != j.spec.Sandbox:
+			j.n, j.Err = nil, &ConfigError{"name", fmt.Errorf("another network is called %s: remove it first, or choose another name", j.spec.Name)}
+		default:
+			if !slices.Equal(j.n.peers, j.spec.Peers) {
+				newPeers = append(newPeers, j.spec.Name)
+			}
+			j.Err = v.updateNetwork(j.n, j.spec)
+		}
+	}
+	v.followPeers(newPeers...)
+	v.addNetworks(missing)
+	for _, j := range missing {
+		if j.Err != nil {
+			j.Err = fmt.Errorf("adding network %q: %w", j.spec.Name, j.Err)
+			v.keepFailed(j.spec)
+		}
+	}
+	v.applyAttachments(slices.DeleteFunc(slices.Clone(jobs), func(j *job) bool { return j.n == nil }))
+	results := make([]NetworkResult, len(jobs))
+	for i, j := range jobs {
+		results[i] = j.NetworkResult
+	}
+	return results
+}
+
+// Prune ends a restart. Call it after an Apply with all networks. It removes what an earlier process left and no spec has
+// named: interfaces, and sandboxes whose VNI is not in keep. Then it writes the NAT rules. From then on each Apply does the
+// same for its networks. A network that Apply could not create keeps its sandbox until RemoveNetwork.
+func (v *VTEP) Prune(keep []addr.VNI) error {
+	v.change.Lock()
+	defer v.change.Unlock()
+	v.pruned = true
+	var errs []error
+	for _, n := range v.networks {
+		errs = append(errs, v.detachUnwanted(n))
+	}
+	_, err := v.sandboxes.RemoveOrphans(slices.AppendSeq(slices.Clone(keep), maps.Values(v.failed)))
+	v.egress.Release()
+	return errors.Join(append(errs, err, v.egress.Write())...)
+}
+
+// Problems returns the current failures that cost traffic, or put it at risk.
+func (v *VTEP) Problems() []health.Problem { return v.health.Problems() }
+
+// maxOverlapped is how many networks are worked on at a time.
+const maxOverlapped = 16
+
+// overlap calls f for all items, side by side, because the kernel waits some milliseconds for each device and rule set. f runs
+// in the network namespace of the caller.
+func overlap[T any](items []T, f func(T)) {
+	var next atomic.Int64
+	work := func() error {
+		for i := next.Add(1); i <= int64(len(items)); i = next.Add(1) {
+			f(items[i-1])
+		}
+		return nil
+	}
+	if len(items) > 1 {
+		if here, err := link.OpenNamespace(hostNetNS); err == nil {
+			var helpers sync.WaitGroup
+			defer here.Close()
+			defer helpers.Wait()
+			for range min(len(items), maxOverlapped) - 1 {
+				helpers.Go(func() { _ = here.Do(work) }) // the caller does what a helper cannot
+			}
+		}
+	}
+	_ = work()
+}
+
+// updateNetwork applies the flood rate, the peers and the mappings. If the peers differ, the caller calls followPeers.
+func (v *VTEP) updateNetwork(n *network, spec *NetworkSpec) (err error) {
+	if spec.FloodRate != n.floodRate {
+		err = v.setFloodRate(n, spec.FloodRate)
+	}
+	if !slices.Equal(n.peers, spec.Peers) {
+		if err := v.checkPeers(spec.Peers); err != nil {
+			return fmt.Errorf("setting the peers of network %q: %w", spec.Name, err)
+		}
+		// Frames of a station that moves are accepted from both hosts until its mapping has changed.
+		both := slices.Concat(n.peers, spec.Peers)
+		slices.SortFunc(both, netip.Addr.Compare)
+		v.setPeers(n, slices.Compact(both))
+		defer v.setPeers(n, spec.Peers)
+	}
+	unmapped := spec.Unmapped
+	if !spec.Partial {
+		unmapped = n.stationsBesides(spec.Mappings)
+	}
+	for _, mac := range unmapped { // first, because another station may have its addresses now
+		n.stations.Remove(n.fwd, mac, false)
+	}
+	for _, m := range spec.Mappings {
+		err = cmp.Or(err, v.setMapping(n, m))
+	}
+	return err
+}

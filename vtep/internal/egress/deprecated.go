@@ -1,0 +1,18 @@
+package egress
+
+import "github.com/overlayd/overlayd/dataplane/addr"
+
+// PortsHeld returns Endpoint.PortsHeld, for vtep.VTEP.Publish.
+func (e *Egress) PortsHeld(vni addr.VNI, id string) bool {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	p := e.find(vni, id)
+	return p != nil && p.PortsHeld
+}
+
+// Left returns the gateway interfaces of an earlier process until Release, if it has left rules.
+func (e *Egress) Left() ([]string, error) {
+	e.table.mu.Lock()
+	defer e.table.mu.Unlock()
+	return e.table.leftovers()
+}

@@ -1,0 +1,11 @@
+// Package egress connects the containers of this host with the outside: masquerade on the way out, DNAT for published
+// ports on the way in.
+//
+// An Egress owns the desired NAT state of all networks, the sockets that reserve published ports, and the host's IP
+// forwarding sysctl. ports.go decides which ports are published, egress.go turns them into nat.Published, and package
+// nat writes the DNAT rules.
+//
+// Any goroutine in the host's network namespace may call an Egress. Reconcile starts one goroutine of package link, "rules
+// watch", which Unwatch ends. A change of the rules may start a conntrack sweep, and Close waits for it. The package must not
+// import vtep or vtep/internal/sandbox. Linux only.
+package egress

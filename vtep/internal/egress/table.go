@@ -1,0 +1,186 @@
+package egress
+
+import (
+	"fmt"
+	"log/slog"
+	"net/netip"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/overlayd/overlayd/dataplane/mtu"
+	"github.com/overlayd/overlayd/internal/health"
+	"github.com/overlayd/overlayd/vtep/internal/conntrack"
+	"github.com/overlayd/overlayd/vtep/link"
+	"github.com/overlayd/overlayd/vtep/nat"
+)
+
+// checkEvery is how often the rules and the forwarding sysctl are checked without a notification.
+const checkEvery = 30 * time.Second
+
+var cannotWrite = &health.Check{
+	Level: slog.LevelWarn, Message: "cannot write the NAT rules for containers; will retry", Resolved: "wrote the NAT rules for containers",
+	Name: "nat-rules", Loss: true,
+	Effect: "new containers do not reach the outside, and changes of published ports have no effect",
+	Remedy: "load the kernel modules nft_ct, nft_nat, nft_masq and nft_fib_inet, and stop any program that owns the table inet overlayd-nat",
+}
+
+// table is the state of the NAT rules in the kernel.
+type table struct {
+	released atomic.Bool // see Release
+	touched  atomic.Bool // some nftables rule of the host has changed
+
+	mu       sync.Mutex
+	keeper   nat.Keeper
+	flows    *conntrack.Sweeper // nil before the first rules
+	left     []string           // see leftovers
+	listed   bool               // left is known
+	exists   bool               // the last write had networks
+	watching *link.Watching     // nil: nothing reports changes
+	due      time.Time
+}
+
+// leftovers returns the gateway interfaces of an earlier process while its rules are in force. Until Release, nothing is
+// written then: rules for some of its containers would close the ports of the others.
+func (t *table) leftovers() (_ []string, err error) {
+	if t.released.Load() {
+		return nil, nil
+	}
+	if !t.listed { // once, because there may be thousands of devices
+		if t.left, err = link.Routers(); len(t.left) > 0 {
+			if counts, err := nat.Counts(t.left[0]); counts == nil && err == nil {
+				t.left = nil // there is no table
+			}
+		}
+		t.listed = err == nil
+	}
+	return t.left, err
+}
+
+// Release declares the desired state complete, so that the next Write replaces the rules of an earlier process.
+func (e *Egress) Release() { e.table.released.Store(true) }
+
+// Write writes the rules if the desired state has changed. After an error the kernel has the old ones, and Reconcile retries.
+func (e *Egress) Write() error {
+	e.table.mu.Lock()
+	defer e.table.mu.Unlock()
+	if !e.dirty.Load() {
+		return nil
+	}
+	_, err := e.write()
+	return err
+}
+
+// write brings the forwarding sysctl and the rules to the desired state. It returns how many of them something else had
+// changed. table.mu is held.
+func (e *Egress) write() (repaired int, err error) {
+	t := &e.table
+	if left, err := t.leftovers(); len(left) > 0 || err != nil {
+		return 0, err
+	}
+	inSync := !e.dirty.Swap(false)
+	defer func() {
+		if err != nil {
+			err = fmt.Errorf("writing the NAT rules for containers: %w", err)
+			e.dirty.Store(true)
+		}
+		e.health.Set(cannotWrite, "", err)
+	}()
+	networks := e.desired()
+	if len(networks) == 0 { // before the rules go that keep others from using it
+		if err := link.ReturnForwarding(); err != nil {
+			return 0, err
+		}
+	}
+	for _, six := range []bool{false, true} {
+		family := func(a netip.Addr) bool { return a.Is6() == six }
+		if !slices.ContainsFunc(networks, func(n nat.Network) bool { return slices.ContainsFunc(n.Host, family) }) {
+			continue
+		}
+		changed, serr := link.BorrowForwarding(six) // sysctl turns it off when it reads its files again
+		if changed {
+			e.log.Warn("turned IP forwarding on again, which something had turned off; containers need it to reach the outside", "IPv6", six)
+			repaired++
+		}
+		if serr != nil {
+			err = serr // the rules are written all the same
+		}
+	}
+	borrowed := borrowedForwarding()
+	inSync = inSync && t.keeper.NoTransit == borrowed
+	t.keeper.NoTransit = borrowed
+	changed, werr := t.keeper.Apply(networks)
+	if werr != nil && (len(networks) > 0 || !nat.Unsupported(werr)) { // a kernel without nftables has no rules either
+		return repaired, werr
+	}
+	if gap := t.keeper.Interrupted(); changed || gap {
+		if t.flows == nil {
+			t.flows = conntrack.NewSweeper(e.log)
+		}
+		t.flows.Update(networks, gap)
+	}
+	if changed && inSync {
+		e.log.Warn("restored the NAT rules for containers, which something else had changed")
+		repaired++
+	}
+	if t.exists, t.due = len(networks) > 0, time.Now().Add(checkEvery); !t.exists { // nobody would read the notifications
+		return repaired, t.keeper.Close()
+	}
+	return repaired, err
+}
+
+func borrowedForwarding() nat.Families {
+	return nat.Families{IPv4: link.ForwardingBorrowed(false), IPv6: link.ForwardingBorrowed(true)}
+}
+
+// Reconcile retries a failed Write, and restores the rules and the forwarding sysctl if they may have changed or if force
+// is set. It returns the number of repairs.
+func (e *Egress) Reconcile(now time.Time, force bool) (repaired int) {
+	t := &e.table
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if !t.exists {
+		t.unwatch()
+	} else if t.watching == nil && !force {
+		t.watching, _ = link.WatchRules(e.log, func() { // without it, every call checks the rules
+			t.touched.Store(true)
+			e.wake()
+		})
+		force = true // changes before now were not reported
+	}
+	// The kernel does not announce a change of the sysctl from one nonzero value to another.
+	if e.dirty.Load() || t.exists && (t.touched.Swap(false) || force || !now.Before(t.due) || t.keeper.NoTransit != borrowedForwarding()) {
+		repaired, _ = e.write() // the health tracker has the error
+	}
+	return repaired
+}
+
+// Unwatch ends the watch that Reconcile has started.
+func (e *Egress) Unwatch() {
+	e.table.mu.Lock()
+	defer e.table.mu.Unlock()
+	e.table.unwatch()
+}
+
+func (t *table) unwatch() {
+	if t.watching != nil {
+		t.watching.Close()
+		t.watching = nil
+	}
+}
+
+// Route turns on IP forwarding for a new gateway interface. If none follows, the next Write turns it off again.
+func (e *Egress) Route(addresses []netip.Prefix) error {
+	e.dirty.Store(true)
+	for _, p := range addresses {
+		changed, err := link.BorrowForwarding(p.Addr().Is6())
+		if err != nil {
+			return err
+		}
+		if changed {
+			e.log.Info("turned on IP forwarding on this host, which containers need to reach the outside", "family", mtu.FamilyOf(p.Addr()))
+		}
+	}
+	return nil
+}
