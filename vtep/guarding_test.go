@@ -167,8 +167,8 @@ func TestWithoutPortGuard(t *testing.T) {
 	heard(t, socket, "heard")
 }
 
-// ownTable takes the table of the rules for one connection, so that nobody else can write to it until that is closed.
-func ownTable(t *testing.T) (release func()) {
+// ownTable takes a table for one connection, so that nobody else can write to it until that is closed.
+func ownTable(t *testing.T, family byte, table string) (release func()) {
 	t.Helper()
 	c, err := nl.Dial(unix.NETLINK_NETFILTER, nil)
 	linktest.Must(t, err)
@@ -178,12 +178,12 @@ func ownTable(t *testing.T) (release func()) {
 		linktest.Must(t, err)
 		return nl.Message{Header: nl.Header{Type: nl.HeaderType(kind), Flags: nl.Request | flags}, Data: append([]byte{family, 0, 0, resource}, body...)}
 	}
-	name := nl.Attribute{Type: unix.NFTA_TABLE_NAME, Data: []byte("overlayd\x00")}
+	name := nl.Attribute{Type: unix.NFTA_TABLE_NAME, Data: []byte(table + "\x00")}
 	flags := nl.Attribute{Type: unix.NFTA_TABLE_FLAGS, Data: []byte{0, 0, 0, owner}}
 	_, err = c.SendMessages([]nl.Message{
 		message(unix.NFNL_MSG_BATCH_BEGIN, 0, 0, unix.NFNL_SUBSYS_NFTABLES),
-		message(subsystem|unix.NFT_MSG_DELTABLE, nl.Acknowledge, unix.NFPROTO_NETDEV, 0, name),
-		message(subsystem|unix.NFT_MSG_NEWTABLE, nl.Acknowledge|nl.Create, unix.NFPROTO_NETDEV, 0, name, flags),
+		message(subsystem|unix.NFT_MSG_DELTABLE, nl.Acknowledge, family, 0, name),
+		message(subsystem|unix.NFT_MSG_NEWTABLE, nl.Acknowledge|nl.Create, family, 0, name, flags),
 		message(unix.NFNL_MSG_BATCH_END, 0, 0, unix.NFNL_SUBSYS_NFTABLES),
 	})
 	linktest.Must(t, err)
@@ -202,7 +202,7 @@ func TestRulesThatCannotBeWritten(t *testing.T) {
 	reaches(t, c.containers[0], inside4(1), 56)
 	var release func()
 	c.inSandbox(t, 0, func() {
-		release = ownTable(t)
+		release = ownTable(t, unix.NFPROTO_NETDEV, "overlayd")
 		linktest.Must(t, netlink.LinkDel(linktest.Device(t, "tap0")))
 	})
 	linktest.Await(t, "word of the rules", func() bool { return strings.Contains(h.network().Problem, "--disable port-guard") })

@@ -58,6 +58,7 @@ type request struct {
 	VNIs    []addr.VNI
 	Node    *Node
 
+	Specs     []NetworkSpec
 	Published []Published
 	Keys      [][]byte
 	Key       seal.Key
@@ -76,6 +77,7 @@ type response struct {
 	Samples  []DropSample
 	Text     string
 	Attached []Attached
+	Applied  []applied
 	IDs      []string
 	VNIs     []addr.VNI
 	Number   int
@@ -165,6 +167,16 @@ func (s *served) do(q *request, a *response) (err error) {
 		a.Drops = s.v.Drops()
 	case "samples":
 		a.Samples = s.v.Samples(q.After)
+	case "apply":
+		a.Applied = appliedOf(s.v.Apply(q.Specs...))
+	case "apply without descriptors":
+		err = withoutDescriptors(func() { a.Applied = appliedOf(s.v.Apply(q.Specs...)) })
+	case "prune":
+		err = s.v.Prune(q.VNIs)
+	case "problems":
+		for _, p := range s.v.Problems() {
+			a.IDs = append(a.IDs, p.Name)
+		}
 	case "add":
 		err = s.v.AddNetwork(*q.Network)
 	case "remove":

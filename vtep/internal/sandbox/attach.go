@@ -115,8 +115,11 @@ func (s *Sandbox) Attach(spec Spec, mode Mode) (created bool, err error) {
 	}
 	if err == nil {
 		s.put(spec.ID, next)
-		if err = s.plug(next); err != nil && got.Made {
-			err = errors.Join(err, s.Disconnect(spec.ID))
+		if err = s.plug(next); err != nil {
+			defer s.schedule(func(p *pending) { p.all = true }) // the port may have its new rules
+			if got.Made {
+				err = errors.Join(err, s.Disconnect(spec.ID))
+			}
 		}
 	}
 	if err != nil {
