@@ -10,6 +10,7 @@ import (
 
 	"github.com/overlayd/overlayd/dataplane/addr"
 	"github.com/overlayd/overlayd/dataplane/forward"
+	"github.com/overlayd/overlayd/internal/loop"
 	"github.com/overlayd/overlayd/vtep/fastpath"
 )
 
@@ -42,8 +43,8 @@ type Forwarder struct {
 	cfg       Config
 	table     *fastpath.Table
 	nominated chan nominee
-	changed   chan struct{} // holds one token if the tables have changed
-	stale     atomic.Bool   // they have changed since pairs were last decided on
+	changed   loop.Signal // the tables have changed
+	stale     atomic.Bool // they have changed since pairs were last decided on
 
 	underlayHooks map[int]*fastpath.Hook          // programs on underlay devices, by index
 	routes        atomic.Pointer[[]*fastpath.Way] // see SetRoutes
@@ -70,7 +71,7 @@ func Open(cfg Config) (*Forwarder, error) {
 	}
 	p := &Forwarder{
 		cfg: cfg, table: t,
-		nominated: make(chan nominee, nominees), changed: make(chan struct{}, 1),
+		nominated: make(chan nominee, nominees), changed: loop.NewSignal(),
 		underlayHooks: map[int]*fastpath.Hook{},
 		taps:          map[uint32]*Network{}, byTables: map[*forward.Network]*Network{},
 		leave: map[fastpath.LeaveKey]*entry{}, arrive: map[fastpath.ArriveKey]*entry{},
@@ -98,10 +99,7 @@ func (p *Forwarder) Close() error {
 // Changed says that the tables have changed. It never blocks.
 func (p *Forwarder) Changed() {
 	p.stale.Store(true)
-	select {
-	case p.changed <- struct{}{}:
-	default:
-	}
+	p.changed.Notify()
 }
 
 // CatchUp decides now, where changes must not wait for more of them: until then the kernel goes on as before, and a packet that
@@ -143,19 +141,11 @@ func (p *Forwarder) Run(ctx context.Context, report func(missed bool)) {
 				p.openPort(at)
 			}
 			p.admit(&n, time.Now())
-			continue
 		case <-p.changed:
-			if !p.any() {
-				continue
+			if p.any() && loop.Sleep(ctx, changePause) {
+				p.tendPorts(false)
+				p.CatchUp()
 			}
-			select {
-			case <-ctx.Done():
-				return
-			case <-time.After(changePause):
-			}
-			p.tendPorts(false)
-			p.CatchUp()
-			continue
 		case <-tick:
 			due = time.Now().Add(sweepEvery)
 			if p.table.Settle() {
@@ -163,8 +153,8 @@ func (p *Forwarder) Run(ctx context.Context, report func(missed bool)) {
 			}
 			report(p.missed())
 			p.tendPorts(true)
+			p.sweep(time.Now())
 		}
-		p.sweep(time.Now())
 	}
 }
 

@@ -65,10 +65,7 @@ type testFlight struct {
 // the results, after some round trips or at most 3 s, or when ctx ends.
 func (p *Prober) Test(ctx context.Context) {
 	done := make(chan struct{})
-	p.mu.Lock()
-	p.asked.tests = append(p.asked.tests, done)
-	p.mu.Unlock()
-	p.wakeUp()
+	p.ask(func(a *asked) { a.tests = append(a.tests, done) })
 	select {
 	case <-done:
 	case <-ctx.Done():

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/overlayd/overlayd/dataplane/probe"
+	"github.com/overlayd/overlayd/internal/loop"
 )
 
 // granularity is how long the prober sleeps at least, so that with many peers it does not wake for each timer.
@@ -21,7 +22,7 @@ const granularity = 2 * time.Millisecond
 type Prober struct {
 	cfg   Config
 	queue queue
-	wake  chan struct{} // holds one token while there is something for Run to do
+	wake  loop.Signal // of Run
 
 	mu     sync.Mutex
 	engine *engine // changed by Run's goroutine alone, with mu held, so that it may read without
@@ -51,7 +52,7 @@ func newProber(cfg Config, random func() uint64) (*Prober, error) {
 	}
 	e := newEngine(cfg.Log, random)
 	e.tryZero = cfg.SendZeroChecksum != nil
-	return &Prober{cfg: cfg, wake: make(chan struct{}, 1), engine: e}, nil
+	return &Prober{cfg: cfg, wake: loop.NewSignal(), engine: e}, nil
 }
 
 // random returns a nonce that nobody can guess.
@@ -63,18 +64,19 @@ func random() uint64 {
 
 // Run probes until ctx is done, and returns nil then. It must be called once.
 func (p *Prober) Run(ctx context.Context) error {
-	timer := time.NewTimer(0)
-	defer timer.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-timer.C:
-		case <-p.wake:
-		}
+	loop.Run(ctx, p.wake, func() time.Duration {
 		_, next := p.step()
-		timer.Reset(max(next.Sub(p.cfg.Now()), granularity))
-	}
+		return max(next.Sub(p.cfg.Now()), granularity)
+	})
+	return nil
+}
+
+// ask records a request for Run, and wakes it.
+func (p *Prober) ask(record func(*asked)) {
+	p.mu.Lock()
+	record(&p.asked)
+	p.mu.Unlock()
+	p.wake.Notify()
 }
 
 // step does everything that is due, and returns when there will be more.
@@ -217,13 +219,6 @@ func (p *Prober) send(now time.Time) (refused bool) {
 	return refused
 }
 
-func (p *Prober) wakeUp() {
-	select {
-	case p.wake <- struct{}{}:
-	default:
-	}
-}
-
 // SetPeers replaces the set of peers. What is known of those that stay is kept. It does not wait. Peers and
 // candidates without a valid address, and repetitions, are left out.
 func (p *Prober) SetPeers(peers []Peer) {
@@ -231,19 +226,13 @@ func (p *Prober) SetPeers(peers []Peer) {
 	for i, peer := range peers {
 		copied[i] = Peer{Address: peer.Address, Candidates: append([]netip.Addr(nil), peer.Candidates...)}
 	}
-	p.mu.Lock()
-	p.asked.peers, p.asked.setPeers = copied, true
-	p.mu.Unlock()
-	p.wakeUp()
+	p.ask(func(a *asked) { a.peers, a.setPeers = copied, true })
 }
 
 // SetKeys sets the keys with which messages are sealed and opened from now on, and the address by which the
 // peers know this node; invalid = the local address of each path.
 func (p *Prober) SetKeys(keys probe.Keys, self netip.Addr) {
-	p.mu.Lock()
-	p.asked.keys, p.asked.self, p.asked.setKeys = keys, self.Unmap(), true
-	p.mu.Unlock()
-	p.wakeUp()
+	p.ask(func(a *asked) { a.keys, a.self, a.setKeys = keys, self.Unmap(), true })
 }
 
 // stranger reports whether an address is none of a peer's.
@@ -257,7 +246,7 @@ func (p *Prober) stranger(remote netip.Addr) bool {
 func (p *Prober) Receive(local, remote netip.Addr, payload []byte, size int) {
 	a := arrival{at: p.cfg.Now(), local: local.Unmap(), remote: remote.Unmap(), size: size}
 	p.queue.put(a, payload, p.stranger(a.remote))
-	p.wakeUp()
+	p.wake.Notify()
 }
 
 // Hint handles an ICMP error from the underlay which says that packets to remote must not be larger than path bytes
@@ -266,7 +255,7 @@ func (p *Prober) Receive(local, remote netip.Addr, payload []byte, size int) {
 func (p *Prober) Hint(remote netip.Addr, path int, quoted []byte) {
 	a := arrival{at: p.cfg.Now(), hint: true, remote: remote.Unmap(), size: path}
 	p.queue.put(a, quoted[:min(len(quoted), probe.Len)], p.stranger(a.remote))
-	p.wakeUp()
+	p.wake.Notify()
 }
 
 // Invite asks the peer at remote, from which datagrams come to local, for trains of a flow. There is no confirmation.
@@ -296,18 +285,13 @@ func (p *Prober) Replayed(local, remote netip.Addr, index, seen uint32) {
 }
 
 func (p *Prober) enqueue(local, remote netip.Addr, m probe.Message) {
-	p.mu.Lock()
-	p.asked.invitations = append(p.asked.invitations, outgoing{local: local, remote: remote, length: probe.Len, message: m})
-	p.mu.Unlock()
-	p.wakeUp()
+	o := outgoing{local: local, remote: remote, length: probe.Len, message: m}
+	p.ask(func(a *asked) { a.invitations = append(a.invitations, o) })
 }
 
 // RoutesChanged says that Config.Route may answer otherwise than before.
 func (p *Prober) RoutesChanged() {
-	p.mu.Lock()
-	p.asked.routesChanged = true
-	p.mu.Unlock()
-	p.wakeUp()
+	p.ask(func(a *asked) { a.routesChanged = true })
 }
 
 // Status returns what is known of each peer, in the order of their addresses.
