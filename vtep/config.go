@@ -7,6 +7,7 @@ import (
 
 	"github.com/overlayd/overlayd/dataplane/addr"
 	"github.com/overlayd/overlayd/dataplane/mtu"
+	"github.com/overlayd/overlayd/vtep/internal/attachment"
 	"github.com/overlayd/overlayd/vtep/internal/egress"
 )
 
@@ -108,17 +109,4 @@ type Attachment struct {
 type Published = egress.Port
 
 // Attached is an attachment as it is now.
-type Attached struct {
-	ID, Name  string
-	NetNS     string
-	Interface string // the name that it has got
-	MAC       addr.MAC
-	Addresses []netip.Prefix
-	Gateways  []netip.Addr
-	Permit    addr.Permit
-	Router    bool
-	Published []Published    // those of Attachment.Published that were free
-	MTU       mtu.OverlayMTU // of the interface
-	Problem   string         // what is not as it was asked for; "" when nothing is known against it
-	Gone      bool           // the interface is gone, mostly with its container
-}
+type Attached = attachment.Attached

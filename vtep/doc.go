@@ -14,8 +14,7 @@
 //   - remote hosts: package internal/peers (addresses, routes, probes), keys.go (encryption),
 //     package internal/trains; this host's addresses: readdress.go
 //   - repairs: reconcile.go. Start and end: vtep.go, run.go, features.go, validate.go
-//   - for operators: snapshot.go, status.go; explain.go, passage.go, specimen.go and spot.go follow a
-//     packet; capturing.go
+//   - for operators: snapshot.go, status.go; package internal/trace follows and captures packets
 //
 // Run starts these goroutines and waits for them before it returns:
 //

@@ -47,10 +47,13 @@ func (v *VTEP) reportAhead(missed bool) {
 // netNSOf is trains.Service.NetNS.
 func (v *VTEP) netNSOf(vni addr.VNI, mac addr.MAC) (netns string, found bool) {
 	for _, n := range v.all() {
-		if n.cfg.VNI == vni {
-			a := v.attachedAt(n.cfg.Name, mac)
-			return a.NetNS, !n.cfg.Sandbox || a.NetNS != ""
+		if n.cfg.VNI != vni {
+			continue
 		}
+		if i := n.sandbox.Find(func(i *sandbox.Interface) bool { return i.MAC == mac }); i != nil {
+			return i.NetNS, i.NetNS != ""
+		}
+		return "", n.sandbox == nil
 	}
 	return "", false
 }
@@ -61,14 +64,4 @@ func (n *network) containerOf(mac addr.MAC) string {
 		return i.ID
 	}
 	return ""
-}
-
-// attachedAt returns the attachment whose interface has the MAC address, or the zero value.
-func (v *VTEP) attachedAt(network string, mac addr.MAC) Attached {
-	for _, a := range v.Attachments(network) {
-		if a.MAC == mac {
-			return a
-		}
-	}
-	return Attached{}
 }

@@ -24,6 +24,7 @@ import (
 	"github.com/overlayd/overlayd/vtep/internal/keys"
 	"github.com/overlayd/overlayd/vtep/internal/peers"
 	"github.com/overlayd/overlayd/vtep/internal/sandbox"
+	"github.com/overlayd/overlayd/vtep/internal/trace"
 	"github.com/overlayd/overlayd/vtep/internal/trains"
 	"github.com/overlayd/overlayd/vtep/link"
 	"github.com/overlayd/overlayd/vtep/pairs"
@@ -77,8 +78,8 @@ type VTEP struct {
 	samples  *forward.Samples
 	drops    forward.Drops // of datagrams that belong to no network
 	received atomic.Uint64 // datagrams
-	captures atomic.Int32  // that run
-	host     uint64        // names the network namespace that New was called in
+	trace    *trace.Host
+	host     uint64 // names the network namespace that New was called in
 
 	// change is held by whoever changes what there is: networks, attachments, endpoints, MTUs. What is guarded
 	// by mu or sendMu is written with change held, too, so that its holder reads it without.
@@ -196,6 +197,7 @@ func (v *VTEP) open() error {
 	defer v.change.Unlock()
 	v.openInjection()
 	v.openPairs()
+	v.openTrace()
 	if err := v.openPeers(); err != nil {
 		return err
 	}

@@ -100,6 +100,7 @@ func (r *rig) admitAll(now time.Time) (count int) {
 // both admits the two directions between near and far.
 func (r *rig) both(now time.Time) {
 	r.t.Helper()
+	r.transmit(packet(near, far, 1)) // closes the ordering gate, which left opens
 	r.left(packet(near, far, 1))
 	r.arrived(there, packet(far, near, 2))
 	r.admitAll(now)

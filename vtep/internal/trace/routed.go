@@ -1,4 +1,4 @@
-package vtep
+package trace
 
 import (
 	"errors"
@@ -10,23 +10,25 @@ import (
 	"github.com/overlayd/overlayd/vtep/nat"
 )
 
-// Passage is what this host does with a packet that comes to it to be routed, or for itself, as things are now. What comes behind an obstacle
-// is not filled in.
+// hostNetNS is the network namespace of this process.
+const hostNetNS = "/proc/thread-self/ns/net"
+
+// Passage is what this host would do now with a packet that it receives or routes. Fields after the first obstacle are empty.
 type Passage struct {
 	Dropped   bool               // by a rule of overlayd
-	Rule      string             // what that is for
+	Rule      string             // the purpose of that rule
 	Reason    forward.DropReason // under which it is counted; NotDropped if it is not
-	Led       netip.AddrPort     // where a published port leads it; invalid if it does not
+	Led       netip.AddrPort     // its destination after DNAT; invalid without
 	Way       link.Way           // how the host sends it on; Way.Here: it is for the host itself
 	NoWay     error
-	Own       bool     // it gets an address of the host, Way.Src, as its source
+	Own       bool     // it is masqueraded as Way.Src
 	Listens   bool     // with Way.Here: a program takes it
 	Obstacles []string // firewall rules of others that drop such packets, each with the remedy
 }
 
-// Pass returns what becomes of a packet that comes in by a device of this host; "" is the one to which the host has the route back, or
-// none if it sends the packet itself.
-func (v *VTEP) Pass(device string, p Packet) (*Passage, error) {
+// Pass returns what becomes of a packet that arrives at a device of this host. "" stands for the device of the route back, or for
+// none if the host sends the packet itself.
+func Pass(device string, p Packet) (*Passage, error) {
 	ns, err := link.OpenNamespace(hostNetNS)
 	if err != nil {
 		return nil, err

@@ -1,6 +1,7 @@
-package vtep
+package trace
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -15,89 +16,78 @@ import (
 
 	"github.com/overlayd/overlayd/dataplane/forward"
 	"github.com/overlayd/overlayd/dataplane/header"
+	"github.com/overlayd/overlayd/internal/loop"
 	"github.com/overlayd/overlayd/vtep/link"
 )
 
-// Spotter looks out for one packet at the container of an endpoint, on both sides of its port, and among what this host drops.
-type Spotter struct {
-	v       *VTEP
+// Tracer watches for one packet: at both ends of a container's veth, and among the drops of this host.
+type Tracer struct {
+	host    *Host
 	network string
-	p       Packet
-	last    uint64 // sequence number of the last drop before
-	ears    [2]*link.Ear
+	packet  Packet
+	since   uint64 // sequence number of the last drop before the trace
+	sockets []*link.Ear
 	seen    [2]atomic.Bool // at the port of the bridge, and in the container
-	work    sync.WaitGroup
-	end     func() // of having packets pass the port
+	readers sync.WaitGroup
+	end     func() // lets the fast path bypass the ports again
 }
 
-// Spot begins to look out for a packet, of which all fields but DstPort of a ping are stated. Close ends it. The errors are those of Depart.
-func (v *VTEP) Spot(network, id string, p Packet) (*Spotter, error) {
-	n, ns, c, err := v.container(network, id)
-	if err != nil {
+// Trace starts to watch for a packet at the container of an endpoint.
+func (h *Host) Trace(network, id string, p Packet) (*Tracer, error) {
+	n, ns, c, err := h.container(network, id)
+	if err = cmp.Or(err, c.Lost); err != nil {
 		return nil, err
 	}
-	if c.Lost != nil {
-		return nil, c.Lost
-	}
 	defer ns.Close()
-	s := &Spotter{v: v, network: n.cfg.Name, p: p, end: v.pairs.WatchPorts()}
-	if all := v.samples.After(0); len(all) > 0 {
-		s.last = all[len(all)-1].Seq
-	}
-	for i, at := range []struct {
-		ns     *link.Namespace
-		device string
-	}{{n.sandbox.Namespace, link.HostEnd(id)}, {ns, c.Inside.Interface}} {
-		ear, err := at.ns.Overhear(at.device, p.filter())
+	t := &Tracer{host: h, network: network, packet: p, end: h.Pairs.WatchPorts(), since: h.lastDrop()}
+	devices := []string{link.HostEnd(id), c.Inside.Interface}
+	for i, in := range []*link.Namespace{n.Sandbox.Namespace, ns} {
+		socket, err := in.Overhear(devices[i], p.filter())
 		if err != nil {
-			return nil, errors.Join(err, s.Close())
+			return nil, errors.Join(err, t.Close())
 		}
-		s.ears[i] = ear
-		s.work.Go(func() { // spotter
-			_, err := ear.Read(make([]byte, header.EthernetLen))
-			s.seen[i].Store(err == nil)
+		t.sockets = append(t.sockets, socket)
+		t.readers.Go(func() { // tracer
+			_, err := socket.Read(make([]byte, header.EthernetLen))
+			t.seen[i].Store(err == nil)
 		})
 	}
-	return s, nil
+	return t, nil
 }
 
 // Seen reports whether the packet has passed the port of the bridge, and whether the container's interface.
-func (s *Spotter) Seen() (port, container bool) { return s.seen[0].Load(), s.seen[1].Load() }
+func (t *Tracer) Seen() (port, container bool) { return t.seen[0].Load(), t.seen[1].Load() }
 
 // Dropped returns why overlayd has dropped the packet here, or NotDropped.
-func (s *Spotter) Dropped() forward.DropReason {
-	for _, d := range s.v.samples.After(s.last) {
-		if d.Sealed && d.Network != s.network { // the caller may have no right to know
+func (t *Tracer) Dropped() forward.DropReason {
+	for _, s := range t.host.Samples.After(t.since) {
+		b, _ := frameOf(&s)
+		if len(b) <= header.EthernetLen || s.Sealed && s.Network != t.network { // the caller may have no right to know
 			continue
 		}
-		b := d.Data[:d.Kept]
-		if d.Outer {
-			b = b[min(len(b), header.VXLANLen):]
-		}
-		if len(b) <= header.EthernetLen {
-			continue
-		}
-		if p, err := ParsePacket(b[header.EthernetLen:]); err == nil && p == s.p {
-			return d.Reason
+		if p, err := ParsePacket(b[header.EthernetLen:]); err == nil && p == t.packet {
+			return s.Reason
 		}
 	}
 	return forward.NotDropped
 }
 
-// Close ends looking out.
-func (s *Spotter) Close() error {
-	s.end()
-	var errs []error
-	for _, e := range s.ears {
-		if e != nil {
-			errs = append(errs, e.Close())
-		}
-	}
-	s.work.Wait()
-	return errors.Join(errs...)
+// Await returns when the packet was seen at both places or dropped here, or when ctx ends.
+func (t *Tracer) Await(ctx context.Context) {
+	loop.Until(ctx, 5*time.Millisecond, func() bool { return t.seen[0].Load() && t.seen[1].Load() || t.Dropped() != forward.NotDropped })
 }
 
-// filter takes the frames that hold the packet.
+// Close ends the trace.
+func (t *Tracer) Close() (err error) {
+	t.end()
+	for _, s := range t.sockets {
+		err = errors.Join(err, s.Close())
+	}
+	t.readers.Wait()
+	return err
+}
+
+// filter returns a classic BPF program that accepts the frames that hold the packet.
 func (p *Packet) filter() []bpf.Instruction {
 	const ip = header.EthernetLen
 	type field struct {
@@ -137,24 +127,20 @@ func (p *Packet) filter() []bpf.Instruction {
 	return append(out, bpf.RetConstant{Val: 1 << 16}, bpf.RetConstant{Val: 0})
 }
 
-// Shot is a packet that a container is about to send.
-type Shot struct {
+// TestPacket is a packet that a container is about to send.
+type TestPacket struct {
 	Packet Packet
 	fd     int
 	ns     *link.Namespace
 }
 
-// Aim prepares what Fire has the container of an endpoint send, by a socket of its own: a ping, an empty datagram, or the SYN of a connection
-// that is closed again. The errors are those of Depart, or of its kernel.
-func (v *VTEP) Aim(network, id string, p Packet) (*Shot, error) {
-	_, ns, c, err := v.container(network, id)
-	if err != nil {
+// Prepare opens the socket from which the container of an endpoint sends a test packet.
+func (h *Host) Prepare(network, id string, p Packet) (*TestPacket, error) {
+	_, ns, c, err := h.container(network, id)
+	if err = cmp.Or(err, c.Lost); err != nil {
 		return nil, err
 	}
-	if c.Lost != nil {
-		return nil, c.Lost
-	}
-	s := &Shot{Packet: p, fd: -1, ns: ns}
+	s := &TestPacket{Packet: p, fd: -1, ns: ns}
 	if !p.Src.IsValid() {
 		w, err := ns.WayTo(p.Src, p.Dst)
 		if err != nil {
@@ -168,8 +154,8 @@ func (v *VTEP) Aim(network, id string, p Packet) (*Shot, error) {
 	return s, nil
 }
 
-// open makes the socket. Its port, or else a number of our choice, tells the packet from others.
-func (s *Shot) open() (err error) {
+// open makes the socket. Its port, or else a number of our choice, identifies the packet.
+func (s *TestPacket) open() (err error) {
 	p := &s.Packet
 	family, kind, protocol := unix.AF_INET, unix.SOCK_DGRAM, 0
 	if p.Dst.Is6() {
@@ -211,7 +197,7 @@ func sockaddr(a netip.Addr, port uint16) unix.Sockaddr {
 }
 
 // Fire sends the packet. An error is the answer of the container's kernel.
-func (s *Shot) Fire() error {
+func (s *TestPacket) Fire() error {
 	p := &s.Packet
 	switch p.Protocol {
 	case header.ProtoTCP:
@@ -231,28 +217,11 @@ func (s *Shot) Fire() error {
 }
 
 // Close ends the connection, if it is one.
-func (s *Shot) Close() error {
+func (s *TestPacket) Close() error {
 	var err error
 	if s.fd >= 0 {
 		err = unix.Close(s.fd)
 		s.fd = -1
 	}
 	return errors.Join(err, s.ns.Close())
-}
-
-// Await returns when the packet was seen at both places or dropped here, or when ctx ends.
-func (s *Spotter) Await(ctx context.Context) {
-	const pause = 5 * time.Millisecond
-	for tick := time.NewTicker(pause); ; {
-		if port, there := s.Seen(); port && there || s.Dropped() != forward.NotDropped {
-			tick.Stop()
-			return
-		}
-		select {
-		case <-ctx.Done():
-			tick.Stop()
-			return
-		case <-tick.C:
-		}
-	}
 }

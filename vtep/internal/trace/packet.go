@@ -1,4 +1,4 @@
-package vtep
+package trace
 
 import (
 	"errors"
@@ -17,8 +17,8 @@ type Packet struct {
 	SrcPort, DstPort uint16     // with ICMP, SrcPort is the identifier
 }
 
-// specimenTTL is the TTL or hop limit of a packet that is made here.
-const specimenTTL = 64
+// testTTL is the TTL or hop limit of a packet that is made here.
+const testTTL = 64
 
 // Bytes returns such a packet: the SYN of a connection, a datagram or an echo request. It may not be fragmented, and is size bytes long,
 // or as short as it can be if that is more.
@@ -44,7 +44,7 @@ func (p *Packet) Bytes(size int) []byte {
 		ip.SetHeaderLen(header.IPv4MinLen)
 		ip.SetTotalLen(uint16(len(b)))
 		ip.SetFlagsFragment(true, false, 0)
-		ip.SetTTL(specimenTTL)
+		ip.SetTTL(testTTL)
 		ip.SetProtocol(protocol)
 		ip.SetSrc(p.Src)
 		ip.SetDst(p.Dst)
@@ -57,7 +57,7 @@ func (p *Packet) Bytes(size int) []byte {
 		ip.SetVersion()
 		ip.SetPayloadLen(uint16(len(body)))
 		ip.SetNextHeader(protocol)
-		ip.SetHopLimit(specimenTTL)
+		ip.SetHopLimit(testTTL)
 		ip.SetSrc(p.Src)
 		ip.SetDst(p.Dst)
 		pseudo = ip.PseudoSum(protocol, len(body))

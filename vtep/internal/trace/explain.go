@@ -1,4 +1,4 @@
-package vtep
+package trace
 
 import (
 	"errors"
@@ -10,23 +10,23 @@ import (
 	"github.com/overlayd/overlayd/dataplane/forward"
 	"github.com/overlayd/overlayd/dataplane/header"
 	"github.com/overlayd/overlayd/dataplane/suppress"
+	"github.com/overlayd/overlayd/vtep/internal/attachment"
 	"github.com/overlayd/overlayd/vtep/internal/sandbox"
 	"github.com/overlayd/overlayd/vtep/link"
 )
 
 // Container is a container's end of an attachment as it is now.
 type Container struct {
-	Attached
+	attachment.Attached
 	link.Inside
-	Lost error  // why it cannot be looked at: it wraps link.ErrNoNamespace, link.ErrNotConnected or link.ErrMoved if that is why
+	Lost error  // why it cannot be inspected: it wraps link.ErrNoNamespace, link.ErrNotConnected or link.ErrMoved if that is why
 	Port string // why its port of the bridge passes no frames; "" if it does
 }
 
 // Command returns the command line that runs a command in the container's network namespace.
 func (c *Container) Command(line string) string { return sandbox.Enter(c.NetNS) + " " + line }
 
-// Departure is the way of a packet from a container as far as overlayd has sent it, as things are now. What comes behind an obstacle is
-// not filled in.
+// Departure is what would become of a packet now, from a container to the underlay. Fields after the first obstacle are empty.
 type Departure struct {
 	Container Container
 	Way       link.Way
@@ -41,7 +41,7 @@ type Departure struct {
 	Packet   []byte             // as it leaves the container
 	Reason   forward.DropReason // why overlayd drops it. DestinationLocal means that the bridge delivers it on this host
 	Here     string             // with DestinationLocal: ID of the endpoint that gets it, or "" for the bridge itself
-	HostPort string             // the device of this host by which it gets it, if Here is its own port
+	HostPort string             // the device of this host by which it gets it, if Here is the gateway interface
 	Uplink   string             // why nothing gets from the bridge to overlayd; "" if it does
 	Peers    []netip.Addr       // to which it is sent, by name; several if it is for all
 	Source   netip.Addr         // outer source address of what is sent to the first of them
@@ -52,10 +52,9 @@ type Departure struct {
 	LargeReason forward.DropReason // what becomes of one that may not be fragmented
 }
 
-// Depart returns the way of a packet that the container of an endpoint of this host sends. Its kernel chooses the source address if p
-// has none. The error wraps ErrNoNetwork, or says that there is no such endpoint.
-func (v *VTEP) Depart(network, id string, p Packet) (*Departure, error) {
-	n, ns, c, err := v.container(network, id)
+// Depart predicts what becomes of a packet that the container of an endpoint sends.
+func (h *Host) Depart(network, id string, p Packet) (*Departure, error) {
+	n, ns, c, err := h.container(network, id)
 	if err != nil {
 		return nil, err
 	}
@@ -74,52 +73,45 @@ func (v *VTEP) Depart(network, id string, p Packet) (*Departure, error) {
 		d.NoWay = errors.New("its interface has no address to send from")
 		return d, nil
 	}
-	d.Owner, _ = n.fwd.Neighbors.Lookup(d.Way.NextHop)
+	d.Owner, _ = n.Tables.Neighbors.Lookup(d.Way.NextHop)
 	if d.MAC = d.Way.MAC; d.MAC.IsZero() {
 		d.Asks = true
-		if d.MAC, d.Unanswered = v.answerTo(n, c.Inside.MAC, p.Src, d.Way.NextHop); d.Unanswered != forward.NotDropped {
+		if d.MAC, d.Unanswered = h.resolve(n, c.Inside.MAC, p.Src, d.Way.NextHop); d.Unanswered != forward.NotDropped {
 			return d, nil
 		}
 	}
 	d.Packet = p.Bytes(0)
-	t := v.tables.TryLeave(n.fwd, inFrame(c.Inside.MAC, d.MAC, d.Packet), v.cfg.Underlay.Port)
+	t := h.Tables.TryLeave(n.Tables, inFrame(c.Inside.MAC, d.MAC, d.Packet), h.Port)
 	if d.Reason = t.Reason; t.Reason == forward.DestinationLocal {
 		// A packet for the gateway's MAC address goes to the gateway interface, unless it is for the bridge itself.
-		routed := d.MAC == n.fwd.GatewayMAC && !slices.Contains(n.cfg.Gateways, p.Dst) && !IsResolver(p.Dst)
-		for _, a := range v.Attachments(network) {
-			if a.MAC == d.MAC || routed && a.Router {
-				if d.Here = a.ID; a.Router {
-					d.HostPort = a.Interface
-				}
+		routed := d.MAC == n.Tables.GatewayMAC && !slices.Contains(n.Gateways, p.Dst) && !slices.Contains(sandbox.Resolvers(), p.Dst)
+		if to := n.Sandbox.Find(func(i *sandbox.Interface) bool { return i.MAC == d.MAC || routed && i.Router }); to != nil {
+			if d.Here = to.ID; to.Router {
+				d.HostPort = to.Device
 			}
 		}
 		return d, nil
 	}
-	if d.Uplink, err = n.sandbox.PortState(n.cfg.Device); err != nil || len(t.VTEPs) == 0 {
+	if d.Uplink, err = n.Sandbox.PortState(n.Device); err != nil || len(t.VTEPs) == 0 {
 		return d, err
 	}
 	for _, id := range t.VTEPs {
-		d.Peers = append(d.Peers, v.tables.VTEP(id).Name)
+		d.Peers = append(d.Peers, h.Tables.VTEP(id).Name)
 	}
-	d.Outgoing, d.Sealed = t.Datagrams[0], t.Sealed
-	v.sendMu.RLock()
-	if id := int(t.VTEPs[0]); id < len(v.dests) && v.dests[id].Endpoint != nil {
-		d.Source = v.dests[id].Endpoint.Local
-	}
-	v.sendMu.RUnlock()
+	d.Outgoing, d.Sealed, d.Source = t.Datagrams[0], t.Sealed, h.Source(t.VTEPs[0])
 	d.Largest = min(c.Inside.MTU, d.Way.MTU)
-	d.LargeReason = v.tables.TryLeave(n.fwd, inFrame(c.Inside.MAC, d.MAC, p.Bytes(d.Largest)), v.cfg.Underlay.Port).Reason
+	d.LargeReason = h.Tables.TryLeave(n.Tables, inFrame(c.Inside.MAC, d.MAC, p.Bytes(d.Largest)), h.Port).Reason
 	return d, nil
 }
 
-// answerTo returns which MAC address a container gets for an address that it asks for, or why it gets none.
-func (v *VTEP) answerTo(n *network, asker addr.MAC, sender, target netip.Addr) (addr.MAC, forward.DropReason) {
-	owner, known := n.fwd.Neighbors.Lookup(target)
-	t := v.tables.TryLeave(n.fwd, suppress.Question(asker, sender, target), v.cfg.Underlay.Port)
+// resolve returns the answer to a container's ARP or ND request, or why there is none.
+func (h *Host) resolve(n Network, asker addr.MAC, sender, target netip.Addr) (addr.MAC, forward.DropReason) {
+	owner, known := n.Tables.Neighbors.Lookup(target)
+	t := h.Tables.TryLeave(n.Tables, suppress.Question(asker, sender, target), h.Port)
 	switch {
 	case t.Answer != nil:
 		return header.Ethernet(t.Answer).Src(), forward.NotDropped
-	case t.Reason == forward.DestinationLocal && known: // who hears it from the bridge, and answers
+	case t.Reason == forward.DestinationLocal && known: // the owner gets the request from the bridge
 		return owner, forward.NotDropped
 	case t.Reason == forward.NotDropped: // nobody knows who has it now
 		return addr.Broadcast, forward.NotDropped
@@ -127,7 +119,7 @@ func (v *VTEP) answerTo(n *network, asker addr.MAC, sender, target netip.Addr) (
 	return addr.MAC{}, t.Reason
 }
 
-// Arrival is the way of a datagram on the host that it comes to, as things are now. What comes behind an obstacle is not filled in.
+// Arrival is what would become of a datagram now on the host that receives it. Fields after the first obstacle are empty.
 type Arrival struct {
 	Reason    forward.DropReason // why overlayd drops it
 	Uplink    string             // why nothing gets from overlayd to the bridge; "" if it does
@@ -139,36 +131,35 @@ type Arrival struct {
 	NoWayBack error
 }
 
-// Arrive returns what becomes of a datagram that comes here from the outer source from, for the container of an endpoint. sealed says that
-// it would come encrypted, though datagram is not. The errors are those of Depart, or say that the datagram holds no IP packet.
-func (v *VTEP) Arrive(network, id string, from netip.Addr, datagram []byte, sealed bool) (*Arrival, error) {
-	n, err := v.named(network)
+// Arrive predicts what becomes of a datagram for the container of an endpoint.
+func (h *Host) Arrive(network, id string, from netip.Addr, datagram []byte, sealed bool) (*Arrival, error) {
+	n, err := h.Network(network)
 	switch {
 	case err != nil:
 		return nil, err
-	case n.sandbox == nil:
+	case n.Sandbox == nil:
 		return nil, fmt.Errorf("network %s has no containers", network)
 	case len(datagram) <= header.VXLANLen+header.EthernetLen || !header.VXLAN(datagram).ValidVNI():
 		return nil, errors.New("the datagram holds no frame of VXLAN")
 	}
-	a := &Arrival{Reason: v.tables.TryArrive(from, datagram, sealed, v.cfg.Underlay.Port).Reason}
+	a := &Arrival{Reason: h.Tables.TryArrive(from, datagram, sealed, h.Port).Reason}
 	if a.Reason != forward.NotDropped {
 		return a, nil
 	}
-	if a.Uplink, err = n.sandbox.PortState(n.cfg.Device); err != nil || a.Uplink != "" {
+	if a.Uplink, err = n.Sandbox.PortState(n.Device); err != nil || a.Uplink != "" {
 		return a, err
 	}
-	return a, v.Deliver(a, network, id, datagram[header.VXLANLen+header.EthernetLen:])
+	return a, h.Deliver(a, network, id, datagram[header.VXLANLen+header.EthernetLen:])
 }
 
 // Deliver adds to a what becomes of an IP packet that the bridge has for the container of an endpoint.
-func (v *VTEP) Deliver(a *Arrival, network, id string, packet []byte) error {
+func (h *Host) Deliver(a *Arrival, network, id string, packet []byte) error {
 	p, err := ParsePacket(packet)
 	if err != nil {
 		return err
 	}
 	a.Packet = p
-	_, ns, c, err := v.container(network, id)
+	_, ns, c, err := h.container(network, id)
 	if a.Container = c; err != nil || c.Lost != nil {
 		return err
 	}
@@ -184,22 +175,22 @@ func (v *VTEP) Deliver(a *Arrival, network, id string, packet []byte) error {
 	return err
 }
 
-// container looks at the container of an endpoint. The namespace is the caller's to close, unless the container is lost.
-func (v *VTEP) container(network, id string) (*network, *link.Namespace, Container, error) {
-	n, err := v.named(network)
+// container inspects the container of an endpoint. The caller closes the namespace, unless the container is lost.
+func (h *Host) container(network, id string) (Network, *link.Namespace, Container, error) {
+	n, err := h.Network(network)
 	if err != nil {
-		return nil, nil, Container{}, err
+		return n, nil, Container{}, err
 	}
-	all := v.Attachments(network)
-	i := slices.IndexFunc(all, func(a Attached) bool { return a.ID == id })
+	all := h.Attachments(network)
+	i := slices.IndexFunc(all, func(a attachment.Attached) bool { return a.ID == id })
 	if i < 0 {
-		return nil, nil, Container{}, fmt.Errorf("endpoint %s is not attached to network %s on this host", id, network)
+		return n, nil, Container{}, fmt.Errorf("endpoint %s is not attached to network %s on this host", id, network)
 	}
 	c := Container{Attached: all[i]}
 	ns, err := link.OpenNamespace(c.NetNS)
 	if err == nil {
-		if c.Inside, err = n.sandbox.Look(ns, id); err == nil {
-			c.Port, err = n.sandbox.PortState(link.HostEnd(id))
+		if c.Inside, err = n.Sandbox.Look(ns, id); err == nil {
+			c.Port, err = n.Sandbox.PortState(link.HostEnd(id))
 		}
 	}
 	if err != nil {
