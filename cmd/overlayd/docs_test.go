@@ -138,7 +138,8 @@ func TestDocsLog(t *testing.T) {
 		t.Errorf("only %d messages were found", len(messages))
 	}
 	for _, cells := range messages {
-		if begin := `("` + strings.Trim(cells[0], "`"); !strings.Contains(code.String(), begin) {
+		// It is the first argument of a call, or a message of a health.Check.
+		if !regexp.MustCompile(`(\(|Message: +|Resolved: +)"` + regexp.QuoteMeta(strings.Trim(cells[0], "`"))).MatchString(code.String()) {
 			t.Errorf("docs/operations.md explains the message %s, which nothing logs", cells[0])
 		}
 	}
