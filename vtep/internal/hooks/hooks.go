@@ -81,8 +81,8 @@ func (s *Set) RemoveTAP(n *pairs.Network) error {
 		return nil
 	}
 	s.mu.Lock()
-	defer s.mu.Unlock()
 	delete(s.taps, n)
+	s.mu.Unlock() // the kernel's waits for several networks overlap
 	s.health.Forget(subject(n))
 	return s.pairs.Detach(n)
 }
