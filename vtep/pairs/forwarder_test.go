@@ -240,6 +240,10 @@ func TestLimit(t *testing.T) {
 			r.admit(&nominee{leave: key}, now)
 		}
 		r.wantPairs(limit)
+		r.clock.Add(int64(time.Second))
+		r.arrived(there, packet(far, near, 2))
+		r.admitAll(now)
+		r.wantPairs(limit + 1) // each direction has its own limit
 		now = now.Add(pairIdle)
 		r.sweep(now)
 		r.sweep(now) // frees the counters
