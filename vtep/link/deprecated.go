@@ -18,3 +18,6 @@ func (s *Sandbox) Endpoints() ([]string, error) {
 	tags, _, err := s.Inventory()
 	return slices.Sorted(maps.Keys(tags)), err
 }
+
+// StartForwarding is BorrowForwarding for a host that is meant to be a router.
+func StartForwarding(six bool) (changed bool, err error) { return startForwarding(six, false) }

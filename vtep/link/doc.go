@@ -10,8 +10,7 @@
 // Where to look:
 //
 //   - the host's side: device.go, route.go, watch.go, station.go (TAPs), owner.go, reserve.go (published ports),
-//     forwarding.go,
-//     router.go (the way out)
+//     forwarding.go, router.go (gateway interfaces)
 //   - sandboxes: sandbox.go, bridge.go, relay.go, sandbox_watch.go
 //   - containers: veth.go and container.go (addresses, MTU, routes), handover.go (interfaces that a container tool
 //     moves), apart.go, routesize.go, observer.go
@@ -21,10 +20,10 @@
 // methods of Namespace and Sandbox act in theirs, OpenRelay in both, and Watch stays in the one in which it was
 // called. All are safe for concurrent use.
 //
-// Watch starts up to three goroutines, "link watch", which end with its context. Sandbox.Watch starts two, "sandbox
+// Watch starts up to three goroutines, "link watch", which end with its context. Sandbox.WatchChanges starts two, "sandbox
 // watch", or one where the kernel has no nftables. Observe starts one, "container watch". Watching.Close and
 // Observer.Close end them and wait. Work in another namespace runs on a goroutine that the caller waits for.
 //
-// The package imports dataplane/addr, dataplane/mtu and vtep/link/netname of this module, and neither vtep nor
+// The package imports dataplane/addr, dataplane/mtu, internal and vtep/link/netname of this module, and neither vtep nor
 // controlplane.
 package link

@@ -30,12 +30,10 @@ func sysctl(name string) string {
 	return strings.TrimSpace(string(value))
 }
 
-// StartForwarding turns on IP forwarding of one family on this host, and reports whether it was off. The kernel
-// ignores router advertisements on a host that forwards, so devices that use them get accept_ra=2.
-func StartForwarding(six bool) (changed bool, err error) { return startForwarding(six, false) }
-
-// BorrowForwarding is StartForwarding for a host that is not meant to be a router: ForwardingBorrowed is true afterwards, until
-// somebody else turns forwarding on. A host that already forwards, also on single devices, keeps routing for everybody.
+// BorrowForwarding turns on IP forwarding of one family on a host that is not meant to be a router, and reports whether it was
+// off. ForwardingBorrowed is true afterwards, until somebody else turns forwarding on. A host that already forwards, also on single
+// devices, keeps routing for everybody. The kernel ignores router advertisements on a host that forwards, so devices that use them
+// get accept_ra=2.
 func BorrowForwarding(six bool) (changed bool, err error) { return startForwarding(six, true) }
 
 // ForwardingBorrowed reports whether only BorrowForwarding has turned forwarding on.

@@ -46,7 +46,8 @@ type Relay struct {
 func (s *Sandbox) OpenRelay(vni addr.VNI) (*Relay, error) {
 	r := &Relay{Name: relayPrefix + vni.String()}
 	alias := "overlayd relay of VNI " + vni.String()
-	err := errors.Join(s.CloseRelay(), removeLeftRelay(r.Name, alias))
+	// A sandbox that has lost its name may still have a relay, while a process or the kernel keeps it.
+	err := errors.Join(s.CloseRelay(), removeVeth(r.Name, alias))
 	if err == nil {
 		err = s.newRelay(r, alias)
 	}
@@ -58,19 +59,7 @@ func (s *Sandbox) OpenRelay(vni addr.VNI) (*Relay, error) {
 
 // CloseRelay removes the relay of the sandbox, both ends of it. That there is none is no error.
 func (s *Sandbox) CloseRelay() error {
-	return s.Do(func() error {
-		l, err := linkByName(relayInside)
-		if errors.Is(err, errNoDevice) || err == nil && l.Type() != "veth" {
-			return nil // another device with the name matters only to OpenRelay, which reports it
-		}
-		if err == nil {
-			err = netlink.LinkDel(l)
-		}
-		if err != nil && !errors.Is(err, unix.ENODEV) {
-			return fmt.Errorf("device %q of sandbox %s: remove it: %w%s", relayInside, s.name, err, privilegeHint(err))
-		}
-		return nil
-	})
+	return s.Do(func() error { return removeVeth(relayInside, "") })
 }
 
 // Connects reports whether the end of a relay with this index is there and up, and the other one too: a veth has a carrier only
@@ -79,22 +68,6 @@ func Connects(index int) bool {
 	const works = unix.IFF_UP | unix.IFF_LOWER_UP
 	l, err := netlink.LinkByIndex(index)
 	return err == nil && l.Attrs().RawFlags&works == works
-}
-
-// removeLeftRelay removes a relay of that name whose sandbox is no longer ours: somebody removed its name, and a
-// process in it, or the kernel, still keeps it.
-func removeLeftRelay(name, alias string) error {
-	l, err := linkByName(name)
-	if errors.Is(err, errNoDevice) || err == nil && (l.Type() != "veth" || l.Attrs().Alias != alias) {
-		return nil
-	}
-	if err == nil {
-		err = netlink.LinkDel(l)
-	}
-	if err != nil && !errors.Is(err, unix.ENODEV) {
-		return fmt.Errorf("device %q: remove it: %w%s", name, err, privilegeHint(err))
-	}
-	return nil
 }
 
 // newRelay makes the pair, the far end straight in the sandbox, and notes the indices in r.

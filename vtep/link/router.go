@@ -3,17 +3,15 @@
 package link
 
 import (
-	"errors"
 	"fmt"
 	"net/netip"
 	"strings"
 
 	"github.com/vishvananda/netlink"
-	"golang.org/x/sys/unix"
 )
 
-// The host has a port on a network in the same way as a container: a veth with its other end in the sandbox. As it
-// routes packets of others there, it needs its own settings.
+// The gateway interface is a veth with its other end in the sandbox, like that of a container. The host routes by it, so it
+// needs its own sysctls.
 
 // routerSettings are those of the host's end.
 var routerSettings = [...]struct{ name, value string }{
@@ -52,23 +50,7 @@ func prepareRouter(l netlink.Link, id string) error {
 	return nil
 }
 
-// removeLeftRouter removes a port of the host, in the thread's namespace, whose sandbox is no longer ours: somebody
-// removed its name, and a process in it still keeps it.
-func removeLeftRouter(name string) error {
-	l, err := linkByName(name)
-	if errors.Is(err, errNoDevice) || err == nil && (l.Type() != "veth" || !strings.HasPrefix(l.Attrs().Alias, routerMark)) {
-		return nil
-	}
-	if err == nil {
-		err = netlink.LinkDel(l)
-	}
-	if err != nil && !errors.Is(err, unix.ENODEV) {
-		return fmt.Errorf("device %q: remove it: %w", name, err)
-	}
-	return nil
-}
-
-// Routers lists the ports that the host has on networks: the names of the devices in the calling thread's namespace.
+// Routers returns the names of the gateway interfaces in the calling thread's namespace.
 func Routers() ([]string, error) {
 	links, err := whole(netlink.LinkList)
 	if err != nil {

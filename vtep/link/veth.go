@@ -170,8 +170,8 @@ const vethQueues = 1
 
 // newVeth makes a veth pair, the far end straight in the container.
 func (s *Sandbox) newVeth(c *Namespace, v Veth) (index int, err error) {
-	if v.Router {
-		if err := c.Do(func() error { return removeLeftRouter(v.Interface) }); err != nil {
+	if v.Router { // a sandbox that has lost its name may still have one, while a process keeps it
+		if err := c.Do(func() error { return removeVeth(v.Interface, routerMark) }); err != nil {
 			return 0, err
 		}
 	}
@@ -208,7 +208,7 @@ func (s *Sandbox) newVeth(c *Namespace, v Veth) (index int, err error) {
 			}
 		}
 		if err != nil {
-			return errors.Join(fmt.Errorf("device %q: %w", HostEnd(v.ID), err), removeDevice(HostEnd(v.ID)))
+			return errors.Join(fmt.Errorf("device %q: %w", HostEnd(v.ID), err), removeVeth(HostEnd(v.ID), ""))
 		}
 		return nil
 	})
@@ -236,19 +236,17 @@ func (s *Sandbox) Has(id string) (is bool, err error) {
 
 // Disconnect removes the interface with this ID, in the container and here. That there is none is no error.
 func (s *Sandbox) Disconnect(id string) error {
-	return s.Do(func() error { return removeDevice(HostEnd(id)) })
+	return s.Do(func() error { return removeVeth(HostEnd(id), "") })
 }
 
-func removeDevice(dev string) error {
+// removeVeth removes a veth whose alias begins with mark. That there is none, or another device with the name, is no error.
+func removeVeth(dev, mark string) error {
 	l, err := linkByName(dev)
-	if errors.Is(err, errNoDevice) {
-		return nil
-	}
-	if err == nil {
+	if err == nil && l.Type() == "veth" && strings.HasPrefix(l.Attrs().Alias, mark) {
 		err = netlink.LinkDel(l)
 	}
-	if err != nil && !errors.Is(err, unix.ENODEV) {
-		return fmt.Errorf("device %q: remove it: %w", dev, err)
+	if err != nil && !errors.Is(err, errNoDevice) && !errors.Is(err, unix.ENODEV) {
+		return fmt.Errorf("device %q: remove it: %w%s", dev, err, privilegeHint(err))
 	}
 	return nil
 }

@@ -13,6 +13,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/overlayd/overlayd/internal/loop"
 )
 
 // pollInterval is how often Watch wakes its reader once it can no longer listen.
@@ -33,17 +35,11 @@ func Watch(ctx context.Context, log *slog.Logger) (<-chan struct{}, error) {
 	if err != nil && !errors.Is(err, unix.EPROTONOSUPPORT) { // a kernel without IPsec has no policies either
 		return nil, errors.Join(fmt.Errorf("watch IPsec policies: %w", err), route.Close())
 	}
-	wake := make(chan struct{}, 1)
-	changed := func() {
-		select {
-		case wake <- struct{}{}:
-		default: // the reader has one to take, and will look after it took it
-		}
-	}
+	wake := loop.NewSignal()
 	w := new(Watching)
-	w.follow(ctx, route, func([]byte) bool { return true }, changed, log)
+	w.follow(ctx, route, func([]byte) bool { return true }, wake.Notify, log)
 	if ipsec != nil {
-		w.follow(ctx, ipsec, func([]byte) bool { return true }, changed, log)
+		w.follow(ctx, ipsec, func([]byte) bool { return true }, wake.Notify, log)
 	}
 	go func() {
 		w.readers.Wait()
@@ -74,15 +70,7 @@ func watch(ctx context.Context, r io.Reader, matters func(message []byte) bool, 
 		default:
 			log.Warn("no more notifications about devices, addresses, routes and policies; polling them instead",
 				"every", poll, "error", err)
-			t := time.NewTicker(poll)
-			defer t.Stop()
-			for tell(); ; tell() {
-				select {
-				case <-ctx.Done():
-					return
-				case <-t.C:
-				}
-			}
+			loop.Run(ctx, nil, func() time.Duration { tell(); return poll })
 		}
 	}
 }
