@@ -286,6 +286,27 @@ func TestApplyAdopts(t *testing.T) {
 	n.open(8000)
 }
 
+// An adopted sandbox keeps a smaller MTU than the routes allow, until probes have had the time to find the reason.
+func TestApplyKeepsTheMTU(t *testing.T) {
+	n := newNode(t)
+	s := n.routed(0, 1)
+	s.MTU = 1350
+	n.apply(s)
+	n.restart()
+	s.MTU = 0
+	n.apply(s)
+	n.tell("reconcile")
+	size := func() (mtu int) {
+		linktest.In(t, s.Attachments[1].NetNS, func() { mtu = linktest.Device(t, "eth0").Attrs().MTU })
+		return mtu
+	}
+	if got := size(); got != 1350 {
+		t.Errorf("the MTU is %d", got)
+	}
+	n.tell("run")
+	linktest.Await(t, "the MTU of the route", func() bool { return size() == 1450 })
+}
+
 func TestPrune(t *testing.T) {
 	n := newNode(t)
 	specs := []NetworkSpec{n.routed(0, 3), n.routed(1, 1), n.routed(2, 1), n.routed(3, 1)}

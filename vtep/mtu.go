@@ -18,6 +18,9 @@ func (v *VTEP) applyMTU(n *network) error {
 	if err != nil {
 		return err
 	}
+	if n.mtuCap != 0 {
+		m = min(m, n.mtuCap)
+	}
 	old := n.fwd.MTU()
 	if m == old {
 		return nil

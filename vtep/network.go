@@ -78,7 +78,9 @@ type network struct {
 	floodRate int             // as in the last spec
 	wanted    map[string]bool // IDs of the interfaces that the last spec has named
 	checked   time.Time       // of the last check
-	retry     loop.Backoff    // of a failed repair of the TAP
+	mtuCap    mtu.OverlayMTU  // that of an adopted sandbox, until capEnds; 0 = none
+	capEnds   time.Time
+	retry     loop.Backoff // of a failed repair of the TAP
 
 	// As v.networks: guarded by VTEP.mu, and written with VTEP.change held.
 	peers   []netip.Addr
@@ -118,7 +120,9 @@ func (v *VTEP) openNetwork(n *network, at string) (err error) {
 		if err != nil {
 			return &HostError{at + "sandbox", err}
 		}
-		n.fast.Sandbox = n.sandbox.Sandbox
+		if n.fast.Sandbox = n.sandbox.Sandbox; c.MTU == 0 {
+			n.mtuCap = n.sandbox.LeftMTU
+		}
 	}
 	if err := v.createTAP(n); err != nil {
 		return &HostError{at + "device", err}

@@ -36,6 +36,10 @@ const (
 	checkMost  = 5 * time.Minute
 )
 
+// probeTime is how long after its first check the MTU of an adopted sandbox may not grow. The earlier process may have known
+// of a narrow path that it did not save, and the probes have found that by then.
+const probeTime = 3 * time.Second
+
 var cannotRepair = &health.Check{Level: slog.LevelWarn, Message: "cannot repair a network's settings; will retry"}
 
 // reconcile is the goroutine that restores the desired state.
@@ -122,7 +126,16 @@ func (v *VTEP) checkNetwork(ctx context.Context, n *network, now time.Time, ever
 	}
 	v.change.Lock()
 	defer v.change.Unlock()
-	if v.names[n.cfg.Name] != n || !n.dirty.Swap(false) && !due && !n.lost.Load() && !n.retry.Due(now) && !v.hooks.Due(n.fast, now) {
+	if v.names[n.cfg.Name] != n {
+		return nil, false, nil
+	}
+	if n.checked.IsZero() {
+		n.capEnds = now.Add(probeTime)
+	} else if n.mtuCap != 0 && now.After(n.capEnds) {
+		n.mtuCap = 0
+		v.followMTU(n.cfg.Name)
+	}
+	if !n.dirty.Swap(false) && !due && !n.lost.Load() && !n.retry.Due(now) && !v.hooks.Due(n.fast, now) {
 		return nil, false, nil
 	}
 	if repaired, err = v.checkTAP(n, now); err != nil {
