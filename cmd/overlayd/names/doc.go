@@ -3,6 +3,6 @@
 // Files gives network namespaces that `ip netns` knows a resolv.conf that leads to it.
 //
 // All may be used by any number of goroutines. A Server has two, "dns udp" and "dns tcp", and one for each question and connection;
-// Close ends and joins them. The package imports vtep/link/netname of this module, and nothing else. The module
+// Close and Drain end and join them. The package imports vtep/link/netname and internal of this module. The module
 // github.com/miekg/dns is used here alone.
 package names

@@ -12,7 +12,9 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"time"
 
+	"github.com/overlayd/overlayd/internal/health"
 	"github.com/overlayd/overlayd/vtep/link/netname"
 )
 
@@ -24,20 +26,28 @@ const mark = "# overlayd maintains this file. Remove this line to edit it yourse
 
 // Files keeps a resolv.conf for network namespaces that have none of their own. Make one with NewFiles.
 type Files struct {
-	dir string
-	log *slog.Logger
+	dir    string
+	health *health.Tracker
 
 	mu   sync.Mutex
-	have map[string]string // what was written last, by name; "" = unknown
-	told string
+	have map[string]written // by name
 }
+
+type written struct {
+	text  string    // "" = unknown
+	retry time.Time // zero unless writing failed
+}
+
+const retryFiles = 10 * time.Second
+
+var fileFailed = &health.Check{Level: slog.LevelWarn, Message: "cannot maintain the resolv.conf of a network namespace", Once: true}
 
 // NewFiles returns one that writes below dir. There may be files of an earlier process for the namespaces named.
 func NewFiles(dir string, log *slog.Logger, earlier ...string) *Files {
-	f := &Files{dir: dir, log: log, have: map[string]string{}}
+	f := &Files{dir: dir, health: health.New(log), have: map[string]written{}}
 	for _, ns := range earlier {
 		if name, ok := netnsName(ns); ok {
-			f.have[name] = ""
+			f.have[name] = written{}
 		}
 	}
 	return f
@@ -59,12 +69,11 @@ func netnsName(ns string) (string, bool) {
 	return ns, ns != "" && ns != "." && ns != ".." && !strings.Contains(ns, "/")
 }
 
-// Set states for which namespaces there is to be a file, with which resolvers, and the domains to search. Others lose theirs. What
-// fails is logged once: a container without the file works, but for names.
+// Set gives each of the namespaces a file with its resolvers and the search domains. Other namespaces lose theirs. An
+// unchanged namespace costs no system call. A failure is logged once, and tried again by a Set after some seconds.
 func (f *Files) Set(resolvers map[string][]netip.Addr, search []string) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	var errs []error
 	want := make(map[string]string, len(resolvers))
 	var last []netip.Addr // nearly all namespaces have the same resolvers
 	text := content(last, search)
@@ -76,32 +85,24 @@ func (f *Files) Set(resolvers map[string][]netip.Addr, search []string) {
 			want[name] = text
 		}
 	}
-	for name, text := range want {
-		if have, ok := f.have[name]; !ok || have != text {
-			err := f.write(name, text)
-			if err == nil {
-				f.have[name] = text
-			}
-			errs = append(errs, err)
-		}
-	}
+	now := time.Now()
 	for name := range f.have {
-		if _, ok := want[name]; !ok {
+		if want[name] == "" {
 			err := f.remove(name)
-			if err == nil {
+			if f.health.Set(fileFailed, name, err, "netns", name); err == nil {
 				delete(f.have, name)
 			}
-			errs = append(errs, err)
 		}
 	}
-	told := ""
-	if err := errors.Join(errs...); err != nil {
-		told = err.Error()
+	for name, text := range want {
+		if old := f.have[name]; old.text != text || !old.retry.IsZero() && now.After(old.retry) {
+			next, err := written{text: text}, f.write(name, text)
+			if f.health.Set(fileFailed, name, err, "netns", name); err != nil {
+				next.retry = now.Add(retryFiles)
+			}
+			f.have[name] = next
+		}
 	}
-	if told != "" && told != f.told {
-		f.log.Warn("cannot maintain the resolv.conf of a network namespace", "error", strings.ReplaceAll(told, "\n", "; "))
-	}
-	f.told = told
 }
 
 func content(servers []netip.Addr, search []string) string {
@@ -121,19 +122,11 @@ func (f *Files) path(name string) string {
 	return filepath.Join(f.dir, name, filepath.Base(ResolvConf))
 }
 
-// ours reports whether the file of a namespace is one of ours. It is false, too, if there is none.
-func (f *Files) ours(name string) (ours, there bool, err error) {
-	b, err := os.ReadFile(f.path(name))
-	if errors.Is(err, fs.ErrNotExist) {
-		return false, false, nil
-	}
-	return bytes.HasPrefix(b, []byte(mark)), true, err
-}
-
-// write leaves the file of somebody else alone.
+// write leaves the file of somebody else alone. It does not replace a file that is right: a process under
+// `ip netns exec` has it mounted, and would lose it.
 func (f *Files) write(name, text string) error {
-	ours, there, err := f.ours(name)
-	if err != nil || there && !ours {
+	old, err := os.ReadFile(f.path(name))
+	if !errors.Is(err, fs.ErrNotExist) && (err != nil || !bytes.HasPrefix(old, []byte(mark)) || string(old) == text) {
 		return err
 	}
 	const folder, file = 0o755, 0o644
@@ -157,8 +150,11 @@ func (f *Files) write(name, text string) error {
 
 // remove takes the file away if it is ours, and the folder with it if nothing else is in there.
 func (f *Files) remove(name string) error {
-	ours, _, err := f.ours(name)
-	if err != nil || !ours {
+	old, err := os.ReadFile(f.path(name))
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	if err != nil || !bytes.HasPrefix(old, []byte(mark)) {
 		return err
 	}
 	if err := os.Remove(f.path(name)); err != nil {

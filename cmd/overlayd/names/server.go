@@ -11,6 +11,9 @@ import (
 
 	"github.com/miekg/dns"
 	"golang.org/x/net/netutil"
+	"golang.org/x/sync/errgroup"
+
+	"github.com/overlayd/overlayd/internal/loop"
 )
 
 const (
@@ -20,6 +23,10 @@ const (
 	maxConnections = 256
 	// longestQuestion is the largest question that is read over UDP, in bytes.
 	longestQuestion = 4096
+	// tcpGrace is how long Drain waits for queries on open connections, and forwardGrace how long for the resolvers of the host.
+	tcpGrace, forwardGrace = 200 * time.Millisecond, 2 * time.Second
+	// catchUp is how long after the start a query waits for its turn instead of failing: those of a restart all come at once.
+	catchUp = 2 * time.Second
 )
 
 // Directory knows the endpoints that a container may find.
@@ -46,11 +53,13 @@ type Server struct {
 	cancel    context.CancelFunc
 	servers   []*dns.Server
 	running   sync.WaitGroup
+	started   time.Time
+	tcpEnded  loop.Signal
 }
 
 // Serve answers at two sockets, which it closes in the end, also after an error.
 func Serve(udp net.PacketConn, tcp net.Listener, d Directory, f *Forwarder) (*Server, error) {
-	s := &Server{directory: d, forwarder: f}
+	s := &Server{directory: d, forwarder: f, started: time.Now(), tcpEnded: loop.NewSignal()}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	s.servers = []*dns.Server{
 		{PacketConn: udp, UDPSize: longestQuestion, Handler: s.handler("udp")},
@@ -60,7 +69,11 @@ func Serve(udp net.PacketConn, tcp net.Listener, d Directory, f *Forwarder) (*Se
 	for i, server := range s.servers {
 		ready := make(chan error, 1)
 		server.NotifyStartedFunc = func() { ready <- nil }
-		s.running.Go(func() { ready <- server.ActivateAndServe() })
+		s.running.Go(func() {
+			if ready <- server.ActivateAndServe(); server.Listener != nil {
+				s.tcpEnded.Notify()
+			}
+		})
 		if err := <-ready; err != nil {
 			s.servers = s.servers[:i]
 			failed = errors.Join(err, udp.Close(), tcp.Close())
@@ -76,6 +89,26 @@ func Serve(udp net.PacketConn, tcp net.Listener, d Directory, f *Forwarder) (*Se
 // Close ends the server. Questions that are under way get no answer.
 func (s *Server) Close() error {
 	s.cancel()
+	return s.shutdown()
+}
+
+// Drain closes servers after they have answered the queries that they have read. It takes at most about 2 s. A query that
+// the resolvers of the host have not answered by then gets SERVFAIL, so that its client asks again at once.
+func Drain(servers ...*Server) error {
+	var all errgroup.Group
+	for _, s := range servers {
+		all.Go(func() error {
+			defer s.cancel()
+			defer time.AfterFunc(forwardGrace, s.cancel).Stop()
+			_ = s.servers[1].Listener.Close() // connections stay open
+			loop.Wait(s.ctx, s.tcpEnded, tcpGrace)
+			return s.shutdown()
+		})
+	}
+	return all.Wait()
+}
+
+func (s *Server) shutdown() error {
 	var errs []error
 	for _, server := range s.servers {
 		errs = append(errs, server.Shutdown())
@@ -122,6 +155,9 @@ func (s *Server) answer(client netip.Addr, q *dns.Msg, protocol string) *dns.Msg
 		return explained(closed(reply(q, dns.RcodeNameError)), dns.ExtendedErrorCodeProhibited, "the network is internal")
 	}
 	r, err := s.forwarder.Forward(s.ctx, client, q, protocol)
+	for errors.Is(err, errBusy) && time.Since(s.started) < catchUp && loop.Sleep(s.ctx, loop.Jitter(20*time.Millisecond)) {
+		r, err = s.forwarder.Forward(s.ctx, client, q, protocol)
+	}
 	if err != nil {
 		return explained(reply(q, dns.RcodeServerFailure), dns.ExtendedErrorCodeNetworkError, err.Error())
 	}
