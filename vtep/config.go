@@ -7,6 +7,8 @@ import (
 
 	"github.com/overlayd/overlayd/dataplane/addr"
 	"github.com/overlayd/overlayd/dataplane/mtu"
+	"github.com/overlayd/overlayd/internal/fdstore"
+	"github.com/overlayd/overlayd/internal/watchdog"
 	"github.com/overlayd/overlayd/vtep/internal/attachment"
 	"github.com/overlayd/overlayd/vtep/internal/egress"
 )
@@ -24,7 +26,10 @@ type Config struct {
 	FloodRate int
 	// PathsFile keeps the path MTUs across a restart; "" = they start as those of the routes. Its directory must exist.
 	PathsFile string
-	Log       *slog.Logger // nil = slog.Default()
+	// Store keeps descriptors and receiving keys across a restart, and Watchdog probes the workers and the lock. Only the daemon sets them.
+	Store    *fdstore.Store
+	Watchdog *watchdog.Watchdog
+	Log      *slog.Logger // nil = slog.Default()
 }
 
 // Underlay says how datagrams travel between hosts.

@@ -42,6 +42,8 @@
 //     once, so it does not wait for that.
 //   - remind, one for each worker, now and then while frames wait for news of stations: wakes the worker; see
 //     waits.go.
+//   - await keys, one for a second after a restart; see restart.go.
+//   - watchdog, two under systemd: probe the workers and VTEP.change.
 //   - halt, one: wakes the workers when the context ends.
 //   - "link watch" of package link, up to three: wake watch.
 //

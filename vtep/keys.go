@@ -69,9 +69,7 @@ func (v *VTEP) SealWith(peer netip.Addr, k seal.Key) error {
 // more. OnKeysWanted goes on naming the peer while it takes part in an encrypted network.
 func (v *VTEP) ForgetKeys(peer netip.Addr) {
 	v.keys.Forget(peer)
-	v.change.Lock()
-	defer v.change.Unlock()
-	_ = v.onWorkers(func(*worker) error { return nil }) // they end their batch
+	v.syncWorkers()
 }
 
 // keyPartner returns the number of the VTEP with this name, which may not take part in any network yet.

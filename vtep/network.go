@@ -19,6 +19,7 @@ import (
 	"github.com/overlayd/overlayd/dataplane/forward"
 	"github.com/overlayd/overlayd/dataplane/gro"
 	"github.com/overlayd/overlayd/dataplane/mtu"
+	"github.com/overlayd/overlayd/internal/fdstore"
 	"github.com/overlayd/overlayd/internal/loop"
 	"github.com/overlayd/overlayd/vtep/internal/sandbox"
 	"github.com/overlayd/overlayd/vtep/link"
@@ -151,19 +152,25 @@ func (n *network) in(f func() error) error {
 	return n.sandbox.Do(f)
 }
 
-// createTAP creates the TAP. The interface is not up yet.
+// createTAP takes over the TAP of the previous process, or creates one, which is not up yet.
 func (v *VTEP) createTAP(n *network) error {
 	return n.in(func() error {
-		first := 0
+		slot, first := v.tapSlot(n), 0
+		if queues := slot.Len(); queues > 0 { // the networks may come in another order than before the restart
+			n.single = queues == 1
+		}
 		if n.single {
 			first = int(n.cfg.VNI) % v.cfg.Queues // so that each worker has as many
 		}
-		dev, err := v.openTAP(n, first)
+		dev, err := v.openTAP(n, first, slot)
 		if err != nil {
 			return err
 		}
-		if err := errors.Join(link.SetMAC(n.cfg.Device, n.fwd.LocalMAC), link.SetNoQueue(n.cfg.Device)); err != nil {
-			return errors.Join(err, dev.Close())
+		if !dev.Inherited {
+			if err := errors.Join(link.SetMAC(n.cfg.Device, n.fwd.LocalMAC), link.SetNoQueue(n.cfg.Device)); err != nil {
+				return errors.Join(err, dev.Close())
+			}
+			dev.Store()
 		}
 		n.tap.Store(&openedTAP{Device: dev, writing: make([]sync.Mutex, len(dev.Queues)), first: first})
 		return nil
@@ -185,10 +192,11 @@ func (v *VTEP) closeTAP(n *network) error {
 	return nil
 }
 
-func (v *VTEP) openTAP(n *network, first int) (*tap.Device, error) {
+func (v *VTEP) openTAP(n *network, first int, slot fdstore.Slot) (*tap.Device, error) {
 	name := n.cfg.Device
 	t := tap.Config{
 		Name:    name,
+		Slot:    slot,
 		Queues:  v.cfg.Queues * v.lanes(),
 		Readers: v.cfg.Queues,
 		Memory:  v.memory,

@@ -7,11 +7,9 @@ import (
 	"net/netip"
 	"slices"
 
+	"github.com/overlayd/overlayd/vtep/internal/inherit"
 	"github.com/overlayd/overlayd/vtep/internal/sandbox"
 )
-
-// dnsPort is that of DNS, for UDP and TCP.
-const dnsPort = 53
 
 // ResolverFor returns the address at which a container with these addresses finds the DNS server of its network.
 func ResolverFor(addresses []netip.Prefix) netip.Addr { return sandbox.ResolverFor(addresses) }
@@ -32,7 +30,7 @@ func (v *VTEP) ListenDNS(network string) (net.PacketConn, net.Listener, error) {
 	if n.sandbox == nil || !v.features.on(FeatureDNS) {
 		return nil, nil, ErrNoDNS
 	}
-	udp, tcp, err := n.sandbox.Listen(dnsPort)
+	udp, tcp, err := inherit.ListenDNS(v.cfg.Store, n.sandbox.Sandbox, n.cfg.VNI, v.log)
 	if err != nil {
 		return nil, nil, fmt.Errorf("serve DNS on network %q: %w", network, err)
 	}

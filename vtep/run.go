@@ -9,6 +9,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/overlayd/overlayd/internal/loop"
+	"github.com/overlayd/overlayd/internal/watchdog"
 	"github.com/overlayd/overlayd/vtep/link"
 	"github.com/overlayd/overlayd/vtep/underlay"
 )
@@ -34,11 +35,21 @@ func (v *VTEP) Run(ctx context.Context) (err error) {
 		for range changes { // until the goroutine of Watch has ended
 		}
 	}()
-	workers, err := v.startWorkers(g)
+	v.keys.Restore(v.sealedPartners(), v.peers.ID)
+	paused := map[*network]*openedTAP{}
+	workers, err := v.startWorkers(g, paused)
 	defer func() { err = errors.Join(err, v.endWorkers(workers)) }()
 	if err != nil {
 		return err
 	}
+	v.cfg.Store.OnRestart(func() { v.drain(workers) })
+	defer v.cfg.Store.OnRestart(func() {})
+	g.Go(func() error { v.awaitKeys(ctx, workers, paused); return nil })
+	g.Go(func() error {
+		v.cfg.Watchdog.Watch(ctx, "workers", watchdog.Worker, func() { _ = onEach(workers, func(*worker) error { return nil }) })
+		return nil
+	})
+	g.Go(func() error { v.cfg.Watchdog.Watch(ctx, "VTEP lock", watchdog.Lock, v.syncWorkers); return nil })
 	ports := loop.NewSignal()
 	g.Go(func() error { repeat(ctx, changes, time.Second, func() { v.follow(); ports.Notify() }); return nil })
 	g.Go(func() error { repeat(ctx, ports, reconcileMost, v.followGateways); return nil })
@@ -68,8 +79,8 @@ func (v *VTEP) Run(ctx context.Context) (err error) {
 
 // startWorkers makes the workers, distributes the descriptors, and starts them. Of n workers, worker i modulo n gets
 // queue i of every TAP and receiver i of every endpoint. On an error it returns the workers that it made and starts
-// none.
-func (v *VTEP) startWorkers(g *errgroup.Group) ([]*worker, error) {
+// none. It leaves the inherited TAPs of encrypted networks to awaitKeys, in paused.
+func (v *VTEP) startWorkers(g *errgroup.Group, paused map[*network]*openedTAP) ([]*worker, error) {
 	v.change.Lock()
 	defer v.change.Unlock()
 	var workers []*worker
@@ -80,7 +91,9 @@ func (v *VTEP) startWorkers(g *errgroup.Group) ([]*worker, error) {
 		}
 		workers = append(workers, w)
 		for _, n := range v.networks {
-			if err := w.serve(n); err != nil {
+			if p := n.tap.Load(); n.cfg.Sealed && p != nil && p.Inherited {
+				w.networks[n.fwd], paused[n] = n, p
+			} else if err := w.serve(n); err != nil {
 				return workers, err
 			}
 		}
@@ -113,9 +126,18 @@ func (v *VTEP) endWorkers(workers []*worker) error {
 
 // onWorkers makes every running worker call f between two batches, and waits until all have done so or have ended.
 // Afterwards no worker is in a batch that it began before. v.change is held.
-func (v *VTEP) onWorkers(f func(w *worker) error) error {
-	results := make([]chan error, len(v.workers))
-	for i, w := range v.workers {
+func (v *VTEP) onWorkers(f func(w *worker) error) error { return onEach(v.workers, f) }
+
+// syncWorkers waits until the current change and the current batch of each worker have ended.
+func (v *VTEP) syncWorkers() {
+	v.change.Lock()
+	defer v.change.Unlock()
+	_ = v.onWorkers(func(*worker) error { return nil })
+}
+
+func onEach(workers []*worker, f func(w *worker) error) error {
+	results := make([]chan error, len(workers))
+	for i, w := range workers {
 		result := make(chan error, 1)
 		results[i] = result
 		w.do(func() error {
@@ -124,7 +146,7 @@ func (v *VTEP) onWorkers(f func(w *worker) error) error {
 		})
 	}
 	var errs []error
-	for i, w := range v.workers {
+	for i, w := range workers {
 		select {
 		case err := <-results[i]:
 			errs = append(errs, err)

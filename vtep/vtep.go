@@ -158,7 +158,10 @@ func New(cfg Config) (*VTEP, error) {
 		v.memory = append(v.memory, tap.NewMemory())
 	}
 	v.keys = keys.New(v.tables, cfg.Queues, v.log)
-	v.egress = egress.New(v.log, v.health, v.dirty.Notify)
+	v.egress = egress.New(cfg.Store, v.log, v.health, v.dirty.Notify)
+	if err := v.keys.Load(cfg.Store, time.Now()); err != nil {
+		v.log.Warn("cannot use the keys of the previous process; encrypted networks lose the packets that waited", "error", err)
+	}
 	if err := v.open(); err != nil {
 		return nil, errors.Join(err, v.abandon())
 	}
@@ -231,7 +234,7 @@ func (v *VTEP) abandon() error {
 // Close removes the interfaces of the host's own networks and closes all sockets. Of a network with a sandbox
 // only the TAP goes: the sandbox, its bridge and the interfaces of the containers stay for the next VTEP on
 // this host, which adopts them in Apply; RemoveNetwork and Prune remove them. Run must have
-// returned, or never been called.
+// returned, or never been called. During a restart, what is in Config.Store stays.
 func (v *VTEP) Close() error {
 	v.change.Lock()
 	defer v.change.Unlock()
@@ -244,6 +247,9 @@ func (v *VTEP) Close() error {
 			errs = append(errs, fmt.Errorf("network %s: removing %s: %w", n.cfg.Name, n.cfg.Device, err))
 		}
 	})
+	if err := v.keys.Save(v.cfg.Store, time.Now()); err != nil {
+		errs = append(errs, fmt.Errorf("saving the receiving keys for the next process: %w", err))
+	}
 	for _, e := range v.endpoints {
 		if err := e.Close(); err != nil {
 			errs = append(errs, fmt.Errorf("closing the sockets of %v: %w", e.Local, err))
@@ -285,6 +291,7 @@ func (v *VTEP) openEndpoint(a netip.Addr) (*underlay.Endpoint, error) {
 		GRO:       v.features.on(FeatureUDPGRO),
 		Batch:     v.features.on(FeatureUDPBatch),
 		Log:       v.log,
+		Store:     v.cfg.Store,
 		Hint:      v.hint,
 	}
 	if !v.features.on(FeatureSourcePorts) {

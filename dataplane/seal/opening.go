@@ -34,6 +34,41 @@ func NewOpening(k Key) (*Opening, error) {
 	return &Opening{index: k.Index, aead: aead, salt: salt}, nil
 }
 
+// Windows are the replay windows of an Opening, by lane.
+type Windows map[uint8]*[words]uint64
+
+// Windows returns a copy of the replay windows. Nobody may use o afterwards, or the copy would accept replays.
+func (o *Opening) Windows() Windows {
+	all := Windows{}
+	for lane := range o.windows {
+		if w := o.windows[lane].Load(); w != nil {
+			saved := new([words]uint64)
+			for i := range saved {
+				saved[i] = w.words[i].Load()
+			}
+			all[uint8(lane)] = saved
+		}
+	}
+	return all
+}
+
+// ResumeOpening continues the Opening of k that returned these windows. They may be used once only.
+func ResumeOpening(k Key, windows Windows) (*Opening, error) {
+	o, err := NewOpening(k)
+	if err != nil {
+		return nil, err
+	}
+	for lane, saved := range windows {
+		w := new(window)
+		for i, word := range saved {
+			w.words[i].Store(word)
+		}
+		o.windows[lane].Store(w)
+		o.used.Store(true)
+	}
+	return o, nil
+}
+
 // Index returns that of the key.
 func (o *Opening) Index() uint32 { return o.index }
 

@@ -7,6 +7,6 @@
 // baseline.
 //
 // The package starts no goroutines and waits for nothing: that is for package poll. A Queue is read by one
-// goroutine and written by any number that take turns. It imports dataplane and nothing else of this module.
+// goroutine and written by any number that take turns. It imports dataplane and internal/fdstore.
 // Linux only.
 package tap

@@ -10,6 +10,7 @@ import (
 
 	"github.com/overlayd/overlayd/dataplane/frame"
 	"github.com/overlayd/overlayd/dataplane/header"
+	"github.com/overlayd/overlayd/internal/fdstore"
 )
 
 // Queue is one queue of a TAP.
@@ -42,6 +43,8 @@ type Config struct {
 	VNet   bool // use the virtio-net header; otherwise the water backend, which has one queue
 	TSO    bool // ask for TCP superframes
 	USO    bool // ask for UDP superframes; needs TSO
+	// Slot has the queues of the previous process, if there are any. Call Device.Store to pass them to the next.
+	Slot fdstore.Slot
 }
 
 // Offload says what a device takes in Write, and gives in Read.
@@ -61,6 +64,10 @@ type Device struct {
 	// "steering".
 	Missing map[string]error
 
+	// Inherited says that the interface is that of the previous process, with its settings and waiting frames.
+	Inherited bool
+
+	slot    fdstore.Slot
 	closers []func() error
 }
 
@@ -81,10 +88,30 @@ func Open(c Config) (*Device, error) {
 	if err := ValidName(c.Name); err != nil {
 		return nil, fmt.Errorf("opening TAP %q: %w", c.Name, err)
 	}
-	if c.VNet {
-		return openVNet(c)
+	open, queues := openVNet, max(c.Queues, 1)
+	if !c.VNet {
+		open, queues = openWater, 1
 	}
-	return openWater(c)
+	inherited := c.Slot.Take(queues, func(fd int) bool { // somebody may have deleted or renamed the interface
+		var req unix.Ifreq
+		return unix.IoctlIfreq(fd, unix.TUNGETIFF, &req) == nil && req.Name() == c.Name && req.Uint16()&unix.IFF_VNET_HDR != 0 == c.VNet
+	})
+	d, err := open(c, inherited)
+	if err != nil {
+		c.Slot.Remove()
+		return nil, err
+	}
+	d.slot, d.Inherited = c.Slot, inherited != nil
+	return d, nil
+}
+
+// Store puts the queues into Config.Slot. Call it when the interface is set up.
+func (d *Device) Store() {
+	var fds []int
+	for _, q := range d.Queues {
+		fds = append(fds, q.FD())
+	}
+	d.slot.Put(fds...)
 }
 
 // ValidName refuses what the kernel would not call an interface (dev_valid_name), and what it would take for a
@@ -99,13 +126,14 @@ func ValidName(name string) error {
 	return nil
 }
 
-// Close removes the interface. No Read or Write may be under way.
+// Close removes the interface, unless it is stored for the next process. No Read or Write may be under way.
 func (d *Device) Close() error {
+	d.slot.Release()
 	var errs []error
 	for _, c := range d.closers {
 		errs = append(errs, c())
 	}
-	d.closers = nil
+	d.closers, d.slot = nil, fdstore.Slot{}
 	return errors.Join(errs...)
 }
 

@@ -32,7 +32,7 @@ type vnetQueue struct {
 	iov []unix.Iovec // made by the first Write, as most queues are only read, and as long as was needed
 }
 
-func openVNet(c Config) (*Device, error) {
+func openVNet(c Config, inherited []int) (*Device, error) {
 	d := &Device{Name: c.Name, Backend: "vnet", Missing: map[string]error{}}
 	var fds []int
 	memory := c.Memory
@@ -48,7 +48,12 @@ func openVNet(c Config) (*Device, error) {
 		if i == 0 {
 			f |= unix.IFF_TUN_EXCL // the first must make it; the others attach to it
 		}
-		q, err := d.openQueue(f, memory[i%len(memory)])
+		q, err := &vnetQueue{mem: memory[i%len(memory)]}, error(nil)
+		if inherited != nil {
+			q.fd = inherited[i]
+		} else {
+			q, err = d.openQueue(f, q.mem)
+		}
 		if err != nil && i == 0 && flags&unix.IFF_MULTI_QUEUE != 0 && errors.Is(err, unix.EINVAL) {
 			d.Missing["multiqueue"] = err
 			flags &^= unix.IFF_MULTI_QUEUE

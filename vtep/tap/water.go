@@ -21,7 +21,10 @@ type waterQueue struct {
 	out []byte
 }
 
-func openWater(c Config) (*Device, error) {
+func newWater(c Config, inherited []int) (*water.Interface, error) {
+	if inherited != nil {
+		return &water.Interface{ReadWriteCloser: os.NewFile(uintptr(inherited[0]), devTun)}, nil
+	}
 	// The library attaches to an interface that exists, so look first. Whoever makes one in between has it
 	// opened twice, which the driver refuses as busy. /sys would show the namespace that it was mounted in,
 	// which need not be this one.
@@ -39,6 +42,14 @@ func openWater(c Config) (*Device, error) {
 			return nil, createError(c.Name, ioctl.Err)
 		}
 		return nil, openError(err)
+	}
+	return dev, nil
+}
+
+func openWater(c Config, inherited []int) (*Device, error) {
+	dev, err := newWater(c, inherited)
+	if err != nil {
+		return nil, err
 	}
 	file, ok := dev.ReadWriteCloser.(*os.File)
 	if !ok {

@@ -1,6 +1,7 @@
 package underlay
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -12,6 +13,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/overlayd/overlayd/internal/fdstore"
 )
 
 const (
@@ -41,6 +44,7 @@ type Config struct {
 	GRO     bool
 	Batch   bool // several datagrams a system call
 	Log     *slog.Logger
+	Store   *fdstore.Store // keeps the sockets across a restart; may be nil
 	// Hint is told of each ICMP or ICMPv6 message that says that a datagram was too big: to whom it was sent, what the
 	// path is said to carry, in bytes with the IP header, and the beginning of the UDP payload that the message quotes,
 	// as far as it quotes any, valid during the call. Anybody may have sent the message. Hint is called by whoever
@@ -63,6 +67,7 @@ type Endpoint struct {
 	ports   []uint16 // of the sources
 	zero    int      // the socket of SendZeroChecksum; -1 = none
 	owned   []int    // file descriptors to close
+	slot    fdstore.Slot
 	gso     bool
 	failed  sync.Once // the log has been told of an error without a drop reason of its own
 
@@ -96,37 +101,40 @@ func Open(c Config) (*Endpoint, error) {
 }
 
 func (e *Endpoint) open(c Config) error {
-	if c.Receivers > 1 {
-		// With SO_REUSEPORT a second daemon of the same user could share the port unseen. A socket without it
-		// finds out.
-		fd, err := udpSocket(c)
-		if err != nil {
-			return err
-		}
-		if err := errors.Join(bind(fd, c.Local, c.Port), unix.Close(fd)); err != nil {
-			return err
-		}
+	e.slot = c.Store.Slot("udp"+c.Local.String(), c.Port, c.Checksum, c.GRO, c.Receivers)
+	e.owned = e.slot.Take(c.Receivers+c.Sources, nil)
+	// With SO_REUSEPORT a second daemon of the same user could share the port unseen. A socket without it finds out.
+	// If the port is ours already, it only finds out whether the host still has the address.
+	port := c.Port
+	if e.owned != nil {
+		port = 0
 	}
-	readers := c.Readers
-	if readers == 0 {
-		readers = c.Receivers
-	}
-	for i := range c.Receivers {
-		fd, err := e.receiver(c)
-		if err != nil {
-			return err
-		}
-		e.owned = append(e.owned, fd)
-		var shared *buffers
-		if i >= readers {
-			shared = e.Receivers[i-readers].buffers
-		}
-		e.Receivers = append(e.Receivers, newReceiver(fd, c, shared))
+	fd, err := udpSocket(c)
+	if err == nil {
+		err = errors.Join(bind(fd, c.Local, port), unix.Close(fd))
 	}
 	e.gso = c.GSO
 	if c.GSO && !c.Checksum && c.Local.Is4() {
 		e.gso = false
 		e.Missing["gso"] = errors.New("the outer checksum is off, and the kernel segments only with it")
+	}
+	for i := 0; i < c.Receivers+c.Sources && err == nil; i++ {
+		switch fd, err = e.socket(c, i); {
+		case err != nil:
+		case localPort(fd) == c.Port, localPort(fd) == 0 && i < c.Receivers:
+			err = e.receiver(fd, c)
+		default:
+			e.sources, err = append(e.sources, fd), e.source(fd, c)
+		}
+	}
+	if err != nil {
+		return err
+	}
+	e.slot.Put(e.owned...)
+	// The store does not keep the order, and a flow must keep its source port.
+	slices.SortFunc(e.sources, func(a, b int) int { return cmp.Compare(localPort(a), localPort(b)) })
+	for _, fd := range e.sources {
+		e.ports = append(e.ports, localPort(fd))
 	}
 	if c.Sources == 0 {
 		r := e.Receivers[0]
@@ -134,30 +142,30 @@ func (e *Endpoint) open(c Config) error {
 		r.drainErrors = func() { e.drainErrors(r.fd) }
 		return e.sending(r.fd, c)
 	}
-	for range c.Sources {
-		fd, port, err := e.source(c)
-		if err != nil {
-			return err
-		}
-		e.sources, e.ports = append(e.sources, fd), append(e.ports, port)
-	}
 	if c.Local.Is4() {
 		return nil
 	}
 	// It needs a socket of its own, because the kernel segments only with checksums.
-	var err error
-	if e.zero, _, err = e.source(c); err != nil {
+	if e.zero, err = e.socket(c, len(e.owned)); err != nil {
 		return err
 	}
-	return unix.SetsockoptInt(e.zero, unix.IPPROTO_UDP, unix.UDP_NO_CHECK6_TX, 1)
+	return errors.Join(e.source(e.zero, c), unix.SetsockoptInt(e.zero, unix.IPPROTO_UDP, unix.UDP_NO_CHECK6_TX, 1))
 }
 
-// receiver opens a socket on the VXLAN port.
-func (e *Endpoint) receiver(c Config) (int, error) {
-	fd, err := udpSocket(c)
-	if err != nil {
-		return -1, err
+// socket returns e.owned[i], and opens it if it is the next one.
+func (e *Endpoint) socket(c Config, i int) (int, error) {
+	if i == len(e.owned) {
+		fd, err := udpSocket(c)
+		if err != nil {
+			return -1, err
+		}
+		e.owned = append(e.owned, fd)
 	}
+	return e.owned[i], nil
+}
+
+// receiver makes a socket receive on the VXLAN port.
+func (e *Endpoint) receiver(fd int, c Config) (err error) {
 	if c.Receivers > 1 {
 		err = errors.Join(err, unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_REUSEPORT, 1))
 	}
@@ -181,29 +189,26 @@ func (e *Endpoint) receiver(c Config) (int, error) {
 			e.Missing["gro"] = fmt.Errorf("setting UDP_GRO: %w", gro)
 		}
 	}
-	if err = errors.Join(err, unix.SetNonblock(fd, true)); err == nil {
+	if err = errors.Join(err, unix.SetNonblock(fd, true)); err == nil && localPort(fd) == 0 {
 		err = bind(fd, c.Local, c.Port)
 	}
-	if err != nil {
-		return -1, errors.Join(err, unix.Close(fd))
+	var shared *buffers
+	if i := len(e.Receivers) - cmp.Or(c.Readers, c.Receivers); i >= 0 {
+		shared = e.Receivers[i].buffers
 	}
-	return fd, nil
+	e.Receivers = append(e.Receivers, newReceiver(fd, c, shared))
+	return err
 }
 
-// source opens a socket that only sends, and returns it with its port.
-func (e *Endpoint) source(c Config) (int, uint16, error) {
-	fd, err := udpSocket(c)
-	if err != nil {
-		return -1, 0, err
-	}
-	e.owned = append(e.owned, fd)
-	if err := e.sending(fd, c); err != nil {
-		return -1, 0, err
+// source makes a socket one that only sends. It gets a random port, unless it has one.
+func (e *Endpoint) source(fd int, c Config) (err error) {
+	if err := e.sending(fd, c); err != nil || localPort(fd) != 0 {
+		return err
 	}
 	// What strangers send to this port is discarded before it takes memory.
 	none := []unix.SockFilter{{Code: unix.BPF_RET | unix.BPF_K, K: 0}}
 	if err := unix.SetsockoptSockFprog(fd, unix.SOL_SOCKET, unix.SO_ATTACH_FILTER, &unix.SockFprog{Len: 1, Filter: &none[0]}); err != nil {
-		return -1, 0, fmt.Errorf("attaching a filter: %w", err)
+		return fmt.Errorf("attaching a filter: %w", err)
 	}
 	const tries = 64
 	for range tries {
@@ -213,10 +218,10 @@ func (e *Endpoint) source(c Config) (int, uint16, error) {
 		}
 		err = bind(fd, c.Local, uint16(port))
 		if !errors.Is(err, unix.EADDRINUSE) {
-			return fd, uint16(port), err
+			return err
 		}
 	}
-	return -1, 0, fmt.Errorf("finding a free source port from %d to %d in %d tries: %v", firstSource, lastSource, tries, err)
+	return fmt.Errorf("finding a free source port from %d to %d in %d tries: %v", firstSource, lastSource, tries, err)
 }
 
 // sending sets what a socket that sends needs.
@@ -313,11 +318,12 @@ func (e *Endpoint) Overflow() uint64 {
 
 // Close closes all sockets. No Receive or Send may be under way.
 func (e *Endpoint) Close() error {
+	e.slot.Release()
 	var errs []error
 	for _, fd := range e.owned {
 		errs = append(errs, unix.Close(fd))
 	}
-	e.Receivers, e.owned = nil, nil
+	e.Receivers, e.owned, e.slot = nil, nil, fdstore.Slot{}
 	return errors.Join(errs...)
 }
 
@@ -336,6 +342,17 @@ func udpSocket(c Config) (int, error) {
 		}
 	}
 	return fd, nil
+}
+
+// localPort returns the port of a socket, or 0 if it is not bound.
+func localPort(fd int) uint16 {
+	switch a, _ := unix.Getsockname(fd); a := a.(type) {
+	case *unix.SockaddrInet4:
+		return uint16(a.Port)
+	case *unix.SockaddrInet6:
+		return uint16(a.Port)
+	}
+	return 0
 }
 
 func bind(fd int, a netip.Addr, port uint16) error { return unix.Bind(fd, socketAddress(a, port)) }

@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 
 	"github.com/overlayd/overlayd/dataplane/addr"
+	"github.com/overlayd/overlayd/internal/fdstore"
 	"github.com/overlayd/overlayd/internal/health"
 	"github.com/overlayd/overlayd/vtep/nat"
 )
@@ -59,9 +60,9 @@ type Egress struct {
 }
 
 // New returns an Egress without networks. It calls wake, which must not block, when Reconcile has work.
-func New(log *slog.Logger, h *health.Tracker, wake func()) *Egress {
+func New(store *fdstore.Store, log *slog.Logger, h *health.Tracker, wake func()) *Egress {
 	e := &Egress{log: log, health: h, wake: wake, networks: map[addr.VNI]*network{}}
-	e.ports = ports{claims: map[portKey][]claim{}, bound: map[portKey][]boundPort{}}
+	e.ports = ports{store: store, claims: map[portKey][]claim{}, bound: map[portKey][]boundPort{}}
 	e.dirty.Store(true) // an earlier process may have left rules
 	return e
 }

@@ -11,7 +11,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/overlayd/overlayd/vtep/link"
+	"github.com/overlayd/overlayd/internal/fdstore"
+	"github.com/overlayd/overlayd/vtep/internal/inherit"
 	"github.com/overlayd/overlayd/vtep/nat"
 )
 
@@ -64,6 +65,7 @@ func overlap(a, b netip.Addr) bool {
 // ports finds conflicts between published ports in constant time, because an endpoint may have thousands. It holds a
 // socket for each, so that other programs cannot bind it.
 type ports struct {
+	store   *fdstore.Store
 	claims  map[portKey][]claim
 	bound   map[portKey][]boundPort
 	sockets uint64
@@ -175,7 +177,7 @@ func (ps *ports) reserve(key portKey, a netip.Addr) error {
 	if slices.ContainsFunc(ps.bound[key], func(b boundPort) bool { return overlap(b.address, a) }) {
 		return nil
 	}
-	socket, err := link.ReservePort(key.udp, netip.AddrPortFrom(a, key.port))
+	socket, err := inherit.ReservePort(ps.store, key.udp, netip.AddrPortFrom(a, key.port))
 	if err != nil {
 		return err
 	}

@@ -45,8 +45,9 @@ type Ring struct {
 	wanted atomic.Pointer[func([]netip.Addr)]
 	wake   loop.Signal
 
-	mu    sync.Mutex
-	peers map[netip.Addr]*peerKeys // by the name of the VTEP
+	mu     sync.Mutex
+	peers  map[netip.Addr]*peerKeys     // by the name of the VTEP
+	loaded map[netip.Addr][]*openingKey // of the previous process, until Restore
 }
 
 // peerKeys are the keys of one peer.
@@ -65,13 +66,17 @@ type peerKeys struct {
 
 type openingKey struct {
 	*seal.Opening
+	key      seal.Key
 	since    time.Time
 	outdated time.Time // since when a newer one is in use; zero: none is
 }
 
 // New returns a Ring that installs its keys in t, for that many workers.
 func New(t *forward.Tables, workers int, log *slog.Logger) *Ring {
-	return &Ring{tables: t, lanes: workers, log: log, wake: loop.NewSignal(), peers: map[netip.Addr]*peerKeys{}}
+	return &Ring{
+		tables: t, lanes: workers, log: log, wake: loop.NewSignal(),
+		peers: map[netip.Addr]*peerKeys{}, loaded: map[netip.Addr][]*openingKey{},
+	}
 }
 
 // OnWanted sets the function that Run calls with the peers that need a sending key.
@@ -102,8 +107,8 @@ func (r *Ring) Open(id fdb.VTEPID, peer netip.Addr, key seal.Key, now time.Time)
 	if !r.tables.OpenWith(id, o) {
 		return ErrIndex
 	}
-	p.opening = append(p.opening, &openingKey{Opening: o, since: now})
-	if len(p.opening) > MaxReceiving {
+	p.opening = append(p.opening, &openingKey{Opening: o, key: key, since: now})
+	for len(p.opening) > MaxReceiving {
 		at := 0
 		if p.newestUsed() == 0 { // the sender still uses the oldest
 			at = 1
@@ -142,10 +147,18 @@ func (r *Ring) Seal(id fdb.VTEPID, peer netip.Addr, key seal.Key, now time.Time)
 	return nil
 }
 
+// CanSeal reports whether there is a sending key for each of the peers.
+func (r *Ring) CanSeal(peers []netip.Addr) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return !slices.ContainsFunc(peers, func(a netip.Addr) bool { return r.peers[a] == nil || r.peers[a].sealing == nil })
+}
+
 // Forget removes all keys of a peer. A worker may use them until its batch ends.
 func (r *Ring) Forget(peer netip.Addr) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	delete(r.loaded, peer)
 	if p := r.peers[peer]; p != nil {
 		r.forget(p)
 	}

@@ -1,0 +1,70 @@
+package vtep
+
+import (
+	"context"
+	"net/netip"
+	"slices"
+	"time"
+
+	"github.com/overlayd/overlayd/dataplane/forward"
+	"github.com/overlayd/overlayd/internal/fdstore"
+	"github.com/overlayd/overlayd/internal/loop"
+)
+
+// With Config.Store, packets wait in the TAPs and sockets while no process runs. The old process calls drain, ends Run
+// and saves its receiving keys in Close. The new one takes the descriptors where it would open them, and reads nothing before Run.
+
+const (
+	// keyWait is how long after the start frames of an encrypted network wait in the TAP for sending keys. The TAP holds more
+	// than a worker's backlog.
+	keyWait     = time.Second
+	restartPoll = 2 * time.Millisecond
+)
+
+// tapSlot returns the place of a network's TAP in the store. The calling thread is in the namespace of the TAP.
+func (v *VTEP) tapSlot(n *network) fdstore.Slot {
+	key := "dev" + n.cfg.Device
+	if n.sandbox != nil {
+		key = "tap" + n.cfg.VNI.String()
+	}
+	c := &n.cfg
+	return v.cfg.Store.Slot(key, c.Name, c.VNI, c.Sealed, c.Addresses, n.fwd.LocalMAC, v.cfg.Queues, v.cfg.Disable)
+}
+
+// drain moves all traffic from the fast path to the workers, and waits for the frames in their backlogs. Detaching
+// takes the kernel some 45 ms for each network, so it is done while the workers still forward.
+func (v *VTEP) drain(workers []*worker) {
+	if err := v.hooks.DetachAll(); err != nil {
+		v.log.Warn("cannot detach the fast path before the restart", "error", err)
+	}
+	waiting := func(w *worker) bool { return w.waits.some.Load() }
+	for end := v.now() + forward.HoldTime; slices.ContainsFunc(workers, waiting) && v.now() < end; {
+		time.Sleep(restartPoll)
+	}
+}
+
+// awaitKeys makes the workers read each of the paused TAPs once its network has all sending keys, or after keyWait.
+func (v *VTEP) awaitKeys(ctx context.Context, workers []*worker, paused map[*network]*openedTAP) {
+	for end := time.Now().Add(keyWait); len(paused) > 0 && loop.Sleep(ctx, restartPoll); {
+		for n, p := range paused {
+			if time.Now().Before(end) && !v.keys.CanSeal(v.peersOf(n)) {
+				continue
+			}
+			delete(paused, n)
+			for _, w := range workers {
+				w.do(func() error {
+					if w.networks[n.fwd] != n || n.tap.Load() != p { // removed or replaced meanwhile
+						return nil
+					}
+					return w.serve(n)
+				})
+			}
+		}
+	}
+}
+
+func (v *VTEP) peersOf(n *network) []netip.Addr {
+	v.mu.RLock()
+	defer v.mu.RUnlock()
+	return n.peers
+}
