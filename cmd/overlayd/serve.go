@@ -7,10 +7,8 @@ import (
 	"log/slog"
 	"net"
 	"net/netip"
-	"os/signal"
 	"strconv"
 	"strings"
-	"syscall"
 
 	"github.com/coreos/go-systemd/v22/daemon"
 	"golang.org/x/sync/errgroup"
@@ -20,6 +18,8 @@ import (
 	"github.com/overlayd/overlayd/cmd/overlayd/metrics"
 	"github.com/overlayd/overlayd/controlplane"
 	"github.com/overlayd/overlayd/controlplane/api"
+	"github.com/overlayd/overlayd/internal/fdstore"
+	"github.com/overlayd/overlayd/internal/watchdog"
 	"github.com/overlayd/overlayd/vtep"
 	"github.com/overlayd/overlayd/vtep/hostnet"
 )
@@ -67,13 +67,23 @@ func (e failure) Unwrap() error { return e.err }
 
 // serve brings everything up, forwards until a signal or an error, and takes everything down again.
 func serve(ctx context.Context, cfg *config.Config, sys system, log *slog.Logger) (err error) {
+	store, err := fdstore.Open(log)
+	if err != nil {
+		return err
+	}
+	defer store.Prune("") // after a failure, the next process starts afresh
+	interval, err := daemon.SdWatchdogEnabled(false)
+	if err != nil {
+		return err
+	}
+	dog := watchdog.New(interval, log)
 	// From here on a signal leads to an orderly end, also one that comes while starting.
-	ctx, stop := signal.NotifyContext(ctx, syscall.SIGTERM, syscall.SIGINT)
+	ctx, stop := untilSignal(ctx, store)
 	defer stop()
 
 	// What can only be taken once comes first: a second daemon on this host ends here, before it touches
 	// a device.
-	sock, err := api.Listen(cfg.Socket)
+	sock, err := api.ListenStored(cfg.Socket, store)
 	if err != nil {
 		return failure{cfg.At("socket", err)}
 	}
@@ -89,7 +99,9 @@ func serve(ctx context.Context, cfg *config.Config, sys system, log *slog.Logger
 	if err != nil {
 		return err
 	}
-	tun, err := newLate(vtepConfig(cfg, log), sys, facts.HasAddress)
+	tunCfg := vtepConfig(cfg, log)
+	tunCfg.Store, tunCfg.Watchdog = store, dog
+	tun, err := newLate(tunCfg, sys, facts.HasAddress)
 	if err != nil {
 		if at, ok := errors.AsType[*vtep.ConfigError](err); ok {
 			return cfg.At(at.Field, at.Err)
@@ -146,9 +158,11 @@ func serve(ctx context.Context, cfg *config.Config, sys system, log *slog.Logger
 	}
 
 	group, ctx := errgroup.WithContext(ctx)
-	// The API ends first: a change that is under way needs all the rest.
+	// The API ends first: a change that is under way needs all the rest. Forwarding ends last, to keep the pause short.
 	rest, end := context.WithCancel(context.WithoutCancel(ctx))
 	defer end()
+	forwarding, endForwarding := context.WithCancel(context.WithoutCancel(ctx))
+	defer endForwarding()
 	start := func(ctx context.Context, name string, run func(context.Context) error) {
 		group.Go(func() error {
 			err := run(ctx)
@@ -162,13 +176,19 @@ func serve(ctx context.Context, cfg *config.Config, sys system, log *slog.Logger
 			}
 		})
 	}
-	start(rest, "vtep", tun.Run)
+	start(forwarding, "vtep", tun.Run)
 	if shown.host != nil {
 		start(rest, "host", func(ctx context.Context) error { return shown.host.Run(ctx, tun.moved) })
 	}
-	if member != nil {
-		start(rest, "control plane", member.Run)
-	}
+	start(rest, "control plane", func(ctx context.Context) error {
+		defer endForwarding()
+		if member != nil {
+			return member.Run(ctx)
+		}
+		<-ctx.Done()
+		return nil
+	})
+	group.Go(func() error { dog.Run(ctx, func() { tell(sys, log, daemon.SdNotifyWatchdog) }); return nil })
 	start(ctx, "api", func(ctx context.Context) error {
 		defer end()
 		return server.Serve(ctx, sock)
@@ -180,12 +200,13 @@ func serve(ctx context.Context, cfg *config.Config, sys system, log *slog.Logger
 	if ctx.Err() == nil {
 		log.Info("ready", readyAttrs(cfg, tun, scrape, version.Version)...)
 		tell(sys, log, daemon.SdNotifyReady+"\nSTATUS="+strconv.Itoa(len(cfg.Networks))+" networks")
+		store.Prune("")
 		if err := sys.relax(); err != nil {
 			log.Info("cannot relax the timer of the Go runtime; the daemon uses more CPU time when idle", "error", err)
 		}
 	}
 	<-ctx.Done()
-	stop() // a second signal ends the process at once
+	stop()
 	log.Info("stopping", "cause", context.Cause(ctx))
 	tell(sys, log, daemon.SdNotifyStopping)
 	return group.Wait()

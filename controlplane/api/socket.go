@@ -15,6 +15,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/overlayd/overlayd/internal/fdstore"
 )
 
 const (
@@ -41,6 +43,8 @@ type Socket struct {
 	file   fs.FileInfo // of the socket as it was made, to know it again
 	made   string      // the directory that Listen made, "" if it was there
 	closed sync.Once
+	store  *fdstore.Store
+	slot   fdstore.Slot
 
 	drainLimit time.Duration // drainTimeout, except in tests
 }
@@ -54,6 +58,29 @@ func Listen(path string) (*Socket, error) {
 		return nil, fmt.Errorf("listen on the API socket %s: %w", path, err)
 	}
 	return s, nil
+}
+
+// ListenStored is Listen for a socket that stays open across a restart, so that clients wait instead of failing.
+func ListenStored(path string, store *fdstore.Store) (s *Socket, err error) {
+	slot := func(file fs.FileInfo) fdstore.Slot { return store.Slot("api", path, file.Sys().(*syscall.Stat_t).Ino) }
+	if file, err := os.Lstat(path); err == nil {
+		// listen makes this process the one that clients see at the other end.
+		for _, fd := range slot(file).Take(1, func(fd int) bool { return unix.Listen(fd, unix.SOMAXCONN) == nil }) {
+			f := os.NewFile(uintptr(fd), path)
+			defer f.Close()
+			ln, err := net.FileListener(f)
+			if err != nil {
+				return nil, fmt.Errorf("take over the API socket %s: %w", path, err)
+			}
+			return &Socket{path: path, ln: ln.(*net.UnixListener), file: file, store: store, slot: slot(file), drainLimit: drainTimeout}, nil
+		}
+	}
+	store.Prune("api")
+	if s, err = Listen(path); err == nil {
+		s.store, s.slot = store, slot(s.file)
+		s.slot.PutFiles(1, s.ln)
+	}
+	return s, err
 }
 
 func listen(path string) (_ *Socket, err error) {
@@ -121,6 +148,7 @@ func (s *Socket) Close() error {
 	var err error
 	s.closed.Do(func() {
 		err = s.removeName() // before the listener goes: nobody shall find a file that refuses
+		s.slot.Release()
 		if cerr := s.ln.Close(); cerr != nil && !errors.Is(cerr, net.ErrClosed) {
 			err = errors.Join(err, cerr)
 		}
@@ -135,7 +163,7 @@ func (s *Socket) Close() error {
 }
 
 func (s *Socket) removeName() error {
-	if now, err := os.Lstat(s.path); err == nil && os.SameFile(now, s.file) {
+	if now, err := os.Lstat(s.path); err == nil && os.SameFile(now, s.file) && !s.store.Restarting() {
 		return os.Remove(s.path)
 	}
 	return nil
@@ -143,7 +171,7 @@ func (s *Socket) removeName() error {
 
 // drain lets nobody else connect, and waits until those who have are accepted: they would get no answer.
 func (s *Socket) drain() error {
-	if err := s.removeName(); err != nil {
+	if err := s.removeName(); err != nil || s.store.Restarting() { // the next process accepts them
 		return err
 	}
 	raw, err := s.ln.SyscallConn()
