@@ -1,49 +1,22 @@
 package controlplane
 
 import (
-	"bytes"
 	"context"
-	"crypto/x509"
+	"crypto/hkdf"
+	"crypto/sha256"
 	"errors"
 	"fmt"
-	"net/http"
-	"slices"
-	"sync"
-	"time"
 
-	"connectrpc.com/connect"
-	"golang.org/x/sync/semaphore"
-	"google.golang.org/protobuf/proto"
-
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1/peerv1connect"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
 	"github.com/overlayd/overlayd/controlplane/identity"
+	"github.com/overlayd/overlayd/controlplane/internal/manager"
+	"github.com/overlayd/overlayd/controlplane/internal/peer"
 )
-
-// The leader replaces the authority of a cluster in steps, so that at any moment every node trusts every other:
-//
-//  1. All nodes learn to trust the next authority as well.
-//  2. The next authority issues, and all nodes get certificates from it.
-//  3. The former authority is forgotten.
-//
-// The leader takes a step when all nodes have finished the one before. Join tokens, node keys and gossip keys are
-// replaced along with the authority, so an old backup or disk is of no use to anybody.
-//
-// A node that misses a step trusts nobody afterwards, and nobody trusts it. It comes back with a new token: see
-// member.rejoin.
-
-// successionRules is the first version of the rules with which an authority can be replaced. Nodes of the first
-// release trust one authority only.
-const successionRules = 2
-
-// followTime limits the request to one node, which asks a manager in turn.
-const followTime = 5 * time.Second
 
 // Steps of a replacement of the authority.
 const (
-	StepTrust = "trust" // nodes learn of the next authority
-	StepRenew = "renew" // nodes get certificates of it
+	StepTrust = manager.StepTrust // nodes learn of the next authority
+	StepRenew = manager.StepRenew // nodes get certificates of it
 )
 
 // Authority is what this node knows of the authority of its cluster.
@@ -54,45 +27,29 @@ type Authority struct {
 	SkipUnreachable bool     // nodes that cannot be reached are not waited for
 }
 
-// authorities returns the certificates of all trusted authorities. The first one issues.
-func authorities(s *statev1.Secrets) [][]byte {
-	out := [][]byte{s.GetCaCertificate()}
-	if other := s.GetSuccession().GetCertificate(); len(other) > 0 {
-		out = append(out, other)
+// freshSecrets returns this manager's Raft server and the newest secrets. It waits for a server that is just starting,
+// and for a leader.
+func (n *Node) freshSecrets(ctx context.Context) (s *manager.Server, secrets *statev1.Secrets, err error) {
+	if _, err := n.current(); err != nil {
+		return nil, nil, err
 	}
-	return out
-}
-
-// stepOf returns the step of a replacement that the secrets are at.
-func stepOf(s *statev1.Secrets) string {
-	switch next := s.GetSuccession(); {
-	case next == nil:
-		return ""
-	case len(next.Key) > 0:
-		return StepTrust
-	}
-	return StepRenew
+	secrets, err = peer.Retry(ctx, func() (_ *statev1.Secrets, err error) {
+		if s, err = n.server(); err != nil {
+			return nil, err
+		}
+		return s.FreshSecrets(ctx)
+	})
+	return s, secrets, err
 }
 
 // RotateAuthority starts to replace the authority of the cluster and returns at once; Authority reports the progress.
 // With skipUnreachable it does not wait for nodes that cannot be reached, which also works for a replacement that is
 // under way.
 func (n *Node) RotateAuthority(ctx context.Context, skipUnreachable bool) error {
-	m, err := n.current()
-	if err != nil {
-		return err
-	}
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
-	s, err := n.managingSoon(ctx)
+	s, secrets, err := n.freshSecrets(ctx)
 	if err != nil {
-		return err
-	}
-	var secrets *statev1.Secrets
-	if err := retry(ctx, func() error {
-		secrets, err = m.secretsNow(ctx, s)
-		return err
-	}); err != nil {
 		return err
 	}
 	next := secrets.Succession
@@ -108,15 +65,14 @@ func (n *Node) RotateAuthority(ctx context.Context, skipUnreachable bool) error 
 		}
 		next = &statev1.Succession{Certificate: a.CertificateDER(), Key: a.KeyDER(), SkipUnreachable: skipUnreachable}
 	case !skipUnreachable || next.SkipUnreachable:
-		return Refusal{Kind: statev1.Error_KIND_REFUSED, Message: "the authority is being replaced already: `overlayctl cluster status` says how far that is"}
+		return peer.Refusef("the authority is being replaced already: `overlayctl cluster status` says how far that is")
 	default:
 		next.SkipUnreachable = true
 	}
-	change := &statev1.SetSecrets{Secrets: &statev1.Secrets{Succession: next}}
-	if _, err := m.propose(ctx, &statev1.Command{Kind: &statev1.Command_SetSecrets{SetSecrets: change}}); err != nil {
+	if _, err := n.Propose(ctx, manager.SetSecrets(&statev1.Secrets{Succession: next})); err != nil {
 		return err
 	}
-	_, err = m.secretsNow(ctx, s) // so that Authority, asked next, tells of it
+	_, err = s.FreshSecrets(ctx) // so that the next call of Authority reports it
 	return err
 }
 
@@ -127,192 +83,85 @@ func (n *Node) Authority(ctx context.Context) (Authority, error) {
 		return Authority{}, err
 	}
 	out := Authority{Digest: m.creds.Load().Issuer()}
-	s := m.working()
-	if s == nil || s.store.Secrets() == nil {
-		return out, nil
-	}
-	secrets := s.store.Secrets()
-	out.Step, out.SkipUnreachable = stepOf(secrets), secrets.GetSuccession().GetSkipUnreachable()
-	if out.Step != "" {
-		for _, f := range s.waiting(ctx, secrets) {
-			out.Waiting = append(out.Waiting, f.node.Name)
+	if s := m.manager.Working(); s != nil {
+		secrets := s.Store.Secrets()
+		if out.Step = manager.Step(secrets); out.Step != "" {
+			out.Waiting, out.SkipUnreachable = s.Waiting(ctx, secrets, false), secrets.Succession.SkipUnreachable
 		}
-		slices.Sort(out.Waiting)
 	}
 	return out, nil
 }
 
-// replaceAuthority takes the next step of a replacement if it is due.
-func (s *seat) replaceAuthority(ctx context.Context) error {
-	secrets := s.store.Secrets()
-	step := stepOf(secrets)
-	if step == "" {
-		return nil
+// Tokens returns the tokens with which hosts join. Only managers have them.
+func (n *Node) Tokens(ctx context.Context) (Tokens, error) {
+	ctx, cancel := context.WithTimeout(ctx, patience)
+	defer cancel()
+	_, secrets, err := n.freshSecrets(ctx)
+	if err != nil {
+		return Tokens{}, err
 	}
-	left := s.waiting(ctx, secrets)
-	if secrets.Succession.SkipUnreachable {
-		left = s.present(left)
+	return tokensOf(secrets)
+}
+
+// RotateToken replaces the token for a role. Hosts can no longer join with the old one. Nodes that did so stay.
+func (n *Node) RotateToken(ctx context.Context, role statev1.Role) (Tokens, error) {
+	ctx, cancel := context.WithTimeout(ctx, patience)
+	defer cancel()
+	s, err := peer.Retry(ctx, n.server)
+	if err != nil {
+		return Tokens{}, err
 	}
-	if len(left) > 0 { // cluster status says for whom it waits
-		time.AfterFunc(s.member.node.cfg.rest, func() { poke(s.nodes) })
-		return nil
+	secrets := &statev1.Secrets{}
+	switch role {
+	case statev1.Role_ROLE_WORKER:
+		secrets.WorkerToken = identity.NewSecret()
+	case statev1.Role_ROLE_MANAGER:
+		secrets.ManagerToken = identity.NewSecret()
+	default:
+		return Tokens{}, invalid("options.role", "choose worker or manager")
 	}
-	next := &statev1.Secrets{Succession: &statev1.Succession{}}
-	if step == StepTrust {
-		next = &statev1.Secrets{
-			CaCertificate: secrets.Succession.Certificate, CaKey: secrets.Succession.Key,
-			WorkerToken: identity.NewSecret(), ManagerToken: identity.NewSecret(),
-			Succession: &statev1.Succession{Certificate: secrets.CaCertificate, SkipUnreachable: secrets.Succession.SkipUnreachable},
-		}
+	if _, err := n.Propose(ctx, manager.SetSecrets(secrets)); err != nil {
+		return Tokens{}, err
 	}
-	if _, err := s.propose(ctx, &statev1.Command{Kind: &statev1.Command_SetSecrets{SetSecrets: &statev1.SetSecrets{Secrets: next}}}); err != nil {
-		return err
+	// This manager may get the change a moment later.
+	all := s.Store.Secrets()
+	if all == nil {
+		return Tokens{}, errors.New("this manager has no state yet")
 	}
-	if step == StepTrust {
-		s.member.log.Info("all nodes trust the next authority of the cluster, which issues certificates from now on")
+	if secrets.WorkerToken != nil {
+		all.WorkerToken = secrets.WorkerToken
 	} else {
-		s.member.log.Info("the authority of the cluster was replaced")
-		s.followers(ctx) // nobody waits for them after the last step
+		all.ManagerToken = secrets.ManagerToken
 	}
-	return nil
+	return tokensOf(all)
 }
 
-// follower is how far a node has followed the secrets.
-type follower struct {
-	node   *statev1.Node
-	index  uint64
-	issuer string
-	known  bool // the state has the key of its certificate
-	err    error
-}
-
-// waiting returns the nodes that have not finished the step that the secrets are at.
-func (s *seat) waiting(ctx context.Context, secrets *statev1.Secrets) []follower {
-	issuer := ""
-	if stepOf(secrets) == StepRenew {
-		if a, err := identity.ParseAuthority(secrets.CaCertificate, secrets.CaKey); err == nil {
-			issuer = a.Digest()
-		}
-	}
-	return slices.DeleteFunc(s.followers(ctx), func(f follower) bool {
-		return f.err == nil && f.index >= secrets.Index && (issuer == "" || f.issuer == issuer && f.known)
-	})
-}
-
-// allFollow reports whether all nodes that can be reached have the gossip keys of the secrets.
-func (s *seat) allFollow(ctx context.Context, secrets *statev1.Secrets) bool {
-	return !slices.ContainsFunc(s.present(s.followers(ctx)), func(f follower) bool { return f.err != nil || f.index < secrets.Index })
-}
-
-// present returns list without the nodes that neither answer nor are reached by gossip.
-func (s *seat) present(list []follower) []follower {
-	alive := s.member.node.Alive()
-	return slices.DeleteFunc(list, func(f follower) bool {
-		up, heard := alive[f.node.Id]
-		return f.err != nil && heard && !up
-	})
-}
-
-// followers has all nodes fetch the public part of the secrets, and returns how far each of them is.
-func (s *seat) followers(ctx context.Context) []follower {
-	nodes := s.store.Nodes()
-	out := make([]follower, len(nodes))
-	slots := semaphore.NewWeighted(rulesAtOnce)
-	var asked sync.WaitGroup
-	for i, n := range nodes {
-		out[i].node = n
-		if out[i].err = slots.Acquire(ctx, 1); out[i].err != nil {
-			continue
-		}
-		asked.Go(func() {
-			defer slots.Release(1)
-			var res *peerv1.FollowResponse
-			if n.Id == s.member.local.NodeID {
-				res, out[i].err = s.member.follow(ctx)
-			} else {
-				out[i].err = s.member.callNode(ctx, n, followTime, func(ctx context.Context, c *http.Client, at string) (err error) {
-					res, err = peerv1connect.NewAuthorityServiceClient(c, at, connect.WithReadMaxBytes(maxMessage)).Follow(ctx, &peerv1.FollowRequest{})
-					return err
-				})
-			}
-			if out[i].err != nil {
-				s.member.log.Debug("cannot have a node fetch the keys of the cluster", "peer", n.Name, "error", out[i].err)
-			}
-			out[i].index, out[i].issuer = res.GetIndex(), res.GetIssuer()
-			out[i].known = bytes.Equal(s.store.Node(n.Id).GetPublicKey(), res.GetPublicKey())
-		})
-	}
-	asked.Wait()
-	return out
-}
-
-// authorityService implements overlayd.peer.v1.AuthorityService.
-type authorityService struct{ *member }
-
-func (p authorityService) Follow(ctx context.Context, _ *peerv1.FollowRequest) (*peerv1.FollowResponse, error) {
-	if caller(ctx).Role != statev1.Role_ROLE_MANAGER {
-		return nil, connect.NewError(connect.CodePermissionDenied, errors.New("only managers ask for this"))
-	}
-	res, err := p.follow(ctx)
+func tokensOf(s *statev1.Secrets) (Tokens, error) {
+	authority, err := identity.ParseAuthority(s.CaCertificate, s.CaKey)
 	if err != nil {
-		return nil, unavailable(err)
+		return Tokens{}, err
 	}
-	return res, nil
+	digest := authority.Digest()
+	return Tokens{Worker: identity.FormatToken(digest, s.WorkerToken), Manager: identity.FormatToken(digest, s.ManagerToken)}, nil
 }
 
-func (m *member) follow(ctx context.Context) (*peerv1.FollowResponse, error) {
-	if err := m.fetchKeys(ctx); err != nil {
-		return nil, err
-	}
-	creds := m.creds.Load()
-	return &peerv1.FollowResponse{Index: m.secretsAt.Load(), Issuer: creds.Issuer(), PublicKey: creds.PublicKey()}, nil
-}
+// probeInfo separates the keys of path probes from other keys that are derived from the same secrets.
+const probeInfo = "overlayd path probe 1"
 
-// adopt tells the managers the present key of this node. They may not have it if the daemon crashed after it got the
-// certificate.
-func (m *member) adopt(ctx context.Context) error {
-	key := m.creds.Load().PublicKey()
-	if n, _ := m.lookUp(m.local.NodeID); n == nil || m.node.replica.Rules() < successionRules || bytes.Equal(n.PublicKey, key) {
-		return nil
+// ProbeKeys returns the keys, 32 bytes each, that authenticate path probes between members. There is one for each
+// gossip key, in the same order, so all nodes accept the first one while keys are rotated. A probe key does not decrypt
+// the gossip. ProbeKeys returns none outside a cluster.
+func (n *Node) ProbeKeys() (keys [][]byte, _ error) {
+	m := n.member.Load()
+	if m == nil {
+		return nil, nil
 	}
-	_, err := m.propose(ctx, &statev1.Command{Kind: &statev1.Command_UpdateNode{UpdateNode: &statev1.UpdateNode{Id: m.local.NodeID, PublicKey: key}}})
-	if err != nil {
-		return fmt.Errorf("tell the managers the new key of this node: %w", err)
-	}
-	return nil
-}
-
-// adopts reports whether a command sets the key of a worker to the one in its certificate. The authority certifies a
-// new key only for a node that proves that it has the old one.
-func (s *seat) adopts(leaf *x509.Certificate, id string, c *statev1.Command) bool {
-	u := c.GetUpdateNode()
-	return proto.Equal(u, &statev1.UpdateNode{Id: id, PublicKey: leaf.RawSubjectPublicKeyInfo}) && identity.IssuedBy(s.store.Secrets().GetCaCertificate(), leaf)
-}
-
-// followAuthorities makes this node trust the authorities that a manager names, and gets a certificate from the one
-// that issues now.
-func (m *member) followAuthorities(ctx context.Context, named [][]byte) error {
-	if err := m.renewing.Acquire(ctx, 1); err != nil {
-		return err
-	}
-	old := m.creds.Load()
-	next, renew, err := old.Follow(named)
-	if err == nil && next != old {
-		// Save first: after a crash this node must still trust whom it reported to trust.
-		if err = next.Save(m.node.cfg.identityDir()); err == nil {
-			m.creds.Store(next)
-			m.peers.close()
-			poke(m.role) // which looks at the connections again
+	for _, secret := range m.file.get().GossipKeys {
+		key, err := hkdf.Key(sha256.New, secret, nil, probeInfo, sha256.Size)
+		if err != nil {
+			return nil, fmt.Errorf("derive a key for path probes: %w", err)
 		}
+		keys = append(keys, key)
 	}
-	m.renewing.Release(1)
-	if err != nil {
-		return fmt.Errorf("follow the replacement of the authority: %w", err)
-	}
-	if renew { // with a new key, so that an old copy of this node's disk is not this node
-		if err := m.renew(ctx, true); err != nil {
-			return err
-		}
-	}
-	return m.adopt(ctx)
+	return keys, nil
 }

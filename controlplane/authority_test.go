@@ -17,6 +17,8 @@ import (
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
 	"github.com/overlayd/overlayd/controlplane/identity"
+	"github.com/overlayd/overlayd/controlplane/internal/manager"
+	"github.com/overlayd/overlayd/controlplane/internal/peer"
 	"github.com/overlayd/overlayd/controlplane/state"
 )
 
@@ -96,7 +98,7 @@ func TestJoinClaims(t *testing.T) {
 		}
 		req := &peerv1.JoinRequest{TokenSecret: parse(tokens.Worker).Secret, CertificateRequest: csr, Node: node, Rules: state.RulesVersion}
 		change(req)
-		return joinService{m}.Join(t.Context(), req)
+		return m.manager.Join(t.Context(), req)
 	}
 	for name, change := range map[string]func(*peerv1.JoinRequest){
 		"the ID of a manager":      func(r *peerv1.JoinRequest) { r.Node.Id = a.id() },
@@ -135,15 +137,15 @@ func TestWorkerProposals(t *testing.T) {
 	web := a.propose(endpoint(blue, a.id(), "web")).Endpoint.Id
 	own := w.propose(endpoint(blue, w.id(), "own")).Endpoint.Id
 	m := w.member.Load() // the node drops it when it learns of its removal
-	manager := m.managers()[0]
+	to := m.peers.Manager(m.peers.Managers()[0], limit)
 	ask := func(c *statev1.Command, forwarded bool) error {
 		c = proto.CloneOf(c)
-		complete(c)
+		manager.Complete(c)
 		ctx, cancel := context.WithTimeout(t.Context(), limit)
 		defer cancel()
-		res, err := m.peers.peer(manager).Propose(ctx, &peerv1.ProposeRequest{Command: c, Forwarded: forwarded, Origin: a.id()})
+		res, err := peer.Ask(ctx, to, peer.Conn.Propose, &peerv1.ProposeRequest{Command: c, Forwarded: forwarded, Origin: a.id()})
 		if err == nil {
-			err = refusal(res.Result)
+			err = peer.RefusalOf(res.Result.Error)
 		}
 		return err
 	}
@@ -179,7 +181,7 @@ func TestWorkerProposals(t *testing.T) {
 	if got := a.Tables().Index(); got != before {
 		t.Errorf("the state went from %d to %d", before, got)
 	}
-	if err := a.member.Load().seat.Load().raft.Err(); err != nil {
+	if err := a.raft().Raft.Err(); err != nil {
 		t.Fatalf("the managers stopped: %v", err)
 	}
 	if err := ask(&statev1.Command{Kind: &statev1.Command_RemoveEndpoint{RemoveEndpoint: &statev1.RemoveEndpoint{Id: own}}}, false); err != nil {
@@ -201,7 +203,7 @@ func TestWorkerProposals(t *testing.T) {
 
 func completed(t *testing.T) *statev1.Command {
 	c := new(statev1.Command)
-	complete(c)
+	manager.Complete(c)
 	return c
 }
 
@@ -223,33 +225,6 @@ func TestLeaseOfAnotherClock(t *testing.T) {
 	}
 }
 
-// A lease that was taken before the clock was set back ends all the same.
-func TestLeaseOfAClockThatWasAhead(t *testing.T) {
-	s := newSite(t)
-	a := s.host()
-	a.init("a")
-	blue := a.propose(network("blue", 1)).Network.Id
-	c, then := endpoint(blue, a.id(), ""), time.Now().AddDate(1, 0, 0)
-	c.Time = timestamppb.New(then)
-	c.GetAddEndpoint().LeaseEnd = timestamppb.New(then.Add(time.Minute))
-	leader := a.member.Load().seat.Load()
-	r, err := leader.propose(a.ctx(), c) // past what sets the time right
-	if err != nil {
-		t.Fatal(err)
-	}
-	look := &seat{store: leader.store}
-	now := time.Now()
-	if ids := look.lateLeases(now); len(ids) > 0 {
-		t.Errorf("it is collected before its host can confirm it: %v", ids)
-	}
-	if ids := look.lateLeases(now.Add(longLease)); !slices.Equal(ids, []string{r.Endpoint.Id}) {
-		t.Errorf("collected %v, want %s", ids, r.Endpoint.Id)
-	}
-	if ids := look.lateLeases(then); len(ids) > 0 {
-		t.Errorf("it is no late one by the clock of then: %v", ids)
-	}
-}
-
 // What is signed by no manager of this cluster changes nothing, and is not passed on.
 func TestGossipIsNoAuthority(t *testing.T) {
 	s := newSite(t)
@@ -262,7 +237,7 @@ func TestGossipIsNoAuthority(t *testing.T) {
 		at := w.Tables().Index()
 		n := w.Tables().NetworkByName("blue")
 		n.Mtu, n.Index = n.Mtu+1300, at+5
-		b := &statev1.Batch{ClusterId: m.local.ClusterID, Previous: at, Index: at + 5, Deltas: []*statev1.Delta{{Index: at + 5, Network: n}}}
+		b := &statev1.Batch{ClusterId: m.self.ClusterID, Previous: at, Index: at + 5, Deltas: []*statev1.Delta{{Index: at + 5, Network: n}}}
 		change(b)
 		return b
 	}
@@ -300,7 +275,7 @@ func TestGossipIsNoAuthority(t *testing.T) {
 		"of a network that cannot be (no VNI)": sign(next(func(b *statev1.Batch) { b.Deltas[0].Network.Vni = 0 }), from, a.id()),
 	} {
 		index, sum := w.Tables().Position()
-		spread := m.deliver(message)
+		spread := m.sync.Deliver(message)
 		if i, s := w.Tables().Position(); i != index || s != sum {
 			t.Errorf("%s: the copy changed", name)
 		}
@@ -308,19 +283,19 @@ func TestGossipIsNoAuthority(t *testing.T) {
 		if spread && name != "a gap" && name != "old" {
 			t.Errorf("%s: it is passed on", name)
 		}
-		if m.deliver(message) {
+		if m.sync.Deliver(message) {
 			t.Errorf("%s: it is passed on the second time", name)
 		}
 	}
-	if !m.deliver(good) || w.Tables().NetworkByName("blue").Mtu == 0 {
+	if !m.sync.Deliver(good) || w.Tables().NetworkByName("blue").Mtu == 0 {
 		t.Error("what a manager signed changed nothing")
 	}
 	index := w.Tables().Index()
-	if m.deliver(good) || w.Tables().Index() != index {
+	if m.sync.Deliver(good) || w.Tables().Index() != index {
 		t.Error("a message that comes again is news")
 	}
 	// This comes last: it makes the node fetch the state again, and forget what it has passed on.
-	m.deliver(sign(next(func(b *statev1.Batch) { b.Previous-- }), from, a.id()))
+	m.sync.Deliver(sign(next(func(b *statev1.Batch) { b.Previous-- }), from, a.id()))
 	if w.Tables().Index() > index {
 		t.Error("a batch of another line has changed the copy")
 	}
@@ -333,24 +308,24 @@ func TestAdmit(t *testing.T) {
 	a, b := s.host(), s.host()
 	b.join("b", a.init("a").Worker, a)
 	m := a.member.Load()
-	id := identity.Identity{ClusterID: m.local.ClusterID, NodeID: b.id(), Role: boss}
-	if err := m.admit(id, boss); err == nil {
+	id := identity.Identity{ClusterID: m.self.ClusterID, NodeID: b.id(), Role: boss}
+	if err := m.peers.Admit(id, boss); err == nil {
 		t.Error("a worker with the certificate of a manager speaks Raft")
 	}
-	if err := m.admit(id, statev1.Role_ROLE_UNSPECIFIED); err != nil {
+	if err := m.peers.Admit(id, statev1.Role_ROLE_UNSPECIFIED); err != nil {
 		t.Error(err)
 	}
 	at := a.Tables().Index()
 	n := a.Tables().Node(b.id())
 	n.Role, n.Index = boss, at+100
-	if err := m.apply(&statev1.Batch{ClusterId: m.local.ClusterID, Previous: at, Index: at + 100, Deltas: []*statev1.Delta{{Index: at + 100, Node: n}}}); err != nil {
+	if err := m.sync.Apply(&statev1.Batch{ClusterId: m.self.ClusterID, Previous: at, Index: at + 100, Deltas: []*statev1.Delta{{Index: at + 100, Node: n}}}); err != nil {
 		t.Fatal(err)
 	}
-	if err := m.admit(id, boss); err != nil {
+	if err := m.peers.Admit(id, boss); err != nil {
 		t.Errorf("a manager that only the copy knows: %v", err)
 	}
 	id.NodeID = identity.NewID()
-	if err := m.admit(id, statev1.Role_ROLE_UNSPECIFIED); err == nil {
+	if err := m.peers.Admit(id, statev1.Role_ROLE_UNSPECIFIED); err == nil {
 		t.Error("a node that was removed is let in")
 	}
 }
@@ -447,11 +422,11 @@ func (h *host) reaches(id string) error {
 	if m == nil {
 		return errors.New("it left")
 	}
-	poke(m.behind) // or else within syncEvery
-	for _, x := range m.managers() {
+	m.sync.Request() // or else within syncEvery
+	for _, x := range m.peers.Managers() {
 		if x.ID == id {
 			return nil
 		}
 	}
-	return fmt.Errorf("it knows %v", m.managers())
+	return fmt.Errorf("it knows %v", m.peers.Managers())
 }

@@ -11,6 +11,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
+	"github.com/overlayd/overlayd/controlplane/internal/manager"
 	"github.com/overlayd/overlayd/controlplane/state"
 )
 
@@ -142,11 +143,11 @@ func TestRefusalThatNobodyWasAskedFor(t *testing.T) {
 	s := newSite(t)
 	a := s.host()
 	a.init("a")
-	store := a.member.Load().seat.Load().store
+	store := a.raft().Store
 	c := &statev1.Command{Kind: &statev1.Command_AddNode{AddNode: &statev1.AddNode{Node: &statev1.Node{
 		Id: "00000000000000ab", Name: "b", Role: worker, Addresses: []string{a.addr.String()}, ControlPort: 1, GossipPort: 2, VxlanPort: 3, PublicKey: []byte("b"),
 	}}}}
-	complete(c)
+	manager.Complete(c)
 	b, err := proto.Marshal(c)
 	if err != nil {
 		t.Fatal(err)
@@ -158,7 +159,7 @@ func TestRefusalThatNobodyWasAskedFor(t *testing.T) {
 	if err := copied.Restore(frozen); err != nil {
 		t.Fatal(err)
 	}
-	if result, _, err := copied.Apply(store.Index()+1, b); err != nil || !strings.Contains(result.GetError().GetMessage(), unasked) {
-		t.Errorf("the state says %v, %v, without %q", result, err, unasked)
+	if result, _, err := copied.Apply(store.Index()+1, b); err != nil || !strings.Contains(result.GetError().GetMessage(), manager.Unasked) {
+		t.Errorf("the state says %v, %v, without %q", result, err, manager.Unasked)
 	}
 }

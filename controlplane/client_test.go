@@ -14,6 +14,7 @@ import (
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1/peerv1connect"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
+	"github.com/overlayd/overlayd/controlplane/internal/peer"
 )
 
 // A manager that does not answer leaves the others their share of the time.
@@ -24,7 +25,7 @@ func TestAskManagersShares(t *testing.T) {
 	b.join("b", tokens.Manager, a)
 	w.join("w", tokens.Worker, a)
 	w.until("both managers to be known", func() error {
-		if n := len(w.member.Load().managers()); n != 2 {
+		if n := len(w.member.Load().peers.Managers()); n != 2 {
 			return errors.New("they are not")
 		}
 		return nil
@@ -32,7 +33,7 @@ func TestAskManagersShares(t *testing.T) {
 	ctx, cancel := context.WithTimeout(w.ctx(), time.Second)
 	defer cancel()
 	asked := 0
-	err := w.member.Load().askManagers(ctx, callTimeout, func(ctx context.Context, _ peerv1connect.PeerServiceClient) error {
+	err := w.member.Load().peers.AnyManager(peer.CallTimeout)(ctx, func(ctx context.Context, _ peer.Conn) error {
 		if asked++; asked == 1 {
 			<-ctx.Done()
 			return connect.NewError(connect.CodeDeadlineExceeded, ctx.Err())
@@ -52,7 +53,7 @@ func TestAskManagersDeaf(t *testing.T) {
 	b.join("b", tokens.Manager, a)
 	w.join("w", tokens.Worker, a)
 	w.until("both managers to be known", func() error {
-		if n := len(w.member.Load().managers()); n != 2 {
+		if n := len(w.member.Load().peers.Managers()); n != 2 {
 			return errors.New("they are not")
 		}
 		return nil
@@ -68,7 +69,7 @@ func TestAskManagersDeaf(t *testing.T) {
 		{http.StatusNotFound, http.StatusServiceUnavailable, 2, connect.CodeUnavailable},
 	} {
 		asked := 0
-		err := w.member.Load().askManagers(w.ctx(), callTimeout, func(ctx context.Context, _ peerv1connect.PeerServiceClient) error {
+		err := w.member.Load().peers.AnyManager(peer.CallTimeout)(w.ctx(), func(ctx context.Context, _ peer.Conn) error {
 			asked++
 			status := c.status
 			if asked == 2 {
@@ -86,10 +87,10 @@ func TestAskManagersDeaf(t *testing.T) {
 			t.Errorf("%d and then %d: %d managers were asked, and in the end there was %v", c.status, c.second, asked, err)
 		}
 	}
-	// What a manager says after it has looked is final. One that has just got its seat may have to leave it to the next.
+	// What a manager says after it has looked is final. One that has just started its Raft server may have to leave it to the next.
 	w.until("the first answer to be final", func() error {
 		asked := 0
-		err := w.member.Load().askManagers(w.ctx(), callTimeout, func(ctx context.Context, p peerv1connect.PeerServiceClient) error {
+		err := w.member.Load().peers.AnyManager(peer.CallTimeout)(w.ctx(), func(ctx context.Context, p peer.Conn) error {
 			asked++
 			_, err := p.Propose(ctx, &peerv1.ProposeRequest{Command: update(&statev1.UpdateNode{Id: a.id(), Role: worker})})
 			return err

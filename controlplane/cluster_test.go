@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"log/slog"
 	"math/rand/v2"
 	"net"
@@ -19,6 +18,7 @@ import (
 
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
 	"github.com/overlayd/overlayd/controlplane/consensus"
+	"github.com/overlayd/overlayd/controlplane/internal/manager"
 )
 
 func TestMain(m *testing.M) {
@@ -66,7 +66,8 @@ type host struct {
 	addr netip.Addr
 	halt func()
 
-	rules uint32 // that it is to know; 0 = all
+	rules uint32    // that it is to know; 0 = all
+	log   *messages // nil = none
 }
 
 // host makes one that runs.
@@ -85,8 +86,12 @@ func (s *site) hostOf(rules uint32) *host {
 // open reads what is on the disk.
 func (h *host) open() {
 	h.t.Helper()
+	log := slog.DiscardHandler
+	if h.log != nil {
+		log = slog.NewTextHandler(h.log, &slog.HandlerOptions{Level: slog.LevelDebug})
+	}
 	n, err := New(Config{
-		Dir: h.dir, Listen: h.addr, Log: slog.New(slog.NewTextHandler(io.Discard, nil)),
+		Dir: h.dir, Listen: h.addr, Log: slog.New(log),
 		Timing: consensus.Timing{Heartbeat: 500 * time.Millisecond, Election: 500 * time.Millisecond},
 		rules:  h.rules, rest: 100 * time.Millisecond,
 	})
@@ -174,12 +179,12 @@ func (h *host) until(what string, f func() error) {
 func (h *host) voters(want ...*host) {
 	h.t.Helper()
 	h.until("the voters", func() error {
-		s := h.member.Load().seat.Load()
+		s := h.raft()
 		if s == nil {
 			return fmt.Errorf("no manager")
 		}
 		var got, ids []string
-		for _, x := range s.raft.Servers() {
+		for _, x := range s.Raft.Servers() {
 			got = append(got, fmt.Sprint(x.ID, x.Voter))
 		}
 		for _, w := range want {
@@ -194,13 +199,16 @@ func (h *host) voters(want ...*host) {
 	})
 }
 
+// raft returns the Raft server of a manager.
+func (h *host) raft() *manager.Server { return h.member.Load().manager.Server() }
+
 func (h *host) leads() bool {
 	m := h.member.Load()
 	if m == nil {
 		return false
 	}
-	s := m.seat.Load()
-	return s != nil && s.raft.IsLeader()
+	s := m.manager.Server()
+	return s != nil && s.Raft.IsLeader()
 }
 
 // leaderOf returns which one leads.

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
+	"github.com/overlayd/overlayd/controlplane/internal/peer"
 )
 
 // detour is another address of a host's control port, to which Raft can be cut off.
@@ -68,7 +69,7 @@ func (d *detour) pass(c net.Conn) {
 		return
 	}
 	defer on.Close()
-	forRaft := bytes.Contains(hello[:n], []byte(protocolRaft))
+	forRaft := bytes.Contains(hello[:n], []byte(peer.ProtocolRaft))
 	d.mu.Lock()
 	refused := d.closed || d.cut && forRaft
 	d.all = append(d.all, c, on)
@@ -130,9 +131,9 @@ func TestDismissedUnheard(t *testing.T) {
 
 	began := time.Now()
 	c := demote(0)
-	c.until("the seat to be empty", func() error {
-		if c.member.Load().seat.Load() != nil {
-			poke(c.member.Load().behind) // or else it hears of it by the gossip, which goes no detour, or much later
+	c.until("the Raft server to stop", func() error {
+		if c.raft() != nil {
+			c.member.Load().sync.Request() // or else it hears of it by the gossip, which goes no detour, or much later
 			return errors.New("it is not")
 		}
 		return nil
@@ -148,8 +149,8 @@ func TestDismissedUnheard(t *testing.T) {
 	if err := d.Fresh(d.ctx()); err != nil {
 		t.Errorf("what is new on the former manager: %v", err)
 	}
-	d.until("the seat to be empty", func() error {
-		if m := d.member.Load(); m.seat.Load() != nil || m.creds.Load().Role() != worker {
+	d.until("the Raft server to stop", func() error {
+		if m := d.member.Load(); m.manager.Server() != nil || m.creds.Load().Role() != worker {
 			return errors.New("it is not")
 		}
 		return nil

@@ -71,7 +71,7 @@ func TestClonedHost(t *testing.T) {
 		if !isKind(err, statev1.Error_KIND_REFUSED) || !strings.Contains(err.Error(), original.addr.String()) {
 			t.Errorf("the copy proposes a change: %v", err)
 		}
-		if copied.member.Load().seat.Load() != nil {
+		if copied.raft() != nil {
 			t.Error("the copy has a vote")
 		}
 		original.until("the first host to say so", func() error {
@@ -105,10 +105,10 @@ func TestMovedDisk(t *testing.T) {
 	b.halt()
 	b.open()
 	moved := s.clone(b)
-	moved.member.Load().local.Machine = "another-machine"
+	moved.member.Load().file.local.Machine = "another-machine"
 	moved.run()
 	moved.propose(network("blue", 1))
-	if moved.IsCopy() || moved.member.Load().local.Machine == "another-machine" {
+	if moved.IsCopy() || moved.member.Load().file.local.Machine == "another-machine" {
 		t.Error("it is taken for a copy, or the machine is not noted")
 	}
 	// The first host starts after all.

@@ -8,11 +8,9 @@ import (
 	"testing/synctest"
 	"time"
 
-	"google.golang.org/protobuf/proto"
-
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
 	"github.com/overlayd/overlayd/controlplane/gossip"
 	"github.com/overlayd/overlayd/controlplane/gossip/gossiptest"
+	"github.com/overlayd/overlayd/controlplane/internal/replica"
 )
 
 // lone is a cluster without gossip, whose messages the test carries itself to the worker.
@@ -29,23 +27,14 @@ func lone(t *testing.T) (s *simulation, w *simNode) {
 // messages makes moves and returns what the leader says of them.
 func (s *simulation) messages(moves int) (out [][]byte) {
 	s.t.Helper()
-	leader := s.nodes[0].seat.Load()
-	from := leader.store.Index()
+	leader := s.nodes[0].manager.Server()
+	from := leader.Store.Index()
 	for range moves {
 		s.move()
 	}
-	batches, _ := leader.store.Since(from)
+	batches, _ := leader.Store.Since(from)
 	for _, b := range batches {
-		data, err := proto.Marshal(b)
-		if err != nil {
-			s.t.Fatal(err)
-		}
-		creds := leader.member.creds.Load()
-		signature, err := creds.Sign(data)
-		if err != nil {
-			s.t.Fatal(err)
-		}
-		m, err := proto.Marshal(&statev1.SignedBatch{Batch: data, Signer: creds.NodeID(), Signature: signature})
+		m, err := replica.Sign(s.nodes[0].creds.Load(), b)
 		if err != nil {
 			s.t.Fatal(err)
 		}
@@ -62,16 +51,16 @@ func TestOutOfTurn(t *testing.T) {
 			messages := s.messages(50)
 			rand.Shuffle(len(messages), func(i, j int) { messages[i], messages[j] = messages[j], messages[i] })
 			for _, m := range messages {
-				if !w.deliver(m) {
+				if !w.sync.Deliver(m) {
 					t.Error("news is not passed on")
 				}
-				time.Sleep(turnTime / 100)
+				time.Sleep(replica.ReorderTime / 100)
 			}
 			if !s.everywhere() {
 				t.Fatal("the worker has all messages, and not all changes")
 			}
 		}
-		time.Sleep(2 * turnTime)
+		time.Sleep(2 * replica.ReorderTime)
 		if n := w.asked.questions.Load(); n != 0 {
 			t.Errorf("a manager was asked %d times, and nothing was missing", n)
 		}
@@ -85,11 +74,11 @@ func TestOverdue(t *testing.T) {
 		settle := func(what string, questions int64) {
 			t.Helper()
 			before := w.asked.questions.Load()
-			time.Sleep(turnTime - turnTime/10)
+			time.Sleep(replica.ReorderTime - replica.ReorderTime/10)
 			if n := w.asked.questions.Load() - before; n != 0 {
 				t.Errorf("%s: a manager was asked before the turn was over", what)
 			}
-			time.Sleep(turnTime)
+			time.Sleep(replica.ReorderTime)
 			if n := w.asked.questions.Load() - before; n != questions {
 				t.Errorf("%s: a manager was asked %d times, want %d", what, n, questions)
 			}
@@ -99,68 +88,48 @@ func TestOverdue(t *testing.T) {
 		}
 		for i, m := range s.messages(10) {
 			if i != 4 {
-				w.deliver(m)
+				w.sync.Deliver(m)
 			}
 		}
 		settle("one of ten is lost", 1)
 
 		s.messages(1)
-		index, sum := s.nodes[0].node.replica.Position()
-		w.onBehind("", gossip.Digest{Index: index, Sum: sum})
+		index, sum := s.nodes[0].node.Tables().Position()
+		w.sync.Compare("", gossip.Digest{Index: index, Sum: sum})
 		settle("another node has more", 1)
 
 		// The one that was missing comes, and by then others are.
 		late := s.messages(2)
-		w.deliver(late[1])
-		time.Sleep(turnTime / 2)
+		w.sync.Deliver(late[1])
+		time.Sleep(replica.ReorderTime / 2)
 		more := s.messages(2)
-		w.deliver(more[1])
-		w.deliver(late[0])
-		time.Sleep(turnTime) // the turn of the first gap is over, that of the second is not
+		w.sync.Deliver(more[1])
+		w.sync.Deliver(late[0])
+		time.Sleep(replica.ReorderTime) // the turn of the first gap is over, that of the second is not
 		if n := w.asked.questions.Load(); n != 2 {
 			t.Errorf("a manager was asked %d times, want 2", n)
 		}
-		time.Sleep(turnTime)
+		time.Sleep(replica.ReorderTime)
 		if !s.everywhere() || w.asked.questions.Load() != 3 {
 			t.Errorf("the second gap was not closed by asking once")
 		}
 
-		// What waits may not go with a copy that is fetched as a whole.
+		// A gap that a whole state closes needs no request.
 		early := s.messages(2)
-		w.deliver(early[1])
-		if len(w.early.byPrevious) != 1 {
-			t.Errorf("%d batches wait, want 1", len(w.early.byPrevious))
+		w.sync.Deliver(early[1])
+		if err := w.sync.Mirror(s.nodes[0].manager.Store()); err != nil {
+			t.Error(err)
 		}
-		if err := w.mirror(s.nodes[0].seat.Load().store); err != nil || len(w.early.byPrevious) != 0 {
-			t.Errorf("%v, and %d batches wait for a copy that is no more", err, len(w.early.byPrevious))
-		}
-		time.Sleep(2 * turnTime)
+		time.Sleep(2 * replica.ReorderTime)
 		if n := w.asked.questions.Load(); n != 3 {
 			t.Errorf("a manager was asked %d times, want 3", n)
 		}
 
 		// An index that nobody has does not keep a node busy.
-		w.onBehind("", gossip.Digest{Index: 1 << 40})
-		time.Sleep(20 * turnTime)
+		w.sync.Compare("", gossip.Digest{Index: 1 << 40})
+		time.Sleep(20 * replica.ReorderTime)
 		if n := w.asked.questions.Load(); n != 4 {
 			t.Errorf("a manager was asked %d times, want 4", n)
 		}
 	})
-}
-
-// What can wait is bounded.
-func TestEarlyIsBounded(t *testing.T) {
-	var e early
-	for i := range uint64(maxEarly + 100) {
-		e.add(&statev1.Batch{Previous: i + 10, Index: i + 11})
-	}
-	if n := len(e.byPrevious); n != maxEarly {
-		t.Errorf("%d batches wait, want %d", n, maxEarly)
-	}
-	if b := e.next(10); b.GetIndex() != 11 {
-		t.Errorf("the first is %v", b)
-	}
-	if b := e.next(500_000); b != nil || len(e.byPrevious) != 0 {
-		t.Errorf("%v, and %d wait that are old", b, len(e.byPrevious))
-	}
 }

@@ -15,6 +15,7 @@ import (
 
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
 	"github.com/overlayd/overlayd/controlplane/consensus"
+	"github.com/overlayd/overlayd/controlplane/internal/peer"
 	"github.com/overlayd/overlayd/controlplane/state"
 )
 
@@ -48,7 +49,7 @@ func (h *host) content() string {
 		}
 	}
 	for _, n := range t.Nodes() {
-		out = append(out, fmt.Sprintf("%s %s %s", n.Name, roleName(n.Role), n.Availability))
+		out = append(out, fmt.Sprintf("%s %s %s", n.Name, peer.RoleName(n.Role), n.Availability))
 	}
 	slices.Sort(out)
 	return strings.Join(out, "\n")
@@ -68,13 +69,13 @@ w worker AVAILABILITY_DRAIN`
 	}
 	// A node of the first release has to make the same of it, to the byte and in the digest, or the two would fetch each other's.
 	var b bytes.Buffer
-	if _, err := w.replica.WriteTo(&b); err != nil {
+	if _, err := w.Tables().WriteTo(&b); err != nil {
 		t.Fatal(err)
 	}
 	if was, err := os.ReadFile(w.cfg.copyFile()); err != nil || !bytes.Equal(was, b.Bytes()) {
 		t.Errorf("the copy is written as\n%x\nand was\n%x, %v", b.Bytes(), was, err)
 	}
-	if index, sum := w.replica.Position(); index != 16 || sum != 0x626f78f88ba9ec5a {
+	if index, sum := w.Tables().Position(); index != 16 || sum != 0x626f78f88ba9ec5a {
 		t.Errorf("the digest is %#x at index %d", sum, index)
 	}
 

@@ -8,39 +8,33 @@ import (
 	"maps"
 	"net/netip"
 	"os"
+	"slices"
+	"sync"
 
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
 	"github.com/overlayd/overlayd/controlplane/durable"
-	"github.com/overlayd/overlayd/controlplane/state"
+	"github.com/overlayd/overlayd/controlplane/internal/peer"
 )
 
 // localVersion is the format of the file that holds local. A later release may add keys without raising it, because
 // releases that do not know a key keep it. The first release wrote no version and drops unknown keys.
 const localVersion = 1
 
-// local is what a node stores of its membership, apart from its keys and its copy of the state.
+// local is what a node stores of its membership, apart from its keys and its replica.
 type local struct {
-	Version     int          `json:"version"`
-	ClusterID   string       `json:"cluster_id"`
-	NodeID      string       `json:"node_id"`
-	Name        string       `json:"name"`
-	Addresses   []netip.Addr `json:"addresses"` // when it became a member
-	Choice      Choice       `json:"choice"`
-	ControlPort uint16       `json:"control_port"`
-	GossipPort  uint16       `json:"gossip_port"`
-	Managers    []manager    `json:"managers"`    // as last heard
-	GossipKeys  [][]byte     `json:"gossip_keys"` // as last heard, the first one encrypts
-	Joined      uint64       `json:"joined"`      // index of the state as of which this node is a member
-	Machine     string       `json:"machine"`     // as machineID; "" = not known
+	Version     int            `json:"version"`
+	ClusterID   string         `json:"cluster_id"`
+	NodeID      string         `json:"node_id"`
+	Name        string         `json:"name"`
+	Addresses   []netip.Addr   `json:"addresses"` // when it became a member
+	Choice      Choice         `json:"choice"`
+	ControlPort uint16         `json:"control_port"`
+	GossipPort  uint16         `json:"gossip_port"`
+	Managers    []peer.Manager `json:"managers"`    // as last heard
+	GossipKeys  [][]byte       `json:"gossip_keys"` // as last heard, the first one encrypts
+	Joined      uint64         `json:"joined"`      // index of the state as of which this node is a member
+	Machine     string         `json:"machine"`     // as machineID; "" = not known
 
 	others map[string]json.RawMessage // keys of the file that this release does not know; never changed
-}
-
-// manager is the address of a manager.
-type manager struct {
-	ID      string `json:"id"`
-	Address string `json:"address"` // host:port of its control port
 }
 
 // loadLocal returns nil if the node is in no cluster.
@@ -85,37 +79,53 @@ func (l *local) save(file string) error {
 	return durable.Write(file, durable.Bytes(append(b, '\n')))
 }
 
-// hostPort is the address of a port of a node, at its preferred address.
-func hostPort(n *statev1.Node, port uint32) string {
-	if all := hostPorts(n, port); len(all) > 0 {
-		return all[0]
-	}
-	return ""
+// localFile owns the local of a member, and its file.
+type localFile struct {
+	path  string
+	mu    sync.Mutex
+	local local
 }
 
-// hostPorts are the addresses of a port of a node, the preferred one first.
-func hostPorts(n *statev1.Node, port uint32) []string {
-	var out []string
-	for _, a := range state.Addresses(n) {
-		out = append(out, netip.AddrPortFrom(a, uint16(port)).String())
-	}
-	return out
+// get returns the present values. Their slices are shared and must not be modified.
+func (f *localFile) get() local {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.local
 }
 
-func managersFromWire(in []*peerv1.Manager) []manager {
-	var out []manager
-	for _, m := range in {
-		if m.GetId() != "" && m.GetAddress() != "" {
-			out = append(out, manager{ID: m.Id, Address: m.Address})
+// set changes values without saving them.
+func (f *localFile) set(change func(*local)) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	change(&f.local)
+}
+
+func (f *localFile) save() error {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if err := f.local.save(f.path); err != nil {
+		return fmt.Errorf("save the membership: %w", err)
+	}
+	return nil
+}
+
+// setKeys saves gossip keys and managers. It first calls use if the keys are new. After an error the values are as
+// before, so the next call tries again.
+func (f *localFile) setKeys(keys [][]byte, managers []peer.Manager, use func() error) error {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if !slices.EqualFunc(keys, f.local.GossipKeys, slices.Equal) {
+		if err := use(); err != nil {
+			return fmt.Errorf("use the new keys of the gossip: %w", err)
 		}
+	} else if slices.Equal(managers, f.local.Managers) {
+		return nil
 	}
-	return out
-}
-
-func managersToWire(in []manager) []*peerv1.Manager {
-	var out []*peerv1.Manager
-	for _, m := range in {
-		out = append(out, &peerv1.Manager{Id: m.ID, Address: m.Address})
+	next := f.local
+	next.GossipKeys, next.Managers = keys, managers
+	if err := next.save(f.path); err != nil {
+		return fmt.Errorf("save the gossip keys: %w", err)
 	}
-	return out
+	f.local = next
+	return nil
 }

@@ -3,10 +3,10 @@ package controlplane
 import (
 	"cmp"
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"net"
-	"net/http"
 	"net/netip"
 	"os"
 	"slices"
@@ -16,23 +16,18 @@ import (
 	"time"
 
 	"connectrpc.com/connect"
-	"google.golang.org/protobuf/proto"
 
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1/peerv1connect"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
 	"github.com/overlayd/overlayd/controlplane/identity"
+	"github.com/overlayd/overlayd/controlplane/internal/manager"
+	"github.com/overlayd/overlayd/controlplane/internal/peer"
 	"github.com/overlayd/overlayd/controlplane/wire"
+	"github.com/overlayd/overlayd/internal/loop"
 )
 
-const (
-	// firstLeader limits how long Init waits for the only manager to lead.
-	firstLeader = 30 * time.Second
-	// nameField is the field of a refusal that concerns the name of a joining node.
-	nameField = "add_node.node.name"
-	// secretLen is the length of a gossip key in bytes: AES-256.
-	secretLen = 32
-)
+// nameField is the field of a refusal that concerns the name of a joining node.
+const nameField = "add_node.node.name"
 
 // Options describe this node to the cluster.
 type Options struct {
@@ -70,18 +65,15 @@ func (n *Node) Init(ctx context.Context, o Options) (Tokens, error) {
 	secrets := &statev1.Secrets{
 		CaCertificate: authority.CertificateDER(), CaKey: authority.KeyDER(),
 		WorkerToken: identity.NewSecret(), ManagerToken: identity.NewSecret(),
-		GossipKeys: [][]byte{newGossipKey()},
+		GossipKeys: [][]byte{manager.NewGossipKey()},
 	}
 	m, err := n.firstManager(l, authority, secrets)
 	if err != nil {
 		return Tokens{}, err
 	}
 	boot := &statev1.Bootstrap{ClusterId: l.ClusterID, Node: l.wire(n.cfg.VXLANPort, m.creds.Load(), statev1.Role_ROLE_MANAGER), Secrets: secrets}
-	m.found = func(ctx context.Context, s *seat) error {
-		return s.begin(ctx, func(ctx context.Context) error {
-			_, err := s.propose(ctx, &statev1.Command{Version: n.cfg.rules, Kind: &statev1.Command_Bootstrap{Bootstrap: boot}})
-			return err
-		})
+	m.create = func(ctx context.Context, s *manager.Server) (*statev1.Result, error) {
+		return s.Propose(ctx, &statev1.Command{Version: n.cfg.rules, Kind: &statev1.Command_Bootstrap{Bootstrap: boot}})
 	}
 	if err := n.start(ctx, m); err != nil {
 		return Tokens{}, fmt.Errorf("make a cluster: %w", err)
@@ -108,33 +100,20 @@ func (n *Node) firstManager(l *local, authority *identity.Authority, secrets *st
 		return nil, err
 	}
 	l.GossipKeys = secrets.GossipKeys
+	return n.saveIdentity(l, creds)
+}
+
+// saveIdentity saves the credentials of a new membership and returns its member.
+func (n *Node) saveIdentity(l *local, creds *identity.Credentials) (*member, error) {
 	if err := creds.Save(n.cfg.identityDir()); err != nil {
 		return nil, errors.Join(fmt.Errorf("save the identity of this node: %w", err), n.forget())
 	}
 	return newMember(n, l, creds), nil
 }
 
-// begin starts Raft with this node as its only server, and calls first when the node leads.
-func (s *seat) begin(ctx context.Context, first func(context.Context) error) error {
-	ctx, cancel := context.WithTimeout(ctx, firstLeader)
-	defer cancel()
-	if err := s.raft.Bootstrap(); err != nil {
-		return err
-	}
-	for !s.raft.IsLeader() {
-		select {
-		case <-time.After(10 * time.Millisecond):
-		case <-ctx.Done():
-			return fmt.Errorf("wait for the only manager to lead: %w", ctx.Err())
-		}
-	}
-	return retry(ctx, func() error {
-		err := first(ctx)
-		if _, isRefusal := errors.AsType[Refusal](err); err == nil || isRefusal {
-			return err
-		}
-		return unavailable(err)
-	})
+// invalid returns the Refusal for a wrong option.
+func invalid(field, message string) error {
+	return Refusal{Kind: statev1.Error_KIND_INVALID, Field: field, Message: message}
 }
 
 // Join enters the cluster of a token through the first of its managers at remotes, each host:port, that answers. The
@@ -151,10 +130,10 @@ func (n *Node) Join(ctx context.Context, token string, remotes []string, o Optio
 		return nil, bad
 	}
 	if err != nil {
-		return nil, Refusal{Kind: statev1.Error_KIND_INVALID, Field: "options.token", Message: err.Error()}
+		return nil, invalid("options.token", err.Error())
 	}
 	if len(remotes) == 0 {
-		return nil, Refusal{Kind: statev1.Error_KIND_INVALID, Field: "options.remotes", Message: "no manager is given: give the host:port of the control port of at least one"}
+		return nil, invalid("options.remotes", "no manager is given: give the host:port of the control port of at least one")
 	}
 	key, err := identity.NewKey()
 	if err != nil {
@@ -166,16 +145,13 @@ func (n *Node) Join(ctx context.Context, token string, remotes []string, o Optio
 	}
 	req := &peerv1.JoinRequest{TokenSecret: t.Secret, CertificateRequest: csr, Node: l.wire(n.cfg.VXLANPort, nil, statev1.Role_ROLE_UNSPECIFIED), Rules: n.cfg.rules}
 	res, err := joinAny(ctx, n.cfg.Simulation.network(), t, remotes, req)
-	if r, refused := errors.AsType[Refusal](err); refused && r.Kind == statev1.Error_KIND_EXISTS && r.Field == nameField && o.Name == "" {
+	if r := peer.Refused(err); r.GetKind() == statev1.Error_KIND_EXISTS && r.Field == nameField && o.Name == "" {
 		// Hosts made from one image may share their name, which nobody chose for this node.
 		l.Name = fmt.Sprintf("%.56s-%.6s", l.Name, l.NodeID)
 		req.Node.Name = l.Name
 		res, err = joinAny(ctx, n.cfg.Simulation.network(), t, remotes, req)
 	}
 	if err != nil {
-		return nil, err
-	}
-	if err := t.VerifyCA(res.CaCertificate); err != nil {
 		return nil, err
 	}
 	creds, err := identity.NewCredentials(key, res.Certificate, res.CaCertificate)
@@ -188,15 +164,15 @@ func (n *Node) Join(ctx context.Context, token string, remotes []string, o Optio
 	if creds.NodeID() != l.NodeID {
 		return nil, fmt.Errorf("the manager issued a certificate for node %s to node %s", creds.NodeID(), l.NodeID)
 	}
-	l.ClusterID, l.GossipKeys, l.Managers = creds.ClusterID(), res.GossipKeys, managersFromWire(res.Managers)
+	l.ClusterID, l.GossipKeys, l.Managers = creds.ClusterID(), res.GossipKeys, peer.ManagersFromWire(res.Managers)
 	l.Joined = res.Node.GetIndex()
-	if err := creds.Save(n.cfg.identityDir()); err != nil {
-		return nil, errors.Join(fmt.Errorf("save the identity of this node: %w", err), n.forget())
+	m, err := n.saveIdentity(l, creds)
+	if err != nil {
+		return nil, err
 	}
-	m := newMember(n, l, creds)
 	if err := n.start(ctx, m); err != nil {
 		// The cluster has this node already, and would wait for it.
-		m.withdraw(res)
+		m.withdraw()
 		return nil, fmt.Errorf("join the cluster: %w", err)
 	}
 	if !m.await(ctx, l.Joined) { // the operator's next command on this node sees the cluster
@@ -205,20 +181,74 @@ func (n *Node) Join(ctx context.Context, token string, remotes []string, o Optio
 	return res.Node, nil
 }
 
+// rejoin brings back a member that trusts an authority which its cluster has replaced. The token proves the new
+// authority to the node, and the node to the managers. The node keeps its ID and its endpoints.
+func (m *member) rejoin(ctx context.Context, t identity.Token, remotes []string, o Options) (*statev1.Node, error) {
+	old := m.creds.Load()
+	csr, err := old.CSR()
+	if err != nil {
+		return nil, err
+	}
+	self := m.peers.Replica.Node(m.self.ID)
+	if self == nil {
+		self = new(m.file.get()).wire(m.node.cfg.VXLANPort, nil, statev1.Role_ROLE_UNSPECIFIED)
+	}
+	self.Name = cmp.Or(o.Name, self.Name)
+	if len(o.Choice.Stated) > 0 {
+		self.Addresses = nil
+		for _, a := range o.Addresses {
+			self.Addresses = append(self.Addresses, a.String())
+		}
+	}
+	res, err := joinAny(ctx, m.peers.Network, t, remotes, &peerv1.JoinRequest{TokenSecret: t.Secret, CertificateRequest: csr, Node: self, Rules: m.self.Version})
+	if err != nil {
+		return nil, err
+	}
+	creds, err := old.Readmitted(res.Certificate, res.CaCertificate)
+	if err == nil {
+		creds, _, err = creds.Follow(res.Authorities)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("the certificate that the manager issued: %w", err)
+	}
+	if err := m.creds.replace(ctx, func(*identity.Credentials) (*identity.Credentials, error) { return creds, nil }); err != nil {
+		return nil, err
+	}
+	m.file.set(func(l *local) { l.Joined = res.Node.GetIndex() })
+	if err := m.creds.useKeys(res.GossipKeys, res.Managers); err != nil {
+		return nil, err
+	}
+	m.health.Set(otherAuthority, "", nil)
+	m.log.Info("this node is back in its cluster, with a certificate of its new authority", "expires", creds.NotAfter())
+	ctx, cancel := context.WithTimeout(ctx, patience)
+	defer cancel()
+	if !m.await(ctx, res.Node.GetIndex()) {
+		return nil, fmt.Errorf("this node is back in the cluster, but has not received its state yet: %w; see `overlayctl cluster status`", cmp.Or(ctx.Err(), errGone))
+	}
+	// The disk may have been copied while this node was away, so get a certificate for a new key.
+	if err := m.creds.renew(ctx, true); err != nil {
+		return nil, fmt.Errorf("this node is back in the cluster, and has its old key still: %w", err)
+	}
+	return res.Node, m.creds.registerKey(ctx)
+}
+
 // joinAny asks one manager after the other. It repeats that while one of them answers that it cannot at the moment,
-// as without a leader.
-func joinAny(ctx context.Context, network *wire.Network, t identity.Token, remotes []string, req *peerv1.JoinRequest) (res *peerv1.JoinResponse, err error) {
+// as without a leader. It verifies the authority in the answer against the token.
+func joinAny(ctx context.Context, network *wire.Network, t identity.Token, remotes []string, req *peerv1.JoinRequest) (*peerv1.JoinResponse, error) {
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
 	var final error
-	err = retry(ctx, func() error {
-		if res, err = joinOnce(ctx, network, t, remotes, req); connect.IsWireError(err) {
-			return err
+	res, err := peer.Retry(ctx, func() (*peerv1.JoinResponse, error) {
+		res, err := joinOnce(ctx, network, t, remotes, req)
+		if !connect.IsWireError(err) {
+			final, err = err, nil // no manager answers, so waiting would only delay the error
 		}
-		final = err // no manager answers, so waiting would only delay the error
-		return nil
+		return res, err
 	})
-	return res, cmp.Or(err, final)
+	if err = cmp.Or(err, final); err != nil {
+		return nil, err
+	}
+	return res, t.VerifyCA(res.CaCertificate)
 }
 
 func joinOnce(ctx context.Context, network *wire.Network, t identity.Token, remotes []string, req *peerv1.JoinRequest) (*peerv1.JoinResponse, error) {
@@ -227,21 +257,17 @@ func joinOnce(ctx context.Context, network *wire.Network, t identity.Token, remo
 		if _, _, err := net.SplitHostPort(remote); err != nil {
 			remote = net.JoinHostPort(strings.Trim(remote, "[]"), strconv.Itoa(DefaultControlPort))
 		}
-		tr := transport(func(ctx context.Context, address string) (net.Conn, error) {
-			return network.Connect(ctx, address, identity.JoinTLS(t), protocolAPI)
-		})
-		ctx, cancel := context.WithTimeout(ctx, share(ctx, patience, len(remotes)-i))
-		res, err := peerv1connect.NewJoinServiceClient(&http.Client{Transport: tr}, "https://"+remote, connect.WithReadMaxBytes(maxMessage)).Join(ctx, proto.CloneOf(req))
-		cancel()
-		tr.CloseIdleConnections()
+		res, err := peer.Ask(ctx, peer.Dialed(remote, peer.Share(ctx, patience, len(remotes)-i), func(ctx context.Context) (*tls.Conn, error) {
+			return network.Connect(ctx, remote, identity.JoinTLS(t), peer.ProtocolAPI)
+		}), peer.Conn.Join, req)
 		if err == nil {
 			return res, nil
 		}
-		if r, refused := errors.AsType[Refusal](fromWire(err)); refused {
+		if r, refused := errors.AsType[Refusal](peer.FromWire(err)); refused {
 			return nil, r
 		}
 		err = fmt.Errorf("join through %s: %w", remote, unreached(remote, err))
-		if !isTransient(err) {
+		if !peer.IsTransient(err) {
 			return nil, err
 		}
 		errs = append(errs, err)
@@ -270,15 +296,12 @@ func unreached(remote string, err error) error {
 }
 
 // withdraw removes this node from the cluster again, if possible.
-func (m *member) withdraw(res *peerv1.JoinResponse) {
-	ctx, cancel := context.WithTimeout(context.Background(), callTimeout)
+func (m *member) withdraw() {
+	ctx, cancel := context.WithTimeout(context.Background(), peer.CallTimeout)
 	defer cancel()
-	req := &peerv1.ProposeRequest{Command: &statev1.Command{Kind: &statev1.Command_RemoveNode{RemoveNode: &statev1.RemoveNode{Id: res.Node.GetId(), Force: true}}}}
-	complete(req.Command)
-	if err := m.askManagers(ctx, callTimeout, func(ctx context.Context, p peerv1connect.PeerServiceClient) error {
-		_, err := p.Propose(ctx, req)
-		return err
-	}); err != nil {
+	req := &peerv1.ProposeRequest{Command: manager.RemoveNode(m.self.ID, true)}
+	manager.Complete(req.Command)
+	if _, err := peer.Ask(ctx, m.peers.AnyManager(peer.CallTimeout), peer.Conn.Propose, req); err != nil {
 		m.log.Warn("the join failed, and the managers still list this node: run `overlayctl node rm --force` on a manager", "error", err)
 	}
 }
@@ -295,47 +318,38 @@ func (n *Node) Leave(ctx context.Context, force bool) error {
 	if n.IsCopy() {
 		m.log.Info("this host was a copy of another one; removed its copied identity, the other host stays a member")
 	} else if err := m.resign(ctx, force); err == nil {
-		m.dismissed(ctx)
+		m.awaitDismissal(ctx)
 	} else if !force {
 		return err
 	} else {
 		m.log.Warn("left the cluster without an answer from the managers: run `overlayctl node rm --force` on one of them", "error", err)
 	}
-	if g := m.gossip.Load(); g != nil {
+	if g := m.peers.Gossip(); g != nil {
 		if err := g.Leave(time.Second); err != nil {
 			m.log.Debug("cannot tell the other nodes that this one leaves", "error", err)
 		}
 	}
 	m.leave()
-	for n.member.Load() == m { // Run notices
-		select {
-		case <-time.After(time.Millisecond):
-		case <-ctx.Done():
-			return ctx.Err()
-		}
+	if !loop.Until(ctx, time.Millisecond, func() bool { return n.member.Load() != m }) { // Run notices
+		return ctx.Err()
 	}
 	return nil
 }
 
 func (m *member) resign(ctx context.Context, force bool) error {
 	if !force {
-		var managers []string
-		for _, n := range m.node.replica.Nodes() {
-			if n.Role == statev1.Role_ROLE_MANAGER {
-				managers = append(managers, n.Id)
-			}
-		}
-		if slices.Equal(managers, []string{m.local.NodeID}) {
-			return Refusal{Kind: statev1.Error_KIND_REFUSED, Message: "this is the last manager, so the cluster's state would be lost: promote another node first"}
+		managers := slices.DeleteFunc(m.peers.Replica.Nodes(), func(n *statev1.Node) bool { return !peer.IsManager(n) })
+		if len(managers) == 1 && managers[0].Id == m.self.ID {
+			return peer.Refusef("this is the last manager, so the cluster's state would be lost: promote another node first")
 		}
 	}
-	if s := m.seat.Load(); s != nil && s.raft.IsLeader() {
+	if s := m.manager.Server(); s != nil && s.Raft.IsLeader() {
 		// The others ignore a node that is no longer a member, so hand leadership over first.
-		if err := s.raft.TransferLeadership(ctx); err != nil {
+		if err := s.Raft.TransferLeadership(ctx); err != nil {
 			m.log.Debug("cannot hand leadership over before leaving", "error", err)
 		}
 	}
-	_, err := m.propose(ctx, &statev1.Command{Kind: &statev1.Command_RemoveNode{RemoveNode: &statev1.RemoveNode{Id: m.local.NodeID, Force: force}}})
+	_, err := m.propose(ctx, manager.RemoveNode(m.self.ID, force))
 	select {
 	case <-m.gone:
 		return nil // it got word of its removal, though not by the answer
@@ -349,7 +363,7 @@ func (n *Node) newLocal(o Options) (*local, error) {
 		return nil, ErrMember
 	}
 	if err := checkAddresses(o.Addresses); err != nil {
-		return nil, Refusal{Kind: statev1.Error_KIND_INVALID, Field: "options.advertise", Message: err.Error()}
+		return nil, invalid("options.advertise", err.Error())
 	}
 	if err := n.cfg.writable(); err != nil {
 		return nil, err
@@ -380,15 +394,10 @@ func plainName(host string) string {
 		}
 		return '-'
 	}, host), "-")
-	if host == "" || looksLikeID(host) {
+	if host == "" || manager.LooksLikeID(host) {
 		return "node" + host
 	}
 	return strings.TrimRight(fmt.Sprintf("%.63s", host), "-")
-}
-
-// looksLikeID reports whether a name could be mistaken for the ID of a node.
-func looksLikeID(s string) bool {
-	return len(s) == 16 && strings.Trim(s, "0123456789abcdef") == ""
 }
 
 // wire returns this node as a message of the state.

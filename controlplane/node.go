@@ -5,16 +5,18 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"net/netip"
 	"os"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
 
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
-	"github.com/overlayd/overlayd/controlplane/gossip"
 	"github.com/overlayd/overlayd/controlplane/identity"
+	"github.com/overlayd/overlayd/controlplane/internal/clone"
+	"github.com/overlayd/overlayd/controlplane/internal/replica"
 	"github.com/overlayd/overlayd/controlplane/state"
+	"github.com/overlayd/overlayd/internal/loop"
 )
 
 // Errors for callers to check.
@@ -40,22 +42,11 @@ const (
 
 // Node is the control plane of one host. Outside a cluster it waits for Init or Join.
 type Node struct {
-	cfg     Config
-	log     *slog.Logger
-	replica *state.Replica
-	hub     *hub         // guards changes of replica
-	path    atomic.Int64 // see SetPathMTU
-	process string       // ID of this run of the daemon
-	doubles doubles
-	examine atomic.Pointer[Examiner]
-	explain atomic.Pointer[Explainer]
-	yield   atomic.Pointer[Yielder]
-	figures atomic.Pointer[func() *overlaydv1.Figures]
-	opener  atomic.Pointer[SealOpener]
-	capture atomic.Pointer[Capturer]
-
-	saveMu sync.Mutex    // serialises writing and removing the file of the replica
-	synced gossip.Digest // of the replica that SaveReplica wrote; zero = the file may be older
+	cfg      Config
+	log      *slog.Logger
+	replica  *replica.Replica
+	path     atomic.Int64 // see SetPathMTU
+	handlers registry
 
 	mu     sync.Mutex // serialises Init, Join and Leave
 	member atomic.Pointer[member]
@@ -77,8 +68,7 @@ func New(cfg Config) (*Node, error) {
 	if err := cfg.tidy(); err != nil {
 		return nil, err
 	}
-	n := &Node{cfg: cfg, log: cfg.Log, replica: state.NewReplica(), begin: make(chan *attempt), process: identity.NewID()}
-	n.hub = newHub(n.whole)
+	n := &Node{cfg: cfg, log: cfg.Log, replica: replica.New(cfg.copyFile()), begin: make(chan *attempt)}
 	if err := cfg.writable(); err != nil {
 		n.log.Warn("cannot use the data directory; this host can neither create nor join a cluster", "error", err)
 	}
@@ -97,77 +87,91 @@ func New(cfg Config) (*Node, error) {
 		return nil, &DataError{fmt.Errorf("%s is for node %s of cluster %s, but the certificate beside it is for node %s of cluster %s: restore both from one backup, or remove the data directory and join again",
 			cfg.localFile(), l.NodeID, l.ClusterID, creds.NodeID(), creds.ClusterID())}
 	}
-	if err := n.loadCopy(); err != nil {
-		// The copy only saves time until a manager answers.
+	if err := n.replica.Load(); err != nil {
+		// The file only saves time until a manager answers.
 		n.log.Warn("cannot use the local copy of the state; fetching it again", "error", err)
 	}
-	m := newMember(n, l, creds)
-	m.cleared = make(chan struct{})
-	n.member.Store(m)
+	n.member.Store(newMember(n, l, creds))
 	return n, nil
 }
 
 // Run takes part in the cluster, or waits for Init or Join, until ctx ends. It logs errors and tries again, because
 // forwarding does not depend on the control plane.
 func (n *Node) Run(ctx context.Context) error {
-	wait := minRestartWait
+	backoff := loop.Backoff{Min: minRestartWait, Max: maxRestartWait}
 	for {
-		m := n.member.Load()
-		started := make(chan error, 1)
-		if m == nil {
+		a := &attempt{member: n.member.Load(), started: make(chan error, 1)}
+		if a.member == nil {
 			select {
-			case a := <-n.begin:
-				m, started = a.member, a.started
+			case a = <-n.begin:
 			case <-ctx.Done():
 				return nil
 			}
 		}
-		began := time.Now()
-		err := m.alone(ctx)
-		m.clear()
+		m, began := a.member, time.Now()
+		err := m.clones.Check(ctx)
+		m.markChecked()
 		if err == nil {
 			m.bind(machineID())
-			err = m.run(ctx, func(err error) { started <- err })
+			err = m.run(ctx, a.started)
+		}
+		if errors.Is(err, clone.ErrClone) && n.member.Load() != nil {
+			if m.clones.StandAside(ctx, m.gone); ctx.Err() != nil {
+				return nil
+			}
+			err = errGone
 		}
 		switch {
+		case errors.Is(err, errGone):
+			if err := n.forget(); err != nil {
+				n.log.Warn("this node left its cluster, with an error", "error", err)
+			}
 		case ctx.Err() != nil:
 			if err != nil && !errors.Is(err, context.Canceled) {
 				n.log.Warn("the control plane did not shut down cleanly", "error", err)
 			}
-			return nil
-		case errors.Is(err, errGone):
-			if err != errGone {
-				n.log.Warn("this node left its cluster, with an error", "error", err)
+		case n.member.Load() != nil: // otherwise the first start failed, and its caller has the error
+			if time.Since(began) > maxRestartWait {
+				backoff.Reset()
 			}
-			continue
-		case n.member.Load() == nil:
-			continue // the first start failed, and its caller has the error
-		case errors.Is(err, errDouble):
-			if m.standAside(ctx); ctx.Err() == nil {
-				if err := n.forget(); err != nil {
-					n.log.Warn("this node left its cluster, with an error", "error", err)
-				}
-			}
-			continue
+			wait := backoff.Fail(time.Now())
+			n.log.Error("the control plane stopped; forwarding continues with the last known state", "error", err, "retry", wait)
+			loop.Wait(ctx, m.gone, wait)
 		}
-		if time.Since(began) > maxRestartWait {
-			wait = minRestartWait
-		}
-		n.log.Error("the control plane stopped; forwarding continues with the last known state", "error", err, "retry", wait)
-		select {
-		case <-time.After(wait):
-		case <-m.gone:
-		case <-ctx.Done():
+		if ctx.Err() != nil {
 			return nil
 		}
-		wait = min(2*wait, maxRestartWait)
+	}
+}
+
+// machineID returns the ID of this machine, or "" if there is none, as in some containers. A hypervisor gives a
+// cloned virtual machine another one.
+func machineID() string {
+	for _, file := range []string{"/sys/class/dmi/id/product_uuid", "/etc/machine-id"} {
+		if b, err := os.ReadFile(file); err == nil && len(strings.TrimSpace(string(b))) >= 32 {
+			return strings.ToLower(strings.TrimSpace(string(b)))
+		}
+	}
+	return ""
+}
+
+// bind ties the identity to this machine, after no other host has answered with it. A disk may be moved on purpose.
+func (m *member) bind(machine string) {
+	was := m.file.get().Machine
+	if machine == "" || machine == was {
+		return
+	}
+	m.file.set(func(l *local) { l.Machine = machine }) // saved with the next change
+	if was != "" {
+		m.log.Warn("the data directory comes from another machine, which does not answer, so this one replaces it. If both should run, run `overlayctl leave --force` on one of them and join again", "was", was, "is", machine)
 	}
 }
 
 // start makes Run begin the membership m, and returns when the node takes part. If that fails, nothing of m remains.
 func (n *Node) start(ctx context.Context, m *member) error {
-	if m.found == nil { // the first manager saves it when the cluster exists: a crash before that leaves no membership
-		if err := m.save(); err != nil {
+	m.markChecked()      // a new identity has no clone
+	if m.create == nil { // the first manager saves it when the cluster exists: a crash before that leaves no membership
+		if err := m.file.save(); err != nil {
 			return errors.Join(err, n.forget())
 		}
 	}
@@ -187,21 +191,12 @@ func (n *Node) start(ctx context.Context, m *member) error {
 // forget deletes everything that this node stores of its cluster. It deletes the files before it ends the membership,
 // because Init and Join may write new ones right after that.
 func (n *Node) forget() error {
-	n.saveMu.Lock()
-	defer n.saveMu.Unlock()
-	n.synced = gossip.Digest{}
 	var errs []error
 	// Delete the file that shows a membership first, so that a crash leaves none.
-	for _, path := range []string{n.cfg.localFile(), n.cfg.identityDir(), n.cfg.raftDir(), n.cfg.copyFile()} {
+	for _, path := range []string{n.cfg.localFile(), n.cfg.identityDir(), n.cfg.raftDir()} {
 		errs = append(errs, os.RemoveAll(path))
 	}
-	n.doubles.mu.Lock()
-	n.doubles.above, n.doubles.seen = "", nil
-	n.doubles.mu.Unlock()
-	n.hub.replace(func() {
-		n.member.Store(nil)
-		n.replica.Clear()
-	})
+	errs = append(errs, n.replica.Clear(func() { n.member.Store(nil) }))
 	if err := errors.Join(errs...); err != nil {
 		return fmt.Errorf("remove what is left of the membership: %w", err)
 	}
@@ -210,12 +205,12 @@ func (n *Node) forget() error {
 
 // Watch follows the networks, nodes and endpoints that this node knows. The watch continues when the node leaves a
 // cluster and joins another.
-func (n *Node) Watch() *Watcher { return n.hub.watch() }
+func (n *Node) Watch() *Watcher { return n.replica.Watch() }
 
 // Self returns the IDs of this node and its cluster, or "" outside a cluster.
 func (n *Node) Self() (nodeID, clusterID string) {
 	if m := n.member.Load(); m != nil {
-		return m.local.NodeID, m.local.ClusterID
+		return m.self.ID, m.self.ClusterID
 	}
 	return "", ""
 }
@@ -224,9 +219,7 @@ func (n *Node) Self() (nodeID, clusterID string) {
 // first release.
 func (n *Node) Choice() Choice {
 	if m := n.member.Load(); m != nil {
-		m.localMu.Lock()
-		defer m.localMu.Unlock()
-		return m.local.Choice
+		return m.file.get().Choice
 	}
 	return Choice{}
 }
@@ -238,28 +231,66 @@ func (n *Node) SetChoice(c Choice) error {
 	if err != nil {
 		return err
 	}
-	m.localMu.Lock()
-	m.local.Choice = c
-	m.localMu.Unlock()
-	return m.save()
+	m.file.set(func(l *local) { l.Choice = c })
+	return m.file.save()
 }
 
-// Tables returns this node's copy of the state, for reading. It may be behind the managers: see Fresh.
-func (n *Node) Tables() *state.Replica { return n.replica }
+// Readdressed reports that the addresses of this host have changed. It drops connections from the old ones, which
+// would fail one by one.
+func (n *Node) Readdressed([]netip.Addr) {
+	if m := n.member.Load(); m != nil {
+		m.peers.Reconnect()
+	}
+}
 
-func (n *Node) whole() (uint64, []*statev1.Delta) {
-	index := n.replica.Index()
-	var out []*statev1.Delta
-	for _, x := range n.replica.Networks() {
-		out = append(out, &statev1.Delta{Index: x.Index, Network: x})
+// Tables returns this node's replica of the state, for reading. It may be behind the managers: see Fresh.
+func (n *Node) Tables() *state.Replica { return n.replica.Tables }
+
+// Ask requests missing changes from a manager, without waiting for the answer. It is called for packets of unknown
+// endpoints. Anybody can send such packets, so it makes at most 50 requests at once, and then four a second.
+func (n *Node) Ask() {
+	if m := n.member.Load(); m != nil {
+		m.sync.RequestLimited()
 	}
-	for _, x := range n.replica.Nodes() {
-		out = append(out, &statev1.Delta{Index: x.Index, Node: x})
+}
+
+// SaveReplica writes the replica to disk and waits for the disk, unless the file is up to date. After a crash, the next
+// start sees at least what Tables showed before the call. Outside a cluster it does nothing.
+func (n *Node) SaveReplica() error { return n.replica.Save(true) }
+
+// ReadCopy returns the replica in a data directory, and changes nothing there. It is empty if there is no file.
+func ReadCopy(dir string) (*state.Replica, error) {
+	r := replica.New((&Config{Dir: dir}).copyFile())
+	return r.Tables, r.Load()
+}
+
+// Doubles describes, for people, which hosts share an identity.
+func (n *Node) Doubles() []string {
+	if m := n.member.Load(); m != nil {
+		return m.clones.Reports()
 	}
-	for _, x := range n.replica.Endpoints("", "") {
-		out = append(out, &statev1.Delta{Index: x.Index, Endpoint: x})
+	return nil
+}
+
+// IsCopy reports whether this host was found to be a clone of another one that runs.
+func (n *Node) IsCopy() bool {
+	m := n.member.Load()
+	return m != nil && m.clones.Refusal() != nil
+}
+
+// Sole returns an error if this host is the clone of another one. A clone must neither change anything nor use the
+// node's addresses. After a start, Sole waits until that is known.
+func (n *Node) Sole(ctx context.Context) error {
+	m, err := n.current()
+	if err != nil {
+		return err
 	}
-	return index, out
+	select {
+	case <-m.checked:
+		return m.clones.Refusal()
+	case <-ctx.Done():
+		return ctx.Err()
+	}
 }
 
 func (n *Node) current() (*member, error) {

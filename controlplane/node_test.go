@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
+	"github.com/overlayd/overlayd/controlplane/internal/manager"
 )
 
 // Whatever a node proposes, all nodes have; and they go on when the leader goes, also those that were away meanwhile.
@@ -73,7 +74,7 @@ func TestCluster(t *testing.T) {
 	}
 	for _, h := range all {
 		h.until("the copies to be the same", func() error {
-			if got, want := h.member.Load().digest(), d.member.Load().digest(); got.Sum != want.Sum {
+			if got, want := h.replica.Digest(), d.replica.Digest(); got.Sum != want.Sum {
 				return fmt.Errorf("%x, want %x", got, want)
 			}
 			return nil
@@ -115,12 +116,12 @@ func TestManagersComeAndGo(t *testing.T) {
 	}
 	counted, end := context.WithTimeout(b.ctx(), 5*dismissAsk) // it asks the other one meanwhile
 	defer end()
-	if b.member.Load().dismissed(counted); counted.Err() == nil {
+	if b.member.Load().awaitDismissal(counted); counted.Err() == nil {
 		t.Error("a manager on which Raft counts takes itself for dismissed")
 	}
 	role(b, worker)
-	b.until("the seat to be empty", func() error {
-		if m := b.member.Load(); m.seat.Load() != nil || m.creds.Load().Role() != worker {
+	b.until("the Raft server to stop", func() error {
+		if m := b.member.Load(); m.manager.Server() != nil || m.creds.Load().Role() != worker {
 			return errors.New("it is not")
 		}
 		return nil
@@ -244,7 +245,7 @@ func TestInitFails(t *testing.T) {
 		if !isKind(err, statev1.Error_KIND_INVALID) {
 			t.Fatal(err)
 		}
-		if time.Since(began) > firstLeader {
+		if time.Since(began) > manager.FirstLeader {
 			t.Error("what is refused was tried again and again")
 		}
 		if id, _ := h.Self(); id != "" {
@@ -252,31 +253,6 @@ func TestInitFails(t *testing.T) {
 		}
 	}
 	h.init("a")
-}
-
-func TestNextKeys(t *testing.T) {
-	k1, k2, k3 := newGossipKey(), newGossipKey(), newGossipKey()
-	type keys = [][]byte
-	for name, x := range map[string]struct {
-		keys, before keys
-		age          time.Duration
-		want         keys // nil = none is due
-	}{
-		"young":              {keys{k1}, nil, keyAge - 1, nil},
-		"new, too early":     {keys{k1, k2}, keys{k1}, keyStep - 1, nil},
-		"new":                {keys{k1, k2}, keys{k1}, keyStep, keys{k2, k1}},
-		"old":                {keys{k2, k1}, keys{k1, k2}, keyStep, keys{k2}},
-		"of another leader":  {keys{k1, k2}, nil, keyStep, keys{k1}},
-		"of an earlier life": {keys{k3, k1}, keys{k1}, keyStep, keys{k3}},
-	} {
-		if got := nextKeys(x.keys, x.before, x.age); fmt.Sprint(got) != fmt.Sprint(x.want) {
-			t.Errorf("%s: %x, want %x", name, got, x.want)
-		}
-	}
-	got := nextKeys(keys{k1}, nil, keyAge)
-	if len(got) != 2 || string(got[0]) != string(k1) || string(got[1]) == string(k1) || len(got[1]) != secretLen {
-		t.Errorf("a new key: %x", got)
-	}
 }
 
 // TestDamagedRaft starts a manager whose Raft store is damaged. It goes on as a worker, and says what is wrong.

@@ -2,20 +2,17 @@ package controlplane
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
-	"net"
-	"net/http"
-	"net/http/httptest"
-	"strings"
 	"testing"
 	"time"
 
 	"connectrpc.com/connect"
 
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1/peerv1connect"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
 	"github.com/overlayd/overlayd/controlplane/identity"
+	"github.com/overlayd/overlayd/controlplane/internal/peer"
 	"github.com/overlayd/overlayd/controlplane/wire"
 )
 
@@ -78,7 +75,7 @@ func TestOverdueCertificates(t *testing.T) {
 				}
 			}
 			a.voters(all[:managers]...)
-			secrets := a.member.Load().seat.Load().store.Secrets()
+			secrets := a.raft().Store.Secrets()
 			for _, h := range all {
 				h.until("the copy of the state", func() error { return h.Fresh(h.ctx()) })
 			}
@@ -114,24 +111,22 @@ func TestOverdueIsNoMembership(t *testing.T) {
 	b.join("b", tokens.Worker, a)
 	id := b.id()
 	b.halt()
-	creds := b.overdue(a.member.Load().seat.Load().store.Secrets())
+	creds := b.overdue(a.raft().Store.Secrets())
 	csr, err := creds.CSR()
 	if err != nil {
 		t.Fatal(err)
 	}
 	caller := identity.NewCurrent(creds)
-	ask := func(f func(context.Context, peerv1connect.PeerServiceClient) error) error {
-		tr := transport(func(ctx context.Context, address string) (net.Conn, error) {
-			return wire.Dial(ctx, address, caller.ClientTLS(identity.Expect{}), protocolAPI)
-		})
-		defer tr.CloseIdleConnections()
-		return f(a.ctx(), peerv1connect.NewPeerServiceClient(&http.Client{Transport: tr}, "https://"+a.control()))
+	ask := func(f peer.Func) error {
+		return peer.Dialed(a.control(), 0, func(ctx context.Context) (*tls.Conn, error) {
+			return wire.Dial(ctx, a.control(), caller.ClientTLS(identity.Expect{}), peer.ProtocolAPI)
+		})(a.ctx(), f)
 	}
-	keys := func(ctx context.Context, p peerv1connect.PeerServiceClient) error {
+	keys := func(ctx context.Context, p peer.Conn) error {
 		_, err := p.GetKeys(ctx, &peerv1.GetKeysRequest{})
 		return err
 	}
-	renew := func(ctx context.Context, p peerv1connect.PeerServiceClient) error {
+	renew := func(ctx context.Context, p peer.Conn) error {
 		_, err := p.Renew(ctx, &peerv1.RenewRequest{CertificateRequest: csr})
 		return err
 	}
@@ -144,29 +139,5 @@ func TestOverdueIsNoMembership(t *testing.T) {
 	a.propose(remove(id, true))
 	if err := ask(renew); err == nil {
 		t.Error("a node that was removed gets a certificate")
-	}
-}
-
-// A manager that refuses a certificate by another clock counts as away, and the error names the clocks.
-func TestRefusedByAnotherClock(t *testing.T) {
-	for _, c := range []struct {
-		ahead        time.Duration
-		reason, want string
-		code         connect.Code
-	}{
-		{400 * 24 * time.Hour, errOverdue.Error(), "behind its clock", connect.CodeUnavailable},
-		{400 * 24 * time.Hour, "it was removed", "403", connect.CodePermissionDenied},
-		{0, errOverdue.Error(), "403", connect.CodePermissionDenied},
-	} {
-		manager := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-			w.Header().Set("Date", time.Now().Add(c.ahead).UTC().Format(http.TimeFormat))
-			http.Error(w, c.reason, http.StatusForbidden)
-		}))
-		client := &http.Client{Transport: new(clocks).reader("manager", manager.Client().Transport)}
-		_, err := peerv1connect.NewPeerServiceClient(client, manager.URL).GetRaft(t.Context(), &peerv1.GetRaftRequest{})
-		manager.Close()
-		if connect.CodeOf(err) != c.code || !strings.Contains(err.Error(), c.want) {
-			t.Errorf("%v ahead, %q: got %v, want %v with %q", c.ahead, c.reason, err, c.code, c.want)
-		}
 	}
 }

@@ -1,6 +1,8 @@
 package controlplane
 
-import "testing"
+import (
+	"testing"
+)
 
 func TestGossipPayload(t *testing.T) {
 	var n Node

@@ -4,6 +4,8 @@ import (
 	"bytes"
 	"encoding/hex"
 	"testing"
+
+	"github.com/overlayd/overlayd/controlplane/internal/manager"
 )
 
 // The keys are those of HKDF (RFC 5869), in the order of the secrets, and not the secrets.
@@ -12,8 +14,8 @@ func TestProbeKeys(t *testing.T) {
 	if keys, err := n.ProbeKeys(); len(keys) != 0 || err != nil {
 		t.Errorf("outside of a cluster: %d keys, %v", len(keys), err)
 	}
-	one, two := bytes.Repeat([]byte{1}, secretLen), bytes.Repeat([]byte{2}, secretLen)
-	m := &member{local: &local{GossipKeys: [][]byte{one, two}}}
+	one, two := bytes.Repeat([]byte{1}, manager.KeyLen), bytes.Repeat([]byte{2}, manager.KeyLen)
+	m := &member{file: &localFile{local: local{GossipKeys: [][]byte{one, two}}}}
 	n.member.Store(m)
 	keys, err := n.ProbeKeys()
 	if err != nil || len(keys) != 2 {
@@ -23,7 +25,7 @@ func TestProbeKeys(t *testing.T) {
 	if got := hex.EncodeToString(keys[0]); got != "b3b3f67d3c06f4c38075e86bf92c445ec57fff5cad42bae22b04f7e144187918" {
 		t.Errorf("the first is %s", got)
 	}
-	m.local.GossipKeys = [][]byte{two, one}
+	m.file.local.GossipKeys = [][]byte{two, one}
 	turned, err := n.ProbeKeys()
 	if err != nil || !bytes.Equal(turned[0], keys[1]) || !bytes.Equal(turned[1], keys[0]) {
 		t.Errorf("the order is not that of the secrets: %v", err)

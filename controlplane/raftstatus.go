@@ -4,13 +4,11 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
-	"sync"
 
 	"connectrpc.com/connect"
 
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1/peerv1connect"
+	"github.com/overlayd/overlayd/controlplane/internal/peer"
 )
 
 // RaftStatus is the managers' view of Raft.
@@ -29,10 +27,7 @@ type RaftServer struct {
 }
 
 // raftAnswer is the answer of one manager, or the reason why there is none.
-type raftAnswer struct {
-	*peerv1.GetRaftResponse
-	err error
-}
+type raftAnswer = peer.Answer[peer.Manager, *peerv1.GetRaftResponse]
 
 // Raft asks all managers for their view of Raft, because a manager may answer and yet not take part. It returns an
 // error if none answers.
@@ -52,10 +47,10 @@ func (n *Node) Raft(ctx context.Context) (RaftStatus, error) {
 	}
 	for _, a := range answers {
 		switch {
-		case a.err != nil:
-			errs = append(errs, a.err)
-		case best == nil || better(a.GetRaftResponse, best):
-			best = a.GetRaftResponse
+		case a.Err != nil:
+			errs = append(errs, a.Err)
+		case best == nil || better(a.Value, best):
+			best = a.Value
 		}
 	}
 	if best == nil {
@@ -74,75 +69,37 @@ func troubleOf(x *peerv1.Server, answers map[string]raftAnswer, leader string) s
 	switch {
 	case !asked:
 		return "" // there is no answer about it
-	case connect.CodeOf(a.err) == connect.CodeDeadlineExceeded:
+	case connect.CodeOf(a.Err) == connect.CodeDeadlineExceeded:
 		return "it does not answer on its control port"
-	case a.err != nil:
-		text := a.err.Error()
-		if coded, ok := errors.AsType[*connect.Error](a.err); ok {
+	case a.Err != nil:
+		text := a.Err.Error()
+		if coded, ok := errors.AsType[*connect.Error](a.Err); ok {
 			text = coded.Message()
 		}
 		return "it does not answer: " + text
-	case a.Trouble != "":
-		return a.Trouble
-	case x.Voter && a.Leader == "" && leader != "":
+	case a.Value.Trouble != "":
+		return a.Value.Trouble
+	case x.Voter && a.Value.Leader == "" && leader != "":
 		return "it takes no part in Raft, or has not heard of the leader yet"
 	}
 	return ""
 }
 
-// askRaft asks all known managers and this node itself, until ctx ends. It does not wait long for managers that
-// gossip reports dead.
+// askRaft asks all known managers and this node itself, until ctx ends. It returns the answers by node ID. It does not
+// wait long for managers that gossip reports dead.
 func (m *member) askRaft(ctx context.Context) map[string]raftAnswer {
-	out := map[string]raftAnswer{}
-	if a, err := m.raftStatus(); err == nil {
-		out[m.local.NodeID] = raftAnswer{a, nil}
+	out, alive := map[string]raftAnswer{}, m.peers.Alive()
+	if own, err := m.manager.Status(); err == nil {
+		out[m.self.ID] = raftAnswer{Value: own}
 	}
-	alive := m.node.Alive()
-	var mu sync.Mutex
-	var asking sync.WaitGroup
-	for _, x := range m.managers() {
-		limit := callTimeout
-		if up, heard := alive[x.ID]; heard && !up {
-			limit = leastShare
+	for _, a := range peer.AskAll(m.peers.Managers(), func(x peer.Manager) (*peerv1.GetRaftResponse, error) {
+		limit := peer.CallTimeout
+		if alive.Dead(x.ID) {
+			limit = peer.MinShare
 		}
-		asking.Go(func() {
-			var a raftAnswer
-			a.err = m.askOne(ctx, x, limit, func(ctx context.Context, p peerv1connect.PeerServiceClient) (err error) {
-				a.GetRaftResponse, err = p.GetRaft(ctx, &peerv1.GetRaftRequest{})
-				return err
-			})
-			mu.Lock()
-			defer mu.Unlock()
-			out[x.ID] = a
-		})
-	}
-	asking.Wait()
-	return out
-}
-
-// raftStatus returns this node's own view of Raft, if it is a manager.
-func (m *member) raftStatus() (*peerv1.GetRaftResponse, error) {
-	if s := m.seat.Load(); s != nil {
-		return s.status(), nil
-	}
-	if err := m.noSeat.Load(); err != nil {
-		return &peerv1.GetRaftResponse{Trouble: fmt.Sprintf("it takes no part in Raft: %v", *err)}, nil
-	}
-	return nil, errNoManager()
-}
-
-func (s *seat) status() *peerv1.GetRaftResponse {
-	out := &peerv1.GetRaftResponse{Index: s.store.Index()}
-	out.Leader, _ = s.raft.Leader()
-	for _, x := range s.raft.Servers() {
-		out.Servers = append(out.Servers, &peerv1.Server{Id: x.ID, Address: x.Address, Voter: x.Voter})
-	}
-	if err := s.raft.Err(); err != nil {
-		out.Trouble = err.Error()
+		return peer.Ask(ctx, m.peers.Manager(x, limit), peer.Conn.GetRaft, &peerv1.GetRaftRequest{})
+	}) {
+		out[a.From.ID] = a
 	}
 	return out
-}
-
-func (p peerService) GetRaft(context.Context, *peerv1.GetRaftRequest) (*peerv1.GetRaftResponse, error) {
-	return p.raftStatus()
 }

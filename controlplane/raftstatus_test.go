@@ -35,7 +35,7 @@ func TestManagerWithoutRaft(t *testing.T) {
 	for _, h := range []*host{a, b, c, w} {
 		working(h, map[string]bool{a.id(): true, b.id(): true, c.id(): true})
 	}
-	if err := b.member.Load().seat.Load().raft.Stop(b.ctx()); err != nil {
+	if err := b.raft().Raft.Stop(b.ctx()); err != nil {
 		t.Fatal(err)
 	}
 	for _, h := range []*host{a, b, w} {

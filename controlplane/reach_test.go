@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/overlayd/overlayd/controlplane/state"
+	"github.com/overlayd/overlayd/controlplane/internal/peer"
 )
 
 // behind returns how a host appears whose preferred address nobody here can use, such as one of a network inside of which
@@ -84,30 +84,33 @@ func TestReachedAt(t *testing.T) {
 	if _, err := a.Init(a.ctx(), a.behind("a")); err != nil {
 		t.Fatal(err)
 	}
+	a.halt() // so that nothing replaces the saved managers
 	m := a.member.Load()
 	want := []string{netip.AddrPortFrom(a.behind("").Addresses[0], DefaultControlPort).String(), a.control()}
 	for _, at := range want {
-		if got := m.reachedAt(at); !slices.Equal(got, want) {
+		if got := m.peers.AddressesOf(peer.Manager{Address: at}); !slices.Equal(got, want) {
 			t.Errorf("%s is reached at %q, want %q", at, got, want)
 		}
 	}
-	if got := m.reachedAt("192.0.2.9:7789"); !slices.Equal(got, []string{"192.0.2.9:7789"}) {
+	if got := m.peers.AddressesOf(peer.Manager{Address: "192.0.2.9:7789"}); !slices.Equal(got, []string{"192.0.2.9:7789"}) {
 		t.Errorf("one that nobody knows is reached at %q", got)
 	}
-	fresh := &member{node: &Node{replica: a.replica}, local: &local{Managers: []manager{{"x", "192.0.2.9:7789"}, {"y", "192.0.2.8:7789"}, {"x", "203.0.113.9:7789"}}}}
-	if got := strings.Join(fresh.reachedAt("203.0.113.9:7789"), " "); got != "192.0.2.9:7789 203.0.113.9:7789" {
+	m.file.set(func(l *local) {
+		l.Managers = []peer.Manager{{ID: "x", Address: "192.0.2.9:7789"}, {ID: "y", Address: "192.0.2.8:7789"}, {ID: "x", Address: "203.0.113.9:7789"}}
+	})
+	if got := strings.Join(m.peers.AddressesOf(peer.Manager{Address: "203.0.113.9:7789"}), " "); got != "192.0.2.9:7789 203.0.113.9:7789" {
 		t.Errorf("a manager that was named by joining is reached at %s", got)
 	}
 	gossips := []netip.AddrPort{netip.AddrPortFrom(a.behind("").Addresses[0], DefaultGossipPort), netip.AddrPortFrom(a.addr, DefaultGossipPort)}
 	for _, to := range gossips {
-		if got := m.gossipsAt("", to); !slices.Equal(got, gossips) {
+		if got := m.gossip.addresses("", to); !slices.Equal(got, gossips) {
 			t.Errorf("the gossip of %v is at %v", to, got)
 		}
 	}
-	if got := m.gossipsAt(a.id(), netip.AddrPort{}); !slices.Equal(got, gossips) {
+	if got := m.gossip.addresses(a.id(), netip.AddrPort{}); !slices.Equal(got, gossips) {
 		t.Errorf("by its ID the gossip is at %v", got)
 	}
-	if got := m.gossipsAt("0000000000000000", gossips[0]); got != nil {
+	if got := m.gossip.addresses("0000000000000000", gossips[0]); got != nil {
 		t.Errorf("that of somebody else is at %v", got)
 	}
 }
@@ -119,20 +122,20 @@ func TestGossipBind(t *testing.T) {
 		"192.0.2.1 2001:db8::1": "[::]:7790 0.0.0.0:7790",
 		"2001:db8::1":           "[::]:7790 0.0.0.0:7790",
 	} {
-		m := &member{node: &Node{replica: state.NewReplica()}, local: &local{GossipPort: 7790}}
+		self := peer.Self{GossipPort: 7790}
 		for _, s := range strings.Fields(list) {
-			m.local.Addresses = append(m.local.Addresses, netip.MustParseAddr(s))
+			self.Addresses = append(self.Addresses, netip.MustParseAddr(s))
 		}
 		var got []string
-		for _, a := range m.gossipBind() {
+		for _, a := range gossipBind(self) {
 			got = append(got, a.String())
 		}
 		if strings.Join(got, " ") != want {
 			t.Errorf("%s: %v, want %s", list, got, want)
 		}
 	}
-	m := &member{node: &Node{cfg: Config{Listen: netip.MustParseAddr("192.0.2.7")}}, local: &local{GossipPort: 7790}}
-	if got := m.gossipBind(); len(got) != 1 || got[0].String() != "192.0.2.7:7790" {
+	self := peer.Self{Listen: netip.MustParseAddr("192.0.2.7"), GossipPort: 7790}
+	if got := gossipBind(self); len(got) != 1 || got[0].String() != "192.0.2.7:7790" {
 		t.Errorf("with an address stated: %v", got)
 	}
 }

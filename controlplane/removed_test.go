@@ -13,6 +13,8 @@ import (
 	"time"
 
 	"github.com/overlayd/overlayd/controlplane/identity"
+	"github.com/overlayd/overlayd/controlplane/internal/manager"
+	"github.com/overlayd/overlayd/controlplane/internal/peer"
 )
 
 // impostor answers every question whether a node is a member, at the address of a host that is halted. It ends with stop.
@@ -23,8 +25,8 @@ func impostor(t *testing.T, at *host, creds *identity.Credentials, index uint64)
 		t.Fatal(err)
 	}
 	was := make(chan struct{}, 100)
-	srv := &http.Server{ErrorLog: log.New(io.Discard, "", 0), TLSConfig: creds.ServerTLS(protocolAPI), Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if r.URL.Path != membershipPath { // of a node that runs and takes it for the manager that it knows
+	srv := &http.Server{ErrorLog: log.New(io.Discard, "", 0), TLSConfig: creds.ServerTLS(peer.ProtocolAPI), Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path != manager.MembershipPath { // of a node that runs and takes it for the manager that it knows
 			http.NotFound(w, r)
 			return
 		}
@@ -32,7 +34,7 @@ func impostor(t *testing.T, at *host, creds *identity.Credentials, index uint64)
 			t.Error("the certificate of the node is shown to whoever asks")
 		}
 		was <- struct{}{}
-		answer(w, membership{Member: false, Index: index})
+		peer.WriteJSON(w, manager.Membership{Member: false, Index: index})
 	})}
 	done := make(chan error, 1)
 	go func() { done <- srv.ServeTLS(ln, "", "") }()
@@ -155,7 +157,7 @@ func TestStopWhileMeeting(t *testing.T) {
 	w.open()
 	w.run()
 	w.until("the first exchange", func() error {
-		if m := w.member.Load(); m == nil || m.gossip.Load() == nil {
+		if m := w.member.Load(); m == nil || m.peers.Gossip() == nil {
 			return errors.New("it has no gossip yet")
 		}
 		return nil

@@ -118,7 +118,7 @@ func TestUnknownChange(t *testing.T) {
 		index := w.Tables().Index()
 		later := &statev1.Delta{Index: index + 1}
 		later.ProtoReflect().SetUnknown(protowire.AppendVarint(protowire.AppendTag(nil, 1000, protowire.VarintType), 1))
-		if err := m.apply(&statev1.Batch{ClusterId: clusterID, Previous: index, Index: index + 1, Deltas: []*statev1.Delta{later}}); !errors.Is(err, state.ErrUnknown) {
+		if err := m.sync.Apply(&statev1.Batch{ClusterId: clusterID, Previous: index, Index: index + 1, Deltas: []*statev1.Delta{later}}); !errors.Is(err, state.ErrUnknown) {
 			return fmt.Errorf("%v, want ErrUnknown", err)
 		}
 		if got := w.Problems(); len(got) != 1 || !strings.Contains(got[0], "upgrade overlayd on this node") {
@@ -126,7 +126,7 @@ func TestUnknownChange(t *testing.T) {
 		}
 		return nil
 	})
-	poke(m.behind)
+	m.sync.Request()
 	w.until("it to follow again", func() error {
 		if got := w.Problems(); len(got) > 0 {
 			return fmt.Errorf("problems: %q", got)

@@ -6,13 +6,12 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
-	"net/http"
 	"time"
 
 	"connectrpc.com/connect"
 
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1/peerv1connect"
+	"github.com/overlayd/overlayd/controlplane/internal/peer"
 	"github.com/overlayd/overlayd/dataplane/seal"
 )
 
@@ -21,16 +20,13 @@ import (
 // part, and the sender never uses a key that the receiver lacks. Only the node itself can give out its keys, because
 // the caller checks its certificate.
 
-// sealKeyTime limits the request for one key.
-const sealKeyTime = 5 * time.Second
-
 // SealOpener accepts datagrams of a node under a key from now on. askBack reports that this node has no key for the
 // other direction.
 type SealOpener func(node string, k seal.Key, askBack bool) error
 
 // OpenSealed sets the function that accepts the keys which this node gives to others. Before that, other nodes get
 // none. The node that asked receives f's error.
-func (n *Node) OpenSealed(f SealOpener) { n.opener.Store(&f) }
+func (n *Node) OpenSealed(f SealOpener) { register(&n.handlers, f) }
 
 // SealKey asks another node, given by its ID, for a key to encrypt what this node sends there. askBack makes that
 // node ask for one, too.
@@ -39,19 +35,15 @@ func (n *Node) SealKey(ctx context.Context, node string, askBack bool) (seal.Key
 	if err != nil {
 		return seal.Key{}, err
 	}
-	other, _ := m.lookUp(node)
-	if other == nil || node == m.local.NodeID {
+	other := m.peers.Newest().Node(node)
+	if other == nil || node == m.self.ID {
 		return seal.Key{}, fmt.Errorf("node %s is no other member of the cluster", node)
 	}
 	if c := m.creds.Load(); !c.InTime(time.Now()) {
 		return seal.Key{}, fmt.Errorf("the certificate of this node is valid from %v to %v, and other nodes give no keys to it now: this node renews it as soon as a manager answers; compare the clocks", c.NotBefore(), c.NotAfter())
 	}
 	random := newSealRandom()
-	var res *peerv1.GetSealKeyResponse
-	err = m.callNode(ctx, other, sealKeyTime, func(ctx context.Context, c *http.Client, at string) error {
-		res, err = peerv1connect.NewSealServiceClient(c, at, connect.WithReadMaxBytes(maxRequest)).GetSealKey(ctx, &peerv1.GetSealKeyRequest{Random: random, AskBack: askBack})
-		return err
-	})
+	res, err := peer.Ask(ctx, m.peers.Node(other, peer.CallTimeout), peer.Conn.GetSealKey, &peerv1.GetSealKeyRequest{Random: random, AskBack: askBack})
 	if connect.CodeOf(err) == connect.CodeUnimplemented {
 		return seal.Key{}, errors.New("it runs a release that does not know encrypted networks: upgrade overlayd there")
 	}
@@ -61,11 +53,11 @@ func (n *Node) SealKey(ctx context.Context, node string, askBack bool) (seal.Key
 	if res.Index == 0 {
 		return seal.Key{}, errors.New("its answer names no key")
 	}
-	return seal.Derive(res.Index, random, res.Random, m.sealName(m.local.NodeID), m.sealName(node))
+	return seal.Derive(res.Index, random, res.Random, sealName(m.self, m.self.ID), sealName(m.self, node))
 }
 
 // sealName is the name of a node in the derivation of keys.
-func (m *member) sealName(node string) string { return m.local.ClusterID + "/" + node }
+func sealName(self peer.Self, node string) string { return self.ClusterID + "/" + node }
 
 func newSealRandom() []byte {
 	b := make([]byte, seal.RandomLen)
@@ -84,24 +76,21 @@ func newSealIndex() uint32 {
 	}
 }
 
-// sealService implements overlayd.peer.v1.SealService.
-type sealService struct{ *member }
-
-func (s sealService) GetSealKey(ctx context.Context, req *peerv1.GetSealKeyRequest) (*peerv1.GetSealKeyResponse, error) {
-	from := caller(ctx).NodeID
-	open := s.node.opener.Load()
-	if open == nil {
-		return nil, connect.NewError(connect.CodeUnavailable, errors.New("this node does not forward for the cluster yet"))
-	}
-	if len(req.Random) != seal.RandomLen {
-		return nil, connect.NewError(connect.CodeInvalidArgument, fmt.Errorf("random: it has %d bytes: give %d", len(req.Random), seal.RandomLen))
-	}
-	random := newSealRandom()
-	k, err := seal.Derive(newSealIndex(), req.Random, random, s.sealName(from), s.sealName(s.local.NodeID))
+func (s services) GetSealKey(ctx context.Context, req *peerv1.GetSealKeyRequest) (*peerv1.GetSealKeyResponse, error) {
+	self, from := s.peers.Self, peer.CallerOf(ctx).NodeID
+	open, err := handler[SealOpener](s.handlers, connect.CodeUnavailable, "this node does not forward for the cluster yet")
 	if err != nil {
 		return nil, err
 	}
-	if err := (*open)(from, k, req.AskBack); err != nil {
+	if len(req.Random) != seal.RandomLen {
+		return nil, peer.Errorf(connect.CodeInvalidArgument, "random: it has %d bytes: give %d", len(req.Random), seal.RandomLen)
+	}
+	random := newSealRandom()
+	k, err := seal.Derive(newSealIndex(), req.Random, random, sealName(self, from), sealName(self, self.ID))
+	if err != nil {
+		return nil, err
+	}
+	if err := open(from, k, req.AskBack); err != nil {
 		return nil, connect.NewError(connect.CodeUnavailable, err)
 	}
 	return &peerv1.GetSealKeyResponse{Index: k.Index, Random: random}, nil

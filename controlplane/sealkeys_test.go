@@ -2,9 +2,8 @@ package controlplane
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
-	"net"
-	"net/http"
 	"strings"
 	"sync"
 	"testing"
@@ -13,9 +12,9 @@ import (
 	"connectrpc.com/connect"
 
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1/peerv1connect"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
 	"github.com/overlayd/overlayd/controlplane/identity"
+	"github.com/overlayd/overlayd/controlplane/internal/peer"
 	"github.com/overlayd/overlayd/controlplane/wire"
 	"github.com/overlayd/overlayd/dataplane/seal"
 )
@@ -66,7 +65,7 @@ func TestSealKeys(t *testing.T) {
 			return nil
 		})
 	}
-	secrets := a.member.Load().seat.Load().store.Secrets()
+	secrets := a.raft().Store.Secrets()
 	a.halt()
 
 	if _, err := b.SealKey(b.ctx(), c.id(), false); connect.CodeOf(err) != connect.CodeUnavailable || !strings.Contains(err.Error(), "does not forward") {
@@ -132,14 +131,11 @@ func TestSealKeys(t *testing.T) {
 	creds.Store(good)
 
 	// Nor after the node was removed, by a certificate that is good for months.
-	c.hub.change(false, func() (uint64, []*statev1.Delta) {
-		at := c.Tables().Index()
-		_, cluster := c.Self()
-		if _, err := c.replica.Apply(&statev1.Batch{ClusterId: cluster, Previous: at, Index: at + 1, Deltas: []*statev1.Delta{{Index: at + 1, RemovedNode: b.id()}}}); err != nil {
-			t.Error(err)
-		}
-		return at + 1, nil
-	})
+	at := c.Tables().Index()
+	_, cluster := c.Self()
+	if err := c.member.Load().sync.Apply(&statev1.Batch{ClusterId: cluster, Previous: at, Index: at + 1, Deltas: []*statev1.Delta{{Index: at + 1, RemovedNode: b.id()}}}); err != nil {
+		t.Error(err)
+	}
 	if _, err := b.SealKey(b.ctx(), c.id(), false); err == nil {
 		t.Error("a node that was removed gets a key")
 	}
@@ -154,12 +150,9 @@ func TestSealKeys(t *testing.T) {
 // askSealKey asks another node for a key without a look at anything.
 func (h *host) askSealKey(to *host) error {
 	h.t.Helper()
-	tr := transport(func(ctx context.Context, _ string) (net.Conn, error) {
-		return wire.Dial(ctx, to.control(), h.member.Load().creds.ClientTLS(identity.Expect{}), protocolAPI)
-	})
-	defer tr.CloseIdleConnections()
-	_, err := peerv1connect.NewSealServiceClient(&http.Client{Transport: tr, Timeout: time.Minute}, "https://"+to.control()).
-		GetSealKey(h.ctx(), &peerv1.GetSealKeyRequest{Random: newSealRandom()})
+	_, err := peer.Ask(h.ctx(), peer.Dialed(to.control(), time.Minute, func(ctx context.Context) (*tls.Conn, error) {
+		return wire.Dial(ctx, to.control(), h.member.Load().creds.ClientTLS(identity.Expect{}), peer.ProtocolAPI)
+	}), peer.Conn.GetSealKey, &peerv1.GetSealKeyRequest{Random: newSealRandom()})
 	return err
 }
 

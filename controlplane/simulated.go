@@ -30,12 +30,3 @@ func (s *Simulation) rules() uint32 {
 	}
 	return s.Rules
 }
-
-// gossip returns the addresses to bind to and the transport for a gossip that advertises an address.
-func (s *Simulation) gossip(bind func() []netip.AddrPort, at netip.AddrPort) ([]netip.AddrPort, memberlist.Transport, gossip.Timing, error) {
-	if s == nil {
-		return bind(), nil, gossip.Timing{}, nil
-	}
-	t, err := s.Gossip(at)
-	return nil, t, s.Timing, err
-}

@@ -48,7 +48,7 @@ func (s *simulation) form() {
 		s.connect(n)
 		if i > 0 {
 			m := s.nodes[i%min(i, simManagers)]
-			if _, err := n.gossip.Load().Join([]netip.AddrPort{netip.AddrPortFrom(m.addr, DefaultGossipPort)}); err != nil {
+			if _, err := n.peers.Gossip().Join([]netip.AddrPort{netip.AddrPortFrom(m.addr, DefaultGossipPort)}); err != nil {
 				s.t.Fatal(err)
 			}
 		}
@@ -204,7 +204,7 @@ func (s *simulation) die(idle simTraffic) {
 	s.nodes = left
 	s.changes("die", 10, time.Second, idle)
 	s.within(5*time.Minute, "everybody knows who died", func() bool {
-		return !slices.ContainsFunc(left, func(n *simNode) bool { return n.gossip.Load().Stats().Members != len(left) })
+		return !slices.ContainsFunc(left, func(n *simNode) bool { return n.peers.Gossip().Stats().Members != len(left) })
 	})
 	took := time.Since(died)
 	s.results.add("die", "seconds until all know who died", 0, took.Seconds())

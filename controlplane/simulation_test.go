@@ -6,8 +6,10 @@ package controlplane
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"math/rand/v2"
+	"net"
 	"net/http"
 	"net/netip"
 	"os"
@@ -21,11 +23,13 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
-	"github.com/overlayd/overlayd/controlplane/consensus"
 	"github.com/overlayd/overlayd/controlplane/gossip"
 	"github.com/overlayd/overlayd/controlplane/gossip/gossiptest"
 	"github.com/overlayd/overlayd/controlplane/identity"
-	"github.com/overlayd/overlayd/controlplane/state"
+	"github.com/overlayd/overlayd/controlplane/internal/manager"
+	"github.com/overlayd/overlayd/controlplane/internal/peer"
+	"github.com/overlayd/overlayd/controlplane/internal/replica"
+	"github.com/overlayd/overlayd/controlplane/wire"
 )
 
 const (
@@ -34,7 +38,7 @@ const (
 	// simLatency is that of a path, one way, and as much again at random.
 	simLatency = 500 * time.Microsecond
 	// simDead is how long a question takes to fail that nothing answers: what pings on the connection take to find out.
-	simDead = pingAfter + pingTimeout
+	simDead = peer.PingAfter + peer.PingTimeout
 )
 
 // simulation is a cluster in virtual time. Each node has the gossip, the copy of the state and the loop that asks managers
@@ -64,6 +68,7 @@ type simNode struct {
 	control http.Handler // of a manager: its control port
 	tr      *gossiptest.Transport
 	asked   simAsked
+	watcher *Watcher
 	stop    func()
 }
 
@@ -123,23 +128,28 @@ func (s *simulation) found(nodes, endpoints int) {
 		}
 		creds := s.credentials(authority, records[i])
 		records[i].PublicKey = creds.PublicKey()
-		node := &Node{log: discard(), replica: state.NewReplica()}
-		node.hub = newHub(func() (uint64, []*statev1.Delta) { return node.replica.Index(), nil })
+		node := &Node{log: discard(), replica: replica.New(""), cfg: Config{Simulation: &Simulation{Control: wire.Network{
+			Dial: func(context.Context, string) (net.Conn, error) { return nil, errors.New("only managers are reached") },
+		}}}}
+		// The first update is the whole state. Take it while that is empty.
+		n.watcher = node.Watch()
+		if _, err := n.watcher.Next(context.Background()); err != nil {
+			s.t.Fatal(err)
+		}
 		n.member = newMember(node, &local{
 			ClusterID: simCluster, NodeID: records[i].Id, Name: records[i].Name, Addresses: []netip.Addr{n.addr},
 			ControlPort: DefaultControlPort, GossipPort: DefaultGossipPort,
 		}, creds)
 		node.member.Store(n.member)
 		if i < simManagers {
-			seat := &seat{member: n.member, store: state.NewStore(), raft: new(consensus.Raft), nodes: make(chan struct{}, 1)}
-			n.seat.Store(seat)
-			n.control = n.handler()
+			n.manager.Simulate()
+			n.control = n.mux()
 		}
 		s.nodes = append(s.nodes, n)
 	}
 	s.fill(authority, records, endpoints)
 	for _, n := range s.nodes {
-		if _, err := n.node.replica.Adopt(s.nodes[0].seat.Load().store); err != nil {
+		if _, err := n.node.Tables().Adopt(s.nodes[0].manager.Server().Store); err != nil {
 			s.t.Fatal(err)
 		}
 	}
@@ -201,7 +211,7 @@ func (s *simulation) command(c *statev1.Command) *statev1.Result {
 	for i := range c.Seed {
 		c.Seed[i] = byte(s.random.Uint32())
 	}
-	complete(c)
+	manager.Complete(c)
 	entry, err := proto.Marshal(c)
 	if err != nil {
 		s.t.Fatal(err)
@@ -223,33 +233,25 @@ func (s *simulation) agree() (last *statev1.Result) {
 			continue
 		}
 		for _, entry := range s.entries[n.applied:] {
-			seat := n.seat.Load()
 			n.applied++
-			result, b, err := seat.store.Apply(s.index-uint64(len(s.entries)-n.applied), entry)
+			result, b, err := n.manager.Store().Apply(s.index-uint64(len(s.entries)-n.applied), entry)
 			if err != nil {
 				s.t.Fatal(err)
 			}
 			if i == 0 {
 				last = result
 			}
-			if b != nil && n.gossip.Load() != nil {
-				if err := n.apply(b); err != nil {
+			if b != nil && n.peers.Gossip() != nil {
+				if err := n.sync.Apply(b); err != nil {
 					s.t.Fatal(err)
 				}
 				if i == 0 {
-					s.announce(seat, b)
+					n.sync.Broadcast(n.peers.Gossip(), b)
 				}
 			}
 		}
 	}
 	return last
-}
-
-func (s *simulation) announce(seat *seat, b *statev1.Batch) {
-	g := seat.member.gossip.Load()
-	if err := seat.announce(g, b); err != nil {
-		_ = g.Announce() // what the product does, and does not mind either
-	}
 }
 
 // connect makes the gossip of a node, and what asks managers.
@@ -260,37 +262,35 @@ func (s *simulation) connect(n *simNode) {
 	if n.tr, err = s.net.Transport(at); err != nil {
 		s.t.Fatal(err)
 	}
+	ways := map[string]*http.Transport{}
 	for _, m := range s.nodes[:simManagers] {
-		n.peers.byKey[manager{Address: m.local.control()}] = s.way(n, m)
+		ways[netip.AddrPortFrom(m.addr, DefaultControlPort).String()] = s.way(n, m)
 	}
+	n.peers.Transport = func(m peer.Manager) *http.Transport { return ways[m.Address] }
 	g, err := gossip.New(gossip.Config{
-		NodeID: n.local.NodeID, Cluster: simCluster, Advertise: at, Keys: [][]byte{simKey()}, Transport: n.tr,
+		NodeID: n.self.ID, Cluster: simCluster, Advertise: at, Keys: [][]byte{simKey()}, Transport: n.tr,
 		PacketSize: func() int { return leastPath - gossipHeaders },
-		Deliver:    n.deliver,
-		State: func() gossip.Digest {
-			index, sum := n.node.replica.Position()
-			return gossip.Digest{Index: index, Sum: sum}
-		},
-		Behind: n.onBehind,
+		Deliver:    n.sync.Deliver,
+		State:      n.node.replica.Digest,
+		Behind:     n.sync.Compare,
 		Events: func(e gossip.Event) {
 			if e.Kind == gossip.Dead {
 				s.deaths.Add(1)
 			}
 		},
-		Rejoin: n.gossipManagers,
+		Rejoin: n.gossip.seeds,
 	})
 	if err != nil {
 		s.t.Fatal(err)
 	}
-	n.gossip.Store(g)
+	n.peers.SwapGossip(g)
 	ctx, cancel := context.WithCancel(context.Background())
 	var running sync.WaitGroup
 	running.Go(func() { _ = g.Run(ctx) })
-	if n.seat.Load() == nil {
-		running.Go(func() { _ = n.syncLoop(ctx) })
+	if n.manager.Server() == nil {
+		running.Go(func() { n.sync.Follow(ctx, n.synced) })
 	}
-	w := n.node.Watch()
-	running.Go(func() { s.follow(ctx, w) })
+	running.Go(func() { s.follow(ctx, n.watcher) })
 	n.stop = sync.OnceFunc(func() {
 		cancel()
 		running.Wait()
@@ -323,7 +323,7 @@ func (s *simulation) move() {
 	e := s.endpoints[i]
 	to := e.Node
 	for to == e.Node {
-		to = s.nodes[s.random.IntN(len(s.nodes))].local.NodeID
+		to = s.nodes[s.random.IntN(len(s.nodes))].self.ID
 	}
 	s.arrived.begin(move{e.Id, e.Generation + 1})
 	s.endpoints[i] = s.command(&statev1.Command{Kind: &statev1.Command_MoveEndpoint{MoveEndpoint: &statev1.MoveEndpoint{
@@ -339,9 +339,9 @@ func (s *simulation) isCut(a netip.Addr) bool {
 
 // informed returns how many nodes have all that was decided.
 func (s *simulation) informed() (n int) {
-	index, sum := s.nodes[0].node.replica.Position()
+	index, sum := s.nodes[0].node.Tables().Position()
 	for _, x := range s.nodes {
-		if i, d := x.node.replica.Position(); i == index && d == sum {
+		if i, d := x.node.Tables().Position(); i == index && d == sum {
 			n++
 		}
 	}
@@ -354,7 +354,7 @@ func (s *simulation) everywhere() bool { return s.informed() == len(s.nodes) }
 func (s *simulation) known() float64 {
 	sum := 0
 	for _, n := range s.nodes {
-		sum += n.gossip.Load().Stats().Members
+		sum += n.peers.Gossip().Stats().Members
 	}
 	return float64(sum) / float64(len(s.nodes)*len(s.nodes))
 }

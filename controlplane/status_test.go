@@ -5,11 +5,13 @@ import (
 	"errors"
 	"net/http"
 	"net/http/httptest"
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/overlayd/overlayd/controlplane/api"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	"github.com/overlayd/overlayd/controlplane/internal/peer"
 )
 
 // A certificate that nobody has renewed is told of before it ends.
@@ -27,32 +29,33 @@ func TestCertificateNearItsEnd(t *testing.T) {
 
 // Clocks are compared by the answers of managers, and told of when they are far apart.
 func TestClocks(t *testing.T) {
+	const at = "192.0.2.1:7789"
 	off := 5 * time.Minute
 	srv := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Date", time.Now().Add(off).UTC().Format(http.TimeFormat))
 	}))
 	defer srv.Close()
-	var k clocks
-	client := &http.Client{Transport: k.reader("192.0.2.1:7789", srv.Client().Transport)}
-	ask := func() []clock {
+	var k peer.Clocks
+	client := &http.Client{Transport: k.Reader(at, srv.Client().Transport)}
+	ask := func() map[string]peer.Skew {
 		t.Helper()
 		res, err := client.Get(srv.URL)
 		if err != nil {
 			t.Fatal(err)
 		}
 		res.Body.Close()
-		return k.apart(time.Now())
+		return k.Skews(time.Now())
 	}
-	if got := ask(); len(got) != 1 || got[0].word() != "behind" || (got[0].off+off).Abs() > 10*time.Second {
+	if got := ask(); len(got) != 1 || !strings.HasSuffix(got[at].String(), " behind") || (got[at].Ahead+off).Abs() > 10*time.Second {
 		t.Errorf("the other clock is ahead: %+v", got)
 	}
 	off = -off
-	if got := ask(); len(got) != 1 || got[0].word() != "ahead of" {
+	if got := ask(); len(got) != 1 || !strings.HasSuffix(got[at].String(), " ahead of") {
 		t.Errorf("the other clock is behind: %+v", got)
 	}
 	a := newSite(t).host()
 	a.init("a")
-	res, err := (&http.Client{Transport: a.member.Load().clocks.reader("192.0.2.1:7789", srv.Client().Transport)}).Get(srv.URL)
+	res, err := (&http.Client{Transport: a.member.Load().peers.Clocks.Reader(at, srv.Client().Transport)}).Get(srv.URL)
 	if err != nil {
 		t.Fatal(err)
 	}

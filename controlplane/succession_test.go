@@ -22,15 +22,13 @@ func replaced(old *identity.Credentials, keys [][]byte, all ...*host) {
 				return errors.New("it is no member")
 			}
 			c := m.creds.Load()
-			m.localMu.Lock()
-			defer m.localMu.Unlock()
 			switch {
 			case c.Issuer() == old.Issuer():
 				return errors.New("its certificate is of the former authority")
 			case c.Knows(identity.Token{Digest: old.Issuer()}):
 				return errors.New("it trusts the former authority")
-			case len(m.local.GossipKeys) != 1 || bytes.Equal(m.local.GossipKeys[0], keys[0]):
-				return fmt.Errorf("it has %d keys of the gossip, the first one old or not", len(m.local.GossipKeys))
+			case len(m.file.get().GossipKeys) != 1 || bytes.Equal(m.file.get().GossipKeys[0], keys[0]):
+				return fmt.Errorf("it has %d keys of the gossip, the first one old or not", len(m.file.get().GossipKeys))
 			}
 			return nil
 		})
@@ -40,9 +38,7 @@ func replaced(old *identity.Credentials, keys [][]byte, all ...*host) {
 // keysOf returns the keys of the gossip that a host has.
 func (h *host) keysOf() [][]byte {
 	m := h.member.Load()
-	m.localMu.Lock()
-	defer m.localMu.Unlock()
-	return slices.Clone(m.local.GossipKeys)
+	return slices.Clone(m.file.get().GossipKeys)
 }
 
 // TestRotateAuthority replaces the authority of a cluster in which a node is away. What is from before is good for nothing then: a

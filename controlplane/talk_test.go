@@ -19,7 +19,7 @@ func TestGossipOfANewAddress(t *testing.T) {
 	at := func(h *host, want netip.Addr) {
 		t.Helper()
 		h.until("the address in the gossip", func() error {
-			for _, x := range h.member.Load().gossip.Load().Members() {
+			for _, x := range h.member.Load().peers.Gossip().Members() {
 				if x.NodeID == b.id() && x.State == gossip.Alive && x.Addr.Addr() == want {
 					return nil
 				}

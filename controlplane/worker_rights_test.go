@@ -7,8 +7,8 @@ import (
 	"connectrpc.com/connect"
 
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1/peerv1connect"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
+	"github.com/overlayd/overlayd/controlplane/internal/peer"
 )
 
 // TestWorkerRights checks what docs/encryption.md says a worker can and cannot change. The commands go straight to the
@@ -18,7 +18,7 @@ func TestWorkerRights(t *testing.T) {
 	a, w := s.host(), s.host()
 	w.join("w", a.init("a").Worker, a)
 	send := func(c *statev1.Command) (res *statev1.Result, err error) {
-		err = w.member.Load().askManagers(w.ctx(), limit, func(ctx context.Context, p peerv1connect.PeerServiceClient) error {
+		err = w.member.Load().peers.AnyManager(limit)(w.ctx(), func(ctx context.Context, p peer.Conn) error {
 			r, err := p.Propose(ctx, &peerv1.ProposeRequest{Command: c})
 			res = r.GetResult()
 			return err

@@ -1,0 +1,203 @@
+package controlplane
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+	"time"
+
+	"connectrpc.com/connect"
+
+	"github.com/overlayd/overlayd/controlplane/api"
+	"github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1"
+	"github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1/peerv1connect"
+	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
+	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	"github.com/overlayd/overlayd/controlplane/internal/peer"
+)
+
+// Limits of a request to one node.
+const (
+	captureTime  = 10 * time.Second // until the capture starts
+	diagnoseTime = 8 * time.Second  // the node may exchange test packets with all others first
+	explainTime  = 15 * time.Second // the node may exchange test packets with others, and ask them, first
+	yieldTime    = 10 * time.Second // the node has to ask the managers in turn
+)
+
+// silent is the error for a node that cannot be reached.
+func silent(subject string, x *statev1.Node) error {
+	return fmt.Errorf("%s does not answer on its control port, TCP %d: start overlayd there, or open that port in the firewalls", subject, x.ControlPort)
+}
+
+// Capture receives packets from another node, given by its ID, until ctx ends or send fails.
+func (n *Node) Capture(ctx context.Context, id string, req *peerv1.CaptureRequest, send func(*overlaydv1.CaptureResponse) error) error {
+	m, err := n.current()
+	if err != nil {
+		return err
+	}
+	x := n.Tables().Node(id)
+	if x == nil {
+		return fmt.Errorf("node %s has left the cluster", id)
+	}
+	return m.peers.Node(x, 0)(ctx, func(ctx context.Context, c peer.Conn) error {
+		ctx, cancel := context.WithCancelCause(ctx)
+		defer cancel(nil)
+		noAnswer := silent("it", x)
+		late := time.AfterFunc(captureTime, func() { cancel(noAnswer) })
+		defer late.Stop()
+		stream, err := c.Capture(ctx, req)
+		if err == nil {
+			defer stream.Close()
+			defer cancel(nil) // first: the stream has no end of its own
+			for stream.Receive() {
+				late.Stop()
+				if res := stream.Msg().Captured; res != nil {
+					res.Node = x.Name // whatever it says
+					if err := send(res); err != nil {
+						return err
+					}
+				}
+			}
+			err = stream.Err()
+		}
+		switch {
+		case context.Cause(ctx) == noAnswer:
+			return noAnswer
+		case connect.CodeOf(err) == connect.CodeUnimplemented:
+			return errors.New("it runs an older release, which cannot capture packets: upgrade overlayd there")
+		case err == nil:
+			return errors.New("it ended the capture: see its log")
+		case connect.CodeOf(err) == connect.CodeUnavailable && !connect.IsWireError(err):
+			m.log.Debug("cannot capture packets on another node", "peer", x.Name, "error", err)
+			return noAnswer
+		}
+		return err
+	})
+}
+
+// AskExplainer asks the Explainer of another node, given by its ID. The error says, for people, why there is no
+// answer.
+func (n *Node) AskExplainer(ctx context.Context, node string, ask func(context.Context, peerv1connect.ExplainServiceClient) error) error {
+	m, err := n.current()
+	if err != nil {
+		return err
+	}
+	x := n.Tables().Node(node)
+	if x == nil {
+		return errors.New("there is no such node any more")
+	}
+	err = m.peers.Node(x, explainTime)(ctx, func(ctx context.Context, c peer.Conn) error { return ask(ctx, c.ExplainServiceClient) })
+	switch e, coded := errors.AsType[*connect.Error](err); {
+	case err == nil:
+		return nil
+	case coded && e.Code() == connect.CodeUnimplemented:
+		return fmt.Errorf("%s runs an older release, which cannot follow a packet: upgrade overlayd there", x.Name)
+	case connect.IsWireError(err):
+		return errors.New(e.Message())
+	}
+	m.log.Debug("cannot ask a node what becomes of a packet", "peer", x.Name, "error", err)
+	return silent(x.Name, x)
+}
+
+// Diagnose asks the other nodes what is wrong there. It also returns the names of those that answered.
+func (n *Node) Diagnose(ctx context.Context, test bool) (findings []*overlaydv1.Finding, answered []string, err error) {
+	m, err := n.current()
+	if err != nil {
+		return nil, nil, err
+	}
+	nodes := m.peers.Others(m.peers.Newest().Nodes())
+	slices.SortFunc(nodes, func(a, b *statev1.Node) int { return strings.Compare(a.Name, b.Name) })
+	for _, a := range peer.AskAll(nodes, func(x *statev1.Node) (*peerv1.DiagnoseResponse, error) {
+		return peer.Ask(ctx, m.peers.Node(x, diagnoseTime), peer.Conn.Diagnose, &peerv1.DiagnoseRequest{Test: test})
+	}) {
+		switch x := a.From; {
+		case a.Err == nil:
+			answered = append(answered, x.Name)
+			for _, f := range a.Value.Findings {
+				f.Node = x.Name // whatever it says
+				findings = append(findings, f)
+			}
+		case connect.CodeOf(a.Err) == connect.CodeUnimplemented:
+			findings = append(findings, &overlaydv1.Finding{
+				Weight: api.WeightNotice, Check: "release_old", Node: x.Name,
+				Problem: "this node runs an older release, which cannot say what is wrong", Remedy: "upgrade overlayd there",
+			})
+		default:
+			findings = append(findings, &overlaydv1.Finding{
+				Weight: api.WeightRisk, Check: "node_silent", Node: x.Name,
+				Problem: fmt.Sprintf("this node does not answer on its control port, TCP %d", x.ControlPort), Effect: "nothing is known of what is wrong there",
+				Remedy: "start overlayd there, or open that port in the firewalls",
+			})
+			m.log.Debug("cannot ask a node what is wrong there", "peer", x.Name, "error", a.Err)
+		}
+	}
+	return findings, answered, ctx.Err()
+}
+
+// Figures asks the other nodes for their statistics, except those that gossip reports dead. It returns the answers,
+// sorted by ID.
+func (n *Node) Figures(ctx context.Context) (out []*overlaydv1.Figures, _ error) {
+	m, err := n.current()
+	if err != nil {
+		return nil, err
+	}
+	alive := m.peers.Alive()
+	nodes := slices.DeleteFunc(m.peers.Others(m.peers.Newest().Nodes()), func(x *statev1.Node) bool { return alive.Dead(x.Id) })
+	for _, a := range peer.AskAll(nodes, func(x *statev1.Node) (*peerv1.GetFiguresResponse, error) {
+		return peer.Ask(ctx, m.peers.Node(x, peer.QuickTimeout), peer.Conn.GetFigures, &peerv1.GetFiguresRequest{})
+	}) {
+		if f := a.Value.GetFigures(); f != nil {
+			f.NodeId = a.From.Id // whatever it says
+			out = append(out, f)
+		} else {
+			m.log.Debug("a node sent no statistics", "peer", a.From.Name, "error", a.Err)
+		}
+	}
+	slices.SortFunc(out, func(a, b *overlaydv1.Figures) int { return strings.Compare(a.NodeId, b.NodeId) })
+	return out, ctx.Err()
+}
+
+// Yield asks a node to release addresses that it reserves. The error is a Refusal if a container has one of them.
+func (n *Node) Yield(ctx context.Context, node *statev1.Node, network string, prefixes []netip.Prefix) error {
+	m, err := n.current()
+	if err != nil {
+		return err
+	}
+	req := &peerv1.YieldRequest{Network: network}
+	for _, p := range prefixes {
+		req.Prefixes = append(req.Prefixes, p.String())
+	}
+	_, err = peer.Ask(ctx, m.peers.Node(node, yieldTime), peer.Conn.Yield, req)
+	return peer.FromWire(err)
+}
+
+// Knows is the newest cluster version that a node knows.
+type Knows struct {
+	Node  *statev1.Node
+	Rules uint32 // 0 = not known, because of Err
+	Err   error
+}
+
+// Rules asks the nodes for the newest cluster version that they know, except those that gossip reports dead.
+func (n *Node) Rules(ctx context.Context) ([]Knows, error) {
+	m, err := n.current()
+	if err != nil {
+		return nil, err
+	}
+	var out, dead []Knows
+	alive := m.peers.Alive()
+	nodes := slices.DeleteFunc(m.peers.Newest().Nodes(), func(x *statev1.Node) bool {
+		skip := alive.Dead(x.Id) && x.Id != m.self.ID
+		if skip {
+			dead = append(dead, Knows{Node: x, Err: errors.New("gossip does not reach it")})
+		}
+		return skip
+	})
+	for _, a := range m.peers.Versions(ctx, nodes) {
+		out = append(out, Knows{a.From, a.Value, a.Err})
+	}
+	return append(out, dead...), nil
+}

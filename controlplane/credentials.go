@@ -1,0 +1,261 @@
+package controlplane
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/sync/semaphore"
+
+	"github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1"
+	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
+	"github.com/overlayd/overlayd/controlplane/identity"
+	"github.com/overlayd/overlayd/controlplane/internal/manager"
+	"github.com/overlayd/overlayd/controlplane/internal/peer"
+	"github.com/overlayd/overlayd/controlplane/internal/replica"
+	"github.com/overlayd/overlayd/internal/health"
+	"github.com/overlayd/overlayd/internal/loop"
+)
+
+const (
+	// keysEvery is how often a node fetches the gossip keys.
+	keysEvery = 20 * time.Second
+	// keyRest is the least time between two steps of a rotation. A node hands new keys to its path probes within 5 s.
+	keyRest = 10 * time.Second
+	// clockEvery is how often a node checks whether its certificate is valid and when to renew it. A timer for that
+	// moment would stop while the host is suspended, and would not follow a clock that is set.
+	clockEvery = 10 * time.Second
+	// renewPause is the wait after a failed renewal, and overduePause that of a node whose certificate is not valid
+	// now. It is also the least time between two renewals.
+	renewPause   = time.Minute
+	overduePause = 2 * time.Second
+)
+
+var notRenewed = &health.Check{Level: slog.LevelWarn, Message: "cannot renew the certificate of this node yet"}
+
+// credentials keeps this node's certificate, its trusted authorities and the gossip keys up to date.
+type credentials struct {
+	*identity.Current
+	peers   *peer.Client
+	manager *manager.Manager
+	sync    *replica.Syncer
+	health  *health.Tracker
+	file    *localFile
+	dir     string      // of the identity
+	recheck loop.Signal // has the open connections checked, because the trusted authorities have changed
+	keysDue loop.Signal
+
+	renewing     *semaphore.Weighted // one change of the certificate at a time, so that the newest is kept
+	fetching     *semaphore.Weighted // one fetch of the gossip keys at a time
+	index        atomic.Uint64       // of the secrets that were fetched last
+	relayedIndex uint64              // of those that were relayed last; guarded by fetching
+}
+
+// keysLoop keeps the gossip keys and the addresses of the managers up to date.
+func (c *credentials) keysLoop(ctx context.Context) {
+	loop.Run(ctx, c.keysDue, func() time.Duration {
+		if err := c.fetchKeys(ctx); err != nil && ctx.Err() == nil {
+			c.peers.Log.Debug("cannot fetch new gossip keys", "error", err)
+		}
+		return loop.Jitter(keysEvery)
+	})
+}
+
+func (c *credentials) fetchKeys(ctx context.Context) (err error) {
+	if err := c.fetching.Acquire(ctx, 1); err != nil {
+		return err
+	}
+	defer c.fetching.Release(1)
+	var res *peerv1.GetKeysResponse
+	if s := c.manager.Working(); s == nil {
+		res, err = peer.Ask(ctx, c.peers.AnyManager(peer.CallTimeout), peer.Conn.GetKeys, &peerv1.GetKeysRequest{Index: c.index.Load()})
+	} else if secrets := s.Store.Secrets(); secrets != nil {
+		res = s.Keys(secrets)
+	} else {
+		return nil // Raft has not read its log yet
+	}
+	if peer.IsTransient(err) && c.manager.Server() == nil {
+		return errors.Join(err, c.fetchRelayedKeys(ctx))
+	}
+	if err == nil {
+		err = c.useKeys(res.GossipKeys, res.Managers)
+	}
+	if err == nil {
+		err = c.followAuthorities(ctx, res.Authorities)
+	}
+	if err == nil {
+		c.index.Store(res.Index)
+	}
+	return err
+}
+
+// fetchRelayedKeys gets the gossip keys, and nothing else, through another worker. fetching is held.
+func (c *credentials) fetchRelayedKeys(ctx context.Context) error {
+	var errs []error
+	for _, via := range c.sync.Relays() {
+		res, err := peer.Ask(ctx, c.peers.Relayed(via, peer.CallTimeout), peer.Conn.GetKeys, &peerv1.GetKeysRequest{Index: max(c.relayedIndex, c.index.Load())})
+		if err == nil {
+			err = c.useKeys(res.GossipKeys, res.Managers)
+		}
+		if err == nil {
+			c.relayedIndex = res.Index
+			return nil
+		}
+		errs = append(errs, fmt.Errorf("through %s: %w", via.Name, err))
+	}
+	return errors.Join(errs...)
+}
+
+// useKeys starts to use the gossip keys, and saves them and the managers.
+func (c *credentials) useKeys(keys [][]byte, managers []*peerv1.Manager) error {
+	if len(keys) == 0 {
+		return errors.New("the manager has no keys")
+	}
+	return c.file.setKeys(keys, peer.ManagersFromWire(managers), func() error {
+		if g := c.peers.Gossip(); g != nil {
+			return g.SetKeys(keys)
+		}
+		return nil
+	})
+}
+
+// follow fetches the public part of the secrets for the leader, and returns how far this node is.
+func (c *credentials) follow(ctx context.Context) (*peerv1.FollowResponse, error) {
+	if err := c.fetchKeys(ctx); err != nil {
+		return nil, err
+	}
+	creds := c.Load()
+	return &peerv1.FollowResponse{Index: c.index.Load(), Issuer: creds.Issuer(), PublicKey: creds.PublicKey()}, nil
+}
+
+// followAuthorities makes this node trust the authorities that a manager names, and gets a certificate from the one
+// that issues now.
+func (c *credentials) followAuthorities(ctx context.Context, named [][]byte) error {
+	var renew bool
+	if err := c.replace(ctx, func(old *identity.Credentials) (next *identity.Credentials, err error) {
+		next, renew, err = old.Follow(named)
+		return next, err
+	}); err != nil {
+		return fmt.Errorf("follow the replacement of the authority: %w", err)
+	}
+	if renew { // with a new key, so that an old copy of this node's disk is not this node
+		if err := c.renew(ctx, true); err != nil {
+			return err
+		}
+	}
+	return c.registerKey(ctx)
+}
+
+// replace uses the credentials that change returns. It saves them first: after a crash this node must still trust whom
+// it reported to trust.
+func (c *credentials) replace(ctx context.Context, change func(old *identity.Credentials) (*identity.Credentials, error)) error {
+	if err := c.renewing.Acquire(ctx, 1); err != nil {
+		return err
+	}
+	defer c.renewing.Release(1)
+	next, err := change(c.Load())
+	if err != nil || next == c.Load() {
+		return err
+	}
+	if err := next.Save(c.dir); err != nil {
+		return err
+	}
+	c.Store(next)
+	c.peers.Reconnect()
+	c.recheck.Notify()
+	return nil
+}
+
+// registerKey tells the managers the present key of this node. They may not have it if the daemon crashed after it got
+// the certificate.
+func (c *credentials) registerKey(ctx context.Context) error {
+	id, key := c.peers.Self.ID, c.Load().PublicKey()
+	if n := c.peers.Newest().Node(id); n == nil || c.peers.Replica.Rules() < manager.SuccessionVersion || bytes.Equal(n.PublicKey, key) {
+		return nil
+	}
+	if _, err := c.manager.Propose(ctx, manager.UpdateNode(&statev1.UpdateNode{Id: id, PublicKey: key})); err != nil {
+		return fmt.Errorf("tell the managers the new key of this node: %w", err)
+	}
+	return nil
+}
+
+// renewLoop renews the certificate in the second half of its life, and at once if it is not valid now: this host may
+// have been off for long, or a clock may have been wrong.
+func (c *credentials) renewLoop(ctx context.Context) {
+	loop.Run(ctx, nil, func() time.Duration {
+		creds := c.Load()
+		overdue := !creds.InTime(time.Now())
+		if wait := time.Until(creds.RenewAt()); !overdue && wait > 0 {
+			return min(wait, clockEvery)
+		}
+		err := c.renew(ctx, false)
+		if ctx.Err() == nil {
+			c.health.Set(notRenewed, "", err, "valid from", creds.NotBefore(), "until", creds.NotAfter())
+		}
+		if err == nil && overdue { // no manager has accepted its requests until now
+			c.sync.Request()
+			c.keysDue.Notify()
+		}
+		if err == nil || overdue {
+			return overduePause
+		}
+		return renewPause
+	})
+}
+
+// renew gets a new certificate for this node's present role. With rekey it is for a new key.
+func (c *credentials) renew(ctx context.Context, rekey bool) error {
+	if err := c.renewing.Acquire(ctx, 1); err != nil {
+		return err
+	}
+	defer c.renewing.Release(1)
+	old := c.Load()
+	request, renewed := old.CSR, old.Renewed
+	if rekey {
+		key, err := identity.NewKey()
+		if err != nil {
+			return err
+		}
+		request = key.CSR
+		renewed = func(cert, ca []byte) (*identity.Credentials, error) { return old.Rekeyed(key, cert, ca) }
+	}
+	csr, err := request()
+	if err != nil {
+		return err
+	}
+	var creds *identity.Credentials
+	accept := func(res *peerv1.RenewResponse, err error) error {
+		if err == nil {
+			creds, err = renewed(res.Certificate, res.CaCertificate)
+		}
+		if now := time.Now(); err == nil && !creds.InTime(now) {
+			return peer.Unavailable(fmt.Errorf("the new certificate is valid from %v to %v, and the clock of this host says %v: set the clocks of this host and of the manager", creds.NotBefore(), creds.NotAfter(), now.UTC().Truncate(time.Second)))
+		}
+		return err
+	}
+	if s := c.manager.Working(); s != nil && s.Store.Secrets() != nil {
+		err = accept(s.Renew(c.peers.Self.ID, old.PublicKey(), csr))
+	} else {
+		err = c.peers.AnyManager(peer.CallTimeout)(ctx, func(ctx context.Context, conn peer.Conn) error {
+			return accept(conn.Renew(ctx, &peerv1.RenewRequest{CertificateRequest: csr}))
+		})
+	}
+	if err == nil && rekey { // the old key must become worthless, and the new one must not get lost
+		err = creds.Save(c.dir)
+	}
+	if err != nil {
+		return err
+	}
+	c.Store(creds)
+	c.peers.Reconnect() // new requests show the new certificate
+	c.peers.Log.Info("renewed the certificate of this node", "role", peer.RoleName(creds.Role()), "expires", creds.NotAfter())
+	if err := creds.Save(c.dir); err != nil {
+		// It is valid until the daemon ends, which gets another one when it starts again.
+		c.peers.Log.Warn("cannot save the renewed certificate", "error", err)
+	}
+	return nil
+}

@@ -1,0 +1,201 @@
+package controlplane
+
+import (
+	"context"
+	"net/http"
+	"net/netip"
+	"sync"
+
+	"connectrpc.com/connect"
+
+	"github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1"
+	"github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1/peerv1connect"
+	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
+	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	"github.com/overlayd/overlayd/controlplane/internal/clone"
+	"github.com/overlayd/overlayd/controlplane/internal/peer"
+	"github.com/overlayd/overlayd/controlplane/internal/replica"
+	"github.com/overlayd/overlayd/internal/printable"
+)
+
+// maxYielded is how many prefixes one request may name: an endpoint has two addresses of its own and at most 32 allowed
+// ones.
+const maxYielded = 64
+
+// Capturer sends packets of this host until ctx ends or send fails.
+type Capturer func(ctx context.Context, req *peerv1.CaptureRequest, send func(*overlaydv1.CaptureResponse) error) error
+
+// Examiner returns what is wrong on this host. If test is set, it first exchanges test packets with the peers.
+type Examiner func(ctx context.Context, test bool) []*overlaydv1.Finding
+
+// Explainer answers other nodes that follow a packet.
+type Explainer interface {
+	Leaves(context.Context, *peerv1.ExplainRequest) (*peerv1.ExplainResponse, error)
+	Arrives(context.Context, *peerv1.ArriveRequest) (*peerv1.ArriveResponse, error)
+	// Watches calls seen when it starts to watch, and again for each packet that it sees, until ctx ends or seen
+	// returns an error.
+	Watches(ctx context.Context, req *peerv1.WatchRequest, seen func(*peerv1.WatchResponse) error) error
+}
+
+// Yielder releases the addresses within some prefixes that this node reserves on a network. The error is a Refusal if
+// a container has one of them.
+type Yielder func(ctx context.Context, network string, prefixes []netip.Prefix) error
+
+// registry holds the handlers with which the daemon answers other nodes, one of each type.
+type registry struct{ byType sync.Map }
+
+func register[H any](r *registry, h H) { r.byType.Store((*H)(nil), h) }
+
+// handler returns the handler of type H, or else an error with code and the text missing.
+func handler[H any](r *registry, code connect.Code, missing string) (H, error) {
+	found, _ := r.byType.Load((*H)(nil))
+	h, ok := found.(H)
+	if !ok {
+		return h, peer.Errorf(code, "%s", missing)
+	}
+	return h, nil
+}
+
+// SetCapturer sets the handler for Capture of other nodes.
+func (n *Node) SetCapturer(f Capturer) { register(&n.handlers, f) }
+
+// SetExaminer sets the handler for Diagnose of other nodes.
+func (n *Node) SetExaminer(f Examiner) { register(&n.handlers, f) }
+
+// SetExplainer sets the handler for AskExplainer of other nodes.
+func (n *Node) SetExplainer(e Explainer) { register(&n.handlers, e) }
+
+// SetFigures sets the handler for Figures of other nodes.
+func (n *Node) SetFigures(f func() *overlaydv1.Figures) { register(&n.handlers, f) }
+
+// SetYielder sets the handler for Yield of other nodes.
+func (n *Node) SetYielder(f Yielder) { register(&n.handlers, f) }
+
+// CallingWorker reports whether ctx belongs to a request of a node that is not a manager, and returns that node's ID.
+// It returns false for requests of the local API.
+//
+// The role comes from the current state, because a certificate outlives a demotion. A handler that streams has to
+// call CallingWorker again for each message.
+func (n *Node) CallingWorker(ctx context.Context) (id string, ok bool) {
+	id = peer.CallerOf(ctx).NodeID
+	if m := n.member.Load(); m != nil && peer.IsManager(m.peers.Newest().Node(id)) {
+		return "", false
+	}
+	return id, id != ""
+}
+
+// mux serves the control port.
+func (m *member) mux() http.Handler {
+	s, limit := services{m.peers, m.creds, &m.node.handlers}, connect.WithReadMaxBytes(peer.MaxRequest)
+	mux, forMembers := http.NewServeMux(), m.peers.ForMembers
+	m.manager.Register(mux)
+	mux.Handle("GET "+clone.Path, m.clones)
+	mux.Handle(forMembers(peerv1connect.NewAuthorityServiceHandler(s, limit)))
+	mux.Handle(forMembers(peerv1connect.NewCaptureServiceHandler(s, limit)))
+	mux.Handle(forMembers(peerv1connect.NewExplainServiceHandler(s, limit)))
+	mux.Handle(forMembers(peerv1connect.NewFiguresServiceHandler(s, limit)))
+	mux.Handle(forMembers(peerv1connect.NewRulesServiceHandler(s, limit)))
+	mux.Handle(forMembers(peerv1connect.NewSealServiceHandler(s, limit)))
+	mux.Handle(forMembers(m.peers.RelayHandler()))
+	mux.Handle(forMembers("GET "+replica.JournalPath, &m.sync.Journal))
+	return mux
+}
+
+// services implements the services of overlayd.peer.v1 that every node answers, manager or worker.
+type services struct {
+	peers    *peer.Client
+	creds    *credentials
+	handlers *registry
+}
+
+func (s services) Follow(ctx context.Context, _ *peerv1.FollowRequest) (*peerv1.FollowResponse, error) {
+	if peer.CallerOf(ctx).Role != statev1.Role_ROLE_MANAGER {
+		return nil, peer.Errorf(connect.CodePermissionDenied, "only managers ask for this")
+	}
+	res, err := s.creds.follow(ctx)
+	return res, peer.Unavailable(err)
+}
+
+func (s services) GetRules(context.Context, *peerv1.GetRulesRequest) (*peerv1.GetRulesResponse, error) {
+	return &peerv1.GetRulesResponse{Known: s.peers.Self.Version}, nil
+}
+
+func (s services) GetManagers(context.Context, *peerv1.GetManagersRequest) (*peerv1.GetManagersResponse, error) {
+	return &peerv1.GetManagersResponse{Managers: peer.ManagersToWire(s.peers.Newest().Nodes(), s.peers.Controls)}, nil
+}
+
+func (s services) Capture(ctx context.Context, req *peerv1.CaptureRequest, stream *connect.ServerStream[peerv1.CaptureResponse]) error {
+	capture, err := handler[Capturer](s.handlers, connect.CodeUnimplemented, "nobody captures packets on this node")
+	if err != nil {
+		return err
+	}
+	s.peers.Log.Info("another node captures packets here", "peer", s.peers.Replica.Node(peer.CallerOf(ctx).NodeID).GetName(), "vni", req.Vni, "filter", req.Filter)
+	return capture(ctx, req, func(res *overlaydv1.CaptureResponse) error {
+		return stream.Send(&peerv1.CaptureResponse{Captured: res})
+	})
+}
+
+func (s services) Diagnose(ctx context.Context, req *peerv1.DiagnoseRequest) (*peerv1.DiagnoseResponse, error) {
+	examine, err := handler[Examiner](s.handlers, connect.CodeUnimplemented, "nobody examines this node")
+	if err != nil {
+		return nil, err
+	}
+	return &peerv1.DiagnoseResponse{Findings: examine(ctx, req.Test)}, nil
+}
+
+func (s services) GetFigures(context.Context, *peerv1.GetFiguresRequest) (*peerv1.GetFiguresResponse, error) {
+	statistics, err := handler[func() *overlaydv1.Figures](s.handlers, connect.CodeUnimplemented, "nobody counts on this node")
+	if err != nil {
+		return nil, err
+	}
+	return &peerv1.GetFiguresResponse{Figures: statistics()}, nil
+}
+
+func (s services) explainer() (Explainer, error) {
+	return handler[Explainer](s.handlers, connect.CodeUnimplemented, "nobody explains on this node")
+}
+
+func (s services) Explain(ctx context.Context, req *peerv1.ExplainRequest) (*peerv1.ExplainResponse, error) {
+	e, err := s.explainer()
+	if err != nil {
+		return nil, err
+	}
+	res, err := e.Leaves(ctx, req)
+	printable.Encodable(res)
+	return res, err
+}
+
+func (s services) Arrive(ctx context.Context, req *peerv1.ArriveRequest) (*peerv1.ArriveResponse, error) {
+	e, err := s.explainer()
+	if err != nil {
+		return nil, err
+	}
+	res, err := e.Arrives(ctx, req)
+	printable.Encodable(res)
+	return res, err
+}
+
+func (s services) Watch(ctx context.Context, req *peerv1.WatchRequest, stream *connect.ServerStream[peerv1.WatchResponse]) error {
+	e, err := s.explainer()
+	if err != nil {
+		return err
+	}
+	return e.Watches(ctx, req, stream.Send)
+}
+
+func (s services) Yield(ctx context.Context, req *peerv1.YieldRequest) (*peerv1.YieldResponse, error) {
+	release, err := handler[Yielder](s.handlers, connect.CodeUnavailable, "this node has just started: try again")
+	if err != nil {
+		return nil, err
+	}
+	if len(req.Prefixes) > maxYielded {
+		return nil, peer.Errorf(connect.CodeInvalidArgument, "prefixes: there are too many")
+	}
+	prefixes := make([]netip.Prefix, len(req.Prefixes))
+	for i, text := range req.Prefixes {
+		if prefixes[i], err = netip.ParsePrefix(text); err != nil {
+			return nil, connect.NewError(connect.CodeInvalidArgument, err)
+		}
+	}
+	return &peerv1.YieldResponse{}, peer.ToWire(release(ctx, req.Network, prefixes))
+}

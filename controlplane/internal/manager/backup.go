@@ -1,0 +1,147 @@
+package manager
+
+import (
+	"bytes"
+	"context"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"io"
+	"net/netip"
+	"slices"
+
+	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
+	"github.com/overlayd/overlayd/controlplane/consensus"
+	"github.com/overlayd/overlayd/controlplane/internal/peer"
+	"github.com/overlayd/overlayd/controlplane/state"
+)
+
+// Restore replaces the state of a running cluster with a backup, and returns its index. Only the leader can do that.
+func (s *Server) Restore(ctx context.Context, backup io.Reader) (uint64, error) {
+	present := s.Store.Nodes()
+	if err := s.Raft.Restore(ctx, backup); err != nil {
+		return 0, err
+	}
+	if err := s.m.Replica.Mirror(s.Store); err != nil {
+		return 0, err
+	}
+	if err := s.keepNodes(ctx, present); err != nil {
+		return 0, fmt.Errorf("restored the backup, but some nodes may not have it yet: %w; see `overlayctl node ls`", err)
+	}
+	return s.Store.Index(), nil
+}
+
+// checkBackup reports whether this cluster can continue from the state of a backup. If the authority was replaced
+// since the backup, the present secrets are kept: the nodes no longer trust the old authority, and its key and tokens
+// must stay worthless.
+func (s *Server) checkBackup(r io.Reader) (io.WriterTo, error) {
+	store := state.NewStore()
+	if err := store.Restore(r); err != nil {
+		return nil, err
+	}
+	if here := s.Store.ClusterID(); here != "" && store.ClusterID() != here {
+		return nil, peer.Refusef("the backup is of cluster %s, and this is %s: restore it on a host that is in no cluster", store.ClusterID(), here)
+	}
+	if v := store.Rules(); v > max(s.Store.Rules(), 1) { // older managers would stop at it, and older workers not follow
+		ctx, cancel := context.WithTimeout(context.Background(), peer.CallTimeout)
+		defer cancel()
+		if err := s.peers.RequireVersion(ctx, s.Store.Nodes(), v); err != nil {
+			return nil, err
+		}
+	}
+	now := s.Store.Secrets()
+	if now == nil || now.Succession == nil && bytes.Equal(now.CaCertificate, store.Secrets().GetCaCertificate()) {
+		return nil, nil
+	}
+	store.KeepSecrets(now)
+	return store.Snapshot(), nil
+}
+
+// keepNodes adds the present nodes to a state that is older than their membership. Otherwise managers that joined
+// later, perhaps this one, would leave. It is also a change that reaches every node: their replicas have a later index
+// than the backup, so nothing else would tell them that the managers went back.
+func (s *Server) keepNodes(ctx context.Context, present []*statev1.Node) error {
+	var errs []error
+	for _, n := range present {
+		now := s.Store.Node(n.Id)
+		if now != nil && !bytes.Equal(now.PublicKey, n.PublicKey) { // the backup is from before the authority was replaced
+			if _, err := s.decide(ctx, UpdateNode(&statev1.UpdateNode{Id: n.Id, PublicKey: n.PublicKey})); err != nil {
+				errs = append(errs, fmt.Errorf("keep the key of node %s: %w", n.Name, err))
+			}
+		}
+		if now != nil && now.Role == n.Role {
+			continue
+		}
+		if _, err := s.Propose(ctx, addNode(n)); err != nil {
+			errs = append(errs, fmt.Errorf("keep node %s: %w", n.Name, err))
+		}
+	}
+	errs = append(errs, s.removeSpares(ctx))
+	self := s.peers.Self.ID
+	for _, a := range []statev1.Availability{statev1.Availability_AVAILABILITY_DRAIN, statev1.Availability_AVAILABILITY_ACTIVE, s.Store.Node(self).GetAvailability()} {
+		if _, err := s.Propose(ctx, UpdateNode(&statev1.UpdateNode{Id: self, Availability: a})); err != nil {
+			errs = append(errs, fmt.Errorf("tell the other nodes: %w", err))
+		}
+	}
+	return errors.Join(errs...)
+}
+
+// removeSpares removes the spare addresses that nodes had when the backup was made. Since then they may have gone to
+// containers, whose hosts are about to register them again.
+func (s *Server) removeSpares(ctx context.Context) error {
+	for slices.ContainsFunc(s.Store.Endpoints("", ""), func(e *statev1.Endpoint) bool { return e.Spare }) {
+		if _, err := s.Propose(ctx, &statev1.Command{Kind: &statev1.Command_CollectLeases{CollectLeases: &statev1.CollectLeases{Spares: true}}}); err != nil {
+			return fmt.Errorf("remove the addresses that nodes had in stock: %w", err)
+		}
+	}
+	return nil
+}
+
+// Recreate makes a cluster anew from a backup, and returns the result of adding self as its first manager. That may
+// have the address of a node of the backup, as when the same host was installed again. That node is then gone, with
+// its endpoints. It has to give up the address before it is removed, because it may be the last manager.
+func (s *Server) Recreate(ctx context.Context, backup io.Reader, self *statev1.Node) (*statev1.Result, error) {
+	if err := s.Raft.Restore(ctx, backup); err != nil {
+		return nil, err
+	}
+	if err := s.removeSpares(ctx); err != nil {
+		return nil, err
+	}
+	former := s.taken(claim{addresses: self.Addresses})
+	for id := range former {
+		nowhere := netip.MustParseAddr("2001:db8::").As16() // for documentation (RFC 3849): nobody has it
+		suffix, err := hex.DecodeString(id)
+		if err != nil {
+			return nil, err
+		}
+		copy(nowhere[8:], suffix)
+		if _, err := s.Propose(ctx, UpdateNode(&statev1.UpdateNode{Id: id, Addresses: []string{netip.AddrFrom16(nowhere).String()}})); err != nil {
+			return nil, err
+		}
+	}
+	result, err := s.Propose(ctx, addNode(self))
+	for id := range former {
+		if err == nil {
+			_, err = s.Propose(ctx, RemoveNode(id, true))
+		}
+	}
+	return result, err
+}
+
+// Recover makes self the only server of the Raft store in dir, which must not be open.
+func Recover(dir string, self consensus.Server) error {
+	return consensus.Recover(dir, self, recovering{state.NewStore()})
+}
+
+// recovering is the state while Raft is made anew, when nobody watches it.
+type recovering struct{ *state.Store }
+
+func (r recovering) Apply(index uint64, command []byte) any {
+	result, _, err := r.Store.Apply(index, command)
+	if err != nil {
+		return err
+	}
+	return result
+}
+
+func (r recovering) Snapshot() (consensus.Snapshot, error) { return r.Store.Snapshot(), nil }

@@ -1,0 +1,148 @@
+package manager
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
+	"github.com/overlayd/overlayd/controlplane/internal/peer"
+	"github.com/overlayd/overlayd/controlplane/state"
+)
+
+const (
+	// dutyAgain is how long the leader waits before it retries a failed duty.
+	dutyAgain = time.Second
+	// dutyEvery is how often the leader checks what depends on time alone: leases that end, and old keys.
+	dutyEvery = 10 * time.Second
+	// collectAfter is how long a new leader leaves ended leases alone. While there was no leader, hosts could not
+	// confirm their endpoints. They try again every 5 s.
+	collectAfter = 20 * time.Second
+	// longLease is how long a leader leaves a lease alone that ends implausibly late. Hosts take one of a minute.
+	longLease = 5 * time.Minute
+)
+
+// lead does the leader's duties while this manager leads: after an election, when nodes change, and regularly.
+func (s *Server) lead(ctx context.Context) {
+	leaders := s.Raft.Watch(ctx)
+	caughtUp := false // the state is at least as new as the leadership
+	var again <-chan time.Time
+	for {
+		select {
+		case _, more := <-leaders:
+			if !more {
+				return
+			}
+			caughtUp, s.since = false, time.Now()
+		case <-s.wake:
+		case <-again:
+		case <-ctx.Done():
+			return
+		}
+		again = nil
+		if !s.Raft.IsLeader() {
+			continue
+		}
+		// With an old state, this leader might take the vote from a manager that was added since.
+		if caughtUp = caughtUp || s.barrier(ctx); caughtUp && s.duties(ctx) {
+			again = time.After(dutyEvery)
+		} else {
+			again = time.After(dutyAgain)
+		}
+	}
+}
+
+// barrier waits until the state of this leader has all earlier changes, and reports whether it does.
+func (s *Server) barrier(ctx context.Context) bool {
+	ctx, cancel := context.WithTimeout(ctx, peer.CallTimeout)
+	defer cancel()
+	return s.Raft.Read(ctx, func() {}) == nil && s.Store.ClusterID() != ""
+}
+
+// duties does what is due, and reports whether all of it worked.
+func (s *Server) duties(ctx context.Context) bool {
+	ok := true
+	for what, do := range map[string]func(context.Context) error{
+		"bring the Raft servers in line with the managers": s.reconcileServers,
+		"collect the leases that ended":                    s.collectLeases,
+		"collect the leases of a clock that was ahead":     s.collectLateLeases,
+		"rotate the keys of the gossip":                    s.rotateKeys,
+		"replace the authority of the cluster":             s.replaceAuthority,
+	} {
+		if err := do(ctx); err != nil && ctx.Err() == nil {
+			ok = false
+			s.log.Warn("cannot "+what+" yet", "error", err)
+		}
+	}
+	return ok
+}
+
+// reconcileServers makes the managers the servers of Raft. New ones start without a vote.
+func (s *Server) reconcileServers(ctx context.Context) error {
+	servers := map[string]string{} // addresses by ID
+	for _, x := range s.Raft.Servers() {
+		if s.wantsVoter(x.ID) {
+			servers[x.ID] = x.Address
+		} else if x.ID == s.peers.Self.ID {
+			return s.Raft.TransferLeadership(ctx) // this manager was demoted, and another one has to remove it
+		} else if err := s.Raft.Remove(ctx, x.ID); err != nil {
+			return fmt.Errorf("remove %s: %w", x.ID, err)
+		}
+	}
+	for _, n := range s.Store.Nodes() {
+		at := peer.Preferred(peer.HostPorts(n, n.ControlPort))
+		if !peer.IsManager(n) || at == "" || servers[n.Id] == at {
+			continue
+		}
+		// A server that exists already gets the new address and keeps its vote.
+		if err := s.Raft.AddNonvoter(ctx, n.Id, at); err != nil {
+			return fmt.Errorf("add %s: %w", n.Name, err)
+		}
+	}
+	return nil
+}
+
+// collectLeases removes endpoints that were not confirmed in time.
+func (s *Server) collectLeases(ctx context.Context) error {
+	now := time.Now()
+	if now.Sub(s.since) < collectAfter || !slices.ContainsFunc(s.Store.Leases(), func(e *statev1.Endpoint) bool { return e.LeaseEnd.AsTime().Before(now) }) {
+		return nil
+	}
+	result, err := s.Propose(ctx, &statev1.Command{Kind: &statev1.Command_CollectLeases{CollectLeases: &statev1.CollectLeases{}}})
+	if err == nil {
+		s.log.Info("removed endpoints that were never confirmed", "endpoints", result.Collected)
+	}
+	return err
+}
+
+// lateLeases returns the IDs of unconfirmed endpoints whose leases were taken while the clock was far ahead. By the
+// present clock they would last for months.
+func (s *Server) lateLeases(now time.Time) (ids []string) {
+	seen := map[string]time.Time{}
+	for _, e := range s.Store.Leases() {
+		if e.LeaseEnd.AsTime().Sub(now) <= state.MaxLease {
+			continue
+		}
+		first, known := s.late[e.Id]
+		if !known {
+			first = now
+		}
+		seen[e.Id] = first
+		if now.Sub(first) >= longLease {
+			ids = append(ids, e.Id)
+		}
+	}
+	s.late = seen
+	return ids
+}
+
+func (s *Server) collectLateLeases(ctx context.Context) error {
+	for _, id := range s.lateLeases(time.Now()) {
+		if _, err := s.Propose(ctx, &statev1.Command{Kind: &statev1.Command_RemoveEndpoint{RemoveEndpoint: &statev1.RemoveEndpoint{Id: id}}}); err != nil {
+			return fmt.Errorf("remove endpoint %s: %w", id, err)
+		}
+		s.log.Info("removed an endpoint that was never confirmed", "endpoint", id)
+	}
+	return nil
+}

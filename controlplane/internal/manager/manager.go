@@ -1,0 +1,178 @@
+package manager
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1"
+	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
+	"github.com/overlayd/overlayd/controlplane/consensus"
+	"github.com/overlayd/overlayd/controlplane/internal/peer"
+	"github.com/overlayd/overlayd/controlplane/internal/replica"
+	"github.com/overlayd/overlayd/controlplane/state"
+	"github.com/overlayd/overlayd/internal/health"
+	"github.com/overlayd/overlayd/internal/loop"
+)
+
+// stabilizeTime is how long a new manager has to keep up before it gets a vote. With a short Raft heartbeat it is less.
+const stabilizeTime = 3 * time.Second
+
+var notStarted = &health.Check{Name: "manager", Level: slog.LevelError, Message: "this manager cannot take part in Raft; continuing as a worker"}
+
+var errNoManager = errors.New("this node is no manager")
+
+// Manager is a member's part in Raft. A worker has one, too, without a Server. Set the exported fields before the
+// first use.
+type Manager struct {
+	Peers   *peer.Client
+	Replica *replica.Syncer
+	Health  *health.Tracker
+	Dir     string // of Raft
+	Timing  consensus.Timing
+	KeyRest time.Duration // least time between two steps of a rotation of secrets
+	// Follow answers AuthorityService.Follow for this node.
+	Follow func(context.Context) (*peerv1.FollowResponse, error)
+	// Propose applies a command through whichever node leads.
+	Propose func(context.Context, *statev1.Command) (*statev1.Result, error)
+
+	server atomic.Pointer[Server]
+	stream atomic.Pointer[streamLayer] // takes incoming Raft connections; set before server, and cleared after it
+	lostAt atomic.Pointer[time.Time]   // when this manager gave up changes that the others do not have; nil = never
+}
+
+func (m *Manager) newServer() *Server {
+	return &Server{m: m, peers: m.Peers, log: m.Peers.Log, Store: state.NewStore(), stream: newStreamLayer(m.Peers), wake: loop.NewSignal()}
+}
+
+// Start opens Raft with the data on this node's disk, unless it runs already.
+func (m *Manager) Start(ctx context.Context) (err error) {
+	if m.Server() != nil {
+		return nil
+	}
+	s := m.newServer()
+	m.stream.Store(s.stream)
+	s.Raft, err = consensus.Open(consensus.Config{
+		ID: m.Peers.Self.ID, Dir: m.Dir, Address: s.stream.Addr().String(),
+		Stream: s.stream, FSM: fsm{s}, Timing: m.Timing, Log: s.log,
+		ResolveAddress: s.controlAddress,
+		WantVoter:      s.wantsVoter,
+		StabilizeTime:  cmp.Or(min(stabilizeTime, 2*m.Timing.Heartbeat), stabilizeTime),
+		Amend:          s.checkBackup,
+	})
+	if err != nil {
+		m.stream.Store(nil)
+		return fmt.Errorf("open the Raft store of this manager: %w", err)
+	}
+	ctx, s.cancel = context.WithCancel(ctx)
+	m.server.Store(s)
+	s.running.Go(func() { s.lead(ctx) })
+	s.running.Go(func() {
+		select {
+		case err := <-s.Raft.Failed():
+			s.log.Error("this manager no longer takes part in Raft", "error", err)
+		case <-ctx.Done():
+		}
+	})
+	return nil
+}
+
+// Simulate is Start for simulations. The Server has no Raft, and the caller applies commands to its store.
+func (m *Manager) Simulate() {
+	s := m.newServer()
+	s.Raft = new(consensus.Raft)
+	m.server.Store(s)
+}
+
+// Stop stops Raft on this node, if it runs.
+func (m *Manager) Stop() {
+	s := m.server.Swap(nil)
+	if s == nil {
+		return
+	}
+	s.cancel()
+	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
+	defer cancel()
+	if err := s.Raft.Stop(ctx); err != nil {
+		s.log.Warn("Raft did not shut down cleanly", "error", err)
+	}
+	_ = s.stream.Close() // never fails
+	m.stream.Store(nil)
+	s.running.Wait()
+}
+
+// Report records why this manager continues without Raft. nil ends the problem.
+func (m *Manager) Report(err error) {
+	text := ""
+	if err != nil {
+		text = fmt.Sprintf("this manager takes no part in Raft: %v", err)
+	}
+	m.Health.SetText(notStarted, "", text, "error", err)
+}
+
+// Server returns the Raft server of this node, or nil.
+func (m *Manager) Server() *Server { return m.server.Load() }
+
+// Store returns the store of the Server, or nil.
+func (m *Manager) Store() *state.Store {
+	if s := m.Server(); s != nil {
+		return s.Store
+	}
+	return nil
+}
+
+// Working returns the Server while it takes part in Raft. It returns nil on a worker, and on a manager that has
+// stopped, as with a full disk. Such a manager's state gets old, so it asks the others like a worker.
+func (m *Manager) Working() *Server {
+	if s := m.Server(); s != nil && s.Raft.Err() == nil {
+		return s
+	}
+	return nil
+}
+
+// Agreed implements replica.Raft.
+func (m *Manager) Agreed() (store *state.Store, led bool) {
+	s := m.Working()
+	if s == nil {
+		return nil, false
+	}
+	leader, _ := s.Raft.Leader()
+	return s.Store, leader != ""
+}
+
+// CatchUp implements replica.Raft.
+func (m *Manager) CatchUp(ctx context.Context, store *state.Store) error {
+	index, err := m.ReadIndex(ctx, false)
+	if err == nil && !loop.Until(ctx, pollEvery, func() bool { return store.Index() >= index }) {
+		err = ctx.Err()
+	}
+	return peer.Unavailable(err)
+}
+
+// LostChanges returns when this manager last gave up changes that the others did not have, or nil.
+func (m *Manager) LostChanges() *time.Time { return m.lostAt.Load() }
+
+// Status returns this node's own view of Raft, if it is a manager.
+func (m *Manager) Status() (*peerv1.GetRaftResponse, error) {
+	s := m.Server()
+	if s == nil {
+		if text, failed := strings.CutPrefix(m.Health.Text(notStarted, ""), "this manager"); failed {
+			return &peerv1.GetRaftResponse{Trouble: "it" + text}, nil
+		}
+		return nil, peer.Unavailable(errNoManager)
+	}
+	out := &peerv1.GetRaftResponse{Index: s.Store.Index()}
+	out.Leader, _ = s.Raft.Leader()
+	for _, x := range s.Raft.Servers() {
+		out.Servers = append(out.Servers, &peerv1.Server{Id: x.ID, Address: x.Address, Voter: x.Voter})
+	}
+	if err := s.Raft.Err(); err != nil {
+		out.Trouble = err.Error()
+	}
+	return out, nil
+}

@@ -1,0 +1,222 @@
+package manager
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"connectrpc.com/connect"
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1"
+	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
+	"github.com/overlayd/overlayd/controlplane/consensus"
+	"github.com/overlayd/overlayd/controlplane/identity"
+	"github.com/overlayd/overlayd/controlplane/internal/peer"
+	"github.com/overlayd/overlayd/controlplane/state"
+	"github.com/overlayd/overlayd/internal/loop"
+)
+
+const (
+	// quorumAgain is the time between two checks whether the other managers have a majority.
+	quorumAgain = 100 * time.Millisecond
+	// raiseAttempts is how often the leader tries to raise the cluster version while nodes join or change.
+	raiseAttempts = 5
+)
+
+// errNoLeader is the answer of a manager that knows no leader to forward a request to.
+var errNoLeader = errors.New("this manager is not the leader and knows none")
+
+// otherLeader interprets the error of a call that only the leader answers. elsewhere reports whether it means that this
+// manager does not lead. Then leader has no ID if this manager knows none.
+func (m *Manager) otherLeader(err error) (leader peer.Manager, elsewhere bool) {
+	e, elsewhere := errors.AsType[*consensus.NotLeaderError](err)
+	if elsewhere && e.LeaderID != m.Peers.Self.ID {
+		leader = peer.Manager{ID: e.LeaderID, Address: e.LeaderAddress}
+	}
+	return leader, elsewhere
+}
+
+// ReadIndex returns the index of the last acknowledged change. A forwarded request is not forwarded again.
+func (m *Manager) ReadIndex(ctx context.Context, forwarded bool) (index uint64, _ error) {
+	s, to := m.Working(), m.Peers.AnyManager(peer.CallTimeout)
+	if s != nil {
+		err := s.Raft.Read(ctx, func() { index = s.Store.Index() })
+		leader, elsewhere := m.otherLeader(err)
+		if !elsewhere {
+			return index, err
+		}
+		if forwarded || leader.ID == "" {
+			return 0, peer.Unavailable(errNoLeader)
+		}
+		to = m.Peers.Manager(leader, peer.CallTimeout)
+	}
+	res, err := peer.Ask(ctx, to, peer.Conn.ReadIndex, &peerv1.ReadIndexRequest{Forwarded: s != nil})
+	return res.GetIndex(), err
+}
+
+// Route applies a command if this node leads, and otherwise forwards it to the leader or to a manager.
+func (m *Manager) Route(ctx context.Context, req *peerv1.ProposeRequest) (*peerv1.ProposeResponse, error) {
+	first := !req.Forwarded
+	res, err := m.route(ctx, req)
+	if s := m.Server(); err == nil && s != nil && first && req.Forwarded && s.grantForLeader(ctx, req.Command, res.GetResult().GetError()) {
+		req.Forwarded, req.Command.RequestId = false, identity.NewID() // the refusal is stored under the other ID
+		return m.route(ctx, req)
+	}
+	return res, err
+}
+
+func (m *Manager) route(ctx context.Context, req *peerv1.ProposeRequest) (*peerv1.ProposeResponse, error) {
+	s, anyManager := m.Working(), m.Peers.AnyManager(peer.CallTimeout)
+	if s == nil {
+		res, err := peer.Ask(ctx, anyManager, peer.Conn.Propose, req)
+		if peer.IsTransient(err) {
+			m.Replica.Request() // the managers may have changed
+		}
+		return res, err
+	}
+	result, err := s.decide(ctx, req.Command)
+	if refusal := peer.Refused(err); refusal != nil && result == nil {
+		result = &statev1.Result{Error: refusal}
+	}
+	leader, elsewhere := m.otherLeader(err)
+	switch {
+	case result != nil: // a refusal is a result, too
+		return &peerv1.ProposeResponse{Result: result, Index: s.Store.Index()}, nil
+	case !elsewhere:
+		return nil, peer.Unavailable(err)
+	case req.Forwarded:
+		return nil, peer.Unavailable(errNoLeader)
+	}
+	req.Forwarded = true
+	forward := func(c peer.Conn, ctx context.Context, req *peerv1.ProposeRequest) (*peerv1.ProposeResponse, error) {
+		res, err := c.Propose(ctx, req)
+		if connect.CodeOf(err) == connect.CodeAborted {
+			m.Replica.Request() // this node may no longer be a manager and not know it yet
+		}
+		return res, err
+	}
+	if leader.ID != "" {
+		return peer.Ask(ctx, m.Peers.Manager(leader, peer.CallTimeout), forward, req)
+	}
+	// The leader may run but not reach this manager, whose address has changed, for example. One of the others is the
+	// leader.
+	res, err := peer.Ask(ctx, anyManager, forward, req)
+	if peer.IsTransient(err) {
+		err = peer.Unavailable(errNoLeader)
+	}
+	return res, err
+}
+
+// decide is Propose after the checks that only the leader can make.
+func (s *Server) decide(ctx context.Context, c *statev1.Command) (*statev1.Result, error) {
+	// Every manager has to apply what is in the log, and would stop at a command that this version does not know.
+	if err := state.Understood(c); err != nil {
+		return nil, connect.NewError(connect.CodeUnimplemented, err)
+	}
+	if c.Version = state.Needs(c); c.Version > s.Store.Rules() && s.Raft.IsLeader() {
+		if err := s.raiseVersion(ctx, c.Version); err != nil {
+			return nil, err
+		}
+		if c.GetRaiseRules() != nil {
+			return &statev1.Result{Index: s.Store.Index()}, nil
+		}
+	}
+	if id := losesVoter(c); s.wantsVoter(id) && s.Raft.IsLeader() {
+		if err := s.canLose(ctx, id); err != nil {
+			return nil, err
+		}
+	}
+	if a := c.GetAddEndpoint(); a.GetLeaseEnd() != nil && c.Time != nil {
+		// The lease ends by the clock of the leader, which also collects it.
+		now := time.Now()
+		a.LeaseEnd = timestamppb.New(now.Add(a.LeaseEnd.AsTime().Sub(c.Time.AsTime())))
+		c.Time = timestamppb.New(now)
+	}
+	if k := claimOf(c); len(k.addresses) > 0 && s.Raft.IsLeader() {
+		return s.grant(ctx, k, c)
+	}
+	return s.Propose(ctx, c)
+}
+
+// raiseVersion makes the cluster use a version if all nodes know it. The leader does that when a command needs a newer
+// version, or when an operator finishes the upgrade, and never by itself. Until then every node can go back to its old
+// release.
+func (s *Server) raiseVersion(ctx context.Context, version uint32) error {
+	for attempt := 1; s.Store.Rules() < version; attempt++ {
+		nodes := s.Store.Nodes()
+		if err := s.peers.RequireVersion(ctx, nodes, version); err != nil {
+			return err
+		}
+		newest := uint64(0)
+		for _, n := range nodes {
+			newest = max(newest, n.Index)
+		}
+		_, err := s.Propose(ctx, &statev1.Command{Kind: &statev1.Command_RaiseRules{RaiseRules: &statev1.RaiseRules{Version: version, Nodes: newest}}})
+		if err == nil {
+			s.log.Info("the cluster uses newer rules now; no node can go back to a release that does not know them", "rules", version)
+		} else if peer.Refused(err).GetKind() != statev1.Error_KIND_CONFLICT || attempt == raiseAttempts {
+			return err
+		}
+	}
+	return nil
+}
+
+// losesVoter returns the ID of the node that a command would deprive of its vote, or "".
+func losesVoter(c *statev1.Command) string {
+	if u := c.GetUpdateNode(); u.GetRole() == statev1.Role_ROLE_WORKER {
+		return u.Id
+	}
+	return c.GetRemoveNode().GetId() // also with force: to remove a lost manager never costs the majority
+}
+
+// canLose refuses if the cluster could make no changes without a manager. The state has its own, clearer refusal for
+// the last manager. canLose checks for a while before it refuses, because a machine may hang for a moment.
+func (s *Server) canLose(ctx context.Context, id string) error {
+	if len(s.managers()) == 1 {
+		return nil
+	}
+	for began := time.Now(); ; {
+		err := s.Raft.CanLose(id)
+		if err == nil {
+			err = s.checkQuorum(ctx, id)
+		}
+		if _, elsewhere := s.m.otherLeader(err); err == nil || elsewhere {
+			return err
+		}
+		if !loop.Sleep(ctx, quorumAgain) || time.Since(began) >= peer.QuickTimeout {
+			text := err.Error() // Raft knows no names
+			for _, n := range s.Store.Nodes() {
+				text = strings.ReplaceAll(text, n.Id, n.Name)
+			}
+			return peer.Refusef("%s", text)
+		}
+	}
+}
+
+// checkQuorum returns an error unless a majority of the managers other than without answers now. Raft itself would
+// still count a manager that died a second ago.
+func (s *Server) checkQuorum(ctx context.Context, without string) error {
+	left := slices.DeleteFunc(s.Raft.Servers(), func(x consensus.Server) bool { return !x.Voter || x.ID == without })
+	var silent []error
+	for _, a := range peer.AskAll(left, func(x consensus.Server) (*peerv1.GetRaftResponse, error) {
+		if x.ID == s.peers.Self.ID {
+			return nil, nil
+		}
+		if at, known := s.controlAddress(x.ID); known {
+			x.Address = at // that of Raft may be old
+		}
+		return peer.Ask(ctx, s.peers.Manager(peer.Manager{ID: x.ID, Address: x.Address}, peer.QuickTimeout), peer.Conn.GetRaft, &peerv1.GetRaftRequest{})
+	}) {
+		if a.Err != nil {
+			silent = append(silent, fmt.Errorf("no answer from %s: %w", a.From.ID, a.Err))
+		}
+	}
+	if answers, need := len(left)-len(silent), len(left)/2+1; len(left) > 0 && answers < need {
+		return fmt.Errorf("%d voting managers would be left; changes need %d of them, but only %d answer: repair or remove the others first (%w)", len(left), need, answers, errors.Join(silent...))
+	}
+	return nil
+}

@@ -1,0 +1,312 @@
+package manager
+
+import (
+	"bufio"
+	"bytes"
+	"context"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+
+	"connectrpc.com/connect"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1"
+	"github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1/peerv1connect"
+	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
+	"github.com/overlayd/overlayd/controlplane/identity"
+	"github.com/overlayd/overlayd/controlplane/internal/peer"
+)
+
+const (
+	// MembershipPath answers with the Membership of the node in the parameter node. It needs no certificate.
+	MembershipPath = "/overlayd/membership"
+	// secretsPath is where a manager asks the leader for the index of the secrets.
+	secretsPath = "/overlayd/secrets-index"
+	// syncChunk is how many bytes of a snapshot one message has.
+	syncChunk = 256 << 10
+)
+
+// Membership says whether a node is a member.
+type Membership struct {
+	Member    bool   `json:"member"`
+	Index     uint64 `json:"index"`     // of the state in which it was looked up
+	Dismissed bool   `json:"dismissed"` // Raft does not count on it
+}
+
+type secretsAnswer struct {
+	Index uint64 `json:"index"`
+}
+
+// Register adds the services that only managers answer. Callers without a certificate can only join, and ask whether a
+// node is a member.
+func (m *Manager) Register(mux *http.ServeMux) {
+	limit := connect.WithReadMaxBytes(peer.MaxRequest)
+	mux.HandleFunc("GET "+MembershipPath, m.serveMembership)
+	mux.HandleFunc("GET "+secretsPath, m.serveSecretsIndex)
+	mux.Handle(peerv1connect.NewJoinServiceHandler(m, limit))
+	mux.Handle(m.Peers.ForMembers(peerv1connect.NewPeerServiceHandler(peerService{m}, limit)))
+}
+
+// LooksLikeID reports whether s has the form of a node ID.
+func LooksLikeID(s string) bool { return len(s) == 16 && strings.Trim(s, "0123456789abcdef") == "" }
+
+func (m *Manager) serveMembership(w http.ResponseWriter, r *http.Request) {
+	id := r.URL.Query().Get("node")
+	if !LooksLikeID(id) {
+		http.Error(w, "node: give the ID of a node", http.StatusBadRequest)
+		return
+	}
+	m.serveJSON(w, r, func(ctx context.Context, s *Server) (any, error) {
+		err := m.CatchUp(ctx, s.Store)
+		index := s.Store.Index() // read before the node, which is then at least as new
+		return Membership{Member: s.Store.Node(id) != nil, Index: index, Dismissed: !s.Counts(id)}, err
+	})
+}
+
+// serveSecretsIndex returns the index of the last change of the secrets to another manager, if this one leads.
+func (m *Manager) serveSecretsIndex(w http.ResponseWriter, r *http.Request) {
+	if _, ok := m.Peers.Authorize(w, r, statev1.Role_ROLE_MANAGER, false); ok {
+		m.serveJSON(w, r, func(ctx context.Context, s *Server) (any, error) {
+			var a secretsAnswer
+			return &a, s.Raft.Read(ctx, func() { a.Index = s.Store.Secrets().GetIndex() })
+		})
+	}
+}
+
+// serveJSON writes the answer of the Server, or else 503.
+func (m *Manager) serveJSON(w http.ResponseWriter, r *http.Request, ask func(context.Context, *Server) (any, error)) {
+	ctx, cancel := context.WithTimeout(r.Context(), peer.CallTimeout)
+	defer cancel()
+	if s := m.Server(); s == nil {
+		http.Error(w, errNoManager.Error(), http.StatusServiceUnavailable)
+	} else if answer, err := ask(ctx, s); err != nil {
+		http.Error(w, err.Error(), http.StatusServiceUnavailable)
+	} else {
+		peer.WriteJSON(w, answer)
+	}
+}
+
+// Join implements overlayd.peer.v1.JoinService.
+func (m *Manager) Join(ctx context.Context, req *peerv1.JoinRequest) (*peerv1.JoinResponse, error) {
+	s := m.Server()
+	if s == nil || s.Store.Secrets() == nil {
+		return nil, peer.Errorf(connect.CodeUnavailable, "this node is not a manager: give the address of a manager")
+	}
+	secrets, err := s.FreshSecrets(ctx) // otherwise a token that was just replaced might still work here
+	if err != nil {
+		return nil, err
+	}
+	token := identity.Token{Secret: req.TokenSecret}
+	var role statev1.Role
+	// Always compare both, so that the time reveals nothing.
+	switch worker, manager := identity.Matches(secrets.WorkerToken, token), identity.Matches(secrets.ManagerToken, token); {
+	case manager:
+		role = statev1.Role_ROLE_MANAGER
+	case worker:
+		role = statev1.Role_ROLE_WORKER
+	default:
+		return nil, peer.Errorf(connect.CodePermissionDenied, "the token is not one of this cluster, or was rotated: get the current one by `overlayctl token show` on a manager")
+	}
+	if known, needed := max(req.Rules, 1), s.Store.Rules(); known < needed { // an old release sends none and knows version 1
+		return nil, peer.ToWire(peer.Refusef("the cluster works by version %d of the rules of its state, and overlayd on the host that joins knows version %d: install the release that the other nodes have", needed, known))
+	}
+	key, err := identity.RequestKey(req.CertificateRequest)
+	if err != nil {
+		return nil, connect.NewError(connect.CodeInvalidArgument, err)
+	}
+	node := req.GetNode()
+	if node == nil {
+		return nil, peer.Errorf(connect.CodeInvalidArgument, "node: is missing")
+	}
+	node.Role, node.PublicKey, node.Availability, node.Joined = role, key, statev1.Availability_AVAILABILITY_ACTIVE, nil
+	if old := s.Store.Node(node.Id); old != nil { // it missed a replacement of the authority
+		if node.Availability = old.Availability; old.Role != role {
+			return nil, peer.ToWire(peer.Refusef("node %s is a %s of this cluster: use the token for that role", old.Name, peer.RoleName(old.Role)))
+		}
+	}
+	res, err := m.Route(ctx, &peerv1.ProposeRequest{Command: addNode(node)})
+	if err != nil {
+		return nil, err
+	}
+	if err := peer.RefusalOf(res.Result.GetError()); err != nil {
+		return nil, peer.ToWire(err)
+	}
+	cert, err := Issue(secrets, req.CertificateRequest, node.Id, role)
+	if err != nil {
+		return nil, err
+	}
+	s.log.Info("a node joined", "name", node.Name, "id", node.Id, "role", peer.RoleName(role), "addresses", node.Addresses)
+	keys := s.Keys(secrets)
+	return &peerv1.JoinResponse{
+		Certificate: cert, CaCertificate: secrets.CaCertificate, Node: res.Result.Node,
+		GossipKeys: keys.GossipKeys, Managers: keys.Managers, Authorities: keys.Authorities,
+	}, nil
+}
+
+// peerService implements overlayd.peer.v1.PeerService.
+type peerService struct{ m *Manager }
+
+// server returns the Server if it takes part in Raft. Otherwise its state gets old, and two such managers could forward
+// a request to each other forever.
+func (p peerService) server() (*Server, error) {
+	if s := p.m.Working(); s != nil {
+		return s, nil
+	}
+	if p.m.Server() != nil {
+		return nil, peer.Errorf(connect.CodeUnavailable, "this manager takes no part in Raft at the moment")
+	}
+	return nil, peer.Unavailable(errNoManager)
+}
+
+func (p peerService) Propose(ctx context.Context, req *peerv1.ProposeRequest) (*peerv1.ProposeResponse, error) {
+	s, err := p.server()
+	if err != nil {
+		return nil, err
+	}
+	if req.Command == nil || req.Command.Kind == nil {
+		return nil, peer.Errorf(connect.CodeInvalidArgument, "command: is missing")
+	}
+	if req.Command.GetRemoveEndpoint() != nil && !s.Raft.IsLeader() {
+		// This manager may not know yet whose endpoint it is.
+		if err := p.m.CatchUp(ctx, s.Store); err != nil {
+			return nil, err
+		}
+	}
+	// The manager that forwarded the command has checked it, or proposed it itself.
+	if caller := peer.CallerOf(ctx); !s.wantsVoter(caller.NodeID) || caller.Role != statev1.Role_ROLE_MANAGER {
+		if req.Forwarded {
+			// A former manager then updates its replica and asks again as a worker.
+			return nil, peer.Errorf(connect.CodeAborted, "only managers forward")
+		}
+		if err := s.allowed(caller.NodeID, req.Command); err != nil && !s.registersKey(caller.Certificate, caller.NodeID, req.Command) {
+			return nil, connect.NewError(connect.CodePermissionDenied, err)
+		}
+	}
+	return p.m.Route(ctx, req)
+}
+
+// allowed checks whether a worker may propose a command.
+func (s *Server) allowed(id string, c *statev1.Command) error {
+	own := func(node string) error {
+		if node == id {
+			return nil
+		}
+		return errors.New("a worker may only change what is its own: run this on that node, or on a manager")
+	}
+	switch k := c.Kind.(type) {
+	case *statev1.Command_CreateNetwork, *statev1.Command_UpdateNetwork, *statev1.Command_RemoveNetwork:
+		return nil
+	case *statev1.Command_AddEndpoint:
+		return own(k.AddEndpoint.GetNode())
+	case *statev1.Command_ConfirmEndpoint:
+		return own(k.ConfirmEndpoint.GetNode())
+	case *statev1.Command_RemoveEndpoint:
+		if e := s.Store.Endpoint(k.RemoveEndpoint.GetId()); e != nil {
+			return own(e.Node)
+		}
+		return nil
+	case *statev1.Command_UpdateEndpoint:
+		return own(s.Store.Endpoint(k.UpdateEndpoint.GetId()).GetNode())
+	case *statev1.Command_RemoveNode:
+		return own(k.RemoveNode.GetId())
+	case *statev1.Command_UpdateNode:
+		if u := k.UpdateNode; proto.Equal(u, &statev1.UpdateNode{Id: u.GetId(), Addresses: u.GetAddresses()}) {
+			return own(u.GetId()) // each node decides on its own addresses
+		}
+	}
+	return fmt.Errorf("only managers may do this: run it on a manager, such as %s", s.Store.Node(s.peers.Self.ID).GetName())
+}
+
+// registersKey reports whether a command sets the key of a worker to the one in its certificate. The authority
+// certifies a new key only for a node that proves that it has the old one.
+func (s *Server) registersKey(leaf *x509.Certificate, id string, c *statev1.Command) bool {
+	return proto.Equal(c.GetUpdateNode(), &statev1.UpdateNode{Id: id, PublicKey: leaf.RawSubjectPublicKeyInfo}) &&
+		identity.IssuedBy(s.Store.Secrets().GetCaCertificate(), leaf)
+}
+
+func (p peerService) ReadIndex(ctx context.Context, req *peerv1.ReadIndexRequest) (*peerv1.ReadIndexResponse, error) {
+	if _, err := p.server(); err != nil {
+		return nil, err
+	}
+	index, err := p.m.ReadIndex(ctx, req.Forwarded)
+	return &peerv1.ReadIndexResponse{Index: index}, peer.Unavailable(err)
+}
+
+func (p peerService) Sync(_ context.Context, req *peerv1.SyncRequest, stream *connect.ServerStream[peerv1.SyncResponse]) error {
+	s, err := p.server()
+	if err != nil {
+		return err
+	}
+	// A manager that lags would take the caller back to an older state. Only the leader knows whether the managers
+	// went back on purpose, as to a backup.
+	if s.Store.Index() < req.Since && !s.Raft.IsLeader() {
+		return peer.Errorf(connect.CodeUnavailable, "this manager is at index %d, and behind the caller's %d", s.Store.Index(), req.Since)
+	}
+	if batches, ok := s.Store.Since(req.Since); ok && !req.Whole {
+		for _, b := range batches {
+			if err := stream.Send(&peerv1.SyncResponse{Batch: b}); err != nil {
+				return err
+			}
+		}
+		return nil
+	}
+	w := bufio.NewWriterSize(chunks{stream}, syncChunk) // the parts of a snapshot are small
+	if _, err := s.Store.PublicSnapshot().WriteTo(w); err != nil {
+		return err
+	}
+	return w.Flush()
+}
+
+// chunks is a writer that sends messages.
+type chunks struct {
+	stream *connect.ServerStream[peerv1.SyncResponse]
+}
+
+func (c chunks) Write(b []byte) (int, error) {
+	n := 0
+	for part := range slices.Chunk(b, syncChunk) {
+		if err := c.stream.Send(&peerv1.SyncResponse{Snapshot: bytes.Clone(part)}); err != nil {
+			return n, err
+		}
+		n += len(part)
+	}
+	return n, nil
+}
+
+func (p peerService) Renew(ctx context.Context, req *peerv1.RenewRequest) (*peerv1.RenewResponse, error) {
+	s, err := p.server()
+	if err != nil {
+		return nil, err
+	}
+	if err := p.m.CatchUp(ctx, s.Store); err != nil { // otherwise a removed node might get a certificate here
+		return nil, err
+	}
+	if _, err := s.FreshSecrets(ctx); err != nil { // otherwise the certificate might be of the former authority
+		return nil, err
+	}
+	caller := peer.CallerOf(ctx)
+	return s.Renew(caller.NodeID, caller.Certificate.RawSubjectPublicKeyInfo, req.CertificateRequest)
+}
+
+func (p peerService) GetKeys(_ context.Context, req *peerv1.GetKeysRequest) (*peerv1.GetKeysResponse, error) {
+	s, err := p.server()
+	if err != nil {
+		return nil, err
+	}
+	secrets := s.Store.Secrets()
+	if secrets == nil {
+		return nil, peer.Errorf(connect.CodeUnavailable, "this manager has no state yet")
+	}
+	if secrets.Index < req.Index && !s.Raft.IsLeader() { // as in Sync
+		return nil, peer.Errorf(connect.CodeUnavailable, "this manager does not know the newest keys yet")
+	}
+	return s.Keys(secrets), nil
+}
+
+func (p peerService) GetRaft(context.Context, *peerv1.GetRaftRequest) (*peerv1.GetRaftResponse, error) {
+	return p.m.Status()
+}

@@ -1,0 +1,185 @@
+package peer
+
+import (
+	"context"
+	"crypto/tls"
+	"encoding/json"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"time"
+
+	"connectrpc.com/connect"
+	"golang.org/x/sync/errgroup"
+
+	"github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1/peerv1connect"
+)
+
+// Protocols on the control port, as TLS application protocols (RFC 7301).
+const (
+	ProtocolAPI  = "h2"
+	ProtocolRaft = "overlayd-raft-1"
+)
+
+// Sizes in bytes.
+const (
+	MaxRequest = 64 << 10 // of a request from another node
+	MaxMessage = 4 << 20  // of one message in an answer
+	MaxAnswer  = 1024     // of a short JSON answer
+)
+
+const (
+	// CallTimeout limits one request to one manager.
+	CallTimeout = 5 * time.Second
+	// SyncTimeout limits a request whose answer may be the whole state. Pings detect a dead connection earlier.
+	SyncTimeout = 2 * time.Minute
+	// QuickTimeout limits a request that a node answers from memory, where the caller must not wait for one that is down.
+	QuickTimeout = 2 * time.Second
+	// PingAfter and PingTimeout detect dead connections, as after a partition.
+	PingAfter, PingTimeout = 5 * time.Second, 5 * time.Second
+	// maxParallel is how many nodes AskAll asks at the same time.
+	maxParallel = 64
+)
+
+// Conn has the methods of all services on the control port of one node.
+type Conn struct {
+	peerv1connect.AuthorityServiceClient
+	peerv1connect.CaptureServiceClient
+	peerv1connect.ExplainServiceClient
+	peerv1connect.FiguresServiceClient
+	peerv1connect.JoinServiceClient
+	peerv1connect.PeerServiceClient
+	peerv1connect.RulesServiceClient
+	peerv1connect.SealServiceClient
+	client *http.Client
+	url    string
+}
+
+func newConn(t http.RoundTripper, host string) Conn {
+	c, url, limit := &http.Client{Transport: t}, "https://"+host, connect.WithReadMaxBytes(MaxMessage)
+	return Conn{
+		peerv1connect.NewAuthorityServiceClient(c, url, limit), peerv1connect.NewCaptureServiceClient(c, url, limit),
+		peerv1connect.NewExplainServiceClient(c, url, limit), peerv1connect.NewFiguresServiceClient(c, url, limit),
+		peerv1connect.NewJoinServiceClient(c, url, limit), peerv1connect.NewPeerServiceClient(c, url, limit),
+		peerv1connect.NewRulesServiceClient(c, url, limit), peerv1connect.NewSealServiceClient(c, url, connect.WithReadMaxBytes(MaxRequest)),
+		c, url,
+	}
+}
+
+func (c Conn) do(ctx context.Context, method, path string, body io.Reader) (*http.Response, error) {
+	req, err := http.NewRequestWithContext(ctx, method, c.url+path, body)
+	if err != nil {
+		return nil, err
+	}
+	return c.client.Do(req)
+}
+
+// StatusError is an HTTP status other than OK.
+type StatusError string
+
+func (e StatusError) Error() string { return "it answers " + string(e) }
+
+// GetJSON decodes an answer of at most limit bytes.
+func (c Conn) GetJSON(ctx context.Context, path string, limit int64, into any) error {
+	res, err := c.do(ctx, http.MethodGet, path, nil)
+	if err != nil {
+		return err
+	}
+	defer res.Body.Close()
+	b, err := io.ReadAll(io.LimitReader(res.Body, limit))
+	if res.StatusCode != http.StatusOK {
+		return StatusError(fmt.Sprintf("%s: %.200s", res.Status, b))
+	}
+	if err != nil {
+		return err
+	}
+	return json.Unmarshal(b, into)
+}
+
+// WriteJSON writes the answer for GetJSON.
+func WriteJSON(w http.ResponseWriter, answer any) {
+	w.Header().Set("Content-Type", "application/json")
+	_ = json.NewEncoder(w).Encode(answer) // the caller notices if it does not arrive
+}
+
+// Func makes requests over a Conn.
+type Func = func(context.Context, Conn) error
+
+// Target is the receiver of requests. It calls f with a Conn and a deadline, perhaps for several receivers in turn.
+type Target func(ctx context.Context, f Func) error
+
+// Ask sends one request, such as Conn.GetKeys.
+func Ask[Req, Res any](ctx context.Context, to Target, method func(Conn, context.Context, *Req) (*Res, error), req *Req) (res *Res, err error) {
+	err = to(ctx, func(ctx context.Context, c Conn) (err error) {
+		res, err = method(c, ctx, req)
+		return err
+	})
+	return res, err
+}
+
+// Get requests a short JSON answer.
+func Get[T any](ctx context.Context, to Target, path string) (answer T, err error) {
+	err = to(ctx, func(ctx context.Context, c Conn) error { return c.GetJSON(ctx, path, MaxAnswer, &answer) })
+	return answer, err
+}
+
+// Answer is the result of AskAll for one receiver.
+type Answer[From, T any] struct {
+	From  From
+	Value T
+	Err   error
+}
+
+// AskAll calls ask for all receivers in parallel, and returns the answers in the order of the receivers.
+func AskAll[From, T any](receivers []From, ask func(From) (T, error)) []Answer[From, T] {
+	out := make([]Answer[From, T], len(receivers))
+	var group errgroup.Group
+	group.SetLimit(maxParallel)
+	for i, r := range receivers {
+		group.Go(func() error {
+			value, err := ask(r)
+			out[i] = Answer[From, T]{r, value, err}
+			return nil
+		})
+	}
+	_ = group.Wait() // the errors are in the answers
+	return out
+}
+
+// Dialer opens a connection for ProtocolAPI.
+type Dialer func(context.Context) (*tls.Conn, error)
+
+// Dialed returns a Target whose connection ends with the call. A limit of 0 means none.
+func Dialed(host string, limit time.Duration, dial Dialer) Target {
+	return func(ctx context.Context, f Func) error {
+		if limit > 0 {
+			var cancel context.CancelFunc
+			ctx, cancel = context.WithTimeout(ctx, limit)
+			defer cancel()
+		}
+		t := dial.transport()
+		defer t.CloseIdleConnections()
+		return f(ctx, newConn(t, host))
+	}
+}
+
+// transport speaks HTTP/2 over the connections of dial.
+func (dial Dialer) transport() *http.Transport {
+	protocols := new(http.Protocols)
+	protocols.SetHTTP2(true)
+	return &http.Transport{
+		Protocols:       protocols,
+		HTTP2:           &http.HTTP2Config{SendPingTimeout: PingAfter, PingTimeout: PingTimeout},
+		DialTLSContext:  func(ctx context.Context, _, _ string) (net.Conn, error) { return NetConn(dial(ctx)) },
+		IdleConnTimeout: time.Minute,
+	}
+}
+
+// NetConn converts the result of a dial. A nil *tls.Conn would not be a nil interface.
+func NetConn(c *tls.Conn, err error) (net.Conn, error) {
+	if err != nil {
+		return nil, err
+	}
+	return c, nil
+}

@@ -1,0 +1,236 @@
+package peer
+
+import (
+	"cmp"
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net/http"
+	"net/netip"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"connectrpc.com/connect"
+
+	"github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1"
+	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
+	"github.com/overlayd/overlayd/controlplane/identity"
+	"github.com/overlayd/overlayd/controlplane/wire"
+)
+
+const (
+	// MinShare is the least time for one of several managers, even if all of them have less.
+	MinShare = 500 * time.Millisecond
+	// maxNamed is how many nodes an error names.
+	maxNamed = 10
+)
+
+// Client calls the other nodes. Set its exported fields before the first use.
+type Client struct {
+	Directory
+	Creds     *identity.Current
+	Network   *wire.Network // nil = that of the host
+	Log       *slog.Logger
+	Transport func(Manager) *http.Transport // for simulations; nil = TLS over Network
+	Clocks    Clocks
+
+	mu         sync.Mutex
+	transports map[Manager]*http.Transport
+}
+
+// Connect opens a connection to the first address at which the expected node answers.
+func (c *Client) Connect(ctx context.Context, expect identity.Expect, addresses ...string) (*tls.Conn, error) {
+	return c.Network.ConnectAny(ctx, addresses, c.Creds.ClientTLS(expect), ProtocolAPI)
+}
+
+// Dial connects to one address and accepts only the expected node. If another node answers, Dial records the address
+// for that node.
+func (c *Client) Dial(ctx context.Context, expect identity.Expect, address, protocol string) (*tls.Conn, error) {
+	cfg := c.Creds.ClientTLS(expect)
+	verify := cfg.VerifyConnection
+	cfg.VerifyConnection = func(cs tls.ConnectionState) error {
+		err := verify(cs)
+		other, _ := identity.Peer(cs) // verified in both cases below
+		if err == nil && expect.NodeID == "" && other.NodeID == c.Self.ID {
+			return fmt.Errorf("it is this node itself: %w", identity.ErrOtherNode)
+		}
+		if at, bad := netip.ParseAddrPort(address); bad == nil && errors.Is(err, identity.ErrOtherNode) {
+			c.Seen(other.NodeID, at.Addr())
+		}
+		return err
+	}
+	return c.Network.Connect(ctx, address, cfg, protocol)
+}
+
+// DialManager connects to the first address of a manager that answers. Without an ID it accepts any manager there,
+// because a manager that was restored on the same host has a new ID.
+func (c *Client) DialManager(ctx context.Context, m Manager, protocol string) (*tls.Conn, error) {
+	return wire.First(ctx, c.AddressesOf(m), func(ctx context.Context, address string) (*tls.Conn, error) {
+		// Managers that were all off for long have to elect a leader before they can renew their certificates.
+		return c.Dial(ctx, identity.Expect{NodeID: m.ID, Role: statev1.Role_ROLE_MANAGER, Overdue: protocol == ProtocolRaft}, address, protocol)
+	})
+}
+
+// FindManager returns the first of some addresses at which a manager answers. It checks the role after the handshake,
+// because a worker at one of them, or this node itself, would log a failed handshake as a refused connection.
+func (c *Client) FindManager(ctx context.Context, addresses []string, limit time.Duration) (string, error) {
+	ctx, cancel := context.WithTimeout(ctx, limit)
+	defer cancel()
+	type found struct {
+		*tls.Conn
+		address string
+	}
+	first, err := wire.First(ctx, addresses, func(ctx context.Context, address string) (found, error) {
+		conn, err := c.Connect(ctx, identity.Expect{}, address)
+		if err != nil {
+			return found{}, err
+		}
+		if other, _ := identity.Peer(conn.ConnectionState()); other.Role != statev1.Role_ROLE_MANAGER {
+			return found{}, errors.Join(identity.ErrOtherRole, conn.Close())
+		}
+		return found{conn, address}, nil
+	})
+	if err == nil {
+		_ = first.Close() // nothing was asked
+	}
+	return first.address, err
+}
+
+// ReachesManager reports whether a connection to a known manager succeeds.
+func (c *Client) ReachesManager(ctx context.Context) bool {
+	_, err := c.FindManager(ctx, c.ManagerAddresses(), QuickTimeout)
+	return err == nil
+}
+
+// Reconnect makes further requests use new connections. Connections in use end with their requests.
+func (c *Client) Reconnect() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, t := range c.transports {
+		t.CloseIdleConnections()
+	}
+	c.transports = nil
+}
+
+func (c *Client) transport(m Manager) *http.Transport {
+	if c.Transport != nil {
+		return c.Transport(m)
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.transports == nil {
+		c.transports = map[Manager]*http.Transport{}
+	}
+	if c.transports[m] == nil {
+		c.transports[m] = Dialer(func(ctx context.Context) (*tls.Conn, error) { return c.DialManager(ctx, m, ProtocolAPI) }).transport()
+	}
+	return c.transports[m]
+}
+
+// Node is one node, manager or worker. The connection ends with the call.
+func (c *Client) Node(n *statev1.Node, limit time.Duration) Target {
+	return Dialed(n.Name, limit, func(ctx context.Context) (*tls.Conn, error) {
+		return c.Connect(ctx, identity.Expect{NodeID: n.Id}, c.Controls(n)...)
+	})
+}
+
+// Manager is one manager. The connection stays for further calls.
+func (c *Client) Manager(m Manager, limit time.Duration) Target {
+	return func(ctx context.Context, f Func) error {
+		ctx, cancel := context.WithTimeout(ctx, limit)
+		defer cancel()
+		if err := f(ctx, newConn(c.Clocks.Reader(m.Address, c.transport(m)), m.Address)); err != nil {
+			return fmt.Errorf("manager %s: %w", m.Address, err)
+		}
+		return nil
+	}
+}
+
+// AnyManager tries one manager after the other. It goes on to the next only if a manager cannot be reached, cannot
+// answer at the moment, or does not read the request. No manager gets more than limit, nor more than its share of the
+// time that the context leaves, so one that hangs does not keep the others from being asked.
+func (c *Client) AnyManager(limit time.Duration) Target {
+	return func(ctx context.Context, f Func) error {
+		var errs []error
+		var unread error // of the first manager that did not read the request
+		all := c.Managers()
+		for i, m := range all {
+			m.ID = "" // any other manager at this address will do
+			switch err := c.Manager(m, Share(ctx, limit, len(all)-i))(ctx, f); {
+			case err == nil || ctx.Err() != nil:
+				return err
+			case isUnread(err):
+				unread = cmp.Or(unread, err)
+			case !IsTransient(err):
+				return err
+			default:
+				errs = append(errs, err)
+			}
+		}
+		if len(errs) == 0 {
+			return cmp.Or(unread, Errorf(connect.CodeUnavailable, "no other manager is known"))
+		}
+		return Errorf(connect.CodeUnavailable, "no manager answers: %w", errors.Join(errs...))
+	}
+}
+
+// Share returns the timeout of one of n attempts that all have to fit into ctx, and at most limit. It makes fewer
+// attempts rather than attempts too short for a distant manager.
+func Share(ctx context.Context, limit time.Duration, n int) time.Duration {
+	if end, bounded := ctx.Deadline(); bounded {
+		limit = min(limit, max(time.Until(end)/time.Duration(n), MinShare))
+	}
+	return limit
+}
+
+// Versions asks nodes for the newest cluster version that they know. It does not rely on the gossip, which may be
+// outdated and which anybody with a gossip key could forge.
+func (c *Client) Versions(ctx context.Context, nodes []*statev1.Node) []Answer[*statev1.Node, uint32] {
+	return AskAll(nodes, func(n *statev1.Node) (uint32, error) {
+		if n.Id == c.Self.ID {
+			return c.Self.Version, nil
+		}
+		res, err := Ask(ctx, c.Node(n, QuickTimeout), Conn.GetRules, &peerv1.GetRulesRequest{})
+		if connect.CodeOf(err) == connect.CodeUnimplemented {
+			return 1, nil // its release does not have the call
+		}
+		return res.GetKnown(), err
+	})
+}
+
+// RequireVersion returns a Refusal that names the nodes which do not confirm that they know a cluster version.
+func (c *Client) RequireVersion(ctx context.Context, nodes []*statev1.Node, version uint32) error {
+	var old, silent, todo []string
+	for _, a := range c.Versions(ctx, nodes) {
+		switch {
+		case a.Value >= version:
+		case a.Err != nil:
+			c.Log.Debug("cannot ask a node which cluster version it knows", "peer", a.From.Name, "error", a.Err)
+			silent = append(silent, a.From.Name)
+		default:
+			old = append(old, a.From.Name)
+		}
+	}
+	if len(old) > 0 {
+		todo = append(todo, "upgrade overlayd on "+names(old))
+	}
+	if len(silent) > 0 {
+		todo = append(todo, "start "+names(silent)+", which cannot be reached, or remove what is gone for good")
+	}
+	if len(todo) == 0 {
+		return nil
+	}
+	return Refusef("this needs version %d of the rules of the cluster's state, and not all nodes are known to know it: %s", version, strings.Join(todo, "; "))
+}
+
+func names(list []string) string {
+	slices.Sort(list)
+	if more := len(list) - maxNamed; more > 0 {
+		return fmt.Sprintf("%s and %d more", strings.Join(list[:maxNamed], ", "), more)
+	}
+	return strings.Join(list, ", ")
+}

@@ -1,0 +1,287 @@
+package peer
+
+import (
+	"math/rand/v2"
+	"net/netip"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1"
+	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
+	"github.com/overlayd/overlayd/controlplane/gossip"
+	"github.com/overlayd/overlayd/controlplane/state"
+)
+
+// A node has a preferred address and may have others, such as one on a network that it shares with its neighbours and
+// a floating one that leads to it from elsewhere. Only the caller can find out which of them work.
+//
+// A node may also have moved. If two hosts swap their addresses, or all managers change theirs, nobody could update
+// the state that says where they are. So this node also tries the addresses at which others have proved their
+// identity by certificate.
+
+const (
+	// warmUp is how long this node's gossip has to run before a node that it has not heard from counts as dead. Other
+	// nodes do not report those that were dead before.
+	warmUp = time.Minute
+	// SampleSize is how many nodes are tried when no known manager answers.
+	SampleSize = 3
+)
+
+// Self is the part of a membership that never changes.
+type Self struct {
+	ID, ClusterID           string
+	Addresses               []netip.Addr // when the node joined
+	Listen                  netip.Addr   // the only local address on which it listens; zero = all
+	ControlPort, GossipPort uint16
+	Version                 uint32 // the newest cluster version that it knows
+}
+
+// Manager is an address of a manager.
+type Manager struct {
+	ID      string `json:"id"`
+	Address string `json:"address"` // host:port of its control port
+}
+
+// ManagersFromWire returns the complete ones among the managers that another node has named.
+func ManagersFromWire(in []*peerv1.Manager) []Manager {
+	var out []Manager
+	for _, m := range in {
+		if m.GetId() != "" && m.GetAddress() != "" {
+			out = append(out, Manager{ID: m.Id, Address: m.Address})
+		}
+	}
+	return out
+}
+
+// ManagersToWire lists the managers among nodes, once for each of their addresses.
+func ManagersToWire(nodes []*statev1.Node, addresses func(*statev1.Node) []string) []*peerv1.Manager {
+	var out []*peerv1.Manager
+	for _, n := range nodes {
+		if IsManager(n) {
+			for _, a := range addresses(n) {
+				out = append(out, &peerv1.Manager{Id: n.Id, Address: a})
+			}
+		}
+	}
+	return out
+}
+
+// IsManager reports whether a node, which may be nil, is a manager.
+func IsManager(n *statev1.Node) bool { return n.GetRole() == statev1.Role_ROLE_MANAGER }
+
+// HostPorts returns the addresses that the state has for a node, with a port. The preferred one comes first.
+func HostPorts(n *statev1.Node, port uint32) []string {
+	var out []string
+	for _, a := range state.Addresses(n) {
+		out = append(out, netip.AddrPortFrom(a, uint16(port)).String())
+	}
+	return out
+}
+
+// Preferred returns the first of some addresses, or "".
+func Preferred(addresses []string) string {
+	if len(addresses) == 0 {
+		return ""
+	}
+	return addresses[0]
+}
+
+// Sample returns up to SampleSize random elements of list, which it reorders.
+func Sample[T any](list []T) []T {
+	return Rank(list, func(T) int { return 0 })[:min(len(list), SampleSize)]
+}
+
+// Rank sorts list by rank, the lowest first, and at random within a rank.
+func Rank[T any](list []T, rank func(T) int) []T {
+	rand.Shuffle(len(list), func(i, j int) { list[i], list[j] = list[j], list[i] })
+	slices.SortStableFunc(list, func(a, b T) int { return rank(a) - rank(b) })
+	return list
+}
+
+// Directory knows the nodes of the cluster. Set its exported fields before the first use.
+type Directory struct {
+	Self    Self
+	Replica *state.Replica
+	Store   func() *state.Store // of this node's Raft server; nil without one
+	Saved   func() []Manager    // the managers that this node has on disk
+
+	gossip      atomic.Pointer[gossip.Gossip]
+	gossipSince atomic.Pointer[time.Time]
+
+	mu   sync.Mutex
+	seen map[string]netip.Addr // addresses that the state does not have, by node ID
+}
+
+// Newest returns the newest state on this host. On a manager that may be the replica: one that was down has to learn
+// from another manager who the managers are, before it accepts anything from the leader.
+func (d *Directory) Newest() *state.Tables {
+	if s := d.Store(); s != nil && s.Index() > d.Replica.Index() {
+		return &s.Tables
+	}
+	return &d.Replica.Tables
+}
+
+// Others returns nodes without this one.
+func (d *Directory) Others(nodes []*statev1.Node) []*statev1.Node {
+	return slices.DeleteFunc(nodes, func(n *statev1.Node) bool { return n.Id == d.Self.ID })
+}
+
+// Workers returns the other workers.
+func (d *Directory) Workers() []*statev1.Node {
+	return slices.DeleteFunc(d.Others(d.Replica.Nodes()), IsManager)
+}
+
+// Addresses returns the addresses of this node, at least one. Before there is a replica, they are those of the join.
+func (d *Directory) Addresses() []netip.Addr {
+	if out := state.Addresses(d.Replica.Node(d.Self.ID)); len(out) > 0 {
+		return out
+	}
+	return d.Self.Addresses
+}
+
+// Gossip returns the running gossip, or nil.
+func (d *Directory) Gossip() *gossip.Gossip { return d.gossip.Load() }
+
+// SwapGossip replaces the running gossip and returns the old one. Both may be nil.
+func (d *Directory) SwapGossip(g *gossip.Gossip) *gossip.Gossip {
+	d.gossipSince.Store(new(time.Now()))
+	return d.gossip.Swap(g)
+}
+
+// Liveness says by node ID whether the gossip reaches a node. A missing node is not known either way.
+type Liveness map[string]bool
+
+// Dead reports whether a node is known to be down.
+func (l Liveness) Dead(id string) bool {
+	alive, known := l[id]
+	return known && !alive
+}
+
+// Alive returns the gossip's view. Nodes that it does not know are missing during warmUp, and dead afterwards.
+func (d *Directory) Alive() Liveness {
+	out, g := Liveness{}, d.Gossip()
+	if g == nil {
+		return out
+	}
+	if time.Since(*d.gossipSince.Load()) > warmUp {
+		for _, n := range d.Newest().Nodes() {
+			out[n.Id] = false
+		}
+	}
+	for _, m := range g.Members() {
+		out[m.NodeID] = m.State == gossip.Alive || m.State == gossip.Suspect
+	}
+	return out
+}
+
+// CalledFrom records the address, host:port, from which a node called.
+func (d *Directory) CalledFrom(id, from string) {
+	if p, err := netip.ParseAddrPort(from); err == nil && !p.Addr().Unmap().IsLoopback() { // a loopback connection may have any source
+		d.Seen(id, p.Addr())
+	}
+}
+
+// Seen records an address at which a node was seen.
+func (d *Directory) Seen(id string, a netip.Addr) {
+	a = a.Unmap()
+	if a.Zone() != "" || id == d.Self.ID {
+		return
+	}
+	known := slices.Contains(state.Addresses(d.Replica.Node(id)), a)
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.seen == nil {
+		d.seen = map[string]netip.Addr{}
+	}
+	if d.seen[id] = a; known {
+		delete(d.seen, id)
+	}
+}
+
+// Ports is HostPorts, followed by the address at which the node was seen last.
+func (d *Directory) Ports(n *statev1.Node, port uint32) []string {
+	out := HostPorts(n, port)
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if a, seen := d.seen[n.GetId()]; seen {
+		if s := netip.AddrPortFrom(a, uint16(port)).String(); !slices.Contains(out, s) {
+			out = append(out, s)
+		}
+	}
+	return out
+}
+
+// Controls returns the addresses of a node's control port.
+func (d *Directory) Controls(n *statev1.Node) []string { return d.Ports(n, n.GetControlPort()) }
+
+// Managers returns the other managers in random order, the dead ones last. Before there is a replica, it returns the
+// saved ones.
+func (d *Directory) Managers() []Manager {
+	var out []Manager
+	for _, n := range d.Others(d.Replica.Nodes()) {
+		if !IsManager(n) {
+			continue
+		}
+		if at := Preferred(d.Controls(n)); at != "" {
+			out = append(out, Manager{ID: n.Id, Address: at})
+		}
+	}
+	if len(out) == 0 {
+		for _, m := range d.Saved() {
+			// Its first address stands for all: see AddressesOf.
+			if m.ID != d.Self.ID && !slices.ContainsFunc(out, func(o Manager) bool { return o.ID == m.ID }) {
+				out = append(out, m)
+			}
+		}
+	}
+	alive := d.Alive()
+	return Rank(out, func(m Manager) int {
+		if alive.Dead(m.ID) {
+			return 1
+		}
+		return 0
+	})
+}
+
+// ManagerAddresses returns all addresses of Managers.
+func (d *Directory) ManagerAddresses() []string {
+	var out []string
+	for _, m := range d.Managers() {
+		out = append(out, d.AddressesOf(m)...)
+	}
+	return out
+}
+
+// AddressesOf returns all addresses of a manager's control port, the preferred one first. It finds the manager by its
+// ID, or else by its address. For an unknown manager it returns just that address.
+func (d *Directory) AddressesOf(m Manager) []string {
+	tables := d.Newest()
+	if n := tables.Node(m.ID); n != nil {
+		if all := d.Controls(n); len(all) > 0 {
+			return all
+		}
+	}
+	for _, n := range tables.Nodes() {
+		if all := d.Controls(n); slices.Contains(all, m.Address) {
+			return all
+		}
+	}
+	saved, id := d.Saved(), ""
+	for _, s := range saved {
+		if s.Address == m.Address {
+			id = s.ID
+		}
+	}
+	if id == "" {
+		return []string{m.Address}
+	}
+	var out []string
+	for _, s := range saved {
+		if s.ID == id {
+			out = append(out, s.Address)
+		}
+	}
+	return out
+}

@@ -1,0 +1,124 @@
+package peer
+
+import (
+	"context"
+	"crypto/tls"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"sync"
+	"time"
+
+	"golang.org/x/sync/semaphore"
+
+	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
+	"github.com/overlayd/overlayd/controlplane/identity"
+	"github.com/overlayd/overlayd/controlplane/wire"
+)
+
+const (
+	// relayPath takes a POST whose body and answer are the two directions of a TCP connection to any manager.
+	relayPath = "/overlayd/relay"
+	// relayedHost is the host name in relayed requests. It tells the manager that their source address is not the
+	// caller's.
+	relayedHost = "relayed.invalid"
+	// maxRelayed is how many connections a node relays at a time.
+	maxRelayed = 16
+)
+
+// Relayed is a manager that another node reaches for this one. TLS runs from end to end, so the relay needs no trust.
+func (c *Client) Relayed(via *statev1.Node, limit time.Duration) Target {
+	return func(ctx context.Context, f Func) error {
+		return c.Node(via, limit)(ctx, func(ctx context.Context, relay Conn) error {
+			near, far := net.Pipe()
+			defer near.Close()
+			res, err := relay.do(ctx, http.MethodPost, relayPath, far)
+			if err != nil {
+				return err
+			}
+			var copying sync.WaitGroup
+			defer copying.Wait()
+			defer res.Body.Close()
+			defer near.Close()
+			if res.StatusCode != http.StatusOK {
+				return fmt.Errorf("it does not relay: %s", res.Status)
+			}
+			copying.Go(func() {
+				_, _ = io.Copy(far, res.Body) // the call reports a connection that ends early
+				far.Close()
+			})
+			tunnel := &wire.Network{Dial: func(context.Context, string) (net.Conn, error) { return near, nil }}
+			conn, err := tunnel.Connect(ctx, "a manager", c.relayedTLS(), ProtocolAPI)
+			if err != nil {
+				return err
+			}
+			return f(ctx, newConn(Dialer(func(context.Context) (*tls.Conn, error) { return conn, nil }).transport(), relayedHost))
+		})
+	}
+}
+
+// relayedTLS accepts only nodes that are managers in the replica. The relay chooses who answers, and a demoted node may
+// still have a manager's certificate.
+func (c *Client) relayedTLS() *tls.Config {
+	cfg := c.Creds.ClientTLS(identity.Expect{Role: statev1.Role_ROLE_MANAGER})
+	verify := cfg.VerifyConnection
+	cfg.VerifyConnection = func(cs tls.ConnectionState) error {
+		if err := verify(cs); err != nil {
+			return err
+		}
+		other, err := identity.Peer(cs)
+		if err == nil && !IsManager(c.Replica.Node(other.NodeID)) {
+			err = fmt.Errorf("node %s is no manager that this node knows", other.NodeID)
+		}
+		return err
+	}
+	return cfg
+}
+
+// RelayHandler serves Relayed for other nodes.
+func (c *Client) RelayHandler() (pattern string, _ http.Handler) {
+	slots := semaphore.NewWeighted(maxRelayed)
+	return "POST " + relayPath, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if !slots.TryAcquire(1) {
+			http.Error(w, "this node relays too many connections", http.StatusTooManyRequests)
+			return
+		}
+		defer slots.Release(1)
+		ctx, cancel := context.WithTimeout(r.Context(), QuickTimeout)
+		conn, err := wire.First(ctx, c.ManagerAddresses(), c.Network.DialTCP)
+		cancel()
+		if err != nil {
+			http.Error(w, "this node reaches no manager", http.StatusBadGateway)
+			return
+		}
+		var copying sync.WaitGroup
+		defer copying.Wait()
+		defer r.Body.Close()
+		defer conn.Close()
+		out, end := http.NewResponseController(w), time.Now().Add(SyncTimeout)
+		if conn.SetDeadline(end) != nil || out.SetWriteDeadline(end) != nil || out.Flush() != nil {
+			return
+		}
+		// Errors are for the two ends to notice.
+		copying.Go(func() {
+			_, _ = io.Copy(conn, r.Body)
+			conn.Close()
+		})
+		_, _ = io.Copy(flushing{w, out}, conn)
+	})
+}
+
+// flushing sends each write at once.
+type flushing struct {
+	w   io.Writer
+	out *http.ResponseController
+}
+
+func (f flushing) Write(b []byte) (int, error) {
+	n, err := f.w.Write(b)
+	if err == nil {
+		err = f.out.Flush()
+	}
+	return n, err
+}

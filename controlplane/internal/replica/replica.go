@@ -1,0 +1,106 @@
+package replica
+
+import (
+	"bufio"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"sync"
+
+	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
+	"github.com/overlayd/overlayd/controlplane/durable"
+	"github.com/overlayd/overlayd/controlplane/gossip"
+	"github.com/overlayd/overlayd/controlplane/state"
+)
+
+// Replica is this node's replica of the public state.
+type Replica struct {
+	Tables *state.Replica // for reading; watchers miss a change that does not go through the hub
+	hub
+
+	file   string
+	saveMu sync.Mutex    // serialises writing and removing the file
+	synced gossip.Digest // of the tables when Save wrote them; zero = the file may be older
+}
+
+// New returns an empty replica that is stored in file.
+func New(file string) *Replica {
+	r := &Replica{Tables: state.NewReplica(), file: file}
+	r.hub = hub{whole: r.whole, watchers: map[*Watcher]struct{}{}}
+	return r
+}
+
+// Digest describes the replica for the gossip.
+func (r *Replica) Digest() gossip.Digest {
+	index, sum := r.Tables.Position()
+	return gossip.Digest{Index: index, Sum: sum}
+}
+
+func (r *Replica) whole() (uint64, []*statev1.Delta) {
+	index := r.Tables.Index()
+	var out []*statev1.Delta
+	for _, x := range r.Tables.Networks() {
+		out = append(out, &statev1.Delta{Index: x.Index, Network: x})
+	}
+	for _, x := range r.Tables.Nodes() {
+		out = append(out, &statev1.Delta{Index: x.Index, Node: x})
+	}
+	for _, x := range r.Tables.Endpoints("", "") {
+		out = append(out, &statev1.Delta{Index: x.Index, Endpoint: x})
+	}
+	return index, out
+}
+
+// Load reads the file, if there is one. Call it before Watch.
+func (r *Replica) Load() error {
+	f, err := os.Open(r.file)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	if _, err = r.Tables.Load(bufio.NewReader(f)); err != nil {
+		return fmt.Errorf("%s: %w", r.file, err)
+	}
+	return nil
+}
+
+// Save writes the file, unless the replica is empty or known to be on disk. wait makes it wait for the disk.
+func (r *Replica) Save(wait bool) error {
+	r.saveMu.Lock()
+	defer r.saveMu.Unlock()
+	at := r.Digest() // read first: the file may be newer than this, never older
+	if at.Index == 0 || at == r.synced {
+		return nil
+	}
+	write := durable.WriteSoon
+	if wait {
+		write = durable.Write
+	}
+	r.synced = gossip.Digest{}
+	err := write(r.file, func(w io.Writer) error {
+		_, err := r.Tables.WriteTo(w)
+		return err
+	})
+	if err == nil && wait {
+		r.synced = at
+	}
+	return err
+}
+
+// Clear removes the file and empties the replica. It calls before in between, when no watcher can look.
+func (r *Replica) Clear(before func()) error {
+	r.saveMu.Lock()
+	defer r.saveMu.Unlock()
+	r.synced = gossip.Digest{}
+	err := os.RemoveAll(r.file)
+	r.reset(func() {
+		before()
+		r.Tables.Clear()
+	})
+	return err
+}

@@ -1,0 +1,221 @@
+package replica
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"net/netip"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1"
+	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
+	"github.com/overlayd/overlayd/controlplane/gossip"
+	"github.com/overlayd/overlayd/controlplane/internal/peer"
+	"github.com/overlayd/overlayd/controlplane/state"
+	"github.com/overlayd/overlayd/internal/loop"
+)
+
+const (
+	// syncEvery is how often a worker asks a manager whether it has missed a change.
+	syncEvery = 30 * time.Second
+	// syncPause is the least time between two such requests.
+	syncPause = 100 * time.Millisecond
+	// askEvery and maxAsks are the rate and the burst of RequestLimited.
+	askEvery = 250 * time.Millisecond
+	maxAsks  = 50
+	// wholeEvery is the least time between two fetches of the whole state because replicas differ.
+	wholeEvery = time.Minute
+)
+
+// Request has Follow ask a manager for changes. It does not wait.
+func (s *Syncer) Request() { s.behind.Notify() }
+
+// RequestLimited is Request for causes that anybody can produce.
+func (s *Syncer) RequestLimited() {
+	if len(s.behind) == 0 && s.limiter.take(time.Now()) {
+		s.Request()
+	}
+}
+
+type limiter struct {
+	mu   sync.Mutex
+	full time.Time // when maxAsks requests are possible again
+}
+
+func (l *limiter) take(now time.Time) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.full.Before(now) {
+		l.full = now
+	}
+	if l.full.Sub(now) > (maxAsks-1)*askEvery {
+		return false
+	}
+	l.full = l.full.Add(askEvery)
+	return true
+}
+
+// Confirmed returns when the replica was last found complete, or zero.
+func (s *Syncer) Confirmed() time.Time { return *s.confirmed.Load() }
+
+// Follow keeps the replica up to date by asking the managers, until ctx ends. It passes the result of each attempt to
+// synced. A manager asks only while it knows no leader, and otherwise relies on Raft.
+func (s *Syncer) Follow(ctx context.Context, synced func(context.Context, error)) {
+	for ctx.Err() == nil && loop.Wait(ctx, s.behind, loop.Jitter(syncEvery)) {
+		if store, led := s.Raft.Agreed(); led {
+			s.align(ctx, store)
+			s.confirmed.Store(new(time.Now()))
+			continue
+		}
+		err := s.sync(ctx)
+		if err == nil {
+			s.confirmed.Store(new(time.Now()))
+		} else if ctx.Err() == nil {
+			s.log.Debug("cannot ask the managers for changes", "error", err)
+			s.relay.want(s.tables.Index()+1, "")
+		}
+		synced(ctx, err)
+		loop.Sleep(ctx, syncPause)
+	}
+}
+
+// align replaces the replica of this manager if it has changes that the managers did not agree on. That happens when
+// the managers went back, as after the disk of one was put back to an older state.
+func (s *Syncer) align(ctx context.Context, store *state.Store) {
+	differs := s.differs.Swap(false)
+	index, sum := s.tables.Position()
+	if index <= store.Index() && !differs || s.Raft.CatchUp(ctx, store) != nil {
+		return
+	}
+	// The store now has everything that was agreed on when the replica was read.
+	at, agreed := store.Position()
+	if index < at || index == at && sum == agreed {
+		return
+	}
+	s.log.Warn("the local copy of the state has changes that the managers did not agree on; replacing it", "index", index, "agreed", at)
+	if err := s.Mirror(store); err != nil {
+		s.log.Error("cannot replace the copy of the state", "error", err)
+	}
+}
+
+// sync asks one manager for every change that the replica lacks. If no known manager answers, it looks for others.
+func (s *Syncer) sync(ctx context.Context) error {
+	// If replicas with the same index differ, one of them is wrong. The whole state is expensive to fetch, and any node
+	// can claim a difference, so wholeEvery limits that. A node that cannot apply a change may still be able to load
+	// the whole state.
+	differs := s.differs.Swap(false)
+	whole := (differs || s.stuck()) && time.Since(s.wholeAt) > wholeEvery
+	if whole {
+		s.wholeAt = time.Now()
+	}
+	if whole && differs {
+		s.log.Warn("the local copy of the state differs from another node's; fetching it again")
+	}
+	err := s.Fetch(ctx, s.peers.AnyManager(peer.SyncTimeout), whole)
+	if !peer.IsTransient(err) {
+		return err
+	}
+	fetchAt := func(address string) bool { // any manager at this address will do
+		return s.Fetch(ctx, s.peers.Manager(peer.Manager{Address: address}, peer.SyncTimeout), whole) == nil
+	}
+	for left := s.candidates(); len(left) > 0; {
+		at, err := s.peers.FindManager(ctx, left, peer.CallTimeout)
+		if err != nil {
+			break
+		}
+		if fetchAt(at) {
+			s.log.Info("no known manager answers; using another one", "manager", at)
+			return nil
+		}
+		left = slices.DeleteFunc(left, func(a string) bool { return a == at })
+	}
+	for _, at := range s.askWorkers(ctx) {
+		if fetchAt(at) {
+			s.log.Info("no known manager answers; another node knew this one", "manager", at)
+			return nil
+		}
+	}
+	return err
+}
+
+// Fetch updates the replica from a manager. whole asks for a snapshot even if batches would do.
+func (s *Syncer) Fetch(ctx context.Context, from peer.Target, whole bool) error {
+	return from(ctx, func(ctx context.Context, c peer.Conn) error {
+		stream, err := c.Sync(ctx, &peerv1.SyncRequest{Since: s.tables.Index(), Whole: whole})
+		if err != nil {
+			return err
+		}
+		defer stream.Close()
+		var snapshot bytes.Buffer // load it only when it is complete: loading blocks others
+		for stream.Receive() {
+			switch b := stream.Msg().Batch; {
+			case b == nil:
+				snapshot.Write(stream.Msg().Snapshot)
+			case b.ClusterId != s.peers.Self.ClusterID:
+				return fmt.Errorf("the batch is of cluster %s", b.ClusterId)
+			default:
+				if err := s.Apply(b); err != nil {
+					return err
+				}
+			}
+		}
+		if err := stream.Err(); err != nil || snapshot.Len() == 0 {
+			return err
+		}
+		return s.change(true, func() ([]*statev1.Delta, error) { return s.tables.Load(&snapshot) })
+	})
+}
+
+// askWorkers asks some workers for addresses of managers that this node does not know. While this host was off, all
+// managers may have been replaced or moved. A manager proves its identity, whoever named it.
+func (s *Syncer) askWorkers(ctx context.Context) (out []string) {
+	known := s.peers.ManagerAddresses()
+	for _, n := range peer.Sample(s.peers.Workers()) {
+		res, err := peer.Ask(ctx, s.peers.Node(n, peer.QuickTimeout), peer.Conn.GetManagers, &peerv1.GetManagersRequest{})
+		if err != nil {
+			s.log.Debug("cannot ask a node where the managers are", "peer", n.Name, "error", err)
+		}
+		for _, m := range peer.ManagersFromWire(res.GetManagers()) {
+			if !slices.Contains(known, m.Address) && len(out) < peer.SampleSize*peer.SampleSize {
+				known, out = append(known, m.Address), append(out, m.Address)
+			}
+		}
+	}
+	return out
+}
+
+// candidates returns addresses where unknown managers may be. If the cluster was made anew from a backup at another
+// address, its manager is known to the gossip but not to any replica. candidates assumes that it has the same control
+// port as this node. It also returns the addresses at which gossip reaches known nodes and that the replica does not
+// have, and those of workers, because a manager may have exchanged addresses with one. All of them have to prove that
+// they are managers.
+func (s *Syncer) candidates() []string {
+	g, self := s.peers.Gossip(), s.peers.Self
+	if g == nil {
+		return nil
+	}
+	var out []string
+	for _, m := range g.Members() {
+		if a := m.Addr.Addr().Unmap(); m.State == gossip.Alive && m.NodeID != self.ID && !slices.Contains(state.Addresses(s.tables.Node(m.NodeID)), a) {
+			out = append(out, netip.AddrPortFrom(a, self.ControlPort).String())
+		}
+	}
+	if out = peer.Sample(out); s.peers.Store() != nil {
+		return out // at the addresses below, this manager itself might answer
+	}
+	if !peer.IsManager(s.tables.Node(self.ID)) {
+		// A manager may have taken this node's address already, in the last change that arrived here.
+		for _, a := range s.peers.Addresses() {
+			out = append(out, netip.AddrPortFrom(a, self.ControlPort).String())
+		}
+	}
+	var workers []string
+	for _, n := range s.peers.Workers() {
+		if at := peer.Preferred(peer.HostPorts(n, n.ControlPort)); at != "" {
+			workers = append(workers, at)
+		}
+	}
+	return append(out, peer.Sample(workers)...)
+}

@@ -1,0 +1,33 @@
+package replica
+
+import (
+	"testing"
+	"time"
+)
+
+// TestAsksAreBounded has packets want more questions than a node may ask.
+func TestAsksAreBounded(t *testing.T) {
+	var a limiter
+	now := time.Now()
+	count := func(times int) (n int) {
+		for range 10 * times {
+			if a.take(now) {
+				n++
+			}
+			now = now.Add(askEvery / 10)
+		}
+		return n
+	}
+	if n := count(200); n < 200+maxAsks-2 || n > 200+maxAsks {
+		t.Errorf("%d questions in %v, want 200 and %d more", n, 200*askEvery, maxAsks)
+	}
+	now = now.Add(maxAsks * askEvery)
+	for i := range maxAsks {
+		if !a.take(now) {
+			t.Fatalf("after a quiet time only %d questions may come at once", i)
+		}
+	}
+	if a.take(now) {
+		t.Error("there is no end to the questions")
+	}
+}

@@ -1,0 +1,179 @@
+package replica
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
+	"github.com/overlayd/overlayd/controlplane/internal/peer"
+	"github.com/overlayd/overlayd/controlplane/state"
+	"github.com/overlayd/overlayd/internal/health"
+	"github.com/overlayd/overlayd/internal/loop"
+)
+
+const (
+	// saveEvery is the least time between two writes of the replica to disk.
+	saveEvery = 2 * time.Second
+	// saveAgain is the wait after a failed write.
+	saveAgain = 10 * time.Second
+	// aheadFor is how long the replica of a manager may be ahead of Raft before this node checks why.
+	aheadFor = time.Second
+)
+
+var (
+	unknownChange = &health.Check{
+		Name: "release_old", Loss: true, Level: slog.LevelError, Once: true,
+		Message: "cannot apply a change from the managers; forwarding continues with the last known state",
+	}
+	notSaved = &health.Check{
+		Name: "disk", Level: slog.LevelWarn, Once: true,
+		Message: "cannot save the local copy of the state; after a restart this node needs a manager before it forwards",
+	}
+)
+
+// Raft is this node's Raft server.
+type Raft interface {
+	// Agreed returns the server's store, or nil unless it takes part in Raft. led reports whether it knows a leader.
+	Agreed() (store *state.Store, led bool)
+	// CatchUp waits until that store has every change that was acknowledged before the call.
+	CatchUp(context.Context, *state.Store) error
+}
+
+// Syncer keeps a Replica up to date.
+type Syncer struct {
+	Raft    Raft // set it before the first use
+	Journal Journal
+
+	replica *Replica
+	tables  *state.Replica
+	peers   *peer.Client
+	health  *health.Tracker
+	log     *slog.Logger
+	early   reorder
+	relay   relay
+	limiter limiter
+	signMu  sync.Mutex // signs and sends one batch at a time, in order
+
+	behind    loop.Signal   // ask a manager for changes
+	unsaved   loop.Signal   // the file is old
+	changes   []loop.Signal // see Changes
+	differs   atomic.Bool   // another node has a different replica with the same index
+	ahead     atomic.Bool   // a timer will check why the replica is ahead of Raft
+	confirmed atomic.Pointer[time.Time]
+	wholeAt   time.Time // when the whole state was last fetched because replicas differed; belongs to Follow
+}
+
+// NewSyncer returns a Syncer that reports its problems to tracker.
+func NewSyncer(r *Replica, peers *peer.Client, tracker *health.Tracker) *Syncer {
+	s := &Syncer{replica: r, tables: r.Tables, peers: peers, health: tracker, log: peers.Log, behind: loop.NewSignal()}
+	s.early = reorder{index: r.Tables.Index, overdue: s.Request, byPrevious: map[uint64]*statev1.Batch{}}
+	s.relay.wake, s.unsaved = loop.NewSignal(), s.Changes()
+	s.confirmed.Store(new(time.Time))
+	return s
+}
+
+// Changes returns a new Signal that is notified after each change of the replica. Call it before the first change.
+func (s *Syncer) Changes() loop.Signal {
+	s.changes = append(s.changes, loop.NewSignal())
+	return s.changes[len(s.changes)-1]
+}
+
+// Run is Follow, and also saves the replica and asks other workers. It returns the error of the last save.
+func (s *Syncer) Run(ctx context.Context, synced func(context.Context, error)) error {
+	var running sync.WaitGroup
+	defer running.Wait()
+	running.Go(func() { s.Follow(ctx, synced) })
+	running.Go(func() { s.relayLoop(ctx) })
+	return s.saveLoop(ctx)
+}
+
+// saveLoop writes the replica after changes, so that the daemon can forward right after its next start. It does not
+// wait for the disk: the checksum reveals damage, and a manager has everything.
+func (s *Syncer) saveLoop(ctx context.Context) error {
+	for ctx.Err() == nil && loop.Wait(ctx, s.unsaved, loop.Idle) {
+		text, err := "", s.replica.Save(false)
+		if err != nil {
+			text = fmt.Sprintf("this node cannot save its copy of the cluster's state, and needs a manager after a restart before it forwards: %v: make room on the disk, or repair it", err)
+			time.AfterFunc(saveAgain, s.unsaved.Notify)
+		}
+		s.health.SetText(notSaved, "", text, "error", err)
+		loop.Sleep(ctx, saveEvery)
+	}
+	if len(s.unsaved) == 0 {
+		return nil
+	}
+	return s.replica.Save(false)
+}
+
+// Apply applies a batch to the replica, and then those that waited for it.
+func (s *Syncer) Apply(b *statev1.Batch) error {
+	err := s.change(false, func() ([]*statev1.Delta, error) {
+		applied, err := s.tables.Apply(b)
+		var deltas []*statev1.Delta
+		for applied {
+			deltas = append(deltas, b.Deltas...)
+			if b = s.early.next(s.tables.Index()); b == nil {
+				break
+			}
+			var bad error
+			if applied, bad = s.tables.Apply(b); bad != nil {
+				s.log.Warn("dropped a gossip message", "error", bad)
+			}
+		}
+		return deltas, err
+	})
+	if store, _ := s.Raft.Agreed(); store != nil && s.tables.Index() > store.Index() && s.ahead.CompareAndSwap(false, true) {
+		// Raft catches up in a moment, unless the managers went back to an older state.
+		time.AfterFunc(aheadFor, func() {
+			s.ahead.Store(false)
+			s.Request()
+		})
+	}
+	return err
+}
+
+// Reload is Mirror, unless the store is older. Raft replays its log after a start, and meanwhile the replica must keep
+// what is forwarded already.
+func (s *Syncer) Reload(store *state.Store) error {
+	if store.ClusterID() == "" || store.Index() < s.tables.Index() {
+		return nil
+	}
+	return s.Mirror(store)
+}
+
+// Mirror replaces the replica with the public part of a store.
+func (s *Syncer) Mirror(store *state.Store) error {
+	return s.change(true, func() ([]*statev1.Delta, error) { return s.tables.Adopt(store) })
+}
+
+// change runs f, which changes or replaces the tables and returns the differences. Nobody can watch or change the
+// replica meanwhile.
+func (s *Syncer) change(replaces bool, f func() ([]*statev1.Delta, error)) (err error) {
+	s.replica.change(replaces, func() (_ uint64, deltas []*statev1.Delta) {
+		if deltas, err = f(); replaces && err == nil {
+			// Their batches may have another history.
+			s.early.clear()
+			s.Journal.Clear()
+		}
+		return s.tables.Index(), deltas
+	})
+	if _, newer := errors.AsType[*state.VersionError](err); newer || errors.Is(err, state.ErrUnknown) {
+		s.health.SetText(unknownChange, "", fmt.Sprintf("this node does not understand what the managers have, and forwards by what it knew at index %d: %v", s.tables.Index(), err), "error", err)
+	}
+	if err != nil {
+		return err
+	}
+	s.health.Set(unknownChange, "", nil)
+	for _, c := range s.changes {
+		c.Notify()
+	}
+	return nil
+}
+
+// stuck reports whether the managers have a change that this node cannot apply.
+func (s *Syncer) stuck() bool { return s.health.Text(unknownChange, "") != "" }

@@ -1,0 +1,118 @@
+package replica
+
+import (
+	"context"
+	"sync"
+
+	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
+	"github.com/overlayd/overlayd/internal/loop"
+)
+
+// maxPending is how many deltas wait for a watcher before it gets the whole state instead.
+const maxPending = 65536
+
+// Update is a change of the public state. Its messages are shared and must not be modified.
+type Update struct {
+	Index uint64 // of the state after the change; it may be all that changed
+	// Reset means that Deltas are the whole state: whatever is missing from them is gone.
+	Reset  bool
+	Deltas []*statev1.Delta
+	// Replaced means that the whole state was replaced. Whatever is gone was removed by somebody, or is missing from
+	// a backup.
+	Replaced bool
+}
+
+// Watcher follows the state. Use it from one goroutine.
+type Watcher struct {
+	hub    *hub
+	wake   loop.Signal
+	reset  bool   // this field and those below are guarded by hub.mu
+	index  uint64 // of the last update
+	deltas []*statev1.Delta
+	whole  bool // see Update.Replaced
+}
+
+// Next waits for the next update. The first one is a Reset.
+func (w *Watcher) Next(ctx context.Context) (Update, error) {
+	for {
+		if u, ok := w.hub.take(w); ok {
+			return u, nil
+		}
+		if !loop.Wait(ctx, w.wake, loop.Idle) {
+			return Update{}, ctx.Err()
+		}
+	}
+}
+
+// Close ends the watch.
+func (w *Watcher) Close() {
+	w.hub.mu.Lock()
+	defer w.hub.mu.Unlock()
+	delete(w.hub.watchers, w)
+}
+
+// hub passes changes to watchers without waiting for slow ones.
+type hub struct {
+	mu       sync.Mutex
+	whole    func() (uint64, []*statev1.Delta) // the whole state as deltas; called while no change is under way
+	index    uint64
+	watchers map[*Watcher]struct{}
+}
+
+// Watch returns a new Watcher.
+func (h *hub) Watch() *Watcher {
+	w := &Watcher{hub: h, wake: loop.NewSignal(), reset: true}
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.watchers[w] = struct{}{}
+	return w
+}
+
+// change runs f, which changes the state and returns the deltas, and passes them to the watchers. replaced sets
+// Update.Replaced.
+func (h *hub) change(replaced bool, f func() (uint64, []*statev1.Delta)) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	var deltas []*statev1.Delta
+	before := h.index
+	h.index, deltas = f()
+	if len(deltas) == 0 && h.index == before {
+		return
+	}
+	for w := range h.watchers {
+		if w.reset || len(w.deltas)+len(deltas) > maxPending {
+			w.reset, w.deltas = true, nil
+		} else {
+			w.deltas = append(w.deltas, deltas...)
+		}
+		w.whole = w.whole || replaced
+		w.wake.Notify()
+	}
+}
+
+// reset runs f, which replaces the state, and makes all watchers start again from the whole state.
+func (h *hub) reset(f func()) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	f()
+	for w := range h.watchers {
+		w.reset, w.deltas = true, nil
+		w.wake.Notify()
+	}
+}
+
+func (h *hub) take(w *Watcher) (Update, bool) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	switch {
+	case w.reset:
+		index, deltas := h.whole()
+		w.reset, w.whole, w.index, h.index = false, false, index, index
+		return Update{Index: index, Reset: true, Deltas: deltas, Replaced: true}, true
+	case len(w.deltas) > 0 || w.index != h.index: // a change and its reversal leave just a new index
+		u := Update{Index: h.index, Deltas: w.deltas, Replaced: w.whole}
+		w.index, w.deltas, w.whole = h.index, nil, false
+		return u, true
+	}
+	return Update{}, false
+}

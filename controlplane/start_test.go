@@ -1,0 +1,60 @@
+package controlplane
+
+import (
+	"bytes"
+	"errors"
+	"strings"
+	"sync"
+	"testing"
+)
+
+// messages is a log that a test can read.
+type messages struct {
+	mu   sync.Mutex
+	text bytes.Buffer
+}
+
+func (m *messages) Write(b []byte) (int, error) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.text.Write(b)
+}
+
+func (m *messages) count(text string) int {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return strings.Count(m.text.String(), text)
+}
+
+// Workers that start before the managers look for one at their own addresses and at each other's. Nobody logs that as a
+// refused connection.
+func TestStartWithoutManagersIsQuiet(t *testing.T) {
+	s := newSite(t)
+	a, v, w := s.host(), s.host(), s.host()
+	token := a.init("a").Worker
+	v.join("v", token, a)
+	w.join("w", token, a)
+	v.until("the replica", func() error { return v.Fresh(v.ctx()) })
+	for _, h := range []*host{v, w, a} {
+		h.halt()
+	}
+	for _, h := range []*host{v, w} {
+		h.log = new(messages)
+		h.open()
+		h.run()
+	}
+	for _, h := range []*host{v, w} {
+		searched := h.log.count("cannot ask the managers for changes")
+		h.until("two more searches for a manager", func() error {
+			if h.Ask(); h.log.count("cannot ask the managers for changes") < searched+2 {
+				return errors.New("they are not over")
+			}
+			return nil
+		})
+	}
+	for _, h := range []*host{v, w} {
+		if h.halt(); h.log.count("level=WARN") > 0 {
+			t.Errorf("%v warns:\n%s", h.addr, &h.log.text)
+		}
+	}
+}
