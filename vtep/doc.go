@@ -45,6 +45,7 @@
 //   - await keys, one for a second after a restart; see restart.go.
 //   - watchdog, two under systemd: probe the workers and VTEP.change.
 //   - halt, one: wakes the workers when the context ends.
+//   - "nftables watch" of package nft, one while there are NAT rules: tells reconcile that another program has changed them.
 //   - "link watch" of package link, up to three: wake watch.
 //
 // A change of the NAT rules may start a sweep of the conntrack table; see package internal/conntrack. The VTEP waits for it when it

@@ -1,16 +1,14 @@
 package vtep
 
 import (
-	"errors"
 	"fmt"
+	"maps"
 	"slices"
-
-	"golang.org/x/sys/unix"
 
 	"github.com/overlayd/overlayd/dataplane/addr"
 	"github.com/overlayd/overlayd/dataplane/forward"
 	"github.com/overlayd/overlayd/vtep/guard"
-	"github.com/overlayd/overlayd/vtep/internal/sandbox"
+	"github.com/overlayd/overlayd/vtep/internal/nft"
 	"github.com/overlayd/overlayd/vtep/link"
 	"github.com/overlayd/overlayd/vtep/nat"
 )
@@ -20,7 +18,7 @@ func (v *VTEP) ignoreOldDrops(n *network) {
 	if !n.sandbox.Guarded() {
 		return
 	}
-	if _, err := v.newlyGuarded(n); sandbox.NoNftables(err) || errors.Is(err, unix.EINVAL) { // which is how nfnetlink says it
+	if _, err := v.newlyGuarded(n); nft.Unsupported(err) {
 		v.features.missing(FeaturePortGuard, err)
 	} else if err != nil {
 		v.log.Warn("cannot read the drop counters at the containers' ports; older drops will count as new ones", "network", n.cfg.Name, "error", err)
@@ -50,12 +48,9 @@ func (v *VTEP) addDrops(n *network, fresh map[forward.DropReason]guard.Count) {
 
 func (v *VTEP) newlyGuarded(n *network) (map[forward.DropReason]guard.Count, error) {
 	fresh, err := n.guarded.since(func() (c ruleCounters, err error) {
-		err = n.in(func() (err error) {
-			if c.byReason, err = guard.Counts(); err == nil {
-				c.byMAC, err = guard.Strangers()
-			}
-			return err
-		})
+		if c.byReason, err = n.sandbox.Rules.Counts(); c.byReason[forward.SourceSpoofed].Frames > 0 {
+			c.byMAC, err = n.sandbox.Rules.Strangers()
+		}
 		return c, err
 	}, func(m addr.MAC) bool { _, is := n.fwd.FDB.LookupStatic(m); return is })
 	if err != nil {
@@ -64,25 +59,33 @@ func (v *VTEP) newlyGuarded(n *network) (map[forward.DropReason]guard.Count, err
 	return fresh, nil
 }
 
-// countRouted adds what the host's rules have dropped since it was last called to the network's counters: as frames that came from
-// this host's side and were dropped.
-func (v *VTEP) countRouted(n *network) {
-	r := n.sandbox.Gateway()
-	if r == nil {
+// countRuleDrops adds the new drops of the guard and NAT rules to the counters of the networks.
+func (v *VTEP) countRuleDrops(networks []*network) {
+	v.countingNAT.Lock() // an older reading that came second would look like a reset of the counters
+	defer v.countingNAT.Unlock()
+	routed := map[string]*network{} // by gateway interface
+	for _, n := range networks {
+		v.countGuarded(n)
+		if g := n.sandbox.Gateway(); g != nil {
+			routed[g.Device] = n
+		}
+	}
+	if len(routed) == 0 {
 		return
 	}
-	fresh, err := n.unrouted.since(func() (ruleCounters, error) {
-		counts, err := nat.Counts(r.Device)
-		now := map[forward.DropReason]guard.Count{}
-		for reason, c := range counts {
-			now[reason] = guard.Count(c)
-		}
-		return ruleCounters{byReason: now}, err
-	}, nil)
+	all, err := nat.CountsOf(slices.Collect(maps.Keys(routed))...)
 	if err != nil {
-		v.log.Debug("cannot read the drop counters of the host's rules", "network", n.cfg.Name, "error", err)
+		v.log.Debug("cannot read the drop counters of the host's rules", "error", err)
+		return
 	}
-	v.addDrops(n, fresh)
+	for device, n := range routed {
+		now := ruleCounters{byReason: map[forward.DropReason]guard.Count{}}
+		for reason, c := range all[device] {
+			now.byReason[reason] = guard.Count(c)
+		}
+		fresh, _ := n.unrouted.since(func() (ruleCounters, error) { return now, nil }, nil)
+		v.addDrops(n, fresh)
+	}
 }
 
 // Obstacles says which firewall rules of others keep containers from the rest of the world, each with the remedy.

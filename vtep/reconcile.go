@@ -44,7 +44,6 @@ var cannotRepair = &health.Check{Level: slog.LevelWarn, Message: "cannot repair 
 
 // reconcile is the goroutine that restores the desired state.
 func (v *VTEP) reconcile(ctx context.Context) {
-	defer v.egress.Unwatch()
 	defer v.sandboxes.Unwatch()
 	for {
 		begin := time.Now()

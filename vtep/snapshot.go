@@ -44,10 +44,9 @@ func (v *VTEP) Status() Status {
 func (v *VTEP) Networks() []NetworkStatus {
 	v.pairs.Count()
 	networks := v.all()
+	v.countRuleDrops(networks)
 	out := make([]NetworkStatus, 0, len(networks))
 	for _, n := range networks {
-		v.countGuarded(n)
-		v.countRouted(n)
 		s := NetworkStatus{
 			Name: n.cfg.Name, VNI: n.cfg.VNI, Device: n.cfg.Device, MAC: n.fwd.LocalMAC,
 			MTU: n.fwd.MTU(), MTUDerived: n.cfg.MTU == 0, MSS: n.cfg.MSS,
@@ -164,8 +163,9 @@ func (v *VTEP) Drops() []DropCount {
 			}
 		}
 	}
-	for _, n := range v.all() {
-		v.countGuarded(n)
+	networks := v.all()
+	v.countRuleDrops(networks)
+	for _, n := range networks {
 		add(n.cfg.Name, &n.fwd.Counters.Drops)
 	}
 	add("", &v.drops)

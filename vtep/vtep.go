@@ -81,6 +81,8 @@ type VTEP struct {
 	trace    *trace.Host
 	host     uint64 // names the network namespace that New was called in
 
+	countingNAT sync.Mutex // held by countRuleDrops
+
 	// change is held by whoever changes what there is: networks, attachments, endpoints, MTUs. What is guarded
 	// by mu or sendMu is written with change held, too, so that its holder reads it without.
 	change  sync.Mutex

@@ -1,20 +1,23 @@
 package hostnet
 
 import (
+	"slices"
+
+	"github.com/overlayd/overlayd/vtep/hostrules"
 	"github.com/overlayd/overlayd/vtep/link"
 )
 
-// Bridge is one of this host by which others connect containers.
+// Bridge is a bridge of this host on which another program connects containers.
 type Bridge struct {
 	Device    string
 	MTU       int
 	Uplink    string // device of the default route; "" if there is none
 	UplinkMTU int    // of that route
 	Clamped   bool   // the MSS of its connections is lowered to what their route carries
-	Count     uint64 // SYNs that were looked at for that
+	Count     uint64 // SYNs that have passed the clamp
 }
 
-func bridges(clamped func(device string) (bool, uint64)) []Bridge {
+func bridges(clamped []string, counts map[string]hostrules.Count) []Bridge {
 	uplink, size := link.Uplink()
 	all, err := link.RoutedBridges()
 	if err != nil {
@@ -26,7 +29,9 @@ func bridges(clamped func(device string) (bool, uint64)) []Bridge {
 			continue
 		}
 		b := Bridge{Device: l.Name, MTU: l.MTU, Uplink: uplink, UplinkMTU: size}
-		b.Clamped, b.Count = clamped(l.Name)
+		if i := slices.IndexFunc(clamped, func(pattern string) bool { return matches(pattern, l.Name) }); i >= 0 {
+			b.Clamped, b.Count = true, counts[counter(clamped[i])].Packets
+		}
 		out = append(out, b)
 	}
 	return out

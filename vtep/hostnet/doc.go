@@ -1,14 +1,13 @@
-// Package hostnet sees to what makes connections of containers vanish on their way through the host, whoever made these containers:
-// a way out that is narrower than their bridge, and the table of connections.
+// Package hostnet clamps the MSS on other programs' bridges and monitors conntrack on the host.
 //
-//   - The MSS of the connections that the host forwards for its ports on overlayd's networks, and for the bridges that the operator
-//     names, is lowered to what the route carries.
+//   - The MSS of connections through the bridges that the operator names is clamped to their route. Package nat does the
+//     same for overlayd's own networks.
 //   - VXLAN bypasses conntrack, except with peers whose datagrams the host's firewall accepts only when they are tracked.
-//   - A Host tells of bridges wider than the way out, of tables of connections and neighbours that fill or lose packets, of masquerade
-//     rules that make connections collide, of datagrams that came with a wrong checksum, and of another machine that has an address of
-//     this host, each with what helps.
+//   - A Host reports, each with a remedy: bridges with a larger MTU than the uplink, conntrack and neighbour tables that
+//     fill up or lose packets, masquerade rules whose ports collide, wrong UDP checksums, and duplicate addresses.
 //
-// The rules are parts of package hostrules. Run looks every half minute; other methods may be called by any number of goroutines.
-// Functions act in the network namespace of the process, and ReadTracking in that of the calling thread. The package imports vtep/hostrules, vtep/internal/nft and vtep/link of this module, and
-// nothing else. Linux only.
+// The rules are parts of package hostrules. Host.Run checks every half minute. It starts one goroutine that restores the
+// rules and one that looks for duplicate addresses. Any goroutine may call the other methods. Functions act in the network
+// namespace of the process, and ReadTracking in that of the calling thread. The package imports internal/health,
+// internal/loop, vtep/hostrules, vtep/internal/nft and vtep/link of this module, and nothing else. Linux only.
 package hostnet

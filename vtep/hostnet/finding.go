@@ -5,11 +5,11 @@ type Finding struct {
 	Check   string // name of the check, such as conntrack_full
 	Lost    bool   // packets are lost now; otherwise they may be
 	Problem string // what is wrong
-	Effect  string // what that does
-	Remedy  string // what mends it
+	Effect  string // its consequence
+	Remedy  string // how to fix it
 }
 
-// String puts it on one line.
+// String returns the finding as one line.
 func (f Finding) String() string {
 	line := f.Problem
 	if f.Effect != "" {

@@ -217,7 +217,7 @@ func FuzzCounts(f *testing.F) {
 // What is said of a table that fills or loses packets has the command that helps, and ends.
 func TestProblems(t *testing.T) {
 	var log strings.Builder
-	h := &Host{cfg: Config{Log: slog.New(slog.NewTextHandler(&log, nil))}, lost: map[string]loss{}, told: map[string]bool{}}
+	h := newHost(Config{Log: slog.New(slog.NewTextHandler(&log, nil))})
 	h.take(&counts{tracking: Tracking{Entries: 799, Limit: 1000, Collided: 5, Dropped: 5}}) // from before the start
 	if log.Len() > 0 {
 		t.Errorf("all is well, and the log has %s", log.String())
@@ -264,7 +264,7 @@ func TestNeighbors(t *testing.T) {
 		t.Errorf("there were %d entries, and with 200 more there are %d", before, now)
 	}
 
-	h := &Host{cfg: Config{Log: slog.New(slog.DiscardHandler)}, lost: map[string]loss{}, told: map[string]bool{}}
+	h := newHost(Config{Log: slog.New(slog.DiscardHandler)})
 	table := func(entries uint32, overflows uint64) *counts {
 		return &counts{neighbors: []Neighbors{{Name: "arp_cache", Entries: entries, Limit: 1024, Overflows: overflows}}}
 	}
@@ -291,12 +291,9 @@ func TestTwins(t *testing.T) {
 		ip -n OTHER link set eth0 up
 		ip link add eth1 type veth peer name eth1 netns OTHER
 		ip link set eth1 up`, "OTHER", other))
-	h := &Host{
-		cfg: Config{Log: slog.New(slog.DiscardHandler), Addresses: func() []netip.Addr {
-			return []netip.Addr{netip.MustParseAddr("2001:db8::1"), netip.MustParseAddr("192.0.2.1")}
-		}},
-		lost: map[string]loss{}, told: map[string]bool{},
-	}
+	h := newHost(Config{Log: slog.New(slog.DiscardHandler), Addresses: func() []netip.Addr {
+		return []netip.Addr{netip.MustParseAddr("2001:db8::1"), netip.MustParseAddr("192.0.2.1")}
+	}})
 	told := func() string {
 		h.findTwins(t.Context())
 		return h.take(&counts{})[shared].String()

@@ -15,44 +15,29 @@ import (
 const ownNAT = "overlayd-nat"
 
 // predictable lists the chains, as "ip nat POSTROUTING", with rules that masquerade without choosing ports at random. Two connections
-// to one server at the same time may then get the same port, and one of them loses its first packet. Rules of the older iptables, which
-// are not in nftables, are not seen.
+// to one server at the same time may then get the same port, and one of them loses its first packet. It does not see the rules of
+// iptables-legacy.
 func predictable() []string {
-	conn, err := nft.Open()
+	conn, err := nft.Dial()
 	if err != nil {
 		return nil
 	}
+	defer conn.Close()
 	chains, err := conn.ListChains()
 	if err != nil {
 		return nil
 	}
 	var out []string
 	for _, c := range chains {
-		if c.Type != nftables.ChainTypeNAT && c.Hooknum != nil {
-			continue // it masquerades nothing
-		}
-		if c.Table.Name == ownNAT {
+		if c.Type != nftables.ChainTypeNAT && c.Hooknum != nil || c.Table.Name == ownNAT {
 			continue
 		}
-		rules, err := conn.GetRules(c.Table, c)
-		if err != nil {
-			continue // it is gone
-		}
+		rules, _ := conn.GetRules(c.Table, c) // a chain that is gone has none
 		if slices.ContainsFunc(rules, func(r *nftables.Rule) bool { return slices.ContainsFunc(r.Exprs, isPredictable) }) {
-			out = append(out, familyName(c.Table.Family)+" "+c.Table.Name+" "+c.Name)
+			out = append(out, nft.FamilyName(c.Table.Family)+" "+c.Table.Name+" "+c.Name)
 		}
 	}
 	return out
-}
-
-func familyName(f nftables.TableFamily) string {
-	switch f {
-	case nftables.TableFamilyIPv4:
-		return "ip"
-	case nftables.TableFamilyIPv6:
-		return "ip6"
-	}
-	return "inet"
 }
 
 func isPredictable(e expr.Any) bool {

@@ -9,11 +9,11 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Neighbors is the state of the kernel's table of neighbours for one family. All network namespaces share it.
+// Neighbors is the state of the kernel's neighbour table for one family. All network namespaces share it.
 type Neighbors struct {
 	Name           string // arp_cache or ndisc_cache
 	Entries, Limit uint32
-	Overflows      uint64 // times that there was no room for another one
+	Overflows      uint64 // times that a new entry found no room
 }
 
 // Attributes of RTM_NEWNEIGHTBL (NDTA_NAME and others), and where their numbers are (include/uapi/linux/neighbour.h).
@@ -43,7 +43,7 @@ func ReadNeighbors() ([]Neighbors, error) {
 			return nil, fmt.Errorf("read the tables of neighbours: %w", err)
 		}
 		var n Neighbors
-		whole := false // the kernel tells of each device too, without these
+		whole := false // the dump also has an entry for each device, without ndt_config
 		for _, x := range attrs {
 			switch v := x.Value; {
 			case x.Attr.Type == attrName:
@@ -66,12 +66,12 @@ func ReadNeighbors() ([]Neighbors, error) {
 	return out, nil
 }
 
-// nearlyFull reports whether there is room for few more.
+// nearlyFull reports whether the table has reached fullPercent.
 func (n Neighbors) nearlyFull() bool {
 	return uint64(n.Entries)*100 >= uint64(n.Limit)*fullPercent
 }
 
-// permanent returns how many entries of this namespace do not count towards the limit, as somebody has stated them.
+// permanent returns how many entries of this namespace are permanent. These do not count towards the limit.
 func permanent(family int) (count uint32) {
 	all, err := netlink.NeighList(0, family)
 	if err != nil {

@@ -1,7 +1,6 @@
 package hostnet
 
 import (
-	"encoding/binary"
 	"math"
 	"net/netip"
 	"slices"
@@ -12,6 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/overlayd/overlayd/vtep/hostrules"
+	"github.com/overlayd/overlayd/vtep/internal/nft"
 )
 
 // VXLAN should bypass conntrack: each flow would take an entry that never sees a reply, and a full table would drop
@@ -40,24 +40,9 @@ const (
 	dynsetDelete = 2
 )
 
-// family describes an IP header.
-type family struct {
-	name                string
-	number              byte
-	key                 nftables.SetDatatype
-	source, destination uint32 // offsets in bytes
-}
-
-func familyOf(a netip.Addr) family {
-	if a.Is4() {
-		return family{"4", unix.NFPROTO_IPV4, nftables.TypeIPAddr, 12, 16}
-	}
-	return family{"6", unix.NFPROTO_IPV6, nftables.TypeIP6Addr, 8, 24}
-}
-
-// flows are the VXLAN datagrams of one direction and address family.
+// flows are the VXLAN datagrams of one direction and one address of this host.
 type flows struct {
-	family
+	own      netip.Addr
 	incoming bool
 }
 
@@ -70,29 +55,25 @@ func direction(incoming bool) string {
 }
 
 // chain is the name of the chain that chooses the mode. It also begins the names of the sets.
-func (f flows) chain() string { return direction(f.incoming) + f.name }
-
-// load loads the address of this host, or that of the peer.
-func (f flows) load(peer bool) []expr.Any {
-	offset := f.destination
-	if peer == f.incoming {
-		offset = f.source
+func (f flows) chain() string {
+	if f.own.Is4() {
+		return direction(f.incoming) + "4"
 	}
-	return []expr.Any{&expr.Payload{DestRegister: 1, Base: expr.PayloadBaseNetworkHeader, Offset: offset, Len: f.key.Bytes}}
+	return direction(f.incoming) + "6"
 }
 
-func (f flows) isFamily() []expr.Any { return hostrules.Is(expr.MetaKeyNFPROTO, []byte{f.number}) }
+// address returns the field with the address of the peer, or with that of this host.
+func (f flows) address(peer bool) nft.Field {
+	if peer == f.incoming {
+		return nft.Source(f.own)
+	}
+	return nft.Destination(f.own)
+}
 
-// isVXLAN matches the datagrams of the VTEP. It names the address, because the host may translate other datagrams to
-// that port for a machine behind it.
-func (f flows) isVXLAN(own netip.Addr, port uint16) []expr.Any {
-	const destinationPort = 2 // offset in the UDP header
-	return slices.Concat(f.isFamily(), f.load(false), []expr.Any{&expr.Cmp{Op: expr.CmpOpEq, Register: 1, Data: own.AsSlice()}},
-		hostrules.Is(expr.MetaKeyL4PROTO, []byte{unix.IPPROTO_UDP}),
-		[]expr.Any{
-			&expr.Payload{DestRegister: 1, Base: expr.PayloadBaseTransportHeader, Offset: destinationPort, Len: 2},
-			&expr.Cmp{Op: expr.CmpOpEq, Register: 1, Data: binary.BigEndian.AppendUint16(nil, port)},
-		})
+// isVXLAN matches the datagrams of the VTEP. It names the address, because the host may forward other datagrams for
+// that port to a machine behind it.
+func (f flows) isVXLAN(port uint16) []expr.Any {
+	return slices.Concat(nft.OfFamily(f.own), f.address(false).Is(f.own.AsSlice()...), nft.Protocol(unix.IPPROTO_UDP), nft.DestinationPort().Is(nft.U16(port)...))
 }
 
 // The sets of peers.
@@ -104,28 +85,28 @@ const (
 
 func (f flows) setName(set string) string { return vxlanPart + "_" + f.chain() + set }
 
-// in matches if whether the peer is in a set is as wanted.
+// in matches if the peer is in a set, or without wanted if it is not.
 func (f flows) in(set string, wanted bool) []expr.Any {
-	return append(f.load(true), &expr.Lookup{SourceRegister: 1, SetName: f.setName(set), Invert: !wanted})
+	return []expr.Any{f.address(true).Load(), &expr.Lookup{SourceRegister: 1, SetName: f.setName(set), Invert: !wanted}}
 }
 
 // put adds the peer to a set, or renews its timeout.
 func (f flows) put(set string, timeout time.Duration) []expr.Any {
-	return append(f.load(true), &expr.Dynset{SrcRegKey: 1, SetName: f.setName(set), Operation: unix.NFT_DYNSET_OP_UPDATE, Timeout: timeout})
+	return []expr.Any{f.address(true).Load(), &expr.Dynset{SrcRegKey: 1, SetName: f.setName(set), Operation: unix.NFT_DYNSET_OP_UPDATE, Timeout: timeout}}
 }
 
 func (f flows) remove(set string) []expr.Any {
-	return append(f.load(true), &expr.Dynset{SrcRegKey: 1, SetName: f.setName(set), Operation: dynsetDelete})
+	return []expr.Any{f.address(true).Load(), &expr.Dynset{SrcRegKey: 1, SetName: f.setName(set), Operation: dynsetDelete}}
 }
 
 // choose writes the rules before conntrack. A check puts the peer into checked first and into pending second, and the
 // rules read them in the opposite order. So no CPU takes a check that another has just begun for one that has failed.
 func (f flows) choose(w *hostrules.Writer) {
-	failed, begin := slices.Concat(f.isFamily(), f.in(pending, true), f.in(checked, false)), f.put(checked, checkEvery)
+	failed, begin := slices.Concat(nft.OfFamily(f.own), f.in(pending, true), f.in(checked, false)), f.put(checked, checkEvery)
 	w.Rule("tracked VXLAN of this peer was dropped: try untracked", failed, f.in(tracked, true), begin, f.remove(tracked))
 	w.Rule("untracked VXLAN of this peer was dropped: try tracked", failed, begin, f.put(tracked, trackedTime))
-	w.Rule("check whether VXLAN of this peer passes the firewall", f.isFamily(), f.in(checked, false), begin, f.put(pending, pendingTime))
-	w.Rule("VXLAN is not tracked", f.isFamily(), f.in(tracked, false), []expr.Any{&expr.Notrack{}})
+	w.Rule("check whether VXLAN of this peer passes the firewall", nft.OfFamily(f.own), f.in(checked, false), begin, f.put(pending, pendingTime))
+	w.Rule("VXLAN is not tracked", nft.OfFamily(f.own), f.in(tracked, false), []expr.Any{&expr.Notrack{}})
 }
 
 // untracked returns the rules that exempt the VTEP's datagrams from conntrack where the firewall allows it.
@@ -139,28 +120,28 @@ func untracked(addresses []netip.Addr, port uint16) hostrules.Part {
 			Name: direction(d.incoming), Type: nftables.ChainTypeFilter, Hook: d.before, Priority: nftables.ChainPriorityRaw,
 			Rules: func(w *hostrules.Writer) {
 				for _, a := range addresses {
-					f := flows{familyOf(a), d.incoming}
-					w.Rule("VXLAN bypasses conntrack if the firewall allows it", f.isVXLAN(a, port), w.Jump(f.chain()))
+					f := flows{a, d.incoming}
+					w.Rule("VXLAN bypasses conntrack if the firewall allows it", f.isVXLAN(port), w.Jump(f.chain()))
 				}
 			},
 		}, hostrules.Chain{
 			Name: direction(d.incoming) + "_passed", Type: nftables.ChainTypeFilter, Hook: d.after, Priority: nftables.ChainPriorityRef(afterFirewall),
 			Rules: func(w *hostrules.Writer) {
 				for _, a := range addresses {
-					f := flows{familyOf(a), d.incoming}
+					f := flows{a, d.incoming}
 					w.Rule("VXLAN of this peer passes the firewall: keep its mode",
-						f.isVXLAN(a, port), f.in(pending, true), f.remove(pending), f.in(tracked, true), f.put(tracked, trackedTime))
+						f.isVXLAN(port), f.in(pending, true), f.remove(pending), f.in(tracked, true), f.put(tracked, trackedTime))
 				}
 			},
 		})
 		for _, a := range addresses {
-			f := flows{familyOf(a), d.incoming}
+			f := flows{a, d.incoming}
 			if slices.ContainsFunc(part.Chains, func(c hostrules.Chain) bool { return c.Name == f.chain() }) {
 				continue
 			}
 			part.Chains = append(part.Chains, hostrules.Chain{Name: f.chain(), Rules: f.choose})
 			for _, set := range []string{checked, pending, tracked} {
-				part.Sets[f.chain()+set] = f.key
+				_, part.Sets[f.chain()+set] = nft.Family(a)
 			}
 		}
 	}

@@ -9,11 +9,11 @@ import (
 	"time"
 )
 
-// Tracking is the state of the kernel's table of connections in the host's namespace.
+// Tracking is the state of the conntrack table in the host's namespace.
 type Tracking struct {
-	Entries, Limit uint64 // 0 for Limit: the kernel has no such table, or has not begun one
+	Entries, Limit uint64 // 0 for Limit: conntrack is not loaded
 	Dropped        uint64 // packets dropped because the table was full
-	Evicted        uint64 // entries without an answer that made room for others
+	Evicted        uint64 // unreplied entries that made room for others
 	Collided       uint64 // packets dropped because another connection had got the same addresses and ports at the same time
 	Predictable    []string
 }
@@ -24,7 +24,7 @@ const (
 	countsFile  = "/proc/thread-self/net/stat/nf_conntrack"
 )
 
-// The kinds of problems, in the order in which they are told.
+// The kinds of problems, in the order in which they are reported.
 const (
 	shared     = "address_shared"
 	corrupted  = "checksum"
@@ -40,20 +40,20 @@ func kinds() []string {
 	return []string{shared, corrupted, dropped, evicted, collided, overflowed, full, neighbors}
 }
 
-// The table is reported when it is fullPercent full. A loss is reported for the time recent.
+// A table is reported from fullPercent on. A loss is reported for the duration recent.
 const (
 	fullPercent = 80
 	recent      = 10 * time.Minute
 )
 
-// counts is what the kernel counts, as of one moment.
+// counts is one reading of the kernel's counters.
 type counts struct {
 	tracking  Tracking
 	neighbors []Neighbors
 	corrupted uint64 // UDP datagrams with a wrong checksum
 }
 
-// count reads them. What a kernel does not have loses nothing.
+// count reads the counters. Those that a kernel lacks are zero.
 func count() *counts {
 	c := &counts{tracking: ReadTracking(), corrupted: corruptedDatagrams()}
 	c.neighbors, _ = ReadNeighbors()

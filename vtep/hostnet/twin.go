@@ -27,8 +27,8 @@ type twin struct {
 	device  string // of this host
 }
 
-// findTwins asks the networks of the underlay for the addresses that this host has there, as a host does that is about to take one
-// (RFC 5227, 2.1.1). That changes no tables of neighbours. For IPv6 the kernel does it.
+// findTwins sends an ARP probe for each underlay address of this host (RFC 5227, 2.1.1). A probe changes no neighbour
+// tables. For IPv6 the kernel detects duplicate addresses itself.
 func (h *Host) findTwins(ctx context.Context) {
 	var found []twin
 	for _, a := range h.cfg.Addresses() {
@@ -44,7 +44,7 @@ func (h *Host) findTwins(ctx context.Context) {
 	h.mu.Unlock()
 }
 
-// findTwin returns nil if there is no other machine, or none can be on the network of the address.
+// findTwin returns nil if no other machine answers, or if the device of the address has no ARP.
 func findTwin(ctx context.Context, a netip.Addr) (*twin, error) {
 	if !a.Is4() {
 		return nil, nil
@@ -75,7 +75,7 @@ const (
 	arpSenderIP = 14 // its IP address
 )
 
-// ask returns the first MAC address but those to pass over from which somebody claims an address.
+// ask probes for an address, and returns the first MAC address that claims it. It ignores those that pass selects.
 func ask(ctx context.Context, d net.Interface, a netip.Addr, pass func(net.HardwareAddr) bool) (net.HardwareAddr, error) {
 	arp := binary.NativeEndian.Uint16(binary.BigEndian.AppendUint16(nil, unix.ETH_P_ARP))
 	fd, err := unix.Socket(unix.AF_PACKET, unix.SOCK_DGRAM|unix.SOCK_NONBLOCK|unix.SOCK_CLOEXEC, 0)
@@ -124,7 +124,6 @@ func isRouter(d net.Interface, mac net.HardwareAddr) bool {
 	})
 }
 
-// finding says what is wrong.
 func (t twin) finding() Finding {
 	return Finding{
 		Lost: true, Problem: fmt.Sprintf("another machine, with the MAC address %v on the network of %s, has the address %v of this host", t.mac, t.device, t.address),

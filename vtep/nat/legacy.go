@@ -14,20 +14,20 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// The rules of the older iptables are not in nftables. The kernel returns them as one block of entries, each with its
-// conditions and, last, a target (include/uapi/linux/netfilter/x_tables.h, netfilter_ipv4/ip_tables.h,
+// The rules of iptables-legacy are not in nftables. The kernel returns them as one block of entries, each with its
+// matches and, last, a target (include/uapi/linux/netfilter/x_tables.h, netfilter_ipv4/ip_tables.h,
 // netfilter_ipv6/ip6_tables.h).
 
-// layout says where things are in an entry, in bytes.
+// layout has the offsets of the fields of an entry, in bytes.
 type layout struct {
 	level    int // of the socket options
 	family   int
-	loaded   string // file that names the tables there are
+	loaded   string // file that lists the existing tables
 	masks    [2]int // of the source and destination address: begin and end
 	devices  [2]int // names for in and out; their masks are behind both
 	protocol int
-	flags    int // a byte; that which inverts follows
-	target   int // where the offset of the target is; that of the next entry follows
+	flags    int // one byte; the inversion flags follow
+	target   int // target_offset; next_offset follows
 	size     int // of the entry without matches
 }
 
@@ -51,8 +51,8 @@ const (
 	gotoFlag    = 2  // IPT_F_GOTO
 )
 
-// readLegacy returns the filter table of the older iptables; none if that has made none.
-func readLegacy(family nftables.TableFamily) (filter, error) {
+// readLegacy returns the filter table of iptables-legacy, or nil if there is none.
+func readLegacy(family nftables.TableFamily) (map[string][]*nftables.Rule, error) {
 	l := layout4
 	if family == nftables.TableFamilyIPv6 {
 		l = layout6
@@ -80,11 +80,11 @@ func readLegacy(family nftables.TableFamily) (filter, error) {
 		if err = option(fd, l.level, getEntries, block); err == nil {
 			return l.parse(block[entriesHeader:], binary.NativeEndian.Uint32(info[infoHooks+4*hookForward:]))
 		}
-		if !errors.Is(err, unix.EAGAIN) { // somebody has changed the table meanwhile
+		if !errors.Is(err, unix.EAGAIN) { // EAGAIN: the table has changed meanwhile
 			break
 		}
 	}
-	return nil, fmt.Errorf("reading the rules of the older iptables: %w", err)
+	return nil, fmt.Errorf("reading the rules of iptables-legacy: %w", err)
 }
 
 func option(fd, level, name int, data []byte) error {
@@ -97,11 +97,11 @@ func option(fd, level, name int, data []byte) error {
 	return nil
 }
 
-var errEntries = errors.New("the rules of the older iptables are of an unknown form")
+var errEntries = errors.New("the rules of iptables-legacy are of an unknown form")
 
 // parse converts the entries to rules of nftables. forward is the offset of the chain of that name. The policy of a
 // chain becomes its last rule. All conditions except devices become unknown ones.
-func (l *layout) parse(block []byte, forward uint32) (filter, error) {
+func (l *layout) parse(block []byte, forward uint32) (map[string][]*nftables.Rule, error) {
 	type entry struct {
 		chain string
 		rule  *nftables.Rule
@@ -133,7 +133,7 @@ func (l *layout) parse(block []byte, forward uint32) (filter, error) {
 			names[e.next] = chain
 			at = e.next
 			continue
-		case "": // a verdict, or where to go on
+		case "": // a verdict, or the offset of a jump
 			verdict := int32(binary.NativeEndian.Uint32(data))
 			switch {
 			case verdict >= 0 && uint32(verdict) != e.next:
@@ -154,7 +154,7 @@ func (l *layout) parse(block []byte, forward uint32) (filter, error) {
 		entries = append(entries, e)
 		at = e.next
 	}
-	f := filter{}
+	f := map[string][]*nftables.Rule{}
 	for _, e := range entries {
 		if e.jump != 0 {
 			e.rule.Exprs[len(e.rule.Exprs)-1].(*expr.Verdict).Chain = names[e.jump]
@@ -164,7 +164,7 @@ func (l *layout) parse(block []byte, forward uint32) (filter, error) {
 	return f, nil
 }
 
-// conditions are those of an entry, which ends before its target.
+// conditions converts the matches of an entry. b ends before its target.
 func (l *layout) conditions(b []byte) (out []expr.Any) {
 	inverted := b[l.flags+1]
 	for i, key := range []expr.MetaKey{expr.MetaKeyIIFNAME, expr.MetaKeyOIFNAME} {
@@ -198,7 +198,7 @@ func (l *layout) conditions(b []byte) (out []expr.Any) {
 	return out
 }
 
-// text is what is before the first zero.
+// text returns the C string in b.
 func text(b []byte) string {
 	s, _, _ := strings.Cut(string(b), "\x00")
 	return s

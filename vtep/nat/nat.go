@@ -4,33 +4,30 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
-	"slices"
 	"strings"
 
 	"github.com/google/nftables"
-	"github.com/google/nftables/expr"
-	nlsocket "github.com/mdlayher/netlink"
 	"golang.org/x/sys/unix"
 
 	"github.com/overlayd/overlayd/dataplane/forward"
 	"github.com/overlayd/overlayd/vtep/internal/nft"
 )
 
-// DevicePrefix is what the names of the host's ports begin with; the VNI follows.
+// DevicePrefix begins the name of each gateway interface. The VNI follows.
 const DevicePrefix = "ovh-"
 
-// Network is one on which the host has a port.
+// Network is a network on which the host has a gateway interface.
 type Network struct {
-	Device     string // the host's port
+	Device     string // the gateway interface
 	Subnets    []netip.Prefix
-	Host       []netip.Addr // addresses of the host's port
-	Containers []netip.Addr // of the containers of this host
-	Aside      []netip.Addr // those of Containers whose answers do not come by the host unless they are for its address
+	Host       []netip.Addr // addresses of the gateway interface
+	Containers []netip.Addr // addresses of the containers of this host
+	Aside      []netip.Addr // those of Containers whose default route does not lead through the gateway interface
 	Metadata   bool         // containers may use the metadata service of a cloud
 	Published  []Published
 }
 
-// Published is a port of the host that leads to a container.
+// Published is a port of the host with a DNAT rule to a container.
 type Published struct {
 	UDP     bool
 	Address netip.Addr // of the host; 0.0.0.0 and :: = all of that family; invalid = all of both
@@ -40,90 +37,106 @@ type Published struct {
 	SCTP    bool // in place of TCP
 }
 
+// Families selects address families.
+type Families struct{ IPv4, IPv6 bool }
+
 // Count is what was dropped for one reason.
 type Count struct {
 	Frames uint64
 	Bytes  uint64 // of IP packets
 }
 
-const tableName = "overlayd-nat"
+const family, tableName = nftables.TableFamilyINet, "overlayd-nat"
 
-// reasons are those that packets are dropped for here.
+// reasons are the drop reasons of these rules. Each network has a counter for each.
 var reasons = [...]forward.DropReason{forward.OtherNetwork, forward.MetadataClosed, forward.NotPublished, forward.LoopbackClosed, forward.ConntrackInvalid}
 
-// buffer bounds, in bytes, what the kernel holds of one transaction at a time: all of its messages, and an answer to each.
-const buffer = 256 << 20
+// named returns the name of a network's chain, set or counter. It has no hyphens, which nft could not parse again.
+func named(device, name string) string { return strings.ReplaceAll(device, "-", "_") + "_" + name }
 
-func open(options ...nftables.ConnOption) (*nftables.Conn, error) {
-	conn, err := nft.Open(append(options, nftables.WithSockOptions(func(c *nlsocket.Conn) error {
-		return errors.Join(c.SetReadBuffer(buffer), c.SetWriteBuffer(buffer))
-	}))...)
-	if err != nil {
-		return nil, fmt.Errorf("opening nftables: %w", err)
-	}
-	return conn, nil
+// Keeper maintains the table of one network namespace. It remembers what it wrote, and reads the table only after another
+// program has changed it. The zero Keeper is ready for use. Close it afterwards.
+type Keeper struct {
+	// NoTransit selects the families in which the host forwards for containers only. Apply reads it.
+	NoTransit Families
+	// Changed, if set before Apply, is called until Close when another program may have changed the table. It must not block.
+	Changed func()
+
+	table *nft.Table // nil until the first Apply
 }
 
-// Apply makes the table that for networks, and reports whether it was another, or none. Without networks there is no table.
-// On an error nothing has changed.
+// Close leaves the table in place.
+func (k *Keeper) Close() (err error) {
+	if k.table != nil {
+		err = k.table.Close()
+	}
+	*k = Keeper{Changed: k.Changed}
+	return err
+}
+
+// Interrupted reports whether rules may have been missing since its last call. That is so if the table was new to the
+// Keeper, or if another program has changed it.
+func (k *Keeper) Interrupted() bool { return k.table != nil && k.table.Reread() }
+
+// Apply writes the rules for networks and reports whether they changed. Without networks it deletes the table. On an
+// error nothing has changed.
+func (k *Keeper) Apply(networks []Network) (changed bool, err error) {
+	if k.table == nil {
+		t, err := nft.Open(family, tableName)
+		if err != nil {
+			return false, err
+		}
+		if err := t.Watch(k.Changed); err != nil {
+			return false, errors.Join(err, t.Close())
+		}
+		k.table = t
+	}
+	change, err := k.table.Apply(ruleset(networks, k.NoTransit))
+	if errors.Is(err, unix.ENOENT) {
+		err = fmt.Errorf("the kernel lacks something that the rules need: load the modules nft_ct, nft_nat, nft_masq and nft_fib_inet: %w", err)
+	}
+	return change != nft.Unchanged, err
+}
+
+// Apply is Keeper.Apply for a single use.
 func Apply(networks []Network) (changed bool, err error) {
 	var k Keeper
 	changed, err = k.Apply(networks)
 	return changed, errors.Join(err, k.Close())
 }
 
-// clone returns a copy that shares no memory with n.
-func (n *Network) clone() Network {
-	c := *n
-	c.Subnets, c.Host, c.Containers, c.Aside = slices.Clone(n.Subnets), slices.Clone(n.Host), slices.Clone(n.Containers), slices.Clone(n.Aside)
-	c.Published = slices.Clone(n.Published)
-	for i := range c.Published {
-		c.Published[i].To = slices.Clone(c.Published[i].To)
+// Counts returns the drops so far on the network with that gateway interface. Without a table it returns nil.
+func Counts(device string) (map[forward.DropReason]Count, error) {
+	all, err := CountsOf(device)
+	if all != nil && all[device] == nil {
+		err = fmt.Errorf("reading the counters of %s from nftables: %w", device, unix.ENOENT)
 	}
-	return c
+	return all[device], err
 }
 
-// own is the name of something of the network in the table. It has no hyphens, which nft would not read again.
-func (n *Network) own(name string) string { return named(n.Device, name) }
-
-func named(device, name string) string { return strings.ReplaceAll(device, "-", "_") + "_" + name }
-
-// Counts returns what was dropped so far of the packets of the network on which the host has that port.
-func Counts(device string) (map[forward.DropReason]Count, error) {
-	conn, err := open(nftables.AsLasting())
-	if err != nil {
+// CountsOf is Counts for many networks with one request. It leaves out those that have no rules.
+func CountsOf(devices ...string) (map[string]map[forward.DropReason]Count, error) {
+	all, err := nft.With(family, tableName, (*nft.Table).Counters)
+	if len(all) == 0 || err != nil {
 		return nil, err
 	}
-	defer conn.CloseLasting()
-	t := &nftables.Table{Family: nftables.TableFamilyINet, Name: tableName}
-	out := map[forward.DropReason]Count{}
-	for _, r := range reasons {
-		o, err := conn.GetObject(&nftables.NamedObj{Table: t, Name: named(device, r.String()), Type: nftables.ObjTypeCounter})
-		if err != nil {
-			if there, terr := tableOf(conn); there == nil {
-				return nil, terr
+	out := map[string]map[forward.DropReason]Count{}
+	for _, device := range devices {
+		counts := map[forward.DropReason]Count{}
+		for _, r := range reasons {
+			if c, ok := all[named(device, r.String())]; ok {
+				counts[r] = Count{c.Packets, c.Bytes}
 			}
-			return nil, fmt.Errorf("reading the counters of nftables: %w", err)
 		}
-		if o, ok := o.(*nftables.NamedObj); ok {
-			if c, ok := o.Obj.(*expr.Counter); ok {
-				out[r] = Count{Frames: c.Packets, Bytes: c.Bytes}
-			}
+		if len(counts) == len(reasons) {
+			out[device] = counts
 		}
 	}
 	return out, nil
 }
 
-// Remove takes the table away, with the counters. That there is none is no error.
-func Remove() error {
-	if err := nft.DeleteTable(tableName); err != nil {
-		return fmt.Errorf("removing the table inet %s from nftables: %w", tableName, err)
-	}
-	return nil
-}
+// Remove deletes the table with its counters, if it exists.
+func Remove() error { return nft.Delete(family, tableName) }
 
-// Unsupported reports whether an error of Apply means that the kernel cannot do this at all: it has no nftables, or
-// cannot translate addresses by it.
-func Unsupported(err error) bool {
-	return errors.Is(err, unix.EOPNOTSUPP) || errors.Is(err, unix.EPROTONOSUPPORT)
-}
+// Unsupported reports whether an error of Apply means that the kernel has no nftables, or no NAT in it.
+func Unsupported(err error) bool { return nft.Unsupported(err) }

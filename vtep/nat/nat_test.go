@@ -325,7 +325,7 @@ func TestForeignSources(t *testing.T) {
 func TestManyNetworks(t *testing.T) {
 	linktest.Lock(t)
 	var networks []Network
-	for i := range perMessage + 1 {
+	for i := range 401 { // more than the elements of one message
 		a := netip.AddrFrom4([4]byte{10, byte(i >> 8), byte(i), 1})
 		networks = append(networks, Network{
 			Device: fmt.Sprint(DevicePrefix, i+1), Subnets: []netip.Prefix{netip.PrefixFrom(a, 24).Masked()}, Host: []netip.Addr{a},
@@ -344,7 +344,7 @@ func TestManyNetworks(t *testing.T) {
 		apply(true, networks[1:])
 		apply(false, networks[1:])
 		handle := func() uint64 {
-			conn, err := open()
+			conn, err := nftables.New()
 			linktest.Must(t, err)
 			rules, err := conn.GetRules(&nftables.Table{Family: nftables.TableFamilyINet, Name: tableName}, &nftables.Chain{Name: "ovh_2_from"})
 			linktest.Must(t, err)

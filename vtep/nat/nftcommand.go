@@ -9,6 +9,7 @@ import (
 	"github.com/google/nftables"
 
 	"github.com/overlayd/overlayd/internal/printable"
+	"github.com/overlayd/overlayd/vtep/internal/nft"
 )
 
 // nftIdentifier matches the names of tables and chains that the syntax of nft can express. The kernel allows any bytes.
@@ -18,7 +19,7 @@ var nftIdentifier = regexp.MustCompile(`^[A-Za-z_.][A-Za-z0-9/_.-]*$`)
 // iifname or oifname, match the device. The command is in nft's JSON syntax if a name would otherwise be read as syntax.
 func acceptCommand(c *nftables.Chain, device string, rules ...[]string) string {
 	type object = map[string]any
-	family := familyName(c.Table.Family)
+	family := nft.FamilyName(c.Table.Family)
 	var statements []string
 	var objects []object
 	for _, keys := range rules {

@@ -16,7 +16,7 @@ func TestRemedyWithOddNames(t *testing.T) {
 	linktest.Need(t, "nft", "bash")
 	linktest.Enter(t)
 	for _, name := range []string{"plain", "it's $HOME; `a` \"b\"", "a\x1b[2J\n\u202e"} {
-		conn, err := open()
+		conn, err := nftables.New()
 		linktest.Must(t, err)
 		table := conn.AddTable(&nftables.Table{Family: nftables.TableFamilyINet, Name: name})
 		conn.AddChain(&nftables.Chain{

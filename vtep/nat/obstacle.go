@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
+	"slices"
 	"strings"
 
 	"github.com/google/nftables"
@@ -12,139 +13,112 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/overlayd/overlayd/internal/printable"
+	"github.com/overlayd/overlayd/vtep/internal/nft"
 )
 
-// Obstacles lists the rules of other programs that drop packets which the host routes for containers, with remedies.
-// overlayd cannot overrule them, because a packet has to pass all tables. It knows rules of nftables and of both
-// kinds of iptables.
+// Obstacles lists the chains of other programs that drop packets which the host routes for containers, with remedies.
+// overlayd cannot overrule them, because a packet has to pass all tables. It reads nftables and both kinds of iptables.
 func Obstacles() ([]string, error) {
-	return forwarded(func(conn *nftables.Conn, chains []*nftables.Chain) (func(filter, *nftables.Chain) string, error) {
-		open, err := publishes(conn, chains)
-		return func(f filter, c *nftables.Chain) string { return f.drops(c, open) }, err
-	}, remedy{device: DevicePrefix, all: true})
+	const egress = "what containers send to the rest of the world"
+	return findObstacles(remedy{device: DevicePrefix, all: true}, []class{
+		{egress, packet{gateway: expr.MetaKeyIIFNAME, state: expr.CtStateBitNEW}},
+		{egress, packet{gateway: expr.MetaKeyOIFNAME, state: expr.CtStateBitESTABLISHED}},
+		{"what comes to published ports of containers", packet{gateway: expr.MetaKeyOIFNAME, state: expr.CtStateBitNEW, dnat: true}},
+	})
 }
 
-// BridgeObstacles lists the rules of other programs that drop packets between the ports of a bridge of this host,
+// BridgeObstacles lists the chains of other programs that drop packets between the ports of a bridge of this host,
 // with remedies. There are none unless br_netfilter passes the bridge's packets to the packet filter.
 func BridgeObstacles(bridge string) ([]string, error) {
-	if !filtersBridges() {
+	if on, err := os.ReadFile("/proc/sys/net/bridge/bridge-nf-call-iptables"); err != nil || strings.TrimSpace(string(on)) == "0" {
 		return nil, nil
 	}
-	return forwarded(func(*nftables.Conn, []*nftables.Chain) (func(filter, *nftables.Chain) string, error) {
-		return func(f filter, c *nftables.Chain) string {
-			if f.drop(c, packet{bridge: bridge, state: expr.CtStateBitNEW}) {
-				return "what passes between the ports of bridge " + bridge
+	return findObstacles(remedy{device: bridge}, []class{{"what passes between the ports of bridge " + bridge, packet{bridge: bridge, state: expr.CtStateBitNEW}}})
+}
+
+// class is a class of packets that must pass.
+type class struct {
+	description string
+	packet
+}
+
+// Names of iptables.
+const filterTable, forwardChain = "filter", "FORWARD"
+
+// findObstacles describes each forward chain of another program that drops one of the classes.
+func findObstacles(r remedy, classes []class) (out []string, err error) {
+	conn, chains, err := listChains()
+	if err != nil {
+		return nil, err
+	}
+	defer conn.Close()
+	if !slices.ContainsFunc(chains, func(c *nftables.Chain) bool { return c.Table.Name == tableName && strings.HasSuffix(c.Name, "_ports") }) {
+		classes = slices.DeleteFunc(classes, func(c class) bool { return c.dnat }) // no port is published
+	}
+	check := func(f filter, c *nftables.Chain, table, suffix string) {
+		for _, class := range classes {
+			if fate, decided := f.follow(c.Name, &class.packet, 0); fate.Dropped || !decided && c.Policy != nil && *c.Policy == nftables.ChainPolicyDrop {
+				out = append(out, fmt.Sprintf("chain %s of %s drops %s: %s", c.Name, table, class.description, r.of(f, c, suffix)))
+				return
 			}
-			return ""
-		}, nil
-	}, remedy{device: bridge})
-}
-
-// filtersBridges reports whether br_netfilter is there and turned on for IPv4.
-func filtersBridges() bool {
-	on, err := os.ReadFile("/proc/sys/net/bridge/bridge-nf-call-iptables")
-	return err == nil && strings.TrimSpace(string(on)) != "0"
-}
-
-// forwarded finds what the chains of other programs drop of the packets that this host forwards, and adds the remedy.
-func forwarded(prepare func(*nftables.Conn, []*nftables.Chain) (func(filter, *nftables.Chain) string, error), r remedy) ([]string, error) {
-	conn, err := open()
-	if err != nil {
-		return nil, err
+		}
 	}
-	chains, err := conn.ListChains()
-	if err != nil {
-		return nil, fmt.Errorf("listing the chains of nftables: %w", err)
-	}
-	dropped, err := prepare(conn, chains)
-	if err != nil {
-		return nil, err
-	}
-	var out []string
+	families := []nftables.TableFamily{nftables.TableFamilyIPv4, nftables.TableFamilyIPv6}
 	for _, c := range chains {
-		if c.Hooknum == nil || *c.Hooknum != *nftables.ChainHookForward || c.Table.Name == tableName || !routes(c.Table.Family) {
-			continue
-		}
-		f, err := readFilter(conn, chains, c)
-		if err != nil {
-			return nil, err
-		}
-		if what := dropped(f, c); what != "" {
-			out = append(out, fmt.Sprintf("chain %s of the nftables table %s %s drops %s: %s", c.Name, familyName(c.Table.Family), c.Table.Name, what, r.of(f, c, "")))
+		routed := c.Table.Family == nftables.TableFamilyINet || slices.Contains(families, c.Table.Family)
+		if routed && c.Hooknum != nil && *c.Hooknum == *nftables.ChainHookForward && c.Table.Name != tableName {
+			f, err := readFilter(conn, chains, c.Table)
+			if err != nil {
+				return nil, err
+			}
+			check(f, c, "the nftables table "+nft.FamilyName(c.Table.Family)+" "+c.Table.Name, "")
 		}
 	}
-	for _, family := range []nftables.TableFamily{nftables.TableFamilyIPv4, nftables.TableFamilyIPv6} {
+	for _, family := range families {
 		f, err := readLegacy(family)
 		if err != nil {
 			return out, err
 		}
-		c := &nftables.Chain{Name: forwardChain, Table: &nftables.Table{Name: filterTable, Family: family}}
-		if what := dropped(f, c); what != "" {
-			const suffix = "-legacy"
-			out = append(out, fmt.Sprintf("chain %s of %s drops %s: %s", c.Name, tool(family, suffix), what, r.of(f, c, suffix)))
+		if f != nil {
+			check(filter{chains: f}, &nftables.Chain{Name: forwardChain, Table: &nftables.Table{Name: filterTable, Family: family}}, tool(family, "-legacy"), "-legacy")
 		}
 	}
 	return out, nil
 }
 
-// Names that iptables has given.
-const (
-	filterTable  = "filter"
-	forwardChain = "FORWARD"
-)
+// listChains returns all chains, and a connection that the caller closes.
+func listChains() (*nft.Conn, []*nftables.Chain, error) {
+	conn, err := nft.Dial()
+	if err != nil {
+		return nil, nil, err
+	}
+	chains, err := conn.ListChains()
+	if err != nil {
+		return nil, nil, errors.Join(fmt.Errorf("listing the chains of nftables: %w", err), conn.Close())
+	}
+	return conn, chains, nil
+}
 
-// publishes reports whether a port of the host leads to a container.
-func publishes(conn *nftables.Conn, chains []*nftables.Chain) (bool, error) {
+func readFilter(conn *nft.Conn, chains []*nftables.Chain, t *nftables.Table) (f filter, err error) {
+	f.chains = map[string][]*nftables.Rule{}
 	for _, c := range chains {
-		if c.Table.Name == tableName && c.Name == published {
-			rules, err := conn.GetRules(c.Table, c)
-			if err != nil && !errors.Is(err, unix.ENOENT) {
-				return false, fmt.Errorf("listing the published ports: %w", err)
+		if c.Table.Name == t.Name && c.Table.Family == t.Family {
+			if f.chains[c.Name], err = conn.GetRules(t, c); err != nil && !errors.Is(err, unix.ENOENT) {
+				return f, fmt.Errorf("listing the rules of chain %s: %w", c.Name, err)
 			}
-			return len(rules) > 0, nil
 		}
-	}
-	return false, nil
-}
-
-// routes reports whether tables of a family see routed packets.
-func routes(f nftables.TableFamily) bool {
-	return f == nftables.TableFamilyINet || f == nftables.TableFamilyIPv4 || f == nftables.TableFamilyIPv6
-}
-
-func familyName(f nftables.TableFamily) string {
-	switch f {
-	case nftables.TableFamilyIPv4:
-		return "ip"
-	case nftables.TableFamilyIPv6:
-		return "ip6"
-	}
-	return "inet"
-}
-
-func readFilter(conn *nftables.Conn, chains []*nftables.Chain, of *nftables.Chain) (filter, error) {
-	f := filter{}
-	for _, c := range chains {
-		if c.Table.Name != of.Table.Name || c.Table.Family != of.Table.Family {
-			continue
-		}
-		rules, err := conn.GetRules(c.Table, c)
-		if err != nil && !errors.Is(err, unix.ENOENT) {
-			return nil, fmt.Errorf("listing the rules of chain %s: %w", c.Name, err)
-		}
-		f[c.Name] = rules
 	}
 	return f, nil
 }
 
-// remedy is what opens a chain: for what comes from or goes to all devices whose names begin with device, or for what passes between
-// the ports of that one bridge.
+// remedy opens a chain for packets between the ports of the bridge device. With all, it opens it for packets from and to
+// every device whose name begins with device.
 type remedy struct {
 	device string
 	all    bool
 }
 
-// of returns the commands. suffix is that of the iptables that has made the chain, if there are two.
+// of returns the commands for a chain. suffix selects the kind of iptables that has made it.
 func (r remedy) of(f filter, c *nftables.Chain, suffix string) string {
 	if c.Table.Name == "firewalld" {
 		device := r.device
@@ -155,7 +129,7 @@ func (r remedy) of(f filter, c *nftables.Chain, suffix string) string {
 	}
 	if c.Name == forwardChain && c.Table.Name == filterTable {
 		chain := forwardChain
-		if _, docker := f["DOCKER-USER"]; docker {
+		if _, docker := f.chains["DOCKER-USER"]; docker {
 			chain = "DOCKER-USER"
 		}
 		if !r.all {
@@ -169,7 +143,7 @@ func (r remedy) of(f filter, c *nftables.Chain, suffix string) string {
 	return "run `" + acceptCommand(c, r.device+"*", []string{"iifname"}, []string{"oifname"}) + "`"
 }
 
-// tool is the iptables for a family. Where there is only one, it has no suffix.
+// tool returns the iptables command for a family. It has no suffix if only one kind is installed.
 func tool(f nftables.TableFamily, suffix string) string {
 	name := "iptables"
 	if f == nftables.TableFamilyIPv6 {

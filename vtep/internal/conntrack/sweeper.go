@@ -1,22 +1,28 @@
 package conntrack
 
 import (
+	"context"
 	"log/slog"
 	"net/netip"
 	"sync"
 	"time"
 
+	"github.com/overlayd/overlayd/internal/health"
+	"github.com/overlayd/overlayd/internal/loop"
 	"github.com/overlayd/overlayd/vtep/nat"
 )
 
 // retryAfter is the pause after a sweep that has failed.
 const retryAfter = 5 * time.Second
 
+var cannotSweep = &health.Check{Level: slog.LevelWarn, Once: true, Message: "cannot delete stale conntrack entries; UDP flows may miss their container; will retry"}
+
 // Sweeper deletes stale entries in the background. One dump of the table serves all updates since the last one.
 type Sweeper struct {
 	log     *slog.Logger
-	closed  chan struct{}
-	close   sync.Once
+	health  *health.Tracker
+	open    context.Context // ends with Close
+	close   context.CancelFunc
 	workers sync.WaitGroup
 
 	mu       sync.Mutex
@@ -28,7 +34,9 @@ type Sweeper struct {
 
 // NewSweeper returns a Sweeper that knows no rules yet. Close it after use.
 func NewSweeper(log *slog.Logger) *Sweeper {
-	return &Sweeper{log: log, closed: make(chan struct{}), pending: noChanges()}
+	s := &Sweeper{log: log, health: health.New(log), pending: noChanges()}
+	s.open, s.close = context.WithCancel(context.Background())
+	return s
 }
 
 func noChanges() changes { return changes{ports: map[port]bool{}, gone: map[netip.Addr]bool{}} }
@@ -83,7 +91,7 @@ func (c *changes) note(before, after []nat.Network) {
 }
 
 func (s *Sweeper) run() {
-	for told := false; ; {
+	for {
 		s.mu.Lock()
 		c, networks := s.pending, s.networks
 		if s.running = !c.none(); !s.running {
@@ -95,12 +103,8 @@ func (s *Sweeper) run() {
 		s.mu.Unlock()
 
 		err := s.sweep(c, networks)
-		if err == nil {
+		if s.health.Set(cannotSweep, "", err); err == nil {
 			continue
-		}
-		if !told {
-			s.log.Warn("cannot delete stale conntrack entries; UDP flows may miss their container; will retry", "error", err)
-			told = true
 		}
 		s.mu.Lock()
 		s.pending.gap = true // which covers all ports
@@ -108,9 +112,7 @@ func (s *Sweeper) run() {
 			s.pending.gone[a] = true
 		}
 		s.mu.Unlock()
-		select {
-		case <-time.After(retryAfter):
-		case <-s.closed:
+		if !loop.Sleep(s.open, retryAfter) {
 			return
 		}
 	}
@@ -130,6 +132,6 @@ func (s *Sweeper) sweep(c changes, networks []nat.Network) error {
 
 // Close waits for the sweeps that are due, but does not retry one that fails.
 func (s *Sweeper) Close() {
-	s.close.Do(func() { close(s.closed) })
+	s.close()
 	s.workers.Wait()
 }

@@ -5,7 +5,7 @@
 // forwarding sysctl. ports.go decides which ports are published, egress.go turns them into nat.Published, and package
 // nat writes the DNAT rules.
 //
-// Any goroutine in the host's network namespace may call an Egress. Reconcile starts one goroutine of package link, "rules
-// watch", which Unwatch ends. A change of the rules may start a conntrack sweep, and Close waits for it. The package must not
+// Any goroutine in the host's network namespace may call an Egress. While there are rules, the goroutine "nftables watch" of
+// package nft runs, until Close. A change of the rules may start a conntrack sweep, and Close waits for it. The package must not
 // import vtep or vtep/internal/sandbox. Linux only.
 package egress

@@ -49,7 +49,6 @@ type network struct {
 type Egress struct {
 	log    *slog.Logger
 	health *health.Tracker
-	wake   func()
 
 	dirty atomic.Bool // the desired state has changed since it was written
 	table table
@@ -61,8 +60,9 @@ type Egress struct {
 
 // New returns an Egress without networks. It calls wake, which must not block, when Reconcile has work.
 func New(store *fdstore.Store, log *slog.Logger, h *health.Tracker, wake func()) *Egress {
-	e := &Egress{log: log, health: h, wake: wake, networks: map[addr.VNI]*network{}}
+	e := &Egress{log: log, health: h, networks: map[addr.VNI]*network{}}
 	e.ports = ports{store: store, claims: map[portKey][]claim{}, bound: map[portKey][]boundPort{}}
+	e.table.keeper.Changed = func() { e.table.touched.Store(true); wake() }
 	e.dirty.Store(true) // an earlier process may have left rules
 	return e
 }

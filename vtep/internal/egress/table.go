@@ -29,16 +29,15 @@ var cannotWrite = &health.Check{
 // table is the state of the NAT rules in the kernel.
 type table struct {
 	released atomic.Bool // see Release
-	touched  atomic.Bool // some nftables rule of the host has changed
+	touched  atomic.Bool // another program has changed the table
 
-	mu       sync.Mutex
-	keeper   nat.Keeper
-	flows    *conntrack.Sweeper // nil before the first rules
-	left     []string           // see leftovers
-	listed   bool               // left is known
-	exists   bool               // the last write had networks
-	watching *link.Watching     // nil: nothing reports changes
-	due      time.Time
+	mu     sync.Mutex
+	keeper nat.Keeper
+	flows  *conntrack.Sweeper // nil before the first rules
+	left   []string           // see leftovers
+	listed bool               // left is known
+	exists bool               // the last write had networks
+	due    time.Time
 }
 
 // leftovers returns the gateway interfaces of an earlier process while its rules are in force. Until Release, nothing is
@@ -140,34 +139,11 @@ func (e *Egress) Reconcile(now time.Time, force bool) (repaired int) {
 	t := &e.table
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if !t.exists {
-		t.unwatch()
-	} else if t.watching == nil && !force {
-		t.watching, _ = link.WatchRules(e.log, func() { // without it, every call checks the rules
-			t.touched.Store(true)
-			e.wake()
-		})
-		force = true // changes before now were not reported
-	}
 	// The kernel does not announce a change of the sysctl from one nonzero value to another.
 	if e.dirty.Load() || t.exists && (t.touched.Swap(false) || force || !now.Before(t.due) || t.keeper.NoTransit != borrowedForwarding()) {
 		repaired, _ = e.write() // the health tracker has the error
 	}
 	return repaired
-}
-
-// Unwatch ends the watch that Reconcile has started.
-func (e *Egress) Unwatch() {
-	e.table.mu.Lock()
-	defer e.table.mu.Unlock()
-	e.table.unwatch()
-}
-
-func (t *table) unwatch() {
-	if t.watching != nil {
-		t.watching.Close()
-		t.watching = nil
-	}
 }
 
 // Route turns on IP forwarding for a new gateway interface. If none follows, the next Write turns it off again.

@@ -10,14 +10,13 @@ import (
 	"sync"
 	"time"
 
-	"golang.org/x/sys/unix"
-
 	"github.com/overlayd/overlayd/dataplane/addr"
 	"github.com/overlayd/overlayd/dataplane/mtu"
 	"github.com/overlayd/overlayd/internal/health"
 	"github.com/overlayd/overlayd/internal/loop"
 	"github.com/overlayd/overlayd/vtep/guard"
 	"github.com/overlayd/overlayd/vtep/internal/gateway"
+	"github.com/overlayd/overlayd/vtep/internal/nft"
 	"github.com/overlayd/overlayd/vtep/link"
 )
 
@@ -65,6 +64,7 @@ type Sandbox struct {
 	*link.Sandbox
 	Adopted bool           // an earlier process left it
 	LeftMTU mtu.OverlayMTU // of its bridge then; 0 for a new one
+	Rules   *guard.Keeper  // not nil if Guarded
 
 	host     *Host
 	cfg      Config
@@ -103,6 +103,14 @@ func (h *Host) Open(c Config) (_ *Sandbox, err error) {
 			}
 		}
 	}
+	if s.Guarded() {
+		// This is the first nftables socket here, so WatchChanges knows its transactions as those of this process.
+		if err := s.Do(func() (err error) { s.Rules, err = guard.Open(); return err }); nft.Unsupported(err) {
+			h.NoGuard(err)
+		} else if err != nil {
+			return nil, errors.Join(err, s.Sandbox.Close())
+		}
+	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.sandboxes == nil {
@@ -123,6 +131,9 @@ func (s *Sandbox) end(how func() error) error {
 	defer s.work.Unlock()
 	s.closed = true
 	s.unwatch()
+	if s.Rules != nil {
+		_ = s.Rules.Close() // nothing is pending
+	}
 	s.host.mu.Lock()
 	delete(s.host.sandboxes, s.cfg.VNI)
 	s.host.mu.Unlock()
@@ -273,10 +284,10 @@ func (s *Sandbox) guard(of []*Interface) (written bool, err error) {
 		ports = append(ports, p)
 	}
 	err = s.Do(func() (err error) {
-		written, err = guard.Apply(ports)
+		written, err = s.Rules.Apply(ports)
 		return err
 	})
-	if NoNftables(err) {
+	if nft.Unsupported(err) {
 		s.host.NoGuard(err)
 		s.host.Log.Warn("cannot keep the containers of this host from spoofing each other; traffic between hosts is still checked", "network", s.cfg.Network, "error", err)
 		return false, nil
@@ -292,11 +303,6 @@ var notRouted = []netip.Prefix{
 	netip.MustParsePrefix("0.0.0.0/8"), netip.MustParsePrefix("127.0.0.0/8"), netip.MustParsePrefix("169.254.0.0/16"),
 	netip.MustParsePrefix("224.0.0.0/3"), netip.MustParsePrefix("::/8"), netip.MustParsePrefix("ff00::/8"),
 	netip.PrefixFrom(resolver6, 128),
-}
-
-// NoNftables reports whether err means that the kernel has no nftables, or not of the family netdev.
-func NoNftables(err error) bool {
-	return errors.Is(err, unix.EOPNOTSUPP) || errors.Is(err, unix.EPROTONOSUPPORT)
 }
 
 // redirectGateway hands packets for a configured gateway to the gateway interface, and reports whether it had to write the

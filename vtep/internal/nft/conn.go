@@ -1,0 +1,180 @@
+package nft
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"iter"
+	"sync"
+	"syscall"
+	"time"
+
+	"github.com/google/nftables"
+	"github.com/mdlayher/netlink"
+	"golang.org/x/sys/unix"
+)
+
+const (
+	// timeout limits a call of the library. Flush awaits one answer for each message, but the kernel sends only one if it
+	// refuses a batch as a whole. The largest transactions take some seconds.
+	timeout = time.Minute
+	// socketBuffer bounds the bytes of one transaction and of its answers, which the kernel holds all at once.
+	socketBuffer = 256 << 20
+	// nfgenmsgLen is the length of the netfilter header, which follows that of netlink.
+	nfgenmsgLen = 4
+	// tableAttribute names the table in every message about a table, chain, rule, set, element or counter.
+	tableAttribute = 1
+)
+
+// Conn is a connection to nftables that cannot hang.
+type Conn struct {
+	*nftables.Conn
+	socket *netlink.Conn
+	raw    syscall.RawConn
+}
+
+// Dial opens a connection. All calls of the library on it share one deadline.
+func Dial() (*Conn, error) {
+	c := new(Conn)
+	var err error
+	c.Conn, err = nftables.New(nftables.AsLasting(), nftables.WithSockOptions(func(s *netlink.Conn) (err error) {
+		c.socket = s
+		c.raw, err = s.SyscallConn()
+		if err = errors.Join(err, s.SetReadBuffer(socketBuffer), s.SetWriteBuffer(socketBuffer), s.SetDeadline(time.Now().Add(timeout))); err != nil {
+			s.Close()
+		}
+		return err
+	}))
+	if err != nil {
+		return nil, fmt.Errorf("opening nftables: %w", err)
+	}
+	return c, nil
+}
+
+// Close closes the socket. Soon after a deletion, the kernel makes it wait for an RCU grace period.
+func (c *Conn) Close() error { return c.CloseLasting() }
+
+// Unsupported reports whether err means that the kernel has no nftables, or lacks a family or an expression.
+func Unsupported(err error) bool {
+	return errors.Is(err, unix.EOPNOTSUPP) || errors.Is(err, unix.EPROTONOSUPPORT)
+}
+
+// FamilyName returns the name of a family in the syntax of nft.
+func FamilyName(f nftables.TableFamily) string {
+	names := map[nftables.TableFamily]string{
+		nftables.TableFamilyIPv4: "ip", nftables.TableFamilyIPv6: "ip6", nftables.TableFamilyNetdev: "netdev", nftables.TableFamilyBridge: "bridge",
+	}
+	return cmp.Or(names[f], "inet")
+}
+
+// request sends a query about a table, and calls each for every answer. The library would decode all expressions, and
+// needs one request for each chain. A missing object is no error. interrupted reports that a transaction came in between.
+func (c *Conn) request(t *nftables.Table, kind, flags uint16, each func(attrs), more ...netlink.Attribute) (interrupted bool, err error) {
+	data, err := netlink.MarshalAttributes(append(more, stringAttribute(tableAttribute, t.Name)))
+	if err != nil {
+		return false, err
+	}
+	m := make([]byte, unix.SizeofNlMsghdr+nfgenmsgLen)
+	binary.NativeEndian.PutUint32(m, uint32(len(m)+len(data)))
+	binary.NativeEndian.PutUint16(m[4:], unix.NFNL_SUBSYS_NFTABLES<<8|kind)
+	binary.NativeEndian.PutUint16(m[6:], unix.NLM_F_REQUEST|flags)
+	m[unix.SizeofNlMsghdr] = byte(t.Family)
+	closed := c.raw.Control(func(fd uintptr) {
+		if _, err = unix.Write(int(fd), append(m, data...)); err != nil {
+			return
+		}
+		err = receive(fd, func(h syscall.NlMsghdr, a attrs) {
+			interrupted = interrupted || h.Flags&unix.NLM_F_DUMP_INTR != 0
+			each(a)
+		})
+	})
+	switch err = cmp.Or(closed, err); {
+	case err == nil, errors.Is(err, unix.ENOENT):
+		return interrupted, nil
+	case errors.Is(err, unix.EINVAL): // nfnetlink has no such subsystem
+		err = fmt.Errorf("%w: %w", unix.EOPNOTSUPP, err)
+	}
+	return false, fmt.Errorf("reading the table %s %s of nftables: %w", FamilyName(t.Family), t.Name, err)
+}
+
+// dump lists objects. A list has gaps and repeats if any table changes meanwhile, so dump may call each twice for an object.
+func (c *Conn) dump(t *nftables.Table, kind uint16, each func(attrs), more ...netlink.Attribute) (err error) {
+	const attempts = 5
+	for i, again := 0, true; again && i < attempts; i++ {
+		again, err = c.request(t, kind, unix.NLM_F_DUMP, each, more...)
+	}
+	return err
+}
+
+// datagram has room for the largest datagram of netlink.
+type datagram [32 << 10]byte
+
+var datagrams = sync.Pool{New: func() any { return new(datagram) }}
+
+// receive empties a socket and returns the first error. It never waits: the kernel queues its answers within the system
+// call of the request, and the next part of a dump within each read. each must not keep its argument.
+func receive(fd uintptr, each func(syscall.NlMsghdr, attrs)) (first error) {
+	buf := datagrams.Get().(*datagram)
+	defer datagrams.Put(buf)
+	for {
+		n, err := unix.Read(int(fd), buf[:])
+		if err == unix.EAGAIN {
+			return first
+		} else if err != nil && err != unix.ENOBUFS {
+			return err
+		}
+		messages, malformed := syscall.ParseNetlinkMessage(buf[:max(n, 0)])
+		first = cmp.Or(first, err, malformed)
+		for _, m := range messages {
+			if len(m.Data) < nfgenmsgLen {
+				continue
+			}
+			if m.Header.Type != unix.NLMSG_ERROR && m.Header.Type != unix.NLMSG_DONE {
+				each(m.Header, m.Data[nfgenmsgLen:])
+			} else if code := int32(binary.NativeEndian.Uint32(m.Data)); code < 0 && first == nil {
+				first = unix.Errno(-code)
+			}
+		}
+	}
+}
+
+func stringAttribute(kind uint16, s string) netlink.Attribute {
+	return netlink.Attribute{Type: kind, Data: []byte(s + "\x00")}
+}
+
+// attrs is a list of netlink attributes, or the value of one.
+type attrs []byte
+
+func (a attrs) all() iter.Seq2[uint16, attrs] {
+	return func(yield func(uint16, attrs) bool) {
+		for len(a) >= unix.SizeofNlAttr {
+			size, kind := int(binary.NativeEndian.Uint16(a)), binary.NativeEndian.Uint16(a[2:])&^unix.NLA_F_NESTED
+			if size < unix.SizeofNlAttr || size > len(a) || !yield(kind, a[unix.SizeofNlAttr:size]) {
+				return
+			}
+			a = a[min((size+3)&^3, len(a)):]
+		}
+	}
+}
+
+// get returns the value of an attribute, or nil.
+func (a attrs) get(kind uint16) attrs {
+	for k, value := range a.all() {
+		if k == kind {
+			return value
+		}
+	}
+	return nil
+}
+
+func (a attrs) text() string { return string(bytes.TrimRight(a, "\x00")) }
+
+// number decodes a big-endian integer from the last 8 bytes at most.
+func (a attrs) number() (n uint64) {
+	for _, b := range a {
+		n = n<<8 | uint64(b)
+	}
+	return n
+}

@@ -1,0 +1,159 @@
+package nft
+
+import (
+	"encoding/binary"
+	"net"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"github.com/google/nftables"
+	"github.com/google/nftables/expr"
+	"golang.org/x/sys/unix"
+)
+
+// These functions return the parts of a rule. A match loads its value into register 1.
+
+// U16 encodes a number in network byte order.
+func U16(n uint16) []byte { return binary.BigEndian.AppendUint16(nil, n) }
+
+// Equal matches if the loaded value begins with value.
+func Equal(load expr.Any, value []byte) []expr.Any {
+	return []expr.Any{load, &expr.Cmp{Op: expr.CmpOpEq, Register: 1, Data: value}}
+}
+
+// Masked matches if the bits of the loaded value that mask selects equal value.
+func Masked(load expr.Any, mask, value []byte) []expr.Any {
+	and := &expr.Bitwise{SourceRegister: 1, DestRegister: 1, Len: uint32(len(mask)), Mask: mask, Xor: make([]byte, len(mask))}
+	return append([]expr.Any{load}, Equal(and, value)...)
+}
+
+// Not inverts the last comparison of a match.
+func Not(match []expr.Any) []expr.Any {
+	last := *match[len(match)-1].(*expr.Cmp)
+	last.Op = expr.CmpOpEq + expr.CmpOpNeq - last.Op
+	return append(slices.Clip(match[:len(match)-1]), &last)
+}
+
+// Meta is "meta KEY VALUE".
+func Meta(key expr.MetaKey, value ...byte) []expr.Any {
+	return Equal(&expr.Meta{Key: key, Register: 1}, value)
+}
+
+// Protocol matches the transport protocol, behind any extension headers.
+func Protocol(number byte) []expr.Any { return Meta(expr.MetaKeyL4PROTO, number) }
+
+// DeviceName pads a name to the length that nftables compares.
+func DeviceName(name string) []byte {
+	return append([]byte(name), make([]byte, max(0, unix.IFNAMSIZ-len(name)))...)
+}
+
+// Device matches a device by name. A name that ends in * matches a prefix.
+func Device(key expr.MetaKey, name string) []expr.Any {
+	if prefix, ok := strings.CutSuffix(name, "*"); ok {
+		return Meta(key, []byte(prefix)...)
+	}
+	return Meta(key, DeviceName(name)...)
+}
+
+// Field is a place in a header.
+type Field struct {
+	Base         expr.PayloadBase
+	Offset, Size uint32 // bytes
+}
+
+// Source is the source address in the IP header of a's family.
+func Source(a netip.Addr) Field {
+	if a.Is4() {
+		return Field{expr.PayloadBaseNetworkHeader, 12, 4}
+	}
+	return Field{expr.PayloadBaseNetworkHeader, 8, 16}
+}
+
+// Destination is the destination address in the IP header of a's family.
+func Destination(a netip.Addr) Field {
+	f := Source(a)
+	f.Offset += f.Size
+	return f
+}
+
+// DestinationPort is at the same place in TCP, UDP and SCTP.
+func DestinationPort() Field { return Field{expr.PayloadBaseTransportHeader, 2, 2} }
+
+// Load loads the field.
+func (f Field) Load() expr.Any {
+	return &expr.Payload{DestRegister: 1, Base: f.Base, Offset: f.Offset, Len: f.Size}
+}
+
+// Is matches one value.
+func (f Field) Is(value ...byte) []expr.Any { return Equal(f.Load(), value) }
+
+// Within matches the addresses of a prefix.
+func (f Field) Within(p netip.Prefix) []expr.Any {
+	return Masked(f.Load(), net.CIDRMask(p.Bits(), p.Addr().BitLen()), p.Masked().Addr().AsSlice())
+}
+
+// Family returns the netfilter protocol of an address, and the type of a set of such addresses.
+func Family(a netip.Addr) (byte, nftables.SetDatatype) {
+	if a.Is4() {
+		return unix.NFPROTO_IPV4, nftables.TypeIPAddr
+	}
+	return unix.NFPROTO_IPV6, nftables.TypeIP6Addr
+}
+
+// OfFamily matches the packets of a's family. A table of the family inet needs it before an address.
+func OfFamily(a netip.Addr) []expr.Any {
+	family, _ := Family(a)
+	return Meta(expr.MetaKeyNFPROTO, family)
+}
+
+// anonymousLookup is a lookup in a constant set that is written with its rule.
+type anonymousLookup struct {
+	expr.Lookup
+	set      nftables.Set
+	elements []nftables.SetElement
+}
+
+// Among matches if register 1 is one of the keys, or with invert if it is none of them.
+func Among(kind nftables.SetDatatype, invert bool, keys ...[]byte) expr.Any {
+	l := &anonymousLookup{Lookup: expr.Lookup{SourceRegister: 1, Invert: invert}, set: nftables.Set{Name: "__set%d", Anonymous: true, Constant: true, KeyType: kind}}
+	for _, k := range keys {
+		l.elements = append(l.elements, nftables.SetElement{Key: k})
+	}
+	return l
+}
+
+// Map matches if register 1 is the key of an element, and loads its value into another register.
+func Map(kind nftables.SetDatatype, register uint32, elements []nftables.SetElement) expr.Any {
+	set := nftables.Set{Name: "__map%d", Anonymous: true, Constant: true, IsMap: true, KeyType: kind, DataType: kind}
+	return &anonymousLookup{expr.Lookup{SourceRegister: 1, DestRegister: register, IsDestRegSet: true}, set, elements}
+}
+
+// Counter counts the packet in a named counter.
+func Counter(name string) []expr.Any {
+	return []expr.Any{&expr.Objref{Type: unix.NFT_OBJECT_COUNTER, Name: name}}
+}
+
+// Verdict ends a rule.
+func Verdict(kind expr.VerdictKind) []expr.Any { return []expr.Any{&expr.Verdict{Kind: kind}} }
+
+// Jump continues in another chain.
+func Jump(chain string) []expr.Any {
+	return []expr.Any{&expr.Verdict{Kind: expr.VerdictJump, Chain: chain}}
+}
+
+// SYN matches the TCP segments that may carry an MSS option (RFC 9293, section 3.1).
+func SYN() []expr.Any {
+	const flags, syn, rst = 13, 2, 4
+	return append(Protocol(unix.IPPROTO_TCP), Masked(Field{expr.PayloadBaseTransportHeader, flags, 1}.Load(), []byte{syn | rst}, []byte{syn})...)
+}
+
+// ClampMSS is "tcp option maxseg size set rt mtu". The kernel takes the smaller of the routes to both ends, and never raises an MSS.
+func ClampMSS() []expr.Any {
+	const kind, offset, size = 2, 2, 2 // of the option (RFC 9293, section 3.2)
+	return []expr.Any{
+		&expr.Rt{Register: 1, Key: expr.RtTCPMSS},
+		&expr.Byteorder{SourceRegister: 1, DestRegister: 1, Op: expr.ByteorderHton, Len: size, Size: size},
+		&expr.Exthdr{SourceRegister: 1, Type: kind, Offset: offset, Len: size, Op: expr.ExthdrOpTcpopt},
+	}
+}

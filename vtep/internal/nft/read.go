@@ -1,0 +1,129 @@
+package nft
+
+import (
+	"github.com/google/nftables"
+	"github.com/mdlayher/netlink"
+	"golang.org/x/sys/unix"
+)
+
+// Count is the value of a counter.
+type Count struct{ Packets, Bytes uint64 }
+
+func countOf(a attrs) Count {
+	return Count{a.get(unix.NFTA_COUNTER_PACKETS).number(), a.get(unix.NFTA_COUNTER_BYTES).number()}
+}
+
+// state is what the kernel has of a table.
+type state struct {
+	exists   bool
+	chains   map[string]chainState
+	sets     map[string]map[string]string // as Set.Elements
+	counters map[string]Count
+}
+
+type chainState struct {
+	rules  []ruleState
+	inputs uint64 // digest of the Chain that yields these rules; 0 = not known
+}
+
+type ruleState struct {
+	digest uint64 // the last 8 bytes of its user data
+	handle uint64 // 0 until the rule has been read back
+}
+
+func (c *Conn) exists(t *nftables.Table) (found bool, err error) {
+	_, err = c.request(t, unix.NFT_MSG_GETTABLE, 0, func(attrs) { found = true })
+	return found, err
+}
+
+// generation returns the number that each transaction in the network namespace increments.
+func (c *Conn) generation(t *nftables.Table) (n uint64, err error) {
+	_, err = c.request(t, unix.NFT_MSG_GETGEN, 0, func(a attrs) { n = a.get(unix.NFTA_GEN_ID).number() })
+	return n, err
+}
+
+func (c *Conn) read(t *nftables.Table) (s *state, err error) {
+	s = &state{chains: map[string]chainState{}, sets: map[string]map[string]string{}, counters: map[string]Count{}}
+	if s.exists, err = c.exists(t); !s.exists {
+		return s, err
+	}
+	if s.chains, err = c.rules(t); err != nil {
+		return nil, err
+	}
+	if s.sets, err = c.Sets(t, false); err != nil {
+		return nil, err
+	}
+	if s.counters, err = c.counters(t); err != nil {
+		return nil, err
+	}
+	return s, c.dump(t, unix.NFT_MSG_GETCHAIN, func(a attrs) { // which adds the empty chains
+		if a.get(tableAttribute).text() == t.Name {
+			name := a.get(unix.NFTA_CHAIN_NAME).text()
+			s.chains[name] = chainState{rules: s.chains[name].rules}
+		}
+	})
+}
+
+// rules lists the rules by chain. Changes of other tables do not disturb this list.
+func (c *Conn) rules(t *nftables.Table, filter ...netlink.Attribute) (map[string]chainState, error) {
+	out := map[string]chainState{}
+	_, err := c.request(t, unix.NFT_MSG_GETRULE, unix.NLM_F_DUMP, func(a attrs) {
+		chain := a.get(unix.NFTA_RULE_CHAIN).text()
+		r := ruleState{a.get(unix.NFTA_RULE_USERDATA).number(), a.get(unix.NFTA_RULE_HANDLE).number()}
+		out[chain] = chainState{rules: append(out[chain].rules, r)}
+	}, filter...)
+	return out, err
+}
+
+// Sets returns the named sets of a table, and the anonymous ones if asked. Each maps a key to its value, to the chain that
+// it jumps to, or to "". Sets that rules fill are returned empty.
+func (c *Conn) Sets(t *nftables.Table, anonymous bool) (map[string]map[string]string, error) {
+	flags, out := map[string]uint64{}, map[string]map[string]string{}
+	err := c.dump(t, unix.NFT_MSG_GETSET, func(a attrs) { flags[a.get(unix.NFTA_SET_NAME).text()] = a.get(unix.NFTA_SET_FLAGS).number() })
+	for name, f := range flags {
+		if err != nil || f&unix.NFT_SET_ANONYMOUS != 0 && !anonymous {
+			continue
+		}
+		if out[name] = map[string]string{}; f&unix.NFT_SET_EVAL == 0 {
+			err = c.elements(t, name, func(key string, e attrs) {
+				data := e.get(unix.NFTA_SET_ELEM_DATA)
+				out[name][key] = string(data.get(unix.NFTA_DATA_VALUE)) + data.get(unix.NFTA_DATA_VERDICT).get(unix.NFTA_VERDICT_CHAIN).text()
+			})
+		}
+	}
+	return out, err
+}
+
+func (c *Conn) elements(t *nftables.Table, set string, each func(key string, element attrs)) error {
+	return c.dump(t, unix.NFT_MSG_GETSETELEM, func(a attrs) {
+		for _, e := range a.get(unix.NFTA_SET_ELEM_LIST_ELEMENTS).all() {
+			each(string(e.get(unix.NFTA_SET_ELEM_KEY).get(unix.NFTA_DATA_VALUE)), e)
+		}
+	}, stringAttribute(unix.NFTA_SET_ELEM_LIST_SET, set))
+}
+
+func (c *Conn) counters(t *nftables.Table) (map[string]Count, error) {
+	out := map[string]Count{}
+	return out, c.dump(t, unix.NFT_MSG_GETOBJ, func(a attrs) {
+		if a.get(unix.NFTA_OBJ_TYPE).number() == unix.NFT_OBJECT_COUNTER {
+			out[a.get(unix.NFTA_OBJ_NAME).text()] = countOf(a.get(unix.NFTA_OBJ_DATA))
+		}
+	})
+}
+
+// Counters returns the named counters of the table, with one request. A missing table has none.
+func (t *Table) Counters() (map[string]Count, error) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.conn.counters(t.id)
+}
+
+// ElementCounters returns the counters of a set's elements by key. A missing set has none.
+func (t *Table) ElementCounters(set string) (map[string]Count, error) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	out := map[string]Count{}
+	return out, t.conn.elements(t.id, set, func(key string, e attrs) {
+		out[key] = countOf(e.get(unix.NFTA_SET_ELEM_EXPR).get(unix.NFTA_EXPR_DATA))
+	})
+}

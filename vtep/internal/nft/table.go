@@ -1,0 +1,160 @@
+package nft
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+	"syscall"
+	"time"
+
+	"github.com/google/nftables"
+	"golang.org/x/sys/unix"
+)
+
+// Table keeps one table of nftables in its desired state.
+type Table struct {
+	id *nftables.Table
+
+	mu         sync.Mutex
+	conn       *Conn
+	known      *state   // nil = it has to be read
+	watcher    *Watcher // nil = every transaction of another socket invalidates known
+	generation uint64   // of the namespace when known was right; unused with a watcher
+	reread     bool
+}
+
+// Open connects to a table, which need not exist.
+func Open(family nftables.TableFamily, name string) (*Table, error) {
+	conn, err := Dial()
+	if err != nil {
+		return nil, err
+	}
+	return &Table{id: &nftables.Table{Family: family, Name: name}, conn: conn}, nil
+}
+
+// With calls f with a table that is open for just that long.
+func With[T any](family nftables.TableFamily, name string, f func(*Table) (T, error)) (result T, err error) {
+	t, err := Open(family, name)
+	if err != nil {
+		return result, err
+	}
+	defer t.Close()
+	return f(t)
+}
+
+// Delete removes a table with its counters, if it exists.
+func Delete(family nftables.TableFamily, name string) error {
+	_, err := With(family, name, func(t *Table) (bool, error) {
+		if exists, err := t.conn.exists(t.id); !exists { // unlike a transaction, this fails at once without nf_tables
+			return false, err
+		}
+		return true, t.commit(func() { t.conn.DelTable(t.id) })
+	})
+	return err
+}
+
+// Close leaves the kernel's table as it is.
+func (t *Table) Close() error {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.known = nil; t.watcher != nil {
+		t.watcher.Close()
+	}
+	return t.conn.Close()
+}
+
+// Reread reports whether the table had to be read since the last call, because it was new or another socket had changed it.
+func (t *Table) Reread() bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	was := t.reread
+	t.reread = false
+	return was
+}
+
+// Chains returns the names of the chains that exist.
+func (t *Table) Chains() ([]string, error) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if err := t.refresh(); err != nil {
+		return nil, err
+	}
+	return slices.Collect(maps.Keys(t.known.chains)), nil
+}
+
+// refresh reads the table unless the cache is still right.
+func (t *Table) refresh() (err error) {
+	stale, before := t.known == nil, t.generation
+	if t.watcher != nil {
+		stale = t.watcher.take() || stale
+	} else {
+		t.generation, err = t.conn.generation(t.id)
+		stale = stale || t.generation != before
+	}
+	if stale && err == nil {
+		t.reread = true
+		t.known, err = t.conn.read(t.id)
+	}
+	if err != nil {
+		t.known = nil
+	}
+	return err
+}
+
+// Change is what Apply had to do.
+type Change int
+
+// The values of Change.
+const (
+	Unchanged Change = iota
+	Pruned           // it only deleted something
+	Written
+)
+
+// Apply makes the table equal to want, in one transaction that holds only the difference. On an error nothing has changed.
+func (t *Table) Apply(want *Ruleset) (Change, error) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	change, err := t.apply(want, want.Replace)
+	if err != nil {
+		// Either something has vanished since it was read, or a chain or set of another kind has one of the names.
+		change, err = t.apply(want, want.Replace || !errors.Is(err, unix.ENOENT))
+	}
+	return change, err
+}
+
+func (t *Table) apply(want *Ruleset, replace bool) (Change, error) {
+	if err := t.refresh(); err != nil {
+		return Unchanged, err
+	}
+	tx := plan(t, want, false)
+	if replace && tx.change != Unchanged {
+		tx = plan(t, want, true)
+	}
+	if tx.err == nil && tx.change != Unchanged {
+		tx.fail(t.commit(slices.Concat(tx.steps[:]...)...))
+		// If another transaction came in between, the next refresh finds a higher generation than this.
+		t.generation++
+	}
+	if tx.err != nil {
+		t.known = nil
+		return Unchanged, tx.err
+	}
+	return tx.change, nil
+}
+
+// commit sends the messages that steps queue as one transaction.
+func (t *Table) commit(steps ...func()) error {
+	t.conn.AddTable(t.id) // which changes nothing if it exists
+	for _, step := range steps {
+		step()
+	}
+	err := errors.Join(t.conn.socket.SetDeadline(time.Now().Add(timeout)), t.conn.Flush())
+	if err != nil {
+		_ = t.conn.raw.Control(func(fd uintptr) { _ = receive(fd, func(syscall.NlMsghdr, attrs) {}) }) // discards the other answers
+		return fmt.Errorf("writing the table %s %s to nftables: %w", FamilyName(t.id.Family), t.id.Name, err)
+	}
+	return nil
+}

@@ -1,0 +1,112 @@
+package nat
+
+import (
+	"cmp"
+	"net/netip"
+	"os"
+	"slices"
+
+	"github.com/google/nftables"
+	"github.com/google/nftables/expr"
+	"golang.org/x/sys/unix"
+
+	"github.com/overlayd/overlayd/vtep/internal/nft"
+)
+
+// Protocol returns the IP protocol number of the port.
+func (p *Published) Protocol() byte {
+	switch {
+	case p.SCTP:
+		return unix.IPPROTO_SCTP
+	case p.UDP:
+		return unix.IPPROTO_UDP
+	}
+	return unix.IPPROTO_TCP
+}
+
+// TracksSCTP reports whether the kernel can translate SCTP ports. It is true while conntrack is not loaded, since nothing is known then.
+func TracksSCTP() bool {
+	_, tcp := os.Stat("/proc/sys/net/netfilter/nf_conntrack_tcp_timeout_established")
+	_, sctp := os.Stat("/proc/sys/net/netfilter/nf_conntrack_sctp_timeout_established")
+	return sctp == nil || tcp != nil
+}
+
+// target is what the ports of one DNAT rule have in common.
+type target struct {
+	protocol        byte
+	host, container netip.Addr // host is as Published.Address
+}
+
+// oneAddress reports whether the ports are published on a single address of the host.
+func (t target) oneAddress() bool { return t.host.IsValid() && !t.host.IsUnspecified() }
+
+// portPair maps a port of the host to a port of the container.
+type portPair struct{ host, container uint16 }
+
+const (
+	// fewPorts is how many ports of a target get a rule each. More share a map, so that a packet does not pass thousands of rules.
+	fewPorts = 16
+	// portsPerMap keeps the elements of an anonymous map, which are one attribute, within the 16 bits of its length.
+	portsPerMap = 2000
+)
+
+// addDNATRules turns each published port into a DNAT rule. Rules for one address of the host come before those for all.
+func (n *Network) addDNATRules(r *nft.Rules) {
+	var one, all []target
+	ports := map[target][]portPair{}
+	for _, p := range n.Published {
+		for _, a := range p.To {
+			if p.Address.IsValid() && p.Address.Is4() != a.Is4() {
+				continue
+			}
+			t := target{p.Protocol(), p.Address, a}
+			switch {
+			case ports[t] != nil:
+			case t.oneAddress():
+				one = append(one, t)
+			default:
+				all = append(all, t)
+			}
+			ports[t] = append(ports[t], portPair{p.Port, p.ToPort})
+		}
+	}
+	for _, t := range append(one, all...) {
+		var where []expr.Any
+		if t.oneAddress() {
+			where = within(nft.Destination, netip.PrefixFrom(t.host, t.host.BitLen()))
+		} else if t.container.Is6() { // the kernel routes nothing from ::1, so there would be no reply
+			where = nft.Not(within(nft.Destination, netip.PrefixFrom(netip.IPv6Loopback(), 128)))
+		}
+		add := func(port ...expr.Any) {
+			r.Add("published", nft.OfFamily(t.container), where, nft.Protocol(t.protocol), port, dnat(t.container))
+		}
+		pairs := ports[t]
+		slices.SortStableFunc(pairs, func(a, b portPair) int { return cmp.Compare(a.host, b.host) })
+		pairs = slices.CompactFunc(pairs, func(a, b portPair) bool { return a.host == b.host })
+		if len(pairs) <= fewPorts {
+			for _, p := range pairs {
+				add(append(nft.DestinationPort().Is(nft.U16(p.host)...), &expr.Immediate{Register: portRegister, Data: nft.U16(p.container)})...)
+			}
+			continue
+		}
+		for some := range slices.Chunk(pairs, portsPerMap) {
+			elements := make([]nftables.SetElement, len(some))
+			for i, p := range some {
+				elements[i] = nftables.SetElement{Key: nft.U16(p.host), Val: nft.U16(p.container)}
+			}
+			add(nft.DestinationPort().Load(), nft.Map(nftables.TypeInetService, portRegister, elements))
+		}
+	}
+}
+
+// portRegister holds the container's port for dnat.
+const portRegister = 2
+
+// dnat is the statement "dnat to ADDRESS:PORT".
+func dnat(a netip.Addr) []expr.Any {
+	family, _ := nft.Family(a)
+	return []expr.Any{
+		&expr.Immediate{Register: 1, Data: a.AsSlice()},
+		&expr.NAT{Type: expr.NATTypeDestNAT, Family: uint32(family), RegAddrMin: 1, RegProtoMin: portRegister, Specified: true},
+	}
+}
