@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/overlayd/overlayd/internal/loop"
 )
 
 // hashicorp/raft has a timer for each follower that sends it a heartbeat every tenth to fifth of its
@@ -24,14 +26,14 @@ const (
 
 // beats decides when a session sends heartbeats.
 type beats struct {
-	look chan struct{} // capacity 1: the leader, the voters, or those that answer may have changed
+	look loop.Signal // the leader, the voters, or those that answer may have changed
 
 	mu      sync.Mutex
 	failing map[raft.ServerID]bool // servers that do not answer: hashicorp/raft backs off, up to half of its timeout
 	held    int                    // how many handovers of leadership are under way, which use the timeout of hashicorp/raft, too
 }
 
-func (b *beats) init() { b.look, b.failing = make(chan struct{}, 1), map[raft.ServerID]bool{} }
+func (b *beats) init() { b.look, b.failing = loop.NewSignal(), map[raft.ServerID]bool{} }
 
 // observe passes changes of leadership to Watch, and wakes the parts of the session that depend on them.
 func (s *session) observe(ctx context.Context) {
@@ -43,8 +45,8 @@ func (s *session) observe(ctx context.Context) {
 	defer s.raft.DeregisterObserver(o)
 	for {
 		s.r.notify()
-		poke(s.r.servers)
-		poke(s.beats.look)
+		s.r.servers.Notify()
+		s.beats.look.Notify()
 		select {
 		case <-changes:
 		case <-ctx.Done():

@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/overlayd/overlayd/internal/loop"
 )
 
 // commitPause is how long the leader waits after an answer that may commit something: until it is committed, and in
@@ -28,12 +30,9 @@ func (s *session) sendCommits(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		}
-		select {
-		case <-time.After(commitPause):
-		case <-ctx.Done():
-			return
+		if loop.Sleep(ctx, commitPause) {
+			s.sendCommit(&told)
 		}
-		s.sendCommit(&told)
 	}
 }
 

@@ -4,12 +4,14 @@ import (
 	"context"
 	"sync"
 	"time"
+
+	"github.com/overlayd/overlayd/internal/loop"
 )
 
 // diskWatch judges the disk by how long writes take.
 type diskWatch struct {
 	limit, window time.Duration
-	began         chan struct{} // capacity 1: a write began since the last look
+	began         loop.Signal // a write began since the last look
 
 	mu        sync.Mutex
 	slowSince time.Time // begin of the first of the slow writes that no fast one followed; zero = the last one was fast

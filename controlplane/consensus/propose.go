@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/overlayd/overlayd/internal/loop"
 )
 
 // Propose has a command applied by all managers and returns what this one's FSM returned for it, with the index of
@@ -110,7 +112,7 @@ type verifier struct {
 	mu      sync.Mutex
 	ready   uint64            // the last term in which this node led and its FSM had caught up
 	waiting map[uint64]*round // by term: rounds that have not begun
-	work    chan struct{}     // has room for one: there is a round that has not begun
+	work    loop.Signal       // there is a round that has not begun
 }
 
 // round is one question to all voters.
@@ -120,7 +122,7 @@ type round struct {
 }
 
 func (v *verifier) init(s *session) {
-	v.s, v.waiting, v.work = s, map[uint64]*round{}, make(chan struct{}, 1)
+	v.s, v.waiting, v.work = s, map[uint64]*round{}, loop.NewSignal()
 }
 
 // verify returns nil if this node was the leader of a term at a moment after the call.
@@ -132,10 +134,7 @@ func (v *verifier) verify(ctx context.Context, term uint64) error {
 		v.waiting[term] = q
 	}
 	v.mu.Unlock()
-	select {
-	case v.work <- struct{}{}:
-	default:
-	}
+	v.work.Notify()
 	select {
 	case <-q.done:
 		return q.err
@@ -151,12 +150,7 @@ func (v *verifier) verify(ctx context.Context, term uint64) error {
 func (v *verifier) run(ctx context.Context) {
 	var rounds sync.WaitGroup
 	defer rounds.Wait()
-	for {
-		select {
-		case <-v.work:
-		case <-ctx.Done():
-			return
-		}
+	for loop.Wait(ctx, v.work, loop.Idle) {
 		v.mu.Lock()
 		waiting := v.waiting
 		v.waiting = map[uint64]*round{}

@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/overlayd/overlayd/internal/loop"
 )
 
 const (
@@ -30,7 +32,7 @@ type Raft struct {
 	stopOnce sync.Once
 	done     chan struct{} // closed when all goroutines have ended
 	failures chan error    // for Failed; holds the newest one that nobody took
-	servers  chan struct{} // capacity 1: look at the servers, and at who leads, again
+	servers  loop.Signal   // look at the servers, and at who leads, again
 
 	mu       sync.Mutex
 	session  *session // nil while there is none
@@ -71,10 +73,10 @@ func open(cfg Config, openDB func(string, bool) (database, error)) (*Raft, error
 	r := &Raft{
 		cfg: cfg, raftConf: cfg.raftConfig(), machine: &machine{fsm: cfg.FSM}, openDB: openDB,
 		stopping: make(chan struct{}), done: make(chan struct{}), failures: make(chan error, 1),
-		servers:  make(chan struct{}, 1),
+		servers:  loop.NewSignal(),
 		watchers: map[chan Leadership]struct{}{}, told: Leadership{State: Stopped},
 	}
-	r.machine.onServers = func() { poke(r.servers) }
+	r.machine.onServers = r.servers.Notify
 	r.machine.onHalt = func(err error) {
 		// Called while hashicorp/raft waits for the FSM; the session may not be there yet.
 		r.mu.Lock()
@@ -106,14 +108,10 @@ func (r *Raft) accept() {
 	for {
 		c, err := r.cfg.Stream.Accept()
 		if err != nil {
-			select {
-			case <-r.stopping:
+			if !r.sleep(100 * time.Millisecond) { // no descriptors, perhaps
 				return
-			case <-time.After(100 * time.Millisecond): // no descriptors, perhaps
-				continue
 			}
-		}
-		if s := r.current(); s == nil || !s.trans.stream.offer(c) {
+		} else if s := r.current(); s == nil || !s.trans.stream.offer(c) {
 			_ = c.Close()
 		}
 	}
@@ -123,7 +121,7 @@ func (r *Raft) accept() {
 func (r *Raft) supervise(s *session, err error) {
 	defer close(r.done)
 	defer r.unwatch()
-	wait := firstBackoff
+	backoff := loop.Backoff{Min: firstBackoff, Max: maxBackoff}
 	for {
 		if s != nil {
 			opened := time.Now()
@@ -149,7 +147,7 @@ func (r *Raft) supervise(s *session, err error) {
 				r.report(err)
 			}
 			if time.Since(opened) > goodAfter {
-				wait = firstBackoff
+				backoff.Reset()
 			}
 		} else {
 			r.report(err)
@@ -158,24 +156,19 @@ func (r *Raft) supervise(s *session, err error) {
 			<-r.stopping
 			return
 		}
-		if s, err = r.reopen(&wait); s == nil && err == nil {
+		if !r.sleep(backoff.Fail(time.Now())) {
 			return
 		}
+		s, err = r.reopen()
 	}
 }
 
-// reopen waits and opens a session. It returns nothing if Stop was called meanwhile.
-func (r *Raft) reopen(wait *time.Duration) (*session, error) {
-	t := time.NewTimer(*wait)
-	defer t.Stop()
-	*wait = min(2**wait, maxBackoff)
-	select {
-	case <-t.C:
-	case <-r.stopping:
-		return nil, nil
-	}
-	err := r.probe()
-	if err != nil {
+// sleep waits for d. It returns false if Stop is called.
+func (r *Raft) sleep(d time.Duration) bool { return loop.Wait(context.Background(), r.stopping, d) }
+
+// reopen opens a session after one has failed.
+func (r *Raft) reopen() (*session, error) {
+	if err := r.probe(); err != nil {
 		return nil, err
 	}
 	s, err := r.openSession()
@@ -229,14 +222,6 @@ func (r *Raft) set(s *session, err error) {
 	r.session, r.err = s, err
 	r.mu.Unlock()
 	r.notify()
-}
-
-// poke wakes the goroutine that waits for c.
-func poke(c chan struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
-	}
 }
 
 func (r *Raft) machineHalted() error {

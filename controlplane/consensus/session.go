@@ -12,6 +12,8 @@ import (
 
 	"github.com/hashicorp/raft"
 	"golang.org/x/sys/unix"
+
+	"github.com/overlayd/overlayd/internal/loop"
 )
 
 // session is one life of hashicorp/raft.
@@ -92,7 +94,7 @@ func (r *Raft) openStore() (*store, *snapshots, error) {
 	if err != nil {
 		return nil, nil, err
 	}
-	st := &store{path: path, broke: make(chan struct{}), watch: &diskWatch{limit: r.cfg.Disk.Limit, window: r.cfg.Disk.Window, began: make(chan struct{}, 1)}, covered: sn.newest.Load}
+	st := &store{path: path, broke: make(chan struct{}), watch: &diskWatch{limit: r.cfg.Disk.Limit, window: r.cfg.Disk.Window, began: loop.NewSignal()}, covered: sn.newest.Load}
 	for _, readOnly := range []bool{true, false} {
 		if readOnly && empty {
 			continue

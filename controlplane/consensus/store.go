@@ -182,7 +182,7 @@ func (s *store) write(what string, f func() error) error {
 		return err
 	}
 	if s.watch != nil {
-		poke(s.watch.began)
+		s.watch.began.Notify()
 	}
 	err = s.guard(what, f)
 	end := time.Now()

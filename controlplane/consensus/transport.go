@@ -9,6 +9,8 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
+
+	"github.com/overlayd/overlayd/internal/loop"
 )
 
 var errMuted = errors.New("this node has paused because its disk hangs or has failed")
@@ -28,8 +30,8 @@ type transport struct {
 	peers   map[raft.ServerID]progress
 	telling map[string]bool // IDs of servers that are getting the commit index
 
-	news chan struct{} // capacity 1: the commit index may have to be sent
-	back chan struct{} // capacity 1: a follower that may lack entries answers again
+	news loop.Signal // the commit index may have to be sent
+	back loop.Signal // a follower that may lack entries answers again
 }
 
 var (
@@ -62,7 +64,7 @@ func newTransport(s *sessionStream, timeout time.Duration, resolve func(string) 
 	}
 	t := &transport{
 		NetworkTransport: raft.NewNetworkTransportWithConfig(c), stream: s, where: resolve, log: log, hasty: timeout / 10,
-		peers: map[raft.ServerID]progress{}, telling: map[string]bool{}, news: make(chan struct{}, 1), back: make(chan struct{}, 1),
+		peers: map[raft.ServerID]progress{}, telling: map[string]bool{}, news: loop.NewSignal(), back: loop.NewSignal(),
 	}
 	s.dialled = t.forget
 	return t
@@ -116,7 +118,7 @@ func (t *transport) AppendEntries(id raft.ServerID, to raft.ServerAddress, q *ra
 			switch {
 			case beat && p.missed && a.Success:
 				p.missed = false
-				poke(t.back)
+				t.back.Notify()
 			case beat:
 			case a.Success:
 				p.match, p.told, p.missed = max(p.match, match), max(p.told, min(match, q.LeaderCommitIndex)), false
@@ -171,7 +173,7 @@ func (t *transport) answered(id raft.ServerID, term uint64, says func(*progress)
 		says(p)
 		p.contact = time.Now()
 		if p.told < p.match {
-			poke(t.news)
+			t.news.Notify()
 		}
 	})
 }

@@ -1,8 +1,11 @@
 package gossip
 
 import (
+	"context"
 	"sync/atomic"
 	"time"
+
+	"github.com/overlayd/overlayd/internal/loop"
 )
 
 // calm pauses memberlist's rounds of gossip while there is nothing to send. memberlist makes a round every
@@ -19,14 +22,14 @@ type calm struct {
 	after time.Duration // without a sign
 	epoch time.Time
 	busy  atomic.Int64  // rounds go on until then, since epoch
-	wake  chan struct{} // capacity 1: busy was moved
+	wake  loop.Signal   // busy was moved
 	done  chan struct{} // closed by end
 
 	rested time.Time // planned end of the last rest; of memberlist's goroutine that probes
 }
 
 func newCalm(after time.Duration) *calm {
-	c := &calm{after: after, epoch: time.Now(), wake: make(chan struct{}, 1), done: make(chan struct{})}
+	c := &calm{after: after, epoch: time.Now(), wake: loop.NewSignal(), done: make(chan struct{})}
 	c.wakeUp()
 	return c
 }
@@ -34,10 +37,7 @@ func newCalm(after time.Duration) *calm {
 // wakeUp reports that there is, or may soon be, something to send.
 func (c *calm) wakeUp() {
 	c.busy.Store(int64(time.Since(c.epoch) + c.after))
-	select {
-	case c.wake <- struct{}{}:
-	default:
-	}
+	c.wake.Notify()
 }
 
 // quiet reports whether there has been no sign for long enough.
@@ -72,10 +72,7 @@ func (c *calm) rest(every, took time.Duration) {
 		least = now.Add(every - ago - every/10)
 	}
 	c.rested = least.Add(untilWhole(least, every))
-	select {
-	case <-time.After(c.rested.Sub(now)):
-	case <-c.done:
-	}
+	loop.Wait(context.Background(), c.done, c.rested.Sub(now))
 }
 
 // untilWhole returns how long it is until the clock shows a whole multiple of d.

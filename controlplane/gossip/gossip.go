@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/memberlist"
+
+	"github.com/overlayd/overlayd/internal/loop"
 )
 
 const (
@@ -242,21 +244,16 @@ func (g *Gossip) Run(ctx context.Context) error {
 
 // reportEvents is the goroutine "events".
 func (g *Gossip) reportEvents(ctx context.Context) {
-	for ctx.Err() == nil {
+	loop.Run(ctx, g.members.changed, func() time.Duration {
 		events, wait := g.members.report()
 		for _, e := range events {
 			g.cfg.Events(e)
 		}
-		var later <-chan time.Time
-		if wait > 0 {
-			later = time.After(wait)
+		if wait <= 0 {
+			return loop.Idle
 		}
-		select {
-		case <-g.members.changed:
-		case <-later:
-		case <-ctx.Done():
-		}
-	}
+		return wait
+	})
 }
 
 // Close ends all communication without a farewell, and joins the goroutines of this package, those of Run

@@ -6,6 +6,8 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"github.com/overlayd/overlayd/internal/loop"
 )
 
 // Kind is what is known of a node.
@@ -65,7 +67,7 @@ const (
 // it is empty, and of two with the same number, length and age the newer one replaces the other.
 type members struct {
 	self    string
-	changed chan struct{} // holds one token if something is to be reported
+	changed loop.Signal // something is to be reported
 
 	mu      sync.Mutex
 	nodes   map[string]*node
@@ -88,7 +90,7 @@ type node struct {
 }
 
 func newMembers(self string) *members {
-	return &members{self: self, changed: make(chan struct{}, 1), nodes: map[string]*node{}}
+	return &members{self: self, changed: loop.NewSignal(), nodes: map[string]*node{}}
 }
 
 // set changes the state of n. The lock must be held.
@@ -99,12 +101,8 @@ func (m *members) set(id string, n *node, k Kind) {
 	m.present += in(k) - in(n.state)
 	m.suspect += is(k == Suspect) - is(n.state == Suspect)
 	n.state, n.since = k, time.Now()
-	if id == m.self {
-		return
-	}
-	select {
-	case m.changed <- struct{}{}:
-	default:
+	if id != m.self {
+		m.changed.Notify()
 	}
 }
 

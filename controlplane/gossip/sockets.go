@@ -13,6 +13,8 @@ import (
 
 	"github.com/hashicorp/memberlist"
 	"golang.org/x/sys/unix"
+
+	"github.com/overlayd/overlayd/internal/loop"
 )
 
 const (
@@ -148,7 +150,7 @@ func (s *sockets) receive(e *end) {
 	for {
 		n, from, err := e.udp.ReadFromUDPAddrPort(buf)
 		if err != nil {
-			if !s.pause() {
+			if !loop.Sleep(s.ctx, retry) {
 				return
 			}
 			continue
@@ -168,7 +170,7 @@ func (s *sockets) accept(e *end) {
 	for {
 		c, err := e.tcp.Accept()
 		if err != nil {
-			if !s.pause() {
+			if !loop.Sleep(s.ctx, retry) {
 				return
 			}
 			continue
@@ -179,16 +181,6 @@ func (s *sockets) accept(e *end) {
 			_ = c.Close() // nothing has been said on it
 			return
 		}
-	}
-}
-
-// pause waits, and reports false if the sockets are closed.
-func (s *sockets) pause() bool {
-	select {
-	case <-s.ctx.Done():
-		return false
-	case <-time.After(retry):
-		return true
 	}
 }
 

@@ -12,5 +12,5 @@
 // accepted it.
 //
 // A Listener is safe for use by several goroutines. The package does not know what a certificate says: it must not
-// import identity, nor anything else of this module.
+// import identity, nor anything else of controlplane.
 package wire

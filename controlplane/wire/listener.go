@@ -12,6 +12,8 @@ import (
 	"sync"
 	"syscall"
 	"time"
+
+	"github.com/overlayd/overlayd/internal/loop"
 )
 
 // acceptPause is how long accept waits when the host has run out of something, such as file descriptors.
@@ -161,12 +163,10 @@ func (l *Listener) accept(ctx context.Context) error {
 		case isPassing(err):
 			// Connections under way go on; new ones wait in the kernel.
 			l.warn(nil, "cannot accept connections from other nodes at the moment", err)
-			select {
-			case <-time.After(acceptPause):
-				continue
-			case <-ctx.Done():
+			if !loop.Sleep(ctx, acceptPause) {
 				return nil
 			}
+			continue
 		default:
 			return err
 		}
