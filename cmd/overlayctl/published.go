@@ -8,8 +8,8 @@ import (
 
 	"github.com/spf13/pflag"
 
-	"github.com/overlayd/overlayd/controlplane/api"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	"github.com/overlayd/overlayd/internal/portspec"
 )
 
 const (
@@ -36,7 +36,7 @@ func (f portsFlag) Set(s string) error {
 // chosenPorts returns a line with the published ports of an endpoint if the daemon has chosen one of them, or else "".
 func chosenPorts(specs []string, e *overlaydv1.Endpoint) string {
 	dynamic := func(text string) bool {
-		p, err := api.ParsePortSpec(text)
+		p, err := portspec.Parse(text)
 		return err == nil && p.Dynamic()
 	}
 	if !slices.ContainsFunc(specs, dynamic) || len(e.GetPublished()) == 0 {
@@ -48,7 +48,7 @@ func chosenPorts(specs []string, e *overlaydv1.Endpoint) string {
 // portWarnings names the requested ports that cannot reach the endpoint.
 func portWarnings(specs []string, e *overlaydv1.Endpoint) (warnings []string) {
 	for _, text := range specs {
-		p, err := api.ParsePortSpec(text)
+		p, err := portspec.Parse(text)
 		sameFamily := func(ip string) bool { return strings.Contains(ip, ":") == p.Address.Is6() }
 		switch {
 		case err != nil || !p.Address.IsValid():

@@ -20,6 +20,7 @@ import (
 
 	"github.com/overlayd/overlayd/controlplane/api"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	"github.com/overlayd/overlayd/internal/portspec"
 	"github.com/overlayd/overlayd/vtep/link"
 )
 
@@ -152,7 +153,7 @@ func asRanges(list []string) []string {
 			return list // the daemon names the mistake
 		}
 	}
-	return api.FormatPublished(ports)
+	return portspec.Format(ports)
 }
 
 // areFree returns an error if somebody has one of the ports of this host. Runtimes that keep others from them, such as Podman 4, take

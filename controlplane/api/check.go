@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	"github.com/overlayd/overlayd/internal/portspec"
 )
 
 // Each check of this file returns an error of the kind Invalid that names the first field at fault, and
@@ -211,7 +212,7 @@ func checkAddEndpoint(req *overlaydv1.AddEndpointRequest) error {
 	if err := checkMACs("allow_macs", req.AllowMacs); err != nil {
 		return err
 	}
-	return checkPorts("publish", req.Publish, ParsePortSpec)
+	return checkPorts("publish", req.Publish, portspec.Parse)
 }
 
 func checkUpdateEndpoint(req *overlaydv1.UpdateEndpointRequest) error {
@@ -236,10 +237,10 @@ func checkUpdateEndpoint(req *overlaydv1.UpdateEndpointRequest) error {
 	if err := checkAllowed("disallow_addresses", req.DisallowAddresses); err != nil {
 		return err
 	}
-	if err := checkPorts("publish", req.Publish, ParsePortSpec); err != nil {
+	if err := checkPorts("publish", req.Publish, portspec.Parse); err != nil {
 		return err
 	}
-	return checkPorts("unpublish", req.Unpublish, ParseHostPortSpec)
+	return checkPorts("unpublish", req.Unpublish, portspec.ParseHost)
 }
 
 func checkListEndpoints(req *overlaydv1.ListEndpointsRequest) error {

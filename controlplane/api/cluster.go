@@ -109,7 +109,7 @@ type Upgrader interface {
 //   - IP addresses, prefixes and MAC addresses are in their canonical form (netip's String, lower-case
 //     hexadecimal digits with colons), prefixes have no host bits, and each gateway is a host of its subnet;
 //   - CreateNetworkRequest.Gateways is empty or has an element for each subnet at the same place, "" for none;
-//   - ports to be published are in the form of PortSpec.String;
+//   - ports to be published are in the form of portspec.Spec.String;
 //   - RestoreRequest never has more than MaxChunk.
 //
 // It may be an Upgrader too. What an error says is for the operator; Errorf makes one of a Kind. Any other error is reported as an

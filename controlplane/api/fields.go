@@ -1,7 +1,6 @@
 package api
 
 import (
-	"fmt"
 	"net"
 	"net/netip"
 	"path"
@@ -12,6 +11,7 @@ import (
 
 	"github.com/overlayd/overlayd/dataplane/addr"
 	"github.com/overlayd/overlayd/dataplane/mtu"
+	"github.com/overlayd/overlayd/internal/printable"
 )
 
 const (
@@ -21,7 +21,6 @@ const (
 	maxInterface = 15   // bytes of the name of an interface, IFNAMSIZ without its NUL
 	maxFile      = 255  // bytes of the name of a file, NAME_MAX
 	maxPath      = 4095 // bytes of a path, PATH_MAX without its NUL
-	maxShown     = 40   // bytes of a value that an error repeats
 
 	maxMTU = 65485 // what fits into the largest datagram with the headers of VXLAN over IPv4
 )
@@ -38,12 +37,7 @@ var (
 )
 
 // show repeats a value in an error: quoted, and not all of a long one.
-func show(s string) string {
-	if len(s) > maxShown {
-		return fmt.Sprintf("%+q... (%d bytes)", s[:maxShown], len(s))
-	}
-	return fmt.Sprintf("%+q", s)
-}
+func show(s string) string { return printable.Quote(s) }
 
 func isID(s string) bool { return idPattern.MatchString(s) }
 

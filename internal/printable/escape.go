@@ -70,6 +70,15 @@ func (w writer) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
+// Quote repeats a value in an error: in ASCII, quoted, and only the start of a long one.
+func Quote(s string) string {
+	const limit = 40 // bytes
+	if len(s) > limit {
+		return fmt.Sprintf("%+q... (%d bytes)", s[:limit], len(s))
+	}
+	return fmt.Sprintf("%+q", s)
+}
+
 // Shorten cuts the middle out of a message that repeats a very long input. The start names the input, and the end has the remedy.
 func Shorten(message string) string {
 	const limit, head, tail = 500, 80, 200 // bytes

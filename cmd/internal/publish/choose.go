@@ -11,14 +11,14 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/overlayd/overlayd/controlplane/api"
+	"github.com/overlayd/overlayd/internal/portspec"
 	"github.com/overlayd/overlayd/vtep"
 )
 
 // chooser finds free ports of the host for one request.
 type chooser struct {
 	taken     map[hostPort][]netip.Addr
-	ephemeral api.PortRange
+	ephemeral portspec.Range
 	reserved  map[uint16]bool // ip_local_reserved_ports, which the operator keeps from automatic use
 	next      int             // offset in ephemeral; consecutive ports are listed as one range
 }
@@ -29,10 +29,10 @@ func newChooser(published []vtep.Published) *chooser {
 		c.taken[keyOf(p)] = append(c.taken[keyOf(p)], p.Address)
 	}
 	if _, err := fmt.Sscan(sysctl("ip_local_port_range"), &c.ephemeral.First, &c.ephemeral.Last); err != nil {
-		c.ephemeral = api.PortRange{First: 32768, Last: 60999} // the kernel's default
+		c.ephemeral = portspec.Range{First: 32768, Last: 60999} // the kernel's default
 	}
 	for text := range strings.SplitSeq(sysctl("ip_local_reserved_ports"), ",") {
-		if s, err := api.ParseHostPortSpec(text); err == nil {
+		if s, err := portspec.ParseHost(text); err == nil {
 			for k := range uint16(s.Host.Len()) {
 				c.reserved[s.Host.First+k] = true
 			}
@@ -49,7 +49,7 @@ func sysctl(name string) string {
 }
 
 // choose sets p.Port to the lowest free port of a range or, without one, to a free ephemeral port.
-func (c *chooser) choose(p *vtep.Published, among api.PortRange) error {
+func (c *chooser) choose(p *vtep.Published, among portspec.Range) error {
 	for k := range uint16(among.Len()) {
 		if c.take(p, among.First+k) {
 			return nil

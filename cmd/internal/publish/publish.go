@@ -6,21 +6,22 @@ import (
 	"slices"
 
 	"github.com/overlayd/overlayd/controlplane/api"
+	"github.com/overlayd/overlayd/internal/portspec"
 	"github.com/overlayd/overlayd/vtep"
 )
 
 // Add returns the ports of an endpoint with those of specs appended, and for each appended port the index of its spec. A port that it
 // chooses is not among others, the ports of all other endpoints. The VTEP finds the conflicts of ports that specs name.
 func Add(ports []vtep.Published, specs []string, others []vtep.Published) (all []vtep.Published, origin []int, err error) {
-	parsed, count := make([]api.PortSpec, len(specs)), len(ports)
+	parsed, count := make([]portspec.Spec, len(specs)), len(ports)
 	for i, text := range specs {
-		if parsed[i], err = api.ParsePortSpec(text); err != nil {
+		if parsed[i], err = portspec.Parse(text); err != nil {
 			return nil, nil, api.Errorf(api.Invalid, fmt.Sprintf("publish[%d]", i), "%w", err)
 		}
 		count += parsed[i].Endpoint.Len()
 	}
-	if count > api.MaxPublished {
-		return nil, nil, api.Errorf(api.Refused, "publish", "the endpoint would have %d published ports, and may have at most %d: unpublish some", count, api.MaxPublished)
+	if count > portspec.Max {
+		return nil, nil, api.Errorf(api.Refused, "publish", "the endpoint would have %d published ports, and may have at most %d: unpublish some", count, portspec.Max)
 	}
 	all = slices.Grow(slices.Clone(ports), count-len(ports))
 	for i, s := range parsed {
@@ -32,7 +33,7 @@ func Add(ports []vtep.Published, specs []string, others []vtep.Published) (all [
 			all, origin = append(all, p), append(origin, i)
 		}
 	}
-	if !slices.ContainsFunc(parsed, api.PortSpec.Dynamic) {
+	if !slices.ContainsFunc(parsed, portspec.Spec.Dynamic) {
 		return all, origin, nil
 	}
 	free := newChooser(slices.Concat(all, others))
@@ -55,7 +56,7 @@ func Remove(ports []vtep.Published, specs []string) ([]vtep.Published, error) {
 	ports = slices.Clone(ports)
 	for i, text := range specs {
 		field := fmt.Sprintf("unpublish[%d]", i)
-		s, err := api.ParseHostPortSpec(text)
+		s, err := portspec.ParseHost(text)
 		if err != nil {
 			return nil, api.Errorf(api.Invalid, field, "%w", err)
 		}
@@ -93,7 +94,7 @@ func List(ports []vtep.Published) []string {
 	for i, p := range ports {
 		all[i] = api.PublishedPort(p)
 	}
-	return api.FormatPublished(all)
+	return portspec.Format(all)
 }
 
 // hostPort is a port of the host, at whichever address.

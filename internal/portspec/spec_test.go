@@ -1,4 +1,4 @@
-package api
+package portspec
 
 import (
 	"slices"
@@ -46,7 +46,7 @@ var portSpecs = map[string]string{
 
 func TestParsePortSpec(t *testing.T) {
 	for in, want := range portSpecs {
-		p, err := ParsePortSpec(in)
+		p, err := Parse(in)
 		want, fails := strings.CutPrefix(want, "error: ")
 		if fails != (err != nil) || fails && !strings.Contains(err.Error(), want) || !fails && p.String() != want {
 			t.Errorf("%q is read as %v, %v; want %s", in, p, err, want)
@@ -59,7 +59,7 @@ func FuzzPortSpec(f *testing.F) {
 		f.Add(in)
 	}
 	f.Fuzz(func(t *testing.T, in string) {
-		for _, parse := range []func(string) (PortSpec, error){ParsePortSpec, ParseHostPortSpec} {
+		for _, parse := range []func(string) (Spec, error){Parse, ParseHost} {
 			if p, err := parse(in); err == nil {
 				if again, err := parse(p.String()); err != nil || again != p {
 					t.Errorf("%q is read as %v, and that as %v, %v", in, p, again, err)
@@ -71,14 +71,14 @@ func FuzzPortSpec(f *testing.F) {
 
 // Runtimes pass a range port by port, and the protocols in turn.
 func TestLongListsBecomeRanges(t *testing.T) {
-	var ports []PublishedPort
+	var ports []Pair
 	for i := range uint16(listedSingly) {
-		ports = append(ports, PublishedPort{Port: 1000 + i, ToPort: 1 + i}, PublishedPort{UDP: true, Port: 1000 + i, ToPort: 1 + i})
+		ports = append(ports, Pair{Port: 1000 + i, ToPort: 1 + i}, Pair{UDP: true, Port: 1000 + i, ToPort: 1 + i})
 	}
-	if got := FormatPublished(ports); !slices.Equal(got, []string{"1000-1511:1-512", "1000-1511:1-512/udp"}) {
+	if got := Format(ports); !slices.Equal(got, []string{"1000-1511:1-512", "1000-1511:1-512/udp"}) {
 		t.Errorf("listed as %q", got)
 	}
-	if got := FormatPublished(ports[:listedSingly]); len(got) != listedSingly {
+	if got := Format(ports[:listedSingly]); len(got) != listedSingly {
 		t.Errorf("%d single ports are listed in %d elements", listedSingly, len(got))
 	}
 }
