@@ -26,7 +26,7 @@ func (a *app) clusterStatusCommand() *cobra.Command {
 		Args:              exactly(),
 		ValidArgsFunction: completeNothing(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return a.ask(cmd.Context(), a.clusterStatus)
+			return request(cmd, a, callTimeout, (*api.Client).GetClusterStatus, &overlaydv1.GetClusterStatusRequest{}, orData(a, a.printClusterStatus))
 		},
 	}
 	a.addOutput(cmd)
@@ -34,14 +34,7 @@ func (a *app) clusterStatusCommand() *cobra.Command {
 	return cmd
 }
 
-func (a *app) clusterStatus(ctx context.Context, c *api.Client) error {
-	res, err := c.GetClusterStatus(ctx, &overlaydv1.GetClusterStatusRequest{})
-	if err != nil {
-		return err
-	}
-	if a.output.data() {
-		return a.printMessage(res)
-	}
+func (a *app) printClusterStatus(res *overlaydv1.GetClusterStatusResponse) error {
 	st := res.GetStatus()
 	p := &paragraph{}
 	p.add("cluster", "%s", st.GetClusterId())
@@ -141,11 +134,7 @@ reached, and names these nodes.`,
 				if err != nil {
 					return err
 				}
-				if a.output.data() {
-					return a.printMessage(res)
-				}
-				_, err = fmt.Fprintf(a.stdout, "The cluster works by version %d of the rules.\n", res.GetVersion())
-				return err
+				return a.answer(res, "The cluster works by version %d of the rules.", res.GetVersion())
 			})
 		},
 	}

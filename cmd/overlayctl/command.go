@@ -11,6 +11,7 @@ import (
 	"text/template"
 	"time"
 
+	"connectrpc.com/connect"
 	"github.com/spf13/cobra"
 	"google.golang.org/protobuf/proto"
 
@@ -247,6 +248,30 @@ func (a *app) within(ctx context.Context, timeout time.Duration, f func(context.
 	return err
 }
 
+// request sends one request to the daemon, and passes the answer to then.
+func request[Req, Res any](cmd *cobra.Command, a *app, timeout time.Duration, method func(*api.Client, context.Context, Req) (Res, error), req Req, then func(Res) error) error {
+	return a.within(cmd.Context(), timeout, func(ctx context.Context, c *api.Client) error {
+		res, err := method(c, ctx, req)
+		if connect.CodeOf(err) == connect.CodeUnimplemented && !connect.IsWireError(err) {
+			return errors.New("the overlayd of this host is of an older release than overlayctl: restart it")
+		}
+		if err != nil {
+			return err
+		}
+		return then(res)
+	})
+}
+
+// orData returns a function that prints an answer as data if -o asks for that, and otherwise by forPeople.
+func orData[Res proto.Message](a *app, forPeople func(Res) error) func(Res) error {
+	return func(res Res) error {
+		if a.output.data() {
+			return a.printMessage(res)
+		}
+		return forPeople(res)
+	}
+}
+
 // answer prints the answer to a request as JSON, or says in a sentence what has happened.
 func (a *app) answer(res proto.Message, format string, args ...any) error {
 	if a.output.data() {
@@ -269,6 +294,16 @@ func exactly(names ...string) cobra.PositionalArgs {
 			return fmt.Errorf("%s takes no argument, but there is %q", strings.TrimPrefix(cmd.CommandPath(), cmd.Root().Name()+" "), args[0])
 		}
 		return fmt.Errorf("%s takes %s, not %s", strings.TrimPrefix(cmd.CommandPath(), cmd.Root().Name()+" "), strings.Join(names, " and "), plural(uint64(len(args)), "argument"))
+	}
+}
+
+// atMost makes a command take one argument or none.
+func atMost(name string) cobra.PositionalArgs {
+	return func(cmd *cobra.Command, args []string) error {
+		if len(args) == 0 {
+			return nil
+		}
+		return exactly(name)(cmd, args)
 	}
 }
 

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"strings"
@@ -50,66 +51,46 @@ func completeFlag(cmd *cobra.Command, name string, c completion) {
 
 // completeNetwork offers the networks of this node.
 func (a *app) completeNetwork() completion {
-	return a.complete(func(ctx context.Context, c *api.Client, _ []string) ([]string, error) {
+	return a.complete(func(ctx context.Context, c *api.Client, _ []string) (names []string, _ error) {
 		res, err := c.ListNetworks(ctx, &overlaydv1.ListNetworksRequest{})
-		if err != nil {
-			return nil, err
-		}
-		var names []string
-		for _, n := range res.Networks {
+		for _, n := range res.GetNetworks() {
 			names = append(names, cobra.CompletionWithDesc(n.Name, fmt.Sprintf("VNI %d", n.Vni)))
 		}
-		return names, nil
+		return names, err
 	})
 }
 
 // completeClusterNetwork offers the networks of the cluster.
 func (a *app) completeClusterNetwork() completion {
-	return a.complete(func(ctx context.Context, c *api.Client, _ []string) ([]string, error) {
+	return a.complete(func(ctx context.Context, c *api.Client, _ []string) (names []string, _ error) {
 		res, err := c.ListClusterNetworks(ctx, &overlaydv1.ListClusterNetworksRequest{})
-		if err != nil {
-			return nil, err
-		}
-		var names []string
-		for _, n := range res.Networks {
+		for _, n := range res.GetNetworks() {
 			names = append(names, cobra.CompletionWithDesc(n.Name, fmt.Sprintf("VNI %d, %s", n.Vni, strings.Join(n.Subnets, ","))))
 		}
-		return names, nil
+		return names, err
 	})
 }
 
 // completeNode offers the nodes of the cluster.
 func (a *app) completeNode() completion {
-	return a.complete(func(ctx context.Context, c *api.Client, _ []string) ([]string, error) {
+	return a.complete(func(ctx context.Context, c *api.Client, _ []string) (names []string, _ error) {
 		res, err := c.ListNodes(ctx, &overlaydv1.ListNodesRequest{})
-		if err != nil {
-			return nil, err
-		}
-		var names []string
-		for _, n := range res.Nodes {
+		for _, n := range res.GetNodes() {
 			names = append(names, cobra.CompletionWithDesc(n.Name, n.Role+", "+n.Status))
 		}
-		return names, nil
+		return names, err
 	})
 }
 
 // completeEndpoint offers the endpoints of the network that stands before.
 func (a *app) completeEndpoint() completion {
-	return a.complete(func(ctx context.Context, c *api.Client, args []string) ([]string, error) {
+	return a.complete(func(ctx context.Context, c *api.Client, args []string) (names []string, _ error) {
 		req := &overlaydv1.ListEndpointsRequest{Network: args[0], PageSize: maxCompletions}
 		res, err := c.ListEndpoints(ctx, req)
-		if err != nil {
-			return nil, err
+		for _, e := range res.GetEndpoints() {
+			names = append(names, cobra.CompletionWithDesc(cmp.Or(e.Name, e.Id), strings.Join(e.Ips, ",")+" on "+e.Node))
 		}
-		var names []string
-		for _, e := range res.Endpoints {
-			name := e.Name
-			if name == "" {
-				name = e.Id
-			}
-			names = append(names, cobra.CompletionWithDesc(name, strings.Join(e.Ips, ",")+" on "+e.Node))
-		}
-		return names, nil
+		return names, err
 	})
 }
 

@@ -7,7 +7,6 @@ import (
 	"io"
 	"strings"
 
-	"connectrpc.com/connect"
 	"github.com/spf13/cobra"
 
 	"github.com/overlayd/overlayd/controlplane/api"
@@ -37,31 +36,18 @@ answer, 2 if the command line is wrong.`,
 		Args:              exactly(),
 		ValidArgsFunction: completeNothing(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return a.ask(cmd.Context(), func(ctx context.Context, c *api.Client) error { return a.diagnose(ctx, c, req) })
+			return request(cmd, a, callTimeout, (*api.Client).Diagnose, req, func(res *overlaydv1.DiagnoseResponse) error {
+				err := orData(a, a.printFindings)(res)
+				if err == nil && len(res.Findings) > 0 && res.Findings[0].Weight == api.WeightLoss { // the gravest is the first
+					return errLoss
+				}
+				return err
+			})
 		},
 	}
 	cmd.Flags().BoolVar(&req.Cluster, "cluster", false, "examine all hosts of the cluster")
 	a.addOutput(cmd)
 	return cmd
-}
-
-func (a *app) diagnose(ctx context.Context, c *api.Client, req *overlaydv1.DiagnoseRequest) error {
-	res, err := c.Diagnose(ctx, req)
-	if connect.CodeOf(err) == connect.CodeUnimplemented {
-		return errors.New("the overlayd of this host is of an older release than overlayctl: restart it")
-	}
-	if err != nil {
-		return err
-	}
-	if a.output.data() {
-		err = a.printMessage(res)
-	} else {
-		err = a.printFindings(res)
-	}
-	if err == nil && len(res.Findings) > 0 && res.Findings[0].Weight == api.WeightLoss { // the gravest is the first
-		return errLoss
-	}
-	return err
 }
 
 // known returns what the doctor knows without a test. That it cannot be asked, as of an older daemon, is a finding too.

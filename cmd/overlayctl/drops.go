@@ -39,7 +39,7 @@ recent ones, then new ones as they are dropped.`,
 			if follow {
 				return a.followDrops(cmd.Context(), network, tail)
 			}
-			return a.ask(cmd.Context(), func(ctx context.Context, c *api.Client) error { return a.listDrops(ctx, c, network) })
+			return request(cmd, a, callTimeout, (*api.Client).ListDrops, &overlaydv1.ListDropsRequest{Network: network}, orData(a, a.printDrops))
 		},
 	}
 	a.addOutput(cmd)
@@ -51,14 +51,7 @@ recent ones, then new ones as they are dropped.`,
 	return cmd
 }
 
-func (a *app) listDrops(ctx context.Context, c *api.Client, network string) error {
-	res, err := c.ListDrops(ctx, &overlaydv1.ListDropsRequest{Network: network})
-	if err != nil {
-		return err
-	}
-	if a.output.data() {
-		return a.printMessage(res)
-	}
+func (a *app) printDrops(res *overlaydv1.ListDropsResponse) error {
 	if len(res.Drops) == 0 {
 		_, err := fmt.Fprintln(a.stdout, "Nothing was dropped.")
 		return err

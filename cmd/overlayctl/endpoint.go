@@ -56,11 +56,7 @@ virtual machine in the container; allow its IP address, too.`,
 		ValidArgsFunction: positions(a.completeClusterNetwork()),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			req.Network = args[0]
-			return a.change(cmd.Context(), func(ctx context.Context, c *api.Client) error {
-				res, err := c.AddEndpoint(ctx, req)
-				if err != nil {
-					return err
-				}
+			return request(cmd, a, changeTimeout, (*api.Client).AddEndpoint, req, func(res *overlaydv1.AddEndpointResponse) error {
 				e := res.GetEndpoint()
 				if err := a.warn(append(res.GetWarnings(), portWarnings(req.Publish, e)...)); err != nil {
 					return err
@@ -130,11 +126,7 @@ the host of the endpoint, so run the command there to change them.`,
 			if cmd.Flags().Changed("router") {
 				req.Router = &router
 			}
-			return a.change(cmd.Context(), func(ctx context.Context, c *api.Client) error {
-				res, err := c.UpdateEndpoint(ctx, req)
-				if err != nil {
-					return err
-				}
+			return request(cmd, a, changeTimeout, (*api.Client).UpdateEndpoint, req, func(res *overlaydv1.UpdateEndpointResponse) error {
 				e := res.GetEndpoint()
 				if err := a.warn(portWarnings(req.Publish, e)); err != nil {
 					return err
@@ -184,15 +176,10 @@ func (a *app) endpointListCommand() *cobra.Command {
 	var node string
 	var f *filter
 	cmd := &cobra.Command{
-		Use:     "ls [NETWORK]",
-		Aliases: []string{"list", "ps"},
-		Short:   "List the endpoints of a network, or of all networks, on all hosts",
-		Args: func(cmd *cobra.Command, args []string) error {
-			if len(args) == 0 {
-				return nil
-			}
-			return exactly("the name or ID of a network")(cmd, args)
-		},
+		Use:               "ls [NETWORK]",
+		Aliases:           []string{"list", "ps"},
+		Short:             "List the endpoints of a network, or of all networks, on all hosts",
+		Args:              atMost("the name or ID of a network"),
 		ValidArgsFunction: positions(a.completeClusterNetwork()),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			network := ""

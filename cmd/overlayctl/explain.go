@@ -1,14 +1,11 @@
 package main
 
 import (
-	"context"
-	"errors"
 	"fmt"
 	"io"
 	"strconv"
 	"strings"
 
-	"connectrpc.com/connect"
 	"github.com/spf13/cobra"
 
 	"github.com/overlayd/overlayd/controlplane/api"
@@ -48,7 +45,13 @@ the command line is wrong.`,
 		ValidArgsFunction: completeNothing(),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			req.From, req.To = args[0], args[1]
-			return a.ask(cmd.Context(), func(ctx context.Context, c *api.Client) error { return a.explain(ctx, c, req) })
+			return request(cmd, a, callTimeout, (*api.Client).Explain, req, func(res *overlaydv1.ExplainResponse) error {
+				err := orData(a, func(res *overlaydv1.ExplainResponse) error { return a.printExplanation(req, res) })(res)
+				if err == nil && res.Outcome != api.OutcomePasses {
+					return errLoss
+				}
+				return err
+			})
 		},
 	}
 	cmd.Flags().BoolVar(&req.Send, "send", false, "have FROM send such a packet, and say where it was seen")
@@ -68,25 +71,6 @@ func packetArgument(req *overlaydv1.ExplainRequest, text string) error {
 	}
 	req.Protocol, req.Port = protocol, uint32(port)
 	return nil
-}
-
-func (a *app) explain(ctx context.Context, c *api.Client, req *overlaydv1.ExplainRequest) error {
-	res, err := c.Explain(ctx, req)
-	if connect.CodeOf(err) == connect.CodeUnimplemented {
-		return errors.New("the overlayd of this host is of an older release than overlayctl: restart it")
-	}
-	if err != nil {
-		return err
-	}
-	if a.output.data() {
-		err = a.printMessage(res)
-	} else {
-		err = a.printExplanation(req, res)
-	}
-	if err == nil && res.Outcome != api.OutcomePasses {
-		return errLoss
-	}
-	return err
 }
 
 func (a *app) printExplanation(req *overlaydv1.ExplainRequest, res *overlaydv1.ExplainResponse) error {

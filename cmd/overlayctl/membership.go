@@ -1,7 +1,6 @@
 package main
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -47,16 +46,8 @@ has the token of a role can join in that role, until you rotate it.`,
 		Args:              exactly(),
 		ValidArgsFunction: completeNothing(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return a.change(cmd.Context(), func(ctx context.Context, c *api.Client) error {
-				res, err := c.Init(ctx, &overlaydv1.InitRequest{Advertise: p.advertise, Name: p.name})
-				if err != nil {
-					return err
-				}
-				if a.output.data() {
-					return a.printMessage(res)
-				}
-				_, err = fmt.Fprintf(a.stdout, "%s is now the first manager of the cluster %s.%s\n\n%s", res.GetNode().GetName(), res.ClusterId, p.note(res.Node), joinText(res.GetTokens()))
-				return err
+			return request(cmd, a, changeTimeout, (*api.Client).Init, &overlaydv1.InitRequest{Advertise: p.advertise, Name: p.name}, func(res *overlaydv1.InitResponse) error {
+				return a.answer(res, "%s is now the first manager of the cluster %s.%s\n\n%s", res.GetNode().GetName(), res.ClusterId, p.note(res.Node), strings.TrimSuffix(joinText(res.GetTokens()), "\n"))
 			})
 		},
 	}
@@ -116,11 +107,7 @@ runs, and it stays in the shell's history. Use --token-file to avoid that, with
 			} else if found, err := findToken(token); err == nil {
 				token = found
 			}
-			return a.change(cmd.Context(), func(ctx context.Context, c *api.Client) error {
-				res, err := c.Join(ctx, &overlaydv1.JoinRequest{Token: token, Remotes: args, Advertise: p.advertise, Name: p.name})
-				if err != nil {
-					return err
-				}
+			return request(cmd, a, changeTimeout, (*api.Client).Join, &overlaydv1.JoinRequest{Token: token, Remotes: args, Advertise: p.advertise, Name: p.name}, func(res *overlaydv1.JoinResponse) error {
 				return a.answer(res, "%s is now a %s of the cluster %s. Its networks are in `overlayctl network ls`.%s", res.GetNode().GetName(), res.GetNode().GetRole(), res.ClusterId, p.note(res.Node))
 			})
 		},
@@ -149,12 +136,8 @@ leaving as a manager while too few others can be reached to go on without it.`,
 		Args:              exactly(),
 		ValidArgsFunction: completeNothing(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return a.change(cmd.Context(), func(ctx context.Context, c *api.Client) error {
-				req.Force = req.Force || req.DestroyCluster // all that a daemon of an earlier version knows
-				res, err := c.Leave(ctx, req)
-				if err != nil {
-					return err
-				}
+			req.Force = req.Force || req.DestroyCluster // all that a daemon of an earlier version knows
+			return request(cmd, a, changeTimeout, (*api.Client).Leave, req, func(res *overlaydv1.LeaveResponse) error {
 				return a.answer(res, "This node has left its cluster.")
 			})
 		},
@@ -188,16 +171,9 @@ func (a *app) tokenShowCommand() *cobra.Command {
 			if len(args) > 0 {
 				req.Role = args[0]
 			}
-			return a.ask(cmd.Context(), func(ctx context.Context, c *api.Client) error {
-				res, err := c.GetTokens(ctx, req)
-				if err != nil {
-					return err
-				}
-				if a.output.data() {
-					return a.printMessage(res)
-				}
+			return request(cmd, a, callTimeout, (*api.Client).GetTokens, req, orData(a, func(res *overlaydv1.GetTokensResponse) error {
 				return a.printTokens(res.GetTokens(), quiet)
-			})
+			}))
 		},
 	}
 	cmd.Flags().BoolVarP(&quiet, "quiet", "q", false, "print the token alone")
@@ -215,16 +191,9 @@ func (a *app) tokenRotateCommand() *cobra.Command {
 		},
 		ValidArgsFunction: positions(completeRole()),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return a.change(cmd.Context(), func(ctx context.Context, c *api.Client) error {
-				res, err := c.RotateToken(ctx, &overlaydv1.RotateTokenRequest{Role: args[0]})
-				if err != nil {
-					return err
-				}
-				if a.output.data() {
-					return a.printMessage(res)
-				}
+			return request(cmd, a, changeTimeout, (*api.Client).RotateToken, &overlaydv1.RotateTokenRequest{Role: args[0]}, orData(a, func(res *overlaydv1.RotateTokenResponse) error {
 				return a.printTokens(res.GetTokens(), quiet)
-			})
+			}))
 		},
 	}
 	cmd.Flags().BoolVarP(&quiet, "quiet", "q", false, "print the new token alone")

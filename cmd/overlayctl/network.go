@@ -43,16 +43,10 @@ bytes of each packet.`,
 		ValidArgsFunction: completeNothing(),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			req.Name = args[0]
-			return a.change(cmd.Context(), func(ctx context.Context, c *api.Client) error {
-				res, err := c.CreateNetwork(ctx, req)
-				if err != nil {
-					return err
-				}
+			return request(cmd, a, changeTimeout, (*api.Client).CreateNetwork, req, func(res *overlaydv1.CreateNetworkResponse) error {
 				n := res.GetNetwork()
-				for _, w := range res.GetWarnings() {
-					if _, err := fmt.Fprintln(a.stderr, "warning: "+w); err != nil {
-						return err
-					}
+				if err := a.warn(res.GetWarnings()); err != nil {
+					return err
 				}
 				return a.answer(res, "Created network %s: VNI %d, %s, ID %s.", n.GetName(), n.GetVni(), strings.Join(n.GetSubnets(), ", "), n.GetId())
 			})
@@ -105,11 +99,7 @@ default route appears or disappears. Connections within the network continue.`,
 			if cmd.Flags().Changed("flood-rate") {
 				req.FloodRate = &floodRate
 			}
-			return a.change(cmd.Context(), func(ctx context.Context, c *api.Client) error {
-				res, err := c.UpdateNetwork(ctx, req)
-				if err != nil {
-					return err
-				}
+			return request(cmd, a, changeTimeout, (*api.Client).UpdateNetwork, req, func(res *overlaydv1.UpdateNetworkResponse) error {
 				if req.Internal == nil && req.Metadata == nil {
 					return a.answer(res, "Broadcast and multicast of %s: %s.", res.GetNetwork().GetName(), flooding(res.GetNetwork()))
 				}

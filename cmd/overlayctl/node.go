@@ -43,7 +43,7 @@ func (a *app) nodeListCommand() *cobra.Command {
 		Args:              exactly(),
 		ValidArgsFunction: completeNothing(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return a.ask(cmd.Context(), func(ctx context.Context, c *api.Client) error { return a.listNodes(ctx, c, f) })
+			return request(cmd, a, callTimeout, (*api.Client).ListNodes, &overlaydv1.ListNodesRequest{}, func(res *overlaydv1.ListNodesResponse) error { return a.printNodes(res, f) })
 		},
 	}
 	f = addFilter(cmd, new(overlaydv1.Node))
@@ -53,11 +53,7 @@ func (a *app) nodeListCommand() *cobra.Command {
 	return cmd
 }
 
-func (a *app) listNodes(ctx context.Context, c *api.Client, f *filter) error {
-	res, err := c.ListNodes(ctx, &overlaydv1.ListNodesRequest{})
-	if err != nil {
-		return err
-	}
+func (a *app) printNodes(res *overlaydv1.ListNodesResponse, f *filter) error {
 	res.Nodes = filtered(f, res.Nodes)
 	if a.output == formatLines {
 		return printLines(a, res.Nodes)
@@ -89,25 +85,17 @@ func capital(s string) string {
 
 func (a *app) nodeInspectCommand() *cobra.Command {
 	cmd := &cobra.Command{
-		Use:   "inspect [NODE]",
-		Short: "Show the details of a node; without a name, of this one",
-		Args: func(cmd *cobra.Command, args []string) error {
-			if len(args) == 0 {
-				return nil
-			}
-			return exactly("the name or ID of a node")(cmd, args)
-		},
+		Use:               "inspect [NODE]",
+		Short:             "Show the details of a node; without a name, of this one",
+		Args:              atMost("the name or ID of a node"),
 		ValidArgsFunction: positions(a.completeNode()),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return a.ask(cmd.Context(), func(ctx context.Context, c *api.Client) error {
-				if len(args) == 0 {
-					st, err := c.GetClusterStatus(ctx, &overlaydv1.GetClusterStatusRequest{})
-					if err != nil {
-						return err
-					}
-					args = []string{st.GetStatus().GetNode().GetId()}
+				node, err := nodeArgument(ctx, c, args)
+				if err != nil {
+					return err
 				}
-				res, err := c.GetNode(ctx, &overlaydv1.GetNodeRequest{Node: args[0]})
+				res, err := c.GetNode(ctx, &overlaydv1.GetNodeRequest{Node: node})
 				if err != nil {
 					return err
 				}
@@ -120,6 +108,15 @@ func (a *app) nodeInspectCommand() *cobra.Command {
 	}
 	a.addOutput(cmd)
 	return cmd
+}
+
+// nodeArgument returns the node that args name, or else the ID of this one.
+func nodeArgument(ctx context.Context, c *api.Client, args []string) (string, error) {
+	if len(args) > 0 {
+		return args[0], nil
+	}
+	res, err := c.GetClusterStatus(ctx, &overlaydv1.GetClusterStatusRequest{})
+	return res.GetStatus().GetNode().GetId(), err
 }
 
 func (a *app) printNode(n *overlaydv1.Node) error {
@@ -212,22 +209,16 @@ takes the addresses of the host's routes and follows them when they change.`,
 			if p.name == "" && len(p.advertise) == 0 {
 				return errors.New("node update needs --name or --advertise")
 			}
-			if len(args) == 0 {
-				return nil
-			}
-			return exactly("the name or ID of a node")(cmd, args)
+			return atMost("the name or ID of a node")(cmd, args)
 		},
 		ValidArgsFunction: positions(a.completeNode()),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return a.change(cmd.Context(), func(ctx context.Context, c *api.Client) error {
-				if len(args) == 0 {
-					st, err := c.GetClusterStatus(ctx, &overlaydv1.GetClusterStatusRequest{})
-					if err != nil {
-						return err
-					}
-					args = []string{st.GetStatus().GetNode().GetId()}
+				node, err := nodeArgument(ctx, c, args)
+				if err != nil {
+					return err
 				}
-				res, err := c.UpdateNode(ctx, &overlaydv1.UpdateNodeRequest{Node: args[0], Name: p.name, Advertise: p.advertise})
+				res, err := c.UpdateNode(ctx, &overlaydv1.UpdateNodeRequest{Node: node, Name: p.name, Advertise: p.advertise})
 				if err != nil {
 					return err
 				}

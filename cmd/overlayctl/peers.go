@@ -1,7 +1,6 @@
 package main
 
 import (
-	"context"
 	"fmt"
 	"strconv"
 	"strings"
@@ -25,7 +24,7 @@ reason why an address is not used.`,
 		Args:              exactly(),
 		ValidArgsFunction: completeNothing(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return a.ask(cmd.Context(), a.listPeers)
+			return request(cmd, a, callTimeout, (*api.Client).ListPeers, &overlaydv1.ListPeersRequest{}, orData(a, a.printPeers))
 		},
 	}
 	a.addOutput(cmd, formatWide)
@@ -33,14 +32,7 @@ reason why an address is not used.`,
 	return cmd
 }
 
-func (a *app) listPeers(ctx context.Context, c *api.Client) error {
-	res, err := c.ListPeers(ctx, &overlaydv1.ListPeersRequest{})
-	if err != nil {
-		return err
-	}
-	if a.output.data() {
-		return a.printMessage(res)
-	}
+func (a *app) printPeers(res *overlaydv1.ListPeersResponse) error {
 	t := a.newTable(left("PEER"), left("VIA").or(5), left("FROM").or(4), left("DEVICE").or(6), right("UNDERLAY MTU").or(2), right("PATH MTU"), right("OVERHEAD").or(1), right("OVERLAY MTU").or(7), left("NETWORKS").or(3), right("HEARD"), left("STATE"))
 	t.none = "No peers yet: this host shares no network with another one."
 	for _, p := range res.Peers {
