@@ -160,6 +160,7 @@ func TestBadInput(t *testing.T) {
 		{"ADD", strings.TrimSuffix(h.config(), "}"), "", types.ErrDecodingFailure, ""},
 		{"ADD", h.config(`"cniVersion":"9.0.0"`), "", types.ErrIncompatibleCNIVersion, "9.0.0"},
 		{"GC", h.config(`"cniVersion":"1.0.0"`), "", types.ErrIncompatibleCNIVersion, "GC"},
+		{"STATUS", h.config(`"network":""`), "", types.ErrInvalidNetworkConfig, "names no network"},
 		{"ADD", h.config(`"network":"","Networks":"blue"`), "", types.ErrInvalidNetworkConfig, `did you mean "network"?`},
 		{"ADD", h.config(`"router":"yes"`), "", types.ErrDecodingFailure, `key "router" has a string`},
 		{"ADD", h.config(`"prevResult":{"ips":[null]}`), "", types.ErrDecodingFailure, "ips contains null"},
