@@ -1,22 +1,35 @@
 package main
 
 import (
+	"cmp"
 	"fmt"
 	"go/token"
 	"go/types"
+	"maps"
 	"slices"
 	"strings"
 )
 
 // comparison finds what a program that uses the old version of the module would miss in the new one.
 type comparison struct {
+	old      *module
 	now      types.Importer
+	aliases  map[*types.TypeName]*types.TypeName // the public name of each hidden type of old that has one
 	findings []string
 }
 
 // compare returns one line for each exported name of old that now has lost or changed.
 func compare(old, now *module) ([]string, error) {
-	c := &comparison{now: now.importer}
+	c := &comparison{old: old, now: now.importer, aliases: map[*types.TypeName]*types.TypeName{}}
+	names, err := old.names()
+	if err != nil {
+		return nil, err
+	}
+	for _, name := range slices.Sorted(maps.Keys(names)) {
+		if t, ok := names[name].(*types.TypeName); ok && old.hidden(t.Type()) != nil {
+			c.aliases[old.hidden(t.Type())] = t
+		}
+	}
 	for _, path := range old.paths {
 		was, err := old.importer.Import(path)
 		if err != nil {
@@ -54,7 +67,7 @@ func (c *comparison) object(name string, was, is types.Object) {
 		c.report(name, "it was %s and is %s", was, is)
 		return
 	}
-	if !isType || t.IsAlias() {
+	if !isType || t.IsAlias() && c.old.hidden(t.Type()) == nil {
 		c.same(name, instance(was.Type()), instance(is.Type()))
 		return
 	}
@@ -225,7 +238,7 @@ func (c *comparison) tuple(t *types.Tuple) *types.Tuple {
 
 // named finds what the new version declares by the name of a type.
 func (c *comparison) named(t *types.Named) types.Type {
-	o := t.Obj()
+	o := cmp.Or(c.aliases[t.Obj()], t.Obj()) // a hidden type may move or change its name
 	if o.Pkg() == nil {
 		return t // error, or a placeholder
 	}

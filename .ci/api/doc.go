@@ -5,11 +5,17 @@
 //
 //	go run ./.ci/api
 //
-// Names may be added. A released name must stay, with its type, its exported fields and its methods. An
-// interface must not gain methods, since programs may implement it. A renamed or moved name keeps an alias:
+// A name that the last release lacks needs a line in added.txt, in a group that begins with its reason. That holds for
+// fields and methods, too, but not for generated files. The command prints the missing lines. A release empties the file.
+//
+// A released name must stay, with its type, its exported fields and its methods. An interface must not gain methods,
+// since programs may implement it. A renamed or moved name keeps an alias:
 //
 //	// Deprecated: use Route.
 //	type Way = Route
+//
+// An alias of a type in an internal package promises the exported fields and methods of that type. The type itself may
+// move or change its name.
 //
 // The generated interfaces of a service are the exception: they gain a method with each new RPC. A program that
 // implements a handler embeds the generated Unimplemented type to be ready for that.

@@ -4,17 +4,23 @@ import (
 	"bufio"
 	"bytes"
 	"fmt"
+	"go/ast"
 	"go/importer"
+	"go/parser"
 	"go/token"
 	"go/types"
 	"io"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 )
 
 // module holds the packages of one version of the module.
 type module struct {
+	dir      string
+	path     string // of the module
+	files    *token.FileSet
 	paths    []string // of the packages that a program can import, in order
 	importer types.Importer
 }
@@ -22,20 +28,20 @@ type module struct {
 // load compiles the module in dir as far as its packages' types.
 func load(dir string) (*module, error) {
 	list, err := output(dir, "go", "list", "-export", "-deps", "-trimpath", "-buildvcs=false",
-		"-f", "{{.ImportPath}}\t{{.Export}}\t{{and .Module .Module.Main (ne .Name \"main\")}}", "./...")
+		"-f", "{{.ImportPath}}\t{{.Export}}\t{{if and .Module .Module.Main (ne .Name \"main\")}}{{.Module.Path}}{{end}}", "./...")
 	if err != nil {
 		return nil, err
 	}
-	m := &module{}
+	m := &module{dir: dir, files: token.NewFileSet()}
 	exports := map[string]string{}
 	for s := bufio.NewScanner(bytes.NewReader(list)); s.Scan(); {
 		f := strings.Split(s.Text(), "\t")
 		exports[f[0]] = f[1]
-		if f[2] == "true" && !slices.Contains(strings.Split(f[0], "/"), "internal") {
-			m.paths = append(m.paths, f[0])
+		if f[2] != "" && !slices.Contains(strings.Split(f[0], "/"), "internal") {
+			m.path, m.paths = f[2], append(m.paths, f[0])
 		}
 	}
-	m.importer = importer.ForCompiler(token.NewFileSet(), "gc", func(path string) (io.ReadCloser, error) {
+	m.importer = importer.ForCompiler(m.files, "gc", func(path string) (io.ReadCloser, error) {
 		file, ok := exports[path]
 		if !ok {
 			return nil, fmt.Errorf("the module does not use package %s", path)
@@ -43,4 +49,11 @@ func load(dir string) (*module, error) {
 		return os.Open(file)
 	})
 	return m, nil
+}
+
+// generated reports whether a program wrote the file that declares o.
+func (m *module) generated(o types.Object) bool {
+	name := strings.TrimPrefix(m.files.Position(o.Pos()).Filename, m.path) // as -trimpath writes it
+	f, err := parser.ParseFile(token.NewFileSet(), filepath.Join(m.dir, name), nil, parser.PackageClauseOnly|parser.ParseComments)
+	return err == nil && ast.IsGenerated(f)
 }

@@ -6,6 +6,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 )
 
 // releases are the commits whose exported names are promised, oldest first.
@@ -21,20 +22,23 @@ func main() {
 		fmt.Println(f)
 	}
 	if len(findings) > 0 {
-		fmt.Fprintln(os.Stderr, "api: programs written for these releases may no longer compile; .ci/api/doc.go says what may change")
+		fmt.Fprintln(os.Stderr, "api: the exported names are not as promised; .ci/api/doc.go says what may change")
 		os.Exit(1)
 	}
 }
 
-// check compares the module in dir with each release. A finding begins with its release.
-func check(dir string) ([]string, error) {
+// check compares the module in dir with each release, and with listFile. A finding about a release begins with it.
+func check(dir string) (all []string, err error) {
 	now, err := load(dir)
 	if err != nil {
 		return nil, err
 	}
-	var all []string
+	var old *module
 	for _, release := range releases {
-		findings, err := compareRelease(dir, release, now)
+		if old, err = loadRelease(dir, release); err != nil {
+			return nil, err
+		}
+		findings, err := compare(old, now)
 		if err != nil {
 			return nil, err
 		}
@@ -42,11 +46,20 @@ func check(dir string) ([]string, error) {
 			all = append(all, release+": "+f)
 		}
 	}
-	return all, nil
+	names, err := added(old, now)
+	if err != nil {
+		return nil, err
+	}
+	list, err := os.ReadFile(filepath.Join(dir, listFile))
+	missing, findings := checkList(string(list), names)
+	if len(missing) > 0 {
+		findings = append(findings, "These names are new. Unexport them, move them under internal, or add them to "+listFile+" below a line `# why`:")
+	}
+	return slices.Concat(all, findings, missing), err
 }
 
-// compareRelease compares a commit of the repository in dir with now.
-func compareRelease(dir, release string, now *module) ([]string, error) {
+// loadRelease loads a commit of the repository in dir. Its types stay in the build cache, and its files do not stay.
+func loadRelease(dir, release string) (*module, error) {
 	temp, err := os.MkdirTemp("", "overlayd-api-")
 	if err != nil {
 		return nil, err
@@ -59,7 +72,7 @@ func compareRelease(dir, release string, now *module) ([]string, error) {
 	if err != nil {
 		return nil, fmt.Errorf("load release %s: %w", release, err)
 	}
-	return compare(old, now)
+	return old, nil
 }
 
 // extract writes the files of a commit of the repository in dir to the folder to.
