@@ -176,6 +176,9 @@ func (s Slot) Take(n int, valid func(fd int) bool) (fds []int) {
 // Put stores descriptors, unless the slot is occupied or the store is full. The caller still owns them.
 func (s Slot) Put(fds ...int) { s.put(1, fds) }
 
+// PutLast is Put for the one place that stays free when the store is full.
+func (s Slot) PutLast(fd int) { s.put(0, []int{fd}) }
+
 // PutFiles is Put for files and sockets. They are stored only while the store is less than 1/share full.
 func (s Slot) PutFiles(share int, files ...syscall.Conn) {
 	var fds []int
@@ -196,7 +199,7 @@ func (s Slot) put(share int, fds []int) {
 	defer st.mu.Unlock()
 	switch {
 	case st.groups[s.key] != nil:
-	case st.fds+len(fds) <= st.max/share && st.names+len(fds)*(len(s.name)+1) <= maxNames/share:
+	case share == 0, st.fds+len(fds) < st.max/share && st.names+len(fds)*(len(s.name)+1) <= maxNames/share:
 		st.add(s.key, s.name, len(fds))
 		for part := range slices.Chunk(fds, perMessage) {
 			// Without FDPOLL=0, systemd drops a socket at its first ICMP error.

@@ -57,7 +57,7 @@ func TestRestart(t *testing.T) {
 
 func TestFull(t *testing.T) {
 	m := fdstoretest.New(t)
-	s := m.Start(5)
+	s := m.Start(6)
 	s.Slot("a").Put(some(t, 3)...)
 	s.Slot("b").Put(some(t, 3)...)
 	if names := m.Names(); len(names) != 3 {
@@ -67,6 +67,11 @@ func TestFull(t *testing.T) {
 	s.Slot("b").Put(some(t, 5)...)
 	if names := m.Names(); len(names) != 5 {
 		t.Errorf("the room was not freed: %v", names)
+	}
+	s.Slot("c").Put(some(t, 1)...)
+	s.Slot("last").PutLast(some(t, 1)[0])
+	if names := m.Names(); len(names) != 6 || !strings.HasPrefix(names[5], "last,") {
+		t.Errorf("the last place was not kept: %v", names)
 	}
 }
 

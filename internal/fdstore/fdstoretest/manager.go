@@ -74,7 +74,7 @@ func (m *Manager) Names() []string {
 		m.t.Fatal(err)
 	}
 	slot := s.Slot("barrier")
-	slot.Put(0)
+	slot.PutLast(0)
 	slot.Remove()
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -25,7 +25,7 @@ const (
 	// maxQueryAge is how long the C library waits for an answer.
 	maxQueryAge = 5 * time.Second
 	// portShare keeps large port ranges from taking the room of TAPs in the store.
-	portShare = 4
+	portShare = 2
 )
 
 // ReservePort is link.ReservePort for a reservation that outlasts a restart.

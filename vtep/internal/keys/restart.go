@@ -69,7 +69,7 @@ func (r *Ring) Save(store *fdstore.Store, now time.Time) error {
 	f := os.NewFile(uintptr(fd), "keys")
 	defer f.Close()
 	if err = gob.NewEncoder(f).Encode(saved); err == nil {
-		slot(store).Put(fd)
+		slot(store).PutLast(fd)
 	}
 	return err
 }
