@@ -288,7 +288,7 @@ func (s *Sandbox) RestoreSysctls() error { return s.Do(quieten) }
 // quieten makes the network namespace of the thread forward frames and do nothing else: no packet filter sees them,
 // nothing is routed, and no device sends packets of its own.
 func quieten() error {
-	for _, s := range []struct{ name, value string }{
+	return settings("", []variable{
 		{"net/bridge/bridge-nf-call-iptables", "0"},
 		{"net/bridge/bridge-nf-call-ip6tables", "0"},
 		{"net/bridge/bridge-nf-call-arptables", "0"},
@@ -302,23 +302,37 @@ func quieten() error {
 		{"net/ipv6/conf/default/router_solicitations", "0"},
 		{"net/ipv6/conf/default/addr_gen_mode", "1"}, // no link-local address
 		{"net/ipv6/conf/default/disable_ipv6", "1"},
-	} {
-		if err := setting(s.name, s.value); err != nil {
-			return err
-		}
-	}
-	return nil
+	}...)
 }
 
+// variable is a sysctl below net/, with its desired value. %s in the name stands for a device.
+type variable struct{ name, value string }
+
 // setting sets a sysctl of the thread's network namespace. It ignores one that does not exist.
-func setting(name, value string) error {
-	path := "/proc/sys/" + name
-	have, err := os.ReadFile(path)
-	if errors.Is(err, os.ErrNotExist) || err == nil && strings.TrimSpace(string(have)) == value {
-		return nil
-	}
-	if err := os.WriteFile(path, []byte(value), 0); err != nil && !errors.Is(err, os.ErrNotExist) {
-		return fmt.Errorf("set the kernel variable %s to %s: %w: let this process write to /proc/sys", strings.ReplaceAll(name, "/", "."), value, err)
+func setting(name, value string) error { return settings("", variable{name, value}) }
+
+// settings is setting for several. It opens a folder such as net/ipv6 once for those in a row, because the kernel compares
+// that name with its namesakes in all network namespaces.
+func settings(device string, all ...variable) error {
+	var root *os.Root
+	for _, v := range all {
+		name := strings.Replace(v.name, "%s", device, 1)
+		protocol, rest, _ := strings.Cut(strings.TrimPrefix(name, "net/"), "/")
+		var err error
+		if dir := "/proc/sys/net/" + protocol; root == nil || root.Name() != dir {
+			if root, err = os.OpenRoot(dir); err == nil {
+				defer root.Close()
+			}
+		}
+		if err == nil {
+			if have, failed := root.ReadFile(rest); errors.Is(failed, os.ErrNotExist) || strings.TrimSpace(string(have)) == v.value {
+				continue
+			}
+			err = root.WriteFile(rest, []byte(v.value), 0)
+		}
+		if err != nil && !errors.Is(err, os.ErrNotExist) {
+			return fmt.Errorf("set the kernel variable %s to %s: %w: let this process write to /proc/sys", strings.ReplaceAll(name, "/", "."), v.value, err)
+		}
 	}
 	return nil
 }

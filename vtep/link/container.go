@@ -41,7 +41,7 @@ func configure(index int, v Veth, up bool, out *Connected) error {
 		r.fail(prepareRouter(l, v.ID))
 	}
 	if v.Proxy {
-		r.fail(prepareProxy(out.Interface))
+		r.fail(settings(out.Interface, proxySettings...))
 	}
 	switch {
 	case l.Attrs().MasterIndex != 0 && !out.Made:
@@ -55,6 +55,13 @@ func configure(index int, v Veth, up bool, out *Connected) error {
 		out.Repaired = r.done
 	}
 	return r.err
+}
+
+// proxySettings have the host answer ARP on a network for the containers to which it routes by other interfaces.
+var proxySettings = []variable{
+	{"net/ipv4/conf/%s/forwarding", "1"}, // without it the host answers for none
+	{"net/ipv4/conf/%s/proxy_arp", "1"},
+	{"net/ipv4/neigh/%s/proxy_delay", "0"}, // up to 0.8 s otherwise, in case the owner answers itself
 }
 
 // rename gives a device another name, for which it has to be down.
@@ -115,9 +122,7 @@ func (r *repair) ownAddresses(l netlink.Link, v Veth, made bool) {
 	name := l.Attrs().Name
 	conf := "net/ipv6/conf/" + name + "/"
 	// overlayd sets the routes. The link-local address follows from the MAC, as other hosts expect.
-	for _, s := range []struct{ name, value string }{{"accept_ra", "0"}, {"addr_gen_mode", "0"}} {
-		r.fail(setting(conf+s.name, s.value))
-	}
+	r.fail(settings("", variable{conf + "accept_ra", "0"}, variable{conf + "addr_gen_mode", "0"}))
 	have, err := whole(func() ([]netlink.Addr, error) { return addressesOf(l) })
 	if err == nil && !made && slices.ContainsFunc(v.Addresses, func(p netip.Prefix) bool { return !hasAddress(have, l, p) }) {
 		have, err = whole(func() ([]netlink.Addr, error) { return netlink.AddrList(nil, netlink.FAMILY_ALL) })

@@ -25,7 +25,7 @@ const (
 
 // relaySettings keep both ends of a relay from sending packets of their own, and from taking passing packets. Even if
 // somebody turns IPv6 on for all devices, they have no address and no route.
-var relaySettings = [...]struct{ name, value string }{
+var relaySettings = []variable{
 	{"net/ipv4/conf/%s/forwarding", "0"},
 	{"net/ipv6/conf/%s/forwarding", "0"},
 	{"net/ipv6/conf/%s/accept_ra", "0"},
@@ -144,10 +144,8 @@ func nameOwner(name string) string {
 
 // prepareRelayEnd applies relaySettings to an end of a relay and brings it up.
 func prepareRelayEnd(l netlink.Link, alias string) error {
-	for _, s := range relaySettings {
-		if err := setting(fmt.Sprintf(s.name, l.Attrs().Name), s.value); err != nil {
-			return err
-		}
+	if err := settings(l.Attrs().Name, relaySettings...); err != nil {
+		return err
 	}
 	if err := netlink.LinkSetAlias(l, alias); err != nil {
 		return fmt.Errorf("set its alias: %w", err)

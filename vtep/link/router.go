@@ -14,7 +14,7 @@ import (
 // needs its own sysctls.
 
 // routerSettings are those of the host's end.
-var routerSettings = [...]struct{ name, value string }{
+var routerSettings = []variable{
 	// Ask for a station's MAC from the host's address on the network, and not from the source of the forwarded
 	// packet, which nobody there knows. Answer ARP for that address only.
 	{"net/ipv4/conf/%s/arp_announce", "2"},
@@ -32,17 +32,8 @@ const routerMark = "overlayd port "
 // prepareRouter gives the host's end, in the namespace that the thread is in, the settings of a router.
 func prepareRouter(l netlink.Link, id string) error {
 	name := l.Attrs().Name
-	for _, s := range routerSettings {
-		text := s.name
-		if strings.Contains(text, "%s") {
-			text = fmt.Sprintf(text, name)
-		}
-		if err := setting(text, s.value); err != nil {
-			return err
-		}
-	}
-	if l.Attrs().Alias == routerMark+id {
-		return nil
+	if err := settings(name, routerSettings...); err != nil || l.Attrs().Alias == routerMark+id {
+		return err
 	}
 	if err := netlink.LinkSetAlias(l, routerMark+id); err != nil {
 		return fmt.Errorf("device %q: set its alias: %w", name, err)
