@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -179,15 +180,15 @@ func (a *app) listNetworks(ctx context.Context, c *api.Client, f *filter) error 
 	// If the cluster cannot be asked, what is known of the node stands, and the error comes behind it.
 	switch {
 	case a.output == formatLines:
-		return firstError(printLines(a, allNetworks(res.Networks, cluster.GetNetworks())), err)
+		return cmp.Or(printLines(a, allNetworks(res.Networks, cluster.GetNetworks())), err)
 	case !a.output.data():
 	case cluster == nil:
-		return firstError(a.printMessage(res), err)
+		return cmp.Or(a.printMessage(res), err)
 	default:
 		return a.printWith(res, field{"cluster", cluster})
 	}
 	if cluster == nil {
-		return firstError(a.printNodeNetworks(res.Networks), err)
+		return cmp.Or(a.printNodeNetworks(res.Networks), err)
 	}
 	return a.printNetworks(res.Networks, cluster.Networks)
 }

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"strings"
 	"testing"
 
@@ -42,7 +43,7 @@ func TestFlagsAreDecimal(t *testing.T) {
 func TestFilterIsDecimal(t *testing.T) {
 	network := &overlaydv1.ClusterNetwork{Name: "007", Vni: 42}
 	f := addFilter(new(cobra.Command), network)
-	if err := firstError(f.Set("vni=042"), f.Set("name=007")); err != nil || !f.keeps(network) {
+	if err := cmp.Or(f.Set("vni=042"), f.Set("name=007")); err != nil || !f.keeps(network) {
 		t.Errorf("the filter %v drops the network, %v", f.wanted, err)
 	}
 }

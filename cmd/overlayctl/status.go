@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -48,7 +49,7 @@ func (a *app) status(ctx context.Context, c *api.Client) error {
 	switch {
 	case !a.output.data():
 	case cluster == nil:
-		return firstError(a.printWith(res, field{"diagnosis", diagnosis}), clusterErr)
+		return cmp.Or(a.printWith(res, field{"diagnosis", diagnosis}), clusterErr)
 	default:
 		return a.printWith(res, field{"cluster", cluster.GetStatus()}, field{"diagnosis", diagnosis})
 	}
@@ -140,7 +141,7 @@ func (a *app) status(ctx context.Context, c *api.Client) error {
 	if len(diagnosis.GetFindings()) > 0 {
 		p.add("", "overlayctl doctor says what helps")
 	}
-	return firstError(p.print(a.stdout, a.width), clusterErr)
+	return cmp.Or(p.print(a.stdout, a.width), clusterErr)
 }
 
 // brief has as much of the revision as people compare.
@@ -268,14 +269,14 @@ func (a *app) version(ctx context.Context, c *api.Client) error {
 	own := api.BuildVersion()
 	res, err := c.GetVersion(ctx, &overlaydv1.GetVersionRequest{})
 	if a.output.data() {
-		return firstError(a.versionJSON(own, res.GetVersion()), err)
+		return cmp.Or(a.versionJSON(own, res.GetVersion()), err)
 	}
 	p := &paragraph{}
 	p.add("overlayctl", "%s", api.VersionLine(own))
 	if err == nil {
 		p.add("overlayd", "%s", api.VersionLine(res.GetVersion()))
 	}
-	return firstError(p.print(a.stdout, a.width), err)
+	return cmp.Or(p.print(a.stdout, a.width), err)
 }
 
 // versionJSON prints {"overlayctl": ..., "overlayd": ...}; the latter is null when no daemon answers.
@@ -296,13 +297,4 @@ func (a *app) versionJSON(own, daemon *overlaydv1.Version) error {
 		parts.Overlayd = (*json.RawMessage)(&raw)
 	}
 	return a.printValue(parts)
-}
-
-func firstError(errs ...error) error {
-	for _, err := range errs {
-		if err != nil {
-			return err
-		}
-	}
-	return nil
 }

@@ -72,47 +72,38 @@ func (c *Client) Close() { c.http.CloseIdleConnections() }
 
 // FDB walks the whole forwarding database of a network, page by page. It ends with the first error.
 func (c *Client) FDB(ctx context.Context, network string) iter.Seq2[*overlaydv1.FDBEntry, error] {
-	return func(yield func(*overlaydv1.FDBEntry, error) bool) {
-		req := &overlaydv1.ListFDBRequest{Network: network}
-		for {
-			res, err := c.ListFDB(ctx, req)
-			if err != nil {
-				yield(nil, err)
-				return
-			}
-			for _, e := range res.Entries {
-				if !yield(e, nil) {
-					return
-				}
-			}
-			if res.NextPageToken == "" {
-				return
-			}
-			req.PageToken = res.NextPageToken
-		}
-	}
+	return pages(func(token string) ([]*overlaydv1.FDBEntry, string, error) {
+		res, err := c.ListFDB(ctx, &overlaydv1.ListFDBRequest{Network: network, PageToken: token})
+		return res.GetEntries(), res.GetNextPageToken(), err
+	})
 }
 
 // Endpoints walks the endpoints of a network and a node, page by page; an empty one of these is all of them. It
 // ends with the first error.
 func (c *Client) Endpoints(ctx context.Context, network, node string) iter.Seq2[*overlaydv1.Endpoint, error] {
-	return func(yield func(*overlaydv1.Endpoint, error) bool) {
-		req := &overlaydv1.ListEndpointsRequest{Network: network, Node: node}
-		for {
-			res, err := c.ListEndpoints(ctx, req)
+	return pages(func(token string) ([]*overlaydv1.Endpoint, string, error) {
+		res, err := c.ListEndpoints(ctx, &overlaydv1.ListEndpointsRequest{Network: network, Node: node, PageToken: token})
+		return res.GetEndpoints(), res.GetNextPageToken(), err
+	})
+}
+
+// pages walks a listing. list returns the page of a token, and the token of the next page or "".
+func pages[T any](list func(token string) ([]*T, string, error)) iter.Seq2[*T, error] {
+	return func(yield func(*T, error) bool) {
+		for token := ""; ; {
+			page, next, err := list(token)
 			if err != nil {
 				yield(nil, err)
 				return
 			}
-			for _, e := range res.Endpoints {
+			for _, e := range page {
 				if !yield(e, nil) {
 					return
 				}
 			}
-			if res.NextPageToken == "" {
+			if token = next; token == "" {
 				return
 			}
-			req.PageToken = res.NextPageToken
 		}
 	}
 }

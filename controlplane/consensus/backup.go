@@ -157,12 +157,9 @@ func (r *Raft) Restore(ctx context.Context, in io.Reader) error {
 }
 
 func (r *Raft) restore(ctx context.Context, in io.Reader) error {
-	s, err := r.use()
+	s, err := r.useAsLeader()
 	if err != nil {
 		return err
-	}
-	if !s.isLeader() {
-		return r.notLeader()
 	}
 	f, err := os.CreateTemp(r.cfg.Dir, restorePattern) // mode 0600
 	if err != nil {

@@ -117,7 +117,7 @@ func (s *session) beat(ctx context.Context) {
 		s.pace()
 		var due <-chan time.Time
 		if s.isLeader() && s.hasOtherVoters() {
-			due = time.After(untilWhole(time.Now(), s.r.cfg.Timing.Heartbeat/beatsPerTimeout))
+			due = time.After(loop.UntilWhole(time.Now(), s.r.cfg.Timing.Heartbeat/beatsPerTimeout))
 		}
 		select {
 		case <-due:
@@ -128,7 +128,3 @@ func (s *session) beat(ctx context.Context) {
 		}
 	}
 }
-
-// untilWhole returns the time until the clock shows a whole multiple of d. All periodic work of this process is done
-// then, so it wakes once for all of it, and so do the processes that receive its messages.
-func untilWhole(now time.Time, d time.Duration) time.Duration { return d - now.Sub(now.Truncate(d)) }

@@ -21,12 +21,9 @@ func (r *Raft) Propose(ctx context.Context, command []byte) (result any, index u
 	if err := ctx.Err(); err != nil {
 		return nil, 0, fmt.Errorf("propose a command: %w", err)
 	}
-	s, err := r.use()
+	s, err := r.useAsLeader()
 	if err != nil {
 		return nil, 0, err
-	}
-	if !s.isLeader() {
-		return nil, 0, r.notLeader()
 	}
 	var f raft.ApplyFuture
 	err = s.await(ctx, func() error {

@@ -45,14 +45,20 @@ func (s *session) hasOtherVoters() bool {
 	return slices.ContainsFunc(s.servers(), func(x Server) bool { return x.Voter && x.ID != s.r.cfg.ID })
 }
 
+// useAsLeader is use for what only the leader can do.
+func (r *Raft) useAsLeader() (*session, error) {
+	s, err := r.use()
+	if err == nil && !s.isLeader() {
+		return nil, r.notLeader()
+	}
+	return s, err
+}
+
 // change has the leader change the servers.
 func (r *Raft) change(ctx context.Context, what, id string, f func(s *session, id raft.ServerID, wait time.Duration) raft.IndexFuture) error {
-	s, err := r.use()
+	s, err := r.useAsLeader()
 	if err != nil {
 		return err
-	}
-	if !s.isLeader() {
-		return r.notLeader()
 	}
 	err = s.await(ctx, func() error { return f(s, raft.ServerID(id), patience(ctx)).Error() })
 	if err := r.outcome(err); err != nil {
@@ -94,12 +100,9 @@ func (r *Raft) Demote(ctx context.Context, id string) error {
 // CanLose returns nil if the managers can still agree when the server with that ID is gone, and otherwise an error that
 // says why not. It counts voters that answer now. Only the leader can say.
 func (r *Raft) CanLose(id string) error {
-	s, err := r.use()
+	s, err := r.useAsLeader()
 	if err != nil {
 		return err
-	}
-	if !s.isLeader() {
-		return r.notLeader()
 	}
 	term := s.raft.CurrentTerm()
 	left, answer, voter := 0, 0, false
@@ -136,12 +139,9 @@ func (s *session) inContact(id string, term uint64) bool {
 
 // TransferLeadership has another manager lead: the one that answers and holds most of the log. Only the leader can.
 func (r *Raft) TransferLeadership(ctx context.Context) error {
-	s, err := r.use()
+	s, err := r.useAsLeader()
 	if err != nil {
 		return err
-	}
-	if !s.isLeader() {
-		return r.notLeader()
 	}
 	return s.transfer(ctx)
 }

@@ -71,12 +71,9 @@ func (c *calm) rest(every, took time.Duration) {
 		// is whole if nobody has set the clock.
 		least = now.Add(every - ago - every/10)
 	}
-	c.rested = least.Add(untilWhole(least, every))
+	c.rested = least.Add(loop.UntilWhole(least, every))
 	loop.Wait(context.Background(), c.done, c.rested.Sub(now))
 }
-
-// untilWhole returns how long it is until the clock shows a whole multiple of d.
-func untilWhole(now time.Time, d time.Duration) time.Duration { return d - now.Sub(now.Truncate(d)) }
 
 // end releases whatever waits, and prevents further waits. Call it once, after memberlist was told to shut down:
 // otherwise a resting probe would still be made.

@@ -70,8 +70,8 @@ func (c *Cluster) Calls() int {
 	return c.changes
 }
 
-// enter begins a call, which ends with the returned function. A member's call needs a cluster.
-func (c *Cluster) enter(member, change bool) (func(), error) {
+// enter begins a call, and holds c.mu unless it fails. A member's call needs a cluster.
+func (c *Cluster) enter(member, change bool) error {
 	c.mu.Lock()
 	if change {
 		c.changes++
@@ -85,9 +85,8 @@ func (c *Cluster) enter(member, change bool) (func(), error) {
 	}
 	if err != nil {
 		c.mu.Unlock()
-		return nil, err
 	}
-	return c.mu.Unlock, nil
+	return err
 }
 
 // id gives out an ID.
@@ -123,11 +122,10 @@ func (c *Cluster) addSelf(name, role string, addresses []string) *overlaydv1.Nod
 
 // Init implements api.Membership.
 func (c *Cluster) Init(_ context.Context, req *overlaydv1.InitRequest) (*overlaydv1.InitResponse, error) {
-	leave, err := c.enter(false, true)
-	if err != nil {
+	if err := c.enter(false, true); err != nil {
 		return nil, err
 	}
-	defer leave()
+	defer c.mu.Unlock()
 	if c.c.ID != "" {
 		return nil, api.Errorf(api.Refused, "", "this node is in the cluster %s already; run `overlayctl leave` first", c.c.ID)
 	}
@@ -140,11 +138,10 @@ func (c *Cluster) Init(_ context.Context, req *overlaydv1.InitRequest) (*overlay
 
 // Join implements api.Membership. Every token is taken, for the role that it names.
 func (c *Cluster) Join(_ context.Context, req *overlaydv1.JoinRequest) (*overlaydv1.JoinResponse, error) {
-	leave, err := c.enter(false, true)
-	if err != nil {
+	if err := c.enter(false, true); err != nil {
 		return nil, err
 	}
-	defer leave()
+	defer c.mu.Unlock()
 	if c.c.ID != "" {
 		return nil, api.Errorf(api.Refused, "", "this node is in the cluster %s already; run `overlayctl leave` first", c.c.ID)
 	}
@@ -159,11 +156,10 @@ func (c *Cluster) Join(_ context.Context, req *overlaydv1.JoinRequest) (*overlay
 
 // Leave implements api.Membership.
 func (c *Cluster) Leave(_ context.Context, req *overlaydv1.LeaveRequest) (*overlaydv1.LeaveResponse, error) {
-	leave, err := c.enter(true, true)
-	if err != nil {
+	if err := c.enter(true, true); err != nil {
 		return nil, err
 	}
-	defer leave()
+	defer c.mu.Unlock()
 	if n := c.self(); n != nil && n.Role == api.RoleManager && c.managers() == 1 && !req.DestroyCluster {
 		return nil, api.Errorf(api.Refused, "destroy_cluster", "this is the last manager, and the cluster ends with it; set destroy_cluster if that is meant")
 	}
@@ -202,21 +198,19 @@ func (c *Cluster) tokens(role string) *overlaydv1.JoinTokens {
 
 // GetTokens implements api.Tokens.
 func (c *Cluster) GetTokens(_ context.Context, req *overlaydv1.GetTokensRequest) (*overlaydv1.GetTokensResponse, error) {
-	leave, err := c.enter(true, false)
-	if err != nil {
+	if err := c.enter(true, false); err != nil {
 		return nil, err
 	}
-	defer leave()
+	defer c.mu.Unlock()
 	return &overlaydv1.GetTokensResponse{Tokens: c.tokens(req.Role)}, nil
 }
 
 // RotateToken implements api.Tokens.
 func (c *Cluster) RotateToken(_ context.Context, req *overlaydv1.RotateTokenRequest) (*overlaydv1.RotateTokenResponse, error) {
-	leave, err := c.enter(true, true)
-	if err != nil {
+	if err := c.enter(true, true); err != nil {
 		return nil, err
 	}
-	defer leave()
+	defer c.mu.Unlock()
 	c.last++
 	if req.Role == api.RoleWorker {
 		c.c.Worker = token(req.Role, c.last)
@@ -228,11 +222,10 @@ func (c *Cluster) RotateToken(_ context.Context, req *overlaydv1.RotateTokenRequ
 
 // Backup implements api.Archive: it writes the nodes, a line each, more than one chunk of them.
 func (c *Cluster) Backup(_ context.Context, w io.Writer) error {
-	leave, err := c.enter(true, false)
-	if err != nil {
+	if err := c.enter(true, false); err != nil {
 		return err
 	}
-	defer leave()
+	defer c.mu.Unlock()
 	if _, err := fmt.Fprintf(w, "%s\n", c.c.ID); err != nil {
 		return err
 	}
@@ -243,7 +236,7 @@ func (c *Cluster) Backup(_ context.Context, w io.Writer) error {
 			}
 		}
 	}
-	_, err = io.WriteString(w, "end\n")
+	_, err := io.WriteString(w, "end\n")
 	return err
 }
 
@@ -253,11 +246,10 @@ func (c *Cluster) Restore(_ context.Context, r io.Reader) (*overlaydv1.RestoreRe
 	if err != nil {
 		return nil, fmt.Errorf("read the backup: %w", err)
 	}
-	leave, err := c.enter(false, true)
-	if err != nil {
+	if err := c.enter(false, true); err != nil {
 		return nil, err
 	}
-	defer leave()
+	defer c.mu.Unlock()
 	if !strings.HasSuffix(string(data), "end\n") {
 		return nil, api.Errorf(api.Invalid, "chunk", "the backup is damaged: its checksum is wrong; take another copy of it")
 	}
@@ -270,11 +262,10 @@ func (c *Cluster) Restore(_ context.Context, r io.Reader) (*overlaydv1.RestoreRe
 
 // GetClusterStatus implements api.Members.
 func (c *Cluster) GetClusterStatus(context.Context, *overlaydv1.GetClusterStatusRequest) (*overlaydv1.GetClusterStatusResponse, error) {
-	leave, err := c.enter(true, false)
-	if err != nil {
+	if err := c.enter(true, false); err != nil {
 		return nil, err
 	}
-	defer leave()
+	defer c.mu.Unlock()
 	st := &overlaydv1.ClusterStatus{
 		ClusterId: c.c.ID, Node: proto.CloneOf(c.self()), Quorum: !c.c.NoQuorum, RaftIndex: c.c.Index, ReplicaIndex: c.c.Index,
 		Nodes: uint64(len(c.c.Nodes)), Networks: uint64(len(c.c.Networks)), Endpoints: uint64(len(c.c.Endpoints)), Problems: slices.Clone(c.c.Problems),
@@ -298,11 +289,10 @@ func (c *Cluster) GetClusterStatus(context.Context, *overlaydv1.GetClusterStatus
 
 // FinishUpgrade implements api.Upgrader.
 func (c *Cluster) FinishUpgrade(context.Context, *overlaydv1.FinishUpgradeRequest) (*overlaydv1.FinishUpgradeResponse, error) {
-	leave, err := c.enter(true, true)
-	if err != nil {
+	if err := c.enter(true, true); err != nil {
 		return nil, err
 	}
-	defer leave()
+	defer c.mu.Unlock()
 	if len(c.c.Rules.GetMissing()) > 0 {
 		return nil, api.Errorf(api.Refused, "", "not all nodes know the rules: upgrade overlayd on %s", c.c.Rules.Missing[0].Node)
 	}

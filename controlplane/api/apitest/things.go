@@ -34,21 +34,19 @@ func (c *Cluster) network(ref string) (*overlaydv1.ClusterNetwork, error) {
 
 // ListNodes implements api.Members.
 func (c *Cluster) ListNodes(context.Context, *overlaydv1.ListNodesRequest) (*overlaydv1.ListNodesResponse, error) {
-	leave, err := c.enter(true, false)
-	if err != nil {
+	if err := c.enter(true, false); err != nil {
 		return nil, err
 	}
-	defer leave()
+	defer c.mu.Unlock()
 	return &overlaydv1.ListNodesResponse{Nodes: clones(c.c.Nodes)}, nil
 }
 
 // GetNode implements api.Members.
 func (c *Cluster) GetNode(_ context.Context, req *overlaydv1.GetNodeRequest) (*overlaydv1.GetNodeResponse, error) {
-	leave, err := c.enter(true, false)
-	if err != nil {
+	if err := c.enter(true, false); err != nil {
 		return nil, err
 	}
-	defer leave()
+	defer c.mu.Unlock()
 	n, err := c.node(req.Node)
 	if err != nil {
 		return nil, err
@@ -58,11 +56,10 @@ func (c *Cluster) GetNode(_ context.Context, req *overlaydv1.GetNodeRequest) (*o
 
 // UpdateNode implements api.Members.
 func (c *Cluster) UpdateNode(_ context.Context, req *overlaydv1.UpdateNodeRequest) (*overlaydv1.UpdateNodeResponse, error) {
-	leave, err := c.enter(true, true)
-	if err != nil {
+	if err := c.enter(true, true); err != nil {
 		return nil, err
 	}
-	defer leave()
+	defer c.mu.Unlock()
 	n, err := c.node(req.Node)
 	if err != nil {
 		return nil, err
@@ -90,11 +87,10 @@ func (c *Cluster) UpdateNode(_ context.Context, req *overlaydv1.UpdateNodeReques
 
 // RemoveNode implements api.Members.
 func (c *Cluster) RemoveNode(_ context.Context, req *overlaydv1.RemoveNodeRequest) (*overlaydv1.RemoveNodeResponse, error) {
-	leave, err := c.enter(true, true)
-	if err != nil {
+	if err := c.enter(true, true); err != nil {
 		return nil, err
 	}
-	defer leave()
+	defer c.mu.Unlock()
 	n, err := c.node(req.Node)
 	if err != nil {
 		return nil, err
@@ -108,11 +104,10 @@ func (c *Cluster) RemoveNode(_ context.Context, req *overlaydv1.RemoveNodeReques
 
 // CreateNetwork implements api.Networks.
 func (c *Cluster) CreateNetwork(_ context.Context, req *overlaydv1.CreateNetworkRequest) (*overlaydv1.CreateNetworkResponse, error) {
-	leave, err := c.enter(true, true)
-	if err != nil {
+	if err := c.enter(true, true); err != nil {
 		return nil, err
 	}
-	defer leave()
+	defer c.mu.Unlock()
 	if other, err := c.network(req.Name); err == nil {
 		return nil, api.Errorf(api.Exists, "name", "the network %s has that name; choose another one", other.Id)
 	}
@@ -136,21 +131,19 @@ func (c *Cluster) CreateNetwork(_ context.Context, req *overlaydv1.CreateNetwork
 
 // ListClusterNetworks implements api.Networks.
 func (c *Cluster) ListClusterNetworks(context.Context, *overlaydv1.ListClusterNetworksRequest) (*overlaydv1.ListClusterNetworksResponse, error) {
-	leave, err := c.enter(true, false)
-	if err != nil {
+	if err := c.enter(true, false); err != nil {
 		return nil, err
 	}
-	defer leave()
+	defer c.mu.Unlock()
 	return &overlaydv1.ListClusterNetworksResponse{Networks: clones(c.c.Networks)}, nil
 }
 
 // GetNetwork implements api.Networks.
 func (c *Cluster) GetNetwork(_ context.Context, req *overlaydv1.GetNetworkRequest) (*overlaydv1.GetNetworkResponse, error) {
-	leave, err := c.enter(true, false)
-	if err != nil {
+	if err := c.enter(true, false); err != nil {
 		return nil, err
 	}
-	defer leave()
+	defer c.mu.Unlock()
 	n, err := c.network(req.Network)
 	if err != nil {
 		return nil, err
@@ -160,11 +153,10 @@ func (c *Cluster) GetNetwork(_ context.Context, req *overlaydv1.GetNetworkReques
 
 // UpdateNetwork implements api.Ways.
 func (c *Cluster) UpdateNetwork(_ context.Context, req *overlaydv1.UpdateNetworkRequest) (*overlaydv1.UpdateNetworkResponse, error) {
-	leave, err := c.enter(true, true)
-	if err != nil {
+	if err := c.enter(true, true); err != nil {
 		return nil, err
 	}
-	defer leave()
+	defer c.mu.Unlock()
 	n, err := c.network(req.Network)
 	if err != nil {
 		return nil, err
@@ -183,11 +175,10 @@ func (c *Cluster) UpdateNetwork(_ context.Context, req *overlaydv1.UpdateNetwork
 
 // RemoveNetwork implements api.Networks.
 func (c *Cluster) RemoveNetwork(_ context.Context, req *overlaydv1.RemoveNetworkRequest) (*overlaydv1.RemoveNetworkResponse, error) {
-	leave, err := c.enter(true, true)
-	if err != nil {
+	if err := c.enter(true, true); err != nil {
 		return nil, err
 	}
-	defer leave()
+	defer c.mu.Unlock()
 	n, err := c.network(req.Network)
 	if err != nil {
 		return nil, err
@@ -201,11 +192,10 @@ func (c *Cluster) RemoveNetwork(_ context.Context, req *overlaydv1.RemoveNetwork
 
 // AddEndpoint implements api.Endpoints.
 func (c *Cluster) AddEndpoint(_ context.Context, req *overlaydv1.AddEndpointRequest) (*overlaydv1.AddEndpointResponse, error) {
-	leave, err := c.enter(true, true)
-	if err != nil {
+	if err := c.enter(true, true); err != nil {
 		return nil, err
 	}
-	defer leave()
+	defer c.mu.Unlock()
 	n, err := c.network(req.Network)
 	if err != nil {
 		return nil, err
@@ -240,11 +230,10 @@ func (c *Cluster) AddEndpoint(_ context.Context, req *overlaydv1.AddEndpointRequ
 
 // ListEndpoints implements api.Endpoints.
 func (c *Cluster) ListEndpoints(_ context.Context, req *overlaydv1.ListEndpointsRequest) (*overlaydv1.ListEndpointsResponse, error) {
-	leave, err := c.enter(true, false)
-	if err != nil {
+	if err := c.enter(true, false); err != nil {
 		return nil, err
 	}
-	defer leave()
+	defer c.mu.Unlock()
 	if req.Network != "" {
 		if _, err := c.network(req.Network); err != nil {
 			return nil, err
@@ -267,11 +256,10 @@ func (c *Cluster) ListEndpoints(_ context.Context, req *overlaydv1.ListEndpoints
 
 // UpdateEndpoint implements api.Ways.
 func (c *Cluster) UpdateEndpoint(_ context.Context, req *overlaydv1.UpdateEndpointRequest) (*overlaydv1.UpdateEndpointResponse, error) {
-	leave, err := c.enter(true, true)
-	if err != nil {
+	if err := c.enter(true, true); err != nil {
 		return nil, err
 	}
-	defer leave()
+	defer c.mu.Unlock()
 	e, err := c.endpoint(req.Network, req.Endpoint)
 	if err != nil {
 		return nil, err
@@ -303,11 +291,10 @@ func (c *Cluster) endpoint(network, name string) (*overlaydv1.Endpoint, error) {
 
 // RemoveEndpoint implements api.Endpoints.
 func (c *Cluster) RemoveEndpoint(_ context.Context, req *overlaydv1.RemoveEndpointRequest) (*overlaydv1.RemoveEndpointResponse, error) {
-	leave, err := c.enter(true, true)
-	if err != nil {
+	if err := c.enter(true, true); err != nil {
 		return nil, err
 	}
-	defer leave()
+	defer c.mu.Unlock()
 	gone, err := c.endpoint(req.Network, req.Endpoint)
 	if err != nil {
 		return nil, err
