@@ -10,6 +10,7 @@ import (
 
 	"github.com/overlayd/overlayd/dataplane/addr"
 	"github.com/vishvananda/netlink"
+	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
 )
 
@@ -162,9 +163,26 @@ func change(dev, what string, do func(netlink.Link) error) error {
 	}
 }
 
+// getLink is netlink.LinkByName, but its usual case allocates no 64 KB and registers no socket with the poller. A snapshot
+// makes this request in every sandbox.
+func getLink(dev string) (netlink.Link, error) {
+	req := nl.NewNetlinkRequest(unix.RTM_GETLINK, 0)
+	req.AddData(nl.NewIfInfomsg(unix.AF_UNSPEC))
+	req.AddData(nl.NewRtAttr(unix.IFLA_IFNAME, nl.ZeroTerminated(dev)))
+	if fd, err := unix.Socket(unix.AF_NETLINK, unix.SOCK_RAW|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, unix.NETLINK_ROUTE); err == nil {
+		defer unix.Close(fd)
+		_, _ = unix.Write(fd, req.Serialize()) // the kernel answers within the call, or the read fails
+		answer := make([]byte, 4096)
+		if n, _ := unix.Read(fd, answer); n > unix.SizeofNlMsghdr && n < len(answer) && nl.NativeEndian().Uint16(answer[4:]) == unix.RTM_NEWLINK {
+			return netlink.LinkDeserialize(nil, answer[unix.SizeofNlMsghdr:n])
+		}
+	}
+	return netlink.LinkByName(dev)
+}
+
 // linkByName finds a device by its name proper. netlink.LinkByName would take an alternative name, too.
 func linkByName(dev string) (netlink.Link, error) {
-	l, err := netlink.LinkByName(dev)
+	l, err := getLink(dev)
 	var missing netlink.LinkNotFoundError
 	switch {
 	case errors.As(err, &missing), err == nil && l.Attrs().Name != dev:

@@ -7,6 +7,8 @@ import (
 	"net/netip"
 
 	"github.com/vishvananda/netlink"
+	"github.com/vishvananda/netlink/nl"
+	"golang.org/x/sys/unix"
 )
 
 // Uplink returns the device of the default route, of IPv4 or else of IPv6, and the MTU of that route in bytes. The
@@ -54,9 +56,18 @@ type Device struct {
 
 // RoutedBridges lists the bridges with an address: this host routes for whatever is behind them.
 func RoutedBridges() ([]Device, error) {
-	links, err := whole(netlink.LinkList)
+	bridges, err := whole(func() ([][]byte, error) { // the kernel filters them: there may be thousands of other devices
+		req, kind := nl.NewNetlinkRequest(unix.RTM_GETLINK, unix.NLM_F_DUMP), nl.NewRtAttr(unix.IFLA_LINKINFO, nil)
+		kind.AddRtAttr(nl.IFLA_INFO_KIND, nl.ZeroTerminated("bridge"))
+		req.AddData(nl.NewIfInfomsg(unix.AF_UNSPEC))
+		req.AddData(kind)
+		return req.Execute(unix.NETLINK_ROUTE, unix.RTM_NEWLINK)
+	})
 	if err != nil {
 		return nil, fmt.Errorf("list devices: %w", err)
+	}
+	if len(bridges) == 0 {
+		return nil, nil
 	}
 	addresses, err := whole(func() ([]netlink.Addr, error) { return netlink.AddrList(nil, netlink.FAMILY_ALL) })
 	if err != nil {
@@ -67,8 +78,8 @@ func RoutedBridges() ([]Device, error) {
 		routed[a.LinkIndex] = routed[a.LinkIndex] || !a.IP.IsLinkLocalUnicast()
 	}
 	var out []Device
-	for _, l := range links {
-		if l.Type() == "bridge" && routed[l.Attrs().Index] {
+	for _, message := range bridges {
+		if l, err := netlink.LinkDeserialize(nil, message); err == nil && l.Type() == "bridge" && routed[l.Attrs().Index] {
 			out = append(out, Device{l.Attrs().Name, l.Attrs().MTU})
 		}
 	}

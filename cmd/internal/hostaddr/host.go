@@ -68,12 +68,12 @@ func (l Local) survey(allRoutes bool) (h Host) {
 			add(a, "DNS server ("+file+")")
 		}
 	}
-	own := ownPorts()
+	own := ownPorts(allRoutes)
 	for _, family := range []int{netlink.FAMILY_V4, netlink.FAMILY_V6} {
 		_ = netlink.RouteListFilteredIter(family, &netlink.Route{Table: unix.RT_TABLE_UNSPEC}, netlink.RT_FILTER_TABLE, func(r netlink.Route) bool {
 			to := destination(&r)
 			specific := to.Bits() >= widest
-			if own[r.LinkIndex] || specific && !allRoutes {
+			if specific && !allRoutes || own(r.LinkIndex) {
 				return true
 			}
 			for _, hop := range append(slices.Clone(r.MultiPath), &netlink.NexthopInfo{Gw: r.Gw}) {
@@ -90,16 +90,21 @@ func (l Local) survey(allRoutes bool) (h Host) {
 	return h
 }
 
-// ownPorts returns the indexes of the host's ports on the cluster's networks.
-func ownPorts() map[int]bool {
-	out := map[int]bool{}
-	links, _ := netlink.LinkList()
-	for _, l := range links {
-		if strings.HasPrefix(l.Attrs().Name, nat.DevicePrefix) {
-			out[l.Attrs().Index] = true
+// ownPorts returns a test for the indexes of the host's gateway interfaces. It lists all devices only for many questions.
+func ownPorts(many bool) func(index int) bool {
+	own := func(l netlink.Link) bool { return strings.HasPrefix(l.Attrs().Name, nat.DevicePrefix) }
+	if !many {
+		return func(index int) bool {
+			l, err := netlink.LinkByIndex(index)
+			return err == nil && own(l)
 		}
 	}
-	return out
+	all := map[int]bool{}
+	links, _ := netlink.LinkList()
+	for _, l := range links {
+		all[l.Attrs().Index] = own(l)
+	}
+	return func(index int) bool { return all[index] }
 }
 
 // destination returns where a route leads. It is invalid for some default routes.
