@@ -53,8 +53,7 @@ var reasons = [...]forward.DropReason{
 }
 
 // Keeper maintains the rules of one network namespace. It remembers them, so a change of one port neither reads nor writes
-// the rules of the others. Its methods do what the functions of the same names do. Only Apply needs a thread in the
-// namespace, and the others may run beside it.
+// the rules of the others. Only Apply needs a thread in the namespace. The other methods may run beside it.
 type Keeper struct {
 	table   *nft.Table
 	indexes map[string]int // of the devices at the last Apply
@@ -75,11 +74,6 @@ func (k *Keeper) Close() error { return k.table.Close() }
 // Apply writes the rules for ports, and reports whether the rules of a port have changed. It ignores ports whose
 // device does not exist, and removes rules whose device is gone. Devices with rules that are not in ports keep them
 // while they exist, so a restarted daemon leaves no gap. On an error nothing has changed.
-func Apply(ports []Port) (changed bool, err error) {
-	return nft.With(family, tableName, func(t *nft.Table) (bool, error) { return (&Keeper{table: t}).Apply(ports) })
-}
-
-// Apply is the function Apply.
 func (k *Keeper) Apply(ports []Port) (changed bool, err error) {
 	for range attempts {
 		if changed, err = k.apply(ports); !errors.Is(err, unix.ENOENT) {
@@ -175,11 +169,6 @@ func markedDevice(chain string) (device string, ok bool) {
 }
 
 // Counts returns the drops so far by reason. There are none before the first rules.
-func Counts() (map[forward.DropReason]Count, error) {
-	return nft.With(family, tableName, func(t *nft.Table) (map[forward.DropReason]Count, error) { return (&Keeper{table: t}).Counts() })
-}
-
-// Counts is the function Counts.
 func (k *Keeper) Counts() (map[forward.DropReason]Count, error) {
 	all, err := k.table.Counters()
 	if len(all) == 0 || err != nil {
@@ -194,11 +183,6 @@ func (k *Keeper) Counts() (map[forward.DropReason]Count, error) {
 
 // Strangers splits the drops under forward.SourceSpoofed by source MAC address. An address is forgotten after ten
 // minutes of silence.
-func Strangers() (map[addr.MAC]Count, error) {
-	return nft.With(family, tableName, func(t *nft.Table) (map[addr.MAC]Count, error) { return (&Keeper{table: t}).Strangers() })
-}
-
-// Strangers is the function Strangers.
 func (k *Keeper) Strangers() (map[addr.MAC]Count, error) {
 	all, err := k.table.ElementCounters(strangers)
 	out := map[addr.MAC]Count{}

@@ -140,7 +140,7 @@ func (h *Host) take(now *counts) map[string]Finding {
 	}
 	h.last = losses
 	problems := h.problems(now)
-	for _, kind := range kinds() {
+	for _, kind := range kinds {
 		h.health.SetText(atRisk, kind, problems[kind].Problem, "problem", problems[kind].String())
 	}
 	return problems
@@ -152,7 +152,7 @@ func (h *Host) Status() Status {
 	out := Status{Tracking: now.tracking}
 	out.Tracking.Predictable = predictable()
 	problems := h.take(now)
-	for _, kind := range kinds() {
+	for _, kind := range kinds {
 		if f, ok := problems[kind]; ok {
 			out.Findings = append(out.Findings, f)
 		}

@@ -1,9 +1,9 @@
 package hostnet
 
 import (
-	"bytes"
 	"fmt"
 	"os"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -36,9 +36,7 @@ const (
 	neighbors  = "neighbors_full"
 )
 
-func kinds() []string {
-	return []string{shared, corrupted, dropped, evicted, collided, overflowed, full, neighbors}
-}
+var kinds = []string{shared, corrupted, dropped, evicted, collided, overflowed, full, neighbors}
 
 // A table is reported from fullPercent on. A loss is reported for the duration recent.
 const (
@@ -69,31 +67,41 @@ func (c *counts) losses() map[string]uint64 {
 	return out
 }
 
-// ReadTracking returns the state now, without Predictable. It is zero if the kernel tracks no connections.
+// ReadTracking returns the current state, without Predictable. It is zero if conntrack is not loaded.
 func ReadTracking() Tracking {
-	t, _ := readTracking()
-	return t
+	entries, limit := number(readText(entriesFile)), number(readText(limitFile))
+	sums := parseCounts(readText(countsFile))
+	collided := sums["insert_failed"] // which the kernel counts as a drop too
+	return Tracking{Entries: entries, Limit: limit, Dropped: sums["drop"] - min(sums["drop"], collided), Evicted: sums["early_drop"], Collided: collided}
 }
 
-func readTracking() (Tracking, error) {
-	var t Tracking
-	for file, to := range map[string]*uint64{entriesFile: &t.Entries, limitFile: &t.Limit} {
-		b, err := os.ReadFile(file)
-		if err != nil {
-			return Tracking{}, err
-		}
-		if *to, err = strconv.ParseUint(string(bytes.TrimSpace(b)), 10, 64); err != nil {
-			return Tracking{}, fmt.Errorf("%s: %w", file, err)
+// readText returns "" for a file that this kernel does not have.
+func readText(file string) string {
+	b, _ := os.ReadFile(file)
+	return string(b)
+}
+
+// number returns 0 for text that is no number.
+func number(text string) uint64 {
+	n, _ := strconv.ParseUint(strings.TrimSpace(text), 10, 64)
+	return n
+}
+
+// corruptedDatagrams returns how many UDP datagrams this host has dropped for their checksum.
+func corruptedDatagrams() (sum uint64) {
+	column := 0 // snmp has a line of names and a line of numbers for UDP; snmp6 has a line for each counter
+	for line := range strings.Lines(readText("/proc/thread-self/net/snmp") + readText("/proc/thread-self/net/snmp6")) {
+		switch f := strings.Fields(line); {
+		case len(f) == 2 && f[0] == "Udp6InCsumErrors":
+			sum += number(f[1])
+		case len(f) == 0 || f[0] != "Udp:":
+		case column == 0:
+			column = slices.Index(f, "InCsumErrors")
+		case column > 0 && column < len(f):
+			sum += number(f[column])
 		}
 	}
-	b, err := os.ReadFile(countsFile)
-	if err != nil {
-		return t, nil // not every kernel has it
-	}
-	sums := parseCounts(string(b))
-	t.Evicted, t.Collided = sums["early_drop"], sums["insert_failed"]
-	t.Dropped = sums["drop"] - min(sums["drop"], t.Collided) // the kernel counts a collision as both
-	return t, nil
+	return sum
 }
 
 // parseCounts adds up the columns of the file, which has a line of hexadecimal numbers for each CPU.

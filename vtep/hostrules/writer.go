@@ -34,12 +34,3 @@ func (w *Writer) Count(name string) []expr.Any {
 
 // Jump continues in another chain of the same part, given by its Chain.Name.
 func (w *Writer) Jump(chain string) []expr.Any { return nft.Jump(w.prefix + chain) }
-
-// Is matches a meta value of the packet.
-func Is(key expr.MetaKey, value []byte) []expr.Any { return nft.Meta(key, value...) }
-
-// Device pads the name of a device to the length that nftables compares.
-func Device(name string) []byte { return nft.DeviceName(name) }
-
-// Verdict ends a rule.
-func Verdict(kind expr.VerdictKind) []expr.Any { return nft.Verdict(kind) }

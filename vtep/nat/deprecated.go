@@ -8,7 +8,25 @@ import (
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
+
+	"github.com/overlayd/overlayd/dataplane/forward"
 )
+
+// Apply is Keeper.Apply for a single use.
+func Apply(networks []Network) (changed bool, err error) {
+	var k Keeper
+	changed, err = k.Apply(networks)
+	return changed, errors.Join(err, k.Close())
+}
+
+// Counts is CountsOf for one network. It fails if the table has no rules for it.
+func Counts(device string) (map[forward.DropReason]Count, error) {
+	all, err := CountsOf(device)
+	if all != nil && all[device] == nil {
+		err = fmt.Errorf("reading the counters of %s from nftables: %w", device, unix.ENOENT)
+	}
+	return all[device], err
+}
 
 // addressLists is how often Forget lists the addresses at most. A list may skip an address while others change.
 const addressLists = 3

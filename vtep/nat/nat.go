@@ -98,23 +98,8 @@ func (k *Keeper) Apply(networks []Network) (changed bool, err error) {
 	return change != nft.Unchanged, err
 }
 
-// Apply is Keeper.Apply for a single use.
-func Apply(networks []Network) (changed bool, err error) {
-	var k Keeper
-	changed, err = k.Apply(networks)
-	return changed, errors.Join(err, k.Close())
-}
-
-// Counts returns the drops so far on the network with that gateway interface. Without a table it returns nil.
-func Counts(device string) (map[forward.DropReason]Count, error) {
-	all, err := CountsOf(device)
-	if all != nil && all[device] == nil {
-		err = fmt.Errorf("reading the counters of %s from nftables: %w", device, unix.ENOENT)
-	}
-	return all[device], err
-}
-
-// CountsOf is Counts for many networks with one request. It leaves out those that have no rules.
+// CountsOf returns the drops so far on the networks with these gateway interfaces, with one request. It leaves out those
+// that have no rules. Without a table it returns nil.
 func CountsOf(devices ...string) (map[string]map[forward.DropReason]Count, error) {
 	all, err := nft.With(family, tableName, (*nft.Table).Counters)
 	if len(all) == 0 || err != nil {

@@ -48,7 +48,7 @@ func (t *table) leftovers() (_ []string, err error) {
 	}
 	if !t.listed { // once, because there may be thousands of devices
 		if t.left, err = link.Routers(); len(t.left) > 0 {
-			if counts, err := nat.Counts(t.left[0]); counts == nil && err == nil {
+			if counts, err := nat.CountsOf(); counts == nil && err == nil {
 				t.left = nil // there is no table
 			}
 		}

@@ -114,6 +114,8 @@ func (tx *transaction) deleteSet(name string) {
 	tx.at(deleteSets, func() { tx.conn.DelSet(s); delete(tx.have.sets, name) })
 }
 
+func sameRule(a, b ruleState) bool { return a.digest == b.digest }
+
 // chain adds and deletes single rules, and leaves those that are right.
 func (tx *transaction) chain(c *Chain) {
 	old, exists := tx.have.chains[c.Name]
@@ -127,8 +129,7 @@ func (tx *transaction) chain(c *Chain) {
 	for i := range rules {
 		now.rules = append(now.rules, ruleState{digest: tx.sum(head, &rules[i])})
 	}
-	same := func(a, b ruleState) bool { return a.digest == b.digest }
-	if exists && !tx.replace && slices.EqualFunc(old.rules, now.rules, same) {
+	if exists && !tx.replace && slices.EqualFunc(old.rules, now.rules, sameRule) {
 		tx.have.chains[c.Name] = chainState{old.rules, now.inputs}
 		return
 	}
@@ -158,7 +159,7 @@ func (tx *transaction) chain(c *Chain) {
 
 // editRules deletes the old rules that cannot stay. It reports which of the wanted rules exist, and sets their handles.
 func (tx *transaction) editRules(c *nftables.Chain, old, want []ruleState) (stays []bool) {
-	grows := len(old) <= len(want) && slices.EqualFunc(old, want[:len(old)], func(a, b ruleState) bool { return a.digest == b.digest })
+	grows := len(old) <= len(want) && slices.EqualFunc(old, want[:len(old)], sameRule)
 	if !grows && slices.ContainsFunc(old, func(r ruleState) bool { return r.handle == 0 }) {
 		read, err := tx.conn.rules(tx.table, stringAttribute(unix.NFTA_RULE_CHAIN, c.Name))
 		old = read[c.Name].rules
