@@ -120,7 +120,7 @@ func TestDocsDropReasons(t *testing.T) {
 // TestDocsLog looks up each message of the log that the documents explain in the code that logs it.
 func TestDocsLog(t *testing.T) {
 	var code strings.Builder
-	for _, dir := range []string{"cmd", "vtep", "controlplane"} {
+	for _, dir := range []string{"cmd", "vtep", "controlplane", "internal"} {
 		err := filepath.WalkDir(filepath.Join(root, dir), func(path string, d fs.DirEntry, err error) error {
 			if err != nil || filepath.Ext(path) != ".go" || strings.HasSuffix(path, "_test.go") {
 				return err
