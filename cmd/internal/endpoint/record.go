@@ -1,0 +1,97 @@
+package endpoint
+
+import (
+	"cmp"
+	"encoding/json"
+	"time"
+
+	"github.com/overlayd/overlayd/cmd/internal/convert"
+	"github.com/overlayd/overlayd/cmd/overlayd/names"
+	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
+	"github.com/overlayd/overlayd/vtep"
+	"github.com/overlayd/overlayd/vtep/link"
+)
+
+// LeaseTime is how long an endpoint keeps its addresses without being attached.
+const LeaseTime = time.Minute
+
+// Record is an endpoint of this host. The records that a Table returns must not be modified.
+type Record struct {
+	Data
+	State
+
+	found string                     // leads to the namespace if NetNS no longer does
+	seen  *statev1.Endpoint          // from which Data was last updated
+	extra map[string]json.RawMessage // keys of a later release
+}
+
+// Data is enough to attach an endpoint, and to register it again, without the managers. The JSON keys are a stored format.
+type Data struct {
+	ID      string `json:"id"`
+	Network string `json:"network"` // ID; "" until the replica resolves VNI, if the file was lost
+	VNI     uint32 `json:"vni"`
+	Index   uint64 `json:"index"`         // of the last change of the endpoint; an older replica may lack it
+	Key     string `json:"key,omitempty"` // the ID at the VTEP, if the endpoint was registered again under another one
+
+	Name           string   `json:"name,omitempty"`
+	Aliases        []string `json:"aliases,omitempty"`
+	MAC            string   `json:"mac,omitempty"` // the first release stored neither MAC nor IPs
+	IPs            []string `json:"ips,omitempty"`
+	AllowAddresses []string `json:"allowed,omitempty"`
+	AllowMACs      []string `json:"stations,omitempty"`
+	Router         bool     `json:"forwards,omitempty"`
+
+	NetNS     string        `json:"netns"`              // as requested
+	Namespace link.Identity `json:"namespace,omitzero"` // the path may lead to another one later
+	Boot      string        `json:"boot,omitempty"`     // Host.Boot when the namespace was last seen
+	Interface string        `json:"interface,omitempty"`
+	Handover  bool          `json:"handover,omitempty"` // a container runtime, such as Docker, moves and configures the interface
+	LeasedAt  time.Time     `json:"leased,omitzero"`    // by the clock of this host
+
+	Published []vtep.Published `json:"published,omitempty"`
+	Standby   []vtep.Published `json:"standby,omitempty"`    // ports of the container that this endpoint does not publish now
+	PortsHeld bool             `json:"ports_held,omitempty"` // the container runtime reserves the ports
+}
+
+// VTEPID returns the ID by which the VTEP knows the interface.
+func (r *Record) VTEPID() string { return cmp.Or(r.Key, r.ID) }
+
+// Title names the endpoint in messages.
+func (r *Record) Title() string { return cmp.Or(r.Name, r.ID) }
+
+// Path leads to the container's network namespace.
+func (r *Record) Path() string { return cmp.Or(r.found, r.NetNS) }
+
+// Adopt copies the managers' data. The record keeps its names if they are newer.
+func (r *Record) Adopt(e *statev1.Endpoint) {
+	if r.Registration != Unreported && e.Index >= r.Index {
+		r.Name, r.Aliases = e.Name, e.Aliases
+	}
+	r.MAC, r.IPs, r.Index = convert.MACText(e.Mac), e.Ips, max(r.Index, e.Index)
+	r.AllowAddresses, r.AllowMACs, r.Router = e.AllowAddresses, convert.MACTexts(e.AllowMacs), e.Router
+}
+
+// mayHaveExpired reports whether the lease may have ended before the managers got the confirmation. The clock may have been
+// set back since the lease began.
+func (r *Record) mayHaveExpired() bool {
+	age := time.Since(r.LeasedAt)
+	return r.Registration == Leased && (age > LeaseTime/2 || age < 0)
+}
+
+// Container identifies a container, which may have several endpoints.
+type Container struct {
+	link.Identity
+	boot string // identities repeat after a reboot
+	path string // without an identity: a runtime has the interface, or the first release wrote the record
+}
+
+// Container returns the endpoint's container.
+func (r *Record) Container() Container {
+	if r.Namespace == (link.Identity{}) {
+		return Container{path: names.NetNS(r.NetNS)}
+	}
+	return Container{Identity: r.Namespace, boot: r.Boot}
+}
+
+// Idle reports whether an endpoint is of a kind that has no container: a spare endpoint or a gateway interface.
+func Idle(e *statev1.Endpoint) bool { return e.Host || e.Spare }

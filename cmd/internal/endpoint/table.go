@@ -1,0 +1,259 @@
+package endpoint
+
+import (
+	"errors"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
+	"github.com/overlayd/overlayd/internal/health"
+)
+
+// Table holds the endpoints of this host.
+type Table struct {
+	Host   *Host
+	health *health.Tracker
+
+	mu        sync.Mutex
+	records   map[string]*Record            // by ID
+	byNetwork map[string]map[string]*Record // by network ID, then by ID; without the records of spare endpoints
+	reserved  map[string]time.Time          // until when an endpoint is held for a container that is starting, by ID
+	changed   map[string]bool               // networks whose records have changed since TakeChanged
+	file      file
+}
+
+// NewTable returns an empty table that is stored at path. Call Load next.
+func NewTable(path string, host *Host, h *health.Tracker) *Table {
+	return &Table{
+		Host: host, health: h, file: file{path: path, entries: map[string][]byte{}, dirty: map[string]bool{}},
+		records: map[string]*Record{}, byNetwork: map[string]map[string]*Record{}, reserved: map[string]time.Time{}, changed: map[string]bool{},
+	}
+}
+
+// set replaces the record of an ID. nil, or a record in the state Forgotten, deletes it. t.mu is held.
+func (t *Table) set(id string, r *Record) {
+	if old := t.records[id]; old != nil {
+		delete(t.records, id)
+		if delete(t.byNetwork[old.Network], id); len(t.byNetwork[old.Network]) == 0 {
+			delete(t.byNetwork, old.Network)
+		}
+		t.changed[old.Network] = true
+	}
+	t.file.dirty[id] = true
+	if r == nil || r.Registration == Forgotten {
+		return
+	}
+	t.records[r.ID], t.file.dirty[r.ID], t.changed[r.Network] = r, true, true
+	if r.Link == None {
+		return
+	}
+	if t.byNetwork[r.Network] == nil {
+		t.byNetwork[r.Network] = map[string]*Record{}
+	}
+	t.byNetwork[r.Network][r.ID] = r
+}
+
+// Get returns the record of a container's endpoint, or nil.
+func (t *Table) Get(id string) *Record {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if r := t.records[id]; r != nil && r.Link != None {
+		return r
+	}
+	return nil
+}
+
+// All returns all records sorted by ID, including those of spare endpoints that are being released.
+func (t *Table) All() []*Record {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return sorted(t.records)
+}
+
+// On returns the records of the containers on a network, sorted by ID.
+func (t *Table) On(network string) []*Record {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return sorted(t.byNetwork[network])
+}
+
+func sorted(records map[string]*Record) []*Record {
+	return slices.SortedFunc(maps.Values(records), func(a, b *Record) int { return strings.Compare(a.ID, b.ID) })
+}
+
+// Put replaces the record of an ID; nil deletes it.
+func (t *Table) Put(id string, r *Record) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.set(id, r)
+}
+
+// Add adds the record of a new container in place of its predecessor's, which it returns. It refuses an endpoint that is being
+// released.
+func (t *Table) Add(r *Record) (before *Record, ok bool) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	before = t.records[r.ID]
+	if before != nil && before.Registration == Releasing {
+		return nil, false
+	}
+	if !t.reserved[r.ID].IsZero() || before != nil && before.Registration == Unreported {
+		r.Registration = Unreported
+	}
+	t.set(r.ID, r)
+	return before, true
+}
+
+// Update applies an event to a record, then lets edit change its data. It returns the result, or nil if there is no record.
+// edit may be nil.
+func (t *Table) Update(id string, e Event, edit func(*Record)) *Record {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.update(t.records[id], e, edit)
+}
+
+func (t *Table) update(old *Record, e Event, edit func(*Record)) *Record {
+	if old == nil || e == Release && t.isReserved(old.ID) {
+		return old
+	}
+	state := Next(old.State, e)
+	if state == old.State && edit == nil {
+		return old
+	}
+	r := *old
+	if r.State = state; edit != nil {
+		edit(&r)
+	}
+	t.set(old.ID, &r)
+	return t.records[r.ID]
+}
+
+// Observe applies what the replica shows of an endpoint. e is the endpoint if it is on this node. Observe returns the result,
+// or nil if the record is gone.
+func (t *Table) Observe(id string, event Event, e *statev1.Endpoint) *Record {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	r := t.records[id]
+	if r != nil && event == SeenDeleted && r.mayHaveExpired() {
+		event = SeenMissing
+	}
+	if r == nil || e == nil || r.seen == e || r.Link == None {
+		return t.update(r, event, nil)
+	}
+	return t.update(r, event, func(r *Record) { r.Adopt(e); r.seen = e })
+}
+
+// Applied records that the VTEP has attached an interface under a name, or has failed to. That needs no further Apply.
+func (t *Table) Applied(id string, e Event, name string) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	r := t.records[id]
+	if r == nil {
+		return
+	}
+	changed := t.changed[r.Network]
+	if name == "" || name == r.Interface {
+		t.update(r, e, nil)
+	} else {
+		t.update(r, e, func(r *Record) { r.Interface = name })
+	}
+	if !changed {
+		delete(t.changed, r.Network)
+	}
+}
+
+// TakeChanged returns the networks whose records have changed since the last call.
+func (t *Table) TakeChanged() map[string]bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	changed := t.changed
+	t.changed = map[string]bool{}
+	return changed
+}
+
+// Local returns an endpoint as this host has it, which the managers may not know yet. It returns nil for a spare endpoint and
+// for one that was removed.
+func (t *Table) Local(e *statev1.Endpoint) *statev1.Endpoint {
+	switch r := t.Get(e.GetId()); {
+	case e == nil, r == nil && e.Spare, r != nil && r.Link == Removed:
+		return nil
+	case r != nil && r.Registration == Unreported:
+		e = proto.CloneOf(e)
+		e.Name, e.Aliases, e.Spare = r.Name, r.Aliases, false
+	}
+	return e
+}
+
+// Reserve holds the first vacant one of this node's endpoints for a container that is starting, for the time of a lease. It
+// returns nil if none is vacant.
+func (t *Table) Reserve(candidates []*statev1.Endpoint) *statev1.Endpoint {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	maps.DeleteFunc(t.reserved, func(id string, _ time.Time) bool { return !t.isReserved(id) })
+	for _, e := range candidates {
+		if t.vacant(e) {
+			t.reserved[e.Id] = time.Now().Add(LeaseTime)
+			return e
+		}
+	}
+	return nil
+}
+
+// Unreserve ends a reservation.
+func (t *Table) Unreserve(id string) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	delete(t.reserved, id)
+}
+
+// Reserved reports whether an endpoint is held for a container that is starting.
+func (t *Table) Reserved(id string) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.isReserved(id)
+}
+
+func (t *Table) isReserved(id string) bool { return time.Now().Before(t.reserved[id]) }
+
+// Vacant reports whether a container may take one of this node's endpoints without the managers. The endpoint must have no
+// container and no further permissions.
+func (t *Table) Vacant(e *statev1.Endpoint) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.vacant(e)
+}
+
+func (t *Table) vacant(e *statev1.Endpoint) bool {
+	if e.Host || e.Router || len(e.AllowAddresses)+len(e.AllowMacs) > 0 || e.LeaseEnd != nil || t.isReserved(e.Id) {
+		return false
+	}
+	if r := t.records[e.Id]; r != nil {
+		return r.Reusable()
+	}
+	return e.Spare
+}
+
+// ErrTaken means that a container has a spare endpoint.
+var ErrTaken = errors.New("a container has the endpoint")
+
+// Retire stores that no container gets a spare endpoint any more. Only then may the managers be asked to delete it, because
+// this host may restart with an older replica and without a leader.
+func (t *Table) Retire(e *statev1.Endpoint) error {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	switch r := t.records[e.Id]; {
+	case r != nil && r.Registration == Releasing:
+	case !t.vacant(e):
+		return ErrTaken
+	case r != nil:
+		t.update(r, Release, nil)
+	default:
+		t.set(e.Id, &Record{Data: Data{ID: e.Id, Network: e.Network, Index: e.Index}, State: State{Releasing, None}})
+	}
+	return t.save()
+}
