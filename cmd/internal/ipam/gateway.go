@@ -1,0 +1,115 @@
+package ipam
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding/binary"
+	"fmt"
+	"log/slog"
+	"net/netip"
+	"slices"
+
+	"github.com/overlayd/overlayd/cmd/internal/convert"
+	"github.com/overlayd/overlayd/controlplane"
+	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
+	"github.com/overlayd/overlayd/internal/health"
+)
+
+// On a network with egress, each host that has containers there has a gateway interface. The managers treat it as an endpoint
+// with Host set. The default route of the containers leads to it, or to a configured gateway for which the host routes.
+
+var gatewayCheck = &health.Check{Name: "network", Loss: true, Level: slog.LevelWarn, Message: "cannot update a network; will retry"}
+
+const gatewayAttempts = 5
+
+// Hosts choose their own addresses from these quarters of an IPv4 subnet. Users who choose addresses start with the first ones.
+const (
+	spareQuarter   = 3
+	gatewayQuarter = 4
+)
+
+// reconcileGateway leases or releases this host's gateway interface on a network.
+func (a *Allocator) reconcileGateway(ctx context.Context, n Network, inUse, recent bool) {
+	var problem error
+	switch i := slices.IndexFunc(n.Own, (*statev1.Endpoint).GetHost); {
+	case i < 0 && inUse:
+		if err := a.LeaseGateway(ctx, n.Network); err != nil {
+			problem = fmt.Errorf("network %s: containers of this host have no way out, since the host got no address on the network: %w", n.Name, err)
+		}
+	case i >= 0 && !(n.WayOut && recent):
+		if err := a.Delete(ctx, n.Own[i].Id); err != nil {
+			a.log.Debug("cannot give back the port of this host yet", "network", n.Name, "error", err)
+		}
+	}
+	a.health.Set(gatewayCheck, n.Id, problem, "network", n.Name)
+}
+
+// LeaseGateway leases this host's gateway interface on a network, unless the network is internal or the host has one.
+func (a *Allocator) LeaseGateway(ctx context.Context, n *statev1.Network) error {
+	self, _ := a.cp.Self()
+	if !n.WayOut || a.hasGateway(n.Id, self) {
+		return nil
+	}
+	subnet := convert.IPv4Subnet(n)
+	for attempt := range gatewayAttempts {
+		add := &statev1.AddEndpoint{Network: n.Id, Node: self, Host: true, Mac: MACFor(n.Id, "host "+self)}
+		if attempt < gatewayAttempts-1 { // at the last attempt the managers choose
+			add.Ips = a.highAddress(n, self, gatewayQuarter)
+		}
+		// The managers might choose an address that this host has just given back.
+		if len(add.Ips) == 0 && subnet.IsValid() && len(a.leftToOthers(n.Id)) > 0 {
+			for quarter := uint32(gatewayQuarter); quarter > 0 && len(add.Ips) == 0; quarter-- {
+				add.Ips = a.highAddress(n, self, quarter)
+			}
+			if len(add.Ips) == 0 {
+				return controlplane.Refusal{Kind: statev1.Error_KIND_EXHAUSTED, Message: fmt.Sprintf(
+					"containers have all addresses of %v: remove one, or do without egress by `overlayctl network update %s --internal`", subnet, n.Name)}
+			}
+		}
+		switch err := a.add(ctx, add); {
+		case convert.Refused(err, statev1.Error_KIND_EXISTS, "add_endpoint.ips"): // another host was faster
+		case convert.Refused(err, statev1.Error_KIND_EXISTS, ""): // another request was faster
+			return nil
+		default:
+			return err
+		}
+	}
+	return nil
+}
+
+func (a *Allocator) hasGateway(network, self string) bool {
+	return slices.ContainsFunc(a.cp.Tables().Endpoints(network, self), (*statev1.Endpoint).GetHost)
+}
+
+// highAddress returns a free IPv4 address in a quarter of a network's subnet, or nothing. A host always starts its search at
+// the same address.
+func (a *Allocator) highAddress(n *statev1.Network, self string, quarter uint32) []string {
+	subnet := convert.IPv4Subnet(n)
+	if !subnet.IsValid() {
+		return nil
+	}
+	taken := map[string]bool{}
+	allowed := a.leftToOthers(n.Id) // to containers
+	for _, e := range a.cp.Tables().Endpoints(n.Id, "") {
+		allowed = append(allowed, convert.Prefixes(e.AllowAddresses)...)
+		for _, ip := range e.Ips {
+			taken[ip] = true
+		}
+	}
+	for _, r := range a.table.On(n.Id) { // the managers may have lost these
+		for _, ip := range r.IPs {
+			taken[ip] = true
+		}
+	}
+	first, size := subnet.Addr().As4(), uint32(1)<<(32-subnet.Bits())/4
+	last := binary.BigEndian.Uint32(first[:]) + quarter*size - 2 // the very last address is for broadcast
+	sum := sha256.Sum256([]byte(self))
+	start := binary.BigEndian.Uint32(sum[:]) % max(1, size)
+	for i := range size {
+		ip := netip.AddrFrom4([4]byte(binary.BigEndian.AppendUint32(nil, last-(start+i)%size)))
+		if text := ip.String(); ip.Compare(subnet.Addr()) > 0 && !taken[text] && !slices.Contains(n.Gateways, text) && !convert.Contains(allowed, ip) {
+			return []string{text}
+		}
+	}
+	return nil
+}
