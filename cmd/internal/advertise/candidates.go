@@ -1,0 +1,161 @@
+package advertise
+
+import (
+	"fmt"
+	"net"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"github.com/overlayd/overlayd/controlplane"
+	"github.com/overlayd/overlayd/controlplane/api"
+)
+
+// Host tells the addresses and routes of this host.
+type Host interface {
+	// HasAddress says which interface of this host has an address.
+	HasAddress(netip.Addr) (device string, ok bool)
+	// SourceTo returns the source address of the route to an address, or that of the default route of IPv4 or else
+	// IPv6 if it is invalid.
+	SourceTo(netip.Addr) (netip.Addr, error)
+	// RouteWithin returns a route of this host that overlaps with a prefix, in words, or "".
+	RouteWithin(netip.Prefix) string
+}
+
+// Any address of the Internet has the default route; these are of the documentation (RFC 5737, RFC 3849).
+var (
+	defaultRoute4 = netip.MustParseAddr("192.0.2.1")
+	defaultRoute6 = netip.MustParseAddr("2001:db8::1")
+)
+
+// Candidates returns the addresses at which other hosts should reach this one, the preferred one first. Addresses on
+// its interfaces come first, since nothing is in between. Then come addresses that only lead to it, such as floating
+// ones, to which no socket here can be bound. If none of the given ones is on the host, it adds the sources of its
+// routes: to the first of remotes that is an address, or by default.
+func Candidates(host Host, advertise, remotes []string) ([]netip.Addr, controlplane.Choice, error) {
+	choice := controlplane.Choice{Toward: firstAddress(remotes)}
+	var local, elsewhere []netip.Addr
+	for _, t := range advertise {
+		a, err := netip.ParseAddr(t)
+		if err != nil {
+			return nil, choice, api.Errorf(api.Invalid, "advertise", "%q is no IP address", t)
+		}
+		choice.Stated = append(choice.Stated, a)
+		if _, ok := host.HasAddress(a); ok {
+			local = append(local, a)
+		} else {
+			elsewhere = append(elsewhere, a)
+		}
+	}
+	if len(local) == 0 {
+		choice.Derived = true
+		var err error
+		if local, err = sources(host, choice.Toward); err != nil {
+			if len(advertise) > 0 {
+				return nil, choice, api.Errorf(api.Invalid, "advertise", "none of %s is on an interface of this host, and its own address cannot be derived: %w: add it to --advertise", strings.Join(advertise, ", "), err)
+			}
+			return nil, choice, api.Errorf(api.Invalid, "advertise", "no address is given, and none can be derived: %w: use --advertise", err)
+		}
+	}
+	return append(local, elsewhere...), choice, nil
+}
+
+// renewed returns the new addresses of a node with derived ones. An address that the node still has stays, and stays
+// first, because the first one names the node. The sources of its routes are added, and lost addresses removed. If
+// there is no route to where the node joined, as on a host without a default route that was renumbered, the routes to
+// the managers count.
+func renewed(host Host, c controlplane.Choice, now, managers []netip.Addr) ([]netip.Addr, error) {
+	own, err := sources(host, c.Toward)
+	for _, m := range append([]netip.Addr{{}}, managers...) { // by default first
+		if err == nil {
+			break
+		}
+		if found, e := sources(host, m); e == nil {
+			own, err = found, nil
+		}
+	}
+	if err != nil {
+		return nil, err
+	}
+	var out []netip.Addr
+	add := func(list []netip.Addr, is func(netip.Addr) bool) {
+		for _, a := range list {
+			if is(a) && !slices.Contains(out, a) {
+				out = append(out, a)
+			}
+		}
+	}
+	add(now, func(a netip.Addr) bool {
+		_, has := host.HasAddress(a)
+		return has && !slices.Contains(c.Stated, a)
+	})
+	add(own, func(a netip.Addr) bool { return usable(a) || a.IsLoopback() })
+	if len(out) == 0 {
+		return nil, fmt.Errorf("the routes of this host use the source address %v, which other hosts cannot reach", own)
+	}
+	add(c.Stated, netip.Addr.IsValid)
+	return out, nil
+}
+
+// wanted returns the addresses that a node should have; now are its present ones.
+func wanted(host Host, c controlplane.Choice, now, managers []netip.Addr) ([]netip.Addr, error) {
+	if c.Derived {
+		return renewed(host, c, now, managers)
+	}
+	var out, elsewhere []netip.Addr
+	lacks := false
+	for _, a := range c.Stated {
+		_, has := host.HasAddress(a)
+		known := slices.Contains(now, a)
+		lacks = lacks || has && !known
+		if has {
+			out = append(out, a)
+		} else if known {
+			elsewhere = append(elsewhere, a)
+		}
+	}
+	if !lacks {
+		return now, nil
+	}
+	return append(out, elsewhere...), nil
+}
+
+// sources returns the addresses from which this host sends: to a given address, or by default if that is invalid, and
+// by default in the other family if it has such a route.
+func sources(host Host, to netip.Addr) ([]netip.Addr, error) {
+	first, err := host.SourceTo(to)
+	if err != nil {
+		return nil, err
+	}
+	out := []netip.Addr{first}
+	if first.IsLoopback() {
+		return out, nil
+	}
+	other := defaultRoute6
+	if first.Is6() {
+		other = defaultRoute4
+	}
+	if second, err := host.SourceTo(other); err == nil && usable(second) && !slices.Contains(out, second) {
+		out = append(out, second)
+	}
+	return out, nil
+}
+
+// usable reports whether a derived address makes sense for other hosts.
+func usable(a netip.Addr) bool {
+	return a.IsValid() && a.Zone() == "" && !a.IsLoopback() && !a.IsLinkLocalUnicast() && !a.IsUnspecified()
+}
+
+// firstAddress returns the first of remotes, each host:port or host, that is an address and not a name.
+func firstAddress(remotes []string) netip.Addr {
+	for _, r := range remotes {
+		host, _, err := net.SplitHostPort(r)
+		if err != nil {
+			host = strings.Trim(r, "[]")
+		}
+		if a, err := netip.ParseAddr(host); err == nil {
+			return a
+		}
+	}
+	return netip.Addr{}
+}

@@ -1,0 +1,168 @@
+package advertise
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"net/netip"
+	"slices"
+	"time"
+
+	"github.com/overlayd/overlayd/cmd/internal/convert"
+	"github.com/overlayd/overlayd/controlplane"
+	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
+	"github.com/overlayd/overlayd/internal/health"
+	"github.com/overlayd/overlayd/vtep/link"
+)
+
+const (
+	// lookEvery is the least time between two checks of the host's addresses, and the time until the next one while
+	// the managers do not have them. A change counts when it was found twice in a row, because a changing interface
+	// may have no address for a moment.
+	lookEvery = 2 * time.Second
+	// lookAnyway is the time between two checks without any notification, because routes can change without one.
+	lookAnyway = 30 * time.Second
+	// proposeTime limits one request to the managers to change the addresses.
+	proposeTime = 5 * time.Second
+)
+
+// Membership is what Addresses needs of the control plane. *controlplane.Node implements it.
+type Membership interface {
+	Choice() controlplane.Choice
+	Propose(context.Context, *statev1.Command) (*statev1.Result, error)
+}
+
+// Agent is what Addresses needs of the node agent. See *agent.Agent for the methods.
+type Agent interface {
+	Addresses() (id string, own, managers []netip.Addr)
+	Move(to []netip.Addr) error
+}
+
+var (
+	moveCheck     = &health.Check{Level: slog.LevelWarn, Message: "cannot move the VTEP to the new addresses of this host"}
+	announceCheck = &health.Check{Level: slog.LevelWarn, Message: "cannot tell the managers the new addresses of this host yet"}
+)
+
+// movable is a Membership with connections, which end when this host has other addresses.
+type movable interface{ Readdressed([]netip.Addr) }
+
+// Addresses keeps the addresses of this node in the cluster up to date. If they were derived and change, it moves the
+// VTEP to the new ones and tells the managers. If the operator has set them, it logs once when one is gone. It also
+// claims an address again that this host has, and that the managers gave to another node while this one was away.
+type Addresses struct {
+	cp      Membership
+	agent   Agent
+	changed <-chan struct{} // the managers' record of this node may have changed
+	health  *health.Tracker
+	host    Host
+	log     *slog.Logger
+
+	found []netip.Addr        // new addresses at the last check
+	moved []netip.Addr        // the last ones that the control plane was told
+	had   map[netip.Addr]bool // this host has it, or had it and its loss has been told of (false)
+}
+
+// New returns an Addresses. changed wakes it. Call Run next.
+func New(cp Membership, agent Agent, changed <-chan struct{}, h Host, log *slog.Logger) *Addresses {
+	return &Addresses{cp: cp, agent: agent, changed: changed, health: health.New(log), host: h, log: log, had: map[netip.Addr]bool{}}
+}
+
+// Run checks the addresses of the host when they, or the managers' version of them, may have changed, and regularly,
+// until ctx ends.
+func (a *Addresses) Run(ctx context.Context) error {
+	changes, err := link.Watch(ctx, a.log)
+	if err != nil {
+		return fmt.Errorf("follow the addresses of this host: %w", err)
+	}
+	a.run(ctx, changes)
+	return nil
+}
+
+// run is Run with a channel that reports changes of the host. It ends when ctx does, or when changes is closed.
+func (a *Addresses) run(ctx context.Context, changes <-chan struct{}) {
+	var last time.Time // it was looked
+	due, soon := time.After(0), true
+	for {
+		select {
+		case _, more := <-changes:
+			if !more {
+				return
+			}
+		case <-a.changed:
+		case <-due:
+			last, due = time.Now(), time.After(lookAnyway)
+			if soon = a.check(ctx); soon {
+				due = time.After(lookEvery)
+			}
+			continue
+		case <-ctx.Done():
+			return
+		}
+		if !soon {
+			due, soon = time.After(time.Until(last.Add(lookEvery))), true
+		}
+	}
+}
+
+// check checks the addresses once. It reports whether another check is needed even if nothing changes.
+func (a *Addresses) check(ctx context.Context) (again bool) {
+	id, now, managers := a.agent.Addresses()
+	if id == "" {
+		a.found = nil
+		a.health.Forget("")
+		clear(a.had)
+		return false
+	}
+	choice := a.cp.Choice()
+	a.tellLost(choice, now)
+	next, err := wanted(a.host, choice, now, managers)
+	if err != nil {
+		a.log.Debug("this host has no address for other nodes at the moment", "error", err)
+		a.found = nil
+		return true
+	}
+	twice := slices.Equal(next, a.found)
+	if a.found = next; slices.Equal(next, now) {
+		_ = a.agent.Move(nil) // which cannot fail
+		a.health.Forget("")
+		return false
+	}
+	if !twice {
+		return true
+	}
+	if !slices.Equal(next, a.moved) {
+		if cp, ok := a.cp.(movable); ok {
+			cp.Readdressed(next)
+		}
+		a.moved = next
+	}
+	a.health.Set(moveCheck, "", a.agent.Move(next), "addresses", next, "retry", lookEvery)
+	ctx, cancel := context.WithTimeout(ctx, proposeTime)
+	defer cancel()
+	_, err = a.cp.Propose(ctx, &statev1.Command{Kind: &statev1.Command_UpdateNode{UpdateNode: &statev1.UpdateNode{Id: id, Addresses: convert.Texts(next)}}})
+	if err == nil {
+		a.log.Info("announced the new addresses of this host to the cluster", "before", now, "addresses", next)
+	}
+	if ctx.Err() == nil || a.health.Text(announceCheck, "") == "" { // the text of a timeout varies
+		a.health.Set(announceCheck, "", err, "addresses", next, "retry", lookEvery)
+	}
+	return true
+}
+
+// tellLost logs once that an address which the operator has set is gone.
+func (a *Addresses) tellLost(c controlplane.Choice, now []netip.Addr) {
+	for _, x := range now {
+		if c.Derived && !slices.Contains(c.Stated, x) {
+			continue // it will be replaced
+		}
+		_, has := a.host.HasAddress(x)
+		switch had := a.had[x]; {
+		case has:
+			a.had[x] = true
+		case had:
+			a.had[x] = false
+			a.log.Warn("this host lost an address that it advertises: add the address again, or run `overlayctl node update --advertise` with another one, or with auto to follow the host",
+				"address", x)
+		}
+	}
+}

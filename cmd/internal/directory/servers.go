@@ -1,0 +1,178 @@
+package directory
+
+import (
+	"errors"
+	"log/slog"
+	"maps"
+	"net"
+	"net/netip"
+	"slices"
+	"sync"
+	"sync/atomic"
+
+	"golang.org/x/sync/singleflight"
+
+	"github.com/overlayd/overlayd/cmd/internal/convert"
+	"github.com/overlayd/overlayd/cmd/internal/endpoint"
+	"github.com/overlayd/overlayd/cmd/overlayd/docker"
+	"github.com/overlayd/overlayd/cmd/overlayd/names"
+	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
+	"github.com/overlayd/overlayd/controlplane/state"
+	"github.com/overlayd/overlayd/vtep"
+	"github.com/overlayd/overlayd/vtep/link"
+)
+
+// Servers are the DNS servers of this host. There are none before Enable.
+type Servers struct {
+	Aliases *Aliases
+	// Bridges tells whether a container's default route is by an internal network of Docker. Set it before the first Start.
+	Bridges *docker.Bridges
+
+	replica *state.Replica
+	home    uint64 // ID of the host's network namespace
+	log     *slog.Logger
+	clients atomic.Pointer[clients]
+	uplinks singleflight.Group // by the path of a container's namespace
+
+	mu        sync.Mutex
+	forwarder *names.Forwarder // nil before Enable
+	files     *names.Files
+	servers   map[string]*names.Server // by the ID of the network
+}
+
+// clients are the containers of this host.
+type clients struct {
+	byEndpoint map[string]*client  // by the ID of any of its endpoints
+	permitted  map[string][]string // IDs of the endpoints that may use further addresses, by the ID of the network
+}
+
+type client struct {
+	networks  []string      // IDs; it may ask for the names on them
+	path      string        // of its network namespace
+	namespace link.Identity // zero if unknown
+	docker    bool
+}
+
+// New returns Servers that answer from a replica.
+func New(replica *state.Replica, home uint64, log *slog.Logger) *Servers {
+	s := &Servers{Aliases: &Aliases{by: map[string][]string{}}, replica: replica, home: home, log: log, servers: map[string]*names.Server{}}
+	s.clients.Store(&clients{})
+	return s
+}
+
+// Enable makes Start work. The servers forward other names to the resolvers in resolvConf. Files below netnsDir lead the
+// containers to them. The previous process may have left such files for earlier.
+func (s *Servers) Enable(resolvConf, netnsDir string, earlier []*endpoint.Record, log *slog.Logger) {
+	var paths []string
+	for _, r := range earlier {
+		paths = append(paths, r.NetNS)
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.files, s.forwarder = names.NewFiles(netnsDir, log, paths...), names.NewForwarder(resolvConf, s.answersAt, log)
+}
+
+// answersAt reports whether a DNS server of a network answers at an address.
+func (s *Servers) answersAt(a netip.Addr) bool {
+	return vtep.IsResolver(a) || slices.ContainsFunc(s.replica.Networks(), func(n *statev1.Network) bool { return slices.Contains(convert.Addrs(n.Gateways), a) })
+}
+
+// Start starts the server of a network, unless it runs. It reports whether it did.
+func (s *Servers) Start(network string, listen func() (net.PacketConn, net.Listener, error)) (bool, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.forwarder == nil || s.servers[network] != nil {
+		return false, nil
+	}
+	udp, tcp, err := listen()
+	if errors.Is(err, vtep.ErrNoDNS) {
+		return false, nil
+	}
+	if err != nil {
+		return false, err
+	}
+	server, err := names.Serve(udp, tcp, zone{s, network}, s.forwarder)
+	if err == nil {
+		s.servers[network] = server
+	}
+	return err == nil, err
+}
+
+// Stop stops the server of a network.
+func (s *Servers) Stop(network string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if server := s.servers[network]; server != nil {
+		s.closed(server.Close())
+	}
+	delete(s.servers, network)
+}
+
+func (s *Servers) closed(err error) {
+	if err != nil {
+		s.log.Warn("a DNS server did not shut down cleanly", "error", err)
+	}
+}
+
+// Close stops all servers after they have answered the queries that they have read. It also removes the files, because nobody
+// answers at their address now. A program that has read one gets answers from the next daemon.
+func (s *Servers) Close() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.closed(names.Drain(slices.Collect(maps.Values(s.servers))...))
+	clear(s.servers)
+	if s.files != nil {
+		s.files.Set(nil, nil)
+	}
+}
+
+// SetClients records the networks of each container, and writes the files that lead it to the servers. records are sorted by ID.
+func (s *Servers) SetClients(records []*endpoint.Record) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.forwarder == nil {
+		return
+	}
+	all := &clients{byEndpoint: make(map[string]*client, len(records)), permitted: map[string][]string{}}
+	containers := make(map[endpoint.Container]*client, len(records))
+	resolvers := make(map[string][]netip.Addr, len(records))
+	for _, r := range records {
+		if r.Vacated() || r.Link == endpoint.None {
+			continue
+		}
+		c := containers[r.Container()]
+		if c == nil {
+			c = &client{path: r.Path(), namespace: r.Namespace, docker: r.Handover}
+			containers[r.Container()] = c
+		}
+		c.networks, all.byEndpoint[r.ID] = append(c.networks, r.Network), c
+		if len(r.AllowAddresses) > 0 {
+			all.permitted[r.Network] = append(all.permitted[r.Network], r.ID)
+		}
+		if a := ResolverOf(r); s.servers[r.Network] != nil && !slices.Contains(resolvers[r.NetNS], a) {
+			resolvers[r.NetNS] = append(resolvers[r.NetNS], a)
+		}
+	}
+	s.clients.Store(all)
+	s.files.Set(resolvers, s.forwarder.Search())
+}
+
+// ResolverOf returns the address at which a container finds the DNS server of an endpoint's network.
+func ResolverOf(r *endpoint.Record) netip.Addr { return vtep.ResolverFor(convert.HostPrefixes(r.IPs)) }
+
+// Serves reports whether a network has a server.
+func (s *Servers) Serves(network string) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.servers[network] != nil
+}
+
+// Problem says why other names cannot be resolved, or returns "".
+func (s *Servers) Problem() string {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if len(s.servers) == 0 {
+		return ""
+	}
+	return s.forwarder.Problem()
+}

@@ -1,0 +1,300 @@
+package keyexchange
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net/netip"
+	"slices"
+	"sync"
+	"time"
+
+	"golang.org/x/sync/semaphore"
+
+	"github.com/overlayd/overlayd/cmd/internal/convert"
+	"github.com/overlayd/overlayd/controlplane"
+	"github.com/overlayd/overlayd/controlplane/api"
+	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	"github.com/overlayd/overlayd/dataplane/seal"
+	"github.com/overlayd/overlayd/internal/loop"
+	"github.com/overlayd/overlayd/vtep"
+)
+
+const (
+	// minKeyPause and maxKeyPause limit the time between two requests to a node that gives no key.
+	minKeyPause = 50 * time.Millisecond
+	maxKeyPause = 5 * time.Second
+	// keysAtOnce is how many nodes are asked at the same time.
+	keysAtOnce = 32
+	// stillWanted is how long to ask for a key after the VTEP has requested it, which it repeats every second.
+	stillWanted = 5 * time.Second
+	// tellNoKey is how long a node gives no key before that is reported.
+	tellNoKey = 5 * time.Second
+)
+
+// VTEP is what an Exchange needs of a VTEP. See *vtep.VTEP for the methods.
+type VTEP interface {
+	OpenWith(peer netip.Addr, k seal.Key) error
+	SealWith(peer netip.Addr, k seal.Key) error
+	ForgetKeys(peer netip.Addr)
+	OnKeysWanted(f func(peers []netip.Addr))
+	Keys() []vtep.KeyStatus
+}
+
+// Cluster is what an Exchange needs of the control plane. *controlplane.Node implements it.
+type Cluster interface {
+	SealKey(ctx context.Context, node string, askBack bool) (seal.Key, error)
+	OpenSealed(f controlplane.SealOpener)
+	Alive() map[string]bool
+}
+
+// Exchange gets the keys that the VTEP needs from other nodes, and passes to it the keys that this node gives to them.
+type Exchange struct {
+	cp   Cluster
+	log  *slog.Logger
+	wake loop.Signal
+
+	wantedMu sync.Mutex
+	wanted   []netip.Addr // peers for which the VTEP needs a key, as it said last
+
+	mu    sync.Mutex
+	vtep  VTEP                // nil while there is none
+	peers map[string]*keyPeer // by ID: all nodes that the VTEP knows
+}
+
+// keyPeer is another node.
+type keyPeer struct {
+	name    string
+	address netip.Addr // that names it
+	given   bool       // it has a key from this node
+	asking  bool
+	wanted  time.Time // when a key of it was needed last
+	due     time.Time // when to ask it; zero = it need not be asked
+	retry   loop.Backoff
+	problem string    // why it gives no key; "" when nothing is known against it
+	since   time.Time // of the problem
+}
+
+// New returns an Exchange without a VTEP.
+func New(cp Cluster, log *slog.Logger) *Exchange {
+	r := &Exchange{cp: cp, log: log, wake: loop.NewSignal(), peers: map[string]*keyPeer{}}
+	cp.OpenSealed(r.open)
+	return r
+}
+
+// Use sets the VTEP that gets the keys; nil means none.
+func (r *Exchange) Use(s VTEP) {
+	r.mu.Lock()
+	r.vtep, r.peers = s, map[string]*keyPeer{}
+	r.mu.Unlock()
+	if s != nil {
+		s.OnKeysWanted(r.want)
+	}
+}
+
+// SetNode records the address of a node. Keys for its former address become invalid.
+func (r *Exchange) SetNode(id, name string, address netip.Addr) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if p := r.peers[id]; p != nil && p.address == address {
+		p.name = name
+		return
+	}
+	r.drop(id)
+	r.peers[id] = &keyPeer{name: name, address: address, retry: loop.Backoff{Min: minKeyPause, Max: maxKeyPause, Jitter: true}}
+}
+
+// RemoveNode removes a node and its keys. When it returns, nothing is accepted from the node any more.
+func (r *Exchange) RemoveNode(id string) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.drop(id)
+}
+
+func (r *Exchange) drop(id string) {
+	p := r.peers[id]
+	if p == nil {
+		return
+	}
+	delete(r.peers, id)
+	if r.vtep != nil {
+		r.vtep.ForgetKeys(p.address)
+	}
+}
+
+// want records the peers for which the VTEP needs a key. The VTEP repeats this every second.
+func (r *Exchange) want(peers []netip.Addr) {
+	r.wantedMu.Lock()
+	defer r.wantedMu.Unlock()
+	r.wanted = peers
+	r.wake.Notify()
+}
+
+// takeWanted schedules requests to the nodes that the VTEP has named since the last time. r.mu is held.
+func (r *Exchange) takeWanted() {
+	r.wantedMu.Lock()
+	wanted := make(map[netip.Addr]bool, len(r.wanted))
+	for _, a := range r.wanted {
+		wanted[a] = true
+	}
+	r.wanted = nil
+	r.wantedMu.Unlock()
+	if len(wanted) == 0 {
+		return
+	}
+	now := time.Now()
+	for _, p := range r.peers {
+		if !wanted[p.address] {
+			continue
+		}
+		if p.wanted = now; !p.asking && p.due.IsZero() {
+			p.due = now
+		}
+	}
+}
+
+// open passes a key that this node gives to another one to the VTEP.
+func (r *Exchange) open(node string, k seal.Key, askBack bool) error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.vtep == nil {
+		return errors.New("this node does not forward for the cluster yet")
+	}
+	p := r.peers[node]
+	if p == nil {
+		return fmt.Errorf("this node does not know yet where node %s is", node)
+	}
+	if err := r.vtep.OpenWith(p.address, k); err != nil {
+		return err
+	}
+	p.given = true
+	if askBack && !p.asking {
+		p.wanted = time.Now()
+		p.due = p.wanted
+		r.wake.Notify()
+	}
+	return nil
+}
+
+// Run asks the other nodes for keys until ctx ends.
+func (r *Exchange) Run(ctx context.Context) {
+	var asking sync.WaitGroup
+	defer asking.Wait()
+	slots := semaphore.NewWeighted(keysAtOnce)
+	loop.Run(ctx, r.wake, func() time.Duration {
+		return r.begin(func(id string, p *keyPeer, askBack bool) {
+			asking.Go(func() {
+				if slots.Acquire(ctx, 1) != nil {
+					return // ctx has ended
+				}
+				defer slots.Release(1)
+				k, err := r.cp.SealKey(ctx, id, askBack)
+				r.end(id, p, k, err)
+			})
+		})
+	})
+}
+
+// begin calls ask for each node that is due, and returns the time until the next one.
+func (r *Exchange) begin(ask func(id string, p *keyPeer, askBack bool)) time.Duration {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.takeWanted()
+	next := loop.Idle
+	keyless := sync.OnceValue(r.keyless)
+	for id, p := range r.peers {
+		if p.asking || p.due.IsZero() {
+			continue
+		}
+		if wait := time.Until(p.due); wait > 0 {
+			next = min(next, wait)
+			continue
+		}
+		p.due = time.Time{}
+		if time.Since(p.wanted) > stillWanted {
+			p.retry.Reset()
+			p.problem = ""
+			continue
+		}
+		p.asking = true
+		ask(id, p, !p.given || keyless()[p.address])
+	}
+	return next
+}
+
+// keyless returns the peers from which the VTEP accepts nothing, as after it has forgotten its keys. r.mu is held.
+func (r *Exchange) keyless() map[netip.Addr]bool {
+	out := map[netip.Addr]bool{}
+	if r.vtep != nil {
+		for _, k := range r.vtep.Keys() {
+			out[k.Peer] = k.Opens == 0
+		}
+	}
+	return out
+}
+
+// end handles the answer of a node.
+func (r *Exchange) end(id string, p *keyPeer, k seal.Key, err error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.peers[id] != p || r.vtep == nil {
+		return // it was removed meanwhile, or is elsewhere
+	}
+	p.asking = false
+	if err == nil {
+		err = r.vtep.SealWith(p.address, k)
+	}
+	if err == nil {
+		if p.problem != "" {
+			r.log.Info("a node gives keys for encrypted networks again", "peer", p.name)
+		}
+		p.retry.Reset()
+		p.problem = ""
+		return
+	}
+	if p.problem == "" {
+		p.since = time.Now()
+	}
+	if text := convert.ErrorText(err); p.problem != text {
+		p.problem = text
+		r.log.Debug("a node gives no key for encrypted networks yet", "peer", p.name, "error", err)
+	}
+	p.due = time.Now().Add(p.retry.Fail(time.Now()))
+	r.wake.Notify()
+}
+
+// Findings returns the nodes that give no keys, except those that gossip reports dead.
+func (r *Exchange) Findings() []*overlaydv1.Finding {
+	alive := r.cp.Alive()
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.vtep == nil {
+		return nil
+	}
+	keys := map[netip.Addr]vtep.KeyStatus{}
+	for _, k := range r.vtep.Keys() {
+		keys[k.Peer] = k
+	}
+	var out []*overlaydv1.Finding
+	for id, p := range r.peers {
+		k, partner := keys[p.address]
+		if up, heard := alive[id]; heard && !up || !partner || p.problem == "" || time.Since(p.since) < tellNoKey {
+			continue
+		}
+		f := &overlaydv1.Finding{
+			Weight: api.WeightLoss, Check: "seal_key",
+			Problem: fmt.Sprintf("%s gives this host no key for encrypted networks: %s", p.name, p.problem),
+			Effect:  "this host sends nothing to containers there on encrypted networks",
+			Remedy:  "let this host reach the control port of that one (TCP 7789, unless cluster.control_port is set), and compare the clocks of both",
+		}
+		if !k.Sealed.IsZero() {
+			f.Weight = api.WeightRisk
+			f.Effect = "the present key is used until it is an hour old; " + f.Effect + " after that"
+		}
+		out = append(out, f)
+	}
+	slices.SortFunc(out, func(a, b *overlaydv1.Finding) int { return cmp.Compare(a.Problem, b.Problem) })
+	return out
+}

@@ -1,0 +1,265 @@
+package keyexchange
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"net/netip"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/overlayd/overlayd/controlplane"
+	"github.com/overlayd/overlayd/controlplane/api"
+	"github.com/overlayd/overlayd/dataplane/seal"
+	"github.com/overlayd/overlayd/vtep"
+)
+
+// keys is what a fake VTEP has of them.
+type fakeKeys struct {
+	mu       sync.Mutex
+	opens    map[netip.Addr][]seal.Key
+	seals    map[netip.Addr]seal.Key
+	want     func([]netip.Addr)
+	partners map[netip.Addr]bool
+}
+
+func (k *fakeKeys) OpenWith(peer netip.Addr, key seal.Key) error {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if k.opens == nil {
+		k.opens = map[netip.Addr][]seal.Key{}
+	}
+	k.opens[peer] = append(k.opens[peer], key)
+	return nil
+}
+
+func (k *fakeKeys) SealWith(peer netip.Addr, key seal.Key) error {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if k.seals == nil {
+		k.seals = map[netip.Addr]seal.Key{}
+	}
+	k.seals[peer] = key
+	return nil
+}
+
+func (k *fakeKeys) ForgetKeys(peer netip.Addr) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	delete(k.opens, peer)
+	delete(k.seals, peer)
+}
+
+func (k *fakeKeys) OnKeysWanted(f func([]netip.Addr)) { k.want = f }
+
+func (k *fakeKeys) Keys() (out []vtep.KeyStatus) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	for a := range k.partners {
+		s := vtep.KeyStatus{Peer: a, Opens: len(k.opens[a])}
+		if _, sealed := k.seals[a]; sealed {
+			s.Sealed = time.Now()
+		}
+		out = append(out, s)
+	}
+	return out
+}
+
+// needs has the VTEP need keys for peers.
+func (k *fakeKeys) needs(peers ...netip.Addr) {
+	k.mu.Lock()
+	k.partners = map[netip.Addr]bool{}
+	for _, a := range peers {
+		k.partners[a] = true
+	}
+	k.mu.Unlock()
+	k.want(peers)
+}
+
+// sealedFor returns the key by which this host seals for a peer; 0 = there is none.
+func (k *fakeKeys) sealedFor(peer netip.Addr) uint32 {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return k.seals[peer].Index
+}
+
+func (k *fakeKeys) openedFor(peer netip.Addr) int {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return len(k.opens[peer])
+}
+
+// town is a number of hosts whose keyrings ask each other, without a network in between.
+type town struct {
+	t    *testing.T
+	mu   sync.Mutex
+	next uint32
+	host map[string]*townHost
+}
+
+type townHost struct {
+	*Exchange
+	fakeKeys
+	town   *town
+	id     string
+	at     netip.Addr
+	opener controlplane.SealOpener
+	down   bool // does not answer
+	asked  int
+	stop   func()
+}
+
+func newTown(t *testing.T, ids ...string) *town {
+	w := &town{t: t, host: map[string]*townHost{}}
+	for i, id := range ids {
+		w.start(id, netip.AddrFrom4([4]byte{192, 0, 2, byte(i + 1)}))
+	}
+	return w
+}
+
+// start starts a host, which knows nothing of keys, and has it meet all others.
+func (w *town) start(id string, at netip.Addr) *townHost {
+	h := &townHost{town: w, id: id, at: at}
+	r := New(h, slog.New(slog.NewTextHandler(io.Discard, nil)))
+	h.Exchange = r
+	r.Use(&h.fakeKeys)
+	w.mu.Lock()
+	w.host[id] = h
+	var all []*townHost
+	for _, x := range w.host {
+		all = append(all, x)
+	}
+	w.mu.Unlock()
+	for _, x := range all {
+		if x != h {
+			x.SetNode(id, id, at)
+			h.SetNode(x.id, x.id, x.at)
+		}
+	}
+	ctx, cancel := context.WithCancel(context.Background())
+	done := make(chan struct{})
+	go func() { defer close(done); r.Run(ctx) }()
+	h.stop = func() { cancel(); <-done }
+	w.t.Cleanup(func() { h.stop() })
+	return h
+}
+
+func (h *townHost) OpenSealed(f controlplane.SealOpener) { h.opener = f }
+
+func (h *townHost) Alive() map[string]bool { return nil }
+
+func (h *townHost) SealKey(_ context.Context, node string, askBack bool) (seal.Key, error) {
+	w := h.town
+	w.mu.Lock()
+	to := w.host[node]
+	w.next++
+	h.asked++
+	k := seal.Key{Index: w.next, Secret: [seal.SecretLen]byte{1}}
+	down := to == nil || to.down
+	w.mu.Unlock()
+	if down {
+		return seal.Key{}, errors.New("it does not answer")
+	}
+	return k, to.opener(h.id, k, askBack)
+}
+
+func (h *townHost) questions() int {
+	h.town.mu.Lock()
+	defer h.town.mu.Unlock()
+	return h.asked
+}
+
+// until waits for a condition.
+func until(t *testing.T, what string, done func() bool) {
+	t.Helper()
+	for end := time.Now().Add(limit); !done(); time.Sleep(time.Millisecond) {
+		if time.Now().After(end) {
+			t.Fatal("waited in vain for " + what)
+		}
+	}
+}
+
+// agree waits until two hosts seal for each other by keys that the other one opens.
+func (w *town) agree(a, b string) {
+	w.t.Helper()
+	for _, x := range [][2]*townHost{{w.host[a], w.host[b]}, {w.host[b], w.host[a]}} {
+		until(w.t, fmt.Sprintf("a key of %s for %s", x[1].id, x[0].id), func() bool {
+			k := x[0].sealedFor(x[1].at)
+			x[1].fakeKeys.mu.Lock()
+			defer x[1].fakeKeys.mu.Unlock()
+			for _, o := range x[1].opens[x[0].at] {
+				if o.Index == k {
+					return true
+				}
+			}
+			return false
+		})
+	}
+}
+
+// TestKeyring has hosts give each other keys as soon as they share a network, again after one was started anew, and none to one that
+// was removed.
+func TestKeyring(t *testing.T) {
+	w := newTown(t, "a", "b", "c")
+	a, b, c := w.host["a"], w.host["b"], w.host["c"]
+	a.needs(b.at)
+	w.agree("a", "b") // although b has not heard of the endpoint
+	if c.questions() > 0 || a.sealedFor(c.at) != 0 {
+		t.Error("hosts without a common network have keys")
+	}
+
+	old := a.sealedFor(b.at)
+	a.needs(b.at) // the end of the key is near
+	until(t, "another key", func() bool { return a.sealedFor(b.at) != old })
+
+	a.fakeKeys.ForgetKeys(b.at) // as after a revert to a snapshot: both directions get new keys
+	a.needs(b.at)
+	w.agree("a", "b")
+
+	b.stop()
+	b = w.start("b", b.at)
+	b.needs(a.at)
+	w.agree("a", "b")
+
+	a.RemoveNode("b")
+	if a.sealedFor(b.at) != 0 || a.openedFor(b.at) != 0 {
+		t.Error("the keys of a node that was removed are still used")
+	}
+	if _, err := b.SealKey(t.Context(), "a", true); err == nil || a.openedFor(b.at) != 0 {
+		t.Errorf("a node that was removed gets a key: %v", err)
+	}
+	a.needs(b.at)
+	if asked := a.questions(); a.begin(func(string, *keyPeer, bool) { t.Error("a node that was removed is asked") }) < 0 || a.questions() != asked {
+		t.Error("a node that was removed is asked")
+	}
+}
+
+// TestNoKey has a host give no key for a while.
+func TestNoKey(t *testing.T) {
+	w := newTown(t, "a", "b")
+	a, b := w.host["a"], w.host["b"]
+	w.mu.Lock()
+	b.down = true
+	w.mu.Unlock()
+	a.needs(b.at)
+	until(t, "several questions", func() bool { return a.questions() > 2 })
+	a.Exchange.mu.Lock()
+	a.Exchange.peers["b"].since = time.Now().Add(-2 * tellNoKey)
+	a.Exchange.mu.Unlock()
+	if got := a.Findings(); len(got) != 1 || got[0].Weight != api.WeightLoss || !strings.Contains(got[0].Problem, "b gives this host no key for encrypted networks") || !strings.Contains(got[0].Problem, "it does not answer") {
+		t.Errorf("findings %v", got)
+	}
+	w.mu.Lock()
+	b.down = false
+	w.mu.Unlock()
+	w.agree("a", "b")
+	if got := a.Findings(); len(got) > 0 {
+		t.Errorf("findings %v", got)
+	}
+}
+
+const limit = time.Minute
