@@ -1,0 +1,198 @@
+package agent
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"net"
+	"net/netip"
+	"sync"
+	"time"
+
+	"github.com/overlayd/overlayd/cmd/internal/directory"
+	"github.com/overlayd/overlayd/cmd/internal/endpoint"
+	"github.com/overlayd/overlayd/cmd/internal/ipam"
+	"github.com/overlayd/overlayd/cmd/internal/keyexchange"
+	"github.com/overlayd/overlayd/controlplane"
+	"github.com/overlayd/overlayd/dataplane/addr"
+	"github.com/overlayd/overlayd/internal/health"
+	"github.com/overlayd/overlayd/internal/loop"
+	"github.com/overlayd/overlayd/vtep"
+)
+
+// retryEvery is the time between two attempts at what has failed, and between two searches for containers that have ended.
+const retryEvery = 5 * time.Second
+
+// Cluster is what an Agent needs of the control plane. *controlplane.Node implements it.
+type Cluster interface {
+	ipam.Cluster
+	keyexchange.Cluster
+	Watch() *controlplane.Watcher
+	SaveReplica() error
+	SetYielder(controlplane.Yielder)
+	SetPathMTU(int)
+	ProbeKeys() ([][]byte, error)
+	Ask()
+}
+
+// VTEP is what an Agent needs of a VTEP. *vtep.VTEP implements it.
+type VTEP interface {
+	keyexchange.VTEP
+	Apply(...vtep.NetworkSpec) []vtep.NetworkResult
+	Prune(keep []addr.VNI) error
+	RemoveNetwork(name string) error
+	Attachments(network string) []vtep.Attached
+	ListenDNS(network string) (net.PacketConn, net.Listener, error)
+	SetNode(vtep.Node) error
+	RemoveNode(netip.Addr)
+	SetProbeKeys(keys [][]byte, self netip.Addr) error
+	OnUnknown(func())
+	Paths() []vtep.PathStatus
+	Obstacles() []string
+	Problems() []health.Problem
+}
+
+// Underlay opens and closes the VTEP of a host that has one only while it is in a cluster.
+type Underlay interface {
+	// Open returns the VTEP. It uses those of the addresses that this host has.
+	Open(addresses []netip.Addr) (VTEP, error)
+	// Move makes the open VTEP use other addresses, unless the configuration file sets them.
+	Move(addresses []netip.Addr) error
+	Close() error
+}
+
+// Config is what an Agent is made from.
+type Config struct {
+	Cluster  Cluster
+	Underlay Underlay
+	Host     *endpoint.Host
+	File     string // of the endpoint table
+	// ResolvConf has the host's resolvers, and NetNSDir gets a resolv.conf for each container. "" = no DNS servers.
+	ResolvConf, NetNSDir string
+	Log                  *slog.Logger
+}
+
+// Agent reconciles the VTEP of one host.
+type Agent struct {
+	Table     *endpoint.Table
+	IPAM      *ipam.Allocator
+	DNS       *directory.Servers
+	Keys      *keyexchange.Exchange
+	Registrar *Registrar
+	// SelfChanged is notified when the managers' record of this node may have changed.
+	SelfChanged loop.Signal
+
+	cfg     Config
+	cp      Cluster
+	log     *slog.Logger
+	health  *health.Tracker
+	retry   loop.Signal
+	watcher *controlplane.Watcher
+
+	mu     sync.Mutex
+	caught *sync.Cond // view.index has changed
+	view   view
+	vtep   VTEP // nil while there is none
+	nodes  nodes
+	moved  []netip.Addr // this node's addresses, if the managers may not know them yet
+	pruned bool         // what the previous process left is removed
+}
+
+// New returns an Agent. Call Restore next, then Run.
+func New(cfg Config) *Agent {
+	a := &Agent{cfg: cfg, cp: cfg.Cluster, log: cfg.Log, health: health.New(cfg.Log), retry: loop.NewSignal(), SelfChanged: loop.NewSignal()}
+	a.caught = sync.NewCond(&a.mu)
+	a.Table = endpoint.NewTable(cfg.File, cfg.Host, a.health)
+	a.IPAM = ipam.New(a.cp, a.Table, a.health, a.log)
+	a.DNS = directory.New(a.cp.Tables(), cfg.Host.Home, a.log)
+	a.Keys = keyexchange.New(a.cp, a.log)
+	a.Registrar = &Registrar{cp: a.cp, table: a.Table, ipam: a.IPAM, log: a.log, sync: a.sync}
+	a.view = newView(a.DNS.Aliases)
+	return a
+}
+
+// Run follows the control plane until ctx ends.
+func (a *Agent) Run(ctx context.Context) error {
+	if a.watcher == nil {
+		a.watcher = a.cp.Watch()
+	}
+	defer a.watcher.Close()
+	a.cp.SetYielder(a.IPAM.Release)
+	defer a.DNS.Close()
+	var running sync.WaitGroup
+	defer running.Wait()
+	running.Go(func() { a.Keys.Run(ctx) })
+	running.Go(func() {
+		for next := time.Now().Add(retryEvery); loop.Wait(ctx, a.retry, time.Until(next)); {
+			due := !time.Now().Before(next)
+			if due {
+				next = time.Now().Add(retryEvery)
+			}
+			a.Resync(ctx, due)
+		}
+	})
+	for {
+		u, err := a.watcher.Next(ctx)
+		if err != nil {
+			return nil // ctx has ended
+		}
+		a.Update(u)
+	}
+}
+
+// Update applies a change of the cluster's state.
+func (a *Agent) Update(u controlplane.Update) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.observe(u)
+	a.reconcile()
+	a.prune()
+}
+
+// Resync retries what has failed, looks for containers that have ended, and sends the managers what this host owes them.
+// spares also refills the spare endpoints.
+func (a *Agent) Resync(ctx context.Context, spares bool) {
+	for _, r := range a.Table.All() { // without the lock: a search for a thousand namespaces must not delay containers
+		a.Table.Locate(r.ID)
+	}
+	a.mu.Lock()
+	a.open(true)
+	a.markFailed()
+	a.reconcile()
+	a.prune()
+	a.sizePackets()
+	networks := a.view.own()
+	a.mu.Unlock()
+	a.Registrar.flush(ctx)
+	a.IPAM.Reconcile(ctx, networks, spares)
+}
+
+// CatchUp waits until everything that the replica has at the time of the call has reached the VTEP.
+func (a *Agent) CatchUp(ctx context.Context) error {
+	index := a.cp.Tables().Index()
+	stop := context.AfterFunc(ctx, func() {
+		a.mu.Lock()
+		defer a.mu.Unlock()
+		a.caught.Broadcast()
+	})
+	defer stop()
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	for a.view.index < min(index, a.cp.Tables().Index()) { // the replica may go back, or become empty when the node leaves
+		if err := ctx.Err(); err != nil {
+			return fmt.Errorf("wait for the VTEP to follow the cluster: %w", err)
+		}
+		a.caught.Wait()
+	}
+	return nil
+}
+
+// Ping returns when no pass is under way. It blocks if one hangs.
+func (a *Agent) Ping() { a.current() }
+
+// current returns the VTEP, or nil.
+func (a *Agent) current() VTEP {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return a.vtep
+}

@@ -1,0 +1,129 @@
+package agent
+
+import (
+	"net/netip"
+	"slices"
+
+	"github.com/overlayd/overlayd/cmd/internal/convert"
+	"github.com/overlayd/overlayd/cmd/internal/endpoint"
+	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
+	"github.com/overlayd/overlayd/dataplane/addr"
+	"github.com/overlayd/overlayd/dataplane/mtu"
+	"github.com/overlayd/overlayd/vtep"
+)
+
+// plan returns the desired state of a network, given the records of this host's containers on it. It changes nothing.
+func plan(v *view, n *network, records []*endpoint.Record) vtep.NetworkSpec {
+	spec := vtep.NetworkSpec{Network: vtep.Network{
+		Name: n.Name, VNI: addr.VNI(n.Vni), MTU: mtu.OverlayMTU(n.Mtu), MSS: mtu.MSS(n.Mss), FloodRate: int(n.FloodRate),
+		Subnets: convert.Prefixes(n.Subnets), Gateways: convert.Addrs(n.Gateways), Sealed: n.Encrypted, Sandbox: true, Isolate: true,
+		AllowNested: true, // no endpoint sends a host's own datagrams, so there can be no loop
+	}}
+	planRemote(&spec, v, n)
+
+	// For each address family, the default route leads to the configured gateway, or else to the gateway interface.
+	routers := slices.Clone(spec.Gateways)
+	if e := n.gateway(v.self); e != nil {
+		a := vtep.Attachment{ID: e.Id, Name: "this host", MAC: addr.MAC(e.Mac), Addresses: inSubnets(e.Ips, spec.Subnets), Router: true, Metadata: n.Metadata}
+		spec.Attachments = append(spec.Attachments, a)
+		for _, p := range a.Addresses {
+			if !slices.ContainsFunc(routers, func(g netip.Addr) bool { return g.Is4() == p.Addr().Is4() }) {
+				routers = append(routers, p.Addr())
+			}
+		}
+	}
+	for _, r := range records {
+		mac, err := addr.ParseMAC(r.MAC)
+		switch {
+		case r.Vacated():
+		case r.Link == endpoint.Unknown, r.Link == endpoint.Absent, err != nil,
+			r.Link == endpoint.Wanted && r.Registration == endpoint.Lost && n.conflicts(r):
+			spec.Keep = append(spec.Keep, r.VTEPID())
+		default:
+			spec.Attachments = append(spec.Attachments, planContainer(r, mac, spec.Subnets, routers))
+		}
+	}
+	return spec
+}
+
+func planContainer(r *endpoint.Record, mac addr.MAC, subnets []netip.Prefix, routers []netip.Addr) vtep.Attachment {
+	a := vtep.Attachment{
+		ID: r.VTEPID(), Name: r.Name, NetNS: r.Path(), Interface: r.Interface, MAC: mac, Addresses: inSubnets(r.IPs, subnets),
+		Permit: convert.Permit(r.Router, r.AllowAddresses, r.AllowMACs), Published: r.Published, PortsHeld: r.PortsHeld, Handover: r.Handover,
+	}
+	if r.Handover && r.Link != endpoint.Offered {
+		a.Interface = "" // the runtime has it, and would not pick up another one
+	}
+	for _, g := range routers {
+		if convert.Contains(a.Addresses, g) {
+			a.Gateways = append(a.Gateways, g)
+		}
+	}
+	return a
+}
+
+// planRemote adds the peers, and the mappings of the endpoints behind them.
+func planRemote(spec *vtep.NetworkSpec, v *view, n *network) {
+	peers := make(map[string]netip.Addr, len(n.on))
+	for node := range n.on {
+		if a := v.peer(node); a.IsValid() {
+			peers[node], spec.Peers = a, append(spec.Peers, a)
+		}
+	}
+	slices.SortFunc(spec.Peers, netip.Addr.Compare)
+	add := func(e *statev1.Endpoint) bool {
+		peer, remote := peers[e.GetNode()]
+		if remote {
+			spec.Mappings = append(spec.Mappings, addr.Mapping{
+				VNI: spec.VNI, MAC: addr.MAC(e.Mac), VTEP: peer, IPs: convert.Addrs(e.Ips),
+				Permit: convert.Permit(e.Router, e.AllowAddresses, convert.MACTexts(e.AllowMacs)),
+			})
+		}
+		return remote
+	}
+	if spec.Partial = n.before != nil; !spec.Partial {
+		for _, e := range n.endpoints {
+			add(e)
+		}
+	}
+	for id, old := range n.before {
+		e := n.endpoints[id]
+		if mapped := add(e); old != nil && old.Node != v.self && !(mapped && slices.Equal(old.Mac, e.Mac)) {
+			spec.Unmapped = append(spec.Unmapped, addr.MAC(old.Mac))
+		}
+	}
+}
+
+// gateway returns a node's gateway interface on a network with egress, or nil.
+func (n *network) gateway(node string) *statev1.Endpoint {
+	for _, e := range n.on[node] {
+		if e.Host && n.GetWayOut() {
+			return e
+		}
+	}
+	return nil
+}
+
+// conflicts reports whether the managers have given an address of a lost endpoint to another one.
+func (n *network) conflicts(r *endpoint.Record) bool {
+	mac := convert.MACs([]string{r.MAC})[0]
+	for _, e := range n.endpoints {
+		if slices.Equal(e.Mac, mac) || convert.Overlap(e.Ips, r.IPs) {
+			return true
+		}
+	}
+	return false
+}
+
+// inSubnets returns addresses with the prefix lengths of their subnets.
+func inSubnets(ips []string, subnets []netip.Prefix) (out []netip.Prefix) {
+	addresses := convert.Addrs(ips)
+	for _, subnet := range subnets {
+		for _, ip := range addresses {
+			if subnet.Contains(ip) {
+				out = append(out, netip.PrefixFrom(ip, subnet.Bits()))
+			}
+		}
+	}
+	return out
+}

@@ -1,0 +1,241 @@
+package agent
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"log/slog"
+	"maps"
+	"net"
+	"slices"
+
+	"github.com/overlayd/overlayd/cmd/internal/endpoint"
+	"github.com/overlayd/overlayd/controlplane"
+	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
+	"github.com/overlayd/overlayd/internal/health"
+	"github.com/overlayd/overlayd/vtep"
+	"github.com/overlayd/overlayd/vtep/link"
+)
+
+var (
+	networkCheck = &health.Check{Name: "network", Loss: true, Level: slog.LevelWarn, Message: "cannot update a network; will retry"}
+	replicaCheck = &health.Check{Level: slog.LevelWarn, Message: "cannot save the replica; after a crash, new containers may wait for the managers"}
+)
+
+// The methods of this file need a.mu held, except for sync.
+
+// observe applies an update to the view, and what that shows of this node's endpoints to the table.
+func (a *Agent) observe(u controlplane.Update) {
+	v := &a.view
+	v.self, _ = a.cp.Self()
+	v.apply(u)
+	if v.durable && a.vtep != nil { // the first update comes from the disk
+		a.health.Set(replicaCheck, "", a.cp.SaveReplica())
+	}
+	if u.Reset || v.dirtyNodes[v.self] {
+		a.SelfChanged.Notify()
+	}
+	defer a.caught.Broadcast()
+	defer a.open(u.Reset)
+	if v.index == 0 || v.self == "" {
+		return // nothing is known
+	}
+	for _, r := range a.Table.All() {
+		if r.Network == "" { // it was found by its interface
+			for id, n := range v.networks {
+				if n.GetVni() == r.VNI {
+					r = cmp.Or(a.Table.Update(r.ID, endpoint.NoEvent, func(r *endpoint.Record) { r.Network = id }), r)
+				}
+			}
+		}
+		event, e := v.event(r)
+		switch now := a.Table.Observe(r.ID, event, e); {
+		case now == nil && r.Link != endpoint.None:
+			a.log.Info("removed an endpoint from this host", "endpoint", r.Title(), "netns", r.NetNS)
+		case now != nil && now.Registration == endpoint.Lost && r.Registration != endpoint.Lost:
+			a.retry.Notify()
+		}
+	}
+}
+
+// sync runs a pass after a change of the table.
+func (a *Agent) sync() error {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.reconcile()
+	return a.Table.Save()
+}
+
+// results are those of one pass, by the ID of the endpoint.
+type results map[string]vtep.AttachmentResult
+
+// reconcile is one pass. It brings what has changed to the VTEP, the DNS servers and the disk. The interfaces with the IDs in
+// check are also compared with the kernel. What fails is reported as a problem, and Resync retries it.
+func (a *Agent) reconcile(check ...string) results {
+	got, changed := a.apply(check...)
+	if changed {
+		records := a.Table.All()
+		a.DNS.SetClients(records)
+		a.promoteStandby(records)
+	}
+	_ = a.Table.Save() // the table reports a failure as a problem
+	return got
+}
+
+// apply plans and applies the networks that have changed, and reports whether the table had changed.
+func (a *Agent) apply(check ...string) (got results, changed bool) {
+	v := &a.view
+	if a.vtep == nil {
+		return nil, false
+	}
+	if moved := a.nodes.update(v); moved {
+		a.sizePackets() // the path to a new node is not known yet
+	}
+	defer a.nodes.removeStale() // when no network uses them any more
+	for id := range a.Table.TakeChanged() {
+		v.network(id)
+		changed = true
+	}
+	var ids []string
+	var specs []vtep.NetworkSpec
+	var records [][]*endpoint.Record
+	for _, id := range slices.Sorted(maps.Keys(v.dirty)) {
+		n, on := v.networks[id], a.locateNew(id)
+		if n.Network == nil || len(on) == 0 { // first, because a new network may have its name and VNI
+			a.removeNetwork(id, n)
+			continue
+		}
+		spec := plan(v, n, on)
+		for _, r := range on {
+			if slices.Contains(check, r.ID) {
+				spec.Check = append(spec.Check, r.VTEPID())
+			}
+		}
+		ids, specs, records = append(ids, id), append(specs, spec), append(records, on)
+	}
+	clear(v.dirty)
+	if len(specs) == 0 {
+		return nil, changed
+	}
+	got = results{}
+	for i, res := range a.vtep.Apply(specs...) {
+		n := v.networks[ids[i]]
+		if n.before = nil; res.Err == nil {
+			n.before = map[string]*statev1.Endpoint{}
+		}
+		err := errors.Join(res.Err, a.record(&specs[i], &res, records[i], got))
+		if res.Attachments != nil {
+			n.applied = n.Name
+			started, dnsErr := a.DNS.Start(n.Id, func() (net.PacketConn, net.Listener, error) { return a.vtep.ListenDNS(n.Name) })
+			changed, err = changed || started, errors.Join(err, dnsErr)
+		}
+		if n.WayOut && n.gateway(v.self) == nil {
+			a.retry.Notify() // leases a gateway interface
+		}
+		a.report(ids[i], n, err)
+	}
+	return got, changed
+}
+
+// locateNew returns the records of a network, after looking for the containers that the VTEP does not have yet.
+func (a *Agent) locateNew(network string) []*endpoint.Record {
+	on := a.Table.On(network)
+	for i, r := range on {
+		if r.Link == endpoint.Unknown {
+			on[i] = cmp.Or(a.Table.Locate(r.ID), r)
+		}
+	}
+	return on
+}
+
+// record passes the result of each attachment to the table and to got. It returns their errors.
+func (a *Agent) record(spec *vtep.NetworkSpec, res *vtep.NetworkResult, records []*endpoint.Record, got results) error {
+	byID := make(map[string]*endpoint.Record, len(records))
+	for _, r := range records {
+		byID[r.VTEPID()] = r
+	}
+	var errs []error
+	for i := range spec.Attachments {
+		x := vtep.AttachmentResult{Err: res.Err}
+		if res.Attachments != nil {
+			x = res.Attachments[i]
+		}
+		r := byID[spec.Attachments[i].ID]
+		switch {
+		case r == nil && res.Attachments != nil && x.Err != nil:
+			errs = append(errs, fmt.Errorf("containers of this host have no way out: %w", x.Err))
+			continue
+		case r == nil:
+			continue
+		case r.Handover && errors.Is(x.Err, link.ErrNotConnected):
+			a.Table.Update(r.ID, endpoint.Ended, nil)
+		case x.Err != nil:
+			a.Table.Applied(r.ID, endpoint.AttachFailed, "")
+		default:
+			a.Table.Applied(r.ID, endpoint.Attached, x.Interface)
+		}
+		if err := cmp.Or(x.Err, x.PortErr); err != nil && res.Attachments != nil && !(r.Handover && errors.Is(err, link.ErrNotConnected)) {
+			errs = append(errs, fmt.Errorf("attach %s: %w", r.Title(), err))
+		}
+		x.Attached = asRequested(x.Attached, r)
+		got[r.ID] = x
+	}
+	return errors.Join(errs...)
+}
+
+// asRequested names an interface as the endpoint's user knows it.
+func asRequested(x vtep.Attached, r *endpoint.Record) vtep.Attached {
+	x.ID, x.NetNS, x.Interface = r.ID, r.NetNS, cmp.Or(x.Interface, r.Interface)
+	return x
+}
+
+// removeNetwork removes a network from the VTEP, because it is gone or this host has no containers on it.
+func (a *Agent) removeNetwork(id string, n *network) {
+	if n.before = nil; n.applied != "" {
+		a.DNS.Stop(id)
+		if err := a.vtep.RemoveNetwork(n.applied); err != nil && !errors.Is(err, vtep.ErrNoNetwork) {
+			a.report(id, n, err)
+			return
+		}
+		n.applied = ""
+	}
+	a.report(id, n, nil)
+	if n.Network == nil && len(n.endpoints) == 0 {
+		delete(a.view.networks, id)
+	}
+}
+
+func (a *Agent) report(id string, n *network, err error) {
+	name, text := cmp.Or(n.GetName(), id), ""
+	if err != nil {
+		text = fmt.Sprintf("network %s: %v", name, err)
+	}
+	a.health.SetText(networkCheck, id, text, "network", name, "error", err, "retry", retryEvery)
+}
+
+// markFailed marks the networks whose last pass failed. It also notes which interfaces a container runtime has deleted.
+func (a *Agent) markFailed() {
+	for id, n := range a.view.networks {
+		if a.health.Text(networkCheck, id) != "" {
+			a.view.network(id)
+		}
+		if n.applied == "" {
+			continue
+		}
+		handedOver := map[string]string{}
+		for _, r := range a.Table.On(id) {
+			if r.Handover && r.Link == endpoint.Up {
+				handedOver[r.VTEPID()] = r.ID
+			}
+		}
+		if len(handedOver) == 0 {
+			continue
+		}
+		for _, x := range a.vtep.Attachments(n.applied) {
+			if x.Gone {
+				a.Table.Update(handedOver[x.ID], endpoint.Ended, nil)
+			}
+		}
+	}
+	a.promoteStandby(a.Table.All())
+}

@@ -1,0 +1,232 @@
+package agent
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/overlayd/overlayd/cmd/internal/convert"
+	"github.com/overlayd/overlayd/cmd/internal/endpoint"
+	"github.com/overlayd/overlayd/cmd/internal/ipam"
+	"github.com/overlayd/overlayd/controlplane"
+	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
+)
+
+const (
+	// requestTime limits the requests of one flush to the managers.
+	requestTime = 5 * time.Second
+	// reportLoss is how long a container that lost its interface is listed as a problem.
+	reportLoss = time.Hour
+)
+
+// Registrar carries out the actions that the states of the endpoint table ask for. Each is a request to the managers.
+type Registrar struct {
+	// Registering is held while lost endpoints are registered again.
+	Registering sync.Mutex
+
+	cp    Cluster
+	table *endpoint.Table
+	ipam  *ipam.Allocator
+	log   *slog.Logger
+	sync  func() error // runs a pass and saves the table
+
+	mu   sync.Mutex
+	lost []loss
+}
+
+// loss is a container that lost its interface.
+type loss struct {
+	text, netns string
+	at          time.Time
+}
+
+// flush sends what this host owes to the managers.
+func (g *Registrar) flush(ctx context.Context) {
+	due := slices.DeleteFunc(g.table.All(), func(r *endpoint.Record) bool { return r.Action() == endpoint.NoAction || g.table.Reserved(r.ID) })
+	if len(due) == 0 {
+		return
+	}
+	if leaderless, _ := g.ipam.Leaderless(ctx); leaderless {
+		return // until this host asks the managers, containers can reuse the endpoints
+	}
+	ctx, cancel := context.WithTimeout(ctx, requestTime)
+	defer cancel()
+	g.RegisterLost(ctx)
+	// Deletions come first: a new container may have the name of one that has ended.
+	slices.SortStableFunc(due, func(a, b *endpoint.Record) int { return cmp.Compare(b.Action(), a.Action()) })
+	for _, r := range due {
+		var err error
+		var message string
+		switch r.Action() {
+		case endpoint.Confirm:
+			err, message = g.Confirm(ctx, r.ID), "cannot confirm an endpoint yet"
+		case endpoint.Report:
+			err, message = g.report(ctx, r), "cannot tell the managers yet which container has an endpoint"
+		case endpoint.Delete:
+			if r.Link == endpoint.Gone {
+				g.log.Info("removing an endpoint whose namespace is gone", "endpoint", r.Title(), "netns", r.NetNS)
+			}
+			err, message = g.delete(ctx, r.ID), "cannot remove an endpoint yet"
+		}
+		if err != nil {
+			g.log.Warn(message, "endpoint", r.ID, "error", err)
+		}
+		if ctx.Err() != nil {
+			return
+		}
+	}
+}
+
+// Confirm tells the managers that an endpoint is attached, so that they keep its addresses.
+func (g *Registrar) Confirm(ctx context.Context, id string) error {
+	self, _ := g.cp.Self()
+	_, err := g.cp.Propose(ctx, &statev1.Command{Kind: &statev1.Command_ConfirmEndpoint{ConfirmEndpoint: &statev1.ConfirmEndpoint{Id: id, Node: self}}})
+	if err != nil {
+		return err // if the lease has expired, the replica shows that and the endpoint is registered again
+	}
+	g.table.Update(id, endpoint.SeenConfirmed, nil)
+	return nil // the pass for this change saves the table
+}
+
+// report tells the managers which container has taken an endpoint.
+func (g *Registrar) report(ctx context.Context, r *endpoint.Record) error {
+	update := &statev1.UpdateEndpoint{Id: r.ID, Taken: &statev1.Taken{Name: r.Name}}
+	if len(r.Aliases) > 0 {
+		update.Aliases = &statev1.Aliases{Names: r.Aliases}
+	}
+	res, err := g.cp.Propose(ctx, &statev1.Command{Kind: &statev1.Command_UpdateEndpoint{UpdateEndpoint: update}})
+	if convert.Refused(err, statev1.Error_KIND_EXISTS, "") && r.Name != "" {
+		if other := g.cp.Tables().EndpointByName(r.Network, r.Name); other.GetLeaseEnd() != nil {
+			return err // that lease is about to expire
+		}
+		g.log.Warn("registered an endpoint without its name, which another endpoint has", "name", r.Name, "endpoint", r.ID)
+		update.Taken.Name = ""
+		res, err = g.cp.Propose(ctx, &statev1.Command{Kind: &statev1.Command_UpdateEndpoint{UpdateEndpoint: update}})
+	}
+	if err != nil {
+		return err
+	}
+	if now := g.table.Get(r.ID); now != nil && now.LeasedAt.Equal(r.LeasedAt) { // no other container has taken it meanwhile
+		g.table.Update(r.ID, endpoint.Acknowledged, func(r *endpoint.Record) { r.Adopt(res.Endpoint) })
+	}
+	return g.sync()
+}
+
+// delete asks the managers to delete an endpoint without a container, unless another container has taken it.
+func (g *Registrar) delete(ctx context.Context, id string) error {
+	if r := g.table.Update(id, endpoint.Release, nil); r != nil && r.Registration != endpoint.Releasing {
+		return nil
+	}
+	if err := g.table.Save(); err != nil {
+		return err
+	}
+	return g.ipam.Delete(ctx, id)
+}
+
+// RegisterLost adds the lost endpoints to the cluster again. They keep their names and addresses, and get new IDs. A container
+// loses its interface only if another one has one of its addresses.
+func (g *Registrar) RegisterLost(ctx context.Context) {
+	g.Registering.Lock()
+	defer g.Registering.Unlock()
+	for _, r := range g.table.All() {
+		if r.Action() != endpoint.Register {
+			continue
+		}
+		if r = g.table.Locate(r.ID); r == nil || r.Action() != endpoint.Register {
+			continue
+		}
+		if err := g.register(ctx, r); err != nil {
+			g.log.Warn("cannot register an endpoint again yet", "endpoint", r.Title(), "netns", r.NetNS, "error", err)
+		}
+	}
+}
+
+// register takes a lease first, so an endpoint whose container ends meanwhile is not leaked.
+func (g *Registrar) register(ctx context.Context, r *endpoint.Record) error {
+	self, _ := g.cp.Self()
+	macs := convert.MACs([]string{r.MAC})
+	if len(macs) == 0 {
+		return g.giveUp(r, errors.New("nothing is noted of its addresses"))
+	}
+	var e *statev1.Endpoint
+	for _, x := range g.cp.Tables().Endpoints(r.Network, self) { // the answer to an earlier attempt may have been lost
+		if slices.Equal(x.Mac, macs[0]) && slices.Equal(x.Ips, r.IPs) && !endpoint.Idle(x) && g.table.Get(x.Id) == nil {
+			e = x
+		}
+	}
+	add := &statev1.AddEndpoint{
+		Network: r.Network, Node: self, Name: r.Name, Aliases: r.Aliases, Ips: r.IPs, Mac: macs[0],
+		AllowAddresses: r.AllowAddresses, AllowMacs: convert.MACs(r.AllowMACs), Router: r.Router,
+		LeaseEnd: timestamppb.New(time.Now().Add(endpoint.LeaseTime)),
+	}
+	for e == nil {
+		res, err := g.cp.Propose(ctx, &statev1.Command{Kind: &statev1.Command_AddEndpoint{AddEndpoint: add}})
+		refusal, refused := errors.AsType[controlplane.Refusal](err)
+		switch {
+		case err == nil:
+			e = res.Endpoint
+		case !refused || refusal.Kind == statev1.Error_KIND_REFUSED: // as on a drained node
+			return err
+		case convert.Refused(err, statev1.Error_KIND_EXISTS, ".name") && add.Name != "":
+			g.log.Warn("registered an endpoint again without its name, which another endpoint has now", "name", add.Name, "netns", r.NetNS)
+			add.Name = ""
+		case strings.HasSuffix(refusal.Field, ".allow_addresses") && len(add.AllowAddresses) > 0:
+			g.log.Warn("registered an endpoint again without the further addresses that it was allowed", "addresses", add.AllowAddresses, "netns", r.NetNS, "error", err)
+			add.AllowAddresses = nil
+		case strings.HasSuffix(refusal.Field, ".allow_macs") && len(add.AllowMacs) > 0:
+			g.log.Warn("registered an endpoint again without the further MAC addresses that it was allowed", "macs", r.AllowMACs, "netns", r.NetNS, "error", err)
+			add.AllowMacs = nil
+		case refusal.Kind == statev1.Error_KIND_EXISTS && g.isSpare(r):
+			return err // the managers delete all spare endpoints after they have restored a backup
+		default:
+			return g.giveUp(r, err)
+		}
+	}
+	r = g.table.Update(r.ID, endpoint.Registered, func(r *endpoint.Record) {
+		r.Key, r.ID, r.LeasedAt = r.VTEPID(), e.Id, time.Now()
+		r.Adopt(e)
+	})
+	if err := g.sync(); err != nil || r == nil {
+		return err
+	}
+	g.log.Info("registered an endpoint again", "endpoint", r.Title(), "netns", r.NetNS, "ips", r.IPs)
+	return g.Confirm(ctx, r.ID)
+}
+
+// isSpare reports whether a spare endpoint of any node has an address of a record.
+func (g *Registrar) isSpare(r *endpoint.Record) bool {
+	return slices.ContainsFunc(g.cp.Tables().Endpoints(r.Network, ""), func(e *statev1.Endpoint) bool { return e.Spare && convert.Overlap(e.Ips, r.IPs) })
+}
+
+// giveUp removes an interface whose endpoint cannot be registered again.
+func (g *Registrar) giveUp(r *endpoint.Record, why error) error {
+	g.log.Error("a container lost its interface", "endpoint", r.Title(), "netns", r.NetNS, "ips", r.IPs, "error", why)
+	g.table.Put(r.ID, nil)
+	err := g.sync()
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.lost = append(g.lost, loss{fmt.Sprintf("%s lost its interface in %s with %s: %v: run `overlayctl endpoint add` for it again",
+		cmp.Or(r.Name, "endpoint "+r.ID), r.NetNS, strings.Join(r.IPs, ", "), why), r.NetNS, time.Now()})
+	return err
+}
+
+// losses describes the containers that lost their interfaces and have not been attached again.
+func (g *Registrar) losses() (out []string) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.lost = slices.DeleteFunc(g.lost, func(l loss) bool {
+		return time.Since(l.at) > reportLoss || slices.ContainsFunc(g.table.All(), func(r *endpoint.Record) bool { return r.NetNS == l.netns && r.LeasedAt.After(l.at) })
+	})
+	for _, l := range g.lost {
+		out = append(out, l.text)
+	}
+	return out
+}

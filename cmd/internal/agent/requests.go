@@ -1,0 +1,144 @@
+package agent
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/overlayd/overlayd/cmd/internal/endpoint"
+	"github.com/overlayd/overlayd/controlplane/api"
+	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
+	"github.com/overlayd/overlayd/vtep"
+)
+
+var (
+	errRemoved  = errors.New("the endpoint was removed meanwhile: add it again")
+	errVanished = errors.New("its interface disappeared while overlayd attached it: check that the namespace still exists")
+
+	// ErrOtherInterface means that an endpoint's interface is in the right namespace, but has another name than requested.
+	ErrOtherInterface = errors.New("its interface has another name")
+	// ErrDeferred means that all is done on this host, and that the managers are told when they answer again.
+	ErrDeferred = api.Errorf(api.Unavailable, "", "the managers have no leader and will be told later")
+)
+
+// Attach creates the interface of an endpoint for the container that d describes. On an error nothing of it remains here.
+func (a *Agent) Attach(ctx context.Context, e *statev1.Endpoint, d endpoint.Data) (vtep.Attached, error) {
+	if err := a.CatchUp(ctx); err != nil {
+		return vtep.Attached{}, err
+	}
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.vtep == nil {
+		return vtep.Attached{}, errors.New("this host does not forward for the cluster yet: see the log of overlayd for the reason")
+	}
+	if a.view.endpoint(e.Id) == nil {
+		return vtep.Attached{}, errRemoved
+	}
+	d.ID, d.Network, d.VNI, d.LeasedAt, d.Boot = e.Id, e.Network, a.view.of[e.Id].Vni, time.Now(), a.Table.Host.Boot
+	r := &endpoint.Record{Data: d, State: endpoint.State{Registration: endpoint.Leased, Link: endpoint.Wanted}}
+	if r.Adopt(e); d.Handover {
+		r.Link = endpoint.Offered
+	}
+	if a.Table.Update(e.Id, endpoint.Ended, nil) != nil {
+		a.reconcile() // detaches the container that had the endpoint
+	}
+	before, ok := a.Table.Add(r)
+	if !ok {
+		return vtep.Attached{}, errRemoved
+	}
+	got, err := a.reconcile().of(e.Id)
+	if err == nil {
+		err = a.Table.Save()
+	}
+	if err != nil {
+		a.Table.Put(e.Id, before)
+		a.reconcile()
+		return vtep.Attached{}, err
+	}
+	a.Table.Unreserve(e.Id)
+	return got, nil
+}
+
+func (rs results) of(id string) (vtep.Attached, error) {
+	if x, ok := rs[id]; ok {
+		return x.Attached, x.Err
+	}
+	return vtep.Attached{}, errVanished
+}
+
+// Check compares the interface of an endpoint with the kernel, and repairs it. iface, if not "", is the name that it must have.
+func (a *Agent) Check(ctx context.Context, id, iface string) (vtep.Attached, error) {
+	if err := a.CatchUp(ctx); err != nil {
+		return vtep.Attached{}, err
+	}
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	r := a.Table.Locate(id)
+	if r == nil || a.view.endpoint(id) == nil {
+		return vtep.Attached{}, errRemoved
+	}
+	if iface != "" && r.Interface != "" && iface != r.Interface {
+		return vtep.Attached{}, ErrOtherInterface
+	}
+	a.view.network(r.Network)
+	got := a.reconcile(id)
+	x, err := got.of(id)
+	return x, errors.Join(err, got[id].PortErr, a.Table.Save())
+}
+
+// Withdraw removes the interface that a container runtime had. The endpoint goes when the runtime releases its addresses, or
+// else soon by itself.
+func (a *Agent) Withdraw(id string) error {
+	a.Table.Update(id, endpoint.Ended, nil)
+	return a.sync()
+}
+
+// Forget removes the interfaces and records of endpoints without telling the managers.
+func (a *Agent) Forget(ids ...string) error {
+	for _, id := range ids {
+		a.Table.Put(id, nil)
+	}
+	return a.sync()
+}
+
+// ForgetAll is Forget for all endpoints, when this host leaves its cluster.
+func (a *Agent) ForgetAll() error {
+	var ids []string
+	for _, r := range a.Table.All() {
+		ids = append(ids, r.ID)
+	}
+	return a.Forget(ids...)
+}
+
+// Remove removes an endpoint from the cluster, and first its interface if that is on this host. It is no error if either is
+// gone. For an endpoint of this host it returns ErrDeferred if the managers do not answer.
+func (a *Agent) Remove(ctx context.Context, id string) error {
+	a.Table.Unreserve(id)
+	if a.Table.Get(id) == nil {
+		if a.cp.Tables().Endpoint(id).GetSpare() {
+			return nil // no container came for it
+		}
+		return a.IPAM.Delete(ctx, id)
+	}
+	a.Table.Update(id, endpoint.Remove, nil)
+	if err := a.sync(); err != nil {
+		return err
+	}
+	if leaderless, _ := a.IPAM.Leaderless(ctx); leaderless {
+		return ErrDeferred // until then another container can take it
+	}
+	if err := a.Registrar.delete(ctx, id); err != nil {
+		return err
+	}
+	return a.CatchUp(ctx)
+}
+
+// RuntimeRestarted ends the endpoints that a container runtime had before the host rebooted.
+func (a *Agent) RuntimeRestarted() {
+	for _, r := range a.Table.All() {
+		if r.Handover && r.Boot != a.Table.Host.Boot {
+			a.Table.Update(r.ID, endpoint.Ended, nil)
+			a.retry.Notify()
+		}
+	}
+}

@@ -1,0 +1,57 @@
+package agent
+
+import (
+	"context"
+	"log/slog"
+
+	"github.com/overlayd/overlayd/dataplane/addr"
+	"github.com/overlayd/overlayd/internal/health"
+)
+
+var pruneCheck = &health.Check{Level: slog.LevelWarn, Message: "cannot remove leftovers of the previous daemon"}
+
+// Restore is the start of the daemon. It needs only this host's disk and kernel, and never waits for a manager.
+//
+// Containers keep their interfaces, routes and NAT rules while no daemon runs. Nothing is removed before every network is
+// applied, so a slow start closes no port. The VTEP compares the containers with the kernel later, in the background.
+func (a *Agent) Restore(ready func()) {
+	// 1. Load the endpoint table, and the replica that the control plane has read from disk.
+	a.Load()
+	a.watcher = a.cp.Watch()
+	replica, _ := a.watcher.Next(context.Background()) // the first update is the whole state, and does not wait
+
+	a.mu.Lock()
+	a.observe(replica)
+	// 2. Open the VTEP, apply all networks, and start their DNS servers.
+	a.reconcile()
+	// 3. Remove what the previous process left and nothing needs.
+	a.prune()
+	a.mu.Unlock()
+
+	// 4. Start forwarding, and report that.
+	ready()
+}
+
+// Load reads the endpoint table.
+func (a *Agent) Load() {
+	self, _ := a.cp.Self()
+	a.Table.Load(self != "", a.cp.Tables().Index(), a.log)
+	if a.cfg.ResolvConf != "" {
+		a.DNS.Enable(a.cfg.ResolvConf, a.cfg.NetNSDir, a.Table.All(), a.log)
+	}
+}
+
+// prune removes the leftovers of the previous process, once. If the replica is lost or the VTEP cannot be opened, that waits
+// for the first pass that has both. a.mu is held.
+func (a *Agent) prune() {
+	if a.pruned || a.vtep == nil {
+		return
+	}
+	var keep []addr.VNI
+	for _, r := range a.Table.All() {
+		keep = append(keep, addr.VNI(r.VNI)) // an old replica may lack the network
+	}
+	err := a.vtep.Prune(keep)
+	a.health.Set(pruneCheck, "", err)
+	a.pruned = err == nil
+}

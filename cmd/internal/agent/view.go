@@ -1,0 +1,209 @@
+package agent
+
+import (
+	"maps"
+	"net/netip"
+	"slices"
+
+	"github.com/overlayd/overlayd/cmd/internal/directory"
+	"github.com/overlayd/overlayd/cmd/internal/endpoint"
+	"github.com/overlayd/overlayd/cmd/internal/ipam"
+	"github.com/overlayd/overlayd/controlplane"
+	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
+	"github.com/overlayd/overlayd/controlplane/state"
+)
+
+// view is the replica as of the last update, indexed for planning. It also knows what has changed since the last pass.
+type view struct {
+	index    uint64
+	self     string       // ID of this node; "" outside a cluster
+	local    []netip.Addr // the addresses at which the VTEP is open
+	nodes    map[string]*statev1.Node
+	networks map[string]*network
+	of       map[string]*network // by the ID of an endpoint
+	aliases  *directory.Aliases
+
+	dirty      map[string]bool // IDs of the networks that need a pass
+	dirtyNodes map[string]bool
+	deleted    map[string]bool // IDs of this node's endpoints that a command of the last update has deleted
+	durable    bool            // the last update must reach the disk before the endpoint table changes; see setEndpoint
+}
+
+// network is a network of the cluster.
+type network struct {
+	*statev1.Network                                         // nil if it is gone
+	endpoints        map[string]*statev1.Endpoint            // by ID
+	on               map[string]map[string]*statev1.Endpoint // by the ID of the node, then by ID
+
+	// before has the endpoints that have changed since the last pass, as they were then. There may be 100,000 others. It is nil
+	// if the VTEP needs all mappings.
+	before  map[string]*statev1.Endpoint
+	applied string // its name at the VTEP; "" if that does not have it
+}
+
+func newView(aliases *directory.Aliases) view {
+	return view{
+		nodes: map[string]*statev1.Node{}, networks: map[string]*network{}, of: map[string]*network{}, aliases: aliases,
+		dirty: map[string]bool{}, dirtyNodes: map[string]bool{}, deleted: map[string]bool{},
+	}
+}
+
+func (v *view) apply(u controlplane.Update) {
+	v.index, v.durable = u.Index, false
+	clear(v.deleted)
+	if u.Reset {
+		v.markAll()
+		clear(v.nodes)
+		for id := range v.of {
+			v.setEndpoint(id, nil)
+		}
+		for _, n := range v.networks {
+			n.Network = nil
+		}
+	}
+	for _, d := range u.Deltas {
+		switch {
+		case d.Network != nil:
+			v.network(d.Network.Id).Network = d.Network
+		case d.RemovedNetwork != "":
+			v.network(d.RemovedNetwork).Network = nil
+		case d.Node != nil:
+			v.setNode(d.Node.Id, d.Node)
+		case d.RemovedNode != "":
+			v.setNode(d.RemovedNode, nil)
+		case d.Endpoint != nil:
+			v.setEndpoint(d.Endpoint.Id, d.Endpoint)
+		case d.RemovedEndpoint != "":
+			if v.setEndpoint(d.RemovedEndpoint, nil).GetNode() == v.self && !u.Replaced {
+				v.deleted[d.RemovedEndpoint] = true
+			}
+		}
+	}
+}
+
+// network returns a network and marks it for the next pass.
+func (v *view) network(id string) *network {
+	v.dirty[id] = true
+	if v.networks[id] == nil {
+		v.networks[id] = &network{endpoints: map[string]*statev1.Endpoint{}, on: map[string]map[string]*statev1.Endpoint{}}
+	}
+	return v.networks[id]
+}
+
+// markAll makes the next pass cover every node and mapping.
+func (v *view) markAll() {
+	for id := range v.nodes {
+		v.dirtyNodes[id] = true
+	}
+	for id := range v.networks {
+		v.network(id).before = nil
+	}
+}
+
+func (v *view) setNode(id string, node *statev1.Node) {
+	old := v.nodes[id]
+	if delete(v.nodes, id); node != nil {
+		v.nodes[id] = node
+	}
+	v.dirtyNodes[id] = true
+	if slices.Equal(old.GetAddresses(), node.GetAddresses()) {
+		return
+	}
+	for network, n := range v.networks {
+		if n.on[id] != nil {
+			v.network(network).before = nil
+		}
+	}
+}
+
+// setEndpoint replaces an endpoint, or deletes it if e is nil. It returns the old one.
+//
+// After a crash the replica on disk may be some seconds old. The endpoint table makes up for a container's endpoint, but not
+// for its network or gateway interface. Nor may a spare endpoint come back after its record is gone. These changes set v.durable.
+func (v *view) setEndpoint(id string, e *statev1.Endpoint) (old *statev1.Endpoint) {
+	n := v.of[id]
+	if n != nil {
+		old = n.endpoints[id]
+		v.dirty[old.Network] = true
+		v.durable = v.durable || old.Node == v.self && old.Spare && !e.GetSpare()
+	}
+	if e != nil {
+		n = v.network(e.Network)
+		v.durable = v.durable || e.Node == v.self && (e.Host || n.on[v.self] == nil)
+	}
+	if n == nil {
+		return nil
+	}
+	if _, noted := n.before[id]; n.before != nil && !noted {
+		n.before[id] = old
+	}
+	v.aliases.Change(old, e)
+	if old != nil {
+		delete(v.of, id)
+		delete(n.endpoints, id)
+		if delete(n.on[old.Node], id); len(n.on[old.Node]) == 0 {
+			delete(n.on, old.Node)
+		}
+	}
+	if e != nil {
+		if n.on[e.Node] == nil {
+			n.on[e.Node] = map[string]*statev1.Endpoint{}
+		}
+		v.of[id], n.endpoints[id], n.on[e.Node][id] = n, e, e
+	}
+	return old
+}
+
+// endpoint returns an endpoint of a network that exists, or nil.
+func (v *view) endpoint(id string) *statev1.Endpoint {
+	if n := v.of[id]; n != nil && n.Network != nil {
+		return n.endpoints[id]
+	}
+	return nil
+}
+
+// event returns what the view says about a record, and the record's endpoint if that is on this node.
+func (v *view) event(r *endpoint.Record) (endpoint.Event, *statev1.Endpoint) {
+	e := v.endpoint(r.ID)
+	own := e != nil && e.Node == v.self
+	switch n := v.networks[r.Network]; {
+	case own && e.LeaseEnd != nil:
+		return endpoint.SeenLeased, e
+	case own && !e.Spare:
+		return endpoint.SeenConfirmed, e
+	case v.index < r.Index:
+		return endpoint.NoEvent, nil
+	case own:
+		return endpoint.SeenSpare, e
+	case e != nil || n == nil || n.Network == nil:
+		return endpoint.SeenElsewhere, nil
+	case v.deleted[r.ID]:
+		return endpoint.SeenDeleted, nil
+	}
+	return endpoint.SeenMissing, nil
+}
+
+// peer returns the address that names another node. It is the first of the node's list, so all hosts use the same name. It is
+// invalid if the two hosts share no address family, or if this host has taken over that address.
+func (v *view) peer(id string) netip.Addr {
+	if id == v.self || v.nodes[id] == nil {
+		return netip.Addr{}
+	}
+	list := state.Addresses(v.nodes[id])
+	for _, a := range list {
+		if slices.ContainsFunc(v.local, func(l netip.Addr) bool { return l.Is4() == a.Is4() }) && !slices.Contains(v.local, list[0]) {
+			return list[0]
+		}
+	}
+	return netip.Addr{}
+}
+
+// own returns the networks on which this node has endpoints.
+func (v *view) own() (out []ipam.Network) {
+	for _, n := range v.networks {
+		if own := n.on[v.self]; n.Network != nil && own != nil {
+			out = append(out, ipam.Network{Network: n.Network, Endpoints: len(n.endpoints), Own: slices.Collect(maps.Values(own))})
+		}
+	}
+	return out
+}
