@@ -1,0 +1,25 @@
+package service
+
+import (
+	"context"
+
+	"github.com/overlayd/overlayd/cmd/internal/convert"
+	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+)
+
+// RotateAuthority begins to replace the authority of the cluster.
+func (s *Service) RotateAuthority(ctx context.Context, req *overlaydv1.RotateAuthorityRequest) (*overlaydv1.RotateAuthorityResponse, error) {
+	if err := s.cp.RotateAuthority(ctx, req.SkipUnreachable); err != nil {
+		return nil, convert.APIError(err)
+	}
+	return &overlaydv1.RotateAuthorityResponse{Authority: s.authority(ctx)}, nil
+}
+
+// authority says how far a replacement of the authority is. Nobody is asked while there is none.
+func (s *Service) authority(ctx context.Context) *overlaydv1.Authority {
+	a, err := s.cp.Authority(ctx)
+	if err != nil {
+		return nil // it has just left
+	}
+	return &overlaydv1.Authority{Digest: a.Digest, Step: a.Step, Waiting: a.Waiting, SkipUnreachable: a.SkipUnreachable}
+}

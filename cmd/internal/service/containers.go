@@ -1,0 +1,216 @@
+package service
+
+import (
+	"context"
+	"errors"
+	"net/netip"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/overlayd/overlayd/cmd/internal/agent"
+	"github.com/overlayd/overlayd/cmd/internal/convert"
+	"github.com/overlayd/overlayd/cmd/internal/directory"
+	"github.com/overlayd/overlayd/cmd/internal/endpoint"
+	"github.com/overlayd/overlayd/cmd/internal/ipam"
+	"github.com/overlayd/overlayd/cmd/overlayd/docker"
+	"github.com/overlayd/overlayd/controlplane/api"
+	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
+	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	"github.com/overlayd/overlayd/dataplane/addr"
+	"github.com/overlayd/overlayd/internal/loop"
+)
+
+// vacateTime is how long a container waits for a stated address that another one of the same engine has.
+const vacateTime = 2 * time.Second
+
+// Containers is a Service as the Docker engine of this host uses it.
+type Containers struct{ *Service }
+
+var _ docker.Cluster = Containers{}
+
+// Networks returns the networks that this node knows of.
+func (c Containers) Networks() ([]docker.Network, error) {
+	if self, _ := c.cp.Self(); self == "" {
+		return nil, plain(api.ErrNotMember())
+	}
+	t := c.cp.Tables()
+	if t.Index() == 0 {
+		return nil, errors.New("this host has not received the cluster's networks yet: try again")
+	}
+	var out []docker.Network
+	for _, n := range t.Networks() {
+		x := docker.Network{
+			ID: n.Id, Name: n.Name, Subnets: convert.Prefixes(n.Subnets), Gateways: make([]netip.Addr, len(n.Subnets)), Encrypted: n.Encrypted, Internal: !n.WayOut,
+		}
+		for i, g := range n.Gateways[:min(len(n.Gateways), len(n.Subnets))] {
+			x.Gateways[i], _ = netip.ParseAddr(g) // "" = the subnet has none
+		}
+		out = append(out, x)
+	}
+	return out, nil
+}
+
+func endpointFor(e *statev1.Endpoint) docker.Endpoint {
+	return docker.Endpoint{ID: e.Id, Network: e.Network, MAC: convert.MACText(e.Mac), IPs: convert.Addrs(e.Ips)}
+}
+
+// Lease adds an endpoint that has a minute to be connected.
+func (c Containers) Lease(ctx context.Context, network string, ips []netip.Addr, mac string) (docker.Endpoint, error) {
+	leaderless, err := c.agent.IPAM.Leaderless(ctx)
+	if err != nil {
+		return docker.Endpoint{}, plain(err)
+	}
+	e, err := c.lease(ctx, network, ips, mac, leaderless)
+	if kind, _ := api.Info(err); kind == overlaydv1.ErrorInfo_KIND_EXISTS && leaderless {
+		// The managers have just come back. The address may be that of an ended container which this host's copy did not
+		// show, and Docker does not ask twice.
+		c.agent.IPAM.LeaderIsBack()
+		if leaderless, err = c.agent.IPAM.Leaderless(ctx); err == nil { // which brings the copy up to date
+			e, err = c.lease(ctx, network, ips, mac, leaderless)
+		}
+	}
+	if err != nil {
+		return e, plain(err)
+	}
+	return e, nil
+}
+
+// lease is one attempt of Lease. leaderless says that the managers do not answer.
+func (c Containers) lease(ctx context.Context, network string, ips []netip.Addr, mac string, leaderless bool) (docker.Endpoint, error) {
+	add := &statev1.AddEndpoint{Network: network, Ips: convert.Texts(ips)}
+	if mac != "" {
+		m, err := addr.ParseMAC(mac)
+		if err != nil {
+			return docker.Endpoint{}, err
+		}
+		add.Mac = m[:]
+	}
+	for _, ip := range ips {
+		if err := c.vacate(ctx, network, ip); errors.Is(err, agent.ErrDeferred) {
+			leaderless = true // and the address is free for a container of this host
+		} else if err != nil {
+			return docker.Endpoint{}, convert.APIError(err)
+		}
+	}
+	e, _, err := c.agent.IPAM.Lease(ctx, ipam.Request{AddEndpoint: add, Leaderless: leaderless}) // Docker shows no warnings
+	if err != nil {
+		return docker.Endpoint{}, err
+	}
+	return endpointFor(e), nil
+}
+
+// vacate releases an address that a container of this engine had. An engine that was killed asks for the address again at once,
+// while the kernel is still removing the old interface.
+func (c Containers) vacate(ctx context.Context, network string, ip netip.Addr) error {
+	e, ok := c.Endpoint(network, ip)
+	if r := c.agent.Table.Get(e.ID); !ok || r == nil || !r.Handover {
+		return nil
+	}
+	soon, cancel := context.WithTimeout(ctx, vacateTime)
+	defer cancel()
+	if !loop.Until(soon, vacateTime/20, func() bool {
+		_, err := c.agent.Check(soon, e.ID, "")
+		r := c.agent.Table.Get(e.ID)
+		if r != nil && r.Link == endpoint.Absent { // the host has rebooted since
+			r = c.agent.Table.Update(e.ID, endpoint.Ended, nil)
+		}
+		c.log.Debug("looked for the interface of a container", "endpoint", e.ID, "error", err)
+		return r == nil || r.Vacated()
+	}) {
+		return ctx.Err() // the managers say who has the address
+	}
+	return c.agent.Remove(ctx, e.ID)
+}
+
+// plain is an error as a user of Docker reads it, without the field of a request that is not his.
+func plain(err error) error {
+	_, field := api.Info(err)
+	return errors.New(strings.TrimPrefix(api.Message(err), field+": "))
+}
+
+// Endpoint finds an endpoint of this host by its address, if it is the engine's: leased, or with an interface that it has.
+func (c Containers) Endpoint(network string, ip netip.Addr) (docker.Endpoint, bool) {
+	self, _ := c.cp.Self()
+	for _, e := range c.cp.Tables().Endpoints(network, self) {
+		if slices.Contains(e.Ips, ip.String()) {
+			if r := c.agent.Table.Get(e.Id); e.LeaseEnd != nil || r != nil && r.Handover || c.agent.Table.Reserved(e.Id) {
+				return endpointFor(e), true
+			}
+		}
+	}
+	return docker.Endpoint{}, false
+}
+
+// Connect makes the interface of an endpoint, for the engine to move it.
+func (c Containers) Connect(ctx context.Context, id, device, netns string) (resolver netip.Addr, err error) {
+	e := c.cp.Tables().Endpoint(id)
+	if e == nil {
+		return resolver, errors.New("the container took more than a minute to start, and its address was given back: start it again")
+	}
+	got, err := c.agent.Attach(ctx, e, endpoint.Data{NetNS: netns, Interface: device, Handover: true})
+	if err == nil {
+		_, err = c.confirmed(ctx, e, got)
+	}
+	if err != nil {
+		return resolver, plain(err)
+	}
+	// Only the container's first interface gets the route to a DNS server address.
+	resolver = c.resolver(e)
+	if slices.ContainsFunc(c.agent.Table.All(), func(r *endpoint.Record) bool {
+		return r.ID != id && r.Handover && !r.Vacated() && r.NetNS == netns && directory.ResolverOf(r) == resolver
+	}) {
+		return netip.Addr{}, nil
+	}
+	return resolver, nil
+}
+
+// SetNames sets the aliases of an endpoint. Aliases need a finished upgrade, and starting a container must not finish it.
+func (c Containers) SetNames(ctx context.Context, id string, names []string) error {
+	if c.cp.Tables().Rules() < aliasRules {
+		return errors.New("not all nodes are known to be upgraded: run `overlayctl cluster finish-upgrade` when they are")
+	}
+	return SetAliases(ctx, c.cp, id, names)
+}
+
+// Disconnect removes the interface of an endpoint.
+func (c Containers) Disconnect(id string) error { return c.agent.Withdraw(id) }
+
+// Remove removes an endpoint. What the managers cannot be told now, the agent tells them later.
+func (c Containers) Remove(ctx context.Context, id string) error {
+	err := c.agent.Remove(ctx, id)
+	if err != nil && !errors.Is(err, agent.ErrDeferred) {
+		return plain(convert.APIError(err))
+	}
+	return nil
+}
+
+// EngineUp releases the engine's endpoints of earlier boots. The engine answers only after its own cleanup, which misses the tasks of
+// a Swarm.
+func (c Containers) EngineUp() { c.agent.RuntimeRestarted() }
+
+// Report has the problems that f returns appear in the status of the cluster.
+func (c Containers) Report(f func() []string) { c.others = append(c.others, f) }
+
+// UseBridges has the DNS servers ask b whether a container's default route is by an internal network of the engine. Call it before
+// the agent runs.
+func (c Containers) UseBridges(b *docker.Bridges) { c.agent.DNS.Bridges = b }
+
+// Changed has something whenever the networks of the cluster may have changed, until ctx ends.
+func (c Containers) Changed(ctx context.Context) <-chan struct{} {
+	out := loop.NewSignal()
+	go func() { // watch networks
+		w := c.cp.Watch()
+		defer w.Close()
+		for {
+			u, err := w.Next(ctx)
+			if err != nil {
+				return
+			}
+			if u.Reset || slices.ContainsFunc(u.Deltas, func(d *statev1.Delta) bool { return d.Network != nil || d.RemovedNetwork != "" }) {
+				out.Notify()
+			}
+		}
+	}()
+	return out
+}

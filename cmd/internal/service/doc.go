@@ -1,0 +1,7 @@
+// Package service answers the API's requests about the cluster, and those of the Docker plugin.
+//
+// A Service validates a request, turns it into commands for the managers or calls of the node agent, and converts the result.
+// It owns only the locks that serialise conflicting requests (turns.go), and pending removals of gateway interfaces.
+// endpoints.go has the life of an endpoint, and containers.go the same for Docker. The other files are named by their requests.
+// Any goroutine may use a Service. Only Containers.Changed starts one. The package must not import cmd/overlayd/cluster.
+package service

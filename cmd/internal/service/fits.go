@@ -1,0 +1,118 @@
+package service
+
+import (
+	"cmp"
+	"fmt"
+	"net/netip"
+	"slices"
+
+	"github.com/overlayd/overlayd/cmd/internal/agent"
+	"github.com/overlayd/overlayd/controlplane/api"
+	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
+	"github.com/overlayd/overlayd/dataplane/mtu"
+	"github.com/overlayd/overlayd/vtep"
+	"github.com/overlayd/overlayd/vtep/link"
+)
+
+// narrow is a path that leaves less than the wanted MTU.
+type narrow struct {
+	leaves mtu.OverlayMTU
+	path   string // in words
+}
+
+// fits refuses an MTU for a network if the path from this node to another one does not carry it, and names the
+// narrowest path. Nodes that cannot be reached now, and paths that are still being searched, are ignored.
+func (s *Service) fits(want uint32, encrypted bool) error {
+	if want == 0 {
+		return nil
+	}
+	var worst *narrow
+	paths, nodes := s.agent.Paths()
+	for _, n := range s.cp.Tables().Nodes() {
+		p := leaves(n, nodes[n.Id], paths)
+		if p == nil {
+			continue
+		}
+		if encrypted {
+			p.leaves -= mtu.SealLen
+		}
+		if uint32(p.leaves) < want && (worst == nil || p.leaves < worst.leaves) {
+			worst = p
+		}
+	}
+	if worst == nil {
+		return nil
+	}
+	return api.Errorf(api.Invalid, "mtu", "%d does not fit: %s, which leaves %d; choose at most that, or leave it out to have it derived", want, worst.path, worst.leaves)
+}
+
+// Of paths that carry less than one would expect, so many are named.
+const mostTight = 3
+
+// tight lists the paths from this node that carry less than their device, or less than Ethernet.
+func (s *Service) tight() []string {
+	paths, _ := s.agent.Paths()
+	const ethernet = 1500 // bytes, which everybody believes in
+	var out []string
+	more := 0
+	for _, p := range paths {
+		var found string
+		switch {
+		case p.Problem != "" || !agent.Reachable(&p):
+			continue
+		case p.Learned == vtep.LearnedProbe && p.Settled && int(p.PathMTU) < int(p.UnderlayMTU):
+			found = fmt.Sprintf("the path to %v carries packets of %d bytes, of the %d that %s sends", cmp.Or(p.Remote, p.Peer), p.PathMTU, p.UnderlayMTU, p.Device)
+		case p.UnderlayMTU < ethernet:
+			found = fmt.Sprintf("%s sends packets of at most %d bytes to %v", p.Device, p.UnderlayMTU, cmp.Or(p.Remote, p.Peer))
+		default:
+			continue
+		}
+		if len(out) == mostTight {
+			more++
+			continue
+		}
+		out = append(out, fmt.Sprintf("%s, which leaves %d to the overlay; interfaces follow by themselves", found, p.OverlayMTU))
+	}
+	if more > 0 {
+		out = append(out, fmt.Sprintf("%d more such paths: overlayctl mtu shows all", more))
+	}
+	return out
+}
+
+// leaves returns what the path to a node carries, or nil if that is not certain.
+func leaves(n *statev1.Node, stated vtep.Node, paths []vtep.PathStatus) *narrow {
+	if !stated.Address.IsValid() { // it is this node, or it cannot be reached from here
+		return nil
+	}
+	at := slices.IndexFunc(paths, func(p vtep.PathStatus) bool { return p.Peer == stated.Address })
+	if at < 0 {
+		return routeLeaves(n.Name, stated.Candidates)
+	}
+	p := &paths[at]
+	switch {
+	case p.Problem != "" || !agent.Reachable(p):
+		return nil
+	case p.Learned == vtep.LearnedProbe && p.Settled:
+		return &narrow{p.OverlayMTU, fmt.Sprintf("the path to node %s at %v was proven to carry packets of %d bytes", n.Name, cmp.Or(p.Remote, p.Peer), p.PathMTU)}
+	}
+	return deviceLeaves(n.Name, cmp.Or(p.Remote, p.Peer), p.Device, p.UnderlayMTU)
+}
+
+// routeLeaves returns the MTU of the route to a node that the VTEP does not probe because there are many. It uses the
+// first address with a route.
+func routeLeaves(name string, candidates []netip.Addr) *narrow {
+	for _, to := range candidates {
+		if r, err := link.RouteTo(to); err == nil {
+			return deviceLeaves(name, to, r.Device, r.MTU)
+		}
+	}
+	return nil
+}
+
+func deviceLeaves(name string, to netip.Addr, device string, most mtu.UnderlayMTU) *narrow {
+	m, err := mtu.OverlayOf(mtu.PathMTU(most), mtu.FamilyOf(to))
+	if err != nil {
+		return nil // it is not known, or so small that the log tells of it
+	}
+	return &narrow{m, fmt.Sprintf("the route to node %s at %v by %s sends packets of at most %d bytes", name, to, device, most)}
+}

@@ -1,0 +1,46 @@
+package service
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"sync"
+
+	"github.com/overlayd/overlayd/controlplane"
+	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
+)
+
+// gatewayRemovals are the gateway interfaces that somebody has asked this node to remove. Listings show them among the
+// endpoints, so a script that removes all endpoints names them too, before or after the containers that need them.
+// A gateway interface goes with the last of these containers. If this node forgets the request, it goes a minute later.
+type gatewayRemovals struct {
+	mu    sync.Mutex
+	asked map[string]bool // by ID of the endpoint
+}
+
+// ask notes the request to remove a gateway interface.
+func (r *gatewayRemovals) ask(id string) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.asked == nil {
+		r.asked = map[string]bool{}
+	}
+	r.asked[id] = true
+}
+
+// finish removes a node's gateway interface on a network if that was asked for and the node has no container there. It reports
+// whether the interface is gone.
+func (r *gatewayRemovals) finish(ctx context.Context, cp *controlplane.Node, network, node string) (gone bool, err error) {
+	t := cp.Tables()
+	all := t.Endpoints(network, node)
+	i := slices.IndexFunc(all, (*statev1.Endpoint).GetHost)
+	r.mu.Lock()
+	maps.DeleteFunc(r.asked, func(id string, _ bool) bool { return t.Endpoint(id) == nil })
+	asked := i >= 0 && r.asked[all[i].Id]
+	r.mu.Unlock()
+	if !asked || containers(all) > 0 {
+		return i < 0, nil
+	}
+	_, err = cp.Propose(ctx, &statev1.Command{Kind: &statev1.Command_RemoveEndpoint{RemoveEndpoint: &statev1.RemoveEndpoint{Id: all[i].Id}}})
+	return err == nil, err
+}

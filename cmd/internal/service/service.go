@@ -1,0 +1,268 @@
+package service
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"log/slog"
+	"slices"
+
+	"github.com/overlayd/overlayd/cmd/internal/advertise"
+	"github.com/overlayd/overlayd/cmd/internal/agent"
+	"github.com/overlayd/overlayd/cmd/internal/convert"
+	"github.com/overlayd/overlayd/cmd/internal/endpoint"
+	"github.com/overlayd/overlayd/controlplane"
+	"github.com/overlayd/overlayd/controlplane/api"
+	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
+	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	"github.com/overlayd/overlayd/controlplane/state"
+)
+
+// Service answers what operators ask of the cluster.
+type Service struct {
+	cp       *controlplane.Node
+	agent    *agent.Agent
+	host     advertise.Host
+	name     string // of this node, unless a request says otherwise; "" = the control plane's choice
+	log      *slog.Logger
+	turns    turns
+	gateways gatewayRemovals
+	others   []func() []string // further problems of this host, for its status
+}
+
+var (
+	_ api.Cluster = (*Service)(nil)
+	_ api.Ways    = (*Service)(nil)
+)
+
+// New returns the service of a node.
+func New(cp *controlplane.Node, a *agent.Agent, h advertise.Host, name string, log *slog.Logger) *Service {
+	return &Service{cp: cp, agent: a, host: h, name: name, log: log}
+}
+
+// Init makes a cluster.
+func (s *Service) Init(ctx context.Context, req *overlaydv1.InitRequest) (*overlaydv1.InitResponse, error) {
+	o, err := s.options(req.Advertise, req.Name, nil)
+	if err != nil {
+		return nil, err
+	}
+	tokens, err := s.cp.Init(ctx, o)
+	if err != nil {
+		return nil, convert.APIError(err)
+	}
+	self, err := s.self()
+	if err != nil {
+		return nil, err
+	}
+	if err := s.agent.CatchUp(ctx); err != nil {
+		return nil, convert.APIError(err)
+	}
+	_, id := s.cp.Self()
+	return &overlaydv1.InitResponse{ClusterId: id, Node: self, Tokens: s.tokens(tokens, "")}, nil
+}
+
+// Join enters a cluster.
+func (s *Service) Join(ctx context.Context, req *overlaydv1.JoinRequest) (*overlaydv1.JoinResponse, error) {
+	o, err := s.options(req.Advertise, req.Name, req.Remotes)
+	if err != nil {
+		return nil, err
+	}
+	if _, err := s.cp.Join(ctx, req.Token, req.Remotes, o); err != nil {
+		return nil, convert.APIError(err)
+	}
+	self, err := s.self()
+	if err != nil {
+		return nil, err
+	}
+	if err := s.agent.CatchUp(ctx); err != nil {
+		return nil, convert.APIError(err)
+	}
+	_, id := s.cp.Self()
+	return &overlaydv1.JoinResponse{ClusterId: id, Node: self}, nil
+}
+
+// options finds out under which addresses this node appears.
+func (s *Service) options(stated []string, name string, remotes []string) (controlplane.Options, error) {
+	o := controlplane.Options{Name: name}
+	if o.Name == "" {
+		o.Name = s.name
+	}
+	var err error
+	o.Addresses, o.Choice, err = advertise.Candidates(s.host, stated, remotes)
+	return o, err
+}
+
+// Leave takes this host out of its cluster.
+func (s *Service) Leave(ctx context.Context, req *overlaydv1.LeaveRequest) (*overlaydv1.LeaveResponse, error) {
+	self, _ := s.cp.Self()
+	if self == "" {
+		return nil, api.ErrNotMember()
+	}
+	if err := s.mayLeave(ctx, self, req); err != nil {
+		return nil, err
+	}
+	if err := s.cp.Leave(ctx, req.Force || req.DestroyCluster); err != nil {
+		return nil, convert.APIError(err)
+	}
+	if err := s.agent.ForgetAll(); err != nil {
+		return nil, err
+	}
+	return &overlaydv1.LeaveResponse{}, nil
+}
+
+// mayLeave returns all that stands against it that this node leaves, the gravest first, and recommends nothing that would
+// override more than it names.
+func (s *Service) mayLeave(ctx context.Context, self string, req *overlaydv1.LeaveRequest) error {
+	if req.DestroyCluster || s.cp.IsCopy() { // the other host stays a member, with its endpoints
+		return nil
+	}
+	if err := s.fresh(ctx); err != nil { // or else another manager may have left just now
+		return err
+	}
+	t := s.cp.Tables()
+	var managers, others []string
+	for _, n := range t.Nodes() {
+		switch {
+		case n.Id == self:
+		case n.Role == statev1.Role_ROLE_MANAGER:
+			managers = append(managers, n.Id)
+		default:
+			others = append(others, n.Name)
+		}
+	}
+	// Its own ports on networks go with it, and its stock.
+	mine := slices.DeleteFunc(t.Endpoints("", self), endpoint.Idle)
+	me := t.Node(self)
+	if me.GetRole() == statev1.Role_ROLE_MANAGER && len(managers) == 0 {
+		text := "this is the last manager: if it leaves, the cluster is lost, with its networks, authority and tokens"
+		if len(others) > 0 {
+			text += fmt.Sprintf(", for %s too: promote another node first, such as by `overlayctl node promote %s`", count(len(others), "other node"), slices.Min(others))
+		}
+		if len(mine) > 0 {
+			text += fmt.Sprintf("; this node also has %s", count(len(mine), "endpoint"))
+		}
+		return api.Errorf(api.Refused, "", "%s; to give all of that up, save it by `overlayctl backup FILE` and use --destroy-cluster", text)
+	}
+	if req.Force && me.GetRole() == statev1.Role_ROLE_MANAGER {
+		return s.mayAbandon(ctx, self, len(managers))
+	}
+	if req.Force || len(mine) == 0 {
+		return nil // whether the managers can do without this one, their leader says
+	}
+	text := fmt.Sprintf("this node has %s: remove %s first", count(len(mine), "endpoint"), plural(len(mine), "it", "them"))
+	if me.GetRole() == statev1.Role_ROLE_MANAGER {
+		alive, answer := s.cp.Alive(), 0
+		for _, id := range managers {
+			if alive[id] {
+				answer++
+			}
+		}
+		if need := len(managers)/2 + 1; answer < need {
+			return api.Errorf(api.Refused, "", "of the %s that would be left, only %d can be reached, and changes need %d: repair or remove the others first; besides, %s", count(len(managers), "manager"), answer, need, text)
+		}
+	}
+	return api.Errorf(api.InUse, "", "%s, or use --force to remove %s", text, plural(len(mine), "it", "them"))
+}
+
+// mayAbandon returns an error if this manager must not leave without the consent of the others, because too few of them work to go
+// on without it. Nobody else may have the state then.
+func (s *Service) mayAbandon(ctx context.Context, self string, managers int) error {
+	ctx, cancel := context.WithTimeout(ctx, freshTime)
+	defer cancel()
+	raft, err := s.cp.Raft(ctx)
+	if err != nil {
+		s.log.Debug("cannot get the Raft status from a manager", "error", err)
+	}
+	voters, work := 0, 0
+	for _, x := range raft.Servers {
+		switch {
+		case x.ID == self && !x.Voter:
+			return nil // they do without it as it is
+		case x.ID == self || !x.Voter:
+		case x.Trouble == "":
+			voters, work = voters+1, work+1
+		default:
+			voters++
+		}
+	}
+	if voters == 0 { // nobody knows
+		voters = managers
+	}
+	need := voters/2 + 1
+	if work >= need {
+		return nil
+	}
+	return api.Errorf(api.Refused, "", "of the %s that would be left, %d can be reached, and changes need %d: without this one the cluster stands still, and if the others are lost for good, so are its networks, authority and tokens. Repair the others first, or make this one the only manager by `overlayctl cluster recover`. To give all of that up, save it by `overlayctl backup FILE` and use --destroy-cluster", count(voters, "manager"), work, need)
+}
+
+// count is a number of things, in words.
+func count(n int, thing string) string { return fmt.Sprintf("%d %s%s", n, thing, plural(n, "", "s")) }
+
+func plural(n int, one, more string) string {
+	if n == 1 {
+		return one
+	}
+	return more
+}
+
+// GetTokens returns the join tokens.
+func (s *Service) GetTokens(ctx context.Context, req *overlaydv1.GetTokensRequest) (*overlaydv1.GetTokensResponse, error) {
+	t, err := s.cp.Tokens(ctx)
+	if err != nil {
+		return nil, convert.APIError(err)
+	}
+	return &overlaydv1.GetTokensResponse{Tokens: s.tokens(t, req.Role)}, nil
+}
+
+// RotateToken replaces a join token.
+func (s *Service) RotateToken(ctx context.Context, req *overlaydv1.RotateTokenRequest) (*overlaydv1.RotateTokenResponse, error) {
+	t, err := s.cp.RotateToken(ctx, roleOf(req.Role))
+	if err != nil {
+		return nil, convert.APIError(err)
+	}
+	return &overlaydv1.RotateTokenResponse{Tokens: s.tokens(t, req.Role)}, nil
+}
+
+func (s *Service) tokens(t controlplane.Tokens, role string) *overlaydv1.JoinTokens {
+	out := &overlaydv1.JoinTokens{Worker: t.Worker, Manager: t.Manager}
+	switch role {
+	case api.RoleWorker:
+		out.Manager = ""
+	case api.RoleManager:
+		out.Worker = ""
+	}
+	self, _ := s.cp.Self()
+	for _, n := range s.cp.Tables().Nodes() {
+		if n.Role != statev1.Role_ROLE_MANAGER || len(state.Addresses(n)) == 0 {
+			continue
+		}
+		if n.Id == self {
+			out.Remotes = append([]string{controlOf(n)}, out.Remotes...)
+		} else {
+			out.Remotes = append(out.Remotes, controlOf(n))
+		}
+	}
+	return out
+}
+
+// Backup writes the whole state.
+func (s *Service) Backup(ctx context.Context, w io.Writer) error {
+	return convert.APIError(s.cp.Backup(ctx, w))
+}
+
+// Restore replaces the whole state, or makes the cluster of a backup anew.
+func (s *Service) Restore(ctx context.Context, r io.Reader) (*overlaydv1.RestoreResponse, error) {
+	var o controlplane.Options
+	if self, _ := s.cp.Self(); self == "" {
+		var err error
+		if o, err = s.options(nil, "", nil); err != nil {
+			return nil, err
+		}
+	}
+	index, err := s.cp.Restore(ctx, r, o)
+	if err != nil {
+		return nil, convert.APIError(err)
+	}
+	_, id := s.cp.Self()
+	return &overlaydv1.RestoreResponse{ClusterId: id, Index: index}, nil
+}
