@@ -16,7 +16,7 @@
 //     (its part in one), routes.go (unreachable routes for encrypted subnets)
 //   - what the local API shows of this host: node.go, paths.go, live.go; diagnose.go, explain.go and capture.go also
 //     ask other hosts
-//   - the cluster: package cluster below
+//   - the cluster: packages agent and service below cmd/internal; agent/restore.go has the order of a start
 //
 // Concurrency: package main starts one goroutine each for "vtep" (VTEP.Run), "api" (the local API) and "metrics" (if
 // it is on), and waits for all of them. The first to fail ends the others. The packages that they run describe their

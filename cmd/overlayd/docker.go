@@ -11,7 +11,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/overlayd/overlayd/cmd/overlayd/cluster"
+	"github.com/overlayd/overlayd/cmd/internal/service"
 	"github.com/overlayd/overlayd/cmd/overlayd/config"
 	"github.com/overlayd/overlayd/cmd/overlayd/docker"
 )
@@ -27,13 +27,13 @@ type dockerEngine struct {
 	engine     string            // socket
 	publisher  *docker.Publisher // nil = none, nor a namer
 	namer      *docker.Namer
-	containers cluster.Containers
+	containers service.Containers
 	log        *slog.Logger
 }
 
 // newDockerEngine returns nil for a daemon beside the one of this machine, as in a lab, unless the configuration asks for it. Where
 // Docker is installed, the socket is there from now on: an engine that starts meanwhile waits for the answer.
-func newDockerEngine(cfg *config.Config, c cluster.Containers, log *slog.Logger) (*dockerEngine, error) {
+func newDockerEngine(cfg *config.Config, c service.Containers, log *slog.Logger) (*dockerEngine, error) {
 	socket := cfg.Docker.Plugin
 	if socket == "" || !cfg.PluginStated() && cfg.Socket != config.DefaultSocket {
 		return nil, nil

@@ -8,7 +8,7 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/overlayd/overlayd/cmd/overlayd/cluster"
+	"github.com/overlayd/overlayd/cmd/internal/agent"
 	"github.com/overlayd/overlayd/vtep"
 	"github.com/overlayd/overlayd/vtep/hostnet"
 	"github.com/overlayd/overlayd/vtep/pathmtu"
@@ -61,7 +61,7 @@ func (l *late) tellMoved() {
 
 // Open returns the tunnel, and opens it first if there is none: at those of the addresses that this host has. The others
 // only lead to it, as floating ones do.
-func (l *late) Open(addresses []netip.Addr) (cluster.VTEP, error) {
+func (l *late) Open(addresses []netip.Addr) (agent.VTEP, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.cur != nil {

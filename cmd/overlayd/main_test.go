@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
 	"net/netip"
 	"os"
 	"path/filepath"
@@ -20,6 +19,7 @@ import (
 
 	"go.uber.org/goleak"
 
+	"github.com/overlayd/overlayd/cmd/internal/agent"
 	"github.com/overlayd/overlayd/cmd/overlayd/config"
 	"github.com/overlayd/overlayd/controlplane/api"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
@@ -34,9 +34,10 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 // fakeTunnel stands in for a VTEP: it forwards nothing.
 type fakeTunnel struct {
-	fail   chan error // what Run is to return
-	closed bool
-	at     []netip.Addr // as SetAddresses has put it
+	agent.VTEP            // nil: these tests join no cluster
+	fail       chan error // what Run is to return
+	closed     bool
+	at         []netip.Addr // as SetAddresses has put it
 }
 
 func (f *fakeTunnel) SetAddresses(addresses []netip.Addr) error {
@@ -54,26 +55,6 @@ func (f *fakeTunnel) Run(ctx context.Context) error {
 }
 
 func (f *fakeTunnel) Close() error { f.closed = true; return nil }
-
-func (f *fakeTunnel) AddNetwork(vtep.Network) error                          { return nil }
-func (f *fakeTunnel) RemoveNetwork(string) error                             { return nil }
-func (f *fakeTunnel) SetPeers(string, []netip.Addr) error                    { return nil }
-func (f *fakeTunnel) SetMapping(string, addr.Mapping) error                  { return nil }
-func (f *fakeTunnel) RemoveMapping(string, addr.MAC) error                   { return nil }
-func (f *fakeTunnel) Detach(string, string) error                            { return nil }
-func (f *fakeTunnel) Attachments(string) []vtep.Attached                     { return nil }
-func (f *fakeTunnel) Unclaimed(string) ([]string, error)                     { return nil, nil }
-func (f *fakeTunnel) RemoveOrphans([]addr.VNI) (removed []addr.VNI, _ error) { return nil, nil }
-func (f *fakeTunnel) SetNode(vtep.Node) error                                { return nil }
-func (f *fakeTunnel) RemoveNode(netip.Addr)                                  {}
-func (f *fakeTunnel) OnUnknown(func())                                       {}
-func (f *fakeTunnel) SetProbeKeys([][]byte, netip.Addr) error                { return nil }
-func (f *fakeTunnel) ListenDNS(string) (net.PacketConn, net.Listener, error) {
-	return nil, nil, vtep.ErrNoDNS
-}
-func (f *fakeTunnel) Attach(string, vtep.Attachment) (vtep.Attached, error) {
-	return vtep.Attached{}, nil
-}
 
 func (f *fakeTunnel) Status() vtep.Status {
 	st := vtep.Status{

@@ -10,14 +10,18 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/overlayd/overlayd/cmd/internal/advertise"
+	"github.com/overlayd/overlayd/cmd/internal/agent"
+	"github.com/overlayd/overlayd/cmd/internal/endpoint"
 	"github.com/overlayd/overlayd/cmd/internal/hostaddr"
-	"github.com/overlayd/overlayd/cmd/overlayd/cluster"
+	"github.com/overlayd/overlayd/cmd/internal/service"
 	"github.com/overlayd/overlayd/cmd/overlayd/config"
 	"github.com/overlayd/overlayd/cmd/overlayd/explain"
 	"github.com/overlayd/overlayd/cmd/overlayd/names"
 	"github.com/overlayd/overlayd/controlplane"
 	"github.com/overlayd/overlayd/controlplane/api"
 	"github.com/overlayd/overlayd/controlplane/consensus"
+	"github.com/overlayd/overlayd/internal/watchdog"
 	"github.com/overlayd/overlayd/vtep/link"
 )
 
@@ -25,9 +29,9 @@ import (
 // takes part in none.
 type member struct {
 	cp     *controlplane.Node
-	follow *cluster.Follower
-	serves *cluster.Service
-	at     *cluster.Addresses
+	agent  *agent.Agent
+	serves *service.Service
+	at     *advertise.Addresses
 	docker *dockerEngine
 	routes *encryptedRoutes // nil: the daemon leaves the host's network alone
 
@@ -55,18 +59,20 @@ func newMember(cfg *config.Config, tun *late, log *slog.Logger) (*member, error)
 	if err != nil {
 		return nil, err
 	}
-	f, err := cluster.NewFollower(cp, tun, filepath.Join(dir, "attachments.json"), log)
+	host, err := endpoint.ThisHost()
 	if err != nil {
 		return nil, err
 	}
-	f.ServeNames(names.ResolvConf, names.NetNSDir, log)
+	a := agent.New(agent.Config{
+		Cluster: cp, Underlay: tun, Host: host, File: filepath.Join(dir, "attachments.json"),
+		ResolvConf: names.ResolvConf, NetNSDir: names.NetNSDir, Log: log,
+	})
 	name := ""
 	if cfg.NodeStated() {
 		name = cfg.Node
 	}
 	m := &member{
-		cp: cp, follow: f, serves: cluster.NewService(cp, f, clusterHost{}, name, log),
-		at: cluster.NewAddresses(cp, f, clusterHost{}, log),
+		cp: cp, agent: a, serves: service.New(cp, a, clusterHost{}, name, log), at: advertise.New(cp, a, a.SelfChanged, clusterHost{}, log),
 	}
 	m.explains = &explain.Explainer{Cluster: cp, Directory: m.serves, Host: tun.followed}
 	cp.SetExplainer(m.explains)
@@ -98,11 +104,13 @@ func (m *member) networkID(name string) string {
 	return m.cp.Tables().NetworkByName(name).GetId()
 }
 
-// Run takes part until ctx ends.
-func (m *member) Run(ctx context.Context) error {
+// Run restores this host's networks, calls ready, and takes part in the cluster until ctx ends.
+func (m *member) Run(ctx context.Context, dog *watchdog.Watchdog, ready func()) error {
 	group, ctx := errgroup.WithContext(ctx)
 	group.Go(func() error { return m.cp.Run(ctx) })
-	group.Go(func() error { return m.follow.Run(ctx) })
+	m.agent.Restore(ready)
+	group.Go(func() error { return m.agent.Run(ctx) })
+	group.Go(func() error { dog.Watch(ctx, "node agent", watchdog.Lock, m.agent.Ping); return nil })
 	group.Go(func() error { return m.at.Run(ctx) })
 	if m.routes != nil {
 		group.Go(func() error { return m.routes.Run(ctx) })
@@ -117,7 +125,7 @@ func (m *member) Run(ctx context.Context) error {
 	return err
 }
 
-// clusterHost is this host as a cluster.Service asks for it.
+// clusterHost is this host as a service.Service asks for it.
 type clusterHost struct{ hostaddr.Local }
 
 func (clusterHost) HasAddress(a netip.Addr) (string, bool) { return link.HasAddress(a) }

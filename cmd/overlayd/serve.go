@@ -13,7 +13,8 @@ import (
 	"github.com/coreos/go-systemd/v22/daemon"
 	"golang.org/x/sync/errgroup"
 
-	"github.com/overlayd/overlayd/cmd/overlayd/cluster"
+	"github.com/overlayd/overlayd/cmd/internal/agent"
+	"github.com/overlayd/overlayd/cmd/internal/service"
 	"github.com/overlayd/overlayd/cmd/overlayd/config"
 	"github.com/overlayd/overlayd/cmd/overlayd/metrics"
 	"github.com/overlayd/overlayd/controlplane"
@@ -34,7 +35,7 @@ type runner interface {
 type tunnel interface {
 	runner
 	view
-	cluster.VTEP
+	agent.VTEP
 	SetAddresses([]netip.Addr) error
 }
 
@@ -124,7 +125,7 @@ func serve(ctx context.Context, cfg *config.Config, sys system, log *slog.Logger
 		if sys.host != nil {
 			member.routes = newEncryptedRoutes(member.cp, log)
 		}
-		if member.docker, err = newDockerEngine(cfg, cluster.Containers{Service: member.serves}, log); err != nil {
+		if member.docker, err = newDockerEngine(cfg, service.Containers{Service: member.serves}, log); err != nil {
 			return failure{cfg.At("docker.plugin", err)}
 		}
 		defer member.docker.close()
@@ -176,35 +177,40 @@ func serve(ctx context.Context, cfg *config.Config, sys system, log *slog.Logger
 			}
 		})
 	}
-	start(forwarding, "vtep", tun.Run)
-	if shown.host != nil {
-		start(rest, "host", func(ctx context.Context) error { return shown.host.Run(ctx, tun.moved) })
-	}
-	start(rest, "control plane", func(ctx context.Context) error {
-		defer endForwarding()
-		if member != nil {
-			return member.Run(ctx)
+	// The workers start only when all networks are known. Until then packets wait in the TAPs and sockets.
+	ready := func() {
+		start(forwarding, "vtep", tun.Run)
+		if shown.host != nil {
+			start(rest, "host", func(ctx context.Context) error { return shown.host.Run(ctx, tun.moved) })
 		}
-		<-ctx.Done()
-		return nil
-	})
-	group.Go(func() error { dog.Run(ctx, func() { tell(sys, log, daemon.SdNotifyWatchdog) }); return nil })
-	start(ctx, "api", func(ctx context.Context) error {
-		defer end()
-		return server.Serve(ctx, sock)
-	})
-	if scrape != nil {
-		start(rest, "metrics", func(ctx context.Context) error { return scrape.Serve(ctx, registry, log) })
-	}
-
-	if ctx.Err() == nil {
-		log.Info("ready", readyAttrs(cfg, tun, scrape, version.Version)...)
-		tell(sys, log, daemon.SdNotifyReady+"\nSTATUS="+strconv.Itoa(len(cfg.Networks))+" networks")
+		start(ctx, "api", func(ctx context.Context) error {
+			defer end()
+			return server.Serve(ctx, sock)
+		})
+		if scrape != nil {
+			start(rest, "metrics", func(ctx context.Context) error { return scrape.Serve(ctx, registry, log) })
+		}
+		if ctx.Err() != nil {
+			return
+		}
+		networks := tun.Networks()
+		log.Info("ready", readyAttrs(cfg, tun.Status(), networks, scrape, version.Version)...)
+		tell(sys, log, daemon.SdNotifyReady+"\nSTATUS="+strconv.Itoa(len(networks))+" networks")
 		store.Prune("")
 		if err := sys.relax(); err != nil {
 			log.Info("cannot relax the timer of the Go runtime; the daemon uses more CPU time when idle", "error", err)
 		}
 	}
+	start(rest, "control plane", func(ctx context.Context) error {
+		defer endForwarding()
+		if member != nil {
+			return member.Run(ctx, dog, ready)
+		}
+		ready()
+		<-ctx.Done()
+		return nil
+	})
+	group.Go(func() error { dog.Run(ctx, func() { tell(sys, log, daemon.SdNotifyWatchdog) }); return nil })
 	<-ctx.Done()
 	stop()
 	log.Info("stopping", "cause", context.Cause(ctx))
@@ -220,14 +226,15 @@ func tell(sys system, log *slog.Logger, state string) {
 }
 
 // readyAttrs is the one line that says what this daemon does.
-func readyAttrs(cfg *config.Config, tun view, scrape *metrics.Server, version string) []any {
-	st := tun.Status()
+func readyAttrs(cfg *config.Config, st vtep.Status, all []vtep.NetworkStatus, scrape *metrics.Server, version string) []any {
 	var locals, networks, off []string
 	for _, a := range st.Addresses {
 		locals = append(locals, net.JoinHostPort(a.String(), strconv.Itoa(int(st.Port))))
 	}
-	for _, n := range tun.Networks() {
-		networks = append(networks, fmt.Sprintf("%s(vni %v, device %s, mtu %d, peers %d)", n.Name, n.VNI, n.Device, n.MTU, len(n.Peers)))
+	for _, n := range all {
+		if n.Sandbox == "" { // a cluster may have a thousand
+			networks = append(networks, fmt.Sprintf("%s(vni %v, device %s, mtu %d, peers %d)", n.Name, n.VNI, n.Device, n.MTU, len(n.Peers)))
+		}
 	}
 	for _, f := range st.Features {
 		if !f.On {
@@ -237,6 +244,9 @@ func readyAttrs(cfg *config.Config, tun view, scrape *metrics.Server, version st
 	attrs := []any{
 		"node", cfg.Node, "version", version, "underlay", strings.Join(locals, ","),
 		"networks", strings.Join(networks, " "), "socket", cfg.Socket,
+	}
+	if n := len(all) - len(networks); n > 0 {
+		attrs = append(attrs, "cluster_networks", n)
 	}
 	if scrape != nil {
 		attrs = append(attrs, "metrics", scrape.Addr())

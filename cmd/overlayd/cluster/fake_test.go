@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"log/slog"
 	"maps"
 	"net"
@@ -12,10 +11,12 @@ import (
 	"path/filepath"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 
 	"go.uber.org/goleak"
 
+	"github.com/overlayd/overlayd/cmd/internal/endpoint"
 	"github.com/overlayd/overlayd/controlplane"
 	statev1 "github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
 	"github.com/overlayd/overlayd/dataplane/addr"
@@ -277,6 +278,8 @@ var errFake = errors.New("no such luck")
 // world is a Follower of a Node in a cluster of its own, to which updates are given by hand.
 type world struct {
 	*Follower
+	cp    *controlplane.Node
+	file  string
 	t     *testing.T
 	v     *fake
 	self  string
@@ -290,33 +293,62 @@ func plane(t *testing.T) *controlplane.Node {
 	return cp
 }
 
-func newFollower(t *testing.T, cp *controlplane.Node, v *fake, file string) *Follower {
-	f, err := NewFollower(cp, v, file, slog.New(slog.NewTextHandler(io.Discard, nil)))
+// controlled is a control plane whose leader a test can hide.
+type controlled struct {
+	*controlplane.Node
+	leaderless atomic.Bool
+	open       controlplane.SealOpener
+	probeKeys  [][]byte // nil: the real ones
+}
+
+func (c *controlled) ProbeKeys() ([][]byte, error) {
+	if c.probeKeys != nil {
+		return c.probeKeys, nil
+	}
+	return c.Node.ProbeKeys()
+}
+
+func (c *controlled) Fresh(ctx context.Context) error {
+	if c.leaderless.Load() {
+		return context.DeadlineExceeded
+	}
+	return c.Node.Fresh(ctx)
+}
+
+func (c *controlled) OpenSealed(f controlplane.SealOpener) { c.open = f }
+
+func (f *Follower) plane() *controlled { return f.cp.(*controlled) }
+
+func (f *Follower) tidy(ctx context.Context) { f.agent.Resync(ctx, false) }
+
+func newFollower(t *testing.T, cp *controlplane.Node, u Underlay, file string) *Follower {
+	host, err := endpoint.ThisHost()
 	if err != nil {
 		t.Fatal(err)
 	}
-	f.stock.fresh = func(ctx context.Context) error {
-		if is, _ := leaderless.Load(f); is == true {
-			return context.DeadlineExceeded
-		}
-		return cp.Fresh(ctx)
-	}
-	return f
+	return follow(&controlled{Node: cp}, u, host, file, slog.New(slog.DiscardHandler))
 }
 
-// leaderless says of each follower whether it finds no leader when it asks for one.
-var leaderless sync.Map
+func tempFile(t *testing.T) string { return filepath.Join(t.TempDir(), "attachments.json") }
 
 func newWorld(t *testing.T) *world {
-	cp, v := plane(t), newFake()
+	cp, v, file := plane(t), newFake(), tempFile(t)
 	self, _ := cp.Self()
-	return &world{Follower: newFollower(t, cp, v, filepath.Join(t.TempDir(), "attachments.json")), t: t, v: v, self: self, index: 100}
+	return &world{Follower: newFollower(t, cp, v, file), cp: cp, file: file, t: t, v: v, self: self, index: 100}
 }
+
+// restarted returns the world of the next daemon, with an empty replica and the given index.
+func (w *world) restarted(index uint64) *world {
+	v := newFake()
+	return &world{Follower: newFollower(w.t, w.cp, v, w.file), cp: w.cp, file: w.file, t: w.t, v: v, self: w.self, index: index}
+}
+
+func (w *world) records() []*endpoint.Record { return w.agent.Table.All() }
 
 // tell gives an update.
 func (w *world) tell(reset bool, deltas ...*statev1.Delta) {
 	w.index++
-	w.applyUpdate(controlplane.Update{Index: w.index, Reset: reset, Deltas: deltas})
+	w.agent.Update(controlplane.Update{Index: w.index, Reset: reset, Deltas: deltas})
 }
 
 func (w *world) calls(want ...string) {

@@ -32,7 +32,7 @@ func TestCreateNetworkThatDoesNotFit(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), limit)
 	defer cancel()
 	self, _ := cp.Self()
-	f.applyUpdate(controlplane.Update{Index: 100, Reset: true, Deltas: []*statev1.Delta{{Node: cp.Tables().Node(self)}}})
+	f.agent.Update(controlplane.Update{Index: 100, Reset: true, Deltas: []*statev1.Delta{{Node: cp.Tables().Node(self)}}})
 	s := NewService(cp, f, nowhere{}, "", slog.New(slog.NewTextHandler(io.Discard, nil)))
 	for i, name := range []string{"h2", "h3"} {
 		a := netip.AddrFrom4([4]byte{192, 0, 2, byte(2 + i)})
@@ -44,7 +44,7 @@ func TestCreateNetworkThatDoesNotFit(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		f.applyUpdate(controlplane.Update{Index: 101 + uint64(i), Deltas: []*statev1.Delta{{Node: res.Node}}})
+		f.agent.Update(controlplane.Update{Index: 101 + uint64(i), Deltas: []*statev1.Delta{{Node: res.Node}}})
 	}
 	path := func(last byte, change func(*vtep.PathStatus)) vtep.PathStatus {
 		a := netip.AddrFrom4([4]byte{192, 0, 2, last})
@@ -94,7 +94,7 @@ func TestCreateNetworkThatDoesNotFit(t *testing.T) {
 				if err != nil || res.Network.Mtu != c.mtu {
 					t.Fatalf("%v, %v", res, err)
 				}
-				if _, err := s.cp.Propose(ctx, &statev1.Command{Kind: &statev1.Command_RemoveNetwork{RemoveNetwork: &statev1.RemoveNetwork{Id: res.Network.Id}}}); err != nil {
+				if _, err := cp.Propose(ctx, &statev1.Command{Kind: &statev1.Command_RemoveNetwork{RemoveNetwork: &statev1.RemoveNetwork{Id: res.Network.Id}}}); err != nil {
 					t.Fatal(err)
 				}
 				return
@@ -115,7 +115,7 @@ func TestTightPaths(t *testing.T) {
 	cp, v := plane(t), newFake()
 	f := newFollower(t, cp, v, filepath.Join(t.TempDir(), "attachments.json"))
 	self, _ := cp.Self()
-	f.applyUpdate(controlplane.Update{Index: 100, Reset: true, Deltas: []*statev1.Delta{{Node: cp.Tables().Node(self)}}})
+	f.agent.Update(controlplane.Update{Index: 100, Reset: true, Deltas: []*statev1.Delta{{Node: cp.Tables().Node(self)}}})
 	s := NewService(cp, f, nowhere{}, "", slog.New(slog.NewTextHandler(io.Discard, nil)))
 	path := func(last byte, device mtu.UnderlayMTU, carries int) vtep.PathStatus {
 		a := netip.AddrFrom4([4]byte{192, 0, 2, last})
@@ -147,3 +147,8 @@ func setPath(p *vtep.PathStatus, bytes int) {
 	p.PathMTU = mtu.PathMTU(bytes)
 	p.OverlayMTU = mtu.OverlayMTU(bytes - mtu.Overhead(mtu.IPv4, 0))
 }
+
+// everywhere is a host that has all addresses.
+type everywhere struct{ nowhere }
+
+func (everywhere) HasAddress(netip.Addr) (string, bool) { return "lo", true }

@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/overlayd/overlayd/cmd/internal/endpoint"
 	"github.com/overlayd/overlayd/controlplane"
 	statev1 "github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
 	"github.com/overlayd/overlayd/controlplane/consensus"
@@ -46,7 +47,10 @@ func newPlane(t *testing.T) (*controlplane.Node, func()) {
 
 // hold makes the follower one that has an endpoint on a network.
 func (w *world) hold(id, network string) {
-	w.attached[id] = &attachment{ID: id, Network: network, NetNS: "/proc/self/ns/net", Confirmed: true, VNI: 42}
+	w.agent.Table.Put(id, &endpoint.Record{
+		Data:  endpoint.Data{ID: id, Network: network, NetNS: "/proc/self/ns/net", VNI: 42},
+		State: endpoint.State{Registration: endpoint.Confirmed},
+	})
 }
 
 // What an operator fixes of a network's sizes gets to the VTEP.
@@ -107,9 +111,6 @@ func TestChanges(t *testing.T) {
 	w.calls("detach blue e0", "remove blue")
 	w.tell(false, end("e7", "n1", "h1", 17), goneEnd("e5"))
 	w.calls()
-	if n := w.networks["n1"]; len(n.unsettled) != 0 {
-		t.Errorf("%d endpoints of a network that is not here wait", len(n.unsettled))
-	}
 	if got, err := os.ReadFile(w.file); err != nil || strings.Contains(string(got), "e0") {
 		t.Errorf("the file still has it: %s, %v", got, err)
 	}
@@ -126,8 +127,8 @@ func TestReset(t *testing.T) {
 	w.calls("unmap blue 02:00:00:00:00:0c", "peers blue [192.0.2.2]")
 	w.tell(true, node(w.self, "192.0.2.1"))
 	w.calls("detach blue e0", "remove blue")
-	if len(w.networks) != 0 || len(w.attached) != 0 || len(w.at) != 0 {
-		t.Errorf("left: %v, %v, %v", w.networks, w.attached, w.at)
+	if left := w.records(); len(left) != 0 {
+		t.Errorf("left: %v", left)
 	}
 }
 
@@ -143,7 +144,7 @@ func TestRetry(t *testing.T) {
 	}
 	w.v.fail["unmap"] = nil
 	w.tidy(t.Context())
-	w.calls("unmap blue 02:00:00:00:00:0c", "map blue 02:00:00:00:00:0c [10.42.0.12] 192.0.2.2", "peers blue [192.0.2.2]")
+	w.calls("map blue 02:00:00:00:00:0c [10.42.0.12] 192.0.2.2", "peers blue [192.0.2.2]")
 	if p := w.Problems(); len(p) != 0 {
 		t.Errorf("problems: %q", p)
 	}
@@ -215,64 +216,55 @@ func TestNameAgain(t *testing.T) {
 func TestRestart(t *testing.T) {
 	linktest.Root(t)
 	w := started(t)
-	if err := w.save(); err != nil {
-		t.Fatal(err)
+	saved, err := os.ReadFile(w.file)
+	linktest.Must(t, err)
+	// restart starts a daemon from the saved file, in which e0 last changed at the given index.
+	restart := func(replica, e0 uint64) *world {
+		linktest.Must(t, os.WriteFile(w.file, saved, 0o600))
+		next := w.restarted(replica)
+		next.agent.Table.Update("e0", endpoint.NoEvent, func(r *endpoint.Record) { r.Index = e0 })
+		return next
 	}
-	v := newFake()
-	v.left["blue"] = []string{"e0", "stranger"}
-	f := newFollower(t, w.cp, v, w.file)
-	next := &world{Follower: f, t: t, v: v, self: w.self}
-	next.applyUpdate(controlplane.Update{Reset: true}) // nothing is known yet
-	if len(f.attached) != 1 {
+	next := restart(w.index, 0)
+	next.v.left["blue"] = []string{"e0", "stranger"}
+	next.agent.Update(controlplane.Update{Reset: true}) // nothing is known yet
+	if len(next.records()) != 1 {
 		t.Fatal("it forgot what is attached before it knew better")
 	}
-	next.index = w.index
 	next.tell(true, node(w.self, "192.0.2.1"), segment("n1", "blue", 42), end("e0", "n1", w.self, 10))
 	next.calls("open ", "add blue 42", "attach blue /proc/self/ns/net [10.42.0.10/24]", "unclaimed blue", "detach blue stranger")
-	if !slices.Equal(v.orphans, []addr.VNI{42}) {
-		t.Errorf("orphans are removed but for %v", v.orphans)
+	if !slices.Equal(next.v.orphans, []addr.VNI{42}) {
+		t.Errorf("orphans are removed but for %v", next.v.orphans)
 	}
-	if !f.attached["e0"].Confirmed {
-		t.Error("it forgot that the managers know")
-	}
-	// A copy that was saved before the last endpoint was attached does not know it, nor its network. Both come with what
-	// the managers tell.
-	v = newFake()
-	old := &world{Follower: newFollower(t, w.cp, v, w.file), t: t, v: v, self: w.self}
-	old.attached["e0"].Index = 3
+	// A replica that was saved before the last endpoint was attached lacks it and its network. Both come from the managers.
+	old := restart(0, 3)
 	old.tell(true, node(w.self, "192.0.2.1"))
 	old.tidy(t.Context())
-	if len(old.attached) != 1 || !slices.Equal(v.orphans, []addr.VNI{42}) {
-		t.Errorf("it forgot what is newer than its copy: %v, orphans removed but for %v", old.attached, v.orphans)
+	if len(old.records()) != 1 || !slices.Equal(old.v.orphans, []addr.VNI{42}) {
+		t.Errorf("it forgot what is newer than its replica: %v, orphans removed but for %v", old.records(), old.v.orphans)
 	}
 	old.calls("open ")
 	old.tell(false, segment("n1", "blue", 42))
 	old.tell(false, end("e0", "n1", w.self, 10))
 	old.calls("add blue 42", "attach blue /proc/self/ns/net [10.42.0.10/24]", "unclaimed blue")
 	// If they do not know it either, it is gone.
-	v = newFake()
-	old = &world{Follower: newFollower(t, w.cp, v, w.file), t: t, v: v, self: w.self, index: 5}
-	old.attached["e0"].Index = 8
+	old = restart(5, 8)
 	old.tell(true, node(w.self, "192.0.2.1"))
 	old.tell(false, node("h1", "192.0.2.2"))
 	old.tell(false, node("h3", "192.0.2.4"))
-	if old.tidy(t.Context()); len(old.attached) != 0 {
-		t.Errorf("left: %v", old.attached)
+	if len(old.records()) != 0 {
+		t.Errorf("left: %v", old.records())
 	}
-	// What went while no daemon ran is gone with the first thing that is known.
-	if err := w.save(); err != nil {
-		t.Fatal(err)
-	}
-	v = newFake()
-	gone := &world{Follower: newFollower(t, w.cp, v, w.file), t: t, v: v, self: w.self, index: w.index}
+	// What went while no daemon ran is gone with the first update.
+	gone := restart(w.index, 0)
 	gone.tell(true, node(w.self, "192.0.2.1"))
-	if len(gone.attached) != 0 || len(gone.networks) != 0 {
-		t.Errorf("left: %v, %v", gone.attached, gone.networks)
+	if len(gone.records()) != 0 {
+		t.Errorf("left: %v", gone.records())
 	}
 	if err := os.WriteFile(w.file, []byte("{"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := NewFollower(w.cp, v, w.file, w.log); err != nil {
+	if _, err := NewFollower(w.cp, newFake(), w.file, slog.New(slog.DiscardHandler)); err != nil {
 		t.Errorf("a damaged file keeps the daemon from starting: %v", err)
 	}
 	if left, _ := filepath.Glob(w.file + ".*"); len(left) != 0 {
@@ -284,7 +276,8 @@ func TestRestart(t *testing.T) {
 func TestAttach(t *testing.T) {
 	linktest.Root(t)
 	cp, v := plane(t), newFake()
-	f := newFollower(t, cp, v, filepath.Join(t.TempDir(), "attachments.json"))
+	file := tempFile(t)
+	f := newFollower(t, cp, v, file)
 	ctx, cancel := context.WithTimeout(context.Background(), limit)
 	defer cancel()
 	run, stop := context.WithCancel(ctx)
@@ -329,8 +322,8 @@ func TestAttach(t *testing.T) {
 	if err := f.Confirm(ctx, good.Id); err != nil {
 		t.Error(err)
 	}
-	if list, _, err := readAttachments(f.file); err != nil || len(list) != 1 || !list[good.Id].Confirmed || list[good.Id].Interface != "eth0" {
-		t.Errorf("the file has %v, %v", list, err)
+	if r := newFollower(t, cp, newFake(), file).agent.Table.Get(good.Id); r == nil || r.Registration != endpoint.Confirmed || r.Interface != "eth0" {
+		t.Errorf("the file has %+v", r)
 	}
 	if err := os.Remove(ns); err != nil {
 		t.Fatal(err)

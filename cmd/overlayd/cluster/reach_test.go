@@ -99,11 +99,46 @@ func TestKeysFollow(t *testing.T) {
 	if w.v.keys != nil {
 		t.Error("the same keys are set again")
 	}
-	w.reached.keys = [][]byte{bytes.Repeat([]byte{1}, 32)} // as if those were rotated away
+	w.plane().probeKeys = [][]byte{bytes.Repeat([]byte{1}, 32)} // as after a rotation
 	w.tidy(t.Context())
-	if len(w.v.keys) != 1 || !bytes.Equal(w.v.keys[0], first[0]) {
+	if len(w.v.keys) != 1 || bytes.Equal(w.v.keys[0], first[0]) {
 		t.Errorf("%d keys", len(w.v.keys))
 	}
+}
+
+// The addresses are checked when the VTEP is opened: a host that has just made a cluster learns of its node before it is one.
+func TestAddressesAreCheckedWhenTheVTEPOpens(t *testing.T) {
+	w := newWorld(t)
+	w.v.fail["open"] = errFake
+	w.tell(true, node(w.self, "192.0.2.10"))
+	<-w.agent.SelfChanged
+	w.tidy(t.Context())
+	if len(w.agent.SelfChanged) > 0 {
+		t.Error("they are checked again although nothing changed")
+	}
+	delete(w.v.fail, "open")
+	w.tidy(t.Context())
+	if len(w.agent.SelfChanged) == 0 {
+		t.Error("they are not checked again")
+	}
+}
+
+// The VTEP moves to new addresses before the managers know them, also if it is opened only then. A node that had one of them
+// is no peer until it is known where it is.
+func TestMove(t *testing.T) {
+	w := newWorld(t)
+	w.v.fail["open"] = errFake
+	w.tell(true, node(w.self, "192.0.2.10"), node("h1", "192.0.2.77"))
+	delete(w.v.fail, "open")
+	first, second := []netip.Addr{netip.MustParseAddr("192.0.2.11")}, []netip.Addr{netip.MustParseAddr("192.0.2.77")}
+	if err := w.agent.Move(first); err != nil || !slices.Equal(w.v.at, first) || len(w.v.nodes) != 1 {
+		t.Errorf("opened at %v with the nodes %q: %v", w.v.at, places(w.v), err)
+	}
+	w.v.took()
+	if err := w.agent.Move(second); err != nil || len(w.v.nodes) != 0 {
+		t.Errorf("the nodes are %q: %v", places(w.v), err)
+	}
+	w.calls("move [192.0.2.77]")
 }
 
 // A VTEP that stays when the node leaves its cluster knows nothing of the cluster any more.

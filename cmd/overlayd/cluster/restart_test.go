@@ -4,6 +4,8 @@ import (
 	"errors"
 	"log/slog"
 	"net"
+	"net/netip"
+	"os"
 	"path/filepath"
 	"reflect"
 	"testing"
@@ -11,14 +13,6 @@ import (
 	"github.com/overlayd/overlayd/vtep"
 	"github.com/overlayd/overlayd/vtep/link/linktest"
 )
-
-// restarted returns the follower of the next daemon, with an empty replica and the given index.
-func (w *world) restarted(index uint64) *world {
-	w.t.Helper()
-	linktest.Must(w.t, w.save())
-	v := newFake()
-	return &world{Follower: newFollower(w.t, w.cp, v, w.file), t: w.t, v: v, self: w.self, index: index}
-}
 
 // After a crash the replica can lack the newest endpoint. Its container is attached without a manager.
 func TestReplicaOlderThanAttachment(t *testing.T) {
@@ -30,6 +24,8 @@ func TestReplicaOlderThanAttachment(t *testing.T) {
 	e.Endpoint.AllowAddresses, e.Endpoint.AllowMacs = []string{"10.42.0.99/32"}, [][]byte{{2, 0, 0, 0, 0, 99}}
 	w.tell(true, node(w.self, "192.0.2.1"), segment("n1", "blue", 42), e)
 	want := w.v.networks["blue"].attached["e0"]
+	saved, err := os.ReadFile(w.file)
+	linktest.Must(t, err)
 
 	next := w.restarted(47)
 	next.tell(true, node(w.self, "192.0.2.1"), segment("n1", "blue", 42))
@@ -42,16 +38,15 @@ func TestReplicaOlderThanAttachment(t *testing.T) {
 	next.tell(false, goneEnd("e0"))
 	next.calls("detach blue e0", "remove blue")
 
-	// Without the gateway interface, attaching would remove the container's default route.
-	next = w.restarted(47)
-	outside := segment("n1", "blue", 42)
-	outside.Network.WayOut = true
-	next.tell(true, node(w.self, "192.0.2.1"), outside)
-	next.calls("open ", "add blue 42", "unclaimed blue")
-
-	// A replica that is new enough and lacks the endpoint decides: another container may have its addresses.
+	// The replica is recent enough and lacks the endpoint. Its container stays attached until it is registered again.
+	linktest.Must(t, os.WriteFile(w.file, saved, 0o600))
 	next = w.restarted(60)
 	next.tell(true, node(w.self, "192.0.2.1"), segment("n1", "blue", 42))
+	next.calls("open ", "add blue 42", "attach blue /proc/self/ns/net [10.42.0.10/24]", "unclaimed blue")
+
+	// Unless another endpoint has its address.
+	next = w.restarted(60)
+	next.tell(true, node(w.self, "192.0.2.1"), node("h1", "192.0.2.2"), segment("n1", "blue", 42), end("e1", "n1", "h1", 10))
 	next.calls("open ", "add blue 42", "unclaimed blue")
 }
 
@@ -60,6 +55,8 @@ type dnsAsked struct {
 	*fake
 	networks []string
 }
+
+func (d *dnsAsked) Open([]netip.Addr) (VTEP, error) { return d, nil }
 
 func (d *dnsAsked) ListenDNS(network string) (net.PacketConn, net.Listener, error) {
 	d.networks = append(d.networks, network)
@@ -70,10 +67,11 @@ func (d *dnsAsked) ListenDNS(network string) (net.PacketConn, net.Listener, erro
 func TestDNSBesideFailedAttachment(t *testing.T) {
 	linktest.Root(t)
 	w := newWorld(t)
+	v := &dnsAsked{fake: w.v}
+	w.Follower = newFollower(t, w.cp, v, w.file)
 	w.ServeNames(filepath.Join(t.TempDir(), "resolv.conf"), t.TempDir(), slog.New(slog.DiscardHandler))
 	w.tell(true, node(w.self, "192.0.2.1"))
-	v := &dnsAsked{fake: w.v}
-	w.vtep, w.v.fail["attach"] = v, errors.New("port 80 is in use")
+	w.v.fail["attach"] = errors.New("port 80 is in use")
 	w.hold("e0", "n1")
 	w.tell(false, segment("n1", "blue", 42), end("e0", "n1", w.self, 10))
 	if len(w.Problems()) == 0 || len(v.networks) == 0 {

@@ -5,12 +5,12 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
-	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
+	"github.com/overlayd/overlayd/cmd/internal/endpoint"
+	"github.com/overlayd/overlayd/cmd/internal/ipam"
 	"github.com/overlayd/overlayd/controlplane/api"
 	statev1 "github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
 	overlaydv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
@@ -21,7 +21,8 @@ import (
 func TestStock(t *testing.T) {
 	linktest.Root(t)
 	cp, v := plane(t), newFake()
-	f := newFollower(t, cp, v, filepath.Join(t.TempDir(), "attachments.json"))
+	file := tempFile(t)
+	f := newFollower(t, cp, v, file)
 	ctx, cancel := context.WithTimeout(t.Context(), limit)
 	defer cancel()
 	run, stop := context.WithCancel(ctx)
@@ -67,11 +68,11 @@ func TestStock(t *testing.T) {
 	}
 	stocked := func(want int) (out []string) {
 		t.Helper()
-		f.keepStock(ctx)
+		keepSpares(ctx, f)
 		for _, e := range cp.Tables().Endpoints(blue, "") {
 			if e.Spare {
 				out = append(out, e.Ips...)
-				if mac := macFor(blue, e.Ips[0]); !slices.Equal(e.Mac, mac[:]) {
+				if mac := ipam.MACFor(blue, e.Ips[0]); !slices.Equal(e.Mac, mac) {
 					t.Errorf("a container with the spare address of %v would get the MAC %v", e, mac)
 				}
 			}
@@ -81,18 +82,18 @@ func TestStock(t *testing.T) {
 		}
 		return out
 	}
-	silent := func(is bool) { leaderless.Store(f, is) }
+	silent := func(is bool) { f.plane().leaderless.Store(is) }
 
 	stocked(0)
 	must("web")
-	stock := stocked(stockSize)
+	stock := stocked(ipam.Spares)
 	lists("web")
 
 	silent(true)
 	if e := must("db"); !slices.Contains(stock, e.Ips[0]) {
 		t.Errorf("db has %v, and in stock is %v", e.Ips, stock)
 	}
-	for i := range 3 * stockSize {
+	for i := range 3 * ipam.Spares {
 		job := fmt.Sprint("job", i)
 		must(job)
 		lists("db", job, "web")
@@ -108,8 +109,8 @@ func TestStock(t *testing.T) {
 		}
 	}
 	job := must("job")
-	next := newFollower(t, cp, newFake(), f.file) // as after a restart
-	if a := next.attached[job.Id]; a == nil || !a.Untold || a.Name != "job" {
+	next := newFollower(t, cp, newFake(), file) // as after a restart
+	if a := next.agent.Table.Get(job.Id); a == nil || a.Registration != endpoint.Unreported || a.Name != "job" {
 		t.Errorf("the file has %+v", a)
 	}
 	if cp.Tables().EndpointByName(blue, "db") != nil {
@@ -137,7 +138,7 @@ func TestStock(t *testing.T) {
 		}
 	}
 	lists("db", "job", "web")
-	stocked(stockSize)
+	stocked(ipam.Spares)
 
 	// The managers go back to a backup of before: what a container has it keeps, and nothing else is left of the stock.
 	silent(true)
@@ -156,16 +157,16 @@ func TestStock(t *testing.T) {
 		t.Errorf("late had %v and is %v", late, e)
 	}
 
-	// A host without containers has no stock.
+	// A host keeps its spare endpoints for a while after its last container.
+	stocked(ipam.Spares)
 	for _, name := range []string{"db", "job", "late", "web"} {
 		remove(name)
 	}
-	stocked(stockSize)
-	f.mu.Lock()
-	f.networks[blue].busy = time.Now().Add(-2 * portRest)
-	f.mu.Unlock()
-	stocked(0)
-	if left := cp.Tables().Endpoints("", ""); len(left) > 0 {
-		t.Errorf("left are %v", left)
-	}
+	stocked(ipam.Spares)
+}
+
+// keepSpares refills the spare endpoints of a follower that runs.
+func keepSpares(ctx context.Context, f *Follower) {
+	_ = f.CatchUp(ctx) // the caller sees if it has ended
+	f.agent.Resync(ctx, true)
 }

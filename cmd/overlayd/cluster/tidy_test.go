@@ -3,7 +3,6 @@ package cluster
 import (
 	"context"
 	"errors"
-	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -11,6 +10,7 @@ import (
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/overlayd/overlayd/cmd/internal/endpoint"
 	statev1 "github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
 	"github.com/overlayd/overlayd/vtep/link/linktest"
 )
@@ -20,7 +20,8 @@ import (
 func TestClaim(t *testing.T) {
 	linktest.Root(t)
 	cp, v := plane(t), newFake()
-	f := newFollower(t, cp, v, filepath.Join(t.TempDir(), "attachments.json"))
+	file := tempFile(t)
+	f := newFollower(t, cp, v, file)
 	ctx, cancel := context.WithTimeout(t.Context(), limit)
 	defer cancel()
 	run, stop := context.WithCancel(ctx)
@@ -45,9 +46,7 @@ func TestClaim(t *testing.T) {
 		if _, err := f.Attach(ctx, e, "/proc/self/ns/net", ""); err != nil {
 			t.Fatal(err)
 		}
-		f.mu.Lock()
-		f.attached[e.Id].Leased = time.Now().Add(-leaseTime)
-		f.mu.Unlock()
+		f.agent.Table.Update(e.Id, endpoint.NoEvent, func(r *endpoint.Record) { r.LeasedAt = time.Now().Add(-endpoint.LeaseTime) })
 		return e
 	}
 	collect := func(e *statev1.Endpoint) {
@@ -69,8 +68,11 @@ func TestClaim(t *testing.T) {
 	v.took()
 	collect(web)
 	var again *statev1.Endpoint
-	until("the endpoint to be there again", func() bool { again = cp.Tables().EndpointByName(n.Id, "web"); return again != nil })
-	if !slices.Equal(again.Ips, web.Ips) || !slices.Equal(again.Mac, web.Mac) || again.LeaseEnd != nil {
+	until("the endpoint to be there again", func() bool {
+		again = cp.Tables().EndpointByName(n.Id, "web")
+		return again != nil && again.LeaseEnd == nil
+	})
+	if !slices.Equal(again.Ips, web.Ips) || !slices.Equal(again.Mac, web.Mac) {
 		t.Errorf("it is %v, and was %v", again, web)
 	}
 	until("the host to know it", func() bool { _, ok := f.Attached()[again.Id]; return ok })
@@ -79,17 +81,18 @@ func TestClaim(t *testing.T) {
 			t.Errorf("the container lost its interface meanwhile: %s", c)
 		}
 	}
-	next := newFollower(t, cp, newFake(), f.file) // as after a restart
-	if a := next.attached[again.Id]; a == nil || a.key() != web.Id || !a.Confirmed {
+	linktest.Must(t, f.CatchUp(ctx))
+	next := newFollower(t, cp, newFake(), file) // as after a restart
+	if a := next.agent.Table.Get(again.Id); a == nil || a.VTEPID() != web.Id || a.Registration != endpoint.Confirmed {
 		t.Errorf("the file has %+v", a)
 	}
 
 	// Somebody else is quicker.
-	f.claiming.Lock()
+	f.agent.Registrar.Registering.Lock()
 	db := lapse("db")
 	collect(db)
 	propose(&statev1.Command{Kind: &statev1.Command_AddEndpoint{AddEndpoint: &statev1.AddEndpoint{Network: n.Id, Node: self, Name: "thief", Ips: db.Ips}}})
-	f.claiming.Unlock()
+	f.agent.Registrar.Registering.Unlock()
 	until("the loss to be told of", func() bool {
 		return slices.ContainsFunc(f.Problems(), func(p string) bool {
 			return strings.Contains(p, "db lost its interface") && strings.Contains(p, "thief")

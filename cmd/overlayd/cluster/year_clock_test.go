@@ -2,6 +2,8 @@
 
 package cluster
 
-import "time"
+import (
+	"time"
+)
 
 func init() { setAhead = time.SetAhead }

@@ -117,7 +117,7 @@ func (m *machine) start() {
 	if err != nil {
 		m.y.t.Fatal(err)
 	}
-	m.follow.boot = m.boots
+	m.follow.agent.Table.Host.Boot = m.boots
 	m.svc = NewService(m.cp, m.follow, everywhere{}, m.name, m.y.log)
 	ctx, cancel := context.WithCancel(context.Background())
 	var running sync.WaitGroup

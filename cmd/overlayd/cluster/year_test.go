@@ -24,6 +24,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/overlayd/overlayd/cmd/internal/endpoint"
 	"github.com/overlayd/overlayd/controlplane"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
@@ -560,7 +561,7 @@ func (y *year) rotateTokens() bool {
 // rotateAuthority replaces the authority of the cluster, without the host that is away.
 func (y *year) rotateAuthority() bool {
 	boss := y.pick(func(m *machine) bool { return m.boss })
-	if boss.cp.Tables().Rules() < spareRules { // that of the replacement as well
+	if boss.cp.Tables().Rules() < 2 /* with spare endpoints */ { // that of the replacement as well
 		return false
 	}
 	y.settled("what was before a new authority")
@@ -681,7 +682,7 @@ func (y *year) leaks(endpoints []*statev1.Endpoint) error {
 			}
 			owner[key] = e.Id
 		}
-		if idle(e) {
+		if endpoint.Idle(e) {
 			if !slices.ContainsFunc(y.machines, func(m *machine) bool { return m.cp != nil && m.id() == e.Node }) {
 				errs = append(errs, fmt.Errorf("a host that is gone has %v", e.Ips))
 			}

@@ -5,13 +5,13 @@ import (
 	"io"
 	"log/slog"
 	"net/netip"
-	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
 	"testing"
 	"time"
 
+	"github.com/overlayd/overlayd/cmd/internal/ipam"
 	"github.com/overlayd/overlayd/controlplane"
 	statev1 "github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
 	overlaydv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
@@ -56,15 +56,19 @@ func TestStatedAddressHasPrecedence(t *testing.T) {
 	log := slog.New(slog.NewTextHandler(io.Discard, nil))
 	first := plane(t)
 	second, lose := worker(ctx, t, first)
-	var followers []*Follower
-	var services []*Service
-	for _, cp := range []*controlplane.Node{first, second} {
-		f := newFollower(t, cp, newFake(), filepath.Join(t.TempDir(), "attachments.json"))
+	planes, files := []*controlplane.Node{first, second}, []string{tempFile(t), tempFile(t)}
+	followers, services, stops := make([]*Follower, 2), make([]*Service, 2), make([]func(), 2)
+	start := func(i int) (*Follower, *Service) {
+		f := newFollower(t, planes[i], newFake(), files[i])
 		run, stop := context.WithCancel(ctx)
-		done := make(chan error, 1)
-		go func() { done <- f.Run(run) }()
-		defer func() { stop(); <-done }()
-		followers, services = append(followers, f), append(services, NewService(cp, f, nowhere{}, "", log))
+		var running sync.WaitGroup
+		running.Go(func() { _ = f.Run(run) })
+		stops[i] = func() { stop(); running.Wait() }
+		t.Cleanup(stops[i])
+		return f, NewService(planes[i], f, nowhere{}, "", log)
+	}
+	for i := range planes {
+		followers[i], services[i] = start(i)
 	}
 	created, err := services[0].CreateNetwork(ctx, &overlaydv1.CreateNetworkRequest{Name: "blue", Subnets: []string{"10.42.0.0/24"}})
 	if err != nil {
@@ -78,22 +82,22 @@ func TestStatedAddressHasPrecedence(t *testing.T) {
 	// keeps returns what a host keeps for itself.
 	keeps := func(i int) (stock []string, port string) {
 		t.Helper()
-		followers[i].keepStock(ctx)
-		self, _ := services[i].cp.Self()
-		for _, e := range services[i].cp.Tables().Endpoints(blue, self) {
+		keepSpares(ctx, followers[i])
+		self, _ := planes[i].Self()
+		for _, e := range planes[i].Tables().Endpoints(blue, self) {
 			if e.Spare {
 				stock = append(stock, e.Ips...)
 			} else if e.Host {
 				port = e.Ips[0]
 			}
 		}
-		if len(stock) != stockSize || port == "" {
+		if len(stock) != ipam.Spares || port == "" {
 			t.Fatalf("host %d keeps %v and %q", i, stock, port)
 		}
 		return stock, port
 	}
 	for i, s := range services {
-		if err := s.cp.Fresh(ctx); err != nil {
+		if err := planes[i].Fresh(ctx); err != nil {
 			t.Fatal(err)
 		}
 		if err := add(s, []string{"a", "b"}[i]); err != nil {
@@ -123,13 +127,13 @@ func TestStatedAddressHasPrecedence(t *testing.T) {
 	if _, err := services[0].UpdateEndpoint(ctx, &overlaydv1.UpdateEndpointRequest{Network: "blue", Endpoint: "a", DisallowAddresses: yes}); err != nil {
 		t.Error(err)
 	}
-	followers[1].mu.Lock()
-	clear(followers[1].stock.wanted)
-	followers[1].mu.Unlock()
+	// The second host leaves that range to others for a minute, unless it restarts.
+	stops[1]()
+	followers[1], services[1] = start(1)
 
 	// What a container has got from the stock, the managers do not know yet: it keeps it.
 	stock, _ := keeps(1)
-	leaderless.Store(followers[1], true)
+	followers[1].plane().leaderless.Store(true)
 	if err := add(services[1], "late", stock[0]); err != nil {
 		t.Fatal(err)
 	}
@@ -138,19 +142,13 @@ func TestStatedAddressHasPrecedence(t *testing.T) {
 	}
 
 	// What was given back, no container gets after a restart either, though the host has an old copy of the state and no leader.
-	followers[1].mu.Lock()
-	old := second.Tables().Endpoints(blue, "")
-	old = slices.DeleteFunc(old, func(e *statev1.Endpoint) bool { return !slices.Contains(e.Ips, stock[1]) })
-	err = followers[1].retire(old)
-	followers[1].mu.Unlock()
-	if err != nil || len(old) != 1 {
-		t.Fatal(err, old)
+	spare := func(ip string) *statev1.Endpoint { return second.Tables().EndpointByIP(blue, netip.MustParseAddr(ip)) }
+	linktest.Must(t, followers[1].agent.Table.Retire(spare(stock[1])))
+	next := newFollower(t, second, newFake(), files[1]).agent.Table
+	if next.Vacant(spare(stock[1])) {
+		t.Errorf("after a restart a container gets %s, which was given back", stock[1])
 	}
-	next := newFollower(t, second, newFake(), followers[1].file)
-	if e := next.fromStock(blue, wish{ips: []string{stock[1]}}); e != nil {
-		t.Errorf("after a restart a container gets %v, which was given back", e)
-	}
-	if e := next.fromStock(blue, wish{ips: []string{stock[2]}}); e == nil {
+	if !next.Vacant(spare(stock[2])) {
 		t.Error("after a restart nothing is in stock")
 	}
 
