@@ -15,6 +15,7 @@ import (
 	"github.com/overlayd/overlayd/cmd/internal/keyexchange"
 	"github.com/overlayd/overlayd/controlplane"
 	"github.com/overlayd/overlayd/dataplane/addr"
+	"github.com/overlayd/overlayd/internal/fdstore"
 	"github.com/overlayd/overlayd/internal/health"
 	"github.com/overlayd/overlayd/internal/loop"
 	"github.com/overlayd/overlayd/vtep"
@@ -69,6 +70,7 @@ type Config struct {
 	File     string // of the endpoint table
 	// ResolvConf has the host's resolvers, and NetNSDir gets a resolv.conf for each container. "" = no DNS servers.
 	ResolvConf, NetNSDir string
+	Store                *fdstore.Store // tells a restart from a stop; may be nil
 	Log                  *slog.Logger
 }
 
@@ -118,7 +120,7 @@ func (a *Agent) Run(ctx context.Context) error {
 	}
 	defer a.watcher.Close()
 	a.cp.SetYielder(a.IPAM.Release)
-	defer a.DNS.Close()
+	defer func() { a.DNS.Close(a.cfg.Store.Restarting()) }()
 	var running sync.WaitGroup
 	defer running.Wait()
 	running.Go(func() { a.Keys.Run(ctx) })

@@ -115,13 +115,13 @@ func (s *Servers) closed(err error) {
 }
 
 // Close stops all servers after they have answered the queries that they have read. It also removes the files, because nobody
-// answers at their address now. A program that has read one gets answers from the next daemon.
-func (s *Servers) Close() {
+// answers at their address now, unless the sockets stay open for a restart.
+func (s *Servers) Close(restart bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.closed(names.Drain(slices.Collect(maps.Values(s.servers))...))
 	clear(s.servers)
-	if s.files != nil {
+	if s.files != nil && !restart {
 		s.files.Set(nil, nil)
 	}
 }
