@@ -1,11 +1,12 @@
 #!/bin/bash
-# boot.sh FOLDER DEB: boots systemd on a copy of this machine's files, in namespaces of its own, and runs inside.sh there with
+# boot.sh FOLDER [DEB]: boots systemd on a copy of this machine's files, in namespaces of its own, and runs inside.sh there with
 # the package. What it prints is in FOLDER/log; systemd exits with its exit code. FOLDER is empty.
+# Without DEB it runs FOLDER/out/inside.sh, which the caller has put there.
 set -euo pipefail
 here=$(dirname "$(readlink -f "${BASH_SOURCE[0]}")")
-folder=$1 deb=$2 root=$1/root
+folder=$1 deb=${2-} root=$1/root
 mount --make-rprivate /
-mkdir "$root" "$folder/upper" "$folder/out"
+mkdir -p "$root" "$folder/upper" "$folder/out"
 mount -t tmpfs none "$folder/upper"
 mkdir "$folder/upper/files" "$folder/upper/work"
 mount -t overlay none -o "lowerdir=/,upperdir=$folder/upper/files,workdir=$folder/upper/work" "$root"
@@ -20,9 +21,11 @@ mount -t tmpfs none "$root/run"
 mount -t tmpfs none "$root/tmp"
 mkdir "$root/out"
 mount --bind "$folder/out" "$root/out"
-cp "$here/inside.sh" "$here/preremove-e12dd05.sh" "$folder/out"
-cp "$deb" "$folder/out/overlayd.deb"
-cp "$(dirname "$deb")"/*.rpm "$folder/out/overlayd.rpm"
+if [ -n "$deb" ]; then
+	cp "$here/inside.sh" "$here/preremove-e12dd05.sh" "$folder/out"
+	cp "$deb" "$folder/out/overlayd.deb"
+	cp "$(dirname "$deb")"/*.rpm "$folder/out/overlayd.rpm"
+fi
 
 units=$root/etc/systemd/system
 for unit in timers.target systemd-sysctl.service systemd-modules-load.service systemd-tmpfiles-clean.service network-online.target docker.socket; do
