@@ -15,7 +15,7 @@ import (
 	"github.com/overlayd/overlayd/vtep/pathmtu"
 )
 
-// vtepConfig adds the file that keeps the path MTUs. Without a data directory it is beside the socket, and lasts until a reboot.
+// vtepConfig adds the file that keeps the path MTUs. Without a data directory it is beside the socket, and an orderly stop removes it.
 func vtepConfig(cfg *config.Config, log *slog.Logger) vtep.Config {
 	v := cfg.VTEP(log)
 	if v.PathsFile = cfg.Socket + ".paths.json"; cfg.DataDir != "" {

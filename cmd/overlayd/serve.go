@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"net"
 	"net/netip"
+	"os"
 	"strconv"
 	"strings"
 
@@ -102,6 +103,11 @@ func serve(ctx context.Context, cfg *config.Config, sys system, log *slog.Logger
 	}
 	tunCfg := vtepConfig(cfg, log)
 	tunCfg.Store, tunCfg.Watchdog = store, dog
+	defer func() {
+		if cfg.DataDir == "" && !store.Restarting() {
+			_ = os.Remove(tunCfg.PathsFile) // there may be none
+		}
+	}()
 	tun, err := newLate(tunCfg, sys, facts.HasAddress)
 	if err != nil {
 		if at, ok := errors.AsType[*vtep.ConfigError](err); ok {
