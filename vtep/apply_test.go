@@ -435,7 +435,7 @@ func TestApplyPorts(t *testing.T) {
 	if r := n.try(other)[0].Attachments; !strings.Contains(r[0].Err, "NAT rules") || r[1].Err != "" || len(r[1].Gateways) != 0 {
 		t.Errorf("a gateway interface without rules: %+v", r)
 	}
-	if names := n.tell("problems").IDs; !slices.Equal(names, []string{"nat-rules"}) {
+	if names := n.tell("problems").IDs; !slices.Equal(names, []string{"nat_rules"}) {
 		t.Errorf("problems %v", names)
 	}
 	release()

@@ -41,7 +41,7 @@ func ResolverFor(addresses []netip.Prefix) netip.Addr {
 var noRedirect = &health.Check{
 	Level:   slog.LevelWarn,
 	Message: "cannot route by way of the network's gateway; containers do not reach the outside until the kernel has the nftables family bridge",
-	Name:    "gateway-rules", Loss: true,
+	Name:    "gateway_rules", Loss: true,
 	Effect: "containers of this network do not reach the outside",
 	Remedy: "use a kernel with CONFIG_NF_TABLES_BRIDGE, or create the network without --gateway",
 }
