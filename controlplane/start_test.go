@@ -58,3 +58,17 @@ func TestStartWithoutManagersIsQuiet(t *testing.T) {
 		}
 	}
 }
+
+// A manager that waits for an election also tries its own address, and does not warn of that.
+func TestStartOfTheOnlyManagerIsQuiet(t *testing.T) {
+	a := newSite(t).host()
+	a.init("a")
+	a.halt()
+	a.log = new(messages)
+	a.open()
+	a.run()
+	a.until("a leader", func() error { return a.Fresh(a.ctx()) })
+	if a.halt(); a.log.count("refused a connection") > 0 {
+		t.Errorf("it warns:\n%s", &a.log.text)
+	}
+}

@@ -54,16 +54,21 @@ func (c *Client) Dial(ctx context.Context, expect identity.Expect, address, prot
 	verify := cfg.VerifyConnection
 	cfg.VerifyConnection = func(cs tls.ConnectionState) error {
 		err := verify(cs)
-		other, _ := identity.Peer(cs) // verified in both cases below
-		if err == nil && expect.NodeID == "" && other.NodeID == c.Self.ID {
-			return fmt.Errorf("it is this node itself: %w", identity.ErrOtherNode)
-		}
+		other, _ := identity.Peer(cs) // verified if it is another node
 		if at, bad := netip.ParseAddrPort(address); bad == nil && errors.Is(err, identity.ErrOtherNode) {
 			c.Seen(other.NodeID, at.Addr())
 		}
 		return err
 	}
-	return c.Network.Connect(ctx, address, cfg, protocol)
+	conn, err := c.Network.Connect(ctx, address, cfg, protocol)
+	if err != nil || expect.NodeID != "" {
+		return conn, err
+	}
+	// This comes after the handshake, because this node's own listener would log a failed one as a refused connection.
+	if other, _ := identity.Peer(conn.ConnectionState()); other.NodeID == c.Self.ID {
+		return nil, errors.Join(fmt.Errorf("it is this node itself: %w", identity.ErrOtherNode), conn.Close())
+	}
+	return conn, nil
 }
 
 // DialManager connects to the first address of a manager that answers. Without an ID it accepts any manager there,
