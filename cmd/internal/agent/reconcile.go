@@ -124,8 +124,11 @@ func (a *Agent) apply(check ...string) (got results, changed bool) {
 			n.before = map[string]*statev1.Endpoint{}
 		}
 		err := errors.Join(res.Err, a.record(&specs[i], &res, records[i], got))
-		if res.Attachments != nil {
+		// A network that could not be created may have a sandbox from the previous process, unless its name is another's.
+		if c, ok := errors.AsType[*vtep.ConfigError](res.Err); res.Attachments != nil || !ok || c.Field != "name" {
 			n.applied = n.Name
+		}
+		if res.Attachments != nil {
 			started, dnsErr := a.DNS.Start(n.Id, func() (net.PacketConn, net.Listener, error) { return a.vtep.ListenDNS(n.Name) })
 			changed, err = changed || started, errors.Join(err, dnsErr)
 		}

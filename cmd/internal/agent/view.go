@@ -38,7 +38,7 @@ type network struct {
 	// before has the endpoints that have changed since the last pass, as they were then. There may be 100,000 others. It is nil
 	// if the VTEP needs all mappings.
 	before  map[string]*statev1.Endpoint
-	applied string // its name at the VTEP; "" if that does not have it
+	applied string // its name at the VTEP; "" if that has nothing of it
 }
 
 func newView(aliases *directory.Aliases) view {

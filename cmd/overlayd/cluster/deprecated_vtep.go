@@ -270,10 +270,12 @@ func (a *adapter) prune(name string, n *applied) error {
 }
 
 func (a *adapter) RemoveNetwork(name string) error {
-	if n := a.networks[name]; n != nil {
-		if err := a.detach(n, &vtep.NetworkSpec{Network: vtep.Network{Name: name}}); err != nil {
-			return err
-		}
+	n := a.networks[name]
+	if n == nil {
+		return vtep.ErrNoNetwork
+	}
+	if err := a.detach(n, &vtep.NetworkSpec{Network: vtep.Network{Name: name}}); err != nil {
+		return err
 	}
 	err := a.VTEP.RemoveNetwork(name)
 	if err == nil || errors.Is(err, vtep.ErrNoNetwork) {
