@@ -9,6 +9,7 @@ import (
 	"sync"
 
 	"github.com/overlayd/overlayd/cmd/internal/agent"
+	"github.com/overlayd/overlayd/internal/loop"
 	"github.com/overlayd/overlayd/vtep"
 	"github.com/overlayd/overlayd/vtep/hostnet"
 	"github.com/overlayd/overlayd/vtep/pathmtu"
@@ -28,12 +29,12 @@ type late struct {
 	done chan struct{}   // closed when its Run has ended
 	came chan struct{}   // capacity 1: there is a tunnel to run
 
-	moved chan struct{} // capacity 1: the tunnel may have other ends
+	moved loop.Signal // the tunnel may have other ends
 }
 
 // newLate opens the tunnel at once if cfg has networks.
 func newLate(cfg vtep.Config, sys system, hasAddress func(netip.Addr) (string, bool)) (*late, error) {
-	l := &late{open: sys.open, hasAddress: hasAddress, cfg: cfg, came: make(chan struct{}, 1), moved: make(chan struct{}, 1)}
+	l := &late{open: sys.open, hasAddress: hasAddress, cfg: cfg, came: make(chan struct{}, 1), moved: loop.NewSignal()}
 	if len(cfg.Networks) == 0 {
 		return l, nil
 	}
@@ -48,15 +49,8 @@ func (l *late) start(cfg vtep.Config) error {
 	l.run, l.end = context.WithCancel(context.Background())
 	l.cur, l.done = t, make(chan struct{})
 	l.came <- struct{}{}
-	l.tellMoved()
+	l.moved.Notify()
 	return nil
-}
-
-func (l *late) tellMoved() {
-	select {
-	case l.moved <- struct{}{}:
-	default: // nobody has looked since the last time
-	}
 }
 
 // Open returns the tunnel, and opens it first if there is none: at those of the addresses that this host has. The others
@@ -86,13 +80,7 @@ func (l *late) Open(addresses []netip.Addr) (agent.VTEP, error) {
 
 // own returns those of the addresses that this host has.
 func (l *late) own(addresses []netip.Addr) []netip.Addr {
-	var out []netip.Addr
-	for _, a := range addresses {
-		if _, ok := l.hasAddress(a); ok {
-			out = append(out, a)
-		}
-	}
-	return out
+	return slices.DeleteFunc(slices.Clone(addresses), func(a netip.Addr) bool { _, has := l.hasAddress(a); return !has })
 }
 
 // Move puts the end of the tunnel at those of the addresses that this host has, unless the configuration file says where it
@@ -103,7 +91,7 @@ func (l *late) Move(addresses []netip.Addr) error {
 	if l.cur == nil || len(l.cfg.Underlay.Addresses)+len(l.cfg.Networks) > 0 {
 		return nil
 	}
-	defer l.tellMoved()
+	defer l.moved.Notify()
 	return l.cur.SetAddresses(l.own(addresses))
 }
 
@@ -139,12 +127,7 @@ func (l *late) shut() error {
 
 // Run forwards while there is a tunnel, until ctx ends or one fails.
 func (l *late) Run(ctx context.Context) error {
-	for {
-		select {
-		case <-l.came:
-		case <-ctx.Done():
-			return nil
-		}
+	for loop.Wait(ctx, l.came, loop.Idle) {
 		l.mu.Lock()
 		t, run, end, done := l.cur, l.run, l.end, l.done
 		l.mu.Unlock()
@@ -158,6 +141,7 @@ func (l *late) Run(ctx context.Context) error {
 			return err
 		}
 	}
+	return nil
 }
 
 // now returns the tunnel, or nil.
@@ -177,30 +161,26 @@ func (l *late) Status() vtep.Status {
 // Tracking implements metrics.Host.
 func (l *late) Tracking() hostnet.Tracking { return hostnet.ReadTracking() }
 
-func (l *late) Networks() []vtep.NetworkStatus {
+// show calls a method of the tunnel. Without one it returns the zero value.
+func show[T any](l *late, method func(tunnel) T) (value T) {
 	if t := l.now(); t != nil {
-		return t.Networks()
+		return method(t)
 	}
-	return nil
+	return value
 }
+
+func (l *late) Networks() []vtep.NetworkStatus  { return show(l, tunnel.Networks) }
+func (l *late) Peers() []vtep.PeerStatus        { return show(l, tunnel.Peers) }
+func (l *late) Paths() []vtep.PathStatus        { return show(l, tunnel.Paths) }
+func (l *late) ProbeCounters() pathmtu.Counters { return show(l, tunnel.ProbeCounters) }
+func (l *late) Drops() []vtep.DropCount         { return show(l, tunnel.Drops) }
 
 func (l *late) HasNetwork(name string) bool {
-	t := l.now()
-	return t != nil && t.HasNetwork(name)
+	return show(l, func(t tunnel) bool { return t.HasNetwork(name) })
 }
 
-func (l *late) Peers() []vtep.PeerStatus {
-	if t := l.now(); t != nil {
-		return t.Peers()
-	}
-	return nil
-}
-
-func (l *late) Paths() []vtep.PathStatus {
-	if t := l.now(); t != nil {
-		return t.Paths()
-	}
-	return nil
+func (l *late) Samples(after uint64) []vtep.DropSample {
+	return show(l, func(t tunnel) []vtep.DropSample { return t.Samples(after) })
 }
 
 // TestPaths exchanges test packets with the peers, if the tunnel can do that.
@@ -210,30 +190,9 @@ func (l *late) TestPaths(ctx context.Context) {
 	}
 }
 
-func (l *late) ProbeCounters() pathmtu.Counters {
-	if t := l.now(); t != nil {
-		return t.ProbeCounters()
-	}
-	return pathmtu.Counters{}
-}
-
 func (l *late) FDB(network string) ([]vtep.FDBEntry, error) {
 	if t := l.now(); t != nil {
 		return t.FDB(network)
 	}
 	return nil, vtep.ErrNoNetwork
-}
-
-func (l *late) Drops() []vtep.DropCount {
-	if t := l.now(); t != nil {
-		return t.Drops()
-	}
-	return nil
-}
-
-func (l *late) Samples(after uint64) []vtep.DropSample {
-	if t := l.now(); t != nil {
-		return t.Samples(after)
-	}
-	return nil
 }

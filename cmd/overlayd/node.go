@@ -11,6 +11,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/overlayd/overlayd/cmd/internal/convert"
 	"github.com/overlayd/overlayd/cmd/overlayd/doctor"
 	"github.com/overlayd/overlayd/controlplane/api"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
@@ -57,7 +58,7 @@ func (n *node) Status() *overlaydv1.NodeStatus {
 		StartTime: timestamppb.New(n.start),
 		Underlay: &overlaydv1.Underlay{
 			Port:            uint32(st.Port),
-			Addresses:       texts(st.Addresses),
+			Addresses:       convert.Texts(st.Addresses),
 			DatagramsIn:     st.DatagramsIn,
 			DatagramsOut:    st.DatagramsOut,
 			ReceiveOverflow: st.ReceiveOverflow,
@@ -109,8 +110,8 @@ func (n *node) Networks() []*overlaydv1.Network {
 			MtuDerived:  s.MTUDerived,
 			MtuLimits:   limits(&s, paths),
 			Mss:         uint32(s.MSS),
-			Addresses:   texts(s.Addresses),
-			Peers:       texts(s.Peers),
+			Addresses:   convert.Texts(s.Addresses),
+			Peers:       convert.Texts(s.Peers),
 			Learning:    s.Learning,
 			AllowNested: s.AllowNested,
 			FdbEntries:  uint64(s.FDBEntries),
@@ -186,7 +187,7 @@ func (n *node) FDB(network string, after addr.MAC, limit int) ([]*overlaydv1.FDB
 	page := entries[begin:min(begin+limit, len(entries))]
 	out := make([]*overlaydv1.FDBEntry, 0, len(page))
 	for _, e := range page {
-		row := &overlaydv1.FDBEntry{Mac: e.MAC.String(), Vtep: addressText(e.VTEP), Static: e.Static, Ips: texts(e.IPs)}
+		row := &overlaydv1.FDBEntry{Mac: e.MAC.String(), Vtep: addressText(e.VTEP), Static: e.Static, Ips: convert.Texts(e.IPs)}
 		if !e.Static {
 			row.Age = durationpb.New(e.Age)
 		}
@@ -251,14 +252,6 @@ func addressText(a netip.Addr) string {
 		return ""
 	}
 	return a.String()
-}
-
-func texts[T interface{ String() string }](values []T) []string {
-	var out []string
-	for _, v := range values {
-		out = append(out, v.String())
-	}
-	return out
 }
 
 // HasNetwork lets the API check a name without a snapshot of all networks.

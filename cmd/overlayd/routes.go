@@ -2,18 +2,21 @@ package main
 
 import (
 	"context"
+	"fmt"
 	"log/slog"
 	"net/netip"
 	"sync"
-	"sync/atomic"
 	"time"
 
+	"github.com/overlayd/overlayd/cmd/internal/convert"
 	"github.com/overlayd/overlayd/cmd/internal/unreachable"
 	"github.com/overlayd/overlayd/cmd/overlayd/names"
 	"github.com/overlayd/overlayd/controlplane"
 	"github.com/overlayd/overlayd/controlplane/api"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	"github.com/overlayd/overlayd/internal/health"
+	"github.com/overlayd/overlayd/internal/loop"
 )
 
 const (
@@ -23,20 +26,26 @@ const (
 	routesPause = 20 * time.Millisecond
 )
 
+var routesCheck = &health.Check{
+	Name: "encrypted_routes", Level: slog.LevelError, Once: true, Message: "cannot update the routes of encrypted subnets; will retry",
+	Effect: "packets for these subnets may leave in clear text by the default route",
+	Remedy: "run overlayd with CAP_NET_ADMIN, on a kernel with policy routing",
+}
+
 // encryptedRoutes keeps the host's unreachable routes in line with the encrypted networks of the cluster.
 type encryptedRoutes struct {
 	cp      *controlplane.Node
 	log     *slog.Logger
-	wake    chan struct{}          // capacity 1
-	problem atomic.Pointer[string] // why the last reconciliation failed; nil = it did not
-	active  bool                   // there are routes to maintain
-	cleaned bool                   // the routes of an earlier daemon have been reconciled
+	wake    loop.Signal
+	health  *health.Tracker
+	active  bool // there are routes to maintain
+	cleaned bool // the routes of an earlier daemon have been reconciled
 }
 
 // newEncryptedRoutes installs the routes for the local copy of the state. It does so before the daemon reports that it
 // is ready, because Docker starts containers then.
 func newEncryptedRoutes(cp *controlplane.Node, log *slog.Logger) *encryptedRoutes {
-	r := &encryptedRoutes{cp: cp, log: log, wake: make(chan struct{}, 1)}
+	r := &encryptedRoutes{cp: cp, log: log, wake: loop.NewSignal(), health: health.New(log)}
 	r.reconcile()
 	return r
 }
@@ -47,31 +56,20 @@ func (r *encryptedRoutes) Run(ctx context.Context) error {
 	defer watching.Wait()
 	watching.Go(func() { r.watchState(ctx) })
 	watching.Go(func() {
-		if err := unreachable.Watch(ctx, r.poke); err != nil {
+		if err := unreachable.Watch(ctx, r.wake.Notify); err != nil {
 			r.log.Warn("cannot watch the routes of encrypted subnets; checking them periodically", "error", err, "interval", routesEvery)
 		}
 	})
 	for ctx.Err() == nil {
-		var tick <-chan time.Time
+		wait := loop.Idle
 		if r.active {
-			tick = time.After(routesEvery)
+			wait = routesEvery
 		}
-		select {
-		case <-r.wake:
-		case <-tick:
-		case <-ctx.Done(): // reconcile once more: the node may have left just now
-		}
+		loop.Wait(ctx, r.wake, wait) // after ctx has ended it reconciles once more: the node may have left just now
 		r.reconcile()
 		time.Sleep(routesPause)
 	}
 	return nil
-}
-
-func (r *encryptedRoutes) poke() {
-	select {
-	case r.wake <- struct{}{}:
-	default:
-	}
 }
 
 func (r *encryptedRoutes) watchState(ctx context.Context) {
@@ -87,7 +85,7 @@ func (r *encryptedRoutes) watchState(ctx context.Context) {
 			changed = changed || d.Network.GetEncrypted() || d.RemovedNetwork != "" || d.Node != nil
 		}
 		if changed {
-			r.poke()
+			r.wake.Notify()
 		}
 	}
 }
@@ -103,11 +101,10 @@ func (r *encryptedRoutes) reconcile() {
 	}
 	err := unreachable.Set(subnets, names.HostResolvers())
 	r.active, r.cleaned = len(subnets) > 0 || err != nil, true
-	if err == nil {
-		r.problem.Store(nil)
-	} else if old := r.problem.Swap(new(err.Error())); old == nil {
-		r.log.Error("cannot update the routes of encrypted subnets; will retry", "error", err, "retry", routesEvery)
+	if err != nil {
+		err = fmt.Errorf("cannot update the routes of encrypted subnets: %w", err)
 	}
+	r.health.Set(routesCheck, "", err, "retry", routesEvery)
 }
 
 // findings reports a failure to doctor. r may be nil.
@@ -115,25 +112,14 @@ func (r *encryptedRoutes) findings() []*overlaydv1.Finding {
 	if r == nil {
 		return nil
 	}
-	problem := r.problem.Load()
-	if problem == nil {
-		return nil
-	}
-	return []*overlaydv1.Finding{{
-		Weight: api.WeightRisk, Check: "encrypted_routes",
-		Problem: "cannot update the routes of encrypted subnets: " + *problem,
-		Effect:  "packets for these subnets may leave in clear text by the default route",
-		Remedy:  "run overlayd with CAP_NET_ADMIN, on a kernel with policy routing",
-	}}
+	return api.FindingsOf(r.health.Problems())
 }
 
 func encryptedSubnets(networks []*statev1.Network) []netip.Prefix {
 	var out []netip.Prefix
 	for _, n := range networks {
-		for _, s := range n.Subnets {
-			if p, err := netip.ParsePrefix(s); err == nil && n.Encrypted {
-				out = append(out, p)
-			}
+		if n.Encrypted {
+			out = append(out, convert.Prefixes(n.Subnets)...)
 		}
 	}
 	return out

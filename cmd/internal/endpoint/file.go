@@ -20,7 +20,8 @@ import (
 )
 
 var diskCheck = &health.Check{
-	Name: "disk", Level: slog.LevelError, Message: "cannot save the list of attached endpoints yet: make room on the disk, or repair it",
+	Name: "disk", Level: slog.LevelError, Once: true, // each error names another temporary file
+	Message: "cannot save the list of attached endpoints yet: make room on the disk, or repair it",
 }
 
 // entry is a Record in the file. The flags are the stored form of its State.
@@ -202,15 +203,11 @@ func (t *Table) Save() error {
 
 func (t *Table) save() error {
 	err := t.file.write(t.records)
-	if err == nil {
-		t.health.Set(diskCheck, "", nil)
-		return nil
+	if err != nil {
+		err = fmt.Errorf("the list of attached endpoints cannot be saved: %w: make room on the disk, or repair it", err)
 	}
-	wrapped := fmt.Errorf("the list of attached endpoints cannot be saved: %w: make room on the disk, or repair it", err)
-	if t.health.Text(diskCheck, "") == "" { // each error names another temporary file
-		t.health.SetText(diskCheck, "", wrapped.Error(), "error", err)
-	}
-	return wrapped
+	t.health.Set(diskCheck, "", err)
+	return err
 }
 
 // Load reads the file, and adds the interfaces in the kernel that it does not list: the disk was full, or the file is lost or
