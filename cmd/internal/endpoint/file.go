@@ -82,6 +82,7 @@ type file struct {
 	extra   map[string]json.RawMessage // keys of a later release in the envelope
 	entries map[string][]byte          // by ID
 	dirty   map[string]bool            // IDs whose entries may be out of date
+	buffer  []byte                     // reused by write
 	behind  bool                       // entries differs from the disk
 }
 
@@ -116,7 +117,7 @@ func (f *file) read() (records []*Record, err error) {
 }
 
 // write replaces the file atomically if a stored field has changed.
-func (f *file) write(records map[string]*Record) error {
+func (f *file) write(records map[string]*Record, sorted []*Record) error {
 	for id := range f.dirty {
 		old := f.entries[id]
 		delete(f.entries, id)
@@ -133,11 +134,12 @@ func (f *file) write(records map[string]*Record) error {
 	if !f.behind {
 		return nil
 	}
-	var list [][]byte
-	for _, id := range slices.Sorted(maps.Keys(f.entries)) {
-		list = append(list, f.entries[id])
+	b := append(f.buffer[:0], '[')
+	for _, r := range sorted {
+		b = append(append(append(b, "\n  "...), f.entries[r.ID]...), ',')
 	}
-	b := slices.Concat([]byte("[\n  "), bytes.Join(list, []byte(",\n  ")), []byte("\n]"))
+	b = append(bytes.TrimSuffix(b, []byte(",")), "\n]"...)
+	f.buffer = b
 	var err error
 	if f.version != 0 {
 		if b, err = encode(map[string]any{"version": f.version, "attachments": json.RawMessage(b)}, f.extra, ""); err != nil {
@@ -202,7 +204,7 @@ func (t *Table) Save() error {
 }
 
 func (t *Table) save() error {
-	err := t.file.write(t.records)
+	err := t.file.write(t.records, t.all)
 	if err != nil {
 		err = fmt.Errorf("the list of attached endpoints cannot be saved: %w: make room on the disk, or repair it", err)
 	}

@@ -20,10 +20,11 @@ type Table struct {
 	health *health.Tracker
 
 	mu        sync.Mutex
-	records   map[string]*Record            // by ID
-	byNetwork map[string]map[string]*Record // by network ID, then by ID; without the records of spare endpoints
-	reserved  map[string]time.Time          // until when an endpoint is held for a container that is starting, by ID
-	changed   map[string]bool               // networks whose records have changed since TakeChanged
+	records   map[string]*Record   // by ID
+	all       []*Record            // sorted by ID
+	byNetwork map[string][]*Record // the same for each network, without the records of spare endpoints
+	reserved  map[string]time.Time // until when an endpoint is held for a container that is starting, by ID
+	changed   map[string]bool      // networks whose records have changed since TakeChanged
 	file      file
 }
 
@@ -31,7 +32,7 @@ type Table struct {
 func NewTable(path string, host *Host, h *health.Tracker) *Table {
 	return &Table{
 		Host: host, health: h, file: file{path: path, entries: map[string][]byte{}, dirty: map[string]bool{}},
-		records: map[string]*Record{}, byNetwork: map[string]map[string]*Record{}, reserved: map[string]time.Time{}, changed: map[string]bool{},
+		records: map[string]*Record{}, byNetwork: map[string][]*Record{}, reserved: map[string]time.Time{}, changed: map[string]bool{},
 	}
 }
 
@@ -39,7 +40,8 @@ func NewTable(path string, host *Host, h *health.Tracker) *Table {
 func (t *Table) set(id string, r *Record) {
 	if old := t.records[id]; old != nil {
 		delete(t.records, id)
-		if delete(t.byNetwork[old.Network], id); len(t.byNetwork[old.Network]) == 0 {
+		t.all = without(t.all, old)
+		if t.byNetwork[old.Network] = without(t.byNetwork[old.Network], old); len(t.byNetwork[old.Network]) == 0 {
 			delete(t.byNetwork, old.Network)
 		}
 		t.changed[old.Network] = true
@@ -48,14 +50,22 @@ func (t *Table) set(id string, r *Record) {
 	if r == nil || r.Registration == Forgotten {
 		return
 	}
+	if r.ID != id {
+		t.set(r.ID, nil)
+	}
 	t.records[r.ID], t.file.dirty[r.ID], t.changed[r.Network] = r, true, true
-	if r.Link == None {
-		return
+	if t.all = with(t.all, r); r.Link != None {
+		t.byNetwork[r.Network] = with(t.byNetwork[r.Network], r)
 	}
-	if t.byNetwork[r.Network] == nil {
-		t.byNetwork[r.Network] = map[string]*Record{}
-	}
-	t.byNetwork[r.Network][r.ID] = r
+}
+
+func with(sorted []*Record, r *Record) []*Record {
+	i, _ := slices.BinarySearchFunc(sorted, r.ID, func(o *Record, id string) int { return strings.Compare(o.ID, id) })
+	return slices.Insert(sorted, i, r)
+}
+
+func without(list []*Record, r *Record) []*Record {
+	return slices.DeleteFunc(list, func(o *Record) bool { return o == r })
 }
 
 // Get returns the record of a container's endpoint, or nil.
@@ -72,18 +82,14 @@ func (t *Table) Get(id string) *Record {
 func (t *Table) All() []*Record {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return sorted(t.records)
+	return slices.Clone(t.all)
 }
 
 // On returns the records of the containers on a network, sorted by ID.
 func (t *Table) On(network string) []*Record {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return sorted(t.byNetwork[network])
-}
-
-func sorted(records map[string]*Record) []*Record {
-	return slices.SortedFunc(maps.Values(records), func(a, b *Record) int { return strings.Compare(a.ID, b.ID) })
+	return slices.Clone(t.byNetwork[network])
 }
 
 // Put replaces the record of an ID; nil deletes it.
