@@ -163,10 +163,15 @@ func (a *Agent) Resync(ctx context.Context, spares bool) {
 	a.reconcile()
 	a.prune()
 	a.sizePackets()
-	networks := a.view.own()
 	a.mu.Unlock()
 	a.Registrar.flush(ctx)
-	a.IPAM.Reconcile(ctx, networks, spares)
+	a.IPAM.Reconcile(ctx, a.ownNetworks(), spares)
+}
+
+func (a *Agent) ownNetworks() []ipam.Network {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return a.view.own()
 }
 
 // CatchUp waits until everything that the replica has at the time of the call has reached the VTEP.

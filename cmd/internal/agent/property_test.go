@@ -60,6 +60,7 @@ type user struct {
 	*model
 	network string
 	count   int
+	gateway bool              // running containers had a gateway interface at the last check
 	running map[string]string // address by the name of the container's namespace
 	expired map[string]bool   // addresses whose leases expired, which another host may take while this one is cut off
 }
@@ -86,7 +87,7 @@ func (u *user) steps() map[string]func() {
 			}
 		},
 		"another host asks for an address": func() {
-			var free []string // in the managers' state
+			var free []string // or so that host hopes
 			for _, e := range u.replica.Endpoints(u.network, self) {
 				free = append(free, e.Ips...)
 			}
@@ -163,9 +164,10 @@ func (u *user) check(settled bool) {
 	for _, e := range u.managers.Endpoints(u.network, other) {
 		taken[e.Ips[0]] = true
 	}
-	has, owner := map[string]string{}, map[string]string{}
+	has, owner, gateway := map[string]string{}, map[string]string{}, false
 	for _, a := range u.interfaces {
 		if a.Router {
+			gateway = true
 			continue
 		}
 		ip := a.Addresses[0].Addr().String()
@@ -183,7 +185,10 @@ func (u *user) check(settled bool) {
 			u.t.Fatalf("%s has lost its interface with %s", name, ip)
 		}
 	}
-	if !settled {
+	if len(u.running) > 0 && !gateway && (u.gateway || settled) {
+		u.t.Fatal("the containers have lost their gateway interface")
+	}
+	if u.gateway = gateway && len(u.running) > 0; !settled {
 		return
 	}
 	registered := map[string]string{}

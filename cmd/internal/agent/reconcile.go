@@ -74,9 +74,10 @@ type results map[string]vtep.AttachmentResult
 func (a *Agent) reconcile(check ...string) results {
 	got, changed := a.apply(check...)
 	if changed {
-		records := a.Table.All()
-		a.DNS.SetClients(records)
-		a.promoteStandby(records)
+		a.DNS.SetClients(a.Table.All())
+	}
+	if changed || got != nil { // a network may have lost or gained egress
+		a.promoteStandby(a.Table.All())
 	}
 	_ = a.Table.Save() // the table reports a failure as a problem
 	return got
@@ -132,8 +133,8 @@ func (a *Agent) apply(check ...string) (got results, changed bool) {
 			started, dnsErr := a.DNS.Start(n.Id, func() (net.PacketConn, net.Listener, error) { return a.vtep.ListenDNS(n.Name) })
 			changed, err = changed || started, errors.Join(err, dnsErr)
 		}
-		if n.WayOut && n.gateway(v.self) == nil {
-			a.retry.Notify() // leases a gateway interface
+		if n.WayOut && n.gateway(v.self) == nil && a.health.Text(networkCheck, ids[i]) == "" {
+			a.retry.Notify() // leases a gateway interface; a retry must not cause the next one
 		}
 		a.report(ids[i], n, err)
 	}
