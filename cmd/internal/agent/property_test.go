@@ -60,7 +60,7 @@ type user struct {
 	*model
 	network string
 	count   int
-	gateway bool              // running containers had a gateway interface at the last check
+	gateway string            // ID of the gateway interface at the last check
 	running map[string]string // address by the name of the container's namespace
 	expired map[string]bool   // addresses whose leases expired, which another host may take while this one is cut off
 }
@@ -69,20 +69,21 @@ func (u *user) steps() map[string]func() {
 	resync := func() { u.hear(); u.agent.Resync(context.Background(), true) }
 	return map[string]func(){
 		"add": u.add, "add again": u.add, "add once more": u.add,
-		"remove":             func() { u.withContainer(u.remove) },
-		"remove again":       func() { u.withContainer(u.remove) },
-		"namespace vanishes": func() { u.withContainer(u.destroy) },
-		"resync":             resync,
-		"resync again":       resync,
-		"save the replica":   u.saveReplica,
-		"crash":              u.start,
-		"crash soon":         func() { u.fuse = rapid.IntRange(1, 12).Draw(u.t, "calls") },
-		"lose the managers":  func() { u.cutOff = true },
-		"lose an answer":     func() { u.mute = true },
-		"managers are back":  func() { u.cutOff = false },
-		"they are back too":  func() { u.cutOff = false; u.hear() },
+		"remove":               func() { u.withContainer(u.remove) },
+		"remove again":         func() { u.withContainer(u.remove) },
+		"namespace vanishes":   func() { u.withContainer(u.destroy) },
+		"resync":               resync,
+		"resync again":         resync,
+		"save the replica":     u.saveReplica,
+		"crash":                u.start,
+		"crash soon":           func() { u.fuse = rapid.IntRange(1, 12).Draw(u.t, "calls") },
+		"lose the managers":    func() { u.cutOff = true },
+		"lose an answer":       func() { u.mute = true },
+		"back for one command": func() { u.cutOff, u.mute = false, true; resync() },
+		"managers are back":    func() { u.cutOff = false },
+		"they are back too":    func() { u.cutOff = false; u.hear() },
 		"time passes": func() {
-			for _, ip := range u.wait(rapid.SampledFrom([]time.Duration{time.Second, 70 * time.Second}).Draw(u.t, "time")) {
+			for _, ip := range u.wait(rapid.SampledFrom([]time.Duration{70 * time.Second, 70 * time.Second, time.Second}).Draw(u.t, "time")) {
 				u.expired[ip] = true
 			}
 		},
@@ -124,6 +125,7 @@ func (u *user) add() {
 	_, err = u.agent.Attach(ctx, e, endpoint.Data{NetNS: name, Namespace: u.namespaces[name]})
 	u.must(err)
 	if e.LeaseEnd != nil {
+		u.cutOff = u.cutOff || rapid.IntRange(0, 3).Draw(u.t, "the managers go before the confirmation") == 0
 		_ = u.agent.Registrar.Confirm(ctx, e.Id) // the agent retries it
 	}
 	u.running[name] = e.Ips[0]
@@ -164,10 +166,10 @@ func (u *user) check(settled bool) {
 	for _, e := range u.managers.Endpoints(u.network, other) {
 		taken[e.Ips[0]] = true
 	}
-	has, owner, gateway := map[string]string{}, map[string]string{}, false
+	has, owner, gateway := map[string]string{}, map[string]string{}, ""
 	for _, a := range u.interfaces {
 		if a.Router {
-			gateway = true
+			gateway = a.ID
 			continue
 		}
 		ip := a.Addresses[0].Addr().String()
@@ -185,10 +187,10 @@ func (u *user) check(settled bool) {
 			u.t.Fatalf("%s has lost its interface with %s", name, ip)
 		}
 	}
-	if len(u.running) > 0 && !gateway && (u.gateway || settled) {
+	if len(u.running) > 0 && gateway == "" && (u.managers.Endpoint(u.gateway) != nil || settled) {
 		u.t.Fatal("the containers have lost their gateway interface")
 	}
-	if u.gateway = gateway && len(u.running) > 0; !settled {
+	if u.gateway = gateway; !settled {
 		return
 	}
 	registered := map[string]string{}
