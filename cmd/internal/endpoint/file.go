@@ -37,7 +37,8 @@ type entry struct {
 
 func entryOf(r *Record) entry {
 	e := entry{
-		Data: r.Data, Confirmed: r.Registration != Leased, Untold: r.Registration == Unreported,
+		// A lost endpoint is stored as leased. After a crash, an older replica sees its lease expire again.
+		Data: r.Data, Confirmed: r.Registration != Leased && r.Registration != Lost, Untold: r.Registration == Unreported,
 		Removing: r.Link == Removed || r.Link == None, Ended: r.Link == Gone, Retired: r.Link == None,
 	}
 	if r.Key != "" {
