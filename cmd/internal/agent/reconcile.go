@@ -174,9 +174,9 @@ func (a *Agent) record(spec *vtep.NetworkSpec, res *vtep.NetworkResult, records 
 		case r.Handover && errors.Is(x.Err, link.ErrNotConnected):
 			a.Table.Update(r.ID, endpoint.Ended, nil)
 		case x.Err != nil:
-			a.Table.Applied(r.ID, endpoint.AttachFailed, "")
-		default:
-			a.Table.Applied(r.ID, endpoint.Attached, x.Interface)
+			a.Table.Update(r.ID, endpoint.AttachFailed, nil)
+		case r.Link != endpoint.Up || x.Interface != "" && x.Interface != r.Interface:
+			a.Table.Update(r.ID, endpoint.Attached, func(r *endpoint.Record) { r.Interface = cmp.Or(x.Interface, r.Interface) })
 		}
 		if err := cmp.Or(x.Err, x.PortErr); err != nil && res.Attachments != nil && !(r.Handover && errors.Is(err, link.ErrNotConnected)) {
 			errs = append(errs, fmt.Errorf("attach %s: %w", r.Title(), err))

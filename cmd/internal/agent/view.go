@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"cmp"
 	"maps"
 	"net/netip"
 	"slices"
@@ -124,17 +125,17 @@ func (v *view) setEndpoint(id string, e *statev1.Endpoint) (old *statev1.Endpoin
 	n := v.of[id]
 	if n != nil {
 		old = n.endpoints[id]
-		v.dirty[old.Network] = true
-		v.durable = v.durable || old.Node == v.self && old.Spare && !e.GetSpare()
 	}
-	if e != nil {
-		n = v.network(e.Network)
-		v.durable = v.durable || e.Node == v.self && (e.Host || n.on[v.self] == nil)
-	}
-	if n == nil {
+	known := cmp.Or(e, old)
+	if known == nil {
 		return nil
 	}
-	if _, noted := n.before[id]; n.before != nil && !noted {
+	dirty := v.dirty[known.Network]
+	n = v.network(known.Network)
+	v.durable = v.durable || old.GetNode() == v.self && old.GetSpare() && !e.GetSpare() || e != nil && e.Node == v.self && (e.Host || n.on[v.self] == nil)
+	if !dirty && n.Network != nil && !known.Host && known.Node == v.self && (old == nil || old.Node == v.self) {
+		delete(v.dirty, known.Network) // the endpoint table tells when a container of this host needs a pass
+	} else if _, noted := n.before[id]; n.before != nil && !noted {
 		n.before[id] = old
 	}
 	v.aliases.Change(old, e)

@@ -3,6 +3,7 @@ package endpoint
 import (
 	"errors"
 	"maps"
+	"reflect"
 	"slices"
 	"strings"
 	"sync"
@@ -135,8 +136,18 @@ func (t *Table) update(old *Record, e Event, edit func(*Record)) *Record {
 	if r.State = state; edit != nil {
 		edit(&r)
 	}
-	t.set(old.ID, &r)
+	changed := t.changed[r.Network]
+	if t.set(old.ID, &r); !changed && (e == AttachFailed || samePlan(*old, r)) { // a failure is retried later, not at once
+		delete(t.changed, r.Network)
+	}
 	return t.records[r.ID]
+}
+
+// samePlan reports whether two versions of a record ask the same of the VTEP and the DNS servers.
+func samePlan(old, r Record) bool {
+	old.Index, old.Interface = r.Index, r.Interface
+	return r.Registration != Forgotten && (old.Registration == Lost) == (r.Registration == Lost) &&
+		(old.Link == r.Link || r.Link == Up) && old.found == r.found && reflect.DeepEqual(old.Data, r.Data)
 }
 
 // Observe applies what the replica shows of an endpoint. e is the endpoint if it is on this node. Observe returns the result,
@@ -152,25 +163,6 @@ func (t *Table) Observe(id string, event Event, e *statev1.Endpoint) *Record {
 		return t.update(r, event, nil)
 	}
 	return t.update(r, event, func(r *Record) { r.Adopt(e); r.seen = e })
-}
-
-// Applied records that the VTEP has attached an interface under a name, or has failed to. That needs no further Apply.
-func (t *Table) Applied(id string, e Event, name string) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	r := t.records[id]
-	if r == nil {
-		return
-	}
-	changed := t.changed[r.Network]
-	if name == "" || name == r.Interface {
-		t.update(r, e, nil)
-	} else {
-		t.update(r, e, func(r *Record) { r.Interface = name })
-	}
-	if !changed {
-		delete(t.changed, r.Network)
-	}
 }
 
 // TakeChanged returns the networks whose records have changed since the last call.

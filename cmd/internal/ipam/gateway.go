@@ -78,7 +78,15 @@ func (a *Allocator) LeaseGateway(ctx context.Context, n *statev1.Network) error 
 }
 
 func (a *Allocator) hasGateway(network, self string) bool {
-	return slices.ContainsFunc(a.cp.Tables().Endpoints(network, self), (*statev1.Endpoint).GetHost)
+	if id, ok := a.lastGateway.Load().(string); ok && a.cp.Tables().Endpoint(id).GetNetwork() == network {
+		return true
+	}
+	own := a.cp.Tables().Endpoints(network, self)
+	i := slices.IndexFunc(own, (*statev1.Endpoint).GetHost)
+	if i >= 0 {
+		a.lastGateway.Store(own[i].Id)
+	}
+	return i >= 0
 }
 
 // highAddress returns a free IPv4 address in a quarter of a network's subnet, or nothing. A host always starts its search at

@@ -269,19 +269,30 @@ func (s *Service) occupies(id, netns string, ns link.Identity) (same, free bool)
 	return r.Namespace == ns, r.Link != endpoint.Unknown && r.Namespace != ns && r.NetNS == netns // another namespace has the name now
 }
 
+// conflicting returns the endpoints of this host that have the name or an address of a new one.
+func (s *Service) conflicting(add *statev1.AddEndpoint) []*statev1.Endpoint {
+	t := s.cp.Tables()
+	var all []*statev1.Endpoint
+	if add.Name != "" {
+		all = append(all, t.EndpointByName(add.Network, add.Name))
+	}
+	for _, ip := range convert.Addrs(add.Ips) {
+		all = append(all, t.EndpointByIP(add.Network, ip))
+	}
+	if add.Mac != nil {
+		all = append(all, slices.DeleteFunc(t.Endpoints(add.Network, add.Node), func(e *statev1.Endpoint) bool { return !slices.Equal(e.Mac, add.Mac) })...)
+	}
+	all = slices.DeleteFunc(all, func(e *statev1.Endpoint) bool { return e.GetNode() != add.Node })
+	slices.SortFunc(all, func(a, b *statev1.Endpoint) int { return strings.Compare(a.Id, b.Id) })
+	return slices.CompactFunc(all, func(a, b *statev1.Endpoint) bool { return a.Id == b.Id })
+}
+
 // makeRoom checks the endpoints of this host that conflict with a new one. If one of them is exactly what was
 // requested, it is the answer. Those whose containers are gone are removed, unless the managers are silent. The
 // managers refuse any other conflict.
 func (s *Service) makeRoom(ctx context.Context, req *overlaydv1.AddEndpointRequest, add *statev1.AddEndpoint, ns link.Identity, leaderless bool) (*overlaydv1.AddEndpointResponse, error) {
-	if req.Name == "" && req.Mac == "" && len(req.Ips) == 0 {
-		return nil, nil
-	}
-	mac := ipam.MACOf(add)
-	for _, e := range s.cp.Tables().Endpoints(add.Network, add.Node) {
+	for _, e := range s.conflicting(add) {
 		named := req.Name != "" && e.Name == req.Name
-		if !named && !convert.Overlap(req.Ips, e.Ips) && !slices.Equal(e.Mac, mac) {
-			continue
-		}
 		same, free := s.occupies(e.Id, req.Netns, ns)
 		if free && !named && e.LeaseEnd != nil {
 			continue // somebody is about to attach it

@@ -32,13 +32,16 @@ func (r *gatewayRemovals) ask(id string) {
 // whether the interface is gone.
 func (r *gatewayRemovals) finish(ctx context.Context, cp *controlplane.Node, network, node string) (gone bool, err error) {
 	t := cp.Tables()
+	r.mu.Lock()
+	asked := maps.Clone(r.asked)
+	maps.DeleteFunc(r.asked, func(id string, _ bool) bool { return t.Endpoint(id) == nil })
+	r.mu.Unlock()
+	if len(asked) == 0 {
+		return false, nil
+	}
 	all := t.Endpoints(network, node)
 	i := slices.IndexFunc(all, (*statev1.Endpoint).GetHost)
-	r.mu.Lock()
-	maps.DeleteFunc(r.asked, func(id string, _ bool) bool { return t.Endpoint(id) == nil })
-	asked := i >= 0 && r.asked[all[i].Id]
-	r.mu.Unlock()
-	if !asked || containers(all) > 0 {
+	if i < 0 || !asked[all[i].Id] || containers(all) > 0 {
 		return i < 0, nil
 	}
 	_, err = cp.Propose(ctx, &statev1.Command{Kind: &statev1.Command_RemoveEndpoint{RemoveEndpoint: &statev1.RemoveEndpoint{Id: all[i].Id}}})
