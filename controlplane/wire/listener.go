@@ -1,6 +1,7 @@
 package wire
 
 import (
+	"cmp"
 	"container/list"
 	"context"
 	"crypto/tls"
@@ -13,6 +14,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/overlayd/overlayd/internal/holders"
 	"github.com/overlayd/overlayd/internal/loop"
 )
 
@@ -67,9 +69,9 @@ func endpoint(a netip.AddrPort) (network, address string) {
 func explain(err error, a netip.AddrPort) error {
 	switch {
 	case errors.Is(err, syscall.EADDRINUSE):
-		owner := portOwner(a)
-		if owner == "" {
-			owner = "another process"
+		owner := "another process"
+		if names, _ := holders.Port("tcp", a); len(names) > 0 {
+			owner = names[0]
 		}
 		return fmt.Errorf("%s has the port: stop it, or choose another control port for this node (%w)", owner, err)
 	case errors.Is(err, syscall.EADDRNOTAVAIL):
@@ -81,9 +83,7 @@ func explain(err error, a netip.AddrPort) error {
 }
 
 func newListener(ln net.Listener, cfg Config, lim limits) *Listener {
-	if cfg.Log == nil {
-		cfg.Log = slog.Default()
-	}
+	cfg.Log = cmp.Or(cfg.Log, slog.Default())
 	l := &Listener{
 		cfg: cfg, limits: lim, ln: ln, log: cfg.Log,
 		protocols: make(map[string]*protocol, len(cfg.Protocols)),

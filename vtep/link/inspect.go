@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/overlayd/overlayd/dataplane/addr"
+	"github.com/overlayd/overlayd/internal/holders"
 )
 
 // Inside is the present state of a container's end of a veth.
@@ -158,7 +159,7 @@ func (w *Way) neighbor(device int) error {
 // Listens reports whether a socket of the namespace accepts packets to a port of one of its addresses.
 func (c *Namespace) Listens(udp bool, at netip.AddrPort) (is bool, err error) {
 	err = c.Do(func() error {
-		_, is = socketInode(at, protocolOf(udp))
+		is = holders.Bound(protocolOf(udp), at)
 		return nil
 	})
 	return is, err

@@ -3,22 +3,17 @@
 package link
 
 import (
-	"bufio"
 	"bytes"
 	"cmp"
-	"encoding/binary"
-	"encoding/hex"
-	"fmt"
 	"net/netip"
 	"os"
 	"path/filepath"
 	"slices"
-	"strconv"
 	"strings"
 
 	"github.com/vishvananda/netlink"
 
-	"github.com/overlayd/overlayd/internal/printable"
+	"github.com/overlayd/overlayd/internal/holders"
 )
 
 // DeviceOwner describes for an error message what the device is and, when it is a TAP, which processes have it
@@ -37,7 +32,7 @@ func DeviceOwner(dev string) string {
 	if t.Mode == netlink.TUNTAP_MODE_TUN {
 		what = "a TUN"
 	}
-	near, far := holdersOf(func(pid, fd string) bool {
+	near, far := holders.File(func(pid, fd string) bool {
 		path, err := os.Readlink(filepath.Join("/proc", pid, "fd", fd))
 		if err != nil || !strings.HasPrefix(path, "/dev/") || !strings.HasSuffix(path, "/tun") {
 			return false
@@ -63,12 +58,12 @@ func DeviceOwner(dev string) string {
 // (process 4711)`: the first one found whose local address is in the way of a. It is "" when nothing is, or it
 // cannot be found out. It looks through all of /proc.
 func UDPPortOwner(a netip.AddrPort) string {
-	inode, found := socketInode(a, "udp")
+	names, found := holders.Port("udp", a)
 	if !found {
 		return ""
 	}
-	if holders := socketHolders(inode); holders != "" {
-		return holders
+	if len(names) > 0 {
+		return join(names)
 	}
 	// No process has it open: a socket of the kernel's own. Its devices say which port is theirs.
 	links, err := netlink.LinkList()
@@ -91,83 +86,11 @@ func UDPPortOwner(a netip.AddrPort) string {
 
 // TCPPortOwner is UDPPortOwner for a port on which somebody listens.
 func TCPPortOwner(a netip.AddrPort) string {
-	inode, found := socketInode(a, "tcp")
+	names, found := holders.Port("tcp", a)
 	if !found {
 		return ""
 	}
-	return cmp.Or(socketHolders(inode), "a process that cannot be seen from here")
-}
-
-// socketHolders names the processes that have a socket open; it is "" when none is seen.
-func socketHolders(inode string) string {
-	if inode == "0" {
-		return "" // a socket of the kernel's own
-	}
-	target := "socket:[" + inode + "]"
-	near, far := holdersOf(func(pid, fd string) bool {
-		path, err := os.Readlink(filepath.Join("/proc", pid, "fd", fd))
-		return err == nil && path == target
-	})
-	return join(append(near, far...))
-}
-
-// socketInode finds the socket in this network namespace that is bound to the port of a, and to its address or to
-// all addresses, or to any address if a has none. The protocol is udp, or tcp for sockets that listen.
-func socketInode(a netip.AddrPort, protocol string) (inode string, found bool) {
-	for _, name := range []string{protocol, protocol + "6"} {
-		// Not /proc/net, which shows the namespace of the process's first thread.
-		table, err := os.ReadFile("/proc/thread-self/net/" + name)
-		if err != nil {
-			continue
-		}
-		lines := bufio.NewScanner(bytes.NewReader(table))
-		lines.Scan() // the heading
-		for lines.Scan() {
-			local, listening, inode, ok := parseSocket(lines.Text())
-			if ok && (listening || protocol == "udp") && local.Port() == a.Port() && inTheWay(local.Addr(), a.Addr()) {
-				return inode, true
-			}
-		}
-	}
-	return "", false
-}
-
-// inTheWay reports whether a socket bound to have may keep another one from binding to want.
-func inTheWay(have, want netip.Addr) bool {
-	have, want = have.Unmap(), want.Unmap().WithZone("")
-	switch {
-	case have == want, !want.IsValid():
-		return true
-	case have.IsUnspecified():
-		return have.Is6() || want.Is4() // an IPv6 socket mostly takes IPv4, too
-	case want.IsUnspecified():
-		return want.Is6() || have.Is4()
-	default:
-		return false
-	}
-}
-
-// parseSocket takes the local address, whether it is a TCP socket that listens, and the inode from a line of /proc/net/udp, tcp,
-// udp6 or tcp6. Addresses there are
-// numbers of 32 bits in hexadecimal as the CPU reads them from memory, so that their bytes stand the wrong way
-// round on a little-endian one.
-func parseSocket(line string) (local netip.AddrPort, listening bool, inode string, ok bool) {
-	const localField, stateField, inodeField = 1, 3, 9
-	f := strings.Fields(line)
-	if len(f) <= inodeField {
-		return netip.AddrPort{}, false, "", false
-	}
-	ip, port, _ := strings.Cut(f[localField], ":")
-	words, err := hex.DecodeString(ip)
-	p, err2 := strconv.ParseUint(port, 16, 16)
-	if err != nil || err2 != nil || len(words)%4 != 0 {
-		return netip.AddrPort{}, false, "", false
-	}
-	for w := words; len(w) > 0; w = w[4:] {
-		binary.NativeEndian.PutUint32(w, binary.BigEndian.Uint32(w))
-	}
-	a, ok := netip.AddrFromSlice(words)
-	return netip.AddrPortFrom(a, uint16(p)), f[stateField] == "0A", f[inodeField], ok // 0A: TCP_LISTEN
+	return cmp.Or(join(names), "a process that cannot be seen from here")
 }
 
 // fdinfoDevice takes the name of the device from what /proc/PID/fdinfo says of a TAP queue.
@@ -178,37 +101,6 @@ func fdinfoDevice(info []byte) string {
 		}
 	}
 	return ""
-}
-
-// holdersOf names the processes with a file descriptor that matches: near those in the network namespace of the
-// caller, far all others.
-func holdersOf(match func(pid, fd string) bool) (near, far []string) {
-	here, _ := os.Readlink("/proc/thread-self/ns/net")
-	procs, err := os.ReadDir("/proc")
-	if err != nil {
-		return nil, nil
-	}
-	for _, p := range procs {
-		pid := p.Name()
-		if _, err := strconv.Atoi(pid); err != nil {
-			continue
-		}
-		fds, err := os.ReadDir(filepath.Join("/proc", pid, "fd"))
-		if err != nil || !slices.ContainsFunc(fds, func(fd os.DirEntry) bool { return match(pid, fd.Name()) }) {
-			continue
-		}
-		name := "process " + pid
-		if comm, err := os.ReadFile(filepath.Join("/proc", pid, "comm")); err == nil {
-			// Any process can choose its name, and Docker and Podman print the error as it is.
-			name = fmt.Sprintf("%s (process %s)", printable.Line(strings.TrimSpace(string(comm))), pid)
-		}
-		if ns, err := os.Readlink(filepath.Join("/proc", pid, "ns/net")); err == nil && ns == here {
-			near = append(near, name)
-		} else {
-			far = append(far, name)
-		}
-	}
-	return near, far
 }
 
 // join makes one phrase of at most three names.
