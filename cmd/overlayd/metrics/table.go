@@ -34,34 +34,20 @@ type metric struct {
 
 // table has every metric of the VTEP. docs/operations.md has a row for each.
 var table = []metric{
-	{
-		"host_connections", "Entries of the kernel's table of connections, in the host's network namespace.", nil,
-		tracked(func(t *hostnet.Tracking) uint64 { return t.Entries }),
-	},
-	{
-		"host_connections_limit", "Most entries that the table of connections can have.", nil,
-		tracked(func(t *hostnet.Tracking) uint64 { return t.Limit }),
-	},
-	{
-		"host_connections_dropped_total", "Packets that the kernel dropped because the table of connections was full.", nil,
-		tracked(func(t *hostnet.Tracking) uint64 { return t.Dropped }),
-	},
-	{
-		"host_connections_evicted_total", "Connections without an answer that were forgotten to make room for others.", nil,
-		tracked(func(t *hostnet.Tracking) uint64 { return t.Evicted }),
-	},
-	{
-		"host_connections_collided_total", "Packets that the kernel dropped because two connections got the same port at the same time.", nil,
-		tracked(func(t *hostnet.Tracking) uint64 { return t.Collided }),
-	},
-	{
-		"cluster_manager", "Whether this node is a manager of its cluster. A node in no cluster has none of these metrics.", nil,
-		ofCluster(func(h *controlplane.Health) float64 { return flag(h.Manager) }),
-	},
-	{
-		"cluster_leader", "Whether this node leads the managers.", nil,
-		ofCluster(func(h *controlplane.Health) float64 { return flag(h.Leader) }),
-	},
+	tracked("host_connections", "Entries of the kernel's table of connections, in the host's network namespace.",
+		func(t *hostnet.Tracking) uint64 { return t.Entries }),
+	tracked("host_connections_limit", "Most entries that the table of connections can have.",
+		func(t *hostnet.Tracking) uint64 { return t.Limit }),
+	tracked("host_connections_dropped_total", "Packets that the kernel dropped because the table of connections was full.",
+		func(t *hostnet.Tracking) uint64 { return t.Dropped }),
+	tracked("host_connections_evicted_total", "Connections without an answer that were forgotten to make room for others.",
+		func(t *hostnet.Tracking) uint64 { return t.Evicted }),
+	tracked("host_connections_collided_total", "Packets that the kernel dropped because two connections got the same port at the same time.",
+		func(t *hostnet.Tracking) uint64 { return t.Collided }),
+	ofCluster("cluster_manager", "Whether this node is a manager of its cluster. A node in no cluster has none of these metrics.",
+		func(h *controlplane.Health) float64 { return flag(h.Manager) }),
+	ofCluster("cluster_leader", "Whether this node leads the managers.",
+		func(h *controlplane.Health) float64 { return flag(h.Leader) }),
 	{
 		"cluster_leader_known", "Whether this manager knows of a leader. Without one, changes fail and forwarding continues.", nil,
 		func(s *snapshot, add add) {
@@ -70,55 +56,31 @@ var table = []metric{
 			}
 		},
 	},
-	{
-		"cluster_copy_index", "Number of the last change that this node's copy of the state has.", nil,
-		ofCluster(func(h *controlplane.Health) float64 { return float64(h.Index) }),
-	},
-	{
-		"cluster_copy_confirmed_timestamp_seconds", "When this node's copy of the state was last found complete, which it is every minute; 0 = not since the daemon started.", nil,
-		ofCluster(func(h *controlplane.Health) float64 {
+	ofCluster("cluster_copy_index", "Number of the last change that this node's copy of the state has.",
+		func(h *controlplane.Health) float64 { return float64(h.Index) }),
+	ofCluster("cluster_copy_confirmed_timestamp_seconds", "When this node's copy of the state was last found complete, which it is every minute; 0 = not since the daemon started.",
+		func(h *controlplane.Health) float64 {
 			if h.Confirmed.IsZero() {
 				return 0
 			}
 			return float64(h.Confirmed.Unix())
 		}),
-	},
-	{
-		"cluster_certificate_expiry_timestamp_seconds", "When this node's certificate ends. overlayd renews it long before.", nil,
-		ofCluster(func(h *controlplane.Health) float64 { return float64(h.Certificate.Unix()) }),
-	},
-	{
-		"cluster_nodes", "Nodes of the cluster.", nil,
-		ofCluster(func(h *controlplane.Health) float64 { return float64(h.Nodes) }),
-	},
-	{
-		"cluster_nodes_heard", "Nodes that gossip reaches from here, with this one.", nil,
-		ofCluster(func(h *controlplane.Health) float64 { return float64(h.Heard) }),
-	},
-	{
-		"cluster_problems", "Problems of this node's part in the cluster, which `overlayctl cluster status` lists.", nil,
-		ofCluster(func(h *controlplane.Health) float64 { return float64(h.Problems) }),
-	},
-	{
-		"frames_total",
-		"Inner frames as on a wire: a superframe counts as its segments.",
-		[]string{"network", "direction"}, perDirection(func(t vtep.Traffic) uint64 { return t.Frames }),
-	},
-	{
-		"bytes_total",
-		"Bytes of the inner frames, without frame check sequence.",
-		[]string{"network", "direction"}, perDirection(func(t vtep.Traffic) uint64 { return t.Bytes }),
-	},
-	{
-		"frames_created_total",
-		"Extra copies of replicated frames and extra segments of re-segmented ones.",
-		[]string{"network"}, perNetwork(func(n *vtep.NetworkStatus) float64 { return float64(n.Counters.Created) }),
-	},
-	{
-		"frames_suppressed_total",
-		"ARP and neighbour discovery requests that were answered from the table.",
-		[]string{"network"}, perNetwork(func(n *vtep.NetworkStatus) float64 { return float64(n.Counters.Suppressed) }),
-	},
+	ofCluster("cluster_certificate_expiry_timestamp_seconds", "When this node's certificate ends. overlayd renews it long before.",
+		func(h *controlplane.Health) float64 { return float64(h.Certificate.Unix()) }),
+	ofCluster("cluster_nodes", "Nodes of the cluster.",
+		func(h *controlplane.Health) float64 { return float64(h.Nodes) }),
+	ofCluster("cluster_nodes_heard", "Nodes that gossip reaches from here, with this one.",
+		func(h *controlplane.Health) float64 { return float64(h.Heard) }),
+	ofCluster("cluster_problems", "Problems of this node's part in the cluster, which `overlayctl cluster status` lists.",
+		func(h *controlplane.Health) float64 { return float64(h.Problems) }),
+	perDirection("frames_total", "Inner frames as on a wire: a superframe counts as its segments.",
+		func(t vtep.Traffic) uint64 { return t.Frames }),
+	perDirection("bytes_total", "Bytes of the inner frames, without frame check sequence.",
+		func(t vtep.Traffic) uint64 { return t.Bytes }),
+	perNetwork("frames_created_total", "Extra copies of replicated frames and extra segments of re-segmented ones.",
+		func(n *vtep.NetworkStatus) float64 { return float64(n.Counters.Created) }),
+	perNetwork("frames_suppressed_total", "ARP and neighbour discovery requests that were answered from the table.",
+		func(n *vtep.NetworkStatus) float64 { return float64(n.Counters.Suppressed) }),
 	{
 		"drops_total",
 		"Dropped frames by reason. The network is empty for datagrams that belong to none. `overlayctl drops` explains the reasons.",
@@ -133,76 +95,34 @@ var table = []metric{
 			}
 		},
 	},
-	{
-		"network_encrypted",
-		"Whether hosts encrypt and authenticate what they send each other on the network.",
-		[]string{"network"}, perNetwork(func(n *vtep.NetworkStatus) float64 { return flag(n.Sealed) }),
-	},
-	{
-		"network_mtu_bytes",
-		"Largest inner IP packet that the network carries.",
-		[]string{"network"}, perNetwork(func(n *vtep.NetworkStatus) float64 { return float64(n.MTU) }),
-	},
-	{
-		"fdb_entries",
-		"Entries of the forwarding database.",
-		[]string{"network"}, perNetwork(func(n *vtep.NetworkStatus) float64 { return float64(n.FDBEntries) }),
-	},
-	{
-		"healed_total",
-		"Repaired table entries and kernel settings that something else had changed.",
-		[]string{"network"}, perNetwork(func(n *vtep.NetworkStatus) float64 { return float64(n.Healed) }),
-	},
-	{
-		"tap_overflow_total",
-		"Frames that the kernel dropped before the daemon saw them, because the queue of the TAP was full.",
-		[]string{"network"}, perNetwork(func(n *vtep.NetworkStatus) float64 { return float64(n.TAPOverflow) }),
-	},
-	{
-		"network_fast_path_pairs",
-		"Pairs of stations on the fast path, counted in each direction.",
-		[]string{"network"}, perNetwork(func(n *vtep.NetworkStatus) float64 { return float64(n.Pairs) }),
-	},
-	{
-		"network_fast_path_frames_total",
-		"Frames on the fast path; the other counters include them.",
-		[]string{"network", "direction"}, perFastPath(func(t vtep.Traffic) uint64 { return t.Frames }),
-	},
-	{
-		"network_fast_path_bytes_total",
-		"Bytes of the frames on the fast path; the other counters include them.",
-		[]string{"network", "direction"}, perFastPath(func(t vtep.Traffic) uint64 { return t.Bytes }),
-	},
-	{
-		"mss_clamped_total",
-		"TCP SYNs whose MSS was lowered to what fits.",
-		[]string{"network"}, perNetwork(func(n *vtep.NetworkStatus) float64 { return float64(n.Counters.MSSClamped) }),
-	},
-	{
-		"icmp_errors_sent_total",
-		"ICMP errors to senders of packets that do not fit.",
-		[]string{"network"}, perNetwork(func(n *vtep.NetworkStatus) float64 { return float64(n.Counters.ICMPSent) }),
-	},
-	{
-		"icmp_errors_limited_total",
-		"ICMP errors that were not sent because there were too many.",
-		[]string{"network"}, perNetwork(func(n *vtep.NetworkStatus) float64 { return float64(n.Counters.ICMPLimited) }),
-	},
-	{
-		"packets_fragmented_total",
-		"Inner IPv4 packets that were fragmented because they did not fit.",
-		[]string{"network"}, perNetwork(func(n *vtep.NetworkStatus) float64 { return float64(n.Counters.Fragmented) }),
-	},
-	{
-		"superframes_resegmented_total",
-		"TCP superframes that were cut into smaller segments than their sender asked for.",
-		[]string{"network"}, perNetwork(func(n *vtep.NetworkStatus) float64 { return float64(n.Counters.Resegmented) }),
-	},
-	{
-		"segments_split_total",
-		"Single TCP segments that were split because they did not fit.",
-		[]string{"network"}, perNetwork(func(n *vtep.NetworkStatus) float64 { return float64(n.Counters.Split) }),
-	},
+	perNetwork("network_encrypted", "Whether hosts encrypt and authenticate what they send each other on the network.",
+		func(n *vtep.NetworkStatus) float64 { return flag(n.Sealed) }),
+	perNetwork("network_mtu_bytes", "Largest inner IP packet that the network carries.",
+		func(n *vtep.NetworkStatus) float64 { return float64(n.MTU) }),
+	perNetwork("fdb_entries", "Entries of the forwarding database.",
+		func(n *vtep.NetworkStatus) float64 { return float64(n.FDBEntries) }),
+	perNetwork("healed_total", "Repaired table entries and kernel settings that something else had changed.",
+		func(n *vtep.NetworkStatus) float64 { return float64(n.Healed) }),
+	perNetwork("tap_overflow_total", "Frames that the kernel dropped before the daemon saw them, because the queue of the TAP was full.",
+		func(n *vtep.NetworkStatus) float64 { return float64(n.TAPOverflow) }),
+	perNetwork("network_fast_path_pairs", "Pairs of stations on the fast path, counted in each direction.",
+		func(n *vtep.NetworkStatus) float64 { return float64(n.Pairs) }),
+	perFastPath("network_fast_path_frames_total", "Frames on the fast path; the other counters include them.",
+		func(t vtep.Traffic) uint64 { return t.Frames }),
+	perFastPath("network_fast_path_bytes_total", "Bytes of the frames on the fast path; the other counters include them.",
+		func(t vtep.Traffic) uint64 { return t.Bytes }),
+	perNetwork("mss_clamped_total", "TCP SYNs whose MSS was lowered to what fits.",
+		func(n *vtep.NetworkStatus) float64 { return float64(n.Counters.MSSClamped) }),
+	perNetwork("icmp_errors_sent_total", "ICMP errors to senders of packets that do not fit.",
+		func(n *vtep.NetworkStatus) float64 { return float64(n.Counters.ICMPSent) }),
+	perNetwork("icmp_errors_limited_total", "ICMP errors that were not sent because there were too many.",
+		func(n *vtep.NetworkStatus) float64 { return float64(n.Counters.ICMPLimited) }),
+	perNetwork("packets_fragmented_total", "Inner IPv4 packets that were fragmented because they did not fit.",
+		func(n *vtep.NetworkStatus) float64 { return float64(n.Counters.Fragmented) }),
+	perNetwork("superframes_resegmented_total", "TCP superframes that were cut into smaller segments than their sender asked for.",
+		func(n *vtep.NetworkStatus) float64 { return float64(n.Counters.Resegmented) }),
+	perNetwork("segments_split_total", "Single TCP segments that were split because they did not fit.",
+		func(n *vtep.NetworkStatus) float64 { return float64(n.Counters.Split) }),
 	{
 		"datagrams_total",
 		"UDP datagrams on the underlay.",
@@ -211,11 +131,8 @@ var table = []metric{
 			add(float64(s.status.DatagramsOut), "out")
 		},
 	},
-	{
-		"receive_overflow_total",
-		"Datagrams that the kernel dropped before the daemon saw them, because the receive buffer was full.",
-		nil, one(func(s *snapshot) uint64 { return s.status.ReceiveOverflow }),
-	},
+	one("receive_overflow_total", "Datagrams that the kernel dropped before the daemon saw them, because the receive buffer was full.",
+		func(s *snapshot) uint64 { return s.status.ReceiveOverflow }),
 	{
 		"feature_enabled",
 		"Whether a feature of the kernel is in use.",
@@ -225,65 +142,32 @@ var table = []metric{
 			}
 		},
 	},
-	{
-		"peer_reachable",
-		"Whether the peer has no known problem, such as a missing route or a recent ICMP error.",
-		[]string{"peer"}, perPeer(func(p *vtep.PeerStatus) (float64, bool) { return flag(p.Problem == ""), true }),
-	},
-	{
-		"peer_underlay_mtu_bytes",
-		"MTU of the device or route towards the peer.",
-		[]string{"peer"}, perPeer(func(p *vtep.PeerStatus) (float64, bool) { return float64(p.UnderlayMTU), p.UnderlayMTU > 0 }),
-	},
-	{
-		"peer_overlay_mtu_bytes",
-		"Largest inner IP packet that fits towards the peer.",
-		[]string{"peer"}, perPeer(func(p *vtep.PeerStatus) (float64, bool) { return float64(p.OverlayMTU), p.UnderlayMTU > 0 }),
-	},
-	{
-		"peer_path_mtu_bytes",
-		"Largest outer IP packet known to reach the peer.",
-		[]string{"peer"}, perPath(func(p *vtep.PathStatus) (float64, bool) { return float64(p.PathMTU), p.PathMTU > 0 }),
-	},
-	{
-		"peer_path_proven",
-		"Whether acknowledged probes prove the path MTU of the peer. Otherwise it is that of the route, or the search goes on.",
-		[]string{"peer"}, perPath(func(p *vtep.PathStatus) (float64, bool) {
+	perPeer("peer_reachable", "Whether the peer has no known problem, such as a missing route or a recent ICMP error.",
+		func(p *vtep.PeerStatus) (float64, bool) { return flag(p.Problem == ""), true }),
+	perPeer("peer_underlay_mtu_bytes", "MTU of the device or route towards the peer.",
+		func(p *vtep.PeerStatus) (float64, bool) { return float64(p.UnderlayMTU), p.UnderlayMTU > 0 }),
+	perPeer("peer_overlay_mtu_bytes", "Largest inner IP packet that fits towards the peer.",
+		func(p *vtep.PeerStatus) (float64, bool) { return float64(p.OverlayMTU), p.UnderlayMTU > 0 }),
+	perPath("peer_path_mtu_bytes", "Largest outer IP packet known to reach the peer.",
+		func(p *vtep.PathStatus) (float64, bool) { return float64(p.PathMTU), p.PathMTU > 0 }),
+	perPath("peer_path_proven", "Whether acknowledged probes prove the path MTU of the peer. Otherwise it is that of the route, or the search goes on.",
+		func(p *vtep.PathStatus) (float64, bool) {
 			return flag(p.Settled && p.Learned == vtep.LearnedProbe), p.PathMTU > 0
 		}),
-	},
-	{
-		"peer_path_black_holes_total",
-		"Times that the path to the peer carried less than before without an ICMP error.",
-		[]string{"peer"}, perPath(func(p *vtep.PathStatus) (float64, bool) { return float64(p.BlackHoles), true }),
-	},
-	{
-		"peer_path_moves_total",
-		"Times that overlayd changed the address of the peer.",
-		[]string{"peer"}, perPath(func(p *vtep.PathStatus) (float64, bool) { return float64(p.Moves), true }),
-	},
-	{
-		"peer_candidate_reachable",
-		"Whether this address of the peer answers probes.",
-		[]string{"peer", "remote"}, perCandidate(func(c *vtep.CandidateStatus) (float64, bool) {
+	perPath("peer_path_black_holes_total", "Times that the path to the peer carried less than before without an ICMP error.",
+		func(p *vtep.PathStatus) (float64, bool) { return float64(p.BlackHoles), true }),
+	perPath("peer_path_moves_total", "Times that overlayd changed the address of the peer.",
+		func(p *vtep.PathStatus) (float64, bool) { return float64(p.Moves), true }),
+	perCandidate("peer_candidate_reachable", "Whether this address of the peer answers probes.",
+		func(c *vtep.CandidateStatus) (float64, bool) {
 			return flag(c.State == pathmtu.StateReachable.String()), true
 		}),
-	},
-	{
-		"peer_candidate_used",
-		"Whether datagrams to the peer go to this address.",
-		[]string{"peer", "remote"}, perCandidate(func(c *vtep.CandidateStatus) (float64, bool) { return flag(c.Chosen), true }),
-	},
-	{
-		"peer_candidate_rtt_seconds",
-		"Shortest of the last few round trips of probes to this address of the peer.",
-		[]string{"peer", "remote"}, perCandidate(func(c *vtep.CandidateStatus) (float64, bool) { return c.RTT.Seconds(), c.RTT > 0 }),
-	},
-	{
-		"path_probes_sent_total",
-		"Path probes sent.",
-		nil, one(func(s *snapshot) uint64 { return s.probes.ProbesSent }),
-	},
+	perCandidate("peer_candidate_used", "Whether datagrams to the peer go to this address.",
+		func(c *vtep.CandidateStatus) (float64, bool) { return flag(c.Chosen), true }),
+	perCandidate("peer_candidate_rtt_seconds", "Shortest of the last few round trips of probes to this address of the peer.",
+		func(c *vtep.CandidateStatus) (float64, bool) { return c.RTT.Seconds(), c.RTT > 0 }),
+	one("path_probes_sent_total", "Path probes sent.",
+		func(s *snapshot) uint64 { return s.probes.ProbesSent }),
 	{
 		"path_probes_total",
 		"Finished path probes by result.",
@@ -292,11 +176,8 @@ var table = []metric{
 			add(float64(s.probes.ProbesLost), "lost")
 		},
 	},
-	{
-		"path_probe_bytes_total",
-		"Bytes of path probes and acknowledgements sent, with their IP headers.",
-		nil, one(func(s *snapshot) uint64 { return s.probes.BytesSent }),
-	},
+	one("path_probe_bytes_total", "Bytes of path probes and acknowledgements sent, with their IP headers.",
+		func(s *snapshot) uint64 { return s.probes.BytesSent }),
 	{
 		"path_probe_acknowledgements_total",
 		"Path probes of others, by whether they were acknowledged.",
@@ -314,11 +195,8 @@ var table = []metric{
 			}
 		},
 	},
-	{
-		"path_hints_accepted_total",
-		"ICMP errors from the underlay that triggered probes.",
-		nil, one(func(s *snapshot) uint64 { return s.probes.HintsAccepted }),
-	},
+	one("path_hints_accepted_total", "ICMP errors from the underlay that triggered probes.",
+		func(s *snapshot) uint64 { return s.probes.HintsAccepted }),
 	{
 		"path_hints_ignored_total",
 		"ICMP errors from the underlay that were ignored, by reason.",
@@ -328,16 +206,10 @@ var table = []metric{
 			}
 		},
 	},
-	{
-		"path_probe_overflow_total",
-		"Path probes and ICMP errors that arrived faster than overlayd could handle them.",
-		nil, one(func(s *snapshot) uint64 { return s.probes.QueueLosses }),
-	},
-	{
-		"path_probe_send_errors_total",
-		"Path probes that the host could not send, for reasons other than their size.",
-		nil, one(func(s *snapshot) uint64 { return s.probes.SendErrors }),
-	},
+	one("path_probe_overflow_total", "Path probes and ICMP errors that arrived faster than overlayd could handle them.",
+		func(s *snapshot) uint64 { return s.probes.QueueLosses }),
+	one("path_probe_send_errors_total", "Path probes that the host could not send, for reasons other than their size.",
+		func(s *snapshot) uint64 { return s.probes.SendErrors }),
 }
 
 // drops are those of each network, and of datagrams that belong to none.
@@ -351,20 +223,20 @@ func drops(s *snapshot, add add) {
 }
 
 // one reads a counter of the node.
-func one(value func(*snapshot) uint64) func(*snapshot, add) {
-	return func(s *snapshot, add add) { add(float64(value(s))) }
+func one(name, help string, value func(*snapshot) uint64) metric {
+	return metric{name, help, nil, func(s *snapshot, add add) { add(float64(value(s))) }}
 }
 
-func perNetwork(value func(*vtep.NetworkStatus) float64) func(*snapshot, add) {
-	return func(s *snapshot, add add) {
+func perNetwork(name, help string, value func(*vtep.NetworkStatus) float64) metric {
+	return metric{name, help, []string{"network"}, func(s *snapshot, add add) {
 		for i := range s.networks {
 			add(value(&s.networks[i]), s.networks[i].Name)
 		}
-	}
+	}}
 }
 
-func perDirection(value func(vtep.Traffic) uint64) func(*snapshot, add) {
-	return func(s *snapshot, add add) {
+func perDirection(name, help string, value func(vtep.Traffic) uint64) metric {
+	return metric{name, help, []string{"network", "direction"}, func(s *snapshot, add add) {
 		for i := range s.networks {
 			n, k := s.networks[i].Name, &s.networks[i].Counters
 			add(float64(value(k.TAPIn)), n, "tap_in")
@@ -372,41 +244,41 @@ func perDirection(value func(vtep.Traffic) uint64) func(*snapshot, add) {
 			add(float64(value(k.UnderlayIn)), n, "underlay_in")
 			add(float64(value(k.UnderlayOut)), n, "underlay_out")
 		}
-	}
+	}}
 }
 
-func perFastPath(value func(vtep.Traffic) uint64) func(*snapshot, add) {
-	return func(s *snapshot, add add) {
+func perFastPath(name, help string, value func(vtep.Traffic) uint64) metric {
+	return metric{name, help, []string{"network", "direction"}, func(s *snapshot, add add) {
 		for _, n := range s.networks {
 			add(float64(value(n.FastIn)), n.Name, "in")
 			add(float64(value(n.FastOut)), n.Name, "out")
 		}
-	}
+	}}
 }
 
 // perPeer leaves out peers of which the value is not known, as do perPath and perCandidate.
-func perPeer(value func(*vtep.PeerStatus) (float64, bool)) func(*snapshot, add) {
-	return func(s *snapshot, add add) {
+func perPeer(name, help string, value func(*vtep.PeerStatus) (float64, bool)) metric {
+	return metric{name, help, []string{"peer"}, func(s *snapshot, add add) {
 		for i := range s.peers {
 			if v, known := value(&s.peers[i]); known {
 				add(v, s.peers[i].Address.String())
 			}
 		}
-	}
+	}}
 }
 
-func perPath(value func(*vtep.PathStatus) (float64, bool)) func(*snapshot, add) {
-	return func(s *snapshot, add add) {
+func perPath(name, help string, value func(*vtep.PathStatus) (float64, bool)) metric {
+	return metric{name, help, []string{"peer"}, func(s *snapshot, add add) {
 		for i := range s.paths {
 			if v, known := value(&s.paths[i]); known {
 				add(v, s.paths[i].Peer.String())
 			}
 		}
-	}
+	}}
 }
 
-func perCandidate(value func(*vtep.CandidateStatus) (float64, bool)) func(*snapshot, add) {
-	return func(s *snapshot, add add) {
+func perCandidate(name, help string, value func(*vtep.CandidateStatus) (float64, bool)) metric {
+	return metric{name, help, []string{"peer", "remote"}, func(s *snapshot, add add) {
 		for _, p := range s.paths {
 			for i := range p.Candidates {
 				if v, known := value(&p.Candidates[i]); known {
@@ -414,23 +286,23 @@ func perCandidate(value func(*vtep.CandidateStatus) (float64, bool)) func(*snaps
 				}
 			}
 		}
-	}
+	}}
 }
 
-func ofCluster(value func(*controlplane.Health) float64) func(*snapshot, add) {
-	return func(s *snapshot, add add) {
+func ofCluster(name, help string, value func(*controlplane.Health) float64) metric {
+	return metric{name, help, nil, func(s *snapshot, add add) {
 		if s.cluster != nil {
 			add(value(s.cluster))
 		}
-	}
+	}}
 }
 
-func tracked(value func(*hostnet.Tracking) uint64) func(*snapshot, add) {
-	return func(s *snapshot, add add) {
+func tracked(name, help string, value func(*hostnet.Tracking) uint64) metric {
+	return metric{name, help, nil, func(s *snapshot, add add) {
 		if s.tracking.Limit > 0 {
 			add(float64(value(&s.tracking)))
 		}
-	}
+	}}
 }
 
 func flag(b bool) float64 {
