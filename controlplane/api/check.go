@@ -1,6 +1,7 @@
 package api
 
 import (
+	"cmp"
 	"fmt"
 	"strings"
 
@@ -22,23 +23,16 @@ const (
 )
 
 func checkInit(req *overlaydv1.InitRequest) error {
-	if err := checkAdvertise(req.Advertise); err != nil {
-		return err
-	}
-	return checkName("name", req.Name)
+	return cmp.Or(checkAdvertise(req.Advertise), checkName("name", req.Name))
 }
 
 func checkJoin(req *overlaydv1.JoinRequest) error {
-	if err := checkToken("token", req.Token); err != nil {
-		return err
-	}
-	if err := checkRemotes("remotes", req.Remotes); err != nil {
-		return err
-	}
-	if err := checkAdvertise(req.Advertise); err != nil {
-		return err
-	}
-	return checkName("name", req.Name)
+	return cmp.Or(
+		checkToken("token", req.Token),
+		checkRemotes("remotes", req.Remotes),
+		checkAdvertise(req.Advertise),
+		checkName("name", req.Name),
+	)
 }
 
 func checkAdvertise(list []string) error {
@@ -90,10 +84,10 @@ func checkUpdateNode(req *overlaydv1.UpdateNodeRequest) error {
 			return err
 		}
 	}
-	if err := checkWord("role", req.Role, RoleWorker, RoleManager); err != nil {
-		return err
-	}
-	return checkWord("availability", req.Availability, AvailabilityActive, AvailabilityDrain)
+	return cmp.Or(
+		checkWord("role", req.Role, RoleWorker, RoleManager),
+		checkWord("availability", req.Availability, AvailabilityActive, AvailabilityDrain),
+	)
 }
 
 // AdvertiseAuto is in the place of an address in UpdateNodeRequest.advertise, alone, for a node that is to be known by the addresses
@@ -111,10 +105,7 @@ func checkCreateNetwork(req *overlaydv1.CreateNetworkRequest) error {
 	if req.Name == "" {
 		return invalid("name", "it is missing; choose one")
 	}
-	if err := checkName("name", req.Name); err != nil {
-		return err
-	}
-	if err := checkVNI("vni", req.Vni); err != nil {
+	if err := cmp.Or(checkName("name", req.Name), checkVNI("vni", req.Vni)); err != nil {
 		return err
 	}
 	subnets, err := checkSubnets("subnets", req.Subnets)
@@ -124,16 +115,12 @@ func checkCreateNetwork(req *overlaydv1.CreateNetworkRequest) error {
 	if req.Gateways, err = checkGateways("gateways", req.Gateways, subnets); err != nil {
 		return err
 	}
-	if err := checkMTU("mtu", req.Mtu, subnets); err != nil {
-		return err
-	}
-	if err := checkFloodRate(req.FloodRate); err != nil {
-		return err
-	}
-	if err := checkWayOut(req.Internal, req.Metadata); err != nil {
-		return err
-	}
-	return checkMSS("mss", req.Mss, req.Mtu)
+	return cmp.Or(
+		checkMTU("mtu", req.Mtu, subnets),
+		checkFloodRate(req.FloodRate),
+		checkWayOut(req.Internal, req.Metadata),
+		checkMSS("mss", req.Mss, req.Mtu),
+	)
 }
 
 func checkGetNetwork(req *overlaydv1.GetNetworkRequest) error {
@@ -147,10 +134,7 @@ func checkUpdateNetwork(req *overlaydv1.UpdateNetworkRequest) error {
 	if req.Internal == nil && req.Metadata == nil && req.FloodRate == nil {
 		return invalid("internal", "neither it nor metadata nor flood_rate is set, so nothing would change; set one of them")
 	}
-	if err := checkWayOut(req.GetInternal(), req.GetMetadata()); err != nil {
-		return err
-	}
-	return checkFloodRate(req.GetFloodRate())
+	return cmp.Or(checkWayOut(req.GetInternal(), req.GetMetadata()), checkFloodRate(req.GetFloodRate()))
 }
 
 func checkWayOut(internal, metadata bool) error {
@@ -165,13 +149,7 @@ func checkRemoveNetwork(req *overlaydv1.RemoveNetworkRequest) error {
 }
 
 func checkAddEndpoint(req *overlaydv1.AddEndpointRequest) error {
-	if err := checkRef("network", req.Network); err != nil {
-		return err
-	}
-	if err := checkNetNS("netns", req.Netns); err != nil {
-		return err
-	}
-	if err := checkName("name", req.Name); err != nil {
+	if err := cmp.Or(checkRef("network", req.Network), checkNetNS("netns", req.Netns), checkName("name", req.Name)); err != nil {
 		return err
 	}
 	if err := atMost("aliases", len(req.Aliases), maxAliases); err != nil {
@@ -203,44 +181,29 @@ func checkAddEndpoint(req *overlaydv1.AddEndpointRequest) error {
 	if req.Mac, err = checkMAC("mac", req.Mac); err != nil {
 		return err
 	}
-	if err := checkInterface("interface", req.Interface); err != nil {
-		return err
-	}
-	if err := checkAllowed("allow_addresses", req.AllowAddresses); err != nil {
-		return err
-	}
-	if err := checkMACs("allow_macs", req.AllowMacs); err != nil {
-		return err
-	}
-	return checkPorts("publish", req.Publish, portspec.Parse)
+	return cmp.Or(
+		checkInterface("interface", req.Interface),
+		checkAllowed("allow_addresses", req.AllowAddresses),
+		checkMACs("allow_macs", req.AllowMacs),
+		checkPorts("publish", req.Publish, portspec.Parse),
+	)
 }
 
 func checkUpdateEndpoint(req *overlaydv1.UpdateEndpointRequest) error {
-	if err := checkRef("network", req.Network); err != nil {
-		return err
-	}
-	if err := checkRef("endpoint", req.Endpoint); err != nil {
+	if err := cmp.Or(checkRef("network", req.Network), checkRef("endpoint", req.Endpoint)); err != nil {
 		return err
 	}
 	if len(req.Publish)+len(req.Unpublish)+len(req.AllowAddresses)+len(req.DisallowAddresses)+len(req.AllowMacs)+len(req.DisallowMacs) == 0 && req.Router == nil {
 		return invalid("publish", "nothing is set, so nothing would change; set a port, an address, a MAC address or router")
 	}
-	if err := checkMACs("allow_macs", req.AllowMacs); err != nil {
-		return err
-	}
-	if err := checkMACs("disallow_macs", req.DisallowMacs); err != nil {
-		return err
-	}
-	if err := checkAllowed("allow_addresses", req.AllowAddresses); err != nil {
-		return err
-	}
-	if err := checkAllowed("disallow_addresses", req.DisallowAddresses); err != nil {
-		return err
-	}
-	if err := checkPorts("publish", req.Publish, portspec.Parse); err != nil {
-		return err
-	}
-	return checkPorts("unpublish", req.Unpublish, portspec.ParseHost)
+	return cmp.Or(
+		checkMACs("allow_macs", req.AllowMacs),
+		checkMACs("disallow_macs", req.DisallowMacs),
+		checkAllowed("allow_addresses", req.AllowAddresses),
+		checkAllowed("disallow_addresses", req.DisallowAddresses),
+		checkPorts("publish", req.Publish, portspec.Parse),
+		checkPorts("unpublish", req.Unpublish, portspec.ParseHost),
+	)
 }
 
 func checkListEndpoints(req *overlaydv1.ListEndpointsRequest) error {
@@ -264,10 +227,7 @@ func checkListEndpoints(req *overlaydv1.ListEndpointsRequest) error {
 }
 
 func checkRemoveEndpoint(req *overlaydv1.RemoveEndpointRequest) error {
-	if err := checkRef("network", req.Network); err != nil {
-		return err
-	}
-	return checkRef("endpoint", req.Endpoint)
+	return cmp.Or(checkRef("network", req.Network), checkRef("endpoint", req.Endpoint))
 }
 
 // invalid is the error of a field that is missing or malformed.

@@ -47,11 +47,16 @@ func call[Req, Res any](ctx context.Context, s clusterService, name string, req 
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	res, err := do(ctx, req)
+	return outcome(ctx, s, name, res, err)
+}
+
+// outcome is what the caller is told of the result of a Cluster's method.
+func outcome[Res any](ctx context.Context, s clusterService, name string, res *Res, err error) (*Res, error) {
+	if err == nil && res == nil {
+		err = errors.New("the daemon gave no answer: this is a bug in overlayd, please report it")
+	}
 	if err != nil {
 		return nil, s.outward(ctx, name, err)
-	}
-	if res == nil {
-		return nil, s.outward(ctx, name, errors.New("the daemon gave no answer: this is a bug in overlayd, please report it"))
 	}
 	return res, nil
 }
@@ -203,13 +208,7 @@ func (s clusterService) Restore(ctx context.Context, stream *connect.ClientStrea
 		// That of the stream says more than what the Cluster made of it.
 		return nil, r.fault
 	}
-	if err == nil && res == nil {
-		err = errors.New("the daemon gave no answer: this is a bug in overlayd, please report it")
-	}
-	if err != nil {
-		return nil, s.outward(ctx, "Restore", err)
-	}
-	return res, nil
+	return outcome(ctx, s, "Restore", res, err)
 }
 
 // chunkWriter sends what is written to it in chunks of MaxChunk.

@@ -237,7 +237,7 @@ func checkGateways(field string, list []string, subnets []netip.Prefix) ([]strin
 			return nil, invalid(one, "%v is in none of the subnets; choose an address of %v", a, subnets[min(i, len(subnets)-1)])
 		case out[at] != "":
 			return nil, invalid(one, "%v is the second gateway in %v, after %s; give one", a, subnets[at], out[at])
-		case a == subnets[at].Addr() || a.Is4() && a == lastOf(subnets[at]):
+		case a == subnets[at].Addr() || a.Is4() && !subnets[at].Contains(a.Next()):
 			return nil, invalid(one, "%v stands for all of %v; choose another address of it", a, subnets[at])
 		}
 		out[at] = a.String()
@@ -304,15 +304,6 @@ func checkFloodRate(n uint32) error {
 		return invalid("flood_rate", "%d is out of range; choose from 1 to %d frames a second, or 0 for what each host says", n, maxFloodRate)
 	}
 	return nil
-}
-
-// lastOf returns the last address of an IPv4 prefix, its broadcast address.
-func lastOf(p netip.Prefix) netip.Addr {
-	b := p.Addr().As4()
-	for i := p.Bits(); i < 32; i++ {
-		b[i/8] |= 0x80 >> (i % 8)
-	}
-	return netip.AddrFrom4(b)
 }
 
 func checkVNI(field string, n uint32) error {

@@ -1,6 +1,7 @@
 package api
 
 import (
+	"cmp"
 	"errors"
 	"runtime/debug"
 
@@ -51,10 +52,7 @@ func BuildVersion() *overlaydv1.Version {
 	if !ok {
 		return &overlaydv1.Version{Version: "(unknown)"}
 	}
-	v := &overlaydv1.Version{Version: info.Main.Version, GoVersion: info.GoVersion}
-	if v.Version == "" {
-		v.Version = "(devel)"
-	}
+	v := &overlaydv1.Version{Version: cmp.Or(info.Main.Version, "(devel)"), GoVersion: info.GoVersion}
 	dirty := false
 	for _, s := range info.Settings {
 		switch s.Key {

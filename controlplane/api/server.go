@@ -1,6 +1,7 @@
 package api
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -30,10 +31,8 @@ func NewServer(node Node, cluster Cluster, log *slog.Logger) (*Server, error) {
 	if node == nil {
 		return nil, errors.New("make the API server: no node to serve")
 	}
-	if log == nil {
-		log = slog.Default()
-	}
-	return &Server{node: node, cluster: cluster, log: log, stop: make(chan struct{})}, nil
+
+	return &Server{node: node, cluster: cluster, log: cmp.Or(log, slog.Default()), stop: make(chan struct{})}, nil
 }
 
 // WithoutCluster has all that is asked of the cluster refused with a reason. It is for a server without a Cluster, and to be

@@ -178,10 +178,8 @@ func (s nodeService) checkNetwork(name string) error {
 	if n, ok := s.node.(interface{ HasNetwork(string) bool }); ok && n.HasNetwork(name) {
 		return nil
 	}
-	for _, n := range s.node.Networks() {
-		if n.Name == name {
-			return nil
-		}
+	if slices.ContainsFunc(s.node.Networks(), func(n *overlaydv1.Network) bool { return n.Name == name }) {
+		return nil
 	}
 	return s.noNetwork(name)
 }

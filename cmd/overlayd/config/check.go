@@ -1,6 +1,7 @@
 package config
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"net"
@@ -28,14 +29,8 @@ var devicePattern = regexp.MustCompile(`^([A-Za-z0-9._-]{1,15}|[A-Za-z0-9._-]{1,
 
 // check applies every rule to what has been decoded, in the order of the keys.
 func (c *Config) check(facts Facts) error {
-	if err := name(c.Node); err != nil {
-		return c.At("node", err)
-	}
-	if err := socketPath(c.Socket); err != nil {
-		return c.At("socket", err)
-	}
-	if err := listenAddress(c.Metrics); err != nil {
-		return c.At("metrics", err)
+	if err := cmp.Or(c.at("node", name(c.Node)), c.at("socket", socketPath(c.Socket)), c.at("metrics", listenAddress(c.Metrics))); err != nil {
+		return err
 	}
 	for i, f := range c.Disable {
 		if !slices.Contains(facts.Features, f) {
@@ -53,10 +48,7 @@ func (c *Config) check(facts Facts) error {
 			return c.failf(fmt.Sprintf("clamp_mss[%d]", i), "%q is no name of a bridge: write one as `ip link` shows it, such as docker0, or br-* for all that begin with br-", d)
 		}
 	}
-	if err := c.checkUnderlay(); err != nil {
-		return err
-	}
-	if err := c.checkCluster(); err != nil {
+	if err := cmp.Or(c.checkUnderlay(), c.checkCluster()); err != nil {
 		return err
 	}
 	for key, path := range map[string]string{"docker.plugin": c.Docker.Plugin, "docker.engine": c.Docker.Engine} {
@@ -94,8 +86,8 @@ func (c *Config) checkUnderlay() error {
 	if u.Port < 1 || u.Port > 65535 {
 		return c.failf("underlay.port", "%d is out of range: choose from 1 to 65535; VXLAN's own is %d", u.Port, DefaultPort)
 	}
-	if u.TTL < 1 || u.TTL > 255 {
-		return c.failf("underlay.ttl", "%d is out of range: choose from 1 to 255", u.TTL)
+	if err := c.fromOneTo("underlay.ttl", u.TTL, 255); err != nil {
+		return err
 	}
 	if policies := []string{"auto", "on", "off"}; !slices.Contains(policies, u.Checksum) {
 		return c.failf("underlay.checksum", "%q is not a policy: choose from %s", u.Checksum, strings.Join(policies, ", "))
@@ -104,10 +96,7 @@ func (c *Config) checkUnderlay() error {
 	used := map[netip.Addr]string{}
 	for i, a := range u.Addresses {
 		path := fmt.Sprintf("underlay.addresses[%d]", i)
-		if err := unicast(a); err != nil {
-			return c.At(path, err)
-		}
-		if err := once(c, used, a, path, "the address"); err != nil {
+		if err := cmp.Or(c.at(path, unicast(a)), once(c, used, a, path, "the address")); err != nil {
 			return err
 		}
 	}
@@ -126,13 +115,8 @@ func (c *Config) checkCluster() error {
 		}
 	}
 	k := &c.Cluster
-	for _, p := range []struct {
-		key  string
-		port int
-	}{{"cluster.control_port", k.ControlPort}, {"cluster.gossip_port", k.GossipPort}} {
-		if p.port < 1 || p.port > 65535 {
-			return c.failf(p.key, "%d is out of range: choose from 1 to 65535", p.port)
-		}
+	if err := cmp.Or(c.fromOneTo("cluster.control_port", k.ControlPort, 65535), c.fromOneTo("cluster.gossip_port", k.GossipPort, 65535)); err != nil {
+		return err
 	}
 	if k.ControlPort == k.GossipPort {
 		return c.failf("cluster.gossip_port", "%d is the control port too, and both use TCP: choose two", k.GossipPort)
@@ -143,8 +127,13 @@ func (c *Config) checkCluster() error {
 	if k.FloodRate < 1 || k.FloodRate > maxFloodRate {
 		return c.failf("cluster.flood_rate", "%d is out of range: choose from 1 to %d frames a second", k.FloodRate, maxFloodRate)
 	}
-	if k.RaftMultiplier < 1 || k.RaftMultiplier > 10 {
-		return c.failf("cluster.raft_multiplier", "%d is out of range: choose from 1 to 10", k.RaftMultiplier)
+	return c.fromOneTo("cluster.raft_multiplier", k.RaftMultiplier, 10)
+}
+
+// fromOneTo checks the range of the key with this path.
+func (c *Config) fromOneTo(path string, n, most int) error {
+	if n < 1 || n > most {
+		return c.failf(path, "%d is out of range: choose from 1 to %d", n, most)
 	}
 	return nil
 }

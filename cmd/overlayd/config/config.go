@@ -190,6 +190,14 @@ func (c *Config) At(path string, err error) *Error {
 	return &Error{Where: where, Key: path, Err: err}
 }
 
+// at is At for the result of a check, which may be nil.
+func (c *Config) at(path string, err error) error {
+	if err == nil {
+		return nil
+	}
+	return c.At(path, err)
+}
+
 // failf is At with a format.
 func (c *Config) failf(path, format string, args ...any) error {
 	return c.At(path, fmt.Errorf(format, args...))

@@ -1,6 +1,7 @@
 package config
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"net/netip"
@@ -36,10 +37,7 @@ func once[V comparable](c *Config, used map[V]string, v V, path, what string) er
 func (c *Config) checkNetwork(i int, facts Facts, seen taken) error {
 	n := &c.Networks[i]
 	base := fmt.Sprintf("networks[%d]", i)
-	if err := name(n.Name); err != nil {
-		return c.At(base+".name", err)
-	}
-	if err := once(c, seen.names, n.Name, base+".name", "the name"); err != nil {
+	if err := cmp.Or(c.at(base+".name", name(n.Name)), once(c, seen.names, n.Name, base+".name", "the name")); err != nil {
 		return err
 	}
 	if n.Encrypted {
@@ -51,41 +49,23 @@ func (c *Config) checkNetwork(i int, facts Facts, seen taken) error {
 	if err := once(c, seen.vnis, n.VNI.String(), base+".vni", "VNI"); err != nil {
 		return err
 	}
-	if err := device(n.Device); err != nil {
-		return c.At(base+".device", err)
-	}
-	if err := once(c, seen.devices, n.Device, base+".device", "the device"); err != nil {
+	if err := cmp.Or(c.at(base+".device", device(n.Device)), once(c, seen.devices, n.Device, base+".device", "the device")); err != nil {
 		return err
 	}
 	for j, p := range n.Addresses {
 		path := fmt.Sprintf("%s.address[%d]", base, j)
-		if err := hostPrefix(p); err != nil {
-			return c.At(path, err)
-		}
-		if err := once(c, seen.addresses, p.Addr(), path, "the address"); err != nil {
+		if err := cmp.Or(c.at(path, hostPrefix(p)), once(c, seen.addresses, p.Addr(), path, "the address")); err != nil {
 			return err
 		}
 	}
-	if err := c.checkPeers(n, base, facts); err != nil {
-		return err
-	}
-	if err := c.checkMTU(n, base); err != nil {
-		return err
-	}
-	if err := c.checkMSS(n, base); err != nil {
-		return err
-	}
-	return c.checkEndpoints(n, base)
+	return cmp.Or(c.checkPeers(n, base, facts), c.checkMTU(n, base), c.checkMSS(n, base), c.checkEndpoints(n, base))
 }
 
 func (c *Config) checkPeers(n *Network, base string, facts Facts) error {
 	used := make(map[netip.Addr]string, len(n.Peers))
 	for j, a := range n.Peers {
 		path := fmt.Sprintf("%s.peers[%d]", base, j)
-		if err := c.checkPeer(a, facts); err != nil {
-			return c.At(path, err)
-		}
-		if err := once(c, used, a, path, "the peer"); err != nil {
+		if err := cmp.Or(c.at(path, c.checkPeer(a, facts)), once(c, used, a, path, "the peer")); err != nil {
 			return err
 		}
 	}
@@ -133,10 +113,7 @@ func (c *Config) checkMSS(n *Network, base string) error {
 	if !c.configured(path) {
 		return nil
 	}
-	if err := mtu.CheckMSS(int64(n.MSS), n.MTU); err != nil {
-		return c.At(path, err)
-	}
-	return nil
+	return c.at(path, mtu.CheckMSS(int64(n.MSS), n.MTU))
 }
 
 func (c *Config) checkEndpoints(n *Network, base string) error {
@@ -162,10 +139,7 @@ func (c *Config) checkEndpoints(n *Network, base string) error {
 		}
 		for k, ip := range e.IPs {
 			path := fmt.Sprintf("%s.ips[%d]", at, k)
-			if err := station(ip); err != nil {
-				return c.At(path, err)
-			}
-			if err := once(c, ips, ip, path, "the address"); err != nil {
+			if err := cmp.Or(c.at(path, station(ip)), once(c, ips, ip, path, "the address")); err != nil {
 				return err
 			}
 		}

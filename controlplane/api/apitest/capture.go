@@ -6,6 +6,7 @@ import (
 
 	"github.com/overlayd/overlayd/controlplane/api"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	"github.com/overlayd/overlayd/internal/loop"
 )
 
 var _ api.Capturer = (*Node)(nil)
@@ -15,8 +16,6 @@ func (n *Node) Capture(ctx context.Context, _ *overlaydv1.CaptureRequest, send f
 	n.mu.Lock()
 	all := clones(n.c.Captured)
 	n.mu.Unlock()
-	tick := time.NewTicker(10 * time.Millisecond)
-	defer tick.Stop()
 	for {
 		for _, res := range all {
 			if err := send(res); err != nil {
@@ -27,9 +26,7 @@ func (n *Node) Capture(ctx context.Context, _ *overlaydv1.CaptureRequest, send f
 			last := all[len(all)-1]
 			all = []*overlaydv1.CaptureResponse{{Node: last.Node, Missed: last.Missed, MissedDrops: last.MissedDrops}}
 		}
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
+		if !loop.Sleep(ctx, 10*time.Millisecond) {
 			return ctx.Err()
 		}
 	}

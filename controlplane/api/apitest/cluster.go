@@ -1,6 +1,7 @@
 package apitest
 
 import (
+	"cmp"
 	"context"
 	"encoding/hex"
 	"fmt"
@@ -109,11 +110,9 @@ func (c *Cluster) self() *overlaydv1.Node {
 }
 
 func (c *Cluster) addSelf(name, role string, addresses []string) *overlaydv1.Node {
-	if name == "" {
-		name = "h1"
-	}
+
 	n := &overlaydv1.Node{
-		Id: c.id(), Name: name, Role: role, Availability: api.AvailabilityActive, Status: api.NodeReady, Addresses: addresses,
+		Id: c.id(), Name: cmp.Or(name, "h1"), Role: role, Availability: api.AvailabilityActive, Status: api.NodeReady, Addresses: addresses,
 		ControlPort: 7789, GossipPort: 7790, VxlanPort: 4789, Joined: timestamppb.New(c.now), Self: true,
 	}
 	c.c.Nodes = append(c.c.Nodes, n)

@@ -1,6 +1,7 @@
 package apitest
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net/netip"
@@ -67,15 +68,9 @@ func (c *Cluster) UpdateNode(_ context.Context, req *overlaydv1.UpdateNodeReques
 	if req.Role == api.RoleWorker && n.Role == api.RoleManager && c.managers() == 1 {
 		return nil, api.Errorf(api.Refused, "role", "%s is the last manager; promote another node first", n.Name)
 	}
-	if req.Role != "" {
-		n.Role = req.Role
-	}
-	if req.Availability != "" {
-		n.Availability = req.Availability
-	}
-	if req.Name != "" {
-		n.Name = req.Name
-	}
+	n.Role = cmp.Or(req.Role, n.Role)
+	n.Availability = cmp.Or(req.Availability, n.Availability)
+	n.Name = cmp.Or(req.Name, n.Name)
 	if len(req.Advertise) > 0 {
 		if !n.Self {
 			return nil, api.Errorf(api.Refused, "advertise", "%s is another host, and only it knows its addresses: run this there", n.Name)
@@ -115,9 +110,7 @@ func (c *Cluster) CreateNetwork(_ context.Context, req *overlaydv1.CreateNetwork
 		Id: c.id(), Name: req.Name, Vni: req.Vni, Subnets: req.Subnets, Gateways: req.Gateways, Mtu: req.Mtu, Mss: req.Mss, Created: timestamppb.New(c.now),
 		WayOut: !req.Internal, Metadata: req.Metadata, FloodRate: req.FloodRate, Encrypted: req.Encrypted,
 	}
-	if n.Vni == 0 {
-		n.Vni = 4096 + uint32(len(c.c.Networks))
-	}
+	n.Vni = cmp.Or(n.Vni, 4096+uint32(len(c.c.Networks)))
 	if len(n.Subnets) == 0 {
 		n.Subnets = []string{fmt.Sprintf("10.0.%d.0/24", len(c.c.Networks))}
 	}
@@ -217,12 +210,8 @@ func (c *Cluster) AddEndpoint(_ context.Context, req *overlaydv1.AddEndpointRequ
 		}
 		e.Ips = []string{a.String()}
 	}
-	if e.Mac == "" {
-		e.Mac = "02:42:00:00:00:" + e.Id[14:]
-	}
-	if e.Interface == "" {
-		e.Interface = "eth0"
-	}
+	e.Mac = cmp.Or(e.Mac, "02:42:00:00:00:"+e.Id[14:])
+	e.Interface = cmp.Or(e.Interface, "eth0")
 	n.Endpoints++
 	c.c.Endpoints = append(c.c.Endpoints, e)
 	return &overlaydv1.AddEndpointResponse{Endpoint: proto.CloneOf(e)}, nil
