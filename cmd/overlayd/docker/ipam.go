@@ -1,6 +1,7 @@
 package docker
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -274,9 +275,7 @@ func (p *Plugin) gateway(network string, subnet netip.Prefix, want netip.Addr) (
 		own := slices.IndexFunc(n.Gateways, subnet.Contains)
 		switch {
 		case !want.IsValid(), want == subnet.Masked().Addr(), own >= 0 && want == n.Gateways[own]:
-			if !want.IsValid() {
-				want = subnet.Masked().Addr()
-			}
+			want = cmp.Or(want, subnet.Masked().Addr())
 			return map[string]any{"Address": netip.PrefixFrom(want, subnet.Bits()).String(), "Data": map[string]string{}}, nil
 		case own >= 0:
 			return nil, fmt.Errorf("the gateway of network %s is %v: leave --gateway out", n.Name, n.Gateways[own])

@@ -12,6 +12,9 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/overlayd/overlayd/internal/health"
+	"github.com/overlayd/overlayd/internal/loop"
 )
 
 // A Namer asks again for what it did not get, or could not tell the cluster, after namesAgain, and then after twice as long each
@@ -26,33 +29,30 @@ const (
 type Namer struct {
 	cluster Cluster
 	engine  engine
-	log     *slog.Logger
-	problem string // as logged last
+	health  *health.Tracker
 }
+
+var namesFailed = &health.Check{Level: slog.LevelWarn, Message: "containers of other hosts do not find those of Docker by name"}
 
 // NewNamer returns a namer for the engine that listens on a socket.
 func NewNamer(c Cluster, engine string, log *slog.Logger) *Namer {
-	return &Namer{cluster: c, engine: newEngine(engine), log: log}
+	return &Namer{cluster: c, engine: newEngine(engine), health: health.New(log)}
 }
 
 // Run names containers as they are connected, until ctx ends. Those that ran already are named first.
 func (n *Namer) Run(ctx context.Context) error {
-	wait := namesAgain
-	for {
+	retry := loop.Backoff{Min: namesAgain, Max: namesMost}
+	loop.Run(ctx, nil, func() time.Duration {
 		// Events come from the moment of the request on, so that none is missed between them and the list.
 		if events, err := n.engine.events(ctx); err == nil {
 			if n.follow(ctx, events) {
-				wait = namesAgain
+				retry.Reset()
 			}
 			_ = events.Close() // only read from
 		}
-		select {
-		case <-time.After(wait):
-			wait = min(2*wait, namesMost)
-		case <-ctx.Done():
-			return nil
-		}
-	}
+		return retry.Fail(time.Now())
+	})
+	return nil
 }
 
 // follow names containers until the engine ends, or one cannot be named. It reports whether all were that ran at first.
@@ -98,14 +98,9 @@ func (n *Namer) name(ctx context.Context, id string) bool {
 		if !ok {
 			continue
 		}
-		problem := ""
-		if err := n.cluster.SetNames(ctx, e.ID, namesOf(c.Name, id, slices.Concat(at.Aliases, at.DNSNames))); err != nil {
-			problem, all = err.Error(), false
-		}
-		if problem != "" && problem != n.problem {
-			n.log.Warn("containers of other hosts do not find those of Docker by name", "container", c.Name, "error", problem)
-		}
-		n.problem = problem
+		err := n.cluster.SetNames(ctx, e.ID, namesOf(c.Name, id, slices.Concat(at.Aliases, at.DNSNames)))
+		n.health.Set(namesFailed, "", err, "container", c.Name)
+		all = all && err == nil
 	}
 	return all
 }

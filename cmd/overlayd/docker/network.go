@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"net/netip"
 	"slices"
 )
@@ -149,10 +150,5 @@ func (p *Plugin) deleteEndpoint(_ context.Context, in *joinRequest) (any, error)
 func (p *Plugin) lives(id string) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	for _, joined := range p.joined {
-		if joined == id {
-			return true
-		}
-	}
-	return false
+	return slices.Contains(slices.Collect(maps.Values(p.joined)), id)
 }

@@ -10,6 +10,8 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"github.com/overlayd/overlayd/internal/loop"
 )
 
 // publishEvery is how often the engine is looked at without a change in the cluster: it may have come, or have lost a network.
@@ -38,17 +40,11 @@ func NewPublisher(c Cluster, engine, driver string, port int, log *slog.Logger) 
 
 // Run publishes until ctx ends: at once, whenever changed has something, and now and then.
 func (p *Publisher) Run(ctx context.Context, changed <-chan struct{}) error {
-	tick := time.NewTicker(publishEvery)
-	defer tick.Stop()
-	for {
+	loop.Run(ctx, changed, func() time.Duration {
 		p.publish(ctx)
-		select {
-		case <-changed:
-		case <-tick.C:
-		case <-ctx.Done():
-			return nil
-		}
-	}
+		return publishEvery
+	})
+	return nil
 }
 
 // Problems says which networks the engine does not have, and why, for people.
@@ -102,23 +98,20 @@ func (p *Publisher) tidy(ctx context.Context, networks []Network, there []engine
 		})
 	}
 	return slices.DeleteFunc(slices.Clone(there), func(n engineNetwork) bool {
-		if changed(n) {
-			err := p.engine.remove(ctx, n.ID)
-			if _, refused := errors.AsType[refusal](err); refused {
-				problems[n.Name] = fmt.Sprintf("network %s has another way out now than its containers in the Docker engine, which have to end first: %v", n.Name, err)
-			}
-			return err == nil
-		}
-		gone := stale(n)
-		if !gone && n.Scope == scopeSwarm && n.ConfigFrom != nil { // it goes with the one that it has its settings from
-			gone = slices.ContainsFunc(there, func(o engineNetwork) bool { return o.Name == n.ConfigFrom.Network && stale(o) })
-		}
-		if !gone {
+		// A network of the Swarm goes with the one that it has its settings from.
+		staleSettings := func(o engineNetwork) bool { return o.Name == n.ConfigFrom.Network && stale(o) }
+		var why string // if the engine refuses
+		switch {
+		case changed(n):
+			why = "has another way out now than its containers in the Docker engine, which have to end first"
+		case stale(n), n.Scope == scopeSwarm && n.ConfigFrom != nil && slices.ContainsFunc(there, staleSettings):
+			why = "is gone from the cluster, and the Docker engine still uses it"
+		default:
 			return false
 		}
 		err := p.engine.remove(ctx, n.ID)
 		if _, refused := errors.AsType[refusal](err); refused {
-			problems[n.Name] = fmt.Sprintf("network %s is gone from the cluster, and the Docker engine still uses it: %v", n.Name, err)
+			problems[n.Name] = fmt.Sprintf("network %s %s: %v", n.Name, why, err)
 		}
 		return err == nil
 	})

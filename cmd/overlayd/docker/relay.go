@@ -8,6 +8,8 @@ import (
 	"net/http"
 	"net/http/httputil"
 	"time"
+
+	"github.com/overlayd/overlayd/internal/loop"
 )
 
 const (
@@ -41,18 +43,12 @@ func relay(socket string, patience time.Duration, log *slog.Logger) http.Handler
 }
 
 // dial connects to a socket, which may appear only now.
-func dial(ctx context.Context, socket string, patience time.Duration) (net.Conn, error) {
+func dial(ctx context.Context, socket string, patience time.Duration) (c net.Conn, err error) {
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
-	for {
-		c, err := new(net.Dialer).DialContext(ctx, "unix", socket)
-		if err == nil {
-			return c, nil
-		}
-		select {
-		case <-time.After(relayAgain):
-		case <-ctx.Done():
-			return nil, err
-		}
-	}
+	loop.Until(ctx, relayAgain, func() bool {
+		c, err = new(net.Dialer).DialContext(ctx, "unix", socket)
+		return err == nil
+	})
+	return c, err
 }

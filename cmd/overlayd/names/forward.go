@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
 	"net"
 	"net/netip"
 	"os"
@@ -14,6 +15,8 @@ import (
 	"time"
 
 	"github.com/miekg/dns"
+
+	"github.com/overlayd/overlayd/internal/health"
 )
 
 // ResolvConf is the file that names the resolvers of a host.
@@ -38,24 +41,28 @@ var errBusy = errors.New("too many questions are under way")
 
 // Forwarder asks the resolvers of the host. Make one with NewForwarder.
 type Forwarder struct {
-	file string
-	own  func(netip.Addr) bool
-	log  *slog.Logger
+	file   string
+	own    func(netip.Addr) bool
+	health *health.Tracker
 
-	mu      sync.Mutex
-	stamp   os.FileInfo // of the file when it was read; nil: it could not be
-	conf    resolvConf
-	failed  map[netip.Addr]time.Time // by resolver, until it answers
-	busy    map[netip.Addr]int       // by container
-	all     int
-	good    time.Time // of the last answer
-	problem string
+	mu     sync.Mutex
+	stamp  os.FileInfo // of the file when it was read; nil: it could not be
+	conf   resolvConf
+	failed map[netip.Addr]time.Time // by resolver, until it answers
+	busy   map[netip.Addr]int       // by container
+	all    int
+	good   time.Time // of the last answer
+}
+
+var resolverSilent = &health.Check{
+	Level: slog.LevelWarn, Resolved: "the DNS servers of this host answer again",
+	Message: "a DNS server of this host does not answer; containers can resolve only the names of their networks",
 }
 
 // NewForwarder returns one that asks the resolvers in file, which is read again when it changes. own reports whether an address is
 // one at which this program answers: it is not asked, since it would ask itself.
 func NewForwarder(file string, own func(netip.Addr) bool, log *slog.Logger) *Forwarder {
-	f := &Forwarder{file: file, own: own, log: log, failed: map[netip.Addr]time.Time{}, busy: map[netip.Addr]int{}}
+	f := &Forwarder{file: file, own: own, health: health.New(log), failed: map[netip.Addr]time.Time{}, busy: map[netip.Addr]int{}}
 	f.read()
 	return f
 }
@@ -85,11 +92,7 @@ func (f *Forwarder) Search() []string {
 }
 
 // Problem says what keeps the resolvers of the host from answering, for people; "" if nothing is known.
-func (f *Forwarder) Problem() string {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	return f.problem
-}
+func (f *Forwarder) Problem() string { return f.health.Text(resolverSilent, "") }
 
 // begin counts a question of a container, and returns the resolvers to ask, in order.
 // patient is false if none of them has answered lately, so that nobody waits long for what does not come.
@@ -207,21 +210,14 @@ func (f *Forwarder) note(server netip.Addr, err error) {
 	if err == nil {
 		delete(f.failed, server)
 		f.good = time.Now()
-		if f.problem != "" {
-			f.problem = ""
-			f.log.Info("the DNS servers of this host answer again", "resolver", server)
-		}
+		f.health.Set(resolverSilent, "", nil, "resolver", server)
 		return
 	}
 	f.failed[server] = time.Now()
-	for s := range f.failed {
-		if !slices.Contains(f.conf.servers, s) {
-			delete(f.failed, s)
-		}
-	}
+	maps.DeleteFunc(f.failed, func(s netip.Addr, _ time.Time) bool { return !slices.Contains(f.conf.servers, s) })
 	// One name that nobody can resolve takes as long as a resolver that is gone.
-	if f.problem == "" && time.Since(f.good) > 2*forwardTime {
-		f.problem = fmt.Sprintf("the DNS server %v in %s does not answer, so containers can resolve only the names of their networks: check it, or configure another", server, f.file)
-		f.log.Warn("a DNS server of this host does not answer; containers can resolve only the names of their networks", "resolver", server, "file", f.file, "error", err)
+	if f.Problem() == "" && time.Since(f.good) > 2*forwardTime {
+		text := fmt.Sprintf("the DNS server %v in %s does not answer, so containers can resolve only the names of their networks: check it, or configure another", server, f.file)
+		f.health.SetText(resolverSilent, "", text, "resolver", server, "file", f.file, "error", err)
 	}
 }
