@@ -1,6 +1,7 @@
 package consensus
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -112,13 +113,6 @@ const (
 // end, short enough to be over soon after a partition has healed.
 func (t Timing) rpcTimeout() time.Duration { return max(5*t.Election/2, 500*time.Millisecond) }
 
-func setDefault[T comparable](v *T, d T) {
-	var zero T
-	if *v == zero {
-		*v = d
-	}
-}
-
 // complete checks a configuration and fills in the defaults.
 func (c *Config) complete() error {
 	switch {
@@ -134,19 +128,17 @@ func (c *Config) complete() error {
 	if err := checkAddress(c.Address); err != nil {
 		return fmt.Errorf("the address of this node: %w", err)
 	}
-	setDefault(&c.Timing.Heartbeat, 2*time.Second)
-	setDefault(&c.Timing.Election, max(2*time.Second, c.Timing.Heartbeat))
-	setDefault(&c.Timing.Lease, c.Timing.Heartbeat)
-	setDefault(&c.Timing.Commit, min(2*time.Second, c.Timing.Heartbeat))
-	setDefault(&c.Retention.Threshold, 8192)
-	setDefault(&c.Retention.Trailing, 10240)
-	setDefault(&c.Retention.Interval, 2*time.Minute)
-	setDefault(&c.Disk.Limit, time.Second)
-	setDefault(&c.Disk.Window, 10*time.Second)
-	setDefault(&c.StabilizeTime, 10*time.Second)
-	if c.Log == nil {
-		c.Log = slog.Default()
-	}
+	c.Timing.Heartbeat = cmp.Or(c.Timing.Heartbeat, 2*time.Second)
+	c.Timing.Election = cmp.Or(c.Timing.Election, max(2*time.Second, c.Timing.Heartbeat))
+	c.Timing.Lease = cmp.Or(c.Timing.Lease, c.Timing.Heartbeat)
+	c.Timing.Commit = cmp.Or(c.Timing.Commit, min(2*time.Second, c.Timing.Heartbeat))
+	c.Retention.Threshold = cmp.Or(c.Retention.Threshold, 8192)
+	c.Retention.Trailing = cmp.Or(c.Retention.Trailing, 10240)
+	c.Retention.Interval = cmp.Or(c.Retention.Interval, 2*time.Minute)
+	c.Disk.Limit = cmp.Or(c.Disk.Limit, time.Second)
+	c.Disk.Window = cmp.Or(c.Disk.Window, 10*time.Second)
+	c.StabilizeTime = cmp.Or(c.StabilizeTime, 10*time.Second)
+	c.Log = cmp.Or(c.Log, slog.Default())
 	for _, d := range []struct {
 		name string
 		d    time.Duration

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"sync"
-	"time"
 
 	"github.com/hashicorp/raft"
 
@@ -183,8 +182,8 @@ func (v *verifier) ask(ctx context.Context, rounds *sync.WaitGroup, term uint64)
 			answers <- ok && err == nil
 		})
 	}
-	limit := time.NewTimer(s.r.cfg.Timing.rpcTimeout())
-	defer limit.Stop()
+	ctx, cancel := context.WithTimeout(ctx, s.r.cfg.Timing.rpcTimeout())
+	defer cancel()
 	for left := len(others); have < need; left-- {
 		if left == 0 {
 			return s.r.notLeader()
@@ -194,8 +193,7 @@ func (v *verifier) ask(ctx context.Context, rounds *sync.WaitGroup, term uint64)
 			if ok {
 				have++
 			}
-		case <-limit.C:
-			return s.r.notLeader()
+
 		case <-ctx.Done():
 			return s.r.notLeader()
 		}

@@ -248,12 +248,8 @@ func (r *Raft) use() (*session, error) {
 
 // Err returns why this node takes no part in Raft at the moment; nil if it does.
 func (r *Raft) Err() error {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if r.session != nil {
-		return nil
-	}
-	return r.err
+	_, err := r.use()
+	return err
 }
 
 // Failed delivers an error each time that this node stops taking part, except by Stop. It takes part again by itself

@@ -1,6 +1,7 @@
 package consensus
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -159,9 +160,7 @@ func salvage(from, to string, base found) (lost, err error) {
 			if err != nil {
 				return nil, err
 			}
-			if lost == nil {
-				lost = whole // what was found is good, but there may have been more
-			}
+			lost = cmp.Or(lost, whole) // what was found is good, but there may have been more
 		}
 	}
 	if have, err := in.savedTerm(); err == nil {

@@ -242,21 +242,12 @@ func (s *session) close() error {
 // settle waits until hashicorp/raft may be shut down: during a restore it would panic, and it would not answer
 // calls whose entries are on their way to the FSM. The latter does no harm, so that wait is bounded.
 func (s *session) settle() {
-	limit := time.NewTimer(2*s.r.cfg.Timing.Lease + s.r.cfg.Timing.Commit)
-	defer limit.Stop()
-	select {
-	case <-s.idle():
-	case <-limit.C:
-	}
-	for {
+	loop.Wait(context.Background(), s.idle(), 2*s.r.cfg.Timing.Lease+s.r.cfg.Timing.Commit)
+	loop.Until(context.Background(), time.Millisecond, func() bool {
 		s.restoreMu.Lock()
-		busy := s.restoring != nil && s.restoring()
-		s.restoreMu.Unlock()
-		if !busy {
-			return
-		}
-		time.Sleep(time.Millisecond)
-	}
+		defer s.restoreMu.Unlock()
+		return s.restoring == nil || !s.restoring()
+	})
 }
 
 // await calls f, which waits for an answer of hashicorp/raft, and returns what it returns, or when ctx or the session

@@ -2,6 +2,7 @@ package gossip
 
 import (
 	"context"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -82,12 +83,5 @@ func (c *calm) end() { close(c.done) }
 // tellsOfMembers reports whether a part of a packet is a sign that memberlist has, or may soon have, something to
 // send.
 func tellsOfMembers(part []byte) bool {
-	if len(part) == 0 {
-		return false
-	}
-	switch part[0] {
-	case partSuspect, partAlive, partDead, partIndirectPing:
-		return true
-	}
-	return false
+	return len(part) > 0 && slices.Contains([]byte{partSuspect, partAlive, partDead, partIndirectPing}, part[0])
 }

@@ -2,11 +2,13 @@ package gossip
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/hex"
 	"errors"
 	"fmt"
 	"log/slog"
 	"net/netip"
+	"strings"
 	"time"
 
 	"github.com/hashicorp/memberlist"
@@ -108,13 +110,7 @@ var ErrConfig = errors.New("gossip configuration")
 
 // check validates c and fills in defaults.
 func (c *Config) check() error {
-	if err := checkID("node", c.NodeID); err != nil {
-		return err
-	}
-	if err := checkID("cluster", c.Cluster); err != nil {
-		return err
-	}
-	if err := checkAddress("advertised", c.Advertise); err != nil {
+	if err := cmp.Or(checkID("node", c.NodeID), checkID("cluster", c.Cluster), checkAddress("advertised", c.Advertise)); err != nil {
 		return err
 	}
 	if c.Advertise.Addr().IsUnspecified() || c.Advertise.Addr().IsMulticast() {
@@ -134,9 +130,7 @@ func (c *Config) check() error {
 	if c.RejoinAfter == nil {
 		c.RejoinAfter = rejoinAfter
 	}
-	if c.Log == nil {
-		c.Log = slog.New(slog.DiscardHandler)
-	}
+	c.Log = cmp.Or(c.Log, slog.New(slog.DiscardHandler))
 	return c.Timing.check()
 }
 
@@ -177,9 +171,7 @@ func (t *Timing) check() error {
 		if *d.value < 0 {
 			return fmt.Errorf("the interval %s is %v, must be positive", d.name, *d.value)
 		}
-		if *d.value == 0 {
-			*d.value = d.byDef
-		}
+		*d.value = cmp.Or(*d.value, d.byDef)
 	}
 	if t.ProbeTimeout >= t.Probe {
 		return fmt.Errorf("ProbeTimeout is %v, must be shorter than Probe, %v", t.ProbeTimeout, t.Probe)
@@ -213,13 +205,8 @@ func checkID(what, id string) error {
 
 // parseID turns the text form of an ID into 8 bytes.
 func parseID(id string) (b [8]byte, ok bool) {
-	if len(id) != 16 {
+	if len(id) != 16 || strings.Trim(id, "0123456789abcdef") != "" {
 		return b, false
-	}
-	for _, c := range []byte(id) {
-		if (c < '0' || c > '9') && (c < 'a' || c > 'f') {
-			return b, false
-		}
 	}
 	_, err := hex.Decode(b[:], []byte(id))
 	return b, err == nil

@@ -132,9 +132,7 @@ func (g *Gossip) receive(b []byte) {
 		g.count.rejectedMalformed.Add(1)
 		return
 	}
-	switch b[0] {
-	case messageBatch, messageAnnounce:
-	default:
+	if b[0] != messageBatch && b[0] != messageAnnounce {
 		g.count.unknown.Add(1)
 		return
 	}

@@ -5,11 +5,13 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/memberlist"
+	"golang.org/x/sync/errgroup"
 
 	"github.com/overlayd/overlayd/internal/loop"
 )
@@ -279,38 +281,25 @@ func (g *Gossip) Close() error {
 // error says why the others could not. It takes some 10 s for each 8 addresses that do not answer.
 func (g *Gossip) Join(addrs []netip.AddrPort) (reached int, err error) {
 	const atOnce = 8
-	var (
-		wg   sync.WaitGroup
-		mu   sync.Mutex
-		errs []error
-		slot = make(chan struct{}, atOnce)
-	)
-	for _, a := range addrs {
-		if err := checkAddress("joined", a); err != nil {
-			mu.Lock()
-			errs = append(errs, err)
-			mu.Unlock()
-			continue
-		}
-		slot <- struct{}{}
-		wg.Go(func() {
-			defer func() { <-slot }()
-			err := g.joinOne(a)
-			mu.Lock()
-			defer mu.Unlock()
-			if err != nil {
-				errs = append(errs, err)
-				return
-			}
-			reached++
+	var group errgroup.Group
+	group.SetLimit(atOnce)
+	errs := make([]error, len(addrs))
+	for i, a := range addrs {
+		group.Go(func() error {
+			errs[i] = g.joinOne(a)
+			return nil
 		})
 	}
-	wg.Wait()
-	return reached, errors.Join(errs...)
+	_ = group.Wait() // errs has all of them
+	errs = slices.DeleteFunc(errs, func(err error) bool { return err == nil })
+	return len(addrs) - len(errs), errors.Join(errs...)
 }
 
 // joinOne is the goroutine "join".
 func (g *Gossip) joinOne(a netip.AddrPort) error {
+	if err := checkAddress("joined", a); err != nil {
+		return err
+	}
 	if g.closed.Load() {
 		return fmt.Errorf("joining %v: %w", a, errClosed)
 	}

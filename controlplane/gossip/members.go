@@ -2,6 +2,7 @@ package gossip
 
 import (
 	"cmp"
+	"maps"
 	"net/netip"
 	"slices"
 	"sync"
@@ -242,11 +243,9 @@ func (m *members) report() (events []Event, wait time.Duration) {
 func (m *members) forget() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	for id, n := range m.nodes {
-		if in(n.state) == 0 && n.state == n.reported && time.Since(n.since) > forgetAfter {
-			delete(m.nodes, id)
-		}
-	}
+	maps.DeleteFunc(m.nodes, func(_ string, n *node) bool {
+		return in(n.state) == 0 && n.state == n.reported && time.Since(n.since) > forgetAfter
+	})
 }
 
 // list returns all, by ID.

@@ -65,9 +65,8 @@ func listen(bind []netip.AddrPort, segment func() int) (*sockets, error) {
 		s.ends = append(s.ends, e)
 	}
 	for _, e := range s.ends {
-		s.wg.Add(2)
-		go s.receive(e)
-		go s.accept(e)
+		s.wg.Go(func() { s.receive(e) })
+		s.wg.Go(func() { s.accept(e) })
 	}
 	return s, nil
 }
@@ -145,7 +144,6 @@ func (s *sockets) tend(log *slog.Logger) {
 
 // receive is the goroutine "udp".
 func (s *sockets) receive(e *end) {
-	defer s.wg.Done()
 	buf := make([]byte, readBuffer)
 	for {
 		n, from, err := e.udp.ReadFromUDPAddrPort(buf)
@@ -166,7 +164,6 @@ func (s *sockets) receive(e *end) {
 
 // accept is the goroutine "tcp".
 func (s *sockets) accept(e *end) {
-	defer s.wg.Done()
 	for {
 		c, err := e.tcp.Accept()
 		if err != nil {
@@ -189,24 +186,24 @@ func (s *sockets) FinalAdvertiseAddr(ip string, port int) (net.IP, int, error) {
 	return net.ParseIP(ip), port, nil
 }
 
-// endTo returns what sends to an address of the family of a.
-func (s *sockets) endTo(a netip.Addr) (*end, error) {
+// endTo parses an address, and returns what sends to its family.
+func (s *sockets) endTo(addr string) (*end, netip.AddrPort, error) {
+	to, err := netip.ParseAddrPort(addr)
+	if err != nil {
+		return nil, to, err
+	}
+	to = netip.AddrPortFrom(to.Addr().Unmap(), to.Port())
 	for _, e := range s.ends {
-		if e.addr.Addr().Is4() == a.Is4() {
-			return e, nil
+		if e.addr.Addr().Is4() == to.Addr().Is4() {
+			return e, to, nil
 		}
 	}
-	return nil, fmt.Errorf("no address of this family to send from to %v: listen on one, or have the node advertise another", a)
+	return nil, to, fmt.Errorf("no address of this family to send from to %v: listen on one, or have the node advertise another", to.Addr())
 }
 
 // WriteTo implements memberlist.Transport.
 func (s *sockets) WriteTo(b []byte, addr string) (time.Time, error) {
-	to, err := netip.ParseAddrPort(addr)
-	if err != nil {
-		return time.Time{}, err
-	}
-	to = netip.AddrPortFrom(to.Addr().Unmap(), to.Port())
-	e, err := s.endTo(to.Addr())
+	e, to, err := s.endTo(addr)
 	if err != nil {
 		return time.Time{}, err
 	}
@@ -216,12 +213,7 @@ func (s *sockets) WriteTo(b []byte, addr string) (time.Time, error) {
 
 // DialTimeout implements memberlist.Transport.
 func (s *sockets) DialTimeout(addr string, timeout time.Duration) (net.Conn, error) {
-	to, err := netip.ParseAddrPort(addr)
-	if err != nil {
-		return nil, err
-	}
-	to = netip.AddrPortFrom(to.Addr().Unmap(), to.Port())
-	e, err := s.endTo(to.Addr())
+	e, to, err := s.endTo(addr)
 	if err != nil {
 		return nil, err
 	}

@@ -3,6 +3,7 @@ package gossip
 import (
 	"errors"
 	"fmt"
+	"maps"
 	"net"
 	"net/netip"
 	"slices"
@@ -51,9 +52,8 @@ func (t *transport) start() {
 	t.done = make(chan struct{})
 	t.conns = map[*stream]struct{}{}
 	t.perSource = map[netip.Addr]int{}
-	t.wg.Add(2)
-	go t.takePackets()
-	go t.takeStreams()
+	t.wg.Go(t.takePackets)
+	t.wg.Go(t.takeStreams)
 }
 
 // FinalAdvertiseAddr implements memberlist.Transport.
@@ -124,7 +124,6 @@ func (t *transport) write(sealed []byte, to []string) error {
 
 // takePackets is the goroutine "packets".
 func (t *transport) takePackets() {
-	defer t.wg.Done()
 	for {
 		select {
 		case p := <-t.inner.PacketCh():
@@ -175,18 +174,16 @@ func (t *transport) DialAddressTimeout(a memberlist.Address, timeout time.Durati
 
 // takeStreams is the goroutine "streams".
 func (t *transport) takeStreams() {
-	defer t.wg.Done()
 	for {
 		select {
 		case c := <-t.inner.StreamCh():
 			s := newStream(c, t, false)
-			if !t.hold(s, sourceOf(c)) {
+			if !t.hold(s, parse(c.RemoteAddr().String()).Addr()) {
 				t.count.rejectedBusy.Add(1)
 				_ = c.Close() // nothing has been said on it
 				continue
 			}
-			t.wg.Add(1)
-			go t.greet(s)
+			t.wg.Go(func() { t.greet(s) })
 		case <-t.done:
 			return
 		}
@@ -195,7 +192,6 @@ func (t *transport) takeStreams() {
 
 // greet is the goroutine "greeting". memberlist gets a connection only when a key has opened its first record.
 func (t *transport) greet(s *stream) {
-	defer t.wg.Done()
 	err := s.SetDeadline(time.Now().Add(streamTimeout))
 	if err == nil {
 		err = s.next()
@@ -253,10 +249,7 @@ func (t *transport) Shutdown() error {
 		return nil
 	}
 	t.closed = true
-	open := make([]*stream, 0, len(t.conns))
-	for s := range t.conns {
-		open = append(open, s)
-	}
+	open := slices.Collect(maps.Keys(t.conns))
 	t.mu.Unlock()
 
 	// The inner one first, while its packets and streams are still being taken: it may wait for that.
@@ -267,11 +260,4 @@ func (t *transport) Shutdown() error {
 	}
 	t.wg.Wait()
 	return err
-}
-
-func sourceOf(c net.Conn) netip.Addr {
-	if a, err := netip.ParseAddrPort(c.RemoteAddr().String()); err == nil {
-		return a.Addr().Unmap()
-	}
-	return netip.Addr{}
 }

@@ -1,6 +1,9 @@
 package gossip
 
-import "encoding/binary"
+import (
+	"encoding/binary"
+	"slices"
+)
 
 // The parts of memberlist's packets that this package has to know. They are its protocol, versions 2 to 5, and
 // their numbers do not change.
@@ -57,14 +60,7 @@ const maxNodes = 16 << 10
 // packetPart reports whether a part may come in a packet. Others only a member that means harm would send:
 // memberlist does not nest compounds, and compresses nothing here. It would decompress 40 MB from one packet.
 func packetPart(part []byte) bool {
-	if len(part) == 0 {
-		return false
-	}
-	switch part[0] {
-	case partPing, partIndirectPing, partAck, partSuspect, partAlive, partDead, partUser, partNack:
-		return true
-	}
-	return false
+	return len(part) > 0 && slices.Contains([]byte{partPing, partIndirectPing, partAck, partSuspect, partAlive, partDead, partUser, partNack}, part[0])
 }
 
 // streamStart reports whether a stream may begin with b, of which memberlist writes at least this much at once.

@@ -1,6 +1,7 @@
 package identity
 
 import (
+	"cmp"
 	"crypto/rand"
 	"crypto/tls"
 	"crypto/x509"
@@ -68,10 +69,7 @@ func (i Identity) uri() string {
 
 // check says what is wrong with an identity.
 func (i Identity) check() error {
-	if err := checkID("cluster", i.ClusterID); err != nil {
-		return err
-	}
-	if err := checkID("node", i.NodeID); err != nil {
+	if err := cmp.Or(checkID("cluster", i.ClusterID), checkID("node", i.NodeID)); err != nil {
 		return err
 	}
 	if i.Role != statev1.Role_ROLE_WORKER && i.Role != statev1.Role_ROLE_MANAGER {
@@ -100,11 +98,7 @@ func parseURI(u *url.URL) (Identity, error) {
 
 // checkID says what is wrong with the ID of a cluster or node.
 func checkID(what, id string) error {
-	ok := len(id) == 2*idBytes
-	for _, c := range []byte(id) {
-		ok = ok && ('0' <= c && c <= '9' || 'a' <= c && c <= 'f')
-	}
-	if !ok {
+	if !isHex(id, idBytes) {
 		return fmt.Errorf("%.40q is no ID of a %s: one has %d lower-case hexadecimal digits", id, what, 2*idBytes)
 	}
 	return nil

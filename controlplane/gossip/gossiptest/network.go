@@ -5,6 +5,7 @@ import (
 	"math/rand/v2"
 	"net"
 	"net/netip"
+	"slices"
 	"sync"
 	"time"
 
@@ -49,7 +50,7 @@ type Network struct {
 
 // cut is a one-way partition.
 type cut struct {
-	from, to map[netip.AddrPort]bool
+	from, to []netip.AddrPort
 }
 
 // NewNetwork returns a network of perfect links.
@@ -84,14 +85,7 @@ func (n *Network) Partition(groups ...[]netip.AddrPort) {
 func (n *Network) CutOneWay(from, to []netip.AddrPort) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	c := cut{from: map[netip.AddrPort]bool{}, to: map[netip.AddrPort]bool{}}
-	for _, a := range from {
-		c.from[a] = true
-	}
-	for _, a := range to {
-		c.to[a] = true
-	}
-	n.oneWay = append(n.oneWay, c)
+	n.oneWay = append(n.oneWay, cut{slices.Clone(from), slices.Clone(to)})
 }
 
 // Heal ends all partitions.
@@ -142,12 +136,7 @@ func (n *Network) passes(from, to netip.AddrPort) bool {
 	if n.group != nil && n.group[from] != n.group[to] {
 		return false
 	}
-	for _, c := range n.oneWay {
-		if c.from[from] && c.to[to] {
-			return false
-		}
-	}
-	return true
+	return !slices.ContainsFunc(n.oneWay, func(c cut) bool { return slices.Contains(c.from, from) && slices.Contains(c.to, to) })
 }
 
 // delay draws how long something takes. The lock must be held.
