@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strings"
 
 	"connectrpc.com/connect"
 	"github.com/spf13/cobra"
@@ -66,11 +65,8 @@ func authorityText(ca *overlaydv1.Authority) string {
 	default:
 		text += ", is being replaced; step 2 of 2: nodes get certificates of the new one"
 	}
-	const most = 10
-	if w := ca.GetWaiting(); len(w) > most {
-		text += fmt.Sprintf("; waits for %s and %d more", strings.Join(w[:most], ", "), len(w)-most)
-	} else if len(w) > 0 {
-		text += "; waits for " + strings.Join(w, ", ")
+	if w := ca.GetWaiting(); len(w) > 0 {
+		text += "; waits for " + listUpTo(10, w)
 	}
 	return text
 }

@@ -197,10 +197,8 @@ func (r *captureRun) close() {
 // take takes one message of the daemon.
 func (r *captureRun) take(res *overlaydv1.CaptureResponse) error {
 	if res.Problem != "" {
-		if _, err := fmt.Fprintf(r.stderr, "nothing more comes from %s: %s\n", res.Node, res.Problem); err != nil {
-			return err
-		}
-		return nil
+		_, err := fmt.Fprintf(r.stderr, "nothing more comes from %s: %s\n", res.Node, res.Problem)
+		return err
 	}
 	lost := res.Missed - min(r.missed[res.Node], res.Missed)
 	r.missed[res.Node], r.drops[res.Node] = res.Missed, res.MissedDrops

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -41,10 +42,7 @@ func (a *app) printClusterStatus(res *overlaydv1.GetClusterStatusResponse) error
 	p.add("node", "%s, %s, %s", st.GetNode().GetName(), roleText(st.GetNode()), st.GetNode().GetAvailability())
 	p.add("quorum", "%s", quorumText(st))
 	for _, m := range st.GetManagers() {
-		state := m.Status
-		if state == "" {
-			state = "state unknown"
-		}
+		state := cmp.Or(m.Status, "state unknown")
 		if !m.Voter {
 			state += ", does not vote yet"
 		}

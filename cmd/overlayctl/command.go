@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -152,10 +153,7 @@ command line is wrong.`,
 		SuggestionsMinimumDistance: 2,
 	}
 	root.SetVersionTemplate("overlayctl {{.Version}}\n")
-	socket := strings.TrimPrefix(a.getenv(socketEnv), "unix://") // as DOCKER_HOST has it
-	if socket == "" {
-		socket = defaultSocket
-	}
+	socket := cmp.Or(strings.TrimPrefix(a.getenv(socketEnv), "unix://"), defaultSocket) // as DOCKER_HOST has it
 	root.PersistentFlags().StringVar(&a.socket, "socket", socket, "`path` of the daemon's socket; the environment variable "+socketEnv+" sets the default")
 	root.AddCommand(
 		a.initCommand(), a.joinCommand(), a.leaveCommand(), a.tokenCommand(), a.nodeCommand(), a.clusterCommand(), a.backupCommand(), a.restoreCommand(),

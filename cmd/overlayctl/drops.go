@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -147,11 +148,8 @@ func (a *app) printSamples(res *overlaydv1.WatchDropsResponse) error {
 			fmt.Fprintf(&out, "(%s more drops, of any network, are not shown: there were too many)\n", count(res.Missed))
 		}
 		for _, s := range res.Samples {
-			network := s.Network
-			if network == "" {
-				network = "-"
-			}
-			fmt.Fprintf(&out, "%s  %s  %s  %s\n", s.Time.AsTime().In(a.now().Location()).Format("15:04:05.000"), s.Reason, network, origin(s))
+
+			fmt.Fprintf(&out, "%s  %s  %s  %s\n", s.Time.AsTime().In(a.now().Location()).Format("15:04:05.000"), s.Reason, cmp.Or(s.Network, "-"), origin(s))
 			for _, line := range decode.Lines(s.Data, s.Outer) {
 				out.WriteString("    " + line + "\n")
 			}

@@ -182,10 +182,7 @@ func (a *app) endpointListCommand() *cobra.Command {
 		Args:              atMost("the name or ID of a network"),
 		ValidArgsFunction: positions(a.completeClusterNetwork()),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			network := ""
-			if len(args) > 0 {
-				network = args[0]
-			}
+			network := strings.Join(args, "") // "" = all
 			return a.ask(cmd.Context(), func(ctx context.Context, c *api.Client) error { return a.listEndpoints(ctx, c, network, node, f) })
 		},
 	}
@@ -199,29 +196,20 @@ func (a *app) endpointListCommand() *cobra.Command {
 }
 
 func (a *app) listEndpoints(ctx context.Context, c *api.Client, network, node string, f *filter) error {
-	if a.output == formatLines {
+	if a.output == formatLines || a.output.data() {
 		var rows []*overlaydv1.Endpoint
 		for e, err := range c.Endpoints(ctx, network, node) {
 			if err != nil {
 				return err
 			}
-			if !e.Host && f.keeps(e) { // the host's own port goes with the network
+			if f.keeps(e) {
 				rows = append(rows, e)
 			}
 		}
-		return printLines(a, rows)
-	}
-	if a.output.data() {
-		all := &overlaydv1.ListEndpointsResponse{}
-		for e, err := range c.Endpoints(ctx, network, node) {
-			if err != nil {
-				return err
-			}
-			if f.keeps(e) {
-				all.Endpoints = append(all.Endpoints, e)
-			}
+		if a.output == formatLines {
+			return printLines(a, slices.DeleteFunc(rows, (*overlaydv1.Endpoint).GetHost)) // the host's own port goes with the network
 		}
-		return a.printMessage(all)
+		return a.printMessage(&overlaydv1.ListEndpointsResponse{Endpoints: rows})
 	}
 	t := a.newTable(left("ID").or(5), left("NETWORK"), left("NAME"), left("ADDRESS"), left("MAC").or(1), left("NODE"), left("STATUS"), left("INTERFACE").or(3), left("PUBLISHED").or(4), left("ALLOWED").or(2))
 	nodes, err := c.ListNodes(ctx, &overlaydv1.ListNodesRequest{})

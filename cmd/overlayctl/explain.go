@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"fmt"
 	"io"
 	"strconv"
@@ -92,10 +93,7 @@ func (a *app) printExplanation(req *overlaydv1.ExplainRequest, res *overlaydv1.E
 		}
 	}
 	end := map[string]string{api.OutcomePasses: "It arrives.", api.OutcomeDrops: "It does not arrive."}[res.Outcome]
-	if end == "" {
-		end = "Nobody can say whether it arrives."
-	}
-	out.WriteString("\n" + end + "\n")
+	out.WriteString("\n" + cmp.Or(end, "Nobody can say whether it arrives.") + "\n")
 	printSightings(&out, res.Sightings, most)
 	_, err := io.WriteString(a.stdout, out.String())
 	return err

@@ -102,7 +102,6 @@ func (a *app) printMTUs(res *overlaydv1.ListPathsResponse) error {
 
 // setBy says what the MTU of a network comes from.
 func setBy(n *overlaydv1.Network) string {
-	const shown = 2
 	limits := n.GetMtuLimits()
 	switch {
 	case !n.GetMtuDerived():
@@ -113,10 +112,8 @@ func setBy(n *overlaydv1.Network) string {
 		return "path to " + limits[0]
 	case len(limits) == len(n.GetPeers()):
 		return "all paths alike"
-	case len(limits) > shown:
-		return fmt.Sprintf("paths to %s and %d more", strings.Join(limits[:shown], ", "), len(limits)-shown)
 	}
-	return "paths to " + strings.Join(limits, ", ")
+	return "paths to " + listUpTo(2, limits)
 }
 
 // mssOf says to what the MSS is clamped.
@@ -275,8 +272,9 @@ func (a *app) printBridges(bridges []*overlaydv1.Bridge) error {
 }
 
 // list joins names for a sentence, and does not name all of many.
-func list(names []string) string {
-	const most = 8
+func list(names []string) string { return listUpTo(8, names) }
+
+func listUpTo(most int, names []string) string {
 	if len(names) > most {
 		return fmt.Sprintf("%s and %d more", strings.Join(names[:most], ", "), len(names)-most)
 	}

@@ -250,10 +250,7 @@ func (a *app) printNetworks(node []*overlaydv1.Network, cluster []*overlaydv1.Cl
 	t := a.newTable(append(columns, left("ENCRYPTED").or(1))...)
 	t.none = "No networks yet: overlayctl network create NAME makes one."
 	for _, n := range cluster {
-		device, mtu, counts := "", "", make([]string, len(a.countedColumns()))
-		if n.Mtu != 0 {
-			mtu = strconv.Itoa(int(n.Mtu))
-		}
+		device, mtu, counts := "", size(n.Mtu), make([]string, len(a.countedColumns()))
 		if h := here[n.Id]; h != nil {
 			device, mtu, counts = h.Device, strconv.Itoa(int(h.Mtu)), a.counted(h)
 			delete(here, n.Id)

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"fmt"
 	"strconv"
 	"strings"
@@ -42,9 +43,7 @@ func (a *app) printPeers(res *overlaydv1.ListPeersResponse) error {
 		} else {
 			state = "nothing received from it yet"
 		}
-		if p.Problem != "" {
-			state = p.Problem
-		}
+		state = cmp.Or(p.Problem, state)
 		long := a.width > 0 && len(state) > len("unreachable") // it would take the place of columns
 		if long && p.Problem != "" {
 			state = "problem"

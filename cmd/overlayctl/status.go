@@ -70,11 +70,7 @@ func (a *app) status(ctx context.Context, c *api.Client) error {
 		p.add("cluster", "none: overlayctl init creates one, overlayctl join enters one")
 	}
 	describeCluster(p, cluster.GetStatus())
-	addresses := "no address yet"
-	if len(u.GetAddresses()) > 0 {
-		addresses = strings.Join(u.GetAddresses(), ", ")
-	}
-	p.add("underlay", "%s, UDP port %d", addresses, u.GetPort())
+	p.add("underlay", "%s, UDP port %d", cmp.Or(strings.Join(u.GetAddresses(), ", "), "no address yet"), u.GetPort())
 	p.add("datagrams", "%s received, %s sent", count(u.GetDatagramsIn()), count(u.GetDatagramsOut()))
 	// The datagrams received include probes and their answers, and those sent do not. The frames can be compared.
 	var in, out uint64
@@ -282,19 +278,17 @@ func (a *app) version(ctx context.Context, c *api.Client) error {
 // versionJSON prints {"overlayctl": ..., "overlayd": ...}; the latter is null when no daemon answers.
 func (a *app) versionJSON(own, daemon *overlaydv1.Version) error {
 	var parts struct {
-		Overlayctl json.RawMessage  `json:"overlayctl"`
-		Overlayd   *json.RawMessage `json:"overlayd"`
+		Overlayctl json.RawMessage `json:"overlayctl"`
+		Overlayd   json.RawMessage `json:"overlayd"`
 	}
 	var err error
 	if parts.Overlayctl, err = a.marshal(own); err != nil {
 		return err
 	}
 	if daemon != nil {
-		raw, err := a.marshal(daemon)
-		if err != nil {
+		if parts.Overlayd, err = a.marshal(daemon); err != nil {
 			return err
 		}
-		parts.Overlayd = (*json.RawMessage)(&raw)
 	}
 	return a.printValue(parts)
 }

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"net/netip"
@@ -55,9 +56,7 @@ func readConfig(a *skel.CmdArgs) (*config, *arguments, error) {
 		return nil, nil, types.NewError(types.ErrInvalidNetworkConfig, fmt.Sprintf("the network configuration %q names no network of the cluster", c.Name),
 			`add "network": "NAME", as overlayctl network ls lists it`)
 	}
-	if c.Socket == "" {
-		c.Socket = settings.DefaultSocket
-	}
+	c.Socket = cmp.Or(c.Socket, settings.DefaultSocket)
 	if a.Args != "" {
 		// Runtimes add variables of their own.
 		if err := types.LoadArgs(a.Args+";IgnoreUnknown=true", args); err != nil {
@@ -67,9 +66,7 @@ func readConfig(a *skel.CmdArgs) (*config, *arguments, error) {
 	if len(c.Runtime.IPs) == 0 && args.IP != "" {
 		c.Runtime.IPs = strings.Split(string(args.IP), ",")
 	}
-	if c.Runtime.MAC == "" {
-		c.Runtime.MAC = string(args.MAC)
-	}
+	c.Runtime.MAC = cmp.Or(c.Runtime.MAC, string(args.MAC))
 	for i, s := range c.Runtime.IPs {
 		ip, _, _ := strings.Cut(strings.TrimSpace(s), "/")
 		if _, err := netip.ParseAddr(ip); err != nil {

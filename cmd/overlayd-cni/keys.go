@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -82,9 +83,7 @@ func decode(raw []byte, into *config) error {
 	details := err.Error()
 	if e, ok := errors.AsType[*json.UnmarshalTypeError](err); ok && e.Field != "" {
 		got := map[string]string{"array": "a list", "bool": "true or false", "object": "an object", "number": "a number", "string": "a string"}[e.Value]
-		if got == "" {
-			got = "the " + e.Value // such as "number 70000"
-		}
+		got = cmp.Or(got, "the "+e.Value) // such as "number 70000"
 		details = fmt.Sprintf("key %q has %s where it takes %s", strings.TrimPrefix(e.Field, "PluginConf."), got, expected(e.Type))
 	}
 	return types.NewError(types.ErrDecodingFailure, "the network configuration cannot be read", details)

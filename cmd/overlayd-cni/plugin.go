@@ -115,20 +115,25 @@ func warn(warnings []string) {
 	}
 }
 
-// mark notes in the alias of a container's interface which configuration list made it.
-func mark(a *skel.CmdArgs, list string) error {
-	ns, err := link.OpenNamespace(a.Netns)
+// withLink calls f inside a network namespace, with one of its interfaces.
+func withLink(netns, name string, f func(netlink.Link) error) error {
+	ns, err := link.OpenNamespace(netns)
 	if err != nil {
 		return err
 	}
 	defer ns.Close()
 	return ns.Do(func() error {
-		l, err := netlink.LinkByName(a.IfName)
+		l, err := netlink.LinkByName(name)
 		if err != nil {
 			return err
 		}
-		return netlink.LinkSetAlias(l, listMark(list))
+		return f(l)
 	})
+}
+
+// mark notes in the alias of a container's interface which configuration list made it.
+func mark(a *skel.CmdArgs, list string) error {
+	return withLink(a.Netns, a.IfName, func(l netlink.Link) error { return netlink.LinkSetAlias(l, listMark(list)) })
 }
 
 // whenStarted repeats a call for up to startTime while no daemon listens. Such a call has not reached it.

@@ -91,16 +91,10 @@ func (s *session) isStale(e *overlaydv1.Endpoint) (bool, error) {
 	if e.GetNetns() == "" {
 		return e.GetStatus() == api.EndpointDetached, nil // or else it is being attached
 	}
-	ns, err := link.OpenNamespace(e.GetNetns())
-	if err != nil {
-		return false, err
-	}
-	defer ns.Close()
 	own := false
-	err = ns.Do(func() error {
-		l, err := netlink.LinkByName(e.GetInterface())
-		own = err == nil && l.Attrs().Alias == listMark(s.Name)
-		return err
+	err := withLink(e.GetNetns(), e.GetInterface(), func(l netlink.Link) error {
+		own = l.Attrs().Alias == listMark(s.Name)
+		return nil
 	})
 	return own && !hasProcess(e.GetNetns()), err
 }

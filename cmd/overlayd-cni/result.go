@@ -13,7 +13,6 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
-	"github.com/overlayd/overlayd/vtep/link"
 )
 
 // previous returns the prevResult of a configuration; an empty result if there is none.
@@ -68,22 +67,8 @@ func result(e *overlaydv1.Endpoint, a *skel.CmdArgs) (*current.Result, error) {
 	out := &current.Result{CNIVersion: current.ImplementedSpecVersion, Interfaces: []*current.Interface{{
 		Name: e.GetInterface(), Mac: e.GetMac(), Mtu: int(e.GetMtu()), Sandbox: a.Netns,
 	}}}
-	ns, err := link.OpenNamespace(a.Netns)
-	if err != nil {
-		return nil, err
-	}
-	defer ns.Close()
-	return out, ns.Do(func() error {
-		l, err := netlink.LinkByName(e.GetInterface())
-		if err != nil {
-			return err
-		}
-		for _, family := range []int{unix.AF_INET, unix.AF_INET6} {
-			if err := describe(out, l, family, e.GetIps()); err != nil {
-				return err
-			}
-		}
-		return nil
+	return out, withLink(a.Netns, e.GetInterface(), func(l netlink.Link) error {
+		return cmp.Or(describe(out, l, unix.AF_INET, e.GetIps()), describe(out, l, unix.AF_INET6, e.GetIps()))
 	})
 }
 

@@ -176,12 +176,7 @@ func draw(res *overlaydv1.GetLiveResponse) (*picture, error) {
 
 // nameOf is what people know a container by. One of Docker has the name that Docker gives it as its first alias.
 func nameOf(e *overlaydv1.Endpoint) string {
-	for _, name := range slices.Concat([]string{e.Name}, e.Aliases, e.Ips) {
-		if name != "" {
-			return name
-		}
-	}
-	return e.Id
+	return cmp.Or(slices.Concat([]string{e.Name}, e.Aliases, e.Ips, []string{e.Id})...)
 }
 
 // lone completes the layout of a host that is in no cluster: it, its peers, and the networks that its configuration states.
