@@ -2,7 +2,6 @@ package browsertest
 
 import (
 	"bufio"
-	"encoding/base64"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -243,18 +242,14 @@ func (b *Browser) Picture(name string) {
 	if dir == "" {
 		return
 	}
-	var shot struct{ Data string }
+	var shot struct{ Data []byte }
 	var page struct {
 		CSSContentSize struct{ Width, Height float64 }
 	}
 	b.Call("Page.getLayoutMetrics", nil, &page)
 	clip := map[string]any{"x": 0, "y": 0, "width": page.CSSContentSize.Width, "height": min(page.CSSContentSize.Height, pictureHeight), "scale": 1}
 	b.Call("Page.captureScreenshot", map[string]any{"captureBeyondViewport": true, "clip": clip}, &shot)
-	png, err := base64.StdEncoding.DecodeString(shot.Data)
-	if err == nil {
-		err = os.WriteFile(filepath.Join(dir, name+".png"), png, 0o644)
-	}
-	if err != nil {
+	if err := os.WriteFile(filepath.Join(dir, name+".png"), shot.Data, 0o644); err != nil {
 		b.t.Fatal(err)
 	}
 }

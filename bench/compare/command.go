@@ -83,10 +83,7 @@ func Command() *cobra.Command {
 // describeChoice lists contenders and workloads.
 func describeChoice() string {
 	var out strings.Builder
-	width := 0
-	for _, c := range contenders() {
-		width = max(width, len(c.name))
-	}
+	width := contenderWidth(contenders())
 	out.WriteString("Contenders; those with a star are the default:\n")
 	for _, c := range contenders() {
 		star := " "
@@ -97,10 +94,7 @@ func describeChoice() string {
 	}
 	fmt.Fprintf(&out, "  %-*s  all of them\n", width, wordAll)
 	fmt.Fprintf(&out, "  %-*s  those with a star\n\nWorkloads:\n", width, wordDefault)
-	width = 0
-	for _, w := range workloads() {
-		width = max(width, len(w.Name))
-	}
+	width = workloadWidth(workloads())
 	for _, w := range workloads() {
 		fmt.Fprintf(&out, "  %-*s  %s\n", width, w.Name, w.About)
 	}
@@ -158,16 +152,14 @@ type resultFile struct {
 
 func createResult(path string) (*resultFile, error) {
 	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o644)
-	if err == nil {
-		return &resultFile{f: f}, nil
+	old := errors.Is(err, os.ErrExist)
+	if old {
+		f, err = os.OpenFile(path, os.O_WRONLY, 0)
 	}
-	if !errors.Is(err, os.ErrExist) {
+	if err != nil {
 		return nil, fmt.Errorf("open the file for the results: %w", err)
 	}
-	if f, err = os.OpenFile(path, os.O_WRONLY, 0); err != nil {
-		return nil, fmt.Errorf("open the file for the results: %w", err)
-	}
-	return &resultFile{f: f, old: true}, nil
+	return &resultFile{f: f, old: old}, nil
 }
 
 // discard leaves things as they were. A nil file is fine.

@@ -78,14 +78,8 @@ const (
 // newCabin puts a container on a host: veth, bridge and vxlan device in a sandbox. The vxlan device is made on the
 // host and moved, so that its socket stays there. peer is the other host.
 func newCabin(host, peer *testbed.Host, number int) (*cabin, error) {
-	c := &cabin{}
-	at := subnetOf(networkVNI).Addr()
-	for range number {
-		at = at.Next()
-	}
-	c.address = at
-	err := c.build(host, peer)
-	if err != nil {
+	c := &cabin{address: addressOf(byte(number))}
+	if err := c.build(host, peer); err != nil {
 		return nil, errors.Join(fmt.Errorf("put a container on %s: %w", host.Name(), err), c.close())
 	}
 	return c, nil

@@ -3,6 +3,7 @@ package compare
 import (
 	"context"
 	"fmt"
+	"time"
 
 	"github.com/overlayd/overlayd/bench/load"
 	"github.com/overlayd/overlayd/bench/report"
@@ -48,15 +49,11 @@ func stream(name, about string, c load.UDPConfig) workload {
 			},
 		},
 		run: func(ctx context.Context, s *stand, t timing) ([]float64, error) {
-			c := c
-			c.From, c.To, c.Address, c.Duration = s.path.from, s.path.to, s.path.address, t.warmup
-			if t.warmup > 0 {
-				if _, err := load.UDP(ctx, c); err != nil {
-					return nil, err
-				}
-			}
-			c.Duration = t.duration
-			r, err := load.UDP(ctx, c)
+			r, err := afterWarmup(t, func(d time.Duration) (load.UDPResult, error) {
+				c := c
+				c.From, c.To, c.Address, c.Duration = s.path.from, s.path.to, s.path.address, d
+				return load.UDP(ctx, c)
+			})
 			switch {
 			case err != nil:
 				return nil, err

@@ -60,8 +60,9 @@ func checkCongestion(name string) error {
 
 // describe records the machine and the wires of the contenders.
 func (a *arena) describe() (report.Environment, error) {
+	cpuinfo, _ := os.ReadFile("/proc/cpuinfo") // without it, the model is unknown
 	e := report.Environment{
-		CPU:        cpuModel(),
+		CPU:        parseCPUModel(cpuinfo),
 		Cores:      runtime.NumCPU(),
 		Governor:   readWord("/sys/devices/system/cpu/cpu0/cpufreq/scaling_governor"),
 		Go:         runtime.Version(),
@@ -90,12 +91,10 @@ func (a *arena) describe() (report.Environment, error) {
 	}); err != nil {
 		return e, err
 	}
-	seen := make(map[string]bool)
 	for _, s := range a.stands {
-		if seen[s.wire.name] {
+		if slices.ContainsFunc(e.Wires, func(w report.Wire) bool { return w.Name == s.wire.name }) {
 			continue
 		}
-		seen[s.wire.name] = true
 		w, err := describeWire(s.wire, s.lab.Hosts()[0])
 		if err != nil {
 			return e, err
@@ -141,15 +140,7 @@ func readWord(path string) string {
 	return strings.Join(strings.Fields(string(text)), " ")
 }
 
-// cpuModel is what /proc/cpuinfo calls the first CPU.
-func cpuModel() string {
-	text, err := os.ReadFile("/proc/cpuinfo")
-	if err != nil {
-		return "unknown model"
-	}
-	return parseCPUModel(text)
-}
-
+// parseCPUModel returns what /proc/cpuinfo calls the first CPU.
 func parseCPUModel(text []byte) string {
 	for line := range bytes.Lines(text) {
 		if name, value, ok := bytes.Cut(line, []byte(":")); ok && string(bytes.TrimSpace(name)) == "model name" {

@@ -2,7 +2,6 @@ package compare
 
 import (
 	"context"
-	"errors"
 	"time"
 
 	"github.com/overlayd/overlayd/bench/load"
@@ -33,14 +32,9 @@ func roundTrips(name string, busy bool) workload {
 }
 
 func measureRoundTrips(ctx context.Context, p path, t timing) ([]float64, error) {
-	c := load.RoundTripConfig{From: p.from, To: p.to, Address: p.address, Transport: load.OverTCP, Size: 1, Duration: t.warmup}
-	if t.warmup > 0 {
-		if _, err := load.RoundTrip(ctx, c); err != nil {
-			return nil, err
-		}
-	}
-	c.Duration = t.duration
-	l, err := load.RoundTrip(ctx, c)
+	l, err := afterWarmup(t, func(d time.Duration) (load.Latency, error) {
+		return load.RoundTrip(ctx, load.RoundTripConfig{From: p.from, To: p.to, Address: p.address, Transport: load.OverTCP, Size: 1, Duration: d})
+	})
 	if err != nil {
 		return nil, err
 	}
@@ -53,20 +47,11 @@ func measureRoundTrips(ctx context.Context, p path, t timing) ([]float64, error)
 
 // besideBulk measures while a flow runs, which begins before and ends after.
 func besideBulk(ctx context.Context, p path, t timing) ([]float64, error) {
-	ctx, stop := context.WithCancel(ctx)
-	defer stop()
-	ended := make(chan error, 1)
-	go func() {
+	flow := func(ctx context.Context) error {
 		_, err := load.TCP(ctx, load.TCPConfig{From: p.from, To: p.to, Address: p.address, Duration: time.Hour})
-		ended <- err
-		stop()
-	}()
-	values, err := measureRoundTrips(ctx, p, t)
-	stop()
-	if berr := <-ended; berr != nil && !errors.Is(berr, context.Canceled) {
-		return nil, berr // the bulk flow ended by itself, and so the measurement is none
+		return err
 	}
-	return values, err
+	return alongside(ctx, flow, func(ctx context.Context) ([]float64, error) { return measureRoundTrips(ctx, p, t) })
 }
 
 // connections is TCP connections, opened one after the other.
@@ -79,14 +64,9 @@ func connections() workload {
 		},
 		run: func(ctx context.Context, s *stand, t timing) ([]float64, error) {
 			p := s.path
-			c := load.ConnectConfig{From: p.from, To: p.to, Address: p.address, Duration: t.warmup}
-			if t.warmup > 0 {
-				if _, err := load.Connect(ctx, c); err != nil {
-					return nil, err
-				}
-			}
-			c.Duration = t.duration
-			r, err := load.Connect(ctx, c)
+			r, err := afterWarmup(t, func(d time.Duration) (load.ConnectResult, error) {
+				return load.Connect(ctx, load.ConnectConfig{From: p.from, To: p.to, Address: p.address, Duration: d})
+			})
 			if err != nil {
 				return nil, err
 			}

@@ -63,12 +63,11 @@ func settleBeyond(containers int) func(*stand) error {
 	}
 }
 
+// addressOf is the address with this number in the subnet of the network.
+func addressOf(number byte) netip.Addr { return netip.AddrFrom4([4]byte{10, networkVNI, 0, number}) }
+
 // gateway is the address of the bridge, the last one of the subnet.
-func gateway() netip.Addr {
-	a := subnetOf(networkVNI).Addr().As4()
-	a[3] = 254
-	return netip.AddrFrom4(a)
-}
+func gateway() netip.Addr { return addressOf(254) }
 
 // makeBridge runs on the host.
 func makeBridge() error {
@@ -99,10 +98,7 @@ func (c *cabin) lodge(host *testbed.Host, number int) (err error) {
 	if c.container, err = newSpace(); err != nil {
 		return err
 	}
-	c.address = subnetOf(networkVNI).Addr()
-	for range number {
-		c.address = c.address.Next()
-	}
+	c.address = addressOf(byte(number))
 	err = host.Do(func() error {
 		bridge, err := netlink.LinkByName(cabinBridge)
 		if err != nil {

@@ -11,6 +11,7 @@ import (
 
 	"github.com/overlayd/overlayd/bench/report"
 	"github.com/overlayd/overlayd/bench/testbed"
+	"github.com/overlayd/overlayd/internal/loop"
 )
 
 // Options say what to measure and how.
@@ -174,7 +175,7 @@ func (p *plan) measure(ctx context.Context, a *arena, r *report.Report) error {
 
 // turn is one measurement. Its error is one of the whole run.
 func (p *plan) turn(ctx context.Context, b *bystanders, r *report.Report, round int, w *workload, s *stand) error {
-	say := fmt.Sprintf("round %d of %d  %-*s  %-*s ", round, p.Rounds, p.workloadWidth(), w.Name, p.nameWidth(), s.name)
+	say := fmt.Sprintf("round %d of %d  %-*s  %-*s ", round, p.Rounds, workloadWidth(p.workloads), w.Name, contenderWidth(p.contenders), s.name)
 	values, err := p.take(ctx, b, w, s)
 	if ctx.Err() != nil {
 		return ctx.Err()
@@ -231,17 +232,15 @@ func (p *plan) take(ctx context.Context, b *bystanders, w *workload, s *stand) (
 	return values, s.notes.notePeaks(w.Name, at)
 }
 
-func (p *plan) workloadWidth() int {
-	width := 0
-	for _, w := range p.workloads {
+func workloadWidth(all []workload) (width int) {
+	for _, w := range all {
 		width = max(width, len(w.Name))
 	}
 	return width
 }
 
-func (p *plan) nameWidth() int {
-	width := 0
-	for _, c := range p.contenders {
+func contenderWidth(all []contender) (width int) {
+	for _, c := range all {
 		width = max(width, len(c.name))
 	}
 	return width
@@ -257,12 +256,8 @@ func busyNow(ctx context.Context, d time.Duration) (float64, error) {
 	if err != nil {
 		return 0, err
 	}
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-ctx.Done():
+	if !loop.Sleep(ctx, d) {
 		return 0, ctx.Err()
-	case <-t.C:
 	}
 	after, err := readCPU()
 	return after.since(before).busy.Seconds() / time.Since(start).Seconds(), err

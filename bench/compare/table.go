@@ -172,30 +172,19 @@ type beside struct {
 
 // beside moves data while the stations move.
 func (b *bigTable) beside(ctx context.Context, h *testbed.Host, flow load.TCPConfig, c load.StationsConfig, t timing) (out beside, err error) {
-	ctx, stop := context.WithCancel(ctx)
-	defer stop()
-	type outcome struct {
-		load.StationsResult
-		err error
+	var sent load.StationsResult
+	move := func(ctx context.Context) (err error) {
+		sent, err = load.Stations(ctx, c)
+		return err
 	}
-	ended := make(chan outcome, 1)
-	go func() {
-		r, err := load.Stations(ctx, c)
-		ended <- outcome{r, err}
-		stop()
-	}()
 	var seen []uint64 // at the begin and at the end
 	var when []time.Time
-	values, err := measureBulk(ctx, flow, t, func() error {
+	count := func() error {
 		n, err := b.arrived(h)
 		seen, when = append(seen, n), append(when, time.Now())
 		return err
-	})
-	stop()
-	sent := <-ended
-	if sent.err != nil && !errors.Is(sent.err, context.Canceled) {
-		return out, sent.err // the stations stopped by themselves, and so the measurement is none
 	}
+	values, err := alongside(ctx, move, func(ctx context.Context) ([]float64, error) { return measureBulk(ctx, flow, t, count) })
 	if err != nil {
 		return out, err
 	}

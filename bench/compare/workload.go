@@ -87,3 +87,30 @@ func chooseWorkloads(names []string) ([]workload, error) {
 
 // errNothing says that a path is dead though nobody complained.
 var errNothing = errors.New("nothing arrived")
+
+// afterWarmup runs a load generator for the warm-up, if there is one, and then for the measurement.
+func afterWarmup[R any](t timing, generate func(time.Duration) (R, error)) (R, error) {
+	if t.warmup > 0 {
+		if r, err := generate(t.warmup); err != nil {
+			return r, err
+		}
+	}
+	return generate(t.duration)
+}
+
+// alongside measures while background runs, which begins before and ends after. If background fails, the measurement is void.
+func alongside(ctx context.Context, background func(context.Context) error, measure func(context.Context) ([]float64, error)) ([]float64, error) {
+	ctx, stop := context.WithCancel(ctx)
+	defer stop()
+	ended := make(chan error, 1)
+	go func() {
+		ended <- background(ctx)
+		stop()
+	}()
+	values, err := measure(ctx)
+	stop()
+	if err := <-ended; err != nil && !errors.Is(err, context.Canceled) {
+		return nil, err
+	}
+	return values, err
+}

@@ -117,10 +117,8 @@ func (e *Engine) Start(ctx context.Context, h *testbed.Host) error {
 	}()
 	e.cmd, e.ended, e.host = cmd, ended, h
 	if err := testbed.Await(ctx, "the Docker engine of "+h.Name(), func(ctx context.Context) (bool, error) {
-		select {
-		case <-ended:
+		if !e.runs() {
 			return false, errors.New("dockerd has ended")
-		default:
 		}
 		_, err := e.Run(ctx, nil, "version")
 		return err == nil, err

@@ -1,6 +1,7 @@
 package lab
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -13,9 +14,10 @@ import (
 	"strings"
 	"time"
 
-	"github.com/overlayd/overlayd/bench/testbed"
 	"github.com/spf13/cobra"
 	"golang.org/x/sys/unix"
+
+	"github.com/overlayd/overlayd/bench/testbed"
 )
 
 // socketEnv is where overlayctl looks for the daemon to ask.
@@ -82,13 +84,17 @@ func FindOverlayd(flag string) string {
 	return found
 }
 
-// programs are the binaries that a lab may need. overlayctl is this program itself.
-func programs(overlayd string) (testbed.Options, error) {
+// loadScenario reads a scenario, and finds the binaries that its lab may need. overlayctl is this program itself.
+func loadScenario(scenario, overlayd string) (testbed.Scenario, testbed.Options, error) {
+	sc, err := testbed.Load(scenario)
+	if err != nil {
+		return sc, testbed.Options{}, err
+	}
 	self, err := os.Executable()
 	if err != nil {
-		return testbed.Options{}, fmt.Errorf("find the binary of overlayctl: %w", err)
+		return sc, testbed.Options{}, fmt.Errorf("find the binary of overlayctl: %w", err)
 	}
-	return testbed.Options{Overlayd: FindOverlayd(overlayd), Overlayctl: self}, nil
+	return sc, testbed.Options{Overlayd: FindOverlayd(overlayd), Overlayctl: self}, nil
 }
 
 func runCommand() *cobra.Command {
@@ -102,11 +108,7 @@ func runCommand() *cobra.Command {
 			"a story of their own. Each check shows what was expected and what was seen. The exit code is 1 if one failed.",
 		Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			sc, err := testbed.Load(args[0])
-			if err != nil {
-				return err
-			}
-			o, err := programs(overlayd)
+			sc, o, err := loadScenario(args[0], overlayd)
 			if err != nil {
 				return err
 			}
@@ -133,11 +135,7 @@ func upCommand() *cobra.Command {
 		Short: "Bring a lab up and leave it there to look around",
 		Args:  cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			sc, err := testbed.Load(args[0])
-			if err != nil {
-				return err
-			}
-			o, err := programs(overlayd)
+			sc, o, err := loadScenario(args[0], overlayd)
 			if err != nil {
 				return err
 			}
@@ -258,11 +256,7 @@ func statusCommand() *cobra.Command {
 				}
 				return p.err
 			}
-			name, err := labName(args[0])
-			if err != nil {
-				return err
-			}
-			l, err := open(cmd, name)
+			l, err := open(cmd, args[0])
 			if err != nil {
 				return err
 			}
@@ -274,7 +268,11 @@ func statusCommand() *cobra.Command {
 }
 
 // open is testbed.Open with an error that names the commands to use.
-func open(cmd *cobra.Command, name string) (*testbed.Lab, error) {
+func open(cmd *cobra.Command, scenario string) (*testbed.Lab, error) {
+	name, err := labName(scenario)
+	if err != nil {
+		return nil, err
+	}
 	l, err := testbed.Open(name)
 	if errors.Is(err, testbed.ErrNoLab) {
 		return nil, fmt.Errorf("%s is not up: bring it up with %s up %[1]s", name, cmd.Parent().CommandPath())
@@ -288,11 +286,7 @@ func describe(l *testbed.Lab, p *page) {
 	role := slices.Index(titles, "CLUSTER")
 	table := rows{titles}
 	for _, h := range l.Hosts() {
-		var underlay []string
-		for _, a := range h.Spec().Underlay {
-			underlay = append(underlay, a.String())
-		}
-		first := []string{h.Name(), strings.Join(underlay, " "), strconv.Itoa(int(h.Spec().MTU)), h.Spec().Loss.String(), string(h.Spec().Cluster)}
+		first := []string{h.Name(), spaced(h.Spec().Underlay), strconv.Itoa(int(h.Spec().MTU)), h.Spec().Loss.String(), string(h.Spec().Cluster)}
 		for i := range l.Scenario().Networks {
 			n := &l.Scenario().Networks[i]
 			for _, s := range l.Stations(n.Name) {
@@ -303,11 +297,7 @@ func describe(l *testbed.Lab, p *page) {
 				if n.OfCluster() {
 					by = "container " + s.Name()
 				}
-				var overlay []string
-				for _, a := range s.Addrs {
-					overlay = append(overlay, a.String())
-				}
-				table.add(append(first, n.Name, strings.Join(overlay, " "), by)...)
+				table.add(append(first, n.Name, spaced(s.Addrs), by)...)
 				first = []string{"", "", "", "", ""}
 			}
 		}
@@ -322,6 +312,9 @@ func describe(l *testbed.Lab, p *page) {
 	}
 	p.table(table)
 }
+
+// spaced writes values with spaces between them.
+func spaced[T fmt.Stringer](values []T) string { return strings.Trim(fmt.Sprint(values), "[]") }
 
 // status shows what runs; it is an error when something that should run does not.
 func status(l *testbed.Lab, p *page) error {
@@ -371,11 +364,7 @@ func execCommand() *cobra.Command {
 			"the daemon of that host.",
 		Args: cobra.MinimumNArgs(2),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			name, err := labName(args[0])
-			if err != nil {
-				return err
-			}
-			l, err := open(cmd, name)
+			l, err := open(cmd, args[0])
 			if err != nil {
 				return err
 			}
@@ -385,11 +374,7 @@ func execCommand() *cobra.Command {
 				command = command[1:]
 			}
 			if len(command) == 0 {
-				shell := os.Getenv("SHELL")
-				if shell == "" {
-					shell = "/bin/sh"
-				}
-				command = []string{shell}
+				command = []string{cmp.Or(os.Getenv("SHELL"), "/bin/sh")}
 			}
 			env := os.Environ()
 			ns, h, err := place(l, args[1])

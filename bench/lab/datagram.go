@@ -4,7 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"net/netip"
+	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -41,15 +43,15 @@ func TooBig(ctx context.Context, from load.Namespace, to netip.Addr, size int) (
 
 // whole sends UDP of so many bytes with its IP header, which may not be cut, until one has arrived.
 func whole(ctx context.Context, from, to testbed.Station, at netip.Addr, size int) error {
-	var rx int
-	var port netip.AddrPort
+	var rx *net.UDPConn
 	if err := to.Do(func() (err error) {
-		rx, port, err = listenUDP(at)
+		rx, err = net.ListenUDP("udp", &net.UDPAddr{IP: at.AsSlice()})
 		return err
 	}); err != nil {
 		return err
 	}
-	defer unix.Close(rx)
+	defer rx.Close()
+	port := netip.AddrPortFrom(at, uint16(rx.LocalAddr().(*net.UDPAddr).Port))
 	fd, err := dontCut(from, at)
 	if err != nil {
 		return err
@@ -63,7 +65,10 @@ func whole(ctx context.Context, from, to testbed.Station, at netip.Addr, size in
 		if _, err := unix.Write(fd, sent); err != nil && !errors.Is(err, unix.EMSGSIZE) {
 			return false, err
 		}
-		n, _, err := unix.Recvfrom(rx, got, 0) // waits for a while, and then it is EAGAIN
+		if err := rx.SetReadDeadline(time.Now().Add(200 * time.Millisecond)); err != nil {
+			return false, err
+		}
+		n, err := rx.Read(got)
 		return err == nil && n == len(sent), nil
 	})
 }
@@ -112,30 +117,4 @@ func dontCut(from load.Namespace, to netip.Addr) (fd int, err error) {
 		return nil
 	})
 	return fd, err
-}
-
-// listenUDP opens a socket at an address of this namespace that waits a moment for each datagram.
-func listenUDP(at netip.Addr) (fd int, port netip.AddrPort, err error) {
-	if fd, err = unix.Socket(domain(at), unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0); err != nil {
-		return 0, port, fmt.Errorf("open a UDP socket: %w", err)
-	}
-	err = unix.Bind(fd, sockaddr(netip.AddrPortFrom(at, 0)))
-	if err == nil {
-		err = unix.SetsockoptTimeval(fd, unix.SOL_SOCKET, unix.SO_RCVTIMEO, &unix.Timeval{Usec: 200_000})
-	}
-	var bound unix.Sockaddr
-	if err == nil {
-		bound, err = unix.Getsockname(fd)
-	}
-	if err != nil {
-		unix.Close(fd)
-		return 0, port, fmt.Errorf("listen for UDP at %v: %w", at, err)
-	}
-	switch b := bound.(type) {
-	case *unix.SockaddrInet4:
-		port = netip.AddrPortFrom(at, uint16(b.Port))
-	case *unix.SockaddrInet6:
-		port = netip.AddrPortFrom(at, uint16(b.Port))
-	}
-	return fd, port, nil
 }

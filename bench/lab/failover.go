@@ -8,6 +8,7 @@ import (
 	"github.com/overlayd/overlayd/bench/load"
 	"github.com/overlayd/overlayd/bench/testbed"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	"github.com/overlayd/overlayd/internal/loop"
 )
 
 // What the demo does about the leader.
@@ -175,14 +176,8 @@ func talk(ctx context.Context, c load.UDPConfig) (end func() (load.UDPResult, er
 
 // pause waits, or returns the error of ctx.
 func pause(ctx context.Context, d time.Duration) error {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-ctx.Done():
-		return ctx.Err()
-	case <-timer.C:
-		return nil
-	}
+	loop.Sleep(ctx, d)
+	return ctx.Err()
 }
 
 // failoverNetwork finds a network on which two containers can talk whichever host is lost. It is nil when there is none,

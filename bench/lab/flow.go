@@ -2,6 +2,7 @@ package lab
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -114,9 +115,7 @@ func (f *flow) connect(ctx context.Context, from, to testbed.Station, at netip.A
 func (f *flow) fail(err error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.err == nil {
-		f.err = err
-	}
+	f.err = cmp.Or(f.err, err)
 }
 
 func (f *flow) close() {
@@ -160,9 +159,7 @@ func (f *flow) send(conn *net.TCPConn, limit int64, seed byte) error {
 		if _, err := conn.Write(part); err != nil {
 			return err
 		}
-		if f.rest > 0 {
-			time.Sleep(f.rest)
-		}
+		time.Sleep(f.rest)
 	}
 	return conn.CloseWrite()
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/overlayd/overlayd/bench/testbed"
 	"github.com/overlayd/overlayd/controlplane/api"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	"github.com/overlayd/overlayd/internal/loop"
 )
 
 // settle bounds how long counters may take to agree: frames are under way when they are read.
@@ -31,43 +32,20 @@ type view struct {
 func look(ctx context.Context, h *testbed.Host) (*view, error) {
 	c := api.NewClient(h.Socket())
 	defer c.Close()
-	v := &view{host: h, fdb: make(map[string][]*overlaydv1.FDBEntry)}
-	steps := []func() error{
-		func() error {
-			r, err := c.GetStatus(ctx, &overlaydv1.GetStatusRequest{})
-			v.status = r.GetStatus()
-			return err
-		},
-		func() error {
-			r, err := c.ListPeers(ctx, &overlaydv1.ListPeersRequest{})
-			v.peers = r.GetPeers()
-			return err
-		},
-		func() error {
-			r, err := c.ListDrops(ctx, &overlaydv1.ListDropsRequest{})
-			v.drops = r.GetDrops()
-			return err
-		},
-		func() error {
-			var err error
-			v.networks, err = settled(ctx, c)
-			return err
-		},
-		func() error {
-			for _, n := range v.networks {
-				for e, err := range c.FDB(ctx, n.Name) {
-					if err != nil {
-						return err
-					}
-					v.fdb[n.Name] = append(v.fdb[n.Name], e)
-				}
-			}
-			return nil
-		},
+	status, statusErr := c.GetStatus(ctx, &overlaydv1.GetStatusRequest{})
+	peers, peersErr := c.ListPeers(ctx, &overlaydv1.ListPeersRequest{})
+	drops, dropsErr := c.ListDrops(ctx, &overlaydv1.ListDropsRequest{})
+	networks, err := settled(ctx, c)
+	if err := cmp.Or(statusErr, peersErr, dropsErr, err); err != nil {
+		return nil, err
 	}
-	for _, step := range steps {
-		if err := step(); err != nil {
-			return nil, fmt.Errorf("ask the overlayd of %s: %s", h.Name(), api.Message(err))
+	v := &view{host: h, status: status.Status, networks: networks, peers: peers.Peers, drops: drops.Drops, fdb: map[string][]*overlaydv1.FDBEntry{}}
+	for _, n := range networks {
+		for e, err := range c.FDB(ctx, n.Name) {
+			if err != nil {
+				return nil, err
+			}
+			v.fdb[n.Name] = append(v.fdb[n.Name], e)
 		}
 	}
 	return v, nil
@@ -75,24 +53,13 @@ func look(ctx context.Context, h *testbed.Host) (*view, error) {
 
 // settled reads the networks until the counters of each balance, or time is over.
 func settled(ctx context.Context, c *api.Client) ([]*overlaydv1.Network, error) {
-	deadline := time.NewTimer(settle)
-	defer deadline.Stop()
-	tick := time.NewTicker(20 * time.Millisecond)
-	defer tick.Stop()
+	unbalanced := func(n *overlaydv1.Network) bool { return missing(n.GetCounters()) != 0 }
+	waiting, cancel := context.WithTimeout(ctx, settle)
+	defer cancel()
 	for {
 		r, err := c.ListNetworks(ctx, &overlaydv1.ListNetworksRequest{})
-		if err != nil {
-			return nil, err
-		}
-		if !slices.ContainsFunc(r.GetNetworks(), func(n *overlaydv1.Network) bool { return missing(n.GetCounters()) != 0 }) {
-			return r.GetNetworks(), nil
-		}
-		select {
-		case <-ctx.Done():
-			return nil, ctx.Err()
-		case <-deadline.C:
-			return r.GetNetworks(), nil
-		case <-tick.C:
+		if !slices.ContainsFunc(r.GetNetworks(), unbalanced) || !loop.Sleep(waiting, 20*time.Millisecond) {
+			return r.GetNetworks(), err
 		}
 	}
 }
@@ -116,7 +83,7 @@ func (d *demo) inspect(ctx context.Context) error {
 			return ctx.Err()
 		}
 		if err != nil {
-			d.check(false, "overlayd of "+h.Name()+" to answer", err.Error()+h.LogTail())
+			d.check(false, "overlayd of "+h.Name()+" to answer", fmt.Sprintf("ask the overlayd of %s: %s%s", h.Name(), api.Message(err), h.LogTail()))
 			continue
 		}
 		views = append(views, v)
@@ -307,11 +274,7 @@ func (d *demo) showDrops(views []*view) {
 	help := make(map[string]string) // by reason
 	for _, v := range views {
 		for _, drop := range v.drops {
-			network := drop.Network
-			if network == "" {
-				network = "-"
-			}
-			table.add(v.host.Name(), network, drop.Reason, grouped(drop.Count))
+			table.add(v.host.Name(), cmp.Or(drop.Network, "-"), drop.Reason, grouped(drop.Count))
 			help[drop.Reason] = drop.Help
 		}
 	}

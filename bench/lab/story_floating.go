@@ -2,7 +2,6 @@ package lab
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"net/netip"
 	"slices"
@@ -37,18 +36,9 @@ func (d *demo) floating(ctx context.Context) error {
 	if err := d.showCandidates(ctx, from.Host, outer); err != nil {
 		return err
 	}
-	f, err := startFlow(ctx, from, to, to.Addrs[0], 0, flowPause)
-	if err != nil {
+	if err := d.duringFlow(ctx, from, to, flowPause, func(*flow) error { return d.detour(ctx, from, to) }); err != nil {
 		return err
 	}
-	d.command(time.Since(d.start), from.Name(), fmt.Sprintf("(%s and %s send to each other from now on, by one TCP connection)", from.Name(), to.Name()))
-	err = d.detour(ctx, from, to)
-	bytes, ferr := f.end()
-	if err != nil {
-		return errors.Join(err, ferr)
-	}
-	d.check(ferr == nil && bytes[0] > 0 && bytes[1] > 0, "the connection to last, and every byte to arrive as it was sent",
-		fmt.Sprintf("%s MB and %s MB%s", grouped(uint64(bytes[0]>>20)), grouped(uint64(bytes[1]>>20)), because(ferr)))
 	return d.ping(ctx, n, d.lab.Stations(n.Name))
 }
 
@@ -169,19 +159,11 @@ func (d *demo) showCandidates(ctx context.Context, h *testbed.Host, loser netip.
 	why := ""
 	for _, p := range paths {
 		for _, c := range p.GetCandidates() {
-			if c.Remote == loser.String() {
-				why = whyNot(c)
+			if c.Remote == loser.String() && !c.Chosen {
+				why = c.Why
 			}
 		}
 	}
 	d.check(why != "" && strings.Contains(text, why), fmt.Sprintf("a reason why not %v", loser), fmt.Sprintf("%q", why))
 	return nil
-}
-
-// whyNot is what is said of a candidate that is not chosen.
-func whyNot(c *overlaydv1.Candidate) string {
-	if c.Chosen {
-		return ""
-	}
-	return c.Why
 }

@@ -168,21 +168,29 @@ func (d *demo) underTransfer(ctx context.Context, what string, changes []change,
 	if err := d.fitted(ctx, n, first); err != nil {
 		return err
 	}
-	f, err := startFlow(ctx, from, to, to.Addrs[0], 0, 0)
+	return d.duringFlow(ctx, from, to, 0, func(f *flow) error {
+		for _, c := range changes {
+			if err := d.survive(ctx, f, n, what, c, set); err != nil {
+				return err
+			}
+		}
+		d.section("After", "")
+		return nil
+	})
+}
+
+// duringFlow runs events while two stations send to each other on one TCP connection, and checks that it lasts.
+func (d *demo) duringFlow(ctx context.Context, from, to testbed.Station, rest time.Duration, events func(*flow) error) error {
+	f, err := startFlow(ctx, from, to, to.Addrs[0], 0, rest)
 	if err != nil {
 		return err
 	}
 	d.command(time.Since(d.start), from.Name(), fmt.Sprintf("(%s and %s send to each other from now on, by one TCP connection)", from.Name(), to.Name()))
-	for _, c := range changes {
-		if err = d.survive(ctx, f, n, what, c, set); err != nil {
-			break
-		}
-	}
+	err = events(f)
 	bytes, ferr := f.end()
 	if err != nil {
 		return errors.Join(err, ferr)
 	}
-	d.section("After", "")
 	d.check(ferr == nil && bytes[0] > 0 && bytes[1] > 0, "the connection to last, and every byte to arrive as it was sent",
 		fmt.Sprintf("%s MB and %s MB%s", grouped(uint64(bytes[0]>>20)), grouped(uint64(bytes[1]>>20)), because(ferr)))
 	return nil

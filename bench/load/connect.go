@@ -1,6 +1,7 @@
 package load
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net/netip"
@@ -23,25 +24,14 @@ type ConnectResult struct {
 }
 
 // Rate is connections a second.
-func (r ConnectResult) Rate() float64 {
-	if r.Elapsed <= 0 {
-		return 0
-	}
-	return float64(r.Count) / r.Elapsed.Seconds()
-}
+func (r ConnectResult) Rate() float64 { return perSecond(float64(r.Count), r.Elapsed) }
 
 // Connect opens TCP connections one after the other and resets each as soon as it is accepted, so that none lingers
 // in TIME_WAIT and the ports last. One that takes longer than a retransmission shows in the rate; one that fails is
 // an error.
 func Connect(ctx context.Context, c ConnectConfig) (ConnectResult, error) {
-	c.Duration = defaulted(c.Duration, time.Second)
-	var at netip.AddrPort
-	ln, err := openSocket(c.To, c.Address, unix.SOCK_STREAM, 0, func(fd int) (err error) {
-		if at, err = bindTo(fd, c.Address); err != nil {
-			return err
-		}
-		return unix.Listen(fd, 16)
-	})
+	c.Duration = cmp.Or(c.Duration, time.Second)
+	ln, at, err := openListener(c.To, c.Address, 16)
 	if err != nil {
 		return ConnectResult{}, fmt.Errorf("connections to %v: %w", c.Address, err)
 	}

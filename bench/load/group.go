@@ -1,6 +1,7 @@
 package load
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -30,7 +31,7 @@ const portTries = 20
 // Group sends datagrams to a broadcast or multicast address and returns how many different ones each
 // receiver got.
 func Group(ctx context.Context, c GroupConfig) ([]int, error) {
-	c.Count, c.Drain = defaulted(c.Count, 10), defaulted(c.Drain, 2*time.Second)
+	c.Count, c.Drain = cmp.Or(c.Count, 10), cmp.Or(c.Drain, 2*time.Second)
 	heard := make([]int, len(c.To))
 	fds, port, err := c.listeners()
 	for range portTries {

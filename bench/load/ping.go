@@ -2,6 +2,7 @@ package load
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/rand"
 	"encoding/binary"
@@ -47,8 +48,8 @@ type PingResult struct {
 // Ping sends echo requests one after the other and waits for the reply to each. A request that stays without
 // a reply is no error; what the kernel refuses to send is.
 func Ping(ctx context.Context, c PingConfig) (PingResult, error) {
-	c.Count, c.Timeout = defaulted(c.Count, 1), defaulted(c.Timeout, 5*time.Second)
-	c.Size = max(defaulted(c.Size, 56), pingTokenLen)
+	c.Count, c.Timeout = cmp.Or(c.Count, 1), cmp.Or(c.Timeout, 5*time.Second)
+	c.Size = max(cmp.Or(c.Size, 56), pingTokenLen)
 	v4 := c.To.Is4()
 	proto := unix.IPPROTO_ICMPV6
 	if v4 {
@@ -203,13 +204,4 @@ func internetChecksum(b []byte) uint16 {
 		sum = sum>>16 + sum&0xffff
 	}
 	return ^uint16(sum)
-}
-
-// defaulted is v, or its default when v is zero.
-func defaulted[T comparable](v, otherwise T) T {
-	var zero T
-	if v == zero {
-		return otherwise
-	}
-	return v
 }

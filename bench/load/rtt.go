@@ -1,6 +1,7 @@
 package load
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net/netip"
@@ -47,11 +48,11 @@ const udpPatience = 500 * time.Millisecond
 
 // RoundTrip sends a request, waits for the response, and so on, one at a time.
 func RoundTrip(ctx context.Context, c RoundTripConfig) (Latency, error) {
-	c.Size, c.Warmup = defaulted(c.Size, 64), defaulted(c.Warmup, 100)
+	c.Size, c.Warmup = cmp.Or(c.Size, 64), cmp.Or(c.Warmup, 100)
 	if c.Transport == OverUDP {
 		c.Size = max(c.Size, 8) // a late answer must not pass for that of the next request
 	}
-	c.Duration = defaulted(c.Duration, time.Second)
+	c.Duration = cmp.Or(c.Duration, time.Second)
 	open := openTCPPair
 	if c.Transport == OverUDP {
 		open = openUDPPair
@@ -73,20 +74,14 @@ func RoundTrip(ctx context.Context, c RoundTripConfig) (Latency, error) {
 	}()
 	l, err := measure(ctx, c, client)
 	stop()
-	if aerr := <-answered; aerr != nil && err == nil {
-		err = aerr
-	}
-	if err != nil {
+	if err := cmp.Or(err, <-answered); err != nil {
 		return l, fmt.Errorf("round trips to %v: %w", c.Address, err)
 	}
 	return l, nil
 }
 
 func measure(ctx context.Context, c RoundTripConfig, fd int) (Latency, error) {
-	expected := c.Count
-	if expected == 0 {
-		expected = int(c.Duration / (10 * time.Microsecond)) // more than any path here can do
-	}
+	expected := cmp.Or(c.Count, int(c.Duration/(10*time.Microsecond))) // more than any path here can do
 	times := make([]time.Duration, 0, expected)
 	out, in := make([]byte, c.Size), make([]byte, c.Size)
 	var l Latency
@@ -214,13 +209,7 @@ func writeAll(ctx context.Context, fd int, b []byte) error {
 
 // openTCPPair opens a connection with blocking sockets at both ends, without Nagle's delay.
 func openTCPPair(ctx context.Context, c RoundTripConfig) (client, server int, err error) {
-	var at netip.AddrPort
-	ln, err := openSocket(c.To, c.Address, unix.SOCK_STREAM, 0, func(fd int) (err error) {
-		if at, err = bindTo(fd, c.Address); err != nil {
-			return err
-		}
-		return unix.Listen(fd, 1)
-	})
+	ln, at, err := openListener(c.To, c.Address, 1)
 	if err != nil {
 		return -1, -1, err
 	}

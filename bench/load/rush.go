@@ -1,6 +1,7 @@
 package load
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -46,30 +47,19 @@ type RushResult struct {
 }
 
 // Rate is connections a second.
-func (r RushResult) Rate() float64 {
-	if r.Elapsed <= 0 {
-		return 0
-	}
-	return float64(r.Opened) / r.Elapsed.Seconds()
-}
+func (r RushResult) Rate() float64 { return perSecond(float64(r.Opened), r.Elapsed) }
 
 // Rush opens TCP connections from several namespaces to one address and port as fast as they go. Each namespace opens one after the other, and
 // the server resets it at once.
 func Rush(ctx context.Context, c RushConfig) (RushResult, error) {
-	c.Count, c.Patience = defaulted(c.Count, 10_000), defaulted(c.Patience, 10*time.Second)
+	c.Count, c.Patience = cmp.Or(c.Count, 10_000), cmp.Or(c.Patience, 10*time.Second)
 	fail := func(err error) (RushResult, error) {
 		return RushResult{}, fmt.Errorf("a rush of connections to %v: %w", c.Address, err)
 	}
 	if len(c.From) == 0 {
 		return fail(errors.New("there is nobody to open any"))
 	}
-	var at netip.AddrPort
-	ln, err := openSocket(c.To, c.Address, unix.SOCK_STREAM, 0, func(fd int) (err error) {
-		if at, err = bindTo(fd, c.Address); err != nil {
-			return err
-		}
-		return unix.Listen(fd, len(c.From))
-	})
+	ln, at, err := openListener(c.To, c.Address, len(c.From))
 	if err != nil {
 		return fail(err)
 	}

@@ -9,6 +9,8 @@ import (
 	"unsafe"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/overlayd/overlayd/internal/loop"
 )
 
 // Namespace runs a function on a thread that is in a network namespace, and returns its error. A socket
@@ -66,6 +68,17 @@ func bindTo(fd int, a netip.Addr) (netip.AddrPort, error) {
 		return netip.AddrPort{}, fmt.Errorf("bind to %v: %w", a, err)
 	}
 	return boundTo(fd)
+}
+
+// openListener is openSocket for a TCP socket that listens on a free port of an address.
+func openListener(ns Namespace, a netip.Addr, backlog int) (fd int, at netip.AddrPort, err error) {
+	fd, err = openSocket(ns, a, unix.SOCK_STREAM, 0, func(fd int) (err error) {
+		if at, err = bindTo(fd, a); err != nil {
+			return err
+		}
+		return unix.Listen(fd, backlog)
+	})
+	return fd, at, err
 }
 
 func boundTo(fd int) (netip.AddrPort, error) {
@@ -133,15 +146,8 @@ func again(err error) bool {
 
 // pause waits, unless ctx ends first.
 func pause(ctx context.Context, d time.Duration) error {
-	if d <= 0 {
-		return ctx.Err()
-	}
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-ctx.Done():
-		return ctx.Err()
-	case <-t.C:
+	if d > 0 && loop.Sleep(ctx, d) {
 		return nil
 	}
+	return ctx.Err()
 }

@@ -62,11 +62,7 @@ func Stations(ctx context.Context, c StationsConfig) (StationsResult, error) {
 			c.Count, len(c.VNIs), len(c.Behind), maxStations))
 	}
 	var fds []int
-	defer func() {
-		for _, fd := range fds {
-			_ = unix.Close(fd) // nothing is lost: what it took is in the network
-		}
-	}()
+	defer func() { closeAll(fds) }()
 	for _, ns := range c.Behind {
 		fd, err := openSocket(ns, c.To.Addr(), unix.SOCK_DGRAM, 0, func(fd int) error {
 			bigBuffers(fd)

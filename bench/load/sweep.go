@@ -2,9 +2,11 @@ package load
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"net/netip"
 	"slices"
@@ -37,7 +39,7 @@ const echoPatience = 500 * time.Millisecond
 
 // Sweep sends a datagram of every size from First to Last to an echoer in To and compares what comes back.
 func Sweep(ctx context.Context, c SweepConfig) (SweepResult, error) {
-	c.Window, c.Attempts = defaulted(c.Window, 16), defaulted(c.Attempts, 3)
+	c.Window, c.Attempts = cmp.Or(c.Window, 16), cmp.Or(c.Attempts, 3)
 	if c.First < 0 || c.Last > 65507 || c.First > c.Last {
 		return SweepResult{}, fmt.Errorf("UDP sweep to %v: sizes from %d to %d are not within 0 to 65507", c.Address, c.First, c.Last)
 	}
@@ -71,9 +73,7 @@ func Sweep(ctx context.Context, c SweepConfig) (SweepResult, error) {
 	s := &sweeper{config: c, fd: client, buf: make([]byte, 1<<16)}
 	err = s.run(ctx)
 	stop()
-	if eerr := <-echoed; eerr != nil && err == nil {
-		err = eerr
-	}
+	err = cmp.Or(err, <-echoed)
 	slices.Sort(s.result.Refused)
 	slices.Sort(s.result.Corrupt)
 	if err != nil {
@@ -159,9 +159,7 @@ func (s *sweeper) round(ctx context.Context, sizes []int) (missing []int, err er
 		case err != nil:
 			return nil, err
 		case !ok: // the whole window has had its time
-			for size := range waiting {
-				missing = append(missing, size)
-			}
+			missing = slices.AppendSeq(missing, maps.Keys(waiting))
 			clear(waiting)
 		default:
 			delete(waiting, size)

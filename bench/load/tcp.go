@@ -2,6 +2,7 @@ package load
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"encoding/binary"
@@ -12,12 +13,15 @@ import (
 	"math/rand/v2"
 	"net"
 	"net/netip"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"syscall"
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/overlayd/overlayd/internal/loop"
 )
 
 // chunk is how much TCP writes and reads at a time.
@@ -69,11 +73,14 @@ type Transfer struct {
 }
 
 // BitsPerSecond is the goodput.
-func (t Transfer) BitsPerSecond() float64 {
-	if t.Elapsed <= 0 {
+func (t Transfer) BitsPerSecond() float64 { return perSecond(float64(t.Bytes)*8, t.Elapsed) }
+
+// perSecond is a rate, or 0 if no time has passed.
+func perSecond(n float64, d time.Duration) float64 {
+	if d <= 0 {
 		return 0
 	}
-	return float64(t.Bytes) * 8 / t.Elapsed.Seconds()
+	return n / d.Seconds()
 }
 
 // TCPResult holds a zero Transfer for a direction that was not asked for.
@@ -89,8 +96,8 @@ var ErrStalled = errors.New("no byte arrived any more")
 
 // TCP opens the connections, moves the data and closes them. On an error the result holds what had arrived.
 func TCP(ctx context.Context, c TCPConfig) (TCPResult, error) {
-	c.Flows, c.Stall = defaulted(c.Flows, 1), defaulted(c.Stall, 10*time.Second)
-	c.Duration = defaulted(c.Duration, time.Second)
+	c.Flows, c.Stall = cmp.Or(c.Flows, 1), cmp.Or(c.Stall, 10*time.Second)
+	c.Duration = cmp.Or(c.Duration, time.Second)
 	b := &bulk{config: c}
 	ctx, b.cancel = context.WithCancelCause(ctx)
 	defer b.cancel(nil)
@@ -171,9 +178,7 @@ func atLeast(a *atomic.Int64, v int64) {
 	}
 }
 
-func (b *bulk) all() []*net.TCPConn {
-	return append(append([]*net.TCPConn(nil), b.clients...), b.servers...)
-}
+func (b *bulk) all() []*net.TCPConn { return slices.Concat(b.clients, b.servers) }
 
 func (b *bulk) close() {
 	for _, conn := range b.all() {
@@ -308,16 +313,9 @@ func receive(start time.Time, conn *net.TCPConn, h hash.Hash, t *tally) error {
 
 // watch ends the run when nothing arrives any more.
 func (b *bulk) watch(ctx context.Context) {
-	tick := time.NewTicker(wake)
-	defer tick.Stop()
 	var last int64
 	moved := time.Now()
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-tick.C:
-		}
+	for loop.Sleep(ctx, wake) {
 		switch now := b.forward.bytes.Load() + b.reverse.bytes.Load(); {
 		case now != last:
 			last, moved = now, time.Now()

@@ -1,6 +1,7 @@
 package load
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -57,20 +58,10 @@ type UDPResult struct {
 }
 
 // Rate is datagrams received a second.
-func (r UDPResult) Rate() float64 {
-	if r.Elapsed <= 0 {
-		return 0
-	}
-	return float64(r.Received) / r.Elapsed.Seconds()
-}
+func (r UDPResult) Rate() float64 { return perSecond(float64(r.Received), r.Elapsed) }
 
 // SendRate is datagrams sent a second.
-func (r UDPResult) SendRate() float64 {
-	if r.SendTime <= 0 {
-		return 0
-	}
-	return float64(r.Sent) / r.SendTime.Seconds()
-}
+func (r UDPResult) SendRate() float64 { return perSecond(float64(r.Sent), r.SendTime) }
 
 // BitsPerSecond is the payload received a second.
 func (r UDPResult) BitsPerSecond() float64 { return r.Rate() * float64(r.BytesEach) * 8 }
@@ -91,8 +82,8 @@ const turn = 8
 
 // UDP sends one stream of datagrams, without segmentation offload, and counts what arrives. Loss is a result, not an error.
 func UDP(ctx context.Context, c UDPConfig) (UDPResult, error) {
-	c.Drain, c.Duration = defaulted(c.Drain, 300*time.Millisecond), defaulted(c.Duration, time.Second)
-	c.Flows = defaulted(c.Flows, 1)
+	c.Drain, c.Duration = cmp.Or(c.Drain, 300*time.Millisecond), cmp.Or(c.Duration, time.Second)
+	c.Flows = cmp.Or(c.Flows, 1)
 	if c.Size < MinUDP || c.Size > 65507 {
 		return UDPResult{}, fmt.Errorf("UDP stream to %v: payload of %d bytes is not between %d and 65507", c.Address, c.Size, MinUDP)
 	}
@@ -114,11 +105,7 @@ func UDP(ctx context.Context, c UDPConfig) (UDPResult, error) {
 	}
 	defer unix.Close(rx)
 	var tx []int
-	defer func() {
-		for _, fd := range tx {
-			_ = unix.Close(fd) // nothing is lost: what it took is in the network
-		}
-	}()
+	defer func() { closeAll(tx) }()
 	for range c.Flows {
 		fd, err := openSocket(c.From, c.Address, unix.SOCK_DGRAM, 0, func(fd int) error {
 			buffers(fd)
@@ -152,9 +139,7 @@ func UDP(ctx context.Context, c UDPConfig) (UDPResult, error) {
 	if serr := <-sender; serr != nil && !errors.Is(serr, context.Canceled) {
 		err = serr
 	}
-	if ctx.Err() != nil {
-		err = ctx.Err()
-	}
+	err = cmp.Or(ctx.Err(), err)
 	r := s.result
 	r.BytesEach = c.Size
 	r.Overflow = socketDrops(rx)

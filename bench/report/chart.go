@@ -1,7 +1,7 @@
 package report
 
 import (
-	"bufio"
+	"bytes"
 	"fmt"
 	"html"
 	"io"
@@ -30,41 +30,35 @@ const (
 // Chart draws the report as an SVG image: for each workload the median of its first metric as a multiple of the
 // kernel's, which is the line at 1. Contenders that are compared with nothing but themselves are left out.
 func (r *Report) Chart(w io.Writer) error {
-	out := bufio.NewWriter(w)
-	c := chart{out: out, y: chartHead}
-	body := func() {
-		for i := range r.Workloads {
-			c.workload(r, &r.Workloads[i])
-		}
-	}
 	// The height is only known when all has been drawn.
-	c.out = bufio.NewWriter(io.Discard)
-	body()
-	height := c.y + chartFoot
-	c.out, c.y = out, chartHead
-	c.printf(`<svg xmlns="http://www.w3.org/2000/svg" width="%d" height="%d" font-family="sans-serif" font-size="11">`+"\n", chartWidth, height)
+	body := chart{y: chartHead}
+	for i := range r.Workloads {
+		body.workload(r, &r.Workloads[i])
+	}
+	var c chart
+	c.printf(`<svg xmlns="http://www.w3.org/2000/svg" width="%d" height="%d" font-family="sans-serif" font-size="11">`+"\n", chartWidth, body.y+chartFoot)
 	c.printf(`<rect width="100%%" height="100%%" fill="white"/>` + "\n")
 	c.text(10, 20, `font-size="15" font-weight="bold"`, "overlayd beside the kernel's VXLAN: multiples of the kernel, medians")
 	c.text(10, 38, `fill="#5f6368"`, fmt.Sprintf("Linux %s, %d cores of %s, %s; %d rounds of %g s; overlayd %s",
 		r.Environment.Kernel, r.Environment.Cores, r.Environment.CPU, r.Start.UTC().Format("2006-01-02"), r.Method.Rounds, r.Method.Duration, r.Environment.Overlayd))
-	body()
+	c.printf("%s", &body.out)
 	one := chartNames + chartScale
-	c.printf(`<line x1="%.1f" y1="%d" x2="%.1f" y2="%d" stroke="#202124" stroke-dasharray="3 3"/>`+"\n", one, chartHead, one, c.y+4)
-	c.text(int(one)-18, c.y+18, `fill="#202124"`, "kernel")
+	c.printf(`<line x1="%.1f" y1="%d" x2="%.1f" y2="%d" stroke="#202124" stroke-dasharray="3 3"/>`+"\n", one, chartHead, one, body.y+4)
+	c.text(int(one)-18, body.y+18, `fill="#202124"`, "kernel")
 	c.printf("</svg>\n")
-	if err := out.Flush(); err != nil {
+	if _, err := c.out.WriteTo(w); err != nil {
 		return fmt.Errorf("draw the chart: %w", err)
 	}
 	return nil
 }
 
-// chart goes down the page. Errors are kept by out.
+// chart goes down the page.
 type chart struct {
-	out *bufio.Writer
+	out bytes.Buffer
 	y   int
 }
 
-func (c *chart) printf(format string, args ...any) { fmt.Fprintf(c.out, format, args...) }
+func (c *chart) printf(format string, args ...any) { fmt.Fprintf(&c.out, format, args...) }
 
 func (c *chart) text(x, y int, attributes, text string) {
 	c.printf(`<text x="%d" y="%d" %s>%s</text>`+"\n", x, y, attributes, html.EscapeString(text))

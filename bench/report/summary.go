@@ -140,10 +140,13 @@ func ratio(res, base *Result) *Ratio {
 
 // Result returns what was measured of one metric; nil when nothing was.
 func (r *Report) Result(contender, workload, metric string) *Result {
-	for i := range r.Results {
-		if res := &r.Results[i]; res.Contender == contender && res.Workload == workload && res.Metric == metric {
-			return res
-		}
+	return find(r.Results, func(x Result) bool { return x.Contender == contender && x.Workload == workload && x.Metric == metric })
+}
+
+// find returns the first element that matches, or nil.
+func find[T any](all []T, matches func(T) bool) *T {
+	if i := slices.IndexFunc(all, matches); i >= 0 {
+		return &all[i]
 	}
 	return nil
 }
@@ -164,21 +167,11 @@ func (r *Report) Missed() (missed, all int) {
 }
 
 func (r *Report) contender(name string) *Contender {
-	for i := range r.Contenders {
-		if r.Contenders[i].Name == name {
-			return &r.Contenders[i]
-		}
-	}
-	return nil
+	return find(r.Contenders, func(c Contender) bool { return c.Name == name })
 }
 
 func (r *Report) workload(name string) *Workload {
-	for i := range r.Workloads {
-		if r.Workloads[i].Name == name {
-			return &r.Workloads[i]
-		}
-	}
-	return nil
+	return find(r.Workloads, func(w Workload) bool { return w.Name == name })
 }
 
 func (r *Report) metric(workload, name string) *Metric {
@@ -186,10 +179,5 @@ func (r *Report) metric(workload, name string) *Metric {
 	if w == nil {
 		return nil
 	}
-	for i := range w.Metrics {
-		if w.Metrics[i].Name == name {
-			return &w.Metrics[i]
-		}
-	}
-	return nil
+	return find(w.Metrics, func(m Metric) bool { return m.Name == name })
 }

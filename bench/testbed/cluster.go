@@ -2,6 +2,7 @@ package testbed
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -15,6 +16,7 @@ import (
 
 	"github.com/overlayd/overlayd/controlplane/api"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	"github.com/overlayd/overlayd/internal/loop"
 )
 
 // controlPort is where a manager is joined through.
@@ -63,10 +65,7 @@ func (h *Host) Overlayctl(ctx context.Context, args ...string) (string, error) {
 	if err == nil {
 		err = cmd.Wait()
 	}
-	if ctx.Err() != nil {
-		err = ctx.Err()
-	}
-	if err != nil {
+	if err := cmp.Or(ctx.Err(), err); err != nil {
 		why := string(bytes.TrimSpace(errs.Bytes()))
 		if h.PID() == 0 {
 			why += h.LogTail()
@@ -186,17 +185,13 @@ func Voters(st *overlaydv1.ClusterStatus) int {
 func Await(ctx context.Context, what string, ask func(context.Context) (bool, error)) error {
 	ctx, cancel := context.WithTimeout(ctx, Patience)
 	defer cancel()
-	tick := time.NewTicker(pollInterval)
-	defer tick.Stop()
 	for {
 		yes, err := ask(ctx)
 		if yes && err == nil {
 			return nil
 		}
-		select {
-		case <-ctx.Done():
+		if !loop.Sleep(ctx, pollInterval) {
 			return errors.Join(fmt.Errorf("wait for %s: %w", what, ctx.Err()), err)
-		case <-tick.C:
 		}
 	}
 }

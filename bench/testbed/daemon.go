@@ -2,6 +2,7 @@ package testbed
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -68,13 +69,6 @@ type daemonNetwork struct {
 	Learning    bool           `yaml:"learning"`
 	MTU         mtu.OverlayMTU `yaml:"mtu,omitempty"`
 	AllowNested bool           `yaml:"allow_nested,omitempty"`
-}
-
-// daemon is an overlayd that this process started.
-type daemon struct {
-	process
-	ended chan struct{} // closed when it has ended and err is set
-	err   error
 }
 
 // stated is what the scenario says to the overlayd of a host.
@@ -177,12 +171,10 @@ func (l *Lab) startDaemon(ctx context.Context, h *Host) error {
 	if err := h.Start(cmd); err != nil {
 		return fmt.Errorf("start overlayd on %s: %w", h.name, err)
 	}
-	d := &daemon{process: process{Host: h.name, PID: cmd.Process.Pid}, ended: make(chan struct{})}
+	d := process{Host: h.name, PID: cmd.Process.Pid}
 	d.Start, _ = startOf(d.PID) // not reaped yet; 0 when it is a zombie already, which nothing has to stop
-	l.daemons.Go(func() {
-		d.err = cmd.Wait()
-		close(d.ended)
-	})
+	ended := make(chan error, 1)
+	l.daemons.Go(func() { ended <- cmd.Wait() })
 	if err := l.remember(h, d); err != nil {
 		return err
 	}
@@ -193,8 +185,8 @@ func (l *Lab) startDaemon(ctx context.Context, h *Host) error {
 	go func() { ready <- awaitReady(notify) }()
 	select {
 	case err = <-ready:
-	case <-d.ended:
-		err = fmt.Errorf("it ended: %w", exitError(d.err))
+	case err = <-ended:
+		err = fmt.Errorf("it ended: %w", cmp.Or(err, errors.New("exit status 0")))
 	case <-ctx.Done():
 		err = fmt.Errorf("it did not get ready: %w", ctx.Err())
 	}
@@ -239,14 +231,6 @@ func (h *Host) KillOverlayd() error {
 	return nil
 }
 
-// exitError makes an error of a clean exit, which at the start is none that was hoped for.
-func exitError(err error) error {
-	if err == nil {
-		return errors.New("exit status 0")
-	}
-	return err
-}
-
 // awaitReady reads messages of sd_notify until one says READY=1.
 func awaitReady(notify *net.UnixConn) error {
 	buf := make([]byte, 4096)
@@ -270,8 +254,6 @@ func tail(path string) string {
 		return " (its log is empty)"
 	}
 	lines := strings.Split(strings.TrimSpace(string(text)), "\n")
-	if len(lines) > 10 {
-		lines = lines[len(lines)-10:]
-	}
+	lines = lines[max(0, len(lines)-10):]
 	return "; the end of its log:\n  " + strings.Join(lines, "\n  ")
 }

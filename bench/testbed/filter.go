@@ -38,30 +38,37 @@ func (l *Lab) makeFilter() error {
 	if !lossy && l.scenario.Router.DropICMP == DropNone {
 		return nil
 	}
+	return l.changeRules("write the nftables rules of the router", l.addFilter)
+}
+
+// changeRules applies what edit queues to the nftables of the router, in one transaction.
+func (l *Lab) changeRules(doing string, edit func(*nftables.Conn)) error {
 	conn, err := nftables.New(nftables.WithNetNSFd(int(l.router.handle)))
 	if err != nil {
 		return fmt.Errorf("open nftables in the router: %w", err)
 	}
-	accept := nftables.ChainPolicyAccept
-	table := conn.AddTable(&nftables.Table{Family: l.filterFamily(), Name: filterTable})
-	chain := func(name string, hook *nftables.ChainHook) *nftables.Chain {
-		return conn.AddChain(&nftables.Chain{
-			Name: name, Table: table, Type: nftables.ChainTypeFilter,
-			Hooknum: hook, Priority: nftables.ChainPriorityFilter, Policy: &accept,
-		})
+	edit(conn)
+	if err := conn.Flush(); err != nil {
+		return fmt.Errorf("%s: %w", doing, err)
 	}
+	return nil
+}
+
+// addFilterChain adds a base chain that accepts what its rules do not drop.
+func addFilterChain(conn *nftables.Conn, table *nftables.Table, name string, hook *nftables.ChainHook) *nftables.Chain {
+	return conn.AddChain(&nftables.Chain{Name: name, Table: table, Type: nftables.ChainTypeFilter, Hooknum: hook, Priority: nftables.ChainPriorityFilter})
+}
+
+func (l *Lab) addFilter(conn *nftables.Conn) {
+	table := conn.AddTable(&nftables.Table{Family: l.filterFamily(), Name: filterTable})
 	rule := func(c *nftables.Chain, name string, parts ...[]expr.Any) {
-		var exprs []expr.Any
-		for _, p := range parts {
-			exprs = append(exprs, p...)
-		}
-		exprs = append(exprs, &expr.Counter{}, &expr.Verdict{Kind: expr.VerdictDrop})
+		exprs := append(slices.Concat(parts...), &expr.Counter{}, &expr.Verdict{Kind: expr.VerdictDrop})
 		conn.AddRule(&nftables.Rule{Table: table, Chain: c, Exprs: exprs,
 			UserData: userdata.AppendString(nil, userdata.TypeComment, name)})
 	}
 
 	// In the router and not in the OUTPUT of the host, where the sender would see EPERM.
-	forward := chain("forward", nftables.ChainHookForward)
+	forward := addFilterChain(conn, table, "forward", nftables.ChainHookForward)
 	for _, h := range l.scenario.Hosts {
 		if h.Loss == 0 {
 			continue
@@ -71,7 +78,7 @@ func (l *Lab) makeFilter() error {
 		}
 	}
 	if l.scenario.Router.DropICMP != DropNone {
-		output := chain("output", nftables.ChainHookOutput)
+		output := addFilterChain(conn, table, "output", nftables.ChainHookOutput)
 		if l.scenario.Router.DropICMP == DropTooBig {
 			rule(output, RouterName, matchProtocol(unix.IPPROTO_ICMP), matchICMP(icmpUnreachable, icmpFragNeeded))
 			rule(output, RouterName, matchProtocol(unix.IPPROTO_ICMPV6), matchICMP(icmp6TooBig, 0))
@@ -80,10 +87,6 @@ func (l *Lab) makeFilter() error {
 			rule(output, RouterName, matchProtocol(unix.IPPROTO_ICMPV6), notNeighbourDiscovery())
 		}
 	}
-	if err := conn.Flush(); err != nil {
-		return fmt.Errorf("write the nftables rules of the router: %w", err)
-	}
-	return nil
 }
 
 func matchInterface(key expr.MetaKey, name string) []expr.Any {

@@ -12,6 +12,8 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"golang.org/x/sync/errgroup"
 )
 
 // Options say how a lab is brought up.
@@ -210,20 +212,13 @@ func (l *Lab) build(ctx context.Context) error {
 
 // startDaemons starts all overlayds at once and waits for them.
 func (l *Lab) startDaemons(ctx context.Context) error {
-	ctx, cancel := context.WithCancelCause(ctx)
-	defer cancel(nil)
-	var starters sync.WaitGroup
+	group, starting := errgroup.WithContext(ctx)
 	for _, h := range l.hosts {
-		if l.scenario.runsOverlayd(h.name) {
-			starters.Go(func() {
-				if err := l.startDaemon(ctx, h); err != nil {
-					cancel(err) // the first error counts; the others give up because of it
-				}
-			})
+		if h.RunsOverlayd() {
+			group.Go(func() error { return l.startDaemon(starting, h) })
 		}
 	}
-	starters.Wait()
-	return context.Cause(ctx)
+	return group.Wait()
 }
 
 // attach opens or creates the namespaces that the state names and makes the hosts of them.
@@ -271,11 +266,11 @@ func (l *Lab) attach(get func(name, full string) (*Namespace, error)) error {
 }
 
 // remember writes down that a daemon runs.
-func (l *Lab) remember(h *Host, d *daemon) error {
+func (l *Lab) remember(h *Host, d process) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	h.daemon = d.process
-	l.state.Processes = append(slices.DeleteFunc(l.state.Processes, func(p process) bool { return p.Host == h.name }), d.process)
+	h.daemon = d
+	l.state.Processes = append(slices.DeleteFunc(l.state.Processes, func(p process) bool { return p.Host == h.name }), d)
 	return writeState(l.claim.dir, l.state)
 }
 

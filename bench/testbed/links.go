@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/overlayd/overlayd/dataplane/mtu"
+	"github.com/overlayd/overlayd/internal/loop"
 )
 
 const (
@@ -208,8 +209,6 @@ func (n *Namespace) MTU(link string) (int, error) {
 // awaitUp waits until a device has carrier and its IPv6 addresses may be used: both come some time after
 // the request, from the kernel's own workers.
 func (n *Namespace) awaitUp(ctx context.Context, link string) error {
-	tick := time.NewTicker(2 * time.Millisecond)
-	defer tick.Stop()
 	for {
 		dev, err := n.nl.LinkByName(link)
 		if err != nil {
@@ -228,10 +227,8 @@ func (n *Namespace) awaitUp(ctx context.Context, link string) error {
 		if ready {
 			return nil
 		}
-		select {
-		case <-ctx.Done():
+		if !loop.Sleep(ctx, 2*time.Millisecond) {
 			return fmt.Errorf("wait for %s of %s, which is %v: %w", link, n.name, state, ctx.Err())
-		case <-tick.C:
 		}
 	}
 }

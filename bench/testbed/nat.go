@@ -28,10 +28,10 @@ func (l *Lab) makeNAT() error {
 	if err := l.router.routeTranslated(); err != nil {
 		return err
 	}
-	conn, err := nftables.New(nftables.WithNetNSFd(int(l.router.handle)))
-	if err != nil {
-		return fmt.Errorf("open nftables in the router: %w", err)
-	}
+	return l.changeRules("write the translations of the router", l.addNAT)
+}
+
+func (l *Lab) addNAT(conn *nftables.Conn) {
 	table := conn.AddTable(&nftables.Table{Family: nftables.TableFamilyIPv4, Name: natTable})
 	chain := func(name string, hook *nftables.ChainHook, at *nftables.ChainPriority) *nftables.Chain {
 		return conn.AddChain(&nftables.Chain{Name: name, Table: table, Type: nftables.ChainTypeNAT, Hooknum: hook, Priority: at})
@@ -51,10 +51,6 @@ func (l *Lab) makeNAT() error {
 			&expr.Immediate{Register: 1, Data: h.Floating.AsSlice()},
 			&expr.NAT{Type: expr.NATTypeSourceNAT, Family: unix.NFPROTO_IPV4, RegAddrMin: 1})})
 	}
-	if err := conn.Flush(); err != nil {
-		return fmt.Errorf("write the translations of the router: %w", err)
-	}
-	return nil
 }
 
 // routeTranslated keeps the bridge from passing on by itself what the router translates to another of its ports. It does so
@@ -99,25 +95,15 @@ func (l *Lab) Cut(a, b string) error {
 			return err
 		}
 	}
-	conn, err := nftables.New(nftables.WithNetNSFd(int(l.router.handle)))
-	if err != nil {
-		return fmt.Errorf("open nftables in the router: %w", err)
-	}
-	accept := nftables.ChainPolicyAccept
-	table := conn.AddTable(&nftables.Table{Family: nftables.TableFamilyBridge, Name: cutTable})
-	chain := conn.AddChain(&nftables.Chain{
-		Name: "forward", Table: table, Type: nftables.ChainTypeFilter,
-		Hooknum: nftables.ChainHookForward, Priority: nftables.ChainPriorityFilter, Policy: &accept,
+	return l.changeRules(fmt.Sprintf("cut %s off from %s", a, b), func(conn *nftables.Conn) {
+		table := conn.AddTable(&nftables.Table{Family: nftables.TableFamilyBridge, Name: cutTable})
+		chain := addFilterChain(conn, table, "forward", nftables.ChainHookForward)
+		for _, way := range [][2]string{{a, b}, {b, a}} {
+			conn.AddRule(&nftables.Rule{Table: table, Chain: chain, Exprs: append(
+				append(matchInterface(expr.MetaKeyIIFNAME, way[0]), matchInterface(expr.MetaKeyOIFNAME, way[1])...),
+				&expr.Counter{}, &expr.Verdict{Kind: expr.VerdictDrop})})
+		}
 	})
-	for _, way := range [][2]string{{a, b}, {b, a}} {
-		conn.AddRule(&nftables.Rule{Table: table, Chain: chain, Exprs: append(
-			append(matchInterface(expr.MetaKeyIIFNAME, way[0]), matchInterface(expr.MetaKeyOIFNAME, way[1])...),
-			&expr.Counter{}, &expr.Verdict{Kind: expr.VerdictDrop})})
-	}
-	if err := conn.Flush(); err != nil {
-		return fmt.Errorf("cut %s off from %s: %w", a, b, err)
-	}
-	return nil
 }
 
 // Restore ends all cuts.
@@ -125,15 +111,9 @@ func (l *Lab) Restore() error {
 	if l.scenario.Topology != Bridged {
 		return nil
 	}
-	conn, err := nftables.New(nftables.WithNetNSFd(int(l.router.handle)))
-	if err != nil {
-		return fmt.Errorf("open nftables in the router: %w", err)
-	}
-	table := &nftables.Table{Family: nftables.TableFamilyBridge, Name: cutTable}
-	conn.AddTable(table) // or else there may be none to delete
-	conn.DelTable(table)
-	if err := conn.Flush(); err != nil {
-		return fmt.Errorf("restore what was cut: %w", err)
-	}
-	return nil
+	return l.changeRules("restore what was cut", func(conn *nftables.Conn) {
+		table := &nftables.Table{Family: nftables.TableFamilyBridge, Name: cutTable}
+		conn.AddTable(table) // or else there may be none to delete
+		conn.DelTable(table)
+	})
 }

@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"time"
 
@@ -172,13 +171,10 @@ func readState(dir string) (*state, error) {
 // What cannot be removed is in the error, and the state stays for another try.
 func (c *claim) dismantle() error {
 	s, err := readState(c.dir)
+	if err == nil && s != nil {
+		err = s.clear()
+	}
 	if err != nil {
-		return err
-	}
-	if s == nil {
-		return c.remove()
-	}
-	if err := s.clear(); err != nil {
 		return err
 	}
 	return c.remove()
@@ -196,11 +192,11 @@ func (s *state) clear() error {
 	// Shells that someone left open (an interactive one heeds SIGHUP, not SIGTERM), and daemons whose start
 	// was cut short before it was written down. One that is just forking may escape the first look.
 	for range 3 {
-		if rest := inside(inodes); len(rest) > 0 {
-			errs = append(errs, stop(rest, unix.SIGHUP, unix.SIGTERM))
-			continue
+		rest := inside(inodes)
+		if len(rest) == 0 {
+			break
 		}
-		break
+		errs = append(errs, stop(rest, unix.SIGHUP, unix.SIGTERM))
 	}
 	for _, ns := range s.Namespaces {
 		errs = append(errs, removeSandboxes(ns.NetNS), deleteNamespace(ns.NetNS))
@@ -256,6 +252,5 @@ func Detached() ([]string, error) {
 			names = append(names, e.Name())
 		}
 	}
-	slices.Sort(names)
-	return names, nil
+	return names, nil // sorted, as ReadDir returns them
 }

@@ -1,6 +1,7 @@
 package testbed
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"maps"
@@ -27,12 +28,8 @@ func (sc *Scenario) complete() error {
 	if !scenarioNames.MatchString(sc.Name) {
 		return fmt.Errorf("name %q: use small letters, digits and hyphens, at most 40", sc.Name)
 	}
-	if sc.Topology == "" {
-		sc.Topology = Routed
-	}
-	if sc.Router.DropICMP == "" {
-		sc.Router.DropICMP = DropNone
-	}
+	sc.Topology = cmp.Or(sc.Topology, Routed)
+	sc.Router.DropICMP = cmp.Or(sc.Router.DropICMP, DropNone)
 	switch {
 	case !slices.Contains([]Topology{Routed, Bridged, Direct}, sc.Topology):
 		return fmt.Errorf("topology %q is none of %s, %s, %s", sc.Topology, Routed, Bridged, Direct)
@@ -83,9 +80,7 @@ func (sc *Scenario) completeHosts() error {
 }
 
 func (sc *Scenario) completeHost(h *HostSpec) error {
-	if h.MTU == 0 {
-		h.MTU = 1500
-	}
+	h.MTU = cmp.Or(h.MTU, 1500)
 	switch {
 	case !hostNames.MatchString(h.Name):
 		return errors.New("name: use small letters, digits and hyphens, at most 14, a letter first")

@@ -1,8 +1,6 @@
 package testbed
 
 import (
-	"fmt"
-
 	"github.com/google/nftables"
 	"github.com/google/nftables/binaryutil"
 	"github.com/google/nftables/expr"
@@ -11,16 +9,10 @@ import (
 
 // makeVPN writes the rules for RouterSpec.VPN.
 func (l *Lab) makeVPN() error {
-	conn, err := nftables.New(nftables.WithNetNSFd(int(l.router.handle)))
-	if err != nil {
-		return fmt.Errorf("open nftables in the router: %w", err)
-	}
-	l.clampMSS(conn)
-	l.dropFragments(conn)
-	if err := conn.Flush(); err != nil {
-		return fmt.Errorf("make the router a VPN gateway: %w", err)
-	}
-	return nil
+	return l.changeRules("make the router a VPN gateway", func(conn *nftables.Conn) {
+		l.clampMSS(conn)
+		l.dropFragments(conn)
+	})
 }
 
 // clampMSS lowers the MSS that both ends of a TCP connection state to what the route carries.
@@ -32,9 +24,7 @@ func (l *Lab) clampMSS(conn *nftables.Conn) {
 	table := conn.AddTable(&nftables.Table{Family: nftables.TableFamilyINet, Name: filterTable + "-vpn"})
 	conn.AddRule(&nftables.Rule{
 		Table: table,
-		Chain: conn.AddChain(&nftables.Chain{
-			Name: "forward", Table: table, Type: nftables.ChainTypeFilter, Hooknum: nftables.ChainHookForward, Priority: nftables.ChainPriorityFilter,
-		}),
+		Chain: addFilterChain(conn, table, "forward", nftables.ChainHookForward),
 		Exprs: append(matchProtocol(unix.IPPROTO_TCP),
 			&expr.Payload{DestRegister: 1, Base: expr.PayloadBaseTransportHeader, Offset: flags, Len: 1},
 			&expr.Bitwise{SourceRegister: 1, DestRegister: 1, Len: 1, Mask: []byte{syn | rst}, Xor: []byte{0}},
