@@ -10,8 +10,6 @@ import (
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
-
-	"github.com/overlayd/overlayd/dataplane/mtu"
 )
 
 // A container may have several interfaces on one network. By default the kernel sends everything for that subnet by
@@ -26,17 +24,15 @@ const (
 )
 
 // apartSettings are the sysctls of such an interface.
-var apartSettings = [...]struct{ name, value string }{
-	{"arp_ignore", "1"}, {"arp_announce", "2"}, {"rp_filter", "2"},
+var apartSettings = []variable{
+	{"net/ipv4/conf/%s/arp_ignore", "1"}, {"net/ipv4/conf/%s/arp_announce", "2"}, {"net/ipv4/conf/%s/rp_filter", "2"},
 }
 
 // apart separates the interface from others of the container.
 func (r *repair) apart(l netlink.Link, v Veth) {
-	for _, s := range apartSettings {
-		r.fail(setting("net/ipv4/conf/"+l.Attrs().Name+"/"+s.name, s.value))
-	}
+	r.fail(settings(l.Attrs().Name, apartSettings...))
 	for _, p := range v.Addresses {
-		if p.Addr().Is6() && v.MTU < int(mtu.MinIPv6) {
+		if !carries(v.MTU, p.Addr()) {
 			continue
 		}
 		if err := r.ownTable(l, v, p); err != nil {
@@ -47,13 +43,8 @@ func (r *repair) apart(l netlink.Link, v Veth) {
 
 // ownTable makes packets from the address p of the interface leave by it.
 func (r *repair) ownTable(l netlink.Link, v Veth, p netip.Prefix) error {
-	family, table := netlink.FAMILY_V4, apartTables+l.Attrs().Index
-	if p.Addr().Is6() {
-		family = netlink.FAMILY_V6
-	}
-	routes, err := whole(func() ([]netlink.Route, error) {
-		return netlink.RouteListFiltered(family, &netlink.Route{Table: table}, netlink.RT_FILTER_TABLE)
-	})
+	family, table := familyOf(p.Addr()), apartTables+l.Attrs().Index
+	routes, err := listRoutes(p.Addr(), table)
 	if err != nil {
 		return err
 	}

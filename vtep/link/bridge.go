@@ -16,7 +16,6 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/overlayd/overlayd/dataplane/addr"
-	"github.com/overlayd/overlayd/dataplane/mtu"
 )
 
 // Bridge is the wanted state of the bridge in a sandbox.
@@ -151,16 +150,16 @@ func (r *repair) bridge(want Bridge) {
 
 // addresses gives the bridge its addresses, and a route to all stations, since it need not know the subnet.
 func (r *repair) addresses(l netlink.Link, want Bridge) {
-	have, err := whole(func() ([]netlink.Addr, error) { return netlink.AddrList(l, netlink.FAMILY_ALL) })
+	have, err := listAddresses(l)
 	if err != nil {
 		r.fail(fmt.Errorf("device %q: list its addresses: %w", SandboxBridge, err))
 		return
 	}
 	for _, a := range want.Addresses {
+		if !carries(want.MTU, a) {
+			continue
+		}
 		if a.Is6() {
-			if want.MTU < int(mtu.MinIPv6) {
-				continue // the kernel has none then; see AddAddress
-			}
 			if err := setting("net/ipv6/conf/"+SandboxBridge+"/disable_ipv6", "0"); err != nil {
 				r.fail(err)
 				continue
@@ -184,13 +183,7 @@ func (r *repair) addresses(l netlink.Link, want Bridge) {
 
 // defaultRoute returns the first default route for the family of a, or nil.
 func defaultRoute(a netip.Addr) (*netlink.Route, error) {
-	family := netlink.FAMILY_V6
-	if a.Is4() {
-		family = netlink.FAMILY_V4
-	}
-	routes, err := whole(func() ([]netlink.Route, error) {
-		return netlink.RouteListFiltered(family, &netlink.Route{Table: unix.RT_TABLE_MAIN}, netlink.RT_FILTER_TABLE)
-	})
+	routes, err := listRoutes(a, unix.RT_TABLE_MAIN)
 	if err != nil {
 		return nil, fmt.Errorf("list routes: %w", err)
 	}
@@ -211,12 +204,7 @@ func isDefault(r *netlink.Route) bool {
 }
 
 // everything returns the prefix of all addresses of the family of a.
-func everything(a netip.Addr) *net.IPNet {
-	if a.Is4() {
-		return &net.IPNet{IP: net.IPv4zero.To4(), Mask: net.CIDRMask(0, 32)}
-	}
-	return &net.IPNet{IP: net.IPv6zero, Mask: net.CIDRMask(0, 128)}
-}
+func everything(a netip.Addr) *net.IPNet { return netOf(netip.PrefixFrom(a, 0).Masked()) }
 
 func (r *repair) port(l netlink.Link, want Port, further []addr.MAC) {
 	a := l.Attrs()

@@ -13,7 +13,6 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/overlayd/overlayd/dataplane/addr"
-	"github.com/overlayd/overlayd/dataplane/mtu"
 )
 
 // configure brings the container's interface with this index, in the namespace of the thread, into the wanted state,
@@ -104,7 +103,7 @@ func (r *repair) identify(l netlink.Link, v Veth, out *Connected) {
 	for _, p := range v.Addresses {
 		r.subnet(l, p, v.MTU, routes)
 	}
-	usable := slices.DeleteFunc(slices.Clone(v.Gateways), func(g netip.Addr) bool { return g.Is6() && v.MTU < int(mtu.MinIPv6) })
+	usable := slices.DeleteFunc(slices.Clone(v.Gateways), func(g netip.Addr) bool { return !carries(v.MTU, g) })
 	r.defaultRoutes(l, v, usable, routes, out)
 	for _, to := range v.OnLink {
 		r.onLink(l, to, l.Attrs().Index, v.MTU, routes)
@@ -125,18 +124,17 @@ func (r *repair) ownAddresses(l netlink.Link, v Veth, made bool) {
 	r.fail(settings("", variable{conf + "accept_ra", "0"}, variable{conf + "addr_gen_mode", "0"}))
 	have, err := whole(func() ([]netlink.Addr, error) { return addressesOf(l) })
 	if err == nil && !made && slices.ContainsFunc(v.Addresses, func(p netip.Prefix) bool { return !hasAddress(have, l, p) }) {
-		have, err = whole(func() ([]netlink.Addr, error) { return netlink.AddrList(nil, netlink.FAMILY_ALL) })
+		have, err = listAddresses(nil)
 	}
 	if err != nil {
 		r.fail(fmt.Errorf("device %q: list its addresses: %w", name, err))
 		return
 	}
 	for _, p := range v.Addresses {
-		if p.Addr().Is6() {
-			if v.MTU < int(mtu.MinIPv6) {
-				continue
-			}
-			// A container that was started without IPv6 has it turned off.
+		if !carries(v.MTU, p.Addr()) {
+			continue
+		}
+		if p.Addr().Is6() { // a container that was started without IPv6 has it turned off
 			r.fail(setting(conf+"disable_ipv6", "0"))
 		}
 		// Another device may have it if the container has moved it there, as to a macvlan on top.
@@ -145,7 +143,7 @@ func (r *repair) ownAddresses(l netlink.Link, v Veth, made bool) {
 	isOwn := func(a netlink.Addr) bool {
 		return a.LinkIndex == l.Attrs().Index && a.IP.To4() == nil && a.IP.IsLinkLocalUnicast()
 	}
-	if !made && v.MTU >= int(mtu.MinIPv6) && slices.ContainsFunc(v.Addresses, func(p netip.Prefix) bool { return p.Addr().Is6() }) {
+	if !made && slices.ContainsFunc(v.Addresses, func(p netip.Prefix) bool { return p.Addr().Is6() && carries(v.MTU, p.Addr()) }) {
 		// The kernel makes it when the interface is set up, and not again.
 		r.do(slices.ContainsFunc(have, isOwn), addressOf(linkLocal(v.MAC), name), func() error { return AddAddress(name, linkLocal(v.MAC)) })
 	}
@@ -175,7 +173,7 @@ func hasElsewhere(all []netlink.Addr, l netlink.Link, ip netip.Addr) bool {
 // subnet restores the route to the subnet of an address, which the kernel made with it, if something has removed the
 // route.
 func (r *repair) subnet(l netlink.Link, p netip.Prefix, size int, routes []netlink.Route) {
-	if p.IsSingleIP() || p.Addr().Is6() && size < int(mtu.MinIPv6) {
+	if p.IsSingleIP() || !carries(size, p.Addr()) {
 		return
 	}
 	name := l.Attrs().Name
@@ -210,7 +208,7 @@ func leadsTo(routes []netlink.Route, p netip.Prefix) bool {
 // onLink adds a route to one address by the interface. A container may have one by each of its interfaces. The metric
 // tells them apart, and the kernel uses the first one that is up.
 func (r *repair) onLink(l netlink.Link, to netip.Addr, metric, size int, routes []netlink.Route) {
-	if to.Is6() && size < int(mtu.MinIPv6) {
+	if !carries(size, to) {
 		return
 	}
 	p := netip.PrefixFrom(to, to.BitLen())

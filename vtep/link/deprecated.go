@@ -3,9 +3,13 @@
 package link
 
 import (
+	"context"
+	"fmt"
 	"log/slog"
 	"maps"
 	"slices"
+
+	"golang.org/x/sys/unix"
 )
 
 // Watch is WatchChanges without the details. It also reports the changes of nftables rules by this process.
@@ -21,3 +25,15 @@ func (s *Sandbox) Endpoints() ([]string, error) {
 
 // StartForwarding is BorrowForwarding for a host that is meant to be a router.
 func StartForwarding(six bool) (changed bool, err error) { return startForwarding(six, false) }
+
+// WatchRules calls changed soon after a rule of nftables changes in the network namespace of the calling thread.
+func WatchRules(log *slog.Logger, changed func()) (*Watching, error) {
+	filter, err := subscribe(unix.NETLINK_NETFILTER, 1<<(unix.NFNLGRP_NFTABLES-1))
+	if err != nil {
+		return nil, fmt.Errorf("watch nftables: %w", err)
+	}
+	ctx, cancel := context.WithCancel(context.Background())
+	w := &Watching{end: cancel}
+	w.follow(ctx, filter, func([]byte) bool { return true }, changed, log)
+	return w, nil
+}

@@ -5,13 +5,13 @@ package link
 import (
 	"errors"
 	"fmt"
-	"net"
 	"net/netip"
 
-	"github.com/overlayd/overlayd/dataplane/addr"
 	"github.com/vishvananda/netlink"
 	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
+
+	"github.com/overlayd/overlayd/dataplane/addr"
 )
 
 // ErrNoGSOMaxSize is the error of SetGSOMaxSize where the kernel or the device has no such setting, or not the
@@ -62,6 +62,10 @@ func SetTxQueueLen(dev string, frames int) error {
 	})
 }
 
+func setAlias(dev, alias string) error {
+	return change(dev, "set its alias", func(l netlink.Link) error { return netlink.LinkSetAlias(l, alias) })
+}
+
 // SetNoQueue makes the kernel pass each frame to the device at once. The device must be down and must never have been
 // up. Otherwise the kernel has already made queues, and for a TAP with several queues that is one for each of the 256
 // that it might have, each with three bands of SetTxQueueLen frames. A TAP has its own queues.
@@ -86,10 +90,7 @@ func AddAddress(dev string, p netip.Prefix) error {
 	if !p.IsValid() {
 		return fmt.Errorf("device %q: add an address: %v is not an address with a prefix length", dev, p)
 	}
-	a := &netlink.Addr{IPNet: &net.IPNet{
-		IP:   p.Addr().AsSlice(),
-		Mask: net.CIDRMask(p.Bits(), p.Addr().BitLen()),
-	}}
+	a := &netlink.Addr{IPNet: netOf(p)}
 	if p.Addr().Is6() {
 		a.Flags = unix.IFA_F_NODAD
 	}

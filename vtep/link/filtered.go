@@ -4,7 +4,6 @@ package link
 
 import (
 	"os"
-	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
@@ -37,18 +36,11 @@ func FilteredBySource() uint64 {
 
 // FilterBySource returns the devices of this process's network namespace that drop such packets: those with strict rp_filter.
 func FilterBySource() (devices []string) {
-	strict := func(device string) bool {
-		b, err := os.ReadFile(filepath.Join("/proc/sys/net/ipv4/conf", device, "rp_filter"))
-		return err == nil && strings.TrimSpace(string(b)) == "1"
-	}
-	loose := func(device string) bool {
-		b, err := os.ReadFile(filepath.Join("/proc/sys/net/ipv4/conf", device, "rp_filter"))
-		return err == nil && strings.TrimSpace(string(b)) == "2"
-	}
-	all, _ := os.ReadDir("/proc/sys/net/ipv4/conf")
+	const conf, strict = "net/ipv4/conf/", "1"
+	all, _ := os.ReadDir("/proc/sys/" + conf)
 	for _, d := range all {
 		// The larger of the two values counts.
-		if n := d.Name(); n != "all" && n != "default" && n != "lo" && !loose("all") && !loose(n) && (strict(n) || strict("all")) {
+		if n := d.Name(); n != "all" && n != "default" && n != "lo" && max(sysctl(conf+"all/rp_filter"), sysctl(conf+n+"/rp_filter")) == strict {
 			devices = append(devices, n)
 		}
 	}

@@ -15,7 +15,7 @@ import (
 //
 // For each route it returns the name of the other side, or of the bridge that this is a port of; "" for a physical device.
 func (n *Namespace) ForeignUplinks() (names []string, err error) {
-	host, err := OpenNamespace(hostNamespace)
+	host, err := OpenNamespace(threadNamespace)
 	if err != nil {
 		return nil, err
 	}

@@ -8,7 +8,6 @@ import (
 
 	"github.com/safchain/ethtool"
 	"github.com/vishvananda/netlink"
-	"golang.org/x/sys/unix"
 )
 
 const (
@@ -27,7 +26,12 @@ type GRODevice struct {
 
 // OpenGRODevice makes the pair. The host is the network namespace of the calling thread.
 func OpenGRODevice(queues int) (*GRODevice, error) {
-	d := &GRODevice{Namespace: &Namespace{path: "of the GRO device", fd: -1}}
+	n, err := newNamespace()
+	if err != nil {
+		return nil, fmt.Errorf("make a veth pair for GRO: %w", err)
+	}
+	n.path = "of the GRO device"
+	d := &GRODevice{Namespace: n}
 	if err := d.open(queues); err != nil {
 		return nil, errors.Join(fmt.Errorf("make a veth pair for GRO: %w%s", err, privilegeHint(err)), d.Close())
 	}
@@ -35,24 +39,11 @@ func OpenGRODevice(queues int) (*GRODevice, error) {
 }
 
 func (d *GRODevice) open(queues int) error {
-	err := onThread(func() (err error) {
-		if err = unix.Unshare(unix.CLONE_NEWNET); err == nil {
-			d.fd, err = unix.Open("/proc/thread-self/ns/net", unix.O_RDONLY|unix.O_CLOEXEC, 0)
-		}
-		return err
-	})
-	if err != nil {
+	attrs := netlink.LinkAttrs{Name: groPattern, MTU: relayMTU, TxQLen: -1, NumTxQueues: queues, NumRxQueues: queues}
+	if err := d.addVeth(attrs, groInside); err != nil {
 		return err
 	}
-	attrs := netlink.NewLinkAttrs()
-	attrs.Name, attrs.MTU, attrs.NumTxQueues, attrs.NumRxQueues = groPattern, relayMTU, queues, queues
-	pair := netlink.NewVeth(attrs)
-	pair.PeerName, pair.PeerNamespace, pair.PeerMTU = groInside, netlink.NsFd(d.fd), relayMTU
-	pair.PeerNumTxQueues, pair.PeerNumRxQueues = uint32(queues), uint32(queues)
-	if err := netlink.LinkAdd(pair); err != nil {
-		return err
-	}
-	err = d.Do(func() error {
+	err := d.Do(func() error {
 		l, err := linkByName(groInside)
 		if err != nil {
 			return err
@@ -82,7 +73,8 @@ func prepareGROEnd(l netlink.Link, features map[string]bool) error {
 	if err := tool.Change(l.Attrs().Name, features); err != nil {
 		return fmt.Errorf("set its offloads: %w", err)
 	}
-	return prepareRelayEnd(l, groAlias)
+	_, err = prepareRelayEnd(l.Attrs().Name, groAlias)
+	return err
 }
 
 // Works reports whether the end on the host is there, up, and takes packets of any size.

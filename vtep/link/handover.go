@@ -6,16 +6,10 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
-	"os"
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
-
-	"github.com/overlayd/overlayd/dataplane/mtu"
 )
-
-// hostNamespace is the path of the network namespace that the calling thread is in, which is the host's.
-const hostNamespace = "/proc/thread-self/ns/net"
 
 // Offer makes a veth with one end in the sandbox and the other, called v.Interface, in the namespace of the calling
 // thread. A container tool then moves that end into a container, and sets its name and addresses. A veth of this ID
@@ -23,23 +17,20 @@ const hostNamespace = "/proc/thread-self/ns/net"
 // ErrNotConnected if there is none.
 func (s *Sandbox) Offer(v Veth) (out Connected, err error) {
 	out.Interface = v.Interface
-	err = s.Do(func() error { _, err := linkByName(HostEnd(v.ID)); return err })
-	if !errors.Is(err, errNoDevice) {
+	if there, err := s.Has(v.ID); there || err != nil {
 		return out, err
 	}
 	if v.Interface == "" {
 		return out, ErrNotConnected
 	}
-	if err := s.addOffer(v); err != nil {
+	attrs := netlink.LinkAttrs{
+		Name: v.Interface, MTU: v.MTU, TxQLen: v.TxQueueLen, NumTxQueues: vethQueues, NumRxQueues: vethQueues,
+		HardwareAddr: v.MAC[:], // udev would change a random one
+	}
+	if err := s.addVeth(attrs, HostEnd(v.ID)); err != nil {
 		return out, fmt.Errorf("make interface %q for a container: %w%s", v.Interface, err, privilegeHint(err))
 	}
-	err = s.Do(func() error {
-		l, err := linkByName(HostEnd(v.ID))
-		if err == nil {
-			err = netlink.LinkSetAlias(l, endpointMark+v.ID)
-		}
-		return err
-	})
+	err = s.Do(func() error { return setAlias(HostEnd(v.ID), endpointMark+v.ID) })
 	if err == nil {
 		err = setGSOMaxSize(v.Interface, v.GSOMaxSize)
 	}
@@ -48,22 +39,6 @@ func (s *Sandbox) Offer(v Veth) (out Connected, err error) {
 	}
 	out.Made = true
 	return out, nil
-}
-
-func (s *Sandbox) addOffer(v Veth) error {
-	s.mu.RLock()
-	defer s.mu.RUnlock()
-	if s.fd < 0 {
-		return os.ErrClosed
-	}
-	attrs := netlink.NewLinkAttrs()
-	// Set the MAC, because udev changes a random one.
-	attrs.Name, attrs.MTU, attrs.TxQLen, attrs.HardwareAddr = v.Interface, v.MTU, v.TxQueueLen, v.MAC[:]
-	attrs.NumTxQueues, attrs.NumRxQueues = vethQueues, vethQueues
-	pair := netlink.NewVeth(attrs)
-	pair.PeerName, pair.PeerNamespace = HostEnd(v.ID), netlink.NsFd(s.fd)
-	pair.PeerMTU, pair.PeerTxQLen = uint32(v.MTU), v.TxQueueLen
-	return netlink.LinkAdd(pair)
 }
 
 // IsHere reports whether an offered interface is in the namespace of the calling thread, and so in no container yet.
@@ -85,7 +60,7 @@ type Given struct {
 // In netns it also compares the interface with v.Given. If something is missing, it sets Connected.Lacks, and with
 // v.Again it restores it. It adds the routes of v.OnLink that the tool has not added.
 func (s *Sandbox) Resize(netns string, v Veth) (out Connected, err error) {
-	for _, path := range []string{netns, hostNamespace} {
+	for _, path := range []string{netns, threadNamespace} {
 		c, err := OpenNamespace(path)
 		if errors.Is(err, ErrNoNamespace) {
 			continue
@@ -129,7 +104,7 @@ func (r *repair) given(l netlink.Link, v Veth, out *Connected) {
 		out.Down = true
 		return
 	}
-	have, err := whole(func() ([]netlink.Addr, error) { return netlink.AddrList(nil, netlink.FAMILY_ALL) })
+	have, err := listAddresses(nil)
 	if err != nil {
 		r.fail(fmt.Errorf("device %q: list its addresses: %w", a.Name, err))
 		return
@@ -154,7 +129,7 @@ func (r *repair) given(l netlink.Link, v Veth, out *Connected) {
 	r.fail(extra.err)
 	lacks := repair{look: !v.Again}
 	for _, p := range v.Given.Addresses {
-		if p.Addr().Is6() && v.MTU < int(mtu.MinIPv6) || hasElsewhere(have, l, p.Addr()) {
+		if !carries(v.MTU, p.Addr()) || hasElsewhere(have, l, p.Addr()) {
 			continue
 		}
 		is := hasAddress(have, l, p)
@@ -224,7 +199,7 @@ func setGSOMaxSize(device string, size int) error {
 	if size == 0 {
 		return nil
 	}
-	if err := SetGSOMaxSize(device, size); err != nil && !errors.Is(err, ErrNoGSOMaxSize) {
+	if err := SetGSOMaxSize(device, size); !errors.Is(err, ErrNoGSOMaxSize) {
 		return err
 	}
 	return nil

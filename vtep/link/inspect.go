@@ -53,7 +53,7 @@ func (s *Sandbox) Look(c *Namespace, id string) (Inside, error) {
 				out.Master = m.Attrs().Name
 			}
 		}
-		all, err := whole(func() ([]netlink.Addr, error) { return netlink.AddrList(l, netlink.FAMILY_ALL) })
+		all, err := listAddresses(l)
 		for _, have := range all {
 			if ip, ok := netip.AddrFromSlice(have.IP); ok {
 				out.Addresses = append(out.Addresses, ip.Unmap())
@@ -100,21 +100,9 @@ type Way struct {
 func (c *Namespace) WayTo(src, dst netip.Addr) (Way, error) {
 	var w Way
 	err := c.Do(func() error {
-		var opts netlink.RouteGetOptions
-		if src.IsValid() {
-			opts.SrcAddr = src.AsSlice()
-		}
-		routes, err := netlink.RouteGetWithOptions(dst.AsSlice(), &opts)
+		r, l, err := getRoute(dst, &netlink.RouteGetOptions{SrcAddr: src.AsSlice()})
 		if err != nil {
 			return err
-		}
-		if len(routes) == 0 {
-			return unix.ENETUNREACH
-		}
-		r := routes[0]
-		l, err := netlink.LinkByIndex(r.LinkIndex)
-		if err != nil {
-			return fmt.Errorf("look up its device, index %d: %w", r.LinkIndex, err)
 		}
 		w = Way{Device: l.Attrs().Name, NextHop: dst, MTU: l.Attrs().MTU, Here: r.Type == unix.RTN_LOCAL, Src: src}
 		if r.MTU > 0 {
@@ -139,11 +127,7 @@ func (c *Namespace) WayTo(src, dst netip.Addr) (Way, error) {
 
 // neighbor notes which MAC address the kernel has for the next hop.
 func (w *Way) neighbor(device int) error {
-	family := netlink.FAMILY_V6
-	if w.NextHop.Is4() {
-		family = netlink.FAMILY_V4
-	}
-	all, err := whole(func() ([]netlink.Neigh, error) { return netlink.NeighList(device, family) })
+	all, err := whole(func() ([]netlink.Neigh, error) { return netlink.NeighList(device, familyOf(w.NextHop)) })
 	if err != nil {
 		return fmt.Errorf("list whom it knows by their MAC address: %w", err)
 	}

@@ -11,10 +11,14 @@ import (
 	"strings"
 	"sync"
 
+	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
 	"github.com/overlayd/overlayd/vtep/link/netname"
 )
+
+// threadNamespace is the path of the network namespace that the calling thread is in.
+const threadNamespace = "/proc/thread-self/ns/net"
 
 // ErrNoNamespace means that there is no network namespace of that name or at that path.
 var ErrNoNamespace = errors.New("no such network namespace")
@@ -94,6 +98,18 @@ func openNamespace(path string) (*Namespace, error) {
 	return n, nil
 }
 
+// newNamespace makes a network namespace without a name.
+func newNamespace() (n *Namespace, err error) {
+	err = onThread(func() (err error) {
+		if err := unix.Unshare(unix.CLONE_NEWNET); err != nil {
+			return fmt.Errorf("make a network namespace: %w%s", err, privilegeHint(err))
+		}
+		n, err = openNamespace(threadNamespace)
+		return err
+	})
+	return n, err
+}
+
 // ID returns a number that no other namespace has until the host restarts.
 func (n *Namespace) ID() uint64 { return n.id }
 
@@ -110,7 +126,7 @@ func NamespaceID() (uint64, error) {
 	}
 	// Before Linux 5.14 the number of its inode has to do, which is given to another once this one is gone.
 	var st unix.Stat_t
-	if err := unix.Stat("/proc/thread-self/ns/net", &st); err != nil {
+	if err := unix.Stat(threadNamespace, &st); err != nil {
 		return 0, fmt.Errorf("name the network namespace: %w", err)
 	}
 	return st.Ino, nil
@@ -118,16 +134,33 @@ func NamespaceID() (uint64, error) {
 
 // Do calls f on a thread in the namespace and returns its error. Goroutines that f starts must end before f does.
 func (n *Namespace) Do(f func() error) error {
+	return n.withFD(func(fd int) error {
+		return onThread(func() error {
+			if err := unix.Setns(fd, unix.CLONE_NEWNET); err != nil {
+				return fmt.Errorf("enter network namespace %s: %w%s", n.path, err, privilegeHint(err))
+			}
+			return f()
+		})
+	})
+}
+
+// withFD calls f with the descriptor of the namespace, which stays open meanwhile.
+func (n *Namespace) withFD(f func(fd int) error) error {
 	n.mu.RLock()
 	defer n.mu.RUnlock()
 	if n.fd < 0 {
 		return fmt.Errorf("enter network namespace %s: %w", n.path, os.ErrClosed)
 	}
-	return onThread(func() error {
-		if err := unix.Setns(n.fd, unix.CLONE_NEWNET); err != nil {
-			return fmt.Errorf("enter network namespace %s: %w%s", n.path, err, privilegeHint(err))
-		}
-		return f()
+	return f(n.fd)
+}
+
+// addVeth makes a veth pair with one end in the namespace of the calling thread and the other, called peer, in n. Both
+// ends get the MTU and the queues of attrs.
+func (n *Namespace) addVeth(attrs netlink.LinkAttrs, peer string) error {
+	return n.withFD(func(fd int) error {
+		pair := netlink.NewVeth(attrs)
+		pair.PeerName, pair.PeerNamespace = peer, netlink.NsFd(fd)
+		return netlink.LinkAdd(pair)
 	})
 }
 
@@ -155,7 +188,7 @@ func onThread(f func() error) error {
 			result <- onThread(f)
 			return
 		}
-		home, err := unix.Open("/proc/thread-self/ns/net", unix.O_RDONLY|unix.O_CLOEXEC, 0)
+		home, err := unix.Open(threadNamespace, unix.O_RDONLY|unix.O_CLOEXEC, 0)
 		if err != nil {
 			runtime.UnlockOSThread()
 			result <- fmt.Errorf("remember the network namespace of this thread: %w", err)

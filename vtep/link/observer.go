@@ -30,27 +30,16 @@ type Observer struct {
 // a device, an address or a route changes there, and with 0 when it may have missed a change. It needs
 // CAP_NET_BROADCAST.
 func Observe(log *slog.Logger, changed func(ns uint64)) (*Observer, error) {
-	o := &Observer{numbers: map[int]uint64{}}
-	var all *passedOn
-	err := onThread(func() error {
-		if err := unix.Unshare(unix.CLONE_NEWNET); err != nil {
-			return fmt.Errorf("make a network namespace: %w%s", err, privilegeHint(err))
-		}
-		var err error
-		if o.at, err = openNamespace("/proc/thread-self/ns/net"); err != nil {
-			return err
-		}
-		all, err = subscribePassedOn()
-		return err
-	})
+	at, err := newNamespace()
 	if err != nil {
-		if o.at != nil {
-			err = errors.Join(err, o.at.Close())
-		}
 		return nil, fmt.Errorf("observe containers: %w", err)
 	}
+	var all *passedOn
+	if err := at.Do(func() (err error) { all, err = subscribePassedOn(); return err }); err != nil {
+		return nil, fmt.Errorf("observe containers: %w", errors.Join(err, at.Close()))
+	}
 	ctx, cancel := context.WithCancel(context.Background())
-	o.Watching = &Watching{end: cancel}
+	o := &Observer{Watching: &Watching{end: cancel}, at: at, numbers: map[int]uint64{}}
 	tell := func() {
 		o.mu.Lock()
 		id := o.numbers[all.from]
@@ -141,8 +130,3 @@ func (p *passedOn) Read(b []byte) (n int, err error) {
 	}
 	return n, nil
 }
-
-// containerGroups are those of groups that matter in a container.
-const containerGroups = 1<<(unix.RTNLGRP_LINK-1) |
-	1<<(unix.RTNLGRP_IPV4_IFADDR-1) | 1<<(unix.RTNLGRP_IPV6_IFADDR-1) |
-	1<<(unix.RTNLGRP_IPV4_ROUTE-1) | 1<<(unix.RTNLGRP_IPV6_ROUTE-1)

@@ -20,28 +20,17 @@ func RouteOverlapping(p netip.Prefix) string {
 
 // overlapping is RouteOverlapping for those routes that matter.
 func overlapping(p netip.Prefix, matters func(*netlink.Route, netip.Prefix) bool) string {
-	family := unix.AF_INET
-	if p.Addr().Is6() {
-		family = unix.AF_INET6
-	}
-	routes, err := whole(func() ([]netlink.Route, error) {
-		return netlink.RouteListFiltered(family, &netlink.Route{Table: unix.RT_TABLE_MAIN}, netlink.RT_FILTER_TABLE)
-	})
+	routes, err := listRoutes(p.Addr(), unix.RT_TABLE_MAIN)
 	if err != nil {
 		return ""
 	}
 	for i := range routes {
 		r := &routes[i]
-		if r.Dst == nil {
+		key, ok := keyOf(r)
+		if !ok || key.dst.Bits() == 0 || !key.dst.Overlaps(p) || !matters(r, key.dst) {
 			continue
 		}
-		a, ok := netip.AddrFromSlice(r.Dst.IP)
-		bits, _ := r.Dst.Mask.Size()
-		q := netip.PrefixFrom(a.Unmap(), bits)
-		if !ok || bits == 0 || !q.Overlaps(p) || !matters(r, q) {
-			continue
-		}
-		words := []string{q.String()}
+		words := []string{key.dst.String()}
 		if r.Gw != nil {
 			words = append(words, "via "+r.Gw.String())
 		}

@@ -66,19 +66,13 @@ func UDPPortOwner(a netip.AddrPort) string {
 		return join(names)
 	}
 	// No process has it open: a socket of the kernel's own. Its devices say which port is theirs.
-	links, err := netlink.LinkList()
-	if err == nil {
-		for _, l := range links {
-			switch d := l.(type) {
-			case *netlink.Vxlan:
-				if d.Port == int(a.Port()) {
-					return "vxlan device " + d.Name
-				}
-			case *netlink.Geneve:
-				if d.Dport == a.Port() {
-					return "geneve device " + d.Name
-				}
-			}
+	links, _ := netlink.LinkList() // the answer is only less exact without them
+	for _, l := range links {
+		if d, ok := l.(*netlink.Vxlan); ok && d.Port == int(a.Port()) {
+			return "vxlan device " + d.Name
+		}
+		if d, ok := l.(*netlink.Geneve); ok && d.Dport == a.Port() {
+			return "geneve device " + d.Name
 		}
 	}
 	return "the kernel, or a process that cannot be seen from here"

@@ -5,7 +5,6 @@ package link
 import (
 	"errors"
 	"fmt"
-	"os"
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
@@ -75,24 +74,9 @@ func (s *Sandbox) newRelay(r *Relay, alias string) error {
 	if err := s.addRelay(r.Name); err != nil {
 		return err
 	}
-	l, err := linkByName(r.Name)
-	if err == nil {
-		r.Outside, r.Inside = l.Attrs().Index, l.Attrs().ParentIndex
-		err = prepareRelayEnd(l, alias)
-	}
-	if err != nil {
-		err = fmt.Errorf("device %q: %w", r.Name, err)
-	} else {
-		err = s.Do(func() error {
-			l, err := netlink.LinkByIndex(r.Inside)
-			if err == nil {
-				err = prepareRelayEnd(l, alias)
-			}
-			if err != nil {
-				return fmt.Errorf("device %q of sandbox %s: %w", relayInside, s.name, err)
-			}
-			return nil
-		})
+	var err error
+	if r.Outside, err = prepareRelayEnd(r.Name, alias); err == nil {
+		err = s.Do(func() (err error) { r.Inside, err = prepareRelayEnd(relayInside, alias); return err })
 	}
 	if err != nil {
 		return errors.Join(err, s.CloseRelay())
@@ -102,17 +86,8 @@ func (s *Sandbox) newRelay(r *Relay, alias string) error {
 
 // addRelay makes the pair, neither end of which is up.
 func (s *Sandbox) addRelay(name string) error {
-	s.mu.RLock()
-	defer s.mu.RUnlock()
-	if s.fd < 0 {
-		return os.ErrClosed
-	}
-	attrs := netlink.NewLinkAttrs()
-	attrs.Name, attrs.MTU, attrs.NumTxQueues, attrs.NumRxQueues = name, relayMTU, vethQueues, vethQueues
-	pair := netlink.NewVeth(attrs)
-	pair.PeerName, pair.PeerNamespace, pair.PeerMTU = relayInside, netlink.NsFd(s.fd), relayMTU
-	err := netlink.LinkAdd(pair)
-	switch {
+	attrs := netlink.LinkAttrs{Name: name, MTU: relayMTU, TxQLen: -1, NumTxQueues: vethQueues, NumRxQueues: vethQueues}
+	switch err := s.addVeth(attrs, relayInside); {
 	case err == nil:
 		return nil
 	case errors.Is(err, unix.EEXIST):
@@ -142,19 +117,14 @@ func nameOwner(name string) string {
 	return fmt.Sprintf("%s%s has the name: rename that, or remove it: ip link delete %s", DeviceOwner(name), alias, printable.Shell(name))
 }
 
-// prepareRelayEnd applies relaySettings to an end of a relay and brings it up.
-func prepareRelayEnd(l netlink.Link, alias string) error {
-	if err := settings(l.Attrs().Name, relaySettings...); err != nil {
-		return err
-	}
-	if err := netlink.LinkSetAlias(l, alias); err != nil {
-		return fmt.Errorf("set its alias: %w", err)
-	}
-	if err := netlink.LinkSetARPOff(l); err != nil {
-		return fmt.Errorf("turn ARP off: %w", err)
-	}
-	if err := netlink.LinkSetUp(l); err != nil {
-		return fmt.Errorf("bring it up: %w", err)
-	}
-	return nil
+// prepareRelayEnd applies relaySettings to an end of a relay, brings it up, and returns its index.
+func prepareRelayEnd(dev, alias string) (index int, err error) {
+	err = change(dev, "prepare it", func(l netlink.Link) error {
+		index = l.Attrs().Index
+		if err := errors.Join(settings(dev, relaySettings...), netlink.LinkSetAlias(l, alias), netlink.LinkSetARPOff(l)); err != nil {
+			return err
+		}
+		return netlink.LinkSetUp(l)
+	})
+	return index, err
 }

@@ -3,6 +3,7 @@
 package link
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -28,10 +29,7 @@ func ReservePort(udp bool, a netip.AddrPort) (io.Closer, error) {
 	case errors.Is(err, unix.EACCES) && ownerOf(udp, a) == "":
 		return io.NopCloser(nil), nil
 	case errors.Is(err, unix.EADDRINUSE), errors.Is(err, unix.EACCES):
-		owner := ownerOf(udp, a)
-		if owner == "" {
-			owner = "another socket"
-		}
+		owner := cmp.Or(ownerOf(udp, a), "another socket")
 		return nil, fmt.Errorf("port %d/%s of this host is taken by %s: stop that, or choose another port", a.Port(), protocolOf(udp), owner)
 	case errors.Is(err, unix.EADDRNOTAVAIL):
 		return nil, fmt.Errorf("no interface of this host has the address %v: choose one that `ip address` shows, or none for all", a.Addr())

@@ -3,6 +3,7 @@
 package link
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"net"
@@ -41,10 +42,7 @@ func RouteFrom(src, dst netip.Addr) (Route, error) {
 	fail := func(err error) (Route, error) {
 		return Route{}, fmt.Errorf("find the route to %v: %w%s", dst, err, routeHint(err))
 	}
-	var opts netlink.RouteGetOptions
-	if src.IsValid() {
-		opts.SrcAddr = src.AsSlice()
-	}
+	opts := netlink.RouteGetOptions{SrcAddr: src.AsSlice()}
 	if zone := dst.Zone(); zone != "" {
 		l, err := linkByName(zone)
 		if err != nil {
@@ -52,17 +50,9 @@ func RouteFrom(src, dst netip.Addr) (Route, error) {
 		}
 		opts.OifIndex = l.Attrs().Index
 	}
-	routes, err := netlink.RouteGetWithOptions(dst.AsSlice(), &opts)
+	r, l, err := getRoute(dst, &opts)
 	if err != nil {
 		return fail(err)
-	}
-	if len(routes) == 0 {
-		return fail(unix.ENETUNREACH)
-	}
-	r := routes[0]
-	l, err := netlink.LinkByIndex(r.LinkIndex)
-	if err != nil {
-		return fail(fmt.Errorf("look up its device, index %d: %w", r.LinkIndex, err))
 	}
 	if !src.IsValid() {
 		var ok bool
@@ -77,6 +67,19 @@ func RouteFrom(src, dst netip.Addr) (Route, error) {
 		}
 	}
 	return out, nil
+}
+
+// getRoute returns the kernel's route to dst, and its device.
+func getRoute(dst netip.Addr, opts *netlink.RouteGetOptions) (*netlink.Route, netlink.Link, error) {
+	routes, err := netlink.RouteGetWithOptions(dst.AsSlice(), opts)
+	if err != nil || len(routes) == 0 {
+		return nil, nil, cmp.Or[error](err, unix.ENETUNREACH)
+	}
+	l, err := netlink.LinkByIndex(routes[0].LinkIndex)
+	if err != nil {
+		return nil, nil, fmt.Errorf("look up its device, index %d: %w", routes[0].LinkIndex, err)
+	}
+	return &routes[0], l, nil
 }
 
 // IsNeighbor reports whether packets to dst pass no router.
@@ -116,11 +119,7 @@ func HasAddress(a netip.Addr) (device string, ok bool) {
 	if !a.IsValid() {
 		return "", false
 	}
-	family := netlink.FAMILY_V6
-	if a.Is4() {
-		family = netlink.FAMILY_V4
-	}
-	addrs, err := whole(func() ([]netlink.Addr, error) { return netlink.AddrList(nil, family) })
+	addrs, err := whole(func() ([]netlink.Addr, error) { return netlink.AddrList(nil, familyOf(a)) })
 	if err != nil {
 		return "", false
 	}
@@ -163,6 +162,29 @@ func StableSource(dst netip.Addr) (netip.Addr, error) {
 	}
 	defer c.Close()
 	return c.LocalAddr().(*net.UDPAddr).AddrPort().Addr(), nil
+}
+
+// familyOf returns the number of a's family in netlink.
+func familyOf(a netip.Addr) int {
+	if a.Is4() {
+		return netlink.FAMILY_V4
+	}
+	return netlink.FAMILY_V6
+}
+
+// carries reports whether a device with this MTU can have the address a. Below 1280 bytes the kernel turns IPv6 off.
+func carries(size int, a netip.Addr) bool { return !a.Is6() || size >= int(mtu.MinIPv6) }
+
+// listRoutes returns the routes of a's family in a table.
+func listRoutes(a netip.Addr, table int) ([]netlink.Route, error) {
+	return whole(func() ([]netlink.Route, error) {
+		return netlink.RouteListFiltered(familyOf(a), &netlink.Route{Table: table}, netlink.RT_FILTER_TABLE)
+	})
+}
+
+// listAddresses returns the addresses of a device, or of all if l is nil.
+func listAddresses(l netlink.Link) ([]netlink.Addr, error) {
+	return whole(func() ([]netlink.Addr, error) { return netlink.AddrList(l, netlink.FAMILY_ALL) })
 }
 
 // routesOf returns the routes of a device in a table, or in all with RT_TABLE_UNSPEC. It has the kernel select them,

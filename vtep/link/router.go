@@ -35,10 +35,7 @@ func prepareRouter(l netlink.Link, id string) error {
 	if err := settings(name, routerSettings...); err != nil || l.Attrs().Alias == routerMark+id {
 		return err
 	}
-	if err := netlink.LinkSetAlias(l, routerMark+id); err != nil {
-		return fmt.Errorf("device %q: set its alias: %w", name, err)
-	}
-	return nil
+	return setAlias(name, routerMark+id)
 }
 
 // Routers returns the names of the gateway interfaces in the calling thread's namespace.

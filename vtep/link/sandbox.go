@@ -29,7 +29,6 @@ const sandboxPrefix = "overlayd-"
 type Sandbox struct {
 	*Namespace
 	name string
-	mark string // the alias of its loopback device
 }
 
 // OpenSandbox opens the sandbox of a network, or makes it. host is the ID of the network namespace of the host: several
@@ -38,28 +37,25 @@ type Sandbox struct {
 // A new one has its bridge, which is down. It is called overlayd-VNI, or overlayd-VNI-HOST if another host has that
 // name.
 func OpenSandbox(vni addr.VNI, host uint64) (s *Sandbox, adopted bool, err error) {
-	fail := func(err error) (*Sandbox, bool, error) {
-		return nil, false, fmt.Errorf("open the sandbox of VNI %v: %w", vni, err)
-	}
+	defer func() {
+		if err != nil {
+			err = fmt.Errorf("open the sandbox of VNI %v: %w", vni, err)
+		}
+	}()
 	unlock, err := netname.Lock()
 	if err != nil {
-		return fail(err)
+		return nil, false, err
 	}
 	defer unlock()
 	if s, err = findSandbox(vni, host); s != nil || err != nil {
-		if err != nil {
-			return fail(err)
-		}
-		return s, true, nil
+		return s, s != nil, err
 	}
 	name := sandboxPrefix + vni.String()
 	if taken(name) {
 		name = longName(vni, host)
 	}
-	if s, err = newSandbox(name, vni, host); err != nil {
-		return fail(err)
-	}
-	return s, false, nil
+	s, err = newSandbox(name, vni, host)
+	return s, false, err
 }
 
 // longName returns the name of a sandbox if the short one is taken.
@@ -84,15 +80,10 @@ func findSandbox(vni addr.VNI, host uint64) (*Sandbox, error) {
 		if err != nil {
 			continue // nothing, or nothing of use
 		}
-		s := &Sandbox{Namespace: n, name: name, mark: mark(vni, host)}
-		ours := false
-		err = s.Do(func() error {
-			owner, err := markOf()
-			ours = owner == s.mark
-			return err
-		})
-		if err == nil && ours {
-			return s, nil
+		var lo netlink.Link
+		err = n.Do(func() (err error) { lo, err = linkByName("lo"); return err })
+		if err == nil && lo.Attrs().Alias == mark(vni, host) {
+			return &Sandbox{Namespace: n, name: name}, nil
 		}
 		n.Close()
 		if err != nil {
@@ -106,55 +97,30 @@ func findSandbox(vni addr.VNI, host uint64) (*Sandbox, error) {
 // device.
 func mark(vni addr.VNI, host uint64) string { return fmt.Sprintf("overlayd vni %v host %d", vni, host) }
 
-// markOf returns the mark of the sandbox that the thread is in, or "".
-func markOf() (string, error) {
-	l, err := linkByName("lo")
-	if err != nil {
-		return "", err
-	}
-	return l.Attrs().Alias, nil
-}
-
-func setMark(text string) error {
-	l, err := linkByName("lo")
-	if err == nil {
-		err = netlink.LinkSetAlias(l, text)
-	}
-	if err != nil {
-		return fmt.Errorf("mark the sandbox: %w", err)
-	}
-	return nil
-}
-
 // newSandbox makes a network namespace with a mark and a bridge, and gives it a name once it is complete.
 func newSandbox(name string, vni addr.VNI, host uint64) (*Sandbox, error) {
-	var fd int
-	err := onThread(func() error {
-		if err := unix.Unshare(unix.CLONE_NEWNET); err != nil {
-			return fmt.Errorf("make a network namespace: %w%s", err, privilegeHint(err))
-		}
+	n, err := newNamespace()
+	if err != nil {
+		return nil, err
+	}
+	defer n.Close()
+	err = n.Do(func() error {
 		if err := quieten(); err != nil {
 			return err
 		}
-		if err := errors.Join(setMark(mark(vni, host)), addBridge()); err != nil {
-			return err
-		}
-		var err error
-		fd, err = unix.Open("/proc/thread-self/ns/net", unix.O_RDONLY|unix.O_CLOEXEC, 0)
-		return err
+		return errors.Join(setAlias("lo", mark(vni, host)), addBridge())
 	})
 	if err != nil {
 		return nil, err
 	}
-	defer unix.Close(fd)
-	if err := netname.Set(fd, name); err != nil {
+	if err := netname.Set(n.fd, name); err != nil {
 		return nil, fmt.Errorf("name it %s: %w%s", name, err, privilegeHint(err))
 	}
-	n, err := openNamed(name)
+	named, err := openNamed(name)
 	if err != nil {
 		return nil, errors.Join(err, netname.Clear(name))
 	}
-	return &Sandbox{Namespace: n, name: name, mark: mark(vni, host)}, nil
+	return &Sandbox{Namespace: named, name: name}, nil
 }
 
 // Name returns the name of the sandbox in /run/netns.
@@ -187,12 +153,7 @@ func (s *Sandbox) Rename() (bool, error) {
 		return false, err
 	}
 	defer unlock()
-	s.mu.RLock()
-	defer s.mu.RUnlock()
-	if s.fd < 0 {
-		return false, os.ErrClosed
-	}
-	if err := netname.Set(s.fd, s.name); err != nil {
+	if err := s.withFD(func(fd int) error { return netname.Set(fd, s.name) }); err != nil {
 		return false, fmt.Errorf("name the sandbox %s: %w%s", s.name, err, privilegeHint(err))
 	}
 	return true, nil

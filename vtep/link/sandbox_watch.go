@@ -46,10 +46,7 @@ func (s *Sandbox) watchChanges(log *slog.Logger, changed func(Change), rules fun
 			return err
 		}
 		filter, err = subscribe(unix.NETLINK_NETFILTER, 1<<(unix.NFNLGRP_NFTABLES-1))
-		if errors.Is(err, unix.EPROTONOSUPPORT) { // a kernel without nftables has no rules either
-			return nil
-		}
-		if err != nil {
+		if err != nil && !errors.Is(err, unix.EPROTONOSUPPORT) { // a kernel without nftables has no rules either
 			return errors.Join(err, route.Close())
 		}
 		return nil
@@ -72,18 +69,6 @@ func (s *Sandbox) watchChanges(log *slog.Logger, changed func(Change), rules fun
 	return w, nil
 }
 
-// WatchRules calls changed soon after a rule of nftables changes in the network namespace of the calling thread.
-func WatchRules(log *slog.Logger, changed func()) (*Watching, error) {
-	filter, err := subscribe(unix.NETLINK_NETFILTER, 1<<(unix.NFNLGRP_NFTABLES-1))
-	if err != nil {
-		return nil, fmt.Errorf("watch nftables: %w", err)
-	}
-	ctx, cancel := context.WithCancel(context.Background())
-	w := &Watching{end: cancel}
-	w.follow(ctx, filter, func([]byte) bool { return true }, changed, log)
-	return w, nil
-}
-
 // follow starts a goroutine that watches what f says.
 func (w *Watching) follow(ctx context.Context, f io.ReadCloser, matters func([]byte) bool, changed func(), log *slog.Logger) {
 	stop := context.AfterFunc(ctx, func() { f.Close() }) // ends the read
@@ -99,11 +84,6 @@ func (w *Watching) Close() {
 	w.end()
 	w.readers.Wait()
 }
-
-// insideGroups are the groups that matter in a sandbox: it has no routing rules, but a bridge.
-const insideGroups = 1<<(unix.RTNLGRP_LINK-1) | 1<<(unix.RTNLGRP_NEIGH-1) |
-	1<<(unix.RTNLGRP_IPV4_IFADDR-1) | 1<<(unix.RTNLGRP_IPV6_IFADDR-1) |
-	1<<(unix.RTNLGRP_IPV4_ROUTE-1) | 1<<(unix.RTNLGRP_IPV6_ROUTE-1)
 
 // bridgeStations ignores changes of neighbours other than the bridge's stations: the gateway's own neighbours change
 // with the traffic.

@@ -45,10 +45,7 @@ type Buffer struct {
 // ReceiveBuffer returns the buffer of the socket that gets UDP datagrams between these addresses. Its size is 0 if there
 // is no such socket in the calling thread's network namespace.
 func ReceiveBuffer(from, to netip.AddrPort) (Buffer, error) {
-	q := &socketQuery{Family: unix.AF_INET6, Protocol: unix.IPPROTO_UDP, Attributes: 1 << (netlink.INET_DIAG_SKMEMINFO - 1), States: ^uint32(0)}
-	if to.Addr().Is4() {
-		q.Family = unix.AF_INET
-	}
+	q := &socketQuery{Family: uint8(familyOf(to.Addr())), Protocol: unix.IPPROTO_UDP, Attributes: 1 << (netlink.INET_DIAG_SKMEMINFO - 1), States: ^uint32(0)}
 	q.Cookie = [2]uint32{^uint32(0), ^uint32(0)} // whatever it is
 	binary.BigEndian.PutUint16(q.FromPort[:], from.Port())
 	binary.BigEndian.PutUint16(q.ToPort[:], to.Port())
@@ -67,17 +64,12 @@ func ReceiveBuffer(from, to netip.AddrPort) (Buffer, error) {
 		if len(b) < socketAnswerLen {
 			continue
 		}
-		attrs, err := nl.ParseRouteAttr(b[socketAnswerLen:])
+		attrs, err := nl.ParseRouteAttrAsMap(b[socketAnswerLen:])
 		if err != nil {
 			return Buffer{}, fmt.Errorf("reading what the kernel says of the UDP socket at %v: %w", to, err)
 		}
-		for _, a := range attrs {
-			if a.Attr.Type == netlink.INET_DIAG_SKMEMINFO && len(a.Value) >= receiveBufferAt+4 {
-				return Buffer{
-					Size:   int(binary.NativeEndian.Uint32(a.Value[receiveBufferAt:])),
-					Queued: int(binary.NativeEndian.Uint32(a.Value[queuedAt:])),
-				}, nil
-			}
+		if v := attrs[netlink.INET_DIAG_SKMEMINFO].Value; len(v) >= receiveBufferAt+4 {
+			return Buffer{Size: int(binary.NativeEndian.Uint32(v[receiveBufferAt:])), Queued: int(binary.NativeEndian.Uint32(v[queuedAt:]))}, nil
 		}
 	}
 	return Buffer{}, nil

@@ -35,7 +35,7 @@ func ListDevices() (*Devices, error) {
 	if err != nil {
 		return nil, fmt.Errorf("list the host's devices: %w", err)
 	}
-	addresses, err := whole(func() ([]netlink.Addr, error) { return netlink.AddrList(nil, netlink.FAMILY_ALL) })
+	addresses, err := listAddresses(nil)
 	if err != nil {
 		return nil, fmt.Errorf("list the host's addresses: %w", err)
 	}

@@ -69,7 +69,7 @@ func RoutedBridges() ([]Device, error) {
 	if len(bridges) == 0 {
 		return nil, nil
 	}
-	addresses, err := whole(func() ([]netlink.Addr, error) { return netlink.AddrList(nil, netlink.FAMILY_ALL) })
+	addresses, err := listAddresses(nil)
 	if err != nil {
 		return nil, fmt.Errorf("list addresses: %w", err)
 	}

@@ -75,13 +75,14 @@ func watch(ctx context.Context, r io.Reader, matters func(message []byte) bool, 
 	}
 }
 
-// groups has a bit for each rtnetlink multicast group to listen to (rtnetlink(7)).
-const groups = 1<<(unix.RTNLGRP_LINK-1) |
-	1<<(unix.RTNLGRP_IPV4_IFADDR-1) | 1<<(unix.RTNLGRP_IPV6_IFADDR-1) |
-	1<<(unix.RTNLGRP_IPV4_ROUTE-1) | 1<<(unix.RTNLGRP_IPV6_ROUTE-1) |
-	1<<(unix.RTNLGRP_IPV4_RULE-1) | 1<<(unix.RTNLGRP_IPV6_RULE-1) |
-	// Routes by a nexthop object follow it, often without a message of their own.
-	1<<(unix.RTNLGRP_NEXTHOP-1)
+// The rtnetlink multicast groups to listen to, a bit for each (rtnetlink(7)).
+const (
+	containerGroups = unix.RTMGRP_LINK | unix.RTMGRP_IPV4_IFADDR | unix.RTMGRP_IPV6_IFADDR | unix.RTMGRP_IPV4_ROUTE | unix.RTMGRP_IPV6_ROUTE
+	// A sandbox has no routing rules, but a bridge.
+	insideGroups = containerGroups | unix.RTMGRP_NEIGH
+	// On the host, routes by a nexthop object follow it, often without a message of their own.
+	groups = containerGroups | unix.RTMGRP_IPV4_RULE | 1<<(unix.RTNLGRP_IPV6_RULE-1) | 1<<(unix.RTNLGRP_NEXTHOP-1)
+)
 
 // policies is the multicast group of NETLINK_XFRM that is told of policies (XFRMGRP_POLICY in include/uapi/linux/xfrm.h).
 const policies = 8
