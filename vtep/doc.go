@@ -11,9 +11,9 @@
 //   - containers: attach.go, and from there packages internal/sandbox (bridge, veths, guard rules) and internal/egress
 //     (masquerade, DNAT for published ports); resolver.go (DNS)
 //   - MTUs: mtu.go (of a network's interfaces), package internal/peers (what the paths carry)
-//   - remote hosts: package internal/peers (addresses, routes, probes), keys.go (encryption),
+//   - remote hosts: peers.go and package internal/peers (addresses, routes, probes), keys.go (encryption),
 //     package internal/trains; this host's addresses: readdress.go
-//   - repairs: reconcile.go. Start and end: vtep.go, run.go, features.go, validate.go
+//   - repairs: reconcile.go. Start and end: vtep.go, run.go, restart.go, features.go, validate.go
 //   - for operators: snapshot.go, status.go; package internal/trace follows and captures packets
 //
 // Run starts these goroutines and waits for them before it returns:
@@ -62,9 +62,8 @@
 //
 // The configured state of a network (types stations.Table, Network, Attachment) is kept apart from its actual state, so
 // that reconcile can compare them. The mutex VTEP.change serialises changes, but not the checks of sandboxes.
-// Workers learn of a change by a
-// function that they call between two batches. What is taken away from a worker is closed only after that, so no
-// frame is written to a closed TAP.
+// Workers learn of a change by a function that they call between two batches. What is taken away from a worker is closed
+// only after that, so no frame is written to a closed TAP.
 //
 // A remote VTEP is named by one address, which peers and mappings use, and may be reached at several: see Node.
 // Datagrams to it go to the address that the prober has chosen, and frames from any of its addresses count as its

@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"github.com/overlayd/overlayd/dataplane/addr"
-	"github.com/overlayd/overlayd/vtep/internal/hooks"
 	"github.com/overlayd/overlayd/vtep/internal/sandbox"
 	"github.com/overlayd/overlayd/vtep/internal/trains"
 	"github.com/overlayd/overlayd/vtep/pairs"
@@ -27,7 +26,6 @@ func (v *VTEP) openPairs() {
 	if v.features.missing(FeatureFastPath, err); err != nil {
 		return
 	}
-	v.hooks = hooks.New(v.pairs, v.health, func(err error) { v.features.missing(FeatureFastPath, err) })
 	v.trains = &trains.Service{
 		Pairs: v.pairs, NetNS: v.netNSOf, Log: v.log,
 		GSO:   func() bool { return v.features.on(FeatureUDPGSO) },

@@ -2,6 +2,8 @@ package vtep
 
 import (
 	"log/slog"
+	"net/netip"
+	"slices"
 
 	"github.com/overlayd/overlayd/dataplane/header"
 	"github.com/overlayd/overlayd/dataplane/mtu"
@@ -45,7 +47,10 @@ func (v *VTEP) applyMTU(n *network) error {
 			v.log.Warn("cannot set the MTU in a sandbox; will retry", "network", n.cfg.Name, "error", err)
 		}
 	}
-	v.warnMTU(n, m)
+	if !m.CarriesIPv6() && slices.ContainsFunc(n.cfg.Addresses, func(p netip.Prefix) bool { return p.Addr().Is6() }) {
+		v.log.Warn("the MTU is too small for IPv6, which will not work on this network; raise the MTU of the underlay",
+			"network", n.cfg.Name, "mtu", m, "minimum", mtu.MinIPv6)
+	}
 	if old != 0 {
 		v.log.Info("adjusted a network's MTU to its underlay", "network", n.cfg.Name, "mtu", m, "was", old)
 	}
@@ -67,17 +72,6 @@ func (v *VTEP) resize() {
 	v.change.Lock()
 	defer v.change.Unlock()
 	v.peers.Resize(v.followMTU)
-}
-
-// warnMTU warns if an MTU is too small for the addresses of a network.
-func (v *VTEP) warnMTU(n *network, m mtu.OverlayMTU) {
-	for _, p := range n.cfg.Addresses {
-		if p.Addr().Is6() && !m.CarriesIPv6() {
-			v.log.Warn("the MTU is too small for IPv6, which will not work on this network; raise the MTU of the underlay",
-				"network", n.cfg.Name, "mtu", m, "minimum", mtu.MinIPv6)
-			break
-		}
-	}
 }
 
 // gsoMaxSize returns the gso_max_size of the interfaces of n, or 0 if that is to stay as it is.

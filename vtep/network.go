@@ -128,7 +128,8 @@ func (v *VTEP) openNetwork(n *network, at string) (err error) {
 	if err := v.createTAP(n); err != nil {
 		return &HostError{at + "device", err}
 	}
-	n.fwd.TAP = n.tap.Load().offload()
+	o := n.tap.Load().Offload
+	n.fwd.TAP = forward.Offload{Checksum: o.Checksum, Super: gro.Kinds{TCP: o.TSO, UDP: o.USO}}
 	return nil
 }
 
@@ -224,7 +225,10 @@ func (v *VTEP) openTAP(n *network, first int, slot fdstore.Slot) (*tap.Device, e
 	if err != nil {
 		return nil, err
 	}
-	v.noteMissing(dev)
+	v.features.missing(FeatureTAPTSO, dev.Missing["tso"])
+	v.features.missing(FeatureTAPUSO, dev.Missing["uso"])
+	v.features.missing(FeatureTAPMultiqueue, dev.Missing["multiqueue"])
+	v.features.missing(FeatureFairQueues, dev.Missing["steering"])
 	return dev, nil
 }
 
@@ -238,22 +242,6 @@ func (v *VTEP) lanes() int {
 
 // isTaken reports whether err means that there is an interface of this name.
 func isTaken(err error) bool { return errors.Is(err, unix.EBUSY) || errors.Is(err, unix.EEXIST) }
-
-// noteMissing tells the features what this kernel's TAPs lack.
-func (v *VTEP) noteMissing(dev *tap.Device) {
-	v.features.missing(FeatureTAPTSO, dev.Missing["tso"])
-	v.features.missing(FeatureTAPUSO, dev.Missing["uso"])
-	v.features.missing(FeatureTAPMultiqueue, dev.Missing["multiqueue"])
-	v.features.missing(FeatureFairQueues, dev.Missing["steering"])
-}
-
-// offload is what a TAP takes, as the packet path wants to know it.
-func (p *openedTAP) offload() forward.Offload {
-	return forward.Offload{
-		Checksum: p.Offload.Checksum,
-		Super:    gro.Kinds{TCP: p.Offload.TSO, UDP: p.Offload.USO},
-	}
-}
 
 // fillTables gives a new network its peers, the stations behind them, and the addresses of its bridge.
 func (v *VTEP) fillTables(n *network, mappings []addr.Mapping) error {

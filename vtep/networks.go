@@ -240,8 +240,6 @@ func (v *VTEP) checkMapping(n *network, m *addr.Mapping) error {
 	if err := unicast(m.VTEP); err != nil {
 		return &ConfigError{"vtep", err}
 	}
-	v.sendMu.RLock()
-	defer v.sendMu.RUnlock()
 	if v.endpoints.At(m.VTEP) != nil {
 		return &ConfigError{"vtep", fmt.Errorf("%v is this host's own address: attach the station here", m.VTEP)}
 	}

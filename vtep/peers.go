@@ -64,14 +64,8 @@ func (v *VTEP) checkNode(n *Node) error {
 	if len(n.Candidates) > maxCandidates {
 		return &ConfigError{"candidates", fmt.Errorf("there are %d, but at most %d are tried: leave out those that nobody can use", len(n.Candidates), maxCandidates)}
 	}
-	for i, a := range n.Candidates {
-		at := fmt.Sprintf("candidates[%d]", i)
-		if err := unicast(a); err != nil {
-			return &ConfigError{at, err}
-		}
-		if slices.Contains(n.Candidates[:i], a) {
-			return &ConfigError{at, fmt.Errorf("%v is listed twice: remove one", a)}
-		}
+	if err := validateAddresses("candidates", n.Candidates); err != nil {
+		return err
 	}
 	if !slices.Contains(n.Candidates, n.Address) {
 		return &ConfigError{"candidates", errors.New("the address that names the host is missing: add it")}

@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/overlayd/overlayd/vtep/internal/peers"
+	"github.com/overlayd/overlayd/vtep/underlay"
 )
 
 // SetAddresses states the local underlay addresses in place of those of Config.Underlay.Addresses, while Run runs or not, as
@@ -19,7 +20,7 @@ func (v *VTEP) SetAddresses(addresses []netip.Addr) error {
 	if len(addresses) == 0 {
 		return &ConfigError{"underlay.addresses", errors.New("there is none: give at least one")}
 	}
-	if err := validateLocal(addresses); err != nil {
+	if err := validateAddresses("underlay.addresses", addresses); err != nil {
 		return err
 	}
 	v.cfg.Underlay.Addresses = slices.Clone(addresses)
@@ -82,11 +83,7 @@ func (v *VTEP) moveEndpoints(routesChanged bool) (opened, closed peers.Endpoints
 		}
 		return nil, nil, err
 	}
-	for _, e := range v.endpoints {
-		if !slices.Contains(next, e) {
-			closed = append(closed, e)
-		}
-	}
+	closed = slices.DeleteFunc(slices.Clone(v.endpoints), func(e *underlay.Endpoint) bool { return slices.Contains(next, e) })
 	v.sendMu.Lock()
 	v.endpoints = next
 	v.sendMu.Unlock()

@@ -69,7 +69,7 @@ func untilNext(begin, now time.Time) time.Duration {
 	if least := reconcileShare * now.Sub(begin); least > reconcileEvery {
 		return min(least, reconcileMost)
 	}
-	return reconcileEvery - now.Sub(now.Truncate(reconcileEvery))
+	return loop.UntilWhole(now, reconcileEvery)
 }
 
 // markDirty requests a check of a network's TAP. It never blocks.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -11,7 +12,6 @@ import (
 	"github.com/overlayd/overlayd/internal/loop"
 	"github.com/overlayd/overlayd/internal/watchdog"
 	"github.com/overlayd/overlayd/vtep/link"
-	"github.com/overlayd/overlayd/vtep/underlay"
 )
 
 const (
@@ -106,8 +106,7 @@ func (v *VTEP) startWorkers(g *errgroup.Group, paused map[*network]*openedTAP) (
 	for _, w := range workers {
 		g.Go(w.run)
 	}
-	v.workers = workers
-	v.running.Store(&workers)
+	v.workers.Store(&workers)
 	return workers, nil
 }
 
@@ -115,8 +114,7 @@ func (v *VTEP) startWorkers(g *errgroup.Group, paused map[*network]*openedTAP) (
 func (v *VTEP) endWorkers(workers []*worker) error {
 	v.change.Lock()
 	defer v.change.Unlock()
-	v.workers = nil
-	v.running.Store(nil)
+	v.workers.Store(nil)
 	var errs []error
 	for _, w := range workers {
 		errs = append(errs, w.set.Close())
@@ -126,7 +124,12 @@ func (v *VTEP) endWorkers(workers []*worker) error {
 
 // onWorkers makes every running worker call f between two batches, and waits until all have done so or have ended.
 // Afterwards no worker is in a batch that it began before. v.change is held.
-func (v *VTEP) onWorkers(f func(w *worker) error) error { return onEach(v.workers, f) }
+func (v *VTEP) onWorkers(f func(w *worker) error) error {
+	if workers := v.workers.Load(); workers != nil {
+		return onEach(*workers, f)
+	}
+	return nil
+}
 
 // syncWorkers waits until the current change and the current batch of each worker have ended.
 func (v *VTEP) syncWorkers() {
@@ -186,17 +189,15 @@ func (v *VTEP) follow() {
 // followTAPs notes which TAPs of the host are up, because packets that the kernel redirects to others would be lost
 // silently. It marks networks whose TAP is not in the wanted state, or was not. v.change is held.
 func (v *VTEP) followTAPs() {
-	var now *link.Devices
+	list := sync.OnceValues(link.ListDevices)
 	for _, n := range v.networks {
 		if n.sandbox != nil {
 			continue
 		}
-		if now == nil {
-			var err error
-			if now, err = link.ListDevices(); err != nil {
-				v.log.Debug("cannot check the TAPs", "error", err)
-				return
-			}
+		now, err := list()
+		if err != nil {
+			v.log.Debug("cannot check the TAPs", "error", err)
+			return
 		}
 		if down := !now.IsUp(n.cfg.Device); n.fast.Down.Swap(down) != down && v.pairs != nil {
 			v.pairs.Changed()
@@ -239,18 +240,13 @@ func (v *VTEP) followAddresses(routesChanged bool) {
 		}
 		v.log.Info("changed the underlay address", "address", e.Local)
 	}
-	for _, e := range closed {
-		if err := v.retire(e); err != nil {
+	for _, e := range closed { // nobody sends through them
+		err := v.onWorkers(func(w *worker) error { return w.stopListening(e) })
+		v.retired.Add(e.Overflow())
+		if err := errors.Join(err, e.Close()); err != nil {
 			v.log.Warn("cannot close the sockets of an old underlay address", "address", e.Local, "error", err)
 		}
 	}
-}
-
-// retire closes e when no worker reads from it any more. Nobody sends through it: see moveEndpoints.
-func (v *VTEP) retire(e *underlay.Endpoint) error {
-	err := v.onWorkers(func(w *worker) error { return w.stopListening(e) })
-	v.retired.Add(e.Overflow())
-	return errors.Join(err, e.Close())
 }
 
 // age removes old learned addresses.

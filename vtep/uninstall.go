@@ -6,6 +6,7 @@ import (
 	"errors"
 
 	"github.com/overlayd/overlayd/vtep/hostrules"
+	"github.com/overlayd/overlayd/vtep/internal/sandbox"
 	"github.com/overlayd/overlayd/vtep/link"
 	"github.com/overlayd/overlayd/vtep/nat"
 )
@@ -18,11 +19,8 @@ func Uninstall() error {
 	if err != nil {
 		return err
 	}
-	vnis, err := link.Sandboxes(host)
+	_, err = (&sandbox.Host{Namespace: host}).RemoveOrphans(nil)
 	errs := []error{err}
-	for _, vni := range vnis {
-		errs = append(errs, link.RemoveSandbox(vni, host))
-	}
 	for _, remove := range []func() error{link.ReturnForwarding, nat.Remove, hostrules.Delete} {
 		// A kernel without nftables holds no rules.
 		if err := remove(); err != nil && !nat.Unsupported(err) {

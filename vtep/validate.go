@@ -1,6 +1,7 @@
 package vtep
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"net/netip"
@@ -25,31 +26,28 @@ func (c *Config) validate() error {
 	if c.BusyPoll < 0 || c.BusyPoll > 10*time.Millisecond {
 		return &ConfigError{"busy_poll", fmt.Errorf("%v is out of range: choose 0 to 10ms", c.BusyPoll)}
 	}
-	if err := validateLocal(c.Underlay.Addresses); err != nil {
+	if err := validateAddresses("underlay.addresses", c.Underlay.Addresses); err != nil {
 		return err
 	}
 	names, devices, vnis := map[string]int{}, map[string]int{}, map[addr.VNI]int{}
 	for i := range c.Networks {
 		n := &c.Networks[i]
 		at := fmt.Sprintf("networks[%d].", i)
-		err := errors.Join(unique(at+"name", n.Name, i, names), unique(at+"vni", n.VNI, i, vnis))
+		err := cmp.Or(unique(at+"name", n.Name, i, names), unique(at+"vni", n.VNI, i, vnis))
 		if !n.Sandbox {
-			err = errors.Join(err, unique(at+"device", n.Device, i, devices))
+			err = cmp.Or(err, unique(at+"device", n.Device, i, devices))
 		}
-		if err != nil {
-			return firstConfigError(err)
-		}
-		if err := n.validate(at, c.Underlay.Addresses, nil); err != nil {
+		if err = cmp.Or(err, n.validate(at, c.Underlay.Addresses, nil)); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// validateLocal checks the local underlay addresses.
-func validateLocal(addresses []netip.Addr) error {
+// validateAddresses checks the underlay addresses of one host.
+func validateAddresses(list string, addresses []netip.Addr) error {
 	for i, a := range addresses {
-		field := fmt.Sprintf("underlay.addresses[%d]", i)
+		field := fmt.Sprintf("%s[%d]", list, i)
 		if err := unicast(a); err != nil {
 			return &ConfigError{field, err}
 		}
@@ -69,15 +67,6 @@ func unique[T comparable](field string, v T, i int, seen map[T]int) error {
 	return nil
 }
 
-// firstConfigError returns the first of joined errors, so that the operator gets one line.
-func firstConfigError(err error) error {
-	var c *ConfigError
-	if errors.As(err, &c) {
-		return c
-	}
-	return err
-}
-
 // validate checks one network by itself. at is what the names of its fields begin with, local has the underlay
 // addresses, as far as they are stated, and nodes what is stated of other hosts.
 func (n *Network) validate(at string, local []netip.Addr, nodes map[netip.Addr]Node) error {
@@ -87,8 +76,8 @@ func (n *Network) validate(at string, local []netip.Addr, nodes map[netip.Addr]N
 	if err := n.validateSandbox(at); err != nil {
 		return err
 	}
-	if err := n.validateMSS(at); err != nil {
-		return err
+	if err := mtu.CheckMSS(int64(n.MSS), n.MTU); n.MSS != 0 && err != nil {
+		return &ConfigError{at + "mss", err}
 	}
 	if n.FloodRate < 0 {
 		return &ConfigError{at + "flood_rate", fmt.Errorf("%d is out of range: choose frames a second, or 0 for the default", n.FloodRate)}
@@ -107,16 +96,6 @@ func (n *Network) validate(at string, local []netip.Addr, nodes map[netip.Addr]N
 		if m.MAC.IsMulticast() || m.MAC.IsZero() {
 			return &ConfigError{field + ".mac", fmt.Errorf("%v is not the address of one station", m.MAC)}
 		}
-	}
-	return nil
-}
-
-func (n *Network) validateMSS(at string) error {
-	if n.MSS == 0 {
-		return nil
-	}
-	if err := mtu.CheckMSS(int64(n.MSS), n.MTU); err != nil {
-		return &ConfigError{at + "mss", err}
 	}
 	return nil
 }
@@ -156,15 +135,10 @@ func onePerFamily(field string, addresses []netip.Addr) error {
 
 // setDefaults fills in what was left out.
 func (n *Network) setDefaults() {
-	if n.Sandbox && n.Device == "" {
-		n.Device = sandboxTAP
+	if n.Sandbox {
+		n.Device, n.FloodRate = cmp.Or(n.Device, sandboxTAP), cmp.Or(n.FloodRate, floodRate)
 	}
-	if n.Sandbox && n.FloodRate == 0 {
-		n.FloodRate = floodRate
-	}
-	if n.FloodBurst == 0 {
-		n.FloodBurst = 2 * n.FloodRate
-	}
+	n.FloodBurst = cmp.Or(n.FloodBurst, 2*n.FloodRate)
 	n.Peers, n.Addresses, n.Gateways = slices.Clone(n.Peers), slices.Clone(n.Addresses), slices.Clone(n.Gateways)
 }
 

@@ -1,6 +1,7 @@
 package vtep
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -86,8 +87,7 @@ type VTEP struct {
 	// change is held by whoever changes what there is: networks, attachments, endpoints, MTUs. What is guarded
 	// by mu or sendMu is written with change held, too, so that its holder reads it without.
 	change  sync.Mutex
-	workers []*worker                 // those that run; guarded by change
-	running atomic.Pointer[[]*worker] // the same, for those who only wake them
+	workers atomic.Pointer[[]*worker] // those that run, or nil; written with change held
 	unknown atomic.Pointer[func()]    // see OnUnknown
 	memory  [][]byte                  // into which each worker reads TAPs
 	// All of these are guarded by change, too.
@@ -102,8 +102,8 @@ type VTEP struct {
 	keys      *keys.Ring
 	prober    *pathmtu.Prober // nil: path probes are off
 	peers     *peers.Table
-	hooks     *hooks.Set      // nil without a fast path
-	trains    *trains.Service // the same
+	hooks     *hooks.Set
+	trains    *trains.Service // nil without a fast path
 
 	announcements announcements
 	dirty         loop.Signal // wakes reconcile
@@ -126,18 +126,10 @@ type VTEP struct {
 // forward as soon as Run is called. On error nothing is left behind; the error is a *ConfigError if the
 // configuration is at fault. Without any network, the underlay's addresses must be stated.
 func New(cfg Config) (*VTEP, error) {
-	if cfg.Log == nil {
-		cfg.Log = slog.Default()
-	}
-	if cfg.Underlay.Port == 0 {
-		cfg.Underlay.Port = header.VXLANPort
-	}
-	if cfg.Underlay.TTL == 0 {
-		cfg.Underlay.TTL = defaultTTL
-	}
-	if cfg.Queues == 0 {
-		cfg.Queues = max(1, min(runtime.NumCPU()/2, 8))
-	}
+	cfg.Log = cmp.Or(cfg.Log, slog.Default())
+	cfg.Underlay.Port = cmp.Or(cfg.Underlay.Port, header.VXLANPort)
+	cfg.Underlay.TTL = cmp.Or(cfg.Underlay.TTL, defaultTTL)
+	cfg.Queues = cmp.Or(cfg.Queues, max(1, min(runtime.NumCPU()/2, 8)))
 	if err := cfg.validate(); err != nil {
 		return nil, err
 	}
@@ -202,6 +194,7 @@ func (v *VTEP) open() error {
 	defer v.change.Unlock()
 	v.openInjection()
 	v.openPairs()
+	v.hooks = hooks.New(v.pairs, v.health, func(err error) { v.features.missing(FeatureFastPath, err) })
 	v.openTrace()
 	if err := v.openPeers(); err != nil {
 		return err
@@ -242,31 +235,24 @@ func (v *VTEP) Close() error {
 	defer v.change.Unlock()
 	var errs []error
 	var mu sync.Mutex
-	overlap(v.networks, func(n *network) {
-		if err := v.closeNetwork(n, false); err != nil {
+	note := func(err error, doing string, args ...any) {
+		if err != nil {
 			mu.Lock()
 			defer mu.Unlock()
-			errs = append(errs, fmt.Errorf("network %s: removing %s: %w", n.cfg.Name, n.cfg.Device, err))
+			errs = append(errs, fmt.Errorf("%s: %w", fmt.Sprintf(doing, args...), err))
 		}
+	}
+	overlap(v.networks, func(n *network) {
+		note(v.closeNetwork(n, false), "network %s: removing %s", n.cfg.Name, n.cfg.Device)
 	})
-	if err := v.keys.Save(v.cfg.Store, time.Now()); err != nil {
-		errs = append(errs, fmt.Errorf("saving the receiving keys for the next process: %w", err))
-	}
+	note(v.keys.Save(v.cfg.Store, time.Now()), "saving the receiving keys for the next process")
 	for _, e := range v.endpoints {
-		if err := e.Close(); err != nil {
-			errs = append(errs, fmt.Errorf("closing the sockets of %v: %w", e.Local, err))
-		}
+		note(e.Close(), "closing the sockets of %v", e.Local)
 	}
-	if err := v.egress.Close(); err != nil {
-		errs = append(errs, fmt.Errorf("releasing published ports: %w", err))
-	}
-	if err := v.pairs.Close(); err != nil {
-		errs = append(errs, fmt.Errorf("ending the %s: %w", FeatureFastPath, err))
-	}
+	note(v.egress.Close(), "releasing published ports")
+	note(v.pairs.Close(), "ending the %s", FeatureFastPath)
 	if v.injector != nil {
-		if err := v.injector.Close(); err != nil {
-			errs = append(errs, fmt.Errorf("removing the device of %s: %w", FeatureTunnelGSO, err))
-		}
+		note(v.injector.Close(), "removing the device of %s", FeatureTunnelGSO)
 	}
 	v.pairs, v.injector = nil, nil
 	if v.peers != nil {
@@ -303,10 +289,7 @@ func (v *VTEP) openEndpoint(a netip.Addr) (*underlay.Endpoint, error) {
 	switch {
 	case err == nil:
 	case errors.Is(err, unix.EADDRINUSE):
-		owner := link.UDPPortOwner(netip.AddrPortFrom(a, c.Port))
-		if owner == "" {
-			owner = "another socket"
-		}
+		owner := cmp.Or(link.UDPPortOwner(netip.AddrPortFrom(a, c.Port)), "another socket")
 		return nil, &HostError{"underlay.port", fmt.Errorf("UDP port %d of %v is taken by %s: stop it, or choose another port on all hosts: %w", c.Port, a, owner, err)}
 	case errors.Is(err, unix.EADDRNOTAVAIL):
 		return nil, &HostError{"underlay.addresses", fmt.Errorf("no interface of this host has the address %v: correct it, or leave it out to have it derived: %w", a, err)}

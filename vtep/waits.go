@@ -26,7 +26,7 @@ func (v *VTEP) OnUnknown(f func()) { v.unknown.Store(&f) }
 
 // tablesChanged makes the workers retry waiting frames after a change of the tables.
 func (v *VTEP) tablesChanged() {
-	workers := v.running.Load()
+	workers := v.workers.Load()
 	if workers == nil {
 		return
 	}

@@ -3,6 +3,7 @@
 package capture
 
 import (
+	"cmp"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -136,13 +137,9 @@ func packetAt(b []byte, h *unix.Tpacket3Hdr) Packet {
 
 // tagged returns a frame with the VLAN tag that the kernel keeps beside it.
 func tagged(frame []byte, h unix.TpacketHdrVariant1) []byte {
-	kind := h.Vlan_tpid
-	if kind == 0 {
-		kind = unix.ETH_P_8021Q
-	}
 	out := make([]byte, 0, len(frame)+tagLen)
 	out = append(out, frame[:tagAt]...)
-	out = binary.BigEndian.AppendUint16(out, kind)
+	out = binary.BigEndian.AppendUint16(out, cmp.Or(h.Vlan_tpid, unix.ETH_P_8021Q))
 	out = binary.BigEndian.AppendUint16(out, uint16(h.Vlan_tci))
 	return append(out, frame[tagAt:]...)
 }

@@ -15,16 +15,13 @@ type Hook struct {
 }
 
 // Close detaches the program.
-func (h *Hook) Close() error {
-	var errs []error
+func (h *Hook) Close() (err error) {
 	if h.link != nil {
-		errs = append(errs, h.link.Close())
+		err = h.link.Close()
 	}
-	if h.prog != nil {
-		errs = append(errs, h.prog.Close())
-	}
+	err = errors.Join(err, h.prog.Close())
 	h.link, h.prog = nil, nil
-	return errors.Join(errs...)
+	return err
 }
 
 // Attached reports whether the device is still there. One with its index may be another.

@@ -89,9 +89,9 @@ func probeDecapUDP() int32 {
 
 // try runs a program on a packet that is to grow by so many bytes, and returns what became of it.
 func try(p *program, name string, packet []byte, grow int) ([]byte, error) {
-	prog, err := p.load(name)
+	prog, err := load(p, name)
 	if err != nil {
-		return nil, fmt.Errorf("loading the BPF program %s, which needs CAP_BPF and CAP_NET_ADMIN: %w", name, err)
+		return nil, err
 	}
 	defer prog.Close()
 	run := ebpf.RunOptions{Data: packet, DataOut: make([]byte, len(packet)+encapLen)}

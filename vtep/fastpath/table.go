@@ -146,9 +146,7 @@ func (t *Table) Close() error {
 		errs = append(errs, t.floodReader.Close())
 	}
 	for _, m := range []*ebpf.Map{t.leave, t.arrive, t.bySlot, t.gro, t.locals, t.floods} {
-		if m != nil {
-			errs = append(errs, m.Close())
-		}
+		errs = append(errs, m.Close())
 	}
 	return errors.Join(errs...)
 }
@@ -322,16 +320,13 @@ func (m *memory[T]) open(n int) error {
 	return nil
 }
 
-func (m *memory[T]) close() error {
-	var errs []error
+func (m *memory[T]) close() (err error) {
 	if m.mem != nil {
-		errs = append(errs, unix.Munmap(m.mem))
+		err = unix.Munmap(m.mem)
 	}
-	if m.m != nil {
-		errs = append(errs, m.m.Close())
-	}
+	err = errors.Join(err, m.m.Close())
 	m.mem, m.all, m.m = nil, nil, nil
-	return errors.Join(errs...)
+	return err
 }
 
 // gateways are the gates of one direction.

@@ -18,15 +18,11 @@ const ownNAT = "overlayd-nat"
 // to one server at the same time may then get the same port, and one of them loses its first packet. It does not see the rules of
 // iptables-legacy.
 func predictable() []string {
-	conn, err := nft.Dial()
+	conn, chains, err := nft.ListChains()
 	if err != nil {
 		return nil
 	}
 	defer conn.Close()
-	chains, err := conn.ListChains()
-	if err != nil {
-		return nil
-	}
 	var out []string
 	for _, c := range chains {
 		if c.Type != nftables.ChainTypeNAT && c.Hooknum != nil || c.Table.Name == ownNAT {

@@ -139,9 +139,7 @@ func (d *Device) Close() error {
 	if d.hook != nil {
 		errs = append(errs, d.hook.Close())
 	}
-	if d.prog != nil {
-		errs = append(errs, d.prog.Close())
-	}
+	errs = append(errs, d.prog.Close())
 	if d.fd >= 0 {
 		errs = append(errs, unix.Close(d.fd))
 	}

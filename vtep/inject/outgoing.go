@@ -1,6 +1,7 @@
 package inject
 
 import (
+	"cmp"
 	"fmt"
 	"net/netip"
 
@@ -54,17 +55,6 @@ func NewSurvey() (*Survey, error) {
 // Close frees what the survey holds.
 func (s *Survey) Close() { s.tool.Close() }
 
-// Outgoing returns how datagrams from local to peer leave. The error says why superframes cannot be injected there:
-// the device does not segment tunnelled packets, with outer checksums if checksum is set; it is not Ethernet; or the
-// route depends on more than the addresses.
-func (s *Survey) Outgoing(local, peer netip.Addr, checksum bool) (Way, error) {
-	way, err := s.Direct(local, peer)
-	if err != nil {
-		return way, err
-	}
-	return way, s.Segments(way, checksum)
-}
-
 // Segments returns an error unless the device of a result of Direct segments tunnelled packets, with outer checksums
 // if checksum is set.
 func (s *Survey) Segments(way Way, checksum bool) error {
@@ -86,24 +76,13 @@ func (s *Survey) Direct(local, peer netip.Addr) (Way, error) {
 		return Way{}, routeErr
 	}
 	d := s.device(r.device)
-	switch {
-	case routeErr != nil:
-		return d.way, routeErr
-	case d.err != nil:
-		return d.way, d.err
-	}
-	if err := s.protected(local, peer); err != nil {
+	if err := cmp.Or(routeErr, d.err); err != nil {
 		return d.way, err
 	}
-	return d.way, nil
+	return d.way, s.protected(local, peer)
 }
 
-func (s *Survey) port() uint16 {
-	if s.Port == 0 {
-		return header.VXLANPort
-	}
-	return s.Port
-}
+func (s *Survey) port() uint16 { return cmp.Or(s.Port, header.VXLANPort) }
 
 // device asks for what there is to know of a device.
 func (s *Survey) device(index int) *surveyed {

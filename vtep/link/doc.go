@@ -13,7 +13,7 @@
 //     forwarding.go, router.go (gateway interfaces)
 //   - sandboxes: sandbox.go, bridge.go, relay.go, sandbox_watch.go
 //   - containers: veth.go and container.go (addresses, MTU, routes), handover.go (interfaces that a container tool
-//     moves), apart.go, routesize.go, observer.go
+//     moves), defaultroute.go, apart.go, routesize.go, observer.go
 //   - for operators: inspect.go, filtered.go, overlap.go, uplink.go, overhear.go
 //
 // The package uses rtnetlink and /proc, on Linux. A function acts in the network namespace of the calling thread. The

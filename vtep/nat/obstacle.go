@@ -47,7 +47,7 @@ const filterTable, forwardChain = "filter", "FORWARD"
 
 // findObstacles describes each forward chain of another program that drops one of the classes.
 func findObstacles(r remedy, classes []class) (out []string, err error) {
-	conn, chains, err := listChains()
+	conn, chains, err := nft.ListChains()
 	if err != nil {
 		return nil, err
 	}
@@ -84,19 +84,6 @@ func findObstacles(r remedy, classes []class) (out []string, err error) {
 		}
 	}
 	return out, nil
-}
-
-// listChains returns all chains, and a connection that the caller closes.
-func listChains() (*nft.Conn, []*nftables.Chain, error) {
-	conn, err := nft.Dial()
-	if err != nil {
-		return nil, nil, err
-	}
-	chains, err := conn.ListChains()
-	if err != nil {
-		return nil, nil, errors.Join(fmt.Errorf("listing the chains of nftables: %w", err), conn.Close())
-	}
-	return conn, chains, nil
 }
 
 func readFilter(conn *nft.Conn, chains []*nftables.Chain, t *nftables.Table) (f filter, err error) {

@@ -7,6 +7,7 @@ import (
 	"github.com/google/nftables/expr"
 
 	"github.com/overlayd/overlayd/dataplane/forward"
+	"github.com/overlayd/overlayd/vtep/internal/nft"
 )
 
 // Packet is the first packet of a connection that the host routes.
@@ -33,7 +34,7 @@ type Trial struct{ rules filter }
 
 // Read reads the rules. Without a table, no rule decides about any packet.
 func Read() (*Trial, error) {
-	conn, chains, err := listChains()
+	conn, chains, err := nft.ListChains()
 	if err != nil {
 		return nil, err
 	}

@@ -12,8 +12,9 @@
 //
 // # Concurrency
 //
-// Only one goroutine at a time may call Attach, Detach, SetRoutes, Ahead, Close and Network.RelayBroken. Any goroutine
-// may call the other methods. Left and Arrived take no lock. The package starts no goroutine.
+// Only one goroutine at a time may call SetRoutes, Ahead and Close, or Attach, Detach and Network.RelayBroken for the same
+// network. Any goroutine may call the other methods. Left and Arrived take no lock.
+// The package starts no goroutine.
 //
 // A nil Forwarder stands for a fast path that is off. Left, Arrived, Moved, Reconnected, CatchUp, Count, WatchTables,
 // WatchPorts, Detach and Close then do nothing.

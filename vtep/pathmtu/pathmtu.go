@@ -1,6 +1,7 @@
 package pathmtu
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -49,9 +50,7 @@ func (c *Config) validate() error {
 			return fmt.Errorf("path prober: Config.%s is nil: give it a function", name)
 		}
 	}
-	if c.Log == nil {
-		c.Log = slog.Default()
-	}
+	c.Log = cmp.Or(c.Log, slog.Default())
 	if c.Now == nil {
 		c.Now = time.Now
 	}

@@ -153,7 +153,7 @@ func (p *Prober) takeAsked(now time.Time) {
 func (p *Prober) lookUp(now time.Time) {
 	e := p.engine
 	if !now.Before(e.nextTraffic) {
-		e.nextTraffic = now.Add(untilWhole(now, trafficInterval))
+		e.nextTraffic = now.Add(loop.UntilWhole(now, trafficInterval))
 		for _, peer := range e.order {
 			if count := p.cfg.Traffic(peer.address); count != peer.traffic {
 				p.mu.Lock()
@@ -182,10 +182,6 @@ func (p *Prober) lookUp(now time.Time) {
 		}
 	}
 }
-
-// untilWhole returns how long it is until the clock shows a whole multiple of d. What is done again and again is done then, by
-// whoever does it: this process then wakes once for all of it.
-func untilWhole(now time.Time, d time.Duration) time.Duration { return d - now.Sub(now.Truncate(d)) }
 
 // send sends all waiting messages, and reports whether the host refused one as too large.
 func (p *Prober) send(now time.Time) (refused bool) {

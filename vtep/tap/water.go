@@ -37,8 +37,7 @@ func newWater(c Config, inherited []int) (*water.Interface, error) {
 	})
 	if err != nil {
 		// The library wraps the errors of ioctl, and those of open it returns bare.
-		var ioctl *os.SyscallError
-		if errors.As(err, &ioctl) {
+		if ioctl, ok := errors.AsType[*os.SyscallError](err); ok {
 			return nil, createError(c.Name, ioctl.Err)
 		}
 		return nil, openError(err)

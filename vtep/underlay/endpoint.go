@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
 	"math/rand/v2"
 	"net/netip"
 	"slices"
@@ -300,11 +301,7 @@ func (s Source) Hear() {
 func (e *Endpoint) PeerErrors() map[netip.Addr]PeerError {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	out := make(map[netip.Addr]PeerError, len(e.icmp))
-	for a, v := range e.icmp {
-		out[a] = v
-	}
-	return out
+	return maps.Clone(e.icmp)
 }
 
 // Overflow returns how many datagrams the kernel dropped because a receive buffer was full.

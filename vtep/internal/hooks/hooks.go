@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/cilium/ebpf"
+	"golang.org/x/sync/errgroup"
 
 	"github.com/overlayd/overlayd/internal/health"
 	"github.com/overlayd/overlayd/internal/loop"
@@ -20,13 +21,13 @@ import (
 var (
 	retry = loop.Backoff{Min: 2 * time.Second, Max: 30 * time.Second}
 
-	unsupported = &health.Check{Level: slog.LevelWarn, Message: "fast path unavailable; forwarding in userspace"}
+	unsupported = &health.Check{Level: slog.LevelWarn, Once: true, Message: "fast path unavailable; forwarding in userspace"}
 	tapFailed   = &health.Check{
-		Level: slog.LevelWarn, Message: "fast path unavailable for this network; forwarding in userspace, will retry",
+		Level: slog.LevelWarn, Once: true, Message: "fast path unavailable for this network; forwarding in userspace, will retry",
 		Resolved: "fast path available for this network",
 	}
 	deviceFailed = &health.Check{
-		Level: slog.LevelWarn, Message: "fast path unavailable for packets received on this device; will retry",
+		Level: slog.LevelWarn, Once: true, Message: "fast path unavailable for packets received on this device; will retry",
 		Resolved: "fast path available for packets received on this device",
 	}
 	programAhead = &health.Check{
@@ -53,7 +54,8 @@ type tap struct {
 	retry loop.Backoff
 }
 
-// New returns a Set without attachments. It calls disable if the kernel can attach programs nowhere.
+// New returns a Set without attachments. p is nil without a fast path, and then no TAP may be added. The Set calls disable if the
+// kernel can attach programs nowhere.
 func New(p *pairs.Forwarder, h *health.Tracker, disable func(error)) *Set {
 	return &Set{pairs: p, health: h, disable: disable, taps: map[*pairs.Network]*tap{}, underlay: retry}
 }
@@ -61,9 +63,6 @@ func New(p *pairs.Forwarder, h *health.Tracker, disable func(error)) *Set {
 // AddTAP attaches the programs of a TAP that is open and not up. It returns the number of the TAP on the fast path.
 // With later set, Repair attaches them.
 func (s *Set) AddTAP(n *pairs.Network, later bool) uint32 {
-	if s == nil {
-		return 0
-	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.taps[n] = &tap{id: s.pairs.NewTAPID(), retry: retry}
@@ -77,9 +76,6 @@ func (s *Set) AddTAP(n *pairs.Network, later bool) uint32 {
 
 // RemoveTAP undoes AddTAP.
 func (s *Set) RemoveTAP(n *pairs.Network) error {
-	if s == nil {
-		return nil
-	}
 	s.mu.Lock()
 	delete(s.taps, n)
 	s.mu.Unlock() // the kernel's waits for several networks overlap
@@ -87,11 +83,23 @@ func (s *Set) RemoveTAP(n *pairs.Network) error {
 	return s.pairs.Detach(n)
 }
 
+// DetachAll moves all traffic to the slow path, without loss.
+func (s *Set) DetachAll() error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.locals, s.routes = nil, nil
+	s.attachUnderlay(time.Now()) // first, so that the transit veths and the GRO device run empty
+	var detaching errgroup.Group
+	detaching.SetLimit(32) // the kernel's waits overlap
+	for n := range s.taps {
+		detaching.Go(func() error { return s.pairs.Detach(n) })
+	}
+	clear(s.taps)
+	return detaching.Wait()
+}
+
 // Due reports whether it is time to try a failed TAP again.
 func (s *Set) Due(n *pairs.Network, now time.Time) bool {
-	if s == nil {
-		return false
-	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.taps[n] != nil && s.taps[n].retry.Due(now)
@@ -99,9 +107,6 @@ func (s *Set) Due(n *pairs.Network, now time.Time) bool {
 
 // Repair tries a failed TAP again if that is due. It also replaces a transit veth that was deleted or set down, and reports that.
 func (s *Set) Repair(n *pairs.Network, now time.Time) (replaced bool, err error) {
-	if s == nil {
-		return false, nil
-	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	switch t := s.taps[n]; {
@@ -128,26 +133,19 @@ func (s *Set) attach(n *pairs.Network, now time.Time) bool {
 	return err == nil
 }
 
-// report records the result of an attempt, and reports whether to try again. Repeated failures are logged once, whatever their reason.
+// report records the result of an attempt, and reports whether to try again.
 func (s *Set) report(c *health.Check, subject string, err error, attrs ...any) (again bool) {
-	switch {
-	case err == nil:
-		s.health.SetText(c, subject, "", attrs...)
-	case errors.Is(err, ebpf.ErrNotSupported): // tcx came with Linux 6.6, and without it the programs still load
+	if errors.Is(err, ebpf.ErrNotSupported) { // tcx came with Linux 6.6, and without it the programs still load
 		s.disable(err)
-		s.health.SetText(unsupported, "fast path", "failed", "error", err)
-	default:
-		s.health.SetText(c, subject, "failed", append(attrs, "error", err)...)
-		return true
+		s.health.Set(unsupported, "fast path", err)
+		return false
 	}
-	return false
+	s.health.Set(c, subject, err, attrs...)
+	return err != nil
 }
 
 // SetRoutes is pairs.Forwarder.SetRoutes with retries.
 func (s *Set) SetRoutes(locals []netip.Addr, routes []*fastpath.Way) {
-	if s == nil {
-		return
-	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.locals, s.routes = locals, routes
@@ -157,9 +155,6 @@ func (s *Set) SetRoutes(locals []netip.Addr, routes []*fastpath.Way) {
 // RepairUnderlay attaches the programs that underlay devices lack: if a retry is due, or if devices have changed. A new device
 // may have the index of an old one.
 func (s *Set) RepairUnderlay(now time.Time, changed bool) {
-	if s == nil {
-		return
-	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if changed || s.underlay.Due(now) {
@@ -168,6 +163,9 @@ func (s *Set) RepairUnderlay(now time.Time, changed bool) {
 }
 
 func (s *Set) attachUnderlay(now time.Time) {
+	if s.pairs == nil {
+		return
+	}
 	failed := false
 	for index, err := range s.pairs.SetRoutes(s.locals, s.routes) {
 		failed = s.report(deviceFailed, fmt.Sprint("fast path of device ", index), err, "device", index) || failed

@@ -208,7 +208,7 @@ func (r *Ring) Run(ctx context.Context, partners func() []netip.Addr) {
 			return loop.Idle
 		}
 		watchGeneration()
-		return checkEvery - now.Sub(now.Truncate(checkEvery))
+		return loop.UntilWhole(now, checkEvery)
 	})
 }
 

@@ -53,6 +53,19 @@ func Dial() (*Conn, error) {
 	return c, nil
 }
 
+// ListChains returns all chains, and a connection that the caller closes.
+func ListChains() (*Conn, []*nftables.Chain, error) {
+	conn, err := Dial()
+	if err != nil {
+		return nil, nil, err
+	}
+	chains, err := conn.ListChains()
+	if err != nil {
+		return nil, nil, errors.Join(fmt.Errorf("listing the chains of nftables: %w", err), conn.Close())
+	}
+	return conn, chains, nil
+}
+
 // Close closes the socket. Soon after a deletion, the kernel makes it wait for an RCU grace period.
 func (c *Conn) Close() error { return c.CloseLasting() }
 

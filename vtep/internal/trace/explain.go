@@ -192,12 +192,10 @@ func (h *Host) container(network, id string) (Network, *link.Namespace, Containe
 		if c.Inside, err = n.Sandbox.Look(ns, id); err == nil {
 			c.Port, err = n.Sandbox.PortState(link.HostEnd(id))
 		}
-	}
-	if err != nil {
-		if ns != nil {
+		if err != nil {
 			ns.Close()
 		}
-		c.Lost, ns = err, nil
 	}
+	c.Lost = err
 	return n, ns, c, nil
 }

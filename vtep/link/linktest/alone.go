@@ -32,8 +32,8 @@ func Alone(t *testing.T) bool {
 	cmd.Env = append(os.Environ(), aloneVariable+"="+t.Name())
 	cmd.SysProcAttr = &syscall.SysProcAttr{Cloneflags: unix.CLONE_NEWNET, Pdeathsig: syscall.SIGKILL}
 	out, err := cmd.CombinedOutput()
-	if errors.Is(err, unix.EPERM) && os.Getenv("CI") != "true" {
-		t.Skip("needs root: network namespaces")
+	if errors.Is(err, unix.EPERM) {
+		Skip(t, "needs root: network namespaces")
 	}
 	if err == nil && strings.Contains(string(out), "--- SKIP: "+t.Name()) {
 		before, _, _ := strings.Cut(string(out), "\n--- SKIP: "+t.Name())

@@ -78,12 +78,10 @@ func Enter(t testing.TB) {
 func New(t testing.TB) netns.NsHandle {
 	t.Helper()
 	ns, err := netns.New()
-	if err != nil {
-		if errors.Is(err, unix.EPERM) && os.Getenv("CI") != "true" {
-			t.Skip("needs root: network namespaces")
-		}
-		t.Fatalf("make a network namespace: %v", err)
+	if errors.Is(err, unix.EPERM) {
+		Skip(t, "needs root: network namespaces")
 	}
+	Must(t, err)
 	t.Cleanup(func() { ns.Close() })
 	Must(t, netlink.LinkSetUp(Device(t, "lo")))
 	return ns
@@ -95,8 +93,8 @@ func Named(t testing.TB, hint string) string {
 	t.Helper()
 	name := fmt.Sprintf("test-%08x-%s", rand.Uint32(), hint)
 	err := netname.Make(name)
-	if errors.Is(err, unix.EPERM) && os.Getenv("CI") != "true" {
-		t.Skip("needs root: network namespaces")
+	if errors.Is(err, unix.EPERM) {
+		Skip(t, "needs root: network namespaces")
 	}
 	Must(t, err)
 	t.Cleanup(func() {
