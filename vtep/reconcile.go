@@ -113,6 +113,8 @@ func (v *VTEP) reconcileOnce(ctx context.Context, now time.Time, force bool) (re
 		}
 	}
 	v.hooks.RepairUnderlay(now, false)
+	v.change.Lock() // in the middle of Apply, egress would turn off the forwarding that a new gateway interface needs
+	defer v.change.Unlock()
 	return repairs + v.egress.Reconcile(now, force), checked, err
 }
 

@@ -107,8 +107,10 @@ func (h *Host) Open(c Config) (_ *Sandbox, err error) {
 		// This is the first nftables socket here, so WatchChanges knows its transactions as those of this process.
 		if err := s.Do(func() (err error) { s.Rules, err = guard.Open(); return err }); nft.Unsupported(err) {
 			h.NoGuard(err)
-		} else if err != nil {
+		} else if err != nil && s.Adopted {
 			return nil, errors.Join(err, s.Sandbox.Close())
+		} else if err != nil {
+			return nil, errors.Join(err, s.Sandbox.Remove())
 		}
 	}
 	h.mu.Lock()
