@@ -1,6 +1,7 @@
 package state
 
 import (
+	"encoding/binary"
 	"net/netip"
 	"slices"
 
@@ -15,11 +16,9 @@ var nowhere = netip.MustParsePrefix("100::/64")
 // nowhere.
 func Without(n *statev1.Node, lost []string) []string {
 	left := slices.DeleteFunc(slices.Clone(n.GetAddresses()), func(a string) bool { return slices.Contains(lost, a) })
-	if id, ok := idOf(n.GetId()); len(left) == 0 && ok {
+	if id := idOrZero(n.GetId()); len(left) == 0 && id != 0 {
 		a := nowhere.Addr().As16()
-		for i := range 8 {
-			a[15-i] = byte(id >> (8 * i))
-		}
+		binary.BigEndian.PutUint64(a[8:], id)
 		left = append(left, netip.AddrFrom16(a).String())
 	}
 	return left

@@ -30,12 +30,7 @@ func parseAliases(field string, list []string) (aliases, *refusal) {
 		return aliases{}, invalid(field, "%d names are too many: give at most %d", len(list), maxAliases)
 	}
 	for i, s := range list {
-		ok := s != "" && len(s) <= maxName && s[0] != '-' && s[len(s)-1] != '-'
-		for j := range len(s) {
-			c := s[j]
-			ok = ok && (c == '-' || c == '_' || c >= '0' && c <= '9' || c >= 'a' && c <= 'z')
-		}
-		if !ok {
+		if !isLabel(s, nameBytes+"_") {
 			return aliases{}, invalid(element(field, i), "%s is no name: use 1 to 63 lower-case letters, digits, hyphens and underscores, with no hyphen at either end", show(s))
 		}
 	}

@@ -55,17 +55,6 @@ func (b *bitmap) remove(n uint64) {
 	}
 }
 
-func (b *bitmap) has(n uint64) bool {
-	node := b.root
-	for h := b.height; node != nil; h-- {
-		if h == 0 {
-			return node.words[n>>6%fanout]>>(n%64)&1 != 0
-		}
-		node = node.kids[n>>shift(h)%fanout]
-	}
-	return false
-}
-
 // missing returns the smallest number from n on that is not in the set. It may be beyond the bound; ok is false if
 // there is none at all.
 func (b *bitmap) missing(n uint64) (found uint64, ok bool) {

@@ -3,6 +3,7 @@ package state
 import (
 	"net/netip"
 	"strconv"
+	"strings"
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 )
@@ -10,19 +11,22 @@ import (
 const (
 	idLen   = 16 // hexadecimal digits
 	maxName = 63 // bytes, as RFC 1123 section 2.1 has it for a label
+
+	nameBytes = "abcdefghijklmnopqrstuvwxyz0123456789-"
 )
 
 // parseID reads an ID. It stands for exactly one number, which is never 0.
 func parseID(field, s string) (uint64, *refusal) {
-	if n, ok := idOf(s); ok {
+	if n := idOrZero(s); n != 0 {
 		return n, nil
 	}
 	return 0, invalid(field, "%s is not an ID: give 16 lower-case hexadecimal digits, not all 0", show(s))
 }
 
-func idOf(s string) (uint64, bool) {
+// idOrZero returns 0, which no record has, for what is not an ID.
+func idOrZero(s string) uint64 {
 	if len(s) != idLen {
-		return 0, false
+		return 0
 	}
 	var n uint64
 	for i := range len(s) {
@@ -32,10 +36,10 @@ func idOf(s string) (uint64, bool) {
 		case 'a' <= c && c <= 'f':
 			n = n<<4 | uint64(c-'a'+10)
 		default:
-			return 0, false
+			return 0
 		}
 	}
-	return n, n != 0
+	return n
 }
 
 // formatID is the inverse of parseID. Listings and snapshots call it three times an endpoint.
@@ -55,18 +59,18 @@ func checkName(field, s string) *refusal {
 	if s == "" {
 		return invalid(field, "it is empty: %s", form)
 	}
-	if len(s) > maxName || s[0] == '-' || s[len(s)-1] == '-' {
+	if !isLabel(s, nameBytes) {
 		return invalid(field, "%s is no name: %s", show(s), form)
 	}
-	for i := range len(s) {
-		if c := s[i]; c != '-' && (c < '0' || c > '9') && (c < 'a' || c > 'z') {
-			return invalid(field, "%s is no name: %s", show(s), form)
-		}
-	}
-	if _, ok := idOf(s); ok {
+	if idOrZero(s) != 0 {
 		return invalid(field, "%s has the form of an ID: choose a name that cannot be taken for one", show(s))
 	}
 	return nil
+}
+
+// isLabel reports whether s consists of 1 to maxName of these bytes, with no hyphen at either end.
+func isLabel(s, allowed string) bool {
+	return s != "" && len(s) <= maxName && s[0] != '-' && s[len(s)-1] != '-' && strings.Trim(s, allowed) == ""
 }
 
 // parseAddr reads an address that one interface can have.

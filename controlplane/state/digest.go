@@ -7,8 +7,6 @@ import (
 	"strconv"
 
 	"google.golang.org/protobuf/types/known/timestamppb"
-
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
 )
 
 // nodesDigest is where Digest has the nodes: no network has this VNI.
@@ -131,6 +129,3 @@ func some(n uint32) string {
 func derive(seed []byte, index uint64, purpose string, attempt int) uint64 {
 	return make(form, 0, 64).text("overlayd " + purpose).number(index).number(uint64(attempt)).text(string(seed)).sum()
 }
-
-// size is the size of a batch for the ring: its deltas, at least 1.
-func size(b *statev1.Batch) int { return max(1, len(b.Deltas)) }

@@ -2,8 +2,10 @@ package state
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/binary"
 	"net/netip"
+	"slices"
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
@@ -76,8 +78,19 @@ func (e *endpoint) setLease(end *timestamppb.Timestamp) {
 	e.leased, e.leaseSeconds, e.leaseNanos = end != nil, end.GetSeconds(), end.GetNanos()
 }
 
-// message returns the endpoint as a new message.
+func messages(records []*endpoint) []*statev1.Endpoint {
+	out := make([]*statev1.Endpoint, len(records))
+	for i, e := range records {
+		out[i] = e.message()
+	}
+	return out
+}
+
+// message returns the endpoint as a new message, and nil for nil.
 func (e *endpoint) message() *statev1.Endpoint {
+	if e == nil {
+		return nil
+	}
 	m := &statev1.Endpoint{
 		Id: formatID(e.id), Network: formatID(e.network), Name: e.name, Mac: bytes.Clone(e.mac[:]), Node: formatID(e.node),
 		Generation: e.generation, Index: e.index, Aliases: e.aliases.list(), Host: e.host, Spare: e.spare,
@@ -98,7 +111,7 @@ func parseEndpoint(m *statev1.Endpoint) (*endpoint, *refusal) {
 	if m == nil {
 		return nil, invalid("", "it is missing: give the endpoint")
 	}
-	e := &endpoint{name: m.Name, generation: m.Generation, index: m.Index, host: m.Host, spare: m.Spare}
+	e := &endpoint{generation: m.Generation, index: m.Index, host: m.Host, spare: m.Spare}
 	var bad *refusal
 	if e.id, bad = parseID("id", m.Id); bad != nil {
 		return nil, bad
@@ -109,21 +122,7 @@ func parseEndpoint(m *statev1.Endpoint) (*endpoint, *refusal) {
 	if e.node, bad = parseID("node", m.Node); bad != nil {
 		return nil, bad
 	}
-	if m.Name != "" {
-		if bad = checkName("name", m.Name); bad != nil {
-			return nil, bad
-		}
-	}
-	if e.aliases, bad = parseAliases("aliases", m.Aliases); bad != nil {
-		return nil, bad
-	}
-	if bad = e.parseRights(m.AllowAddresses, m.AllowMacs, m.Router); bad != nil {
-		return nil, bad
-	}
-	if bad = e.parseIPs(m.Ips); bad != nil {
-		return nil, bad
-	}
-	if bad = e.parseMAC(m.Mac); bad != nil {
+	if bad = cmp.Or(e.parseNames(m.Name, m.Aliases), e.parseRights(m.AllowAddresses, m.AllowMacs, m.Router), e.parseIPs(m.Ips), e.parseMAC(m.Mac)); bad != nil {
 		return nil, bad
 	}
 	if m.Generation == 0 {
@@ -137,6 +136,19 @@ func parseEndpoint(m *statev1.Endpoint) (*endpoint, *refusal) {
 		e.setLease(end)
 	}
 	return e, nil
+}
+
+// setName sets the name, which may be empty.
+func (e *endpoint) setName(name string) *refusal {
+	if e.name = name; name == "" {
+		return nil
+	}
+	return checkName("name", name)
+}
+
+func (e *endpoint) parseNames(name string, further []string) (bad *refusal) {
+	e.aliases, bad = parseAliases("aliases", further)
+	return cmp.Or(e.setName(name), bad)
 }
 
 func (e *endpoint) parseRights(allowed []string, stations [][]byte, router bool) *refusal {
@@ -182,18 +194,12 @@ func (e *endpoint) parseMAC(b []byte) *refusal {
 // are its addresses as they were given.
 func (e *endpoint) misfit(n *network, list []netip.Addr) *refusal {
 	for i, a := range list {
-		fits := false
-		for _, s := range n.subnets {
-			if !s.prefix.Contains(a) {
-				continue
-			}
-			if why := s.reserved(a); why != "" {
-				return invalid(element("ips", i), "%v is %s %v, which no endpoint can have: choose another one", a, why, s.prefix)
-			}
-			fits = true
-		}
-		if !fits {
+		at := slices.IndexFunc(n.subnets, func(s subnet) bool { return s.prefix.Contains(a) })
+		if at < 0 {
 			return invalid(element("ips", i), "%v is in no subnet of network %s, which has %v: choose an address of these", a, n.msg.Name, n.msg.Subnets)
+		}
+		if why := n.subnets[at].reserved(a); why != "" {
+			return invalid(element("ips", i), "%v is %s %v, which no endpoint can have: choose another one", a, why, n.subnets[at].prefix)
 		}
 	}
 	return nil
@@ -208,13 +214,11 @@ func (c *content) endpointConflict(e *endpoint, ips []netip.Addr) *refusal {
 		}
 	}
 	for i, a := range ips {
-		by := c.byIP4
-		if a.Is6() {
-			by = c.byIP6
-		}
-		if other := by.find(e); other != nil && other.id != e.id && other.spare {
+		switch other := c.withIP(e.network, a); {
+		case other == nil || other.id == e.id:
+		case other.spare:
 			return refuse(statev1.Error_KIND_EXISTS, element("ips", i), "%v is in the stock of node %s, for its next container: try again, or choose another one", a, c.node(other.node).msg.Name)
-		} else if other != nil && other.id != e.id {
+		default:
 			return refuse(statev1.Error_KIND_EXISTS, element("ips", i), "%v belongs to endpoint %s on node %s: choose another one, or none to have one allocated", a, other.label(), c.node(other.node).msg.Name)
 		}
 	}
@@ -223,10 +227,7 @@ func (c *content) endpointConflict(e *endpoint, ips []netip.Addr) *refusal {
 			return refuse(statev1.Error_KIND_EXISTS, element("ips", i), "endpoint %s is allowed to use %v, which may move to it at any time (%v): choose another one, or none to have one allocated", other.label(), a, p)
 		}
 	}
-	if bad := c.misplaced(e); bad != nil {
-		return bad
-	}
-	if bad := c.takenMAC(e); bad != nil {
+	if bad := cmp.Or(c.misplaced(e), c.takenMAC(e)); bad != nil {
 		return bad
 	}
 	if other := c.byMAC.find(e); other != nil && other.id != e.id {
@@ -274,21 +275,21 @@ func (c *content) putEndpoint(e *endpoint) (old *endpoint) {
 	if old = c.byID.find(e); old != nil {
 		c.dropEndpoint(old)
 	}
-	c.enter(e)
+	c.refile(e, endpointTree.ReplaceOrInsert, (*index).put)
 	seg := c.segments[e.network]
 	seg.endpoints++
 	seg.sum += e.digest()
 	seg.allow(e)
-	c.alloc.take(e)
+	c.alloc.note(e, (*bitmap).add)
 	return old
 }
 
 // dropEndpoint takes e out of the state.
 func (c *content) dropEndpoint(e *endpoint) {
-	c.leave(e)
+	c.refile(e, endpointTree.Delete, (*index).remove)
 	seg := c.segments[e.network]
 	seg.endpoints--
 	seg.sum -= e.digest()
 	seg.disallow(e)
-	c.alloc.free(e)
+	c.alloc.note(e, (*bitmap).remove)
 }

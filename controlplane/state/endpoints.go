@@ -1,6 +1,7 @@
 package state
 
 import (
+	"cmp"
 	"net/netip"
 	"time"
 
@@ -32,30 +33,16 @@ func (c *command) addEndpoint(k *statev1.AddEndpoint) *refusal {
 	if bad != nil {
 		return bad
 	}
-	e := &endpoint{network: seg.net.id, node: host.id, name: k.Name, generation: 1, index: c.index, host: k.Host, spare: k.Spare}
+	e := &endpoint{network: seg.net.id, node: host.id, generation: 1, index: c.index, host: k.Host, spare: k.Spare}
 	if e.host {
 		if bad := c.onlyPort(e, seg.net); bad != nil {
 			return bad
 		}
 	}
-	if e.spare && (e.host || e.name != "" || len(k.Aliases) > 0 || k.LeaseEnd != nil) {
+	if e.spare && (e.host || k.Name != "" || len(k.Aliases) > 0 || k.LeaseEnd != nil) {
 		return invalid("spare", "a spare endpoint has no names, no lease, and is no node's port: leave these out")
 	}
-	if e.name != "" {
-		if bad := checkName("name", e.name); bad != nil {
-			return bad
-		}
-	}
-	if e.aliases, bad = parseAliases("aliases", k.Aliases); bad != nil {
-		return bad
-	}
-	if bad := e.parseRights(k.AllowAddresses, k.AllowMacs, k.Router); bad != nil {
-		return bad
-	}
-	if bad := c.checkLease(e, k.LeaseEnd); bad != nil {
-		return bad
-	}
-	if bad := e.parseIPs(k.Ips); bad != nil {
+	if bad := cmp.Or(e.parseNames(k.Name, k.Aliases), e.parseRights(k.AllowAddresses, k.AllowMacs, k.Router), c.checkLease(e, k.LeaseEnd), e.parseIPs(k.Ips)); bad != nil {
 		return bad
 	}
 	var ips []netip.Addr // in the order of the command, for its fields to be named right
@@ -66,10 +53,11 @@ func (c *command) addEndpoint(k *statev1.AddEndpoint) *refusal {
 		return bad
 	}
 	if len(k.Mac) > 0 {
-		if bad := e.parseMAC(k.Mac); bad != nil {
-			return bad
-		}
-	} else if bad := c.makeMAC(e); bad != nil {
+		bad = e.parseMAC(k.Mac)
+	} else {
+		bad = c.makeMAC(e)
+	}
+	if bad != nil {
 		return bad
 	}
 	if bad := c.endpointConflict(e, ips); bad != nil {
@@ -89,7 +77,7 @@ func (c *command) addEndpoint(k *statev1.AddEndpoint) *refusal {
 		e.setIP(a)
 		found[p] = a
 	}
-	e.id = c.newID("endpoint", func(id uint64) bool { return c.byID.find(&endpoint{id: id}) != nil })
+	e.id = c.newID("endpoint", func(id uint64) bool { return c.endpoint(id) != nil })
 	for p, a := range found {
 		p.moveOn(a)
 	}
@@ -98,17 +86,16 @@ func (c *command) addEndpoint(k *statev1.AddEndpoint) *refusal {
 }
 
 // onlyPort refuses a second port of a node on a network, and one on a network that has no way out.
-func (c *command) onlyPort(e *endpoint, n *network) (bad *refusal) {
+func (c *command) onlyPort(e *endpoint, n *network) *refusal {
 	if !n.msg.WayOut {
 		return refuse(statev1.Error_KIND_REFUSED, "host", "network %s has no way out: give it one with `overlayctl network update %s --internal=false`", n.msg.Name, n.msg.Name)
 	}
-	c.onNode(e.node, func(o *endpoint) bool {
+	for o := range c.onNode(e.node) {
 		if o.host && o.network == e.network {
-			bad = refuse(statev1.Error_KIND_EXISTS, "host", "the node has a port on network %s already, endpoint %s", n.msg.Name, o.label())
+			return refuse(statev1.Error_KIND_EXISTS, "host", "the node has a port on network %s already, endpoint %s", n.msg.Name, o.label())
 		}
-		return bad == nil
-	})
-	return bad
+	}
+	return nil
 }
 
 // checkLease reads when the lease is to end. An end that is past would be collected before anyone could confirm it.
@@ -177,20 +164,22 @@ func (c *command) updateEndpoint(k *statev1.UpdateEndpoint) *refusal {
 		g.router = *k.Router
 	}
 	if e.rights = g.rights(); e.rights != old.rights {
-		if bad := c.misplaced(&e); bad != nil {
-			return bad
-		}
-		if bad := c.takenMAC(&e); bad != nil {
+		if bad := cmp.Or(c.misplaced(&e), c.takenMAC(&e)); bad != nil {
 			return bad
 		}
 	}
-	if e == *old {
+	c.changeEndpoint(old, &e)
+	return nil
+}
+
+// changeEndpoint puts e in the place of old. If nothing is different, nothing changes.
+func (c *command) changeEndpoint(old, e *endpoint) {
+	if *e == *old {
 		c.result.Endpoint = old.message()
-		return nil
+		return
 	}
 	e.index = c.index
-	c.commitEndpoint(&e)
-	return nil
+	c.commitEndpoint(e)
 }
 
 // takeEndpoint gives an endpoint that its node has to a container of that node.
@@ -198,12 +187,10 @@ func (c *command) takeEndpoint(e *endpoint, k *statev1.Taken) *refusal {
 	if e.host {
 		return refuse(statev1.Error_KIND_REFUSED, "", "it is the node's own port")
 	}
-	if k.Name != "" {
-		if bad := checkName("name", k.Name); bad != nil {
-			return bad
-		}
+	if bad := e.setName(k.Name); bad != nil {
+		return bad
 	}
-	e.name, e.spare, e.rights = k.Name, false, rights{}
+	e.spare, e.rights = false, rights{}
 	return c.endpointConflict(e, nil)
 }
 
@@ -219,14 +206,9 @@ func (c *command) confirmEndpoint(k *statev1.ConfirmEndpoint) *refusal {
 	if node != old.node {
 		return refuse(statev1.Error_KIND_CONFLICT, "node", "endpoint %s is on node %s, not on %s: it was moved; detach it here", old.label(), formatID(old.node), k.Node)
 	}
-	if !old.leased {
-		c.result.Endpoint = old.message()
-		return nil
-	}
 	e := *old
 	e.setLease(nil)
-	e.index = c.index
-	c.commitEndpoint(&e)
+	c.changeEndpoint(old, &e)
 	return nil
 }
 
@@ -238,19 +220,16 @@ func (c *command) moveEndpoint(k *statev1.MoveEndpoint) *refusal {
 	if k.Generation != 0 && k.Generation != old.generation {
 		return refuse(statev1.Error_KIND_CONFLICT, "generation", "endpoint %s is of generation %d, not %d: it was moved meanwhile; look where it is now", old.label(), old.generation, k.Generation)
 	}
-	if node, ok := idOf(k.Node); ok && node == old.node {
-		c.result.Endpoint = old.message()
-		return nil
-	}
-	host, bad := c.activeNode("node", k.Node)
-	if bad != nil {
-		return bad
-	}
 	e := *old
-	e.node = host.id
-	e.generation++
-	e.index = c.index
-	c.commitEndpoint(&e)
+	if idOrZero(k.Node) != old.node {
+		host, bad := c.activeNode("node", k.Node)
+		if bad != nil {
+			return bad
+		}
+		e.node = host.id
+		e.generation++
+	}
+	c.changeEndpoint(old, &e)
 	return nil
 }
 
@@ -259,7 +238,7 @@ func (c *command) removeEndpoint(k *statev1.RemoveEndpoint) *refusal {
 	if bad != nil {
 		return bad
 	}
-	if e := c.byID.find(&endpoint{id: id}); e != nil {
+	if e := c.endpoint(id); e != nil {
 		c.commitRemoval(e)
 	}
 	return nil
@@ -269,20 +248,19 @@ func (c *command) removeEndpoint(k *statev1.RemoveEndpoint) *refusal {
 // an earlier command, less is collected, and nothing that is gone comes back.
 func (c *command) collectLeases(k *statev1.CollectLeases) *refusal {
 	var due []*endpoint
-	c.byLease.Ascend(func(e *endpoint) bool {
+	for e := range c.byLease.Ascend {
 		if !before(&timestamppb.Timestamp{Seconds: e.leaseSeconds, Nanos: e.leaseNanos}, c.time) || len(due) == MaxCollected {
-			return false
+			break
 		}
 		due = append(due, e)
-		return true
-	})
-	if k.Spares {
-		c.byID.Ascend(func(e *endpoint) bool {
-			if e.spare && len(due) < MaxCollected {
-				due = append(due, e)
-			}
-			return len(due) < MaxCollected
-		})
+	}
+	for e := range c.byID.Ascend {
+		if !k.Spares || len(due) == MaxCollected {
+			break
+		}
+		if e.spare {
+			due = append(due, e)
+		}
 	}
 	for _, e := range due {
 		c.commitRemoval(e)
@@ -307,7 +285,7 @@ func (c *command) knownEndpoint(field, id string) (*endpoint, *refusal) {
 	if bad != nil {
 		return nil, bad
 	}
-	if e := c.byID.find(&endpoint{id: n}); e != nil {
+	if e := c.endpoint(n); e != nil {
 		return e, nil
 	}
 	return nil, refuse(statev1.Error_KIND_NOT_FOUND, field, "there is no endpoint %s: it was removed, or its lease ended before it was confirmed; add it again", id)
@@ -327,16 +305,8 @@ func (c *command) activeNode(field, id string) (*node, *refusal) {
 
 // Leases returns the endpoints that nobody has confirmed yet, those whose lease ends first in front.
 func (s *Store) Leases() []*statev1.Endpoint {
-	var records []*endpoint
 	s.mu.RLock()
-	s.c.byLease.Ascend(func(e *endpoint) bool {
-		records = append(records, e)
-		return true
-	})
+	records := s.c.byLease.list()
 	s.mu.RUnlock()
-	out := make([]*statev1.Endpoint, len(records))
-	for i, e := range records {
-		out[i] = e.message()
-	}
-	return out
+	return messages(records)
 }

@@ -2,6 +2,7 @@ package state
 
 import (
 	"encoding/binary"
+	"maps"
 	"net/netip"
 	"slices"
 
@@ -50,25 +51,25 @@ func newAllocator() *allocator {
 }
 
 func newPool(s subnet) *pool {
-	p := &pool{subnet: s, next: 1}
-	if width := hostBits(s.prefix); width <= denseBits {
-		p.taken = newBitmap(width)
-		if s.gateway.IsValid() {
-			p.taken.add(p.offset(s.gateway))
-		}
-	} else {
-		p.next = 0
+	if hostBits(s.prefix) > denseBits {
+		return &pool{subnet: s}
+	}
+	p := &pool{subnet: s, taken: newBitmap(hostBits(s.prefix)), next: 1}
+	if s.gateway.IsValid() {
+		p.taken.add(p.offset(s.gateway))
 	}
 	return p
 }
 
+// mask has the host bits of the subnet set, at most 64.
+func (p *pool) mask() uint64 { return 1<<hostBits(p.subnet.prefix) - 1 }
+
 // last is the largest number that an endpoint can have: behind it there is the broadcast address, in IPv4.
 func (p *pool) last() uint64 {
-	n := uint64(1)<<hostBits(p.subnet.prefix) - 1
 	if p.subnet.prefix.Addr().Is4() {
-		n--
+		return p.mask() - 1
 	}
-	return n
+	return p.mask()
 }
 
 // offset is the number of an address of a subnet with at most 64 host bits.
@@ -77,11 +78,7 @@ func (p *pool) offset(a netip.Addr) uint64 {
 		return uint64(of4(a) - of4(p.subnet.prefix.Addr()))
 	}
 	b := a.As16()
-	n := binary.BigEndian.Uint64(b[8:])
-	if width := hostBits(p.subnet.prefix); width < 64 {
-		n &= 1<<width - 1
-	}
-	return n
+	return binary.BigEndian.Uint64(b[8:]) & p.mask()
 }
 
 // at is the address with a number: that many after the first, in IPv6 within the last 64 bits.
@@ -106,14 +103,8 @@ func (p *pool) find(c *content, network uint64, derive func(attempt int) uint64)
 		return p.at(n), ok
 	}
 	for i := range attempts {
-		n := derive(i)
-		if width := hostBits(p.subnet.prefix); width < 64 {
-			n &= 1<<width - 1
-		}
-		a := p.at(n)
-		e := &endpoint{network: network}
-		e.setIP(a)
-		if other, _ := seg.allowedTo(e, a); other == nil && p.subnet.reserved(a) == "" && c.byIP6.find(e) == nil {
+		a := p.at(derive(i) & p.mask())
+		if other, _ := seg.allowedTo(&endpoint{}, a); other == nil && p.subnet.reserved(a) == "" && c.withIP(network, a) == nil {
 			return a, true
 		}
 	}
@@ -158,11 +149,9 @@ func (al *allocator) addNetwork(n *network) {
 	if al == nil {
 		return
 	}
-	pools := make([]*pool, len(n.subnets))
-	for i, s := range n.subnets {
-		pools[i] = newPool(s)
+	for _, s := range n.subnets {
+		al.pools[n.id] = append(al.pools[n.id], newPool(s))
 	}
-	al.pools[n.id] = pools
 	al.vnis.add(uint64(n.msg.Vni))
 }
 
@@ -174,21 +163,11 @@ func (al *allocator) dropNetwork(n *network) {
 	al.vnis.remove(uint64(n.msg.Vni))
 }
 
-// take notes that the addresses of e are taken.
-func (al *allocator) take(e *endpoint) {
-	if al != nil {
-		al.each(e, (*bitmap).add)
+// note adds the addresses of e to those that are taken, or removes them.
+func (al *allocator) note(e *endpoint, do func(*bitmap, uint64)) {
+	if al == nil {
+		return
 	}
-}
-
-// free notes that they are free.
-func (al *allocator) free(e *endpoint) {
-	if al != nil {
-		al.each(e, (*bitmap).remove)
-	}
-}
-
-func (al *allocator) each(e *endpoint, do func(*bitmap, uint64)) {
 	for _, a := range e.ips() {
 		for _, p := range al.pools[e.network] {
 			if p.taken != nil && p.subnet.prefix.Contains(a) {
@@ -209,10 +188,7 @@ func (al *allocator) noteSubnet(c *content, p netip.Prefix) {
 		return
 	}
 	first := uint64(of4(p.Addr()) >> 8 & 0xffff)
-	count := uint64(1)
-	if p.Bits() < blockBits {
-		count <<= blockBits - p.Bits()
-	}
+	count := uint64(1) << max(blockBits-p.Bits(), 0)
 	for n := first; n < first+count; n++ {
 		_, subnet := c.subnetOver(block(n))
 		_, node := c.nodeWithin(block(n))
@@ -243,11 +219,7 @@ func (al *allocator) findSubnet() (uint32, netip.Prefix, bool) {
 
 // cursors is where the next searches begin, as messages. Pools are in the order of the networks' IDs.
 func (al *allocator) cursors() (*statev1.Cursors, []*statev1.Pool) {
-	ids := make([]uint64, 0, len(al.pools))
-	for id := range al.pools {
-		ids = append(ids, id)
-	}
-	slices.Sort(ids)
+	ids := slices.Sorted(maps.Keys(al.pools))
 	pools := make([]*statev1.Pool, len(ids))
 	for i, id := range ids {
 		pools[i] = &statev1.Pool{Network: formatID(id)}

@@ -266,3 +266,14 @@ func TestDefaultSubnets(t *testing.T) {
 		t.Error(res)
 	}
 }
+
+func (b *bitmap) has(n uint64) bool {
+	node := b.root
+	for h := b.height; node != nil; h-- {
+		if h == 0 {
+			return node.words[n>>6%fanout]>>(n%64)&1 != 0
+		}
+		node = node.kids[n>>shift(h)%fanout]
+	}
+	return false
+}

@@ -1,8 +1,10 @@
 package state
 
 import (
+	"cmp"
 	"math"
 	"net/netip"
+	"slices"
 
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
 	"github.com/overlayd/overlayd/dataplane/addr"
@@ -37,17 +39,15 @@ type segment struct {
 }
 
 // notUnicast are the blocks that no subnet may reach into (RFC 6890).
-func notUnicast() [8]netip.Prefix {
-	return [...]netip.Prefix{
-		netip.PrefixFrom(netip.AddrFrom4([4]byte{}), 8),                    // this network
-		netip.PrefixFrom(netip.AddrFrom4([4]byte{127}), 8),                 // loopback
-		netip.PrefixFrom(netip.AddrFrom4([4]byte{169, 254}), 16),           // link-local
-		netip.PrefixFrom(netip.AddrFrom4([4]byte{224}), 4),                 // multicast
-		netip.PrefixFrom(netip.AddrFrom4([4]byte{240}), 4),                 // reserved, broadcast
-		netip.PrefixFrom(netip.IPv6Unspecified(), 8),                       // loopback, mapped IPv4
-		netip.PrefixFrom(netip.AddrFrom16([16]byte{0: 0xfe, 1: 0x80}), 10), // link-local
-		netip.PrefixFrom(netip.AddrFrom16([16]byte{0: 0xff}), 8),           // multicast
-	}
+var notUnicast = []netip.Prefix{
+	netip.MustParsePrefix("0.0.0.0/8"),      // this network
+	netip.MustParsePrefix("127.0.0.0/8"),    // loopback
+	netip.MustParsePrefix("169.254.0.0/16"), // link-local
+	netip.MustParsePrefix("224.0.0.0/4"),    // multicast
+	netip.MustParsePrefix("240.0.0.0/4"),    // reserved, broadcast
+	netip.MustParsePrefix("::/8"),           // loopback, mapped IPv4
+	netip.MustParsePrefix("fe80::/10"),      // link-local
+	netip.MustParsePrefix("ff00::/8"),       // multicast
 }
 
 // maxFloodRate is how many broadcast and multicast frames a second a network may be given.
@@ -75,13 +75,7 @@ func parseNetwork(m *statev1.Network) (*network, *refusal) {
 	if bad != nil {
 		return nil, bad
 	}
-	if bad := parseGateways(m.Gateways, subnets); bad != nil {
-		return nil, bad
-	}
-	if bad := checkMTU(m.Mtu, subnets); bad != nil {
-		return nil, bad
-	}
-	if bad := checkMSS(m.Mss, m.Mtu); bad != nil {
+	if bad := cmp.Or(parseGateways(m.Gateways, subnets), checkMTU(m.Mtu, subnets), checkMSS(m.Mss, m.Mtu)); bad != nil {
 		return nil, bad
 	}
 	if m.FloodRate > maxFloodRate {
@@ -126,10 +120,8 @@ func parseSubnets(list []string) ([]subnet, *refusal) {
 		if hostBits(p) < 2 {
 			return nil, invalid(field, "%v has no room for hosts: choose /%d or a larger one", p, p.Addr().BitLen()-2)
 		}
-		for _, b := range notUnicast() {
-			if p.Overlaps(b) {
-				return nil, invalid(field, "%v reaches into %v, whose addresses no host can have: choose unicast addresses", p, b)
-			}
+		if at := slices.IndexFunc(notUnicast, p.Overlaps); at >= 0 {
+			return nil, invalid(field, "%v reaches into %v, whose addresses no host can have: choose unicast addresses", p, notUnicast[at])
 		}
 		if len(out) > 0 && out[0].prefix.Addr().Is4() == p.Addr().Is4() {
 			return nil, invalid(field, "%v is of the same family as %v: give at most one subnet of IPv4 and one of IPv6", p, out[0].prefix)
@@ -222,9 +214,7 @@ func lastOf(p netip.Prefix) netip.Addr {
 // one that begins last before p, or first in it.
 func (c *content) subnetOver(p netip.Prefix) (found netSubnet, ok bool) {
 	look := func(s netSubnet) bool {
-		if ok = s.prefix.Overlaps(p); ok {
-			found = s
-		}
+		found, ok = s, s.prefix.Overlaps(p)
 		return false
 	}
 	if c.subnets.DescendLessOrEqual(netSubnet{prefix: p}, look); !ok {
@@ -236,9 +226,7 @@ func (c *content) subnetOver(p netip.Prefix) (found netSubnet, ok bool) {
 // nodeWithin returns a candidate address of a node that is in p.
 func (c *content) nodeWithin(p netip.Prefix) (found nodeAddr, ok bool) {
 	c.nodeAddrs.AscendGreaterOrEqual(nodeAddr{addr: p.Addr()}, func(a nodeAddr) bool {
-		if ok = p.Contains(a.addr); ok {
-			found = a
-		}
+		found, ok = a, p.Contains(a.addr)
 		return false
 	})
 	return found, ok
@@ -268,15 +256,7 @@ func (c *content) networkConflict(n *network) *refusal {
 }
 
 func sameShape(a, b *network) bool {
-	if a.msg.Vni != b.msg.Vni || a.msg.Encrypted != b.msg.Encrypted || len(a.subnets) != len(b.subnets) {
-		return false
-	}
-	for i := range a.subnets {
-		if a.subnets[i] != b.subnets[i] {
-			return false
-		}
-	}
-	return true
+	return a.msg.Vni == b.msg.Vni && a.msg.Encrypted == b.msg.Encrypted && slices.Equal(a.subnets, b.subnets)
 }
 
 // putNetwork makes n part of the state and returns the record whose place it takes, if any. It has been checked.

@@ -1,6 +1,9 @@
 package state
 
 import (
+	"cmp"
+	"slices"
+
 	"google.golang.org/protobuf/proto"
 
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
@@ -21,10 +24,7 @@ func (c *command) createNetwork(k *statev1.CreateNetwork) *refusal {
 		if len(m.Gateways) > 0 {
 			return invalid("gateways", "there is no subnet that they could be in: give subnets too")
 		}
-		if bad := checkMTU(m.Mtu, nil); bad != nil {
-			return bad
-		}
-		if bad := checkMSS(m.Mss, m.Mtu); bad != nil {
+		if bad := cmp.Or(checkMTU(m.Mtu, nil), checkMSS(m.Mss, m.Mtu)); bad != nil {
 			return bad
 		}
 		n, p, ok := c.alloc.findSubnet()
@@ -87,23 +87,11 @@ func (c *command) removeNetwork(k *statev1.RemoveNetwork) *refusal {
 	if bad != nil {
 		return bad
 	}
-	var idle []*endpoint
-	example := ""
-	c.byNetwork.AscendGreaterOrEqual(&endpoint{network: seg.net.id}, func(e *endpoint) bool {
-		switch {
-		case e.network != seg.net.id:
-			return false
-		case e.idle():
-			idle = append(idle, e)
-		case example == "":
-			example = e.label()
-		}
-		return true
-	})
-	if n := seg.endpoints - len(idle); n > 0 {
-		return refuse(statev1.Error_KIND_IN_USE, "id", "network %s has %d endpoints, such as %s: remove them first", seg.net.msg.Name, n, example)
+	endpoints := slices.Collect(c.onNetwork(seg.net.id))
+	if used := slices.DeleteFunc(slices.Clone(endpoints), (*endpoint).idle); len(used) > 0 {
+		return refuse(statev1.Error_KIND_IN_USE, "id", "network %s has %d endpoints, such as %s: remove them first", seg.net.msg.Name, len(used), used[0].label())
 	}
-	for _, e := range idle {
+	for _, e := range endpoints {
 		c.commitRemoval(e)
 	}
 	c.dropNetwork(seg.net)

@@ -50,10 +50,7 @@ func (c *command) newcomer(m *statev1.Node) *statev1.Node {
 
 func (c *command) addNode(k *statev1.AddNode) *refusal {
 	m := c.newcomer(k.Node)
-	var old *node
-	if id, ok := idOf(m.GetId()); ok {
-		old = c.node(id)
-	}
+	old := c.node(idOrZero(m.GetId()))
 	if old != nil {
 		if !bytes.Equal(old.msg.PublicKey, m.PublicKey) {
 			return refuse(statev1.Error_KIND_CONFLICT, "node.public_key", "node %s is a member with another key: join under a new ID, as with an empty data directory, or remove that node first", m.Id)
@@ -140,15 +137,12 @@ func (c *command) removeNode(k *statev1.RemoveNode) *refusal {
 	if n.msg.Role == statev1.Role_ROLE_MANAGER && c.managers == 1 {
 		return refuse(statev1.Error_KIND_REFUSED, "id", "node %s is the last manager, so the cluster's state would be lost: promote another node first", n.msg.Name)
 	}
-	var endpoints []*endpoint
-	c.onNode(n.id, func(e *endpoint) bool {
-		endpoints = append(endpoints, e)
-		return k.Force || e.idle() // one that is not is enough to refuse
-	})
-	if i := slices.IndexFunc(endpoints, func(e *endpoint) bool { return !e.idle() }); i >= 0 && !k.Force {
-		return refuse(statev1.Error_KIND_IN_USE, "id", "node %s has endpoints, such as %s: remove them first, or use --force to remove them too", n.msg.Name, endpoints[i].label())
+	for e := range c.onNode(n.id) {
+		if !k.Force && !e.idle() {
+			return refuse(statev1.Error_KIND_IN_USE, "id", "node %s has endpoints, such as %s: remove them first, or use --force to remove them too", n.msg.Name, e.label())
+		}
 	}
-	for _, e := range endpoints {
+	for _, e := range slices.Collect(c.onNode(n.id)) {
 		c.commitRemoval(e)
 	}
 	c.dropNode(n)

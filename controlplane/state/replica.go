@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 
 	"google.golang.org/protobuf/proto"
 
@@ -75,9 +76,8 @@ func (r *Replica) Apply(b *statev1.Batch) (applied bool, err error) {
 	for i, d := range b.Deltas {
 		back, err := c.applyDelta(d, b.Index)
 		if err != nil {
-			for len(undo) > 0 {
-				undo[len(undo)-1]()
-				undo = undo[:len(undo)-1]
+			for _, back := range slices.Backward(undo) {
+				back()
 			}
 			return fail(fmt.Errorf("deltas[%d]: %w", i, err))
 		}
@@ -98,20 +98,17 @@ func (c *content) applyDelta(d *statev1.Delta, index uint64) (undo func(), err e
 			set++
 		}
 	}
-	switch set {
-	case 0:
-		return nil, ErrUnknown
-	case 1:
-	default:
-		return nil, fmt.Errorf("it has %d changes, not one: find out who sent it", set)
-	}
 	switch {
+	case set == 0:
+		return nil, ErrUnknown
+	case set > 1:
+		return nil, fmt.Errorf("it has %d changes, not one: find out who sent it", set)
 	case d.Network != nil:
-		return c.applyNetwork(d.Network, index)
+		return applyRecord("network", d.Network, index, parseNetwork, c.networkConflict, c.putNetwork, c.dropNetwork)
 	case d.Node != nil:
-		return c.applyNode(d.Node, index)
+		return applyRecord("node", d.Node, index, parseNode, c.nodeConflict, c.putNode, c.dropNode)
 	case d.Endpoint != nil:
-		return c.applyEndpoint(d.Endpoint, index)
+		return applyRecord("endpoint", d.Endpoint, index, parseEndpoint, c.whole, c.putEndpoint, c.dropEndpoint)
 	case d.Rules != 0:
 		return c.applyRules(d.Rules)
 	}
@@ -121,62 +118,23 @@ func (c *content) applyDelta(d *statev1.Delta, index uint64) (undo func(), err e
 // diverged is the error for a record that is sound but does not go with what the copy has.
 func diverged(bad *refusal) error { return fmt.Errorf("%w: %w", bad.err(), ErrDiverged) }
 
-func ofBatch(own, batch uint64) error {
-	if own != batch {
-		return fmt.Errorf("index: it is %d in the batch of %d", own, batch)
-	}
-	return nil
-}
-
-func (c *content) applyNetwork(m *statev1.Network, index uint64) (func(), error) {
-	n, bad := parseNetwork(m)
+// applyRecord is applyDelta for the network, node or endpoint m, which is in a field of a delta.
+func applyRecord[M interface{ GetIndex() uint64 }, R any](field string, m M, index uint64,
+	parse func(M) (*R, *refusal), conflict func(*R) *refusal, put func(*R) (old *R), drop func(*R)) (undo func(), err error) {
+	r, bad := parse(m)
 	if bad != nil {
-		return nil, bad.under("network").err()
+		return nil, bad.under(field).err()
 	}
-	if err := ofBatch(m.Index, index); err != nil {
-		return nil, err
+	if m.GetIndex() != index {
+		return nil, fmt.Errorf("index: it is %d in the batch of %d", m.GetIndex(), index)
 	}
-	if bad := c.networkConflict(n); bad != nil {
-		return nil, diverged(bad.under("network"))
+	if bad := conflict(r); bad != nil {
+		return nil, diverged(bad.under(field))
 	}
-	if old := c.putNetwork(n); old != nil {
-		return func() { c.putNetwork(old) }, nil
+	if old := put(r); old != nil {
+		return func() { put(old) }, nil
 	}
-	return func() { c.dropNetwork(n) }, nil
-}
-
-func (c *content) applyNode(m *statev1.Node, index uint64) (func(), error) {
-	n, bad := parseNode(m)
-	if bad != nil {
-		return nil, bad.under("node").err()
-	}
-	if err := ofBatch(m.Index, index); err != nil {
-		return nil, err
-	}
-	if bad := c.nodeConflict(n); bad != nil {
-		return nil, diverged(bad.under("node"))
-	}
-	if old := c.putNode(n); old != nil {
-		return func() { c.putNode(old) }, nil
-	}
-	return func() { c.dropNode(n) }, nil
-}
-
-func (c *content) applyEndpoint(m *statev1.Endpoint, index uint64) (func(), error) {
-	e, bad := parseEndpoint(m)
-	if bad != nil {
-		return nil, bad.under("endpoint").err()
-	}
-	if err := ofBatch(m.Index, index); err != nil {
-		return nil, err
-	}
-	if bad := c.whole(e); bad != nil {
-		return nil, diverged(bad.under("endpoint"))
-	}
-	if old := c.putEndpoint(e); old != nil {
-		return func() { c.putEndpoint(old) }, nil
-	}
-	return func() { c.dropEndpoint(e) }, nil
+	return func() { drop(r) }, nil
 }
 
 func (c *content) applyRemoval(d *statev1.Delta) (func(), error) {
@@ -198,14 +156,12 @@ func (c *content) applyRemoval(d *statev1.Delta) (func(), error) {
 			return func() { c.putNetwork(seg.net) }, nil
 		}
 	case "removed_node":
-		used := false
-		c.onNode(id, func(*endpoint) bool { used = true; return false })
-		if n := c.node(id); n != nil && !used {
+		if n := c.node(id); n != nil && len(slices.Collect(c.onNode(id))) == 0 {
 			c.dropNode(n)
 			return func() { c.putNode(n) }, nil
 		}
 	default:
-		if e := c.byID.find(&endpoint{id: id}); e != nil {
+		if e := c.endpoint(id); e != nil {
 			c.dropEndpoint(e)
 			return func() { c.putEndpoint(e) }, nil
 		}

@@ -16,8 +16,7 @@ const (
 // requests stores the results of the latest requests. A request that is proposed again because its answer was lost is
 // then not applied again. The oldest is dropped first.
 type requests struct {
-	queue []*statev1.AppliedRequest // a ring once it is full
-	next  int                       // the place of the next one, and then of the oldest one
+	queue []*statev1.AppliedRequest // the oldest first
 	byID  map[string]*statev1.Result
 }
 
@@ -25,25 +24,13 @@ func newRequests() *requests { return &requests{byID: map[string]*statev1.Result
 
 // add keeps the result of a request that is not there yet. The result is not to be changed afterwards.
 func (r *requests) add(id string, result *statev1.Result) {
-	applied := &statev1.AppliedRequest{RequestId: id, Result: result}
-	if len(r.queue) < maxRequests {
-		r.queue = append(r.queue, applied)
-	} else {
-		delete(r.byID, r.queue[r.next].RequestId)
-		r.queue[r.next] = applied
-	}
-	r.next = (r.next + 1) % maxRequests
-	r.byID[id] = result
-}
-
-// all returns the requests, oldest first.
-func (r *requests) all() []*statev1.AppliedRequest {
-	out := make([]*statev1.AppliedRequest, 0, len(r.queue))
 	if len(r.queue) == maxRequests {
-		out = append(out, r.queue[r.next:]...)
-		return append(out, r.queue[:r.next]...)
+		delete(r.byID, r.queue[0].RequestId)
+		r.queue[0] = nil
+		r.queue = r.queue[1:]
 	}
-	return append(out, r.queue...)
+	r.queue = append(r.queue, &statev1.AppliedRequest{RequestId: id, Result: result})
+	r.byID[id] = result
 }
 
 // restore adds a request of a snapshot.

@@ -94,9 +94,9 @@ func (p *partReader) next() (*statev1.Snapshot, error) {
 	if err := proto.Unmarshal(body, m); err != nil {
 		return nil, damaged("part %d cannot be decoded", p.parts)
 	}
-	place, ok := placeOf(m)
+	place := placeOf(m)
 	switch {
-	case !ok:
+	case place < 0:
 		return nil, damaged("part %d is of an unknown kind", p.parts)
 	case place < p.place, (place == placeHeader) != (p.parts == 0), place == p.place && place < placeNodes && p.parts > 0:
 		return nil, damaged("part %d is out of place", p.parts)
@@ -144,26 +144,27 @@ func (p *partReader) newer(version uint32) error {
 	return &VersionError{What: "the snapshot", Needs: version}
 }
 
-func placeOf(m *statev1.Snapshot) (place int, ok bool) {
+// placeOf returns -1 for a part of an unknown kind.
+func placeOf(m *statev1.Snapshot) int {
 	switch m.Part.(type) {
 	case *statev1.Snapshot_Header:
-		return placeHeader, true
+		return placeHeader
 	case *statev1.Snapshot_Cursors:
-		return placeCursors, true
+		return placeCursors
 	case *statev1.Snapshot_Secrets:
-		return placeSecrets, true
+		return placeSecrets
 	case *statev1.Snapshot_Node:
-		return placeNodes, true
+		return placeNodes
 	case *statev1.Snapshot_Network, *statev1.Snapshot_Pool:
-		return placeNetworks, true
+		return placeNetworks
 	case *statev1.Snapshot_Endpoint:
-		return placeEndpoints, true
+		return placeEndpoints
 	case *statev1.Snapshot_Request:
-		return placeRequests, true
+		return placeRequests
 	case *statev1.Snapshot_Trailer:
-		return placeTrailer, true
+		return placeTrailer
 	}
-	return 0, false
+	return -1
 }
 
 // restored is what a snapshot holds.
@@ -271,7 +272,7 @@ func (x *restored) add(m *statev1.Snapshot, place int) error {
 		x.putNetwork(n)
 		return x.ordered("network", n.id, n.msg.Index)
 	case *statev1.Snapshot_Pool:
-		if id, _ := idOf(part.Pool.GetNetwork()); x.alloc == nil || id != x.lastID {
+		if x.alloc == nil || idOrZero(part.Pool.GetNetwork()) != x.lastID {
 			return errors.New("pool.network: it is not that of the network before it")
 		}
 		x.pools++

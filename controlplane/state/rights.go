@@ -121,10 +121,8 @@ func parseAllowed(field string, list []string) (string, *refusal) {
 		if p != p.Masked() {
 			return "", invalid(at, "%v has host bits set: write %v", p, p.Masked())
 		}
-		for _, b := range notUnicast() {
-			if p.Overlaps(b) {
-				return "", invalid(at, "%v reaches into %v, whose addresses no container can have: choose unicast addresses, or make it a router", p, b)
-			}
+		if i := slices.IndexFunc(notUnicast, p.Overlaps); i >= 0 {
+			return "", invalid(at, "%v reaches into %v, whose addresses no container can have: choose unicast addresses, or make it a router", p, notUnicast[i])
 		}
 		out = append(out, p)
 	}
@@ -175,27 +173,19 @@ func (c *content) misplaced(e *endpoint) *refusal {
 }
 
 // ownWithin returns another endpoint on the network of e that has an address of its own in p, and that address; nil if there is none.
-func (c *content) ownWithin(e *endpoint, p netip.Prefix) (found *endpoint, a netip.Addr) {
+func (c *content) ownWithin(e *endpoint, p netip.Prefix) (*endpoint, netip.Addr) {
 	if p.IsSingleIP() {
-		key, by := &endpoint{network: e.network}, c.byIP4
-		if key.setIP(p.Addr()); p.Addr().Is6() {
-			by = c.byIP6
-		}
-		if other := by.find(key); other != nil && other.id != e.id {
+		if other := c.withIP(e.network, p.Addr()); other != nil && other.id != e.id {
 			return other, p.Addr()
 		}
-		return nil, a
+		return nil, netip.Addr{}
 	}
-	c.byNetwork.AscendGreaterOrEqual(&endpoint{network: e.network}, func(other *endpoint) bool {
-		if other.network != e.network {
-			return false
-		}
+	for other := range c.onNetwork(e.network) {
 		if i := slices.IndexFunc(other.ips(), p.Contains); i >= 0 && other.id != e.id {
-			found, a = other, other.ips()[i]
+			return other, other.ips()[i]
 		}
-		return found == nil
-	})
-	return found, a
+	}
+	return nil, netip.Addr{}
 }
 
 // allowedTo returns the endpoint that is allowed an address which is not its own, and the prefix that says so; nil if there is none but e.

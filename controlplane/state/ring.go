@@ -1,7 +1,8 @@
 package state
 
 import (
-	"sort"
+	"cmp"
+	"slices"
 
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
 )
@@ -14,38 +15,26 @@ const (
 
 // ring holds the newest batches, each of which continues the one before it.
 type ring struct {
-	batches [maxBatches]*statev1.Batch
-	first   int // place of the oldest one
-	count   int
-	deltas  int // in all
+	batches []*statev1.Batch // the oldest first
+	deltas  int              // in all
 }
 
-// at returns the i-th batch, from the oldest one on.
-func (r *ring) at(i int) *statev1.Batch { return r.batches[(r.first+i)%maxBatches] }
-
 func (r *ring) add(b *statev1.Batch) {
-	for r.count > 0 && (r.count == maxBatches || r.deltas+size(b) > maxDeltas) {
-		r.deltas -= size(r.at(0))
-		r.batches[r.first] = nil
-		r.first = (r.first + 1) % maxBatches
-		r.count--
+	r.batches, r.deltas = append(r.batches, b), r.deltas+len(b.Deltas)
+	for len(r.batches) > maxBatches || len(r.batches) > 1 && r.deltas > maxDeltas {
+		r.deltas -= len(r.batches[0].Deltas)
+		r.batches[0] = nil
+		r.batches = r.batches[1:]
 	}
-	r.batches[(r.first+r.count)%maxBatches] = b
-	r.count++
-	r.deltas += size(b)
 }
 
 // since returns the batches that lead on from index, if the ring has them all.
 func (r *ring) since(index uint64) ([]*statev1.Batch, bool) {
-	i := sort.Search(r.count, func(i int) bool { return r.at(i).Previous >= index })
-	if i == r.count || r.at(i).Previous != index {
+	i, found := slices.BinarySearchFunc(r.batches, index, func(b *statev1.Batch, index uint64) int { return cmp.Compare(b.Previous, index) })
+	if !found {
 		return nil, false // too old, or none of ours
 	}
-	out := make([]*statev1.Batch, 0, r.count-i)
-	for ; i < r.count; i++ {
-		out = append(out, r.at(i))
-	}
-	return out, true
+	return slices.Clone(r.batches[i:]), true
 }
 
 // Since returns the batches after index, the oldest first; none if index is the newest. They are shared and must not

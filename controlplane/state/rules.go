@@ -69,15 +69,10 @@ func (c *command) raiseRules(k *statev1.RaiseRules) *refusal {
 	if k.Version <= c.rules {
 		return nil // somebody else did it
 	}
-	var newer *node
-	c.nodes.Ascend(func(n *node) bool {
+	for n := range c.nodes.Ascend {
 		if n.msg.Index > k.Nodes {
-			newer = n
+			return refuse(statev1.Error_KIND_CONFLICT, "nodes", "node %s joined or changed meanwhile: look again at what all nodes know", n.msg.Name)
 		}
-		return newer == nil
-	})
-	if newer != nil {
-		return refuse(statev1.Error_KIND_CONFLICT, "nodes", "node %s joined or changed meanwhile: look again at what all nodes know", newer.msg.Name)
 	}
 	c.changeRules(k.Version)
 	return nil

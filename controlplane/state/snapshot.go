@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"hash"
 	"io"
+	"slices"
 
 	"github.com/google/btree"
 	"google.golang.org/protobuf/encoding/protowire"
@@ -47,7 +48,7 @@ func (s *Store) Snapshot() *Frozen {
 	f.header.Index = s.applied
 	f.cursors, f.pools = s.c.alloc.cursors()
 	f.secrets = s.secrets
-	f.requests = s.requests.all()
+	f.requests = slices.Clone(s.requests.queue)
 	return f
 }
 

@@ -410,13 +410,13 @@ func TestRingIsBoundedByDeltas(t *testing.T) {
 	}
 	for _, c := range []struct{ deltas, left int }{{maxDeltas / 10, 91}, {maxDeltas * 2, 1}, {1, 1}, {1, 2}} {
 		add(c.deltas)
-		if r.count != c.left {
-			t.Errorf("%d batches are left behind one of %d deltas, want %d", r.count, c.deltas, c.left)
+		if len(r.batches) != c.left {
+			t.Errorf("%d batches are left behind one of %d deltas, want %d", len(r.batches), c.deltas, c.left)
 		}
 		if got, ok := r.since(index - 10); !ok || len(got) != 1 {
 			t.Error("the newest batch is missing")
 		}
-		if got, ok := r.since(r.at(0).Previous); !ok || len(got) != c.left {
+		if got, ok := r.since(r.batches[0].Previous); !ok || len(got) != c.left {
 			t.Errorf("%d batches, want %d", len(got), c.left)
 		}
 		if _, ok := r.since(index - 5); ok {

@@ -3,6 +3,7 @@ package state
 import (
 	"cmp"
 	"hash/maphash"
+	"iter"
 	"maps"
 	"net/netip"
 	"slices"
@@ -67,8 +68,12 @@ func (t endpointTree) find(e *endpoint) *endpoint {
 	return found
 }
 
+// list returns all endpoints in the order of the tree.
+func (t endpointTree) list() []*endpoint {
+	return slices.AppendSeq(make([]*endpoint, 0, t.Len()), func(yield func(*endpoint) bool) { t.Ascend(yield) })
+}
+
 func newContent(alloc *allocator) *content {
-	byNetwork := func(a, b *endpoint) int { return cmp.Compare(a.network, b.network) }
 	byID := func(a, b *endpoint) int { return cmp.Compare(a.id, b.id) }
 	return &content{
 		rules:     firstRules,
@@ -83,11 +88,9 @@ func newContent(alloc *allocator) *content {
 		vnis:     map[uint32]*network{},
 		subnets:  btree.NewG(degree, func(a, b netSubnet) bool { return a.prefix.Addr().Less(b.prefix.Addr()) }),
 
-		byID: newEndpointTree(byID),
-		byNode: newEndpointTree(func(a, b *endpoint) int {
-			return cmp.Or(cmp.Compare(a.node, b.node), cmp.Compare(a.id, b.id))
-		}),
-		byNetwork: newEndpointTree(func(a, b *endpoint) int { return cmp.Or(byNetwork(a, b), byID(a, b)) }),
+		byID:      newEndpointTree(byID),
+		byNode:    newEndpointTree(func(a, b *endpoint) int { return cmp.Or(cmp.Compare(a.node, b.node), byID(a, b)) }),
+		byNetwork: newEndpointTree(func(a, b *endpoint) int { return cmp.Or(cmp.Compare(a.network, b.network), byID(a, b)) }),
 		byLease: newEndpointTree(func(a, b *endpoint) int {
 			return cmp.Or(cmp.Compare(a.leaseSeconds, b.leaseSeconds), cmp.Compare(a.leaseNanos, b.leaseNanos), byID(a, b))
 		}),
@@ -134,43 +137,23 @@ func newIndex[K comparable](key func(*endpoint) K) *index {
 	}
 }
 
-// enter puts e where it can be found.
-func (c *content) enter(e *endpoint) {
-	c.byID.ReplaceOrInsert(e)
-	c.byNode.ReplaceOrInsert(e)
-	c.byNetwork.ReplaceOrInsert(e)
-	c.byMAC.put(e)
+// refile calls tree and table for each tree and each index that e belongs in, to put it there or to take it out.
+func (c *content) refile(e *endpoint, tree func(endpointTree, *endpoint) (*endpoint, bool), table func(*index, *endpoint)) {
+	tree(c.byID, e)
+	tree(c.byNode, e)
+	tree(c.byNetwork, e)
+	table(c.byMAC, e)
 	if e.leased {
-		c.byLease.ReplaceOrInsert(e)
+		tree(c.byLease, e)
 	}
 	if e.ip4 != 0 {
-		c.byIP4.put(e)
+		table(c.byIP4, e)
 	}
 	if e.ip6 != [16]byte{} {
-		c.byIP6.put(e)
+		table(c.byIP6, e)
 	}
 	if e.name != "" {
-		c.byName.put(e)
-	}
-}
-
-// leave takes e out of where enter put it.
-func (c *content) leave(e *endpoint) {
-	c.byID.Delete(e)
-	c.byNode.Delete(e)
-	c.byNetwork.Delete(e)
-	c.byMAC.remove(e)
-	if e.leased {
-		c.byLease.Delete(e)
-	}
-	if e.ip4 != 0 {
-		c.byIP4.remove(e)
-	}
-	if e.ip6 != [16]byte{} {
-		c.byIP6.remove(e)
-	}
-	if e.name != "" {
-		c.byName.remove(e)
+		table(c.byName, e)
 	}
 }
 
@@ -190,13 +173,9 @@ func (t *Tables) Index() uint64 {
 
 // Network returns the network with this ID, or nil.
 func (t *Tables) Network(id string) *statev1.Network {
-	n, ok := idOf(id)
-	if !ok {
-		return nil
-	}
 	t.mu.RLock()
 	defer t.mu.RUnlock()
-	if seg := t.c.segments[n]; seg != nil {
+	if seg := t.c.segments[idOrZero(id)]; seg != nil {
 		return proto.CloneOf(seg.net.msg)
 	}
 	return nil
@@ -217,22 +196,17 @@ func (t *Tables) Networks() []*statev1.Network {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
 	out := make([]*statev1.Network, 0, t.c.networks.Len())
-	t.c.networks.Ascend(func(n *network) bool {
+	for n := range t.c.networks.Ascend {
 		out = append(out, proto.CloneOf(n.msg))
-		return true
-	})
+	}
 	return out
 }
 
 // Node returns the node with this ID, or nil.
 func (t *Tables) Node(id string) *statev1.Node {
-	n, ok := idOf(id)
-	if !ok {
-		return nil
-	}
 	t.mu.RLock()
 	defer t.mu.RUnlock()
-	if n := t.c.node(n); n != nil {
+	if n := t.c.node(idOrZero(id)); n != nil {
 		return proto.CloneOf(n.msg)
 	}
 	return nil
@@ -253,114 +227,78 @@ func (t *Tables) Nodes() []*statev1.Node {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
 	out := make([]*statev1.Node, 0, t.c.nodes.Len())
-	t.c.nodes.Ascend(func(n *node) bool {
+	for n := range t.c.nodes.Ascend {
 		out = append(out, proto.CloneOf(n.msg))
-		return true
-	})
+	}
 	return out
 }
 
 // Endpoint returns the endpoint with this ID, or nil.
 func (t *Tables) Endpoint(id string) *statev1.Endpoint {
-	n, ok := idOf(id)
-	if !ok {
-		return nil
-	}
 	t.mu.RLock()
-	e := t.c.byID.find(&endpoint{id: n})
-	t.mu.RUnlock()
-	if e == nil {
-		return nil
-	}
-	return e.message()
+	defer t.mu.RUnlock()
+	return t.c.endpoint(idOrZero(id)).message()
 }
 
 // EndpointByName returns the endpoint with this name on the network with this ID, or nil.
 func (t *Tables) EndpointByName(networkID, name string) *statev1.Endpoint {
-	n, ok := idOf(networkID)
-	if !ok || name == "" {
-		return nil
-	}
 	t.mu.RLock()
-	e := t.c.byName.find(&endpoint{network: n, name: name})
-	t.mu.RUnlock()
-	if e == nil {
-		return nil
-	}
-	return e.message()
+	defer t.mu.RUnlock()
+	return t.c.byName.find(&endpoint{network: idOrZero(networkID), name: name}).message()
 }
 
 // EndpointByIP returns the endpoint with this address on the network with this ID, or nil.
 func (t *Tables) EndpointByIP(networkID string, a netip.Addr) *statev1.Endpoint {
-	n, ok := idOf(networkID)
-	if !ok || !a.IsValid() {
+	if !a.IsValid() {
 		return nil
 	}
-	key := &endpoint{network: n}
-	key.setIP(a)
 	t.mu.RLock()
-	by := t.c.byIP6
-	if a.Is4() {
-		by = t.c.byIP4
-	}
-	e := by.find(key)
-	t.mu.RUnlock()
-	if e == nil {
-		return nil
-	}
-	return e.message()
+	defer t.mu.RUnlock()
+	return t.c.withIP(idOrZero(networkID), a).message()
 }
 
 // Endpoints returns the endpoints of a network, of a node, of a network on a node, or all, sorted by ID. The arguments are
 // IDs; "" means all. Nobody waits while the messages are made, however many there are.
 func (t *Tables) Endpoints(networkID, nodeID string) []*statev1.Endpoint {
-	records := t.endpointRecords(networkID, nodeID)
-	if records == nil {
-		return nil
+	if records := t.endpointRecords(networkID, nodeID); len(records) > 0 {
+		return messages(records)
 	}
-	out := make([]*statev1.Endpoint, len(records))
-	for i, e := range records {
-		out[i] = e.message()
-	}
-	return out
+	return nil
 }
 
 func (t *Tables) endpointRecords(networkID, nodeID string) []*endpoint {
-	network, onNetwork := idOf(networkID)
-	node, onNode := idOf(nodeID)
-	if networkID != "" && !onNetwork || nodeID != "" && !onNode {
-		return nil
-	}
-	var out []*endpoint
+	network, node := idOrZero(networkID), idOrZero(nodeID)
 	t.mu.RLock()
 	defer t.mu.RUnlock()
 	switch {
-	case onNode:
-		t.c.onNode(node, func(e *endpoint) bool {
-			if !onNetwork || e.network == network {
-				out = append(out, e)
-			}
-			return true
-		})
-	case onNetwork:
-		t.c.byNetwork.AscendGreaterOrEqual(&endpoint{network: network}, func(e *endpoint) bool {
-			if e.network != network {
-				return false
-			}
-			out = append(out, e)
-			return true
-		})
-	default:
-		out = slices.Grow(out, t.c.byID.Len())
-		t.c.byID.Ascend(func(e *endpoint) bool {
-			out = append(out, e)
-			return true
-		})
+	case nodeID != "":
+		return slices.DeleteFunc(slices.Collect(t.c.onNode(node)), func(e *endpoint) bool { return networkID != "" && e.network != network })
+	case networkID != "":
+		return slices.Collect(t.c.onNetwork(network))
 	}
-	return out
+	return t.c.byID.list()
 }
 
-// onNode visits the endpoints of a node, sorted by ID, until visit returns false.
-func (c *content) onNode(node uint64, visit func(*endpoint) bool) {
-	c.byNode.AscendGreaterOrEqual(&endpoint{node: node}, func(e *endpoint) bool { return e.node == node && visit(e) })
+// onNode yields the endpoints of a node, sorted by ID.
+func (c *content) onNode(node uint64) iter.Seq[*endpoint] {
+	return func(yield func(*endpoint) bool) {
+		c.byNode.AscendGreaterOrEqual(&endpoint{node: node}, func(e *endpoint) bool { return e.node == node && yield(e) })
+	}
+}
+
+// onNetwork yields the endpoints of a network, sorted by ID.
+func (c *content) onNetwork(network uint64) iter.Seq[*endpoint] {
+	return func(yield func(*endpoint) bool) {
+		c.byNetwork.AscendGreaterOrEqual(&endpoint{network: network}, func(e *endpoint) bool { return e.network == network && yield(e) })
+	}
+}
+
+func (c *content) endpoint(id uint64) *endpoint { return c.byID.find(&endpoint{id: id}) }
+
+// withIP returns the endpoint that has an address on a network as its own, or nil.
+func (c *content) withIP(network uint64, a netip.Addr) *endpoint {
+	if a.Is4() {
+		return c.byIP4.find(&endpoint{network: network, ip4: of4(a)})
+	}
+	return c.byIP6.find(&endpoint{network: network, ip6: a.As16()})
 }
