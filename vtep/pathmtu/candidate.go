@@ -49,6 +49,7 @@ func (c *candidate) routeDue(now time.Time) bool {
 func (c *candidate) setRoute(now time.Time, r Route, err error) {
 	changed := c.routeChanged
 	c.askRoute, c.routeChanged, c.asked = false, false, now
+	c.peer.next = time.Time{}
 	was, had := c.route, c.noWay == nil
 	if c.noWay = err; err != nil {
 		return
@@ -119,11 +120,7 @@ func (c *candidate) prompt(now time.Time, size int) {
 
 // aged reports whether an observed address has been silent for too long.
 func (c *candidate) aged(now time.Time) bool {
-	last := c.added
-	if c.answered.After(last) {
-		last = c.answered
-	}
-	return c.origin == OriginObserved && now.Sub(last) >= observedLasts
+	return c.origin == OriginObserved && now.Sub(latest(c.added, c.answered)) >= observedLasts
 }
 
 // grade rates how trustworthy and useful a candidate is before anything is measured; lower is better. A configured

@@ -1,6 +1,7 @@
 package pathmtu
 
 import (
+	"cmp"
 	"errors"
 	"log/slog"
 	"net/netip"
@@ -156,12 +157,6 @@ func (e *engine) routesChanged() {
 	}
 }
 
-// setRoute takes the route to a candidate, or why there is none.
-func (e *engine) setRoute(now time.Time, c *candidate, r Route, err error) {
-	c.setRoute(now, r, err)
-	c.peer.next = time.Time{}
-}
-
 // setTraffic takes how many datagrams were sent to a peer so far.
 func (e *engine) setTraffic(now time.Time, p *peer, count uint64) {
 	if count == p.traffic {
@@ -214,7 +209,7 @@ func (e *engine) pollPeer(now time.Time, p *peer) {
 		}
 	}
 	again := e.pollZero(now, p.chosen)
-	if choice := p.choice(now); !choice.equal(&p.told) {
+	if choice := p.choice(); !choice.equal(&p.told) {
 		p.told = choice
 		e.changes = append(e.changes, choice)
 	}
@@ -251,29 +246,24 @@ func (e *engine) sendProbe(c *candidate, p Probe, zero bool) {
 	e.flights[nonce] = flight{candidate: c, search: c.search, probe: p, telling: !zero && c.passes(p.Size), zero: zero}
 	e.oldest = append(e.oldest, expiry{nonce, p.Sent.Add(outstandingFor)})
 	e.counters.ProbesSent++
-	e.counters.BytesSent += uint64(p.Size)
-	e.out = append(e.out, outgoing{
+	e.emit(outgoing{
 		local: c.route.Local, remote: c.remote, length: p.Size - headersLen(c.remote), zero: zero,
-		message: probe.Message{Type: probe.Probe, Size: p.Size, Nonce: nonce, Sender: e.sender(c.route.Local)},
+		message: probe.Message{Type: probe.Probe, Size: p.Size, Nonce: nonce},
 	})
 }
 
 // invite sends an invitation or a request for a key, to a peer.
 func (e *engine) invite(o outgoing) {
-	if len(e.byRemote[o.remote]) == 0 {
-		return
+	if len(e.byRemote[o.remote]) > 0 {
+		e.emit(o)
 	}
-	o.message.Sender = e.sender(o.local)
-	e.counters.BytesSent += uint64(headersLen(o.remote) + o.length)
-	e.out = append(e.out, o)
 }
 
-// sender is the address by which the others know this node.
-func (e *engine) sender(local netip.Addr) netip.Addr {
-	if e.self.IsValid() {
-		return e.self
-	}
-	return local
+// emit queues a message under the address by which the others know this node, and counts its bytes.
+func (e *engine) emit(o outgoing) {
+	o.message.Sender = cmp.Or(e.self, o.local)
+	e.counters.BytesSent += uint64(headersLen(o.remote) + o.length)
+	e.out = append(e.out, o)
 }
 
 // expire forgets probes that have been out for too long.
@@ -290,32 +280,25 @@ func (e *engine) expire(now time.Time) {
 	e.oldest = e.oldest[n:]
 }
 
-// failed handles an error of Config.Send.
+// failed handles an error of Config.Send. A test packet then counts as lost.
 func (e *engine) failed(now time.Time, o *outgoing, err error) {
 	e.counters.BytesSent -= uint64(headersLen(o.remote) + o.length)
 	switch o.message.Type {
-	case probe.Test: // it counts as lost
-		e.counters.SendErrors++
-		return
 	case probe.Ack, probe.Answer:
 		e.counters.AcksSent--
-		e.counters.SendErrors++
-		return
-	case probe.Trains, probe.Withdrawal, probe.Rekey:
-		e.counters.SendErrors++
-		return
-	}
-	e.counters.ProbesSent--
-	f, out := e.flights[o.message.Nonce]
-	delete(e.flights, o.message.Nonce)
-	switch {
-	case !out || !f.current():
-	case errors.Is(err, ErrTooLarge):
-		f.search.TooLarge(now, f.probe)
-		f.candidate.peer.next = time.Time{}
-		return
-	default:
-		f.candidate.askRoute, e.askRoutes = true, true
+	case probe.Probe:
+		e.counters.ProbesSent--
+		f, out := e.flights[o.message.Nonce]
+		delete(e.flights, o.message.Nonce)
+		switch {
+		case !out || !f.current():
+		case errors.Is(err, ErrTooLarge):
+			f.search.TooLarge(now, f.probe)
+			f.candidate.peer.next = time.Time{}
+			return
+		default:
+			f.candidate.askRoute, e.askRoutes = true, true
+		}
 	}
 	e.counters.SendErrors++
 }

@@ -116,35 +116,19 @@ func (e *engine) sendTests(t *tested, shape probe.Shape, full bool) {
 	for range testCopies {
 		nonce := e.random()
 		e.test.flights[nonce] = &testFlight{of: t, result: len(t.results) - 1, size: size}
-		e.counters.BytesSent += uint64(size)
-		e.out = append(e.out, outgoing{
+		e.emit(outgoing{
 			local: c.route.Local, remote: c.remote, length: size - headersLen(c.remote),
-			message: probe.Message{Type: probe.Test, Size: size, Nonce: nonce, Sender: e.sender(c.route.Local), Shape: shape},
+			message: probe.Message{Type: probe.Test, Size: size, Nonce: nonce, Shape: shape},
 		})
 	}
 }
 
-// answerTest returns a test packet to its sender: one answer for each, and no larger.
-func (e *engine) answerTest(now time.Time, local, remote netip.Addr, m *probe.Message, size int) {
-	if !e.acks.take(now, acksPerSecond, acksAtOnce, acksForPeers) {
-		e.counters.AcksLimited++
-		return
-	}
-	e.counters.AcksSent++
-	e.counters.BytesSent += uint64(size)
-	e.out = append(e.out, outgoing{
-		local: local, remote: remote, length: size - headersLen(remote),
-		message: probe.Message{Type: probe.Answer, Size: size, Nonce: m.Nonce, Sender: e.sender(local), Observed: remote, Shape: m.Shape},
-	})
-}
-
 // receiveAnswer takes the answer to a test.
 func (e *engine) receiveAnswer(remote netip.Addr, m *probe.Message, size int) {
-	if e.test == nil {
-		e.ignore(IgnoreStale)
-		return
+	var f *testFlight
+	if e.test != nil {
+		f = e.test.flights[m.Nonce]
 	}
-	f := e.test.flights[m.Nonce]
 	switch {
 	case f == nil:
 		e.ignore(IgnoreStale)

@@ -114,18 +114,11 @@ const (
 )
 
 func (s State) String() string {
-	switch s {
-	case StateUnanswered:
-		return "unanswered"
-	case StateReachable:
-		return "reachable"
-	case StateLost:
-		return "lost"
-	case StateNoRoute:
-		return "no route"
-	default:
-		return fmt.Sprintf("State(%d)", uint8(s))
+	names := [...]string{StateUnanswered: "unanswered", StateReachable: "reachable", StateLost: "lost", StateNoRoute: "no route"}
+	if int(s) < len(names) {
+		return names[s]
 	}
+	return fmt.Sprintf("State(%d)", uint8(s))
 }
 
 // Choice is how to reach a peer.

@@ -92,20 +92,18 @@ func (p *peer) leave(c *candidate) {
 // observe adds an unknown address from which a probe of this peer came. It reports false if enough others are in use
 // or on trial.
 func (p *peer) observe(now time.Time, remote netip.Addr) bool {
-	var observed, failed int
-	old := -1
+	observed, old := 0, -1
 	for i, c := range p.candidates {
 		if c.origin != OriginObserved {
 			continue
 		}
 		observed++
 		if c.answered.IsZero() && now.Sub(c.added) >= trialLasts {
-			failed++
 			old = i
 		}
 	}
 	if observed >= maxObserved {
-		if failed == 0 {
+		if old < 0 {
 			return false
 		}
 		p.leave(p.candidates[old])
@@ -219,12 +217,9 @@ func (p *peer) fallback() *candidate {
 }
 
 func (p *peer) allAnswered() bool {
-	for _, c := range p.candidates {
-		if c.state() != StateNoRoute && !(c.usable() && c.search.Settled()) {
-			return false
-		}
-	}
-	return true
+	return !slices.ContainsFunc(p.candidates, func(c *candidate) bool {
+		return c.state() != StateNoRoute && !(c.usable() && c.search.Settled())
+	})
 }
 
 // Differences of round-trip times that do not count. The chosen candidate has a larger allowance, so that two similar
@@ -271,7 +266,7 @@ func (c *candidate) wider(than *candidate) bool {
 }
 
 // choice is what is to be used for the peer.
-func (p *peer) choice(now time.Time) Choice {
+func (p *peer) choice() Choice {
 	c := p.chosen
 	choice := Choice{
 		Peer: p.address, Remote: c.remote, Local: c.route.Local, Device: c.route.Device, Underlay: c.route.MTU,
@@ -308,11 +303,7 @@ func (p *peer) due(now time.Time) time.Time {
 			next = earlier(next, now.Add(observedLasts/4))
 		}
 		if c.search != nil && c.noWay == nil {
-			at := c.search.Next()
-			if at.Before(c.notBefore) {
-				at = c.notBefore
-			}
-			next = earlier(next, at)
+			next = earlier(next, latest(c.search.Next(), c.notBefore))
 		}
 	}
 	return next

@@ -177,7 +177,7 @@ func (p *Prober) lookUp(now time.Time) {
 			}
 			route.Local = route.Local.Unmap()
 			p.mu.Lock()
-			e.setRoute(now, c, route, err)
+			c.setRoute(now, route, err)
 			p.mu.Unlock()
 		}
 	}

@@ -74,7 +74,8 @@ func (e *engine) receive(now time.Time, local, remote netip.Addr, payload []byte
 	case m.Type == probe.Rekey:
 		e.rekeyed = append(e.rekeyed, m.Nonce)
 	case m.Type == probe.Test:
-		e.answerTest(now, local, remote, &m, size)
+		// One answer for each, and no larger.
+		e.reply(now, local, remote, probe.Message{Type: probe.Answer, Size: size, Nonce: m.Nonce, Shape: m.Shape}, size-headersLen(remote), acksForPeers)
 	case m.Type == probe.Answer:
 		e.receiveAnswer(remote, &m, size)
 	default:
@@ -88,7 +89,7 @@ func (e *engine) receiveProbe(now time.Time, local, remote netip.Addr, m *probe.
 	if onTrial(known) {
 		reserve = acksForPeers
 	}
-	e.acknowledge(now, local, remote, m.Nonce, size, reserve)
+	e.reply(now, local, remote, probe.Message{Type: probe.Ack, Size: size, Nonce: m.Nonce}, probe.Len, reserve)
 	if e.keys.Public() {
 		for _, c := range known {
 			c.prompt(now, size)
@@ -112,17 +113,15 @@ func (e *engine) receiveProbe(now time.Time, local, remote netip.Addr, m *probe.
 	e.index()
 }
 
-func (e *engine) acknowledge(now time.Time, local, remote netip.Addr, nonce uint64, size int, reserve float64) {
+// reply sends the answer to a probe or a test, unless that would leave less than reserve of the limit.
+func (e *engine) reply(now time.Time, local, remote netip.Addr, m probe.Message, length int, reserve float64) {
 	if !e.acks.take(now, acksPerSecond, acksAtOnce, reserve) {
 		e.counters.AcksLimited++
 		return
 	}
 	e.counters.AcksSent++
-	e.counters.BytesSent += uint64(headersLen(remote) + probe.Len)
-	e.out = append(e.out, outgoing{
-		local: local, remote: remote, length: probe.Len,
-		message: probe.Message{Type: probe.Ack, Size: size, Nonce: nonce, Sender: e.sender(local), Observed: remote},
-	})
+	m.Observed = remote
+	e.emit(outgoing{local: local, remote: remote, length: length, message: m})
 }
 
 func (e *engine) receiveAck(now time.Time, remote netip.Addr, m *probe.Message) {

@@ -240,13 +240,11 @@ func (s *Search) prove(now time.Time, p Probe) {
 	if p.Size < s.lo {
 		return
 	}
+	s.fullLosses, s.under, s.confirmed = 0, 0, now
 	if p.Size == s.lo {
-		s.fullLosses, s.under, s.confirmed = 0, 0, now
 		return
 	}
-	s.lo = p.Size
-	s.fullLosses, s.under, s.confirmed = 0, 0, now
-	s.hi = s.ceil + 1
+	s.lo, s.hi = p.Size, s.ceil+1
 	for size, n := range s.losses {
 		if size <= s.lo {
 			delete(s.losses, size)

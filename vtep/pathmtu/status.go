@@ -12,7 +12,7 @@ func (p *peer) status(now time.Time) PeerStatus {
 	if p.chosen == nil { // stated a moment ago
 		s.Peer, s.Remote, s.State, s.LearnedAt = p.address, p.candidates[0].remote, StateNoRoute, p.since
 	} else {
-		s.Choice, s.LearnedAt = p.choice(now), p.chosen.learnedAt()
+		s.Choice, s.LearnedAt = p.choice(), p.chosen.learnedAt()
 	}
 	s.Tests = slices.Clone(p.tests)
 	for _, c := range p.candidates {

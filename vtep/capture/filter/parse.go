@@ -1,6 +1,7 @@
 package filter
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -82,7 +83,7 @@ func (p *parser) show() string {
 
 // take takes the next word if it is one of those given.
 func (p *parser) take(words ...string) bool {
-	if !slices.Contains(words, p.peek()) || len(p.rest) == 0 {
+	if !slices.Contains(words, p.peek()) {
 		return false
 	}
 	p.next()
@@ -95,13 +96,11 @@ func (p *parser) expression() (term, error) {
 		var b term
 		switch {
 		case p.take("and", "&&"):
-			if b, err = p.unary(); err == nil {
-				t = both{t, b}
-			}
+			b, err = p.unary()
+			t = both{t, b}
 		case p.take("or", "||"):
-			if b, err = p.unary(); err == nil {
-				t = either{t, b}
-			}
+			b, err = p.unary()
+			t = either{t, b}
 		default:
 			return t, nil
 		}
@@ -117,10 +116,7 @@ func (p *parser) unary() (term, error) {
 	switch {
 	case p.take("not", "!"):
 		t, err := p.unary()
-		if err != nil {
-			return nil, err
-		}
-		return not{t}, nil
+		return not{t}, err
 	case p.take("("):
 		t, err := p.expression()
 		if err == nil && !p.take(")") {
@@ -163,9 +159,7 @@ func (p *parser) primitive() (term, error) {
 			return t, nil
 		}
 	}
-	if q.kind == "" {
-		q.kind = "host"
-	}
+	q.kind = cmp.Or(q.kind, "host")
 	p.last = q
 	if len(p.rest) == 0 {
 		return nil, fmt.Errorf("a value is missing behind %s", q.kind)
@@ -216,25 +210,18 @@ func (q qualifiers) term(value string) (term, error) {
 		return q.number(value)
 	}
 	var p netip.Prefix
-	var err error
 	if q.kind == "net" && strings.Contains(value, "/") {
-		p, err = netip.ParsePrefix(value)
-		if err == nil && p != p.Masked() {
-			err = fmt.Errorf("it has bits set behind its prefix: write %v", p.Masked())
-		} else if err != nil {
-			err = errors.New("this is no network: write one as in 10.42.0.0/24")
+		var err error
+		if p, err = netip.ParsePrefix(value); err != nil {
+			return nil, errors.New("this is no network: write one as in 10.42.0.0/24")
 		}
+		if p != p.Masked() {
+			return nil, fmt.Errorf("it has bits set behind its prefix: write %v", p.Masked())
+		}
+	} else if a, err := netip.ParseAddr(value); err == nil && a.Zone() == "" {
+		p = netip.PrefixFrom(a.Unmap(), a.Unmap().BitLen())
 	} else {
-		var a netip.Addr
-		if a, err = netip.ParseAddr(value); err != nil || a.Zone() != "" {
-			err = errors.New("this is no IP address: names are not looked up; write ports as in port 80")
-		} else {
-			a = a.Unmap()
-			p = netip.PrefixFrom(a, a.BitLen())
-		}
-	}
-	if err != nil {
-		return nil, err
+		return nil, errors.New("this is no IP address: names are not looked up; write ports as in port 80")
 	}
 	only := map[string]uint32{"ip": typeIPv4, "ip6": typeIPv6, "arp": typeARP}[q.protocol]
 	if q.protocol != "" && (only == 0 || (only == typeIPv6) != p.Addr().Is6()) {
