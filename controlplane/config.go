@@ -8,6 +8,7 @@ import (
 	"net/netip"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
@@ -43,25 +44,21 @@ func (c *Config) complete() error {
 	if c.Dir == "" {
 		return errors.New("control plane: no directory is given: give one for keys and state")
 	}
-	for _, p := range []struct {
-		port  *uint16
-		other uint16
-	}{{&c.ControlPort, DefaultControlPort}, {&c.GossipPort, DefaultGossipPort}, {&c.VXLANPort, DefaultVXLANPort}} {
-		if *p.port == 0 {
-			*p.port = p.other
-		}
-	}
+	c.ControlPort = cmp.Or(c.ControlPort, DefaultControlPort)
+	c.GossipPort = cmp.Or(c.GossipPort, DefaultGossipPort)
+	c.VXLANPort = cmp.Or(c.VXLANPort, DefaultVXLANPort)
 	if c.ControlPort == c.GossipPort {
 		return fmt.Errorf("control plane: the control port and the gossip port are both %d: both use TCP, choose two", c.ControlPort)
 	}
 	if c.GossipPort == c.VXLANPort {
 		return fmt.Errorf("control plane: the gossip port and the VXLAN port are both %d: both use UDP, choose two", c.GossipPort)
 	}
-	if c.Log == nil {
-		c.Log = slog.Default()
-	}
+	c.Log = cmp.Or(c.Log, slog.Default())
 	c.rest = cmp.Or(c.rest, keyRest)
-	c.rules = cmp.Or(c.rules, c.Simulation.rules(), state.RulesVersion)
+	if c.Simulation != nil {
+		c.rules = cmp.Or(c.rules, c.Simulation.Rules)
+	}
+	c.rules = cmp.Or(c.rules, state.RulesVersion)
 	if err := os.MkdirAll(c.Dir, 0o700); err != nil {
 		return fmt.Errorf("control plane: make the data directory: %w", err)
 	}
@@ -110,15 +107,13 @@ func checkAddresses(addresses []netip.Addr) error {
 	if len(addresses) == 0 {
 		return errors.New("no address is given at which the other nodes reach this one")
 	}
-	seen := map[netip.Addr]bool{}
-	for _, a := range addresses {
+	for i, a := range addresses {
 		switch {
 		case !a.IsValid() || a.IsUnspecified() || a.IsMulticast() || a.Zone() != "" || a.Is4In6():
 			return fmt.Errorf("other nodes cannot reach %v: give a unicast address of this host", a)
-		case seen[a]:
+		case slices.Contains(addresses[:i], a):
 			return fmt.Errorf("%v is listed twice", a)
 		}
-		seen[a] = true
 	}
 	return nil
 }

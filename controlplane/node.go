@@ -191,13 +191,9 @@ func (n *Node) start(ctx context.Context, m *member) error {
 // forget deletes everything that this node stores of its cluster. It deletes the files before it ends the membership,
 // because Init and Join may write new ones right after that.
 func (n *Node) forget() error {
-	var errs []error
 	// Delete the file that shows a membership first, so that a crash leaves none.
-	for _, path := range []string{n.cfg.localFile(), n.cfg.identityDir(), n.cfg.raftDir()} {
-		errs = append(errs, os.RemoveAll(path))
-	}
-	errs = append(errs, n.replica.Clear(func() { n.member.Store(nil) }))
-	if err := errors.Join(errs...); err != nil {
+	err := errors.Join(os.RemoveAll(n.cfg.localFile()), os.RemoveAll(n.cfg.identityDir()), os.RemoveAll(n.cfg.raftDir()))
+	if err = errors.Join(err, n.replica.Clear(func() { n.member.Store(nil) })); err != nil {
 		return fmt.Errorf("remove what is left of the membership: %w", err)
 	}
 	return nil

@@ -23,10 +23,3 @@ func (s *Simulation) network() *wire.Network {
 	}
 	return &s.Control
 }
-
-func (s *Simulation) rules() uint32 {
-	if s == nil {
-		return 0
-	}
-	return s.Rules
-}

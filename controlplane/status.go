@@ -96,7 +96,9 @@ func (n *Node) findings(now time.Time) []*overlaydv1.Finding {
 			add(api.WeightRisk, "manager", err.Error(), "", "")
 		}
 	}
-	if free, ok := room(n.cfg.Dir); ok && free < leastRoom && m.creds.Load().Role() == statev1.Role_ROLE_MANAGER {
+	var fs unix.Statfs_t
+	err := unix.Statfs(n.cfg.Dir, &fs)
+	if free := fs.Bavail * uint64(fs.Bsize); err == nil && free < leastRoom && m.creds.Load().Role() == statev1.Role_ROLE_MANAGER {
 		add(api.WeightRisk, "disk", fmt.Sprintf("%d MiB are free in %s", free>>20, n.cfg.Dir), "this manager takes no part in changes when the disk is full", fmt.Sprintf("make room, at least %d MiB", leastRoom>>20))
 	}
 	return out
@@ -111,15 +113,6 @@ const (
 	// lostChangesFor is how long the status reports lost changes.
 	lostChangesFor = 24 * time.Hour
 )
-
-// room returns how many bytes this process can still write to a directory.
-func room(dir string) (free uint64, ok bool) {
-	var fs unix.Statfs_t
-	if err := unix.Statfs(dir, &fs); err != nil {
-		return 0, false
-	}
-	return fs.Bavail * uint64(fs.Bsize), true
-}
 
 // stamp formats a time for people.
 func stamp(t time.Time) string { return t.UTC().Format("2006-01-02 15:04 UTC") }

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"go/ast"
 	"go/token"
 	"io/fs"
@@ -21,9 +22,6 @@ func Check(fsys fs.FS) ([]Finding, error) {
 		t.checkDoc(p)
 	}
 	for _, s := range t.sources {
-		if s.ast == nil {
-			continue
-		}
 		t.checkArrows(s)
 		t.checkTestKits(s)
 		t.checkDecoder(s)
@@ -34,7 +32,10 @@ func Check(fsys fs.FS) ([]Finding, error) {
 		}
 	}
 	t.checkDaemon()
-	return t.sorted(), nil
+	slices.SortStableFunc(t.findings, func(a, b Finding) int {
+		return cmp.Or(strings.Compare(a.Path, b.Path), cmp.Compare(a.Line, b.Line))
+	})
+	return t.findings, nil
 }
 
 // under says whether p is dir or lies below it.
@@ -265,11 +266,7 @@ func (t *tree) checkGlobals(s *source) {
 // checkVars finds exported variables that any importer could change.
 func (t *tree) checkVars(s *source, d *ast.GenDecl) {
 	for _, spec := range d.Specs {
-		v, ok := spec.(*ast.ValueSpec)
-		if !ok {
-			continue
-		}
-		for _, name := range v.Names {
+		for _, name := range spec.(*ast.ValueSpec).Names {
 			if !name.IsExported() || strings.HasPrefix(name.Name, "Err") || fixedVars[s.dir+"."+name.Name] {
 				continue
 			}

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"go/ast"
@@ -48,7 +47,7 @@ type source struct {
 	test      bool // *_test.go
 	generated bool
 	fset      *token.FileSet
-	ast       *ast.File // nil if it does not parse
+	ast       *ast.File
 	imports   []imported
 }
 
@@ -124,7 +123,6 @@ func skipFolder(p string) bool {
 // add parses one file into the tree.
 func (t *tree) add(p string, text []byte) {
 	s := &source{path: p, dir: path.Dir(p), test: strings.HasSuffix(p, "_test.go"), fset: token.NewFileSet()}
-	t.sources = append(t.sources, s)
 	file, err := parser.ParseFile(s.fset, p, text, parser.ParseComments|parser.SkipObjectResolution)
 	if err != nil {
 		line := 1
@@ -136,16 +134,14 @@ func (t *tree) add(p string, text []byte) {
 	}
 	s.ast, s.generated = file, ast.IsGenerated(file)
 	for _, spec := range file.Imports {
-		importPath, err := strconv.Unquote(spec.Path.Value)
-		if err != nil {
-			continue // the parser has looked at it already
-		}
+		importPath, _ := strconv.Unquote(spec.Path.Value) // the parser has checked it
 		name := path.Base(importPath)
 		if spec.Name != nil {
 			name = spec.Name.Name
 		}
 		s.imports = append(s.imports, imported{importPath, name, s.line(spec)})
 	}
+	t.sources = append(t.sources, s)
 	t.into(s)
 }
 
@@ -162,12 +158,4 @@ func (t *tree) into(s *source) {
 	}
 	p := t.packages[i]
 	p.files = append(p.files, s)
-}
-
-// sorted returns the findings in the order of the tree.
-func (t *tree) sorted() []Finding {
-	slices.SortStableFunc(t.findings, func(a, b Finding) int {
-		return cmp.Or(strings.Compare(a.Path, b.Path), cmp.Compare(a.Line, b.Line))
-	})
-	return t.findings
 }

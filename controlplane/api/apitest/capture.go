@@ -13,9 +13,7 @@ var _ api.Capturer = (*Node)(nil)
 
 // Capture implements api.Capturer. It sends Content.Captured once, and then nothing but signs of life.
 func (n *Node) Capture(ctx context.Context, _ *overlaydv1.CaptureRequest, send func(*overlaydv1.CaptureResponse) error) error {
-	n.mu.Lock()
-	all := clones(n.c.Captured)
-	n.mu.Unlock()
+	all := read(n, &n.c.Captured)
 	for {
 		for _, res := range all {
 			if err := send(res); err != nil {

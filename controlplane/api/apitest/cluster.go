@@ -110,7 +110,6 @@ func (c *Cluster) self() *overlaydv1.Node {
 }
 
 func (c *Cluster) addSelf(name, role string, addresses []string) *overlaydv1.Node {
-
 	n := &overlaydv1.Node{
 		Id: c.id(), Name: cmp.Or(name, "h1"), Role: role, Availability: api.AvailabilityActive, Status: api.NodeReady, Addresses: addresses,
 		ControlPort: 7789, GossipPort: 7790, VxlanPort: 4789, Joined: timestamppb.New(c.now), Self: true,

@@ -87,25 +87,13 @@ func (n *Node) Status() *overlaydv1.NodeStatus {
 }
 
 // Networks implements api.Overview.
-func (n *Node) Networks() []*overlaydv1.Network {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	return clones(n.c.Networks)
-}
+func (n *Node) Networks() []*overlaydv1.Network { return read(n, &n.c.Networks) }
 
 // Peers implements api.Overview.
-func (n *Node) Peers() []*overlaydv1.Peer {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	return clones(n.c.Peers)
-}
+func (n *Node) Peers() []*overlaydv1.Peer { return read(n, &n.c.Peers) }
 
 // Paths implements api.Overview.
-func (n *Node) Paths() []*overlaydv1.Path {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	return clones(n.c.Paths)
-}
+func (n *Node) Paths() []*overlaydv1.Path { return read(n, &n.c.Paths) }
 
 // Probes implements api.Overview.
 func (n *Node) Probes() *overlaydv1.Probes {
@@ -152,23 +140,18 @@ func (n *Node) FDB(network string, after addr.MAC, limit int) ([]*overlaydv1.FDB
 }
 
 // Drops implements api.DropLog.
-func (n *Node) Drops() []*overlaydv1.Drop {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	return clones(n.c.Drops)
-}
+func (n *Node) Drops() []*overlaydv1.Drop { return read(n, &n.c.Drops) }
 
 // Samples implements api.DropLog.
 func (n *Node) Samples(after uint64) []*overlaydv1.DropSample {
+	return slices.DeleteFunc(read(n, &n.c.Samples), func(s *overlaydv1.DropSample) bool { return s.Seq <= after })
+}
+
+// read returns a copy of a list of the content.
+func read[M proto.Message](n *Node, list *[]M) []M {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	var out []*overlaydv1.DropSample
-	for _, s := range n.c.Samples {
-		if s.Seq > after {
-			out = append(out, proto.CloneOf(s))
-		}
-	}
-	return out
+	return clones(*list)
 }
 
 func clones[M proto.Message](in []M) []M {

@@ -33,6 +33,18 @@ func (c *Cluster) network(ref string) (*overlaydv1.ClusterNetwork, error) {
 	return nil, api.Errorf(api.NotFound, "network", "there is no network %q; see `overlayctl network ls`", ref)
 }
 
+// enterAt is enter for a member's call about the node or network ref, which it returns.
+func enterAt[T any](c *Cluster, change bool, find func(ref string) (*T, error), ref string) (*T, error) {
+	if err := c.enter(true, change); err != nil {
+		return nil, err
+	}
+	found, err := find(ref)
+	if err != nil {
+		c.mu.Unlock()
+	}
+	return found, err
+}
+
 // ListNodes implements api.Members.
 func (c *Cluster) ListNodes(context.Context, *overlaydv1.ListNodesRequest) (*overlaydv1.ListNodesResponse, error) {
 	if err := c.enter(true, false); err != nil {
@@ -44,27 +56,21 @@ func (c *Cluster) ListNodes(context.Context, *overlaydv1.ListNodesRequest) (*ove
 
 // GetNode implements api.Members.
 func (c *Cluster) GetNode(_ context.Context, req *overlaydv1.GetNodeRequest) (*overlaydv1.GetNodeResponse, error) {
-	if err := c.enter(true, false); err != nil {
-		return nil, err
-	}
-	defer c.mu.Unlock()
-	n, err := c.node(req.Node)
+	n, err := enterAt(c, false, c.node, req.Node)
 	if err != nil {
 		return nil, err
 	}
+	defer c.mu.Unlock()
 	return &overlaydv1.GetNodeResponse{Node: proto.CloneOf(n)}, nil
 }
 
 // UpdateNode implements api.Members.
 func (c *Cluster) UpdateNode(_ context.Context, req *overlaydv1.UpdateNodeRequest) (*overlaydv1.UpdateNodeResponse, error) {
-	if err := c.enter(true, true); err != nil {
-		return nil, err
-	}
-	defer c.mu.Unlock()
-	n, err := c.node(req.Node)
+	n, err := enterAt(c, true, c.node, req.Node)
 	if err != nil {
 		return nil, err
 	}
+	defer c.mu.Unlock()
 	if req.Role == api.RoleWorker && n.Role == api.RoleManager && c.managers() == 1 {
 		return nil, api.Errorf(api.Refused, "role", "%s is the last manager; promote another node first", n.Name)
 	}
@@ -82,14 +88,11 @@ func (c *Cluster) UpdateNode(_ context.Context, req *overlaydv1.UpdateNodeReques
 
 // RemoveNode implements api.Members.
 func (c *Cluster) RemoveNode(_ context.Context, req *overlaydv1.RemoveNodeRequest) (*overlaydv1.RemoveNodeResponse, error) {
-	if err := c.enter(true, true); err != nil {
-		return nil, err
-	}
-	defer c.mu.Unlock()
-	n, err := c.node(req.Node)
+	n, err := enterAt(c, true, c.node, req.Node)
 	if err != nil {
 		return nil, err
 	}
+	defer c.mu.Unlock()
 	if n.Status == api.NodeReady && !req.Force {
 		return nil, api.Errorf(api.Refused, "node", "%s is up; run `overlayctl leave` there, or use --force", n.Name)
 	}
@@ -133,27 +136,21 @@ func (c *Cluster) ListClusterNetworks(context.Context, *overlaydv1.ListClusterNe
 
 // GetNetwork implements api.Networks.
 func (c *Cluster) GetNetwork(_ context.Context, req *overlaydv1.GetNetworkRequest) (*overlaydv1.GetNetworkResponse, error) {
-	if err := c.enter(true, false); err != nil {
-		return nil, err
-	}
-	defer c.mu.Unlock()
-	n, err := c.network(req.Network)
+	n, err := enterAt(c, false, c.network, req.Network)
 	if err != nil {
 		return nil, err
 	}
+	defer c.mu.Unlock()
 	return &overlaydv1.GetNetworkResponse{Network: proto.CloneOf(n)}, nil
 }
 
 // UpdateNetwork implements api.Ways.
 func (c *Cluster) UpdateNetwork(_ context.Context, req *overlaydv1.UpdateNetworkRequest) (*overlaydv1.UpdateNetworkResponse, error) {
-	if err := c.enter(true, true); err != nil {
-		return nil, err
-	}
-	defer c.mu.Unlock()
-	n, err := c.network(req.Network)
+	n, err := enterAt(c, true, c.network, req.Network)
 	if err != nil {
 		return nil, err
 	}
+	defer c.mu.Unlock()
 	if req.Internal != nil {
 		n.WayOut = !*req.Internal
 	}
@@ -168,14 +165,11 @@ func (c *Cluster) UpdateNetwork(_ context.Context, req *overlaydv1.UpdateNetwork
 
 // RemoveNetwork implements api.Networks.
 func (c *Cluster) RemoveNetwork(_ context.Context, req *overlaydv1.RemoveNetworkRequest) (*overlaydv1.RemoveNetworkResponse, error) {
-	if err := c.enter(true, true); err != nil {
-		return nil, err
-	}
-	defer c.mu.Unlock()
-	n, err := c.network(req.Network)
+	n, err := enterAt(c, true, c.network, req.Network)
 	if err != nil {
 		return nil, err
 	}
+	defer c.mu.Unlock()
 	if n.Endpoints > 0 {
 		return nil, api.Errorf(api.InUse, "network", "%s still has endpoints, %d of them; remove them first", n.Name, n.Endpoints)
 	}
@@ -185,14 +179,11 @@ func (c *Cluster) RemoveNetwork(_ context.Context, req *overlaydv1.RemoveNetwork
 
 // AddEndpoint implements api.Endpoints.
 func (c *Cluster) AddEndpoint(_ context.Context, req *overlaydv1.AddEndpointRequest) (*overlaydv1.AddEndpointResponse, error) {
-	if err := c.enter(true, true); err != nil {
-		return nil, err
-	}
-	defer c.mu.Unlock()
-	n, err := c.network(req.Network)
+	n, err := enterAt(c, true, c.network, req.Network)
 	if err != nil {
 		return nil, err
 	}
+	defer c.mu.Unlock()
 	self := c.self()
 	e := &overlaydv1.Endpoint{
 		Id: c.id(), Network: n.Name, NetworkId: n.Id, Name: req.Name, Ips: req.Ips, Mac: req.Mac, Node: self.GetName(), NodeId: self.GetId(),
@@ -245,11 +236,12 @@ func (c *Cluster) ListEndpoints(_ context.Context, req *overlaydv1.ListEndpoints
 
 // UpdateEndpoint implements api.Ways.
 func (c *Cluster) UpdateEndpoint(_ context.Context, req *overlaydv1.UpdateEndpointRequest) (*overlaydv1.UpdateEndpointResponse, error) {
-	if err := c.enter(true, true); err != nil {
+	n, err := enterAt(c, true, c.network, req.Network)
+	if err != nil {
 		return nil, err
 	}
 	defer c.mu.Unlock()
-	e, err := c.endpoint(req.Network, req.Endpoint)
+	e, err := c.endpoint(n, req.Endpoint)
 	if err != nil {
 		return nil, err
 	}
@@ -264,12 +256,8 @@ func (c *Cluster) UpdateEndpoint(_ context.Context, req *overlaydv1.UpdateEndpoi
 	return &overlaydv1.UpdateEndpointResponse{Endpoint: proto.CloneOf(e)}, nil
 }
 
-// endpoint finds one by its name or ID, and that of its network.
-func (c *Cluster) endpoint(network, name string) (*overlaydv1.Endpoint, error) {
-	n, err := c.network(network)
-	if err != nil {
-		return nil, err
-	}
+// endpoint finds one of a network by its name or ID.
+func (c *Cluster) endpoint(n *overlaydv1.ClusterNetwork, name string) (*overlaydv1.Endpoint, error) {
 	for _, e := range c.c.Endpoints {
 		if e.NetworkId == n.Id && (e.Name == name || e.Id == name) {
 			return e, nil
@@ -280,17 +268,16 @@ func (c *Cluster) endpoint(network, name string) (*overlaydv1.Endpoint, error) {
 
 // RemoveEndpoint implements api.Endpoints.
 func (c *Cluster) RemoveEndpoint(_ context.Context, req *overlaydv1.RemoveEndpointRequest) (*overlaydv1.RemoveEndpointResponse, error) {
-	if err := c.enter(true, true); err != nil {
-		return nil, err
-	}
-	defer c.mu.Unlock()
-	gone, err := c.endpoint(req.Network, req.Endpoint)
+	n, err := enterAt(c, true, c.network, req.Network)
 	if err != nil {
 		return nil, err
 	}
-	if n, err := c.network(req.Network); err == nil {
-		n.Endpoints--
+	defer c.mu.Unlock()
+	gone, err := c.endpoint(n, req.Endpoint)
+	if err != nil {
+		return nil, err
 	}
+	n.Endpoints--
 	c.c.Endpoints = slices.DeleteFunc(c.c.Endpoints, func(e *overlaydv1.Endpoint) bool { return e == gone })
 	return &overlaydv1.RemoveEndpointResponse{}, nil
 }

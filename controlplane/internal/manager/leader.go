@@ -1,6 +1,7 @@
 package manager
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -124,12 +125,8 @@ func (s *Server) lateLeases(now time.Time) (ids []string) {
 		if e.LeaseEnd.AsTime().Sub(now) <= state.MaxLease {
 			continue
 		}
-		first, known := s.late[e.Id]
-		if !known {
-			first = now
-		}
-		seen[e.Id] = first
-		if now.Sub(first) >= longLease {
+		seen[e.Id] = cmp.Or(s.late[e.Id], now)
+		if now.Sub(seen[e.Id]) >= longLease {
 			ids = append(ids, e.Id)
 		}
 	}
