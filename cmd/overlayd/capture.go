@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -11,6 +12,7 @@ import (
 
 	"connectrpc.com/connect"
 
+	"github.com/overlayd/overlayd/cmd/internal/service"
 	"github.com/overlayd/overlayd/controlplane/api"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
@@ -22,19 +24,6 @@ import (
 )
 
 var _ api.Capturer = (*node)(nil)
-
-// capturer is a VTEP that shows packets.
-type capturer interface {
-	Capture(context.Context, vtep.CaptureConfig, func(vtep.Captures) error) error
-}
-
-// Capture has the tunnel show packets, if there is one that can.
-func (l *late) Capture(ctx context.Context, cfg vtep.CaptureConfig, each func(vtep.Captures) error) error {
-	if t, ok := l.now().(capturer); ok {
-		return t.Capture(ctx, cfg, each)
-	}
-	return api.Errorf(api.NotFound, "", "this host has no networks yet")
-}
 
 // Capture implements api.Capturer.
 func (n *node) Capture(ctx context.Context, req *overlaydv1.CaptureRequest, send func(*overlaydv1.CaptureResponse) error) error {
@@ -83,21 +72,13 @@ func outward(ctx context.Context, err error) error {
 
 // captureOn captures on one node of the cluster; nil is this one.
 func (n *node) captureOn(ctx context.Context, x *statev1.Node, spec *peerv1.CaptureRequest, send func(*overlaydv1.CaptureResponse) error) error {
-	if x == nil || n.isSelf(x.Id) {
+	if x == nil || x.Id == n.member.id() {
 		return n.captureHere(ctx, spec, false, send)
 	}
 	if err := n.member.cp.Capture(ctx, x.Id, spec, send); err != nil {
 		return fmt.Errorf("node %s: %w", x.Name, err)
 	}
 	return nil
-}
-
-func (n *node) isSelf(id string) bool {
-	if n.member == nil {
-		return false
-	}
-	self, _ := n.member.cp.Self()
-	return id == self
 }
 
 // captureForPeer captures on this host for another node. Only managers get packets of encrypted networks.
@@ -127,12 +108,8 @@ func (n *node) captureHere(ctx context.Context, spec *peerv1.CaptureRequest, ski
 	}
 	cfg := vtep.CaptureConfig{VNI: addr.VNI(spec.Vni), Filter: f, Snap: int(min(max(spec.SnapLength, 1), api.MaxSnap)), SkipSealed: skipEncrypted}
 	copy(cfg.MAC[:], spec.Mac)
-	t, ok := n.tun.(capturer)
-	if !ok {
-		return connect.NewError(connect.CodeUnimplemented, errors.New("this node shows no packets"))
-	}
 	name := n.member.name(n.name)
-	return t.Capture(ctx, cfg, func(c vtep.Captures) error {
+	return n.tun.Capture(ctx, cfg, func(c vtep.Captures) error {
 		packets := make([]overlaydv1.CapturedPacket, len(c.Packets))
 		res := &overlaydv1.CaptureResponse{Node: name, Missed: c.Missed, MissedDrops: c.Unseen, Packets: make([]*overlaydv1.CapturedPacket, len(packets))}
 		for i := range packets {
@@ -151,7 +128,7 @@ func (n *node) captureHere(ctx context.Context, spec *peerv1.CaptureRequest, ski
 // captureNodes returns where to capture; nil stands for this host. An endpoint is captured where it is, unless other nodes
 // are asked for.
 func (n *node) captureNodes(req *overlaydv1.CaptureRequest, at string) ([]*statev1.Node, error) {
-	if n.member == nil || n.member.name("") == "" {
+	if n.member.name("") == "" {
 		if req.Cluster || len(req.Hosts) > 0 {
 			return nil, api.ErrNotMember()
 		}
@@ -163,12 +140,9 @@ func (n *node) captureNodes(req *overlaydv1.CaptureRequest, at string) ([]*state
 	}
 	var out []*statev1.Node
 	for _, h := range req.Hosts {
-		x := t.Node(h)
-		if x == nil {
-			x = t.NodeByName(h)
-		}
-		if x == nil {
-			return nil, api.Errorf(api.NotFound, "hosts", "there is no node %q: see `overlayctl node ls`", h)
+		x, err := service.FindNode(t, "hosts", h)
+		if err != nil {
+			return nil, err
 		}
 		if !slices.ContainsFunc(out, func(o *statev1.Node) bool { return o.Id == x.Id }) {
 			out = append(out, x)
@@ -196,21 +170,15 @@ func (n *node) captureTarget(target string) (spec *peerv1.CaptureRequest, at str
 		return nil, "", api.Errorf(api.NotFound, "target", "this host has no network %q: see `overlayctl network ls`", target)
 	}
 	t := n.member.cp.Tables()
-	networkOf := func(name string) *statev1.Network {
-		if x := t.Network(name); x != nil {
-			return x
-		}
-		return t.NetworkByName(name)
-	}
-	if x := networkOf(target); x != nil {
+	if x, err := service.FindNetwork(t, "target", target); err == nil {
 		spec.Vni = x.Vni
 		return spec, "", nil
 	}
 	networks, name := t.Networks(), target
 	if before, behind, ok := strings.Cut(target, "/"); ok {
-		x := networkOf(before)
-		if x == nil {
-			return nil, "", api.Errorf(api.NotFound, "target", "there is no network %q: see `overlayctl network ls`", before)
+		x, err := service.FindNetwork(t, "target", before)
+		if err != nil {
+			return nil, "", err
 		}
 		networks, name = []*statev1.Network{x}, behind
 	}
@@ -218,14 +186,8 @@ func (n *node) captureTarget(target string) (spec *peerv1.CaptureRequest, at str
 	ip, _ := netip.ParseAddr(name)
 	for _, x := range networks {
 		e := t.Endpoint(name)
-		if e != nil && e.Network != x.Id {
-			e = nil
-		}
-		if e == nil {
-			e = t.EndpointByName(x.Id, name)
-		}
-		if e == nil {
-			e = t.EndpointByIP(x.Id, ip)
+		if e.GetNetwork() != x.Id {
+			e = cmp.Or(t.EndpointByName(x.Id, name), t.EndpointByIP(x.Id, ip))
 		}
 		if e != nil {
 			spec.Vni, spec.Mac, at = x.Vni, e.Mac, e.Node

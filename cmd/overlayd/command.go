@@ -91,7 +91,6 @@ overlayctl join.
 
 Exit codes: 0 after such a signal, 1 if something failed, 2 if the command line
 or the configuration file is wrong.`,
-		Args:              cobra.NoArgs,
 		SilenceErrors:     true,
 		SilenceUsage:      true,
 		Version:           api.VersionLine(api.BuildVersion()),

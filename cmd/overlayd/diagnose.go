@@ -38,8 +38,8 @@ func (n *node) Diagnose(ctx context.Context, req *overlaydv1.DiagnoseRequest) (*
 
 // examine returns what is not as it should be on this host, after an exchange of test packets if test is set.
 func (n *node) examine(ctx context.Context, test bool) []*overlaydv1.Finding {
-	if t, ok := n.tun.(interface{ TestPaths(context.Context) }); ok && test {
-		t.TestPaths(ctx)
+	if test {
+		n.tun.TestPaths(ctx)
 	}
 	h := &doctor.Host{
 		VTEP: n.tun.Status(), Networks: n.tun.Networks(), Peers: n.tun.Peers(), Paths: n.tun.Paths(), Drops: n.tun.Drops(), Samples: n.tun.Samples(0),
@@ -59,20 +59,26 @@ func (n *node) examine(ctx context.Context, test bool) []*overlaydv1.Finding {
 	return findings
 }
 
+// id returns the ID of this node, or "" if it is in no cluster.
+func (m *member) id() (self string) {
+	if m != nil {
+		self, _ = m.cp.Self()
+	}
+	return self
+}
+
 // name returns what the cluster calls this node; stated if it is in none.
 func (m *member) name(stated string) string {
 	if m == nil {
 		return stated
 	}
-	self, _ := m.cp.Self()
-	return cmp.Or(m.cp.Tables().Node(self).GetName(), stated)
+	return cmp.Or(m.cp.Tables().Node(m.id()).GetName(), stated)
 }
 
 // neighbors are the other nodes of the cluster, by the address that names them as a peer.
 func (m *member) neighbors() map[netip.Addr]doctor.Node {
 	out := map[netip.Addr]doctor.Node{}
-	self, _ := m.cp.Self()
-	alive := m.cp.Alive()
+	self, alive := m.id(), m.cp.Alive()
 	for _, x := range m.cp.Tables().Nodes() {
 		if all := state.Addresses(x); x.Id != self && len(all) > 0 {
 			up, heard := alive[x.Id]

@@ -14,6 +14,7 @@ import (
 	"github.com/overlayd/overlayd/cmd/internal/service"
 	"github.com/overlayd/overlayd/cmd/overlayd/config"
 	"github.com/overlayd/overlayd/cmd/overlayd/docker"
+	"github.com/overlayd/overlayd/internal/loop"
 )
 
 // installedEvery is how often it is looked whether Docker has been installed meanwhile.
@@ -78,9 +79,7 @@ func dockerInstalled(engine string) bool {
 
 func (d *dockerEngine) run(ctx context.Context) error {
 	for d.listener == nil {
-		select {
-		case <-time.After(installedEvery):
-		case <-ctx.Done():
+		if !loop.Sleep(ctx, installedEvery) {
 			return nil
 		}
 		if !dockerInstalled(d.engine) {

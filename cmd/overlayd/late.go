@@ -9,6 +9,7 @@ import (
 	"sync"
 
 	"github.com/overlayd/overlayd/cmd/internal/agent"
+	"github.com/overlayd/overlayd/controlplane/api"
 	"github.com/overlayd/overlayd/internal/loop"
 	"github.com/overlayd/overlayd/vtep"
 	"github.com/overlayd/overlayd/vtep/hostnet"
@@ -183,11 +184,17 @@ func (l *late) Samples(after uint64) []vtep.DropSample {
 	return show(l, func(t tunnel) []vtep.DropSample { return t.Samples(after) })
 }
 
-// TestPaths exchanges test packets with the peers, if the tunnel can do that.
 func (l *late) TestPaths(ctx context.Context) {
-	if t, ok := l.now().(interface{ TestPaths(context.Context) }); ok {
+	if t := l.now(); t != nil {
 		t.TestPaths(ctx)
 	}
+}
+
+func (l *late) Capture(ctx context.Context, cfg vtep.CaptureConfig, each func(vtep.Captures) error) error {
+	if t := l.now(); t != nil {
+		return t.Capture(ctx, cfg, each)
+	}
+	return api.Errorf(api.NotFound, "", "this host has no networks yet")
 }
 
 func (l *late) FDB(network string) ([]vtep.FDBEntry, error) {

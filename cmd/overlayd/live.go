@@ -33,11 +33,8 @@ func (n *node) GetLive(ctx context.Context, _ *overlaydv1.GetLiveRequest) (*over
 // figures says how this host does.
 func (n *node) figures() *overlaydv1.Figures {
 	st := n.tun.Status()
-	out := &overlaydv1.Figures{Uptime: durationpb.New(time.Since(n.start))}
+	out := &overlaydv1.Figures{NodeId: n.member.id(), Uptime: durationpb.New(time.Since(n.start))}
 	out.DropsByReason, _ = dropsOf(&st.Unattributed)
-	if n.member != nil {
-		out.NodeId, _ = n.member.cp.Self()
-	}
 	for _, s := range n.tun.Networks() {
 		f := &overlaydv1.NetworkFigures{
 			Name: s.Name, Vni: uint32(s.VNI), Mtu: uint32(s.MTU), BytesIn: s.Counters.UnderlayIn.Bytes, BytesOut: s.Counters.UnderlayOut.Bytes,

@@ -8,7 +8,7 @@ import (
 
 // A host that is in no cluster shows itself.
 func TestNodeLive(t *testing.T) {
-	n := newNode("h1", nil, &fakeTunnel{}, func(string) string { return "" })
+	n := newNode("h1", nil, &fakeTunnel{}, nil)
 	got, err := n.GetLive(t.Context(), &overlaydv1.GetLiveRequest{})
 	if err != nil {
 		t.Fatal(err)

@@ -54,6 +54,12 @@ func (f *fakeTunnel) Run(ctx context.Context) error {
 	}
 }
 
+func (f *fakeTunnel) TestPaths(context.Context) {}
+
+func (f *fakeTunnel) Capture(context.Context, vtep.CaptureConfig, func(vtep.Captures) error) error {
+	return errors.ErrUnsupported
+}
+
 func (f *fakeTunnel) Close() error { f.closed = true; return nil }
 
 func (f *fakeTunnel) Status() vtep.Status {

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"log/slog"
@@ -118,11 +119,7 @@ func (m *member) Run(ctx context.Context, dog *watchdog.Watchdog, ready func()) 
 	if m.docker != nil {
 		group.Go(func() error { return m.docker.run(ctx) })
 	}
-	err := group.Wait()
-	if err == nil {
-		err = ctx.Err()
-	}
-	return err
+	return cmp.Or(group.Wait(), ctx.Err())
 }
 
 // clusterHost is this host as a service.Service asks for it.

@@ -21,31 +21,20 @@ import (
 	"github.com/overlayd/overlayd/vtep/hostnet"
 )
 
-// tables is what a VTEP tells beyond its counters.
-type tables interface {
-	HasNetwork(name string) bool
-	// FDB is sorted by MAC. The error wraps vtep.ErrNoNetwork.
-	FDB(network string) ([]vtep.FDBEntry, error)
-	Drops() []vtep.DropCount
-	Samples(after uint64) []vtep.DropSample
-}
-
 // node shows a VTEP as the api.Node that the local API serves.
 type node struct {
 	tun     view
 	name    string
 	version *overlaydv1.Version
 	start   time.Time
-	// idOf returns the ID of the cluster's network of this name, or "".
-	idOf   func(name string) string
-	host   *hostnet.Host // nil: nothing is known of the host
-	member *member       // nil: the node takes part in no cluster
+	host    *hostnet.Host // nil: nothing is known of the host
+	member  *member       // nil: the node takes part in no cluster
 }
 
 var _ api.Node = (*node)(nil)
 
-func newNode(name string, version *overlaydv1.Version, tun view, idOf func(string) string) *node {
-	return &node{tun: tun, name: name, version: version, start: time.Now(), idOf: idOf}
+func newNode(name string, version *overlaydv1.Version, tun view, m *member) *node {
+	return &node{tun: tun, name: name, version: version, start: time.Now(), member: m}
 }
 
 func (n *node) Status() *overlaydv1.NodeStatus {
@@ -96,7 +85,7 @@ func (n *node) Networks() []*overlaydv1.Network {
 		byReason, sum := dropsOf(&k.Drops)
 		id := ""
 		if s.Sandbox != "" { // those stated by hand have none
-			id = n.idOf(s.Name)
+			id = n.member.networkID(s.Name)
 		}
 		out = append(out, &overlaydv1.Network{
 			NetworkId:   id,
@@ -147,7 +136,7 @@ func (n *node) Networks() []*overlaydv1.Network {
 func (n *node) Peers() []*overlaydv1.Peer {
 	var out []*overlaydv1.Peer
 	for _, p := range n.tun.Peers() {
-		peer := &overlaydv1.Peer{
+		out = append(out, &overlaydv1.Peer{
 			Address:      p.Address.String(),
 			LocalAddress: addressText(p.Local),
 			Device:       p.Device,
@@ -155,17 +144,13 @@ func (n *node) Peers() []*overlaydv1.Peer {
 			Overhead:     uint32(p.Overhead),
 			OverlayMtu:   uint32(p.OverlayMTU),
 			Networks:     p.Networks,
-			Problem:      p.Problem,
+			Problem:      cmp.Or(p.Problem, doctor.Silence(p.Candidates)),
+			LastHeard:    timestamp(p.Heard),
 
 			RemoteAddress: addressText(p.Remote),
 			PathMtu:       uint32(p.PathMTU),
 			Candidates:    candidates(p.Candidates),
-		}
-		if !p.Heard.IsZero() {
-			peer.LastHeard = timestamppb.New(p.Heard)
-		}
-		peer.Problem = cmp.Or(peer.Problem, doctor.Silence(p.Candidates))
-		out = append(out, peer)
+		})
 	}
 	return out
 }
@@ -199,14 +184,9 @@ func (n *node) FDB(network string, after addr.MAC, limit int) ([]*overlaydv1.FDB
 func (n *node) Drops() []*overlaydv1.Drop {
 	var out []*overlaydv1.Drop
 	for _, d := range n.tun.Drops() {
-		if d.Count == 0 {
-			continue
+		if d.Count > 0 {
+			out = append(out, &overlaydv1.Drop{Network: d.Network, Reason: d.Reason.String(), Help: d.Reason.Help(), Count: d.Count, LastTime: timestamp(d.Last)})
 		}
-		row := &overlaydv1.Drop{Network: d.Network, Reason: d.Reason.String(), Help: d.Reason.Help(), Count: d.Count}
-		if !d.Last.IsZero() {
-			row.LastTime = timestamppb.New(d.Last)
-		}
-		out = append(out, row)
 	}
 	return out
 }
@@ -244,6 +224,14 @@ func dropsOf(counts *[forward.NumReasons]uint64) (byReason map[string]uint64, su
 
 func traffic(t vtep.Traffic) *overlaydv1.Traffic {
 	return &overlaydv1.Traffic{Frames: t.Frames, Bytes: t.Bytes}
+}
+
+// timestamp is nil for a time that is not known.
+func timestamp(t time.Time) *timestamppb.Timestamp {
+	if t.IsZero() {
+		return nil
+	}
+	return timestamppb.New(t)
 }
 
 // addressText is "" for an address that is not known.

@@ -23,7 +23,7 @@ func same(t *testing.T, m proto.Message, want string) {
 }
 
 func TestNode(t *testing.T) {
-	n := newNode("h1", &overlaydv1.Version{Version: "v1.2.3"}, &fakeTunnel{}, func(string) string { return "" })
+	n := newNode("h1", &overlaydv1.Version{Version: "v1.2.3"}, &fakeTunnel{}, nil)
 
 	st := n.Status()
 	if st.Pid == 0 || st.StartTime == nil {
@@ -92,7 +92,7 @@ func TestNode(t *testing.T) {
 }
 
 func TestNodeFDB(t *testing.T) {
-	n := newNode("h1", nil, &fakeTunnel{}, func(string) string { return "" })
+	n := newNode("h1", nil, &fakeTunnel{}, nil)
 	for _, c := range []struct {
 		after addr.MAC
 		limit int

@@ -6,7 +6,6 @@ import (
 	"slices"
 
 	"google.golang.org/protobuf/types/known/durationpb"
-	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/overlayd/overlayd/cmd/overlayd/config"
 	"github.com/overlayd/overlayd/cmd/overlayd/metrics"
@@ -35,6 +34,8 @@ func (n *node) Paths() []*overlaydv1.Path {
 			UnderlayMtu: uint32(p.UnderlayMTU),
 			PathMtu:     uint32(p.PathMTU),
 			Learned:     p.Learned,
+			LearnedTime: timestamp(p.LearnedAt),
+			ChosenTime:  timestamp(p.Since),
 			Settled:     p.Settled,
 			OverlayMtu:  uint32(p.OverlayMTU),
 			MssIpv4:     uint32(p.MSSv4),
@@ -44,12 +45,6 @@ func (n *node) Paths() []*overlaydv1.Path {
 			Candidates:  candidates(p.Candidates),
 			Networks:    p.Networks,
 			Problem:     p.Problem,
-		}
-		if !p.LearnedAt.IsZero() {
-			path.LearnedTime = timestamppb.New(p.LearnedAt)
-		}
-		if !p.Since.IsZero() {
-			path.ChosenTime = timestamppb.New(p.Since)
 		}
 		for _, term := range p.Overhead {
 			path.Overhead = append(path.Overhead, &overlaydv1.OverheadTerm{Name: term.Name, Bytes: uint32(term.Bytes)})

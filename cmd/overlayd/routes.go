@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"log/slog"
 	"net/netip"
+	"slices"
 	"sync"
 	"time"
 
@@ -80,11 +81,9 @@ func (r *encryptedRoutes) watchState(ctx context.Context) {
 		if err != nil {
 			return // ctx has ended
 		}
-		changed := u.Replaced
-		for _, d := range u.Deltas {
-			changed = changed || d.Network.GetEncrypted() || d.RemovedNetwork != "" || d.Node != nil
-		}
-		if changed {
+		if u.Replaced || slices.ContainsFunc(u.Deltas, func(d *statev1.Delta) bool {
+			return d.Network.GetEncrypted() || d.RemovedNetwork != "" || d.Node != nil
+		}) {
 			r.wake.Notify()
 		}
 	}

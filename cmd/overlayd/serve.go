@@ -26,24 +26,25 @@ import (
 	"github.com/overlayd/overlayd/vtep/hostnet"
 )
 
-// runner forwards until ctx ends. *vtep.VTEP is one.
-type runner interface {
-	Run(ctx context.Context) error
-	Close() error
-}
-
 // tunnel is a VTEP, as the daemon uses it.
 type tunnel interface {
-	runner
 	view
 	agent.VTEP
 	SetAddresses([]netip.Addr) error
+	Run(context.Context) error
+	Close() error
 }
 
 // view is what a VTEP shows.
 type view interface {
 	metrics.Source
-	tables
+	HasNetwork(name string) bool
+	// FDB is sorted by MAC. The error wraps vtep.ErrNoNetwork.
+	FDB(network string) ([]vtep.FDBEntry, error)
+	Drops() []vtep.DropCount
+	Samples(after uint64) []vtep.DropSample
+	TestPaths(context.Context)
+	Capture(context.Context, vtep.CaptureConfig, func(vtep.Captures) error) error
 }
 
 // scraped is where the metrics come from.
@@ -138,9 +139,8 @@ func serve(ctx context.Context, cfg *config.Config, sys system, log *slog.Logger
 	}
 
 	version := api.BuildVersion()
-	shown := newNode(cfg.Node, version, tun, member.networkID)
+	shown := newNode(cfg.Node, version, tun, member)
 	if member != nil {
-		shown.member = member
 		member.cp.SetExaminer(shown.examine)
 		member.cp.SetFigures(shown.figures)
 		member.cp.SetCapturer(shown.captureForPeer)

@@ -79,7 +79,8 @@ func (a *Allocator) Reconcile(ctx context.Context, networks []Network, spares bo
 	gateways, cancel := context.WithTimeout(ctx, requestTime)
 	defer cancel()
 	for _, n := range networks {
-		inUse, recent := a.usage(n.Id)
+		inUse := len(a.table.On(n.Id)) > 0
+		recent := a.use(n.Id, inUse) <= linger
 		a.reconcileGateway(gateways, n, inUse, recent)
 		keep, more := roomFor(n)
 		want := 0
@@ -105,14 +106,8 @@ func (a *Allocator) Reconcile(ctx context.Context, networks []Network, spares bo
 	}
 }
 
-// usage reports whether this host has containers on a network, and whether it has had some within linger. A network that is
-// new to this process counts as just used.
-func (a *Allocator) usage(network string) (now, recently bool) {
-	now = len(a.table.On(network)) > 0
-	return now, a.use(network, now) <= linger
-}
-
-// use returns how long ago a network was last used, after noting whether it is used now.
+// use returns how long ago a network was last used, after noting whether it is used now. A network that is new to this
+// process counts as just used.
 func (a *Allocator) use(network string, now bool) time.Duration {
 	a.mu.Lock()
 	defer a.mu.Unlock()

@@ -9,6 +9,7 @@ import (
 	"net/netip"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/sync/semaphore"
@@ -56,8 +57,7 @@ type Exchange struct {
 	log  *slog.Logger
 	wake loop.Signal
 
-	wantedMu sync.Mutex
-	wanted   []netip.Addr // peers for which the VTEP needs a key, as it said last
+	wanted atomic.Pointer[[]netip.Addr] // peers for which the VTEP needs a key, as it said last
 
 	mu    sync.Mutex
 	vtep  VTEP                // nil while there is none
@@ -126,23 +126,19 @@ func (r *Exchange) drop(id string) {
 
 // want records the peers for which the VTEP needs a key. The VTEP repeats this every second.
 func (r *Exchange) want(peers []netip.Addr) {
-	r.wantedMu.Lock()
-	defer r.wantedMu.Unlock()
-	r.wanted = peers
+	r.wanted.Store(&peers)
 	r.wake.Notify()
 }
 
 // takeWanted schedules requests to the nodes that the VTEP has named since the last time. r.mu is held.
 func (r *Exchange) takeWanted() {
-	r.wantedMu.Lock()
-	wanted := make(map[netip.Addr]bool, len(r.wanted))
-	for _, a := range r.wanted {
-		wanted[a] = true
-	}
-	r.wanted = nil
-	r.wantedMu.Unlock()
-	if len(wanted) == 0 {
+	peers := r.wanted.Swap(nil)
+	if peers == nil {
 		return
+	}
+	wanted := make(map[netip.Addr]bool, len(*peers))
+	for _, a := range *peers {
+		wanted[a] = true
 	}
 	now := time.Now()
 	for _, p := range r.peers {

@@ -46,7 +46,7 @@ func (s *Service) AddEndpoint(ctx context.Context, req *overlaydv1.AddEndpointRe
 		s.agent.IPAM.LeaderIsBack()
 		leaderless = false
 	}
-	n, err := s.networkNamed("network", req.Network)
+	n, err := FindNetwork(s.cp.Tables(), "network", req.Network)
 	if err != nil {
 		return nil, err
 	}
@@ -126,7 +126,7 @@ func (s *Service) AddEndpoint(ctx context.Context, req *overlaydv1.AddEndpointRe
 // needsLeader reports whether this node's copy alone would refuse a request that the managers may grant: the copy lacks the network,
 // or the container's name or address still belongs to its endpoint from before a reboot.
 func (s *Service) needsLeader(req *overlaydv1.AddEndpointRequest) bool {
-	n, err := s.networkNamed("network", req.Network)
+	n, err := FindNetwork(s.cp.Tables(), "network", req.Network)
 	if err != nil {
 		return true
 	}
@@ -219,19 +219,15 @@ func permitted(e *statev1.Endpoint, req *overlaydv1.UpdateEndpointRequest) (*sta
 
 // endpointNamed finds an endpoint, and its network, by their names or IDs.
 func (s *Service) endpointNamed(network, name string) (*statev1.Network, *statev1.Endpoint, error) {
-	n, err := s.networkNamed("network", network)
+	n, err := FindNetwork(s.cp.Tables(), "network", network)
 	if err != nil {
 		return nil, nil, err
 	}
 	t := s.cp.Tables()
-	e := t.Endpoint(name)
-	if e == nil {
-		e = t.EndpointByName(n.Id, name)
+	e := s.agent.Table.Local(cmp.Or(t.Endpoint(name), t.EndpointByName(n.Id, name)))
+	if e == nil || e.Id != name && e.Name != name { // another container has taken the endpoint
+		e = s.agent.Table.Local(t.Endpoint(s.unreported(n.Id, name)))
 	}
-	if e = s.agent.Table.Local(e); e == nil || e.Id != name && e.Name != name { // another container has taken the endpoint
-		e = t.Endpoint(s.unreported(n.Id, name))
-	}
-	e = s.agent.Table.Local(e)
 	if e == nil || e.Network != n.Id {
 		return nil, nil, api.Errorf(api.NotFound, "endpoint", "network %s has no endpoint %q: see `overlayctl endpoint ls %s`", n.Name, name, n.Name)
 	}
@@ -363,15 +359,10 @@ func (s *Service) showEndpoint(e *statev1.Endpoint, here map[string]vtep.Attache
 		Id: e.Id, NetworkId: e.Network, Name: e.Name, Ips: e.Ips, Mac: convert.MACText(e.Mac), NodeId: e.Node,
 		Generation: e.Generation, Status: api.EndpointAttached, Aliases: e.Aliases, Host: e.Host,
 		AllowAddresses: withoutLength(e.AllowAddresses), Router: e.Router, AllowMacs: convert.MACTexts(e.AllowMacs),
+		Network: t.Network(e.Network).GetName(), Node: t.Node(e.Node).GetName(),
 	}
 	if e.LeaseEnd != nil {
 		out.Status = api.EndpointPending
-	}
-	if n := t.Network(e.Network); n != nil {
-		out.Network = n.Name
-	}
-	if n := t.Node(e.Node); n != nil {
-		out.Node = n.Name
 	}
 	if a, ok := here[e.Id]; ok {
 		out.Netns, out.Interface, out.Mtu = a.NetNS, a.Interface, uint32(a.MTU)
@@ -418,7 +409,7 @@ func (s *Service) ListEndpoints(ctx context.Context, req *overlaydv1.ListEndpoin
 	}
 	network, node := "", ""
 	if req.Network != "" {
-		n, err := s.networkNamed("network", req.Network)
+		n, err := FindNetwork(s.cp.Tables(), "network", req.Network)
 		if err != nil {
 			return nil, err
 		}
@@ -427,7 +418,7 @@ func (s *Service) ListEndpoints(ctx context.Context, req *overlaydv1.ListEndpoin
 	if req.Node == api.ThisNode {
 		node = self
 	} else if req.Node != "" {
-		n, err := s.node("node", req.Node)
+		n, err := FindNode(s.cp.Tables(), "node", req.Node)
 		if err != nil {
 			return nil, err
 		}

@@ -1,11 +1,30 @@
 package service
 
 import (
+	"cmp"
 	"net/netip"
 	"strings"
 
+	"github.com/overlayd/overlayd/controlplane/api"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
+	"github.com/overlayd/overlayd/controlplane/state"
 )
+
+// FindNetwork finds a network by its ID or name, which a request has in field.
+func FindNetwork(t *state.Replica, field, name string) (*statev1.Network, error) {
+	if n := cmp.Or(t.Network(name), t.NetworkByName(name)); n != nil {
+		return n, nil
+	}
+	return nil, api.Errorf(api.NotFound, field, "there is no network %q: see `overlayctl network ls`", name)
+}
+
+// FindNode finds a node by its ID or name, which a request has in field.
+func FindNode(t *state.Replica, field, name string) (*statev1.Node, error) {
+	if n := cmp.Or(t.Node(name), t.NodeByName(name)); n != nil {
+		return n, nil
+	}
+	return nil, api.Errorf(api.NotFound, field, "there is no node %q: see `overlayctl node ls`", name)
+}
 
 // Find returns the endpoints that a text may mean: an ID, NAME, NETWORK/NAME or, as containers write it, NAME.NETWORK, or an IP
 // address. A name may be a further one, as Docker containers have them.

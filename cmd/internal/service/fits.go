@@ -54,7 +54,6 @@ func (s *Service) tight() []string {
 	paths, _ := s.agent.Paths()
 	const ethernet = 1500 // bytes, which everybody believes in
 	var out []string
-	more := 0
 	for _, p := range paths {
 		var found string
 		switch {
@@ -67,14 +66,10 @@ func (s *Service) tight() []string {
 		default:
 			continue
 		}
-		if len(out) == mostTight {
-			more++
-			continue
-		}
 		out = append(out, fmt.Sprintf("%s, which leaves %d to the overlay; interfaces follow by themselves", found, p.OverlayMTU))
 	}
-	if more > 0 {
-		out = append(out, fmt.Sprintf("%d more such paths: overlayctl mtu shows all", more))
+	if more := len(out) - mostTight; more > 0 {
+		out = append(out[:mostTight], fmt.Sprintf("%d more such paths: overlayctl mtu shows all", more))
 	}
 	return out
 }

@@ -14,16 +14,13 @@ import (
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 )
 
-// networkNamed finds a network by its name or ID.
-func (s *Service) networkNamed(field, name string) (*statev1.Network, error) {
-	t := s.cp.Tables()
-	if n := t.Network(name); n != nil {
-		return n, nil
+// showNetworks returns all networks, sorted by name.
+func (s *Service) showNetworks() (out []*overlaydv1.ClusterNetwork) {
+	for _, n := range s.cp.Tables().Networks() {
+		out = append(out, s.showNetwork(n))
 	}
-	if n := t.NetworkByName(name); n != nil {
-		return n, nil
-	}
-	return nil, api.Errorf(api.NotFound, field, "there is no network %q: see `overlayctl network ls`", name)
+	slices.SortFunc(out, func(a, b *overlaydv1.ClusterNetwork) int { return cmp.Compare(a.Name, b.Name) })
+	return out
 }
 
 func (s *Service) showNetwork(n *statev1.Network) *overlaydv1.ClusterNetwork {
@@ -86,7 +83,7 @@ func (s *Service) UpdateNetwork(ctx context.Context, req *overlaydv1.UpdateNetwo
 	if err := s.agreed(ctx); err != nil {
 		return nil, err
 	}
-	n, err := s.networkNamed("network", req.Network)
+	n, err := FindNetwork(s.cp.Tables(), "network", req.Network)
 	if err != nil {
 		return nil, err
 	}
@@ -106,12 +103,7 @@ func (s *Service) ListClusterNetworks(ctx context.Context, _ *overlaydv1.ListClu
 	if err := s.fresh(ctx); err != nil {
 		return nil, err
 	}
-	res := &overlaydv1.ListClusterNetworksResponse{}
-	for _, n := range s.cp.Tables().Networks() {
-		res.Networks = append(res.Networks, s.showNetwork(n))
-	}
-	slices.SortFunc(res.Networks, func(a, b *overlaydv1.ClusterNetwork) int { return cmp.Compare(a.Name, b.Name) })
-	return res, nil
+	return &overlaydv1.ListClusterNetworksResponse{Networks: s.showNetworks()}, nil
 }
 
 // GetNetwork returns one network.
@@ -119,7 +111,7 @@ func (s *Service) GetNetwork(ctx context.Context, req *overlaydv1.GetNetworkRequ
 	if err := s.fresh(ctx); err != nil {
 		return nil, err
 	}
-	n, err := s.networkNamed("network", req.Network)
+	n, err := FindNetwork(s.cp.Tables(), "network", req.Network)
 	if err != nil {
 		return nil, err
 	}
@@ -131,7 +123,7 @@ func (s *Service) RemoveNetwork(ctx context.Context, req *overlaydv1.RemoveNetwo
 	if err := s.agreed(ctx); err != nil {
 		return nil, err
 	}
-	n, err := s.networkNamed("network", req.Network)
+	n, err := FindNetwork(s.cp.Tables(), "network", req.Network)
 	if err != nil {
 		return nil, err
 	}

@@ -44,28 +44,6 @@ func (s *Service) fresh(ctx context.Context) error {
 	return ctx.Err()
 }
 
-// node finds a node by its name or ID.
-func (s *Service) node(field, name string) (*statev1.Node, error) {
-	t := s.cp.Tables()
-	if n := t.Node(name); n != nil {
-		return n, nil
-	}
-	if n := t.NodeByName(name); n != nil {
-		return n, nil
-	}
-	return nil, api.Errorf(api.NotFound, field, "there is no node %q: see `overlayctl node ls`", name)
-}
-
-// self is this node, as the API shows it.
-func (s *Service) self() (*overlaydv1.Node, error) {
-	id, _ := s.cp.Self()
-	n := s.cp.Tables().Node(id)
-	if n == nil {
-		return nil, api.Errorf(api.Unavailable, "", "this node has not learned of itself from the managers yet: see `overlayctl cluster status`")
-	}
-	return s.show(n, controlplane.RaftStatus{}), nil
-}
-
 func controlOf(n *statev1.Node) string {
 	return netip.AddrPortFrom(state.Addresses(n)[0], uint16(n.ControlPort)).String()
 }
@@ -133,8 +111,8 @@ func troubled(raft controlplane.RaftStatus, id string) string {
 }
 
 // raft returns what is known of Raft; that may be nothing.
-func (s *Service) raft(ctx context.Context) controlplane.RaftStatus {
-	ctx, cancel := context.WithTimeout(ctx, raftTime)
+func (s *Service) raft(ctx context.Context, wait time.Duration) controlplane.RaftStatus {
+	ctx, cancel := context.WithTimeout(ctx, wait)
 	defer cancel()
 	st, err := s.cp.Raft(ctx)
 	if err != nil {
@@ -148,13 +126,17 @@ func (s *Service) ListNodes(ctx context.Context, _ *overlaydv1.ListNodesRequest)
 	if err := s.fresh(ctx); err != nil {
 		return nil, err
 	}
-	raft := s.raft(ctx)
-	res := &overlaydv1.ListNodesResponse{}
+	return &overlaydv1.ListNodesResponse{Nodes: s.showNodes(ctx)}, nil
+}
+
+// showNodes returns all nodes, sorted by name.
+func (s *Service) showNodes(ctx context.Context) (out []*overlaydv1.Node) {
+	raft := s.raft(ctx, raftTime)
 	for _, n := range s.cp.Tables().Nodes() {
-		res.Nodes = append(res.Nodes, s.show(n, raft))
+		out = append(out, s.show(n, raft))
 	}
-	slices.SortFunc(res.Nodes, func(a, b *overlaydv1.Node) int { return cmp.Compare(a.Name, b.Name) })
-	return res, nil
+	slices.SortFunc(out, func(a, b *overlaydv1.Node) int { return cmp.Compare(a.Name, b.Name) })
+	return out
 }
 
 // GetNode returns one member.
@@ -162,11 +144,11 @@ func (s *Service) GetNode(ctx context.Context, req *overlaydv1.GetNodeRequest) (
 	if err := s.fresh(ctx); err != nil {
 		return nil, err
 	}
-	n, err := s.node("node", req.Node)
+	n, err := FindNode(s.cp.Tables(), "node", req.Node)
 	if err != nil {
 		return nil, err
 	}
-	return &overlaydv1.GetNodeResponse{Node: s.show(n, s.raft(ctx))}, nil
+	return &overlaydv1.GetNodeResponse{Node: s.show(n, s.raft(ctx, raftTime))}, nil
 }
 
 // UpdateNode changes a member.
@@ -174,7 +156,7 @@ func (s *Service) UpdateNode(ctx context.Context, req *overlaydv1.UpdateNodeRequ
 	if err := s.agreed(ctx); err != nil {
 		return nil, err
 	}
-	n, err := s.node("node", req.Node)
+	n, err := FindNode(s.cp.Tables(), "node", req.Node)
 	if err != nil {
 		return nil, err
 	}
@@ -199,7 +181,7 @@ func (s *Service) UpdateNode(ctx context.Context, req *overlaydv1.UpdateNodeRequ
 		back()
 		return nil, convert.APIError(err)
 	}
-	return &overlaydv1.UpdateNodeResponse{Node: s.show(res.Node, s.raft(ctx))}, nil
+	return &overlaydv1.UpdateNodeResponse{Node: s.show(res.Node, s.raft(ctx, raftTime))}, nil
 }
 
 // readdress makes this host use other addresses, and adds them to the command for the managers. back reverts the
@@ -244,7 +226,7 @@ func (s *Service) RemoveNode(ctx context.Context, req *overlaydv1.RemoveNodeRequ
 	if err := s.agreed(ctx); err != nil {
 		return nil, err
 	}
-	n, err := s.node("node", req.Node)
+	n, err := FindNode(s.cp.Tables(), "node", req.Node)
 	if err != nil {
 		return nil, err
 	}
@@ -287,11 +269,20 @@ func (s *Service) examine(ctx context.Context) (*overlaydv1.ClusterStatus, []*ov
 	if self == "" {
 		return nil, nil, api.ErrNotMember()
 	}
-	findings := s.problems()
+	var findings []*overlaydv1.Finding
 	add := func(weight, check, format string, args ...any) {
 		findings = append(findings, &overlaydv1.Finding{Weight: weight, Check: check, Problem: fmt.Sprintf(format, args...)})
 	}
 	t := s.cp.Tables()
+	for _, text := range s.cp.Doubles() {
+		add(api.WeightLoss, "node_copied", "%s", text)
+	}
+	findings = slices.Concat(findings, s.cp.Findings(), s.agent.Findings(), s.hiddenServers(t.Networks()...))
+	for _, problems := range s.others {
+		for _, text := range problems() {
+			add(api.WeightRisk, "docker", "%s", text)
+		}
+	}
 	soon, cancel := context.WithTimeout(ctx, freshTime)
 	defer cancel()
 	raft, raftErr := s.cp.Raft(soon)
@@ -314,10 +305,7 @@ func (s *Service) examine(ctx context.Context) (*overlaydv1.ClusterStatus, []*ov
 	voters, reached, unheard := 0, 0, ""
 	var lost []string // managers, each with what is wrong
 	for _, x := range raft.Servers {
-		m := &overlaydv1.Manager{Id: x.ID, Address: x.Address, Voter: x.Voter, Status: api.ManagerUnreachable}
-		if n := t.Node(x.ID); n != nil {
-			m.Name = n.Name
-		}
+		m := &overlaydv1.Manager{Id: x.ID, Name: t.Node(x.ID).GetName(), Address: x.Address, Voter: x.Voter, Status: api.ManagerUnreachable}
 		if x.Trouble == "" {
 			m.Status = api.ManagerReachable
 		} else if x.ID != self { // of which it is said already
@@ -412,19 +400,4 @@ func (s *Service) FinishUpgrade(ctx context.Context, _ *overlaydv1.FinishUpgrade
 		return nil, convert.APIError(err)
 	}
 	return &overlaydv1.FinishUpgradeResponse{Version: s.cp.Tables().Rules()}, nil
-}
-
-// problems returns what is wrong on this host.
-func (s *Service) problems() []*overlaydv1.Finding {
-	var out []*overlaydv1.Finding
-	for _, text := range s.cp.Doubles() {
-		out = append(out, &overlaydv1.Finding{Weight: api.WeightLoss, Check: "node_copied", Problem: text})
-	}
-	out = slices.Concat(out, s.cp.Findings(), s.agent.Findings(), s.hiddenServers(s.cp.Tables().Networks()...))
-	for _, f := range s.others {
-		for _, text := range f() {
-			out = append(out, &overlaydv1.Finding{Weight: api.WeightRisk, Check: "docker", Problem: text})
-		}
-	}
-	return out
 }

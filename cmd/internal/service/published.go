@@ -1,6 +1,7 @@
 package service
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -43,10 +44,7 @@ func (s *Service) republish(ctx context.Context, e *statev1.Endpoint, req *overl
 	defer end()
 	r := s.agent.Table.Get(e.Id)
 	if r == nil {
-		where := e.Node
-		if n := s.cp.Tables().Node(e.Node); n != nil {
-			where = n.Name
-		}
+		where := cmp.Or(s.cp.Tables().Node(e.Node).GetName(), e.Node)
 		return nil, api.Errorf(api.Refused, "endpoint", "it is on node %s, whose ports it is about: run this there", where)
 	}
 	kept, err := publish.Remove(r.Published, req.Unpublish)

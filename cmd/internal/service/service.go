@@ -1,6 +1,7 @@
 package service
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -50,14 +51,10 @@ func (s *Service) Init(ctx context.Context, req *overlaydv1.InitRequest) (*overl
 	if err != nil {
 		return nil, convert.APIError(err)
 	}
-	self, err := s.self()
+	id, self, err := s.joined(ctx)
 	if err != nil {
 		return nil, err
 	}
-	if err := s.agent.CatchUp(ctx); err != nil {
-		return nil, convert.APIError(err)
-	}
-	_, id := s.cp.Self()
 	return &overlaydv1.InitResponse{ClusterId: id, Node: self, Tokens: s.tokens(tokens, "")}, nil
 }
 
@@ -70,26 +67,27 @@ func (s *Service) Join(ctx context.Context, req *overlaydv1.JoinRequest) (*overl
 	if _, err := s.cp.Join(ctx, req.Token, req.Remotes, o); err != nil {
 		return nil, convert.APIError(err)
 	}
-	self, err := s.self()
+	id, self, err := s.joined(ctx)
 	if err != nil {
 		return nil, err
 	}
-	if err := s.agent.CatchUp(ctx); err != nil {
-		return nil, convert.APIError(err)
-	}
-	_, id := s.cp.Self()
 	return &overlaydv1.JoinResponse{ClusterId: id, Node: self}, nil
+}
+
+// joined waits until the VTEP follows the cluster that this node has just entered. It returns the cluster's ID and this node.
+func (s *Service) joined(ctx context.Context) (cluster string, self *overlaydv1.Node, err error) {
+	id, cluster := s.cp.Self()
+	n := s.cp.Tables().Node(id)
+	if n == nil {
+		return "", nil, api.Errorf(api.Unavailable, "", "this node has not learned of itself from the managers yet: see `overlayctl cluster status`")
+	}
+	return cluster, s.show(n, controlplane.RaftStatus{}), convert.APIError(s.agent.CatchUp(ctx))
 }
 
 // options finds out under which addresses this node appears.
 func (s *Service) options(stated []string, name string, remotes []string) (controlplane.Options, error) {
-	o := controlplane.Options{Name: name}
-	if o.Name == "" {
-		o.Name = s.name
-	}
-	var err error
-	o.Addresses, o.Choice, err = advertise.Candidates(s.host, stated, remotes)
-	return o, err
+	addresses, choice, err := advertise.Candidates(s.host, stated, remotes)
+	return controlplane.Options{Name: cmp.Or(name, s.name), Addresses: addresses, Choice: choice}, err
 }
 
 // Leave takes this host out of its cluster.
@@ -167,14 +165,8 @@ func (s *Service) mayLeave(ctx context.Context, self string, req *overlaydv1.Lea
 // mayAbandon returns an error if this manager must not leave without the consent of the others, because too few of them work to go
 // on without it. Nobody else may have the state then.
 func (s *Service) mayAbandon(ctx context.Context, self string, managers int) error {
-	ctx, cancel := context.WithTimeout(ctx, freshTime)
-	defer cancel()
-	raft, err := s.cp.Raft(ctx)
-	if err != nil {
-		s.log.Debug("cannot get the Raft status from a manager", "error", err)
-	}
 	voters, work := 0, 0
-	for _, x := range raft.Servers {
+	for _, x := range s.raft(ctx, freshTime).Servers {
 		switch {
 		case x.ID == self && !x.Voter:
 			return nil // they do without it as it is

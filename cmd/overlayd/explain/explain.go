@@ -13,7 +13,6 @@ import (
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1/peerv1connect"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
-	"github.com/overlayd/overlayd/controlplane/state"
 	"github.com/overlayd/overlayd/dataplane/header"
 	"github.com/overlayd/overlayd/vtep"
 )
@@ -75,17 +74,23 @@ func (x *Explainer) Explain(ctx context.Context, req *overlaydv1.ExplainRequest)
 	if first == self {
 		return x.follow(ctx, ask)
 	}
-	var res *peerv1.ExplainResponse
-	err = x.Cluster.AskExplainer(ctx, first, func(ctx context.Context, c peerv1connect.ExplainServiceClient) (err error) {
-		res, err = c.Explain(ctx, &peerv1.ExplainRequest{Request: ask})
-		return err
-	})
+	res, err := x.ask(ctx, first, ask)
 	if err != nil {
-		w := x.newWalk(from, to, ask)
-		w.unknown(w.nodeName(first), "overlayd", "ask", "nobody can say what becomes of it: "+err.Error(), "")
+		w := &walk{Explainer: x, from: from, to: to}
+		w.steps = at(w.nodeName(first), "overlayd", unknown("ask", "nobody can say what becomes of it: "+err.Error(), ""))
 		return w.response(), nil
 	}
-	return res.Response, nil
+	return res, nil
+}
+
+// ask has another node follow a packet.
+func (x *Explainer) ask(ctx context.Context, node string, req *overlaydv1.ExplainRequest) (*overlaydv1.ExplainResponse, error) {
+	var res *peerv1.ExplainResponse
+	err := x.Cluster.AskExplainer(ctx, node, func(ctx context.Context, c peerv1connect.ExplainServiceClient) (err error) {
+		res, err = c.Explain(ctx, &peerv1.ExplainRequest{Request: req})
+		return err
+	})
+	return res.GetResponse(), err
 }
 
 // Leaves implements controlplane.Explainer.
@@ -130,21 +135,14 @@ func (x *Explainer) find(text string) []*statev1.Endpoint {
 	if all := x.Directory.Find(text); len(all) > 0 {
 		return all
 	}
-	t := x.Cluster.Tables()
-	if n := t.NodeByName(text); n != nil {
+	if n := x.Cluster.Tables().NodeByName(text); n != nil {
 		return []*statev1.Endpoint{{Node: n.Id, Ips: n.Addresses}}
 	}
 	ip, err := netip.ParseAddr(text)
 	if err != nil || ip.Zone() != "" {
 		return nil
 	}
-	e := &statev1.Endpoint{Ips: []string{ip.Unmap().String()}}
-	for _, n := range t.Nodes() {
-		if slices.Contains(state.Addresses(n), ip.Unmap()) {
-			e.Node = n.Id
-		}
-	}
-	return []*statev1.Endpoint{e}
+	return []*statev1.Endpoint{{Node: x.node(ip.Unmap()).GetId(), Ips: []string{ip.Unmap().String()}}}
 }
 
 // portOf returns the port that a host has on the network of an endpoint, by which it speaks to that, or from if it has none.

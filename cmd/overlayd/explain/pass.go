@@ -5,9 +5,6 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/overlayd/overlayd/controlplane/api"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1/peerv1connect"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 	"github.com/overlayd/overlayd/dataplane/forward"
@@ -17,13 +14,10 @@ import (
 
 // pass tells what this host does with a packet that comes in by a device, or from outside, to be routed or for the host itself.
 func (w *walk) pass(ctx context.Context, host Host, device string, p vtep.Packet) {
-	step := func(s *overlaydv1.Step) {
-		s.Node, s.Place = w.self(), "routes of this host"
-		w.add(s)
-	}
+	step := func(s *overlaydv1.Step) { w.here("routes of this host", s) }
 	r, err := host.Pass(device, p)
 	if err != nil {
-		step(&overlaydv1.Step{Check: "pass", Outcome: api.OutcomeUnknown, Decision: "nobody can say what this host does with it: " + err.Error()})
+		step(unknown("pass", "nobody can say what this host does with it: "+err.Error(), ""))
 		return
 	}
 	switch {
@@ -72,18 +66,12 @@ func (w *walk) pass(ctx context.Context, host Host, device string, p vtep.Packet
 
 // enter has another node tell what becomes of a packet that comes to it from outside of the network.
 func (w *walk) enter(ctx context.Context, n *statev1.Node, p vtep.Packet) {
-	var res *peerv1.ExplainResponse
-	err := w.Cluster.AskExplainer(ctx, n.Id, func(ctx context.Context, c peerv1connect.ExplainServiceClient) (err error) {
-		res, err = c.Explain(ctx, &peerv1.ExplainRequest{Request: &overlaydv1.ExplainRequest{
-			From: p.Src.String(), To: p.Dst.String(), Protocol: w.req.Protocol, Port: uint32(p.DstPort),
-		}})
-		return err
-	})
+	res, err := w.ask(ctx, n.Id, &overlaydv1.ExplainRequest{From: p.Src.String(), To: p.Dst.String(), Protocol: w.req.Protocol, Port: uint32(p.DstPort)})
 	if err != nil {
-		w.unknown(n.Name, "overlayd", "ask", "nobody can say what becomes of it there: "+err.Error(), "")
+		w.unanswered(n.Name, err)
 		return
 	}
-	w.steps = append(w.steps, res.Response.GetSteps()...)
+	w.steps = append(w.steps, res.GetSteps()...)
 }
 
 // inside returns the endpoint that has the destination of a packet, or nil.
@@ -98,22 +86,16 @@ func (w *walk) inside(p vtep.Packet) *statev1.Endpoint {
 
 // hand tells what a container does with a packet that this host has routed to its network.
 func (w *walk) hand(host Host, to *statev1.Endpoint, p vtep.Packet) {
-	step := func(s *overlaydv1.Step) {
-		s.Node, s.Place = w.self(), w.container(to)
-		w.add(s)
-	}
+	place := w.container(to)
 	network, id, ok := w.Directory.InVTEP(to)
 	if !ok {
-		step(&overlaydv1.Step{Check: "deliver", Outcome: api.OutcomeUnknown, Decision: fmt.Sprintf("%s is on %s, and this host does not follow it there", w.container(to), w.nodeName(to.Node))})
+		w.here(place, unknown("deliver", fmt.Sprintf("%s is on %s, and this host does not follow it there", place, w.nodeName(to.Node)), ""))
 		return
 	}
 	var a vtep.Arrival
-	packet := p.Bytes(0)
-	if err := host.Deliver(&a, network, id, packet); err != nil {
-		step(&overlaydv1.Step{Check: "deliver", Outcome: api.OutcomeUnknown, Decision: "nobody can say whether the container takes it: " + err.Error()})
+	if err := host.Deliver(&a, network, id, p.Bytes(0)); err != nil {
+		w.here(place, unknown("deliver", "nobody can say whether the container takes it: "+err.Error(), ""))
 		return
 	}
-	for _, s := range deliver(&a) {
-		step(s)
-	}
+	w.here(place, deliver(&a)...)
 }

@@ -26,22 +26,19 @@ type walk struct {
 	steps    []*overlaydv1.Step
 }
 
-func (x *Explainer) newWalk(from, to *statev1.Endpoint, req *overlaydv1.ExplainRequest) *walk {
-	return &walk{Explainer: x, req: req, from: from, to: to}
+// here adds steps at a place on this node.
+func (w *walk) here(place string, steps ...*overlaydv1.Step) {
+	w.steps = append(w.steps, at(w.self(), place, steps...)...)
 }
 
-// add notes a step.
-func (w *walk) add(s *overlaydv1.Step) { w.steps = append(w.steps, s) }
-
-func (w *walk) unknown(node, place, check, decision, remedy string) {
-	w.add(&overlaydv1.Step{Node: node, Place: place, Check: check, Outcome: api.OutcomeUnknown, Decision: decision, Remedy: remedy})
+// unanswered ends the way at a node that could not be asked.
+func (w *walk) unanswered(node string, err error) {
+	w.steps = append(w.steps, at(node, "overlayd", unknown("ask", "nobody can say what becomes of it there: "+err.Error(), ""))...)
 }
 
 // over reports whether the last step ends the way.
-func (w *walk) over() bool { return ends(w.steps) }
-
-func ends(steps []*overlaydv1.Step) bool {
-	return len(steps) > 0 && slices.Contains([]string{api.OutcomeDrops, api.OutcomeUnknown}, steps[len(steps)-1].Outcome)
+func (w *walk) over() bool {
+	return len(w.steps) > 0 && slices.Contains([]string{api.OutcomeDrops, api.OutcomeUnknown}, w.steps[len(w.steps)-1].Outcome)
 }
 
 func (w *walk) response() *overlaydv1.ExplainResponse {
@@ -98,7 +95,7 @@ func (x *Explainer) follow(ctx context.Context, req *overlaydv1.ExplainRequest) 
 	if err := x.maySend(ctx, req, from); err != nil {
 		return nil, err
 	}
-	w := x.newWalk(from, to, req)
+	w := &walk{Explainer: x, req: req, from: from, to: to}
 	p, err := packetOf(req, from, to)
 	if err != nil {
 		return nil, err
@@ -110,7 +107,7 @@ func (x *Explainer) follow(ctx context.Context, req *overlaydv1.ExplainRequest) 
 	}
 	network, id, ok := x.Directory.InVTEP(from)
 	if !ok || host == nil {
-		w.add(lost(w.self(), w.container(from), errDetached))
+		w.here(w.container(from), lost(errDetached))
 		return w.response(), nil
 	}
 	d, err := host.Depart(network, id, p)
@@ -127,13 +124,7 @@ func (x *Explainer) follow(ctx context.Context, req *overlaydv1.ExplainRequest) 
 
 // depart tells of the whole way of a packet that leaves a container of this host.
 func (w *walk) depart(ctx context.Context, host Host, network string, d *vtep.Departure, p vtep.Packet) {
-	for _, s := range leave(d, p) {
-		s.Node, s.Place = w.self(), w.container(w.from)
-		if w.add(s); w.over() {
-			return
-		}
-	}
-	if d.Way.Here {
+	if w.here(w.container(w.from), leave(d, p)...); w.over() || d.Way.Here {
 		return
 	}
 	if w.bridged(ctx, host, network, d); !w.over() && len(d.Peers) > 0 {
@@ -143,11 +134,7 @@ func (w *walk) depart(ctx context.Context, host Host, network string, d *vtep.De
 
 // bridged tells what becomes of the packet between the container's port and the wire.
 func (w *walk) bridged(ctx context.Context, host Host, network string, d *vtep.Departure) {
-	place := "network " + network
-	step := func(s *overlaydv1.Step) {
-		s.Node, s.Place = w.self(), place
-		w.add(s)
-	}
+	step := func(s *overlaydv1.Step) { w.here("network "+network, s) }
 	if d.Reason != forward.NotDropped && d.Reason != forward.DestinationLocal {
 		step(dropped("forward", d.Reason))
 		return
@@ -169,50 +156,39 @@ func (w *walk) bridged(ctx context.Context, host Host, network string, d *vtep.D
 			step(drops("forward", fmt.Sprintf("it goes to the gateway %v, and no further", d.Way.NextHop), "this host has no port on the network, by which containers get out", "see `overlayctl cluster status` on this host, and whether `overlayctl network ls` calls the network internal"))
 			return
 		}
-		step(&overlaydv1.Step{Check: "forward", Outcome: api.OutcomePasses, Decision: "the bridge of the network delivers it on this host", Reason: fmt.Sprintf("%v is here", d.Way.NextHop)})
+		step(passes("forward", "the bridge of the network delivers it on this host", fmt.Sprintf("%v is here", d.Way.NextHop)))
 		var a vtep.Arrival
 		if err := host.Deliver(&a, network, d.Here, d.Packet); err != nil {
-			step(&overlaydv1.Step{Check: "deliver", Outcome: api.OutcomeUnknown, Decision: "nobody can say whether the container takes it: " + err.Error()})
+			step(unknown("deliver", "nobody can say whether the container takes it: "+err.Error(), ""))
 			return
 		}
-		for _, s := range deliver(&a) {
-			place = w.container(w.to)
-			step(s)
-		}
+		w.here(w.container(w.to), deliver(&a)...)
 		return
 	}
 	if d.Uplink != "" {
-		step(&overlaydv1.Step{Check: "bridge", Outcome: api.OutcomeDrops, Decision: "it does not get from the bridge of the network to overlayd", Reason: "of the interface between them: " + d.Uplink, Remedy: "overlayd mends that within seconds; if it does not, restart it"})
+		step(broken("bridge", "it does not get from the bridge of the network to overlayd", d.Uplink))
 		return
-	}
-	names := make([]string, len(d.Peers))
-	for i, p := range d.Peers {
-		names[i] = w.peerName(p)
 	}
 	if len(d.Peers) > 1 {
-		step(&overlaydv1.Step{Check: "forward", Outcome: api.OutcomeUnknown, Decision: "overlayd sends it to all hosts of the network", Reason: fmt.Sprintf("it is not registered who has %v at present", d.Way.NextHop)})
+		step(unknown("forward", "overlayd sends it to all hosts of the network", fmt.Sprintf("it is not registered who has %v at present", d.Way.NextHop)))
 		return
 	}
-	step(&overlaydv1.Step{Check: "forward", Outcome: api.OutcomePasses, Decision: "overlayd sends it to " + names[0], Reason: fmt.Sprintf("%v is registered there", d.Way.NextHop)})
+	peer := w.peerName(d.Peers[0])
+	step(passes("forward", "overlayd sends it to "+peer, fmt.Sprintf("%v is registered there", d.Way.NextHop)))
 	if d.LargeReason != forward.NotDropped {
 		step(&overlaydv1.Step{
-			Check: "size", Outcome: api.OutcomeWarns, Decision: fmt.Sprintf("packets of %d bytes, which the container may send, do not fit the path to %s", d.Largest, names[0]),
+			Check: "size", Outcome: api.OutcomeWarns, Decision: fmt.Sprintf("packets of %d bytes, which the container may send, do not fit the path to %s", d.Largest, peer),
 			Reason: "small packets pass, and large transfers may hang", Remedy: "see `overlayctl mtu`; overlayd lowers the MTU of the container within seconds, unless the network has a fixed one",
 		})
 	}
 }
 
 // peerName is what people call a VTEP.
-func (w *walk) peerName(p netip.Addr) string {
-	if n := w.node(p); n != nil {
-		return n.Name
-	}
-	return p.String()
-}
+func (w *walk) peerName(p netip.Addr) string { return cmp.Or(w.node(p).GetName(), p.String()) }
 
 // node finds the node that a VTEP belongs to.
-func (w *walk) node(p netip.Addr) *statev1.Node {
-	for _, n := range w.Cluster.Tables().Nodes() {
+func (x *Explainer) node(p netip.Addr) *statev1.Node {
+	for _, n := range x.Cluster.Tables().Nodes() {
 		if slices.Contains(state.Addresses(n), p) {
 			return n
 		}
@@ -232,30 +208,26 @@ func (w *walk) cross(ctx context.Context, host Host, d *vtep.Departure) {
 			path = p
 		}
 	}
-	res, err := &peerv1.ArriveResponse{HeardAgo: -1}, fmt.Errorf("%v is no node of the cluster any more", peer)
+	var res *peerv1.ArriveResponse
+	err := fmt.Errorf("%v is no node of the cluster any more", peer)
 	if n != nil {
-		err = w.Cluster.AskExplainer(ctx, n.Id, func(ctx context.Context, c peerv1connect.ExplainServiceClient) error {
-			r, err := c.Arrive(ctx, &peerv1.ArriveRequest{Endpoint: w.to.Id, Source: d.Source.String(), Datagram: d.Outgoing, Sealed: d.Sealed})
-			if err == nil {
-				res = r
-			}
+		err = w.Cluster.AskExplainer(ctx, n.Id, func(ctx context.Context, c peerv1connect.ExplainServiceClient) (err error) {
+			res, err = c.Arrive(ctx, &peerv1.ArriveRequest{Endpoint: w.to.Id, Source: d.Source.String(), Datagram: d.Outgoing, Sealed: d.Sealed})
 			return err
 		})
 	}
 	heard := err == nil && res.HeardAgo >= 0 && time.Duration(res.HeardAgo)*time.Millisecond <= time.Since(begin)
-	s := underlay(&path, heard, err == nil)
-	s.Node, s.Place = w.self(), "path to "+w.peerName(peer)
-	if w.add(s); w.over() {
+	if w.here("path to "+w.peerName(peer), underlay(&path, heard, err == nil)); w.over() {
 		return
 	}
 	if err != nil {
-		w.unknown(w.peerName(peer), "overlayd", "ask", "nobody can say what becomes of it there: "+err.Error(), "")
+		w.unanswered(w.peerName(peer), err)
 		return
 	}
 	for _, s := range res.Steps {
 		s.Node = w.peerName(peer) // whatever it says
-		w.add(s)
 	}
+	w.steps = append(w.steps, res.Steps...)
 }
 
 // Arrives implements controlplane.Explainer.
@@ -273,11 +245,9 @@ func (x *Explainer) Arrives(_ context.Context, req *peerv1.ArriveRequest) (*peer
 	if to == nil {
 		return nil, unknownEnd("endpoint", req.Endpoint)
 	}
-	name := x.Cluster.Tables().Network(to.Network).GetName()
 	network, id, ok := x.Directory.InVTEP(to)
 	if !ok {
-		s := lost("", x.container(to), errDetached)
-		res.Steps = append(res.Steps, s)
+		res.Steps = at("", x.container(to), lost(errDetached))
 		return res, nil
 	}
 	a, err := host.Arrive(network, id, source, req.Datagram, req.Sealed)
@@ -286,18 +256,12 @@ func (x *Explainer) Arrives(_ context.Context, req *peerv1.ArriveRequest) (*peer
 	}
 	switch {
 	case a.Reason != forward.NotDropped:
-		s := dropped("arrive", a.Reason)
-		s.Place = "network " + name
-		res.Steps = append(res.Steps, s)
-		return res, nil
+		res.Steps = at("", x.place(to), dropped("arrive", a.Reason))
 	case a.Uplink != "":
-		res.Steps = append(res.Steps, &overlaydv1.Step{Place: "network " + name, Check: "bridge", Outcome: api.OutcomeDrops, Decision: "it does not get from overlayd to the bridge of the network", Reason: "of the interface between them: " + a.Uplink, Remedy: "overlayd mends that within seconds; if it does not, restart it"})
-		return res, nil
-	}
-	res.Steps = append(res.Steps, &overlaydv1.Step{Place: "network " + name, Check: "arrive", Outcome: api.OutcomePasses, Decision: "overlayd takes it, and the bridge of the network delivers it"})
-	for _, s := range deliver(a) {
-		s.Place = x.container(to)
-		res.Steps = append(res.Steps, s)
+		res.Steps = at("", x.place(to), broken("bridge", "it does not get from overlayd to the bridge of the network", a.Uplink))
+	default:
+		res.Steps = at("", x.place(to), passes("arrive", "overlayd takes it, and the bridge of the network delivers it", ""))
+		res.Steps = append(res.Steps, at("", x.container(to), deliver(a)...)...)
 	}
 	return res, nil
 }

@@ -27,13 +27,29 @@ func drops(check, decision, reason, remedy string) *overlaydv1.Step {
 	return &overlaydv1.Step{Check: check, Outcome: api.OutcomeDrops, Decision: decision, Reason: reason, Remedy: remedy}
 }
 
+func unknown(check, decision, reason string) *overlaydv1.Step {
+	return &overlaydv1.Step{Check: check, Outcome: api.OutcomeUnknown, Decision: decision, Reason: reason}
+}
+
+// broken says that an interface which overlayd maintains does not pass the packet.
+func broken(check, decision, fault string) *overlaydv1.Step {
+	return drops(check, decision, "of the interface between them: "+fault, "overlayd mends that within seconds; if it does not, restart it")
+}
+
+// at sets where steps happen, and returns them.
+func at(node, place string, steps ...*overlaydv1.Step) []*overlaydv1.Step {
+	for _, s := range steps {
+		s.Node, s.Place = node, place
+	}
+	return steps
+}
+
 // errDetached means that a host has no interface for an endpoint that is to be there.
 var errDetached = errors.New("this host has no interface for it")
 
 // lost says that there is no container at one end.
-func lost(node, place string, err error) *overlaydv1.Step {
+func lost(err error) *overlaydv1.Step {
 	s := drops("container", "there is nobody", "", "start the container again, or remove what is left of it by `overlayctl endpoint rm`")
-	s.Node, s.Place = node, place
 	switch {
 	case errors.Is(err, link.ErrNoNamespace), errors.Is(err, link.ErrNotConnected):
 		s.Reason = "the container has ended, or somebody has removed its interface"
@@ -54,11 +70,11 @@ func dropped(check string, r forward.DropReason) *overlaydv1.Step {
 func interfaceOf(c *vtep.Container) *overlaydv1.Step {
 	switch {
 	case c.Lost != nil:
-		return lost("", "", c.Lost)
+		return lost(c.Lost)
 	case !c.Up:
 		return drops("interface", fmt.Sprintf("its interface %s passes nothing", c.Inside.Interface), "somebody has set it down", fmt.Sprintf("run `%s`", c.Command("ip link set "+printable.Shell(c.Inside.Interface)+" up")))
 	case c.Port != "":
-		return drops("port", "it does not get from the container to the bridge of the network", "of the interface between them: "+c.Port, "overlayd mends that within seconds; if it does not, restart it")
+		return broken("port", "it does not get from the container to the bridge of the network", c.Port)
 	}
 	return nil
 }
