@@ -11,6 +11,7 @@ import (
 	"net"
 	"net/netip"
 	"slices"
+	"testing"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -20,6 +21,7 @@ import (
 	"github.com/overlayd/overlayd/cmd/internal/endpoint"
 	"github.com/overlayd/overlayd/controlplane"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
+	"github.com/overlayd/overlayd/controlplane/identity"
 	"github.com/overlayd/overlayd/controlplane/state"
 	"github.com/overlayd/overlayd/dataplane/addr"
 	"github.com/overlayd/overlayd/vtep"
@@ -146,6 +148,17 @@ func (m *model) saveReplica() {
 	_, err := m.replica.WriteTo(&b)
 	m.must(err)
 	m.saved = b.Bytes()
+}
+
+func newSecrets(t *testing.T) *statev1.Secrets {
+	authority, err := identity.NewAuthority("00000000000000c3", time.Now())
+	if err != nil {
+		t.Fatal(err)
+	}
+	return &statev1.Secrets{
+		CaCertificate: authority.CertificateDER(), CaKey: authority.KeyDER(),
+		WorkerToken: identity.NewSecret(), ManagerToken: identity.NewSecret(), GossipKeys: [][]byte{make([]byte, 32)},
+	}
 }
 
 func newModel(t *rapid.T, file string, secrets *statev1.Secrets) (m *model, network string) {

@@ -34,29 +34,35 @@ type portChange struct {
 
 // changePorts applies changes in order. If one fails, it reverts all. a.mu is held.
 func (a *Agent) changePorts(changes ...portChange) error {
-	set := func(id string, published, standby []vtep.Published) error {
-		a.Table.Update(id, endpoint.NoEvent, func(r *endpoint.Record) { r.Published, r.Standby = published, standby })
-		got, _ := a.apply()
-		return cmp.Or(got[id].Err, got[id].PortErr)
-	}
 	for i, c := range changes {
-		err := set(c.ID, c.published, c.standby)
-		if slices.Equal(c.published, c.Published) {
-			err = nil // an earlier failure is not this change's
-		}
+		err := a.setPorts(c.ID, c.published, c.standby)
 		if err == nil && i == len(changes)-1 {
 			err = a.Table.Save()
 		}
 		if err != nil {
 			for _, c := range slices.Backward(changes[:i+1]) {
-				if undo := set(c.ID, c.Published, c.Standby); undo != nil { // as on an internal network, which takes no ports
-					_ = set(c.ID, c.published, c.standby)
-				}
+				_ = a.setPorts(c.ID, c.Published, c.Standby) // an internal network does not take its ports back
 			}
 			return err
 		}
 	}
 	return nil
+}
+
+// setPorts replaces the ports of one endpoint. It keeps the old ones if the VTEP refuses the new ones.
+func (a *Agent) setPorts(id string, published, standby []vtep.Published) error {
+	set := func(published, standby []vtep.Published) error {
+		a.Table.Update(id, endpoint.NoEvent, func(r *endpoint.Record) { r.Published, r.Standby = published, standby })
+		got, _ := a.apply()
+		return cmp.Or(got[id].Err, got[id].PortErr)
+	}
+	old := a.Table.Get(id)
+	err := set(published, standby)
+	if err == nil || old == nil || slices.Equal(published, old.Published) { // an earlier failure is not this change's
+		return nil
+	}
+	_ = set(old.Published, old.Standby) // the VTEP still has these
+	return err
 }
 
 // attached returns the record of an interface that is up, and those of all endpoints of its container.

@@ -16,7 +16,6 @@ import (
 	"github.com/overlayd/overlayd/cmd/internal/endpoint"
 	"github.com/overlayd/overlayd/cmd/internal/ipam"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
-	"github.com/overlayd/overlayd/controlplane/identity"
 	"github.com/overlayd/overlayd/vtep"
 	"github.com/overlayd/overlayd/vtep/link"
 )
@@ -24,14 +23,7 @@ import (
 // Containers come and go while the daemon crashes, the managers are lost and namespaces vanish. No address is used twice, no
 // running container loses its interface, and no address is leaked.
 func TestNoAddressIsLeakedOrUsedTwice(t *testing.T) {
-	authority, err := identity.NewAuthority("00000000000000c3", time.Now())
-	if err != nil {
-		t.Fatal(err)
-	}
-	secrets := &statev1.Secrets{
-		CaCertificate: authority.CertificateDER(), CaKey: authority.KeyDER(),
-		WorkerToken: identity.NewSecret(), ManagerToken: identity.NewSecret(), GossipKeys: [][]byte{make([]byte, 32)},
-	}
+	secrets := newSecrets(t)
 	dir, err := os.MkdirTemp("/dev/shm", "overlayd-test") // a run syncs the table to its file some hundred times
 	if err != nil {
 		dir = t.TempDir()

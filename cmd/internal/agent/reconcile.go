@@ -73,9 +73,6 @@ type results map[string]vtep.AttachmentResult
 // check are also compared with the kernel. What fails is reported as a problem, and Resync retries it.
 func (a *Agent) reconcile(check ...string) results {
 	got, changed := a.apply(check...)
-	if changed {
-		a.DNS.SetClients(a.Table.All())
-	}
 	if changed || got != nil { // a network may have lost or gained egress
 		a.promoteStandby(a.Table.All())
 	}
@@ -93,15 +90,25 @@ func (a *Agent) apply(check ...string) (got results, changed bool) {
 		a.sizePackets() // the path to a new node is not known yet
 	}
 	defer a.nodes.removeStale() // when no network uses them any more
-	for id := range a.Table.TakeChanged() {
-		v.network(id)
-		changed = true
+	defer func() {
+		if changed {
+			a.DNS.SetClients(a.Table.All())
+		}
+	}()
+	changed = a.markChanged()
+	for id := range v.dirty {
+		for _, r := range a.Table.On(id) {
+			if r.Link == endpoint.Unknown {
+				a.Table.Locate(r.ID)
+			}
+		}
 	}
+	changed = a.markChanged() || changed // this pass covers what Locate has found
 	var ids []string
 	var specs []vtep.NetworkSpec
 	var records [][]*endpoint.Record
 	for _, id := range slices.Sorted(maps.Keys(v.dirty)) {
-		n, on := v.networks[id], a.locateNew(id)
+		n, on := v.networks[id], a.Table.On(id)
 		if n.Network == nil || len(on) == 0 { // first, because a new network may have its name and VNI
 			a.removeNetwork(id, n)
 			continue
@@ -141,15 +148,13 @@ func (a *Agent) apply(check ...string) (got results, changed bool) {
 	return got, changed
 }
 
-// locateNew returns the records of a network, after looking for the containers that the VTEP does not have yet.
-func (a *Agent) locateNew(network string) []*endpoint.Record {
-	on := a.Table.On(network)
-	for i, r := range on {
-		if r.Link == endpoint.Unknown {
-			on[i] = cmp.Or(a.Table.Locate(r.ID), r)
-		}
+// markChanged marks the networks whose records have changed, and reports whether there are any.
+func (a *Agent) markChanged() bool {
+	changed := a.Table.TakeChanged()
+	for id := range changed {
+		a.view.network(id)
 	}
-	return on
+	return len(changed) > 0
 }
 
 // record passes the result of each attachment to the table and to got. It returns their errors.
@@ -178,7 +183,11 @@ func (a *Agent) record(spec *vtep.NetworkSpec, res *vtep.NetworkResult, records 
 		case r.Link != endpoint.Up || x.Interface != "" && x.Interface != r.Interface:
 			a.Table.Update(r.ID, endpoint.Attached, func(r *endpoint.Record) { r.Interface = cmp.Or(x.Interface, r.Interface) })
 		}
-		if err := cmp.Or(x.Err, x.PortErr); err != nil && res.Attachments != nil && !(r.Handover && errors.Is(err, link.ErrNotConnected)) {
+		err := x.Err
+		if _, refused := errors.AsType[*vtep.ConfigError](x.PortErr); err == nil && !refused { // setPorts takes refused ports back
+			err = x.PortErr
+		}
+		if err != nil && res.Attachments != nil && !(r.Handover && errors.Is(err, link.ErrNotConnected)) {
 			errs = append(errs, fmt.Errorf("attach %s: %w", r.Title(), err))
 		}
 		x.Attached = asRequested(x.Attached, r)

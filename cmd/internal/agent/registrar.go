@@ -50,8 +50,7 @@ type loss struct {
 
 // flush sends what this host owes to the managers.
 func (g *Registrar) flush(ctx context.Context) {
-	due := slices.DeleteFunc(g.table.All(), func(r *endpoint.Record) bool { return r.Action() == endpoint.NoAction || g.table.Reserved(r.ID) })
-	if len(due) == 0 {
+	if len(g.due()) == 0 {
 		return
 	}
 	if leaderless, _ := g.ipam.Leaderless(ctx); leaderless {
@@ -60,9 +59,7 @@ func (g *Registrar) flush(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, requestTime)
 	defer cancel()
 	g.RegisterLost(ctx)
-	// Deletions come first: a new container may have the name of one that has ended.
-	slices.SortStableFunc(due, func(a, b *endpoint.Record) int { return cmp.Compare(b.Action(), a.Action()) })
-	for _, r := range due {
+	for _, r := range g.due() { // again, because the replica is up to date now
 		var err error
 		var message string
 		switch r.Action() {
@@ -83,6 +80,13 @@ func (g *Registrar) flush(ctx context.Context) {
 			return
 		}
 	}
+}
+
+// due returns the records that have an action. Deletions come first: a new container may have the name of one that has ended.
+func (g *Registrar) due() []*endpoint.Record {
+	due := slices.DeleteFunc(g.table.All(), func(r *endpoint.Record) bool { return r.Action() == endpoint.NoAction || g.table.Reserved(r.ID) })
+	slices.SortStableFunc(due, func(a, b *endpoint.Record) int { return cmp.Compare(b.Action(), a.Action()) })
+	return due
 }
 
 // Confirm tells the managers that an endpoint is attached, so that they keep its addresses.

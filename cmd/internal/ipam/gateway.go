@@ -78,7 +78,8 @@ func (a *Allocator) LeaseGateway(ctx context.Context, n *statev1.Network) error 
 }
 
 func (a *Allocator) hasGateway(network, self string) bool {
-	if id, ok := a.lastGateway.Load().(string); ok && a.cp.Tables().Endpoint(id).GetNetwork() == network {
+	id, _ := a.lastGateway.Load().(string)
+	if e := a.cp.Tables().Endpoint(id); e.GetNetwork() == network && e.GetNode() == self { // the host may have joined again as another node
 		return true
 	}
 	own := a.cp.Tables().Endpoints(network, self)

@@ -278,7 +278,7 @@ func (s *Service) conflicting(add *statev1.AddEndpoint) []*statev1.Endpoint {
 	if add.Mac != nil {
 		all = append(all, slices.DeleteFunc(t.Endpoints(add.Network, add.Node), func(e *statev1.Endpoint) bool { return !slices.Equal(e.Mac, add.Mac) })...)
 	}
-	all = slices.DeleteFunc(all, func(e *statev1.Endpoint) bool { return e.GetNode() != add.Node })
+	all = slices.DeleteFunc(all, func(e *statev1.Endpoint) bool { return e == nil || e.Node != add.Node })
 	slices.SortFunc(all, func(a, b *statev1.Endpoint) int { return strings.Compare(a.Id, b.Id) })
 	return slices.CompactFunc(all, func(a, b *statev1.Endpoint) bool { return a.Id == b.Id })
 }
