@@ -147,8 +147,9 @@ func (a *Agent) Update(u controlplane.Update) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.observe(u)
-	a.reconcile()
-	a.prune()
+	if a.reconcile(); a.health.Text(pruneCheck, "") == "" { // Resync retries a failure
+		a.prune()
+	}
 }
 
 // Resync retries what has failed, looks for containers that have ended, and sends the managers what this host owes them.

@@ -128,7 +128,8 @@ func (a *Agent) Remove(ctx context.Context, id string) error {
 		return ErrDeferred // until then another container can take it
 	}
 	if err := a.Registrar.delete(ctx, id); err != nil {
-		return err
+		a.log.Warn("cannot remove an endpoint yet", "endpoint", id, "error", err)
+		return ErrDeferred
 	}
 	return a.CatchUp(ctx)
 }
