@@ -66,7 +66,7 @@ func (a *Agent) sync() error {
 	return a.Table.Save()
 }
 
-// results are those of one pass, by the ID of the endpoint.
+// results are those of one pass, by the ID of the endpoint. An interface that was up has one only if it was checked or has failed.
 type results map[string]vtep.AttachmentResult
 
 // reconcile is one pass. It brings what has changed to the VTEP, the DNS servers and the disk. The interfaces with the IDs in
@@ -190,8 +190,10 @@ func (a *Agent) record(spec *vtep.NetworkSpec, res *vtep.NetworkResult, records 
 		if err != nil && res.Attachments != nil && !(r.Handover && errors.Is(err, link.ErrNotConnected)) {
 			errs = append(errs, fmt.Errorf("attach %s: %w", r.Title(), err))
 		}
-		x.Attached = asRequested(x.Attached, r)
-		got[r.ID] = x
+		if r.Link != endpoint.Up || x.Err != nil || x.PortErr != nil || slices.Contains(spec.Check, r.VTEPID()) {
+			x.Attached = asRequested(x.Attached, r)
+			got[r.ID] = x
+		}
 	}
 	return errors.Join(errs...)
 }
