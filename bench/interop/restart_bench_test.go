@@ -11,6 +11,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"sync"
 	"testing"
@@ -260,20 +261,22 @@ func (d *measured) idle(window time.Duration) time.Duration {
 	return 0
 }
 
-// cost returns the mean CPU milliseconds of a request, with the background work that it triggers.
+// cost returns the median CPU time of a request in milliseconds, until the daemon is idle again. A mean would include the
+// periodic checks of all containers, which run with or without requests.
 func (d *measured) cost(rounds int, request func(round int)) float64 {
-	begin := d.idle(time.Second)
-	end := begin
-	for i := range rounds {
+	costs, begin := make([]time.Duration, rounds), d.idle(time.Second)
+	for i := range costs {
 		request(i)
-		end = d.idle(200 * time.Millisecond)
+		end := d.idle(200 * time.Millisecond)
+		costs[i], begin = end-begin, end
 	}
-	return (end - begin).Seconds() * 1000 / float64(rounds)
+	slices.Sort(costs)
+	return costs[rounds/2].Seconds() * 1000
 }
 
 // endpointCosts adds a few containers and removes them again.
 func (d *measured) endpointCosts() (add, rm float64) {
-	names := make([]string, 10)
+	names := make([]string, 15)
 	for i := range names {
 		names[i] = d.container()
 	}
