@@ -152,10 +152,10 @@ func (s *Socket) Close() error {
 		if cerr := s.ln.Close(); cerr != nil && !errors.Is(cerr, net.ErrClosed) {
 			err = errors.Join(err, cerr)
 		}
-		if s.made != "" {
-			_ = os.Remove(s.made) // fails, as it should, if something else is in it
-		}
 	})
+	if s.made != "" {
+		_ = os.Remove(s.made) // fails while something else is in it; a later Close tries again
+	}
 	if err != nil {
 		return fmt.Errorf("close the API socket %s: %w", s.path, err)
 	}
