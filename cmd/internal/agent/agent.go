@@ -108,7 +108,7 @@ func New(cfg Config) *Agent {
 	a.IPAM = ipam.New(a.cp, a.Table, a.health, a.log)
 	a.DNS = directory.New(a.cp.Tables(), cfg.Host.Home, a.log)
 	a.Keys = keyexchange.New(a.cp, a.log)
-	a.Registrar = &Registrar{cp: a.cp, table: a.Table, ipam: a.IPAM, log: a.log, sync: a.sync}
+	a.Registrar = &Registrar{cp: a.cp, table: a.Table, ipam: a.IPAM, log: a.log, sync: a.sync, retry: a.retry}
 	a.view = newView(a.DNS.Aliases)
 	return a
 }

@@ -18,11 +18,14 @@ import (
 	"github.com/overlayd/overlayd/cmd/internal/ipam"
 	"github.com/overlayd/overlayd/controlplane"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
+	"github.com/overlayd/overlayd/internal/loop"
 )
 
 const (
 	// requestTime limits the requests of one flush to the managers.
 	requestTime = 5 * time.Second
+	// successorTime is how long the addresses of a named container that has ended wait for a new one of that name.
+	successorTime = 2 * time.Second
 	// reportLoss is how long a container that lost its interface is listed as a problem.
 	reportLoss = time.Hour
 )
@@ -37,6 +40,7 @@ type Registrar struct {
 	ipam  *ipam.Allocator
 	log   *slog.Logger
 	sync  func() error // runs a pass and saves the table
+	retry loop.Signal  // causes a flush
 
 	mu   sync.Mutex
 	lost []loss
@@ -84,7 +88,13 @@ func (g *Registrar) flush(ctx context.Context) {
 
 // due returns the records that have an action. Deletions come first: a new container may have the name of one that has ended.
 func (g *Registrar) due() []*endpoint.Record {
-	due := slices.DeleteFunc(g.table.All(), func(r *endpoint.Record) bool { return r.Action() == endpoint.NoAction || g.table.Reserved(r.ID) })
+	due := slices.DeleteFunc(g.table.All(), func(r *endpoint.Record) bool {
+		if wait := successorTime - time.Since(r.EndedAt); r.Link == endpoint.Gone && r.Name != "" && !r.Handover && wait > 0 {
+			time.AfterFunc(wait, g.retry.Notify)
+			return true
+		}
+		return r.Action() == endpoint.NoAction || g.table.Reserved(r.ID)
+	})
 	slices.SortStableFunc(due, func(a, b *endpoint.Record) int { return cmp.Compare(b.Action(), a.Action()) })
 	return due
 }

@@ -19,6 +19,7 @@ const LeaseTime = time.Minute
 type Record struct {
 	Data
 	State
+	EndedAt time.Time // when this process found the container gone
 
 	found string                     // leads to the namespace if NetNS no longer does
 	seen  *statev1.Endpoint          // from which Data was last updated

@@ -133,6 +133,9 @@ func (t *Table) update(old *Record, e Event, edit func(*Record)) *Record {
 		return old
 	}
 	r := *old
+	if state.Link == Gone && old.Link != Gone {
+		r.EndedAt = time.Now()
+	}
 	if r.State = state; edit != nil {
 		edit(&r)
 	}

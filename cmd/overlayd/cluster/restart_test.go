@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"context"
 	"errors"
 	"log/slog"
 	"net"
@@ -8,8 +9,12 @@ import (
 	"os"
 	"path/filepath"
 	"reflect"
+	"sync"
 	"testing"
+	"time"
 
+	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	"github.com/overlayd/overlayd/internal/loop"
 	"github.com/overlayd/overlayd/vtep"
 	"github.com/overlayd/overlayd/vtep/link/linktest"
 )
@@ -76,5 +81,30 @@ func TestDNSBesideFailedAttachment(t *testing.T) {
 	w.tell(false, segment("n1", "blue", 42), end("e0", "n1", w.self, 10))
 	if len(w.Problems()) == 0 || len(v.networks) == 0 {
 		t.Errorf("problems %q, DNS servers for %q", w.Problems(), v.networks)
+	}
+}
+
+// A resync between the end of a container and the start of its successor does not release the addresses.
+func TestAddressesWaitForASuccessor(t *testing.T) {
+	linktest.Root(t)
+	cp, ctx := plane(t), t.Context()
+	f := newFollower(t, cp, newFake(), tempFile(t))
+	run, stop := context.WithCancel(ctx)
+	var running sync.WaitGroup
+	defer running.Wait()
+	defer stop()
+	running.Go(func() { _ = f.Run(run) })
+	s := NewService(cp, f, nowhere{}, "", slog.New(slog.DiscardHandler))
+	_, err := s.CreateNetwork(ctx, &overlaydv1.CreateNetworkRequest{Name: "blue", Internal: true})
+	netns := filepath.Join(t.TempDir(), "ns")
+	linktest.Must(t, err, os.Symlink("/proc/self/ns/net", netns))
+	res, err := s.AddEndpoint(ctx, &overlaydv1.AddEndpointRequest{Network: "blue", Name: "web", Netns: netns})
+	linktest.Must(t, err, os.Remove(netns))
+	ended := time.Now()
+	f.tidy(ctx)
+	soon, cancel := context.WithTimeout(ctx, limit)
+	defer cancel()
+	if !loop.Until(soon, time.Millisecond, func() bool { return cp.Tables().Endpoint(res.Endpoint.Id) == nil }) || time.Since(ended) < 2*time.Second {
+		t.Errorf("the endpoint is %v after %v", cp.Tables().Endpoint(res.Endpoint.Id), time.Since(ended))
 	}
 }
