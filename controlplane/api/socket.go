@@ -65,8 +65,8 @@ func ListenStored(path string, store *fdstore.Store) (s *Socket, err error) {
 	slot := func(file fs.FileInfo) fdstore.Slot { return store.Slot("api", path, file.Sys().(*syscall.Stat_t).Ino) }
 	if file, err := os.Lstat(path); err == nil {
 		// listen makes this process the one that clients see at the other end.
-		for _, fd := range slot(file).Take(1, func(fd int) bool { return unix.Listen(fd, unix.SOMAXCONN) == nil }) {
-			f := os.NewFile(uintptr(fd), path)
+		if fds := slot(file).Take(1, func(fd int) bool { return unix.Listen(fd, unix.SOMAXCONN) == nil }); fds != nil {
+			f := os.NewFile(uintptr(fds[0]), path)
 			defer f.Close()
 			ln, err := net.FileListener(f)
 			if err != nil {

@@ -84,9 +84,7 @@ func (u *user) steps() map[string]func() {
 			for _, e := range u.replica.Endpoints(u.network, self) {
 				free = append(free, e.Ips...)
 			}
-			for _, ip := range slices.Sorted(maps.Keys(u.expired)) {
-				free = append(free, ip)
-			}
+			free = append(free, slices.Sorted(maps.Keys(u.expired))...)
 			if len(free) > 0 {
 				add := &statev1.AddEndpoint{Network: u.network, Node: other, Ips: []string{rapid.SampledFrom(free).Draw(u.t, "address")}}
 				_, _ = u.commit(&statev1.Command{Kind: &statev1.Command_AddEndpoint{AddEndpoint: add}}) // mostly refused
