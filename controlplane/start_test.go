@@ -6,6 +6,9 @@ import (
 	"strings"
 	"sync"
 	"testing"
+
+	"github.com/overlayd/overlayd/controlplane/identity"
+	"github.com/overlayd/overlayd/controlplane/internal/peer"
 )
 
 // messages is a log that a test can read.
@@ -59,8 +62,8 @@ func TestStartWithoutManagersIsQuiet(t *testing.T) {
 	}
 }
 
-// A manager that waits for an election also tries its own address, and does not warn of that.
-func TestStartOfTheOnlyManagerIsQuiet(t *testing.T) {
+// A manager that looks for the leader also dials addresses without a node ID, its own among them. It does not warn of that.
+func TestManagerThatDialsItselfIsQuiet(t *testing.T) {
 	a := newSite(t).host()
 	a.init("a")
 	a.halt()
@@ -68,6 +71,13 @@ func TestStartOfTheOnlyManagerIsQuiet(t *testing.T) {
 	a.open()
 	a.run()
 	a.until("a leader", func() error { return a.Fresh(a.ctx()) })
+	peers := a.member.Load().peers
+	own := peers.Controls(a.Tables().Node(peers.Self.ID))[0]
+	for range 20 { // the listener logs later than the dialer fails
+		if _, err := peers.Dial(a.ctx(), identity.Expect{}, own, peer.ProtocolAPI); !errors.Is(err, identity.ErrOtherNode) {
+			t.Fatalf("it takes itself for another node: %v", err)
+		}
+	}
 	if a.halt(); a.log.count("refused a connection") > 0 {
 		t.Errorf("it warns:\n%s", &a.log.text)
 	}
