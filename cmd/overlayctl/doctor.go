@@ -38,7 +38,7 @@ answer, 2 if the command line is wrong.`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return request(cmd, a, callTimeout, (*api.Client).Diagnose, req, func(res *overlaydv1.DiagnoseResponse) error {
 				err := orData(a, a.printFindings)(res)
-				if err == nil && len(res.Findings) > 0 && res.Findings[0].Weight == api.WeightLoss { // the gravest is the first
+				if err == nil && len(res.Findings) > 0 && res.Findings[0].Weight == api.WeightLoss { // findings are sorted by severity
 					return errLoss
 				}
 				return err
