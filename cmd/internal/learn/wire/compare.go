@@ -1,0 +1,117 @@
+package wire
+
+import (
+	"cmp"
+	"fmt"
+	"strings"
+)
+
+// CompareOptions say how Compare renders.
+type CompareOptions struct {
+	Color bool // use a terminal's colours in addition to the marks
+}
+
+// FirstDifference returns the offset of the first byte that differs or that only one side has. It returns -1 if both are equal.
+func FirstDifference(got, want []byte) int {
+	for i := range max(len(got), len(want)) {
+		if differs(got, want, i) {
+			return i
+		}
+	}
+	return -1
+}
+
+func differs(got, want []byte, i int) bool {
+	return i >= len(got) || i >= len(want) || got[i] != want[i]
+}
+
+// bytesPerRow is what fits twice into 80 columns.
+const bytesPerRow = 8
+
+// Compare renders a student's VXLAN payload beside the kernel's, in at most 80 columns. Both begin with the VXLAN header.
+// The text marks the first wrong byte and names its field. It shows the VXLAN header, the inner Ethernet header and the
+// rows around that byte, and ends with a newline.
+func Compare(got, want []byte, o CompareOptions) string {
+	reference, wrong := DissectVXLAN(want), FirstDifference(got, want)
+	headers := reference.Headers
+	if extra := len(got) - len(want); extra > 0 {
+		headers = append(headers, Header{Name: "behind the end", Offset: len(want), Len: extra, Fields: []Field{{Offset: len(want), Len: extra}}})
+	}
+	var b strings.Builder
+	line := func(format string, args ...any) {
+		b.WriteString(strings.TrimRight(fmt.Sprintf(format, args...), " ") + "\n")
+	}
+	line("%6s  %-18s  %-23s   %s", "offset", "field", "yours: "+plural(len(got), "byte"), "the kernel's: "+plural(len(want), "byte"))
+	for i, h := range headers {
+		if i >= 2 && (wrong < h.Offset || wrong >= h.Offset+h.Len) {
+			verdict := "the same"
+			if FirstDifference(window(got, h.Offset, h.Len), window(want, h.Offset, h.Len)) >= 0 {
+				verdict = "different"
+			}
+			line("%s (%s): %s", h.Name, plural(h.Len, "byte"), verdict)
+			continue
+		}
+		line("%s", h.Name)
+		for _, f := range h.Fields {
+			name, skipped := f.Name, false
+			for at := f.Offset; at < f.Offset+f.Len; at += bytesPerRow {
+				n := min(bytesPerRow, f.Offset+f.Len-at)
+				if at >= f.Offset+2*bytesPerRow && (wrong < at-bytesPerRow || wrong >= at+2*bytesPerRow) {
+					if !skipped {
+						line("%6s", "...")
+					}
+					skipped = true
+					continue
+				}
+				line("%6d  %-18s  %s   %s", at, name, cells(got, want, at, n, o.Color, red), cells(want, got, at, n, o.Color, green))
+				if at <= wrong && wrong < at+n {
+					line("%*s%s", 28+3*(wrong-at), "", paint(o.Color, red, "^^ first wrong byte"))
+				}
+				name, skipped = "", false
+			}
+		}
+	}
+	return b.String() + "\n" + verdict(got, reference, wrong)
+}
+
+// window returns as much of n bytes from offset as there is.
+func window(b []byte, offset, n int) []byte { return b[min(offset, len(b)):min(offset+n, len(b))] }
+
+// cells renders n bytes of one side, padded to a full row. A byte that this side lacks is "--".
+func cells(side, other []byte, offset, n int, color bool, sgr string) string {
+	out := make([]string, bytesPerRow)
+	for i := range out {
+		switch at := offset + i; {
+		case i >= n:
+			out[i] = "  "
+		case at >= len(side):
+			out[i] = "--"
+		default:
+			out[i] = paint(color && differs(side, other, at), sgr, fmt.Sprintf("%02x", side[at]))
+		}
+	}
+	return strings.Join(out, " ")
+}
+
+// verdict says in words what is wrong.
+func verdict(got []byte, want Packet, wrong int) string {
+	if wrong < 0 {
+		return "The two are the same.\n"
+	}
+	h, f, ok := want.At(wrong)
+	if !ok {
+		return wrap(fmt.Sprintf("Yours is %s too long: the kernel's ends before offset %d.", plural(len(got)-wrong, "byte"), wrong), "")
+	}
+	place := fmt.Sprintf("the field %q of the %s header", f.Name, h.Name)
+	if h.Kind == Payload || h.Kind == Padding {
+		place = "the " + h.Name
+	}
+	if wrong >= len(got) {
+		return wrap(fmt.Sprintf("Yours is %s too short: it ends before offset %d, in %s.", plural(len(want.Data)-wrong, "byte"), wrong, place), "")
+	}
+	text := wrap(fmt.Sprintf("The first wrong byte is at offset %d, in %s: yours is %02x, the kernel's is %02x.", wrong, place, got[wrong], want.Data[wrong]), "")
+	if _, mine, _ := DissectVXLAN(got).At(wrong); mine.Name == f.Name && mine.Offset == f.Offset && f.Value != mine.Value && f.Value != "" {
+		text += wrap(fmt.Sprintf("Your field reads %q, the kernel's %q.", cmp.Or(mine.Value, "nothing"), f.Value), "")
+	}
+	return text
+}
