@@ -15,6 +15,7 @@ import (
 type RaftStatus struct {
 	Leader  string // ID of the node; "" = not known
 	Index   uint64 // of the last applied entry
+	Term    uint64 // 0 = not known
 	Servers []RaftServer
 }
 
@@ -56,7 +57,7 @@ func (n *Node) Raft(ctx context.Context) (RaftStatus, error) {
 	if best == nil {
 		return RaftStatus{}, cmp.Or(errors.Join(errs...), errors.New("no other manager is known"))
 	}
-	out := RaftStatus{Leader: best.Leader, Index: best.Index}
+	out := RaftStatus{Leader: best.Leader, Index: best.Index, Term: best.Term}
 	for _, x := range best.Servers {
 		out.Servers = append(out.Servers, RaftServer{ID: x.Id, Address: x.Address, Voter: x.Voter, Trouble: troubleOf(x, answers, best.Leader)})
 	}

@@ -41,6 +41,9 @@ func (a *app) printClusterStatus(res *overlaydv1.GetClusterStatusResponse) error
 	p.add("cluster", "%s", st.GetClusterId())
 	p.add("node", "%s, %s, %s", st.GetNode().GetName(), roleText(st.GetNode()), st.GetNode().GetAvailability())
 	p.add("quorum", "%s", quorumText(st))
+	if st.GetTerm() > 0 && isTerminal(a.stdout) { // scripts rely on the lines that they get
+		p.add("term", "%d", st.GetTerm())
+	}
 	for _, m := range st.GetManagers() {
 		state := cmp.Or(m.Status, "state unknown")
 		if !m.Voter {

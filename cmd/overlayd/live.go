@@ -11,7 +11,20 @@ import (
 	"github.com/overlayd/overlayd/internal/printable"
 )
 
-var _ api.Live = (*node)(nil)
+var (
+	_ api.Live        = (*node)(nil)
+	_ api.LocalViewer = (*node)(nil)
+)
+
+// GetLocalView implements api.LocalViewer.
+func (n *node) GetLocalView(context.Context, *overlaydv1.GetLocalViewRequest) (*overlaydv1.GetLocalViewResponse, error) {
+	if n.member != nil {
+		if view := n.member.cp.LocalView(); view != nil {
+			return view, nil
+		}
+	}
+	return nil, api.ErrNotMember()
+}
 
 // GetLive implements api.Live.
 func (n *node) GetLive(ctx context.Context, _ *overlaydv1.GetLiveRequest) (*overlaydv1.GetLiveResponse, error) {

@@ -10,7 +10,8 @@
 //
 // NodeService answers for the node alone, from a Node. DoctorService says what is wrong, if that is a Doctor, and
 // ExplainService what becomes of a packet, if it is an Explainer. LiveService has a picture of the cluster for those who
-// follow it, if that is Live, and CaptureService shows packets, if it is a Capturer.
+// follow it, if that is Live, and the node's own view of Raft and gossip, if it is a LocalViewer too. CaptureService shows packets, if
+// it is a Capturer.
 // ClusterService runs the cluster that the node is in, through a Cluster, which sees checked requests only: each
 // field is checked first, and one at fault is named in the error. In JSON an unknown field is an error to ClusterService, for what it might have
 // meant would not be done; NodeService, which changes nothing, passes over it.

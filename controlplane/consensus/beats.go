@@ -40,7 +40,10 @@ func (s *session) observe(ctx context.Context) {
 	// hashicorp/raft reports a change after it has made it. A report that finds no room is not needed: the one in the
 	// channel says the same.
 	changes := make(chan raft.Observation, 1)
-	o := raft.NewObserver(changes, false, s.beats.concerns)
+	o := raft.NewObserver(changes, false, func(o *raft.Observation) bool {
+		s.roles.record(o) // here, because the channel drops reports
+		return s.beats.concerns(o)
+	})
 	s.raft.RegisterObserver(o)
 	defer s.raft.DeregisterObserver(o)
 	for {

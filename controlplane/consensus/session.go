@@ -32,6 +32,7 @@ type session struct {
 
 	verifier verifier
 	beats    beats
+	roles    roleTimes
 
 	callsMu sync.Mutex
 	calls   int           // pending

@@ -287,7 +287,7 @@ func (s *Service) examine(ctx context.Context) (*overlaydv1.ClusterStatus, []*ov
 	defer cancel()
 	raft, raftErr := s.cp.Raft(soon)
 	st := &overlaydv1.ClusterStatus{
-		ClusterId: cluster, RaftIndex: raft.Index, ReplicaIndex: t.Index(),
+		ClusterId: cluster, Term: raft.Term, RaftIndex: raft.Index, ReplicaIndex: t.Index(),
 		Nodes: uint64(len(t.Nodes())), Networks: uint64(len(t.Networks())), Endpoints: containers(t.Endpoints("", "")),
 	}
 	if n := t.Node(self); n != nil {

@@ -265,7 +265,7 @@ func (c *Cluster) GetClusterStatus(context.Context, *overlaydv1.GetClusterStatus
 	}
 	defer c.mu.Unlock()
 	st := &overlaydv1.ClusterStatus{
-		ClusterId: c.c.ID, Node: proto.CloneOf(c.self()), Quorum: !c.c.NoQuorum, RaftIndex: c.c.Index, ReplicaIndex: c.c.Index,
+		ClusterId: c.c.ID, Node: proto.CloneOf(c.self()), Quorum: !c.c.NoQuorum, Term: 7, RaftIndex: c.c.Index, ReplicaIndex: c.c.Index,
 		Nodes: uint64(len(c.c.Nodes)), Networks: uint64(len(c.c.Networks)), Endpoints: uint64(len(c.c.Endpoints)), Problems: slices.Clone(c.c.Problems),
 		Rules: proto.CloneOf(c.c.Rules),
 	}

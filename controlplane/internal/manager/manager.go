@@ -166,7 +166,7 @@ func (m *Manager) Status() (*peerv1.GetRaftResponse, error) {
 		}
 		return nil, peer.Unavailable(errNoManager)
 	}
-	out := &peerv1.GetRaftResponse{Index: s.Store.Index()}
+	out := &peerv1.GetRaftResponse{Index: s.Store.Index(), Term: s.Raft.View().Term}
 	out.Leader, _ = s.Raft.Leader()
 	for _, x := range s.Raft.Servers() {
 		out.Servers = append(out.Servers, &peerv1.Server{Id: x.ID, Address: x.Address, Voter: x.Voter})

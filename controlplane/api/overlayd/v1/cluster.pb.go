@@ -2760,6 +2760,7 @@ type ClusterStatus struct {
 	Problems      []string               `protobuf:"bytes,12,rep,name=problems,proto3" json:"problems,omitempty"` // signs of trouble, each with what to do
 	Rules         *Rules                 `protobuf:"bytes,13,opt,name=rules,proto3" json:"rules,omitempty"`
 	Authority     *Authority             `protobuf:"bytes,14,opt,name=authority,proto3" json:"authority,omitempty"`
+	Term          uint64                 `protobuf:"varint,15,opt,name=term,proto3" json:"term,omitempty"` // of Raft, which every election raises; 0 = not known
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2890,6 +2891,13 @@ func (x *ClusterStatus) GetAuthority() *Authority {
 		return x.Authority
 	}
 	return nil
+}
+
+func (x *ClusterStatus) GetTerm() uint64 {
+	if x != nil {
+		return x.Term
+	}
+	return 0
 }
 
 // Rules say how far the upgrade of a cluster is. Nodes of different releases work by a version of the rules that all know. What
@@ -3572,7 +3580,7 @@ const file_overlayd_v1_cluster_proto_rawDesc = "" +
 	"\t_deferred\"\x19\n" +
 	"\x17GetClusterStatusRequest\"N\n" +
 	"\x18GetClusterStatusResponse\x122\n" +
-	"\x06status\x18\x01 \x01(\v2\x1a.overlayd.v1.ClusterStatusR\x06status\"\xe4\x03\n" +
+	"\x06status\x18\x01 \x01(\v2\x1a.overlayd.v1.ClusterStatusR\x06status\"\xf8\x03\n" +
 	"\rClusterStatus\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12%\n" +
@@ -3590,7 +3598,8 @@ const file_overlayd_v1_cluster_proto_rawDesc = "" +
 	"\tendpoints\x18\v \x01(\x04R\tendpoints\x12\x1a\n" +
 	"\bproblems\x18\f \x03(\tR\bproblems\x12(\n" +
 	"\x05rules\x18\r \x01(\v2\x12.overlayd.v1.RulesR\x05rules\x124\n" +
-	"\tauthority\x18\x0e \x01(\v2\x16.overlayd.v1.AuthorityR\tauthority\"k\n" +
+	"\tauthority\x18\x0e \x01(\v2\x16.overlayd.v1.AuthorityR\tauthority\x12\x12\n" +
+	"\x04term\x18\x0f \x01(\x04R\x04term\"k\n" +
 	"\x05Rules\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\rR\aversion\x12\x16\n" +
 	"\x06newest\x18\x02 \x01(\rR\x06newest\x120\n" +

@@ -10,6 +10,7 @@ import (
 	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
 	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	durationpb "google.golang.org/protobuf/types/known/durationpb"
+	timestamppb "google.golang.org/protobuf/types/known/timestamppb"
 	reflect "reflect"
 	sync "sync"
 	unsafe "unsafe"
@@ -405,11 +406,311 @@ func (x *PathFigures) GetBytesOut() uint64 {
 	return 0
 }
 
+type GetLocalViewRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GetLocalViewRequest) Reset() {
+	*x = GetLocalViewRequest{}
+	mi := &file_overlayd_v1_live_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GetLocalViewRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GetLocalViewRequest) ProtoMessage() {}
+
+func (x *GetLocalViewRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_overlayd_v1_live_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GetLocalViewRequest.ProtoReflect.Descriptor instead.
+func (*GetLocalViewRequest) Descriptor() ([]byte, []int) {
+	return file_overlayd_v1_live_proto_rawDescGZIP(), []int{5}
+}
+
+type GetLocalViewResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Node          string                 `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"` // name of the one that was asked
+	NodeId        string                 `protobuf:"bytes,2,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
+	Raft          *RaftView              `protobuf:"bytes,3,opt,name=raft,proto3" json:"raft,omitempty"`                                      // absent on a worker
+	ReplicaIndex  uint64                 `protobuf:"varint,4,opt,name=replica_index,json=replicaIndex,proto3" json:"replica_index,omitempty"` // of the last change that this node's copy has
+	Peers         []*GossipPeer          `protobuf:"bytes,5,rep,name=peers,proto3" json:"peers,omitempty"`                                    // the other nodes of this node's copy, sorted by name
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GetLocalViewResponse) Reset() {
+	*x = GetLocalViewResponse{}
+	mi := &file_overlayd_v1_live_proto_msgTypes[6]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GetLocalViewResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GetLocalViewResponse) ProtoMessage() {}
+
+func (x *GetLocalViewResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_overlayd_v1_live_proto_msgTypes[6]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GetLocalViewResponse.ProtoReflect.Descriptor instead.
+func (*GetLocalViewResponse) Descriptor() ([]byte, []int) {
+	return file_overlayd_v1_live_proto_rawDescGZIP(), []int{6}
+}
+
+func (x *GetLocalViewResponse) GetNode() string {
+	if x != nil {
+		return x.Node
+	}
+	return ""
+}
+
+func (x *GetLocalViewResponse) GetNodeId() string {
+	if x != nil {
+		return x.NodeId
+	}
+	return ""
+}
+
+func (x *GetLocalViewResponse) GetRaft() *RaftView {
+	if x != nil {
+		return x.Raft
+	}
+	return nil
+}
+
+func (x *GetLocalViewResponse) GetReplicaIndex() uint64 {
+	if x != nil {
+		return x.ReplicaIndex
+	}
+	return 0
+}
+
+func (x *GetLocalViewResponse) GetPeers() []*GossipPeer {
+	if x != nil {
+		return x.Peers
+	}
+	return nil
+}
+
+// RaftView is the state of one manager's Raft server. Its indexes count all log entries, also those that change no state.
+type RaftView struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Role          string                 `protobuf:"bytes,1,opt,name=role,proto3" json:"role,omitempty"`                                        // "follower", "candidate" or "leader"; "stopped" if Raft does not run, and then the other fields are empty
+	RoleSince     *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=role_since,json=roleSince,proto3" json:"role_since,omitempty"`             // absent if the role has not changed since Raft started
+	LastCandidacy *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=last_candidacy,json=lastCandidacy,proto3" json:"last_candidacy,omitempty"` // when it last became a candidate, which may last only milliseconds; absent = never
+	Term          uint64                 `protobuf:"varint,4,opt,name=term,proto3" json:"term,omitempty"`
+	LastIndex     uint64                 `protobuf:"varint,5,opt,name=last_index,json=lastIndex,proto3" json:"last_index,omitempty"`          // of the last entry in its log
+	CommitIndex   uint64                 `protobuf:"varint,6,opt,name=commit_index,json=commitIndex,proto3" json:"commit_index,omitempty"`    // of the last entry that it knows a majority to have
+	AppliedIndex  uint64                 `protobuf:"varint,7,opt,name=applied_index,json=appliedIndex,proto3" json:"applied_index,omitempty"` // of the last entry that it passed to the state machine
+	Leader        string                 `protobuf:"bytes,8,opt,name=leader,proto3" json:"leader,omitempty"`                                  // name of the manager that it takes for the leader; empty = none
+	LeaderId      string                 `protobuf:"bytes,9,opt,name=leader_id,json=leaderId,proto3" json:"leader_id,omitempty"`
+	Voters        []string               `protobuf:"bytes,10,rep,name=voters,proto3" json:"voters,omitempty"` // names of the managers with a vote, sorted
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RaftView) Reset() {
+	*x = RaftView{}
+	mi := &file_overlayd_v1_live_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RaftView) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RaftView) ProtoMessage() {}
+
+func (x *RaftView) ProtoReflect() protoreflect.Message {
+	mi := &file_overlayd_v1_live_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RaftView.ProtoReflect.Descriptor instead.
+func (*RaftView) Descriptor() ([]byte, []int) {
+	return file_overlayd_v1_live_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *RaftView) GetRole() string {
+	if x != nil {
+		return x.Role
+	}
+	return ""
+}
+
+func (x *RaftView) GetRoleSince() *timestamppb.Timestamp {
+	if x != nil {
+		return x.RoleSince
+	}
+	return nil
+}
+
+func (x *RaftView) GetLastCandidacy() *timestamppb.Timestamp {
+	if x != nil {
+		return x.LastCandidacy
+	}
+	return nil
+}
+
+func (x *RaftView) GetTerm() uint64 {
+	if x != nil {
+		return x.Term
+	}
+	return 0
+}
+
+func (x *RaftView) GetLastIndex() uint64 {
+	if x != nil {
+		return x.LastIndex
+	}
+	return 0
+}
+
+func (x *RaftView) GetCommitIndex() uint64 {
+	if x != nil {
+		return x.CommitIndex
+	}
+	return 0
+}
+
+func (x *RaftView) GetAppliedIndex() uint64 {
+	if x != nil {
+		return x.AppliedIndex
+	}
+	return 0
+}
+
+func (x *RaftView) GetLeader() string {
+	if x != nil {
+		return x.Leader
+	}
+	return ""
+}
+
+func (x *RaftView) GetLeaderId() string {
+	if x != nil {
+		return x.LeaderId
+	}
+	return ""
+}
+
+func (x *RaftView) GetVoters() []string {
+	if x != nil {
+		return x.Voters
+	}
+	return nil
+}
+
+// GossipPeer is what one node's gossip believes about another node.
+type GossipPeer struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Id    string                 `protobuf:"bytes,2,opt,name=id,proto3" json:"id,omitempty"`
+	// "alive", "suspect" (a probe failed), "dead" (it did not refute the suspicion) or "left" (it said goodbye).
+	// "unknown" if gossip has not met it since the daemon started, or has held it dead for 10 minutes.
+	State         string                 `protobuf:"bytes,3,opt,name=state,proto3" json:"state,omitempty"`
+	Since         *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=since,proto3" json:"since,omitempty"` // when that state began; absent if it is "unknown"
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GossipPeer) Reset() {
+	*x = GossipPeer{}
+	mi := &file_overlayd_v1_live_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GossipPeer) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GossipPeer) ProtoMessage() {}
+
+func (x *GossipPeer) ProtoReflect() protoreflect.Message {
+	mi := &file_overlayd_v1_live_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GossipPeer.ProtoReflect.Descriptor instead.
+func (*GossipPeer) Descriptor() ([]byte, []int) {
+	return file_overlayd_v1_live_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *GossipPeer) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *GossipPeer) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *GossipPeer) GetState() string {
+	if x != nil {
+		return x.State
+	}
+	return ""
+}
+
+func (x *GossipPeer) GetSince() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Since
+	}
+	return nil
+}
+
 var File_overlayd_v1_live_proto protoreflect.FileDescriptor
 
 const file_overlayd_v1_live_proto_rawDesc = "" +
 	"\n" +
-	"\x16overlayd/v1/live.proto\x12\voverlayd.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x19overlayd/v1/cluster.proto\"\x10\n" +
+	"\x16overlayd/v1/live.proto\x12\voverlayd.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x19overlayd/v1/cluster.proto\"\x10\n" +
 	"\x0eGetLiveRequest\"\xec\x01\n" +
 	"\x0fGetLiveResponse\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12'\n" +
@@ -445,9 +746,37 @@ const file_overlayd_v1_live_proto_rawDesc = "" +
 	"\x06probes\x18\x06 \x01(\rR\x06probes\x12\x12\n" +
 	"\x04lost\x18\a \x01(\rR\x04lost\x12\x18\n" +
 	"\aproblem\x18\b \x01(\tR\aproblem\x12\x1b\n" +
-	"\tbytes_out\x18\t \x01(\x04R\bbytesOut2X\n" +
+	"\tbytes_out\x18\t \x01(\x04R\bbytesOut\"\x15\n" +
+	"\x13GetLocalViewRequest\"\xc2\x01\n" +
+	"\x14GetLocalViewResponse\x12\x12\n" +
+	"\x04node\x18\x01 \x01(\tR\x04node\x12\x17\n" +
+	"\anode_id\x18\x02 \x01(\tR\x06nodeId\x12)\n" +
+	"\x04raft\x18\x03 \x01(\v2\x15.overlayd.v1.RaftViewR\x04raft\x12#\n" +
+	"\rreplica_index\x18\x04 \x01(\x04R\freplicaIndex\x12-\n" +
+	"\x05peers\x18\x05 \x03(\v2\x17.overlayd.v1.GossipPeerR\x05peers\"\xe4\x02\n" +
+	"\bRaftView\x12\x12\n" +
+	"\x04role\x18\x01 \x01(\tR\x04role\x129\n" +
+	"\n" +
+	"role_since\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\troleSince\x12A\n" +
+	"\x0elast_candidacy\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\rlastCandidacy\x12\x12\n" +
+	"\x04term\x18\x04 \x01(\x04R\x04term\x12\x1d\n" +
+	"\n" +
+	"last_index\x18\x05 \x01(\x04R\tlastIndex\x12!\n" +
+	"\fcommit_index\x18\x06 \x01(\x04R\vcommitIndex\x12#\n" +
+	"\rapplied_index\x18\a \x01(\x04R\fappliedIndex\x12\x16\n" +
+	"\x06leader\x18\b \x01(\tR\x06leader\x12\x1b\n" +
+	"\tleader_id\x18\t \x01(\tR\bleaderId\x12\x16\n" +
+	"\x06voters\x18\n" +
+	" \x03(\tR\x06voters\"x\n" +
+	"\n" +
+	"GossipPeer\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x0e\n" +
+	"\x02id\x18\x02 \x01(\tR\x02id\x12\x14\n" +
+	"\x05state\x18\x03 \x01(\tR\x05state\x120\n" +
+	"\x05since\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\x05since2\xb2\x01\n" +
 	"\vLiveService\x12I\n" +
-	"\aGetLive\x12\x1b.overlayd.v1.GetLiveRequest\x1a\x1c.overlayd.v1.GetLiveResponse\"\x03\x90\x02\x01BFZDgithub.com/overlayd/overlayd/controlplane/api/overlayd/v1;overlaydv1b\x06proto3"
+	"\aGetLive\x12\x1b.overlayd.v1.GetLiveRequest\x1a\x1c.overlayd.v1.GetLiveResponse\"\x03\x90\x02\x01\x12X\n" +
+	"\fGetLocalView\x12 .overlayd.v1.GetLocalViewRequest\x1a!.overlayd.v1.GetLocalViewResponse\"\x03\x90\x02\x01BFZDgithub.com/overlayd/overlayd/controlplane/api/overlayd/v1;overlaydv1b\x06proto3"
 
 var (
 	file_overlayd_v1_live_proto_rawDescOnce sync.Once
@@ -461,38 +790,50 @@ func file_overlayd_v1_live_proto_rawDescGZIP() []byte {
 	return file_overlayd_v1_live_proto_rawDescData
 }
 
-var file_overlayd_v1_live_proto_msgTypes = make([]protoimpl.MessageInfo, 7)
+var file_overlayd_v1_live_proto_msgTypes = make([]protoimpl.MessageInfo, 11)
 var file_overlayd_v1_live_proto_goTypes = []any{
-	(*GetLiveRequest)(nil),      // 0: overlayd.v1.GetLiveRequest
-	(*GetLiveResponse)(nil),     // 1: overlayd.v1.GetLiveResponse
-	(*Figures)(nil),             // 2: overlayd.v1.Figures
-	(*NetworkFigures)(nil),      // 3: overlayd.v1.NetworkFigures
-	(*PathFigures)(nil),         // 4: overlayd.v1.PathFigures
-	nil,                         // 5: overlayd.v1.Figures.DropsByReasonEntry
-	nil,                         // 6: overlayd.v1.NetworkFigures.DropsByReasonEntry
-	(*Node)(nil),                // 7: overlayd.v1.Node
-	(*ClusterNetwork)(nil),      // 8: overlayd.v1.ClusterNetwork
-	(*Endpoint)(nil),            // 9: overlayd.v1.Endpoint
-	(*durationpb.Duration)(nil), // 10: google.protobuf.Duration
+	(*GetLiveRequest)(nil),        // 0: overlayd.v1.GetLiveRequest
+	(*GetLiveResponse)(nil),       // 1: overlayd.v1.GetLiveResponse
+	(*Figures)(nil),               // 2: overlayd.v1.Figures
+	(*NetworkFigures)(nil),        // 3: overlayd.v1.NetworkFigures
+	(*PathFigures)(nil),           // 4: overlayd.v1.PathFigures
+	(*GetLocalViewRequest)(nil),   // 5: overlayd.v1.GetLocalViewRequest
+	(*GetLocalViewResponse)(nil),  // 6: overlayd.v1.GetLocalViewResponse
+	(*RaftView)(nil),              // 7: overlayd.v1.RaftView
+	(*GossipPeer)(nil),            // 8: overlayd.v1.GossipPeer
+	nil,                           // 9: overlayd.v1.Figures.DropsByReasonEntry
+	nil,                           // 10: overlayd.v1.NetworkFigures.DropsByReasonEntry
+	(*Node)(nil),                  // 11: overlayd.v1.Node
+	(*ClusterNetwork)(nil),        // 12: overlayd.v1.ClusterNetwork
+	(*Endpoint)(nil),              // 13: overlayd.v1.Endpoint
+	(*durationpb.Duration)(nil),   // 14: google.protobuf.Duration
+	(*timestamppb.Timestamp)(nil), // 15: google.protobuf.Timestamp
 }
 var file_overlayd_v1_live_proto_depIdxs = []int32{
-	7,  // 0: overlayd.v1.GetLiveResponse.nodes:type_name -> overlayd.v1.Node
-	8,  // 1: overlayd.v1.GetLiveResponse.networks:type_name -> overlayd.v1.ClusterNetwork
-	9,  // 2: overlayd.v1.GetLiveResponse.endpoints:type_name -> overlayd.v1.Endpoint
+	11, // 0: overlayd.v1.GetLiveResponse.nodes:type_name -> overlayd.v1.Node
+	12, // 1: overlayd.v1.GetLiveResponse.networks:type_name -> overlayd.v1.ClusterNetwork
+	13, // 2: overlayd.v1.GetLiveResponse.endpoints:type_name -> overlayd.v1.Endpoint
 	2,  // 3: overlayd.v1.GetLiveResponse.figures:type_name -> overlayd.v1.Figures
-	10, // 4: overlayd.v1.Figures.uptime:type_name -> google.protobuf.Duration
+	14, // 4: overlayd.v1.Figures.uptime:type_name -> google.protobuf.Duration
 	3,  // 5: overlayd.v1.Figures.networks:type_name -> overlayd.v1.NetworkFigures
 	4,  // 6: overlayd.v1.Figures.paths:type_name -> overlayd.v1.PathFigures
-	5,  // 7: overlayd.v1.Figures.drops_by_reason:type_name -> overlayd.v1.Figures.DropsByReasonEntry
-	6,  // 8: overlayd.v1.NetworkFigures.drops_by_reason:type_name -> overlayd.v1.NetworkFigures.DropsByReasonEntry
-	10, // 9: overlayd.v1.PathFigures.rtt:type_name -> google.protobuf.Duration
-	0,  // 10: overlayd.v1.LiveService.GetLive:input_type -> overlayd.v1.GetLiveRequest
-	1,  // 11: overlayd.v1.LiveService.GetLive:output_type -> overlayd.v1.GetLiveResponse
-	11, // [11:12] is the sub-list for method output_type
-	10, // [10:11] is the sub-list for method input_type
-	10, // [10:10] is the sub-list for extension type_name
-	10, // [10:10] is the sub-list for extension extendee
-	0,  // [0:10] is the sub-list for field type_name
+	9,  // 7: overlayd.v1.Figures.drops_by_reason:type_name -> overlayd.v1.Figures.DropsByReasonEntry
+	10, // 8: overlayd.v1.NetworkFigures.drops_by_reason:type_name -> overlayd.v1.NetworkFigures.DropsByReasonEntry
+	14, // 9: overlayd.v1.PathFigures.rtt:type_name -> google.protobuf.Duration
+	7,  // 10: overlayd.v1.GetLocalViewResponse.raft:type_name -> overlayd.v1.RaftView
+	8,  // 11: overlayd.v1.GetLocalViewResponse.peers:type_name -> overlayd.v1.GossipPeer
+	15, // 12: overlayd.v1.RaftView.role_since:type_name -> google.protobuf.Timestamp
+	15, // 13: overlayd.v1.RaftView.last_candidacy:type_name -> google.protobuf.Timestamp
+	15, // 14: overlayd.v1.GossipPeer.since:type_name -> google.protobuf.Timestamp
+	0,  // 15: overlayd.v1.LiveService.GetLive:input_type -> overlayd.v1.GetLiveRequest
+	5,  // 16: overlayd.v1.LiveService.GetLocalView:input_type -> overlayd.v1.GetLocalViewRequest
+	1,  // 17: overlayd.v1.LiveService.GetLive:output_type -> overlayd.v1.GetLiveResponse
+	6,  // 18: overlayd.v1.LiveService.GetLocalView:output_type -> overlayd.v1.GetLocalViewResponse
+	17, // [17:19] is the sub-list for method output_type
+	15, // [15:17] is the sub-list for method input_type
+	15, // [15:15] is the sub-list for extension type_name
+	15, // [15:15] is the sub-list for extension extendee
+	0,  // [0:15] is the sub-list for field type_name
 }
 
 func init() { file_overlayd_v1_live_proto_init() }
@@ -507,7 +848,7 @@ func file_overlayd_v1_live_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_overlayd_v1_live_proto_rawDesc), len(file_overlayd_v1_live_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   7,
+			NumMessages:   11,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -1039,6 +1039,7 @@ type GetRaftResponse struct {
 	Index         uint64                 `protobuf:"varint,2,opt,name=index,proto3" json:"index,omitempty"`  // of the last entry that was applied
 	Servers       []*Server              `protobuf:"bytes,3,rep,name=servers,proto3" json:"servers,omitempty"`
 	Trouble       string                 `protobuf:"bytes,4,opt,name=trouble,proto3" json:"trouble,omitempty"` // why this manager takes no part in Raft; "" = it does, or is of the first release
+	Term          uint64                 `protobuf:"varint,5,opt,name=term,proto3" json:"term,omitempty"`      // 0 = it takes no part in Raft, or is of an older release
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1099,6 +1100,13 @@ func (x *GetRaftResponse) GetTrouble() string {
 		return x.Trouble
 	}
 	return ""
+}
+
+func (x *GetRaftResponse) GetTerm() uint64 {
+	if x != nil {
+		return x.Term
+	}
+	return 0
 }
 
 // Server is one that Raft counts on.
@@ -1304,12 +1312,13 @@ const file_overlayd_peer_v1_peer_proto_rawDesc = "" +
 	"\bmanagers\x18\x02 \x03(\v2\x19.overlayd.peer.v1.ManagerR\bmanagers\x12 \n" +
 	"\vauthorities\x18\x03 \x03(\fR\vauthorities\x12\x14\n" +
 	"\x05index\x18\x04 \x01(\x04R\x05index\"\x10\n" +
-	"\x0eGetRaftRequest\"\x8d\x01\n" +
+	"\x0eGetRaftRequest\"\xa1\x01\n" +
 	"\x0fGetRaftResponse\x12\x16\n" +
 	"\x06leader\x18\x01 \x01(\tR\x06leader\x12\x14\n" +
 	"\x05index\x18\x02 \x01(\x04R\x05index\x122\n" +
 	"\aservers\x18\x03 \x03(\v2\x18.overlayd.peer.v1.ServerR\aservers\x12\x18\n" +
-	"\atrouble\x18\x04 \x01(\tR\atrouble\"H\n" +
+	"\atrouble\x18\x04 \x01(\tR\atrouble\x12\x12\n" +
+	"\x04term\x18\x05 \x01(\x04R\x04term\"H\n" +
 	"\x06Server\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\x12\x14\n" +

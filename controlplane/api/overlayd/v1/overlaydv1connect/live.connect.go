@@ -35,6 +35,9 @@ const (
 const (
 	// LiveServiceGetLiveProcedure is the fully-qualified name of the LiveService's GetLive RPC.
 	LiveServiceGetLiveProcedure = "/overlayd.v1.LiveService/GetLive"
+	// LiveServiceGetLocalViewProcedure is the fully-qualified name of the LiveService's GetLocalView
+	// RPC.
+	LiveServiceGetLocalViewProcedure = "/overlayd.v1.LiveService/GetLocalView"
 )
 
 // LiveServiceClient is a client for the overlayd.v1.LiveService service.
@@ -42,6 +45,9 @@ type LiveServiceClient interface {
 	// GetLive returns what there is and how it does. The node that is asked answers from its own copy of the state, so it needs no
 	// manager; it asks the other nodes for their figures.
 	GetLive(context.Context, *v1.GetLiveRequest) (*v1.GetLiveResponse, error)
+	// GetLocalView returns what this node believes about Raft and the other nodes. It answers from memory and asks nobody, so it works
+	// without a leader and in a partition. Nodes may disagree. A node that is in no cluster refuses with KIND_NOT_MEMBER.
+	GetLocalView(context.Context, *v1.GetLocalViewRequest) (*v1.GetLocalViewResponse, error)
 }
 
 // NewLiveServiceClient constructs a client for the overlayd.v1.LiveService service. By default, it
@@ -62,12 +68,20 @@ func NewLiveServiceClient(httpClient connect.HTTPClient, baseURL string, opts ..
 			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
 			connect.WithClientOptions(opts...),
 		),
+		getLocalView: connect.NewClient[v1.GetLocalViewRequest, v1.GetLocalViewResponse](
+			httpClient,
+			baseURL+LiveServiceGetLocalViewProcedure,
+			connect.WithSchema(liveServiceMethods.ByName("GetLocalView")),
+			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
+			connect.WithClientOptions(opts...),
+		),
 	}
 }
 
 // liveServiceClient implements LiveServiceClient.
 type liveServiceClient struct {
-	getLive *connect.Client[v1.GetLiveRequest, v1.GetLiveResponse]
+	getLive      *connect.Client[v1.GetLiveRequest, v1.GetLiveResponse]
+	getLocalView *connect.Client[v1.GetLocalViewRequest, v1.GetLocalViewResponse]
 }
 
 // GetLive calls overlayd.v1.LiveService.GetLive.
@@ -79,11 +93,23 @@ func (c *liveServiceClient) GetLive(ctx context.Context, req *v1.GetLiveRequest)
 	return nil, err
 }
 
+// GetLocalView calls overlayd.v1.LiveService.GetLocalView.
+func (c *liveServiceClient) GetLocalView(ctx context.Context, req *v1.GetLocalViewRequest) (*v1.GetLocalViewResponse, error) {
+	response, err := c.getLocalView.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
 // LiveServiceHandler is an implementation of the overlayd.v1.LiveService service.
 type LiveServiceHandler interface {
 	// GetLive returns what there is and how it does. The node that is asked answers from its own copy of the state, so it needs no
 	// manager; it asks the other nodes for their figures.
 	GetLive(context.Context, *v1.GetLiveRequest) (*v1.GetLiveResponse, error)
+	// GetLocalView returns what this node believes about Raft and the other nodes. It answers from memory and asks nobody, so it works
+	// without a leader and in a partition. Nodes may disagree. A node that is in no cluster refuses with KIND_NOT_MEMBER.
+	GetLocalView(context.Context, *v1.GetLocalViewRequest) (*v1.GetLocalViewResponse, error)
 }
 
 // NewLiveServiceHandler builds an HTTP handler from the service implementation. It returns the path
@@ -100,10 +126,19 @@ func NewLiveServiceHandler(svc LiveServiceHandler, opts ...connect.HandlerOption
 		connect.WithIdempotency(connect.IdempotencyNoSideEffects),
 		connect.WithHandlerOptions(opts...),
 	)
+	liveServiceGetLocalViewHandler := connect.NewUnaryHandlerSimple(
+		LiveServiceGetLocalViewProcedure,
+		svc.GetLocalView,
+		connect.WithSchema(liveServiceMethods.ByName("GetLocalView")),
+		connect.WithIdempotency(connect.IdempotencyNoSideEffects),
+		connect.WithHandlerOptions(opts...),
+	)
 	return "/overlayd.v1.LiveService/", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch r.URL.Path {
 		case LiveServiceGetLiveProcedure:
 			liveServiceGetLiveHandler.ServeHTTP(w, r)
+		case LiveServiceGetLocalViewProcedure:
+			liveServiceGetLocalViewHandler.ServeHTTP(w, r)
 		default:
 			http.NotFound(w, r)
 		}
@@ -115,4 +150,8 @@ type UnimplementedLiveServiceHandler struct{}
 
 func (UnimplementedLiveServiceHandler) GetLive(context.Context, *v1.GetLiveRequest) (*v1.GetLiveResponse, error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("overlayd.v1.LiveService.GetLive is not implemented"))
+}
+
+func (UnimplementedLiveServiceHandler) GetLocalView(context.Context, *v1.GetLocalViewRequest) (*v1.GetLocalViewResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("overlayd.v1.LiveService.GetLocalView is not implemented"))
 }
