@@ -18,6 +18,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/overlayd/overlayd/bench/testbed"
+	"github.com/overlayd/overlayd/internal/page"
 )
 
 // socketEnv is where overlayctl looks for the daemon to ask.
@@ -42,7 +43,7 @@ func describeScenarios() string {
 		if err != nil { // compiled in, and checked by a test
 			continue
 		}
-		fmt.Fprintf(&out, "  %-15s %s\n", name, strings.ReplaceAll(wrap(sc.About, 80), "\n", "\n"+strings.Repeat(" ", 18)))
+		fmt.Fprintf(&out, "  %-15s %s\n", name, strings.ReplaceAll(page.Wrap(sc.About, 80), "\n", "\n"+strings.Repeat(" ", 18)))
 	}
 	return out.String()
 }
@@ -142,10 +143,10 @@ func upCommand() *cobra.Command {
 			if sc.Story == testbed.Swarm {
 				return fmt.Errorf("%s has Docker engines, which end with the command that starts them: use %s run %[1]s", sc.Name, cmd.Parent().CommandPath())
 			}
-			p := newPage(cmd.OutOrStdout())
+			p := page.New(cmd.OutOrStdout())
 			start := time.Now()
 			o.Detach = true
-			o.Tell = func(host, line string) { p.command(time.Since(start), host, line) }
+			o.Tell = func(host, line string) { printCommand(p, time.Since(start), host, line) }
 			ctx, stop := tidySignals(cmd.Context())
 			defer stop()
 			l, err := testbed.Up(ctx, sc, o)
@@ -157,10 +158,10 @@ func upCommand() *cobra.Command {
 				return interrupted(ctx, err)
 			}
 			defer l.Release()
-			p.printf("\n%s is up\n%s\n\n", p.style(bold, sc.Name), wrap(sc.About, pageWidth))
+			p.Printf("\n%s is up\n%s\n\n", p.Style(page.Bold, sc.Name), page.Wrap(sc.About, page.Width))
 			describe(l, p)
 			hint(l, p, cmd.Parent().CommandPath())
-			return p.err
+			return p.Err()
 		},
 		ValidArgsFunction: completeScenario,
 	}
@@ -169,8 +170,8 @@ func upCommand() *cobra.Command {
 }
 
 // hint says what may be done with a lab that is up. self is the command of which the others are part.
-func hint(l *testbed.Lab, p *page, self string) {
-	p.printf("\nLook around:\n")
+func hint(l *testbed.Lab, p *page.Page, self string) {
+	p.Printf("\nLook around:\n")
 	host := l.Hosts()[0].Name()
 	enter := fmt.Sprintf("%s exec %s ", self, l.Scenario().Name)
 	hints := [][2]string{
@@ -195,7 +196,7 @@ func hint(l *testbed.Lab, p *page, self string) {
 		width = max(width, len(h[0]))
 	}
 	for _, h := range hints {
-		p.printf("  %-*s  %s\n", width, h[0], h[1])
+		p.Printf("  %-*s  %s\n", width, h[0], h[1])
 	}
 }
 
@@ -219,18 +220,18 @@ func downCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			p := newPage(cmd.OutOrStdout())
+			p := page.New(cmd.OutOrStdout())
 			switch err := testbed.Down(name); {
 			case errors.Is(err, testbed.ErrNoLab):
-				p.printf("%s is not up: nothing to do\n", name)
+				p.Printf("%s is not up: nothing to do\n", name)
 			case errors.Is(err, testbed.ErrBusy):
 				return fmt.Errorf("take down %s: another command is starting it or taking it down: wait for that, or end it", name)
 			case err != nil:
 				return fmt.Errorf("take down %s: %w", name, err)
 			default:
-				p.printf("%s is down\n", name)
+				p.Printf("%s is down\n", name)
 			}
-			return p.err
+			return p.Err()
 		},
 		ValidArgsFunction: completeScenario,
 	}
@@ -242,19 +243,19 @@ func statusCommand() *cobra.Command {
 		Short: "Show the parts of a lab and whether they run, or list the labs that are up",
 		Args:  cobra.MaximumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			p := newPage(cmd.OutOrStdout())
+			p := page.New(cmd.OutOrStdout())
 			if len(args) == 0 {
 				names, err := testbed.Detached()
 				if err != nil {
 					return err
 				}
 				if len(names) == 0 {
-					p.printf("no lab is up\n")
+					p.Printf("no lab is up\n")
 				}
 				for _, name := range names {
-					p.printf("%s\n", name)
+					p.Printf("%s\n", name)
 				}
-				return p.err
+				return p.Err()
 			}
 			l, err := open(cmd, args[0])
 			if err != nil {
@@ -281,10 +282,10 @@ func open(cmd *cobra.Command, scenario string) (*testbed.Lab, error) {
 }
 
 // describe shows the hosts.
-func describe(l *testbed.Lab, p *page) {
+func describe(l *testbed.Lab, p *page.Page) {
 	titles := []string{"HOST", "UNDERLAY", " MTU", " LOSS", "CLUSTER", "NETWORK", "OVERLAY", "BY"}
 	role := slices.Index(titles, "CLUSTER")
-	table := rows{titles}
+	table := page.Rows{titles}
 	for _, h := range l.Hosts() {
 		first := []string{h.Name(), spaced(h.Spec().Underlay), strconv.Itoa(int(h.Spec().MTU)), h.Spec().Loss.String(), string(h.Spec().Cluster)}
 		for i := range l.Scenario().Networks {
@@ -297,12 +298,12 @@ func describe(l *testbed.Lab, p *page) {
 				if n.OfCluster() {
 					by = "container " + s.Name()
 				}
-				table.add(append(first, n.Name, spaced(s.Addrs), by)...)
+				table.Add(append(first, n.Name, spaced(s.Addrs), by)...)
 				first = []string{"", "", "", "", ""}
 			}
 		}
 		if first[0] != "" {
-			table.add(append(first, "", "", "")...)
+			table.Add(append(first, "", "", "")...)
 		}
 	}
 	if !l.Scenario().HasCluster() {
@@ -310,25 +311,25 @@ func describe(l *testbed.Lab, p *page) {
 			table[i] = slices.Delete(table[i], role, role+1)
 		}
 	}
-	p.table(table)
+	p.Table(table)
 }
 
 // spaced writes values with spaces between them.
 func spaced[T fmt.Stringer](values []T) string { return strings.Trim(fmt.Sprint(values), "[]") }
 
 // status shows what runs; it is an error when something that should run does not.
-func status(l *testbed.Lab, p *page) error {
-	p.printf("%s, up for %v\n%s\n\n", p.style(bold, l.Scenario().Name), time.Since(l.Created()).Round(time.Second), wrap(l.Scenario().About, pageWidth))
+func status(l *testbed.Lab, p *page.Page) error {
+	p.Printf("%s, up for %v\n%s\n\n", p.Style(page.Bold, l.Scenario().Name), time.Since(l.Created()).Round(time.Second), page.Wrap(l.Scenario().About, page.Width))
 	if !l.Built() {
-		p.printf("It is still starting, or its start was interrupted.\n\n")
+		p.Printf("It is still starting, or its start was interrupted.\n\n")
 	}
 	describe(l, p)
 	filtered, err := l.Filtered()
 	if err != nil {
 		return err
 	}
-	p.printf("\n")
-	table := rows{{"NAME", "NAMESPACE", " DROPPED ON PURPOSE", "OVERLAYD", "LOG"}}
+	p.Printf("\n")
+	table := page.Rows{{"NAME", "NAMESPACE", " DROPPED ON PURPOSE", "OVERLAYD", "LOG"}}
 	var dead []string
 	for _, h := range l.Hosts() {
 		daemon, log := "-", ""
@@ -340,19 +341,19 @@ func status(l *testbed.Lab, p *page) error {
 				dead = append(dead, h.Name())
 			}
 		}
-		table.add(h.Name(), h.NetNS(), grouped(filtered[h.Name()]), daemon, log)
+		table.Add(h.Name(), h.NetNS(), grouped(filtered[h.Name()]), daemon, log)
 	}
 	if l.Router() != nil {
-		table.add(testbed.RouterName, l.Router().NetNS(), grouped(filtered[testbed.RouterName]), "-", "")
+		table.Add(testbed.RouterName, l.Router().NetNS(), grouped(filtered[testbed.RouterName]), "-", "")
 	}
 	for _, c := range l.Containers() {
-		table.add(c.Name(), c.NetNS(), "-", "-", "")
+		table.Add(c.Name(), c.NetNS(), "-", "-", "")
 	}
-	p.table(table)
+	p.Table(table)
 	if len(dead) > 0 {
 		return fmt.Errorf("overlayd does not run on %s: its log says why", strings.Join(dead, ", "))
 	}
-	return p.err
+	return p.Err()
 }
 
 func execCommand() *cobra.Command {

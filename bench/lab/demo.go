@@ -12,6 +12,7 @@ import (
 	"github.com/overlayd/overlayd/bench/engine"
 	"github.com/overlayd/overlayd/bench/load"
 	"github.com/overlayd/overlayd/bench/testbed"
+	"github.com/overlayd/overlayd/internal/page"
 )
 
 // What the demo sends.
@@ -31,7 +32,7 @@ const (
 
 // demo is one run of a scenario for people to watch.
 type demo struct {
-	*page
+	*page.Page
 	options testbed.Options
 	lab     *testbed.Lab
 	engines map[string]*engine.Engine // by host, where the story is about Docker
@@ -47,10 +48,10 @@ func Demo(ctx context.Context, sc testbed.Scenario, o testbed.Options, out io.Wr
 	if err != nil {
 		return err
 	}
-	d := &demo{page: newPage(out), start: time.Now(), options: o, engines: engines}
-	d.printf("%s\n%s\n", d.style(bold, sc.Name), wrap(sc.About, pageWidth))
-	d.section("Bringing it up", explainUp(&sc))
-	o.Tell = func(host, line string) { d.command(time.Since(d.start), host, line) }
+	d := &demo{Page: page.New(out), start: time.Now(), options: o, engines: engines}
+	d.Printf("%s\n%s\n", d.Style(page.Bold, sc.Name), page.Wrap(sc.About, page.Width))
+	d.Section("Bringing it up", explainUp(&sc))
+	o.Tell = func(host, line string) { printCommand(d.Page, time.Since(d.start), host, line) }
 	l, err := testbed.Up(ctx, sc, o)
 	if err != nil {
 		return errors.Join(interrupted(ctx, err), closeEngines(d.engines))
@@ -63,15 +64,15 @@ func Demo(ctx context.Context, sc testbed.Scenario, o testbed.Options, out io.Wr
 	if err != nil {
 		return interrupted(ctx, err)
 	}
-	verdict := d.style(green, fmt.Sprintf("All %d checks passed", d.checks))
+	verdict := d.Style(page.Green, fmt.Sprintf("All %d checks passed", d.checks))
 	if len(d.failed) > 0 {
-		verdict = d.style(red, fmt.Sprintf("%d of %d checks failed", len(d.failed), d.checks))
+		verdict = d.Style(page.Red, fmt.Sprintf("%d of %d checks failed", len(d.failed), d.checks))
 	}
-	d.printf("\n%s in %.1f s; everything is removed again.\n", verdict, time.Since(d.start).Seconds())
+	d.Printf("\n%s in %.1f s; everything is removed again.\n", verdict, time.Since(d.start).Seconds())
 	if len(d.failed) > 0 {
 		return fmt.Errorf("%s: %s", sc.Name, strings.Join(d.failed, "; "))
 	}
-	return d.err
+	return d.Err()
 }
 
 // explainUp says what the reader is about to see.
@@ -101,12 +102,12 @@ func interrupted(ctx context.Context, err error) error {
 // check shows what was expected and what was seen, and keeps count.
 func (d *demo) check(ok bool, expected, seen string) {
 	d.checks++
-	mark := d.style(green, "ok    ")
+	mark := d.Style(page.Green, "ok    ")
 	if !ok {
-		mark = d.style(red, "FAILED")
+		mark = d.Style(page.Red, "FAILED")
 		d.failed = append(d.failed, fmt.Sprintf("expected %s, saw %s", expected, seen))
 	}
-	d.printf("  %s  expected %s\n          saw %s\n", mark, expected, seen)
+	d.Printf("  %s  expected %s\n          saw %s\n", mark, expected, seen)
 }
 
 // show goes through all the parts. Its error is one that makes going on pointless.
@@ -120,16 +121,16 @@ func (d *demo) show(ctx context.Context) error {
 		}
 		d.quote(out)
 	}
-	d.section("What there is now", "")
-	describe(d.lab, d.page)
+	d.Section("What there is now", "")
+	describe(d.lab, d.Page)
 	tell, ok := stories()[sc.Story]
 	if ok {
-		return errors.Join(tell(d, ctx), d.inspect(ctx), d.err)
+		return errors.Join(tell(d, ctx), d.inspect(ctx), d.Err())
 	}
 	for i := range sc.Networks {
 		n := &sc.Networks[i]
 		if path := sc.Narrowest(n); n.OfCluster() && sc.Topology == testbed.Routed {
-			d.section("MTU of "+n.Name, fmt.Sprintf("The narrowest link carries %d bytes.", path))
+			d.Section("MTU of "+n.Name, fmt.Sprintf("The narrowest link carries %d bytes.", path))
 			if err := d.fitted(ctx, n, path); err != nil {
 				return err
 			}
@@ -146,7 +147,7 @@ func (d *demo) show(ctx context.Context) error {
 	if err := d.failover(ctx); err != nil {
 		return err
 	}
-	return errors.Join(d.inspect(ctx), d.err)
+	return errors.Join(d.inspect(ctx), d.Err())
 }
 
 // ping shows the round trips between all pairs, in each address family of the network.
@@ -154,13 +155,13 @@ func (d *demo) ping(ctx context.Context, n *testbed.NetworkSpec, members []testb
 	if len(members) < 2 {
 		return nil
 	}
-	d.section("Ping on "+n.Name, fmt.Sprintf("Each host pings every other %d times over the overlay. The table shows the fastest answer.", pingCount))
+	d.Section("Ping on "+n.Name, fmt.Sprintf("Each host pings every other %d times over the overlay. The table shows the fastest answer.", pingCount))
 	for _, subnet := range n.Subnets {
 		titles := []string{"FROM \\ TO " + family(subnet.Addr())}
 		for _, to := range members {
 			titles = append(titles, " "+to.Name())
 		}
-		table := rows{titles}
+		table := page.Rows{titles}
 		pairs, answered := 0, 0
 		var wrong strings.Builder
 		for _, from := range members {
@@ -184,9 +185,9 @@ func (d *demo) ping(ctx context.Context, n *testbed.NetworkSpec, members []testb
 					row = append(row, "none")
 				}
 			}
-			table.add(row...)
+			table.Add(row...)
 		}
-		d.table(table)
+		d.Table(table)
 		d.check(answered == pairs, fmt.Sprintf("answers in all %d pairs %s", pairs, family(subnet.Addr())), fmt.Sprintf("them in %d%s", answered, wrong.String()))
 	}
 	return nil
@@ -212,8 +213,8 @@ func (d *demo) tcp(ctx context.Context, n *testbed.NetworkSpec, members []testbe
 		return nil
 	}
 	a, b := members[0], members[len(members)-1]
-	d.section("TCP on "+n.Name, fmt.Sprintf("One flow in each direction for %v; then %d MB each way at once, compared by SHA-256.", tcpTime, verifyBytes>>20))
-	table := rows{{"FROM", "TO", " THROUGHPUT", " MSS", " SENT AGAIN"}}
+	d.Section("TCP on "+n.Name, fmt.Sprintf("One flow in each direction for %v; then %d MB each way at once, compared by SHA-256.", tcpTime, verifyBytes>>20))
+	table := page.Rows{{"FROM", "TO", " THROUGHPUT", " MSS", " SENT AGAIN"}}
 	var errs []error
 	for _, dir := range []load.Direction{load.Forward, load.Reverse} {
 		r, err := load.TCP(ctx, load.TCPConfig{From: a, To: b, Address: b.Addrs[0], Direction: dir, Duration: tcpTime})
@@ -225,9 +226,9 @@ func (d *demo) tcp(ctx context.Context, n *testbed.NetworkSpec, members []testbe
 		if dir == load.Reverse {
 			from, to, t = b, a, r.Reverse
 		}
-		table.add(from.Name(), to.Name(), gigabits(t.BitsPerSecond()), fmt.Sprint(t.MSS), grouped(t.Retransmits)+" segments")
+		table.Add(from.Name(), to.Name(), gigabits(t.BitsPerSecond()), fmt.Sprint(t.MSS), grouped(t.Retransmits)+" segments")
 	}
-	d.table(table)
+	d.Table(table)
 	r, err := load.TCP(ctx, load.TCPConfig{From: a, To: b, Address: b.Addrs[0], Direction: load.Both, Bytes: verifyBytes, Verify: true})
 	if ctx.Err() != nil {
 		return ctx.Err()
@@ -245,9 +246,9 @@ func (d *demo) udp(ctx context.Context, n *testbed.NetworkSpec, members []testbe
 		return nil
 	}
 	a, b := members[0], members[len(members)-1]
-	d.section("UDP on "+n.Name, fmt.Sprintf("%s datagrams a second of %d bytes for %v each way, then %d of %s bytes, which the sender has to fragment. Each has a sequence number and a checksum in its payload.",
+	d.Section("UDP on "+n.Name, fmt.Sprintf("%s datagrams a second of %d bytes for %v each way, then %d of %s bytes, which the sender has to fragment. Each has a sequence number and a checksum in its payload.",
 		grouped(udpRate), udpSize, udpTime, bigCount, grouped(bigSize)))
-	table := rows{{"FROM", "TO", " BYTES", " SENT", " RECEIVED", " LOST", " REORDERED", " TWICE", " CORRUPT"}}
+	table := page.Rows{{"FROM", "TO", " BYTES", " SENT", " RECEIVED", " LOST", " REORDERED", " TWICE", " CORRUPT"}}
 	lossy := float64(a.Host.Spec().Loss+b.Host.Spec().Loss) / 1e6
 	limit := 1.5*lossy + udpTolerance
 	most := 0.0
@@ -272,9 +273,9 @@ func (d *demo) udp(ctx context.Context, n *testbed.NetworkSpec, members []testbe
 		if c.Size == udpSize || lossy == 0 { // what is in many pieces is lost with any of them
 			most = max(most, r.Loss())
 		}
-		table.add(from.Name(), to.Name(), grouped(uint64(c.Size)), grouped(r.Sent), grouped(r.Received), percent(r.Loss()), grouped(r.Reordered), grouped(r.Duplicate), grouped(r.Corrupt))
+		table.Add(from.Name(), to.Name(), grouped(uint64(c.Size)), grouped(r.Sent), grouped(r.Received), percent(r.Loss()), grouped(r.Reordered), grouped(r.Duplicate), grouped(r.Corrupt))
 	}
-	d.table(table)
+	d.Table(table)
 	err := errors.Join(errs...)
 	d.check(err == nil && corrupt == 0 && most <= limit,
 		fmt.Sprintf("no more than %s lost, nothing corrupt", percent(limit)), fmt.Sprintf("%s lost at most, %d corrupt%s", percent(most), corrupt, because(err)))

@@ -10,6 +10,7 @@ import (
 
 	"github.com/overlayd/overlayd/bench/testbed"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	"github.com/overlayd/overlayd/internal/page"
 )
 
 // TestDemo shows three hosts without a cluster, which run the daemon as it is now.
@@ -67,7 +68,7 @@ func (f writerFunc) Write(b []byte) (int, error) { return f(b) }
 
 func TestUnbalanced(t *testing.T) {
 	var out bytes.Buffer
-	d := &demo{page: newPage(&out)}
+	d := &demo{Page: page.New(&out)}
 	traffic := func(n uint64) *overlaydv1.Traffic { return &overlaydv1.Traffic{Frames: n} }
 	h := &testbed.Host{}
 	good := &overlaydv1.Counters{TapIn: traffic(1000), UnderlayIn: traffic(5), FramesCreated: 2, TapOut: traffic(4), UnderlayOut: traffic(1001), FramesDropped: 2}
@@ -92,8 +93,8 @@ func TestUnbalanced(t *testing.T) {
 
 func TestPage(t *testing.T) {
 	var out bytes.Buffer
-	p := newPage(&out)
-	p.table(rows{{"A", " B"}, {"long", "1"}, {"é", "1,234"}})
+	p := page.New(&out)
+	p.Table(page.Rows{{"A", " B"}, {"long", "1"}, {"é", "1,234"}})
 	if want := "  A         B\n  long      1\n  é     1,234\n"; out.String() != want {
 		t.Errorf("got\n%q, want\n%q", out.String(), want)
 	}
@@ -102,7 +103,7 @@ func TestPage(t *testing.T) {
 			t.Errorf("grouped(%d) = %s", n, got)
 		}
 	}
-	if got := wrap("one two  three four", 8); got != "one two\nthree\nfour" {
+	if got := page.Wrap("one two  three four", 8); got != "one two\nthree\nfour" {
 		t.Errorf("wrap: %q", got)
 	}
 }

@@ -28,7 +28,7 @@ func (d *demo) failover(ctx context.Context) error {
 	if n == nil {
 		return nil
 	}
-	d.section("The leader dies", fmt.Sprintf("Two containers exchange %d datagrams a second. The daemon of a third host, which leads the cluster, is killed. No datagram may be lost, another manager has to take over, and changes have to work again.", streamRate))
+	d.Section("The leader dies", fmt.Sprintf("Two containers exchange %d datagrams a second. The daemon of a third host, which leads the cluster, is killed. No datagram may be lost, another manager has to take over, and changes have to work again.", streamRate))
 	leader, err := d.findLeader(ctx)
 	if err != nil {
 		return err
@@ -40,7 +40,7 @@ func (d *demo) failover(ctx context.Context) error {
 		}
 	}
 	from, to := others[0], others[len(others)-1]
-	d.command(time.Since(d.start), from.Name(), "(sends to "+to.Name()+" from now on)")
+	printCommand(d.Page, time.Since(d.start), from.Name(), "(sends to "+to.Name()+" from now on)")
 	talking, cancel := context.WithCancel(ctx)
 	defer cancel()
 	end := talk(talking, load.UDPConfig{From: from, To: to, Address: to.Addrs[0], Size: streamSize, Rate: streamRate, Duration: streamTime})

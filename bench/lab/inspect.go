@@ -13,6 +13,7 @@ import (
 	"github.com/overlayd/overlayd/controlplane/api"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 	"github.com/overlayd/overlayd/internal/loop"
+	"github.com/overlayd/overlayd/internal/page"
 )
 
 // settle bounds how long counters may take to agree: frames are under way when they are read.
@@ -101,8 +102,8 @@ func (d *demo) inspect(ctx context.Context) error {
 }
 
 func (d *demo) showMTU(views []*view) {
-	d.section("MTU", "Nobody has to configure it. overlayd finds out what the path to each peer carries. A network gets the smallest of these sizes, less the encapsulation.")
-	table := rows{{"HOST", "NETWORK", " MTU", "PEER", " UNDERLAY", " PATH", " OVERHEAD", " FITS"}}
+	d.Section("MTU", "Nobody has to configure it. overlayd finds out what the path to each peer carries. A network gets the smallest of these sizes, less the encapsulation.")
+	table := page.Rows{{"HOST", "NETWORK", " MTU", "PEER", " UNDERLAY", " PATH", " OVERHEAD", " FITS"}}
 	paths, fit := 0, 0
 	var wrong strings.Builder
 	for _, v := range views {
@@ -135,17 +136,17 @@ func (d *demo) showMTU(views []*view) {
 				if more := len(alike[key]) - 1; more > 0 {
 					peers += fmt.Sprintf(" and %d more", more)
 				}
-				table.add(slices.Concat(first, []string{peers}, strings.Fields(key))...)
+				table.Add(slices.Concat(first, []string{peers}, strings.Fields(key))...)
 				first = []string{"", "", ""}
 			}
 		}
 	}
-	d.table(table)
+	d.Table(table)
 	for _, v := range views {
 		for _, p := range v.peers {
 			// Not a failure: it may be from when that peer was not up yet, and the traffic has proven the path.
 			if p.Problem != "" {
-				d.printf("  %s heard about %s not long ago: %s\n", v.host.Name(), p.Address, p.Problem)
+				d.Printf("  %s heard about %s not long ago: %s\n", v.host.Name(), p.Address, p.Problem)
 			}
 		}
 	}
@@ -157,8 +158,8 @@ func (d *demo) showFDB(views []*view) error {
 	if d.lab.Scenario().HasCluster() {
 		explanation = "The host behind which each container lives. Every host knows that from the cluster, and overlayd answers ARP with it."
 	}
-	d.section("Forwarding database", explanation)
-	table := rows{{"HOST", "NETWORK", "MAC", "VTEP", "WHO", " AGE"}}
+	d.Section("Forwarding database", explanation)
+	table := page.Rows{{"HOST", "NETWORK", "MAC", "VTEP", "WHO", " AGE"}}
 	expected, found := 0, 0
 	for _, name := range networksOf(views) {
 		owners, err := d.lab.Owners(name)
@@ -188,12 +189,12 @@ func (d *demo) showFDB(views []*view) error {
 		for _, entries := range order {
 			first := []string{strings.Join(hosts[entries], " "), name}
 			for line := range strings.Lines(entries) {
-				table.add(append(first, strings.Split(strings.TrimSuffix(line, "\n"), "\t")...)...)
+				table.Add(append(first, strings.Split(strings.TrimSuffix(line, "\n"), "\t")...)...)
 				first = []string{"", ""}
 			}
 		}
 	}
-	d.table(table)
+	d.Table(table)
 	d.check(found == expected, fmt.Sprintf("all that live behind other hosts, %d entries", expected), fmt.Sprint(found))
 	return nil
 }
@@ -232,8 +233,8 @@ func (v *view) entries(network string, owners map[string]testbed.Station) (lines
 }
 
 func (d *demo) showCounters(views []*view) {
-	d.section("Counters", "Frames since the daemon started. Each frame that comes in goes out or counts as dropped.")
-	table := rows{{"HOST", "NETWORK", " FROM TAP", " FROM UNDERLAY", " CREATED", "", " TO TAP", " TO UNDERLAY", " DROPPED", " MISSING"}}
+	d.Section("Counters", "Frames since the daemon started. Each frame that comes in goes out or counts as dropped.")
+	table := page.Rows{{"HOST", "NETWORK", " FROM TAP", " FROM UNDERLAY", " CREATED", "", " TO TAP", " TO UNDERLAY", " DROPPED", " MISSING"}}
 	var wrong strings.Builder
 	for _, v := range views {
 		for _, n := range v.networks {
@@ -242,19 +243,19 @@ func (d *demo) showCounters(views []*view) {
 			if lost != 0 {
 				fmt.Fprintf(&wrong, "; %d missing of %s on %s", lost, n.Name, v.host.Name())
 			}
-			table.add(v.host.Name(), n.Name, grouped(k.GetTapIn().GetFrames()), grouped(k.GetUnderlayIn().GetFrames()), grouped(k.GetFramesCreated()), "=",
+			table.Add(v.host.Name(), n.Name, grouped(k.GetTapIn().GetFrames()), grouped(k.GetUnderlayIn().GetFrames()), grouped(k.GetFramesCreated()), "=",
 				grouped(k.GetTapOut().GetFrames()), grouped(k.GetUnderlayOut().GetFrames()), grouped(k.GetFramesDropped()), fmt.Sprint(lost))
 		}
 	}
-	d.table(table)
+	d.Table(table)
 	d.check(wrong.Len() == 0, "in + created = out + dropped, and so nothing missing", fmt.Sprintf("%d balances%s", len(table)-1, cmp.Or(wrong.String(), ", nothing missing")))
 	for _, v := range views {
 		if n := v.status.GetUnderlay().GetReceiveOverflow(); n > 0 {
-			d.printf("  %s: the kernel dropped %s datagrams before overlayd saw them, its receive buffer being full\n", v.host.Name(), grouped(n))
+			d.Printf("  %s: the kernel dropped %s datagrams before overlayd saw them, its receive buffer being full\n", v.host.Name(), grouped(n))
 		}
 		for _, n := range v.networks {
 			if n.TapOverflow > 0 {
-				d.printf("  %s: the kernel dropped %s frames of %s before overlayd saw them, the queue being full\n", v.host.Name(), grouped(n.TapOverflow), n.Device)
+				d.Printf("  %s: the kernel dropped %s frames of %s before overlayd saw them, the queue being full\n", v.host.Name(), grouped(n.TapOverflow), n.Device)
 			}
 		}
 		var off []string
@@ -264,27 +265,27 @@ func (d *demo) showCounters(views []*view) {
 			}
 		}
 		if len(off) > 0 {
-			d.printf("  %s runs without %s\n", v.host.Name(), strings.Join(off, ", "))
+			d.Printf("  %s runs without %s\n", v.host.Name(), strings.Join(off, ", "))
 		}
 	}
 }
 
 func (d *demo) showDrops(views []*view) {
-	table := rows{{"HOST", "NETWORK", "REASON", " FRAMES"}}
+	table := page.Rows{{"HOST", "NETWORK", "REASON", " FRAMES"}}
 	help := make(map[string]string) // by reason
 	for _, v := range views {
 		for _, drop := range v.drops {
-			table.add(v.host.Name(), cmp.Or(drop.Network, "-"), drop.Reason, grouped(drop.Count))
+			table.Add(v.host.Name(), cmp.Or(drop.Network, "-"), drop.Reason, grouped(drop.Count))
 			help[drop.Reason] = drop.Help
 		}
 	}
 	if len(help) == 0 {
-		d.section("Drops", "No frame was dropped.")
+		d.Section("Drops", "No frame was dropped.")
 		return
 	}
-	d.section("Drops", "Every dropped frame has a reason.")
-	d.table(table)
+	d.Section("Drops", "Every dropped frame has a reason.")
+	d.Table(table)
 	for _, reason := range slices.Sorted(maps.Keys(help)) {
-		d.printf("  %s: %s\n", reason, strings.ReplaceAll(wrap(help[reason], 90), "\n", "\n    "))
+		d.Printf("  %s: %s\n", reason, strings.ReplaceAll(page.Wrap(help[reason], 90), "\n", "\n    "))
 	}
 }

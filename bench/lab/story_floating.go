@@ -21,7 +21,7 @@ func (d *demo) floating(ctx context.Context) error {
 	n, from, to := d.actors()
 	inner := to.Host.Spec().Address(testbed.IPv4)
 	outer := to.Host.Spec().Floating.Addr
-	d.section("Two ways to each other", fmt.Sprintf("%s has the address %v on the shared subnet, and the floating address %v, which the router translates. It advertises the floating one.", to.Host.Name(), inner, outer))
+	d.Section("Two ways to each other", fmt.Sprintf("%s has the address %v on the shared subnet, and the floating address %v, which the router translates. It advertises the floating one.", to.Host.Name(), inner, outer))
 	took, err := d.moved(ctx, from.Host, to.Host, inner)
 	if err != nil {
 		return err
@@ -48,8 +48,8 @@ func (d *demo) detour(ctx context.Context, from, to testbed.Station) error {
 		return err
 	}
 	inner, outer := to.Host.Spec().Address(testbed.IPv4), to.Host.Spec().Floating.Addr
-	d.section("The subnet fails", "The hosts can now reach each other only through the router.")
-	d.command(time.Since(d.start), testbed.RouterName, fmt.Sprintf("(drops packets between %s and %s on the subnet)", from.Host.Name(), to.Host.Name()))
+	d.Section("The subnet fails", "The hosts can now reach each other only through the router.")
+	printCommand(d.Page, time.Since(d.start), testbed.RouterName, fmt.Sprintf("(drops packets between %s and %s on the subnet)", from.Host.Name(), to.Host.Name()))
 	if err := d.lab.Cut(from.Host.Name(), to.Host.Name()); err != nil {
 		return err
 	}
@@ -71,7 +71,7 @@ func (d *demo) detour(ctx context.Context, from, to testbed.Station) error {
 	d.quote(text)
 	first, _, _ := strings.Cut(text, "\n")
 	d.check(strings.Contains(first, "is on the subnet of this host"), "overlayctl doctor to name that first", first)
-	d.section("The subnet is back", "")
+	d.Section("The subnet is back", "")
 	if err := d.lab.Restore(); err != nil {
 		return err
 	}

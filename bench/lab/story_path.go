@@ -26,7 +26,7 @@ const (
 func (d *demo) narrow(ctx context.Context) error {
 	size := d.lab.Scenario().Router.MTU
 	n, from, to := d.actors()
-	d.section("What the path carries", fmt.Sprintf("The links of the hosts have an MTU of %d. The router between them carries %d bytes and silently drops larger packets. Each daemon has to find that out, to the byte.", from.Host.Spec().MTU, size))
+	d.Section("What the path carries", fmt.Sprintf("The links of the hosts have an MTU of %d. The router between them carries %d bytes and silently drops larger packets. Each daemon has to find that out, to the byte.", from.Host.Spec().MTU, size))
 	took, least, err := d.prove(ctx, d.lab.Hosts(), size)
 	if err != nil {
 		return err
@@ -51,7 +51,7 @@ func (d *demo) narrow(ctx context.Context) error {
 
 // restarts kills a daemon and starts it again, which has then forgotten what it had found out.
 func (d *demo) restarts(ctx context.Context, h *testbed.Host, size mtu.UnderlayMTU, least uint32) error {
-	d.section("A daemon starts", "The new daemon does not know the path yet.")
+	d.Section("A daemon starts", "The new daemon does not know the path yet.")
 	starts := 1
 	for _, other := range d.lab.Hosts() {
 		if other.Spec().Loss > 0 {
@@ -80,7 +80,7 @@ func (d *demo) restarts(ctx context.Context, h *testbed.Host, size mtu.UnderlayM
 // bulk sends much both ways at once.
 func (d *demo) bulk(ctx context.Context, from, to testbed.Station, subnet netip.Prefix) error {
 	size := cmp.Or(d.options.Transfer, defaultTransfer)
-	d.section("TCP "+family(subnet.Addr()), fmt.Sprintf("%d MB each way at once, on one connection between %s and %s.", size>>20, from.Name(), to.Name()))
+	d.Section("TCP "+family(subnet.Addr()), fmt.Sprintf("%d MB each way at once, on one connection between %s and %s.", size>>20, from.Name(), to.Name()))
 	start := time.Now()
 	f, err := startFlow(ctx, from, to, to.In(subnet), size, 0)
 	if err != nil {
@@ -103,7 +103,7 @@ func (d *demo) datagrams(ctx context.Context, n *testbed.NetworkSpec, from, to t
 	if err != nil {
 		return err
 	}
-	d.section("UDP", fmt.Sprintf("Packets of %d bytes fit. For one byte more with DF set (RFC 1191, RFC 8201), the sender must get an error with the MTU. %d datagrams of %s bytes, which may be fragmented, must arrive.", fits, bigCount, grouped(bigSize)))
+	d.Section("UDP", fmt.Sprintf("Packets of %d bytes fit. For one byte more with DF set (RFC 1191, RFC 8201), the sender must get an error with the MTU. %d datagrams of %s bytes, which may be fragmented, must arrive.", fits, bigCount, grouped(bigSize)))
 	for _, subnet := range n.Subnets {
 		for _, way := range [][2]testbed.Station{{from, to}, {to, from}} {
 			a, b := way[0], way[1]
@@ -161,7 +161,7 @@ type change struct {
 func (d *demo) underTransfer(ctx context.Context, what string, changes []change, set func(mtu.UnderlayMTU) error) error {
 	n, from, to := d.actors()
 	first := changes[len(changes)-1].path
-	d.section("Before", "")
+	d.Section("Before", "")
 	if _, _, err := d.prove(ctx, d.lab.Hosts(), first); err != nil {
 		return err
 	}
@@ -174,7 +174,7 @@ func (d *demo) underTransfer(ctx context.Context, what string, changes []change,
 				return err
 			}
 		}
-		d.section("After", "")
+		d.Section("After", "")
 		return nil
 	})
 }
@@ -185,7 +185,7 @@ func (d *demo) duringFlow(ctx context.Context, from, to testbed.Station, rest ti
 	if err != nil {
 		return err
 	}
-	d.command(time.Since(d.start), from.Name(), fmt.Sprintf("(%s and %s send to each other from now on, by one TCP connection)", from.Name(), to.Name()))
+	printCommand(d.Page, time.Since(d.start), from.Name(), fmt.Sprintf("(%s and %s send to each other from now on, by one TCP connection)", from.Name(), to.Name()))
 	err = events(f)
 	bytes, ferr := f.end()
 	if err != nil {
@@ -200,7 +200,7 @@ func (d *demo) survive(ctx context.Context, f *flow, n *testbed.NetworkSpec, wha
 	if err := pause(ctx, runUp); err != nil {
 		return err
 	}
-	d.section(strings.ToUpper(what[:1])+what[1:]+" "+c.what, fmt.Sprintf("From now on it takes %d bytes.", c.path))
+	d.Section(strings.ToUpper(what[:1])+what[1:]+" "+c.what, fmt.Sprintf("From now on it takes %d bytes.", c.path))
 	f.mark()
 	if err := set(c.set); err != nil {
 		return err

@@ -61,7 +61,7 @@ func (d *demo) docker(ctx context.Context, h *testbed.Host, args ...string) (str
 	if before, _, found := strings.Cut(line, " busybox mkdir"); found {
 		line = before + " '...; httpd -h /www'"
 	}
-	d.command(time.Since(d.start), h.Name(), line)
+	printCommand(d.Page, time.Since(d.start), h.Name(), line)
 	return d.engines[h.Name()].Run(ctx, nil, args...)
 }
 
@@ -73,7 +73,7 @@ func (d *demo) swarm(ctx context.Context) error {
 		return err
 	}
 	size := d.lab.Scenario().Router.MTU
-	d.section("Two networks", fmt.Sprintf("%s is a network of Docker's own driver. blue is one of overlayd, which the Swarm calls blue_swarm. The containers web on %s and client on %s are on both.", ownOverlay, server.Name(), client.Name()))
+	d.Section("Two networks", fmt.Sprintf("%s is a network of Docker's own driver. blue is one of overlayd, which the Swarm calls blue_swarm. The containers web on %s and client on %s are on both.", ownOverlay, server.Name(), client.Name()))
 	if _, err := server.Overlayctl(ctx, "network", "create", "blue", "--subnet", "10.42.0.0/24"); err != nil {
 		return err
 	}
@@ -105,7 +105,7 @@ func (d *demo) swarm(ctx context.Context) error {
 	}
 	d.timely(fmt.Sprintf("overlayd to know that the path carries %d bytes", size), proveTime, took)
 
-	d.section("A small request and a large one", fmt.Sprintf("client asks web for a file of %d bytes and for one of %s, by the address of web on each of the networks.", smallFile, grouped(largeFile)))
+	d.Section("A small request and a large one", fmt.Sprintf("client asks web for a file of %d bytes and for one of %s, by the address of web on each of the networks.", smallFile, grouped(largeFile)))
 	small, large, err := d.fetchBoth(ctx, server, client, ownOverlay)
 	if err != nil {
 		return err
@@ -120,10 +120,10 @@ func (d *demo) swarm(ctx context.Context) error {
 
 // formSwarm starts the engines and makes a Swarm of them.
 func (d *demo) formSwarm(ctx context.Context, hosts []*testbed.Host) error {
-	d.section("A Docker Swarm", "Each host gets a Docker engine of its own. The Swarm's own VXLAN takes port 4790, since overlayd has 4789.")
+	d.Section("A Docker Swarm", "Each host gets a Docker engine of its own. The Swarm's own VXLAN takes port 4790, since overlayd has 4789.")
 	group, starting := errgroup.WithContext(ctx)
 	for _, h := range hosts {
-		d.command(time.Since(d.start), h.Name(), "dockerd")
+		printCommand(d.Page, time.Since(d.start), h.Name(), "dockerd")
 		group.Go(func() error { return d.engines[h.Name()].Start(starting, h) })
 	}
 	if err := group.Wait(); err != nil {
@@ -162,7 +162,7 @@ func (d *demo) fetchBoth(ctx context.Context, server, client *testbed.Host, netw
 		name string
 		got  *uint64
 	}{{"small", &small}, {"large", &large}} {
-		d.command(time.Since(d.start), client.Name(), fmt.Sprintf("(client asks for http://%s/%s)", at, f.name))
+		printCommand(d.Page, time.Since(d.start), client.Name(), fmt.Sprintf("(client asks for http://%s/%s)", at, f.name))
 		// Not wget: that of a busybox with a static glibc crashes where there is no glibc besides.
 		text, err := d.engines[client.Name()].Run(ctx, nil, "exec", "client", "busybox", "sh", "-c", fmt.Sprintf(
 			`exec 2>/dev/null; busybox printf 'GET /%s HTTP/1.0\r\n\r\n' | busybox timeout %d busybox nc %s 80 | busybox sed '1,/^.$/d' | busybox wc -c`, f.name, hangTime, at))

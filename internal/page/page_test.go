@@ -1,4 +1,4 @@
-package lab
+package page
 
 import (
 	"bytes"
@@ -11,8 +11,8 @@ import (
 // The page escapes the text of a scenario, and not its own styles.
 func TestPageEscapes(t *testing.T) {
 	var out bytes.Buffer
-	p := &page{w: printable.Writer(&out), colour: true}
-	p.printf("%s %-*s|%v\n", p.style(bold, "\x1b[2J"), 3, "a\u202e", errors.New("\u009b"))
+	p := &Page{w: printable.Writer(&out), colour: true}
+	p.Printf("%s %-*s|%v\n", p.Style(Bold, "\x1b[2J"), 3, "a\u202e", errors.New("\u009b"))
 	if want := "\x1b[1m" + `\x1b[2J` + "\x1b[0m" + ` a\u202e |\u009b` + "\n"; out.String() != want {
 		t.Errorf("got %q, want %q", &out, want)
 	}
