@@ -83,8 +83,7 @@ package: ## build dist/overlayd_*.deb and .rpm for this machine, or for ARCH=arm
 	@rm -rf dist/build
 
 .PHONY: lab
-lab: build ## a cluster of five hosts with containers that talk; its leader is killed meanwhile (root)
-	@$(need-root)
+lab: build ## a cluster of five hosts with containers that talk; its leader is killed meanwhile
 	@exec bin/overlayctl lab run cluster
 
 .PHONY: deps

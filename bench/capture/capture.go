@@ -92,8 +92,10 @@ func (c *Capture) open(device string, d Direction) error {
 		return fmt.Errorf("open a packet socket: %w", err)
 	}
 	tv := unix.NsecToTimeval(int64(wake))
-	err = errors.Join(
-		unix.SetsockoptInt(c.fd, unix.SOL_SOCKET, unix.SO_RCVBUFFORCE, queueBytes),
+	if err = unix.SetsockoptInt(c.fd, unix.SOL_SOCKET, unix.SO_RCVBUFFORCE, queueBytes); err != nil { // in a user namespace
+		err = unix.SetsockoptInt(c.fd, unix.SOL_SOCKET, unix.SO_RCVBUF, queueBytes) // capped at net.core.rmem_max
+	}
+	err = errors.Join(err,
 		unix.SetsockoptTimeval(c.fd, unix.SOL_SOCKET, unix.SO_RCVTIMEO, &tv),
 		unix.SetsockoptInt(c.fd, unix.SOL_PACKET, unix.PACKET_VNET_HDR, 1))
 	if d == Received {

@@ -19,20 +19,19 @@ import (
 
 	"github.com/overlayd/overlayd/bench/testbed"
 	"github.com/overlayd/overlayd/internal/page"
+	"github.com/overlayd/overlayd/internal/userns"
 )
-
-// socketEnv is where overlayctl looks for the daemon to ask.
-const socketEnv = "OVERLAYD_SOCKET"
 
 // Command is "lab" with its subcommands, to be put below a root command.
 func Command() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "lab",
 		Short: "Try the overlay on hosts made of network namespaces",
-		Long: "A lab has hosts in network namespaces, joined by a router, with an overlay on top. It needs root.\n\n" +
+		Long: "A lab has hosts in network namespaces, joined by a router, with an overlay on top. It needs no root:\nother users get namespaces of their own.\n\n" +
 			"SCENARIO is the path of a YAML file, or one of:\n" + describeScenarios(),
 	}
-	cmd.AddCommand(runCommand(), upCommand(), downCommand(), execCommand(), statusCommand())
+	cmd.AddCommand(rootless(runCommand(), userns.New), rootless(upCommand(), openShared),
+		rootless(downCommand(), joinShared), rootless(execCommand(), joinShared), rootless(statusCommand(), joinShared))
 	return cmd
 }
 
@@ -377,51 +376,10 @@ func execCommand() *cobra.Command {
 			if len(command) == 0 {
 				command = []string{cmp.Or(os.Getenv("SHELL"), "/bin/sh")}
 			}
-			env := os.Environ()
-			ns, h, err := place(l, args[1])
-			if err != nil {
-				return err
-			}
-			if h != nil {
-				env = append(env, socketEnv+"="+h.Socket())
-			}
-			// Our own programs are found in there even where they are not installed.
-			path, err := exec.LookPath(command[0])
-			if self, serr := os.Executable(); serr == nil {
-				env = append(env, "PATH="+os.Getenv("PATH")+":"+filepath.Dir(self))
-				if err != nil && filepath.Base(command[0]) == command[0] {
-					path, err = exec.LookPath(filepath.Join(filepath.Dir(self), command[0]))
-				}
-			}
-			if err != nil {
-				return fmt.Errorf("run %s on %s: %w", command[0], args[1], err)
-			}
-			return ns.Become(path, command, env)
+			return l.Exec(args[1], command)
 		},
 		ValidArgsFunction: completeScenario,
 	}
 	cmd.Flags().SetInterspersed(false) // what comes after the host is the command's
 	return cmd
-}
-
-// place finds the namespace of a host, a container or the router by its name, and the host that it is or is on.
-func place(l *testbed.Lab, name string) (*testbed.Namespace, *testbed.Host, error) {
-	if name == testbed.RouterName && l.Router() != nil {
-		return l.Router(), nil, nil
-	}
-	if c := l.Container(name); c != nil {
-		return &c.Namespace, c.Host(), nil
-	}
-	h, err := l.Find(name)
-	if err == nil {
-		return &h.Namespace, h, nil
-	}
-	if len(l.Containers()) > 0 {
-		var names []string
-		for _, c := range l.Containers() {
-			names = append(names, c.Name())
-		}
-		err = fmt.Errorf("%w, its containers %s", err, strings.Join(names, ", "))
-	}
-	return nil, nil, err
 }

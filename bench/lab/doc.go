@@ -7,6 +7,6 @@
 // Goroutines, which all end before Demo returns: talker sends datagrams while a leader is killed; each TCP connection of a
 // story has a sender and a receiver in each direction; Docker engines are started and ended by a goroutine each.
 //
-// Linux only, and root. The package may import anything of this module but cmd. deprecated.go has the names that are in
+// Linux only. A user without root runs each command in namespaces of their own (rootless.go). The package may import anything of this module but cmd. deprecated.go has the names that are in
 // package testbed now.
 package lab

@@ -95,8 +95,6 @@ func (sc *Scenario) checkCluster() error {
 // checkMember checks what one host says.
 func (sc *Scenario) checkMember(h *HostSpec) error {
 	switch {
-	case h.Cluster == "" && len(h.Containers) > 0:
-		return fmt.Errorf("containers: they need a cluster, and the host is in none: add cluster: %s", Worker)
 	case h.Cluster == "":
 		return nil
 	case h.Cluster != Manager && h.Cluster != Worker:
@@ -123,8 +121,11 @@ func (sc *Scenario) checkEndpoints(n *NetworkSpec) error {
 		fail := func(format string, args ...any) error {
 			return fmt.Errorf("endpoints[%d] (%s): %s", i, e.Container, fmt.Sprintf(format, args...))
 		}
-		if sc.containerHost(e.Container) == nil {
+		switch h := sc.containerHost(e.Container); {
+		case h == nil:
 			return fail("container: no host has it: add it to the containers of one")
+		case h.Cluster == "":
+			return fail("container: endpoints need a cluster, and its host %s is in none: add cluster: %s", h.Name, Worker)
 		}
 		if slices.ContainsFunc(n.Endpoints[:i], func(o EndpointSpec) bool { return o.Container == e.Container }) {
 			return fail("container: it has an interface on this network already")

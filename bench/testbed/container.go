@@ -9,7 +9,7 @@ import (
 	"github.com/overlayd/overlayd/controlplane/api"
 )
 
-// Container is a network namespace on a host of the cluster, with an interface for each endpoint that it has.
+// Container is a network namespace on a host, with an interface for each endpoint that it has.
 type Container struct {
 	Namespace
 	host *Host

@@ -72,5 +72,5 @@
 // (reaps the process and keeps how it ended); while the daemons start, for each a starter and a listener (waits for
 // its word that it is ready). All have ended when Close returns.
 //
-// Linux only, and root. The package may import anything of this module but cmd and the other packages of bench. Only cmd and the other packages of bench import it.
+// Linux only. It needs root, or the capabilities of a user namespace. The package may import anything of this module but cmd and the other packages of bench. Only cmd and the other packages of bench import it.
 package testbed

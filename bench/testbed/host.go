@@ -5,7 +5,6 @@ import (
 	"net/netip"
 	"os/exec"
 	"path/filepath"
-	"runtime"
 
 	"github.com/vishvananda/netns"
 	"golang.org/x/sys/unix"
@@ -94,22 +93,3 @@ func (h *Host) LogPath() string { return filepath.Join(h.dir, logFile) }
 
 // LogTail quotes the end of that log, for an error message; it begins with a separator.
 func (h *Host) LogTail() string { return tail(h.LogPath()) }
-
-// Become replaces this process by a command in the namespace. It returns only on error.
-func (n *Namespace) Become(path string, command, env []string) error {
-	// The calling thread alone changes; exec then makes it the whole process.
-	runtime.LockOSThread()
-	defer runtime.UnlockOSThread()
-	if err := netns.Set(n.handle); err != nil {
-		return fmt.Errorf("enter the network namespace %s: %w", n.full, err)
-	}
-	if err := takeName(n.name); err != nil {
-		return err
-	}
-	// /sys shows the devices of the namespace in which it was mounted. Where this is not allowed, it shows
-	// those of this host, and everything else is as it should be.
-	if unix.Unshare(unix.CLONE_NEWNS) == nil && unix.Mount("", "/", "", unix.MS_SLAVE|unix.MS_REC, "") == nil {
-		_ = unix.Mount(n.name, "/sys", "sysfs", unix.MS_NOSUID|unix.MS_NODEV|unix.MS_NOEXEC, "")
-	}
-	return fmt.Errorf("run %s on %s: %w", command[0], n.name, unix.Exec(path, command, env))
-}

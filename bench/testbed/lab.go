@@ -28,6 +28,8 @@ type Options struct {
 	// Detach lets the lab stay when this process ends, for Open and Down to find by the name of the
 	// scenario. Otherwise it ends with Close, or is swept away after this process was killed.
 	Detach bool
+	// PlainNames names each network namespace as its host or container. It is for a process with a /run/netns of its own.
+	PlainNames bool
 	// Config has lines for the configuration file of the overlayd of a host in the cluster, by the name of the host. Without
 	// any it has no file.
 	Config map[string]string
@@ -68,7 +70,7 @@ type Host struct {
 
 // Up builds a lab and returns when every host is reachable on the underlay, every overlayd has said that it is
 // ready, and the cluster, if there is one, has its networks and endpoints. When ctx ends before that, or anything fails, everything is removed again. The error is
-// ErrNotPermitted without root, and ErrExists when a detached lab of this name is there.
+// ErrNotPermitted without CAP_SYS_ADMIN, and ErrExists when a detached lab of this name is there.
 func Up(ctx context.Context, sc Scenario, o Options) (*Lab, error) {
 	if err := sc.complete(); err != nil {
 		return nil, fmt.Errorf("scenario %s: %w", sc.Name, err)
@@ -84,8 +86,8 @@ func Up(ctx context.Context, sc Scenario, o Options) (*Lab, error) {
 			return nil, fmt.Errorf("scenario %s: %w", sc.Name, err)
 		}
 	}
-	if os.Geteuid() != 0 {
-		return nil, ErrNotPermitted
+	if err := checkRights(&sc); err != nil {
+		return nil, err
 	}
 	sweep()
 	id := newID()
@@ -101,7 +103,9 @@ func Up(ctx context.Context, sc Scenario, o Options) (*Lab, error) {
 		ID: id, Scenario: sc, Created: time.Now(), Overlayd: o.Overlayd, Overlayctl: o.Overlayctl,
 	}}
 	for _, ns := range l.namespaces() {
-		ns.NetNS = fmt.Sprintf("ovl-%s-%s", id, cmp.Or(ns.Container, ns.Host))
+		if ns.NetNS = cmp.Or(ns.Container, ns.Host); !o.PlainNames {
+			ns.NetNS = fmt.Sprintf("ovl-%s-%s", id, ns.NetNS)
+		}
 		l.state.Namespaces = append(l.state.Namespaces, ns)
 	}
 	if err := l.build(ctx); err != nil {
@@ -150,7 +154,7 @@ func (l *Lab) build(ctx context.Context) error {
 	if err := l.attach(createNamespace); err != nil {
 		return err
 	}
-	var steps []func() error
+	steps := []func() error{l.writeNames}
 	if l.router != nil {
 		steps = append(steps, func() error { return l.router.sysctl(routerSettings()) })
 	}

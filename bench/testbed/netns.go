@@ -16,9 +16,6 @@ import (
 	"github.com/overlayd/overlayd/vtep/link/netname"
 )
 
-// ErrNotPermitted says that this process may not make network namespaces.
-var ErrNotPermitted = errors.New("not permitted to make network namespaces: run as root")
-
 // Namespace is a network namespace of a lab.
 type Namespace struct {
 	name   string          // in the lab: that of the host, or "router"

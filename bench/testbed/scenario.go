@@ -78,7 +78,7 @@ type HostSpec struct {
 	// Cluster is the part of the host in the cluster, if it is to be in one; its overlayd has no configuration file then.
 	// The first of these hosts makes the cluster, the others join, by the commands that an operator would type.
 	Cluster    Role     `yaml:"cluster,omitempty"`
-	Containers []string `yaml:"containers,omitempty,flow"` // names; only on hosts of the cluster
+	Containers []string `yaml:"containers,omitempty,flow"` // names; outside the cluster they get no interface
 }
 
 // Role is a host's part in the cluster of the scenario.

@@ -9,9 +9,11 @@ import (
 	"time"
 
 	"github.com/overlayd/overlayd/controlplane"
+	"github.com/overlayd/overlayd/internal/userns"
 )
 
 func main() {
+	userns.Init()
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)
 	defer stop()
 	os.Exit(run(ctx, os.Args[1:], environment{
