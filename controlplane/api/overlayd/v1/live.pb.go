@@ -643,7 +643,7 @@ type GossipPeer struct {
 	// "alive", "suspect" (a probe failed), "dead" (it did not refute the suspicion) or "left" (it said goodbye).
 	// "unknown" if gossip has not met it since the daemon started, or has held it dead for 10 minutes.
 	State         string                 `protobuf:"bytes,3,opt,name=state,proto3" json:"state,omitempty"`
-	Since         *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=since,proto3" json:"since,omitempty"` // when that state began; absent if it is "unknown"
+	Since         *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=since,proto3" json:"since,omitempty"` // when that state began, for a suspicion when this node first passed it on; absent if "unknown"
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
