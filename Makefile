@@ -123,8 +123,8 @@ bench-restart: ## measure the daemon's CPU time for a start and for requests on 
 	@$(need-root)
 	$(GO) test -run '^$$' -bench '^BenchmarkRestart$$/$(BENCH)' -benchtime 1x -timeout 60m ./bench/interop
 
-.PHONY: lint lint-format lint-vet lint-staticcheck lint-layout lint-api lint-generated lint-page
-lint: lint-format lint-vet lint-staticcheck lint-layout lint-api lint-generated lint-page ## check format, vet, staticcheck, structure, exported names, generated code, types of the live page
+.PHONY: lint lint-format lint-vet lint-staticcheck lint-layout lint-api lint-generated lint-page lint-vteps
+lint: lint-format lint-vet lint-staticcheck lint-layout lint-api lint-generated lint-page lint-vteps ## check format, vet, staticcheck, structure, exported names, generated code, types of the live page, the VTEPs of the course
 
 lint-format:
 	@bad=$$(find . \( -path ./.git -o -path ./vendor \) -prune -o -name '*.go' -type f -print0 | xargs -0r gofmt -l); \
@@ -163,6 +163,15 @@ lint-generated:
 lint-page:
 	@if ! command -v tsc >/dev/null; then echo 'left out: the types of the live page, which need tsc; install node-typescript'; exit 0; fi; \
 	tsc --project cmd/overlayctl/ui/page/jsconfig.json
+
+# The skeletons and solutions of lesson 4. lint-format has their Go.
+lint-vteps:
+	@has() { command -v "$$1" >/dev/null || { echo "left out: $$2, which needs $$1; run: sudo make deps"; return 1; }; }; \
+	for dir in cmd/internal/learn/ownvtep/_programs/*; do \
+		$(GO) vet "$$dir/vtep.go"; \
+		if has mypy "$$dir/vtep.py"; then mypy --strict --cache-dir /dev/null --no-error-summary "$$dir/vtep.py"; fi; \
+		if has gcc "$$dir/vtep.c"; then gcc -O2 -Wall -Wextra -Werror -S -o /dev/null "$$dir/vtep.c"; fi; \
+	done
 
 .PHONY: generate
 generate: ## generate Go code from the .proto files (needs protoc)

@@ -1,0 +1,158 @@
+package ownvtep
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"os/exec"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"syscall"
+
+	"github.com/vishvananda/netns"
+	"golang.org/x/sys/unix"
+
+	"github.com/overlayd/overlayd/internal/osthread"
+	"github.com/overlayd/overlayd/internal/printable"
+)
+
+// initScript is process 1 of the program's PID namespace. The program itself cannot be, because process 1 ignores
+// abort(3) and most signals. The limit on threads and the OOM score hold until the watchdog's next sample.
+const initScript = `exec 4>&2 2>/dev/null
+ulimit -c 0
+ulimit -u 1024
+echo 1000 >/proc/self/oom_score_adj
+"$@" 2>&4 4>&-
+exit $?`
+
+// secureNoRoot is SECBIT_NOROOT of capabilities(7): user 0 gains no capabilities by exec.
+const secureNoRoot = 1
+
+// process is the running program with all its children.
+type process struct {
+	ctx       context.Context // ends with the program; the cause says why
+	abort     context.CancelCauseFunc
+	namespace string       // what /proc/PID/ns/pid of its processes says
+	idle      atomic.Int64 // samples of the watchdog in which all its threads slept
+	running   sync.WaitGroup
+}
+
+// ended is why a program no longer runs, in words that follow "saw".
+type ended string
+
+func (e ended) Error() string { return "your program has ended: saw " + string(e) }
+
+// start makes the TAP and starts the program on it. The program is killed when ctx ends or this process dies.
+func start(ctx context.Context, s *site, program []string, stdout, stderr io.Writer) (*process, error) {
+	path, err := locate(program)
+	if err != nil {
+		return nil, err
+	}
+	if err := s.vacant(); err != nil {
+		return nil, err
+	}
+	if err := s.openTAP(); err != nil {
+		return nil, err
+	}
+	p := new(process)
+	p.ctx, p.abort = context.WithCancelCause(ctx)
+	cmd := exec.CommandContext(p.ctx, "bash", append([]string{"-p", "-c", initScript, "vtep", path}, program[1:]...)...)
+	// Python would keep its last words in a buffer.
+	cmd.Env = append(append(os.Environ(), "PYTHONUNBUFFERED=1"), s.environment(strings.Clone)...)
+	cmd.Stdout, cmd.Stderr, cmd.ExtraFiles = stdout, stderr, []*os.File{s.tap}
+	cmd.SysProcAttr = &syscall.SysProcAttr{Cloneflags: unix.CLONE_NEWPID, Setsid: true, Pdeathsig: unix.SIGKILL}
+
+	started := make(chan error, 1)
+	p.running.Go(func() {
+		// Pdeathsig fires when the thread ends, so the thread stays until the program has ended.
+		_ = osthread.Disposable(func() error {
+			err := confine(s)
+			if err == nil {
+				err = cmd.Start()
+			}
+			if err != nil {
+				started <- err
+				return nil
+			}
+			p.namespace, _ = os.Readlink(fmt.Sprintf("/proc/%d/ns/pid", cmd.Process.Pid)) // fails if it has ended already
+			started <- nil
+			_ = cmd.Wait() // ProcessState has the reason
+			p.abort(exitReason(cmd.ProcessState.ExitCode()))
+			return nil
+		})
+	})
+	if err := <-started; err != nil {
+		p.stop()
+		return nil, fmt.Errorf("start your program on %s: %w", s.host.Name(), err)
+	}
+	return p, nil
+}
+
+// confine moves the calling thread to the student's host, and makes sure that what it starts has no capabilities.
+func confine(s *site) error {
+	if err := errors.Join(netns.Set(s.namespace), unix.Unshare(unix.CLONE_NEWUTS)); err != nil {
+		return err
+	}
+	return errors.Join(
+		unix.Sethostname([]byte(s.host.Name())),
+		unix.Prctl(unix.PR_CAP_AMBIENT, unix.PR_CAP_AMBIENT_CLEAR_ALL, 0, 0, 0),
+		unix.Prctl(unix.PR_SET_SECUREBITS, secureNoRoot, 0, 0, 0))
+}
+
+// stop kills process 1. The kernel kills the others, and reports the end only when all are gone.
+func (p *process) stop() {
+	p.abort(nil)
+	p.running.Wait()
+}
+
+// exitReason interprets the exit status of initScript.
+func exitReason(status int) ended {
+	if signal := syscall.Signal(status - 128); status > 128 && unix.SignalName(signal) != "" {
+		return ended(fmt.Sprintf("it die of %s (%v)", unix.SignalName(signal), signal))
+	}
+	if status < 0 {
+		return "it killed from outside"
+	}
+	return ended(fmt.Sprintf("it exit with status %d", status))
+}
+
+// locate returns the path of the program, or explains why it cannot run.
+func locate(program []string) (string, error) {
+	refuse := func(format string, args ...any) (string, error) {
+		return "", &failure{expected: "a program to run", saw: fmt.Sprintf(format, args...)}
+	}
+	if len(program) == 0 {
+		return refuse("none; name it, as in `check python3 vtep.py` or `check ./vtep`")
+	}
+	name := printable.Shell(printable.Shorten(program[0]))
+	info, statErr := os.Stat(program[0])
+	bare, file := !strings.Contains(program[0], "/"), statErr == nil && info.Mode().IsRegular()
+	path, err := exec.LookPath(program[0])
+	switch {
+	case bare && file:
+		return refuse("%s without a folder; write ./%[1]s for the file in this one", name)
+	case bare && err != nil:
+		return refuse("no command %s on the PATH", name)
+	case !bare && errors.Is(statErr, fs.ErrNotExist):
+		return refuse("no file %s; build it first, or go to its folder", name)
+	case !bare && statErr != nil:
+		return refuse("that %s cannot be reached: %v", name, errors.Unwrap(statErr))
+	case !bare && !file:
+		return refuse("that %s is not a file", name)
+	case err != nil:
+		return refuse("that %s is not executable; compile it, put its interpreter in front, or run `chmod +x %[1]s`", name)
+	}
+	// bash would take any other file for a shell script.
+	if f, err := os.Open(path); err == nil {
+		defer f.Close()
+		var magic [4]byte
+		if _, _ = f.Read(magic[:]); string(magic[:2]) != "#!" && string(magic[:]) != "\x7fELF" {
+			return refuse("that %s is no binary and has no #! line; compile it, or put its interpreter in front", name)
+		}
+	}
+	return path, nil
+}

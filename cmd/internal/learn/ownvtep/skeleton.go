@@ -1,0 +1,63 @@
+package ownvtep
+
+import (
+	"embed"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+
+	"github.com/overlayd/overlayd/internal/printable"
+)
+
+// The underscore keeps the Go programs out of this module's packages. `make lint-vteps` checks all six.
+//
+//go:embed _programs/skeleton/vtep.* _programs/solution/vtep.*
+var programs embed.FS
+
+// Languages lists the languages that have a skeleton and a solution.
+func Languages() []string { return []string{"python", "go", "c"} }
+
+// WriteSkeleton writes the skeleton in a language into dir, or with solved the complete program. It never replaces a
+// file. It returns a text that says how to build and check the program.
+func WriteSkeleton(dir, language string, solved bool) (string, error) {
+	folder, name := "skeleton", "vtep"
+	if solved {
+		folder, name = "solution", "solved-vtep"
+	}
+	var extension, command string
+	switch language {
+	case "python":
+		extension, command = ".py", "check python3 %[1]s.py"
+	case "go":
+		extension, command = ".go", "go build -o %[1]s %[1]s.go && check ./%[1]s"
+	case "c":
+		extension, command = ".c", "cc -Wall -Wextra -o %[1]s %[1]s.c && check ./%[1]s"
+	default:
+		return "", fmt.Errorf("there is no skeleton in %s: choose python, go or c, or start from an empty file in any language", printable.Quote(language))
+	}
+	text, err := programs.ReadFile("_programs/" + folder + "/vtep" + extension)
+	if err != nil {
+		return "", err
+	}
+	file := name + extension
+	f, err := os.OpenFile(filepath.Join(dir, file), os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o644)
+	if errors.Is(err, fs.ErrExist) {
+		return "", fmt.Errorf("%s exists and stays as it is: rename it to get a fresh one", file)
+	}
+	if err == nil {
+		_, err = f.Write(text)
+		if err = errors.Join(err, f.Close()); err != nil {
+			os.Remove(f.Name())
+		}
+	}
+	if err != nil {
+		return "", fmt.Errorf("write %s: %w; go to a folder where you can write", file, err)
+	}
+	next := "Fill in its gaps, GAP 1 to GAP 6, one for each step. After each change, run"
+	if solved {
+		next = "It passes all stages. To see that, run"
+	}
+	return fmt.Sprintf("Wrote %s. %s\n\n    %s\n", file, next, fmt.Sprintf(command, name)), nil
+}
