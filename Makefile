@@ -159,10 +159,10 @@ lint-generated:
 	done; \
 	if [ -n "$${bad-}" ]; then echo 'generated code is not what the .proto files say; run make generate' >&2; exit 1; fi
 
-# The JavaScript of the live page has its types in comments, so that it needs no build.
+# The JavaScript of the live page and of `wire --html` has its types in comments, so that it needs no build.
 lint-page:
 	@if ! command -v tsc >/dev/null; then echo 'left out: the types of the live page, which need tsc; install node-typescript'; exit 0; fi; \
-	tsc --project cmd/overlayctl/ui/page/jsconfig.json
+	tsc --project cmd/overlayctl/ui/page/jsconfig.json && tsc --project cmd/internal/learn/wire/page/jsconfig.json
 
 # The skeletons and solutions of lesson 4. lint-format has their Go.
 lint-vteps:

@@ -241,7 +241,7 @@ func (d *dissector) tcp() layer {
 
 func (d *dissector) udp() layer {
 	b := d.read(UDP, spec{"source port", 2, decimal}, spec{"destination port", 2, udpPort}, spec{"length", 2, byteCount},
-		spec{"checksum", 2, named(map[uint64]string{0: "none"})})
+		spec{"checksum", 2, udpChecksum})
 	if b == nil || !isVXLANPort(number(b[2:4])) {
 		return nil
 	}

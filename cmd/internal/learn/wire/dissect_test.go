@@ -117,7 +117,6 @@ func TestCompare(t *testing.T) {
 	if text := Compare(want, want, CompareOptions{}); strings.Contains(text, "^^") {
 		t.Errorf("equal payloads have a mark:\n%s", text)
 	}
-	t.Log("\n" + Compare(change(5), want, CompareOptions{}))
 }
 
 // fitsTerminal fails if text is too wide or has control characters.

@@ -7,8 +7,10 @@ const columns = 80
 
 // Colours of a terminal (ECMA-48, SGR). They never say more than the text does.
 const (
-	red   = "1;31"
-	green = "32"
+	red     = "1;31"
+	green   = "32"
+	magenta = "35"
+	cyan    = "36"
 )
 
 func paint(on bool, sgr, s string) string {

@@ -115,3 +115,10 @@ func vxlanFlags(b []byte) string {
 	}
 	return "I: the VNI is valid"
 }
+
+func udpChecksum(b []byte) string {
+	if number(b) == 0 {
+		return "none"
+	}
+	return ""
+}
