@@ -114,6 +114,10 @@ func create(name, keep string) (*Space, error) {
 }
 
 func startHolder(listener *net.UnixListener, keep string, user bool) error {
+	self, err := os.Executable()
+	if err != nil {
+		return err
+	}
 	socket, err := listener.File()
 	if err != nil {
 		return err
@@ -127,7 +131,7 @@ func startHolder(listener *net.UnixListener, keep string, user bool) error {
 		attr.GidMappingsEnableSetgroups = os.Geteuid() == 0 && strings.HasPrefix(string(setgroups), "allow")
 		attr.AmbientCaps = []uintptr{unix.CAP_SYS_ADMIN, unix.CAP_KILL}
 	}
-	cmd := &exec.Cmd{Path: "/proc/self/exe", Args: []string{holderName, keep}, Dir: "/", ExtraFiles: []*os.File{socket}, SysProcAttr: attr}
+	cmd := &exec.Cmd{Path: self, Args: []string{holderName, keep}, Dir: "/", ExtraFiles: []*os.File{socket}, SysProcAttr: attr}
 	if err := cmd.Start(); err != nil {
 		return err
 	}
