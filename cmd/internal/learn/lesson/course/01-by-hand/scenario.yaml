@@ -1,0 +1,4 @@
+name: by-hand
+hosts:
+  - {name: h1, underlay: [192.0.2.1/24]}
+  - {name: h2, underlay: [198.51.100.$PEER/24]}

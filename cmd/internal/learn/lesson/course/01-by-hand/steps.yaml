@@ -1,0 +1,192 @@
+steps:
+  - title: Look around
+    ask: |
+      Your shell is on h1. `ping -c 2 h2` shows that the underlay works. To run a command on another host, put `on h2` in front
+      of it.
+
+      A colleague has already made a VXLAN device named `vx0` on h2. Each overlay network has a number, its **VNI** (VXLAN network
+      identifier), so that many of them can share one underlay. Which VNI does `vx0` on h2 have?
+    answer: $VNI
+    hints:
+      - "`on h2 ip link show vx0` shows the device. With `-d`, ip also shows the details of its type."
+      - In the output of `on h2 ip -d link show vx0`, the VNI follows the words `vxlan id`.
+    solution: |
+      on h2 ip -d link show vx0
+      answer $VNI
+    explain: |
+      The same line says `remote 192.0.2.1`: every frame that enters `vx0` on h2 is wrapped and sent to that address, which is h1.
+
+  - title: Make your end
+    ask: |
+      Now make the other end on h1. It takes three commands. Fill in the words in capitals:
+
+          ip link add vx0 type vxlan id VNI remote ADDRESS dstport 4789
+          ip address add 10.$NET.0.1/24 dev vx0
+          ip link set vx0 up
+
+      ADDRESS is where the datagrams should go. 4789 is the standard UDP port of VXLAN. If you make a mistake, `ip link del vx0`
+      removes the device.
+    check:
+      - expect: a VXLAN device vx0 on h1 that is up and has the address 10.$NET.0.1/24
+        run: |
+          link=$(on h1 ip -d -o link show vx0 2>/dev/null) || { echo no such device; exit 1; }
+          [[ $link = *" vxlan id "* ]] || { echo a device of another type; exit 1; }
+          [[ $link = *,UP* ]] || { echo that it is down; exit 1; }
+          [[ $(on h1 ip -o address show vx0) = *" 10.$NET.0.1/24 "* ]] || { echo that it lacks this address; exit 1; }
+      - expect: that datagrams for UDP port 4789 arrive at h2 when h1 pings 10.$NET.0.2
+        wire:
+          on: h2
+          filter: dst host 198.51.100.$PEER and udp dst port 4789
+          while: on h1 ip neighbour flush dev vx0; on h1 ping -c 1 -W 0.5 10.$NET.0.2 || true
+        hints:
+          - The datagrams travel on the underlay. `remote` must be the address that `eth0` of h2 has; `map` shows it.
+          - "Compare `ip -d link show vx0` with this: `remote 198.51.100.$PEER` and `dstport 4789`. If it differs, delete the device and make it again."
+      - expect: that they carry the VNI of h2's device
+        wire:
+          on: h2
+          filter: udp dst port 4789 and udp[12:4] >> 8 = $VNI
+          while: on h1 ip neighbour flush dev vx0; on h1 ping -c 1 -W 0.5 10.$NET.0.2 || true
+        hints: The number after `id` must be $VNI. Delete the device and make it again.
+    hints:
+      - VNI is the number that you have just found. ADDRESS is the underlay address of h2; `map` shows it at `eth0`.
+    solution: |
+      on h1 ip link add vx0 type vxlan id $VNI remote 198.51.100.$PEER dstport 4789
+      on h1 ip address add 10.$NET.0.1/24 dev vx0
+      on h1 ip link set vx0 up
+    wrong:
+      - title: another VNI
+        run: |
+          on h1 ip link add vx0 up type vxlan id 42 remote 198.51.100.$PEER dstport 4789
+          on h1 ip address add 10.$NET.0.1/24 dev vx0
+      - title: the overlay address as the remote
+        run: |
+          on h1 ip link add vx0 up type vxlan id $VNI remote 10.$NET.0.2 dstport 4789
+          on h1 ip address add 10.$NET.0.1/24 dev vx0
+    explain: |
+      h1 has a VTEP, and its datagrams reach h2. So `ping 10.$NET.0.2` should work now.
+
+  - title: Why is there no reply?
+    ask: |
+      It does not. When a network is silent, watch the wire. Start a ping in the background, and look at the underlay:
+
+          ping -c 3 10.$NET.0.2 > /dev/null &
+          tcpdump -ni eth0 -c 4
+
+      tcpdump prints two lines for a VXLAN datagram: the wrapping, and then the frame inside. Here that is an ARP request, which asks
+      for the MAC address of 10.$NET.0.2. Now read what h2 sends back.
+
+      On which UDP port does h2 expect VXLAN?
+    answer: 8472
+    mistakes:
+      - {answer: 4789, say: "That is where h1 sends its datagrams. h2 replies that this port is unreachable: nothing listens there."}
+    hints:
+      - "`udp port 4789 unreachable` means that nothing on h2 listens on that port. Ask h2 what does listen."
+      - "`on h2 ss -uln` lists its UDP sockets. `on h2 ip -d link show vx0` shows the same number after `dstport`."
+    solution: |
+      on h2 ss -uln
+      answer 8472
+    explain: |
+      Your colleague left out `dstport`. Linux had VXLAN before port 4789 was assigned to it, and its default is still the old 8472.
+      A device uses this one number both to send and to listen.
+
+  - title: Fix it
+    ask: |
+      Make the overlay work on the standard port, 4789. The port of a device cannot be changed, so you have to make the device on
+      h2 again. Note its settings before you delete it. `on h2` alone opens a shell there, and `exit` comes back.
+    check:
+      - ping: {from: h1, to: h2, address: 10.$NET.0.2}
+      - ping: {from: h2, to: h1, address: 10.$NET.0.1}
+      - expect: no packet at the router that is anything but UDP to port 4789 with VNI $VNI
+        wire:
+          on: router
+          device: h1
+          filter: ip and not (udp dst port 4789 and udp[12:4] >> 8 = $VNI)
+          while: on h1 ping -c 1 -w 3 10.$NET.0.2
+          none: true
+        hints:
+          - The ping works, but not in the way that was asked for. Both devices need `id $VNI` and `dstport 4789`; stop any ping of `h2` that still runs.
+      - unchanged: router
+    hints:
+      - Use the three commands of step 2 on h2, after `ip link del vx0`. Seen from h2, the remote is h1.
+      - A new device is down and has no address. `vx0` on h2 needs `id $VNI remote 192.0.2.1 dstport 4789`, and the address 10.$NET.0.2/24.
+    solution: |
+      on h2 ip link del vx0
+      on h2 ip link add vx0 type vxlan id $VNI remote 192.0.2.1 dstport 4789
+      on h2 ip address add 10.$NET.0.2/24 dev vx0
+      on h2 ip link set vx0 up
+    wrong:
+      - title: move h1 to the old port
+        run: |
+          on h1 ip link del vx0
+          on h1 ip link add vx0 up type vxlan id $VNI remote 198.51.100.$PEER
+          on h1 ip address add 10.$NET.0.1/24 dev vx0
+      - title: route the addresses on the underlay
+        run: |
+          on h1 ip route add 10.$NET.0.2 via 192.0.2.254
+          on h2 ip route add 10.$NET.0.1 via 198.51.100.254
+          on router ip route add 10.$NET.0.1 via 192.0.2.1
+          on router ip route add 10.$NET.0.2 via 198.51.100.$PEER
+      - title: give h1 the address of h2
+        run: on h1 ip address add 10.$NET.0.2/32 dev lo
+    explain: |
+      You have built an overlay. The router has no route to 10.$NET.0.0/24 and needs none: it only sees UDP between two hosts.
+
+  - title: Count the hops
+    ask: |
+      Every router lowers the TTL of an IP packet by one. Linux sends its replies with a TTL of 64. Compare `ping -c 1 h2`, on the
+      underlay, with `ping -c 1 10.$NET.0.2`, on the overlay.
+
+      With which TTL does the reply on the overlay arrive?
+    answer: 64
+    mistakes:
+      - {answer: 63, say: That is the reply on the underlay. Ping the overlay address.}
+    hints: ping prints it after `ttl=`.
+    solution: |
+      ping -c 1 10.$NET.0.2
+      answer 64
+    explain: |
+      Both replies crossed the same router. But the router only touched the wrapping, so the packet inside believes that h2 is
+      on the same cable. That is the point of an overlay. It is also why overlays are hard to debug: from inside, you cannot see
+      the underlay.
+
+      You told each host about the other by hand. With 100 hosts that would be 9,900 entries. Next, let a program keep them.
+
+  - title: The same with overlayd
+    scenario: overlayd.yaml
+    ask: |
+      This is the same underlay with new hosts. Both run the daemon overlayd and form a **cluster**: `overlayctl node ls` lists them.
+      Each host also has a **container**, c1 and c2, which is one more network namespace and has no network yet.
+
+      Make a network, and plug c1 into it:
+
+          overlayctl network create blue --subnet 10.$NET.0.0/24
+          overlayctl endpoint add blue --netns c1 --name c1
+
+      Then plug in c2. That command has to run on the host of c2. Try the result with `on c1 ping -c 2 c2`.
+    check:
+      - expect: that c1 is plugged in on h1, and c2 on h2, under these names
+        run: |
+          all=$(overlayctl endpoint ls --format '{{.Name}}@{{.Node}}')
+          for want in c1@h1 c2@h2; do
+            grep -qx $want <<< "$all" || { echo "no endpoint ${want/@/ on }"; exit 1; }
+          done
+        hints:
+          - "`overlayctl endpoint ls` shows what is plugged in where. `overlayctl endpoint rm blue NAME` removes a mistake."
+          - Put `on h2` in front of the second command, and write c2 in place of c1.
+      - expect: a reply when c1 pings c2
+        run: on c1 ping -c 1 -w 3 c2 > /dev/null 2>&1 || { echo no reply; exit 1; }
+        hints: Both endpoints have to be on the same network. `overlayctl endpoint ls` shows it.
+    hints: Put `on h2` in front of the second command, and write c2 in place of c1.
+    solution: |
+      overlayctl network create blue --subnet 10.$NET.0.0/24
+      on h1 overlayctl endpoint add blue --netns c1 --name c1
+      on h2 overlayctl endpoint add blue --netns c2 --name c2
+    wrong:
+      - title: both containers on h1
+        run: |
+          overlayctl network create blue --subnet 10.$NET.0.0/24
+          on h1 overlayctl endpoint add blue --netns c1 --name c1
+          on h1 overlayctl endpoint add blue --netns c2 --name c2
+    explain: |
+      You named no VNI, no port and no remote address. The cluster chose them and told both hosts: `overlayctl network ls` shows
+      the VNI, and `overlayctl fdb` which container is behind which host. On the wire it is the same VXLAN that you built by hand.

@@ -1,0 +1,3 @@
+#!/bin/bash
+# The scenario has the narrow hop.
+on h2 serve 80

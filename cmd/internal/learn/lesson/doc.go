@@ -1,0 +1,10 @@
+// Package lesson reads and checks lesson folders. docs/labs.md describes their format. The lessons of the course are embedded.
+//
+//   - source.go: where a lesson's files come from
+//   - draw.go: the values that are drawn for each student, and their substitution
+//   - lesson.go: the format
+//   - validate.go: mistakes, each with file, line and remedy
+//   - answer.go: comparing answers
+//
+// There is no state and there are no goroutines. The package runs nothing.
+package lesson

@@ -1,0 +1,10 @@
+# The hosts, as `overlayctl lab` takes them. Values of draw.yaml can stand in every file of the lesson.
+name: lesson
+hosts:
+  - {name: h1, underlay: [192.0.2.1/24]}
+  - {name: h2, underlay: [198.51.100.1/24]}
+networks:
+  - name: blue
+    vni: $VNI
+    subnets: [10.42.0.0/24]
+    members: {h1: kernel, h2: kernel} # or overlayd
