@@ -1,0 +1,135 @@
+package scene
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+
+	"github.com/overlayd/overlayd/bench/lab"
+	"github.com/overlayd/overlayd/bench/testbed"
+	"github.com/overlayd/overlayd/cmd/internal/learn/lesson"
+)
+
+// Directories of a scene.
+const (
+	Dir      = "/run/learn"
+	BinDir   = Dir + "/bin"    // the commands of the shell
+	FilesDir = Dir + "/lesson" // a copy of the lesson's folder
+	WorkDir  = Dir + "/work"   // where scripts run
+)
+
+// labName is that of every scene's lab. A space has one.
+const labName = "lesson"
+
+// Scene is a lesson's lab that is up.
+type Scene struct {
+	Lesson *lesson.Lesson
+	Lab    *testbed.Lab
+}
+
+// OpenLab attaches to the lab of this space. The caller releases it.
+func OpenLab() (*testbed.Lab, error) {
+	l, err := testbed.Open(labName)
+	if err != nil {
+		return nil, fmt.Errorf("open the lesson's lab: %w; `reset` builds it again", err)
+	}
+	return l, nil
+}
+
+// Path returns the PATH of scripts and shells.
+func Path() string {
+	self, _ := os.Executable() // Build reports the error
+	return strings.Join([]string{BinDir, FilesDir + "/bin", filepath.Dir(self), os.Getenv("PATH"), "/usr/sbin", "/sbin"}, ":")
+}
+
+// Build brings up the intact lab of a step's scene, and links each of the commands to this program.
+func Build(ctx context.Context, l *lesson.Lesson, step int, commands []string) (*Scene, error) {
+	self, err := os.Executable()
+	if err != nil {
+		return nil, err
+	}
+	if err := findPrograms(l); err != nil {
+		return nil, err
+	}
+	err = cmp.Or(os.MkdirAll(BinDir, 0o755), os.Mkdir(WorkDir, 0o755), l.Copy(FilesDir))
+	for _, name := range commands {
+		err = cmp.Or(err, os.Symlink(self, filepath.Join(BinDir, name)))
+	}
+	if err != nil {
+		return nil, fmt.Errorf("copy the lesson: %w", err)
+	}
+	first, _ := l.Scene(step)
+	sc := l.Scenarios[l.Steps[first].Scenario]
+	sc.Name = labName
+	up, err := testbed.Up(ctx, sc, testbed.Options{Overlayd: lab.FindOverlayd(""), Overlayctl: self, Detach: true, PlainNames: true})
+	if err != nil {
+		return nil, err
+	}
+	return &Scene{Lesson: l, Lab: up}, nil
+}
+
+// findPrograms reports all missing programs at once, before the student meets the first.
+func findPrograms(l *lesson.Lesson) error {
+	packages := map[string]string{"ip": "iproute2", "bridge": "iproute2", "ss": "iproute2", "ping": "iputils-ping", "nft": "nftables"}
+	var missing, install []string
+	for _, name := range append([]string{"bash", "ip", "ping", "tcpdump", "nft"}, l.Needs...) {
+		if _, err := exec.LookPath(name); err != nil {
+			missing, install = append(missing, name), append(install, cmp.Or(packages[name], name))
+		}
+	}
+	if len(missing) > 0 {
+		return fmt.Errorf("this lesson needs %s, which this machine lacks: on Debian or Ubuntu, an administrator runs `apt install %s`",
+			strings.Join(missing, ", "), strings.Join(install, " "))
+	}
+	return nil
+}
+
+// Resume brings a new scene to the beginning of a step: it breaks the lab, and replays the solutions of the steps before.
+func (s *Scene) Resume(ctx context.Context, step int) error {
+	first, _ := s.Lesson.Scene(step)
+	if first == 0 {
+		if err := s.Run(ctx, s.Lesson.Break, Teacher); err != nil {
+			return err
+		}
+	}
+	for i := first; ; i++ {
+		if err := s.Begin(ctx, i); err != nil || i == step {
+			return err
+		}
+		if done := &s.Lesson.Steps[i]; !done.Asks() {
+			if err := s.Run(ctx, done.Solution, Teacher); err != nil {
+				return err
+			}
+		}
+	}
+}
+
+// Begin runs the setup of a step. What a check wants unchanged is compared with the state after the last setup.
+func (s *Scene) Begin(ctx context.Context, step int) error {
+	st := &s.Lesson.Steps[step]
+	if st.Setup.Text == "" && st.Scenario == "" {
+		return nil
+	}
+	if err := s.Run(ctx, st.Setup, Teacher); err != nil {
+		return err
+	}
+	_, end := s.Lesson.Scene(step)
+	places := make(map[string]bool)
+	for _, later := range s.Lesson.Steps[step:end] {
+		for _, c := range later.Checks {
+			if c.Unchanged != "" {
+				places[c.Unchanged] = true
+			}
+		}
+	}
+	var errs []error
+	for place := range places {
+		errs = append(errs, s.saveBaseline(ctx, place))
+	}
+	return errors.Join(errs...)
+}
