@@ -18,50 +18,7 @@
 // as long as it lives, so that the leftovers of a process that was killed are known as such and are
 // removed by the next lab that is started. A detached one stays until it is taken down.
 //
-// # Scenarios
-//
-// Every key that there is; most have a default and are left out. Unknown ones are errors.
-//
-//	name: example                       # small letters, digits, hyphens
-//	about: One sentence for people.
-//	topology: routed                    # the default, bridged or direct
-//	story: shrink                       # what "lab run" does with it; see Story
-//	router:
-//	  drop_icmp: too-big                # none (the default), too-big or all
-//	  mtu: 1400                         # of a hop between all hosts that their links do not show
-//	  vpn: true                         # that hop lets TCP between the hosts fit, and loses packets that it has to cut
-//	hosts:
-//	  - name: h1
-//	    underlay: [192.0.2.1/24]        # of eth0; the router has the highest address of the subnet
-//	    mtu: 1500                       # of the link
-//	    loss: 0.5%                      # of what crosses the link, each way
-//	    floating: 203.0.113.1           # bridged only: what the router translates to the host, which advertises it
-//	    offloads: {tunnel: off}         # names that ethtool -k shows, or those of OffloadGroups
-//	    card: true                      # it receives single frames, at a device with GRO; not with topology direct
-//	    overlayd:                       # for the configuration of its daemon
-//	      disable: [udp-gso]
-//	      queues: 2                     # not in a cluster
-//	      busy_poll: 100                # microseconds; not in a cluster
-//	      checksum: auto                # not in a cluster
-//	      log: debug
-//	  - name: h2
-//	    underlay: [198.51.100.1/24, "2001:db8::1/64"]
-//	    cluster: manager                # or worker; the first one makes the cluster
-//	    containers: [c1, c2]
-//	networks:
-//	  - name: blue                      # its device is blue0
-//	    vni: 42
-//	    subnets: [10.42.0.0/24]         # the first host has 10.42.0.1
-//	    underlay: ipv4                  # which of the hosts' addresses are used
-//	    mtu: 1400                       # derived when left out
-//	    allow_nested: false
-//	    members: {h1: overlayd}         # or kernel
-//	  - name: green
-//	    subnets: [10.43.0.0/24]         # vni and mtu are possible, too
-//	    encrypted: true                 # of a cluster alone
-//	    endpoints:                      # called as their containers are
-//	      - {container: c1, ip: [10.43.0.10]}
-//	      - {container: c2}             # the cluster chooses an address
+// docs/labs.md lists the keys of a scenario.
 //
 // # Concurrency
 //

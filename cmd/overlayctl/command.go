@@ -18,6 +18,7 @@ import (
 
 	"github.com/overlayd/overlayd/bench/compare"
 	"github.com/overlayd/overlayd/bench/lab"
+	"github.com/overlayd/overlayd/cmd/internal/learn"
 	"github.com/overlayd/overlayd/controlplane/api"
 	"github.com/overlayd/overlayd/internal/number"
 	"github.com/overlayd/overlayd/internal/printable"
@@ -159,7 +160,7 @@ command line is wrong.`,
 		a.initCommand(), a.joinCommand(), a.leaveCommand(), a.tokenCommand(), a.nodeCommand(), a.clusterCommand(), a.backupCommand(), a.restoreCommand(),
 		a.networkCommand(), a.endpointCommand(), a.cniCommand(), a.dockerCommand(),
 		a.doctorCommand(), a.explainCommand(), a.uiCommand(), a.statusCommand(), a.fdbCommand(), a.peersCommand(), a.mtuCommand(), a.dropsCommand(), a.captureCommand(), a.versionCommand(),
-		lab.Command(), compare.Command(), a.uninstallCommand(), manCommand(),
+		lab.Command(), learn.Command(), compare.Command(), a.uninstallCommand(), manCommand(),
 	)
 	a.prepare(root)
 	number.DecimalFlags(root)

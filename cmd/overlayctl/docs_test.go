@@ -37,7 +37,7 @@ func TestDocsCommands(t *testing.T) {
 	a := &app{environment: environment{getenv: func(string) string { return "" }}}
 	var want []string
 	for _, cmd := range a.newRoot().Commands() {
-		if name := cmd.Name(); name != "lab" && name != "bench" && !cmd.Hidden {
+		if name := cmd.Name(); name != "lab" && name != "learn" && name != "bench" && !cmd.Hidden {
 			want = append(want, leaves(cmd)...)
 		}
 	}

@@ -8,6 +8,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/overlayd/overlayd/cmd/internal/learn"
 	"github.com/overlayd/overlayd/controlplane"
 	"github.com/overlayd/overlayd/internal/userns"
 )
@@ -16,6 +17,7 @@ func main() {
 	userns.Init()
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)
 	defer stop()
+	learn.Main(ctx)
 	os.Exit(run(ctx, os.Args[1:], environment{
 		stdin:       os.Stdin,
 		stdout:      os.Stdout,

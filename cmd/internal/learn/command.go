@@ -1,0 +1,77 @@
+package learn
+
+import (
+	"fmt"
+	"strconv"
+
+	"github.com/spf13/cobra"
+
+	"github.com/overlayd/overlayd/cmd/internal/learn/lesson"
+	"github.com/overlayd/overlayd/internal/page"
+)
+
+// Command is "learn" with its subcommands.
+func Command() *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "learn [LESSON]",
+		Short: "Take the hands-on course on overlay networks",
+		Long: `Without an argument, learn lists the lessons and your progress. With one, it
+builds that lesson's hosts on this machine and opens a shell on the first.
+It needs no root, and removes the hosts when you leave.
+
+LESSON is a name, a number, or the folder of a teacher's own lesson.`,
+		Example:           "  overlayctl learn 1\n  overlayctl learn black-hole\n  overlayctl learn ./my-lesson",
+		Args:              cobra.MaximumNArgs(1),
+		ValidArgsFunction: completeLesson,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if len(args) == 0 {
+				return list(page.New(cmd.OutOrStdout()))
+			}
+			return play(args[0])
+		},
+	}
+	cmd.AddCommand(newCommand(), testCommand())
+	return cmd
+}
+
+func completeLesson(*cobra.Command, []string, string) ([]string, cobra.ShellCompDirective) {
+	var names []string
+	for _, s := range lesson.Course() {
+		names = append(names, s.Name+"\t"+s.Title())
+	}
+	return names, cobra.ShellCompDirectiveDefault
+}
+
+// list shows the course and the student's progress.
+func list(p *page.Page) error {
+	file, err := progressFile()
+	if err != nil {
+		return err
+	}
+	all, err := readProgress(file)
+	if err != nil {
+		return err
+	}
+	table := page.Rows{{" #", "LESSON", "TITLE", "PROGRESS"}}
+	next := ""
+	for _, s := range lesson.Course() {
+		r, state := all.Lessons[s.ID()], ""
+		switch {
+		case r.Finished:
+			state = "done"
+		case r.Steps > 0:
+			state = fmt.Sprintf("at step %d of %d", r.Step+1, r.Steps)
+		}
+		if !r.Finished && next == "" {
+			next = s.Name
+		}
+		table.Add(strconv.Itoa(s.Number), s.Name, s.Title(), state)
+	}
+	p.Table(table)
+	if next == "" {
+		p.Printf("\nYou have finished the course.\n")
+	} else {
+		p.Printf("\nNext: %s\n", p.Style(page.Cyan, "overlayctl learn "+next))
+	}
+	return p.Err()
+}

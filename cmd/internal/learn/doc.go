@@ -1,0 +1,17 @@
+// Package learn is "overlayctl learn", the course. docs/labs.md describes it for students and teachers.
+//
+// `overlayctl learn LESSON` joins or creates a userns.Space and starts this program in it under another name. There it builds the
+// lab (package scene) and becomes bash. The commands of that shell are links to this program, which Main tells apart by argv[0].
+// The space ends with its last terminal. Only the student's progress stays.
+//
+//   - command.go, new.go: the commands of overlayctl
+//   - terminal.go: the process that stays outside the space
+//   - shell.go: Main, and how the shell starts
+//   - steps.go, places.go: the commands of the shell
+//   - session.go: what these commands share, and the texts that they print
+//   - progress.go: what outlasts a session
+//   - recorders.go: background processes of a scene
+//   - test.go, trial.go: `learn test` outside and inside a space
+//
+// Goroutines: `learn test` has one for each trial that runs.
+package learn

@@ -1,0 +1,45 @@
+package learn
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"path/filepath"
+
+	"github.com/spf13/cobra"
+
+	"github.com/overlayd/overlayd/cmd/internal/learn/lesson"
+	"github.com/overlayd/overlayd/internal/printable"
+)
+
+func newCommand() *cobra.Command {
+	return &cobra.Command{
+		Use:   "new FOLDER",
+		Short: "Write a working lesson into a new folder, as a start for your own",
+		Args:  cobra.ExactArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			dir := filepath.Clean(args[0])
+			switch err := lesson.Template().Copy(dir); {
+			case errors.Is(err, fs.ErrExist):
+				return fmt.Errorf("%s exists already: choose another name", dir)
+			case err != nil:
+				return fmt.Errorf("write the lesson: %w", err)
+			}
+			if !filepath.IsAbs(dir) {
+				dir = "./" + dir // a bare name may be that of a lesson of the course
+			}
+			_, err := fmt.Fprintf(cmd.OutOrStdout(), `Wrote a lesson into %s:
+
+  lesson.md      the title and the symptom
+  scenario.yaml  the hosts
+  draw.yaml      the values that differ for each student
+  break.sh       the fault
+  steps.yaml     questions, checks, hints and solutions
+
+Play it:   overlayctl learn %[1]s
+Prove it:  overlayctl learn test %[1]s
+`, printable.Shell(dir))
+			return err
+		},
+	}
+}

@@ -1,0 +1,188 @@
+package learn
+
+import (
+	"context"
+	_ "embed"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/overlayd/overlayd/cmd/internal/learn/lesson"
+	"github.com/overlayd/overlayd/cmd/internal/learn/scene"
+	"github.com/overlayd/overlayd/cmd/internal/learn/tools"
+	"github.com/overlayd/overlayd/internal/page"
+	"github.com/overlayd/overlayd/internal/printable"
+	"github.com/overlayd/overlayd/internal/userns"
+)
+
+const (
+	lessonEnv   = "OVERLAYD_LESSON" // the lesson's name, in its shells and scripts
+	enterName   = "learn-enter"
+	enterFailed = 125 // an exit code that tells a lab that did not start from the last command of a shell
+	rcFile      = scene.Dir + "/bashrc"
+)
+
+//go:embed bashrc
+var bashrc string
+
+// errReported ends a command with exit code 1 and no further message.
+var errReported = errors.New("the step is not passed")
+
+// shellCommands are the programs that this one can be in a lesson. `help` lists those that are not hidden.
+func shellCommands() []*cobra.Command {
+	return []*cobra.Command{
+		onCommand(), taskCommand(), mapCommand(), checkCommand(), answerCommand(), hintCommand(), solutionCommand(),
+		tools.Serve(),
+		resetCommand(), nextCommand(),
+		helpCommand(), enterCommand(), trialCommand(), recordCommand(),
+	}
+}
+
+// Main runs a command of a lesson's shell and exits, if this program was started under the name of one. Otherwise it returns.
+func Main(ctx context.Context) {
+	name := filepath.Base(os.Args[0])
+	if !userns.Inside() {
+		return
+	}
+	all := shellCommands()
+	i := slices.IndexFunc(all, func(cmd *cobra.Command) bool { return cmd.Name() == name })
+	if i < 0 {
+		return
+	}
+	cmd := all[i]
+	cmd.SilenceErrors, cmd.SilenceUsage, cmd.CompletionOptions.DisableDefaultCmd = true, true, true
+	cmd.SetOut(printable.Writer(os.Stdout))
+	cmd.SetErr(printable.Writer(os.Stderr))
+	err := cmd.ExecuteContext(ctx)
+	if err == nil {
+		os.Exit(0)
+	}
+	code := 1
+	if name == enterName {
+		name, code = "overlayctl", enterFailed
+	}
+	if ctx.Err() != nil {
+		cmd.PrintErrln()
+	} else if !errors.Is(err, errReported) {
+		cmd.PrintErrf("%s: %v\n", name, err)
+	}
+	os.Exit(code)
+}
+
+// sessionCommand makes a command that works on the session, one at a time.
+func sessionCommand(use, short string, args cobra.PositionalArgs, run func(context.Context, *session, []string) error) *cobra.Command {
+	return &cobra.Command{Use: use, Short: short, Args: args, RunE: func(cmd *cobra.Command, args []string) error {
+		return withSession(cmd.OutOrStdout(), func(s *session) error { return run(cmd.Context(), s, args) })
+	}}
+}
+
+func withSession(out io.Writer, run func(*session) error) error {
+	if inScript() {
+		return errors.New("this command is for the student's shell: take it out of the lesson's script")
+	}
+	unlock, err := lock(lockFile)
+	if err != nil {
+		return err
+	}
+	defer unlock()
+	s, err := openSession(out)
+	if err != nil {
+		return err
+	}
+	defer s.Lab.Release()
+	return run(s)
+}
+
+func inScript() bool { return os.Getenv(scene.RoleEnv) != "" }
+
+func noArgs(cmd *cobra.Command, args []string) error {
+	if len(args) > 0 {
+		return fmt.Errorf("it takes no argument, and got %s", printable.Quote(args[0]))
+	}
+	return nil
+}
+
+// enterCommand is the first process of each terminal in a space.
+func enterCommand() *cobra.Command {
+	var again bool
+	cmd := &cobra.Command{Use: enterName + " PROGRESS LESSON", Hidden: true, Args: cobra.ExactArgs(2), RunE: func(cmd *cobra.Command, args []string) error {
+		s, err := enter(cmd.Context(), args[0], args[1], again, cmd.OutOrStdout())
+		if err != nil {
+			return err
+		}
+		s.showPicture()
+		s.showStep()
+		s.out.Printf("\n")
+		return s.Lab.Exec(s.steps()[min(s.Step, len(s.steps())-1)].Shell, shell())
+	}}
+	cmd.Flags().BoolVar(&again, "again", false, "the student has read the introduction")
+	return cmd
+}
+
+func shell() []string { return []string{"bash", "--rcfile", rcFile} }
+
+// enter joins the session of another terminal, or starts one where the student left off.
+func enter(ctx context.Context, file, id string, again bool, out io.Writer) (*session, error) {
+	os.Setenv("PATH", scene.Path())
+	os.Setenv(lessonEnv, filepath.Base(id))
+	unlock, err := lock(lockFile)
+	if err != nil {
+		return nil, err
+	}
+	defer unlock()
+	if _, err := os.Stat(rcFile); err == nil {
+		return openSession(out)
+	}
+	if _, err := os.Stat(scene.Dir); err == nil {
+		return nil, errors.New("the lesson did not start in another terminal: read the error there, and try again")
+	}
+	if _, err := updateProgress(file, func(*progress) {}); err != nil {
+		return nil, err
+	}
+	l, r, err := loadLesson(file, id)
+	if err != nil {
+		return nil, err
+	}
+	if r.Step < 0 || r.Step >= len(l.Steps) {
+		r.Step = 0
+	}
+	if p := page.New(out); again {
+		p.Printf("\n%s\n", p.Style(page.Faint, "Building new hosts ..."))
+	} else { // the student reads while the lab starts
+		s := &session{Scene: &scene.Scene{Lesson: l}, out: p}
+		if s.showIntro(); r.Step > 0 {
+			s.say("Welcome back. The hosts are new, and the steps that you have passed are done for you. `reset --all` starts the lesson over.")
+		}
+	}
+	s, err := startSession(ctx, file, l, r, r.Step, out)
+	if err != nil {
+		return nil, err
+	}
+	sc := s.Lab.Scenario()
+	variables := fmt.Sprintf("HISTFILE=%s\nplaces='%s'\n", printable.Shell(filepath.Join(filepath.Dir(file), "history")), strings.Join(lesson.Places(&sc), " "))
+	return s, os.WriteFile(rcFile, []byte(variables+bashrc), 0o644)
+}
+
+// helpCommand is behind the shell function help.
+func helpCommand() *cobra.Command {
+	return &cobra.Command{Use: "learn-help", Hidden: true, RunE: func(cmd *cobra.Command, _ []string) error {
+		p := page.New(cmd.OutOrStdout())
+		table := page.Rows{{"COMMAND", "WHAT IT DOES"}}
+		for _, c := range shellCommands() {
+			if !c.Hidden {
+				table.Add(c.Use, c.Short)
+			}
+		}
+		table.Add("exit", "leave; your progress is kept")
+		p.Table(table)
+		p.Printf("\n")
+		p.Markdown("Most of these have `--help`. For a second terminal on the same hosts, run the same `overlayctl learn` there.", textWidth())
+		return p.Err()
+	}}
+}

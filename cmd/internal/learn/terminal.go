@@ -1,0 +1,69 @@
+package learn
+
+import (
+	"crypto/sha256"
+	"fmt"
+	"os"
+	"os/signal"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/overlayd/overlayd/cmd/internal/learn/lesson"
+	"github.com/overlayd/overlayd/internal/userns"
+)
+
+// play runs the shell of a lesson. A command that needs a new lab ends the space and names the lesson to go on with. Every
+// terminal of the old lab then enters the new one.
+func play(id string) error {
+	file, err := progressFile()
+	if err != nil {
+		return err
+	}
+	for previous := ""; ; {
+		source, err := lesson.Find(id)
+		if err != nil {
+			return err
+		}
+		if _, err := source.Load("", nil); err != nil {
+			return err
+		}
+		if os.Getenv(lessonEnv) != "" {
+			return userns.End(source.ID())
+		}
+		space, err := userns.Open(fmt.Sprintf("learn/%.12x", sha256.Sum256([]byte(file+"\x00"+source.ID()))), "")
+		if err != nil {
+			return err
+		}
+		args := []string{enterName, file, source.ID()}
+		if previous == source.ID() {
+			args = append(args, "--again")
+		}
+		restore := saveTerminal()
+		code, err := space.Run(userns.Command{Args: args})
+		previous, id = source.ID(), space.Close()
+		restore()
+		switch {
+		case err != nil:
+			return err
+		case id != "":
+		case code == enterFailed:
+			os.Exit(1) // the error is printed
+		default:
+			return nil
+		}
+	}
+}
+
+// saveTerminal returns a function that takes the terminal back from a shell that was killed.
+func saveTerminal() (restore func()) {
+	mode, err := unix.IoctlGetTermios(0, unix.TCGETS)
+	if group, _ := unix.IoctlGetInt(0, unix.TIOCGPGRP); err != nil || group != unix.Getpgrp() {
+		return func() {}
+	}
+	return func() {
+		signal.Ignore(unix.SIGTTOU)
+		defer signal.Reset(unix.SIGTTOU)
+		_ = unix.IoctlSetPointerInt(0, unix.TIOCSPGRP, unix.Getpgrp()) // the terminal may have hung up
+		_ = unix.IoctlSetTermios(0, unix.TCSETS, mode)
+	}
+}
