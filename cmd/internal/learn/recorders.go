@@ -12,6 +12,7 @@ import (
 
 	"github.com/overlayd/overlayd/bench/testbed"
 	"github.com/overlayd/overlayd/cmd/internal/learn/scene"
+	"github.com/overlayd/overlayd/cmd/internal/learn/wire"
 )
 
 const recordName = "learn-record"
@@ -21,14 +22,14 @@ type recorder func(ctx context.Context, l *testbed.Lab, dir string) error
 
 // recorders returns those that a lab needs, by name.
 func recorders(l *testbed.Lab) map[string]recorder {
-	all := map[string]recorder{}
+	all := map[string]recorder{wireRecorder: wire.Record}
 	return all
 }
 
 // recordDir is the directory of a recorder. Its log is beside it.
 func recordDir(name string) string { return filepath.Join(scene.Dir, name) }
 
-func startRecorders(_ context.Context, l *testbed.Lab) error {
+func startRecorders(ctx context.Context, l *testbed.Lab) error {
 	for name := range recorders(l) {
 		if err := os.Mkdir(recordDir(name), 0o755); err != nil {
 			return err
@@ -44,7 +45,7 @@ func startRecorders(_ context.Context, l *testbed.Lab) error {
 			return fmt.Errorf("start the recorder of %s: %w", name, err)
 		}
 	}
-	return nil
+	return awaitWire(ctx)
 }
 
 func recordCommand() *cobra.Command {

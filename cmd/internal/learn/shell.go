@@ -38,6 +38,7 @@ var errReported = errors.New("the step is not passed")
 func shellCommands() []*cobra.Command {
 	return []*cobra.Command{
 		onCommand(), taskCommand(), mapCommand(), checkCommand(), answerCommand(), hintCommand(), solutionCommand(),
+		wireCommand(),
 		tools.Serve(),
 		resetCommand(), nextCommand(),
 		helpCommand(), enterCommand(), trialCommand(), recordCommand(),

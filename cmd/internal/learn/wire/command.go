@@ -40,8 +40,8 @@ type request struct {
 func Command(open func() (Session, error)) *cobra.Command {
 	var r request
 	cmd := &cobra.Command{
-		Use:   "wire [NUMBER] [--html [FILE]]",
-		Short: "Show the last datagram that you sent, header by header and hop by hop",
+		Use:   "wire [NUMBER]",
+		Short: "show your last datagram, header by header and hop by hop",
 		Long: `wire shows a real VXLAN datagram of this lab: its nested headers with offsets
 and bytes, and its way from hop to hop. Without a number it shows the last one
 that you sent, such as a ping's request and not its reply.
