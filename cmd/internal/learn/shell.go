@@ -14,6 +14,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/overlayd/overlayd/cmd/internal/learn/lesson"
+	"github.com/overlayd/overlayd/cmd/internal/learn/ownvtep"
 	"github.com/overlayd/overlayd/cmd/internal/learn/scene"
 	"github.com/overlayd/overlayd/cmd/internal/learn/tools"
 	"github.com/overlayd/overlayd/internal/page"
@@ -40,6 +41,7 @@ func shellCommands() []*cobra.Command {
 		onCommand(), taskCommand(), mapCommand(), checkCommand(), answerCommand(), hintCommand(), solutionCommand(),
 		wireCommand(),
 		tools.Serve(),
+		ownvtep.SkeletonCommand(), ownvtep.RunCommand(scene.OpenLab),
 		resetCommand(), nextCommand(),
 		helpCommand(), enterCommand(), trialCommand(), recordCommand(),
 	}

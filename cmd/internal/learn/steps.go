@@ -145,10 +145,31 @@ func pass(ctx context.Context, s *session) error {
 		if err := s.Begin(context.WithoutCancel(ctx), s.Step); err != nil { // half a setup is of no use
 			return fmt.Errorf("the next step does not fit the hosts as they are now; `reset` builds them again. %w", err)
 		}
+		if passesAlready(ctx, s) {
+			return pass(ctx, s)
+		}
 	}
 	s.showStep()
 	s.out.Printf("\n")
 	return s.out.Err()
+}
+
+// passesAlready reports whether the program that passed the last step passes the new one too, and shows that. A failure is not
+// shown, because the student has not read the step yet.
+func passesAlready(ctx context.Context, s *session) bool {
+	st := &s.steps()[s.Step]
+	if !st.RunsProgram() || !s.steps()[s.Step-1].RunsProgram() {
+		return false
+	}
+	var results []scene.Result
+	if failed, err := s.Check(ctx, s.Step, s.record.Attempt, func(r scene.Result) { results = append(results, r) }); failed >= 0 || err != nil {
+		return false
+	}
+	s.say(fmt.Sprintf("# Step %d of %d: %s\n\nYour program does this already.", s.Step+1, len(s.steps()), st.Title))
+	for _, r := range results {
+		showResult(s.out, r)
+	}
+	return true
 }
 
 func answerCommand() *cobra.Command {

@@ -75,6 +75,7 @@ type Check struct {
 	Wire      Wire    `yaml:"wire"`
 	Unchanged string  `yaml:"unchanged"`
 	Run       Script  `yaml:"run"`
+	VTEP      string  `yaml:"vtep"` // a stage of the student's program
 
 	Kind   string   // the key of the kind
 	Fails  bool     `yaml:"fails"`  // traffic must not pass
@@ -118,6 +119,11 @@ func (s *Script) UnmarshalText(text []byte) error {
 
 // Asks reports whether the student passes the step with `answer`.
 func (s *Step) Asks() bool { return len(s.Checks) == 0 }
+
+// RunsProgram reports whether the step tests the program that the student gives to `check`.
+func (s *Step) RunsProgram() bool {
+	return slices.ContainsFunc(s.Checks, func(c Check) bool { return c.Kind == "vtep" })
+}
 
 // Scene returns the steps [first, end) that share a lab with this one.
 func (l *Lesson) Scene(step int) (first, end int) {

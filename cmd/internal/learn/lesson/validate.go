@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/overlayd/overlayd/bench/testbed"
+	"github.com/overlayd/overlayd/cmd/internal/learn/ownvtep"
 	"github.com/overlayd/overlayd/internal/yamlfile"
 )
 
@@ -147,7 +148,7 @@ func (s *Step) checkQuestion(at position) error {
 }
 
 func (c *Check) complete(sc *testbed.Scenario, at position) error {
-	kinds := []string{"ping", "tcp", "udp", "wire", "unchanged", "run"}
+	kinds := []string{"ping", "tcp", "udp", "wire", "unchanged", "run", "vtep"}
 	given := slices.DeleteFunc(slices.Clone(kinds), func(kind string) bool { return !at.has(kind) })
 	if len(given) != 1 {
 		return at.fault("", "give exactly one of %s; begin each check with -", strings.Join(kinds, ", "))
@@ -166,6 +167,12 @@ func (c *Check) complete(sc *testbed.Scenario, at position) error {
 	switch {
 	case at.has("fails"):
 		return at.fault("fails", "only ping, tcp and udp have this key: take it out")
+	case c.Kind == "vtep" && !slices.Contains(ownvtep.Stages(), c.VTEP):
+		return at.fault(c.Kind, "%q is no stage: choose from %s", c.VTEP, strings.Join(ownvtep.Stages(), ", "))
+	case c.Kind == "vtep":
+		if err := ownvtep.Fits(*sc); err != nil {
+			return at.fault(c.Kind, "%w", err)
+		}
 	case c.Kind == "unchanged":
 		return knownPlace(sc, at, c.Kind, c.Unchanged)
 	case c.Kind == "wire" && c.Wire.While.Text == "":

@@ -12,11 +12,17 @@ import (
 	"github.com/overlayd/overlayd/internal/printable"
 )
 
+// Program is the student's command line, and the folder in which it runs. An empty Dir is the current one.
+type Program struct {
+	Args []string
+	Dir  string
+}
+
 // Result is the outcome of a Check. Its texts are safe for a terminal.
 type Result struct {
 	Passed        bool
 	Stage         string // that failed; it may be earlier than the one that was asked for
-	Expected, Saw string // one line each
+	Expected, Saw string // one line each; after a pass, Expected is the goal of the stage
 	Detail        string // several lines, or none: the bytes side by side, and the end of the program's output
 }
 
@@ -30,11 +36,11 @@ func (f *failure) Error() string { return "expected " + f.expected + ", saw " + 
 
 // Check starts a program, tests all stages up to the given one, and stops it. The error is that of ctx, or says that the
 // lab or the stage cannot be used. Whatever the program does is in the Result.
-func Check(ctx context.Context, lab *testbed.Lab, stage string, program []string) (Result, error) {
+func Check(ctx context.Context, lab *testbed.Lab, stage string, program Program) (Result, error) {
 	return check(ctx, lab, stage, program, defaultLimits())
 }
 
-func check(ctx context.Context, lab *testbed.Lab, stage string, program []string, l limits) (Result, error) {
+func check(ctx context.Context, lab *testbed.Lab, stage string, program Program, l limits) (Result, error) {
 	last := slices.Index(Stages(), stage)
 	if last < 0 {
 		return Result{}, fmt.Errorf("there is no VTEP stage %s: use one of %s", printable.Quote(stage), strings.Join(Stages(), ", "))
@@ -45,8 +51,10 @@ func check(ctx context.Context, lab *testbed.Lab, stage string, program []string
 	switch {
 	case ctx.Err() != nil:
 		return Result{}, ctx.Err()
+	case err == nil:
+		return Result{Passed: true, Expected: stages()[last].goal}, nil
 	case !errors.As(err, &f):
-		return Result{Passed: err == nil}, err
+		return Result{}, err
 	}
 	var broken string
 	if t.stage != stage {
@@ -63,7 +71,7 @@ func check(ctx context.Context, lab *testbed.Lab, stage string, program []string
 
 // Run runs a program as Check does, but tests nothing and limits neither packets nor output. It returns nil when ctx
 // ends, and an error when the program ends or is stopped before that.
-func Run(ctx context.Context, lab *testbed.Lab, program []string, stdout, stderr io.Writer) error {
+func Run(ctx context.Context, lab *testbed.Lab, program Program, stdout, stderr io.Writer) error {
 	s, err := openSite(lab)
 	if err != nil {
 		return err

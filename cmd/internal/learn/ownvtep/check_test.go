@@ -135,7 +135,10 @@ func (f fixture) cannotRun(t *testing.T) {
 	} {
 		f.check(t, "wrap", defaultLimits(), strings.Fields(program)...).failed(t, "wrap", words)
 	}
-	if _, err := Check(t.Context(), f.lab, "fly", nil); err == nil || !strings.Contains(err.Error(), "wrap, unwrap") {
+	r, err := Check(t.Context(), f.lab, "wrap", Program{Args: []string{"true"}, Dir: "absent"})
+	linktest.Must(t, err)
+	outcome(r).failed(t, "wrap", "its folder absent is gone")
+	if _, err := Check(t.Context(), f.lab, "fly", Program{}); err == nil || !strings.Contains(err.Error(), "wrap, unwrap") {
 		t.Errorf("an unknown stage gives %v", err)
 	}
 }
@@ -147,7 +150,7 @@ func (f fixture) interrupt(t *testing.T) {
 	l.start = patience{time.Hour, time.Hour}
 	done := make(chan error, 1)
 	go func() {
-		_, err := check(ctx, f.lab, "move", []string{"sh", "-c", "sleep 3600 & sleep 3600 & wait"}, l)
+		_, err := check(ctx, f.lab, "move", Program{Args: []string{"sh", "-c", "sleep 3600 & sleep 3600 & wait"}}, l)
 		done <- err
 	}()
 	linktest.Await(t, "the program's children", func() bool { return len(f.processes(t)) == 4 })
@@ -161,7 +164,7 @@ func (f fixture) interrupt(t *testing.T) {
 func (f fixture) byHand(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
-	program := f.edited(t)
+	program := Program{Args: f.edited(t)}
 	done := make(chan error, 1)
 	go func() { done <- Run(ctx, f.lab, program, io.Discard, io.Discard) }()
 	linktest.Await(t, "an answer from h1", func() bool {
@@ -174,7 +177,7 @@ func (f fixture) byHand(t *testing.T) {
 	cancel()
 	linktest.Must(t, <-done)
 	f.clean(t)
-	if err := Run(t.Context(), f.lab, []string{"false"}, io.Discard, io.Discard); err == nil || !strings.Contains(err.Error(), "status 1") {
+	if err := Run(t.Context(), f.lab, Program{Args: []string{"false"}}, io.Discard, io.Discard); err == nil || !strings.Contains(err.Error(), "status 1") {
 		t.Errorf("a program that fails gives %v", err)
 	}
 }
@@ -194,20 +197,21 @@ func (f fixture) otherDesigns(t *testing.T) {
 	}
 }
 
-// shipped builds each program by the command that WriteSkeleton gives.
+// shipped builds each program by the command that writeSkeleton gives.
 func (f fixture) shipped(t *testing.T) {
-	for _, language := range Languages() {
+	for _, language := range []string{"python", "go", "c"} {
 		t.Run(language, func(t *testing.T) {
 			t.Chdir(t.TempDir())
 			build := func(solved bool) []string {
-				text, err := WriteSkeleton(".", language, solved)
+				text, err := writeSkeleton(".", language, solved)
 				linktest.Must(t, err)
 				_, command, _ := strings.Cut(text, "\n\n")
-				compile, program, _ := strings.Cut(command, "check ")
-				if out := run(t, ".", "sh", "-c", compile+"true"); out != "" {
-					t.Errorf("the compiler says: %s", out)
+				if compile, rest, ok := strings.Cut(command, "&&"); ok {
+					if command = rest; run(t, ".", "sh", "-c", compile) != "" {
+						t.Errorf("%s prints warnings", compile)
+					}
 				}
-				return strings.Fields(strings.Replace(program, "python3", f.python, 1))
+				return strings.Fields(strings.Replace(command, "python3", f.python, 1))[1:]
 			}
 			f.check(t, "wrap", defaultLimits(), build(false)...).failed(t, "wrap", "the flags 0x00, not 0x08", "^^ first wrong byte", "12 34 56")
 			solution := build(true)
@@ -222,7 +226,7 @@ func TestSkeletonReplacesNothing(t *testing.T) {
 	dir := t.TempDir()
 	linktest.Must(t, os.WriteFile(filepath.Join(dir, "vtep.py"), []byte("mine"), 0o644), os.Symlink("elsewhere", filepath.Join(dir, "vtep.c")))
 	for language, words := range map[string]string{"python": "vtep.py exists", "c": "vtep.c exists", "rust": "python, go or c"} {
-		if _, err := WriteSkeleton(dir, language, false); err == nil || !strings.Contains(err.Error(), words) {
+		if _, err := writeSkeleton(dir, language, false); err == nil || !strings.Contains(err.Error(), words) {
 			t.Errorf("%s: the error is %v", language, err)
 		}
 	}

@@ -8,6 +8,7 @@
 // the TAP. A frame counts as dropped once a later frame has passed the same way. Run only runs the program.
 //
 //	check.go      Check and Run
+//	command.go    the shell commands vtep and skeleton
 //	stages.go     what each stage sends and expects
 //	trial.go      one run of the program: sending and waiting
 //	recorder.go   what became of each frame

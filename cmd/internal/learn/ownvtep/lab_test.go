@@ -93,7 +93,7 @@ func (o outcome) passed(t *testing.T) {
 
 func (f fixture) check(t *testing.T, stage string, l limits, program ...string) outcome {
 	t.Helper()
-	r, err := check(context.Background(), f.lab, stage, program, l)
+	r, err := check(context.Background(), f.lab, stage, Program{Args: program}, l)
 	linktest.Must(t, err)
 	f.clean(t)
 	return outcome(r)

@@ -1,6 +1,7 @@
 package ownvtep
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -8,6 +9,7 @@ import (
 	"io/fs"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -47,7 +49,7 @@ type ended string
 func (e ended) Error() string { return "your program has ended: saw " + string(e) }
 
 // start makes the TAP and starts the program on it. The program is killed when ctx ends or this process dies.
-func start(ctx context.Context, s *site, program []string, stdout, stderr io.Writer) (*process, error) {
+func start(ctx context.Context, s *site, program Program, stdout, stderr io.Writer) (*process, error) {
 	path, err := locate(program)
 	if err != nil {
 		return nil, err
@@ -60,9 +62,10 @@ func start(ctx context.Context, s *site, program []string, stdout, stderr io.Wri
 	}
 	p := new(process)
 	p.ctx, p.abort = context.WithCancelCause(ctx)
-	cmd := exec.CommandContext(p.ctx, "bash", append([]string{"-p", "-c", initScript, "vtep", path}, program[1:]...)...)
+	cmd := exec.CommandContext(p.ctx, "bash", append([]string{"-p", "-c", initScript, "vtep", path}, program.Args[1:]...)...)
+	cmd.Dir = program.Dir
 	// Python would keep its last words in a buffer.
-	cmd.Env = append(append(os.Environ(), "PYTHONUNBUFFERED=1"), s.environment(strings.Clone)...)
+	cmd.Env = append(append(cmd.Environ(), "PYTHONUNBUFFERED=1"), s.environment(strings.Clone)...)
 	cmd.Stdout, cmd.Stderr, cmd.ExtraFiles = stdout, stderr, []*os.File{s.tap}
 	cmd.SysProcAttr = &syscall.SysProcAttr{Cloneflags: unix.CLONE_NEWPID, Setsid: true, Pdeathsig: unix.SIGKILL}
 
@@ -121,17 +124,28 @@ func exitReason(status int) ended {
 }
 
 // locate returns the path of the program, or explains why it cannot run.
-func locate(program []string) (string, error) {
+func locate(program Program) (string, error) {
 	refuse := func(format string, args ...any) (string, error) {
 		return "", &failure{expected: "a program to run", saw: fmt.Sprintf(format, args...)}
 	}
-	if len(program) == 0 {
+	if len(program.Args) == 0 {
 		return refuse("none; name it, as in `check python3 vtep.py` or `check ./vtep`")
 	}
-	name := printable.Shell(printable.Shorten(program[0]))
-	info, statErr := os.Stat(program[0])
-	bare, file := !strings.Contains(program[0], "/"), statErr == nil && info.Mode().IsRegular()
-	path, err := exec.LookPath(program[0])
+	dir := cmp.Or(program.Dir, ".")
+	if _, err := os.Stat(dir); err != nil {
+		return refuse("that its folder %s is gone; go to the right one, and name the program again", printable.Shell(dir))
+	}
+	path := program.Args[0]
+	name, bare, local := printable.Shell(printable.Shorten(path)), !strings.Contains(path, "/"), path
+	if !filepath.IsAbs(path) {
+		local = dir + "/" + path
+	}
+	if !bare {
+		path = local
+	}
+	info, statErr := os.Stat(local)
+	file := statErr == nil && info.Mode().IsRegular()
+	path, err := exec.LookPath(path)
 	switch {
 	case bare && file:
 		return refuse("%s without a folder; write ./%[1]s for the file in this one", name)
@@ -154,5 +168,5 @@ func locate(program []string) (string, error) {
 			return refuse("that %s is no binary and has no #! line; compile it, or put its interpreter in front", name)
 		}
 	}
-	return path, nil
+	return filepath.Abs(path)
 }

@@ -4,9 +4,11 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"maps"
 	"net"
 	"net/netip"
 	"os"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -47,14 +49,26 @@ type site struct {
 	tap       *os.File // nil before openTAP
 }
 
+// Fits reports why a scenario has no place for a student's VTEP.
+func Fits(sc testbed.Scenario) error {
+	if len(sc.Networks) > 0 {
+		n := sc.Networks[0]
+		kinds := slices.Sorted(maps.Values(n.Members))
+		if n.Underlay == testbed.IPv4 && n.Subnets[0].Addr().Is4() && n.Members[sc.Hosts[0].Name] == testbed.Kernel &&
+			slices.Equal(kinds, []testbed.Kind{testbed.Kernel, testbed.Kernel, testbed.Overlayd}) {
+			return nil
+		}
+	}
+	return errors.New("these hosts have no place for a student's VTEP: as in the lesson own-vtep, the first network needs IPv4 " +
+		"and three members: the first host and another one as kernel, and one as overlayd")
+}
+
 // openSite finds the three hosts among the members of the lab's first network.
 func openSite(lab *testbed.Lab) (*site, error) {
-	unfit := errors.New("the scenario cannot test a VTEP: its first network needs IPv4 and three members: the first host, a kernel peer and an overlayd peer")
-	networks := lab.Scenario().Networks
-	if len(networks) == 0 {
-		return nil, unfit
+	if err := Fits(lab.Scenario()); err != nil {
+		return nil, err
 	}
-	n := networks[0]
+	n := lab.Scenario().Networks[0]
 	s := &site{host: lab.Hosts()[0], vni: addr.VNI(n.VNI)}
 	for _, h := range lab.Hosts()[1:] {
 		p := &peer{Host: h, underlay: h.Spec().Address(testbed.IPv4), overlay: h.Overlay(n.Name)}
@@ -64,9 +78,6 @@ func openSite(lab *testbed.Lab) (*site, error) {
 		case testbed.Overlayd:
 			s.overlayd = p
 		}
-	}
-	if len(n.Members) != 3 || n.Underlay != testbed.IPv4 || s.kernel == nil || s.overlayd == nil || !s.host.Overlay(n.Name).Is4() {
-		return nil, unfit
 	}
 	s.device, s.address = s.host.Device(n.Name), netip.PrefixFrom(s.host.Overlay(n.Name), n.Subnets[0].Bits())
 	var err error

@@ -16,24 +16,21 @@ import (
 //go:embed _programs/skeleton/vtep.* _programs/solution/vtep.*
 var programs embed.FS
 
-// Languages lists the languages that have a skeleton and a solution.
-func Languages() []string { return []string{"python", "go", "c"} }
-
-// WriteSkeleton writes the skeleton in a language into dir, or with solved the complete program. It never replaces a
+// writeSkeleton writes the skeleton in a language into dir, or with solved the complete program. It never replaces a
 // file. It returns a text that says how to build and check the program.
-func WriteSkeleton(dir, language string, solved bool) (string, error) {
-	folder, name := "skeleton", "vtep"
+func writeSkeleton(dir, language string, solved bool) (string, error) {
+	folder, name, runner := "skeleton", "vtep", "check"
 	if solved {
-		folder, name = "solution", "solved-vtep"
+		folder, name, runner = "solution", "solved-vtep", "vtep"
 	}
 	var extension, command string
 	switch language {
 	case "python":
-		extension, command = ".py", "check python3 %[1]s.py"
+		extension, command = ".py", "%[2]s python3 %[1]s.py"
 	case "go":
-		extension, command = ".go", "go build -o %[1]s %[1]s.go && check ./%[1]s"
+		extension, command = ".go", "go build -o %[1]s %[1]s.go && %[2]s ./%[1]s"
 	case "c":
-		extension, command = ".c", "cc -Wall -Wextra -o %[1]s %[1]s.c && check ./%[1]s"
+		extension, command = ".c", "cc -Wall -Wextra -o %[1]s %[1]s.c && %[2]s ./%[1]s"
 	default:
 		return "", fmt.Errorf("there is no skeleton in %s: choose python, go or c, or start from an empty file in any language", printable.Quote(language))
 	}
@@ -57,7 +54,7 @@ func WriteSkeleton(dir, language string, solved bool) (string, error) {
 	}
 	next := "Fill in its gaps, GAP 1 to GAP 6, one for each step. After each change, run"
 	if solved {
-		next = "It passes all stages. To see that, run"
+		next = "It passes all stages of `check`. To try it by hand, run"
 	}
-	return fmt.Sprintf("Wrote %s. %s\n\n    %s\n", file, next, fmt.Sprintf(command, name)), nil
+	return fmt.Sprintf("Wrote %s. %s\n\n    %s\n", file, next, fmt.Sprintf(command, name, runner)), nil
 }

@@ -26,18 +26,18 @@ const tcpBytes = 512 << 10
 
 // stage is one step of the test. traffic may be nil.
 type stage struct {
-	name            string
+	name, goal      string
 	frames, traffic func(*trial) error
 }
 
 func stages() []stage {
 	return []stage{
-		{"wrap", wrapFrames, nil},
-		{"unwrap", unwrapFrames, func(t *trial) error { return ping(t, t.kernel) }},
-		{"flood", floodFrames, func(t *trial) error { return ping(t, t.overlayd) }},
-		{"learn", learnFrames, nil},
-		{"survive", surviveFrames, nil},
-		{"move", moveFrames, transfer},
+		{"wrap", "frames from the TAP to reach the first peer in VXLAN", wrapFrames, nil},
+		{"unwrap", "frames to reach the TAP, and the kernel peer to answer a ping", unwrapFrames, func(t *trial) error { return ping(t, t.kernel) }},
+		{"flood", "broadcasts to reach both peers, and overlayd to answer a ping", floodFrames, func(t *trial) error { return ping(t, t.overlayd) }},
+		{"learn", "frames for a known station to go to its peer alone", learnFrames, nil},
+		{"survive", "every bad datagram to be dropped", surviveFrames, nil},
+		{"move", "frames to follow a station that moves, and TCP to arrive intact", moveFrames, transfer},
 	}
 }
 

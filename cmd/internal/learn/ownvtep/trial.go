@@ -52,7 +52,7 @@ type trial struct {
 }
 
 // run starts the program, plays the stages and cleans up.
-func (t *trial) run(ctx context.Context, lab *testbed.Lab, program []string, stages []stage) (err error) {
+func (t *trial) run(ctx context.Context, lab *testbed.Lab, program Program, stages []stage) (err error) {
 	if t.site, err = openSite(lab); err != nil {
 		return err
 	}

@@ -51,6 +51,8 @@ func (s *Scene) evaluate(ctx context.Context, c *lesson.Check, attempt Attempt) 
 		return s.traffic(ctx, c.UDP, c.Fails, udp)
 	case "wire":
 		return s.wire(ctx, c.Wire)
+	case "vtep":
+		return s.vtep(ctx, c.VTEP, attempt)
 	case "unchanged":
 		return s.unchanged(ctx, c.Unchanged)
 	}

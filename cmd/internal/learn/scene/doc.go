@@ -5,7 +5,7 @@
 //
 //   - scene.go: building a scene up to a step
 //   - script.go: running bash
-//   - check.go, traffic.go, wire.go, unchanged.go: the checks
+//   - check.go, traffic.go, wire.go, unchanged.go, vtep.go: the checks
 //   - picture.go: the drawing of the hosts
 //
 // A Scene belongs to one goroutine. The goroutines of bench/load and bench/capture end before a check returns.
