@@ -99,7 +99,7 @@ func (s *session) moveTo(step int) error {
 		s.Closed, prompt = s.steps()[step].Closed, fmt.Sprintf("%d/%d", step+1, len(s.steps()))
 	}
 	s.record.Step, s.record.Steps, s.record.Finished = step, len(s.steps()), s.record.Finished || s.finished()
-	return errors.Join(s.saveRecord(), s.save(), os.WriteFile(promptFile, []byte(prompt), 0o644))
+	return errors.Join(s.saveRecord(), s.save(), os.WriteFile(promptFile, []byte(prompt+"\n"), 0o644))
 }
 
 func (s *session) saveRecord() error {
