@@ -1,6 +1,7 @@
 package learn
 
 import (
+	"context"
 	"crypto/rand"
 	"encoding/json"
 	"errors"
@@ -8,12 +9,14 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"time"
 
 	"golang.org/x/sys/unix"
 
 	"github.com/overlayd/overlayd/cmd/internal/learn/lesson"
 	"github.com/overlayd/overlayd/cmd/internal/learn/scene"
 	"github.com/overlayd/overlayd/controlplane/durable"
+	"github.com/overlayd/overlayd/internal/loop"
 )
 
 const progressFormat = 1
@@ -69,7 +72,7 @@ func updateProgress(file string, change func(*progress)) (progress, error) {
 	if err := os.MkdirAll(filepath.Dir(file), 0o700); err != nil {
 		return progress{}, failed(err)
 	}
-	unlock, err := lock(file + ".lock")
+	unlock, err := lock(context.Background(), file+".lock")
 	if err != nil {
 		return progress{}, failed(err)
 	}
@@ -88,15 +91,18 @@ func updateProgress(file string, change func(*progress)) (progress, error) {
 	return p, nil
 }
 
-// lock waits for an exclusive lock on a file, which it creates.
-func lock(file string) (unlock func(), err error) {
+// lock waits for an exclusive lock on a file, which it creates. It says so if that takes long: the holder may be a stopped job.
+func lock(ctx context.Context, file string) (unlock func(), err error) {
 	f, err := os.OpenFile(file, os.O_CREATE|os.O_RDWR, 0o600)
 	if err != nil {
 		return nil, err
 	}
-	for err = unix.EINTR; errors.Is(err, unix.EINTR); {
-		err = unix.Flock(int(f.Fd()), unix.LOCK_EX)
-	}
+	notice := time.AfterFunc(3*time.Second, func() { fmt.Fprintln(os.Stderr, "Waiting for another command of this lesson to finish ...") })
+	defer notice.Stop()
+	loop.Until(ctx, 20*time.Millisecond, func() bool {
+		err = unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB)
+		return !errors.Is(err, unix.EWOULDBLOCK)
+	})
 	if err != nil {
 		f.Close()
 		return nil, fmt.Errorf("lock %s: %w", file, err)

@@ -81,20 +81,20 @@ func Main(ctx context.Context) {
 // sessionCommand makes a command that works on the session, one at a time.
 func sessionCommand(use, short string, args cobra.PositionalArgs, run func(context.Context, *session, []string) error) *cobra.Command {
 	return &cobra.Command{Use: use, Short: short, Args: args, RunE: func(cmd *cobra.Command, args []string) error {
-		return withSession(cmd.OutOrStdout(), func(s *session) error { return run(cmd.Context(), s, args) })
+		return withSession(cmd, func(s *session) error { return run(cmd.Context(), s, args) })
 	}}
 }
 
-func withSession(out io.Writer, run func(*session) error) error {
+func withSession(cmd *cobra.Command, run func(*session) error) error {
 	if inScript() {
 		return errors.New("this command is for the student's shell: take it out of the lesson's script")
 	}
-	unlock, err := lock(lockFile)
+	unlock, err := lock(cmd.Context(), lockFile)
 	if err != nil {
 		return err
 	}
 	defer unlock()
-	s, err := openSession(out)
+	s, err := openSession(cmd.OutOrStdout())
 	if err != nil {
 		return err
 	}
@@ -134,7 +134,7 @@ func shell() []string { return []string{"bash", "--rcfile", rcFile} }
 func enter(ctx context.Context, file, id string, again bool, out io.Writer) (*session, error) {
 	os.Setenv("PATH", scene.Path())
 	os.Setenv(lessonEnv, filepath.Base(id))
-	unlock, err := lock(lockFile)
+	unlock, err := lock(ctx, lockFile)
 	if err != nil {
 		return nil, err
 	}

@@ -52,7 +52,7 @@ func checkCommand() *cobra.Command {
 		}
 		w := watcher{on: watch}
 		for {
-			err := withSession(cmd.OutOrStdout(), func(s *session) error { return check(cmd.Context(), s, attempt, &w) })
+			err := withSession(cmd, func(s *session) error { return check(cmd.Context(), s, attempt, &w) })
 			if !watch || err != nil && !errors.Is(err, errReported) || !loop.Sleep(cmd.Context(), watchInterval) {
 				return err
 			}
@@ -181,7 +181,7 @@ func answerCommand() *cobra.Command {
 		case inScript():
 			return writeJSON(attemptFile, scene.Attempt{Answer: given})
 		}
-		return withSession(cmd.OutOrStdout(), func(s *session) error { return answer(cmd.Context(), s, given) })
+		return withSession(cmd, func(s *session) error { return answer(cmd.Context(), s, given) })
 	}}
 }
 

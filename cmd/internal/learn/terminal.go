@@ -4,7 +4,7 @@ import (
 	"crypto/sha256"
 	"fmt"
 	"os"
-	"os/signal"
+	"runtime"
 
 	"golang.org/x/sys/unix"
 
@@ -27,7 +27,7 @@ func play(id string) error {
 		if _, err := source.Load("", nil); err != nil {
 			return err
 		}
-		if os.Getenv(lessonEnv) != "" {
+		if os.Getenv(lessonEnv) != "" && userns.Inside() {
 			return userns.End(source.ID())
 		}
 		space, err := userns.Open(fmt.Sprintf("learn/%.12x", sha256.Sum256([]byte(file+"\x00"+source.ID()))), "")
@@ -61,8 +61,12 @@ func saveTerminal() (restore func()) {
 		return func() {}
 	}
 	return func() {
-		signal.Ignore(unix.SIGTTOU)
-		defer signal.Reset(unix.SIGTTOU)
+		// A background job that does this is stopped, unless it blocks SIGTTOU. Ignoring it would pass on to the next shell.
+		runtime.LockOSThread()
+		defer runtime.UnlockOSThread()
+		var old unix.Sigset_t
+		_ = unix.PthreadSigmask(unix.SIG_BLOCK, &unix.Sigset_t{Val: [16]uint64{1 << (unix.SIGTTOU - 1)}}, &old)
+		defer unix.PthreadSigmask(unix.SIG_SETMASK, &old, nil)
 		_ = unix.IoctlSetPointerInt(0, unix.TIOCSPGRP, unix.Getpgrp()) // the terminal may have hung up
 		_ = unix.IoctlSetTermios(0, unix.TCSETS, mode)
 	}
