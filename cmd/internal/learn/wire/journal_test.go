@@ -102,6 +102,8 @@ func TestEncryptedRequestIsPreferred(t *testing.T) {
 	reply := encrypted()
 	reply[7]++
 	j.update(slices.Concat(hops(over4(t, encrypted()), "h1", "h2", 0, 4), hops(over4(t, reply), "h2", "h1", time.Millisecond, 4)), [lanes]bool{})
+	report := encrypted()[:16+8+90+16] // of a multicast listener
+	j.update(hops(over4(t, report), "h2", "h1", 2*time.Second, 4), [lanes]bool{})
 	var v textView
 	v.datagram(latestSent(dissectAll(j.datagrams)), false, 0)
 	mustSay(t, v.String(), "Datagram 1,", "encrypted VXLAN", "ciphertext", "leaving h1")

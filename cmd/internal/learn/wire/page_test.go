@@ -89,6 +89,16 @@ func TestPage(t *testing.T) {
 	resize(b, 1000)
 	b.Eval(`document.querySelector("#way .router button").click()`)
 	b.Shows("The router forwards it", "was 64", "derived from the recorded ones")
+
+	for summary, payload := range map[string][]byte{"encrypted frame": encrypted(), "malformed datagram": {8, 0, 0}} {
+		r.send(payload)
+		linktest.Await(t, "the datagram at h2", func() bool { return r.latest().summary() == summary && r.latest().arrived() })
+		visit(b, r.page())
+		b.Shows(summary, "no inner IP packet")
+		for step := 2; step <= 7; step++ {
+			next(fmt.Sprintf("%d of 7", step))
+		}
+	}
 	b.Faultless()
 }
 

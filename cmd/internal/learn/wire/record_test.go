@@ -82,6 +82,19 @@ func (r recording) ping(size int, answered bool) error {
 	return err
 }
 
+// send sends a payload from h1 to the VXLAN port of h2, as a student's VTEP does.
+func (r recording) send(payload []byte) {
+	r.t.Helper()
+	linktest.Must(r.t, r.Lab.Host("h1").Do(func() error {
+		conn, err := net.Dial("udp", net.JoinHostPort(r.Lab.Host("h2").Underlay()[0].Addr().String(), "4789"))
+		if err == nil {
+			_, err = conn.Write(payload)
+			conn.Close()
+		}
+		return err
+	}))
+}
+
 func (r recording) latest() dissected {
 	r.t.Helper()
 	all, err := Recorded(r.t.Context(), r.Dir)
@@ -141,14 +154,8 @@ func TestWireFollowsNAT(t *testing.T) {
 
 func TestWireFollowsFragmentsOfIPv6(t *testing.T) {
 	r := record(t, routed6, "dstport 4789")
-	linktest.Must(t, r.ping(84, true), r.Lab.Host("h1").Do(func() error { // as a student's VTEP sends: the kernel's never fragments IPv6
-		conn, err := net.Dial("udp", "[2001:db8:2::1]:4789")
-		if err == nil {
-			_, err = conn.Write(echo(t, 8, 1, 1422))
-			conn.Close()
-		}
-		return err
-	}))
+	linktest.Must(t, r.ping(84, true))
+	r.send(echo(t, 8, 1, 1422)) // the kernel's VTEP never fragments IPv6
 	linktest.Await(t, "both fragments at h2", func() bool { return r.latest().arrived() && len(r.latest().last().Sizes) == 2 })
 	text := r.wire()
 	fitsTerminal(t, text)

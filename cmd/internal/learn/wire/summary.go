@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"fmt"
 	"net/netip"
+	"slices"
 	"strings"
 
 	"github.com/overlayd/overlayd/dataplane/probe"
@@ -74,13 +75,16 @@ type class struct {
 	asks bool
 }
 
+// housekeeping has the lengths by which encrypted frames are taken for background traffic: ARP, an IGMP report, a bare TCP
+// acknowledgement, a router solicitation, neighbour discovery, and multicast reports of one to four groups.
+var housekeeping = []int{42, 54, 66, 70, 78, 86, 90, 110, 130, 150}
+
 // classify returns the class of a datagram, or says that it is background chatter.
 func classify(p Packet) (c class, chatter bool) {
 	const (
 		ephemeral = 32768 // Linux's lowest source port
 		syn, ack  = 0x02, 0x10
 		igmp      = 2
-		arpFrame  = 8 + 14 + 28 // with the VXLAN header
 	)
 	h := p.content()
 	c.kind = h.Kind
@@ -107,7 +111,7 @@ func classify(p Packet) (c class, chatter bool) {
 	case UDP:
 		c.asks = !fromServer
 	case Encrypted:
-		c.asks = h.Field("ciphertext").Len > arpFrame
+		c.asks = !slices.Contains(housekeeping, h.Field("ciphertext").Len-8) // less the VXLAN header
 	default:
 		ip, _ := p.ip(true)
 		c.asks, chatter = !ip.later, chatter || h.Kind == IPv4 && p.number(h, "protocol") == igmp
@@ -122,9 +126,9 @@ func (p Packet) summary() string {
 	between := fmt.Sprintf("%v > %v", ip.source, ip.destination)
 	switch {
 	case h.Kind == Encrypted:
-		return "encrypted"
+		return "encrypted frame"
 	case h.Problem != "" || !h.Inner:
-		return "malformed"
+		return "malformed datagram"
 	case h.Kind == ARP && p.number(h, "operation") == 1:
 		return fmt.Sprintf("ARP request: who has %s?", h.Field("target IP").Value)
 	case h.Kind == ARP:

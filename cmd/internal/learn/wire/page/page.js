@@ -348,7 +348,8 @@ function drawPacket(stop, fate) {
   }
 
   const frame = 14 + overhead + inner - start;
-  part("bytes-title").textContent = shown.length === 0 || (encrypted && stop === "receive-vtep") ? "The frame is encrypted in the recording"
+  part("bytes-title").textContent = shown.length === 0 ? (encrypted ? "The frame is encrypted in the recording" : "The datagram holds no frame")
+    : !shown.some((h) => h.inner) && stop === "receive-vtep" ? labelOf(stop)[0]
     : `${labelOf(stop)[0]}: ${frame} bytes in all${pieces.length > 1 ? `, in ${pieces.length} fragments` : ""}`;
   part("source").textContent = shown.length === 0 ? "" : (isReal() && view.recorded ? "These are the recorded bytes." : "These bytes are derived from the recorded ones.") +
     " Each field begins with its offset." + (pieces.length > 1 ? ` The headers are those of the first fragment${ipv6 ? ", without its fragment header" : ""}.` : "");
@@ -444,6 +445,7 @@ function draw() {
 /** @param {number} step */
 function go(step) {
   state.step = Math.max(0, Math.min(step, lastStep(fateOf(state.size, state.df))));
+  part("packet").classList.add("stepped"); // new headers slide in, but not again with each change of the size
   draw();
 }
 
@@ -454,6 +456,7 @@ const move = (by) => go(Math.min(state.step, lastStep(fateOf(state.size, state.d
 function resize(size) {
   if (Number.isFinite(size)) state.size = Math.max(smallest, Math.min(Math.round(size), largest));
   sizeField.value = String(state.size);
+  part("packet").classList.remove("stepped");
   draw();
 }
 
