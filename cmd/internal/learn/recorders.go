@@ -12,6 +12,7 @@ import (
 
 	"github.com/overlayd/overlayd/bench/testbed"
 	"github.com/overlayd/overlayd/cmd/internal/learn/scene"
+	"github.com/overlayd/overlayd/cmd/internal/learn/timeline"
 	"github.com/overlayd/overlayd/cmd/internal/learn/wire"
 )
 
@@ -23,6 +24,9 @@ type recorder func(ctx context.Context, l *testbed.Lab, dir string) error
 // recorders returns those that a lab needs, by name.
 func recorders(l *testbed.Lab) map[string]recorder {
 	all := map[string]recorder{wireRecorder: wire.Record}
+	if l.Scenario().HasCluster() {
+		all[timelineRecorder] = timeline.Record
+	}
 	return all
 }
 

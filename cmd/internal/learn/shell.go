@@ -13,6 +13,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/overlayd/overlayd/cmd/internal/learn/daemon"
 	"github.com/overlayd/overlayd/cmd/internal/learn/lesson"
 	"github.com/overlayd/overlayd/cmd/internal/learn/ownvtep"
 	"github.com/overlayd/overlayd/cmd/internal/learn/scene"
@@ -42,6 +43,7 @@ func shellCommands() []*cobra.Command {
 		wireCommand(),
 		tools.Serve(),
 		ownvtep.SkeletonCommand(), ownvtep.RunCommand(scene.OpenLab),
+		timelineCommand(), daemon.Command(scene.OpenLab),
 		resetCommand(), nextCommand(),
 		helpCommand(), enterCommand(), trialCommand(), recordCommand(),
 	}

@@ -23,11 +23,11 @@ type action func(ctx context.Context, w io.Writer, lab *testbed.Lab, h *testbed.
 // Command returns the command `daemon`. It releases each lab that open returns.
 func Command(open func() (*testbed.Lab, error)) *cobra.Command {
 	group := &cobra.Command{
-		Use:   "daemon",
-		Short: "Kill or start the overlayd of a host, or read its log",
+		Use:   "daemon kill|start|log HOST",
+		Short: "crash or start a host's overlayd, or read its log",
 		Args:  cobra.ArbitraryArgs,
 		RunE: func(*cobra.Command, []string) error {
-			return errors.New("daemon needs kill, start or log, and a host, such as `daemon log h1`")
+			return errors.New("give kill, start or log, and a host, such as `daemon log h1`")
 		},
 	}
 	add := func(name, short string, open func() (*testbed.Lab, func(), error), do action) {
@@ -36,7 +36,7 @@ func Command(open func() (*testbed.Lab, error)) *cobra.Command {
 			Short: short,
 			Args: func(_ *cobra.Command, args []string) error {
 				if len(args) != 1 {
-					return fmt.Errorf("daemon %s needs one host, such as `daemon %[1]s h1`", name)
+					return fmt.Errorf("%s needs one host, such as `daemon %[1]s h1`", name)
 				}
 				return nil
 			},
@@ -58,9 +58,9 @@ func Command(open func() (*testbed.Lab, error)) *cobra.Command {
 		})
 	}
 	locked := func() (*testbed.Lab, func(), error) { return openLocked(open) }
-	add("kill", "Kill the daemon with SIGKILL, as in a crash", locked, kill)
-	add("start", "Start the daemon again, with the data that it had", locked, start)
-	add("log", "Print the daemon's log, with names in place of node IDs", func() (*testbed.Lab, func(), error) {
+	add("kill", "kill the daemon with SIGKILL, as in a crash", locked, kill)
+	add("start", "start the daemon again, with the data that it had", locked, start)
+	add("log", "print the daemon's log, with names in place of node IDs", func() (*testbed.Lab, func(), error) {
 		lab, err := open()
 		return lab, lab.Release, err
 	}, printLog)

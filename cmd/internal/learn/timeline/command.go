@@ -5,8 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"os"
-	"os/signal"
 	"slices"
 	"strings"
 	"time"
@@ -36,12 +34,12 @@ func (open Opener) with(f func(c cluster, dir string) error) error {
 	return f(c, dir)
 }
 
-// Command returns the command `timeline` of a lesson's shell.
+// Command returns the command `timeline` of a lesson's shell. --follow ends with the command's context.
 func Command(open Opener) *cobra.Command {
 	var follow bool
 	cmd := &cobra.Command{
-		Use:   "timeline",
-		Short: "Show what each node of the cluster believed, and when",
+		Use:   "timeline [--follow]",
+		Short: "show what each node of a cluster believed, and when",
 		Long: `timeline lists the changes since the lab started, then the state of each node.
 Every line is that node's own view, so nodes may disagree.
 
@@ -58,9 +56,7 @@ Every line is that node's own view, so nodes may disagree.
 				if !follow {
 					return c.show(cmd.Context(), cmd.OutOrStdout(), dir)
 				}
-				ctx, stop := signal.NotifyContext(cmd.Context(), os.Interrupt)
-				defer stop()
-				return c.follow(ctx, cmd.OutOrStdout(), dir, canRedraw(cmd.OutOrStdout()))
+				return c.follow(cmd.Context(), cmd.OutOrStdout(), dir, canRedraw(cmd.OutOrStdout()))
 			})
 		},
 	}
@@ -90,12 +86,12 @@ func getCommand(open Opener) *cobra.Command {
 	}
 	cmd := &cobra.Command{
 		Use:       "get FACT",
-		Short:     "Print one fact, such as who leads",
+		Short:     "print one fact, such as who leads",
 		Long:      long,
 		ValidArgs: names,
 		Args: func(_ *cobra.Command, args []string) error {
 			if len(args) != 1 || !slices.Contains(names, args[0]) {
-				return fmt.Errorf("timeline get needs one fact: choose from %s", strings.Join(names, ", "))
+				return fmt.Errorf("get needs one fact: choose from %s", strings.Join(names, ", "))
 			}
 			if wait < 0 {
 				return fmt.Errorf("--wait is %v: give a time of 0 or more, such as 30s", wait)
@@ -106,7 +102,7 @@ func getCommand(open Opener) *cobra.Command {
 			return open.with(func(c cluster, dir string) error {
 				answer, err := c.get(cmd.Context(), dir, facts[slices.Index(names, args[0])], wait)
 				if err != nil {
-					return fmt.Errorf("timeline get %s: %w", args[0], err)
+					return fmt.Errorf("get %s: %w", args[0], err)
 				}
 				_, err = fmt.Fprintln(cmd.OutOrStdout(), printable.Line(answer))
 				return err
