@@ -1,0 +1,15 @@
+name: flood-and-learn
+topology: bridged
+hosts:
+  - {name: h1, underlay: [192.0.2.1/24], cluster: manager, containers: [c1]}
+  - {name: h2, underlay: [192.0.2.2/24], cluster: worker, containers: [c2]}
+  - {name: h3, underlay: [192.0.2.3/24], cluster: worker, containers: [c3]}
+  - {name: h4, underlay: [192.0.2.4/24], cluster: worker, containers: [c4]}
+networks:
+  - name: blue
+    subnets: [10.42.0.0/24]
+    endpoints:
+      - {container: c1, ip: [10.42.0.11]}
+      - {container: c2, ip: [10.42.0.12]}
+      - {container: c3, ip: [10.42.0.13]}
+      - {container: c4, ip: [10.42.0.14]}
