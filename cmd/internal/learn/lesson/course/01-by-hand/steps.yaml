@@ -189,4 +189,4 @@ steps:
           on h1 overlayctl endpoint add blue --netns c2 --name c2
     explain: |
       You named no VNI, no port and no remote address. The cluster chose them and told both hosts: `overlayctl network ls` shows
-      the VNI, and `overlayctl fdb` which container is behind which host. On the wire it is the same VXLAN that you built by hand.
+      the VNI, and `overlayctl fdb blue` which container is behind which host. On the wire it is the same VXLAN that you built by hand.
