@@ -19,6 +19,8 @@ const (
 	socketName = "wire.sock"
 	// round is the time between two readings of the taps. A question causes a reading too, so answers are never stale.
 	round = 500 * time.Millisecond
+	// slowRound is that time while queues overflow: the recorder keeps only samples then, and fewer cost less.
+	slowRound = 2 * time.Second
 	// patience is how long the recorder and its clients wait for each other.
 	patience = 30 * time.Second
 )
@@ -40,7 +42,11 @@ func Record(ctx context.Context, lab *testbed.Lab, dir string) error {
 	defer listener.Close()
 	defer context.AfterFunc(ctx, func() { listener.Close() })()
 	for {
-		_ = listener.SetDeadline(time.Now().Add(round)) // if it is closed, Accept says so
+		wait := round
+		if slices.Contains(r.overflowed[:], true) {
+			wait = slowRound
+		}
+		_ = listener.SetDeadline(time.Now().Add(wait)) // if it is closed, Accept says so
 		client, err := listener.Accept()
 		if err == nil {
 			err = r.answer(client)

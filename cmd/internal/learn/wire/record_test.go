@@ -7,6 +7,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -183,6 +184,10 @@ func TestPingSurvivesBulkTraffic(t *testing.T) {
 	linktest.Must(t, err)
 	found := false
 	for _, d := range dissectAll(all) {
+		if number := strconv.Itoa(d.Number); d.size() > 1500 && d.Number == latestSent(dissectAll(all)).Number {
+			mustSay(t, r.wire(number), "GSO packet")
+			mustSay(t, r.wire(number, "--html"), "error: ", "GSO packet")
+		}
 		found = found || d.size() == 777+50 && d.content().Kind == ICMP && len(d.Way) == 4 && d.first().Place == "h1"
 	}
 	if !found || len(all) > 2*keepPerClass+12 {

@@ -176,6 +176,7 @@ steps:
       The VTEP derives the port from a hash for the inner flow, and does so for the underlay's sake. Routers with several equal paths
       choose one by a hash of the outer addresses and ports, which is called **ECMP**. Network cards choose a CPU the same way. With
       one fixed port, everything between two hosts would take one path. With a port for each packet, packets would overtake each other.
+      You may see one exception: after a timeout, Linux gives a TCP connection a new hash, so that it tries another path.
 
       Nobody ever answers to this port: replies go to 4789 as well. So a firewall must allow VXLAN from any source port, in both
       directions.
