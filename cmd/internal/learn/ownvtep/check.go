@@ -83,9 +83,7 @@ func Run(ctx context.Context, lab *testbed.Lab, program Program, stdout, stderr 
 	}
 	defer p.stop()
 	p.watch(defaultLimits(), nil)
-	fmt.Fprintf(stderr, "Your VTEP runs on %s with %s. %s has the address %v.\nIts peers answer at %v (%s, the kernel) and %v (%s, overlayd).\n",
-		s.host.Name(), strings.Join(s.environment(printable.Shell), " "), tapName, s.address.Addr(),
-		s.kernel.overlay, s.kernel.Name(), s.overlayd.overlay, s.overlayd.Name())
+	fmt.Fprintf(stderr, "Your VTEP runs on %s, and %s has the address %v.\n", s.host.Name(), tapName, s.address.Addr())
 	<-p.ctx.Done()
 	if ctx.Err() != nil {
 		return nil

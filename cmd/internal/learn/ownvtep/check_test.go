@@ -218,6 +218,9 @@ func (f fixture) shipped(t *testing.T) {
 			for _, stage := range Stages() {
 				f.check(t, stage, defaultLimits(), solution...).passed(t)
 			}
+			if language == "go" { // descriptor 3 passes through the go command
+				f.check(t, "move", defaultLimits(), "env", "CGO_ENABLED=0", "go", "run", "-trimpath", "solved-vtep.go").passed(t)
+			}
 		})
 	}
 }

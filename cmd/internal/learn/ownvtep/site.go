@@ -110,9 +110,9 @@ func (s *site) close() {
 
 func (s *site) peers() []*peer { return []*peer{s.kernel, s.overlayd} }
 
-// environment returns the program's variables, each value passed through quote.
-func (s *site) environment(quote func(string) string) []string {
-	return []string{"TAP=" + tapName, fmt.Sprintf("VNI=%d", uint32(s.vni)), "PEERS=" + quote(s.kernel.underlay.String()+" "+s.overlayd.underlay.String())}
+// environment returns the program's variables.
+func (s *site) environment() []string {
+	return []string{"TAP=" + tapName, fmt.Sprintf("VNI=%d", uint32(s.vni)), fmt.Sprintf("PEERS=%v %v", s.kernel.underlay, s.overlayd.underlay)}
 }
 
 // vacant reports whatever else on the host would do the program's work, or take its port.

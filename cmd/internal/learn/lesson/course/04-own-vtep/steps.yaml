@@ -31,6 +31,7 @@ steps:
         `bytes([1, 2]) + bytes(1)` joins others. In Go and C, they are the low bytes
         of `vni >> 16`, `vni >> 8` and `vni`.
     solution: |
+      # Each solution fills an empty gap in Python. For the others: skeleton --solved go (or c)
       [ -e vtep.py ] || skeleton python
       sed -i '/GAP 1/r /dev/stdin' vtep.py <<'END'
           header = bytes([0x08, 0, 0, 0]) + VNI.to_bytes(3, "big") + bytes(1)
@@ -64,7 +65,7 @@ steps:
       your program just as `check` does, and leaves it running:
 
           vtep python3 vtep.py &
-          ping -c 3 10.$NET.0.2
+          sleep 1; ping -c 3 10.$NET.0.2
           kill %%
 
       For Go or C, that is `vtep ./vtep &`. Meanwhile, `tcpdump -ni tap0` shows the
@@ -106,8 +107,12 @@ steps:
       - vtep: flood
     hints:
       - |
-        Run your program with `vtep`, start `ping 10.$NET.0.3 >/dev/null &`, and watch
-        `tcpdump -ni eth0 -c 5 udp and src 192.0.2.1`. Which host gets the ARP request?
+        Watch your datagrams during a ping. Which host gets the ARP request?
+
+            vtep python3 vtep.py &
+            (sleep 1; ping -w 4 10.$NET.0.3 >/dev/null &)
+            tcpdump -ni eth0 -c 3 udp and src 192.0.2.1
+            kill %%
       - |
         Your program knows no MAC addresses yet, so it has to flood every frame from
         the TAP: one datagram to each address in `PEERS`.
