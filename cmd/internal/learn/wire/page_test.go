@@ -110,8 +110,12 @@ func TestPageTellsTheTruth(t *testing.T) {
 	const narrowUplink = "hosts: [{name: h1, underlay: [192.0.2.1/24], mtu: 1400}, {name: h2, underlay: [198.51.100.1/24]}]\n"
 	const (
 		switched  = "topology: bridged\nhosts: [{name: h1, underlay: [192.0.2.1/24]}, {name: h2, underlay: [192.0.2.2/24]}]\n"
+		narrowNAT = "ip route add 192.0.2.2 dev br0 mtu lock 1300; "
 		netfilter = "/proc/sys/net/bridge/bridge-nf-call-iptables"
 	)
+	dropICMP := func(kind string) string {
+		return "nft 'add table ip own; add chain ip own out { type filter hook output priority 0; }; add rule ip own out icmp type " + kind + " drop'"
+	}
 	type lab struct {
 		name, underlay, options, onRouter string
 		fits                              int
@@ -127,7 +131,8 @@ func TestPageTellsTheTruth(t *testing.T) {
 		{name: "filter removed", underlay: "router: {mtu: 1400, drop_icmp: too-big}\n" + routed, options: "df set", onRouter: "nft flush ruleset", fits: 1350, beyond: "reported"},
 		{name: "IPv6", underlay: "router: {mtu: 1400}\n" + routed6, fits: 1330, beyond: "reported"},
 		{name: "narrow uplink", underlay: narrowUplink, fits: 1350, beyond: "fragmented"},
-		{name: "NAT", underlay: floating, onRouter: "ip route add 192.0.2.2 dev br0 mtu lock 1300", options: "df set", fits: 1250, beyond: "reported"},
+		{name: "NAT", underlay: floating, onRouter: narrowNAT + dropICMP("echo-reply"), options: "df set", fits: 1250, beyond: "reported"},
+		{name: "own filter", underlay: floating, onRouter: narrowNAT + dropICMP("destination-unreachable"), options: "df set", fits: 1250, beyond: "silent"},
 		{name: "narrow IPv6 uplink", underlay: routed6, fits: 1430, beyond: "reported"},
 		{name: "switch", underlay: switched, onRouter: "echo 0 >" + netfilter + "; ip link set h2 mtu 1400", fits: 1354, beyond: "silent"},
 	}

@@ -9,7 +9,9 @@ import (
 	"slices"
 
 	"github.com/google/nftables"
+	"github.com/google/nftables/expr"
 	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
 
 	"github.com/overlayd/overlayd/bench/testbed"
 	"github.com/overlayd/overlayd/controlplane/api"
@@ -168,7 +170,7 @@ func overlaydPathMTU(ctx context.Context, h *testbed.Host, to netip.Addr) int {
 }
 
 func surveyRouter(lab *testbed.Lab, d dissected, sender, receiver *testbed.Host) (*middle, error) {
-	router, scenario := lab.Router(), lab.Scenario()
+	router := lab.Router()
 	outer, _ := d.ip(false)
 	m := &middle{}
 	var err error
@@ -208,14 +210,11 @@ func surveyRouter(lab *testbed.Lab, d dissected, sender, receiver *testbed.Host)
 			return err
 		}
 		forward(m.forwarded, slices.Concat(target.Attrs().HardwareAddr, out.Attrs().HardwareAddr), from, to)
-		// The scenario says what the rules do. The student may have removed them since.
-		if scenario.Router.DropICMP != testbed.DropNone {
-			if m.DropsICMP, err = hasRules(nftables.ChainHookOutput, nftables.TableFamilyINet, nftables.TableFamilyBridge); err != nil {
-				return err
-			}
-		}
-		if scenario.Router.VPN && to.Is4() {
-			m.DropsFragments, err = hasRules(nftables.ChainHookEgress, nftables.TableFamilyNetdev)
+		rules, err := rulesAt(nftables.ChainHookOutput, nftables.TableFamilyINet, nftables.TableFamilyIPv4, nftables.TableFamilyIPv6, nftables.TableFamilyBridge)
+		m.DropsICMP = slices.ContainsFunc(rules, func(r *nftables.Rule) bool { return dropsTooBig(r, to.Is6()) })
+		if err == nil && lab.Scenario().Router.VPN && to.Is4() { // unless the student has removed its rules
+			rules, err = rulesAt(nftables.ChainHookEgress, nftables.TableFamilyNetdev)
+			m.DropsFragments = len(rules) > 0
 		}
 		return err
 	})
@@ -239,22 +238,46 @@ func forward(frame, macs []byte, from, to netip.Addr) {
 	}
 }
 
-// hasRules reports whether the current namespace has nftables rules at a hook.
-func hasRules(hook *nftables.ChainHook, families ...nftables.TableFamily) (bool, error) {
+// rulesAt returns the current namespace's nftables rules at a hook.
+func rulesAt(hook *nftables.ChainHook, families ...nftables.TableFamily) ([]*nftables.Rule, error) {
 	conn, err := nftables.New()
 	if err != nil {
-		return false, err
+		return nil, err
 	}
 	chains, err := conn.ListChains()
-	if err != nil {
-		return false, err
-	}
+	var all []*nftables.Rule
 	for _, c := range chains {
 		if c.Hooknum != nil && *c.Hooknum == *hook && slices.Contains(families, c.Table.Family) {
-			if rules, err := conn.GetRules(c.Table, c); err != nil || len(rules) > 0 {
-				return true, nil // an error is a rule that the library cannot decode
-			}
+			rules, _ := conn.GetRules(c.Table, c) // the library cannot decode every rule that nft can write
+			all = append(all, rules...)
 		}
 	}
-	return false, nil
+	return all, err
+}
+
+// dropsTooBig reports whether a rule drops all ICMP, or the type that reports a packet as too big.
+func dropsTooBig(r *nftables.Rule, ipv6 bool) bool {
+	protocol, tooBig := byte(unix.IPPROTO_ICMP), byte(3)
+	if ipv6 {
+		protocol, tooBig = unix.IPPROTO_ICMPV6, 2
+	}
+	var loaded expr.Any
+	isICMP := false
+	for _, e := range r.Exprs {
+		switch e := e.(type) {
+		case *expr.Cmp:
+			meta, _ := loaded.(*expr.Meta)
+			payload, _ := loaded.(*expr.Payload)
+			switch {
+			case meta != nil && meta.Key == expr.MetaKeyL4PROTO, payload != nil && payload.Base == expr.PayloadBaseNetworkHeader && payload.Offset == 9:
+				isICMP = e.Op == expr.CmpOpEq && bytes.Equal(e.Data, []byte{protocol})
+			case payload != nil && payload.Base == expr.PayloadBaseTransportHeader && payload.Offset == 0:
+				isICMP = isICMP && (e.Op == expr.CmpOpEq) == bytes.HasPrefix(e.Data, []byte{tooBig})
+			}
+		case *expr.Verdict:
+			return isICMP && e.Kind == expr.VerdictDrop
+		}
+		loaded = e
+	}
+	return false
 }
