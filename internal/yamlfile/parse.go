@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"regexp"
+	"sort"
 	"strconv"
 	"strings"
 	"unicode"
@@ -42,7 +43,7 @@ func parse(data []byte) (*yaml.Node, *Error) {
 		case errors.Is(err, io.EOF):
 			return root, nil
 		case err != nil:
-			return nil, syntaxError(err)
+			return nil, syntaxError(data, err)
 		case isNull(doc.Content[0]):
 		case root != nil:
 			return nil, &Error{Line: doc.Line, Err: errors.New("a second YAML document begins here: overlayd reads one; take out the line ---")}
@@ -52,20 +53,45 @@ func parse(data []byte) (*yaml.Node, *Error) {
 	}
 }
 
+// maxSearched is the size up to which a file is parsed again to find the line of an error.
+const maxSearched = 1 << 20
+
 var parserLine = regexp.MustCompile(`^line (\d+): (.*)$`)
 
 // syntaxError converts an error of the YAML parser.
-func syntaxError(err error) *Error {
-	line, what := 0, strings.TrimPrefix(err.Error(), "yaml: ")
+func syntaxError(data []byte, err error) *Error {
+	line, what := splitError(err)
+	lines := bytes.SplitAfter(data, []byte("\n"))
+	// For these errors the parser names the line before the enclosing list or mapping. The fault is on the first line at which the
+	// beginning of the file has the same error.
+	if strings.HasPrefix(what, "did not find expected ") && len(data) <= maxSearched {
+		line = 1 + sort.Search(len(lines)-1, func(last int) bool {
+			err := yaml.Unmarshal(bytes.Join(lines[:last+1], nil), new(yaml.Node))
+			if err == nil || last < line-1 {
+				return false
+			}
+			at, same := splitError(err)
+			return same == what && (at == line || line == 0)
+		})
+	}
+	switch tabs := line > 0 && line <= len(lines) && bytes.Contains(lines[line-1], []byte("\t")); {
+	case strings.Contains(what, "tab character"), tabs && strings.Contains(what, "cannot start any token"):
+		what += "; indent with spaces, not with tabs"
+	case strings.Contains(what, "cannot start any token"):
+		what += "; put a text that begins with a symbol in quotes"
+	case strings.Contains(what, "mapping values"), strings.Contains(what, "expected key"), strings.Contains(what, "expected ','"):
+		what += "; check the indentation and brackets, and put a text with punctuation in quotes"
+	}
+	return &Error{Line: line, Err: errors.New("not valid YAML: " + strings.ReplaceAll(what, "\n", "; "))}
+}
+
+func splitError(err error) (line int, what string) {
+	what = strings.TrimPrefix(err.Error(), "yaml: ")
 	if m := parserLine.FindStringSubmatch(what); m != nil {
 		line, _ = strconv.Atoi(m[1]) // the parser has printed an int
 		what = m[2]
 	}
-	what = "not valid YAML: " + strings.ReplaceAll(what, "\n", "; ")
-	if strings.Contains(what, "cannot start any token") || strings.Contains(what, "tab character") {
-		what += "; indent with spaces, not with tabs"
-	}
-	return &Error{Line: line, Err: errors.New(what)}
+	return line, what
 }
 
 // hardSpace finds a no-break space where YAML needs a space: in the indentation, or after a colon or a dash.

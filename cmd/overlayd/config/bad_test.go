@@ -39,7 +39,7 @@ func TestBadFile(t *testing.T) {
 	for _, c := range []struct{ text, want string }{
 		{"[]", `f.yaml:1: the keys node, socket, metrics, log, disable, queues, busy_poll, clamp_mss, data_dir, underlay, cluster, docker, networks are wanted here, not a list`},
 		{"hello", `f.yaml:1: the keys node, socket, metrics, log, disable, queues, busy_poll, clamp_mss, data_dir, underlay, cluster, docker, networks are wanted here, not a single value`},
-		{"a: b: c", `f.yaml: not valid YAML: mapping values are not allowed in this context`},
+		{"a: b: c", `f.yaml: not valid YAML: mapping values are not allowed in this context; check the indentation and brackets, and put a text with punctuation in quotes`},
 		{"node: h1\nlog: [", `f.yaml:2: not valid YAML: did not find expected node content`},
 		{"networks:\n\t- name: x", `f.yaml:2: not valid YAML: found character that cannot start any token; indent with spaces, not with tabs`},
 		{"```yaml\nnode: h1\n```\n", "f.yaml:1: this line is a Markdown fence: take it out"},
