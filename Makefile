@@ -123,8 +123,8 @@ bench-restart: ## measure the daemon's CPU time for a start and for requests on 
 	@$(need-root)
 	$(GO) test -run '^$$' -bench '^BenchmarkRestart$$/$(BENCH)' -benchtime 1x -timeout 60m ./bench/interop
 
-.PHONY: lint lint-format lint-vet lint-staticcheck lint-layout lint-api lint-generated lint-page lint-vteps
-lint: lint-format lint-vet lint-staticcheck lint-layout lint-api lint-generated lint-page lint-vteps ## check format, vet, staticcheck, structure, exported names, generated code, types of the live page, the VTEPs of the course
+.PHONY: lint lint-format lint-vet lint-staticcheck lint-layout lint-api lint-generated lint-page lint-vteps lint-lessons
+lint: lint-format lint-vet lint-staticcheck lint-layout lint-api lint-generated lint-page lint-vteps lint-lessons ## check format, vet, staticcheck, structure, exported names, generated code, types of the live page, the VTEPs and scripts of the course
 
 lint-format:
 	@bad=$$(find . \( -path ./.git -o -path ./vendor \) -prune -o -name '*.go' -type f -print0 | xargs -0r gofmt -l); \
@@ -172,6 +172,11 @@ lint-vteps:
 		if has mypy "$$dir/vtep.py"; then mypy --strict --cache-dir /dev/null --no-error-summary "$$dir/vtep.py"; fi; \
 		if has gcc "$$dir/vtep.c"; then gcc -O2 -Wall -Wextra -Werror -S -o /dev/null "$$dir/vtep.c"; fi; \
 	done
+
+# The scripts within steps.yaml are proven by running them. Drawn values are in the environment of all.
+lint-lessons:
+	@if ! command -v shellcheck >/dev/null; then echo 'left out: the scripts of the lessons, which need shellcheck'; exit 0; fi; \
+	shellcheck --shell=bash cmd/internal/learn/bashrc $$(grep -rlE '^#!/(usr/bin/env |bin/)(ba)?sh' --exclude='*.go' cmd/internal/learn)
 
 .PHONY: generate
 generate: ## generate Go code from the .proto files (needs protoc)

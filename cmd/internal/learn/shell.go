@@ -136,6 +136,19 @@ func shell() []string { return []string{"bash", "--rcfile", rcFile} }
 func enter(ctx context.Context, file, id string, again bool, out io.Writer) (*session, error) {
 	os.Setenv("PATH", scene.Path())
 	os.Setenv(lessonEnv, filepath.Base(id))
+	if _, err := updateProgress(file, func(*progress) {}); err != nil {
+		return nil, err
+	}
+	l, r, err := loadLesson(file, id)
+	if err != nil {
+		return nil, err
+	}
+	text := &session{Scene: &scene.Scene{Lesson: l}, out: page.New(out)} // the student reads while the lab starts
+	if again {
+		text.say("Building new hosts ...")
+	} else {
+		text.showIntro()
+	}
 	unlock, err := lock(ctx, lockFile)
 	if err != nil {
 		return nil, err
@@ -147,23 +160,11 @@ func enter(ctx context.Context, file, id string, again bool, out io.Writer) (*se
 	if _, err := os.Stat(scene.Dir); err == nil {
 		return nil, errors.New("the lesson did not start in another terminal: read the error there, and try again")
 	}
-	if _, err := updateProgress(file, func(*progress) {}); err != nil {
-		return nil, err
-	}
-	l, r, err := loadLesson(file, id)
-	if err != nil {
-		return nil, err
-	}
 	if r.Step < 0 || r.Step >= len(l.Steps) {
 		r.Step = 0
 	}
-	if p := page.New(out); again {
-		p.Printf("\n%s\n", p.Style(page.Faint, "Building new hosts ..."))
-	} else { // the student reads while the lab starts
-		s := &session{Scene: &scene.Scene{Lesson: l}, out: p}
-		if s.showIntro(); r.Step > 0 {
-			s.say("Welcome back. The hosts are new, and the steps that you have passed are done for you. `reset --all` starts the lesson over.")
-		}
+	if r.Step > 0 && !again {
+		text.say("Welcome back. The hosts are new, and the steps that you have passed are done for you. `reset --all` starts the lesson over.")
 	}
 	s, err := startSession(ctx, file, l, r, r.Step, out)
 	if err != nil {

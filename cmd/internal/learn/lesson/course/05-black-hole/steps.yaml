@@ -63,9 +63,11 @@ steps:
       The kernel's VXLAN does allow routers to fragment its datagrams. It does not help here: this hop also drops fragments.
 
   - title: Fix it
-    closed: router
     ask: |
-      You cannot change the provider's router. Make the overlay fit the path instead, so that uploads and downloads work.
+      With your number in hand, the provider lets you look: `on router ip route` shows the narrow hop. To watch a packet meet it,
+      run `ping -c 1 h2.blue` and then `wire --html`, and raise the size on that page.
+
+      The provider will not change the router, and you must not. Make the overlay fit the path instead, so that uploads and downloads work.
 
       Do not give away more than you must: the overlay should still carry the largest packet that fits.
     check:
