@@ -71,7 +71,7 @@ func (m *machine) newStudent(t *testing.T) *student {
 	t.Cleanup(func() {
 		ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 		defer cancel()
-		loop.Until(ctx, 20*time.Millisecond, func() bool { return len(s.processes()) == 0 })
+		loop.Until(ctx, 20*time.Millisecond, func() bool { return t.Failed() || len(s.processes()) == 0 })
 		for pid, name := range s.processes() {
 			t.Errorf("process %d is left: %s", pid, name)
 			syscall.Kill(pid, syscall.SIGKILL)
@@ -169,22 +169,27 @@ func (tr *transcript) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// await waits for a text, and returns the output between the last one and this one.
-func (tr *transcript) await(t *testing.T, text string) (before string) {
-	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
+// wait waits for a text. It returns the output between the last such text and this one, or all since then if it does not come.
+func (tr *transcript) wait(ctx context.Context, text string) (before string, found bool) {
+	ctx, cancel := context.WithTimeout(ctx, 3*time.Minute)
 	defer cancel()
-	var rest string
-	if !loop.Until(ctx, 10*time.Millisecond, func() (found bool) {
+	loop.Until(ctx, 10*time.Millisecond, func() bool {
 		tr.mu.Lock()
 		defer tr.mu.Unlock()
-		rest = string(tr.text[tr.read:])
-		if before, _, found = strings.Cut(rest, text); found {
+		if before, _, found = strings.Cut(string(tr.text[tr.read:]), text); found {
 			tr.read += len(before) + len(text)
 		}
 		return found
-	}) {
-		t.Fatalf("%q does not come:\n%s", text, rest)
+	})
+	return before, found
+}
+
+// await is wait for a text that has to come.
+func (tr *transcript) await(t *testing.T, text string) string {
+	t.Helper()
+	before, found := tr.wait(t.Context(), text)
+	if !found {
+		t.Fatalf("%q does not come:\n%s", text, before)
 	}
 	return before
 }
