@@ -61,3 +61,4 @@ scripts:
 overrides:
   deb:
     recommends: [iproute2]
+    suggests: [conntrack, curl, iputils-ping, nftables, python3, tcpdump] # for overlayctl learn
