@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io/fs"
 	"net/netip"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -18,8 +19,9 @@ const (
 	stepsFile    = "steps.yaml"
 	scenarioFile = "scenario.yaml"
 	breakFile    = "break.sh"
-	outroHeading = "\n## Afterwards\n"
 )
+
+var outroHeading = regexp.MustCompile(`(?im)^##\s+Afterwards\s*$`)
 
 // Lesson is a lesson with one student's values in it.
 type Lesson struct {
@@ -144,8 +146,8 @@ func (s Source) Title() string {
 func splitText(text string) (title, intro, outro string) {
 	heading, rest, _ := strings.Cut(strings.TrimSpace(text), "\n")
 	if title, ok := strings.CutPrefix(heading, "# "); ok {
-		intro, outro, _ = strings.Cut(rest, outroHeading)
-		return strings.TrimSpace(title), intro, outro
+		parts := append(outroHeading.Split(rest, 2), "")
+		return strings.TrimSpace(title), parts[0], parts[1]
 	}
 	return "", "", ""
 }

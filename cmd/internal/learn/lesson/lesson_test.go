@@ -75,6 +75,13 @@ func TestMistakes(t *testing.T) {
 	}
 }
 
+func TestText(t *testing.T) {
+	l, err := edited(t, "lesson.md", "## Afterwards\n", "##  afterwards \r\n").Load("seed", nil)
+	if err != nil || l.Title != "The wrong number" || !strings.Contains(l.Outro, "A VTEP drops") || strings.Contains(l.Intro, "##") {
+		t.Errorf("%+v, %v", l, err)
+	}
+}
+
 func TestFind(t *testing.T) {
 	for id, want := range map[string]string{
 		"5": "black-hole", "05": "black-hole", "black-hole": "black-hole", "template": "template",
