@@ -168,7 +168,8 @@ steps:
       - {answer: 2, say: "Run them. h1 cuts fragments to fit `blue0`, and knows nothing of the router."}
     hints: Count the commands that do not say `nothing came back`.
     solution: |
-      answer "$(for size in 100 1400 3000; do udp-echo h2.blue $size || true; done | grep -vc nothing)"
+      until udp-echo h2.blue 100; do sleep 0.2; done
+      answer $((1 + $(for size in 1400 3000; do udp-echo h2.blue $size || true; done | grep -vc nothing || true)))
     explain: |
       UDP has no SYN and no MSS, so there is nothing to clamp. Fragments do not help either: h1 cuts them to the MTU of `blue0`, which
       is still too large. Large DNS answers and tunnels inside the overlay get lost in this way, while every test with curl passes.

@@ -54,7 +54,13 @@ steps:
   - title: Why does the rule not match?
     ask: |
       The other condition is `ct state new`. **Conntrack**, the kernel's connection tracking, keeps a table of the conversations that it
-      has seen. It gives each packet one of five states, and a firewall that asks for them is **stateful**.
+      has seen. It gives each packet a state, and a firewall that asks for it is **stateful**:
+
+      - `new`: its conversation has had no reply yet
+      - `established`: it has had one
+      - `related`: the packet goes with another conversation, as an ICMP error does
+      - `invalid`: conntrack cannot make sense of it
+      - `untracked`: conntrack has not looked at it
 
       A rule without `accept` or `drop` decides nothing, so it makes a harmless measuring instrument. This puts one at the top of the
       chain. Write a state in place of STATE:
@@ -84,7 +90,7 @@ steps:
       on h1 ping -c 1 -W 1 h2.blue || true
       answer "$(on h2 nft list table ip firewall | sed -n 's/.*4789 ct state \([a-z]*\) counter packets [1-9].*/\1/p' | head -n 1)"
     explain: |
-      **Untracked** means that conntrack was told to leave the packet alone. `on h2 nft list table ip tuning` shows who told it: your
+      Conntrack was told to leave these packets alone. `on h2 nft list table ip tuning` shows who told it: your
       colleague's `notrack` rules, which run before the firewall.
 
       The idea is sound. A VTEP varies its source port, and replies go to port 4789 and not back to that port. So conntrack sees many
