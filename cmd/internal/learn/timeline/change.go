@@ -135,6 +135,9 @@ func (d *differ) raft() {
 	if at := is.LastCandidacy.AsTime(); at.After(was.GetLastCandidacy().AsTime()) && (was != nil || at.After(d.earliest)) {
 		d.add(d.when(is.LastCandidacy), partRaft, candidacy, "has no leader and stands for election")
 	}
+	if alone := []string{d.new.Node}; d.old.status != "" && slices.Equal(is.Voters, alone) && !slices.Equal(was.GetVoters(), alone) {
+		d.add(d.to, partRaft, "", "is the only voter")
+	}
 	same := was.GetRole() == is.Role && was.GetTerm() == is.Term && was.GetLeader() == is.Leader
 	switch at := d.when(is.RoleSince); {
 	case same:

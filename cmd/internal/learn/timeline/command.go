@@ -49,7 +49,10 @@ Every line is that node's own view, so nodes may disagree.
   LOG      the last entry in the node's Raft log
   COMMIT   the last entry that it knows a majority to have
   APPLIED  the last entry that it has carried out
-  GOSSIP   the nodes that it suspects or holds dead`,
+  GOSSIP   the nodes that it suspects, holds dead, or has not met since its start
+
+The log also has entries for elections and votes. overlayctl cluster status
+shows the last entry that was a change, so its index may be lower.`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return open.with(func(c cluster, dir string) error {

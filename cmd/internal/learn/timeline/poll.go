@@ -30,7 +30,7 @@ const (
 type view struct {
 	host                             string
 	status                           status
-	*overlaydv1.GetLocalViewResponse // nil unless it is running
+	*overlaydv1.GetLocalViewResponse // nil unless it is running; the recorder keeps the last one while it is silent
 }
 
 // source is the daemon of one host.

@@ -25,6 +25,11 @@ func (c cluster) record(ctx context.Context, dir string) error {
 		next := sample{began: time.Now()}
 		next.views = c.poll(ctx)
 		next.ended = time.Now()
+		for i, v := range old.views {
+			if next.views[i].status == silent { // compare its next answer with its last one
+				next.views[i].GetLocalViewResponse = v.GetLocalViewResponse
+			}
+		}
 		if ctx.Err() != nil {
 			return nil
 		}

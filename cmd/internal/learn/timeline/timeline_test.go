@@ -105,6 +105,21 @@ h4    worker       -     -       -    -       -        dead: h1; suspect: \x1b
 	}
 }
 
+// A manager that comes back from `cluster recover` shows that it counts only itself.
+func TestOnlyVoter(t *testing.T) {
+	alone := manager("h1", roleFollower, 2, "")
+	alone.Raft.Voters = []string{"h1"}
+	for _, c := range []struct {
+		old  []view
+		want bool
+	}{{nil, false}, {[]view{alone}, false}, {[]view{{host: "h1", status: down}}, true}} {
+		changes := diff(sample{views: c.old}, sample{views: []view{alone}})
+		if slices.ContainsFunc(changes, func(c change) bool { return c.Text == "is the only voter" }) != c.want {
+			t.Errorf("after %v the changes are %v", c.old, changes)
+		}
+	}
+}
+
 func TestFacts(t *testing.T) {
 	answers := func(h *history, views ...view) string {
 		var out []string
