@@ -41,7 +41,7 @@ func shellCommands() []*cobra.Command {
 	return []*cobra.Command{
 		onCommand(), taskCommand(), mapCommand(), checkCommand(), answerCommand(), hintCommand(), solutionCommand(),
 		wireCommand(),
-		tools.Serve(),
+		tools.Serve(), tools.Connect(),
 		ownvtep.SkeletonCommand(), ownvtep.RunCommand(scene.OpenLab),
 		timelineCommand(), daemon.Command(scene.OpenLab),
 		resetCommand(), nextCommand(),
