@@ -1,0 +1,12 @@
+#!/bin/bash
+# Only root of the machine can set nf_conntrack_max, so a rule stands in for it. An entry is unconfirmed during its first packet only.
+# `ct state new` would also match later packets of flows that never get a reply.
+set -eu
+on router nft -f - <<EOF
+table ip capacity {
+  chain forward {
+    type filter hook forward priority 10
+    ct status ! confirmed ct count over $LIMIT counter drop comment "stands in for nf_conntrack_max"
+  }
+}
+EOF
