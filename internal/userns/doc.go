@@ -12,6 +12,7 @@
 //   - spawn.go: starting a process in a space
 //   - holder.go: process 1
 //   - mounts.go: the private /run and /etc
+//   - jail.go: namespaces below a space, for code that is not trusted
 //   - refusal.go: what an administrator has to do if the system forbids user namespaces
 //
 // Goroutines: the client has a reaper for the holder that it started, and a signal forwarder during Run. The holder has an

@@ -18,12 +18,16 @@ const (
 
 var initialized bool
 
-// Init runs the holder and exits, if this process was started as one. Otherwise it returns.
+// Init runs the holder and exits, if this process was started as one, and likewise enters a jail. Otherwise it returns.
 func Init() {
 	initialized = true
 	if len(os.Args) == 2 && os.Args[0] == holderName && os.Getpid() == 1 {
 		hold(os.Args[1])
 		os.Exit(0)
+	}
+	if len(os.Args) > 1 && os.Args[0] == jailName && os.Getpid() == 1 {
+		fmt.Fprintf(os.Stderr, "enter the jail: %v\n", enterJail(os.Args[1:]))
+		os.Exit(1)
 	}
 }
 

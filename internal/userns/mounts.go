@@ -21,7 +21,8 @@ func mountPrivate() error {
 		return fmt.Errorf("mount /proc: %w", err)
 	}
 	// The machine's own overlayd and Docker are not the lab's. nscd would answer for names from the machine's /etc/hosts.
-	if err := shadow("/run", "netns", "overlayd", "docker", "nscd", "xtables.lock"); err != nil {
+	// A space in a lesson's space needs a /run/learn of its own.
+	if err := shadow("/run", "netns", "overlayd", "docker", "nscd", "xtables.lock", "learn"); err != nil {
 		return err
 	}
 	if err := shadow("/etc", "netns", "overlayd"); err != nil {
