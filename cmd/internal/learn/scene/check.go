@@ -29,16 +29,22 @@ type Result struct {
 // result is the index of the failed check, or -1. The error is a fault of the lesson, or an interruption.
 func (s *Scene) Check(ctx context.Context, step int, attempt Attempt, report func(Result)) (failed int, err error) {
 	for i, c := range s.Lesson.Steps[step].Checks {
-		r, err := s.evaluate(ctx, &c, attempt)
-		if err := cmp.Or(ctx.Err(), err); err != nil {
+		r, err := s.Evaluate(ctx, &c, attempt)
+		if err != nil {
 			return i, err
 		}
-		r.Expected = cmp.Or(c.Expect, r.Expected)
 		if report(r); !r.OK {
 			return i, nil
 		}
 	}
 	return -1, nil
+}
+
+// Evaluate evaluates one check. Several goroutines may call it at once.
+func (s *Scene) Evaluate(ctx context.Context, c *lesson.Check, attempt Attempt) (Result, error) {
+	r, err := s.evaluate(ctx, c, attempt)
+	r.Expected = cmp.Or(c.Expect, r.Expected)
+	return r, cmp.Or(ctx.Err(), err)
 }
 
 func (s *Scene) evaluate(ctx context.Context, c *lesson.Check, attempt Attempt) (Result, error) {

@@ -47,22 +47,31 @@ func Path() string {
 	return strings.Join([]string{BinDir, FilesDir + "/bin", filepath.Dir(self), os.Getenv("PATH"), "/usr/sbin", "/sbin"}, ":")
 }
 
-// Build brings up the intact lab of a step's scene, and links each of the commands to this program.
-func Build(ctx context.Context, l *lesson.Lesson, step int, commands []string) (*Scene, error) {
+// Prepare creates the directories of a scene, and links each of the commands to this program.
+func Prepare(l *lesson.Lesson, commands []string) error {
 	self, err := os.Executable()
 	if err != nil {
-		return nil, err
+		return err
 	}
 	if err := findPrograms(l); err != nil {
-		return nil, err
+		return err
 	}
 	err = cmp.Or(os.MkdirAll(BinDir, 0o755), os.Mkdir(WorkDir, 0o755), l.Copy(FilesDir))
 	for _, name := range commands {
 		err = cmp.Or(err, os.Symlink(self, filepath.Join(BinDir, name)))
 	}
 	if err != nil {
-		return nil, fmt.Errorf("copy the lesson: %w", err)
+		return fmt.Errorf("copy the lesson: %w", err)
 	}
+	return nil
+}
+
+// Build calls Prepare, and brings up the intact lab of a step's scene.
+func Build(ctx context.Context, l *lesson.Lesson, step int, commands []string) (*Scene, error) {
+	if err := Prepare(l, commands); err != nil {
+		return nil, err
+	}
+	self, _ := os.Executable() // Prepare reports the error
 	first, _ := l.Scene(step)
 	sc := l.Scenarios[l.Steps[first].Scenario]
 	sc.Name = labName

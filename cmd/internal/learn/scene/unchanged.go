@@ -10,13 +10,16 @@ import (
 	"github.com/overlayd/overlayd/cmd/internal/learn/lesson"
 )
 
+// ResetUndoes ends what a failed `unchanged` check saw.
+const ResetUndoes = "; `reset` undoes that"
+
 // describe prints a checksum for each part of a place's configuration. It leaves out what the kernel changes by itself: counters,
 // carrier, the elements of sets, link-local addresses and cached routes.
 const describe = `on %s bash -eu -o pipefail -c '
 part() { echo "$1=$(cksum)"; }
 ip -o link show up | cut -d" " -f2,5 | part links
 ip -o address show scope global | part addresses
-{ ip route show table all scope global; ip route show scope link; ip rule; } | sed "/^fe80\|^multicast/d" | part routes
+{ ip route show table all scope global; ip route show scope link; ip rule; } | sed "/^fe80\|^multicast/d; s/ linkdown//" | part routes
 nft --stateless --terse list ruleset | part "firewall rules"
 '`
 
@@ -56,7 +59,7 @@ func (s *Scene) unchanged(ctx context.Context, place string) (Result, error) {
 	}
 	r := Result{OK: len(changed) == 0, Expected: "no change on " + place, Saw: "none"}
 	if !r.OK {
-		r.Saw = "changed " + strings.Join(changed, " and ") + "; `reset` undoes that"
+		r.Saw = "changed " + strings.Join(changed, " and ") + ResetUndoes
 	}
 	return r, nil
 }
