@@ -30,7 +30,7 @@ LESSON is a name, a number, or the folder of a teacher's own lesson.`,
 			return play(args[0])
 		},
 	}
-	cmd.AddCommand(newCommand(), testCommand())
+	cmd.AddCommand(newCommand(), testCommand(), examCommand(), gradeCommand())
 	return cmd
 }
 

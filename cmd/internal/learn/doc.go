@@ -11,7 +11,8 @@
 //   - session.go: what these commands share, and the texts that they print
 //   - progress.go: what outlasts a session
 //   - recorders.go: background processes of a scene
+//   - exam.go, grade.go: `learn exam` with its shell, and `learn grade`
 //   - test.go, trial.go: `learn test` outside and inside a space
 //
-// Goroutines: `learn test` has one for each trial that runs.
+// Goroutines: `learn test` has one for each trial that runs, and `learn grade` for each replay.
 package learn

@@ -43,15 +43,11 @@ type session struct {
 
 // loadLesson reads a lesson with the student's values.
 func loadLesson(file, id string) (*lesson.Lesson, record, error) {
-	source, err := lesson.Find(id)
-	if err != nil {
-		return nil, record{}, err
-	}
 	p, err := readProgress(file)
 	if err != nil {
 		return nil, record{}, err
 	}
-	l, err := source.Load(p.Seed, p.Lessons[id].Remembered)
+	l, err := load(id, p.Seed, p.Lessons[id].Remembered)
 	return l, p.Lessons[id], err
 }
 
@@ -146,6 +142,10 @@ func (s *session) showStep() {
 		return
 	}
 	st := &s.steps()[s.Step]
+	if _, ok := parseSitting(s.state.Lesson); ok {
+		s.say(st.Ask)
+		return
+	}
 	s.say(fmt.Sprintf("# Step %d of %d: %s", s.Step+1, len(s.steps()), st.Title))
 	s.say(st.Ask)
 	s.out.Printf("\n%s\n", s.out.Style(page.Faint, page.Wrap(howToPass(st)+". Stuck: hint. All commands: help.", textWidth())))

@@ -38,15 +38,15 @@ var errReported = errors.New("the step is not passed")
 
 // shellCommands are the programs that this one can be in a lesson. `help` lists those that are not hidden.
 func shellCommands() []*cobra.Command {
-	return []*cobra.Command{
+	return inExam([]*cobra.Command{
 		onCommand(), taskCommand(), mapCommand(), checkCommand(), answerCommand(), hintCommand(), solutionCommand(),
 		wireCommand(),
 		tools.Serve(), tools.Connect(),
 		ownvtep.SkeletonCommand(), ownvtep.RunCommand(scene.OpenLab),
 		timelineCommand(), daemon.Command(scene.OpenLab),
 		resetCommand(), nextCommand(),
-		helpCommand(), enterCommand(), trialCommand(), recordCommand(),
-	}
+		helpCommand(), enterCommand(), trialCommand(), recordCommand(), checkerCommand(), hostsCommand(),
+	})
 }
 
 // Main runs a command of a lesson's shell and exits, if this program was started under the name of one. Otherwise it returns.

@@ -8,7 +8,6 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/overlayd/overlayd/cmd/internal/learn/lesson"
 	"github.com/overlayd/overlayd/internal/userns"
 )
 
@@ -20,11 +19,8 @@ func play(id string) error {
 		return err
 	}
 	for previous := ""; ; {
-		source, err := lesson.Find(id)
+		source, err := load(id, "", nil)
 		if err != nil {
-			return err
-		}
-		if _, err := source.Load("", nil); err != nil {
 			return err
 		}
 		if os.Getenv(lessonEnv) != "" && userns.Inside() {

@@ -1,0 +1,214 @@
+package learn
+
+import (
+	"cmp"
+	"context"
+	"encoding/base64"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"os/user"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/overlayd/overlayd/cmd/internal/learn/exam"
+	"github.com/overlayd/overlayd/cmd/internal/learn/lesson"
+	"github.com/overlayd/overlayd/cmd/internal/learn/scene"
+	"github.com/overlayd/overlayd/internal/page"
+)
+
+// examFlags choose the exams of a class.
+type examFlags struct {
+	seed   string
+	faults int
+}
+
+func (f *examFlags) add(cmd *cobra.Command) {
+	cmd.Flags().StringVar(&f.seed, "seed", "", "`text` from which the exams are drawn (required)")
+	cmd.Flags().IntVar(&f.faults, "faults", 2, "how `many` faults each exam has")
+}
+
+// class returns the exams. What reveals their faults is for the teacher, who has the seed itself.
+func (f *examFlags) class(teacher bool) (exam.Exam, error) {
+	if teacher && exam.IsTicket(f.seed) {
+		return exam.Exam{}, errors.New("--seed is a student's ticket: give the teacher's seed, from which it was made")
+	}
+	return exam.New(f.seed, f.faults)
+}
+
+func examCommand() *cobra.Command {
+	var flags examFlags
+	var key, ticket bool
+	cmd := &cobra.Command{
+		Use:   "exam --seed TEXT [NAME]",
+		Short: "Take an exam: find and repair the faults of an overlay",
+		Long: `exam draws addresses, sizes and faults from the seed and your name, and opens a
+shell on the broken hosts. It gives no hints. You hand in the folder NAME, in
+which it writes diagnosis.txt and fix.sh if they are missing. NAME is your login
+name by default.
+
+A teacher keeps the seed secret, and gives the students what --ticket prints.
+A ticket draws the same exams, but --key and learn grade refuse it.`,
+		Example: "  overlayctl learn exam --seed practice\n  overlayctl learn exam --seed SECRET --ticket\n  overlayctl learn exam --seed SECRET --key alice",
+		Args:    cobra.MaximumNArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			class, err := flags.class(key)
+			if err != nil {
+				return err
+			}
+			if ticket {
+				if class.Name = "NAME"; len(args) > 0 {
+					class = class.For(filepath.Base(args[0]))
+				}
+				_, err := fmt.Fprintln(cmd.OutOrStdout(), class.Command())
+				return err
+			}
+			dir, err := filepath.Abs(append(args, loginName())[0])
+			if err != nil {
+				return err
+			}
+			s := sitting{class.For(filepath.Base(dir)), []byte(dir)}
+			if key {
+				_, err := fmt.Fprint(cmd.OutOrStdout(), s.Key())
+				return err
+			}
+			if err := s.WriteTemplates(dir); err != nil {
+				return err
+			}
+			for _, note := range s.read().Notes {
+				cmd.PrintErrln("Note:", note)
+			}
+			return play(s.id())
+		},
+	}
+	flags.add(cmd)
+	cmd.Flags().BoolVar(&key, "key", false, "print the faults of NAME's exam, as a script that repairs them")
+	cmd.Flags().BoolVar(&ticket, "ticket", false, "print the command for the students, which does not reveal the seed")
+	cmd.MarkFlagsMutuallyExclusive("key", "ticket")
+	return cmd
+}
+
+func loginName() string {
+	if u, err := user.Current(); err == nil {
+		return u.Username
+	}
+	return cmp.Or(os.Getenv("USER"), strconv.Itoa(os.Getuid()))
+}
+
+// sitting is an exam with the student's folder. Its ID stands where that of a lesson does.
+type sitting struct {
+	exam.Exam
+	Dir []byte // a path need not be UTF-8
+}
+
+const sittingPrefix = "exam:"
+
+func (s sitting) id() string {
+	text, _ := json.Marshal(s) // strings and numbers
+	return sittingPrefix + base64.RawURLEncoding.EncodeToString(text) + "/exam"
+}
+
+func parseSitting(id string) (s sitting, ok bool) {
+	encoded, ok := strings.CutPrefix(filepath.Dir(id), sittingPrefix)
+	text, err := base64.RawURLEncoding.DecodeString(encoded)
+	if !ok || err != nil || json.Unmarshal(text, &s) != nil {
+		return s, false
+	}
+	_, err = exam.New(s.Ticket, s.Faults)
+	return s, err == nil
+}
+
+func (s sitting) read() exam.Submission { return s.Read(string(s.Dir)) }
+
+// load returns the lesson or the exam with this ID.
+func load(id, seed string, remembered lesson.Values) (*lesson.Lesson, error) {
+	if s, ok := parseSitting(id); ok {
+		l, err := s.Lesson(string(s.Dir))
+		if err == nil {
+			l.Path = id
+		}
+		return l, err
+	}
+	source, err := lesson.Find(id)
+	if err != nil {
+		return nil, err
+	}
+	return source.Load(seed, remembered)
+}
+
+// inExam changes the commands of the shell, if this space has an exam: check replays fix.sh, and nothing helps with the diagnosis.
+func inExam(all []*cobra.Command) []*cobra.Command {
+	var current state
+	_ = readJSON(sessionFile, &current) // there is none while the lab starts
+	s, ok := parseSitting(current.Lesson)
+	if !ok {
+		return all
+	}
+	for i, cmd := range all {
+		switch name := cmd.Name(); {
+		case name == "check":
+			all[i] = &cobra.Command{Use: name, Short: "run fix.sh on new hosts, as the grader will", Args: noArgs, RunE: func(cmd *cobra.Command, _ []string) error {
+				return s.check(cmd.Context(), page.New(cmd.OutOrStdout()))
+			}}
+		case name == "task":
+			cmd.Short = "show the goals and rules again"
+		case name == "reset":
+			cmd.Use, cmd.Short = name, "build the broken hosts again; your files stay"
+		case !cmd.Hidden && !slices.Contains([]string{"on", "map", "serve"}, name):
+			all[i] = &cobra.Command{Use: name, Hidden: true, DisableFlagParsing: true, RunE: func(*cobra.Command, []string) error {
+				return errors.New("an exam does not have this command: `help` lists those that it has")
+			}}
+		}
+	}
+	return all
+}
+
+// check shows the student their grade, but for the diagnosis.
+func (s sitting) check(ctx context.Context, p *page.Page) error {
+	p.Printf("%s\n", p.Style(page.Faint, "Running fix.sh on new hosts. The hosts of this shell stay as they are."))
+	r, err := exam.Grade(s.read())
+	if err := cmp.Or(ctx.Err(), err); err != nil {
+		return err
+	}
+	if r.Output != "" {
+		p.Printf("\n%s\n", r.Output)
+	}
+	p.Printf("\nfix.sh: %s\n\n", r.Status)
+	for _, o := range r.Checks {
+		if o.OK {
+			p.Printf("%s       %s\n", p.Style(page.Green, "ok"), strings.ReplaceAll(page.Wrap(o.Expected, textWidth()-9), "\n", "\n         "))
+		} else if r.Status != exam.NotRun {
+			showResult(p, scene.Result{Expected: o.Expected, Saw: o.Saw})
+		}
+	}
+	p.Printf("\nRepair: %d of %d points.\nDiagnosis: you name %s. Only the grader says whether that is right.\n",
+		r.RepairPoints, exam.MaxRepair, cmp.Or(strings.Join(r.Named, ", "), "no fault"))
+	for _, note := range r.Notes {
+		p.Printf("Note: %s\n", note)
+	}
+	if r.RepairPoints < exam.MaxRepair {
+		return errReported
+	}
+	return p.Err()
+}
+
+// checkerCommand and hostsCommand are the two processes of a replay.
+func checkerCommand() *cobra.Command {
+	return &cobra.Command{Use: exam.CheckerName, Hidden: true, RunE: func(cmd *cobra.Command, _ []string) error {
+		return exam.Check(cmd.Context(), os.Stdin, os.Stdout)
+	}}
+}
+
+func hostsCommand() *cobra.Command {
+	return &cobra.Command{Use: exam.HostName + " JSON", Hidden: true, Args: cobra.ExactArgs(1), RunE: func(cmd *cobra.Command, args []string) error {
+		if err := cmp.Or(os.MkdirAll(scene.Dir, 0o755), writeJSON(sessionFile, state{Closed: []string{"router"}})); err != nil {
+			return err
+		}
+		return exam.Host(cmd.Context(), args[0])
+	}}
+}

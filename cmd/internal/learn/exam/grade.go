@@ -1,0 +1,90 @@
+package exam
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/overlayd/overlayd/internal/printable"
+)
+
+const (
+	goals           = 6 // the first steps; the others are rules
+	goalPoints      = 10
+	diagnosisPoints = 40
+
+	// MaxRepair is what a script can get.
+	MaxRepair = goals * goalPoints
+	// NotRun is the status of a script that is missing or cannot be read.
+	NotRun = "not run"
+)
+
+// Result is the grade of a submission.
+type Result struct {
+	Name            string   `json:"name"`
+	Graded          bool     `json:"graded"` // false if the grader failed; the notes say why
+	Points          int      `json:"points"`
+	DiagnosisPoints int      `json:"diagnosis_points"`
+	RepairPoints    int      `json:"repair_points"`
+	Faults          []string `json:"faults"`
+	Named           []string `json:"named"`
+	Diagnosis       string   `json:"diagnosis"`
+	Notes           []string `json:"notes"`
+	Replay
+}
+
+// Grade replays a submission and gives it points. If that fails, the result says so too.
+func Grade(s Submission) (Result, error) {
+	r := Result{
+		Name: s.Name, Faults: names(s.Exam.faults()), Named: append([]string{}, s.Named...),
+		Diagnosis: printable.Text(s.Diagnosis), Notes: append([]string{}, s.Notes...),
+	}
+	l, err := s.Exam.lesson()
+	if err != nil {
+		return r, err
+	}
+	r.Replay = Replay{Status: NotRun, Checks: outcomes(l, "nothing: "+scriptFile+" was not run")}
+	if s.HasScript {
+		replay, err := s.Exam.replay(s.Script)
+		if err != nil {
+			r.Notes = append(r.Notes, "not graded: "+printable.Line(err.Error()))
+			return r, err
+		}
+		r.Replay = replay
+	}
+	r.score(s.Exam)
+	return r, nil
+}
+
+func (r *Result) score(e Exam) {
+	wrong := slices.DeleteFunc(slices.Clone(r.Named), func(name string) bool { return slices.Contains(r.Faults, name) })
+	right, surplus := len(r.Named)-len(wrong), max(0, len(r.Named)-e.Faults)
+	r.DiagnosisPoints = diagnosisPoints * max(0, right-surplus) / e.Faults
+
+	held := slices.ContainsFunc(r.Checks, func(o Outcome) bool { return o.OK && !o.Rule })
+	repaired := slices.ContainsFunc(r.Checks, func(o Outcome) bool { return o.OK && e.breaks(o.Name) })
+	switch broken := slices.IndexFunc(r.Checks, func(o Outcome) bool { return o.Rule && !o.OK }); {
+	case !held:
+	case broken >= 0:
+		r.Notes = append(r.Notes, fmt.Sprintf("no points for the goals: %s breaks the rule %q", scriptFile, r.Checks[broken].Name))
+	case !repaired:
+		r.Notes = append(r.Notes, fmt.Sprintf("no points for the goals: those that hold do so without %s too", scriptFile))
+	default:
+		for i, o := range r.Checks {
+			if o.OK && !o.Rule {
+				r.Checks[i].Points = goalPoints
+				r.RepairPoints += goalPoints
+			}
+		}
+	}
+	r.Graded, r.Points = true, r.DiagnosisPoints+r.RepairPoints
+}
+
+// breaks reports whether a goal always fails on the hosts as the student gets them.
+func (e Exam) breaks(goal string) bool {
+	from, to, _ := strings.Cut(goal, "-")
+	return slices.ContainsFunc(e.faults(), func(f fault) bool {
+		broken := strings.Fields(e.values().Expand(f.Breaks))
+		return slices.Contains(broken, goal) || slices.Contains(broken, to+"-"+from)
+	})
+}
