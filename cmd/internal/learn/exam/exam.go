@@ -184,7 +184,8 @@ Hand in this folder, under this name:
 - **%s** repairs them. The grader runs it on new hosts that have your faults, so what you change in this shell does not count. Each
   goal that then holds gives %d points, unless the script breaks a rule or repairs nothing.
 
-**check** runs your %[6]s exactly as the grader will. **help** lists the other commands.`,
+**check** runs your %[6]s exactly as the grader will. **help** lists the other commands. When you leave, only your folder
+stays.`,
 		list(l.Steps[:goals]), list(l.Steps[goals:]), printable.Line(dir), diagnosisFile, diagnosisPoints, scriptFile, goalPoints)
 	l.Steps = []lesson.Step{{Ask: task, Scenario: l.Steps[0].Scenario, Shell: l.Steps[0].Shell, Closed: []string{"router"}}}
 	return l, nil

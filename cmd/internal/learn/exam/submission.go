@@ -61,7 +61,7 @@ func (e Exam) WriteTemplates(dir string) error {
 		err = cmp.Or(err, create(filepath.Join(dir, name), text))
 	}
 	if err != nil {
-		return fmt.Errorf("write the files to hand in: %w: run the command in a directory in which you can write", err)
+		return fmt.Errorf("write the files to hand in: %w: give a folder in which you can write", err)
 	}
 	return nil
 }

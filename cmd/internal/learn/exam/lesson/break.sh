@@ -1,6 +1,7 @@
 #!/bin/bash
 # The intact hosts. Every exam has the firewall and the second uplink, so that neither gives a fault away.
 # A new network namespace inherits rp_filter from the machine, so each place sets it.
+# shellcheck disable=SC2016 # each place expands $f
 defaults='cd /proc/sys/net/ipv4; for f in conf/*/rp_filter; do echo 0 > $f; done'
 
 for host in "$A $A_MAC" "$B $B_MAC" "$C $C_MAC"; do
@@ -40,7 +41,7 @@ $defaults
 ip link add $C-eth1 up type veth peer name eth1 netns $C
 ip address add 192.0.2.254/30 dev $C-eth1
 EOF
-on $C bash -e << EOF
+on "$C" bash -e << EOF
 ip address add 192.0.2.253/30 dev eth1
 ip link set eth1 up
 ip route add $A_UNDERLAY via 192.0.2.254 src $C_UNDERLAY
