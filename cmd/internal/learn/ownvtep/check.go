@@ -58,7 +58,7 @@ func check(ctx context.Context, lab *testbed.Lab, stage string, program Program,
 	}
 	var broken string
 	if t.stage != stage {
-		broken = fmt.Sprintf("This belongs to the earlier stage %q. Each check repeats the earlier stages.", t.stage)
+		broken = fmt.Sprintf("This belongs to the earlier step %q. Each check repeats the earlier steps.", t.stage)
 	}
 	var detail []string
 	for _, part := range []string{broken, f.detail, t.output.tail()} {

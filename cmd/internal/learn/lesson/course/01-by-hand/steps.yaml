@@ -5,11 +5,15 @@ steps:
       of it.
 
       A colleague has already made a VXLAN device named `vx0` on h2. Each overlay network has a number, its **VNI** (VXLAN network
-      identifier), so that many of them can share one underlay. Which VNI does `vx0` on h2 have?
+      identifier), so that many of them can share one underlay. With `-d`, ip shows the details of a device:
+
+          on h2 ip -d link show vx0
+
+      Which VNI does it have?
     answer: $VNI
     hints:
-      - "`on h2 ip link show vx0` shows the device. With `-d`, ip also shows the details of its type."
-      - In the output of `on h2 ip -d link show vx0`, the VNI follows the words `vxlan id`.
+      - Read the line that begins with `vxlan`. ip has a shorter word for an identifier.
+      - The VNI follows the words `vxlan id`.
     solution: |
       on h2 ip -d link show vx0
       answer $VNI
@@ -24,7 +28,7 @@ steps:
           ip address add 10.$NET.0.1/24 dev vx0
           ip link set vx0 up
 
-      ADDRESS is where the datagrams should go. 4789 is the standard UDP port of VXLAN. If you make a mistake, `ip link del vx0`
+      ADDRESS is where the datagrams should go: the address of h2 on the underlay. 4789 is the standard UDP port of VXLAN. If you make a mistake, `ip link del vx0`
       removes the device.
     check:
       - expect: a VXLAN device vx0 on h1 that is up and has the address 10.$NET.0.1/24
@@ -67,10 +71,9 @@ steps:
 
   - title: Why is there no reply?
     ask: |
-      It does not. When a network is silent, watch the wire. Start a ping in the background, and look at the underlay:
+      It does not. When a network is silent, watch the wire. This line starts a ping in the background, and captures on the underlay:
 
-          ping -c 3 10.$NET.0.2 > /dev/null &
-          tcpdump -ni eth0 -c 4
+          ping -c 4 10.$NET.0.2 > /dev/null & tcpdump -ni eth0 -c 4
 
       tcpdump prints two lines for a VXLAN datagram: the wrapping, and then the frame inside. Here that is an ARP request, which asks
       for the MAC address of 10.$NET.0.2. Now read what h2 sends back.
@@ -94,6 +97,12 @@ steps:
       Make the overlay work on the standard port, 4789. The port of a device cannot be changed, so you have to make the device on
       h2 again. Note its settings before you delete it. `on h2` alone opens a shell there, and `exit` comes back.
     check:
+      # Without this, h2 would answer from what it has learned. A new device also has a new MAC address, which h1 must ask for.
+      - expect: that h2 sends datagrams to UDP port 4789 of h1 when it speaks first
+        wire:
+          on: h1
+          filter: dst host 192.0.2.1 and udp dst port 4789 and udp[16:4] = 0xffffffff
+          while: for h in h1 h2; do on $h ip neighbour flush to 10.$NET.0.0/24; done; on h2 ping -c 1 -W 0.5 10.$NET.0.200 2> /dev/null || true
       - ping: {from: h1, to: h2, address: 10.$NET.0.2}
       - ping: {from: h2, to: h1, address: 10.$NET.0.1}
       - expect: no packet at the router that is anything but UDP to port 4789 with VNI $VNI
@@ -120,21 +129,36 @@ steps:
           on h1 ip link del vx0
           on h1 ip link add vx0 up type vxlan id $VNI remote 198.51.100.$PEER
           on h1 ip address add 10.$NET.0.1/24 dev vx0
+      - title: h2 as its own remote
+        run: |
+          on h2 ip link del vx0
+          on h2 ip link add vx0 up type vxlan id $VNI remote 198.51.100.$PEER dstport 4789
+          on h2 ip address add 10.$NET.0.2/24 dev vx0
+          on h1 ping -c 1 -w 5 10.$NET.0.2
       - title: route the addresses on the underlay
         run: |
+          on h2 ip link del vx0
+          on h2 ip link add vx0 up type vxlan id $VNI remote 192.0.2.1 dstport 4789
+          on h2 ip address add 10.$NET.0.2/24 dev vx0
           on h1 ip route add 10.$NET.0.2 via 192.0.2.254
           on h2 ip route add 10.$NET.0.1 via 198.51.100.254
           on router ip route add 10.$NET.0.1 via 192.0.2.1
           on router ip route add 10.$NET.0.2 via 198.51.100.$PEER
       - title: give h1 the address of h2
-        run: on h1 ip address add 10.$NET.0.2/32 dev lo
+        run: |
+          on h2 ip link del vx0
+          on h2 ip link add vx0 up type vxlan id $VNI remote 192.0.2.1 dstport 4789
+          on h2 ip address add 10.$NET.0.2/24 dev vx0
+          on h1 ip address add 10.$NET.0.2/32 dev lo
     explain: |
       You have built an overlay. The router has no route to 10.$NET.0.0/24 and needs none: it only sees UDP between two hosts.
 
   - title: Count the hops
     ask: |
-      Every router lowers the TTL of an IP packet by one. Linux sends its replies with a TTL of 64. Compare `ping -c 1 h2`, on the
-      underlay, with `ping -c 1 10.$NET.0.2`, on the overlay.
+      Every router lowers the TTL of an IP packet by one. Linux sends its replies with a TTL of 64. Compare the underlay with the overlay:
+
+          on h1 ping -c 1 h2
+          on h1 ping -c 1 10.$NET.0.2
 
       With which TTL does the reply on the overlay arrive?
     answer: 64
@@ -162,13 +186,14 @@ steps:
           overlayctl network create blue --subnet 10.$NET.0.0/24
           overlayctl endpoint add blue --netns c1 --name c1
 
-      Then plug in c2. That command has to run on the host of c2. Try the result with `on c1 ping -c 2 c2`.
+      Then plug in c2. Run that command on h2, the host of c2: only in a lab can h1 reach into it. Try the result with `on c1 ping -c 2 c2`.
     check:
       - expect: that c1 is plugged in on h1, and c2 on h2, under these names
         run: |
           all=$(overlayctl endpoint ls --format '{{.Name}}@{{.Node}}')
           for want in c1@h1 c2@h2; do
-            grep -qx $want <<< "$all" || { echo "no endpoint ${want/@/ on }"; exit 1; }
+            found=$(grep -m 1 "^${want%@*}@" <<< "$all") || { echo "no endpoint named ${want%@*}"; exit 1; }
+            [ "$found" = $want ] || { echo "that ${found/@/ is plugged in on }; \`overlayctl endpoint rm blue ${want%@*}\` undoes that"; exit 1; }
           done
         hints:
           - "`overlayctl endpoint ls` shows what is plugged in where. `overlayctl endpoint rm blue NAME` removes a mistake."
@@ -188,5 +213,5 @@ steps:
           on h1 overlayctl endpoint add blue --netns c1 --name c1
           on h1 overlayctl endpoint add blue --netns c2 --name c2
     explain: |
-      You named no VNI, no port and no remote address. The cluster chose them and told both hosts: `overlayctl network ls` shows
-      the VNI, and `overlayctl fdb blue` which container is behind which host. On the wire it is the same VXLAN that you built by hand.
+      You named no VNI, no port and no remote address. The cluster chose them and told both hosts: `overlayctl endpoint ls` shows which
+      container is on which host. On the wire it is the same VXLAN that you built by hand.

@@ -4,8 +4,7 @@ steps:
       Start a ping on the overlay, and catch one of its datagrams on the underlay. `-xx` prints the bytes, and `-q` keeps tcpdump
       from explaining them:
 
-          ping -c 3 h2.blue > /dev/null &
-          tcpdump -qni eth0 -c 1 -xx udp and dst host h2
+          ping -c 3 h2.blue > /dev/null & tcpdump -qni eth0 -c 1 -xx udp and dst host h2
 
       Two hex digits are one byte, so a line has 16 bytes. An **offset** says how many bytes come before a byte. The number on the
       left is the offset of the line's first byte, in hex.
@@ -49,8 +48,7 @@ steps:
       - &again |
         For a new dump:
 
-            ping -c 3 h2.blue > /dev/null &
-            tcpdump -qni eth0 -c 1 -xx udp and dst host h2
+            ping -c 3 h2.blue > /dev/null & tcpdump -qni eth0 -c 1 -xx udp and dst host h2
       - The VNI is at offsets 46 to 48. These are the last two bytes of the line `0x0020`, and the first byte of the next line.
     solution: |
       ping -i 0.2 h2.blue > /dev/null &
@@ -59,8 +57,8 @@ steps:
       # The last group of the line 0x0020, and half of the next group
       answer "0x$(awk '/0x0020:/ {printf $9} /0x0030:/ {print substr($2, 1, 2)}' <<< "$dump")"
     explain: |
-      In decimal that is $VNI, as `ip -d link show blue0` confirms. Three bytes allow 16 million networks on one underlay, where a
-      VLAN tag allows 4,094. The flags are always `08`: that one bit, the **I flag**, says that the VNI is valid.
+      In decimal that is $VNI, as `ip -d link show blue0` confirms. Three bytes allow 16 million networks on one underlay. The
+      flags are always `08`: that one bit, the **I flag**, says that the VNI is valid.
 
       And that is all of VXLAN. The header has no length, no sender and no password.
 
@@ -125,9 +123,10 @@ steps:
       A link carries IP packets only up to a certain size, its **MTU** (maximum transmission unit). The 50 bytes have to fit as well.
 
       After a ping, `wire --html` writes a page about it. Open that in a browser, step the packet from h1 to h2, and then raise its
-      size until it no longer passes. Without a browser, `ip link` has the numbers.
+      size until it no longer passes. Without a browser, `ip link` shows the MTU of each device.
 
-      What is the largest SIZE for which this gets a reply? `-M do` forbids cutting the packet into fragments.
+      What is the largest SIZE for which this gets a reply? SIZE counts only the data: ping adds 28 bytes of ICMP and IP header.
+      `-M do` forbids cutting a large packet into smaller ones, which are called **fragments**.
 
           ping -c 1 -M do -s SIZE h2.blue
     answer: $((MTU - 78))
@@ -176,7 +175,6 @@ steps:
       The VTEP derives the port from a hash for the inner flow, and does so for the underlay's sake. Routers with several equal paths
       choose one by a hash of the outer addresses and ports, which is called **ECMP**. Network cards choose a CPU the same way. With
       one fixed port, everything between two hosts would take one path. With a port for each packet, packets would overtake each other.
-      You may see one exception: after a timeout, Linux gives a TCP connection a new hash, so that it tries another path.
 
       Nobody ever answers to this port: replies go to 4789 as well. So a firewall must allow VXLAN from any source port, in both
       directions.
@@ -187,10 +185,9 @@ steps:
       These are new hosts, on which overlayd is the VTEP. The container c1 is on h1, and c2 on h2. Does overlayd put the bytes in the
       same places? Catch a ping. overlayd also sends datagrams of its own, so the filter asks for the length of a ping's frame:
 
-          on c1 ping -c 3 c2 > /dev/null &
-          tcpdump -qni eth0 -c 1 -xx udp and dst host h2 and len = 148
+          on c1 ping -c 3 c2 > /dev/null & tcpdump -qni eth0 -c 1 -xx udp and dst host h2 and len = 148
 
-      Read the dump by hand, and then let `wire` check you. From which MAC address does the inner frame come?
+      Read the dump by hand. From which MAC address does the inner frame come?
     answer_from: |
       mac=$(on c1 ip -o link | grep -o 'link/ether [0-9a-f:]*' | cut -d ' ' -f 2)
       hex=${mac//:/}
@@ -207,6 +204,5 @@ steps:
       It is the MAC of c1, at the same offset. The format is a standard, RFC 7348, so overlayd and the kernel's device can share a
       network.
 
-      `wire` shows one difference, at offset 20. The kernel's datagram `may be fragmented`, and overlayd's says `don't fragment`.
-      overlayd would rather measure what a path carries than have routers cut its datagrams. The datagrams of its own are the probes
-      for that. They lack the I flag, so other VTEPs discard them, and tcpdump calls their flags `invalid`.
+      The datagrams of its own are probes, with which it measures the way to each host; lesson 5 shows why. They lack the I flag, so
+      other VTEPs discard them, and tcpdump calls their flags `invalid`.

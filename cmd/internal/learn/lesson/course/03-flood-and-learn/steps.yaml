@@ -57,7 +57,7 @@ steps:
       five minutes without traffic.
 
       The three lines for `00:00:00:00:00:00` are the **flood list**: the hosts that get a copy when no other line matches. They are
-      `permanent`, which means that an administrator wrote them.
+      `permanent`, which means that an administrator wrote them. Learning never changes a line that says `permanent` or `static`.
 
   - title: It works, but only sometimes
     setup: |
@@ -117,11 +117,11 @@ steps:
       Repair that for good. db will move again, and nobody wants to be woken for it. Its traffic must not go to hosts that have no
       part in it, either.
 
-      In this lab, db is only an interface of its host. `move-db HOST` moves it, and `map` shows where it is.
+      In this lab, db is only an interface of its host. `move-db HOST` moves it and announces that with a broadcast. `map` shows where it is.
     check:
       - expect: a reply to every ping while db is on h$(((PINNED + 1) % 4 + 1))
         run: move-db h$(((PINNED + 1) % 4 + 1)); pairs
-      - expect: a reply to every ping after db has moved to h$(((PINNED + 2) % 4 + 1))
+      - expect: a reply to every ping while this check has moved db to h$(((PINNED + 2) % 4 + 1)) for a moment
         run: |
           trap 'move-db h$(((PINNED + 1) % 4 + 1))' EXIT
           move-db h$(((PINNED + 2) % 4 + 1))

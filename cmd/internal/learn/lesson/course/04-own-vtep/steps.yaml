@@ -13,7 +13,7 @@ steps:
                  flags   reserved    VNI        reserved
 
       The flags are 0x08. That is the **I flag**, which says that the VNI is valid.
-      Reserved bytes are zero. Check the untouched skeleton first, to see what a
+      The VNI has its most significant byte first, and reserved bytes are zero. Check the untouched skeleton first, to see what a
       failure looks like.
     check:
       - vtep: wrap
@@ -66,7 +66,7 @@ steps:
 
           vtep python3 vtep.py &
           sleep 1; ping -c 3 10.$NET.0.2
-          kill %%
+          kill %vtep
 
       For Go or C, that is `vtep ./vtep &`. Meanwhile, `tcpdump -ni tap0` shows the
       frames, and `tcpdump -ni eth0 udp` shows your datagrams.
@@ -112,7 +112,7 @@ steps:
             vtep python3 vtep.py &
             (sleep 1; ping -w 4 10.$NET.0.3 >/dev/null &)
             tcpdump -ni eth0 -c 3 udp and src 192.0.2.1
-            kill %%
+            kill %vtep
       - |
         Your program knows no MAC addresses yet, so it has to flood every frame from
         the TAP: one datagram to each address in `PEERS`.
@@ -145,7 +145,7 @@ steps:
       known station to its peer alone, and flood the rest as before.
 
           byte   0 to 5            6 to 11       12, 13
-                 destination MAC   source MAC    type
+                 destination MAC   source MAC    EtherType (what follows)
     check:
       - vtep: learn
     hints:
@@ -187,7 +187,7 @@ steps:
       Anyone who can reach h1 can send anything to port 4789. So far, your program
       believes all of it. Fill in GAP 5, and drop a datagram if
 
-      - it is too short for a VXLAN header and an Ethernet header (14 bytes),
+      - it is too short for a VXLAN header and an Ethernet header (8 + 14 bytes),
       - its I flag is not set, or
       - it belongs to another network.
 
@@ -219,7 +219,7 @@ steps:
           check python3 wrong.py
     explain: |
       The VNI test is what keeps networks apart. They all share port 4789, so a VTEP
-      without it would hand one tenant's frames to another.
+      without it would hand one customer's frames to another.
 
       The last bad datagram was a path probe, which overlayd sends to measure the MTU
       towards a peer. It uses the VXLAN port in order to take the same path as frames

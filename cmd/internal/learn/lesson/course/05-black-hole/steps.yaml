@@ -38,7 +38,7 @@ steps:
       `-M do` forbids routers to cut the packet into fragments. SIZE counts only the data: ping adds 8 bytes of ICMP header and 20
       bytes of IP header.
 
-      What is the largest IP packet that reaches h2, to the byte?
+      What is the largest IP packet that reaches h2, to the byte? Halve the range with each try, or write a loop.
     answer: $HOP
     mistakes:
       - {answer: $((HOP - 28)), say: That is the largest SIZE. The IP packet also has the two headers.}
@@ -124,17 +124,18 @@ steps:
 
           head -c 100000 /dev/zero | on c1 curl -sS -m 5 -T - c2
 
-      Then ask `overlayctl mtu` and `overlayctl doctor` what overlayd knows. What is the path MTU now?
+      Then ask `overlayctl doctor` what overlayd has found out. What is the path MTU now?
     answer: $((HOP - 60))
     mistakes:
       - {answer: $((HOP - 110)), say: "That is the MTU of the overlay, which the containers get. The path carries 50 bytes more."}
       - {answer: $HOP, say: That was the old path.}
-    hints: In the output of `overlayctl mtu`, look for the number that belongs to the path.
+    hints: doctor says how large the packets are that the path to h2 carries. `overlayctl mtu` has the same number under PATH MTU.
     solution: |
       head -c 100000 /dev/zero | on c1 curl -sS -m 20 -T - c2
-      overlayctl mtu
+      overlayctl doctor || true
       answer $((HOP - 60))
     explain: |
       overlayd did what you did. It sent **probes** of different sizes to the other host, and noted which of them were answered. That
       needs no ICMP from any router. Then it took off 50 bytes and gave the result to the containers: see `on c1 ip link`. It keeps
-      probing, so it also notices when a path changes later.
+      probing, so it also notices when a path changes later. doctor still calls the path a risk, because other programs on these hosts
+      do not probe.

@@ -10,7 +10,7 @@ steps:
       A TCP connection begins with a **SYN** packet, which tcpdump marks `[S]`. Follow the SYNs of `app`, which is 10.42.0.10. The
       router's links have the names of their hosts, so this shows those that reach it from h1:
 
-          on app curl -s -m 3 10.42.0.80 &
+          on app curl -s -m 3 10.42.0.80 & \
           on router timeout 3 tcpdump -lni h1 | grep '0\.10\..*\[S\]'
 
       Move the tcpdump along the path. Which machine loses the SYNs?

@@ -24,7 +24,7 @@ steps:
     ask: |
       Record the SYNs as they come from the containers, on `br0`. The filter leaves out all other packets:
 
-          timeout 5 tcpdump -lni br0 'tcp[tcpflags] = tcp-syn' > /run/learn/br0.txt &
+          timeout 5 tcpdump -lni br0 'tcp[tcpflags] = tcp-syn' > /run/learn/br0.txt & \
           sleep 1; burst shop; wait $!
           cut -d, -f1,2 /run/learn/br0.txt
 
@@ -49,8 +49,8 @@ steps:
       TCP sends a packet again when its **retransmission timeout** (RTO) runs out. `ss -ti` shows it for each connection, in
       milliseconds, after `rto:`. Compare an open connection with one whose SYN gets no answer. Nobody has the address 203.0.113.99.
 
-          on c1 timeout 2 connect --hold shop:80 &
-          on c1 curl -s -m 2 203.0.113.99 &
+          on c1 timeout 2 connect --hold shop:80 & \
+          on c1 curl -s -m 2 203.0.113.99 & \
           sleep 0.5; on c1 ss -tin
 
       What is the RTO of the connection in the state `SYN-SENT`?
@@ -78,7 +78,7 @@ steps:
       in its conntrack table to translate the replies back. This is **SNAT** (source NAT), or **masquerading**. Compare the SYNs
       before it, in your recording, with those that leave on `eth0`:
 
-          timeout 5 tcpdump -lni eth0 'tcp[tcpflags] = tcp-syn' > /run/learn/eth0.txt &
+          timeout 5 tcpdump -lni eth0 'tcp[tcpflags] = tcp-syn' > /run/learn/eth0.txt & \
           sleep 1; burst shop; wait $!
           grep -h '\.$PORT >' /run/learn/{br0,eth0}.txt | cut -d, -f1,2
 

@@ -132,7 +132,7 @@ steps:
 
       The first gives a host one more address. The second makes `vx0` send from it. Watch h1 while you try, and expect no reply:
 
-          on h3 ping -c 5 10.42.0.1 > /dev/null &
+          on h3 ping -c 5 10.42.0.1 > /dev/null & \
           timeout 5 tcpdump -ni blue0 host 10.42.0.66
     check:
       - expect: a frame of h3 on blue0 of h1
@@ -208,7 +208,7 @@ steps:
       Now let h3 use the underlay address of h2. Then see whether a password can still be read on the router:
 
           intrude blue --as-h2
-          on router timeout 3 tcpdump -lAni h2 udp port 4789 | grep password &
+          on router timeout 3 tcpdump -lAni h2 udp port 4789 | grep password & \
           sleep 1; on c2 curl -s c1/password=$WORD-$PIN; wait $!
 
       Which of the two attacks work on an ordinary network of overlayd?
