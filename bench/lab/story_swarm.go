@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"strings"
 	"time"
 
@@ -27,6 +28,9 @@ var serve = []string{"busybox", "sh", "-c", fmt.Sprintf("busybox mkdir /www; ech
 func newEngines(sc *testbed.Scenario, o *testbed.Options) (map[string]*engine.Engine, error) {
 	if sc.Story != testbed.Swarm {
 		return nil, nil
+	}
+	if os.Geteuid() != 0 {
+		return nil, fmt.Errorf("%s runs real Docker engines, which need root: run it with sudo", sc.Name)
 	}
 	if err := engine.Missing(); err != nil {
 		return nil, fmt.Errorf("%s runs real Docker engines: %w", sc.Name, err)

@@ -20,9 +20,10 @@ func mountPrivate() error {
 	if err := unix.Mount("proc", "/proc", "proc", unix.MS_NOSUID|unix.MS_NODEV|unix.MS_NOEXEC, ""); err != nil {
 		return fmt.Errorf("mount /proc: %w", err)
 	}
-	// The machine's own overlayd and Docker are not the lab's. nscd would answer for names from the machine's /etc/hosts.
+	// The machine's own overlayd and Docker are not the lab's, nor is a lesson in whose shell it starts.
+	// nscd would answer for names from the machine's /etc/hosts.
 	// A space in a lesson's space needs a /run/learn of its own.
-	if err := shadow("/run", "netns", "overlayd", "docker", "nscd", "xtables.lock", "learn"); err != nil {
+	if err := shadow("/run", "netns", "overlayd", "learn", "docker", "nscd", "xtables.lock", "learn"); err != nil {
 		return err
 	}
 	if err := shadow("/etc", "netns", "overlayd"); err != nil {

@@ -9,7 +9,7 @@ import (
 func TestLessons(t *testing.T) {
 	m := newMachine(t)
 	rows := regexp.MustCompile(`(?m)^ +\d+  (\S+)`).FindAllStringSubmatch(m.newStudent(t).run("overlayctl learn"), -1)
-	if len(rows) < 2 {
+	if len(rows) != 12 {
 		t.Fatalf("the course has %d lessons", len(rows))
 	}
 	for _, row := range rows {

@@ -32,7 +32,7 @@ func TestLoop(t *testing.T) {
 	inOrder(t, s.play("5", set("h1", path-50), set("h2", path-50), "check", "on c1 curl -sS -m 60 c2/100000 | wc -c", fmt.Sprint("answer ", path-60), "hint; true"),
 		"ok expected no change on router", "Building new hosts", "Step 4 of 4", "100000", "Right.", "You have finished this lesson", "you have passed all steps")
 	inOrder(t, s.run("overlayctl learn"), "The MTU black hole done")
-	inOrder(t, s.play("5", "answer large", "reset --all"), "Step 1 of 4", "Step 2 of 4", "Step 1 of 4")
+	inOrder(t, s.play("5", "answer large", "reset --all"), "It starts over", "Step 1 of 4", "Step 2 of 4", "Step 1 of 4")
 	inOrder(t, s.run("overlayctl learn"), "The MTU black hole done")
 }
 

@@ -14,6 +14,8 @@ func TestNewLesson(t *testing.T) {
 	if inOrder(t, out, "exists already"); code != 1 {
 		t.Errorf("exit code %d", code)
 	}
+	// A teacher tests a lesson from its own shell.
+	inOrder(t, s.play("./my lesson", `overlayctl learn test "./my lesson"`, "task"), "trials passed", "Step 1 of 2")
 	// It runs by path, also from a Windows editor.
 	s.run(`sed -i 's/$/\r/' "my lesson"/*`)
 	inOrder(t, s.play("./my lesson", "solution | bash", "check", "solution | bash", "check"),
@@ -51,18 +53,22 @@ func TestBadLessons(t *testing.T) {
 func TestKindsOfSteps(t *testing.T) {
 	s := newMachine(t).newStudent(t)
 	s.run("overlayctl learn new l && mkdir l/bin && rm l/break.sh")
-	s.write("l/bin/secret", "#!/bin/sh\r\necho swordfish\r\n")
+	s.write("l/bin/secret", "#!/bin/sh\r\n# secret prints it.\r\necho swordfish\r\n")
 	s.write("l/steps.yaml", `steps:
   - {title: Guess, ask: "Will it work?", choices: [yes, no], remember: GUESS, explain: "You said $GUESS."}
   - {title: Ask, ask: "Still $GUESS? \e[2J", answer_from: secret, solution: answer $(secret), setup: on h2 serve 80}
   - title: Hide
-    ask: Cut the overlay.
+    ask: Cut the overlay, on which `+"`serve`"+` runs.
     check:
       - {wire: {on: h2, received: true, contains: swordfish, none: true, while: "echo swordfish > /dev/udp/h2.blue/80; ping -c 1 -W 1 h2.blue || true"}, expect: no secret on the wire}
       - {udp: {from: h1, to: h2}, fails: true}
     solution: on h2 ip link set eth0 down
 `)
 	inOrder(t, s.play("./l", "answer maybe", "answer No"), "write answer yes, or answer no", "Noted.", "You said no.", `Still no? \x1b[2J`)
+	help := s.play("./l", "learn-help")
+	if inOrder(t, help, "hint", "serve PORT", "`secret` prints it."); strings.Contains(help, "timeline") {
+		t.Errorf("help lists the tools of other lessons:\n%s", help)
+	}
 	inOrder(t, s.play("./l", "answer carp", "answer Swordfish", "ping -c 1 h2.blue", "check", "solution | bash", "check"),
 		"Still no?", "Not yet.", "Right.", "not yet expected no secret on the wire saw 1 such packet", "ok expected that this fails", "You have finished")
 }

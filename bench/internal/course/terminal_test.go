@@ -91,7 +91,8 @@ func TestTwoTerminals(t *testing.T) {
 	b.enter("bash -c 'echo runs-$$; exec cat'", "runs-")
 	b.enter("\x1a", "Stopped", "h1$ ")
 
-	a.enter("next", "You leave this lesson at step 3", "Lesson 2", "$ ")
+	a.enter("next", "you are at step 3 of 6", "h1$ ")
+	a.enter("next --skip", "Lesson 2", "$ ")
 	b.expect("Lesson 2", "Step 1 of", "$ ")
 	a.enter("exit")
 	linktest.Must(t, a.cmd.Wait())

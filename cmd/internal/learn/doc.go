@@ -7,7 +7,7 @@
 //   - command.go, new.go: the commands of overlayctl
 //   - terminal.go: the process that stays outside the space
 //   - shell.go: Main, and how the shell starts
-//   - steps.go, places.go: the commands of the shell
+//   - steps.go, places.go, help.go: the commands of the shell
 //   - session.go: what these commands share, and the texts that they print
 //   - progress.go: what outlasts a session
 //   - recorders.go: background processes of a scene

@@ -10,6 +10,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/overlayd/overlayd/cmd/internal/learn/lesson"
 	"github.com/overlayd/overlayd/cmd/internal/learn/scene"
 )
 
@@ -29,6 +30,9 @@ func onCommand() *cobra.Command {
 			l, err := scene.OpenLab()
 			if err != nil {
 				return err
+			}
+			if sc := l.Scenario(); !slices.Contains(lesson.Places(&sc), args[0]) {
+				return fmt.Errorf("there is no host %q: choose from %s", args[0], strings.Join(lesson.Places(&sc), ", "))
 			}
 			command := args[1:]
 			if len(command) > 0 && command[0] == "--" {

@@ -153,6 +153,8 @@ func (s *session) showStep() {
 
 func howToPass(st *lesson.Step) string {
 	switch {
+	case st.RunsProgram():
+		return "When you are done: check PROGRAM"
 	case !st.Asks():
 		return "When you are done: check"
 	case len(st.Choices) > 0:

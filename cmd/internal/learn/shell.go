@@ -160,10 +160,11 @@ func enter(ctx context.Context, file, id string, again bool, out io.Writer) (*se
 	if _, err := os.Stat(scene.Dir); err == nil {
 		return nil, errors.New("the lesson did not start in another terminal: read the error there, and try again")
 	}
-	if r.Step < 0 || r.Step >= len(l.Steps) {
+	switch {
+	case r.Step < 0 || r.Step >= len(l.Steps):
 		r.Step = 0
-	}
-	if r.Step > 0 && !again {
+		text.say("You have finished this lesson before. It starts over.")
+	case r.Step > 0 && !again:
 		text.say("Welcome back. The hosts are new, and the steps that you have passed are done for you. `reset --all` starts the lesson over.")
 	}
 	s, err := startSession(ctx, file, l, r, r.Step, out)
@@ -173,22 +174,4 @@ func enter(ctx context.Context, file, id string, again bool, out io.Writer) (*se
 	sc := s.Lab.Scenario()
 	variables := fmt.Sprintf("HISTFILE=%s\nplaces='%s'\n", printable.Shell(filepath.Join(filepath.Dir(file), "history")), strings.Join(lesson.Places(&sc), " "))
 	return s, os.WriteFile(rcFile, []byte(variables+bashrc), 0o644)
-}
-
-// helpCommand is behind the shell function help.
-func helpCommand() *cobra.Command {
-	return &cobra.Command{Use: "learn-help", Hidden: true, RunE: func(cmd *cobra.Command, _ []string) error {
-		p := page.New(cmd.OutOrStdout())
-		table := page.Rows{{"COMMAND", "WHAT IT DOES"}}
-		for _, c := range shellCommands() {
-			if !c.Hidden {
-				table.Add(c.Use, c.Short)
-			}
-		}
-		table.Add("exit", "leave; your progress is kept")
-		p.Table(table)
-		p.Printf("\n")
-		p.Markdown("Most of these have `--help`. For a second terminal on the same hosts, run the same `overlayctl learn` there.", textWidth())
-		return p.Err()
-	}}
 }

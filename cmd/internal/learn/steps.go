@@ -110,6 +110,9 @@ func check(ctx context.Context, s *session, attempt scene.Attempt, w *watcher) e
 	if failed < 0 {
 		return pass(ctx, s)
 	}
+	if s.Failed != failed && len(st.Checks[failed].Hints) > 0 {
+		s.out.Printf("%s\n", s.out.Style(page.Faint, "         There is a hint for this."))
+	}
 	s.Failed = failed
 	if err := s.save(); err != nil {
 		return err
@@ -165,7 +168,7 @@ func passesAlready(ctx context.Context, s *session) bool {
 	if failed, err := s.Check(ctx, s.Step, s.record.Attempt, func(r scene.Result) { results = append(results, r) }); failed >= 0 || err != nil {
 		return false
 	}
-	s.say(fmt.Sprintf("# Step %d of %d: %s\n\nYour program does this already.", s.Step+1, len(s.steps()), st.Title))
+	s.say(fmt.Sprintf("# Step %d of %d: %s\n\n%s\n\n**Your program does this already.**", s.Step+1, len(s.steps()), st.Title, strings.TrimSpace(st.Ask)))
 	for _, r := range results {
 		showResult(s.out, r)
 	}
@@ -292,14 +295,17 @@ func resetCommand() *cobra.Command {
 }
 
 func nextCommand() *cobra.Command {
-	return sessionCommand("next", "go on to the next lesson", noArgs, func(_ context.Context, s *session, _ []string) error {
+	var skip bool
+	cmd := sessionCommand("next [--skip]", "go on to the next lesson", noArgs, func(_ context.Context, s *session, _ []string) error {
 		next, ok := following(s.Scene.Lesson)
-		if !ok {
+		switch {
+		case !s.finished() && !skip:
+			return fmt.Errorf("you are at step %d of %d, and go on by passing it. `next --skip` leaves for the next lesson", s.Step+1, len(s.steps()))
+		case !ok:
 			return errors.New("no lesson follows this one: `overlayctl learn` lists them all, and `exit` leaves")
-		}
-		if !s.finished() {
-			s.say(fmt.Sprintf("You leave this lesson at step %d of %d. `overlayctl learn %s` brings you back.", s.Step+1, len(s.steps()), s.state.Lesson))
 		}
 		return userns.End(next.ID())
 	})
+	cmd.Flags().BoolVar(&skip, "skip", false, "leave this lesson unfinished")
+	return cmd
 }

@@ -9,17 +9,23 @@ import (
 
 var (
 	withUnit  = regexp.MustCompile(`^(\d[\d,.]*) ?(?:b|bytes?|bits?|s|secs?|seconds?)$`)
+	label     = regexp.MustCompile(`(?i)^\s*(?:[a-z_]+[ =:]+)+(\d+)\s*$`)
 	thousands = regexp.MustCompile(`^\d{1,3}(,\d{3})+$`)
 )
 
-// Matches reports whether an answer is one of the accepted ones. Case, spacing, a unit and the base of a number do not matter.
+// Matches reports whether an answer is one of the accepted ones. Case, spacing and the base of a number do not matter. Neither does
+// a unit behind a number, or the label that a tool prints in front of it.
 func Matches(answer string, accepted []string) bool {
-	return slices.ContainsFunc(accepted, func(a string) bool { return normal(a) == normal(answer) })
+	forms := []string{normal(answer), normal(label.ReplaceAllString(answer, "$1"))}
+	return slices.ContainsFunc(accepted, func(a string) bool { return slices.Contains(forms, normal(a)) })
 }
 
 func normal(answer string) string {
 	answer = strings.ToLower(strings.Join(strings.Fields(answer), " "))
 	answer = withUnit.ReplaceAllString(strings.TrimSuffix(answer, "."), "$1")
+	if n := slices.Index(strings.Fields("zero one two three four five six seven eight nine ten"), answer); n >= 0 {
+		return strconv.Itoa(n)
+	}
 	if thousands.MatchString(answer) {
 		answer = strings.ReplaceAll(answer, ",", "")
 	}

@@ -82,6 +82,9 @@ func ping(ctx context.Context, f flow) Result {
 	for range tries {
 		got, err := load.Ping(ctx, load.PingConfig{From: f.from, To: f.Address, Size: f.payload(), DontFragment: f.DF, Timeout: tryWait})
 		switch {
+		case errors.Is(err, syscall.EMSGSIZE):
+			r.Saw = fmt.Sprintf("that %s does not send it, because its own MTU is lower", f.From)
+			return r
 		case err != nil:
 			r.Saw = refused(f, err)
 			return r
