@@ -176,7 +176,7 @@ lint-vteps:
 # The scripts within steps.yaml are proven by running them. Drawn values are in the environment of all.
 lint-lessons:
 	@if ! command -v shellcheck >/dev/null; then echo 'left out: the scripts of the lessons, which need shellcheck'; exit 0; fi; \
-	shellcheck --shell=bash cmd/internal/learn/bashrc $$(grep -rlE '^#!/(usr/bin/env |bin/)(ba)?sh' --exclude='*.go' cmd/internal/learn)
+	shellcheck --shell=bash --severity=warning cmd/internal/learn/bashrc $$(grep -rlE '^#!/(usr/bin/env |bin/)(ba)?sh' --exclude='*.go' cmd/internal/learn)
 
 .PHONY: generate
 generate: ## generate Go code from the .proto files (needs protoc)

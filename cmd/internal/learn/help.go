@@ -28,7 +28,7 @@ func helpCommand() *cobra.Command {
 				table.Add(c.Use, c.Short)
 			}
 		}
-		table.Add("exit", "leave; your progress is kept")
+		table.Add("exit", "leave; the hosts go with the last terminal")
 		s.out.Table(table)
 		s.say("Most of these have `--help`. For a second terminal on the same hosts, run the same `overlayctl learn` there.")
 		if own := ownPrograms(); own != "" {

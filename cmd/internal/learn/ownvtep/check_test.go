@@ -111,7 +111,7 @@ func (f fixture) misbehaviour(t *testing.T) {
 			}
 			o := f.check(t, "wrap", l, f.edited(t, "import os", "import os, signal, sys, time", bind, c.code)...)
 			o.failed(t, "wrap", c.words...)
-			if len(o.Detail) > 2*tailBytes || strings.ContainsAny(o.Detail, "\x1b\x07\r\xff") {
+			if len(o.Detail) > 2*tailBytes || strings.ContainsAny(o.Detail, "\x1b\x07\r\ufffd") {
 				t.Errorf("the detail is too long, or not safe: %q", o.Detail)
 			}
 		})
