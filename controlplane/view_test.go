@@ -55,6 +55,7 @@ func TestLocalView(t *testing.T) {
 	old := leaderOf(managers...)
 	before, stopped := old.LocalView(), time.Now()
 	old.halt()
+	w.views("a suspicion", believes(before.Node, "suspect")) // it passes, so it comes before the wait for an election
 	managers = slices.DeleteFunc(managers, func(h *host) bool { return h == old })
 	var leader, follower *host
 	w.until("a new leader that all know", func() error {
@@ -69,7 +70,6 @@ func TestLocalView(t *testing.T) {
 		}
 		return nil
 	})
-	w.views("a suspicion", believes(before.Node, "suspect"))
 	w.views("a death", believes(before.Node, "dead"))
 
 	if err := follower.raft().Raft.Stop(follower.ctx()); err != nil {
