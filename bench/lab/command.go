@@ -375,6 +375,7 @@ func execCommand() *cobra.Command {
 			}
 			if len(command) == 0 {
 				command = []string{cmp.Or(os.Getenv("SHELL"), "/bin/sh")}
+				userns.LeadJob()
 			}
 			return l.Exec(args[1], command)
 		},

@@ -6,6 +6,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"runtime"
 	"slices"
 	"strings"
@@ -18,6 +19,8 @@ const (
 	socketEnv = "OVERLAYD_SOCKET" // where overlayctl looks for the daemon
 	etcDir    = "lab.etc"         // in the lab's directory; no host can have this name
 )
+
+var hostsLine = regexp.MustCompile(`(?m)^\s*hosts:.*$`)
 
 // Place returns the namespace of a host, a container or the router, and the host that it is or is on. The router has no host.
 func (l *Lab) Place(name string) (*Namespace, *Host, error) {
@@ -101,7 +104,7 @@ func (n *Namespace) become(path string, command, env []string, etc string) error
 	return fmt.Errorf("run %s on %s: %w", command[0], n.name, unix.Exec(path, command, env))
 }
 
-// writeNames writes the lab's hosts and resolv.conf. HOST is an underlay address and HOST.NETWORK an overlay address. Containers
+// writeNames writes the lab's files for /etc. HOST is an underlay address and HOST.NETWORK an overlay address. Containers
 // find each other by overlayd's DNS. No other DNS server is reachable, so queries fail at once on the loopback.
 func (l *Lab) writeNames() error {
 	var hosts strings.Builder
@@ -118,7 +121,12 @@ func (l *Lab) writeNames() error {
 	hosts.WriteString("127.0.0.1 localhost\n::1 localhost\n")
 	dir := filepath.Join(l.Dir(), etcDir)
 	err := os.Mkdir(dir, 0o755)
-	for name, text := range map[string]string{"hosts": hosts.String(), "resolv.conf": "nameserver 127.0.0.1\n"} {
+	nss, _ := os.ReadFile("/etc/nsswitch.conf") // without one, the defaults for users and groups apply
+	for name, text := range map[string]string{
+		"hosts":         hosts.String(),
+		"resolv.conf":   "nameserver 127.0.0.1\n",
+		"nsswitch.conf": "hosts: files dns\n" + hostsLine.ReplaceAllString(string(nss), ""), // systemd-resolved knows no lab
+	} {
 		if err == nil {
 			err = os.WriteFile(filepath.Join(dir, name), []byte(text), 0o644)
 		}

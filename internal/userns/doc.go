@@ -10,6 +10,7 @@
 //
 //   - space.go: the client
 //   - spawn.go: starting a process in a space
+//   - terminal.go: job control across the PID namespace
 //   - holder.go: process 1
 //   - mounts.go: the private /run and /etc
 //   - jail.go: namespaces below a space, for code that is not trusted

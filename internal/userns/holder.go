@@ -6,15 +6,20 @@ import (
 	"net"
 	"os"
 	"os/signal"
+	"runtime"
+	"time"
 
 	"golang.org/x/sys/unix"
 )
 
 const (
-	holderName = "overlayd-lab-init" // argv[0], as ps shows it
+	holderName = "lab-init" // argv[0]; `pkill -f overlayd` in a lesson must not match it
 	ownDir     = "/run/overlayd-space"
 	endFile    = ownDir + "/end"
 )
+
+// hangupTime lets an editor save its recovery file when the space is ended.
+const hangupTime = 200 * time.Millisecond
 
 var initialized bool
 
@@ -28,6 +33,9 @@ func Init() {
 	if len(os.Args) > 1 && os.Args[0] == jailName && os.Getpid() == 1 {
 		fmt.Fprintf(os.Stderr, "enter the jail: %v\n", enterJail(os.Args[1:]))
 		os.Exit(1)
+	}
+	if Inside() {
+		runtime.LockOSThread() // only the first thread has the signal for its parent's death, and passes it on in execve(2)
 	}
 }
 
@@ -75,6 +83,8 @@ func hold(keep string) {
 			for conn := range clients {
 				_, _ = conn.Write(append([]byte{msgEnded}, message...))
 			}
+			_ = unix.Kill(-1, unix.SIGHUP)
+			time.Sleep(hangupTime)
 			return
 		}
 	}
@@ -101,8 +111,10 @@ func accept(listener *net.UnixListener, joined chan<- *net.UnixConn) {
 	for {
 		conn, err := listener.AcceptUnix()
 		switch {
-		case err != nil:
+		case errors.Is(err, net.ErrClosed):
 			return
+		case err != nil: // out of descriptors or memory, until a client leaves
+			time.Sleep(100 * time.Millisecond)
 		case peer(conn) == os.Geteuid():
 			joined <- conn
 		default:

@@ -22,8 +22,7 @@ func mountPrivate() error {
 	}
 	// The machine's own overlayd and Docker are not the lab's, nor is a lesson in whose shell it starts.
 	// nscd would answer for names from the machine's /etc/hosts.
-	// A space in a lesson's space needs a /run/learn of its own.
-	if err := shadow("/run", "netns", "overlayd", "learn", "docker", "nscd", "xtables.lock", "learn"); err != nil {
+	if err := shadow("/run", "netns", "overlayd", "learn", "docker", "nscd", "xtables.lock"); err != nil {
 		return err
 	}
 	if err := shadow("/etc", "netns", "overlayd"); err != nil {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math"
 	"net"
 	"os"
 	"os/exec"
@@ -147,9 +148,9 @@ func identity(file string, id int) []syscall.SysProcIDMap {
 	}
 	var all []syscall.SysProcIDMap
 	for line := range strings.Lines(string(text)) {
-		var first, outside, size int
+		var first, outside, size int64
 		if _, err := fmt.Sscan(line, &first, &outside, &size); err == nil {
-			all = append(all, syscall.SysProcIDMap{ContainerID: first, HostID: first, Size: size})
+			all = append(all, syscall.SysProcIDMap{ContainerID: int(first), HostID: int(first), Size: int(min(size, math.MaxInt))})
 		}
 	}
 	return all
@@ -213,7 +214,8 @@ func Inside() bool {
 	return err == nil
 }
 
-// End kills all processes in the space, the caller too. The Close of each client returns the message. End returns only on error.
+// End hangs up on all processes in the space, the caller too, and then kills them.
+// The Close of each client returns the message. End returns only on error.
 func End(message string) error {
 	if err := os.WriteFile(endFile, []byte(message), 0o600); err != nil {
 		return fmt.Errorf("end the lab: %w", err)

@@ -31,6 +31,9 @@ func (s *Space) Run(c Command) (int, error) {
 	defer close(signals)
 	defer signal.Stop(signals)
 	terminal := inForeground()
+	if terminal && c.Files[1] == nil {
+		defer lendTerminal()()
+	}
 	process, err := s.spawn(c)
 	if err != nil {
 		return 0, fmt.Errorf("start a process in the lab's namespaces: %w", err)
@@ -50,12 +53,6 @@ func (s *Space) Run(c Command) (int, error) {
 		return 128 + int(status.Signal()), nil
 	}
 	return state.ExitCode(), nil
-}
-
-// inForeground reports whether standard input is a terminal whose foreground job is this process.
-func inForeground() bool {
-	group, err := unix.IoctlGetInt(0, unix.TIOCGPGRP)
-	return err == nil && group == unix.Getpgrp()
 }
 
 // child is all that the child of a fork needs. It cannot allocate.
@@ -104,7 +101,10 @@ func (s *Space) spawn(command Command) (*os.Process, error) {
 	defer reports.Close()
 	c.report = int(w.Fd())
 
-	all := unix.Sigset_t{Val: [16]uint64{^uint64(0)}}
+	var all unix.Sigset_t
+	for i := range all.Val {
+		all.Val[i] = ^all.Val[i]
+	}
 	_ = unix.PthreadSigmask(unix.SIG_SETMASK, &all, &c.mask) // Go's handlers must not run in the child
 	first, errno := c.fork()
 	_ = unix.PthreadSigmask(unix.SIG_SETMASK, &c.mask, nil)
