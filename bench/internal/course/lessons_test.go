@@ -5,16 +5,21 @@ import (
 	"testing"
 )
 
-// Every lesson of the course passes `learn test` for a user without privileges.
-func TestLessons(t *testing.T) {
+// Every lesson of the course passes `learn test` for a user without privileges. One test for all would come close to its time
+// limit on a busy machine.
+func TestLessons1To4(t *testing.T)  { testLessons(t, 1, 4) }
+func TestLessons5To8(t *testing.T)  { testLessons(t, 5, 8) }
+func TestLessons9To12(t *testing.T) { testLessons(t, 9, 12) }
+
+func testLessons(t *testing.T, first, last int) {
 	m := newMachine(t)
 	rows := regexp.MustCompile(`(?m)^ +\d+  (\S+)`).FindAllStringSubmatch(m.newStudent(t).run("overlayctl learn"), -1)
 	if len(rows) != 12 {
 		t.Fatalf("the course has %d lessons", len(rows))
 	}
-	for _, row := range rows {
+	for _, row := range rows[first-1 : last] {
 		t.Run(row[1], func(t *testing.T) {
-			inOrder(t, m.newStudent(t).run("overlayctl learn test --seed 1 "+row[1]), row[1], "ok step 1", "trials passed")
+			inOrder(t, m.newStudent(t).run("overlayctl learn test --seed 1 --jobs 3 "+row[1]), row[1], "ok step 1", "trials passed")
 		})
 	}
 }

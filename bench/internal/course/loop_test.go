@@ -89,6 +89,18 @@ func TestRootLearns(t *testing.T) {
 	inOrder(t, string(out), "VXLAN, flags [I]", "h1 h2 router")
 }
 
+// The student's usual environment works in a lesson, and a second `overlayctl learn` in it destroys nothing.
+func TestEnvironment(t *testing.T) {
+	s := newMachine(t).newStudent(t)
+	s.run("mkdir own")
+	s.write("own/overlayctl", "#!/bin/sh\necho an older release\n")
+	inOrder(t, s.run(`echo 'curl -sS h2.blue; overlayctl learn 1; hostname' | http_proxy=http://127.0.0.1:9 PATH=$HOME/own:$PATH `+s.dir+`/bin/overlayctl learn 5`),
+		"hello from h2", "this terminal is in the lesson black-hole already", "h1")
+	// An editor gets a hangup before its hosts go.
+	s.play("5", `bash -c 'trap "echo saved > recovery; exit" HUP; touch started; sleep 1000 & wait' &`, "until [ -e started ]; do sleep 0.1; done", "reset")
+	inOrder(t, s.run("cat recovery"), "saved")
+}
+
 func TestProgressFile(t *testing.T) {
 	s := newMachine(t).newStudent(t)
 	s.run("mkdir -p state/overlayd/learn")

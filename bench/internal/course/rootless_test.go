@@ -1,6 +1,7 @@
 package course
 
 import (
+	"fmt"
 	"os/exec"
 	"strings"
 	"syscall"
@@ -44,6 +45,28 @@ func TestLabWithoutRoot(t *testing.T) {
 		t.Errorf("after SIGTERM: %v, want exit code 3", cmd.ProcessState)
 	}
 
+	// A command dies with the process that the user sees.
+	cmd = one.command("overlayctl", "lab", "exec", "pair", "h1", "--", "bash", "-c", "echo ready; exec sleep 999")
+	cmd.Stdout = &out
+	linktest.Must(t, cmd.Start())
+	out.await(t, "ready")
+	linktest.Must(t, cmd.Process.Kill())
+	cmd.Wait() // returns when nobody has the output open any more, or after WaitDelay
+	if left := fmt.Sprint(one.processes()); strings.Contains(left, "sleep 999") {
+		t.Errorf("after SIGKILL: %s", left)
+	}
+
+	// A shell gives the terminal back to the script that started it.
+	term := one.terminal("bash", "-c", `SHELL=/bin/sh PS1='in> ' overlayctl lab exec pair h1; echo "code $?"; read -r line; echo "read $line"`)
+	term.expect("in> ")
+	term.enter("exit 4", "code 4")
+	term.enter("this", "read this")
+
+	// The machine may resolve names with a service that knows no lab.
+	one.run(`unshare -Um --map-current-user --keep-caps bash -c 'echo "hosts: dns" > nss && mount --bind nss /etc/nsswitch.conf &&
+		echo "{name: nss, hosts: [{name: h9, underlay: [192.0.2.1/24]}]}" > nss.yaml &&
+		unshare -n bash -c "overlayctl lab up nss.yaml && overlayctl lab exec nss h9 -- getent hosts h9 && overlayctl lab down nss"'`)
+
 	one.run("overlayctl lab down pair && overlayctl lab exec kernel-only h1 -- ping -c 1 -w 60 h2.blue && overlayctl lab down kernel-only")
 	if left := one.processes(); len(left) > 0 {
 		t.Errorf("after the last lab: %v", left)
@@ -59,8 +82,8 @@ func TestLabRunWithoutRoot(t *testing.T) {
 func TestLabsAtOnce(t *testing.T) {
 	s := newMachine(t).newStudent(t)
 	inOrder(t, s.run(`for n in 1 2 3 4 5 6; do echo "{name: l$n, hosts: [{name: h, underlay: [192.0.2.1/24]}]}" > $n.yaml; overlayctl lab up $n.yaml > /dev/null & done
-		wait; overlayctl lab status; for n in 1 2 3 4 5 6; do overlayctl lab down l$n > /dev/null & done; wait; overlayctl lab status`),
-		"l1 l2 l3 l4 l5 l6 no lab is up")
+		wait; overlayctl lab status; for n in 1 2 3 4 5 6; do overlayctl lab down l$n > /dev/null & done; wait`),
+		"l1 l2 l3 l4 l5 l6") // newStudent finds the holder, if a lab is left
 }
 
 // Where the system forbids something, the error says what an administrator has to do.
@@ -80,8 +103,13 @@ func TestRefusals(t *testing.T) {
 			t.Errorf("%s: exit code %d", line, code)
 		}
 	}
-	inOrder(t, s.play("by-hand"), "Step 1 of") // the kernel's VXLAN needs no TAP
-	out, _ := s.try("mkdir few && ln -s $(command -v bash ip ping) few && unshare -Um --map-current-user --keep-caps bash -c " +
+	// The kernel's VXLAN needs no TAP. A student who has come to a step that does can still go back.
+	s.run("mkdir -p .local/state/overlayd/learn")
+	s.write(".local/state/overlayd/learn/progress.json", `{"format": 1, "seed": "s", "lessons": {"by-hand": {"step": 5, "steps": 6}}}`)
+	out, _ := s.try("overlayctl learn 1")
+	inOrder(t, out, "step 6 does not start", "chmod 666", "overlayctl learn --restart by-hand")
+	inOrder(t, s.run("overlayctl learn --restart by-hand"), "Step 1 of")
+	out, _ = s.try("mkdir few && ln -s $(command -v bash ip ping) few && unshare -Um --map-current-user --keep-caps bash -c " +
 		"'mount -t tmpfs none /usr/sbin; PATH=$PWD/few " + m.dir + "/bin/overlayctl learn 5'")
 	inOrder(t, out, "this lesson needs", "apt install", "nftables curl")
 }

@@ -88,7 +88,7 @@ func TestTwoTerminals(t *testing.T) {
 	b.expect("Building new hosts", "(by-hand 3/6) h1$ ")
 	b.enter("on h2 ip link show mistake", "does not exist", "h1$ ")
 	b.enter("history", "ip link add mistake", "h1$ ")
-	b.enter("bash -c 'echo runs-$$; exec cat'", "runs-")
+	b.enter("bash -c 'echo runs-$?; exec cat'", "runs-0")
 	b.enter("\x1a", "Stopped", "h1$ ")
 
 	a.enter("next", "you are at step 3 of 6", "h1$ ")

@@ -31,7 +31,7 @@ func TestOwnVTEP(t *testing.T) {
 	inOrder(t, out, "saw none; name it", "Wrote vtep.py", "vtep.py exists", "^^ first wrong byte", "Operation not permitted",
 		"ok expected frames from the TAP", "Step 2 of 6", "Fill in GAP 2",
 		"Your VTEP runs on h1", "1 received", "stop your `vtep` command",
-		"Step 3 of 6: Flood Your program does this already", "Step 6 of 6", "TCP to arrive intact", "You have finished this lesson")
+		"Step 3 of 6: Flood", "Fill in GAP 3", "Your program does this already", "Step 6 of 6", "TCP to arrive intact", "You have finished this lesson")
 }
 
 // The program and its daemon end with a check that is interrupted, and even with one that is killed.

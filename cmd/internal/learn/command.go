@@ -1,6 +1,7 @@
 package learn
 
 import (
+	"errors"
 	"fmt"
 	"strconv"
 
@@ -12,6 +13,7 @@ import (
 
 // Command is "learn" with its subcommands.
 func Command() *cobra.Command {
+	var restart bool
 	cmd := &cobra.Command{
 		Use:   "learn [LESSON]",
 		Short: "Take the hands-on course on overlay networks",
@@ -24,12 +26,16 @@ LESSON is a name, a number, or the folder of a teacher's own lesson.`,
 		Args:              cobra.MaximumNArgs(1),
 		ValidArgsFunction: completeLesson,
 		RunE: func(cmd *cobra.Command, args []string) error {
+			if len(args) == 0 && restart {
+				return errors.New("--restart needs a lesson: name one")
+			}
 			if len(args) == 0 {
 				return list(page.New(cmd.OutOrStdout()))
 			}
-			return play(args[0])
+			return play(args[0], restart)
 		},
 	}
+	cmd.Flags().BoolVar(&restart, "restart", false, "begin at the first step, and not where you left off")
 	cmd.AddCommand(newCommand(), testCommand(), examCommand(), gradeCommand())
 	return cmd
 }

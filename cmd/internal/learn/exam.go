@@ -83,7 +83,7 @@ A ticket draws the same exams, but --key and learn grade refuse it.`,
 			for _, note := range s.read().Notes {
 				cmd.PrintErrln("Note:", note)
 			}
-			return play(s.id())
+			return play(s.id(), false)
 		},
 	}
 	flags.add(cmd)

@@ -1,6 +1,7 @@
 package learn
 
 import (
+	"bytes"
 	"context"
 	"crypto/rand"
 	"encoding/json"
@@ -81,11 +82,14 @@ func updateProgress(file string, change func(*progress)) (progress, error) {
 	if err != nil {
 		return p, err
 	}
+	before, _ := json.MarshalIndent(p, "", "  ") // strings and numbers
 	if p.Seed == "" {
 		p.Seed = rand.Text()
 	}
 	change(&p)
-	if err := writeJSON(file, p); err != nil {
+	if text, _ := json.MarshalIndent(p, "", "  "); bytes.Equal(text, before) {
+		return p, nil
+	} else if err := durable.Write(file, durable.Bytes(append(text, '\n'))); err != nil {
 		return p, failed(err)
 	}
 	return p, nil
@@ -118,8 +122,9 @@ func readJSON(file string, into any) error {
 	return json.Unmarshal(text, into)
 }
 
+// writeJSON replaces a file of the session in one step.
 func writeJSON(file string, value any) error {
-	text, err := json.MarshalIndent(value, "", "  ")
+	text, err := json.Marshal(value)
 	if err != nil {
 		return err
 	}

@@ -115,9 +115,9 @@ func noArgs(cmd *cobra.Command, args []string) error {
 
 // enterCommand is the first process of each terminal in a space.
 func enterCommand() *cobra.Command {
-	var again bool
+	var again, restart bool
 	cmd := &cobra.Command{Use: enterName + " PROGRESS LESSON", Hidden: true, Args: cobra.ExactArgs(2), RunE: func(cmd *cobra.Command, args []string) error {
-		s, err := enter(cmd.Context(), args[0], args[1], again, cmd.OutOrStdout())
+		s, err := enter(cmd.Context(), args[0], args[1], again, restart, cmd.OutOrStdout())
 		if err != nil {
 			return err
 		}
@@ -127,15 +127,25 @@ func enterCommand() *cobra.Command {
 		return s.Lab.Exec(s.steps()[min(s.Step, len(s.steps())-1)].Shell, shell())
 	}}
 	cmd.Flags().BoolVar(&again, "again", false, "the student has read the introduction")
+	cmd.Flags().BoolVar(&restart, "restart", false, "begin at the first step")
 	return cmd
 }
 
 func shell() []string { return []string{"bash", "--rcfile", rcFile} }
 
-// enter joins the session of another terminal, or starts one where the student left off.
-func enter(ctx context.Context, file, id string, again bool, out io.Writer) (*session, error) {
+// setEnvironment prepares the environment of a lesson's shells and scripts.
+func setEnvironment(id string) {
 	os.Setenv("PATH", scene.Path())
 	os.Setenv(lessonEnv, filepath.Base(id))
+	for _, name := range []string{"http_proxy", "https_proxy", "all_proxy"} { // curl must reach the lab's hosts directly
+		os.Unsetenv(name)
+		os.Unsetenv(strings.ToUpper(name))
+	}
+}
+
+// enter joins the session of another terminal, or starts one where the student left off.
+func enter(ctx context.Context, file, id string, again, restart bool, out io.Writer) (*session, error) {
+	setEnvironment(id)
 	if _, err := updateProgress(file, func(*progress) {}); err != nil {
 		return nil, err
 	}
@@ -154,13 +164,17 @@ func enter(ctx context.Context, file, id string, again bool, out io.Writer) (*se
 		return nil, err
 	}
 	defer unlock()
-	if _, err := os.Stat(rcFile); err == nil {
+	if _, err := os.Stat(rcFile); err == nil && restart {
+		return nil, errors.New("this lesson runs in another terminal: use `reset --all` there")
+	} else if err == nil {
 		return openSession(out)
 	}
 	if _, err := os.Stat(scene.Dir); err == nil {
 		return nil, errors.New("the lesson did not start in another terminal: read the error there, and try again")
 	}
 	switch {
+	case restart:
+		r.Step = 0
 	case r.Step < 0 || r.Step >= len(l.Steps):
 		r.Step = 0
 		text.say("You have finished this lesson before. It starts over.")
@@ -168,6 +182,9 @@ func enter(ctx context.Context, file, id string, again bool, out io.Writer) (*se
 		text.say("Welcome back. The hosts are new, and the steps that you have passed are done for you. `reset --all` starts the lesson over.")
 	}
 	s, err := startSession(ctx, file, l, r, r.Step, out)
+	if err != nil && r.Step > 0 {
+		return nil, fmt.Errorf("step %d does not start: %w\n`overlayctl learn --restart %s` begins at step 1", r.Step+1, err, printable.Shell(id))
+	}
 	if err != nil {
 		return nil, err
 	}

@@ -2,9 +2,9 @@ package learn
 
 import (
 	"crypto/sha256"
+	"errors"
 	"fmt"
 	"os"
-	"runtime"
 
 	"golang.org/x/sys/unix"
 
@@ -13,7 +13,10 @@ import (
 
 // play runs the shell of a lesson. A command that needs a new lab ends the space and names the lesson to go on with. Every
 // terminal of the old lab then enters the new one.
-func play(id string) error {
+func play(id string, restart bool) error {
+	if current := os.Getenv(lessonEnv); current != "" && userns.Inside() {
+		return fmt.Errorf("this terminal is in the lesson %s already: `task` shows its step, and `exit` leaves it", current)
+	}
 	file, err := progressFile()
 	if err != nil {
 		return err
@@ -23,47 +26,28 @@ func play(id string) error {
 		if err != nil {
 			return err
 		}
-		if os.Getenv(lessonEnv) != "" && userns.Inside() {
-			return userns.End(source.ID())
-		}
 		space, err := userns.Open(fmt.Sprintf("learn/%.12x", sha256.Sum256([]byte(file+"\x00"+source.ID()))), "")
 		if err != nil {
 			return err
 		}
 		args := []string{enterName, file, source.ID()}
-		if previous == source.ID() {
-			args = append(args, "--again")
-		}
-		restore := saveTerminal()
-		code, err := space.Run(userns.Command{Args: args})
-		previous, id = source.ID(), space.Close()
-		restore()
 		switch {
+		case previous == source.ID():
+			args = append(args, "--again")
+		case previous == "" && restart:
+			args = append(args, "--restart")
+		}
+		code, err := space.Run(userns.Command{Args: args})
+		switch previous, id = source.ID(), space.Close(); {
+		case id != "":
 		case err != nil:
 			return err
-		case id != "":
 		case code == enterFailed:
 			os.Exit(1) // the error is printed
+		case code == 128+int(unix.SIGKILL):
+			return errors.New("the lesson's shell was killed: start the lesson again to go on")
 		default:
 			return nil
 		}
-	}
-}
-
-// saveTerminal returns a function that takes the terminal back from a shell that was killed.
-func saveTerminal() (restore func()) {
-	mode, err := unix.IoctlGetTermios(0, unix.TCGETS)
-	if group, _ := unix.IoctlGetInt(0, unix.TIOCGPGRP); err != nil || group != unix.Getpgrp() {
-		return func() {}
-	}
-	return func() {
-		// A background job that does this is stopped, unless it blocks SIGTTOU. Ignoring it would pass on to the next shell.
-		runtime.LockOSThread()
-		defer runtime.UnlockOSThread()
-		var old unix.Sigset_t
-		_ = unix.PthreadSigmask(unix.SIG_BLOCK, &unix.Sigset_t{Val: [16]uint64{1 << (unix.SIGTTOU - 1)}}, &old)
-		defer unix.PthreadSigmask(unix.SIG_SETMASK, &old, nil)
-		_ = unix.IoctlSetPointerInt(0, unix.TIOCSPGRP, unix.Getpgrp()) // the terminal may have hung up
-		_ = unix.IoctlSetTermios(0, unix.TCSETS, mode)
 	}
 }

@@ -64,8 +64,7 @@ func trialCommand() *cobra.Command {
 
 func (t trial) run(ctx context.Context, report func(step int, text string, err error) error) error {
 	const file = "/run/learn-trial/progress.json"
-	os.Setenv("PATH", scene.Path())
-	os.Setenv(lessonEnv, t.Lesson)
+	setEnvironment(t.Lesson)
 	_, errSeed := updateProgress(file, func(p *progress) { p.Seed = t.Seed })
 	l, r, err := loadLesson(file, t.Lesson)
 	if err := cmp.Or(errSeed, err); err != nil {
@@ -170,6 +169,9 @@ func tryWrong(ctx context.Context, s *session, w lesson.Wrong) (string, error) {
 		return "", err
 	}
 	failure, err := firstFailure(ctx, s, a)
+	if err == nil && failure != nil { // a shortcut may need a moment too
+		failure, err = firstFailure(ctx, s, a)
+	}
 	if err != nil || failure == nil {
 		return "", cmp.Or(err, fmt.Errorf("the wrong solution %q (%s, line %d) passes: add a check that rejects it",
 			w.Title, s.Scene.Lesson.Where(w.Run.File), w.Run.Line))

@@ -9,7 +9,7 @@ import (
 
 var (
 	withUnit  = regexp.MustCompile(`^(\d[\d,.]*) ?(?:b|bytes?|bits?|s|secs?|seconds?)$`)
-	label     = regexp.MustCompile(`(?i)^\s*(?:[a-z_]+[ =:]+)+(\d+)\s*$`)
+	label     = regexp.MustCompile(`(?i)^\s*(?:[a-z_]+[=:] *|(?:(?:vxlan|id|vni|path|mtu|mss|port|dstport|ttl|offset|rule) +)+)(\d+)\s*$`)
 	thousands = regexp.MustCompile(`^\d{1,3}(,\d{3})+$`)
 )
 

@@ -43,8 +43,7 @@ func OpenLab() (*testbed.Lab, error) {
 
 // Path returns the PATH of scripts and shells.
 func Path() string {
-	self, _ := os.Executable() // Build reports the error
-	return strings.Join([]string{BinDir, FilesDir + "/bin", filepath.Dir(self), os.Getenv("PATH"), "/usr/sbin", "/sbin"}, ":")
+	return strings.Join([]string{BinDir, FilesDir + "/bin", os.Getenv("PATH"), "/usr/sbin", "/sbin"}, ":")
 }
 
 // Prepare creates the directories of a scene, and links each of the commands to this program.
@@ -57,7 +56,7 @@ func Prepare(l *lesson.Lesson, commands []string) error {
 		return err
 	}
 	err = cmp.Or(os.MkdirAll(BinDir, 0o755), os.Mkdir(WorkDir, 0o755), l.Copy(FilesDir))
-	for _, name := range commands {
+	for _, name := range append(commands, "overlayctl") {
 		err = cmp.Or(err, os.Symlink(self, filepath.Join(BinDir, name)))
 	}
 	if err != nil {
