@@ -83,7 +83,7 @@ func Build(ctx context.Context, l *lesson.Lesson, step int, commands []string) (
 
 // findPrograms reports all missing programs at once, before the student meets the first.
 func findPrograms(l *lesson.Lesson) error {
-	packages := map[string]string{"ip": "iproute2", "bridge": "iproute2", "ss": "iproute2", "nstat": "iproute2", "ping": "iputils-ping", "nft": "nftables"}
+	packages := map[string]string{"ip": "iproute2", "bridge": "iproute2", "ss": "iproute2", "nstat": "iproute2", "ping": "iputils-ping", "nft": "nftables", "unshare": "util-linux"}
 	var missing, install []string
 	for _, name := range append([]string{"bash", "ip", "ping", "tcpdump", "nft"}, l.Needs...) {
 		if _, err := exec.LookPath(name); err != nil {

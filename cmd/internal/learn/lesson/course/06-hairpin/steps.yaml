@@ -97,7 +97,7 @@ steps:
           nft add chain ip clamp out '{ type filter hook postrouting priority 0; }'
           nft add rule ip clamp out oifname blue0 tcp flags syn tcp option maxseg size set MSS
 
-      `nft list ruleset` shows the result, and `nft delete table ip clamp` removes it.
+      `nft list ruleset` shows the result, and `nft delete table ip clamp` removes it. Do that before you try another number.
 
       Make TCP work in both directions, with segments as large as the path allows. For now, leave the MTU and the addresses as they are.
     check:
@@ -270,8 +270,8 @@ steps:
     setup: |
       on router nft add table bridge subnet '{ chain forward { type filter hook forward priority 0; udp dport 4789 drop; }; }'
     ask: |
-      Somebody has just closed the VXLAN port inside the subnet. Only the hairpin is left, and it is as narrow as ever. Watch overlayd
-      find that out, and read what it has to say:
+      Somebody has just closed the VXLAN port inside the subnet. Only the hairpin is left, and it is as narrow as ever. overlayd
+      needs a few seconds to find that out, perhaps fewer than you need to read this. See what it has done:
 
           on c1 ping -c 8 c2
           on c1 udp-echo c2 3000
@@ -289,7 +289,7 @@ steps:
       overlayctl doctor
       answer $((HOP - 50))
     explain: |
-      Traffic stopped for a few seconds. Then overlayd moved to the spare address, measured that path, and lowered the MTU of the
+      After a few seconds without an answer, overlayd moved to the spare address, measured that path, and lowered the MTU of the
       containers, which helps UDP too. It also clamps the MSS; `overlayctl mtu` shows to what.
 
       A detour that works is easily forgotten, so `doctor` names it, and says which port to open.

@@ -109,7 +109,7 @@ steps:
           nft replace rule ip firewall input handle HANDLE RULE
           nft delete rule ip firewall input handle HANDLE
 
-      Write RULE as the listing does, but without the counter and the comment. `insert` puts it at the top.
+      Write RULE as the listing does, but without the counter and the comment. `insert` puts it at the top; `add` would put it behind the last rule.
     check:
       - ping: {from: h1, to: h2}
       - tcp: {from: h1, to: h2}
@@ -177,7 +177,7 @@ steps:
     choices: [new, established, related, invalid, untracked]
     answer: new
     mistakes:
-      - {answer: untracked, say: "The first few were, and the last rule counted them. Which rule counts the rest?"}
+      - {answer: untracked, say: "At first they were, and the last rule counted that. Which rule counts the rest?"}
       - {answer: established, say: "Rule $((RULE + 1)) counts the cluster's own connections. Look at the rule for port 4789."}
     hints: Ping again, and see whether the counter of rule $((RULE + 7)) rises. That rule matches only one state.
     solution: |
@@ -185,8 +185,8 @@ steps:
       answer "$(on h2 nft list table ip firewall | sed -n 's/.*4789 ct state \([a-z]*\) counter packets [1-9].*/\1/p' | head -n 1)"
     explain: |
       overlayd did fall in, and climbed out. It cannot understand every firewall, so it tries: one of its rules notes a peer's datagram
-      before the firewall, and another sees whether it comes out. If none does for a quarter of a second, that peer's datagrams are
-      tracked from then on. You may have lost your first ping to this.
+      before the firewall, and another sees whether it comes out. If none does for a quarter of a second, it has that peer's datagrams
+      tracked, for as long as that helps. You may have lost your first ping to this.
 
       It has a price, which `on h2 conntrack -L -p udp --dport 4789` shows: VXLAN is in the table again. `overlayctl doctor` does not
       mention that, because traffic flows. Your rule from step 4 is still the better one.

@@ -11,7 +11,7 @@ steps:
       router's links have the names of their hosts, so this shows those that reach it from h1:
 
           on app curl -s -m 3 10.42.0.80 & \
-          on router timeout 3 tcpdump -lni h1 | grep '0\.10\..*\[S\]'
+          on router timeout --foreground 3 tcpdump -lni h1 | grep '0\.10\..*\[S\]'
 
       Move the tcpdump along the path. Which machine loses the SYNs?
     choices: [h1, router, h2]
@@ -120,6 +120,7 @@ steps:
           nft add table ip NAME
           nft add chain ip NAME CHAIN '{ type filter hook HOOK priority N; }'
           nft add rule ip NAME CHAIN MATCH ACTION
+          nft delete table ip NAME
           conntrack -F
           ip link add vx0 ... type vxlan ... srcport LOW HIGH
 
@@ -142,7 +143,7 @@ steps:
       - expect: that $WHO can open $((LIMIT / 2 + 50)) more at the same time
         run: on $WHO connect -n $((LIMIT / 2 + 50)) 10.42.0.80:80
         hints: *room
-      - expect: that h1 can still connect to port 80 of h2, on the underlay
+      - expect: that the router has room for a connection from h1 to port 80 of h2, on the underlay, and lets it pass
         run: on h1 connect h2:80
         hints:
           - This router keeps an entry for an hour after its last packet, so the table may still be full. Run `on router conntrack -F`.

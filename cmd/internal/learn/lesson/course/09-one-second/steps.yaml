@@ -76,10 +76,11 @@ steps:
     ask: |
       The underlay has no route to the containers. So h1 replaces the source address of each outgoing connection with its own, and notes that
       in its conntrack table to translate the replies back. This is **SNAT** (source NAT), or **masquerading**. Compare the SYNs
-      before it, in your recording, with those that leave on `eth0`:
+      before it, on `br0`, with those that leave on `eth0`:
 
-          timeout 5 tcpdump -lni eth0 'tcp[tcpflags] = tcp-syn' > /run/learn/eth0.txt & \
-          sleep 1; burst shop; wait $!
+          for link in br0 eth0; do
+            timeout 5 tcpdump -lni $link 'tcp[tcpflags] = tcp-syn' > /run/learn/$link.txt &
+          done; sleep 1; burst shop; wait $!
           grep -h '\.$PORT >' /run/learn/{br0,eth0}.txt | cut -d, -f1,2
 
       Only one SYN leaves h1 from port $PORT. Which container sent it?
@@ -88,7 +89,7 @@ steps:
     mistakes:
       - {answer: $SECOND, say: "$SECOND wanted that port. But was it the first to come with it?"}
     hints:
-      - The lines with 10.42.0.x are from before the translation. Two containers have used the port; `map` shows their addresses.
+      - The lines with 10.42.0.x are from before the translation. Two containers have used the port. Compare their `seq` with that of the line from 192.0.2.1; `map` shows their addresses.
       - |
         The conntrack table has both halves of each translation. Right after a burst, this shows who got the port:
 
@@ -112,7 +113,7 @@ steps:
   - title: Fix it
     ask: |
       You cannot make the containers agree on their ports. Change the translation on h1, so that two connections hardly ever reach for
-      the same port. `nft list table ip nat` shows the rule. To replace it:
+      the same port. Keep one rule for all containers, because they come and go. `nft list table ip nat` shows it. To replace it:
 
           nft flush chain ip nat postrouting
           nft add rule ip nat postrouting ip saddr 10.42.0.0/24 oifname eth0 masquerade OPTION
@@ -120,7 +121,7 @@ steps:
       OPTION is one of these. Which one makes a collision least likely?
 
       - `persistent` gives a client the same address for all its connections.
-      - `to :LOW-HIGH` allows only these ports. It needs `meta l4proto tcp` in front of `masquerade`.
+      - `to :LOW-HIGH` allows only these ports, and keeps a container's port if it is one of them. It needs `meta l4proto tcp` in front of `masquerade`.
       - `fully-random` draws the port of each connection.
     check:
       - expect: that the table simulation is as it was
@@ -133,6 +134,11 @@ steps:
             [[ $hello = *" to 192.0.2.1:"* ]] || { echo "that it sees $c as ${hello##* }"; exit 1; }
           done
         hints: The containers still need a `masquerade` rule. `nft list table ip nat` shows what you have.
+      - expect: one rule that translates for all containers
+        run: |
+          rules=$(on h1 nft list ruleset | grep -cE '^\s.*\b(masquerade|snat)\b') || true
+          [ "$rules" = 1 ] || { echo "$rules such rules"; exit 1; }
+        hints: A range of ports for each container would work too, until the next container comes. Flush the chain, and add one rule.
       - expect: no repeated SYN when two containers use the same source ports
         run: |
           base=$((20000 + RANDOM % 10000)) # not the ports of burst
@@ -220,4 +226,4 @@ steps:
       answer $OLD
     explain: |
       overlayd always masquerades with `fully-random`, so no SYN was repeated. It does not change the rules of other programs, but
-      `doctor` names those that keep ports. It also watches the kernel's count of lost races, and reports when that rises.
+      `doctor` names those that keep ports, and the cure as iptables spells it. It also watches the kernel's count of lost races, and reports when that rises.

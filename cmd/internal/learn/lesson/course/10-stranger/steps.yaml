@@ -63,8 +63,8 @@ steps:
   - title: Shut the door
     closed: [h2, router]
     ask: |
-      Change sides: you are the administrator of h1. Write a firewall rule there, so that no stranger's frame gets into `blue0`, while
-      h2 goes on as before. Leave h3 as it is, to test with.
+      Change sides: you are the administrator of h1, so `exit` if your prompt still says h3. Write a firewall rule on h1, so that no
+      stranger's frame gets into `blue0`. h2 and all traffic that is not VXLAN must go on as before. Leave h3 as it is, to test with.
 
           nft add table ip guard
           nft add chain ip guard input '{ type filter hook input priority 0; }'
@@ -98,7 +98,10 @@ steps:
           - You cannot list all strangers. But you can list all peers.
           - "Drop what goes to `udp dport 4789` and has `ip saddr != 198.51.100.1`."
       - ping: {from: h2, to: h1}
-        hints: Your rules also drop the datagrams of h2. They come from its underlay address, 198.51.100.1.
+        hints: Your rules also drop the traffic of h2. They see each packet twice, before and after it is unwrapped. Match only UDP port 4789.
+      - expect: that h3 can still ping h1 on the underlay
+        ping: {from: h3, to: h1, address: 192.0.2.1}
+        hints: Your rules drop more than VXLAN. Match its UDP port too.
     hints:
       - The hook `input` sees a datagram before it is unwrapped. What in its outer headers tells a peer from a stranger?
       - Match two things, the UDP port of VXLAN and the underlay source address.
@@ -112,6 +115,8 @@ steps:
         run: on h1 nft 'add table ip guard; add chain ip guard input { type filter hook input priority 0; }; add rule ip guard input ip saddr 203.0.113.1 drop'
       - title: block all VXLAN
         run: on h1 nft 'add table ip guard; add chain ip guard input { type filter hook input priority 0; }; add rule ip guard input udp dport 4789 drop'
+      - title: block all but h2
+        run: on h1 nft 'add table ip guard; add chain ip guard input { type filter hook input priority 0; }; add rule ip guard input ip saddr != { 198.51.100.1, 10.42.0.2 } drop'
       - title: block only the replies
         run: on h1 nft 'add table ip guard; add chain ip guard out { type filter hook output priority 0; }; add rule ip guard out ip daddr 203.0.113.1 drop'
       - title: switch the stranger off
@@ -208,7 +213,7 @@ steps:
       Now let h3 use the underlay address of h2. Then see whether a password can still be read on the router:
 
           intrude blue --as-h2
-          on router timeout 3 tcpdump -lAni h2 udp port 4789 | grep password & \
+          on router timeout --foreground 3 tcpdump -lAni h2 udp port 4789 | grep password & \
           sleep 1; on c2 curl -s c1/password=$WORD-$PIN; wait $!
 
       Which of the two attacks work on an ordinary network of overlayd?
@@ -232,7 +237,7 @@ steps:
           overlayctl endpoint rm blue c1
           overlayctl endpoint add vault --netns c1 --name c1
 
-      Remember that an endpoint is managed on its container's host. Then look for the password again, as in the last step.
+      Remember that an endpoint is added on its container's host. Then look for the password again, as in the last step.
     check:
       - expect: that c1 and c2 are on vault, and on no other network
         run: |

@@ -90,7 +90,7 @@ steps:
       Compare your predictions with the measurement:
 
       - **Traffic** works; you said `$TRAFFIC`. Each host forwards from its own copy of the list, and asks nobody.
-      - **A new container** waits; you said `$CONTAINER`. Its address has to go into the log, and for a moment nobody could write it.
+      - **A new container** waits; you said `$CONTAINER`. Its address has to go into the log, so h4 waits up to 3 s for a leader. Step 9 shows what it does then.
       - **A new network** waits; you said `$NETWORK`. h4 kept trying until the other two managers had elected a new leader.
 
       One ping did fail: the one to the container on the dead node. overlayd is also the VTEP of its host, so you killed that host's
@@ -136,7 +136,8 @@ steps:
       answer "$(timeline get leader --wait 60s) $(timeline get term --wait 60s)"
     explain: |
       The winner needed votes from a majority of all three managers: its own and one more. That majority is the **quorum**. You may
-      see that the first candidate did not win. The other manager still believed in the old leader, and refused.
+      see that the first candidate did not win. The other manager still believed in the old leader, and refused. That cost no term, because a
+      candidate first asks whether it could win.
 
       The term protects the cluster from a leader that was only slow. When it speaks again, its messages carry an old term. The
       others reject them, and it becomes a follower.

@@ -1,3 +1,4 @@
+needs: [unshare]
 steps:
   - title: Ask everybody
     shell: h1
@@ -8,7 +9,8 @@ steps:
           on h2 overlayctl cluster status
           on h3 overlayctl cluster status
 
-      Then run `timeline`, which puts their views side by side. Give the cluster ten seconds to settle.
+      Then run `timeline`, which puts their views side by side. Give the cluster ten seconds to settle. (The index in `cluster status` is
+      that of the last change. COMMIT also counts Raft's own entries, so it can be higher.)
 
       Two nodes agree with each other. Which one is on its own?
     answer: h$CUT
@@ -120,7 +122,13 @@ steps:
 
   - title: Heal it
     ask: |
-      Make the three managers one cluster again. Open what they need, and no more: the router must go on blocking other ports.
+      Make the three managers one cluster again. Open what they need, and no more: the router must go on blocking other ports, and
+      strangers. Read its firewall:
+
+          on router nft list ruleset
+
+      Three things in it are new. A table of the family `inet` serves IPv4 and IPv6. `jump` goes on in another chain. `@NAME` is a **set**,
+      a list that `nft add element inet TABLE NAME { VALUE }` extends.
 
       `cluster status` offers two drastic remedies, `node rm --force` and `cluster recover`. Those are for managers that are lost
       for good, and you know better.
@@ -157,6 +165,19 @@ steps:
           address: 192.0.2.$((CUT * 16 + 1))
         fails: true
         hints: You have opened more than the control ports. `reset` restores the router's rules.
+      - expect: that a host outside the cluster cannot connect to TCP port 7789 of h$CUT
+        run: |
+          unshare --net bash -eu << 'END'
+          ip link add eth0 up type veth peer stranger$$ netns router
+          trap 'ip link del eth0' EXIT
+          ip address add 203.0.113.1/24 dev eth0
+          ip -n router address add 203.0.113.254/24 dev stranger$$
+          ip -n router link set stranger$$ up
+          ip route add default via 203.0.113.254
+          ping -c 1 -w 3 192.0.2.$((CUT * 16 + 1)) > /dev/null || true # until the link is up
+          if timeout 1 bash -c ': < /dev/tcp/192.0.2.$((CUT * 16 + 1))/7789' 2> /dev/null; then echo a connection; exit 1; fi
+          END
+        hints: You have opened the control ports to everybody. `reset` restores the router's rules, which allow them only between some hosts.
       - expect: one leader with two followers, and the same networks on all three, green among them
         run: |
           while ((SECONDS < 30)); do
@@ -186,6 +207,11 @@ steps:
         run: |
           on router nft insert rule inet firewall forward tcp dport 7789-7790 accept
           on router nft insert rule inet firewall forward tcp sport 7789-7790 accept
+      - title: open the ports to everybody
+        run: |
+          for match in 'tcp dport 7789-7790' 'tcp sport 7789-7790' 'udp dport 7790'; do
+            on router nft insert rule inet firewall forward $match accept
+          done
       - title: remove the node
         run: |
           on h$((CUT % 3 + 1)) overlayctl node rm --force h$CUT

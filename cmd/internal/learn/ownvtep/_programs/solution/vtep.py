@@ -22,7 +22,7 @@ stations: dict[bytes, str] = {}  # for step 4: a MAC address, and the peer that 
 def from_tap(frame: bytes) -> None:
     """Send a frame of this host to the peers that need it."""
     header = bytes(8)
-    # GAP 1 (wrap): set header to the VXLAN header.
+    # GAP 1 (wrap): set header to the VXLAN header. See int.to_bytes.
     header = bytes([0x08, 0, 0, 0]) + VNI.to_bytes(3, "big") + bytes(1)
 
     targets = PEERS[:1]
