@@ -22,6 +22,7 @@ import (
 
 	"github.com/spf13/pflag"
 
+	"github.com/overlayd/overlayd/bench/testbed"
 	"github.com/overlayd/overlayd/cmd/overlayd/config"
 	"github.com/overlayd/overlayd/cmd/overlayd/metrics"
 	"github.com/overlayd/overlayd/controlplane"
@@ -279,11 +280,17 @@ var (
 	localAddresses = regexp.MustCompile(`(?m)^ *addresses: \[(.*?)\]`)
 )
 
-// TestDocsExamples loads every configuration that the documents show.
+// TestDocsExamples loads every configuration and scenario that the documents show.
 func TestDocsExamples(t *testing.T) {
 	n := 0
 	for _, doc := range documents(t) {
 		for _, m := range yamlBlock.FindAllStringSubmatch(readDoc(t, doc), -1) {
+			if strings.Contains(m[1], "\nhosts:") {
+				if _, err := testbed.Parse([]byte(m[1])); err != nil {
+					t.Errorf("%s: %v, in\n%s", doc, err, m[1])
+				}
+				continue
+			}
 			n++
 			var local []netip.Addr
 			if a := localAddresses.FindStringSubmatch(m[1]); a != nil {

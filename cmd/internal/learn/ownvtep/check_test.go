@@ -33,7 +33,7 @@ func (f fixture) mistakes(t *testing.T) {
 		edits       []string
 		words       []string
 	}{
-		{"no header", "wrap", []string{"header + frame", "frame"}, []string{"bare frame", "^^ first wrong byte", "earlier stage"}},
+		{"no header", "wrap", []string{"header + frame", "frame"}, []string{"bare frame", "^^ first wrong byte", "earlier step"}},
 		{"long header", "wrap", []string{"header + frame", "header + bytes(4) + frame"}, []string{"12 bytes in front"}},
 		{"flags reversed", "wrap", []string{"[0x08, 0, 0, 0]", "[0, 0, 0, 8]"}, []string{"I flag in byte 3"}},
 		{"reserved bits", "wrap", []string{"+ bytes(1)", `+ b"\1"`}, []string{"reserved bits", "offset 7"}},
