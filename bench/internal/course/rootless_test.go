@@ -2,6 +2,7 @@ package course
 
 import (
 	"fmt"
+	"net"
 	"os/exec"
 	"strings"
 	"syscall"
@@ -130,4 +131,24 @@ func TestRootsLab(t *testing.T) {
 	defer ctl("down", "course-root")
 	inOrder(t, ctl("exec", "course-root", "c1", "--", "ping", "-c", "1", "-w", "60", "c2"), "10.42.0.7", "1 received")
 	inOrder(t, s.run("overlayctl lab status; ip netns"), "course-root", "-c1")
+}
+
+// The socket of a user's labs has no permissions, so both ends check who the other is. Root plays the other user.
+func TestOtherUsersSocket(t *testing.T) {
+	s := newMachine(t).newStudent(t)
+	name := fmt.Sprintf("@overlayd/%d/labs", s.uid)
+	taken, err := net.Listen("unixpacket", name)
+	linktest.Must(t, err)
+	out, _ := s.try("timeout 60 overlayctl lab up kernel-only")
+	inOrder(t, out, "user 0 has taken the socket")
+	taken.Close()
+
+	s.run("overlayctl lab up kernel-only")
+	defer s.run("overlayctl lab down kernel-only")
+	conn, err := net.Dial("unixpacket", name)
+	linktest.Must(t, err)
+	defer conn.Close()
+	if n, err := conn.Read(make([]byte, 1)); err == nil {
+		t.Errorf("another user gets %d bytes, and with them the namespaces", n)
+	}
 }
