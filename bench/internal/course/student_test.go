@@ -38,7 +38,7 @@ func newMachine(t *testing.T) *machine {
 	t.Helper()
 	linktest.Root(t)
 	linktest.Need(t, "setpriv", "unshare", "tcpdump", "nft", "curl")
-	dir, err := os.MkdirTemp("", "overlayd-course-") // t.TempDir is closed to other users
+	dir, err := os.MkdirTemp("/tmp", "overlayd-course-") // t.TempDir and TMPDIR may be closed to other users
 	linktest.Must(t, err)
 	t.Cleanup(func() { os.RemoveAll(dir) })
 	linktest.Must(t, os.Chmod(dir, 0o755))
