@@ -54,7 +54,7 @@ name by default.
 
 A teacher keeps the seed secret, and gives the students what --ticket prints.
 A ticket draws the same exams, but --key and learn grade refuse it.`,
-		Example: "  overlayctl learn exam --seed practice\n  overlayctl learn exam --seed SECRET --ticket\n  overlayctl learn exam --seed SECRET --key alice",
+		Example: "  overlayctl learn exam --seed practice\n  overlayctl learn exam --seed SECRET --ticket\n  overlayctl learn exam --seed SECRET --key s1234",
 		Args:    cobra.MaximumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			class, err := flags.class(key)
