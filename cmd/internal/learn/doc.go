@@ -9,6 +9,7 @@
 //   - shell.go: Main, and how the shell starts
 //   - steps.go, places.go, help.go: the commands of the shell
 //   - session.go: what these commands share, and the texts that they print
+//   - parallel.go: many labs at once, for test and grade
 //   - progress.go: what outlasts a session
 //   - recorders.go: background processes of a scene
 //   - exam.go, grade.go: `learn exam` with its shell, and `learn grade`

@@ -2,13 +2,11 @@ package learn
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"runtime"
 	"strings"
 
 	"github.com/spf13/cobra"
-	"golang.org/x/sync/errgroup"
 
 	"github.com/overlayd/overlayd/cmd/internal/learn/exam"
 	"github.com/overlayd/overlayd/internal/page"
@@ -69,31 +67,14 @@ The exit code is 1 if a submission could not be graded.`,
 
 // gradeAll saves and prints the grades in the order of the submissions.
 func gradeAll(ctx context.Context, all []exam.Submission, jobs int, results *exam.Results, p *page.Page) error {
-	grades := make([]chan exam.Result, len(all))
-	width := 0
-	for i, s := range all {
-		grades[i], width = make(chan exam.Result, 1), max(width, min(len(s.Name), 30))
+	width, failed := 0, 0
+	for _, s := range all {
+		width = max(width, min(len(s.Name), 30))
 	}
-	go func() {
-		var group errgroup.Group
-		group.SetLimit(jobs)
-		for i, s := range all {
-			group.Go(func() error {
-				defer close(grades[i])
-				if ctx.Err() == nil {
-					r, _ := exam.Grade(s) // its notes have the error
-					grades[i] <- r
-				}
-				return nil
-			})
-		}
-	}()
-	failed := 0
-	for _, grade := range grades {
-		r := <-grade
-		if ctx.Err() != nil {
-			return errors.New("interrupted")
-		}
+	err := inParallel(ctx, all, jobs, func(s exam.Submission) exam.Result {
+		r, _ := exam.Grade(s) // its notes have the error
+		return r
+	}, func(_ exam.Submission, r exam.Result) error {
 		if err := results.Add(r); err != nil {
 			return err
 		}
@@ -106,6 +87,10 @@ func gradeAll(ctx context.Context, all []exam.Submission, jobs int, results *exa
 		for _, note := range r.Notes {
 			p.Printf("    %s\n", note)
 		}
+		return nil
+	})
+	if err != nil {
+		return err
 	}
 	if failed > 0 {
 		return fmt.Errorf("%d of %d submissions could not be graded: remove the cause above, and grade them again", failed, len(all))

@@ -4,7 +4,6 @@ import (
 	"context"
 	"crypto/rand"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -12,7 +11,6 @@ import (
 	"strings"
 
 	"github.com/spf13/cobra"
-	"golang.org/x/sync/errgroup"
 
 	"github.com/overlayd/overlayd/cmd/internal/learn/lesson"
 	"github.com/overlayd/overlayd/internal/page"
@@ -70,40 +68,25 @@ func runTrials(ctx context.Context, all []trial, jobs int, p *page.Page) error {
 		passed bool
 		err    error
 	}
-	outcomes := make([]chan outcome, len(all))
-	for i := range outcomes {
-		outcomes[i] = make(chan outcome, 1)
-	}
-	go func() {
-		var group errgroup.Group
-		group.SetLimit(jobs)
-		for i, t := range all {
-			group.Go(func() error {
-				o := outcome{err: ctx.Err()}
-				if o.err == nil {
-					o.report, o.passed, o.err = runTrial(t)
-				}
-				outcomes[i] <- o
-				return nil
-			})
-		}
-	}()
-	failed := 0
-	for i, t := range all {
-		o := <-outcomes[i]
-		if ctx.Err() != nil {
-			return errors.New("interrupted")
-		}
+	failed, heading := 0, ""
+	err := inParallel(ctx, all, jobs, func(t trial) (o outcome) {
+		o.report, o.passed, o.err = runTrial(t)
+		return o
+	}, func(t trial, o outcome) error {
 		if o.err != nil {
 			return o.err
 		}
-		if i == 0 || all[i-1].Lesson != t.Lesson {
-			p.Printf("%s\n", p.Style(page.Bold, t.Lesson))
+		if heading != t.Lesson {
+			heading = t.Lesson
+			p.Printf("%s\n", p.Style(page.Bold, heading))
 		}
-		p.Printf("%s", o.report)
-		if !o.passed {
+		if p.Printf("%s", o.report); !o.passed {
 			failed++
 		}
+		return nil
+	})
+	if err != nil {
+		return err
 	}
 	if failed > 0 {
 		return fmt.Errorf("%d of %d trials failed; --seed %s draws the same values again", failed, len(all), printable.Shell(all[0].Seed))
