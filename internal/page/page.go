@@ -32,6 +32,9 @@ func New(w io.Writer) *Page {
 	return p
 }
 
+// Coloured reports whether styles show.
+func (p *Page) Coloured() bool { return p.colour }
+
 // Err returns the first error of the writer.
 func (p *Page) Err() error { return p.err }
 

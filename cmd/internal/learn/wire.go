@@ -20,8 +20,7 @@ const wireRecorder = "wire"
 func wireCommand() *cobra.Command {
 	return wire.Command(func() (wire.Session, error) {
 		l, err := scene.OpenLab() // released when the process ends
-		colors := page.New(os.Stdout).Style(page.Bold, "-") != "-"
-		return wire.Session{Lab: l, Dir: recordDir(wireRecorder), RouterClosed: closed(testbed.RouterName), Color: colors}, err
+		return wire.Session{Lab: l, Dir: recordDir(wireRecorder), RouterClosed: closed(testbed.RouterName), Color: page.New(os.Stdout).Coloured()}, err
 	})
 }
 

@@ -104,7 +104,7 @@ func (t *trial) compare(ctx context.Context, payload, frame []byte) string {
 	if want == nil {
 		return ""
 	}
-	return fmt.Sprintf("Your UDP payload, and what the kernel on %s sends for the same frame:\n\n%s", t.kernel.Name(), wire.Compare(payload, want, wire.CompareOptions{}))
+	return fmt.Sprintf("Your UDP payload, and what the kernel on %s sends for the same frame:\n\n%s", t.kernel.Name(), wire.Compare(payload, want))
 }
 
 func (t *trial) describePort(d datagram) string {

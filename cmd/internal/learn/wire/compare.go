@@ -6,23 +6,14 @@ import (
 	"strings"
 )
 
-// CompareOptions say how Compare renders.
-type CompareOptions struct {
-	Color bool // use a terminal's colours in addition to the marks
-}
-
 // FirstDifference returns the offset of the first byte that differs or that only one side has. It returns -1 if both are equal.
 func FirstDifference(got, want []byte) int {
 	for i := range max(len(got), len(want)) {
-		if differs(got, want, i) {
+		if i >= len(got) || i >= len(want) || got[i] != want[i] {
 			return i
 		}
 	}
 	return -1
-}
-
-func differs(got, want []byte, i int) bool {
-	return i >= len(got) || i >= len(want) || got[i] != want[i]
 }
 
 // bytesPerRow is what fits twice into 80 columns.
@@ -31,7 +22,7 @@ const bytesPerRow = 8
 // Compare renders a student's VXLAN payload beside the kernel's, in at most 80 columns. Both begin with the VXLAN header.
 // The text marks the first wrong byte and names its field. It shows the VXLAN header, the inner Ethernet header and the
 // rows around that byte, and ends with a newline.
-func Compare(got, want []byte, o CompareOptions) string {
+func Compare(got, want []byte) string {
 	reference, wrong := DissectVXLAN(want), FirstDifference(got, want)
 	headers := reference.Headers
 	if extra := len(got) - len(want); extra > 0 {
@@ -63,9 +54,9 @@ func Compare(got, want []byte, o CompareOptions) string {
 					skipped = true
 					continue
 				}
-				line("%6d  %-18s  %s   %s", at, name, cells(got, want, at, n, o.Color, red), cells(want, got, at, n, o.Color, green))
+				line("%6d  %-18s  %s   %s", at, name, cells(got, at, n), cells(want, at, n))
 				if at <= wrong && wrong < at+n {
-					line("%*s%s", 28+3*(wrong-at), "", paint(o.Color, red, "^^ first wrong byte"))
+					line("%*s%s", 28+3*(wrong-at), "", "^^ first wrong byte")
 				}
 				name, skipped = "", false
 			}
@@ -78,7 +69,7 @@ func Compare(got, want []byte, o CompareOptions) string {
 func window(b []byte, offset, n int) []byte { return b[min(offset, len(b)):min(offset+n, len(b))] }
 
 // cells renders n bytes of one side, padded to a full row. A byte that this side lacks is "--".
-func cells(side, other []byte, offset, n int, color bool, sgr string) string {
+func cells(side []byte, offset, n int) string {
 	out := make([]string, bytesPerRow)
 	for i := range out {
 		switch at := offset + i; {
@@ -87,7 +78,7 @@ func cells(side, other []byte, offset, n int, color bool, sgr string) string {
 		case at >= len(side):
 			out[i] = "--"
 		default:
-			out[i] = paint(color && differs(side, other, at), sgr, fmt.Sprintf("%02x", side[at]))
+			out[i] = fmt.Sprintf("%02x", side[at])
 		}
 	}
 	return strings.Join(out, " ")

@@ -106,7 +106,7 @@ func TestCompare(t *testing.T) {
 		{nil, "--", "too short"},
 		{append(slices.Clone(want), 0xee), "ee", "1 byte too long"},
 	} {
-		text := Compare(c.got, want, CompareOptions{})
+		text := Compare(c.got, want)
 		lines := strings.Split(text, "\n")
 		mark := slices.IndexFunc(lines, func(l string) bool { return strings.Contains(l, "^^") })
 		if mark < 1 || !strings.HasPrefix(lines[mark-1][strings.Index(lines[mark], "^^"):], c.marked) ||
@@ -114,7 +114,7 @@ func TestCompare(t *testing.T) {
 			t.Errorf("want a mark under %s and the words %q, on one screen:\n%s", c.marked, c.says, text)
 		}
 	}
-	if text := Compare(want, want, CompareOptions{}); strings.Contains(text, "^^") {
+	if text := Compare(want, want); strings.Contains(text, "^^") {
 		t.Errorf("equal payloads have a mark:\n%s", text)
 	}
 }
@@ -154,7 +154,7 @@ func FuzzDissect(f *testing.F) {
 				t.Fatalf("the fields cover %d of %d bytes", at, len(a))
 			}
 		}
-		text := Compare(a, b, CompareOptions{})
+		text := Compare(a, b)
 		fitsTerminal(t, text)
 		if marks := strings.Count(text, "^^"); (marks == 1) == bytes.Equal(a, b) || marks > 1 {
 			t.Fatalf("%d marks:\n%s", marks, text)

@@ -1,6 +1,10 @@
 package wire
 
-import "strings"
+import (
+	"strings"
+
+	"github.com/overlayd/overlayd/internal/page"
+)
 
 // columns is the width of all text.
 const columns = 80
@@ -22,18 +26,5 @@ func paint(on bool, sgr, s string) string {
 
 // wrap breaks ASCII text into indented lines, each with its newline.
 func wrap(text, indent string) string {
-	var b strings.Builder
-	line := indent
-	for word := range strings.FieldsSeq(text) {
-		if line != indent {
-			if len(line)+1+len(word) > columns {
-				b.WriteString(line + "\n")
-				line = indent
-			} else {
-				line += " "
-			}
-		}
-		line += word
-	}
-	return b.String() + line + "\n"
+	return indent + strings.ReplaceAll(page.Wrap(text, columns-len(indent)), "\n", "\n"+indent) + "\n"
 }
