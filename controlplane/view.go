@@ -10,6 +10,7 @@ import (
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 	"github.com/overlayd/overlayd/controlplane/consensus"
 	"github.com/overlayd/overlayd/controlplane/gossip"
+	"github.com/overlayd/overlayd/controlplane/internal/manager"
 	"github.com/overlayd/overlayd/controlplane/internal/peer"
 )
 
@@ -19,19 +20,27 @@ func (n *Node) LocalView() *overlaydv1.GetLocalViewResponse {
 	if m == nil {
 		return nil
 	}
+	l := localView{self: m.self.ID, peers: m.peers, manager: m.manager}
 	return &overlaydv1.GetLocalViewResponse{
-		Node: m.nameOf(m.self.ID), NodeId: m.self.ID, ReplicaIndex: n.Tables().Index(), Raft: m.raftView(), Peers: m.gossipView(),
+		Node: l.nameOf(l.self), NodeId: l.self, ReplicaIndex: n.Tables().Index(), Raft: l.raft(), Peers: l.gossip(),
 	}
 }
 
-// nameOf returns the name of a node, or its ID if the replica does not have the node.
-func (m *member) nameOf(id string) string { return cmp.Or(m.peers.Replica.Node(id).GetName(), id) }
+// localView reads the parts of a member.
+type localView struct {
+	self    string // the node's ID
+	peers   *peer.Client
+	manager *manager.Manager
+}
 
-// raftView returns nil on a worker.
-func (m *member) raftView() *overlaydv1.RaftView {
-	s := m.manager.Server()
+// nameOf returns the name of a node, or its ID if the replica does not have the node.
+func (l localView) nameOf(id string) string { return cmp.Or(l.peers.Replica.Node(id).GetName(), id) }
+
+// raft returns nil on a worker.
+func (l localView) raft() *overlaydv1.RaftView {
+	s := l.manager.Server()
 	if s == nil {
-		if peer.IsManager(m.peers.Replica.Node(m.self.ID)) {
+		if peer.IsManager(l.peers.Replica.Node(l.self)) {
 			return &overlaydv1.RaftView{Role: string(consensus.Stopped)}
 		}
 		return nil
@@ -39,29 +48,29 @@ func (m *member) raftView() *overlaydv1.RaftView {
 	v := s.Raft.View()
 	out := &overlaydv1.RaftView{
 		Role: string(v.State), RoleSince: timestampOf(v.Since), LastCandidacy: timestampOf(v.Candidacy), Term: v.Term,
-		LastIndex: v.Last, CommitIndex: v.Commit, AppliedIndex: v.Applied, Leader: m.nameOf(v.LeaderID), LeaderId: v.LeaderID,
+		LastIndex: v.Last, CommitIndex: v.Commit, AppliedIndex: v.Applied, Leader: l.nameOf(v.LeaderID), LeaderId: v.LeaderID,
 	}
 	for _, x := range s.Raft.Servers() {
 		if x.Voter {
-			out.Voters = append(out.Voters, m.nameOf(x.ID))
+			out.Voters = append(out.Voters, l.nameOf(x.ID))
 		}
 	}
 	slices.Sort(out.Voters)
 	return out
 }
 
-// gossipView lists the other nodes of the replica. memberlist does not tell its users whom it suspects: package gossip reads
+// gossip lists the other nodes of the replica. memberlist does not tell its users whom it suspects: package gossip reads
 // that from the messages that memberlist sends.
-func (m *member) gossipView() []*overlaydv1.GossipPeer {
+func (l localView) gossip() []*overlaydv1.GossipPeer {
 	known := map[string]gossip.Member{}
-	if g := m.peers.Gossip(); g != nil {
+	if g := l.peers.Gossip(); g != nil {
 		for _, x := range g.Members() {
 			known[x.NodeID] = x
 		}
 	}
 	var out []*overlaydv1.GossipPeer
-	for _, n := range m.peers.Replica.Nodes() {
-		if x := known[n.Id]; n.Id != m.self.ID {
+	for _, n := range l.peers.Replica.Nodes() {
+		if x := known[n.Id]; n.Id != l.self {
 			out = append(out, &overlaydv1.GossipPeer{Name: n.Name, Id: n.Id, State: x.State.String(), Since: timestampOf(x.Since)})
 		}
 	}
