@@ -108,6 +108,10 @@ func (n *Namespace) become(path string, command, env []string, etc string) error
 // find each other by overlayd's DNS. No other DNS server is reachable, so queries fail at once on the loopback.
 func (l *Lab) writeNames() error {
 	var hosts strings.Builder
+	if !l.plainNames { // a user may have named the lab's addresses there
+		own, _ := os.ReadFile("/etc/hosts") // the machine need not have one
+		hosts.WriteString(string(own) + "\n")
+	}
 	for _, h := range l.hosts {
 		for _, p := range h.spec.Underlay {
 			fmt.Fprintf(&hosts, "%v %s\n", p.Addr(), h.name)

@@ -28,7 +28,8 @@ type Options struct {
 	// Detach lets the lab stay when this process ends, for Open and Down to find by the name of the
 	// scenario. Otherwise it ends with Close, or is swept away after this process was killed.
 	Detach bool
-	// PlainNames names each network namespace as its host or container. It is for a process with a /run/netns of its own.
+	// PlainNames names each network namespace as its host or container, and leaves the machine's /etc/hosts out of the lab's.
+	// It is for a process with a /run/netns of its own.
 	PlainNames bool
 	// Config has lines for the configuration file of the overlayd of a host in the cluster, by the name of the host. Without
 	// any it has no file.
@@ -48,7 +49,8 @@ type Lab struct {
 	containers []*Container
 	daemons    sync.WaitGroup // the waiters
 
-	config map[string]string // see Options
+	config     map[string]string // see Options
+	plainNames bool
 
 	telling sync.Mutex // held while tell runs
 	tell    func(host, command string)
@@ -99,7 +101,7 @@ func Up(ctx context.Context, sc Scenario, o Options) (*Lab, error) {
 	if err != nil {
 		return nil, err
 	}
-	l := &Lab{scenario: sc, claim: c, tell: o.Tell, config: o.Config, state: &state{
+	l := &Lab{scenario: sc, claim: c, tell: o.Tell, config: o.Config, plainNames: o.PlainNames, state: &state{
 		ID: id, Scenario: sc, Created: time.Now(), Overlayd: o.Overlayd, Overlayctl: o.Overlayctl,
 	}}
 	for _, ns := range l.namespaces() {

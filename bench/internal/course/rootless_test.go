@@ -63,10 +63,11 @@ func TestLabWithoutRoot(t *testing.T) {
 	term.enter("exit 4", "code 4")
 	term.enter("this", "read this")
 
-	// The machine may resolve names with a service that knows no lab.
+	// The machine may resolve names with a service that knows no lab. What the user has put into /etc/hosts stays.
 	one.run(`unshare -Um --map-current-user --keep-caps bash -c 'echo "hosts: dns" > nss && mount --bind nss /etc/nsswitch.conf &&
+		printf "192.0.2.77 mine" > hosts && mount --bind hosts /etc/hosts &&
 		echo "{name: nss, hosts: [{name: h9, underlay: [192.0.2.1/24]}]}" > nss.yaml &&
-		unshare -n bash -c "overlayctl lab up nss.yaml && overlayctl lab exec nss h9 -- getent hosts h9 && overlayctl lab down nss"'`)
+		unshare -n bash -c "overlayctl lab up nss.yaml && overlayctl lab exec nss h9 -- getent hosts h9 mine && overlayctl lab down nss"'`)
 
 	one.run("overlayctl lab down pair && overlayctl lab exec kernel-only h1 -- ping -c 1 -w 60 h2.blue && overlayctl lab down kernel-only")
 	if left := one.processes(); len(left) > 0 {
