@@ -59,7 +59,7 @@ steps:
   - title: How much TCP fits?
     closed: router
     ask: |
-      It is Friday evening, and you want a quick remedy. A TCP connection begins with a **SYN** packet from each side. In it, each side
+      It is Friday evening, and you want a quick fix. A TCP connection begins with a **SYN** packet from each side. In it, each side
       states its **MSS** (maximum segment size): how many bytes of data it accepts in one packet. Make that small enough, and TCP fits.
 
       Measure the path that the datagrams really take. Then take off what surrounds the data: VXLAN's 50 bytes, and inside them 20
@@ -174,7 +174,7 @@ steps:
       UDP has no SYN and no MSS, so there is nothing to clamp. Fragments do not help either: h1 cuts them to the MTU of `blue0`, which
       is still too large. Large DNS answers and tunnels inside the overlay get lost in this way, while every test with curl passes.
 
-  - title: Cure it
+  - title: Fix the cause
     closed: router
     ask: |
       Now remove the cause. Make the overlay carry packets of its full 1450 bytes, of any protocol. No datagram may be translated on

@@ -178,7 +178,7 @@ steps:
           on router nft 'add table ip raw; add chain ip raw early { type filter hook prerouting priority -300; }; add rule ip raw early notrack'
           on router nft delete table ip firewall
     explain: |
-      There are two good cures. `notrack` for port 4789 takes VXLAN out of the table. The firewall loses nothing by that, because
+      There are two good fixes. `notrack` for port 4789 takes VXLAN out of the table. The firewall loses nothing by that, because
       these flows never had a reply to let in. But you need a login on the router.
 
       Without one, give the VXLAN devices a narrow range of source ports, with `srcport`. Then all inner connections share a few

@@ -187,7 +187,7 @@ steps:
       Now h1 draws a port for every connection, from about 64,000. The race is still in the kernel. But to lose it, two connections
       must come in the same microseconds and also draw the same number.
 
-      This fault became known in Kubernetes clusters, where many containers on a host call the same service. In iptables, the cure is
+      This fault became known in Kubernetes clusters, where many containers on a host call the same service. In iptables, the fix is
       spelled `--random-fully`.
 
   - title: The same with overlayd
@@ -226,4 +226,4 @@ steps:
       answer $OLD
     explain: |
       overlayd always masquerades with `fully-random`, so no SYN was repeated. It does not change the rules of other programs, but
-      `doctor` names those that keep ports, and the cure as iptables spells it. It also watches the kernel's count of lost races, and reports when that rises.
+      `doctor` names those that keep ports, and the fix as iptables spells it. It also watches the kernel's count of lost races, and reports when that rises.
