@@ -60,7 +60,7 @@ func TestKindsOfSteps(t *testing.T) {
   - title: Hide
     ask: Cut the overlay, on which `+"`serve`"+` runs.
     check:
-      - {wire: {on: h2, received: true, contains: swordfish, none: true, while: "echo swordfish > /dev/udp/h2.blue/80; ping -c 1 -W 1 h2.blue || true"}, expect: no secret on the wire}
+      - {wire: {on: h2, received: true, contains: swordfish, none: true, while: "echo swordfish > /dev/udp/h2.blue/9; ping -c 1 -W 1 h2.blue || true"}, expect: no secret on the wire}
       - {udp: {from: h1, to: h2}, fails: true}
     solution: on h2 ip link set eth0 down
 `)
