@@ -20,8 +20,10 @@ const (
 	marker = "\x16"
 	// named is how many tests the summary names for one reason.
 	named = 4
-	// recalled is how many messages of a failed test the summary repeats, and width how many characters of each.
+	// recalled is how many messages of a failed test the summary repeats, and width how many characters of each line.
 	recalled, width = 12, 300
+	// recalledLines is how many lines of each message it repeats, and lastLines how many of the last one.
+	recalledLines, lastLines = 4, 30
 )
 
 var (
@@ -101,17 +103,37 @@ func (r *report) read(res result) (text string, ended bool) {
 	return b.String(), ended
 }
 
-// recall returns the first line of each of the last messages in a test's output. Logs of daemons can bury them, and CI keeps only
-// the end of a long output.
+// recall returns the beginning of each of the last messages in a test's output. Logs of daemons can bury them, and CI keeps only
+// the end of a long output. Package testing does not tell errors from logs, and an error may begin with a line that says little.
 func recall(text string) string {
-	var lines []string
+	var messages [][]string
+	indent := "" // of the further lines of the current message; "" = there is no such message
 	for line := range strings.Lines(text) {
-		line = strings.TrimSpace(line)
-		if short := fmt.Sprintf("\n    %.*s", width, line); position.MatchString(line) && !slices.Contains(lines, short) {
-			lines = append(lines, short)
+		short := strings.TrimSpace(line)
+		switch {
+		case indent != "" && strings.HasPrefix(line, indent):
+			messages[len(messages)-1] = append(messages[len(messages)-1], fmt.Sprintf("\n        %.*s", width, short))
+		case position.MatchString(short):
+			indent = line[:strings.Index(line, short)] + "    "
+			messages = append(messages, []string{fmt.Sprintf("\n    %.*s", width, short)})
+		default:
+			indent = ""
 		}
 	}
-	return strings.Join(lines[max(0, len(lines)-recalled):], "")
+	var kept []string
+	for i, lines := range messages {
+		most := recalledLines
+		if i == len(messages)-1 {
+			most = lastLines
+		}
+		if more := len(lines) - most; more > 0 {
+			lines = append(lines[:most], fmt.Sprintf("\n        and %d more lines", more))
+		}
+		if m := strings.Join(lines, ""); !slices.Contains(kept, m) {
+			kept = append(kept, m)
+		}
+	}
+	return strings.Join(kept[max(0, len(kept)-recalled):], "")
 }
 
 // finish prints the summary, and reports whether all is well.

@@ -45,6 +45,7 @@ func TestRun(t *testing.T) {
 		"fails": `func TestA(t *testing.T) { t.Run("part", func(t *testing.T) { t.Error("wrong") }) }
 			func TestPanic(t *testing.T) { panic("deep in it") }
 			func FuzzSeed(f *testing.F) { f.Add(1); f.Fuzz(func(t *testing.T, _ int) { t.Error("bad seed") }) }`,
+		"long":   `func TestA(t *testing.T) { t.Error("after 1s:\nthe cause"); t.Log("log:\n1\n2\n3\n4\n5"); t.Log("last:\n1\n2\n3\n4\n5") }`,
 		"exits":  `func TestMain(m *testing.M) { if len(os.Args) == 3 { m.Run() } }; func TestA(*testing.T) {}`,
 		"broken": `func f() int { return "" }; func TestA(*testing.T) {}`,
 	})
@@ -58,6 +59,8 @@ func TestRun(t *testing.T) {
 		{"all well", "-strict,./good", 0, []string{"ok\tgood"}, "chatter"},
 		{"packages of one name", "./good ./other/good", 1, []string{"ok\tgood", "of the same name", "failed: other/good TestOther\n    x_test.go:9: of the same name\n"}, ""},
 		{"failures show why", "./fails", 1, []string{"wrong", "--- FAIL: TestA/part", "panic: deep in it", "bad seed"}, "ok\tfails"},
+		{"the summary has further lines", "./long", 1, []string{"failed: long TestA\n    x_test.go:9: after 1s:\n        the cause\n",
+			"3\n        and 2 more lines\n    x_test.go:9: last:\n        1\n        2\n        3\n        4\n        5\n"}, ""},
 		{"a test that does not run", "./exits", 1, []string{"has not reported a result"}, ""},
 		{"a build failure does not end the run", "./broken,./good", 1, []string{"x_test.go:9:", "ok\tgood"}, ""},
 		{"skips and their reasons", "./skips", 0, []string{"left out: needs nft: skips TestA\n", "left out: needs dig: skips TestB/part\n"}, ""},
