@@ -23,7 +23,7 @@ const patience = 90 * time.Second
 
 // machine is a host with its own processes, /run and network stack, and a disk that outlasts them.
 type machine struct {
-	t      *testing.T
+	t      testing.TB
 	number int // the last part of its addresses
 	disk   string
 	init   *exec.Cmd
@@ -31,7 +31,7 @@ type machine struct {
 }
 
 // newMachine boots a machine that has no uplink yet.
-func newMachine(t *testing.T, number int) *machine {
+func newMachine(t testing.TB, number int) *machine {
 	m := &machine{t: t, number: number, disk: t.TempDir()}
 	m.boot()
 	t.Cleanup(func() {
@@ -144,7 +144,7 @@ func (m *machine) stopService(name string) {
 }
 
 // await repeats a check until it has no error.
-func await(t *testing.T, check func() error) {
+func await(t testing.TB, check func() error) {
 	t.Helper()
 	for end := time.Now().Add(patience); ; time.Sleep(250 * time.Millisecond) {
 		err := check()

@@ -42,7 +42,8 @@ func TestDockerBridge(t *testing.T) { play(t, &docker{bridge: true}) }
 
 // play starts a container for each scenario. It probes them all after the start, and after each kind of restart.
 func play(t *testing.T, r runtime) {
-	w := newWorld(t, r)
+	v := newVerdict(t)
+	w := newWorld(v, r)
 	for _, step := range []struct {
 		name string
 		do   func()
@@ -53,7 +54,7 @@ func play(t *testing.T, r runtime) {
 		{"restart of the daemon", func() { w.host.stopService("overlayd"); w.startDaemon(w.host) }},
 		{"power cut", func() { w.host.cutPower(); w.host.boot(); w.host.plug(w.lan); w.startDaemon(w.host); r.boot() }},
 	} {
-		t.Log(step.name)
+		v.begin(step.name)
 		step.do()
 		if w.probe(r); t.Failed() {
 			return

@@ -35,7 +35,7 @@ var (
 
 // world is a LAN with a cluster of two hosts.
 type world struct {
-	t          *testing.T
+	t          testing.TB
 	lan        *machine // the switch, the router, the resolver, and the client of published ports
 	manager    *machine // has a peer on each network
 	host       *machine // a worker, which runs the containers of the table
@@ -49,7 +49,7 @@ type world struct {
 	lookups  int
 }
 
-func newWorld(t *testing.T, r runtime) *world {
+func newWorld(t testing.TB, r runtime) *world {
 	linktest.Root(t)
 	linktest.Need(t, append(r.programs(), "ip", "nsenter")...)
 	w := &world{t: t, containers: containers(), cgroup: "overlayd-test-" + filepath.Base(filepath.Dir(t.TempDir()))}
