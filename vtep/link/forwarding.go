@@ -9,12 +9,18 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 )
 
 // borrowed is the value of a forwarding sysctl that is on for overlayd's containers only. The kernel forwards at any value but 0.
 // Docker, CNI plugins and operators write 1 when they need forwarding, so the value tells whose it is, also after a restart. Docker
 // sets the policy of FORWARD to DROP only if it finds another value than 1.
 const borrowed = "2"
+
+// forwardingMu is held while a sysctl for all devices is read or written. The kernel does not order its writers: one that finds the
+// RTNL lock taken shows its value for a moment, takes it back and starts again. If a second one writes the same value just then,
+// both see no change. The sysctl is then on, no device forwards, and nothing that reads the sysctl can tell.
+var forwardingMu sync.Mutex
 
 // forwardingOf returns the sysctl that turns forwarding on for all devices, and the folder with the settings of each.
 func forwardingOf(six bool) (all, conf string) {
@@ -38,18 +44,22 @@ func BorrowForwarding(six bool) (changed bool, err error) { return startForwardi
 
 // ForwardingBorrowed reports whether only BorrowForwarding has turned forwarding on.
 func ForwardingBorrowed(six bool) bool {
+	forwardingMu.Lock()
+	defer forwardingMu.Unlock()
 	all, _ := forwardingOf(six)
 	return sysctl(all) == borrowed
 }
 
 // ReturnForwarding turns forwarding off in each family in which it is borrowed.
 func ReturnForwarding() (err error) {
+	forwardingMu.Lock()
+	defer forwardingMu.Unlock()
 	for _, six := range []bool{false, true} {
-		if !ForwardingBorrowed(six) {
+		all, _ := forwardingOf(six)
+		if sysctl(all) != borrowed {
 			continue
 		}
 		const redirects = "net/ipv4/conf/all/accept_redirects" // ip_forward=0 turns it on, also on a host that had it off
-		all, _ := forwardingOf(six)
 		before := sysctl(redirects)
 		err = errors.Join(err, setting(all, "0"), setting(redirects, before))
 	}
@@ -57,6 +67,8 @@ func ReturnForwarding() (err error) {
 }
 
 func startForwarding(six, borrow bool) (changed bool, err error) {
+	forwardingMu.Lock()
+	defer forwardingMu.Unlock()
 	all, conf := forwardingOf(six)
 	if sysctl(all) != "0" {
 		return false, nil
