@@ -52,7 +52,7 @@ func (v *VTEP) localAddresses(routesChanged bool) (locals []netip.Addr, err erro
 		for _, n := range v.cfg.Networks {
 			all = append(all, n.Peers...)
 		}
-		locals, err = peers.Sources(all)
+		locals, err = peers.Sources(all, v.cfg.Underlay.Port)
 	}
 	if err != nil {
 		return nil, &HostError{"underlay.addresses", fmt.Errorf("none is stated, and none can be derived: %w", err)}

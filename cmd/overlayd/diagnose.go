@@ -11,7 +11,7 @@ import (
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 	"github.com/overlayd/overlayd/controlplane/state"
 	"github.com/overlayd/overlayd/internal/printable"
-	"github.com/overlayd/overlayd/vtep/link"
+	"github.com/overlayd/overlayd/internal/route"
 )
 
 var _ api.Doctor = (*node)(nil)
@@ -43,7 +43,11 @@ func (n *node) examine(ctx context.Context, test bool) []*overlaydv1.Finding {
 	}
 	h := &doctor.Host{
 		VTEP: n.tun.Status(), Networks: n.tun.Networks(), Peers: n.tun.Peers(), Paths: n.tun.Paths(), Drops: n.tun.Drops(), Samples: n.tun.Samples(0),
-		Neighbor: link.IsNeighbor, Now: time.Now(),
+		Now: time.Now(),
+	}
+	h.Neighbor = func(a netip.Addr) bool {
+		r, err := route.Among(h.VTEP.Addresses, a, h.VTEP.Port)
+		return err == nil && !r.Gateway
 	}
 	if n.host != nil {
 		h.Net = n.host.Status()

@@ -17,6 +17,7 @@ import (
 
 	"github.com/overlayd/overlayd/dataplane/header"
 	"github.com/overlayd/overlayd/dataplane/mtu"
+	"github.com/overlayd/overlayd/internal/route"
 )
 
 // Route is how the kernel sends packets to one address.
@@ -30,43 +31,13 @@ type Route struct {
 }
 
 // RouteTo asks the kernel for its route to dst. The error names dst and wraps the kernel's answer, such as
-// ENETUNREACH.
+// ENETUNREACH. Routing rules that select by source address or port do not apply.
 func RouteTo(dst netip.Addr) (Route, error) { return RouteFrom(netip.Addr{}, dst) }
 
 // RouteFrom is RouteTo for packets whose source address is src; the zero Addr leaves the choice to the kernel.
 func RouteFrom(src, dst netip.Addr) (Route, error) {
-	dst = dst.Unmap()
-	if !dst.IsValid() || dst.IsUnspecified() || dst.IsMulticast() {
-		return Route{}, fmt.Errorf("find the route to %v: not the address of one host: give the peer's unicast address", dst)
-	}
-	fail := func(err error) (Route, error) {
-		return Route{}, fmt.Errorf("find the route to %v: %w%s", dst, err, routeHint(err))
-	}
-	opts := netlink.RouteGetOptions{SrcAddr: src.AsSlice()}
-	if zone := dst.Zone(); zone != "" {
-		l, err := linkByName(zone)
-		if err != nil {
-			return fail(err)
-		}
-		opts.OifIndex = l.Attrs().Index
-	}
-	r, l, err := getRoute(dst, &opts)
-	if err != nil {
-		return fail(err)
-	}
-	if !src.IsValid() {
-		var ok bool
-		if src, ok = netip.AddrFromSlice(r.Src); !ok {
-			return fail(fmt.Errorf("device %q has no %v address to send from", l.Attrs().Name, mtu.FamilyOf(dst)))
-		}
-	}
-	out := Route{Src: src.Unmap(), Device: l.Attrs().Name, Index: r.LinkIndex, MTU: mtu.UnderlayMTU(l.Attrs().MTU)}
-	if r.MTU > 0 {
-		if stated := statedMTU(dst, opts); stated > 0 {
-			out.MTU = min(out.MTU, stated)
-		}
-	}
-	return out, nil
+	r, err := route.Lookup(route.Flow{Src: src, Dst: dst})
+	return Route{Src: r.Src, Device: r.Device, Index: r.Index, MTU: mtu.UnderlayMTU(r.MTU)}, err
 }
 
 // getRoute returns the kernel's route to dst, and its device.
@@ -86,30 +57,6 @@ func getRoute(dst netip.Addr, opts *netlink.RouteGetOptions) (*netlink.Route, ne
 func IsNeighbor(dst netip.Addr) bool {
 	routes, err := netlink.RouteGet(dst.AsSlice())
 	return err == nil && len(routes) > 0 && routes[0].Gw == nil && routes[0].Via == nil
-}
-
-// statedMTU returns the MTU that the table of routes has for dst, or 0 if it has none. What the kernel has learned is not
-// in the table. A kernel that cannot be asked is taken not to have any.
-func statedMTU(dst netip.Addr, opts netlink.RouteGetOptions) mtu.UnderlayMTU {
-	opts.FIBMatch = true
-	routes, err := netlink.RouteGetWithOptions(dst.AsSlice(), &opts)
-	if err != nil || len(routes) == 0 {
-		return 0
-	}
-	return mtu.UnderlayMTU(routes[0].MTU)
-}
-
-// routeHint says what the operator can do about the kernel's refusal to name a route.
-func routeHint(err error) string {
-	switch {
-	case errors.Is(err, unix.ENETUNREACH), errors.Is(err, unix.EHOSTUNREACH):
-		return ": add a route to it, or correct the address"
-	case errors.Is(err, unix.EACCES), errors.Is(err, unix.EINVAL):
-		// Routes of the types prohibit and blackhole answer with these.
-		return ": a route or rule forbids it: see `ip route get`"
-	default:
-		return ""
-	}
 }
 
 // HasAddress reports whether a is an address of this host, and of which of its devices. When the kernel cannot

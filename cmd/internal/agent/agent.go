@@ -48,6 +48,7 @@ type VTEP interface {
 	RemoveNode(netip.Addr)
 	SetProbeKeys(keys [][]byte, self netip.Addr) error
 	OnUnknown(func())
+	Status() vtep.Status
 	Paths() []vtep.PathStatus
 	Obstacles() []string
 	Problems() []health.Problem

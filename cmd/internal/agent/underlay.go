@@ -9,6 +9,7 @@ import (
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
 	"github.com/overlayd/overlayd/controlplane/state"
 	"github.com/overlayd/overlayd/internal/health"
+	"github.com/overlayd/overlayd/internal/route"
 	"github.com/overlayd/overlayd/vtep"
 )
 
@@ -107,6 +108,18 @@ func (a *Agent) sizePackets() {
 		size = a.nodes.carries(a.vtep.Paths())
 	}
 	a.cp.SetPathMTU(size)
+}
+
+// Route returns how the VTEP would send datagrams to an address.
+func (a *Agent) Route(to netip.Addr) (route.Route, error) {
+	var s vtep.Status
+	if v := a.current(); v != nil {
+		s = v.Status()
+	}
+	if len(s.Addresses) == 0 {
+		return route.Lookup(route.Flow{Dst: to})
+	}
+	return route.Among(s.Addresses, to, s.Port)
 }
 
 // Paths returns the paths to other hosts, and the nodes that can be reached, by their IDs.

@@ -11,7 +11,6 @@ import (
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
 	"github.com/overlayd/overlayd/dataplane/mtu"
 	"github.com/overlayd/overlayd/vtep"
-	"github.com/overlayd/overlayd/vtep/link"
 )
 
 // narrow is a path that leaves less than the wanted MTU.
@@ -29,7 +28,7 @@ func (s *Service) fits(want uint32, encrypted bool) error {
 	var worst *narrow
 	paths, nodes := s.agent.Paths()
 	for _, n := range s.cp.Tables().Nodes() {
-		p := leaves(n, nodes[n.Id], paths)
+		p := s.leaves(n, nodes[n.Id], paths)
 		if p == nil {
 			continue
 		}
@@ -75,13 +74,13 @@ func (s *Service) tight() []string {
 }
 
 // leaves returns what the path to a node carries, or nil if that is not certain.
-func leaves(n *statev1.Node, stated vtep.Node, paths []vtep.PathStatus) *narrow {
+func (s *Service) leaves(n *statev1.Node, stated vtep.Node, paths []vtep.PathStatus) *narrow {
 	if !stated.Address.IsValid() { // it is this node, or it cannot be reached from here
 		return nil
 	}
 	at := slices.IndexFunc(paths, func(p vtep.PathStatus) bool { return p.Peer == stated.Address })
 	if at < 0 {
-		return routeLeaves(n.Name, stated.Candidates)
+		return s.routeLeaves(n.Name, stated.Candidates)
 	}
 	p := &paths[at]
 	switch {
@@ -95,10 +94,10 @@ func leaves(n *statev1.Node, stated vtep.Node, paths []vtep.PathStatus) *narrow 
 
 // routeLeaves returns the MTU of the route to a node that the VTEP does not probe because there are many. It uses the
 // first address with a route.
-func routeLeaves(name string, candidates []netip.Addr) *narrow {
+func (s *Service) routeLeaves(name string, candidates []netip.Addr) *narrow {
 	for _, to := range candidates {
-		if r, err := link.RouteTo(to); err == nil {
-			return deviceLeaves(name, to, r.Device, r.MTU)
+		if r, err := s.agent.Route(to); err == nil {
+			return deviceLeaves(name, to, r.Device, mtu.UnderlayMTU(r.MTU))
 		}
 	}
 	return nil

@@ -299,6 +299,13 @@ func (a *adapter) OnUnknown(f func()) {
 	}
 }
 
+func (a *adapter) Status() vtep.Status {
+	if v, ok := a.VTEP.(interface{ Status() vtep.Status }); ok {
+		return v.Status()
+	}
+	return vtep.Status{}
+}
+
 func (a *adapter) Obstacles() []string {
 	if v, ok := a.VTEP.(Outside); ok {
 		return v.Obstacles()

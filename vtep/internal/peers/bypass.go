@@ -42,17 +42,13 @@ func (b *bypass) equal(o *bypass) bool {
 
 // publish hands the destinations of all peers to the workers and the fast path.
 func (t *Table) publish() {
-	var locals []netip.Addr
-	for _, e := range t.host.endpoints {
-		locals = append(locals, e.Local)
-	}
 	dests, direct := make([]underlay.Destination, len(t.peers)), make([]*fastpath.Way, len(t.peers))
 	for id, p := range t.peers {
 		e := t.host.endpoints.from(p.status.Local, p.status.Remote)
 		dests[id] = underlay.NewDestination(e, p.status.Remote, t.cfg.Port)
 		dests[id].Whole, direct[id] = p.bypass.between(e, p.status.Remote)
 	}
-	t.cfg.Publish(locals, dests, direct)
+	t.cfg.Publish(t.host.endpoints.addresses(), dests, direct)
 }
 
 // updateBypasses updates the bypasses of some peers, and reports whether any has changed.

@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/overlayd/overlayd/dataplane/mtu"
+	"github.com/overlayd/overlayd/internal/route"
 	"github.com/overlayd/overlayd/vtep/link"
 	"github.com/overlayd/overlayd/vtep/underlay"
 )
@@ -34,6 +35,13 @@ func (all Endpoints) At(a netip.Addr) *underlay.Endpoint {
 	return nil
 }
 
+func (all Endpoints) addresses() (locals []netip.Addr) {
+	for _, e := range all {
+		locals = append(locals, e.Local)
+	}
+	return locals
+}
+
 // from returns the endpoint at local, or else the first one of remote's family, or nil.
 func (all Endpoints) from(local, remote netip.Addr) *underlay.Endpoint {
 	if e := all.At(local); e != nil {
@@ -49,6 +57,7 @@ func (all Endpoints) from(local, remote netip.Addr) *underlay.Endpoint {
 
 // host is the local side of all paths. It has its own lock, because the prober must not wait for the Table.
 type host struct {
+	port      uint16 // of VXLAN at the peers
 	mu        sync.RWMutex
 	endpoints Endpoints // written with Table.mu held, too
 	taps      sync.Map  // names of the TAPs that are interfaces of the host
@@ -59,28 +68,19 @@ func (h *host) isTAP(device string) bool {
 	return ok
 }
 
-// route returns how the host sends to remote. The source is that of the kernel's route if there is an endpoint at it, and
-// otherwise the first local address of the family.
+// route returns how the host sends datagrams to remote, and from which of its endpoints.
 func (h *host) route(remote netip.Addr) (link.Route, error) {
-	r, err := link.RouteTo(remote)
-	if err != nil {
-		return r, err
-	}
 	h.mu.RLock()
-	e, own := h.endpoints.from(r.Src, remote), h.endpoints.At(remote) != nil
+	locals := h.endpoints.addresses()
 	h.mu.RUnlock()
+	found, err := route.Among(locals, remote, h.port)
+	r := link.Route{Src: found.Src, Device: found.Device, Index: found.Index, MTU: mtu.UnderlayMTU(found.MTU)}
 	switch {
-	case e == nil:
-		return r, fmt.Errorf("this host has no %v address in its underlay", mtu.FamilyOf(remote))
-	case own:
+	case err != nil:
+		return r, err
+	case slices.Contains(locals, remote):
 		return r, fmt.Errorf("%v is an address of this host", remote)
-	case e.Local != r.Src:
-		if from, err := link.RouteFrom(e.Local, remote); err == nil {
-			r = from
-		}
-		r.Src = e.Local
-	}
-	if h.isTAP(r.Device) {
+	case h.isTAP(r.Device):
 		return r, fmt.Errorf("the route to %v leads into the overlay itself (%s): use overlay addresses that no peer has", remote, r.Device)
 	}
 	return r, nil
@@ -115,15 +115,15 @@ func (t *Table) SetEndpoints(endpoints Endpoints) {
 	t.feed()
 }
 
-// Sources returns the source address of the route to the first peer of each family that has a route.
-func Sources(peers []netip.Addr) (found []netip.Addr, err error) {
+// Sources returns the source address of the route to a UDP port of the first peer of each family that has a route.
+func Sources(peers []netip.Addr, port uint16) (found []netip.Addr, err error) {
 	err = ErrNoPeers
 	for _, p := range peers {
 		if slices.ContainsFunc(found, func(a netip.Addr) bool { return mtu.FamilyOf(a) == mtu.FamilyOf(p) }) {
 			continue
 		}
-		var r link.Route
-		if r, err = link.RouteTo(p); err == nil {
+		var r route.Route
+		if r, err = route.Lookup(route.Flow{Dst: p, Port: port}); err == nil {
 			found = append(found, r.Src)
 		}
 	}
@@ -138,7 +138,7 @@ func Sources(peers []netip.Addr) (found []netip.Addr, err error) {
 func (t *Table) Sources(reread bool) ([]netip.Addr, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	found, err := Sources(t.members())
+	found, err := Sources(t.members(), t.cfg.Port)
 	if t.Prober == nil { // only probes choose among several addresses
 		return found, err
 	}
@@ -146,7 +146,7 @@ func (t *Table) Sources(reread bool) ([]netip.Addr, error) {
 		if _, cached := t.sources[name]; reread || !cached {
 			t.sources[name] = nil
 			for _, a := range t.nodes[name].Candidates {
-				if r, err := link.RouteTo(a); err == nil && r.Device != "lo" {
+				if r, err := route.Lookup(route.Flow{Dst: a, Port: t.cfg.Port}); err == nil && r.Device != "lo" {
 					t.sources[name] = append(t.sources[name], r.Src)
 				}
 			}

@@ -90,7 +90,7 @@ type peer struct {
 // New returns a Table without peers, for a VTEP with these endpoints.
 func New(cfg Config, endpoints Endpoints) (*Table, error) {
 	t := &Table{
-		cfg: cfg, host: host{endpoints: endpoints}, wake: loop.NewSignal(),
+		cfg: cfg, host: host{port: cfg.Port, endpoints: endpoints}, wake: loop.NewSignal(),
 		nodes: map[netip.Addr]Node{}, sources: map[netip.Addr][]netip.Addr{},
 		probed: map[netip.Addr]*probed{}, proven: map[netip.Addr]provenPath{},
 		networks: map[string]*network{}, alone: map[string]bool{}, resized: map[string]bool{},
