@@ -14,6 +14,7 @@ import (
 	"github.com/vishvananda/netlink"
 
 	"github.com/overlayd/overlayd/internal/holders"
+	"github.com/overlayd/overlayd/internal/vxlans"
 )
 
 // DeviceOwner describes for an error message what the device is and, when it is a TAP, which processes have it
@@ -66,11 +67,15 @@ func UDPPortOwner(a netip.AddrPort) string {
 		return join(names)
 	}
 	// No process has it open: a socket of the kernel's own. Its devices say which port is theirs.
-	links, _ := netlink.LinkList() // the answer is only less exact without them
+	devices, _ := vxlans.List() // the answer is only less exact without them
+	devices = slices.DeleteFunc(devices, func(d vxlans.Device) bool {
+		return d.Port != a.Port() || !d.Up || !d.Serves(a.Addr()) && a.Addr() != netip.IPv6Unspecified()
+	})
+	if len(devices) > 0 {
+		return join(vxlans.Owners(devices))
+	}
+	links, _ := netlink.LinkList()
 	for _, l := range links {
-		if d, ok := l.(*netlink.Vxlan); ok && d.Port == int(a.Port()) {
-			return "vxlan device " + d.Name
-		}
 		if d, ok := l.(*netlink.Geneve); ok && d.Dport == a.Port() {
 			return "geneve device " + d.Name
 		}
