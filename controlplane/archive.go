@@ -62,6 +62,9 @@ func (n *Node) recreate(ctx context.Context, in io.Reader, o Options) (index uin
 	if err != nil {
 		return 0, fmt.Errorf("the authority of the backup: %w", err)
 	}
+	if err := n.cfg.backupPort(l, o, store.Nodes()); err != nil {
+		return 0, err
+	}
 	l.ClusterID = store.ClusterID()
 	l.Joined = math.MaxUint64 // the state of the backup does not know this node; that is no removal
 	for store.NodeByName(l.Name) != nil {
@@ -78,7 +81,7 @@ func (n *Node) recreate(ctx context.Context, in io.Reader, o Options) (index uin
 		if _, err := f.Seek(0, io.SeekStart); err != nil {
 			return nil, err
 		}
-		result, err := s.Recreate(ctx, f, l.wire(n.cfg.VXLANPort, m.creds.Load(), statev1.Role_ROLE_MANAGER))
+		result, err := s.Recreate(ctx, f, l.wire(m.self.VXLANPort, m.creds.Load(), statev1.Role_ROLE_MANAGER))
 		if err == nil {
 			index = s.Store.Index()
 			m.file.set(func(l *local) { l.Joined = result.Index })

@@ -93,7 +93,7 @@ func TestJoinClaims(t *testing.T) {
 	m := a.member.Load()
 	join := func(change func(*peerv1.JoinRequest)) (*peerv1.JoinResponse, error) {
 		node := &statev1.Node{
-			Id: identity.NewID(), Name: "x", Role: boss, Addresses: []string{"192.0.2.7"}, ControlPort: 1, GossipPort: 2, VxlanPort: 3,
+			Id: identity.NewID(), Name: "x", Role: boss, Addresses: []string{"192.0.2.7"}, ControlPort: 1, GossipPort: 2, VxlanPort: DefaultVXLANPort,
 			PublicKey: m.creds.Load().PublicKey(), Availability: statev1.Availability_AVAILABILITY_DRAIN,
 		}
 		req := &peerv1.JoinRequest{TokenSecret: parse(tokens.Worker).Secret, CertificateRequest: csr, Node: node, Rules: state.RulesVersion}

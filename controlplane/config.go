@@ -29,9 +29,13 @@ type Config struct {
 	Listen      netip.Addr       // the only local address on which to listen; zero = all
 	ControlPort uint16           // TCP, for the API between nodes and Raft; 0 = DefaultControlPort
 	GossipPort  uint16           // TCP and UDP; 0 = DefaultGossipPort
-	VXLANPort   uint16           // UDP, told to the other nodes; 0 = DefaultVXLANPort
+	VXLANPort   uint16           // UDP; 0 = that of the cluster, as Options allow, or else DefaultVXLANPort
 	Timing      consensus.Timing // of Raft; zero = its defaults
 	Log         *slog.Logger     // nil = slog.Default()
+
+	// ForeignVNIs returns the VNIs that other programs use on a UDP port of this host. If there are any, new networks get
+	// their VNI from a range far from the default one. nil = there are none.
+	ForeignVNIs func(port uint16) []uint32
 
 	// Simulation is for tests in virtual time; nil = the node lives on this host.
 	Simulation *Simulation
@@ -46,11 +50,10 @@ func (c *Config) complete() error {
 	}
 	c.ControlPort = cmp.Or(c.ControlPort, DefaultControlPort)
 	c.GossipPort = cmp.Or(c.GossipPort, DefaultGossipPort)
-	c.VXLANPort = cmp.Or(c.VXLANPort, DefaultVXLANPort)
 	if c.ControlPort == c.GossipPort {
 		return fmt.Errorf("control plane: the control port and the gossip port are both %d: both use TCP, choose two", c.ControlPort)
 	}
-	if c.GossipPort == c.VXLANPort {
+	if c.GossipPort == cmp.Or(c.VXLANPort, DefaultVXLANPort) {
 		return fmt.Errorf("control plane: the gossip port and the VXLAN port are both %d: both use UDP, choose two", c.GossipPort)
 	}
 	c.Log = cmp.Or(c.Log, slog.Default())

@@ -22,6 +22,7 @@
 //   - internal/manager: the Raft server, the way of a command to the leader, and the leader's duties
 //   - internal/clone: two hosts with one identity
 //   - credentials.go: this node's certificate and gossip keys; gossiper.go: the running gossip; local.go: node.json
+//   - vxlanport.go: how a new member gets the cluster's VXLAN port
 //
 // calls.go has the requests of this node to others, and handlers.go the answers to theirs. Any two nodes give each
 // other the keys of encrypted networks, without a manager (sealkeys.go).

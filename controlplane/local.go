@@ -15,9 +15,22 @@ import (
 	"github.com/overlayd/overlayd/controlplane/internal/peer"
 )
 
-// localVersion is the format of the file that holds local. A later release may add keys without raising it, because
-// releases that do not know a key keep it. The first release wrote no version and drops unknown keys.
-const localVersion = 1
+// The formats of the file that holds local. A later release may add keys without a new format, because releases that do
+// not know a key keep it. The first release wrote no version and drops unknown keys.
+const (
+	localVersion = 1
+	// portVersion is the format while the node gets its VXLAN port from this file. A release that does not know the key
+	// would use another port than the cluster, so it must refuse the file.
+	portVersion = 2
+)
+
+// localVersion returns the format in which l has to be saved.
+func (c *Config) localVersion(l *local) int {
+	if c.VXLANPort == 0 && l.VXLANPort != 0 {
+		return portVersion
+	}
+	return localVersion
+}
 
 // local is what a node stores of its membership, apart from its keys and its replica.
 type local struct {
@@ -33,6 +46,8 @@ type local struct {
 	GossipKeys  [][]byte       `json:"gossip_keys"` // as last heard, the first one encrypts
 	Joined      uint64         `json:"joined"`      // index of the state as of which this node is a member
 	Machine     string         `json:"machine"`     // as machineID; "" = not known
+	// VXLANPort is the cluster's port; 0 = the default one, or the configuration had it when the node became a member.
+	VXLANPort uint16 `json:"vxlan_port,omitempty"`
 
 	others map[string]json.RawMessage // keys of the file that this release does not know; never changed
 }
@@ -54,8 +69,8 @@ func loadLocal(file string) (*local, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%s is damaged: %w: restore it, or remove the data directory and join again", file, err)
 	}
-	if l.Version > localVersion {
-		return nil, fmt.Errorf("%s is of a newer release, of version %d, and this one reads version %d: install the newer release again", file, l.Version, localVersion)
+	if l.Version > portVersion {
+		return nil, fmt.Errorf("%s is of a newer release, of version %d, and this one reads version %d: install the newer release again", file, l.Version, portVersion)
 	}
 	if l.ClusterID == "" || l.NodeID == "" || checkAddresses(l.Addresses) != nil {
 		return nil, fmt.Errorf("%s lacks the cluster, the node or an address: restore it, or remove the data directory and join again", file)
@@ -64,7 +79,7 @@ func loadLocal(file string) (*local, error) {
 }
 
 func (l *local) save(file string) error {
-	l.Version = localVersion
+	l.Version = max(l.Version, localVersion)
 	b, err := json.Marshal(l)
 	if err != nil {
 		return err

@@ -48,7 +48,7 @@ func TestLocalFile(t *testing.T) {
 		t.Errorf("%+v, %v", again, err)
 	}
 
-	write(`{"version": 2, ` + known + `}`)
+	write(`{"version": 3, ` + known + `}`)
 	if _, err := loadLocal(file); err == nil || !strings.Contains(err.Error(), "newer release") {
 		t.Errorf("a newer form: %v", err)
 	}

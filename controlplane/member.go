@@ -67,14 +67,20 @@ type member struct {
 func newMember(n *Node, l *local, creds *identity.Credentials) *member {
 	m := &member{
 		node: n, log: n.log.With("cluster", l.ClusterID, "node", l.NodeID), file: &localFile{path: n.cfg.localFile(), local: *l},
-		self:    peer.Self{ID: l.NodeID, ClusterID: l.ClusterID, Addresses: l.Addresses, Listen: n.cfg.Listen, ControlPort: l.ControlPort, GossipPort: l.GossipPort, Version: n.cfg.rules},
+		self: peer.Self{
+			ID: l.NodeID, ClusterID: l.ClusterID, Addresses: l.Addresses, Listen: n.cfg.Listen, Version: n.cfg.rules,
+			ControlPort: l.ControlPort, GossipPort: l.GossipPort, VXLANPort: n.cfg.vxlanPort(l),
+		},
 		raftDue: loop.NewSignal(), gone: make(chan struct{}), checked: make(chan struct{}),
 	}
 	m.leave, m.markChecked = sync.OnceFunc(func() { close(m.gone) }), sync.OnceFunc(func() { close(m.checked) })
 	m.health = health.New(m.log)
 	m.peers = &peer.Client{Creds: identity.NewCurrent(creds), Network: n.cfg.Simulation.network(), Log: m.log}
 	m.sync = replica.NewSyncer(n.replica, m.peers, m.health)
-	m.manager = &manager.Manager{Peers: m.peers, Replica: m.sync, Health: m.health, Dir: n.cfg.raftDir(), Timing: n.cfg.Timing, KeyRest: n.cfg.rest, Propose: m.propose}
+	m.manager = &manager.Manager{
+		Peers: m.peers, Replica: m.sync, Health: m.health, Dir: n.cfg.raftDir(), Timing: n.cfg.Timing, KeyRest: n.cfg.rest,
+		Propose: m.propose, ForeignVNIs: n.cfg.ForeignVNIs,
+	}
 	m.peers.Directory = peer.Directory{Self: m.self, Replica: n.Tables(), Store: m.manager.Store, Saved: func() []peer.Manager { return m.file.get().Managers }}
 	m.peers.Creds.Vouch(m.peers.Vouch)
 	m.roleDue, m.clones = m.sync.Changes(), clone.New(m.peers, m.sync.Changes())

@@ -34,6 +34,12 @@ type Options struct {
 	Name      string       // unique among the nodes
 	Addresses []netip.Addr // candidate underlay addresses, the preferred one first
 	Choice    Choice       // how Addresses were chosen
+
+	// VXLANPort is the UDP port of the cluster that Init creates; 0 = Config.VXLANPort, or else the default.
+	VXLANPort uint16
+	// CheckVXLANPort returns why this host cannot use a port. It is called before anything is stored. If it is set and
+	// Config.VXLANPort is not, the node takes the port of the cluster that it joins or restores: see Node.VXLANPort.
+	CheckVXLANPort func(port uint16) error
 }
 
 // Choice says how the addresses of a node were chosen, so that they can be chosen again when the host's addresses
@@ -57,6 +63,9 @@ func (n *Node) Init(ctx context.Context, o Options) (Tokens, error) {
 	if err != nil {
 		return Tokens{}, err
 	}
+	if err := n.cfg.firstPort(l, o); err != nil {
+		return Tokens{}, err
+	}
 	l.ClusterID = identity.NewID()
 	authority, err := identity.NewAuthority(l.ClusterID, time.Now())
 	if err != nil {
@@ -71,7 +80,7 @@ func (n *Node) Init(ctx context.Context, o Options) (Tokens, error) {
 	if err != nil {
 		return Tokens{}, err
 	}
-	boot := &statev1.Bootstrap{ClusterId: l.ClusterID, Node: l.wire(n.cfg.VXLANPort, m.creds.Load(), statev1.Role_ROLE_MANAGER), Secrets: secrets}
+	boot := &statev1.Bootstrap{ClusterId: l.ClusterID, Node: l.wire(m.self.VXLANPort, m.creds.Load(), statev1.Role_ROLE_MANAGER), Secrets: secrets}
 	m.create = func(ctx context.Context, s *manager.Server) (*statev1.Result, error) {
 		return s.Propose(ctx, &statev1.Command{Version: n.cfg.rules, Kind: &statev1.Command_Bootstrap{Bootstrap: boot}})
 	}
@@ -143,13 +152,16 @@ func (n *Node) Join(ctx context.Context, token string, remotes []string, o Optio
 	if err != nil {
 		return nil, err
 	}
-	req := &peerv1.JoinRequest{TokenSecret: t.Secret, CertificateRequest: csr, Node: l.wire(n.cfg.VXLANPort, nil, statev1.Role_ROLE_UNSPECIFIED), Rules: n.cfg.rules}
-	res, err := joinAny(ctx, n.cfg.Simulation.network(), t, remotes, req)
+	req := &peerv1.JoinRequest{TokenSecret: t.Secret, CertificateRequest: csr, Node: l.wire(n.cfg.vxlanPort(l), nil, statev1.Role_ROLE_UNSPECIFIED), Rules: n.cfg.rules}
+	ask := func(ctx context.Context, req *peerv1.JoinRequest) (*peerv1.JoinResponse, error) {
+		return joinAny(ctx, n.cfg.Simulation.network(), t, remotes, req)
+	}
+	res, err := n.cfg.joinOnPort(ctx, l, o, req, ask)
 	if r := peer.Refused(err); r.GetKind() == statev1.Error_KIND_EXISTS && r.Field == nameField && o.Name == "" {
 		// Hosts made from one image may share their name, which nobody chose for this node.
 		l.Name = fmt.Sprintf("%.56s-%.6s", l.Name, l.NodeID)
 		req.Node.Name = l.Name
-		res, err = joinAny(ctx, n.cfg.Simulation.network(), t, remotes, req)
+		res, err = ask(ctx, req)
 	}
 	if err != nil {
 		return nil, err
@@ -191,9 +203,9 @@ func (m *member) rejoin(ctx context.Context, t identity.Token, remotes []string,
 	}
 	self := m.peers.Replica.Node(m.self.ID)
 	if self == nil {
-		self = new(m.file.get()).wire(m.node.cfg.VXLANPort, nil, statev1.Role_ROLE_UNSPECIFIED)
+		self = new(m.file.get()).wire(m.self.VXLANPort, nil, statev1.Role_ROLE_UNSPECIFIED)
 	}
-	self.Name = cmp.Or(o.Name, self.Name)
+	self.Name, self.VxlanPort = cmp.Or(o.Name, self.Name), uint32(m.self.VXLANPort)
 	if len(o.Choice.Stated) > 0 {
 		self.Addresses = nil
 		for _, a := range o.Addresses {

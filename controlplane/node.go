@@ -87,6 +87,12 @@ func New(cfg Config) (*Node, error) {
 		return nil, &DataError{fmt.Errorf("%s is for node %s of cluster %s, but the certificate beside it is for node %s of cluster %s: restore both from one backup, or remove the data directory and join again",
 			cfg.localFile(), l.NodeID, l.ClusterID, creds.NodeID(), creds.ClusterID())}
 	}
+	if version := cfg.localVersion(l); l.VXLANPort != 0 && l.Version != version { // underlay.port was set or removed
+		l.Version = version
+		if err := l.save(cfg.localFile()); err != nil {
+			n.log.Warn("cannot save where this node gets its VXLAN port from; do not downgrade it", "error", err)
+		}
+	}
 	if err := n.replica.Load(); err != nil {
 		// The file only saves time until a manager answers.
 		n.log.Warn("cannot use the local copy of the state; fetching it again", "error", err)

@@ -12,6 +12,7 @@ import (
 
 	"github.com/overlayd/overlayd/controlplane/api"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	"github.com/overlayd/overlayd/dataplane/header"
 )
 
 func (a *app) clusterCommand() *cobra.Command {
@@ -40,6 +41,9 @@ func (a *app) printClusterStatus(res *overlaydv1.GetClusterStatusResponse) error
 	p := &paragraph{}
 	p.add("cluster", "%s", st.GetClusterId())
 	p.add("node", "%s, %s, %s", st.GetNode().GetName(), roleText(st.GetNode()), st.GetNode().GetAvailability())
+	if port := st.GetNode().GetVxlanPort(); port != 0 && port != uint32(header.VXLANPort) && isTerminal(a.stdout) {
+		p.add("VXLAN", "UDP port %d", port)
+	}
 	p.add("quorum", "%s", quorumText(st))
 	if st.GetTerm() > 0 && isTerminal(a.stdout) { // scripts rely on the lines that they get
 		p.add("term", "%d", st.GetTerm())

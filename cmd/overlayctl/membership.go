@@ -35,22 +35,33 @@ func (p *place) note(n *overlaydv1.Node) string {
 }
 
 func (a *app) initCommand() *cobra.Command {
-	var p place
+	var (
+		p    place
+		port uint32
+	)
 	cmd := &cobra.Command{
 		Use:   "init",
 		Short: "Create a cluster with this node as its first manager",
 		Long: `init creates a cluster with this node as its first manager, and prints the
 commands with which other hosts join. These commands contain tokens. Anyone who
-has the token of a role can join in that role, until you rotate it.`,
+has the token of a role can join in that role, until you rotate it.
+
+All hosts of a cluster use one UDP port for VXLAN, and joining hosts take it from
+the cluster. init fails if this host can neither have nor share that port.`,
 		Example:           "  overlayctl init --advertise 192.0.2.1",
 		Args:              exactly(),
 		ValidArgsFunction: completeNothing(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return request(cmd, a, changeTimeout, (*api.Client).Init, &overlaydv1.InitRequest{Advertise: p.advertise, Name: p.name}, func(res *overlaydv1.InitResponse) error {
+			return request(cmd, a, changeTimeout, (*api.Client).Init, &overlaydv1.InitRequest{Advertise: p.advertise, Name: p.name, VxlanPort: port}, func(res *overlaydv1.InitResponse) error {
+				if got := res.GetNode().GetVxlanPort(); port != 0 && got != port {
+					return fmt.Errorf("the daemon is of an older release that ignores --vxlan-port, and has created the cluster on port %d: run `overlayctl leave --destroy-cluster`, upgrade overlayd and run init again", got)
+				}
 				return a.answer(res, "%s is now the first manager of the cluster %s.%s\n\n%s", res.GetNode().GetName(), res.ClusterId, p.note(res.Node), strings.TrimSuffix(joinText(res.GetTokens()), "\n"))
 			})
 		},
 	}
+	cmd.Flags().Uint32Var(&port, "vxlan-port", 0, "UDP `port` of VXLAN on all hosts (default: the daemon's underlay.port, or 4789)")
+	completeFlag(cmd, "vxlan-port", completeNothing())
 	p.flags(cmd)
 	a.addOutput(cmd)
 	return cmd

@@ -83,10 +83,15 @@ func (m *member) name(stated string) string {
 func (m *member) neighbors() map[netip.Addr]doctor.Node {
 	out := map[netip.Addr]doctor.Node{}
 	self, alive := m.id(), m.cp.Alive()
+	port := m.cp.Tables().Node(self).GetVxlanPort()
 	for _, x := range m.cp.Tables().Nodes() {
 		if all := state.Addresses(x); x.Id != self && len(all) > 0 {
 			up, heard := alive[x.Id]
-			out[all[0]] = doctor.Node{Name: x.Name, Alive: up, Down: heard && !up}
+			n := doctor.Node{Name: x.Name, Alive: up, Down: heard && !up}
+			if x.VxlanPort != port {
+				n.OtherPort = uint16(x.VxlanPort)
+			}
+			out[all[0]] = n
 		}
 	}
 	return out

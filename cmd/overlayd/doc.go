@@ -13,7 +13,7 @@
 // Where to look:
 //
 //   - start and end: command.go (flags), serve.go, late.go (a host gets its VTEP when it joins a cluster), member.go
-//     (its part in one), routes.go (unreachable routes for encrypted subnets)
+//     (its part in one), port.go (other users of the VXLAN port), routes.go (unreachable routes for encrypted subnets)
 //   - what the local API shows of this host: node.go, paths.go, live.go; diagnose.go, explain.go and capture.go also
 //     ask other hosts
 //   - the cluster: packages agent and service below cmd/internal; agent/restore.go has the order of a start

@@ -34,7 +34,7 @@ type dockerEngine struct {
 
 // newDockerEngine returns nil for a daemon beside the one of this machine, as in a lab, unless the configuration asks for it. Where
 // Docker is installed, the socket is there from now on: an engine that starts meanwhile waits for the answer.
-func newDockerEngine(cfg *config.Config, c service.Containers, log *slog.Logger) (*dockerEngine, error) {
+func newDockerEngine(cfg *config.Config, c service.Containers, port func() uint16, log *slog.Logger) (*dockerEngine, error) {
 	socket := cfg.Docker.Plugin
 	if socket == "" || !cfg.PluginStated() && cfg.Socket != config.DefaultSocket {
 		return nil, nil
@@ -51,7 +51,8 @@ func newDockerEngine(cfg *config.Config, c service.Containers, log *slog.Logger)
 		}
 	}
 	if cfg.Docker.Engine != "" {
-		d.publisher = docker.NewPublisher(c, cfg.Docker.Engine, docker.Driver(socket), int(cfg.Underlay.Port), log)
+		d.publisher = docker.NewPublisher(c, cfg.Docker.Engine, docker.Driver(socket), int(port()), log)
+		d.publisher.ExclusivePort = func() uint16 { return exclusive(port()) }
 		d.namer = docker.NewNamer(c, cfg.Docker.Engine, log)
 		c.Report(d.publisher.Problems)
 		c.UseBridges(docker.NewBridges(cfg.Docker.Engine))

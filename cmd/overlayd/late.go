@@ -22,6 +22,7 @@ type late struct {
 	open       func(vtep.Config) (tunnel, error)
 	hasAddress func(netip.Addr) (string, bool)
 	cfg        vtep.Config
+	port       func() uint16 // returns the cluster's VXLAN port; nil = that of cfg
 
 	mu   sync.RWMutex
 	cur  tunnel          // nil while there is none
@@ -64,12 +65,12 @@ func (l *late) Open(addresses []netip.Addr) (agent.VTEP, error) {
 		if !slices.ContainsFunc(addresses, func(a netip.Addr) bool { return slices.Contains(have, a) }) {
 			return nil, fmt.Errorf("the networks of the configuration file use the underlay addresses %v, but this node advertises %v to the cluster: add one of these to underlay.addresses", have, addresses)
 		}
+		if err := l.onPort(l.clusterPort()); err != nil {
+			return nil, err
+		}
 		return l.cur, nil
 	}
-	cfg := l.cfg
-	if len(cfg.Underlay.Addresses) == 0 {
-		cfg.Underlay.Addresses = l.own(addresses)
-	}
+	cfg := l.configFor(addresses, l.clusterPort())
 	if len(cfg.Underlay.Addresses) == 0 {
 		return nil, fmt.Errorf("no interface of this host has one of its advertised addresses %v: add one", addresses)
 	}
@@ -77,6 +78,23 @@ func (l *late) Open(addresses []netip.Addr) (agent.VTEP, error) {
 		return nil, err
 	}
 	return l.cur, nil
+}
+
+// clusterPort returns the UDP port on which the cluster's networks are to be.
+func (l *late) clusterPort() uint16 {
+	if l.port == nil {
+		return l.cfg.Underlay.Port
+	}
+	return l.port()
+}
+
+// configFor returns the configuration of a tunnel for a node that advertises these addresses.
+func (l *late) configFor(addresses []netip.Addr, port uint16) vtep.Config {
+	cfg := l.cfg
+	if cfg.Underlay.Port = port; len(cfg.Underlay.Addresses) == 0 {
+		cfg.Underlay.Addresses = l.own(addresses)
+	}
+	return cfg
 }
 
 // own returns those of the addresses that this host has.
@@ -156,7 +174,7 @@ func (l *late) Status() vtep.Status {
 	if t := l.now(); t != nil {
 		return t.Status()
 	}
-	return vtep.Status{Port: l.cfg.Underlay.Port}
+	return vtep.Status{Port: l.clusterPort()}
 }
 
 // Tracking implements metrics.Host.

@@ -22,6 +22,7 @@ import (
 	"github.com/overlayd/overlayd/controlplane"
 	"github.com/overlayd/overlayd/controlplane/api"
 	"github.com/overlayd/overlayd/controlplane/consensus"
+	"github.com/overlayd/overlayd/internal/vxlans"
 	"github.com/overlayd/overlayd/internal/watchdog"
 	"github.com/overlayd/overlayd/vtep/link"
 )
@@ -48,18 +49,24 @@ func newMember(cfg *config.Config, tun *late, log *slog.Logger) (*member, error)
 	if err != nil {
 		return nil, err
 	}
+	var port uint16 // the cluster's, unless the configuration sets one
+	if cfg.PortConfigured() {
+		port = uint16(cfg.Underlay.Port)
+	}
 	cp, err := controlplane.New(controlplane.Config{
 		Dir:         dir,
 		Listen:      cfg.Cluster.Listen,
 		ControlPort: uint16(cfg.Cluster.ControlPort),
 		GossipPort:  uint16(cfg.Cluster.GossipPort),
-		VXLANPort:   uint16(cfg.Underlay.Port),
+		VXLANPort:   port,
+		ForeignVNIs: func(port uint16) []uint32 { return foreignVNIs(port, log) },
 		Timing:      timing(cfg.Cluster.RaftMultiplier),
 		Log:         log,
 	})
 	if err != nil {
 		return nil, err
 	}
+	tun.port = cp.VXLANPort
 	host, err := endpoint.ThisHost()
 	if err != nil {
 		return nil, err
@@ -72,9 +79,8 @@ func newMember(cfg *config.Config, tun *late, log *slog.Logger) (*member, error)
 	if cfg.NodeStated() {
 		name = cfg.Node
 	}
-	m := &member{
-		cp: cp, agent: a, serves: service.New(cp, a, clusterHost{}, name, log), at: advertise.New(cp, a, a.SelfChanged, clusterHost{}, log),
-	}
+	here := clusterHost{tun: tun, log: log}
+	m := &member{cp: cp, agent: a, serves: service.New(cp, a, here, name, log), at: advertise.New(cp, a, a.SelfChanged, here, log)}
 	m.explains = &explain.Explainer{Cluster: cp, Directory: m.serves, Host: tun.followed}
 	cp.SetExplainer(m.explains)
 	return m, nil
@@ -123,7 +129,19 @@ func (m *member) Run(ctx context.Context, dog *watchdog.Watchdog, ready func()) 
 }
 
 // clusterHost is this host as a service.Service asks for it.
-type clusterHost struct{ hostaddr.Local }
+type clusterHost struct {
+	hostaddr.Local
+	tun *late
+	log *slog.Logger
+}
+
+var _ service.PortHost = clusterHost{}
+
+func (h clusterHost) CheckPort(addresses []netip.Addr, port uint16) error {
+	return h.tun.checkPort(addresses, port)
+}
+
+func (h clusterHost) ForeignDevices(port uint16) []vxlans.Device { return foreignDevices(port, h.log) }
 
 func (clusterHost) HasAddress(a netip.Addr) (string, bool) { return link.HasAddress(a) }
 

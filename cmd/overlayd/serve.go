@@ -132,7 +132,7 @@ func serve(ctx context.Context, cfg *config.Config, sys system, log *slog.Logger
 		if sys.host != nil {
 			member.routes = newEncryptedRoutes(member.cp, log)
 		}
-		if member.docker, err = newDockerEngine(cfg, service.Containers{Service: member.serves}, log); err != nil {
+		if member.docker, err = newDockerEngine(cfg, service.Containers{Service: member.serves}, member.cp.VXLANPort, log); err != nil {
 			return failure{cfg.At("docker.plugin", err)}
 		}
 		defer member.docker.close()
@@ -147,7 +147,7 @@ func serve(ctx context.Context, cfg *config.Config, sys system, log *slog.Logger
 	}
 	if sys.host != nil {
 		shown.host = sys.host(hostnet.Config{
-			Port: uint16(cfg.Underlay.Port), Clamp: cfg.ClampMSS, Log: log,
+			CurrentPort: func() uint16 { return tun.Status().Port }, Clamp: cfg.ClampMSS, Log: log,
 			Addresses: func() []netip.Addr { return tun.Status().Addresses },
 		})
 		defer func() { err = errors.Join(err, shown.host.Close()) }()

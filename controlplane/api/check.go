@@ -23,6 +23,9 @@ const (
 )
 
 func checkInit(req *overlaydv1.InitRequest) error {
+	if req.VxlanPort > 65535 {
+		return Errorf(Invalid, "vxlan_port", "%d is out of range; choose from 1 to 65535", req.VxlanPort)
+	}
 	return cmp.Or(checkAdvertise(req.Advertise), checkName("name", req.Name))
 }
 

@@ -29,6 +29,8 @@ var (
 type Config struct {
 	Port      uint16              // UDP port of VXLAN
 	Addresses func() []netip.Addr // of the underlay, as they are now
+	// CurrentPort replaces Port if it is set. The port may change whenever the addresses do.
+	CurrentPort func() uint16
 	// Clamp names other programs' bridges whose connections get their MSS clamped. A name that ends in * is a prefix.
 	Clamp []string
 	Log   *slog.Logger
@@ -42,6 +44,7 @@ type Host struct {
 
 	mu        sync.Mutex
 	untracked []netip.Addr      // the addresses that the rules for VXLAN name
+	port      uint16            // and their port
 	last      map[string]uint64 // loss counters at the last check, by kind; nil before the first
 	lost      map[string]loss   // the latest loss of each kind
 	twins     []twin            // as of the last check
@@ -84,23 +87,26 @@ func (h *Host) clamp() {
 
 // untrack adapts the rules for VXLAN to the addresses of the underlay.
 func (h *Host) untrack() {
-	now := h.cfg.Addresses()
+	now, port := h.cfg.Addresses(), h.cfg.Port
+	if h.cfg.CurrentPort != nil {
+		port = h.cfg.CurrentPort()
+	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if slices.Equal(now, h.untracked) {
+	if slices.Equal(now, h.untracked) && (len(now) == 0 || port == h.port) {
 		return
 	}
 	var err error
 	if len(now) == 0 {
 		err = h.table.Remove(vxlanPart)
 	} else {
-		err = h.table.Set(vxlanPart, untracked(now, h.cfg.Port))
+		err = h.table.Set(vxlanPart, untracked(now, port))
 	}
 	if err != nil {
 		h.cfg.Log.Debug("cannot exempt VXLAN from connection tracking", "error", err)
 		return
 	}
-	h.untracked = slices.Clone(now)
+	h.untracked, h.port = slices.Clone(now), port
 }
 
 // Run maintains the rules and monitors the host until ctx ends. moved wakes it when the addresses of the underlay change.

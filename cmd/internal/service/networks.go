@@ -75,6 +75,9 @@ func (s *Service) CreateNetwork(ctx context.Context, req *overlaydv1.CreateNetwo
 	if err != nil {
 		return nil, convert.APIError(err)
 	}
+	if req.Vni != 0 {
+		warnings = append(warnings, s.vniWarnings(req.Name, req.Vni)...)
+	}
 	return &overlaydv1.CreateNetworkResponse{Network: s.showNetwork(res.Network), Warnings: slices.Concat(warnings, s.subnetWarnings(res.Network), s.tight())}, nil
 }
 

@@ -67,6 +67,9 @@ func (s *Service) show(n *statev1.Node, raft controlplane.RaftStatus) *overlaydv
 		Endpoints: containers(s.cp.Tables().Endpoints("", n.Id)), Joined: n.Joined, Self: n.Id == self,
 	}
 	out.Addresses = convert.Texts(state.Addresses(n))
+	if out.Self {
+		out.VxlanPort = uint32(s.cp.VXLANPort()) // the configuration may have changed since the node joined
+	}
 	if n.Role == statev1.Role_ROLE_MANAGER {
 		out.Role = api.RoleManager
 	}

@@ -47,6 +47,7 @@ func (s *Service) Init(ctx context.Context, req *overlaydv1.InitRequest) (*overl
 	if err != nil {
 		return nil, err
 	}
+	o.VXLANPort = uint16(req.VxlanPort)
 	tokens, err := s.cp.Init(ctx, o)
 	if err != nil {
 		return nil, convert.APIError(err)
@@ -87,7 +88,11 @@ func (s *Service) joined(ctx context.Context) (cluster string, self *overlaydv1.
 // options finds out under which addresses this node appears.
 func (s *Service) options(stated []string, name string, remotes []string) (controlplane.Options, error) {
 	addresses, choice, err := advertise.Candidates(s.host, stated, remotes)
-	return controlplane.Options{Name: cmp.Or(name, s.name), Addresses: addresses, Choice: choice}, err
+	o := controlplane.Options{Name: cmp.Or(name, s.name), Addresses: addresses, Choice: choice}
+	if host, able := s.host.(PortHost); able {
+		o.CheckVXLANPort = func(port uint16) error { return host.CheckPort(addresses, port) }
+	}
+	return o, err
 }
 
 // Leave takes this host out of its cluster.

@@ -238,5 +238,8 @@ func (c *Config) configured(path string) bool {
 // PluginStated reports whether the socket for the Docker engine was stated, and is not just the default.
 func (c *Config) PluginStated() bool { return c.configured("docker.plugin") }
 
+// PortConfigured reports whether the VXLAN port was configured, and is not just the default.
+func (c *Config) PortConfigured() bool { return c.configured("underlay.port") }
+
 // NodeStated reports whether the name of the node was stated, and is not just that of the host.
 func (c *Config) NodeStated() bool { return c.configured("node") }

@@ -22,6 +22,10 @@ const labelNetwork = "overlayd.network"
 
 // Publisher makes a Docker network for each network of the cluster, and removes it when that is gone.
 type Publisher struct {
+	// ExclusivePort, if set before Run, replaces the port that NewPublisher got. It returns the UDP port that overlayd keeps
+	// from Docker's own overlay at the moment, or 0 if they can share it.
+	ExclusivePort func() uint16
+
 	cluster Cluster
 	engine  engine
 	driver  string

@@ -84,10 +84,16 @@ func (p *Publisher) lookAtPort(ctx context.Context, there []engineNetwork, probl
 	if !slices.ContainsFunc(there, func(n engineNetwork) bool { return n.Name == ingress && n.Scope == scopeSwarm }) {
 		return
 	}
+	port := p.port
+	if p.ExclusivePort != nil {
+		if port = int(p.ExclusivePort()); port == 0 {
+			return
+		}
+	}
 	var info struct {
 		Swarm struct{ Cluster struct{ DataPathPort int } }
 	}
-	if err := p.engine.do(ctx, http.MethodGet, "/info", nil, &info); err == nil && info.Swarm.Cluster.DataPathPort == p.port {
-		problems[ingress] = fmt.Sprintf("the Docker Swarm wants UDP port %d for its own overlay networks, and overlayd has it: containers on these networks do not start: make the Swarm anew by `docker swarm init --data-path-port %d`, or give overlayd another underlay.port on all hosts", p.port, p.port+1)
+	if err := p.engine.do(ctx, http.MethodGet, "/info", nil, &info); err == nil && info.Swarm.Cluster.DataPathPort == port {
+		problems[ingress] = fmt.Sprintf("the Docker Swarm wants UDP port %d for its own overlay networks, and overlayd has it: containers on these networks do not start: make the Swarm anew by `docker swarm init --data-path-port %d`, or give overlayd another underlay.port on all hosts", port, port+1)
 	}
 }

@@ -32,6 +32,8 @@ type Host struct {
 type Node struct {
 	Name        string
 	Alive, Down bool // whether its gossip is heard; neither if that is not known yet
+	// OtherPort is the VXLAN port with which it joined, if this host joined with another one.
+	OtherPort uint16
 }
 
 // findings gathers them, the causes before what follows from them.

@@ -56,6 +56,11 @@ func (h *Host) reach(f *findings) {
 		problem := cmp.Or(s.Problem, Silence(p.Candidates))
 		switch node, inCluster := h.Nodes[p.Peer]; {
 		case node.Down: // that is said of the cluster
+		case node.Alive && (never || Silence(p.Candidates) != "") && node.OtherPort != 0 && node.OtherPort != h.VTEP.Port:
+			note(p.Peer, kind{
+				api.WeightLoss, "vxlan_port", fmt.Sprintf("nothing comes from there: the node joined with UDP port %d for VXLAN, and this host uses %d", node.OtherPort, h.VTEP.Port), cutOff,
+				"set underlay.port to the cluster's port on the host that differs, and restart overlayd there",
+			})
 		case node.Alive && (never || Silence(p.Candidates) != ""):
 			note(p.Peer, kind{
 				api.WeightLoss, "vxlan_port", fmt.Sprintf("UDP port %d is closed: nothing comes from there, though the node answers on other ports", h.VTEP.Port), cutOff,

@@ -129,7 +129,7 @@ func (c *Cluster) Init(_ context.Context, req *overlaydv1.InitRequest) (*overlay
 	}
 	c.c.ID = c.id()
 	n := c.addSelf(req.Name, api.RoleManager, req.Advertise)
-	n.ManagerStatus = api.ManagerLeader
+	n.ManagerStatus, n.VxlanPort = api.ManagerLeader, cmp.Or(req.VxlanPort, n.VxlanPort)
 	c.c.Worker, c.c.Manager = token(api.RoleWorker, 1), token(api.RoleManager, 1)
 	return &overlaydv1.InitResponse{ClusterId: c.c.ID, Node: proto.CloneOf(n), Tokens: c.tokens("")}, nil
 }

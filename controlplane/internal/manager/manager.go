@@ -40,6 +40,8 @@ type Manager struct {
 	Follow func(context.Context) (*peerv1.FollowResponse, error)
 	// Propose applies a command through whichever node leads.
 	Propose func(context.Context, *statev1.Command) (*statev1.Result, error)
+	// ForeignVNIs returns the VNIs that other programs use on a UDP port of this host. It may be nil.
+	ForeignVNIs func(port uint16) []uint32
 
 	server atomic.Pointer[Server]
 	stream atomic.Pointer[streamLayer] // takes incoming Raft connections; set before server, and cleared after it

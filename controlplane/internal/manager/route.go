@@ -60,6 +60,7 @@ func (m *Manager) ReadIndex(ctx context.Context, forwarded bool) (index uint64, 
 
 // Route applies a command if this node leads, and otherwise forwards it to the leader or to a manager.
 func (m *Manager) Route(ctx context.Context, req *peerv1.ProposeRequest) (*peerv1.ProposeResponse, error) {
+	m.avoidForeignVNIs(req.Command)
 	first := !req.Forwarded
 	res, err := m.route(ctx, req)
 	if s := m.Server(); err == nil && s != nil && first && req.Forwarded && s.grantForLeader(ctx, req.Command, res.GetResult().GetError()) {

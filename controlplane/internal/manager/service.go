@@ -127,6 +127,11 @@ func (m *Manager) Join(ctx context.Context, req *peerv1.JoinRequest) (*peerv1.Jo
 		if node.Availability = old.Availability; old.Role != role {
 			return nil, peer.ToWire(peer.Refusef("node %s is a %s of this cluster: use the token for that role", old.Name, peer.RoleName(old.Role)))
 		}
+	} else if port := uint32(m.Peers.Self.VXLANPort); node.VxlanPort != port {
+		if req.AnyVxlanPort {
+			return &peerv1.JoinResponse{CaCertificate: secrets.CaCertificate, VxlanPort: port}, nil
+		}
+		return nil, peer.ToWire(peer.Refusef("the cluster uses UDP port %d for VXLAN, and overlayd on the host that joins uses %d: set underlay.port to %[1]d in its configuration, and restart it", port, node.VxlanPort))
 	}
 	res, err := m.Route(ctx, &peerv1.ProposeRequest{Command: addNode(node)})
 	if err != nil {

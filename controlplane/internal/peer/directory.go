@@ -35,6 +35,7 @@ type Self struct {
 	Addresses               []netip.Addr // when the node joined
 	Listen                  netip.Addr   // the only local address on which it listens; zero = all
 	ControlPort, GossipPort uint16
+	VXLANPort               uint16
 	Version                 uint32 // the newest cluster version that it knows
 }
 

@@ -147,8 +147,9 @@ func (x *ErrorInfo) GetField() string {
 
 type InitRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Advertise     []string               `protobuf:"bytes,1,rep,name=advertise,proto3" json:"advertise,omitempty"` // IP addresses of this host for the others, the preferred one first; none = the daemon's choice
-	Name          string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`           // of this node; empty = the daemon's choice
+	Advertise     []string               `protobuf:"bytes,1,rep,name=advertise,proto3" json:"advertise,omitempty"`                   // IP addresses of this host for the others, the preferred one first; none = the daemon's choice
+	Name          string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`                             // of this node; empty = the daemon's choice
+	VxlanPort     uint32                 `protobuf:"varint,3,opt,name=vxlan_port,json=vxlanPort,proto3" json:"vxlan_port,omitempty"` // UDP, of all nodes; 0 = the daemon's underlay.port, or 4789
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -195,6 +196,13 @@ func (x *InitRequest) GetName() string {
 		return x.Name
 	}
 	return ""
+}
+
+func (x *InitRequest) GetVxlanPort() uint32 {
+	if x != nil {
+		return x.VxlanPort
+	}
+	return 0
 }
 
 type InitResponse struct {
@@ -3382,10 +3390,12 @@ const file_overlayd_v1_cluster_proto_rawDesc = "" +
 	"\vKIND_IN_USE\x10\x06\x12\x10\n" +
 	"\fKIND_REFUSED\x10\a\x12\x14\n" +
 	"\x10KIND_UNAVAILABLE\x10\b\x12\x13\n" +
-	"\x0fKIND_NOT_MEMBER\x10\t\"?\n" +
+	"\x0fKIND_NOT_MEMBER\x10\t\"^\n" +
 	"\vInitRequest\x12\x1c\n" +
 	"\tadvertise\x18\x01 \x03(\tR\tadvertise\x12\x12\n" +
-	"\x04name\x18\x02 \x01(\tR\x04name\"\x85\x01\n" +
+	"\x04name\x18\x02 \x01(\tR\x04name\x12\x1d\n" +
+	"\n" +
+	"vxlan_port\x18\x03 \x01(\rR\tvxlanPort\"\x85\x01\n" +
 	"\fInitResponse\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12%\n" +

@@ -29,6 +29,7 @@ type JoinRequest struct {
 	CertificateRequest []byte                 `protobuf:"bytes,2,opt,name=certificate_request,json=certificateRequest,proto3" json:"certificate_request,omitempty"` // PKCS 10, DER
 	Node               *v1.Node               `protobuf:"bytes,3,opt,name=node,proto3" json:"node,omitempty"`                                                       // ID, name, addresses and ports; the role comes from the token
 	Rules              uint32                 `protobuf:"varint,4,opt,name=rules,proto3" json:"rules,omitempty"`                                                    // version of the rules of the state that the host knows; 0 = 1
+	AnyVxlanPort       bool                   `protobuf:"varint,5,opt,name=any_vxlan_port,json=anyVxlanPort,proto3" json:"any_vxlan_port,omitempty"`                // the host can switch to the cluster's port, if that is not the one in node
 	unknownFields      protoimpl.UnknownFields
 	sizeCache          protoimpl.SizeCache
 }
@@ -91,6 +92,13 @@ func (x *JoinRequest) GetRules() uint32 {
 	return 0
 }
 
+func (x *JoinRequest) GetAnyVxlanPort() bool {
+	if x != nil {
+		return x.AnyVxlanPort
+	}
+	return false
+}
+
 type JoinResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Certificate   []byte                 `protobuf:"bytes,1,opt,name=certificate,proto3" json:"certificate,omitempty"` // DER
@@ -99,6 +107,8 @@ type JoinResponse struct {
 	GossipKeys    [][]byte               `protobuf:"bytes,4,rep,name=gossip_keys,json=gossipKeys,proto3" json:"gossip_keys,omitempty"`
 	Managers      []*Manager             `protobuf:"bytes,5,rep,name=managers,proto3" json:"managers,omitempty"`
 	Authorities   [][]byte               `protobuf:"bytes,6,rep,name=authorities,proto3" json:"authorities,omitempty"` // as in GetKeysResponse
+	// Set only in answer to any_vxlan_port, with ca_certificate alone: the host has not joined, and has to ask again with this port.
+	VxlanPort     uint32 `protobuf:"varint,7,opt,name=vxlan_port,json=vxlanPort,proto3" json:"vxlan_port,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -173,6 +183,13 @@ func (x *JoinResponse) GetAuthorities() [][]byte {
 		return x.Authorities
 	}
 	return nil
+}
+
+func (x *JoinResponse) GetVxlanPort() uint32 {
+	if x != nil {
+		return x.VxlanPort
+	}
+	return 0
 }
 
 // Manager is where a manager can be asked.
@@ -1254,12 +1271,13 @@ var File_overlayd_peer_v1_peer_proto protoreflect.FileDescriptor
 
 const file_overlayd_peer_v1_peer_proto_rawDesc = "" +
 	"\n" +
-	"\x1boverlayd/peer/v1/peer.proto\x12\x10overlayd.peer.v1\x1a\x1doverlayd/state/v1/state.proto\x1a\x18overlayd/v1/doctor.proto\"\xa4\x01\n" +
+	"\x1boverlayd/peer/v1/peer.proto\x12\x10overlayd.peer.v1\x1a\x1doverlayd/state/v1/state.proto\x1a\x18overlayd/v1/doctor.proto\"\xca\x01\n" +
 	"\vJoinRequest\x12!\n" +
 	"\ftoken_secret\x18\x01 \x01(\tR\vtokenSecret\x12/\n" +
 	"\x13certificate_request\x18\x02 \x01(\fR\x12certificateRequest\x12+\n" +
 	"\x04node\x18\x03 \x01(\v2\x17.overlayd.state.v1.NodeR\x04node\x12\x14\n" +
-	"\x05rules\x18\x04 \x01(\rR\x05rules\"\xfe\x01\n" +
+	"\x05rules\x18\x04 \x01(\rR\x05rules\x12$\n" +
+	"\x0eany_vxlan_port\x18\x05 \x01(\bR\fanyVxlanPort\"\x9d\x02\n" +
 	"\fJoinResponse\x12 \n" +
 	"\vcertificate\x18\x01 \x01(\fR\vcertificate\x12%\n" +
 	"\x0eca_certificate\x18\x02 \x01(\fR\rcaCertificate\x12+\n" +
@@ -1267,7 +1285,9 @@ const file_overlayd_peer_v1_peer_proto_rawDesc = "" +
 	"\vgossip_keys\x18\x04 \x03(\fR\n" +
 	"gossipKeys\x125\n" +
 	"\bmanagers\x18\x05 \x03(\v2\x19.overlayd.peer.v1.ManagerR\bmanagers\x12 \n" +
-	"\vauthorities\x18\x06 \x03(\fR\vauthorities\"3\n" +
+	"\vauthorities\x18\x06 \x03(\fR\vauthorities\x12\x1d\n" +
+	"\n" +
+	"vxlan_port\x18\a \x01(\rR\tvxlanPort\"3\n" +
 	"\aManager\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\"D\n" +
