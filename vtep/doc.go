@@ -12,7 +12,7 @@
 //     (masquerade, DNAT for published ports); resolver.go (DNS)
 //   - MTUs: mtu.go (of a network's interfaces), package internal/peers (what the paths carry)
 //   - remote hosts: peers.go and package internal/peers (addresses, routes, probes), keys.go (encryption),
-//     package internal/trains; this host's addresses: readdress.go
+//     package internal/trains; this host's addresses: readdress.go; its sockets: endpoint.go and package internal/steer
 //   - repairs: reconcile.go. Start and end: vtep.go, run.go, restart.go, features.go, validate.go
 //   - for operators: snapshot.go, status.go; package internal/trace follows and captures packets
 //
@@ -24,6 +24,7 @@
 //   - watch, one: when links, addresses or routes change, it derives the MTUs again, moves to another underlay
 //     address if necessary, and wakes the prober.
 //   - ports, one: after watch, tells reconcile which gateway interfaces somebody has changed.
+//   - sharing, one: after watch, lists the other VXLAN devices on the port; see package internal/steer.
 //   - age, one: removes learned MAC addresses that have been silent.
 //   - announcer, one: tells containers of this host when an IP address has moved to another station.
 //   - keys, one: requests keys for encrypted networks and drops expired ones; see package internal/keys.

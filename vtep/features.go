@@ -23,6 +23,7 @@ const (
 	FeatureBulkPoll      = "bulk-poll"           // a worker does not sleep between superframes that come fast
 	FeaturePrecedence    = "precedence"          // workers run before other programs
 	FeatureFastPath      = "fast-path"           // known pairs of stations are forwarded in the kernel, by BPF
+	FeatureTunnelGRO     = "tunnel-gro"          // a kernel VXLAN socket holds the port, for the card's GRO and for sharing
 	FeaturePathProbes    = "path-probes"         // proof of what each path carries, and of which address is best
 	FeaturePortGuard     = "port-guard"          // nftables rules that keep containers of one host from posing as each other
 	FeatureDNS           = "dns"                 // a DNS server for the containers of each network, at an address of its own
@@ -47,6 +48,7 @@ var featureTable = []struct {
 	{name: FeatureBulkPoll},
 	{name: FeaturePrecedence},
 	{FeatureFastPath, []string{FeatureTAPVNet, FeatureTAPTSO, FeatureTAPUSO}},
+	{FeatureTunnelGRO, []string{FeatureFastPath, FeatureSourcePorts}},
 	{name: FeaturePathProbes},
 	{name: FeaturePortGuard},
 	{name: FeatureDNS},
@@ -96,10 +98,13 @@ func (f *features) followNeeds() {
 	}
 }
 
-func (f *features) on(name string) bool {
+func (f *features) on(name string) bool { return f.whyOff(name) == "" }
+
+// whyOff returns why a feature is off, or "".
+func (f *features) whyOff(name string) string {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return f.off[name] == ""
+	return f.off[name]
 }
 
 // missing notes why a feature that was asked for is not there. The first reason stands.

@@ -87,6 +87,7 @@ func (v *VTEP) admit(c *Network, at string, others []*network) error {
 
 // list publishes a further network.
 func (v *VTEP) list(n *network) {
+	v.port.AddNetwork(n.cfg.VNI, n.cfg.Name)
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	v.networks = append(slices.Clone(v.networks), n)
@@ -104,6 +105,7 @@ func (v *VTEP) withdraw(n *network) error {
 	delete(v.names, n.cfg.Name)
 	v.mu.Unlock()
 	v.peers.RemoveNetwork(n.cfg.Name)
+	v.port.RemoveNetwork(n.cfg.VNI)
 	v.health.Forget(n.cfg.Name)
 	return err
 }

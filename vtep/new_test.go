@@ -67,9 +67,13 @@ func TestNewLeavesNothingBehindWhenItFails(t *testing.T) {
 		"port of the second taken":      {nil, taken(underlays["IPv6"][0]), "underlay.port", unix.EADDRINUSE, "4789 of 2001:db8::1"},
 		"port taken, several receivers": {func(c *Config) { c.Queues = 3 }, taken(underlays["IPv6"][0]), "underlay.port", unix.EADDRINUSE, "another port"},
 		"port of the kernel": {nil, func(t *testing.T) {
-			linktest.Must(t, netlink.LinkAdd(&netlink.Vxlan{LinkAttrs: netlink.LinkAttrs{Name: "vx0"}, VxlanId: 42, Port: 4789}))
+			linktest.Must(t, netlink.LinkAdd(&netlink.Vxlan{LinkAttrs: netlink.LinkAttrs{Name: "vx0"}, VxlanId: 42, Port: 4789, GBP: true}))
 			linktest.Must(t, link.SetUp("vx0"))
-		}, "underlay.port", unix.EADDRINUSE, "vxlan device vx0"},
+		}, "underlay.port", unix.EADDRINUSE, "vxlan device vx0, and cannot be shared because the device has the option gbp"},
+		"port of the kernel, tunnel-gro off": {func(c *Config) { c.Disable = []string{FeatureTunnelGRO} }, func(t *testing.T) {
+			linktest.Must(t, netlink.LinkAdd(&netlink.Vxlan{LinkAttrs: netlink.LinkAttrs{Name: "vx0"}, VxlanId: 7, Port: 4789}))
+			linktest.Must(t, link.SetUp("vx0"))
+		}, "underlay.port", unix.EADDRINUSE, "vxlan device vx0, and cannot be shared because tunnel-gro is off (turned off by the operator)"},
 		"foreign address": {func(c *Config) {
 			c.Underlay.Addresses = []netip.Addr{underlays["IPv4"][0], netip.MustParseAddr("2001:db8::77")}
 		}, nil, "underlay.addresses", unix.EADDRNOTAVAIL, "2001:db8::77"},
@@ -175,7 +179,8 @@ func TestNewMakesAndCloseRemoves(t *testing.T) {
 	if dev, ok := link.HasAddress(overlay(0)); !ok || dev != "blue0" {
 		t.Errorf("%v is an address of %q", overlay(0), dev)
 	}
-	if n := len(ports(t)) - len(socks); n != 2*(2*lanes+sourcePorts)+1 { // IPv6 has one for probes without a checksum
+	// Each address has a receiver without GRO and three sockets of the kernel. IPv6 has one for probes without a checksum.
+	if n := len(ports(t)) - len(socks); n != 2*(2*lanes+1+2*sourcePorts+3)+1 {
 		t.Errorf("%d sockets", n)
 	}
 	all := v.Networks()

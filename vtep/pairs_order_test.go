@@ -13,10 +13,10 @@ import (
 	"github.com/overlayd/overlayd/vtep/link/linktest"
 )
 
-// steer has the first CPU handle everything that the underlay device and the TAP receive, in the namespace that the test is
+// steerPackets has the first CPU handle everything that the underlay device and the TAP receive, in the namespace that the test is
 // in: what the kernel makes of the order between CPUs is no matter of ours. The device by which superframes go out has to
 // stay as it is: what is written to it leaves before the write returns.
-func steer(t *testing.T) {
+func steerPackets(t *testing.T) {
 	t.Helper()
 	const script = `mount -t sysfs sysfs /sys && for q in /sys/class/net/eth0/queues/rx-*/rps_cpus /sys/class/net/blue0/queues/rx-*/rps_cpus; do echo 1 > $q || exit 1; done`
 	if out, err := exec.Command("unshare", "--mount", "sh", "-c", script).CombinedOutput(); err != nil {
@@ -52,7 +52,7 @@ func TestPairsKeepTheOrder(t *testing.T) {
 	p.exchange(t, overlay, 1000)
 	for i := range hosts {
 		p.enter(t, i)
-		steer(t)
+		steerPackets(t)
 	}
 	there, back := p.across(t, 0, 4, unevenly), p.across(t, 1, 4, unevenly)
 	f := p.startStream(t, overlay)

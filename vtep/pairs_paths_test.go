@@ -22,10 +22,10 @@ func TestPairsFollowStations(t *testing.T) {
 	linktest.Must(t, link.AddAddress("eth0", netip.PrefixFrom(away, 24)))
 	near := blue(0, "IPv4")
 	near.Peers = append(near.Peers, away)
+	vtep := linktest.UDP(t, netip.AddrPortFrom(away, header.VXLANPort)) // first, or the kernel holds the port on all addresses
 	hosts := [2]*host{p.startAt(t, 0, Config{Networks: []Network{near}, Queues: 2}), p.startAt(t, 1, Config{Networks: []Network{blue(1, "IPv4")}, Queues: 2})}
 	here, station := hosts[0].network().MAC, hosts[1].network().MAC
 	p.enter(t, 1)
-	vtep := linktest.UDP(t, netip.AddrPortFrom(away, header.VXLANPort))
 	// A host that is no neighbour yet is found by path probes, before there is a station behind it.
 	patiently(t, "probe", func() bool {
 		_, _, err := vtep.ReadFromUDPAddrPort(make([]byte, 1<<16))

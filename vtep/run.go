@@ -50,8 +50,12 @@ func (v *VTEP) Run(ctx context.Context) (err error) {
 		return nil
 	})
 	g.Go(func() error { v.cfg.Watchdog.Watch(ctx, "VTEP lock", watchdog.Lock, v.syncWorkers); return nil })
-	ports := loop.NewSignal()
-	g.Go(func() error { repeat(ctx, changes, time.Second, func() { v.follow(); ports.Notify() }); return nil })
+	ports, sharing := loop.NewSignal(), loop.NewSignal()
+	g.Go(func() error {
+		repeat(ctx, changes, time.Second, func() { sharing.Notify(); v.follow(); ports.Notify() })
+		return nil
+	})
+	g.Go(func() error { followSharing(ctx, v.port, sharing); return nil })
 	g.Go(func() error { repeat(ctx, ports, reconcileMost, v.followGateways); return nil })
 	g.Go(func() error { v.age(ctx); return nil })
 	if v.prober != nil {

@@ -220,6 +220,7 @@ func checkFeatures(t *testing.T, features []Feature, off []string) {
 		FeatureTunnelGSO:     {FeatureTAPVNet, FeatureTAPTSO},
 		FeatureFastPath:      {FeatureTAPVNet, FeatureTAPTSO, FeatureTAPUSO},
 	}
+	needs[FeatureTunnelGRO] = append([]string{FeatureFastPath, FeatureSourcePorts}, needs[FeatureFastPath]...)
 	if len(features) != len(FeatureNames()) {
 		t.Fatalf("%d features", len(features))
 	}

@@ -5,14 +5,11 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"net/netip"
 	"runtime"
 	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
-
-	"golang.org/x/sys/unix"
 
 	"github.com/overlayd/overlayd/dataplane/addr"
 	"github.com/overlayd/overlayd/dataplane/forward"
@@ -25,6 +22,7 @@ import (
 	"github.com/overlayd/overlayd/vtep/internal/keys"
 	"github.com/overlayd/overlayd/vtep/internal/peers"
 	"github.com/overlayd/overlayd/vtep/internal/sandbox"
+	"github.com/overlayd/overlayd/vtep/internal/steer"
 	"github.com/overlayd/overlayd/vtep/internal/trace"
 	"github.com/overlayd/overlayd/vtep/internal/trains"
 	"github.com/overlayd/overlayd/vtep/link"
@@ -103,6 +101,7 @@ type VTEP struct {
 	prober    *pathmtu.Prober // nil: path probes are off
 	peers     *peers.Table
 	hooks     *hooks.Set
+	port      *steer.Port     // nil: tunnel-gro is off
 	trains    *trains.Service // nil without a fast path
 
 	announcements announcements
@@ -183,6 +182,15 @@ func (v *VTEP) open() error {
 			}
 		}
 	}
+	if v.features.on(FeatureTunnelGRO) {
+		v.port, err = steer.New(v.cfg.Underlay.Port, v.cfg.Queues*v.lanes(), v.health)
+		v.features.missing(FeatureTunnelGRO, err)
+	}
+	v.change.Lock()
+	defer v.change.Unlock()
+	v.openInjection()
+	v.openPairs()
+	v.hooks = hooks.New(v.pairs, v.health, func(err error) { v.features.missing(FeatureFastPath, err) })
 	for _, a := range locals {
 		e, err := v.openEndpoint(a)
 		if err != nil {
@@ -190,11 +198,6 @@ func (v *VTEP) open() error {
 		}
 		v.endpoints = append(v.endpoints, e)
 	}
-	v.change.Lock()
-	defer v.change.Unlock()
-	v.openInjection()
-	v.openPairs()
-	v.hooks = hooks.New(v.pairs, v.health, func(err error) { v.features.missing(FeatureFastPath, err) })
 	v.openTrace()
 	if err := v.openPeers(); err != nil {
 		return err
@@ -249,6 +252,7 @@ func (v *VTEP) Close() error {
 	for _, e := range v.endpoints {
 		note(e.Close(), "closing the sockets of %v", e.Local)
 	}
+	note(v.port.Close(), "ending %s", FeatureTunnelGRO)
 	note(v.egress.Close(), "releasing published ports")
 	note(v.pairs.Close(), "ending the %s", FeatureFastPath)
 	if v.injector != nil {
@@ -265,40 +269,6 @@ func (v *VTEP) Close() error {
 	v.endpoints = nil
 	v.sendMu.Unlock()
 	return errors.Join(errs...)
-}
-
-// openEndpoint opens the sockets at the local address a.
-func (v *VTEP) openEndpoint(a netip.Addr) (*underlay.Endpoint, error) {
-	c := underlay.Config{
-		Local: a, Port: v.cfg.Underlay.Port, TTL: v.cfg.Underlay.TTL,
-		Checksum:  v.cfg.Underlay.Checksum != ChecksumOff || a.Is6(),
-		Receivers: v.cfg.Queues * v.lanes(),
-		Readers:   v.cfg.Queues,
-		Sources:   v.buckets(),
-		GSO:       v.features.on(FeatureUDPGSO),
-		GRO:       v.features.on(FeatureUDPGRO),
-		Batch:     v.features.on(FeatureUDPBatch),
-		Log:       v.log,
-		Store:     v.cfg.Store,
-		Hint:      v.hint,
-	}
-	if !v.features.on(FeatureSourcePorts) {
-		c.Sources = 0
-	}
-	e, err := underlay.Open(c)
-	switch {
-	case err == nil:
-	case errors.Is(err, unix.EADDRINUSE):
-		owner := cmp.Or(link.UDPPortOwner(netip.AddrPortFrom(a, c.Port)), "another socket")
-		return nil, &HostError{"underlay.port", fmt.Errorf("UDP port %d of %v is taken by %s: stop it, or choose another port on all hosts: %w", c.Port, a, owner, err)}
-	case errors.Is(err, unix.EADDRNOTAVAIL):
-		return nil, &HostError{"underlay.addresses", fmt.Errorf("no interface of this host has the address %v: correct it, or leave it out to have it derived: %w", a, err)}
-	default:
-		return nil, fmt.Errorf("opening the underlay: %w", err)
-	}
-	v.features.missing(FeatureUDPGSO, e.Missing["gso"])
-	v.features.missing(FeatureUDPGRO, e.Missing["gro"])
-	return e, nil
 }
 
 // buckets returns how many source ports flows are spread over.

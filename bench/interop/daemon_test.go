@@ -161,10 +161,10 @@ func TestTaken(t *testing.T) {
 		"port by a process at all addresses": {
 			func(t *testing.T) { listen(t, netip.IPv4Unspecified()) }, append(port, self)},
 		"port by a vxlan device": {func(t *testing.T) {
-			dev := &netlink.Vxlan{LinkAttrs: netlink.LinkAttrs{Name: "vx7"}, VxlanId: 7, Port: int(header.VXLANPort)}
+			dev := &netlink.Vxlan{LinkAttrs: netlink.LinkAttrs{Name: "vx7"}, VxlanId: 7, Port: int(header.VXLANPort), GBP: true}
 			add(t, dev)
 			on(t, h1, func() error { return netlink.LinkSetUp(dev) }) // it has no socket before
-		}, append(port, "vxlan device vx7")},
+		}, append(port, "vxlan device vx7", "gbp")},
 		byDaemon: {func(t *testing.T) {
 			start(t, h1, strings.ReplaceAll(simple(h1), device, "other0"))
 		}, append(port, "overlayd (process ")},

@@ -140,9 +140,13 @@ func TestDoctor(t *testing.T) {
 		}},
 		{check: "not_forwarding", on: h2, put: func() {
 			h2.kill()
-			on(t, h2.host, func() (err error) {
-				taken, err = net.ListenPacket("udp4", netip.AddrPortFrom(netip.IPv4Unspecified(), header.VXLANPort).String())
-				return err
+			settled(t, "the kernel to free the port", func() (bool, string) {
+				var err error
+				on(t, h2.host, func() error {
+					taken, err = net.ListenPacket("udp4", netip.AddrPortFrom(netip.IPv4Unspecified(), header.VXLANPort).String())
+					return nil
+				})
+				return err == nil, fmt.Sprint(err)
 			})
 			h2.start()
 		}, take: func() { taken.Close() }},

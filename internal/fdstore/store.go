@@ -210,6 +210,16 @@ func (s Slot) put(share int, fds []int) {
 	}
 }
 
+// Stored reports whether the store has descriptors in the slot.
+func (s Slot) Stored() bool {
+	if s.store == nil {
+		return false
+	}
+	s.store.mu.Lock()
+	defer s.store.mu.Unlock()
+	return s.store.groups[s.key] != nil
+}
+
 // Release removes the descriptors from the store, unless another process follows.
 func (s Slot) Release() {
 	if !s.store.Restarting() {

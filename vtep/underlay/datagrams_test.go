@@ -163,7 +163,7 @@ func TestHeadersOnTheWire(t *testing.T) {
 							t.Errorf("port %d is that of buckets %d and %d", src, old, bucket)
 						}
 						ports[src] = bucket
-						if sources == 0 && src != port || sources != 0 && src < firstSource {
+						if sources == 0 && src != port || sources != 0 && src < FirstPort {
 							t.Errorf("source port %d", src)
 						}
 						var ttl, class uint8

@@ -4,8 +4,10 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"io"
 	"log/slog"
 	"maps"
+	"math"
 	"math/rand/v2"
 	"net/netip"
 	"slices"
@@ -24,8 +26,11 @@ const (
 	// sendWait is how long a send may wait for room in the socket's buffer before the datagram counts as
 	// dropped; a socket that also receives does not wait. Waiting is what slows TCP down to the device's pace.
 	sendWait = 10 * time.Millisecond
-	// The dynamic range of RFC 7348, section 5 and RFC 6335.
-	firstSource, lastSource = 49152, 65535
+	// FirstPort and LastPort bound the ports that an endpoint chooses. They are the end of the dynamic range (RFC 7348, section 5).
+	// The kernel's VXLAN devices send from ip_local_port_range, which ends lower by default, so a receiver can tell the two apart.
+	FirstPort, LastPort = 64512, 65535
+	// BoundKey begins the names under which Config.Store keeps sockets that are bound to the VXLAN port.
+	BoundKey = "bound"
 	// MaxSegments is how many datagrams may go into one send: the limit before Linux 6.9, which allows 128.
 	MaxSegments = 63
 )
@@ -41,11 +46,19 @@ type Config struct {
 	// reader share the memory into which they receive. 0 = each has a reader of its own.
 	Readers int
 	Sources int // sending sockets, a power of two; 0 = send from the VXLAN port itself
-	GSO     bool
-	GRO     bool
-	Batch   bool // several datagrams a system call
-	Log     *slog.Logger
-	Store   *fdstore.Store // keeps the sockets across a restart; may be nil
+	// SealedSources is how many further sending sockets there are for encrypted datagrams, a power of two. With 0 they use the
+	// same ones. The receiver chooses the kind of GRO by the source port.
+	SealedSources int
+	// Steer is called once with the receivers, and has the kernel give them what comes to the VXLAN port until its result is closed.
+	// They are bound to other ports and accept nothing there. One more receiver than asked for comes last, without UDP_GRO.
+	// Steer needs Sources. With nil, the receivers are bound to the VXLAN port.
+	Steer func(receivers []int) (io.Closer, error)
+
+	GSO   bool
+	GRO   bool
+	Batch bool // several datagrams a system call
+	Log   *slog.Logger
+	Store *fdstore.Store // keeps the sockets across a restart; may be nil
 	// Hint is told of each ICMP or ICMPv6 message that says that a datagram was too big: to whom it was sent, what the
 	// path is said to carry, in bytes with the IP header, and the beginning of the UDP payload that the message quotes,
 	// as far as it quotes any, valid during the call. Anybody may have sent the message. Hint is called by whoever
@@ -60,17 +73,19 @@ type Endpoint struct {
 	// Missing tells why something that was asked for is not there, by the names "gso" and "gro".
 	Missing map[string]error
 
-	log     *slog.Logger
-	port    uint16
-	hint    func(remote netip.Addr, path int, quoted []byte)
-	batch   int // messages a system call
-	sources []int
-	ports   []uint16 // of the sources
-	zero    int      // the socket of SendZeroChecksum; -1 = none
-	owned   []int    // file descriptors to close
-	slot    fdstore.Slot
-	gso     bool
-	failed  sync.Once // the log has been told of an error without a drop reason of its own
+	log      *slog.Logger
+	port     uint16
+	hint     func(remote netip.Addr, path int, quoted []byte)
+	batch    int // messages a system call
+	sources  []int
+	sealed   []int     // the sources of encrypted datagrams
+	ports    []uint16  // of the sources
+	steering io.Closer // nil without Config.Steer
+	zero     int       // the socket of SendZeroChecksum; -1 = none
+	owned    []int     // file descriptors to close
+	slot     fdstore.Slot
+	gso      bool
+	failed   sync.Once // the log has been told of an error without a drop reason of its own
 
 	icmpErrors atomic.Uint64 // how many were taken off the sockets
 
@@ -102,73 +117,119 @@ func Open(c Config) (*Endpoint, error) {
 }
 
 func (e *Endpoint) open(c Config) error {
-	e.slot = c.Store.Slot("udp"+c.Local.String(), c.Port, c.Checksum, c.GRO, c.Receivers)
-	e.owned = e.slot.Take(c.Receivers+c.Sources, nil)
-	// With SO_REUSEPORT a second daemon of the same user could share the port unseen. A socket without it finds out.
-	// If the port is ours already, it only finds out whether the host still has the address.
-	port := c.Port
-	if e.owned != nil {
-		port = 0
+	key := BoundKey
+	if c.Steer != nil {
+		key, c.Readers = "steered", cmp.Or(c.Readers, c.Receivers)
+		c.Receivers++
 	}
-	fd, err := udpSocket(c)
-	if err == nil {
-		err = errors.Join(bind(fd, c.Local, port), unix.Close(fd))
+	e.slot = c.Store.Slot(key+c.Local.String(), c.Port, c.Checksum, c.GRO, c.Receivers)
+	if err := e.bindAll(c); err != nil {
+		return err
 	}
 	e.gso = c.GSO
 	if c.GSO && !c.Checksum && c.Local.Is4() {
 		e.gso = false
 		e.Missing["gso"] = errors.New("the outer checksum is off, and the kernel segments only with it")
 	}
-	for i := 0; i < c.Receivers+c.Sources && err == nil; i++ {
-		switch fd, err = e.socket(c, i); {
-		case err != nil:
-		case localPort(fd) == c.Port, localPort(fd) == 0 && i < c.Receivers:
-			err = e.receiver(fd, c)
-		default:
-			e.sources, err = append(e.sources, fd), e.source(fd, c)
+	receivers, senders := e.owned[:c.Receivers], e.owned[c.Receivers:]
+	for i, fd := range receivers {
+		if err := e.receiver(fd, c, c.GRO && (c.Steer == nil || i < len(receivers)-1)); err != nil {
+			return err
 		}
 	}
-	if err != nil {
-		return err
+	for _, fd := range senders {
+		if err := e.sending(fd, c); err != nil {
+			return err
+		}
 	}
-	e.slot.Put(e.owned...)
-	// The store does not keep the order, and a flow must keep its source port.
-	slices.SortFunc(e.sources, func(a, b int) int { return cmp.Compare(localPort(a), localPort(b)) })
+	e.sources, e.sealed = senders[:c.Sources], senders[c.Sources:]
+	if c.Sources == 0 {
+		r := e.Receivers[0]
+		e.sources, r.drainErrors = []int{r.fd}, func() { e.drainErrors(r.fd) }
+		if err := e.sending(r.fd, c); err != nil {
+			return err
+		}
+	}
+	if len(e.sealed) == 0 {
+		e.sealed = e.sources
+	}
 	for _, fd := range e.sources {
 		e.ports = append(e.ports, localPort(fd))
 	}
-	if c.Sources == 0 {
-		r := e.Receivers[0]
-		e.sources, e.ports = []int{r.fd}, []uint16{c.Port}
-		r.drainErrors = func() { e.drainErrors(r.fd) }
-		return e.sending(r.fd, c)
+	e.slot.Put(e.owned...)
+	if c.Local.Is6() && c.Sources > 0 {
+		// It needs a socket of its own, because the kernel segments only with checksums.
+		var err error
+		if e.zero, err = e.socket(c); err != nil {
+			return err
+		}
+		if err := errors.Join(e.sending(e.zero, c), bindAnywhere(e.zero, c), unix.SetsockoptInt(e.zero, unix.IPPROTO_UDP, unix.UDP_NO_CHECK6_TX, 1)); err != nil {
+			return err
+		}
 	}
-	if c.Local.Is4() {
+	if c.Steer == nil {
 		return nil
 	}
-	// It needs a socket of its own, because the kernel segments only with checksums.
-	if e.zero, err = e.socket(c, len(e.owned)); err != nil {
-		return err
-	}
-	return errors.Join(e.source(e.zero, c), unix.SetsockoptInt(e.zero, unix.IPPROTO_UDP, unix.UDP_NO_CHECK6_TX, 1))
+	var err error
+	e.steering, err = c.Steer(receivers)
+	return err
 }
 
-// socket returns e.owned[i], and opens it if it is the next one.
-func (e *Endpoint) socket(c Config, i int) (int, error) {
-	if i == len(e.owned) {
-		fd, err := udpSocket(c)
-		if err != nil {
-			return -1, err
+// bindAll fills e.owned with bound sockets, or takes those of the previous process. The receivers come first.
+func (e *Endpoint) bindAll(c Config) error {
+	n := c.Receivers + c.Sources + c.SealedSources
+	e.owned = e.slot.Take(n, nil)
+	// With SO_REUSEPORT a second daemon of the same user could share the port unseen. A socket without it finds out.
+	// If the port is ours already, it only finds out whether the host still has the address.
+	port := c.Port
+	if e.owned != nil || c.Steer != nil {
+		port = 0
+	}
+	fd, err := udpSocket(c)
+	if err == nil {
+		err = errors.Join(bind(fd, c.Local, port), unix.Close(fd))
+	}
+	for i := len(e.owned); i < n && err == nil; i++ {
+		switch fd, err = e.socket(c); {
+		case err != nil:
+		case i >= c.Receivers || c.Steer != nil:
+			err = bindAnywhere(fd, c)
+		case c.Receivers > 1:
+			err = errors.Join(unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_REUSEPORT, 1), bind(fd, c.Local, c.Port))
+		default:
+			err = bind(fd, c.Local, c.Port)
 		}
+	}
+	// The store does not keep the order, and a flow must keep its source port and its receiver. So the ports decide the roles.
+	rank := func(fd int) uint16 {
+		if port := localPort(fd); port != c.Port {
+			return port
+		}
+		return 0
+	}
+	slices.SortStableFunc(e.owned, func(a, b int) int { return cmp.Compare(rank(a), rank(b)) })
+	return err
+}
+
+// socket opens a socket that Close closes.
+func (e *Endpoint) socket(c Config) (int, error) {
+	fd, err := udpSocket(c)
+	if err == nil {
 		e.owned = append(e.owned, fd)
 	}
-	return e.owned[i], nil
+	return fd, err
 }
 
-// receiver makes a socket receive on the VXLAN port.
-func (e *Endpoint) receiver(fd int, c Config) (err error) {
-	if c.Receivers > 1 {
-		err = errors.Join(err, unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_REUSEPORT, 1))
+// receiver makes a socket receive what comes to the VXLAN port.
+func (e *Endpoint) receiver(fd int, c Config, gro bool) (err error) {
+	if c.Steer != nil {
+		// Datagrams to the socket's own port would evade the firewall rules and IPsec policies for the VXLAN port.
+		const destinationPort = 2 // a filter sees the UDP header
+		err = attachFilter(fd,
+			unix.SockFilter{Code: unix.BPF_LD | unix.BPF_H | unix.BPF_ABS, K: destinationPort},
+			unix.SockFilter{Code: unix.BPF_JMP | unix.BPF_JEQ | unix.BPF_K, K: uint32(c.Port), Jf: 1},
+			unix.SockFilter{Code: unix.BPF_RET | unix.BPF_K, K: math.MaxUint32},
+			rejectAll)
 	}
 	err = errors.Join(err, setBuffer(fd, unix.SO_RCVBUFFORCE, unix.SO_RCVBUF, receiveBuffer))
 	// A stranger who quotes this port, which everybody knows, must not make the kernel believe in a smaller path: what
@@ -185,14 +246,12 @@ func (e *Endpoint) receiver(fd int, c Config) (err error) {
 			// A peer may leave the checksum out (RFC 6935, for tunnels such as this).
 			unix.SetsockoptInt(fd, unix.IPPROTO_UDP, unix.UDP_NO_CHECK6_RX, 1))
 	}
-	if c.GRO {
-		if gro := unix.SetsockoptInt(fd, unix.IPPROTO_UDP, unix.UDP_GRO, 1); gro != nil {
-			e.Missing["gro"] = fmt.Errorf("setting UDP_GRO: %w", gro)
+	if gro {
+		if err := unix.SetsockoptInt(fd, unix.IPPROTO_UDP, unix.UDP_GRO, 1); err != nil {
+			e.Missing["gro"] = fmt.Errorf("setting UDP_GRO: %w", err)
 		}
 	}
-	if err = errors.Join(err, unix.SetNonblock(fd, true)); err == nil && localPort(fd) == 0 {
-		err = bind(fd, c.Local, c.Port)
-	}
+	err = errors.Join(err, unix.SetNonblock(fd, true))
 	var shared *buffers
 	if i := len(e.Receivers) - cmp.Or(c.Readers, c.Receivers); i >= 0 {
 		shared = e.Receivers[i].buffers
@@ -201,19 +260,23 @@ func (e *Endpoint) receiver(fd int, c Config) (err error) {
 	return err
 }
 
-// source makes a socket one that only sends. It gets a random port, unless it has one.
-func (e *Endpoint) source(fd int, c Config) (err error) {
-	if err := e.sending(fd, c); err != nil || localPort(fd) != 0 {
-		return err
-	}
-	// What strangers send to this port is discarded before it takes memory.
-	none := []unix.SockFilter{{Code: unix.BPF_RET | unix.BPF_K, K: 0}}
-	if err := unix.SetsockoptSockFprog(fd, unix.SOL_SOCKET, unix.SO_ATTACH_FILTER, &unix.SockFprog{Len: 1, Filter: &none[0]}); err != nil {
+var rejectAll = unix.SockFilter{Code: unix.BPF_RET | unix.BPF_K, K: 0}
+
+func attachFilter(fd int, filter ...unix.SockFilter) error {
+	if err := unix.SetsockoptSockFprog(fd, unix.SOL_SOCKET, unix.SO_ATTACH_FILTER, &unix.SockFprog{Len: uint16(len(filter)), Filter: &filter[0]}); err != nil {
 		return fmt.Errorf("attaching a filter: %w", err)
+	}
+	return nil
+}
+
+// bindAnywhere binds a socket to a random port. What strangers send there is discarded before it takes memory.
+func bindAnywhere(fd int, c Config) (err error) {
+	if err := attachFilter(fd, rejectAll); err != nil {
+		return err
 	}
 	const tries = 64
 	for range tries {
-		port := firstSource + rand.IntN(lastSource-firstSource+1)
+		port := FirstPort + rand.IntN(LastPort-FirstPort+1)
 		if port == int(c.Port) {
 			continue
 		}
@@ -222,7 +285,7 @@ func (e *Endpoint) source(fd int, c Config) (err error) {
 			return err
 		}
 	}
-	return fmt.Errorf("finding a free source port from %d to %d in %d tries: %v", firstSource, lastSource, tries, err)
+	return fmt.Errorf("finding a free source port from %d to %d in %d tries: %v", FirstPort, LastPort, tries, err)
 }
 
 // sending sets what a socket that sends needs.
@@ -317,10 +380,13 @@ func (e *Endpoint) Overflow() uint64 {
 func (e *Endpoint) Close() error {
 	e.slot.Release()
 	var errs []error
+	if e.steering != nil {
+		errs = append(errs, e.steering.Close())
+	}
 	for _, fd := range e.owned {
 		errs = append(errs, unix.Close(fd))
 	}
-	e.Receivers, e.owned, e.slot = nil, nil, fdstore.Slot{}
+	e.Receivers, e.owned, e.steering, e.slot = nil, nil, nil, fdstore.Slot{}
 	return errors.Join(errs...)
 }
 

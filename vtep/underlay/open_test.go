@@ -111,7 +111,7 @@ func TestNoFreeSourcePort(t *testing.T) {
 	newHosts(t)
 	c := all(here4)
 	c.Sources = 2
-	c.Port = lastSource // the one that is left, and no choice for a source
+	c.Port = LastPort // the one that is left, and no choice for a source
 	var held []int
 	defer func() {
 		for _, fd := range held {
@@ -120,10 +120,10 @@ func TestNoFreeSourcePort(t *testing.T) {
 	}()
 	var limit unix.Rlimit
 	must(t, unix.Getrlimit(unix.RLIMIT_NOFILE, &limit))
-	if limit.Max < lastSource-firstSource+1000 {
-		t.Skipf("needs %d descriptors, %d are allowed", lastSource-firstSource+1000, limit.Max)
+	if limit.Max < LastPort-FirstPort+1000 {
+		t.Skipf("needs %d descriptors, %d are allowed", LastPort-FirstPort+1000, limit.Max)
 	}
-	for p := firstSource; p < lastSource; p++ {
+	for p := FirstPort; p < LastPort; p++ {
 		fd, err := udpSocket(c)
 		must(t, err)
 		held = append(held, fd)

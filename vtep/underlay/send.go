@@ -119,7 +119,11 @@ func (s *Sender) add(snd *forward.Send, pieces [][]byte, dest []Destination, to 
 		s.inject(snd, d, pieces[snd.First], to)
 		return
 	}
-	fd := e.sources[snd.Bucket&(len(e.sources)-1)]
+	sources := e.sources
+	if snd.Sealed {
+		sources = e.sealed
+	}
+	fd := sources[snd.Bucket&(len(sources)-1)]
 	if fd != s.fd || e != s.from {
 		s.flush(to)
 		s.fd, s.from = fd, e
