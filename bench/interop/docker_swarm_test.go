@@ -17,14 +17,6 @@ func TestSwarm(t *testing.T) {
 	hosts := dockers(t, 3, nil)
 	all := []*member{hosts[0].member, hosts[1].member, hosts[2].member}
 	join(t, all, 1)
-	hosts[0].docker("swarm", "init", "--advertise-addr", hosts[0].address())
-	hosts[0].ctl("network", "create", "other", "--subnet", "10.43.0.0/24") // a change, for the engine to be looked at now
-	settled(t, "the port to be named that Docker and overlayd want", func() (bool, string) {
-		text := hosts[0].ctl("cluster", "status")
-		return strings.Contains(text, "UDP port 4789") && strings.Contains(text, "--data-path-port 4790"), text
-	})
-	hosts[0].docker("swarm", "leave", "--force")
-	hosts[0].ctl("network", "rm", "other")
 	swarm(t, hosts)
 	if _, err := programtest.Path("overlayd-swarm"); err != nil { // overlayctl looks for it in its own folder
 		t.Fatal(err)
@@ -105,8 +97,7 @@ echo $n tasks`
 func swarm(t *testing.T, hosts []*dockerHost) {
 	t.Helper()
 	first := hosts[0]
-	// Swarm's own overlay uses VXLAN as well, and overlayd has the port.
-	first.docker("swarm", "init", "--advertise-addr", first.address(), "--data-path-port", "4790")
+	first.docker("swarm", "init", "--advertise-addr", first.address())
 	token := first.docker("swarm", "join-token", "--quiet", "manager")
 	for _, h := range hosts[1:] {
 		h.docker("swarm", "join", "--advertise-addr", h.address(), "--token", token, first.address())

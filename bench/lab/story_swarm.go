@@ -124,7 +124,7 @@ func (d *demo) swarm(ctx context.Context) error {
 
 // formSwarm starts the engines and makes a Swarm of them.
 func (d *demo) formSwarm(ctx context.Context, hosts []*testbed.Host) error {
-	d.Section("A Docker Swarm", "Each host gets a Docker engine of its own. The Swarm's own VXLAN takes port 4790, since overlayd has 4789.")
+	d.Section("A Docker Swarm", "Each host gets a Docker engine of its own. The Swarm's own VXLAN takes port 4790, because not every kernel lets overlayd share 4789.")
 	group, starting := errgroup.WithContext(ctx)
 	for _, h := range hosts {
 		printCommand(d.Page, time.Since(d.start), h.Name(), "dockerd")

@@ -78,8 +78,8 @@ func (p *Publisher) publishToSwarm(ctx context.Context, networks []Network, ther
 // ingress is the network that each Swarm has, by Docker's own overlay driver.
 const ingress = "ingress"
 
-// lookAtPort finds out whether Docker's own overlay wants the port that overlayd has. Docker says nothing of it: containers on such
-// networks do not start. Only the managers of a Swarm know its port.
+// lookAtPort finds out whether Docker's own overlay wants a port that overlayd does not share. Docker says nothing of it: containers
+// on such networks do not start. Only the managers of a Swarm know its port.
 func (p *Publisher) lookAtPort(ctx context.Context, there []engineNetwork, problems map[string]string) {
 	if !slices.ContainsFunc(there, func(n engineNetwork) bool { return n.Name == ingress && n.Scope == scopeSwarm }) {
 		return
@@ -94,6 +94,6 @@ func (p *Publisher) lookAtPort(ctx context.Context, there []engineNetwork, probl
 		Swarm struct{ Cluster struct{ DataPathPort int } }
 	}
 	if err := p.engine.do(ctx, http.MethodGet, "/info", nil, &info); err == nil && info.Swarm.Cluster.DataPathPort == port {
-		problems[ingress] = fmt.Sprintf("the Docker Swarm wants UDP port %d for its own overlay networks, and overlayd has it: containers on these networks do not start: make the Swarm anew by `docker swarm init --data-path-port %d`, or give overlayd another underlay.port on all hosts", port, port+1)
+		problems[ingress] = fmt.Sprintf("the Docker Swarm wants UDP port %d for its own overlay networks, and overlayd cannot share it without the feature tunnel-gro, so containers on these networks do not start: turn that feature on (`overlayctl status` says why it is off), set another underlay.port on all hosts, or create the Swarm again with `docker swarm init --data-path-port %d`", port, port+1)
 	}
 }
