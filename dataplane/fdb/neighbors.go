@@ -22,6 +22,8 @@ type Neighbors struct {
 	// Changed, if it is not nil, is called after every change of who owns an address, never where Set states what is so
 	// already. What is said of Table.Changed holds here too.
 	Changed func()
+	// ChangedIP is Changed with the address.
+	ChangedIP func(netip.Addr)
 }
 
 // known sets a live value apart from the store's empty and dead, whatever the MAC.
@@ -70,10 +72,10 @@ func (n *Neighbors) Set(ip netip.Addr, mac addr.MAC) {
 	switch v := known | mac.Uint64(); {
 	case isV4(ip):
 		k := key4(ip)
-		n.changed(n.v4.set(n.seeds.hash64(k), k, v))
+		n.changed(ip, n.v4.set(n.seeds.hash64(k), k, v))
 	case ip.IsValid():
 		k := key6(ip)
-		n.changed(n.v6.set(n.seeds.hash128(k), k, v))
+		n.changed(ip, n.v6.set(n.seeds.hash128(k), k, v))
 	}
 }
 
@@ -82,16 +84,19 @@ func (n *Neighbors) Delete(ip netip.Addr) bool {
 	switch {
 	case isV4(ip):
 		k := key4(ip)
-		return n.changed(n.v4.delete(n.seeds.hash64(k), k))
+		return n.changed(ip, n.v4.delete(n.seeds.hash64(k), k))
 	case ip.IsValid():
 		k := key6(ip)
-		return n.changed(n.v6.delete(n.seeds.hash128(k), k))
+		return n.changed(ip, n.v6.delete(n.seeds.hash128(k), k))
 	}
 	return false
 }
 
 // changed tells who asked, if there is something to tell, and returns whether there is.
-func (n *Neighbors) changed(something bool) bool {
+func (n *Neighbors) changed(ip netip.Addr, something bool) bool {
+	if something && n.ChangedIP != nil {
+		n.ChangedIP(ip.Unmap().WithZone(""))
+	}
 	if something && n.Changed != nil {
 		n.Changed()
 	}

@@ -67,7 +67,9 @@ type Table struct {
 	// called from several goroutines at once, and from the packet path: it must not block, nor change the table. It
 	// is set before the table is used.
 	Changed func()
-	// QuietMoves leaves out the calls of Changed where Learn returns Moved: whoever calls Learn then deals with that. It is set
+	// ChangedMAC is Changed with the MAC of the entry. It gets the zero MAC after a call that may have removed several.
+	ChangedMAC func(addr.MAC)
+	// QuietMoves leaves out the calls of both where Learn returns Moved: whoever calls Learn then deals with that. It is set
 	// before the table is used.
 	QuietMoves bool
 }
@@ -181,12 +183,15 @@ func (t *Table) Refresh(mac addr.MAC, vtep VTEPID, now uint32) bool {
 func (t *Table) learnSlow(h, k, want uint64) Outcome {
 	o := t.learnLocked(h, k, want)
 	if o == Added || o == Moved && !t.QuietMoves {
-		t.changed()
+		t.changed(addr.MACFromUint64(k))
 	}
 	return o
 }
 
-func (t *Table) changed() {
+func (t *Table) changed(mac addr.MAC) {
+	if t.ChangedMAC != nil {
+		t.ChangedMAC(mac)
+	}
 	if t.Changed != nil {
 		t.Changed()
 	}
@@ -224,7 +229,7 @@ func (t *Table) learnLocked(h, k, want uint64) Outcome {
 // SetStatic puts an entry that is never learned over and does not age, in place of any other entry of mac.
 func (t *Table) SetStatic(mac addr.MAC, vtep VTEPID) {
 	if t.pin(mac.Uint64(), staticValue(vtep)) {
-		t.changed()
+		t.changed(mac)
 	}
 }
 
@@ -248,7 +253,7 @@ func (t *Table) pin(k, want uint64) bool {
 func (t *Table) Delete(mac addr.MAC) bool {
 	was := t.remove(mac.Uint64())
 	if was {
-		t.changed()
+		t.changed(mac)
 	}
 	return was
 }
@@ -284,7 +289,7 @@ func (t *Table) Expire(now, maxAge uint32) int {
 func (t *Table) sweep(condemned func(v uint64) bool) int {
 	n := t.store.sweep(condemned, func(n int) { t.learned.Add(int64(-n)) })
 	if n > 0 {
-		t.changed()
+		t.changed(addr.MAC{})
 	}
 	return n
 }

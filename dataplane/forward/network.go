@@ -80,6 +80,9 @@ func (n *Network) changed() {
 	}
 }
 
+// Members returns what SetMembers published.
+func (n *Network) Members() []fdb.VTEPID { return slices.Clone(n.flood()) }
+
 func (n *Network) flood() []fdb.VTEPID {
 	if m := n.members.Load(); m != nil {
 		return m.list

@@ -1,6 +1,8 @@
 package forward
 
 import (
+	"cmp"
+	"iter"
 	"maps"
 	"net/netip"
 	"slices"
@@ -44,6 +46,11 @@ func (n *Network) PermitOf(mac addr.MAC) addr.Permit {
 		return all.by[mac]
 	}
 	return addr.Permit{}
+}
+
+// Permits yields the stations that have a permit.
+func (n *Network) Permits() iter.Seq2[addr.MAC, addr.Permit] {
+	return maps.All(cmp.Or(n.permits.Load(), &permits{}).by)
 }
 
 // permitted reports whether the station mac may use ip, which is registered for nobody.
