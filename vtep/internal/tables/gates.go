@@ -1,0 +1,175 @@
+package tables
+
+import (
+	"encoding/binary"
+	"net/netip"
+	"sync/atomic"
+	"unsafe"
+
+	"github.com/cilium/ebpf"
+	"github.com/cilium/ebpf/asm"
+
+	"github.com/overlayd/overlayd/dataplane/forward"
+	"github.com/overlayd/overlayd/dataplane/frame"
+	"github.com/overlayd/overlayd/dataplane/header"
+)
+
+const (
+	gateCount = 4096 // in each direction; a power of two
+	gateShift = 4    // the bits below choose the source port
+)
+
+// gate keeps the order of its flows; see the package comment. It fills a cache line.
+type gate struct {
+	slow atomic.Uint64 // what the programs have left to the workers
+	done atomic.Uint64 // what the workers have handled
+	_    [6]uint64
+}
+
+const (
+	gateSlow = int16(unsafe.Offsetof(gate{}.slow))
+	gateDone = int16(unsafe.Offsetof(gate{}.done))
+)
+
+// gates are those of one direction. Only settle uses the arrays.
+type gates struct {
+	shared[gate]
+	seen [gateCount]uint64 // slow at the last look
+	lag  [gateCount]uint64 // slow minus done then
+	same [gateCount]uint8  // how many looks in a row have found that lag
+}
+
+func (g *gates) handled(hash uint32, n int) { g.all[hash>>gateShift&(gateCount-1)].done.Add(uint64(n)) }
+
+// steady is after how many looks an unchanged lag at a busy gate counts as loss. A real backlog changes all the time.
+const steady = 3
+
+// settle opens gates that wait for packets which the kernel has dropped between a program and the workers. It reports whether
+// the workers have handled packets at a gate where the programs saw none.
+func (g *gates) settle() (unseen bool) {
+	for i := range g.all {
+		done, slow := g.all[i].done.Load(), g.all[i].slow.Load()
+		lag := slow - done
+		if lag != g.lag[i] {
+			g.lag[i], g.same[i] = lag, 0
+		}
+		switch {
+		case lag == 0:
+		case slow == g.seen[i] || int64(lag) < 0 || g.same[i] == steady:
+			unseen = unseen || int64(lag) < 0 && slow == g.seen[i]
+			g.all[i].done.Add(lag) // what the workers handle meanwhile still counts
+		default:
+			g.same[i]++
+		}
+		g.seen[i] = slow
+	}
+	return unseen
+}
+
+func (t *Tables) settleGates() {
+	t.leaveGates.settle()
+	if t.arriveGates.settle() {
+		t.missed.Store(true)
+	}
+}
+
+// Missed reports whether the workers have received plain packets that no program saw, and the programs have unwrapped none since.
+func (t *Tables) Missed() bool { return t.missed.Load() }
+
+// Left reports a batch of frames as handled. They come from a TAP that has a program.
+func (t *Tables) Left(frames []frame.Frame) {
+	for i := range frames {
+		if hash, plain := t.plainHash(frames[i].Bytes()); plain {
+			t.leaveGates.handled(hash, 1)
+		}
+	}
+}
+
+// Arrived reports a batch of datagrams and trains as handled. A train counts by its first frame.
+func (t *Tables) Arrived(buffers []forward.Received) {
+	if t == nil {
+		return
+	}
+	for i := range buffers {
+		r := &buffers[i]
+		if len(r.Data) < header.VXLANLen || binary.BigEndian.Uint32(r.Data) != uint32(header.VXLANFlagVNI)<<24 || r.Data[7] != 0 {
+			continue
+		}
+		if _, plain := t.plainHash(r.Data[header.VXLANLen:]); plain {
+			t.arriveGates.handled(outerHash(r.From, r.Port), len(r.Data))
+		}
+	}
+}
+
+// plainHash is program.parse and program.hashFlow in Go.
+func (t *Tables) plainHash(b []byte) (_ uint32, plain bool) {
+	if len(b) < header.EthernetLen+header.IPv4MinLen {
+		return 0, false
+	}
+	ip := b[header.EthernetLen:]
+	var proto uint8
+	var addresses, upper []byte
+	switch kind := binary.BigEndian.Uint16(b[12:]); {
+	case kind == header.EtherTypeIPv4 && ip[0] == 0x45 && binary.BigEndian.Uint16(ip[6:])&fragmentBits4 == 0:
+		proto, addresses, upper = ip[9], ip[12:header.IPv4MinLen], ip[header.IPv4MinLen:]
+	case kind == header.EtherTypeIPv6 && ip[0]>>4 == 6 && len(ip) >= header.IPv6Len:
+		proto, addresses, upper = ip[6], ip[8:header.IPv6Len], ip[header.IPv6Len:]
+	}
+	if len(upper) < header.UDPLen {
+		return 0, false
+	}
+	hash := uint64(proto) + 1
+	for ; len(addresses) > 0; addresses = addresses[8:] {
+		hash = frame.Mix(hash, binary.BigEndian.Uint64(addresses))
+	}
+	switch proto {
+	case header.ProtoICMP:
+		return uint32(hash), upper[0] == header.ICMPEcho || upper[0] == header.ICMPEchoReply
+	case header.ProtoICMPv6:
+		return uint32(hash), upper[0] == header.ICMPv6Echo || upper[0] == header.ICMPv6EchoReply
+	case header.ProtoTCP:
+		plain = len(upper) >= header.TCPMinLen && upper[12]>>4 >= header.TCPMinLen/4
+	case header.ProtoUDP:
+		port := binary.BigEndian.Uint16(upper[2:])
+		plain = port != t.cfg.Port && port != header.DHCPClientPort && port != header.DHCPv6ClientPort
+	}
+	return uint32(frame.Mix(hash, uint64(binary.BigEndian.Uint32(upper)))), plain
+}
+
+// outerHash is the same for all datagrams of an inner flow (RFC 7348, section 5).
+func outerHash(from netip.Addr, port uint16) uint32 {
+	a, hash := from.As16(), uint64(1)
+	for at := len(a) - from.BitLen()/8; at < len(a); at += 4 {
+		hash = frame.Mix(hash, uint64(binary.BigEndian.Uint32(a[at:])))
+	}
+	return uint32(frame.Mix(hash, uint64(port)))
+}
+
+// findGate leaves the gate of hashAt in gateReg. It never jumps to fail, but the verifier does not know that.
+func (p *program) findGate(m *ebpf.Map, fail string) {
+	p.get(asm.R1, hashAt)
+	p.Add(asm.RSh.Imm(asm.R1, gateShift), asm.And.Imm(asm.R1, gateCount-1))
+	p.put(keyAt, asm.R1)
+	p.Lookup(m, keyAt, fail)
+	p.Add(asm.Mov.Reg(gateReg, asm.R0))
+}
+
+// checkGate jumps to fail while the workers have packets of the flow.
+func (p *program) checkGate(fail string) {
+	p.Block(func(end string) {
+		p.ifHeadless(end)
+		p.Add(
+			asm.LoadMem(asm.R1, gateReg, gateSlow, asm.DWord), asm.LoadMem(asm.R2, gateReg, gateDone, asm.DWord),
+			asm.Sub.Reg(asm.R1, asm.R2), asm.JSGT.Imm(asm.R1, 0, fail),
+		)
+	})
+}
+
+// countSlow adds R3 to the gate, for a plain packet that goes to the workers.
+func (p *program) countSlow() {
+	p.Block(func(end string) {
+		p.ifHeadless(end)
+		p.jumpIf(kindAt, asm.JNE, kindPlain, end)
+		p.Add(asm.AddAtomic.Mem(gateReg, asm.R3, asm.DWord, gateSlow))
+	})
+}

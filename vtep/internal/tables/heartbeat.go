@@ -1,0 +1,126 @@
+package tables
+
+import (
+	"context"
+	"sync/atomic"
+	"time"
+	"unsafe"
+
+	"github.com/cilium/ebpf"
+	"github.com/cilium/ebpf/asm"
+	"golang.org/x/sys/unix"
+
+	"github.com/overlayd/overlayd/internal/loop"
+)
+
+const (
+	beatEvery = 500 * time.Millisecond
+	beatLasts = 3 * beatEvery
+	stateName = "overlayd_state"
+)
+
+// state is the only value of its map.
+type state struct {
+	expires  atomic.Uint64 // of the heartbeat, in nanoseconds of the monotonic clock
+	watchers atomic.Int64
+}
+
+const (
+	stateExpires  = uint32(unsafe.Offsetof(state{}.expires))
+	stateWatchers = uint32(unsafe.Offsetof(state{}.watchers))
+)
+
+func monotonic() time.Duration {
+	var now unix.Timespec
+	_ = unix.ClockGettime(unix.CLOCK_MONOTONIC, &now) // every kernel has it
+	return time.Duration(now.Nano())
+}
+
+func (t *Tables) beat() { t.state.all[0].expires.Store(uint64(monotonic() + beatLasts)) }
+
+// Beat writes the heartbeat and calls each after every beat, until ctx ends. Then the programs are headless at once. each must
+// not block.
+func (t *Tables) Beat(ctx context.Context, each func()) {
+	defer t.state.all[0].expires.Store(0)
+	loop.Run(ctx, nil, func() time.Duration {
+		t.beat()
+		t.settleGates()
+		each()
+		return loop.UntilWhole(time.Now(), beatEvery)
+	})
+}
+
+// Watch makes all packets for containers pass the ports of the bridge until end is called, so that captures see them there.
+func (t *Tables) Watch() (end func()) {
+	if t == nil {
+		return func() {}
+	}
+	add := func(n int64) {
+		t.mu.Lock()
+		defer t.mu.Unlock()
+		if !t.closed {
+			t.state.all[0].watchers.Add(n)
+		}
+	}
+	add(1)
+	return func() { add(-1) }
+}
+
+// Headless reports whether the program with this ID has a heartbeat that has expired.
+func Headless(id ebpf.ProgramID) bool {
+	prog, err := ebpf.NewProgramFromID(id)
+	if err != nil {
+		return false
+	}
+	defer prog.Close()
+	info, err := prog.Info()
+	if err != nil {
+		return false
+	}
+	ids, _ := info.MapIDs()
+	for _, id := range ids {
+		if expires, ok := heartbeatIn(id); ok {
+			return expires < monotonic()
+		}
+	}
+	return false
+}
+
+func heartbeatIn(id ebpf.MapID) (expires time.Duration, ok bool) {
+	m, err := ebpf.NewMapFromID(id)
+	if err != nil {
+		return 0, false
+	}
+	defer m.Close()
+	if info, err := m.Info(); err != nil || info.Name != stateName {
+		return 0, false
+	}
+	value := make([]time.Duration, m.ValueSize()/8)
+	if err := m.Lookup(uint32(0), value); err != nil {
+		return 0, false
+	}
+	return value[0], true
+}
+
+// readHeartbeat sets headlessAt and tickAt.
+func (p *program) readHeartbeat() {
+	p.Add(
+		asm.FnKtimeGetCoarseNs.Call(),
+		asm.LoadMapValue(asm.R1, p.t.state.m.FD(), stateExpires), asm.LoadMem(asm.R1, asm.R1, 0, asm.DWord),
+		asm.Sub.Reg(asm.R1, asm.R0), asm.RSh.Imm(asm.R1, 63), // the sign
+		asm.RSh.Imm(asm.R0, tickShift),
+	)
+	p.put(headlessAt, asm.R1)
+	p.put(tickAt, asm.R0)
+}
+
+// tickShift turns nanoseconds into ticks of about half a second.
+const tickShift = 29
+
+// ifWatched jumps while the daemon runs and a capture is open. It changes only R1.
+func (p *program) ifWatched(label string) {
+	p.Block(func(end string) {
+		p.ifHeadless(end)
+		p.Add(asm.LoadMapValue(asm.R1, p.t.state.m.FD(), stateWatchers), asm.LoadMem(asm.R1, asm.R1, 0, asm.DWord), asm.JNE.Imm(asm.R1, 0, label))
+	})
+}

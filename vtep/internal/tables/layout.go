@@ -1,0 +1,190 @@
+package tables
+
+import (
+	"net/netip"
+	"unsafe"
+
+	"github.com/overlayd/overlayd/dataplane/addr"
+	"github.com/overlayd/overlayd/dataplane/header"
+)
+
+// The keys and values of the maps. Numbers are in host byte order.
+
+// Sizes of the maps, for all networks together. Traffic without an entry takes the slow path.
+const (
+	maxNetworks  = 1 << 12
+	maxStations  = 1 << 17
+	maxAddresses = 1 << 18
+	maxPermits   = 1 << 16
+	maxMembers   = 1 << 17
+	maxPeers     = 1 << 13
+	maxSources   = 1 << 15
+	maxLocals    = 1 << 10
+
+	sourcePorts = 16 // a power of two
+)
+
+// network is the value for a VNI.
+type network struct {
+	Flags  uint32
+	Device uint32 // index of the relay on the host, or of the TAP if that is on the host
+	TAP    uint32 // its index
+	MTU    uint32
+	MSS    uint32 // limit that the operator has set, or noLimit
+	MAC    addr.MAC
+	_      [2]byte
+}
+
+const noLimit = 1<<16 - 1
+
+// Flags of a network.
+const (
+	isolated = 1 << iota
+	learning
+	nested   // VXLAN may be inside
+	onHost   // the TAP is an interface of the host
+	tapDown  // and it is not up
+	complete // the maps lack none of its stations and addresses
+)
+
+const (
+	networkFlags  = int16(unsafe.Offsetof(network{}.Flags))
+	networkDevice = int16(unsafe.Offsetof(network{}.Device))
+	networkTAP    = int16(unsafe.Offsetof(network{}.TAP))
+	networkMTU    = int16(unsafe.Offsetof(network{}.MTU))
+	networkMSS    = int16(unsafe.Offsetof(network{}.MSS))
+	networkMAC    = int16(unsafe.Offsetof(network{}.MAC))
+)
+
+type stationKey struct {
+	VNI uint32
+	MAC addr.MAC
+	_   [2]byte
+}
+
+type station struct {
+	Peer  uint32 // its fdb.VTEPID plus 1, or local
+	Port  uint32 // index of the port of a local station; 0 = it is reached by way of the TAP
+	Flags uint32
+	Seen  uint32 // when it last sent, in ticks (see tickShift); the programs write it on learning networks
+}
+
+const local = 0
+
+// Flags of a station.
+const (
+	sharedGateway = 1 << iota // every host has this MAC address, so it must not send to other hosts
+	router                    // it routes even what is sent to its own IP address, after NAT
+)
+
+const (
+	stationPeer  = int16(unsafe.Offsetof(station{}.Peer))
+	stationPort  = int16(unsafe.Offsetof(station{}.Port))
+	stationFlags = int16(unsafe.Offsetof(station{}.Flags))
+	stationSeen  = int16(unsafe.Offsetof(station{}.Seen))
+)
+
+// addressKey names an inner address. Its value is the owner.
+type addressKey struct {
+	VNI uint32
+	IP  [16]byte // IPv4 is mapped into IPv6
+}
+
+type owner struct {
+	MAC addr.MAC
+	_   [2]byte
+}
+
+// permitKey is a key of a prefix trie. With a zero MAC it names sources for which routers must not send.
+type permitKey struct {
+	Bits uint32 // length of the prefix, from VNI on
+	VNI  uint32
+	MAC  addr.MAC
+	Six  uint16 // 1 for IPv6
+	IP   [16]byte
+}
+
+// Lengths of a permitKey: up to the MAC, and whole.
+const permitStationBits, permitBits = 8 * (4 + 6), 8 * (4 + 6 + 2 + 16)
+
+// Values for a permitKey.
+const (
+	permitAddress uint32 = iota
+	permitRouter
+	permitRefused
+)
+
+type memberKey struct{ VNI, Peer uint32 }
+
+// peer says how packets are wrapped for a VTEP. Its key is station.Peer.
+type peer struct {
+	Device   uint32 // index of the underlay device
+	MaxIP    uint32 // longest inner IP packet that the path carries
+	MaxSuper uint32 // longest superframe with its Ethernet header that the device segments; 0 = none
+	Sum      uint32 // of the 16-bit words of the outer IPv4 header below
+	Ports    [sourcePorts]uint16
+	Six      uint16 // 1: the outer header is that of IPv6
+	// Header lacks lengths, traffic class, checksum, source port and VNI.
+	Header [header.EthernetLen + header.IPv6Len + header.UDPLen + header.VXLANLen]byte
+}
+
+const (
+	peerDevice   = int16(unsafe.Offsetof(peer{}.Device))
+	peerMaxIP    = int16(unsafe.Offsetof(peer{}.MaxIP))
+	peerMaxSuper = int16(unsafe.Offsetof(peer{}.MaxSuper))
+	peerSum      = int16(unsafe.Offsetof(peer{}.Sum))
+	peerPorts    = int16(unsafe.Offsetof(peer{}.Ports))
+	peerSix      = int16(unsafe.Offsetof(peer{}.Six))
+	peerHeader   = int16(unsafe.Offsetof(peer{}.Header))
+)
+
+// source is the value for an outer source address.
+type source struct{ Peer, MaxIP uint32 }
+
+const sourcePeer, sourceMaxIP = 0, 4
+
+// outerAddr is an underlay address: one of IPv6, or one of IPv4 behind zeros.
+type outerAddr [16]byte
+
+// outerAddrOf converts a. ok is false for an IPv6 address in ::/96, which would look like one of IPv4.
+func outerAddrOf(a netip.Addr) (o outerAddr, ok bool) {
+	copy(o[len(o)-a.BitLen()/8:], a.AsSlice())
+	return o, a.Is4() || a.Is6() && [12]byte(o[:]) != [12]byte{}
+}
+
+// traffic counts wire frames: a superframe counts as its segments.
+type traffic struct{ Frames, Bytes uint64 }
+
+// counts are those of a network or a peer on one core. A peer has only Out and In.
+type counts struct{ Out, In, Answered, LostOut, LostIn traffic }
+
+const (
+	countOut      = int16(unsafe.Offsetof(counts{}.Out))
+	countIn       = int16(unsafe.Offsetof(counts{}.In))
+	countAnswered = int16(unsafe.Offsetof(counts{}.Answered))
+	countLostOut  = int16(unsafe.Offsetof(counts{}.LostOut))
+	countLostIn   = int16(unsafe.Offsetof(counts{}.LostIn))
+)
+
+// family is what differs between IPv4 and IPv6 as the outer protocol.
+type family struct {
+	six    bool
+	ipLen  int16 // of the outer IP header
+	source int16 // offset of the source address in it; the destination follows
+	size   int16 // of an address
+}
+
+var (
+	over4 = family{ipLen: header.IPv4MinLen, source: 12, size: 4}
+	over6 = family{six: true, ipLen: header.IPv6Len, source: 8, size: 16}
+)
+
+// encap returns by how many bytes wrapping makes a frame longer.
+func (f family) encap() int16 { return header.EthernetLen + f.ipLen + header.UDPLen + header.VXLANLen }
+
+func familyOf(a netip.Addr) family {
+	if a.Is4() {
+		return over4
+	}
+	return over6
+}

@@ -1,0 +1,213 @@
+package tables
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"net/netip"
+	"slices"
+	"sync"
+	"sync/atomic"
+
+	"github.com/overlayd/overlayd/dataplane/addr"
+	"github.com/overlayd/overlayd/dataplane/forward"
+)
+
+// Target says where the packets of a network are delivered. The numbers are indices of devices.
+type Target struct {
+	TAP   int
+	Relay int // on the host; 0 = the TAP is on the host
+}
+
+// Port is the port of a container, or of the host's gateway interface.
+type Port struct {
+	Device int
+	MACs   []addr.MAC // of the stations behind it
+	Router bool       // it is the gateway interface
+}
+
+// Network mirrors the forwarding tables of one network. A nil *Network has no fast path.
+type Network struct {
+	t       *Tables
+	fwd     *forward.Network
+	vni     uint32
+	own     []netip.Addr // of a TAP on the host
+	down    atomic.Bool
+	out, in forward.Traffic
+	changes changes
+	syncing sync.Mutex
+
+	// Guarded by Tables.mu.
+	target    Target
+	ports     map[string]*Port // by the ID of the endpoint
+	portOf    map[addr.MAC]*Port
+	behind    map[uint32]int // how many stations each peer has
+	filled    bool           // the first sync has ended
+	failed    error          // an entry is missing
+	heard     bool           // packets have arrived since RefreshAges
+	counted   counts
+	entry     part[uint32, network]
+	stations  part[stationKey, station]
+	addresses part[addressKey, owner]
+	permits   part[permitKey, uint32]
+	members   part[memberKey, uint32]
+}
+
+// NewNetwork follows the tables of a network that is not in use yet. own are the addresses of its TAP. It returns nil for an
+// encrypted network.
+func (t *Tables) NewNetwork(fwd *forward.Network, own []netip.Addr) *Network {
+	if t == nil || fwd.Sealed {
+		return nil
+	}
+	n := &Network{
+		t: t, fwd: fwd, vni: uint32(fwd.VNI), own: own, changes: changes{wake: t.changed},
+		ports: map[string]*Port{}, portOf: map[addr.MAC]*Port{}, behind: map[uint32]int{},
+		entry: t.networks.part(), stations: t.stations.part(), addresses: t.addresses.part(), permits: t.permits.part(), members: t.members.part(),
+	}
+	fwd.Changed, fwd.FDB.ChangedMAC, fwd.Neighbors.ChangedIP = n.changes.settings, n.changes.station, n.changes.address
+	fwd.FDB.QuietMoves = true // the workers call Moved
+	return n
+}
+
+// Enable writes all entries of the network, or changes its target.
+func (n *Network) Enable(target Target) error {
+	t := n.t
+	t.mu.Lock()
+	var err error
+	if t.enabled[n.fwd.VNI] != n {
+		if err = addCounts(t.networkCounts, n.vni); err == nil {
+			t.enabled[n.fwd.VNI], n.counted, n.filled = n, counts{}, false
+		}
+	}
+	n.target = target
+	t.mu.Unlock()
+	n.changes.station(addr.MAC{})
+	n.sync()
+	return err
+}
+
+// Anchor makes headless programs serve the network while a device exists. The calling thread is in the namespace of the device.
+func (n *Network) Anchor(device int) error {
+	if err := n.t.anchors.Put(n.vni, uint32(device)); err != nil {
+		return fmt.Errorf("adding a device to a BPF map: %w", err)
+	}
+	return nil
+}
+
+// Disable removes all entries of the network.
+func (n *Network) Disable() (err error) {
+	n.locked(func() error {
+		t := n.t
+		err = n.entry.replace(nil) // first, so that the programs leave everything to the workers
+		n.count()
+		_, _ = t.anchors.Delete(n.vni), t.networkCounts.Delete(n.vni) // the kernel may have removed the anchor
+		err = errors.Join(err, n.stations.replace(nil), n.addresses.replace(nil), n.permits.replace(nil), n.members.replace(nil))
+		clear(n.behind)
+		delete(t.enabled, n.fwd.VNI)
+		t.cfg.Health.Set(incomplete, n.subject(), nil)
+		return nil
+	})
+	return err
+}
+
+func (n *Network) subject() string { return "fast path entries of " + n.fwd.Name }
+
+// locked calls f under the lock if the network is enabled. An error of f means that an entry is missing. The programs then stop
+// concluding anything from a lookup that finds nothing.
+func (n *Network) locked(f func() error) {
+	n.t.mu.Lock()
+	defer n.t.mu.Unlock()
+	if n.t.enabled[n.fwd.VNI] != n {
+		return
+	}
+	if err := f(); err != nil && n.failed == nil {
+		n.failed = err
+		_ = n.writeNetwork() // after an error there is no entry
+		n.changes.settings()
+	}
+}
+
+// SetDown says whether a TAP on the host is down. The kernel would drop packets for it without a trace.
+func (n *Network) SetDown(down bool) {
+	if n != nil && n.down.Swap(down) != down {
+		n.changes.settings()
+	}
+}
+
+// SetPort sets the port of an endpoint; nil removes it. The programs follow that when SetPort returns.
+func (n *Network) SetPort(id string, port *Port) {
+	n.t.mu.Lock()
+	var macs []addr.MAC
+	if old := n.ports[id]; old != nil {
+		for _, mac := range old.MACs {
+			if n.portOf[mac] == old {
+				delete(n.portOf, mac)
+			}
+		}
+		macs = old.MACs
+	}
+	if delete(n.ports, id); port != nil {
+		n.ports[id], macs = port, slices.Concat(macs, port.MACs)
+		for _, mac := range port.MACs {
+			n.portOf[mac] = port
+		}
+	}
+	n.t.mu.Unlock()
+	for _, mac := range macs {
+		n.Moved(mac)
+	}
+}
+
+// Moved writes the entry of a station at once, so that the answer to the frame which showed a move takes the new path.
+func (n *Network) Moved(mac addr.MAC) {
+	if n != nil {
+		n.locked(func() error { return n.writeStation(mac) })
+	}
+}
+
+// sync writes the changes. It takes the lock for each entry, so that a worker never waits long in Moved.
+func (n *Network) sync() {
+	n.syncing.Lock()
+	defer n.syncing.Unlock()
+	c := n.changes.take()
+	var before error
+	n.locked(func() error {
+		t := n.t
+		roomy := t.stations.used < maxStations*9/10 && t.addresses.used < maxAddresses*9/10
+		c.all = c.all || errors.Is(n.failed, errFull) && roomy && len(c.macs) > 0
+		if before = n.failed; c.all {
+			for k := range n.stations.has {
+				c.macs[k.MAC] = true
+			}
+			for k := range n.addresses.has {
+				c.ips[netip.AddrFrom16(k.IP).Unmap()] = true
+			}
+		}
+		return nil
+	})
+	var failed error
+	write := func(f func() error) {
+		n.locked(func() error {
+			err := f()
+			failed = cmp.Or(failed, err)
+			return err
+		})
+	}
+	for mac := range c.stations(n.fwd) {
+		write(func() error { return n.writeStation(mac) })
+	}
+	for ip := range c.addresses(n.fwd, n.own) {
+		write(func() error { return n.writeAddress(ip) })
+	}
+	if !c.all && !c.other {
+		return
+	}
+	write(func() error { return cmp.Or(n.writeMembers(), n.writePermits()) })
+	write(func() error {
+		if n.filled = true; c.all && before != nil {
+			n.failed = failed
+		}
+		n.t.cfg.Health.Set(incomplete, n.subject(), n.failed, "network", n.fwd.Name)
+		return n.writeNetwork()
+	})
+}

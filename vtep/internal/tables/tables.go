@@ -1,0 +1,190 @@
+package tables
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"maps"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+	"unsafe"
+
+	"github.com/cilium/ebpf"
+	"golang.org/x/sys/unix"
+
+	"github.com/overlayd/overlayd/dataplane/addr"
+	"github.com/overlayd/overlayd/dataplane/forward"
+	"github.com/overlayd/overlayd/dataplane/header"
+	"github.com/overlayd/overlayd/internal/health"
+	"github.com/overlayd/overlayd/internal/loop"
+	"github.com/overlayd/overlayd/vtep/internal/bpf"
+)
+
+// countEvery is how often Run reads the counters. The prober needs them to know which peers have traffic.
+const countEvery = time.Second
+
+var incomplete = &health.Check{
+	Level: slog.LevelWarn, Message: "the fast path lacks entries; their traffic is forwarded in userspace, and only while overlayd runs",
+	Resolved: "the fast path has all entries again",
+}
+
+// Config connects Tables with their VTEP.
+type Config struct {
+	Port     uint16 // of VXLAN
+	Tables   *forward.Tables
+	Now      func() int64   // the clock of the packet path, in nanoseconds
+	Received *atomic.Uint64 // counts the datagrams that arrive
+	Health   *health.Tracker
+	// Bulk, unless it is nil, adds instructions to overlayd_arrive for large datagrams of a member with TCP inside. Its arguments
+	// are stack offsets: of the outer source as 16 bytes, of the source port, and of 32 free bytes. They may change R0 to R5.
+	Bulk func(p *bpf.Program, source, port, key int16)
+
+	keepsTunnelMarks bool // for tests: as on a kernel without decapUDP
+}
+
+// Tables holds the maps of all networks, and the programs that all of them share.
+type Tables struct {
+	Arrive, Uplink, Down *ebpf.Program
+
+	cfg      Config
+	decapUDP int64 // that flag, or 0 if the kernel lacks it
+	maps     []*ebpf.Map
+	changed  loop.Signal
+	missed   atomic.Bool
+
+	state                     shared[state]
+	leaveGates, arriveGates   gates
+	anchors                   *ebpf.Map // VNI -> device
+	networkCounts, peerCounts *ebpf.Map // VNI, station.Peer -> counts
+
+	mu        sync.Mutex // guards what follows, and the entries of each Network
+	closed    bool
+	enabled   map[addr.VNI]*Network
+	networks  table[uint32, network]
+	stations  table[stationKey, station]
+	addresses table[addressKey, owner]
+	permits   table[permitKey, uint32]
+	members   table[memberKey, uint32]
+	underlay
+}
+
+// Open makes the maps and loads the shared programs. The error says what the kernel cannot do, or this process may not do.
+func Open(cfg Config) (*Tables, error) {
+	t := &Tables{cfg: cfg, changed: loop.NewSignal(), enabled: map[addr.VNI]*Network{}}
+	if err := t.open(); err != nil {
+		return nil, errors.Join(err, t.Close())
+	}
+	t.beat()
+	cfg.Tables.OnChange(func() {
+		t.peersChanged.Store(true)
+		t.changed.Notify()
+	})
+	return t, nil
+}
+
+func (t *Tables) open() (err error) {
+	k := new(maker)
+	t.state.open(k, stateName, 1)
+	t.leaveGates.open(k, "overlayd_lgates", gateCount)
+	t.arriveGates.open(k, "overlayd_agates", gateCount)
+	t.networks.open(k, "overlayd_nets", ebpf.Hash, maxNetworks)
+	t.stations.open(k, "overlayd_macs", ebpf.Hash, maxStations)
+	t.addresses.open(k, "overlayd_ips", ebpf.Hash, maxAddresses)
+	t.permits.open(k, "overlayd_permit", ebpf.LPMTrie, maxPermits)
+	t.members.open(k, "overlayd_member", ebpf.Hash, maxMembers)
+	t.underlay.open(k)
+	t.anchors = k.make("overlayd_anchor", ebpf.DevMapHash, 4, 4, maxNetworks, 0)
+	t.networkCounts = k.make("overlayd_ncount", ebpf.PerCPUHash, 4, unsafe.Sizeof(counts{}), maxNetworks, unix.BPF_F_NO_PREALLOC)
+	t.peerCounts = k.make("overlayd_pcount", ebpf.PerCPUHash, 4, unsafe.Sizeof(counts{}), maxPeers, unix.BPF_F_NO_PREALLOC)
+	if t.maps = k.all; k.err != nil {
+		return k.err
+	}
+	if !t.cfg.keepsTunnelMarks && t.accepts(func(p *program) { p.adjustRoom(-over4.encap(), fixedGSO|decapUDP, "refused") }) {
+		t.decapUDP = decapUDP
+	}
+	if t.Arrive, err = t.arriveProgram(false).Load(ArriveName); err != nil {
+		return err
+	}
+	if !t.accepts(func(p *program) {
+		p.adjustRoom(over4.encap(), encapIPv4|encapUDP|encapEther|header.EthernetLen<<encapL2Shift, "refused")
+	}) {
+		return errors.New("BPF programs of this kernel cannot wrap Ethernet frames, which needs Linux 5.15")
+	}
+	if t.Uplink, err = t.uplinkProgram().Load(uplinkName); err != nil {
+		return err
+	}
+	t.Down, err = t.downProgram().Load(downName)
+	return err
+}
+
+// accepts runs a test on an IPv4 packet, and reports whether that ends without a jump to "refused".
+func (t *Tables) accepts(test func(*program)) bool {
+	p := t.newProgram()
+	test(p)
+	p.Return(bpf.Redirected)
+	p.At("refused")
+	p.Return(bpf.Drop)
+	prog, err := p.Load("overlayd_probe")
+	if err != nil {
+		return false
+	}
+	defer prog.Close()
+	packet := [128]byte{12: 8, 14: 0x45}
+	verdict, err := prog.Run(&ebpf.RunOptions{Data: packet[:]})
+	return err == nil && verdict == bpf.Redirected
+}
+
+// Stations returns the map of stations. Its key is the VNI in 4 bytes, the MAC address, and 2 zero bytes.
+func (t *Tables) Stations() *ebpf.Map { return t.stations.m }
+
+// Close releases the maps and programs. Those that are attached go on. Run and Beat have returned, and no worker runs.
+func (t *Tables) Close() error {
+	if t == nil {
+		return nil
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.closed = true
+	clear(t.enabled)
+	if t.state.all != nil {
+		t.state.all[0].expires.Store(0)
+	}
+	errs := []error{t.state.unmap(), t.leaveGates.unmap(), t.arriveGates.unmap(), t.Arrive.Close(), t.Uplink.Close(), t.Down.Close()}
+	for _, m := range t.maps {
+		errs = append(errs, m.Close())
+	}
+	return errors.Join(errs...)
+}
+
+// Run writes changes of the forwarding tables to the maps, and reads the counters, until ctx ends.
+func (t *Tables) Run(ctx context.Context) {
+	var counted time.Time
+	loop.Run(ctx, t.changed, func() time.Duration {
+		t.Sync()
+		now := time.Now()
+		if second := now.Truncate(countEvery); second != counted {
+			counted = second
+			t.Count()
+		}
+		if len(t.all()) == 0 {
+			return loop.Idle
+		}
+		return loop.UntilWhole(now, countEvery)
+	})
+}
+
+// Sync writes all changes so far.
+func (t *Tables) Sync() {
+	t.SyncPeers()
+	for _, n := range t.all() {
+		n.sync()
+	}
+}
+
+func (t *Tables) all() []*Network {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return slices.Collect(maps.Values(t.enabled))
+}

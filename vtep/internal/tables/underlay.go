@@ -1,0 +1,142 @@
+package tables
+
+import (
+	"cmp"
+	"encoding/binary"
+	"net/netip"
+	"slices"
+	"sync/atomic"
+
+	"github.com/cilium/ebpf"
+
+	"github.com/overlayd/overlayd/dataplane/fdb"
+	"github.com/overlayd/overlayd/dataplane/header"
+	"github.com/overlayd/overlayd/vtep/internal/bpf"
+)
+
+// maxWrapped is the longest packet whose length an IPv4 header can state, with its Ethernet header.
+const maxWrapped = header.MaxIPPacket + header.EthernetLen
+
+// Route says how the programs reach a peer.
+type Route struct {
+	Device      int        // index of the underlay device
+	Local, Peer netip.Addr // outer addresses, of one family
+	TTL         int
+	MaxPacket   int      // longest tunnelled superframe that the device segments, with all headers; 0 = it segments none
+	Sources     []uint16 // outer source ports: a power of two of them, at most 16
+}
+
+// Same reports whether both are equal but for their source ports.
+func (r *Route) Same(o *Route) bool {
+	return r.Device == o.Device && r.Local == o.Local && r.Peer == o.Peer && r.TTL == o.TTL && r.MaxPacket == o.MaxPacket
+}
+
+// underlay holds the entries that all networks share.
+type underlay struct {
+	peersChanged atomic.Bool
+	routes       []*Route // by fdb.VTEPID
+	addressed    []netip.Addr
+	locals       part[outerAddr, uint32]
+	peers        part[uint32, peer]
+	sources      part[outerAddr, source]
+	peerCounted  map[uint32]*counts // for each entry of peerCounts
+}
+
+func newPart[K, V comparable](k *maker, name string, entries uint32) part[K, V] {
+	t := new(table[K, V])
+	t.open(k, name, ebpf.Hash, entries)
+	return t.part()
+}
+
+func (u *underlay) open(k *maker) {
+	u.locals = newPart[outerAddr, uint32](k, "overlayd_locals", maxLocals)
+	u.peers = newPart[uint32, peer](k, "overlayd_peers", maxPeers)
+	u.sources = newPart[outerAddr, source](k, "overlayd_source", maxSources)
+	u.peerCounted = map[uint32]*counts{}
+}
+
+func peerOf(id fdb.VTEPID) uint32 {
+	if id == fdb.Local {
+		return local
+	}
+	return uint32(id) + 1
+}
+
+// SetRoutes sets the underlay addresses of this host, and the route to each VTEP by its fdb.VTEPID. The programs neither send to a
+// VTEP without a route nor receive from it, so that an IPsec policy holds in both directions.
+func (t *Tables) SetRoutes(locals []netip.Addr, routes []*Route) {
+	t.mu.Lock()
+	t.addressed, t.routes = locals, routes
+	t.peersChanged.Store(true)
+	t.mu.Unlock()
+	t.SyncPeers()
+}
+
+// SyncPeers writes changes of the VTEPs at once. A packet that no longer fits its path would vanish uncounted until then.
+func (t *Tables) SyncPeers() {
+	if t == nil {
+		return
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.closed || !t.peersChanged.Swap(false) {
+		return
+	}
+	locals, peers, sources := map[outerAddr]uint32{}, map[uint32]peer{}, map[outerAddr]source{}
+	for _, a := range t.addressed {
+		if key, ok := outerAddrOf(a); ok {
+			locals[key] = 0
+		}
+	}
+	var err error
+	for i, r := range t.routes {
+		id := fdb.VTEPID(i)
+		v := t.cfg.Tables.VTEP(id)
+		if r == nil || v.MaxFrame <= header.EthernetLen {
+			continue
+		}
+		key, maxIP := peerOf(id), uint32(v.MaxFrame-header.EthernetLen)
+		if failed := t.addPeerCounts(key); failed != nil {
+			err = failed
+			continue
+		}
+		peers[key] = r.entry(t.cfg.Port, maxIP)
+		for _, a := range slices.Concat(v.Accept, []netip.Addr{v.Name, v.Addr}) {
+			outer, ok := outerAddrOf(a)
+			if owner, known := t.cfg.Tables.Lookup(a); ok && known && owner == id {
+				sources[outer] = source{key, maxIP}
+			}
+		}
+	}
+	t.cfg.Health.Set(incomplete, "fast path of the peers", cmp.Or(t.locals.replace(locals), t.peers.replace(peers), t.sources.replace(sources), err))
+}
+
+func (r *Route) entry(port uint16, maxIP uint32) peer {
+	f := familyOf(r.Peer)
+	v := peer{Device: uint32(r.Device), MaxIP: maxIP, MaxSuper: uint32(max(0, min(r.MaxPacket, maxWrapped)-int(f.encap())))}
+	for i := range v.Ports {
+		v.Ports[i] = bpf.Swap16(r.Sources[i%len(r.Sources)])
+	}
+	// The kernel replaces the MAC addresses. Until then the source is a locally administered one that names the device.
+	v.Header[deviceAt-2] = 2
+	binary.BigEndian.PutUint32(v.Header[deviceAt:], v.Device)
+	eth, ip := header.Ethernet(v.Header[:]), v.Header[header.EthernetLen:]
+	copy(ip[f.source:], r.Local.AsSlice())
+	copy(ip[f.source+f.size:], r.Peer.AsSlice())
+	if f.six {
+		v.Six = 1
+		eth.SetEtherType(header.EtherTypeIPv6)
+		ip[0], ip[6], ip[7] = 6<<4, header.ProtoUDP, uint8(r.TTL)
+	} else {
+		const dontFragment = 0x40
+		eth.SetEtherType(header.EtherTypeIPv4)
+		ip[0], ip[6], ip[8], ip[9] = 0x45, dontFragment, uint8(r.TTL), header.ProtoUDP
+		for i := 0; i < header.IPv4MinLen; i += 2 {
+			v.Sum += uint32(binary.BigEndian.Uint16(ip[i:]))
+		}
+	}
+	udp := ip[f.ipLen:]
+	binary.BigEndian.PutUint16(udp[2:], port)
+	udp[header.UDPLen] = header.VXLANFlagVNI
+	return v
+}
