@@ -38,7 +38,7 @@ PURE   := ./dataplane/... ./controlplane/... ./internal/...
 # Packages whose tests make network namespaces. Those with the longest tests come first, so that they start first.
 NETNS  := ./bench/... ./vtep/... ./cmd/...
 # Tests that need the cores for themselves: they count lost packets or compare delays.
-ALONE  := ^(TestBusyBetweenBulk|TestDismissedUnheard|TestFirstPackets|TestPairsObeyWhatIsStated|TestSystemd|TestTrainsOnRequest)$$
+ALONE  := ^(TestBusyBetweenBulk|TestDismissedUnheard|TestFirstPackets|TestPairsObeyWhatIsStated|TestSystemd)$$
 # Tests of half a minute and more, of what changes seldom: make soak runs them, make test does not.
 LONG   := ^(TestBesideDockersOverlay|TestCaptureCost|TestFeaturesOff|TestManyNetworks|TestMemory|TestMTUStories|TestOutsideScenes|TestProbingCost|TestWorkloads)$$
 # Tests of the control plane that wait for real clocks: once is enough, with the race detector where there is one.

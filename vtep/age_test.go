@@ -13,13 +13,14 @@ import (
 	"github.com/overlayd/overlayd/dataplane/fdb"
 	"github.com/overlayd/overlayd/dataplane/forward"
 	"github.com/overlayd/overlayd/dataplane/frametest"
+	"github.com/overlayd/overlayd/vtep/internal/hooks"
 )
 
 // Stations that are silent for five minutes are forgotten, and no other.
 func TestSilentStationsAreForgotten(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		table := fdb.NewTable(10)
-		v := &VTEP{start: time.Now(), networks: []*network{{fwd: &forward.Network{FDB: table}}}}
+		v := &VTEP{start: time.Now(), networks: []*network{{fwd: &forward.Network{FDB: table}, fast: new(hooks.Network)}}}
 		ctx, cancel := context.WithCancel(t.Context())
 		done := make(chan struct{})
 		go func() {

@@ -77,6 +77,7 @@ func (v *VTEP) Prune(keep []addr.VNI) error {
 	v.change.Lock()
 	defer v.change.Unlock()
 	v.pruned = true
+	v.hooks.Complete()
 	var errs []error
 	for _, n := range v.networks {
 		errs = append(errs, v.detachUnwanted(n))

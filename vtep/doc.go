@@ -3,7 +3,7 @@
 //
 // Where to look:
 //
-//   - frames on their way: worker.go; on the fast path: packages pairs and internal/hooks; frames that wait
+//   - frames on their way: worker.go; on the fast path: packages internal/tables and internal/hooks; frames that wait
 //     for news: waits.go
 //   - desired state: spec.go, apply.go (Apply and Prune)
 //   - networks: networks.go (add, remove, peers, mappings), network.go (the TAP), package stations (who is behind which
@@ -11,8 +11,8 @@
 //   - containers: attach.go, and from there packages internal/sandbox (bridge, veths, guard rules) and internal/egress
 //     (masquerade, DNAT for published ports); resolver.go (DNS)
 //   - MTUs: mtu.go (of a network's interfaces), package internal/peers (what the paths carry)
-//   - remote hosts: peers.go and package internal/peers (addresses, routes, probes), keys.go (encryption),
-//     package internal/trains; this host's addresses: readdress.go; its sockets: endpoint.go and package internal/steer
+//   - remote hosts: peers.go and package internal/peers (addresses, routes, probes), keys.go (encryption);
+//     this host's addresses: readdress.go; its sockets: endpoint.go and package internal/steer
 //   - repairs: reconcile.go. Start and end: vtep.go, run.go, restart.go, features.go, validate.go
 //   - for operators: snapshot.go, status.go; package internal/trace follows and captures packets
 //
@@ -29,8 +29,7 @@
 //   - announcer, one: tells containers of this host when an IP address has moved to another station.
 //   - keys, one: requests keys for encrypted networks and drops expired ones; see package internal/keys.
 //   - generation, one from the first encrypted network on: reads the kernel log for the same package.
-//   - pairs, one: decides which pairs of stations the kernel forwards by itself; see package pairs.
-//   - requester and bursts, one each: request trains of datagrams from other VTEPs; see package internal/trains.
+//   - hooks, tables and heartbeat, one each: keep the fast path up to date; see package internal/hooks.
 //   - reconcile, one: compares the tables with the configured state every two to four seconds while there are
 //     networks, and repairs them. It checks a sandbox when the kernel reports a change there, or after some minutes.
 //     It retries failed repairs less and less often.

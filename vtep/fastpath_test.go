@@ -29,7 +29,7 @@ func TestHooksAreTriedAgain(t *testing.T) {
 	c.hosts[0].tell("stop")
 	c.hosts[0].tell("close")
 	c.enter(t, 0)
-	linktest.Must(t, netlink.LinkAdd(&netlink.Bridge{LinkAttrs: netlink.LinkAttrs{Name: relay}}))
+	linktest.Must(t, netlink.LinkDel(linktest.Device(t, relay)), netlink.LinkAdd(&netlink.Bridge{LinkAttrs: netlink.LinkAttrs{Name: relay}}))
 	c.startAt(t, 0)
 	h := c.hosts[0]
 	const warning, note = "fast path unavailable for this network", "fast path available for this network"

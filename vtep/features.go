@@ -22,11 +22,14 @@ const (
 	FeatureTunnelGSO     = "tunnel-gso"          // TCP superframes handed to the underlay device uncut
 	FeatureBulkPoll      = "bulk-poll"           // a worker does not sleep between superframes that come fast
 	FeaturePrecedence    = "precedence"          // workers run before other programs
-	FeatureFastPath      = "fast-path"           // known pairs of stations are forwarded in the kernel, by BPF
+	FeatureFastPath      = "fast-path"           // BPF programs forward the traffic of known stations
 	FeatureTunnelGRO     = "tunnel-gro"          // a kernel VXLAN socket holds the port, for the card's GRO and for sharing
 	FeaturePathProbes    = "path-probes"         // proof of what each path carries, and of which address is best
 	FeaturePortGuard     = "port-guard"          // nftables rules that keep containers of one host from posing as each other
 	FeatureDNS           = "dns"                 // a DNS server for the containers of each network, at an address of its own
+
+	FeatureTCX                  = "tcx"                   // the programs are attached by tcx; without it, as classic tc filters
+	FeaturePersistentForwarding = "persistent-forwarding" // the programs go on forwarding for containers while no daemon runs
 )
 
 // featureTable lists all features, each with those that it needs.
@@ -47,11 +50,13 @@ var featureTable = []struct {
 	{FeatureTunnelGSO, []string{FeatureTAPVNet, FeatureTAPTSO}},
 	{name: FeatureBulkPoll},
 	{name: FeaturePrecedence},
-	{FeatureFastPath, []string{FeatureTAPVNet, FeatureTAPTSO, FeatureTAPUSO}},
+	{FeatureFastPath, []string{FeatureTAPVNet, FeatureTAPTSO}},
 	{FeatureTunnelGRO, []string{FeatureFastPath, FeatureSourcePorts}},
 	{name: FeaturePathProbes},
 	{name: FeaturePortGuard},
 	{name: FeatureDNS},
+	{FeatureTCX, []string{FeatureFastPath}},
+	{FeaturePersistentForwarding, []string{FeatureFastPath}},
 }
 
 // FeatureNames returns the names of all features, in the order in which they are listed.

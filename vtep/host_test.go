@@ -229,7 +229,7 @@ func (s *served) do(q *request, a *response) (err error) {
 		a.Number, err = s.timeOf(q, func(n *network) int64 { return n.checked.UnixMilli() })
 	case "hook wait":
 		a.Number, err = s.timeOf(q, func(n *network) int64 {
-			if s.v.hooks.Due(n.fast, time.Now().Add(reconcileEvery)) {
+			if n.fast.Due(time.Now().Add(reconcileEvery)) {
 				return 0
 			}
 			return 2 * reconcileEvery.Milliseconds() // at least

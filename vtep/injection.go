@@ -3,8 +3,8 @@ package vtep
 import (
 	"net/netip"
 
-	"github.com/overlayd/overlayd/vtep/fastpath"
 	"github.com/overlayd/overlayd/vtep/inject"
+	"github.com/overlayd/overlayd/vtep/internal/tables"
 	"github.com/overlayd/overlayd/vtep/underlay"
 )
 
@@ -22,7 +22,7 @@ func (v *VTEP) openInjection() {
 }
 
 // setDestinations is peers.Config.Publish.
-func (v *VTEP) setDestinations(locals []netip.Addr, dests []underlay.Destination, direct []*fastpath.Way) {
+func (v *VTEP) setDestinations(locals []netip.Addr, dests []underlay.Destination, direct []*tables.Route) {
 	var limits []int
 	for id := range dests {
 		if p := dests[id].Whole; p != nil {

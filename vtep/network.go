@@ -21,9 +21,9 @@ import (
 	"github.com/overlayd/overlayd/dataplane/mtu"
 	"github.com/overlayd/overlayd/internal/fdstore"
 	"github.com/overlayd/overlayd/internal/loop"
+	"github.com/overlayd/overlayd/vtep/internal/hooks"
 	"github.com/overlayd/overlayd/vtep/internal/sandbox"
 	"github.com/overlayd/overlayd/vtep/link"
-	"github.com/overlayd/overlayd/vtep/pairs"
 	"github.com/overlayd/overlayd/vtep/stations"
 	"github.com/overlayd/overlayd/vtep/tap"
 )
@@ -54,8 +54,6 @@ type openedTAP struct {
 	*tap.Device
 	writing []sync.Mutex // serialises the writers of each queue
 	first   int          // the worker that reads the first queue; the next one reads the second
-
-	tapID uint32 // number of the TAP on the fast path; 0 = none
 }
 
 // network is one VNI of this host: its TAP and its forwarding state.
@@ -68,7 +66,7 @@ type network struct {
 	refused  sync.Once                 // the log has been told of a frame that the TAP refused
 	stations stations.Table
 	healed   atomic.Uint64
-	fast     *pairs.Network
+	fast     *hooks.Network
 
 	sandbox  *sandbox.Sandbox // nil: the TAP is an interface of the host
 	guarded  ruleDrops        // what the rules at the ports have dropped
@@ -105,8 +103,7 @@ func (v *VTEP) newNetwork(c Network, others int) *network {
 		Counters:  new(forward.Counters),
 		Limit:     forward.NewLimiter(c.FloodRate, c.FloodBurst),
 	}
-	n.fast = &pairs.Network{Tables: n.fwd, Device: c.Device, ContainerOf: n.containerOf}
-	v.pairs.WatchTables(n.fast)
+	n.fast = v.hooks.NewNetwork(c.Name, c.VNI, v.fast.NewNetwork(n.fwd, addressesOf(c.Addresses)))
 	n.fwd.SetMSS(c.MSS)
 	return n
 }
@@ -116,12 +113,12 @@ func (v *VTEP) openNetwork(n *network, at string) (err error) {
 	if c := &n.cfg; c.Sandbox {
 		n.sandbox, err = v.sandboxes.Open(sandbox.Config{
 			Network: c.Name, VNI: c.VNI, TAP: c.Device, TxQueueLen: queueLength, Isolate: c.Isolate, GatewayMAC: gatewayMAC(c.VNI), Gateways: c.Gateways,
-			Reconnected: func(mac addr.MAC) { v.pairs.Reconnected(n.fast, mac) },
+			Changed: n.fast.PortChanged,
 		})
 		if err != nil {
 			return &HostError{at + "sandbox", err}
 		}
-		if n.fast.Sandbox = n.sandbox.Sandbox; c.MTU == 0 {
+		if c.MTU == 0 {
 			n.mtuCap = n.sandbox.LeftMTU
 		}
 	}
@@ -135,7 +132,16 @@ func (v *VTEP) openNetwork(n *network, at string) (err error) {
 
 // closeNetwork undoes openNetwork. The sandbox stays for the next process, unless remove is set.
 func (v *VTEP) closeNetwork(n *network, remove bool) error {
-	err := v.closeTAP(n)
+	why := hooks.Stopping
+	if remove {
+		why = hooks.Removed
+	} else if v.cfg.Store.Restarting() {
+		why = hooks.Restarting
+	}
+	err := n.fast.Close(why)
+	if p := n.tap.Swap(nil); p != nil { // no worker uses it
+		err = errors.Join(err, p.Close())
+	}
 	switch {
 	case n.sandbox == nil:
 		return err
@@ -179,18 +185,8 @@ func (v *VTEP) createTAP(n *network) error {
 }
 
 // hookTAP puts a new TAP on the fast path. With later set, reconcile attaches the programs.
-func (v *VTEP) hookTAP(n *network, later bool) {
-	if !n.cfg.Sealed && v.features.on(FeatureFastPath) { // BPF cannot encrypt
-		n.tap.Load().tapID = v.hooks.AddTAP(n.fast, later)
-	}
-}
-
-// closeTAP removes the TAP. No worker may be using it.
-func (v *VTEP) closeTAP(n *network) error {
-	if p := n.tap.Swap(nil); p != nil {
-		return errors.Join(v.hooks.RemoveTAP(n.fast), p.Close())
-	}
-	return nil
+func (n *network) hookTAP(later bool) {
+	n.fast.SetTAP(hooks.TAP{Device: n.cfg.Device, Sandbox: n.sandbox, USO: n.tap.Load().Offload.USO}, later)
 }
 
 func (v *VTEP) openTAP(n *network, first int, slot fdstore.Slot) (*tap.Device, error) {

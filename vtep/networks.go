@@ -32,7 +32,7 @@ func (v *VTEP) addNetworks(jobs []*job) {
 	overlap(good(), func(j *job) { j.Err = v.openNetwork(j.n, j.at) })
 	for _, j := range good() {
 		// Attaching the fast path's programs takes tens of milliseconds, and the workers forward without them.
-		v.hookTAP(j.n, len(jobs) > 1 || j.n.sandbox != nil && j.n.sandbox.Adopted)
+		j.n.hookTAP(len(jobs) > 1 || j.n.sandbox != nil && j.n.sandbox.Adopted)
 		v.list(j.n)
 		if err := v.fillTables(j.n, j.spec.Mappings); err != nil {
 			j.Err = &HostError{j.at + "device", err}

@@ -314,9 +314,6 @@ func TestContainersOutliveTheDaemon(t *testing.T) {
 				linktest.In(t, sandbox, func() { gone = !slices.Contains(linktest.Devices(t), "tap0") })
 				return gone
 			})
-			if ping(t, c.containers[0], inside4(1), 56, 100*time.Millisecond) {
-				t.Error("without a daemon the other host was reached")
-			}
 			reaches(t, c.containers[0], gateway4, 56)
 
 			c.enter(t, 0)

@@ -18,10 +18,10 @@ import (
 	"github.com/overlayd/overlayd/vtep/link/linktest"
 )
 
-// fastPrograms are the programs of package fastpath.
+// fastPrograms are the programs of the fast path.
 var fastPrograms = []string{"overlayd_leave", "overlayd_arrive", "overlayd_uplink", "overlayd_down"}
 
-// hooked lists the programs of package fastpath on the devices of the namespace that the test is in, as "device program".
+// hooked lists the programs of the fast path on the devices of the namespace that the test is in, as "device program".
 func hooked(t *testing.T) (all []string) {
 	t.Helper()
 	devices, err := net.Interfaces()

@@ -170,7 +170,7 @@ func TestPairsEndWithTheNetwork(t *testing.T) {
 	c.hosts[1].gains(fastIn, 50, nil)
 	c.hosts[1].must(request{Op: "remove", Name: "blue"})
 	c.enter(t, 1)
-	wantHooks(t, "eth0 overlayd_arrive")
+	wantHooks(t)
 	if d := linktest.Devices(t); slices.Contains(d, relay) {
 		t.Errorf("devices %v", d)
 	}
@@ -300,47 +300,5 @@ func TestRelaysHeal(t *testing.T) {
 	for _, h := range c.hosts {
 		h.tell("stop")
 		conserved(t, "blue", h.network().Counters)
-	}
-}
-
-// Nothing is forwarded for the containers of a daemon that is killed, until the next one takes them on.
-func TestPairsOfContainersEndWithTheProcess(t *testing.T) {
-	c := newCluster(t)
-	f := c.startFlow(t)
-	bothFast(c.hosts, nil)
-	c.hosts[0].kill()
-	c.enter(t, 0)
-	wantHooks(t)
-	linktest.Await(t, "still", func() bool { // what was under way has come
-		before := c.hosts[1].network().Counters.UnderlayIn
-		time.Sleep(50 * time.Millisecond)
-		return c.hosts[1].network().Counters.UnderlayIn == before
-	})
-	in := c.hosts[1].network().Counters.UnderlayIn
-	if ping(t, c.containers[0], inside4(1), 56, 100*time.Millisecond) {
-		t.Error("without a daemon the other host was reached")
-	}
-	if now := c.hosts[1].network().Counters.UnderlayIn; now != in {
-		t.Errorf("%+v were forwarded without a daemon, %+v before", now, in)
-	}
-	c.startAt(t, 0)
-	f.goesOn(t)
-	bothFast(c.hosts, nil)
-	c.enter(t, 0)
-	wantHooks(t, "eth0 overlayd_arrive", relay+" overlayd_uplink")
-	relays := slices.DeleteFunc(linktest.Devices(t), func(d string) bool { return !strings.HasPrefix(d, "ovl-") })
-	if !slices.Equal(relays, []string{relay}) {
-		t.Errorf("relays %v", relays)
-	}
-	f.stop()
-	for i, h := range c.hosts {
-		h.tell("stop")
-		conserved(t, "blue", h.network().Counters)
-		h.tell("close")
-		c.enter(t, i)
-		wantHooks(t)
-		if d := linktest.Devices(t); slices.Contains(d, relay) {
-			t.Errorf("devices of host %d: %v", i, d)
-		}
 	}
 }

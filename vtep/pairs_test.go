@@ -23,7 +23,7 @@ import (
 	"github.com/overlayd/overlayd/vtep/link/linktest"
 )
 
-// leisure is a pace at which nobody makes trains of datagrams.
+// leisure is a pace at which no queue fills.
 const leisure = 2 * time.Millisecond
 
 // echo sends an echo request from the namespace that the test is in, and waits for the answer.
@@ -361,7 +361,7 @@ func TestWithoutPairs(t *testing.T) {
 	}
 }
 
-// Nothing of a daemon that is killed stays, and the next one forwards as it did.
+// A network whose TAP is on the host ends with a daemon that is killed, and the next one forwards as it did.
 func TestPairsEndWithTheProcess(t *testing.T) {
 	p := newPair(t)
 	hosts := p.startBoth(t, "IPv4")
@@ -374,7 +374,6 @@ func TestPairsEndWithTheProcess(t *testing.T) {
 	bothFast(hosts, func() { echo(t, overlay(1)) })
 	hosts[1].kill()
 	p.enter(t, 1)
-	wantHooks(t)
 	linktest.Await(t, "end of the TAP", func() bool { return !slices.Contains(linktest.Devices(t), "blue0") })
 	p.enter(t, 0)
 	if echoes(t, overlay(1), 100*time.Millisecond) {
@@ -385,9 +384,10 @@ func TestPairsEndWithTheProcess(t *testing.T) {
 	linktest.Await(t, "answer", func() bool { return echoes(t, overlay(1), 100*time.Millisecond) })
 	bothFast(hosts, func() { echo(t, overlay(1)) })
 	for i, h := range hosts {
+		p.enter(t, i)
+		wantHooks(t, all...)
 		h.tell("stop")
 		h.tell("close")
-		p.enter(t, i)
 		wantHooks(t)
 	}
 }

@@ -20,15 +20,12 @@ const maxCandidates = 16
 func (v *VTEP) openPeers() (err error) {
 	cfg := peers.Config{
 		Tables: v.tables, Start: v.start, Port: v.cfg.Underlay.Port, TTL: v.cfg.Underlay.TTL, Checksum: v.cfg.Underlay.Checksum != ChecksumOff,
-		ZeroChecksum: v.pairs != nil && v.features.on(FeatureSourcePorts), File: v.cfg.PathsFile,
-		Injector: v.injector, Pairs: v.pairs, FastPath: func() bool { return v.features.on(FeatureFastPath) }, Publish: v.setDestinations,
+		ZeroChecksum: v.fast != nil && v.features.on(FeatureSourcePorts), File: v.cfg.PathsFile,
+		Injector: v.injector, Fast: v.fast, FastPath: func() bool { return v.features.on(FeatureFastPath) }, Publish: v.setDestinations,
 		Health: v.health, Log: v.log,
 	}
 	if v.features.on(FeaturePathProbes) {
 		cfg.Probes = &pathmtu.Config{Rekeyed: v.keys.Unknown, Replayed: v.keys.Replayed}
-		if v.trains != nil {
-			cfg.Probes.Invited = v.trains.Requested
-		}
 	}
 	if v.peers, err = peers.New(cfg, v.endpoints); err == nil {
 		v.prober = v.peers.Prober

@@ -136,7 +136,7 @@ func (v *VTEP) checkNetwork(ctx context.Context, n *network, now time.Time, ever
 		n.mtuCap = 0
 		v.followMTU(n.cfg.Name)
 	}
-	if !n.dirty.Swap(false) && !due && !n.lost.Load() && !n.retry.Due(now) && !v.hooks.Due(n.fast, now) {
+	if !n.dirty.Swap(false) && !due && !n.lost.Load() && !n.retry.Due(now) && !n.fast.Due(now) {
 		return nil, false, nil
 	}
 	if repaired, err = v.checkTAP(n, now); err != nil {
@@ -175,12 +175,11 @@ func (v *VTEP) checkTAP(n *network, now time.Time) (repaired []string, err error
 		}
 		repaired = append(repaired, "the TAP")
 	}
-	replaced, err := v.hooks.Repair(n.fast, now)
-	if replaced {
+	if n.fast.Repair(now) {
 		repaired = append(repaired, "relay to the sandbox")
 	}
 	if n.sandbox != nil {
-		return repaired, err
+		return repaired, nil
 	}
 	devices, err := link.ListDevices()
 	if err != nil {
@@ -213,7 +212,7 @@ func (v *VTEP) replaceTAP(n *network) error {
 	old := n.tap.Swap(nil) // frames for it now count as dropped, because the TAP is down
 	err := v.onWorkers(func(w *worker) error { return w.unplug(n) })
 	if old != nil {
-		err = errors.Join(err, v.hooks.RemoveTAP(n.fast), old.Close())
+		err = errors.Join(err, old.Close())
 	}
 	if err != nil {
 		return err
@@ -221,7 +220,7 @@ func (v *VTEP) replaceTAP(n *network) error {
 	if err := v.createTAP(n); err != nil {
 		return err
 	}
-	v.hookTAP(n, false)
+	n.hookTAP(false)
 	n.lost.Store(false)
 	err = v.up(n, "")
 	if err == nil {

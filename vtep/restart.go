@@ -31,12 +31,8 @@ func (v *VTEP) tapSlot(n *network) fdstore.Slot {
 	return v.cfg.Store.Slot(key, c.Name, c.VNI, c.Sealed, c.Addresses, n.fwd.LocalMAC, v.cfg.Queues, v.cfg.Disable)
 }
 
-// drain moves all traffic from the fast path to the workers, and waits for the frames in their backlogs. Detaching
-// takes the kernel some 45 ms for each network, so it is done while the workers still forward.
+// drain waits for the frames in the backlogs of the workers.
 func (v *VTEP) drain(workers []*worker) {
-	if err := v.hooks.DetachAll(); err != nil {
-		v.log.Warn("cannot detach the fast path before the restart", "error", err)
-	}
 	waiting := func(w *worker) bool { return w.waits.some.Load() }
 	for end := v.now() + forward.HoldTime; slices.ContainsFunc(workers, waiting) && v.now() < end; {
 		time.Sleep(restartPoll)

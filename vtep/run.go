@@ -62,12 +62,7 @@ func (v *VTEP) Run(ctx context.Context) (err error) {
 		g.Go(func() error { return v.prober.Run(ctx) })
 		g.Go(func() error { v.peers.Run(ctx, v.resize); return nil })
 	}
-	if v.pairs != nil {
-		g.Go(func() error { v.pairs.Run(ctx, v.reportAhead); return nil })
-	}
-	if v.trains != nil && v.prober != nil {
-		g.Go(func() error { v.trains.Run(ctx, v.prober); return nil })
-	}
+	g.Go(func() error { v.hooks.Run(ctx); return nil })
 	g.Go(func() error { v.reconcile(ctx); return nil })
 	g.Go(func() error { v.announcer(ctx); return nil })
 	g.Go(func() error { v.keys.Run(ctx, v.sealedPartners); return nil })
@@ -203,9 +198,7 @@ func (v *VTEP) followTAPs() {
 			v.log.Debug("cannot check the TAPs", "error", err)
 			return
 		}
-		if down := !now.IsUp(n.cfg.Device); n.fast.Down.Swap(down) != down && v.pairs != nil {
-			v.pairs.Changed()
-		}
+		n.fast.Tables.SetDown(!now.IsUp(n.cfg.Device))
 		if v.health.Text(cannotRepair, n.cfg.Name) != "" || len(now.Faults(n.station(n.cfg.Device, n.fwd.LocalMAC, n.cfg.Addresses))) > 0 {
 			v.markDirty(n)
 		}
@@ -258,6 +251,7 @@ func (v *VTEP) age(ctx context.Context) {
 	for loop.Sleep(ctx, ageEvery) {
 		now := uint32(v.now() / 1e9)
 		for _, n := range v.all() {
+			n.fast.Tables.RefreshAges()
 			n.fwd.FDB.Expire(now, uint32(ageLimit/time.Second))
 		}
 	}

@@ -14,13 +14,13 @@ import (
 
 // Status returns a snapshot of the VTEP as a whole.
 func (v *VTEP) Status() Status {
-	v.pairs.Count()
+	v.fast.Count()
 	v.noteDegraded()
 	s := Status{
 		Port:            v.cfg.Underlay.Port,
 		Features:        v.features.list(),
 		DatagramsIn:     v.received.Load(),
-		ReceiveOverflow: v.retired.Load() + v.pairs.Overflow(),
+		ReceiveOverflow: v.retired.Load(),
 	}
 	v.mu.RLock()
 	s.DatagramsOut = v.sent
@@ -42,11 +42,12 @@ func (v *VTEP) Status() Status {
 
 // Networks returns a snapshot of every network, in the order in which they were added.
 func (v *VTEP) Networks() []NetworkStatus {
-	v.pairs.Count()
+	v.fast.Count()
 	networks := v.all()
 	v.countRuleDrops(networks)
 	out := make([]NetworkStatus, 0, len(networks))
 	for _, n := range networks {
+		fastOut, fastIn := n.fast.Tables.Traffic()
 		s := NetworkStatus{
 			Name: n.cfg.Name, VNI: n.cfg.VNI, Device: n.cfg.Device, MAC: n.fwd.LocalMAC,
 			MTU: n.fwd.MTU(), MTUDerived: n.cfg.MTU == 0, MSS: n.cfg.MSS,
@@ -54,7 +55,7 @@ func (v *VTEP) Networks() []NetworkStatus {
 			Learning: n.cfg.Learning, AllowNested: n.cfg.AllowNested, Isolate: n.cfg.Isolate, Sealed: n.cfg.Sealed,
 			FDBEntries: n.fwd.FDB.Len(), Healed: n.healed.Load(),
 			Counters: countersOf(n.fwd.Counters),
-			Pairs:    n.fast.Pairs(), FastOut: trafficOf(&n.fast.Out), FastIn: trafficOf(&n.fast.In),
+			Pairs:    n.fast.Tables.Pairs(), FastOut: trafficOf(fastOut), FastIn: trafficOf(fastIn),
 		}
 		if p := n.tap.Load(); p != nil {
 			s.Backend, s.Queues = p.Backend, len(p.Queues)
@@ -123,6 +124,7 @@ func (v *VTEP) FDB(name string) ([]FDBEntry, error) {
 	if err != nil {
 		return nil, err
 	}
+	n.fast.Tables.RefreshAges()
 	now := uint32(v.now() / 1e9)
 	var out []FDBEntry
 	for e := range n.fwd.FDB.All() {
@@ -154,7 +156,7 @@ func (v *VTEP) here() netip.Addr {
 // Drops returns one row for every reason that has counted anything, networks in the order in which they were added
 // and what belongs to none last.
 func (v *VTEP) Drops() []DropCount {
-	v.pairs.Count()
+	v.fast.Count()
 	var out []DropCount
 	add := func(network string, d *forward.Drops) {
 		for r := range forward.NumReasons {

@@ -63,8 +63,8 @@ type NetworkStatus struct {
 	Healed      uint64 // entries and settings that were found other than stated, and put right
 	Problem     string // what in the kernel is not as stated, and could not be put right so far; "" when all is well
 	Counters    Counters
-	// What the kernel forwards by itself: how many pairs of stations at present, each direction for itself, and how much of
-	// Counters that was.
+	// The fast path: how many pairs of a local and a remote station it has entries for, counted in each direction, and its share
+	// of Counters.
 	Pairs           int
 	FastOut, FastIn Traffic
 	TAPOverflow     uint64 // frames that the kernel dropped because the TAP's queue was full; never seen by us

@@ -13,7 +13,7 @@ func (v *VTEP) openTrace() {
 		return trace.Network{Tables: n.fwd, Device: n.cfg.Device, Sandbox: n.sandbox, Gateways: n.cfg.Gateways}
 	}
 	v.trace = &trace.Host{
-		Tables: v.tables, Samples: v.samples, Start: v.start, Port: v.cfg.Underlay.Port, Pairs: v.pairs, Log: v.log, Attachments: v.Attachments,
+		Tables: v.tables, Samples: v.samples, Start: v.start, Port: v.cfg.Underlay.Port, Fast: v.fast, Log: v.log, Attachments: v.Attachments,
 		Network: func(name string) (trace.Network, error) {
 			n, err := v.named(name)
 			if err != nil {

@@ -218,8 +218,10 @@ func checkFeatures(t *testing.T, features []Feature, off []string) {
 		FeatureFairQueues:    {FeatureTAPVNet, FeatureTAPMultiqueue},
 		FeatureGSOMaxSize:    {FeatureTAPVNet, FeatureTAPTSO},
 		FeatureTunnelGSO:     {FeatureTAPVNet, FeatureTAPTSO},
-		FeatureFastPath:      {FeatureTAPVNet, FeatureTAPTSO, FeatureTAPUSO},
+		FeatureFastPath:      {FeatureTAPVNet, FeatureTAPTSO},
 	}
+	needs[FeatureTCX] = append([]string{FeatureFastPath}, needs[FeatureFastPath]...)
+	needs[FeaturePersistentForwarding] = needs[FeatureTCX]
 	needs[FeatureTunnelGRO] = append([]string{FeatureFastPath, FeatureSourcePorts}, needs[FeatureFastPath]...)
 	if len(features) != len(FeatureNames()) {
 		t.Fatalf("%d features", len(features))

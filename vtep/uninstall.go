@@ -6,13 +6,14 @@ import (
 	"errors"
 
 	"github.com/overlayd/overlayd/vtep/hostrules"
+	"github.com/overlayd/overlayd/vtep/internal/hooks"
 	"github.com/overlayd/overlayd/vtep/internal/sandbox"
 	"github.com/overlayd/overlayd/vtep/link"
 	"github.com/overlayd/overlayd/vtep/nat"
 )
 
 // Uninstall removes what VTEPs leave on this host when they end, so that containers can go on: the sandboxes of networks with
-// the interfaces of their containers, IP forwarding that only they needed, and the nftables rules.
+// the interfaces of their containers, the BPF programs, IP forwarding that only they needed, and the nftables rules.
 // No VTEP may run on the host.
 func Uninstall() error {
 	host, err := link.NamespaceID()
@@ -21,7 +22,7 @@ func Uninstall() error {
 	}
 	_, err = (&sandbox.Host{Namespace: host}).RemoveOrphans(nil)
 	errs := []error{err}
-	for _, remove := range []func() error{link.ReturnForwarding, nat.Remove, hostrules.Delete} {
+	for _, remove := range []func() error{hooks.RemoveLeftovers, link.ReturnForwarding, nat.Remove, hostrules.Delete} {
 		// A kernel without nftables holds no rules.
 		if err := remove(); err != nil && !nat.Unsupported(err) {
 			errs = append(errs, err)

@@ -23,10 +23,9 @@ import (
 	"github.com/overlayd/overlayd/vtep/internal/peers"
 	"github.com/overlayd/overlayd/vtep/internal/sandbox"
 	"github.com/overlayd/overlayd/vtep/internal/steer"
+	"github.com/overlayd/overlayd/vtep/internal/tables"
 	"github.com/overlayd/overlayd/vtep/internal/trace"
-	"github.com/overlayd/overlayd/vtep/internal/trains"
 	"github.com/overlayd/overlayd/vtep/link"
-	"github.com/overlayd/overlayd/vtep/pairs"
 	"github.com/overlayd/overlayd/vtep/pathmtu"
 	"github.com/overlayd/overlayd/vtep/sched"
 	"github.com/overlayd/overlayd/vtep/tap"
@@ -90,7 +89,6 @@ type VTEP struct {
 	memory  [][]byte                  // into which each worker reads TAPs
 	// All of these are guarded by change, too.
 	injector *inject.Device      // nil: the feature is off
-	pairs    *pairs.Forwarder    // nil: the feature is off
 	pruned   bool                // see Prune
 	failed   map[string]addr.VNI // networks that Apply could not create, by name
 	claim    *time.Timer         // see guessEndOfRestart
@@ -101,8 +99,8 @@ type VTEP struct {
 	prober    *pathmtu.Prober // nil: path probes are off
 	peers     *peers.Table
 	hooks     *hooks.Set
-	port      *steer.Port     // nil: tunnel-gro is off
-	trains    *trains.Service // nil without a fast path
+	fast      *tables.Tables // nil: the feature is off
+	port      *steer.Port    // nil: tunnel-gro is off
 
 	announcements announcements
 	dirty         loop.Signal // wakes reconcile
@@ -113,7 +111,6 @@ type VTEP struct {
 	dests       []underlay.Destination
 	uncutLimits []int         // as forward.Egress wants it
 	retired     atomic.Uint64 // receive overflow of endpoints that are gone
-	hurry       atomic.Int64  // see package trains; by the clock of the packet path
 
 	mu       sync.RWMutex
 	networks []*network // in the order in which they were added; replaced as a whole
@@ -189,8 +186,7 @@ func (v *VTEP) open() error {
 	v.change.Lock()
 	defer v.change.Unlock()
 	v.openInjection()
-	v.openPairs()
-	v.hooks = hooks.New(v.pairs, v.health, func(err error) { v.features.missing(FeatureFastPath, err) })
+	v.openFastPath()
 	for _, a := range locals {
 		e, err := v.openEndpoint(a)
 		if err != nil {
@@ -232,7 +228,8 @@ func (v *VTEP) abandon() error {
 // Close removes the interfaces of the host's own networks and closes all sockets. Of a network with a sandbox
 // only the TAP goes: the sandbox, its bridge and the interfaces of the containers stay for the next VTEP on
 // this host, which adopts them in Apply; RemoveNetwork and Prune remove them. Run must have
-// returned, or never been called. During a restart, what is in Config.Store stays.
+// returned, or never been called. During a restart, what is in Config.Store stays. With FeaturePersistentForwarding the
+// kernel goes on forwarding for the sandboxes.
 func (v *VTEP) Close() error {
 	v.change.Lock()
 	defer v.change.Unlock()
@@ -254,11 +251,13 @@ func (v *VTEP) Close() error {
 	}
 	note(v.port.Close(), "ending %s", FeatureTunnelGRO)
 	note(v.egress.Close(), "releasing published ports")
-	note(v.pairs.Close(), "ending the %s", FeatureFastPath)
+	if v.hooks != nil {
+		note(errors.Join(v.hooks.Close(), v.fast.Close()), "ending the %s", FeatureFastPath)
+	}
 	if v.injector != nil {
 		note(v.injector.Close(), "removing the device of %s", FeatureTunnelGSO)
 	}
-	v.pairs, v.injector = nil, nil
+	v.injector = nil
 	if v.peers != nil {
 		v.peers.Close()
 	}

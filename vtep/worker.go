@@ -16,7 +16,6 @@ import (
 	"github.com/overlayd/overlayd/dataplane/gro"
 	"github.com/overlayd/overlayd/dataplane/gso"
 	"github.com/overlayd/overlayd/dataplane/header"
-	"github.com/overlayd/overlayd/vtep/pairs"
 	"github.com/overlayd/overlayd/vtep/poll"
 	"github.com/overlayd/overlayd/vtep/sched"
 	"github.com/overlayd/overlayd/vtep/tap"
@@ -145,7 +144,6 @@ func (w *worker) run() error {
 			return err
 		}
 		w.await()
-		w.pace.Hurry(w.v.hurry.Load())
 		if preferred && w.pace.Note(w.v.now(), w.read, w.moved) {
 			_ = sched.SetPatient(w.pace.Patient()) // it could before, and does not depend on it
 		}
@@ -236,7 +234,7 @@ func (w *worker) serve(n *network) error {
 		if (p.first+i)%w.v.cfg.Queues != w.index {
 			continue
 		}
-		if err := w.add(w.newTAPReader(n, p, q, s)); err != nil {
+		if err := w.add(w.newTAPReader(n, q, s)); err != nil {
 			return err
 		}
 	}
@@ -250,7 +248,7 @@ func (w *worker) listen(e *underlay.Endpoint) error {
 			return err
 		}
 	}
-	if w.index == 0 && w.v.pairs != nil {
+	if w.index == 0 && w.v.fast != nil {
 		for _, s := range e.SourceSockets() {
 			if err := w.add(icmpErrors{s}); err != nil {
 				return err
@@ -263,7 +261,7 @@ func (w *worker) listen(e *underlay.Endpoint) error {
 // stopListening ends receiving at e.
 func (w *worker) stopListening(e *underlay.Endpoint) error {
 	var errs []error
-	if w.index == 0 && w.v.pairs != nil {
+	if w.index == 0 && w.v.fast != nil {
 		for _, s := range e.SourceSockets() {
 			errs = append(errs, w.remove(s.FD()))
 		}
@@ -304,17 +302,15 @@ type tapReader struct {
 	n      *network
 	queue  tap.Queue
 	egress *forward.Egress
-	tapID  uint32 // number of the TAP for package fastpath; 0 = none
-	named  pairs.Sent
 	share  *share // that of the network
 }
 
-func (w *worker) newTAPReader(n *network, p *openedTAP, q tap.Queue, s *share) *tapReader {
+func (w *worker) newTAPReader(n *network, q tap.Queue, s *share) *tapReader {
 	if n.fwd.Sealed && w.sealer == nil {
 		w.sealer = forward.NewSealer(w.index)
 	}
 	return &tapReader{
-		w: w, n: n, queue: q, tapID: p.tapID, share: s,
+		w: w, n: n, queue: q, share: s,
 		egress: forward.NewEgress(w.v.tables, n.fwd, w.v.samples, forward.Options{
 			Port: w.v.cfg.Underlay.Port, Buckets: w.v.buckets(), MaxSegments: underlay.MaxSegments, Arena: w.arena, Backlog: w.backlog,
 			Sealer: w.sealer, Scratch: w.scratch,
@@ -369,7 +365,9 @@ func (o *tapReader) batch() (int, error) {
 		o.w.moved += len(o.w.frames[i].Buf)
 	}
 	o.send(func() { e.Process(o.w.frames[:k], v.now()) })
-	v.pairs.Left(&o.named, o.tapID, o.w.frames[:k])
+	if o.n.fast.Tables != nil {
+		v.fast.Left(o.w.frames[:k])
+	}
 	return k, nil
 }
 
@@ -404,7 +402,6 @@ type socketReader struct {
 	local    netip.Addr
 	receiver *underlay.Receiver
 	ingress  *forward.Ingress
-	named    pairs.Received
 	told     [256]int64 // when hosts were last told of a problem with their key, by the last byte of their address; in seconds, from 1
 }
 
@@ -435,7 +432,9 @@ func (in *socketReader) handle() error {
 	in.ingress.Process(in.w.buffers[:k], v.now())
 	v.received.Add(uint64(in.ingress.Datagrams))
 	for _, s := range in.ingress.Moved {
-		v.pairs.Moved(s) // before it is answered
+		if n := in.w.networks[s.Net]; n != nil {
+			n.fast.Tables.Moved(s.MAC) // before it is answered
+		}
 	}
 	for i := range in.ingress.Probes {
 		v.receivedProbe(in.local, in.ingress.Probes[i].Remote, in.ingress.Probes[i].Payload)
@@ -447,7 +446,7 @@ func (in *socketReader) handle() error {
 		in.replayedKey(&in.ingress.ReplayedKeys[i])
 	}
 	in.deliver()
-	v.pairs.Arrived(&in.named, in.local, in.w.buffers[:k])
+	v.fast.Arrived(in.w.buffers[:k])
 	return nil
 }
 

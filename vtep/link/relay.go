@@ -44,7 +44,7 @@ type Relay struct {
 // calling thread, and vni is that of the sandbox. On any error there is no relay.
 func (s *Sandbox) OpenRelay(vni addr.VNI) (*Relay, error) {
 	r := &Relay{Name: relayPrefix + vni.String()}
-	alias := "overlayd relay of VNI " + vni.String()
+	alias := relayAlias(vni)
 	// A sandbox that has lost its name may still have a relay, while a process or the kernel keeps it.
 	err := errors.Join(s.CloseRelay(), removeVeth(r.Name, alias))
 	if err == nil {
@@ -55,6 +55,28 @@ func (s *Sandbox) OpenRelay(vni addr.VNI) (*Relay, error) {
 	}
 	return r, nil
 }
+
+// AdoptRelay is OpenRelay, but keeps a relay that works. The programs of an earlier process may still be forwarding over it.
+func (s *Sandbox) AdoptRelay(vni addr.VNI) (*Relay, error) {
+	r := &Relay{Name: relayPrefix + vni.String()}
+	outside, err := netlink.LinkByName(r.Name)
+	if err != nil {
+		return s.OpenRelay(vni)
+	}
+	_ = s.Do(func() error { // after an error r stays incomplete
+		inside, err := netlink.LinkByName(relayInside)
+		if err == nil && inside.Attrs().ParentIndex == outside.Attrs().Index && inside.Attrs().Index == outside.Attrs().ParentIndex && inside.Attrs().MTU == relayMTU {
+			r.Inside, r.Outside = inside.Attrs().Index, outside.Attrs().Index
+		}
+		return err
+	})
+	if a := outside.Attrs(); r.Inside == 0 || a.Alias != relayAlias(vni) || a.MTU != relayMTU || a.GSOMaxSegs != 1 || !Connects(r.Outside) {
+		return s.OpenRelay(vni)
+	}
+	return r, nil
+}
+
+func relayAlias(vni addr.VNI) string { return "overlayd relay of VNI " + vni.String() }
 
 // CloseRelay removes the relay of the sandbox, both ends of it. That there is none is no error.
 func (s *Sandbox) CloseRelay() error {
@@ -77,6 +99,9 @@ func (s *Sandbox) newRelay(r *Relay, alias string) error {
 	var err error
 	if r.Outside, err = prepareRelayEnd(r.Name, alias); err == nil {
 		err = s.Do(func() (err error) { r.Inside, err = prepareRelayEnd(relayInside, alias); return err })
+	}
+	if err == nil { // so the kernel segments what a program sends out by this end
+		err = change(r.Name, "limit its superframes", func(l netlink.Link) error { return netlink.LinkSetGSOMaxSegs(l, 1) })
 	}
 	if err != nil {
 		return errors.Join(err, s.CloseRelay())

@@ -20,4 +20,6 @@
 // WatchPorts, Detach and Close then do nothing.
 //
 // The package must not import vtep itself.
+//
+// Deprecated: a vtep.VTEP has its own fast path, which does not use this package.
 package pairs

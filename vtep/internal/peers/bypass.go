@@ -5,8 +5,8 @@ import (
 	"net/netip"
 
 	"github.com/overlayd/overlayd/internal/health"
-	"github.com/overlayd/overlayd/vtep/fastpath"
 	"github.com/overlayd/overlayd/vtep/inject"
+	"github.com/overlayd/overlayd/vtep/internal/tables"
 	"github.com/overlayd/overlayd/vtep/underlay"
 )
 
@@ -19,12 +19,12 @@ var (
 type bypass struct {
 	config inject.PathConfig
 	whole  *inject.Path  // nil = superframes are segmented in userspace
-	direct *fastpath.Way // nil = the fast path must not send there
+	direct *tables.Route // nil = the fast path must not send there
 }
 
 // between returns the parts of the bypass that hold for an endpoint and an address. After a change of either, and until the
 // routes are read again, the bypass is that of the old pair.
-func (b *bypass) between(e *underlay.Endpoint, remote netip.Addr) (whole *inject.Path, direct *fastpath.Way) {
+func (b *bypass) between(e *underlay.Endpoint, remote netip.Addr) (whole *inject.Path, direct *tables.Route) {
 	if e != nil && b.config.Local == e.Local && b.config.Peer == remote {
 		whole = b.whole
 	}
@@ -42,7 +42,7 @@ func (b *bypass) equal(o *bypass) bool {
 
 // publish hands the destinations of all peers to the workers and the fast path.
 func (t *Table) publish() {
-	dests, direct := make([]underlay.Destination, len(t.peers)), make([]*fastpath.Way, len(t.peers))
+	dests, direct := make([]underlay.Destination, len(t.peers)), make([]*tables.Route, len(t.peers))
 	for id, p := range t.peers {
 		e := t.host.endpoints.from(p.status.Local, p.status.Remote)
 		dests[id] = underlay.NewDestination(e, p.status.Remote, t.cfg.Port)
@@ -53,7 +53,7 @@ func (t *Table) publish() {
 
 // updateBypasses updates the bypasses of some peers, and reports whether any has changed.
 func (t *Table) updateBypasses(peers []*peer) (changed bool) {
-	if t.cfg.Injector == nil && t.cfg.Pairs == nil {
+	if t.cfg.Injector == nil && t.cfg.Fast == nil {
 		return false
 	}
 	s, err := inject.NewSurvey()
@@ -79,9 +79,9 @@ func (t *Table) findBypass(s *inject.Survey, p *peer) (b bypass) {
 	}
 	out, err := s.Direct(e.Local, remote)
 	if err == nil && t.cfg.FastPath() && p.zeroChecksum {
-		b.direct = &fastpath.Way{Device: out.Index, Local: e.Local, Peer: remote, TTL: t.cfg.TTL}
+		b.direct = &tables.Route{Device: out.Index, Local: e.Local, Peer: remote, TTL: t.cfg.TTL}
 		if out.Tunnels { // otherwise the kernel would segment superframes, which costs more than a train of the workers
-			b.direct.MaxSuper = fastpath.MaxSuperTo(remote, out.MaxPacket)
+			b.direct.MaxPacket = out.MaxPacket
 		}
 	}
 	if t.cfg.Injector == nil || !t.cfg.Injector.Usable() {

@@ -10,7 +10,7 @@ import (
 	"github.com/overlayd/overlayd/dataplane/forward"
 	"github.com/overlayd/overlayd/dataplane/mtu"
 	"github.com/overlayd/overlayd/internal/health"
-	"github.com/overlayd/overlayd/vtep/fastpath"
+	"github.com/overlayd/overlayd/vtep/internal/tables"
 	"github.com/overlayd/overlayd/vtep/link"
 	"github.com/overlayd/overlayd/vtep/link/linktest"
 	"github.com/overlayd/overlayd/vtep/underlay"
@@ -90,7 +90,7 @@ func TestRoutingRules(t *testing.T) {
 			log := slog.New(slog.DiscardHandler)
 			table, err := New(Config{
 				Tables: forward.NewTables(), Port: tunnelPort, Health: health.New(log), Log: log,
-				Publish: func([]netip.Addr, []underlay.Destination, []*fastpath.Way) {},
+				Publish: func([]netip.Addr, []underlay.Destination, []*tables.Route) {},
 			}, endpoints)
 			linktest.Must(t, err)
 			id := table.Add(netip.MustParseAddr(u.peer))

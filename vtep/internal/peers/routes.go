@@ -56,7 +56,7 @@ func (t *Table) update(peers ...*peer) {
 	if t.updateBypasses(peers) || moved {
 		t.publish()
 	}
-	t.cfg.Pairs.CatchUp()
+	t.cfg.Fast.SyncPeers()
 }
 
 // readRoute looks up the route to a peer, and sets its address and path MTU in the forwarding tables.

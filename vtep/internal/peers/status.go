@@ -96,7 +96,7 @@ type CandidateStatus struct {
 func (t *Table) Peers() []Status { return t.statuses(t.proberStatus()) }
 
 func (t *Table) statuses(probed map[netip.Addr]*pathmtu.PeerStatus) (out []Status) {
-	t.cfg.Pairs.Count()
+	t.cfg.Fast.Count()
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	filtered, unprobed := t.filterProblem(), StateNotProbed

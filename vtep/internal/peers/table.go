@@ -13,9 +13,8 @@ import (
 	"github.com/overlayd/overlayd/dataplane/mtu"
 	"github.com/overlayd/overlayd/internal/health"
 	"github.com/overlayd/overlayd/internal/loop"
-	"github.com/overlayd/overlayd/vtep/fastpath"
 	"github.com/overlayd/overlayd/vtep/inject"
-	"github.com/overlayd/overlayd/vtep/pairs"
+	"github.com/overlayd/overlayd/vtep/internal/tables"
 	"github.com/overlayd/overlayd/vtep/pathmtu"
 	"github.com/overlayd/overlayd/vtep/underlay"
 )
@@ -33,11 +32,11 @@ type Config struct {
 	ZeroChecksum bool   // find out which IPv6 paths carry datagrams without a UDP checksum
 	File         string // keeps the results of probes across a restart; "" = none
 
-	Injector *inject.Device   // nil = superframes are always segmented in userspace
-	Pairs    *pairs.Forwarder // nil = there is no fast path
-	FastPath func() bool      // reports whether the fast path still works
+	Injector *inject.Device // nil = superframes are always segmented in userspace
+	Fast     *tables.Tables // nil = there is no fast path
+	FastPath func() bool    // reports whether the fast path still works
 	// Publish gets the new destinations and fast-path routes, both indexed by fdb.VTEPID. It must not call the Table.
-	Publish func(locals []netip.Addr, dests []underlay.Destination, direct []*fastpath.Way)
+	Publish func(locals []netip.Addr, dests []underlay.Destination, direct []*tables.Route)
 
 	Health *health.Tracker
 	Log    *slog.Logger

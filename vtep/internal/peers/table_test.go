@@ -19,8 +19,8 @@ import (
 	"github.com/overlayd/overlayd/dataplane/header"
 	"github.com/overlayd/overlayd/dataplane/mtu"
 	"github.com/overlayd/overlayd/internal/health"
-	"github.com/overlayd/overlayd/vtep/fastpath"
 	"github.com/overlayd/overlayd/vtep/inject"
+	"github.com/overlayd/overlayd/vtep/internal/tables"
 	"github.com/overlayd/overlayd/vtep/link"
 	"github.com/overlayd/overlayd/vtep/link/linktest"
 	"github.com/overlayd/overlayd/vtep/pathmtu"
@@ -72,7 +72,7 @@ func newRig(t *testing.T, saved string) *rig {
 	now := time.Now()
 	table, err := New(Config{
 		Tables: forward.NewTables(), Start: now, Probes: &pathmtu.Config{}, File: file, Health: health.New(log), Log: log,
-		Publish: func([]netip.Addr, []underlay.Destination, []*fastpath.Way) {},
+		Publish: func([]netip.Addr, []underlay.Destination, []*tables.Route) {},
 	}, Endpoints{openEndpoint(t)})
 	linktest.Must(t, err)
 	return &rig{table, t, now}

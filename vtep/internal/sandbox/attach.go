@@ -138,7 +138,7 @@ func (s *Sandbox) Attach(spec Spec, mode Mode) (created bool, err error) {
 		}
 	}
 	if got.Made {
-		s.cfg.Reconnected(spec.MAC)
+		s.cfg.Changed(spec.ID, true)
 	}
 	return got.Made, nil
 }
@@ -194,6 +194,7 @@ func (s *Sandbox) plug(i *Interface) error {
 
 // put publishes an interface; nil removes it. s.work is held.
 func (s *Sandbox) put(id string, i *Interface) {
+	defer s.cfg.Changed(id, i == nil)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.attached[id] = i; i == nil {

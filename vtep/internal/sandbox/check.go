@@ -175,7 +175,7 @@ func (s *Sandbox) checkContainer(id string) (repaired []string, err error) {
 	s.put(id, &next)
 	if got.Made {
 		got.Repaired, err = []string{"the interface " + got.Interface}, s.plug(&next)
-		s.cfg.Reconnected(next.MAC)
+		s.cfg.Changed(id, true)
 	} else if next.tag() != old.tag() {
 		err = s.SetTag(id, next.tag())
 	}

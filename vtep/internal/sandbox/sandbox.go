@@ -55,8 +55,8 @@ type Config struct {
 	Isolate    bool
 	GatewayMAC addr.MAC
 	Gateways   []netip.Addr
-	// Reconnected is told when the container with this MAC address has got a new interface.
-	Reconnected func(addr.MAC)
+	// Changed is told of each interface that was attached, checked or detached. gone says that its former port is gone.
+	Changed func(id string, gone bool)
 }
 
 // Sandbox is the namespace of one network. A nil *Sandbox has no interfaces.

@@ -96,7 +96,7 @@ func (h *Host) Capture(ctx context.Context, cfg CaptureConfig, each func(Capture
 	if h.captures.Add(1) > maxCaptures {
 		return fmt.Errorf("%w: end one of the %d", ErrCaptures, maxCaptures)
 	}
-	defer h.Pairs.WatchPorts()()
+	defer h.Fast.Watch()()
 	s := &session{host: h, cfg: cfg, each: each, rings: map[device]*ring{}, seen: h.lastDrop()}
 	if s.code, err = cfg.Filter.Program(uint32(cfg.Snap)); err != nil {
 		return err

@@ -11,16 +11,16 @@ import (
 	"github.com/overlayd/overlayd/dataplane/header"
 	"github.com/overlayd/overlayd/vtep/internal/attachment"
 	"github.com/overlayd/overlayd/vtep/internal/sandbox"
-	"github.com/overlayd/overlayd/vtep/pairs"
+	"github.com/overlayd/overlayd/vtep/internal/tables"
 )
 
 // Host is a read-only view of a VTEP. Its owner sets the fields once.
 type Host struct {
 	Tables  *forward.Tables
 	Samples *forward.Samples
-	Start   time.Time        // zero of the packet path's clock
-	Port    uint16           // of VXLAN
-	Pairs   *pairs.Forwarder // nil = there is no fast path
+	Start   time.Time      // zero of the packet path's clock
+	Port    uint16         // of VXLAN
+	Fast    *tables.Tables // nil = there is no fast path
 	Log     *slog.Logger
 
 	Network     func(name string) (Network, error)

@@ -39,7 +39,7 @@ func (h *Host) Trace(network, id string, p Packet) (*Tracer, error) {
 		return nil, err
 	}
 	defer ns.Close()
-	t := &Tracer{host: h, network: network, packet: p, end: h.Pairs.WatchPorts(), since: h.lastDrop()}
+	t := &Tracer{host: h, network: network, packet: p, end: h.Fast.Watch(), since: h.lastDrop()}
 	devices := []string{link.HostEnd(id), c.Inside.Interface}
 	for i, in := range []*link.Namespace{n.Sandbox.Namespace, ns} {
 		socket, err := in.Overhear(devices[i], p.filter())

@@ -1,0 +1,234 @@
+package hooks
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/cilium/ebpf"
+	"github.com/vishvananda/netlink"
+
+	"github.com/overlayd/overlayd/dataplane/addr"
+	"github.com/overlayd/overlayd/internal/health"
+	"github.com/overlayd/overlayd/internal/loop"
+	"github.com/overlayd/overlayd/vtep/internal/bpf"
+	"github.com/overlayd/overlayd/vtep/internal/sandbox"
+	"github.com/overlayd/overlayd/vtep/internal/tables"
+	"github.com/overlayd/overlayd/vtep/link"
+)
+
+var tapFailed = &health.Check{
+	Level: slog.LevelWarn, Once: true, Message: "fast path unavailable for this network; forwarding in userspace, will retry",
+	Resolved: "fast path available for this network",
+}
+
+// TAP describes the TAP of a network.
+type TAP struct {
+	Device  string
+	Sandbox *sandbox.Sandbox // nil: it is on the host
+	USO     bool             // it takes UDP superframes
+}
+
+// Network holds the attachments of one network.
+type Network struct {
+	Tables *tables.Network // nil: the network has no fast path
+
+	set     *Set
+	name    string
+	vni     addr.VNI
+	ports   ports
+	waiting atomic.Bool  // for the first attempt
+	outside atomic.Int32 // index of the relay on the host; 0 = there is none
+
+	mu      sync.Mutex // held while programs are attached
+	tap     TAP
+	program *ebpf.Program // for the ports; nil unless the programs of a sandbox are attached
+	retry   loop.Backoff
+}
+
+// NewNetwork returns a Network without attachments. t is nil if it has no fast path.
+func (s *Set) NewNetwork(name string, vni addr.VNI, t *tables.Network) *Network {
+	return &Network{Tables: t, set: s, name: name, vni: vni, retry: retry}
+}
+
+func (n *Network) subject() string { return "fast path of " + n.name }
+
+func (n *Network) pending() bool { return n.waiting.Load() || n.ports.pending() }
+
+// SetTAP attaches the programs for a new TAP. With later set, Repair does that. Without a fast path it removes the relay of
+// an earlier process, so the programs of that process stop.
+func (n *Network) SetTAP(tap TAP, later bool) {
+	s := n.set
+	if n.Tables == nil {
+		if tap.Sandbox != nil && tap.Sandbox.Adopted {
+			s.cfg.Health.Set(cannotRemove, n.name, tap.Sandbox.CloseRelay(), "network", n.name)
+		}
+		return
+	}
+	s.mu.Lock()
+	first := len(s.networks) == 0
+	s.networks[n] = true
+	s.mu.Unlock()
+	if first {
+		s.underlay.attach(time.Now())
+	}
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if n.tap = tap; later {
+		n.waiting.Store(true)
+		n.retry.Fail(time.Time{})
+	} else {
+		n.attempt(time.Now())
+	}
+}
+
+// Due reports whether it is time to try a failed attachment again.
+func (n *Network) Due(now time.Time) bool {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.retry.Due(now)
+}
+
+// Repair tries a failed attachment again if that is due. It also replaces a relay that was deleted or set down, and reports that.
+func (n *Network) Repair(now time.Time) (replaced bool) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if n.retry.Due(now) {
+		n.attempt(now)
+		return false
+	}
+	return n.program != nil && !link.Connects(int(n.outside.Load())) && n.attempt(now)
+}
+
+func (n *Network) attempt(now time.Time) (ok bool) {
+	defer n.waiting.Store(false)
+	err := n.attach()
+	if err != nil {
+		err = errors.Join(err, n.detach())
+	}
+	if n.set.report(tapFailed, n.subject(), err, "network", n.name) {
+		n.retry.Fail(now)
+	} else {
+		n.retry.Reset()
+	}
+	return err == nil
+}
+
+// attach fills the maps first, so a program that replaces one of an earlier process forwards at once.
+func (n *Network) attach() error {
+	t, box, options := n.set.cfg.Tables, n.tap.Sandbox, bpf.Options{Classic: n.set.cfg.Classic}
+	relay, in := new(link.Relay), func(f func() error) error { return f() }
+	if box != nil {
+		var err error
+		if relay, err = box.AdoptRelay(n.vni); err != nil {
+			return err
+		}
+		in = box.Do
+	}
+	outlet, persistent := tables.Outlet{VNI: n.vni, Relay: relay.Inside, NoUSO: !n.tap.USO}, box != nil && n.set.cfg.Persistent
+	leave, err := t.LoadLeave(outlet)
+	if err != nil {
+		return err
+	}
+	defer leave.Close()
+	err = in(func() error {
+		tap, err := netlink.LinkByName(n.tap.Device)
+		if err != nil {
+			return err
+		}
+		index := tap.Attrs().Index
+		if box != nil {
+			err = bpf.Hook{Device: relay.Inside}.Attach(t.Down, options)
+		}
+		if err == nil && !persistent {
+			err = n.Tables.Anchor(index)
+		}
+		if err == nil {
+			err = n.Tables.Enable(tables.Target{TAP: index, Relay: relay.Outside})
+		}
+		return err
+	})
+	if err == nil && persistent {
+		err = n.Tables.Anchor(relay.Outside)
+	}
+	if err == nil && box != nil {
+		err = bpf.Hook{Device: relay.Outside}.Attach(t.Uplink, options)
+	}
+	if err == nil {
+		err = in(func() error { return attachTo(n.tap.Device, true, leave, options) })
+	}
+	if err != nil || box == nil {
+		return err
+	}
+	_ = n.program.Close() // the ports keep it until they get the new one
+	if n.program, err = t.LoadPort(outlet); err == nil {
+		n.outside.Store(int32(relay.Outside))
+		for _, i := range box.All() {
+			n.PortChanged(i.ID, false)
+		}
+	}
+	return err
+}
+
+func attachTo(device string, egress bool, prog *ebpf.Program, o bpf.Options) error {
+	l, err := netlink.LinkByName(device)
+	if err != nil {
+		return err
+	}
+	return bpf.Hook{Device: l.Attrs().Index, Egress: egress}.Attach(prog, o)
+}
+
+// detach leaves all traffic to the workers. Without entries and without the relay, the programs at the ports pass everything on.
+func (n *Network) detach() error {
+	err := errors.Join(n.Tables.Disable(), n.program.Close())
+	n.program = nil
+	if n.outside.Store(0); n.tap.Sandbox != nil {
+		err = errors.Join(err, n.tap.Sandbox.CloseRelay())
+	}
+	return err
+}
+
+// Ending says why a Network is closed.
+type Ending int
+
+const (
+	Removed    Ending = iota // the network is removed
+	Stopping                 // the process ends
+	Restarting               // the process ends, and its TAPs stay for the next one
+)
+
+// Close ends the fast path of the network, or leaves it to the programs if it outlives the process.
+func (n *Network) Close(why Ending) error {
+	s := n.set
+	s.mu.Lock()
+	had := s.networks[n]
+	s.mu.Unlock()
+	if !had {
+		return nil
+	}
+	stays := why == Restarting || why == Stopping && s.cfg.Persistent && n.tap.Sandbox != nil
+	if stays {
+		s.cfg.Tables.Sync()
+		n.attachPorts(context.Background())
+	}
+	s.mu.Lock()
+	delete(s.networks, n)
+	s.left = s.left || stays
+	last := len(s.networks) == 0
+	s.mu.Unlock()
+	s.cfg.Health.Forget(n.subject())
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if n.retry.Reset(); stays {
+		defer func() { n.program = nil }()
+		return n.program.Close()
+	}
+	err := n.detach()
+	if last && why == Removed {
+		s.underlay.attach(time.Now())
+	}
+	return err
+}

@@ -1,0 +1,223 @@
+package hooks
+
+import (
+	"errors"
+	"fmt"
+	"log/slog"
+	"net"
+	"net/netip"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/vishvananda/netlink"
+
+	"github.com/overlayd/overlayd/internal/health"
+	"github.com/overlayd/overlayd/internal/loop"
+	"github.com/overlayd/overlayd/vtep/internal/bpf"
+	"github.com/overlayd/overlayd/vtep/internal/tables"
+)
+
+// steerName is the program that gives datagrams to the sockets of the workers. It must see only what overlayd_arrive leaves.
+const steerName = "overlayd_steer"
+
+var (
+	deviceFailed = &health.Check{
+		Level: slog.LevelWarn, Once: true, Message: "fast path unavailable for packets received on this device; will retry",
+		Resolved: "fast path available for packets received on this device",
+	}
+	programAhead = &health.Check{
+		Level:   slog.LevelWarn,
+		Message: "fast path unavailable for arriving packets: another BPF program runs ahead of overlayd's; start its owner after overlayd",
+	}
+	cannotRemove = &health.Check{
+		Level: slog.LevelWarn, Once: true, Message: "cannot stop the BPF programs of an earlier process, which forward by outdated tables",
+	}
+)
+
+// underlay keeps overlayd_arrive at the devices that lead to peers, while any network has a fast path.
+type underlay struct {
+	set *Set
+
+	mu       sync.Mutex
+	routed   map[int]bool // devices, by index
+	attached map[int]bool
+	retry    loop.Backoff
+	swept    bool // no program of an earlier process is left
+}
+
+// SetRoutes is tables.Tables.SetRoutes. It also attaches the program to the devices of the routes.
+func (s *Set) SetRoutes(locals []netip.Addr, routes []*tables.Route) {
+	if s.cfg.Tables == nil {
+		return
+	}
+	s.cfg.Tables.SetRoutes(locals, routes)
+	routed := map[int]bool{}
+	for _, r := range routes {
+		if r != nil {
+			routed[r.Device] = true
+		}
+	}
+	s.underlay.mu.Lock()
+	s.underlay.routed = routed
+	s.underlay.mu.Unlock()
+	s.underlay.attach(time.Now())
+}
+
+// RepairUnderlay attaches the programs that underlay devices lack, unless an attempt has failed and the next is not due. changed
+// says that links or addresses have changed: a new device may have the index of an old one, and a relay may have an address.
+func (s *Set) RepairUnderlay(now time.Time, changed bool) {
+	if s.cfg.Tables == nil {
+		return
+	}
+	u := &s.underlay
+	u.mu.Lock()
+	due := len(u.attached) == len(u.routed) || u.retry.Due(now)
+	u.mu.Unlock()
+	if changed || due {
+		u.attach(now)
+	}
+	if changed {
+		s.clearRelays()
+	}
+}
+
+// clearRelays removes addresses from the relays, such as one that a DHCP client has chosen. Its route would lead nowhere.
+func (s *Set) clearRelays() {
+	relays := map[int]string{}
+	for _, n := range s.all() {
+		if index := n.outside.Load(); index != 0 {
+			relays[int(index)] = n.name
+		}
+	}
+	if len(relays) == 0 {
+		return
+	}
+	addresses, _ := netlink.AddrList(nil, netlink.FAMILY_ALL) // a change during the dump leads here again
+	for _, a := range addresses {
+		if network, is := relays[a.LinkIndex]; is && netlink.AddrDel(nil, &a) == nil {
+			s.cfg.Log.Warn("removed an address from the relay of a network; tell the host's network manager to ignore devices named ovl-*",
+				"network", network, "address", a.IPNet)
+		}
+	}
+}
+
+func (u *underlay) attach(now time.Time) {
+	s := u.set
+	wanted := len(s.all()) > 0
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	for index := range u.attached {
+		if !wanted || !u.routed[index] {
+			s.cfg.Health.Set(cannotRemove, fmt.Sprint("device ", index), u.detach(index), "device", index)
+		}
+	}
+	if u.attached = map[int]bool{}; !wanted {
+		return
+	}
+	failed := false
+	for index := range u.routed {
+		err := bpf.Hook{Device: index}.Attach(s.cfg.Tables.Arrive, bpf.Options{
+			Classic: s.cfg.Classic, Before: steerName, Replace: func(bpf.Attached) bool { return false },
+		})
+		if failed = s.report(deviceFailed, fmt.Sprint("fast path of device ", index), err, "device", index) || failed; err == nil {
+			u.attached[index] = true
+		}
+	}
+	if failed {
+		u.retry.Fail(now)
+	} else {
+		u.retry.Reset()
+	}
+}
+
+func (u *underlay) detach(index int) error {
+	return bpf.Hook{Device: index}.Remove(bpf.Is(u.set.cfg.Tables.Arrive))
+}
+
+func (u *underlay) close() (err error) {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	for index := range u.attached {
+		err = errors.Join(err, u.detach(index))
+	}
+	u.attached = nil
+	return err
+}
+
+// tend removes the programs of an earlier process when it is time, and reports whether that is done. It also tells of programs
+// that take packets before ours.
+func (u *underlay) tend() (swept bool) {
+	s := u.set
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	own := func(bpf.Attached) bool { return false }
+	if t := s.cfg.Tables; t != nil && t.Missed() {
+		s.cfg.Suspend(u.ahead())
+	} else {
+		s.cfg.Suspend("")
+	}
+	if !u.swept && s.ready() {
+		if t := s.cfg.Tables; t != nil {
+			own = bpf.Is(t.Arrive)
+		}
+		alive, err := removeLeftovers(own)
+		s.cfg.Health.Set(cannotRemove, "underlay", err)
+		u.swept = err == nil && (!alive || time.Since(s.opened) >= takeoverWait) // a killed daemon has a heartbeat for a moment
+	}
+	return u.swept
+}
+
+// ahead names the programs of others that run before ours, or returns "".
+func (u *underlay) ahead() string {
+	own := bpf.Is(u.set.cfg.Tables.Arrive)
+	var devices []string
+	for index := range u.attached {
+		all, _ := bpf.Hook{Device: index}.List()
+		var names []string
+		for _, a := range all[:max(0, slices.IndexFunc(all, own))] {
+			if a.Name == "" {
+				names = append(names, fmt.Sprint("number ", a.ID))
+			} else if !strings.HasPrefix(a.Name, "overlayd_") {
+				names = append(names, a.Name)
+			}
+		}
+		if device, err := net.InterfaceByIndex(index); err == nil && len(names) > 0 {
+			devices = append(devices, fmt.Sprintf("%s (%s)", device.Name, strings.Join(names, ", ")))
+		}
+	}
+	if len(devices) == 0 {
+		return ""
+	}
+	slices.Sort(devices)
+	programs := strings.Join(devices, " and ")
+	u.set.cfg.Health.SetText(programAhead, "fast path", programs, "programs", programs)
+	return "not for what arrives: a BPF program of others (tcx) is ahead of overlayd's and takes it, at " + programs
+}
+
+// RemoveLeftovers removes overlayd_arrive from the devices of the calling thread's namespace, unless its daemon runs. The other
+// programs go with the relays and sandboxes.
+func RemoveLeftovers() error {
+	_, err := removeLeftovers(func(bpf.Attached) bool { return false })
+	return err
+}
+
+// removeLeftovers reports whether a program stays that is not own.
+func removeLeftovers(own func(bpf.Attached) bool) (alive bool, err error) {
+	devices, err := net.Interfaces()
+	if err != nil {
+		return false, fmt.Errorf("listing the devices: %w", err)
+	}
+	for _, d := range devices {
+		err = errors.Join(err, bpf.Hook{Device: d.Index}.Remove(func(a bpf.Attached) bool {
+			if a.Name != tables.ArriveName || own(a) {
+				return false
+			}
+			headless := tables.Headless(a.ID)
+			alive = alive || !headless
+			return headless
+		}))
+	}
+	return alive, err
+}
