@@ -25,7 +25,9 @@ func (l *late) checkPort(addresses []netip.Addr, port uint16) error {
 	if !slices.ContainsFunc(cfg.Underlay.Addresses, func(a netip.Addr) bool { return !isFree(netip.AddrPortFrom(a, port)) }) {
 		return nil
 	}
-	cfg.Store, cfg.PathsFile, cfg.Log = nil, "", slog.New(slog.DiscardHandler) // the trial leaves nothing behind
+	// The trial must leave nothing behind.
+	cfg.Store, cfg.PathsFile, cfg.Log = nil, "", slog.New(slog.DiscardHandler)
+	cfg.Disable = append(slices.Clone(cfg.Disable), vtep.FeaturePersistentForwarding)
 	t, err := l.open(cfg)
 	if host, ok := errors.AsType[*vtep.HostError](err); ok {
 		return host.Err
