@@ -10,6 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/overlayd/overlayd/internal/loop"
+	"github.com/overlayd/overlayd/vtep/internal/hooks"
 	"github.com/overlayd/overlayd/vtep/internal/steer"
 	"github.com/overlayd/overlayd/vtep/underlay"
 )
@@ -67,11 +68,17 @@ func openAtPort(port *steer.Port, f *features, c underlay.Config) (*underlay.End
 }
 
 // followSharing keeps track of the other VXLAN devices on the port. wake announces changes of the host's devices.
-func followSharing(ctx context.Context, port *steer.Port, wake loop.Signal) {
+func followSharing(ctx context.Context, port *steer.Port, programs *hooks.Set, wake loop.Signal) {
+	shared := port.Shared()
 	loop.Run(ctx, wake, func() time.Duration {
 		begin := time.Now()
 		again := port.FindOthers()
-		loop.Sleep(ctx, reconcileShare*time.Since(begin)) // it asks every namespace of the host
+		took := time.Since(begin)
+		if port.Shared() != shared {
+			shared = !shared
+			programs.RepairUnderlay(time.Now(), true)
+		}
+		loop.Sleep(ctx, reconcileShare*took) // it asks every namespace of the host
 		if again {
 			return sharedPoll
 		}

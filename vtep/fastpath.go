@@ -15,7 +15,9 @@ func (v *VTEP) openFastPath() {
 	}
 	if v.features.on(FeatureFastPath) {
 		var err error
-		v.fast, err = tables.Open(tables.Config{Port: v.cfg.Underlay.Port, Tables: v.tables, Now: v.now, Received: &v.received, Health: v.health})
+		v.fast, err = tables.Open(tables.Config{
+			Port: v.cfg.Underlay.Port, Tables: v.tables, Now: v.now, Received: &v.received, Health: v.health, Steer: v.port,
+		})
 		v.features.missing(FeatureFastPath, err)
 	}
 	if v.features.on(FeatureTCX) {
@@ -25,6 +27,6 @@ func (v *VTEP) openFastPath() {
 		Tables: v.fast, Classic: !v.features.on(FeatureTCX), Persistent: v.features.on(FeaturePersistentForwarding),
 		Disable: func(err error) { v.features.missing(FeatureFastPath, err) },
 		Suspend: func(why string) { v.features.suspend(FeatureFastPath, why) },
-		Health:  v.health, Log: v.log,
+		Shared:  v.port.Shared, Health: v.health, Log: v.log,
 	})
 }

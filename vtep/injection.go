@@ -22,7 +22,7 @@ func (v *VTEP) openInjection() {
 }
 
 // setDestinations is peers.Config.Publish.
-func (v *VTEP) setDestinations(locals []netip.Addr, dests []underlay.Destination, direct []*tables.Route) {
+func (v *VTEP) setDestinations(locals []netip.Addr, dests []underlay.Destination, direct []*tables.Route, devices []int) {
 	var limits []int
 	for id := range dests {
 		if p := dests[id].Whole; p != nil {
@@ -32,7 +32,7 @@ func (v *VTEP) setDestinations(locals []netip.Addr, dests []underlay.Destination
 	v.sendMu.Lock()
 	v.dests, v.uncutLimits = dests, limits
 	v.sendMu.Unlock()
-	v.hooks.SetRoutes(locals, direct)
+	v.hooks.SetRoutes(locals, direct, devices)
 }
 
 // takesWhole returns the largest whole superframe for each destination, while the kernel accepts superframes. sendMu is held.

@@ -33,6 +33,7 @@ type Config struct {
 	Persistent bool           // networks with a sandbox outlive the process
 	Disable    func(error)    // is called if the kernel can attach programs nowhere
 	Suspend    func(string)   // is told why arriving packets miss the fast path, or ""
+	Shared     func() bool    // reports whether other VXLAN devices use the port; call RepairUnderlay after a change
 	Health     *health.Tracker
 	Log        *slog.Logger
 }

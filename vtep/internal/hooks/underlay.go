@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
 	"net"
 	"net/netip"
 	"slices"
@@ -19,9 +20,6 @@ import (
 	"github.com/overlayd/overlayd/vtep/internal/tables"
 )
 
-// steerName is the program that gives datagrams to the sockets of the workers. It must see only what overlayd_arrive leaves.
-const steerName = "overlayd_steer"
-
 var (
 	deviceFailed = &health.Check{
 		Level: slog.LevelWarn, Once: true, Message: "fast path unavailable for packets received on this device; will retry",
@@ -36,19 +34,22 @@ var (
 	}
 )
 
-// underlay keeps overlayd_arrive at the devices that lead to peers, while any network has a fast path.
+// underlay keeps overlayd_arrive at the devices that lead to peers, while any network has a fast path or the port is shared.
 type underlay struct {
 	set *Set
 
 	mu       sync.Mutex
-	routed   map[int]bool // devices, by index
+	routed   map[int]bool // devices with a route of the fast path, by index
+	others   []int        // Ethernet devices that lead to any peer
+	wanted   int          // how many devices should have the program
 	attached map[int]bool
 	retry    loop.Backoff
 	swept    bool // no program of an earlier process is left
 }
 
-// SetRoutes is tables.Tables.SetRoutes. It also attaches the program to the devices of the routes.
-func (s *Set) SetRoutes(locals []netip.Addr, routes []*tables.Route) {
+// SetRoutes is tables.Tables.SetRoutes. It also attaches the program to the devices of the routes. While the port is shared,
+// the program is also at the other devices, because it tells overlayd's datagrams from those of the kernel's VXLAN devices.
+func (s *Set) SetRoutes(locals []netip.Addr, routes []*tables.Route, others []int) {
 	if s.cfg.Tables == nil {
 		return
 	}
@@ -60,7 +61,7 @@ func (s *Set) SetRoutes(locals []netip.Addr, routes []*tables.Route) {
 		}
 	}
 	s.underlay.mu.Lock()
-	s.underlay.routed = routed
+	s.underlay.routed, s.underlay.others = routed, others
 	s.underlay.mu.Unlock()
 	s.underlay.attach(time.Now())
 }
@@ -73,7 +74,7 @@ func (s *Set) RepairUnderlay(now time.Time, changed bool) {
 	}
 	u := &s.underlay
 	u.mu.Lock()
-	due := len(u.attached) == len(u.routed) || u.retry.Due(now)
+	due := len(u.attached) == u.wanted || u.retry.Due(now)
 	u.mu.Unlock()
 	if changed || due {
 		u.attach(now)
@@ -105,21 +106,28 @@ func (s *Set) clearRelays() {
 
 func (u *underlay) attach(now time.Time) {
 	s := u.set
-	wanted := len(s.all()) > 0
+	fast := len(s.all()) > 0
 	u.mu.Lock()
 	defer u.mu.Unlock()
+	wanted := map[int]bool{}
+	if fast {
+		maps.Copy(wanted, u.routed)
+	}
+	if s.cfg.Shared() {
+		for _, index := range u.others {
+			wanted[index] = true
+		}
+	}
 	for index := range u.attached {
-		if !wanted || !u.routed[index] {
+		if !wanted[index] {
 			s.cfg.Health.Set(cannotRemove, fmt.Sprint("device ", index), u.detach(index), "device", index)
 		}
 	}
-	if u.attached = map[int]bool{}; !wanted {
-		return
-	}
+	u.attached, u.wanted = map[int]bool{}, len(wanted)
 	failed := false
-	for index := range u.routed {
+	for index := range wanted {
 		err := bpf.Hook{Device: index}.Attach(s.cfg.Tables.Arrive, bpf.Options{
-			Classic: s.cfg.Classic, Before: steerName, Replace: func(bpf.Attached) bool { return false },
+			Classic: s.cfg.Classic, Replace: func(bpf.Attached) bool { return false },
 		})
 		if failed = s.report(deviceFailed, fmt.Sprint("fast path of device ", index), err, "device", index) || failed; err == nil {
 			u.attached[index] = true

@@ -3,6 +3,7 @@ package peers
 import (
 	"log/slog"
 	"net/netip"
+	"slices"
 
 	"github.com/overlayd/overlayd/internal/health"
 	"github.com/overlayd/overlayd/vtep/inject"
@@ -20,6 +21,7 @@ type bypass struct {
 	config inject.PathConfig
 	whole  *inject.Path  // nil = superframes are segmented in userspace
 	direct *tables.Route // nil = the fast path must not send there
+	device int           // index of the Ethernet device towards the peer; 0 = none, or IPsec covers the peer
 }
 
 // between returns the parts of the bypass that hold for an endpoint and an address. After a change of either, and until the
@@ -36,19 +38,23 @@ func (b *bypass) between(e *underlay.Endpoint, remote netip.Addr) (whole *inject
 }
 
 func (b *bypass) equal(o *bypass) bool {
-	return (b.whole == nil) == (o.whole == nil) && b.config == o.config &&
+	return (b.whole == nil) == (o.whole == nil) && b.config == o.config && b.device == o.device &&
 		(b.direct == o.direct || b.direct != nil && o.direct != nil && b.direct.Same(o.direct))
 }
 
 // publish hands the destinations of all peers to the workers and the fast path.
 func (t *Table) publish() {
 	dests, direct := make([]underlay.Destination, len(t.peers)), make([]*tables.Route, len(t.peers))
+	var devices []int
 	for id, p := range t.peers {
+		if d := p.bypass.device; d != 0 && !slices.Contains(devices, d) {
+			devices = append(devices, d)
+		}
 		e := t.host.endpoints.from(p.status.Local, p.status.Remote)
 		dests[id] = underlay.NewDestination(e, p.status.Remote, t.cfg.Port)
 		dests[id].Whole, direct[id] = p.bypass.between(e, p.status.Remote)
 	}
-	t.cfg.Publish(t.host.endpoints.addresses(), dests, direct)
+	t.cfg.Publish(t.host.endpoints.addresses(), dests, direct, devices)
 }
 
 // updateBypasses updates the bypasses of some peers, and reports whether any has changed.
@@ -78,6 +84,9 @@ func (t *Table) findBypass(s *inject.Survey, p *peer) (b bypass) {
 		return b
 	}
 	out, err := s.Direct(e.Local, remote)
+	if err == nil {
+		b.device = out.Index
+	}
 	if err == nil && t.cfg.FastPath() && p.zeroChecksum {
 		b.direct = &tables.Route{Device: out.Index, Local: e.Local, Peer: remote, TTL: t.cfg.TTL}
 		if out.Tunnels { // otherwise the kernel would segment superframes, which costs more than a train of the workers

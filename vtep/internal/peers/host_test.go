@@ -90,7 +90,7 @@ func TestRoutingRules(t *testing.T) {
 			log := slog.New(slog.DiscardHandler)
 			table, err := New(Config{
 				Tables: forward.NewTables(), Port: tunnelPort, Health: health.New(log), Log: log,
-				Publish: func([]netip.Addr, []underlay.Destination, []*tables.Route) {},
+				Publish: func([]netip.Addr, []underlay.Destination, []*tables.Route, []int) {},
 			}, endpoints)
 			linktest.Must(t, err)
 			id := table.Add(netip.MustParseAddr(u.peer))

@@ -35,8 +35,9 @@ type Config struct {
 	Injector *inject.Device // nil = superframes are always segmented in userspace
 	Fast     *tables.Tables // nil = there is no fast path
 	FastPath func() bool    // reports whether the fast path still works
-	// Publish gets the new destinations and fast-path routes, both indexed by fdb.VTEPID. It must not call the Table.
-	Publish func(locals []netip.Addr, dests []underlay.Destination, direct []*tables.Route)
+	// Publish gets the new destinations and fast-path routes, both indexed by fdb.VTEPID, and the Ethernet devices that lead to
+	// peers. It must not call the Table.
+	Publish func(locals []netip.Addr, dests []underlay.Destination, direct []*tables.Route, devices []int)
 
 	Health *health.Tracker
 	Log    *slog.Logger

@@ -72,7 +72,7 @@ func newRig(t *testing.T, saved string) *rig {
 	now := time.Now()
 	table, err := New(Config{
 		Tables: forward.NewTables(), Start: now, Probes: &pathmtu.Config{}, File: file, Health: health.New(log), Log: log,
-		Publish: func([]netip.Addr, []underlay.Destination, []*tables.Route) {},
+		Publish: func([]netip.Addr, []underlay.Destination, []*tables.Route, []int) {},
 	}, Endpoints{openEndpoint(t)})
 	linktest.Must(t, err)
 	return &rig{table, t, now}

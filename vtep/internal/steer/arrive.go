@@ -79,15 +79,29 @@ const (
 	probeType  = 0x88b5     // the EtherType of a path probe that is shaped as a frame, with VNI 0
 )
 
+// The program of a new process runs beside that of the old one for a while. It must not unwrap a packet to which the old one has
+// assigned a socket, because the receiver's TCP would take that socket for its own. So a packet with a socket gets this value in
+// its field tc_index. Releases must agree on it.
+const (
+	skbTCIndex = 44 // in struct __sk_buff
+	assigned   = 0x6f76
+)
+
 // Divert assembles the beginning of a tc program at the ingress of an Ethernet device. It ends the program for the frames of
 // other VXLAN devices, and gives them to the kernel's socket. It changes the stack and all registers but bpf.Ctx. stations has
 // the registered stations, by the VNI in host byte order, the MAC address and two zero bytes.
 //
+//	if it has a socket from an earlier program: next
 //	if the port is not shared, or the packet is no frame for the port, or a probe: go on
 //	if the VNI is overlayd's alone, or overlayd's too and the sender is a station: go on
 //	if the destination is a local address, and the packet is no fragment: assign the kernel's socket
 //	next
 func (p *Port) Divert(b *bpf.Program, stations *ebpf.Map) {
+	b.Block(func(free string) { // also for a nil Port: the old process may have had one
+		b.Field(asm.R1, skbTCIndex)
+		b.Add(asm.JNE.Imm(asm.R1, assigned, free))
+		b.Return(bpf.Next)
+	})
 	if p == nil {
 		return
 	}
@@ -100,7 +114,7 @@ func (p *Port) Divert(b *bpf.Program, stations *ebpf.Map) {
 			b.Lookup(p.sockets, socketAt, end) // the kernel does not route a packet that has a socket
 			b.Add(asm.Mov.Reg(asm.R1, asm.R0), asm.FnSkRelease.Call())
 			p.findKernelSocket(b, end)
-			assign(b)
+			assignAndMark(b)
 		})
 		b.Return(bpf.Next)
 	})
@@ -140,8 +154,13 @@ func (p *Port) Assign(b *bpf.Program) {
 			b.Jump(end)
 		})
 		b.Add(asm.Mov.Reg(asm.R0, socket))
-		assign(b)
+		assignAndMark(b)
 	})
+}
+
+func assignAndMark(b *bpf.Program) {
+	assign(b)
+	b.Add(asm.Mov.Imm(asm.R1, assigned), asm.StoreMem(bpf.Ctx, skbTCIndex, asm.R1, asm.Word))
 }
 
 // parse jumps to other unless the packet is UDP for the port. It sets udpOffset, fragment, the key at sourceAt, and the address of

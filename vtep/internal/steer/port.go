@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/cilium/ebpf"
@@ -37,6 +38,7 @@ type Port struct {
 	number    uint16
 	receivers uint32 // of each endpoint, without the one that lacks UDP_GRO
 	health    *health.Tracker
+	shared    atomic.Bool
 
 	sockets  *ebpf.Map // socketKey to socket
 	sources  *ebpf.Map // what a source address and port has carried: see lookup.go

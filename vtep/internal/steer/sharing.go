@@ -74,7 +74,7 @@ func (p *Port) FindOthers() (again bool) {
 			err = errors.Join(err, p.writeNetwork(vni))
 		}
 		var settings [settingsLen / 4]uint32
-		if len(p.others) > 0 {
+		if p.shared.Store(len(p.others) > 0); p.Shared() {
 			settings[settingShared/4] = 1
 		}
 		err = errors.Join(err, p.settings.Put(uint32(0), settings))
@@ -82,6 +82,9 @@ func (p *Port) FindOthers() (again bool) {
 	p.health.Set(cannotShare, "", err)
 	return err != nil || len(p.others) > 0
 }
+
+// Shared reports whether FindOthers has found another device.
+func (p *Port) Shared() bool { return p != nil && p.shared.Load() }
 
 // writeNetwork writes whether another device has the VNI of a network, and reports that as a problem. p.mu is held.
 func (p *Port) writeNetwork(vni addr.VNI) error {

@@ -7,13 +7,16 @@ import (
 	"github.com/overlayd/overlayd/vtep/internal/bpf"
 )
 
-// bulkFrom is the length from which a datagram with TCP inside counts as bulk traffic; see Config.Bulk.
+// bulkFrom is the length from which a datagram with TCP inside counts as bulk traffic; see steer.Port.Bulk.
 const bulkFrom = 1000
 
 // arriveProgram unwraps datagrams. split says that they come back from the relay, which has cut a train into them: then they
 // cannot go to the workers any more.
 func (t *Tables) arriveProgram(split bool) *program {
 	p := t.newProgram()
+	if !split {
+		t.cfg.Steer.Divert(&p.Program, t.stations.m)
+	}
 	p.Field(asm.R1, bpf.SkbProtocol)
 	p.Add(asm.JEq.Imm(asm.R1, int32(bpf.Swap16(header.EtherTypeIPv6)), "ipv6"))
 	p.Include(&t.arriveOver(over4, split).Program, " over IPv4")
@@ -73,6 +76,7 @@ func (t *Tables) arriveOver(f family, split bool) *program {
 	p.Add(asm.Sub.Imm(asm.R3, int32(vxlan-outerAt)))
 	p.countSlow()
 	p.At("next")
+	t.cfg.Steer.Assign(&p.Program)
 	p.Return(bpf.Next)
 	return p
 }
@@ -142,14 +146,14 @@ func (p *program) findSource(f family, fail string) {
 }
 
 func (p *program) noteBulk(f family) {
-	if p.t.cfg.Bulk == nil {
+	if p.t.cfg.Steer == nil {
 		return
 	}
 	p.Block(func(end string) {
 		p.jumpIf(protoAt, asm.JNE, int32(header.ProtoTCP), end)
 		p.jumpIf(ipLenAt, asm.JLT, bulkFrom, end)
 		p.takeOuter(f, f.source)
-		p.t.cfg.Bulk(&p.Program, keyAt, outerIPAt+f.ipLen, scratchAt)
+		p.t.cfg.Steer.Bulk(&p.Program, keyAt, outerIPAt+f.ipLen, scratchAt)
 	})
 }
 

@@ -20,6 +20,7 @@ import (
 	"github.com/overlayd/overlayd/internal/health"
 	"github.com/overlayd/overlayd/internal/loop"
 	"github.com/overlayd/overlayd/vtep/internal/bpf"
+	"github.com/overlayd/overlayd/vtep/internal/steer"
 )
 
 // countEvery is how often Run reads the counters. The prober needs them to know which peers have traffic.
@@ -37,9 +38,7 @@ type Config struct {
 	Now      func() int64   // the clock of the packet path, in nanoseconds
 	Received *atomic.Uint64 // counts the datagrams that arrive
 	Health   *health.Tracker
-	// Bulk, unless it is nil, adds instructions to overlayd_arrive for large datagrams of a member with TCP inside. Its arguments
-	// are stack offsets: of the outer source as 16 bytes, of the source port, and of 32 free bytes. They may change R0 to R5.
-	Bulk func(p *bpf.Program, source, port, key int16)
+	Steer    *steer.Port // adds its parts to overlayd_arrive; may be nil
 
 	keepsTunnelMarks bool // for tests: as on a kernel without decapUDP
 }
@@ -135,9 +134,6 @@ func (t *Tables) accepts(test func(*program)) bool {
 	verdict, err := prog.Run(&ebpf.RunOptions{Data: packet[:]})
 	return err == nil && verdict == bpf.Redirected
 }
-
-// Stations returns the map of stations. Its key is the VNI in 4 bytes, the MAC address, and 2 zero bytes.
-func (t *Tables) Stations() *ebpf.Map { return t.stations.m }
 
 // Close releases the maps and programs. Those that are attached go on. Run and Beat have returned, and no worker runs.
 func (t *Tables) Close() error {
