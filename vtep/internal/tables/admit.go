@@ -111,6 +111,7 @@ func (p *program) checkMSS(fail string) {
 	}
 	p.Block(func(end string) {
 		p.jumpIf(mssAt, asm.JEq, 0, end)
+		p.jumpIf(kindAt, asm.JEq, kindFragment, end)
 		least(networkMTU)
 		p.get(asm.R1, sixAt)
 		p.Add(
