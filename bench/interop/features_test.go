@@ -79,10 +79,13 @@ func isOff(t *testing.T, h *lab.Host, disable []string) {
 
 		vtep.FeatureTAPTSO: {vtep.FeatureTAPUSO, vtep.FeatureGSOMaxSize, vtep.FeatureTunnelGSO, vtep.FeatureFastPath},
 
-		vtep.FeatureTAPUSO: {vtep.FeatureFastPath},
+		vtep.FeatureSourcePorts: {vtep.FeatureTunnelGRO},
 	}
 	for _, f := range disable {
 		want = append(want, needs[f]...)
+	}
+	if slices.Contains(want, vtep.FeatureFastPath) {
+		want = append(want, vtep.FeatureTunnelGRO, vtep.FeatureTCX, vtep.FeaturePersistentForwarding)
 	}
 	if h.Spec().Overlayd.Checksum == "off" {
 		want = append(want, vtep.FeatureUDPGSO)

@@ -230,7 +230,7 @@ func TestUnusableMembership(t *testing.T) {
 		says  string
 	}{
 		{"cut off", func() { put(string(good[:len(good)/2])) }, "damaged"},
-		{"of a newer release", func() { put(strings.Replace(string(good), `"version": 1`, `"version": 2`, 1)) }, "newer release"},
+		{"of a newer release", func() { put(strings.Replace(string(good), `"version": 1`, `"version": 99`, 1)) }, "newer release"},
 		{"open to others", func() { mode(0o755) }, "chmod 0700"},
 	} {
 		if code := m.daemon.terminate(t); code != 0 {
