@@ -34,9 +34,6 @@ type Attached struct {
 // Options say how Attach attaches a program.
 type Options struct {
 	Classic bool // as a classic tc filter; otherwise by tcx
-	// A program runs after the tcx programs that are there already, but before those with the name Before. These are attached with Late.
-	Before string
-	Late   bool
 	// Replace selects the programs of the same name that the new one replaces; nil selects all.
 	Replace func(Attached) bool
 }
@@ -93,7 +90,8 @@ func nameOf(id ebpf.ProgramID) string {
 	return ""
 }
 
-// Attach makes sure that prog runs at the hook. It takes the place of the programs that it replaces, so no packet misses both.
+// Attach makes sure that prog runs at the hook, after the tcx programs that are there.
+// It takes the place of the programs that it replaces, so no packet misses both.
 func (h Hook) Attach(prog *ebpf.Program, o Options) error {
 	info, err := prog.Info()
 	if err != nil {
@@ -113,9 +111,9 @@ func (h Hook) Attach(prog *ebpf.Program, o Options) error {
 			replaced, old = new(old[i]), slices.Delete(old, i, i+1)
 		}
 		if o.Classic {
-			err = h.attachFilter(prog, info.Name, replaced, o.Late)
+			err = h.attachFilter(prog, info.Name, replaced)
 		} else {
-			err = h.attachTCX(prog, all, replaced, o.Before)
+			err = h.attachTCX(prog, replaced)
 		}
 		if err != nil {
 			return fmt.Errorf("attaching the BPF program %s to the device with index %d: %w", info.Name, h.Device, err)
@@ -127,7 +125,7 @@ func (h Hook) Attach(prog *ebpf.Program, o Options) error {
 	return err
 }
 
-func (h Hook) attachTCX(prog *ebpf.Program, all []Attached, replaced *Attached, before string) error {
+func (h Hook) attachTCX(prog *ebpf.Program, replaced *Attached) error {
 	anchor := link.Tail()
 	if replaced != nil {
 		old, err := ebpf.NewProgramFromID(replaced.ID)
@@ -136,13 +134,11 @@ func (h Hook) attachTCX(prog *ebpf.Program, all []Attached, replaced *Attached, 
 		}
 		defer old.Close()
 		anchor = link.ReplaceProgram(old)
-	} else if i := slices.IndexFunc(all, func(a Attached) bool { return a.filter == nil && a.Name == before }); i >= 0 && before != "" {
-		anchor = link.BeforeProgramByID(all[i].ID)
 	}
 	return link.RawAttachProgram(link.RawAttachProgramOptions{Target: h.Device, Program: prog, Attach: h.tcx(), Anchor: anchor})
 }
 
-func (h Hook) attachFilter(prog *ebpf.Program, name string, replaced *Attached, late bool) error {
+func (h Hook) attachFilter(prog *ebpf.Program, name string, replaced *Attached) error {
 	f := &netlink.BpfFilter{Fd: prog.FD(), Name: name, DirectAction: true}
 	if replaced != nil {
 		f.FilterAttrs = replaced.filter.FilterAttrs
@@ -156,9 +152,6 @@ func (h Hook) attachFilter(prog *ebpf.Program, name string, replaced *Attached, 
 		return fmt.Errorf("adding the qdisc clsact, which needs the kernel module sch_ingress: %w", err)
 	}
 	f.FilterAttrs = netlink.FilterAttrs{LinkIndex: h.Device, Parent: h.parent(), Priority: firstPriority, Protocol: unix.ETH_P_ALL}
-	if late {
-		f.Priority += priorities
-	}
 	for range priorities {
 		if err = netlink.FilterAdd(f); !errors.Is(err, unix.EINVAL) {
 			break

@@ -44,17 +44,21 @@ func TestAttach(t *testing.T) {
 		for _, egress := range []bool{false, true} {
 			t.Run(fmt.Sprint("classic ", classic, " egress ", egress), func(t *testing.T) {
 				h := Hook{Device: device(t), Egress: egress}
-				early := Options{Classic: classic, Before: "late"}
-				late, first, second := loaded(t, "late"), loaded(t, "early"), loaded(t, "early")
-				linktest.Must(t, h.Attach(late, Options{Classic: classic, Late: true}), h.Attach(first, early), h.Attach(first, early))
-				expect(t, h, first, late)
+				o := Options{Classic: classic}
+				first, second := loaded(t, "ours"), loaded(t, "ours")
+				linktest.Must(t, h.Attach(first, o), h.Attach(first, o))
+				expect(t, h, first)
 				expect(t, Hook{Device: h.Device, Egress: !egress})
 
-				linktest.Must(t, h.Attach(second, early))
-				expect(t, h, second, late)
+				linktest.Must(t, h.Attach(second, o))
+				expect(t, h, second)
 
-				early.Replace = func(Attached) bool { return false }
-				linktest.Must(t, h.Attach(first, early), h.Remove(Is(late)), h.Remove(Is(second)))
+				o.Replace = func(Attached) bool { return false }
+				linktest.Must(t, h.Attach(first, o))
+				if all, err := h.List(); err != nil || len(all) != 2 {
+					t.Fatalf("without replacing, the hook has %+v, %v", all, err)
+				}
+				linktest.Must(t, h.Remove(Is(second)))
 				expect(t, h, first)
 
 				// The other way of attaching replaces it, too.
@@ -63,7 +67,7 @@ func TestAttach(t *testing.T) {
 
 				is := Is(second)
 				linktest.Must(t, second.Close())
-				if all, err := h.List(); err != nil || len(all) != 1 || !is(all[0]) || all[0].Name != "early" {
+				if all, err := h.List(); err != nil || len(all) != 1 || !is(all[0]) || all[0].Name != "ours" {
 					t.Errorf("without its descriptor the hook has %+v, %v", all, err)
 				}
 				linktest.Must(t, netlink.LinkDel(linktest.Device(t, "a")), h.Remove(is))
