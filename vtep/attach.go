@@ -222,6 +222,7 @@ func (v *VTEP) connect(n *network, spec sandbox.Spec, mode sandbox.Mode) (create
 	if old != nil && old.MAC != spec.MAC {
 		n.stations.Remove(n.fwd, old.MAC, true)
 	}
+	n.fast.Tables.Sync()
 	v.tablesChanged()
 	if !adopting { // a restart moves no address
 		v.announce(n, spec.MAC, moved)

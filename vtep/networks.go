@@ -220,6 +220,7 @@ func (v *VTEP) setMapping(n *network, m addr.Mapping) error {
 	}
 	moved := newAddresses(n, m.MAC, m.IPs)
 	n.stations.Set(n.fwd, m.MAC, v.peers.Add(m.VTEP), m.IPs, m.Permit)
+	n.fast.Tables.Sync() // before the answer to a frame that has waited
 	v.tablesChanged()
 	v.announce(n, m.MAC, moved)
 	return nil

@@ -11,10 +11,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/cilium/ebpf"
-	bpf "github.com/cilium/ebpf/link"
 	"golang.org/x/sys/unix"
 
+	"github.com/overlayd/overlayd/vtep/internal/bpf"
 	"github.com/overlayd/overlayd/vtep/link/linktest"
 )
 
@@ -27,20 +26,11 @@ func hooked(t *testing.T) (all []string) {
 	devices, err := net.Interfaces()
 	linktest.Must(t, err)
 	for _, d := range devices {
-		for _, at := range []ebpf.AttachType{ebpf.AttachTCXIngress, ebpf.AttachTCXEgress} {
-			found, err := bpf.QueryPrograms(bpf.QueryOptions{Target: d.Index, Attach: at})
-			if err != nil {
-				continue // the device has gone meanwhile
-			}
-			for _, p := range found.Programs {
-				prog, err := ebpf.NewProgramFromID(p.ID)
-				if err != nil {
-					continue // so has the program
-				}
-				info, err := prog.Info()
-				prog.Close()
-				if err == nil && slices.Contains(fastPrograms, info.Name) {
-					all = append(all, d.Name+" "+info.Name)
+		for _, egress := range []bool{false, true} {
+			found, _ := bpf.Hook{Device: d.Index, Egress: egress}.List() // the device may have gone meanwhile
+			for _, p := range found {
+				if slices.Contains(fastPrograms, p.Name) {
+					all = append(all, d.Name+" "+p.Name)
 				}
 			}
 		}

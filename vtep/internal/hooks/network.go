@@ -20,6 +20,9 @@ import (
 	"github.com/overlayd/overlayd/vtep/link"
 )
 
+// relayPrefix and the VNI are the name of a relay on the host.
+const relayPrefix = "ovl-"
+
 var tapFailed = &health.Check{
 	Level: slog.LevelWarn, Once: true, Message: "fast path unavailable for this network; forwarding in userspace, will retry",
 	Resolved: "fast path available for this network",
@@ -40,7 +43,8 @@ type Network struct {
 	name    string
 	vni     addr.VNI
 	ports   ports
-	waiting atomic.Bool  // for the first attempt
+	waiting atomic.Bool // for the first attempt
+	evicted sync.Once
 	outside atomic.Int32 // index of the relay on the host; 0 = there is none
 
 	mu      sync.Mutex // held while programs are attached
@@ -134,31 +138,36 @@ func (n *Network) attach() error {
 		return err
 	}
 	defer leave.Close()
+	var tap int
 	err = in(func() error {
-		tap, err := netlink.LinkByName(n.tap.Device)
+		l, err := netlink.LinkByName(n.tap.Device)
 		if err != nil {
 			return err
 		}
-		index := tap.Attrs().Index
-		if box != nil {
+		if tap = l.Attrs().Index; box != nil {
 			err = bpf.Hook{Device: relay.Inside}.Attach(t.Down, options)
 		}
 		if err == nil && !persistent {
-			err = n.Tables.Anchor(index)
-		}
-		if err == nil {
-			err = n.Tables.Enable(tables.Target{TAP: index, Relay: relay.Outside})
+			err = n.Tables.Anchor(tap)
 		}
 		return err
 	})
 	if err == nil && persistent {
 		err = n.Tables.Anchor(relay.Outside)
 	}
+	if err == nil {
+		err = n.Tables.Enable(tables.Target{TAP: tap, Relay: relay.Outside})
+	}
+	if box == nil {
+		n.evict(n.tap.Device, true)
+	} else {
+		n.evict(relay.Name, false)
+	}
 	if err == nil && box != nil {
 		err = bpf.Hook{Device: relay.Outside}.Attach(t.Uplink, options)
 	}
 	if err == nil {
-		err = in(func() error { return attachTo(n.tap.Device, true, leave, options) })
+		err = in(func() error { return bpf.Hook{Device: tap, Egress: true}.Attach(leave, options) })
 	}
 	if err != nil || box == nil {
 		return err
@@ -173,12 +182,22 @@ func (n *Network) attach() error {
 	return err
 }
 
-func attachTo(device string, egress bool, prog *ebpf.Program, o bpf.Options) error {
-	l, err := netlink.LinkByName(device)
-	if err != nil {
-		return err
-	}
-	return bpf.Hook{Device: l.Attrs().Index, Egress: egress}.Attach(prog, o)
+// evict stops the programs of an earlier process, whose tables are outdated from the first change on. Only this network has
+// programs at the device.
+func (n *Network) evict(device string, egress bool) {
+	n.evicted.Do(func() {
+		l, err := netlink.LinkByName(device)
+		if err != nil {
+			return
+		}
+		all, err := bpf.Hook{Device: l.Attrs().Index, Egress: egress}.List()
+		for _, a := range all {
+			if a.Name == tables.UplinkName || a.Name == tables.LeaveName {
+				err = errors.Join(err, tables.Evict(a.ID, n.vni))
+			}
+		}
+		n.set.cfg.Health.Set(cannotRemove, n.name, err, "network", n.name)
+	})
 }
 
 // detach leaves all traffic to the workers. Without entries and without the relay, the programs at the ports pass everything on.

@@ -50,6 +50,9 @@ func (n *Network) PortChanged(id string, gone bool) {
 	if n.Tables == nil {
 		return
 	}
+	if gone {
+		n.evict(relayPrefix+n.vni.String(), false)
+	}
 	p := &n.ports
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -18,11 +18,11 @@
 // leave to the workers: fragments, other IP protocols, and superframes that the kernel has to segment. They clamp the MSS
 // themselves. The source checks are the same in both modes.
 //
-// Headless programs serve a network only while its anchor exists. The anchor is a device in a devmap, from which the kernel
+// The programs serve a network only while its anchor exists. The anchor is a device in a devmap, from which the kernel
 // removes it when the device goes. With the relay as its anchor a network outlives the daemon, and with the TAP it does not.
 //
-// A process never uses the maps of another one, so their layout may change between releases. Two things must stay: the marks
-// on the relay (relay.go), and the heartbeat at the start of the map overlayd_state (heartbeat.go).
+// A process never forwards by the maps of another one, so their layout may change between releases. Only relay.go and
+// predecessor.go have parts that must stay.
 //
 // # Order
 //

@@ -6,7 +6,6 @@ import (
 	"time"
 	"unsafe"
 
-	"github.com/cilium/ebpf"
 	"github.com/cilium/ebpf/asm"
 	"golang.org/x/sys/unix"
 
@@ -16,7 +15,6 @@ import (
 const (
 	beatEvery = 500 * time.Millisecond
 	beatLasts = 3 * beatEvery
-	stateName = "overlayd_state"
 )
 
 // state is the only value of its map.
@@ -64,42 +62,6 @@ func (t *Tables) Watch() (end func()) {
 	}
 	add(1)
 	return func() { add(-1) }
-}
-
-// Headless reports whether the program with this ID has a heartbeat that has expired.
-func Headless(id ebpf.ProgramID) bool {
-	prog, err := ebpf.NewProgramFromID(id)
-	if err != nil {
-		return false
-	}
-	defer prog.Close()
-	info, err := prog.Info()
-	if err != nil {
-		return false
-	}
-	ids, _ := info.MapIDs()
-	for _, id := range ids {
-		if expires, ok := heartbeatIn(id); ok {
-			return expires < monotonic()
-		}
-	}
-	return false
-}
-
-func heartbeatIn(id ebpf.MapID) (expires time.Duration, ok bool) {
-	m, err := ebpf.NewMapFromID(id)
-	if err != nil {
-		return 0, false
-	}
-	defer m.Close()
-	if info, err := m.Info(); err != nil || info.Name != stateName {
-		return 0, false
-	}
-	value := make([]time.Duration, m.ValueSize()/8)
-	if err := m.Lookup(uint32(0), value); err != nil {
-		return 0, false
-	}
-	return value[0], true
 }
 
 // readHeartbeat sets headlessAt and tickAt.

@@ -82,11 +82,11 @@ func (n *Network) Enable(target Target) error {
 	n.target = target
 	t.mu.Unlock()
 	n.changes.station(addr.MAC{})
-	n.sync()
+	n.Sync()
 	return err
 }
 
-// Anchor makes headless programs serve the network while a device exists. The calling thread is in the namespace of the device.
+// Anchor makes the programs serve the network while a device exists. The calling thread is in the namespace of the device.
 func (n *Network) Anchor(device int) error {
 	if err := n.t.anchors.Put(n.vni, uint32(device)); err != nil {
 		return fmt.Errorf("adding a device to a BPF map: %w", err)
@@ -165,14 +165,21 @@ func (n *Network) Moved(mac addr.MAC) {
 	}
 }
 
-// sync writes the changes. It takes the lock for each entry, so that a worker never waits long in Moved.
-func (n *Network) sync() {
+// Sync writes the changes so far. It takes the lock for each entry, so that a worker never waits long in Moved.
+func (n *Network) Sync() {
+	if n == nil {
+		return
+	}
 	n.syncing.Lock()
 	defer n.syncing.Unlock()
-	c := n.changes.take()
+	c, enabled := n.changes.take(), false
+	if c.macs == nil {
+		return
+	}
 	var before error
 	n.locked(func() error {
 		t := n.t
+		enabled = true
 		roomy := t.stations.used < maxStations*9/10 && t.addresses.used < maxAddresses*9/10
 		c.all = c.all || errors.Is(n.failed, errFull) && roomy && len(c.macs) > 0
 		if before = n.failed; c.all {
@@ -185,6 +192,9 @@ func (n *Network) sync() {
 		}
 		return nil
 	})
+	if !enabled { // Enable writes everything
+		return
+	}
 	var failed error
 	write := func(f func() error) {
 		n.locked(func() error {

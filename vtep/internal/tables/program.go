@@ -13,7 +13,7 @@ const (
 	PortName   = "overlayd_port"
 	LeaveName  = "overlayd_leave"
 	ArriveName = "overlayd_arrive"
-	uplinkName = "overlayd_uplink"
+	UplinkName = "overlayd_uplink"
 	downName   = "overlayd_down"
 )
 
@@ -122,13 +122,9 @@ func (p *program) unlessFlag(flag int32, label string) {
 	p.Add(asm.And.Imm(asm.R1, flag), asm.JEq.Imm(asm.R1, 0, label))
 }
 
-// findNetwork looks up the network whose VNI is at vniAt. It jumps to fail if there is none, or if that does not outlive a
-// daemon that is gone. readHeartbeat has run.
+// findNetwork looks up the network whose VNI is at vniAt. It jumps to fail if there is none, or if its anchor is gone.
 func (p *program) findNetwork(fail string) {
-	p.Block(func(end string) {
-		p.ifAlive(end)
-		p.Lookup(p.t.anchors, vniAt, fail)
-	})
+	p.Lookup(p.t.anchors, vniAt, fail)
 	p.Lookup(p.t.networks.m, vniAt, fail)
 	p.Add(asm.Mov.Reg(netReg, asm.R0))
 }

@@ -94,7 +94,7 @@ func (t *Tables) open() (err error) {
 	t.permits.open(k, "overlayd_permit", ebpf.LPMTrie, maxPermits)
 	t.members.open(k, "overlayd_member", ebpf.Hash, maxMembers)
 	t.underlay.open(k)
-	t.anchors = k.make("overlayd_anchor", ebpf.DevMapHash, 4, 4, maxNetworks, 0)
+	t.anchors = k.make(anchorsName, ebpf.DevMapHash, 4, 4, maxNetworks, 0)
 	t.networkCounts = k.make("overlayd_ncount", ebpf.PerCPUHash, 4, unsafe.Sizeof(counts{}), maxNetworks, unix.BPF_F_NO_PREALLOC)
 	t.peerCounts = k.make("overlayd_pcount", ebpf.PerCPUHash, 4, unsafe.Sizeof(counts{}), maxPeers, unix.BPF_F_NO_PREALLOC)
 	if t.maps = k.all; k.err != nil {
@@ -111,7 +111,7 @@ func (t *Tables) open() (err error) {
 	}) {
 		return errors.New("BPF programs of this kernel cannot wrap Ethernet frames, which needs Linux 5.15")
 	}
-	if t.Uplink, err = t.uplinkProgram().Load(uplinkName); err != nil {
+	if t.Uplink, err = t.uplinkProgram().Load(UplinkName); err != nil {
 		return err
 	}
 	t.Down, err = t.downProgram().Load(downName)
@@ -175,7 +175,7 @@ func (t *Tables) Run(ctx context.Context) {
 func (t *Tables) Sync() {
 	t.SyncPeers()
 	for _, n := range t.all() {
-		n.sync()
+		n.Sync()
 	}
 }
 

@@ -101,7 +101,7 @@ func TestGates(t *testing.T) {
 	w.expect("headless", true)
 }
 
-// Headless programs serve a network only while its anchor exists.
+// The programs serve a network only while its anchor exists.
 func TestAnchor(t *testing.T) {
 	w := newTalking(t)
 	linktest.Must(t, netlink.LinkAdd(&netlink.Veth{LinkAttrs: netlink.LinkAttrs{Name: "a"}, PeerName: "b"}))
@@ -122,7 +122,13 @@ func TestAnchor(t *testing.T) {
 		t.Error("ARP is answered without the anchor")
 	}
 	w.alive(true)
-	w.expect("with a heartbeat", true)
+	w.expect("with a heartbeat", false)
+	linktest.Must(t, w.mirror.Anchor(ownPort), Evict(id, vni+1))
+	if w.expect("after another network was evicted", true); !Headless(id) {
+		t.Error("the heartbeat outlasts an eviction")
+	}
+	linktest.Must(t, Evict(id, vni))
+	w.expect("evicted", false)
 }
 
 func TestDisableLeavesNoEntry(t *testing.T) {

@@ -1,0 +1,186 @@
+package vtep
+
+import (
+	"net"
+	"net/netip"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
+
+	"github.com/overlayd/overlayd/dataplane/addr"
+	"github.com/overlayd/overlayd/dataplane/forward"
+	"github.com/overlayd/overlayd/dataplane/frametest"
+	"github.com/overlayd/overlayd/dataplane/header"
+	"github.com/overlayd/overlayd/vtep/link"
+	"github.com/overlayd/overlayd/vtep/link/linktest"
+)
+
+// replace ends the VTEP of host i, and starts another one with that network and these features off.
+func (c *cluster) replace(t *testing.T, i int, n Network, disable ...string) *host {
+	t.Helper()
+	c.hosts[i].kill()
+	h := c.pair.startAt(t, i, Config{Underlay: Underlay{Addresses: []netip.Addr{underlays["IPv4"][i]}}, Queues: 2, Disable: disable})
+	c.hosts[i] = h
+	a := endpoint(i, c.containers[i])
+	h.must(request{Op: "add", Network: &n})
+	h.must(request{Op: "attach", Name: "blue", Attach: &a})
+	return h
+}
+
+// end stops the VTEP of a host as SIGTERM does.
+func (h *host) end() {
+	h.t.Helper()
+	h.tell("stop")
+	h.tell("close")
+}
+
+// listen opens a UDP port of container i.
+func (c *cluster) listen(t *testing.T, i int, port uint16) (s *net.UDPConn) {
+	t.Helper()
+	linktest.In(t, c.containers[i], func() { s = linktest.UDP(t, netip.AddrPortFrom(netip.IPv4Unspecified(), port)) })
+	return s
+}
+
+// word is a frame with a UDP datagram from container 0 to port 9 of container 1.
+func word(text string) []byte {
+	return frametest.Ethernet(endpoint(1, "").MAC, endpoint(0, "").MAC).IPv4(inside4(0), inside4(1)).UDP(7, 9).Data([]byte(text)).Bytes()
+}
+
+// A peer on its slow path sends trains, and a virtual wire delivers them whole. Each datagram is checked by itself.
+func TestHeadlessHostsTakeTrains(t *testing.T) {
+	c := newCluster(t)
+	c.straight(t)
+	c.hosts[1].end()
+	ear := c.listen(t, 1, 9)
+	c.enter(t, 0)
+	wire := linktest.UDP(t, netip.AddrPortFrom(underlays["IPv4"][0], 0))
+	forged := frametest.Ethernet(endpoint(1, "").MAC, endpoint(0, "").MAC).IPv4(gateway4.Next(), inside4(1)).UDP(7, 9).Data([]byte("lie")).Bytes()
+	raw, err := wire.SyscallConn()
+	linktest.Must(t, err, raw.Control(func(fd uintptr) {
+		err = unix.SetsockoptInt(int(fd), unix.IPPROTO_UDP, unix.UDP_SEGMENT, len(overlaid(forged)))
+	}), err)
+	train := slices.Concat(overlaid(word("one")), overlaid(forged), overlaid(word("two")), overlaid(word("end")))
+	_, err = wire.WriteToUDPAddrPort(train, netip.AddrPortFrom(underlays["IPv4"][1], header.VXLANPort))
+	linktest.Must(t, err)
+	if got := heard(t, ear, "end"); !slices.Equal(got, []string{"one", "two"}) {
+		t.Errorf("the container got %q", got)
+	}
+}
+
+// Headless programs clamp the MSS of a SYN whose checksum is still partial, and the connection works.
+func TestHeadlessHostsClampTheMSS(t *testing.T) {
+	c := newCluster(t)
+	n := sandboxed(0)
+	n.MSS = 1000
+	c.replace(t, 0, n).must(request{Op: "map", Name: "blue", Mapping: mapping(1, 1)})
+	c.straight(t)
+	c.hosts[0].end()
+	f := c.startFlow(t)
+	f.goesOn(t)
+	raw, err := f.in.(*net.TCPConn).SyscallConn()
+	linktest.Must(t, err, raw.Control(func(fd uintptr) {
+		if mss, err := unix.GetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_MAXSEG); err != nil || mss > 1000 {
+			t.Errorf("the MSS is %d, %v", mss, err)
+		}
+	}))
+}
+
+// The tables of a daemon that was killed must not outlast the changes of the next one, whatever features that has.
+func TestOldTablesGiveWay(t *testing.T) {
+	for name, disable := range map[string][]string{"tcx": nil, "classic filters": {FeatureTCX}, "no fast path": {FeatureFastPath}} {
+		t.Run(name, func(t *testing.T) {
+			c := newCluster(t)
+			c.straight(t)
+			c.settleNeighbors(t)
+			h := c.replace(t, 1, sandboxed(1), disable...)
+			h.must(request{Op: "reconcile"})
+			ear := c.listen(t, 1, 9)
+			sendRaw(t, c.containers[0], word("removed"))
+			linktest.Await(t, "drop of the frame of a station that the new daemon does not know", func() bool { return h.dropsOf(forward.SourceMACUnknown) > 0 })
+			h.must(request{Op: "map", Name: "blue", Mapping: mapping(0, 0)})
+			sendRaw(t, c.containers[0], word("end"))
+			if got := heard(t, ear, "end"); len(got) > 0 {
+				t.Errorf("the container got %q", got)
+			}
+			h.must(request{Op: "prune", VNIs: []addr.VNI{42}})
+			if c.enter(t, 1); slices.Contains(disable, FeatureFastPath) {
+				wantHooks(t)
+			} else {
+				wantHooks(t, "eth0 overlayd_arrive", relay+" overlayd_uplink")
+				c.straight(t)
+			}
+		})
+	}
+}
+
+// A container that gets a new interface right after a crash is reached there, though the old programs know only the former one.
+func TestNewPortAfterACrash(t *testing.T) {
+	c := newCluster(t)
+	c.straight(t)
+	c.settleNeighbors(t)
+	c.hosts[1].kill()
+	c.enter(t, 1)
+	h := startHost(t)
+	h.must(request{Op: "new", Config: &Config{Underlay: Underlay{Addresses: []netip.Addr{underlays["IPv4"][1]}}}})
+	n, a := sandboxed(1), endpoint(1, c.containers[1])
+	h.must(request{Op: "add", Network: &n})
+	h.must(request{Op: "map", Name: "blue", Mapping: mapping(0, 0)})
+	h.must(request{Op: "attach", Name: "blue", Attach: &a})
+	h.must(request{Op: "detach", Name: "blue", ID: a.ID})
+	h.must(request{Op: "attach", Name: "blue", Attach: &a})
+	ear := c.listen(t, 1, 9)
+	sendRaw(t, c.containers[0], word("end"))
+	h.tell("run")
+	heard(t, ear, "end")
+}
+
+// Without persistent-forwarding nothing is forwarded once the process is gone, however it ends.
+func TestForwardingEndsOnRequest(t *testing.T) {
+	for name, end := range map[string]func(*host){"stopped": (*host).end, "killed": func(h *host) { h.kill() }} {
+		t.Run(name, func(t *testing.T) {
+			c := newCluster(t)
+			c.replace(t, 0, sandboxed(0), FeaturePersistentForwarding).must(request{Op: "map", Name: "blue", Mapping: mapping(1, 1)})
+			c.straight(t)
+			c.settleNeighbors(t)
+			sandbox := c.hosts[0].network().Sandbox
+			end(c.hosts[0])
+			linktest.Await(t, "end of the TAP", func() (gone bool) {
+				linktest.In(t, sandbox, func() { gone = !slices.Contains(linktest.Devices(t), sandboxTAP) })
+				return gone
+			})
+			ear := c.listen(t, 1, 9)
+			sendRaw(t, c.containers[0], word("without a daemon"))
+			c.startAt(t, 0)
+			sendRaw(t, c.containers[0], word("end"))
+			if got := heard(t, ear, "end"); len(got) > 0 {
+				t.Errorf("the container got %q", got)
+			}
+		})
+	}
+}
+
+// What the host sends on a relay reaches no container, and an address does not stay there.
+func TestRelayIsNoPartOfTheNetwork(t *testing.T) {
+	c := newCluster(t)
+	c.straight(t)
+	ear := c.listen(t, 1, 9)
+	c.enter(t, 1)
+	fd, err := unix.Socket(unix.AF_PACKET, unix.SOCK_RAW|unix.SOCK_CLOEXEC, 0)
+	linktest.Must(t, err)
+	defer unix.Close(fd)
+	device := linktest.Device(t, relay)
+	linktest.Must(t, unix.Sendto(fd, word("from the host"), 0, &unix.SockaddrLinklayer{Ifindex: device.Attrs().Index}))
+	linktest.Must(t, link.AddAddress(relay, netip.MustParsePrefix("169.254.7.7/16")))
+	linktest.Await(t, "removal of the address", func() bool {
+		time.Sleep(time.Millisecond)
+		all, err := netlink.AddrList(device, netlink.FAMILY_V4)
+		return err == nil && len(all) == 0
+	})
+	sendRaw(t, c.containers[0], word("end"))
+	if got := heard(t, ear, "end"); len(got) > 0 {
+		t.Errorf("the container got %q", got)
+	}
+}
