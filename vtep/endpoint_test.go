@@ -126,7 +126,7 @@ func TestCardJoinsPlainAndEncrypted(t *testing.T) {
 // Joined segments that the fast path leaves reach the TAP unchanged and count one by one. A wrong inner checksum is still found.
 // Each source begins with trains that the card joins as datagrams, so this also covers the change between the two kinds of GRO.
 func TestJoinedSegmentsOnTheSlowPath(t *testing.T) {
-	const segments, sources = 40, 8
+	const segments, sources, mss = 40, 8, 1200 // the MTU admits larger segments
 	for family, ends := range underlays {
 		t.Run(family, func(t *testing.T) {
 			r := withCard(t)
@@ -138,7 +138,6 @@ func TestJoinedSegmentsOnTheSlowPath(t *testing.T) {
 			})
 			r.startAt(t, 0, Config{Networks: []Network{red(0, family)}}) // answers the probes that the fast path needs over IPv6
 			h := r.startAt(t, 1, Config{Networks: []Network{blue(1, family)}, Queues: 2})
-			mss := int(h.network().MTU) - header.IPv4MinLen - header.TCPMinLen
 			wire, tap := arrivals(t, "eth0"), arrivals(t, "blue0")
 			stream := frametest.Pattern(segments * mss)
 			var train []byte

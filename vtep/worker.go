@@ -429,6 +429,7 @@ func (in *socketReader) handle() error {
 	for i := range in.w.buffers[:k] {
 		in.w.moved += len(in.w.buffers[i].Data)
 	}
+	v.port.TakeSegmentSizes(in.w.buffers[:k])
 	in.ingress.Process(in.w.buffers[:k], v.now())
 	v.received.Add(uint64(in.ingress.Datagrams))
 	for _, s := range in.ingress.Moved {

@@ -27,6 +27,8 @@ type Received struct {
 	Data   []byte
 	Stride int   // as the kernel stated it (UDP_GRO), 0 if it stated none
 	TOS    uint8 // traffic class of the outer header
+	// Segment is the payload of each segment if Data is one datagram with a superframe inside, or 0 if that is not known.
+	Segment int
 
 	key *opening // with which Data was sealed, if it has been opened
 }
@@ -184,19 +186,20 @@ func (in *Ingress) receive(r *Received) {
 	b := r.Data
 	if r.Stride <= 0 || r.Stride >= len(b) {
 		in.Datagrams++
-		in.datagram(b, 0)
+		in.datagram(b, r.Segment)
 		return
 	}
 	// A kernel VXLAN peer on the same machine hands over whole superframes, and of a UDP one the stated size
 	// is that of the inner segments. So the inner lengths decide, never the stride alone.
 	const outer = header.VXLANLen
-	if len(b) > outer && header.VXLAN(b).ValidVNI() && in.p.Parse(b[outer:]) == frame.Sound && gso.Splittable(b[outer:], &in.p) {
-		switch end := outer + in.p.End; {
-		case end == len(b):
+	if len(b) > outer && header.VXLAN(b).ValidVNI() {
+		if in.p.Parse(b[outer:]) == frame.Sound && gso.Splittable(b[outer:], &in.p) && outer+in.p.End == len(b) {
 			in.Datagrams++
 			in.datagram(b, r.Stride)
 			return
-		case end > r.Stride:
+		}
+		// GRO may have joined the inner segments and called the result a train. A station's payload must not become datagrams then.
+		if end := outer + statedEnd(b[outer:]); end > r.Stride && end <= len(b) {
 			n := (len(b) + r.Stride - 1) / r.Stride
 			in.Datagrams += n
 			in.dropOuter(VXLANBadTrain, n, b)
@@ -211,6 +214,22 @@ func (in *Ingress) receive(r *Received) {
 		}
 		b = b[n:]
 	}
+}
+
+// statedEnd returns where the IP packet in the frame f ends by its own header, or 0 if there is none. f need not be sound.
+func statedEnd(f []byte) int {
+	for ip := header.EthernetLen; ip+6 <= len(f); ip += header.VLANLen {
+		switch binary.BigEndian.Uint16(f[ip-2:]) {
+		case header.EtherTypeVLAN, header.EtherTypeQinQ:
+		case header.EtherTypeIPv4:
+			return ip + int(binary.BigEndian.Uint16(f[ip+2:]))
+		case header.EtherTypeIPv6:
+			return ip + header.IPv6Len + int(binary.BigEndian.Uint16(f[ip+4:]))
+		default:
+			return 0
+		}
+	}
+	return 0
 }
 
 // following takes the datagram b if it is like the last of the same train that was delivered, but for where its frame is in
@@ -319,20 +338,18 @@ func (in *Ingress) clamp(n *Network, f []byte, sum gso.Checksum) {
 }
 
 // superSize returns the segment size of f if it is a superframe, or 0. Without a stated size, a TCP segment
-// that is larger than the network's MTU is one; the largest segment that the MTU admits is then as good as
-// the sender's own.
+// that is larger than the network's MTU is one; it gets the largest segments that the MTU admits.
 func superSize(f []byte, p *frame.Parsed, stated int, n *Network) int {
 	if !gso.Splittable(f, p) {
 		return 0
 	}
 	payload := gso.Payload(p)
-	if p.Proto == header.ProtoUDP {
-		if stated > 0 && stated < payload && gso.Segments(payload, stated) <= gso.MaxSegments {
-			return stated
-		}
-		return 0
-	}
-	if room := int(n.MTU()) - int(p.PayloadOff-p.L3Off); room > 0 && payload > room {
+	valid := stated > 0 && stated < payload && gso.Segments(payload, stated) <= gso.MaxSegments
+	room := int(n.MTU()) - int(p.PayloadOff-p.L3Off)
+	switch tcp := p.Proto == header.ProtoTCP; {
+	case valid && (!tcp || stated <= room):
+		return stated
+	case tcp && room > 0 && payload > room:
 		return room
 	}
 	return 0

@@ -330,6 +330,17 @@ func TestIngressNeverSplitsBlindly(t *testing.T) {
 	w.wantDropped(t, VXLANBadTrain, 4)
 	w.checkLaw(t)
 
+	// GRO has joined inner segments, and their payload looks like datagrams. It does not matter whether the frame is sound.
+	hidden := encap(testVNI, frametest.UDP4(frametest.Opts{Payload: 150}).Bytes())
+	for _, o := range []frametest.Opts{{SrcMAC: addr.MAC{1}}, {VLANs: []uint16{1, 2, 3}}, {Flags: header.TCPUrg}} {
+		o.Payload = len(hidden)
+		joined := encap(testVNI, frametest.TCP4(o).Bytes())
+		joined = append(append(joined, make([]byte, 2*len(hidden)-len(joined))...), hidden...)
+		w = newWorld(t, full, peerA)
+		w.receive(Received{From: peerA, Data: joined, Stride: len(hidden)})
+		w.wantDropped(t, VXLANBadTrain, 3)
+	}
+
 	// A train of frames that are no IP has nothing but the stride to go by.
 	opaque := encap(testVNI, frametest.Ethernet(frametest.MAC(2), frametest.MAC(1), func(l *layers.Ethernet) { l.EthernetType = 0x88b5 }).Payload(46).Bytes())
 	w = newWorld(t, full, peerA)

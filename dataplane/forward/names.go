@@ -5,7 +5,7 @@ var reasons = [NumReasons]struct{ name, help string }{
 	NotDropped:         {"none", "Not dropped."},
 	VXLANTruncated:     {"vxlan_truncated", "Datagram too short for a VXLAN header and an Ethernet frame: something else sends to this port."},
 	VXLANBadFlags:      {"vxlan_bad_flags", "VXLAN header without the I flag: something else, or another VXLAN dialect, sends to this port."},
-	VXLANBadTrain:      {"vxlan_bad_train", "Datagrams joined by receive offload whose lengths do not add up: a driver's fault; try --disable udp-gro."},
+	VXLANBadTrain:      {"vxlan_bad_train", "Datagrams joined by receive offload whose lengths do not add up: single ones can occur when bulk TCP pauses; many are a driver's fault, so try --disable udp-gro."},
 	VNIUnknown:         {"vni_unknown", "No network on this host has this VNI: the sender has a network that this host lacks."},
 	VTEPUnknown:        {"vtep_unknown", "The sender is not a peer of this network: add its address to peers if it should be."},
 	SealUnknown:        {"seal_unknown", "Sealed datagram under a key that this host does not know: it was restarted, or the sender was removed from the cluster. The sender is told, and asks for a new key."},

@@ -125,7 +125,7 @@ func (p *Port) Divert(b *bpf.Program, stations *ebpf.Map) {
 //
 //	if not UDP to a local address and the port: go on
 //	if it is encrypted or a first fragment: set the source's own time
-//	if it is no fragment: assign a receiver
+//	if it is no fragment: note its segment size, and assign a receiver
 //
 // Fragments get their socket from the sk_lookup program, after reassembly.
 func (p *Port) Assign(b *bpf.Program) {
@@ -153,6 +153,7 @@ func (p *Port) Assign(b *bpf.Program) {
 			b.Add(asm.JEq.Imm(fragment, 0, whole), asm.Mov.Reg(asm.R1, socket), asm.FnSkRelease.Call())
 			b.Jump(end)
 		})
+		noteSegmentSize(b)
 		b.Add(asm.Mov.Reg(asm.R0, socket))
 		assignAndMark(b)
 	})

@@ -165,7 +165,9 @@ func (p *program) splitTrain(inner int16) {
 		p.Field(asm.R1, bpf.SkbGSOSize)
 		p.get(asm.R2, ipLenAt)
 		p.Field(asm.R3, bpf.SkbLen)
-		p.Add(asm.JEq.Imm(asm.R1, 0, end), asm.Add.Imm(asm.R2, int32(inner)), asm.JGE.Reg(asm.R2, asm.R3, end))
+		// The pieces are datagrams only if the first one has room for its frame: see forward.VXLANBadTrain.
+		p.Add(asm.Sub.Imm(asm.R1, header.VXLANLen+header.EthernetLen), asm.JSLT.Reg(asm.R1, asm.R2, end))
+		p.Add(asm.Add.Imm(asm.R2, int32(inner)), asm.JGE.Reg(asm.R2, asm.R3, end))
 		p.load(asm.R1, netReg, networkDevice)
 		p.redirect(asm.FnRedirect, 0)
 	})
