@@ -13,13 +13,13 @@ import (
 // TAP, as if that had sent it up, or to the relay of a sandbox.
 func (t *Table) arriving() *program {
 	p := new(program)
-	p.add(
+	p.Add(
 		asm.LoadMem(asm.R2, asm.R1, skbProtocol, asm.Word),
 		asm.JEq.Imm(asm.R2, int32(swap16(header.EtherTypeIPv6)), "over6"),
 	)
-	p.include(t.unwrapping(over4), " over4")
-	p.at("over6")
-	p.include(t.unwrapping(over6), " over6")
+	p.Include(&t.unwrapping(over4).Program, " over4")
+	p.At("over6")
+	p.Include(&t.unwrapping(over6).Program, " over6")
 	return p
 }
 
@@ -31,58 +31,58 @@ func (t *Table) unwrapping(f family) *program {
 	source, destination := ip+f.source, ip+f.source+f.size
 	all := header.EthernetLen + f.encap
 	p := &program{port: t.port}
-	p.add(
+	p.Add(
 		asm.Mov.Reg(ctx, asm.R1),
 		asm.LoadMem(asm.R1, ctx, skbPktType, asm.Word),
 		asm.JNE.Imm(asm.R1, pktHost, "pass"),
 		asm.LoadMem(asm.R1, ctx, skbVLAN, asm.Word),
 		asm.JNE.Imm(asm.R1, 0, "pass"),
 	)
-	p.read(0, outerAt, all, "pass")
-	p.getBE(asm.R1, udp+2, asm.Half)
-	p.add(asm.JNE.Imm(asm.R1, int32(t.port), "pass"))
+	p.Read(0, outerAt, int16(all), "pass")
+	p.GetBE(asm.R1, udp+2, asm.Half)
+	p.Add(asm.JNE.Imm(asm.R1, int32(t.port), "pass"))
 	if f.six {
 		p.plainIPv6()
 	} else {
 		p.plainIPv4()
 	}
 	p.outerAddr(f, indexAt, indexAt+frontLen, destination)
-	p.lookup(t.locals, indexAt, "pass")
-	p.add(asm.Mov.Imm(hash, 1))
+	p.Lookup(t.locals, indexAt, "pass")
+	p.Add(asm.Mov.Imm(hash, 1))
 	for at := source; at < destination; at += 4 {
-		p.getBE(asm.R0, at, asm.Word)
+		p.GetBE(asm.R0, at, asm.Word)
 		p.mix(asm.R0)
 	}
-	p.getBE(asm.R0, udp, asm.Half)
+	p.GetBE(asm.R0, udp, asm.Half)
 	p.mix(asm.R0)
 	p.gate(t.arriveGates.m, "pass")
 	// What is no frame, such as a probe of the path, and may be overtaken.
-	p.getBE(asm.R1, vxlan, asm.Word)
-	p.add(asm.JSet.Imm(asm.R1, int32(header.VXLANFlagVNI)<<24, "frame"), asm.Ja.Label("pass"))
+	p.GetBE(asm.R1, vxlan, asm.Word)
+	p.Add(asm.JSet.Imm(asm.R1, int32(header.VXLANFlagVNI)<<24, "frame"), asm.Ja.Label("pass"))
 
 	// From here on, what goes the slow way is counted.
-	p.at("frame")
-	p.add(asm.JNE.Imm(asm.R1, int32(header.VXLANFlagVNI)<<24, "slow"))
-	p.get(asm.R1, vxlan+7, asm.Byte)
-	p.add(asm.JNE.Imm(asm.R1, 0, "slow"))
+	p.At("frame")
+	p.Add(asm.JNE.Imm(asm.R1, int32(header.VXLANFlagVNI)<<24, "slow"))
+	p.Get(asm.R1, vxlan+7, asm.Byte)
+	p.Add(asm.JNE.Imm(asm.R1, 0, "slow"))
 
-	p.move(keyAt, vxlan+4, 4)
+	p.Move(keyAt, vxlan+4, 4)
 	p.outerAddr(f, keyAt+keyOuterFront, keyAt+keyOuter, source)
 	p.outerAddr(f, keyAt+keyLocalFront, keyAt+keyLocal, destination)
-	p.move(eth, vxlan+header.VXLANLen, header.EthernetLen)
-	p.set(eth+header.EthernetLen, 0, asm.Half)
+	p.Move(eth, vxlan+header.VXLANLen, header.EthernetLen)
+	p.Set(eth+header.EthernetLen, 0, asm.Half)
 	p.inner(all, eth, from, false, "slow")
 
 	// One frame, all of which is there and nothing else. The outer length is that of each segment, or of none at all, in a
 	// superframe.
-	p.get(asm.R3, ipLenAt, asm.DWord)
+	p.Get(asm.R3, ipLenAt, asm.DWord)
 	if f.six {
-		p.getBE(asm.R1, ip+4, asm.Half)
-		p.add(asm.Add.Imm(asm.R1, header.IPv6Len))
+		p.GetBE(asm.R1, ip+4, asm.Half)
+		p.Add(asm.Add.Imm(asm.R1, header.IPv6Len))
 	} else {
-		p.getBE(asm.R1, ip+2, asm.Half)
+		p.GetBE(asm.R1, ip+2, asm.Half)
 	}
-	p.add(
+	p.Add(
 		asm.LoadMem(asm.R2, ctx, skbLen, asm.Word),
 		asm.Sub.Imm(asm.R2, header.EthernetLen),
 		asm.JNE.Reg(asm.R1, asm.R2, "slow"),
@@ -92,49 +92,49 @@ func (t *Table) unwrapping(f family) *program {
 		asm.JNE.Imm(asm.R1, 0, "whole"),
 		asm.Add.Imm(asm.R3, f.encap-int32(f.ipLen)),
 	)
-	p.getBE(asm.R1, udp+4, asm.Half)
-	p.add(asm.JNE.Reg(asm.R1, asm.R3, "slow"))
-	p.at("whole")
+	p.GetBE(asm.R1, udp+4, asm.Half)
+	p.Add(asm.JNE.Reg(asm.R1, asm.R3, "slow"))
+	p.At("whole")
 	// Where the outer ECN field changes nothing about the inner one (RFC 6040, figure 4).
-	p.get(asm.R1, ip+1, asm.Byte)
+	p.Get(asm.R1, ip+1, asm.Byte)
 	if f.six {
-		p.add(asm.RSh.Imm(asm.R1, 4))
+		p.Add(asm.RSh.Imm(asm.R1, 4))
 	}
-	p.get(asm.R2, tosAt, asm.DWord)
-	p.add(
+	p.Get(asm.R2, tosAt, asm.DWord)
+	p.Add(
 		asm.And.Imm(asm.R1, int32(header.ECNMask)),
 		asm.And.Imm(asm.R2, int32(header.ECNMask)),
 		asm.JEq.Imm(asm.R1, int32(header.ECNNotECT), "unmarked"),
 		asm.JNE.Reg(asm.R1, asm.R2, "slow"),
 	)
-	p.at("unmarked")
-	p.lookup(t.arrive, keyAt, "slow")
-	p.add(asm.Mov.Reg(entry, asm.R0))
+	p.At("unmarked")
+	p.Lookup(t.arrive, keyAt, "slow")
+	p.Add(asm.Mov.Reg(entry, asm.R0))
 	p.open("slow")
 	p.fits(all, false, "slow")
 	p.chooseGRO(t.gro, eth)
-	p.get(asm.R4, flagsAt, asm.DWord)
+	p.Get(asm.R4, flagsAt, asm.DWord)
 	if !f.six { // kernels before 6.3 would refuse the flag, which hides that they lack tcx
-		p.add(asm.And.Imm(asm.R4, ^decapIPv4))
+		p.Add(asm.And.Imm(asm.R4, ^decapIPv4))
 	}
 	// If the card has verified the inner checksum too, the receiver need not.
-	p.add(asm.Or.Imm(asm.R4, keepChecksum|t.decapUDP))
+	p.Add(asm.Or.Imm(asm.R4, keepChecksum|t.decapUDP))
 	p.roomAs(-f.encap, "slow")
-	p.add(asm.Mov.Reg(asm.R1, ctx), asm.Mov.Imm(asm.R2, checksumDown), asm.FnCsumLevel.Call())
+	p.Add(asm.Mov.Reg(asm.R1, ctx), asm.Mov.Imm(asm.R2, checksumDown), asm.FnCsumLevel.Call())
 	p.store(eth, header.EthernetLen)
 	p.count(t.counters.m)
 	p.toGRO()
 	p.deliver(t.floods)
 	p.spoilt(t.counters.m)
 
-	p.at("slow")
-	p.add(
+	p.At("slow")
+	p.Add(
 		asm.LoadMem(asm.R1, ctx, skbLen, asm.Word),
 		asm.Sub.Imm(asm.R1, int32(vxlan-outerAt)),
 		asm.AddAtomic.Mem(door, asm.R1, asm.DWord, gateSlow),
 	)
-	p.at("pass")
-	p.add(asm.Mov.Imm(asm.R0, next), asm.Return())
+	p.At("pass")
+	p.Add(asm.Mov.Imm(asm.R0, next), asm.Return())
 	return p
 }
 
@@ -143,7 +143,7 @@ func (p *program) deliver(floods *ebpf.Map) {
 	if floods != nil {
 		p.flood(floods)
 	}
-	p.add(
+	p.Add(
 		asm.LoadMem(asm.R1, entry, valueRelay, asm.Word),
 		asm.JNE.Imm(asm.R1, 0, "relay"),
 		asm.LoadMem(asm.R1, entry, valueDevice, asm.Word),
@@ -151,8 +151,8 @@ func (p *program) deliver(floods *ebpf.Map) {
 		asm.FnRedirect.Call(),
 		asm.Return(),
 	)
-	p.at("relay")
-	p.add(
+	p.At("relay")
+	p.Add(
 		asm.LoadMem(asm.R1, entry, valueTo, asm.Word), // which tells downlink
 		asm.StoreMem(ctx, skbMark, asm.R1, asm.Word),
 		asm.LoadMem(asm.R1, entry, valueDevice, asm.Word),
@@ -165,64 +165,64 @@ func (p *program) deliver(floods *ebpf.Map) {
 // plainIPv4 lets all pass but UDP in a whole IPv4 packet without options.
 func (p *program) plainIPv4() {
 	const ip = outerIPAt
-	p.getBE(asm.R1, outerAt+12, asm.Half)
-	p.add(asm.JNE.Imm(asm.R1, int32(header.EtherTypeIPv4), "pass"))
-	p.get(asm.R1, ip, asm.Byte)
-	p.add(asm.JNE.Imm(asm.R1, 0x45, "pass"))
-	p.getBE(asm.R1, ip+6, asm.Half)
-	p.add(asm.JSet.Imm(asm.R1, fragment4, "pass"))
-	p.get(asm.R1, ip+9, asm.Byte)
-	p.add(asm.JNE.Imm(asm.R1, int32(header.ProtoUDP), "pass"))
+	p.GetBE(asm.R1, outerAt+12, asm.Half)
+	p.Add(asm.JNE.Imm(asm.R1, int32(header.EtherTypeIPv4), "pass"))
+	p.Get(asm.R1, ip, asm.Byte)
+	p.Add(asm.JNE.Imm(asm.R1, 0x45, "pass"))
+	p.GetBE(asm.R1, ip+6, asm.Half)
+	p.Add(asm.JSet.Imm(asm.R1, fragment4, "pass"))
+	p.Get(asm.R1, ip+9, asm.Byte)
+	p.Add(asm.JNE.Imm(asm.R1, int32(header.ProtoUDP), "pass"))
 	// What the kernel drops before anybody could read it.
-	p.get(asm.R1, ip, asm.Half)
+	p.Get(asm.R1, ip, asm.Half)
 	for i := int16(2); i < header.IPv4MinLen; i += 2 {
-		p.get(asm.R2, ip+i, asm.Half)
-		p.add(asm.Add.Reg(asm.R1, asm.R2))
+		p.Get(asm.R2, ip+i, asm.Half)
+		p.Add(asm.Add.Reg(asm.R1, asm.R2))
 	}
-	p.fold(asm.R1, asm.R2)
-	p.add(asm.JNE.Imm(asm.R1, 0xffff, "pass"))
+	p.Fold(asm.R1, asm.R2)
+	p.Add(asm.JNE.Imm(asm.R1, 0xffff, "pass"))
 }
 
 // plainIPv6 lets all pass but UDP in an IPv6 packet without extension headers.
 func (p *program) plainIPv6() {
 	const ip = outerIPAt
-	p.get(asm.R1, ip, asm.Byte)
-	p.add(asm.RSh.Imm(asm.R1, 4), asm.JNE.Imm(asm.R1, 6, "pass"))
-	p.get(asm.R1, ip+6, asm.Byte)
-	p.add(asm.JNE.Imm(asm.R1, int32(header.ProtoUDP), "pass"))
+	p.Get(asm.R1, ip, asm.Byte)
+	p.Add(asm.RSh.Imm(asm.R1, 4), asm.JNE.Imm(asm.R1, 6, "pass"))
+	p.Get(asm.R1, ip+6, asm.Byte)
+	p.Add(asm.JNE.Imm(asm.R1, int32(header.ProtoUDP), "pass"))
 	// A destination in ::/96 would find the entries of an IPv4 address.
-	p.get(asm.R1, ip+24, asm.DWord)
-	p.get(asm.R2, ip+32, asm.Word)
-	p.add(asm.Or.Reg(asm.R1, asm.R2), asm.JEq.Imm(asm.R1, 0, "pass"))
+	p.Get(asm.R1, ip+24, asm.DWord)
+	p.Get(asm.R2, ip+32, asm.Word)
+	p.Add(asm.Or.Reg(asm.R1, asm.R2), asm.JEq.Imm(asm.R1, 0, "pass"))
 }
 
 // outerAddr copies the outer address at from to the two parts of an outerAddr.
 func (p *program) outerAddr(f family, front, last, from int16) {
-	p.move(last, from+f.size-4, 4)
+	p.Move(last, from+f.size-4, 4)
 	if f.six {
-		p.move(front, from, frontLen)
+		p.Move(front, from, frontLen)
 		return
 	}
 	for i := int16(0); i < frontLen; i += 4 {
-		p.set(front+i, 0, asm.Word)
+		p.Set(front+i, 0, asm.Word)
 	}
 }
 
 // flood tells userspace of an unwrapped packet if it belongs to UDP that comes in quick succession, with the packet floodRun of a
 // run, and then with each floodEvery-th.
 func (p *program) flood(floods *ebpf.Map) {
-	p.get(asm.R1, protoAt, asm.DWord)
-	p.add(asm.JNE.Imm(asm.R1, int32(header.ProtoUDP), "told"))
+	p.Get(asm.R1, protoAt, asm.DWord)
+	p.Add(asm.JNE.Imm(asm.R1, int32(header.ProtoUDP), "told"))
 	p.succession()
-	p.add(asm.And.Imm(asm.R2, floodEvery-1), asm.JNE.Imm(asm.R2, floodRun, "told"))
+	p.Add(asm.And.Imm(asm.R2, floodEvery-1), asm.JNE.Imm(asm.R2, floodRun, "told"))
 	// What was read of the packet's own headers is needed no more, and the key lies behind them.
-	p.set(keyAt-4, 0, asm.Word)
-	p.read(0, l4At, header.EthernetLen+header.IPv6Len+header.UDPLen, "short")
-	p.add(asm.Ja.Label("tell"))
-	p.at("short")
-	p.read(0, l4At, header.EthernetLen+header.IPv4MinLen+header.UDPLen, "told")
-	p.at("tell")
-	p.add(
+	p.Set(keyAt-4, 0, asm.Word)
+	p.Read(0, l4At, header.EthernetLen+header.IPv6Len+header.UDPLen, "short")
+	p.Add(asm.Ja.Label("tell"))
+	p.At("short")
+	p.Read(0, l4At, header.EthernetLen+header.IPv4MinLen+header.UDPLen, "told")
+	p.At("tell")
+	p.Add(
 		asm.LoadMapPtr(asm.R1, floods.FD()),
 		asm.Mov.Reg(asm.R2, asm.RFP),
 		asm.Add.Imm(asm.R2, l4At),
@@ -230,14 +230,14 @@ func (p *program) flood(floods *ebpf.Map) {
 		asm.Mov.Imm(asm.R4, 0),
 		asm.FnRingbufOutput.Call(),
 	)
-	p.at("told")
+	p.At("told")
 }
 
 // downlink writes the program at a relay's end in the sandbox. It gives every packet to the container behind the port that its mark
 // names, as if the port had sent it. A packet without a mark it gives to the TAP, as if that had sent it up.
 func downlink(tap int) *program {
 	p := new(program)
-	p.add(
+	p.Add(
 		asm.LoadMem(asm.R3, asm.R1, skbMark, asm.Word),
 		asm.JEq.Imm(asm.R3, 0, "tap"),
 		asm.Mov.Imm(asm.R2, 0), // the mark is no business of the container's
@@ -246,8 +246,8 @@ func downlink(tap int) *program {
 		asm.FnRedirectPeer.Call(),
 		asm.Return(),
 	)
-	p.at("tap")
-	p.add(
+	p.At("tap")
+	p.Add(
 		asm.Mov.Imm(asm.R1, int32(tap)),
 		asm.Mov.Imm(asm.R2, redirectIngress),
 		asm.FnRedirect.Call(),

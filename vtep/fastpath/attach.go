@@ -82,7 +82,7 @@ type Ports struct{ prog *ebpf.Program }
 // LoadPorts returns the program for the ports of the sandbox in which the TAP is that is known by the number tapID, and whose relay
 // has its end there at the device with the index relay.
 func (t *Table) LoadPorts(tapID uint32, relay int) (*Ports, error) {
-	prog, err := load(t.boarding(tapID, relay), portName)
+	prog, err := t.boarding(tapID, relay).Load(portName)
 	if err != nil {
 		return nil, err
 	}
@@ -118,7 +118,7 @@ func AttachDownlink(index, tap int) (*Hook, error) {
 }
 
 func attach(p *program, name string, index int, at ebpf.AttachType) (*Hook, error) {
-	prog, err := load(p, name)
+	prog, err := p.Load(name)
 	if err != nil {
 		return nil, err
 	}
@@ -128,14 +128,6 @@ func attach(p *program, name string, index int, at ebpf.AttachType) (*Hook, erro
 	}
 	h.prog = prog
 	return h, nil
-}
-
-func load(p *program, name string) (*ebpf.Program, error) {
-	prog, err := p.load(name)
-	if err != nil {
-		return nil, fmt.Errorf("loading the BPF program %s, which needs CAP_BPF and CAP_NET_ADMIN: %w", name, err)
-	}
-	return prog, nil
 }
 
 // hook attaches a program that stays the caller's.

@@ -41,7 +41,7 @@
 //
 // The programs are written down with cilium/ebpf's assembler, as nothing that has to be compiled beforehand is in the
 // repository. leave.go and arrive.go read from top to bottom; program.go has what they share. The package imports dataplane
-// for names and types, and nothing else of overlayd.
+// for names and types, and vtep/internal/bpf.
 //
 // Deprecated: a vtep.VTEP has its own fast path, which does not use this package.
 package fastpath

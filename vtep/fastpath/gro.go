@@ -46,7 +46,7 @@ func (t *Table) SetGRO(underlay, gro int) error {
 // A packet keeps the number of the queue in which the card received it, so a flow keeps its order.
 func AttachTurn(index int) (*Hook, error) {
 	p := new(program)
-	p.add(
+	p.Add(
 		asm.Mov.Imm(asm.R1, int32(index)),
 		asm.Mov.Imm(asm.R2, 0),
 		asm.FnRedirect.Call(),
@@ -58,17 +58,17 @@ func AttachTurn(index int) (*Hook, error) {
 // AttachJoined attaches the program for the end of the GRO device on the host. It restores the addresses and delivers.
 func (t *Table) AttachJoined(index int) (*Hook, error) {
 	p := new(program)
-	p.add(asm.Mov.Reg(ctx, asm.R1))
-	p.read(slotAt, indexAt, 4, "gone")
-	p.lookup(t.bySlot, indexAt, "gone")
-	p.add(asm.Mov.Reg(entry, asm.R0))
+	p.Add(asm.Mov.Reg(ctx, asm.R1))
+	p.Read(slotAt, indexAt, 4, "gone")
+	p.Lookup(t.bySlot, indexAt, "gone")
+	p.Add(asm.Mov.Reg(entry, asm.R0))
 	for i := int16(0); i < macsLen; i += 4 {
-		p.add(asm.LoadMem(asm.R1, entry, valueMACs+i, asm.Word))
-		p.put(keyAt+i, asm.R1, asm.Word)
+		p.Add(asm.LoadMem(asm.R1, entry, valueMACs+i, asm.Word))
+		p.Put(keyAt+i, asm.R1, asm.Word)
 	}
-	p.set(framesAt, 1, asm.DWord)
+	p.Set(framesAt, 1, asm.DWord)
 	p.store(keyAt, macsLen)
-	p.add(asm.Mov.Reg(asm.R1, ctx), asm.Mov.Imm(asm.R2, pktHost), asm.FnSkbChangeType.Call())
+	p.Add(asm.Mov.Reg(asm.R1, ctx), asm.Mov.Imm(asm.R2, pktHost), asm.FnSkbChangeType.Call())
 	p.deliver(nil)
 	p.spoilt(t.counters.m)
 	return attach(p, "overlayd_joined", index, ebpf.AttachTCXIngress)
@@ -77,15 +77,15 @@ func (t *Table) AttachJoined(index int) (*Hook, error) {
 // chooseGRO decides whether a packet passes the GRO device. If so, it notes the device at groAt and changes the Ethernet
 // header at eth on the stack.
 func (p *program) chooseGRO(devices *ebpf.Map, eth int16) {
-	p.set(groAt, 0, asm.DWord)
-	p.get(asm.R1, protoAt, asm.DWord)
-	p.add(
+	p.Set(groAt, 0, asm.DWord)
+	p.Get(asm.R1, protoAt, asm.DWord)
+	p.Add(
 		asm.JNE.Imm(asm.R1, int32(header.ProtoTCP), "chosen"),
 		asm.LoadMem(asm.R1, ctx, skbDevice, asm.Word),
 	)
-	p.put(indexAt, asm.R1, asm.Word)
-	p.lookup(devices, indexAt, "chosen")
-	p.add(
+	p.Put(indexAt, asm.R1, asm.Word)
+	p.Lookup(devices, indexAt, "chosen")
+	p.Add(
 		asm.LoadMem(asm.R2, door, gateSingles, asm.DWord),
 		asm.JEq.Imm(asm.R2, groNever, "chosen"),
 		asm.LoadMem(asm.R1, ctx, skbGSOSize, asm.Word),
@@ -95,31 +95,31 @@ func (p *program) chooseGRO(devices *ebpf.Map, eth int16) {
 		asm.JEq.Imm(asm.R2, groAfter, "slow"), // the queue empties meanwhile
 		asm.Ja.Label("chosen"),
 	)
-	p.at("single")
-	p.add(asm.JEq.Imm(asm.R2, groAfter, "bulk"))
-	p.get(asm.R1, ipLenAt, asm.DWord)
-	p.add(
+	p.At("single")
+	p.Add(asm.JEq.Imm(asm.R2, groAfter, "bulk"))
+	p.Get(asm.R1, ipLenAt, asm.DWord)
+	p.Add(
 		asm.JLT.Imm(asm.R1, groSegment, "chosen"),
 		asm.Add.Imm(asm.R2, 1),
 		asm.StoreMem(door, gateSingles, asm.R2, asm.DWord),
 		asm.Ja.Label("chosen"),
 	)
-	p.at("bulk")
-	p.add(asm.LoadMem(asm.R1, asm.R0, 0, asm.Word))
-	p.put(groAt, asm.R1, asm.DWord)
-	p.add(asm.LoadMem(asm.R1, entry, valueSlot, asm.Word))
-	p.put(eth+slotAt, asm.R1, asm.Word)
-	p.at("chosen")
+	p.At("bulk")
+	p.Add(asm.LoadMem(asm.R1, asm.R0, 0, asm.Word))
+	p.Put(groAt, asm.R1, asm.DWord)
+	p.Add(asm.LoadMem(asm.R1, entry, valueSlot, asm.Word))
+	p.Put(eth+slotAt, asm.R1, asm.Word)
+	p.At("chosen")
 }
 
 // toGRO ends the program for a packet that chooseGRO has chosen.
 func (p *program) toGRO() {
-	p.get(asm.R1, groAt, asm.DWord)
-	p.add(
+	p.Get(asm.R1, groAt, asm.DWord)
+	p.Add(
 		asm.JEq.Imm(asm.R1, 0, "direct"),
 		asm.Mov.Imm(asm.R2, 0),
 		asm.FnRedirectPeer.Call(),
 		asm.Return(),
 	)
-	p.at("direct")
+	p.At("direct")
 }

@@ -30,20 +30,20 @@ func (t *Table) wrapping(tapID uint32, relay int, port bool) *program {
 		slow = "pass"
 	}
 	p := &program{port: t.port}
-	p.add(
+	p.Add(
 		asm.Mov.Reg(ctx, asm.R1),
 		asm.LoadMem(asm.R1, ctx, skbVLAN, asm.Word),
 		asm.JNE.Imm(asm.R1, 0, "pass"),
 	)
-	p.read(0, eth, header.EthernetLen, "pass")
-	p.set(keyAt, int32(tapID), asm.Word)
-	p.set(eth+header.EthernetLen, 0, asm.Half)
+	p.Read(0, eth, header.EthernetLen, "pass")
+	p.Set(keyAt, int32(tapID), asm.Word)
+	p.Set(eth+header.EthernetLen, 0, asm.Half)
 	p.inner(header.EthernetLen, eth, from, true, "pass")
 	p.gate(t.leaveGates.m, "pass")
 
 	// From here on, what goes the slow way is counted.
-	p.get(asm.R1, ipLenAt, asm.DWord)
-	p.add(
+	p.Get(asm.R1, ipLenAt, asm.DWord)
+	p.Add(
 		asm.Add.Imm(asm.R1, header.EthernetLen),
 		asm.LoadMem(asm.R2, ctx, skbLen, asm.Word),
 		asm.JNE.Reg(asm.R1, asm.R2, slow),
@@ -53,10 +53,10 @@ func (t *Table) wrapping(tapID uint32, relay int, port bool) *program {
 	} else {
 		p.burst()
 	}
-	p.lookup(t.leave, keyAt, slow)
-	p.add(asm.Mov.Reg(entry, asm.R0))
+	p.Lookup(t.leave, keyAt, slow)
+	p.Add(asm.Mov.Reg(entry, asm.R0))
 	if port { // who sends from another port than the sender's is not the sender
-		p.add(
+		p.Add(
 			asm.LoadMem(asm.R1, ctx, skbDevice, asm.Word),
 			asm.LoadMem(asm.R2, entry, valueFrom, asm.Word),
 			asm.JNE.Reg(asm.R1, asm.R2, slow),
@@ -64,22 +64,22 @@ func (t *Table) wrapping(tapID uint32, relay int, port bool) *program {
 	}
 	p.open(slow)
 	p.fits(header.EthernetLen, true, slow)
-	p.add(asm.LoadMem(asm.R1, entry, valueSix, asm.Half), asm.JNE.Imm(asm.R1, 0, "over6"))
+	p.Add(asm.LoadMem(asm.R1, entry, valueSix, asm.Half), asm.JNE.Imm(asm.R1, 0, "over6"))
 	p.wrap(over4, slow)
-	p.add(asm.Ja.Label("wrapped"))
-	p.at("over6")
+	p.Add(asm.Ja.Label("wrapped"))
+	p.At("over6")
 	p.wrap(over6, slow)
-	p.at("wrapped")
+	p.At("wrapped")
 	p.count(t.counters.m)
 	if relay == 0 {
-		p.add(asm.LoadMem(asm.R1, entry, valueDevice, asm.Word))
+		p.Add(asm.LoadMem(asm.R1, entry, valueDevice, asm.Word))
 		p.sendOut()
 	} else {
 		redirect := asm.FnRedirect
 		if port { // only what comes in can cross a veth without a queue
 			redirect = asm.FnRedirectPeer
 		}
-		p.add(
+		p.Add(
 			asm.Mov.Imm(asm.R1, int32(relay)),
 			asm.Mov.Imm(asm.R2, 0),
 			redirect.Call(),
@@ -89,32 +89,32 @@ func (t *Table) wrapping(tapID uint32, relay int, port bool) *program {
 	p.spoilt(t.counters.m)
 
 	if !port {
-		p.at("slow")
-		p.add(asm.Mov.Imm(asm.R1, 1), asm.AddAtomic.Mem(door, asm.R1, asm.DWord, gateSlow))
+		p.At("slow")
+		p.Add(asm.Mov.Imm(asm.R1, 1), asm.AddAtomic.Mem(door, asm.R1, asm.DWord, gateSlow))
 	}
-	p.at("pass")
-	p.add(asm.Mov.Imm(asm.R0, next), asm.Return())
+	p.At("pass")
+	p.Add(asm.Mov.Imm(asm.R0, next), asm.Return())
 	return p
 }
 
 // burst leaves UDP that comes in quick succession to userspace, where many small datagrams share one send, if its receiver has
 // asked for that.
 func (p *program) burst() {
-	p.get(asm.R1, protoAt, asm.DWord)
-	p.add(asm.JNE.Imm(asm.R1, int32(header.ProtoUDP), "steady"))
+	p.Get(asm.R1, protoAt, asm.DWord)
+	p.Add(asm.JNE.Imm(asm.R1, int32(header.ProtoUDP), "steady"))
 	p.succession()
-	p.add(
+	p.Add(
 		asm.JLT.Imm(asm.R2, burstRun, "steady"),
 		asm.LoadMem(asm.R1, door, gateTrains, asm.DWord),
 		asm.JGT.Reg(asm.R1, asm.R3, "slow"),
 	)
-	p.at("steady")
+	p.At("steady")
 }
 
 // invited jumps to fail with UDP whose receiver takes trains: burst decides on it, once.
 func (p *program) invited(fail string) {
-	p.get(asm.R1, protoAt, asm.DWord)
-	p.add(
+	p.Get(asm.R1, protoAt, asm.DWord)
+	p.Add(
 		asm.JNE.Imm(asm.R1, int32(header.ProtoUDP), "uninvited"),
 		asm.LoadMem(asm.R1, door, gateTrains, asm.DWord),
 		asm.JEq.Imm(asm.R1, 0, "uninvited"),
@@ -122,12 +122,12 @@ func (p *program) invited(fail string) {
 		asm.LoadMem(asm.R1, door, gateTrains, asm.DWord),
 		asm.JGT.Reg(asm.R1, asm.R0, fail),
 	)
-	p.at("uninvited")
+	p.At("uninvited")
 }
 
 // succession counts the packets of a run at the gate. R2 is how many there are, and R3 the time.
 func (p *program) succession() {
-	p.add(
+	p.Add(
 		asm.FnKtimeGetNs.Call(),
 		asm.Mov.Reg(asm.R3, asm.R0),
 		asm.LoadMem(asm.R1, door, gateLast, asm.DWord),
@@ -138,23 +138,23 @@ func (p *program) succession() {
 		asm.JLT.Imm(asm.R0, burstEnd, "judge"),
 		asm.Mov.Imm(asm.R2, -1),
 	)
-	p.at("quick")
-	p.add(
+	p.At("quick")
+	p.Add(
 		asm.Add.Imm(asm.R2, 1),
 		asm.StoreMem(door, gateRun, asm.R2, asm.DWord),
 	)
-	p.at("judge")
+	p.At("judge")
 }
 
 // room makes the packet longer or shorter behind its Ethernet header, or jumps to fail, the packet untouched.
 func (p *program) room(by int32, flags int64, fail string) {
-	p.add(asm.LoadImm(asm.R4, flags, asm.DWord))
+	p.Add(asm.LoadImm(asm.R4, flags, asm.DWord))
 	p.roomAs(by, fail)
 }
 
 // roomAs is room with the flags in R4.
 func (p *program) roomAs(by int32, fail string) {
-	p.add(
+	p.Add(
 		asm.Mov.Reg(asm.R1, ctx),
 		asm.Mov.Imm(asm.R2, by),
 		asm.Mov.Imm(asm.R3, roomMAC),
@@ -165,7 +165,7 @@ func (p *program) roomAs(by int32, fail string) {
 
 // store writes n bytes of the stack to the beginning of the packet.
 func (p *program) store(from, n int32) {
-	p.add(
+	p.Add(
 		asm.Mov.Reg(asm.R1, ctx),
 		asm.Mov.Imm(asm.R2, 0),
 		asm.Mov.Reg(asm.R3, asm.RFP),
@@ -185,27 +185,27 @@ func (p *program) wrap(f family, fail string) {
 		flags = encapIPv6
 	}
 	p.room(f.encap, flags|fixedGSO|encapUDP|encapEther|header.EthernetLen<<encapL2Bits, fail)
-	p.add(asm.LoadMem(asm.R1, entry, valueHeader, asm.Half))
-	p.put(outerAt, asm.R1, asm.Half)
+	p.Add(asm.LoadMem(asm.R1, entry, valueHeader, asm.Half))
+	p.Put(outerAt, asm.R1, asm.Half)
 	for i := int16(2); i < int16(f.encap); i += 4 {
-		p.add(asm.LoadMem(asm.R1, entry, valueHeader+i, asm.Word))
-		p.put(outerAt+i, asm.R1, asm.Word)
+		p.Add(asm.LoadMem(asm.R1, entry, valueHeader+i, asm.Word))
+		p.Put(outerAt+i, asm.R1, asm.Word)
 	}
-	p.move(outerAt+int16(f.encap), keyAt+4, header.EthernetLen)
+	p.Move(outerAt+int16(f.encap), keyAt+4, header.EthernetLen)
 
 	// The ECN field of the inner packet (RFC 6040, section 4.1).
-	p.get(asm.R2, tosAt, asm.DWord)
-	p.add(asm.And.Imm(asm.R2, int32(header.ECNMask)))
-	p.get(asm.R3, ipLenAt, asm.DWord)
-	p.add(asm.Add.Imm(asm.R3, f.encap-int32(f.ipLen))) // of the datagram
+	p.Get(asm.R2, tosAt, asm.DWord)
+	p.Add(asm.And.Imm(asm.R2, int32(header.ECNMask)))
+	p.Get(asm.R3, ipLenAt, asm.DWord)
+	p.Add(asm.Add.Imm(asm.R3, f.encap-int32(f.ipLen))) // of the datagram
 	if f.six {
 		p.completeIPv6()
 	} else {
 		p.completeIPv4()
 	}
-	p.putBE(udp+4, asm.R3, asm.Half)
+	p.PutBE(udp+4, asm.R3, asm.Half)
 	// One of the ports, which are in network byte order.
-	p.add(
+	p.Add(
 		asm.Mov.Reg(asm.R1, hash),
 		asm.And.Imm(asm.R1, maxPorts-1),
 		asm.LSh.Imm(asm.R1, 1),
@@ -213,51 +213,39 @@ func (p *program) wrap(f family, fail string) {
 		asm.Add.Reg(asm.R2, asm.R1),
 		asm.LoadMem(asm.R1, asm.R2, valuePorts, asm.Half),
 	)
-	p.put(udp, asm.R1, asm.Half)
+	p.Put(udp, asm.R1, asm.Half)
 	p.store(outerAt, header.EthernetLen+f.encap)
 }
 
 // completeIPv4 completes the outer IPv4 header by the ECN field in R2 and the length of its payload in R3, which stays.
 func (p *program) completeIPv4() {
-	p.put(outerIPAt+1, asm.R2, asm.Byte)
+	p.Put(outerIPAt+1, asm.R2, asm.Byte)
 	// RFC 1071, with what the entry has summed up before.
-	p.add(
+	p.Add(
 		asm.Mov.Reg(asm.R4, asm.R3),
 		asm.Add.Imm(asm.R4, header.IPv4MinLen),
 		asm.LoadMem(asm.R1, entry, valueSum, asm.Word),
 		asm.Add.Reg(asm.R1, asm.R2),
 		asm.Add.Reg(asm.R1, asm.R4),
 	)
-	p.fold(asm.R1, asm.R2)
-	p.add(asm.Xor.Imm(asm.R1, 0xffff))
-	p.putBE(outerIPAt+10, asm.R1, asm.Half)
-	p.putBE(outerIPAt+2, asm.R4, asm.Half)
+	p.Fold(asm.R1, asm.R2)
+	p.Add(asm.Xor.Imm(asm.R1, 0xffff))
+	p.PutBE(outerIPAt+10, asm.R1, asm.Half)
+	p.PutBE(outerIPAt+2, asm.R4, asm.Half)
 }
 
 // completeIPv6 does the same for IPv6. The flow label is 0, as in what the sockets send.
 func (p *program) completeIPv6() {
-	p.add(asm.LSh.Imm(asm.R2, 4), asm.Mov.Reg(asm.R1, asm.R3))
-	p.put(outerIPAt+1, asm.R2, asm.Byte)
-	p.putBE(outerIPAt+4, asm.R1, asm.Half)
-}
-
-// fold adds the carries of an internet checksum of few words, with a register to spare.
-func (p *program) fold(sum, spare asm.Register) {
-	for range 2 {
-		p.add(
-			asm.Mov.Reg(spare, sum),
-			asm.RSh.Imm(spare, 16),
-			asm.And.Imm(sum, 0xffff),
-			asm.Add.Reg(sum, spare),
-		)
-	}
+	p.Add(asm.LSh.Imm(asm.R2, 4), asm.Mov.Reg(asm.R1, asm.R3))
+	p.Put(outerIPAt+1, asm.R2, asm.Byte)
+	p.PutBE(outerIPAt+4, asm.R1, asm.Half)
 }
 
 // sendOut ends the program by sending the packet out by the device whose index is in R1, to the next hop that the kernel's
 // routes name there. If we stated the next hop, the kernel would keep the route of the inner packet with the outer one, and
 // ask for the next hop's address inside the overlay where it is not known.
 func (p *program) sendOut() {
-	p.add(
+	p.Add(
 		// A mark of the inner packet would count in the lookup. Datagrams that sockets send have none.
 		asm.Mov.Imm(asm.R2, 0),
 		asm.StoreMem(ctx, skbMark, asm.R2, asm.Word),
@@ -273,12 +261,12 @@ func (p *program) sendOut() {
 // its source address.
 func uplink() *program {
 	p := new(program)
-	p.add(asm.Mov.Reg(ctx, asm.R1))
-	p.read(deviceAt, indexAt, 4, "gone")
-	p.getBE(asm.R1, indexAt, asm.Word)
+	p.Add(asm.Mov.Reg(ctx, asm.R1))
+	p.Read(deviceAt, indexAt, 4, "gone")
+	p.GetBE(asm.R1, indexAt, asm.Word)
 	p.sendOut()
-	p.at("gone")
-	p.add(asm.Mov.Imm(asm.R0, shoot), asm.Return())
+	p.At("gone")
+	p.Add(asm.Mov.Imm(asm.R0, shoot), asm.Return())
 	return p
 }
 

@@ -76,11 +76,11 @@ func (t *Table) probe() error {
 // the slow path.
 func probeDecapUDP() int32 {
 	p := new(program)
-	p.add(asm.Mov.Reg(ctx, asm.R1))
+	p.Add(asm.Mov.Reg(ctx, asm.R1))
 	p.room(-encapLen, fixedGSO|decapUDP, "refused")
-	p.add(asm.Mov.Imm(asm.R0, redirected), asm.Return())
-	p.at("refused")
-	p.add(asm.Mov.Imm(asm.R0, next), asm.Return())
+	p.Add(asm.Mov.Imm(asm.R0, redirected), asm.Return())
+	p.At("refused")
+	p.Add(asm.Mov.Imm(asm.R0, next), asm.Return())
 	if _, err := try(p, "overlayd_probe", append(echo(), make([]byte, encapLen)...), -encapLen); err != nil {
 		return 0
 	}
@@ -89,7 +89,7 @@ func probeDecapUDP() int32 {
 
 // try runs a program on a packet that is to grow by so many bytes, and returns what became of it.
 func try(p *program, name string, packet []byte, grow int) ([]byte, error) {
-	prog, err := load(p, name)
+	prog, err := p.Load(name)
 	if err != nil {
 		return nil, err
 	}

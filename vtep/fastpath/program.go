@@ -6,6 +6,7 @@ import (
 
 	"github.com/overlayd/overlayd/dataplane/frame"
 	"github.com/overlayd/overlayd/dataplane/header"
+	"github.com/overlayd/overlayd/vtep/internal/bpf"
 )
 
 // What the programs know of the kernel (include/uapi/linux/bpf.h): fields of struct __sk_buff, return codes, and flags of
@@ -75,94 +76,13 @@ const (
 
 // program is a BPF program as it is written down. Jumps go by the names of places.
 type program struct {
-	asm.Instructions
-	place string // of the next instruction
-	port  uint16 // of VXLAN
-}
-
-func (p *program) add(ins ...asm.Instruction) {
-	if p.place != "" {
-		ins[0] = ins[0].WithSymbol(p.place)
-		p.place = ""
-	}
-	p.Instructions = append(p.Instructions, ins...)
-}
-
-// at names the place of the next instruction.
-func (p *program) at(place string) { p.place = place }
-
-// include appends another program. Its places get a suffix, so that both may have the same ones.
-func (p *program) include(other *program, suffix string) {
-	for _, ins := range other.Instructions {
-		if place := ins.Symbol(); place != "" {
-			ins = ins.WithSymbol(place + suffix)
-		}
-		if place := ins.Reference(); place != "" {
-			ins = ins.WithReference(place + suffix)
-		}
-		p.add(ins)
-	}
-}
-
-// read copies n bytes of the packet from off on to the stack, or jumps to fail where there are fewer.
-func (p *program) read(off int32, to int32, n int32, fail string) {
-	p.add(asm.Mov.Imm(asm.R2, off))
-	p.readAt(to, n, fail)
-}
-
-// readAt is read with the offset in R2.
-func (p *program) readAt(to, n int32, fail string) {
-	p.add(
-		asm.Mov.Reg(asm.R1, ctx),
-		asm.Mov.Reg(asm.R3, asm.RFP),
-		asm.Add.Imm(asm.R3, to),
-		asm.Mov.Imm(asm.R4, n),
-		asm.FnSkbLoadBytes.Call(),
-		asm.JNE.Imm(asm.R0, 0, fail),
-	)
-}
-
-// get and put move what is on the stack from and to registers; the BE forms read it in network byte order.
-func (p *program) get(to asm.Register, at int16, size asm.Size) {
-	p.add(asm.LoadMem(to, asm.RFP, at, size))
-}
-
-func (p *program) put(at int16, from asm.Register, size asm.Size) {
-	p.add(asm.StoreMem(asm.RFP, at, from, size))
-}
-
-func (p *program) getBE(to asm.Register, at int16, size asm.Size) {
-	p.get(to, at, size)
-	p.add(asm.HostTo(asm.BE, to, size))
-}
-
-func (p *program) putBE(at int16, from asm.Register, size asm.Size) {
-	p.add(asm.HostTo(asm.BE, from, size))
-	p.put(at, from, size)
-}
-
-// set stores a number, by way of R0.
-func (p *program) set(at int16, value int32, size asm.Size) {
-	p.add(asm.Mov.Imm(asm.R0, value))
-	p.put(at, asm.R0, size)
-}
-
-// move copies n bytes within the stack, 4 at a time and then 2.
-func (p *program) move(to, from int16, n int16) {
-	for n >= 4 {
-		p.get(asm.R1, from, asm.Word)
-		p.put(to, asm.R1, asm.Word)
-		to, from, n = to+4, from+4, n-4
-	}
-	if n > 0 {
-		p.get(asm.R1, from, asm.Half)
-		p.put(to, asm.R1, asm.Half)
-	}
+	bpf.Program
+	port uint16 // of VXLAN
 }
 
 // mix folds w into the hash, as mix does in Go. It uses R1, and w may be R0.
 func (p *program) mix(w asm.Register) {
-	p.add(
+	p.Add(
 		asm.Xor.Reg(hash, w),
 		asm.LoadImm(asm.R1, int64(factor), asm.DWord),
 		asm.Mul.Reg(hash, asm.R1),
@@ -175,32 +95,21 @@ func (p *program) mix(w asm.Register) {
 // factor is a variable, as a constant of its size is no int64.
 var factor = frame.HashFactor
 
-// lookup looks up the key on the stack and jumps to fail if m has it not. R0 is the value.
-func (p *program) lookup(m *ebpf.Map, key int32, fail string) {
-	p.add(
-		asm.Mov.Reg(asm.R2, asm.RFP),
-		asm.Add.Imm(asm.R2, key),
-		asm.LoadMapPtr(asm.R1, m.FD()),
-		asm.FnMapLookupElem.Call(),
-		asm.JEq.Imm(asm.R0, 0, fail),
-	)
-}
-
 // gate finds the gate of the hash. Where there is none, which cannot be, it jumps to fail.
 func (p *program) gate(m *ebpf.Map, fail string) {
-	p.add(
+	p.Add(
 		asm.Mov.Reg32(asm.R1, hash),
 		asm.RSh.Imm32(asm.R1, 4),
 		asm.And.Imm32(asm.R1, gates-1),
 	)
-	p.put(indexAt, asm.R1, asm.Word)
-	p.lookup(m, indexAt, fail)
-	p.add(asm.Mov.Reg(door, asm.R0))
+	p.Put(indexAt, asm.R1, asm.Word)
+	p.Lookup(m, indexAt, fail)
+	p.Add(asm.Mov.Reg(door, asm.R0))
 }
 
 // open jumps to fail if something of the flow is still on the slow way.
 func (p *program) open(fail string) {
-	p.add(
+	p.Add(
 		asm.LoadMem(asm.R1, door, gateSlow, asm.DWord),
 		asm.LoadMem(asm.R2, door, gateDone, asm.DWord),
 		asm.JNE.Reg(asm.R1, asm.R2, fail),
@@ -212,163 +121,163 @@ func (p *program) open(fail string) {
 func (p *program) inner(off int32, eth, from int16, hashed bool, other string) {
 	mix := func(at int16, size asm.Size) {
 		if hashed {
-			p.getBE(asm.R0, at, size)
+			p.GetBE(asm.R0, at, size)
 			p.mix(asm.R0)
 		}
 	}
 	seed := func() { // with the protocol in R1
-		p.put(protoAt, asm.R1, asm.DWord)
+		p.Put(protoAt, asm.R1, asm.DWord)
 		if hashed {
-			p.add(asm.Mov.Reg(hash, asm.R1), asm.Add.Imm(hash, 1))
+			p.Add(asm.Mov.Reg(hash, asm.R1), asm.Add.Imm(hash, 1))
 		}
 	}
-	p.getBE(asm.R1, eth+12, asm.Half)
-	p.add(asm.JEq.Imm(asm.R1, int32(header.EtherTypeIPv6), "ipv6"), asm.JNE.Imm(asm.R1, int32(header.EtherTypeIPv4), other))
+	p.GetBE(asm.R1, eth+12, asm.Half)
+	p.Add(asm.JEq.Imm(asm.R1, int32(header.EtherTypeIPv6), "ipv6"), asm.JNE.Imm(asm.R1, int32(header.EtherTypeIPv4), other))
 
-	p.read(off, l3At, header.IPv4MinLen, other)
-	p.get(asm.R1, l3At, asm.Byte)
-	p.add(asm.JNE.Imm(asm.R1, 0x45, other))
-	p.getBE(asm.R1, l3At+6, asm.Half)
-	p.add(asm.JSet.Imm(asm.R1, fragment4, other))
-	p.get(asm.R1, l3At+9, asm.Byte)
+	p.Read(off, l3At, header.IPv4MinLen, other)
+	p.Get(asm.R1, l3At, asm.Byte)
+	p.Add(asm.JNE.Imm(asm.R1, 0x45, other))
+	p.GetBE(asm.R1, l3At+6, asm.Half)
+	p.Add(asm.JSet.Imm(asm.R1, fragment4, other))
+	p.Get(asm.R1, l3At+9, asm.Byte)
 	seed()
 	if hashed { // both addresses at once, as they are not aligned for that
-		p.getBE(asm.R0, l3At+12, asm.Word)
-		p.getBE(asm.R1, l3At+16, asm.Word)
-		p.add(asm.LSh.Imm(asm.R0, 32), asm.Or.Reg(asm.R0, asm.R1))
+		p.GetBE(asm.R0, l3At+12, asm.Word)
+		p.GetBE(asm.R1, l3At+16, asm.Word)
+		p.Add(asm.LSh.Imm(asm.R0, 32), asm.Or.Reg(asm.R0, asm.R1))
 		p.mix(asm.R0)
 	}
-	p.move(from, l3At+12, 4)
+	p.Move(from, l3At+12, 4)
 	for i := int16(4); i < 16; i += 4 {
-		p.set(from+i, 0, asm.Word)
+		p.Set(from+i, 0, asm.Word)
 	}
-	p.getBE(asm.R1, l3At+2, asm.Half)
-	p.put(ipLenAt, asm.R1, asm.DWord)
-	p.get(asm.R1, l3At+1, asm.Byte)
-	p.put(tosAt, asm.R1, asm.DWord)
-	p.set(l4OffAt, off+header.IPv4MinLen, asm.DWord)
-	p.set(flagsAt, fixedGSO|decapIPv4, asm.DWord)
-	p.add(asm.Ja.Label("transport"))
+	p.GetBE(asm.R1, l3At+2, asm.Half)
+	p.Put(ipLenAt, asm.R1, asm.DWord)
+	p.Get(asm.R1, l3At+1, asm.Byte)
+	p.Put(tosAt, asm.R1, asm.DWord)
+	p.Set(l4OffAt, off+header.IPv4MinLen, asm.DWord)
+	p.Set(flagsAt, fixedGSO|decapIPv4, asm.DWord)
+	p.Add(asm.Ja.Label("transport"))
 
-	p.at("ipv6")
-	p.read(off, l3At, header.IPv6Len, other)
-	p.getBE(asm.R1, l3At, asm.Half)
-	p.add(asm.Mov.Reg(asm.R2, asm.R1), asm.RSh.Imm(asm.R2, 12), asm.JNE.Imm(asm.R2, 6, other))
-	p.add(asm.RSh.Imm(asm.R1, 4), asm.And.Imm(asm.R1, 0xff))
-	p.put(tosAt, asm.R1, asm.DWord)
-	p.get(asm.R1, l3At+6, asm.Byte)
+	p.At("ipv6")
+	p.Read(off, l3At, header.IPv6Len, other)
+	p.GetBE(asm.R1, l3At, asm.Half)
+	p.Add(asm.Mov.Reg(asm.R2, asm.R1), asm.RSh.Imm(asm.R2, 12), asm.JNE.Imm(asm.R2, 6, other))
+	p.Add(asm.RSh.Imm(asm.R1, 4), asm.And.Imm(asm.R1, 0xff))
+	p.Put(tosAt, asm.R1, asm.DWord)
+	p.Get(asm.R1, l3At+6, asm.Byte)
 	seed()
 	for i := int16(8); i < header.IPv6Len; i += 8 {
 		mix(l3At+i, asm.DWord)
 	}
-	p.move(from, l3At+8, 16)
-	p.getBE(asm.R1, l3At+4, asm.Half)
-	p.add(asm.Add.Imm(asm.R1, header.IPv6Len))
-	p.put(ipLenAt, asm.R1, asm.DWord)
-	p.set(l4OffAt, off+header.IPv6Len, asm.DWord)
-	p.set(flagsAt, fixedGSO|decapIPv6, asm.DWord)
+	p.Move(from, l3At+8, 16)
+	p.GetBE(asm.R1, l3At+4, asm.Half)
+	p.Add(asm.Add.Imm(asm.R1, header.IPv6Len))
+	p.Put(ipLenAt, asm.R1, asm.DWord)
+	p.Set(l4OffAt, off+header.IPv6Len, asm.DWord)
+	p.Set(flagsAt, fixedGSO|decapIPv6, asm.DWord)
 
-	p.at("transport")
-	p.set(mssAt, 0, asm.DWord)
-	p.get(asm.R1, protoAt, asm.DWord)
-	p.get(asm.R2, l4OffAt, asm.DWord) // where readAt wants it
-	p.add(
+	p.At("transport")
+	p.Set(mssAt, 0, asm.DWord)
+	p.Get(asm.R1, protoAt, asm.DWord)
+	p.Get(asm.R2, l4OffAt, asm.DWord) // where readAt wants it
+	p.Add(
 		asm.JEq.Imm(asm.R1, int32(header.ProtoTCP), "tcp"),
 		asm.JEq.Imm(asm.R1, int32(header.ProtoUDP), "udp"),
 		asm.JEq.Imm(asm.R1, int32(header.ProtoICMP), "icmp"),
 		asm.JNE.Imm(asm.R1, int32(header.ProtoICMPv6), other),
 	)
-	p.readAt(l4At, 2, other)
-	p.get(asm.R1, l4At, asm.Byte)
-	p.add(
+	p.ReadAt(l4At, 2, other)
+	p.Get(asm.R1, l4At, asm.Byte)
+	p.Add(
 		asm.JEq.Imm(asm.R1, int32(header.ICMPv6Echo), "echo"),
 		asm.JEq.Imm(asm.R1, int32(header.ICMPv6EchoReply), "echo"),
 		asm.Ja.Label(other),
 	)
-	p.at("icmp")
-	p.readAt(l4At, 2, other)
-	p.get(asm.R1, l4At, asm.Byte)
-	p.add(
+	p.At("icmp")
+	p.ReadAt(l4At, 2, other)
+	p.Get(asm.R1, l4At, asm.Byte)
+	p.Add(
 		asm.JEq.Imm(asm.R1, int32(header.ICMPEcho), "echo"),
 		asm.JNE.Imm(asm.R1, int32(header.ICMPEchoReply), other),
 	)
-	p.at("echo")
-	p.set(hdrLenAt, 0, asm.DWord)
-	p.add(asm.Ja.Label("looked"))
+	p.At("echo")
+	p.Set(hdrLenAt, 0, asm.DWord)
+	p.Add(asm.Ja.Label("looked"))
 
-	p.at("udp")
-	p.readAt(l4At, header.UDPLen, other)
-	p.getBE(asm.R1, l4At+2, asm.Half)
+	p.At("udp")
+	p.ReadAt(l4At, header.UDPLen, other)
+	p.GetBE(asm.R1, l4At+2, asm.Half)
 	for _, port := range []uint16{p.port, dhcp4, dhcp6} {
-		p.add(asm.JEq.Imm(asm.R1, int32(port), other))
+		p.Add(asm.JEq.Imm(asm.R1, int32(port), other))
 	}
 	mix(l4At, asm.Word)
-	p.set(hdrLenAt, header.UDPLen, asm.DWord)
-	p.add(asm.Ja.Label("looked"))
+	p.Set(hdrLenAt, header.UDPLen, asm.DWord)
+	p.Add(asm.Ja.Label("looked"))
 
-	p.at("tcp")
-	p.readAt(l4At, header.TCPMinLen, other)
+	p.At("tcp")
+	p.ReadAt(l4At, header.TCPMinLen, other)
 	mix(l4At, asm.Word)
-	p.get(asm.R1, l4At+12, asm.Byte)
-	p.add(asm.RSh.Imm(asm.R1, 4), asm.LSh.Imm(asm.R1, 2))
-	p.add(asm.JLT.Imm(asm.R1, header.TCPMinLen, other))
-	p.put(hdrLenAt, asm.R1, asm.DWord)
-	p.get(asm.R1, l4At+13, asm.Byte)
-	p.add(asm.And.Imm(asm.R1, int32(header.TCPSyn)), asm.JEq.Imm(asm.R1, 0, "looked"))
+	p.Get(asm.R1, l4At+12, asm.Byte)
+	p.Add(asm.RSh.Imm(asm.R1, 4), asm.LSh.Imm(asm.R1, 2))
+	p.Add(asm.JLT.Imm(asm.R1, header.TCPMinLen, other))
+	p.Put(hdrLenAt, asm.R1, asm.DWord)
+	p.Get(asm.R1, l4At+13, asm.Byte)
+	p.Add(asm.And.Imm(asm.R1, int32(header.TCPSyn)), asm.JEq.Imm(asm.R1, 0, "looked"))
 	// A SYN that states its MSS first may go if that is small enough. What is on the stack behind the header is not set yet.
-	p.set(mssAt, noMSS, asm.DWord)
-	p.get(asm.R1, hdrLenAt, asm.DWord)
-	p.add(asm.JLT.Imm(asm.R1, header.TCPMinLen+mssOptionLen, "looked"))
-	p.get(asm.R2, l4OffAt, asm.DWord)
-	p.add(asm.Add.Imm(asm.R2, header.TCPMinLen))
-	p.readAt(l4At+header.TCPMinLen, mssOptionLen, "looked")
-	p.getBE(asm.R1, l4At+header.TCPMinLen, asm.Half)
-	p.add(asm.JNE.Imm(asm.R1, mssOption<<8|mssOptionLen, "looked"))
-	p.getBE(asm.R1, l4At+header.TCPMinLen+2, asm.Half)
-	p.put(mssAt, asm.R1, asm.DWord)
-	p.at("looked")
+	p.Set(mssAt, noMSS, asm.DWord)
+	p.Get(asm.R1, hdrLenAt, asm.DWord)
+	p.Add(asm.JLT.Imm(asm.R1, header.TCPMinLen+mssOptionLen, "looked"))
+	p.Get(asm.R2, l4OffAt, asm.DWord)
+	p.Add(asm.Add.Imm(asm.R2, header.TCPMinLen))
+	p.ReadAt(l4At+header.TCPMinLen, mssOptionLen, "looked")
+	p.GetBE(asm.R1, l4At+header.TCPMinLen, asm.Half)
+	p.Add(asm.JNE.Imm(asm.R1, mssOption<<8|mssOptionLen, "looked"))
+	p.GetBE(asm.R1, l4At+header.TCPMinLen+2, asm.Half)
+	p.Put(mssAt, asm.R1, asm.DWord)
+	p.At("looked")
 }
 
 // fits jumps to fail with what is longer than the entry admits, superframes as a whole too if that is limited, or a SYN
 // that states too much. It works out how many frames there are, and their bytes. off is where the IP header is.
 func (p *program) fits(off int32, limited bool, fail string) {
-	p.get(asm.R1, mssAt, asm.DWord)
-	p.add(
+	p.Get(asm.R1, mssAt, asm.DWord)
+	p.Add(
 		asm.LoadMem(asm.R2, entry, valueMSS, asm.Word),
 		asm.JGT.Reg(asm.R1, asm.R2, fail),
 		asm.LoadMem(asm.R4, entry, valueMaxIP, asm.Word),
 		asm.LoadMem(asm.R1, ctx, skbGSOSize, asm.Word),
 		asm.JNE.Imm(asm.R1, 0, "super"),
 	)
-	p.get(asm.R3, ipLenAt, asm.DWord)
-	p.add(asm.JGT.Reg(asm.R3, asm.R4, fail), asm.Add.Imm(asm.R3, header.EthernetLen))
-	p.set(framesAt, 1, asm.DWord)
-	p.put(bytesAt, asm.R3, asm.DWord)
-	p.add(asm.Ja.Label("fits"))
+	p.Get(asm.R3, ipLenAt, asm.DWord)
+	p.Add(asm.JGT.Reg(asm.R3, asm.R4, fail), asm.Add.Imm(asm.R3, header.EthernetLen))
+	p.Set(framesAt, 1, asm.DWord)
+	p.Put(bytesAt, asm.R3, asm.DWord)
+	p.Add(asm.Ja.Label("fits"))
 
 	// Only superframes of TCP are forwarded whole. R1 has the payload of each segment.
-	p.at("super")
-	p.get(asm.R2, protoAt, asm.DWord)
-	p.add(asm.JNE.Imm(asm.R2, int32(header.ProtoTCP), fail))
-	p.get(asm.R5, l4OffAt, asm.DWord)
-	p.get(asm.R2, hdrLenAt, asm.DWord)
-	p.add(
+	p.At("super")
+	p.Get(asm.R2, protoAt, asm.DWord)
+	p.Add(asm.JNE.Imm(asm.R2, int32(header.ProtoTCP), fail))
+	p.Get(asm.R5, l4OffAt, asm.DWord)
+	p.Get(asm.R2, hdrLenAt, asm.DWord)
+	p.Add(
 		asm.Add.Reg(asm.R5, asm.R2),
 		asm.Sub.Imm(asm.R5, off), // headers of IP and TCP
 		asm.Mov.Reg(asm.R2, asm.R5),
 		asm.Add.Reg(asm.R2, asm.R1),
 		asm.JGT.Reg(asm.R2, asm.R4, fail),
 	)
-	p.get(asm.R3, ipLenAt, asm.DWord)
+	p.Get(asm.R3, ipLenAt, asm.DWord)
 	if limited {
-		p.add(
+		p.Add(
 			asm.LoadMem(asm.R2, entry, valueMaxSuper, asm.Word),
 			asm.Mov.Reg(asm.R4, asm.R3),
 			asm.Add.Imm(asm.R4, header.EthernetLen),
 			asm.JGT.Reg(asm.R4, asm.R2, fail),
 		)
 	}
-	p.add(
+	p.Add(
 		asm.JLE.Reg(asm.R3, asm.R5, fail),
 		asm.Sub.Reg(asm.R3, asm.R5), // payload
 		asm.Mov.Reg(asm.R2, asm.R3),
@@ -379,46 +288,39 @@ func (p *program) fits(off int32, limited bool, fail string) {
 		asm.Mul.Reg(asm.R5, asm.R2),
 		asm.Add.Reg(asm.R5, asm.R3),
 	)
-	p.put(framesAt, asm.R2, asm.DWord)
-	p.put(bytesAt, asm.R5, asm.DWord)
-	p.at("fits")
+	p.Put(framesAt, asm.R2, asm.DWord)
+	p.Put(bytesAt, asm.R5, asm.DWord)
+	p.At("fits")
 }
 
 // counter leaves this core's counter of the entry in R0. Cores share one where the machine has more than the map.
 func (p *program) counter(m *ebpf.Map, fail string) {
-	p.add(
+	p.Add(
 		asm.FnGetSmpProcessorId.Call(),
 		asm.And.Imm(asm.R0, int32(m.MaxEntries()/maxSlots-1)),
 		asm.Mul.Imm(asm.R0, maxSlots),
 		asm.LoadMem(asm.R1, entry, valueSlot, asm.Word),
 		asm.Add.Reg(asm.R1, asm.R0),
 	)
-	p.put(indexAt, asm.R1, asm.Word)
-	p.lookup(m, indexAt, fail)
+	p.Put(indexAt, asm.R1, asm.Word)
+	p.Lookup(m, indexAt, fail)
 }
 
 // count adds to the counters of the entry.
 func (p *program) count(m *ebpf.Map) {
 	p.counter(m, "counted")
-	p.get(asm.R1, framesAt, asm.DWord)
-	p.get(asm.R2, bytesAt, asm.DWord)
-	p.add(asm.AddAtomic.Mem(asm.R0, asm.R1, asm.DWord, counterFrames), asm.AddAtomic.Mem(asm.R0, asm.R2, asm.DWord, counterBytes))
-	p.at("counted")
+	p.Get(asm.R1, framesAt, asm.DWord)
+	p.Get(asm.R2, bytesAt, asm.DWord)
+	p.Add(asm.AddAtomic.Mem(asm.R0, asm.R1, asm.DWord, counterFrames), asm.AddAtomic.Mem(asm.R0, asm.R2, asm.DWord, counterBytes))
+	p.At("counted")
 }
 
 // spoilt writes down, at the place lost, the end of a packet that has been changed and cannot be sent on.
 func (p *program) spoilt(counters *ebpf.Map) {
-	p.at("lost")
+	p.At("lost")
 	p.counter(counters, "gone")
-	p.get(asm.R1, framesAt, asm.DWord)
-	p.add(asm.AddAtomic.Mem(asm.R0, asm.R1, asm.DWord, counterLost))
-	p.at("gone")
-	p.add(asm.Mov.Imm(asm.R0, shoot), asm.Return())
-}
-
-// load has the kernel verify the program and keep it.
-func (p *program) load(name string) (*ebpf.Program, error) {
-	return ebpf.NewProgram(&ebpf.ProgramSpec{
-		Name: name, Type: ebpf.SchedCLS, License: "Apache-2.0", Instructions: p.Instructions,
-	})
+	p.Get(asm.R1, framesAt, asm.DWord)
+	p.Add(asm.AddAtomic.Mem(asm.R0, asm.R1, asm.DWord, counterLost))
+	p.At("gone")
+	p.Add(asm.Mov.Imm(asm.R0, shoot), asm.Return())
 }

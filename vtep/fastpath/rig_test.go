@@ -76,7 +76,7 @@ func newRig(t testing.TB) *rig {
 	t.Helper()
 	r := &rig{Table: newTable(t), t: t}
 	for prog, p := range map[**ebpf.Program]*program{&r.wrap: r.leaving(tapID, 0), &r.unwrap: r.arriving()} {
-		loaded, err := p.load("test")
+		loaded, err := p.Load("test")
 		linktest.Must(t, err)
 		t.Cleanup(func() { loaded.Close() })
 		*prog = loaded
