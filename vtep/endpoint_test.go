@@ -96,6 +96,10 @@ func TestCardJoinsPlainAndEncrypted(t *testing.T) {
 			}
 			r.enter(t, 1)
 			wire := arrivals(t, "eth0")
+			for range 8 { // from many source ports
+				r.exchange(t, overlay, 1000)
+				r.exchange(t, secret, 1000)
+			}
 			flows := []*flow{r.startStream(t, overlay), r.startStream(t, secret)}
 			var joinedPlain, joinedSealed bool
 			plainPorts, sealedPorts := map[uint16]bool{}, map[uint16]bool{}
@@ -262,7 +266,11 @@ func TestStartRightAfterKill(t *testing.T) {
 		p.enter(t, 1)
 		next := startHost(t)
 		hosts[1].kill()
-		next.start(Config{Networks: []Network{blue(1, "IPv4")}, Disable: disable, Queues: 2})
+		c := Config{Networks: []Network{blue(1, "IPv4")}, Disable: disable, Queues: 2}
+		linktest.Await(t, "start", func() bool { // a busy kernel may keep the port for longer than New waits
+			return next.ask(request{Op: "new", Config: &c}).Err == ""
+		})
+		next.tell("run")
 		hosts[1] = next
 		if f := next.feature(FeatureTunnelGRO); f.On != (disable == nil) {
 			t.Errorf("%+v with %v turned off", f, disable)

@@ -9,6 +9,7 @@ import (
 	"os"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/cilium/ebpf"
 	"github.com/cilium/ebpf/asm"
@@ -142,6 +143,20 @@ func TestTwoDaemons(t *testing.T) {
 	linktest.UDP(t, netip.AddrPortFrom(here4, header.VXLANPort))
 }
 
+// The holder of a killed process goes some time after its last descriptor.
+func TestBindWaitsForDyingHolder(t *testing.T) {
+	enter(t)
+	h, err := openHolder(netip.AddrPortFrom(here4, header.VXLANPort), nil)
+	linktest.Must(t, err)
+	linktest.Must(t, unix.Close(h.claim), unix.Close(h.namespace))
+	begin := time.Now()
+	if e, err := Bind(config(here4), "it is off"); err == nil {
+		linktest.Must(t, e.Close())
+	} else if time.Since(begin) < lingerTime { // a busy kernel may take longer
+		t.Error(err)
+	}
+}
+
 func TestSharesSocketThatTakesZeroChecksums(t *testing.T) {
 	enter(t)
 	d := &netlink.Vxlan{LinkAttrs: netlink.LinkAttrs{Name: "vx0"}, VxlanId: 7, Port: int(header.VXLANPort), SrcAddr: here6.AsSlice(), UDP6ZeroCSumRx: true}
@@ -205,8 +220,12 @@ func TestAssignedPacketsAreLeftAlone(t *testing.T) {
 	stations, err := ebpf.NewMap(&ebpf.MapSpec{Type: ebpf.Hash, KeySize: 12, ValueSize: 4, MaxEntries: 1})
 	linktest.Must(t, err)
 	defer stations.Close()
-	for i, port := range []*Port{p, nil} {
-		b := new(bpf.Program)
+	classic, order := bpf.CheckTCX() != nil, []int{0, 1}
+	if classic { // the newest filter runs first
+		order = []int{1, 0}
+	}
+	for _, i := range order {
+		port, b := []*Port{p, nil}[i], new(bpf.Program)
 		b.Add(asm.Mov.Reg(bpf.Ctx, asm.R1))
 		port.Divert(b, stations)
 		port.Assign(b)
@@ -214,7 +233,7 @@ func TestAssignedPacketsAreLeftAlone(t *testing.T) {
 		prog, err := b.Load(fmt.Sprint("process", i))
 		linktest.Must(t, err)
 		defer prog.Close()
-		linktest.Must(t, bpf.Hook{Device: linktest.Device(t, "lo").Attrs().Index}.Attach(prog, bpf.Options{Classic: bpf.CheckTCX() != nil, Late: i == 1}))
+		linktest.Must(t, bpf.Hook{Device: linktest.Device(t, "lo").Attrs().Index}.Attach(prog, bpf.Options{Classic: classic}))
 	}
 	send(t, linktest.UDP(t, netip.AddrPortFrom(other4, 0)), here4, header.VXLANPort, "assigned")
 	next(t, e)
