@@ -116,7 +116,7 @@ bench-micro: ## run the Go benchmarks of the packet path and the control plane: 
 .PHONY: bench-costs
 bench-costs: ## measure what each system call of the packet path costs, in some two minutes (root)
 	@$(need-root)
-	$(GO) test -run '^$$' -bench '$(BENCH)' -benchtime $(COSTTIME) -count 6 -timeout 30m -p 1 ./vtep/tap ./vtep/underlay ./vtep/inject ./vtep/poll ./vtep/fastpath
+	$(GO) test -run '^$$' -bench '$(BENCH)' -benchtime $(COSTTIME) -count 6 -timeout 30m -p 1 ./vtep/tap ./vtep/underlay ./vtep/inject ./vtep/poll ./vtep/internal/tables
 
 .PHONY: bench-restart
 bench-restart: ## measure the daemon's CPU time for a start and for requests on large hosts; BENCH=networks/status narrows it (root)

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -106,20 +105,10 @@ func TestManyNetworks(t *testing.T) {
 	begin = time.Now()
 	m.start()
 	defer stop() // which removes the containers' resolv.conf
-	for tick := time.Tick(time.Second); relays(t, m.daemon.cmd.Process.Pid) < count; <-tick {
+	for tick := time.Tick(time.Second); len(networksOf(t, m.socket)) < count; <-tick {
 		if time.Since(begin) > 10*time.Minute {
-			t.Fatalf("only %d networks forward again", relays(t, m.daemon.cmd.Process.Pid))
+			t.Fatalf("only %d networks forward again", len(networksOf(t, m.socket)))
 		}
 	}
 	t.Logf("the start takes %v", time.Since(begin).Round(time.Second))
-}
-
-// relays counts the networks that have their relay in the network namespace of a process.
-func relays(t *testing.T, pid int) int {
-	t.Helper()
-	devices, err := os.ReadDir(filepath.Join("/proc", strconv.Itoa(pid), "net/dev_snmp6"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	return len(slices.DeleteFunc(devices, func(d os.DirEntry) bool { return !strings.HasPrefix(d.Name(), "ovl-") }))
 }

@@ -189,7 +189,7 @@ func TestNoAllocations(t *testing.T) {
 
 // Each core counts in its own memory. Count adds them up, and a slot that is used again starts at 0 on all.
 func TestCountersOfCores(t *testing.T) {
-	r, s := newRig(t), small()
+	r, s := newRig(t), plain(frametest.Opts{Payload: 10})[0]
 	slot := r.keep(s.frame, s.from, way(), roomy)
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()

@@ -25,9 +25,9 @@ type talking struct {
 	leaving, arriving []byte
 }
 
-func newTalking(t *testing.T) *talking {
+func newTalking(t testing.TB) *talking {
 	linktest.Enter(t)
-	w := &talking{world: newWorld(t, 1, false, shapes["isolated"])}
+	w := &talking{world: newWorld(t, false, shapes["isolated"])}
 	w.leave, w.port = w.load(w.tables.LoadLeave(Outlet{VNI: vni})), w.load(w.tables.LoadPort(Outlet{VNI: vni, Relay: 7}))
 	w.leaving, w.arriving = w.talk()
 	return w
@@ -216,20 +216,5 @@ func TestArriveChecksTheOuterHeaders(t *testing.T) {
 		if w.run(w.tables.Arrive, packet) != nil {
 			t.Errorf("delivered a datagram %s", name)
 		}
-	}
-}
-
-func BenchmarkLoadPort(b *testing.B) {
-	t, err := Open(Config{Port: header.VXLANPort, Tables: forward.NewTables()})
-	if err != nil {
-		b.Fatal(err)
-	}
-	defer t.Close()
-	for b.Loop() {
-		prog, err := t.LoadPort(Outlet{VNI: vni, Relay: 7})
-		if err != nil {
-			b.Fatal(err)
-		}
-		prog.Close()
 	}
 }

@@ -49,7 +49,7 @@ var (
 // world is one host with one network: its forwarding tables, and the fast path that mirrors them.
 type world struct {
 	*rand.Rand
-	t        *testing.T
+	t        testing.TB
 	fwd      *forward.Tables
 	net      *forward.Network
 	tables   *Tables
@@ -62,10 +62,10 @@ type world struct {
 	onHost   bool
 }
 
-func newWorld(t *testing.T, seed uint64, onHost bool, shape func(*forward.Network)) *world {
+func newWorld(t testing.TB, onHost bool, shape func(*forward.Network)) *world {
 	t.Helper()
 	w := &world{
-		Rand: rand.New(rand.NewPCG(seed, 0)), t: t, fwd: forward.NewTables(), health: health.New(slog.New(slog.DiscardHandler)),
+		Rand: rand.New(rand.NewPCG(1, 0)), t: t, fwd: forward.NewTables(), health: health.New(slog.New(slog.DiscardHandler)),
 		ports: map[addr.MAC]int{}, onHost: onHost,
 	}
 	var err error
