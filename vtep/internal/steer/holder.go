@@ -258,14 +258,14 @@ func (h *holder) attach(prog *ebpf.Program) error {
 // Close frees the port, unless the store keeps the holder for the next process. Further calls do nothing.
 func (h *holder) Close() (err error) {
 	h.slot.Release()
-	if h.lookup != nil {
-		err = h.lookup.Close()
-	}
 	if h.namespace >= 0 {
 		if !h.slot.Stored() {
-			err = errors.Join(err, h.setDown())
+			err = h.setDown()
 		}
 		err = errors.Join(err, unix.Close(h.namespace))
+	}
+	if h.lookup != nil { // after the kernel's socket, so that no source changes to it: see drainTicks
+		err = errors.Join(err, h.lookup.Close())
 	}
 	if h.claim >= 0 {
 		err = errors.Join(err, unix.Close(h.claim))
