@@ -38,6 +38,10 @@ func (p *Port) Bulk(b *bpf.Program, source, port, key int16) {
 			b.Add(asm.JSLT.Imm(age, recent, again), asm.LoadMem(asm.R4, entry, sourceTicks, asm.DWord))
 		})
 		b.Add(asm.Add.Imm(asm.R4, 1), asm.StoreMem(entry, sourceTicks, asm.R4, asm.DWord), asm.StoreMem(entry, sourceBulk, now, asm.DWord))
+		b.Block(func(drained string) {
+			b.Add(asm.Add.Imm(now, recent), asm.JGE.Imm(asm.R4, drainTicks, drained), asm.Mov.Imm(now, 0))
+		})
+		p.cache(b, key)
 	})
 }
 
@@ -148,6 +152,9 @@ func (p *Port) Assign(b *bpf.Program) {
 			b.Add(asm.FnKtimeGetCoarseNs.Call(), asm.Mov.Reg(now, asm.R0))
 			p.findSource(b, sourceAt, noted)
 			b.Add(asm.StoreMem(asm.R0, sourceOwn, now, asm.DWord))
+			p.findSlot(b, asm.RFP, sourceAt, addressLen, sourceAt+addressLen)
+			b.Add(asm.LoadMem(asm.R1, slot, slotTag, asm.DWord), asm.JNE.Reg(asm.R1, tag, noted))
+			b.Add(asm.Mov.Imm(asm.R1, 0), asm.StoreMem(slot, slotUntil, asm.R1, asm.DWord))
 		})
 		b.Block(func(whole string) {
 			b.Add(asm.JEq.Imm(fragment, 0, whole), asm.Mov.Reg(asm.R1, socket), asm.FnSkRelease.Call())

@@ -5,6 +5,7 @@
 //	port.go     Port, its maps, and the opening of an endpoint
 //	holder.go   the kernel's devices, and the claim to an address
 //	lookup.go   the sk_lookup program, which chooses a socket by the source address and port
+//	cache.go    its shortcut for bulk sources
 //	arrive.go   the parts of the tc program overlayd_arrive that choose a socket by the payload
 //	segments.go the segment size of a joined packet, on its way to the workers
 //	sharing.go  the VNIs of overlayd and of other devices

@@ -31,7 +31,8 @@ const (
 const (
 	settingShared = 0 // 1 while other devices use the port
 	settingZeros  = 8 // a new value of Port.sources
-	settingsLen   = settingZeros + sourceLen
+	settingCache  = settingZeros + sourceLen
+	settingsLen   = settingCache + cacheLen
 )
 
 const (
@@ -89,6 +90,7 @@ func (p *Port) loadLookup(local netip.Addr) (*ebpf.Program, error) {
 		b.Field(asm.R1, int16(f[0]))
 		b.Add(asm.JNE.Imm(asm.R1, f[1], "kernel"))
 	}
+	p.ifCached(b, remoteField, size, lookupRemotePort, "kernel")
 	b.Zero(socketAt, keyLen)
 	b.Copy(socketAt+addressLen-size, bpf.Ctx, localField, size)
 	b.Expect(socketAt+addressLen-size, local.AsSlice(), "kernel")

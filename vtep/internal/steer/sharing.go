@@ -73,7 +73,7 @@ func (p *Port) FindOthers() (again bool) {
 		for vni := range p.networks {
 			err = errors.Join(err, p.writeNetwork(vni))
 		}
-		var settings [settingsLen / 4]uint32
+		var settings [settingsLen / 4]uint32 // this empties the cache, too
 		if p.shared.Store(len(p.others) > 0); p.Shared() {
 			settings[settingShared/4] = 1
 		}
