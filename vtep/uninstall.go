@@ -30,3 +30,7 @@ func Uninstall() error {
 	}
 	return errors.Join(errs...)
 }
+
+// RemoveFastPath removes the BPF programs and relays that a VTEP has left on this host, so the host forwards nothing until one
+// runs again. Containers keep their interfaces. No VTEP may run on the host.
+func RemoveFastPath() error { return hooks.RemoveLeftovers() }

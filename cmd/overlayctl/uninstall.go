@@ -1,11 +1,11 @@
 package main
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"io/fs"
 	"log/slog"
+	"net"
 	"os"
 	"path/filepath"
 
@@ -13,31 +13,38 @@ import (
 
 	"github.com/overlayd/overlayd/cmd/internal/unreachable"
 	"github.com/overlayd/overlayd/cmd/overlayd/names"
-	"github.com/overlayd/overlayd/controlplane/api"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 	"github.com/overlayd/overlayd/vtep"
 )
 
 func (a *app) uninstallCommand() *cobra.Command {
-	return &cobra.Command{
+	var fastPathOnly bool
+	cmd := &cobra.Command{
 		Use:   "uninstall",
 		Short: "Remove what a stopped overlayd has left on this host",
 		Long: `uninstall removes what overlayd leaves on the host when it stops, so that containers
-can go on: their interfaces, the way out of their networks, nftables rules, the
-routes of encrypted subnets, and the configuration of container runtimes. Stop
-overlayd first.
+can go on: their interfaces, the fast path, the way out of their networks, nftables
+rules, the routes of encrypted subnets, and the configuration of container runtimes.
+Stop overlayd first.
+
+With --fast-path-only, containers keep their interfaces and only stop reaching other
+hosts, until overlayd starts again. Do that before you go back to an older version
+without a package.
 
 It keeps /var/lib/overlayd and /etc/overlayd. If the host is to leave its cluster,
 run overlayctl leave before you stop overlayd.`,
 		Args:              exactly(),
 		ValidArgsFunction: completeNothing(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			ctx, cancel := context.WithTimeout(cmd.Context(), completionTimeout)
-			defer cancel()
-			client := api.NewClient(a.socket)
-			defer client.Close()
-			if _, err := client.GetNode(ctx, &overlaydv1.GetNodeRequest{}); err == nil {
+			// The socket of a frozen daemon accepts connections too.
+			if conn, err := new(net.Dialer).DialContext(cmd.Context(), "unix", a.socket); err == nil {
+				conn.Close()
 				return errors.New("overlayd is running on this host: stop it first, as by systemctl stop overlayd")
+			}
+			if fastPathOnly {
+				if err := vtep.RemoveFastPath(); err != nil {
+					return fmt.Errorf("remove the fast path from this host: %w", err)
+				}
+				return nil
 			}
 			if err := errors.Join(vtep.Uninstall(), unreachable.Set(nil, nil), removeResolvConfs(), removeCNI(cniConfigs, cniPrograms)); err != nil {
 				return fmt.Errorf("remove what overlayd has left on this host: %w", err)
@@ -45,6 +52,8 @@ run overlayctl leave before you stop overlayd.`,
 			return nil
 		},
 	}
+	cmd.Flags().BoolVar(&fastPathOnly, "fast-path-only", false, "only end forwarding between this host and others")
+	return cmd
 }
 
 // removeResolvConfs removes the files that overlayd has written for network namespaces.

@@ -204,13 +204,6 @@ func (u *underlay) ahead() string {
 	return "not for what arrives: a BPF program of others (tcx) is ahead of overlayd's and takes it, at " + programs
 }
 
-// RemoveLeftovers removes overlayd_arrive from the devices of the calling thread's namespace, unless its daemon runs. The other
-// programs go with the relays and sandboxes.
-func RemoveLeftovers() error {
-	_, err := removeLeftovers(func(bpf.Attached) bool { return false })
-	return err
-}
-
 // removeLeftovers reports whether a program stays that is not own.
 func removeLeftovers(own func(bpf.Attached) bool) (alive bool, err error) {
 	devices, err := net.Interfaces()
