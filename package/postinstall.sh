@@ -8,6 +8,9 @@ removed=/var/lib/overlayd/package-removed
 installed() { [ "$1" = 1 ] || { [ "$1" = configure ] && { [ -z "$2" ] || [ -e $removed ]; }; }; }
 masked() { systemctl is-enabled overlayd.service 2>/dev/null | grep -q ^masked; }
 
+# After a downgrade, postremove.sh needs this version's overlayctl. rpm runs no script of this version before it replaces the files.
+ln -f /usr/bin/overlayctl /usr/libexec/overlayd/ 2>/dev/null || cp -f /usr/bin/overlayctl /usr/libexec/overlayd/
+
 if [ -d /run/systemd/system ]; then
 	systemctl daemon-reload
 	if installed "$@"; then

@@ -1,9 +1,30 @@
 #!/bin/sh
 # dpkg passes "purge" when the state and the configuration are to go too. With rpm they stay.
+# When another version has replaced this one, dpkg passes "upgrade" and rpm a number above 0.
 set -e
+kept=/usr/libexec/overlayd/overlayctl # see postinstall.sh
+
+systemd() { [ -d /run/systemd/system ]; }
+
+# Older versions cannot remove this version's fast path, which outlives the daemon. The stop also empties the descriptor store.
+downgrade() {
+	state=
+	if systemd; then
+		state=$(systemctl is-active overlayd.service) || true
+		systemctl stop overlayd.service || true # fails if the unit is masked
+	fi
+	$kept uninstall --fast-path-only || echo 'overlayd: the fast path of the newer version stays until the next boot' >&2
+	rm $kept
+	case "$state" in active | activating) systemctl start overlayd.service || true ;; esac
+}
+
 if [ "$1" = purge ]; then
 	rm -rf /var/lib/overlayd /etc/overlayd
 fi
-if [ -d /run/systemd/system ]; then
+if systemd; then
 	systemctl daemon-reload
 fi
+case "$1" in upgrade | [1-9]*)
+	[ ! -x $kept ] || /usr/bin/overlayctl uninstall --help | grep -q -e --fast-path-only || downgrade
+	;;
+esac

@@ -1,15 +1,18 @@
 package interop
 
 import (
+	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"syscall"
 	"testing"
+
+	"github.com/overlayd/overlayd/vtep/link/linktest"
 )
 
 // TestPackage installs the .deb under a systemd of its own, as apt does: the daemon runs then, containers talk through an upgrade,
-// and a purge leaves the host as it was. Then it installs and removes the .rpm.
+// and a purge leaves the host as it was. Then it installs and removes the .rpm. Both go back to the second release in between.
 func TestPackage(t *testing.T) {
 	root(t)
 	for _, program := range []string{"apt-get", "rpm", "/lib/systemd/systemd", "unshare"} {
@@ -17,21 +20,21 @@ func TestPackage(t *testing.T) {
 			t.Skipf("needs Debian with systemd and rpm: %v", err)
 		}
 	}
-	const top = "../.."
-	out, err := exec.Command("make", "-C", top, "package").CombinedOutput()
-	if err != nil {
-		t.Fatalf("make package: %v\n%s", err, out)
-	}
-	debs, err := filepath.Glob(filepath.Join(top, "dist", "*.deb"))
-	if err != nil || len(debs) != 1 {
-		t.Fatalf("make package has left %v, %v", debs, err)
-	}
+	source, err := checkOut(secondRelease)
+	linktest.Must(t, err)
 	folder := t.TempDir()
-	cmd := exec.CommandContext(t.Context(), "unshare", "--net", "--mount", "--pid", "--cgroup", "--fork", "--kill-child", "testdata/package/boot.sh", folder, debs[0])
+	out := filepath.Join(folder, "out")
+	linktest.Must(t, os.Mkdir(out, 0o755))
+	const build = "make package && cp dist/*.deb %[1]s.deb && cp dist/*.rpm %[1]s.rpm"
+	// The older packages get the lowest version, and little compression, which is slow.
+	const older = `sed -i 's/^version:.*/version: 0.0.0-0\ndeb: {compression: none}\nrpm: {compression: "gzip:1"}/' package/nfpm.yaml && `
+	linktest.Must(t, runIn("testdata/package", "cp inside.sh preremove-e12dd05.sh "+out),
+		runIn("../..", fmt.Sprintf(build, out+"/overlayd")), runIn(source, older+fmt.Sprintf(build, out+"/older")))
+	cmd := exec.CommandContext(t.Context(), "unshare", "--net", "--mount", "--pid", "--cgroup", "--fork", "--kill-child", "testdata/package/boot.sh", folder)
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	boot, err := cmd.CombinedOutput()
 	if err != nil {
-		log, _ := os.ReadFile(filepath.Join(folder, "out", "log"))
+		log, _ := os.ReadFile(filepath.Join(out, "log"))
 		t.Fatalf("%v\n%s\n%s", err, boot, log)
 	}
 }

@@ -29,29 +29,34 @@ var (
 	buildSecond = sync.OnceValues(func() (release, error) { return buildRelease(secondRelease) })
 )
 
+// runIn runs a command line of bash in a folder.
+func runIn(dir, line string) error {
+	cmd := exec.Command("bash", "-o", "pipefail", "-c", line)
+	cmd.Dir, cmd.Env = dir, append(os.Environ(), "CGO_ENABLED=0")
+	if out, err := cmd.CombinedOutput(); err != nil {
+		return fmt.Errorf("%s: %w\n%s", line, err, out)
+	}
+	return nil
+}
+
+// checkOut returns a new folder with the files of a commit.
+func checkOut(commit string) (string, error) {
+	dir, err := os.MkdirTemp(buildDir, commit)
+	if err != nil {
+		return "", err
+	}
+	if err := runIn("../..", "git archive "+commit+" | tar -x -C "+dir); err != nil {
+		return "", fmt.Errorf("%w: a clone without the history lacks it, run `git fetch --unshallow`", err)
+	}
+	return dir, nil
+}
+
 // buildRelease makes the programs of a commit from the history. With -trimpath, Go's cache serves repeats.
 func buildRelease(commit string) (release, error) {
-	run := func(dir, line string) ([]byte, error) {
-		cmd := exec.Command("bash", "-o", "pipefail", "-c", line)
-		cmd.Dir, cmd.Env = dir, append(os.Environ(), "CGO_ENABLED=0")
-		out, err := cmd.CombinedOutput()
-		if err != nil {
-			err = fmt.Errorf("%s: %w\n%s", line, err, out)
-		}
-		return out, err
+	dir, err := checkOut(commit)
+	if err == nil {
+		err = runIn(dir, "go build -trimpath -ldflags=-s -o bin/ ./cmd/overlayd ./cmd/overlayctl")
 	}
-	top, err := run(".", "git rev-parse --show-toplevel")
-	if err != nil {
-		return release{}, err
-	}
-	dir := filepath.Join(buildDir, commit)
-	if err := os.Mkdir(dir, 0o700); err != nil {
-		return release{}, err
-	}
-	if _, err := run(strings.TrimSpace(string(top)), "git archive "+commit+" | tar -x -C "+dir); err != nil {
-		return release{}, fmt.Errorf("%w: a clone without the history lacks it, run `git fetch --unshallow`", err)
-	}
-	_, err = run(dir, "go build -trimpath -ldflags=-s -o bin/ ./cmd/overlayd ./cmd/overlayctl")
 	return release{filepath.Join(dir, "bin", "overlayd"), filepath.Join(dir, "bin", "overlayctl")}, err
 }
 

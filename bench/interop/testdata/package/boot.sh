@@ -1,10 +1,8 @@
 #!/bin/bash
-# boot.sh FOLDER [DEB]: boots systemd on a copy of this machine's files, in namespaces of its own, and runs inside.sh there with
-# the package. What it prints is in FOLDER/log; systemd exits with its exit code. FOLDER is empty.
-# Without DEB it runs FOLDER/out/inside.sh, which the caller has put there.
+# boot.sh FOLDER: boots systemd on a copy of this machine's files, in namespaces of its own, and runs FOLDER/out/inside.sh there.
+# What that prints is in FOLDER/out/log; systemd exits with its exit code.
 set -euo pipefail
-here=$(dirname "$(readlink -f "${BASH_SOURCE[0]}")")
-folder=$1 deb=${2-} root=$1/root
+folder=$1 root=$1/root
 mount --make-rprivate /
 mkdir -p "$root" "$folder/upper" "$folder/out"
 mount -t tmpfs none "$folder/upper"
@@ -21,11 +19,6 @@ mount -t tmpfs none "$root/run"
 mount -t tmpfs none "$root/tmp"
 mkdir "$root/out"
 mount --bind "$folder/out" "$root/out"
-if [ -n "$deb" ]; then
-	cp "$here/inside.sh" "$here/preremove-e12dd05.sh" "$folder/out"
-	cp "$deb" "$folder/out/overlayd.deb"
-	cp "$(dirname "$deb")"/*.rpm "$folder/out/overlayd.rpm"
-fi
 
 units=$root/etc/systemd/system
 for unit in timers.target systemd-sysctl.service systemd-modules-load.service systemd-tmpfiles-clean.service network-online.target docker.socket; do

@@ -5,6 +5,7 @@ set -euxo pipefail
 # host prints what overlayd could leave on the host.
 host() {
 	ip -o link | awk '{ print $2 }'
+	tc filter show dev eth0 ingress
 	ip netns
 	nft list tables
 	grep . /proc/sys/net/ipv[46]/conf/{all,default,eth0}/{forwarding,accept_r*,*_redirects}
@@ -18,6 +19,38 @@ await() { timeout 60 sh -c "until $1; do sleep 0.2; done"; }
 service_is() {
 	[ "$(systemctl is-active overlayd)" = "$1" ]
 	[ $# = 1 ] || [ "$(systemctl is-enabled overlayd)" = "$2" ]
+}
+
+# classic configures filters that tc can show, and a peer, so that eth0 gets one.
+classic() {
+	echo '{data_dir: /var/lib/overlayd, disable: [tcx], networks: [{name: own, vni: 7, device: own0, peers: [192.0.2.2]}]}' >/etc/overlayd/overlayd.yaml
+}
+
+# downgrade NEW OLD runs the commands that install this version and the older one.
+downgrade() {
+	local state card
+	card=$(ip -n c1 -o link show eth0)
+	for state in active inactive; do
+		classic
+		systemctl restart overlayd
+		await 'tc filter show dev eth0 ingress | grep overlayd_'
+		rm /etc/overlayd/overlayd.yaml
+		[ $state = active ] || systemctl stop overlayd
+		tc filter show dev eth0 ingress | grep overlayd_
+		$2
+		service_is $state
+		[ -z "$(tc filter show dev eth0 ingress; ls /usr/libexec/overlayd/overlayctl 2>/dev/null)" ]
+		if [ $state = active ]; then
+			ss -Hulpn 'sport = 4789' | grep "pid=$(systemctl show -P MainPID overlayd),"
+			[ "$(systemctl show -P NFileDescriptorStore overlayd)" = 0 ]
+		else
+			if ip -o link | grep ': ovl-'; then exit 1; fi
+		fi
+		$1
+		service_is $state
+	done
+	systemctl start overlayd
+	[ "$(ip -n c1 -o link show eth0)" = "$card" ]
 }
 
 ip link set lo up
@@ -73,6 +106,8 @@ for unit in docker podman-restart containerd crio nomad; do
 	systemctl show -P Before overlayd | grep -w $unit.service
 done
 
+downgrade 'dpkg --install /out/overlayd.deb' 'dpkg --install /out/older.deb'
+
 # A package that is removed and installed again runs, also if the script of release e12dd05 has removed it.
 dpkg --remove overlayd
 service_is inactive
@@ -99,6 +134,7 @@ dpkg --remove overlayd
 dpkg --install /out/overlayd.deb
 service_is inactive masked
 systemctl unmask overlayd
+classic
 systemctl start overlayd
 overlayctl endpoint add blue --netns c1 --name again
 
@@ -120,6 +156,7 @@ service_is active enabled
 overlayctl init --advertise 192.0.2.1
 overlayctl network create blue --subnet 10.42.0.0/24
 overlayctl endpoint add blue --netns c1
+downgrade 'rpm --upgrade --oldpackage --nodeps /out/overlayd.rpm' 'rpm --upgrade --oldpackage --nodeps /out/older.rpm'
 ip link add docker0 type bridge
 echo 1 >/proc/sys/net/ipv4/ip_forward # as Docker does
 rpm --erase overlayd
