@@ -40,7 +40,7 @@ NETNS  := ./bench/... ./vtep/... ./cmd/...
 # Tests that need the cores for themselves: they count lost packets or compare delays.
 ALONE  := ^(TestBusyBetweenBulk|TestDismissedUnheard|TestFirstPackets|TestPairsObeyWhatIsStated|TestSystemd)$$
 # Tests of half a minute and more, of what changes seldom: make soak runs them, make test does not.
-LONG   := ^(TestBesideDockersOverlay|TestCaptureCost|TestFeaturesOff|TestManyNetworks|TestMemory|TestMTUStories|TestOutsideScenes|TestProbingCost|TestWorkloads)$$
+LONG   := ^(TestBesideDockersOverlay|TestCaptureCost|TestDebianKernel|TestFeaturesOff|TestManyNetworks|TestMemory|TestMTUStories|TestOutsideScenes|TestProbingCost|TestWorkloads)$$
 # Tests of the control plane that wait for real clocks: once is enough, with the race detector where there is one.
 WAITING := ^(TestDismissedUnheard|TestMovedDisk|TestRotateAuthority|TestSecondAddresses)$$
 # Programs that check this repository. The leading dot keeps them out of ./... (see .ci/layout/doc.go).
@@ -207,7 +207,7 @@ soak: build ## run the long tests of the control plane, a year of virtual time a
 	@$(need-root)
 	OVERLAYD_SOAK=200 GOMEMLIMIT=17GiB $(GO) test -count=1 -p 1 -v -timeout 150m -run 'Linearizable|Convergence|Simulation' ./controlplane/...
 	@$(MAKE) year
-	OVERLAYD_SOAK=1 OVERLAYD_CHURN=$(CHURN) $(GO) test -count=1 -v -timeout 90m -run 'CaptureCost|Cluster|CNI|Swarm|Docker|Doctor|Explain|ManyNetworks|MTU|NarrowHops|ProbingCost|Sealed|Systemd' ./bench/interop
+	OVERLAYD_SOAK=1 OVERLAYD_CHURN=$(CHURN) $(GO) test -count=1 -v -timeout 90m -run 'CaptureCost|Cluster|CNI|DebianKernel|Swarm|Docker|Doctor|Explain|ManyNetworks|MTU|NarrowHops|ProbingCost|Sealed|Systemd|WithoutDaemon' ./bench/interop
 	bin/overlayctl lab run swarm
 	@round=0; while [ $$round = 0 ] || [ $$SECONDS -lt $(SOAKTIME) ]; do \
 		round=$$((round + 1)); echo "# round $$round, $$SECONDS s of $(SOAKTIME) s"; \

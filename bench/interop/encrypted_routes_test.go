@@ -159,16 +159,7 @@ func TestEncryptedSubnetRoutes(t *testing.T) {
 	manager.start()
 	settled(t, "the copy to have the network again", saved)
 	h.daemon.terminate(t)
-
-	// uninstall also removes files, so it gets empty directories.
-	ctl, err := buildCtl()
-	if err != nil {
-		t.Fatal(err)
-	}
-	const private = `for d in /etc /opt /usr/lib/cni /usr/libexec /var/lib; do [ ! -d $d ] || mount -t tmpfs none $d || exit; done; exec "$@"`
-	if out, err := try("unshare", "--mount", "sh", "-c", private, "sh", ctl, "--socket", h.socket, "uninstall"); err != nil {
-		t.Fatalf("uninstall: %v: %s", err, out)
-	}
+	h.uninstall(t)
 	gone("after uninstall")
 	h.start()
 	now("after a new installation", true)
