@@ -93,8 +93,9 @@ steps:
       - **A new container** waits; you said `$CONTAINER`. Its address has to go into the log, so h4 waits up to 3 s for a leader. Step 9 shows what it does then.
       - **A new network** waits; you said `$NETWORK`. h4 kept trying until the other two managers had elected a new leader.
 
-      One ping did fail: the one to the container on the dead node. overlayd is also the VTEP of its host, so you killed that host's
-      data plane too. The kernel's VXLAN, which needs no process, would have gone on forwarding.
+      One ping did fail: the one to the container on the dead node. In this lab overlayd forwards every packet itself, so you killed
+      that host's data plane too. On a real host it runs as root and loads BPF programs into the kernel. Those need no process, like
+      the kernel's VXLAN, and would have gone on forwarding.
 
   - title: Who noticed first?
     ask: |
