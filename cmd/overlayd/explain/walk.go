@@ -217,7 +217,7 @@ func (w *walk) cross(ctx context.Context, host Host, d *vtep.Departure) {
 		})
 	}
 	heard := err == nil && res.HeardAgo >= 0 && time.Duration(res.HeardAgo)*time.Millisecond <= time.Since(begin)
-	if w.here("path to "+w.peerName(peer), underlay(&path, heard, err == nil)); w.over() {
+	if w.here("path to "+w.peerName(peer), underlay(&path, heard, err == nil, d.Sealed)); w.over() {
 		return
 	}
 	if err != nil {

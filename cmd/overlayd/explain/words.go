@@ -173,8 +173,8 @@ func prefixOf(c *vtep.Container, ip netip.Addr) netip.Prefix {
 }
 
 // underlay says whether a path carries packets. heard means that the other host has got something from here a moment ago, and asked that it
-// could be asked.
-func underlay(p *vtep.PathStatus, heard, asked bool) *overlaydv1.Step {
+// could be asked. sealed means that the packet is encrypted, so that it needs the daemon there.
+func underlay(p *vtep.PathStatus, heard, asked, sealed bool) *overlaydv1.Step {
 	var tested, eaten bool
 	for _, r := range p.Tests {
 		if !r.Full && r.Shape == probe.ShapePlain {
@@ -195,6 +195,9 @@ func underlay(p *vtep.PathStatus, heard, asked bool) *overlaydv1.Step {
 		return passes("path", "the underlay carries it", "test packets came back just now, and "+size)
 	case heard:
 		return &overlaydv1.Step{Check: "path", Outcome: api.OutcomeWarns, Decision: "the underlay carries it, but not the answer", Reason: "test packets get there, and nothing comes back", Remedy: open}
+	case probed && !asked && !reachable && !sealed:
+		return unknown("path", "overlayd on the other host answers neither test packets nor requests: if only the daemon is down, the kernel there may still deliver it",
+			"see whether the host is up and overlayd runs there; if so, "+open)
 	case probed && (asked || !reachable):
 		return drops("path", "it is lost on the way to the other host", "no test packet gets there", open)
 	}

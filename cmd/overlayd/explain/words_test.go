@@ -41,8 +41,14 @@ func TestUnderlay(t *testing.T) {
 			p.Candidates = []vtep.CandidateStatus{{Chosen: true, State: pathmtu.StateLost.String()}}
 		}), false, false, api.OutcomeDrops, "no test packet"},
 	} {
-		if s := underlay(&c.path, c.heard, c.asked); s.Outcome != c.want || !strings.Contains(s.Reason, c.words) {
+		if s := underlay(&c.path, c.heard, c.asked, true); s.Outcome != c.want || !strings.Contains(s.Reason, c.words) {
 			t.Errorf("%s: %v", name, s)
+		}
+		if name == "lost some time ago" { // the other host may forward without its daemon
+			c.want = api.OutcomeUnknown
+		}
+		if s := underlay(&c.path, c.heard, c.asked, false); s.Outcome != c.want {
+			t.Errorf("%s, not encrypted: %v", name, s)
 		}
 	}
 }
