@@ -135,7 +135,7 @@ overlayd_network_fast_path_bytes_total{direction="out",network="blue"} 600
 # TYPE overlayd_network_fast_path_frames_total counter
 overlayd_network_fast_path_frames_total{direction="in",network="blue"} 7
 overlayd_network_fast_path_frames_total{direction="out",network="blue"} 6
-# HELP overlayd_network_fast_path_pairs Pairs of stations on the fast path, counted in each direction.
+# HELP overlayd_network_fast_path_pairs Pairs of a local and a remote station that the fast path has entries for, counted in each direction.
 # TYPE overlayd_network_fast_path_pairs gauge
 overlayd_network_fast_path_pairs{network="blue"} 31
 # HELP overlayd_network_info Always 1; the labels describe the network.

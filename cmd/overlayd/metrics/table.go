@@ -105,7 +105,7 @@ var table = []metric{
 		func(n *vtep.NetworkStatus) float64 { return float64(n.Healed) }),
 	perNetwork("tap_overflow_total", "Frames that the kernel dropped before the daemon saw them, because the queue of the TAP was full.",
 		func(n *vtep.NetworkStatus) float64 { return float64(n.TAPOverflow) }),
-	perNetwork("network_fast_path_pairs", "Pairs of stations on the fast path, counted in each direction.",
+	perNetwork("network_fast_path_pairs", "Pairs of a local and a remote station that the fast path has entries for, counted in each direction.",
 		func(n *vtep.NetworkStatus) float64 { return float64(n.Pairs) }),
 	perFastPath("network_fast_path_frames_total", "Frames on the fast path; the other counters include them.",
 		func(t vtep.Traffic) uint64 { return t.Frames }),
