@@ -42,16 +42,19 @@ func (t *Tables) arriveOver(f family, split bool) *program {
 	p.findSource(f, "slow")
 	if !split {
 		p.noteBulk(f)
-		p.splitTrain(inner)
 	}
 	p.checkKind("slow")
 	p.checkGate("slow")
 	p.checkOuter(f, "slow")
+	p.checkUnicast("slow")
+	p.checkRemoteSender("slow")
+	p.findReceiver("slow")
+	if !split { // only if its first frame can be delivered: the socket may keep other trains for the next daemon
+		p.splitTrain(inner)
+	}
 	p.checkSound(inner, "slow")
 	p.load(asm.R4, netReg, networkMTU)
 	p.checkSize(inner, "slow")
-	p.checkRemoteSender("slow")
-	p.findReceiver("slow")
 	p.load(asm.R4, heldReg, sourceMaxIP)
 	p.checkMSS("slow")
 	p.unwrap(f, "slow")

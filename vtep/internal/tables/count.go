@@ -65,13 +65,13 @@ func (t *Tables) Count() {
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	busy := false
 	for _, n := range t.enabled {
-		busy = n.count() || busy
+		n.count()
 	}
-	if !busy {
+	if !t.peersBusy {
 		return
 	}
+	t.peersBusy = false
 	nowhere := &forward.Network{Counters: new(forward.Counters)} // the networks have their counts already
 	for key, counted := range t.peerCounted {
 		fresh, fate := counted.advance(t.peerCounts, key), &forward.Fate{Net: nowhere, VTEP: fdb.VTEPID(key - 1)}
@@ -80,8 +80,8 @@ func (t *Tables) Count() {
 	}
 }
 
-// count is Count for one network, and reports whether that had traffic. t.mu is held.
-func (n *Network) count() bool {
+// count is Count for one network. t.mu is held.
+func (n *Network) count() {
 	t, c := n.t, n.fwd.Counters
 	fresh := n.counted.advance(t.networkCounts, n.vni)
 	fresh.Out.addTo(&c.TAPIn, &c.UnderlayOut, &n.out)
@@ -101,7 +101,7 @@ func (n *Network) count() bool {
 		lost.addTo(&c.UnderlayIn)
 		c.Drops.Add(forward.TAPRejected, int(lost.Frames), t.cfg.Now())
 	}
-	return fresh.Out.Frames+fresh.In.Frames > 0
+	t.peersBusy = t.peersBusy || fresh.Out.Frames+fresh.In.Frames > 0
 }
 
 // RefreshAges tells the FDB of a learning network when the programs last saw each station.
@@ -109,12 +109,12 @@ func (n *Network) RefreshAges() {
 	if n == nil || !n.fwd.Learning {
 		return
 	}
-	t := n.t
-	t.Count()
-	t.mu.Lock()
-	heard := n.heard
-	n.heard = false
-	t.mu.Unlock()
+	t, heard := n.t, false
+	n.locked(func() error {
+		n.count()
+		heard, n.heard = n.heard, false
+		return nil
+	})
 	if !heard {
 		return
 	}

@@ -178,10 +178,7 @@ func (n *Network) Sync() {
 	}
 	var before error
 	n.locked(func() error {
-		t := n.t
 		enabled = true
-		roomy := t.stations.used < maxStations*9/10 && t.addresses.used < maxAddresses*9/10
-		c.all = c.all || errors.Is(n.failed, errFull) && roomy && len(c.macs) > 0
 		if before = n.failed; c.all {
 			for k := range n.stations.has {
 				c.macs[k.MAC] = true

@@ -216,7 +216,7 @@ func (p *program) hashFlow() {
 	p.put(hashAt, heldReg)
 }
 
-// checkSound jumps to fail if the parsed packet at offset has a wrong length or header checksum, or a source that no station has.
+// checkSound jumps to fail if the parsed packet at offset has a wrong length or header checksum.
 func (p *program) checkSound(offset int16, fail string) {
 	p.Field(asm.R2, bpf.SkbLen)
 	p.get(asm.R1, ipLenAt)
@@ -234,7 +234,6 @@ func (p *program) checkSound(offset int16, fail string) {
 		p.jumpIf(sixAt, asm.JNE, 0, end)
 		p.checkIPv4Sum(l3At, fail)
 	})
-	p.checkUnicast(fail)
 }
 
 // checkUnicast jumps to fail unless the source MAC address and the address at ipAt can be those of a station.

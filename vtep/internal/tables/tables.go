@@ -23,8 +23,12 @@ import (
 	"github.com/overlayd/overlayd/vtep/internal/steer"
 )
 
-// countEvery is how often Run reads the counters. The prober needs them to know which peers have traffic.
-const countEvery = time.Second
+const (
+	// countEvery is how often Run reads the counters. The prober needs them to know which peers have traffic.
+	countEvery = time.Second
+	// retryEvery is how often Run writes all entries of a network that lacks some.
+	retryEvery = 30 * time.Second
+)
 
 var incomplete = &health.Check{
 	Level: slog.LevelWarn, Message: "the fast path lacks entries; their traffic is forwarded in userspace, and only while overlayd runs",
@@ -156,10 +160,14 @@ func (t *Tables) Close() error {
 
 // Run writes changes of the forwarding tables to the maps, and reads the counters, until ctx ends.
 func (t *Tables) Run(ctx context.Context) {
-	var counted time.Time
+	var counted, retried time.Time
 	loop.Run(ctx, t.changed, func() time.Duration {
-		t.Sync()
 		now := time.Now()
+		if now.Sub(retried) >= retryEvery {
+			retried = now
+			t.retry()
+		}
+		t.Sync()
 		if second := now.Truncate(countEvery); second != counted {
 			counted = second
 			t.Count()
@@ -169,6 +177,18 @@ func (t *Tables) Run(ctx context.Context) {
 		}
 		return loop.UntilWhole(now, countEvery)
 	})
+}
+
+// retry makes the next Sync write the entries that are missing.
+func (t *Tables) retry() {
+	t.peersChanged.Store(true)
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for _, n := range t.enabled {
+		if n.failed != nil {
+			n.changes.station(addr.MAC{})
+		}
+	}
 }
 
 // Sync writes all changes so far.

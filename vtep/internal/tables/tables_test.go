@@ -15,6 +15,7 @@ import (
 	"github.com/overlayd/overlayd/dataplane/frame"
 	"github.com/overlayd/overlayd/dataplane/frametest"
 	"github.com/overlayd/overlayd/dataplane/header"
+	"github.com/overlayd/overlayd/vtep/internal/bpf"
 	"github.com/overlayd/overlayd/vtep/link/linktest"
 )
 
@@ -131,6 +132,23 @@ func TestAnchor(t *testing.T) {
 	w.expect("evicted", false)
 }
 
+// The relay drops what it cannot deliver of a train. So a train for the workers must stay in their socket.
+func TestOnlyDeliverableTrainsAreSplit(t *testing.T) {
+	w := newTalking(t)
+	w.alive(false)
+	for _, dst := range []addr.MAC{frametest.MAC(1), addr.Broadcast, frametest.MAC(9)} {
+		first := slices.Clone(w.arriving[over4.encap():])
+		header.Ethernet(first).SetDst(dst)
+		train := wrapped(vteps[0], locals[false], 1, 0, slices.Concat(first, make([]byte, header.VXLANLen), first))
+		var skb [bpf.SkbGSOSize/4 + 4]uint32
+		skb[bpf.SkbGSOSize/4] = uint32(header.VXLANLen + len(first))
+		verdict, err := w.tables.Arrive.Run(&ebpf.RunOptions{Data: train, Context: skb})
+		if split := verdict == bpf.Redirected; err != nil || split != (dst == frametest.MAC(1)) {
+			t.Errorf("a train for %v: split %v, %v", dst, split, err)
+		}
+	}
+}
+
 func TestDisableLeavesNoEntry(t *testing.T) {
 	w := newTalking(t)
 	w.set(frametest.MAC(3), 1, addr.Permit{Router: true, Addresses: floating})
@@ -144,7 +162,7 @@ func TestDisableLeavesNoEntry(t *testing.T) {
 		}
 	}
 	w.stations.Remove(w.net, frametest.MAC(3), false)
-	linktest.Must(t, w.mirror.Enable(Target{TAP: 5, Relay: 6}))
+	linktest.Must(t, w.mirror.Anchor(ownPort), w.mirror.Enable(Target{TAP: 5, Relay: 6}))
 	if w.expect("enabled again", true); w.mirror.Pairs() != 2 {
 		t.Errorf("%d pairs", w.mirror.Pairs())
 	}
@@ -176,6 +194,7 @@ func TestFullMap(t *testing.T) {
 	}
 	w.tables.addresses.used -= maxAddresses
 	w.stations.Remove(w.net, frametest.MAC(4), false)
+	w.tables.retry()
 	if w.tables.Sync(); w.run(w.port, thief) == nil || w.health.Text(incomplete, w.mirror.subject()) != "" {
 		t.Error("the network has not recovered")
 	}

@@ -39,6 +39,7 @@ type underlay struct {
 	locals       part[outerAddr, uint32]
 	peers        part[uint32, peer]
 	sources      part[outerAddr, source]
+	peersBusy    bool               // a network has had traffic since the counters of the peers were read
 	peerCounted  map[uint32]*counts // for each entry of peerCounts
 }
 
