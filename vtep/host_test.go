@@ -363,10 +363,11 @@ type host struct {
 	signal func(os.Signal) error
 }
 
-// startHost starts a child in the namespace that the test is in.
-func startHost(t *testing.T) *host {
+// startHost starts a child in the namespace that the test is in, under the command wrapper if there is one.
+func startHost(t *testing.T, wrapper ...string) *host {
 	t.Helper()
-	cmd := exec.Command("/proc/self/exe")
+	args := append(wrapper, fmt.Sprintf("/proc/%d/exe", os.Getpid()))
+	cmd := exec.Command(args[0], args[1:]...)
 	cmd.Env = append(os.Environ(), hostVariable+"=1",
 		"GORACE=atexit_sleep_ms=0") // the race detector would keep each child for a second
 	cmd.Stderr = os.Stderr

@@ -38,11 +38,14 @@ type Options struct {
 	Replace func(Attached) bool
 }
 
-// CheckTCX returns an error if the kernel lacks tcx.
+// CheckTCX returns an error if the kernel lacks tcx, or if this process could not replace and remove what it attaches by that.
 func CheckTCX() error {
 	const loopback = 1
 	if _, err := link.QueryPrograms(link.QueryOptions{Target: loopback, Attach: ebpf.AttachTCXIngress}); err != nil {
 		return fmt.Errorf("the kernel lacks it (Linux 6.6), so classic tc filters are used: %w", err)
+	}
+	if _, err := ebpf.ProgramGetNextID(0); errors.Is(err, unix.EPERM) {
+		return errors.New("it needs CAP_SYS_ADMIN, so classic tc filters are used")
 	}
 	return nil
 }

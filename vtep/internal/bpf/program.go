@@ -212,7 +212,7 @@ func (p *Program) Fold(sum, spare asm.Register) {
 func (p *Program) Load(name string) (*ebpf.Program, error) {
 	prog, err := ebpf.NewProgram(&ebpf.ProgramSpec{Name: name, Type: ebpf.SchedCLS, License: "Apache-2.0", Instructions: p.Instructions})
 	if err != nil {
-		return nil, fmt.Errorf("loading the BPF program %s, which needs Linux 5.15, CAP_BPF and CAP_NET_ADMIN: %w", name, err)
+		return nil, fmt.Errorf("loading the BPF program %s, which needs Linux 5.15, CAP_BPF, CAP_PERFMON and CAP_NET_ADMIN: %w", name, err)
 	}
 	return prog, nil
 }

@@ -55,7 +55,11 @@ type Network struct {
 
 // NewNetwork returns a Network without attachments. t is nil if it has no fast path.
 func (s *Set) NewNetwork(name string, vni addr.VNI, t *tables.Network) *Network {
-	return &Network{Tables: t, set: s, name: name, vni: vni, retry: retry}
+	n := &Network{Tables: t, set: s, name: name, vni: vni, retry: retry}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.opening[n] = true
+	return n
 }
 
 func (n *Network) subject() string { return "fast path of " + n.name }
@@ -66,6 +70,12 @@ func (n *Network) pending() bool { return n.waiting.Load() || n.ports.pending() 
 // an earlier process, so the programs of that process stop.
 func (n *Network) SetTAP(tap TAP, later bool) {
 	s := n.set
+	defer func() {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		delete(s.opening, n)
+		s.added = time.Now()
+	}()
 	if n.Tables == nil {
 		if tap.Sandbox != nil && tap.Sandbox.Adopted {
 			s.cfg.Health.Set(cannotRemove, n.name, tap.Sandbox.CloseRelay(), "network", n.name)
@@ -224,13 +234,18 @@ func (n *Network) Close(why Ending) error {
 	s := n.set
 	s.mu.Lock()
 	had := s.networks[n]
+	delete(s.opening, n)
 	s.mu.Unlock()
 	if !had {
 		return nil
 	}
 	stays := why == Restarting || why == Stopping && s.cfg.Persistent && n.tap.Sandbox != nil
-	if stays {
-		s.cfg.Tables.Sync()
+	if stays { // with the newest tables
+		if n.waiting.Load() {
+			n.Repair(time.Now())
+		}
+		s.cfg.Tables.SyncPeers()
+		n.Tables.Sync()
 		n.attachPorts(context.Background())
 	}
 	s.mu.Lock()

@@ -17,7 +17,7 @@ import (
 	"github.com/overlayd/overlayd/vtep/internal/tables"
 )
 
-// takeoverWait is how long the programs of an earlier process stay at most, if nobody calls Set.Complete.
+// takeoverWait is how long the programs of an earlier process stay after the last new network, if nobody calls Set.Complete.
 const takeoverWait = 5 * time.Second
 
 var (
@@ -47,13 +47,15 @@ type Set struct {
 	underlay underlay
 
 	mu       sync.Mutex
-	networks map[*Network]bool // that have a TAP
+	networks map[*Network]bool // that have a TAP and a fast path
+	opening  map[*Network]bool // that have no TAP yet
+	added    time.Time         // when the last one got its TAP
 	left     bool              // Close has left a network to its programs
 }
 
 // New returns a Set without attachments.
 func New(cfg Config) *Set {
-	s := &Set{cfg: cfg, opened: time.Now(), wake: loop.NewSignal(), networks: map[*Network]bool{}}
+	s := &Set{cfg: cfg, opened: time.Now(), wake: loop.NewSignal(), networks: map[*Network]bool{}, opening: map[*Network]bool{}}
 	s.underlay = underlay{set: s, retry: retry}
 	return s
 }
@@ -63,7 +65,10 @@ func (s *Set) Complete() { s.complete.Store(true) }
 
 // ready reports whether the programs of this process forward all that those of an earlier one do.
 func (s *Set) ready() bool {
-	return (s.complete.Load() || time.Since(s.opened) >= takeoverWait) && !slices.ContainsFunc(s.all(), (*Network).pending)
+	s.mu.Lock()
+	all := len(s.opening) == 0 && (s.complete.Load() || !s.added.IsZero() && time.Since(s.added) >= takeoverWait)
+	s.mu.Unlock()
+	return all && !slices.ContainsFunc(s.all(), (*Network).pending)
 }
 
 func (s *Set) all() []*Network {

@@ -201,7 +201,7 @@ func (u *underlay) ahead() string {
 	slices.Sort(devices)
 	programs := strings.Join(devices, " and ")
 	u.set.cfg.Health.SetText(programAhead, "fast path", programs, "programs", programs)
-	return "not for what arrives: a BPF program of others (tcx) is ahead of overlayd's and takes it, at " + programs
+	return "not for what arrives: another BPF program (tcx) is ahead of overlayd's and takes it, at " + programs
 }
 
 // removeLeftovers reports whether a program stays that is not own.

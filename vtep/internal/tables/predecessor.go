@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/cilium/ebpf"
+	"golang.org/x/sys/unix"
 
 	"github.com/overlayd/overlayd/dataplane/addr"
 )
@@ -39,15 +40,16 @@ func withMap(id ebpf.ProgramID, name string, f func(*ebpf.Map) error) error {
 	return nil
 }
 
-// Headless reports whether the program with this ID has a heartbeat that has expired.
+// Headless reports whether the program with this ID has a heartbeat that has expired. Without CAP_SYS_ADMIN it says so of every
+// program. A daemon that runs attaches its own again.
 func Headless(id ebpf.ProgramID) (expired bool) {
-	_ = withMap(id, stateName, func(m *ebpf.Map) error { // a program that cannot be read is left alone
+	err := withMap(id, stateName, func(m *ebpf.Map) error {
 		value := make([]time.Duration, m.ValueSize()/8)
 		err := m.Lookup(uint32(0), value)
 		expired = err == nil && value[0] < monotonic()
 		return err
 	})
-	return expired
+	return expired || errors.Is(err, unix.EPERM)
 }
 
 // Evict stops all programs of an earlier process from serving a network. id is that of one of them. It also ends their
