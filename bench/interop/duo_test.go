@@ -171,6 +171,7 @@ func (d *duo) talksAlone(t *testing.T, fresh couple) {
 				pingOnce(t, x.from, a)
 				awaitPing(t, x.from, a, fragmented)
 				bulk(t, x.from, x.to, a)
+				sendsSegments(t, x.from, x.to, a)
 			}
 		})
 	}
