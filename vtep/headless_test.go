@@ -70,6 +70,23 @@ func TestHeadlessHostsTakeTrains(t *testing.T) {
 	}
 }
 
+// A sender with UDP_SEGMENT, as QUIC has it, goes on without either daemon.
+func TestHeadlessHostsForwardUDPSuperframes(t *testing.T) {
+	c := newCluster(t)
+	c.straight(t)
+	mouth, ear := c.listen(t, 0, 7), c.listen(t, 1, 9)
+	raw, err := mouth.SyscallConn()
+	linktest.Must(t, err, raw.Control(func(fd uintptr) { err = unix.SetsockoptInt(int(fd), unix.IPPROTO_UDP, unix.UDP_SEGMENT, 3) }), err)
+	for _, h := range c.hosts {
+		h.end()
+		_, err = mouth.WriteToUDPAddrPort([]byte("onetwoend"), netip.AddrPortFrom(inside4(1), 9))
+		linktest.Must(t, err)
+		if got := heard(t, ear, "end"); !slices.Equal(got, []string{"one", "two"}) {
+			t.Errorf("the container got %q", got)
+		}
+	}
+}
+
 // Headless programs clamp the MSS of a SYN whose checksum is still partial, and the connection works.
 func TestHeadlessHostsClampTheMSS(t *testing.T) {
 	c := newCluster(t)
