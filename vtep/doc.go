@@ -24,7 +24,7 @@
 //   - watch, one: when links, addresses or routes change, it derives the MTUs again, moves to another underlay
 //     address if necessary, and wakes the prober.
 //   - ports, one: after watch, tells reconcile which gateway interfaces somebody has changed.
-//   - sharing, one: after watch, lists the other VXLAN devices on the port; see package internal/steer.
+//   - sharing, two: after watch or unknown VNIs, list the other VXLAN devices on the port; see package internal/steer.
 //   - age, one: removes learned MAC addresses that have been silent.
 //   - announcer, one: tells containers of this host when an IP address has moved to another station.
 //   - keys, one: requests keys for encrypted networks and drops expired ones; see package internal/keys.

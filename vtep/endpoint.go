@@ -9,6 +9,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/overlayd/overlayd/dataplane/forward"
 	"github.com/overlayd/overlayd/internal/loop"
 	"github.com/overlayd/overlayd/vtep/internal/hooks"
 	"github.com/overlayd/overlayd/vtep/internal/steer"
@@ -67,7 +68,20 @@ func openAtPort(port *steer.Port, f *features, c underlay.Config) (*underlay.End
 	return e, err
 }
 
-// followSharing keeps track of the other VXLAN devices on the port. wake announces changes of the host's devices.
+// watchUnknownVNIs notifies wake when datagrams with unknown VNIs have come. It looks less often while they keep coming.
+func watchUnknownVNIs(ctx context.Context, drops *forward.Drops, wake loop.Signal) {
+	var seen uint64
+	for pause := reconcileEvery; loop.Sleep(ctx, loop.UntilWhole(time.Now(), pause)); {
+		count, _ := drops.Get(forward.VNIUnknown)
+		if pause = reconcileEvery; count != seen {
+			seen, pause = count, sharedPoll
+			wake.Notify()
+		}
+	}
+}
+
+// followSharing keeps track of the other VXLAN devices on the port. wake announces changes of the host's devices, and
+// datagrams with unknown VNIs, which may be for a device in another namespace.
 func followSharing(ctx context.Context, port *steer.Port, programs *hooks.Set, wake loop.Signal) {
 	shared := port.Shared()
 	loop.Run(ctx, wake, func() time.Duration {

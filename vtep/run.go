@@ -55,6 +55,7 @@ func (v *VTEP) Run(ctx context.Context) (err error) {
 		repeat(ctx, changes, time.Second, func() { sharing.Notify(); v.follow(); ports.Notify() })
 		return nil
 	})
+	g.Go(func() error { watchUnknownVNIs(ctx, &v.drops, sharing); return nil })
 	g.Go(func() error { followSharing(ctx, v.port, v.hooks, sharing); return nil })
 	g.Go(func() error { repeat(ctx, ports, reconcileMost, v.followGateways); return nil })
 	g.Go(func() error { v.age(ctx); return nil })

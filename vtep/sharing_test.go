@@ -6,6 +6,7 @@ import (
 	"slices"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/vishvananda/netlink"
 	"github.com/vishvananda/netns"
@@ -96,6 +97,25 @@ func TestPortIsShared(t *testing.T) {
 			})
 		}
 	}
+}
+
+// Nothing announces a device that is created in another namespace. Its first frames make overlayd look for it.
+func TestDeviceCreatedElsewhere(t *testing.T) {
+	p := newPair(t)
+	p.addForeign(t, 0, "IPv4", 7, 0)
+	hosts := p.startBoth(t, "IPv4")
+	p.enter(t, 1)
+	away := linktest.New(t)
+	linktest.Must(t, netns.Set(p.ns[1]), netlink.SetNetNsIdByFd(int(away), 77))
+	p.enter(t, 0)
+	hosts[0].gains(fastOut, 500, func() { echo(t, overlay(1)); time.Sleep(leisure) }) // the events of the start have passed
+	p.enter(t, 1)
+	device := kernelVXLAN("vx0", 1, "IPv4", 7, 0)
+	device.Namespace = netlink.NsFd(away)
+	linktest.Must(t, netlink.LinkAdd(device), netns.Set(away))
+	linktest.Must(t, link.SetUp("vx0"), link.AddAddress("vx0", netip.PrefixFrom(foreign(1), 24)))
+	p.enter(t, 0)
+	linktest.Await(t, "answer through the other overlay", func() bool { return echoes(t, foreign(1), linktest.Patience/100) })
 }
 
 // A peer with the kernel's source ports reaches overlayd on a shared port, whatever networks overlayd has.
