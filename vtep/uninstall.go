@@ -32,5 +32,5 @@ func Uninstall() error {
 }
 
 // RemoveFastPath removes the BPF programs and relays that a VTEP has left on this host, so the host forwards nothing until one
-// runs again. Containers keep their interfaces. No VTEP may run on the host.
+// runs again. Containers keep their interfaces. Those of a VTEP that runs stay.
 func RemoveFastPath() error { return hooks.RemoveLeftovers() }

@@ -155,6 +155,16 @@ func TestEndOfForwarding(t *testing.T) {
 	}
 }
 
+// A daemon without its data directory is in no cluster, so it must not leave the programs of its former one at work.
+func TestForwardingEndsWithTheDataDirectory(t *testing.T) {
+	d := newDuo(t, lab.IPv4, func(*duo) {})
+	d.awaitFastPath(t)
+	d.worker.kill()
+	linktest.Must(t, os.RemoveAll(d.worker.dir))
+	d.worker.start()
+	d.isCutOff(t, "a start without the data directory")
+}
+
 // TestOutageBesideSecondRelease has a manager of the second release talk to a worker whose daemon is dead. Then the worker goes
 // back to that release, and forward again.
 func TestOutageBesideSecondRelease(t *testing.T) {

@@ -37,6 +37,8 @@ type system struct {
 	notify func(state string) error           // to the service manager
 	relax  func() error                       // has the process cost less while nothing happens
 	host   func(hostnet.Config) *hostnet.Host // nil: the network of the host is nobody's business
+	// endForwarding removes the fast path that an earlier daemon has left; nil: there is none.
+	endForwarding func() error
 }
 
 // usageError is a fault of the command line.

@@ -39,6 +39,8 @@ func main() {
 		notify: func(state string) error { _, err := daemon.SdNotify(false, state); return err },
 		relax:  relaxMonitor,
 		host:   hostnet.New,
+
+		endForwarding: vtep.RemoveFastPath,
 	}))
 }
 

@@ -185,6 +185,14 @@ func serve(ctx context.Context, cfg *config.Config, sys system, log *slog.Logger
 	}
 	// The workers start only when all networks are known. Until then packets wait in the TAPs and sockets.
 	ready := func() {
+		if member != nil && sys.endForwarding != nil {
+			// A host whose data directory was removed must not go on forwarding for its former cluster.
+			if _, inCluster := member.cp.Health(); !inCluster {
+				if err := sys.endForwarding(); err != nil {
+					log.Warn("cannot stop the BPF programs of an earlier process, which forward by outdated tables", "error", err)
+				}
+			}
+		}
 		start(forwarding, "vtep", tun.Run)
 		if shown.host != nil {
 			start(rest, "host", func(ctx context.Context) error { return shown.host.Run(ctx, tun.moved) })
