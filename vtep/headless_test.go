@@ -160,6 +160,7 @@ func TestForwardingEndsOnRequest(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			c := newCluster(t)
 			c.replace(t, 0, sandboxed(0), FeaturePersistentForwarding).must(request{Op: "map", Name: "blue", Mapping: mapping(1, 1)})
+			c.hosts[0].must(request{Op: "reconcile"}) // until then the persistent programs of the first process forward
 			c.straight(t)
 			c.settleNeighbors(t)
 			sandbox := c.hosts[0].network().Sandbox
