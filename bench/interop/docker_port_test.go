@@ -1,6 +1,7 @@
 package interop
 
 import (
+	"encoding/binary"
 	"fmt"
 	"net/netip"
 	"slices"
@@ -41,11 +42,12 @@ func carry(t *testing.T, when string, pairs ...[]*container) {
 	}
 }
 
-// aboutThePort returns doctor's findings about VNIs and the VXLAN port.
+// aboutThePort returns doctor's findings about VNIs and the VXLAN port. It leaves out drops: a peer may flood a frame to a host
+// that is still opening the network for its first container.
 func (m *member) aboutThePort() (problems []string) {
 	findings, _ := m.doctor()
 	for _, f := range findings {
-		if strings.Contains(f.Problem, "VNI") || strings.Contains(f.Problem, "4789") {
+		if f.Check != "vni_unknown" && (strings.Contains(f.Problem, "VNI") || strings.Contains(f.Problem, "4789")) {
 			problems = append(problems, f.Problem)
 		}
 	}
@@ -113,6 +115,11 @@ func TestSwarmSharesThePort(t *testing.T) {
 	for _, m := range all {
 		if problems := m.aboutThePort(); len(problems) > 0 {
 			t.Errorf("doctor on %s reports %q", m.host.Name(), problems)
+		}
+		for _, d := range dropsOf(t, m.socket) {
+			if d.Reason == "vni_unknown" && int(binary.BigEndian.Uint32(d.LastSample.Data[4:])>>8) != greenVNI {
+				t.Errorf("overlayd on %s dropped a frame that is not its own: %x", m.host.Name(), d.LastSample.Data)
+			}
 		}
 	}
 }
