@@ -116,6 +116,7 @@ type numbered struct {
 	last     []uint64  // that has come of each flow
 	early    []string  // what has come before others, or twice
 	news     time.Time // what was sent earlier may have waited for news of stations, and others may have overtaken it
+	updating bool      // news is about to be set
 }
 
 // startNumbered sends from each socket to to, and pauses between two rounds as pause says.
@@ -178,7 +179,7 @@ func (s *numbered) receive(c *net.UDPConn) {
 		if at.After(s.newest) {
 			s.newest = at
 		}
-		if n <= s.last[flow] && at.After(s.news) && len(s.early) < 10 {
+		if n <= s.last[flow] && !s.updating && at.After(s.news) && len(s.early) < 10 {
 			s.early = append(s.early, fmt.Sprintf("%d of flow %d after %d", n, flow, s.last[flow]))
 		}
 		s.last[flow] = max(s.last[flow], n)
@@ -193,11 +194,15 @@ func (s *numbered) state() (sent, received int, newest time.Time) {
 	return s.sent, s.received, s.newest
 }
 
-// told notes that the VTEPs have heard news of stations.
-func (s *numbered) told() {
+// update runs a request that may release frames from a worker's backlog. They can arrive before the request returns.
+func (s *numbered) update(request func()) {
+	s.mu.Lock()
+	s.updating = true
+	s.mu.Unlock()
+	request()
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.news = time.Now()
+	s.updating, s.news = false, time.Now()
 }
 
 // goesOn waits until more have come, all sent from now on.
