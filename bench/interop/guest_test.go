@@ -21,7 +21,7 @@ const guestEnv = "OVERLAYD_TEST_GUEST"
 func TestDebianKernel(t *testing.T) {
 	daemon := program(t)
 	if goruntime.GOARCH != "amd64" {
-		t.Skip("needs amd64")
+		linktest.Skip(t, "needs amd64")
 	}
 	linktest.Need(t, "qemu-system-x86_64", "apt-get", "busybox", "dash", "ip")
 	ctl, err := buildCtl()

@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/overlayd/overlayd/vtep/link"
+	"github.com/overlayd/overlayd/vtep/link/linktest"
 )
 
 // A port that somebody has is not shared, whatever he may be ready to share.
@@ -121,7 +122,7 @@ func TestNoFreeSourcePort(t *testing.T) {
 	var limit unix.Rlimit
 	must(t, unix.Getrlimit(unix.RLIMIT_NOFILE, &limit))
 	if limit.Max < LastPort-FirstPort+1000 {
-		t.Skipf("needs %d descriptors, %d are allowed", LastPort-FirstPort+1000, limit.Max)
+		linktest.Skip(t, "needs %d descriptors, %d are allowed", LastPort-FirstPort+1000, limit.Max)
 	}
 	for p := FirstPort; p < LastPort; p++ {
 		fd, err := udpSocket(c)
