@@ -22,7 +22,7 @@ func (a *app) uninstallCommand() *cobra.Command {
 		Use:   "uninstall",
 		Short: "Remove what a stopped overlayd has left on this host",
 		Long: `uninstall removes what overlayd leaves on the host when it stops, so that containers
-can go on: their interfaces, the fast path, the way out of their networks, nftables
+can go on: their interfaces, the fast path, the egress of their networks, nftables
 rules, the routes of encrypted subnets, and the configuration of container runtimes.
 Stop overlayd first.
 

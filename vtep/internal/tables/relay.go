@@ -9,8 +9,8 @@ import (
 // Packets cross between a sandbox and the host on the relay, a veth pair. During a restart the programs of two releases meet
 // there, so what follows must not change.
 //
-//   - A wrapped packet on its way out has the index of the underlay device in its source MAC address, at deviceAt.
-//   - An unwrapped packet on its way in has the index of the receiver's port as its mark, or that of the TAP with markTAP.
+//   - An encapsulated packet has the index of the underlay device in its source MAC address, at deviceAt.
+//   - A decapsulated packet has the index of the receiver's port as its mark, or that of the TAP with markTAP.
 //   - What the relay itself transmits to the sandbox has no mark, because a veth clears that. It comes back with markSplit and
 //     is dropped unless it is a valid datagram. So the host's own packets, such as DHCP requests, reach no container.
 const (
