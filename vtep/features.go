@@ -19,7 +19,7 @@ const (
 	FeatureUDPBatch      = "udp-batch"           // recvmmsg and sendmmsg with more than one message
 	FeatureSourcePorts   = "source-port-entropy" // a pool of source ports
 	FeatureGSOMaxSize    = "gso-max-size"        // TCP superframes sized to fit one send
-	FeatureTunnelGSO     = "tunnel-gso"          // TCP superframes handed to the underlay device uncut
+	FeatureTunnelGSO     = "tunnel-gso"          // the fast path leaves the segmentation of TCP superframes to the underlay device
 	FeatureBulkPoll      = "bulk-poll"           // a worker does not sleep between superframes that come fast
 	FeaturePrecedence    = "precedence"          // workers run before other programs
 	FeatureFastPath      = "fast-path"           // BPF programs forward the traffic of known stations
@@ -47,7 +47,7 @@ var featureTable = []struct {
 	{name: FeatureUDPBatch},
 	{name: FeatureSourcePorts},
 	{FeatureGSOMaxSize, []string{FeatureTAPVNet, FeatureTAPTSO}},
-	{FeatureTunnelGSO, []string{FeatureTAPVNet, FeatureTAPTSO}},
+	{FeatureTunnelGSO, []string{FeatureTAPVNet, FeatureTAPTSO, FeatureFastPath}},
 	{name: FeatureBulkPoll},
 	{name: FeaturePrecedence},
 	{FeatureFastPath, []string{FeatureTAPVNet, FeatureTAPTSO}},

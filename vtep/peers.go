@@ -10,7 +10,9 @@ import (
 	"github.com/overlayd/overlayd/dataplane/header"
 	"github.com/overlayd/overlayd/dataplane/probe"
 	"github.com/overlayd/overlayd/vtep/internal/peers"
+	"github.com/overlayd/overlayd/vtep/internal/tables"
 	"github.com/overlayd/overlayd/vtep/pathmtu"
+	"github.com/overlayd/overlayd/vtep/underlay"
 )
 
 // maxCandidates is how many addresses a node may have: each is probed.
@@ -21,8 +23,8 @@ func (v *VTEP) openPeers() (err error) {
 	cfg := peers.Config{
 		Tables: v.tables, Start: v.start, Port: v.cfg.Underlay.Port, TTL: v.cfg.Underlay.TTL, Checksum: v.cfg.Underlay.Checksum != ChecksumOff,
 		ZeroChecksum: v.fast != nil && v.features.on(FeatureSourcePorts), File: v.cfg.PathsFile,
-		Injector: v.injector, Fast: v.fast, FastPath: func() bool { return v.features.on(FeatureFastPath) }, Publish: v.setDestinations,
-		Health: v.health, Log: v.log,
+		Fast: v.fast, FastPath: func() bool { return v.features.on(FeatureFastPath) }, TunnelGSO: v.features.on(FeatureTunnelGSO),
+		Publish: v.setDestinations, Health: v.health, Log: v.log,
 	}
 	if v.features.on(FeaturePathProbes) {
 		cfg.Probes = &pathmtu.Config{Rekeyed: v.keys.Unknown, Replayed: v.keys.Replayed}
@@ -31,6 +33,14 @@ func (v *VTEP) openPeers() (err error) {
 		v.prober = v.peers.Prober
 	}
 	return err
+}
+
+// setDestinations is peers.Config.Publish.
+func (v *VTEP) setDestinations(locals []netip.Addr, dests []underlay.Destination, direct []*tables.Route, devices []int) {
+	v.sendMu.Lock()
+	v.dests = dests
+	v.sendMu.Unlock()
+	v.hooks.SetRoutes(locals, direct, devices)
 }
 
 // SetNode sets the addresses at which a remote host may be reached, in place of earlier ones. A peer without a node

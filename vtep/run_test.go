@@ -29,7 +29,7 @@ func TestNothingIsLeftBehind(t *testing.T) {
 	before, devs := "", linktest.Devices(t)
 	for range 3 {
 		h.start(Config{Networks: []Network{blue(0, "IPv4")}, Queues: 2})
-		if len(linktest.Devices(t)) != len(devs)+2 { // the TAP, and the device of tunnel-gso
+		if len(linktest.Devices(t)) != len(devs)+1 { // the TAP
 			t.Errorf("devices %v", linktest.Devices(t))
 		}
 		h.tell("stop")

@@ -217,11 +217,10 @@ func checkFeatures(t *testing.T, features []Feature, off []string) {
 		FeatureTAPMultiqueue: {FeatureTAPVNet},
 		FeatureFairQueues:    {FeatureTAPVNet, FeatureTAPMultiqueue},
 		FeatureGSOMaxSize:    {FeatureTAPVNet, FeatureTAPTSO},
-		FeatureTunnelGSO:     {FeatureTAPVNet, FeatureTAPTSO},
 		FeatureFastPath:      {FeatureTAPVNet, FeatureTAPTSO},
 	}
 	needs[FeatureTCX] = append([]string{FeatureFastPath}, needs[FeatureFastPath]...)
-	needs[FeaturePersistentForwarding] = needs[FeatureTCX]
+	needs[FeaturePersistentForwarding], needs[FeatureTunnelGSO] = needs[FeatureTCX], needs[FeatureTCX]
 	needs[FeatureTunnelGRO] = append([]string{FeatureFastPath, FeatureSourcePorts}, needs[FeatureFastPath]...)
 	if len(features) != len(FeatureNames()) {
 		t.Fatalf("%d features", len(features))

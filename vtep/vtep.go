@@ -16,7 +16,6 @@ import (
 	"github.com/overlayd/overlayd/dataplane/header"
 	"github.com/overlayd/overlayd/internal/health"
 	"github.com/overlayd/overlayd/internal/loop"
-	"github.com/overlayd/overlayd/vtep/inject"
 	"github.com/overlayd/overlayd/vtep/internal/egress"
 	"github.com/overlayd/overlayd/vtep/internal/hooks"
 	"github.com/overlayd/overlayd/vtep/internal/keys"
@@ -88,10 +87,9 @@ type VTEP struct {
 	unknown atomic.Pointer[func()]    // see OnUnknown
 	memory  [][]byte                  // into which each worker reads TAPs
 	// All of these are guarded by change, too.
-	injector *inject.Device      // nil: the feature is off
-	pruned   bool                // see Prune
-	failed   map[string]addr.VNI // networks that Apply could not create, by name
-	claim    *time.Timer         // see guessEndOfRestart
+	pruned bool                // see Prune
+	failed map[string]addr.VNI // networks that Apply could not create, by name
+	claim  *time.Timer         // see guessEndOfRestart
 
 	sandboxes *sandbox.Host
 	egress    *egress.Egress
@@ -106,11 +104,10 @@ type VTEP struct {
 	dirty         loop.Signal // wakes reconcile
 
 	// sendMu is held for reading while a batch is being sent, and for writing to replace what is below.
-	sendMu      sync.RWMutex
-	endpoints   peers.Endpoints
-	dests       []underlay.Destination
-	uncutLimits []int         // as forward.Egress wants it
-	retired     atomic.Uint64 // receive overflow of endpoints that are gone
+	sendMu    sync.RWMutex
+	endpoints peers.Endpoints
+	dests     []underlay.Destination
+	retired   atomic.Uint64 // receive overflow of endpoints that are gone
 
 	mu       sync.RWMutex
 	networks []*network // in the order in which they were added; replaced as a whole
@@ -185,7 +182,6 @@ func (v *VTEP) open() error {
 	}
 	v.change.Lock()
 	defer v.change.Unlock()
-	v.openInjection()
 	v.openFastPath()
 	for _, a := range locals {
 		e, err := v.openEndpoint(a)
@@ -254,10 +250,6 @@ func (v *VTEP) Close() error {
 	if v.hooks != nil {
 		note(errors.Join(v.hooks.Close(), v.fast.Close()), "ending the %s", FeatureFastPath)
 	}
-	if v.injector != nil {
-		note(v.injector.Close(), "removing the device of %s", FeatureTunnelGSO)
-	}
-	v.injector = nil
 	if v.peers != nil {
 		v.peers.Close()
 	}

@@ -375,7 +375,6 @@ func (o *tapReader) batch() (int, error) {
 func (o *tapReader) send(decide func()) {
 	v, e := o.w.v, o.egress
 	v.sendMu.RLock() // what decide knows of the destinations still holds in Send
-	e.Whole = v.takesWhole()
 	decide()
 	for more := true; more; more = e.Seal() {
 		if len(e.Sends) > 0 {

@@ -282,9 +282,6 @@ func (m *member) programs(t *testing.T) (all []hooked) {
 	list := func() error {
 		links, err := entire(netlink.LinkList)
 		for _, l := range links {
-			if strings.HasPrefix(l.Attrs().Name, "overlayd-gso") { // not of the fast path
-				continue
-			}
 			for _, h := range []struct {
 				name   string
 				parent uint32

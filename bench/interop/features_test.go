@@ -73,11 +73,11 @@ func isOff(t *testing.T, h *lab.Host, disable []string) {
 	t.Helper()
 	want := slices.Clone(disable)
 	needs := map[string][]string{
-		vtep.FeatureTAPVNet: {vtep.FeatureTAPTSO, vtep.FeatureTAPUSO, vtep.FeatureTAPMultiqueue, vtep.FeatureFairQueues, vtep.FeatureGSOMaxSize, vtep.FeatureTunnelGSO, vtep.FeatureFastPath},
+		vtep.FeatureTAPVNet: {vtep.FeatureTAPTSO, vtep.FeatureTAPUSO, vtep.FeatureTAPMultiqueue, vtep.FeatureFairQueues, vtep.FeatureGSOMaxSize, vtep.FeatureFastPath},
 
 		vtep.FeatureTAPMultiqueue: {vtep.FeatureFairQueues},
 
-		vtep.FeatureTAPTSO: {vtep.FeatureTAPUSO, vtep.FeatureGSOMaxSize, vtep.FeatureTunnelGSO, vtep.FeatureFastPath},
+		vtep.FeatureTAPTSO: {vtep.FeatureTAPUSO, vtep.FeatureGSOMaxSize, vtep.FeatureFastPath},
 
 		vtep.FeatureSourcePorts: {vtep.FeatureTunnelGRO},
 	}
@@ -85,7 +85,7 @@ func isOff(t *testing.T, h *lab.Host, disable []string) {
 		want = append(want, needs[f]...)
 	}
 	if slices.Contains(want, vtep.FeatureFastPath) {
-		want = append(want, vtep.FeatureTunnelGRO, vtep.FeatureTCX, vtep.FeaturePersistentForwarding)
+		want = append(want, vtep.FeatureTunnelGSO, vtep.FeatureTunnelGRO, vtep.FeatureTCX, vtep.FeaturePersistentForwarding)
 	}
 	if h.Spec().Overlayd.Checksum == "off" {
 		want = append(want, vtep.FeatureUDPGSO)

@@ -1,6 +1,9 @@
 // Package inject hands whole superframes to the kernel. The network card segments them, or nobody does, as with
 // packets of the kernel's own VXLAN device.
 //
+// The daemon uses only Survey, which tells the fast path how packets reach a peer. Device, Path and Writer are for other
+// programs (ADR 0030).
+//
 // Terms. An injection is one write to this package's own TAP. It has a virtio-net header in the 24-byte form that
 // describes a tunnelled superframe, then Ethernet, IP and UDP headers made here, then the uncut superframe behind its
 // VXLAN header. Its checksum is left to the hardware. A Path is the way to one peer: the headers, and the underlay

@@ -16,30 +16,25 @@ var (
 	notOffloaded = &health.Check{Message: "segmenting superframes in userspace for this device", Level: slog.LevelInfo}
 )
 
-// bypass is how packets reach a peer without a socket: as whole superframes, or on the fast path.
+// bypass is how the fast path reaches a peer.
 type bypass struct {
-	config inject.PathConfig
-	whole  *inject.Path  // nil = superframes are segmented in userspace
 	direct *tables.Route // nil = the fast path must not send there
 	device int           // index of the Ethernet device towards the peer; 0 = none, or IPsec covers the peer
 }
 
-// between returns the parts of the bypass that hold for an endpoint and an address. After a change of either, and until the
+// between returns the route of the fast path if it is for this endpoint and address. After a change of either, and until the
 // routes are read again, the bypass is that of the old pair.
-func (b *bypass) between(e *underlay.Endpoint, remote netip.Addr) (whole *inject.Path, direct *tables.Route) {
-	if e != nil && b.config.Local == e.Local && b.config.Peer == remote {
-		whole = b.whole
+func (b *bypass) between(e *underlay.Endpoint, remote netip.Addr) *tables.Route {
+	if e == nil || b.direct == nil || b.direct.Local != e.Local || b.direct.Peer != remote {
+		return nil
 	}
-	if e != nil && b.direct != nil && b.direct.Local == e.Local && b.direct.Peer == remote {
-		direct = new(*b.direct)
-		direct.Sources = e.Ports()
-	}
-	return whole, direct
+	direct := *b.direct
+	direct.Sources = e.Ports()
+	return &direct
 }
 
 func (b *bypass) equal(o *bypass) bool {
-	return (b.whole == nil) == (o.whole == nil) && b.config == o.config && b.device == o.device &&
-		(b.direct == o.direct || b.direct != nil && o.direct != nil && b.direct.Same(o.direct))
+	return b.device == o.device && (b.direct == o.direct || b.direct != nil && o.direct != nil && b.direct.Same(o.direct))
 }
 
 // publish hands the destinations of all peers to the workers and the fast path.
@@ -52,14 +47,14 @@ func (t *Table) publish() {
 		}
 		e := t.host.endpoints.from(p.status.Local, p.status.Remote)
 		dests[id] = underlay.NewDestination(e, p.status.Remote, t.cfg.Port)
-		dests[id].Whole, direct[id] = p.bypass.between(e, p.status.Remote)
+		direct[id] = p.bypass.between(e, p.status.Remote)
 	}
 	t.cfg.Publish(t.host.endpoints.addresses(), dests, direct, devices)
 }
 
 // updateBypasses updates the bypasses of some peers, and reports whether any has changed.
 func (t *Table) updateBypasses(peers []*peer) (changed bool) {
-	if t.cfg.Injector == nil && t.cfg.Fast == nil {
+	if t.cfg.Fast == nil {
 		return false
 	}
 	s, err := inject.NewSurvey()
@@ -84,27 +79,19 @@ func (t *Table) findBypass(s *inject.Survey, p *peer) (b bypass) {
 		return b
 	}
 	out, err := s.Direct(e.Local, remote)
-	if err == nil {
-		b.device = out.Index
-	}
-	if err == nil && t.cfg.FastPath() && p.zeroChecksum {
-		b.direct = &tables.Route{Device: out.Index, Local: e.Local, Peer: remote, TTL: t.cfg.TTL}
-		if out.Tunnels { // otherwise the kernel would segment superframes, which costs more than a train of the workers
-			b.direct.MaxPacket = out.MaxPacket
-		}
-	}
-	if t.cfg.Injector == nil || !t.cfg.Injector.Usable() {
+	if err != nil {
 		return b
 	}
-	checksum := t.cfg.Checksum || remote.Is6()
-	if err == nil {
-		err = s.Segments(out, checksum)
+	b.device = out.Index
+	if !t.cfg.FastPath() || !p.zeroChecksum {
+		return b
 	}
-	if err == nil {
-		b.config = inject.PathConfig{Local: e.Local, Peer: remote, Port: t.cfg.Port, TTL: t.cfg.TTL, Checksum: checksum, Device: out.Index, MaxPacket: out.MaxPacket}
-		b.whole, err = t.cfg.Injector.NewPath(b.config)
-	}
-	if out.Device != "" { // a missing route is reported elsewhere
+	b.direct = &tables.Route{Device: out.Index, Local: e.Local, Peer: remote, TTL: t.cfg.TTL}
+	if t.cfg.TunnelGSO {
+		// Without the offload the kernel would segment superframes, which costs more than a train of the workers.
+		if err = s.Segments(out, false); err == nil {
+			b.direct.MaxPacket = out.MaxPacket
+		}
 		t.cfg.Health.SetText(offloaded, "device "+out.Device, textIf(err == nil, "yes"), "device", out.Device)
 		t.cfg.Health.SetText(notOffloaded, "device "+out.Device, textIf(err != nil, err), "device", out.Device, "reason", err)
 	}

@@ -13,7 +13,6 @@ import (
 	"github.com/overlayd/overlayd/dataplane/mtu"
 	"github.com/overlayd/overlayd/internal/health"
 	"github.com/overlayd/overlayd/internal/loop"
-	"github.com/overlayd/overlayd/vtep/inject"
 	"github.com/overlayd/overlayd/vtep/internal/tables"
 	"github.com/overlayd/overlayd/vtep/pathmtu"
 	"github.com/overlayd/overlayd/vtep/underlay"
@@ -32,9 +31,9 @@ type Config struct {
 	ZeroChecksum bool   // find out which IPv6 paths carry datagrams without a UDP checksum
 	File         string // keeps the results of probes across a restart; "" = none
 
-	Injector *inject.Device // nil = superframes are always segmented in userspace
-	Fast     *tables.Tables // nil = there is no fast path
-	FastPath func() bool    // reports whether the fast path still works
+	Fast      *tables.Tables // nil = there is no fast path
+	FastPath  func() bool    // reports whether the fast path still works
+	TunnelGSO bool           // the fast path may leave segmentation to the underlay device
 	// Publish gets the new destinations and fast-path routes, both indexed by fdb.VTEPID, and the Ethernet devices that lead to
 	// peers. It must not call the Table.
 	Publish func(locals []netip.Addr, dests []underlay.Destination, direct []*tables.Route, devices []int)

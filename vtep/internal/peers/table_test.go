@@ -19,7 +19,6 @@ import (
 	"github.com/overlayd/overlayd/dataplane/header"
 	"github.com/overlayd/overlayd/dataplane/mtu"
 	"github.com/overlayd/overlayd/internal/health"
-	"github.com/overlayd/overlayd/vtep/inject"
 	"github.com/overlayd/overlayd/vtep/internal/tables"
 	"github.com/overlayd/overlayd/vtep/link"
 	"github.com/overlayd/overlayd/vtep/link/linktest"
@@ -264,23 +263,23 @@ func TestResize(t *testing.T) {
 	}
 }
 
-// Superframes go whole only between the addresses for which it was found out that they can.
+// The fast path sends only between the addresses whose route was looked up.
 func TestBypassIsThatOfThePeer(t *testing.T) {
-	b, e := bypass{whole: new(inject.Path), config: inject.PathConfig{Local: here, Peer: there}}, &underlay.Endpoint{Local: here}
+	b, e := bypass{direct: &tables.Route{Local: here, Peer: there}}, &underlay.Endpoint{Local: here}
 	for name, c := range map[string]struct {
 		bypass bypass
 		from   *underlay.Endpoint
 		to     netip.Addr
-		want   *inject.Path
+		want   bool
 	}{
-		"as found out":     {b, e, there, b.whole},
-		"another peer":     {b, e, other, nil},
-		"another endpoint": {b, &underlay.Endpoint{Local: other}, there, nil},
-		"no endpoint":      {b, nil, there, nil},
-		"another VTEP":     {bypass{}, e, there, nil},
+		"as looked up":     {b, e, there, true},
+		"another peer":     {b, e, other, false},
+		"another endpoint": {b, &underlay.Endpoint{Local: other}, there, false},
+		"no endpoint":      {b, nil, there, false},
+		"another VTEP":     {bypass{}, e, there, false},
 	} {
-		if got, _ := c.bypass.between(c.from, c.to); got != c.want {
-			t.Errorf("%s: %p, want %p", name, got, c.want)
+		if got := c.bypass.between(c.from, c.to); (got != nil) != c.want {
+			t.Errorf("%s: route %+v", name, got)
 		}
 	}
 }
