@@ -3,6 +3,7 @@
 //   - The MSS of connections through the bridges that the operator names is clamped to their route. Package nat does the
 //     same for overlayd's own networks.
 //   - VXLAN bypasses conntrack, except with peers whose datagrams the host's firewall accepts only when they are tracked.
+//     BlockedPeers lists those whose datagrams it does not accept at all.
 //   - A Host reports, each with a remedy: bridges with a larger MTU than the uplink, conntrack and neighbour tables that
 //     fill up or lose packets, masquerade rules whose ports collide, wrong UDP checksums, and duplicate addresses.
 //

@@ -21,7 +21,8 @@ import (
 //
 //   - Before conntrack, a datagram starts a check unless the peer has had one within checkEvery. The peer is then pending.
 //   - After the firewall, any datagram of the peer ends the check.
-//   - A peer that is still pending at its next check has lost all datagrams since. It changes its mode.
+//   - A peer that is still pending at its next check has lost all datagrams since. It changes its mode, and counts as
+//     blocked until a datagram passes.
 //
 // The state is kept by peer, so a stranger whom the firewall drops does not change the mode of the others. If a set is
 // full, further peers are untracked.
@@ -33,6 +34,8 @@ const (
 	// trackedTime is how long an idle peer stays tracked. Each set has one timeout: nft cannot load a saved element
 	// that expires later than its first timeout.
 	trackedTime = time.Hour
+	// blockedTime is how long a silent peer counts as blocked. Path probes come more often.
+	blockedTime = 2 * time.Minute
 
 	// afterFirewall is the last priority before conntrack confirms a connection (NF_IP_PRI_CONNTRACK_CONFIRM).
 	afterFirewall = math.MaxInt32 - 1
@@ -81,6 +84,7 @@ const (
 	checked = "_checked"
 	pending = "_pending"
 	tracked = "_tracked"
+	blocked = "_blocked"
 )
 
 func (f flows) setName(set string) string { return vxlanPart + "_" + f.chain() + set }
@@ -103,8 +107,9 @@ func (f flows) remove(set string) []expr.Any {
 // rules read them in the opposite order. So no CPU takes a check that another has just begun for one that has failed.
 func (f flows) choose(w *hostrules.Writer) {
 	failed, begin := slices.Concat(nft.OfFamily(f.own), f.in(pending, true), f.in(checked, false)), f.put(checked, checkEvery)
-	w.Rule("tracked VXLAN of this peer was dropped: try untracked", failed, f.in(tracked, true), begin, f.remove(tracked))
-	w.Rule("untracked VXLAN of this peer was dropped: try tracked", failed, begin, f.put(tracked, trackedTime))
+	note := f.put(blocked, blockedTime)
+	w.Rule("tracked VXLAN of this peer was dropped: try untracked", failed, f.in(tracked, true), begin, note, f.remove(tracked))
+	w.Rule("untracked VXLAN of this peer was dropped: try tracked", failed, begin, note, f.put(tracked, trackedTime))
 	w.Rule("check whether VXLAN of this peer passes the firewall", nft.OfFamily(f.own), f.in(checked, false), begin, f.put(pending, pendingTime))
 	w.Rule("VXLAN is not tracked", nft.OfFamily(f.own), f.in(tracked, false), []expr.Any{&expr.Notrack{}})
 }
@@ -130,7 +135,7 @@ func untracked(addresses []netip.Addr, port uint16) hostrules.Part {
 				for _, a := range addresses {
 					f := flows{a, d.incoming}
 					w.Rule("VXLAN of this peer passes the firewall: keep its mode",
-						f.isVXLAN(port), f.in(pending, true), f.remove(pending), f.in(tracked, true), f.put(tracked, trackedTime))
+						f.isVXLAN(port), f.in(pending, true), f.remove(pending), f.remove(blocked), f.in(tracked, true), f.put(tracked, trackedTime))
 				}
 			},
 		})
@@ -140,10 +145,31 @@ func untracked(addresses []netip.Addr, port uint16) hostrules.Part {
 				continue
 			}
 			part.Chains = append(part.Chains, hostrules.Chain{Name: f.chain(), Rules: f.choose})
-			for _, set := range []string{checked, pending, tracked} {
+			for _, set := range []string{checked, pending, tracked, blocked} {
 				_, part.Sets[f.chain()+set] = nft.Family(a)
 			}
 		}
 	}
 	return part
+}
+
+// BlockedPeers returns the addresses from which or to which this host's firewall drops all VXLAN datagrams. It knows of none
+// unless a Host runs in the network namespace.
+func BlockedPeers() (map[netip.Addr]bool, error) {
+	return nft.With(nftables.TableFamilyINet, hostrules.TableName, func(t *nft.Table) (map[netip.Addr]bool, error) {
+		peers := map[netip.Addr]bool{}
+		for _, own := range []netip.Addr{netip.IPv4Unspecified(), netip.IPv6Unspecified()} {
+			for _, incoming := range []bool{true, false} {
+				elements, err := t.ElementCounters(flows{own, incoming}.setName(blocked))
+				if err != nil {
+					return nil, err
+				}
+				for key := range elements {
+					a, _ := netip.AddrFromSlice([]byte(key))
+					peers[a] = true
+				}
+			}
+		}
+		return peers, nil
+	})
 }

@@ -106,18 +106,6 @@ func TestExamine(t *testing.T) {
 	}
 }
 
-// The fast path skips a host's firewall, so a ping may work although the port is closed.
-func TestClosedPortWithFastPath(t *testing.T) {
-	h := healthy()
-	h.Peers[0].Candidates[0].State = "lost"
-	for _, fast := range []bool{false, true} {
-		h.VTEP.Features = []vtep.Feature{{Name: vtep.FeatureFastPath, On: fast}}
-		if got := Examine(h); len(got) == 0 || strings.Contains(got[0].Effect, "plain unicast may pass") != fast {
-			t.Errorf("fast path %v: it says %v", fast, got)
-		}
-	}
-}
-
 // Of a node that is down, its peer is not told of too.
 func TestNodeDown(t *testing.T) {
 	h := healthy()

@@ -63,7 +63,7 @@ func (h *Host) reach(f *findings) {
 			})
 		case node.Alive && (never || Silence(p.Candidates) != ""):
 			note(p.Peer, kind{
-				api.WeightLoss, "vxlan_port", fmt.Sprintf("UDP port %d is closed: nothing comes from there, though the node answers on other ports", h.VTEP.Port), h.closedPort(),
+				api.WeightLoss, "vxlan_port", fmt.Sprintf("UDP port %d is closed: nothing comes from there, though the node answers on other ports", h.VTEP.Port), cutOff,
 				fmt.Sprintf("open UDP port %d between the hosts, for any source port, in their firewalls and in the security groups of a cloud; where a network keeps it for itself, state another underlay.port on all hosts", h.VTEP.Port),
 			})
 		case problem != "":
@@ -85,14 +85,6 @@ func (h *Host) reach(f *findings) {
 
 // cutOff is what it does that nothing comes from a peer.
 const cutOff = "containers on this host and there do not reach each other"
-
-// closedPort is the effect of a closed VXLAN port. The fast path skips the firewall of a host, but not one on the way.
-func (h *Host) closedPort() string {
-	if slices.ContainsFunc(h.VTEP.Features, func(f vtep.Feature) bool { return f.Name == vtep.FeatureFastPath && f.On }) {
-		return cutOff + "; if a host's own firewall closes it, plain unicast may pass, but not broadcast, fragments or encrypted networks"
-	}
-	return cutOff
-}
 
 // detour tells of a peer on the same subnet that is reached by way of a router.
 func (h *Host) detour(f *findings, p *vtep.PathStatus) {

@@ -83,7 +83,7 @@ func (t *Table) findBypass(s *inject.Survey, p *peer) (b bypass) {
 		return b
 	}
 	b.device = out.Index
-	if !t.cfg.FastPath() || !p.zeroChecksum {
+	if !t.cfg.FastPath() || !p.zeroChecksum || p.firewalled {
 		return b
 	}
 	b.direct = &tables.Route{Device: out.Index, Local: e.Local, Peer: remote, TTL: t.cfg.TTL}

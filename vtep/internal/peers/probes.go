@@ -169,13 +169,14 @@ func (t *Table) isPremature(c *pathmtu.Choice) bool {
 	return ok && !c.Settled && c.Learned == pathmtu.LearnedProbe && t.peers[id].status.Remote == c.Remote && c.Path < t.peers[id].status.PathMTU
 }
 
-// Check finds peers that send frames but answer no probes, and drops outdated paths. Call it every few seconds.
+// Check finds peers that are firewalled or send frames but answer no probes, and drops outdated paths. Call it every few seconds.
 func (t *Table) Check(now time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if now.Sub(t.filter.read) >= filterEvery {
 		t.filter.drops(now)
 	}
+	t.followFirewall()
 	for name, p := range t.probed {
 		id, ok := t.ID(name)
 		switch c := &p.choice; {

@@ -83,6 +83,7 @@ type peer struct {
 	fits         mtu.PathMTU
 	routed       bool // there has been a route, so fits is not a guess
 	zeroChecksum bool // datagrams without a UDP checksum arrive there, as the fast path sends them
+	firewalled   bool // this host's firewall drops its datagrams
 	bypass       bypass
 }
 
