@@ -18,7 +18,7 @@ func (p *Port) Bulk(b *bpf.Program, source, port, key int16) {
 	}
 	const entry, now, age = asm.R0, asm.R1, asm.R2
 	nowAt := key + 24
-	b.Add(asm.FnKtimeGetCoarseNs.Call())
+	b.Add(asm.FnJiffies64.Call())
 	b.Put(nowAt, asm.R0, asm.DWord)
 	b.Move(key, source, addressLen)
 	b.Move(key+addressLen, port, 2)
@@ -33,13 +33,13 @@ func (p *Port) Bulk(b *bpf.Program, source, port, key int16) {
 		b.Add(asm.JSLE.Imm(age, 0, end), asm.Mov.Imm(asm.R4, 0))
 		// The count starts again after a time in which the source had the receiver with UDP_GRO.
 		b.Block(func(again string) {
-			b.Add(asm.JSGE.Imm(age, recent, again))
+			b.Add(asm.JSGE.Imm(age, jiffies(warm), again))
 			ageOf(sourceOwn)
-			b.Add(asm.JSLT.Imm(age, recent, again), asm.LoadMem(asm.R4, entry, sourceTicks, asm.DWord))
+			b.Add(asm.JSLT.Imm(age, jiffies(recent), again), asm.LoadMem(asm.R4, entry, sourceTicks, asm.DWord))
 		})
 		b.Add(asm.Add.Imm(asm.R4, 1), asm.StoreMem(entry, sourceTicks, asm.R4, asm.DWord), asm.StoreMem(entry, sourceBulk, now, asm.DWord))
 		b.Block(func(drained string) {
-			b.Add(asm.Add.Imm(now, recent), asm.JGE.Imm(asm.R4, drainTicks, drained), asm.Mov.Imm(now, 0))
+			b.Add(asm.Add.Imm(now, jiffies(recent)), asm.JGE.Imm(asm.R4, drainTicks, drained), asm.Mov.Imm(now, 0))
 		})
 		p.cache(b, key)
 	})
@@ -128,7 +128,7 @@ func (p *Port) Divert(b *bpf.Program, stations *ebpf.Map) {
 // would choose. It changes the stack and all registers but bpf.Ctx. The packet must not be redirected afterwards.
 //
 //	if not UDP to a local address and the port: go on
-//	if it is encrypted or a first fragment: set the source's own time
+//	if it is encrypted or a first fragment: set the source's own time, and clear its ticks
 //	if it is no fragment: note its segment size, and assign a receiver
 //
 // Fragments get their socket from the sk_lookup program, after reassembly.
@@ -149,9 +149,9 @@ func (p *Port) Assign(b *bpf.Program) {
 				b.GetBE(asm.R1, vxlanAt, asm.Word)
 				b.Add(asm.JNE.Imm(asm.R1, sealedMark, noted))
 			})
-			b.Add(asm.FnKtimeGetCoarseNs.Call(), asm.Mov.Reg(now, asm.R0))
+			b.Add(asm.FnJiffies64.Call(), asm.Mov.Reg(now, asm.R0))
 			p.findSource(b, sourceAt, noted)
-			b.Add(asm.StoreMem(asm.R0, sourceOwn, now, asm.DWord))
+			b.Add(asm.StoreMem(asm.R0, sourceOwn, now, asm.DWord), asm.Mov.Imm(asm.R1, 0), asm.StoreMem(asm.R0, sourceTicks, asm.R1, asm.DWord))
 			p.findSlot(b, asm.RFP, sourceAt, addressLen, sourceAt+addressLen)
 			b.Add(asm.LoadMem(asm.R1, slot, slotTag, asm.DWord), asm.JNE.Reg(asm.R1, tag, noted))
 			b.Add(asm.Mov.Imm(asm.R1, 0), asm.StoreMem(slot, slotUntil, asm.R1, asm.DWord))

@@ -54,7 +54,7 @@ func (p *Port) ifCached(b *bpf.Program, address, size, port int16, label string)
 	b.Block(func(miss string) {
 		b.Add(
 			asm.LoadMem(until, slot, slotUntil, asm.DWord), asm.LoadMem(asm.R1, slot, slotTag, asm.DWord), asm.JNE.Reg(asm.R1, tag, miss),
-			asm.FnKtimeGetCoarseNs.Call(), asm.JLT.Reg(asm.R0, until, label),
+			asm.FnJiffies64.Call(), asm.JLT.Reg(asm.R0, until, label),
 		)
 	})
 }

@@ -19,11 +19,11 @@ const (
 	keyLen     = addressLen + 4
 )
 
-// Offsets in a value of Port.sources. All fields have 8 bytes. Times are those of bpf_ktime_get_coarse_ns.
+// Offsets in a value of Port.sources. All fields have 8 bytes. Times are jiffies, which a program reads without a call.
 const (
 	sourceOwn   = 0  // when the source sent an encrypted datagram or a first fragment for overlayd
 	sourceBulk  = 8  // when it sent a large plain TCP segment
-	sourceTicks = 16 // in how many clock ticks it has done so without a pause
+	sourceTicks = 16 // in how many clock ticks it has done so since it last had a receiver with UDP_GRO
 	sourceLen   = 24
 )
 
@@ -36,8 +36,11 @@ const (
 )
 
 const (
-	// recent is how long a time in Port.sources counts, in nanoseconds.
-	recent = int32(time.Second)
+	// recent is how long a time in Port.sources counts. It is short, because the kernel's socket drops the datagrams that tc
+	// does not see, as when IPsec begins to cover the source.
+	recent = time.Second
+	// warm is how long a source stays without UDP_GRO after bulk TCP, so that its next burst is joined from the start.
+	warm = time.Minute
 
 	// GRO looks the socket up when it joins a packet, and again when it completes it. If it joins whole datagrams for a socket
 	// with UDP_GRO and completes them for the kernel's, they become one TCP segment with headers in its payload, which counts
@@ -45,6 +48,13 @@ const (
 	// what is older than a tick. A change in the other direction loses at most the packet that GRO holds.
 	drainTicks = 5
 )
+
+// jiffies converts a duration. The resolution of the coarse clock is one jiffy.
+func jiffies(d time.Duration) int32 {
+	tick := unix.NsecToTimespec(int64(time.Millisecond))
+	_ = unix.ClockGetres(unix.CLOCK_MONOTONIC_COARSE, &tick) // every kernel with BPF has this clock
+	return int32(int64(d) / tick.Nano())
+}
 
 // Offsets in struct bpf_sk_lookup.
 const (
@@ -75,8 +85,8 @@ const lookupPass = 1
 //	if the port is shared and the source port is none of overlayd's:
 //		if its own time was recent until a moment ago: receiver without UDP_GRO
 //		kernel
-//	if its bulk time is not recent: receiver
-//	if it has too few ticks: receiver without UDP_GRO
+//	if its bulk time is not warm: receiver
+//	if its bulk time is not recent, or it has too few ticks: receiver without UDP_GRO
 //	kernel
 func (p *Port) loadLookup(local netip.Addr) (*ebpf.Program, error) {
 	const ownAge, bulkAge, ticks = asm.R7, asm.R8, asm.R9
@@ -101,26 +111,29 @@ func (p *Port) loadLookup(local netip.Addr) (*ebpf.Program, error) {
 	b.Get(asm.R2, sourceAt+8, asm.DWord)
 	b.Add(asm.Or.Reg(asm.R1, asm.R2), asm.JEq.Imm(asm.R1, 0, "kernel"))
 
-	b.Add(asm.Mov.Imm(ownAge, 2*recent), asm.Mov.Imm(bulkAge, 2*recent), asm.Mov.Imm(ticks, 0))
+	b.Add(asm.Mov.Imm(ownAge, jiffies(warm)), asm.Mov.Imm(bulkAge, jiffies(warm)), asm.Mov.Imm(ticks, 0))
 	b.Block(func(unknown string) {
 		b.Lookup(p.sources, sourceAt, unknown)
 		b.Add(
 			asm.LoadMem(ownAge, asm.R0, sourceOwn, asm.DWord),
 			asm.LoadMem(bulkAge, asm.R0, sourceBulk, asm.DWord),
 			asm.LoadMem(ticks, asm.R0, sourceTicks, asm.DWord),
-			asm.FnKtimeGetCoarseNs.Call(),
+			asm.FnJiffies64.Call(),
 			asm.Neg.Imm(ownAge, 0), asm.Add.Reg(ownAge, asm.R0),
 			asm.Neg.Imm(bulkAge, 0), asm.Add.Reg(bulkAge, asm.R0),
 		)
 	})
-	b.Add(asm.JSLT.Imm(ownAge, recent, "receiver"))
+	b.Add(asm.JSLT.Imm(ownAge, jiffies(recent), "receiver"))
 	b.Block(func(ours string) {
 		p.unlessShared(b, ours)
 		b.GetBE(asm.R1, sourceAt+addressLen, asm.Half)
-		b.Add(asm.JGE.Imm(asm.R1, underlay.FirstPort, ours), asm.JSLT.Imm(ownAge, 2*recent, "without GRO"))
+		b.Add(asm.JGE.Imm(asm.R1, underlay.FirstPort, ours), asm.JSLT.Imm(ownAge, jiffies(2*recent), "without GRO"))
 		b.Jump("kernel")
 	})
-	b.Add(asm.JSGE.Imm(bulkAge, recent, "receiver"), asm.JGE.Imm(ticks, drainTicks, "kernel"))
+	b.Add(
+		asm.JSGE.Imm(bulkAge, jiffies(warm), "receiver"), asm.JSGE.Imm(bulkAge, jiffies(recent), "without GRO"),
+		asm.JGE.Imm(ticks, drainTicks, "kernel"),
+	)
 	b.At("without GRO")
 	b.Set(socketAt+addressLen, int32(p.receivers), asm.Word)
 	b.Jump("assign")

@@ -1,0 +1,86 @@
+package steer
+
+import (
+	"encoding/binary"
+	"net/netip"
+	"testing"
+	"time"
+
+	"github.com/cilium/ebpf"
+	"github.com/cilium/ebpf/asm"
+	"golang.org/x/sys/unix"
+
+	"github.com/overlayd/overlayd/dataplane/header"
+	"github.com/overlayd/overlayd/vtep/internal/bpf"
+	"github.com/overlayd/overlayd/vtep/link/linktest"
+	"github.com/overlayd/overlayd/vtep/underlay"
+)
+
+// bulkFrom returns a function that does what tc does for a large TCP segment from a source.
+func bulkFrom(t *testing.T, p *Port, from netip.AddrPort) func() {
+	t.Helper()
+	const source, port, key = -16, -24, -56
+	b := new(bpf.Program)
+	for i, x := range addressKey(from.Addr()) {
+		b.Set(source+int16(i), int32(x), asm.Byte)
+	}
+	b.Set(port, int32(bpf.Swap16(from.Port())), asm.Half)
+	p.Bulk(b, source, port, key)
+	b.Return(bpf.Next)
+	prog, err := b.Load("bulk")
+	linktest.Must(t, err)
+	t.Cleanup(func() { prog.Close() })
+	return func() {
+		_, _, err := prog.Test(make([]byte, 64))
+		linktest.Must(t, err)
+	}
+}
+
+const withoutGRO, kernelSocket = testReceivers, -1
+
+// socketOf returns a function that asks the sk_lookup program for the receiver of an IPv4 source.
+func socketOf(t *testing.T, p *Port, e *underlay.Endpoint, from netip.AddrPort) func() int {
+	t.Helper()
+	prog, err := p.loadLookup(e.Local)
+	linktest.Must(t, err)
+	t.Cleanup(func() { prog.Close() })
+	in := make([]byte, lookupLocalPort+4)
+	binary.NativeEndian.PutUint32(in[lookupFamily:], unix.AF_INET)
+	binary.NativeEndian.PutUint32(in[lookupProtocol:], unix.IPPROTO_UDP)
+	binary.NativeEndian.PutUint32(in[lookupLocalPort:], uint32(header.VXLANPort))
+	binary.BigEndian.PutUint16(in[lookupRemotePort:], from.Port())
+	copy(in[lookupRemote4:], from.Addr().AsSlice())
+	copy(in[lookupLocal4:], e.Local.AsSlice())
+	return func() int {
+		out := make([]byte, 2*len(in)) // it begins with the cookie of the chosen socket
+		_, err := prog.Run(&ebpf.RunOptions{Context: in, ContextOut: out})
+		linktest.Must(t, err)
+		for i, r := range e.Receivers {
+			if cookie, _ := unix.GetsockoptUint64(r.FD(), unix.SOL_SOCKET, unix.SO_COOKIE); cookie == binary.NativeEndian.Uint64(out) {
+				return i
+			}
+		}
+		return kernelSocket
+	}
+}
+
+// A source reaches the kernel's socket only by way of the receiver without UDP_GRO. After a pause it need not wait again.
+func TestBulkSourceChangesSockets(t *testing.T) {
+	enter(t)
+	p, from := newPort(t), netip.AddrPortFrom(other4, 50000)
+	bulk, socket := bulkFrom(t, p, from), socketOf(t, p, open(t, p, config(here4)), from)
+	if got := socket(); got == withoutGRO || got == kernelSocket {
+		t.Fatalf("a new source has socket %d", got)
+	}
+	bulk()
+	if got := socket(); got != withoutGRO {
+		t.Fatalf("after one segment the source has socket %d", got)
+	}
+	linktest.Await(t, "the kernel's socket", func() bool { bulk(); return socket() == kernelSocket })
+	linktest.Await(t, "the receiver without UDP_GRO after a pause", func() bool { return socket() == withoutGRO })
+	begin := time.Now()
+	bulk()
+	if got := socket(); got != kernelSocket && time.Since(begin) < recent/2 { // or a busy machine has made another pause
+		t.Errorf("the first segment after a pause leads to socket %d", got)
+	}
+}
