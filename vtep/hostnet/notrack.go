@@ -108,6 +108,8 @@ func (f flows) remove(set string) []expr.Any {
 func (f flows) choose(w *hostrules.Writer) {
 	failed, begin := slices.Concat(nft.OfFamily(f.own), f.in(pending, true), f.in(checked, false)), f.put(checked, checkEvery)
 	note := f.put(blocked, blockedTime)
+	w.Rule("VXLAN is not tracked, and no check is due", nft.OfFamily(f.own), f.in(checked, true), f.in(tracked, false),
+		[]expr.Any{&expr.Notrack{}, &expr.Verdict{Kind: expr.VerdictAccept}})
 	w.Rule("tracked VXLAN of this peer was dropped: try untracked", failed, f.in(tracked, true), begin, note, f.remove(tracked))
 	w.Rule("untracked VXLAN of this peer was dropped: try tracked", failed, begin, note, f.put(tracked, trackedTime))
 	w.Rule("check whether VXLAN of this peer passes the firewall", nft.OfFamily(f.own), f.in(checked, false), begin, f.put(pending, pendingTime))
