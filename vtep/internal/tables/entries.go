@@ -51,6 +51,11 @@ func (n *Network) writeStation(mac addr.MAC) error {
 	if !known || mac.IsMulticast() {
 		return n.stations.delete(key)
 	}
+	if _, has := n.stations.has[key]; !has && n.stations.used >= maxLearned {
+		if _, static := n.fwd.FDB.LookupStatic(mac); !static {
+			return errFull
+		}
+	}
 	s := station{Peer: peerOf(id), Flags: flagIf(n.fwd.Isolate && mac == n.fwd.GatewayMAC, sharedGateway)}
 	if port := n.portOf[mac]; port != nil && s.Peer == local {
 		s.Port, s.Flags = uint32(port.Device), s.Flags|flagIf(port.Router, router)

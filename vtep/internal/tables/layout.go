@@ -14,6 +14,7 @@ import (
 const (
 	maxNetworks  = 1 << 12
 	maxStations  = 1 << 17
+	maxLearned   = maxStations / 2 // a flood of MAC addresses leaves room for registered stations
 	maxAddresses = 1 << 18
 	maxPermits   = 1 << 16
 	maxMembers   = 1 << 17

@@ -200,6 +200,28 @@ func TestFullMap(t *testing.T) {
 	}
 }
 
+// Learned stations cannot take the room of registered ones.
+func TestLearnedStationsLeaveRoom(t *testing.T) {
+	w := newWorld(t, true, shapes["learning"])
+	learn := func(mac addr.MAC) bool {
+		w.net.FDB.Learn(mac, 1, 1)
+		w.tables.Sync()
+		_, has := w.mirror.stations.has[stationKey{VNI: w.mirror.vni, MAC: mac}]
+		return has
+	}
+	if !learn(frametest.MAC(101)) {
+		t.Fatal("a learned station has no entry")
+	}
+	w.tables.stations.used += maxLearned
+	w.set(frametest.MAC(102), 1, addr.Permit{})
+	if learn(frametest.MAC(103)) || !errors.Is(w.mirror.failed, errFull) {
+		t.Errorf("a learned station has an entry beyond the limit; the error is %v", w.mirror.failed)
+	}
+	if !learn(frametest.MAC(101)) || !learn(frametest.MAC(102)) {
+		t.Error("an earlier or a registered station has no entry")
+	}
+}
+
 // More changes than are remembered one by one all reach the maps.
 func TestManyChanges(t *testing.T) {
 	w := newTalking(t)
