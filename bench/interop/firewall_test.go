@@ -5,8 +5,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/overlayd/overlayd/bench/lab"
 	"github.com/overlayd/overlayd/bench/load"
+	lab "github.com/overlayd/overlayd/bench/testbed"
 	"github.com/overlayd/overlayd/vtep/link/linktest"
 )
 
