@@ -19,7 +19,7 @@ const (
 	FeatureUDPBatch      = "udp-batch"           // recvmmsg and sendmmsg with more than one message
 	FeatureSourcePorts   = "source-port-entropy" // a pool of source ports
 	FeatureGSOMaxSize    = "gso-max-size"        // TCP superframes sized to fit one send
-	FeatureTunnelGSO     = "tunnel-gso"          // the fast path leaves the segmentation of TCP superframes to the underlay device
+	FeatureTunnelGSO     = "tunnel-gso"          // a part of the fast path; turning it off has no effect
 	FeatureBulkPoll      = "bulk-poll"           // a worker does not sleep between superframes that come fast
 	FeaturePrecedence    = "precedence"          // workers run before other programs
 	FeatureFastPath      = "fast-path"           // BPF programs forward the traffic of known stations

@@ -43,15 +43,11 @@ func TestTunnelGSOFollowsTheDevice(t *testing.T) {
 	}
 }
 
-// A card with a faulty tunnel offload gets no superframes if the feature is off.
+// A configuration that turns tunnel-gso off keeps bulk TCP on the fast path, as in the second release.
 func TestWithoutTunnelGSO(t *testing.T) {
 	p := newPair(t)
 	hosts := p.startBoth(t, "IPv4", FeatureTunnelGSO)
-	hosts[0].gains(fastOut, 10, func() {
-		if p.leavesByFastPath(t, hosts[0]) {
-			t.Fatal("the fast path sent superframes")
-		}
-	})
+	linktest.Await(t, "superframes on the fast path", func() bool { return p.leavesByFastPath(t, hosts[0]) })
 }
 
 // A daemon that is killed leaves no device of the host's own networks behind.

@@ -23,7 +23,7 @@ func (v *VTEP) openPeers() (err error) {
 	cfg := peers.Config{
 		Tables: v.tables, Start: v.start, Port: v.cfg.Underlay.Port, TTL: v.cfg.Underlay.TTL, Checksum: v.cfg.Underlay.Checksum != ChecksumOff,
 		ZeroChecksum: v.fast != nil && v.features.on(FeatureSourcePorts), File: v.cfg.PathsFile,
-		Fast: v.fast, FastPath: func() bool { return v.features.on(FeatureFastPath) }, TunnelGSO: v.features.on(FeatureTunnelGSO),
+		Fast: v.fast, FastPath: func() bool { return v.features.on(FeatureFastPath) },
 		Publish: v.setDestinations, Health: v.health, Log: v.log,
 	}
 	if v.features.on(FeaturePathProbes) {

@@ -374,7 +374,7 @@ func (o *tapReader) batch() (int, error) {
 // send has decide make sends and answers, and hands them to the kernel.
 func (o *tapReader) send(decide func()) {
 	v, e := o.w.v, o.egress
-	v.sendMu.RLock() // what decide knows of the destinations still holds in Send
+	v.sendMu.RLock()
 	decide()
 	for more := true; more; more = e.Seal() {
 		if len(e.Sends) > 0 {

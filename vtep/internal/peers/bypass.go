@@ -87,13 +87,11 @@ func (t *Table) findBypass(s *inject.Survey, p *peer) (b bypass) {
 		return b
 	}
 	b.direct = &tables.Route{Device: out.Index, Local: e.Local, Peer: remote, TTL: t.cfg.TTL}
-	if t.cfg.TunnelGSO {
-		// Without the offload the kernel would segment superframes, which costs more than a train of the workers.
-		if err = s.Segments(out, false); err == nil {
-			b.direct.MaxPacket = out.MaxPacket
-		}
-		t.cfg.Health.SetText(offloaded, "device "+out.Device, textIf(err == nil, "yes"), "device", out.Device)
-		t.cfg.Health.SetText(notOffloaded, "device "+out.Device, textIf(err != nil, err), "device", out.Device, "reason", err)
+	// Without the offload the kernel would segment superframes, which costs more than a train of the workers.
+	if err = s.Segments(out, false); err == nil {
+		b.direct.MaxPacket = out.MaxPacket
 	}
+	t.cfg.Health.SetText(offloaded, "device "+out.Device, textIf(err == nil, "yes"), "device", out.Device)
+	t.cfg.Health.SetText(notOffloaded, "device "+out.Device, textIf(err != nil, err), "device", out.Device, "reason", err)
 	return b
 }

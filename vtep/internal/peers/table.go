@@ -31,9 +31,8 @@ type Config struct {
 	ZeroChecksum bool   // find out which IPv6 paths carry datagrams without a UDP checksum
 	File         string // keeps the results of probes across a restart; "" = none
 
-	Fast      *tables.Tables // nil = there is no fast path
-	FastPath  func() bool    // reports whether the fast path still works
-	TunnelGSO bool           // the fast path may leave segmentation to the underlay device
+	Fast     *tables.Tables // nil = there is no fast path
+	FastPath func() bool    // reports whether the fast path still works
 	// Publish gets the new destinations and fast-path routes, both indexed by fdb.VTEPID, and the Ethernet devices that lead to
 	// peers. It must not call the Table.
 	Publish func(locals []netip.Addr, dests []underlay.Destination, direct []*tables.Route, devices []int)
