@@ -84,3 +84,27 @@ func TestBulkSourceChangesSockets(t *testing.T) {
 		t.Errorf("the first segment after a pause leads to socket %d", got)
 	}
 }
+
+// An encrypted datagram gives its source a receiver with UDP_GRO, so the ticks from before it must not count afterwards.
+func TestEncryptedDatagramClearsTicks(t *testing.T) {
+	enter(t)
+	p, from := newPort(t), netip.AddrPortFrom(other4, 50000)
+	e := open(t, p, config(here4))
+	b := new(bpf.Program)
+	b.Add(asm.Mov.Reg(bpf.Ctx, asm.R1))
+	p.Assign(b)
+	b.Return(bpf.Next)
+	prog, err := b.Load("assign")
+	linktest.Must(t, err)
+	defer prog.Close()
+	linktest.Must(t, bpf.Hook{Device: linktest.Device(t, "lo").Attrs().Index}.Attach(prog, bpf.Options{Classic: bpf.CheckTCX() != nil}))
+
+	bulk, socket := bulkFrom(t, p, from), socketOf(t, p, e, from)
+	linktest.Await(t, "the kernel's socket", func() bool { bulk(); return socket() == kernelSocket })
+	send(t, linktest.UDP(t, from), here4, header.VXLANPort, string(binary.BigEndian.AppendUint64(nil, sealedMark<<32)))
+	next(t, e)
+	linktest.Await(t, "the receiver without UDP_GRO", func() bool { return socket() == withoutGRO })
+	if bulk(); socket() == kernelSocket {
+		t.Error("the source has the kernel's socket after one segment")
+	}
+}
