@@ -110,7 +110,7 @@ func InspectBackup(in io.Reader) (BackupSummary, error) {
 	}
 	s := BackupSummary{ClusterID: store.ClusterID(), Nodes: uint64(len(store.Nodes())), Networks: uint64(len(store.Networks()))}
 	for _, e := range store.Endpoints("", "") {
-		if !e.Spare && !e.Host {
+		if !e.Spare && !e.Host && e.Service == nil {
 			s.Endpoints++
 		}
 	}

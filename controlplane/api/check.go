@@ -134,8 +134,8 @@ func checkUpdateNetwork(req *overlaydv1.UpdateNetworkRequest) error {
 	if err := checkRef("network", req.Network); err != nil {
 		return err
 	}
-	if req.Internal == nil && req.Metadata == nil && req.FloodRate == nil {
-		return invalid("internal", "neither it nor metadata nor flood_rate is set, so nothing would change; set one of them")
+	if req.Internal == nil && req.Metadata == nil && req.FloodRate == nil && req.ServiceAddresses == nil {
+		return invalid("internal", "neither it nor metadata nor flood_rate nor service_addresses is set, so nothing would change; set one of them")
 	}
 	return cmp.Or(checkWayOut(req.GetInternal(), req.GetMetadata()), checkFloodRate(req.GetFloodRate()))
 }

@@ -35,6 +35,7 @@ type Client struct {
 	overlaydv1connect.LiveServiceClient
 	overlaydv1connect.CaptureServiceClient
 	overlaydv1connect.AuthorityServiceClient
+	overlaydv1connect.CatalogServiceClient
 	http *http.Client
 }
 
@@ -60,6 +61,7 @@ func NewClient(socket string) *Client {
 		DoctorServiceClient:  overlaydv1connect.NewDoctorServiceClient(hc, "http://overlayd", opts...),
 		ExplainServiceClient: overlaydv1connect.NewExplainServiceClient(hc, "http://overlayd", opts...),
 		LiveServiceClient:    overlaydv1connect.NewLiveServiceClient(hc, "http://overlayd", opts...),
+		CatalogServiceClient: overlaydv1connect.NewCatalogServiceClient(hc, "http://overlayd", opts...),
 		CaptureServiceClient: overlaydv1connect.NewCaptureServiceClient(hc, "http://overlayd", opts...),
 
 		AuthorityServiceClient: overlaydv1connect.NewAuthorityServiceClient(hc, "http://overlayd", opts...),

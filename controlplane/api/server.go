@@ -85,6 +85,9 @@ func (s *Server) handler() http.Handler {
 		if u, ok := s.cluster.(Upgrader); ok {
 			mux.Handle(overlaydv1connect.NewUpgradeServiceHandler(upgradeService{service, u}, strict...))
 		}
+		if c, ok := s.cluster.(overlaydv1connect.CatalogServiceHandler); ok {
+			mux.Handle(overlaydv1connect.NewCatalogServiceHandler(c, strict...))
+		}
 		if a, ok := s.cluster.(Authorities); ok {
 			mux.Handle(overlaydv1connect.NewAuthorityServiceHandler(authorityService{service, a}, strict...))
 		}
@@ -94,6 +97,7 @@ func (s *Server) handler() http.Handler {
 			strict = append(strict, connect.WithInterceptors(refusing{err}))
 		}
 		mux.Handle(overlaydv1connect.NewClusterServiceHandler(overlaydv1connect.UnimplementedClusterServiceHandler{}, strict...))
+		mux.Handle(overlaydv1connect.NewCatalogServiceHandler(overlaydv1connect.UnimplementedCatalogServiceHandler{}, strict...))
 	}
 	return newLimiter(mux)
 }

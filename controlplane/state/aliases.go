@@ -30,9 +30,30 @@ func parseAliases(field string, list []string) (aliases, *refusal) {
 		return aliases{}, invalid(field, "%d names are too many: give at most %d", len(list), maxAliases)
 	}
 	for i, s := range list {
-		if !isLabel(s, nameBytes+"_") {
-			return aliases{}, invalid(element(field, i), "%s is no name: use 1 to 63 lower-case letters, digits, hyphens and underscores, with no hyphen at either end", show(s))
+		if !IsAlias(s) {
+			return aliases{}, noAlias(element(field, i), s)
 		}
 	}
 	return aliases(unique.Make(strings.Join(slices.Compact(slices.Sorted(slices.Values(list))), ","))), nil
+}
+
+// IsAlias reports whether s can be an alias or the name of a service: a domain name in lower case. Dots need version 4.
+func IsAlias(s string) bool {
+	const maxDomain = 253 // RFC 1035, section 2.3.4
+	return len(s) <= maxDomain && !slices.ContainsFunc(strings.Split(s, "."), func(label string) bool { return !isLabel(label, nameBytes+"_") })
+}
+
+func noAlias(field, s string) *refusal {
+	return invalid(field, "%s is no name: use 1 to 63 lower-case letters, digits, hyphens and underscores, with no hyphen at either end", show(s))
+}
+
+// checkDots refuses aliases with dots in commands before version 4, exactly as nodes of those versions do.
+func (c *command) checkDots(field string, list []string) *refusal {
+	if c.version >= 4 || len(list) > maxAliases {
+		return nil
+	}
+	if i := slices.IndexFunc(list, func(s string) bool { return !isLabel(s, nameBytes+"_") }); i >= 0 {
+		return noAlias(element(field, i), list[i])
+	}
+	return nil
 }

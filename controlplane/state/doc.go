@@ -14,8 +14,8 @@
 //
 // Where to look:
 //
-//   - commands: store.go (Apply), then networks.go, nodes.go, endpoints.go, secrets.go, rules.go
-//   - records, with their checks: network.go, node.go, endpoint.go, aliases.go, rights.go, check.go
+//   - commands: store.go (Apply), then networks.go, nodes.go, endpoints.go, services.go, secrets.go, rules.go
+//   - records, with their checks: network.go, node.go, endpoint.go, aliases.go, rights.go, workload.go, docker.go, check.go
 //   - what is free: ipam.go, bitmap.go; finding records: tables.go, index.go
 //   - copies and snapshots: replica.go, ring.go, digest.go, snapshot.go, restore.go
 //
@@ -24,7 +24,7 @@
 // because the trees are copied on their next change. Messages that reading methods return are copies and belong to
 // the caller, and so does a Result. A Batch is kept for Since, and nobody may change it.
 //
-// Memory: an endpoint is a fixed record of 112 bytes, its name, and a pointer in each of three B-trees and of two to
+// Memory: an endpoint is a fixed record of 128 bytes, its name, and a pointer in each of three B-trees and of two to
 // four hash tables. TestMemoryPerEndpoint logs the sum: some 200 bytes for an endpoint with a name and one address,
 // or 200 MB for a million.
 //

@@ -14,7 +14,7 @@ import (
 )
 
 // endpoint is a record of an endpoint. It is never changed, only replaced. There can be a million, so it is small:
-// 120 bytes and the name.
+// 128 bytes and the name.
 type endpoint struct {
 	id, network, node uint64
 	generation, index uint64
@@ -23,6 +23,7 @@ type endpoint struct {
 	name              string
 	aliases           aliases
 	rights            rights
+	workload          workload
 	ip4               uint32 // 0 = none
 	leaseNanos        int32
 	mac               addr.MAC
@@ -43,7 +44,7 @@ func number4(n uint32) netip.Addr {
 }
 
 // idle reports whether the endpoint is in nobody's way: it goes with its network and its node.
-func (e *endpoint) idle() bool { return e.host || e.spare }
+func (e *endpoint) idle() bool { return e.host || e.spare || e.isService() }
 
 // ips returns the addresses, IPv4 first.
 func (e *endpoint) ips() []netip.Addr {
@@ -97,6 +98,9 @@ func (e *endpoint) message() *statev1.Endpoint {
 		AllowAddresses: e.rights.granted().list(), Router: e.rights.granted().router,
 		AllowMacs: e.rights.granted().macList(),
 	}
+	if m.Container, m.Service = e.workload.get(); e.isService() {
+		m.Name, m.Node = "", ""
+	}
 	for _, a := range e.ips() {
 		m.Ips = append(m.Ips, a.String())
 	}
@@ -119,10 +123,13 @@ func parseEndpoint(m *statev1.Endpoint) (*endpoint, *refusal) {
 	if e.network, bad = parseID("network", m.Network); bad != nil {
 		return nil, bad
 	}
-	if e.node, bad = parseID("node", m.Node); bad != nil {
+	if e.node, bad = parseID("node", m.Node); bad != nil && m.Service == nil {
 		return nil, bad
 	}
 	if bad = cmp.Or(e.parseNames(m.Name, m.Aliases), e.parseRights(m.AllowAddresses, m.AllowMacs, m.Router), e.parseIPs(m.Ips), e.parseMAC(m.Mac)); bad != nil {
+		return nil, bad
+	}
+	if bad := e.parseWorkload(m); bad != nil {
 		return nil, bad
 	}
 	if m.Generation == 0 {
@@ -216,6 +223,8 @@ func (c *content) endpointConflict(e *endpoint, ips []netip.Addr) *refusal {
 	for i, a := range ips {
 		switch other := c.withIP(e.network, a); {
 		case other == nil || other.id == e.id:
+		case other.isService():
+			return refuse(statev1.Error_KIND_EXISTS, element("ips", i), "%v is the address of %s: choose another one, or none to have one allocated", a, other.name)
 		case other.spare:
 			return refuse(statev1.Error_KIND_EXISTS, element("ips", i), "%v is in the stock of node %s, for its next container: try again, or choose another one", a, c.node(other.node).msg.Name)
 		default:
@@ -238,7 +247,8 @@ func (c *content) endpointConflict(e *endpoint, ips []netip.Addr) *refusal {
 
 // label is what an operator knows the endpoint by: its name, or that which Docker has given to the container.
 func (e *endpoint) label() string {
-	name := e.name
+	container, _ := e.workload.get()
+	name := cmp.Or(e.name, container.GetName())
 	if names := e.aliases.list(); name == "" && len(names) > 0 {
 		name = names[0]
 	}
@@ -254,7 +264,7 @@ func (c *content) whole(e *endpoint) *refusal {
 	if seg == nil {
 		return refuse(statev1.Error_KIND_NOT_FOUND, "network", "there is no network %s", formatID(e.network))
 	}
-	if c.node(e.node) == nil {
+	if c.node(e.node) == nil && !e.isService() {
 		return refuse(statev1.Error_KIND_NOT_FOUND, "node", "there is no node %s", formatID(e.node))
 	}
 	ips := e.ips()

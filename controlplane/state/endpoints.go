@@ -42,7 +42,7 @@ func (c *command) addEndpoint(k *statev1.AddEndpoint) *refusal {
 	if e.spare && (e.host || k.Name != "" || len(k.Aliases) > 0 || k.LeaseEnd != nil) {
 		return invalid("spare", "a spare endpoint has no names, no lease, and is no node's port: leave these out")
 	}
-	if bad := cmp.Or(e.parseNames(k.Name, k.Aliases), e.parseRights(k.AllowAddresses, k.AllowMacs, k.Router), c.checkLease(e, k.LeaseEnd), e.parseIPs(k.Ips)); bad != nil {
+	if bad := cmp.Or(e.setName(k.Name), c.checkDots("aliases", k.Aliases), e.parseNames(k.Name, k.Aliases), e.parseRights(k.AllowAddresses, k.AllowMacs, k.Router), c.checkLease(e, k.LeaseEnd), e.parseIPs(k.Ips)); bad != nil {
 		return bad
 	}
 	var ips []netip.Addr // in the order of the command, for its fields to be named right
@@ -70,7 +70,10 @@ func (c *command) addEndpoint(k *statev1.AddEndpoint) *refusal {
 		if e.hasFamily(p.subnet.prefix.Addr()) {
 			continue
 		}
-		a, ok := p.find(c.content, e.network, func(attempt int) uint64 { return c.derive("address", attempt) })
+		if seg.net.msg.Docker.GetSwarm() != "" {
+			return assignedBySwarm(seg.net)
+		}
+		a, ok := p.find(c.content, e.network, p.next, func(attempt int) uint64 { return c.derive("address", attempt) })
 		if !ok {
 			return refuse(statev1.Error_KIND_EXHAUSTED, "ips", "no address of %v of network %s is free: remove endpoints that are not needed, or make a network with a larger subnet", p.subnet.prefix, seg.net.msg.Name)
 		}
@@ -137,6 +140,9 @@ func (c *command) updateEndpoint(k *statev1.UpdateEndpoint) *refusal {
 	}
 	e := *old
 	if k.Aliases != nil {
+		if bad := c.checkDots("aliases.names", k.Aliases.Names); bad != nil {
+			return bad
+		}
 		if e.aliases, bad = parseAliases("aliases.names", k.Aliases.Names); bad != nil {
 			return bad
 		}
@@ -147,6 +153,11 @@ func (c *command) updateEndpoint(k *statev1.UpdateEndpoint) *refusal {
 		}
 		if bad := c.takeEndpoint(&e, k.Taken); bad != nil {
 			return bad.under("taken")
+		}
+	}
+	if k.Container != nil {
+		if e.workload, bad = parseContainer(k.Container); bad != nil {
+			return bad.under("container")
 		}
 	}
 	g := e.rights.granted()
@@ -190,7 +201,7 @@ func (c *command) takeEndpoint(e *endpoint, k *statev1.Taken) *refusal {
 	if bad := e.setName(k.Name); bad != nil {
 		return bad
 	}
-	e.spare, e.rights = false, rights{}
+	e.spare, e.rights, e.workload = false, rights{}, workload{}
 	return c.endpointConflict(e, nil)
 }
 
@@ -272,6 +283,7 @@ func (c *command) collectLeases(k *statev1.CollectLeases) *refusal {
 func (c *command) commitEndpoint(e *endpoint) {
 	c.putEndpoint(e)
 	c.deltas = append(c.deltas, &statev1.Delta{Index: c.index, Endpoint: e.message()})
+	c.addServicesOf(e)
 	c.result.Endpoint = e.message()
 }
 
@@ -285,7 +297,7 @@ func (c *command) knownEndpoint(field, id string) (*endpoint, *refusal) {
 	if bad != nil {
 		return nil, bad
 	}
-	if e := c.endpoint(n); e != nil {
+	if e := c.endpoint(n); e != nil && !e.isService() {
 		return e, nil
 	}
 	return nil, refuse(statev1.Error_KIND_NOT_FOUND, field, "there is no endpoint %s: it was removed, or its lease ended before it was confirmed; add it again", id)

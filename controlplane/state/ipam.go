@@ -64,6 +64,9 @@ func newPool(s subnet) *pool {
 // mask has the host bits of the subnet set, at most 64.
 func (p *pool) mask() uint64 { return 1<<hostBits(p.subnet.prefix) - 1 }
 
+// middle is the first number of the upper half.
+func (p *pool) middle() uint64 { return p.mask()/2 + 1 }
+
 // last is the largest number that an endpoint can have: behind it there is the broadcast address, in IPv4.
 func (p *pool) last() uint64 {
 	if p.subnet.prefix.Addr().Is4() {
@@ -92,13 +95,17 @@ func (p *pool) at(n uint64) netip.Addr {
 	return netip.AddrFrom16(b)
 }
 
-// find returns a free address. In a subnet that is handed out in order that is the next one, round and round.
-func (p *pool) find(c *content, network uint64, derive func(attempt int) uint64) (netip.Addr, bool) {
+// find returns a free address. In a subnet that is handed out in order that is the first one from next on, round and round.
+func (p *pool) find(c *content, network, next uint64, derive func(attempt int) uint64) (netip.Addr, bool) {
 	seg := c.segments[network]
 	if p.taken != nil {
-		n, ok := p.free(seg, max(p.next, 1))
+		first := uint64(1)
+		if seg.net.msg.Docker != nil {
+			first = p.middle() // the engine that created the network assigns addresses from the start
+		}
+		n, ok := p.free(seg, max(next, first))
 		if !ok {
-			n, ok = p.free(seg, 1)
+			n, ok = p.free(seg, first)
 		}
 		return p.at(n), ok
 	}

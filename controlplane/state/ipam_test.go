@@ -106,11 +106,11 @@ func TestDerivedAddresses(t *testing.T) {
 	taken.setIP(netip.MustParseAddr("2001:db8:42::2"))
 	c.byIP6.put(taken)
 	for network, want := range map[uint64]string{7: "2001:db8:42::3", 8: "2001:db8:42::2"} {
-		if a, ok := p.find(c, network, func(attempt int) uint64 { return uint64(attempt) }); !ok || a.String() != want {
+		if a, ok := p.find(c, network, 0, func(attempt int) uint64 { return uint64(attempt) }); !ok || a.String() != want {
 			t.Errorf("network %d: %v, %v, want %s", network, a, ok, want)
 		}
 	}
-	if a, ok := p.find(c, 7, func(int) uint64 { return 2 }); ok {
+	if a, ok := p.find(c, 7, 0, func(int) uint64 { return 2 }); ok {
 		t.Errorf("%v was found, which is taken", a)
 	}
 }

@@ -85,9 +85,14 @@ func parseNetwork(m *statev1.Network) (*network, *refusal) {
 	if bad != nil {
 		return nil, bad
 	}
+	docker, bad := parseDocker(m.Docker)
+	if bad := cmp.Or(bad.under("docker"), checkIngress(m, subnets)); bad != nil {
+		return nil, bad
+	}
 	n := &network{id: id, subnets: subnets, msg: &statev1.Network{
 		Id: m.Id, Name: m.Name, Vni: m.Vni, Mtu: m.Mtu, Mss: m.Mss, Index: m.Index, Created: created,
 		WayOut: m.WayOut, Metadata: m.Metadata, FloodRate: m.FloodRate, Encrypted: m.Encrypted,
+		ServiceAddresses: m.ServiceAddresses, Docker: docker, Ingress: m.Ingress,
 	}}
 	for _, s := range subnets {
 		n.msg.Subnets = append(n.msg.Subnets, s.prefix.String())

@@ -13,6 +13,7 @@ func (c *command) createNetwork(k *statev1.CreateNetwork) *refusal {
 	m := &statev1.Network{
 		Name: k.Name, Vni: k.Vni, Subnets: k.Subnets, Gateways: k.Gateways, Mtu: k.Mtu, Mss: k.Mss, Index: c.index, Created: c.time,
 		WayOut: k.WayOut, Metadata: k.Metadata, FloodRate: k.FloodRate, Encrypted: k.Encrypted,
+		ServiceAddresses: k.ServiceAddresses, Docker: k.Docker, Ingress: k.Ingress,
 		Id: formatID(c.newID("network", func(id uint64) bool { return c.segments[id] != nil })),
 	}
 	// What was asked for is checked before anything is allocated, so that a full pool hides no mistake.
@@ -44,7 +45,7 @@ func (c *command) createNetwork(k *statev1.CreateNetwork) *refusal {
 	if bad != nil {
 		return bad
 	}
-	if bad := c.networkConflict(n); bad != nil {
+	if bad := cmp.Or(c.networkConflict(n), c.onlyIngress(n)); bad != nil {
 		return bad
 	}
 	c.alloc.nextVNI, c.alloc.nextSubnet = nextVNI, nextSubnet
@@ -69,14 +70,23 @@ func (c *command) updateNetwork(k *statev1.UpdateNetwork) *refusal {
 	if k.FloodRate != nil {
 		m.FloodRate = *k.FloodRate
 	}
+	if k.ServiceAddresses != nil {
+		m.ServiceAddresses = *k.ServiceAddresses
+	}
+	if m.Docker != nil && (m.WayOut != seg.net.msg.WayOut || !m.ServiceAddresses) {
+		return refuse(statev1.Error_KIND_REFUSED, "", "Docker created network %s, so this setting cannot change: remove the network in Docker, and create it again", m.Name)
+	}
 	if !proto.Equal(m, seg.net.msg) {
 		m.Index = c.index
 		n, bad := parseNetwork(m)
 		if bad != nil {
 			return bad
 		}
-		c.putNetwork(n)
+		old := c.putNetwork(n)
 		c.deltas = append(c.deltas, &statev1.Delta{Index: c.index, Network: proto.CloneOf(n.msg)})
+		if old.msg.ServiceAddresses != m.ServiceAddresses {
+			c.switchServices(n)
+		}
 	}
 	c.result.Network = m
 	return nil

@@ -161,6 +161,8 @@ func (c *content) misplaced(e *endpoint) *refusal {
 				node = n.msg.Name
 			}
 			switch {
+			case other.isService():
+				return refuse(statev1.Error_KIND_EXISTS, field, "%v is the address of %s: choose another one", a, other.name)
 			case other.spare:
 				return refuse(statev1.Error_KIND_EXISTS, field, "%v is in the stock of node %s, for its next container: try again, or choose another one", a, node)
 			case other.host:

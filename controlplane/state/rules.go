@@ -11,7 +11,7 @@ import (
 
 // RulesVersion is the newest version of the rules that this code knows. Tables.Rules returns the one that the cluster
 // uses.
-const RulesVersion = 3
+const RulesVersion = 4
 
 // firstRules is the version of a new cluster, and of nodes that report none.
 const firstRules = 1

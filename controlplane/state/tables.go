@@ -271,6 +271,8 @@ func (t *Tables) endpointRecords(networkID, nodeID string) []*endpoint {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
 	switch {
+	case nodeID != "" && node == 0: // services have this number
+		return nil
 	case nodeID != "":
 		return slices.DeleteFunc(slices.Collect(t.c.onNode(node)), func(e *endpoint) bool { return networkID != "" && e.network != network })
 	case networkID != "":

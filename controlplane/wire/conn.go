@@ -10,6 +10,7 @@ import (
 	"net/netip"
 	"os"
 	"sync"
+	"syscall"
 )
 
 // unlimited is the budget of a connection after its handshake.
@@ -177,7 +178,7 @@ func (l *Listener) failed(c *conn, err error) {
 	case closed:
 	case evicted: // is counted
 		l.warn(c.RemoteAddr(), "closed a connection", errEvicted)
-	case errors.Is(err, io.EOF) && c.budget == l.limits.handshakeBytes:
+	case (errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET)) && c.budget == l.limits.handshakeBytes:
 		// Who connects and says nothing looks whether the port is open.
 		l.log.Debug("a connection ended before its handshake", "remote", c.RemoteAddr())
 	case errors.Is(err, os.ErrDeadlineExceeded):

@@ -1238,19 +1238,21 @@ func (*RemoveNodeResponse) Descriptor() ([]byte, []int) {
 }
 
 type CreateNetworkRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	Vni           uint32                 `protobuf:"varint,2,opt,name=vni,proto3" json:"vni,omitempty"`                               // 24 bits; 0 = one that is free
-	Subnets       []string               `protobuf:"bytes,3,rep,name=subnets,proto3" json:"subnets,omitempty"`                        // as CIDR, at most one IPv4 and one IPv6; none = a free IPv4 /24
-	Gateways      []string               `protobuf:"bytes,4,rep,name=gateways,proto3" json:"gateways,omitempty"`                      // at most one in each subnet; a subnet without one has no default route
-	Mtu           uint32                 `protobuf:"varint,5,opt,name=mtu,proto3" json:"mtu,omitempty"`                               // bytes of the largest inner IP packet; 0 = derived from the underlay
-	Mss           uint32                 `protobuf:"varint,6,opt,name=mss,proto3" json:"mss,omitempty"`                               // most payload of a TCP segment in bytes, to which connections are lowered; 0 = what each path leaves
-	Internal      bool                   `protobuf:"varint,12,opt,name=internal,proto3" json:"internal,omitempty"`                    // containers reach each other and nothing else
-	Metadata      bool                   `protobuf:"varint,13,opt,name=metadata,proto3" json:"metadata,omitempty"`                    // containers may use the metadata service of a cloud, which takes them for their host
-	FloodRate     uint32                 `protobuf:"varint,14,opt,name=flood_rate,json=floodRate,proto3" json:"flood_rate,omitempty"` // broadcast and multicast frames a second that the containers of a host may send, at most 1,000,000; 0 = cluster.flood_rate of each host
-	Encrypted     bool                   `protobuf:"varint,15,opt,name=encrypted,proto3" json:"encrypted,omitempty"`                  // hosts encrypt and authenticate what they send each other on it; cannot be changed later
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state            protoimpl.MessageState `protogen:"open.v1"`
+	Name             string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Vni              uint32                 `protobuf:"varint,2,opt,name=vni,proto3" json:"vni,omitempty"`                                                    // 24 bits; 0 = one that is free
+	Subnets          []string               `protobuf:"bytes,3,rep,name=subnets,proto3" json:"subnets,omitempty"`                                             // as CIDR, at most one IPv4 and one IPv6; none = a free IPv4 /24
+	Gateways         []string               `protobuf:"bytes,4,rep,name=gateways,proto3" json:"gateways,omitempty"`                                           // at most one in each subnet; a subnet without one has no default route
+	Mtu              uint32                 `protobuf:"varint,5,opt,name=mtu,proto3" json:"mtu,omitempty"`                                                    // bytes of the largest inner IP packet; 0 = derived from the underlay
+	Mss              uint32                 `protobuf:"varint,6,opt,name=mss,proto3" json:"mss,omitempty"`                                                    // most payload of a TCP segment in bytes, to which connections are lowered; 0 = what each path leaves
+	Internal         bool                   `protobuf:"varint,12,opt,name=internal,proto3" json:"internal,omitempty"`                                         // containers reach each other and nothing else
+	Metadata         bool                   `protobuf:"varint,13,opt,name=metadata,proto3" json:"metadata,omitempty"`                                         // containers may use the metadata service of a cloud, which takes them for their host
+	FloodRate        uint32                 `protobuf:"varint,14,opt,name=flood_rate,json=floodRate,proto3" json:"flood_rate,omitempty"`                      // broadcast and multicast frames a second that the containers of a host may send, at most 1,000,000; 0 = cluster.flood_rate of each host
+	Encrypted        bool                   `protobuf:"varint,15,opt,name=encrypted,proto3" json:"encrypted,omitempty"`                                       // hosts encrypt and authenticate what they send each other on it; cannot be changed later
+	ServiceAddresses bool                   `protobuf:"varint,16,opt,name=service_addresses,json=serviceAddresses,proto3" json:"service_addresses,omitempty"` // services and aliases get virtual IP addresses
+	Ingress          bool                   `protobuf:"varint,18,opt,name=ingress,proto3" json:"ingress,omitempty"`                                           // it carries the routing mesh of a Docker Swarm, and nothing else
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *CreateNetworkRequest) Reset() {
@@ -1353,6 +1355,20 @@ func (x *CreateNetworkRequest) GetEncrypted() bool {
 	return false
 }
 
+func (x *CreateNetworkRequest) GetServiceAddresses() bool {
+	if x != nil {
+		return x.ServiceAddresses
+	}
+	return false
+}
+
+func (x *CreateNetworkRequest) GetIngress() bool {
+	if x != nil {
+		return x.Ingress
+	}
+	return false
+}
+
 type CreateNetworkResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Network       *ClusterNetwork        `protobuf:"bytes,1,opt,name=network,proto3" json:"network,omitempty"`
@@ -1407,22 +1423,25 @@ func (x *CreateNetworkResponse) GetWarnings() []string {
 
 // ClusterNetwork is one network as the cluster knows it.
 type ClusterNetwork struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
-	Name          string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
-	Vni           uint32                 `protobuf:"varint,3,opt,name=vni,proto3" json:"vni,omitempty"`
-	Subnets       []string               `protobuf:"bytes,4,rep,name=subnets,proto3" json:"subnets,omitempty"`      // as CIDR
-	Gateways      []string               `protobuf:"bytes,5,rep,name=gateways,proto3" json:"gateways,omitempty"`    // for each subnet at the same place; empty = none
-	Mtu           uint32                 `protobuf:"varint,6,opt,name=mtu,proto3" json:"mtu,omitempty"`             // bytes, as fixed by the operator; 0 = derived from the underlay
-	Endpoints     uint64                 `protobuf:"varint,7,opt,name=endpoints,proto3" json:"endpoints,omitempty"` // on all nodes
-	Created       *timestamppb.Timestamp `protobuf:"bytes,8,opt,name=created,proto3" json:"created,omitempty"`
-	Mss           uint32                 `protobuf:"varint,9,opt,name=mss,proto3" json:"mss,omitempty"`                               // bytes, as fixed by the operator; 0 = what each path leaves
-	WayOut        bool                   `protobuf:"varint,12,opt,name=way_out,json=wayOut,proto3" json:"way_out,omitempty"`          // each host has a port on it, and routes between its containers there and the rest of the world
-	Metadata      bool                   `protobuf:"varint,13,opt,name=metadata,proto3" json:"metadata,omitempty"`                    // as in CreateNetworkRequest
-	FloodRate     uint32                 `protobuf:"varint,14,opt,name=flood_rate,json=floodRate,proto3" json:"flood_rate,omitempty"` // as in CreateNetworkRequest
-	Encrypted     bool                   `protobuf:"varint,15,opt,name=encrypted,proto3" json:"encrypted,omitempty"`                  // as in CreateNetworkRequest
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state            protoimpl.MessageState `protogen:"open.v1"`
+	Id               string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	Name             string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	Vni              uint32                 `protobuf:"varint,3,opt,name=vni,proto3" json:"vni,omitempty"`
+	Subnets          []string               `protobuf:"bytes,4,rep,name=subnets,proto3" json:"subnets,omitempty"`      // as CIDR
+	Gateways         []string               `protobuf:"bytes,5,rep,name=gateways,proto3" json:"gateways,omitempty"`    // for each subnet at the same place; empty = none
+	Mtu              uint32                 `protobuf:"varint,6,opt,name=mtu,proto3" json:"mtu,omitempty"`             // bytes, as fixed by the operator; 0 = derived from the underlay
+	Endpoints        uint64                 `protobuf:"varint,7,opt,name=endpoints,proto3" json:"endpoints,omitempty"` // on all nodes
+	Created          *timestamppb.Timestamp `protobuf:"bytes,8,opt,name=created,proto3" json:"created,omitempty"`
+	Mss              uint32                 `protobuf:"varint,9,opt,name=mss,proto3" json:"mss,omitempty"`                                                    // bytes, as fixed by the operator; 0 = what each path leaves
+	WayOut           bool                   `protobuf:"varint,12,opt,name=way_out,json=wayOut,proto3" json:"way_out,omitempty"`                               // each host has a port on it, and routes between its containers there and the rest of the world
+	Metadata         bool                   `protobuf:"varint,13,opt,name=metadata,proto3" json:"metadata,omitempty"`                                         // as in CreateNetworkRequest
+	FloodRate        uint32                 `protobuf:"varint,14,opt,name=flood_rate,json=floodRate,proto3" json:"flood_rate,omitempty"`                      // as in CreateNetworkRequest
+	Encrypted        bool                   `protobuf:"varint,15,opt,name=encrypted,proto3" json:"encrypted,omitempty"`                                       // as in CreateNetworkRequest
+	ServiceAddresses bool                   `protobuf:"varint,16,opt,name=service_addresses,json=serviceAddresses,proto3" json:"service_addresses,omitempty"` // as in CreateNetworkRequest
+	DockerName       string                 `protobuf:"bytes,17,opt,name=docker_name,json=dockerName,proto3" json:"docker_name,omitempty"`                    // of the Docker network from which it was created; empty = Docker did not create it
+	Ingress          bool                   `protobuf:"varint,18,opt,name=ingress,proto3" json:"ingress,omitempty"`                                           // as in CreateNetworkRequest
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *ClusterNetwork) Reset() {
@@ -1542,6 +1561,27 @@ func (x *ClusterNetwork) GetFloodRate() uint32 {
 func (x *ClusterNetwork) GetEncrypted() bool {
 	if x != nil {
 		return x.Encrypted
+	}
+	return false
+}
+
+func (x *ClusterNetwork) GetServiceAddresses() bool {
+	if x != nil {
+		return x.ServiceAddresses
+	}
+	return false
+}
+
+func (x *ClusterNetwork) GetDockerName() string {
+	if x != nil {
+		return x.DockerName
+	}
+	return ""
+}
+
+func (x *ClusterNetwork) GetIngress() bool {
+	if x != nil {
+		return x.Ingress
 	}
 	return false
 }
@@ -1715,13 +1755,14 @@ func (x *GetNetworkResponse) GetNetwork() *ClusterNetwork {
 }
 
 type UpdateNetworkRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Network       string                 `protobuf:"bytes,1,opt,name=network,proto3" json:"network,omitempty"`                             // name or ID
-	Internal      *bool                  `protobuf:"varint,2,opt,name=internal,proto3,oneof" json:"internal,omitempty"`                    // as in CreateNetworkRequest; unset = as it is
-	Metadata      *bool                  `protobuf:"varint,3,opt,name=metadata,proto3,oneof" json:"metadata,omitempty"`                    // as internal
-	FloodRate     *uint32                `protobuf:"varint,4,opt,name=flood_rate,json=floodRate,proto3,oneof" json:"flood_rate,omitempty"` // as internal
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state            protoimpl.MessageState `protogen:"open.v1"`
+	Network          string                 `protobuf:"bytes,1,opt,name=network,proto3" json:"network,omitempty"`                                                  // name or ID
+	Internal         *bool                  `protobuf:"varint,2,opt,name=internal,proto3,oneof" json:"internal,omitempty"`                                         // as in CreateNetworkRequest; unset = as it is
+	Metadata         *bool                  `protobuf:"varint,3,opt,name=metadata,proto3,oneof" json:"metadata,omitempty"`                                         // as internal
+	FloodRate        *uint32                `protobuf:"varint,4,opt,name=flood_rate,json=floodRate,proto3,oneof" json:"flood_rate,omitempty"`                      // as internal
+	ServiceAddresses *bool                  `protobuf:"varint,5,opt,name=service_addresses,json=serviceAddresses,proto3,oneof" json:"service_addresses,omitempty"` // as internal
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *UpdateNetworkRequest) Reset() {
@@ -1780,6 +1821,13 @@ func (x *UpdateNetworkRequest) GetFloodRate() uint32 {
 		return *x.FloodRate
 	}
 	return 0
+}
+
+func (x *UpdateNetworkRequest) GetServiceAddresses() bool {
+	if x != nil && x.ServiceAddresses != nil {
+		return *x.ServiceAddresses
+	}
+	return false
 }
 
 type UpdateNetworkResponse struct {
@@ -1929,6 +1977,8 @@ type Endpoint struct {
 	AllowAddresses []string               `protobuf:"bytes,30,rep,name=allow_addresses,json=allowAddresses,proto3" json:"allow_addresses,omitempty"` // as in AddEndpointRequest
 	Router         bool                   `protobuf:"varint,31,opt,name=router,proto3" json:"router,omitempty"`                                      // as in AddEndpointRequest
 	AllowMacs      []string               `protobuf:"bytes,32,rep,name=allow_macs,json=allowMacs,proto3" json:"allow_macs,omitempty"`                // as in AddEndpointRequest
+	Container      string                 `protobuf:"bytes,33,opt,name=container,proto3" json:"container,omitempty"`                                 // name of its Docker container, as in `docker ps`
+	Services       []string               `protobuf:"bytes,34,rep,name=services,proto3" json:"services,omitempty"`                                   // the Swarm or Compose services of that container
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -2099,6 +2149,20 @@ func (x *Endpoint) GetRouter() bool {
 func (x *Endpoint) GetAllowMacs() []string {
 	if x != nil {
 		return x.AllowMacs
+	}
+	return nil
+}
+
+func (x *Endpoint) GetContainer() string {
+	if x != nil {
+		return x.Container
+	}
+	return ""
+}
+
+func (x *Endpoint) GetServices() []string {
+	if x != nil {
+		return x.Services
 	}
 	return nil
 }
@@ -3463,7 +3527,7 @@ const file_overlayd_v1_cluster_proto_rawDesc = "" +
 	"\x11RemoveNodeRequest\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x14\n" +
 	"\x05force\x18\x02 \x01(\bR\x05force\"\x14\n" +
-	"\x12RemoveNodeResponse\"\x8b\x02\n" +
+	"\x12RemoveNodeResponse\"\xd2\x02\n" +
 	"\x14CreateNetworkRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x10\n" +
 	"\x03vni\x18\x02 \x01(\rR\x03vni\x12\x18\n" +
@@ -3475,10 +3539,12 @@ const file_overlayd_v1_cluster_proto_rawDesc = "" +
 	"\bmetadata\x18\r \x01(\bR\bmetadata\x12\x1d\n" +
 	"\n" +
 	"flood_rate\x18\x0e \x01(\rR\tfloodRate\x12\x1c\n" +
-	"\tencrypted\x18\x0f \x01(\bR\tencrypted\"j\n" +
+	"\tencrypted\x18\x0f \x01(\bR\tencrypted\x12+\n" +
+	"\x11service_addresses\x18\x10 \x01(\bR\x10serviceAddresses\x12\x18\n" +
+	"\aingress\x18\x12 \x01(\bR\aingress\"j\n" +
 	"\x15CreateNetworkResponse\x125\n" +
 	"\anetwork\x18\x01 \x01(\v2\x1b.overlayd.v1.ClusterNetworkR\anetwork\x12\x1a\n" +
-	"\bwarnings\x18\x02 \x03(\tR\bwarnings\"\xe6\x02\n" +
+	"\bwarnings\x18\x02 \x03(\tR\bwarnings\"\xce\x03\n" +
 	"\x0eClusterNetwork\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x10\n" +
@@ -3493,28 +3559,34 @@ const file_overlayd_v1_cluster_proto_rawDesc = "" +
 	"\bmetadata\x18\r \x01(\bR\bmetadata\x12\x1d\n" +
 	"\n" +
 	"flood_rate\x18\x0e \x01(\rR\tfloodRate\x12\x1c\n" +
-	"\tencrypted\x18\x0f \x01(\bR\tencrypted\"\x1c\n" +
+	"\tencrypted\x18\x0f \x01(\bR\tencrypted\x12+\n" +
+	"\x11service_addresses\x18\x10 \x01(\bR\x10serviceAddresses\x12\x1f\n" +
+	"\vdocker_name\x18\x11 \x01(\tR\n" +
+	"dockerName\x12\x18\n" +
+	"\aingress\x18\x12 \x01(\bR\aingress\"\x1c\n" +
 	"\x1aListClusterNetworksRequest\"V\n" +
 	"\x1bListClusterNetworksResponse\x127\n" +
 	"\bnetworks\x18\x01 \x03(\v2\x1b.overlayd.v1.ClusterNetworkR\bnetworks\"-\n" +
 	"\x11GetNetworkRequest\x12\x18\n" +
 	"\anetwork\x18\x01 \x01(\tR\anetwork\"K\n" +
 	"\x12GetNetworkResponse\x125\n" +
-	"\anetwork\x18\x01 \x01(\v2\x1b.overlayd.v1.ClusterNetworkR\anetwork\"\xbf\x01\n" +
+	"\anetwork\x18\x01 \x01(\v2\x1b.overlayd.v1.ClusterNetworkR\anetwork\"\x87\x02\n" +
 	"\x14UpdateNetworkRequest\x12\x18\n" +
 	"\anetwork\x18\x01 \x01(\tR\anetwork\x12\x1f\n" +
 	"\binternal\x18\x02 \x01(\bH\x00R\binternal\x88\x01\x01\x12\x1f\n" +
 	"\bmetadata\x18\x03 \x01(\bH\x01R\bmetadata\x88\x01\x01\x12\"\n" +
 	"\n" +
-	"flood_rate\x18\x04 \x01(\rH\x02R\tfloodRate\x88\x01\x01B\v\n" +
+	"flood_rate\x18\x04 \x01(\rH\x02R\tfloodRate\x88\x01\x01\x120\n" +
+	"\x11service_addresses\x18\x05 \x01(\bH\x03R\x10serviceAddresses\x88\x01\x01B\v\n" +
 	"\t_internalB\v\n" +
 	"\t_metadataB\r\n" +
-	"\v_flood_rate\"N\n" +
+	"\v_flood_rateB\x14\n" +
+	"\x12_service_addresses\"N\n" +
 	"\x15UpdateNetworkResponse\x125\n" +
 	"\anetwork\x18\x01 \x01(\v2\x1b.overlayd.v1.ClusterNetworkR\anetwork\"0\n" +
 	"\x14RemoveNetworkRequest\x12\x18\n" +
 	"\anetwork\x18\x01 \x01(\tR\anetwork\"\x17\n" +
-	"\x15RemoveNetworkResponse\"\xfe\x03\n" +
+	"\x15RemoveNetworkResponse\"\xb8\x04\n" +
 	"\bEndpoint\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +
 	"\anetwork\x18\x02 \x01(\tR\anetwork\x12\x1d\n" +
@@ -3540,7 +3612,9 @@ const file_overlayd_v1_cluster_proto_rawDesc = "" +
 	"\x0fallow_addresses\x18\x1e \x03(\tR\x0eallowAddresses\x12\x16\n" +
 	"\x06router\x18\x1f \x01(\bR\x06router\x12\x1d\n" +
 	"\n" +
-	"allow_macs\x18  \x03(\tR\tallowMacs\"\xfc\x02\n" +
+	"allow_macs\x18  \x03(\tR\tallowMacs\x12\x1c\n" +
+	"\tcontainer\x18! \x01(\tR\tcontainer\x12\x1a\n" +
+	"\bservices\x18\" \x03(\tR\bservices\"\xfc\x02\n" +
 	"\x12AddEndpointRequest\x12\x18\n" +
 	"\anetwork\x18\x01 \x01(\tR\anetwork\x12\x14\n" +
 	"\x05netns\x18\x02 \x01(\tR\x05netns\x12\x12\n" +

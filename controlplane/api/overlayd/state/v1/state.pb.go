@@ -184,27 +184,30 @@ func (x Error_Kind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Error_Kind.Descriptor instead.
 func (Error_Kind) EnumDescriptor() ([]byte, []int) {
-	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{27, 0}
+	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{32, 0}
 }
 
 // Network is one virtual Ethernet segment.
 type Network struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"` // 16 hexadecimal digits; never used again
-	Name          string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
-	Vni           uint32                 `protobuf:"varint,3,opt,name=vni,proto3" json:"vni,omitempty"`          // 24 bits
-	Subnets       []string               `protobuf:"bytes,4,rep,name=subnets,proto3" json:"subnets,omitempty"`   // at most one IPv4 and one IPv6, with no host bits set
-	Gateways      []string               `protobuf:"bytes,5,rep,name=gateways,proto3" json:"gateways,omitempty"` // for each subnet at the same place; "" = none
-	Mtu           uint32                 `protobuf:"varint,6,opt,name=mtu,proto3" json:"mtu,omitempty"`          // overlay MTU in bytes; 0 = derived from the underlay
-	Index         uint64                 `protobuf:"varint,7,opt,name=index,proto3" json:"index,omitempty"`      // of the Raft entry that last changed it
-	Created       *timestamppb.Timestamp `protobuf:"bytes,8,opt,name=created,proto3" json:"created,omitempty"`
-	Mss           uint32                 `protobuf:"varint,9,opt,name=mss,proto3" json:"mss,omitempty"`                               // most payload of a TCP segment in bytes; 0 = what the paths leave
-	WayOut        bool                   `protobuf:"varint,12,opt,name=way_out,json=wayOut,proto3" json:"way_out,omitempty"`          // each host routes between its containers there and the rest of the world
-	Metadata      bool                   `protobuf:"varint,13,opt,name=metadata,proto3" json:"metadata,omitempty"`                    // containers may use the metadata service of a cloud
-	FloodRate     uint32                 `protobuf:"varint,14,opt,name=flood_rate,json=floodRate,proto3" json:"flood_rate,omitempty"` // broadcast and multicast frames a second that the containers of a host may send; 0 = what the host says
-	Encrypted     bool                   `protobuf:"varint,15,opt,name=encrypted,proto3" json:"encrypted,omitempty"`                  // hosts seal what they send each other on it, and take nothing else; never changes
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state            protoimpl.MessageState `protogen:"open.v1"`
+	Id               string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"` // 16 hexadecimal digits; never used again
+	Name             string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	Vni              uint32                 `protobuf:"varint,3,opt,name=vni,proto3" json:"vni,omitempty"`          // 24 bits
+	Subnets          []string               `protobuf:"bytes,4,rep,name=subnets,proto3" json:"subnets,omitempty"`   // at most one IPv4 and one IPv6, with no host bits set
+	Gateways         []string               `protobuf:"bytes,5,rep,name=gateways,proto3" json:"gateways,omitempty"` // for each subnet at the same place; "" = none
+	Mtu              uint32                 `protobuf:"varint,6,opt,name=mtu,proto3" json:"mtu,omitempty"`          // overlay MTU in bytes; 0 = derived from the underlay
+	Index            uint64                 `protobuf:"varint,7,opt,name=index,proto3" json:"index,omitempty"`      // of the Raft entry that last changed it
+	Created          *timestamppb.Timestamp `protobuf:"bytes,8,opt,name=created,proto3" json:"created,omitempty"`
+	Mss              uint32                 `protobuf:"varint,9,opt,name=mss,proto3" json:"mss,omitempty"`                                                    // most payload of a TCP segment in bytes; 0 = what the paths leave
+	WayOut           bool                   `protobuf:"varint,12,opt,name=way_out,json=wayOut,proto3" json:"way_out,omitempty"`                               // each host routes between its containers there and the rest of the world
+	Metadata         bool                   `protobuf:"varint,13,opt,name=metadata,proto3" json:"metadata,omitempty"`                                         // containers may use the metadata service of a cloud
+	FloodRate        uint32                 `protobuf:"varint,14,opt,name=flood_rate,json=floodRate,proto3" json:"flood_rate,omitempty"`                      // broadcast and multicast frames a second that the containers of a host may send; 0 = what the host says
+	Encrypted        bool                   `protobuf:"varint,15,opt,name=encrypted,proto3" json:"encrypted,omitempty"`                                       // hosts seal what they send each other on it, and take nothing else; never changes
+	ServiceAddresses bool                   `protobuf:"varint,16,opt,name=service_addresses,json=serviceAddresses,proto3" json:"service_addresses,omitempty"` // services and aliases get virtual IP addresses
+	Docker           *DockerNetwork         `protobuf:"bytes,17,opt,name=docker,proto3" json:"docker,omitempty"`                                              // set if Docker created the network; never changes
+	Ingress          bool                   `protobuf:"varint,18,opt,name=ingress,proto3" json:"ingress,omitempty"`                                           // it carries the routing mesh; a cluster has at most one; never changes
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *Network) Reset() {
@@ -328,6 +331,113 @@ func (x *Network) GetEncrypted() bool {
 	return false
 }
 
+func (x *Network) GetServiceAddresses() bool {
+	if x != nil {
+		return x.ServiceAddresses
+	}
+	return false
+}
+
+func (x *Network) GetDocker() *DockerNetwork {
+	if x != nil {
+		return x.Docker
+	}
+	return nil
+}
+
+func (x *Network) GetIngress() bool {
+	if x != nil {
+		return x.Ingress
+	}
+	return false
+}
+
+// DockerNetwork is the Docker network from which a network was created.
+type DockerNetwork struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Id    string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	Name  string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	// ID of the Swarm, which assigns all addresses. "" = a single engine, which assigns the lower half of each subnet.
+	Swarm         string   `protobuf:"bytes,3,opt,name=swarm,proto3" json:"swarm,omitempty"`
+	Labels        []string `protobuf:"bytes,4,rep,name=labels,proto3" json:"labels,omitempty"`     // KEY=VALUE; Compose compares them on each engine
+	Options       []string `protobuf:"bytes,5,rep,name=options,proto3" json:"options,omitempty"`   // as labels
+	Gateways      []string `protobuf:"bytes,6,rep,name=gateways,proto3" json:"gateways,omitempty"` // that Docker has reserved; nothing answers there
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DockerNetwork) Reset() {
+	*x = DockerNetwork{}
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DockerNetwork) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DockerNetwork) ProtoMessage() {}
+
+func (x *DockerNetwork) ProtoReflect() protoreflect.Message {
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DockerNetwork.ProtoReflect.Descriptor instead.
+func (*DockerNetwork) Descriptor() ([]byte, []int) {
+	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *DockerNetwork) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *DockerNetwork) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *DockerNetwork) GetSwarm() string {
+	if x != nil {
+		return x.Swarm
+	}
+	return ""
+}
+
+func (x *DockerNetwork) GetLabels() []string {
+	if x != nil {
+		return x.Labels
+	}
+	return nil
+}
+
+func (x *DockerNetwork) GetOptions() []string {
+	if x != nil {
+		return x.Options
+	}
+	return nil
+}
+
+func (x *DockerNetwork) GetGateways() []string {
+	if x != nil {
+		return x.Gateways
+	}
+	return nil
+}
+
 // Node is one host that runs overlayd.
 type Node struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -348,7 +458,7 @@ type Node struct {
 
 func (x *Node) Reset() {
 	*x = Node{}
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[1]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -360,7 +470,7 @@ func (x *Node) String() string {
 func (*Node) ProtoMessage() {}
 
 func (x *Node) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[1]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -373,7 +483,7 @@ func (x *Node) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Node.ProtoReflect.Descriptor instead.
 func (*Node) Descriptor() ([]byte, []int) {
-	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{1}
+	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *Node) GetId() string {
@@ -468,17 +578,19 @@ type Endpoint struct {
 	Aliases    []string               `protobuf:"bytes,10,rep,name=aliases,proto3" json:"aliases,omitempty"`                  // further names, sorted; others may have them too
 	Host       bool                   `protobuf:"varint,12,opt,name=host,proto3" json:"host,omitempty"`                       // it is the node's own port, by which it routes for its containers on the network
 	// Its node keeps the addresses in stock. It may have given them to a container already, while it could ask no manager.
-	Spare          bool     `protobuf:"varint,14,opt,name=spare,proto3" json:"spare,omitempty"`
-	AllowAddresses []string `protobuf:"bytes,15,rep,name=allow_addresses,json=allowAddresses,proto3" json:"allow_addresses,omitempty"` // prefixes of further addresses that it may use, as others may; sorted
-	Router         bool     `protobuf:"varint,16,opt,name=router,proto3" json:"router,omitempty"`                                      // it forwards for others, from any address outside of the network
-	AllowMacs      [][]byte `protobuf:"bytes,17,rep,name=allow_macs,json=allowMacs,proto3" json:"allow_macs,omitempty"`                // of further stations behind it; sorted
+	Spare          bool       `protobuf:"varint,14,opt,name=spare,proto3" json:"spare,omitempty"`
+	AllowAddresses []string   `protobuf:"bytes,15,rep,name=allow_addresses,json=allowAddresses,proto3" json:"allow_addresses,omitempty"` // prefixes of further addresses that it may use, as others may; sorted
+	Router         bool       `protobuf:"varint,16,opt,name=router,proto3" json:"router,omitempty"`                                      // it forwards for others, from any address outside of the network
+	AllowMacs      [][]byte   `protobuf:"bytes,17,rep,name=allow_macs,json=allowMacs,proto3" json:"allow_macs,omitempty"`                // of further stations behind it; sorted
+	Container      *Container `protobuf:"bytes,18,opt,name=container,proto3" json:"container,omitempty"`
+	Service        *Service   `protobuf:"bytes,19,opt,name=service,proto3" json:"service,omitempty"` // if set, ips are virtual IP addresses, and there is no node and no interface
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
 
 func (x *Endpoint) Reset() {
 	*x = Endpoint{}
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[2]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -490,7 +602,7 @@ func (x *Endpoint) String() string {
 func (*Endpoint) ProtoMessage() {}
 
 func (x *Endpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[2]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -503,7 +615,7 @@ func (x *Endpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Endpoint.ProtoReflect.Descriptor instead.
 func (*Endpoint) Descriptor() ([]byte, []int) {
-	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{2}
+	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *Endpoint) GetId() string {
@@ -611,6 +723,227 @@ func (x *Endpoint) GetAllowMacs() [][]byte {
 	return nil
 }
 
+func (x *Endpoint) GetContainer() *Container {
+	if x != nil {
+		return x.Container
+	}
+	return nil
+}
+
+func (x *Endpoint) GetService() *Service {
+	if x != nil {
+		return x.Service
+	}
+	return nil
+}
+
+// Container is what a Docker engine reports about the container of an endpoint.
+type Container struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`         // as in `docker ps`
+	Task          string                 `protobuf:"bytes,2,opt,name=task,proto3" json:"task,omitempty"`         // ID, if it is a task of a Swarm
+	Services      []string               `protobuf:"bytes,3,rep,name=services,proto3" json:"services,omitempty"` // names of the services of which it is a replica; sorted
+	Unready       bool                   `protobuf:"varint,4,opt,name=unready,proto3" json:"unready,omitempty"`  // it is starting, unhealthy, paused or stopping
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Container) Reset() {
+	*x = Container{}
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Container) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Container) ProtoMessage() {}
+
+func (x *Container) ProtoReflect() protoreflect.Message {
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Container.ProtoReflect.Descriptor instead.
+func (*Container) Descriptor() ([]byte, []int) {
+	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *Container) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *Container) GetTask() string {
+	if x != nil {
+		return x.Task
+	}
+	return ""
+}
+
+func (x *Container) GetServices() []string {
+	if x != nil {
+		return x.Services
+	}
+	return nil
+}
+
+func (x *Container) GetUnready() bool {
+	if x != nil {
+		return x.Unready
+	}
+	return false
+}
+
+// Service is a name whose connections are balanced over replicas.
+type Service struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`         // unique among the services of its network
+	Swarm         string                 `protobuf:"bytes,2,opt,name=swarm,proto3" json:"swarm,omitempty"`       // ID of the Swarm that defines it; "" = it follows from an alias
+	Aliases       []string               `protobuf:"bytes,3,rep,name=aliases,proto3" json:"aliases,omitempty"`   // sorted
+	Ports         []*ServicePort         `protobuf:"bytes,4,rep,name=ports,proto3" json:"ports,omitempty"`       // only on the ingress network
+	Draining      []string               `protobuf:"bytes,5,rep,name=draining,proto3" json:"draining,omitempty"` // IDs of the tasks that the Swarm is about to stop; sorted
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Service) Reset() {
+	*x = Service{}
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Service) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Service) ProtoMessage() {}
+
+func (x *Service) ProtoReflect() protoreflect.Message {
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Service.ProtoReflect.Descriptor instead.
+func (*Service) Descriptor() ([]byte, []int) {
+	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *Service) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *Service) GetSwarm() string {
+	if x != nil {
+		return x.Swarm
+	}
+	return ""
+}
+
+func (x *Service) GetAliases() []string {
+	if x != nil {
+		return x.Aliases
+	}
+	return nil
+}
+
+func (x *Service) GetPorts() []*ServicePort {
+	if x != nil {
+		return x.Ports
+	}
+	return nil
+}
+
+func (x *Service) GetDraining() []string {
+	if x != nil {
+		return x.Draining
+	}
+	return nil
+}
+
+// ServicePort is a port that the routing mesh publishes on every node.
+type ServicePort struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Protocol      uint32                 `protobuf:"varint,1,opt,name=protocol,proto3" json:"protocol,omitempty"` // IP protocol number: 6 or 17
+	Published     uint32                 `protobuf:"varint,2,opt,name=published,proto3" json:"published,omitempty"`
+	Target        uint32                 `protobuf:"varint,3,opt,name=target,proto3" json:"target,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ServicePort) Reset() {
+	*x = ServicePort{}
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[6]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ServicePort) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ServicePort) ProtoMessage() {}
+
+func (x *ServicePort) ProtoReflect() protoreflect.Message {
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[6]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ServicePort.ProtoReflect.Descriptor instead.
+func (*ServicePort) Descriptor() ([]byte, []int) {
+	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{6}
+}
+
+func (x *ServicePort) GetProtocol() uint32 {
+	if x != nil {
+		return x.Protocol
+	}
+	return 0
+}
+
+func (x *ServicePort) GetPublished() uint32 {
+	if x != nil {
+		return x.Published
+	}
+	return 0
+}
+
+func (x *ServicePort) GetTarget() uint32 {
+	if x != nil {
+		return x.Target
+	}
+	return 0
+}
+
 // Secrets are what only managers have.
 type Secrets struct {
 	state          protoimpl.MessageState `protogen:"open.v1"`
@@ -628,7 +961,7 @@ type Secrets struct {
 
 func (x *Secrets) Reset() {
 	*x = Secrets{}
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[3]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -640,7 +973,7 @@ func (x *Secrets) String() string {
 func (*Secrets) ProtoMessage() {}
 
 func (x *Secrets) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[3]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -653,7 +986,7 @@ func (x *Secrets) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Secrets.ProtoReflect.Descriptor instead.
 func (*Secrets) Descriptor() ([]byte, []int) {
-	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{3}
+	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *Secrets) GetCaCertificate() []byte {
@@ -724,7 +1057,7 @@ type Succession struct {
 
 func (x *Succession) Reset() {
 	*x = Succession{}
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[4]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -736,7 +1069,7 @@ func (x *Succession) String() string {
 func (*Succession) ProtoMessage() {}
 
 func (x *Succession) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[4]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -749,7 +1082,7 @@ func (x *Succession) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Succession.ProtoReflect.Descriptor instead.
 func (*Succession) Descriptor() ([]byte, []int) {
-	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{4}
+	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *Succession) GetCertificate() []byte {
@@ -786,7 +1119,7 @@ type GossipRotation struct {
 
 func (x *GossipRotation) Reset() {
 	*x = GossipRotation{}
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[5]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -798,7 +1131,7 @@ func (x *GossipRotation) String() string {
 func (*GossipRotation) ProtoMessage() {}
 
 func (x *GossipRotation) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[5]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -811,7 +1144,7 @@ func (x *GossipRotation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GossipRotation.ProtoReflect.Descriptor instead.
 func (*GossipRotation) Descriptor() ([]byte, []int) {
-	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{5}
+	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *GossipRotation) GetSince() *timestamppb.Timestamp {
@@ -861,6 +1194,7 @@ type Command struct {
 	//	*Command_RaiseRules
 	//	*Command_UpdateEndpoint
 	//	*Command_UpdateNetwork
+	//	*Command_SetService
 	Kind          isCommand_Kind `protobuf_oneof:"kind"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -868,7 +1202,7 @@ type Command struct {
 
 func (x *Command) Reset() {
 	*x = Command{}
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[6]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -880,7 +1214,7 @@ func (x *Command) String() string {
 func (*Command) ProtoMessage() {}
 
 func (x *Command) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[6]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -893,7 +1227,7 @@ func (x *Command) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Command.ProtoReflect.Descriptor instead.
 func (*Command) Descriptor() ([]byte, []int) {
-	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{6}
+	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *Command) GetVersion() uint32 {
@@ -1066,6 +1400,15 @@ func (x *Command) GetUpdateNetwork() *UpdateNetwork {
 	return nil
 }
 
+func (x *Command) GetSetService() *SetService {
+	if x != nil {
+		if x, ok := x.Kind.(*Command_SetService); ok {
+			return x.SetService
+		}
+	}
+	return nil
+}
+
 type isCommand_Kind interface {
 	isCommand_Kind()
 }
@@ -1130,6 +1473,10 @@ type Command_UpdateNetwork struct {
 	UpdateNetwork *UpdateNetwork `protobuf:"bytes,25,opt,name=update_network,json=updateNetwork,proto3,oneof"`
 }
 
+type Command_SetService struct {
+	SetService *SetService `protobuf:"bytes,26,opt,name=set_service,json=setService,proto3,oneof"`
+}
+
 func (*Command_Bootstrap) isCommand_Kind() {}
 
 func (*Command_AddNode) isCommand_Kind() {}
@@ -1160,6 +1507,8 @@ func (*Command_UpdateEndpoint) isCommand_Kind() {}
 
 func (*Command_UpdateNetwork) isCommand_Kind() {}
 
+func (*Command_SetService) isCommand_Kind() {}
+
 // Bootstrap makes the cluster, which works by the version of the rules that the command carries. It is the first command,
 // and only that.
 type Bootstrap struct {
@@ -1173,7 +1522,7 @@ type Bootstrap struct {
 
 func (x *Bootstrap) Reset() {
 	*x = Bootstrap{}
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[7]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1185,7 +1534,7 @@ func (x *Bootstrap) String() string {
 func (*Bootstrap) ProtoMessage() {}
 
 func (x *Bootstrap) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[7]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1198,7 +1547,7 @@ func (x *Bootstrap) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Bootstrap.ProtoReflect.Descriptor instead.
 func (*Bootstrap) Descriptor() ([]byte, []int) {
-	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{7}
+	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *Bootstrap) GetClusterId() string {
@@ -1232,7 +1581,7 @@ type AddNode struct {
 
 func (x *AddNode) Reset() {
 	*x = AddNode{}
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[8]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1244,7 +1593,7 @@ func (x *AddNode) String() string {
 func (*AddNode) ProtoMessage() {}
 
 func (x *AddNode) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[8]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1257,7 +1606,7 @@ func (x *AddNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddNode.ProtoReflect.Descriptor instead.
 func (*AddNode) Descriptor() ([]byte, []int) {
-	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{8}
+	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *AddNode) GetNode() *Node {
@@ -1282,7 +1631,7 @@ type UpdateNode struct {
 
 func (x *UpdateNode) Reset() {
 	*x = UpdateNode{}
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[9]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1294,7 +1643,7 @@ func (x *UpdateNode) String() string {
 func (*UpdateNode) ProtoMessage() {}
 
 func (x *UpdateNode) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[9]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1307,7 +1656,7 @@ func (x *UpdateNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateNode.ProtoReflect.Descriptor instead.
 func (*UpdateNode) Descriptor() ([]byte, []int) {
-	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{9}
+	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *UpdateNode) GetId() string {
@@ -1364,7 +1713,7 @@ type RemoveNode struct {
 
 func (x *RemoveNode) Reset() {
 	*x = RemoveNode{}
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[10]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1376,7 +1725,7 @@ func (x *RemoveNode) String() string {
 func (*RemoveNode) ProtoMessage() {}
 
 func (x *RemoveNode) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[10]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1389,7 +1738,7 @@ func (x *RemoveNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveNode.ProtoReflect.Descriptor instead.
 func (*RemoveNode) Descriptor() ([]byte, []int) {
-	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{10}
+	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *RemoveNode) GetId() string {
@@ -1409,24 +1758,27 @@ func (x *RemoveNode) GetForce() bool {
 // CreateNetwork makes a network. vni 0 = allocate; no subnets = allocate one IPv4 /24 of 10.0.0.0/8;
 // no gateways = none.
 type CreateNetwork struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	Vni           uint32                 `protobuf:"varint,2,opt,name=vni,proto3" json:"vni,omitempty"`
-	Subnets       []string               `protobuf:"bytes,3,rep,name=subnets,proto3" json:"subnets,omitempty"`
-	Gateways      []string               `protobuf:"bytes,4,rep,name=gateways,proto3" json:"gateways,omitempty"`
-	Mtu           uint32                 `protobuf:"varint,5,opt,name=mtu,proto3" json:"mtu,omitempty"`
-	Mss           uint32                 `protobuf:"varint,6,opt,name=mss,proto3" json:"mss,omitempty"`
-	WayOut        bool                   `protobuf:"varint,12,opt,name=way_out,json=wayOut,proto3" json:"way_out,omitempty"`
-	Metadata      bool                   `protobuf:"varint,13,opt,name=metadata,proto3" json:"metadata,omitempty"`
-	FloodRate     uint32                 `protobuf:"varint,14,opt,name=flood_rate,json=floodRate,proto3" json:"flood_rate,omitempty"` // at most 1,000,000
-	Encrypted     bool                   `protobuf:"varint,15,opt,name=encrypted,proto3" json:"encrypted,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state            protoimpl.MessageState `protogen:"open.v1"`
+	Name             string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Vni              uint32                 `protobuf:"varint,2,opt,name=vni,proto3" json:"vni,omitempty"`
+	Subnets          []string               `protobuf:"bytes,3,rep,name=subnets,proto3" json:"subnets,omitempty"`
+	Gateways         []string               `protobuf:"bytes,4,rep,name=gateways,proto3" json:"gateways,omitempty"`
+	Mtu              uint32                 `protobuf:"varint,5,opt,name=mtu,proto3" json:"mtu,omitempty"`
+	Mss              uint32                 `protobuf:"varint,6,opt,name=mss,proto3" json:"mss,omitempty"`
+	WayOut           bool                   `protobuf:"varint,12,opt,name=way_out,json=wayOut,proto3" json:"way_out,omitempty"`
+	Metadata         bool                   `protobuf:"varint,13,opt,name=metadata,proto3" json:"metadata,omitempty"`
+	FloodRate        uint32                 `protobuf:"varint,14,opt,name=flood_rate,json=floodRate,proto3" json:"flood_rate,omitempty"` // at most 1,000,000
+	Encrypted        bool                   `protobuf:"varint,15,opt,name=encrypted,proto3" json:"encrypted,omitempty"`
+	ServiceAddresses bool                   `protobuf:"varint,16,opt,name=service_addresses,json=serviceAddresses,proto3" json:"service_addresses,omitempty"`
+	Docker           *DockerNetwork         `protobuf:"bytes,17,opt,name=docker,proto3" json:"docker,omitempty"`
+	Ingress          bool                   `protobuf:"varint,18,opt,name=ingress,proto3" json:"ingress,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *CreateNetwork) Reset() {
 	*x = CreateNetwork{}
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[11]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1438,7 +1790,7 @@ func (x *CreateNetwork) String() string {
 func (*CreateNetwork) ProtoMessage() {}
 
 func (x *CreateNetwork) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[11]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1451,7 +1803,7 @@ func (x *CreateNetwork) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateNetwork.ProtoReflect.Descriptor instead.
 func (*CreateNetwork) Descriptor() ([]byte, []int) {
-	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{11}
+	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *CreateNetwork) GetName() string {
@@ -1524,20 +1876,42 @@ func (x *CreateNetwork) GetEncrypted() bool {
 	return false
 }
 
+func (x *CreateNetwork) GetServiceAddresses() bool {
+	if x != nil {
+		return x.ServiceAddresses
+	}
+	return false
+}
+
+func (x *CreateNetwork) GetDocker() *DockerNetwork {
+	if x != nil {
+		return x.Docker
+	}
+	return nil
+}
+
+func (x *CreateNetwork) GetIngress() bool {
+	if x != nil {
+		return x.Ingress
+	}
+	return false
+}
+
 // UpdateNetwork changes what is set.
 type UpdateNetwork struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
-	WayOut        *bool                  `protobuf:"varint,2,opt,name=way_out,json=wayOut,proto3,oneof" json:"way_out,omitempty"`
-	Metadata      *bool                  `protobuf:"varint,3,opt,name=metadata,proto3,oneof" json:"metadata,omitempty"`
-	FloodRate     *uint32                `protobuf:"varint,4,opt,name=flood_rate,json=floodRate,proto3,oneof" json:"flood_rate,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state            protoimpl.MessageState `protogen:"open.v1"`
+	Id               string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	WayOut           *bool                  `protobuf:"varint,2,opt,name=way_out,json=wayOut,proto3,oneof" json:"way_out,omitempty"`
+	Metadata         *bool                  `protobuf:"varint,3,opt,name=metadata,proto3,oneof" json:"metadata,omitempty"`
+	FloodRate        *uint32                `protobuf:"varint,4,opt,name=flood_rate,json=floodRate,proto3,oneof" json:"flood_rate,omitempty"`
+	ServiceAddresses *bool                  `protobuf:"varint,5,opt,name=service_addresses,json=serviceAddresses,proto3,oneof" json:"service_addresses,omitempty"` // false deletes the services
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *UpdateNetwork) Reset() {
 	*x = UpdateNetwork{}
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[12]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1549,7 +1923,7 @@ func (x *UpdateNetwork) String() string {
 func (*UpdateNetwork) ProtoMessage() {}
 
 func (x *UpdateNetwork) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[12]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1562,7 +1936,7 @@ func (x *UpdateNetwork) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateNetwork.ProtoReflect.Descriptor instead.
 func (*UpdateNetwork) Descriptor() ([]byte, []int) {
-	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{12}
+	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *UpdateNetwork) GetId() string {
@@ -1593,6 +1967,13 @@ func (x *UpdateNetwork) GetFloodRate() uint32 {
 	return 0
 }
 
+func (x *UpdateNetwork) GetServiceAddresses() bool {
+	if x != nil && x.ServiceAddresses != nil {
+		return *x.ServiceAddresses
+	}
+	return false
+}
+
 // RemoveNetwork removes a network that has no endpoints but ports of nodes and spare ones, which go with it.
 type RemoveNetwork struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1603,7 +1984,7 @@ type RemoveNetwork struct {
 
 func (x *RemoveNetwork) Reset() {
 	*x = RemoveNetwork{}
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[13]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1615,7 +1996,7 @@ func (x *RemoveNetwork) String() string {
 func (*RemoveNetwork) ProtoMessage() {}
 
 func (x *RemoveNetwork) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[13]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1628,7 +2009,7 @@ func (x *RemoveNetwork) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveNetwork.ProtoReflect.Descriptor instead.
 func (*RemoveNetwork) Descriptor() ([]byte, []int) {
-	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{13}
+	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *RemoveNetwork) GetId() string {
@@ -1660,7 +2041,7 @@ type AddEndpoint struct {
 
 func (x *AddEndpoint) Reset() {
 	*x = AddEndpoint{}
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[14]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1672,7 +2053,7 @@ func (x *AddEndpoint) String() string {
 func (*AddEndpoint) ProtoMessage() {}
 
 func (x *AddEndpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[14]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1685,7 +2066,7 @@ func (x *AddEndpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddEndpoint.ProtoReflect.Descriptor instead.
 func (*AddEndpoint) Descriptor() ([]byte, []int) {
-	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{14}
+	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *AddEndpoint) GetNetwork() string {
@@ -1781,13 +2162,14 @@ type UpdateEndpoint struct {
 	Router         *bool                  `protobuf:"varint,4,opt,name=router,proto3,oneof" json:"router,omitempty"`
 	AllowMacs      *MACs                  `protobuf:"bytes,5,opt,name=allow_macs,json=allowMacs,proto3" json:"allow_macs,omitempty"`
 	Taken          *Taken                 `protobuf:"bytes,14,opt,name=taken,proto3" json:"taken,omitempty"`
+	Container      *Container             `protobuf:"bytes,6,opt,name=container,proto3" json:"container,omitempty"` // an empty one clears it
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
 
 func (x *UpdateEndpoint) Reset() {
 	*x = UpdateEndpoint{}
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[15]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1799,7 +2181,7 @@ func (x *UpdateEndpoint) String() string {
 func (*UpdateEndpoint) ProtoMessage() {}
 
 func (x *UpdateEndpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[15]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1812,7 +2194,7 @@ func (x *UpdateEndpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateEndpoint.ProtoReflect.Descriptor instead.
 func (*UpdateEndpoint) Descriptor() ([]byte, []int) {
-	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{15}
+	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *UpdateEndpoint) GetId() string {
@@ -1857,6 +2239,74 @@ func (x *UpdateEndpoint) GetTaken() *Taken {
 	return nil
 }
 
+func (x *UpdateEndpoint) GetContainer() *Container {
+	if x != nil {
+		return x.Container
+	}
+	return nil
+}
+
+// SetService creates or updates a service. RemoveEndpoint deletes it.
+type SetService struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Network       string                 `protobuf:"bytes,1,opt,name=network,proto3" json:"network,omitempty"` // ID
+	Service       *Service               `protobuf:"bytes,2,opt,name=service,proto3" json:"service,omitempty"`
+	Ips           []string               `protobuf:"bytes,3,rep,name=ips,proto3" json:"ips,omitempty"` // none = keep those that it has, or allocate
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SetService) Reset() {
+	*x = SetService{}
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[20]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SetService) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SetService) ProtoMessage() {}
+
+func (x *SetService) ProtoReflect() protoreflect.Message {
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[20]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SetService.ProtoReflect.Descriptor instead.
+func (*SetService) Descriptor() ([]byte, []int) {
+	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{20}
+}
+
+func (x *SetService) GetNetwork() string {
+	if x != nil {
+		return x.Network
+	}
+	return ""
+}
+
+func (x *SetService) GetService() *Service {
+	if x != nil {
+		return x.Service
+	}
+	return nil
+}
+
+func (x *SetService) GetIps() []string {
+	if x != nil {
+		return x.Ips
+	}
+	return nil
+}
+
 // MACs are MAC addresses.
 type MACs struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1867,7 +2317,7 @@ type MACs struct {
 
 func (x *MACs) Reset() {
 	*x = MACs{}
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[16]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1879,7 +2329,7 @@ func (x *MACs) String() string {
 func (*MACs) ProtoMessage() {}
 
 func (x *MACs) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[16]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1892,7 +2342,7 @@ func (x *MACs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MACs.ProtoReflect.Descriptor instead.
 func (*MACs) Descriptor() ([]byte, []int) {
-	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{16}
+	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *MACs) GetMacs() [][]byte {
@@ -1912,7 +2362,7 @@ type Addresses struct {
 
 func (x *Addresses) Reset() {
 	*x = Addresses{}
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[17]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1924,7 +2374,7 @@ func (x *Addresses) String() string {
 func (*Addresses) ProtoMessage() {}
 
 func (x *Addresses) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[17]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1937,7 +2387,7 @@ func (x *Addresses) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Addresses.ProtoReflect.Descriptor instead.
 func (*Addresses) Descriptor() ([]byte, []int) {
-	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{17}
+	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *Addresses) GetPrefixes() []string {
@@ -1958,7 +2408,7 @@ type Taken struct {
 
 func (x *Taken) Reset() {
 	*x = Taken{}
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[18]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1970,7 +2420,7 @@ func (x *Taken) String() string {
 func (*Taken) ProtoMessage() {}
 
 func (x *Taken) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[18]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1983,7 +2433,7 @@ func (x *Taken) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Taken.ProtoReflect.Descriptor instead.
 func (*Taken) Descriptor() ([]byte, []int) {
-	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{18}
+	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *Taken) GetName() string {
@@ -2003,7 +2453,7 @@ type Aliases struct {
 
 func (x *Aliases) Reset() {
 	*x = Aliases{}
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[19]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2015,7 +2465,7 @@ func (x *Aliases) String() string {
 func (*Aliases) ProtoMessage() {}
 
 func (x *Aliases) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[19]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2028,7 +2478,7 @@ func (x *Aliases) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Aliases.ProtoReflect.Descriptor instead.
 func (*Aliases) Descriptor() ([]byte, []int) {
-	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{19}
+	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *Aliases) GetNames() []string {
@@ -2049,7 +2499,7 @@ type ConfirmEndpoint struct {
 
 func (x *ConfirmEndpoint) Reset() {
 	*x = ConfirmEndpoint{}
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[20]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2061,7 +2511,7 @@ func (x *ConfirmEndpoint) String() string {
 func (*ConfirmEndpoint) ProtoMessage() {}
 
 func (x *ConfirmEndpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[20]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2074,7 +2524,7 @@ func (x *ConfirmEndpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConfirmEndpoint.ProtoReflect.Descriptor instead.
 func (*ConfirmEndpoint) Descriptor() ([]byte, []int) {
-	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{20}
+	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *ConfirmEndpoint) GetId() string {
@@ -2103,7 +2553,7 @@ type MoveEndpoint struct {
 
 func (x *MoveEndpoint) Reset() {
 	*x = MoveEndpoint{}
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[21]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2115,7 +2565,7 @@ func (x *MoveEndpoint) String() string {
 func (*MoveEndpoint) ProtoMessage() {}
 
 func (x *MoveEndpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[21]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2128,7 +2578,7 @@ func (x *MoveEndpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveEndpoint.ProtoReflect.Descriptor instead.
 func (*MoveEndpoint) Descriptor() ([]byte, []int) {
-	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{21}
+	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *MoveEndpoint) GetId() string {
@@ -2162,7 +2612,7 @@ type RemoveEndpoint struct {
 
 func (x *RemoveEndpoint) Reset() {
 	*x = RemoveEndpoint{}
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[22]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2174,7 +2624,7 @@ func (x *RemoveEndpoint) String() string {
 func (*RemoveEndpoint) ProtoMessage() {}
 
 func (x *RemoveEndpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[22]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2187,7 +2637,7 @@ func (x *RemoveEndpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveEndpoint.ProtoReflect.Descriptor instead.
 func (*RemoveEndpoint) Descriptor() ([]byte, []int) {
-	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{22}
+	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *RemoveEndpoint) GetId() string {
@@ -2209,7 +2659,7 @@ type CollectLeases struct {
 
 func (x *CollectLeases) Reset() {
 	*x = CollectLeases{}
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[23]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2221,7 +2671,7 @@ func (x *CollectLeases) String() string {
 func (*CollectLeases) ProtoMessage() {}
 
 func (x *CollectLeases) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[23]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2234,7 +2684,7 @@ func (x *CollectLeases) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CollectLeases.ProtoReflect.Descriptor instead.
 func (*CollectLeases) Descriptor() ([]byte, []int) {
-	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{23}
+	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *CollectLeases) GetSpares() bool {
@@ -2254,7 +2704,7 @@ type SetSecrets struct {
 
 func (x *SetSecrets) Reset() {
 	*x = SetSecrets{}
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[24]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2266,7 +2716,7 @@ func (x *SetSecrets) String() string {
 func (*SetSecrets) ProtoMessage() {}
 
 func (x *SetSecrets) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[24]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2279,7 +2729,7 @@ func (x *SetSecrets) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetSecrets.ProtoReflect.Descriptor instead.
 func (*SetSecrets) Descriptor() ([]byte, []int) {
-	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{24}
+	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *SetSecrets) GetSecrets() *Secrets {
@@ -2300,7 +2750,7 @@ type RaiseRules struct {
 
 func (x *RaiseRules) Reset() {
 	*x = RaiseRules{}
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[25]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2312,7 +2762,7 @@ func (x *RaiseRules) String() string {
 func (*RaiseRules) ProtoMessage() {}
 
 func (x *RaiseRules) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[25]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2325,7 +2775,7 @@ func (x *RaiseRules) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RaiseRules.ProtoReflect.Descriptor instead.
 func (*RaiseRules) Descriptor() ([]byte, []int) {
-	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{25}
+	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *RaiseRules) GetVersion() uint32 {
@@ -2349,7 +2799,7 @@ type Result struct {
 	Error         *Error                 `protobuf:"bytes,2,opt,name=error,proto3" json:"error,omitempty"`          // unset = applied
 	Node          *Node                  `protobuf:"bytes,3,opt,name=node,proto3" json:"node,omitempty"`            // of Bootstrap, AddNode, UpdateNode
 	Network       *Network               `protobuf:"bytes,4,opt,name=network,proto3" json:"network,omitempty"`      // of CreateNetwork, UpdateNetwork
-	Endpoint      *Endpoint              `protobuf:"bytes,5,opt,name=endpoint,proto3" json:"endpoint,omitempty"`    // of AddEndpoint, ConfirmEndpoint, MoveEndpoint, UpdateEndpoint
+	Endpoint      *Endpoint              `protobuf:"bytes,5,opt,name=endpoint,proto3" json:"endpoint,omitempty"`    // of AddEndpoint, ConfirmEndpoint, MoveEndpoint, UpdateEndpoint, SetService
 	Collected     uint32                 `protobuf:"varint,6,opt,name=collected,proto3" json:"collected,omitempty"` // of CollectLeases
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2357,7 +2807,7 @@ type Result struct {
 
 func (x *Result) Reset() {
 	*x = Result{}
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[26]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2369,7 +2819,7 @@ func (x *Result) String() string {
 func (*Result) ProtoMessage() {}
 
 func (x *Result) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[26]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2382,7 +2832,7 @@ func (x *Result) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Result.ProtoReflect.Descriptor instead.
 func (*Result) Descriptor() ([]byte, []int) {
-	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{26}
+	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *Result) GetIndex() uint64 {
@@ -2439,7 +2889,7 @@ type Error struct {
 
 func (x *Error) Reset() {
 	*x = Error{}
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[27]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2451,7 +2901,7 @@ func (x *Error) String() string {
 func (*Error) ProtoMessage() {}
 
 func (x *Error) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[27]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2464,7 +2914,7 @@ func (x *Error) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Error.ProtoReflect.Descriptor instead.
 func (*Error) Descriptor() ([]byte, []int) {
-	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{27}
+	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *Error) GetKind() Error_Kind {
@@ -2505,7 +2955,7 @@ type Delta struct {
 
 func (x *Delta) Reset() {
 	*x = Delta{}
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[28]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2517,7 +2967,7 @@ func (x *Delta) String() string {
 func (*Delta) ProtoMessage() {}
 
 func (x *Delta) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[28]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2530,7 +2980,7 @@ func (x *Delta) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Delta.ProtoReflect.Descriptor instead.
 func (*Delta) Descriptor() ([]byte, []int) {
-	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{28}
+	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *Delta) GetIndex() uint64 {
@@ -2602,7 +3052,7 @@ type Batch struct {
 
 func (x *Batch) Reset() {
 	*x = Batch{}
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[29]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2614,7 +3064,7 @@ func (x *Batch) String() string {
 func (*Batch) ProtoMessage() {}
 
 func (x *Batch) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[29]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2627,7 +3077,7 @@ func (x *Batch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Batch.ProtoReflect.Descriptor instead.
 func (*Batch) Descriptor() ([]byte, []int) {
-	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{29}
+	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *Batch) GetClusterId() string {
@@ -2670,7 +3120,7 @@ type SignedBatch struct {
 
 func (x *SignedBatch) Reset() {
 	*x = SignedBatch{}
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[30]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2682,7 +3132,7 @@ func (x *SignedBatch) String() string {
 func (*SignedBatch) ProtoMessage() {}
 
 func (x *SignedBatch) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[30]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2695,7 +3145,7 @@ func (x *SignedBatch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SignedBatch.ProtoReflect.Descriptor instead.
 func (*SignedBatch) Descriptor() ([]byte, []int) {
-	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{30}
+	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *SignedBatch) GetBatch() []byte {
@@ -2741,7 +3191,7 @@ type Snapshot struct {
 
 func (x *Snapshot) Reset() {
 	*x = Snapshot{}
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[31]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2753,7 +3203,7 @@ func (x *Snapshot) String() string {
 func (*Snapshot) ProtoMessage() {}
 
 func (x *Snapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[31]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2766,7 +3216,7 @@ func (x *Snapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Snapshot.ProtoReflect.Descriptor instead.
 func (*Snapshot) Descriptor() ([]byte, []int) {
-	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{31}
+	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *Snapshot) GetPart() isSnapshot_Part {
@@ -2927,7 +3377,7 @@ type SnapshotHeader struct {
 
 func (x *SnapshotHeader) Reset() {
 	*x = SnapshotHeader{}
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[32]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2939,7 +3389,7 @@ func (x *SnapshotHeader) String() string {
 func (*SnapshotHeader) ProtoMessage() {}
 
 func (x *SnapshotHeader) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[32]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2952,7 +3402,7 @@ func (x *SnapshotHeader) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotHeader.ProtoReflect.Descriptor instead.
 func (*SnapshotHeader) Descriptor() ([]byte, []int) {
-	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{32}
+	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *SnapshotHeader) GetVersion() uint32 {
@@ -2995,7 +3445,7 @@ type Cursors struct {
 
 func (x *Cursors) Reset() {
 	*x = Cursors{}
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[33]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3007,7 +3457,7 @@ func (x *Cursors) String() string {
 func (*Cursors) ProtoMessage() {}
 
 func (x *Cursors) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[33]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3020,7 +3470,7 @@ func (x *Cursors) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cursors.ProtoReflect.Descriptor instead.
 func (*Cursors) Descriptor() ([]byte, []int) {
-	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{33}
+	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *Cursors) GetNextVni() uint32 {
@@ -3048,7 +3498,7 @@ type Pool struct {
 
 func (x *Pool) Reset() {
 	*x = Pool{}
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[34]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3060,7 +3510,7 @@ func (x *Pool) String() string {
 func (*Pool) ProtoMessage() {}
 
 func (x *Pool) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[34]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3073,7 +3523,7 @@ func (x *Pool) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Pool.ProtoReflect.Descriptor instead.
 func (*Pool) Descriptor() ([]byte, []int) {
-	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{34}
+	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *Pool) GetNetwork() string {
@@ -3100,7 +3550,7 @@ type SnapshotTrailer struct {
 
 func (x *SnapshotTrailer) Reset() {
 	*x = SnapshotTrailer{}
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[35]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3112,7 +3562,7 @@ func (x *SnapshotTrailer) String() string {
 func (*SnapshotTrailer) ProtoMessage() {}
 
 func (x *SnapshotTrailer) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[35]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3125,7 +3575,7 @@ func (x *SnapshotTrailer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotTrailer.ProtoReflect.Descriptor instead.
 func (*SnapshotTrailer) Descriptor() ([]byte, []int) {
-	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{35}
+	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *SnapshotTrailer) GetParts() uint64 {
@@ -3153,7 +3603,7 @@ type AppliedRequest struct {
 
 func (x *AppliedRequest) Reset() {
 	*x = AppliedRequest{}
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[36]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3165,7 +3615,7 @@ func (x *AppliedRequest) String() string {
 func (*AppliedRequest) ProtoMessage() {}
 
 func (x *AppliedRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[36]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3178,7 +3628,7 @@ func (x *AppliedRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AppliedRequest.ProtoReflect.Descriptor instead.
 func (*AppliedRequest) Descriptor() ([]byte, []int) {
-	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{36}
+	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *AppliedRequest) GetRequestId() string {
@@ -3216,7 +3666,7 @@ var File_overlayd_state_v1_state_proto protoreflect.FileDescriptor
 
 const file_overlayd_state_v1_state_proto_rawDesc = "" +
 	"\n" +
-	"\x1doverlayd/state/v1/state.proto\x12\x11overlayd.state.v1\x1a google/protobuf/descriptor.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xef\x02\n" +
+	"\x1doverlayd/state/v1/state.proto\x12\x11overlayd.state.v1\x1a google/protobuf/descriptor.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x82\x04\n" +
 	"\aNetwork\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x10\n" +
@@ -3231,7 +3681,17 @@ const file_overlayd_state_v1_state_proto_rawDesc = "" +
 	"\bmetadata\x18\r \x01(\bB\x04\x88\xb5\x18\x02R\bmetadata\x12#\n" +
 	"\n" +
 	"flood_rate\x18\x0e \x01(\rB\x04\x88\xb5\x18\x02R\tfloodRate\x12\"\n" +
-	"\tencrypted\x18\x0f \x01(\bB\x04\x88\xb5\x18\x03R\tencrypted\"\x86\x03\n" +
+	"\tencrypted\x18\x0f \x01(\bB\x04\x88\xb5\x18\x03R\tencrypted\x121\n" +
+	"\x11service_addresses\x18\x10 \x01(\bB\x04\x88\xb5\x18\x04R\x10serviceAddresses\x12>\n" +
+	"\x06docker\x18\x11 \x01(\v2 .overlayd.state.v1.DockerNetworkB\x04\x88\xb5\x18\x04R\x06docker\x12\x1e\n" +
+	"\aingress\x18\x12 \x01(\bB\x04\x88\xb5\x18\x04R\aingress\"\x97\x01\n" +
+	"\rDockerNetwork\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
+	"\x04name\x18\x02 \x01(\tR\x04name\x12\x14\n" +
+	"\x05swarm\x18\x03 \x01(\tR\x05swarm\x12\x16\n" +
+	"\x06labels\x18\x04 \x03(\tR\x06labels\x12\x18\n" +
+	"\aoptions\x18\x05 \x03(\tR\aoptions\x12\x1a\n" +
+	"\bgateways\x18\x06 \x03(\tR\bgateways\"\x86\x03\n" +
 	"\x04Node\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12+\n" +
@@ -3247,7 +3707,7 @@ const file_overlayd_state_v1_state_proto_rawDesc = "" +
 	"public_key\x18\t \x01(\fR\tpublicKey\x12\x14\n" +
 	"\x05index\x18\n" +
 	" \x01(\x04R\x05index\x122\n" +
-	"\x06joined\x18\v \x01(\v2\x1a.google.protobuf.TimestampR\x06joined\"\xb7\x03\n" +
+	"\x06joined\x18\v \x01(\v2\x1a.google.protobuf.TimestampR\x06joined\"\xb5\x04\n" +
 	"\bEndpoint\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +
 	"\anetwork\x18\x02 \x01(\tR\anetwork\x12\x12\n" +
@@ -3267,7 +3727,24 @@ const file_overlayd_state_v1_state_proto_rawDesc = "" +
 	"\x0fallow_addresses\x18\x0f \x03(\tB\x04\x88\xb5\x18\x02R\x0eallowAddresses\x12\x1c\n" +
 	"\x06router\x18\x10 \x01(\bB\x04\x88\xb5\x18\x02R\x06router\x12#\n" +
 	"\n" +
-	"allow_macs\x18\x11 \x03(\fB\x04\x88\xb5\x18\x02R\tallowMacs\"\xdd\x02\n" +
+	"allow_macs\x18\x11 \x03(\fB\x04\x88\xb5\x18\x02R\tallowMacs\x12@\n" +
+	"\tcontainer\x18\x12 \x01(\v2\x1c.overlayd.state.v1.ContainerB\x04\x88\xb5\x18\x04R\tcontainer\x12:\n" +
+	"\aservice\x18\x13 \x01(\v2\x1a.overlayd.state.v1.ServiceB\x04\x88\xb5\x18\x04R\aservice\"i\n" +
+	"\tContainer\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
+	"\x04task\x18\x02 \x01(\tR\x04task\x12\x1a\n" +
+	"\bservices\x18\x03 \x03(\tR\bservices\x12\x18\n" +
+	"\aunready\x18\x04 \x01(\bR\aunready\"\x9f\x01\n" +
+	"\aService\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
+	"\x05swarm\x18\x02 \x01(\tR\x05swarm\x12\x18\n" +
+	"\aaliases\x18\x03 \x03(\tR\aaliases\x124\n" +
+	"\x05ports\x18\x04 \x03(\v2\x1e.overlayd.state.v1.ServicePortR\x05ports\x12\x1a\n" +
+	"\bdraining\x18\x05 \x03(\tR\bdraining\"_\n" +
+	"\vServicePort\x12\x1a\n" +
+	"\bprotocol\x18\x01 \x01(\rR\bprotocol\x12\x1c\n" +
+	"\tpublished\x18\x02 \x01(\rR\tpublished\x12\x16\n" +
+	"\x06target\x18\x03 \x01(\rR\x06target\"\xdd\x02\n" +
 	"\aSecrets\x12%\n" +
 	"\x0eca_certificate\x18\x01 \x01(\fR\rcaCertificate\x12\x15\n" +
 	"\x06ca_key\x18\x02 \x01(\fR\x05caKey\x12!\n" +
@@ -3288,7 +3765,8 @@ const file_overlayd_state_v1_state_proto_rawDesc = "" +
 	"\x0eGossipRotation\x120\n" +
 	"\x05since\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x05since\x12\x12\n" +
 	"\x04next\x18\x02 \x01(\bR\x04next\x12\x18\n" +
-	"\aexposed\x18\x03 \x01(\bR\aexposed\"\xc5\t\n" +
+	"\aexposed\x18\x03 \x01(\bR\aexposed\"\x8d\n" +
+	"\n" +
 	"\aCommand\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\rR\aversion\x12.\n" +
 	"\x04time\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x12\x12\n" +
@@ -3314,7 +3792,9 @@ const file_overlayd_state_v1_state_proto_rawDesc = "" +
 	"\vraise_rules\x18\x16 \x01(\v2\x1d.overlayd.state.v1.RaiseRulesB\x04\x88\xb5\x18\x02H\x00R\n" +
 	"raiseRules\x12R\n" +
 	"\x0fupdate_endpoint\x18\x17 \x01(\v2!.overlayd.state.v1.UpdateEndpointB\x04\x88\xb5\x18\x02H\x00R\x0eupdateEndpoint\x12O\n" +
-	"\x0eupdate_network\x18\x19 \x01(\v2 .overlayd.state.v1.UpdateNetworkB\x04\x88\xb5\x18\x02H\x00R\rupdateNetworkB\x06\n" +
+	"\x0eupdate_network\x18\x19 \x01(\v2 .overlayd.state.v1.UpdateNetworkB\x04\x88\xb5\x18\x02H\x00R\rupdateNetwork\x12F\n" +
+	"\vset_service\x18\x1a \x01(\v2\x1d.overlayd.state.v1.SetServiceB\x04\x88\xb5\x18\x04H\x00R\n" +
+	"setServiceB\x06\n" +
 	"\x04kind\"\x8d\x01\n" +
 	"\tBootstrap\x12\x1d\n" +
 	"\n" +
@@ -3335,7 +3815,7 @@ const file_overlayd_state_v1_state_proto_rawDesc = "" +
 	"\n" +
 	"RemoveNode\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x14\n" +
-	"\x05force\x18\x02 \x01(\bR\x05force\"\x99\x02\n" +
+	"\x05force\x18\x02 \x01(\bR\x05force\"\xac\x03\n" +
 	"\rCreateNetwork\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x10\n" +
 	"\x03vni\x18\x02 \x01(\rR\x03vni\x12\x18\n" +
@@ -3347,17 +3827,22 @@ const file_overlayd_state_v1_state_proto_rawDesc = "" +
 	"\bmetadata\x18\r \x01(\bB\x04\x88\xb5\x18\x02R\bmetadata\x12#\n" +
 	"\n" +
 	"flood_rate\x18\x0e \x01(\rB\x04\x88\xb5\x18\x02R\tfloodRate\x12\"\n" +
-	"\tencrypted\x18\x0f \x01(\bB\x04\x88\xb5\x18\x03R\tencrypted\"\xaa\x01\n" +
+	"\tencrypted\x18\x0f \x01(\bB\x04\x88\xb5\x18\x03R\tencrypted\x121\n" +
+	"\x11service_addresses\x18\x10 \x01(\bB\x04\x88\xb5\x18\x04R\x10serviceAddresses\x12>\n" +
+	"\x06docker\x18\x11 \x01(\v2 .overlayd.state.v1.DockerNetworkB\x04\x88\xb5\x18\x04R\x06docker\x12\x1e\n" +
+	"\aingress\x18\x12 \x01(\bB\x04\x88\xb5\x18\x04R\aingress\"\xf8\x01\n" +
 	"\rUpdateNetwork\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1c\n" +
 	"\away_out\x18\x02 \x01(\bH\x00R\x06wayOut\x88\x01\x01\x12\x1f\n" +
 	"\bmetadata\x18\x03 \x01(\bH\x01R\bmetadata\x88\x01\x01\x12\"\n" +
 	"\n" +
-	"flood_rate\x18\x04 \x01(\rH\x02R\tfloodRate\x88\x01\x01B\n" +
+	"flood_rate\x18\x04 \x01(\rH\x02R\tfloodRate\x88\x01\x01\x126\n" +
+	"\x11service_addresses\x18\x05 \x01(\bB\x04\x88\xb5\x18\x04H\x03R\x10serviceAddresses\x88\x01\x01B\n" +
 	"\n" +
 	"\b_way_outB\v\n" +
 	"\t_metadataB\r\n" +
-	"\v_flood_rate\"\x1f\n" +
+	"\v_flood_rateB\x14\n" +
+	"\x12_service_addresses\"\x1f\n" +
 	"\rRemoveNetwork\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\"\xf4\x02\n" +
 	"\vAddEndpoint\x12\x18\n" +
@@ -3374,7 +3859,7 @@ const file_overlayd_state_v1_state_proto_rawDesc = "" +
 	"\x0fallow_addresses\x18\x0f \x03(\tB\x04\x88\xb5\x18\x02R\x0eallowAddresses\x12\x1c\n" +
 	"\x06router\x18\x10 \x01(\bB\x04\x88\xb5\x18\x02R\x06router\x12#\n" +
 	"\n" +
-	"allow_macs\x18\x11 \x03(\fB\x04\x88\xb5\x18\x02R\tallowMacs\"\xad\x02\n" +
+	"allow_macs\x18\x11 \x03(\fB\x04\x88\xb5\x18\x02R\tallowMacs\"\xef\x02\n" +
 	"\x0eUpdateEndpoint\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x124\n" +
 	"\aaliases\x18\x02 \x01(\v2\x1a.overlayd.state.v1.AliasesR\aaliases\x12E\n" +
@@ -3382,8 +3867,14 @@ const file_overlayd_state_v1_state_proto_rawDesc = "" +
 	"\x06router\x18\x04 \x01(\bH\x00R\x06router\x88\x01\x01\x126\n" +
 	"\n" +
 	"allow_macs\x18\x05 \x01(\v2\x17.overlayd.state.v1.MACsR\tallowMacs\x12.\n" +
-	"\x05taken\x18\x0e \x01(\v2\x18.overlayd.state.v1.TakenR\x05takenB\t\n" +
-	"\a_router\"\x1a\n" +
+	"\x05taken\x18\x0e \x01(\v2\x18.overlayd.state.v1.TakenR\x05taken\x12@\n" +
+	"\tcontainer\x18\x06 \x01(\v2\x1c.overlayd.state.v1.ContainerB\x04\x88\xb5\x18\x04R\tcontainerB\t\n" +
+	"\a_router\"n\n" +
+	"\n" +
+	"SetService\x12\x18\n" +
+	"\anetwork\x18\x01 \x01(\tR\anetwork\x124\n" +
+	"\aservice\x18\x02 \x01(\v2\x1a.overlayd.state.v1.ServiceR\aservice\x12\x10\n" +
+	"\x03ips\x18\x03 \x03(\tR\x03ips\"\x1a\n" +
 	"\x04MACs\x12\x12\n" +
 	"\x04macs\x18\x01 \x03(\fR\x04macs\"'\n" +
 	"\tAddresses\x12\x1a\n" +
@@ -3505,112 +3996,125 @@ func file_overlayd_state_v1_state_proto_rawDescGZIP() []byte {
 }
 
 var file_overlayd_state_v1_state_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_overlayd_state_v1_state_proto_msgTypes = make([]protoimpl.MessageInfo, 37)
+var file_overlayd_state_v1_state_proto_msgTypes = make([]protoimpl.MessageInfo, 42)
 var file_overlayd_state_v1_state_proto_goTypes = []any{
 	(Role)(0),                         // 0: overlayd.state.v1.Role
 	(Availability)(0),                 // 1: overlayd.state.v1.Availability
 	(Error_Kind)(0),                   // 2: overlayd.state.v1.Error.Kind
 	(*Network)(nil),                   // 3: overlayd.state.v1.Network
-	(*Node)(nil),                      // 4: overlayd.state.v1.Node
-	(*Endpoint)(nil),                  // 5: overlayd.state.v1.Endpoint
-	(*Secrets)(nil),                   // 6: overlayd.state.v1.Secrets
-	(*Succession)(nil),                // 7: overlayd.state.v1.Succession
-	(*GossipRotation)(nil),            // 8: overlayd.state.v1.GossipRotation
-	(*Command)(nil),                   // 9: overlayd.state.v1.Command
-	(*Bootstrap)(nil),                 // 10: overlayd.state.v1.Bootstrap
-	(*AddNode)(nil),                   // 11: overlayd.state.v1.AddNode
-	(*UpdateNode)(nil),                // 12: overlayd.state.v1.UpdateNode
-	(*RemoveNode)(nil),                // 13: overlayd.state.v1.RemoveNode
-	(*CreateNetwork)(nil),             // 14: overlayd.state.v1.CreateNetwork
-	(*UpdateNetwork)(nil),             // 15: overlayd.state.v1.UpdateNetwork
-	(*RemoveNetwork)(nil),             // 16: overlayd.state.v1.RemoveNetwork
-	(*AddEndpoint)(nil),               // 17: overlayd.state.v1.AddEndpoint
-	(*UpdateEndpoint)(nil),            // 18: overlayd.state.v1.UpdateEndpoint
-	(*MACs)(nil),                      // 19: overlayd.state.v1.MACs
-	(*Addresses)(nil),                 // 20: overlayd.state.v1.Addresses
-	(*Taken)(nil),                     // 21: overlayd.state.v1.Taken
-	(*Aliases)(nil),                   // 22: overlayd.state.v1.Aliases
-	(*ConfirmEndpoint)(nil),           // 23: overlayd.state.v1.ConfirmEndpoint
-	(*MoveEndpoint)(nil),              // 24: overlayd.state.v1.MoveEndpoint
-	(*RemoveEndpoint)(nil),            // 25: overlayd.state.v1.RemoveEndpoint
-	(*CollectLeases)(nil),             // 26: overlayd.state.v1.CollectLeases
-	(*SetSecrets)(nil),                // 27: overlayd.state.v1.SetSecrets
-	(*RaiseRules)(nil),                // 28: overlayd.state.v1.RaiseRules
-	(*Result)(nil),                    // 29: overlayd.state.v1.Result
-	(*Error)(nil),                     // 30: overlayd.state.v1.Error
-	(*Delta)(nil),                     // 31: overlayd.state.v1.Delta
-	(*Batch)(nil),                     // 32: overlayd.state.v1.Batch
-	(*SignedBatch)(nil),               // 33: overlayd.state.v1.SignedBatch
-	(*Snapshot)(nil),                  // 34: overlayd.state.v1.Snapshot
-	(*SnapshotHeader)(nil),            // 35: overlayd.state.v1.SnapshotHeader
-	(*Cursors)(nil),                   // 36: overlayd.state.v1.Cursors
-	(*Pool)(nil),                      // 37: overlayd.state.v1.Pool
-	(*SnapshotTrailer)(nil),           // 38: overlayd.state.v1.SnapshotTrailer
-	(*AppliedRequest)(nil),            // 39: overlayd.state.v1.AppliedRequest
-	(*timestamppb.Timestamp)(nil),     // 40: google.protobuf.Timestamp
-	(*descriptorpb.FieldOptions)(nil), // 41: google.protobuf.FieldOptions
+	(*DockerNetwork)(nil),             // 4: overlayd.state.v1.DockerNetwork
+	(*Node)(nil),                      // 5: overlayd.state.v1.Node
+	(*Endpoint)(nil),                  // 6: overlayd.state.v1.Endpoint
+	(*Container)(nil),                 // 7: overlayd.state.v1.Container
+	(*Service)(nil),                   // 8: overlayd.state.v1.Service
+	(*ServicePort)(nil),               // 9: overlayd.state.v1.ServicePort
+	(*Secrets)(nil),                   // 10: overlayd.state.v1.Secrets
+	(*Succession)(nil),                // 11: overlayd.state.v1.Succession
+	(*GossipRotation)(nil),            // 12: overlayd.state.v1.GossipRotation
+	(*Command)(nil),                   // 13: overlayd.state.v1.Command
+	(*Bootstrap)(nil),                 // 14: overlayd.state.v1.Bootstrap
+	(*AddNode)(nil),                   // 15: overlayd.state.v1.AddNode
+	(*UpdateNode)(nil),                // 16: overlayd.state.v1.UpdateNode
+	(*RemoveNode)(nil),                // 17: overlayd.state.v1.RemoveNode
+	(*CreateNetwork)(nil),             // 18: overlayd.state.v1.CreateNetwork
+	(*UpdateNetwork)(nil),             // 19: overlayd.state.v1.UpdateNetwork
+	(*RemoveNetwork)(nil),             // 20: overlayd.state.v1.RemoveNetwork
+	(*AddEndpoint)(nil),               // 21: overlayd.state.v1.AddEndpoint
+	(*UpdateEndpoint)(nil),            // 22: overlayd.state.v1.UpdateEndpoint
+	(*SetService)(nil),                // 23: overlayd.state.v1.SetService
+	(*MACs)(nil),                      // 24: overlayd.state.v1.MACs
+	(*Addresses)(nil),                 // 25: overlayd.state.v1.Addresses
+	(*Taken)(nil),                     // 26: overlayd.state.v1.Taken
+	(*Aliases)(nil),                   // 27: overlayd.state.v1.Aliases
+	(*ConfirmEndpoint)(nil),           // 28: overlayd.state.v1.ConfirmEndpoint
+	(*MoveEndpoint)(nil),              // 29: overlayd.state.v1.MoveEndpoint
+	(*RemoveEndpoint)(nil),            // 30: overlayd.state.v1.RemoveEndpoint
+	(*CollectLeases)(nil),             // 31: overlayd.state.v1.CollectLeases
+	(*SetSecrets)(nil),                // 32: overlayd.state.v1.SetSecrets
+	(*RaiseRules)(nil),                // 33: overlayd.state.v1.RaiseRules
+	(*Result)(nil),                    // 34: overlayd.state.v1.Result
+	(*Error)(nil),                     // 35: overlayd.state.v1.Error
+	(*Delta)(nil),                     // 36: overlayd.state.v1.Delta
+	(*Batch)(nil),                     // 37: overlayd.state.v1.Batch
+	(*SignedBatch)(nil),               // 38: overlayd.state.v1.SignedBatch
+	(*Snapshot)(nil),                  // 39: overlayd.state.v1.Snapshot
+	(*SnapshotHeader)(nil),            // 40: overlayd.state.v1.SnapshotHeader
+	(*Cursors)(nil),                   // 41: overlayd.state.v1.Cursors
+	(*Pool)(nil),                      // 42: overlayd.state.v1.Pool
+	(*SnapshotTrailer)(nil),           // 43: overlayd.state.v1.SnapshotTrailer
+	(*AppliedRequest)(nil),            // 44: overlayd.state.v1.AppliedRequest
+	(*timestamppb.Timestamp)(nil),     // 45: google.protobuf.Timestamp
+	(*descriptorpb.FieldOptions)(nil), // 46: google.protobuf.FieldOptions
 }
 var file_overlayd_state_v1_state_proto_depIdxs = []int32{
-	40, // 0: overlayd.state.v1.Network.created:type_name -> google.protobuf.Timestamp
-	0,  // 1: overlayd.state.v1.Node.role:type_name -> overlayd.state.v1.Role
-	1,  // 2: overlayd.state.v1.Node.availability:type_name -> overlayd.state.v1.Availability
-	40, // 3: overlayd.state.v1.Node.joined:type_name -> google.protobuf.Timestamp
-	40, // 4: overlayd.state.v1.Endpoint.lease_end:type_name -> google.protobuf.Timestamp
-	7,  // 5: overlayd.state.v1.Secrets.succession:type_name -> overlayd.state.v1.Succession
-	8,  // 6: overlayd.state.v1.Secrets.gossip_rotation:type_name -> overlayd.state.v1.GossipRotation
-	40, // 7: overlayd.state.v1.GossipRotation.since:type_name -> google.protobuf.Timestamp
-	40, // 8: overlayd.state.v1.Command.time:type_name -> google.protobuf.Timestamp
-	10, // 9: overlayd.state.v1.Command.bootstrap:type_name -> overlayd.state.v1.Bootstrap
-	11, // 10: overlayd.state.v1.Command.add_node:type_name -> overlayd.state.v1.AddNode
-	12, // 11: overlayd.state.v1.Command.update_node:type_name -> overlayd.state.v1.UpdateNode
-	13, // 12: overlayd.state.v1.Command.remove_node:type_name -> overlayd.state.v1.RemoveNode
-	14, // 13: overlayd.state.v1.Command.create_network:type_name -> overlayd.state.v1.CreateNetwork
-	16, // 14: overlayd.state.v1.Command.remove_network:type_name -> overlayd.state.v1.RemoveNetwork
-	17, // 15: overlayd.state.v1.Command.add_endpoint:type_name -> overlayd.state.v1.AddEndpoint
-	23, // 16: overlayd.state.v1.Command.confirm_endpoint:type_name -> overlayd.state.v1.ConfirmEndpoint
-	24, // 17: overlayd.state.v1.Command.move_endpoint:type_name -> overlayd.state.v1.MoveEndpoint
-	25, // 18: overlayd.state.v1.Command.remove_endpoint:type_name -> overlayd.state.v1.RemoveEndpoint
-	26, // 19: overlayd.state.v1.Command.collect_leases:type_name -> overlayd.state.v1.CollectLeases
-	27, // 20: overlayd.state.v1.Command.set_secrets:type_name -> overlayd.state.v1.SetSecrets
-	28, // 21: overlayd.state.v1.Command.raise_rules:type_name -> overlayd.state.v1.RaiseRules
-	18, // 22: overlayd.state.v1.Command.update_endpoint:type_name -> overlayd.state.v1.UpdateEndpoint
-	15, // 23: overlayd.state.v1.Command.update_network:type_name -> overlayd.state.v1.UpdateNetwork
-	4,  // 24: overlayd.state.v1.Bootstrap.node:type_name -> overlayd.state.v1.Node
-	6,  // 25: overlayd.state.v1.Bootstrap.secrets:type_name -> overlayd.state.v1.Secrets
-	4,  // 26: overlayd.state.v1.AddNode.node:type_name -> overlayd.state.v1.Node
-	0,  // 27: overlayd.state.v1.UpdateNode.role:type_name -> overlayd.state.v1.Role
-	1,  // 28: overlayd.state.v1.UpdateNode.availability:type_name -> overlayd.state.v1.Availability
-	40, // 29: overlayd.state.v1.AddEndpoint.lease_end:type_name -> google.protobuf.Timestamp
-	22, // 30: overlayd.state.v1.UpdateEndpoint.aliases:type_name -> overlayd.state.v1.Aliases
-	20, // 31: overlayd.state.v1.UpdateEndpoint.allow_addresses:type_name -> overlayd.state.v1.Addresses
-	19, // 32: overlayd.state.v1.UpdateEndpoint.allow_macs:type_name -> overlayd.state.v1.MACs
-	21, // 33: overlayd.state.v1.UpdateEndpoint.taken:type_name -> overlayd.state.v1.Taken
-	6,  // 34: overlayd.state.v1.SetSecrets.secrets:type_name -> overlayd.state.v1.Secrets
-	30, // 35: overlayd.state.v1.Result.error:type_name -> overlayd.state.v1.Error
-	4,  // 36: overlayd.state.v1.Result.node:type_name -> overlayd.state.v1.Node
-	3,  // 37: overlayd.state.v1.Result.network:type_name -> overlayd.state.v1.Network
-	5,  // 38: overlayd.state.v1.Result.endpoint:type_name -> overlayd.state.v1.Endpoint
-	2,  // 39: overlayd.state.v1.Error.kind:type_name -> overlayd.state.v1.Error.Kind
-	3,  // 40: overlayd.state.v1.Delta.network:type_name -> overlayd.state.v1.Network
-	4,  // 41: overlayd.state.v1.Delta.node:type_name -> overlayd.state.v1.Node
-	5,  // 42: overlayd.state.v1.Delta.endpoint:type_name -> overlayd.state.v1.Endpoint
-	31, // 43: overlayd.state.v1.Batch.deltas:type_name -> overlayd.state.v1.Delta
-	35, // 44: overlayd.state.v1.Snapshot.header:type_name -> overlayd.state.v1.SnapshotHeader
-	3,  // 45: overlayd.state.v1.Snapshot.network:type_name -> overlayd.state.v1.Network
-	4,  // 46: overlayd.state.v1.Snapshot.node:type_name -> overlayd.state.v1.Node
-	5,  // 47: overlayd.state.v1.Snapshot.endpoint:type_name -> overlayd.state.v1.Endpoint
-	6,  // 48: overlayd.state.v1.Snapshot.secrets:type_name -> overlayd.state.v1.Secrets
-	39, // 49: overlayd.state.v1.Snapshot.request:type_name -> overlayd.state.v1.AppliedRequest
-	38, // 50: overlayd.state.v1.Snapshot.trailer:type_name -> overlayd.state.v1.SnapshotTrailer
-	36, // 51: overlayd.state.v1.Snapshot.cursors:type_name -> overlayd.state.v1.Cursors
-	37, // 52: overlayd.state.v1.Snapshot.pool:type_name -> overlayd.state.v1.Pool
-	29, // 53: overlayd.state.v1.AppliedRequest.result:type_name -> overlayd.state.v1.Result
-	41, // 54: overlayd.state.v1.since:extendee -> google.protobuf.FieldOptions
-	55, // [55:55] is the sub-list for method output_type
-	55, // [55:55] is the sub-list for method input_type
-	55, // [55:55] is the sub-list for extension type_name
-	54, // [54:55] is the sub-list for extension extendee
-	0,  // [0:54] is the sub-list for field type_name
+	45, // 0: overlayd.state.v1.Network.created:type_name -> google.protobuf.Timestamp
+	4,  // 1: overlayd.state.v1.Network.docker:type_name -> overlayd.state.v1.DockerNetwork
+	0,  // 2: overlayd.state.v1.Node.role:type_name -> overlayd.state.v1.Role
+	1,  // 3: overlayd.state.v1.Node.availability:type_name -> overlayd.state.v1.Availability
+	45, // 4: overlayd.state.v1.Node.joined:type_name -> google.protobuf.Timestamp
+	45, // 5: overlayd.state.v1.Endpoint.lease_end:type_name -> google.protobuf.Timestamp
+	7,  // 6: overlayd.state.v1.Endpoint.container:type_name -> overlayd.state.v1.Container
+	8,  // 7: overlayd.state.v1.Endpoint.service:type_name -> overlayd.state.v1.Service
+	9,  // 8: overlayd.state.v1.Service.ports:type_name -> overlayd.state.v1.ServicePort
+	11, // 9: overlayd.state.v1.Secrets.succession:type_name -> overlayd.state.v1.Succession
+	12, // 10: overlayd.state.v1.Secrets.gossip_rotation:type_name -> overlayd.state.v1.GossipRotation
+	45, // 11: overlayd.state.v1.GossipRotation.since:type_name -> google.protobuf.Timestamp
+	45, // 12: overlayd.state.v1.Command.time:type_name -> google.protobuf.Timestamp
+	14, // 13: overlayd.state.v1.Command.bootstrap:type_name -> overlayd.state.v1.Bootstrap
+	15, // 14: overlayd.state.v1.Command.add_node:type_name -> overlayd.state.v1.AddNode
+	16, // 15: overlayd.state.v1.Command.update_node:type_name -> overlayd.state.v1.UpdateNode
+	17, // 16: overlayd.state.v1.Command.remove_node:type_name -> overlayd.state.v1.RemoveNode
+	18, // 17: overlayd.state.v1.Command.create_network:type_name -> overlayd.state.v1.CreateNetwork
+	20, // 18: overlayd.state.v1.Command.remove_network:type_name -> overlayd.state.v1.RemoveNetwork
+	21, // 19: overlayd.state.v1.Command.add_endpoint:type_name -> overlayd.state.v1.AddEndpoint
+	28, // 20: overlayd.state.v1.Command.confirm_endpoint:type_name -> overlayd.state.v1.ConfirmEndpoint
+	29, // 21: overlayd.state.v1.Command.move_endpoint:type_name -> overlayd.state.v1.MoveEndpoint
+	30, // 22: overlayd.state.v1.Command.remove_endpoint:type_name -> overlayd.state.v1.RemoveEndpoint
+	31, // 23: overlayd.state.v1.Command.collect_leases:type_name -> overlayd.state.v1.CollectLeases
+	32, // 24: overlayd.state.v1.Command.set_secrets:type_name -> overlayd.state.v1.SetSecrets
+	33, // 25: overlayd.state.v1.Command.raise_rules:type_name -> overlayd.state.v1.RaiseRules
+	22, // 26: overlayd.state.v1.Command.update_endpoint:type_name -> overlayd.state.v1.UpdateEndpoint
+	19, // 27: overlayd.state.v1.Command.update_network:type_name -> overlayd.state.v1.UpdateNetwork
+	23, // 28: overlayd.state.v1.Command.set_service:type_name -> overlayd.state.v1.SetService
+	5,  // 29: overlayd.state.v1.Bootstrap.node:type_name -> overlayd.state.v1.Node
+	10, // 30: overlayd.state.v1.Bootstrap.secrets:type_name -> overlayd.state.v1.Secrets
+	5,  // 31: overlayd.state.v1.AddNode.node:type_name -> overlayd.state.v1.Node
+	0,  // 32: overlayd.state.v1.UpdateNode.role:type_name -> overlayd.state.v1.Role
+	1,  // 33: overlayd.state.v1.UpdateNode.availability:type_name -> overlayd.state.v1.Availability
+	4,  // 34: overlayd.state.v1.CreateNetwork.docker:type_name -> overlayd.state.v1.DockerNetwork
+	45, // 35: overlayd.state.v1.AddEndpoint.lease_end:type_name -> google.protobuf.Timestamp
+	27, // 36: overlayd.state.v1.UpdateEndpoint.aliases:type_name -> overlayd.state.v1.Aliases
+	25, // 37: overlayd.state.v1.UpdateEndpoint.allow_addresses:type_name -> overlayd.state.v1.Addresses
+	24, // 38: overlayd.state.v1.UpdateEndpoint.allow_macs:type_name -> overlayd.state.v1.MACs
+	26, // 39: overlayd.state.v1.UpdateEndpoint.taken:type_name -> overlayd.state.v1.Taken
+	7,  // 40: overlayd.state.v1.UpdateEndpoint.container:type_name -> overlayd.state.v1.Container
+	8,  // 41: overlayd.state.v1.SetService.service:type_name -> overlayd.state.v1.Service
+	10, // 42: overlayd.state.v1.SetSecrets.secrets:type_name -> overlayd.state.v1.Secrets
+	35, // 43: overlayd.state.v1.Result.error:type_name -> overlayd.state.v1.Error
+	5,  // 44: overlayd.state.v1.Result.node:type_name -> overlayd.state.v1.Node
+	3,  // 45: overlayd.state.v1.Result.network:type_name -> overlayd.state.v1.Network
+	6,  // 46: overlayd.state.v1.Result.endpoint:type_name -> overlayd.state.v1.Endpoint
+	2,  // 47: overlayd.state.v1.Error.kind:type_name -> overlayd.state.v1.Error.Kind
+	3,  // 48: overlayd.state.v1.Delta.network:type_name -> overlayd.state.v1.Network
+	5,  // 49: overlayd.state.v1.Delta.node:type_name -> overlayd.state.v1.Node
+	6,  // 50: overlayd.state.v1.Delta.endpoint:type_name -> overlayd.state.v1.Endpoint
+	36, // 51: overlayd.state.v1.Batch.deltas:type_name -> overlayd.state.v1.Delta
+	40, // 52: overlayd.state.v1.Snapshot.header:type_name -> overlayd.state.v1.SnapshotHeader
+	3,  // 53: overlayd.state.v1.Snapshot.network:type_name -> overlayd.state.v1.Network
+	5,  // 54: overlayd.state.v1.Snapshot.node:type_name -> overlayd.state.v1.Node
+	6,  // 55: overlayd.state.v1.Snapshot.endpoint:type_name -> overlayd.state.v1.Endpoint
+	10, // 56: overlayd.state.v1.Snapshot.secrets:type_name -> overlayd.state.v1.Secrets
+	44, // 57: overlayd.state.v1.Snapshot.request:type_name -> overlayd.state.v1.AppliedRequest
+	43, // 58: overlayd.state.v1.Snapshot.trailer:type_name -> overlayd.state.v1.SnapshotTrailer
+	41, // 59: overlayd.state.v1.Snapshot.cursors:type_name -> overlayd.state.v1.Cursors
+	42, // 60: overlayd.state.v1.Snapshot.pool:type_name -> overlayd.state.v1.Pool
+	34, // 61: overlayd.state.v1.AppliedRequest.result:type_name -> overlayd.state.v1.Result
+	46, // 62: overlayd.state.v1.since:extendee -> google.protobuf.FieldOptions
+	63, // [63:63] is the sub-list for method output_type
+	63, // [63:63] is the sub-list for method input_type
+	63, // [63:63] is the sub-list for extension type_name
+	62, // [62:63] is the sub-list for extension extendee
+	0,  // [0:62] is the sub-list for field type_name
 }
 
 func init() { file_overlayd_state_v1_state_proto_init() }
@@ -3618,7 +4122,7 @@ func file_overlayd_state_v1_state_proto_init() {
 	if File_overlayd_state_v1_state_proto != nil {
 		return
 	}
-	file_overlayd_state_v1_state_proto_msgTypes[6].OneofWrappers = []any{
+	file_overlayd_state_v1_state_proto_msgTypes[10].OneofWrappers = []any{
 		(*Command_Bootstrap)(nil),
 		(*Command_AddNode)(nil),
 		(*Command_UpdateNode)(nil),
@@ -3634,10 +4138,11 @@ func file_overlayd_state_v1_state_proto_init() {
 		(*Command_RaiseRules)(nil),
 		(*Command_UpdateEndpoint)(nil),
 		(*Command_UpdateNetwork)(nil),
+		(*Command_SetService)(nil),
 	}
-	file_overlayd_state_v1_state_proto_msgTypes[12].OneofWrappers = []any{}
-	file_overlayd_state_v1_state_proto_msgTypes[15].OneofWrappers = []any{}
-	file_overlayd_state_v1_state_proto_msgTypes[31].OneofWrappers = []any{
+	file_overlayd_state_v1_state_proto_msgTypes[16].OneofWrappers = []any{}
+	file_overlayd_state_v1_state_proto_msgTypes[19].OneofWrappers = []any{}
+	file_overlayd_state_v1_state_proto_msgTypes[36].OneofWrappers = []any{
 		(*Snapshot_Header)(nil),
 		(*Snapshot_Network)(nil),
 		(*Snapshot_Node)(nil),
@@ -3654,7 +4159,7 @@ func file_overlayd_state_v1_state_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_overlayd_state_v1_state_proto_rawDesc), len(file_overlayd_state_v1_state_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   37,
+			NumMessages:   42,
 			NumExtensions: 1,
 			NumServices:   0,
 		},

@@ -1,0 +1,109 @@
+package state
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+	"unique"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
+)
+
+// Limits of a container and of a service.
+const (
+	maxText     = 255 // bytes of a name or ID from Docker
+	maxPorts    = 4096
+	maxDraining = 1024
+)
+
+// workload is the Container or the Service of an endpoint, in wire form, so that records stay comparable. The zero value is none.
+type workload unique.Handle[string]
+
+func newWorkload(m *statev1.Endpoint) workload {
+	b, _ := proto.MarshalOptions{Deterministic: true}.Marshal(m) // its strings are checked
+	return workload(unique.Make(string(b)))
+}
+
+func (w workload) get() (*statev1.Container, *statev1.Service) {
+	if w == (workload{}) {
+		return nil, nil
+	}
+	var m statev1.Endpoint
+	_ = proto.Unmarshal([]byte(unique.Handle[string](w).Value()), &m) // newWorkload wrote it
+	return m.Container, m.Service
+}
+
+func (f form) workload(w workload) form {
+	c, s := w.get()
+	if c != nil {
+		f = f.text("container").text(c.Name).text(c.Task).texts(c.Services).text(yes(c.Unready))
+	}
+	if s != nil {
+		f = f.text("service").text(s.Swarm).texts(s.Aliases).texts(s.Draining)
+		for _, p := range s.Ports {
+			f = f.number(uint64(p.Protocol)).number(uint64(p.Published)).number(uint64(p.Target))
+		}
+	}
+	return f
+}
+
+// parseWorkload reads the Container or Service of a stored endpoint.
+func (e *endpoint) parseWorkload(m *statev1.Endpoint) (bad *refusal) {
+	if m.Service == nil {
+		e.workload, bad = parseContainer(m.Container)
+		return bad.under("container")
+	}
+	if m.Node != "" || m.Name != "" || m.Container != nil || m.Host || m.Spare || m.LeaseEnd != nil || len(m.Aliases) > 0 {
+		return invalid("service", "a service has no node, container, lease or other name")
+	}
+	return e.parseService(m.Service).under("service")
+}
+
+func parseContainer(m *statev1.Container) (workload, *refusal) {
+	if m.GetName() == "" {
+		return workload{}, nil
+	}
+	services, bad := parseAliases("services", m.Services)
+	if bad := cmp.Or(bad, checkDockerName("name", m.Name), checkDockerName("task", m.Task)); bad != nil {
+		return workload{}, bad
+	}
+	return newWorkload(&statev1.Endpoint{Container: &statev1.Container{Name: m.Name, Task: m.Task, Services: services.list(), Unready: m.Unready}}), nil
+}
+
+func (e *endpoint) parseService(m *statev1.Service) *refusal {
+	if !IsAlias(m.GetName()) {
+		return noAlias("name", m.GetName())
+	}
+	if len(m.Ports) > maxPorts {
+		return invalid("ports", "%d ports are too many: publish at most %d for a service", len(m.Ports), maxPorts)
+	}
+	if len(m.Draining) > maxDraining {
+		return invalid("draining", "%d tasks are too many: give at most %d", len(m.Draining), maxDraining)
+	}
+	further, bad := parseAliases("aliases", m.Aliases)
+	if bad := cmp.Or(bad, checkDockerName("swarm", m.Swarm), checkDockerName("draining", m.Draining...)); bad != nil {
+		return bad
+	}
+	s := &statev1.Service{Name: m.Name, Swarm: m.Swarm, Aliases: further.list(), Draining: slices.Sorted(slices.Values(m.Draining))}
+	for i, p := range m.Ports {
+		const tcp, udp, lastPort = 6, 17, 65535
+		if p.GetProtocol() != tcp && p.GetProtocol() != udp || min(p.Published, p.Target) == 0 || max(p.Published, p.Target) > lastPort {
+			return invalid(element("ports", i), "it is no TCP or UDP port: give protocol 6 or 17, and ports from 1 to %d", lastPort)
+		}
+		s.Ports = append(s.Ports, &statev1.ServicePort{Protocol: p.Protocol, Published: p.Published, Target: p.Target})
+	}
+	e.name, e.workload = servicePrefix+s.Name, newWorkload(&statev1.Endpoint{Service: s})
+	return nil
+}
+
+// checkDockerName checks names and IDs from Docker, which may be empty.
+func checkDockerName(field string, all ...string) *refusal {
+	for _, s := range all {
+		if len(s) > maxText || strings.Trim(s, nameBytes+"ABCDEFGHIJKLMNOPQRSTUVWXYZ_.") != "" {
+			return invalid(field, "%s is not usable as a name: use at most %d letters, digits, hyphens, underscores and dots", show(s), maxText)
+		}
+	}
+	return nil
+}
