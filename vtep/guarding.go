@@ -7,8 +7,8 @@ import (
 
 	"github.com/overlayd/overlayd/dataplane/addr"
 	"github.com/overlayd/overlayd/dataplane/forward"
+	"github.com/overlayd/overlayd/internal/nft"
 	"github.com/overlayd/overlayd/vtep/guard"
-	"github.com/overlayd/overlayd/vtep/internal/nft"
 	"github.com/overlayd/overlayd/vtep/link"
 	"github.com/overlayd/overlayd/vtep/nat"
 )

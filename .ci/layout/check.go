@@ -81,7 +81,7 @@ func (t *tree) checkArrows(s *source) {
 			continue
 		}
 		to, ok := t.local(i.path)
-		if !ok || slices.Contains(may, top(to)) {
+		if !ok || slices.Contains(may, top(to)) || from == "internal" && to == namespaceTests {
 			continue
 		}
 		t.report(s, i.line, "%s must not import %s (%s); %s", from, top(to), i.path, arrowAdvice(from, top(to)))

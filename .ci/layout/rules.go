@@ -13,6 +13,9 @@ var layers = map[string][]string{
 	".ci":          {},                                                                // runs on a tree that does not compile
 }
 
+// namespaceTests makes network namespaces for tests. Those of internal need it too, and its released path cannot change.
+const namespaceTests = "vtep/link/linktest"
+
 // dataplaneOrder is the order of packages inside dataplane: a package imports only those on a
 // lower step. Packages on the same step do not know each other.
 var dataplaneOrder = map[string]int{

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"maps"
 	"net/netip"
 	"slices"
 	"sync"
@@ -47,6 +48,7 @@ type Host struct {
 	port      uint16            // and their port
 	last      map[string]uint64 // loss counters at the last check, by kind; nil before the first
 	lost      map[string]loss   // the latest loss of each kind
+	docker    string            // the bridge of ClampDocker
 	twins     []twin            // as of the last check
 }
 
@@ -82,6 +84,20 @@ func (h *Host) clamp() {
 		h.health.Set(cannotClamp, "", h.table.Set(mssPart, clamp(h.cfg.Clamp)), "bridges", h.cfg.Clamp)
 	} else if err := h.table.Remove(mssPart); err != nil {
 		h.cfg.Log.Debug("cannot remove the nftables rules for the MSS", "error", err)
+	}
+}
+
+// ClampDocker clamps the MSS on the bridge by which Docker's containers leave the host, whatever Config.Clamp has. The rules
+// stay when the process ends. After a failure, Status shows the bridge as not clamped, and the next call tries again.
+func (h *Host) ClampDocker(bridge string) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.docker == bridge {
+		return
+	}
+	err := h.table.Set(dockerPart, clamp([]string{bridge}))
+	if h.health.Set(cannotClamp, dockerPart, err, "bridges", bridge); err == nil {
+		h.docker = bridge
 	}
 }
 
@@ -171,6 +187,14 @@ func (h *Host) Status() Status {
 		})
 	} else if clamped = h.cfg.Clamp; len(clamped) > 0 {
 		counts, _ = h.table.Counts(mssPart)
+	}
+	h.mu.Lock()
+	docker := h.docker
+	h.mu.Unlock()
+	if docker != "" {
+		all, _ := h.table.Counts(dockerPart)
+		maps.Copy(all, counts)
+		clamped, counts = append(slices.Clip(clamped), docker), all
 	}
 	for _, f := range out.Findings {
 		out.Problems = append(out.Problems, f.String())

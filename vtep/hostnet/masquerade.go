@@ -8,7 +8,7 @@ import (
 	"github.com/google/nftables/expr"
 	"github.com/google/nftables/xt"
 
-	"github.com/overlayd/overlayd/vtep/internal/nft"
+	"github.com/overlayd/overlayd/internal/nft"
 )
 
 // ownNAT is the table of package nat. It chooses all ports at random, and may have thousands of chains.

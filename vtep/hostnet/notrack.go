@@ -10,8 +10,8 @@ import (
 	"github.com/google/nftables/expr"
 	"golang.org/x/sys/unix"
 
+	"github.com/overlayd/overlayd/internal/nft"
 	"github.com/overlayd/overlayd/vtep/hostrules"
-	"github.com/overlayd/overlayd/vtep/internal/nft"
 )
 
 // VXLAN should bypass conntrack: each flow would take an entry that never sees a reply, and a full table would drop

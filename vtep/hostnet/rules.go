@@ -6,14 +6,15 @@ import (
 	"github.com/google/nftables"
 	"github.com/google/nftables/expr"
 
+	"github.com/overlayd/overlayd/internal/nft"
 	"github.com/overlayd/overlayd/vtep/hostrules"
-	"github.com/overlayd/overlayd/vtep/internal/nft"
 )
 
 // The parts of the table.
 const (
-	mssPart   = "mss"
-	vxlanPart = "vxlan"
+	mssPart    = "mss"
+	dockerPart = "docker"
+	vxlanPart  = "vxlan"
 )
 
 // matches reports whether a device matches a name, which may end in *.

@@ -6,5 +6,5 @@
 //
 // Any goroutine may use a Table. Table.Run restores what other programs remove, and the goroutine "nftables watch" wakes it.
 // Functions act in the network namespace of the process. The package imports internal/health, internal/loop and
-// vtep/internal/nft of this module, and nothing else. Linux only.
+// internal/nft of this module, and nothing else. Linux only.
 package hostrules

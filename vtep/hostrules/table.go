@@ -16,7 +16,7 @@ import (
 
 	"github.com/overlayd/overlayd/internal/health"
 	"github.com/overlayd/overlayd/internal/loop"
-	"github.com/overlayd/overlayd/vtep/internal/nft"
+	"github.com/overlayd/overlayd/internal/nft"
 )
 
 // TableName is the name of the table, of the family inet.

@@ -10,7 +10,7 @@ import (
 	"github.com/google/nftables/expr"
 	"golang.org/x/sys/unix"
 
-	"github.com/overlayd/overlayd/vtep/internal/nft"
+	"github.com/overlayd/overlayd/internal/nft"
 )
 
 // Protocol returns the IP protocol number of the port.
@@ -78,14 +78,14 @@ func (n *Network) addDNATRules(r *nft.Rules) {
 			where = nft.Not(within(nft.Destination, netip.PrefixFrom(netip.IPv6Loopback(), 128)))
 		}
 		add := func(port ...expr.Any) {
-			r.Add("published", nft.OfFamily(t.container), where, nft.Protocol(t.protocol), port, dnat(t.container))
+			r.Add("published", nft.OfFamily(t.container), where, nft.Protocol(t.protocol), port, nft.DNAT(t.container))
 		}
 		pairs := ports[t]
 		slices.SortStableFunc(pairs, func(a, b portPair) int { return cmp.Compare(a.host, b.host) })
 		pairs = slices.CompactFunc(pairs, func(a, b portPair) bool { return a.host == b.host })
 		if len(pairs) <= fewPorts {
 			for _, p := range pairs {
-				add(append(nft.DestinationPort().Is(nft.U16(p.host)...), &expr.Immediate{Register: portRegister, Data: nft.U16(p.container)})...)
+				add(append(nft.DestinationPort().Is(nft.U16(p.host)...), nft.LoadPort(p.container)...)...)
 			}
 			continue
 		}
@@ -94,19 +94,7 @@ func (n *Network) addDNATRules(r *nft.Rules) {
 			for i, p := range some {
 				elements[i] = nftables.SetElement{Key: nft.U16(p.host), Val: nft.U16(p.container)}
 			}
-			add(nft.DestinationPort().Load(), nft.Map(nftables.TypeInetService, portRegister, elements))
+			add(nft.DestinationPort().Load(), nft.Map(nftables.TypeInetService, nft.PortRegister, elements))
 		}
-	}
-}
-
-// portRegister holds the container's port for dnat.
-const portRegister = 2
-
-// dnat is the statement "dnat to ADDRESS:PORT".
-func dnat(a netip.Addr) []expr.Any {
-	family, _ := nft.Family(a)
-	return []expr.Any{
-		&expr.Immediate{Register: 1, Data: a.AsSlice()},
-		&expr.NAT{Type: expr.NATTypeDestNAT, Family: uint32(family), RegAddrMin: 1, RegProtoMin: portRegister, Specified: true},
 	}
 }

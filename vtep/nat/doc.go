@@ -17,5 +17,5 @@
 //
 // Functions act on the network namespace of the calling thread, which the caller has locked or which is that of the
 // process. Any goroutine may call them, one at a time for each namespace. A Keeper with Changed has the goroutine
-// "nftables watch". The package imports dataplane, internal/printable and vtep/internal/nft of this module. Linux only.
+// "nftables watch". The package imports dataplane, internal/printable and internal/nft of this module. Linux only.
 package nat

@@ -12,7 +12,7 @@ import (
 	"github.com/google/nftables/userdata"
 	"golang.org/x/sys/unix"
 
-	"github.com/overlayd/overlayd/vtep/internal/nft"
+	"github.com/overlayd/overlayd/internal/nft"
 )
 
 // filter is a table of nftables or iptables.
@@ -213,7 +213,7 @@ func (p *Packet) value(x expr.Any) []byte {
 
 func (e *evaluation) mask(x *expr.Bitwise) register {
 	r := e.registers[x.SourceRegister]
-	if r.isConntrack(expr.CtKeySTATUS) && bytes.Equal(x.Mask, native(dstNAT)) { // the only bit that is known
+	if r.isConntrack(expr.CtKeySTATUS) && bytes.Equal(x.Mask, native(nft.StatusDNAT)) { // the only bit that is known
 		if r.data = native(0); e.dnat {
 			r.data = x.Mask
 		}

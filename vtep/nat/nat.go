@@ -10,7 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/overlayd/overlayd/dataplane/forward"
-	"github.com/overlayd/overlayd/vtep/internal/nft"
+	"github.com/overlayd/overlayd/internal/nft"
 )
 
 // DevicePrefix begins the name of each gateway interface. The VNI follows.

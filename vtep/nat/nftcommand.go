@@ -8,8 +8,8 @@ import (
 
 	"github.com/google/nftables"
 
+	"github.com/overlayd/overlayd/internal/nft"
 	"github.com/overlayd/overlayd/internal/printable"
-	"github.com/overlayd/overlayd/vtep/internal/nft"
 )
 
 // nftIdentifier matches the names of tables and chains that the syntax of nft can express. The kernel allows any bytes.

@@ -12,8 +12,8 @@ import (
 	"github.com/google/nftables/expr"
 	"golang.org/x/sys/unix"
 
+	"github.com/overlayd/overlayd/internal/nft"
 	"github.com/overlayd/overlayd/internal/printable"
-	"github.com/overlayd/overlayd/vtep/internal/nft"
 )
 
 // Obstacles lists the chains of other programs that drop packets which the host routes for containers, with remedies.

@@ -1,7 +1,6 @@
 package nat
 
 import (
-	"encoding/binary"
 	"net/netip"
 	"slices"
 
@@ -11,7 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/overlayd/overlayd/dataplane/forward"
-	"github.com/overlayd/overlayd/vtep/internal/nft"
+	"github.com/overlayd/overlayd/internal/nft"
 )
 
 // `overlayctl explain` prints the comment of a rule that drops a packet.
@@ -26,7 +25,6 @@ const (
 	fromNetwork, toNetwork, intoNetwork = "from_network", "to_network", "into_network"
 
 	loopbackClosed = "127.0.0.0/8 of this host is closed to containers"
-	dstNAT         = 1 << 5 // IPS_DST_NAT
 	dnsPort        = 53
 )
 
@@ -42,17 +40,12 @@ var (
 	accept, drop = nft.Verdict(expr.VerdictAccept), nft.Verdict(expr.VerdictDrop)
 	masquerade   = []expr.Any{&expr.Masq{FullyRandom: true}}
 
-	afterDNAT   = conntrackBits(expr.CtKeySTATUS, dstNAT)
-	established = conntrackBits(expr.CtKeySTATE, expr.CtStateBitESTABLISHED|expr.CtStateBitRELATED)
-	untracked   = conntrackBits(expr.CtKeySTATE, expr.CtStateBitINVALID|expr.CtStateBitUNTRACKED)
-	isReply     = nft.Equal(&expr.Ct{Key: expr.CtKeyDIRECTION, Register: 1}, []byte{1})
-	toHost      = nft.Equal(&expr.Fib{Register: 1, ResultADDRTYPE: true, FlagDADDR: true}, binary.NativeEndian.AppendUint32(nil, unix.RTN_LOCAL))
+	afterDNAT   = nft.AfterDNAT()
+	established = nft.ConntrackBits(expr.CtKeySTATE, expr.CtStateBitESTABLISHED|expr.CtStateBitRELATED)
+	untracked   = nft.ConntrackBits(expr.CtKeySTATE, expr.CtStateBitINVALID|expr.CtStateBitUNTRACKED)
+	isReply     = nft.IsReply()
+	toHost      = nft.ToLocal()
 )
-
-// conntrackBits matches if a value of conntrack has one of the bits.
-func conntrackBits(key expr.CtKey, mask uint32) []expr.Any {
-	return nft.Not(nft.Masked(&expr.Ct{Key: key, Register: 1}, binary.NativeEndian.AppendUint32(nil, mask), make([]byte, 4)))
-}
 
 func from(device string) []expr.Any { return nft.Device(expr.MetaKeyIIFNAME, device) }
 func to(device string) []expr.Any   { return nft.Device(expr.MetaKeyOIFNAME, device) }

@@ -7,7 +7,7 @@ import (
 	"github.com/google/nftables/expr"
 
 	"github.com/overlayd/overlayd/dataplane/forward"
-	"github.com/overlayd/overlayd/vtep/internal/nft"
+	"github.com/overlayd/overlayd/internal/nft"
 )
 
 // Packet is the first packet of a connection that the host routes.

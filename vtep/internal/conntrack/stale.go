@@ -9,6 +9,7 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
+	"github.com/overlayd/overlayd/internal/ctflow"
 	"github.com/overlayd/overlayd/vtep/nat"
 )
 
@@ -72,32 +73,32 @@ func newJudge(c changes, networks []nat.Network, local prefixes) *judge {
 	return j
 }
 
-func (j *judge) stale(f flow) bool {
-	from, to := f.original.src.Addr(), f.reply.src.Addr()
-	if keepsPorts(f.original.protocol) && (j.gone[from] || j.gone[to] || j.wrongDNAT(f)) {
+func (j *judge) stale(f ctflow.Flow) bool {
+	from, to := f.Original.Src.Addr(), f.Reply.Src.Addr()
+	if keepsPorts(f.Original.Protocol) && (j.gone[from] || j.gone[to] || j.wrongDNAT(f)) {
 		return true
 	}
 	if !j.gap || j.local.contain(from) || j.local.contain(to) {
 		return false
 	}
 	leaves, enters := j.subnets.contain(from), j.subnets.contain(to)
-	return leaves && !enters && f.reply.dst.Addr() == from || // it is not masqueraded
-		enters && !leaves && !f.dnat() // it came in while unpublished ports were open
+	return leaves && !enters && f.Reply.Dst.Addr() == from || // it is not masqueraded
+		enters && !leaves && !f.DNAT() // it came in while unpublished ports were open
 }
 
 // wrongDNAT reports whether a flow to a port of the host goes elsewhere than that port is published.
-func (j *judge) wrongDNAT(f flow) bool {
-	dst := f.original.dst.Addr()
-	p := port{f.original.protocol, f.original.dst.Port()}
+func (j *judge) wrongDNAT(f ctflow.Flow) bool {
+	dst := f.Original.Dst.Addr()
+	p := port{f.Original.Protocol, f.Original.Dst.Port()}
 	if !j.gap && !j.ports[p] || !j.local.contain(dst) {
 		return false
 	}
 	for _, m := range j.published[p] {
 		if m.to.Addr().Is4() == dst.Is4() && (!m.host.IsValid() || m.host.IsUnspecified() || m.host == dst) {
-			return f.reply.src != m.to
+			return f.Reply.Src != m.to
 		}
 	}
-	return f.dnat() && j.subnets.contain(f.reply.src.Addr()) // the DNAT of other programs, to other places, stays
+	return f.DNAT() && j.subnets.contain(f.Reply.Src.Addr()) // the DNAT of other programs, to other places, stays
 }
 
 // prefixes is a set whose lookups cost one step for each prefix length in it. The zero value is empty.

@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/overlayd/overlayd/internal/ctflow"
 	"github.com/overlayd/overlayd/internal/health"
 	"github.com/overlayd/overlayd/internal/loop"
 	"github.com/overlayd/overlayd/vtep/nat"
@@ -123,7 +124,7 @@ func (s *Sweeper) sweep(c changes, networks []nat.Network) error {
 	if err != nil {
 		return err
 	}
-	deleted, err := deleteFlows(newJudge(c, networks, local).stale)
+	deleted, err := ctflow.Delete(newJudge(c, networks, local).stale)
 	if deleted > 0 {
 		s.log.Debug("deleted conntrack entries that disagree with the NAT rules", "entries", deleted)
 	}

@@ -17,18 +17,18 @@ import (
 )
 
 // track puts an entry into the kernel's table: from, to, and both as the receiver sees them.
-func track(t *testing.T, protocol byte, ends ...string) flow {
+func track(t *testing.T, protocol byte, ends ...string) ctflow.Flow {
 	t.Helper()
 	at := func(i int) netip.AddrPort { return netip.MustParseAddrPort(ends[i]) }
-	f := flow{tuple{protocol, at(0), at(1)}, tuple{protocol, at(3), at(2)}}
-	as := func(t tuple) netlink.IPTuple {
-		return netlink.IPTuple{Protocol: protocol, SrcIP: t.src.Addr().AsSlice(), SrcPort: t.src.Port(), DstIP: t.dst.Addr().AsSlice(), DstPort: t.dst.Port()}
+	f := ctflow.Flow{Original: ctflow.Tuple{Protocol: protocol, Src: at(0), Dst: at(1)}, Reply: ctflow.Tuple{Protocol: protocol, Src: at(3), Dst: at(2)}}
+	as := func(t ctflow.Tuple) netlink.IPTuple {
+		return netlink.IPTuple{Protocol: protocol, SrcIP: t.Src.Addr().AsSlice(), SrcPort: t.Src.Port(), DstIP: t.Dst.Addr().AsSlice(), DstPort: t.Dst.Port()}
 	}
 	family := uint8(unix.AF_INET6)
 	if at(0).Addr().Is4() {
 		family = unix.AF_INET
 	}
-	entry := &netlink.ConntrackFlow{FamilyType: family, Forward: as(f.original), Reverse: as(f.reply), TimeOut: 600}
+	entry := &netlink.ConntrackFlow{FamilyType: family, Forward: as(f.Original), Reverse: as(f.Reply), TimeOut: 600}
 	linktest.Must(t, netlink.ConntrackCreate(netlink.ConntrackTable, netlink.InetFamily(family), entry))
 	return f
 }
@@ -55,17 +55,17 @@ func TestSweep(t *testing.T) {
 	n.Published = append(n.Published, nat.Published{UDP: true, Address: netip.MustParseAddr("192.0.2.1"), Port: 53, To: container, ToPort: 53})
 
 	const udp, tcp = unix.IPPROTO_UDP, unix.IPPROTO_TCP
-	plain := func(protocol byte, from, to string) flow { return track(t, protocol, from, to, from, to) }
-	var kept []flow
+	plain := func(protocol byte, from, to string) ctflow.Flow { return track(t, protocol, from, to, from, to) }
+	var kept []ctflow.Flow
 	s := NewSweeper(slog.New(slog.DiscardHandler))
 	defer s.Close()
-	update := func(what string, gap bool, sweeps int, stale ...flow) {
+	update := func(what string, gap bool, sweeps int, stale ...ctflow.Flow) {
 		t.Helper()
 		before := s.sweeps
 		s.Update([]nat.Network{n}, gap)
 		s.workers.Wait()
-		var left []flow
-		_, err := deleteFlows(func(f flow) bool { left = append(left, f); return false })
+		var left []ctflow.Flow
+		_, err := ctflow.Delete(func(f ctflow.Flow) bool { left = append(left, f); return false })
 		linktest.Must(t, err)
 		for _, f := range slices.Concat(kept, stale) {
 			if is := slices.Contains(left, f); is == slices.Contains(stale, f) {
@@ -75,11 +75,11 @@ func TestSweep(t *testing.T) {
 		if s.sweeps-before != sweeps {
 			t.Errorf("%s: %d dumps, want %d", what, s.sweeps-before, sweeps)
 		}
-		kept = slices.DeleteFunc(kept, func(f flow) bool { return slices.Contains(stale, f) })
+		kept = slices.DeleteFunc(kept, func(f ctflow.Flow) bool { return slices.Contains(stale, f) })
 	}
 	inbound := track(t, udp, "192.0.2.9:1", "192.0.2.1:5000", "192.0.2.9:1", "10.42.0.2:5000")
 	outbound := track(t, udp, "[fd42::2]:1", "[2001:db8::9]:7", "[2001:db8::1]:999", "[2001:db8::9]:7")
-	kept = []flow{
+	kept = []ctflow.Flow{
 		inbound, outbound,
 		track(t, tcp, "10.42.0.2:1", "192.0.2.9:80", "192.0.2.1:999", "192.0.2.9:80"),
 		track(t, udp, "192.0.2.9:1", "192.0.2.1:7000", "192.0.2.9:1", "172.17.0.2:7000"), // Docker's
@@ -89,8 +89,8 @@ func TestSweep(t *testing.T) {
 		plain(tcp, "10.42.0.2:1", "192.0.2.1:22"),                                        // container to host
 		plain(tcp, "10.42.0.254:1", "10.42.0.2:8080"),                                    // host to container
 	}
-	duringGap := func() []flow {
-		return []flow{
+	duringGap := func() []ctflow.Flow {
+		return []ctflow.Flow{
 			plain(udp, "192.0.2.9:2", "192.0.2.1:5999"), plain(udp, "[2001:db8::9]:2", "[2001:db8::1]:5000"), plain(udp, "127.0.0.1:2", "127.0.0.9:5000"),
 			plain(udp, "10.42.0.2:2", "192.0.2.9:7"), plain(tcp, "[fd42::2]:2", "[2001:db8::9]:80"), plain(tcp, "192.0.2.9:2", "10.42.0.2:22"),
 			track(t, udp, "192.0.2.9:2", "192.0.2.1:8000", "192.0.2.9:2", "10.42.0.7:8000"), // unpublished while no daemon ran
@@ -105,9 +105,4 @@ func TestSweep(t *testing.T) {
 	update("publish", false, 1, plain(udp, "192.0.2.9:3", "192.0.2.1:9000"))
 	n.Containers, n.Published = nil, nil
 	update("detach", false, 1, outbound)
-}
-
-func FuzzParse(f *testing.F) {
-	f.Add([]byte{2, 0, 0, 0, 16, 0, 1, 0x80, 12, 0, 1, 0x80, 8, 0, 1, 0, 192, 0, 2, 1})
-	f.Fuzz(func(_ *testing.T, message []byte) { parse(message) })
 }

@@ -12,7 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/overlayd/overlayd/dataplane/addr"
-	"github.com/overlayd/overlayd/vtep/internal/nft"
+	"github.com/overlayd/overlayd/internal/nft"
 )
 
 // Redirect describes where the packets for the gateway go.

@@ -81,7 +81,7 @@ func ListenDNS(store *fdstore.Store, sandbox *link.Sandbox, vni addr.VNI, log *s
 	if err == nil && udp == nil {
 		udp, tcp, err = sandbox.Listen(dnsPort)
 	}
-	if err != nil || store == nil {
+	if err != nil {
 		return udp, tcp, err
 	}
 	if raw, err := udp.(syscall.Conn).SyscallConn(); err == nil {

@@ -37,10 +37,10 @@ func BaseChain(name string, kind nftables.ChainType, hook *nftables.ChainHook, p
 	return nftables.Chain{Name: name, Type: kind, Hooknum: hook, Priority: priority, Policy: new(nftables.ChainPolicyAccept)}
 }
 
-// Set is a named set or verdict map.
+// Set is a named set or map.
 type Set struct {
 	nftables.Set // without Table and ID
-	// Elements maps each key to the chain that it jumps to, or to "" in a plain set. nil = rules fill the set.
+	// Elements maps each key to its value, to the chain that it jumps to, or to "" in a plain set. nil = rules fill the set.
 	Elements map[string]string
 }
 

@@ -157,3 +157,39 @@ func ClampMSS() []expr.Any {
 		&expr.Exthdr{SourceRegister: 1, Type: kind, Offset: offset, Len: size, Op: expr.ExthdrOpTcpopt},
 	}
 }
+
+// ConntrackBits matches if a value of conntrack has one of the bits.
+func ConntrackBits(key expr.CtKey, mask uint32) []expr.Any {
+	return Not(Masked(&expr.Ct{Key: key, Register: 1}, binary.NativeEndian.AppendUint32(nil, mask), make([]byte, 4)))
+}
+
+// StatusDNAT is IPS_DST_NAT, a bit of conntrack's status.
+const StatusDNAT = 1 << 5
+
+// AfterDNAT is "ct status dnat".
+func AfterDNAT() []expr.Any { return ConntrackBits(expr.CtKeySTATUS, StatusDNAT) }
+
+// IsReply is "ct direction reply".
+func IsReply() []expr.Any { return Equal(&expr.Ct{Key: expr.CtKeyDIRECTION, Register: 1}, []byte{1}) }
+
+// ToLocal is "fib daddr type local".
+func ToLocal() []expr.Any {
+	return Equal(&expr.Fib{Register: 1, ResultADDRTYPE: true, FlagDADDR: true}, binary.NativeEndian.AppendUint32(nil, unix.RTN_LOCAL))
+}
+
+// PortRegister holds the port for DNAT.
+const PortRegister = 2
+
+// LoadPort loads PortRegister.
+func LoadPort(port uint16) []expr.Any {
+	return []expr.Any{&expr.Immediate{Register: PortRegister, Data: U16(port)}}
+}
+
+// DNAT is the statement "dnat to ADDRESS:PORT".
+func DNAT(a netip.Addr) []expr.Any {
+	family, _ := Family(a)
+	return []expr.Any{
+		&expr.Immediate{Register: 1, Data: a.AsSlice()},
+		&expr.NAT{Type: expr.NATTypeDestNAT, Family: uint32(family), RegAddrMin: 1, RegProtoMin: PortRegister, Specified: true},
+	}
+}

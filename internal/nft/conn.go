@@ -89,13 +89,8 @@ func (c *Conn) request(t *nftables.Table, kind, flags uint16, each func(attrs), 
 	if err != nil {
 		return false, err
 	}
-	m := make([]byte, unix.SizeofNlMsghdr+nfgenmsgLen)
-	binary.NativeEndian.PutUint32(m, uint32(len(m)+len(data)))
-	binary.NativeEndian.PutUint16(m[4:], unix.NFNL_SUBSYS_NFTABLES<<8|kind)
-	binary.NativeEndian.PutUint16(m[6:], unix.NLM_F_REQUEST|flags)
-	m[unix.SizeofNlMsghdr] = byte(t.Family)
 	closed := c.raw.Control(func(fd uintptr) {
-		if _, err = unix.Write(int(fd), append(m, data...)); err != nil {
+		if _, err = unix.Write(int(fd), message(unix.NFNL_SUBSYS_NFTABLES<<8|kind, flags, t.Family, data)); err != nil {
 			return
 		}
 		err = receive(fd, func(h syscall.NlMsghdr, a attrs) {
@@ -110,6 +105,15 @@ func (c *Conn) request(t *nftables.Table, kind, flags uint16, each func(attrs), 
 		err = fmt.Errorf("%w: %w", unix.EOPNOTSUPP, err)
 	}
 	return false, fmt.Errorf("reading the table %s %s of nftables: %w", FamilyName(t.Family), t.Name, err)
+}
+
+// message encodes a request. Only the messages around a batch use the subsystem in the netfilter header.
+func message(kind, flags uint16, family nftables.TableFamily, data []byte) []byte {
+	m := make([]byte, unix.SizeofNlMsghdr)
+	binary.NativeEndian.PutUint32(m, uint32(len(m)+nfgenmsgLen+len(data)))
+	binary.NativeEndian.PutUint16(m[4:], kind)
+	binary.NativeEndian.PutUint16(m[6:], unix.NLM_F_REQUEST|flags)
+	return append(append(m, byte(family), unix.NFNETLINK_V0, 0, unix.NFNL_SUBSYS_NFTABLES), data...)
 }
 
 // dump lists objects. A list has gaps and repeats if any table changes meanwhile, so dump may call each twice for an object.

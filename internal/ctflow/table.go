@@ -1,4 +1,4 @@
-package conntrack
+package ctflow
 
 import (
 	"encoding/binary"
@@ -12,23 +12,26 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// tuple is one direction of a flow.
-type tuple struct {
-	protocol byte
-	src, dst netip.AddrPort
+// Tuple is one direction of a flow.
+type Tuple struct {
+	Protocol byte
+	Src, Dst netip.AddrPort
 }
 
-// flow is a conntrack entry.
-type flow struct{ original, reply tuple }
+// Flow is a conntrack entry.
+type Flow struct {
+	Original, Reply Tuple
+	Replied         bool // a packet came back
+}
 
-// dnat reports whether the flow goes elsewhere than it was sent.
-func (f flow) dnat() bool { return f.reply.src != f.original.dst }
+// DNAT reports whether the flow goes elsewhere than it was sent.
+func (f Flow) DNAT() bool { return f.Reply.Src != f.Original.Dst }
 
 const nfgenmsgLen = 4
 
-// deleteFlows dumps the table once, for both families, and deletes the flows for which stale is true. It holds only those in
+// Delete dumps the table once, for both families, and deletes the flows for which stale is true. It holds only those in
 // memory. netlink.ConntrackDeleteFilters would hold and decode all of the table, once for each family.
-func deleteFlows(stale func(flow) bool) (deleted int, err error) {
+func Delete(stale func(Flow) bool) (deleted int, err error) {
 	var doomed [][]byte
 	err = request(nl.IPCTNL_MSG_CT_GET, unix.NLM_F_DUMP, []byte{unix.AF_UNSPEC, unix.NFNETLINK_V0, 0, 0}).
 		ExecuteIter(unix.NETLINK_NETFILTER, 0, func(message []byte) bool {
@@ -59,7 +62,7 @@ func request(kind, flags int, data []byte) *nl.NetlinkRequest {
 }
 
 // parse reads the two tuples of a ctnetlink message.
-func parse(message []byte) (f flow, ok bool) {
+func parse(message []byte) (f Flow, ok bool) {
 	d, err := netlink.NewAttributeDecoder(message[min(nfgenmsgLen, len(message)):])
 	if err != nil {
 		return f, false
@@ -68,15 +71,18 @@ func parse(message []byte) (f flow, ok bool) {
 	for d.Next() {
 		switch d.Type() {
 		case nl.CTA_TUPLE_ORIG:
-			d.Nested(f.original.parse)
+			d.Nested(f.Original.parse)
+		case nl.CTA_STATUS:
+			const seenReply = 1 << 1 // IPS_SEEN_REPLY
+			f.Replied = d.Uint32()&seenReply != 0
 		case nl.CTA_TUPLE_REPLY:
-			d.Nested(f.reply.parse)
+			d.Nested(f.Reply.parse)
 		}
 	}
-	return f, d.Err() == nil && f.original.src.IsValid() && f.reply.src.IsValid()
+	return f, d.Err() == nil && f.Original.Src.IsValid() && f.Reply.Src.IsValid()
 }
 
-func (t *tuple) parse(d *netlink.AttributeDecoder) error {
+func (t *Tuple) parse(d *netlink.AttributeDecoder) error {
 	var src, dst netip.Addr
 	var srcPort, dstPort uint16
 	for d.Next() {
@@ -92,7 +98,7 @@ func (t *tuple) parse(d *netlink.AttributeDecoder) error {
 				case [2]uint16{nl.CTA_TUPLE_IP, nl.CTA_IP_V4_DST}, [2]uint16{nl.CTA_TUPLE_IP, nl.CTA_IP_V6_DST}:
 					dst, _ = netip.AddrFromSlice(d.Bytes())
 				case [2]uint16{nl.CTA_TUPLE_PROTO, nl.CTA_PROTO_NUM}:
-					t.protocol = d.Uint8()
+					t.Protocol = d.Uint8()
 				case [2]uint16{nl.CTA_TUPLE_PROTO, nl.CTA_PROTO_SRC_PORT}:
 					srcPort = d.Uint16()
 				case [2]uint16{nl.CTA_TUPLE_PROTO, nl.CTA_PROTO_DST_PORT}:
@@ -102,6 +108,6 @@ func (t *tuple) parse(d *netlink.AttributeDecoder) error {
 			return nil
 		})
 	}
-	t.src, t.dst = netip.AddrPortFrom(src, srcPort), netip.AddrPortFrom(dst, dstPort)
+	t.Src, t.Dst = netip.AddrPortFrom(src, srcPort), netip.AddrPortFrom(dst, dstPort)
 	return nil
 }

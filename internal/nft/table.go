@@ -23,6 +23,7 @@ type Table struct {
 	watcher    *Watcher // nil = every transaction of another socket invalidates known
 	generation uint64   // of the namespace when known was right; unused with a watcher
 	reread     bool
+	owned      bool // see Own
 }
 
 // Open connects to a table, which need not exist.
@@ -147,7 +148,9 @@ func (t *Table) apply(want *Ruleset, replace bool) (Change, error) {
 
 // commit sends the messages that steps queue as one transaction.
 func (t *Table) commit(steps ...func()) error {
-	t.conn.AddTable(t.id) // which changes nothing if it exists
+	if !t.owned { // the library would clear that flag
+		t.conn.AddTable(t.id) // which changes nothing if it exists
+	}
 	for _, step := range steps {
 		step()
 	}

@@ -237,7 +237,9 @@ func (tx *transaction) elements(phase int, send func(*nftables.Set, []nftables.S
 	for key, chain := range of {
 		if theirs, ok := other[key]; !ok || theirs != chain {
 			e := nftables.SetElement{Key: []byte(key)}
-			if s.IsMap && phase == addReferences {
+			if s.IsMap && phase == addReferences && s.DataType != nftables.TypeVerdict {
+				e.Val = []byte(chain)
+			} else if s.IsMap && phase == addReferences {
 				e.VerdictData = &expr.Verdict{Kind: expr.VerdictJump, Chain: chain}
 			}
 			all = append(all, e)
