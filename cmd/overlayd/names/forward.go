@@ -10,8 +10,8 @@ import (
 	"net/netip"
 	"os"
 	"slices"
-	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/miekg/dns"
@@ -24,14 +24,14 @@ const ResolvConf = "/etc/resolv.conf"
 
 const (
 	// forwardTime is less than the 5 s after which the C library asks again.
-	forwardTime = 4500 * time.Millisecond
-	// tryTime is how long one resolver has for an answer before the next is asked.
+	forwardTime = 4900 * time.Millisecond
+	// tryTime is the time after which the next resolver is asked too.
 	tryTime = 1500 * time.Millisecond
 	// shunTime is how long a resolver that did not answer is asked last.
 	shunTime = 30 * time.Second
 	// maxEach and maxAll bound how many questions are under way, of one container and altogether.
-	maxEach = 64
-	maxAll  = 1024
+	maxEach = 2048 // a thousand names, for A and AAAA
+	maxAll  = 8192
 	// safeSize is what a UDP answer may have without being cut into fragments on any path.
 	safeSize = 1232
 )
@@ -39,11 +39,16 @@ const (
 // errBusy is the answer to a container that asks for more than it has a share in.
 var errBusy = errors.New("too many questions are under way")
 
+// errOvertaken is noted of a resolver when one that was asked later answers first.
+var errOvertaken = errors.New("another resolver was faster")
+
 // Forwarder asks the resolvers of the host. Make one with NewForwarder.
 type Forwarder struct {
 	file   string
 	own    func(netip.Addr) bool
 	health *health.Tracker
+
+	refused struct{ busy, internal, unanswered atomic.Uint64 }
 
 	mu     sync.Mutex
 	stamp  os.FileInfo // of the file when it was read; nil: it could not be
@@ -94,24 +99,30 @@ func (f *Forwarder) Search() []string {
 // Problem says what keeps the resolvers of the host from answering, for people; "" if nothing is known.
 func (f *Forwarder) Problem() string { return f.health.Text(resolverSilent, "") }
 
-// begin counts a question of a container, and returns the resolvers to ask, in order.
-// patient is false if none of them has answered lately, so that nobody waits long for what does not come.
-func (f *Forwarder) begin(client netip.Addr) (servers []netip.Addr, patient bool, err error) {
+// begin counts a question of a container.
+func (f *Forwarder) begin(client netip.Addr) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.all >= maxAll || f.busy[client] >= maxEach {
-		return nil, false, errBusy
+		return errBusy
 	}
+	f.all++
+	f.busy[client]++
+	return nil
+}
+
+// resolvers returns those to ask for a container, in order.
+func (f *Forwarder) resolvers(client netip.Addr) (servers []netip.Addr, err error) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
 	f.read()
 	// A container that is the resolver of its host gets no question back that it has sent on.
 	servers = slices.DeleteFunc(slices.Clone(f.conf.servers), func(a netip.Addr) bool { return a == client || f.own(a) })
 	if len(servers) == 0 {
-		return nil, false, fmt.Errorf("%s names no resolver but this one: add another to it", f.file)
+		return nil, fmt.Errorf("%s names no resolver but this one: add another to it", f.file)
 	}
 	slices.SortStableFunc(servers, func(a, b netip.Addr) int { return f.shunned(a) - f.shunned(b) })
-	f.all++
-	f.busy[client]++
-	return servers, f.shunned(servers[0]) == 0, nil
+	return servers, nil
 }
 
 func (f *Forwarder) shunned(a netip.Addr) int {
@@ -130,51 +141,96 @@ func (f *Forwarder) end(client netip.Addr) {
 	}
 }
 
+// Refusals counts the queries that got no answer from a resolver, by reason.
+func (f *Forwarder) Refusals() map[string]uint64 {
+	return map[string]uint64{"busy": f.refused.busy.Load(), "internal": f.refused.internal.Load(), "unanswered": f.refused.unanswered.Load()}
+}
+
 // Forward returns what the resolvers of the host answer to the question q of a container, over the protocol "udp" or "tcp".
 func (f *Forwarder) Forward(ctx context.Context, client netip.Addr, q *dns.Msg, protocol string) (*dns.Msg, error) {
-	servers, patient, err := f.begin(client)
-	if err != nil {
+	return f.limit(ctx, client, forwardTime, func(ctx context.Context) (*dns.Msg, error) {
+		servers, err := f.resolvers(client)
+		if err != nil {
+			return nil, err
+		}
+		ask := q.Copy()
+		ask.Id = dns.Id()
+		if o := ask.IsEdns0(); o != nil {
+			o.Option = nil // they are between neighbours: cookies, keepalive, padding
+			o.SetUDPSize(min(max(o.UDPSize(), dns.MinMsgSize), safeSize))
+		}
+		r, err := f.askInTurn(ctx, servers, ask, protocol)
+		if err != nil {
+			return nil, fmt.Errorf("no resolver of this host answers, of %v in %s: %w", servers, f.file, err)
+		}
+		return answer(q, r), nil
+	})
+}
+
+// limit runs one query within the client's share and a time, and counts a failure.
+func (f *Forwarder) limit(ctx context.Context, client netip.Addr, d time.Duration, ask func(context.Context) (*dns.Msg, error)) (*dns.Msg, error) {
+	if err := f.begin(client); err != nil {
+		f.refused.busy.Add(1)
 		return nil, err
 	}
 	defer f.end(client)
-	ctx, cancel := context.WithTimeout(ctx, forwardTime)
+	ctx, cancel := context.WithTimeout(ctx, d)
 	defer cancel()
-	ask := q.Copy()
-	ask.Id = dns.Id()
-	if o := ask.IsEdns0(); o != nil {
-		o.Option = nil // they are between neighbours: cookies, keepalive, padding
-		o.SetUDPSize(min(max(o.UDPSize(), dns.MinMsgSize), safeSize))
+	r, err := ask(ctx)
+	if err != nil {
+		f.refused.unanswered.Add(1)
 	}
-	var (
-		refusal *dns.Msg
-		last    error
-	)
-	for {
-		waited := false
-		for _, s := range servers {
-			begun := time.Now()
-			r, err := try(ctx, s, ask, protocol)
-			if ctx.Err() != nil && err != nil { // it had less time than it ought to have
-				return nil, fmt.Errorf("no resolver of this host answers, of %v in %s: %w", servers, f.file, err)
-			}
-			f.note(s, err)
-			switch {
-			case err != nil:
-				waited, last = waited || time.Since(begun) >= tryTime, err
-				continue
-			case r.Rcode == dns.RcodeServerFailure || r.Rcode == dns.RcodeRefused || r.Rcode == dns.RcodeNotImplemented:
-				refusal = r // another may know better
-				continue
-			}
-			return answer(q, r), nil
+	return r, err
+}
+
+// askInTurn asks the next resolver whenever one fails or is slow, and returns the first good answer, however late. The other
+// exchanges end with ctx.
+func (f *Forwarder) askInTurn(ctx context.Context, servers []netip.Addr, q *dns.Msg, protocol string) (refusal *dns.Msg, err error) {
+	type result struct {
+		server int
+		*dns.Msg
+		err error
+	}
+	results, open := make(chan result, len(servers)), map[int]bool{}
+	for next := 0; next < len(servers) || len(open) > 0; {
+		if i := next; i < len(servers) {
+			open[i], next = true, i+1
+			go func() { // exchange
+				r, err := exchange(ctx, q.Copy(), func() (net.Conn, error) {
+					return new(net.Dialer).DialContext(ctx, protocol, net.JoinHostPort(servers[i].String(), "53"))
+				})
+				results <- result{i, r, err}
+			}()
 		}
-		if refusal != nil {
-			return answer(q, refusal), nil
-		}
-		if !waited || !patient { // nobody is there, and that is known
-			return nil, fmt.Errorf("no resolver of this host answers, of %v in %s: %w", servers, f.file, last)
+		select {
+		case <-time.After(tryTime):
+			if refusal != nil && next == len(servers) {
+				return refusal, nil
+			}
+		case r := <-results:
+			if errors.Is(ctx.Err(), context.Canceled) {
+				return nil, ctx.Err()
+			}
+			delete(open, r.server)
+			switch f.note(servers[r.server], r.err); {
+			case r.err != nil:
+				err = r.err
+			case r.Rcode == dns.RcodeServerFailure, r.Rcode == dns.RcodeRefused, r.Rcode == dns.RcodeNotImplemented:
+				refusal = r.Msg // another may know better
+			default:
+				for i := range open {
+					if i < r.server {
+						f.note(servers[i], errOvertaken)
+					}
+				}
+				return r.Msg, nil
+			}
 		}
 	}
+	if refusal != nil {
+		return refusal, nil
+	}
+	return nil, err
 }
 
 // answer makes r, the answer to a copy of q, that to q.
@@ -188,21 +244,6 @@ func answer(q, r *dns.Msg) *dns.Msg {
 	return r
 }
 
-// try asks one resolver once.
-func try(ctx context.Context, server netip.Addr, q *dns.Msg, protocol string) (*dns.Msg, error) {
-	ctx, cancel := context.WithTimeout(ctx, tryTime)
-	defer cancel()
-	c := dns.Client{Net: protocol, Timeout: tryTime}
-	r, _, err := c.ExchangeContext(ctx, q, net.JoinHostPort(server.String(), "53"))
-	if err != nil {
-		return nil, err
-	}
-	if len(r.Question) != 1 || !strings.EqualFold(r.Question[0].Name, q.Question[0].Name) || r.Question[0].Qtype != q.Question[0].Qtype {
-		return nil, errors.New("the answer is to another question")
-	}
-	return r, nil
-}
-
 // note keeps which resolvers answer, and tells the log when none does any more.
 func (f *Forwarder) note(server netip.Addr, err error) {
 	f.mu.Lock()
@@ -213,7 +254,9 @@ func (f *Forwarder) note(server netip.Addr, err error) {
 		f.health.Set(resolverSilent, "", nil, "resolver", server)
 		return
 	}
-	f.failed[server] = time.Now()
+	if f.failed[server] = time.Now(); errors.Is(err, errOvertaken) {
+		return
+	}
 	maps.DeleteFunc(f.failed, func(s netip.Addr, _ time.Time) bool { return !slices.Contains(f.conf.servers, s) })
 	// One name that nobody can resolve takes as long as a resolver that is gone.
 	if f.Problem() == "" && time.Since(f.good) > 2*forwardTime {

@@ -27,7 +27,7 @@ func TestQueriesOfARestart(t *testing.T) {
 	client, err := dns.Dial("udp", own+":53")
 	linktest.Must(t, err, client.SetDeadline(time.Now().Add(time.Minute)), resolver.SetDeadline(time.Now().Add(time.Minute)))
 	defer client.Close()
-	const queries = maxEach + 1
+	const queries = 100
 	for range queries {
 		linktest.Must(t, client.WriteMsg(new(dns.Msg).SetQuestion("example.com.", dns.TypeA)))
 	}
@@ -41,7 +41,7 @@ func TestQueriesOfARestart(t *testing.T) {
 		return func() { _, _ = resolver.WriteTo(b[:n], from) }
 	}
 	var waiting []func()
-	for range maxEach {
+	for range queries - 1 {
 		waiting = append(waiting, receive())
 	}
 	for _, answer := range waiting {

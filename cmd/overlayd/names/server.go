@@ -3,8 +3,10 @@ package names
 import (
 	"context"
 	"errors"
+	"math/rand/v2"
 	"net"
 	"net/netip"
+	"reflect"
 	"strings"
 	"sync"
 	"time"
@@ -25,8 +27,8 @@ const (
 	longestQuestion = 4096
 	// tcpGrace is how long Drain waits for queries on open connections, and forwardGrace how long for the resolvers of the host.
 	tcpGrace, forwardGrace = 200 * time.Millisecond, 2 * time.Second
-	// catchUp is how long after the start a query waits for its turn instead of failing: those of a restart all come at once.
-	catchUp = 2 * time.Second
+	// upstreamTime is how long Docker's DNS server may take: 4 s for each of three resolvers.
+	upstreamTime = 13 * time.Second
 )
 
 // Directory knows the endpoints that a container may find.
@@ -45,6 +47,17 @@ type Policy interface {
 	MayForward(client netip.Addr) bool
 }
 
+// authority is implemented by a Directory that knows which missing names no other server can have.
+type authority interface {
+	Owns(client netip.Addr, name string) bool
+}
+
+// proxy is implemented by a Directory for one container that has a DNS server of its own. That gets all other queries.
+type proxy interface {
+	Client() netip.Addr
+	DialUpstream(protocol string) (net.Conn, error)
+}
+
 // Server answers the containers of one network on this host.
 type Server struct {
 	directory Directory
@@ -53,13 +66,12 @@ type Server struct {
 	cancel    context.CancelFunc
 	servers   []*dns.Server
 	running   sync.WaitGroup
-	started   time.Time
 	tcpEnded  loop.Signal
 }
 
 // Serve answers at two sockets, which it closes in the end, also after an error.
 func Serve(udp net.PacketConn, tcp net.Listener, d Directory, f *Forwarder) (*Server, error) {
-	s := &Server{directory: d, forwarder: f, started: time.Now(), tcpEnded: loop.NewSignal()}
+	s := &Server{directory: d, forwarder: f, tcpEnded: loop.NewSignal()}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	s.servers = []*dns.Server{
 		{PacketConn: udp, UDPSize: longestQuestion, Handler: s.handler("udp")},
@@ -143,19 +155,29 @@ func (s *Server) answer(client netip.Addr, q *dns.Msg, protocol string) *dns.Msg
 		return reply(q, dns.RcodeBadVers)
 	}
 	question := q.Question[0]
-	if question.Qclass != dns.ClassINET {
+	upstream, proxied := s.directory.(proxy)
+	if question.Qclass != dns.ClassINET && !proxied {
 		return reply(q, dns.RcodeRefused)
 	}
 	name := strings.TrimSuffix(strings.ToLower(question.Name), ".")
 	if r := s.own(client, q, question, name); r != nil {
 		return r
 	}
+	if a, ok := s.directory.(authority); ok && a.Owns(client, name) {
+		return closed(reply(q, dns.RcodeNameError))
+	}
 	if p, ok := s.directory.(Policy); ok && !p.MayForward(client) {
+		s.forwarder.refused.internal.Add(1)
 		// Not REFUSED: musl ends its search list at that, before it has asked for the bare name of an endpoint.
 		return explained(closed(reply(q, dns.RcodeNameError)), dns.ExtendedErrorCodeProhibited, "the network is internal")
 	}
-	r, err := s.forwarder.Forward(s.ctx, client, q, protocol)
-	for errors.Is(err, errBusy) && time.Since(s.started) < catchUp && loop.Sleep(s.ctx, loop.Jitter(20*time.Millisecond)) {
+	var r *dns.Msg
+	var err error
+	if proxied {
+		r, err = s.forwarder.limit(s.ctx, upstream.Client(), upstreamTime, func(ctx context.Context) (*dns.Msg, error) {
+			return exchange(ctx, q, func() (net.Conn, error) { return upstream.DialUpstream(protocol) })
+		})
+	} else {
 		r, err = s.forwarder.Forward(s.ctx, client, q, protocol)
 	}
 	if err != nil {
@@ -188,6 +210,7 @@ func (s *Server) own(client netip.Addr, q *dns.Msg, question dns.Question, name 
 				r.Answer = append(r.Answer, &dns.AAAA{Hdr: header, AAAA: a.AsSlice()})
 			}
 		}
+		rand.Shuffle(len(r.Answer), reflect.Swapper(r.Answer)) // most clients take the first address
 		return closed(r)
 	}
 	address, ok := reversed(name)

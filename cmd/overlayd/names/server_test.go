@@ -221,18 +221,18 @@ func TestShares(t *testing.T) {
 	f := NewForwarder(file, func(netip.Addr) bool { return false }, quiet())
 	one, other := netip.MustParseAddr("10.42.0.2"), netip.MustParseAddr("10.42.0.3")
 	for range maxEach {
-		if _, _, err := f.begin(one); err != nil {
+		if err := f.begin(one); err != nil {
 			t.Fatal(err)
 		}
 	}
-	if _, _, err := f.begin(one); !errors.Is(err, errBusy) {
+	if err := f.begin(one); !errors.Is(err, errBusy) {
 		t.Errorf("one more: %v", err)
 	}
-	if _, _, err := f.begin(other); err != nil {
+	if err := f.begin(other); err != nil {
 		t.Errorf("another container: %v", err)
 	}
 	f.end(one)
-	if _, _, err := f.begin(one); err != nil {
+	if err := f.begin(one); err != nil {
 		t.Errorf("one less: %v", err)
 	}
 }
