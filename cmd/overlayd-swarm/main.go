@@ -15,26 +15,29 @@ import (
 )
 
 func main() {
-	if len(os.Args) != 3 {
-		fmt.Fprintln(os.Stderr, "overlayd-swarm runs in a managed plugin of Docker, which `overlayctl docker install-swarm-plugin` makes; usage: overlayd-swarm SOCKET OVERLAYD_SOCKET")
+	relay := docker.Relay
+	if len(os.Args) == 4 && os.Args[3] == "global" {
+		relay = docker.StackRelay
+	} else if len(os.Args) != 3 {
+		fmt.Fprintln(os.Stderr, "overlayd-swarm runs in a managed plugin of Docker, which `overlayctl docker install-swarm-plugin` makes; usage: overlayd-swarm SOCKET OVERLAYD_SOCKET [global]")
 		os.Exit(2)
 	}
 	log := slog.New(slog.NewTextHandler(os.Stderr, nil))
-	if err := serve(os.Args[1], os.Args[2], log); err != nil {
+	if err := serve(os.Args[1], relay(os.Args[2], log)); err != nil {
 		log.Error("cannot answer the Docker engine", "error", err)
 		os.Exit(1)
 	}
 }
 
-// serve relays from one socket to the other until the engine ends the plugin.
-func serve(engine, overlayd string, log *slog.Logger) error {
+// serve answers on a socket until the engine ends the plugin.
+func serve(engine string, relay http.Handler) error {
 	l, err := docker.Listen(engine)
 	if err != nil {
 		return err
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM, syscall.SIGINT)
 	defer stop()
-	srv := &http.Server{Handler: docker.Relay(overlayd, log), ReadHeaderTimeout: 10 * time.Second, IdleTimeout: time.Minute}
+	srv := &http.Server{Handler: relay, ReadHeaderTimeout: 10 * time.Second, IdleTimeout: time.Minute}
 	defer context.AfterFunc(ctx, func() { _ = srv.Close() })()
 	if err := srv.Serve(l); !errors.Is(err, http.ErrServerClosed) {
 		return err

@@ -7,6 +7,8 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"github.com/overlayd/overlayd/cmd/internal/dockerapi"
 )
 
 const (
@@ -19,7 +21,7 @@ const (
 // Bridges knows which devices of the host belong to the engine's own internal networks. Older engines give a container a default
 // route by such a bridge, and drop its packets in the firewall.
 type Bridges struct {
-	engine engine
+	engine dockerapi.Client
 
 	mu    sync.Mutex // held during a request, so that DNS queries do not flood the engine
 	known map[string]bridge
@@ -32,7 +34,7 @@ type bridge struct {
 
 // NewBridges returns one for the engine that listens on a socket.
 func NewBridges(engine string) *Bridges {
-	return &Bridges{engine: newEngine(engine), known: map[string]bridge{}}
+	return &Bridges{engine: dockerapi.New(engine), known: map[string]bridge{}}
 }
 
 // Internal reports whether a device is that of an internal network. If the engine does not answer, it says yes.
@@ -50,10 +52,10 @@ func (b *Bridges) Internal(device string) bool {
 		Internal bool
 		Options  map[string]string
 	}
-	internal := b.engine.do(ctx, http.MethodGet, "/networks", nil, &all) != nil
+	internal := b.engine.Do(ctx, http.MethodGet, "/networks", nil, &all) != nil
 	for _, n := range all {
 		// The drivers name their devices br-, dm- or di- and the short ID.
-		own := strings.HasSuffix(device, "-"+n.ID[:min(12, len(n.ID))]) || device == n.Options["com.docker.network.bridge.name"]
+		own := strings.HasSuffix(device, "-"+n.ID[:min(12, len(n.ID))]) || device == n.Options[dockerapi.BridgeOption]
 		internal = internal || n.Internal && own
 	}
 	b.known[device] = bridge{internal, time.Now()}

@@ -1,8 +1,8 @@
 // Package docker makes the networks of the cluster usable by a Docker engine on the same host.
 //
 // Plugin answers the engine's plugin protocol on a unix socket: it is the network driver and the IPAM driver. Publisher
-// makes a Docker network for each network of the cluster, by the engine's own API, and removes it again. Namer tells the cluster
-// the names of containers. Bridges tells the DNS servers which of the engine's own networks are internal.
+// makes a Docker network for each network of the cluster, by the engine's own API, and removes it again.
+// Bridges tells the DNS servers which of the engine's own networks are internal.
 //
 // Services of a Swarm need a managed plugin, which the engine runs in a container. InstallSwarm makes it; Relay is what runs there,
 // and passes the calls on to Plugin.
@@ -20,8 +20,11 @@
 //	DeleteEndpoint   remove the interface
 //	ReleaseAddress   remove the endpoint from the cluster
 //
+// On a network that Docker has created, Docker's own IPAM assigns the addresses (created.go). CreateEndpoint then leases the
+// endpoint, and DeleteEndpoint removes it.
+//
 // The engine repeats calls, gives up half way and forgets what it had after a crash, so each call may come at any time and
 // any number of times. A call must not ask the engine anything: it holds locks meanwhile, and both would wait for ever.
 //
-// Plugin.Serve runs a goroutine for each connection. Publisher.Run and Namer.Run are one goroutine each. None depends on another.
+// Plugin.Serve runs a goroutine for each connection. Publisher.Run is one goroutine. Neither depends on the other.
 package docker

@@ -31,9 +31,9 @@ func TestEngineVersion(t *testing.T) {
 			}
 		})}}
 		server.Start()
-		var n engineNetwork
-		n.take(Network{Subnets: []netip.Prefix{netip.MustParsePrefix(c.subnet)}}, "overlayd")
-		err = newEngine(socket).create(t.Context(), n)
+		var n dockerapi.Network
+		take(&n, Network{Subnets: []netip.Prefix{netip.MustParsePrefix(c.subnet)}}, "overlayd")
+		err = dockerapi.New(socket).CreateNetwork(t.Context(), n)
 		server.Close()
 		if path != c.path || (err != nil) != (c.refusal != "") || err != nil && !strings.Contains(err.Error(), c.refusal) {
 			t.Errorf("%s with API %q: asked for %q, %v", c.subnet, c.version, path, err)

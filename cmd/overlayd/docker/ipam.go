@@ -128,10 +128,15 @@ func list(all []Network) string {
 func poolID(network string, s netip.Prefix) string { return network + "/" + s.String() }
 
 // poolOf returns the network and the subnet that a pool stands for.
-func poolOf(id string) (network string, s netip.Prefix, err error) {
+func (p *Plugin) poolOf(id string) (network string, s netip.Prefix, err error) {
 	network, text, _ := strings.Cut(id, "/")
 	if s, err = netip.ParsePrefix(text); err != nil || network == "" {
 		return "", netip.Prefix{}, fmt.Errorf("there is no address pool %q: remove the Docker network and make it anew", id)
+	}
+	// A network that Docker has created gets another ID when it is created again for a stopped container.
+	all, _ := p.cluster.Networks() // the call that follows reports the error
+	if i := slices.IndexFunc(all, func(n Network) bool { return n.Unpublished && slices.Contains(n.Subnets, s) }); i >= 0 {
+		network = all[i].ID
 	}
 	return network, s, nil
 }
@@ -153,7 +158,7 @@ type addressRequest struct {
 // requestAddress leases the endpoint of a container that is about to start. For a container with both families the engine
 // asks once for each, IPv4 first, and for no other container of the network in between.
 func (p *Plugin) requestAddress(ctx context.Context, in *addressRequest) (any, error) {
-	network, subnet, err := poolOf(in.PoolID)
+	network, subnet, err := p.poolOf(in.PoolID)
 	if err != nil {
 		return nil, err
 	}
@@ -290,7 +295,7 @@ type addressRelease struct{ PoolID, Address string }
 // releaseAddress removes an endpoint with the first of its addresses. The engine releases them one by one, and the IPv6 address of a
 // living container where a sysctl has turned IPv6 off.
 func (p *Plugin) releaseAddress(ctx context.Context, in *addressRelease) (any, error) {
-	network, subnet, err := poolOf(in.PoolID)
+	network, subnet, err := p.poolOf(in.PoolID)
 	if err != nil {
 		return nil, nil
 	}

@@ -8,6 +8,8 @@ import (
 	"fmt"
 	"net/http"
 	"path/filepath"
+
+	"github.com/overlayd/overlayd/cmd/internal/dockerapi"
 )
 
 // SwarmDriver is the name of the managed plugin, and of the driver that it is. Swarm takes no driver that is a mere socket. It
@@ -25,40 +27,54 @@ const (
 // InstallSwarm has the engine that listens on a socket run the managed plugin. relay is its program, overlayd-swarm; driver is the
 // socket on which overlayd answers the engine. A plugin that is there is enabled, and stays as it is.
 func InstallSwarm(ctx context.Context, socket, driver string, relay []byte) error {
-	e := newEngine(socket)
+	return install(ctx, SwarmDriver, socket, driver, relay)
+}
+
+// InstallStack is InstallSwarm for the plugin overlayd:swarm, which stack files name as their driver.
+func InstallStack(ctx context.Context, socket, driver string, relay []byte) error {
+	return install(ctx, dockerapi.StackDriver, socket, driver, relay)
+}
+
+func install(ctx context.Context, name, socket, driver string, relay []byte) error {
+	e := dockerapi.Waking(socket)
 	var there struct{ Enabled bool }
-	err := e.do(ctx, http.MethodGet, "/plugins/"+SwarmDriver+"/json", nil, &there)
-	switch no, refused := err.(refusal); {
-	case refused && no.status == http.StatusNotFound:
-		archive, err := managedPlugin(driver, relay)
+	err := e.Do(ctx, http.MethodGet, "/plugins/"+name+"/json", nil, &there)
+	switch no, refused := err.(dockerapi.Refusal); {
+	case refused && no.Status == http.StatusNotFound:
+		archive, err := managedPlugin(name, driver, relay)
 		if err != nil {
 			return err
 		}
-		if err := e.send(ctx, http.MethodPost, "/plugins/create?name="+SwarmDriver, "application/x-tar", bytes.NewReader(archive), nil); err != nil {
-			return fmt.Errorf("make the plugin %s: %w", SwarmDriver, err)
+		if err := e.Send(ctx, http.MethodPost, "/plugins/create?name="+name, "application/x-tar", bytes.NewReader(archive), nil); err != nil {
+			return fmt.Errorf("make the plugin %s: %w", name, err)
 		}
 	case refused:
-		return fmt.Errorf("look for the plugin %s: %w", SwarmDriver, err)
+		return fmt.Errorf("look for the plugin %s: %w", name, err)
 	case err != nil:
 		return fmt.Errorf("no Docker engine answers on %s: start it, or give its socket with --engine: %w", socket, err)
 	case there.Enabled:
 		return nil
 	}
-	if err := e.do(ctx, http.MethodPost, "/plugins/"+SwarmDriver+"/enable?timeout=10", nil, nil); err != nil {
-		return fmt.Errorf("enable the plugin %s: %w", SwarmDriver, err)
+	if err := e.Do(ctx, http.MethodPost, "/plugins/"+name+"/enable?timeout=10", nil, nil); err != nil {
+		return fmt.Errorf("enable the plugin %s: %w", name, err)
 	}
 	return nil
 }
 
 // managedPlugin is the archive from which an engine makes the plugin: a description, and a file system with one program. It has no
 // network, no capabilities, and nothing of the host but the folder with the socket of overlayd.
-func managedPlugin(driver string, relay []byte) ([]byte, error) {
+func managedPlugin(name, driver string, relay []byte) ([]byte, error) {
+	command := []string{managedProgram, filepath.Join(managedFolder, managedSocket), filepath.Join(managedHost, filepath.Base(driver))}
+	types := []string{"docker.networkdriver/1.0", "docker.ipamdriver/1.0"}
+	if name == dockerapi.StackDriver {
+		command, types = append(command, "global"), types[:1]
+	}
 	config, err := json.Marshal(map[string]any{
 		"Description": "Networks of overlayd for the services of a Swarm",
-		"Entrypoint":  []string{managedProgram, filepath.Join(managedFolder, managedSocket), filepath.Join(managedHost, filepath.Base(driver))},
+		"Entrypoint":  command,
 		"WorkDir":     "/",
 		"Interface": map[string]any{
-			"Types": []string{"docker.networkdriver/1.0", "docker.ipamdriver/1.0"}, "Socket": managedSocket,
+			"Types": types, "Socket": managedSocket,
 		},
 		"Mounts": []map[string]any{{
 			"Name": "overlayd", "Description": "folder of the socket of overlayd", "Type": "bind",
@@ -78,6 +94,7 @@ func managedPlugin(driver string, relay []byte) ([]byte, error) {
 		{"config.json", 0o644, config},
 		{"rootfs/", 0o755, nil},
 		{"rootfs" + managedHost + "/", 0o755, nil},
+		{"rootfs/name", 0o644, []byte(name)}, // Docker refuses a second plugin with the same files
 		{"rootfs" + managedProgram, 0o755, relay},
 	} {
 		// The header of a folder is known by the slash at its end.

@@ -24,8 +24,8 @@ type networkRequest struct {
 // optionEncrypted is what Docker's own overlay calls it, by --opt encrypted. There its value does not matter.
 const optionEncrypted = "encrypted"
 
-// createNetwork checks that a Docker network takes its addresses from the cluster. There is nothing to make.
-func (p *Plugin) createNetwork(_ context.Context, in *networkRequest) (any, error) {
+// createNetwork checks that a Docker network is one of the cluster, or can become one.
+func (p *Plugin) createNetwork(ctx context.Context, in *networkRequest) (any, error) {
 	all, err := p.cluster.Networks()
 	if err != nil {
 		return nil, err
@@ -33,6 +33,9 @@ func (p *Plugin) createNetwork(_ context.Context, in *networkRequest) (any, erro
 	pools := slices.Concat(in.IPv4Data, in.IPv6Data)
 	if len(pools) == 0 {
 		return nil, errors.New("the Docker network has no subnet: give that of a network of the cluster: --subnet 10.42.0.0/24")
+	}
+	if c, ok := p.cluster.(creator); ok && pools[0].AddressSpace != addressSpace {
+		return nil, c.AcceptNetwork(ctx, in.network())
 	}
 	for _, d := range pools {
 		if d.AddressSpace != addressSpace {
@@ -63,7 +66,10 @@ func (p *Plugin) createEndpoint(ctx context.Context, in *endpointRequest) (any, 
 	if in.EndpointID == "" {
 		return nil, errors.New("the engine named no endpoint: start the container again")
 	}
-	e, err := p.leasedAs(in.Interface.Address, in.Interface.AddressIPv6)
+	e, err := p.leaseAssigned(ctx, in)
+	if err == nil && e.ID == "" {
+		e, err = p.leasedAs(in.Interface.Address, in.Interface.AddressIPv6)
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -109,6 +115,10 @@ func (p *Plugin) leasedAs(addresses ...string) (Endpoint, error) {
 
 type joinRequest struct{ NetworkID, EndpointID, SandboxKey string }
 
+func (r *joinRequest) device() string {
+	return devicePrefix + r.EndpointID[:min(12, len(r.EndpointID))]
+}
+
 // join makes the interface. The engine moves it into the container, names it and gives it its addresses. Without a gateway in
 // the answer the engine adds an interface on its own bridge for the way to the outside.
 //
@@ -121,7 +131,7 @@ func (p *Plugin) join(ctx context.Context, in *joinRequest) (any, error) {
 	if id == "" {
 		return nil, errors.New("overlayd was restarted while the container started: start it again")
 	}
-	device := devicePrefix + in.EndpointID[:min(12, len(in.EndpointID))]
+	device := in.device()
 	resolver, err := p.cluster.Connect(ctx, id, device, in.SandboxKey)
 	if err != nil {
 		return nil, err
@@ -135,11 +145,16 @@ func (p *Plugin) join(ctx context.Context, in *joinRequest) (any, error) {
 }
 
 // deleteEndpoint removes the interface. What this process has not seen being made goes with the address.
-func (p *Plugin) deleteEndpoint(_ context.Context, in *joinRequest) (any, error) {
+func (p *Plugin) deleteEndpoint(ctx context.Context, in *joinRequest) (any, error) {
 	p.mu.Lock()
 	id := p.joined[in.EndpointID]
 	delete(p.joined, in.EndpointID)
 	p.mu.Unlock()
+	if c, ok := p.cluster.(creator); ok {
+		if id := c.AssignedEndpoint(in.NetworkID, id, in.device()); id != "" {
+			return nil, p.cluster.Remove(ctx, id) // no ReleaseAddress follows
+		}
+	}
 	if id == "" {
 		return nil, nil
 	}

@@ -37,6 +37,8 @@ type Network struct {
 
 	Encrypted bool // hosts encrypt what they send each other on it
 	Internal  bool // it has no way out
+
+	Unpublished bool // a Publisher leaves it alone: Docker has created it, or it is the ingress network
 }
 
 // Endpoint is a container's place in a network.
@@ -143,6 +145,7 @@ func (p *Plugin) handler() http.Handler {
 	answer(mux, "/IpamDriver.ReleaseAddress", p.releaseAddress)
 
 	answer(mux, "/NetworkDriver.CreateNetwork", p.createNetwork)
+	answer(mux, "/NetworkDriver.DeleteNetwork", p.deleteNetwork)
 	answer(mux, "/NetworkDriver.CreateEndpoint", p.createEndpoint)
 	answer(mux, "/NetworkDriver.Join", p.join)
 	answer(mux, "/NetworkDriver.DeleteEndpoint", p.deleteEndpoint)
@@ -165,7 +168,7 @@ func constants(mux *http.ServeMux) {
 		"LocalDefaultAddressSpace": addressSpace, "GlobalDefaultAddressSpace": addressSpace,
 	})
 	for _, name := range []string{
-		"DeleteNetwork", "Leave", "DiscoverNew", "DiscoverDelete", "ProgramExternalConnectivity", "RevokeExternalConnectivity",
+		"Leave", "DiscoverNew", "DiscoverDelete", "ProgramExternalConnectivity", "RevokeExternalConnectivity",
 		"FreeNetwork",
 	} {
 		constant(mux, "/NetworkDriver."+name, struct{}{})

@@ -8,9 +8,11 @@ import (
 	"log/slog"
 	"maps"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
+	"github.com/overlayd/overlayd/cmd/internal/dockerapi"
 	"github.com/overlayd/overlayd/internal/loop"
 )
 
@@ -27,7 +29,7 @@ type Publisher struct {
 	ExclusivePort func() uint16
 
 	cluster Cluster
-	engine  engine
+	engine  dockerapi.Client
 	driver  string
 	port    int // that overlayd has for VXLAN
 	log     *slog.Logger
@@ -39,7 +41,7 @@ type Publisher struct {
 // NewPublisher returns a publisher for the engine that listens on the socket engine, whose users call the plugin driver. port is the
 // one that overlayd has for VXLAN.
 func NewPublisher(c Cluster, engine, driver string, port int, log *slog.Logger) *Publisher {
-	return &Publisher{cluster: c, engine: newEngine(engine), driver: driver, port: port, log: log}
+	return &Publisher{cluster: c, engine: dockerapi.New(engine), driver: driver, port: port, log: log}
 }
 
 // Run publishes until ctx ends: at once, whenever changed has something, and now and then.
@@ -64,7 +66,8 @@ func (p *Publisher) publish(ctx context.Context) {
 	if err != nil {
 		return // not in a cluster, or nothing known of it yet: the engine keeps what it has
 	}
-	there, err := p.engine.networks(ctx)
+	networks = slices.DeleteFunc(networks, func(n Network) bool { return n.Unpublished })
+	there, err := p.engine.Networks(ctx)
 	if err != nil {
 		return
 	}
@@ -74,9 +77,9 @@ func (p *Publisher) publish(ctx context.Context) {
 	problems := map[string]string{}
 	there = p.tidy(ctx, networks, there, problems)
 	for _, n := range networks {
-		i := slices.IndexFunc(there, func(o engineNetwork) bool { return o.Name == n.Name })
+		i := slices.IndexFunc(there, func(o dockerapi.Network) bool { return o.Name == n.Name })
 		switch {
-		case i < 0 && !slices.ContainsFunc(there, func(o engineNetwork) bool { return o.Driver == p.driver && o.Labels[labelNetwork] == n.ID }):
+		case i < 0 && !slices.ContainsFunc(there, func(o dockerapi.Network) bool { return o.Driver == p.driver && o.Labels[labelNetwork] == n.ID }):
 			if err := p.create(ctx, p.local(n)); err != nil {
 				problems[n.Name] = fmt.Sprintf("network %s: the Docker engine does not take it: %v", n.Name, err)
 			}
@@ -91,30 +94,35 @@ func (p *Publisher) publish(ctx context.Context) {
 }
 
 // tidy removes the Docker networks whose network the cluster no longer has, or has with another way out, and returns the others.
-func (p *Publisher) tidy(ctx context.Context, networks []Network, there []engineNetwork, problems map[string]string) []engineNetwork {
-	stale := func(n engineNetwork) bool {
+func (p *Publisher) tidy(ctx context.Context, networks []Network, there []dockerapi.Network, problems map[string]string) []dockerapi.Network {
+	stale := func(n dockerapi.Network) bool {
 		id := n.Labels[labelNetwork]
 		return id != "" && (n.Driver == p.driver || n.ConfigOnly) && !slices.ContainsFunc(networks, func(c Network) bool { return c.ID == id })
 	}
-	changed := func(n engineNetwork) bool {
+	changed := func(n dockerapi.Network) bool {
 		return slices.ContainsFunc(networks, func(c Network) bool {
 			return n.Internal != c.Internal && (n.Driver == p.driver && n.Labels[labelNetwork] == c.ID || n.ConfigFrom != nil && n.ConfigFrom.Network == c.Name+ofSettings)
 		})
 	}
-	return slices.DeleteFunc(slices.Clone(there), func(n engineNetwork) bool {
+	return slices.DeleteFunc(slices.Clone(there), func(n dockerapi.Network) bool {
 		// A network of the Swarm goes with the one that it has its settings from.
-		staleSettings := func(o engineNetwork) bool { return o.Name == n.ConfigFrom.Network && stale(o) }
+		staleSettings := func(o dockerapi.Network) bool { return o.Name == n.ConfigFrom.Network && stale(o) }
 		var why string // if the engine refuses
 		switch {
 		case changed(n):
+			if users, err := p.engine.Users(ctx, &n); err != nil || len(users) > 0 {
+				problems[n.Name] = fmt.Sprintf("network %s has another --internal setting than its Docker network, which overlayd replaces once no container refers to it: remove or disconnect %s (docker network disconnect %s NAME), stopped ones too",
+					n.Name, cmp.Or(strings.Join(users[:min(len(users), 5)], ", "), "its containers"), n.Name)
+				return false
+			}
 			why = "has another way out now than its containers in the Docker engine, which have to end first"
-		case stale(n), n.Scope == scopeSwarm && n.ConfigFrom != nil && slices.ContainsFunc(there, staleSettings):
+		case stale(n), n.Scope == dockerapi.ScopeSwarm && n.ConfigFrom != nil && slices.ContainsFunc(there, staleSettings):
 			why = "is gone from the cluster, and the Docker engine still uses it"
 		default:
 			return false
 		}
-		err := p.engine.remove(ctx, n.ID)
-		if _, refused := errors.AsType[refusal](err); refused {
+		err := p.engine.RemoveNetwork(ctx, n.ID)
+		if _, refused := errors.AsType[dockerapi.Refusal](err); refused {
 			problems[n.Name] = fmt.Sprintf("network %s %s: %v", n.Name, why, err)
 		}
 		return err == nil
@@ -122,27 +130,20 @@ func (p *Publisher) tidy(ctx context.Context, networks []Network, there []engine
 }
 
 // local is the Docker network for containers of one engine.
-func (p *Publisher) local(n Network) engineNetwork {
-	out := engineNetwork{Name: n.Name, Driver: p.driver, Internal: n.Internal}
-	out.take(n, p.driver)
+func (p *Publisher) local(n Network) dockerapi.Network {
+	out := dockerapi.Network{Name: n.Name, Driver: p.driver, Internal: n.Internal}
+	take(&out, n, p.driver)
 	return out
 }
 
 // take gives a Docker network the subnets of one of the cluster, and its label.
-func (e *engineNetwork) take(n Network, driver string) {
-	e.Labels, e.IPAM = map[string]string{labelNetwork: n.ID}, &engineIPAM{Driver: driver}
-	has4 := false
-	for _, s := range n.Subnets {
-		e.IPAM.Config = append(e.IPAM.Config, engineSubnet{s.String()})
-		e.EnableIPv6, has4 = e.EnableIPv6 || s.Addr().Is6(), has4 || s.Addr().Is4()
-	}
-	if !has4 {
-		e.EnableIPv4 = &has4
-	}
+func take(e *dockerapi.Network, n Network, driver string) {
+	e.Labels = map[string]string{labelNetwork: n.ID}
+	e.SetSubnets(driver, n.Subnets)
 }
 
-func (p *Publisher) create(ctx context.Context, n engineNetwork) error {
-	err := p.engine.create(ctx, n)
+func (p *Publisher) create(ctx context.Context, n dockerapi.Network) error {
+	err := p.engine.CreateNetwork(ctx, n)
 	if err == nil {
 		p.log.Info("the Docker engine has a new network", "network", n.Name, "driver", cmp.Or(n.Driver, "none"))
 	}

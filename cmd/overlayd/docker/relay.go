@@ -4,11 +4,13 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"maps"
 	"net"
 	"net/http"
 	"net/http/httputil"
 	"time"
 
+	"github.com/overlayd/overlayd/cmd/internal/dockerapi"
 	"github.com/overlayd/overlayd/internal/loop"
 )
 
@@ -25,6 +27,7 @@ func Relay(socket string, log *slog.Logger) http.Handler { return relay(socket, 
 func relay(socket string, patience time.Duration, log *slog.Logger) http.Handler {
 	mux := http.NewServeMux()
 	constants(mux)
+	constant(mux, "/NetworkDriver.DeleteNetwork", struct{}{}) // a Swarm sends it whenever a node's last task ends
 	mux.Handle("/", &httputil.ReverseProxy{
 		Rewrite: func(r *httputil.ProxyRequest) { r.Out.URL.Scheme, r.Out.URL.Host = "http", "overlayd" },
 		Transport: &http.Transport{
@@ -51,4 +54,19 @@ func dial(ctx context.Context, socket string, patience time.Duration) (c net.Con
 		return err == nil
 	})
 	return c, err
+}
+
+// StackRelay is Relay for the driver of global scope, with which a Swarm creates networks and assigns their addresses.
+func StackRelay(socket string, log *slog.Logger) http.Handler {
+	mux := http.NewServeMux()
+	mux.Handle("/", Relay(socket, log))
+	constant(mux, "/NetworkDriver.GetCapabilities", map[string]any{"Scope": "global", "ConnectivityScope": "global"})
+	// A Swarm only logs an error here, and leaves the tasks waiting. So CreateNetwork checks the options, which it gets from
+	// this answer. Its error appears in `docker service ps`.
+	answer(mux, "/NetworkDriver.AllocateNetwork", func(_ context.Context, in *struct{ Options map[string]string }) (any, error) {
+		options := map[string]string{dockerapi.StackOption: "true"}
+		maps.Copy(options, in.Options)
+		return map[string]any{"Options": options}, nil
+	})
+	return mux
 }

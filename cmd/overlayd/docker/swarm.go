@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"net/http"
 	"slices"
+
+	"github.com/overlayd/overlayd/cmd/internal/dockerapi"
 )
 
 // What follows the name of a cluster's network, which has no underscore, in those of the two Docker networks that services need.
@@ -21,44 +23,41 @@ type swarm struct {
 	manager bool
 }
 
-func (e engine) swarm(ctx context.Context) (swarm, error) {
+func swarmOf(ctx context.Context, e dockerapi.Client) (swarm, error) {
 	var plugins []struct {
 		Name    string
 		Enabled bool
 	}
-	if err := e.do(ctx, http.MethodGet, "/plugins", nil, &plugins); err != nil {
+	if err := e.Do(ctx, http.MethodGet, "/plugins", nil, &plugins); err != nil {
 		return swarm{}, err
 	}
 	for _, p := range plugins {
 		if p.Name != SwarmDriver || !p.Enabled {
 			continue
 		}
-		var info struct {
-			Swarm struct{ ControlAvailable bool }
-		}
-		err := e.do(ctx, http.MethodGet, "/info", nil, &info)
-		return swarm{true, info.Swarm.ControlAvailable}, err
+		info, err := e.Swarm(ctx)
+		return swarm{true, info.ControlAvailable}, err
 	}
 	return swarm{}, nil
 }
 
 // publishToSwarm makes the networks for services, where the managed plugin is installed.
-func (p *Publisher) publishToSwarm(ctx context.Context, networks []Network, there []engineNetwork, problems map[string]string) {
-	s, err := p.engine.swarm(ctx)
+func (p *Publisher) publishToSwarm(ctx context.Context, networks []Network, there []dockerapi.Network, problems map[string]string) {
+	s, err := swarmOf(ctx, p.engine)
 	if err != nil || !s.driver {
 		return
 	}
 	has := func(name string) bool {
-		return slices.ContainsFunc(there, func(n engineNetwork) bool { return n.Name == name })
+		return slices.ContainsFunc(there, func(n dockerapi.Network) bool { return n.Name == name })
 	}
 	for _, n := range networks {
-		settings := engineNetwork{Name: n.Name + ofSettings, ConfigOnly: true}
-		settings.take(n, SwarmDriver)
-		services := engineNetwork{
-			Name: n.Name + ofSwarm, Driver: SwarmDriver, Scope: scopeSwarm, Attachable: true, Internal: n.Internal, ConfigFrom: &engineConfig{settings.Name},
+		settings := dockerapi.Network{Name: n.Name + ofSettings, ConfigOnly: true}
+		take(&settings, n, SwarmDriver)
+		services := dockerapi.Network{
+			Name: n.Name + ofSwarm, Driver: SwarmDriver, Scope: dockerapi.ScopeSwarm, Attachable: true, Internal: n.Internal, ConfigFrom: &dockerapi.ConfigFrom{Network: settings.Name},
 		}
-		for _, want := range []engineNetwork{settings, services} {
-			if has(want.Name) || want.Scope == scopeSwarm && !s.manager {
+		for _, want := range []dockerapi.Network{settings, services} {
+			if has(want.Name) || want.Scope == dockerapi.ScopeSwarm && !s.manager {
 				continue
 			}
 			err := p.create(ctx, want)
@@ -66,7 +65,7 @@ func (p *Publisher) publishToSwarm(ctx context.Context, networks []Network, ther
 				continue
 			}
 			// Another manager may have made it meanwhile.
-			if there, again := p.engine.networks(ctx); again == nil && slices.ContainsFunc(there, func(n engineNetwork) bool { return n.Name == want.Name }) {
+			if there, again := p.engine.Networks(ctx); again == nil && slices.ContainsFunc(there, func(n dockerapi.Network) bool { return n.Name == want.Name }) {
 				continue
 			}
 			problems[want.Name] = fmt.Sprintf("services of the Docker Swarm cannot use network %s: the engine does not take %s: %v", n.Name, want.Name, err)
@@ -80,8 +79,8 @@ const ingress = "ingress"
 
 // lookAtPort finds out whether Docker's own overlay wants a port that overlayd does not share. Docker says nothing of it: containers
 // on such networks do not start. Only the managers of a Swarm know its port.
-func (p *Publisher) lookAtPort(ctx context.Context, there []engineNetwork, problems map[string]string) {
-	if !slices.ContainsFunc(there, func(n engineNetwork) bool { return n.Name == ingress && n.Scope == scopeSwarm }) {
+func (p *Publisher) lookAtPort(ctx context.Context, there []dockerapi.Network, problems map[string]string) {
+	if !slices.ContainsFunc(there, func(n dockerapi.Network) bool { return n.Name == ingress && n.Scope == dockerapi.ScopeSwarm }) {
 		return
 	}
 	port := p.port
@@ -90,10 +89,7 @@ func (p *Publisher) lookAtPort(ctx context.Context, there []engineNetwork, probl
 			return
 		}
 	}
-	var info struct {
-		Swarm struct{ Cluster struct{ DataPathPort int } }
-	}
-	if err := p.engine.do(ctx, http.MethodGet, "/info", nil, &info); err == nil && info.Swarm.Cluster.DataPathPort == port {
+	if info, err := p.engine.Swarm(ctx); err == nil && info.Cluster.DataPathPort == port {
 		problems[ingress] = fmt.Sprintf("the Docker Swarm wants UDP port %d for its own overlay networks, and overlayd cannot share it without the feature tunnel-gro, so containers on these networks do not start: turn that feature on (`overlayctl status` says why it is off), set another underlay.port on all hosts, or create the Swarm again with `docker swarm init --data-path-port %d`", port, port+1)
 	}
 }

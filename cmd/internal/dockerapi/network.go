@@ -1,0 +1,119 @@
+package dockerapi
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"net/http"
+	"net/netip"
+	"net/url"
+	"strings"
+)
+
+// ScopeSwarm is the Scope of a network that a Swarm has.
+const ScopeSwarm = "swarm"
+
+// Network is a Docker network, as far as it matters here.
+type Network struct {
+	ID         string `json:"Id,omitempty"`
+	Name       string
+	Driver     string `json:",omitempty"`
+	Scope      string `json:",omitempty"`
+	Attachable bool   `json:",omitempty"`
+	Internal   bool   `json:",omitempty"` // its containers get no interface on Docker's own bridge
+	EnableIPv4 *bool  `json:",omitempty"` // nil = yes, which is all that engines before 28 know
+	EnableIPv6 bool
+	IPAM       *IPAM             `json:",omitempty"`
+	Options    map[string]string `json:",omitempty"`
+	Labels     map[string]string `json:",omitempty"`
+	// One with ConfigOnly holds settings for others, which name it in ConfigFrom.
+	ConfigOnly bool        `json:",omitempty"`
+	ConfigFrom *ConfigFrom `json:",omitempty"`
+}
+
+// ConfigFrom names the network that has the settings of another.
+type ConfigFrom struct{ Network string }
+
+// IPAM says who assigns which addresses.
+type IPAM struct {
+	Driver string
+	Config []Subnet
+}
+
+// Subnet is an address pool.
+type Subnet struct {
+	Subnet  string
+	Gateway string `json:",omitempty"`
+	IPRange string `json:",omitempty"`
+}
+
+// Networks lists all networks. A manager also lists those of its Swarm.
+func (e Client) Networks(ctx context.Context) ([]Network, error) {
+	var out []Network
+	err := e.Do(ctx, http.MethodGet, "/networks", nil, &out)
+	return out, err
+}
+
+// CreateNetwork fails if the name is taken.
+func (e Client) CreateNetwork(ctx context.Context, n Network) error {
+	if n.EnableIPv4 != nil && !*n.EnableIPv4 { // an older engine ignores the field, and asks for an IPv4 subnet
+		v, err := e.version(ctx)
+		if err != nil {
+			return err
+		}
+		if v.major == 1 && v.minor < minorWithoutIPv4 {
+			return errors.New("a network without IPv4 needs Docker 28 or later: upgrade the engine, or use a network that has an IPv4 subnet too")
+		}
+	}
+	return e.Do(ctx, http.MethodPost, "/networks/create", struct {
+		Network
+		CheckDuplicate bool
+	}{n, true}, nil)
+}
+
+// RemoveNetwork fails while containers run on the network.
+func (e Client) RemoveNetwork(ctx context.Context, id string) error {
+	return e.Do(ctx, http.MethodDelete, "/networks/"+url.PathEscape(id), nil, nil)
+}
+
+// SetSubnets makes an IPAM driver assign the addresses of a network.
+func (n *Network) SetSubnets(driver string, subnets []netip.Prefix) {
+	n.IPAM = &IPAM{Driver: driver}
+	has4 := false
+	for _, s := range subnets {
+		n.IPAM.Config = append(n.IPAM.Config, Subnet{Subnet: s.String()})
+		n.EnableIPv6, has4 = n.EnableIPv6 || s.Addr().Is6(), has4 || s.Addr().Is4()
+	}
+	if !has4 {
+		n.EnableIPv4 = &has4
+	}
+}
+
+// Subnets returns the subnets of a network.
+func (n *Network) Subnets() (out []netip.Prefix) {
+	for _, c := range cmp.Or(n.IPAM, new(IPAM)).Config {
+		if p, err := netip.ParsePrefix(c.Subnet); err == nil {
+			out = append(out, p.Masked())
+		}
+	}
+	return out
+}
+
+// GatewayBridge is the network by which containers on overlay networks reach the outside, and the usual name of its device.
+const GatewayBridge = "docker_gwbridge"
+
+// BridgeOption is the option that names the device of a bridge network.
+const BridgeOption = "com.docker.network.bridge.name"
+
+// Users returns the names of the containers that are configured for a network, stopped ones too. These refer to its ID, so they
+// cannot start once it is removed, even if another network gets its name.
+func (e Client) Users(ctx context.Context, n *Network) (names []string, err error) {
+	var all []struct{ Names []string }
+	err = e.Get(ctx, "/containers/json?all=1&"+filter("network", n.Name, n.ID), &all)
+	for _, c := range all {
+		if len(c.Names) > 0 {
+			names = append(names, strings.TrimPrefix(c.Names[0], "/"))
+		}
+	}
+	return names, err
+}

@@ -1,0 +1,104 @@
+package inventory
+
+import (
+	"cmp"
+	"net/netip"
+	"slices"
+	"strconv"
+	"strings"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/overlayd/overlayd/controlplane/state"
+)
+
+// MostNames is how many aliases the cluster stores for an endpoint.
+const MostNames = 32
+
+// Container is a running container.
+type Container struct {
+	Name     string // as in `docker ps`
+	Sandbox  string // path of its network namespace
+	Task     string // ID, if it is a task of a Swarm
+	Service  string // of that task, in lower case
+	Unready  bool
+	Networks []Attachment
+
+	stopSignal string
+	links      []string // aliases by --link
+}
+
+// Attachment is a container's endpoint on one Docker network.
+type Attachment struct {
+	IP       netip.Addr // its first address
+	Aliases  []string   // sorted; none for a task, because the Swarm resolves its names
+	Services []string   // sorted
+	Unusable []string   // names that DNS cannot carry, or beyond MostNames
+
+	id, network string
+	local       []string // all names under which Docker's DNS server has it
+}
+
+// details is what `docker inspect` shows.
+type details struct {
+	ID, Name string
+	State    struct {
+		Running, Paused bool
+		Health          struct{ Status string }
+	}
+	Config struct {
+		Hostname, StopSignal string
+		Labels               map[string]string
+	}
+	NetworkSettings struct {
+		SandboxKey string
+		Networks   map[string]struct {
+			NetworkID, IPAddress, GlobalIPv6Address string
+			Aliases, DNSNames, Links                []string
+		}
+	}
+}
+
+func (d *details) container() *Container {
+	labels, health := d.Config.Labels, d.State.Health.Status
+	c := &Container{
+		Name: strings.TrimPrefix(d.Name, "/"), Sandbox: d.NetworkSettings.SandboxKey, stopSignal: d.Config.StopSignal,
+		Task: labels["com.docker.swarm.task.id"], Service: strings.ToLower(labels["com.docker.swarm.service.name"]),
+		Unready: d.State.Paused || health == "starting" || health == "unhealthy",
+	}
+	for network, n := range d.NetworkSettings.Networks {
+		at := Attachment{id: n.NetworkID, network: strings.ToLower(network)}
+		at.IP, _ = netip.ParseAddr(cmp.Or(n.IPAddress, n.GlobalIPv6Address)) // the network "none" has no address
+		for _, l := range n.Links {
+			c.links = append(c.links, strings.ToLower(l[strings.LastIndexByte(l, ':')+1:]))
+		}
+		for _, given := range slices.Concat([]string{c.Name}, n.Aliases, n.DNSNames) {
+			name := strings.TrimSuffix(strings.ToLower(given), ".")
+			at.local = append(at.local, name)
+			switch {
+			case c.Task != "", name == d.ID[:min(12, len(d.ID))], slices.Contains(at.Aliases, name):
+			case !state.IsAlias(name), len(at.Aliases) == MostNames:
+				at.Unusable = append(at.Unusable, given)
+			default:
+				at.Aliases = append(at.Aliases, name)
+				own := given == c.Name || given == d.Config.Hostname
+				if !own || given == labels["com.docker.compose.service"] && slices.Contains(n.Aliases, given) {
+					at.Services = append(at.Services, name)
+				}
+			}
+		}
+		if c.Task != "" && state.IsAlias(c.Service) {
+			at.Services = []string{c.Service}
+		}
+		slices.Sort(at.Aliases)
+		slices.Sort(at.Services)
+		c.Networks = append(c.Networks, at)
+	}
+	return c
+}
+
+// stopsAt reports whether a signal, by its number, is one with which Docker stops the container.
+func (c *Container) stopsAt(signal string) bool {
+	name := "SIG" + strings.TrimPrefix(strings.ToUpper(cmp.Or(c.stopSignal, "TERM")), "SIG")
+	return signal == "9" || signal == c.stopSignal || signal == strconv.Itoa(int(unix.SignalNum(name)))
+}

@@ -1,0 +1,195 @@
+package inventory
+
+import (
+	"context"
+	"maps"
+	"net/url"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/overlayd/overlayd/cmd/internal/dockerapi"
+	"github.com/overlayd/overlayd/internal/loop"
+)
+
+const (
+	resyncEvery = time.Minute
+	retryAfter  = 2 * time.Second
+	// stopTime is how long a container that survives its stop signal counts as unready.
+	stopTime = time.Minute
+)
+
+// Inventory has the running containers of one engine.
+type Inventory struct {
+	engine  dockerapi.Client
+	changed func()
+	wake    loop.Signal
+
+	mu       sync.Mutex
+	dirty    map[string]bool // IDs of the containers to read; "" = all
+	running  map[string]*Container
+	listed   time.Time // when the last complete list was requested
+	stopping map[string]time.Time
+	swarm    map[string]bool // by the ID of a network: whether it belongs to a Swarm
+}
+
+// New returns an Inventory that calls changed, which must not block, after each change.
+func New(engine dockerapi.Client, changed func()) *Inventory {
+	return &Inventory{
+		engine: engine, changed: changed, wake: loop.NewSignal(),
+		dirty: map[string]bool{}, running: map[string]*Container{}, stopping: map[string]time.Time{}, swarm: map[string]bool{},
+	}
+}
+
+// Observe takes an event of the engine.
+func (v *Inventory) Observe(e dockerapi.Event) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	id := e.Actor.ID
+	switch c := v.running[id]; {
+	case e.Type == "network" && v.running[e.Actor.Attributes["container"]] != nil: // others have an event when they have started
+		id = e.Actor.Attributes["container"]
+	case e.Type != "container" && e.Type != "", e.Type != "" && c == nil && (e.Action == "create" || e.Action == "attach"):
+		return
+	case e.Action == "start":
+		delete(v.stopping, id)
+	case c != nil && (e.Action == "die" || e.Action == "kill" && c.stopsAt(e.Actor.Attributes["signal"])):
+		v.stopping[id] = time.Now()
+		v.changed()
+		if e.Action == "kill" {
+			return // a request would wait until the container is cleaned up
+		}
+	}
+	v.dirty[id] = true
+	v.wake.Notify()
+}
+
+// Run reads containers until ctx ends.
+func (v *Inventory) Run(ctx context.Context) {
+	retry := loop.Backoff{Min: retryAfter, Max: resyncEvery}
+	loop.Run(ctx, v.wake, func() time.Duration {
+		if err := v.refresh(ctx); err != nil {
+			v.mu.Lock()
+			defer v.mu.Unlock()
+			v.dirty[""] = true
+			return retry.Fail(time.Now())
+		}
+		retry.Reset()
+		return resyncEvery
+	})
+}
+
+func (v *Inventory) refresh(ctx context.Context) error {
+	v.mu.Lock()
+	ids, start := v.dirty, time.Now()
+	all := ids[""] || start.Sub(v.listed) >= resyncEvery
+	v.dirty = map[string]bool{}
+	if delete(ids, ""); all {
+		maps.DeleteFunc(v.stopping, func(_ string, since time.Time) bool { return start.Sub(since) > stopTime })
+		for id := range v.running {
+			ids[id] = true
+		}
+	}
+	v.mu.Unlock()
+	if all {
+		var list []struct{ ID string }
+		if err := v.engine.Get(ctx, "/containers/json", &list); err != nil {
+			return err
+		}
+		for _, c := range list {
+			ids[c.ID] = true
+		}
+	}
+	var reads errgroup.Group // side by side, because a container that starts or stops keeps its request waiting
+	reads.SetLimit(4)
+	for id := range ids {
+		reads.Go(func() error { return v.read(ctx, id) })
+	}
+	if err := reads.Wait(); err != nil || !all {
+		return err
+	}
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	v.listed = start
+	v.changed()
+	return nil
+}
+
+func (v *Inventory) read(ctx context.Context, id string) error {
+	var d details
+	if err := v.engine.Get(ctx, "/containers/"+url.PathEscape(id)+"/json", &d); err != nil && !dockerapi.IsNotFound(err) {
+		return err
+	}
+	c := d.container()
+	if d.State.Running {
+		if err := v.readScopes(ctx, c); err != nil {
+			return err
+		}
+	}
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	if v.running[id] = c; !d.State.Running {
+		delete(v.running, id)
+	}
+	v.changed()
+	return nil
+}
+
+// readScopes lists the networks if a container is on an unknown one.
+func (v *Inventory) readScopes(ctx context.Context, c *Container) error {
+	v.mu.Lock()
+	unknown := slices.ContainsFunc(c.Networks, func(at Attachment) bool { _, ok := v.swarm[at.id]; return !ok })
+	v.mu.Unlock()
+	if !unknown || c.Task != "" {
+		return nil
+	}
+	networks, err := v.engine.Networks(ctx)
+	if err != nil {
+		return err
+	}
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	clear(v.swarm)
+	for _, n := range networks {
+		v.swarm[n.ID] = n.Scope == dockerapi.ScopeSwarm
+	}
+	return nil
+}
+
+// Containers returns the running containers. They include all that started before listed, which is zero until the engine answers.
+func (v *Inventory) Containers() (out []Container, listed time.Time) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	for id, c := range v.running {
+		out = append(out, *c)
+		out[len(out)-1].Unready = c.Unready || !v.stopping[id].IsZero()
+	}
+	return out, v.listed
+}
+
+// Resolves reports whether Docker's DNS server in a network namespace may know a name, and whether that container is listed.
+func (v *Inventory) Resolves(sandbox, name string) (resolves, listed bool) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	shared := map[string]bool{}
+	for _, c := range v.running {
+		if c.Sandbox != sandbox {
+			continue
+		}
+		for _, at := range c.Networks {
+			shared[at.id] = true
+			// A Swarm has names on other engines, which a worker cannot list.
+			swarm := (c.Task != "" || v.swarm[at.id]) && !strings.Contains(strings.TrimSuffix(name, "."+at.network), ".")
+			resolves = resolves || swarm || slices.Contains(c.links, name)
+		}
+	}
+	for _, c := range v.running {
+		for _, at := range c.Networks {
+			resolves = resolves || shared[at.id] && (slices.Contains(at.local, name) || slices.Contains(at.local, strings.TrimSuffix(name, "."+at.network)))
+		}
+	}
+	return resolves, len(shared) > 0
+}
