@@ -9,10 +9,12 @@ import (
 	"sync"
 	"time"
 
+	"github.com/overlayd/overlayd/cmd/internal/catalog"
 	"github.com/overlayd/overlayd/cmd/internal/directory"
 	"github.com/overlayd/overlayd/cmd/internal/endpoint"
 	"github.com/overlayd/overlayd/cmd/internal/ipam"
 	"github.com/overlayd/overlayd/cmd/internal/keyexchange"
+	"github.com/overlayd/overlayd/cmd/internal/liveness"
 	"github.com/overlayd/overlayd/controlplane"
 	"github.com/overlayd/overlayd/dataplane/addr"
 	"github.com/overlayd/overlayd/internal/fdstore"
@@ -79,16 +81,19 @@ type Config struct {
 type Agent struct {
 	Table     *endpoint.Table
 	IPAM      *ipam.Allocator
+	Catalog   *catalog.Catalog
 	DNS       *directory.Servers
+	Health    *health.Tracker // its problems appear in Findings
 	Keys      *keyexchange.Exchange
 	Registrar *Registrar
 	// SelfChanged is notified when the managers' record of this node may have changed.
 	SelfChanged loop.Signal
+	// Balance returns when a container's rules for services are up to date. Package balancer sets it.
+	Balance func(ctx context.Context, netns string)
 
 	cfg     Config
 	cp      Cluster
 	log     *slog.Logger
-	health  *health.Tracker
 	retry   loop.Signal
 	watcher *controlplane.Watcher
 
@@ -103,14 +108,15 @@ type Agent struct {
 
 // New returns an Agent. Call Restore next, then Run.
 func New(cfg Config) *Agent {
-	a := &Agent{cfg: cfg, cp: cfg.Cluster, log: cfg.Log, health: health.New(cfg.Log), retry: loop.NewSignal(), SelfChanged: loop.NewSignal()}
+	a := &Agent{cfg: cfg, cp: cfg.Cluster, log: cfg.Log, Health: health.New(cfg.Log), retry: loop.NewSignal(), SelfChanged: loop.NewSignal()}
 	a.caught = sync.NewCond(&a.mu)
-	a.Table = endpoint.NewTable(cfg.File, cfg.Host, a.health)
-	a.IPAM = ipam.New(a.cp, a.Table, a.health, a.log)
-	a.DNS = directory.New(a.cp.Tables(), cfg.Host.Home, a.log)
+	a.Table = endpoint.NewTable(cfg.File, cfg.Host, a.Health)
+	a.IPAM = ipam.New(a.cp, a.Table, a.Health, a.log)
+	a.Catalog = catalog.New(&liveness.Monitor{Gossip: func() map[string]bool { return a.cp.Alive() }})
+	a.DNS = directory.New(a.cp.Tables(), a.Catalog, cfg.Host.Home, a.log)
 	a.Keys = keyexchange.New(a.cp, a.log)
 	a.Registrar = &Registrar{cp: a.cp, table: a.Table, ipam: a.IPAM, log: a.log, sync: a.sync, retry: a.retry}
-	a.view = newView(a.DNS.Aliases)
+	a.view, a.Balance = newView(), func(context.Context, string) {}
 	return a
 }
 
@@ -148,7 +154,7 @@ func (a *Agent) Update(u controlplane.Update) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.observe(u)
-	if a.reconcile(); a.health.Text(pruneCheck, "") == "" { // Resync retries a failure
+	if a.reconcile(); a.Health.Text(pruneCheck, "") == "" { // Resync retries a failure
 		a.prune()
 	}
 }

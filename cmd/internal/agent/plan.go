@@ -27,7 +27,7 @@ func plan(v *view, n *network, records []*endpoint.Record) vtep.NetworkSpec {
 		a := vtep.Attachment{ID: e.Id, Name: "this host", MAC: addr.MAC(e.Mac), Addresses: inSubnets(e.Ips, spec.Subnets), Router: true, Metadata: n.Metadata}
 		spec.Attachments = append(spec.Attachments, a)
 		for _, p := range a.Addresses {
-			if !slices.ContainsFunc(routers, func(g netip.Addr) bool { return g.Is4() == p.Addr().Is4() }) {
+			if !n.Ingress && !slices.ContainsFunc(routers, func(g netip.Addr) bool { return g.Is4() == p.Addr().Is4() }) {
 				routers = append(routers, p.Addr())
 			}
 		}

@@ -157,7 +157,7 @@ func (a *Agent) promoteStandby(records []*endpoint.Record) {
 		if changes := planPromotion(&a.view, r, r.Standby, siblings); len(changes[len(changes)-1].standby) < len(r.Standby) {
 			err = a.changePorts(changes...)
 		}
-		a.health.Set(standbyCheck, r.ID, err, "endpoint", r.Title())
+		a.Health.Set(standbyCheck, r.ID, err, "endpoint", r.Title())
 	}
 }
 

@@ -9,6 +9,7 @@ import (
 	"net"
 	"slices"
 
+	"github.com/overlayd/overlayd/cmd/internal/convert"
 	"github.com/overlayd/overlayd/cmd/internal/endpoint"
 	"github.com/overlayd/overlayd/controlplane"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
@@ -29,8 +30,10 @@ func (a *Agent) observe(u controlplane.Update) {
 	v := &a.view
 	v.self, _ = a.cp.Self()
 	v.apply(u)
+	a.Catalog.Apply(v.changes...)
+	v.changes = nil
 	if v.durable && a.vtep != nil { // the first update comes from the disk
-		a.health.Set(replicaCheck, "", a.cp.SaveReplica())
+		a.Health.Set(replicaCheck, "", a.cp.SaveReplica())
 	}
 	if u.Reset || v.dirtyNodes[v.self] {
 		a.SelfChanged.Notify()
@@ -93,6 +96,7 @@ func (a *Agent) apply(check ...string) (got results, changed bool) {
 	defer func() {
 		if changed {
 			a.DNS.SetClients(a.Table.All())
+			a.Catalog.Changed.Notify() // new containers need the rules for services
 		}
 	}()
 	changed = a.markChanged()
@@ -109,7 +113,8 @@ func (a *Agent) apply(check ...string) (got results, changed bool) {
 	var records [][]*endpoint.Record
 	for _, id := range slices.Sorted(maps.Keys(v.dirty)) {
 		n, on := v.networks[id], a.Table.On(id)
-		if n.Network == nil || len(on) == 0 { // first, because a new network may have its name and VNI
+		mesh := n.GetIngress() && n.gateway(v.self) != nil // every node of a Swarm forwards into the ingress network
+		if n.Network == nil || len(on) == 0 && !mesh {     // first, because a new network may have its name and VNI
 			a.removeNetwork(id, n)
 			continue
 		}
@@ -140,7 +145,7 @@ func (a *Agent) apply(check ...string) (got results, changed bool) {
 			started, dnsErr := a.DNS.Start(n.Id, func() (net.PacketConn, net.Listener, error) { return a.vtep.ListenDNS(n.Name) })
 			changed, err = changed || started, errors.Join(err, dnsErr)
 		}
-		if n.WayOut && n.gateway(v.self) == nil && a.health.Text(networkCheck, ids[i]) == "" {
+		if convert.HasGateways(n.Network) && n.gateway(v.self) == nil && a.Health.Text(networkCheck, ids[i]) == "" {
 			a.retry.Notify() // leases a gateway interface; a retry must not cause the next one
 		}
 		a.report(ids[i], n, err)
@@ -225,13 +230,13 @@ func (a *Agent) report(id string, n *network, err error) {
 	if err != nil {
 		text = fmt.Sprintf("network %s: %v", name, err)
 	}
-	a.health.SetText(networkCheck, id, text, "network", name, "error", err, "retry", retryEvery)
+	a.Health.SetText(networkCheck, id, text, "network", name, "error", err, "retry", retryEvery)
 }
 
 // markFailed marks the networks whose last pass failed. It also notes which interfaces a container runtime has deleted.
 func (a *Agent) markFailed() {
 	for id, n := range a.view.networks {
-		if a.health.Text(networkCheck, id) != "" {
+		if a.Health.Text(networkCheck, id) != "" {
 			a.view.network(id)
 		}
 		if n.applied == "" {

@@ -52,6 +52,6 @@ func (a *Agent) prune() {
 		keep = append(keep, addr.VNI(r.VNI)) // an old replica may lack the network
 	}
 	err := a.vtep.Prune(keep)
-	a.health.Set(pruneCheck, "", err)
+	a.Health.Set(pruneCheck, "", err)
 	a.pruned = err == nil
 }

@@ -1,11 +1,11 @@
 package agent
 
 import (
-	"cmp"
 	"fmt"
 	"slices"
 	"strings"
 
+	"github.com/overlayd/overlayd/cmd/internal/convert"
 	"github.com/overlayd/overlayd/cmd/internal/endpoint"
 	"github.com/overlayd/overlayd/controlplane/api"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
@@ -66,7 +66,7 @@ func (a *Agent) Detached() map[string]*statev1.Endpoint {
 
 // Findings returns what is wrong on this host.
 func (a *Agent) Findings() []*overlaydv1.Finding {
-	out := append(api.FindingsOf(a.health.Problems()), a.Keys.Findings()...)
+	out := append(api.FindingsOf(a.Health.Problems()), a.Keys.Findings()...)
 	add := func(check string, problems ...string) {
 		for _, p := range problems {
 			out = append(out, &overlaydv1.Finding{Weight: api.WeightLoss, Check: check, Problem: p})
@@ -78,14 +78,19 @@ func (a *Agent) Findings() []*overlaydv1.Finding {
 	add("endpoint", a.Registrar.losses()...)
 	var names []string
 	for _, e := range a.Detached() {
-		names = append(names, cmp.Or(e.Name, e.Id))
+		names = append(names, convert.Title(e))
 	}
 	if len(names) > 0 {
 		add("endpoint", fmt.Sprintf("endpoints of this host without an interface, as after a reboot or a restored backup: %s: run `overlayctl endpoint add` for their containers again, or `overlayctl endpoint rm`", FirstOf(names, 10)))
 	}
 	if v := a.current(); v != nil {
 		out = append(out, api.FindingsOf(v.Problems())...)
-		add("firewall_forward", v.Obstacles()...)
+		// Docker's containers leave by Docker's own bridge.
+		if slices.ContainsFunc(a.Table.All(), func(r *endpoint.Record) bool {
+			return len(r.Published) > 0 || !r.Handover && !a.cp.Tables().Network(r.Network).GetIngress()
+		}) {
+			add("firewall_forward", v.Obstacles()...)
+		}
 	}
 	slices.SortFunc(out, func(a, b *overlaydv1.Finding) int { return strings.Compare(a.Problem, b.Problem) })
 	return out

@@ -23,18 +23,18 @@ func (a *Agent) open(retry bool) {
 	switch node := v.nodes[v.self]; {
 	case v.self == "":
 		a.close()
-	case node != nil && a.vtep == nil && (retry || a.health.Text(openCheck, "") == ""):
+	case node != nil && a.vtep == nil && (retry || a.Health.Text(openCheck, "") == ""):
 		local := a.moved
 		if local == nil {
 			local = state.Addresses(node)
 		}
 		opened, err := a.cfg.Underlay.Open(local)
 		if err != nil {
-			a.health.SetText(openCheck, "", "this host does not forward for the cluster: "+err.Error(), "error", err, "retry", retryEvery)
+			a.Health.SetText(openCheck, "", "this host does not forward for the cluster: "+err.Error(), "error", err, "retry", retryEvery)
 			return
 		}
-		a.health.Set(openCheck, "", nil)
-		a.vtep, a.nodes, v.local = opened, newNodes(opened, a.cp, a.Keys, a.health), local
+		a.Health.Set(openCheck, "", nil)
+		a.vtep, a.nodes, v.local = opened, newNodes(opened, a.cp, a.Keys, a.Health), local
 		a.Keys.Use(opened)
 		opened.OnUnknown(a.cp.Ask)
 		v.markAll()
@@ -44,7 +44,7 @@ func (a *Agent) open(retry bool) {
 
 // close removes the cluster's networks from this host, and closes the VTEP.
 func (a *Agent) close() {
-	a.health.Set(openCheck, "", nil)
+	a.Health.Set(openCheck, "", nil)
 	if a.moved = nil; a.vtep == nil {
 		return
 	}

@@ -6,7 +6,7 @@ import (
 	"net/netip"
 	"slices"
 
-	"github.com/overlayd/overlayd/cmd/internal/directory"
+	"github.com/overlayd/overlayd/cmd/internal/catalog"
 	"github.com/overlayd/overlayd/cmd/internal/endpoint"
 	"github.com/overlayd/overlayd/cmd/internal/ipam"
 	"github.com/overlayd/overlayd/controlplane"
@@ -22,7 +22,7 @@ type view struct {
 	nodes    map[string]*statev1.Node
 	networks map[string]*network
 	of       map[string]*network // by the ID of an endpoint
-	aliases  *directory.Aliases
+	changes  []catalog.Change    // of the last update
 
 	dirty      map[string]bool // IDs of the networks that need a pass
 	dirtyNodes map[string]bool
@@ -42,9 +42,9 @@ type network struct {
 	applied string // its name at the VTEP; "" if that has nothing of it
 }
 
-func newView(aliases *directory.Aliases) view {
+func newView() view {
 	return view{
-		nodes: map[string]*statev1.Node{}, networks: map[string]*network{}, of: map[string]*network{}, aliases: aliases,
+		nodes: map[string]*statev1.Node{}, networks: map[string]*network{}, of: map[string]*network{},
 		dirty: map[string]bool{}, dirtyNodes: map[string]bool{}, deleted: map[string]bool{},
 	}
 }
@@ -138,7 +138,7 @@ func (v *view) setEndpoint(id string, e *statev1.Endpoint) (old *statev1.Endpoin
 	} else if _, noted := n.before[id]; n.before != nil && !noted {
 		n.before[id] = old
 	}
-	v.aliases.Change(old, e)
+	v.changes = append(v.changes, catalog.Change{From: old, To: e})
 	if old != nil {
 		delete(v.of, id)
 		delete(n.endpoints, id)

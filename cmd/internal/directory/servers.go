@@ -12,8 +12,10 @@ import (
 
 	"golang.org/x/sync/singleflight"
 
+	"github.com/overlayd/overlayd/cmd/internal/catalog"
 	"github.com/overlayd/overlayd/cmd/internal/convert"
 	"github.com/overlayd/overlayd/cmd/internal/endpoint"
+	"github.com/overlayd/overlayd/cmd/internal/sidecar"
 	"github.com/overlayd/overlayd/cmd/overlayd/docker"
 	"github.com/overlayd/overlayd/cmd/overlayd/names"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
@@ -24,11 +26,13 @@ import (
 
 // Servers are the DNS servers of this host. There are none before Enable.
 type Servers struct {
-	Aliases *Aliases
+	// Fronts, if set before the first Start, answer in Docker's containers.
+	Fronts *Fronts
 	// Bridges tells whether a container's default route is by an internal network of Docker. Set it before the first Start.
 	Bridges *docker.Bridges
 
 	replica *state.Replica
+	catalog *catalog.Catalog
 	home    uint64 // ID of the host's network namespace
 	log     *slog.Logger
 	clients atomic.Pointer[clients]
@@ -54,8 +58,8 @@ type client struct {
 }
 
 // New returns Servers that answer from a replica.
-func New(replica *state.Replica, home uint64, log *slog.Logger) *Servers {
-	s := &Servers{Aliases: &Aliases{by: map[string][]string{}}, replica: replica, home: home, log: log, servers: map[string]*names.Server{}}
+func New(replica *state.Replica, c *catalog.Catalog, home uint64, log *slog.Logger) *Servers {
+	s := &Servers{catalog: c, replica: replica, home: home, log: log, servers: map[string]*names.Server{}}
 	s.clients.Store(&clients{})
 	return s
 }
@@ -117,6 +121,9 @@ func (s *Servers) closed(err error) {
 // Close stops all servers after they have answered the queries that they have read. It also removes the files, because nobody
 // answers at their address now, unless the sockets stay open for a restart.
 func (s *Servers) Close(restart bool) {
+	if s.Fronts != nil {
+		defer s.Fronts.set.Close()
+	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.closed(names.Drain(slices.Collect(maps.Values(s.servers))...))
@@ -136,6 +143,7 @@ func (s *Servers) SetClients(records []*endpoint.Record) {
 	all := &clients{byEndpoint: make(map[string]*client, len(records)), permitted: map[string][]string{}}
 	containers := make(map[endpoint.Container]*client, len(records))
 	resolvers := make(map[string][]netip.Addr, len(records))
+	fronts := map[sidecar.Key]frontSpec{}
 	for _, r := range records {
 		if r.Vacated() || r.Link == endpoint.None {
 			continue
@@ -146,6 +154,10 @@ func (s *Servers) SetClients(records []*endpoint.Record) {
 			containers[r.Container()] = c
 		}
 		c.networks, all.byEndpoint[r.ID] = append(c.networks, r.Network), c
+		// Docker's own server knows all names on the networks that a Swarm has created.
+		if r.Handover && r.Link == endpoint.Up && len(r.IPs) > 0 && s.servers[r.Network] != nil && s.replica.Network(r.Network).GetDocker().GetSwarm() == "" {
+			fronts[sidecar.Key{Path: r.NetNS}] = frontSpec{r.Network, convert.Addrs(r.IPs)[0]}
+		}
 		if len(r.AllowAddresses) > 0 {
 			all.permitted[r.Network] = append(all.permitted[r.Network], r.ID)
 		}
@@ -153,7 +165,9 @@ func (s *Servers) SetClients(records []*endpoint.Record) {
 			resolvers[r.NetNS] = append(resolvers[r.NetNS], a)
 		}
 	}
-	s.clients.Store(all)
+	if s.clients.Store(all); s.Fronts != nil {
+		s.Fronts.set.Update(fronts)
+	}
 	s.files.Set(resolvers, s.forwarder.Search())
 }
 
@@ -175,4 +189,14 @@ func (s *Servers) Problem() string {
 		return ""
 	}
 	return s.forwarder.Problem()
+}
+
+// Refusals counts the queries that got no answer from a resolver, by reason.
+func (s *Servers) Refusals() map[string]uint64 {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.forwarder == nil {
+		return nil
+	}
+	return s.forwarder.Refusals()
 }

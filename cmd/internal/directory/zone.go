@@ -1,11 +1,13 @@
 package directory
 
 import (
+	"cmp"
 	"net/netip"
 	"slices"
 	"strings"
 
 	"github.com/overlayd/overlayd/cmd/internal/convert"
+	"github.com/overlayd/overlayd/cmd/internal/liveness"
 	"github.com/overlayd/overlayd/cmd/overlayd/names"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
 	"github.com/overlayd/overlayd/vtep/link"
@@ -29,7 +31,7 @@ func (z zone) networks(from netip.Addr) (out []*statev1.Network) {
 		ids = append(ids, c.networks...)
 	}
 	for i, id := range ids {
-		if n := z.replica.Network(id); n != nil && !slices.Contains(ids[:i], id) {
+		if n := z.replica.Network(id); n != nil && !n.Ingress && !slices.Contains(ids[:i], id) {
 			out = append(out, n)
 		}
 	}
@@ -37,25 +39,77 @@ func (z zone) networks(from netip.Addr) (out []*statev1.Network) {
 }
 
 func (z zone) Addresses(from netip.Addr, name string) ([]netip.Addr, bool) {
-	short, network, full := strings.Cut(name, ".")
-	if short == "" || strings.Contains(network, ".") {
-		return nil, false
-	}
+	out, _ := z.lookup(from, name)
+	return out, len(out) > 0
+}
+
+// lookup returns the addresses of a name on the client's first network that has it, and whether it names a service.
+func (z zone) lookup(from netip.Addr, name string) (out []netip.Addr, service bool) {
 	for _, n := range z.networks(from) {
-		if full && n.Name != network {
-			continue
-		}
-		out := convert.Addrs(z.replica.EndpointByName(n.Id, short).GetIps())
-		for _, id := range z.Aliases.Find(short) {
-			if e := z.replica.Endpoint(id); e.GetNetwork() == n.Id && e.Name != short {
-				out = append(out, convert.Addrs(e.Ips)...)
+		for _, short := range slices.Compact([]string{withoutNetwork(name, n), name}) {
+			if out = z.service(n, short); len(out) > 0 {
+				return out, true
 			}
-		}
-		if len(out) > 0 {
-			return out, true
+			if out = z.containers(n, short); len(out) > 0 {
+				return out, false
+			}
 		}
 	}
 	return nil, false
+}
+
+// withoutNetwork removes the name of a network from the end of a name.
+func withoutNetwork(name string, n *statev1.Network) string {
+	if short, ok := strings.CutSuffix(name, "."+n.Name); ok {
+		return short
+	}
+	return strings.TrimSuffix(name, "."+strings.ToLower(n.Docker.GetName()))
+}
+
+// tasks, before the name of a service, asks for its replicas.
+const tasks = "tasks."
+
+func (z zone) service(n *statev1.Network, name string) (out []netip.Addr) {
+	for _, s := range z.catalog.Named(n, name) {
+		if len(s.Replicas) > 0 || s.Swarm != "" { // an unused alias must not hide a name elsewhere
+			out = append(out, s.IPs...)
+		}
+	}
+	if name, ok := strings.CutPrefix(name, tasks); ok && out == nil {
+		for _, s := range z.catalog.Named(n, name) {
+			out = append(out, s.Backends()...)
+		}
+	}
+	return out
+}
+
+// containers leaves out those on dead hosts, unless there are no others: gossip also takes a host without a daemon for dead.
+func (z zone) containers(n *statev1.Network, name string) []netip.Addr {
+	all := slices.DeleteFunc(z.catalog.Aliased(n.Id, name), func(e *statev1.Endpoint) bool { return e.Name == name })
+	if e := z.replica.EndpointByName(n.Id, name); e != nil {
+		all = append(all, e)
+	}
+	var alive, dead []netip.Addr
+	for _, e := range all {
+		if z.catalog.Nodes.State(e.Node) == liveness.Down {
+			dead = append(dead, convert.Addrs(e.Ips)...)
+		} else {
+			alive = append(alive, convert.Addrs(e.Ips)...)
+		}
+	}
+	if alive == nil {
+		return dead
+	}
+	return alive
+}
+
+// Owns reports whether a name has the form NAME.NETWORK. Such names stay on this host, because blue, dev and app are top-level
+// domains too. Longer names, such as pkg.go.dev, are forwarded.
+func (z zone) Owns(from netip.Addr, name string) bool {
+	return slices.ContainsFunc(z.networks(from), func(n *statev1.Network) bool {
+		short := withoutNetwork(name, n)
+		return short != name && !strings.Contains(strings.TrimPrefix(short, tasks), ".")
+	})
 }
 
 func (z zone) Name(from, address netip.Addr) (name string, inside bool) {
@@ -63,8 +117,12 @@ func (z zone) Name(from, address netip.Addr) (name string, inside bool) {
 		if !convert.Contains(convert.Prefixes(n.Subnets), address) {
 			continue
 		}
-		if e := z.replica.EndpointByIP(n.Id, address); e.GetName() != "" {
-			return e.Name + "." + n.Name, true
+		e := z.replica.EndpointByIP(n.Id, address)
+		if container := strings.ToLower(e.GetContainer().GetName()); slices.Contains(e.GetAliases(), container) {
+			name = container
+		}
+		if name = cmp.Or(e.GetName(), e.GetService().GetName(), name); name != "" {
+			return name + "." + n.Name, true
 		}
 		return "", true
 	}

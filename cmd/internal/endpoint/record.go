@@ -68,6 +68,9 @@ func (r *Record) Adopt(e *statev1.Endpoint) {
 	if r.Registration != Unreported && e.Index >= r.Index {
 		r.Name, r.Aliases = e.Name, e.Aliases
 	}
+	if r.Handover {
+		r.Aliases = nil // the engine has them, and these may be a predecessor's
+	}
 	r.MAC, r.IPs, r.Index = convert.MACText(e.Mac), e.Ips, max(r.Index, e.Index)
 	r.AllowAddresses, r.AllowMACs, r.Router = e.AllowAddresses, convert.MACTexts(e.AllowMacs), e.Router
 }
@@ -94,5 +97,5 @@ func (r *Record) Container() Container {
 	return Container{Identity: r.Namespace, boot: r.Boot}
 }
 
-// Idle reports whether an endpoint is of a kind that has no container: a spare endpoint or a gateway interface.
-func Idle(e *statev1.Endpoint) bool { return e.Host || e.Spare }
+// Idle reports whether an endpoint is of a kind that has no container: a spare endpoint, a gateway interface or a service.
+func Idle(e *statev1.Endpoint) bool { return e.Host || e.Spare || e.Service != nil }

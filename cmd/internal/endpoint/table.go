@@ -177,11 +177,11 @@ func (t *Table) TakeChanged() map[string]bool {
 	return changed
 }
 
-// Local returns an endpoint as this host has it, which the managers may not know yet. It returns nil for a spare endpoint and
-// for one that was removed.
+// Local returns an endpoint as this host has it, which the managers may not know yet. It returns nil for a service, a spare endpoint,
+// and one that was removed.
 func (t *Table) Local(e *statev1.Endpoint) *statev1.Endpoint {
 	switch r := t.Get(e.GetId()); {
-	case e == nil, r == nil && e.Spare, r != nil && r.Link == Removed:
+	case e == nil, e.Service != nil, r == nil && e.Spare, r != nil && r.Link == Removed:
 		return nil
 	case r != nil && r.Registration == Unreported:
 		e = proto.CloneOf(e)

@@ -36,7 +36,7 @@ func (a *Allocator) reconcileGateway(ctx context.Context, n Network, inUse, rece
 		if err := a.LeaseGateway(ctx, n.Network); err != nil {
 			problem = fmt.Errorf("network %s: containers of this host have no way out, since the host got no address on the network: %w", n.Name, err)
 		}
-	case i >= 0 && !(n.WayOut && recent):
+	case i >= 0 && !(n.WayOut && recent) && !n.Ingress: // that one stays while the host is in a Swarm
 		if err := a.Delete(ctx, n.Own[i].Id); err != nil {
 			a.log.Debug("cannot give back the port of this host yet", "network", n.Name, "error", err)
 		}
@@ -47,7 +47,7 @@ func (a *Allocator) reconcileGateway(ctx context.Context, n Network, inUse, rece
 // LeaseGateway leases this host's gateway interface on a network, unless the network is internal or the host has one.
 func (a *Allocator) LeaseGateway(ctx context.Context, n *statev1.Network) error {
 	self, _ := a.cp.Self()
-	if !n.WayOut || a.hasGateway(n.Id, self) {
+	if !convert.HasGateways(n) || a.hasGateway(n.Id, self) {
 		return nil
 	}
 	subnet := convert.IPv4Subnet(n)

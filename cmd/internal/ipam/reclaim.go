@@ -77,7 +77,7 @@ func withNames(text string, name func(id string) string) string {
 func (a *Allocator) reclaim(ctx context.Context, network string, prefixes []netip.Prefix) (asked bool, err error) {
 	holders := map[string]netip.Addr{}
 	for _, e := range a.cp.Tables().Endpoints(network, "") {
-		if ip, in := within(e, prefixes); in && endpoint.Idle(e) {
+		if ip, in := within(e, prefixes); in && (e.Host || e.Spare) {
 			holders[e.Node] = ip
 		}
 	}

@@ -165,6 +165,9 @@ func (a *Allocator) refill(ctx context.Context, self string, missing []*statev1.
 
 // roomFor reports whether a network has room for the spare endpoints of its hosts, and for more of them.
 func roomFor(n Network) (keep, more bool) {
+	if n.Ingress || n.Docker.GetSwarm() != "" { // tasks need a leader in any case
+		return false, false
+	}
 	subnet := convert.IPv4Subnet(n.Network)
 	if !subnet.IsValid() {
 		return true, true

@@ -42,9 +42,15 @@ func (c Containers) Networks() ([]docker.Network, error) {
 	for _, n := range t.Networks() {
 		x := docker.Network{
 			ID: n.Id, Name: n.Name, Subnets: convert.Prefixes(n.Subnets), Gateways: make([]netip.Addr, len(n.Subnets)), Encrypted: n.Encrypted, Internal: !n.WayOut,
+			Unpublished: n.Docker != nil || n.Ingress,
 		}
 		for i, g := range n.Gateways[:min(len(n.Gateways), len(n.Subnets))] {
 			x.Gateways[i], _ = netip.ParseAddr(g) // "" = the subnet has none
+		}
+		for _, g := range convert.Addrs(n.Docker.GetGateways()) {
+			if i := slices.IndexFunc(x.Subnets, func(s netip.Prefix) bool { return s.Contains(g) }); i >= 0 {
+				x.Gateways[i] = g
+			}
 		}
 		out = append(out, x)
 	}

@@ -120,6 +120,9 @@ func (s *Service) AddEndpoint(ctx context.Context, req *overlaydv1.AddEndpointRe
 	if err == nil {
 		done.Warnings = warnings
 	}
+	if n.ServiceAddresses {
+		s.agent.Balance(ctx, req.Netns)
+	}
 	return done, err
 }
 
@@ -227,6 +230,11 @@ func (s *Service) endpointNamed(network, name string) (*statev1.Network, *statev
 	e := s.agent.Table.Local(cmp.Or(t.Endpoint(name), t.EndpointByName(n.Id, name)))
 	if e == nil || e.Id != name && e.Name != name { // another container has taken the endpoint
 		e = s.agent.Table.Local(t.Endpoint(s.unreported(n.Id, name)))
+	}
+	if e == nil {
+		if all := containersNamed(t, n, name); len(all) == 1 {
+			e = all[0]
+		}
 	}
 	if e == nil || e.Network != n.Id {
 		return nil, nil, api.Errorf(api.NotFound, "endpoint", "network %s has no endpoint %q: see `overlayctl endpoint ls %s`", n.Name, name, n.Name)
@@ -360,6 +368,7 @@ func (s *Service) showEndpoint(e *statev1.Endpoint, here map[string]vtep.Attache
 		Generation: e.Generation, Status: api.EndpointAttached, Aliases: e.Aliases, Host: e.Host,
 		AllowAddresses: withoutLength(e.AllowAddresses), Router: e.Router, AllowMacs: convert.MACTexts(e.AllowMacs),
 		Network: t.Network(e.Network).GetName(), Node: t.Node(e.Node).GetName(),
+		Container: e.Container.GetName(), Services: e.Container.GetServices(),
 	}
 	if e.LeaseEnd != nil {
 		out.Status = api.EndpointPending

@@ -3,6 +3,7 @@ package service
 import (
 	"cmp"
 	"net/netip"
+	"slices"
 	"strings"
 
 	"github.com/overlayd/overlayd/controlplane/api"
@@ -10,10 +11,15 @@ import (
 	"github.com/overlayd/overlayd/controlplane/state"
 )
 
-// FindNetwork finds a network by its ID or name, which a request has in field.
+// FindNetwork finds a network by its ID, its name or its name in Docker, which a request has in field.
 func FindNetwork(t *state.Replica, field, name string) (*statev1.Network, error) {
 	if n := cmp.Or(t.Network(name), t.NetworkByName(name)); n != nil {
 		return n, nil
+	}
+	for _, n := range t.Networks() {
+		if n.Docker != nil && n.Docker.Name == name {
+			return n, nil
+		}
 	}
 	return nil, api.Errorf(api.NotFound, field, "there is no network %q: see `overlayctl network ls`", name)
 }
@@ -26,41 +32,56 @@ func FindNode(t *state.Replica, field, name string) (*statev1.Node, error) {
 	return nil, api.Errorf(api.NotFound, field, "there is no node %q: see `overlayctl node ls`", name)
 }
 
-// Find returns the endpoints that a text may mean: an ID, NAME, NETWORK/NAME or, as containers write it, NAME.NETWORK, or an IP
-// address. A name may be a further one, as Docker containers have them.
-func (s *Service) Find(text string) []*statev1.Endpoint {
+// Find returns the endpoints that a text may mean: an ID, NAME, NETWORK/NAME or, as containers write it, NAME.NETWORK. NAME is
+// an IP address, or the name or alias of an endpoint, a Docker container or a service. A service stands for its replicas.
+func (s *Service) Find(text string) (out []*statev1.Endpoint) {
 	t := s.cp.Tables()
-	if e := t.Endpoint(text); e != nil {
+	if e := t.Endpoint(text); e != nil && e.Service == nil {
 		return []*statev1.Endpoint{e}
 	}
-	ip, err := netip.ParseAddr(text)
-	isIP := err == nil
 	network, name, full := strings.Cut(text, "/")
-	if !full && !isIP {
-		name, network, full = strings.Cut(text, ".")
-	}
-	var out []*statev1.Endpoint
-	for _, n := range t.Networks() {
-		switch {
-		case isIP:
-			if e := t.EndpointByIP(n.Id, ip.Unmap()); e != nil {
-				out = append(out, e)
-			}
-			continue
-		case full && n.Name != network && n.Id != network:
-			continue
-		}
-		if e := t.EndpointByName(n.Id, name); e != nil {
-			out = append(out, e)
-			continue
-		}
-		for _, id := range s.agent.DNS.Aliases.Find(name) {
-			if e := t.Endpoint(id); e.GetNetwork() == n.Id {
-				out = append(out, e)
+	if !full {
+		_, notIP := netip.ParseAddr(text)
+		for _, n := range t.Networks() {
+			if !n.Ingress || notIP == nil {
+				out = append(out, s.findOn(n, text)...)
 			}
 		}
+		dot := strings.LastIndexByte(text, '.')
+		if len(out) > 0 || dot < 0 || notIP == nil {
+			return out
+		}
+		name, network = text[:dot], text[dot+1:]
 	}
-	return out
+	if n, err := FindNetwork(t, "", network); err == nil {
+		return s.findOn(n, name)
+	}
+	return nil
+}
+
+func (s *Service) findOn(n *statev1.Network, name string) (out []*statev1.Endpoint) {
+	t := s.cp.Tables()
+	ip, _ := netip.ParseAddr(name)
+	switch e := cmp.Or(t.Endpoint(name), t.EndpointByName(n.Id, name), t.EndpointByIP(n.Id, ip.Unmap())); {
+	case e.GetNetwork() == n.Id && e.Service == nil:
+		return []*statev1.Endpoint{e}
+	case e.GetNetwork() == n.Id:
+		name = e.Service.Name
+	case ip.IsValid():
+		return nil
+	default:
+		if out = containersNamed(t, n, name); len(out) > 0 {
+			return out
+		}
+	}
+	return s.agent.Catalog.Members(n.Id, strings.ToLower(name))
+}
+
+// containersNamed returns the endpoints whose container has a name of `docker ps`, or of `docker service ps`.
+func containersNamed(t *state.Replica, n *statev1.Network, name string) []*statev1.Endpoint {
+	return slices.DeleteFunc(t.Endpoints(n.Id, ""), func(e *statev1.Endpoint) bool {
+		return e.Container == nil || e.Container.Name != name && e.Container.Name != name+"."+e.Container.Task
+	})
 }
 
 // InVTEP returns the names by which the VTEP of this host knows an endpoint and its network. It is false if the endpoint is not attached here.

@@ -27,7 +27,7 @@ func (s *Service) showNetwork(n *statev1.Network) *overlaydv1.ClusterNetwork {
 	return &overlaydv1.ClusterNetwork{
 		Id: n.Id, Name: n.Name, Vni: n.Vni, Subnets: n.Subnets, Gateways: n.Gateways, Mtu: n.Mtu, Mss: n.Mss,
 		Endpoints: containers(s.cp.Tables().Endpoints(n.Id, "")), Created: n.Created, WayOut: n.WayOut, Metadata: n.Metadata,
-		FloodRate: n.FloodRate, Encrypted: n.Encrypted,
+		FloodRate: n.FloodRate, Encrypted: n.Encrypted, ServiceAddresses: n.ServiceAddresses, DockerName: n.Docker.GetName(), Ingress: n.Ingress,
 	}
 }
 
@@ -65,9 +65,10 @@ func (s *Service) CreateNetwork(ctx context.Context, req *overlaydv1.CreateNetwo
 	create := &statev1.CreateNetwork{
 		Name: req.Name, Vni: req.Vni, Subnets: req.Subnets, Gateways: req.Gateways, Mtu: req.Mtu, Mss: req.Mss,
 		WayOut: !req.Internal, Metadata: req.Metadata, FloodRate: req.FloodRate, Encrypted: req.Encrypted,
+		ServiceAddresses: req.ServiceAddresses, Ingress: req.Ingress,
 	}
 	var warnings []string
-	if create.WayOut && !create.Metadata && create.FloodRate == 0 && !create.Encrypted && s.cp.Tables().Rules() < wayOutRules {
+	if create.WayOut && !create.Metadata && create.FloodRate == 0 && !create.Encrypted && !create.ServiceAddresses && !create.Ingress && s.cp.Tables().Rules() < wayOutRules {
 		create.WayOut = false // the default must not prevent nodes from going back to their old release
 		warnings = append(warnings, fmt.Sprintf("%s has no way out, because the upgrade of the cluster is not finished: once all nodes run this release, give it one by `overlayctl network update %s --internal=false`", req.Name, req.Name))
 	}
@@ -91,6 +92,9 @@ func (s *Service) UpdateNetwork(ctx context.Context, req *overlaydv1.UpdateNetwo
 		return nil, err
 	}
 	update := &statev1.UpdateNetwork{Id: n.Id, Metadata: req.Metadata, FloodRate: req.FloodRate}
+	if req.GetServiceAddresses() != n.ServiceAddresses { // no change must not finish an upgrade
+		update.ServiceAddresses = req.ServiceAddresses
+	}
 	if req.Internal != nil {
 		update.WayOut = new(!*req.Internal)
 	}

@@ -77,7 +77,7 @@ func (s *Service) hiddenServers(networks ...*statev1.Network) (out []*overlaydv1
 	self, _ := s.cp.Self()
 	t, servers := s.cp.Tables(), host.Servers()
 	for _, n := range networks {
-		if !n.WayOut && !n.Encrypted { // the host has no route for it
+		if !n.WayOut && !n.Encrypted || n.Docker != nil { // the host has no route for it
 			continue
 		}
 		for _, text := range n.Subnets {
