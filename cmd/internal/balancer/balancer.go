@@ -1,0 +1,174 @@
+package balancer
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"net/netip"
+	"reflect"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/overlayd/overlayd/cmd/internal/agent"
+	"github.com/overlayd/overlayd/cmd/internal/convert"
+	"github.com/overlayd/overlayd/cmd/internal/endpoint"
+	"github.com/overlayd/overlayd/cmd/internal/ipam"
+	"github.com/overlayd/overlayd/cmd/internal/liveness"
+	"github.com/overlayd/overlayd/cmd/internal/sidecar"
+	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
+	"github.com/overlayd/overlayd/controlplane/state"
+	"github.com/overlayd/overlayd/internal/health"
+	"github.com/overlayd/overlayd/internal/loop"
+)
+
+// hostNamespace is the network namespace of this process.
+const hostNamespace = "/proc/thread-self/ns/net"
+
+var rulesCheck = &health.Check{
+	Level: slog.LevelWarn, Message: "cannot write the rules for services; will retry", Name: "service_rules", Loss: true,
+	Effect: "connections to service addresses or published ports fail",
+	Remedy: "load the kernel modules nft_nat, nft_numgen, nft_reject_inet and nf_conntrack_netlink",
+}
+
+// Balancer maintains the rules for services on one host.
+type Balancer struct {
+	cp     ipam.Cluster
+	agent  *agent.Agent
+	log    *slog.Logger
+	tables sidecar.Set[*spec]
+
+	mu      sync.Mutex
+	specs   map[string]*spec // for clients, by the ID of the network
+	watched map[string]bool  // IDs of the nodes that have replicas for this host
+}
+
+// New returns the Balancer of an agent's host.
+func New(cp ipam.Cluster, a *agent.Agent, log *slog.Logger) *Balancer {
+	b := &Balancer{cp: cp, agent: a, log: log}
+	b.tables.Open, a.Balance = openTable, b.sync
+	b.tables.Report = func(k sidecar.Key, err error) {
+		if err != nil {
+			err = fmt.Errorf("the rules for services in %s are out of date: %w", k.Path, err)
+		}
+		a.Health.Set(rulesCheck, k.Name+k.Path, err)
+	}
+	return b
+}
+
+// Run follows the catalog until ctx ends.
+func (b *Balancer) Run(ctx context.Context) {
+	c := b.agent.Catalog
+	var running sync.WaitGroup
+	defer running.Wait()
+	defer b.tables.Close()
+	running.Go(func() { expire(ctx, b.cp, c, b.log) })
+	running.Go(func() {
+		c.Nodes.Run(ctx, b.controlPorts, func(node string, now liveness.State) {
+			b.log.Info("the state of a host with replicas has changed", "node", b.cp.Tables().Node(node).GetName(), "state", now)
+			c.Changed.Notify()
+		})
+	})
+	loop.Run(ctx, c.Changed, func() time.Duration { b.update(); return loop.Idle })
+}
+
+// sync returns when a container that was just attached has its rules.
+func (b *Balancer) sync(ctx context.Context, netns string) {
+	b.update()
+	b.tables.Wait(ctx, netns)
+}
+
+// update gives each namespace its tables, and returns them.
+func (b *Balancer) update() map[sidecar.Key]*spec {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	t, c := b.cp.Tables(), b.agent.Catalog
+	self, _ := b.cp.Self()
+	want, before := map[sidecar.Key]*spec{}, b.specs
+	b.specs, b.watched = map[string]*spec{}, map[string]bool{}
+	for _, id := range c.Networks() {
+		n, records := t.Network(id), b.agent.Table.On(id)
+		gateway := n.GetWayOut() && slices.ContainsFunc(t.Endpoints(id, self), (*statev1.Endpoint).GetHost)
+		if n == nil || len(records) == 0 && !gateway {
+			continue
+		}
+		services := c.Services(n)
+		for _, s := range services {
+			for _, r := range s.Replicas {
+				b.watched[r.Node] = true
+			}
+		}
+		var s *spec
+		if n.Ingress {
+			s = meshSpec(n, services)
+		} else {
+			s = clientSpec(services)
+		}
+		if old := before[id]; old != nil && reflect.DeepEqual(old.pools, s.pools) {
+			s = old // which wakes no sidecar
+		}
+		if b.specs[id] = s; gateway {
+			want[sidecar.Key{Path: hostNamespace, Name: fmt.Sprint(tablePrefix, n.Vni)}] = s
+		}
+		for _, r := range records {
+			if r.Link == endpoint.Up && !n.Ingress {
+				want[keyOf(r)] = s
+			}
+		}
+	}
+	b.addTasks(want)
+	delete(b.watched, self)
+	b.tables.Update(want)
+	return want
+}
+
+// addTasks adds the tables of the tasks on the ingress network. A task whose service is unknown has all ports closed there.
+func (b *Balancer) addTasks(want map[sidecar.Key]*spec) {
+	t := b.cp.Tables()
+	for _, r := range b.agent.Table.All() {
+		if r.Interface != IngressInterface || r.Link != endpoint.Up || !t.Network(r.Network).GetIngress() {
+			continue
+		}
+		var ports []*statev1.ServicePort
+		for _, name := range state.ServicesOf(t.Endpoint(r.ID)) {
+			for _, s := range b.agent.Catalog.Named(t.Network(r.Network), name) {
+				ports = append(ports, s.Ports...)
+			}
+		}
+		want[keyOf(r)] = taskSpec(convert.Addrs(r.IPs)[0], ports)
+	}
+}
+
+func keyOf(r *endpoint.Record) sidecar.Key {
+	return sidecar.Key{Path: r.Path(), Cookie: r.Namespace.Cookie, Name: fmt.Sprint(tablePrefix, r.VNI)}
+}
+
+// Restore takes over the tables of the previous process. Call it between the agent's Restore and Run: the replica from disk
+// tells which containers have a table.
+func (b *Balancer) Restore() {
+	want := b.update()
+	if err := prune(func(name string) bool { return want[sidecar.Key{Path: hostNamespace, Name: name}] != nil }); err != nil {
+		b.log.Debug("cannot delete the rules for services of the previous process", "error", err)
+	}
+}
+
+// controlPorts returns where to probe the watched nodes: at the address that VXLAN uses.
+func (b *Balancer) controlPorts() map[string]netip.AddrPort {
+	b.mu.Lock()
+	watched := b.watched
+	b.mu.Unlock()
+	if len(watched) == 0 {
+		return nil
+	}
+	paths, nodes := b.agent.Paths()
+	remote, out := map[netip.Addr]netip.Addr{}, map[string]netip.AddrPort{}
+	for i := range paths {
+		remote[paths[i].Peer] = paths[i].Remote
+	}
+	for id := range watched {
+		if a := remote[nodes[id].Address]; a.IsValid() {
+			out[id] = netip.AddrPortFrom(a, uint16(b.cp.Tables().Node(id).GetControlPort()))
+		}
+	}
+	return out
+}

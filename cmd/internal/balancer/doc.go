@@ -1,0 +1,12 @@
+// Package balancer spreads the connections to a service over its replicas, with nftables.
+//
+// The DNAT rule for a service address is in the network namespace of each client. So a packet enters the overlay with the
+// address of a replica, and gets the same fast path, source checks and encryption as any other. The routing mesh has the same
+// rules in the host's namespace, keyed by port. All rules outlive the daemon.
+//
+// balancer.go decides which namespace gets which table. rules.go and mesh.go build the tables, table.go writes them and deletes
+// stale conntrack entries, and iptables.go opens Docker's FORWARD chain. expire.go deletes unused services.
+//
+// Run starts a goroutine for package liveness, one for expire.go, and those of package sidecar. Any goroutine may call the other
+// methods. The package must not import service.
+package balancer
