@@ -5,14 +5,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/netip"
-	"slices"
-	"strings"
 	"sync"
 
 	"connectrpc.com/connect"
 
-	"github.com/overlayd/overlayd/cmd/internal/service"
+	"github.com/overlayd/overlayd/cmd/internal/convert"
 	"github.com/overlayd/overlayd/controlplane/api"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
@@ -30,26 +27,22 @@ func (n *node) Capture(ctx context.Context, req *overlaydv1.CaptureRequest, send
 	if _, err := filter.Parse(req.Filter); err != nil {
 		return api.Errorf(api.Invalid, "filter", "%w", err)
 	}
-	spec, at, err := n.captureTarget(req.Target)
+	jobs, err := n.captureJobs(req)
 	if err != nil {
 		return err
 	}
-	spec.Filter, spec.SnapLength = req.Filter, req.SnapLength
-	nodes, err := n.captureNodes(req, at)
-	if err != nil {
-		return err
+	if len(jobs) == 1 {
+		return outward(ctx, n.captureOn(ctx, jobs[0].node, jobs[0].spec, send))
 	}
-	if len(nodes) == 1 {
-		return outward(ctx, n.captureOn(ctx, nodes[0], spec, send))
-	}
+	totals := missedTotals{byNode: map[string][2]uint64{}}
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	var running sync.WaitGroup
-	for _, x := range nodes {
+	for _, job := range jobs {
 		running.Go(func() {
-			err := n.captureOn(ctx, x, spec, send)
+			err := n.captureOn(ctx, job.node, job.spec, totals.sum(send))
 			if ctx.Err() == nil { // the others go on
-				if err := send(&overlaydv1.CaptureResponse{Node: x.GetName(), Problem: api.Message(err)}); err != nil {
+				if err := send(&overlaydv1.CaptureResponse{Node: job.node.GetName(), Problem: api.Message(err)}); err != nil {
 					cancel(err)
 				}
 			}
@@ -60,6 +53,28 @@ func (n *node) Capture(ctx context.Context, req *overlaydv1.CaptureRequest, send
 		return context.Cause(ctx)
 	}
 	return api.Errorf(api.Unavailable, "", "no node captures any more")
+}
+
+// missedTotals adds up the counters of the captures on one node, because a client keeps them by node.
+type missedTotals struct {
+	mu     sync.Mutex
+	byNode map[string][2]uint64
+}
+
+// sum returns the send function of one capture.
+func (t *missedTotals) sum(send func(*overlaydv1.CaptureResponse) error) func(*overlaydv1.CaptureResponse) error {
+	var last [2]uint64
+	return func(res *overlaydv1.CaptureResponse) error {
+		t.mu.Lock()
+		defer t.mu.Unlock()
+		total := t.byNode[res.Node]
+		for i, count := range []*uint64{&res.Missed, &res.MissedDrops} {
+			total[i] += *count - last[i]
+			last[i], *count = *count, total[i]
+		}
+		t.byNode[res.Node] = total
+		return send(res)
+	}
 }
 
 // outward makes of an error what the caller is told.
@@ -112,9 +127,13 @@ func (n *node) captureHere(ctx context.Context, spec *peerv1.CaptureRequest, ski
 	return n.tun.Capture(ctx, cfg, func(c vtep.Captures) error {
 		packets := make([]overlaydv1.CapturedPacket, len(c.Packets))
 		res := &overlaydv1.CaptureResponse{Node: name, Missed: c.Missed, MissedDrops: c.Unseen, Packets: make([]*overlaydv1.CapturedPacket, len(packets))}
+		titles := map[string]string{} // the VTEP knows Docker's containers by the IDs of their endpoints
 		for i := range packets {
 			p, out := &c.Packets[i], &packets[i]
-			out.Time, out.Network, out.Endpoint, out.Sent = uint64(p.Time.UnixNano()), p.Network, p.Endpoint, p.Sent
+			if _, ok := titles[p.Endpoint]; !ok && n.member != nil {
+				titles[p.Endpoint] = convert.Title(n.member.cp.Tables().Endpoint(p.Endpoint))
+			}
+			out.Time, out.Network, out.Endpoint, out.Sent = uint64(p.Time.UnixNano()), p.Network, cmp.Or(titles[p.Endpoint], p.Endpoint), p.Sent
 			out.Length, out.Data = uint32(p.Length), p.Data
 			if p.Dropped != forward.NotDropped {
 				out.Dropped = p.Dropped.String()
@@ -123,82 +142,4 @@ func (n *node) captureHere(ctx context.Context, spec *peerv1.CaptureRequest, ski
 		}
 		return send(res)
 	})
-}
-
-// captureNodes returns where to capture; nil stands for this host. An endpoint is captured where it is, unless other nodes
-// are asked for.
-func (n *node) captureNodes(req *overlaydv1.CaptureRequest, at string) ([]*statev1.Node, error) {
-	if n.member.name("") == "" {
-		if req.Cluster || len(req.Hosts) > 0 {
-			return nil, api.ErrNotMember()
-		}
-		return []*statev1.Node{nil}, nil
-	}
-	t := n.member.cp.Tables()
-	if req.Cluster {
-		return t.Nodes(), nil
-	}
-	var out []*statev1.Node
-	for _, h := range req.Hosts {
-		x, err := service.FindNode(t, "hosts", h)
-		if err != nil {
-			return nil, err
-		}
-		if !slices.ContainsFunc(out, func(o *statev1.Node) bool { return o.Id == x.Id }) {
-			out = append(out, x)
-		}
-	}
-	if len(out) == 0 {
-		out = append(out, t.Node(at)) // nil if it is anywhere
-	}
-	return out, nil
-}
-
-// captureTarget finds a network or an endpoint, and the ID of the node on which that endpoint is.
-func (n *node) captureTarget(target string) (spec *peerv1.CaptureRequest, at string, err error) {
-	spec = &peerv1.CaptureRequest{}
-	if target == "" {
-		return spec, "", nil
-	}
-	for _, x := range n.tun.Networks() {
-		if x.Name == target && x.Sandbox == "" { // stated by hand
-			spec.Vni = uint32(x.VNI)
-			return spec, "", nil
-		}
-	}
-	if n.member == nil {
-		return nil, "", api.Errorf(api.NotFound, "target", "this host has no network %q: see `overlayctl network ls`", target)
-	}
-	t := n.member.cp.Tables()
-	if x, err := service.FindNetwork(t, "target", target); err == nil {
-		spec.Vni = x.Vni
-		return spec, "", nil
-	}
-	networks, name := t.Networks(), target
-	if before, behind, ok := strings.Cut(target, "/"); ok {
-		x, err := service.FindNetwork(t, "target", before)
-		if err != nil {
-			return nil, "", err
-		}
-		networks, name = []*statev1.Network{x}, behind
-	}
-	var found []string
-	ip, _ := netip.ParseAddr(name)
-	for _, x := range networks {
-		e := t.Endpoint(name)
-		if e.GetNetwork() != x.Id {
-			e = cmp.Or(t.EndpointByName(x.Id, name), t.EndpointByIP(x.Id, ip))
-		}
-		if e != nil {
-			spec.Vni, spec.Mac, at = x.Vni, e.Mac, e.Node
-			found = append(found, x.Name+"/"+name)
-		}
-	}
-	switch len(found) {
-	case 0:
-		return nil, "", api.Errorf(api.NotFound, "target", "there is no network or endpoint %q: see `overlayctl network ls` and `overlayctl endpoint ls`", target)
-	case 1:
-		return spec, at, nil
-	}
-	return nil, "", api.Errorf(api.Conflict, "target", "%d networks have an endpoint %q: choose from %s", len(found), target, strings.Join(found, ", "))
 }

@@ -11,10 +11,15 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/overlayd/overlayd/cmd/internal/directory"
+	"github.com/overlayd/overlayd/cmd/internal/dockerapi"
+	"github.com/overlayd/overlayd/cmd/internal/dockersync"
 	"github.com/overlayd/overlayd/cmd/internal/service"
 	"github.com/overlayd/overlayd/cmd/overlayd/config"
 	"github.com/overlayd/overlayd/cmd/overlayd/docker"
+	"github.com/overlayd/overlayd/internal/fdstore"
 	"github.com/overlayd/overlayd/internal/loop"
+	"github.com/overlayd/overlayd/vtep/hostnet"
 )
 
 // installedEvery is how often it is looked whether Docker has been installed meanwhile.
@@ -22,24 +27,25 @@ const installedEvery = 15 * time.Second
 
 // dockerEngine is what this daemon does for the Docker engine of its host.
 type dockerEngine struct {
-	plugin     *docker.Plugin
-	socket     string            // of the plugin
-	listener   net.Listener      // nil until Docker is installed
-	engine     string            // socket
-	publisher  *docker.Publisher // nil = none, nor a namer
-	namer      *docker.Namer
-	containers service.Containers
-	log        *slog.Logger
+	plugin    *docker.Plugin
+	socket    string            // of the plugin
+	listener  net.Listener      // nil until Docker is installed
+	engine    string            // socket
+	publisher *docker.Publisher // nil = none, nor sync
+	sync      *dockersync.Sync
+	host      *hostnet.Host // nil: the daemon leaves the host's network alone
+	log       *slog.Logger
 }
 
 // newDockerEngine returns nil for a daemon beside the one of this machine, as in a lab, unless the configuration asks for it. Where
 // Docker is installed, the socket is there from now on: an engine that starts meanwhile waits for the answer.
-func newDockerEngine(cfg *config.Config, c service.Containers, port func() uint16, log *slog.Logger) (*dockerEngine, error) {
+func newDockerEngine(cfg *config.Config, m *member, store *fdstore.Store, log *slog.Logger) (*dockerEngine, error) {
 	socket := cfg.Docker.Plugin
 	if socket == "" || !cfg.PluginStated() && cfg.Socket != config.DefaultSocket {
 		return nil, nil
 	}
-	d := &dockerEngine{plugin: docker.NewPlugin(c, log), socket: socket, engine: cfg.Docker.Engine, containers: c, log: log}
+	c, port := service.Containers{Service: m.serves}, m.cp.VXLANPort
+	d := &dockerEngine{plugin: docker.NewPlugin(c, log), socket: socket, engine: cfg.Docker.Engine, log: log}
 	if cfg.PluginStated() || dockerInstalled(cfg.Docker.Engine) {
 		err := d.listen()
 		switch {
@@ -53,11 +59,21 @@ func newDockerEngine(cfg *config.Config, c service.Containers, port func() uint1
 	if cfg.Docker.Engine != "" {
 		d.publisher = docker.NewPublisher(c, cfg.Docker.Engine, docker.Driver(socket), int(port()), log)
 		d.publisher.ExclusivePort = func() uint16 { return exclusive(port()) }
-		d.namer = docker.NewNamer(c, cfg.Docker.Engine, log)
+		d.sync = dockersync.New(dockersync.Config{
+			Cluster: m.cp, Agent: m.agent, Service: m.serves, Engine: dockerapi.New(cfg.Docker.Engine), Driver: docker.Driver(socket), Clamp: d.clamp, Log: log,
+		})
+		d.plugin = docker.NewPlugin(d.sync.Driver(), log)
+		m.agent.DNS.Fronts = directory.NewFronts(m.agent.DNS, d.sync.Inventory, store, m.agent.Health)
 		c.Report(d.publisher.Problems)
 		c.UseBridges(docker.NewBridges(cfg.Docker.Engine))
 	}
 	return d, nil
+}
+
+func (d *dockerEngine) clamp(bridge string) {
+	if d.host != nil {
+		d.host.ClampDocker(bridge)
+	}
 }
 
 func (d *dockerEngine) listen() (err error) {
@@ -95,8 +111,9 @@ func (d *dockerEngine) run(ctx context.Context) error {
 	group, ctx := errgroup.WithContext(ctx)
 	group.Go(func() error { return d.plugin.Serve(ctx, d.listener) })
 	if d.publisher != nil {
-		group.Go(func() error { return d.publisher.Run(ctx, d.containers.Changed(ctx)) })
-		group.Go(func() error { return d.namer.Run(ctx) })
+		changed := loop.NewSignal()
+		group.Go(func() error { return d.publisher.Run(ctx, changed) })
+		group.Go(func() error { d.sync.Run(ctx, changed); return nil })
 	}
 	return group.Wait()
 }

@@ -13,6 +13,7 @@ import (
 
 	"github.com/overlayd/overlayd/cmd/internal/advertise"
 	"github.com/overlayd/overlayd/cmd/internal/agent"
+	"github.com/overlayd/overlayd/cmd/internal/balancer"
 	"github.com/overlayd/overlayd/cmd/internal/endpoint"
 	"github.com/overlayd/overlayd/cmd/internal/hostaddr"
 	"github.com/overlayd/overlayd/cmd/internal/service"
@@ -30,12 +31,13 @@ import (
 // member is the node's part in a cluster: the control plane, and what brings it to the VTEP. It is nil on a node that
 // takes part in none.
 type member struct {
-	cp     *controlplane.Node
-	agent  *agent.Agent
-	serves *service.Service
-	at     *advertise.Addresses
-	docker *dockerEngine
-	routes *encryptedRoutes // nil: the daemon leaves the host's network alone
+	cp       *controlplane.Node
+	agent    *agent.Agent
+	serves   *service.Service
+	at       *advertise.Addresses
+	docker   *dockerEngine
+	routes   *encryptedRoutes   // nil: the daemon leaves the host's network alone
+	balancer *balancer.Balancer // nil: the same
 
 	explains *explain.Explainer
 }
@@ -116,6 +118,10 @@ func (m *member) Run(ctx context.Context, dog *watchdog.Watchdog, ready func()) 
 	group, ctx := errgroup.WithContext(ctx)
 	group.Go(func() error { return m.cp.Run(ctx) })
 	m.agent.Restore(ready)
+	if m.balancer != nil {
+		m.balancer.Restore()
+		group.Go(func() error { m.balancer.Run(ctx); return nil })
+	}
 	group.Go(func() error { return m.agent.Run(ctx) })
 	group.Go(func() error { dog.Watch(ctx, "node agent", watchdog.Lock, m.agent.Ping); return nil })
 	group.Go(func() error { return m.at.Run(ctx) })

@@ -117,7 +117,7 @@ func (r *encryptedRoutes) findings() []*overlaydv1.Finding {
 func encryptedSubnets(networks []*statev1.Network) []netip.Prefix {
 	var out []netip.Prefix
 	for _, n := range networks {
-		if n.Encrypted {
+		if n.Encrypted && n.Docker == nil { // hosts are not on the networks that Docker creates
 			out = append(out, convert.Prefixes(n.Subnets)...)
 		}
 	}

@@ -15,7 +15,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/overlayd/overlayd/cmd/internal/agent"
-	"github.com/overlayd/overlayd/cmd/internal/service"
+	"github.com/overlayd/overlayd/cmd/internal/balancer"
 	"github.com/overlayd/overlayd/cmd/overlayd/config"
 	"github.com/overlayd/overlayd/cmd/overlayd/metrics"
 	"github.com/overlayd/overlayd/controlplane"
@@ -59,6 +59,14 @@ func (s scraped) Health() (controlplane.Health, bool) {
 		return controlplane.Health{}, false
 	}
 	return s.member.cp.Health()
+}
+
+// DNSRefusals is read by package metrics.
+func (s scraped) DNSRefusals() map[string]uint64 {
+	if s.member == nil {
+		return nil
+	}
+	return s.member.agent.DNS.Refusals()
 }
 
 // failure is an error of this host rather than of the configuration, although it says where in the file the
@@ -131,8 +139,9 @@ func serve(ctx context.Context, cfg *config.Config, sys system, log *slog.Logger
 	if member != nil {
 		if sys.host != nil {
 			member.routes = newEncryptedRoutes(member.cp, log)
+			member.balancer = balancer.New(member.cp, member.agent, log)
 		}
-		if member.docker, err = newDockerEngine(cfg, service.Containers{Service: member.serves}, member.cp.VXLANPort, log); err != nil {
+		if member.docker, err = newDockerEngine(cfg, member, store, log); err != nil {
 			return failure{cfg.At("docker.plugin", err)}
 		}
 		defer member.docker.close()
@@ -151,6 +160,9 @@ func serve(ctx context.Context, cfg *config.Config, sys system, log *slog.Logger
 			Addresses: func() []netip.Addr { return tun.Status().Addresses },
 		})
 		defer func() { err = errors.Join(err, shown.host.Close()) }()
+		if member != nil && member.docker != nil {
+			member.docker.host = shown.host
+		}
 	}
 	server, err := api.NewServer(shown, member.service(), log)
 	if err != nil {
@@ -210,6 +222,9 @@ func serve(ctx context.Context, cfg *config.Config, sys system, log *slog.Logger
 		networks := tun.Networks()
 		log.Info("ready", readyAttrs(cfg, tun.Status(), networks, scrape, version.Version)...)
 		tell(sys, log, daemon.SdNotifyReady+"\nSTATUS="+strconv.Itoa(len(networks))+" networks")
+		if member != nil && member.agent.DNS.Fronts != nil {
+			member.agent.DNS.Fronts.Wait(ctx)
+		}
 		store.Prune("")
 		if err := sys.relax(); err != nil {
 			log.Info("cannot relax the timer of the Go runtime; the daemon uses more CPU time when idle", "error", err)

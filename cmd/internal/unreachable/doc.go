@@ -12,6 +12,8 @@
 // but they would hide less specific routes of the host, and overlap checks would find them: those of Docker, and those
 // of an older overlayd after a downgrade.
 //
+// Reserve does want Docker's check to find its routes, so these are in the main table.
+//
 // The rules and routes outlive the process. Functions act in the network namespace of the calling thread. The package
 // starts no goroutines and imports nothing of this module. Linux only.
 package unreachable

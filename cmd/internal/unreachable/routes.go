@@ -20,7 +20,7 @@ const (
 )
 
 // Set makes subnets, and no others, unreachable by the default route. The addresses in except stay reachable. Without
-// subnets it removes all rules and routes of this package.
+// subnets it removes its rules and routes.
 func Set(subnets []netip.Prefix, except []netip.Addr) error {
 	wanted := map[int]map[netip.Prefix]int{unix.AF_INET: {}, unix.AF_INET6: {}} // route types by family and destination
 	for _, p := range subnets {
@@ -40,7 +40,7 @@ func Set(subnets []netip.Prefix, except []netip.Addr) error {
 		if family == unix.AF_INET6 && !hasIPv6() {
 			continue
 		}
-		errs = append(errs, setRoutes(family, routes), setRules(family, len(routes) > 0))
+		errs = append(errs, setRoutes(family, table, netlink.SCOPE_UNIVERSE, routes), setRules(family, len(routes) > 0))
 	}
 	return errors.Join(errs...)
 }
@@ -54,7 +54,7 @@ func hasIPv6() bool {
 }
 
 // setRoutes reconciles the table. wanted has the type of route for each destination.
-func setRoutes(family int, wanted map[netip.Prefix]int) error {
+func setRoutes(family, table int, scope netlink.Scope, wanted map[netip.Prefix]int) error {
 	have, err := dump(func() ([]netlink.Route, error) {
 		return netlink.RouteListFiltered(family, &netlink.Route{Table: table, Protocol: protocol}, netlink.RT_FILTER_TABLE|netlink.RT_FILTER_PROTOCOL)
 	})
@@ -64,10 +64,13 @@ func setRoutes(family int, wanted map[netip.Prefix]int) error {
 	var errs []error
 	present := map[netip.Prefix]bool{}
 	for _, r := range have {
+		if table == unix.RT_TABLE_MAIN && r.Type != unix.RTN_UNREACHABLE {
+			continue // the host may be an endpoint, whose routes have the same protocol
+		}
 		p, _ := netip.ParsePrefix(r.Dst.String()) // an invalid prefix is not wanted
 		if kind, ok := wanted[p]; ok && kind == r.Type {
 			present[p] = true
-		} else if err := netlink.RouteDel(&netlink.Route{Table: table, Protocol: protocol, Dst: r.Dst, Type: r.Type}); err != nil && !errors.Is(err, unix.ESRCH) {
+		} else if err := netlink.RouteDel(&netlink.Route{Table: table, Protocol: protocol, Dst: r.Dst, Type: r.Type, Scope: scope}); err != nil && !errors.Is(err, unix.ESRCH) {
 			errs = append(errs, fmt.Errorf("delete the route to %v from table %d: %w", r.Dst, table, err))
 		}
 	}
@@ -76,7 +79,7 @@ func setRoutes(family int, wanted map[netip.Prefix]int) error {
 			continue
 		}
 		dst := &net.IPNet{IP: p.Addr().AsSlice(), Mask: net.CIDRMask(p.Bits(), p.Addr().BitLen())}
-		if err := netlink.RouteReplace(&netlink.Route{Table: table, Protocol: protocol, Dst: dst, Type: kind}); err != nil {
+		if err := netlink.RouteReplace(&netlink.Route{Table: table, Protocol: protocol, Dst: dst, Type: kind, Scope: scope}); err != nil {
 			errs = append(errs, fmt.Errorf("add a route to %v to table %d: %w", p, table, err))
 		}
 	}

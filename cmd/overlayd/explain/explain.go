@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/overlayd/overlayd/cmd/internal/convert"
 	"github.com/overlayd/overlayd/controlplane"
 	"github.com/overlayd/overlayd/controlplane/api"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1"
@@ -57,9 +58,18 @@ func (x *Explainer) Explain(ctx context.Context, req *overlaydv1.ExplainRequest)
 		return nil, api.ErrNotMember()
 	}
 	from, to, err := x.ends(req.From, req.To)
-	if err != nil {
-		return nil, err
+	if err == nil {
+		return x.between(ctx, req, from, to)
 	}
+	if pairs := replicaPairs(x.find(req.From), x.find(req.To)); len(pairs) > 0 {
+		return x.betweenReplicas(ctx, req, pairs)
+	}
+	return nil, err
+}
+
+// between explains one pair of ends.
+func (x *Explainer) between(ctx context.Context, req *overlaydv1.ExplainRequest, from, to *statev1.Endpoint) (*overlaydv1.ExplainResponse, error) {
+	self, _ := x.Cluster.Self()
 	if outside(from) {
 		from = x.portOf(from, to)
 	}
@@ -142,6 +152,11 @@ func (x *Explainer) find(text string) []*statev1.Endpoint {
 	if err != nil || ip.Zone() != "" {
 		return nil
 	}
+	for _, n := range x.Cluster.Tables().Networks() {
+		if x.Cluster.Tables().EndpointByIP(n.Id, ip.Unmap()) != nil {
+			return nil // a service without replicas
+		}
+	}
 	return []*statev1.Endpoint{{Node: x.node(ip.Unmap()).GetId(), Ips: []string{ip.Unmap().String()}}}
 }
 
@@ -187,7 +202,7 @@ func unknownEnd(field, text string) error {
 func (x *Explainer) several(field, text string, all []*statev1.Endpoint) error {
 	var names []string
 	for _, e := range all {
-		names = append(names, x.Cluster.Tables().Network(e.Network).GetName()+"/"+cmp.Or(e.Name, e.Id))
+		names = append(names, x.Cluster.Tables().Network(e.Network).GetName()+"/"+convert.Title(e))
 	}
 	slices.Sort(names)
 	const most = 5

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/overlayd/overlayd/cmd/internal/convert"
 	"github.com/overlayd/overlayd/controlplane/api"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1/peerv1connect"
@@ -64,7 +65,7 @@ func (x *Explainer) container(e *statev1.Endpoint) string {
 	case e.Host:
 		return "this host's port"
 	}
-	return "container " + cmp.Or(e.Name, e.Id)
+	return "container " + convert.Title(e)
 }
 
 // title says which endpoint it is, and where.
@@ -72,7 +73,7 @@ func (w *walk) title(e *statev1.Endpoint) string {
 	if outside(e) {
 		return e.Ips[0]
 	}
-	name := cmp.Or(e.Name, e.Id)
+	name := convert.Title(e)
 	if e.Host {
 		name = "host"
 	}

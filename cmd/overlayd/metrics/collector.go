@@ -94,6 +94,9 @@ func (c *Collector) Collect(ch chan<- prometheus.Metric) {
 	if h, ok := c.src.(Host); ok {
 		s.tracking = h.Tracking()
 	}
+	if d, ok := c.src.(interface{ DNSRefusals() map[string]uint64 }); ok {
+		s.dns = d.DNSRefusals()
+	}
 	if m, ok := c.src.(Member); ok {
 		if h, in := m.Health(); in {
 			s.cluster = &h

@@ -18,6 +18,7 @@ type snapshot struct {
 	paths    []vtep.PathStatus
 	probes   pathmtu.Counters
 	tracking hostnet.Tracking     // zero: not known
+	dns      map[string]uint64    // refused queries by reason
 	cluster  *controlplane.Health // nil: the node is in none
 }
 
@@ -34,6 +35,11 @@ type metric struct {
 
 // table has every metric of the VTEP. docs/operations.md has a row for each.
 var table = []metric{
+	{"dns_refused_total", "DNS queries of containers that got no answer from a resolver.", []string{"reason"}, func(s *snapshot, add add) {
+		for reason, n := range s.dns {
+			add(float64(n), reason)
+		}
+	}},
 	tracked("host_connections", "Entries of the kernel's table of connections, in the host's network namespace.",
 		func(t *hostnet.Tracking) uint64 { return t.Entries }),
 	tracked("host_connections_limit", "Most entries that the table of connections can have.",

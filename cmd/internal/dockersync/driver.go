@@ -1,0 +1,122 @@
+package dockersync
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net/netip"
+	"time"
+
+	"github.com/overlayd/overlayd/cmd/internal/convert"
+	"github.com/overlayd/overlayd/cmd/internal/dockerapi"
+	"github.com/overlayd/overlayd/cmd/internal/service"
+	"github.com/overlayd/overlayd/controlplane/state"
+	"github.com/overlayd/overlayd/internal/loop"
+	"github.com/overlayd/overlayd/vtep/link"
+)
+
+// adoptTime is how long a call of the driver waits for the cluster's network.
+const adoptTime = 10 * time.Second
+
+// Driver is the cluster as the network driver uses it. Docker can create networks in it.
+type Driver struct {
+	service.Containers
+	networks  *networks
+	reconnect loop.Signal
+}
+
+// Driver returns the docker.Cluster for the plugin.
+func (s *Sync) Driver() Driver {
+	return Driver{service.Containers{Service: s.cfg.Service}, s.networks, s.reconnect}
+}
+
+func (d Driver) tables() *state.Replica { return d.networks.Cluster.Tables() }
+
+// Connect also clamps the MSS on Docker's gateway bridge, before the container's first connection.
+func (d Driver) Connect(ctx context.Context, id, device, netns string) (netip.Addr, error) {
+	if d.reconnect.Notify(); d.tables().Network(d.tables().Endpoint(id).GetNetwork()).GetWayOut() {
+		d.networks.clamp()
+	}
+	return d.Containers.Connect(ctx, id, device, netns)
+}
+
+// AcceptNetwork refuses what the cluster would refuse, because only the errors of the driver reach the user.
+func (d Driver) AcceptNetwork(ctx context.Context, n *dockerapi.Network) error {
+	if _, err := settingsOf(n); err != nil {
+		return err
+	}
+	if d.tables().Rules() < convert.ServiceRules {
+		return errUpgrade
+	}
+	if d.reconnect.Notify(); n.Options[dockerapi.StackOption] != "" {
+		if id, _ := d.await(ctx, n.ID); id != "" {
+			return nil
+		}
+		return cmp.Or(conflict(d.tables(), n.Subnets()),
+			errors.New("no Swarm manager has added this network to the cluster: run `overlayctl docker setup` and `overlayctl doctor` on a manager"))
+	}
+	if err := d.networks.Cluster.Fresh(ctx); err != nil {
+		return fmt.Errorf("a new network needs the managers of the cluster: %s", convert.ErrorText(convert.APIError(err)))
+	}
+	return d.networks.note(n.ID, conflict(d.tables(), n.Subnets()))
+}
+
+// await returns the ID of the cluster's network for a Docker network, or why there is none.
+func (d Driver) await(ctx context.Context, id string) (network string, err error) {
+	ctx, cancel := context.WithTimeout(ctx, adoptTime)
+	defer cancel()
+	p, start := d.networks, time.Now()
+	p.wake.Notify()
+	loop.Until(ctx, 20*time.Millisecond, func() bool {
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		if network = createdFrom(d.tables().Networks(), id).GetId(); network == "" && p.assigned[id].at.After(start) {
+			err = p.assigned[id].err
+		}
+		return network != "" || err != nil
+	})
+	if network == "" && err == nil {
+		err = errors.New("the cluster does not have this network yet: see `overlayctl doctor`, and try again")
+	}
+	return network, err
+}
+
+// AssignedNetwork returns the ID of the cluster's network if Docker assigns the addresses on this engine, and otherwise "".
+func (d Driver) AssignedNetwork(ctx context.Context, id string) (string, error) {
+	d.networks.mu.Lock()
+	_, waiting := d.networks.assigned[id]
+	d.networks.mu.Unlock()
+	if n := createdFrom(d.tables().Networks(), id); n != nil || !waiting {
+		return n.GetId(), nil
+	}
+	return d.await(ctx, id)
+}
+
+// AssignedEndpoint returns the ID of an endpoint whose addresses Docker has assigned, and otherwise "".
+func (d Driver) AssignedEndpoint(network, id, device string) string {
+	n := createdFrom(d.tables().Networks(), network)
+	if n == nil {
+		return ""
+	}
+	for _, r := range d.networks.Agent.Table.On(n.Id) {
+		if id == "" && r.Handover && link.IsHere(device, r.MAC) {
+			return r.ID
+		}
+	}
+	return id
+}
+
+// NetworkDeleted removes the cluster's network unless it has containers. Otherwise this engine gets a new copy.
+func (d Driver) NetworkDeleted(ctx context.Context, id string) {
+	p := d.networks
+	p.mu.Lock()
+	id = cmp.Or(p.copies[id], id)
+	p.mu.Unlock()
+	if n := createdFrom(d.tables().Networks(), id); n != nil && n.Docker.Swarm == "" {
+		_ = p.Cluster.Fresh(ctx) // another host may just have removed its containers; remove reports a failure
+		if err := p.remove(ctx, n); err != nil {
+			p.Log.Debug("a network stays in the cluster", "network", n.Name, "reason", err)
+		}
+	}
+}

@@ -1,0 +1,150 @@
+package dockersync
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"maps"
+	"net/netip"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/overlayd/overlayd/cmd/internal/convert"
+	"github.com/overlayd/overlayd/cmd/internal/dockerapi"
+	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
+	"github.com/overlayd/overlayd/controlplane/state"
+	"github.com/overlayd/overlayd/dataplane/mtu"
+)
+
+const (
+	optionMTU = "com.docker.network.driver.mtu"
+	// labelOrigin marks the copy of a Docker network on another engine. Its value is the ID of the original.
+	labelOrigin = "overlayd.origin"
+)
+
+// settingsOf converts the subnets and options of a Docker network. The options mean what they mean for Docker's overlay.
+func settingsOf(n *dockerapi.Network) (*statev1.CreateNetwork, error) {
+	create := &statev1.CreateNetwork{ServiceAddresses: true, WayOut: !n.Internal}
+	subnets := n.Subnets()
+	for i, s := range subnets {
+		if slices.ContainsFunc(subnets[:i], func(o netip.Prefix) bool { return o.Addr().Is4() == s.Addr().Is4() }) {
+			return nil, fmt.Errorf("%v is a second subnet of its address family: give one larger subnet", s)
+		}
+		if s.Addr().Is6() && n.Options[dockerapi.StackOption] != "" {
+			return nil, errors.New("a Swarm assigns no IPv6 addresses for this driver: leave IPv6 out, or use a network of `overlayctl network create`")
+		}
+		create.Subnets = append(create.Subnets, s.String())
+	}
+	_, create.Encrypted = n.Options["encrypted"] // whatever its value
+	for _, key := range slices.Sorted(maps.Keys(n.Options)) {
+		switch key {
+		case "encrypted", dockerapi.StackOption, "com.docker.network.enable_ipv4", "com.docker.network.enable_ipv6":
+		case optionMTU:
+			size, err := overlayMTU(n.Options[key], create.Encrypted)
+			if err != nil {
+				return nil, fmt.Errorf("the option %s=%.32q is not usable: %w; without it, overlayd finds the MTU", key, n.Options[key], err)
+			}
+			create.Mtu = uint32(size)
+		default:
+			return nil, fmt.Errorf("the driver option %.64q is unknown: remove it; overlayd knows encrypted and %s", key, optionMTU)
+		}
+	}
+	return create, nil
+}
+
+// overlayMTU takes the MTU of the underlay, as Docker's overlay does. 0 = derive it.
+func overlayMTU(text string, encrypted bool) (mtu.OverlayMTU, error) {
+	size, err := strconv.ParseUint(text, 10, 16)
+	if err != nil {
+		return 0, errors.New("give the MTU between the hosts in bytes, such as 1450")
+	}
+	path := mtu.PathMTU(size)
+	if path == 0 {
+		return 0, nil
+	} else if encrypted {
+		path = mtu.Sealed(path)
+	}
+	return mtu.OverlayOf(path, mtu.IPv4)
+}
+
+// originID returns the ID under which the cluster has a Docker network.
+func originID(n *dockerapi.Network) string { return cmp.Or(n.Labels[labelOrigin], n.ID) }
+
+// originOf returns what other engines need to copy a network.
+func originOf(n *dockerapi.Network, swarm string) (*statev1.DockerNetwork, error) {
+	o := &statev1.DockerNetwork{Id: originID(n), Name: n.Name, Swarm: swarm}
+	if swarm != "" {
+		return o, nil
+	}
+	o.Labels, o.Options = pairs(n.Labels), pairs(n.Options)
+	for _, c := range n.IPAM.Config {
+		if c.IPRange != "" {
+			return nil, errors.New("--ip-range cannot be used, because all hosts share the subnet: leave it out")
+		}
+		if gateway, _, _ := strings.Cut(c.Gateway, "/"); gateway != "" {
+			o.Gateways = append(o.Gateways, gateway)
+		}
+	}
+	return o, nil
+}
+
+// copyOf returns the Docker network for the other engines. Its addresses come from the cluster.
+func copyOf(n *statev1.Network, driver string) dockerapi.Network {
+	out := dockerapi.Network{Name: n.Docker.Name, Driver: driver, Internal: !n.WayOut, Attachable: true, Labels: unpair(n.Docker.Labels), Options: unpair(n.Docker.Options)}
+	out.Labels[labelOrigin] = n.Docker.Id
+	out.SetSubnets(driver, convert.Prefixes(n.Subnets))
+	for _, g := range convert.Addrs(n.Docker.Gateways) {
+		if i := slices.IndexFunc(out.Subnets(), func(s netip.Prefix) bool { return s.Contains(g) }); i >= 0 {
+			out.IPAM.Config[i].Gateway = g.String()
+		}
+	}
+	return out
+}
+
+func pairs(m map[string]string) (out []string) {
+	for _, key := range slices.Sorted(maps.Keys(m)) {
+		out = append(out, key+"="+m[key])
+	}
+	return out
+}
+
+func unpair(list []string) map[string]string {
+	out := map[string]string{}
+	for _, pair := range list {
+		key, value, _ := strings.Cut(pair, "=")
+		out[key] = value
+	}
+	return out
+}
+
+var notInNames, likeID = regexp.MustCompile(`[^a-z0-9]+`), regexp.MustCompile(`^[0-9a-f]{16}$`)
+
+// nameFor returns the cluster's name for a Docker network: shop-default for shop_default.
+func nameFor(o *statev1.DockerNetwork, taken func(string) bool) string {
+	const maxName, idLen = 63, 6
+	name := strings.Trim(notInNames.ReplaceAllString(strings.ToLower(o.Name), "-"), "-")
+	if name == "" || len(name) > maxName || likeID.MatchString(name) || taken(name) {
+		return strings.TrimLeft(name[:min(len(name), maxName-idLen-1)]+"-"+o.Id[:min(len(o.Id), idLen)], "-")
+	}
+	return name
+}
+
+// conflict says why the cluster cannot have these subnets.
+func conflict(t *state.Replica, subnets []netip.Prefix) error {
+	const remedy = "choose another one with --subnet (in a Compose or stack file: ipam.config)"
+	for _, s := range subnets {
+		for _, n := range t.Networks() {
+			if slices.ContainsFunc(convert.Prefixes(n.Subnets), s.Overlaps) {
+				return fmt.Errorf("the subnet %v overlaps with network %s of the cluster: %s, or add --ipam-driver overlayd to join that network", s, cmp.Or(n.Docker.GetName(), n.Name), remedy)
+			}
+		}
+		for _, n := range t.Nodes() {
+			if slices.ContainsFunc(state.Addresses(n), s.Contains) {
+				return fmt.Errorf("the subnet %v contains the address of host %s: %s", s, n.Name, remedy)
+			}
+		}
+	}
+	return nil
+}

@@ -1,0 +1,56 @@
+package explain
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/overlayd/overlayd/cmd/internal/catalog"
+	"github.com/overlayd/overlayd/controlplane/api"
+	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
+	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+)
+
+// mostPairs is how many pairs of replicas one request follows.
+const mostPairs = 8
+
+// replicaPairs returns pairs in which each replica of either end occurs. There are none if a name means unrelated endpoints.
+func replicaPairs(from, to []*statev1.Endpoint) (pairs [][2]*statev1.Endpoint) {
+	on := func(all []*statev1.Endpoint, network string) []*statev1.Endpoint {
+		return slices.DeleteFunc(slices.Clone(all), func(e *statev1.Endpoint) bool { return e.Network != network })
+	}
+	shared := slices.DeleteFunc(slices.Clone(from), func(e *statev1.Endpoint) bool { return len(on(to, e.Network)) == 0 })
+	if catalog.Related(shared) {
+		from, to = on(from, shared[0].Network), on(to, shared[0].Network)
+	}
+	if !catalog.Related(from) || !catalog.Related(to) {
+		return nil
+	}
+	for i := range max(len(from), len(to)) {
+		pairs = append(pairs, [2]*statev1.Endpoint{from[i%len(from)], to[(i+1)%len(to)]}) // within one service, not to itself
+	}
+	return pairs
+}
+
+// betweenReplicas follows a packet for each pair, and shows the first that does not arrive.
+func (x *Explainer) betweenReplicas(ctx context.Context, req *overlaydv1.ExplainRequest, pairs [][2]*statev1.Endpoint) (*overlaydv1.ExplainResponse, error) {
+	all := make([]*overlaydv1.ExplainResponse, min(len(pairs), mostPairs))
+	var asking errgroup.Group
+	for i := range all {
+		asking.Go(func() (err error) { all[i], err = x.between(ctx, req, pairs[i][0], pairs[i][1]); return err })
+	}
+	if err := asking.Wait(); err != nil {
+		return nil, err
+	}
+	failed := slices.DeleteFunc(slices.Clone(all), func(r *overlaydv1.ExplainResponse) bool { return r.Outcome == api.OutcomePasses })
+	res := append(failed, all...)[0]
+	if len(all) > 1 {
+		res.To += fmt.Sprintf("; it arrives for %d of %d pairs of replicas", len(all)-len(failed), len(all))
+	}
+	if len(all) < len(pairs) {
+		res.To += fmt.Sprintf(", and %d more were not checked", len(pairs)-len(all))
+	}
+	return res, nil
+}
