@@ -158,7 +158,7 @@ command line is wrong.`,
 	root.PersistentFlags().StringVar(&a.socket, "socket", socket, "`path` of the daemon's socket; the environment variable "+socketEnv+" sets the default")
 	root.AddCommand(
 		a.initCommand(), a.joinCommand(), a.leaveCommand(), a.tokenCommand(), a.nodeCommand(), a.clusterCommand(), a.backupCommand(), a.restoreCommand(),
-		a.networkCommand(), a.endpointCommand(), a.cniCommand(), a.dockerCommand(),
+		a.networkCommand(), a.endpointCommand(), a.serviceCommand(), a.cniCommand(), a.dockerCommand(),
 		a.doctorCommand(), a.explainCommand(), a.uiCommand(), a.statusCommand(), a.fdbCommand(), a.peersCommand(), a.mtuCommand(), a.dropsCommand(), a.captureCommand(), a.versionCommand(),
 		lab.Command(), learn.Command(), compare.Command(), a.uninstallCommand(), manCommand(),
 	)

@@ -21,12 +21,12 @@ const (
 
 func (a *app) dockerCommand() *cobra.Command {
 	group := &cobra.Command{Use: "docker", Short: "Set up the Docker engine of this host"}
-	group.AddCommand(a.dockerSwarmCommand())
+	group.AddCommand(a.dockerSetupCommand(), a.dockerSwarmCommand())
 	return group
 }
 
 func (a *app) dockerSwarmCommand() *cobra.Command {
-	var program, engine, driver string
+	var p pluginFlags
 	cmd := &cobra.Command{
 		Use:   "install-swarm-plugin",
 		Short: "Let services of a Docker Swarm on this host use the networks of the cluster",
@@ -39,26 +39,42 @@ the cluster, such as blue, is then a network of the Swarm, such as blue_swarm.
 		Example: "  overlayctl docker install-swarm-plugin\n  docker service create --name web --network blue_swarm nginx",
 		Args:    exactly(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			path, err := findBeside(swarmProgram, program)
+			relay, err := p.relay()
 			if err != nil {
 				return err
 			}
-			relay, err := os.ReadFile(path)
-			if err != nil {
-				return fmt.Errorf("read the program of the plugin: %w", err)
-			}
 			ctx, cancel := context.WithTimeout(cmd.Context(), engineTimeout)
 			defer cancel()
-			if err := docker.InstallSwarm(ctx, engine, driver, relay); err != nil {
+			if err := docker.InstallSwarm(ctx, p.engine, p.driver, relay); err != nil {
 				return err
 			}
 			_, err = fmt.Fprintf(a.stdout, "The Docker engine of this host runs %s. Services use network NAME of the cluster as NAME_swarm.\n", docker.SwarmDriver)
 			return err
 		},
 	}
-	f := cmd.Flags()
-	f.StringVar(&engine, "engine", config.DefaultEngine, "`socket` of the Docker engine")
-	f.StringVar(&driver, "driver", config.DefaultPlugin, "`socket` on which overlayd answers the engine (docker.plugin in its configuration)")
-	f.StringVar(&program, "plugin", "", "`path` of overlayd-swarm (default: beside overlayctl)")
+	p.add(cmd)
 	return cmd
+}
+
+// pluginFlags say where a managed plugin comes from and goes to.
+type pluginFlags struct{ program, engine, driver string }
+
+func (p *pluginFlags) add(cmd *cobra.Command) {
+	f := cmd.Flags()
+	f.StringVar(&p.engine, "engine", config.DefaultEngine, "`socket` of the Docker engine")
+	f.StringVar(&p.driver, "driver", config.DefaultPlugin, "`socket` on which overlayd answers the engine (docker.plugin in its configuration)")
+	f.StringVar(&p.program, "plugin", "", "`path` of overlayd-swarm (default: beside overlayctl)")
+}
+
+// relay reads the program of the plugin.
+func (p *pluginFlags) relay() ([]byte, error) {
+	path, err := findBeside(swarmProgram, p.program)
+	if err != nil {
+		return nil, err
+	}
+	relay, err := os.ReadFile(path)
+	if err != nil {
+		return nil, fmt.Errorf("read the program of the plugin: %w", err)
+	}
+	return relay, nil
 }

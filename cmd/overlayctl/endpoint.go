@@ -234,7 +234,7 @@ func (a *app) listEndpoints(ctx context.Context, c *api.Client, network, node st
 		if down[e.NodeId] {
 			e.Status = "node-down"
 		}
-		t.add(e.Id, e.Network, e.Name, strings.Join(e.Ips, ","), e.Mac, e.Node, capital(e.Status), whereabouts(e), strings.Join(e.Published, ","), allowed(e))
+		t.add(e.Id, e.Network, cmp.Or(e.Name, e.Container), strings.Join(e.Ips, ","), e.Mac, e.Node, capital(e.Status), whereabouts(e), strings.Join(e.Published, ","), allowed(e))
 		if len(t.rows) == pageRows {
 			if err := t.flush(); err != nil {
 				return err
@@ -256,7 +256,7 @@ func (a *app) endpointInspectCommand() *cobra.Command {
 					if err != nil {
 						return err
 					}
-					if e.Name != args[1] && e.Id != args[1] {
+					if cmp.Or(e.Name, e.Container) != args[1] && e.Id != args[1] {
 						continue
 					}
 					if a.output.data() {
@@ -275,10 +275,10 @@ func (a *app) endpointInspectCommand() *cobra.Command {
 func (a *app) printEndpoint(e *overlaydv1.Endpoint) error {
 	p := &paragraph{}
 	for _, x := range [][2]string{
-		{"endpoint", cmp.Or(e.GetName(), "(no name)")}, {"id", e.GetId()}, {"also called", strings.Join(e.GetAliases(), ", ")}, {"network", e.GetNetwork()},
+		{"endpoint", cmp.Or(e.GetName(), e.GetContainer(), "(no name)")}, {"id", e.GetId()}, {"also called", strings.Join(e.GetAliases(), ", ")}, {"network", e.GetNetwork()},
 		{"address", strings.Join(e.GetIps(), ", ")}, {"MAC", e.GetMac()}, {"node", e.GetNode()}, {"status", e.GetStatus()},
 		{"interface", whereabouts(e)}, {"MTU", size(e.GetMtu())}, {"DNS server", e.GetResolver()},
-		{"published", strings.Join(e.GetPublished(), ", ")}, {"may also use", allowed(e)},
+		{"published", strings.Join(e.GetPublished(), ", ")}, {"may also use", allowed(e)}, {"replica of", strings.Join(e.GetServices(), ", ")},
 	} {
 		if x[1] != "" {
 			p.add(x[0], "%s", x[1])

@@ -107,26 +107,16 @@ runs, and it stays in the shell's history. Use --token-file to avoid that, with
 		},
 		ValidArgsFunction: completeNothing(),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if token == "-" {
-				token, file = "", "-"
-			}
-			if file != "" {
-				var err error
-				if token, err = a.readToken(file); err != nil {
-					return err
-				}
-			} else if found, err := findToken(token); err == nil {
-				token = found
+			token, err := a.tokenOf(token, file)
+			if err != nil {
+				return err
 			}
 			return request(cmd, a, changeTimeout, (*api.Client).Join, &overlaydv1.JoinRequest{Token: token, Remotes: args, Advertise: p.advertise, Name: p.name}, func(res *overlaydv1.JoinResponse) error {
 				return a.answer(res, "%s is now a %s of the cluster %s. Its networks are in `overlayctl network ls`.%s", res.GetNode().GetName(), res.GetNode().GetRole(), res.ClusterId, p.note(res.Node))
 			})
 		},
 	}
-	cmd.Flags().StringVar(&token, "token", "", "`token` of the role, or - for the standard input")
-	cmd.Flags().StringVar(&file, "token-file", "", "`file` that holds the token, or - for the standard input")
-	completeFlag(cmd, "token", completeNothing())
-	completeFlag(cmd, "token-file", completeFile())
+	tokenFlags(cmd, &token, &file)
 	p.flags(cmd)
 	a.addOutput(cmd)
 	return cmd

@@ -63,6 +63,8 @@ bytes of each packet.`,
 	f.BoolVar(&req.Metadata, "metadata", false, metadataHelp)
 	f.Uint32Var(&req.FloodRate, "flood-rate", 0, floodRateHelp)
 	f.BoolVar(&req.Encrypted, "encrypted", false, "encrypt and authenticate the traffic between hosts")
+	f.BoolVar(&req.ServiceAddresses, "service-addresses", false, servicesHelp)
+	f.BoolVar(&req.Ingress, "ingress", false, "use it for the published ports of Swarm services, in place of swarm-ingress")
 	for _, name := range []string{"subnet", "gateway", "vni", "mtu", "mss", "flood-rate"} {
 		completeFlag(cmd, name, completeNothing())
 	}
@@ -72,17 +74,18 @@ bytes of each packet.`,
 
 const (
 	internalHelp = "let containers reach only each other"
+	servicesHelp = "give each service and alias a virtual IP address, balanced over its containers"
 	metadataHelp = "let containers use the metadata service of a cloud, which takes them for their host"
 
 	floodRateHelp = "broadcast and multicast `frames` a second that the containers of each host may send (default: cluster.flood_rate of the host, 1000)"
 )
 
 func (a *app) networkUpdateCommand() *cobra.Command {
-	var internal, metadata bool
+	var internal, metadata, services bool
 	var floodRate uint32
 	cmd := &cobra.Command{
 		Use:   "update NETWORK",
-		Short: "Change the way out of a network, and how much multicast it carries",
+		Short: "Change the egress, service addresses or multicast rate of a network",
 		Long: `update changes a network while its containers run. With the way out, their
 default route appears or disappears. Connections within the network continue.`,
 		Example: `  overlayctl network update blue --internal=false
@@ -97,10 +100,16 @@ default route appears or disappears. Connections within the network continue.`,
 			if cmd.Flags().Changed("metadata") {
 				req.Metadata = &metadata
 			}
+			if cmd.Flags().Changed("service-addresses") {
+				req.ServiceAddresses = &services
+			}
 			if cmd.Flags().Changed("flood-rate") {
 				req.FloodRate = &floodRate
 			}
 			return request(cmd, a, changeTimeout, (*api.Client).UpdateNetwork, req, func(res *overlaydv1.UpdateNetworkResponse) error {
+				if req.ServiceAddresses != nil {
+					return a.answer(res, "Service addresses on %s: %s.", res.GetNetwork().GetName(), yesNo(res.GetNetwork().GetServiceAddresses()))
+				}
 				if req.Internal == nil && req.Metadata == nil {
 					return a.answer(res, "Broadcast and multicast of %s: %s.", res.GetNetwork().GetName(), flooding(res.GetNetwork()))
 				}
@@ -110,6 +119,7 @@ default route appears or disappears. Connections within the network continue.`,
 	}
 	cmd.Flags().BoolVar(&internal, "internal", false, internalHelp)
 	cmd.Flags().BoolVar(&metadata, "metadata", false, metadataHelp)
+	cmd.Flags().BoolVar(&services, "service-addresses", false, servicesHelp)
 	cmd.Flags().Uint32Var(&floodRate, "flood-rate", 0, floodRateHelp+"; 0 = the default")
 	completeFlag(cmd, "flood-rate", completeNothing())
 	a.addOutput(cmd)
@@ -322,6 +332,14 @@ func (a *app) printNetwork(n *overlaydv1.ClusterNetwork) error {
 	p.add("encrypted", "%s", yesNo(n.GetEncrypted()))
 	if n.GetFloodRate() != 0 {
 		p.add("multicast", "%s", flooding(n))
+	}
+	if n.GetServiceAddresses() {
+		p.add("services", "have virtual IP addresses")
+	} else if n.GetIngress() {
+		p.add("services", "publish their ports through it")
+	}
+	if n.GetDockerName() != "" {
+		p.add("in Docker", "%s", n.GetDockerName())
 	}
 	p.add("endpoints", "%s", count(n.GetEndpoints()))
 	if n.GetCreated() != nil {

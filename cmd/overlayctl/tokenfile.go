@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -9,6 +10,7 @@ import (
 	"strings"
 	"unicode"
 
+	"github.com/spf13/cobra"
 	encodings "golang.org/x/text/encoding/unicode"
 	"golang.org/x/text/transform"
 )
@@ -74,4 +76,22 @@ func findToken(text string) (string, error) {
 		return tokens[0], nil
 	}
 	return strings.Join(words, " "), nil // the daemon says what is wrong with it
+}
+
+func tokenFlags(cmd *cobra.Command, token, file *string) {
+	cmd.Flags().StringVar(token, "token", "", "`token` of the role, or - for the standard input")
+	cmd.Flags().StringVar(file, "token-file", "", "`file` that holds the token, or - for the standard input")
+	completeFlag(cmd, "token", completeNothing())
+	completeFlag(cmd, "token-file", completeFile())
+}
+
+// tokenOf returns the token that the values of tokenFlags give.
+func (a *app) tokenOf(token, file string) (string, error) {
+	if token == "-" || file != "" {
+		return a.readToken(cmp.Or(file, token))
+	}
+	if found, err := findToken(token); err == nil {
+		return found, nil
+	}
+	return token, nil
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/overlayd/overlayd/cmd/internal/balancer"
 	"github.com/overlayd/overlayd/cmd/internal/unreachable"
 	"github.com/overlayd/overlayd/cmd/overlayd/names"
 	"github.com/overlayd/overlayd/vtep"
@@ -46,7 +47,7 @@ run overlayctl leave before you stop overlayd.`,
 				}
 				return nil
 			}
-			if err := errors.Join(vtep.Uninstall(), unreachable.Set(nil, nil), removeResolvConfs(), removeCNI(cniConfigs, cniPrograms)); err != nil {
+			if err := errors.Join(vtep.Uninstall(), balancer.Uninstall(), unreachable.Set(nil, nil), unreachable.Reserve(nil), removeResolvConfs(), removeCNI(cniConfigs, cniPrograms)); err != nil {
 				return fmt.Errorf("remove what overlayd has left on this host: %w", err)
 			}
 			return nil

@@ -151,7 +151,8 @@ func draw(res *overlaydv1.GetLiveResponse) (*picture, error) {
 	}
 	for _, e := range res.Endpoints {
 		l.Containers = append(l.Containers, container{
-			ID: e.Id, Name: nameOf(e), Aliases: e.Aliases, Host: e.NodeId, Network: e.NetworkId, IPs: e.Ips, MAC: e.Mac, Status: e.Status,
+			ID: e.Id, Name: nameOf(e), Aliases: slices.Compact(slices.Sorted(slices.Values(slices.Concat(e.Aliases, e.Services)))),
+			Host: e.NodeId, Network: e.NetworkId, IPs: e.Ips, MAC: e.Mac, Status: e.Status,
 		})
 	}
 	if !l.Member {
@@ -174,9 +175,9 @@ func draw(res *overlaydv1.GetLiveResponse) (*picture, error) {
 	return p, nil
 }
 
-// nameOf is what people know a container by. One of Docker has the name that Docker gives it as its first alias.
+// nameOf is what people know a container by.
 func nameOf(e *overlaydv1.Endpoint) string {
-	return cmp.Or(slices.Concat([]string{e.Name}, e.Aliases, e.Ips, []string{e.Id})...)
+	return cmp.Or(slices.Concat([]string{e.Name, e.Container}, e.Aliases, e.Ips, []string{e.Id})...)
 }
 
 // lone completes the layout of a host that is in no cluster: it, its peers, and the networks that its configuration states.

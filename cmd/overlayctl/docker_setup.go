@@ -1,0 +1,228 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/overlayd/overlayd/cmd/internal/dockerapi"
+	"github.com/overlayd/overlayd/cmd/overlayd/docker"
+	"github.com/overlayd/overlayd/controlplane/api"
+	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	"github.com/overlayd/overlayd/internal/loop"
+)
+
+// bootTime is how long a setup with a token waits for the daemon and the engine, which cloud-init may just have installed.
+const bootTime = 30 * time.Second
+
+// dockerSetup is one run of `overlayctl docker setup`.
+type dockerSetup struct {
+	*app
+	pluginFlags
+	place       place
+	token, file string
+	remotes     []string
+
+	api    *api.Client
+	docker dockerapi.Client
+	swarm  dockerapi.Swarm
+}
+
+func (a *app) dockerSetupCommand() *cobra.Command {
+	s := &dockerSetup{app: a}
+	cmd := &cobra.Command{
+		Use:   "setup [--token TOKEN HOST:PORT...]",
+		Short: "Do all that this Docker host needs, and print the command for the others",
+		Long: `setup creates a cluster or joins one, and installs the Docker plugins. It does not
+restart the engine or any container, and you can run it again.
+
+Run it without arguments on the first host; in a Swarm, on a manager. It prints
+the command for the other hosts, which also works in cloud-init.`,
+		Example:           "  overlayctl docker setup\n  overlayctl docker setup --token-file token 192.0.2.1:7789",
+		ValidArgsFunction: completeNothing(),
+		Args: func(_ *cobra.Command, args []string) error {
+			if s.token != "" && s.file != "" || (s.token+s.file == "") != (len(args) == 0) {
+				return errors.New("to join, setup needs either --token or --token-file, and the address of a manager: `overlayctl docker setup` on a manager prints the command")
+			}
+			return nil
+		},
+		RunE: func(cmd *cobra.Command, args []string) (err error) {
+			if s.token, err = a.tokenOf(s.token, s.file); err != nil {
+				return err
+			}
+			return a.within(cmd.Context(), bootTime+changeTimeout+engineTimeout, func(ctx context.Context, c *api.Client) error {
+				s.remotes, s.api, s.docker = args, c, dockerapi.Waking(s.engine)
+				return s.run(ctx)
+			})
+		},
+	}
+	tokenFlags(cmd, &s.token, &s.file)
+	s.place.flags(cmd)
+	s.pluginFlags.add(cmd)
+	return cmd
+}
+
+func (s *dockerSetup) say(format string, args ...any) {
+	fmt.Fprintf(s.stdout, format+"\n", args...) // a closed pipe must not end the setup half way
+}
+
+func (s *dockerSetup) run(ctx context.Context) error {
+	relay, err := s.relay()
+	if err != nil {
+		return err
+	}
+	var status *overlaydv1.ClusterStatus
+	booting, cancel := context.WithTimeout(ctx, bootTime)
+	defer cancel()
+	loop.Until(booting, time.Second, func() bool {
+		status, err = s.inspect(ctx)
+		return err == nil || s.token == ""
+	})
+	if err != nil {
+		return err
+	}
+	self, err := s.enterCluster(ctx, status)
+	if err != nil {
+		return err
+	}
+	if err := docker.InstallStack(ctx, s.engine, s.driver, relay); err != nil {
+		return err
+	}
+	s.say("The plugin %s is enabled. It creates the networks of stacks.", dockerapi.StackDriver)
+	if s.swarm.Member() {
+		if err := docker.InstallSwarm(ctx, s.engine, s.driver, relay); err != nil {
+			return err
+		}
+		s.say("The plugin %s is enabled. It offers the networks of overlayctl as NAME_swarm.", docker.SwarmDriver)
+	}
+	if err := s.createBridge(ctx); err != nil {
+		return err
+	}
+	return s.advise(ctx, self)
+}
+
+// inspect asks the engine and the daemon. The status is nil outside a cluster.
+func (s *dockerSetup) inspect(ctx context.Context) (_ *overlaydv1.ClusterStatus, err error) {
+	if s.swarm, err = s.docker.Swarm(ctx); err != nil {
+		return nil, fmt.Errorf("no Docker engine answers on %s: start it and run this as root, or give its socket with --engine: %w", s.engine, err)
+	}
+	res, err := s.api.GetClusterStatus(ctx, &overlaydv1.GetClusterStatusRequest{})
+	if kind, _ := api.Info(err); kind == overlaydv1.ErrorInfo_KIND_NOT_MEMBER {
+		return nil, nil
+	}
+	return res.GetStatus(), err
+}
+
+// enterCluster creates or joins a cluster, unless this host is in one. It returns this node.
+func (s *dockerSetup) enterCluster(ctx context.Context, status *overlaydv1.ClusterStatus) (*overlaydv1.Node, error) {
+	advertise := s.place.advertise
+	if a, err := netip.ParseAddr(s.swarm.NodeAddr); err == nil && !a.IsLoopback() && len(advertise) == 0 {
+		advertise = []string{s.swarm.NodeAddr} // the other hosts reach this one there
+	}
+	switch {
+	case status.GetClusterId() != "":
+		s.say("%s is already a %s of the cluster %s.", status.Node.GetName(), status.Node.GetRole(), status.ClusterId)
+		if s.token != "" {
+			s.say("The token was not used. To join another cluster, run `overlayctl leave` first.")
+		}
+		return status.Node, nil
+	case s.token != "":
+		res, err := s.api.Join(ctx, &overlaydv1.JoinRequest{Token: s.token, Remotes: s.remotes, Advertise: advertise, Name: s.place.name})
+		if err == nil {
+			s.say("%s has joined the cluster %s as a %s.", res.Node.GetName(), res.ClusterId, res.Node.GetRole())
+		}
+		return res.GetNode(), err
+	case s.swarm.Member() && !s.swarm.ControlAvailable:
+		return nil, errors.New("this host is a worker of its Swarm: run `overlayctl docker setup` on a manager, and then the command that it prints here")
+	}
+	if other := s.nodeWithPlugin(ctx); other != "" {
+		return nil, fmt.Errorf("the Swarm node %q is set up already, and a second cluster would not reach it: run `overlayctl docker setup` on a manager of its cluster for the command to join; to start anew, run `overlayctl init` first", other)
+	}
+	res, err := s.api.Init(ctx, &overlaydv1.InitRequest{Advertise: advertise, Name: s.place.name})
+	if err == nil {
+		s.say("Created the cluster %s, with %s as its first manager.", res.ClusterId, res.Node.GetName())
+	}
+	return res.GetNode(), err
+}
+
+// nodeWithPlugin returns the name of another Swarm node that has the plugin, or "".
+func (s *dockerSetup) nodeWithPlugin(ctx context.Context) string {
+	type plugin struct{ Name string }
+	var nodes []struct {
+		ID          string
+		Description struct {
+			Hostname string
+			Engine   struct{ Plugins []plugin }
+		}
+	}
+	_ = s.docker.Get(ctx, "/nodes", &nodes) // outside a Swarm there are none
+	for _, n := range nodes {
+		if n.ID != s.swarm.NodeID && slices.Contains(n.Description.Engine.Plugins, plugin{dockerapi.StackDriver}) {
+			return n.Description.Hostname
+		}
+	}
+	return ""
+}
+
+// createBridge creates the gateway bridge as Docker would for the first container. Otherwise the first new network takes the
+// subnet that this bridge has on other hosts.
+func (s *dockerSetup) createBridge(ctx context.Context) error {
+	const name = dockerapi.GatewayBridge
+	if err := s.docker.Get(ctx, "/networks/"+name, nil); !dockerapi.IsNotFound(err) {
+		return err
+	}
+	if err := s.docker.CreateNetwork(ctx, dockerapi.Network{Name: name, Driver: "bridge", Options: map[string]string{
+		dockerapi.BridgeOption: name, "com.docker.network.bridge.enable_icc": "false", "com.docker.network.bridge.enable_ip_masquerade": "true",
+	}}); err != nil {
+		return fmt.Errorf("create the Docker network %s: %w", name, err)
+	}
+	s.say("Created %s, by which containers reach the outside.", name)
+	return nil
+}
+
+// advise prints the next steps.
+func (s *dockerSetup) advise(ctx context.Context, self *overlaydv1.Node) error {
+	if self.GetRole() != api.RoleManager && s.swarm.ControlAvailable {
+		s.say("\nThis host is a Swarm manager. So that it can update services, run this on a manager of overlayd:\n\n    overlayctl node promote %s", self.GetName())
+	}
+	if self.GetRole() != api.RoleManager || s.token != "" {
+		return nil
+	}
+	res, err := s.api.GetTokens(ctx, &overlaydv1.GetTokensRequest{})
+	if err != nil {
+		return err
+	}
+	line := func(where, token string) {
+		s.say("\nRun this on %s:\n\n    overlayctl docker setup --token %s %s", where, token, strings.Join(s.reachable(self, res.Tokens.GetRemotes()), " "))
+	}
+	if s.swarm.Managers > 1 {
+		line("each other Swarm manager", res.Tokens.GetManager())
+		line("each Swarm worker", res.Tokens.GetWorker())
+	} else {
+		line("each other host", res.Tokens.GetWorker())
+	}
+	s.say("\nOpen these ports between the hosts: %d/tcp, %d/tcp, %[2]d/udp and %d/udp.", self.ControlPort, self.GossipPort, self.VxlanPort)
+	driver, file, remove := docker.Driver(s.driver), "Compose", "docker compose down"
+	if s.swarm.Member() {
+		driver, file, remove = dockerapi.StackDriver, "stack", "docker stack rm"
+	}
+	s.say("Then set `driver: %s` for the networks of your %s file.\nDocker does not change a network that exists, so run `%s` first.", driver, file, remove)
+	return nil
+}
+
+// reachable adds this node's further addresses to those of the managers. Behind NAT, the first one is private.
+func (s *dockerSetup) reachable(self *overlaydv1.Node, remotes []string) []string {
+	for _, a := range self.Addresses {
+		if remote := net.JoinHostPort(a, fmt.Sprint(self.ControlPort)); !slices.Contains(remotes, remote) {
+			remotes = append(remotes, remote)
+		}
+	}
+	return remotes
+}
