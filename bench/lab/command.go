@@ -139,7 +139,7 @@ func upCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if sc.Story == testbed.Swarm {
+			if hasEngines(&sc) {
 				return fmt.Errorf("%s has Docker engines, which end with the command that starts them: use %s run %[1]s", sc.Name, cmd.Parent().CommandPath())
 			}
 			p := page.New(cmd.OutOrStdout())

@@ -113,7 +113,7 @@ func (d *demo) check(ok bool, expected, seen string) {
 // show goes through all the parts. Its error is one that makes going on pointless.
 func (d *demo) show(ctx context.Context) error {
 	sc := d.lab.Scenario()
-	if sc.HasCluster() {
+	if sc.HasCluster() && sc.Story != testbed.SwarmMove {
 		last := d.lab.Host(sc.ClusterHosts()[len(sc.ClusterHosts())-1].Name)
 		out, err := last.Overlayctl(ctx, "node", "ls")
 		if err != nil {

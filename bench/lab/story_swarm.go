@@ -2,13 +2,8 @@ package lab
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"os"
-	"strings"
 	"time"
-
-	"golang.org/x/sync/errgroup"
 
 	"github.com/overlayd/overlayd/bench/engine"
 	"github.com/overlayd/overlayd/bench/testbed"
@@ -24,57 +19,19 @@ const (
 var serve = []string{"busybox", "sh", "-c", fmt.Sprintf("busybox mkdir /www; echo small > /www/small; "+
 	"busybox yes | busybox head -c %d > /www/large; exec busybox httpd -f -h /www", largeFile)}
 
-// newEngines makes ready a Docker engine for each host, and tells overlayd of them. They are started when the hosts are there.
-func newEngines(sc *testbed.Scenario, o *testbed.Options) (map[string]*engine.Engine, error) {
-	if sc.Story != testbed.Swarm {
-		return nil, nil
-	}
-	if os.Geteuid() != 0 {
-		return nil, fmt.Errorf("%s runs real Docker engines, which need root: run it with sudo", sc.Name)
-	}
-	if err := engine.Missing(); err != nil {
-		return nil, fmt.Errorf("%s runs real Docker engines: %w", sc.Name, err)
-	}
-	all := map[string]*engine.Engine{}
-	o.Config = map[string]string{}
-	for _, h := range sc.Hosts {
-		e, err := engine.New()
-		if err != nil {
-			return nil, errors.Join(err, closeEngines(all))
-		}
-		all[h.Name] = e
-		o.Config[h.Name] = fmt.Sprintf("docker:\n  plugin: %s\n  engine: %s\n", e.Plugin(), e.Socket())
-	}
-	return all, nil
-}
-
-func closeEngines(all map[string]*engine.Engine) error {
-	var group errgroup.Group
-	for _, e := range all {
-		group.Go(e.Close)
-	}
-	return group.Wait()
-}
-
-// docker runs a command on a host, and shows it.
-func (d *demo) docker(ctx context.Context, h *testbed.Host, args ...string) (string, error) {
-	line := "docker " + strings.Join(args, " ")
-	if before, _, found := strings.Cut(line, " --token "); found {
-		line = before + " --token TOKEN ..."
-	}
-	if before, _, found := strings.Cut(line, " busybox mkdir"); found {
-		line = before + " '...; httpd -h /www'"
-	}
-	printCommand(d.Page, time.Since(d.start), h.Name(), line)
-	return d.engines[h.Name()].Run(ctx, nil, args...)
-}
-
 // swarm is the story of a Swarm on hosts whose path is narrower than their links say.
 func (d *demo) swarm(ctx context.Context) error {
 	hosts := d.lab.Hosts()
 	server, client := hosts[0], hosts[len(hosts)-1]
-	if err := d.formSwarm(ctx, hosts); err != nil {
+	d.Section("A Docker Swarm", "Each host gets a Docker engine of its own. The Swarm's own VXLAN takes port 4790, because not every kernel lets overlayd share 4789.")
+	if err := d.formSwarm(ctx, hosts, "--data-path-port", "4790"); err != nil {
 		return err
+	}
+	for _, h := range hosts {
+		e := d.engines[h.Name()]
+		if _, err := h.Overlayctl(ctx, "docker", "install-swarm-plugin", "--engine", e.Socket(), "--driver", e.Plugin()); err != nil {
+			return err
+		}
 	}
 	size := d.lab.Scenario().Router.MTU
 	d.Section("Two networks", fmt.Sprintf("%s is a network of Docker's own driver. blue is one of overlayd, which the Swarm calls blue_swarm. The containers web on %s and client on %s are on both.", ownOverlay, server.Name(), client.Name()))
@@ -119,40 +76,6 @@ func (d *demo) swarm(ctx context.Context) error {
 		return err
 	}
 	d.check(small == smallFile && large == largeFile, "the network of overlayd to carry both", fmt.Sprintf("%s and %s bytes", grouped(small), grouped(large)))
-	return nil
-}
-
-// formSwarm starts the engines and makes a Swarm of them.
-func (d *demo) formSwarm(ctx context.Context, hosts []*testbed.Host) error {
-	d.Section("A Docker Swarm", "Each host gets a Docker engine of its own. The Swarm's own VXLAN takes port 4790, because not every kernel lets overlayd share 4789.")
-	group, starting := errgroup.WithContext(ctx)
-	for _, h := range hosts {
-		printCommand(d.Page, time.Since(d.start), h.Name(), "dockerd")
-		group.Go(func() error { return d.engines[h.Name()].Start(starting, h) })
-	}
-	if err := group.Wait(); err != nil {
-		return err
-	}
-	first := hosts[0]
-	at := first.Underlay()[0].Addr().String()
-	if _, err := d.docker(ctx, first, "swarm", "init", "--advertise-addr", at, "--data-path-port", "4790"); err != nil {
-		return err
-	}
-	token, err := d.engines[first.Name()].Run(ctx, nil, "swarm", "join-token", "--quiet", "worker")
-	if err != nil {
-		return err
-	}
-	for _, h := range hosts[1:] {
-		if _, err := d.docker(ctx, h, "swarm", "join", "--advertise-addr", h.Underlay()[0].Addr().String(), "--token", token, at); err != nil {
-			return err
-		}
-	}
-	for _, h := range hosts {
-		e := d.engines[h.Name()]
-		if _, err := h.Overlayctl(ctx, "docker", "install-swarm-plugin", "--engine", e.Socket(), "--driver", e.Plugin()); err != nil {
-			return err
-		}
-	}
 	return nil
 }
 

@@ -83,6 +83,9 @@ func (l *Lab) clusterSteps(ctx context.Context) []func() error {
 			all = append(all, h)
 		}
 	}
+	if l.scenario.Story == SwarmMove {
+		return nil
+	}
 	first, last := all[0], all[len(all)-1]
 	ctl := func(h *Host, args ...string) func() error {
 		return func() error {

@@ -46,8 +46,13 @@ func (l *Lab) addNAT(conn *nftables.Conn) {
 		conn.AddRule(&nftables.Rule{Table: table, Chain: in, Exprs: append(matchAddress(16, h.Floating.Addr), // the destination, RFC 791
 			&expr.Immediate{Register: 1, Data: local.AsSlice()},
 			&expr.NAT{Type: expr.NATTypeDestNAT, Family: unix.NFPROTO_IPV4, RegAddrMin: 1})})
-		// What was translated on its way in, only: the hosts' own subnet is none of the router's business.
-		conn.AddRule(&nftables.Rule{Table: table, Chain: out, Exprs: append(append(translated(), matchAddress(12, local)...),
+		// Bridged hosts also talk directly, without SNAT. The subnet of a routed host is private.
+		which := translated()
+		if l.scenario.Topology == Routed {
+			which = nil
+			conn.AddRule(&nftables.Rule{Table: table, Chain: in, Exprs: append(matchAddress(16, local), &expr.Verdict{Kind: expr.VerdictDrop})})
+		}
+		conn.AddRule(&nftables.Rule{Table: table, Chain: out, Exprs: append(append(which, matchAddress(12, local)...),
 			&expr.Immediate{Register: 1, Data: h.Floating.AsSlice()},
 			&expr.NAT{Type: expr.NATTypeSourceNAT, Family: unix.NFPROTO_IPV4, RegAddrMin: 1})})
 	}

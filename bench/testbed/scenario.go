@@ -73,7 +73,7 @@ type HostSpec struct {
 	// Card has the host receive as from a network card: the router's end of the link segments all superframes, and eth0 has GRO.
 	Card bool `yaml:"card,omitempty"`
 	// Floating is an address that only leads to the host: the router translates it, for the others on the subnet as well. A
-	// host of the cluster advertises that alone, and the others join by that of the first.
+	// host of the cluster advertises that alone, and the others join by that of the first. A routed host is reached only there.
 	Floating Address `yaml:"floating,omitempty"`
 	// Cluster is the part of the host in the cluster, if it is to be in one; its overlayd has no configuration file then.
 	// The first of these hosts makes the cluster, the others join, by the commands that an operator would type.

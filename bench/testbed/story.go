@@ -22,11 +22,19 @@ const (
 	Floating Story = "floating"
 	// Swarm compares the networks of a Docker Swarm on these hosts with those of the cluster. It makes its own containers.
 	Swarm Story = "swarm"
+	// SwarmMove moves a stack from Docker's overlay to overlayd. It makes the cluster itself. The last host is outside.
+	SwarmMove Story = "swarm-move"
 )
 
 // checkStory checks that there is what the story is about.
 func (sc *Scenario) checkStory() error {
 	if sc.Story == "" {
+		return nil
+	}
+	if sc.Story == SwarmMove {
+		if len(sc.Hosts) != 4 || len(sc.ClusterHosts()) != 3 || sc.Hosts[3].Cluster != "" || sc.Managers() != 1 || len(sc.Networks) > 0 {
+			return errors.New("story: give a manager, two workers and a host outside the cluster, in this order, and no networks")
+		}
 		return nil
 	}
 	if sc.Story == Swarm {
@@ -49,7 +57,7 @@ func (sc *Scenario) checkStory() error {
 	}
 	switch {
 	case !slices.Contains([]Story{Narrow, Shrink, Live, Floating}, sc.Story):
-		return fmt.Errorf("story: %q is none of %s, %s, %s, %s, %s", sc.Story, Narrow, Shrink, Live, Floating, Swarm)
+		return fmt.Errorf("story: %q is none of %s, %s, %s, %s, %s, %s", sc.Story, Narrow, Shrink, Live, Floating, Swarm, SwarmMove)
 	case daemons < 2 || daemons != len(sc.Hosts):
 		return errors.New("story: it is about the first network, of which all hosts must be, two at least, with overlayd on each")
 	case sc.Story == Floating && floating < len(sc.Hosts):

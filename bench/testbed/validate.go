@@ -96,8 +96,8 @@ func (sc *Scenario) completeHost(h *HostSpec) error {
 		return fmt.Errorf("loss: %s is more than all", h.Loss)
 	case sc.Topology == Direct && h.Loss > 0:
 		return errors.New("loss: it is the router that loses, and directly joined hosts have none; use the routed or bridged topology")
-	case h.Floating.IsValid() && sc.Topology != Bridged:
-		return fmt.Errorf("floating: the router translates for hosts on one subnet, and these are %s; use the bridged topology", sc.Topology)
+	case h.Floating.IsValid() && sc.Topology == Direct:
+		return errors.New("floating: direct hosts have no router that could translate; use the routed or the bridged topology")
 	case h.Floating.IsValid() && (!h.Floating.Is4() || !h.Address(IPv4).IsValid()):
 		return errors.New("floating: give an IPv4 address, to a host that has another one on its link")
 	case h.Overlayd.Queues < 0:
