@@ -5,11 +5,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/netip"
 	"sync"
 
 	"connectrpc.com/connect"
 
-	"github.com/overlayd/overlayd/cmd/internal/convert"
 	"github.com/overlayd/overlayd/controlplane/api"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
@@ -127,11 +127,12 @@ func (n *node) captureHere(ctx context.Context, spec *peerv1.CaptureRequest, ski
 	return n.tun.Capture(ctx, cfg, func(c vtep.Captures) error {
 		packets := make([]overlaydv1.CapturedPacket, len(c.Packets))
 		res := &overlaydv1.CaptureResponse{Node: name, Missed: c.Missed, MissedDrops: c.Unseen, Packets: make([]*overlaydv1.CapturedPacket, len(packets))}
-		titles := map[string]string{} // the VTEP knows Docker's containers by the IDs of their endpoints
+		titles := map[string]string{} // the VTEP knows Docker's containers by their addresses
 		for i := range packets {
 			p, out := &c.Packets[i], &packets[i]
 			if _, ok := titles[p.Endpoint]; !ok && n.member != nil {
-				titles[p.Endpoint] = convert.Title(n.member.cp.Tables().Endpoint(p.Endpoint))
+				ip, _ := netip.ParseAddr(p.Endpoint) // it may be a name already
+				titles[p.Endpoint] = n.member.cp.Tables().EndpointByIP(n.member.networkID(p.Network), ip).GetContainer().GetName()
 			}
 			out.Time, out.Network, out.Endpoint, out.Sent = uint64(p.Time.UnixNano()), p.Network, cmp.Or(titles[p.Endpoint], p.Endpoint), p.Sent
 			out.Length, out.Data = uint32(p.Length), p.Data

@@ -68,7 +68,7 @@ func TestRefusedPortsAreNotKeptBesideAMissingOne(t *testing.T) {
 func TestRefusedPortsAreNoProblemOfTheNetwork(t *testing.T) {
 	withContainer(t, func(u *user, id string) {
 		var log bytes.Buffer
-		u.agent.health = health.New(slog.New(slog.NewTextHandler(&log, nil)))
+		u.agent.Health = health.New(slog.New(slog.NewTextHandler(&log, nil)))
 		u.agent.vtep = failing{u.agent.vtep, func(a *vtep.Attachment, r *vtep.AttachmentResult) {
 			if len(a.Published) > 0 {
 				r.PortErr = &vtep.ConfigError{Field: "publish[0]", Err: errors.New("it is taken")}
@@ -110,7 +110,7 @@ func (c renamed) Self() (string, string) { return *c.id, "00000000000000c3" }
 func TestAHostThatJoinsAgainLeasesAnotherGateway(t *testing.T) {
 	withContainer(t, func(u *user, _ string) {
 		id := self
-		allocator := ipam.New(renamed{cluster{m: u.model}, &id}, u.agent.Table, u.agent.health, u.agent.log)
+		allocator := ipam.New(renamed{cluster{m: u.model}, &id}, u.agent.Table, u.agent.Health, u.agent.log)
 		for _, id = range []string{self, other} {
 			u.must(allocator.LeaseGateway(context.Background(), u.replica.Network(u.network)))
 			if !slices.ContainsFunc(u.managers.Endpoints(u.network, id), (*statev1.Endpoint).GetHost) {
