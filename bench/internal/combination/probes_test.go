@@ -1,6 +1,7 @@
 package combination
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"net"
@@ -105,8 +106,19 @@ func (w *world) overlayProbes(tr traits, c, stranger container, netns string) (p
 			probes = append(probes, probe{"a forged source address on " + n.name, false, w.forge(netns, n.peer()[0].Next(), n.peer()[0])})
 		}
 		probes = append(probes, probe{"the name of the peer on " + n.name, true, resolve(netns, tr.resolver, "peer-"+n.name+".", n.peer()[0])})
+		for _, protocol := range []string{"tcp", "udp"} {
+			if !(tr.creates && tr.swarm) { // a Swarm has addresses only for its own services
+				probes = append(probes, probe{protocol + " to the peer's service address on " + n.name, n.services, balanced(netns, tr.resolver, protocol, "pool-"+n.name, n.name)})
+			}
+		}
+	}
+	if tr.swarm && c.Services {
+		probes = append(probes, probe{"its own service address", true, balanced(netns, tr.resolver, "tcp", c.name, "")})
 	}
 	for _, n := range stranger.networks {
+		if tr.creates && n.encrypted { // as with Docker's overlay, the host routes such a subnet like any other
+			continue
+		}
 		for _, peer := range n.peer() {
 			probes = append(probes, probe{fmt.Sprint("UDP to another network's ", peer), false, connect(netns, "udp", peer, servedPort, n.name)})
 		}
@@ -233,20 +245,42 @@ func (w *world) forge(netns string, from, to netip.Addr) func() error {
 // resolve returns a probe that asks a resolver for the IPv4 address of a name.
 func resolve(netns string, resolver netip.Addr, name string, want netip.Addr) func() error {
 	return func() error {
-		c, err := dial(netns, "udp", netip.AddrPortFrom(resolver, 53))
-		if err != nil {
-			return err
+		got, err := lookUp(netns, resolver, name)
+		if err == nil && got != want {
+			return fmt.Errorf("%s is %v, want %v", name, got, want)
 		}
-		defer c.Close()
-		r, _, err := (&dns.Client{Timeout: time.Until(answerDeadline())}).ExchangeWithConn(new(dns.Msg).SetQuestion(name, dns.TypeA), &dns.Conn{Conn: c})
-		if err != nil {
-			return err
-		}
-		if len(r.Answer) != 1 || dns.Field(r.Answer[0], 1) != want.String() {
-			return fmt.Errorf("%s: %s %v, want %v", name, dns.RcodeToString[r.Rcode], r.Answer, want)
-		}
-		return nil
+		return err
 	}
+}
+
+// balanced returns a probe of a service with one replica, whose name must lead to another address than the replica's.
+func balanced(netns string, resolver netip.Addr, protocol, name, network string) func() error {
+	return func() error {
+		service, err := lookUp(netns, resolver, name+".")
+		replica, unlisted := lookUp(netns, resolver, "tasks."+name+".")
+		// The resolver of the LAN answers for any name.
+		if err := cmp.Or(err, unlisted); err != nil || service == replica || !replica.IsPrivate() || !service.IsPrivate() {
+			return fmt.Errorf("%s is %v, and its replica %v: %v", name, service, replica, err)
+		}
+		return connect(netns, protocol, service, servedPort, network)()
+	}
+}
+
+// lookUp returns the only IPv4 address of a name.
+func lookUp(netns string, resolver netip.Addr, name string) (a netip.Addr, err error) {
+	c, err := dial(netns, "udp", netip.AddrPortFrom(resolver, 53))
+	if err != nil {
+		return a, err
+	}
+	defer c.Close()
+	r, _, err := (&dns.Client{Timeout: time.Until(answerDeadline())}).ExchangeWithConn(new(dns.Msg).SetQuestion(name, dns.TypeA), &dns.Conn{Conn: c})
+	if err != nil {
+		return a, err
+	}
+	if len(r.Answer) != 1 {
+		return a, fmt.Errorf("%s: %s %v", name, dns.RcodeToString[r.Rcode], r.Answer)
+	}
+	return netip.ParseAddr(dns.Field(r.Answer[0], 1))
 }
 
 func dial(netns, protocol string, to netip.AddrPort) (c net.Conn, err error) {

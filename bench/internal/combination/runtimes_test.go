@@ -37,6 +37,8 @@ type traits struct {
 	dockerNAT     bool // egress and published ports go by a bridge of Docker
 	hostAddresses bool // a port can be published at one address of the host
 	anyIsBoth     bool // the runtime drops the host address 0.0.0.0, which opens the port for IPv6 too
+	creates       bool // Docker creates the networks
+	swarm         bool // each container is the task of a service
 	resolver      netip.Addr
 }
 
@@ -245,7 +247,7 @@ func (r *podman) start() {
 // docker is a Docker engine with its default settings. With bridge it uses its own networks in place of overlayd's.
 type docker struct {
 	*world
-	bridge bool
+	bridge, creates bool
 }
 
 func (*docker) programs() []string                  { return []string{"dockerd", "docker", "iptables", "busybox"} }
@@ -256,7 +258,7 @@ func (r *docker) restartContainers() {
 func (r *docker) restartEngine() { r.host.stopService("dockerd"); r.boot() }
 
 func (r *docker) traits() traits {
-	return traits{overlay: !r.bridge, dockerNAT: true, hostAddresses: true, resolver: netip.MustParseAddr("127.0.0.11")}
+	return traits{overlay: !r.bridge, creates: r.creates, dockerNAT: true, hostAddresses: true, resolver: netip.MustParseAddr("127.0.0.11")}
 }
 
 func (r *docker) boot() {
@@ -275,17 +277,28 @@ func (r *docker) setUp(w *world) {
 	w.host.sh("tar -C %s -c . | docker import - box", w.rootfs())
 }
 
+func (r *docker) create(n network, driver string) {
+	args := []string{"docker", "network", "create", n.name, "--driver", driver, fmt.Sprint("--internal=", n.internal), fmt.Sprint("--ipv6=", len(n.subnets) > 1)}
+	if n.encrypted && r.creates {
+		args = append(args, "--opt", "encrypted")
+	}
+	if r.host.run(append(args, flags("--subnet", n.subnets)...)...); r.creates {
+		r.addPeer(n)
+	}
+}
+
 func (r *docker) start() {
 	for _, n := range r.networks() {
 		if r.bridge {
-			r.host.run(append([]string{"docker", "network", "create", n.name, fmt.Sprint("--internal=", n.internal),
-				fmt.Sprint("--ipv6=", len(n.subnets) > 1)}, flags("--subnet", n.subnets)...)...)
+			r.create(n, "bridge")
+		} else if r.creates {
+			r.create(n, "overlayd")
 		}
 		r.host.await("docker", "network", "inspect", n.name)
 	}
 	for _, c := range r.containers {
 		args := []string{"docker", "create", "--name", c.name, "--restart", "always", "--network", c.networks[0].name}
-		if !r.bridge {
+		if !r.bridge && c.Encrypted { // names work with and without it
 			args = append(args, "--dns", overlaydTraits.resolver.String())
 		}
 		r.host.run(slices.Concat(args, flags("--publish", c.ports), []string{"box"}, sleeper)...)
@@ -301,27 +314,37 @@ type swarm struct{ docker }
 
 func (r *swarm) traits() traits {
 	tr := r.docker.traits()
-	tr.hostAddresses = false
+	tr.hostAddresses, tr.swarm = false, true
 	return tr
 }
 
 func (r *swarm) setUp(w *world) {
 	r.docker.setUp(w)
 	w.host.run("docker", "swarm", "init", "--advertise-addr", w.host.ip4().String(), "--data-path-port", "4790")
-	w.ctl(w.host, "docker", "install-swarm-plugin", "--plugin", w.program("overlayd-swarm"))
+	w.ctl(w.manager, "node", "promote", "host")
+	w.ctl(w.host, "docker", "setup", "--plugin", w.program("overlayd-swarm"))
 }
 
 func (r *swarm) start() {
 	for _, c := range r.containers {
 		args := []string{"docker", "service", "create", "--detach", "--no-resolve-image", "--name", c.name, "--restart-delay", "500ms",
 			"--dns", overlaydTraits.resolver.String()}
-		for _, n := range c.networkNames("_swarm") {
-			r.host.await("docker", "network", "inspect", n)
-			args = append(args, "--network", n)
+		for _, n := range c.networks {
+			if r.creates {
+				r.create(n, "overlayd:swarm")
+			} else {
+				n.name += "_swarm"
+			}
+			r.host.await("docker", "network", "inspect", n.name)
+			args = append(args, "--network", n.name)
+		}
+		mode := "host"
+		if c.Services {
+			mode = "ingress"
 		}
 		for _, p := range c.ports {
 			if p.address == "" {
-				args = append(args, "--publish", fmt.Sprintf("mode=host,published=%d,target=%d,protocol=%s", p.number, servedPort, p.protocol))
+				args = append(args, "--publish", fmt.Sprintf("mode=%s,published=%d,target=%d,protocol=%s", mode, p.number, servedPort, p.protocol))
 			}
 		}
 		r.host.run(slices.Concat(args, []string{"box"}, sleeper)...)

@@ -17,15 +17,17 @@ type scenario struct {
 	Encrypted bool // one of its networks is encrypted
 	Dual      bool // its networks have IPv6 too
 	Published bool // it publishes ports
+	Services  bool // its networks have service addresses
 }
 
 var table = []scenario{
-	{Published: true},
+	{Published: true, Services: true},
 	{Internal: true, Encrypted: true, Dual: true},
 	{Two: true, Internal: true, Dual: true, Published: true},
 	{Two: true, Internal: true, Encrypted: true, Published: true},
 	{Two: true, Encrypted: true, Dual: true, Published: true},
-	{Two: true},
+	{Two: true, Services: true},
+	{Two: true, Internal: true, Encrypted: true, Dual: true, Published: true, Services: true},
 }
 
 func TestMain(m *testing.M) {
@@ -33,12 +35,14 @@ func TestMain(m *testing.M) {
 	m.Run()
 }
 
-func TestEndpointAdd(t *testing.T)  { play(t, &byHand{}) }
-func TestCNI(t *testing.T)          { play(t, &plainCNI{}) }
-func TestPodman(t *testing.T)       { play(t, &podman{}) }
-func TestDocker(t *testing.T)       { play(t, &docker{}) }
-func TestSwarm(t *testing.T)        { play(t, &swarm{}) }
-func TestDockerBridge(t *testing.T) { play(t, &docker{bridge: true}) }
+func TestEndpointAdd(t *testing.T)   { play(t, &byHand{}) }
+func TestCNI(t *testing.T)           { play(t, &plainCNI{}) }
+func TestPodman(t *testing.T)        { play(t, &podman{}) }
+func TestDocker(t *testing.T)        { play(t, &docker{}) }
+func TestSwarm(t *testing.T)         { play(t, &swarm{}) }
+func TestDockerCreates(t *testing.T) { play(t, &docker{creates: true}) }
+func TestSwarmCreates(t *testing.T)  { play(t, &swarm{docker{creates: true}}) }
+func TestDockerBridge(t *testing.T)  { play(t, &docker{bridge: true}) }
 
 // play starts a container for each scenario. It probes them all after the start, and after each kind of restart.
 func play(t *testing.T, r runtime) {
@@ -81,9 +85,9 @@ func TestPairwise(t *testing.T) {
 
 // network is a network of one scenario. A peer on the other host has the address 100 of each subnet.
 type network struct {
-	name                string
-	subnets             []netip.Prefix
-	internal, encrypted bool
+	name                          string
+	subnets                       []netip.Prefix
+	internal, encrypted, services bool
 }
 
 func (n network) peer() (addrs []netip.Addr) {
@@ -126,15 +130,17 @@ func (c container) open() bool {
 }
 
 // containers lays the table out. On two networks, the internal or encrypted one comes first in every other row.
-func containers() (all []container) {
+func containers(tr traits) (all []container) {
 	for i, s := range table {
+		s.Services = s.Services || tr.creates
+		s.Dual = s.Dual && !(tr.creates && tr.swarm) // a Swarm assigns no IPv6 addresses
 		c := container{scenario: s, name: fmt.Sprint("app", i), networks: make([]network, 1, 2)}
 		if s.Two {
 			c.networks = c.networks[:2]
 		}
 		for j := range c.networks {
 			special := j == i%len(c.networks)
-			n := network{name: fmt.Sprintf("net%d%c", i, 'a'+j), internal: s.Internal && special, encrypted: s.Encrypted && special}
+			n := network{name: fmt.Sprintf("net%d%c", i, 'a'+j), internal: s.Internal && special, encrypted: s.Encrypted && special, services: s.Services}
 			n.subnets = []netip.Prefix{netip.MustParsePrefix(fmt.Sprintf("10.%d.%d.0/24", 40+i, j))}
 			if s.Dual {
 				n.subnets = append(n.subnets, netip.MustParsePrefix(fmt.Sprintf("fd00:%d:%d::/64", 40+i, j)))

@@ -52,7 +52,7 @@ type world struct {
 func newWorld(t testing.TB, r runtime) *world {
 	linktest.Root(t)
 	linktest.Need(t, append(r.programs(), "ip", "nsenter")...)
-	w := &world{t: t, containers: containers(), cgroup: "overlayd-test-" + filepath.Base(filepath.Dir(t.TempDir()))}
+	w := &world{t: t, containers: containers(r.traits()), cgroup: "overlayd-test-" + filepath.Base(filepath.Dir(t.TempDir()))}
 	w.overlayd, w.overlayctl = w.program("overlayd"), w.program("overlayctl")
 	t.Cleanup(w.removeCgroups)
 	w.lan, w.manager, w.host = newMachine(t, 254), newMachine(t, 2), newMachine(t, 1)
@@ -68,14 +68,23 @@ func newWorld(t testing.TB, r runtime) *world {
 	token := filepath.Join(w.host.disk, "token")
 	linktest.Must(t, os.WriteFile(token, []byte(w.ctl(w.manager, "token", "show", "worker", "--quiet")), 0o600))
 	w.ctl(w.host, "join", "--name", "host", "--advertise", w.host.ip4().String(), "--token-file", token, w.manager.ip4().String()+":7789")
+	if r.traits().creates {
+		return w
+	}
 	for _, n := range w.networks() {
-		create := []string{"network", "create", n.name, fmt.Sprint("--internal=", n.internal), fmt.Sprint("--encrypted=", n.encrypted)}
+		create := []string{"network", "create", n.name, fmt.Sprint("--internal=", n.internal), fmt.Sprint("--encrypted=", n.encrypted), fmt.Sprint("--service-addresses=", n.services)}
 		w.ctl(w.manager, append(create, flags("--subnet", n.subnets)...)...)
-		w.manager.run("ip", "netns", "add", n.name)
-		w.ctl(w.manager, append([]string{"endpoint", "add", n.name, "--netns", n.name, "--name", "peer-" + n.name}, flags("--ip", n.peer())...)...)
-		w.serve(w.manager.path("/run/netns/" + n.name))
+		w.addPeer(n)
 	}
 	return w
+}
+
+// addPeer starts the container of the other host on a network.
+func (w *world) addPeer(n network) {
+	w.manager.await(w.overlayctl, "network", "inspect", n.name)
+	w.manager.run("ip", "netns", "add", n.name)
+	w.ctl(w.manager, append([]string{"endpoint", "add", n.name, "--netns", n.name, "--name", "peer-" + n.name, "--alias", "pool-" + n.name}, flags("--ip", n.peer())...)...)
+	w.serve(w.manager.path("/run/netns/" + n.name))
 }
 
 // flags repeats a flag for each value.
