@@ -71,7 +71,7 @@ type flow struct {
 
 // fastPath reports whether the kernel may send by itself.
 func fastPath(s *lab.OverlaydSettings) bool {
-	return s.Checksum != "on" && !slices.ContainsFunc([]string{"fast-path", "tap-vnet", "tap-tso", "tap-uso"}, func(f string) bool {
+	return s.Checksum != "on" && !slices.ContainsFunc([]string{"fast-path", "tap-vnet", "tap-tso"}, func(f string) bool {
 		return slices.Contains(s.Disable, f)
 	})
 }
