@@ -92,7 +92,8 @@ func (s *spec) balance(entry *nft.Rules, by selector) {
 		return
 	}
 	s.rules.Sets = append(s.rules.Sets, targets, replicas)
-	entry.Add("", by.match, []expr.Any{by.field.Load(), &expr.Lookup{SourceRegister: 1, SetName: targets.Name, IsDestRegSet: true}})
+	// NAT chains run only while some rule needs conntrack, and there is no DNAT rule while no service has a replica.
+	entry.Add("", nft.ConntrackBits(expr.CtKeySTATE, expr.CtStateBitNEW), by.match, []expr.Any{by.field.Load(), &expr.Lookup{SourceRegister: 1, SetName: targets.Name, IsDestRegSet: true}})
 	for name, count := range chains {
 		var r nft.Rules
 		if count > 0 {
