@@ -127,11 +127,11 @@ func checkCreateNetwork(req *overlaydv1.CreateNetworkRequest) error {
 }
 
 func checkGetNetwork(req *overlaydv1.GetNetworkRequest) error {
-	return checkRef("network", req.Network)
+	return checkDockerRef("network", req.Network)
 }
 
 func checkUpdateNetwork(req *overlaydv1.UpdateNetworkRequest) error {
-	if err := checkRef("network", req.Network); err != nil {
+	if err := checkDockerRef("network", req.Network); err != nil {
 		return err
 	}
 	if req.Internal == nil && req.Metadata == nil && req.FloodRate == nil && req.ServiceAddresses == nil {
@@ -148,11 +148,11 @@ func checkWayOut(internal, metadata bool) error {
 }
 
 func checkRemoveNetwork(req *overlaydv1.RemoveNetworkRequest) error {
-	return checkRef("network", req.Network)
+	return checkDockerRef("network", req.Network)
 }
 
 func checkAddEndpoint(req *overlaydv1.AddEndpointRequest) error {
-	if err := cmp.Or(checkRef("network", req.Network), checkNetNS("netns", req.Netns), checkName("name", req.Name)); err != nil {
+	if err := cmp.Or(checkDockerRef("network", req.Network), checkNetNS("netns", req.Netns), checkName("name", req.Name)); err != nil {
 		return err
 	}
 	if err := atMost("aliases", len(req.Aliases), maxAliases); err != nil {
@@ -193,7 +193,7 @@ func checkAddEndpoint(req *overlaydv1.AddEndpointRequest) error {
 }
 
 func checkUpdateEndpoint(req *overlaydv1.UpdateEndpointRequest) error {
-	if err := cmp.Or(checkRef("network", req.Network), checkRef("endpoint", req.Endpoint)); err != nil {
+	if err := cmp.Or(checkDockerRef("network", req.Network), checkDockerRef("endpoint", req.Endpoint)); err != nil {
 		return err
 	}
 	if len(req.Publish)+len(req.Unpublish)+len(req.AllowAddresses)+len(req.DisallowAddresses)+len(req.AllowMacs)+len(req.DisallowMacs) == 0 && req.Router == nil {
@@ -211,7 +211,7 @@ func checkUpdateEndpoint(req *overlaydv1.UpdateEndpointRequest) error {
 
 func checkListEndpoints(req *overlaydv1.ListEndpointsRequest) error {
 	if req.Network != "" {
-		if err := checkRef("network", req.Network); err != nil {
+		if err := checkDockerRef("network", req.Network); err != nil {
 			return err
 		}
 	}
@@ -230,7 +230,7 @@ func checkListEndpoints(req *overlaydv1.ListEndpointsRequest) error {
 }
 
 func checkRemoveEndpoint(req *overlaydv1.RemoveEndpointRequest) error {
-	return cmp.Or(checkRef("network", req.Network), checkRef("endpoint", req.Endpoint))
+	return cmp.Or(checkDockerRef("network", req.Network), checkDockerRef("endpoint", req.Endpoint))
 }
 
 // invalid is the error of a field that is missing or malformed.

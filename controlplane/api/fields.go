@@ -75,6 +75,16 @@ func checkRef(field, s string) error {
 	return nil
 }
 
+var dockerName = regexp.MustCompile(`^[a-zA-Z0-9][a-zA-Z0-9_.-]{0,254}$`)
+
+// checkDockerRef is checkRef for a network or an endpoint, which may also be given by its name in Docker.
+func checkDockerRef(field, s string) error {
+	if dockerName.MatchString(s) {
+		return nil
+	}
+	return checkRef(field, s)
+}
+
 // checkWord checks a field that is empty or one of some words.
 func checkWord(field, s string, words ...string) error {
 	if s == "" || slices.Contains(words, s) {
