@@ -162,7 +162,9 @@ func (s *dockerSetup) nodeWithPlugin(ctx context.Context) string {
 			Engine   struct{ Plugins []plugin }
 		}
 	}
-	_ = s.docker.Get(ctx, "/nodes", &nodes) // outside a Swarm there are none
+	if !s.swarm.ControlAvailable || s.docker.Get(ctx, "/nodes", &nodes) != nil {
+		return ""
+	}
 	for _, n := range nodes {
 		if n.ID != s.swarm.NodeID && slices.Contains(n.Description.Engine.Plugins, plugin{dockerapi.StackDriver}) {
 			return n.Description.Hostname

@@ -137,7 +137,7 @@ func conflict(t *state.Replica, subnets []netip.Prefix) error {
 	for _, s := range subnets {
 		for _, n := range t.Networks() {
 			if slices.ContainsFunc(convert.Prefixes(n.Subnets), s.Overlaps) {
-				return fmt.Errorf("the subnet %v overlaps with network %s of the cluster: %s, or add --ipam-driver overlayd to join that network", s, cmp.Or(n.Docker.GetName(), n.Name), remedy)
+				return fmt.Errorf("the subnet %v overlaps with network %s of the cluster: use that network, or %s", s, cmp.Or(n.Docker.GetName(), n.Name), remedy)
 			}
 		}
 		for _, n := range t.Nodes() {

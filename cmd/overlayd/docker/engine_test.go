@@ -9,6 +9,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/overlayd/overlayd/cmd/internal/dockerapi"
 )
 
 // The client speaks the version that the engine names, and does not ask an old engine for a network without IPv4.

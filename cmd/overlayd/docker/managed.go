@@ -55,7 +55,8 @@ func install(ctx context.Context, name, socket, driver string, relay []byte) err
 	case there.Enabled:
 		return nil
 	}
-	if err := e.Do(ctx, http.MethodPost, "/plugins/"+name+"/enable?timeout=10", nil, nil); err != nil {
+	// The timeout holds for each call. It has to exceed callTime, or the engine repeats a slow call without its body.
+	if err := e.Do(ctx, http.MethodPost, "/plugins/"+name+"/enable?timeout=30", nil, nil); err != nil {
 		return fmt.Errorf("enable the plugin %s: %w", name, err)
 	}
 	return nil
