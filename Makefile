@@ -38,7 +38,7 @@ PURE   := ./dataplane/... ./controlplane/... ./internal/...
 # Packages whose tests make network namespaces. Those with the longest tests come first, so that they start first.
 NETNS  := ./bench/... ./vtep/... ./cmd/...
 # Tests that need the cores for themselves: they count lost packets or compare delays.
-ALONE  := ^(TestBusyBetweenBulk|TestDismissedUnheard|TestFirstPackets|TestPairsObeyWhatIsStated|TestSystemd)$$
+ALONE  := ^(TestBusyBetweenBulk|TestDismissedUnheard|TestFirstPackets|TestPairsObeyWhatIsStated|TestSwarmMove|TestSystemd)$$
 # Tests of half a minute and more, of what changes seldom: make soak runs them, make test does not.
 LONG   := ^(TestBesideDockersOverlay|TestCaptureCost|TestDebianKernel|TestFeaturesOff|TestManyNetworks|TestMemory|TestMTUStories|TestOutsideScenes|TestProbingCost|TestWorkloads)$$
 # Tests of the control plane that wait for real clocks: once is enough, with the race detector where there is one.
@@ -59,7 +59,7 @@ protoc = protoc -I $(PROTO) \
 .PHONY: help
 help: ## say what can be made
 	@echo 'overlayd: userspace VXLAN overlay. Targets:'
-	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  %-13s %s\n", $$1, $$2 }' $(firstword $(MAKEFILE_LIST))
+	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  %-14s %s\n", $$1, $$2 }' $(firstword $(MAKEFILE_LIST))
 
 .PHONY: build
 build: ## build overlayd, overlayctl, overlayd-cni and overlayd-swarm into bin
@@ -122,6 +122,11 @@ bench-costs: ## measure what each system call of the packet path costs, in some 
 bench-restart: ## measure the daemon's CPU time for a start and for requests on large hosts; BENCH=networks/status narrows it (root)
 	@$(need-root)
 	$(GO) test -run '^$$' -bench '^BenchmarkRestart$$/$(BENCH)' -benchtime 1x -timeout 60m ./bench/interop
+
+.PHONY: bench-services
+bench-services: ## measure requests through a service address, and how fast a change spreads among 500 services (root)
+	@$(need-root)
+	$(GO) test -run '^$$' -bench '^BenchmarkServices$$' -benchtime 1x -timeout 30m ./bench/interop
 
 .PHONY: lint lint-format lint-vet lint-staticcheck lint-layout lint-api lint-generated lint-page lint-vteps lint-lessons
 lint: lint-format lint-vet lint-staticcheck lint-layout lint-api lint-generated lint-page lint-vteps lint-lessons ## check format, vet, staticcheck, structure, exported names, generated code, types of the live page, the VTEPs and scripts of the course

@@ -42,7 +42,7 @@ func dockerOutside(t *testing.T, a *dockerHost, b *member) {
 	const quiet = "quiet"
 	a.ctl("network", "create", quiet, "--subnet", "10.44.0.0/24", "--internal")
 	a.has(quiet)
-	a.sleeper("closed", "--network", quiet, dns)
+	a.sleeper("closed", "--network", quiet, dnsFlag)
 	a.sleeper("friend", "--network", quiet)
 	a.reaches("closed", "friend")
 	if got := out("closed"); got != "" {

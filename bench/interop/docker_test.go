@@ -21,8 +21,8 @@ import (
 	"github.com/overlayd/overlayd/vtep/link/linktest"
 )
 
-// dns has a container find those of other engines by name.
-const dns = "--dns=169.254.53.53"
+// dnsFlag makes Docker forward to the DNS server of the network.
+const dnsFlag = "--dns=169.254.53.53"
 
 // TestDocker uses two real engines as people do: a network of the cluster is there by itself, and containers on two hosts talk.
 func TestDocker(t *testing.T) {
@@ -37,8 +37,8 @@ func TestDocker(t *testing.T) {
 	for _, h := range hosts {
 		h.has(network)
 	}
-	a.sleeper("web", "--network", network, "--ip", "10.42.0.77", "--restart", "always", dns)
-	b.sleeper("Second_1", "--network", network, "--network-alias", "pool", "--restart", "always", dns)
+	a.sleeper("web", "--network", network, "--ip", "10.42.0.77", "--restart", "always", dnsFlag)
+	b.sleeper("Second_1", "--network", network, "--network-alias", "pool", "--restart", "always", dnsFlag)
 
 	t.Run("containers talk", func(t *testing.T) {
 		if out := b.docker("run", "--rm", "--network", network, engine.Image, "busybox", "ping", "-c", "3", "-W", "5", "10.42.0.77"); !strings.Contains(out, " 0% packet loss") {
@@ -143,7 +143,7 @@ func TestDocker(t *testing.T) {
 			_, err := a.run("run", "--rm", "--network", network, engine.Image, "busybox", "true")
 			waited <- err
 		}()
-		b.sleeper("late", "--network", network, dns)
+		b.sleeper("late", "--network", network, dnsFlag)
 		b.reaches("late", b.addressOf("Second_1", network))
 		a.start()
 		b.reaches("late", "web")

@@ -8,6 +8,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/miekg/dns"
+
 	lab "github.com/overlayd/overlayd/bench/testbed"
 	"github.com/overlayd/overlayd/vtep/link/linktest"
 )
@@ -215,7 +217,7 @@ func TestUpgradeOfSecondRelease(t *testing.T) {
 	s := script{t, h1, h2, outsider}
 	h1.sh("network create blue --subnet 10.42.0.0/24,fd00:42::/64")
 	h1.sh("network create vault --subnet 10.43.0.0/24 --gateway 10.43.0.1 --encrypted")
-	blue := []*container{s.add(h1, "blue", "web", "--publish 8080:80"), s.add(h2, "blue", "db", "--publish 8080:80")}
+	blue := []*container{s.add(h1, "blue", "web", "--publish 8080:80"), s.add(h2, "blue", "db", "--publish 8080:80 --alias pool")}
 	vault := []*container{s.add(h1, "vault", "a", "--publish 8081:80"), s.add(h2, "vault", "b", "--publish 8081:80")}
 	meet(t, blue)
 	meet(t, vault)
@@ -237,6 +239,9 @@ func TestUpgradeOfSecondRelease(t *testing.T) {
 		what := fmt.Sprintf("step %d", i+1)
 		step.m.replace(step.to)
 		step.m.led("")
+		if h1.release == now && h2.release == old {
+			h1.refuses([]string{"upgrade overlayd on"}, "network", "update", "blue", "--service-addresses")
+		}
 		meet(t, blue)
 		meet(t, vault)
 		for j, m := range all[:2] {
@@ -261,6 +266,13 @@ func TestUpgradeOfSecondRelease(t *testing.T) {
 			t.Errorf("%s: the cluster is\n%s\nand was\n%s", what, got, was)
 		}
 	}
+	// The state moves from version 3 to 4. An alias that the second release stored becomes a service.
+	h2.sh("network update blue --service-addresses")
+	h1.replace(now)
+	pool := resolved(t, blue[0], "169.254.53.53", "pool", dns.TypeA, 1)[0]
+	h1.prints("pool +blue +"+pool+".* 1/1", "service", "ls")
+	sees(t, blue[0], pool+":80", blue[0].ip.String())
+
 	// Containers that the second release attached have the routes of this one.
 	routesVia(t, vault[1], "10.43.0.1")
 	if text := shellIn(t, blue[1], "ip route show default; ip -6 route show default"); len(lines(text)) != 2 {

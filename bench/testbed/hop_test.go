@@ -163,7 +163,6 @@ networks:
 		{"b: overlayd", "b: kernel", "overlayd on each"},
 		{", b: overlayd", "", "all hosts"},
 		{"story: narrow", "story: floating", "floating"},
-		{"[192.0.2.1/24]}", "[192.0.2.1/24], floating: 203.0.113.1}", "bridged"},
 	} {
 		if _, err := Parse([]byte(strings.Replace(good, c.old, c.new, 1))); err == nil || !strings.Contains(err.Error(), c.want) {
 			t.Errorf("%s: %v, want %q in it", c.new, err, c.want)

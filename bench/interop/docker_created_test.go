@@ -1,0 +1,200 @@
+package interop
+
+import (
+	"bytes"
+	"cmp"
+	"fmt"
+	"os/exec"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/miekg/dns"
+
+	"github.com/overlayd/overlayd/bench/engine"
+	"github.com/overlayd/overlayd/bench/internal/programtest"
+	"github.com/overlayd/overlayd/bench/lab"
+	"github.com/overlayd/overlayd/bench/testbed"
+	"github.com/overlayd/overlayd/vtep/link"
+	"github.com/overlayd/overlayd/vtep/link/linktest"
+)
+
+const (
+	dockerDNS = "127.0.0.11"
+	idle      = "trap exit TERM; while :; do busybox sleep 1000 & wait; done"
+)
+
+// setUp runs `overlayctl docker setup` on the first host, and the first command that it prints on the others.
+func setUp(t *testing.T, hosts []*dockerHost) {
+	t.Helper()
+	_, err := programtest.Path("overlayd-swarm") // overlayctl looks for it in its own folder
+	linktest.Must(t, err)
+	command := "docker setup"
+	for _, h := range hosts {
+		out := h.ctl(append(strings.Fields(command), "--engine", h.Socket(), "--driver", h.Plugin())...)
+		command = cmp.Or(regexp.MustCompile(`docker setup --token .*`).FindString(out), command)
+	}
+}
+
+// enter opens the network namespace of the running container whose name matches.
+func (h *dockerHost) enter(name string) (ns *link.Namespace) {
+	h.t.Helper()
+	settledWithin(h.t, 3*time.Minute, "the container "+name, func() (bool, string) {
+		pid, err := h.process(h.docker("ps", "--quiet", "--latest", "--filter", "status=running", "--filter", "name="+name))
+		if err == nil {
+			ns, err = link.OpenNamespace(fmt.Sprintf("/proc/%d/ns/net", pid))
+		}
+		return err == nil, fmt.Sprint(err)
+	})
+	h.t.Cleanup(func() { ns.Close() })
+	return ns
+}
+
+// shows waits until the output of a docker command matches.
+func (h *dockerHost) shows(want string, args ...string) {
+	h.t.Helper()
+	settledWithin(h.t, 3*time.Minute, fmt.Sprint("docker ", args, " to print ", want), func() (bool, string) {
+		out, _ := h.run(args...)
+		return regexp.MustCompile(want).MatchString(out), out
+	})
+}
+
+// TestComposeCreatesNetwork runs one Compose file, which names only the driver, on two hosts.
+func TestComposeCreatesNetwork(t *testing.T) {
+	linktest.Need(t, "docker-compose")
+	hosts := dockers(t, 2, nil)
+	a, b := hosts[0], hosts[1]
+	setUp(t, hosts)
+	compose := func(h *dockerHost, args ...string) {
+		t.Helper()
+		cmd := exec.CommandContext(within(t), "docker-compose", append([]string{"--host", "unix://" + h.Socket(), "-p", "shop", "-f", "-"}, args...)...)
+		cmd.Stdin = strings.NewReader(fmt.Sprintf(`version: "3.5"
+services:
+  web: {image: box, command: [busybox, sh, -c, %q], healthcheck: {test: [CMD, busybox, test, "!", -e, /sick], interval: 2s, retries: 1}}
+networks:
+  default: {driver: %s, driver_opts: {com.docker.network.driver.mtu: "1400"}}
+`, idle, h.Driver()))
+		if out, err := cmd.CombinedOutput(); err != nil {
+			t.Fatalf("docker-compose %v on %s: %v\n%s", args, h.host.Name(), err, out)
+		}
+	}
+	up := func(h *dockerHost, name string) {
+		compose(h, "up", "--detach")
+		answerWith(t, h.enter("shop_web"), name)
+	}
+	up(a, "a")
+	b.has("shop_default")
+	up(b, "b")
+	b.sleeper("client", "--network", "shop_default")
+	client := b.enter("client")
+	web := resolved(t, client, dockerDNS, "web", dns.TypeA, 1)[0] + ":80"
+	spreads(t, client, web, "a", "b")
+	b.shows("mtu 1350", "exec", "client", "busybox", "ip", "link", "show", "eth0")
+	a.docker("run", "--rm", "--network", "shop_default", engine.Image, "busybox", "ping", "-c", "1", "-W", "10", "client") // its first lookup
+
+	t.Log("a replica becomes unhealthy, and the project is recreated on the first host")
+	a.docker("exec", "shop_web_1", "busybox", "touch", "/sick")
+	spreads(t, client, web, "b")
+	compose(a, "down")
+	a.has("shop_default")
+	up(a, "c")
+	spreads(t, client, web, "b", "c")
+
+	t.Log("the second engine chooses a subnet that is free in the cluster")
+	create := []string{"network", "create", "--driver", b.Driver()}
+	b.docker(append(create, "--opt", "encrypted", "--internal", "Vault_1")...)
+	a.prints(`(?s)vault-1.*encrypted:? +yes`, "network", "inspect", "Vault_1")
+	a.shows("^true$", "network", "inspect", "--format", "{{.Internal}}", "Vault_1")
+	b.denies(`option "encrypt" is unknown`, append(create, "--opt", "encrypt", "x")...)
+	b.denies("such as 1450", append(create, "--opt", "com.docker.network.driver.mtu=large", "x")...)
+	b.denies("overlaps with network shop_default", append(create, "--subnet", b.docker("network", "inspect", "--format", "{{(index .IPAM.Config 0).Subnet}}", "shop_default"), "x")...)
+	b.denies("address of host h1", append(create, "--subnet", "192.0.2.0/24", "x")...)
+	b.docker("network", "rm", "Vault_1")
+	a.shows("^$", "network", "ls", "--quiet", "--filter", "name=Vault")
+
+	t.Log("a stopped container keeps the network")
+	b.docker("stop", "client")
+	compose(b, "rm", "--stop", "--force")
+	compose(a, "down")
+	a.has("shop_default")
+	b.docker("start", "client")
+	b.docker("rm", "--force", "client")
+	compose(b, "down")
+	a.shows("^$", "network", "ls", "--quiet", "--filter", "name=shop")
+	a.prints("^$", "network", "ls", "--quiet")
+}
+
+// TestStackNetworks has two stacks with published ports, and networks that cannot work.
+func TestStackNetworks(t *testing.T) {
+	hosts := dockers(t, 2, nil)
+	a, b := hosts[0], hosts[1]
+	setUp(t, hosts) // first, so that each node reports its plugin when it joins
+	a.docker("swarm", "init", "--advertise-addr", a.address())
+	b.docker("swarm", "join", "--token", a.docker("swarm", "join-token", "--quiet", "worker"), a.address())
+	a.ctl("network", "create", "mesh", "--ingress", "--encrypted", "--subnet", "10.77.0.0/24")
+	stack := func(name string, network []string, options ...string) {
+		a.docker(append([]string{"network", "create", "--driver", "overlayd:swarm", name + "_net"}, network...)...)
+		a.docker(slices.Concat([]string{"service", "create", "--detach", "--no-resolve-image", "--name", name, "--network", name + "_net", "--restart-condition", "none",
+			"--constraint", "node.role==manager"}, options, []string{engine.Image, "busybox", "sh", "-c", idle})...)
+	}
+	stack("shop", []string{"--attachable"}, "--publish", "8001:80", "--publish", "8001:80/udp")
+	stack("blog", []string{"--internal"}, "--publish", "8002:80", "--publish", "8002:80/udp")
+	stack("typo", []string{"--opt", "encrypt"})
+	stack("clash", []string{"--subnet", "10.77.0.0/25"})
+	shop, blog := a.enter("shop"), a.enter("blog")
+	answerWith(t, shop, "shop")
+	answerWith(t, blog, "blog")
+	for _, h := range hosts {
+		spreads(t, a.host, h.address()+":8001", "shop")
+		spreads(t, h.host, "127.0.0.1:8002", "blog")
+	}
+	on(t, b.host, func() error { linktest.NFT(t, "list ruleset"); return nil })
+	ingress := regexp.MustCompile(`10\.77\.0\.\d+`).FindString(a.ctl("service", "ps", "blog"))
+	if got := whoIsAt(dialFrom(shop, "tcp", ingress+":80")); got == "blog" || ingress == "" {
+		t.Errorf("a task reaches another stack at %s, on the ingress network", ingress)
+	}
+	a.shows(`option .*encrypt.* is unknown`, "service", "ps", "--no-trunc", "typo")
+	a.shows(`overlaps with network mesh`, "service", "ps", "--no-trunc", "clash")
+	a.prints(`typo_net`, "doctor")
+	a.denies("already in use by service 'shop'", "service", "update", "--detach", "--publish-add", "8001:80", "blog")
+
+	b.sleeper("client", "--network", "shop_net")
+	client := b.enter("client")
+	address := resolved(t, client, dockerDNS, "shop", dns.TypeA, 1)[0] + ":80"
+	spreads(t, client, address, "shop")
+	b.prints(`container shop\.1\.`, "explain", "client", "shop.1")
+	a.docker("service", "scale", "--detach", "shop=0")
+	spreads(t, client, address, "refused")
+	settled(t, "the port to refuse", func() (bool, string) {
+		got := whoIsAt(dialFrom(a.host, "tcp", b.address()+":8001"))
+		return got == "refused", got
+	})
+
+	b.docker("rm", "--force", "client")
+	a.docker("service", "rm", "shop", "blog", "typo", "clash")
+	for _, name := range []string{"shop", "blog", "typo", "clash"} {
+		a.shows("^"+name+"_net$|not found|No such", "network", "rm", name+"_net")
+	}
+	a.prints("^mesh\n$", "network", "ls", "--quiet")
+	for _, h := range hosts {
+		settled(t, "the rules to go", func() (ok bool, rules string) {
+			on(t, h.host, func() error { rules = linktest.NFT(t, "list ruleset"); return nil })
+			return !strings.Contains(rules, "ovh-"), rules
+		})
+	}
+}
+
+// TestSwarmMove plays the lab swarm-move.
+func TestSwarmMove(t *testing.T) {
+	root(t)
+	linktest.Need(t, "dockerd", "docker", "busybox", "nginx", "iptables")
+	ctl, err := buildCtl()
+	_, plugin := programtest.Path("overlayd-swarm")
+	linktest.Must(t, err, plugin)
+	var out bytes.Buffer
+	if err := lab.Demo(t.Context(), told(t, "swarm-move"), testbed.Options{Overlayd: program(t), Overlayctl: ctl}, &out); err != nil {
+		t.Errorf("%v\n%s", err, out.String())
+	}
+}

@@ -1,0 +1,29 @@
+package dockersync
+
+import (
+	"regexp"
+	"strconv"
+	"strings"
+	"testing"
+
+	"github.com/overlayd/overlayd/cmd/internal/dockerapi"
+	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
+)
+
+// Whatever a user types gives a name that the cluster takes, and an MTU or a short error.
+func FuzzNetwork(f *testing.F) {
+	for _, seed := range []string{"shop_default", "_", "0123456789abcdef", strings.Repeat("a.", 80), "1450", " 1450", "-1", "0", "70", "99999"} {
+		f.Add(seed, true)
+		f.Add(seed, false)
+	}
+	valid := regexp.MustCompile(`^[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$`)
+	f.Fuzz(func(t *testing.T, text string, taken bool) {
+		if name := nameFor(&statev1.DockerNetwork{Id: "zyxwvuts", Name: text}, func(string) bool { return taken }); !valid.MatchString(name) || likeID.MatchString(name) {
+			t.Errorf("the name is %q", name)
+		}
+		create, err := settingsOf(&dockerapi.Network{Options: map[string]string{optionMTU: text}})
+		if size, _ := strconv.Atoi(text); err == nil && int(create.Mtu) != max(size-50, 0) || err != nil && len(err.Error()) > 600 {
+			t.Errorf("%v, %v", create, err)
+		}
+	})
+}
