@@ -12,6 +12,7 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
+	"github.com/overlayd/overlayd/internal/ctflow"
 	"github.com/overlayd/overlayd/vtep/link/linktest"
 	"github.com/overlayd/overlayd/vtep/nat"
 )
