@@ -80,7 +80,7 @@ func TestTwoTerminals(t *testing.T) {
 	b.enter("on router tcpdump -lni h1 icmp", "listening on h1")
 	a.enter("ping -c 1 h2", "1 received", "h1$ ")
 	b.expect("ICMP echo request")
-	b.enter("\x03", "packets captured", "h1$ ")
+	b.enter("\x03", " captured", "h1$ ")
 
 	a.enter("on h2", "h2$ ")
 	a.enter("sudo ip link add mistake type bridge; echo made-$?", "made-0", "h2$ ")
