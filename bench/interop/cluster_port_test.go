@@ -135,15 +135,21 @@ func TestClusterPortWithSecondRelease(t *testing.T) {
 	now := release{}
 
 	t.Run("new manager", func(t *testing.T) {
-		all, _ := places(t, lab.IPv4, 2, nil)
-		h1, h2 := all[0], all[1]
+		all, _ := places(t, lab.IPv4, 3, nil)
+		h1, h2, h3 := all[0], all[1], all[2]
 		h2.release = release{overlayd: old.overlayd}
-		h1.start()
-		h2.start()
+		for _, m := range all {
+			m.start()
+		}
 		h2.refuses([]string{"older release", "--vxlan-port"}, "init", "--advertise", h2.address(), "--vxlan-port", "4790")
 		h2.ctl("leave", "--destroy-cluster")
 
-		h1.ctl("init", "--name", "h1", "--advertise", h1.address(), "--vxlan-port", "4790")
+		// A cluster that this release creates has a version that the older one cannot join.
+		h1.reconfigure(old, port4790)
+		h1.ctl("init", "--name", "h1", "--advertise", h1.address())
+		h1.reconfigure(now, port4790)
+		h1.led("")
+		h3.ctl(h3.joining(h1)...)
 		h2.refuses([]string{"the cluster uses UDP port 4790", "set underlay.port to 4790"}, h2.joining(h1)...)
 		h2.reconfigure(old, port4790)
 		h2.ctl(h2.joining(h1)...)
@@ -152,11 +158,11 @@ func TestClusterPortWithSecondRelease(t *testing.T) {
 		meet(t, containers)
 
 		// A downgrade works only after the configuration has the port.
-		h1.reconfigure(old, "")
-		h1.refuses([]string{"node.json is of a newer release"}, "node", "ls")
-		h1.reconfigure(now, port4790)
-		h1.replace(old)
-		h1.led("")
+		h3.reconfigure(old, "")
+		h3.refuses([]string{"node.json is of a newer release"}, "node", "ls")
+		h3.reconfigure(now, port4790)
+		h3.replace(old)
+		h3.led("")
 		meet(t, containers)
 	})
 

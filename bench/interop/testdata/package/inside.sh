@@ -26,6 +26,18 @@ classic() {
 	echo '{data_dir: /var/lib/overlayd, disable: [tcx], networks: [{name: own, vni: 7, device: own0, peers: [192.0.2.2]}]}' >/etc/overlayd/overlayd.yaml
 }
 
+# older_cluster has the older daemon create the cluster. One that this version creates has no way back.
+older_cluster() {
+	dpkg-deb --extract /out/older.deb /out/older
+	systemctl stop overlayd
+	/out/older/usr/bin/overlayd --socket /run/older.sock --data-dir /var/lib/overlayd &
+	await 'overlayctl --socket /run/older.sock status'
+	overlayctl --socket /run/older.sock init --advertise 192.0.2.1
+	kill $!
+	wait $!
+	systemctl start overlayd
+}
+
 # downgrade NEW OLD runs the commands that install this version and the older one.
 downgrade() {
 	local state card
@@ -68,7 +80,7 @@ echo "man-db man-db/auto-update boolean false" | debconf-set-selections # which 
 apt-get install -y --no-install-recommends /out/overlayd.deb
 systemctl is-active overlayd
 systemctl is-enabled overlayd
-overlayctl init --advertise 192.0.2.1
+older_cluster
 overlayctl network create blue --subnet 10.42.0.0/24 --subnet fd00:42::/64
 overlayctl endpoint add blue --netns c1 --name one --ip 10.42.0.11
 overlayctl endpoint add blue --netns c2 --name two --ip 10.42.0.12
@@ -153,7 +165,7 @@ service_is inactive disabled
 rpm --erase overlayd
 rpm --install --nodeps /out/overlayd.rpm
 service_is active enabled
-overlayctl init --advertise 192.0.2.1
+older_cluster
 overlayctl network create blue --subnet 10.42.0.0/24
 overlayctl endpoint add blue --netns c1
 downgrade 'rpm --upgrade --oldpackage --nodeps /out/overlayd.rpm' 'rpm --upgrade --oldpackage --nodeps /out/older.rpm'
