@@ -23,7 +23,7 @@ var shortID, cniName = regexp.MustCompile(`^[0-9a-f]{12}$`), regexp.MustCompile(
 // ServicesOf returns the names of the services of which an endpoint is a replica, if its network has service addresses.
 // Docker reports them. For other containers they are the aliases, except those that name the container itself.
 func ServicesOf(e *statev1.Endpoint) []string {
-	if e.GetContainer() != nil || len(e.GetAliases()) == 0 {
+	if e.GetContainer().GetName() != "" || len(e.GetAliases()) == 0 {
 		return e.GetContainer().GetServices()
 	}
 	own := cniName.ReplaceAllString(e.Name, "$1")

@@ -62,7 +62,7 @@ func (e *endpoint) parseWorkload(m *statev1.Endpoint) (bad *refusal) {
 }
 
 func parseContainer(m *statev1.Container) (workload, *refusal) {
-	if m.GetName() == "" {
+	if m.GetName() == "" && !m.GetUnready() {
 		return workload{}, nil
 	}
 	services, bad := parseAliases("services", m.Services)

@@ -154,3 +154,21 @@ func containers(tr traits) (all []container) {
 	}
 	return all
 }
+
+// TestReplicaAfterPowerCut checks that a replica is not ready between the boot of its host and the start of its container.
+func TestReplicaAfterPowerCut(t *testing.T) {
+	w := newWorld(t, &byHand{})
+	status := func(want string) { w.manager.await("sh", "-c", w.overlayctl+" service ps web | grep -w "+want) }
+	start := func() {
+		w.host.run("ip", "netns", "add", "c")
+		w.ctl(w.host, "endpoint", "add", w.networks()[0].name, "--netns", "c", "--name", "c", "--alias", "web")
+		status("Ready")
+	}
+	start()
+	w.host.cutPower()
+	w.host.boot()
+	w.host.plug(w.lan)
+	w.startDaemon(w.host)
+	status("Unready")
+	start()
+}

@@ -62,6 +62,7 @@ func (b *Balancer) Run(ctx context.Context) {
 	var running sync.WaitGroup
 	defer running.Wait()
 	defer b.tables.Close()
+	running.Go(func() { reportAbsent(ctx, b.cp, b.agent.Table, b.log) })
 	running.Go(func() { expire(ctx, b.cp, c, b.log) })
 	running.Go(func() {
 		c.Nodes.Run(ctx, b.controlPorts, func(node string, now liveness.State) {

@@ -5,6 +5,9 @@ import (
 	"errors"
 	"fmt"
 	"os/exec"
+	"slices"
+	"strconv"
+	"strings"
 	"time"
 )
 
@@ -12,8 +15,8 @@ import (
 const forwardCheck = 30 * time.Second
 
 // forwardRules lets the routing mesh pass the FORWARD chain, whose policy Docker sets to DROP. An accept in another table
-// cannot do that. The rules are appended, so those of DOCKER-USER still come first. They are written with the host's iptables,
-// as Docker's are, because only that knows the backend in use.
+// cannot do that. The rules follow the jump to DOCKER-USER, as those of Docker's mesh do.
+// They are written with the host's iptables, because only that knows the backend in use.
 type forwardRules struct {
 	device  string // that has rules; "" = none
 	checked time.Time
@@ -26,10 +29,10 @@ func (f *forwardRules) ensure(device string) error {
 	}
 	for _, direction := range []string{"-i", "-o"} {
 		if f.device != "" && f.device != device {
-			_ = iptables("-D", direction, f.device) // the rule may be gone
+			_ = accept(direction, f.device, "-D", "FORWARD") // the rule may be gone
 		}
-		if device != "" && iptables("-C", direction, device) != nil {
-			if err := iptables("-A", direction, device); err != nil {
+		if device != "" && accept(direction, device, "-C", "FORWARD") != nil {
+			if err := accept(direction, device, "-I", "FORWARD", behindUserRules()); err != nil {
 				return err
 			}
 		}
@@ -38,8 +41,16 @@ func (f *forwardRules) ensure(device string) error {
 	return nil
 }
 
-func iptables(action, direction, device string) error {
-	out, err := exec.Command("iptables", "--wait", "2", action, "FORWARD", direction, device, "-m", "conntrack", "--ctstate", "DNAT", "-j", "ACCEPT").CombinedOutput()
+// behindUserRules returns the number of the rule that follows the jump to DOCKER-USER, or 1.
+func behindUserRules() string {
+	out, _ := exec.Command("iptables", "--wait", "2", "-S", "FORWARD").Output() // the insertion reports a failure
+	rules := slices.DeleteFunc(strings.Split(string(out), "\n"), func(line string) bool { return !strings.HasPrefix(line, "-A ") })
+	return strconv.Itoa(slices.Index(rules, "-A FORWARD -j DOCKER-USER") + 2)
+}
+
+// accept runs a command of iptables for one of the two rules.
+func accept(direction, device string, command ...string) error {
+	out, err := exec.Command("iptables", append(command, "--wait", "2", direction, device, "-m", "conntrack", "--ctstate", "DNAT", "-j", "ACCEPT")...).CombinedOutput()
 	if err != nil && !errors.Is(err, exec.ErrNotFound) { // without iptables, Docker has set no policy
 		return fmt.Errorf("accept published ports in the FORWARD chain of iptables: %w: %s", err, bytes.TrimSpace(out))
 	}

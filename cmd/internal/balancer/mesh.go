@@ -29,7 +29,7 @@ func meshSpec(n *statev1.Network, services []catalog.Service) *spec {
 	s := &spec{pools: map[target]pool{}, device: fmt.Sprint(nat.DevicePrefix, n.Vni), subnet: convert.IPv4Subnet(n)}
 	for i := range services {
 		p := poolOf(&services[i], true)
-		if len(p.members) == 0 {
+		if len(p.members) == 0 && !n.Encrypted {
 			continue // Docker's own mesh serves the port until the first task is attached, or the host refuses
 		}
 		for _, port := range services[i].Ports {

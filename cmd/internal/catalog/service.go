@@ -81,7 +81,7 @@ func Related(all []*statev1.Endpoint) bool {
 	}
 	first := all[0]
 	return !slices.ContainsFunc(all, func(e *statev1.Endpoint) bool {
-		sameContainer := e.Container != nil && e.Node == first.Node && e.Container.Name == first.Container.GetName()
+		sameContainer := e.Container.GetName() != "" && e.Node == first.Node && e.Container.Name == first.Container.GetName()
 		// Compose projects on different networks may have services of one name.
 		sameScope := e.Network == first.Network || e.Container.GetTask() != ""
 		return !sameContainer && !(sameScope && convert.Overlap(state.ServicesOf(e), state.ServicesOf(first)))

@@ -34,7 +34,7 @@ func (s State) String() string { return [...]string{"up", "daemon-down", "down"}
 
 // Monitor has the state of the other nodes. Set the exported fields before the first call.
 type Monitor struct {
-	Gossip func() map[string]bool // by node ID; a node that is missing counts as alive
+	Gossip func() map[string]bool // by node ID
 
 	mu       sync.Mutex
 	probed   map[string]*history
@@ -43,7 +43,7 @@ type Monitor struct {
 }
 
 type history struct {
-	reached bool // a firewall between workers may block the control port, so failures count only after a success
+	reached bool // a firewall between workers may block the control port, so gossip decides until a probe succeeds
 	missed  int
 	refused int // positive if one of the last probes was refused
 	state   State
@@ -56,19 +56,19 @@ func (m *Monitor) State(node string) State {
 	if h := m.probed[node]; h != nil {
 		return h.state
 	}
-	if m.dead(node) {
+	if alive, known := m.gossiped(node); known && !alive {
 		return Down
 	}
 	return Up
 }
 
-// dead reports what gossip says. m.mu is held.
-func (m *Monitor) dead(node string) bool {
+// gossiped reports what gossip says. For a minute after a start it knows only the nodes that it has heard. m.mu is held.
+func (m *Monitor) gossiped(node string) (alive, known bool) {
 	if time.Since(m.gossipAt) >= every {
 		m.gossip, m.gossipAt = m.Gossip(), time.Now()
 	}
-	alive, known := m.gossip[node]
-	return known && !alive
+	alive, known = m.gossip[node]
+	return alive, known
 }
 
 // Run probes the control ports that targets returns by node ID, until ctx ends. It calls changed for each new state.
@@ -115,8 +115,8 @@ func (m *Monitor) record(node string, err error) State {
 	if h.missed, h.refused = h.missed+1, h.refused-1; errors.Is(err, syscall.ECONNREFUSED) {
 		h.refused = misses
 	}
-	switch {
-	case h.reached && h.missed < misses, !h.reached && !m.dead(node):
+	switch alive, known := m.gossiped(node); {
+	case h.missed < misses && (h.reached || !known), !h.reached && alive:
 		h.state = Up
 	case h.refused > 0:
 		h.state = DaemonDown

@@ -80,7 +80,7 @@ func (s *Service) findOn(n *statev1.Network, name string) (out []*statev1.Endpoi
 // containersNamed returns the endpoints whose container has a name of `docker ps`, or of `docker service ps`.
 func containersNamed(t *state.Replica, n *statev1.Network, name string) []*statev1.Endpoint {
 	return slices.DeleteFunc(t.Endpoints(n.Id, ""), func(e *statev1.Endpoint) bool {
-		return e.Container == nil || e.Container.Name != name && e.Container.Name != name+"."+e.Container.Task
+		return e.Container.GetName() == "" || e.Container.Name != name && e.Container.Name != name+"."+e.Container.Task
 	})
 }
 

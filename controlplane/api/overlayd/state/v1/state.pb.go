@@ -737,13 +737,13 @@ func (x *Endpoint) GetService() *Service {
 	return nil
 }
 
-// Container is what a Docker engine reports about the container of an endpoint.
+// Container is what a Docker engine reports about the container of an endpoint. Other containers have at most unready.
 type Container struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`         // as in `docker ps`
 	Task          string                 `protobuf:"bytes,2,opt,name=task,proto3" json:"task,omitempty"`         // ID, if it is a task of a Swarm
 	Services      []string               `protobuf:"bytes,3,rep,name=services,proto3" json:"services,omitempty"` // names of the services of which it is a replica; sorted
-	Unready       bool                   `protobuf:"varint,4,opt,name=unready,proto3" json:"unready,omitempty"`  // it is starting, unhealthy, paused or stopping
+	Unready       bool                   `protobuf:"varint,4,opt,name=unready,proto3" json:"unready,omitempty"`  // it is starting, unhealthy, paused or stopping, or has not started since its host booted
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
