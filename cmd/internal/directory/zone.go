@@ -24,10 +24,15 @@ var (
 	_ names.Policy    = zone{}
 )
 
+// client returns the container that asks from an address, or nil.
+func (z zone) client(from netip.Addr) *client {
+	return z.clients.Load().byEndpoint[z.replica.EndpointByIP(z.network, from).GetId()]
+}
+
 // networks returns those that a container is on. The one by which it asks comes first.
 func (z zone) networks(from netip.Addr) (out []*statev1.Network) {
 	ids := []string{z.network}
-	if c := z.clients.Load().byEndpoint[z.replica.EndpointByIP(z.network, from).GetId()]; c != nil {
+	if c := z.client(from); c != nil {
 		ids = append(ids, c.networks...)
 	}
 	for i, id := range ids {
@@ -47,7 +52,7 @@ func (z zone) Addresses(from netip.Addr, name string) ([]netip.Addr, bool) {
 func (z zone) lookup(from netip.Addr, name string) (out []netip.Addr, service bool) {
 	for _, n := range z.networks(from) {
 		for _, short := range slices.Compact([]string{withoutNetwork(name, n), name}) {
-			if out = z.service(n, short); len(out) > 0 {
+			if out = z.service(from, n, short); len(out) > 0 {
 				return out, true
 			}
 			if out = z.containers(n, short); len(out) > 0 {
@@ -69,9 +74,11 @@ func withoutNetwork(name string, n *statev1.Network) string {
 // tasks, before the name of a service, asks for its replicas.
 const tasks = "tasks."
 
-func (z zone) service(n *statev1.Network, name string) (out []netip.Addr) {
+func (z zone) service(from netip.Addr, n *statev1.Network, name string) (out []netip.Addr) {
 	for _, s := range z.catalog.Named(n, name) {
-		if len(s.Replicas) > 0 || s.Swarm != "" { // an unused alias must not hide a name elsewhere
+		if c := z.client(from); c != nil && s.Swarm == "" && len(s.Replicas) == 1 && z.clients.Load().byEndpoint[s.Replicas[0].Id] == c {
+			out = append(out, convert.Addrs(s.Replicas[0].Ips)...) // a server may bind to the name of its Compose service
+		} else if len(s.Replicas) > 0 || s.Swarm != "" { // an unused alias must not hide a name elsewhere
 			out = append(out, s.IPs...)
 		}
 	}
@@ -103,9 +110,15 @@ func (z zone) containers(n *statev1.Network, name string) []netip.Addr {
 	return alive
 }
 
+// privateDomains are top-level domains that sites use for their own hosts, and that the Internet does not have.
+var privateDomains = []string{"internal", "local", "lan", "home", "corp"}
+
 // Owns reports whether a name has the form NAME.NETWORK. Such names stay on this host, because blue, dev and app are top-level
 // domains too. Longer names, such as pkg.go.dev, are forwarded.
 func (z zone) Owns(from netip.Addr, name string) bool {
+	if slices.Contains(privateDomains, name[strings.LastIndexByte(name, '.')+1:]) {
+		return false
+	}
 	return slices.ContainsFunc(z.networks(from), func(n *statev1.Network) bool {
 		short := withoutNetwork(name, n)
 		return short != name && !strings.Contains(strings.TrimPrefix(short, tasks), ".")
