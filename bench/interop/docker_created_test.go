@@ -85,6 +85,10 @@ networks:
 		answerWith(t, h.enter("shop_web"), name)
 	}
 	up(a, "a")
+	a.prints("web ", "service", "ls")
+	if got := resolved(t, a.enter("shop_web"), dockerDNS, "web", dns.TypeA, 1)[0]; got != a.addressOf("shop_web_1", "shop_default") {
+		t.Errorf("the only replica resolves its service to %s, which it cannot bind", got)
+	}
 	b.has("shop_default")
 	up(b, "b")
 	b.sleeper("client", "--network", "shop_default")
@@ -134,6 +138,7 @@ func TestStackNetworks(t *testing.T) {
 	a.docker("swarm", "init", "--advertise-addr", a.address())
 	b.docker("swarm", "join", "--token", a.docker("swarm", "join-token", "--quiet", "worker"), a.address())
 	a.ctl("network", "create", "mesh", "--ingress", "--encrypted", "--subnet", "10.77.0.0/24")
+	on(t, b.host, exec.Command("iptables", "-A", "FORWARD", "-j", "REJECT").Run) // as some distributions end that chain
 	stack := func(name string, network []string, options ...string) {
 		a.docker(append([]string{"network", "create", "--driver", "overlayd:swarm", name + "_net"}, network...)...)
 		a.docker(slices.Concat([]string{"service", "create", "--detach", "--no-resolve-image", "--name", name, "--network", name + "_net", "--restart-condition", "none",
@@ -165,7 +170,12 @@ func TestStackNetworks(t *testing.T) {
 	address := resolved(t, client, dockerDNS, "shop", dns.TypeA, 1)[0] + ":80"
 	spreads(t, client, address, "shop")
 	b.prints(`container shop\.1\.`, "explain", "client", "shop.1")
+	backup := t.TempDir() + "/backup"
+	a.ctl("backup", backup)
 	a.docker("service", "scale", "--detach", "shop=0")
+	a.prints(`shop .*8001.* 0/0`, "service", "ls")
+	a.ctl("restore", backup) // which has the ended task
+	a.prints(`shop .*8001.* 0/0`, "service", "ls")
 	spreads(t, client, address, "refused")
 	settled(t, "the port to refuse", func() (bool, string) {
 		got := whoIsAt(dialFrom(a.host, "tcp", b.address()+":8001"))

@@ -185,7 +185,8 @@ func (sample) ProbeCounters() pathmtu.Counters { return pathmtu.Counters{} }
 func (sample) Health() (controlplane.Health, bool) {
 	return controlplane.Health{Manager: true}, true
 }
-func (sample) Tracking() hostnet.Tracking { return hostnet.Tracking{Limit: 1} }
+func (sample) DNSRefusals() map[string]uint64 { return map[string]uint64{"busy": 0} }
+func (sample) Tracking() hostnet.Tracking     { return hostnet.Tracking{Limit: 1} }
 
 func TestDocsMetrics(t *testing.T) {
 	reg, err := metrics.NewRegistry(sample{}, metrics.Build{})

@@ -223,7 +223,7 @@ func serve(ctx context.Context, cfg *config.Config, sys system, log *slog.Logger
 		log.Info("ready", readyAttrs(cfg, tun.Status(), networks, scrape, version.Version)...)
 		tell(sys, log, daemon.SdNotifyReady+"\nSTATUS="+strconv.Itoa(len(networks))+" networks")
 		if member != nil && member.agent.DNS.Fronts != nil {
-			member.agent.DNS.Fronts.Wait(ctx)
+			member.agent.DNS.Fronts.Wait(ctx, "") // they take their sockets from the store
 		}
 		store.Prune("")
 		if err := sys.relax(); err != nil {

@@ -87,8 +87,8 @@ func NewFronts(s *Servers, local *inventory.Inventory, store *fdstore.Store, h *
 	return f
 }
 
-// Wait returns when each front has tried to start, and so has taken the sockets of the previous process.
-func (f *Fronts) Wait(ctx context.Context) { f.set.Wait(ctx, "") }
+// Wait returns when the front in a namespace has tried to start. "" = all fronts.
+func (f *Fronts) Wait(ctx context.Context, netns string) { f.set.Wait(ctx, netns) }
 
 // front is the server in one container.
 type front struct {

@@ -33,12 +33,17 @@ func (s *Sync) Driver() Driver {
 
 func (d Driver) tables() *state.Replica { return d.networks.Cluster.Tables() }
 
-// Connect also clamps the MSS on Docker's gateway bridge, before the container's first connection.
+// Connect also prepares the container's first connection: the MSS clamp, and from Docker 28 on its services and DNS.
 func (d Driver) Connect(ctx context.Context, id, device, netns string) (netip.Addr, error) {
 	if d.reconnect.Notify(); d.tables().Network(d.tables().Endpoint(id).GetNetwork()).GetWayOut() {
 		d.networks.clamp()
 	}
-	return d.Containers.Connect(ctx, id, device, netns)
+	resolver, err := d.Containers.Connect(ctx, id, device, netns)
+	if a := d.networks.Agent; err == nil {
+		a.Balance(ctx, netns)
+		a.DNS.Fronts.Wait(ctx, netns)
+	}
+	return resolver, err
 }
 
 // AcceptNetwork refuses what the cluster would refuse, because only the errors of the driver reach the user.
@@ -59,7 +64,10 @@ func (d Driver) AcceptNetwork(ctx context.Context, n *dockerapi.Network) error {
 	if err := d.networks.Cluster.Fresh(ctx); err != nil {
 		return fmt.Errorf("a new network needs the managers of the cluster: %s", convert.ErrorText(convert.APIError(err)))
 	}
-	return d.networks.note(n.ID, conflict(d.tables(), n.Subnets()))
+	if err := conflict(d.tables(), n.Subnets()); err != nil {
+		return fmt.Errorf("%w; for a second name of an existing network, add --ipam-driver overlayd", err)
+	}
+	return d.networks.note(n.ID, nil)
 }
 
 // await returns the ID of the cluster's network for a Docker network, or why there is none.

@@ -61,7 +61,7 @@ func ensureIngress(ctx context.Context, c *Config) (string, error) {
 func (p *ingress) reconcile(ctx context.Context) (err error) {
 	n := ingressNetwork(p.Cluster.Tables())
 	running, listed := p.local.Containers()
-	if n == nil || listed.IsZero() {
+	if n == nil {
 		return nil
 	}
 	want := map[string]*statev1.Container{} // by the path of the namespace
@@ -76,7 +76,7 @@ func (p *ingress) reconcile(ctx context.Context) (err error) {
 		case r.Interface != balancer.IngressInterface, r.Vacated():
 		case want[r.NetNS] != nil:
 			attached[r.NetNS] = r.ID
-		default:
+		case !listed.IsZero():
 			err = errors.Join(err, service.Containers{Service: p.Service}.Remove(ctx, r.ID))
 		}
 	}

@@ -35,9 +35,6 @@ type names struct {
 
 func (n *names) reconcile(ctx context.Context) (err error) {
 	running, listed := n.local.Containers()
-	if listed.IsZero() {
-		return nil
-	}
 	bySandbox := map[string]inventory.Container{}
 	for _, c := range running {
 		if len(c.Networks) > 0 {
@@ -54,6 +51,8 @@ func (n *names) reconcile(ctx context.Context) (err error) {
 		c, want := bySandbox[r.NetNS], proto.CloneOf(e.Container)
 		if i := slices.IndexFunc(c.Networks, func(at inventory.Attachment) bool { return slices.Contains(e.Ips, at.IP.String()) }); i >= 0 {
 			at, want = c.Networks[i], describe(&c, c.Networks[i].Services...)
+		} else if listed.IsZero() {
+			continue
 		} else if want != nil {
 			want.Unready = true // it has ended, perhaps in a power cut
 		}
@@ -67,7 +66,23 @@ func (n *names) reconcile(ctx context.Context) (err error) {
 		problem = fmt.Errorf("other hosts cannot resolve these names of Docker containers: %q", agent.FirstOf(unusable, 5))
 	}
 	n.Agent.Health.Set(unusableCheck, "", problem)
-	return err
+	return errors.Join(err, n.deleteEnded(ctx))
+}
+
+// deleteEnded deletes the endpoints of containers that this host no longer has. A restored backup brings them back as replicas.
+func (n *names) deleteEnded(ctx context.Context) error {
+	for id, e := range n.Agent.Detached() {
+		if e.Container.GetName() == "" || n.Agent.Table.Get(id) != nil {
+			continue
+		}
+		if err := n.Cluster.Sole(ctx); err != nil { // a clone must leave the original's endpoints alone
+			return err
+		}
+		if err := n.Agent.IPAM.Delete(ctx, id); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 func describe(c *inventory.Container, services ...string) *statev1.Container {

@@ -147,7 +147,12 @@ func (p *networks) adopt(ctx context.Context, n *dockerapi.Network, swarm string
 	if swarm == "" && slices.ContainsFunc(t.Networks(), func(o *statev1.Network) bool {
 		return o.Docker.GetSwarm() == "" && cmp.Or(o.Docker.GetName(), o.Name) == n.Name
 	}) {
-		return errors.New("another host has created a network of this name first: remove this one (docker compose down, or docker network rm), and the other appears here")
+		return errors.New("another host has created a network of this name first: remove this one (docker compose down, or docker network rm), and the other appears here; to change its settings, remove it on all hosts first")
+	}
+	for _, o := range t.Networks() { // a new Swarm assigns the subnets of its predecessor again
+		if former := o.Docker.GetSwarm(); swarm != "" && former != "" && former != swarm && slices.ContainsFunc(n.Subnets(), convert.IPv4Subnet(o).Overlaps) && time.Since(o.Created.AsTime()) > resyncEvery {
+			_ = p.remove(ctx, o) // one with containers stays, and is a conflict
+		}
 	}
 	if err := conflict(t, n.Subnets()); err != nil {
 		return err
@@ -209,7 +214,7 @@ func (p *networks) reconcileSwarm(ctx context.Context, known []*statev1.Network,
 			return errNoEngine
 		}
 		if p.remove(ctx, n) != nil { // its tasks are still stopping
-			time.AfterFunc(2*retryAfter, p.wake.Notify)
+			p.again = 2 * retryAfter
 		}
 	}
 	for i := range ours {

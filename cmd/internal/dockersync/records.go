@@ -72,3 +72,15 @@ func aliasesOf(given []string) (out []string) {
 	slices.Sort(out)
 	return out
 }
+
+// takesPort reports whether a wanted service publishes one of some ports.
+func takesPort(want map[record]*statev1.SetService, ports []*statev1.ServicePort) bool {
+	for _, set := range want {
+		for _, p := range set.Service.Ports {
+			if slices.ContainsFunc(ports, func(q *statev1.ServicePort) bool { return p.Protocol == q.Protocol && p.Published == q.Published }) {
+				return true
+			}
+		}
+	}
+	return false
+}

@@ -38,7 +38,7 @@ type services struct {
 
 	swarm   string              // its ID; only reconcile uses these fields
 	current []dockerapi.Service // those on networks with service addresses
-	poll    *time.Timer
+	failure error               // of the last store
 }
 
 func (p *services) observe(e dockerapi.Event) {
@@ -53,9 +53,9 @@ func (p *services) observe(e dockerapi.Event) {
 	p.wake.Notify()
 }
 
-func (p *services) reconcile(ctx context.Context) (err error) {
+func (p *services) reconcile(ctx context.Context) error {
 	p.mu.Lock()
-	due := time.Since(p.listed) >= resyncEvery
+	due := time.Since(p.listed) >= resyncEvery || p.failure != nil && time.Since(p.listed) >= 3*retryAfter
 	if due {
 		p.listed = time.Now()
 	}
@@ -63,11 +63,7 @@ func (p *services) reconcile(ctx context.Context) (err error) {
 	maps.DeleteFunc(p.watched, func(_ string, since time.Time) bool { return time.Since(since) > watchTime })
 	p.mu.Unlock()
 	if due {
-		if err = p.store(ctx); err != nil {
-			p.mu.Lock()
-			p.listed = time.Time{}
-			p.mu.Unlock()
-		}
+		p.failure = p.store(ctx)
 	}
 	changing := map[string]string{} // names by ID
 	for _, s := range p.current {
@@ -76,13 +72,10 @@ func (p *services) reconcile(ctx context.Context) (err error) {
 		}
 	}
 	if len(changing) == 0 {
-		return err
+		return p.failure
 	}
-	if p.poll == nil {
-		p.poll = time.AfterFunc(pollEvery, p.wake.Notify)
-	}
-	defer p.poll.Reset(pollEvery)
-	return errors.Join(err, p.drain(ctx, changing))
+	p.again = pollEvery
+	return errors.Join(p.failure, p.drain(ctx, changing))
 }
 
 // store reconciles the cluster's records with the Swarm's services.
@@ -96,7 +89,8 @@ func (p *services) store(ctx context.Context) error {
 		return err
 	}
 	p.swarm = swarm.Cluster.ID
-	have := p.records(ctx) // before the engine's list, so that a record of another manager is older than that
+	have := p.records(ctx)                // before the engine's list, so that a record of another manager is older than that
+	known = p.Cluster.Tables().Networks() // again, so that it has the network of each record
 	var all []dockerapi.Service
 	there, err := p.Engine.Networks(ctx)
 	if err != nil || p.Engine.Get(ctx, "/services", &all) != nil {
@@ -119,7 +113,7 @@ func (p *services) store(ctx context.Context) error {
 		}
 	}
 	for r, s := range have { // first, because another service may get its address or port
-		if want[r] == nil {
+		if want[r] == nil && (s.Swarm == p.swarm || takesPort(want, s.Ports)) { // the other Swarm may be this one's predecessor
 			errs = append(errs, p.explain(r.name, p.Agent.IPAM.Delete(ctx, s.ID)))
 		}
 	}
@@ -136,13 +130,13 @@ func (p *services) store(ctx context.Context) error {
 // record identifies a service in the cluster.
 type record struct{ network, name string }
 
-// records returns the services of this Swarm that the cluster has.
+// records returns the services of this Swarm that the cluster has, and those of other Swarms without replicas.
 func (p *services) records(ctx context.Context) map[record]catalog.Service {
 	_ = p.Agent.CatchUp(ctx) // it fails only when ctx has ended
 	out := map[record]catalog.Service{}
 	for _, id := range p.Agent.Catalog.Networks() {
 		for _, s := range p.Agent.Catalog.Services(p.Cluster.Tables().Network(id)) {
-			if s.Swarm == p.swarm {
+			if s.Swarm == p.swarm || s.Swarm != "" && len(s.Replicas) == 0 {
 				out[record{id, s.Name}] = s
 			}
 		}
@@ -186,7 +180,7 @@ func (p *services) drain(ctx context.Context, changing map[string]string) (err e
 		return nil
 	}
 	for r, s := range p.records(ctx) {
-		if !convert.Subset(draining[r.name], s.Draining) {
+		if s.Swarm == p.swarm && !convert.Subset(draining[r.name], s.Draining) {
 			next := proto.CloneOf(s.Service)
 			next.Draining = draining[r.name]
 			err = errors.Join(err, p.set(ctx, &statev1.SetService{Network: r.network, Service: next}))

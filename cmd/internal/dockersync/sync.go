@@ -120,9 +120,12 @@ type part struct {
 	*Config
 	wake  loop.Signal
 	check *health.Check
+	again time.Duration // until the next pass; a pass may shorten it
 }
 
-func newPart(cfg *Config, check *health.Check) part { return part{cfg, loop.NewSignal(), check} }
+func newPart(cfg *Config, check *health.Check) part {
+	return part{Config: cfg, wake: loop.NewSignal(), check: check}
+}
 
 // errNoEngine ends a pass without a finding. A stopped engine is no problem.
 var errNoEngine = errors.New("the Docker engine does not answer")
@@ -133,6 +136,7 @@ func (p *part) run(ctx context.Context, pass func(context.Context) error) {
 	retry, failing := loop.Backoff{Min: retryAfter, Max: resyncEvery}, time.Time{}
 	loop.Run(ctx, p.wake, func() time.Duration {
 		var err error
+		p.again = resyncEvery
 		if self, _ := p.Cluster.Self(); self != "" && p.Cluster.Tables().Index() > 0 {
 			err = pass(ctx)
 		}
@@ -143,10 +147,10 @@ func (p *part) run(ctx context.Context, pass func(context.Context) error) {
 			p.Agent.Health.Set(p.check, "", errors.New(summary(err)))
 		}
 		if err != nil {
-			return retry.Fail(time.Now())
+			return min(p.again, retry.Fail(time.Now()))
 		}
 		retry.Reset()
-		return resyncEvery
+		return p.again
 	})
 }
 

@@ -18,6 +18,8 @@ import (
 const (
 	resyncEvery = time.Minute
 	retryAfter  = 2 * time.Second
+	// readTime is how long a container that hangs in the engine delays the others.
+	readTime = 3 * time.Second
 	// stopTime is how long a container that survives its stop signal counts as unready.
 	stopTime = time.Minute
 )
@@ -27,6 +29,8 @@ type Inventory struct {
 	engine  dockerapi.Client
 	changed func()
 	wake    loop.Signal
+
+	resyncAt time.Time // of the next complete list; only Run uses it
 
 	mu       sync.Mutex
 	dirty    map[string]bool // IDs of the containers to read; "" = all
@@ -69,23 +73,24 @@ func (v *Inventory) Observe(e dockerapi.Event) {
 
 // Run reads containers until ctx ends.
 func (v *Inventory) Run(ctx context.Context) {
-	retry := loop.Backoff{Min: retryAfter, Max: resyncEvery}
+	retry := loop.Backoff{Min: retryAfter, Max: resyncEvery / 4}
 	loop.Run(ctx, v.wake, func() time.Duration {
 		if err := v.refresh(ctx); err != nil {
-			v.mu.Lock()
-			defer v.mu.Unlock()
-			v.dirty[""] = true
-			return retry.Fail(time.Now())
+			delay := retry.Fail(time.Now())
+			v.resyncAt = time.Now().Add(delay)
+			return delay
 		}
-		retry.Reset()
-		return resyncEvery
+		if time.Until(v.resyncAt) > resyncEvery-retryAfter { // all containers were read
+			retry.Reset()
+		}
+		return time.Until(v.resyncAt)
 	})
 }
 
 func (v *Inventory) refresh(ctx context.Context) error {
 	v.mu.Lock()
 	ids, start := v.dirty, time.Now()
-	all := ids[""] || start.Sub(v.listed) >= resyncEvery
+	all := ids[""] || !start.Before(v.resyncAt)
 	v.dirty = map[string]bool{}
 	if delete(ids, ""); all {
 		maps.DeleteFunc(v.stopping, func(_ string, since time.Time) bool { return start.Sub(since) > stopTime })
@@ -113,12 +118,14 @@ func (v *Inventory) refresh(ctx context.Context) error {
 	}
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	v.listed = start
+	v.listed, v.resyncAt = start, time.Now().Add(resyncEvery)
 	v.changed()
 	return nil
 }
 
 func (v *Inventory) read(ctx context.Context, id string) error {
+	ctx, cancel := context.WithTimeout(ctx, readTime)
+	defer cancel()
 	var d details
 	if err := v.engine.Get(ctx, "/containers/"+url.PathEscape(id)+"/json", &d); err != nil && !dockerapi.IsNotFound(err) {
 		return err

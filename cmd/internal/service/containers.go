@@ -42,7 +42,7 @@ func (c Containers) Networks() ([]docker.Network, error) {
 	for _, n := range t.Networks() {
 		x := docker.Network{
 			ID: n.Id, Name: n.Name, Subnets: convert.Prefixes(n.Subnets), Gateways: make([]netip.Addr, len(n.Subnets)), Encrypted: n.Encrypted, Internal: !n.WayOut,
-			Unpublished: n.Docker != nil || n.Ingress,
+			Unpublished: n.Docker != nil || n.Ingress, Origin: n.Docker.GetId(),
 		}
 		for i, g := range n.Gateways[:min(len(n.Gateways), len(n.Subnets))] {
 			x.Gateways[i], _ = netip.ParseAddr(g) // "" = the subnet has none

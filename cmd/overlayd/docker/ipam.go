@@ -41,7 +41,7 @@ func (p *Plugin) requestPool(_ context.Context, in *poolRequest) (any, error) {
 	if in.SubPool != "" {
 		return nil, fmt.Errorf("--ip-range %s cannot be used: the cluster chooses addresses for all hosts; leave it out", in.SubPool)
 	}
-	id := poolID(n.ID, n.Subnets[i])
+	id := poolID(cmp.Or(n.Origin, n.ID), n.Subnets[i])
 	if in.Pool == "" {
 		p.mu.Lock()
 		p.pools[id]++
@@ -135,8 +135,10 @@ func (p *Plugin) poolOf(id string) (network string, s netip.Prefix, err error) {
 	}
 	// A network that Docker has created gets another ID when it is created again for a stopped container.
 	all, _ := p.cluster.Networks() // the call that follows reports the error
-	if i := slices.IndexFunc(all, func(n Network) bool { return n.Unpublished && slices.Contains(n.Subnets, s) }); i >= 0 {
+	if i := slices.IndexFunc(all, func(n Network) bool { return n.Origin == network }); i >= 0 {
 		network = all[i].ID
+	} else if dockerID := 64; len(network) == dockerID {
+		return "", s, errors.New("the cluster does not have this network at the moment: `overlayctl doctor` says why")
 	}
 	return network, s, nil
 }

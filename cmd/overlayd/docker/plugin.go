@@ -38,7 +38,8 @@ type Network struct {
 	Encrypted bool // hosts encrypt what they send each other on it
 	Internal  bool // it has no way out
 
-	Unpublished bool // a Publisher leaves it alone: Docker has created it, or it is the ingress network
+	Unpublished bool   // a Publisher leaves it alone: Docker has created it, or it is the ingress network
+	Origin      string // ID of the Docker network from which it was created; it outlasts ID
 }
 
 // Endpoint is a container's place in a network.

@@ -111,7 +111,7 @@ func (p *Publisher) tidy(ctx context.Context, networks []Network, there []docker
 		switch {
 		case changed(n):
 			if users, err := p.engine.Users(ctx, &n); err != nil || len(users) > 0 {
-				problems[n.Name] = fmt.Sprintf("network %s has another --internal setting than its Docker network, which overlayd replaces once no container refers to it: remove or disconnect %s (docker network disconnect %s NAME), stopped ones too",
+				problems[n.Name] = fmt.Sprintf("network %s has another way out now (--internal) than its Docker network, which overlayd replaces once no container refers to it: remove or disconnect %s (docker network disconnect %s NAME), stopped ones too",
 					n.Name, cmp.Or(strings.Join(users[:min(len(users), 5)], ", "), "its containers"), n.Name)
 				return false
 			}
