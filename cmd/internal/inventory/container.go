@@ -76,7 +76,7 @@ func (d *details) container() *Container {
 			name := strings.TrimSuffix(strings.ToLower(given), ".")
 			at.local = append(at.local, name)
 			switch {
-			case c.Task != "", name == d.ID[:min(12, len(d.ID))], slices.Contains(at.Aliases, name):
+			case c.Task != "", name == d.ID[:min(12, len(d.ID))], slices.Contains(at.Aliases, name), slices.Contains(at.Unusable, given):
 			case !state.IsAlias(name), len(at.Aliases) == MostNames:
 				at.Unusable = append(at.Unusable, given)
 			default:

@@ -16,7 +16,7 @@ func TestNames(t *testing.T) {
 		{"Docker 28 and 29", `"Name": "/p-web-1", "Config": {"Hostname": "db0123456789"}`, `"Aliases": ["p-web-1", "web"], "DNSNames": ["p-web-1", "web", "db0123456789"]`, "[p-web-1 web] [web] []"},
 		{"container_name is the service", `"Name": "/web", "Config": {"Labels": {"com.docker.compose.service": "web"}}`, `"Aliases": ["web"]`, "[web] [web] []"},
 		{"a task", `"Name": "/Web.1.x", "Config": {"Labels": {"com.docker.swarm.task.id": "x", "com.docker.swarm.service.name": "Web"}}`, ``, "[] [web] []"},
-		{"unusable", `"Name": "/a..b"`, `"Aliases": ["db.example.org."]`, "[db.example.org] [db.example.org] [a..b]"},
+		{"unusable", `"Name": "/a..b"`, `"Aliases": ["db.example.org."], "DNSNames": ["a..b"]`, "[db.example.org] [db.example.org] [a..b]"},
 	} {
 		var d details
 		if err := json.Unmarshal([]byte("{"+id+c.container+`, "NetworkSettings": {"Networks": {"blue": {`+c.network+"}}}}"), &d); err != nil {
