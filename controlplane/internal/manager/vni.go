@@ -25,7 +25,7 @@ func (m *Manager) avoidForeignVNIs(c *statev1.Command) {
 		return
 	}
 	foreign := m.ForeignVNIs(m.Peers.Self.VXLANPort)
-	if len(foreign) == 0 {
+	if len(foreign) == 0 && create.Docker == nil && !create.Ingress { // Docker may create an overlay network at any time
 		return
 	}
 	taken := map[uint32]bool{}
