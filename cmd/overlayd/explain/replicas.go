@@ -28,6 +28,9 @@ func replicaPairs(from, to []*statev1.Endpoint) (pairs [][2]*statev1.Endpoint) {
 	if !catalog.Related(from) || !catalog.Related(to) {
 		return nil
 	}
+	if len(from) == 1 && len(to) > 1 {
+		to = slices.DeleteFunc(slices.Clone(to), func(e *statev1.Endpoint) bool { return e.Id == from[0].Id })
+	}
 	for i := range max(len(from), len(to)) {
 		pairs = append(pairs, [2]*statev1.Endpoint{from[i%len(from)], to[(i+1)%len(to)]}) // within one service, not to itself
 	}
