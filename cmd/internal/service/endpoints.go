@@ -59,6 +59,9 @@ func (s *Service) AddEndpoint(ctx context.Context, req *overlaydv1.AddEndpointRe
 	case s.agent.Table.Host.IsMistake(req.Netns, ns):
 		return nil, api.Errorf(api.Invalid, "netns", "%s is the network namespace of the host itself: give that of the container, or /proc/1/ns/net if you mean the host", req.Netns)
 	}
+	if len(req.Publish) > 0 && n.Docker != nil {
+		return nil, dockerPublishes(n)
+	}
 	if len(req.Publish) > 0 && !n.WayOut && !req.PublishHeld {
 		return nil, api.Errorf(api.Refused, "publish", "network %s has no way out, and so none in: give it one by `overlayctl network update %s --internal=false`", n.Name, n.Name)
 	}
@@ -116,6 +119,9 @@ func (s *Service) AddEndpoint(ctx context.Context, req *overlaydv1.AddEndpointRe
 		}
 		got.Published = ports
 	}
+	if n.Docker != nil && n.WayOut {
+		warnings = append(warnings, fmt.Sprintf("Docker created network %s, so only Docker's containers have egress there: for egress, also attach the namespace to a network from `overlayctl network create`", n.Name))
+	}
 	done, err := s.confirmed(ctx, e, got)
 	if err == nil {
 		done.Warnings = warnings
@@ -124,6 +130,11 @@ func (s *Service) AddEndpoint(ctx context.Context, req *overlaydv1.AddEndpointRe
 		s.agent.Balance(ctx, req.Netns)
 	}
 	return done, err
+}
+
+// dockerPublishes refuses a port on a network that Docker created, where hosts have no gateway interface.
+func dockerPublishes(n *statev1.Network) error {
+	return api.Errorf(api.Refused, "publish", "Docker created network %s, so only Docker can publish ports there: use `docker run -p`, or a network from `overlayctl network create`", n.Name)
 }
 
 // needsLeader reports whether this node's copy alone would refuse a request that the managers may grant: the copy lacks the network,
@@ -167,9 +178,12 @@ func (s *Service) UpdateEndpoint(ctx context.Context, req *overlaydv1.UpdateEndp
 	if err := s.fresh(ctx); err != nil {
 		return nil, err
 	}
-	_, e, err := s.endpointNamed(req.Network, req.Endpoint)
+	n, e, err := s.endpointNamed(req.Network, req.Endpoint)
 	if err != nil {
 		return nil, err
+	}
+	if len(req.Publish) > 0 && n.Docker != nil {
+		return nil, dockerPublishes(n)
 	}
 	permit, err := permitted(e, req)
 	if err != nil {
