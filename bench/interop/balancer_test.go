@@ -185,7 +185,7 @@ func TestServiceAddresses(t *testing.T) {
 	h1.ctl("capture", "web", "--time", "100ms")
 
 	t.Log("the container flushes its rules")
-	on(t, client, func() error { linktest.NFT(t, "list ruleset"); linktest.NFT(t, "flush ruleset"); return nil })
+	on(t, client, func() error { linktest.NFT(t, "flush ruleset"); return nil })
 	spreads(t, client, web, "a", "b")
 
 	t.Log("a host dies")

@@ -155,7 +155,12 @@ func TestStackNetworks(t *testing.T) {
 		spreads(t, a.host, h.address()+":8001", "shop")
 		spreads(t, h.host, "127.0.0.1:8002", "blog")
 	}
-	on(t, b.host, func() error { linktest.NFT(t, "list ruleset"); return nil })
+	on(t, b.host, func() error { // nft can load what it saves
+		table := regexp.MustCompile(`table inet overlayd-services-.*\n`).FindString(linktest.NFT(t, "list tables"))
+		linktest.NFT(t, "delete "+table+linktest.NFT(t, "list "+table))
+		return nil
+	})
+	spreads(t, a.host, b.address()+":8001", "shop")
 	ingress := regexp.MustCompile(`10\.77\.0\.\d+`).FindString(a.ctl("service", "ps", "blog"))
 	if got := whoIsAt(dialFrom(shop, "tcp", ingress+":80")); got == "blog" || ingress == "" {
 		t.Errorf("a task reaches another stack at %s, on the ingress network", ingress)

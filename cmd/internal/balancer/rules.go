@@ -1,7 +1,6 @@
 package balancer
 
 import (
-	"encoding/binary"
 	"fmt"
 	"net/netip"
 	"slices"
@@ -15,10 +14,15 @@ import (
 	"github.com/overlayd/overlayd/internal/nft"
 )
 
-// A table finds the replicas in maps, so its cost does not depend on the number of services:
+// A table finds the replicas in maps, so its cost does not depend on the number of services. Map n has the nth replica of each
+// service, and a service with fewer falls through to the next rule:
 //
-//	ip daddr vmap @ip4_targets                      # jumps to the chain for the number of replicas
-//	chain ip4_pick_3 { dnat to ip daddr . numgen random mod 3 map @ip4_replicas }
+//	numgen random mod 3 0 dnat to ip daddr map @ip4_replica_3
+//	numgen random mod 2 0 dnat to ip daddr map @ip4_replica_2
+//	numgen random mod 1 0 dnat to ip daddr map @ip4_replica_1
+//
+// One map with the random number in its key would need a `typeof` declaration, which the library cannot write. Without it,
+// `nft -f` refuses the host's whole saved ruleset.
 
 // beforeDocker precedes the DNAT rules of Docker's own routing mesh. The first DNAT of a connection wins.
 var beforeDocker = nftables.ChainPriorityRef(*nftables.ChainPriorityNATDest - 1)
@@ -68,51 +72,47 @@ type selector struct {
 	key    func(target) []byte // the value of field; nil for a target of another kind
 }
 
-// balance adds the maps and chains for the targets of a selector, and to entry the rule that leads there.
+// balance adds the maps and the chain for the targets of a selector, and to entry the rule that leads there.
 func (s *spec) balance(entry *nft.Rules, by selector) {
-	_, address := nft.Family(by.family)
-	targets := nft.Set{Elements: map[string]string{}, Set: nftables.Set{Name: by.name + "_targets", IsMap: true, KeyType: by.kind, DataType: nftables.TypeVerdict}}
-	replicas := nft.Set{Elements: map[string]string{}, Set: nftables.Set{
-		Name: by.name + "_replicas", IsMap: true, KeyType: nftables.MustConcatSetType(by.kind, nftables.TypeMark), DataType: address,
-	}}
-	chains := map[string]int{}
+	family, address := nft.Family(by.family)
+	targets := nft.Set{Elements: map[string]string{}, Set: nftables.Set{Name: by.name + "_targets", KeyType: by.kind}}
+	var replicas []nft.Set
 	for t, p := range s.pools {
-		key := by.key(t)
-		if key == nil {
+		key := string(by.key(t))
+		if key == "" {
 			continue
 		}
-		chain := fmt.Sprintf("%s_pick_%d", by.name, len(p.backends))
-		targets.Elements[string(key)], chains[chain] = chain, len(p.backends)
-		key = append(key, make([]byte, len(key)%4)...) // each part of a concatenation fills whole registers
+		targets.Elements[key] = ""
 		for i, a := range p.backends {
-			replicas.Elements[string(binary.NativeEndian.AppendUint32(key, uint32(i)))] = string(a.AsSlice())
+			if i == len(replicas) {
+				set := nftables.Set{Name: fmt.Sprintf("%s_replica_%d", by.name, i+1), IsMap: true, KeyType: by.kind, DataType: address}
+				replicas = append(replicas, nft.Set{Set: set, Elements: map[string]string{}})
+			}
+			replicas[i].Elements[key] = string(a.AsSlice())
 		}
 	}
-	if len(chains) == 0 {
+	if len(targets.Elements) == 0 {
 		return
 	}
-	s.rules.Sets = append(s.rules.Sets, targets, replicas)
-	// NAT chains run only while some rule needs conntrack, and there is no DNAT rule while no service has a replica.
-	entry.Add("", nft.ConntrackBits(expr.CtKeySTATE, expr.CtStateBitNEW), by.match, []expr.Any{by.field.Load(), &expr.Lookup{SourceRegister: 1, SetName: targets.Name, IsDestRegSet: true}})
-	for name, count := range chains {
-		var r nft.Rules
-		if count > 0 {
-			r.Add("", by.pick(replicas.Name, count))
-			r.Add("the map has shrunk since the first lookup", by.pick(replicas.Name, 1))
-		}
-		reject(&r, "the service has no replica")
-		s.chain(nftables.Chain{Name: name}, r)
-	}
-}
+	s.rules.Sets = append(append(s.rules.Sets, targets), replicas...)
 
-// pick is the DNAT to one of the first replicas of a target.
-func (by selector) pick(replicas string, count int) []expr.Any {
-	family, _ := nft.Family(by.family)
-	return append(slices.Clone(by.match),
-		by.field.Load(),
-		&expr.Numgen{Register: unix.NFT_REG32_00 + (by.field.Size+3)/4, Type: unix.NFT_NG_RANDOM, Modulus: uint32(count)},
-		&expr.Lookup{SourceRegister: 1, SetName: replicas, DestRegister: 1, IsDestRegSet: true},
-		&expr.NAT{Type: expr.NATTypeDestNAT, Family: uint32(family), RegAddrMin: 1})
+	var pick nft.Rules
+	for i, set := range slices.Backward(replicas) {
+		pick.Add("", []expr.Any{
+			&expr.Numgen{Register: 1, Type: unix.NFT_NG_RANDOM, Modulus: uint32(i + 1)},
+			&expr.Cmp{Register: 1, Data: make([]byte, 4)},
+		}, by.match, []expr.Any{
+			by.field.Load(),
+			&expr.Lookup{SourceRegister: 1, SetName: set.Name, DestRegister: 1, IsDestRegSet: true},
+			&expr.NAT{Type: expr.NATTypeDestNAT, Family: uint32(family), RegAddrMin: 1},
+		})
+	}
+	reject(&pick, "the service has no replica")
+	chain := by.name + "_pick"
+	s.chain(nftables.Chain{Name: chain}, pick)
+	// NAT chains run only while some rule needs conntrack, and there is no DNAT rule while no service has a replica.
+	entry.Add("", nft.ConntrackBits(expr.CtKeySTATE, expr.CtStateBitNEW), by.match,
+		[]expr.Any{by.field.Load(), &expr.Lookup{SourceRegister: 1, SetName: targets.Name}}, nft.Jump(chain))
 }
 
 // reject refuses packets, so that the client fails at once.
