@@ -187,8 +187,18 @@ func TestStackNetworks(t *testing.T) {
 		return got == "refused", got
 	})
 
+	t.Log("a task drains before its node stops it")
+	a.docker("service", "create", "--detach", "--no-resolve-image", "--name", "late", "--network", "shop_net", "--constraint", "node.role==worker",
+		engine.Image, "busybox", "sh", "-c", idle)
+	a.shows("^Running", "service", "ps", "--format", "{{.CurrentState}}", "late")
+	a.prints(`late .* 1/1`, "service", "ls")
+	on(t, b.host, exec.Command("iptables", "-I", "INPUT", "-p", "tcp", "--sport", "2377", "-j", "DROP").Run) // delays the Swarm's order
+	a.docker("service", "scale", "--detach", "late=0")
+	a.prints("Draining", "service", "ps", "late")
+	on(t, b.host, exec.Command("iptables", "-D", "INPUT", "1").Run)
+
 	b.docker("rm", "--force", "client")
-	a.docker("service", "rm", "shop", "blog", "typo", "clash")
+	a.docker("service", "rm", "late", "shop", "blog", "typo", "clash")
 	for _, name := range []string{"shop", "blog", "typo", "clash"} {
 		a.shows("^"+name+"_net$|not found|No such", "network", "rm", name+"_net")
 	}
