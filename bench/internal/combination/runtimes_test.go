@@ -178,13 +178,6 @@ func (w *world) rootfs() string {
 	return "/var/lib/rootfs"
 }
 
-func (w *world) names() (names []string) {
-	for _, c := range w.containers {
-		names = append(names, c.name)
-	}
-	return names
-}
-
 func (c container) networkNames(suffix string) (names []string) {
 	for _, n := range c.networks {
 		names = append(names, n.name+suffix)
@@ -252,10 +245,8 @@ type docker struct {
 
 func (*docker) programs() []string                  { return []string{"dockerd", "docker", "iptables", "busybox"} }
 func (r *docker) netns(c container) (string, error) { return r.netnsOf("docker", c.name) }
-func (r *docker) restartContainers() {
-	r.host.run(append([]string{"docker", "restart"}, r.names()...)...)
-}
-func (r *docker) restartEngine() { r.host.stopService("dockerd"); r.boot() }
+func (r *docker) restartContainers()                { r.each("restart") }
+func (r *docker) restartEngine()                    { r.host.stopService("dockerd"); r.boot() }
 
 func (r *docker) traits() traits {
 	return traits{overlay: !r.bridge, creates: r.creates, dockerNAT: true, hostAddresses: true, resolver: netip.MustParseAddr("127.0.0.11")}
@@ -306,7 +297,14 @@ func (r *docker) start() {
 			r.host.run("docker", "network", "connect", n.name, c.name)
 		}
 	}
-	r.host.run(append([]string{"docker", "start"}, r.names()...)...)
+	r.each("start")
+}
+
+// each runs a docker command for one container after the other.
+func (r *docker) each(verb string) {
+	for _, c := range r.containers {
+		r.host.run("docker", verb, c.name)
+	}
 }
 
 // swarm runs a service with one task for each container, in a Swarm of one node.
