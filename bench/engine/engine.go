@@ -198,14 +198,11 @@ func (e *Engine) Close() error {
 			errs = append(errs, e.Start(ctx, e.host))
 		}
 		_, _ = e.Run(ctx, nil, "swarm", "leave", "--force") // it may be in none
-		if ids, err := e.Run(ctx, nil, "ps", "--all", "--quiet"); err == nil && ids != "" {
-			_, err = e.Run(ctx, nil, append([]string{"rm", "--force"}, strings.Fields(ids)...)...)
-			errs = append(errs, err)
-		}
+		errs = append(errs, e.removeAll(ctx, []string{"ps", "--all", "--quiet"}, "rm", "--force"))
 		if ids, err := e.Run(ctx, nil, "plugin", "ls", "--quiet", "--no-trunc"); err == nil && ids != "" {
+			errs = append(errs, e.removeAll(ctx, []string{"plugin", "ls", "--quiet"}, "plugin", "rm", "--force"))
 			for _, id := range strings.Fields(ids) {
-				_, err = e.Run(ctx, nil, "plugin", "rm", "--force", id)
-				errs = append(errs, err, os.RemoveAll(filepath.Join(plugins, id)))
+				errs = append(errs, os.RemoveAll(filepath.Join(plugins, id)))
 			}
 		}
 		errs = append(errs, e.Stop())
@@ -218,6 +215,17 @@ func (e *Engine) Close() error {
 		return fmt.Errorf("take down the Docker engine in %s: %w", e.dir, err)
 	}
 	return nil
+}
+
+// removeAll removes objects until none is listed. A removal fails while the Swarm is removing the same task.
+func (e *Engine) removeAll(ctx context.Context, list []string, remove ...string) error {
+	return testbed.Await(ctx, "an empty `docker "+strings.Join(list, " ")+"`", func(ctx context.Context) (bool, error) {
+		ids, err := e.Run(ctx, nil, list...)
+		if err == nil && ids != "" {
+			_, err = e.Run(ctx, nil, append(remove, strings.Fields(ids)...)...)
+		}
+		return err == nil, err
+	})
 }
 
 // unmount removes the mounts that dockerd has left below its folder.
