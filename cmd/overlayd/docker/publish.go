@@ -93,7 +93,7 @@ func (p *Publisher) publish(ctx context.Context) {
 	p.note(problems)
 }
 
-// tidy removes the Docker networks whose network the cluster no longer has, or has with another way out, and returns the others.
+// tidy removes the Docker networks whose network the cluster no longer has, or has with another egress setting, and returns the others.
 func (p *Publisher) tidy(ctx context.Context, networks []Network, there []dockerapi.Network, problems map[string]string) []dockerapi.Network {
 	stale := func(n dockerapi.Network) bool {
 		id := n.Labels[labelNetwork]
@@ -111,11 +111,11 @@ func (p *Publisher) tidy(ctx context.Context, networks []Network, there []docker
 		switch {
 		case changed(n):
 			if users, err := p.engine.Users(ctx, &n); err != nil || len(users) > 0 {
-				problems[n.Name] = fmt.Sprintf("network %s has another way out now (--internal) than its Docker network, which overlayd replaces once no container refers to it: remove or disconnect %s (docker network disconnect %s NAME), stopped ones too",
+				problems[n.Name] = fmt.Sprintf("network %s has another egress setting now (--internal) than its Docker network, which overlayd replaces once no container refers to it: remove or disconnect %s (docker network disconnect %s NAME), stopped ones too",
 					n.Name, cmp.Or(strings.Join(users[:min(len(users), 5)], ", "), "its containers"), n.Name)
 				return false
 			}
-			why = "has another way out now than its containers in the Docker engine, which have to end first"
+			why = "has another egress setting now than its containers in the Docker engine, which have to end first"
 		case stale(n), n.Scope == dockerapi.ScopeSwarm && n.ConfigFrom != nil && slices.ContainsFunc(there, staleSettings):
 			why = "is gone from the cluster, and the Docker engine still uses it"
 		default:
