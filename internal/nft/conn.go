@@ -84,7 +84,7 @@ func FamilyName(f nftables.TableFamily) string {
 
 // request sends a query about a table, and calls each for every answer. The library would decode all expressions, and
 // needs one request for each chain. A missing object is no error. interrupted reports that a transaction came in between.
-func (c *Conn) request(t *nftables.Table, kind, flags uint16, each func(attrs), more ...netlink.Attribute) (interrupted bool, err error) {
+func (c *Conn) request(t *nftables.Table, kind, flags uint16, each func(Attrs), more ...netlink.Attribute) (interrupted bool, err error) {
 	data, err := netlink.MarshalAttributes(append(more, stringAttribute(tableAttribute, t.Name)))
 	if err != nil {
 		return false, err
@@ -93,7 +93,7 @@ func (c *Conn) request(t *nftables.Table, kind, flags uint16, each func(attrs), 
 		if _, err = unix.Write(int(fd), message(unix.NFNL_SUBSYS_NFTABLES<<8|kind, flags, t.Family, data)); err != nil {
 			return
 		}
-		err = receive(fd, func(h syscall.NlMsghdr, a attrs) {
+		err = receive(fd, func(h syscall.NlMsghdr, a Attrs) {
 			interrupted = interrupted || h.Flags&unix.NLM_F_DUMP_INTR != 0
 			each(a)
 		})
@@ -117,13 +117,28 @@ func message(kind, flags uint16, family nftables.TableFamily, data []byte) []byt
 }
 
 // dump lists objects. A list has gaps and repeats if any table changes meanwhile, so dump may call each twice for an object.
-func (c *Conn) dump(t *nftables.Table, kind uint16, each func(attrs), more ...netlink.Attribute) (err error) {
-	const attempts = 5
+func (c *Conn) dump(t *nftables.Table, kind uint16, each func(Attrs), more ...netlink.Attribute) (err error) {
 	for i, again := 0, true; again && i < attempts; i++ {
 		again, err = c.request(t, kind, unix.NLM_F_DUMP, each, more...)
 	}
 	return err
 }
+
+// List returns the objects of one kind, undecoded. set is for NFT_MSG_GETSETELEM. Tables and chains are listed for the whole family.
+func (c *Conn) List(t *nftables.Table, kind uint16, set string) (out []Attrs, err error) {
+	var more []netlink.Attribute
+	if set != "" {
+		more = append(more, stringAttribute(unix.NFTA_SET_ELEM_LIST_SET, set))
+	}
+	for i, again := 0, true; again && i < attempts; i++ {
+		out = nil
+		again, err = c.request(t, kind, unix.NLM_F_DUMP, func(a Attrs) { out = append(out, bytes.Clone(a)) }, more...)
+	}
+	return out, err
+}
+
+// attempts is how often a list is requested while transactions interrupt it.
+const attempts = 5
 
 // datagram has room for the largest datagram of netlink.
 type datagram [32 << 10]byte
@@ -132,7 +147,7 @@ var datagrams = sync.Pool{New: func() any { return new(datagram) }}
 
 // receive empties a socket and returns the first error. It never waits: the kernel queues its answers within the system
 // call of the request, and the next part of a dump within each read. each must not keep its argument.
-func receive(fd uintptr, each func(syscall.NlMsghdr, attrs)) (first error) {
+func receive(fd uintptr, each func(syscall.NlMsghdr, Attrs)) (first error) {
 	buf := datagrams.Get().(*datagram)
 	defer datagrams.Put(buf)
 	for {
@@ -161,11 +176,12 @@ func stringAttribute(kind uint16, s string) netlink.Attribute {
 	return netlink.Attribute{Type: kind, Data: []byte(s + "\x00")}
 }
 
-// attrs is a list of netlink attributes, or the value of one.
-type attrs []byte
+// Attrs is a list of netlink attributes, or the value of one.
+type Attrs []byte
 
-func (a attrs) all() iter.Seq2[uint16, attrs] {
-	return func(yield func(uint16, attrs) bool) {
+// All yields the type and the value of each attribute.
+func (a Attrs) All() iter.Seq2[uint16, Attrs] {
+	return func(yield func(uint16, Attrs) bool) {
 		for len(a) >= unix.SizeofNlAttr {
 			size, kind := int(binary.NativeEndian.Uint16(a)), binary.NativeEndian.Uint16(a[2:])&^unix.NLA_F_NESTED
 			if size < unix.SizeofNlAttr || size > len(a) || !yield(kind, a[unix.SizeofNlAttr:size]) {
@@ -176,9 +192,9 @@ func (a attrs) all() iter.Seq2[uint16, attrs] {
 	}
 }
 
-// get returns the value of an attribute, or nil.
-func (a attrs) get(kind uint16) attrs {
-	for k, value := range a.all() {
+// Get returns the value of an attribute, or nil.
+func (a Attrs) Get(kind uint16) Attrs {
+	for k, value := range a.All() {
 		if k == kind {
 			return value
 		}
@@ -186,10 +202,11 @@ func (a attrs) get(kind uint16) attrs {
 	return nil
 }
 
-func (a attrs) text() string { return string(bytes.TrimRight(a, "\x00")) }
+// Text decodes a string.
+func (a Attrs) Text() string { return string(bytes.TrimRight(a, "\x00")) }
 
-// number decodes a big-endian integer from the last 8 bytes at most.
-func (a attrs) number() (n uint64) {
+// Number decodes a big-endian integer from the last 8 bytes at most.
+func (a Attrs) Number() (n uint64) {
 	for _, b := range a {
 		n = n<<8 | uint64(b)
 	}

@@ -31,7 +31,7 @@ func (t *Table) Own() error {
 		message(unix.NFNL_MSG_BATCH_END, 0, 0, nil))
 	closed := t.conn.raw.Control(func(fd uintptr) {
 		if _, err = unix.Write(int(fd), batch); err == nil {
-			err = receive(fd, func(syscall.NlMsghdr, attrs) {})
+			err = receive(fd, func(syscall.NlMsghdr, Attrs) {})
 		}
 	})
 	if err := cmp.Or(closed, err); err != nil {

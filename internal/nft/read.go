@@ -9,8 +9,8 @@ import (
 // Count is the value of a counter.
 type Count struct{ Packets, Bytes uint64 }
 
-func countOf(a attrs) Count {
-	return Count{a.get(unix.NFTA_COUNTER_PACKETS).number(), a.get(unix.NFTA_COUNTER_BYTES).number()}
+func countOf(a Attrs) Count {
+	return Count{a.Get(unix.NFTA_COUNTER_PACKETS).Number(), a.Get(unix.NFTA_COUNTER_BYTES).Number()}
 }
 
 // state is what the kernel has of a table.
@@ -32,13 +32,13 @@ type ruleState struct {
 }
 
 func (c *Conn) exists(t *nftables.Table) (found bool, err error) {
-	_, err = c.request(t, unix.NFT_MSG_GETTABLE, 0, func(attrs) { found = true })
+	_, err = c.request(t, unix.NFT_MSG_GETTABLE, 0, func(Attrs) { found = true })
 	return found, err
 }
 
 // generation returns the number that each transaction in the network namespace increments.
 func (c *Conn) generation(t *nftables.Table) (n uint64, err error) {
-	_, err = c.request(t, unix.NFT_MSG_GETGEN, 0, func(a attrs) { n = a.get(unix.NFTA_GEN_ID).number() })
+	_, err = c.request(t, unix.NFT_MSG_GETGEN, 0, func(a Attrs) { n = a.Get(unix.NFTA_GEN_ID).Number() })
 	return n, err
 }
 
@@ -50,15 +50,15 @@ func (c *Conn) read(t *nftables.Table) (s *state, err error) {
 	if s.chains, err = c.rules(t); err != nil {
 		return nil, err
 	}
-	if s.sets, err = c.Sets(t, false); err != nil {
+	if s.sets, err = c.sets(t); err != nil {
 		return nil, err
 	}
 	if s.counters, err = c.counters(t); err != nil {
 		return nil, err
 	}
-	return s, c.dump(t, unix.NFT_MSG_GETCHAIN, func(a attrs) { // which adds the empty chains
-		if a.get(tableAttribute).text() == t.Name {
-			name := a.get(unix.NFTA_CHAIN_NAME).text()
+	return s, c.dump(t, unix.NFT_MSG_GETCHAIN, func(a Attrs) { // which adds the empty chains
+		if a.Get(tableAttribute).Text() == t.Name {
+			name := a.Get(unix.NFTA_CHAIN_NAME).Text()
 			s.chains[name] = chainState{rules: s.chains[name].rules}
 		}
 	})
@@ -67,46 +67,46 @@ func (c *Conn) read(t *nftables.Table) (s *state, err error) {
 // rules lists the rules by chain. Changes of other tables do not disturb this list.
 func (c *Conn) rules(t *nftables.Table, filter ...netlink.Attribute) (map[string]chainState, error) {
 	out := map[string]chainState{}
-	_, err := c.request(t, unix.NFT_MSG_GETRULE, unix.NLM_F_DUMP, func(a attrs) {
-		chain := a.get(unix.NFTA_RULE_CHAIN).text()
-		r := ruleState{a.get(unix.NFTA_RULE_USERDATA).number(), a.get(unix.NFTA_RULE_HANDLE).number()}
+	_, err := c.request(t, unix.NFT_MSG_GETRULE, unix.NLM_F_DUMP, func(a Attrs) {
+		chain := a.Get(unix.NFTA_RULE_CHAIN).Text()
+		r := ruleState{a.Get(unix.NFTA_RULE_USERDATA).Number(), a.Get(unix.NFTA_RULE_HANDLE).Number()}
 		out[chain] = chainState{rules: append(out[chain].rules, r)}
 	}, filter...)
 	return out, err
 }
 
-// Sets returns the named sets of a table, and the anonymous ones if asked. Each maps a key to its value, to the chain that
+// sets returns the named sets of a table. Each maps a key to its value, to the chain that
 // it jumps to, or to "". Sets that rules fill are returned empty.
-func (c *Conn) Sets(t *nftables.Table, anonymous bool) (map[string]map[string]string, error) {
+func (c *Conn) sets(t *nftables.Table) (map[string]map[string]string, error) {
 	flags, out := map[string]uint64{}, map[string]map[string]string{}
-	err := c.dump(t, unix.NFT_MSG_GETSET, func(a attrs) { flags[a.get(unix.NFTA_SET_NAME).text()] = a.get(unix.NFTA_SET_FLAGS).number() })
+	err := c.dump(t, unix.NFT_MSG_GETSET, func(a Attrs) { flags[a.Get(unix.NFTA_SET_NAME).Text()] = a.Get(unix.NFTA_SET_FLAGS).Number() })
 	for name, f := range flags {
-		if err != nil || f&unix.NFT_SET_ANONYMOUS != 0 && !anonymous {
+		if err != nil || f&unix.NFT_SET_ANONYMOUS != 0 {
 			continue
 		}
 		if out[name] = map[string]string{}; f&unix.NFT_SET_EVAL == 0 {
-			err = c.elements(t, name, func(key string, e attrs) {
-				data := e.get(unix.NFTA_SET_ELEM_DATA)
-				out[name][key] = string(data.get(unix.NFTA_DATA_VALUE)) + data.get(unix.NFTA_DATA_VERDICT).get(unix.NFTA_VERDICT_CHAIN).text()
+			err = c.elements(t, name, func(key string, e Attrs) {
+				data := e.Get(unix.NFTA_SET_ELEM_DATA)
+				out[name][key] = string(data.Get(unix.NFTA_DATA_VALUE)) + data.Get(unix.NFTA_DATA_VERDICT).Get(unix.NFTA_VERDICT_CHAIN).Text()
 			})
 		}
 	}
 	return out, err
 }
 
-func (c *Conn) elements(t *nftables.Table, set string, each func(key string, element attrs)) error {
-	return c.dump(t, unix.NFT_MSG_GETSETELEM, func(a attrs) {
-		for _, e := range a.get(unix.NFTA_SET_ELEM_LIST_ELEMENTS).all() {
-			each(string(e.get(unix.NFTA_SET_ELEM_KEY).get(unix.NFTA_DATA_VALUE)), e)
+func (c *Conn) elements(t *nftables.Table, set string, each func(key string, element Attrs)) error {
+	return c.dump(t, unix.NFT_MSG_GETSETELEM, func(a Attrs) {
+		for _, e := range a.Get(unix.NFTA_SET_ELEM_LIST_ELEMENTS).All() {
+			each(string(e.Get(unix.NFTA_SET_ELEM_KEY).Get(unix.NFTA_DATA_VALUE)), e)
 		}
 	}, stringAttribute(unix.NFTA_SET_ELEM_LIST_SET, set))
 }
 
 func (c *Conn) counters(t *nftables.Table) (map[string]Count, error) {
 	out := map[string]Count{}
-	return out, c.dump(t, unix.NFT_MSG_GETOBJ, func(a attrs) {
-		if a.get(unix.NFTA_OBJ_TYPE).number() == unix.NFT_OBJECT_COUNTER {
-			out[a.get(unix.NFTA_OBJ_NAME).text()] = countOf(a.get(unix.NFTA_OBJ_DATA))
+	return out, c.dump(t, unix.NFT_MSG_GETOBJ, func(a Attrs) {
+		if a.Get(unix.NFTA_OBJ_TYPE).Number() == unix.NFT_OBJECT_COUNTER {
+			out[a.Get(unix.NFTA_OBJ_NAME).Text()] = countOf(a.Get(unix.NFTA_OBJ_DATA))
 		}
 	})
 }
@@ -123,7 +123,7 @@ func (t *Table) ElementCounters(set string) (map[string]Count, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	out := map[string]Count{}
-	return out, t.conn.elements(t.id, set, func(key string, e attrs) {
-		out[key] = countOf(e.get(unix.NFTA_SET_ELEM_EXPR).get(unix.NFTA_EXPR_DATA))
+	return out, t.conn.elements(t.id, set, func(key string, e Attrs) {
+		out[key] = countOf(e.Get(unix.NFTA_SET_ELEM_EXPR).Get(unix.NFTA_EXPR_DATA))
 	})
 }

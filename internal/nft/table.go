@@ -156,7 +156,7 @@ func (t *Table) commit(steps ...func()) error {
 	}
 	err := errors.Join(t.conn.socket.SetDeadline(time.Now().Add(timeout)), t.conn.Flush())
 	if err != nil {
-		_ = t.conn.raw.Control(func(fd uintptr) { _ = receive(fd, func(syscall.NlMsghdr, attrs) {}) }) // discards the other answers
+		_ = t.conn.raw.Control(func(fd uintptr) { _ = receive(fd, func(syscall.NlMsghdr, Attrs) {}) }) // discards the other answers
 		return fmt.Errorf("writing the table %s %s to nftables: %w", FamilyName(t.id.Family), t.id.Name, err)
 	}
 	return nil

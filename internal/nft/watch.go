@@ -82,8 +82,8 @@ func (w *Watcher) drain(fd uintptr) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	named := false
-	lost := receive(fd, func(h syscall.NlMsghdr, a attrs) {
-		named = named || h.Type != unix.NFNL_SUBSYS_NFTABLES<<8|unix.NFT_MSG_NEWGEN && a.get(tableAttribute).text() == w.table
+	lost := receive(fd, func(h syscall.NlMsghdr, a Attrs) {
+		named = named || h.Type != unix.NFNL_SUBSYS_NFTABLES<<8|unix.NFT_MSG_NEWGEN && a.Get(tableAttribute).Text() == w.table
 	})
 	if named || lost != nil {
 		if w.dirty = true; w.changed != nil {

@@ -3,27 +3,22 @@ package nat
 import (
 	"encoding/json"
 	"fmt"
-	"regexp"
 	"strings"
 
-	"github.com/google/nftables"
-
+	"github.com/overlayd/overlayd/internal/firewall"
 	"github.com/overlayd/overlayd/internal/nft"
 	"github.com/overlayd/overlayd/internal/printable"
 )
 
-// nftIdentifier matches the names of tables and chains that the syntax of nft can express. The kernel allows any bytes.
-var nftIdentifier = regexp.MustCompile(`^[A-Za-z_.][A-Za-z0-9/_.-]*$`)
-
 // acceptCommand returns the nft command that inserts an accept rule into a chain for each list of keys. All keys of a rule, which are
 // iifname or oifname, match the device. The command is in nft's JSON syntax if a name would otherwise be read as syntax.
-func acceptCommand(c *nftables.Chain, device string, rules ...[]string) string {
+func acceptCommand(c *firewall.Chain, device string, rules ...[]string) string {
 	type object = map[string]any
 	family := nft.FamilyName(c.Table.Family)
 	var statements []string
 	var objects []object
 	for _, keys := range rules {
-		statement := fmt.Sprintf("insert rule %s %s %s", family, c.Table.Name, c.Name)
+		statement := "insert rule " + c.Nft()
 		var exprs []object
 		for _, key := range keys {
 			statement += fmt.Sprintf(` %s "%s"`, key, device)
@@ -33,7 +28,7 @@ func acceptCommand(c *nftables.Chain, device string, rules ...[]string) string {
 		rule := object{"family": family, "table": c.Table.Name, "chain": c.Name, "expr": append(exprs, object{"accept": nil})}
 		objects = append(objects, object{"insert": object{"rule": rule}})
 	}
-	if nftIdentifier.MatchString(c.Table.Name) && nftIdentifier.MatchString(c.Name) && !strings.Contains(device, `"`) {
+	if c.Nft() != "" && !strings.Contains(device, `"`) {
 		return "nft " + printable.Shell(strings.Join(statements, "; "))
 	}
 	text, _ := json.Marshal(object{"nftables": objects}) // maps, lists and strings always encode

@@ -2,12 +2,11 @@ package nat
 
 import (
 	"net/netip"
-
-	"github.com/google/nftables"
-	"github.com/google/nftables/expr"
+	"slices"
+	"strings"
 
 	"github.com/overlayd/overlayd/dataplane/forward"
-	"github.com/overlayd/overlayd/internal/nft"
+	"github.com/overlayd/overlayd/internal/firewall"
 )
 
 // Packet is the first packet of a connection that the host routes.
@@ -30,23 +29,15 @@ type Fate struct {
 }
 
 // Trial follows packets through the rules of this package that the kernel had when Read was called.
-type Trial struct{ rules filter }
+type Trial struct{ chains []*firewall.Chain }
 
 // Read reads the rules. Without a table, no rule decides about any packet.
 func Read() (*Trial, error) {
-	conn, chains, err := nft.ListChains()
+	r, err := firewall.Read(func(c *firewall.Chain) bool { return c.Table.Name == tableName })
 	if err != nil {
 		return nil, err
 	}
-	defer conn.Close()
-	t, table := new(Trial), &nftables.Table{Family: family, Name: tableName}
-	if t.rules, err = readFilter(conn, chains, table); err == nil {
-		t.rules.sets, err = conn.Sets(table, true)
-	}
-	if err != nil {
-		return nil, err
-	}
-	return t, nil
+	return &Trial{r.Chains}, nil
 }
 
 // Arrives returns what happens before the kernel routes the packet.
@@ -59,10 +50,21 @@ func (t *Trial) Starts(p *Packet) Fate { return t.through(p, "from_host") }
 func (t *Trial) Passes(p *Packet) Fate { return t.through(p, "apart", "addresses") }
 
 func (t *Trial) through(p *Packet, chains ...string) (f Fate) {
-	known := &packet{Packet: p, state: expr.CtStateBitNEW, dnat: p.Translated}
-	for _, c := range chains {
-		if f, _ = t.rules.follow(c, known, 0); f.Dropped {
-			break
+	for _, name := range chains {
+		i := slices.IndexFunc(t.chains, func(c *firewall.Chain) bool { return c.Name == name })
+		if i < 0 || f.Dropped {
+			continue
+		}
+		r := t.chains[i].Follow(firewall.Packet{
+			In: p.In, Out: p.Out, Src: p.Src, Dst: p.Dst, Protocol: p.Protocol, DstPort: p.DstPort, DNAT: p.Translated, ToLocal: p.ToHost,
+		})
+		if f = (Fate{Dropped: r.Dropped, Rule: r.Rule.Comment, Own: r.SNAT != nil}); len(r.Targets) > 0 {
+			f.To = r.Targets[0]
+		}
+		for _, reason := range reasons {
+			if r.Dropped && strings.HasSuffix(r.Rule.Counter, "_"+reason.String()) {
+				f.Reason = reason
+			}
 		}
 	}
 	return f

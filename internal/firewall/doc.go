@@ -1,0 +1,15 @@
+// Package firewall predicts what the netfilter rules of a network namespace do with a packet. It reads nftables, iptables-nft and
+// iptables-legacy, and changes nothing.
+//
+// A match is true, false or unknown: the interpreter does not know every expression, and a caller may leave parts of the packet
+// open. Both branches of an unknown match are followed. A Result is certain only if they agree.
+//
+//   - ruleset.go: tables, chains, and the walk through them
+//   - packet.go: the packet, as bits that may be unknown
+//   - statement.go: what rules do to it
+//   - nftables.go, expr.go, set.go: reading and evaluating nftables
+//   - legacy.go, xtables.go: reading iptables-legacy; the matches and targets of both kinds of iptables
+//   - rule.go: how messages name a rule, and the command that overrides it
+//
+// Read acts in the network namespace of the calling thread. A Ruleset is immutable. There are no goroutines.
+package firewall

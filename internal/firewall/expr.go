@@ -1,0 +1,232 @@
+package firewall
+
+import (
+	"bytes"
+	"cmp"
+	"slices"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/overlayd/overlayd/internal/nft"
+)
+
+// register returns the registers from one on. They have two kinds of numbers, for 16 and for 4 bytes.
+func (e *evaluation) register(number nft.Attrs) value {
+	at := number.Number() * 16
+	if n := number.Number(); n >= unix.NFT_REG32_00 {
+		at = (n-unix.NFT_REG32_00)*4 + 16
+	}
+	return e.registers[min(at, uint64(len(e.registers)-1)):]
+}
+
+// store pads v to 4 bytes, as the kernel does. nil is an unknown value of any length.
+func (e *evaluation) store(number nft.Attrs, v value) truth {
+	if e.device = false; v == nil {
+		clear(e.register(number))
+	}
+	copy(e.register(number), slices.Concat(v, exact(make([]byte, -len(v)&3)...)))
+	return yes
+}
+
+func verdictOf(data nft.Attrs) verdict {
+	v := data.Get(unix.NFTA_DATA_VERDICT)
+	return verdict{int32(v.Get(unix.NFTA_VERDICT_CODE).Number()), v.Get(unix.NFTA_VERDICT_CHAIN).Text()}
+}
+
+// compile returns the step for an expression of nftables.
+func (r *Ruleset) compile(t *Table, name string, a nft.Attrs) step {
+	number := func(kind uint16) int { return int(a.Get(kind).Number()) }
+	data := func(kind uint16) []byte { return a.Get(kind).Get(unix.NFTA_DATA_VALUE) }
+	read := func(e *evaluation, kind uint16, n int) []byte { return e.register(a.Get(kind)).slice(0, n).bytes() }
+	load := func(to uint16, v func(*evaluation) value) step {
+		return func(e *evaluation) truth { return e.store(a.Get(to), v(e)) }
+	}
+	forget := func(e *evaluation) truth { clear(e.registers[:]); return yes }
+	switch name {
+	case "counter", "log", "last", "flow_offload", "dup":
+		return always(yes)
+	case "rt", "byteorder", "hash":
+		return forget
+	case "objref":
+		return func(e *evaluation) truth {
+			e.rule.Counter = a.Get(unix.NFTA_OBJREF_IMM_NAME).Text()
+			return max(unknown, truthOf(number(unix.NFTA_OBJREF_IMM_TYPE) == unix.NFT_OBJECT_COUNTER))
+		}
+	case "limit":
+		return byChance
+	case "numgen":
+		return load(unix.NFTA_NG_DREG, func(e *evaluation) value {
+			if e.rule.Random = number(unix.NFTA_NG_MODULUS) > 1; e.rule.Random {
+				return nil
+			}
+			return exact(native(uint32(number(unix.NFTA_NG_OFFSET)))...)
+		})
+	case "meta":
+		return r.meta(a)
+	case "ct":
+		if a.Get(unix.NFTA_CT_DREG) == nil {
+			return always(yes)
+		}
+		return load(unix.NFTA_CT_DREG, func(e *evaluation) value { return e.conntrack(number(unix.NFTA_CT_KEY)) })
+	case "fib":
+		return load(unix.NFTA_FIB_DREG, func(e *evaluation) value { return e.fib(number(unix.NFTA_FIB_RESULT), number(unix.NFTA_FIB_FLAGS)) })
+	case "payload":
+		if a.Get(unix.NFTA_PAYLOAD_DREG) == nil {
+			return opaque()
+		}
+		return load(unix.NFTA_PAYLOAD_DREG, func(e *evaluation) (header value) {
+			switch number(unix.NFTA_PAYLOAD_BASE) {
+			case unix.NFT_PAYLOAD_NETWORK_HEADER:
+				header = e.Packet.network()
+			case unix.NFT_PAYLOAD_TRANSPORT_HEADER:
+				header = e.Packet.transport()
+			}
+			return header.slice(number(unix.NFTA_PAYLOAD_OFFSET), number(unix.NFTA_PAYLOAD_LEN))
+		})
+	case "immediate":
+		if number(unix.NFTA_IMMEDIATE_DREG) == unix.NFT_REG_VERDICT {
+			return decide(verdictOf(a.Get(unix.NFTA_IMMEDIATE_DATA)))
+		}
+		return load(unix.NFTA_IMMEDIATE_DREG, func(*evaluation) value { return exact(data(unix.NFTA_IMMEDIATE_DATA)...) })
+	case "bitwise":
+		if data(unix.NFTA_BITWISE_MASK) == nil { // such as a shift
+			return forget
+		}
+		return load(unix.NFTA_BITWISE_DREG, func(e *evaluation) value {
+			return e.register(a.Get(unix.NFTA_BITWISE_SREG)).masked(data(unix.NFTA_BITWISE_MASK), data(unix.NFTA_BITWISE_XOR))
+		})
+	case "cmp":
+		return func(e *evaluation) truth {
+			return e.compare(e.register(a.Get(unix.NFTA_CMP_SREG)), number(unix.NFTA_CMP_OP), data(unix.NFTA_CMP_DATA))
+		}
+	case "range":
+		return func(e *evaluation) truth {
+			is := e.register(a.Get(unix.NFTA_RANGE_SREG)).within(data(unix.NFTA_RANGE_FROM_DATA), data(unix.NFTA_RANGE_TO_DATA))
+			return is.unless(number(unix.NFTA_RANGE_OP) == unix.NFT_RANGE_NEQ)
+		}
+	case "lookup":
+		return lookup(t, a)
+	case "match":
+		return match(a.Get(unix.NFTA_MATCH_NAME).Text(), number(unix.NFTA_MATCH_REV), info(a.Get(unix.NFTA_MATCH_INFO)))
+	case "target":
+		return target(a.Get(unix.NFTA_TARGET_NAME).Text(), info(a.Get(unix.NFTA_TARGET_INFO)))
+	case "reject":
+		return decide(verdict{code: codeDrop})
+	case "queue", "tproxy", "synproxy", "fwd":
+		return opaque()
+	case "notrack":
+		return notrack
+	case "masq":
+		return snat(uint32(number(unix.NFTA_MASQ_FLAGS)))
+	case "redir":
+		return func(e *evaluation) truth { return e.redirect(read(e, unix.NFTA_REDIR_REG_PROTO_MIN, 2)) }
+	case "nat":
+		if number(unix.NFTA_NAT_TYPE) == unix.NFT_NAT_SNAT {
+			return snat(uint32(number(unix.NFTA_NAT_FLAGS)))
+		}
+		return func(e *evaluation) truth {
+			address := read(e, unix.NFTA_NAT_REG_ADDR_MIN, e.Packet.Dst.BitLen()/8)
+			if family := number(unix.NFTA_NAT_FAMILY); family == unix.NFPROTO_IPV4 && e.Packet.Dst.Is6() || family == unix.NFPROTO_IPV6 && e.Packet.Dst.Is4() {
+				return no
+			} else if address == nil && a.Get(unix.NFTA_NAT_REG_ADDR_MIN) != nil {
+				return opaque()(e)
+			}
+			return e.dnat(address, read(e, unix.NFTA_NAT_REG_PROTO_MIN, 2))
+		}
+	case "exthdr":
+		const optionMSS = 2
+		if a.Get(unix.NFTA_EXTHDR_SREG) != nil && number(unix.NFTA_EXTHDR_TYPE) == optionMSS {
+			return func(e *evaluation) truth {
+				return e.clamp(cmp.Or(int(nft.Attrs(read(e, unix.NFTA_EXTHDR_SREG, 2)).Number()), MSSOfRoute))
+			}
+		}
+	}
+	return func(e *evaluation) truth { return min(unknown, forget(e)) }
+}
+
+func (e *evaluation) compare(v value, op int, with []byte) truth {
+	switch {
+	case op == unix.NFT_CMP_LTE, op == unix.NFT_CMP_GT:
+		return v.within(make([]byte, len(with)), with).unless(op == unix.NFT_CMP_GT)
+	case op == unix.NFT_CMP_GTE, op == unix.NFT_CMP_LT:
+		return v.within(with, bytes.Repeat([]byte{0xff}, len(with))).unless(op == unix.NFT_CMP_LT)
+	case e.device:
+		return e.isDevice(v, with).unless(op == unix.NFT_CMP_NEQ)
+	}
+	return v.equals(with).unless(op == unix.NFT_CMP_NEQ)
+}
+
+func (r *Ruleset) meta(a nft.Attrs) step {
+	key, to := a.Get(unix.NFTA_META_KEY).Number(), a.Get(unix.NFTA_META_DREG)
+	switch {
+	case to == nil && key == unix.NFT_META_MARK:
+		return func(e *evaluation) truth { return e.setMark(e.register(a.Get(unix.NFTA_META_SREG))) }
+	case to == nil:
+		return always(yes)
+	case key == unix.NFT_META_IIF, key == unix.NFT_META_OIF:
+		r.readIndexes()
+	}
+	return func(e *evaluation) truth {
+		e.store(to, r.metaValue(&e.Packet, key))
+		e.device = key == unix.NFT_META_IIFNAME || key == unix.NFT_META_OIFNAME
+		e.rule.Random = e.rule.Random || key == unix.NFT_META_PRANDOM
+		return yes
+	}
+}
+
+func (r *Ruleset) metaValue(p *Packet, key uint64) value {
+	index := func(device string) value {
+		if i, ok := r.indexes[device]; ok {
+			return exact(native(uint32(i))...)
+		}
+		return nil
+	}
+	switch key {
+	case unix.NFT_META_IIFNAME:
+		return deviceValue(p.In)
+	case unix.NFT_META_OIFNAME:
+		return deviceValue(p.Out)
+	case unix.NFT_META_IIF:
+		return index(p.In)
+	case unix.NFT_META_OIF:
+		return index(p.Out)
+	case unix.NFT_META_L4PROTO:
+		return p.protocol()
+	case unix.NFT_META_MARK:
+		return p.mark
+	case unix.NFT_META_PKTTYPE:
+		return exact(unix.PACKET_HOST)
+	case unix.NFT_META_NFPROTO:
+		return map[int]value{32: exact(unix.NFPROTO_IPV4), 128: exact(unix.NFPROTO_IPV6)}[p.Dst.BitLen()]
+	case unix.NFT_META_PROTOCOL:
+		return map[int]value{32: portValue(unix.ETH_P_IP), 128: portValue(unix.ETH_P_IPV6)}[p.Dst.BitLen()]
+	}
+	return nil
+}
+
+func (e *evaluation) conntrack(key int) value {
+	switch p := &e.Packet; {
+	case key == unix.NFT_CT_STATE:
+		return exact(native(uint32(e.state()))...)
+	case key == unix.NFT_CT_DIRECTION && p.Reply:
+		return exact(1)
+	case key == unix.NFT_CT_DIRECTION:
+		return exact(0)
+	case key == unix.NFT_CT_STATUS && p.DNAT: // the only bit that is known
+		return value(nil).masked(native(^uint32(nft.StatusDNAT)), native(nft.StatusDNAT))
+	case key == unix.NFT_CT_STATUS:
+		return value(nil).masked(native(^uint32(nft.StatusDNAT)), nil)
+	}
+	return nil
+}
+
+// fib assumes that routes exist. Callers check them.
+func (e *evaluation) fib(result, flags int) value {
+	switch {
+	case result == unix.NFT_FIB_RESULT_ADDRTYPE:
+		return exact(native(e.Packet.addressType(flags&unix.NFTA_FIB_F_SADDR != 0))...)
+	case flags&unix.NFTA_FIB_F_PRESENT != 0:
+		return exact(1)
+	}
+	return nil
+}

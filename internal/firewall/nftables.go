@@ -1,0 +1,120 @@
+package firewall
+
+import (
+	"net"
+
+	"github.com/google/nftables"
+	"github.com/google/nftables/userdata"
+	"golang.org/x/sys/unix"
+
+	"github.com/overlayd/overlayd/internal/nft"
+)
+
+// Attributes of include/uapi/linux/netfilter/nf_tables.h that package unix lacks.
+const (
+	attrHookDevices = 4
+	attrKeyEnd      = 10
+)
+
+func (r *Ruleset) readNftables(want func(*Chain) bool) error {
+	conn, err := nft.Dial()
+	if err != nil {
+		return err
+	}
+	defer conn.Close()
+	for _, family := range []nftables.TableFamily{nftables.TableFamilyINet, nftables.TableFamilyIPv4, nftables.TableFamilyIPv6, nftables.TableFamilyNetdev} {
+		chains, err := baseChains(conn, family)
+		if err != nil {
+			return err
+		}
+		for _, c := range chains {
+			if !want(c) {
+				continue
+			}
+			if r.Chains = append(r.Chains, c); c.Table.sets == nil {
+				if err := r.readTable(conn, c.Table); err != nil {
+					return err
+				}
+			}
+		}
+	}
+	return nil
+}
+
+func baseChains(conn *nft.Conn, family nftables.TableFamily) (out []*Chain, err error) {
+	listed, err := conn.List(&nftables.Table{Family: family}, unix.NFT_MSG_GETTABLE, "")
+	if len(listed) == 0 {
+		return nil, err
+	}
+	tables := map[string]*Table{}
+	for _, a := range listed {
+		if name := a.Get(unix.NFTA_TABLE_NAME).Text(); a.Get(unix.NFTA_TABLE_FLAGS).Number()&unix.NFT_TABLE_F_DORMANT == 0 {
+			tables[name] = &Table{Family: family, Name: name, chains: map[string][]rule{}}
+		}
+	}
+	listed, err = conn.List(&nftables.Table{Family: family}, unix.NFT_MSG_GETCHAIN, "")
+	for _, a := range listed {
+		t, name, hook := tables[a.Get(unix.NFTA_CHAIN_TABLE).Text()], a.Get(unix.NFTA_CHAIN_NAME).Text(), a.Get(unix.NFTA_CHAIN_HOOK)
+		if t == nil {
+			continue
+		}
+		if t.chains[name] = nil; hook == nil {
+			continue
+		}
+		c := &Chain{
+			Table: t, Name: name, Hook: Hook(hook.Get(unix.NFTA_HOOK_HOOKNUM).Number()), NAT: a.Get(unix.NFTA_CHAIN_TYPE).Text() == "nat",
+			priority: int32(hook.Get(unix.NFTA_HOOK_PRIORITY).Number()), drops: a.Get(unix.NFTA_CHAIN_POLICY).Number() == codeDrop,
+		}
+		if family == nftables.TableFamilyNetdev {
+			c.Hook += ingress
+		}
+		for _, device := range hook.Get(attrHookDevices).All() {
+			c.devices = append(c.devices, device.Text())
+		}
+		out = append(out, c)
+	}
+	return out, err
+}
+
+// readTable decodes the rules itself. The library leaves out expressions that it does not know, which changes their meaning.
+func (r *Ruleset) readTable(conn *nft.Conn, t *Table) error {
+	id := &nftables.Table{Family: t.Family, Name: t.Name}
+	t.sets = map[string]*set{}
+	rules, err := conn.List(id, unix.NFT_MSG_GETRULE, "")
+	for _, a := range rules {
+		var one rule
+		if d := a.Get(unix.NFTA_RULE_USERDATA); len(d) > 2 && d[0] == byte(userdata.TypeComment) {
+			one.comment = text(d[2:])
+		}
+		for _, x := range a.Get(unix.NFTA_RULE_EXPRESSIONS).All() {
+			one.steps = append(one.steps, r.compile(t, x.Get(unix.NFTA_EXPR_NAME).Text(), x.Get(unix.NFTA_EXPR_DATA)))
+		}
+		chain := a.Get(unix.NFTA_RULE_CHAIN).Text()
+		t.chains[chain] = append(t.chains[chain], one)
+	}
+	if len(t.sets) == 0 {
+		return err
+	}
+	sets, err := conn.List(id, unix.NFT_MSG_GETSET, "")
+	for _, a := range sets {
+		if name := a.Get(unix.NFTA_SET_NAME).Text(); t.sets[name] != nil {
+			elements, err := conn.List(id, unix.NFT_MSG_GETSETELEM, name)
+			if err != nil {
+				return err
+			}
+			t.sets[name] = newSet(a, elements)
+		}
+	}
+	return err
+}
+
+// readIndexes is for rules that name devices by their index. If it fails, these are unknown.
+func (r *Ruleset) readIndexes() {
+	if r.indexes == nil {
+		r.indexes = map[string]int{"": 0}
+		all, _ := net.Interfaces()
+		for _, d := range all {
+			r.indexes[d.Name] = d.Index
+		}
+	}
+}

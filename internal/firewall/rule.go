@@ -1,0 +1,88 @@
+package firewall
+
+import (
+	"fmt"
+	"os/exec"
+	"regexp"
+	"slices"
+
+	"github.com/google/nftables"
+
+	"github.com/overlayd/overlayd/internal/nft"
+	"github.com/overlayd/overlayd/internal/printable"
+)
+
+// Rule identifies a rule, or the policy of a base chain.
+type Rule struct {
+	Base    *Chain // from which it was reached
+	Chain   string
+	Number  int // in its chain, from 1; 0 = the policy
+	Comment string
+	Counter string // the named counter that it increments
+	Random  bool   // it matches by chance or by rate
+}
+
+// String returns a phrase such as "rule 2 of chain INPUT (iptables, table filter)".
+func (r Rule) String() string {
+	if r.Base == nil {
+		return "no rule"
+	}
+	t, which := r.Base.Table, "the policy"
+	if r.Number > 0 {
+		which = fmt.Sprint("rule ", r.Number)
+	}
+	if tool := r.Base.Iptables(); tool != "" {
+		return fmt.Sprintf("%s of chain %s (%s, table %s)", which, r.Chain, tool, t.Name)
+	}
+	return fmt.Sprintf("%s of chain %s (nftables, table %s %s)", which, r.Chain, nft.FamilyName(t.Family), t.Name)
+}
+
+// Iptables returns the command that manages the chain, or "" if that is nft.
+func (c *Chain) Iptables() string {
+	name := map[nftables.TableFamily]string{nftables.TableFamilyIPv4: "iptables", nftables.TableFamilyIPv6: "ip6tables"}[c.Table.Family]
+	if _, known := priorities[c.Table.Name]; !known || !slices.Contains(builtin, c.Name) {
+		return ""
+	}
+	if _, err := exec.LookPath(name + "-legacy"); c.Table.Legacy && err == nil {
+		return name + "-legacy"
+	}
+	return name
+}
+
+// identifier matches the names that the syntax of nft can express. The kernel allows any bytes.
+var identifier = regexp.MustCompile(`^[A-Za-z_.][A-Za-z0-9/_.-]*$`)
+
+// Nft returns the family, the table and the chain in the syntax of nft, or "" if a name would be read as syntax.
+func (c *Chain) Nft() string {
+	if !identifier.MatchString(c.Table.Name) || !identifier.MatchString(c.Name) {
+		return ""
+	}
+	return nft.FamilyName(c.Table.Family) + " " + c.Table.Name + " " + c.Name
+}
+
+// List returns the command that shows the rule.
+func (r Rule) List() string {
+	if tool := r.Base.Iptables(); tool != "" {
+		return fmt.Sprintf("%s -t %s -S %s", tool, r.Base.Table.Name, printable.Shell(r.Chain))
+	}
+	if chain := (&Chain{Table: r.Base.Table, Name: r.Chain}).Nft(); chain != "" {
+		return "nft -a list chain " + chain
+	}
+	return "nft -a list ruleset"
+}
+
+// Open returns the command that accepts packets to a port of "tcp" or "udp" ahead of all rules of the chain, or "".
+func (c *Chain) Open(protocol string, port uint16) string {
+	switch tool := c.Iptables(); {
+	case c.Table.Name == "firewalld":
+		return fmt.Sprintf("firewall-cmd --permanent --add-port=%d/%s && firewall-cmd --reload", port, protocol)
+	case tool != "":
+		if c.Table.Name != "filter" {
+			tool += " -t " + c.Table.Name
+		}
+		return fmt.Sprintf("%s -I %s -p %s --dport %d -j ACCEPT", tool, c.Name, protocol, port)
+	case c.Nft() != "":
+		return fmt.Sprintf("nft insert rule %s %s dport %d accept", c.Nft(), protocol, port)
+	}
+	return ""
+}

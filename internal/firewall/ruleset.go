@@ -1,0 +1,309 @@
+package firewall
+
+import (
+	"cmp"
+	"maps"
+	"net/netip"
+	"slices"
+
+	"github.com/google/nftables"
+	"golang.org/x/sys/unix"
+
+	"github.com/overlayd/overlayd/internal/nft"
+)
+
+// Hook is a netfilter hook.
+type Hook int
+
+// The hooks, with the kernel's numbers. The netdev family has the last two.
+const (
+	Prerouting Hook = iota
+	Input
+	Forward
+	Output
+	Postrouting
+	ingress
+	egress
+)
+
+// Table is a table of nftables or of iptables-legacy.
+type Table struct {
+	Family nftables.TableFamily
+	Name   string
+	Legacy bool
+
+	chains map[string][]rule
+	sets   map[string]*set
+}
+
+// Chains returns the names of all chains.
+func (t *Table) Chains() []string { return slices.Collect(maps.Keys(t.chains)) }
+
+// Chain is a base chain.
+type Chain struct {
+	Table *Table
+	Name  string
+	Hook  Hook
+	NAT   bool
+
+	priority int32
+	drops    bool     // by its policy
+	devices  []string // of ingress and egress
+}
+
+// before reports whether the chain sees packets ahead of conntrack or DNAT, which run at a packet's first hook.
+func (c *Chain) before(priority nftables.ChainPriority) bool {
+	return c.Hook == ingress || (c.Hook == Prerouting || c.Hook == Output) && c.priority < int32(priority)
+}
+
+type rule struct {
+	steps   []step
+	comment string
+}
+
+// step is a match, a statement or a verdict.
+type step func(*evaluation) truth
+
+// Ruleset is the rules that a namespace had at one time.
+type Ruleset struct {
+	Chains []*Chain // by priority
+
+	indexes map[string]int // of the devices, if a rule needs them
+}
+
+// exempting is overlayd's table that exempts VXLAN from conntrack and clamps the MSS. It drops nothing.
+const exempting = "overlayd-host"
+
+// Filtering selects all chains but those with which overlayd tries VXLAN as tracked and as untracked.
+func Filtering(c *Chain) bool { return c.Table.Name != exempting }
+
+// Read reads the base chains for which want is true, and their tables. nil selects all. It needs CAP_NET_ADMIN.
+func Read(want func(*Chain) bool) (*Ruleset, error) {
+	if want == nil {
+		want = func(*Chain) bool { return true }
+	}
+	r := new(Ruleset)
+	if err := r.readNftables(want); err != nil && !nft.Unsupported(err) {
+		return nil, err
+	}
+	if err := cmp.Or(layout4.read(r, want), layout6.read(r, want)); err != nil {
+		return nil, err
+	}
+	slices.SortStableFunc(r.Chains, func(a, b *Chain) int { return cmp.Compare(a.priority, b.priority) })
+	return r, nil
+}
+
+// MSSOfRoute is the Result.MSS of a rule that clamps to the MTU of the route.
+const MSSOfRoute = 0xffff
+
+// Result is what rules do with a packet.
+type Result struct {
+	Dropped bool // for certain
+	Unsure  bool // it may be dropped
+	Rule    Rule // that drops it, or on which that depends; otherwise the last that accepted it
+
+	Packet      Packet           // after DNAT to the first target
+	Targets     []netip.AddrPort // the possible destinations after DNAT
+	SNAT        *Rule            // nil = none
+	RandomPorts bool             // of that rule
+	MSS         int              // to which it is clamped; 0 = it is not
+}
+
+// Through follows a packet through hooks, in the given order. Prerouting includes ingress, and Postrouting egress.
+func (r *Ruleset) Through(p Packet, hooks ...Hook) Result {
+	w := newWalk(p)
+	for _, hook := range hooks {
+		if hook == Prerouting {
+			w.hook(r, ingress)
+		}
+		if w.hook(r, hook); hook == Postrouting {
+			w.hook(r, egress)
+		}
+	}
+	return w.Result
+}
+
+// Follow follows a packet through one base chain.
+func (c *Chain) Follow(p Packet) Result {
+	w := newWalk(p)
+	w.enter(c)
+	return w.Result
+}
+
+// Or returns the worse of two results, or r if they are equally bad.
+func (r Result) Or(o Result) Result {
+	if !r.Dropped && (o.Dropped || o.Unsure && !r.Unsure) {
+		r.Dropped, r.Unsure, r.Rule = o.Dropped, o.Unsure, o.Rule
+	}
+	return r
+}
+
+// Handshake is what one namespace does with the packets that open a connection.
+type Handshake struct{ Request, Reply Result }
+
+// Connect follows the first packet of a connection through some hooks, its reply through others, and the last packet of a TCP
+// handshake.
+func (r *Ruleset) Connect(p Packet, there, back []Hook) Handshake {
+	request := r.Through(p, there...)
+	if after := request.Packet; p.Protocol == unix.IPPROTO_TCP {
+		p.State, p.DNAT, p.to = Established, after.DNAT, netip.AddrPortFrom(after.Dst, after.DstPort)
+		request = request.Or(r.Through(p, there...))
+	}
+	reply := request.Packet.Answer()
+	if request.SNAT != nil && p.Masquerade.IsValid() {
+		reply.to, reply.Dst, reply.ToLocal = netip.AddrPortFrom(reply.Dst, reply.DstPort), p.Masquerade, true
+	}
+	return Handshake{request, r.Through(reply, back...)}
+}
+
+const (
+	maxJumps = 16      // the depth of the kernel's jump stack
+	maxRules = 1 << 20 // that one walk evaluates; past it the result is unsure
+)
+
+// walk is the state of one packet.
+type walk struct {
+	Result
+	base       *Chain
+	translated bool // at this hook
+	rules      int
+}
+
+func newWalk(p Packet) *walk {
+	if p.State = cmp.Or(p.State, New); p.mark == nil && !p.Class {
+		p.mark = exact(native(0)...)
+	}
+	return &walk{Result: Result{Packet: p}}
+}
+
+func (w *walk) hook(r *Ruleset, hook Hook) {
+	w.translated = false
+	for _, c := range r.Chains {
+		switch p := &w.Packet; {
+		case w.Dropped, c.Hook != hook, c.NAT && (w.translated || p.State != New):
+		case c.Table.Family == nftables.TableFamilyIPv4 && p.Dst.Is6(), c.Table.Family == nftables.TableFamilyIPv6 && p.Dst.Is4():
+		case hook == ingress && !slices.Contains(c.devices, p.In), hook == egress && !slices.Contains(c.devices, p.Out):
+		default:
+			w.enter(c)
+		}
+	}
+}
+
+// outcomes are the ways in which a chain may end.
+type outcomes struct {
+	accept, drop *Rule // nil = it cannot
+	returns      bool
+	doubt        *Rule // a rule with unknown matches that has a verdict, preferably one that drops
+}
+
+func (w *walk) enter(c *Chain) {
+	w.base = c
+	if p := &w.Packet; p.to.IsValid() && !c.before(*nftables.ChainPriorityNATDest) {
+		p.translate(p.to)
+	}
+	o := w.chain(c.Name, yes, 0)
+	if policy := (&Rule{Base: c, Chain: c.Name}); o.returns && c.drops {
+		o.drop = policy
+	} else if o.returns {
+		o.accept = policy
+	}
+	switch {
+	case o.accept == nil:
+		w.Dropped, w.Unsure, w.Rule = true, false, *o.drop
+	case w.Unsure:
+	case o.drop != nil:
+		w.Unsure, w.Rule = true, *cmp.Or(o.doubt, o.drop)
+	default:
+		w.Rule = *o.accept
+	}
+	if p := &w.Packet; len(w.Targets) > 0 {
+		p.translate(w.Targets[0])
+		p.DNAT = true
+	}
+}
+
+// chain evaluates a chain. reached says how certain it is that the packet gets there.
+func (w *walk) chain(name string, reached truth, depth int) (out outcomes) {
+	for i, r := range w.base.Table.chains[name] {
+		e := &evaluation{walk: w, holds: yes, reached: reached, rule: Rule{Base: w.base, Chain: name, Number: i + 1, Comment: r.comment}}
+		if w.rules++; w.rules > maxRules || depth > maxJumps {
+			return outcomes{accept: &e.rule, drop: &e.rule}
+		}
+		if !e.run(r) || w.Packet.Class && e.holds == unknown && !e.meant {
+			continue
+		}
+		goesOn := e.holds == unknown
+		for _, v := range e.verdicts {
+			o, continues := e.take(v, depth)
+			if e.holds == unknown && w.Packet.Class {
+				if o.accept != nil {
+					return outcomes{accept: o.accept}
+				}
+				continue
+			}
+			if e.holds == unknown && (o.accept != nil || o.drop != nil || o.returns) {
+				o.doubt = &e.rule
+			}
+			if o.doubt != nil && (out.doubt == nil || o.drop != nil && out.drop == nil) {
+				out.doubt = o.doubt
+			}
+			out.accept, out.drop, out.returns = cmp.Or(o.accept, out.accept), cmp.Or(o.drop, out.drop), out.returns || o.returns
+			goesOn = goesOn || continues
+		}
+		if !goesOn {
+			return out
+		}
+	}
+	out.returns = true
+	return out
+}
+
+// verdict has a code of nftables.
+type verdict struct {
+	code  int32
+	chain string
+}
+
+const codeDrop, codeAccept = 0, 1
+
+// evaluation is the state of one rule.
+type evaluation struct {
+	*walk
+	rule           Rule
+	holds, reached truth
+	verdicts       []verdict // the possible ones
+	registers      [80]octet
+	device         bool // the last load was a device's name
+	meant          bool // see Packet.Class
+}
+
+// run reports whether the rule may match and has a verdict.
+func (e *evaluation) run(r rule) bool {
+	for _, s := range r.steps {
+		if e.holds = min(e.holds, s(e)); e.holds == no {
+			return false
+		} else if len(e.verdicts) > 0 {
+			return true
+		}
+	}
+	return false
+}
+
+// take follows a verdict, and reports whether the next rule may come afterwards.
+func (e *evaluation) take(v verdict, depth int) (o outcomes, continues bool) {
+	switch v.code {
+	case codeAccept:
+		o.accept = &e.rule
+	case codeDrop:
+		o.drop = &e.rule
+	case unix.NFT_RETURN:
+		o.returns = true
+	case unix.NFT_JUMP, unix.NFT_GOTO:
+		if o = e.chain(v.chain, min(e.holds, e.reached), depth+1); v.code == unix.NFT_JUMP {
+			continues, o.returns = o.returns, false
+		}
+	default:
+		continues = true
+	}
+	return o, continues
+}
