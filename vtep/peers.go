@@ -27,7 +27,10 @@ func (v *VTEP) openPeers() (err error) {
 		Publish: v.setDestinations, Health: v.health, Log: v.log,
 	}
 	if v.features.on(FeaturePathProbes) {
-		cfg.Probes = &pathmtu.Config{Rekeyed: v.keys.Unknown, Replayed: v.keys.Replayed}
+		cfg.Probes = &pathmtu.Config{Rekeyed: v.keys.Unknown, Replayed: v.keys.Replayed, SourcePorts: 1}
+		if v.features.on(FeatureSourcePorts) {
+			cfg.Probes.SourcePorts = 2 * sourcePorts // encrypted datagrams have their own
+		}
 	}
 	if v.peers, err = peers.New(cfg, v.endpoints); err == nil {
 		v.prober = v.peers.Prober

@@ -21,7 +21,8 @@ func (a *app) peersCommand() *cobra.Command {
 		Short: "List the remote VTEPs with their addresses, routes and MTUs",
 		Long: `peers lists the remote VTEPs. VIA is the address that overlayd uses at the moment.
 If a VTEP has several addresses, they follow in order of preference, with the
-reason why an address is not used.`,
+reason why an address is not used. STATE shows a measured loss, and source ports
+that lead into a dead path.`,
 		Args:              exactly(),
 		ValidArgsFunction: completeNothing(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -43,22 +44,35 @@ func (a *app) printPeers(res *overlaydv1.ListPeersResponse) error {
 		} else {
 			state = "nothing received from it yet"
 		}
-		state = cmp.Or(p.Problem, state)
+		problem := cmp.Or(p.Problem, lossText(p.Loss))
+		state = cmp.Or(problem, state)
 		long := a.width > 0 && len(state) > len("unreachable") // it would take the place of columns
-		if long && p.Problem != "" {
+		if long && problem != "" {
 			state = "problem"
 		} else if long {
 			state = "not heard"
 		}
 		t.add(p.Address, p.RemoteAddress, p.LocalAddress, p.Device, size(p.UnderlayMtu), size(p.PathMtu), size(p.Overhead), size(p.OverlayMtu), strings.Join(p.Networks, ","), heard, state)
-		if long && p.Problem != "" {
-			t.note(p.Problem)
+		if long && problem != "" {
+			t.note(problem)
 		}
 		for _, line := range candidateLines(p) {
 			t.note(line)
 		}
 	}
 	return t.flush()
+}
+
+// lossText says what a path loses, or returns "".
+func lossText(l *overlaydv1.PathLoss) string {
+	var facts []string
+	if l.GetLossy() {
+		facts = append(facts, fmt.Sprintf("%.1f%% loss", 100*l.Ratio))
+	}
+	if l.GetDeadSourcePorts() > 0 {
+		facts = append(facts, fmt.Sprintf("%d of %d source ports lead into a dead path, and flows avoid them", l.DeadSourcePorts, l.SourcePorts))
+	}
+	return strings.Join(facts, "; ")
 }
 
 // candidateLines has one line for each candidate of a peer, if they are not all said by the peer's own row.

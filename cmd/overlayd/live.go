@@ -6,6 +6,7 @@ import (
 
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"github.com/overlayd/overlayd/cmd/internal/convert"
 	"github.com/overlayd/overlayd/controlplane/api"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 	"github.com/overlayd/overlayd/internal/printable"
@@ -57,6 +58,7 @@ func (n *node) figures() *overlaydv1.Figures {
 	}
 	for _, p := range n.tun.Paths() {
 		f := &overlaydv1.PathFigures{Peer: p.Peer.String(), UnderlayMtu: uint32(p.UnderlayMTU), PathMtu: uint32(p.PathMTU), Problem: p.Problem, BytesOut: p.Sent}
+		f.Loss = convert.Loss(p.Loss)
 		for _, c := range p.Candidates {
 			if !c.Chosen {
 				continue

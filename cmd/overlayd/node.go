@@ -150,6 +150,7 @@ func (n *node) Peers() []*overlaydv1.Peer {
 			RemoteAddress: addressText(p.Remote),
 			PathMtu:       uint32(p.PathMTU),
 			Candidates:    candidates(p.Candidates),
+			Loss:          convert.Loss(p.Loss),
 		})
 	}
 	return out

@@ -33,6 +33,8 @@ type candidate struct {
 	seenAs     netip.Addr
 	blackHoles uint64 // of the present search that have been counted
 	echoes     echoes
+	heard      time.Time    // when the last authentic message came from it
+	meter      meter        // of the present route, while the candidate is chosen
 	zero       zeroChecksum // of the present route, while the candidate is chosen
 }
 
@@ -56,6 +58,9 @@ func (c *candidate) setRoute(now time.Time, r Route, err error) {
 	}
 	if c.route = r; r.Local != was.Local || r.Device != was.Device {
 		c.zero = zeroChecksum{}
+	}
+	if r.Local != was.Local { // it has other ports
+		c.meter = meter{}
 	}
 	if c.search != nil && (c.search.State() != StateReachable || r != was || !had) {
 		c.search.Prompt(now)

@@ -15,6 +15,7 @@
 //   - peer and candidate (peer.go, candidate.go): which of the addresses is used.
 //   - engine (engine.go, receive.go, status.go): all peers, what is outstanding, what is believed.
 //   - zeroChecksum (zero.go): whether an IPv6 path carries datagrams without a UDP checksum.
+//   - meter (loss.go): how much a path loses, and which source ports lead into a dead path.
 //   - Prober (prober.go, queue.go): the goroutine, and the way to and from it.
 //
 // # What is believed

@@ -47,5 +47,8 @@ func (c *candidate) passes(size int) bool {
 func (f *flight) heed(now time.Time, lost bool) {
 	if f.telling && f.current() {
 		f.candidate.echoes.add(now, lost)
+		if c := f.candidate; lost {
+			c.meter.suspect, c.peer.next = true, time.Time{}
+		}
 	}
 }

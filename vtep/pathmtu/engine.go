@@ -34,6 +34,7 @@ type engine struct {
 	random func() uint64
 
 	tryZero bool // probe IPv6 paths without a checksum, too
+	ports   int  // source ports; 0 = loss is not measured
 
 	keys probe.Keys
 	self netip.Addr
@@ -80,6 +81,7 @@ type outgoing struct {
 	message       probe.Message
 	length        int  // of the UDP payload
 	zero          bool // without a checksum
+	port          *int // number of its source port; nil = one that works
 }
 
 func newEngine(log *slog.Logger, random func() uint64) *engine {
@@ -208,7 +210,7 @@ func (e *engine) pollPeer(now time.Time, p *peer) {
 			break
 		}
 	}
-	again := e.pollZero(now, p.chosen)
+	again := earlier(e.pollZero(now, p.chosen), p.chosen.meter.poll(e, now, p.chosen))
 	if choice := p.choice(); !choice.equal(&p.told) {
 		p.told = choice
 		e.changes = append(e.changes, choice)
@@ -264,6 +266,16 @@ func (e *engine) emit(o outgoing) {
 	o.message.Sender = cmp.Or(e.self, o.local)
 	e.counters.BytesSent += uint64(headersLen(o.remote) + o.length)
 	e.out = append(e.out, o)
+}
+
+// portOf returns the number of the source port for a message.
+func (e *engine) portOf(o *outgoing) int {
+	if o.port != nil {
+		return *o.port
+	} else if known := e.byRemote[o.remote]; len(known) > 0 {
+		return known[0].meter.port()
+	}
+	return 0
 }
 
 // expire forgets probes that have been out for too long.

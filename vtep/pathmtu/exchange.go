@@ -98,6 +98,9 @@ func (e *engine) startTest(now time.Time, waiting []chan struct{}) {
 		c.told = time.Time{}
 		c.search.Revalidate()
 		c.prompt(now, 0)
+		if waiting != nil && e.sweeps(c) {
+			c.meter.start(e, now, shortRun)
+		}
 		p.next = time.Time{}
 		t := &tested{candidate: c, stage: 1, until: now.Add(testWait)}
 		e.test.peers = append(e.test.peers, t)
@@ -112,10 +115,28 @@ func (e *engine) sendTests(t *tested, shape probe.Shape, full bool) {
 	if full {
 		size = max(size, int(c.path()))
 	}
-	t.results = append(t.results, TestResult{Shape: shape, Full: full, Size: size, Sent: testCopies})
-	for range testCopies {
+	t.results = append(t.results, TestResult{Shape: shape, Full: full, Size: size})
+	e.sendCopies(t, len(t.results)-1, testCopies)
+}
+
+// resend sends more copies of the kinds of which none came back, once, if the path may have lost them by chance.
+func (e *engine) resend(t *tested) (sent bool) {
+	answers, _ := t.candidate.meter.valid()
+	for i, r := range t.results {
+		if r.Back == 0 && r.Sent == testCopies && len(answers) > 0 {
+			e.sendCopies(t, i, 4*testCopies)
+			sent = true
+		}
+	}
+	return sent
+}
+
+func (e *engine) sendCopies(t *tested, result, copies int) {
+	c, size, shape := t.candidate, t.results[result].Size, t.results[result].Shape
+	t.results[result].Sent += copies
+	for range copies {
 		nonce := e.random()
-		e.test.flights[nonce] = &testFlight{of: t, result: len(t.results) - 1, size: size}
+		e.test.flights[nonce] = &testFlight{of: t, result: result, size: size}
 		e.emit(outgoing{
 			local: c.route.Local, remote: c.remote, length: size - headersLen(c.remote),
 			message: probe.Message{Type: probe.Test, Size: size, Nonce: nonce, Shape: shape},
@@ -124,7 +145,14 @@ func (e *engine) sendTests(t *tested, shape probe.Shape, full bool) {
 }
 
 // receiveAnswer takes the answer to a test.
-func (e *engine) receiveAnswer(remote netip.Addr, m *probe.Message, size int) {
+func (e *engine) receiveAnswer(now time.Time, remote netip.Addr, m *probe.Message, size int) {
+	for _, c := range e.byRemote[remote] {
+		if (e.keys.Public() || m.Sender == c.peer.address) && c.meter.answer(now, m.Nonce) {
+			c.prompt(now, 0)
+			c.peer.next = time.Time{}
+			return
+		}
+	}
 	var f *testFlight
 	if e.test != nil {
 		f = e.test.flights[m.Nonce]
@@ -159,6 +187,8 @@ func (e *engine) pollTest(now time.Time) time.Time {
 		}
 		calm := t.candidate.search.calm()
 		switch {
+		case t.stage < 3 && !now.Before(t.until) && e.resend(t):
+			t.until = now.Add(testWait)
 		case t.stage == 1 && back > 0 && calm:
 			t.stage, t.until = 2, now.Add(testWait+t.candidate.search.RTT())
 			e.sendTests(t, probe.ShapeVXLAN, false)
@@ -167,13 +197,16 @@ func (e *engine) pollTest(now time.Time) time.Time {
 		case t.stage == 1 && back == 0 && !now.Before(t.until) && calm, t.stage == 2 && (all || !now.Before(t.until)):
 			t.stage = 3
 		}
-		over = over && t.stage == 3
+		over = over && t.stage == 3 && t.candidate.meter.need == 0
 	}
 	if !over && now.Before(e.test.end) {
 		return now.Add(testLook)
 	}
 	for _, t := range e.test.peers {
 		t.candidate.peer.tests = t.results
+		if m := &t.candidate.meter; m.need > 0 { // the run goes on, and refines this
+			m.conclude(e.ports)
+		}
 	}
 	if slices.ContainsFunc(e.order, (*peer).losing) {
 		e.retest = now.Add(testAgain)

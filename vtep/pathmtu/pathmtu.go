@@ -21,6 +21,10 @@ type Config struct {
 	// Send sends a UDP datagram from the VXLAN port of local to that of remote, with DF set and never cut by the
 	// host, whatever the host believes of the path. The payload is borrowed until Send returns. It must not block.
 	Send func(local, remote netip.Addr, payload []byte) error
+	// SendFrom replaces Send if it is set, and turns on the measurement of loss. source is the number of a source port, modulo
+	// SourcePorts, which is a power of two up to 32.
+	SendFrom    func(source int, local, remote netip.Addr, payload []byte) error
+	SourcePorts int
 	// SendZeroChecksum is Send without a UDP checksum, for IPv6; nil = Choice.ZeroChecksum is never set.
 	SendZeroChecksum func(local, remote netip.Addr, payload []byte) error
 	// Route says how datagrams to remote leave the host. An error says that they cannot now.
@@ -44,7 +48,7 @@ type Config struct {
 // validate checks a Config and fills in what may be left out.
 func (c *Config) validate() error {
 	for name, missing := range map[string]bool{
-		"Send": c.Send == nil, "Route": c.Route == nil, "Traffic": c.Traffic == nil, "Changed": c.Changed == nil,
+		"Send": c.Send == nil && c.SendFrom == nil, "Route": c.Route == nil, "Traffic": c.Traffic == nil, "Changed": c.Changed == nil,
 	} {
 		if missing {
 			return fmt.Errorf("path prober: Config.%s is nil: give it a function", name)
@@ -135,6 +139,7 @@ type Choice struct {
 	Accept   []netip.Addr // all sources from which datagrams of this peer are to be taken; not to be changed
 	// ZeroChecksum says that Remote is an IPv6 address which acknowledges probes without a UDP checksum.
 	ZeroChecksum bool
+	DeadPorts    uint32 // a bit for each source port whose packets do not arrive
 }
 
 // PeerStatus describes a peer.
@@ -146,6 +151,8 @@ type PeerStatus struct {
 	Moves      uint64    // how often another candidate was chosen after the first
 	Candidates []CandidateStatus
 	Tests      []TestResult // of the last Test; nil if there was none
+	Loss       Loss
+	Heard      time.Time // when the last message of its prober came; zero = never
 }
 
 // CandidateStatus describes one address of a peer.

@@ -201,7 +201,7 @@ func (p *peer) choose(now time.Time) (moved *candidate) {
 func (p *peer) move(now time.Time, to *candidate) (from *candidate) {
 	from = p.chosen
 	p.chosen, p.since, p.challenger = to, now, nil
-	to.zero = zeroChecksum{}
+	to.zero, from.meter.need = zeroChecksum{}, 0
 	p.moves++
 	return from
 }
@@ -270,7 +270,7 @@ func (p *peer) choice() Choice {
 	c := p.chosen
 	choice := Choice{
 		Peer: p.address, Remote: c.remote, Local: c.route.Local, Device: c.route.Device, Underlay: c.route.MTU,
-		Path: c.path(), State: c.state(), ZeroChecksum: c.zero.passes,
+		Path: c.path(), State: c.state(), ZeroChecksum: c.zero.passes, DeadPorts: c.meter.dead,
 	}
 	if c.search != nil {
 		choice.Settled, choice.Learned = c.search.Settled(), c.search.Learned()
@@ -286,7 +286,7 @@ func (p *peer) choice() Choice {
 func (c *Choice) equal(o *Choice) bool {
 	return c.Peer == o.Peer && c.Remote == o.Remote && c.Local == o.Local && c.Device == o.Device &&
 		c.Underlay == o.Underlay && c.Path == o.Path && c.Settled == o.Settled && c.Learned == o.Learned &&
-		c.State == o.State && c.ZeroChecksum == o.ZeroChecksum && slices.Equal(c.Accept, o.Accept)
+		c.State == o.State && c.ZeroChecksum == o.ZeroChecksum && c.DeadPorts == o.DeadPorts && slices.Equal(c.Accept, o.Accept)
 }
 
 // due is when the peer is to be polled again.

@@ -52,6 +52,9 @@ func newProber(cfg Config, random func() uint64) (*Prober, error) {
 	}
 	e := newEngine(cfg.Log, random)
 	e.tryZero = cfg.SendZeroChecksum != nil
+	if cfg.SendFrom != nil {
+		e.ports = cfg.SourcePorts
+	}
 	return &Prober{cfg: cfg, wake: loop.NewSignal(), engine: e}, nil
 }
 
@@ -195,11 +198,15 @@ func (p *Prober) send(now time.Time) (refused bool) {
 		} else {
 			p.scratch = e.keys.Append(p.scratch[:0], o.message, o.length)
 		}
-		send := p.cfg.Send
-		if o.zero {
-			send = p.cfg.SendZeroChecksum
+		var err error
+		switch {
+		case o.zero:
+			err = p.cfg.SendZeroChecksum(o.local, o.remote, p.scratch)
+		case p.cfg.SendFrom != nil:
+			err = p.cfg.SendFrom(e.portOf(o), o.local, o.remote, p.scratch)
+		default:
+			err = p.cfg.Send(o.local, o.remote, p.scratch)
 		}
-		err := send(o.local, o.remote, p.scratch)
 		if err == nil {
 			continue
 		}

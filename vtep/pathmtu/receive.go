@@ -58,6 +58,11 @@ func (e *engine) receive(now time.Time, local, remote netip.Addr, payload []byte
 		return
 	}
 	m, err := e.keys.Parse(payload)
+	for _, c := range e.byRemote[remote] {
+		if err == nil {
+			c.heard = now
+		}
+	}
 	switch {
 	case errors.Is(err, probe.ErrUnknownKey):
 		e.ignore(IgnoreUnknownKey)
@@ -77,7 +82,7 @@ func (e *engine) receive(now time.Time, local, remote netip.Addr, payload []byte
 		// One answer for each, and no larger.
 		e.reply(now, local, remote, probe.Message{Type: probe.Answer, Size: size, Nonce: m.Nonce, Shape: m.Shape}, size-headersLen(remote), acksForPeers)
 	case m.Type == probe.Answer:
-		e.receiveAnswer(remote, &m, size)
+		e.receiveAnswer(now, remote, &m, size)
 	default:
 		e.receiveAck(now, remote, &m)
 	}
@@ -121,7 +126,7 @@ func (e *engine) reply(now time.Time, local, remote netip.Addr, m probe.Message,
 	}
 	e.counters.AcksSent++
 	m.Observed = remote
-	e.emit(outgoing{local: local, remote: remote, length: length, message: m})
+	e.emit(outgoing{local: local, remote: remote, length: length, message: m, port: answerPort(&m)})
 }
 
 func (e *engine) receiveAck(now time.Time, remote netip.Addr, m *probe.Message) {

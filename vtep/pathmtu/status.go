@@ -12,10 +12,11 @@ func (p *peer) status(now time.Time) PeerStatus {
 	if p.chosen == nil { // stated a moment ago
 		s.Peer, s.Remote, s.State, s.LearnedAt = p.address, p.candidates[0].remote, StateNoRoute, p.since
 	} else {
-		s.Choice, s.LearnedAt = p.choice(), p.chosen.learnedAt()
+		s.Choice, s.LearnedAt, s.Loss = p.choice(), p.chosen.learnedAt(), p.chosen.meter.result
 	}
 	s.Tests = slices.Clone(p.tests)
 	for _, c := range p.candidates {
+		s.Heard = latest(s.Heard, c.heard)
 		s.Candidates = append(s.Candidates, c.status(now))
 	}
 	return s

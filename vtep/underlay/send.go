@@ -22,6 +22,8 @@ type Destination struct {
 	name    [nameLen]byte
 	nameLen uint32
 	refusal *refusal // nil if Endpoint is
+
+	sources, sealed []int // the sockets by bucket, after Avoid; nil = those of Endpoint
 }
 
 // NewDestination describes the peer at a, reached from e, which has an address of the same family.
@@ -119,9 +121,12 @@ func (s *Sender) add(snd *forward.Send, pieces [][]byte, dest []Destination, to 
 		s.inject(snd, d, pieces[snd.First], to)
 		return
 	}
-	sources := e.sources
+	sources, sealed := e.sources, e.sealed
+	if d.sources != nil {
+		sources, sealed = d.sources, d.sealed
+	}
 	if snd.Sealed {
-		sources = e.sealed
+		sources = sealed
 	}
 	fd := sources[snd.Bucket&(len(sources)-1)]
 	if fd != s.fd || e != s.from {

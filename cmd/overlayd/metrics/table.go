@@ -160,6 +160,10 @@ var table = []metric{
 		func(p *vtep.PathStatus) (float64, bool) {
 			return flag(p.Settled && p.Learned == vtep.LearnedProbe), p.PathMTU > 0
 		}),
+	perPath("peer_path_loss_ratio", "Share of the test packets to the peer and back that the last measurement lost.",
+		func(p *vtep.PathStatus) (float64, bool) { return p.Loss.Ratio(), p.Loss.Sent > 0 }),
+	perPath("peer_path_dead_source_ports", "Source ports whose packets do not reach the peer, as when one of several equal paths is dead.",
+		func(p *vtep.PathStatus) (float64, bool) { return float64(p.Loss.DeadPorts), p.Loss.Ports > 0 }),
 	perPath("peer_path_black_holes_total", "Times that the path to the peer carried less than before without an ICMP error.",
 		func(p *vtep.PathStatus) (float64, bool) { return float64(p.BlackHoles), true }),
 	perPath("peer_path_moves_total", "Times that overlayd changed the address of the peer.",

@@ -24,12 +24,12 @@ type bypass struct {
 
 // between returns the route of the fast path if it is for this endpoint and address. After a change of either, and until the
 // routes are read again, the bypass is that of the old pair.
-func (b *bypass) between(e *underlay.Endpoint, remote netip.Addr) *tables.Route {
+func (b *bypass) between(e *underlay.Endpoint, remote netip.Addr, ports []uint16) *tables.Route {
 	if e == nil || b.direct == nil || b.direct.Local != e.Local || b.direct.Peer != remote {
 		return nil
 	}
 	direct := *b.direct
-	direct.Sources = e.Ports()
+	direct.Sources = ports
 	return &direct
 }
 
@@ -47,7 +47,7 @@ func (t *Table) publish() {
 		}
 		e := t.host.endpoints.from(p.status.Local, p.status.Remote)
 		dests[id] = underlay.NewDestination(e, p.status.Remote, t.cfg.Port)
-		direct[id] = p.bypass.between(e, p.status.Remote)
+		direct[id] = p.bypass.between(e, p.status.Remote, dests[id].Avoid(p.deadPorts))
 	}
 	t.cfg.Publish(t.host.endpoints.addresses(), dests, direct, devices)
 }

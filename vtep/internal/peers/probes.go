@@ -4,6 +4,7 @@ import (
 	"context"
 	"log/slog"
 	"maps"
+	"math/bits"
 	"net/netip"
 	"slices"
 	"time"
@@ -28,6 +29,10 @@ var (
 	narrowPath = &health.Check{
 		Level: slog.LevelWarn, Message: "the path to a VTEP carries less than its device; adjusted the overlay, nothing to do",
 		Resolved: "the path to a VTEP carries as much as its device again",
+	}
+	deadPath = &health.Check{
+		Level: slog.LevelWarn, Message: "one of several equal paths to a VTEP is dead; moved its flows to other source ports",
+		Resolved: "all equal paths to a VTEP work again",
 	}
 	noAnswer = &health.Check{
 		Level:   slog.LevelInfo,
@@ -58,7 +63,10 @@ func (t *Table) choice(name netip.Addr) (pathmtu.Choice, bool) {
 }
 
 func (t *Table) openProber(cfg pathmtu.Config) (err error) {
-	cfg.Log, cfg.Send = t.cfg.Log, t.host.sender((*underlay.Endpoint).Send)
+	cfg.Log = t.cfg.Log
+	cfg.SendFrom = func(source int, local, remote netip.Addr, payload []byte) error {
+		return t.host.sender(func(e *underlay.Endpoint, a netip.Addr, b []byte) error { return e.SendFrom(source, a, b) })(local, remote, payload)
+	}
 	if t.cfg.ZeroChecksum {
 		cfg.SendZeroChecksum = t.host.sender((*underlay.Endpoint).SendZeroChecksum)
 	}
@@ -148,6 +156,8 @@ func (t *Table) applyResults(now time.Time) (wait time.Duration, resized bool) {
 			continue
 		}
 		p.choice, p.held, changed = *p.held, nil, append(changed, name)
+		dead := bits.OnesCount32(p.choice.DeadPorts)
+		t.cfg.Health.SetText(deadPath, subject(name), textIf(dead > 0, dead), "peer", name, "dead_ports", dead)
 		if c := &p.choice; isProof(c) {
 			t.proven[name] = provenPath{Remote: c.Remote, Local: c.Local, MTU: c.Path}
 			t.cfg.Health.SetText(narrowPath, subject(name), textIf(mtu.UnderlayMTU(c.Path) < c.Underlay, c.Remote, c.Path),

@@ -44,9 +44,9 @@ func (t *Table) update(peers ...*peer) {
 	}
 	moved := false
 	for _, p := range peers {
-		was, size := p.status, p.size()
+		was, size, dead := p.status, p.size(), p.deadPorts
 		t.readRoute(p)
-		moved = moved || p.status.Remote != was.Remote || p.status.Local != was.Local
+		moved = moved || p.status.Remote != was.Remote || p.status.Local != was.Local || p.deadPorts != dead
 		if p.size() != size {
 			for n := range p.networks {
 				t.resized[n.Name] = true
@@ -105,7 +105,7 @@ func (t *Table) readRoute(p *peer) {
 	if s.OverlayMTU, err = mtu.OverlayOf(a.Path, family); err != nil {
 		s.Problem = cmp.Or(s.Problem, err.Error())
 	}
-	p.status = s
+	p.status, p.deadPorts = s, c.DeadPorts
 	t.cfg.Tables.SetVTEP(p.id, a)
 }
 

@@ -40,6 +40,7 @@ type Status struct {
 	Problem     string    // why it cannot be reached now (no route); "" when nothing is known against it
 	Filtered    bool      // Problem is that this host drops what comes from it, by rp_filter
 	Candidates  []CandidateStatus
+	Loss        pathmtu.Loss
 }
 
 // How a path MTU was learned.
@@ -74,6 +75,8 @@ type PathStatus struct {
 	Problem     string               // why it cannot be reached now; "" when nothing is known against it
 	Tests       []pathmtu.TestResult // of the last TestPaths
 	Sent        uint64               // bytes of inner frames that were sent there
+	Loss        pathmtu.Loss
+	Heard       time.Time // when its last probe or acknowledgement came; zero = never
 }
 
 // CandidateStatus is one underlay address of a remote VTEP.
@@ -114,7 +117,7 @@ func (t *Table) statuses(probed map[netip.Addr]*pathmtu.PeerStatus) (out []Statu
 		}
 		s.Candidates = []CandidateStatus{{Remote: s.Remote, Local: s.Local, Origin: pathmtu.OriginStated.String(), State: unprobed, PathMTU: s.PathMTU, Chosen: true}}
 		if at := probed[s.Address]; at != nil {
-			s.Candidates = candidatesOf(at)
+			s.Candidates, s.Loss = candidatesOf(at), at.Loss
 		}
 		if heard := t.cfg.Tables.VTEP(p.id).Heard(); heard != 0 {
 			s.Heard = t.cfg.Start.Add(time.Duration(heard))
@@ -149,6 +152,7 @@ func (t *Table) Paths() []PathStatus {
 		p.Settled = t.Prober == nil
 		if s := probed[name]; s != nil {
 			p.Settled, p.LearnedAt, p.Since, p.BlackHoles, p.Moves, p.Tests = s.Settled, s.LearnedAt, s.Since, s.BlackHoles, s.Moves, s.Tests
+			p.Loss, p.Heard = s.Loss, s.Heard
 		}
 		if id, ok := t.ID(name); ok {
 			p.Sent = t.cfg.Tables.VTEP(id).SentBytes()

@@ -80,9 +80,10 @@ type peer struct {
 	networks map[*network]bool
 	// fits is the size for the interfaces of its networks: the result of the last search, or the MTU of the route.
 	fits         mtu.PathMTU
-	routed       bool // there has been a route, so fits is not a guess
-	zeroChecksum bool // datagrams without a UDP checksum arrive there, as the fast path sends them
-	firewalled   bool // this host's firewall drops its datagrams
+	routed       bool   // there has been a route, so fits is not a guess
+	zeroChecksum bool   // datagrams without a UDP checksum arrive there, as the fast path sends them
+	firewalled   bool   // this host's firewall drops its datagrams
+	deadPorts    uint32 // as in pathmtu.Choice
 	bypass       bypass
 }
 

@@ -309,6 +309,7 @@ type PathFigures struct {
 	Lost          uint32                 `protobuf:"varint,7,opt,name=lost,proto3" json:"lost,omitempty"`                                  // those of them that were not acknowledged
 	Problem       string                 `protobuf:"bytes,8,opt,name=problem,proto3" json:"problem,omitempty"`                             // what keeps datagrams from it; empty when nothing is known that does
 	BytesOut      uint64                 `protobuf:"varint,9,opt,name=bytes_out,json=bytesOut,proto3" json:"bytes_out,omitempty"`          // of inner frames that were sent to it
+	Loss          *PathLoss              `protobuf:"bytes,10,opt,name=loss,proto3" json:"loss,omitempty"`                                  // absent until it has been measured
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -404,6 +405,13 @@ func (x *PathFigures) GetBytesOut() uint64 {
 		return x.BytesOut
 	}
 	return 0
+}
+
+func (x *PathFigures) GetLoss() *PathLoss {
+	if x != nil {
+		return x.Loss
+	}
+	return nil
 }
 
 type GetLocalViewRequest struct {
@@ -710,7 +718,7 @@ var File_overlayd_v1_live_proto protoreflect.FileDescriptor
 
 const file_overlayd_v1_live_proto_rawDesc = "" +
 	"\n" +
-	"\x16overlayd/v1/live.proto\x12\voverlayd.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x19overlayd/v1/cluster.proto\"\x10\n" +
+	"\x16overlayd/v1/live.proto\x12\voverlayd.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x19overlayd/v1/cluster.proto\x1a\x16overlayd/v1/node.proto\"\x10\n" +
 	"\x0eGetLiveRequest\"\xec\x01\n" +
 	"\x0fGetLiveResponse\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12'\n" +
@@ -736,7 +744,7 @@ const file_overlayd_v1_live_proto_rawDesc = "" +
 	"\x0fdrops_by_reason\x18\x06 \x03(\v2..overlayd.v1.NetworkFigures.DropsByReasonEntryR\rdropsByReason\x1a@\n" +
 	"\x12DropsByReasonEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\"\x85\x02\n" +
+	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\"\xb0\x02\n" +
 	"\vPathFigures\x12\x12\n" +
 	"\x04peer\x18\x01 \x01(\tR\x04peer\x12\x14\n" +
 	"\x05state\x18\x02 \x01(\tR\x05state\x12!\n" +
@@ -746,7 +754,9 @@ const file_overlayd_v1_live_proto_rawDesc = "" +
 	"\x06probes\x18\x06 \x01(\rR\x06probes\x12\x12\n" +
 	"\x04lost\x18\a \x01(\rR\x04lost\x12\x18\n" +
 	"\aproblem\x18\b \x01(\tR\aproblem\x12\x1b\n" +
-	"\tbytes_out\x18\t \x01(\x04R\bbytesOut\"\x15\n" +
+	"\tbytes_out\x18\t \x01(\x04R\bbytesOut\x12)\n" +
+	"\x04loss\x18\n" +
+	" \x01(\v2\x15.overlayd.v1.PathLossR\x04loss\"\x15\n" +
 	"\x13GetLocalViewRequest\"\xc2\x01\n" +
 	"\x14GetLocalViewResponse\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x17\n" +
@@ -807,7 +817,8 @@ var file_overlayd_v1_live_proto_goTypes = []any{
 	(*ClusterNetwork)(nil),        // 12: overlayd.v1.ClusterNetwork
 	(*Endpoint)(nil),              // 13: overlayd.v1.Endpoint
 	(*durationpb.Duration)(nil),   // 14: google.protobuf.Duration
-	(*timestamppb.Timestamp)(nil), // 15: google.protobuf.Timestamp
+	(*PathLoss)(nil),              // 15: overlayd.v1.PathLoss
+	(*timestamppb.Timestamp)(nil), // 16: google.protobuf.Timestamp
 }
 var file_overlayd_v1_live_proto_depIdxs = []int32{
 	11, // 0: overlayd.v1.GetLiveResponse.nodes:type_name -> overlayd.v1.Node
@@ -820,20 +831,21 @@ var file_overlayd_v1_live_proto_depIdxs = []int32{
 	9,  // 7: overlayd.v1.Figures.drops_by_reason:type_name -> overlayd.v1.Figures.DropsByReasonEntry
 	10, // 8: overlayd.v1.NetworkFigures.drops_by_reason:type_name -> overlayd.v1.NetworkFigures.DropsByReasonEntry
 	14, // 9: overlayd.v1.PathFigures.rtt:type_name -> google.protobuf.Duration
-	7,  // 10: overlayd.v1.GetLocalViewResponse.raft:type_name -> overlayd.v1.RaftView
-	8,  // 11: overlayd.v1.GetLocalViewResponse.peers:type_name -> overlayd.v1.GossipPeer
-	15, // 12: overlayd.v1.RaftView.role_since:type_name -> google.protobuf.Timestamp
-	15, // 13: overlayd.v1.RaftView.last_candidacy:type_name -> google.protobuf.Timestamp
-	15, // 14: overlayd.v1.GossipPeer.since:type_name -> google.protobuf.Timestamp
-	0,  // 15: overlayd.v1.LiveService.GetLive:input_type -> overlayd.v1.GetLiveRequest
-	5,  // 16: overlayd.v1.LiveService.GetLocalView:input_type -> overlayd.v1.GetLocalViewRequest
-	1,  // 17: overlayd.v1.LiveService.GetLive:output_type -> overlayd.v1.GetLiveResponse
-	6,  // 18: overlayd.v1.LiveService.GetLocalView:output_type -> overlayd.v1.GetLocalViewResponse
-	17, // [17:19] is the sub-list for method output_type
-	15, // [15:17] is the sub-list for method input_type
-	15, // [15:15] is the sub-list for extension type_name
-	15, // [15:15] is the sub-list for extension extendee
-	0,  // [0:15] is the sub-list for field type_name
+	15, // 10: overlayd.v1.PathFigures.loss:type_name -> overlayd.v1.PathLoss
+	7,  // 11: overlayd.v1.GetLocalViewResponse.raft:type_name -> overlayd.v1.RaftView
+	8,  // 12: overlayd.v1.GetLocalViewResponse.peers:type_name -> overlayd.v1.GossipPeer
+	16, // 13: overlayd.v1.RaftView.role_since:type_name -> google.protobuf.Timestamp
+	16, // 14: overlayd.v1.RaftView.last_candidacy:type_name -> google.protobuf.Timestamp
+	16, // 15: overlayd.v1.GossipPeer.since:type_name -> google.protobuf.Timestamp
+	0,  // 16: overlayd.v1.LiveService.GetLive:input_type -> overlayd.v1.GetLiveRequest
+	5,  // 17: overlayd.v1.LiveService.GetLocalView:input_type -> overlayd.v1.GetLocalViewRequest
+	1,  // 18: overlayd.v1.LiveService.GetLive:output_type -> overlayd.v1.GetLiveResponse
+	6,  // 19: overlayd.v1.LiveService.GetLocalView:output_type -> overlayd.v1.GetLocalViewResponse
+	18, // [18:20] is the sub-list for method output_type
+	16, // [16:18] is the sub-list for method input_type
+	16, // [16:16] is the sub-list for extension type_name
+	16, // [16:16] is the sub-list for extension extendee
+	0,  // [0:16] is the sub-list for field type_name
 }
 
 func init() { file_overlayd_v1_live_proto_init() }
@@ -842,6 +854,7 @@ func file_overlayd_v1_live_proto_init() {
 		return
 	}
 	file_overlayd_v1_cluster_proto_init()
+	file_overlayd_v1_node_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

@@ -1466,6 +1466,7 @@ type Peer struct {
 	RemoteAddress string                 `protobuf:"bytes,10,opt,name=remote_address,json=remoteAddress,proto3" json:"remote_address,omitempty"` // of its candidates, the one that datagrams go to
 	PathMtu       uint32                 `protobuf:"varint,11,opt,name=path_mtu,json=pathMtu,proto3" json:"path_mtu,omitempty"`                  // bytes of the largest outer IP packet that reaches it, as far as is known
 	Candidates    []*Candidate           `protobuf:"bytes,12,rep,name=candidates,proto3" json:"candidates,omitempty"`                            // in order of preference
+	Loss          *PathLoss              `protobuf:"bytes,13,opt,name=loss,proto3" json:"loss,omitempty"`                                        // absent until it has been measured
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1584,6 +1585,82 @@ func (x *Peer) GetCandidates() []*Candidate {
 	return nil
 }
 
+func (x *Peer) GetLoss() *PathLoss {
+	if x != nil {
+		return x.Loss
+	}
+	return nil
+}
+
+// PathLoss is the last measurement of a path.
+type PathLoss struct {
+	state           protoimpl.MessageState `protogen:"open.v1"`
+	Ratio           float64                `protobuf:"fixed64,1,opt,name=ratio,proto3" json:"ratio,omitempty"` // of the test packets that were lost, there and back
+	Lossy           bool                   `protobuf:"varint,2,opt,name=lossy,proto3" json:"lossy,omitempty"`  // that is enough for a finding
+	SourcePorts     uint32                 `protobuf:"varint,3,opt,name=source_ports,json=sourcePorts,proto3" json:"source_ports,omitempty"`
+	DeadSourcePorts uint32                 `protobuf:"varint,4,opt,name=dead_source_ports,json=deadSourcePorts,proto3" json:"dead_source_ports,omitempty"` // their packets do not arrive, so flows avoid them; ratio leaves them out
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
+}
+
+func (x *PathLoss) Reset() {
+	*x = PathLoss{}
+	mi := &file_overlayd_v1_node_proto_msgTypes[21]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PathLoss) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PathLoss) ProtoMessage() {}
+
+func (x *PathLoss) ProtoReflect() protoreflect.Message {
+	mi := &file_overlayd_v1_node_proto_msgTypes[21]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PathLoss.ProtoReflect.Descriptor instead.
+func (*PathLoss) Descriptor() ([]byte, []int) {
+	return file_overlayd_v1_node_proto_rawDescGZIP(), []int{21}
+}
+
+func (x *PathLoss) GetRatio() float64 {
+	if x != nil {
+		return x.Ratio
+	}
+	return 0
+}
+
+func (x *PathLoss) GetLossy() bool {
+	if x != nil {
+		return x.Lossy
+	}
+	return false
+}
+
+func (x *PathLoss) GetSourcePorts() uint32 {
+	if x != nil {
+		return x.SourcePorts
+	}
+	return 0
+}
+
+func (x *PathLoss) GetDeadSourcePorts() uint32 {
+	if x != nil {
+		return x.DeadSourcePorts
+	}
+	return 0
+}
+
 // Candidate is an underlay address at which a remote VTEP may be reached.
 type Candidate struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1602,7 +1679,7 @@ type Candidate struct {
 
 func (x *Candidate) Reset() {
 	*x = Candidate{}
-	mi := &file_overlayd_v1_node_proto_msgTypes[21]
+	mi := &file_overlayd_v1_node_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1614,7 +1691,7 @@ func (x *Candidate) String() string {
 func (*Candidate) ProtoMessage() {}
 
 func (x *Candidate) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_v1_node_proto_msgTypes[21]
+	mi := &file_overlayd_v1_node_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1627,7 +1704,7 @@ func (x *Candidate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Candidate.ProtoReflect.Descriptor instead.
 func (*Candidate) Descriptor() ([]byte, []int) {
-	return file_overlayd_v1_node_proto_rawDescGZIP(), []int{21}
+	return file_overlayd_v1_node_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *Candidate) GetRemote() string {
@@ -1702,7 +1779,7 @@ type ListPathsRequest struct {
 
 func (x *ListPathsRequest) Reset() {
 	*x = ListPathsRequest{}
-	mi := &file_overlayd_v1_node_proto_msgTypes[22]
+	mi := &file_overlayd_v1_node_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1714,7 +1791,7 @@ func (x *ListPathsRequest) String() string {
 func (*ListPathsRequest) ProtoMessage() {}
 
 func (x *ListPathsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_v1_node_proto_msgTypes[22]
+	mi := &file_overlayd_v1_node_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1727,7 +1804,7 @@ func (x *ListPathsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListPathsRequest.ProtoReflect.Descriptor instead.
 func (*ListPathsRequest) Descriptor() ([]byte, []int) {
-	return file_overlayd_v1_node_proto_rawDescGZIP(), []int{22}
+	return file_overlayd_v1_node_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *ListPathsRequest) GetNetwork() string {
@@ -1749,7 +1826,7 @@ type ListPathsResponse struct {
 
 func (x *ListPathsResponse) Reset() {
 	*x = ListPathsResponse{}
-	mi := &file_overlayd_v1_node_proto_msgTypes[23]
+	mi := &file_overlayd_v1_node_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1761,7 +1838,7 @@ func (x *ListPathsResponse) String() string {
 func (*ListPathsResponse) ProtoMessage() {}
 
 func (x *ListPathsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_v1_node_proto_msgTypes[23]
+	mi := &file_overlayd_v1_node_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1774,7 +1851,7 @@ func (x *ListPathsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListPathsResponse.ProtoReflect.Descriptor instead.
 func (*ListPathsResponse) Descriptor() ([]byte, []int) {
-	return file_overlayd_v1_node_proto_rawDescGZIP(), []int{23}
+	return file_overlayd_v1_node_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *ListPathsResponse) GetNetworks() []*Network {
@@ -1833,7 +1910,7 @@ type Path struct {
 
 func (x *Path) Reset() {
 	*x = Path{}
-	mi := &file_overlayd_v1_node_proto_msgTypes[24]
+	mi := &file_overlayd_v1_node_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1845,7 +1922,7 @@ func (x *Path) String() string {
 func (*Path) ProtoMessage() {}
 
 func (x *Path) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_v1_node_proto_msgTypes[24]
+	mi := &file_overlayd_v1_node_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1858,7 +1935,7 @@ func (x *Path) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Path.ProtoReflect.Descriptor instead.
 func (*Path) Descriptor() ([]byte, []int) {
-	return file_overlayd_v1_node_proto_rawDescGZIP(), []int{24}
+	return file_overlayd_v1_node_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *Path) GetPeer() string {
@@ -2005,7 +2082,7 @@ type OverheadTerm struct {
 
 func (x *OverheadTerm) Reset() {
 	*x = OverheadTerm{}
-	mi := &file_overlayd_v1_node_proto_msgTypes[25]
+	mi := &file_overlayd_v1_node_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2017,7 +2094,7 @@ func (x *OverheadTerm) String() string {
 func (*OverheadTerm) ProtoMessage() {}
 
 func (x *OverheadTerm) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_v1_node_proto_msgTypes[25]
+	mi := &file_overlayd_v1_node_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2030,7 +2107,7 @@ func (x *OverheadTerm) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OverheadTerm.ProtoReflect.Descriptor instead.
 func (*OverheadTerm) Descriptor() ([]byte, []int) {
-	return file_overlayd_v1_node_proto_rawDescGZIP(), []int{25}
+	return file_overlayd_v1_node_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *OverheadTerm) GetName() string {
@@ -2069,7 +2146,7 @@ type Probes struct {
 
 func (x *Probes) Reset() {
 	*x = Probes{}
-	mi := &file_overlayd_v1_node_proto_msgTypes[26]
+	mi := &file_overlayd_v1_node_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2081,7 +2158,7 @@ func (x *Probes) String() string {
 func (*Probes) ProtoMessage() {}
 
 func (x *Probes) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_v1_node_proto_msgTypes[26]
+	mi := &file_overlayd_v1_node_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2094,7 +2171,7 @@ func (x *Probes) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Probes.ProtoReflect.Descriptor instead.
 func (*Probes) Descriptor() ([]byte, []int) {
-	return file_overlayd_v1_node_proto_rawDescGZIP(), []int{26}
+	return file_overlayd_v1_node_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *Probes) GetSent() uint64 {
@@ -2197,7 +2274,7 @@ type ListDropsRequest struct {
 
 func (x *ListDropsRequest) Reset() {
 	*x = ListDropsRequest{}
-	mi := &file_overlayd_v1_node_proto_msgTypes[27]
+	mi := &file_overlayd_v1_node_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2209,7 +2286,7 @@ func (x *ListDropsRequest) String() string {
 func (*ListDropsRequest) ProtoMessage() {}
 
 func (x *ListDropsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_v1_node_proto_msgTypes[27]
+	mi := &file_overlayd_v1_node_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2222,7 +2299,7 @@ func (x *ListDropsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListDropsRequest.ProtoReflect.Descriptor instead.
 func (*ListDropsRequest) Descriptor() ([]byte, []int) {
-	return file_overlayd_v1_node_proto_rawDescGZIP(), []int{27}
+	return file_overlayd_v1_node_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *ListDropsRequest) GetNetwork() string {
@@ -2241,7 +2318,7 @@ type ListDropsResponse struct {
 
 func (x *ListDropsResponse) Reset() {
 	*x = ListDropsResponse{}
-	mi := &file_overlayd_v1_node_proto_msgTypes[28]
+	mi := &file_overlayd_v1_node_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2253,7 +2330,7 @@ func (x *ListDropsResponse) String() string {
 func (*ListDropsResponse) ProtoMessage() {}
 
 func (x *ListDropsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_v1_node_proto_msgTypes[28]
+	mi := &file_overlayd_v1_node_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2266,7 +2343,7 @@ func (x *ListDropsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListDropsResponse.ProtoReflect.Descriptor instead.
 func (*ListDropsResponse) Descriptor() ([]byte, []int) {
-	return file_overlayd_v1_node_proto_rawDescGZIP(), []int{28}
+	return file_overlayd_v1_node_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *ListDropsResponse) GetDrops() []*Drop {
@@ -2291,7 +2368,7 @@ type Drop struct {
 
 func (x *Drop) Reset() {
 	*x = Drop{}
-	mi := &file_overlayd_v1_node_proto_msgTypes[29]
+	mi := &file_overlayd_v1_node_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2303,7 +2380,7 @@ func (x *Drop) String() string {
 func (*Drop) ProtoMessage() {}
 
 func (x *Drop) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_v1_node_proto_msgTypes[29]
+	mi := &file_overlayd_v1_node_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2316,7 +2393,7 @@ func (x *Drop) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Drop.ProtoReflect.Descriptor instead.
 func (*Drop) Descriptor() ([]byte, []int) {
-	return file_overlayd_v1_node_proto_rawDescGZIP(), []int{29}
+	return file_overlayd_v1_node_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *Drop) GetNetwork() string {
@@ -2379,7 +2456,7 @@ type DropSample struct {
 
 func (x *DropSample) Reset() {
 	*x = DropSample{}
-	mi := &file_overlayd_v1_node_proto_msgTypes[30]
+	mi := &file_overlayd_v1_node_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2391,7 +2468,7 @@ func (x *DropSample) String() string {
 func (*DropSample) ProtoMessage() {}
 
 func (x *DropSample) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_v1_node_proto_msgTypes[30]
+	mi := &file_overlayd_v1_node_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2404,7 +2481,7 @@ func (x *DropSample) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DropSample.ProtoReflect.Descriptor instead.
 func (*DropSample) Descriptor() ([]byte, []int) {
-	return file_overlayd_v1_node_proto_rawDescGZIP(), []int{30}
+	return file_overlayd_v1_node_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *DropSample) GetSeq() uint64 {
@@ -2480,7 +2557,7 @@ type WatchDropsRequest struct {
 
 func (x *WatchDropsRequest) Reset() {
 	*x = WatchDropsRequest{}
-	mi := &file_overlayd_v1_node_proto_msgTypes[31]
+	mi := &file_overlayd_v1_node_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2492,7 +2569,7 @@ func (x *WatchDropsRequest) String() string {
 func (*WatchDropsRequest) ProtoMessage() {}
 
 func (x *WatchDropsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_v1_node_proto_msgTypes[31]
+	mi := &file_overlayd_v1_node_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2505,7 +2582,7 @@ func (x *WatchDropsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchDropsRequest.ProtoReflect.Descriptor instead.
 func (*WatchDropsRequest) Descriptor() ([]byte, []int) {
-	return file_overlayd_v1_node_proto_rawDescGZIP(), []int{31}
+	return file_overlayd_v1_node_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *WatchDropsRequest) GetNetwork() string {
@@ -2532,7 +2609,7 @@ type WatchDropsResponse struct {
 
 func (x *WatchDropsResponse) Reset() {
 	*x = WatchDropsResponse{}
-	mi := &file_overlayd_v1_node_proto_msgTypes[32]
+	mi := &file_overlayd_v1_node_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2544,7 +2621,7 @@ func (x *WatchDropsResponse) String() string {
 func (*WatchDropsResponse) ProtoMessage() {}
 
 func (x *WatchDropsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_v1_node_proto_msgTypes[32]
+	mi := &file_overlayd_v1_node_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2557,7 +2634,7 @@ func (x *WatchDropsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchDropsResponse.ProtoReflect.Descriptor instead.
 func (*WatchDropsResponse) Descriptor() ([]byte, []int) {
-	return file_overlayd_v1_node_proto_rawDescGZIP(), []int{32}
+	return file_overlayd_v1_node_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *WatchDropsResponse) GetSamples() []*DropSample {
@@ -2705,7 +2782,7 @@ const file_overlayd_v1_node_proto_rawDesc = "" +
 	"\x03ips\x18\x05 \x03(\tR\x03ips\"\x12\n" +
 	"\x10ListPeersRequest\"<\n" +
 	"\x11ListPeersResponse\x12'\n" +
-	"\x05peers\x18\x01 \x03(\v2\x11.overlayd.v1.PeerR\x05peers\"\xa8\x03\n" +
+	"\x05peers\x18\x01 \x03(\v2\x11.overlayd.v1.PeerR\x05peers\"\xd3\x03\n" +
 	"\x04Peer\x12\x18\n" +
 	"\aaddress\x18\x01 \x01(\tR\aaddress\x12#\n" +
 	"\rlocal_address\x18\x02 \x01(\tR\flocalAddress\x12\x16\n" +
@@ -2723,7 +2800,13 @@ const file_overlayd_v1_node_proto_rawDesc = "" +
 	"\bpath_mtu\x18\v \x01(\rR\apathMtu\x126\n" +
 	"\n" +
 	"candidates\x18\f \x03(\v2\x16.overlayd.v1.CandidateR\n" +
-	"candidates\"\xf2\x01\n" +
+	"candidates\x12)\n" +
+	"\x04loss\x18\r \x01(\v2\x15.overlayd.v1.PathLossR\x04loss\"\x85\x01\n" +
+	"\bPathLoss\x12\x14\n" +
+	"\x05ratio\x18\x01 \x01(\x01R\x05ratio\x12\x14\n" +
+	"\x05lossy\x18\x02 \x01(\bR\x05lossy\x12!\n" +
+	"\fsource_ports\x18\x03 \x01(\rR\vsourcePorts\x12*\n" +
+	"\x11dead_source_ports\x18\x04 \x01(\rR\x0fdeadSourcePorts\"\xf2\x01\n" +
 	"\tCandidate\x12\x16\n" +
 	"\x06remote\x18\x01 \x01(\tR\x06remote\x12\x14\n" +
 	"\x05local\x18\x02 \x01(\tR\x05local\x12\x16\n" +
@@ -2847,7 +2930,7 @@ func file_overlayd_v1_node_proto_rawDescGZIP() []byte {
 	return file_overlayd_v1_node_proto_rawDescData
 }
 
-var file_overlayd_v1_node_proto_msgTypes = make([]protoimpl.MessageInfo, 37)
+var file_overlayd_v1_node_proto_msgTypes = make([]protoimpl.MessageInfo, 38)
 var file_overlayd_v1_node_proto_goTypes = []any{
 	(*GetVersionRequest)(nil),     // 0: overlayd.v1.GetVersionRequest
 	(*GetVersionResponse)(nil),    // 1: overlayd.v1.GetVersionResponse
@@ -2870,35 +2953,36 @@ var file_overlayd_v1_node_proto_goTypes = []any{
 	(*ListPeersRequest)(nil),      // 18: overlayd.v1.ListPeersRequest
 	(*ListPeersResponse)(nil),     // 19: overlayd.v1.ListPeersResponse
 	(*Peer)(nil),                  // 20: overlayd.v1.Peer
-	(*Candidate)(nil),             // 21: overlayd.v1.Candidate
-	(*ListPathsRequest)(nil),      // 22: overlayd.v1.ListPathsRequest
-	(*ListPathsResponse)(nil),     // 23: overlayd.v1.ListPathsResponse
-	(*Path)(nil),                  // 24: overlayd.v1.Path
-	(*OverheadTerm)(nil),          // 25: overlayd.v1.OverheadTerm
-	(*Probes)(nil),                // 26: overlayd.v1.Probes
-	(*ListDropsRequest)(nil),      // 27: overlayd.v1.ListDropsRequest
-	(*ListDropsResponse)(nil),     // 28: overlayd.v1.ListDropsResponse
-	(*Drop)(nil),                  // 29: overlayd.v1.Drop
-	(*DropSample)(nil),            // 30: overlayd.v1.DropSample
-	(*WatchDropsRequest)(nil),     // 31: overlayd.v1.WatchDropsRequest
-	(*WatchDropsResponse)(nil),    // 32: overlayd.v1.WatchDropsResponse
-	nil,                           // 33: overlayd.v1.Underlay.DropsByReasonEntry
-	nil,                           // 34: overlayd.v1.Counters.DropsByReasonEntry
-	nil,                           // 35: overlayd.v1.Probes.IgnoredByReasonEntry
-	nil,                           // 36: overlayd.v1.Probes.HintsIgnoredByReasonEntry
-	(*timestamppb.Timestamp)(nil), // 37: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),   // 38: google.protobuf.Duration
+	(*PathLoss)(nil),              // 21: overlayd.v1.PathLoss
+	(*Candidate)(nil),             // 22: overlayd.v1.Candidate
+	(*ListPathsRequest)(nil),      // 23: overlayd.v1.ListPathsRequest
+	(*ListPathsResponse)(nil),     // 24: overlayd.v1.ListPathsResponse
+	(*Path)(nil),                  // 25: overlayd.v1.Path
+	(*OverheadTerm)(nil),          // 26: overlayd.v1.OverheadTerm
+	(*Probes)(nil),                // 27: overlayd.v1.Probes
+	(*ListDropsRequest)(nil),      // 28: overlayd.v1.ListDropsRequest
+	(*ListDropsResponse)(nil),     // 29: overlayd.v1.ListDropsResponse
+	(*Drop)(nil),                  // 30: overlayd.v1.Drop
+	(*DropSample)(nil),            // 31: overlayd.v1.DropSample
+	(*WatchDropsRequest)(nil),     // 32: overlayd.v1.WatchDropsRequest
+	(*WatchDropsResponse)(nil),    // 33: overlayd.v1.WatchDropsResponse
+	nil,                           // 34: overlayd.v1.Underlay.DropsByReasonEntry
+	nil,                           // 35: overlayd.v1.Counters.DropsByReasonEntry
+	nil,                           // 36: overlayd.v1.Probes.IgnoredByReasonEntry
+	nil,                           // 37: overlayd.v1.Probes.HintsIgnoredByReasonEntry
+	(*timestamppb.Timestamp)(nil), // 38: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),   // 39: google.protobuf.Duration
 }
 var file_overlayd_v1_node_proto_depIdxs = []int32{
 	2,  // 0: overlayd.v1.GetVersionResponse.version:type_name -> overlayd.v1.Version
 	5,  // 1: overlayd.v1.GetStatusResponse.status:type_name -> overlayd.v1.NodeStatus
 	2,  // 2: overlayd.v1.NodeStatus.version:type_name -> overlayd.v1.Version
-	37, // 3: overlayd.v1.NodeStatus.start_time:type_name -> google.protobuf.Timestamp
+	38, // 3: overlayd.v1.NodeStatus.start_time:type_name -> google.protobuf.Timestamp
 	8,  // 4: overlayd.v1.NodeStatus.underlay:type_name -> overlayd.v1.Underlay
 	9,  // 5: overlayd.v1.NodeStatus.features:type_name -> overlayd.v1.Feature
 	6,  // 6: overlayd.v1.NodeStatus.connection_tracking:type_name -> overlayd.v1.ConnectionTracking
 	7,  // 7: overlayd.v1.NodeStatus.bridges:type_name -> overlayd.v1.Bridge
-	33, // 8: overlayd.v1.Underlay.drops_by_reason:type_name -> overlayd.v1.Underlay.DropsByReasonEntry
+	34, // 8: overlayd.v1.Underlay.drops_by_reason:type_name -> overlayd.v1.Underlay.DropsByReasonEntry
 	12, // 9: overlayd.v1.ListNetworksResponse.networks:type_name -> overlayd.v1.Network
 	14, // 10: overlayd.v1.Network.counters:type_name -> overlayd.v1.Counters
 	13, // 11: overlayd.v1.Network.fast_path_out:type_name -> overlayd.v1.Traffic
@@ -2907,49 +2991,50 @@ var file_overlayd_v1_node_proto_depIdxs = []int32{
 	13, // 14: overlayd.v1.Counters.tap_out:type_name -> overlayd.v1.Traffic
 	13, // 15: overlayd.v1.Counters.underlay_in:type_name -> overlayd.v1.Traffic
 	13, // 16: overlayd.v1.Counters.underlay_out:type_name -> overlayd.v1.Traffic
-	34, // 17: overlayd.v1.Counters.drops_by_reason:type_name -> overlayd.v1.Counters.DropsByReasonEntry
+	35, // 17: overlayd.v1.Counters.drops_by_reason:type_name -> overlayd.v1.Counters.DropsByReasonEntry
 	17, // 18: overlayd.v1.ListFDBResponse.entries:type_name -> overlayd.v1.FDBEntry
-	38, // 19: overlayd.v1.FDBEntry.age:type_name -> google.protobuf.Duration
+	39, // 19: overlayd.v1.FDBEntry.age:type_name -> google.protobuf.Duration
 	20, // 20: overlayd.v1.ListPeersResponse.peers:type_name -> overlayd.v1.Peer
-	37, // 21: overlayd.v1.Peer.last_heard:type_name -> google.protobuf.Timestamp
-	21, // 22: overlayd.v1.Peer.candidates:type_name -> overlayd.v1.Candidate
-	38, // 23: overlayd.v1.Candidate.rtt:type_name -> google.protobuf.Duration
-	12, // 24: overlayd.v1.ListPathsResponse.networks:type_name -> overlayd.v1.Network
-	24, // 25: overlayd.v1.ListPathsResponse.paths:type_name -> overlayd.v1.Path
-	26, // 26: overlayd.v1.ListPathsResponse.probes:type_name -> overlayd.v1.Probes
-	7,  // 27: overlayd.v1.ListPathsResponse.bridges:type_name -> overlayd.v1.Bridge
-	37, // 28: overlayd.v1.Path.learned_time:type_name -> google.protobuf.Timestamp
-	25, // 29: overlayd.v1.Path.overhead:type_name -> overlayd.v1.OverheadTerm
-	21, // 30: overlayd.v1.Path.candidates:type_name -> overlayd.v1.Candidate
-	37, // 31: overlayd.v1.Path.chosen_time:type_name -> google.protobuf.Timestamp
-	35, // 32: overlayd.v1.Probes.ignored_by_reason:type_name -> overlayd.v1.Probes.IgnoredByReasonEntry
-	36, // 33: overlayd.v1.Probes.hints_ignored_by_reason:type_name -> overlayd.v1.Probes.HintsIgnoredByReasonEntry
-	29, // 34: overlayd.v1.ListDropsResponse.drops:type_name -> overlayd.v1.Drop
-	37, // 35: overlayd.v1.Drop.last_time:type_name -> google.protobuf.Timestamp
-	30, // 36: overlayd.v1.Drop.last_sample:type_name -> overlayd.v1.DropSample
-	37, // 37: overlayd.v1.DropSample.time:type_name -> google.protobuf.Timestamp
-	30, // 38: overlayd.v1.WatchDropsResponse.samples:type_name -> overlayd.v1.DropSample
-	0,  // 39: overlayd.v1.NodeService.GetVersion:input_type -> overlayd.v1.GetVersionRequest
-	3,  // 40: overlayd.v1.NodeService.GetStatus:input_type -> overlayd.v1.GetStatusRequest
-	10, // 41: overlayd.v1.NodeService.ListNetworks:input_type -> overlayd.v1.ListNetworksRequest
-	15, // 42: overlayd.v1.NodeService.ListFDB:input_type -> overlayd.v1.ListFDBRequest
-	18, // 43: overlayd.v1.NodeService.ListPeers:input_type -> overlayd.v1.ListPeersRequest
-	22, // 44: overlayd.v1.NodeService.ListPaths:input_type -> overlayd.v1.ListPathsRequest
-	27, // 45: overlayd.v1.NodeService.ListDrops:input_type -> overlayd.v1.ListDropsRequest
-	31, // 46: overlayd.v1.NodeService.WatchDrops:input_type -> overlayd.v1.WatchDropsRequest
-	1,  // 47: overlayd.v1.NodeService.GetVersion:output_type -> overlayd.v1.GetVersionResponse
-	4,  // 48: overlayd.v1.NodeService.GetStatus:output_type -> overlayd.v1.GetStatusResponse
-	11, // 49: overlayd.v1.NodeService.ListNetworks:output_type -> overlayd.v1.ListNetworksResponse
-	16, // 50: overlayd.v1.NodeService.ListFDB:output_type -> overlayd.v1.ListFDBResponse
-	19, // 51: overlayd.v1.NodeService.ListPeers:output_type -> overlayd.v1.ListPeersResponse
-	23, // 52: overlayd.v1.NodeService.ListPaths:output_type -> overlayd.v1.ListPathsResponse
-	28, // 53: overlayd.v1.NodeService.ListDrops:output_type -> overlayd.v1.ListDropsResponse
-	32, // 54: overlayd.v1.NodeService.WatchDrops:output_type -> overlayd.v1.WatchDropsResponse
-	47, // [47:55] is the sub-list for method output_type
-	39, // [39:47] is the sub-list for method input_type
-	39, // [39:39] is the sub-list for extension type_name
-	39, // [39:39] is the sub-list for extension extendee
-	0,  // [0:39] is the sub-list for field type_name
+	38, // 21: overlayd.v1.Peer.last_heard:type_name -> google.protobuf.Timestamp
+	22, // 22: overlayd.v1.Peer.candidates:type_name -> overlayd.v1.Candidate
+	21, // 23: overlayd.v1.Peer.loss:type_name -> overlayd.v1.PathLoss
+	39, // 24: overlayd.v1.Candidate.rtt:type_name -> google.protobuf.Duration
+	12, // 25: overlayd.v1.ListPathsResponse.networks:type_name -> overlayd.v1.Network
+	25, // 26: overlayd.v1.ListPathsResponse.paths:type_name -> overlayd.v1.Path
+	27, // 27: overlayd.v1.ListPathsResponse.probes:type_name -> overlayd.v1.Probes
+	7,  // 28: overlayd.v1.ListPathsResponse.bridges:type_name -> overlayd.v1.Bridge
+	38, // 29: overlayd.v1.Path.learned_time:type_name -> google.protobuf.Timestamp
+	26, // 30: overlayd.v1.Path.overhead:type_name -> overlayd.v1.OverheadTerm
+	22, // 31: overlayd.v1.Path.candidates:type_name -> overlayd.v1.Candidate
+	38, // 32: overlayd.v1.Path.chosen_time:type_name -> google.protobuf.Timestamp
+	36, // 33: overlayd.v1.Probes.ignored_by_reason:type_name -> overlayd.v1.Probes.IgnoredByReasonEntry
+	37, // 34: overlayd.v1.Probes.hints_ignored_by_reason:type_name -> overlayd.v1.Probes.HintsIgnoredByReasonEntry
+	30, // 35: overlayd.v1.ListDropsResponse.drops:type_name -> overlayd.v1.Drop
+	38, // 36: overlayd.v1.Drop.last_time:type_name -> google.protobuf.Timestamp
+	31, // 37: overlayd.v1.Drop.last_sample:type_name -> overlayd.v1.DropSample
+	38, // 38: overlayd.v1.DropSample.time:type_name -> google.protobuf.Timestamp
+	31, // 39: overlayd.v1.WatchDropsResponse.samples:type_name -> overlayd.v1.DropSample
+	0,  // 40: overlayd.v1.NodeService.GetVersion:input_type -> overlayd.v1.GetVersionRequest
+	3,  // 41: overlayd.v1.NodeService.GetStatus:input_type -> overlayd.v1.GetStatusRequest
+	10, // 42: overlayd.v1.NodeService.ListNetworks:input_type -> overlayd.v1.ListNetworksRequest
+	15, // 43: overlayd.v1.NodeService.ListFDB:input_type -> overlayd.v1.ListFDBRequest
+	18, // 44: overlayd.v1.NodeService.ListPeers:input_type -> overlayd.v1.ListPeersRequest
+	23, // 45: overlayd.v1.NodeService.ListPaths:input_type -> overlayd.v1.ListPathsRequest
+	28, // 46: overlayd.v1.NodeService.ListDrops:input_type -> overlayd.v1.ListDropsRequest
+	32, // 47: overlayd.v1.NodeService.WatchDrops:input_type -> overlayd.v1.WatchDropsRequest
+	1,  // 48: overlayd.v1.NodeService.GetVersion:output_type -> overlayd.v1.GetVersionResponse
+	4,  // 49: overlayd.v1.NodeService.GetStatus:output_type -> overlayd.v1.GetStatusResponse
+	11, // 50: overlayd.v1.NodeService.ListNetworks:output_type -> overlayd.v1.ListNetworksResponse
+	16, // 51: overlayd.v1.NodeService.ListFDB:output_type -> overlayd.v1.ListFDBResponse
+	19, // 52: overlayd.v1.NodeService.ListPeers:output_type -> overlayd.v1.ListPeersResponse
+	24, // 53: overlayd.v1.NodeService.ListPaths:output_type -> overlayd.v1.ListPathsResponse
+	29, // 54: overlayd.v1.NodeService.ListDrops:output_type -> overlayd.v1.ListDropsResponse
+	33, // 55: overlayd.v1.NodeService.WatchDrops:output_type -> overlayd.v1.WatchDropsResponse
+	48, // [48:56] is the sub-list for method output_type
+	40, // [40:48] is the sub-list for method input_type
+	40, // [40:40] is the sub-list for extension type_name
+	40, // [40:40] is the sub-list for extension extendee
+	0,  // [0:40] is the sub-list for field type_name
 }
 
 func init() { file_overlayd_v1_node_proto_init() }
@@ -2963,7 +3048,7 @@ func file_overlayd_v1_node_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_overlayd_v1_node_proto_rawDesc), len(file_overlayd_v1_node_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   37,
+			NumMessages:   38,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -1,0 +1,14 @@
+package convert
+
+import (
+	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	"github.com/overlayd/overlayd/vtep/pathmtu"
+)
+
+// Loss returns the measurement of a path as the API has it, or nil if there is none.
+func Loss(l pathmtu.Loss) *overlaydv1.PathLoss {
+	if l.Sent == 0 {
+		return nil
+	}
+	return &overlaydv1.PathLoss{Ratio: l.Ratio(), Lossy: l.Lossy(), SourcePorts: uint32(l.Ports), DeadSourcePorts: uint32(l.DeadPorts)}
+}
