@@ -22,13 +22,13 @@ faults:
   - name: black-hole
     about: the overlay's packets are too large for the path
     breaks: tcp size
-    break: for h in h1 h2 h3; do on $h ip link set blue0 mtu $((HOP - 50 + EXCESS)); done
+    break: for h in h1 h2 h3; do on $h fault mtu blue0 $((HOP - 50 + EXCESS)); done
     fix: for h in h1 h2 h3; do on $h ip link set blue0 mtu $((HOP - 50)); done
 
   - name: duplicate-mac
     about: two hosts have the same MAC address
     breaks: $B-$C broadcast tcp size
-    break: on $C ip link set blue0 address $B_MAC
+    break: on $C fault mac blue0 $B_MAC
     fix: on $C ip link set blue0 address $C_MAC
 
   - name: firewall
@@ -52,13 +52,13 @@ faults:
   - name: rp-filter
     about: a host's reverse path filter drops datagrams
     breaks: $A-$C broadcast tcp size
-    break: on $C bash -c 'echo 1 > /proc/sys/net/ipv4/conf/all/rp_filter'
+    break: on $C fault sysctl ipv4/conf/all/rp_filter 1
     fix: on $C bash -c 'echo 2 > /proc/sys/net/ipv4/conf/all/rp_filter'
 
   - name: stale-arp
     about: a static ARP entry is out of date
     breaks: $A-$B tcp size
-    break: on $B ip neighbour replace $A_OVERLAY lladdr $OLD_MAC dev blue0 nud permanent
+    break: on $B fault static-arp blue0 $A_OVERLAY $OLD_MAC
     fix: on $B ip neighbour del $A_OVERLAY dev blue0
 
   - name: stale-fdb
@@ -70,7 +70,7 @@ faults:
   - name: tunnel-loop
     about: a host routes VXLAN datagrams into the overlay itself
     breaks: $B-$C broadcast tcp size
-    break: on $B ip route add $C_UNDERLAY via $C_OVERLAY dev blue0
+    break: on $B fault route $C_UNDERLAY via $C_OVERLAY dev blue0
     fix: on $B ip route del $C_UNDERLAY
 
   - name: wrong-port

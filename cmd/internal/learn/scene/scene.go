@@ -13,6 +13,7 @@ import (
 	"github.com/overlayd/overlayd/bench/lab"
 	"github.com/overlayd/overlayd/bench/testbed"
 	"github.com/overlayd/overlayd/cmd/internal/learn/lesson"
+	"github.com/overlayd/overlayd/internal/faults"
 )
 
 // Directories of a scene.
@@ -55,7 +56,7 @@ func Prepare(l *lesson.Lesson, commands []string) error {
 	if err := findPrograms(l); err != nil {
 		return err
 	}
-	err = cmp.Or(os.MkdirAll(BinDir, 0o755), os.Mkdir(WorkDir, 0o755), l.Copy(FilesDir))
+	err = cmp.Or(os.MkdirAll(BinDir, 0o755), os.Mkdir(WorkDir, 0o755), l.Copy(FilesDir), os.WriteFile(BinDir+"/fault", []byte(faults.Script()), 0o755))
 	for _, name := range append(commands, "overlayctl") {
 		err = cmp.Or(err, os.Symlink(self, filepath.Join(BinDir, name)))
 	}
