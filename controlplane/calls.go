@@ -1,6 +1,7 @@
 package controlplane
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -104,6 +105,25 @@ func (n *Node) AskExplainer(ctx context.Context, node string, ask func(context.C
 
 // Diagnose asks the other nodes what is wrong there. It also returns the names of those that answered.
 func (n *Node) Diagnose(ctx context.Context, test bool) (findings []*overlaydv1.Finding, answered []string, err error) {
+	reports, answered, err := n.reports(ctx, test, false)
+	for _, r := range reports {
+		findings = append(findings, r.Findings...)
+	}
+	return findings, answered, err
+}
+
+// Reports is Diagnose with the symptoms between nodes left to the caller. A node that does not answer has a report that says so.
+func (n *Node) Reports(ctx context.Context, test bool) (reports []*peerv1.Report, answered []string, err error) {
+	return n.reports(ctx, test, true)
+}
+
+// Answers reports whether the daemon of another node answers a request within two seconds.
+func (n *Node) Answers(ctx context.Context, node *statev1.Node) bool {
+	m, err := n.current()
+	return err == nil && m.peers.Versions(ctx, []*statev1.Node{node})[0].Err == nil
+}
+
+func (n *Node) reports(ctx context.Context, test, symptoms bool) (reports []*peerv1.Report, answered []string, err error) {
 	m, err := n.current()
 	if err != nil {
 		return nil, nil, err
@@ -113,33 +133,42 @@ func (n *Node) Diagnose(ctx context.Context, test bool) (findings []*overlaydv1.
 	for _, a := range peer.AskAll(nodes, func(x *statev1.Node) (*peerv1.DiagnoseResponse, error) {
 		return peer.Ask(ctx, m.peers.Node(x, diagnoseTime), peer.Conn.Diagnose, &peerv1.DiagnoseRequest{Test: test})
 	}) {
+		r := &peerv1.Report{Findings: a.Value.GetFindings()}
 		switch x := a.From; {
 		case a.Err == nil:
 			answered = append(answered, x.Name)
-			for _, f := range a.Value.Findings {
+			if symptoms {
+				r = cmp.Or(a.Value.Report, r)
+			}
+			for _, f := range r.Findings {
 				f.Node = x.Name // whatever it says
-				findings = append(findings, f)
 			}
 		case connect.CodeOf(a.Err) == connect.CodeUnimplemented:
-			findings = append(findings, &overlaydv1.Finding{
+			r.Findings = append(r.Findings, &overlaydv1.Finding{
 				Weight: api.WeightNotice, Check: "release_old", Node: x.Name,
 				Problem: "this node runs an older release, which cannot say what is wrong", Remedy: "upgrade overlayd there",
 			})
 		default:
-			findings = append(findings, &overlaydv1.Finding{
+			r.Findings = append(r.Findings, &overlaydv1.Finding{
 				Weight: api.WeightRisk, Check: "node_silent", Node: x.Name,
 				Problem: fmt.Sprintf("this node does not answer on its control port, TCP %d", x.ControlPort), Effect: "nothing is known of what is wrong there",
 				Remedy: "start overlayd there, or open that port in the firewalls",
 			})
 			m.log.Debug("cannot ask a node what is wrong there", "peer", x.Name, "error", a.Err)
 		}
+		r.Node, reports = a.From.Name, append(reports, r)
 	}
-	return findings, answered, ctx.Err()
+	return reports, answered, ctx.Err()
 }
 
 // Figures asks the other nodes for their statistics, except those that gossip reports dead. It returns the answers,
 // sorted by ID.
-func (n *Node) Figures(ctx context.Context) (out []*overlaydv1.Figures, _ error) {
+func (n *Node) Figures(ctx context.Context) ([]*overlaydv1.Figures, error) {
+	return n.FiguresWithFlows(ctx, false)
+}
+
+// FiguresWithFlows is Figures, and has the nodes sample their flows if flows is set.
+func (n *Node) FiguresWithFlows(ctx context.Context, flows bool) (out []*overlaydv1.Figures, _ error) {
 	m, err := n.current()
 	if err != nil {
 		return nil, err
@@ -147,7 +176,7 @@ func (n *Node) Figures(ctx context.Context) (out []*overlaydv1.Figures, _ error)
 	alive := m.peers.Alive()
 	nodes := slices.DeleteFunc(m.peers.Others(m.peers.Newest().Nodes()), func(x *statev1.Node) bool { return alive.Dead(x.Id) })
 	for _, a := range peer.AskAll(nodes, func(x *statev1.Node) (*peerv1.GetFiguresResponse, error) {
-		return peer.Ask(ctx, m.peers.Node(x, peer.QuickTimeout), peer.Conn.GetFigures, &peerv1.GetFiguresRequest{})
+		return peer.Ask(ctx, m.peers.Node(x, peer.QuickTimeout), peer.Conn.GetFigures, &peerv1.GetFiguresRequest{Flows: flows})
 	}) {
 		if f := a.Value.GetFigures(); f != nil {
 			f.NodeId = a.From.Id // whatever it says

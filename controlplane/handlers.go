@@ -28,6 +28,8 @@ type Capturer func(ctx context.Context, req *peerv1.CaptureRequest, send func(*o
 // Examiner returns what is wrong on this host. If test is set, it first exchanges test packets with the peers.
 type Examiner func(ctx context.Context, test bool) []*overlaydv1.Finding
 
+type reporter func(ctx context.Context, test bool) *peerv1.DiagnoseResponse
+
 // Explainer answers other nodes that follow a packet.
 type Explainer interface {
 	Leaves(context.Context, *peerv1.ExplainRequest) (*peerv1.ExplainResponse, error)
@@ -60,7 +62,19 @@ func handler[H any](r *registry, code connect.Code, missing string) (H, error) {
 func (n *Node) SetCapturer(f Capturer) { register(&n.handlers, f) }
 
 // SetExaminer sets the handler for Diagnose of other nodes.
-func (n *Node) SetExaminer(f Examiner) { register(&n.handlers, f) }
+func (n *Node) SetExaminer(f Examiner) {
+	n.SetReporter(func(ctx context.Context, test bool) *peerv1.DiagnoseResponse {
+		return &peerv1.DiagnoseResponse{Findings: f(ctx, test)}
+	})
+}
+
+// SetReporter sets the handler for Reports and Diagnose of other nodes. It replaces the Examiner.
+func (n *Node) SetReporter(f func(ctx context.Context, test bool) *peerv1.DiagnoseResponse) {
+	register(&n.handlers, reporter(f))
+}
+
+// SetFlows sets the handler that adds flows for FiguresWithFlows of other nodes.
+func (n *Node) SetFlows(f func(context.Context) []*overlaydv1.Flow) { register(&n.handlers, f) }
 
 // SetExplainer sets the handler for AskExplainer of other nodes.
 func (n *Node) SetExplainer(e Explainer) { register(&n.handlers, e) }
@@ -136,19 +150,23 @@ func (s services) Capture(ctx context.Context, req *peerv1.CaptureRequest, strea
 }
 
 func (s services) Diagnose(ctx context.Context, req *peerv1.DiagnoseRequest) (*peerv1.DiagnoseResponse, error) {
-	examine, err := handler[Examiner](s.handlers, connect.CodeUnimplemented, "nobody examines this node")
+	examine, err := handler[reporter](s.handlers, connect.CodeUnimplemented, "nobody examines this node")
 	if err != nil {
 		return nil, err
 	}
-	return &peerv1.DiagnoseResponse{Findings: examine(ctx, req.Test)}, nil
+	return examine(ctx, req.Test), nil
 }
 
-func (s services) GetFigures(context.Context, *peerv1.GetFiguresRequest) (*peerv1.GetFiguresResponse, error) {
+func (s services) GetFigures(ctx context.Context, req *peerv1.GetFiguresRequest) (*peerv1.GetFiguresResponse, error) {
 	statistics, err := handler[func() *overlaydv1.Figures](s.handlers, connect.CodeUnimplemented, "nobody counts on this node")
 	if err != nil {
 		return nil, err
 	}
-	return &peerv1.GetFiguresResponse{Figures: statistics()}, nil
+	figures := statistics()
+	if flows, err := handler[func(context.Context) []*overlaydv1.Flow](s.handlers, connect.CodeUnimplemented, ""); err == nil && req.Flows {
+		figures.Flows = flows(ctx)
+	}
+	return &peerv1.GetFiguresResponse{Figures: figures}, nil
 }
 
 func (s services) explainer() (Explainer, error) {

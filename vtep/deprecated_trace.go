@@ -57,7 +57,7 @@ func (v *VTEP) Deliver(a *Arrival, network, id string, packet []byte) error {
 
 // Pass predicts what becomes of a packet that arrives at a device of this host. "" stands for the device of the route back, or
 // for none if the host sends the packet itself.
-func (v *VTEP) Pass(device string, p Packet) (*Passage, error) { return trace.Pass(device, p) }
+func (v *VTEP) Pass(device string, p Packet) (*Passage, error) { return v.trace.Pass(device, p) }
 
 // Spot starts to watch for a packet, which has all fields set but DstPort of a ping. Close ends that. The errors are those of Depart.
 func (v *VTEP) Spot(network, id string, p Packet) (*Spotter, error) {

@@ -59,6 +59,7 @@ func (v *VTEP) Run(ctx context.Context) (err error) {
 	g.Go(func() error { followSharing(ctx, v.port, v.hooks, sharing); return nil })
 	g.Go(func() error { repeat(ctx, ports, reconcileMost, v.followGateways); return nil })
 	g.Go(func() error { v.age(ctx); return nil })
+	g.Go(func() error { v.flows.Run(ctx); return nil })
 	if v.prober != nil {
 		g.Go(func() error { return v.prober.Run(ctx) })
 		g.Go(func() error { v.peers.Run(ctx, v.resize); return nil })

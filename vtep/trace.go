@@ -36,4 +36,11 @@ func (v *VTEP) openTrace() {
 			return local
 		},
 	}
+	v.flows = trace.NewFlows(v.trace)
 }
+
+// Flows returns what the containers of this host send to whom. The VTEP samples packets for 15 s after each call.
+func (v *VTEP) Flows() []Flow { return v.flows.List() }
+
+// Flow is what one address sends to another on a network.
+type Flow = trace.Flow

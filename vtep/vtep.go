@@ -94,6 +94,7 @@ type VTEP struct {
 	sandboxes *sandbox.Host
 	egress    *egress.Egress
 	keys      *keys.Ring
+	flows     *trace.Flows
 	prober    *pathmtu.Prober // nil: path probes are off
 	peers     *peers.Table
 	hooks     *hooks.Set

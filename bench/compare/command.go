@@ -43,7 +43,8 @@ func Command() *cobra.Command {
 		Long: "Measure overlayd beside the kernel's VXLAN: the same traffic over the same kind of wire, in turns, between\n" +
 			"network namespaces of this machine. Prints tables with the ratios. Needs root, and a machine with nothing\n" +
 			"else to do.\n\n" + describeChoice(),
-		Args: cobra.NoArgs,
+		Example: "  overlayctl bench --quick\n  overlayctl bench --json bench.json",
+		Args:    cobra.NoArgs,
 		PreRunE: func(cmd *cobra.Command, _ []string) error {
 			s.shorten(cmd)
 			_, err := s.plan()
@@ -194,9 +195,10 @@ func (o *resultFile) write(r *report.Report) error {
 func showCommand() *cobra.Command {
 	var chart bool
 	cmd := &cobra.Command{
-		Use:   "show FILE",
-		Short: "Print the tables of an earlier run, from the file that --json has written",
-		Args:  cobra.ExactArgs(1),
+		Use:     "show FILE",
+		Short:   "Print the tables of an earlier run, from the file that --json has written",
+		Example: "  overlayctl bench show bench.json",
+		Args:    cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			f, err := os.Open(args[0])
 			if err != nil {

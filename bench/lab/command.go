@@ -106,7 +106,8 @@ func runCommand() *cobra.Command {
 		Long: "run brings a lab up, sends traffic through it, shows the results, and takes it down. In a cluster of three or\n" +
 			"more managers it kills the leader while containers on other hosts talk. Some scenarios, such as narrow-hop, have\n" +
 			"a story of their own. Each check shows what was expected and what was seen. The exit code is 1 if one failed.",
-		Args: cobra.ExactArgs(1),
+		Example: "  overlayctl lab run cluster",
+		Args:    cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			sc, o, err := loadScenario(args[0], overlayd)
 			if err != nil {
@@ -131,9 +132,10 @@ func runCommand() *cobra.Command {
 func upCommand() *cobra.Command {
 	var overlayd string
 	cmd := &cobra.Command{
-		Use:   "up SCENARIO",
-		Short: "Bring a lab up and leave it there to look around",
-		Args:  cobra.ExactArgs(1),
+		Use:     "up SCENARIO",
+		Short:   "Bring a lab up and leave it there to look around",
+		Example: "  overlayctl lab up two-hosts",
+		Args:    cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			sc, o, err := loadScenario(args[0], overlayd)
 			if err != nil {
@@ -211,9 +213,10 @@ func labName(scenario string) (string, error) {
 
 func downCommand() *cobra.Command {
 	return &cobra.Command{
-		Use:   "down SCENARIO",
-		Short: "Take a lab down, even an incomplete one",
-		Args:  cobra.ExactArgs(1),
+		Use:     "down SCENARIO",
+		Short:   "Take a lab down, even an incomplete one",
+		Example: "  overlayctl lab down two-hosts",
+		Args:    cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			name, err := labName(args[0])
 			if err != nil {
@@ -238,9 +241,10 @@ func downCommand() *cobra.Command {
 
 func statusCommand() *cobra.Command {
 	return &cobra.Command{
-		Use:   "status [SCENARIO]",
-		Short: "Show the parts of a lab and whether they run, or list the labs that are up",
-		Args:  cobra.MaximumNArgs(1),
+		Use:     "status [SCENARIO]",
+		Short:   "Show the parts of a lab and whether they run, or list the labs that are up",
+		Example: "  overlayctl lab status two-hosts",
+		Args:    cobra.MaximumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			p := page.New(cmd.OutOrStdout())
 			if len(args) == 0 {
@@ -362,7 +366,8 @@ func execCommand() *cobra.Command {
 		Long: "Run a command in a lab that is up, a shell by default. PLACE is a host, a container or \"" + testbed.RouterName + "\".\n\n" +
 			"The command replaces this one, with its terminal, signals and exit code. There, overlayctl asks\n" +
 			"the daemon of that host.",
-		Args: cobra.MinimumNArgs(2),
+		Example: "  overlayctl lab exec two-hosts h1 -- ip address",
+		Args:    cobra.MinimumNArgs(2),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			l, err := open(cmd, args[0])
 			if err != nil {

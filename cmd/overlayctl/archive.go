@@ -28,6 +28,7 @@ it on a manager. An existing file is replaced only when the backup is complete.
 
 The backup holds the key of the cluster's CA and the join tokens: keep it like a
 password.`,
+		Example:           "  overlayctl backup cluster.backup",
 		Args:              exactly("a file name, or -"),
 		ValidArgsFunction: positions(completeFile()),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -119,6 +120,7 @@ func (a *app) restoreCommand() *cobra.Command {
 leader, which overlayctl node ls shows, or on a host that is in no cluster.
 
 A backup with a wrong checksum changes nothing.`,
+		Example:           "  overlayctl restore cluster.backup --dry-run\n  overlayctl restore cluster.backup",
 		Args:              exactly("a file name, or -"),
 		ValidArgsFunction: positions(completeFile()),
 		RunE: func(cmd *cobra.Command, args []string) error {

@@ -34,6 +34,7 @@ nodes that have not taken it. Make a new backup afterwards.
 The replacement waits for nodes that cannot be reached. With --skip-unreachable,
 which you can also add while it is under way, it goes on without them. Such a
 node comes back with its endpoints by overlayctl join and a new token.`,
+		Example:           "  overlayctl cluster ca rotate",
 		Args:              exactly(),
 		ValidArgsFunction: completeNothing(),
 		RunE: func(cmd *cobra.Command, _ []string) error {

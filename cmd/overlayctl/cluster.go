@@ -25,6 +25,7 @@ func (a *app) clusterStatusCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:               "status",
 		Short:             "Show the health of the cluster, as seen by this node",
+		Example:           "  overlayctl cluster status",
 		Args:              exactly(),
 		ValidArgsFunction: completeNothing(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -128,6 +129,7 @@ feature that needs the newer rules.
 
 The command fails while a node does not know the newer rules or cannot be
 reached, and names these nodes.`,
+		Example:           "  overlayctl cluster finish-upgrade",
 		Args:              exactly(),
 		ValidArgsFunction: completeNothing(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -161,6 +163,7 @@ new ones.
 
 Do not run it while other managers are alive: they would become a second
 cluster with the same name.`,
+		Example: "  overlayctl cluster recover --data-dir /var/lib/overlayd",
 		Args: func(cmd *cobra.Command, args []string) error {
 			if dir == "" {
 				return errors.New("cluster recover needs --data-dir, with the data directory of the daemon")

@@ -118,6 +118,7 @@ func (a *app) cniRemoveCommand() *cobra.Command {
 		Use:               "rm NETWORK",
 		Aliases:           []string{"remove", "uninstall"},
 		Short:             "Take a network away from the container runtimes on this host; running containers keep it",
+		Example:           "  overlayctl cni rm blue",
 		Args:              exactly("the name of a network"),
 		ValidArgsFunction: positions(a.completeClusterNetwork()),
 		RunE: func(_ *cobra.Command, args []string) error {

@@ -147,6 +147,7 @@ host of the cluster.
 
 Exit codes: 0 for success, 1 if something failed or was refused, 2 if the
 command line is wrong.`,
+		Example:       "  overlayctl doctor\n  overlayctl init --advertise 192.0.2.1\n  overlayctl network create blue",
 		SilenceErrors: true,
 		SilenceUsage:  true,
 		Version:       api.VersionLine(api.BuildVersion()),
@@ -156,12 +157,15 @@ command line is wrong.`,
 	root.SetVersionTemplate("overlayctl {{.Version}}\n")
 	socket := cmp.Or(strings.TrimPrefix(a.getenv(socketEnv), "unix://"), defaultSocket) // as DOCKER_HOST has it
 	root.PersistentFlags().StringVar(&a.socket, "socket", socket, "`path` of the daemon's socket; the environment variable "+socketEnv+" sets the default")
-	root.AddCommand(
-		a.initCommand(), a.joinCommand(), a.leaveCommand(), a.tokenCommand(), a.nodeCommand(), a.clusterCommand(), a.backupCommand(), a.restoreCommand(),
-		a.networkCommand(), a.endpointCommand(), a.serviceCommand(), a.cniCommand(), a.dockerCommand(),
-		a.doctorCommand(), a.explainCommand(), a.uiCommand(), a.statusCommand(), a.fdbCommand(), a.peersCommand(), a.mtuCommand(), a.dropsCommand(), a.captureCommand(), a.versionCommand(),
-		lab.Command(), learn.Command(), compare.Command(), a.uninstallCommand(), manCommand(),
-	)
+	addGroup(root, "Find a fault", a.doctorCommand(), a.explainCommand(), a.captureCommand(), a.dropsCommand())
+	addGroup(root, "See the state", a.statusCommand(), a.uiCommand(), a.peersCommand(), a.mtuCommand(), a.fdbCommand(), a.versionCommand())
+	addGroup(root, "Connect containers", a.networkCommand(), a.endpointCommand(), a.serviceCommand(), a.dockerCommand(), a.cniCommand())
+	addGroup(root, "Add and remove hosts", a.initCommand(), a.joinCommand(), a.tokenCommand(), a.leaveCommand(), a.uninstallCommand())
+	addGroup(root, "Maintain the cluster", a.nodeCommand(), a.clusterCommand(), a.backupCommand(), a.restoreCommand())
+	addGroup(root, "Learn and measure", learn.Command(), lab.Command(), compare.Command())
+	root.AddCommand(manCommand())
+	inheritExamples(root)
+	a.wrapHelp(root)
 	a.prepare(root)
 	number.DecimalFlags(root)
 	return root

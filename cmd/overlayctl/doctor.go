@@ -1,14 +1,21 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
 
+	"github.com/overlayd/overlayd/cmd/internal/diagnosis"
+	"github.com/overlayd/overlayd/cmd/internal/hostcheck"
 	"github.com/overlayd/overlayd/controlplane/api"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 	"github.com/overlayd/overlayd/internal/printable"
@@ -19,35 +26,116 @@ var errLoss = errors.New("something is lost")
 
 func (a *app) doctorCommand() *cobra.Command {
 	req := &overlaydv1.DiagnoseRequest{Test: true}
+	var standalone bool
 	cmd := &cobra.Command{
-		Use:   "doctor",
-		Short: "Find out what is wrong, what it does to whom, and how to mend it",
-		Long: `doctor lists what is wrong with the network of this host, the gravest first. It
-exchanges test packets with the other hosts before: small ones and ones of full
-size, with random content, in VXLAN and plain. That takes up to 3 seconds.
+		Use:   "doctor [HOST[:PORT]...]",
+		Short: "Find out what is wrong with the network, and how to fix it",
+		Long: `doctor lists what is wrong, one finding for each cause and the gravest first.
+Each names the host to fix. doctor changes nothing.
+
+Without overlayd, it examines the network of Docker, Swarm, Flannel or Calico:
+MTUs, hairpins through floating IPs, a full conntrack table, and SNAT port
+races. It says what it has to leave out without root. With HOST it does the
+same, and measures the path MTU to that host, where nothing has to be installed.
+If ping is filtered, give an open TCP port.
+
+With overlayd, it exchanges test packets with the other nodes, measures their
+loss, and inspects the containers. That takes a few seconds.
 
 A loss costs packets, connections or changes of the cluster now. A risk may do
-so. With a notice, overlayd copes by itself.
+so. A notice needs no action.
 
-Exit codes: 0 if there is no loss, 1 if there is one or if overlayd does not
-answer, 2 if the command line is wrong.`,
+Exit codes: 0 if there is no loss; 1 if there is one, or if overlayd is set up
+here and does not answer; 2 if the command line is wrong.`,
 		Example: `  overlayctl doctor
+  overlayctl doctor 192.0.2.7
   overlayctl doctor --cluster`,
-		Args:              exactly(),
+		Args: func(_ *cobra.Command, args []string) error {
+			if standalone = standalone || len(args) > 0; standalone && req.Cluster {
+				return errors.New("--cluster asks overlayd, which HOST and --standalone do not: leave out one of them")
+			} else if len(args) > hostcheck.MaxHosts {
+				return fmt.Errorf("doctor measures up to %d hosts at once, not %d", hostcheck.MaxHosts, len(args))
+			}
+			return nil
+		},
 		ValidArgsFunction: completeNothing(),
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			return request(cmd, a, callTimeout, (*api.Client).Diagnose, req, func(res *overlaydv1.DiagnoseResponse) error {
-				err := orData(a, a.printFindings)(res)
-				if err == nil && len(res.Findings) > 0 && res.Findings[0].Weight == api.WeightLoss { // findings are sorted by severity
-					return errLoss
-				}
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if standalone {
+				return a.examineHost(cmd.Context(), args)
+			}
+			err := request(cmd, a, callTimeout, (*api.Client).Diagnose, req, a.showFindings)
+			if _, absent := errors.AsType[*api.DialError](err); !absent || req.Cluster {
 				return err
-			})
+			}
+			if result := a.examineHost(cmd.Context(), nil); !a.daemonExpected() {
+				return result
+			}
+			return err
 		},
 	}
 	cmd.Flags().BoolVar(&req.Cluster, "cluster", false, "examine all hosts of the cluster")
+	cmd.Flags().BoolVar(&standalone, "standalone", false, "examine Docker, Swarm, Flannel or Calico, even if overlayd runs")
 	a.addOutput(cmd)
 	return cmd
+}
+
+// daemonExpected reports whether overlayd is set up on this host. Monitoring then relies on doctor to fail without it.
+func (a *app) daemonExpected() bool {
+	return a.socket != defaultSocket || slices.ContainsFunc([]string{filepath.Dir(defaultSocket), "/var/lib/overlayd", "/etc/overlayd"}, func(path string) bool {
+		_, err := os.Stat(path)
+		return err == nil
+	})
+}
+
+// examineHost is doctor without the daemon.
+func (a *app) examineHost(ctx context.Context, hosts []string) (err error) {
+	targets := make([]hostcheck.Target, len(hosts))
+	for i, h := range hosts {
+		if targets[i], err = hostcheck.Resolve(ctx, h); err != nil {
+			return err
+		}
+	}
+	socket, local := strings.CutPrefix(a.getenv("DOCKER_HOST"), "unix://")
+	if !local {
+		socket = "/var/run/docker.sock"
+	}
+	res, err := hostcheck.Run(ctx, socket, targets)
+	if err != nil {
+		return err
+	}
+	printable.Encodable(res)
+	return a.showFindings(res)
+}
+
+// showFindings prints them, and returns errLoss if the first is a loss.
+func (a *app) showFindings(res *overlaydv1.DiagnoseResponse) error {
+	err := orData(a, a.printFindings)(res)
+	if err == nil && len(res.Findings) > 0 && res.Findings[0].Weight == api.WeightLoss {
+		return errLoss
+	}
+	return err
+}
+
+// commandToRun matches the commands of a remedy that are too long for a line of prose.
+var commandToRun = regexp.MustCompile("run `([^`]{40,})`(?:[.,;] |$)")
+
+// shellCommand matches up to a semicolon that is not quoted.
+var shellCommand = regexp.MustCompile(`(?:\$'(?:[^'\\]|\\.)*'|'[^']*'|\\.|[^;])+`)
+
+// foldRemedy puts long commands on lines of their own, unbroken, so that they can be copied.
+func foldRemedy(out *strings.Builder, text string, most int) {
+	for begin := stepIndent + "Remedy: "; text != ""; begin = stepIndent {
+		at := commandToRun.FindStringSubmatchIndex(text)
+		if at == nil {
+			fold(out, begin, stepIndent, text, most)
+			return
+		}
+		fold(out, begin, stepIndent, text[:at[0]]+"run", most)
+		for _, line := range shellCommand.FindAllString(text[at[2]:at[3]], -1) {
+			fold(out, stepIndent+stepIndent, "", strings.TrimSpace(line), 0)
+		}
+		text = text[at[1]:]
+	}
 }
 
 // known returns what the doctor knows without a test. That it cannot be asked, as of an older daemon, is a finding too.
@@ -57,6 +145,9 @@ func known(ctx context.Context, c *api.Client) *overlaydv1.DiagnoseResponse {
 		res = &overlaydv1.DiagnoseResponse{Findings: []*overlaydv1.Finding{{
 			Weight: api.WeightNotice, Check: "doctor", Problem: "the daemon cannot say what is wrong: " + api.Message(err), Remedy: "if it is of an older release, restart it",
 		}}}
+	}
+	for _, f := range res.Findings {
+		f.Problem = diagnosis.Elsewhere(f, cmp.Or(res.Nodes...)) + f.Problem
 	}
 	return res
 }
@@ -72,15 +163,19 @@ func (a *app) printFindings(res *overlaydv1.DiagnoseResponse) error {
 		if a.colors {
 			weight = paint(weight)
 		}
-		fold(&out, fmt.Sprintf("%d. %s on %s: ", i+1, weight, f.Node), stepIndent, f.Problem, a.prose())
-		for _, part := range [][2]string{{"Effect: ", f.Effect}, {"Remedy: ", f.Remedy}} {
-			if part[1] != "" {
-				fold(&out, stepIndent+part[0], stepIndent, part[1], a.prose())
-			}
+		fold(&out, fmt.Sprintf("%d. %s on %s: ", i+1, weight, diagnosis.List(diagnosis.Nodes(f))), stepIndent, f.Problem, a.prose())
+		if f.Effect != "" {
+			fold(&out, stepIndent+"Effect: ", stepIndent, f.Effect, a.prose())
 		}
+		foldRemedy(&out, f.Remedy, a.prose())
 		out.WriteByte('\n')
 	}
-	if len(res.Findings) == 0 {
+	for _, note := range res.Notes {
+		fold(&out, "", "", note, a.prose())
+	}
+	if len(res.Findings) == 0 && len(res.Notes) > 0 {
+		fmt.Fprintf(&out, "The checks without overlayd found no fault on %s.\n", list(res.Nodes))
+	} else if len(res.Findings) == 0 {
 		fmt.Fprintf(&out, "Nothing is wrong on %s.\n", list(res.Nodes))
 	} else {
 		fmt.Fprintf(&out, "Examined: %s.\n", list(res.Nodes))

@@ -30,6 +30,7 @@ the reason means, and the first bytes of that frame.
 
 With --follow it shows single frames until you interrupt it: first the most
 recent ones, then new ones as they are dropped.`,
+		Example: "  overlayctl drops\n  overlayctl drops --network blue --follow",
 		Args: func(cmd *cobra.Command, args []string) error {
 			if cmd.Flags().Changed("tail") && !follow {
 				return errors.New("--tail needs --follow")

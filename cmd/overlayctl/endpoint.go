@@ -179,6 +179,7 @@ func (a *app) endpointListCommand() *cobra.Command {
 		Use:               "ls [NETWORK]",
 		Aliases:           []string{"list", "ps"},
 		Short:             "List the endpoints of a network, or of all networks, on all hosts",
+		Example:           "  overlayctl endpoint ls blue\n  overlayctl endpoint ls --node h2 -o json",
 		Args:              atMost("the name or ID of a network"),
 		ValidArgsFunction: positions(a.completeClusterNetwork()),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -248,6 +249,7 @@ func (a *app) endpointInspectCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:               "inspect NETWORK ENDPOINT",
 		Short:             "Show the details of an endpoint",
+		Example:           "  overlayctl endpoint inspect blue web",
 		Args:              exactly("the name or ID of a network", "that of an endpoint"),
 		ValidArgsFunction: positions(a.completeClusterNetwork(), a.completeEndpoint()),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -300,6 +302,7 @@ func (a *app) endpointRemoveCommand() *cobra.Command {
 		Use:               "rm NETWORK ENDPOINT...",
 		Aliases:           []string{"remove", "delete"},
 		Short:             "Remove endpoints and their interfaces, and free their addresses",
+		Example:           "  overlayctl endpoint rm blue web",
 		Args:              atLeast("the name or ID of a network", "that of an endpoint"),
 		ValidArgsFunction: positions(a.completeClusterNetwork(), a.completeEndpoint()),
 		RunE: func(cmd *cobra.Command, args []string) error {

@@ -1,14 +1,15 @@
 package main
 
 import (
-	"cmp"
 	"fmt"
 	"io"
+	"slices"
 	"strconv"
 	"strings"
 
 	"github.com/spf13/cobra"
 
+	"github.com/overlayd/overlayd/cmd/internal/diagnosis"
 	"github.com/overlayd/overlayd/controlplane/api"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 )
@@ -16,36 +17,34 @@ import (
 func (a *app) explainCommand() *cobra.Command {
 	req := &overlaydv1.ExplainRequest{}
 	cmd := &cobra.Command{
-		Use:   "explain FROM TO [tcp/PORT|udp/PORT]",
-		Short: "Follow a packet from one container to another, and say what becomes of it",
-		Long: `explain follows a packet from the container FROM to the container TO, through
-both hosts, as they are now. Each step says what is decided, and why. If the
-packet is lost, the last step says where, and what mends that. Without a port, it
-is a ping.
+		Use:   "explain FROM TO[:PORT] [PORT[/tcp|/udp]]",
+		Short: "Say whether one container can connect to another, and why not",
+		Long: `explain follows a connection from the container FROM to the container TO and
+back: their routes and firewalls, service addresses, both hosts, the underlay,
+and the server's socket. If it fails, the last step says where, and how to fix
+that. A port is one of TCP unless it ends in /udp. Without a port, it is a ping.
 
-FROM and TO are names of endpoints or of Docker containers, or IP addresses.
-NETWORK/NAME says which one is meant where several have the name. One of them may
-be outside: a host, or an address that no endpoint has. Then the packet takes the
-way out of the network, or comes in by a published port.
+FROM and TO are names of endpoints, Docker containers or services, or IP
+addresses. NETWORK/NAME chooses among several of one name. One of them may be a
+host, or an address outside the cluster. explain then follows the egress or the
+published port, also through Docker's bridge, and says what it could not check.
 
-With --send, FROM sends such a packet: a ping, an empty datagram, or the beginning
-of a connection that is closed again. TO gets it like any other.
+With --send, FROM tries it too: it sends a ping or an empty datagram, or opens a
+connection and closes it again. TO gets that like any other.
 
-explain does not check firewalls inside containers.
-
-Exit codes: 0 if the packet arrives, 1 if it does not or if nobody can say, 2 if
-the command line is wrong.`,
-		Example: `  overlayctl explain web db tcp/5432
-  overlayctl explain blue/web 10.42.0.7`,
+Exit codes: 0 if nothing that was checked stops it, 1 if something does or may,
+2 if the command line is wrong.`,
+		Example: `  overlayctl explain web db:5432
+  overlayctl explain blue/web 10.42.0.7 53/udp
+  overlayctl explain web 198.51.100.7:443 --send`,
 		Args: func(cmd *cobra.Command, args []string) error {
-			if len(args) != 3 {
+			if len(args) < 2 || len(args) > 3 {
 				return exactly("FROM", "TO")(cmd, args)
 			}
-			return packetArgument(req, args[2])
+			return explainArguments(req, args)
 		},
 		ValidArgsFunction: completeNothing(),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			req.From, req.To = args[0], args[1]
+		RunE: func(cmd *cobra.Command, _ []string) error {
 			return request(cmd, a, callTimeout, (*api.Client).Explain, req, func(res *overlaydv1.ExplainResponse) error {
 				err := orData(a, func(res *overlaydv1.ExplainResponse) error { return a.printExplanation(req, res) })(res)
 				if err == nil && res.Outcome != api.OutcomePasses {
@@ -55,20 +54,42 @@ the command line is wrong.`,
 			})
 		},
 	}
-	cmd.Flags().BoolVar(&req.Send, "send", false, "have FROM send such a packet, and say where it was seen")
+	cmd.Flags().BoolVar(&req.Send, "send", false, "have FROM try it, and say where the packet was seen and whether a reply came")
 	a.addOutput(cmd)
 	return cmd
 }
 
-// packetArgument reads a protocol and a port, such as tcp/443.
-func packetArgument(req *overlaydv1.ExplainRequest, text string) error {
-	protocol, number, _ := strings.Cut(text, "/")
-	port, err := strconv.ParseUint(number, 10, 16)
-	switch protocol = strings.ToLower(protocol); {
-	case protocol == "icmp" && number == "":
+// explainArguments reads FROM, TO, and a port that is part of TO or follows it.
+func explainArguments(req *overlaydv1.ExplainRequest, args []string) error {
+	req.From, req.To = args[0], args[1]
+	ports := slices.Clone(args[2:])
+	// A bare IPv6 address has several colons. With a port it is in brackets.
+	if at := strings.LastIndexByte(req.To, ':'); strings.Count(req.To, ":") == 1 || at > 0 && req.To[at-1] == ']' {
+		req.To, ports = req.To[:at], append(ports, req.To[at+1:])
+	}
+	switch req.To = strings.NewReplacer("[", "", "]", "").Replace(req.To); len(ports) {
+	case 0:
 		return nil
-	case protocol != "tcp" && protocol != "udp", err != nil, port == 0:
-		return fmt.Errorf("%q is no protocol with a port: write it as in tcp/443 or udp/53", text)
+	case 1:
+		return packetArgument(req, ports[0])
+	}
+	return fmt.Errorf("there are two ports, %q and %q: leave out one", ports[1], ports[0])
+}
+
+// packetArgument reads 443, 443/tcp, tcp/443 or icmp.
+func packetArgument(req *overlaydv1.ExplainRequest, text string) error {
+	number, protocol, both := strings.Cut(strings.ToLower(text), "/")
+	switch {
+	case number == "icmp" && protocol == "":
+		return nil
+	case !both:
+		protocol = "tcp"
+	case number == "tcp" || number == "udp":
+		number, protocol = protocol, number
+	}
+	port, err := strconv.ParseUint(number, 10, 16)
+	if protocol != "tcp" && protocol != "udp" || err != nil || port == 0 {
+		return fmt.Errorf("%q is no port from 1 to 65535: write it as in 443, 53/udp or tcp/443", text)
 	}
 	req.Protocol, req.Port = protocol, uint32(port)
 	return nil
@@ -92,8 +113,11 @@ func (a *app) printExplanation(req *overlaydv1.ExplainRequest, res *overlaydv1.E
 			}
 		}
 	}
-	end := map[string]string{api.OutcomePasses: "It arrives.", api.OutcomeDrops: "It does not arrive."}[res.Outcome]
-	out.WriteString("\n" + cmp.Or(end, "Nobody can say whether it arrives.") + "\n")
+	out.WriteByte('\n')
+	fold(&out, "", "", diagnosis.Verdict(res, ""), most)
+	if !req.Send && res.Outcome == api.OutcomeUnknown && req.Protocol != "udp" {
+		out.WriteString("From a container, --send finds that out with a real packet.\n")
+	}
 	printSightings(&out, res.Sightings, most)
 	_, err := io.WriteString(a.stdout, out.String())
 	return err

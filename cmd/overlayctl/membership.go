@@ -134,6 +134,7 @@ With --force the node removes its endpoints and leaves even if no manager agrees
 or answers. Then run overlayctl node rm --force on a manager. When the last
 manager leaves, the cluster is lost: that takes --destroy-cluster. So does
 leaving as a manager while too few others can be reached to go on without it.`,
+		Example:           "  overlayctl leave",
 		Args:              exactly(),
 		ValidArgsFunction: completeNothing(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -158,8 +159,9 @@ func (a *app) tokenCommand() *cobra.Command {
 func (a *app) tokenShowCommand() *cobra.Command {
 	var quiet bool
 	cmd := &cobra.Command{
-		Use:   "show [worker|manager]",
-		Short: "Print the commands with which hosts join",
+		Use:     "show [worker|manager]",
+		Short:   "Print the commands with which hosts join",
+		Example: "  overlayctl token show worker --quiet > token",
 		Args: func(_ *cobra.Command, args []string) error {
 			if quiet && len(args) == 0 {
 				return errors.New("token show --quiet needs a role: worker or manager")
@@ -185,8 +187,9 @@ func (a *app) tokenShowCommand() *cobra.Command {
 func (a *app) tokenRotateCommand() *cobra.Command {
 	var quiet bool
 	cmd := &cobra.Command{
-		Use:   "rotate worker|manager",
-		Short: "Replace a join token; the old one stops working",
+		Use:     "rotate worker|manager",
+		Short:   "Replace a join token; the old one stops working",
+		Example: "  overlayctl token rotate worker",
 		Args: func(_ *cobra.Command, args []string) error {
 			return roleArgument("token rotate", args, false)
 		},

@@ -26,6 +26,7 @@ senders, and in brackets those held back because there were too many. FRAGMENTED
 counts IPv4 packets that were fragmented, CUT SMALLER counts TCP superframes cut
 into smaller segments than asked for, and SPLIT counts single TCP segments that
 were split.`,
+		Example: "  overlayctl mtu\n  overlayctl mtu blue",
 		Args: func(cmd *cobra.Command, args []string) error {
 			if len(args) > 1 {
 				return fmt.Errorf("mtu takes the name of one network, or none for all, not %s", plural(uint64(len(args)), "argument"))

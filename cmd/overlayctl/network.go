@@ -161,6 +161,7 @@ func (a *app) networkListCommand() *cobra.Command {
 		Long: `ls lists the networks of this node and all networks of the cluster. FROM shows
 whether a network comes from the cluster or from the configuration file of this
 node. -o wide adds this node's counters, in frames.`,
+		Example:           "  overlayctl network ls\n  overlayctl network ls -o wide --watch",
 		Args:              exactly(),
 		ValidArgsFunction: completeNothing(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -284,6 +285,7 @@ func (a *app) networkInspectCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:               "inspect NETWORK",
 		Short:             "Show the details of a network",
+		Example:           "  overlayctl network inspect blue",
 		Args:              exactly("the name or ID of a network"),
 		ValidArgsFunction: positions(a.completeClusterNetwork()),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -353,6 +355,7 @@ func (a *app) networkRemoveCommand() *cobra.Command {
 		Use:               "rm NETWORK...",
 		Aliases:           []string{"remove", "delete"},
 		Short:             "Remove networks that have no endpoints",
+		Example:           "  overlayctl network rm blue",
 		Args:              atLeast("the name or ID of a network"),
 		ValidArgsFunction: positions(a.completeClusterNetwork()),
 		RunE: func(cmd *cobra.Command, args []string) error {

@@ -40,6 +40,7 @@ func (a *app) nodeListCommand() *cobra.Command {
 		Use:               "ls",
 		Aliases:           []string{"list"},
 		Short:             "List the nodes of the cluster; * marks this one",
+		Example:           "  overlayctl node ls",
 		Args:              exactly(),
 		ValidArgsFunction: completeNothing(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -87,6 +88,7 @@ func (a *app) nodeInspectCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:               "inspect [NODE]",
 		Short:             "Show the details of a node; without a name, of this one",
+		Example:           "  overlayctl node inspect h2",
 		Args:              atMost("the name or ID of a node"),
 		ValidArgsFunction: positions(a.completeNode()),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -158,6 +160,7 @@ func (a *app) nodeUpdateCommand(verb, short, long, sentence string, change *over
 		Use:               verb + " NODE",
 		Short:             short,
 		Long:              long,
+		Example:           "  overlayctl node " + verb + " h2",
 		Args:              exactly("the name or ID of a node"),
 		ValidArgsFunction: positions(a.completeNode()),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -205,6 +208,7 @@ func (a *app) nodeChangeCommand() *cobra.Command {
 Containers keep their interfaces. Change the name on a manager, and the addresses
 on the host itself, after it has the new ones. With --advertise auto, overlayd
 takes the addresses of the host's routes and follows them when they change.`,
+		Example: "  overlayctl node update --advertise 192.0.2.12",
 		Args: func(cmd *cobra.Command, args []string) error {
 			if p.name == "" && len(p.advertise) == 0 {
 				return errors.New("node update needs --name or --advertise")
@@ -245,6 +249,7 @@ working. On a node that is up, run overlayctl leave instead.
 
 rm fails if the node is up, has endpoints or is a manager, unless you give
 --force. It always fails if the cluster would lose its quorum.`,
+		Example:           "  overlayctl node rm h3",
 		Args:              atLeast("the name or ID of a node"),
 		ValidArgsFunction: positions(a.completeNode()),
 		RunE: func(cmd *cobra.Command, args []string) error {

@@ -23,6 +23,7 @@ func (a *app) peersCommand() *cobra.Command {
 If a VTEP has several addresses, they follow in order of preference, with the
 reason why an address is not used. STATE shows a measured loss, and source ports
 that lead into a dead path.`,
+		Example:           "  overlayctl peers\n  overlayctl peers -o wide",
 		Args:              exactly(),
 		ValidArgsFunction: completeNothing(),
 		RunE: func(cmd *cobra.Command, _ []string) error {

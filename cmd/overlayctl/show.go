@@ -17,6 +17,7 @@ func (a *app) fdbCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:               "fdb NETWORK",
 		Short:             "Show the forwarding database of a network: each MAC and its VTEP",
+		Example:           "  overlayctl fdb blue",
 		Args:              exactly("the name of one network"),
 		ValidArgsFunction: positions(a.completeNetwork()),
 		RunE: func(cmd *cobra.Command, args []string) error {

@@ -19,9 +19,10 @@ import (
 
 func (a *app) statusCommand() *cobra.Command {
 	cmd := &cobra.Command{
-		Use:   "status",
-		Short: "Show an overview of this node",
-		Args:  exactly(),
+		Use:     "status",
+		Short:   "Show an overview of this node",
+		Example: "  overlayctl status\n  overlayctl status --watch",
+		Args:    exactly(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return a.ask(cmd.Context(), a.status)
 		},
@@ -197,7 +198,7 @@ func describeFastPath(p *paragraph, features []*overlaydv1.Feature, networks []*
 func describePeers(p *paragraph, peers []*overlaydv1.Peer) {
 	bad, silent := 0, 0
 	for _, peer := range peers {
-		if peer.Problem != "" {
+		if peer.Problem != "" || lossText(peer.Loss) != "" {
 			bad++
 		} else if peer.LastHeard == nil {
 			silent++
@@ -249,9 +250,10 @@ func (p *paragraph) print(w io.Writer, most int) error {
 
 func (a *app) versionCommand() *cobra.Command {
 	cmd := &cobra.Command{
-		Use:   "version",
-		Short: "Show the versions of overlayctl and of the daemon",
-		Args:  exactly(),
+		Use:     "version",
+		Short:   "Show the versions of overlayctl and of the daemon",
+		Example: "  overlayctl version",
+		Args:    exactly(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return a.ask(cmd.Context(), a.version)
 		},

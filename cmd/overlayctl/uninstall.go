@@ -33,6 +33,7 @@ without a package.
 
 It keeps /var/lib/overlayd and /etc/overlayd. If the host is to leave its cluster,
 run overlayctl leave before you stop overlayd.`,
+		Example:           "  overlayctl uninstall",
 		Args:              exactly(),
 		ValidArgsFunction: completeNothing(),
 		RunE: func(cmd *cobra.Command, _ []string) error {

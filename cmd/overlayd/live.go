@@ -1,7 +1,9 @@
 package main
 
 import (
+	"cmp"
 	"context"
+	"fmt"
 	"time"
 
 	"google.golang.org/protobuf/types/known/durationpb"
@@ -9,7 +11,9 @@ import (
 	"github.com/overlayd/overlayd/cmd/internal/convert"
 	"github.com/overlayd/overlayd/controlplane/api"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	"github.com/overlayd/overlayd/dataplane/header"
 	"github.com/overlayd/overlayd/internal/printable"
+	"github.com/overlayd/overlayd/vtep"
 )
 
 var (
@@ -28,12 +32,12 @@ func (n *node) GetLocalView(context.Context, *overlaydv1.GetLocalViewRequest) (*
 }
 
 // GetLive implements api.Live.
-func (n *node) GetLive(ctx context.Context, _ *overlaydv1.GetLiveRequest) (*overlaydv1.GetLiveResponse, error) {
+func (n *node) GetLive(ctx context.Context, req *overlaydv1.GetLiveRequest) (*overlaydv1.GetLiveResponse, error) {
 	out, others := &overlaydv1.GetLiveResponse{}, []*overlaydv1.Figures(nil)
 	if n.member != nil {
 		asked := make(chan []*overlaydv1.Figures, 1)
 		go func() {
-			figures, _ := n.member.cp.Figures(ctx) // the error is that the node is in no cluster, or nobody waits any more
+			figures, _ := n.member.cp.FiguresWithFlows(ctx, req.GetFlows()) // the error is that the node is in no cluster, or nobody waits any more
 			asked <- figures
 		}()
 		out = n.member.serves.Live(ctx)
@@ -41,7 +45,34 @@ func (n *node) GetLive(ctx context.Context, _ *overlaydv1.GetLiveRequest) (*over
 	}
 	out.Node = n.member.name(n.name)
 	out.Figures = append([]*overlaydv1.Figures{n.figures()}, others...)
+	if req.GetFlows() && n.member != nil {
+		out.Figures[0].Flows = n.flows(ctx)
+	}
 	return out, ctx.Err()
+}
+
+// flows returns who talks to whom on this host. A worker that asks must not learn that of encrypted networks.
+func (n *node) flows(ctx context.Context) (out []*overlaydv1.Flow) {
+	const most = 500
+	v, ok := n.member.explains.Host().(*vtep.VTEP)
+	if !ok {
+		return nil
+	}
+	_, worker := n.member.cp.CallingWorker(ctx)
+	names := map[uint8]string{0: "arp", header.ProtoICMP: "icmp", header.ProtoTCP: "tcp", header.ProtoUDP: "udp"}
+	for _, f := range v.Flows() {
+		if len(out) == most || worker && f.Sealed {
+			continue
+		}
+		flow := &overlaydv1.Flow{Network: f.Network, Client: f.Client.String(), Server: f.Server.String(), Reply: f.Reply, Rate: f.Rate, Drops: uint32(f.Drops)}
+		if flow.Port = cmp.Or(names[f.Protocol], fmt.Sprint("protocol ", f.Protocol)); f.Port != 0 {
+			flow.Port = fmt.Sprint(f.Port, "/", flow.Port)
+		}
+		if out = append(out, flow); f.Drops > 0 {
+			flow.DropReason = f.Reason.String()
+		}
+	}
+	return out
 }
 
 // figures says how this host does.

@@ -150,8 +150,9 @@ func serve(ctx context.Context, cfg *config.Config, sys system, log *slog.Logger
 	version := api.BuildVersion()
 	shown := newNode(cfg.Node, version, tun, member)
 	if member != nil {
-		member.cp.SetExaminer(shown.examine)
+		member.cp.SetReporter(shown.reportForPeer)
 		member.cp.SetFigures(shown.figures)
+		member.cp.SetFlows(shown.flows)
 		member.cp.SetCapturer(shown.captureForPeer)
 	}
 	if sys.host != nil {

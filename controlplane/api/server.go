@@ -92,10 +92,12 @@ func (s *Server) handler() http.Handler {
 			mux.Handle(overlaydv1connect.NewAuthorityServiceHandler(authorityService{service, a}, strict...))
 		}
 	} else {
+		var err error = connect.NewError(connect.CodeUnimplemented, errors.New("overlayd has no data directory, which a cluster needs: "+
+			"add `data_dir: /var/lib/overlayd` to its configuration file, or pass --data-dir, and restart it"))
 		if s.apart != nil {
-			err := Errorf(Refused, "", "this host takes no part in its cluster: %w; then restart overlayd", s.apart)
-			strict = append(strict, connect.WithInterceptors(refusing{err}))
+			err = Errorf(Refused, "", "this host takes no part in its cluster: %w; then restart overlayd", s.apart)
 		}
+		strict = append(strict, connect.WithInterceptors(refusing{err}))
 		mux.Handle(overlaydv1connect.NewClusterServiceHandler(overlaydv1connect.UnimplementedClusterServiceHandler{}, strict...))
 		mux.Handle(overlaydv1connect.NewCatalogServiceHandler(overlaydv1connect.UnimplementedCatalogServiceHandler{}, strict...))
 	}

@@ -33,15 +33,14 @@ const nfgenmsgLen = 4
 // memory. netlink.ConntrackDeleteFilters would hold and decode all of the table, once for each family.
 func Delete(stale func(Flow) bool) (deleted int, err error) {
 	var doomed [][]byte
-	err = request(nl.IPCTNL_MSG_CT_GET, unix.NLM_F_DUMP, []byte{unix.AF_UNSPEC, unix.NFNETLINK_V0, 0, 0}).
-		ExecuteIter(unix.NETLINK_NETFILTER, 0, func(message []byte) bool {
-			if f, ok := parse(message); ok && stale(f) {
-				doomed = append(doomed, slices.Clone(message))
-			}
-			return true
-		})
+	err = dump(func(f Flow, message []byte) bool {
+		if stale(f) {
+			doomed = append(doomed, slices.Clone(message))
+		}
+		return true
+	})
 	if err != nil {
-		return 0, fmt.Errorf("dumping the conntrack table: %w", err)
+		return 0, err
 	}
 	for _, message := range doomed {
 		// The message has the entry's zone and ID, so a newer entry with the same tuple stays.
@@ -53,6 +52,50 @@ func Delete(stale func(Flow) bool) (deleted int, err error) {
 		}
 	}
 	return deleted, nil
+}
+
+// Sample returns up to n flows. The table is a hash table, so they are a random sample.
+func Sample(n int) (flows []Flow, err error) {
+	err = dump(func(f Flow, _ []byte) bool { flows = append(flows, f); return len(flows) < n })
+	return flows, err
+}
+
+func dump(each func(f Flow, message []byte) (more bool)) error {
+	err := request(nl.IPCTNL_MSG_CT_GET, unix.NLM_F_DUMP, []byte{unix.AF_UNSPEC, unix.NFNETLINK_V0, 0, 0}).
+		ExecuteIter(unix.NETLINK_NETFILTER, 0, func(message []byte) bool {
+			f, ok := parse(message)
+			return !ok || each(f, message)
+		})
+	if err != nil {
+		return fmt.Errorf("dumping the conntrack table: %w", err)
+	}
+	return nil
+}
+
+// Count is a counter of conntrack, by its attribute in a statistics message (CTA_STATS_*).
+type Count uint16
+
+// The counters of lost packets and entries.
+const (
+	InsertFailed Count = 9
+	Drop         Count = 10
+	EarlyDrop    Count = 11
+)
+
+// Counts adds up the counters of all CPUs. Unlike /proc/net/stat/nf_conntrack, it works on every kernel, but needs CAP_NET_ADMIN.
+func Counts() (map[Count]uint64, error) {
+	const getStatsCPU = 4 // IPCTNL_MSG_CT_GET_STATS_CPU
+	messages, err := request(getStatsCPU, unix.NLM_F_DUMP, make([]byte, nfgenmsgLen)).Execute(unix.NETLINK_NETFILTER, 0)
+	sums := map[Count]uint64{}
+	for _, m := range messages {
+		attributes, _ := netlink.UnmarshalAttributes(m[min(nfgenmsgLen, len(m)):])
+		for _, a := range attributes {
+			if len(a.Data) == 4 {
+				sums[Count(a.Type)] += uint64(binary.BigEndian.Uint32(a.Data))
+			}
+		}
+	}
+	return sums, err
 }
 
 func request(kind, flags int, data []byte) *nl.NetlinkRequest {

@@ -35,6 +35,9 @@ type Device struct {
 	Index int
 	// Elsewhere is true if the device is in another namespace than its socket.
 	Elsewhere bool
+	// Namespace is the ID that the namespace of such a device has here.
+	Namespace int
+	MTU       int
 	// Up is true if the device is up. Only then does it have a socket, but it reserves its VNI either way.
 	Up     bool
 	Port   uint16

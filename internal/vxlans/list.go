@@ -187,6 +187,7 @@ func links(c *netlink.Conn, namespace int32) ([]link, error) {
 	}
 	found := make([]link, len(answer))
 	for i, m := range answer {
+		found[i].Namespace = max(0, int(namespace))
 		if err := found[i].decode(m); err != nil {
 			return nil, err
 		}
@@ -206,6 +207,8 @@ func (l *link) decode(m netlink.Message) error {
 		switch d.Type() {
 		case unix.IFLA_IFNAME:
 			l.Name = d.String()
+		case unix.IFLA_MTU:
+			l.MTU = int(d.Uint32())
 		case unix.IFLA_IFALIAS:
 			l.alias = d.String()
 		case unix.IFLA_LINK_NETNSID:

@@ -134,7 +134,7 @@ func (h *Host) Run(ctx context.Context, moved <-chan struct{}) error {
 			h.cfg.Log.Warn("cannot watch nftables; overlayd will not restore rules that something else removes", "error", err)
 		}
 	})
-	helpers.Go(func() { loop.Run(ctx, nil, func() time.Duration { h.findTwins(ctx); return monitorEvery }) })
+	helpers.Go(func() { loop.Run(ctx, nil, func() time.Duration { h.FindDuplicates(ctx); return monitorEvery }) })
 	loop.Run(ctx, moved, func() time.Duration {
 		if h.health.Text(cannotClamp, "") != "" { // a firewall that was starting may have interfered
 			h.clamp()

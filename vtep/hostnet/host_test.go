@@ -132,7 +132,7 @@ func TestNarrowWayOut(t *testing.T) {
 	}
 }
 
-// VXLAN takes no entries of the table of connections, in neither direction, and whatever else has its port does.
+// VXLAN takes no entries of the conntrack table, in neither direction, and whatever else has its port does.
 func TestUntracked(t *testing.T) {
 	if !linktest.Alone(t) {
 		return
@@ -295,7 +295,7 @@ func TestTwins(t *testing.T) {
 		return []netip.Addr{netip.MustParseAddr("2001:db8::1"), netip.MustParseAddr("192.0.2.1")}
 	}})
 	told := func() string {
-		h.findTwins(t.Context())
+		h.FindDuplicates(t.Context())
 		return h.take(&counts{})[shared].String()
 	}
 	if f := told(); strings.Contains(f, "another machine") {

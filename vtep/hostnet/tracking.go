@@ -7,6 +7,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/overlayd/overlayd/internal/ctflow"
 )
 
 // Tracking is the state of the conntrack table in the host's namespace.
@@ -71,6 +73,10 @@ func (c *counts) losses() map[string]uint64 {
 func ReadTracking() Tracking {
 	entries, limit := number(readText(entriesFile)), number(readText(limitFile))
 	sums := parseCounts(readText(countsFile))
+	if len(sums) == 0 && limit > 0 { // a kernel without CONFIG_NF_CONNTRACK_PROCFS
+		counts, _ := ctflow.Counts()
+		sums = map[string]uint64{"insert_failed": counts[ctflow.InsertFailed], "drop": counts[ctflow.Drop], "early_drop": counts[ctflow.EarlyDrop]}
+	}
 	collided := sums["insert_failed"] // which the kernel counts as a drop too
 	return Tracking{Entries: entries, Limit: limit, Dropped: sums["drop"] - min(sums["drop"], collided), Evicted: sums["early_drop"], Collided: collided}
 }
@@ -125,7 +131,7 @@ func (h *Host) problems(now *counts) map[string]Finding {
 	more := fmt.Sprintf("raise the limit: sysctl -w net.netfilter.nf_conntrack_max=%d", 2*t.Limit)
 	if t.Limit > 0 && t.Entries*100 >= t.Limit*fullPercent {
 		out[full] = Finding{
-			Problem: fmt.Sprintf("the table of connections is %d %% full, with %d of %d entries", t.Entries*100/t.Limit, t.Entries, t.Limit),
+			Problem: fmt.Sprintf("the conntrack table is %d %% full, with %d of %d entries", t.Entries*100/t.Limit, t.Entries, t.Limit),
 			Effect:  "new connections through this host fail when it is full", Remedy: more,
 		}
 	}
@@ -148,9 +154,9 @@ func (h *Host) problems(now *counts) map[string]Finding {
 		f := Finding{Lost: true}
 		switch kind {
 		case dropped:
-			f.Problem, f.Remedy = fmt.Sprintf("the table of connections was full, and %d packets of new ones were dropped", l.packets), more
+			f.Problem, f.Remedy = fmt.Sprintf("the conntrack table was full, and %d packets of new ones were dropped", l.packets), more
 		case evicted:
-			f.Problem, f.Remedy = fmt.Sprintf("the table of connections was full, and %d that had no answer yet were forgotten", l.packets), more
+			f.Problem, f.Remedy = fmt.Sprintf("the conntrack table was full, and %d that had no answer yet were forgotten", l.packets), more
 		case collided:
 			f.Problem = fmt.Sprintf("%d packets were dropped because two connections got the same port at the same time", l.packets)
 			if rules := predictable(); len(rules) > 0 {

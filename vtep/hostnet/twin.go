@@ -27,9 +27,9 @@ type twin struct {
 	device  string // of this host
 }
 
-// findTwins sends an ARP probe for each underlay address of this host (RFC 5227, 2.1.1). A probe changes no neighbour
+// FindDuplicates sends an ARP probe for each underlay address of this host (RFC 5227, 2.1.1). A probe changes no neighbour
 // tables. For IPv6 the kernel detects duplicate addresses itself.
-func (h *Host) findTwins(ctx context.Context) {
+func (h *Host) FindDuplicates(ctx context.Context) {
 	var found []twin
 	for _, a := range h.cfg.Addresses() {
 		t, err := findTwin(ctx, a)

@@ -14,9 +14,10 @@ import (
 
 func newCommand() *cobra.Command {
 	return &cobra.Command{
-		Use:   "new FOLDER",
-		Short: "Write a working lesson into a new folder, as a start for your own",
-		Args:  cobra.ExactArgs(1),
+		Use:     "new FOLDER",
+		Short:   "Write a working lesson into a new folder, as a start for your own",
+		Example: "  overlayctl learn new my-lesson",
+		Args:    cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			dir := filepath.Clean(args[0])
 			switch err := lesson.Template().Copy(dir); {

@@ -29,6 +29,7 @@ the checks fail at first, pass after the solution, and fail after each wrong
 solution. It also proves that the lesson can be resumed. Every trial gets a new
 lab. Your progress stays as it is. The exit code is 1 if a trial failed.`,
 		ValidArgsFunction: completeLesson,
+		Example:           "  overlayctl learn test ./my-lesson",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if jobs < 1 {
 				return fmt.Errorf("--jobs %d: give 1 or more", jobs)

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/overlayd/overlayd/cmd/internal/catalog"
 	"github.com/overlayd/overlayd/controlplane/api"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
 	"github.com/overlayd/overlayd/controlplane/state"
@@ -87,4 +88,23 @@ func containersNamed(t *state.Replica, n *statev1.Network, name string) []*state
 // InVTEP returns the names by which the VTEP of this host knows an endpoint and its network. It is false if the endpoint is not attached here.
 func (s *Service) InVTEP(e *statev1.Endpoint) (network, id string, ok bool) {
 	return s.agent.InVTEP(e)
+}
+
+// FindServices returns the services whose name, alias or address is a text, by the IDs of their networks. The text may name the
+// network as in Find.
+func (s *Service) FindServices(text string) map[string]catalog.Service {
+	t, out := s.cp.Tables(), map[string]catalog.Service{}
+	for _, n := range t.Networks() {
+		name := text
+		for _, network := range []string{n.Name, n.Docker.GetName()} {
+			name = strings.TrimSuffix(strings.TrimPrefix(name, network+"/"), "."+network)
+		}
+		if ip, err := netip.ParseAddr(name); err == nil {
+			name = t.EndpointByIP(n.Id, ip.Unmap()).GetService().GetName()
+		}
+		if all := s.agent.Catalog.Named(n, strings.ToLower(name)); len(all) > 0 && !n.Ingress && t.EndpointByName(n.Id, name) == nil {
+			out[n.Id] = all[0]
+		}
+	}
+	return out
 }

@@ -5,6 +5,7 @@ import (
 	"crypto/sha256"
 	"encoding/hex"
 	"encoding/json"
+	"fmt"
 	"maps"
 	"slices"
 	"time"
@@ -92,30 +93,32 @@ type mtu struct {
 }
 
 type path struct {
-	To      string  `json:"to"` // ID of the host
-	State   string  `json:"state"`
-	Device  uint32  `json:"device"` // bytes that the device or route carries
-	MTU     uint32  `json:"mtu"`    // bytes that reach the other host
-	RTT     float64 `json:"rtt"`    // milliseconds; 0 = not known
-	Probes  uint32  `json:"probes"` // of the last minute
-	Lost    uint32  `json:"lost"`
-	Sent    uint64  `json:"sent"` // bytes of inner frames
-	Problem string  `json:"problem"`
+	To      string   `json:"to"` // ID of the host
+	State   string   `json:"state"`
+	Device  uint32   `json:"device"` // bytes that the device or route carries
+	MTU     uint32   `json:"mtu"`    // bytes that reach the other host
+	RTT     float64  `json:"rtt"`    // milliseconds; 0 = not known
+	Loss    *float64 `json:"loss"`   // ratio; nil = not known
+	Lossy   bool     `json:"lossy"`
+	Dead    string   `json:"dead"` // source ports, such as "15 of 32"; "" = none
+	Sent    uint64   `json:"sent"` // bytes of inner frames
+	Problem string   `json:"problem"`
 }
 
 type finding struct {
-	Weight  string `json:"weight"`
-	Host    string `json:"host"` // name
-	Problem string `json:"problem"`
-	Effect  string `json:"effect"`
-	Remedy  string `json:"remedy"`
+	Weight  string   `json:"weight"`
+	Host    string   `json:"host"`  // Hosts as text
+	Hosts   []string `json:"hosts"` // names
+	CutOff  bool     `json:"cutOff"`
+	Problem string   `json:"problem"`
+	Effect  string   `json:"effect"`
+	Remedy  string   `json:"remedy"`
 }
 
 // explanation says what becomes of a packet.
 type explanation struct {
 	Outcome string `json:"outcome"`
-	From    string `json:"from"`
-	To      string `json:"to"`
+	Verdict string `json:"verdict"`
 	Steps   []step `json:"steps"`
 }
 
@@ -213,9 +216,18 @@ func count(f *overlaydv1.Figures, byAddress map[string]string) figures {
 		if !known {
 			continue // it has left the cluster
 		}
-		out.Paths = append(out.Paths, path{
-			To: to, State: p.State, Device: p.UnderlayMtu, MTU: p.PathMtu, RTT: p.Rtt.AsDuration().Seconds() * 1000, Probes: p.Probes, Lost: p.Lost, Sent: p.BytesOut, Problem: p.Problem,
-		})
+		one := path{
+			To: to, State: p.State, Device: p.UnderlayMtu, MTU: p.PathMtu, RTT: p.Rtt.AsDuration().Seconds() * 1000, Sent: p.BytesOut, Problem: p.Problem,
+		}
+		if l := p.Loss; l != nil {
+			one.Loss, one.Lossy = &l.Ratio, l.Lossy
+		} else if p.Probes > 0 { // an idle path, or an older release
+			one.Loss, one.Lossy = new(float64(p.Lost)/float64(p.Probes)), p.Lost > 1 && p.Lost*50 >= p.Probes
+		}
+		if p.Loss.GetDeadSourcePorts() > 0 {
+			one.Dead = fmt.Sprintf("%d of %d", p.Loss.DeadSourcePorts, p.Loss.SourcePorts)
+		}
+		out.Paths = append(out.Paths, one)
 	}
 	return out
 }

@@ -19,6 +19,7 @@ import (
 
 	"connectrpc.com/connect"
 
+	"github.com/overlayd/overlayd/cmd/internal/diagnosis"
 	"github.com/overlayd/overlayd/controlplane/api"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1/overlaydv1connect"
@@ -56,6 +57,7 @@ type Server struct {
 	prefix   string // of all paths: the token
 	files    http.Handler
 	live     kept[*picture]
+	traffic  kept[*traffic]
 	findings kept[[]finding]
 }
 
@@ -123,6 +125,9 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		case "findings":
 			f, err := s.findings.get(r.Context(), findingsFor, s.diagnose)
 			answer(w, f, err)
+		case "traffic":
+			t, err := s.traffic.get(r.Context(), liveFor, s.sample)
+			answer(w, t, err)
 		case "explain":
 			e, err := s.explain(r.Context(), r.URL.Query())
 			answer(w, e, err)
@@ -174,7 +179,9 @@ func (s *Server) diagnose(ctx context.Context) ([]finding, error) {
 	}
 	out := []finding{}
 	for _, f := range res.Findings {
-		out = append(out, finding{Weight: f.Weight, Host: f.Node, Problem: f.Problem, Effect: f.Effect, Remedy: f.Remedy})
+		out = append(out, finding{
+			Weight: f.Weight, Host: diagnosis.List(diagnosis.Nodes(f)), Hosts: diagnosis.Nodes(f), CutOff: f.CutOff, Problem: f.Problem, Effect: f.Effect, Remedy: f.Remedy,
+		})
 	}
 	return out, nil
 }
@@ -195,7 +202,7 @@ func (s *Server) explain(ctx context.Context, q url.Values) (*explanation, error
 	if err != nil {
 		return nil, err
 	}
-	out := &explanation{Outcome: res.Outcome, From: res.From, To: res.To, Steps: []step{}}
+	out := &explanation{Outcome: res.Outcome, Verdict: diagnosis.Verdict(res, " at "+res.To), Steps: []step{}}
 	for _, x := range res.Steps {
 		out.Steps = append(out.Steps, step{Host: x.Node, Place: x.Place, Outcome: x.Outcome, Decision: x.Decision, Reason: x.Reason, Remedy: x.Remedy})
 	}

@@ -1,8 +1,6 @@
-// Package doctor judges what the parts of the daemon know of this host, and says what is wrong, what that does to whom, and what mends
-// it. It looks at nothing itself: a check of the host's network belongs into vtep/hostnet, one of paths into vtep/pathmtu, one of the
-// cluster into controlplane, and what they find into a Host.
+// Package doctor turns what the daemon knows of this host into a report: findings about the host, and symptoms between it and
+// its peers. Package diagnosis merges reports by cause.
 //
-// A Finding is first of all what others follow from: where a peer cannot be reached because its node is down, only that is said.
-//
-// Functions are pure and start no goroutines. The package must not import other packages of cmd.
+// Checks of the host's network belong in vtep/hostnet and cmd/internal/hostcheck, those of paths in vtep/pathmtu, and those of
+// the cluster in controlplane. Only Host.Local and Host.Neighbor ask the kernel. There are no goroutines.
 package doctor

@@ -2,11 +2,11 @@ package doctor
 
 import (
 	"net/netip"
-	"slices"
-	"strings"
 	"time"
 
-	"github.com/overlayd/overlayd/controlplane/api"
+	"github.com/overlayd/overlayd/cmd/internal/diagnosis"
+	"github.com/overlayd/overlayd/cmd/internal/hostcheck"
+	"github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 	"github.com/overlayd/overlayd/vtep"
 	"github.com/overlayd/overlayd/vtep/hostnet"
@@ -26,6 +26,10 @@ type Host struct {
 	// Neighbor reports whether an address is reached without a router.
 	Neighbor func(netip.Addr) bool
 	Now      time.Time
+	Name     string    // of this host
+	Tested   time.Time // when the test of the paths began; zero = there was none
+	// Local looks for causes in this host's own network; nil = it does not.
+	Local *hostcheck.Local
 }
 
 // Node is another node of the cluster.
@@ -33,7 +37,11 @@ type Node struct {
 	Name        string
 	Alive, Down bool // whether its gossip is heard; neither if that is not known yet
 	// OtherPort is the VXLAN port with which it joined, if this host joined with another one.
-	OtherPort uint16
+	OtherPort               uint16
+	ControlPort, GossipPort uint16
+	// Needed says that one of both nodes is a manager, or that they share an encrypted network. They then use the control port.
+	Needed  bool
+	Contact hostcheck.Contact
 }
 
 // findings gathers them, the causes before what follows from them.
@@ -46,30 +54,24 @@ func (f *findings) add(weight, check, problem, effect, remedy string) {
 // about says which network the last one is about.
 func (f findings) about(network string) { f[len(f)-1].Network = network }
 
-// Examine returns what is not as it should be, the gravest first.
-func Examine(h *Host) []*overlaydv1.Finding {
+// Examine returns what is wrong as far as this host alone can tell, the gravest first.
+func Examine(h *Host) []*overlaydv1.Finding { return diagnosis.Merge(Observe(h)) }
+
+// Observe returns the findings about this host, and the symptoms between it and its peers.
+func Observe(h *Host) *peerv1.Report {
 	var f findings
-	causes := []string{"node_copied", "not_forwarding"}
-	isCause := func(x *overlaydv1.Finding) bool { return slices.Contains(causes, x.Check) }
-	for _, x := range h.Cluster {
-		if isCause(x) {
-			f = append(f, x)
-		}
-	}
 	h.net(&f)
-	h.reach(&f)
-	h.tests(&f)
-	for _, x := range h.Cluster {
-		if !isCause(x) {
-			f = append(f, x)
-		}
-	}
+	f = append(f, h.Cluster...)
 	h.networks(&f)
 	h.drops(&f)
-	h.sizes(&f)
 	h.features(&f)
-	api.SortFindings(f)
-	return f
+	r := &peerv1.Report{Node: h.Name, Findings: f, Tested: !h.Tested.IsZero()}
+	for _, l := range h.links() {
+		l.reach()
+		l.quality()
+		r.Symptoms = append(r.Symptoms, l.symptoms...)
+	}
+	return r
 }
 
 // label is how a peer is called: by its node and its address.
@@ -78,13 +80,4 @@ func (h *Host) label(peer netip.Addr) string {
 		return n.Name + " (" + peer.String() + ")"
 	}
 	return peer.String()
-}
-
-// list joins names, and does not name all of many.
-func list(names []string) string {
-	const most = 5
-	if more := len(names) - most; more > 0 {
-		return strings.Join(names[:most], ", ") + " and others"
-	}
-	return strings.Join(names, ", ")
 }

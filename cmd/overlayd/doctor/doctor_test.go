@@ -37,7 +37,7 @@ func healthy() *Host {
 			Networks: []string{"blue"}, Candidates: at, Tests: tests,
 		}},
 		Drops:    []vtep.DropCount{{Network: "blue", Reason: forward.DestinationLocal, Count: 9, Last: now}, {Reason: forward.VNIUnknown, Count: 9, Last: now.Add(-time.Hour)}},
-		Net:      hostnet.Status{Bridges: []hostnet.Bridge{{Device: "docker0", MTU: 1500, Uplink: "eth0", UplinkMTU: 1500}}},
+		Net:      hostnet.Status{Tracking: hostnet.Tracking{Predictable: []string{"ip nat POSTROUTING"}}, Bridges: []hostnet.Bridge{{Device: "docker0", MTU: 1500, Uplink: "eth0", UplinkMTU: 1500}}},
 		Nodes:    map[netip.Addr]Node{peer: {Name: "h2", Alive: true}},
 		Neighbor: func(a netip.Addr) bool { return a == peer },
 		Now:      now,
@@ -58,7 +58,7 @@ func TestExamine(t *testing.T) {
 		words  string
 	}{
 		"bridge_wide":    {func(h *Host) { h.Net.Bridges[0].UplinkMTU = 1450 }, api.WeightRisk, "--clamp-mss docker0"},
-		"masquerade":     {func(h *Host) { h.Net.Tracking.Predictable = []string{"ip nat POSTROUTING"} }, api.WeightNotice, "ip nat POSTROUTING"},
+		"masquerade":     {func(h *Host) { h.Net.Tracking.Predictable = []string{"ip own out"} }, api.WeightNotice, "ip own out"},
 		"conntrack_full": {func(h *Host) { h.Net.Findings = []hostnet.Finding{{Check: "conntrack_full", Problem: "full"}} }, api.WeightRisk, "full"},
 		"checksum":       {func(h *Host) { h.Net.Findings = []hostnet.Finding{{Check: "checksum", Lost: true, Problem: "sums"}} }, api.WeightLoss, "sums"},
 		"rp_filter": {func(h *Host) {

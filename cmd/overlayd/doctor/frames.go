@@ -2,6 +2,7 @@ package doctor
 
 import (
 	"fmt"
+	"net/netip"
 	"slices"
 	"strings"
 	"time"
@@ -9,6 +10,7 @@ import (
 	"github.com/overlayd/overlayd/controlplane/api"
 	"github.com/overlayd/overlayd/dataplane/forward"
 	"github.com/overlayd/overlayd/dataplane/mtu"
+	"github.com/overlayd/overlayd/vtep"
 )
 
 // networks tells of networks that are not as stated.
@@ -54,7 +56,7 @@ func (h *Host) drops(f *findings) {
 	}
 	for _, d := range h.Drops {
 		weight := weights[d.Reason]
-		if weight == "" || h.Now.Sub(d.Last) > dropsLast {
+		if weight == "" || h.Now.Sub(d.Last) > dropsLast || h.converging(d) {
 			continue
 		}
 		from := ""
@@ -78,6 +80,33 @@ func (h *Host) drops(f *findings) {
 		f.add(weight, d.Reason.String(), problem+": "+what, "", remedy)
 		f.about(d.Network)
 	}
+}
+
+// converging reports whether drops are those of a network or a node that other hosts have heard of a moment earlier. Such
+// drops come from nodes of the cluster, and do not go on.
+func (h *Host) converging(d vtep.DropCount) bool {
+	if d.Reason != forward.VNIUnknown && d.Reason != forward.VTEPUnknown || len(h.Nodes) == 0 {
+		return false
+	}
+	const lasting, flood = 10, 200 // seconds with drops; samples
+	nodes, seconds, samples := map[netip.Addr]bool{}, map[int64]bool{}, 0
+	for a := range h.Nodes {
+		nodes[a] = true
+	}
+	for _, p := range h.Paths {
+		for _, c := range p.Candidates {
+			nodes[c.Remote] = nodes[p.Peer]
+		}
+	}
+	for _, s := range h.Samples {
+		if s.Reason != d.Reason || s.Network != d.Network || h.Now.Sub(s.Time) > dropsLast {
+			continue
+		} else if !nodes[s.Peer] {
+			return false
+		}
+		seconds[s.Time.Unix()], samples = true, samples+1
+	}
+	return h.Now.Sub(d.Last) > 2*time.Second || len(seconds) < lasting && samples < flood
 }
 
 // features tells of what is on and does not work everywhere.

@@ -2,7 +2,10 @@ package doctor
 
 import (
 	"fmt"
+	"slices"
+	"strings"
 
+	"github.com/overlayd/overlayd/cmd/internal/diagnosis"
 	"github.com/overlayd/overlayd/controlplane/api"
 	"github.com/overlayd/overlayd/internal/printable"
 )
@@ -15,19 +18,27 @@ func (h *Host) net(f *findings) {
 			weight = api.WeightLoss
 		}
 		f.add(weight, x.Check, x.Problem, x.Effect, x.Remedy)
+		h.Local.Detail((*f)[len(*f)-1])
 	}
 	for _, b := range h.Net.Bridges {
 		if !b.Clamped && b.Uplink != "" && b.MTU > b.UplinkMTU {
 			f.add(api.WeightRisk, "bridge_wide",
-				fmt.Sprintf("the bridge %s carries packets of %d bytes, and the way out by %s only %d", b.Device, b.MTU, b.Uplink, b.UplinkMTU),
+				fmt.Sprintf("the bridge %s carries packets of %d bytes, and the uplink %s only %d", b.Device, b.MTU, b.Uplink, b.UplinkMTU),
 				"connections of containers on that bridge can hang",
-				fmt.Sprintf("start overlayd with `--clamp-mss %s`, or state clamp_mss: [%s] in its configuration", printable.Shell(b.Device), b.Device))
+				fmt.Sprintf("start overlayd with `--clamp-mss %s`, or set clamp_mss: [%s] in its configuration", printable.Shell(b.Device), b.Device))
 		}
 	}
-	if rules := h.Net.Tracking.Predictable; len(rules) > 0 {
+	if rules := slices.DeleteFunc(slices.Clone(h.Net.Tracking.Predictable), isDefault); len(rules) > 0 {
 		f.add(api.WeightNotice, "masquerade",
-			"masquerade rules without random ports: "+list(rules),
+			"masquerade rules without random ports: "+diagnosis.List(rules),
 			"of many connections that containers open at once to one server, some lose their first packet",
 			"add --random-fully to these rules")
 	}
+}
+
+// isDefault reports whether a chain is one in which Docker, Podman, CNI plugins or firewalld masquerade. Nearly every host has
+// such rules, so they are reported only when connections collide.
+func isDefault(chain string) bool {
+	words := strings.Fields(chain) // family, table, chain
+	return len(words) > 1 && slices.Contains([]string{"nat", "docker-bridges", "netavark", "cni_plugins_masquerade", "cni_hostport", "firewalld"}, words[1])
 }

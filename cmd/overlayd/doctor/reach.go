@@ -3,12 +3,16 @@ package doctor
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"net/netip"
 	"slices"
 	"strings"
 
+	"github.com/overlayd/overlayd/cmd/internal/diagnosis"
+	"github.com/overlayd/overlayd/cmd/internal/hostcheck"
 	"github.com/overlayd/overlayd/controlplane/api"
-	"github.com/overlayd/overlayd/dataplane/probe"
+	"github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1"
+	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 	"github.com/overlayd/overlayd/vtep"
 	"github.com/overlayd/overlayd/vtep/pathmtu"
 )
@@ -25,135 +29,145 @@ func allAre(all []vtep.CandidateStatus, state pathmtu.State) bool {
 	return len(all) > 0 && !slices.ContainsFunc(all, func(c vtep.CandidateStatus) bool { return c.State != state.String() })
 }
 
-// reach tells of peers to or from which nothing comes. Those of which the same is to be said are named together.
-func (h *Host) reach(f *findings) {
-	type kind struct{ weight, check, problem, effect, remedy string }
-	peers := map[kind][]string{}
-	var order []kind
-	note := func(peer netip.Addr, k kind) {
-		if peers[k] == nil {
-			order = append(order, k)
-		}
-		peers[k] = append(peers[k], h.label(peer))
-	}
-	known := map[netip.Addr]*vtep.PeerStatus{} // the paths have nodes too with which this host shares no network
-	for i := range h.Peers {
-		known[h.Peers[i].Address] = &h.Peers[i]
-	}
-	for i := range h.Paths {
-		p := &h.Paths[i]
-		s := known[p.Peer]
-		if s == nil {
-			s = new(vtep.PeerStatus)
-		}
-		if s.Filtered {
-			problem, remedy, _ := strings.Cut(s.Problem, ": ")
-			note(p.Peer, kind{api.WeightLoss, "rp_filter", problem, cutOff, remedy})
-			continue
-		}
-		// Whoever has never been heard may be closed off from the start.
-		never := s.Heard.IsZero() && p.Settled && allAre(p.Candidates, pathmtu.StateUnanswered)
-		problem := cmp.Or(s.Problem, Silence(p.Candidates))
-		switch node, inCluster := h.Nodes[p.Peer]; {
-		case node.Down: // that is said of the cluster
-		case node.Alive && (never || Silence(p.Candidates) != "") && node.OtherPort != 0 && node.OtherPort != h.VTEP.Port:
-			note(p.Peer, kind{
-				api.WeightLoss, "vxlan_port", fmt.Sprintf("nothing comes from there: the node joined with UDP port %d for VXLAN, and this host uses %d", node.OtherPort, h.VTEP.Port), cutOff,
-				"set underlay.port to the cluster's port on the host that differs, and restart overlayd there",
-			})
-		case node.Alive && (never || Silence(p.Candidates) != ""):
-			note(p.Peer, kind{
-				api.WeightLoss, "vxlan_port", fmt.Sprintf("UDP port %d is closed: nothing comes from there, though the node answers on other ports", h.VTEP.Port), cutOff,
-				fmt.Sprintf("open UDP port %d between the hosts, for any source port, in their firewalls and in the security groups of a cloud; where a network keeps it for itself, state another underlay.port on all hosts", h.VTEP.Port),
-			})
-		case problem != "":
-			note(p.Peer, kind{api.WeightLoss, "peer", problem, cutOff, "see `overlayctl peers`"})
-		case !inCluster && s.Heard.IsZero() && p.Sent > 0:
-			note(p.Peer, kind{
-				api.WeightRisk, "peer_silent", "packets were sent there, and nothing has ever come back", "stations behind it may not be reached",
-				fmt.Sprintf("see whether it runs, whether it has this host among its peers, and whether UDP port %d is open between them", h.VTEP.Port),
-			})
-		}
-	}
-	for _, k := range order {
-		f.add(k.weight, k.check, list(peers[k])+": "+k.problem, k.effect, k.remedy)
-	}
-	for i := range h.Paths {
-		h.detour(f, &h.Paths[i])
-	}
+// link is what this host knows of one peer. Each of its parts may be zero.
+type link struct {
+	host     *Host
+	address  netip.Addr
+	node     Node
+	path     vtep.PathStatus
+	peer     vtep.PeerStatus
+	symptoms []*peerv1.Symptom
 }
 
-// cutOff is what it does that nothing comes from a peer.
-const cutOff = "containers on this host and there do not reach each other"
+func (h *Host) links() []*link {
+	all := map[netip.Addr]*link{}
+	of := func(a netip.Addr) *link {
+		all[a] = cmp.Or(all[a], &link{host: h, address: a})
+		return all[a]
+	}
+	for a, n := range h.Nodes {
+		of(a).node = n
+	}
+	for _, p := range h.Paths {
+		of(p.Peer).path = p
+	}
+	for _, p := range h.Peers {
+		of(p.Address).peer = p
+	}
+	return slices.SortedFunc(maps.Values(all), func(a, b *link) int { return a.address.Compare(b.address) })
+}
 
-// detour tells of a peer on the same subnet that is reached by way of a router.
-func (h *Host) detour(f *findings, p *vtep.PathStatus) {
-	if h.Neighbor == nil || p.Problem != "" || !p.Remote.IsValid() || h.Neighbor(p.Remote) {
+func (l *link) add(kind, weight, check, problem, effect, remedy string) {
+	l.symptoms = append(l.symptoms, &peerv1.Symptom{
+		Kind: kind, Peer: cmp.Or(l.node.Name, l.address.String()), Address: l.address.String(), Heard: l.path.Heard.After(l.host.Tested),
+		Finding: &overlaydv1.Finding{Weight: weight, Check: check, Problem: problem, Effect: effect, Remedy: remedy},
+	})
+}
+
+func (l *link) has(state pathmtu.State) bool {
+	return slices.ContainsFunc(l.path.Candidates, func(c vtep.CandidateStatus) bool { return c.State == state.String() })
+}
+
+// silent reports whether probes get no answer although they should. A peer that sends frames but no probes has them turned off.
+func (l *link) silent() bool {
+	probes := !l.path.Heard.IsZero() || l.node.Name != "" && l.peer.Heard.IsZero()
+	return !l.has(pathmtu.StateReachable) &&
+		(l.has(pathmtu.StateLost) || l.has(pathmtu.StateUnanswered) && l.path.Settled && probes)
+}
+
+func (l *link) ends() hostcheck.Ends {
+	return hostcheck.Ends{Local: l.path.Local, Remote: cmp.Or(l.path.Remote, l.address), Device: l.path.Device}
+}
+
+const cutOff = "its containers and those of {peers} do not reach each other"
+
+// reach finds out why a peer does not answer.
+func (l *link) reach() {
+	n, port := l.node, l.host.VTEP.Port
+	noRoute := allAre(l.path.Candidates, pathmtu.StateNoRoute)
+	dark := l.silent() || noRoute || n.Down && !l.has(pathmtu.StateReachable)
+	alive := n.Contact == hostcheck.Answers || n.Contact == hostcheck.NotContacted && n.Alive
+	if l.local(dark, alive) {
 		return
 	}
-	for _, c := range p.Candidates {
-		if c.Chosen || c.State != pathmtu.StateLost.String() && c.State != pathmtu.StateUnanswered.String() || !h.Neighbor(c.Remote) {
-			continue
+	switch problem := cmp.Or(l.peer.Problem, Silence(l.path.Candidates)); {
+	case dark && n.Contact == hostcheck.Refuses:
+		l.add(diagnosis.Stopped, api.WeightLoss, "node_down", fmt.Sprintf("overlayd does not run: the host refuses TCP port %d, and path probes get no answer", n.ControlPort),
+			daemonDown, "run `systemctl start overlayd` there; if it runs already, `overlayctl doctor` there looks for a rule that rejects its ports")
+	case dark && n.Contact == hostcheck.Hangs:
+		l.add(diagnosis.Stopped, api.WeightLoss, "node_down", fmt.Sprintf("overlayd hangs: TCP port %d is open, but requests and path probes get no answer", n.ControlPort),
+			daemonDown, "read its log and check the load of the host, then run `systemctl restart overlayd` there")
+	case dark && n.Contact == hostcheck.Pings:
+		l.add(diagnosis.Filtered, api.WeightLoss, "node_down", "ping works between it and {peers}, but a firewall closes overlayd's ports", cutOff,
+			fmt.Sprintf("open UDP port %d, TCP port %d, and port %d for both; `overlayctl doctor` on a host names the rule if it is there", port, n.ControlPort, n.GossipPort))
+	case dark && n.Contact == hostcheck.Silent:
+		l.add(diagnosis.Unreachable, api.WeightLoss, "node_down", "{down}: neither ping nor overlayd's ports get an answer", cutOff,
+			"check that the host is up and connected, and run `overlayctl doctor` on it; `overlayctl node rm` removes a node that is gone")
+	case l.silent() && alive && n.OtherPort != 0 && n.OtherPort != port:
+		l.add(diagnosis.OtherPort, api.WeightLoss, "vxlan_port", fmt.Sprintf("it and {peers} use different UDP ports for VXLAN: %d and %d", min(port, n.OtherPort), max(port, n.OtherPort)), cutOff,
+			"set underlay.port to the cluster's port on the host that differs, and restart overlayd there")
+	case l.silent() && alive:
+		l.add(diagnosis.Closed, api.WeightLoss, "vxlan_port", fmt.Sprintf("UDP port %d is closed {direction} {peers}, though the hosts reach each other on other ports", port), cutOff,
+			fmt.Sprintf("open UDP port %d for any source port, in the security group or the firewall in front of the host{unexamined}; if the network reserves that port, set another underlay.port on all hosts", port))
+	case n.Down && !alive:
+	case problem != "" && (n.Name == "" || !l.has(pathmtu.StateReachable)):
+		l.add(diagnosis.Other, api.WeightLoss, "peer", "{peers}: "+problem, cutOff, "see `overlayctl peers`")
+	case n.Name == "" && l.peer.Heard.IsZero() && l.path.Sent > 0:
+		l.add(diagnosis.Other, api.WeightRisk, "peer_silent", "{peers}: packets were sent there, and nothing has ever come back", "stations behind it may not be reached",
+			fmt.Sprintf("check that it runs, that it has this host among its peers, and that UDP port %d is open between them", port))
+	}
+	l.control()
+}
+
+const daemonDown = "its containers have no DNS and no encrypted networks, and it learns of no changes"
+
+// local reports whether this host itself keeps the peer from answering.
+func (l *link) local(dark, alive bool) bool {
+	check, cause := "vxlan_port", hostcheck.Cause{}
+	if dark && !alive || allAre(l.path.Candidates, pathmtu.StateNoRoute) {
+		check, cause = "peer", l.host.Local.Route(l.ends(), l.host.VTEP.Addresses, l.host.VTEP.Port)
+	}
+	if dark && cause.Problem == "" {
+		ports := []hostcheck.Port{{Protocol: "udp", Number: l.host.VTEP.Port, Untracked: true}}
+		if check, cause = "vxlan_port", l.host.Local.Closed(l.ends(), ports...); cause.Problem != "" && l.node.Name != "" {
+			cause = l.host.Local.Closed(l.ends(), append(ports, l.controlPorts()...)...)
 		}
-		f.add(api.WeightNotice, "detour",
-			fmt.Sprintf("%s is on the subnet of this host, but does not answer there, at %v: packets go to its address %v, by way of a router", h.label(p.Peer), c.Remote, p.Remote),
-			"traffic between these hosts is slower, and fails with the router",
-			fmt.Sprintf("open UDP port %d between %v and %v, such as in the security group of the subnet", h.VTEP.Port, c.Local, c.Remote))
+	}
+	if l.peer.Filtered && cause.Problem == "" {
+		problem, remedy, _ := strings.Cut(l.peer.Problem, ": ")
+		check, cause = "rp_filter", hostcheck.Cause{Problem: "{peers}: " + problem, Remedy: remedy}
+	}
+	if cause.Problem != "" {
+		l.add(diagnosis.Local, api.WeightLoss, check, cause.Problem, cutOff, cause.Remedy)
+	}
+	return cause.Problem != ""
+}
+
+func (l *link) controlPorts() []hostcheck.Port {
+	return []hostcheck.Port{{Protocol: "tcp", Number: l.node.ControlPort}, {Protocol: "udp", Number: l.node.GossipPort}, {Protocol: "tcp", Number: l.node.GossipPort}}
+}
+
+// control checks the ports of the control plane.
+func (l *link) control() {
+	const changes = "changes, keys of encrypted networks and the requests of doctor and explain may not get through"
+	const gossip = "the nodes take each other for dead, and DNS leaves out their containers"
+	n := l.node
+	closed := n.Needed && l.has(pathmtu.StateReachable) && n.Contact > hostcheck.Hangs
+	if closed || n.Needed && !l.host.Tested.IsZero() { // this host does not notice a rule against incoming connections
+		if c := l.host.Local.Closed(l.ends(), l.controlPorts()[0]); c.Problem != "" {
+			l.add(diagnosis.LocalControl, api.WeightRisk, "control_port", c.Problem, changes, c.Remedy)
+		}
+	}
+	if closed {
+		l.add(diagnosis.Control, api.WeightRisk, "control_port", fmt.Sprintf("TCP port %d is closed between it and {peers}, though VXLAN works", n.ControlPort), changes,
+			fmt.Sprintf("open TCP port %d in the firewalls; `overlayctl doctor` on a host names the rule if it is there", n.ControlPort))
+	}
+	if !n.Down || n.Contact != hostcheck.Answers {
 		return
 	}
-}
-
-// tests tells what became of the test packets.
-func (h *Host) tests(f *findings) {
-	for i := range h.Paths {
-		p := &h.Paths[i]
-		came := func(shape probe.Shape, full bool) (any, asked bool, size int) {
-			for _, r := range p.Tests {
-				if r.Shape == shape && r.Full == full && r.Size <= int(p.PathMTU) {
-					return r.Back > 0, true, r.Size
-				}
-			}
-			return false, false, 0
-		}
-		small, _, _ := came(probe.ShapePlain, false)
-		vxlan, askedVXLAN, _ := came(probe.ShapeVXLAN, false)
-		full, askedFull, size := came(probe.ShapePlain, true)
-		large, askedLarge, _ := came(probe.ShapeVXLAN, true)
-		switch {
-		case !small:
-		case askedVXLAN && !vxlan:
-			f.add(api.WeightLoss, "vxlan_eaten", fmt.Sprintf("%s: datagrams to UDP port %d come back from there, but not those that hold VXLAN", h.label(p.Peer), h.VTEP.Port), cutOff,
-				"something on the way takes VXLAN for its own: have it pass there, or state another underlay.port on all hosts")
-		case askedFull && askedLarge && full && !large:
-			f.add(api.WeightLoss, "vxlan_eaten", fmt.Sprintf("%s: VXLAN of %d bytes does not come back from there, though other datagrams of that size do", h.label(p.Peer), size),
-				"large transfers between containers on this host and there hang", "look for a device on the way that counts the headers of VXLAN, and raise its MTU")
-		case askedFull && !full:
-			f.add(api.WeightNotice, "path_back", fmt.Sprintf("%s: packets of %d bytes get there, but do not come back", h.label(p.Peer), size),
-				"overlayd there sends smaller ones", "see `overlayctl mtu` on that host")
-		}
+	if c := l.host.Local.Closed(l.ends(), l.controlPorts()[1:]...); c.Problem != "" {
+		l.add(diagnosis.LocalControl, api.WeightLoss, "node_down", c.Problem, gossip, c.Remedy)
 	}
-}
-
-// sizes tells of paths that are narrower than their devices.
-func (h *Host) sizes(f *findings) {
-	for i := range h.Paths {
-		p := &h.Paths[i]
-		at := slices.IndexFunc(p.Candidates, func(c vtep.CandidateStatus) bool { return c.Chosen && c.State == pathmtu.StateReachable.String() })
-		if p.Problem != "" || at < 0 || !p.Settled || p.Learned != vtep.LearnedProbe || int(p.PathMTU) >= int(p.UnderlayMTU) {
-			continue
-		}
-		to := cmp.Or(p.Remote, p.Peer)
-		route := fmt.Sprintf("`ip route replace %v ... mtu %d`", netip.PrefixFrom(to, to.BitLen()), p.PathMTU)
-		if p.Candidates[at].Untold {
-			f.add(api.WeightRisk, "icmp_filtered",
-				fmt.Sprintf("the path to %s carries packets of %d bytes, of the %d that %s sends, and no router says so: ICMP is filtered", h.label(p.Peer), p.PathMTU, p.UnderlayMTU, p.Device),
-				"overlayd sends smaller packets, but large transfers of other programs between these hosts hang",
-				"let ICMP type 3 (ICMPv6 type 2) pass in the firewalls on the way, or state the size in the route: "+route)
-			continue
-		}
-		f.add(api.WeightNotice, "path_narrow",
-			fmt.Sprintf("the path to %s carries packets of %d bytes, of the %d that %s sends", h.label(p.Peer), p.PathMTU, p.UnderlayMTU, p.Device),
-			"overlayd sends smaller packets, and networks have a smaller MTU",
-			"nothing has to be done; if all of the path should carry more, raise the MTU of its narrowest link")
-	}
+	l.add(diagnosis.Gossip, api.WeightLoss, "node_down", "gossip does not reach {peers}, though overlayd runs there", gossip,
+		fmt.Sprintf("open port %d for UDP and TCP between the hosts; after an outage, gossip needs up to a minute to recover", n.GossipPort))
 }

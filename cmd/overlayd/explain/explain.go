@@ -57,18 +57,21 @@ func (x *Explainer) Explain(ctx context.Context, req *overlaydv1.ExplainRequest)
 	if self == "" {
 		return nil, api.ErrNotMember()
 	}
+	if res, err := x.toService(ctx, req); res != nil || err != nil {
+		return res, err
+	}
 	from, to, err := x.ends(req.From, req.To)
 	if err == nil {
-		return x.between(ctx, req, from, to)
+		return x.between(ctx, req, from, to, "")
 	}
 	if pairs := replicaPairs(x.find(req.From), x.find(req.To)); len(pairs) > 0 {
-		return x.betweenReplicas(ctx, req, pairs)
+		return x.betweenReplicas(ctx, req, pairs, "")
 	}
 	return nil, err
 }
 
-// between explains one pair of ends.
-func (x *Explainer) between(ctx context.Context, req *overlaydv1.ExplainRequest, from, to *statev1.Endpoint) (*overlaydv1.ExplainResponse, error) {
+// between explains one pair of ends. service is the address by which the client reaches the server, or "".
+func (x *Explainer) between(ctx context.Context, req *overlaydv1.ExplainRequest, from, to *statev1.Endpoint, service string) (*overlaydv1.ExplainResponse, error) {
 	self, _ := x.Cluster.Self()
 	if outside(from) {
 		from = x.portOf(from, to)
@@ -80,7 +83,9 @@ func (x *Explainer) between(ctx context.Context, req *overlaydv1.ExplainRequest,
 	case outside(from) && req.Send:
 		return nil, api.Errorf(api.Invalid, "send", "%s is outside of the cluster, which cannot have it send anything: leave that out", req.From)
 	}
-	ask := &overlaydv1.ExplainRequest{From: reference(from), To: reference(to), Protocol: req.Protocol, Port: req.Port, Send: req.Send}
+	ask := &peerv1.ExplainRequest{
+		ServiceAddress: service, Request: &overlaydv1.ExplainRequest{From: reference(from), To: reference(to), Protocol: req.Protocol, Port: req.Port, Send: req.Send},
+	}
 	if first == self {
 		return x.follow(ctx, ask)
 	}
@@ -94,22 +99,29 @@ func (x *Explainer) between(ctx context.Context, req *overlaydv1.ExplainRequest,
 }
 
 // ask has another node follow a packet.
-func (x *Explainer) ask(ctx context.Context, node string, req *overlaydv1.ExplainRequest) (*overlaydv1.ExplainResponse, error) {
+func (x *Explainer) ask(ctx context.Context, node string, req *peerv1.ExplainRequest) (*overlaydv1.ExplainResponse, error) {
 	var res *peerv1.ExplainResponse
 	err := x.Cluster.AskExplainer(ctx, node, func(ctx context.Context, c peerv1connect.ExplainServiceClient) (err error) {
-		res, err = c.Explain(ctx, &peerv1.ExplainRequest{Request: req})
+		res, err = c.Explain(ctx, req)
 		return err
 	})
+	if r := res.GetResponse(); r != nil && !res.Connection {
+		r.Unchecked = append(r.Unchecked, olderRelease(x.Cluster.Tables().Node(node).GetName()))
+	}
 	return res.GetResponse(), err
+}
+
+func olderRelease(node string) string {
+	return "the reply, and firewalls in containers, because " + node + " runs an older release"
 }
 
 // Leaves implements controlplane.Explainer.
 func (x *Explainer) Leaves(ctx context.Context, req *peerv1.ExplainRequest) (*peerv1.ExplainResponse, error) {
-	res, err := x.follow(ctx, req.Request)
+	res, err := x.follow(ctx, req)
 	if err != nil {
 		return nil, err
 	}
-	return &peerv1.ExplainResponse{Response: res}, nil
+	return &peerv1.ExplainResponse{Response: res, Connection: true}, nil
 }
 
 // ends returns the endpoints that a request means. One name may be that of several: then those are meant that share a network.

@@ -3,11 +3,16 @@ package explain
 import (
 	"context"
 	"fmt"
+	"net/netip"
+	"slices"
 	"strings"
 
+	"github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 	"github.com/overlayd/overlayd/dataplane/forward"
+	"github.com/overlayd/overlayd/dataplane/header"
+	"github.com/overlayd/overlayd/internal/holders"
 	"github.com/overlayd/overlayd/vtep"
 	"github.com/overlayd/overlayd/vtep/nat"
 )
@@ -30,29 +35,41 @@ func (w *walk) pass(ctx context.Context, host Host, device string, p vtep.Packet
 	case r.NoWay != nil:
 		step(drops("pass", fmt.Sprintf("this host does not send it to %v", p.Dst), r.NoWay.Error(), fmt.Sprintf("see `ip route get %v` there", p.Dst)))
 		return
-	case r.Way.Here && !r.Listens:
-		step(drops("listen", "this host refuses it", fmt.Sprintf("no program of the host listens on port %d of %v, and no container has published it", p.DstPort, p.Dst), "publish the port by `overlayctl endpoint update NETWORK NAME --publish PORT:PORT`, or start the server"))
+	}
+	if w.here("this host", filtered(r.Stack.Handshake, nil, onHost)...); w.over() {
+		if len(r.Obstacles) > 0 {
+			_, last(w.steps).Remedy, _ = strings.Cut(r.Obstacles[0], ": ")
+		}
 		return
-	case r.Way.Here:
-		step(passes("pass", "this host takes it", fmt.Sprintf("%v is its own address", p.Dst)))
-		return
-	case len(r.Obstacles) > 0:
-		what, remedy, _ := strings.Cut(r.Obstacles[0], ": ")
-		step(drops("firewall", "another firewall of this host drops it", what, remedy))
+	}
+	if r.Way.Here {
+		step(taken(r))
 		return
 	}
 	if r.Led.IsValid() {
 		step(passes("publish", fmt.Sprintf("this host leads it to %v", r.Led), fmt.Sprintf("port %d is published", p.DstPort)))
 		p.Dst, p.DstPort = r.Led.Addr(), r.Led.Port()
+		if others := len(r.Stack.Request.Targets) - 1; others > 0 {
+			w.unchecked = append(w.unchecked, fmt.Sprintf("%d more replicas behind that port", others))
+		}
 	}
 	if r.Own {
 		p.Src = r.Way.Src
 	}
 	if to := w.inside(p); to != nil && (r.Led.IsValid() || strings.HasPrefix(r.Way.Device, nat.DevicePrefix)) {
-		w.hand(host, to, p)
+		w.route(ctx, host, to, p)
 		return
 	}
-	if n := w.node(p.Dst); n != nil {
+	if to := w.attached(r.Endpoint); to != nil {
+		step(passes("pass", "this host sends it on by "+r.Way.Device, fmt.Sprintf("%s has the address %v there", w.container(to), p.Dst)))
+		w.hand(host, to, p.Bytes(0), true)
+		return
+	}
+	if !outside(w.to) {
+		step(drops("pass", "this host sends it on by "+r.Way.Device+", not into the overlay", "the sender is not on the "+w.place(w.to), "attach both to one network, or publish the port"))
+		return
+	}
+	if n := w.node(p.Dst); n != nil && device != "" { // a packet from outside is followed through one host, so that no loop can form
 		step(passes("pass", "this host sends it on by "+r.Way.Device, fmt.Sprintf("%v is an address of %s", p.Dst, n.Name)))
 		w.enter(ctx, n, p)
 		return
@@ -61,17 +78,40 @@ func (w *walk) pass(ctx context.Context, host Host, device string, p vtep.Packet
 	if !r.Own {
 		out.Decision = "this host sends it on by " + r.Way.Device
 	}
-	step(out)
+	if step(out); w.aside && !r.Own {
+		step(unknown("snat", "no rule masquerades it", fmt.Sprintf("the reply comes only if the network has a route to %v; a reload of the firewall may have removed Docker's rules", p.Src)))
+	}
+	w.unchecked = append(w.unchecked, fmt.Sprintf("the way from %s to %v, and the server there", w.self(), p.Dst))
+}
+
+// taken says what this host does with a packet for itself.
+func taken(r *vtep.Passage) *overlaydv1.Step {
+	p := r.Stack.Request.Packet
+	if !r.Listens {
+		s := unheard("this host", p, r.Stack.Listeners)
+		if p.DstPort != 0 && !slices.ContainsFunc(r.Stack.Listeners, func(l holders.Listener) bool { return l.At.Port() == p.DstPort }) {
+			s.Reason = fmt.Sprintf("no program of the host listens on port %d of %v, and no container has published it", p.DstPort, p.Dst)
+			s.Remedy = "publish the port by `overlayctl endpoint update NETWORK NAME --publish PORT:PORT`, or start the server"
+		}
+		return s
+	}
+	names, _ := holders.Port(map[byte]string{header.ProtoTCP: "tcp", header.ProtoUDP: "udp"}[p.Protocol], netip.AddrPortFrom(p.Dst, p.DstPort))
+	if len(names) > 0 && strings.HasPrefix(names[0], "docker") {
+		return unknown("pass", names[0]+" takes it", "Docker holds a published port whether or not a server listens behind it")
+	}
+	return passes("pass", "this host takes it", fmt.Sprintf("%v is its own address", p.Dst))
 }
 
 // enter has another node tell what becomes of a packet that comes to it from outside of the network.
 func (w *walk) enter(ctx context.Context, n *statev1.Node, p vtep.Packet) {
-	res, err := w.ask(ctx, n.Id, &overlaydv1.ExplainRequest{From: p.Src.String(), To: p.Dst.String(), Protocol: w.req.Protocol, Port: uint32(p.DstPort)})
+	res, err := w.ask(ctx, n.Id, &peerv1.ExplainRequest{
+		Request: &overlaydv1.ExplainRequest{From: p.Src.String(), To: p.Dst.String(), Protocol: w.req.Protocol, Port: uint32(p.DstPort)},
+	})
 	if err != nil {
 		w.unanswered(n.Name, err)
 		return
 	}
-	w.steps = append(w.steps, res.GetSteps()...)
+	w.steps, w.unchecked = append(w.steps, res.GetSteps()...), append(w.unchecked, res.GetUnchecked()...)
 }
 
 // inside returns the endpoint that has the destination of a packet, or nil.
@@ -84,8 +124,26 @@ func (w *walk) inside(p vtep.Packet) *statev1.Endpoint {
 	return nil
 }
 
-// hand tells what a container does with a packet that this host has routed to its network.
-func (w *walk) hand(host Host, to *statev1.Endpoint, p vtep.Packet) {
+// route follows a packet that this host routes into a network. It reaches other hosts from the gateway interface.
+func (w *walk) route(ctx context.Context, host Host, to *statev1.Endpoint, p vtep.Packet) {
+	self, _ := w.Cluster.Self()
+	gateway := w.portOf(&statev1.Endpoint{Node: self}, to)
+	network, id, ok := w.Directory.InVTEP(gateway)
+	if to.Node == self || !ok || w.from.Host {
+		w.hand(host, to, p.Bytes(0), true)
+		return
+	}
+	leg := &walk{Explainer: w.Explainer, req: w.req, from: gateway, to: to, steps: w.steps, unchecked: w.unchecked}
+	if d, err := host.Depart(network, id, p); err != nil {
+		leg.here(w.place(to), unknown("forward", "the way into the network could not be checked", err.Error()))
+	} else if leg.here(w.container(gateway), leave(d, p)...); !leg.over() {
+		leg.carry(ctx, host, network, d)
+	}
+	w.steps, w.unchecked = leg.steps, leg.unchecked
+}
+
+// hand tells what a container of this host does with a packet.
+func (w *walk) hand(host Host, to *statev1.Endpoint, packet []byte, routed bool) {
 	place := w.container(to)
 	network, id, ok := w.Directory.InVTEP(to)
 	if !ok {
@@ -93,9 +151,12 @@ func (w *walk) hand(host Host, to *statev1.Endpoint, p vtep.Packet) {
 		return
 	}
 	var a vtep.Arrival
-	if err := host.Deliver(&a, network, id, p.Bytes(0)); err != nil {
+	if err := host.Deliver(&a, network, id, packet); err != nil {
 		w.here(place, unknown("deliver", "nobody can say whether the container takes it: "+err.Error(), ""))
 		return
 	}
-	w.here(place, deliver(&a)...)
+	steps, reply := receive(host, network, id, &a, routed)
+	if w.here(place, steps...); reply != nil {
+		w.here(place, passes("answer", "the reply comes back", ""))
+	}
 }

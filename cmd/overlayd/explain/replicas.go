@@ -38,11 +38,11 @@ func replicaPairs(from, to []*statev1.Endpoint) (pairs [][2]*statev1.Endpoint) {
 }
 
 // betweenReplicas follows a packet for each pair, and shows the first that does not arrive.
-func (x *Explainer) betweenReplicas(ctx context.Context, req *overlaydv1.ExplainRequest, pairs [][2]*statev1.Endpoint) (*overlaydv1.ExplainResponse, error) {
+func (x *Explainer) betweenReplicas(ctx context.Context, req *overlaydv1.ExplainRequest, pairs [][2]*statev1.Endpoint, service string) (*overlaydv1.ExplainResponse, error) {
 	all := make([]*overlaydv1.ExplainResponse, min(len(pairs), mostPairs))
 	var asking errgroup.Group
 	for i := range all {
-		asking.Go(func() (err error) { all[i], err = x.between(ctx, req, pairs[i][0], pairs[i][1]); return err })
+		asking.Go(func() (err error) { all[i], err = x.between(ctx, req, pairs[i][0], pairs[i][1], service); return err })
 	}
 	if err := asking.Wait(); err != nil {
 		return nil, err
@@ -54,6 +54,7 @@ func (x *Explainer) betweenReplicas(ctx context.Context, req *overlaydv1.Explain
 	}
 	if len(all) < len(pairs) {
 		res.To += fmt.Sprintf(", and %d more were not checked", len(pairs)-len(all))
+		res.Unchecked = append(res.Unchecked, fmt.Sprintf("%d more pairs of replicas", len(pairs)-len(all)))
 	}
 	return res, nil
 }

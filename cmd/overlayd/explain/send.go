@@ -2,6 +2,8 @@ package explain
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"time"
 
 	"github.com/overlayd/overlayd/controlplane/api"
@@ -10,48 +12,87 @@ import (
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 	"github.com/overlayd/overlayd/dataplane/forward"
+	"github.com/overlayd/overlayd/dataplane/header"
 	"github.com/overlayd/overlayd/vtep"
 )
 
 // lookout is how long a packet that was sent is looked out for.
 const lookout = 2 * time.Second
 
-// send has the container send such a packet, and returns where it was seen.
-func (w *walk) send(ctx context.Context, host Host, p vtep.Packet) ([]*overlaydv1.Sighting, error) {
+// answerTime covers two retransmissions of a SYN.
+const answerTime = 3500 * time.Millisecond
+
+// send has the container send such a packet, and adds to out where it was seen and whether it was answered.
+func (w *walk) send(ctx context.Context, host Host, p vtep.Packet, out *overlaydv1.ExplainResponse) error {
 	network, id, _ := w.Directory.InVTEP(w.from)
 	shot, err := host.Aim(network, id, p)
 	if err != nil {
-		return []*overlaydv1.Sighting{{Node: w.self(), Place: w.container(w.from), Drop: err.Error()}}, nil
+		out.Sightings = []*overlaydv1.Sighting{{Node: w.self(), Place: w.container(w.from), Drop: err.Error()}}
+		return nil
 	}
 	defer shot.Close()
 	near, err := host.Spot(network, id, shot.Packet)
 	if err != nil {
-		return nil, err
+		return err
 	}
 	defer near.Close()
-	var refused string
+	var (
+		refused string
+		failed  error
+		fired   time.Time
+	)
 	fire := func() {
-		if err := shot.Fire(); err != nil {
-			refused = "its kernel: " + err.Error()
+		if fired, failed = time.Now(), shot.Fire(); failed != nil {
+			refused = "its kernel: " + failed.Error()
 		}
 	}
 	var far []*overlaydv1.Sighting
-	if outside(w.to) {
+	if outside(w.to) || w.silent {
 		fire()
 	} else if far, err = w.watched(ctx, shot.Packet, fire); err != nil {
 		far = []*overlaydv1.Sighting{{Node: w.nodeName(w.to.Node), Place: w.container(w.to), Drop: "nobody could look: " + err.Error()}}
 	}
+	if p.Protocol != header.ProtoUDP {
+		wait, cancel := context.WithDeadline(ctx, fired.Add(answerTime))
+		defer cancel()
+		if failed == nil {
+			failed = shot.Answer(wait)
+		}
+		w.conclude(out, failed)
+	}
+	if out.Sightings = far; w.aside {
+		return nil
+	}
 	if refused == "" {
-		wait, cancel := context.WithTimeout(ctx, lookout)
+		wait, cancel := context.WithDeadline(ctx, fired.Add(lookout))
 		near.Await(wait)
 		cancel()
 	}
 	port, inside := near.Seen()
-	out := []*overlaydv1.Sighting{
+	out.Sightings = append([]*overlaydv1.Sighting{
 		{Node: w.self(), Place: w.container(w.from), Seen: inside, Drop: refused},
 		{Node: w.self(), Place: w.place(w.from), Seen: port, Drop: reasonText(near.Dropped())},
+	}, far...)
+	return nil
+}
+
+// conclude lets a real exchange overrule the prediction. A reply does not disprove a drop, though: that may hit the last packet of
+// the handshake, or another server may have answered.
+func (w *walk) conclude(out *overlaydv1.ExplainResponse, failed error) {
+	s := passes("send", "a real one got its reply", "")
+	switch {
+	case out.Outcome == api.OutcomeDrops && failed != nil:
+		return // the last step has the cause
+	case out.Outcome == api.OutcomeDrops:
+		s = unknown("send", "a real one got a reply nevertheless", "the fault may have just ended, or it hits only later packets")
+	case failed == nil && last(out.Steps).GetCheck() == "pass" && ended(out.Steps):
+		s = unknown("send", "a real one got a reply from that host", "")
+	case errors.Is(failed, context.DeadlineExceeded):
+		s = drops("send", "a real one got no reply", fmt.Sprintf("none came within %v", answerTime), "look where it was last seen, and run `overlayctl capture` and `overlayctl doctor --cluster`")
+	case failed != nil:
+		s = drops("send", "a real one failed", failed.Error(), "")
 	}
-	return append(out, far...), nil
+	out.Steps, out.Outcome, out.Unchecked = append(out.Steps, at(w.self(), w.container(w.from), s)...), s.Outcome, nil
 }
 
 // watched has the host of the destination look out for a packet while fire sends it.

@@ -6,12 +6,10 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
-	"time"
 
 	"github.com/overlayd/overlayd/cmd/internal/convert"
 	"github.com/overlayd/overlayd/controlplane/api"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1/peerv1connect"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 	"github.com/overlayd/overlayd/controlplane/state"
@@ -22,9 +20,12 @@ import (
 // walk is the way of one packet, as far as it has been followed.
 type walk struct {
 	*Explainer
-	req      *overlaydv1.ExplainRequest
-	from, to *statev1.Endpoint
-	steps    []*overlaydv1.Step
+	req       *overlaydv1.ExplainRequest
+	from, to  *statev1.Endpoint
+	steps     []*overlaydv1.Step
+	unchecked []string
+	silent    bool // the destination's node does not answer
+	aside     bool // the packet leaves the client by another program's bridge
 }
 
 // here adds steps at a place on this node.
@@ -37,15 +38,14 @@ func (w *walk) unanswered(node string, err error) {
 	w.steps = append(w.steps, at(node, "overlayd", unknown("ask", "nobody can say what becomes of it there: "+err.Error(), ""))...)
 }
 
-// over reports whether the last step ends the way.
-func (w *walk) over() bool {
-	return len(w.steps) > 0 && slices.Contains([]string{api.OutcomeDrops, api.OutcomeUnknown}, w.steps[len(w.steps)-1].Outcome)
-}
+func (w *walk) over() bool { return ended(w.steps) }
 
 func (w *walk) response() *overlaydv1.ExplainResponse {
-	out := &overlaydv1.ExplainResponse{Steps: w.steps, Outcome: api.OutcomePasses, From: w.title(w.from), To: w.title(w.to)}
-	if w.over() {
-		out.Outcome = w.steps[len(w.steps)-1].Outcome
+	out := &overlaydv1.ExplainResponse{Steps: w.steps, Outcome: api.OutcomePasses, From: w.title(w.from), To: w.title(w.to), Unchecked: w.unchecked}
+	for _, s := range w.steps {
+		if s.Outcome == api.OutcomeDrops || s.Outcome == api.OutcomeUnknown {
+			out.Outcome = s.Outcome
+		}
 	}
 	return out
 }
@@ -85,7 +85,8 @@ func (w *walk) title(e *statev1.Endpoint) string {
 }
 
 // follow follows a packet that starts here, and sends one if that is asked for.
-func (x *Explainer) follow(ctx context.Context, req *overlaydv1.ExplainRequest) (*overlaydv1.ExplainResponse, error) {
+func (x *Explainer) follow(ctx context.Context, ask *peerv1.ExplainRequest) (*overlaydv1.ExplainResponse, error) {
+	req := cmp.Or(ask.Request, new(overlaydv1.ExplainRequest))
 	from, to := x.referred(req.From), x.referred(req.To)
 	if from == nil {
 		return nil, unknownEnd("from", req.From)
@@ -103,6 +104,7 @@ func (x *Explainer) follow(ctx context.Context, req *overlaydv1.ExplainRequest) 
 	}
 	host := x.Host()
 	if outside(from) && host != nil {
+		w.unchecked = append(w.unchecked, fmt.Sprintf("the network between %v and %s, such as a security group", p.Src, w.self()))
 		w.pass(ctx, host, "", p)
 		return w.response(), nil
 	}
@@ -111,23 +113,78 @@ func (x *Explainer) follow(ctx context.Context, req *overlaydv1.ExplainRequest) 
 		w.here(w.container(from), lost(errDetached))
 		return w.response(), nil
 	}
+	if service, err := netip.ParseAddr(ask.ServiceAddress); err == nil {
+		if err := w.balance(host, network, id, service, p); err != nil || w.over() {
+			return w.response(), err
+		}
+	}
 	d, err := host.Depart(network, id, p)
 	if err != nil {
 		return nil, err
 	}
+	if other := x.attached(d.Sibling); other != nil { // its route leads to another of its networks
+		network, id, _ = x.Directory.InVTEP(other)
+		d, err = host.Depart(network, id, p)
+		if w.from, err = other, cmp.Or(err, x.maySend(ctx, req, other)); err != nil {
+			return nil, err
+		}
+	}
 	w.depart(ctx, host, network, d, p)
 	out := w.response()
 	if req.Send && d.Container.Lost == nil {
-		out.Sightings, err = w.send(ctx, host, p)
+		err = w.send(ctx, host, p, out)
 	}
 	return out, err
 }
 
+// attached returns the endpoint of this host that has an ID in the VTEP, or nil.
+func (x *Explainer) attached(id string) *statev1.Endpoint {
+	self, _ := x.Cluster.Self()
+	for _, e := range x.Cluster.Tables().Endpoints("", self) {
+		if _, its, ok := x.Directory.InVTEP(e); ok && its == id {
+			return e
+		}
+	}
+	return nil
+}
+
 // depart tells of the whole way of a packet that leaves a container of this host.
 func (w *walk) depart(ctx context.Context, host Host, network string, d *vtep.Departure, p vtep.Packet) {
-	if w.here(w.container(w.from), leave(d, p)...); w.over() || d.Way.Here {
+	place := w.container(w.from)
+	if w.here(place, leave(d, p)...); w.over() {
 		return
 	}
+	if p.Src = d.Way.Src; d.Way.Here {
+		w.keep(host, d, p)
+		return
+	}
+	switch w.here(place, filtered(d.Stack.Handshake, d.Stack.Opaque, d.Container.Command)...); {
+	case w.over():
+	case len(d.Stack.Request.Targets) > 0:
+		w.here(place, translated(d.Stack.Request))
+	case d.Sibling != "":
+		w.here(place, strays(d, p.Dst))
+	case d.HostDevice != "":
+		w.aside = true
+		w.pass(ctx, host, d.HostDevice, p)
+	default:
+		w.carry(ctx, host, network, d)
+	}
+}
+
+// keep checks a packet for one of the sender's own addresses.
+func (w *walk) keep(host Host, d *vtep.Departure, p vtep.Packet) {
+	network, id, _ := w.Directory.InVTEP(w.from)
+	var a vtep.Arrival
+	if w.unchecked = append(w.unchecked, "its loopback device"); w.to.Id != w.from.Id && w.to.Network == w.from.Network {
+		w.here(w.container(w.from), drops("address", "it never leaves for "+w.title(w.to), "both have that address", fmt.Sprintf("remove it here: see `%s`", d.Container.Command("ip address"))))
+	} else if host.Deliver(&a, network, id, p.Bytes(0)) == nil && !a.Listens {
+		w.here(w.container(w.from), unheard("the container", a.Stack.Request.Packet, a.Stack.Listeners))
+	}
+}
+
+// carry follows a packet from the sender's port through the overlay.
+func (w *walk) carry(ctx context.Context, host Host, network string, d *vtep.Departure) {
 	if w.bridged(ctx, host, network, d); !w.over() && len(d.Peers) > 0 {
 		w.cross(ctx, host, d)
 	}
@@ -140,8 +197,12 @@ func (w *walk) bridged(ctx context.Context, host Host, network string, d *vtep.D
 		step(dropped("forward", d.Reason))
 		return
 	}
+	e := w.Cluster.Tables().EndpointByIP(w.from.Network, d.Way.NextHop)
+	if e != nil && !e.Host && e.Id != w.to.Id {
+		step(unknown("forward", "it goes to the gateway "+w.title(e), "explain does not follow what a container forwards"))
+		return
+	}
 	if d.Reason == forward.DestinationLocal {
-		e := w.Cluster.Tables().EndpointByIP(w.from.Network, d.Way.NextHop)
 		switch {
 		case e.GetHost() && e.Id != w.to.Id, e == nil && d.HostPort != "":
 			why := "%v is the host's address there"
@@ -158,19 +219,14 @@ func (w *walk) bridged(ctx context.Context, host Host, network string, d *vtep.D
 			return
 		}
 		step(passes("forward", "the bridge of the network delivers it on this host", fmt.Sprintf("%v is here", d.Way.NextHop)))
-		var a vtep.Arrival
-		if err := host.Deliver(&a, network, d.Here, d.Packet); err != nil {
-			step(unknown("deliver", "nobody can say whether the container takes it: "+err.Error(), ""))
-			return
-		}
-		w.here(w.container(w.to), deliver(&a)...)
+		w.hand(host, w.to, d.Packet, false)
 		return
 	}
 	if d.Uplink != "" {
 		step(broken("bridge", "it does not get from the bridge of the network to overlayd", d.Uplink))
 		return
 	}
-	if len(d.Peers) > 1 {
+	if len(d.Peers) != 1 {
 		step(unknown("forward", "overlayd sends it to all hosts of the network", fmt.Sprintf("it is not registered who has %v at present", d.Way.NextHop)))
 		return
 	}
@@ -195,84 +251,4 @@ func (x *Explainer) node(p netip.Addr) *statev1.Node {
 		}
 	}
 	return nil
-}
-
-// cross tells what becomes of the packet on the wire and on the other host.
-func (w *walk) cross(ctx context.Context, host Host, d *vtep.Departure) {
-	peer := d.Peers[0]
-	n := w.node(peer)
-	begin := time.Now()
-	host.TestPaths(ctx)
-	var path vtep.PathStatus
-	for _, p := range host.Paths() {
-		if p.Peer == peer {
-			path = p
-		}
-	}
-	var res *peerv1.ArriveResponse
-	err := fmt.Errorf("%v is no node of the cluster any more", peer)
-	if n != nil {
-		err = w.Cluster.AskExplainer(ctx, n.Id, func(ctx context.Context, c peerv1connect.ExplainServiceClient) (err error) {
-			res, err = c.Arrive(ctx, &peerv1.ArriveRequest{Endpoint: w.to.Id, Source: d.Source.String(), Datagram: d.Outgoing, Sealed: d.Sealed})
-			return err
-		})
-	}
-	heard := err == nil && res.HeardAgo >= 0 && time.Duration(res.HeardAgo)*time.Millisecond <= time.Since(begin)
-	if w.here("path to "+w.peerName(peer), underlay(&path, heard, err == nil, d.Sealed)); w.over() {
-		return
-	}
-	if err != nil {
-		w.unanswered(w.peerName(peer), err)
-		return
-	}
-	for _, s := range res.Steps {
-		s.Node = w.peerName(peer) // whatever it says
-	}
-	w.steps = append(w.steps, res.Steps...)
-}
-
-// Arrives implements controlplane.Explainer.
-func (x *Explainer) Arrives(_ context.Context, req *peerv1.ArriveRequest) (*peerv1.ArriveResponse, error) {
-	source, err := netip.ParseAddr(req.Source)
-	if err != nil {
-		return nil, api.Errorf(api.Invalid, "source", "%q is no IP address", req.Source)
-	}
-	host := x.Host()
-	if host == nil {
-		return nil, api.Errorf(api.Refused, "", "overlayd does not forward there: see `overlayctl cluster status` on that host")
-	}
-	res := &peerv1.ArriveResponse{HeardAgo: heardAgo(host, source)}
-	to := x.Cluster.Tables().Endpoint(req.Endpoint)
-	if to == nil {
-		return nil, unknownEnd("endpoint", req.Endpoint)
-	}
-	network, id, ok := x.Directory.InVTEP(to)
-	if !ok {
-		res.Steps = at("", x.container(to), lost(errDetached))
-		return res, nil
-	}
-	a, err := host.Arrive(network, id, source, req.Datagram, req.Sealed)
-	if err != nil {
-		return nil, err
-	}
-	switch {
-	case a.Reason != forward.NotDropped:
-		res.Steps = at("", x.place(to), dropped("arrive", a.Reason))
-	case a.Uplink != "":
-		res.Steps = at("", x.place(to), broken("bridge", "it does not get from overlayd to the bridge of the network", a.Uplink))
-	default:
-		res.Steps = at("", x.place(to), passes("arrive", "overlayd takes it, and the bridge of the network delivers it", ""))
-		res.Steps = append(res.Steps, at("", x.container(to), deliver(a)...)...)
-	}
-	return res, nil
-}
-
-// heardAgo returns how many milliseconds ago the last datagram came from a VTEP, or -1.
-func heardAgo(host Host, source netip.Addr) int64 {
-	for _, p := range host.Peers() {
-		if (p.Address == source || p.Remote == source) && !p.Heard.IsZero() {
-			return time.Since(p.Heard).Milliseconds()
-		}
-	}
-	return -1
 }

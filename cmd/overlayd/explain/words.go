@@ -1,6 +1,7 @@
 package explain
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"net/netip"
@@ -12,11 +13,11 @@ import (
 	"github.com/overlayd/overlayd/controlplane/api"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 	"github.com/overlayd/overlayd/dataplane/forward"
-	"github.com/overlayd/overlayd/dataplane/probe"
+	"github.com/overlayd/overlayd/dataplane/header"
+	"github.com/overlayd/overlayd/internal/firewall"
 	"github.com/overlayd/overlayd/internal/printable"
 	"github.com/overlayd/overlayd/vtep"
 	"github.com/overlayd/overlayd/vtep/link"
-	"github.com/overlayd/overlayd/vtep/pathmtu"
 )
 
 func passes(check, decision, reason string) *overlaydv1.Step {
@@ -27,13 +28,17 @@ func drops(check, decision, reason, remedy string) *overlaydv1.Step {
 	return &overlaydv1.Step{Check: check, Outcome: api.OutcomeDrops, Decision: decision, Reason: reason, Remedy: remedy}
 }
 
+func warns(check, decision, reason, remedy string) *overlaydv1.Step {
+	return &overlaydv1.Step{Check: check, Outcome: api.OutcomeWarns, Decision: decision, Reason: reason, Remedy: remedy}
+}
+
 func unknown(check, decision, reason string) *overlaydv1.Step {
 	return &overlaydv1.Step{Check: check, Outcome: api.OutcomeUnknown, Decision: decision, Reason: reason}
 }
 
 // broken says that an interface which overlayd maintains does not pass the packet.
 func broken(check, decision, fault string) *overlaydv1.Step {
-	return drops(check, decision, "of the interface between them: "+fault, "overlayd mends that within seconds; if it does not, restart it")
+	return drops(check, decision, "of the interface between them: "+fault, "overlayd repairs that within seconds; if it does not, restart it")
 }
 
 // at sets where steps happen, and returns them.
@@ -92,10 +97,10 @@ func leave(d *vtep.Departure, p vtep.Packet) []*overlaydv1.Step {
 		return []*overlaydv1.Step{passes("route", "the container keeps it", fmt.Sprintf("%v is its own address", p.Dst))}
 	}
 	if d.Way.Device != c.Inside.Interface && d.Way.Device != c.Master {
-		return []*overlaydv1.Step{{
-			Check: "route", Outcome: api.OutcomeUnknown, Decision: fmt.Sprintf("it leaves by %s, which is not of this network", d.Way.Device),
-			Reason: fmt.Sprintf("that is where the container's route to %v leads", p.Dst), Remedy: fmt.Sprintf("see `%s`", c.Command("ip route get "+p.Dst.String())),
-		}}
+		if d.HostDevice == "" && d.Sibling == "" {
+			return []*overlaydv1.Step{strays(d, p.Dst)}
+		}
+		return []*overlaydv1.Step{passes("route", fmt.Sprintf("sends it from %v by %s", d.Way.Src, d.Way.Device), "that leads to "+cmp.Or(d.HostDevice, "another network")+" on this host")}
 	}
 	sends := passes("route", fmt.Sprintf("sends it from %v by %s", d.Way.Src, d.Way.Device), fmt.Sprintf("%v is on the same network", p.Dst))
 	if d.Way.NextHop != p.Dst {
@@ -103,6 +108,8 @@ func leave(d *vtep.Departure, p vtep.Packet) []*overlaydv1.Step {
 	}
 	steps := []*overlaydv1.Step{sends}
 	switch forget := fmt.Sprintf("run `%s`", c.Command(fmt.Sprintf("ip neigh del %v dev %s", d.Way.NextHop, printable.Shell(d.Way.Device)))); {
+	case d.Unanswered == forward.NeighborUnknown && d.Way.NextHop != p.Dst:
+		return append(steps, drops("route", fmt.Sprintf("sends it to the gateway %v", d.Way.NextHop), "no endpoint has that address", fmt.Sprintf("correct the route: see `%s`", c.Command("ip route"))))
 	case d.Unanswered != forward.NotDropped:
 		s := dropped("neighbor", d.Unanswered)
 		s.Decision = fmt.Sprintf("nobody answers when it asks who has %v: overlayd drops the question as %v", d.Way.NextHop, d.Unanswered)
@@ -110,11 +117,21 @@ func leave(d *vtep.Departure, p vtep.Packet) []*overlaydv1.Step {
 	case !d.Owner.IsZero() && d.MAC != d.Owner:
 		why := "it has learned that before"
 		if d.Way.Stated {
-			why = "somebody has stated that in the container"
+			why = "the container has a static neighbour entry"
 		}
 		return append(steps, drops("neighbor", fmt.Sprintf("sends it to the MAC address %v, but %v has %v", d.MAC, d.Way.NextHop, d.Owner), why, forget))
 	}
 	return steps
+}
+
+// strays says that a container sends a packet by a foreign interface. An address of the network cannot be reached that way.
+func strays(d *vtep.Departure, to netip.Addr) *overlaydv1.Step {
+	s := drops("route", fmt.Sprintf("it leaves by %s, which is not of this network", d.Way.Device), fmt.Sprintf("that is where the container's route to %v leads", to),
+		fmt.Sprintf("see `%s`", d.Container.Command("ip route get "+to.String())))
+	if !slices.ContainsFunc(d.Container.Attached.Addresses, func(p netip.Prefix) bool { return p.Contains(to) }) {
+		s.Outcome = api.OutcomeUnknown
+	}
+	return s
 }
 
 // noWay says why a container sends nothing to an address.
@@ -130,7 +147,7 @@ func noWay(d *vtep.Departure, to netip.Addr) *overlaydv1.Step {
 		}
 	}
 	if errors.Is(d.NoWay, unix.ENETUNREACH) {
-		return drops("route", fmt.Sprintf("does not send it to %v", to), "the container has no route there", "attach the container to the network of that address, or give its own network a way out by `overlayctl network update NETWORK --internal=false`")
+		return drops("route", fmt.Sprintf("does not send it to %v", to), "the container has no route there", "attach the container to the network of that address, or give its own network egress by `overlayctl network update NETWORK --internal=false`")
 	}
 	return drops("route", fmt.Sprintf("does not send it to %v", to), d.NoWay.Error(), fmt.Sprintf("see `%s`", get))
 }
@@ -141,26 +158,32 @@ func deliver(a *vtep.Arrival) []*overlaydv1.Step {
 	if s := interfaceOf(c); s != nil {
 		return []*overlaydv1.Step{s}
 	}
-	p := a.Packet
+	p, after := a.Packet, a.Stack.Request.Packet
 	switch {
-	case c.Master == "" && !slices.Contains(c.Inside.Addresses, p.Dst):
+	case after.In == c.Inside.Interface && !slices.Contains(c.Inside.Addresses, p.Dst):
 		return []*overlaydv1.Step{drops("address", "the container does not take it", fmt.Sprintf("its interface %s does not have the address %v", c.Inside.Interface, p.Dst), fmt.Sprintf("run `%s`", c.Command(fmt.Sprintf("ip addr add %v dev %s", prefixOf(c, p.Dst), printable.Shell(c.Inside.Interface)))))}
-	case c.Master == "" && c.Inside.MAC != c.Attached.MAC:
+	case after.In == c.Inside.Interface && c.Inside.MAC != c.Attached.MAC:
 		return []*overlaydv1.Step{drops("address", "the container does not take it", fmt.Sprintf("its interface %s has the MAC address %v in place of %v", c.Inside.Interface, c.Inside.MAC, c.Attached.MAC), fmt.Sprintf("run `%s`", c.Command(fmt.Sprintf("ip link set %s address %v", printable.Shell(c.Inside.Interface), c.Attached.MAC))))}
 	case a.Filtered:
-		return []*overlaydv1.Step{drops("rp_filter", "the container drops it", fmt.Sprintf("its route back to %v does not lead by %s, and rp_filter is on there", p.Src, c.Inside.Interface), fmt.Sprintf("see `%s`", c.Command("ip route get "+p.Src.String())))}
+		return []*overlaydv1.Step{drops("rp_filter", "the container drops it", fmt.Sprintf("its route back to %v does not lead by %s, and rp_filter is on there", p.Src, after.In), fmt.Sprintf("see `%s`", c.Command("ip route get "+p.Src.String())))}
+	}
+	steps := filtered(a.Stack.Handshake, a.Stack.Opaque, c.Command)
+	switch {
+	case ended(steps):
+		return steps
+	case after.Dst != p.Dst:
+		return append(steps, translated(a.Stack.Request))
 	case !a.Listens:
-		return []*overlaydv1.Step{drops("listen", "the container refuses it", fmt.Sprintf("no program listens on port %d of %v", p.DstPort, p.Dst), "start the server, and let it listen at all addresses (0.0.0.0) and not at 127.0.0.1 alone")}
+		return append(steps, unheard("the container", after, a.Stack.Listeners))
+	case p.Protocol == header.ProtoICMP:
+		return append(steps, passes("deliver", "gets it", ""))
 	}
-	steps := []*overlaydv1.Step{passes("deliver", "gets it", "")}
-	if a.NoWayBack != nil || a.Back.Device != c.Inside.Interface && a.Back.Device != c.Master && !a.Back.Here {
-		why := fmt.Sprintf("its route to %v does not lead by this network", p.Src)
-		if a.NoWayBack != nil {
-			why = "it has no route to " + p.Src.String()
-		}
-		steps = append(steps, &overlaydv1.Step{Check: "answer", Outcome: api.OutcomeWarns, Decision: "its answer does not come back this way", Reason: why, Remedy: fmt.Sprintf("see `%s`", c.Command("ip route get "+p.Src.String()))})
-	}
-	return steps
+	return append(steps, passes("deliver", "gets it", fmt.Sprintf("a program listens on port %d", after.DstPort)))
+}
+
+// translated says that a container's own DNAT rule sends a packet elsewhere.
+func translated(r firewall.Result) *overlaydv1.Step {
+	return unknown("nat", fmt.Sprintf("its own rules translate the destination to %v", r.Targets[0]), "explain does not follow it there")
 }
 
 func prefixOf(c *vtep.Container, ip netip.Addr) netip.Prefix {
@@ -170,36 +193,4 @@ func prefixOf(c *vtep.Container, ip netip.Addr) netip.Prefix {
 		}
 	}
 	return netip.PrefixFrom(ip, ip.BitLen())
-}
-
-// underlay says whether a path carries packets. heard means that the other host has got something from here a moment ago, and asked that it
-// could be asked. sealed means that the packet is encrypted, so that it needs the daemon there.
-func underlay(p *vtep.PathStatus, heard, asked, sealed bool) *overlaydv1.Step {
-	var tested, eaten bool
-	for _, r := range p.Tests {
-		if !r.Full && r.Shape == probe.ShapePlain {
-			tested = r.Back > 0
-		}
-		eaten = eaten || !r.Full && r.Shape == probe.ShapeVXLAN && r.Back == 0
-	}
-	reachable := slices.ContainsFunc(p.Candidates, func(c vtep.CandidateStatus) bool { return c.Chosen && c.State == pathmtu.StateReachable.String() })
-	probed := !slices.ContainsFunc(p.Candidates, func(c vtep.CandidateStatus) bool { return c.State == vtep.StateNotProbed })
-	size := fmt.Sprintf("the path carries packets of %d bytes", p.PathMTU)
-	const open = "open the UDP port of VXLAN between the hosts, in their firewalls and in the security groups of a cloud; `overlayctl doctor` on both says more"
-	switch {
-	case !p.Remote.IsValid() || p.Problem != "" && !tested && !heard:
-		return drops("path", "it does not get to the other host", p.Problem, "see `overlayctl peers`")
-	case tested && eaten:
-		return drops("path", "it is lost on the way to the other host", "test packets come back, but not those that hold VXLAN", "have VXLAN pass on the way, or state another underlay.port on all hosts")
-	case tested:
-		return passes("path", "the underlay carries it", "test packets came back just now, and "+size)
-	case heard:
-		return &overlaydv1.Step{Check: "path", Outcome: api.OutcomeWarns, Decision: "the underlay carries it, but not the answer", Reason: "test packets get there, and nothing comes back", Remedy: open}
-	case probed && !asked && !reachable && !sealed:
-		return unknown("path", "overlayd on the other host answers neither test packets nor requests: if only the daemon is down, the kernel there may still deliver it",
-			"see whether the host is up and overlayd runs there; if so, "+open)
-	case probed && (asked || !reachable):
-		return drops("path", "it is lost on the way to the other host", "no test packet gets there", open)
-	}
-	return passes("path", "the underlay carries it, as far as is known", size)
 }

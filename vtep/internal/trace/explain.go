@@ -1,6 +1,7 @@
 package trace
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"net/netip"
@@ -31,6 +32,10 @@ type Departure struct {
 	Container Container
 	Way       link.Way
 	NoWay     error // why the container does not send it; wraps the answer of its kernel
+	Stack     Stack
+	// If the route leads by another interface, that is the container's attachment with the ID Sibling, or leads to the device
+	// HostDevice of this host, or neither.
+	Sibling, HostDevice string
 
 	// MAC is that to which the frame goes. If the container does not know it, it asks for it; Unanswered is why it gets no answer.
 	MAC        addr.MAC
@@ -66,11 +71,21 @@ func (h *Host) Depart(network, id string, p Packet) (*Departure, error) {
 	if !c.Up && c.Master == "" {
 		return d, nil
 	}
-	if d.Way, d.NoWay = ns.WayTo(p.Src, p.Dst); d.NoWay != nil || d.Way.Here || d.Way.Device != c.Inside.Interface && d.Way.Device != c.Master {
+	if d.Way, d.NoWay = ns.WayTo(p.Src, p.Dst); d.NoWay != nil || d.Way.Here {
 		return d, nil
 	}
 	if p.Src = d.Way.Src; !p.Src.IsValid() {
 		d.NoWay = errors.New("its interface has no address to send from")
+		return d, nil
+	}
+	if err := ns.Do(func() error { d.Stack = readStack(p.between("", d.Way.Device)); return nil }); err != nil {
+		return nil, err
+	}
+	if d.Way.Device != c.Inside.Interface && d.Way.Device != c.Master {
+		d.Sibling = h.find(func(a attachment.Attached) bool { return a.NetNS == c.NetNS && a.Interface == d.Way.Device })
+		if d.Sibling == "" {
+			d.HostDevice = hostEnd(ns, d.Way.Device)
+		}
 		return d, nil
 	}
 	d.Owner, _ = n.Tables.Neighbors.Lookup(d.Way.NextHop)
@@ -126,9 +141,10 @@ type Arrival struct {
 	Container Container          // that it is for
 	Packet    Packet             // what came
 	Filtered  bool               // the container's kernel drops it by rp_filter
-	Listens   bool               // a socket takes it; always true for a ping
+	Listens   bool               // a socket takes it, or the kernel answers pings
 	Back      link.Way           // how the container would answer
 	NoWayBack error
+	Stack     Stack
 }
 
 // Arrive predicts what becomes of a datagram for the container of an endpoint.
@@ -164,14 +180,15 @@ func (h *Host) Deliver(a *Arrival, network, id string, packet []byte) error {
 		return err
 	}
 	defer ns.Close()
-	a.Listens = true
-	if p.Protocol == header.ProtoTCP || p.Protocol == header.ProtoUDP {
-		if a.Listens, err = ns.Listens(p.Protocol == header.ProtoUDP, netip.AddrPortFrom(p.Dst, p.DstPort)); err != nil {
-			return err
-		}
+	device := cmp.Or(c.Master, c.Inside.Interface)
+	if !slices.ContainsFunc(c.Attached.Addresses, func(own netip.Prefix) bool { return own.Contains(p.Dst) }) {
+		device = cmp.Or(deviceWith(ns, p.Dst), device) // such as its interface on Docker's bridge
+	}
+	if err := ns.Do(func() error { a.Stack = readStack(p.between(device, "")); a.Listens = a.Stack.listens(); return nil }); err != nil {
+		return err
 	}
 	a.Back, a.NoWayBack = ns.WayTo(p.Dst, p.Src)
-	a.Filtered, err = ns.Filters(c.Inside.Interface, p.Src, a.Back, a.NoWayBack)
+	a.Filtered, err = ns.Filters(device, p.Src, a.Back, a.NoWayBack)
 	return err
 }
 

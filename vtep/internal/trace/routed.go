@@ -1,11 +1,17 @@
 package trace
 
 import (
-	"errors"
+	"cmp"
+	"fmt"
 	"net/netip"
+	"strings"
+
+	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
 
 	"github.com/overlayd/overlayd/dataplane/forward"
-	"github.com/overlayd/overlayd/dataplane/header"
+	"github.com/overlayd/overlayd/internal/firewall"
+	"github.com/overlayd/overlayd/vtep/internal/attachment"
 	"github.com/overlayd/overlayd/vtep/link"
 	"github.com/overlayd/overlayd/vtep/nat"
 )
@@ -24,65 +30,84 @@ type Passage struct {
 	Own       bool     // it is masqueraded as Way.Src
 	Listens   bool     // with Way.Here: a program takes it
 	Obstacles []string // firewall rules of others that drop such packets, each with the remedy
+	Stack     Stack
+	Endpoint  string // ID of an attachment whose container has the address Led on another program's bridge
 }
 
 // Pass returns what becomes of a packet that arrives at a device of this host. "" stands for the device of the route back, or for
 // none if the host sends the packet itself.
-func Pass(device string, p Packet) (*Passage, error) {
+func (h *Host) Pass(device string, p Packet) (*Passage, error) {
 	ns, err := link.OpenNamespace(hostNetNS)
 	if err != nil {
 		return nil, err
 	}
 	defer ns.Close()
-	own := false // it comes from the host itself
 	if device == "" {
 		back, err := ns.WayTo(netip.Addr{}, p.Src)
 		if err != nil {
 			return nil, err
+		} else if !back.Here {
+			device = back.Device
 		}
-		device, own = back.Device, back.Here
 	}
-	trial, err := nat.Read()
+	rules, err := firewall.Read(firewall.Filtering)
 	if err != nil {
 		return nil, err
 	}
-	out := &Passage{}
-	q := nat.Packet{In: device, Src: p.Src, Dst: p.Dst, Protocol: p.Protocol, DstPort: p.DstPort}
-	way, noWay := ns.WayTo(netip.Addr{}, p.Dst)
-	q.ToHost = noWay == nil && way.Here
-	follow := trial.Arrives
-	if own {
-		follow = trial.Starts
+	out, q, there, back := new(Passage), p.between(device, ""), inbound, outbound
+	out.Way, out.NoWay = ns.WayTo(netip.Addr{}, p.Dst)
+	if q.ToLocal = out.Way.Here; device == "" {
+		q.Out, there, back = out.Way.Device, outbound, inbound
 	}
-	f := follow(&q)
-	if f.Dropped {
-		out.Dropped, out.Rule, out.Reason = true, f.Rule, f.Reason
-		return out, nil
+	if r := rules.Through(q, there[0]); len(r.Targets) > 0 { // DNAT comes before the route
+		out.Led = r.Targets[0]
+		out.Way, out.NoWay = ns.WayTo(netip.Addr{}, out.Led.Addr())
 	}
-	if f.To.IsValid() {
-		out.Led = f.To
-		q.Dst, q.DstPort, q.Translated, q.ToHost = f.To.Addr(), f.To.Port(), true, false
-		way, noWay = ns.WayTo(netip.Addr{}, q.Dst)
+	if !out.Way.Here {
+		if q.Out, q.Masquerade = out.Way.Device, out.Way.Src; device != "" {
+			there, back, out.NoWay = forwarded, forwarded, cmp.Or(out.NoWay, forwards(p.Dst, device, q.Out))
+		}
 	}
-	if out.Way, out.NoWay = way, noWay; noWay != nil {
-		return out, nil
+	out.Stack.Handshake = rules.Connect(q, there, back)
+	out.Own, out.Listens = out.Stack.Request.SNAT != nil, out.Way.Here && out.Stack.listens()
+	if out.Led.IsValid() && !out.Way.Here && !strings.HasPrefix(out.Way.Device, nat.DevicePrefix) {
+		out.Endpoint = h.find(func(a attachment.Attached) bool {
+			inside, err := link.OpenNamespace(a.NetNS)
+			if err != nil {
+				return false
+			}
+			defer inside.Close()
+			return deviceWith(inside, out.Led.Addr()) != ""
+		})
 	}
-	if way.Here {
-		out.Listens, err = ns.Listens(p.Protocol == header.ProtoUDP, netip.AddrPortFrom(q.Dst, q.DstPort))
-		out.Listens = out.Listens || p.DstPort == 0
-		return out, err
+	return out, out.blame(strings.HasPrefix(q.In, nat.DevicePrefix) || strings.HasPrefix(q.Out, nat.DevicePrefix))
+}
+
+// blame tells overlayd's own drops from those of other firewalls. gateway says that the packet passes a gateway interface.
+func (p *Passage) blame(gateway bool) (err error) {
+	switch r := p.Stack.Request.Or(p.Stack.Reply); {
+	case !r.Dropped:
+	case strings.HasPrefix(r.Rule.Base.Table.Name, "overlayd-"):
+		p.Dropped, p.Rule = p.Stack.Request.Dropped, r.Rule.Comment
+		for reason := range forward.NumReasons {
+			if strings.HasSuffix(r.Rule.Counter, "_"+reason.String()) {
+				p.Reason = reason
+			}
+		}
+	case gateway && r.Rule.Base.Hook == firewall.Forward:
+		p.Obstacles, err = nat.Obstacles()
 	}
-	if own {
-		return out, nil
+	return err
+}
+
+// forwards fails if the host does not route IPv4 from one of the devices, or if one is down.
+func forwards(to netip.Addr, devices ...string) error {
+	for _, name := range devices {
+		if to.Is4() && sysctl("ipv4/conf/"+name+"/forwarding") == "0" {
+			return fmt.Errorf("IP forwarding is off for %s (sysctl net.ipv4.ip_forward)", name)
+		} else if d, err := netlink.LinkByName(name); err == nil && d.Attrs().RawFlags&unix.IFF_LOWER_UP == 0 {
+			return fmt.Errorf("the device %s is down", name)
+		}
 	}
-	q.Out = way.Device
-	if f = trial.Passes(&q); f.Dropped {
-		out.Dropped, out.Rule, out.Reason = true, f.Rule, f.Reason
-		return out, nil
-	}
-	out.Own = f.Own
-	if out.Obstacles, err = nat.Obstacles(); err != nil {
-		return out, errors.Join(errors.New("look for firewall rules of others"), err)
-	}
-	return out, nil
+	return nil
 }

@@ -9,12 +9,12 @@
  * @typedef {{id: string, name: string, aliases: string[] | null, host: string, network: string, ips: string[] | null, mac: string, status: string}} Container
  * @typedef {{self: string, member: boolean, hosts: Host[], networks: Network[], containers: Container[]}} Layout
  * @typedef {{network: string, reason: string, count: number}} Drop
- * @typedef {{to: string, state: string, device: number, mtu: number, rtt: number, probes: number, lost: number, sent: number, problem: string}} Path
+ * @typedef {{to: string, state: string, device: number, mtu: number, rtt: number, loss: number | null, lossy: boolean, dead: string, sent: number, problem: string}} Path
  * @typedef {{host: string, uptime: number, in: number, out: number, drops: Drop[], mtus: {network: string, mtu: number}[], paths: Path[]}} Figures
  * @typedef {{version: string, layout?: Layout, every: number, figures: Figures[]}} Picture
- * @typedef {{weight: string, host: string, problem: string, effect: string, remedy: string}} Finding
+ * @typedef {{weight: string, host: string, hosts: string[], cutOff: boolean, problem: string, effect: string, remedy: string}} Finding
  * @typedef {{host: string, place: string, outcome: string, decision: string, reason: string, remedy: string}} Step
- * @typedef {{outcome: string, from: string, to: string, steps: Step[]}} Explanation
+ * @typedef {{outcome: string, verdict: string, steps: Step[]}} Explanation
  */
 
 /**
@@ -24,13 +24,16 @@
 
 const shownContainers = 12; // of one network on one host, until somebody asks for the rest
 const namedContainers = 150; // up to so many on the page, all have their names; otherwise those of opened hosts
-const shownFindings = 4;
+const shownFindings = 2;
 const shownPaths = 12;
 const labelledHosts = 16; // up to so many, the map has all names and all paths
 const measuredHosts = 8; // up to so many, the map says what paths carry
+const roomyHosts = 6; // with more, cards are compact, and only those with few containers have their names
+const fewContainers = 2;
 const courseLength = 60;
 const findingsEvery = 15000; // ms
 
+const ranks = { broken: 0, lossy: 1, narrow: 2, "": 3 }; // of paths
 const order = new Intl.Collator("en", { numeric: true });
 
 /** @type {Layout} */
@@ -91,6 +94,23 @@ function draw(tag, attributes, ...children) {
 }
 
 /**
+ * Turns the parts of a text between backticks into code.
+ * @param {string} text
+ */
+function prose(text) {
+  return text.split(/`([^`]*)`/).map((piece, i) => (i % 2 ? make("code", "", piece) : piece));
+}
+
+/**
+ * Like say, for a sentence that may have commands in it.
+ * @param {Element} e
+ * @param {string} text
+ */
+function tell(e, text) {
+  if (e.textContent !== text.replaceAll("`", "")) e.replaceChildren(...prose(text));
+}
+
+/**
  * Changes a text only if it differs, so that the browser has nothing to do otherwise.
  * @param {Element} e
  * @param {string} text
@@ -125,7 +145,7 @@ function duration(ms) {
 
 /** @param {Path} p */
 function loss(p) {
-  return p.probes ? `${Math.round((100 * p.lost) / p.probes)} %` : "–";
+  return p.loss === null ? "–" : `${Math.round(100 * p.loss)} %`;
 }
 
 /** @param {string} id */
@@ -141,16 +161,22 @@ function colour(id) {
 /**
  * Judges a path: "" is good.
  * @param {Path} p
- * @returns {"" | "narrow" | "broken"}
+ * @returns {keyof typeof ranks}
  */
 function judge(p) {
   if (p.problem || p.state === "lost" || p.state === "no route" || layout.hosts.find((h) => h.id === p.to)?.state === "down") return "broken";
-  return p.mtu < p.device || lossy(p) ? "narrow" : "";
+  return p.lossy || p.dead ? "lossy" : p.mtu < p.device ? "narrow" : "";
 }
 
-/** @param {Path} p */
-function lossy(p) {
-  return p.lost > 1 && p.lost * 50 >= p.probes;
+/**
+ * Returns the class and the word for the state of a host. Gossip may well reach a host whose containers are cut off.
+ * @param {Host} h
+ * @returns {[string, string]}
+ */
+function condition(h) {
+  const own = findings.filter((f) => f.weight === "loss" && f.hosts.includes(h.name));
+  if (h.state === "down" || !own.length) return [h.state, h.state];
+  return own.some((f) => f.cutOff) ? ["down", "cut off"] : ["faulty", "fault"];
 }
 
 /**
@@ -227,10 +253,11 @@ class Card {
    * @param {boolean} named whether there is room for the names
    */
   show(h, containers, named) {
-    this.element.className = `card ${h.state}`;
+    const [style, state] = condition(h);
+    this.element.className = `card ${style}`;
     say(this.name, h.name);
     this.name.title = `Show the paths from ${h.name}`;
-    say(this.state, h.state);
+    say(this.state, state);
     say(this.about, [h.role, h.drained ? "drained" : "", h.address !== h.name ? h.address : "", h.id === layout.self ? "this host" : ""].filter(Boolean).join(" · "));
     const signature = JSON.stringify([containers, named, layout.networks, [...opened].filter((k) => k.startsWith(h.id))]);
     if (signature === this.signature) return;
@@ -387,16 +414,16 @@ async function explain() {
     const e = await ask(`explain?${new URLSearchParams({ from: c?.id ?? "", to, protocol, port })}`);
     if (c !== explained) return; // another one is shown meanwhile
     end.className = e.outcome;
-    say(end, { passes: `It arrives at ${e.to}.`, drops: `It does not arrive at ${e.to}.` }[e.outcome] ?? `Nobody can say whether it arrives at ${e.to}.`);
+    say(end, e.verdict);
     const marks = { drops: "Lost: ", warns: "Warning: ", unknown: "Unknown: " };
     steps.replaceChildren(...e.steps.map((s) => {
       const li = make("li", s.outcome, `${s.host}, ${s.place}: `, make("b", "", marks[/** @type {keyof typeof marks} */ (s.outcome)] ?? ""), s.decision);
-      if (s.reason) li.append(make("p", "", `Why: ${s.reason}`));
-      if (s.remedy) li.append(make("p", "", `Remedy: ${s.remedy}`));
+      if (s.reason) li.append(make("p", "", ...prose(`Why: ${s.reason}`)));
+      if (s.remedy) li.append(make("p", "", ...prose(`Remedy: ${s.remedy}`)));
       return li;
     }));
   } catch (e) {
-    if (c === explained) say(end, e instanceof Error ? e.message : String(e));
+    if (c === explained) tell(end, e instanceof Error ? e.message : String(e));
   }
 }
 
@@ -433,15 +460,15 @@ function arrange() {
   shown.forEach((h, i) => {
     const card = cards.get(h.id) ?? new Card(h.id);
     cards.set(h.id, card);
-    card.show(h, (byHost.get(h.id) ?? []).sort((a, b) => order.compare(a.name, b.name)), found <= namedContainers);
+    card.show(h, (byHost.get(h.id) ?? []).sort((a, b) => order.compare(a.name, b.name)), found <= namedContainers && (Boolean(words) || shown.length <= roomyHosts || (byHost.get(h.id)?.length ?? 0) <= fewContainers));
     card.update();
     if (list.children[i] !== card.element) list.insertBefore(card.element, list.children[i] ?? null);
   });
 
   const none = part("none", HTMLElement);
   if (words || onlyNetwork) say(none, `${plural(found, "container")} found.`);
-  else if (!layout.member) say(none, "This host is in no cluster: `overlayctl init` makes one, and `overlayctl join` enters one.");
-  else say(none, layout.networks.length ? "There are no containers yet: `overlayctl endpoint add` connects one." : "There are no networks yet: `overlayctl network create` makes one.");
+  else if (!layout.member) tell(none, "This host is in no cluster: `overlayctl init` makes one, and `overlayctl join` enters one.");
+  else tell(none, layout.networks.length ? "There are no containers yet: `overlayctl endpoint add` connects one." : "There are no networks yet: `overlayctl network create` makes one.");
   none.hidden = !words && !onlyNetwork && layout.containers.length > 0;
 }
 
@@ -492,7 +519,7 @@ function map() {
   });
   /**
  * The worse verdict of both directions, by the IDs of both hosts.
- * @type {Map<string, "" | "narrow" | "broken">}
+ * @type {Map<string, keyof typeof ranks>}
  */
   const links = new Map();
   for (const f of figures.values()) {
@@ -500,7 +527,7 @@ function map() {
       const key = [f.host, p.to].sort().join(" ");
       const verdict = judge(p);
       const other = links.get(key);
-      if (other === undefined || verdict === "broken" || other === "") links.set(key, verdict);
+      if (other === undefined || ranks[verdict] < ranks[other]) links.set(key, verdict);
     }
   }
   const lines = [];
@@ -521,7 +548,7 @@ function map() {
   lines.sort((a, b) => Number(a.mine) - Number(b.mine)); // those of the chosen host on top
   const dots = hosts.map((h) => {
     const { x, y } = places.get(h.id) ?? { x: 0, y: 0 };
-    const g = draw("g", { class: `dot ${h.state} ${h.id === from ? "from" : ""}`, transform: `translate(${x.toFixed(1)} ${y.toFixed(1)})` }, draw("circle", { r: few ? 8 : 5 }));
+    const g = draw("g", { class: `dot ${condition(h)[0]} ${h.id === from ? "from" : ""}`, transform: `translate(${x.toFixed(1)} ${y.toFixed(1)})` }, draw("circle", { r: few ? 8 : 5 }));
     if (h.state === "down") g.append(draw("path", { d: "M-4 -4L4 4M-4 4L4 -4" }));
     if (few || h.id === from || h.state === "down") {
       const label = draw("text", { y: y < 160 ? -14 : 22 });
@@ -544,7 +571,7 @@ function map() {
 function measured(to, near, far) {
   const p = figures.get(from)?.paths.find((x) => x.to === to);
   const label = draw("text", { class: "flow", x: (near.x + 0.62 * (far.x - near.x)).toFixed(1), y: (near.y + 0.62 * (far.y - near.y) - 4).toFixed(1) });
-  label.textContent = [rate(traffic(from, to)), p && p.mtu < p.device ? `${p.mtu} B` : "", p && lossy(p) ? `${loss(p)} lost` : ""].filter(Boolean).join(", ");
+  label.textContent = [rate(traffic(from, to)), p && p.mtu < p.device ? `${p.mtu} B` : "", p?.lossy ? `${loss(p)} lost` : ""].filter(Boolean).join(", ");
   return label;
 }
 
@@ -554,7 +581,6 @@ function measure() {
   map();
   const f = figures.get(from);
   const names = new Map(layout.hosts.map((h) => [h.id, h.name]));
-  const ranks = { broken: 0, narrow: 1, "": 2 };
   const paths = (f?.paths ?? []).filter((p) => names.has(p.to)).sort((a, b) => ranks[judge(a)] - ranks[judge(b)] || order.compare(names.get(a.to) ?? "", names.get(b.to) ?? ""));
   const more = part("paths-more", HTMLButtonElement);
   more.hidden = paths.length <= shownPaths + 1;
@@ -563,12 +589,12 @@ function measure() {
     const verdict = judge(p);
     const name = names.get(p.to) ?? "";
     if (verdict === "broken") return [name, ["no answer", `number ${verdict}`], ["–", "number"], [loss(p), "number"], ["–", "number"]];
-    return [name, [p.mtu < p.device ? `${p.mtu} of ${p.device}` : String(p.mtu), `number ${p.mtu < p.device ? verdict : ""}`], [duration(p.rtt), "number"], [loss(p), `number ${lossy(p) ? verdict : ""}`], [rate(traffic(from, p.to)), "number"]];
+    return [name, [p.mtu < p.device ? `${p.mtu} of ${p.device}` : String(p.mtu), `number ${p.mtu < p.device ? verdict : ""}`], [duration(p.rtt), "number"], p.dead ? [`${loss(p)}, ${p.dead} ports dead`, verdict] : [loss(p), `number ${p.lossy ? verdict : ""}`], [rate(traffic(from, p.to)), "number"]];
   }));
-  say(part("path-note", HTMLElement), !f ? `${hostName(from)} has not told its figures.` : paths.length ? "MTU in bytes, outer headers included. Loss of the last minute, there and back. Traffic in both directions." : "There are no paths to other hosts.");
+  say(part("path-note", HTMLElement), !f ? `${hostName(from)} has not told its figures.` : paths.length ? "MTU in bytes, outer headers included. Loss as last measured, there and back. Traffic in both directions." : "There are no paths to other hosts.");
   const drops = (f?.drops ?? []).slice().sort((a, b) => b.count - a.count);
   rows("drop-rows", drops.map((d) => [d.reason, d.network || "–", [d.count.toLocaleString("en"), "number"]]));
-  say(part("drop-note", HTMLElement), f && !drops.length ? "Nothing since the daemon started." : drops.length ? "Since the daemon started. `overlayctl drops` explains each reason." : "");
+  tell(part("drop-note", HTMLElement), f && !drops.length ? "Nothing since the daemon started." : drops.length ? "Since the daemon started. `overlayctl drops` explains each reason." : "");
 }
 
 /**
@@ -600,9 +626,9 @@ function listFindings() {
   say(none, "Nothing is known to be wrong.");
   const shown = allFindings ? findings : findings.slice(0, shownFindings);
   part("findings-list", HTMLElement).replaceChildren(...shown.map((f) => {
-    const li = make("li", f.weight, make("b", "", `${f.weight.slice(0, 1).toUpperCase()}${f.weight.slice(1)} on ${f.host}:`), ` ${f.problem}`);
-    const more = [f.effect, f.remedy && `Remedy: ${f.remedy}`].filter(Boolean).join(". ");
-    if (more) li.append(make("p", "", more));
+    const li = make("li", f.weight, make("b", "", `${f.weight.slice(0, 1).toUpperCase()}${f.weight.slice(1)} on ${f.host}:`), ...prose(` ${f.problem}`));
+    const more = [f.effect && `Effect: ${f.effect}`, f.remedy && `Remedy: ${f.remedy}`].filter(Boolean).join(". ");
+    if (more) li.append(make("p", "", ...prose(more)));
     return li;
   }));
   const more = part("findings-more", HTMLButtonElement);
@@ -643,11 +669,13 @@ async function look() {
     p.figures.forEach(follow);
     if (p.layout) {
       layout = p.layout;
+      layout.hosts.sort((a, b) => order.compare(a.name, b.name));
       version = p.version;
       const down = layout.hosts.filter((h) => h.state === "down").length;
       say(part("summary", HTMLElement), [plural(layout.hosts.length, "host") + (down ? `, ${down} down` : ""), plural(layout.networks.length, "network"), plural(layout.containers.length, "container")].join(" · "));
       document.title = `${down ? `(${down} down) ` : ""}overlayd on ${hostName(layout.self)}`;
-      document.body.className = layout.hosts.length > labelledHosts ? "many" : "";
+      document.body.classList.toggle("many", layout.hosts.length > labelledHosts);
+      document.body.classList.toggle("compact", layout.hosts.length > roomyHosts);
       listHosts();
       listNetworks();
       arrange();
@@ -658,7 +686,7 @@ async function look() {
     say(pulse, "Live");
     return p.every;
   } catch (e) {
-    say(trouble, `${e instanceof Error ? e.message : e} What you see is of ${answered.toLocaleTimeString()}.`);
+    tell(trouble, `${e instanceof Error ? e.message : e} What you see is of ${answered.toLocaleTimeString()}.`);
     trouble.hidden = false;
     say(pulse, "Not live");
     return 2000;
@@ -692,6 +720,7 @@ repeat(async () => {
   try {
     findings = await ask("findings");
     listFindings();
+    arrange();
   } catch (e) {
     if (!findings.length) say(part("findings-none", HTMLElement), `Not known: ${e instanceof Error ? e.message : e}`);
   }

@@ -77,6 +77,7 @@ type DiagnoseResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Findings      []*Finding             `protobuf:"bytes,1,rep,name=findings,proto3" json:"findings,omitempty"`
 	Nodes         []string               `protobuf:"bytes,2,rep,name=nodes,proto3" json:"nodes,omitempty"` // names of those that have answered
+	Notes         []string               `protobuf:"bytes,3,rep,name=notes,proto3" json:"notes,omitempty"` // of `overlayctl doctor` without a daemon: what it measured, and what it left out
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -125,16 +126,27 @@ func (x *DiagnoseResponse) GetNodes() []string {
 	return nil
 }
 
+func (x *DiagnoseResponse) GetNotes() []string {
+	if x != nil {
+		return x.Notes
+	}
+	return nil
+}
+
 // Finding is something that is not as it should be.
 type Finding struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Weight        string                 `protobuf:"bytes,1,opt,name=weight,proto3" json:"weight,omitempty"`   // "loss": packets, connections or changes are lost now; "risk": they may be; "notice": overlayd copes with it
-	Check         string                 `protobuf:"bytes,2,opt,name=check,proto3" json:"check,omitempty"`     // what was looked at, such as path_narrow
-	Problem       string                 `protobuf:"bytes,3,opt,name=problem,proto3" json:"problem,omitempty"` // what is wrong
-	Effect        string                 `protobuf:"bytes,4,opt,name=effect,proto3" json:"effect,omitempty"`   // what that does, and to whom; may be empty
-	Remedy        string                 `protobuf:"bytes,5,opt,name=remedy,proto3" json:"remedy,omitempty"`   // what mends it; empty if problem says it
-	Node          string                 `protobuf:"bytes,6,opt,name=node,proto3" json:"node,omitempty"`       // name of the node that has found it
-	Network       string                 `protobuf:"bytes,7,opt,name=network,proto3" json:"network,omitempty"` // that it is about; empty = none in particular
+	Weight        string                 `protobuf:"bytes,1,opt,name=weight,proto3" json:"weight,omitempty"`                           // "loss": packets, connections or changes are lost now; "risk": they may be; "notice": overlayd copes with it
+	Check         string                 `protobuf:"bytes,2,opt,name=check,proto3" json:"check,omitempty"`                             // what was looked at, such as path_narrow
+	Problem       string                 `protobuf:"bytes,3,opt,name=problem,proto3" json:"problem,omitempty"`                         // what is wrong
+	Effect        string                 `protobuf:"bytes,4,opt,name=effect,proto3" json:"effect,omitempty"`                           // what that does, and to whom; may be empty
+	Remedy        string                 `protobuf:"bytes,5,opt,name=remedy,proto3" json:"remedy,omitempty"`                           // what mends it; empty if problem says it
+	Node          string                 `protobuf:"bytes,6,opt,name=node,proto3" json:"node,omitempty"`                               // name of the node to fix
+	Network       string                 `protobuf:"bytes,7,opt,name=network,proto3" json:"network,omitempty"`                         // that it is about; empty = none in particular
+	OtherNodes    []string               `protobuf:"bytes,8,rep,name=other_nodes,json=otherNodes,proto3" json:"other_nodes,omitempty"` // that need the same fix
+	SeenBy        []string               `protobuf:"bytes,9,rep,name=seen_by,json=seenBy,proto3" json:"seen_by,omitempty"`             // the nodes that observe a fault between nodes
+	Explains      []string               `protobuf:"bytes,10,rep,name=explains,proto3" json:"explains,omitempty"`                      // checks whose findings follow from this one, and are merged into it
+	CutOff        bool                   `protobuf:"varint,11,opt,name=cut_off,json=cutOff,proto3" json:"cut_off,omitempty"`           // the containers of node do not reach those of some other nodes
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -218,6 +230,34 @@ func (x *Finding) GetNetwork() string {
 	return ""
 }
 
+func (x *Finding) GetOtherNodes() []string {
+	if x != nil {
+		return x.OtherNodes
+	}
+	return nil
+}
+
+func (x *Finding) GetSeenBy() []string {
+	if x != nil {
+		return x.SeenBy
+	}
+	return nil
+}
+
+func (x *Finding) GetExplains() []string {
+	if x != nil {
+		return x.Explains
+	}
+	return nil
+}
+
+func (x *Finding) GetCutOff() bool {
+	if x != nil {
+		return x.CutOff
+	}
+	return false
+}
+
 var File_overlayd_v1_doctor_proto protoreflect.FileDescriptor
 
 const file_overlayd_v1_doctor_proto_rawDesc = "" +
@@ -225,10 +265,11 @@ const file_overlayd_v1_doctor_proto_rawDesc = "" +
 	"\x18overlayd/v1/doctor.proto\x12\voverlayd.v1\"?\n" +
 	"\x0fDiagnoseRequest\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\bR\acluster\x12\x12\n" +
-	"\x04test\x18\x02 \x01(\bR\x04test\"Z\n" +
+	"\x04test\x18\x02 \x01(\bR\x04test\"p\n" +
 	"\x10DiagnoseResponse\x120\n" +
 	"\bfindings\x18\x01 \x03(\v2\x14.overlayd.v1.FindingR\bfindings\x12\x14\n" +
-	"\x05nodes\x18\x02 \x03(\tR\x05nodes\"\xaf\x01\n" +
+	"\x05nodes\x18\x02 \x03(\tR\x05nodes\x12\x14\n" +
+	"\x05notes\x18\x03 \x03(\tR\x05notes\"\x9e\x02\n" +
 	"\aFinding\x12\x16\n" +
 	"\x06weight\x18\x01 \x01(\tR\x06weight\x12\x14\n" +
 	"\x05check\x18\x02 \x01(\tR\x05check\x12\x18\n" +
@@ -236,7 +277,13 @@ const file_overlayd_v1_doctor_proto_rawDesc = "" +
 	"\x06effect\x18\x04 \x01(\tR\x06effect\x12\x16\n" +
 	"\x06remedy\x18\x05 \x01(\tR\x06remedy\x12\x12\n" +
 	"\x04node\x18\x06 \x01(\tR\x04node\x12\x18\n" +
-	"\anetwork\x18\a \x01(\tR\anetwork2]\n" +
+	"\anetwork\x18\a \x01(\tR\anetwork\x12\x1f\n" +
+	"\vother_nodes\x18\b \x03(\tR\n" +
+	"otherNodes\x12\x17\n" +
+	"\aseen_by\x18\t \x03(\tR\x06seenBy\x12\x1a\n" +
+	"\bexplains\x18\n" +
+	" \x03(\tR\bexplains\x12\x17\n" +
+	"\acut_off\x18\v \x01(\bR\x06cutOff2]\n" +
 	"\rDoctorService\x12L\n" +
 	"\bDiagnose\x12\x1c.overlayd.v1.DiagnoseRequest\x1a\x1d.overlayd.v1.DiagnoseResponse\"\x03\x90\x02\x01BFZDgithub.com/overlayd/overlayd/controlplane/api/overlayd/v1;overlaydv1b\x06proto3"
 

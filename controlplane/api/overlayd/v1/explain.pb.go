@@ -101,10 +101,11 @@ func (x *ExplainRequest) GetSend() bool {
 type ExplainResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Steps         []*Step                `protobuf:"bytes,1,rep,name=steps,proto3" json:"steps,omitempty"`     // in the order in which the packet takes them; the last one says where it ends
-	Outcome       string                 `protobuf:"bytes,2,opt,name=outcome,proto3" json:"outcome,omitempty"` // of all steps together: "passes" if the packet arrives, "drops" or "unknown"
+	Outcome       string                 `protobuf:"bytes,2,opt,name=outcome,proto3" json:"outcome,omitempty"` // of all steps together: "passes" if nothing stops the packet or, for TCP and ping, its reply; "drops" or "unknown"
 	From          string                 `protobuf:"bytes,3,opt,name=from,proto3" json:"from,omitempty"`       // who sends it, in words
 	To            string                 `protobuf:"bytes,4,opt,name=to,proto3" json:"to,omitempty"`
 	Sightings     []*Sighting            `protobuf:"bytes,5,rep,name=sightings,proto3" json:"sightings,omitempty"` // with send: where the packet could be seen, in the order of its way
+	Unchecked     []string               `protobuf:"bytes,6,rep,name=unchecked,proto3" json:"unchecked,omitempty"` // parts of the way that the outcome does not cover
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -170,6 +171,13 @@ func (x *ExplainResponse) GetTo() string {
 func (x *ExplainResponse) GetSightings() []*Sighting {
 	if x != nil {
 		return x.Sightings
+	}
+	return nil
+}
+
+func (x *ExplainResponse) GetUnchecked() []string {
+	if x != nil {
+		return x.Unchecked
 	}
 	return nil
 }
@@ -347,13 +355,14 @@ const file_overlayd_v1_explain_proto_rawDesc = "" +
 	"\x02to\x18\x02 \x01(\tR\x02to\x12\x1a\n" +
 	"\bprotocol\x18\x03 \x01(\tR\bprotocol\x12\x12\n" +
 	"\x04port\x18\x04 \x01(\rR\x04port\x12\x12\n" +
-	"\x04send\x18\x05 \x01(\bR\x04send\"\xad\x01\n" +
+	"\x04send\x18\x05 \x01(\bR\x04send\"\xcb\x01\n" +
 	"\x0fExplainResponse\x12'\n" +
 	"\x05steps\x18\x01 \x03(\v2\x11.overlayd.v1.StepR\x05steps\x12\x18\n" +
 	"\aoutcome\x18\x02 \x01(\tR\aoutcome\x12\x12\n" +
 	"\x04from\x18\x03 \x01(\tR\x04from\x12\x0e\n" +
 	"\x02to\x18\x04 \x01(\tR\x02to\x123\n" +
-	"\tsightings\x18\x05 \x03(\v2\x15.overlayd.v1.SightingR\tsightings\"\xac\x01\n" +
+	"\tsightings\x18\x05 \x03(\v2\x15.overlayd.v1.SightingR\tsightings\x12\x1c\n" +
+	"\tunchecked\x18\x06 \x03(\tR\tunchecked\"\xac\x01\n" +
 	"\x04Step\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x14\n" +
 	"\x05place\x18\x02 \x01(\tR\x05place\x12\x14\n" +

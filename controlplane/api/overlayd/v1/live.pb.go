@@ -25,6 +25,7 @@ const (
 
 type GetLiveRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
+	Flows         bool                   `protobuf:"varint,1,opt,name=flows,proto3" json:"flows,omitempty"` // the nodes sample packets for the next 15 s, and return what they have so far
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -57,6 +58,13 @@ func (x *GetLiveRequest) ProtoReflect() protoreflect.Message {
 // Deprecated: Use GetLiveRequest.ProtoReflect.Descriptor instead.
 func (*GetLiveRequest) Descriptor() ([]byte, []int) {
 	return file_overlayd_v1_live_proto_rawDescGZIP(), []int{0}
+}
+
+func (x *GetLiveRequest) GetFlows() bool {
+	if x != nil {
+		return x.Flows
+	}
+	return false
 }
 
 type GetLiveResponse struct {
@@ -143,6 +151,7 @@ type Figures struct {
 	Networks      []*NetworkFigures      `protobuf:"bytes,3,rep,name=networks,proto3" json:"networks,omitempty"`
 	Paths         []*PathFigures         `protobuf:"bytes,4,rep,name=paths,proto3" json:"paths,omitempty"`                                                                                                                   // to the other nodes
 	DropsByReason map[string]uint64      `protobuf:"bytes,5,rep,name=drops_by_reason,json=dropsByReason,proto3" json:"drops_by_reason,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"` // datagrams of no network; reasons above zero only
+	Flows         []*Flow                `protobuf:"bytes,6,rep,name=flows,proto3" json:"flows,omitempty"`                                                                                                                   // if asked for: the 500 with the most drops and bytes; workers get none of other nodes' encrypted networks
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -212,6 +221,114 @@ func (x *Figures) GetDropsByReason() map[string]uint64 {
 	return nil
 }
 
+func (x *Figures) GetFlows() []*Flow {
+	if x != nil {
+		return x.Flows
+	}
+	return nil
+}
+
+// Flow is what one address sends to another, estimated from samples on the sender's node.
+type Flow struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Network       string                 `protobuf:"bytes,1,opt,name=network,proto3" json:"network,omitempty"` // name
+	Client        string                 `protobuf:"bytes,2,opt,name=client,proto3" json:"client,omitempty"`   // IP address
+	Server        string                 `protobuf:"bytes,3,opt,name=server,proto3" json:"server,omitempty"`
+	Port          string                 `protobuf:"bytes,4,opt,name=port,proto3" json:"port,omitempty"`                               // of the server, such as "5432/tcp", or a protocol without ports
+	Reply         bool                   `protobuf:"varint,5,opt,name=reply,proto3" json:"reply,omitempty"`                            // the server sends it
+	Rate          float64                `protobuf:"fixed64,6,opt,name=rate,proto3" json:"rate,omitempty"`                             // bytes of IP packets a second, in the last 4 s
+	Drops         uint32                 `protobuf:"varint,7,opt,name=drops,proto3" json:"drops,omitempty"`                            // packets that this node has dropped since it began to sample
+	DropReason    string                 `protobuf:"bytes,8,opt,name=drop_reason,json=dropReason,proto3" json:"drop_reason,omitempty"` // of the last one
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Flow) Reset() {
+	*x = Flow{}
+	mi := &file_overlayd_v1_live_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Flow) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Flow) ProtoMessage() {}
+
+func (x *Flow) ProtoReflect() protoreflect.Message {
+	mi := &file_overlayd_v1_live_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Flow.ProtoReflect.Descriptor instead.
+func (*Flow) Descriptor() ([]byte, []int) {
+	return file_overlayd_v1_live_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *Flow) GetNetwork() string {
+	if x != nil {
+		return x.Network
+	}
+	return ""
+}
+
+func (x *Flow) GetClient() string {
+	if x != nil {
+		return x.Client
+	}
+	return ""
+}
+
+func (x *Flow) GetServer() string {
+	if x != nil {
+		return x.Server
+	}
+	return ""
+}
+
+func (x *Flow) GetPort() string {
+	if x != nil {
+		return x.Port
+	}
+	return ""
+}
+
+func (x *Flow) GetReply() bool {
+	if x != nil {
+		return x.Reply
+	}
+	return false
+}
+
+func (x *Flow) GetRate() float64 {
+	if x != nil {
+		return x.Rate
+	}
+	return 0
+}
+
+func (x *Flow) GetDrops() uint32 {
+	if x != nil {
+		return x.Drops
+	}
+	return 0
+}
+
+func (x *Flow) GetDropReason() string {
+	if x != nil {
+		return x.DropReason
+	}
+	return ""
+}
+
 // NetworkFigures say what a node has forwarded and dropped on one network.
 type NetworkFigures struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -227,7 +344,7 @@ type NetworkFigures struct {
 
 func (x *NetworkFigures) Reset() {
 	*x = NetworkFigures{}
-	mi := &file_overlayd_v1_live_proto_msgTypes[3]
+	mi := &file_overlayd_v1_live_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -239,7 +356,7 @@ func (x *NetworkFigures) String() string {
 func (*NetworkFigures) ProtoMessage() {}
 
 func (x *NetworkFigures) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_v1_live_proto_msgTypes[3]
+	mi := &file_overlayd_v1_live_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -252,7 +369,7 @@ func (x *NetworkFigures) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NetworkFigures.ProtoReflect.Descriptor instead.
 func (*NetworkFigures) Descriptor() ([]byte, []int) {
-	return file_overlayd_v1_live_proto_rawDescGZIP(), []int{3}
+	return file_overlayd_v1_live_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *NetworkFigures) GetName() string {
@@ -316,7 +433,7 @@ type PathFigures struct {
 
 func (x *PathFigures) Reset() {
 	*x = PathFigures{}
-	mi := &file_overlayd_v1_live_proto_msgTypes[4]
+	mi := &file_overlayd_v1_live_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -328,7 +445,7 @@ func (x *PathFigures) String() string {
 func (*PathFigures) ProtoMessage() {}
 
 func (x *PathFigures) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_v1_live_proto_msgTypes[4]
+	mi := &file_overlayd_v1_live_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -341,7 +458,7 @@ func (x *PathFigures) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PathFigures.ProtoReflect.Descriptor instead.
 func (*PathFigures) Descriptor() ([]byte, []int) {
-	return file_overlayd_v1_live_proto_rawDescGZIP(), []int{4}
+	return file_overlayd_v1_live_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *PathFigures) GetPeer() string {
@@ -422,7 +539,7 @@ type GetLocalViewRequest struct {
 
 func (x *GetLocalViewRequest) Reset() {
 	*x = GetLocalViewRequest{}
-	mi := &file_overlayd_v1_live_proto_msgTypes[5]
+	mi := &file_overlayd_v1_live_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -434,7 +551,7 @@ func (x *GetLocalViewRequest) String() string {
 func (*GetLocalViewRequest) ProtoMessage() {}
 
 func (x *GetLocalViewRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_v1_live_proto_msgTypes[5]
+	mi := &file_overlayd_v1_live_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -447,7 +564,7 @@ func (x *GetLocalViewRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetLocalViewRequest.ProtoReflect.Descriptor instead.
 func (*GetLocalViewRequest) Descriptor() ([]byte, []int) {
-	return file_overlayd_v1_live_proto_rawDescGZIP(), []int{5}
+	return file_overlayd_v1_live_proto_rawDescGZIP(), []int{6}
 }
 
 type GetLocalViewResponse struct {
@@ -463,7 +580,7 @@ type GetLocalViewResponse struct {
 
 func (x *GetLocalViewResponse) Reset() {
 	*x = GetLocalViewResponse{}
-	mi := &file_overlayd_v1_live_proto_msgTypes[6]
+	mi := &file_overlayd_v1_live_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -475,7 +592,7 @@ func (x *GetLocalViewResponse) String() string {
 func (*GetLocalViewResponse) ProtoMessage() {}
 
 func (x *GetLocalViewResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_v1_live_proto_msgTypes[6]
+	mi := &file_overlayd_v1_live_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -488,7 +605,7 @@ func (x *GetLocalViewResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetLocalViewResponse.ProtoReflect.Descriptor instead.
 func (*GetLocalViewResponse) Descriptor() ([]byte, []int) {
-	return file_overlayd_v1_live_proto_rawDescGZIP(), []int{6}
+	return file_overlayd_v1_live_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *GetLocalViewResponse) GetNode() string {
@@ -545,7 +662,7 @@ type RaftView struct {
 
 func (x *RaftView) Reset() {
 	*x = RaftView{}
-	mi := &file_overlayd_v1_live_proto_msgTypes[7]
+	mi := &file_overlayd_v1_live_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -557,7 +674,7 @@ func (x *RaftView) String() string {
 func (*RaftView) ProtoMessage() {}
 
 func (x *RaftView) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_v1_live_proto_msgTypes[7]
+	mi := &file_overlayd_v1_live_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -570,7 +687,7 @@ func (x *RaftView) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RaftView.ProtoReflect.Descriptor instead.
 func (*RaftView) Descriptor() ([]byte, []int) {
-	return file_overlayd_v1_live_proto_rawDescGZIP(), []int{7}
+	return file_overlayd_v1_live_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *RaftView) GetRole() string {
@@ -658,7 +775,7 @@ type GossipPeer struct {
 
 func (x *GossipPeer) Reset() {
 	*x = GossipPeer{}
-	mi := &file_overlayd_v1_live_proto_msgTypes[8]
+	mi := &file_overlayd_v1_live_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -670,7 +787,7 @@ func (x *GossipPeer) String() string {
 func (*GossipPeer) ProtoMessage() {}
 
 func (x *GossipPeer) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_v1_live_proto_msgTypes[8]
+	mi := &file_overlayd_v1_live_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -683,7 +800,7 @@ func (x *GossipPeer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GossipPeer.ProtoReflect.Descriptor instead.
 func (*GossipPeer) Descriptor() ([]byte, []int) {
-	return file_overlayd_v1_live_proto_rawDescGZIP(), []int{8}
+	return file_overlayd_v1_live_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *GossipPeer) GetName() string {
@@ -718,23 +835,35 @@ var File_overlayd_v1_live_proto protoreflect.FileDescriptor
 
 const file_overlayd_v1_live_proto_rawDesc = "" +
 	"\n" +
-	"\x16overlayd/v1/live.proto\x12\voverlayd.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x19overlayd/v1/cluster.proto\x1a\x16overlayd/v1/node.proto\"\x10\n" +
-	"\x0eGetLiveRequest\"\xec\x01\n" +
+	"\x16overlayd/v1/live.proto\x12\voverlayd.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x19overlayd/v1/cluster.proto\x1a\x16overlayd/v1/node.proto\"&\n" +
+	"\x0eGetLiveRequest\x12\x14\n" +
+	"\x05flows\x18\x01 \x01(\bR\x05flows\"\xec\x01\n" +
 	"\x0fGetLiveResponse\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12'\n" +
 	"\x05nodes\x18\x02 \x03(\v2\x11.overlayd.v1.NodeR\x05nodes\x127\n" +
 	"\bnetworks\x18\x03 \x03(\v2\x1b.overlayd.v1.ClusterNetworkR\bnetworks\x123\n" +
 	"\tendpoints\x18\x04 \x03(\v2\x15.overlayd.v1.EndpointR\tendpoints\x12.\n" +
-	"\afigures\x18\x05 \x03(\v2\x14.overlayd.v1.FiguresR\afigures\"\xd1\x02\n" +
+	"\afigures\x18\x05 \x03(\v2\x14.overlayd.v1.FiguresR\afigures\"\xfa\x02\n" +
 	"\aFigures\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x121\n" +
 	"\x06uptime\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x06uptime\x127\n" +
 	"\bnetworks\x18\x03 \x03(\v2\x1b.overlayd.v1.NetworkFiguresR\bnetworks\x12.\n" +
 	"\x05paths\x18\x04 \x03(\v2\x18.overlayd.v1.PathFiguresR\x05paths\x12O\n" +
-	"\x0fdrops_by_reason\x18\x05 \x03(\v2'.overlayd.v1.Figures.DropsByReasonEntryR\rdropsByReason\x1a@\n" +
+	"\x0fdrops_by_reason\x18\x05 \x03(\v2'.overlayd.v1.Figures.DropsByReasonEntryR\rdropsByReason\x12'\n" +
+	"\x05flows\x18\x06 \x03(\v2\x11.overlayd.v1.FlowR\x05flows\x1a@\n" +
 	"\x12DropsByReasonEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\"\x9a\x02\n" +
+	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\"\xc5\x01\n" +
+	"\x04Flow\x12\x18\n" +
+	"\anetwork\x18\x01 \x01(\tR\anetwork\x12\x16\n" +
+	"\x06client\x18\x02 \x01(\tR\x06client\x12\x16\n" +
+	"\x06server\x18\x03 \x01(\tR\x06server\x12\x12\n" +
+	"\x04port\x18\x04 \x01(\tR\x04port\x12\x14\n" +
+	"\x05reply\x18\x05 \x01(\bR\x05reply\x12\x12\n" +
+	"\x04rate\x18\x06 \x01(\x01R\x04rate\x12\x14\n" +
+	"\x05drops\x18\a \x01(\rR\x05drops\x12\x1f\n" +
+	"\vdrop_reason\x18\b \x01(\tR\n" +
+	"dropReason\"\x9a\x02\n" +
 	"\x0eNetworkFigures\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x10\n" +
 	"\x03vni\x18\x02 \x01(\rR\x03vni\x12\x10\n" +
@@ -800,52 +929,54 @@ func file_overlayd_v1_live_proto_rawDescGZIP() []byte {
 	return file_overlayd_v1_live_proto_rawDescData
 }
 
-var file_overlayd_v1_live_proto_msgTypes = make([]protoimpl.MessageInfo, 11)
+var file_overlayd_v1_live_proto_msgTypes = make([]protoimpl.MessageInfo, 12)
 var file_overlayd_v1_live_proto_goTypes = []any{
 	(*GetLiveRequest)(nil),        // 0: overlayd.v1.GetLiveRequest
 	(*GetLiveResponse)(nil),       // 1: overlayd.v1.GetLiveResponse
 	(*Figures)(nil),               // 2: overlayd.v1.Figures
-	(*NetworkFigures)(nil),        // 3: overlayd.v1.NetworkFigures
-	(*PathFigures)(nil),           // 4: overlayd.v1.PathFigures
-	(*GetLocalViewRequest)(nil),   // 5: overlayd.v1.GetLocalViewRequest
-	(*GetLocalViewResponse)(nil),  // 6: overlayd.v1.GetLocalViewResponse
-	(*RaftView)(nil),              // 7: overlayd.v1.RaftView
-	(*GossipPeer)(nil),            // 8: overlayd.v1.GossipPeer
-	nil,                           // 9: overlayd.v1.Figures.DropsByReasonEntry
-	nil,                           // 10: overlayd.v1.NetworkFigures.DropsByReasonEntry
-	(*Node)(nil),                  // 11: overlayd.v1.Node
-	(*ClusterNetwork)(nil),        // 12: overlayd.v1.ClusterNetwork
-	(*Endpoint)(nil),              // 13: overlayd.v1.Endpoint
-	(*durationpb.Duration)(nil),   // 14: google.protobuf.Duration
-	(*PathLoss)(nil),              // 15: overlayd.v1.PathLoss
-	(*timestamppb.Timestamp)(nil), // 16: google.protobuf.Timestamp
+	(*Flow)(nil),                  // 3: overlayd.v1.Flow
+	(*NetworkFigures)(nil),        // 4: overlayd.v1.NetworkFigures
+	(*PathFigures)(nil),           // 5: overlayd.v1.PathFigures
+	(*GetLocalViewRequest)(nil),   // 6: overlayd.v1.GetLocalViewRequest
+	(*GetLocalViewResponse)(nil),  // 7: overlayd.v1.GetLocalViewResponse
+	(*RaftView)(nil),              // 8: overlayd.v1.RaftView
+	(*GossipPeer)(nil),            // 9: overlayd.v1.GossipPeer
+	nil,                           // 10: overlayd.v1.Figures.DropsByReasonEntry
+	nil,                           // 11: overlayd.v1.NetworkFigures.DropsByReasonEntry
+	(*Node)(nil),                  // 12: overlayd.v1.Node
+	(*ClusterNetwork)(nil),        // 13: overlayd.v1.ClusterNetwork
+	(*Endpoint)(nil),              // 14: overlayd.v1.Endpoint
+	(*durationpb.Duration)(nil),   // 15: google.protobuf.Duration
+	(*PathLoss)(nil),              // 16: overlayd.v1.PathLoss
+	(*timestamppb.Timestamp)(nil), // 17: google.protobuf.Timestamp
 }
 var file_overlayd_v1_live_proto_depIdxs = []int32{
-	11, // 0: overlayd.v1.GetLiveResponse.nodes:type_name -> overlayd.v1.Node
-	12, // 1: overlayd.v1.GetLiveResponse.networks:type_name -> overlayd.v1.ClusterNetwork
-	13, // 2: overlayd.v1.GetLiveResponse.endpoints:type_name -> overlayd.v1.Endpoint
+	12, // 0: overlayd.v1.GetLiveResponse.nodes:type_name -> overlayd.v1.Node
+	13, // 1: overlayd.v1.GetLiveResponse.networks:type_name -> overlayd.v1.ClusterNetwork
+	14, // 2: overlayd.v1.GetLiveResponse.endpoints:type_name -> overlayd.v1.Endpoint
 	2,  // 3: overlayd.v1.GetLiveResponse.figures:type_name -> overlayd.v1.Figures
-	14, // 4: overlayd.v1.Figures.uptime:type_name -> google.protobuf.Duration
-	3,  // 5: overlayd.v1.Figures.networks:type_name -> overlayd.v1.NetworkFigures
-	4,  // 6: overlayd.v1.Figures.paths:type_name -> overlayd.v1.PathFigures
-	9,  // 7: overlayd.v1.Figures.drops_by_reason:type_name -> overlayd.v1.Figures.DropsByReasonEntry
-	10, // 8: overlayd.v1.NetworkFigures.drops_by_reason:type_name -> overlayd.v1.NetworkFigures.DropsByReasonEntry
-	14, // 9: overlayd.v1.PathFigures.rtt:type_name -> google.protobuf.Duration
-	15, // 10: overlayd.v1.PathFigures.loss:type_name -> overlayd.v1.PathLoss
-	7,  // 11: overlayd.v1.GetLocalViewResponse.raft:type_name -> overlayd.v1.RaftView
-	8,  // 12: overlayd.v1.GetLocalViewResponse.peers:type_name -> overlayd.v1.GossipPeer
-	16, // 13: overlayd.v1.RaftView.role_since:type_name -> google.protobuf.Timestamp
-	16, // 14: overlayd.v1.RaftView.last_candidacy:type_name -> google.protobuf.Timestamp
-	16, // 15: overlayd.v1.GossipPeer.since:type_name -> google.protobuf.Timestamp
-	0,  // 16: overlayd.v1.LiveService.GetLive:input_type -> overlayd.v1.GetLiveRequest
-	5,  // 17: overlayd.v1.LiveService.GetLocalView:input_type -> overlayd.v1.GetLocalViewRequest
-	1,  // 18: overlayd.v1.LiveService.GetLive:output_type -> overlayd.v1.GetLiveResponse
-	6,  // 19: overlayd.v1.LiveService.GetLocalView:output_type -> overlayd.v1.GetLocalViewResponse
-	18, // [18:20] is the sub-list for method output_type
-	16, // [16:18] is the sub-list for method input_type
-	16, // [16:16] is the sub-list for extension type_name
-	16, // [16:16] is the sub-list for extension extendee
-	0,  // [0:16] is the sub-list for field type_name
+	15, // 4: overlayd.v1.Figures.uptime:type_name -> google.protobuf.Duration
+	4,  // 5: overlayd.v1.Figures.networks:type_name -> overlayd.v1.NetworkFigures
+	5,  // 6: overlayd.v1.Figures.paths:type_name -> overlayd.v1.PathFigures
+	10, // 7: overlayd.v1.Figures.drops_by_reason:type_name -> overlayd.v1.Figures.DropsByReasonEntry
+	3,  // 8: overlayd.v1.Figures.flows:type_name -> overlayd.v1.Flow
+	11, // 9: overlayd.v1.NetworkFigures.drops_by_reason:type_name -> overlayd.v1.NetworkFigures.DropsByReasonEntry
+	15, // 10: overlayd.v1.PathFigures.rtt:type_name -> google.protobuf.Duration
+	16, // 11: overlayd.v1.PathFigures.loss:type_name -> overlayd.v1.PathLoss
+	8,  // 12: overlayd.v1.GetLocalViewResponse.raft:type_name -> overlayd.v1.RaftView
+	9,  // 13: overlayd.v1.GetLocalViewResponse.peers:type_name -> overlayd.v1.GossipPeer
+	17, // 14: overlayd.v1.RaftView.role_since:type_name -> google.protobuf.Timestamp
+	17, // 15: overlayd.v1.RaftView.last_candidacy:type_name -> google.protobuf.Timestamp
+	17, // 16: overlayd.v1.GossipPeer.since:type_name -> google.protobuf.Timestamp
+	0,  // 17: overlayd.v1.LiveService.GetLive:input_type -> overlayd.v1.GetLiveRequest
+	6,  // 18: overlayd.v1.LiveService.GetLocalView:input_type -> overlayd.v1.GetLocalViewRequest
+	1,  // 19: overlayd.v1.LiveService.GetLive:output_type -> overlayd.v1.GetLiveResponse
+	7,  // 20: overlayd.v1.LiveService.GetLocalView:output_type -> overlayd.v1.GetLocalViewResponse
+	19, // [19:21] is the sub-list for method output_type
+	17, // [17:19] is the sub-list for method input_type
+	17, // [17:17] is the sub-list for extension type_name
+	17, // [17:17] is the sub-list for extension extendee
+	0,  // [0:17] is the sub-list for field type_name
 }
 
 func init() { file_overlayd_v1_live_proto_init() }
@@ -861,7 +992,7 @@ func file_overlayd_v1_live_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_overlayd_v1_live_proto_rawDesc), len(file_overlayd_v1_live_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   11,
+			NumMessages:   12,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

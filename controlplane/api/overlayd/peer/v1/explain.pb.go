@@ -23,10 +23,11 @@ const (
 )
 
 type ExplainRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Request       *v1.ExplainRequest     `protobuf:"bytes,1,opt,name=request,proto3" json:"request,omitempty"` // from and to are IDs of endpoints or IP addresses
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state          protoimpl.MessageState `protogen:"open.v1"`
+	Request        *v1.ExplainRequest     `protobuf:"bytes,1,opt,name=request,proto3" json:"request,omitempty"`                                     // from and to are IDs of endpoints or IP addresses
+	ServiceAddress string                 `protobuf:"bytes,2,opt,name=service_address,json=serviceAddress,proto3" json:"service_address,omitempty"` // by which the client reaches the destination; "" = directly
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *ExplainRequest) Reset() {
@@ -66,9 +67,17 @@ func (x *ExplainRequest) GetRequest() *v1.ExplainRequest {
 	return nil
 }
 
+func (x *ExplainRequest) GetServiceAddress() string {
+	if x != nil {
+		return x.ServiceAddress
+	}
+	return ""
+}
+
 type ExplainResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Response      *v1.ExplainResponse    `protobuf:"bytes,1,opt,name=response,proto3" json:"response,omitempty"`
+	Connection    bool                   `protobuf:"varint,2,opt,name=connection,proto3" json:"connection,omitempty"` // firewalls and the reply were checked, which older releases do not do
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -108,6 +117,13 @@ func (x *ExplainResponse) GetResponse() *v1.ExplainResponse {
 		return x.Response
 	}
 	return nil
+}
+
+func (x *ExplainResponse) GetConnection() bool {
+	if x != nil {
+		return x.Connection
+	}
+	return false
 }
 
 type ArriveRequest struct {
@@ -182,7 +198,9 @@ type ArriveResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Steps []*v1.Step             `protobuf:"bytes,1,rep,name=steps,proto3" json:"steps,omitempty"`
 	// How long ago the last datagram came from the source, path probes included, in milliseconds; negative = none ever has.
-	HeardAgo      int64 `protobuf:"varint,2,opt,name=heard_ago,json=heardAgo,proto3" json:"heard_ago,omitempty"`
+	HeardAgo      int64          `protobuf:"varint,2,opt,name=heard_ago,json=heardAgo,proto3" json:"heard_ago,omitempty"`
+	Connection    bool           `protobuf:"varint,3,opt,name=connection,proto3" json:"connection,omitempty"` // as in ExplainResponse
+	Reply         *ArriveRequest `protobuf:"bytes,4,opt,name=reply,proto3" json:"reply,omitempty"`            // the datagram that would come back, without endpoint
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -229,6 +247,20 @@ func (x *ArriveResponse) GetHeardAgo() int64 {
 		return x.HeardAgo
 	}
 	return 0
+}
+
+func (x *ArriveResponse) GetConnection() bool {
+	if x != nil {
+		return x.Connection
+	}
+	return false
+}
+
+func (x *ArriveResponse) GetReply() *ArriveRequest {
+	if x != nil {
+		return x.Reply
+	}
+	return nil
 }
 
 type WatchRequest struct {
@@ -331,19 +363,27 @@ var File_overlayd_peer_v1_explain_proto protoreflect.FileDescriptor
 
 const file_overlayd_peer_v1_explain_proto_rawDesc = "" +
 	"\n" +
-	"\x1eoverlayd/peer/v1/explain.proto\x12\x10overlayd.peer.v1\x1a\x19overlayd/v1/explain.proto\"G\n" +
+	"\x1eoverlayd/peer/v1/explain.proto\x12\x10overlayd.peer.v1\x1a\x19overlayd/v1/explain.proto\"p\n" +
 	"\x0eExplainRequest\x125\n" +
-	"\arequest\x18\x01 \x01(\v2\x1b.overlayd.v1.ExplainRequestR\arequest\"K\n" +
+	"\arequest\x18\x01 \x01(\v2\x1b.overlayd.v1.ExplainRequestR\arequest\x12'\n" +
+	"\x0fservice_address\x18\x02 \x01(\tR\x0eserviceAddress\"k\n" +
 	"\x0fExplainResponse\x128\n" +
-	"\bresponse\x18\x01 \x01(\v2\x1c.overlayd.v1.ExplainResponseR\bresponse\"w\n" +
+	"\bresponse\x18\x01 \x01(\v2\x1c.overlayd.v1.ExplainResponseR\bresponse\x12\x1e\n" +
+	"\n" +
+	"connection\x18\x02 \x01(\bR\n" +
+	"connection\"w\n" +
 	"\rArriveRequest\x12\x1a\n" +
 	"\bendpoint\x18\x01 \x01(\tR\bendpoint\x12\x16\n" +
 	"\x06source\x18\x02 \x01(\tR\x06source\x12\x1a\n" +
 	"\bdatagram\x18\x03 \x01(\fR\bdatagram\x12\x16\n" +
-	"\x06sealed\x18\x04 \x01(\bR\x06sealed\"V\n" +
+	"\x06sealed\x18\x04 \x01(\bR\x06sealed\"\xad\x01\n" +
 	"\x0eArriveResponse\x12'\n" +
 	"\x05steps\x18\x01 \x03(\v2\x11.overlayd.v1.StepR\x05steps\x12\x1b\n" +
-	"\theard_ago\x18\x02 \x01(\x03R\bheardAgo\"B\n" +
+	"\theard_ago\x18\x02 \x01(\x03R\bheardAgo\x12\x1e\n" +
+	"\n" +
+	"connection\x18\x03 \x01(\bR\n" +
+	"connection\x125\n" +
+	"\x05reply\x18\x04 \x01(\v2\x1f.overlayd.peer.v1.ArriveRequestR\x05reply\"B\n" +
 	"\fWatchRequest\x12\x1a\n" +
 	"\bendpoint\x18\x01 \x01(\tR\bendpoint\x12\x16\n" +
 	"\x06packet\x18\x02 \x01(\fR\x06packet\"D\n" +
@@ -383,18 +423,19 @@ var file_overlayd_peer_v1_explain_proto_depIdxs = []int32{
 	6, // 0: overlayd.peer.v1.ExplainRequest.request:type_name -> overlayd.v1.ExplainRequest
 	7, // 1: overlayd.peer.v1.ExplainResponse.response:type_name -> overlayd.v1.ExplainResponse
 	8, // 2: overlayd.peer.v1.ArriveResponse.steps:type_name -> overlayd.v1.Step
-	9, // 3: overlayd.peer.v1.WatchResponse.sightings:type_name -> overlayd.v1.Sighting
-	0, // 4: overlayd.peer.v1.ExplainService.Explain:input_type -> overlayd.peer.v1.ExplainRequest
-	2, // 5: overlayd.peer.v1.ExplainService.Arrive:input_type -> overlayd.peer.v1.ArriveRequest
-	4, // 6: overlayd.peer.v1.ExplainService.Watch:input_type -> overlayd.peer.v1.WatchRequest
-	1, // 7: overlayd.peer.v1.ExplainService.Explain:output_type -> overlayd.peer.v1.ExplainResponse
-	3, // 8: overlayd.peer.v1.ExplainService.Arrive:output_type -> overlayd.peer.v1.ArriveResponse
-	5, // 9: overlayd.peer.v1.ExplainService.Watch:output_type -> overlayd.peer.v1.WatchResponse
-	7, // [7:10] is the sub-list for method output_type
-	4, // [4:7] is the sub-list for method input_type
-	4, // [4:4] is the sub-list for extension type_name
-	4, // [4:4] is the sub-list for extension extendee
-	0, // [0:4] is the sub-list for field type_name
+	2, // 3: overlayd.peer.v1.ArriveResponse.reply:type_name -> overlayd.peer.v1.ArriveRequest
+	9, // 4: overlayd.peer.v1.WatchResponse.sightings:type_name -> overlayd.v1.Sighting
+	0, // 5: overlayd.peer.v1.ExplainService.Explain:input_type -> overlayd.peer.v1.ExplainRequest
+	2, // 6: overlayd.peer.v1.ExplainService.Arrive:input_type -> overlayd.peer.v1.ArriveRequest
+	4, // 7: overlayd.peer.v1.ExplainService.Watch:input_type -> overlayd.peer.v1.WatchRequest
+	1, // 8: overlayd.peer.v1.ExplainService.Explain:output_type -> overlayd.peer.v1.ExplainResponse
+	3, // 9: overlayd.peer.v1.ExplainService.Arrive:output_type -> overlayd.peer.v1.ArriveResponse
+	5, // 10: overlayd.peer.v1.ExplainService.Watch:output_type -> overlayd.peer.v1.WatchResponse
+	8, // [8:11] is the sub-list for method output_type
+	5, // [5:8] is the sub-list for method input_type
+	5, // [5:5] is the sub-list for extension type_name
+	5, // [5:5] is the sub-list for extension extendee
+	0, // [0:5] is the sub-list for field type_name
 }
 
 func init() { file_overlayd_peer_v1_explain_proto_init() }

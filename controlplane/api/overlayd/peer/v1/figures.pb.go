@@ -24,6 +24,7 @@ const (
 
 type GetFiguresRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
+	Flows         bool                   `protobuf:"varint,1,opt,name=flows,proto3" json:"flows,omitempty"` // as in overlayd.v1.GetLiveRequest
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -56,6 +57,13 @@ func (x *GetFiguresRequest) ProtoReflect() protoreflect.Message {
 // Deprecated: Use GetFiguresRequest.ProtoReflect.Descriptor instead.
 func (*GetFiguresRequest) Descriptor() ([]byte, []int) {
 	return file_overlayd_peer_v1_figures_proto_rawDescGZIP(), []int{0}
+}
+
+func (x *GetFiguresRequest) GetFlows() bool {
+	if x != nil {
+		return x.Flows
+	}
+	return false
 }
 
 type GetFiguresResponse struct {
@@ -106,8 +114,9 @@ var File_overlayd_peer_v1_figures_proto protoreflect.FileDescriptor
 
 const file_overlayd_peer_v1_figures_proto_rawDesc = "" +
 	"\n" +
-	"\x1eoverlayd/peer/v1/figures.proto\x12\x10overlayd.peer.v1\x1a\x16overlayd/v1/live.proto\"\x13\n" +
-	"\x11GetFiguresRequest\"D\n" +
+	"\x1eoverlayd/peer/v1/figures.proto\x12\x10overlayd.peer.v1\x1a\x16overlayd/v1/live.proto\")\n" +
+	"\x11GetFiguresRequest\x12\x14\n" +
+	"\x05flows\x18\x01 \x01(\bR\x05flows\"D\n" +
 	"\x12GetFiguresResponse\x12.\n" +
 	"\afigures\x18\x01 \x01(\v2\x14.overlayd.v1.FiguresR\afigures2i\n" +
 	"\x0eFiguresService\x12W\n" +

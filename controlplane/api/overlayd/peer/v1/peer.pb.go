@@ -380,6 +380,7 @@ func (x *DiagnoseRequest) GetTest() bool {
 type DiagnoseResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Findings      []*v11.Finding         `protobuf:"bytes,1,rep,name=findings,proto3" json:"findings,omitempty"`
+	Report        *Report                `protobuf:"bytes,2,opt,name=report,proto3" json:"report,omitempty"` // what findings is made of; older releases have none
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -421,6 +422,159 @@ func (x *DiagnoseResponse) GetFindings() []*v11.Finding {
 	return nil
 }
 
+func (x *DiagnoseResponse) GetReport() *Report {
+	if x != nil {
+		return x.Report
+	}
+	return nil
+}
+
+// Report is what one node observes.
+type Report struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Node          string                 `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`         // its name
+	Findings      []*v11.Finding         `protobuf:"bytes,2,rep,name=findings,proto3" json:"findings,omitempty"` // about the node itself
+	Symptoms      []*Symptom             `protobuf:"bytes,3,rep,name=symptoms,proto3" json:"symptoms,omitempty"`
+	Tested        bool                   `protobuf:"varint,4,opt,name=tested,proto3" json:"tested,omitempty"` // it has exchanged test packets
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Report) Reset() {
+	*x = Report{}
+	mi := &file_overlayd_peer_v1_peer_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Report) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Report) ProtoMessage() {}
+
+func (x *Report) ProtoReflect() protoreflect.Message {
+	mi := &file_overlayd_peer_v1_peer_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Report.ProtoReflect.Descriptor instead.
+func (*Report) Descriptor() ([]byte, []int) {
+	return file_overlayd_peer_v1_peer_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *Report) GetNode() string {
+	if x != nil {
+		return x.Node
+	}
+	return ""
+}
+
+func (x *Report) GetFindings() []*v11.Finding {
+	if x != nil {
+		return x.Findings
+	}
+	return nil
+}
+
+func (x *Report) GetSymptoms() []*Symptom {
+	if x != nil {
+		return x.Symptoms
+	}
+	return nil
+}
+
+func (x *Report) GetTested() bool {
+	if x != nil {
+		return x.Tested
+	}
+	return false
+}
+
+// Symptom is a fault between the reporting node and a peer.
+type Symptom struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Kind          string                 `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"` // see cmd/internal/diagnosis
+	Peer          string                 `protobuf:"bytes,2,opt,name=peer,proto3" json:"peer,omitempty"` // its name, or its address outside the cluster
+	Address       string                 `protobuf:"bytes,3,opt,name=address,proto3" json:"address,omitempty"`
+	Finding       *v11.Finding           `protobuf:"bytes,4,opt,name=finding,proto3" json:"finding,omitempty"` // its texts may have the placeholders of cmd/internal/diagnosis
+	Heard         bool                   `protobuf:"varint,5,opt,name=heard,proto3" json:"heard,omitempty"`    // a probe of the peer came during the test
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Symptom) Reset() {
+	*x = Symptom{}
+	mi := &file_overlayd_peer_v1_peer_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Symptom) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Symptom) ProtoMessage() {}
+
+func (x *Symptom) ProtoReflect() protoreflect.Message {
+	mi := &file_overlayd_peer_v1_peer_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Symptom.ProtoReflect.Descriptor instead.
+func (*Symptom) Descriptor() ([]byte, []int) {
+	return file_overlayd_peer_v1_peer_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *Symptom) GetKind() string {
+	if x != nil {
+		return x.Kind
+	}
+	return ""
+}
+
+func (x *Symptom) GetPeer() string {
+	if x != nil {
+		return x.Peer
+	}
+	return ""
+}
+
+func (x *Symptom) GetAddress() string {
+	if x != nil {
+		return x.Address
+	}
+	return ""
+}
+
+func (x *Symptom) GetFinding() *v11.Finding {
+	if x != nil {
+		return x.Finding
+	}
+	return nil
+}
+
+func (x *Symptom) GetHeard() bool {
+	if x != nil {
+		return x.Heard
+	}
+	return false
+}
+
 type GetManagersRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -429,7 +583,7 @@ type GetManagersRequest struct {
 
 func (x *GetManagersRequest) Reset() {
 	*x = GetManagersRequest{}
-	mi := &file_overlayd_peer_v1_peer_proto_msgTypes[7]
+	mi := &file_overlayd_peer_v1_peer_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -441,7 +595,7 @@ func (x *GetManagersRequest) String() string {
 func (*GetManagersRequest) ProtoMessage() {}
 
 func (x *GetManagersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_peer_v1_peer_proto_msgTypes[7]
+	mi := &file_overlayd_peer_v1_peer_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -454,7 +608,7 @@ func (x *GetManagersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetManagersRequest.ProtoReflect.Descriptor instead.
 func (*GetManagersRequest) Descriptor() ([]byte, []int) {
-	return file_overlayd_peer_v1_peer_proto_rawDescGZIP(), []int{7}
+	return file_overlayd_peer_v1_peer_proto_rawDescGZIP(), []int{9}
 }
 
 type GetManagersResponse struct {
@@ -466,7 +620,7 @@ type GetManagersResponse struct {
 
 func (x *GetManagersResponse) Reset() {
 	*x = GetManagersResponse{}
-	mi := &file_overlayd_peer_v1_peer_proto_msgTypes[8]
+	mi := &file_overlayd_peer_v1_peer_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -478,7 +632,7 @@ func (x *GetManagersResponse) String() string {
 func (*GetManagersResponse) ProtoMessage() {}
 
 func (x *GetManagersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_peer_v1_peer_proto_msgTypes[8]
+	mi := &file_overlayd_peer_v1_peer_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -491,7 +645,7 @@ func (x *GetManagersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetManagersResponse.ProtoReflect.Descriptor instead.
 func (*GetManagersResponse) Descriptor() ([]byte, []int) {
-	return file_overlayd_peer_v1_peer_proto_rawDescGZIP(), []int{8}
+	return file_overlayd_peer_v1_peer_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *GetManagersResponse) GetManagers() []*Manager {
@@ -512,7 +666,7 @@ type ProposeRequest struct {
 
 func (x *ProposeRequest) Reset() {
 	*x = ProposeRequest{}
-	mi := &file_overlayd_peer_v1_peer_proto_msgTypes[9]
+	mi := &file_overlayd_peer_v1_peer_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -524,7 +678,7 @@ func (x *ProposeRequest) String() string {
 func (*ProposeRequest) ProtoMessage() {}
 
 func (x *ProposeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_peer_v1_peer_proto_msgTypes[9]
+	mi := &file_overlayd_peer_v1_peer_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -537,7 +691,7 @@ func (x *ProposeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProposeRequest.ProtoReflect.Descriptor instead.
 func (*ProposeRequest) Descriptor() ([]byte, []int) {
-	return file_overlayd_peer_v1_peer_proto_rawDescGZIP(), []int{9}
+	return file_overlayd_peer_v1_peer_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *ProposeRequest) GetCommand() *v1.Command {
@@ -571,7 +725,7 @@ type ProposeResponse struct {
 
 func (x *ProposeResponse) Reset() {
 	*x = ProposeResponse{}
-	mi := &file_overlayd_peer_v1_peer_proto_msgTypes[10]
+	mi := &file_overlayd_peer_v1_peer_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -583,7 +737,7 @@ func (x *ProposeResponse) String() string {
 func (*ProposeResponse) ProtoMessage() {}
 
 func (x *ProposeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_peer_v1_peer_proto_msgTypes[10]
+	mi := &file_overlayd_peer_v1_peer_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -596,7 +750,7 @@ func (x *ProposeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProposeResponse.ProtoReflect.Descriptor instead.
 func (*ProposeResponse) Descriptor() ([]byte, []int) {
-	return file_overlayd_peer_v1_peer_proto_rawDescGZIP(), []int{10}
+	return file_overlayd_peer_v1_peer_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *ProposeResponse) GetResult() *v1.Result {
@@ -622,7 +776,7 @@ type ReadIndexRequest struct {
 
 func (x *ReadIndexRequest) Reset() {
 	*x = ReadIndexRequest{}
-	mi := &file_overlayd_peer_v1_peer_proto_msgTypes[11]
+	mi := &file_overlayd_peer_v1_peer_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -634,7 +788,7 @@ func (x *ReadIndexRequest) String() string {
 func (*ReadIndexRequest) ProtoMessage() {}
 
 func (x *ReadIndexRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_peer_v1_peer_proto_msgTypes[11]
+	mi := &file_overlayd_peer_v1_peer_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -647,7 +801,7 @@ func (x *ReadIndexRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadIndexRequest.ProtoReflect.Descriptor instead.
 func (*ReadIndexRequest) Descriptor() ([]byte, []int) {
-	return file_overlayd_peer_v1_peer_proto_rawDescGZIP(), []int{11}
+	return file_overlayd_peer_v1_peer_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *ReadIndexRequest) GetForwarded() bool {
@@ -666,7 +820,7 @@ type ReadIndexResponse struct {
 
 func (x *ReadIndexResponse) Reset() {
 	*x = ReadIndexResponse{}
-	mi := &file_overlayd_peer_v1_peer_proto_msgTypes[12]
+	mi := &file_overlayd_peer_v1_peer_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -678,7 +832,7 @@ func (x *ReadIndexResponse) String() string {
 func (*ReadIndexResponse) ProtoMessage() {}
 
 func (x *ReadIndexResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_peer_v1_peer_proto_msgTypes[12]
+	mi := &file_overlayd_peer_v1_peer_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -691,7 +845,7 @@ func (x *ReadIndexResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadIndexResponse.ProtoReflect.Descriptor instead.
 func (*ReadIndexResponse) Descriptor() ([]byte, []int) {
-	return file_overlayd_peer_v1_peer_proto_rawDescGZIP(), []int{12}
+	return file_overlayd_peer_v1_peer_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *ReadIndexResponse) GetIndex() uint64 {
@@ -711,7 +865,7 @@ type SyncRequest struct {
 
 func (x *SyncRequest) Reset() {
 	*x = SyncRequest{}
-	mi := &file_overlayd_peer_v1_peer_proto_msgTypes[13]
+	mi := &file_overlayd_peer_v1_peer_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -723,7 +877,7 @@ func (x *SyncRequest) String() string {
 func (*SyncRequest) ProtoMessage() {}
 
 func (x *SyncRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_peer_v1_peer_proto_msgTypes[13]
+	mi := &file_overlayd_peer_v1_peer_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -736,7 +890,7 @@ func (x *SyncRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SyncRequest.ProtoReflect.Descriptor instead.
 func (*SyncRequest) Descriptor() ([]byte, []int) {
-	return file_overlayd_peer_v1_peer_proto_rawDescGZIP(), []int{13}
+	return file_overlayd_peer_v1_peer_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *SyncRequest) GetSince() uint64 {
@@ -764,7 +918,7 @@ type SyncResponse struct {
 
 func (x *SyncResponse) Reset() {
 	*x = SyncResponse{}
-	mi := &file_overlayd_peer_v1_peer_proto_msgTypes[14]
+	mi := &file_overlayd_peer_v1_peer_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -776,7 +930,7 @@ func (x *SyncResponse) String() string {
 func (*SyncResponse) ProtoMessage() {}
 
 func (x *SyncResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_peer_v1_peer_proto_msgTypes[14]
+	mi := &file_overlayd_peer_v1_peer_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -789,7 +943,7 @@ func (x *SyncResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SyncResponse.ProtoReflect.Descriptor instead.
 func (*SyncResponse) Descriptor() ([]byte, []int) {
-	return file_overlayd_peer_v1_peer_proto_rawDescGZIP(), []int{14}
+	return file_overlayd_peer_v1_peer_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *SyncResponse) GetBatch() *v1.Batch {
@@ -815,7 +969,7 @@ type RenewRequest struct {
 
 func (x *RenewRequest) Reset() {
 	*x = RenewRequest{}
-	mi := &file_overlayd_peer_v1_peer_proto_msgTypes[15]
+	mi := &file_overlayd_peer_v1_peer_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -827,7 +981,7 @@ func (x *RenewRequest) String() string {
 func (*RenewRequest) ProtoMessage() {}
 
 func (x *RenewRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_peer_v1_peer_proto_msgTypes[15]
+	mi := &file_overlayd_peer_v1_peer_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -840,7 +994,7 @@ func (x *RenewRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenewRequest.ProtoReflect.Descriptor instead.
 func (*RenewRequest) Descriptor() ([]byte, []int) {
-	return file_overlayd_peer_v1_peer_proto_rawDescGZIP(), []int{15}
+	return file_overlayd_peer_v1_peer_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *RenewRequest) GetCertificateRequest() []byte {
@@ -860,7 +1014,7 @@ type RenewResponse struct {
 
 func (x *RenewResponse) Reset() {
 	*x = RenewResponse{}
-	mi := &file_overlayd_peer_v1_peer_proto_msgTypes[16]
+	mi := &file_overlayd_peer_v1_peer_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -872,7 +1026,7 @@ func (x *RenewResponse) String() string {
 func (*RenewResponse) ProtoMessage() {}
 
 func (x *RenewResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_peer_v1_peer_proto_msgTypes[16]
+	mi := &file_overlayd_peer_v1_peer_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -885,7 +1039,7 @@ func (x *RenewResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenewResponse.ProtoReflect.Descriptor instead.
 func (*RenewResponse) Descriptor() ([]byte, []int) {
-	return file_overlayd_peer_v1_peer_proto_rawDescGZIP(), []int{16}
+	return file_overlayd_peer_v1_peer_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *RenewResponse) GetCertificate() []byte {
@@ -911,7 +1065,7 @@ type GetKeysRequest struct {
 
 func (x *GetKeysRequest) Reset() {
 	*x = GetKeysRequest{}
-	mi := &file_overlayd_peer_v1_peer_proto_msgTypes[17]
+	mi := &file_overlayd_peer_v1_peer_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -923,7 +1077,7 @@ func (x *GetKeysRequest) String() string {
 func (*GetKeysRequest) ProtoMessage() {}
 
 func (x *GetKeysRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_peer_v1_peer_proto_msgTypes[17]
+	mi := &file_overlayd_peer_v1_peer_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -936,7 +1090,7 @@ func (x *GetKeysRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetKeysRequest.ProtoReflect.Descriptor instead.
 func (*GetKeysRequest) Descriptor() ([]byte, []int) {
-	return file_overlayd_peer_v1_peer_proto_rawDescGZIP(), []int{17}
+	return file_overlayd_peer_v1_peer_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *GetKeysRequest) GetIndex() uint64 {
@@ -958,7 +1112,7 @@ type GetKeysResponse struct {
 
 func (x *GetKeysResponse) Reset() {
 	*x = GetKeysResponse{}
-	mi := &file_overlayd_peer_v1_peer_proto_msgTypes[18]
+	mi := &file_overlayd_peer_v1_peer_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -970,7 +1124,7 @@ func (x *GetKeysResponse) String() string {
 func (*GetKeysResponse) ProtoMessage() {}
 
 func (x *GetKeysResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_peer_v1_peer_proto_msgTypes[18]
+	mi := &file_overlayd_peer_v1_peer_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -983,7 +1137,7 @@ func (x *GetKeysResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetKeysResponse.ProtoReflect.Descriptor instead.
 func (*GetKeysResponse) Descriptor() ([]byte, []int) {
-	return file_overlayd_peer_v1_peer_proto_rawDescGZIP(), []int{18}
+	return file_overlayd_peer_v1_peer_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *GetKeysResponse) GetGossipKeys() [][]byte {
@@ -1022,7 +1176,7 @@ type GetRaftRequest struct {
 
 func (x *GetRaftRequest) Reset() {
 	*x = GetRaftRequest{}
-	mi := &file_overlayd_peer_v1_peer_proto_msgTypes[19]
+	mi := &file_overlayd_peer_v1_peer_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1034,7 +1188,7 @@ func (x *GetRaftRequest) String() string {
 func (*GetRaftRequest) ProtoMessage() {}
 
 func (x *GetRaftRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_peer_v1_peer_proto_msgTypes[19]
+	mi := &file_overlayd_peer_v1_peer_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1047,7 +1201,7 @@ func (x *GetRaftRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetRaftRequest.ProtoReflect.Descriptor instead.
 func (*GetRaftRequest) Descriptor() ([]byte, []int) {
-	return file_overlayd_peer_v1_peer_proto_rawDescGZIP(), []int{19}
+	return file_overlayd_peer_v1_peer_proto_rawDescGZIP(), []int{21}
 }
 
 type GetRaftResponse struct {
@@ -1063,7 +1217,7 @@ type GetRaftResponse struct {
 
 func (x *GetRaftResponse) Reset() {
 	*x = GetRaftResponse{}
-	mi := &file_overlayd_peer_v1_peer_proto_msgTypes[20]
+	mi := &file_overlayd_peer_v1_peer_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1075,7 +1229,7 @@ func (x *GetRaftResponse) String() string {
 func (*GetRaftResponse) ProtoMessage() {}
 
 func (x *GetRaftResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_peer_v1_peer_proto_msgTypes[20]
+	mi := &file_overlayd_peer_v1_peer_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1088,7 +1242,7 @@ func (x *GetRaftResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetRaftResponse.ProtoReflect.Descriptor instead.
 func (*GetRaftResponse) Descriptor() ([]byte, []int) {
-	return file_overlayd_peer_v1_peer_proto_rawDescGZIP(), []int{20}
+	return file_overlayd_peer_v1_peer_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *GetRaftResponse) GetLeader() string {
@@ -1138,7 +1292,7 @@ type Server struct {
 
 func (x *Server) Reset() {
 	*x = Server{}
-	mi := &file_overlayd_peer_v1_peer_proto_msgTypes[21]
+	mi := &file_overlayd_peer_v1_peer_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1150,7 +1304,7 @@ func (x *Server) String() string {
 func (*Server) ProtoMessage() {}
 
 func (x *Server) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_peer_v1_peer_proto_msgTypes[21]
+	mi := &file_overlayd_peer_v1_peer_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1163,7 +1317,7 @@ func (x *Server) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Server.ProtoReflect.Descriptor instead.
 func (*Server) Descriptor() ([]byte, []int) {
-	return file_overlayd_peer_v1_peer_proto_rawDescGZIP(), []int{21}
+	return file_overlayd_peer_v1_peer_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *Server) GetId() string {
@@ -1195,7 +1349,7 @@ type GetRulesRequest struct {
 
 func (x *GetRulesRequest) Reset() {
 	*x = GetRulesRequest{}
-	mi := &file_overlayd_peer_v1_peer_proto_msgTypes[22]
+	mi := &file_overlayd_peer_v1_peer_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1207,7 +1361,7 @@ func (x *GetRulesRequest) String() string {
 func (*GetRulesRequest) ProtoMessage() {}
 
 func (x *GetRulesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_peer_v1_peer_proto_msgTypes[22]
+	mi := &file_overlayd_peer_v1_peer_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1220,7 +1374,7 @@ func (x *GetRulesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetRulesRequest.ProtoReflect.Descriptor instead.
 func (*GetRulesRequest) Descriptor() ([]byte, []int) {
-	return file_overlayd_peer_v1_peer_proto_rawDescGZIP(), []int{22}
+	return file_overlayd_peer_v1_peer_proto_rawDescGZIP(), []int{24}
 }
 
 type GetRulesResponse struct {
@@ -1232,7 +1386,7 @@ type GetRulesResponse struct {
 
 func (x *GetRulesResponse) Reset() {
 	*x = GetRulesResponse{}
-	mi := &file_overlayd_peer_v1_peer_proto_msgTypes[23]
+	mi := &file_overlayd_peer_v1_peer_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1244,7 +1398,7 @@ func (x *GetRulesResponse) String() string {
 func (*GetRulesResponse) ProtoMessage() {}
 
 func (x *GetRulesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_peer_v1_peer_proto_msgTypes[23]
+	mi := &file_overlayd_peer_v1_peer_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1257,7 +1411,7 @@ func (x *GetRulesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetRulesResponse.ProtoReflect.Descriptor instead.
 func (*GetRulesResponse) Descriptor() ([]byte, []int) {
-	return file_overlayd_peer_v1_peer_proto_rawDescGZIP(), []int{23}
+	return file_overlayd_peer_v1_peer_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *GetRulesResponse) GetKnown() uint32 {
@@ -1296,9 +1450,21 @@ const file_overlayd_peer_v1_peer_proto_rawDesc = "" +
 	"\bprefixes\x18\x02 \x03(\tR\bprefixes\"\x0f\n" +
 	"\rYieldResponse\"%\n" +
 	"\x0fDiagnoseRequest\x12\x12\n" +
-	"\x04test\x18\x01 \x01(\bR\x04test\"D\n" +
+	"\x04test\x18\x01 \x01(\bR\x04test\"v\n" +
 	"\x10DiagnoseResponse\x120\n" +
-	"\bfindings\x18\x01 \x03(\v2\x14.overlayd.v1.FindingR\bfindings\"\x14\n" +
+	"\bfindings\x18\x01 \x03(\v2\x14.overlayd.v1.FindingR\bfindings\x120\n" +
+	"\x06report\x18\x02 \x01(\v2\x18.overlayd.peer.v1.ReportR\x06report\"\x9d\x01\n" +
+	"\x06Report\x12\x12\n" +
+	"\x04node\x18\x01 \x01(\tR\x04node\x120\n" +
+	"\bfindings\x18\x02 \x03(\v2\x14.overlayd.v1.FindingR\bfindings\x125\n" +
+	"\bsymptoms\x18\x03 \x03(\v2\x19.overlayd.peer.v1.SymptomR\bsymptoms\x12\x16\n" +
+	"\x06tested\x18\x04 \x01(\bR\x06tested\"\x91\x01\n" +
+	"\aSymptom\x12\x12\n" +
+	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x12\n" +
+	"\x04peer\x18\x02 \x01(\tR\x04peer\x12\x18\n" +
+	"\aaddress\x18\x03 \x01(\tR\aaddress\x12.\n" +
+	"\afinding\x18\x04 \x01(\v2\x14.overlayd.v1.FindingR\afinding\x12\x14\n" +
+	"\x05heard\x18\x05 \x01(\bR\x05heard\"\x14\n" +
 	"\x12GetManagersRequest\"L\n" +
 	"\x13GetManagersResponse\x125\n" +
 	"\bmanagers\x18\x01 \x03(\v2\x19.overlayd.peer.v1.ManagerR\bmanagers\"|\n" +
@@ -1373,7 +1539,7 @@ func file_overlayd_peer_v1_peer_proto_rawDescGZIP() []byte {
 	return file_overlayd_peer_v1_peer_proto_rawDescData
 }
 
-var file_overlayd_peer_v1_peer_proto_msgTypes = make([]protoimpl.MessageInfo, 24)
+var file_overlayd_peer_v1_peer_proto_msgTypes = make([]protoimpl.MessageInfo, 26)
 var file_overlayd_peer_v1_peer_proto_goTypes = []any{
 	(*JoinRequest)(nil),         // 0: overlayd.peer.v1.JoinRequest
 	(*JoinResponse)(nil),        // 1: overlayd.peer.v1.JoinResponse
@@ -1382,67 +1548,73 @@ var file_overlayd_peer_v1_peer_proto_goTypes = []any{
 	(*YieldResponse)(nil),       // 4: overlayd.peer.v1.YieldResponse
 	(*DiagnoseRequest)(nil),     // 5: overlayd.peer.v1.DiagnoseRequest
 	(*DiagnoseResponse)(nil),    // 6: overlayd.peer.v1.DiagnoseResponse
-	(*GetManagersRequest)(nil),  // 7: overlayd.peer.v1.GetManagersRequest
-	(*GetManagersResponse)(nil), // 8: overlayd.peer.v1.GetManagersResponse
-	(*ProposeRequest)(nil),      // 9: overlayd.peer.v1.ProposeRequest
-	(*ProposeResponse)(nil),     // 10: overlayd.peer.v1.ProposeResponse
-	(*ReadIndexRequest)(nil),    // 11: overlayd.peer.v1.ReadIndexRequest
-	(*ReadIndexResponse)(nil),   // 12: overlayd.peer.v1.ReadIndexResponse
-	(*SyncRequest)(nil),         // 13: overlayd.peer.v1.SyncRequest
-	(*SyncResponse)(nil),        // 14: overlayd.peer.v1.SyncResponse
-	(*RenewRequest)(nil),        // 15: overlayd.peer.v1.RenewRequest
-	(*RenewResponse)(nil),       // 16: overlayd.peer.v1.RenewResponse
-	(*GetKeysRequest)(nil),      // 17: overlayd.peer.v1.GetKeysRequest
-	(*GetKeysResponse)(nil),     // 18: overlayd.peer.v1.GetKeysResponse
-	(*GetRaftRequest)(nil),      // 19: overlayd.peer.v1.GetRaftRequest
-	(*GetRaftResponse)(nil),     // 20: overlayd.peer.v1.GetRaftResponse
-	(*Server)(nil),              // 21: overlayd.peer.v1.Server
-	(*GetRulesRequest)(nil),     // 22: overlayd.peer.v1.GetRulesRequest
-	(*GetRulesResponse)(nil),    // 23: overlayd.peer.v1.GetRulesResponse
-	(*v1.Node)(nil),             // 24: overlayd.state.v1.Node
-	(*v11.Finding)(nil),         // 25: overlayd.v1.Finding
-	(*v1.Command)(nil),          // 26: overlayd.state.v1.Command
-	(*v1.Result)(nil),           // 27: overlayd.state.v1.Result
-	(*v1.Batch)(nil),            // 28: overlayd.state.v1.Batch
+	(*Report)(nil),              // 7: overlayd.peer.v1.Report
+	(*Symptom)(nil),             // 8: overlayd.peer.v1.Symptom
+	(*GetManagersRequest)(nil),  // 9: overlayd.peer.v1.GetManagersRequest
+	(*GetManagersResponse)(nil), // 10: overlayd.peer.v1.GetManagersResponse
+	(*ProposeRequest)(nil),      // 11: overlayd.peer.v1.ProposeRequest
+	(*ProposeResponse)(nil),     // 12: overlayd.peer.v1.ProposeResponse
+	(*ReadIndexRequest)(nil),    // 13: overlayd.peer.v1.ReadIndexRequest
+	(*ReadIndexResponse)(nil),   // 14: overlayd.peer.v1.ReadIndexResponse
+	(*SyncRequest)(nil),         // 15: overlayd.peer.v1.SyncRequest
+	(*SyncResponse)(nil),        // 16: overlayd.peer.v1.SyncResponse
+	(*RenewRequest)(nil),        // 17: overlayd.peer.v1.RenewRequest
+	(*RenewResponse)(nil),       // 18: overlayd.peer.v1.RenewResponse
+	(*GetKeysRequest)(nil),      // 19: overlayd.peer.v1.GetKeysRequest
+	(*GetKeysResponse)(nil),     // 20: overlayd.peer.v1.GetKeysResponse
+	(*GetRaftRequest)(nil),      // 21: overlayd.peer.v1.GetRaftRequest
+	(*GetRaftResponse)(nil),     // 22: overlayd.peer.v1.GetRaftResponse
+	(*Server)(nil),              // 23: overlayd.peer.v1.Server
+	(*GetRulesRequest)(nil),     // 24: overlayd.peer.v1.GetRulesRequest
+	(*GetRulesResponse)(nil),    // 25: overlayd.peer.v1.GetRulesResponse
+	(*v1.Node)(nil),             // 26: overlayd.state.v1.Node
+	(*v11.Finding)(nil),         // 27: overlayd.v1.Finding
+	(*v1.Command)(nil),          // 28: overlayd.state.v1.Command
+	(*v1.Result)(nil),           // 29: overlayd.state.v1.Result
+	(*v1.Batch)(nil),            // 30: overlayd.state.v1.Batch
 }
 var file_overlayd_peer_v1_peer_proto_depIdxs = []int32{
-	24, // 0: overlayd.peer.v1.JoinRequest.node:type_name -> overlayd.state.v1.Node
-	24, // 1: overlayd.peer.v1.JoinResponse.node:type_name -> overlayd.state.v1.Node
+	26, // 0: overlayd.peer.v1.JoinRequest.node:type_name -> overlayd.state.v1.Node
+	26, // 1: overlayd.peer.v1.JoinResponse.node:type_name -> overlayd.state.v1.Node
 	2,  // 2: overlayd.peer.v1.JoinResponse.managers:type_name -> overlayd.peer.v1.Manager
-	25, // 3: overlayd.peer.v1.DiagnoseResponse.findings:type_name -> overlayd.v1.Finding
-	2,  // 4: overlayd.peer.v1.GetManagersResponse.managers:type_name -> overlayd.peer.v1.Manager
-	26, // 5: overlayd.peer.v1.ProposeRequest.command:type_name -> overlayd.state.v1.Command
-	27, // 6: overlayd.peer.v1.ProposeResponse.result:type_name -> overlayd.state.v1.Result
-	28, // 7: overlayd.peer.v1.SyncResponse.batch:type_name -> overlayd.state.v1.Batch
-	2,  // 8: overlayd.peer.v1.GetKeysResponse.managers:type_name -> overlayd.peer.v1.Manager
-	21, // 9: overlayd.peer.v1.GetRaftResponse.servers:type_name -> overlayd.peer.v1.Server
-	0,  // 10: overlayd.peer.v1.JoinService.Join:input_type -> overlayd.peer.v1.JoinRequest
-	9,  // 11: overlayd.peer.v1.PeerService.Propose:input_type -> overlayd.peer.v1.ProposeRequest
-	11, // 12: overlayd.peer.v1.PeerService.ReadIndex:input_type -> overlayd.peer.v1.ReadIndexRequest
-	13, // 13: overlayd.peer.v1.PeerService.Sync:input_type -> overlayd.peer.v1.SyncRequest
-	15, // 14: overlayd.peer.v1.PeerService.Renew:input_type -> overlayd.peer.v1.RenewRequest
-	17, // 15: overlayd.peer.v1.PeerService.GetKeys:input_type -> overlayd.peer.v1.GetKeysRequest
-	19, // 16: overlayd.peer.v1.PeerService.GetRaft:input_type -> overlayd.peer.v1.GetRaftRequest
-	22, // 17: overlayd.peer.v1.RulesService.GetRules:input_type -> overlayd.peer.v1.GetRulesRequest
-	7,  // 18: overlayd.peer.v1.RulesService.GetManagers:input_type -> overlayd.peer.v1.GetManagersRequest
-	5,  // 19: overlayd.peer.v1.RulesService.Diagnose:input_type -> overlayd.peer.v1.DiagnoseRequest
-	3,  // 20: overlayd.peer.v1.RulesService.Yield:input_type -> overlayd.peer.v1.YieldRequest
-	1,  // 21: overlayd.peer.v1.JoinService.Join:output_type -> overlayd.peer.v1.JoinResponse
-	10, // 22: overlayd.peer.v1.PeerService.Propose:output_type -> overlayd.peer.v1.ProposeResponse
-	12, // 23: overlayd.peer.v1.PeerService.ReadIndex:output_type -> overlayd.peer.v1.ReadIndexResponse
-	14, // 24: overlayd.peer.v1.PeerService.Sync:output_type -> overlayd.peer.v1.SyncResponse
-	16, // 25: overlayd.peer.v1.PeerService.Renew:output_type -> overlayd.peer.v1.RenewResponse
-	18, // 26: overlayd.peer.v1.PeerService.GetKeys:output_type -> overlayd.peer.v1.GetKeysResponse
-	20, // 27: overlayd.peer.v1.PeerService.GetRaft:output_type -> overlayd.peer.v1.GetRaftResponse
-	23, // 28: overlayd.peer.v1.RulesService.GetRules:output_type -> overlayd.peer.v1.GetRulesResponse
-	8,  // 29: overlayd.peer.v1.RulesService.GetManagers:output_type -> overlayd.peer.v1.GetManagersResponse
-	6,  // 30: overlayd.peer.v1.RulesService.Diagnose:output_type -> overlayd.peer.v1.DiagnoseResponse
-	4,  // 31: overlayd.peer.v1.RulesService.Yield:output_type -> overlayd.peer.v1.YieldResponse
-	21, // [21:32] is the sub-list for method output_type
-	10, // [10:21] is the sub-list for method input_type
-	10, // [10:10] is the sub-list for extension type_name
-	10, // [10:10] is the sub-list for extension extendee
-	0,  // [0:10] is the sub-list for field type_name
+	27, // 3: overlayd.peer.v1.DiagnoseResponse.findings:type_name -> overlayd.v1.Finding
+	7,  // 4: overlayd.peer.v1.DiagnoseResponse.report:type_name -> overlayd.peer.v1.Report
+	27, // 5: overlayd.peer.v1.Report.findings:type_name -> overlayd.v1.Finding
+	8,  // 6: overlayd.peer.v1.Report.symptoms:type_name -> overlayd.peer.v1.Symptom
+	27, // 7: overlayd.peer.v1.Symptom.finding:type_name -> overlayd.v1.Finding
+	2,  // 8: overlayd.peer.v1.GetManagersResponse.managers:type_name -> overlayd.peer.v1.Manager
+	28, // 9: overlayd.peer.v1.ProposeRequest.command:type_name -> overlayd.state.v1.Command
+	29, // 10: overlayd.peer.v1.ProposeResponse.result:type_name -> overlayd.state.v1.Result
+	30, // 11: overlayd.peer.v1.SyncResponse.batch:type_name -> overlayd.state.v1.Batch
+	2,  // 12: overlayd.peer.v1.GetKeysResponse.managers:type_name -> overlayd.peer.v1.Manager
+	23, // 13: overlayd.peer.v1.GetRaftResponse.servers:type_name -> overlayd.peer.v1.Server
+	0,  // 14: overlayd.peer.v1.JoinService.Join:input_type -> overlayd.peer.v1.JoinRequest
+	11, // 15: overlayd.peer.v1.PeerService.Propose:input_type -> overlayd.peer.v1.ProposeRequest
+	13, // 16: overlayd.peer.v1.PeerService.ReadIndex:input_type -> overlayd.peer.v1.ReadIndexRequest
+	15, // 17: overlayd.peer.v1.PeerService.Sync:input_type -> overlayd.peer.v1.SyncRequest
+	17, // 18: overlayd.peer.v1.PeerService.Renew:input_type -> overlayd.peer.v1.RenewRequest
+	19, // 19: overlayd.peer.v1.PeerService.GetKeys:input_type -> overlayd.peer.v1.GetKeysRequest
+	21, // 20: overlayd.peer.v1.PeerService.GetRaft:input_type -> overlayd.peer.v1.GetRaftRequest
+	24, // 21: overlayd.peer.v1.RulesService.GetRules:input_type -> overlayd.peer.v1.GetRulesRequest
+	9,  // 22: overlayd.peer.v1.RulesService.GetManagers:input_type -> overlayd.peer.v1.GetManagersRequest
+	5,  // 23: overlayd.peer.v1.RulesService.Diagnose:input_type -> overlayd.peer.v1.DiagnoseRequest
+	3,  // 24: overlayd.peer.v1.RulesService.Yield:input_type -> overlayd.peer.v1.YieldRequest
+	1,  // 25: overlayd.peer.v1.JoinService.Join:output_type -> overlayd.peer.v1.JoinResponse
+	12, // 26: overlayd.peer.v1.PeerService.Propose:output_type -> overlayd.peer.v1.ProposeResponse
+	14, // 27: overlayd.peer.v1.PeerService.ReadIndex:output_type -> overlayd.peer.v1.ReadIndexResponse
+	16, // 28: overlayd.peer.v1.PeerService.Sync:output_type -> overlayd.peer.v1.SyncResponse
+	18, // 29: overlayd.peer.v1.PeerService.Renew:output_type -> overlayd.peer.v1.RenewResponse
+	20, // 30: overlayd.peer.v1.PeerService.GetKeys:output_type -> overlayd.peer.v1.GetKeysResponse
+	22, // 31: overlayd.peer.v1.PeerService.GetRaft:output_type -> overlayd.peer.v1.GetRaftResponse
+	25, // 32: overlayd.peer.v1.RulesService.GetRules:output_type -> overlayd.peer.v1.GetRulesResponse
+	10, // 33: overlayd.peer.v1.RulesService.GetManagers:output_type -> overlayd.peer.v1.GetManagersResponse
+	6,  // 34: overlayd.peer.v1.RulesService.Diagnose:output_type -> overlayd.peer.v1.DiagnoseResponse
+	4,  // 35: overlayd.peer.v1.RulesService.Yield:output_type -> overlayd.peer.v1.YieldResponse
+	25, // [25:36] is the sub-list for method output_type
+	14, // [14:25] is the sub-list for method input_type
+	14, // [14:14] is the sub-list for extension type_name
+	14, // [14:14] is the sub-list for extension extendee
+	0,  // [0:14] is the sub-list for field type_name
 }
 
 func init() { file_overlayd_peer_v1_peer_proto_init() }
@@ -1456,7 +1628,7 @@ func file_overlayd_peer_v1_peer_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_overlayd_peer_v1_peer_proto_rawDesc), len(file_overlayd_peer_v1_peer_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   24,
+			NumMessages:   26,
 			NumExtensions: 0,
 			NumServices:   3,
 		},

@@ -1,0 +1,127 @@
+package diagnosis
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1"
+	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+)
+
+// observation is a symptom with its observer.
+type observation struct {
+	*peerv1.Symptom
+	by *peerv1.Report
+}
+
+type pair [2]string
+
+func (o observation) pair() pair { return pair{min(o.by.Node, o.Peer), max(o.by.Node, o.Peer)} }
+
+func (o observation) involves(node string) bool { return o.by.Node == node || o.Peer == node }
+
+// cause is a finding with the nodes that suffer from it.
+type cause struct {
+	*overlaydv1.Finding
+	kind  kind
+	peers []string
+}
+
+// culprit returns the node that explains the most observations. At a tie, the node that hears nothing has the closed port.
+func culprit(k kind, all []observation) string {
+	switch k.blame {
+	case observer:
+		return all[0].by.Node
+	case peer:
+		return all[0].Peer
+	}
+	var nodes []string
+	score, counted := map[string]int{}, map[pair]bool{}
+	for _, o := range all {
+		both := []string{o.by.Node, o.Peer}
+		if k.blame == ratherPeer {
+			slices.Reverse(both)
+		}
+		if nodes = append(nodes, both...); !counted[o.pair()] {
+			score[o.by.Node] += 2
+			score[o.Peer] += 2
+		}
+		if counted[o.pair()] = true; k.name == Closed && o.by.Tested && o.Heard {
+			score[o.Peer] |= 1
+		}
+	}
+	return slices.MaxFunc(nodes, func(a, b string) int { return cmp.Compare(score[a], score[b]) })
+}
+
+// blame returns the causes for observations of one kind.
+func (m *merger) blame(k kind, all []observation) (out []*cause) {
+	if c := m.everywhere(k, all); c != nil {
+		return []*cause{c}
+	}
+	for len(all) > 0 {
+		node := culprit(k, all)
+		var own []observation
+		all = slices.DeleteFunc(all, func(o observation) bool {
+			is := o.by.Node == node && k.blame != peer || o.Peer == node && k.blame != observer
+			if is {
+				own = append(own, o)
+			}
+			return is
+		})
+		out = append(out, m.describe(k, node, own))
+	}
+	return out
+}
+
+// everywhere returns one cause if three or more nodes all have a symptom with each other, as with a shared security group.
+func (m *merger) everywhere(k kind, all []observation) *cause {
+	nodes, pairs := map[string]bool{}, map[pair]bool{}
+	for _, o := range all {
+		nodes[o.by.Node], nodes[o.Peer], pairs[o.pair()] = true, true, true
+	}
+	if n := len(nodes); k.blame < ratherObserver || n < 3 || len(pairs) < n*(n-1)/2 {
+		return nil
+	}
+	c := m.describe(k, all[0].by.Node, all)
+	c.OtherNodes = slices.Clone(c.peers)
+	return c
+}
+
+// describe fills in the texts of the node's own observation, or else of the first.
+func (m *merger) describe(k kind, node string, all []observation) *cause {
+	first := all[max(0, slices.IndexFunc(all, func(o observation) bool { return o.by.Node == node }))]
+	c := &cause{Finding: proto.CloneOf(first.Finding), kind: k}
+	c.Node, c.CutOff = node, k.cutsOff
+	var hears, isHeard bool
+	for _, o := range all {
+		c.SeenBy, c.peers = append(c.SeenBy, o.by.Node), append(c.peers, o.by.Node, o.Peer)
+		heard := o.by.Tested && o.Heard
+		hears, isHeard = hears || heard && o.by.Node == node, isHeard || heard && o.Peer == node
+	}
+	c.SeenBy, c.peers = sorted(c.SeenBy), slices.DeleteFunc(sorted(c.peers), func(p string) bool { return p == node })
+	peers, path := List(c.peers), "the path from "
+	labelled := peers
+	if first.by.Node == node {
+		if path = "the path to "; len(c.peers) == 1 && first.Address != first.Peer {
+			labelled += " (" + first.Address + ")"
+		}
+	}
+	direction, down, unexamined := "between it and", "the host is down or disconnected", ""
+	if hears != isHeard {
+		direction = map[bool]string{true: "outbound to", false: "inbound from"}[hears]
+	}
+	if m.answered[node] {
+		down = "the network between it and " + peers + " is down"
+	}
+	if !m.answered[node] || !m.answered[c.peers[0]] {
+		unexamined = " (`overlayctl doctor --cluster` reads the firewalls of the other hosts too)"
+	}
+	fill := func(text, peers string) string {
+		return strings.NewReplacer("{peers}", peers, "{path}", path+peers, "{direction}", direction, "{down}", down, "{unexamined}", unexamined).Replace(text)
+	}
+	c.Problem, c.Effect, c.Remedy = fill(c.Problem, labelled), fill(c.Effect, peers), fill(c.Remedy, peers)
+	return c
+}

@@ -1,0 +1,87 @@
+package diagnosis
+
+import (
+	"slices"
+)
+
+// The kinds of symptoms. They travel between nodes, so their values do not change.
+const (
+	Local        = "local"       // a rule, a route or a device of the observer stops VXLAN
+	Stopped      = "stopped"     // the peer's host answers, and its daemon does not
+	Filtered     = "filtered"    // only ping works
+	Unreachable  = "unreachable" // nothing works
+	OtherPort    = "other_port"
+	Closed       = "closed" // the VXLAN port alone
+	LocalLoss    = "local_loss"
+	Loss         = "loss"
+	Eaten        = "eaten" // only datagrams with a VXLAN header are lost
+	DeadPath     = "dead_path"
+	LocalControl = "local_control"
+	Control      = "control"
+	Gossip       = "gossip"
+	Other        = "other"
+	Detour       = "detour"
+	BlackHole    = "black_hole"
+	Narrow       = "narrow"
+	NarrowBack   = "narrow_back"
+)
+
+// blame says which node of a pair gets a finding.
+type blame int
+
+const (
+	observer       blame = iota
+	peer                 // always
+	ratherObserver       // the node that most pairs have; this one at a tie
+	ratherPeer
+)
+
+type kind struct {
+	name    string
+	blame   blame
+	cutsOff bool
+	control bool // it can break the control plane
+	varies  bool // its text has a figure that differs between the pairs of one cause
+}
+
+// kinds is in the order of cause and effect.
+var kinds = []kind{
+	{name: Local, blame: observer, cutsOff: true, control: true},
+	{name: Stopped, blame: peer, control: true},
+	{name: Filtered, blame: ratherPeer, cutsOff: true, control: true},
+	{name: Unreachable, blame: ratherPeer, cutsOff: true, control: true},
+	{name: OtherPort, blame: ratherPeer, cutsOff: true},
+	{name: Closed, blame: ratherPeer, cutsOff: true},
+	{name: LocalLoss, blame: observer, control: true, varies: true},
+	{name: Loss, blame: ratherObserver, control: true, varies: true},
+	{name: Eaten, blame: ratherObserver, cutsOff: true},
+	{name: DeadPath, blame: ratherObserver, control: true, varies: true},
+	{name: LocalControl, blame: observer, control: true},
+	{name: Control, blame: ratherPeer, control: true},
+	{name: Gossip, blame: ratherPeer, control: true},
+	{name: Other, blame: observer},
+	{name: Detour, blame: ratherObserver},
+	{name: BlackHole, blame: ratherObserver},
+	{name: Narrow, blame: ratherObserver},
+	{name: NarrowBack, blame: observer},
+}
+
+// rank returns the index in kinds. A kind of a newer release counts as Other.
+func rank(name string) int {
+	if i := slices.IndexFunc(kinds, func(k kind) bool { return k.name == name }); i >= 0 {
+		return i
+	}
+	return rank(Other)
+}
+
+// Checks of findings about one node, by their relation to symptoms.
+var (
+	// roots explain all symptoms of their node.
+	roots = []string{"node_copied", "not_forwarding", "address_shared", "authority"}
+	// likely may explain them, and come before the symptoms that have no local evidence.
+	likely = []string{"certificate", "checksum", "conntrack_dropped", "neighbors_dropped"}
+	// ofData follow from symptoms that cut a node off. Older releases report the last three in place of symptoms.
+	ofData = []string{"send_denied", "vxlan_port", "vxlan_eaten", "peer"}
+	// ofControl follow from symptoms that break the control plane.
+	ofControl = []string{"node_down", "node_silent", "changes_unheard", "seal_key", "peer"}
+)

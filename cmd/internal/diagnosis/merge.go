@@ -1,0 +1,135 @@
+package diagnosis
+
+import (
+	"maps"
+	"slices"
+	"strings"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/overlayd/overlayd/controlplane/api"
+	"github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1"
+	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+)
+
+type merger struct {
+	answered map[string]bool // the nodes that have sent a report
+	causes   []*cause
+}
+
+// Merge returns one finding for each cause in the reports, the gravest first. It does not modify them.
+func Merge(reports ...*peerv1.Report) []*overlaydv1.Finding {
+	m := &merger{answered: map[string]bool{}}
+	var early, late []*overlaydv1.Finding
+	for _, r := range reports {
+		m.answered[r.Node] = !slices.ContainsFunc(r.Findings, func(f *overlaydv1.Finding) bool { return f.Check == "node_silent" })
+		for _, f := range r.Findings {
+			f = proto.CloneOf(f)
+			switch f.Node = r.Node; {
+			case slices.Contains(roots, f.Check):
+				f.CutOff = f.Check == "not_forwarding"
+				m.causes = append(m.causes, &cause{Finding: f, kind: kind{name: Local, cutsOff: true, control: !f.CutOff}})
+			case slices.Contains(likely, f.Check):
+				early = append(early, f)
+			default:
+				late = append(late, f)
+			}
+		}
+	}
+	m.symptoms(reports)
+	late = slices.DeleteFunc(late, m.absorb)
+	var out []*overlaydv1.Finding
+	for _, c := range m.causes {
+		if rank(c.kind.name) >= rank(Closed) {
+			out, early = append(out, early...), nil
+		}
+		out = append(out, c.Finding)
+	}
+	out = unite(slices.Concat(out, early, late))
+	api.SortFindings(out)
+	return out
+}
+
+// symptoms adds the causes of all symptoms that the roots do not explain.
+func (m *merger) symptoms(reports []*peerv1.Report) {
+	byKind := make([][]observation, len(kinds))
+	for _, r := range reports {
+		for _, s := range r.Symptoms {
+			o := observation{s, r}
+			if i := slices.IndexFunc(m.causes, func(c *cause) bool { return o.involves(c.Node) }); i >= 0 {
+				m.causes[i].peers = append(m.causes[i].peers, r.Node)
+			} else if s.Finding != nil && s.Peer != r.Node {
+				byKind[rank(s.Kind)] = append(byKind[rank(s.Kind)], o)
+			}
+		}
+	}
+	explained := map[pair]bool{}
+	for i, k := range kinds {
+		groups := map[string][]observation{}
+		for _, o := range byKind[i] {
+			text := o.Finding.Problem
+			if k.varies {
+				text = ""
+			}
+			if !explained[o.pair()] {
+				groups[text] = append(groups[text], o)
+			}
+		}
+		for _, text := range slices.Sorted(maps.Keys(groups)) {
+			m.causes = append(m.causes, m.blame(k, groups[text])...)
+		}
+		for _, o := range byKind[i] {
+			explained[o.pair()] = true
+		}
+	}
+}
+
+// absorb merges a finding into its cause, and reports whether it has one.
+func (m *merger) absorb(f *overlaydv1.Finding) bool {
+	i := slices.IndexFunc(m.causes, func(c *cause) bool { return c.explains(f) })
+	if i < 0 {
+		return false
+	}
+	c := m.causes[i]
+	if f.Weight == api.WeightLoss {
+		c.Weight = f.Weight
+	}
+	if f.Check == "managers" && !slices.Contains(c.Explains, f.Check) {
+		c.Effect = strings.TrimPrefix(c.Effect+"; changes to the cluster fail on "+f.Node+" (see `overlayctl cluster status`)", "; ")
+		if c.Check == "control_port" {
+			c.Check = f.Check // its released name
+		}
+	}
+	c.Explains = sorted(append(c.Explains, f.Check))
+	return true
+}
+
+func (c *cause) explains(f *overlaydv1.Finding) bool {
+	involved := append([]string{c.Node}, c.peers...)
+	switch {
+	case f.Check == "manager": // every node reports a manager that does not work
+		return c.kind.control && slices.ContainsFunc(involved, func(n string) bool {
+			return (n == c.Node || f.Node == c.Node) && strings.HasPrefix(f.Problem, "manager "+n+" ")
+		})
+	case !slices.Contains(involved, f.Node):
+		return false
+	case f.Check == "managers":
+		return c.kind.control && f.Weight == api.WeightLoss
+	}
+	return c.kind.control && slices.Contains(ofControl, f.Check) || c.kind.cutsOff && slices.Contains(ofData, f.Check)
+}
+
+// unite merges the findings of several nodes that have the same problem and the same fix.
+func unite(all []*overlaydv1.Finding) []*overlaydv1.Finding {
+	first := map[[4]string]*overlaydv1.Finding{}
+	return slices.DeleteFunc(all, func(f *overlaydv1.Finding) bool {
+		key := [...]string{f.Weight, f.Check, f.Problem, f.Remedy}
+		same := first[key]
+		if same == nil {
+			first[key] = f
+		} else if f.Node != same.Node {
+			same.OtherNodes, same.SeenBy = sorted(append(same.OtherNodes, f.Node)), sorted(append(same.SeenBy, f.SeenBy...))
+		}
+		return same != nil
+	})
+}

@@ -1,0 +1,66 @@
+package hostcheck
+
+import (
+	"context"
+	"errors"
+	"net"
+	"net/netip"
+	"sync"
+	"syscall"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+// Contact is the strongest sign of life from a node.
+type Contact int
+
+// The values of Contact, from strong to weak.
+const (
+	NotContacted Contact = iota
+	Answers              // its daemon answers a request
+	Hangs                // its control port is open
+	Refuses              // its control port is closed
+	Pings
+	Silent
+)
+
+// Reach contacts a node. answers asks its daemon. The other probes start only if that fails or takes a while.
+func Reach(ctx context.Context, control netip.AddrPort, answers func() bool) Contact {
+	const patience, tries = 300 * time.Millisecond, 3
+	weak := make(chan Contact, 2*tries)
+	probe := sync.OnceFunc(func() {
+		for range tries { // a lossy path rarely loses all
+			go func() { weak <- dial(ctx, control, 0) }()
+			go func() { weak <- map[bool]Contact{true: Pings, false: Silent}[echo(control.Addr(), smallest) == nil] }()
+		}
+	})
+	defer time.AfterFunc(patience, probe).Stop()
+	if answers() {
+		return Answers
+	}
+	probe()
+	best := Silent
+	for range cap(weak) {
+		best = min(best, <-weak)
+	}
+	return best
+}
+
+// dial returns Hangs for an open port, Refuses or Silent. ttl limits the hops over IPv4, unless it is 0.
+func dial(ctx context.Context, to netip.AddrPort, ttl int) Contact {
+	d := net.Dialer{Timeout: time.Second, Control: func(_, _ string, c syscall.RawConn) (err error) {
+		if ttl > 0 {
+			_ = c.Control(func(fd uintptr) { err = unix.SetsockoptInt(int(fd), unix.IPPROTO_IP, unix.IP_TTL, ttl) })
+		}
+		return err
+	}}
+	switch c, err := d.DialContext(ctx, "tcp", to.String()); {
+	case err == nil:
+		c.Close()
+		return Hangs
+	case errors.Is(err, unix.ECONNREFUSED):
+		return Refuses
+	}
+	return Silent
+}

@@ -1,0 +1,186 @@
+package hostcheck
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"net/netip"
+	"os"
+	"slices"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/overlayd/overlayd/dataplane/checksum"
+	"github.com/overlayd/overlayd/dataplane/header"
+	"github.com/overlayd/overlayd/internal/nft"
+	"github.com/overlayd/overlayd/internal/route"
+)
+
+const (
+	smallest  = 128 // bytes of a probe with its IP header
+	probeWait = 600 * time.Millisecond
+)
+
+// A method sends one packet that may not be fragmented, and returns nil if the host answers it. EMSGSIZE means that a router
+// has reported it as too big.
+type method struct {
+	name string
+	send func(to netip.Addr, size int) error
+	slow bool // Linux answers once a second
+}
+
+// methods returns the ways to get an answer from any host, the most reliable first.
+func methods(port uint16) []method {
+	ports := []uint16{22, 7946, 10250, 443} // SSH, Swarm's gossip, the kubelet
+	if port != 0 {
+		ports = []uint16{port}
+	}
+	all := []method{{name: "ping", send: echo}}
+	for _, p := range ports {
+		all = append(all, method{name: fmt.Sprint("SYNs to TCP port ", p), send: func(to netip.Addr, size int) error { return syn(netip.AddrPortFrom(to, p), size) }})
+	}
+	return append(all, method{"UDP to a closed port", closedPort, true})
+}
+
+func ipLen(a netip.Addr) int {
+	if a.Is4() {
+		return header.IPv4MinLen
+	}
+	return header.IPv6Len
+}
+
+// exchange sends a payload from a new socket, and waits for a packet that isAnswer accepts. It ignores the kernel's path MTU.
+func exchange(kind, protocol int, to netip.AddrPort, payload []byte, isAnswer func([]byte) bool) error {
+	family, level, discover, report := unix.AF_INET6, unix.IPPROTO_IPV6, unix.IPV6_MTU_DISCOVER, unix.IPV6_RECVERR
+	var address unix.Sockaddr = &unix.SockaddrInet6{Addr: to.Addr().As16(), Port: int(to.Port())}
+	if to.Addr().Is4() {
+		family, level, discover, report = unix.AF_INET, unix.IPPROTO_IP, unix.IP_MTU_DISCOVER, unix.IP_RECVERR
+		address = &unix.SockaddrInet4{Addr: to.Addr().As4(), Port: int(to.Port())}
+	}
+	fd, err := unix.Socket(family, kind|unix.SOCK_NONBLOCK|unix.SOCK_CLOEXEC, protocol)
+	if err != nil {
+		return err
+	}
+	defer unix.Close(fd)
+	if err := cmp.Or(unix.SetsockoptInt(fd, level, discover, unix.IP_PMTUDISC_PROBE), unix.SetsockoptInt(fd, level, report, 1), unix.Connect(fd, address)); err != nil {
+		return err
+	}
+	if _, err := unix.Write(fd, payload); err != nil {
+		return err
+	}
+	for buf, end := make([]byte, smallest), time.Now().Add(probeWait); time.Now().Before(end); {
+		_, _ = unix.Poll([]unix.PollFd{{Fd: int32(fd), Events: unix.POLLIN}}, max(0, int(time.Until(end).Milliseconds()))+1) // Read has the result
+		n, err := unix.Read(fd, buf)
+		if err != nil && err != unix.EAGAIN {
+			return err
+		}
+		start := 0
+		if kind == unix.SOCK_RAW && family == unix.AF_INET {
+			start = 4 * int(buf[0]&0xf)
+		}
+		if n >= start+header.TCPMinLen && isAnswer(buf[start:n]) {
+			return nil
+		}
+	}
+	return os.ErrDeadlineExceeded
+}
+
+// echo needs CAP_NET_RAW, or a group in net.ipv4.ping_group_range.
+func echo(to netip.Addr, size int) (err error) {
+	b, protocol := make([]byte, size-ipLen(to)), unix.IPPROTO_ICMP
+	if b[0] = header.ICMPEcho; to.Is6() {
+		b[0], protocol = header.ICMPv6Echo, unix.IPPROTO_ICMPV6
+	}
+	binary.BigEndian.PutUint64(b[4:], rand.Uint64())
+	header.ICMP(b).SetChecksum(^checksum.Fold(checksum.Sum(b, 0))) // the kernel replaces that of ICMPv6
+	for _, kind := range []int{unix.SOCK_RAW, unix.SOCK_DGRAM} {
+		err = exchange(kind, protocol, netip.AddrPortFrom(to, 0), b, func(a []byte) bool { return a[0] != b[0] && bytes.Equal(a[6:12], b[6:12]) })
+		if !errors.Is(err, os.ErrPermission) {
+			break
+		}
+	}
+	return err
+}
+
+// syn sends a padded SYN, which works where ICMP is filtered. No connection comes of it. It needs CAP_NET_RAW.
+func syn(to netip.AddrPort, size int) error {
+	r, err := route.Lookup(route.Flow{Dst: to.Addr()})
+	if err != nil {
+		return err
+	}
+	const aboveEphemeral = 61000
+	t := header.TCP(make([]byte, size-ipLen(to.Addr())))
+	t.SetSrcPort(uint16(aboveEphemeral + rand.IntN(1<<16-aboveEphemeral)))
+	t.SetDstPort(to.Port())
+	t.SetDataOffset(header.TCPMinLen)
+	t.SetFlags(header.TCPSyn)
+	pseudo := slices.Concat(r.Src.AsSlice(), to.Addr().AsSlice(), nft.U16(unix.IPPROTO_TCP), nft.U16(uint16(len(t))))
+	t.SetChecksum(^checksum.Fold(checksum.Sum(append(pseudo, t...), 0)))
+	return exchange(unix.SOCK_RAW, unix.IPPROTO_TCP, netip.AddrPortFrom(to.Addr(), 0), t, func(a []byte) bool {
+		return header.TCP(a).SrcPort() == t.DstPort() && header.TCP(a).DstPort() == t.SrcPort()
+	})
+}
+
+// closedPort needs no privilege.
+func closedPort(to netip.Addr, size int) error {
+	const traceroute = 33434
+	err := exchange(unix.SOCK_DGRAM, 0, netip.AddrPortFrom(to, traceroute), make([]byte, size-ipLen(to)-header.UDPLen), func([]byte) bool { return true })
+	if errors.Is(err, unix.ECONNREFUSED) {
+		return nil
+	}
+	return err
+}
+
+// try sends copies of a probe, one shortly after the other, until one is answered or reported as too big.
+func (m method) try(to netip.Addr, size int) (err error) {
+	const copies = 6
+	gap := 30 * time.Millisecond
+	if m.slow {
+		gap = 250 * time.Millisecond
+	}
+	results, next := make(chan error, copies), time.NewTimer(0)
+	for sent, failed := 0, 0; failed < copies; {
+		select {
+		case <-next.C:
+			go func() { results <- m.send(to, size) }()
+			if sent++; sent < copies {
+				next.Reset(gap)
+			}
+		case err = <-results:
+			if failed++; err == nil || errors.Is(err, unix.EMSGSIZE) {
+				return err
+			}
+		}
+	}
+	return err
+}
+
+// measured is the result of measure.
+type measured struct {
+	size   int // 0 = nothing answers
+	method string
+	told   bool // a router reports larger packets
+}
+
+// measure finds the largest packet up to limit that reaches a host.
+func measure(ctx context.Context, to netip.AddrPort, limit int) (out measured) {
+	all := methods(to.Port())
+	i := slices.IndexFunc(all, func(m method) bool { return ctx.Err() == nil && m.try(to.Addr(), smallest) == nil })
+	if i < 0 {
+		return out
+	}
+	out = measured{size: smallest, method: all[i].name}
+	for size, bad := limit, limit+1; out.size+1 < bad && ctx.Err() == nil; size = (out.size + bad) / 2 {
+		if err := all[i].try(to.Addr(), size); err == nil {
+			out.size = size
+		} else {
+			bad, out.told = size, out.told || errors.Is(err, unix.EMSGSIZE)
+		}
+	}
+	return out
+}

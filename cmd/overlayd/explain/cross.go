@@ -1,0 +1,170 @@
+package explain
+
+import (
+	"context"
+	"fmt"
+	"net/netip"
+	"slices"
+	"time"
+
+	"github.com/overlayd/overlayd/controlplane/api"
+	"github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1"
+	"github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1/peerv1connect"
+	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	"github.com/overlayd/overlayd/dataplane/forward"
+	"github.com/overlayd/overlayd/dataplane/header"
+	"github.com/overlayd/overlayd/dataplane/probe"
+	"github.com/overlayd/overlayd/vtep"
+	"github.com/overlayd/overlayd/vtep/pathmtu"
+)
+
+// arriveTime is how long the destination's node has to answer.
+const arriveTime = 6 * time.Second
+
+// cross tells what becomes of the packet on the wire and on the other host.
+func (w *walk) cross(ctx context.Context, host Host, d *vtep.Departure) {
+	peer := d.Peers[0]
+	n := w.node(peer)
+	begin := time.Now()
+	host.TestPaths(ctx)
+	var path vtep.PathStatus
+	for _, p := range host.Paths() {
+		if p.Peer == peer {
+			path = p
+		}
+	}
+	var res *peerv1.ArriveResponse
+	err := fmt.Errorf("%v is no node of the cluster any more", peer)
+	if n != nil {
+		ctx, cancel := context.WithTimeout(ctx, arriveTime)
+		defer cancel()
+		err = w.Cluster.AskExplainer(ctx, n.Id, func(ctx context.Context, c peerv1connect.ExplainServiceClient) (err error) {
+			res, err = c.Arrive(ctx, &peerv1.ArriveRequest{Endpoint: w.to.Id, Source: d.Source.String(), Datagram: d.Outgoing, Sealed: d.Sealed})
+			return err
+		})
+	}
+	heard := err == nil && res.HeardAgo >= 0 && time.Duration(res.HeardAgo)*time.Millisecond <= time.Since(begin)
+	protocol, carried := d.Stack.Request.Packet.Protocol, underlay(&path, heard, err == nil, d.Sealed)
+	switch w.silent = err != nil; {
+	case carried.Check == "path" && carried.Outcome == api.OutcomeWarns && protocol != header.ProtoUDP: // there is no way back
+		carried.Outcome = api.OutcomeDrops
+	case carried.Outcome == api.OutcomePasses && !slices.ContainsFunc(path.Tests, func(r pathmtu.TestResult) bool { return r.Back > 0 }):
+		w.unchecked = append(w.unchecked, "the underlay, because no test packets were exchanged")
+	}
+	if w.here("path to "+w.peerName(peer), carried); w.over() {
+		return
+	}
+	if err != nil {
+		w.unanswered(w.peerName(peer), err)
+		return
+	}
+	for _, s := range res.Steps {
+		s.Node = w.peerName(peer) // whatever it says
+	}
+	if w.steps = append(w.steps, res.Steps...); !res.Connection {
+		w.unchecked = append(w.unchecked, olderRelease(w.peerName(peer)))
+	} else if res.Reply != nil {
+		w.here(w.place(w.from), w.returns(host, res.Reply, protocol))
+	}
+}
+
+// returns says what overlayd on this host does with the reply. The client's own firewall has been checked with the request.
+func (w *walk) returns(host Host, reply *peerv1.ArriveRequest, protocol byte) *overlaydv1.Step {
+	network, id, _ := w.Directory.InVTEP(w.from)
+	source, _ := netip.ParseAddr(reply.Source) // an invalid one is unknown to the VTEP
+	switch a, err := host.Arrive(network, id, source, reply.Datagram, reply.Sealed); {
+	case err != nil:
+		return unknown("answer", "the reply could not be checked", err.Error())
+	case a.Reason != forward.NotDropped:
+		s := dropped("answer", a.Reason)
+		s.Decision = "overlayd drops the reply as " + a.Reason.String()
+		return ofReply(s, protocol)
+	}
+	return passes("answer", "the reply comes back the same way", "")
+}
+
+// Arrives implements controlplane.Explainer.
+func (x *Explainer) Arrives(_ context.Context, req *peerv1.ArriveRequest) (*peerv1.ArriveResponse, error) {
+	source, err := netip.ParseAddr(req.Source)
+	if err != nil {
+		return nil, api.Errorf(api.Invalid, "source", "%q is no IP address", req.Source)
+	}
+	host := x.Host()
+	if host == nil {
+		return nil, api.Errorf(api.Refused, "", "overlayd does not forward there: see `overlayctl cluster status` on that host")
+	}
+	res := &peerv1.ArriveResponse{HeardAgo: heardAgo(host, source), Connection: true}
+	to := x.Cluster.Tables().Endpoint(req.Endpoint)
+	if to == nil {
+		return nil, unknownEnd("endpoint", req.Endpoint)
+	}
+	network, id, ok := x.Directory.InVTEP(to)
+	if !ok {
+		res.Steps = at("", x.container(to), lost(errDetached))
+		return res, nil
+	}
+	a, err := host.Arrive(network, id, source, req.Datagram, req.Sealed)
+	if err != nil {
+		return nil, err
+	}
+	switch {
+	case a.Reason != forward.NotDropped:
+		res.Steps = at("", x.place(to), dropped("arrive", a.Reason))
+	case a.Uplink != "":
+		res.Steps = at("", x.place(to), broken("bridge", "it does not get from overlayd to the bridge of the network", a.Uplink))
+	default:
+		res.Steps = at("", x.place(to), passes("arrive", "overlayd takes it, and the bridge of the network delivers it", ""))
+		steps, d := receive(host, network, id, a, false)
+		if res.Steps = append(res.Steps, at("", x.container(to), steps...)...); d != nil && d.Outgoing != nil {
+			res.Reply = &peerv1.ArriveRequest{Source: d.Source.String(), Datagram: d.Outgoing, Sealed: d.Sealed}
+		}
+	}
+	return res, nil
+}
+
+// heardAgo returns how many milliseconds ago the last datagram came from a VTEP, or -1.
+func heardAgo(host Host, source netip.Addr) int64 {
+	for _, p := range host.Peers() {
+		if (p.Address == source || p.Remote == source) && !p.Heard.IsZero() {
+			return time.Since(p.Heard).Milliseconds()
+		}
+	}
+	return -1
+}
+
+// underlay says whether a path carries packets. heard means that the other host has got something from here a moment ago, and asked that it
+// could be asked. sealed means that the packet is encrypted, so that it needs the daemon there.
+func underlay(p *vtep.PathStatus, heard, asked, sealed bool) *overlaydv1.Step {
+	var tested, eaten, large bool
+	for _, r := range p.Tests {
+		if !r.Full && r.Shape == probe.ShapePlain {
+			tested = r.Back > 0
+		}
+		eaten = eaten || !r.Full && r.Shape == probe.ShapeVXLAN && r.Back == 0
+		large = large || r.Full && r.Back == 0 && r.Shape == probe.ShapeVXLAN && slices.ContainsFunc(p.Tests, func(o pathmtu.TestResult) bool { return o.Full && o.Back > 0 })
+	}
+	reachable := slices.ContainsFunc(p.Candidates, func(c vtep.CandidateStatus) bool { return c.Chosen && c.State == pathmtu.StateReachable.String() })
+	probed := !slices.ContainsFunc(p.Candidates, func(c vtep.CandidateStatus) bool { return c.State == vtep.StateNotProbed })
+	size := fmt.Sprintf("the path carries packets of %d bytes", p.PathMTU)
+	const open = "open the UDP port of VXLAN between the hosts, in their firewalls and in the security groups of a cloud; `overlayctl doctor --cluster` names the host, and the rule if it is there"
+	switch {
+	case !p.Remote.IsValid() || p.Problem != "" && !tested && !heard:
+		return drops("path", "it does not get to the other host", p.Problem, "see `overlayctl peers`")
+	case p.Loss.Lossy():
+		return warns("loss", fmt.Sprintf("the underlay loses %.0f %% of the packets, there and back", 100*p.Loss.Ratio()), "connections stall, and some take seconds to open", "see `overlayctl doctor --cluster`")
+	case tested && eaten:
+		return drops("path", "it is lost on the way to the other host", "test packets come back, but not those that hold VXLAN", "have VXLAN pass on the way, or set another underlay.port on all hosts")
+	case tested && large:
+		return warns("size", "the underlay carries it, but no VXLAN of full size", "large transfers hang", "see `overlayctl doctor --cluster`")
+	case tested:
+		return passes("path", "the underlay carries it", "test packets came back just now, and "+size)
+	case heard && probed:
+		return warns("path", "the underlay carries it, but not the reply", "test packets get there, and nothing comes back", open)
+	case probed && !asked && !reachable && !sealed:
+		return unknown("path", "overlayd on the other host answers neither test packets nor requests: if only the daemon is down, the kernel there may still deliver it",
+			"see whether the host is up and overlayd runs there; if so, "+open)
+	case probed && (asked || !reachable):
+		return drops("path", "it is lost on the way to the other host", "no test packet gets there", open)
+	}
+	return passes("path", "the underlay carries it, as far as is known", size)
+}

@@ -1,0 +1,115 @@
+package explain
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"net/netip"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/overlayd/overlayd/cmd/internal/convert"
+	"github.com/overlayd/overlayd/cmd/internal/endpoint"
+	"github.com/overlayd/overlayd/controlplane/api"
+	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
+	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	"github.com/overlayd/overlayd/dataplane/forward"
+	"github.com/overlayd/overlayd/dataplane/header"
+	"github.com/overlayd/overlayd/internal/loop"
+	"github.com/overlayd/overlayd/vtep"
+)
+
+const (
+	inspectTime = 2 * time.Second
+	// partners is how many other containers of its network each container is checked against, and how many of its ports.
+	partners = 8
+	// settle is how long a fault has to last. The interface of a container that starts or stops is incomplete for a moment.
+	settle = 700 * time.Millisecond
+)
+
+// Inspect returns the faults inside the containers of this host, for doctor. It checks as many as it can in two seconds. The faults
+// are risks, because they may be intended.
+func (x *Explainer) Inspect(ctx context.Context) (out []*overlaydv1.Finding) {
+	self, _ := x.Cluster.Self()
+	host, t, end := x.Host(), x.Cluster.Tables(), time.Now().Add(inspectTime)
+	if host == nil || self == "" {
+		return nil
+	}
+	containers := func(network, node string) []*statev1.Endpoint {
+		all := slices.DeleteFunc(t.Endpoints(network, node), func(e *statev1.Endpoint) bool {
+			return endpoint.Idle(e) || e.LeaseEnd != nil || len(e.Ips) == 0 || t.Network(e.Network).GetIngress()
+		})
+		rand.Shuffle(len(all), func(i, j int) { all[i], all[j] = all[j], all[i] }) // another run checks others
+		return all
+	}
+	var suspects []*statev1.Endpoint
+	others := map[string][]*statev1.Endpoint{}
+	for _, e := range containers("", self) {
+		if others[e.Network] == nil {
+			all := containers(e.Network, "")
+			others[e.Network] = slices.SortedFunc(slices.Values(all[:min(partners+1, len(all))]), byTitle)
+		}
+		if time.Now().Before(end) && x.inspect(host, e, others[e.Network]) != nil {
+			suspects = append(suspects, e)
+		}
+	}
+	if slices.SortFunc(suspects, byTitle); len(suspects) == 0 || !loop.Sleep(ctx, settle) {
+		return nil
+	}
+	for _, e := range suspects {
+		if s := x.inspect(host, e, others[e.Network]); s != nil {
+			out = append(out, &overlaydv1.Finding{
+				Weight: api.WeightRisk, Check: "container_" + s.Check, Network: t.Network(e.Network).GetName(),
+				Problem: fmt.Sprintf("%s, %s: %s: %s", x.container(e), s.Place, s.Decision, s.Reason), Effect: "such connections fail", Remedy: s.Remedy,
+			})
+		}
+	}
+	return out
+}
+
+func byTitle(a, b *statev1.Endpoint) int { return strings.Compare(convert.Title(a), convert.Title(b)) }
+
+// inspect returns the first step inside a container that stops a packet to or from one of the others, or nil. Its Place names the packet.
+func (x *Explainer) inspect(host Host, e *statev1.Endpoint, others []*statev1.Endpoint) *overlaydv1.Step {
+	network, id, ok := x.Directory.InVTEP(e)
+	others = slices.DeleteFunc(slices.Clone(others), func(o *statev1.Endpoint) bool { return o.Id == e.Id })
+	if !ok || len(others) == 0 {
+		return nil
+	}
+	address := func(e *statev1.Endpoint) netip.Addr { return cmp.Or(convert.Addrs(e.Ips)...) }
+	arrive := func(from *statev1.Endpoint, port uint16) (a vtep.Arrival, s *overlaydv1.Step) {
+		p := vtep.Packet{Src: address(from), Dst: address(e), Protocol: header.ProtoTCP, SrcPort: specimenPort, DstPort: port}
+		if host.Deliver(&a, network, id, p.Bytes(0)) == nil && a.Container.Lost == nil && a.Container.Master == "" {
+			s = last(at("", "a packet from "+convert.Title(from), deliver(&a)...))
+		}
+		return a, s
+	}
+	a, s := arrive(others[0], 1)
+	if s == nil || s.Check == "interface" || s.Check == "address" {
+		return s
+	}
+	for _, o := range others {
+		p := vtep.Packet{Dst: address(o), Protocol: header.ProtoICMP}
+		d, err := host.Depart(network, id, p)
+		if err != nil || d.Container.Lost != nil || d.Unanswered != forward.NotDropped && d.Way.NextHop == p.Dst { // one of them has just left
+			continue
+		}
+		if s := last(at("", "a packet to "+convert.Title(o), leave(d, p)...)); s.Outcome == api.OutcomeDrops {
+			return s
+		}
+	}
+	// A port counts only if it is closed to all others: a firewall may well admit only some.
+	for _, l := range a.Stack.Listeners[:min(partners, len(a.Stack.Listeners))] {
+		open := func(o *statev1.Endpoint) bool {
+			_, s = arrive(o, l.At.Port())
+			return s.GetOutcome() != api.OutcomeDrops
+		}
+		if l.Takes(netip.AddrPortFrom(address(e), l.At.Port()), a.Container.Inside.Interface) && !slices.ContainsFunc(others, open) {
+			s.Place = fmt.Sprintf("a connection to its server on TCP port %d", l.At.Port())
+			return s
+		}
+	}
+	return nil
+}

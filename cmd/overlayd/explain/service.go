@@ -1,0 +1,78 @@
+package explain
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"net/netip"
+	"slices"
+
+	"github.com/overlayd/overlayd/cmd/internal/catalog"
+	"github.com/overlayd/overlayd/cmd/internal/convert"
+	"github.com/overlayd/overlayd/cmd/internal/diagnosis"
+	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
+	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	"github.com/overlayd/overlayd/vtep"
+)
+
+// services is a Directory that knows service addresses.
+type services interface {
+	// FindServices returns the services that a text may mean, by the IDs of their networks.
+	FindServices(text string) map[string]catalog.Service
+}
+
+// toService explains a connection to a service address, for the replicas that get new connections. It returns nil if the
+// request has no such address on a network of the client.
+func (x *Explainer) toService(ctx context.Context, req *overlaydv1.ExplainRequest) (*overlaydv1.ExplainResponse, error) {
+	directory, ok := x.Directory.(services)
+	if !ok {
+		return nil, nil
+	}
+	found := directory.FindServices(req.To)
+	from := slices.DeleteFunc(x.find(req.From), func(e *statev1.Endpoint) bool { return len(found[e.Network].IPs) == 0 })
+	if !catalog.Related(from) {
+		return nil, nil
+	}
+	s := found[from[0].Network]
+	backends := s.Backends()
+	var ready []*statev1.Endpoint
+	var others []string
+	for _, r := range s.Replicas {
+		if slices.Contains(backends, cmp.Or(convert.Addrs(r.Ips)...)) {
+			ready = append(ready, r.Endpoint)
+		} else {
+			others = append(others, fmt.Sprintf("%s is %v", convert.Title(r.Endpoint), r.Status))
+		}
+	}
+	if pairs := replicaPairs(from, ready); len(pairs) > 0 {
+		return x.betweenReplicas(ctx, req, pairs, s.IPs[0].String())
+	}
+	w := &walk{Explainer: x, from: from[0], to: &statev1.Endpoint{Ips: []string{s.IPs[0].String()}}}
+	w.steps = at(w.nodeName(w.from.Node), x.container(w.from),
+		drops("service", "the service "+s.Name+" has no replica that takes connections", diagnosis.List(others), "start one, or fix its health check: see `overlayctl service ls`"))
+	return w.response(), nil
+}
+
+// balance checks the client's route to a service address, and its DNAT rule.
+func (w *walk) balance(host Host, network, id string, service netip.Addr, p vtep.Packet) error {
+	replica := p.Dst
+	p.Dst = service
+	d, err := host.Depart(network, id, p)
+	if err != nil || interfaceOf(&d.Container) != nil { // the next step reports that
+		return err
+	}
+	switch r, place := d.Stack.Request, w.container(w.from); {
+	case d.NoWay != nil:
+		w.here(place, noWay(d, service))
+	case r.Dropped && len(r.Targets) == 0:
+		w.here(place, filtered(d.Stack.Handshake, nil, d.Container.Command)...)
+	case len(r.Targets) == 0:
+		w.here(place, drops("service", fmt.Sprintf("it has no DNAT rule for the service address %v", service), "a program in the container may have flushed its rules",
+			"overlayd restores them within a minute; otherwise see `overlayctl doctor` on this host"))
+	case !slices.ContainsFunc(r.Targets, func(t netip.AddrPort) bool { return t.Addr() == replica }):
+		w.here(place, unknown(checkDoubt, fmt.Sprintf("its rules translate %v to other replicas than %v", service, replica), "the hosts disagree on the replicas, as they do just after a change"))
+	default:
+		w.here(place, passes("service", fmt.Sprintf("translates the service address %v to the replica %v", service, replica), fmt.Sprintf("that is 1 of %d that get new connections", len(r.Targets))))
+	}
+	return nil
+}

@@ -1,0 +1,143 @@
+package trace
+
+import (
+	"cmp"
+	"fmt"
+	"net"
+	"net/netip"
+	"os"
+	"slices"
+	"strings"
+
+	"github.com/vishvananda/netlink"
+	"github.com/vishvananda/netlink/nl"
+	"golang.org/x/sys/unix"
+
+	"github.com/overlayd/overlayd/dataplane/header"
+	"github.com/overlayd/overlayd/internal/firewall"
+	"github.com/overlayd/overlayd/internal/holders"
+	"github.com/overlayd/overlayd/vtep/internal/attachment"
+	"github.com/overlayd/overlayd/vtep/link"
+)
+
+// Stack is what the kernel of a container or a host does with a connection, apart from routing it.
+type Stack struct {
+	firewall.Handshake
+	Opaque    []string           // what may stop it and cannot be read
+	Listeners []holders.Listener // at the server, of the packet's protocol
+}
+
+var (
+	inbound   = []firewall.Hook{firewall.Prerouting, firewall.Input}
+	outbound  = []firewall.Hook{firewall.Output, firewall.Postrouting}
+	forwarded = []firewall.Hook{firewall.Prerouting, firewall.Forward, firewall.Postrouting}
+)
+
+// between returns p as a firewall sees it. Without a device, that end is local.
+func (p *Packet) between(in, out string) firewall.Packet {
+	return firewall.Packet{In: in, Out: out, Src: p.Src, Dst: p.Dst, Protocol: p.Protocol, SrcPort: p.SrcPort, DstPort: p.DstPort, FromLocal: in == "", ToLocal: out == ""}
+}
+
+// The functions below act in the namespace of the calling thread.
+
+// readStack examines one end of a connection.
+func readStack(p firewall.Packet) (s Stack) {
+	rules, err := firewall.Read(firewall.Filtering)
+	if err != nil {
+		rules, s.Opaque = new(firewall.Ruleset), []string{fmt.Sprintf("a firewall that cannot be read (%v)", err)}
+	}
+	if p.FromLocal {
+		s.Handshake = rules.Connect(p, outbound, inbound)
+	} else {
+		s.Handshake = rules.Connect(p, inbound, outbound)
+	}
+	s.Opaque = slices.Concat(s.Opaque, opaqueDevice(p.In+p.Out, p.Dst.Is4()), opaqueRouting(p))
+	return s
+}
+
+func sysctl(path string) string {
+	b, _ := os.ReadFile("/proc/sys/net/" + path) // a kernel may lack it
+	return strings.TrimSpace(string(b))
+}
+
+func opaqueDevice(name string, arp bool) (out []string) {
+	device, err := netlink.LinkByName(name)
+	if err != nil {
+		return nil
+	}
+	if a := device.Attrs(); a.Xdp != nil && a.Xdp.Attached {
+		out = append(out, "an XDP program on "+name)
+	} else if a.RawFlags&unix.IFF_NOARP != 0 || arp && max(sysctl("ipv4/conf/all/arp_ignore"), sysctl("ipv4/conf/"+name+"/arp_ignore")) == "8" {
+		out = append(out, "ARP turned off on "+name)
+	}
+	qdiscs, _ := netlink.QdiscList(device)
+	for _, q := range qdiscs {
+		s := q.Attrs().Statistics
+		if slices.Contains([]string{"netem", "blackhole", "ingress", "clsact"}, q.Type()) || s != nil && s.Queue != nil && s.Basic != nil && s.Queue.Drops > s.Basic.Packets {
+			out = append(out, fmt.Sprintf("the tc qdisc %s on %s", q.Type(), name))
+		}
+	}
+	return out
+}
+
+func opaqueRouting(p firewall.Packet) (out []string) {
+	family := nl.GetIPFamily(p.Dst.AsSlice())
+	rules, _ := netlink.RuleList(family)
+	if slices.ContainsFunc(rules, func(r netlink.Rule) bool {
+		return r.IPProto != 0 || r.Dport != nil || r.Sport != nil || r.UIDRange != nil
+	}) {
+		out = append(out, "routing rules by protocol, port or user (`ip rule`)")
+	}
+	policies, _ := netlink.XfrmPolicyList(family)
+	covers := func(n *net.IPNet) bool { return n == nil || n.Contains(p.Src.AsSlice()) || n.Contains(p.Dst.AsSlice()) }
+	if slices.ContainsFunc(policies, func(x netlink.XfrmPolicy) bool {
+		return covers(x.Src) && covers(x.Dst) && (x.Action != netlink.XFRM_POLICY_ALLOW || len(x.Tmpls) > 0)
+	}) {
+		out = append(out, "an IPsec policy (`ip xfrm policy`)")
+	}
+	return out
+}
+
+// listens reports whether the request is answered after DNAT, and sets Listeners.
+func (s *Stack) listens() bool {
+	p := s.Request.Packet
+	if p.Protocol == header.ProtoICMP {
+		return sysctl(map[bool]string{true: "ipv4/icmp_echo_ignore_all", false: "ipv6/icmp/echo_ignore_all"}[p.Dst.Is4()]) != "1"
+	}
+	at := netip.AddrPortFrom(p.Dst, p.DstPort)
+	if s.Listeners, _ = holders.Listeners(p.Protocol); len(s.Listeners) == 0 { // the kernel may lack sock_diag
+		return holders.Bound(map[byte]string{header.ProtoTCP: "tcp", header.ProtoUDP: "udp"}[p.Protocol], at)
+	}
+	return slices.ContainsFunc(s.Listeners, func(l holders.Listener) bool { return l.Takes(at, p.In) && !l.Full })
+}
+
+// hostEnd returns the device by which the host gets what a container sends by a veth, such as docker_gwbridge, or "".
+func hostEnd(ns *link.Namespace, name string) string {
+	var inner netlink.Link
+	if ns.Do(func() (err error) { inner, err = netlink.LinkByName(name); return err }) != nil || inner.Type() != "veth" || inner.Attrs().NetNsID < 0 {
+		return ""
+	}
+	outer, err := netlink.LinkByIndex(inner.Attrs().ParentIndex)
+	if err != nil || outer.Type() != "veth" || outer.Attrs().ParentIndex != inner.Attrs().Index {
+		return ""
+	}
+	return cmp.Or(link.BridgeOf(outer.Attrs().Name), outer.Attrs().Name)
+}
+
+// deviceWith returns the device that has an address, or "".
+func deviceWith(ns *link.Namespace, a netip.Addr) (device string) {
+	_ = ns.Do(func() error { device, _ = link.HasAddress(a); return nil }) // a namespace that is gone has none
+	return device
+}
+
+// find returns the ID of the first attachment of a container that matches, or "".
+func (h *Host) find(match func(attachment.Attached) bool) string {
+	for _, n := range h.Networks() {
+		for _, a := range h.Attachments(n.Tables.Name) {
+			if !a.Router && match(a) {
+				return a.ID
+			}
+		}
+	}
+	return ""
+}
