@@ -38,7 +38,7 @@ PURE   := ./dataplane/... ./controlplane/... ./internal/...
 # Packages whose tests make network namespaces. Those with the longest tests come first, so that they start first.
 NETNS  := ./bench/... ./vtep/... ./cmd/...
 # Tests that need the cores for themselves: they count lost packets or compare delays.
-ALONE  := ^(TestBusyBetweenBulk|TestDismissedUnheard|TestFirstPackets|TestPairsObeyWhatIsStated|TestSwarmMove|TestSystemd)$$
+ALONE  := ^(TestBusyBetweenBulk|TestDiagnosis|TestDismissedUnheard|TestFirstPackets|TestPairsObeyWhatIsStated|TestSwarmMove|TestSystemd)$$
 # Tests of half a minute and more, of what changes seldom: make soak runs them, make test does not.
 LONG   := ^(TestBesideDockersOverlay|TestCaptureCost|TestDebianKernel|TestFeaturesOff|TestManyNetworks|TestMemory|TestMTUStories|TestOutsideScenes|TestProbingCost|TestWorkloads)$$
 # Tests of the control plane that wait for real clocks: once is enough, with the race detector where there is one.
@@ -181,7 +181,7 @@ lint-vteps:
 # The scripts within steps.yaml are proven by running them. Drawn values are in the environment of all.
 lint-lessons:
 	@if ! command -v shellcheck >/dev/null; then echo 'left out: the scripts of the lessons, which need shellcheck'; exit 0; fi; \
-	shellcheck --shell=bash --severity=warning cmd/internal/learn/bashrc $$(grep -rlE '^#!/(usr/bin/env |bin/)(ba)?sh' --exclude='*.go' cmd/internal/learn)
+	shellcheck --shell=bash --severity=warning cmd/internal/learn/bashrc internal/faults/fault.sh $$(grep -rlE '^#!/(usr/bin/env |bin/)(ba)?sh' --exclude='*.go' cmd/internal/learn)
 
 .PHONY: generate
 generate: ## generate Go code from the .proto files (needs protoc)
@@ -212,7 +212,7 @@ soak: build ## run the long tests of the control plane, a year of virtual time a
 	@$(need-root)
 	OVERLAYD_SOAK=200 GOMEMLIMIT=17GiB $(GO) test -count=1 -p 1 -v -timeout 150m -run 'Linearizable|Convergence|Simulation' ./controlplane/...
 	@$(MAKE) year
-	OVERLAYD_SOAK=1 OVERLAYD_CHURN=$(CHURN) $(GO) test -count=1 -v -timeout 90m -run 'CaptureCost|Cluster|CNI|DebianKernel|Swarm|Docker|Doctor|Explain|ManyNetworks|MTU|NarrowHops|ProbingCost|Sealed|Systemd|WithoutDaemon' ./bench/interop
+	OVERLAYD_SOAK=1 OVERLAYD_CHURN=$(CHURN) $(GO) test -count=1 -v -timeout 90m -run 'CaptureCost|Cluster|CNI|DebianKernel|Swarm|Diagnosis|Docker|Doctor|Explain|ManyNetworks|MTU|NarrowHops|ProbingCost|Sealed|Systemd|WithoutDaemon' ./bench/interop
 	bin/overlayctl lab run swarm
 	@round=0; while [ $$round = 0 ] || [ $$SECONDS -lt $(SOAKTIME) ]; do \
 		round=$$((round + 1)); echo "# round $$round, $$SECONDS s of $(SOAKTIME) s"; \

@@ -16,7 +16,7 @@ import (
 // guestEnv is set in the guest of TestDebianKernel.
 const guestEnv = "OVERLAYD_TEST_GUEST"
 
-// TestDebianKernel runs TestKernelForwarding on Debian 12's Linux 6.1 under qemu, without KVM. OVERLAYD_KERNEL names the file
+// TestDebianKernel runs TestKernelForwarding and TestDoctorAloneConntrack on Debian 12's Linux 6.1 under qemu, without KVM. OVERLAYD_KERNEL names the file
 // of another linux-image package.
 func TestDebianKernel(t *testing.T) {
 	daemon := program(t)
@@ -42,7 +42,7 @@ func TestDebianKernel(t *testing.T) {
 	// This test binary may be linked dynamically. The lock files tell package programtest that the programs are built.
 	run("go", "test", "-c", "-trimpath", "-vet=off", "-ldflags=-s", "-o", files+"/interop")
 	run("cp", daemon, daemon+".lock", ctl, ctl+".lock", files)
-	script := fmt.Sprintf("CI=true %s=1 OVERLAYD_TEST_SHARED=/test exec /test/interop -test.v -test.timeout 20m -test.run '^TestKernelForwarding$/default'\n", guestEnv)
+	script := fmt.Sprintf("CI=true %s=1 OVERLAYD_TEST_SHARED=/test exec /test/interop -test.v -test.timeout 20m -test.run '^TestKernelForwarding$/default|^TestDoctorAloneConntrack$'\n", guestEnv)
 	linktest.Must(t, os.WriteFile(files+"/run.sh", []byte(script), 0o644))
 
 	console := run("testdata/guest/boot.sh", folder, os.Getenv("OVERLAYD_KERNEL"))
