@@ -37,6 +37,8 @@ const (
 	// blockedTime is how long a silent peer counts as blocked. Path probes come more often.
 	blockedTime = 2 * time.Minute
 
+	// beforeFirewall is the first priority after reassembly (NF_IP_PRI_CONNTRACK_DEFRAG), so a drop in the raw table counts too.
+	beforeFirewall = -399
 	// afterFirewall is the last priority before conntrack confirms a connection (NF_IP_PRI_CONNTRACK_CONFIRM).
 	afterFirewall = math.MaxInt32 - 1
 	// dynsetDelete is NFT_DYNSET_OP_DELETE of include/uapi/linux/netfilter/nf_tables.h.
@@ -124,7 +126,7 @@ func untracked(addresses []netip.Addr, port uint16) hostrules.Part {
 		before, after *nftables.ChainHook
 	}{{true, nftables.ChainHookPrerouting, nftables.ChainHookInput}, {false, nftables.ChainHookOutput, nftables.ChainHookPostrouting}} {
 		part.Chains = append(part.Chains, hostrules.Chain{
-			Name: direction(d.incoming), Type: nftables.ChainTypeFilter, Hook: d.before, Priority: nftables.ChainPriorityRaw,
+			Name: direction(d.incoming), Type: nftables.ChainTypeFilter, Hook: d.before, Priority: nftables.ChainPriorityRef(beforeFirewall),
 			Rules: func(w *hostrules.Writer) {
 				for _, a := range addresses {
 					f := flows{a, d.incoming}
