@@ -229,17 +229,30 @@ func TestDoctorAloneSwarm(t *testing.T) {
 		})
 	})
 
-	injectFault(t, l.Router(), "fault drop forward ct status dnat udp dport 4789") // the hairpin fails
 	server := &patient{container: db}
 	server.relisten(t, "tcp4", ":5432")
 	defer server.listener.Close()
+	const noHairpin = "fault drop forward ct status dnat udp dport 4789"
+	repair := injectFault(t, l.Router(), noHairpin)
 	if dials(web, db.ip.String()+":5432", time.Second) {
 		t.Fatal("the overlay does not pass the router")
 	}
-	forB, forA := fixIn(t, ask(a), "hairpin", "203.0.113.2"), fixIn(t, ask(b), "hairpin", "203.0.113.1")
-	shell(t, a.host, forA)
-	shell(t, b.host, forB)
-	settled(t, "the overlay to go directly", func() (bool, string) { return dials(web, db.ip.String()+":5432", time.Second), "" })
+	repair()
+	works := func(after string) {
+		if !dials(web, db.ip.String()+":5432", linktest.Patience) {
+			t.Fatalf("the overlay fails after %s", after)
+		}
+	}
+	fixes := map[*dockerHost]string{b: fixIn(t, ask(a), "hairpin", "203.0.113.2"), a: fixIn(t, ask(b), "hairpin", "203.0.113.1")}
+	for step := range 2 {
+		for h, fix := range fixes {
+			command := strings.Split(fix, "\n")[step]
+			shell(t, h.host, command)
+			works(command)
+		}
+	}
+	injectFault(t, l.Router(), noHairpin)
+	works("the router has stopped the hairpin")
 	fixIn(t, ask(a), noFault)
 	fixIn(t, ask(b), noFault)
 }

@@ -76,9 +76,11 @@ func (r *run) swarm(ctx context.Context) {
 		})
 	}
 	probing.Wait()
-	remedy := fmt.Sprintf("on each other node of this subnet, run `iptables -t nat -I OUTPUT -d %v -j DNAT --to-destination %v`. "+
-		"Run doctor there for the command that this host needs. New flows then go directly, and nothing is interrupted. "+
-		"Add the rules to the saved ones. They do not suit overlays with --opt encrypted", floating, private)
+	// The kernel drops VXLAN whose source is not that of the static FDB entry. So the receiver needs its SNAT rule first.
+	remedy := fmt.Sprintf("run doctor on each node of this subnet, and note its two commands. Step 1: on all other nodes, run "+
+		"`iptables -t nat -I INPUT -s %[2]v -p udp --dport %[3]d -j SNAT --to-source %[1]v`. "+
+		"Step 2, only after step 1 of every node: on all other nodes, run `iptables -t nat -I OUTPUT -d %[1]v -j DNAT --to-destination %[2]v`. "+
+		"In this order nothing is interrupted. Add the rules to the saved ones. They do not suit overlays with --opt encrypted", floating, private, port)
 	const problem = "this Swarm node, at %v behind the floating IP %v, sends overlay traffic to the floating IPs %s, %s"
 	list := func(all []string) string {
 		return diagnosis.List(slices.DeleteFunc(all, func(s string) bool { return s == "" }))
