@@ -23,6 +23,7 @@ const (
 	onVictim              // only the victim itself can tell the cause
 	undecided             // explain cannot tell without --send
 	slow                  // gossip takes its time to notice
+	inDocker              // overlayd repairs this in the interfaces that it configures itself
 )
 
 var drawnFaults = []drawn{
@@ -60,9 +61,9 @@ var drawnFaults = []drawn{
 	{"the server's firewall", "server", "fault iptables INPUT -p tcp --dport 5432 -j DROP", nil, "container_firewall", "chain INPUT", 0},
 	{"the server's firewall drops replies", "server", "fault drop output tcp sport 5432", nil, "container_firewall", "the reply", 0},
 	{"the server's route back", "server", "fault vpn CLIENT", nil, "container_route", "tun0", 0},
-	{"the server's interface is down", "server", "fault link-down eth0", nil, "container_interface", "down", 0},
-	{"the server lost its address", "server", "fault address-gone eth0", nil, "container_address", "SERVER", 0},
-	{"the server has another MAC", "server", "fault mac eth0 02:00:00:00:00:77", nil, "container_address", "02:00:00:00:00:77", 0},
+	{"the server's interface is down", "server", "fault link-down eth0", nil, "container_interface", "down", inDocker},
+	{"the server lost its address", "server", "fault address-gone eth0", nil, "container_address", "SERVER", inDocker},
+	{"the server has another MAC", "server", "fault mac eth0 02:00:00:00:00:77", nil, "container_address", "02:00:00:00:00:77", inDocker},
 	{"the server's ARP entry", "server", "fault static-arp eth0 CLIENT 02:00:00:00:00:99", nil, "container_neighbor", "static", 0},
 	{"the client's gateway", "client", "fault route SERVER via 10.42.0.199", nil, "container_route", "10.42.0.199", 0},
 	{"the client's blackhole route", "client", "fault route blackhole SERVER", nil, "container_route", "blackhole", 0},

@@ -231,6 +231,13 @@ func TestDiagnosis(t *testing.T) {
 	}
 	deck := slices.Repeat(drawnFaults, rounds)
 	rand.New(rand.NewPCG(seed, 0)).Shuffle(len(deck), func(i, j int) { deck[i], deck[j] = deck[j], deck[i] })
+	var hands [wards][]drawn // the odd ones have Docker
+	for k, f := range deck {
+		if k %= wards; f.flags&inDocker != 0 {
+			k = k%(wards-1) | 1
+		}
+		hands[k] = append(hands[k], f)
+	}
 	var (
 		all          sync.WaitGroup
 		draws, right atomic.Int32
@@ -245,11 +252,11 @@ func TestDiagnosis(t *testing.T) {
 						t.Errorf("healthy run %d: exit code %d, %+v", run, code, found)
 					}
 				}
-				for k := i; k < len(deck); k += wards {
-					if w.try(deck[k], random) {
+				for _, f := range hands[i] {
+					if w.try(f, random) {
 						right.Add(1)
 					}
-					if deck[k].check != "" {
+					if f.check != "" {
 						draws.Add(1)
 					}
 					w.hosts[0].sound("--cluster")
