@@ -15,6 +15,9 @@ func (e *Endpoint) SendFrom(source int, a netip.Addr, payload []byte) error {
 	return e.sendFrom(e.sealed[source-len(e.sources)], a, payload)
 }
 
+// pools has the sockets by bucket.
+type pools struct{ plain, sealed []int }
+
 // Avoid moves the flows of some sources to the others. dead has a bit for each source. Avoid returns the source port of each
 // bucket of plain datagrams.
 func (d *Destination) Avoid(dead uint32) []uint16 {
@@ -22,7 +25,7 @@ func (d *Destination) Avoid(dead uint32) []uint16 {
 	if e == nil {
 		return nil
 	}
-	d.sources, d.sealed = without(e.sources, dead), without(e.sealed, dead>>len(e.sources))
+	d.pools = &pools{without(e.sources, dead), without(e.sealed, dead>>len(e.sources))}
 	return without(e.ports, dead)
 }
 

@@ -22,8 +22,7 @@ type Destination struct {
 	name    [nameLen]byte
 	nameLen uint32
 	refusal *refusal // nil if Endpoint is
-
-	sources, sealed []int // the sockets by bucket, after Avoid; nil = those of Endpoint
+	pools   *pools   // after Avoid; nil = those of Endpoint
 }
 
 // NewDestination describes the peer at a, reached from e, which has an address of the same family.
@@ -122,8 +121,8 @@ func (s *Sender) add(snd *forward.Send, pieces [][]byte, dest []Destination, to 
 		return
 	}
 	sources, sealed := e.sources, e.sealed
-	if d.sources != nil {
-		sources, sealed = d.sources, d.sealed
+	if d.pools != nil {
+		sources, sealed = d.pools.plain, d.pools.sealed
 	}
 	if snd.Sealed {
 		sources = sealed
