@@ -209,7 +209,7 @@ steps:
       - *udp
       - *tcp
     hints:
-      - Read the findings that begin with `Loss`. doctor names a port, but cannot tell which firewall closes it. Only h2 has one.
+      - Read the first finding. It names the host, the port and the chain.
       - Compare `on h2 nft list table ip firewall` with what you saw before. Your command from step 4 helps here too.
     solution: |
       on h2 nft insert rule ip firewall input udp dport 4789 accept
@@ -217,8 +217,8 @@ steps:
       - title: delete the firewall
         run: on h2 nft delete table ip firewall
     explain: |
-      overlayd never opens somebody else's firewall, but it can tell you what to open. Its probes to the VXLAN port got no answer, while
-      the same host answered on the cluster's ports. A host that is down would answer on neither.
+      overlayd never opens somebody else's firewall, but it can tell you what to open. Its probes to the VXLAN port got no answer, so
+      doctor on h2 followed such a packet through the rules there.
 
-      That is also why the list of nodes looked fine. The cluster talks on other ports than the overlay, so a healthy cluster does not
+      The list of nodes looked fine all along. The cluster talks on other ports than the overlay, so a healthy cluster does not
       prove a working network.
