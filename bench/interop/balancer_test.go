@@ -182,6 +182,10 @@ func TestServiceAddresses(t *testing.T) {
 	spreads(t, client, "["+resolved(t, client, server, "web", dns.TypeAAAA, 1)[0]+"]:80", "a", "b")
 	h1.prints(`web .* 2/2`, "service", "ls")
 	h1.prints(`2\s+of\s+2\s+pairs`, "explain", "client", "web", "tcp/80")
+	h2.prints(`(?s)translates\s+the\s+service\s+address.*It arrives`, "explain", "client", web)
+	repair := injectFault(t, a, "fault drop input tcp dport 80")
+	h1.prints(`container a: LOST: its firewall`, "explain", "client", web)
+	repair()
 	h1.ctl("capture", "web", "--time", "100ms")
 
 	t.Log("the container flushes its rules")
@@ -214,6 +218,7 @@ func TestServiceAddresses(t *testing.T) {
 	t.Log("all replicas are replaced")
 	h1.ctl("endpoint", "rm", network, "a", "b")
 	spreads(t, client, web, "refused")
+	h1.prints(`has\s+no\s+replica`, "explain", "client", web)
 	settled(t, "a reset", func() (bool, string) { got := whoIsAt(tcp, nil); return got == "refused", got })
 	newReplica(t, h1, "c", "--alias", "web")
 	spreads(t, client, web, "c")

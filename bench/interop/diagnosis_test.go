@@ -269,3 +269,29 @@ func TestDiagnosis(t *testing.T) {
 		t.Error("that is less than 95 %")
 	}
 }
+
+// TestExplainDockerBridge follows connections through docker_gwbridge, in both directions.
+func TestExplainDockerBridge(t *testing.T) {
+	hosts, _ := places(t, lab.IPv4, 2, nil)
+	h, outsider := dockerOn(t, hosts[0]), hosts[1]
+	h.more = h.drives()
+	h.start()
+	join(t, hosts[:1], 1)
+	h.ctl("network", "create", network, "--subnet", "10.42.0.0/24")
+	h.has(network)
+	h.sleeper("web", "--network", network, "--publish", "8081:80")
+	defer h.docker("rm", "--force", "web")
+	web := h.inside("web", network)
+	answerWith(t, outsider.host, "outsider")
+	h.prints(`web: LOST: the container refuses`, "explain", outsider.address(), "n1:8081")
+	answerWith(t, web, "web")
+	for from, ends := range map[place][2]string{web: {"web", outsider.address() + ":80"}, outsider.host: {outsider.address(), h.address() + ":8081"}} {
+		settled(t, "a connection", func() (bool, string) { return dials(from, ends[1], time.Second), ends[1] })
+		h.prints(`Nothing that was checked stops it`, "explain", ends[0], ends[1])
+		repair := injectFault(t, h.host, "fault iptables DOCKER-USER -p tcp --dport 80 -j REJECT")
+		if h.prints(`(?s)LOST.*chain DOCKER-USER`, "explain", ends[0], ends[1]); dials(from, ends[1], time.Second) {
+			t.Errorf("%s connects to %s", ends[0], ends[1])
+		}
+		repair()
+	}
+}

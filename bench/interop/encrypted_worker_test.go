@@ -5,10 +5,13 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
+	"slices"
 	"strings"
 	"testing"
 
 	lab "github.com/overlayd/overlayd/bench/testbed"
+	"github.com/overlayd/overlayd/controlplane/api"
+	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 	"github.com/overlayd/overlayd/vtep/link"
 	"github.com/overlayd/overlayd/vtep/link/linktest"
 )
@@ -76,6 +79,22 @@ func TestWorkerAndEncryptedNetwork(t *testing.T) {
 		out, _, _ := worker.try("doctor", "--cluster", "-o", "json")
 		if strings.Contains(out, string(secret)) || strings.Contains(out, hex.EncodeToString(secret)) || strings.Contains(out, "10.42.0.99") {
 			t.Errorf("doctor shows traffic:\n%s", out)
+		}
+	})
+	t.Run("flows", func(t *testing.T) {
+		flows := func(m *member) (n int) {
+			c := api.NewClient(m.socket)
+			defer c.Close()
+			res, err := c.GetLive(t.Context(), &overlaydv1.GetLiveRequest{Flows: true})
+			linktest.Must(t, err)
+			for _, host := range res.Figures {
+				n += len(slices.DeleteFunc(host.Flows, func(f *overlaydv1.Flow) bool { return f.Network != network }))
+			}
+			return n
+		}
+		settled(t, "the manager to see both directions", func() (bool, string) { return flows(manager) >= 2, "" })
+		if n := flows(worker); n > 0 {
+			t.Errorf("the worker sees %d flows of the encrypted network", n)
 		}
 	})
 	t.Run("explain", func(t *testing.T) {

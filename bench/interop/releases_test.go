@@ -244,6 +244,12 @@ func TestUpgradeOfSecondRelease(t *testing.T) {
 		}
 		meet(t, blue)
 		meet(t, vault)
+		if h1.release != h2.release {
+			h1.prints(`It arrives|older\s+release`, "explain", "web", "db")
+			shell(t, h2.host, "ip link add br9 up mtu 9000 type bridge; ip addr add 198.18.0.1/24 dev br9")
+			h1.prints(`on n2: .*br9`, "doctor", "--cluster")
+			shell(t, h2.host, "ip link del br9")
+		}
 		for j, m := range all[:2] {
 			sees(t, blue[j], outsider.address()+":80", m.address())
 			sees(t, vault[j], outsider.address()+":80", m.address())

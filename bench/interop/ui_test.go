@@ -4,8 +4,10 @@ import (
 	"bufio"
 	"bytes"
 	"os/exec"
+	"regexp"
 	"strings"
 	"testing"
+	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -48,7 +50,7 @@ func serveUI(t *testing.T, start func(*exec.Cmd) error, socket string) (url stri
 
 // TestLivePage looks at a cluster as an operator does: containers appear by themselves, and a host that was killed is seen to be down.
 func TestLivePage(t *testing.T) {
-	all, _ := members(t, lab.IPv4, 3, nil)
+	all, l := members(t, lab.IPv4, 3, nil)
 	url := serveUI(t, all[0].host.Start, all[0].socket)
 	b := browsertest.Open(t, all[0].host.Start, url)
 	b.Shows("in no cluster", "overlayctl init")
@@ -72,6 +74,31 @@ func TestLivePage(t *testing.T) {
 	b.Shows("It arrives at web2")
 	b.Looks("explain")
 	b.Press("Escape", 27)
+
+	stop := whisper(t, containers[:2])
+	b.Eval("document.querySelector('#traffic summary').click()")
+	for _, row := range []string{`web1\tweb2\t9/udp\tblue\t[\d.]+ [kM]b/s`, `web3\t10.42.0.99\tarp.*\d+ neighbor_unknown`} {
+		b.Until("list "+row, func() (bool, string) {
+			dials(containers[2], "10.42.0.99:80", 10*time.Millisecond)
+			text := b.Eval("document.getElementById('traffic-rows').innerText")
+			return regexp.MustCompile(row).MatchString(text), text
+		})
+	}
+	b.Looks("traffic")
+	repair := injectFault(t, l.Router(), "fault drop forward udp dport 4789 ip daddr "+all[1].address())
+	all[0].doctor("--cluster") // or the idle path would take half a minute to fail
+	b.Until("mark one host, for one cause", func() (bool, string) {
+		text := b.Eval("[...document.querySelectorAll('.card.down h3')].map((x) => x.innerText) + document.body.innerText.match(/is closed/g)?.length")
+		return regexp.MustCompile(`^n2\s*cut off1$`).MatchString(text), text
+	})
+	b.Looks("cut-off")
+	repair()
+	stop()
+	all[0].doctor("--cluster")
+	b.Until("mark no host", func() (bool, string) {
+		n := b.Eval("document.querySelectorAll('.card.down').length")
+		return n == "0", n
+	})
 
 	all[2].kill()
 	b.Shows("3 hosts, 1 down", "No way from n1")

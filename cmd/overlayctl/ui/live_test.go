@@ -3,6 +3,7 @@ package ui
 import (
 	"fmt"
 	"os/exec"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -94,4 +95,25 @@ func TestFollow(t *testing.T) {
 	}
 	b.Looks("few")
 	b.Faultless()
+}
+
+// TestTenHosts has five containers on each host and one finding, in the window of a laptop.
+func TestTenHosts(t *testing.T) {
+	c := crowd()
+	c.Live.Nodes, c.Live.Figures, c.Live.Networks, c.Live.Endpoints = c.Live.Nodes[:10], c.Live.Figures[:9], c.Live.Networks[:1], c.Live.Endpoints[:50]
+	c.Live.Nodes[7].Name = "n8"
+	for i, e := range c.Live.Endpoints {
+		e.NodeId, e.NetworkId = fmt.Sprint("id", i%10), "net0"
+	}
+	slices.SortFunc(c.Live.Nodes, func(a, b *overlaydv1.Node) int { return strings.Compare(a.Name, b.Name) })
+	socket, _ := apitest.New(c).Serve(t)
+	url, _ := serve(t, socket)
+	b := browsertest.Open(t, (*exec.Cmd).Start, url)
+	b.Size(1440, 800, false)
+	b.Shows("10 hosts", "it is down", "From n1")
+	b.Picture("ten")
+	visible := b.Eval("[...document.querySelectorAll('.card')].filter((x) => x.getBoundingClientRect().bottom <= innerHeight).map((x) => x.querySelector('h3 button').textContent).join(' ')")
+	if visible != "n1 n2 n3 n4 n5 n6 n7 n8 n9 n10" {
+		t.Errorf("the first screen has %s", visible)
+	}
 }
