@@ -22,6 +22,8 @@ func (r *Ruleset) readNftables(want func(*Chain) bool) error {
 		return err
 	}
 	defer conn.Close()
+	arp, _ := baseChains(conn, nftables.TableFamilyARP) // a kernel may lack that family
+	r.FiltersARP = len(arp) > 0
 	for _, family := range []nftables.TableFamily{nftables.TableFamilyINet, nftables.TableFamilyIPv4, nftables.TableFamilyIPv6, nftables.TableFamilyNetdev} {
 		chains, err := baseChains(conn, family)
 		if err != nil {

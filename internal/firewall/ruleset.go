@@ -66,7 +66,8 @@ type step func(*evaluation) truth
 
 // Ruleset is the rules that a namespace had at one time.
 type Ruleset struct {
-	Chains []*Chain // by priority
+	Chains     []*Chain // by priority
+	FiltersARP bool     // there are chains of the family arp, which are not evaluated
 
 	indexes map[string]int // of the devices, if a rule needs them
 }

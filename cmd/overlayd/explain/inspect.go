@@ -96,7 +96,11 @@ func (x *Explainer) inspect(host Host, e *statev1.Endpoint, others []*statev1.En
 		if err != nil || d.Container.Lost != nil || d.Unanswered != forward.NotDropped && d.Way.NextHop == p.Dst { // one of them has just left
 			continue
 		}
-		if s := last(at("", "a packet to "+convert.Title(o), leave(d, p)...)); s.Outcome == api.OutcomeDrops {
+		steps := leave(d, p)
+		if d.Way.Here && o.Node != e.Node { // on one host, a container may have two endpoints
+			steps = append(steps, duplicate(d, p.Dst))
+		}
+		if s := last(at("", "a packet to "+convert.Title(o), steps...)); s.Outcome == api.OutcomeDrops {
 			return s
 		}
 	}

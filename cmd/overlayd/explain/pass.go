@@ -69,7 +69,8 @@ func (w *walk) pass(ctx context.Context, host Host, device string, p vtep.Packet
 		step(drops("pass", "this host sends it on by "+r.Way.Device+", not into the overlay", "the sender is not on the "+w.place(w.to), "attach both to one network, or publish the port"))
 		return
 	}
-	if n := w.node(p.Dst); n != nil && device != "" { // a packet from outside is followed through one host, so that no loop can form
+	// Only the host where a packet starts asks the next one, so that no loop can form.
+	if n := w.node(p.Dst); n != nil && n.Name != w.self() && (device != "" || r.Stack.Request.Packet.FromLocal) {
 		step(passes("pass", "this host sends it on by "+r.Way.Device, fmt.Sprintf("%v is an address of %s", p.Dst, n.Name)))
 		w.enter(ctx, n, p)
 		return

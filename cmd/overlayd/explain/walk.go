@@ -104,7 +104,9 @@ func (x *Explainer) follow(ctx context.Context, ask *peerv1.ExplainRequest) (*ov
 	}
 	host := x.Host()
 	if outside(from) && host != nil {
-		w.unchecked = append(w.unchecked, fmt.Sprintf("the network between %v and %s, such as a security group", p.Src, w.self()))
+		if w.node(p.Src).GetName() != w.self() {
+			w.unchecked = append(w.unchecked, fmt.Sprintf("the network between %v and %s, such as a security group", p.Src, w.self()))
+		}
 		w.pass(ctx, host, "", p)
 		return w.response(), nil
 	}
@@ -177,10 +179,14 @@ func (w *walk) keep(host Host, d *vtep.Departure, p vtep.Packet) {
 	network, id, _ := w.Directory.InVTEP(w.from)
 	var a vtep.Arrival
 	if w.unchecked = append(w.unchecked, "its loopback device"); w.to.Id != w.from.Id && w.to.Network == w.from.Network {
-		w.here(w.container(w.from), drops("address", "it never leaves for "+w.title(w.to), "both have that address", fmt.Sprintf("remove it here: see `%s`", d.Container.Command("ip address"))))
+		w.here(w.container(w.from), duplicate(d, p.Dst))
 	} else if host.Deliver(&a, network, id, p.Bytes(0)) == nil && !a.Listens {
 		w.here(w.container(w.from), unheard("the container", a.Stack.Request.Packet, a.Stack.Listeners))
 	}
+}
+
+func duplicate(d *vtep.Departure, address netip.Addr) *overlaydv1.Step {
+	return drops("address", "it never leaves", fmt.Sprintf("both have the address %v", address), fmt.Sprintf("remove it here: see `%s`", d.Container.Command("ip address")))
 }
 
 // carry follows a packet from the sender's port through the overlay.

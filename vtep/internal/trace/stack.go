@@ -51,6 +51,12 @@ func readStack(p firewall.Packet) (s Stack) {
 	} else {
 		s.Handshake = rules.Connect(p, inbound, outbound)
 	}
+	if rules.FiltersARP && p.Dst.Is4() {
+		s.Opaque = append(s.Opaque, "the rules for ARP (`nft list ruleset arp`)")
+	}
+	if r := s.Request.SNAT; r != nil && !strings.HasPrefix(r.Base.Table.Name, "overlayd-") {
+		s.Opaque = append(s.Opaque, fmt.Sprintf("the source address after SNAT by %v", r))
+	}
 	s.Opaque = slices.Concat(s.Opaque, opaqueDevice(p.In+p.Out, p.Dst.Is4()), opaqueRouting(p))
 	return s
 }
