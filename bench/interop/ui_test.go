@@ -59,7 +59,7 @@ func TestLivePage(t *testing.T) {
 	containers := attach(t, all)
 	b.Shows("3 hosts", "1 network", "3 containers", "web1", "web2", "web3", "n1", "n2", "n3", "10.42.0.0/24")
 	meet(t, containers)
-	b.Shows("From n1: 1500 B", ", 0 % lost")
+	b.Shows("From n1: 1500 B", ", 0\u00a0% lost")
 	settled(t, "figures of all hosts", func() (bool, string) {
 		n := b.Eval("[...document.querySelectorAll('.meters')].filter((x) => / [kM]?b.s/.test(x.textContent)).length")
 		return n == "3", n + " have some"

@@ -76,7 +76,7 @@ func TestFollow(t *testing.T) {
 	change(func(*overlaydv1.GetLiveResponse) {}, time.Hour+10*time.Second)
 	is(0, "Receives 8.0 Mb/s Sends 1.0 Mb/s Drops/min 0")
 	is(4, "Receives 40 Mb/s Sends 1.0 Mb/s Drops/min 40")
-	b.Shows("0 % lost, 8.0 Mb/s") // 4 in each direction
+	b.Shows("0\u00a0% lost, 8.0 Mb/s") // 4 in each direction
 	if words := b.Eval("document.getElementById('map').textContent"); !strings.Contains(words, "n5, 40 drops/min") || !strings.Contains(words, "8.0 Mb/s") {
 		t.Errorf("the map says %s", words)
 	}

@@ -133,7 +133,7 @@ func (f *Flows) follow(samplers map[*sandbox.Sandbox]*sampler, networks []Networ
 	}
 }
 
-// read counts the frames of local senders. The others are counted on their own hosts.
+// read counts the unicast frames of local senders. The others are counted on their own hosts.
 func (f *Flows) read(n Network, s *sampler) {
 	samples, weight := s.read()
 	if len(samples) == 0 {
@@ -144,7 +144,7 @@ func (f *Flows) read(n Network, s *sampler) {
 		local[i.MAC] = true
 	}
 	for _, one := range samples {
-		if e := header.Ethernet(one.frame[:]); local[e.Src()] && e.EtherType() != header.EtherTypeARP {
+		if e := header.Ethernet(one.frame[:]); local[e.Src()] && !e.Dst().IsMulticast() && e.EtherType() != header.EtherTypeARP {
 			f.count(n.Tables.Name, n.Tables.Sealed, e, func(flow *Flow) { flow.bytes += weight * float64(one.length-header.EthernetLen) })
 		}
 	}

@@ -145,7 +145,7 @@ function duration(ms) {
 
 /** @param {Path} p */
 function loss(p) {
-  return p.loss === null ? "–" : `${Math.round(100 * p.loss)} %`;
+  return p.loss === null ? "–" : `${Math.round(100 * p.loss)}\u00a0%`;
 }
 
 /** @param {string} id */
@@ -588,7 +588,7 @@ function measure() {
   rows("path-rows", (allPaths || more.hidden ? paths : paths.slice(0, shownPaths)).map((p) => {
     const verdict = judge(p);
     const name = names.get(p.to) ?? "";
-    if (verdict === "broken") return [name, ["no answer", `number ${verdict}`], ["–", "number"], [loss(p), "number"], ["–", "number"]];
+    if (verdict === "broken") return [name, ["no answer", `number ${verdict}`], ["–", "number"], ["–", "number"], ["–", "number"]];
     return [name, [p.mtu < p.device ? `${p.mtu} of ${p.device}` : String(p.mtu), `number ${p.mtu < p.device ? verdict : ""}`], [duration(p.rtt), "number"], p.dead ? [`${loss(p)}, ${p.dead} ports dead`, verdict] : [loss(p), `number ${p.lossy ? verdict : ""}`], [rate(traffic(from, p.to)), "number"]];
   }));
   say(part("path-note", HTMLElement), !f ? `${hostName(from)} has not told its figures.` : paths.length ? "MTU in bytes, outer headers included. Loss as last measured, there and back. Traffic in both directions." : "There are no paths to other hosts.");
