@@ -123,6 +123,23 @@ func (n *Node) Answers(ctx context.Context, node *statev1.Node) bool {
 	return err == nil && m.peers.Versions(ctx, []*statev1.Node{node})[0].Err == nil
 }
 
+// diagnose asks the nodes. In a test, it asks a silent one again through a node that has no symptom with it.
+func diagnose(ctx context.Context, peers *peer.Client, nodes []*statev1.Node, test bool) []peer.Answer[*statev1.Node, *peerv1.DiagnoseResponse] {
+	ask := func(x *statev1.Node, relayTo string) (*peerv1.DiagnoseResponse, error) {
+		return peer.Ask(ctx, peers.Node(x, diagnoseTime), peer.Conn.Diagnose, &peerv1.DiagnoseRequest{Test: test, RelayTo: relayTo})
+	}
+	direct := peer.AskAll(nodes, func(x *statev1.Node) (*peerv1.DiagnoseResponse, error) { return ask(x, "") })
+	return peer.AskAll(nodes, func(x *statev1.Node) (*peerv1.DiagnoseResponse, error) {
+		a := direct[slices.Index(nodes, x)]
+		for i := 0; test && a.Err != nil && i < len(direct); i++ {
+			if r := direct[i].Value.GetReport(); r != nil && !slices.ContainsFunc(r.Symptoms, func(s *peerv1.Symptom) bool { return s.Peer == x.Name }) {
+				return ask(direct[i].From, x.Id)
+			}
+		}
+		return a.Value, a.Err
+	})
+}
+
 func (n *Node) reports(ctx context.Context, test, symptoms bool) (reports []*peerv1.Report, answered []string, err error) {
 	m, err := n.current()
 	if err != nil {
@@ -130,9 +147,7 @@ func (n *Node) reports(ctx context.Context, test, symptoms bool) (reports []*pee
 	}
 	nodes := m.peers.Others(m.peers.Newest().Nodes())
 	slices.SortFunc(nodes, func(a, b *statev1.Node) int { return strings.Compare(a.Name, b.Name) })
-	for _, a := range peer.AskAll(nodes, func(x *statev1.Node) (*peerv1.DiagnoseResponse, error) {
-		return peer.Ask(ctx, m.peers.Node(x, diagnoseTime), peer.Conn.Diagnose, &peerv1.DiagnoseRequest{Test: test})
-	}) {
+	for _, a := range diagnose(ctx, m.peers, nodes, test) {
 		r := &peerv1.Report{Findings: a.Value.GetFindings()}
 		switch x := a.From; {
 		case a.Err == nil:

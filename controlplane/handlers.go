@@ -2,6 +2,7 @@ package controlplane
 
 import (
 	"context"
+	"errors"
 	"net/http"
 	"net/netip"
 	"sync"
@@ -150,6 +151,13 @@ func (s services) Capture(ctx context.Context, req *peerv1.CaptureRequest, strea
 }
 
 func (s services) Diagnose(ctx context.Context, req *peerv1.DiagnoseRequest) (*peerv1.DiagnoseResponse, error) {
+	if req.RelayTo != "" {
+		x := s.peers.Newest().Node(req.RelayTo)
+		if x == nil {
+			return nil, connect.NewError(connect.CodeNotFound, errors.New("this node does not know that one"))
+		}
+		return peer.Ask(ctx, s.peers.Node(x, diagnoseTime), peer.Conn.Diagnose, &peerv1.DiagnoseRequest{Test: req.Test})
+	}
 	examine, err := handler[reporter](s.handlers, connect.CodeUnimplemented, "nobody examines this node")
 	if err != nil {
 		return nil, err

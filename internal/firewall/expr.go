@@ -62,6 +62,9 @@ func (r *Ruleset) compile(t *Table, name string, a nft.Attrs) step {
 			return exact(native(uint32(number(unix.NFTA_NG_OFFSET)))...)
 		})
 	case "meta":
+		if number(unix.NFTA_META_KEY) == unix.NFT_META_LEN {
+			return load(unix.NFTA_META_DREG, func(e *evaluation) value { e.rule.Sized = true; return nil })
+		}
 		return r.meta(a)
 	case "ct":
 		if a.Get(unix.NFTA_CT_DREG) == nil {
@@ -77,7 +80,8 @@ func (r *Ruleset) compile(t *Table, name string, a nft.Attrs) step {
 		return load(unix.NFTA_PAYLOAD_DREG, func(e *evaluation) (header value) {
 			switch number(unix.NFTA_PAYLOAD_BASE) {
 			case unix.NFT_PAYLOAD_NETWORK_HEADER:
-				header = e.Packet.network()
+				lengthAt := map[bool]int{true: 2, false: 4}[e.Packet.Dst.Is4()]
+				header, e.rule.Sized = e.Packet.network(), e.rule.Sized || number(unix.NFTA_PAYLOAD_OFFSET) == lengthAt
 			case unix.NFT_PAYLOAD_TRANSPORT_HEADER:
 				header = e.Packet.transport()
 			}

@@ -20,6 +20,7 @@ type Rule struct {
 	Comment string
 	Counter string // the named counter that it increments
 	Random  bool   // it matches by chance or by rate
+	Sized   bool   // it matches by the length of the packet
 }
 
 // String returns a phrase such as "rule 2 of chain INPUT (iptables, table filter)".

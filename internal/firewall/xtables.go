@@ -40,6 +40,8 @@ func match(name string, revision int, i info) step {
 			return yes
 		case name == "statistic", name == "limit", name == "hashlimit":
 			return byChance(e)
+		case name == "length":
+			e.rule.Sized = true
 		case name == "rt", name == "frag": // extension headers of IPv6
 			return no
 		case name == "udp":

@@ -31,7 +31,8 @@ type cause struct {
 }
 
 // culprit returns the node that explains the most observations. At a tie, the node that hears nothing has the closed port.
-func culprit(k kind, all []observation) string {
+// Symptoms of other kinds decide last.
+func (m *merger) culprit(k kind, all []observation) string {
 	switch k.blame {
 	case observer:
 		return all[0].by.Node
@@ -53,7 +54,7 @@ func culprit(k kind, all []observation) string {
 			score[o.Peer] |= 1
 		}
 	}
-	return slices.MaxFunc(nodes, func(a, b string) int { return cmp.Compare(score[a], score[b]) })
+	return slices.MaxFunc(nodes, func(a, b string) int { return cmp.Or(score[a]-score[b], m.pairs[a]-m.pairs[b]) })
 }
 
 // blame returns the causes for observations of one kind.
@@ -62,7 +63,7 @@ func (m *merger) blame(k kind, all []observation) (out []*cause) {
 		return []*cause{c}
 	}
 	for len(all) > 0 {
-		node := culprit(k, all)
+		node := m.culprit(k, all)
 		var own []observation
 		all = slices.DeleteFunc(all, func(o observation) bool {
 			is := o.by.Node == node && k.blame != peer || o.Peer == node && k.blame != observer

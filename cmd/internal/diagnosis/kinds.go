@@ -21,6 +21,7 @@ const (
 	Gossip       = "gossip"
 	Other        = "other"
 	Detour       = "detour"
+	LocalSize    = "local_size"
 	BlackHole    = "black_hole"
 	Narrow       = "narrow"
 	NarrowBack   = "narrow_back"
@@ -41,6 +42,7 @@ type kind struct {
 	blame   blame
 	cutsOff bool
 	control bool // it can break the control plane
+	narrows bool // it lowers the MTU of networks
 	varies  bool // its text has a figure that differs between the pairs of one cause
 }
 
@@ -61,8 +63,9 @@ var kinds = []kind{
 	{name: Gossip, blame: ratherPeer, control: true},
 	{name: Other, blame: observer},
 	{name: Detour, blame: ratherObserver},
-	{name: BlackHole, blame: ratherObserver},
-	{name: Narrow, blame: ratherObserver},
+	{name: LocalSize, blame: observer, narrows: true},
+	{name: BlackHole, blame: ratherObserver, narrows: true},
+	{name: Narrow, blame: ratherObserver, narrows: true},
 	{name: NarrowBack, blame: observer},
 }
 

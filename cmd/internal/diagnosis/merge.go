@@ -14,12 +14,13 @@ import (
 
 type merger struct {
 	answered map[string]bool // the nodes that have sent a report
+	pairs    map[string]int  // with how many others each node has a symptom
 	causes   []*cause
 }
 
 // Merge returns one finding for each cause in the reports, the gravest first. It does not modify them.
 func Merge(reports ...*peerv1.Report) []*overlaydv1.Finding {
-	m := &merger{answered: map[string]bool{}}
+	m := &merger{answered: map[string]bool{}, pairs: map[string]int{}}
 	var early, late []*overlaydv1.Finding
 	for _, r := range reports {
 		m.answered[r.Node] = !slices.ContainsFunc(r.Findings, func(f *overlaydv1.Finding) bool { return f.Check == "node_silent" })
@@ -63,7 +64,14 @@ func (m *merger) symptoms(reports []*peerv1.Report) {
 			}
 		}
 	}
-	explained := map[pair]bool{}
+	explained, counted := map[pair]bool{}, map[pair]bool{}
+	for _, o := range slices.Concat(byKind[:rank(Other)]...) {
+		if !counted[o.pair()] {
+			m.pairs[o.by.Node]++
+			m.pairs[o.Peer]++
+		}
+		counted[o.pair()] = true
+	}
 	for i, k := range kinds {
 		groups := map[string][]observation{}
 		for _, o := range byKind[i] {
@@ -71,12 +79,14 @@ func (m *merger) symptoms(reports []*peerv1.Report) {
 			if k.varies {
 				text = ""
 			}
-			if !explained[o.pair()] {
-				groups[text] = append(groups[text], o)
-			}
+			groups[text] = append(groups[text], o)
 		}
 		for _, text := range slices.Sorted(maps.Keys(groups)) {
-			m.causes = append(m.causes, m.blame(k, groups[text])...)
+			open := slices.DeleteFunc(groups[text], func(o observation) bool { return explained[o.pair()] })
+			for _, o := range open {
+				explained[o.pair()] = k.blame >= ratherObserver // both ends may describe one fault differently
+			}
+			m.causes = append(m.causes, m.blame(k, open)...)
 		}
 		for _, o := range byKind[i] {
 			explained[o.pair()] = true
@@ -100,6 +110,9 @@ func (m *merger) absorb(f *overlaydv1.Finding) bool {
 			c.Check = f.Check // its released name
 		}
 	}
+	if f.Check == "mtu_small" && !slices.Contains(c.Explains, f.Check) {
+		c.Effect += "; " + f.Problem
+	}
 	c.Explains = sorted(append(c.Explains, f.Check))
 	return true
 }
@@ -113,6 +126,8 @@ func (c *cause) explains(f *overlaydv1.Finding) bool {
 		})
 	case !slices.Contains(involved, f.Node):
 		return false
+	case f.Check == "mtu_small":
+		return c.kind.narrows
 	case f.Check == "managers":
 		return c.kind.control && f.Weight == api.WeightLoss
 	}

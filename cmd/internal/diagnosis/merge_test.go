@@ -46,6 +46,8 @@ func TestMerge(t *testing.T) {
 		"local evidence wins":        {"h1 closed h2; h2 local h1; h2 send_denied", "h2: local h1"},
 		"a stopped daemon":           {"h1 stopped h3; h2 stopped h3; h1 managers; h3 node_silent", "h3: stopped h1, h2"},
 		"two causes":                 {"h1 loss h2 h3; h2 loss h1; h2 stopped h4; h1 stopped h4", "h4: stopped h1, h2; h1: loss h2, h3"},
+		"two symptoms of one host":   {"h1 loss h2; h2 closed h3", "h2: closed between it and h3; h2: loss h1"},
+		"a narrow path":              {"h1 narrow h2; h1 mtu_small; h2 mtu_small", "h1: narrow h2"},
 		"a root cause":               {"h1 closed h2; h2 not_forwarding", "h2: not_forwarding"},
 		"a likely cause comes first": {"h1 loss h2; h2 checksum", "h2: checksum; h1: loss h2"},
 		"the same on two hosts":      {"h10 bridge_wide; h2 bridge_wide", "h2, h10: bridge_wide"},

@@ -3,11 +3,14 @@ package hostcheck
 import (
 	"cmp"
 	"fmt"
+	"net"
 	"net/netip"
+	"slices"
 	"strings"
 	"sync"
 
 	"github.com/vishvananda/netlink"
+	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
 
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
@@ -89,7 +92,7 @@ func (l *Local) Closed(e Ends, ports ...Port) (c Cause) {
 func (l *Local) Lossy(e Ends, port uint16) Cause {
 	for _, r := range l.filter(e, Port{"udp", port, true}) {
 		if r.Unsure && r.Rule.Random {
-			return Cause{fmt.Sprintf("its own firewall drops by rate or by chance, at %v", r.Rule), fmt.Sprintf("exempt VXLAN: `%s`", cmp.Or(r.Rule.Base.Open("udp", port), r.Rule.List()))}
+			return Cause{fmt.Sprintf("its own firewall drops by rate or by chance, at %v", r.Rule), exempt(r.Rule, port)}
 		}
 	}
 	if device, err := netlink.LinkByName(e.Device); l != nil && err == nil {
@@ -101,6 +104,44 @@ func (l *Local) Lossy(e Ends, port uint16) Cause {
 		}
 	}
 	return Cause{}
+}
+
+// Sized names a rule that drops VXLAN datagrams by their length.
+func (l *Local) Sized(e Ends, port uint16) Cause {
+	for _, r := range l.filter(e, Port{"udp", port, true}) {
+		if r.Unsure && r.Rule.Sized {
+			return Cause{fmt.Sprintf("its own firewall drops packets by their length, at %v", r.Rule), exempt(r.Rule, port)}
+		}
+	}
+	return Cause{}
+}
+
+func exempt(r firewall.Rule, port uint16) string {
+	return fmt.Sprintf("exempt VXLAN: `%s`", cmp.Or(r.Base.Open("udp", port), r.List()))
+}
+
+// IPsec names a policy that blocks VXLAN or demands its encryption. Those of Docker's encrypted overlays need a mark.
+func (l *Local) IPsec(e Ends, port uint16) Cause {
+	if l == nil {
+		return Cause{}
+	}
+	policies, _ := netlink.XfrmPolicyList(nl.GetIPFamily(e.Remote.AsSlice()))
+	covers := func(n *net.IPNet, a netip.Addr) bool {
+		return n == nil || n.IP.IsUnspecified() || n.Contains(a.AsSlice())
+	}
+	for _, p := range policies {
+		between := p.Dir == netlink.XFRM_DIR_OUT && covers(p.Src, e.Local) && covers(p.Dst, e.Remote) || p.Dir == netlink.XFRM_DIR_IN && covers(p.Src, e.Remote) && covers(p.Dst, e.Local)
+		if between && p.Mark == nil && p.Ifid == 0 && (p.Proto == 0 || p.Proto == unix.IPPROTO_UDP) && (p.DstPort == 0 || p.DstPort == int(port)) &&
+			(p.Action != netlink.XFRM_POLICY_ALLOW || len(p.Tmpls) > 0 && !hasSAs()) {
+			return Cause{"its IPsec policy blocks VXLAN, or has no security association", "delete the policy, or bring up the tunnel: see `ip xfrm policy` and `ip xfrm state`"}
+		}
+	}
+	return Cause{}
+}
+
+func hasSAs() bool {
+	all, err := netlink.XfrmStateList(netlink.FAMILY_ALL)
+	return err != nil || slices.ContainsFunc(all, func(s netlink.XfrmState) bool { return s.Spi != 0 })
 }
 
 // Route checks the addresses of the underlay, their devices, the route to the peer, and its next hop.

@@ -57,11 +57,19 @@ func (l *link) tests() {
 		l.add(diagnosis.Eaten, api.WeightLoss, "vxlan_eaten", fmt.Sprintf("{path} carries datagrams to UDP port %d, but not those that hold VXLAN", l.host.VTEP.Port), cutOff,
 			"a device on the way takes VXLAN for its own: let it pass there, or set another underlay.port on all hosts")
 	case full > 0:
+		l.sized()
 		l.add(diagnosis.NarrowBack, api.WeightNotice, "path_back", fmt.Sprintf("{peers}: packets of %d bytes get there, but do not come back", full),
 			"overlayd there sends smaller ones", "see `overlayctl mtu` on that host")
 	case large > 0:
 		l.add(diagnosis.Eaten, api.WeightLoss, "vxlan_eaten", fmt.Sprintf("{path} loses VXLAN of %d bytes, but no other datagrams of that size", large),
 			"large transfers between its containers and those of {peers} hang", "look for a device on the way that counts the headers of VXLAN, and raise its MTU")
+	}
+}
+
+// sized looks for a local rule that explains why large packets are lost.
+func (l *link) sized() {
+	if c := l.host.Local.Sized(l.ends(), l.host.VTEP.Port); c.Problem != "" {
+		l.add(diagnosis.LocalSize, api.WeightRisk, "icmp_filtered", c.Problem, "overlayd sends smaller packets between it and {peers}", c.Remedy)
 	}
 }
 
@@ -92,9 +100,10 @@ func (l *link) size() {
 	}
 	problem := fmt.Sprintf("{path} carries packets of %d bytes, of the %d that %s sends", p.PathMTU, p.UnderlayMTU, p.Device)
 	if to := l.ends().Remote; p.Candidates[at].Untold {
+		l.sized()
 		l.add(diagnosis.BlackHole, api.WeightRisk, "icmp_filtered", problem+", and no router says so: ICMP is filtered",
 			"overlayd sends smaller packets, but large transfers of other programs between these hosts hang",
-			fmt.Sprintf("let ICMP type 3 (ICMPv6 type 2) pass on the way, or set the size in the sender's route: `ip route replace %v ... mtu %d`", netip.PrefixFrom(to, to.BitLen()), p.PathMTU))
+			fmt.Sprintf("compare the MTUs of the hosts and their switch ports; let ICMP type 3 (ICMPv6 type 2) pass on the way, or set the size in the sender's route: `ip route replace %v ... mtu %d`", netip.PrefixFrom(to, to.BitLen()), p.PathMTU))
 		return
 	}
 	l.add(diagnosis.Narrow, api.WeightNotice, "path_narrow", problem, "overlayd sends smaller packets, and networks have a smaller MTU",

@@ -133,6 +133,9 @@ func (l *link) local(dark, alive bool) bool {
 			cause = l.host.Local.Closed(l.ends(), append(ports, l.controlPorts()...)...)
 		}
 	}
+	if dark && cause.Problem == "" {
+		cause = l.host.Local.IPsec(l.ends(), l.host.VTEP.Port)
+	}
 	if l.peer.Filtered && cause.Problem == "" {
 		problem, remedy, _ := strings.Cut(l.peer.Problem, ": ")
 		check, cause = "rp_filter", hostcheck.Cause{Problem: "{peers}: " + problem, Remedy: remedy}

@@ -335,7 +335,8 @@ func (*YieldResponse) Descriptor() ([]byte, []int) {
 
 type DiagnoseRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Test          bool                   `protobuf:"varint,1,opt,name=test,proto3" json:"test,omitempty"` // as in overlayd.v1.DiagnoseRequest
+	Test          bool                   `protobuf:"varint,1,opt,name=test,proto3" json:"test,omitempty"`                     // as in overlayd.v1.DiagnoseRequest
+	RelayTo       string                 `protobuf:"bytes,2,opt,name=relay_to,json=relayTo,proto3" json:"relay_to,omitempty"` // ID of a node that the caller cannot reach; only nodes that send a Report know this
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -375,6 +376,13 @@ func (x *DiagnoseRequest) GetTest() bool {
 		return x.Test
 	}
 	return false
+}
+
+func (x *DiagnoseRequest) GetRelayTo() string {
+	if x != nil {
+		return x.RelayTo
+	}
+	return ""
 }
 
 type DiagnoseResponse struct {
@@ -1448,9 +1456,10 @@ const file_overlayd_peer_v1_peer_proto_rawDesc = "" +
 	"\fYieldRequest\x12\x18\n" +
 	"\anetwork\x18\x01 \x01(\tR\anetwork\x12\x1a\n" +
 	"\bprefixes\x18\x02 \x03(\tR\bprefixes\"\x0f\n" +
-	"\rYieldResponse\"%\n" +
+	"\rYieldResponse\"@\n" +
 	"\x0fDiagnoseRequest\x12\x12\n" +
-	"\x04test\x18\x01 \x01(\bR\x04test\"v\n" +
+	"\x04test\x18\x01 \x01(\bR\x04test\x12\x19\n" +
+	"\brelay_to\x18\x02 \x01(\tR\arelayTo\"v\n" +
 	"\x10DiagnoseResponse\x120\n" +
 	"\bfindings\x18\x01 \x03(\v2\x14.overlayd.v1.FindingR\bfindings\x120\n" +
 	"\x06report\x18\x02 \x01(\v2\x18.overlayd.peer.v1.ReportR\x06report\"\x9d\x01\n" +
