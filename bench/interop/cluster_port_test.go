@@ -185,7 +185,7 @@ func TestClusterPortWithSecondRelease(t *testing.T) {
 		settled(t, "doctor to name both ports", func() (bool, string) {
 			findings, _ := h2.doctor()
 			return slices.ContainsFunc(findings, func(f finding) bool {
-				return strings.Contains(f.Problem, "joined with UDP port 4789 for VXLAN, and this host uses 4790")
+				return strings.Contains(f.Problem, "different UDP ports for VXLAN: 4789 and 4790")
 			}), fmt.Sprint(findings)
 		})
 

@@ -185,6 +185,9 @@ func TestDoctor(t *testing.T) {
 				return first.Check == f.check && (code == 1) == (first.Weight == "loss"), fmt.Sprintf("%d, %+v", code, got)
 			})
 			found := time.Since(begin)
+			if f.check == "managers" { // status does not probe the control port
+				first.Problem = "no manager answers"
+			}
 			if text := f.on.ctl("status"); !strings.Contains(number.ReplaceAllString(text, "N"), number.ReplaceAllString(first.Problem, "N")) {
 				t.Errorf("overlayctl status does not say %q:\n%s", first.Problem, text)
 			}

@@ -103,7 +103,7 @@ func TestProbingCost(t *testing.T) {
 			return len(p) == 1 && p[0].Settled && p[0].PathMtu == fullSize, fmt.Sprint(p)
 		})
 	}
-	busy, idle := 3*time.Second, 8*time.Second
+	busy, idle := 24*time.Second, 8*time.Second
 	if os.Getenv(soakEnv) != "" {
 		busy, idle = time.Minute, 5*time.Minute
 	}

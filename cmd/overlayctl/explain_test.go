@@ -40,9 +40,9 @@ func TestExplain(t *testing.T) {
 		code int
 	}{
 		{[]string{"web"}, "takes FROM and TO", exitUsage},
-		{[]string{"web", "db", "443"}, `"443" is no protocol with a port`, exitUsage},
-		{[]string{"web", "db", "tcp/70000"}, "as in tcp/443", exitUsage},
-		{[]string{"web", "db", "sctp/1"}, "as in tcp/443", exitUsage},
+		{[]string{"web", "db:80", "443"}, "two ports", exitUsage},
+		{[]string{"web", "db", "tcp/70000"}, "as in 443", exitUsage},
+		{[]string{"web", "db", "sctp/1"}, "as in 443", exitUsage},
 		{[]string{"", "db"}, "from: it is missing", exitFailure},
 		{[]string{"web", "a b"}, "neither a name nor an address", exitFailure},
 	} {

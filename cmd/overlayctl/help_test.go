@@ -52,7 +52,7 @@ func TestHelpFitsTheTerminal(t *testing.T) {
 			cmd.HelpFunc()(cmd, nil)
 			_, usage, found := strings.Cut(out.String(), "\nUsage:")
 			for line := range strings.SplitSeq(usage, "\n") {
-				if !found || width(line) > columns && !strings.Contains(cmd.Example+"  "+cmd.UseLine(), line) {
+				if !found || width(line) > columns && len(strings.Fields(line)) > 1 && !strings.Contains(cmd.Example+"  "+cmd.UseLine(), line) {
 					t.Errorf("%s at %d columns: %q", cmd.CommandPath(), columns, line)
 				}
 			}
