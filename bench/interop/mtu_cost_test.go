@@ -90,7 +90,7 @@ func (p *probes) during(f func()) seen {
 
 // TestProbingCost counts on the wire what two daemons send to watch the path between them.
 func TestProbingCost(t *testing.T) {
-	const busyLimit, idleLimit = 2000, 100
+	const busyLimit, idleLimit = 3000, 100
 	sc := scenario(lab.IPv4, lab.Overlayd, lab.Overlayd)
 	sc.Networks[0].Subnets = sc.Networks[0].Subnets[:1]
 	l := up(t, sc)

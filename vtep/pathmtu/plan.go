@@ -17,7 +17,7 @@ type Pace struct {
 
 // What watching a settled path may cost, in bytes/s, all that it makes both ends send included. Full-size probes
 // of large packets are rarer for it. The sum for a path, with the small probes to one other candidate, is below
-// 2000 with traffic and below 100 without.
+// 2000 with traffic and below 100 without. The sweeps of loss.go add 800 with traffic.
 const (
 	busyFullRate  = 1660
 	busyRaiseRate = 170
