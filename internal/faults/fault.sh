@@ -12,7 +12,6 @@ fault breaks the network of the place that it runs in, and prints the commands t
   fault link-down DEVICE
   fault mtu DEVICE BYTES
   fault mac DEVICE MAC
-  fault address-gone DEVICE         remove its IPv4 address
   fault route ROUTE...              add a route, such as: blackhole 192.0.2.7
   fault vpn PREFIX                  route a prefix into a device that leads nowhere
   fault static-arp DEVICE ADDRESS MAC
@@ -29,7 +28,7 @@ filter() {
 	repair nft 'add table inet site; delete table inet site'
 }
 
-# The kernel deletes the routes of a device that goes down or loses its address.
+# The kernel deletes the routes of a device that goes down.
 routes() { ip -4 route show dev "$1" | sed -n "/via/s|.*|ip route replace & dev $1|p"; }
 
 setting() { [[ $(ip link show "$1") =~ $2\ ([^ ]+) ]] && echo "${BASH_REMATCH[1]}"; }
@@ -58,12 +57,6 @@ mtu:2)
 mac:2)
 	repair ip link set "$1" address "$(setting "$1" link/ether)"
 	ip link set "$1" address "$2"
-	;;
-address-gone:1)
-	read -r _ _ address _ <<< "$(ip -4 -brief address show dev "$1")"
-	repair ip address replace "$address" dev "$1"
-	routes "$1"
-	ip address del "$address" dev "$1"
 	;;
 route:*)
 	ip route add "$@"

@@ -2,6 +2,7 @@ package doctor
 
 import (
 	"net/netip"
+	"slices"
 	"time"
 
 	"github.com/overlayd/overlayd/cmd/internal/diagnosis"
@@ -66,7 +67,11 @@ func Observe(h *Host) *peerv1.Report {
 	h.drops(&f)
 	h.features(&f)
 	r := &peerv1.Report{Node: h.Name, Findings: f, Tested: !h.Tested.IsZero()}
-	for _, l := range h.links() {
+	links := h.links()
+	// Workers need not reach each other's control ports. But if a needed one is closed, the others tell which host is at fault.
+	controlFails := slices.ContainsFunc(links, func(l *link) bool { return l.node.Needed && l.controlClosed() })
+	for _, l := range links {
+		l.node.Needed = l.node.Needed || controlFails
 		l.reach()
 		l.quality()
 		r.Symptoms = append(r.Symptoms, l.symptoms...)

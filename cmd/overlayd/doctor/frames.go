@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/overlayd/overlayd/controlplane/api"
+	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 	"github.com/overlayd/overlayd/dataplane/forward"
 	"github.com/overlayd/overlayd/dataplane/mtu"
 	"github.com/overlayd/overlayd/vtep"
@@ -17,7 +18,12 @@ import (
 func (h *Host) networks(f *findings) {
 	for i := range h.Networks {
 		n := &h.Networks[i]
-		if n.Problem != "" {
+		// The inspection of containers may have found the same fault, and knows the container's name.
+		if same := slices.IndexFunc(*f, func(c *overlaydv1.Finding) bool {
+			return c.Check == "container_interface" && c.Remedy != "" && strings.HasSuffix(n.Problem, c.Remedy) && !strings.Contains(n.Problem, "; ")
+		}); same >= 0 {
+			(*f)[same].Weight, (*f)[same].Check = api.WeightLoss, "network"
+		} else if n.Problem != "" {
 			f.add(api.WeightLoss, "network", fmt.Sprintf("network %s: something has changed it, and overlayd cannot repair that: %s", n.Name, n.Problem),
 				"its containers on this host may be cut off", "see the log of overlayd; it tries again")
 			f.about(n.Name)

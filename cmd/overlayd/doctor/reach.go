@@ -150,12 +150,16 @@ func (l *link) controlPorts() []hostcheck.Port {
 	return []hostcheck.Port{{Protocol: "tcp", Number: l.node.ControlPort}, {Protocol: "udp", Number: l.node.GossipPort}, {Protocol: "tcp", Number: l.node.GossipPort}}
 }
 
+func (l *link) controlClosed() bool {
+	return l.has(pathmtu.StateReachable) && l.node.Contact > hostcheck.Hangs
+}
+
 // control checks the ports of the control plane.
 func (l *link) control() {
 	const changes = "changes, keys of encrypted networks and the requests of doctor and explain may not get through"
 	const gossip = "the nodes take each other for dead, and DNS leaves out their containers"
 	n := l.node
-	closed := n.Needed && l.has(pathmtu.StateReachable) && n.Contact > hostcheck.Hangs
+	closed := n.Needed && l.controlClosed()
 	if closed || n.Needed && !l.host.Tested.IsZero() { // this host does not notice a rule against incoming connections
 		if c := l.host.Local.Closed(l.ends(), l.controlPorts()[0]); c.Problem != "" {
 			l.add(diagnosis.LocalControl, api.WeightRisk, "control_port", c.Problem, changes, c.Remedy)

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/overlayd/overlayd/controlplane/api"
@@ -147,8 +148,10 @@ func underlay(p *vtep.PathStatus, heard, asked, sealed bool) *overlaydv1.Step {
 	probed := !slices.ContainsFunc(p.Candidates, func(c vtep.CandidateStatus) bool { return c.State == vtep.StateNotProbed })
 	size := fmt.Sprintf("the path carries packets of %d bytes", p.PathMTU)
 	const open = "open the UDP port of VXLAN between the hosts, in their firewalls and in the security groups of a cloud; `overlayctl doctor --cluster` names the host, and the rule if it is there"
+	// The kernel of a host without its daemon refuses probes, and still forwards by the fast path.
+	daemonDown := !asked && !sealed && strings.HasPrefix(p.Problem, "nothing listens")
 	switch {
-	case !p.Remote.IsValid() || p.Problem != "" && !tested && !heard:
+	case !p.Remote.IsValid() || p.Problem != "" && !tested && !heard && !daemonDown:
 		return drops("path", "it does not get to the other host", p.Problem, "see `overlayctl peers`")
 	case p.Loss.Lossy():
 		return warns("loss", fmt.Sprintf("the underlay loses %.0f %% of the packets, there and back", 100*p.Loss.Ratio()), "connections stall, and some take seconds to open", "see `overlayctl doctor --cluster`")
@@ -160,7 +163,7 @@ func underlay(p *vtep.PathStatus, heard, asked, sealed bool) *overlaydv1.Step {
 		return passes("path", "the underlay carries it", "test packets came back just now, and "+size)
 	case heard && probed:
 		return warns("path", "the underlay carries it, but not the reply", "test packets get there, and nothing comes back", open)
-	case probed && !asked && !reachable && !sealed:
+	case daemonDown, probed && !asked && !reachable && !sealed:
 		return unknown("path", "overlayd on the other host answers neither test packets nor requests: if only the daemon is down, the kernel there may still deliver it",
 			"see whether the host is up and overlayd runs there; if so, "+open)
 	case probed && (asked || !reachable):
