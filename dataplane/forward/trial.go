@@ -4,11 +4,13 @@ import (
 	"bytes"
 	"net/netip"
 	"slices"
+	"sync"
 	"sync/atomic"
 
 	"github.com/overlayd/overlayd/dataplane/addr"
 	"github.com/overlayd/overlayd/dataplane/fdb"
 	"github.com/overlayd/overlayd/dataplane/frame"
+	"github.com/overlayd/overlayd/dataplane/gso"
 	"github.com/overlayd/overlayd/dataplane/header"
 )
 
@@ -22,11 +24,15 @@ type Trial struct {
 	Sealed    bool         // on a sealed network, they are sealed before
 }
 
+// trialArenas keeps a series of trials from making a large allocation each.
+var trialArenas = sync.Pool{New: func() any { return NewArena() }}
+
 // TryLeave returns what would become of the frame f from the TAP of n. port is that of VXLAN.
 func (t *Tables) TryLeave(n *Network, f []byte, port uint16) Trial {
 	tables, own := t.aside(n)
-	samples := NewSamples(1)
-	e := NewEgress(tables, own, samples, Options{Port: port, Buckets: 1, MaxSegments: 1, Arena: NewArena()})
+	samples, arena := NewSamples(1), trialArenas.Get().(*gso.Arena)
+	defer trialArenas.Put(arena)
+	e := NewEgress(tables, own, samples, Options{Port: port, Buckets: 1, MaxSegments: 1, Arena: arena})
 	e.Process([]frame.Frame{{Buf: append(make([]byte, frame.Headroom), f...)}}, 0)
 	out := Trial{Reason: samples.reason()}
 	if len(e.Answers) > 0 {
@@ -68,8 +74,9 @@ func (t *Tables) TryArrive(from netip.Addr, b []byte, sealed bool, port uint16) 
 			}
 		}
 	}
-	samples := NewSamples(1)
-	in := NewIngress(tables, new(Drops), samples, Options{Port: port, Buckets: 1, MaxSegments: 1, Arena: NewArena()})
+	samples, arena := NewSamples(1), trialArenas.Get().(*gso.Arena)
+	defer trialArenas.Put(arena)
+	in := NewIngress(tables, new(Drops), samples, Options{Port: port, Buckets: 1, MaxSegments: 1, Arena: arena})
 	r := Received{From: from, Data: slices.Clone(b)}
 	if sealed {
 		v := tables.view.Load()
