@@ -152,7 +152,7 @@ type draw struct {
 	source         *member // the client's host
 }
 
-// try injects a fault, and reports whether the first finding has its cause and its host.
+// try injects a fault, and reports whether there is one finding, with its cause and its host.
 func (w *ward) try(f drawn, random *rand.Rand) (right bool) {
 	order := random.Perm(len(w.hosts))
 	v, o := order[0], order[1]
@@ -185,10 +185,8 @@ func (w *ward) try(f drawn, random *rand.Rand) (right bool) {
 	}
 	found, _ := d.asker.doctor("--cluster")
 	first := append(found, finding{})[0]
-	right = slices.Contains(strings.Fields(f.check), first.Check) && first.Node == fmt.Sprint("n", v+1) && strings.Contains(first.Problem+first.Remedy, fill(f.words))
-	if w.t.Logf("%s on n%d, asked on %s: right=%v %+v", f.name, v+1, d.asker.host.Name(), right || f.check == "", found); right && len(found) > 1 {
-		w.t.Logf("%s has %d findings", f.name, len(found))
-	}
+	right = len(found) == 1 && slices.Contains(strings.Fields(f.check), first.Check) && first.Node == fmt.Sprint("n", v+1) && strings.Contains(first.Problem+first.Remedy, fill(f.words))
+	w.t.Logf("%s on n%d, asked on %s: right=%v %+v", f.name, v+1, d.asker.host.Name(), right || f.check == "", found)
 	d.compare()
 	return right
 }
@@ -267,6 +265,26 @@ func TestDiagnosis(t *testing.T) {
 	all.Wait()
 	if t.Logf("seed %d: the first finding is right in %d of %d draws", seed, right.Load(), draws.Load()); 100*right.Load() < 95*draws.Load() {
 		t.Error("that is less than 95 %")
+	}
+	if rounds > 1 {
+		t.Run("twenty hosts", diagnoseMany)
+	}
+}
+
+// diagnoseMany has so many hosts that doctor itself uses up the cores.
+func diagnoseMany(t *testing.T) {
+	hosts, l := members(t, lab.IPv6, 20, nil)
+	join(t, hosts, 1)
+	hosts[0].ctl("network", "create", network, "--subnet", "10.42.0.0/24", "--encrypted")
+	attach(t, hosts)
+	for _, m := range hosts[:5] {
+		if found, _ := m.doctor("--cluster"); len(found) > 0 {
+			t.Errorf("healthy: %+v", found)
+		}
+	}
+	injectFault(t, l.Router(), "fault drop forward udp dport 4789 ip6 daddr "+hosts[6].address())
+	if found, _ := hosts[0].doctor("--cluster"); len(found) != 1 || found[0].Node != "n7" || found[0].Check != "vxlan_port" {
+		t.Errorf("n7's port is closed: %+v", found)
 	}
 }
 

@@ -13,13 +13,9 @@ import (
 	"github.com/overlayd/overlayd/cmd/overlayd/doctor"
 	"github.com/overlayd/overlayd/controlplane/api"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
-	"github.com/overlayd/overlayd/controlplane/state"
 	"github.com/overlayd/overlayd/internal/printable"
 	"github.com/overlayd/overlayd/internal/route"
-	"github.com/overlayd/overlayd/vtep"
-	"github.com/overlayd/overlayd/vtep/pathmtu"
 )
 
 var _ api.Doctor = (*node)(nil)
@@ -60,6 +56,7 @@ func (n *node) report(ctx context.Context, test bool) *peerv1.Report {
 	h := &doctor.Host{Name: n.member.name(n.name)}
 	var (
 		work       sync.WaitGroup
+		others     contacts
 		containers []*overlaydv1.Finding
 	)
 	if test {
@@ -72,13 +69,21 @@ func (n *node) report(ctx context.Context, test bool) *peerv1.Report {
 	if test && n.member != nil {
 		work.Go(func() { containers = n.member.explains.Inspect(ctx) })
 	}
+	askCluster := func() { h.Cluster = append(n.member.serves.Findings(ctx), n.member.routes.findings()...) }
 	if h.Paths = n.tun.Paths(); n.member != nil {
-		work.Go(func() { h.Cluster = append(n.member.serves.Findings(ctx), n.member.routes.findings()...) })
-		h.Nodes = n.member.neighbors(ctx, h.Paths, test)
+		work.Go(askCluster)
+		others = newContacts(n.member.cp, h.Paths)
+		others.reach(ctx, h.Paths, unanswered, test)
 	}
 	if work.Wait(); test {
-		h.Paths = n.tun.Paths()
+		// The test itself makes all hosts busy. So what has timed out meanwhile gets a second chance.
+		if slices.ContainsFunc(h.Cluster, func(f *overlaydv1.Finding) bool { return f.Check == "managers" || f.Check == "manager" }) {
+			work.Go(askCluster)
+		}
+		h.Paths = others.confirm(ctx, n.tun.Paths)
+		work.Wait()
 	}
+	h.Nodes = others.nodes()
 	h.Cluster, h.Now = append(h.Cluster, containers...), time.Now()
 	h.VTEP, h.Networks, h.Peers, h.Drops, h.Samples = n.tun.Status(), n.tun.Networks(), n.tun.Peers(), n.tun.Drops(), n.tun.Samples(0)
 	h.Neighbor = func(a netip.Addr) bool {
@@ -107,45 +112,4 @@ func (m *member) name(stated string) string {
 		return stated
 	}
 	return cmp.Or(m.cp.Tables().Node(m.id()).GetName(), stated)
-}
-
-// maxContacts is how many nodes one report contacts, of the silent ones and of the others each.
-const maxContacts = 128
-
-// neighbors returns the other nodes of the cluster, by the address that names them as a peer. It contacts all, or the silent ones.
-func (m *member) neighbors(ctx context.Context, paths []vtep.PathStatus, all bool) map[netip.Addr]doctor.Node {
-	t, alive := m.cp.Tables(), m.cp.Alive()
-	self, byPeer := t.Node(m.id()), map[netip.Addr]vtep.PathStatus{}
-	for _, p := range paths {
-		byPeer[p.Peer] = p
-	}
-	var asking sync.WaitGroup
-	nodes, contacts := map[netip.Addr]*doctor.Node{}, map[bool]int{}
-	for _, x := range t.Nodes() {
-		addresses := state.Addresses(x)
-		if x.Id == m.id() || len(addresses) == 0 {
-			continue
-		}
-		up, heard := alive[x.Id]
-		n := &doctor.Node{Name: x.Name, Alive: up, Down: heard && !up, ControlPort: uint16(x.ControlPort), GossipPort: uint16(x.GossipPort)}
-		if nodes[addresses[0]] = n; x.VxlanPort != self.GetVxlanPort() {
-			n.OtherPort = uint16(x.VxlanPort)
-		}
-		p := byPeer[addresses[0]]
-		n.Needed = x.Role == statev1.Role_ROLE_MANAGER || self.GetRole() == statev1.Role_ROLE_MANAGER ||
-			slices.ContainsFunc(p.Networks, func(name string) bool { return t.NetworkByName(name).GetEncrypted() })
-		silent := n.Down || p.Settled && !slices.ContainsFunc(p.Candidates, func(c vtep.CandidateStatus) bool {
-			return c.State == pathmtu.StateReachable.String() || c.State == vtep.StateNotProbed
-		}) || doctor.Silence(p.Candidates) != ""
-		if contacts[silent]++; (all || silent) && contacts[silent] <= maxContacts {
-			at := netip.AddrPortFrom(cmp.Or(p.Remote, addresses[0]), n.ControlPort)
-			asking.Go(func() { n.Contact = hostcheck.Reach(ctx, at, func() bool { return m.cp.Answers(ctx, x) }) })
-		}
-	}
-	asking.Wait()
-	out := map[netip.Addr]doctor.Node{}
-	for a, n := range nodes {
-		out[a] = *n
-	}
-	return out
 }

@@ -25,6 +25,8 @@ const (
 	testLook = 10 * time.Millisecond
 	// testAgain is when peers with losses are tested again, to notice when the problem is gone.
 	testAgain = 15 * time.Second
+	// testSweeps is how many sweeps the healthy paths share. All hosts of a cluster test at once.
+	testSweeps = 40
 	// maxTested is how many peers are tested at most.
 	maxTested = 128
 )
@@ -43,7 +45,18 @@ type tested struct {
 	results   []TestResult
 	stage     int       // 1: asked whether it answers; 2: sent all; 3: over
 	until     time.Time // answers of this stage are waited for
+	overtaken bool      // a control packet, sent after all kinds, has come back
 }
+
+// conclusive returns the results without those whose answers may just be late, as on a busy host.
+func (t *tested) conclusive() []TestResult {
+	return append(t.results[:1], slices.DeleteFunc(t.results[1:], func(r TestResult) bool {
+		return r.Back == 0 && (!t.overtaken || t.stage < 3 && r.Sent == testCopies)
+	})...)
+}
+
+// control stands for the index of a result. Its packets are like those of the first.
+const control = -1
 
 // test is one of all peers.
 type test struct {
@@ -57,7 +70,7 @@ type test struct {
 
 type testFlight struct {
 	of     *tested
-	result int // index in its results
+	result int // index in its results, or control
 	size   int
 }
 
@@ -99,7 +112,7 @@ func (e *engine) startTest(now time.Time, waiting []chan struct{}) {
 		c.search.Revalidate()
 		c.prompt(now, 0)
 		if waiting != nil && e.sweeps(c) {
-			c.meter.start(e, now, shortRun)
+			c.meter.start(e, now, min(shortRun, max(2, testSweeps/len(e.order))))
 		}
 		p.next = time.Time{}
 		t := &tested{candidate: c, stage: 1, until: now.Add(testWait)}
@@ -132,8 +145,11 @@ func (e *engine) resend(t *tested) (sent bool) {
 }
 
 func (e *engine) sendCopies(t *tested, result, copies int) {
-	c, size, shape := t.candidate, t.results[result].Size, t.results[result].Shape
-	t.results[result].Sent += copies
+	r := &t.results[max(0, result)]
+	c, size, shape := t.candidate, r.Size, r.Shape
+	if result != control {
+		r.Sent += copies
+	}
 	for range copies {
 		nonce := e.random()
 		e.test.flights[nonce] = &testFlight{of: t, result: result, size: size}
@@ -162,6 +178,8 @@ func (e *engine) receiveAnswer(now time.Time, remote netip.Addr, m *probe.Messag
 		e.ignore(IgnoreStale)
 	case f.of.candidate.remote != remote:
 		e.ignore(IgnoreWrongSource)
+	case f.result == control:
+		f.of.overtaken = true
 	case f.size != size || f.size != m.Size || f.of.results[f.result].Shape != m.Shape:
 		e.ignore(IgnoreWrongSize)
 	default:
@@ -194,6 +212,7 @@ func (e *engine) pollTest(now time.Time) time.Time {
 			e.sendTests(t, probe.ShapeVXLAN, false)
 			e.sendTests(t, probe.ShapePlain, true)
 			e.sendTests(t, probe.ShapeVXLAN, true)
+			e.sendCopies(t, control, testCopies)
 		case t.stage == 1 && back == 0 && !now.Before(t.until) && calm, t.stage == 2 && (all || !now.Before(t.until)):
 			t.stage = 3
 		}
@@ -203,7 +222,7 @@ func (e *engine) pollTest(now time.Time) time.Time {
 		return now.Add(testLook)
 	}
 	for _, t := range e.test.peers {
-		t.candidate.peer.tests = t.results
+		t.candidate.peer.tests = t.conclusive()
 		if m := &t.candidate.meter; m.need > 0 { // the run goes on, and refines this
 			m.conclude(e.ports)
 		}

@@ -113,3 +113,15 @@ func TestExchangeNarrow(t *testing.T) {
 		}
 	}
 }
+
+// A peer that stalls in the middle of a test, as under load, has not lost one kind of packet.
+func TestStallIsNoLoss(t *testing.T) {
+	w, x, _, _, _ := two(t, 1, 1500, addrA, addrB, path{mtu: 1500, delay: time.Millisecond})
+	w.run(time.Minute)
+	stalled := false
+	w.drop = func(payload []byte, _ int) bool { stalled = stalled || probe.IsFrame(payload); return stalled }
+	x.test()
+	if got := lost(x.prober.Status()[0]); !stalled || got != nil {
+		t.Errorf("lost are %q", got)
+	}
+}

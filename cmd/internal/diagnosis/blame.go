@@ -66,7 +66,7 @@ func (m *merger) blame(k kind, all []observation) (out []*cause) {
 		node := m.culprit(k, all)
 		var own []observation
 		all = slices.DeleteFunc(all, func(o observation) bool {
-			is := o.by.Node == node && k.blame != peer || o.Peer == node && k.blame != observer
+			is := o.by.Node == node && (k.blame != peer || m.answered[o.Peer]) || o.Peer == node && k.blame != observer
 			if is {
 				own = append(own, o)
 			}
@@ -109,6 +109,9 @@ func (m *merger) describe(k kind, node string, all []observation) *cause {
 		if path = "the path to "; len(c.peers) == 1 && first.Address != first.Peer {
 			labelled += " (" + first.Address + ")"
 		}
+	}
+	if k.name == Stopped && m.answered[node] {
+		c.Problem, c.Effect, c.Remedy = "overlayd runs, but a firewall rejects its ports for {peers}", "", "open them in the firewall between the hosts"
 	}
 	direction, down, unexamined := "between it and", "the host is down or disconnected", ""
 	if hears != isHeard {

@@ -8,6 +8,7 @@ import (
 const (
 	Local        = "local"       // a rule, a route or a device of the observer stops VXLAN
 	Stopped      = "stopped"     // the peer's host answers, and its daemon does not
+	Hung         = "hung"        // its control port is open, but answers do not come in time
 	Filtered     = "filtered"    // only ping works
 	Unreachable  = "unreachable" // nothing works
 	OtherPort    = "other_port"
@@ -50,6 +51,7 @@ type kind struct {
 var kinds = []kind{
 	{name: Local, blame: observer, cutsOff: true, control: true},
 	{name: Stopped, blame: peer, control: true},
+	{name: Hung, blame: peer, control: true},
 	{name: Filtered, blame: ratherPeer, cutsOff: true, control: true},
 	{name: Unreachable, blame: ratherPeer, cutsOff: true, control: true},
 	{name: OtherPort, blame: ratherPeer, cutsOff: true},

@@ -59,7 +59,7 @@ func (m *merger) symptoms(reports []*peerv1.Report) {
 			o := observation{s, r}
 			if i := slices.IndexFunc(m.causes, func(c *cause) bool { return o.involves(c.Node) }); i >= 0 {
 				m.causes[i].peers = append(m.causes[i].peers, r.Node)
-			} else if s.Finding != nil && s.Peer != r.Node {
+			} else if s.Finding != nil && s.Peer != r.Node && (s.Kind != Hung || !m.answered[s.Peer]) {
 				byKind[rank(s.Kind)] = append(byKind[rank(s.Kind)], o)
 			}
 		}

@@ -39,21 +39,23 @@ func reports(text string) (out []*peerv1.Report) {
 
 func TestMerge(t *testing.T) {
 	for name, c := range map[string][2]string{
-		"one host hears nothing":     {"h2 closed h7+; h10 closed h7+; h7 closed h10 h2", "h7: closed inbound from h2, h10"},
-		"one host is not heard":      {"h1 closed h3; h2 closed h3; h3 closed h1+ h2+", "h3: closed outbound to h1, h2"},
-		"two hosts":                  {"h1 closed h2; h2 closed h1+", "h1: closed inbound from h2"},
-		"a shared security group":    {"h1 closed h2 h3; h2 closed h1 h3; h3 closed h1 h2", "h1, h2, h3: closed between it and h2, h3"},
-		"local evidence wins":        {"h1 closed h2; h2 local h1; h2 send_denied", "h2: local h1"},
-		"a stopped daemon":           {"h1 stopped h3; h2 stopped h3; h1 managers; h3 node_silent", "h3: stopped h1, h2"},
-		"two causes":                 {"h1 loss h2 h3; h2 loss h1; h2 stopped h4; h1 stopped h4", "h4: stopped h1, h2; h1: loss h2, h3"},
-		"two symptoms of one host":   {"h1 loss h2; h2 closed h3", "h2: closed between it and h3; h2: loss h1"},
-		"a narrow path":              {"h1 narrow h2; h1 mtu_small; h2 mtu_small", "h1: narrow h2"},
-		"a root cause":               {"h1 closed h2; h2 not_forwarding", "h2: not_forwarding"},
-		"a likely cause comes first": {"h1 loss h2; h2 checksum", "h2: checksum; h1: loss h2"},
-		"the same on two hosts":      {"h10 bridge_wide; h2 bridge_wide", "h2, h10: bridge_wide"},
-		"an unrelated finding":       {"h1 loss h2; h3 send_denied", "h1: loss h2; h3: send_denied"},
-		"an older release":           {"h1 vxlan_port; h2 local h1", "h2: local h1"},
-		"a newer release":            {"h1 novel h2", "h1: novel h2"},
+		"one host hears nothing":      {"h2 closed h7+; h10 closed h7+; h7 closed h10 h2", "h7: closed inbound from h2, h10"},
+		"one host is not heard":       {"h1 closed h3; h2 closed h3; h3 closed h1+ h2+", "h3: closed outbound to h1, h2"},
+		"two hosts":                   {"h1 closed h2; h2 closed h1+", "h1: closed inbound from h2"},
+		"a shared security group":     {"h1 closed h2 h3; h2 closed h1 h3; h3 closed h1 h2", "h1, h2, h3: closed between it and h2, h3"},
+		"local evidence wins":         {"h1 closed h2; h2 local h1; h2 send_denied", "h2: local h1"},
+		"a stopped daemon":            {"h1 stopped h3; h2 stopped h3; h1 managers; h3 node_silent", "h3: stopped h1, h2"},
+		"two causes":                  {"h1 loss h2 h3; h2 loss h1; h2 stopped h4; h1 stopped h4", "h4: stopped h1, h2; h1: loss h2, h3"},
+		"two symptoms of one host":    {"h1 loss h2; h2 closed h3", "h2: closed between it and h3; h2: loss h1"},
+		"a narrow path":               {"h1 narrow h2; h1 mtu_small; h2 mtu_small", "h1: narrow h2"},
+		"a busy daemon has answered":  {"h1 hung h2; h2 bridge_wide", "h2: bridge_wide"},
+		"a rejected one has answered": {"h1 stopped h2; h2 stopped h1", "h2: overlayd runs, but a firewall rejects its ports for h1"},
+		"a root cause":                {"h1 closed h2; h2 not_forwarding", "h2: not_forwarding"},
+		"a likely cause comes first":  {"h1 loss h2; h2 checksum", "h2: checksum; h1: loss h2"},
+		"the same on two hosts":       {"h10 bridge_wide; h2 bridge_wide", "h2, h10: bridge_wide"},
+		"an unrelated finding":        {"h1 loss h2; h3 send_denied", "h1: loss h2; h3: send_denied"},
+		"an older release":            {"h1 vxlan_port; h2 local h1", "h2: local h1"},
+		"a newer release":             {"h1 novel h2", "h1: novel h2"},
 	} {
 		var got []string
 		in := reports(c[0])

@@ -85,7 +85,8 @@ const cutOff = "its containers and those of {peers} do not reach each other"
 func (l *link) reach() {
 	n, port := l.node, l.host.VTEP.Port
 	noRoute := allAre(l.path.Candidates, pathmtu.StateNoRoute)
-	dark := l.silent() || noRoute || n.Down && !l.has(pathmtu.StateReachable)
+	failedTest := !l.host.Tested.IsZero() && len(l.path.Tests) > 0 && l.path.Tests[0].Back == 0 // probes may take longer to give up
+	dark := l.silent() || noRoute || failedTest && n.Contact > hostcheck.Answers || n.Down && !l.has(pathmtu.StateReachable)
 	alive := n.Contact == hostcheck.Answers || n.Contact == hostcheck.NotContacted && n.Alive
 	if l.local(dark, alive) {
 		return
@@ -95,7 +96,7 @@ func (l *link) reach() {
 		l.add(diagnosis.Stopped, api.WeightLoss, "node_down", fmt.Sprintf("overlayd does not run: the host refuses TCP port %d, and path probes get no answer", n.ControlPort),
 			daemonDown, "run `systemctl start overlayd` there; if it runs already, `overlayctl doctor` there looks for a rule that rejects its ports")
 	case dark && n.Contact == hostcheck.Hangs:
-		l.add(diagnosis.Stopped, api.WeightLoss, "node_down", fmt.Sprintf("overlayd hangs: TCP port %d is open, but requests and path probes get no answer", n.ControlPort),
+		l.add(diagnosis.Hung, api.WeightLoss, "node_down", fmt.Sprintf("overlayd hangs: TCP port %d is open, but requests and path probes get no answer", n.ControlPort),
 			daemonDown, "read its log and check the load of the host, then run `systemctl restart overlayd` there")
 	case dark && n.Contact == hostcheck.Pings:
 		l.add(diagnosis.Filtered, api.WeightLoss, "node_down", "ping works between it and {peers}, but a firewall closes overlayd's ports", cutOff,

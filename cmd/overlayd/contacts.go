@@ -1,0 +1,114 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"net/netip"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/overlayd/overlayd/cmd/internal/hostcheck"
+	"github.com/overlayd/overlayd/cmd/overlayd/doctor"
+	"github.com/overlayd/overlayd/controlplane"
+	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
+	"github.com/overlayd/overlayd/controlplane/state"
+	"github.com/overlayd/overlayd/internal/loop"
+	"github.com/overlayd/overlayd/vtep"
+	"github.com/overlayd/overlayd/vtep/pathmtu"
+)
+
+// A contact costs a TLS handshake, and all nodes make their reports at once.
+const (
+	maxSilent  = 128 // nodes that are contacted because path probes or gossip fail
+	maxSampled = 2   // further workers that a test contacts
+)
+
+// contact is another node of the cluster.
+type contact struct {
+	doctor.Node
+	manager bool
+	answers func(context.Context) bool
+}
+
+// contacts are the other nodes in one report, by the address that names them as a peer.
+type contacts map[netip.Addr]*contact
+
+func pathsByPeer(paths []vtep.PathStatus) map[netip.Addr]vtep.PathStatus {
+	out := map[netip.Addr]vtep.PathStatus{}
+	for _, p := range paths {
+		out[p.Peer] = p
+	}
+	return out
+}
+
+func newContacts(cp *controlplane.Node, paths []vtep.PathStatus) contacts {
+	id, _ := cp.Self()
+	t, alive, byPeer, all := cp.Tables(), cp.Alive(), pathsByPeer(paths), contacts{}
+	for _, x := range t.Nodes() {
+		addresses := state.Addresses(x)
+		if x.Id == id || len(addresses) == 0 {
+			continue
+		}
+		up, heard := alive[x.Id]
+		c := &contact{
+			Node:    doctor.Node{Name: x.Name, Alive: up, Down: heard && !up, ControlPort: uint16(x.ControlPort), GossipPort: uint16(x.GossipPort)},
+			manager: x.Role == statev1.Role_ROLE_MANAGER, answers: func(ctx context.Context) bool { return cp.Answers(ctx, x) },
+		}
+		if all[addresses[0]] = c; x.VxlanPort != t.Node(id).GetVxlanPort() {
+			c.OtherPort = uint16(x.VxlanPort)
+		}
+		c.Needed = c.manager || t.Node(id).GetRole() == statev1.Role_ROLE_MANAGER ||
+			slices.ContainsFunc(byPeer[addresses[0]].Networks, func(name string) bool { return t.NetworkByName(name).GetEncrypted() })
+	}
+	return all
+}
+
+// reach contacts the silent nodes that it has not contacted yet. A test adds the managers and some workers.
+func (all contacts) reach(ctx context.Context, paths []vtep.PathStatus, isSilent func(vtep.PathStatus) bool, test bool) {
+	var asking sync.WaitGroup
+	defer asking.Wait()
+	byPeer, silent, sampled := pathsByPeer(paths), 0, 0
+	for address, c := range all { // in random order
+		switch p := byPeer[address]; {
+		case c.Contact != hostcheck.NotContacted:
+			continue
+		case (c.Down || isSilent(p)) && silent < maxSilent:
+			silent++
+		case test && c.manager:
+		case test && sampled < maxSampled:
+			sampled++
+		default:
+			continue
+		}
+		at := netip.AddrPortFrom(cmp.Or(byPeer[address].Remote, address), c.ControlPort)
+		asking.Go(func() { c.Contact = hostcheck.Reach(ctx, at, func() bool { return c.answers(ctx) }) })
+	}
+}
+
+// confirm contacts the nodes that have failed a test, and returns the paths once late answers have had their time.
+func (all contacts) confirm(ctx context.Context, paths func() []vtep.PathStatus) []vtep.PathStatus {
+	const patience, every = time.Second, 100 * time.Millisecond
+	end := time.Now().Add(patience)
+	all.reach(ctx, paths(), func(p vtep.PathStatus) bool { return unanswered(p) || len(p.Tests) > 0 && p.Tests[0].Back == 0 }, false)
+	for {
+		now := paths()
+		if !slices.ContainsFunc(now, func(p vtep.PathStatus) bool { return all[p.Peer] != nil && unanswered(p) }) || time.Now().After(end) || !loop.Sleep(ctx, every) {
+			return now
+		}
+	}
+}
+
+func unanswered(p vtep.PathStatus) bool {
+	return doctor.Silence(p.Candidates) != "" || p.Settled && !slices.ContainsFunc(p.Candidates, func(c vtep.CandidateStatus) bool {
+		return c.State == pathmtu.StateReachable.String() || c.State == vtep.StateNotProbed
+	})
+}
+
+func (all contacts) nodes() map[netip.Addr]doctor.Node {
+	out := map[netip.Addr]doctor.Node{}
+	for a, c := range all {
+		out[a] = c.Node
+	}
+	return out
+}
