@@ -179,7 +179,7 @@ func (sample) Peers() []vtep.PeerStatus {
 }
 func (sample) Paths() []vtep.PathStatus {
 	a := netip.MustParseAddr("192.0.2.2")
-	return []vtep.PathStatus{{Peer: a, PathMTU: 1500, Candidates: []vtep.CandidateStatus{{Remote: a, RTT: time.Millisecond}}}}
+	return []vtep.PathStatus{{Peer: a, PathMTU: 1500, Loss: pathmtu.Loss{Sent: 32, Ports: 32}, Candidates: []vtep.CandidateStatus{{Remote: a, RTT: time.Millisecond}}}}
 }
 func (sample) ProbeCounters() pathmtu.Counters { return pathmtu.Counters{} }
 func (sample) Health() (controlplane.Health, bool) {
