@@ -40,7 +40,7 @@ NETNS  := ./bench/... ./vtep/... ./cmd/...
 # Tests that need the cores for themselves: they count lost packets or compare delays.
 ALONE  := ^(TestBusyBetweenBulk|TestDiagnosis|TestDismissedUnheard|TestFirstPackets|TestPairsObeyWhatIsStated|TestSwarmMove|TestSystemd)$$
 # Tests of half a minute and more, of what changes seldom: make soak runs them, make test does not.
-LONG   := ^(TestBesideDockersOverlay|TestCaptureCost|TestDebianKernel|TestFeaturesOff|TestManyNetworks|TestMemory|TestMTUStories|TestOutsideScenes|TestProbingCost|TestWorkloads)$$
+LONG   := ^(TestBesideDockersOverlay|TestBulkFromSilentPeer|TestCaptureCost|TestDebianKernel|TestFeaturesOff|TestManyNetworks|TestMemory|TestMTUStories|TestOutsideScenes|TestProbingCost|TestWorkloads)$$
 # Tests of the control plane that wait for real clocks: once is enough, with the race detector where there is one.
 WAITING := ^(TestDismissedUnheard|TestMovedDisk|TestRotateAuthority|TestSecondAddresses)$$
 # Programs that check this repository. The leading dot keeps them out of ./... (see .ci/layout/doc.go).
