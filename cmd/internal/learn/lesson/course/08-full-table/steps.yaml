@@ -199,15 +199,16 @@ steps:
           on app connect -n 200 web:80
           on router conntrack -L -s 192.0.2.1 -p udp --dport 4789
 
-      How many source ports does h1 use for all those connections?
-    answer: 16
+      How many source ports does h1 use?
+    answer: [16, 32]
     hints: Each entry has another `sport`. conntrack says how many entries it has shown.
     solution: |
       on app connect -n 200 --timeout 1m web:80
       answer $(on router conntrack -L -s 192.0.2.1 -p udp --dport 4789 | wc -l)
     explain: |
-      overlayd hashes inner flows onto 16 source ports, so a pair of hosts costs the router about 32 entries, however many connections
-      the containers have. On the hosts themselves it also uses `notrack` for VXLAN, if their firewall allows it.
+      overlayd hashes inner flows onto 16 source ports. It has 16 more for encrypted networks, which appear once it has tested all
+      ports for loss. So a pair of hosts costs the router at most 64 entries, however many connections the containers have.
+      On the hosts themselves it also uses `notrack` for VXLAN, if their firewall allows it.
 
   - title: What overlayd cannot prevent
     setup: |
