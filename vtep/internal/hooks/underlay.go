@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
 	"net"
 	"net/netip"
 	"slices"
@@ -38,23 +39,29 @@ type underlay struct {
 	set *Set
 
 	mu       sync.Mutex
-	devices  []int // Ethernet devices that lead to any peer
-	wanted   int   // how many devices should have the program
+	routed   map[int]bool // devices with a route of the fast path, by index
+	others   []int        // Ethernet devices that lead to any peer
+	wanted   int          // how many devices should have the program
 	attached map[int]bool
 	retry    loop.Backoff
 	swept    bool // no program of an earlier process is left
 }
 
-// SetRoutes is tables.Tables.SetRoutes. It also attaches the program to the devices that lead to peers, with a route of the
-// fast path or without. Only the program takes datagrams away from the kernel's socket, which gets those of a shared port, and
-// those of a peer that has just lost its route during bulk traffic.
-func (s *Set) SetRoutes(locals []netip.Addr, routes []*tables.Route, devices []int) {
+// SetRoutes is tables.Tables.SetRoutes. It also attaches the program to the devices of the routes. While the port is shared,
+// the program is also at the other devices, because it tells overlayd's datagrams from those of the kernel's VXLAN devices.
+func (s *Set) SetRoutes(locals []netip.Addr, routes []*tables.Route, others []int) {
 	if s.cfg.Tables == nil {
 		return
 	}
 	s.cfg.Tables.SetRoutes(locals, routes)
+	routed := map[int]bool{}
+	for _, r := range routes {
+		if r != nil {
+			routed[r.Device] = true
+		}
+	}
 	s.underlay.mu.Lock()
-	s.underlay.devices = devices
+	s.underlay.routed, s.underlay.others = routed, others
 	s.underlay.mu.Unlock()
 	s.underlay.attach(time.Now())
 }
@@ -103,8 +110,12 @@ func (u *underlay) attach(now time.Time) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	wanted := map[int]bool{}
-	if fast || s.cfg.Shared() {
-		for _, index := range u.devices {
+	if fast {
+		maps.Copy(wanted, u.routed)
+	}
+	for _, index := range u.others {
+		// The program stays when a peer loses its route. The kernel's socket would drop that peer's bulk traffic for a second.
+		if s.cfg.Shared() || fast && u.attached[index] {
 			wanted[index] = true
 		}
 	}
