@@ -3,7 +3,10 @@ package api
 import (
 	"cmp"
 	"fmt"
+	"path/filepath"
 	"strings"
+
+	"golang.org/x/sys/unix"
 
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 	"github.com/overlayd/overlayd/internal/portspec"
@@ -154,6 +157,9 @@ func checkRemoveNetwork(req *overlaydv1.RemoveNetworkRequest) error {
 func checkAddEndpoint(req *overlaydv1.AddEndpointRequest) error {
 	if err := cmp.Or(checkDockerRef("network", req.Network), checkNetNS("netns", req.Netns), checkName("name", req.Name)); err != nil {
 		return err
+	}
+	if req.CniConfig != "" && (!filepath.IsAbs(req.CniConfig) || len(req.CniConfig) > unix.PathMax) {
+		return invalid("cni_config", "%s is not an absolute path; give that of the conflist", show(req.CniConfig))
 	}
 	if err := atMost("aliases", len(req.Aliases), maxAliases); err != nil {
 		return err

@@ -36,7 +36,8 @@ type Client struct {
 	overlaydv1connect.CaptureServiceClient
 	overlaydv1connect.AuthorityServiceClient
 	overlaydv1connect.CatalogServiceClient
-	http *http.Client
+	overlaydv1connect.OrchestratorServiceClient // on the socket of overlayd-kube
+	http                                        *http.Client
 }
 
 // NewClient returns a client for the daemon that listens on the unix socket. It connects with the first
@@ -64,8 +65,9 @@ func NewClient(socket string) *Client {
 		CatalogServiceClient: overlaydv1connect.NewCatalogServiceClient(hc, "http://overlayd", opts...),
 		CaptureServiceClient: overlaydv1connect.NewCaptureServiceClient(hc, "http://overlayd", opts...),
 
-		AuthorityServiceClient: overlaydv1connect.NewAuthorityServiceClient(hc, "http://overlayd", opts...),
-		http:                   hc,
+		AuthorityServiceClient:    overlaydv1connect.NewAuthorityServiceClient(hc, "http://overlayd", opts...),
+		OrchestratorServiceClient: overlaydv1connect.NewOrchestratorServiceClient(hc, "http://overlayd", opts...),
+		http:                      hc,
 	}
 }
 

@@ -1251,6 +1251,7 @@ type CreateNetworkRequest struct {
 	Encrypted        bool                   `protobuf:"varint,15,opt,name=encrypted,proto3" json:"encrypted,omitempty"`                                       // hosts encrypt and authenticate what they send each other on it; cannot be changed later
 	ServiceAddresses bool                   `protobuf:"varint,16,opt,name=service_addresses,json=serviceAddresses,proto3" json:"service_addresses,omitempty"` // services and aliases get virtual IP addresses
 	Ingress          bool                   `protobuf:"varint,18,opt,name=ingress,proto3" json:"ingress,omitempty"`                                           // it carries the routing mesh of a Docker Swarm, and nothing else
+	IgnoreRoutes     bool                   `protobuf:"varint,19,opt,name=ignore_routes,json=ignoreRoutes,proto3" json:"ignore_routes,omitempty"`             // also if this host has routes into the subnets, such as those to its running pods
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
 }
@@ -1365,6 +1366,13 @@ func (x *CreateNetworkRequest) GetServiceAddresses() bool {
 func (x *CreateNetworkRequest) GetIngress() bool {
 	if x != nil {
 		return x.Ingress
+	}
+	return false
+}
+
+func (x *CreateNetworkRequest) GetIgnoreRoutes() bool {
+	if x != nil {
+		return x.IgnoreRoutes
 	}
 	return false
 }
@@ -2188,8 +2196,10 @@ type AddEndpointRequest struct {
 	AllowAddresses []string `protobuf:"bytes,30,rep,name=allow_addresses,json=allowAddresses,proto3" json:"allow_addresses,omitempty"`
 	AllowMacs      []string `protobuf:"bytes,32,rep,name=allow_macs,json=allowMacs,proto3" json:"allow_macs,omitempty"` // of further stations behind the interface, such as a macvlan or a virtual machine in the container
 	Router         bool     `protobuf:"varint,31,opt,name=router,proto3" json:"router,omitempty"`                       // it forwards for networks behind it, and so may send from any address outside of the network
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// For the host's own endpoint on a routed network: the absolute path of the conflist, where "ipMasq": false turns SNAT off.
+	CniConfig     string `protobuf:"bytes,33,opt,name=cni_config,json=cniConfig,proto3" json:"cni_config,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *AddEndpointRequest) Reset() {
@@ -2311,6 +2321,13 @@ func (x *AddEndpointRequest) GetRouter() bool {
 		return x.Router
 	}
 	return false
+}
+
+func (x *AddEndpointRequest) GetCniConfig() string {
+	if x != nil {
+		return x.CniConfig
+	}
+	return ""
 }
 
 type AddEndpointResponse struct {
@@ -3527,7 +3544,7 @@ const file_overlayd_v1_cluster_proto_rawDesc = "" +
 	"\x11RemoveNodeRequest\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x14\n" +
 	"\x05force\x18\x02 \x01(\bR\x05force\"\x14\n" +
-	"\x12RemoveNodeResponse\"\xd2\x02\n" +
+	"\x12RemoveNodeResponse\"\xf7\x02\n" +
 	"\x14CreateNetworkRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x10\n" +
 	"\x03vni\x18\x02 \x01(\rR\x03vni\x12\x18\n" +
@@ -3541,7 +3558,8 @@ const file_overlayd_v1_cluster_proto_rawDesc = "" +
 	"flood_rate\x18\x0e \x01(\rR\tfloodRate\x12\x1c\n" +
 	"\tencrypted\x18\x0f \x01(\bR\tencrypted\x12+\n" +
 	"\x11service_addresses\x18\x10 \x01(\bR\x10serviceAddresses\x12\x18\n" +
-	"\aingress\x18\x12 \x01(\bR\aingress\"j\n" +
+	"\aingress\x18\x12 \x01(\bR\aingress\x12#\n" +
+	"\rignore_routes\x18\x13 \x01(\bR\fignoreRoutes\"j\n" +
 	"\x15CreateNetworkResponse\x125\n" +
 	"\anetwork\x18\x01 \x01(\v2\x1b.overlayd.v1.ClusterNetworkR\anetwork\x12\x1a\n" +
 	"\bwarnings\x18\x02 \x03(\tR\bwarnings\"\xce\x03\n" +
@@ -3614,7 +3632,7 @@ const file_overlayd_v1_cluster_proto_rawDesc = "" +
 	"\n" +
 	"allow_macs\x18  \x03(\tR\tallowMacs\x12\x1c\n" +
 	"\tcontainer\x18! \x01(\tR\tcontainer\x12\x1a\n" +
-	"\bservices\x18\" \x03(\tR\bservices\"\xfc\x02\n" +
+	"\bservices\x18\" \x03(\tR\bservices\"\x9b\x03\n" +
 	"\x12AddEndpointRequest\x12\x18\n" +
 	"\anetwork\x18\x01 \x01(\tR\anetwork\x12\x14\n" +
 	"\x05netns\x18\x02 \x01(\tR\x05netns\x12\x12\n" +
@@ -3629,7 +3647,9 @@ const file_overlayd_v1_cluster_proto_rawDesc = "" +
 	"\x0fallow_addresses\x18\x1e \x03(\tR\x0eallowAddresses\x12\x1d\n" +
 	"\n" +
 	"allow_macs\x18  \x03(\tR\tallowMacs\x12\x16\n" +
-	"\x06router\x18\x1f \x01(\bR\x06router\"d\n" +
+	"\x06router\x18\x1f \x01(\bR\x06router\x12\x1d\n" +
+	"\n" +
+	"cni_config\x18! \x01(\tR\tcniConfig\"d\n" +
 	"\x13AddEndpointResponse\x121\n" +
 	"\bendpoint\x18\x01 \x01(\v2\x15.overlayd.v1.EndpointR\bendpoint\x12\x1a\n" +
 	"\bwarnings\x18\x02 \x03(\tR\bwarnings\"\xc9\x02\n" +

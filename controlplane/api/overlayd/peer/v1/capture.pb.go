@@ -28,6 +28,8 @@ type CaptureRequest struct {
 	Mac           []byte                 `protobuf:"bytes,2,opt,name=mac,proto3" json:"mac,omitempty"`       // of the endpoint; empty = all
 	Filter        string                 `protobuf:"bytes,3,opt,name=filter,proto3" json:"filter,omitempty"` // as in overlayd.v1.CaptureRequest
 	SnapLength    uint32                 `protobuf:"varint,4,opt,name=snap_length,json=snapLength,proto3" json:"snap_length,omitempty"`
+	Address       string                 `protobuf:"bytes,5,opt,name=address,proto3" json:"address,omitempty"` // of a container in a block of that endpoint; empty = the endpoint itself
+	Name          string                 `protobuf:"bytes,6,opt,name=name,proto3" json:"name,omitempty"`       // of that container
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -90,6 +92,20 @@ func (x *CaptureRequest) GetSnapLength() uint32 {
 	return 0
 }
 
+func (x *CaptureRequest) GetAddress() string {
+	if x != nil {
+		return x.Address
+	}
+	return ""
+}
+
+func (x *CaptureRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
 type CaptureResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Captured      *v1.CaptureResponse    `protobuf:"bytes,1,opt,name=captured,proto3" json:"captured,omitempty"`
@@ -138,13 +154,15 @@ var File_overlayd_peer_v1_capture_proto protoreflect.FileDescriptor
 
 const file_overlayd_peer_v1_capture_proto_rawDesc = "" +
 	"\n" +
-	"\x1eoverlayd/peer/v1/capture.proto\x12\x10overlayd.peer.v1\x1a\x19overlayd/v1/capture.proto\"m\n" +
+	"\x1eoverlayd/peer/v1/capture.proto\x12\x10overlayd.peer.v1\x1a\x19overlayd/v1/capture.proto\"\x9b\x01\n" +
 	"\x0eCaptureRequest\x12\x10\n" +
 	"\x03vni\x18\x01 \x01(\rR\x03vni\x12\x10\n" +
 	"\x03mac\x18\x02 \x01(\fR\x03mac\x12\x16\n" +
 	"\x06filter\x18\x03 \x01(\tR\x06filter\x12\x1f\n" +
 	"\vsnap_length\x18\x04 \x01(\rR\n" +
-	"snapLength\"K\n" +
+	"snapLength\x12\x18\n" +
+	"\aaddress\x18\x05 \x01(\tR\aaddress\x12\x12\n" +
+	"\x04name\x18\x06 \x01(\tR\x04name\"K\n" +
 	"\x0fCaptureResponse\x128\n" +
 	"\bcaptured\x18\x01 \x01(\v2\x1c.overlayd.v1.CaptureResponseR\bcaptured2b\n" +
 	"\x0eCaptureService\x12P\n" +

@@ -25,7 +25,7 @@ const (
 type ExplainRequest struct {
 	state          protoimpl.MessageState `protogen:"open.v1"`
 	Request        *v1.ExplainRequest     `protobuf:"bytes,1,opt,name=request,proto3" json:"request,omitempty"`                                     // from and to are IDs of endpoints or IP addresses
-	ServiceAddress string                 `protobuf:"bytes,2,opt,name=service_address,json=serviceAddress,proto3" json:"service_address,omitempty"` // by which the client reaches the destination; "" = directly
+	ServiceAddress string                 `protobuf:"bytes,2,opt,name=service_address,json=serviceAddress,proto3" json:"service_address,omitempty"` // by which the client reaches the destination, with a port for a ClusterIP; "" = directly
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
