@@ -12,6 +12,7 @@ import (
 
 	"github.com/overlayd/overlayd/dataplane/addr"
 	"github.com/overlayd/overlayd/internal/health"
+	"github.com/overlayd/overlayd/vtep/internal/routed"
 	"github.com/overlayd/overlayd/vtep/link"
 )
 
@@ -65,6 +66,11 @@ func (v *VTEP) Apply(specs ...NetworkSpec) []NetworkResult {
 	v.applyAttachments(slices.DeleteFunc(slices.Clone(jobs), func(j *job) bool { return j.n == nil }))
 	results := make([]NetworkResult, len(jobs))
 	for i, j := range jobs {
+		if j.n != nil {
+			if err := j.n.route(j.spec.Routed, v.log, v.health); err != nil {
+				j.Err = errors.Join(j.Err, err)
+			}
+		}
 		results[i] = j.NetworkResult
 	}
 	return results
@@ -79,12 +85,15 @@ func (v *VTEP) Prune(keep []addr.VNI) error {
 	v.pruned = true
 	v.hooks.Complete()
 	var errs []error
+	keep = slices.AppendSeq(slices.Clone(keep), maps.Values(v.failed))
 	for _, n := range v.networks {
-		errs = append(errs, v.detachUnwanted(n))
+		if errs = append(errs, v.detachUnwanted(n)); n.routed.Load() != nil {
+			keep = append(keep, n.cfg.VNI)
+		}
 	}
-	_, err := v.sandboxes.RemoveOrphans(slices.AppendSeq(slices.Clone(keep), maps.Values(v.failed)))
+	_, err := v.sandboxes.RemoveOrphans(keep)
 	v.egress.Release()
-	return errors.Join(append(errs, err, v.egress.Write())...)
+	return errors.Join(append(errs, err, routed.RemoveOrphans(keep), v.egress.Write())...)
 }
 
 // Problems returns the current failures that cost traffic, or put it at risk.

@@ -1,6 +1,7 @@
 package vtep
 
 import (
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -66,6 +67,9 @@ func (v *VTEP) countRuleDrops(networks []*network) {
 	routed := map[string]*network{} // by gateway interface
 	for _, n := range networks {
 		v.countGuarded(n)
+		if n.routed.Load() != nil {
+			v.addDrops(n, n.newlySpoofed())
+		}
 		if g := n.sandbox.Gateway(); g != nil {
 			routed[g.Device] = n
 		}
@@ -89,11 +93,17 @@ func (v *VTEP) countRuleDrops(networks []*network) {
 }
 
 // Obstacles says which firewall rules of others keep containers from the rest of the world, each with the remedy.
-func (v *VTEP) Obstacles() []string {
-	if !v.hasGateways() {
-		return nil
+func (v *VTEP) Obstacles() (out []string) {
+	var err error
+	if v.hasGateways() {
+		out, err = nat.Obstacles()
 	}
-	out, err := nat.Obstacles()
+	for _, n := range v.all() {
+		if spec := n.routed.Load().Spec(); len(spec.Blocks) > 0 {
+			more, failed := nat.RoutedObstacles(spec.Device, spec.Blocks)
+			out, err = append(out, more...), errors.Join(err, failed)
+		}
+	}
 	if err != nil {
 		v.log.Debug("cannot look for firewall rules that block containers", "error", err)
 	}

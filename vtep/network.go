@@ -22,6 +22,7 @@ import (
 	"github.com/overlayd/overlayd/internal/fdstore"
 	"github.com/overlayd/overlayd/internal/loop"
 	"github.com/overlayd/overlayd/vtep/internal/hooks"
+	"github.com/overlayd/overlayd/vtep/internal/routed"
 	"github.com/overlayd/overlayd/vtep/internal/sandbox"
 	"github.com/overlayd/overlayd/vtep/link"
 	"github.com/overlayd/overlayd/vtep/stations"
@@ -70,8 +71,10 @@ type network struct {
 
 	sandbox  *sandbox.Sandbox // nil: the TAP is an interface of the host
 	guarded  ruleDrops        // what the rules at the ports have dropped
-	unrouted ruleDrops        // what the rules of the host have dropped
-	dirty    atomic.Bool      // the TAP or its programs are to be checked
+	spoofed  ruleDrops        // what the source check of a routed network has dropped
+	routed   atomic.Pointer[routed.Host]
+	unrouted ruleDrops   // what the rules of the host have dropped
+	dirty    atomic.Bool // the TAP or its programs are to be checked
 
 	// Guarded by VTEP.change.
 	floodRate int             // as in the last spec
@@ -138,7 +141,7 @@ func (v *VTEP) closeNetwork(n *network, remove bool) error {
 	} else if v.cfg.Store.Restarting() {
 		why = hooks.Restarting
 	}
-	err := n.fast.Close(why)
+	err := errors.Join(n.routed.Swap(nil).Close(remove), n.fast.Close(why))
 	if p := n.tap.Swap(nil); p != nil { // no worker uses it
 		err = errors.Join(err, p.Close())
 	}

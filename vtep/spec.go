@@ -18,6 +18,8 @@ type NetworkSpec struct {
 	Keep []string
 	// Check has the IDs of attachments that are compared with the kernel and repaired before Apply returns.
 	Check []string
+	// Routed is set if one of the attachments is the host's own, by which it routes for a block.
+	Routed *RoutedSpec
 }
 
 // NetworkResult is what Apply made of a NetworkSpec.

@@ -10,7 +10,7 @@ import (
 // openTrace gives package trace its view of the VTEP. The fast path is open.
 func (v *VTEP) openTrace() {
 	view := func(n *network) trace.Network {
-		return trace.Network{Tables: n.fwd, Device: n.cfg.Device, Sandbox: n.sandbox, Gateways: n.cfg.Gateways}
+		return trace.Network{Tables: n.fwd, Device: n.cfg.Device, Sandbox: n.sandbox, Gateways: n.cfg.Gateways, Routed: n.routed.Load()}
 	}
 	v.trace = &trace.Host{
 		Tables: v.tables, Samples: v.samples, Start: v.start, Port: v.cfg.Underlay.Port, Fast: v.fast, Log: v.log, Attachments: v.Attachments,

@@ -7,6 +7,7 @@ import (
 
 	"github.com/overlayd/overlayd/vtep/hostrules"
 	"github.com/overlayd/overlayd/vtep/internal/hooks"
+	"github.com/overlayd/overlayd/vtep/internal/routed"
 	"github.com/overlayd/overlayd/vtep/internal/sandbox"
 	"github.com/overlayd/overlayd/vtep/link"
 	"github.com/overlayd/overlayd/vtep/nat"
@@ -21,7 +22,7 @@ func Uninstall() error {
 		return err
 	}
 	_, err = (&sandbox.Host{Namespace: host}).RemoveOrphans(nil)
-	errs := []error{err}
+	errs := []error{err, routed.RemoveOrphans(nil)}
 	for _, remove := range []func() error{hooks.RemoveLeftovers, link.ReturnForwarding, nat.Remove, hostrules.Delete} {
 		// A kernel without nftables holds no rules.
 		if err := remove(); err != nil && !nat.Unsupported(err) {

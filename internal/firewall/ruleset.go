@@ -51,6 +51,14 @@ type Chain struct {
 	devices  []string // of ingress and egress
 }
 
+// DropsByPolicy reports whether the chain drops what no rule accepts.
+func (c *Chain) DropsByPolicy() bool { return c.drops }
+
+// Sees reports whether the chain's family has packets to an address, which may be unknown.
+func (c *Chain) Sees(a netip.Addr) bool {
+	return !(c.Table.Family == nftables.TableFamilyIPv4 && a.Is6() || c.Table.Family == nftables.TableFamilyIPv6 && a.Is4())
+}
+
 // before reports whether the chain sees packets ahead of conntrack or DNAT, which run at a packet's first hook.
 func (c *Chain) before(priority nftables.ChainPriority) bool {
 	return c.Hook == ingress || (c.Hook == Prerouting || c.Hook == Output) && c.priority < int32(priority)
@@ -182,7 +190,7 @@ func (w *walk) hook(r *Ruleset, hook Hook) {
 	for _, c := range r.Chains {
 		switch p := &w.Packet; {
 		case w.Dropped, c.Hook != hook, c.NAT && (w.translated || p.State != New):
-		case c.Table.Family == nftables.TableFamilyIPv4 && p.Dst.Is6(), c.Table.Family == nftables.TableFamilyIPv6 && p.Dst.Is4():
+		case !c.Sees(p.Dst):
 		case hook == ingress && !slices.Contains(c.devices, p.In), hook == egress && !slices.Contains(c.devices, p.Out):
 		default:
 			w.enter(c)

@@ -60,6 +60,7 @@ func configure(index int, v Veth, up bool, out *Connected) error {
 var proxySettings = []variable{
 	{"net/ipv4/conf/%s/forwarding", "1"}, // without it the host answers for none
 	{"net/ipv4/conf/%s/proxy_arp", "1"},
+	{"net/ipv4/conf/%s/arp_announce", "2"}, // other hosts know only its address on the network
 	{"net/ipv4/neigh/%s/proxy_delay", "0"}, // up to 0.8 s otherwise, in case the owner answers itself
 }
 

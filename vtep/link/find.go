@@ -5,8 +5,10 @@ package link
 import (
 	"errors"
 	"fmt"
+	"maps"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -133,21 +135,39 @@ func (s *Sandbox) survivors(vni addr.VNI, known map[string]bool) (out []Survivor
 	if err != nil || len(in) == 0 {
 		return nil, err
 	}
-	eachNamespace(func(path string, _ uint64) bool {
-		c, err := OpenNamespace(path)
+	err = s.Do(func() error {
+		paths := NamespacesByID(slices.Collect(maps.Keys(in))...)
+		for _, number := range slices.Sorted(maps.Keys(paths)) {
+			for _, id := range in[number] {
+				out = append(out, Survivor{VNI: vni, ID: id, NetNS: paths[number]})
+			}
+		}
+		return nil
+	})
+	return out, err
+}
+
+// NamespacesByID returns a name or a path for each network namespace that has one of the IDs in that of the calling thread, as
+// `ip link` shows them for veths. It leaves out those without a name and a process.
+func NamespacesByID(ids ...int) map[int]string {
+	out := map[int]string{}
+	if len(ids) == 0 {
+		return out
+	}
+	eachNamespace(func(nameOrPath string, _ uint64) bool {
+		path := nameOrPath
+		if !filepath.IsAbs(path) {
+			path = filepath.Join(netname.Dir, path)
+		}
+		fd, err := unix.Open(path, unix.O_RDONLY|unix.O_NONBLOCK|unix.O_CLOEXEC, 0)
 		if err != nil {
 			return true // it has ended
 		}
-		defer c.Close()
-		number := -1
-		if s.Do(func() (err error) { number, err = netlink.GetNetNsIdByFd(c.fd); return err }) != nil || number < 0 {
-			return true
+		defer unix.Close(fd)
+		if id, err := netlink.GetNetNsIdByFd(fd); err == nil && slices.Contains(ids, id) {
+			out[id] = nameOrPath
 		}
-		for _, id := range in[number] {
-			out = append(out, Survivor{VNI: vni, ID: id, NetNS: path})
-		}
-		delete(in, number)
-		return len(in) > 0
+		return len(out) < len(ids)
 	})
-	return out, nil
+	return out
 }

@@ -36,7 +36,11 @@ func (s *Sandbox) Look(c *Namespace, id string) (Inside, error) {
 	if err != nil {
 		return Inside{}, err
 	}
-	var out Inside
+	return c.Look(index)
+}
+
+// Look returns the state of the interface with this index.
+func (c *Namespace) Look(index int) (out Inside, err error) {
 	err = c.Do(func() error {
 		l, err := netlink.LinkByIndex(index)
 		if err != nil {

@@ -2,6 +2,7 @@ package nat
 
 import (
 	"fmt"
+	"net/netip"
 	"os"
 	"slices"
 	"strings"
@@ -20,6 +21,19 @@ func Obstacles() ([]string, error) {
 		{egress, firewall.Packet{In: "*", Out: DevicePrefix + "*", State: firewall.Established, Reply: true}},
 		{"what comes to published ports of containers", firewall.Packet{In: "*", Out: DevicePrefix + "*", DNAT: true}},
 	})
+}
+
+// RoutedObstacles is Obstacles for a host that routes between the containers in its blocks and a device.
+func RoutedObstacles(device string, blocks []netip.Prefix) ([]string, error) {
+	const veth = "veth" // the plugin ptp adds a random suffix
+	var classes []class
+	for _, block := range blocks {
+		// No container has this address, so a network policy does not count.
+		p := firewall.Packet{In: veth + "0", Out: device, Src: block.Addr(), Dst: block.Addr()}
+		what := fmt.Sprintf("what the containers in %v exchange with other hosts", block)
+		classes = append(classes, class{what, p}, class{what, p.Answer()})
+	}
+	return findObstacles(remedy{device: veth, all: true}, classes)
 }
 
 // BridgeObstacles lists the chains of other programs that drop packets between the ports of a bridge of this host,
@@ -57,7 +71,7 @@ func findObstacles(r remedy, classes []class) (out []string, err error) {
 			table = c.Iptables()
 		}
 		for _, class := range classes {
-			if class.Class = true; (published || !class.DNAT) && c.Follow(class.Packet).Dropped {
+			if class.Class = !class.Dst.IsValid(); (published || !class.DNAT) && c.Sees(class.Dst) && c.Follow(class.Packet).Dropped {
 				out = append(out, fmt.Sprintf("chain %s of %s drops %s: %s", c.Name, table, class.description, r.of(c)))
 				break
 			}

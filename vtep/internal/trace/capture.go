@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"net/netip"
 	"os"
 	"slices"
 	"time"
@@ -45,6 +46,9 @@ type CaptureConfig struct {
 	Snap   int // bytes of each packet that are wanted
 	// SkipSealed leaves out the packets and drops of sealed networks.
 	SkipSealed bool
+	// Pod, if valid, is the address of a container in a block of this host, which is captured in place of the host's interface.
+	Pod     netip.Addr
+	PodName string
 }
 
 // Captured is a packet that a station of this host has sent or got, or that was dropped here.
@@ -173,7 +177,7 @@ func (s *session) read(d device, r *ring) error {
 		for _, p := range packets {
 			s.current.Packets = append(s.current.Packets, Captured{
 				// What the sandbox sends by the port is for the container.
-				Time: p.Time, Network: d.network.Name, Endpoint: r.endpoint, Sent: p.Sent == (d.sandbox == nil), Length: p.Length, Data: p.Data,
+				Time: p.Time, Network: d.network.Name, Endpoint: r.endpoint, Sent: p.Sent == (d.sandbox == nil && !s.cfg.Pod.IsValid()), Length: p.Length, Data: p.Data,
 			})
 		}
 		return s.flush()
@@ -185,6 +189,12 @@ func (s *session) follow() error {
 	wanted := map[device]string{}
 	for _, n := range s.host.Networks() {
 		if s.cfg.VNI != 0 && n.Tables.VNI != s.cfg.VNI || s.cfg.SkipSealed && n.Tables.Sealed {
+			continue
+		}
+		if s.cfg.Pod.IsValid() {
+			if veth := n.Routed.Veth(s.cfg.Pod); veth != nil {
+				wanted[device{n.Tables, nil, veth.Name}] = cmp.Or(s.cfg.PodName, s.cfg.Pod.String())
+			}
 			continue
 		}
 		if n.Sandbox == nil && s.cfg.MAC.IsZero() {
@@ -271,6 +281,9 @@ func (s *session) wants(d *forward.Sample, frame []byte) bool {
 		return s.cfg.MAC.IsZero() && s.cfg.Filter.Match(frame)
 	}
 	if m := s.cfg.MAC; !m.IsZero() && !bytes.Equal(frame[:6], m[:]) && !bytes.Equal(frame[6:12], m[:]) {
+		return false
+	}
+	if k, _ := flowOf(frame); s.cfg.Pod.IsValid() && k.Client != s.cfg.Pod && k.Server != s.cfg.Pod {
 		return false
 	}
 	if t := header.Ethernet(frame).EtherType(); (t == header.EtherTypeVLAN || t == header.EtherTypeQinQ) && len(frame) >= header.EthernetLen+header.VLANLen {

@@ -22,6 +22,7 @@ type Container struct {
 	link.Inside
 	Lost error  // why it cannot be inspected: it wraps link.ErrNoNamespace, link.ErrNotConnected or link.ErrMoved if that is why
 	Port string // why its port of the bridge passes no frames; "" if it does
+	Veth string // of a pod: its device on the host
 }
 
 // Command returns the command line that runs a command in the container's network namespace.
@@ -71,15 +72,25 @@ func (h *Host) Depart(network, id string, p Packet) (*Departure, error) {
 	if !c.Up && c.Master == "" {
 		return d, nil
 	}
-	if d.Way, d.NoWay = ns.WayTo(p.Src, p.Dst); d.NoWay != nil || d.Way.Here {
+	from, forwards := p.Src, p.Src.IsValid() && c.Inside.Interface == n.Routed.Spec().Device // then Pass has checked the firewall
+	if forwards {
+		from = netip.Addr{}
+	}
+	if d.Way, d.NoWay = ns.WayTo(from, p.Dst); d.NoWay != nil || d.Way.Here {
 		return d, nil
 	}
-	if p.Src = d.Way.Src; !p.Src.IsValid() {
+	if p.Src = cmp.Or(p.Src, d.Way.Src); !p.Src.IsValid() {
 		d.NoWay = errors.New("its interface has no address to send from")
 		return d, nil
 	}
-	if err := ns.Do(func() error { d.Stack = readStack(p.between("", d.Way.Device)); return nil }); err != nil {
+	if d.Way.Src = p.Src; forwards {
+		d.Stack.Request.Packet = p.between("", d.Way.Device)
+	} else if err := ns.Do(func() error { d.Stack = readStack(p.between("", d.Way.Device)); return nil }); err != nil {
 		return nil, err
+	}
+	if c.Veth != "" && d.Way.Device == c.Inside.Interface {
+		d.HostDevice = c.Veth
+		return d, nil
 	}
 	if d.Way.Device != c.Inside.Interface && d.Way.Device != c.Master {
 		d.Sibling = h.find(func(a attachment.Attached) bool { return a.NetNS == c.NetNS && a.Interface == d.Way.Device })
@@ -192,7 +203,7 @@ func (h *Host) Deliver(a *Arrival, network, id string, packet []byte) error {
 	return err
 }
 
-// container inspects the container of an endpoint. The caller closes the namespace, unless the container is lost.
+// container inspects the container of an endpoint. The ID of a pod is its address. The caller closes the namespace, unless the container is lost.
 func (h *Host) container(network, id string) (Network, *link.Namespace, Container, error) {
 	n, err := h.Network(network)
 	if err != nil {
@@ -200,7 +211,10 @@ func (h *Host) container(network, id string) (Network, *link.Namespace, Containe
 	}
 	all := h.Attachments(network)
 	i := slices.IndexFunc(all, func(a attachment.Attached) bool { return a.ID == id })
-	if i < 0 {
+	if a, err := netip.ParseAddr(id); i < 0 && err == nil {
+		ns, c := n.pod(a)
+		return n, ns, c, nil
+	} else if i < 0 {
 		return n, nil, Container{}, fmt.Errorf("endpoint %s is not attached to network %s on this host", id, network)
 	}
 	c := Container{Attached: all[i]}

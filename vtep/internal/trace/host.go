@@ -10,6 +10,7 @@ import (
 	"github.com/overlayd/overlayd/dataplane/forward"
 	"github.com/overlayd/overlayd/dataplane/header"
 	"github.com/overlayd/overlayd/vtep/internal/attachment"
+	"github.com/overlayd/overlayd/vtep/internal/routed"
 	"github.com/overlayd/overlayd/vtep/internal/sandbox"
 	"github.com/overlayd/overlayd/vtep/internal/tables"
 )
@@ -37,6 +38,7 @@ type Network struct {
 	Device   string           // name of the TAP
 	Sandbox  *sandbox.Sandbox // nil = the TAP is an interface of the host
 	Gateways []netip.Addr
+	Routed   *routed.Host // nil = this host has no block
 }
 
 // lastDrop returns the sequence number of the latest drop sample.

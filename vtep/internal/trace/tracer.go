@@ -39,9 +39,16 @@ func (h *Host) Trace(network, id string, p Packet) (*Tracer, error) {
 		return nil, err
 	}
 	defer ns.Close()
+	outer := n.Sandbox.Namespace
+	if c.Veth != "" {
+		if outer, err = link.OpenNamespace(hostNetNS); err != nil {
+			return nil, err
+		}
+		defer outer.Close()
+	}
 	t := &Tracer{host: h, network: network, packet: p, end: h.Fast.Watch(), since: h.lastDrop()}
-	devices := []string{link.HostEnd(id), c.Inside.Interface}
-	for i, in := range []*link.Namespace{n.Sandbox.Namespace, ns} {
+	devices := []string{cmp.Or(c.Veth, link.HostEnd(id)), c.Inside.Interface}
+	for i, in := range []*link.Namespace{outer, ns} {
 		socket, err := in.Overhear(devices[i], p.filter())
 		if err != nil {
 			return nil, errors.Join(err, t.Close())

@@ -1,0 +1,200 @@
+package routed
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net/netip"
+	"reflect"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/vishvananda/netlink"
+
+	"github.com/overlayd/overlayd/dataplane/addr"
+	"github.com/overlayd/overlayd/internal/health"
+	"github.com/overlayd/overlayd/internal/loop"
+	"github.com/overlayd/overlayd/internal/nft"
+	"github.com/overlayd/overlayd/internal/route"
+	"github.com/overlayd/overlayd/vtep/link"
+)
+
+const (
+	checkEvery = 30 * time.Second
+	retryAfter = time.Second
+	// A pause follows each pass, so that constant changes of routes take at most this part of a core.
+	share        = 5
+	longestPause = time.Second
+)
+
+var cannotRoute = &health.Check{
+	Level: slog.LevelWarn, Once: true, Message: "cannot update a routed network; will retry", Resolved: "updated the routed network",
+	Name: "routed_network", Loss: true,
+	Effect: "its containers may not reach other hosts or the outside",
+	Remedy: "load the kernel modules nft_masq and nft_fib_inet, and remove other routes into the subnet",
+}
+
+// Spec is the desired state. The Host keeps its slices and its map.
+type Spec struct {
+	Device    string
+	Addresses []netip.Prefix // of Device, with the lengths of the subnets
+	Blocks    []netip.Prefix // of this host
+	Permit    addr.Permit    // which sources the network accepts from this host
+	// Remote has the next hop for each block of another host.
+	Remote map[netip.Prefix]netip.Addr
+	// Legacy marks a host that release e12dd05 has set up. It gets no source check, and the plugin ptp masquerades its egress.
+	Legacy bool
+	// CNIConfig is the path of the conflist, where "ipMasq": false turns SNAT for egress off.
+	CNIConfig string
+}
+
+// Host reconciles one routed network. Any goroutine may call its methods, and all but Set work on a nil Host.
+type Host struct {
+	network string
+	vni     addr.VNI
+	health  *health.Tracker
+	spec    atomic.Pointer[Spec]
+	wake    loop.Signal
+	stop    context.CancelFunc
+	running sync.WaitGroup
+
+	mu     sync.Mutex // held during a pass
+	table  *nft.Table
+	veths  map[int]fitted // of the containers, by index
+	failed bool           // in the last pass
+}
+
+// Open applies a spec, and keeps it applied until Close.
+func Open(network string, vni addr.VNI, spec *Spec, log *slog.Logger, tracker *health.Tracker) (*Host, error) {
+	ctx, stop := context.WithCancel(context.Background())
+	changes, err := link.Watch(ctx, log)
+	if err != nil {
+		stop()
+		return nil, err
+	}
+	h := &Host{network: network, vni: vni, health: tracker, wake: loop.NewSignal(), stop: stop}
+	h.spec.Store(spec)
+	next := h.reconcile()
+	h.running.Go(func() {
+		for range changes {
+			h.wake.Notify()
+		}
+	})
+	h.running.Go(func() {
+		for loop.Wait(ctx, h.wake, next) {
+			begin := time.Now()
+			next = h.reconcile()
+			loop.Sleep(ctx, min(share*time.Since(begin), longestPause))
+		}
+	})
+	return h, nil
+}
+
+// Set changes the desired state. The kernel follows in the background.
+func (h *Host) Set(spec *Spec) {
+	if !reflect.DeepEqual(h.spec.Swap(spec), spec) {
+		h.wake.Notify()
+	}
+}
+
+// Spec returns the desired state, which is empty for a nil Host.
+func (h *Host) Spec() *Spec {
+	if h == nil {
+		return new(Spec)
+	}
+	return h.spec.Load()
+}
+
+// reconcile runs a pass, and returns when the next one is due.
+func (h *Host) reconcile() time.Duration {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	err := h.apply(h.Spec())
+	if err != nil {
+		err = fmt.Errorf("routed network %s: %w", h.network, err)
+	}
+	if err == nil || h.failed { // a single failure is usually a container that has just ended
+		h.health.Set(cannotRoute, h.network, err)
+	}
+	if h.failed = err != nil; h.failed {
+		return retryAfter
+	}
+	return checkEvery
+}
+
+func (h *Host) apply(spec *Spec) error {
+	device, err := netlink.LinkByName(spec.Device)
+	if _, missing := errors.AsType[netlink.LinkNotFoundError](err); missing {
+		return nil // its attachment reports that
+	} else if err != nil {
+		return fmt.Errorf("find the device %s: %w", spec.Device, err)
+	}
+	routes, err := route.Main()
+	if err != nil {
+		return err
+	}
+	containers := containersOf(routes, spec.Blocks)
+	return errors.Join(h.fit(containers, device.Attrs()), h.writeRules(spec), setRoutes(h.vni, spec, device.Attrs(), routes), forward(spec))
+}
+
+// forward turns IP forwarding on before the plugin ptp does, which would make the host ignore router advertisements.
+func forward(spec *Spec) (err error) {
+	for _, block := range spec.Blocks {
+		if !spec.Legacy && err == nil {
+			_, err = link.StartForwarding(block.Addr().Is6())
+		}
+	}
+	return err
+}
+
+// Close ends the reconciliation. With remove it also removes the routes and rules.
+func (h *Host) Close(remove bool) (err error) {
+	if h == nil {
+		return nil
+	}
+	h.stop()
+	h.running.Wait()
+	h.health.Set(cannotRoute, h.network, nil)
+	if h.table != nil {
+		err = h.table.Close()
+	}
+	if remove {
+		err = errors.Join(err, removeNetwork(h.vni))
+	}
+	return err
+}
+
+func removeNetwork(vni addr.VNI) error {
+	routes, err := route.Main()
+	if err == nil {
+		err = setRoutes(vni, new(Spec), new(netlink.LinkAttrs), routes)
+	}
+	if failed := nft.Delete(family, tablePrefix+vni.String()); failed != nil && !nft.Unsupported(failed) {
+		err = errors.Join(err, failed)
+	}
+	return err
+}
+
+// RemoveOrphans removes the routes and rules of all networks but those in keep.
+func RemoveOrphans(keep []addr.VNI) error {
+	conn, chains, err := nft.ListChains()
+	if nft.Unsupported(err) {
+		return nil
+	} else if err != nil {
+		return err
+	}
+	defer conn.Close()
+	for _, c := range chains {
+		var vni addr.VNI
+		if text, ours := strings.CutPrefix(c.Table.Name, tablePrefix); ours && c.Name == snatChain {
+			if _, bad := fmt.Sscan(text, &vni); bad == nil && !slices.Contains(keep, vni) {
+				err = errors.Join(err, removeNetwork(vni))
+			}
+		}
+	}
+	return err
+}
