@@ -1,26 +1,31 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io/fs"
+	"net/netip"
 	"os"
 	"path/filepath"
-	"slices"
+	"strings"
 
 	"github.com/spf13/cobra"
 
+	"github.com/overlayd/overlayd/cmd/internal/cniconf"
+	"github.com/overlayd/overlayd/cmd/internal/convert"
 	"github.com/overlayd/overlayd/controlplane/api"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 )
 
 const (
-	// cniProgram is the plugin as it is installed, cniType as runtimes call it.
+	// cniProgram is the plugin as it is installed.
 	cniProgram = "overlayd-cni"
-	cniType    = "overlayd"
 	// cniConfigs is where runtimes look for networks.
 	cniConfigs = "/etc/cni/net.d"
+	// nomadConfigs is where Nomad looks instead.
+	nomadConfigs = "/opt/cni/config"
 )
 
 // cniPrograms are the folders in which runtimes look for plugins: that of most, and that of Debian's containerd.
@@ -62,40 +67,44 @@ package containernetworking-plugins.`,
 					return err
 				}
 				name := res.GetNetwork().GetName()
-				list, err := readConflist(cniConfigFile(configs, name))
+				list, err := cniconf.Read(cniconf.File(configs, name))
 				if err != nil {
 					return err
 				}
-				setDefault(list.keys, "name", name)
+				list.Name(name)
 				block := ""
 				if r.on {
-					prefix, err := r.install(ctx, c, res.GetNetwork(), list, folders)
+					blocks, err := r.install(ctx, c, res.GetNetwork(), list, folders)
 					if err != nil {
 						return err
 					}
-					block = fmt.Sprintf(" Its containers have %v.", prefix)
+					block = fmt.Sprintf(" Its containers have %s.", strings.Join(convert.Texts(blocks), " and "))
 				} else {
-					if err := useOverlayd(list, name, a.socket); err != nil {
+					if err := cniconf.UseOverlayd(list, name, a.socket, defaultSocket); err != nil {
 						return err
 					}
 					if program, err = findBeside(cniProgram, program); err != nil {
 						return err
 					}
 					for _, dir := range folders {
-						if err := linkTo(program, filepath.Join(dir, cniType)); err != nil {
+						if err := linkTo(program, filepath.Join(dir, cniconf.Type)); err != nil {
 							return fmt.Errorf("install the plugin: %w", err)
 						}
 					}
 				}
-				if err := list.write(); err != nil {
+				if err := list.Write(); err != nil {
 					return fmt.Errorf("write the configuration of network %s: %w", name, err)
 				}
-				for _, w := range list.warnings {
-					if _, err := fmt.Fprintf(a.stderr, "warning: %s: %s\n", list.file, w); err != nil {
+				if link := cniconf.File(nomadConfigs, name); configs == cniConfigs {
+					_ = os.MkdirAll(nomadConfigs, 0o755) // other runtimes must work on a host whose /opt is read-only
+					_ = os.Symlink(list.File, link)      // an operator's own file stays
+				}
+				for _, w := range list.Warnings {
+					if _, err := fmt.Fprintf(a.stderr, "warning: %s: %s\n", list.File, w); err != nil {
 						return err
 					}
 				}
-				return a.answer(res, "Container runtimes on this host find network %s: %s.%s", name, list.file, block)
+				return a.answer(res, "Container runtimes on this host find network %s: %s.%s", name, list.File, block)
 			})
 		},
 	}
@@ -104,12 +113,34 @@ package containernetworking-plugins.`,
 	f.StringSliceVar(&folders, "bin-dir", cniPrograms, "`folders` in which runtimes look for plugins")
 	f.StringVar(&program, "plugin", "", "`path` of overlayd-cni (default: beside overlayctl)")
 	f.BoolVar(&r.on, "routed", false, "give this host a block of addresses, and have it route")
-	f.StringVar(&r.block, "block", "", "`prefix` of the block, such as 10.42.7.0/24 (default: one that is free)")
-	f.StringVar(&r.netns, "host-netns", hostNamespace, "network `namespace` of the host, in which the runtimes connect containers with --routed")
+	f.StringVar(&r.block, "block", "", "`prefix` of the block, such as 10.42.7.0/24; one of IPv6 may follow after a comma (default: one that is free)")
+	f.StringVar(&r.netns, "host-netns", cniconf.HostNamespace, "network `namespace` of the host, in which the runtimes connect containers with --routed")
 	completeFlag(cmd, "block", completeNothing())
 	completeFlag(cmd, "host-netns", a.completeNetNS())
 	a.addOutput(cmd)
 	return cmd
+}
+
+// routed has the flags for a routed network.
+type routed struct {
+	on    bool
+	block string // "" = one that is free
+	netns string
+}
+
+// install gives this host its blocks of a routed network, which it returns, and has the list use them.
+func (r routed) install(ctx context.Context, c *api.Client, n *overlaydv1.ClusterNetwork, list *cniconf.List, folders []string) ([]netip.Prefix, error) {
+	versions, err := cniconf.RoutedVersions(ctx, folders)
+	file, absErr := filepath.Abs(list.File)
+	if err := cmp.Or(err, absErr, list.ToRouted()); err != nil {
+		return nil, err
+	}
+	host := &cniconf.Routed{Network: n, NetNS: r.netns, File: file}
+	if err := host.Choose(ctx, c, r.block); err != nil {
+		return nil, err
+	}
+	host.Configure(list, versions)
+	return host.Blocks, nil
 }
 
 func (a *app) cniRemoveCommand() *cobra.Command {
@@ -122,8 +153,8 @@ func (a *app) cniRemoveCommand() *cobra.Command {
 		Args:              exactly("the name of a network"),
 		ValidArgsFunction: positions(a.completeClusterNetwork()),
 		RunE: func(_ *cobra.Command, args []string) error {
-			file := cniConfigFile(configs, args[0])
-			err := os.Remove(file)
+			file := cniconf.File(configs, args[0])
+			err := removeConflist(file)
 			if errors.Is(err, fs.ErrNotExist) {
 				return fmt.Errorf("network %s is not installed here: there is no %s", args[0], file)
 			}
@@ -134,9 +165,15 @@ func (a *app) cniRemoveCommand() *cobra.Command {
 	return cmd
 }
 
-// cniConfigFile is the file of a network. Runtimes that know no names take the first one of the folder.
-func cniConfigFile(dir, network string) string {
-	return filepath.Join(dir, "10-overlayd-"+filepath.Base(network)+".conflist")
+// removeConflist removes a file, and the link by which Nomad finds it.
+func removeConflist(file string) error {
+	link := filepath.Join(nomadConfigs, filepath.Base(file))
+	if to, _ := os.Readlink(link); to == file {
+		if err := os.Remove(link); err != nil {
+			return err
+		}
+	}
+	return os.Remove(file)
 }
 
 // findBeside finds a program at the path that the user gave, or else beside this one.
@@ -172,32 +209,6 @@ func linkTo(program, link string) error {
 	}
 	if err := os.Symlink(program, link); err != nil {
 		return fmt.Errorf("%w: remove that file if it is an older plugin of overlayd", err)
-	}
-	return nil
-}
-
-// useOverlayd has the plugin overlayd connect the containers of a list.
-func useOverlayd(list *conflist, network, socket string) error {
-	if list.plugin("ptp") != nil && list.plugin(cniType) == nil { // it was routed
-		list.plugins = slices.DeleteFunc(list.plugins, func(p map[string]any) bool { return asJSON(p) == asJSON(portmapPlugin()) })
-	}
-	if err := list.replace("ptp", cniType, "ipMasq", "mtu", "ipam", "dns"); err != nil {
-		return err
-	}
-	if _, has := list.keys["cniVersion"]; !has {
-		list.keys["cniVersion"] = "1.0.0" // runtimes older than 1.1.0 read this key alone
-		setDefault(list.keys, "cniVersions", []string{"0.4.0", "1.0.0", "1.1.0"})
-	}
-	plugin, fresh := list.own(cniType)
-	if fresh {
-		plugin["capabilities"] = map[string]bool{"ips": true, "mac": true, "portMappings": true, "aliases": true}
-	}
-	list.set(plugin, "network", network)
-	switch {
-	case socket != "" && socket != defaultSocket:
-		list.set(plugin, "socket", socket)
-	case plugin["socket"] != defaultSocket:
-		list.set(plugin, "socket", nil)
 	}
 	return nil
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/overlayd/overlayd/cmd/internal/balancer"
+	"github.com/overlayd/overlayd/cmd/internal/cniconf"
 	"github.com/overlayd/overlayd/cmd/internal/unreachable"
 	"github.com/overlayd/overlayd/cmd/overlayd/names"
 	"github.com/overlayd/overlayd/vtep"
@@ -74,13 +75,13 @@ func removeResolvConfs() error {
 
 // removeCNI removes the files of all networks that cni install has set up, and the links to the plugin.
 func removeCNI(configs string, folders []string) error {
-	files, err := filepath.Glob(cniConfigFile(configs, "*"))
+	files, err := filepath.Glob(cniconf.File(configs, "*"))
 	errs := []error{err}
 	for _, f := range files {
-		errs = append(errs, os.Remove(f))
+		errs = append(errs, removeConflist(f))
 	}
 	for _, dir := range folders {
-		link := filepath.Join(dir, cniType)
+		link := filepath.Join(dir, cniconf.Type)
 		if to, err := os.Readlink(link); err == nil && filepath.Base(to) == cniProgram {
 			errs = append(errs, os.Remove(link))
 		}

@@ -33,6 +33,9 @@ func plan(v *view, n *network, records []*endpoint.Record) vtep.NetworkSpec {
 		}
 	}
 	for _, r := range records {
+		if r.Routes() {
+			spec.Routed = planRouted(v, n, r, spec.Subnets)
+		}
 		mac, err := addr.ParseMAC(r.MAC)
 		switch {
 		case r.Vacated():
@@ -60,6 +63,23 @@ func planContainer(r *endpoint.Record, mac addr.MAC, subnets []netip.Prefix, rou
 		}
 	}
 	return a
+}
+
+// planRouted returns the desired state of this host on a routed network, given the record of its endpoint.
+func planRouted(v *view, n *network, r *endpoint.Record, subnets []netip.Prefix) *vtep.RoutedSpec {
+	own := &statev1.Endpoint{Ips: r.IPs, AllowAddresses: r.AllowAddresses}
+	spec := &vtep.RoutedSpec{
+		Device: r.Interface, Addresses: inSubnets(r.IPs, subnets), Blocks: convert.HostBlocks(own, subnets), Legacy: len(convert.Blocks(own)) == 0,
+		Permit: convert.Permit(r.Router, r.AllowAddresses, nil), Remote: map[netip.Prefix]netip.Addr{}, CNIConfig: r.CNIConfig,
+	}
+	for _, e := range n.endpoints {
+		for _, block := range convert.Blocks(e) {
+			if e.Node != v.self {
+				spec.Remote[block] = block.Addr().Next()
+			}
+		}
+	}
+	return spec
 }
 
 // planRemote adds the peers, and the mappings of the endpoints behind them.

@@ -3,6 +3,7 @@ package endpoint
 import (
 	"cmp"
 	"encoding/json"
+	"strings"
 	"time"
 
 	"github.com/overlayd/overlayd/cmd/internal/convert"
@@ -52,6 +53,13 @@ type Data struct {
 	Published []vtep.Published `json:"published,omitempty"`
 	Standby   []vtep.Published `json:"standby,omitempty"`    // ports of the container that this endpoint does not publish now
 	PortsHeld bool             `json:"ports_held,omitempty"` // the container runtime reserves the ports
+
+	CNIConfig string `json:"cni_config,omitempty"` // see vtep.RoutedSpec
+}
+
+// Routes reports whether the endpoint is the host's own on a routed network.
+func (r *Record) Routes() bool {
+	return len(r.AllowAddresses) > 0 && strings.HasPrefix(r.Interface, convert.RoutedDevice) && !r.Vacated()
 }
 
 // VTEPID returns the ID by which the VTEP knows the interface.

@@ -79,10 +79,14 @@ func (a *Allocator) Reconcile(ctx context.Context, networks []Network, spares bo
 	gateways, cancel := context.WithTimeout(ctx, requestTime)
 	defer cancel()
 	for _, n := range networks {
-		inUse := len(a.table.On(n.Id)) > 0
+		records := a.table.On(n.Id)
+		inUse := len(records) > 0
 		recent := a.use(n.Id, inUse) <= linger
 		a.reconcileGateway(gateways, n, inUse, recent)
 		keep, more := roomFor(n)
+		if len(records) == 1 && records[0].CNIConfig != "" {
+			keep = false // a spare endpoint would lie in the block of a future host
+		}
 		want := 0
 		if recent && keep && a.mayUseSpares(self) {
 			want = Spares

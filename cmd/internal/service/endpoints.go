@@ -104,7 +104,7 @@ func (s *Service) AddEndpoint(ctx context.Context, req *overlaydv1.AddEndpointRe
 	if err != nil {
 		return nil, err
 	}
-	got, err := s.agent.Attach(ctx, e, endpoint.Data{NetNS: req.Netns, Namespace: ns, Interface: req.Interface, PortsHeld: req.PublishHeld})
+	got, err := s.agent.Attach(ctx, e, endpoint.Data{NetNS: req.Netns, Namespace: ns, Interface: req.Interface, PortsHeld: req.PublishHeld, CNIConfig: req.CniConfig})
 	if err != nil {
 		return nil, errors.Join(api.Errorf(api.Refused, "netns", "attach %s to %s: %w", req.Netns, n.Name, err), s.release(e.Id))
 	}

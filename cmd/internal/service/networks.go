@@ -55,7 +55,7 @@ func (s *Service) CreateNetwork(ctx context.Context, req *overlaydv1.CreateNetwo
 		if err != nil {
 			return nil, api.Errorf(api.Invalid, fmt.Sprintf("subnets[%d]", i), "%q is no prefix such as 10.42.0.0/24", t)
 		}
-		if r := s.host.RouteWithin(p); r != "" {
+		if r := s.host.RouteWithin(p); r != "" && !req.IgnoreRoutes {
 			return nil, api.Errorf(api.Exists, fmt.Sprintf("subnets[%d]", i), "%v overlaps with a route of this host, %s: choose another subnet", p, r)
 		}
 	}

@@ -1,4 +1,4 @@
-package main
+package cniconf
 
 import (
 	"fmt"
@@ -11,15 +11,20 @@ import (
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 )
 
-func installPlain(list *conflist) error { return useOverlayd(list, "blue", "/run/other.sock") }
+func installPlain(list *List) error {
+	return UseOverlayd(list, "blue", "/run/other.sock", "/run/default.sock")
+}
 
-func installRouted(versions ...string) func(*conflist) error {
-	return func(list *conflist) error {
-		if err := list.replace(cniType, "ptp", "network", "socket", "capabilities"); err != nil {
+func installRouted(versions ...string) func(*List) error {
+	return func(list *List) error {
+		if err := list.ToRouted(); err != nil {
 			return err
 		}
-		p := &routedPart{netip.MustParsePrefix("10.42.0.0/16"), netip.MustParsePrefix("10.42.7.0/24"), &overlaydv1.Endpoint{Mtu: 1450}}
-		p.configure(list, versions)
+		r := &Routed{ // as release e12dd05 has set it up
+			Network: &overlaydv1.ClusterNetwork{Subnets: []string{"10.42.0.0/16"}},
+			Blocks:  []netip.Prefix{netip.MustParsePrefix("10.42.7.0/24")}, Host: &overlaydv1.Endpoint{Mtu: 1450},
+		}
+		r.Configure(list, versions)
 		return nil
 	}
 }
@@ -34,7 +39,7 @@ func TestConflistKeepsEdits(t *testing.T) {
 	current := installRouted("0.4.0", "1.0.0", "1.1.0")
 	for name, c := range map[string]struct {
 		before     string
-		install    func(*conflist) error
+		install    func(*List) error
 		has, lacks []string // in the file without spaces, and in the warnings
 		refusal    string
 	}{
@@ -62,12 +67,12 @@ func TestConflistKeepsEdits(t *testing.T) {
 				t.Fatal(err)
 			}
 			install := func() (text, warnings string, err error) {
-				list, err := readConflist(file)
+				list, err := Read(file)
 				if err == nil {
 					err = c.install(list)
 				}
 				if err == nil {
-					warnings, err = strings.Join(list.warnings, "\n"), list.write()
+					warnings, err = strings.Join(list.Warnings, "\n"), list.Write()
 				}
 				b, _ := os.ReadFile(file) // an empty text fails below
 				return string(b), warnings, err
@@ -113,7 +118,7 @@ func TestRoutedVersions(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		if got := fmt.Sprint(routedVersions(t.Context(), []string{dir})); !strings.Contains(got, want) {
+		if got := fmt.Sprint(RoutedVersions(t.Context(), []string{dir})); !strings.Contains(got, want) {
 			t.Errorf("plugins that know %s: got %s, want %s", known, got, want)
 		}
 	}
@@ -123,14 +128,14 @@ func FuzzConflist(f *testing.F) {
 	f.Add([]byte(`{"cniVersion":"1.0.0","plugins":[{"type":"overlayd","socket":[]},{"type":{}}]}`))
 	f.Add([]byte(`{"plugins":[{"type":"ptp","mtu":"x","ipam":{"ranges":[[{}]]}}]}`))
 	f.Fuzz(func(t *testing.T, b []byte) {
-		for _, install := range []func(*conflist) error{installPlain, installRouted("1.0.0")} {
-			list := &conflist{keys: map[string]any{}}
+		for _, install := range []func(*List) error{installPlain, installRouted("1.0.0")} {
+			list := &List{keys: map[string]any{}}
 			if list.parse(b) != nil || install(list) != nil {
 				continue
 			}
 			out, err := list.encode()
 			if err == nil {
-				err = (&conflist{keys: map[string]any{}}).parse(out)
+				err = (&List{keys: map[string]any{}}).parse(out)
 			}
 			if err != nil {
 				t.Errorf("%v:\n%s", err, out)

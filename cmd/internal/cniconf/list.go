@@ -1,4 +1,4 @@
-package main
+package cniconf
 
 import (
 	"bytes"
@@ -16,19 +16,19 @@ import (
 // maxConflist bounds the size of a conflist, in bytes.
 const maxConflist = 1 << 20
 
-// conflist is the CNI configuration file of a network. Operators edit it, so `cni install` changes only what it has to.
-type conflist struct {
-	file     string
+// List is the CNI configuration file of a network. Operators edit it, so `cni install` changes only what it has to.
+type List struct {
+	File     string
 	keys     map[string]any // empty for a new file
 	plugins  []map[string]any
 	mode     fs.FileMode
 	before   []byte // the file as write would encode it; nil if it has to be written
-	warnings []string
+	Warnings []string
 }
 
-// readConflist reads a file, which need not exist.
-func readConflist(file string) (*conflist, error) {
-	c := &conflist{file: file, keys: map[string]any{}, mode: 0o644}
+// Read reads a file, which need not exist.
+func Read(file string) (*List, error) {
+	c := &List{File: file, keys: map[string]any{}, mode: 0o644}
 	fi, err := os.Stat(file)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
@@ -49,11 +49,11 @@ func readConflist(file string) (*conflist, error) {
 	return c, nil
 }
 
-func (c *conflist) damaged(why error) error {
-	return fmt.Errorf("cannot update %s: %w: correct the file, or remove it to get a new one", c.file, why)
+func (c *List) damaged(why error) error {
+	return fmt.Errorf("cannot update %s: %w: correct the file, or remove it to get a new one", c.File, why)
 }
 
-func (c *conflist) parse(b []byte) error {
+func (c *List) parse(b []byte) error {
 	if bytes.HasPrefix(b, []byte("\xff\xfe")) || bytes.HasPrefix(b, []byte("\xfe\xff")) {
 		return errors.New("it is UTF-16, and runtimes read only UTF-8")
 	}
@@ -87,8 +87,11 @@ func (c *conflist) parse(b []byte) error {
 	return err
 }
 
+// Name names the network, unless the file does.
+func (c *List) Name(name string) { setDefault(c.keys, "name", name) }
+
 // plugin returns the first plugin of a type, or nil.
-func (c *conflist) plugin(kind string) map[string]any {
+func (c *List) plugin(kind string) map[string]any {
 	if i := slices.IndexFunc(c.plugins, isPlugin(kind)); i >= 0 {
 		return c.plugins[i]
 	}
@@ -101,7 +104,7 @@ func isPlugin(kind string) func(map[string]any) bool {
 
 // replace prepares the change between a routed network and a plain one, in which the plugin to takes the place of from. It refuses if
 // from has other keys than those that `cni install` writes.
-func (c *conflist) replace(from, to string, generated ...string) error {
+func (c *List) replace(from, to string, generated ...string) error {
 	old := c.plugin(from)
 	if old == nil || c.plugin(to) != nil {
 		return nil
@@ -109,7 +112,7 @@ func (c *conflist) replace(from, to string, generated ...string) error {
 	edits := slices.DeleteFunc(slices.Sorted(maps.Keys(old)), func(k string) bool { return k == "type" || slices.Contains(generated, k) })
 	if len(edits) > 0 {
 		return fmt.Errorf("%s has your settings %s for plugin %s, which would be replaced by %s: remove them first, or the file",
-			c.file, strings.Join(edits, ", "), from, to)
+			c.File, strings.Join(edits, ", "), from, to)
 	}
 	clear(old)
 	old["type"] = to
@@ -119,7 +122,7 @@ func (c *conflist) replace(from, to string, generated ...string) error {
 }
 
 // own returns the plugin of a type, which it adds at the head of the chain if there is none, and whether it has no settings yet.
-func (c *conflist) own(kind string) (plugin map[string]any, fresh bool) {
+func (c *List) own(kind string) (plugin map[string]any, fresh bool) {
 	if plugin = c.plugin(kind); plugin == nil {
 		plugin = map[string]any{"type": kind}
 		c.plugins = slices.Insert(c.plugins, 0, plugin)
@@ -128,13 +131,13 @@ func (c *conflist) own(kind string) (plugin map[string]any, fresh bool) {
 }
 
 // set gives a key the value that it needs, and warns if it had another. nil removes the key.
-func (c *conflist) set(object map[string]any, key string, value any) {
+func (c *List) set(object map[string]any, key string, value any) {
 	if old, had := object[key]; had && asJSON(old) != asJSON(value) {
 		change := "replaced by " + asJSON(value)
 		if value == nil {
 			change = "removed"
 		}
-		c.warnings = append(c.warnings, fmt.Sprintf("%q: %s was %s", key, asJSON(old), change))
+		c.Warnings = append(c.Warnings, fmt.Sprintf("%q: %s was %s", key, asJSON(old), change))
 	}
 	if object[key] = value; value == nil {
 		delete(object, key)
@@ -153,7 +156,7 @@ func setDefault(object map[string]any, key string, value any) {
 	}
 }
 
-func (c *conflist) encode() ([]byte, error) {
+func (c *List) encode() ([]byte, error) {
 	c.keys["plugins"] = c.plugins
 	var b bytes.Buffer
 	e := json.NewEncoder(&b)
@@ -163,19 +166,19 @@ func (c *conflist) encode() ([]byte, error) {
 	return b.Bytes(), err
 }
 
-// write leaves a file alone whose content would mean the same. Otherwise it writes under another name in the same folder first:
+// Write leaves a file alone whose content would mean the same. Otherwise it writes under another name in the same folder first:
 // containerd watches for renames there, and not for new files.
-func (c *conflist) write() error {
+func (c *List) Write() error {
 	b, err := c.encode()
 	if err != nil || bytes.Equal(b, c.before) {
 		return err
 	}
-	if err := os.MkdirAll(filepath.Dir(c.file), 0o755); err != nil {
+	if err := os.MkdirAll(filepath.Dir(c.File), 0o755); err != nil {
 		return err
 	}
-	fresh := filepath.Join(filepath.Dir(c.file), "."+filepath.Base(c.file)+".tmp")
+	fresh := filepath.Join(filepath.Dir(c.File), "."+filepath.Base(c.File)+".tmp")
 	if err := os.WriteFile(fresh, b, c.mode); err != nil {
 		return err
 	}
-	return os.Rename(fresh, c.file)
+	return os.Rename(fresh, c.File)
 }
