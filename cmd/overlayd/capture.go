@@ -27,7 +27,7 @@ func (n *node) Capture(ctx context.Context, req *overlaydv1.CaptureRequest, send
 	if _, err := filter.Parse(req.Filter); err != nil {
 		return api.Errorf(api.Invalid, "filter", "%w", err)
 	}
-	jobs, err := n.captureJobs(req)
+	jobs, err := n.captureJobs(ctx, req)
 	if err != nil {
 		return err
 	}
@@ -123,6 +123,8 @@ func (n *node) captureHere(ctx context.Context, spec *peerv1.CaptureRequest, ski
 	}
 	cfg := vtep.CaptureConfig{VNI: addr.VNI(spec.Vni), Filter: f, Snap: int(min(max(spec.SnapLength, 1), api.MaxSnap)), SkipSealed: skipEncrypted}
 	copy(cfg.MAC[:], spec.Mac)
+	cfg.Pod, _ = netip.ParseAddr(spec.Address) // there may be none
+	cfg.PodName = spec.Name
 	name := n.member.name(n.name)
 	return n.tun.Capture(ctx, cfg, func(c vtep.Captures) error {
 		packets := make([]overlaydv1.CapturedPacket, len(c.Packets))

@@ -1,11 +1,14 @@
 package main
 
 import (
+	"cmp"
+	"context"
 	"slices"
 	"strings"
 
 	"github.com/overlayd/overlayd/cmd/internal/catalog"
 	"github.com/overlayd/overlayd/cmd/internal/convert"
+	"github.com/overlayd/overlayd/cmd/internal/pods"
 	"github.com/overlayd/overlayd/cmd/internal/service"
 	"github.com/overlayd/overlayd/controlplane/api"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1"
@@ -23,8 +26,11 @@ type captureJob struct {
 }
 
 // captureJobs returns the captures of a request.
-func (n *node) captureJobs(req *overlaydv1.CaptureRequest) (jobs []captureJob, err error) {
+func (n *node) captureJobs(ctx context.Context, req *overlaydv1.CaptureRequest) (jobs []captureJob, err error) {
 	vni, endpoints, err := n.captureTarget(req.Target)
+	if kind, _ := api.Info(err); kind == api.NotFound && n.member != nil {
+		endpoints, err = capturePods(ctx, n.member.pods, req.Target, err)
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -39,11 +45,36 @@ func (n *node) captureJobs(req *overlaydv1.CaptureRequest) (jobs []captureJob, e
 		if e != nil {
 			vni = n.member.cp.Tables().Network(e.Network).GetVni()
 		}
+		spec := &peerv1.CaptureRequest{Vni: vni, Mac: e.GetMac(), Filter: req.Filter, SnapLength: req.SnapLength}
+		if pods.Is(e) {
+			spec.Address, spec.Name = e.Ips[0], e.Name
+		}
 		for _, x := range nodes {
-			jobs = append(jobs, captureJob{x, &peerv1.CaptureRequest{Vni: vni, Mac: e.GetMac(), Filter: req.Filter, SnapLength: req.SnapLength}})
+			jobs = append(jobs, captureJob{x, spec})
 		}
 	}
 	return jobs, nil
+}
+
+// capturePods finds a pod, or the pods of a Service. It returns notFound if the target is neither.
+func capturePods(ctx context.Context, d *pods.Directory, target string, notFound error) (all []*statev1.Endpoint, err error) {
+	m, err := d.Find(ctx, target)
+	for _, b := range m.Backends {
+		if b.Pod != nil {
+			all = append(all, b.Pod)
+		}
+	}
+	switch {
+	case pods.Is(m.Pod):
+		return []*statev1.Endpoint{m.Pod}, nil
+	case m.Pod == nil && m.Service == nil:
+		return nil, cmp.Or(err, notFound)
+	case len(all) == 0:
+		return nil, api.Errorf(api.Refused, "target", "%q has no ready pod on the pod network: for a pod in the host's network, run tcpdump on its node", target)
+	case len(all) > mostReplicas:
+		return nil, api.Errorf(api.Refused, "target", "%q has %d pods, and a capture takes at most %d: choose one of them", target, len(all), mostReplicas)
+	}
+	return all, nil
 }
 
 // captureNodes returns where to capture; nil stands for this host. An endpoint is captured where it is, unless other nodes

@@ -69,7 +69,9 @@ func (n *node) report(ctx context.Context, test bool) *peerv1.Report {
 	if test && n.member != nil {
 		work.Go(func() { containers = n.member.explains.Inspect(ctx) })
 	}
-	askCluster := func() { h.Cluster = append(n.member.serves.Findings(ctx), n.member.routes.findings()...) }
+	askCluster := func() {
+		h.Cluster = slices.Concat(n.member.serves.Findings(ctx), n.member.routes.findings(), n.member.pods.Findings(ctx))
+	}
 	if h.Paths = n.tun.Paths(); n.member != nil {
 		work.Go(askCluster)
 		others = newContacts(n.member.cp, h.Paths)

@@ -41,6 +41,7 @@ func (n *node) GetLive(ctx context.Context, req *overlaydv1.GetLiveRequest) (*ov
 			asked <- figures
 		}()
 		out = n.member.serves.Live(ctx)
+		out.Endpoints = append(out.Endpoints, n.member.pods.Endpoints(ctx)...)
 		others = <-asked
 	}
 	out.Node = n.member.name(n.name)

@@ -16,6 +16,7 @@ import (
 	"github.com/overlayd/overlayd/cmd/internal/balancer"
 	"github.com/overlayd/overlayd/cmd/internal/endpoint"
 	"github.com/overlayd/overlayd/cmd/internal/hostaddr"
+	"github.com/overlayd/overlayd/cmd/internal/pods"
 	"github.com/overlayd/overlayd/cmd/internal/service"
 	"github.com/overlayd/overlayd/cmd/overlayd/config"
 	"github.com/overlayd/overlayd/cmd/overlayd/explain"
@@ -40,6 +41,7 @@ type member struct {
 	balancer *balancer.Balancer // nil: the same
 
 	explains *explain.Explainer
+	pods     *pods.Directory
 }
 
 // newMember returns nil if there is no data directory.
@@ -83,7 +85,8 @@ func newMember(cfg *config.Config, tun *late, log *slog.Logger) (*member, error)
 	}
 	here := clusterHost{tun: tun, log: log}
 	m := &member{cp: cp, agent: a, serves: service.New(cp, a, here, name, log), at: advertise.New(cp, a, a.SelfChanged, here, log)}
-	m.explains = &explain.Explainer{Cluster: cp, Directory: m.serves, Host: tun.followed}
+	m.pods = &pods.Directory{Tables: cp.Tables, Agent: api.NewClient(pods.Socket(cfg.Socket))}
+	m.explains = &explain.Explainer{Cluster: cp, Directory: m.serves, Host: tun.followed, Pods: m.pods}
 	cp.SetExplainer(m.explains)
 	return m, nil
 }

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/overlayd/overlayd/cmd/internal/catalog"
+	"github.com/overlayd/overlayd/cmd/internal/pods"
 	"github.com/overlayd/overlayd/controlplane/api"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
 	"github.com/overlayd/overlayd/controlplane/state"
@@ -37,7 +38,7 @@ func FindNode(t *state.Replica, field, name string) (*statev1.Node, error) {
 // an IP address, or the name or alias of an endpoint, a Docker container or a service. A service stands for its replicas.
 func (s *Service) Find(text string) (out []*statev1.Endpoint) {
 	t := s.cp.Tables()
-	if e := t.Endpoint(text); e != nil && e.Service == nil {
+	if e := pods.Endpoint(t, text); e != nil && e.Service == nil {
 		return []*statev1.Endpoint{e}
 	}
 	network, name, full := strings.Cut(text, "/")
@@ -87,6 +88,10 @@ func containersNamed(t *state.Replica, n *statev1.Network, name string) []*state
 
 // InVTEP returns the names by which the VTEP of this host knows an endpoint and its network. It is false if the endpoint is not attached here.
 func (s *Service) InVTEP(e *statev1.Endpoint) (network, id string, ok bool) {
+	if pods.Is(e) {
+		network, _, ok = s.agent.InVTEP(&statev1.Endpoint{Id: pods.HostID(e), Network: e.Network})
+		return network, e.Ips[0], ok
+	}
 	return s.agent.InVTEP(e)
 }
 

@@ -1,8 +1,10 @@
 package explain
 
 import (
+	"cmp"
 	"context"
 
+	"github.com/overlayd/overlayd/cmd/internal/pods"
 	"github.com/overlayd/overlayd/controlplane/api"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
@@ -24,7 +26,7 @@ func (x *Explainer) maySend(ctx context.Context, req *overlaydv1.ExplainRequest,
 func (x *Explainer) mayWatch(ctx context.Context, to *statev1.Endpoint, p vtep.Packet) error {
 	t := x.Cluster.Tables()
 	n := t.Network(to.Network)
-	if id, worker := x.Cluster.CallingWorker(ctx); worker && n.GetEncrypted() && t.EndpointByIP(n.Id, p.Src).GetNode() != id {
+	if id, worker := x.Cluster.CallingWorker(ctx); worker && n.GetEncrypted() && cmp.Or(t.EndpointByIP(n.Id, p.Src), pods.At(t, "", p.Src.String())).GetNode() != id {
 		return api.Errorf(api.Refused, "", "network %s is encrypted, and a worker can watch it only for packets of its own endpoints there", n.Name)
 	}
 	return nil

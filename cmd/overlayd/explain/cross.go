@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/overlayd/overlayd/cmd/internal/pods"
 	"github.com/overlayd/overlayd/controlplane/api"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1/peerv1connect"
@@ -95,7 +96,7 @@ func (x *Explainer) Arrives(_ context.Context, req *peerv1.ArriveRequest) (*peer
 		return nil, api.Errorf(api.Refused, "", "overlayd does not forward there: see `overlayctl cluster status` on that host")
 	}
 	res := &peerv1.ArriveResponse{HeardAgo: heardAgo(host, source), Connection: true}
-	to := x.Cluster.Tables().Endpoint(req.Endpoint)
+	to := pods.Endpoint(x.Cluster.Tables(), req.Endpoint)
 	if to == nil {
 		return nil, unknownEnd("endpoint", req.Endpoint)
 	}
@@ -115,8 +116,15 @@ func (x *Explainer) Arrives(_ context.Context, req *peerv1.ArriveRequest) (*peer
 		res.Steps = at("", x.place(to), broken("bridge", "it does not get from overlayd to the bridge of the network", a.Uplink))
 	default:
 		res.Steps = at("", x.place(to), passes("arrive", "overlayd takes it, and the bridge of the network delivers it", ""))
-		steps, d := receive(host, network, id, a, false)
-		if res.Steps = append(res.Steps, at("", x.container(to), steps...)...); d != nil && d.Outgoing != nil {
+		var steps []*overlaydv1.Step
+		var d *vtep.Departure
+		if pods.Is(to) {
+			steps, d = x.receivePod(host, to, a)
+		} else {
+			steps, d = receive(host, network, id, a, false)
+			at("", x.container(to), steps...)
+		}
+		if res.Steps = append(res.Steps, steps...); d != nil && d.Outgoing != nil {
 			res.Reply = &peerv1.ArriveRequest{Source: d.Source.String(), Datagram: d.Outgoing, Sealed: d.Sealed}
 		}
 	}

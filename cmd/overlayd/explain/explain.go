@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/overlayd/overlayd/cmd/internal/convert"
+	"github.com/overlayd/overlayd/cmd/internal/pods"
 	"github.com/overlayd/overlayd/controlplane"
 	"github.com/overlayd/overlayd/controlplane/api"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1"
@@ -43,7 +44,8 @@ type Directory interface {
 type Explainer struct {
 	Cluster   *controlplane.Node
 	Directory Directory
-	Host      func() Host // returns nil while there is none
+	Host      func() Host     // returns nil while there is none
+	Pods      *pods.Directory // may be nil
 }
 
 var (
@@ -60,6 +62,12 @@ func (x *Explainer) Explain(ctx context.Context, req *overlaydv1.ExplainRequest)
 	if res, err := x.toService(ctx, req); res != nil || err != nil {
 		return res, err
 	}
+	req, target, err := x.resolvePods(ctx, req)
+	if err != nil {
+		return nil, err
+	} else if target.Service != nil {
+		return x.toClusterIP(ctx, req, target)
+	}
 	from, to, err := x.ends(req.From, req.To)
 	if err == nil {
 		return x.between(ctx, req, from, to, "")
@@ -75,11 +83,15 @@ func (x *Explainer) between(ctx context.Context, req *overlaydv1.ExplainRequest,
 	self, _ := x.Cluster.Self()
 	if outside(from) {
 		from = x.portOf(from, to)
+	} else if pods.Is(to) && len(convert.Blocks(from)) > 0 {
+		from = &statev1.Endpoint{Node: from.Node, Ips: from.Ips} // the host itself
 	}
 	first := cmp.Or(from.Node, to.Node)
 	switch {
 	case first == "":
 		return nil, api.Errorf(api.NotFound, "from", "neither %s nor %s is an endpoint or a host of the cluster: see `overlayctl endpoint ls`", req.From, req.To)
+	case outside(from) && req.Send && from.Node != "" && pods.Is(to):
+		return nil, api.Errorf(api.Invalid, "send", "%s is a node, and only pods send test packets: leave that out", req.From)
 	case outside(from) && req.Send:
 		return nil, api.Errorf(api.Invalid, "send", "%s is outside of the cluster, which cannot have it send anything: leave that out", req.From)
 	}
@@ -198,7 +210,7 @@ func reference(e *statev1.Endpoint) string {
 
 // referred returns what reference has made a text of, or nil.
 func (x *Explainer) referred(text string) *statev1.Endpoint {
-	if e := x.Cluster.Tables().Endpoint(text); e != nil {
+	if e := pods.Endpoint(x.Cluster.Tables(), text); e != nil {
 		return e
 	}
 	if _, err := netip.ParseAddr(text); err != nil {

@@ -39,7 +39,7 @@ func (x *Explainer) Inspect(ctx context.Context) (out []*overlaydv1.Finding) {
 	}
 	containers := func(network, node string) []*statev1.Endpoint {
 		all := slices.DeleteFunc(t.Endpoints(network, node), func(e *statev1.Endpoint) bool {
-			return endpoint.Idle(e) || e.LeaseEnd != nil || len(e.Ips) == 0 || t.Network(e.Network).GetIngress()
+			return endpoint.Idle(e) || e.LeaseEnd != nil || len(e.Ips) == 0 || len(convert.Blocks(e)) > 0 || t.Network(e.Network).GetIngress()
 		})
 		rand.Shuffle(len(all), func(i, j int) { all[i], all[j] = all[j], all[i] }) // another run checks others
 		return all

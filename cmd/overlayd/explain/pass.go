@@ -2,11 +2,15 @@ package explain
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net/netip"
 	"slices"
 	"strings"
 
+	"golang.org/x/sys/unix"
+
+	"github.com/overlayd/overlayd/cmd/internal/convert"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
@@ -32,6 +36,9 @@ func (w *walk) pass(ctx context.Context, host Host, device string, p vtep.Packet
 	case r.Dropped:
 		step(drops("pass", "overlayd drops it", r.Rule, ""))
 		return
+	case r.NoWay != nil && errors.Is(r.NoWay, unix.EHOSTUNREACH) && w.routedTo(p, "") != nil:
+		step(lost(&vtep.NoPodError{Address: p.Dst}))
+		return
 	case r.NoWay != nil:
 		step(drops("pass", fmt.Sprintf("this host does not send it to %v", p.Dst), r.NoWay.Error(), fmt.Sprintf("see `ip route get %v` there", p.Dst)))
 		return
@@ -55,6 +62,13 @@ func (w *walk) pass(ctx context.Context, host Host, device string, p vtep.Packet
 	}
 	if r.Own {
 		p.Src = r.Way.Src
+	}
+	if to := w.routedTo(p, r.Way.Device); to != nil {
+		w.forward(ctx, host, to, p, r)
+		return
+	} else if strings.HasPrefix(r.Way.Device, convert.RoutedDevice) {
+		step(unknown("pass", "this host asks the network who has "+p.Dst.String(), "it has no route to a block with that address"))
+		return
 	}
 	if to := w.inside(p); to != nil && (r.Led.IsValid() || strings.HasPrefix(r.Way.Device, nat.DevicePrefix)) {
 		w.route(ctx, host, to, p)
@@ -129,18 +143,23 @@ func (w *walk) inside(p vtep.Packet) *statev1.Endpoint {
 func (w *walk) route(ctx context.Context, host Host, to *statev1.Endpoint, p vtep.Packet) {
 	self, _ := w.Cluster.Self()
 	gateway := w.portOf(&statev1.Endpoint{Node: self}, to)
-	network, id, ok := w.Directory.InVTEP(gateway)
-	if to.Node == self || !ok || w.from.Host {
+	if _, _, ok := w.Directory.InVTEP(gateway); to.Node == self || !ok || w.from.Host {
 		w.hand(host, to, p.Bytes(0), true)
 		return
 	}
+	w.onward(ctx, host, gateway, to, p)
+}
+
+// onward follows a packet from this host's own interface on a network to another host.
+func (w *walk) onward(ctx context.Context, host Host, gateway, to *statev1.Endpoint, p vtep.Packet) {
+	network, id, _ := w.Directory.InVTEP(gateway)
 	leg := &walk{Explainer: w.Explainer, req: w.req, from: gateway, to: to, steps: w.steps, unchecked: w.unchecked}
 	if d, err := host.Depart(network, id, p); err != nil {
 		leg.here(w.place(to), unknown("forward", "the way into the network could not be checked", err.Error()))
 	} else if leg.here(w.container(gateway), leave(d, p)...); !leg.over() {
 		leg.carry(ctx, host, network, d)
 	}
-	w.steps, w.unchecked = leg.steps, leg.unchecked
+	w.steps, w.unchecked, w.silent = leg.steps, leg.unchecked, leg.silent
 }
 
 // hand tells what a container of this host does with a packet.

@@ -37,12 +37,28 @@ func replicaPairs(from, to []*statev1.Endpoint) (pairs [][2]*statev1.Endpoint) {
 	return pairs
 }
 
-// betweenReplicas follows a packet for each pair, and shows the first that does not arrive.
+// betweenReplicas follows a packet for each pair.
 func (x *Explainer) betweenReplicas(ctx context.Context, req *overlaydv1.ExplainRequest, pairs [][2]*statev1.Endpoint, service string) (*overlaydv1.ExplainResponse, error) {
+	var tries []attempt
+	for _, pair := range pairs {
+		tries = append(tries, attempt{req, pair[0], pair[1], service})
+	}
+	return x.tryAll(ctx, tries)
+}
+
+// attempt has the arguments of between.
+type attempt struct {
+	req      *overlaydv1.ExplainRequest
+	from, to *statev1.Endpoint
+	service  string
+}
+
+// tryAll shows the first attempt that does not arrive.
+func (x *Explainer) tryAll(ctx context.Context, pairs []attempt) (*overlaydv1.ExplainResponse, error) {
 	all := make([]*overlaydv1.ExplainResponse, min(len(pairs), mostPairs))
 	var asking errgroup.Group
-	for i := range all {
-		asking.Go(func() (err error) { all[i], err = x.between(ctx, req, pairs[i][0], pairs[i][1], service); return err })
+	for i, a := range pairs[:len(all)] {
+		asking.Go(func() (err error) { all[i], err = x.between(ctx, a.req, a.from, a.to, a.service); return err })
 	}
 	if err := asking.Wait(); err != nil {
 		return nil, err

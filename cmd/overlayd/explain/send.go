@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/overlayd/overlayd/cmd/internal/pods"
 	"github.com/overlayd/overlayd/controlplane/api"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1/peerv1connect"
@@ -138,7 +139,7 @@ func (x *Explainer) Watches(ctx context.Context, req *peerv1.WatchRequest, seen 
 	if err != nil {
 		return api.Errorf(api.Invalid, "packet", "%w", err)
 	}
-	host, to := x.Host(), x.Cluster.Tables().Endpoint(req.Endpoint)
+	host, to := x.Host(), pods.Endpoint(x.Cluster.Tables(), req.Endpoint)
 	if to == nil {
 		return unknownEnd("endpoint", req.Endpoint)
 	}

@@ -5,7 +5,9 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
+	"strings"
 
+	"github.com/overlayd/overlayd/cmd/internal/convert"
 	"github.com/overlayd/overlayd/cmd/internal/diagnosis"
 	"github.com/overlayd/overlayd/controlplane/api"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
@@ -96,7 +98,7 @@ func receive(host Host, network, id string, a *vtep.Arrival, routed bool) ([]*ov
 	if ended(steps) {
 		return steps, nil
 	}
-	reply := vtep.Packet{Src: p.Dst, Dst: p.Src, Protocol: p.Protocol, SrcPort: cmp.Or(p.DstPort, p.SrcPort), DstPort: p.SrcPort}
+	reply := replyTo(p)
 	d, err := host.Depart(network, id, reply)
 	if err != nil {
 		return append(steps, unknown("answer", "its reply could not be checked", err.Error())), nil
@@ -110,7 +112,7 @@ func receive(host Host, network, id string, a *vtep.Arrival, routed bool) ([]*ov
 		s = drops("route", "keeps it", fmt.Sprintf("it has the client's address %v itself", p.Src), "remove that address there")
 	case d.Reason != forward.NotDropped && d.Reason != forward.DestinationLocal:
 		s = dropped("forward", d.Reason)
-	case !routed && d.Way.NextHop != reply.Dst:
+	case !routed && d.Way.NextHop != reply.Dst && !strings.HasPrefix(d.Way.Device, convert.RoutedDevice):
 		s = unknown(checkDoubt, fmt.Sprintf("sends it to the gateway %v", d.Way.NextHop), "the request did not come from there")
 		s.Remedy = fmt.Sprintf("see `%s`", d.Container.Command("ip route get "+reply.Dst.String()))
 	default:
@@ -118,6 +120,10 @@ func receive(host Host, network, id string, a *vtep.Arrival, routed bool) ([]*ov
 	}
 	s.Check, s.Decision = "answer", "the reply goes wrong: "+s.Decision
 	return append(steps, ofReply(s, p.Protocol)), nil
+}
+
+func replyTo(p vtep.Packet) vtep.Packet {
+	return vtep.Packet{Src: p.Dst, Dst: p.Src, Protocol: p.Protocol, SrcPort: cmp.Or(p.DstPort, p.SrcPort), DstPort: p.SrcPort}
 }
 
 func last(steps []*overlaydv1.Step) *overlaydv1.Step {

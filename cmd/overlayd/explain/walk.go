@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"github.com/overlayd/overlayd/cmd/internal/convert"
+	"github.com/overlayd/overlayd/cmd/internal/pods"
 	"github.com/overlayd/overlayd/controlplane/api"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
@@ -62,11 +63,16 @@ func (x *Explainer) container(e *statev1.Endpoint) string {
 	switch {
 	case outside(e):
 		return "outside"
-	case e.Host:
+	case pods.Is(e):
+		return "pod " + e.Name
+	case isHost(e):
 		return "this host's port"
 	}
 	return "container " + convert.Title(e)
 }
+
+// isHost reports whether an endpoint is a host's own interface on a network.
+func isHost(e *statev1.Endpoint) bool { return e.Host || e.Name == "" && len(convert.Blocks(e)) > 0 }
 
 // title says which endpoint it is, and where.
 func (w *walk) title(e *statev1.Endpoint) string {
@@ -74,7 +80,7 @@ func (w *walk) title(e *statev1.Endpoint) string {
 		return e.Ips[0]
 	}
 	name := convert.Title(e)
-	if e.Host {
+	if isHost(e) {
 		name = "host"
 	}
 	out := fmt.Sprintf("%s on %s", name, w.nodeName(e.Node))
@@ -103,6 +109,11 @@ func (x *Explainer) follow(ctx context.Context, ask *peerv1.ExplainRequest) (*ov
 		return nil, err
 	}
 	host := x.Host()
+	if service, err := netip.ParseAddrPort(ask.ServiceAddress); err == nil && host != nil {
+		if w.proxy(host, service, p); w.over() {
+			return w.response(), nil
+		}
+	}
 	if outside(from) && host != nil {
 		if w.node(p.Src).GetName() != w.self() {
 			w.unchecked = append(w.unchecked, fmt.Sprintf("the network between %v and %s, such as a security group", p.Src, w.self()))
@@ -167,7 +178,7 @@ func (w *walk) depart(ctx context.Context, host Host, network string, d *vtep.De
 	case d.Sibling != "":
 		w.here(place, strays(d, p.Dst))
 	case d.HostDevice != "":
-		w.aside = true
+		w.aside = !pods.Is(w.from)
 		w.pass(ctx, host, d.HostDevice, p)
 	default:
 		w.carry(ctx, host, network, d)
@@ -178,7 +189,7 @@ func (w *walk) depart(ctx context.Context, host Host, network string, d *vtep.De
 func (w *walk) keep(host Host, d *vtep.Departure, p vtep.Packet) {
 	network, id, _ := w.Directory.InVTEP(w.from)
 	var a vtep.Arrival
-	if w.unchecked = append(w.unchecked, "its loopback device"); w.to.Id != w.from.Id && w.to.Network == w.from.Network {
+	if w.unchecked = append(w.unchecked, "its loopback device"); !convert.Overlap(w.to.Ips, w.from.Ips) && w.to.Network == w.from.Network {
 		w.here(w.container(w.from), duplicate(d, p.Dst))
 	} else if host.Deliver(&a, network, id, p.Bytes(0)) == nil && !a.Listens {
 		w.here(w.container(w.from), unheard("the container", a.Stack.Request.Packet, a.Stack.Listeners))
@@ -204,12 +215,13 @@ func (w *walk) bridged(ctx context.Context, host Host, network string, d *vtep.D
 		return
 	}
 	e := w.Cluster.Tables().EndpointByIP(w.from.Network, d.Way.NextHop)
-	if e != nil && !e.Host && e.Id != w.to.Id {
+	if e != nil && !e.Host && e.Id != pods.HostID(w.to) {
 		step(unknown("forward", "it goes to the gateway "+w.title(e), "explain does not follow what a container forwards"))
 		return
 	}
 	if d.Reason == forward.DestinationLocal {
 		switch {
+		case pods.Is(w.to):
 		case e.GetHost() && e.Id != w.to.Id, e == nil && d.HostPort != "":
 			why := "%v is the host's address there"
 			if e == nil {

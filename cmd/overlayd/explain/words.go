@@ -55,7 +55,9 @@ var errDetached = errors.New("this host has no interface for it")
 // lost says that there is no container at one end.
 func lost(err error) *overlaydv1.Step {
 	s := drops("container", "there is nobody", "", "start the container again, or remove what is left of it by `overlayctl endpoint rm`")
-	switch {
+	switch _, pod := errors.AsType[*vtep.NoPodError](err); {
+	case pod:
+		s.Reason, s.Remedy = err.Error(), "look its address up again: a pod that is replaced gets another one"
 	case errors.Is(err, link.ErrNoNamespace), errors.Is(err, link.ErrNotConnected):
 		s.Reason = "the container has ended, or somebody has removed its interface"
 	case errors.Is(err, link.ErrMoved):

@@ -388,6 +388,7 @@ function detail(c) {
 
 /** @param {Container} c */
 function fullName(c) {
+  if (c.name.includes("/")) return c.name; // a pod
   return `${layout.networks.find((n) => n.id === c.network)?.name}/${c.name}`;
 }
 

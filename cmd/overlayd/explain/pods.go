@@ -1,0 +1,186 @@
+package explain
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/overlayd/overlayd/cmd/internal/convert"
+	"github.com/overlayd/overlayd/cmd/internal/diagnosis"
+	"github.com/overlayd/overlayd/cmd/internal/pods"
+	"github.com/overlayd/overlayd/controlplane/api"
+	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
+	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	"github.com/overlayd/overlayd/internal/printable"
+	"github.com/overlayd/overlayd/vtep"
+)
+
+// resolvePods returns the request with the IDs of pods for their names and addresses, and what its destination means.
+func (x *Explainer) resolvePods(ctx context.Context, req *overlaydv1.ExplainRequest) (_ *overlaydv1.ExplainRequest, to pods.Match, err error) {
+	req = proto.CloneOf(req)
+	for _, text := range []*string{&req.From, &req.To} {
+		if to = (pods.Match{}); slices.ContainsFunc(x.find(*text), func(e *statev1.Endpoint) bool { return e.Node != "" }) {
+			continue
+		}
+		if to, err = x.Pods.Find(ctx, *text); err != nil {
+			return nil, to, err
+		}
+		if to.Pod != nil {
+			*text = reference(to.Pod)
+		} else if len(to.Backends) > 0 && text == &req.From {
+			*text = reference(x.backend(to.Backends[0]))
+		}
+	}
+	if to.Pod != nil && !slices.Contains(to.Service.GetPorts(), servicePort(req)) {
+		to.Service = nil
+	}
+	return req, to, nil
+}
+
+func servicePort(req *overlaydv1.ExplainRequest) string {
+	return fmt.Sprint(req.Port, "/", req.Protocol)
+}
+
+func (x *Explainer) backend(b pods.Backend) *statev1.Endpoint {
+	return cmp.Or(b.Pod, cmp.Or(x.find(b.Ip)...), &statev1.Endpoint{Ips: []string{b.Ip}})
+}
+
+// toClusterIP explains a connection to a Service of Kubernetes, for each of its backends.
+func (x *Explainer) toClusterIP(ctx context.Context, req *overlaydv1.ExplainRequest, to pods.Match) (*overlaydv1.ExplainResponse, error) {
+	from, s := cmp.Or(x.find(req.From)...), to.Service
+	if from == nil {
+		return nil, unknownEnd("from", req.From)
+	}
+	clusterIP := cmp.Or(convert.Addrs(s.Ips)...)
+	var tries []attempt
+	for _, b := range to.Backends {
+		one := attempt{req: proto.CloneOf(req), from: from, to: x.backend(b)}
+		if clusterIP.IsValid() { // clients of a headless Service connect to the pods
+			one.service = netip.AddrPortFrom(clusterIP, uint16(req.Port)).String()
+			if one.req.Port = b.Ports[servicePort(req)]; one.req.Port == 0 {
+				continue
+			}
+		}
+		tries = append(tries, one)
+	}
+	if len(tries) > 0 {
+		return x.tryAll(ctx, tries)
+	}
+	namespace, name, _ := strings.Cut(s.Name, "/")
+	step := drops("service", "it has no ready endpoint for that port", "no ready pod matches its selector and its target port",
+		fmt.Sprintf("see `kubectl -n %s describe service %s`", printable.Shell(namespace), printable.Shell(name)))
+	if clusterIP.IsValid() && !slices.Contains(s.Ports, servicePort(req)) {
+		step = drops("service", "kube-proxy does not forward it", "a ClusterIP takes only the ports of its Service, and no ping", "use "+diagnosis.List(s.Ports))
+	}
+	w := &walk{Explainer: x, from: from, to: &statev1.Endpoint{Ips: []string{s.Name}}}
+	w.steps = at(w.nodeName(from.Node), "Service "+s.Name, step)
+	return w.response(), nil
+}
+
+// proxy checks that kube-proxy's rules on this host lead from a ClusterIP to the destination of p.
+func (w *walk) proxy(host Host, service netip.AddrPort, p vtep.Packet) {
+	backend, device := netip.AddrPortFrom(p.Dst, p.DstPort), ""
+	p.Dst, p.DstPort = service.Addr(), service.Port()
+	if network, id, ok := w.Directory.InVTEP(w.from); ok {
+		d, err := host.Depart(network, id, p)
+		if err != nil || interfaceOf(&d.Container) != nil || d.NoWay != nil { // the next step reports that
+			return
+		}
+		if d.Stack.Request.Dropped {
+			w.here(w.container(w.from), filtered(d.Stack.Handshake, nil, d.Container.Command)...)
+			return
+		}
+		p.Src, device = d.Way.Src, cmp.Or(d.HostDevice, d.HostPort)
+	}
+	var step *overlaydv1.Step
+	switch r, err := host.Pass(device, p); {
+	case err != nil:
+		step = unknown(checkDoubt, "its rules could not be read", err.Error())
+	case slices.Contains(r.Stack.Request.Targets, backend):
+		step = passes("service", fmt.Sprintf("translates the ClusterIP %v to %v", service, backend), fmt.Sprintf("that is 1 of %d endpoints that get new connections", distinct(r.Stack.Request.Targets)))
+	case r.Led.IsValid():
+		step = unknown(checkDoubt, fmt.Sprintf("translates %v to other endpoints than %v", service, backend), "the Service has a traffic policy, or kube-proxy has not followed a change")
+	case r.Way.Here:
+		step = unknown(checkDoubt, fmt.Sprintf("has %v as a local address", service.Addr()), "explain does not read the tables of IPVS")
+	default:
+		step = drops("service", fmt.Sprintf("has no DNAT rule for the ClusterIP %v", service), "it has not followed a change, or a traffic policy leaves this node no endpoint", "see whether kube-proxy runs on this node, and its log")
+	}
+	w.here("kube-proxy", step)
+}
+
+func distinct(all []netip.AddrPort) int {
+	return len(slices.Compact(slices.SortedFunc(slices.Values(all), netip.AddrPort.Compare)))
+}
+
+// routedTo returns the pod or the endpoint of a routed network for which this host routes a packet, or nil.
+func (w *walk) routedTo(p vtep.Packet, device string) *statev1.Endpoint {
+	self, _ := w.Cluster.Self()
+	to := pods.At(w.Cluster.Tables(), "", p.Dst.String())
+	if pods.Is(w.to) && slices.Contains(w.to.Ips, p.Dst.String()) {
+		to = w.to
+	}
+	switch {
+	case strings.HasPrefix(device, convert.RoutedDevice):
+		return cmp.Or(to, w.inside(p))
+	case to.GetNode() == self:
+		return to
+	}
+	return nil
+}
+
+// forward follows a packet that this host routes on a routed network.
+func (w *walk) forward(ctx context.Context, host Host, to *statev1.Endpoint, p vtep.Packet, r *vtep.Passage) {
+	self, _ := w.Cluster.Self()
+	step := passes("pass", "this host routes it by "+r.Way.Device, fmt.Sprintf("%v is on %s", p.Dst, w.nodeName(to.Node)))
+	if r.Own {
+		step.Decision += fmt.Sprintf(", masqueraded as %v", p.Src)
+	}
+	w.here("routes of this host", step)
+	own := w.Cluster.Tables().EndpointByIP(to.Network, r.Way.Src)
+	if to.Node == self || own == nil {
+		w.hand(host, to, p.Bytes(0), true)
+		return
+	}
+	w.onward(ctx, host, own, to, p)
+}
+
+// receivePod says what this host and a pod do with a packet from another host. The departure is that of the reply from this host.
+func (x *Explainer) receivePod(host Host, pod *statev1.Endpoint, a *vtep.Arrival) ([]*overlaydv1.Step, *vtep.Departure) {
+	network, id, _ := x.Directory.InVTEP(pod)
+	var steps []*overlaydv1.Step
+	switch r, err := host.Pass(fmt.Sprint(convert.RoutedDevice, x.Cluster.Tables().Network(pod.Network).GetVni()), a.Packet); {
+	case a.Container.Lost != nil:
+	case err != nil:
+		steps = append(steps, unknown(checkDoubt, "its rules could not be read", err.Error()))
+	case r.NoWay != nil:
+		steps = append(steps, drops("pass", "this host does not route it to the pod", r.NoWay.Error(), ""))
+	default:
+		steps = filtered(r.Stack.Handshake, nil, onHost)
+	}
+	if ended(at("", "this host", steps...)) {
+		return steps, nil
+	}
+	inside, d := receive(host, network, id, a, true)
+	if steps = append(steps, at("", x.container(pod), inside...)...); d == nil {
+		return steps, nil
+	}
+	_, id, _ = x.Directory.InVTEP(&statev1.Endpoint{Id: pods.HostID(pod), Network: pod.Network})
+	reply := replyTo(a.Packet)
+	d, err := host.Depart(network, id, reply)
+	if err != nil {
+		return append(steps, at("", "this host", unknown("answer", "the reply could not be checked", err.Error()))...), nil
+	}
+	s := last(leave(d, reply))
+	if s.Outcome == api.OutcomePasses && d.Outgoing != nil {
+		return steps, d
+	} else if s.Outcome == api.OutcomePasses {
+		s = drops("route", "it does not enter the overlay", "this host does not know the client's block", "see `overlayctl doctor` on this host")
+	}
+	s.Check, s.Decision = "answer", "the reply goes wrong: "+s.Decision
+	return append(steps, at("", "this host", ofReply(s, reply.Protocol))...), nil
+}
