@@ -1,0 +1,132 @@
+package kube
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"net/url"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	discoveryv1 "k8s.io/api/discovery/v1"
+	networkingv1 "k8s.io/api/networking/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/fields"
+	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/apimachinery/pkg/runtime/schema"
+	"k8s.io/apimachinery/pkg/runtime/serializer"
+	"k8s.io/apimachinery/pkg/watch"
+	"k8s.io/client-go/rest"
+	"k8s.io/client-go/tools/cache"
+	"k8s.io/client-go/tools/pager"
+)
+
+// client is the Kubernetes API. It has clients for three groups only, because the full clientset doubles the size of the program.
+type client struct {
+	core, discovery, networking *rest.RESTClient
+	namespace, node             string // of this pod
+
+	nodes, secrets, policies watched
+}
+
+// watched is the cache of one resource.
+type watched struct {
+	cache.Store
+	cache.Controller
+}
+
+func newClient(config *rest.Config, namespace, node string, p *problems) (*client, error) {
+	c, scheme := &client{namespace: namespace, node: node}, runtime.NewScheme()
+	err := errors.Join(corev1.AddToScheme(scheme), discoveryv1.AddToScheme(scheme), networkingv1.AddToScheme(scheme))
+	// A connection to the ClusterIP hangs if it begins before kube-proxy has its rules. A watch does not report such a timeout.
+	config.Dial = func(ctx context.Context, network, address string) (net.Conn, error) {
+		conn, err := (&net.Dialer{Timeout: 3 * time.Second}).DialContext(ctx, network, address)
+		if ctx.Err() == nil {
+			p.set("connect", apiProblem(err))
+		}
+		return conn, err
+	}
+	config.UserAgent = "overlayd-kube"
+	shared, failed := rest.HTTPClientFor(config)
+	if failed != nil {
+		return nil, failed
+	}
+	open := func(path string, group schema.GroupVersion) *rest.RESTClient {
+		cfg := *config
+		cfg.APIPath, cfg.GroupVersion, cfg.ContentType, cfg.QPS, cfg.Burst = path, &group, runtime.ContentTypeProtobuf, 20, 50
+		cfg.NegotiatedSerializer = serializer.NewCodecFactory(scheme).WithoutConversion()
+		opened, failed := rest.RESTClientForConfigAndClient(&cfg, shared)
+		err = errors.Join(err, failed)
+		return opened
+	}
+	c.core, c.discovery, c.networking = open("/api", corev1.SchemeGroupVersion), open("/apis", discoveryv1.SchemeGroupVersion), open("/apis", networkingv1.SchemeGroupVersion)
+	c.nodes = newWatched(c.core, "nodes", "", fields.Everything(), new(corev1.Node), p)
+	c.secrets = newWatched(c.core, "secrets", namespace, fields.OneTermEqualSelector("metadata.name", secretName), new(corev1.Secret), p)
+	c.policies = newWatched(c.networking, "networkpolicies", "", fields.Everything(), new(networkingv1.NetworkPolicy), p)
+	return c, err
+}
+
+// newWatched reports failed requests as a problem, because an informer retries them silently.
+func newWatched(c *rest.RESTClient, resource, namespace string, selector fields.Selector, kind runtime.Object, p *problems) (w watched) {
+	plain := cache.NewListWatchFromClient(c, resource, namespace, selector)
+	failed := func(ctx context.Context, err error) {
+		if problem, lasts := errors.AsType[*problem](apiProblem(err)); lasts && ctx.Err() == nil {
+			p.set("watch "+resource, problem)
+		}
+	}
+	w.Store, w.Controller = cache.NewInformerWithOptions(cache.InformerOptions{
+		ObjectType: kind, Handler: cache.ResourceEventHandlerFuncs{}, Transform: trim,
+		ListerWatcher: &cache.ListWatch{
+			ListWithContextFunc: func(ctx context.Context, o metav1.ListOptions) (runtime.Object, error) {
+				list, err := plain.ListWithContext(ctx, o)
+				failed(ctx, err)
+				return list, err
+			},
+			WatchFuncWithContext: func(ctx context.Context, o metav1.ListOptions) (watch.Interface, error) {
+				events, err := plain.WatchWithContext(ctx, o)
+				if failed(ctx, err); err == nil {
+					p.set("watch "+resource, nil)
+				}
+				return events, err
+			},
+		},
+	})
+	return w
+}
+
+// trim drops the large fields that the agent does not read.
+func trim(object any) (any, error) {
+	switch o := object.(type) {
+	case *corev1.Node:
+		o.ManagedFields, o.Status.Images = nil, nil
+	case *networkingv1.NetworkPolicy:
+		o.ManagedFields, o.Spec = nil, networkingv1.NetworkPolicySpec{}
+	}
+	return object, nil
+}
+
+// apiProblem adds the remedy to the error of a request, if that needs an operator.
+func apiProblem(err error) error {
+	_, answered := errors.AsType[*apierrors.StatusError](err)
+	switch {
+	case err == nil:
+		return nil
+	case apierrors.IsForbidden(err), apierrors.IsUnauthorized(err):
+		return &problem{"MissingPermission", err.Error(), "apply the manifest of this release again, which has the roles"}
+	case !answered, apierrors.IsServiceUnavailable(err):
+		if u, ok := errors.AsType[*url.Error](err); ok {
+			err = u.Err // the URL differs from one attempt to the next
+		}
+		return &problem{"APIServerUnreachable", fmt.Sprintf("the API server does not answer (%v); running pods keep their network, but no node joins or leaves", err),
+			"check the API server, and kube-proxy on this node"}
+	}
+	return err
+}
+
+// each lists a resource in pages, past the caches.
+func each[T runtime.Object](ctx context.Context, c *rest.RESTClient, resource, namespace string, f func(T)) error {
+	list := cache.NewListWatchFromClient(c, resource, namespace, fields.Everything())
+	return apiProblem(pager.New(list.ListWithContext).EachListItem(ctx, metav1.ListOptions{}, func(o runtime.Object) error { f(o.(T)); return nil }))
+}

@@ -1,0 +1,84 @@
+package kube
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+)
+
+const (
+	// The manifest mounts the node's folders here.
+	confDir, pluginDir = "/etc/cni/net.d", "/opt/cni/bin"
+	imagePlugins       = "/usr/libexec/cni"
+	// ownPlugins is a folder in pluginDir. Only a plugin that the node lacks gets a link into it, so those of others stay.
+	ownPlugins = "overlayd-plugins"
+)
+
+func installPlugins(from, to string) error {
+	plugins, err := os.ReadDir(from)
+	if err == nil {
+		err = os.MkdirAll(filepath.Join(to, ownPlugins), 0o755)
+	}
+	for _, p := range plugins {
+		own := filepath.Join(ownPlugins, p.Name())
+		if err == nil {
+			err = copyProgram(filepath.Join(from, p.Name()), filepath.Join(to, own))
+		}
+		if err == nil {
+			if err = os.Symlink(own, filepath.Join(to, p.Name())); errors.Is(err, fs.ErrExist) {
+				err = nil
+			}
+		}
+	}
+	if err != nil {
+		return &problem{"NoPlugins", "cannot install the CNI plugins: " + err.Error(), "let the volume cni-bin of the DaemonSet name the runtime's plugin folder, which must be writable"}
+	}
+	return nil
+}
+
+// copyProgram replaces a file that may be running.
+func copyProgram(from, to string) error {
+	program, err := os.ReadFile(from)
+	if old, _ := os.ReadFile(to); err != nil || bytes.Equal(old, program) {
+		return err
+	}
+	if err := os.WriteFile(to+".new", program, 0o755); err != nil {
+		return err
+	}
+	return os.Rename(to+".new", to)
+}
+
+func removePlugins(dir string) error {
+	entries, err := os.ReadDir(dir)
+	for _, e := range entries {
+		if to, _ := os.Readlink(filepath.Join(dir, e.Name())); filepath.Dir(to) == ownPlugins {
+			err = errors.Join(err, os.Remove(filepath.Join(dir, e.Name())))
+		}
+	}
+	return errors.Join(err, os.RemoveAll(filepath.Join(dir, ownPlugins)))
+}
+
+// runtimeDefault matches the files that packages of container runtimes install.
+var runtimeDefault = regexp.MustCompile(`podman|crio|nerdctl|loopback`)
+
+// otherNetwork fails if a folder has the configuration of another pod network. Runtimes use the first file, so once overlayd is
+// installed only those ahead of its own count. Multus comes first and calls the next one.
+func otherNetwork(dir string, installed bool) error {
+	entries, err := os.ReadDir(dir)
+	own := filepath.Base(conflist())
+	for _, e := range entries {
+		switch name := e.Name(); {
+		case e.IsDir(), name == own, !slices.Contains([]string{".conf", ".conflist", ".json"}, filepath.Ext(name)), strings.Contains(name, "multus"):
+		case name < own, !installed && !runtimeDefault.MatchString(name):
+			return &problem{"OtherCNI", fmt.Sprintf("another pod network is configured in %s, so pods of this node do not use overlayd", filepath.Join(dir, name)),
+				"uninstall that network, delete the file, and drain and reboot the node"}
+		}
+	}
+	return err
+}

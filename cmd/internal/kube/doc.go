@@ -1,0 +1,21 @@
+// Package kube is the agent that makes overlayd the pod network of Kubernetes. It watches the API and drives the daemon by its
+// local API. Raft holds nothing that cannot be rebuilt from Kubernetes: see docs/adr/0035-kubernetes-has-the-last-word.md.
+//
+//	agent.go      starts the parts, and serves the readiness probe
+//	settings.go   the environment
+//	client.go     the Kubernetes API, and the watched objects
+//	nodes.go      the annotations and the condition of a Node
+//	record.go     the Secret by which nodes find the cluster
+//	membership.go creates, joins and rebuilds the cluster
+//	leader.go     the duties of the agent on the Raft leader
+//	managers.go   chooses the managers
+//	network.go    gives this node its podCIDRs as blocks
+//	cni.go        the plugins, and the configuration of other pod networks
+//	forward.go    opens the FORWARD chain of iptables
+//	problems.go   log lines and Events
+//	doctor.go     doctor's findings as Events, and the check for NetworkPolicies
+//	workloads.go  answers the daemon's questions about pods and Services
+//	uninstall.go  cleans a node
+//
+// Goroutines: one for each watch, loop and server that Run starts. Only overlayd-kube may import the package.
+package kube

@@ -1,0 +1,167 @@
+package kube
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"pgregory.net/rapid"
+
+	"github.com/overlayd/overlayd/cmd/internal/convert"
+	"github.com/overlayd/overlayd/controlplane/api"
+	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	"github.com/overlayd/overlayd/vtep/link/linktest"
+)
+
+// converge applies nextRole until it rests, and returns the changes.
+func converge(t interface{ Fatalf(string, ...any) }, all []member) (changes []string) {
+	for who, role := nextRole(all); role != ""; who, role = nextRole(all) {
+		all[slices.Index(all, who)].manager = role == api.RoleManager
+		if changes = append(changes, who.name+"="+role); len(changes) > 3*len(all) || !slices.ContainsFunc(all, func(m member) bool { return m.manager }) {
+			t.Fatalf("%v leads to %+v", changes, all)
+		}
+	}
+	return changes
+}
+
+func TestManagers(t *testing.T) {
+	// Each word is a node: Manager or worker, leader, control plane, cordoned (x), rebooting, dead, foreign, other zone.
+	for nodes, want := range map[string]string{
+		"Ml w":         "",
+		"Ml w w":       "1=manager 2=manager",
+		"Ml w wr":      "",
+		"M Ml":         "0=worker",
+		"Ml w w wz wc": "4=manager 3=manager",
+		"Ml M Mr w":    "",
+		"Ml Md M w":    "3=manager 1=worker",
+		"Mlx M M w":    "3=manager 0=worker",
+		"Mlx M M":      "",
+		"Mlx w":        "1=manager 0=worker",
+		"Ml M M wc":    "3=manager 2=worker",
+		"Ml Mf wf w":   "3=manager",
+	} {
+		var all []member
+		for i, word := range strings.Fields(nodes) {
+			is := func(letter string) bool { return strings.Contains(word, letter) }
+			all = append(all, member{
+				name: fmt.Sprint(i), manager: is("M"), leader: is("l"), controlPlane: is("c"), leaving: is("x"), foreign: is("f"), zone: fmt.Sprint(is("z")),
+				down: map[byte]time.Duration{'r': time.Minute, 'd': time.Hour}[word[len(word)-1]],
+			})
+		}
+		if got := strings.Join(converge(t, all), " "); got != want {
+			t.Errorf("%s: got %q, want %q", nodes, got, want)
+		}
+	}
+}
+
+func TestManagersComeToRest(t *testing.T) {
+	rapid.Check(t, func(t *rapid.T) {
+		all := make([]member, rapid.IntRange(1, 7).Draw(t, "nodes"))
+		for i := range all {
+			draw := func(what string) bool { return rapid.Bool().Draw(t, what) }
+			all[i] = member{name: fmt.Sprint(i), leader: i == 0, manager: i == 0 || draw("manager"), controlPlane: draw("control plane"), leaving: draw("leaving"), zone: fmt.Sprint(draw("zone"))}
+			if i > 0 {
+				all[i].down = rapid.SampledFrom([]time.Duration{0, time.Minute, time.Hour}).Draw(t, "down")
+			}
+		}
+		converge(t, all)
+		if good := count(all, func(m member) bool { return m.fit() && m.down == 0 }); good >= 3 && count(all, func(m member) bool { return m.manager && m.fit() }) != 3 {
+			t.Fatalf("it rests at %+v", all)
+		}
+	})
+}
+
+func nodeOf(name, member string, silent time.Duration) *corev1.Node {
+	n := &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: name, Annotations: map[string]string{memberAnnotation: member}}}
+	if silent > 0 {
+		n.Status.Conditions = []corev1.NodeCondition{{Type: corev1.NodeReady, Status: corev1.ConditionUnknown, LastTransitionTime: metav1.NewTime(time.Now().Add(-silent))}}
+	}
+	return n
+}
+
+func TestMajorityLost(t *testing.T) {
+	nodes := []*corev1.Node{nodeOf("a", "up", 0), nodeOf("b", "rebooting", time.Minute), nodeOf("c", "silent", time.Hour), nodeOf("d", "", 0)}
+	for managers, want := range map[string]bool{
+		"": false, "up rebooting deleted": false, "up foreign deleted": false, "up silent deleted": true, "up deleted": true, "silent": true,
+	} {
+		r := &record{Managers: strings.Fields(managers), Members: []string{"up", "rebooting", "silent", "deleted"}}
+		if got := r.majorityLost(nodes, time.Now()); got != want {
+			t.Errorf("%s: got %v", managers, got)
+		}
+	}
+}
+
+func TestGone(t *testing.T) {
+	listed := []*overlaydv1.Node{
+		{Id: "down", Name: "a"}, {Id: "joining", Name: "b", Status: api.NodeReady}, {Id: "wiped", Name: "c"}, {Id: "deleted", Name: "d"}, {Id: "foreign", Name: "e"},
+	}
+	got := gone(listed, []*corev1.Node{nodeOf("a", "down", time.Hour), nodeOf("b", "", 0), nodeOf("c", "", 0)}, &record{Members: []string{"down", "joining", "wiped", "deleted"}})
+	if !slices.Equal(got, listed[2:4]) {
+		t.Error(got)
+	}
+}
+
+func TestMemberNames(t *testing.T) {
+	seen, label := map[string]bool{}, regexp.MustCompile(`^[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$`)
+	for _, node := range []string{"a", "a.example.com", "a.example.org", "192.0.2.1", strings.Repeat("a", 64), strings.Repeat("a", 253), "0123456789abcdef"} {
+		name := memberName(node)
+		if seen[name] || !label.MatchString(name) || (name == node) != (node == "a") {
+			t.Errorf("%s is called %s", node, name)
+		}
+		seen[name] = true
+	}
+}
+
+func TestPluginsOfOthersStay(t *testing.T) {
+	image, node := t.TempDir(), t.TempDir()
+	linktest.Must(t, os.WriteFile(node+"/ptp", []byte("theirs"), 0o755))
+	installed := func() string {
+		ptp, _ := os.ReadFile(node + "/ptp")
+		portmap, _ := os.ReadFile(node + "/portmap")
+		return fmt.Sprintf("%s %s", ptp, portmap)
+	}
+	for _, version := range []string{"old", "new"} {
+		linktest.Must(t, os.WriteFile(image+"/ptp", []byte(version), 0o755), os.WriteFile(image+"/portmap", []byte(version), 0o755), installPlugins(image, node))
+		if got := installed(); got != "theirs "+version {
+			t.Errorf("%s: %s", version, got)
+		}
+	}
+	if linktest.Must(t, removePlugins(node)); installed() != "theirs " {
+		t.Errorf("after the removal: %s", installed())
+	}
+}
+
+func TestOtherNetwork(t *testing.T) {
+	for file, want := range map[string][2]bool{ // before and after the installation
+		"10-flannel.conflist": {true, true}, "10-weave.conf": {true, false}, "10-crio-bridge.conflist": {true, true},
+		"87-podman-bridge.conflist": {}, "00-multus.conf": {}, "10-flannel.conflist.bak": {}, "calico-kubeconfig": {},
+	} {
+		dir := t.TempDir()
+		linktest.Must(t, os.WriteFile(filepath.Join(dir, file), nil, 0o644))
+		if got := [2]bool{otherNetwork(dir, false) != nil, otherNetwork(dir, true) != nil}; got != want {
+			t.Errorf("%s: got %v", file, got)
+		}
+	}
+}
+
+// Agents compare settings as text, so each list must have one spelling.
+func FuzzSubnets(f *testing.F) {
+	for _, s := range []string{"", " FD00:244::/56, 10.244.0.1/16\n", "10.0.0.0/8,10.1.0.0/16", "0.0.0.0/0", "::ffff:10.0.0.0/104"} {
+		f.Add(s)
+	}
+	f.Fuzz(func(t *testing.T, text string) {
+		list, _ := parseSubnets(text)
+		all := settings{Subnets: list}.prefixes()
+		slices.Reverse(all)
+		if again, err := parseSubnets(strings.Join(convert.Texts(all), " ")); err != nil || again != list || len(all) > 2 {
+			t.Errorf("%q gives %q, and that gives %q, %v", text, list, again, err)
+		}
+	})
+}

@@ -1,0 +1,178 @@
+package kube
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net/netip"
+	"os"
+	"slices"
+	"strings"
+
+	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/overlayd/overlayd/cmd/internal/cniconf"
+	"github.com/overlayd/overlayd/cmd/internal/convert"
+	"github.com/overlayd/overlayd/controlplane/api"
+	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	"github.com/overlayd/overlayd/internal/route"
+)
+
+const (
+	networkName = "pods"
+	// leaseDir is where host-local keeps its leases. It is empty after a reboot, which has ended all pods.
+	leaseDir = "/run/overlayd/leases"
+	// cniVersion is known to all plugins that a node may have already.
+	cniVersion = "0.3.1"
+	// These mark the routes of closeSubnets.
+	closedProtocol, closedMetric = 113, 1 << 30
+)
+
+// podNetwork gives this node its podCIDRs as blocks, and configures the container runtime.
+type podNetwork struct {
+	kube   *client
+	daemon *api.Client
+	log    *slog.Logger
+
+	host     cniconf.Routed
+	prepared bool // the plugins are installed, and the subnets closed
+	forward  forwardChain
+}
+
+func conflist() string { return cniconf.File(confDir, networkName) }
+
+func (p *podNetwork) reconcile(ctx context.Context, self *corev1.Node) error {
+	_, err := os.Stat(conflist())
+	installed := err == nil
+	if err := p.find(ctx); err != nil {
+		return err
+	}
+	subnets := convert.Prefixes(p.host.Network.Subnets)
+	blocks, err := podCIDRs(self)
+	if i := slices.IndexFunc(blocks, func(b netip.Prefix) bool { return !cniconf.Fits(b, subnets) }); i >= 0 {
+		err = &problem{"PodCIDROutsideSubnet", fmt.Sprintf("the podCIDR %v is no block of at least 16 addresses in the pod network %s", blocks[i], strings.Join(p.host.Network.Subnets, ",")),
+			"set OVERLAYD_SUBNETS in the DaemonSet to the --cluster-cidr of kube-controller-manager"}
+	}
+	other := otherNetwork(confDir, installed)
+	if !installed && other == nil {
+		other = otherRoutes(subnets)
+	}
+	switch {
+	case other != nil && !installed: // the node is not ours yet
+		return errors.Join(other, err)
+	case err != nil:
+		return errors.Join(err, p.kube.setNetwork(ctx, self, reasonNoBlock))
+	}
+	if err := p.take(ctx, blocks); err != nil {
+		return err
+	}
+	if !p.prepared {
+		if err := cmp.Or(installPlugins(imagePlugins, pluginDir), closeSubnets(subnets)); err != nil {
+			return err
+		}
+		p.prepared = true
+	}
+	opened := p.forward.open(ctx, subnets, p.log)
+	if err := p.configure(); err != nil { // last, because it makes the node Ready
+		return err
+	}
+	if condition(self, corev1.NodeNetworkUnavailable).Reason != reasonUnreachable {
+		err = p.kube.setNetwork(ctx, self, reasonReady)
+	}
+	return errors.Join(other, opened, err)
+}
+
+// find reads the network and this node's endpoint. While they stay the same, it asks no manager.
+func (p *podNetwork) find(ctx context.Context) error {
+	if p.host.Network != nil && p.host.Find(ctx, p.daemon) == nil {
+		return nil
+	}
+	res, err := p.daemon.GetNetwork(ctx, &overlaydv1.GetNetworkRequest{Network: networkName})
+	if kind, _ := api.Info(err); kind == api.NotFound {
+		return errWaiting // the leader creates it
+	} else if err == nil {
+		p.host, p.prepared = cniconf.Routed{Network: res.Network, NetNS: cniconf.HostNamespace, File: conflist()}, false
+		err = p.host.Find(ctx, p.daemon)
+	}
+	return daemonProblem("find the pod network", err)
+}
+
+func (p *podNetwork) take(ctx context.Context, blocks []netip.Prefix) error {
+	if slices.Equal(p.host.Blocks, blocks) {
+		return nil
+	}
+	if old := p.host.Host; old != nil { // the Node has registered again
+		if _, err := p.daemon.RemoveEndpoint(ctx, &overlaydv1.RemoveEndpointRequest{Network: old.NetworkId, Endpoint: old.Id}); err != nil {
+			return daemonProblem("release the former podCIDRs", err)
+		}
+	}
+	err := p.host.Take(ctx, p.daemon, blocks)
+	if kind, _ := api.Info(err); kind == api.Exists {
+		what, _, _ := strings.Cut(api.Message(err), ": choose")
+		return &problem{"PodCIDRInUse", fmt.Sprintf("the podCIDRs %v overlap with addresses in use (%s)", blocks, what), "delete the Node that has them, or see `overlayctl endpoint ls pods`"}
+	} else if err == nil {
+		p.log.Info("routing for the podCIDRs", "blocks", blocks)
+	}
+	return daemonProblem("register the podCIDRs", err)
+}
+
+// configure writes the conflist. It keeps what others have added, such as the plugin of a service mesh.
+func (p *podNetwork) configure() error {
+	list, err := cniconf.Read(conflist())
+	if err != nil {
+		return err
+	}
+	fresh := list.PTP() == nil
+	list.Name(networkName)
+	versions := []string{cniVersion}
+	if !fresh {
+		versions = append(versions, "0.4.0", "1.0.0", "1.1.0") // an operator may have chosen one
+	}
+	p.host.Configure(list, versions)
+	ptp := list.PTP()
+	if ptp["mtu"] = p.host.Host.Mtu; fresh {
+		delete(ptp, "dns")
+		ptp["ipam"].(map[string]any)["dataDir"] = leaseDir
+	}
+	return list.Write()
+}
+
+// otherRoutes fails if the node routes a part of the subnets elsewhere, as to the pods of a former network.
+func otherRoutes(subnets []netip.Prefix) error {
+	routes, err := route.Main()
+	for _, r := range routes {
+		to := route.Destination(&r)
+		if r.Type != unix.RTN_UNICAST || !slices.ContainsFunc(subnets, func(s netip.Prefix) bool { return s.Contains(to.Addr()) && to.Bits() >= s.Bits() }) {
+			continue
+		}
+		if l, err := netlink.LinkByIndex(r.LinkIndex); err == nil && !strings.HasPrefix(l.Attrs().Name, "veth") && !strings.HasPrefix(l.Attrs().Name, convert.RoutedDevice) {
+			return &problem{"OtherRoutes", fmt.Sprintf("the node routes %v by %s, which overlaps with the pod network", to, l.Attrs().Name),
+				"if that is left of another pod network, drain and reboot the node; otherwise set OVERLAYD_SUBNETS in the DaemonSet"}
+		}
+	}
+	return err
+}
+
+// closeSubnets keeps packets for pods off the default route while the node moves to a rebuilt cluster. They would leave unencrypted.
+func closeSubnets(subnets []netip.Prefix) error {
+	closed := func(p netip.Prefix) *netlink.Route {
+		return &netlink.Route{Dst: route.Network(p), Type: unix.RTN_UNREACHABLE, Protocol: closedProtocol, Priority: closedMetric}
+	}
+	routes, err := route.Main()
+	for _, r := range routes {
+		if to := route.Destination(&r); r.Protocol == closedProtocol && r.Priority == closedMetric && !slices.Contains(subnets, to) {
+			err = cmp.Or(err, netlink.RouteDel(closed(to)))
+		}
+	}
+	for _, p := range subnets {
+		err = cmp.Or(err, netlink.RouteReplace(closed(p)))
+	}
+	if err != nil {
+		return fmt.Errorf("cannot keep the pod network off the default route: %w", err)
+	}
+	return nil
+}

@@ -1,0 +1,93 @@
+package kube
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"fmt"
+	"slices"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+)
+
+// The manifest creates the Secret without data, so the agent needs no permission to create Secrets. A new format needs a new key.
+const secretName, recordKey = "cluster", "v1.json"
+
+// managerLostAfter is how long a manager's Node may be silent before it counts as lost for good.
+const managerLostAfter = 10 * time.Minute
+
+// record is the content of the Secret. The JSON keys are a stored format.
+type record struct {
+	settings          // of the pod network
+	Founder  string   `json:"founder,omitempty"` // the Node that is creating a cluster; the fields below are empty meanwhile
+	Cluster  string   `json:"cluster,omitempty"` // ID
+	Token    string   `json:"token,omitempty"`   // for workers
+	Remotes  []string `json:"remotes,omitempty"`
+	Managers []string `json:"managers,omitempty"` // IDs
+	Members  []string `json:"members,omitempty"`  // IDs of those that are, or were, Nodes
+	Shared   bool     `json:"shared,omitempty"`   // an operator has added hosts or networks, which a rebuild would lose
+
+	secret *corev1.Secret // from which it was read
+}
+
+func (c *client) decode(secret *corev1.Secret) (*record, error) {
+	if secret == nil {
+		return nil, &problem{"MissingSecret", fmt.Sprintf("the Secret %s/%s is missing, so no node can join", c.namespace, secretName), "apply the manifest again"}
+	}
+	r := &record{secret: secret}
+	if data := secret.Data[recordKey]; len(data) > 0 && json.Unmarshal(data, r) != nil {
+		return nil, &problem{"DamagedSecret", fmt.Sprintf("the Secret %s/%s cannot be read, so no node can join", c.namespace, secretName), "delete it, and apply the manifest again"}
+	}
+	return r, nil
+}
+
+func (c *client) cachedRecord() (*record, error) {
+	o, _, _ := c.secrets.GetByKey(c.namespace + "/" + secretName)
+	secret, _ := o.(*corev1.Secret)
+	return c.decode(secret)
+}
+
+func (c *client) currentRecord(ctx context.Context) (*record, error) {
+	secret := new(corev1.Secret)
+	if err := c.core.Get().Namespace(c.namespace).Resource("secrets").Name(secretName).Do(ctx).Into(secret); apierrors.IsNotFound(err) {
+		secret = nil
+	} else if err != nil {
+		return nil, apiProblem(err)
+	}
+	return c.decode(secret)
+}
+
+// swap replaces a record. The API server refuses that if another agent has changed it.
+func (c *client) swap(ctx context.Context, old, next *record) error {
+	if bytes.Equal(asJSON(old), asJSON(next)) {
+		return nil
+	}
+	secret := old.secret.DeepCopy()
+	if secret.Data == nil {
+		secret.Data = map[string][]byte{}
+	}
+	secret.Data[recordKey] = asJSON(next)
+	return apiProblem(c.core.Put().Namespace(c.namespace).Resource("secrets").Name(secretName).Body(secret).Do(ctx).Error())
+}
+
+// majorityLost reports whether too many managers are gone for good: their Nodes are deleted, have another identity in overlayd,
+// or have been silent for long.
+func (r *record) majorityLost(nodes []*corev1.Node, now time.Time) bool {
+	members, lost := byMember(nodes), 0
+	for _, id := range r.Managers {
+		if n := members[id]; n == nil && slices.Contains(r.Members, id) || n != nil && silentFor(n, now) > managerLostAfter {
+			lost++
+		}
+	}
+	return lost > 0 && 2*lost >= len(r.Managers)
+}
+
+// silentFor returns how long the kubelet of a Node has not reported.
+func silentFor(n *corev1.Node, now time.Time) time.Duration {
+	if c := condition(n, corev1.NodeReady); c.Status == corev1.ConditionUnknown {
+		return now.Sub(c.LastTransitionTime.Time)
+	}
+	return 0
+}

@@ -1,0 +1,33 @@
+package kube
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"os"
+	"os/exec"
+	"path/filepath"
+)
+
+const dataDir = "/var/lib/overlayd"
+
+// Uninstall removes the pod network from this node. Then it reports that it is ready until ctx ends, as a DaemonSet needs it.
+func Uninstall(ctx context.Context, log *slog.Logger) error {
+	if os.Getenv("KUBERNETES_SERVICE_HOST") == "" {
+		return errors.New("this is no pod: apply docs/deploy/kubernetes-uninstall.yaml, or run `overlayctl uninstall` on a host")
+	}
+	if out, err := exec.CommandContext(ctx, "overlayctl", "uninstall").CombinedOutput(); err != nil {
+		return fmt.Errorf("%w: %s; in Kubernetes, run `kubectl delete -f kubernetes.yaml` first", err, bytes.TrimSpace(out))
+	}
+	entries, err := os.ReadDir(dataDir)
+	for _, e := range entries { // the folder is a mount
+		err = errors.Join(err, os.RemoveAll(filepath.Join(dataDir, e.Name())))
+	}
+	if err := errors.Join(err, removePlugins(pluginDir), closeForward(ctx), closeSubnets(nil)); err != nil {
+		return err
+	}
+	log.Info("removed overlayd from this node")
+	return serveProbe(ctx, func() bool { return true })
+}

@@ -1,0 +1,43 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"os"
+	"os/signal"
+	"strings"
+	"syscall"
+
+	"github.com/overlayd/overlayd/cmd/internal/kube"
+	"github.com/overlayd/overlayd/controlplane/api"
+	"github.com/overlayd/overlayd/internal/printable"
+)
+
+const usage = `overlayd-kube runs in the pods of docs/deploy/kubernetes.yaml: see docs/kubernetes.md.
+
+Usage: overlayd-kube [uninstall | --version]`
+
+func main() {
+	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM, syscall.SIGINT)
+	defer stop()
+	log := slog.New(slog.NewTextHandler(printable.Writer(os.Stderr), nil))
+	var err error
+	switch strings.Join(os.Args[1:], " ") {
+	case "":
+		err = kube.Run(ctx, log)
+	case "uninstall":
+		err = kube.Uninstall(ctx, log)
+	case "--version":
+		fmt.Println("overlayd-kube", api.VersionLine(api.BuildVersion()))
+	case "--help", "-h":
+		fmt.Println(usage)
+	default:
+		fmt.Fprintln(os.Stderr, usage)
+		os.Exit(2)
+	}
+	if err != nil {
+		fmt.Fprintln(os.Stderr, "overlayd-kube:", printable.Line(err.Error()))
+		os.Exit(1)
+	}
+}

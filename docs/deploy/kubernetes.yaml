@@ -1,0 +1,138 @@
+# overlayd as the pod network of Kubernetes: see docs/kubernetes.md.
+apiVersion: v1
+kind: Namespace
+metadata:
+  name: overlayd
+  labels:
+    pod-security.kubernetes.io/enforce: privileged
+---
+apiVersion: v1
+kind: ServiceAccount
+metadata: {name: overlayd, namespace: overlayd}
+---
+# The agents fill it with the join token and the addresses of the managers.
+apiVersion: v1
+kind: Secret
+metadata: {name: cluster, namespace: overlayd}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata: {name: overlayd}
+rules:
+  # Addresses and podCIDRs; two annotations and the condition NetworkUnavailable.
+  - {apiGroups: [""], resources: [nodes], verbs: [list, watch]}
+  - {apiGroups: [""], resources: [nodes/status], verbs: [patch]}
+  # Names for explain, capture and the live page.
+  - {apiGroups: [""], resources: [pods, services], verbs: [list]}
+  - {apiGroups: [discovery.k8s.io], resources: [endpointslices], verbs: [list]}
+  # The warning about policies that nothing enforces.
+  - {apiGroups: [networking.k8s.io], resources: [networkpolicies], verbs: [list, watch]}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRoleBinding
+metadata: {name: overlayd}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: overlayd}
+subjects: [{kind: ServiceAccount, name: overlayd, namespace: overlayd}]
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata: {name: overlayd, namespace: overlayd}
+rules:
+  - {apiGroups: [""], resources: [secrets], resourceNames: [cluster], verbs: [get, list, watch, update]}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata: {name: overlayd, namespace: overlayd}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: overlayd}
+subjects: [{kind: ServiceAccount, name: overlayd, namespace: overlayd}]
+---
+# The Events of Nodes are in this namespace.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata: {name: overlayd, namespace: default}
+rules:
+  - {apiGroups: [""], resources: [events], verbs: [create]}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata: {name: overlayd, namespace: default}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: overlayd}
+subjects: [{kind: ServiceAccount, name: overlayd, namespace: overlayd}]
+---
+# The default for OVERLAYD_SUBNETS.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata: {name: overlayd, namespace: kube-system}
+rules:
+  - {apiGroups: [""], resources: [configmaps], resourceNames: [kubeadm-config], verbs: [get]}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata: {name: overlayd, namespace: kube-system}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: overlayd}
+subjects: [{kind: ServiceAccount, name: overlayd, namespace: overlayd}]
+---
+apiVersion: apps/v1
+kind: DaemonSet
+metadata: {name: overlayd, namespace: overlayd}
+spec:
+  selector:
+    matchLabels: {app: overlayd}
+  # One node at a time, so the managers keep their majority. The kernel forwards meanwhile.
+  updateStrategy:
+    rollingUpdate: {maxUnavailable: 1}
+  template:
+    metadata:
+      labels: {app: overlayd}
+      annotations: {kubectl.kubernetes.io/default-container: agent}
+    spec:
+      hostNetwork: true
+      hostPID: true
+      serviceAccountName: overlayd
+      priorityClassName: system-node-critical
+      enableServiceLinks: false
+      nodeSelector: {kubernetes.io/os: linux}
+      tolerations: [{operator: Exists}]
+      containers:
+        - name: daemon
+          image: localhost/overlayd:latest
+          imagePullPolicy: IfNotPresent
+          command: [overlayd]
+          securityContext: {privileged: true}
+          resources:
+            requests: {cpu: 100m, memory: 64Mi}
+          terminationMessagePolicy: FallbackToLogsOnError
+          volumeMounts:
+            - {name: data, mountPath: /var/lib/overlayd}
+            - {name: run, mountPath: /run/overlayd}
+            - {name: netns, mountPath: /run/netns, mountPropagation: Bidirectional}
+            - {name: cni-conf, mountPath: /etc/cni/net.d, readOnly: true}
+        - name: agent
+          image: localhost/overlayd:latest
+          imagePullPolicy: IfNotPresent
+          command: [overlayd-kube]
+          env:
+            # "true" encrypts all traffic between the pods of different nodes.
+            - {name: OVERLAYD_ENCRYPT, value: "false"}
+            # The --cluster-cidr of kube-controller-manager. Empty: that of kubeadm, or else the /16 and /56 around a podCIDR.
+            - {name: OVERLAYD_SUBNETS, value: ""}
+            - {name: NODE_NAME, valueFrom: {fieldRef: {fieldPath: spec.nodeName}}}
+            - {name: POD_NAMESPACE, valueFrom: {fieldRef: {fieldPath: metadata.namespace}}}
+          securityContext: {privileged: true}
+          resources:
+            requests: {cpu: 10m, memory: 32Mi}
+          terminationMessagePolicy: FallbackToLogsOnError
+          readinessProbe:
+            httpGet: {host: 127.0.0.1, port: 9790}
+            periodSeconds: 2
+          volumeMounts:
+            - {name: run, mountPath: /run/overlayd}
+            - {name: cni-conf, mountPath: /etc/cni/net.d}
+            - {name: cni-bin, mountPath: /opt/cni/bin}
+      volumes:
+        - {name: data, hostPath: {path: /var/lib/overlayd, type: DirectoryOrCreate}}
+        - {name: run, hostPath: {path: /run/overlayd, type: DirectoryOrCreate}}
+        - {name: netns, hostPath: {path: /run/netns, type: DirectoryOrCreate}}
+        # The folders of the container runtime. Debian's containerd has its plugins in /usr/lib/cni.
+        - {name: cni-conf, hostPath: {path: /etc/cni/net.d, type: DirectoryOrCreate}}
+        - {name: cni-bin, hostPath: {path: /opt/cni/bin, type: DirectoryOrCreate}}
