@@ -5,7 +5,8 @@
 #   COSTTIME   of each one of bench-costs (300ms), which has six rounds
 #   FUZZTIME   of each fuzz target (20s)        FUZZ      which of them, a pattern (.)
 #   SEED       of the property tests in make test (1); 0 chooses one at random
-#   ARCH       of the packages, amd64 or arm64 (that of this machine)
+#   ARCH       of the packages and the image, amd64 or arm64 (that of this machine)
+#   IMAGE      the name of the image (localhost/overlayd:latest)
 #   SOAKTIME   of the soak, in seconds (600)  CHURN     containers that it makes and ends (300), by Docker as well
 
 SHELL       := /bin/bash
@@ -29,6 +30,8 @@ FUZZ      ?= .
 SOAKTIME  ?= 600
 CHURN     ?= 300
 ARCH      ?= $(shell $(GO) env GOARCH)
+IMAGE     ?= localhost/overlayd:latest
+IMAGEFILE ?= dist/overlayd-image.tar
 # The program that makes packages has a module file of its own: users of overlayd's Go packages need none of what it is built from.
 NFPM      := CGO_ENABLED=0 GOFLAGS=-trimpath $(GO) tool -modfile=package/nfpm.mod nfpm
 
@@ -44,7 +47,7 @@ LONG   := ^(TestBesideDockersOverlay|TestBulkFromSilentPeer|TestCaptureCost|Test
 # Tests of the control plane that wait for real clocks: once is enough, with the race detector where there is one.
 WAITING := ^(TestDismissedUnheard|TestMovedDisk|TestRotateAuthority|TestSecondAddresses)$$
 # Programs that check this repository. The leading dot keeps them out of ./... (see .ci/layout/doc.go).
-CHECKS := ./.ci/api ./.ci/layout ./.ci/runner
+CHECKS := ./.ci/api ./.ci/image ./.ci/layout ./.ci/runner
 # The root of the .proto files; what they import is found from here.
 PROTO  := controlplane/api
 
@@ -68,7 +71,7 @@ build: ## build overlayd, overlayctl, overlayd-cni and overlayd-swarm into bin
 # One architecture at a time: ARCH=arm64 builds for the other one.
 .PHONY: package
 package: ## build dist/overlayd_*.deb and .rpm for this machine, or for ARCH=arm64
-	@rm -rf dist && mkdir -p dist/build/bin dist/build/man dist/build/completion
+	@rm -rf dist/build dist/*.deb dist/*.rpm && mkdir -p dist/build/bin dist/build/man dist/build/completion
 	CGO_ENABLED=0 GOARCH=$(ARCH) $(GO) build -trimpath $(STAMP) -ldflags "-s -w" -o dist/build/bin/ ./cmd/overlayd ./cmd/overlayctl ./cmd/overlayd-cni ./cmd/overlayd-swarm
 	@cd dist/build; ctl="env CGO_ENABLED=0 $(GO) run -trimpath $(STAMP) $(CURDIR)/cmd/overlayctl"; \
 	for shell in bash zsh fish; do $$ctl completion $$shell > completion/overlayctl.$$shell; done; \
@@ -81,6 +84,18 @@ package: ## build dist/overlayd_*.deb and .rpm for this machine, or for ARCH=arm
 		BUILD=dist/build ARCH=$(ARCH) VERSION="$$version" $(NFPM) package --config package/nfpm.yaml --packager $$kind --target dist/; \
 	done
 	@rm -rf dist/build
+
+# The CNI plugins have a module file of their own, like nfpm.
+.PHONY: image
+image: ## build dist/overlayd-image.tar for Kubernetes, for this machine or for ARCH=arm64
+	@case '$(ARCH)' in amd64 | arm64) ;; *) echo 'ARCH is $(ARCH): use amd64 or arm64' >&2; exit 1 ;; esac; \
+	work=$$(mktemp -d); trap 'rm -rf "$$work"' EXIT; usr=$$work/root/usr; export CGO_ENABLED=0; \
+	GOARCH=$(ARCH) $(GO) build -trimpath $(STAMP) -ldflags "-s -w" -o "$$usr/bin/" ./cmd/overlayd ./cmd/overlayctl ./cmd/overlayd-kube; \
+	GOARCH=$(ARCH) $(GO) build -trimpath -buildvcs=false -ldflags "-s -w" -modfile=package/cni.mod -o "$$usr/libexec/cni/" tool; \
+	install -Dm644 LICENSE "$$usr/share/licenses/overlayd/LICENSE"; \
+	install -Dm644 "$$($(GO) list -modfile=package/cni.mod -m -f '{{.Dir}}' github.com/containernetworking/plugins)/LICENSE" "$$usr/share/licenses/cni-plugins/LICENSE"; \
+	$(GO) run -trimpath ./.ci/image '$(IMAGE)' $(ARCH) "$$work/root" overlayd > "$$work/image.tar"; \
+	install -Dm644 "$$work/image.tar" '$(IMAGEFILE)'; echo '$(IMAGEFILE): $(IMAGE) for $(ARCH)'
 
 .PHONY: lab
 lab: build ## a cluster of five hosts with containers that talk; its leader is killed meanwhile
