@@ -79,3 +79,6 @@ func Remove() {
 	defer mu.Unlock()
 	os.RemoveAll(own)
 }
+
+// AddTools puts the programs on the PATH that `make deps` installs from conda-forge.
+func AddTools() { os.Setenv("PATH", "/usr/local/lib/overlayd-test/bin:"+os.Getenv("PATH")) }

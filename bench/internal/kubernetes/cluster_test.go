@@ -1,0 +1,236 @@
+package kubernetes
+
+import (
+	"cmp"
+	"fmt"
+	"io"
+	"maps"
+	"net/netip"
+	"os"
+	"os/exec"
+	"os/signal"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"syscall"
+	"testing"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/overlayd/overlayd/controlplane/api"
+	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	"github.com/overlayd/overlayd/vtep/link"
+	"github.com/overlayd/overlayd/vtep/link/linktest"
+)
+
+const podSubnets = "10.244.0.0/16,fd00:244::/56"
+
+// cluster is a dual-stack Kubernetes without a pod network. kubectl reaches it.
+type cluster struct {
+	t         testing.TB // owns its processes
+	dir       string
+	modes     []string // of kube-proxy, for the nodes in turn
+	nodes     map[int]*node
+	outside   *link.Namespace
+	apiServer func() // kills it
+}
+
+// node is nN at 192.0.2.N and 2001:db8::N.
+type node struct {
+	*link.Namespace
+	number int
+	name   string
+	pid    int
+	kill   func()
+}
+
+// newCluster starts the control plane. It assigns no podCIDRs: boot does.
+func newCluster(t testing.TB, modes ...string) *cluster {
+	linktest.Root(t)
+	linktest.Need(t, programs...)
+	c := &cluster{t: t, dir: t.TempDir(), modes: modes, nodes: map[int]*node{}}
+	linktest.Must(t, unix.Mount("none", c.dir, "tmpfs", 0, ""))
+	t.Cleanup(func() {
+		linktest.Must(t, unix.Unmount(c.dir, unix.MNT_DETACH))
+		sh(t, "ip link del switch; nft flush ruleset")
+	})
+	t.Setenv("KUBECONFIG", c.dir+"/admin.conf")
+	t.Setenv("KUBECACHEDIR", c.dir+"/cache")
+	c.outside = openNamespace(t, os.Getpid())
+	sh(t, `cp testdata/* %[1]s; cd %[1]s
+		ip link set lo up
+		ip link add switch up address 02:00:00:00:00:fe type bridge
+		sysctl -qew net.bridge.bridge-nf-call-ip{,6}tables=0
+		for a in 192.0.2.254/24 203.0.113.1/32 '2001:db8::254/64 nodad' '2001:db8:ffff::1/128 nodad'; do ip address add $a dev switch; done
+		openssl req -x509 -newkey rsa:2048 -nodes -keyout key -out crt -subj /CN=kubernetes -addext subjectAltName=IP:192.0.2.254,IP:10.96.0.1
+		echo test,admin,admin,system:masters >tokens
+		kubectl config set-cluster test --server https://192.0.2.254:6443 --certificate-authority $PWD/crt
+		kubectl config set-credentials admin --token test
+		kubectl config set-context test --cluster test --user admin
+		kubectl config use-context test`, c.dir)
+	c.start("etcd", "exec etcd --data-dir etcd --unsafe-no-fsync", nil)
+	c.startAPIServer()
+	const common = " --kubeconfig admin.conf --leader-elect=false --secure-port 0"
+	c.start("controller", "exec kube-controller-manager --root-ca-file crt --flex-volume-plugin-dir flex"+common, nil)
+	c.start("scheduler", "exec kube-scheduler"+common, nil)
+	return c
+}
+
+func (c *cluster) startAPIServer() {
+	_, c.apiServer = c.start("apiserver", `exec kube-apiserver --etcd-servers http://127.0.0.1:2379 --advertise-address 192.0.2.254 \
+		--service-cluster-ip-range 10.96.0.0/16,fd00:96::/112 --tls-cert-file crt --tls-private-key-file key --token-auth-file tokens \
+		--authorization-mode RBAC --allow-privileged --kubelet-preferred-address-types InternalIP \
+		--service-account-key-file crt --service-account-signing-key-file key --service-account-issuer https://kubernetes.default.svc`, nil)
+	awaitOutput(c.t, "kubectl get --raw /readyz", "^ok$")
+}
+
+// start runs a script until the test ends.
+func (c *cluster) start(name, script string, prepare func(*exec.Cmd)) (pid int, kill func()) {
+	cmd := exec.Command("bash", "-ec", "exec >>"+name+".log 2>&1\n"+script)
+	if cmd.Dir = c.dir; prepare != nil {
+		prepare(cmd)
+	}
+	linktest.Must(c.t, cmd.Start())
+	kill = func() { _, _ = cmd.Process.Kill(), cmd.Wait() }
+	c.t.Cleanup(kill)
+	return cmd.Process.Pid, kill
+}
+
+func openNamespace(t testing.TB, pid int) *link.Namespace {
+	ns, err := link.OpenNamespace(fmt.Sprintf("/proc/%d/ns/net", pid))
+	linktest.Must(t, err)
+	t.Cleanup(func() { ns.Close() })
+	return ns
+}
+
+// boot starts a node, with its disk if it had one. block numbers its podCIDRs; a negative one leaves them as they are.
+func (c *cluster) boot(t testing.TB, number, block int) *node {
+	n := &node{number: number, name: fmt.Sprint("n", number)}
+	var commands io.Writer
+	pid, kill := c.start(n.name, fmt.Sprintf(`for parent in %s; do
+			own=$parent/$%s-%d; mkdir $own
+			[ ! -e $parent/cpuset.cpus ] || cp $parent/cpuset.{cpus,mems} $own
+			echo 0 >$own/cgroup.procs
+		done
+		exec unshare --cgroup bash node.sh %[4]s $PWD/%[4]s`, strings.Join(cgroupParents(), " "), cgroupVariable, time.Now().UnixNano(), n.name), func(cmd *exec.Cmd) {
+		commands, _ = cmd.StdinPipe()
+		cmd.SysProcAttr = &syscall.SysProcAttr{Cloneflags: unix.CLONE_NEWPID | unix.CLONE_NEWNS | unix.CLONE_NEWNET | unix.CLONE_NEWUTS | unix.CLONE_NEWIPC}
+	})
+	n.pid, n.Namespace, c.nodes[number] = pid, openNamespace(c.t, pid), n
+	n.kill = sync.OnceFunc(func() { sh(c.t, "ip link del %s", n.name); kill(); delete(c.nodes, number) })
+	sh(t, "ip link add %s up master switch type veth peer name eth0 address 02:00:00:00:00:%02d netns %d", n.name, number, pid)
+	c.t.Cleanup(n.kill)
+	awaitOutput(t, fmt.Sprintf("ls /proc/%d/root/run; cat %s/%s.log", pid, c.dir, n.name), "booted")
+	n.sh(t, `ip link set lo up; ip link set eth0 up
+		ip address add 192.0.2.%[1]d/24 dev eth0; ip route add default via 192.0.2.254
+		ip address add 2001:db8::%[1]d/64 dev eth0 nodad; ip route add default via 2001:db8::254`, number)
+	sh(t, `kubectl get node %[1]s || echo '{"apiVersion": "v1", "kind": "Node", "metadata": {"name": "%[1]s"}}' | kubectl create -f -`, n.name)
+	if block >= 0 {
+		n.assign(t, fmt.Sprintf("10.244.%d.0/24", block), netip.MustParsePrefix(fmt.Sprintf("fd00:244:0:%x::/64", block)).String())
+	}
+	// kube-proxy would set the size of the conntrack table for the whole machine.
+	_, err := fmt.Fprintf(commands, `containerd -c containerd.toml
+		for image in $%[1]s/*.tar; do until ctr -n k8s.io images import $image; do sleep 0.2; done; done; kubelet --config kubelet.yaml --kubeconfig admin.conf --node-ip 192.0.2.%[2]d,2001:db8::%[2]d
+		until kubectl get node n%[2]d -o wide | grep 192.0.2; do sleep 1; done; kube-proxy --kubeconfig admin.conf --proxy-mode %[3]s --cluster-cidr %[4]s --conntrack-max-per-core 0 --oom-score-adj 0
+`, imagesVariable, number, c.modes[number%len(c.modes)], podSubnets)
+	linktest.Must(t, err)
+	return n
+}
+
+func (n *node) assign(t testing.TB, cidrs ...string) {
+	sh(t, `kubectl patch node %s -p '{"spec": {"podCIDR": "%s", "podCIDRs": ["%s"]}}'`, n.name, cidrs[0], strings.Join(cidrs, `", "`))
+}
+
+// enter is the prefix of a command that runs on the node.
+func (n *node) enter() string { return fmt.Sprintf("nsenter -t %d -n -m -p -u ", n.pid) }
+
+func (n *node) sh(t testing.TB, format string, args ...any) string {
+	t.Helper()
+	out, err := try(fmt.Sprintf(format, args...), strings.Fields(n.enter())...)
+	linktest.Must(t, err)
+	return out
+}
+
+// ctl is the prefix of an overlayctl command in the node's overlayd pod.
+func (n *node) ctl() string {
+	return "kubectl -n overlayd exec $(kubectl -n overlayd get pods -o name --field-selector spec.nodeName=" + n.name + ") -- overlayctl "
+}
+
+func (n *node) daemon(t testing.TB) *api.Client {
+	c := api.NewClient(fmt.Sprintf("/proc/%d/root/run/overlayd/overlayd.sock", n.pid))
+	t.Cleanup(c.Close)
+	return c
+}
+
+func (n *node) address(family int) netip.Addr {
+	return netip.MustParseAddr(fmt.Sprint([]string{"192.0.2.", "2001:db8::"}[family], n.number))
+}
+
+func (c *cluster) sorted() []*node {
+	return slices.SortedFunc(maps.Values(c.nodes), func(a, b *node) int { return a.number - b.number })
+}
+
+// remove ends nodes at once, and deletes them. Kubernetes would delete their pods only a minute later.
+func remove(t testing.TB, nodes ...*node) {
+	for _, n := range nodes {
+		n.kill()
+	}
+	for _, n := range nodes {
+		sh(t, "kubectl delete node %[1]s; kubectl delete pods -A --force --field-selector spec.nodeName=%[1]s", n.name)
+	}
+}
+
+// step runs a part of a story, and ends the story if it fails.
+func (c *cluster) step(name string, f func(*testing.T)) {
+	if c.t.(*testing.T).Run(name, f) {
+		return
+	}
+	out, _ := try(`kubectl get nodes,pods -A -o wide; kubectl get events --field-selector source=overlayd; cd ` + c.dir + `
+		tail -n 25 n*/var/log/pods/*overlayd*/*/*.log | sed 's/^.* stderr F //'`)
+	if c.t.Log(out); os.Getenv("OVERLAYD_HOLD") != "" {
+		fmt.Println("holding the cluster: enter the namespaces of this process, and use", filepath.Join(c.dir, "admin.conf"))
+		ctx, stop := signal.NotifyContext(c.t.Context(), os.Interrupt)
+		defer stop()
+		<-ctx.Done()
+	}
+	c.t.FailNow()
+}
+
+const manifest = repository + "/docs/deploy/kubernetes.yaml"
+
+// settled waits until all nodes are Ready, and in one overlayd cluster with the right number of managers. It returns its status.
+func (c *cluster) settled(t testing.TB) (status *overlaydv1.ClusterStatus) {
+	t.Helper()
+	managers := 3
+	if len(c.nodes) < 3 {
+		managers = 1
+	}
+	await(t, "one cluster", func() error {
+		status = nil
+		for _, n := range c.nodes {
+			daemon := n.daemon(t)
+			defer daemon.Close()
+			res, err := daemon.GetClusterStatus(t.Context(), &overlaydv1.GetClusterStatusRequest{})
+			if err != nil {
+				return fmt.Errorf("%s: %w", n.name, err)
+			}
+			s := res.Status
+			if status = cmp.Or(status, s); s.ClusterId != status.ClusterId || !s.Quorum || int(s.Nodes) != len(c.nodes) || s.Endpoints != s.Nodes || len(s.Managers) != managers ||
+				slices.ContainsFunc(s.Managers, func(m *overlaydv1.Manager) bool { return !m.Voter || m.Status == api.ManagerUnreachable }) {
+				return fmt.Errorf("%s has %v", n.name, s)
+			}
+		}
+		return nil
+	})
+	awaitOutput(t, `kubectl get nodes -o jsonpath='{range .items[*].status}{.conditions[?(@.type=="Ready")].status}{.conditions[?(@.type=="NetworkUnavailable")].status}{end}'`,
+		fmt.Sprintf("^(TrueFalse){%d}$", len(c.nodes)))
+	return status
+}
+
+// awaitEvent waits for an Event of a node.
+func awaitEvent(t testing.TB, node, reason, pattern string) {
+	t.Helper()
+	awaitOutput(t, "kubectl get events -o jsonpath='{.items[*].message}' --field-selector source=overlayd,involvedObject.name="+node+",reason="+reason, pattern)
+}
