@@ -51,13 +51,13 @@ func TestKubernetesFaults(t *testing.T) {
 		c.startAPIServer()
 		reported(t, "n1", "APIServerUnreachable", "check the API server")
 		reported(t, "n1", "MissingPermission", "forbidden.*apply the manifest")
-		sh(t, "kubectl create clusterrolebinding overlayd --clusterrole overlayd --serviceaccount overlayd:overlayd")
+		sh(t, "kubectl apply -f %s", manifest)
 	})
 	c.step("deleted Secret", func(t *testing.T) {
 		before := c.settled(t).ClusterId
 		sh(t, "kubectl -n overlayd delete secret cluster")
 		reported(t, "n1", "MissingSecret", "apply the manifest")
-		sh(t, "kubectl -n overlayd create secret generic cluster")
+		sh(t, "kubectl apply -f %s", manifest)
 		awaitOutput(t, `kubectl -n overlayd get secret cluster -o jsonpath='{.data.*}' | base64 -d`, before)
 	})
 	c.step("unreachable node, and its reboot", func(t *testing.T) {

@@ -285,7 +285,7 @@ func (s *story) encryption(t *testing.T) {
 	clear := s.onWire(t, func(frame []byte) bool { return bytes.Contains(frame, []byte(secret)) })
 	ping := fmt.Sprintf("for a in %v %v; do %s ping -c3 -i0.1 -W5 -p %x $a; done", s.web[1].ips[0], s.web[1].ips[1], s.web[0].enter(), secret)
 	sh(t, "%s", ping)
-	sh(t, "kubectl -n overlayd set env daemonset/overlayd -c agent OVERLAYD_ENCRYPT=true; %s", rolledOut)
+	sh(t, "kubectl -n overlayd set env daemonset/overlayd -c agent OVERLAYD_ENCRYPT=true; kubectl apply -f %s; %s", manifest, rolledOut)
 	for _, n := range s.nodes {
 		awaitOutput(t, n.ctl()+"network inspect pods -o json", `"encrypted": ?true`)
 	}

@@ -70,7 +70,9 @@ func Run(ctx context.Context, log *slog.Logger) error {
 		m, network := &membership{kube: c, daemon: daemon, settings: s, log: log}, &podNetwork{kube: c, daemon: daemon, log: log}
 		start("node", time.Second, func(ctx context.Context) error {
 			err := reconcileNode(ctx, m, network)
-			ready.Store(err == nil && caughtUp(ctx, daemon))
+			known, _ := errors.AsType[*problem](err)
+			// The remedy for a podCIDR outside the subnet is a rollout, which an unready pod would block.
+			ready.Store((err == nil || known != nil && known.reason == outsideSubnet) && caughtUp(ctx, daemon))
 			return err
 		})
 		start("leader", time.Second, (&leader{kube: c, daemon: daemon, settings: s, log: log}).reconcile)

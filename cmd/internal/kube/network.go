@@ -23,7 +23,8 @@ import (
 )
 
 const (
-	networkName = "pods"
+	networkName   = "pods"
+	outsideSubnet = "PodCIDROutsideSubnet" // the reason of a problem
 	// leaseDir is where host-local keeps its leases. It is empty after a reboot, which has ended all pods.
 	leaseDir = "/run/overlayd/leases"
 	// cniVersion is known to all plugins that a node may have already.
@@ -54,7 +55,7 @@ func (p *podNetwork) reconcile(ctx context.Context, self *corev1.Node) error {
 	subnets := convert.Prefixes(p.host.Network.Subnets)
 	blocks, err := podCIDRs(self)
 	if i := slices.IndexFunc(blocks, func(b netip.Prefix) bool { return !cniconf.Fits(b, subnets) }); i >= 0 {
-		err = &problem{"PodCIDROutsideSubnet", fmt.Sprintf("the podCIDR %v is no block of at least 16 addresses in the pod network %s", blocks[i], strings.Join(p.host.Network.Subnets, ",")),
+		err = &problem{outsideSubnet, fmt.Sprintf("the podCIDR %v is no block of at least 16 addresses in the pod network %s", blocks[i], strings.Join(p.host.Network.Subnets, ",")),
 			"set OVERLAYD_SUBNETS in the DaemonSet to the --cluster-cidr of kube-controller-manager"}
 	}
 	other := otherNetwork(confDir, installed)
