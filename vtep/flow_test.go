@@ -94,7 +94,7 @@ func patiently(t *testing.T, what string, is func() bool) {
 
 // chatter sends datagrams through the overlay from either host to the other all the time. What it returns waits until
 // some have come to each since.
-func (r *routed) chatter(t *testing.T) func(*testing.T) {
+func (r *routedPair) chatter(t *testing.T) func(*testing.T) {
 	t.Helper()
 	var s [2]*net.UDPConn
 	var got [2]atomic.Int64

@@ -14,7 +14,7 @@ import (
 )
 
 // withCard returns two hosts of which the second receives as from a network card: single frames, at a device with GRO.
-func withCard(t *testing.T) *routed {
+func withCard(t *testing.T) *routedPair {
 	t.Helper()
 	set := func(device string, choose func(feature string) bool, on bool) {
 		tool, err := ethtool.NewEthtool()

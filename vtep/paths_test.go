@@ -43,7 +43,7 @@ func TestPathIsExact(t *testing.T) {
 }
 
 // settled waits until both hosts know what the path carries, and their TAPs have followed.
-func (p *routed) settled(t *testing.T, hosts [2]*host, family string, carries int) {
+func (p *routedPair) settled(t *testing.T, hosts [2]*host, family string, carries int) {
 	t.Helper()
 	want := carries - mtu.Overhead(mtu.FamilyOf(underlays[family][0]), 0)
 	for i, h := range hosts {
@@ -178,7 +178,7 @@ func (c *cluster) carry(t *testing.T, m int) {
 }
 
 // newRoutedCluster is newCluster over a router.
-func newRoutedCluster(t *testing.T, hop int) (*cluster, *routed) {
+func newRoutedCluster(t *testing.T, hop int) (*cluster, *routedPair) {
 	t.Helper()
 	r := newRouted(t, hop)
 	c := &cluster{pair: r.pair}
@@ -270,7 +270,7 @@ func ipNet(s string) *net.IPNet {
 }
 
 // chosen waits until both hosts reach each other between these addresses, which carry so much.
-func (r *routed) chosen(t *testing.T, hosts [2]*host, addresses [2]netip.Addr, carries int) {
+func (r *routedPair) chosen(t *testing.T, hosts [2]*host, addresses [2]netip.Addr, carries int) {
 	t.Helper()
 	for i, h := range hosts {
 		patiently(t, fmt.Sprintf("way of host %d to %v", i, addresses[1-i]), func() bool {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"net/netip"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/overlayd/overlayd/dataplane/forward"
@@ -36,6 +37,19 @@ func (v *VTEP) drain(workers []*worker) {
 	waiting := func(w *worker) bool { return w.waits.some.Load() }
 	for end := v.now() + forward.HoldTime; slices.ContainsFunc(workers, waiting) && v.now() < end; {
 		time.Sleep(restartPoll)
+	}
+}
+
+// emptyQueues lets the workers forward what the fast path has passed to them before it became headless. Without a store, nothing
+// keeps their queues for the next process.
+func emptyQueues(workers []*worker) {
+	const limit = 100 * time.Millisecond // traffic without a fast path goes on
+	for end, idle := time.Now().Add(limit), 0; idle < 2 && time.Now().Before(end); {
+		var read atomic.Int64
+		_ = onEach(workers, func(w *worker) error { read.Add(int64(w.read)); return nil }) // a round follows
+		if idle++; read.Load() > 0 {
+			idle = 0
+		}
 	}
 }
 

@@ -22,19 +22,19 @@ var routerOf = map[string]netip.Addr{"IPv4": netip.MustParseAddr("192.0.2.254"),
 // directs are the addresses of the hosts of a routed pair on the wire that joins them without the router.
 var directs = [2]netip.Addr{netip.MustParseAddr("198.51.100.1"), netip.MustParseAddr("198.51.100.2")}
 
-// routed is a pair whose hosts are joined by a router that says nothing of what it drops, and, from their eth1, by a wire
+// routedPair is a pair whose hosts are joined by a router that says nothing of what it drops, and, from their eth1, by a wire
 // of their own.
-type routed struct {
+type routedPair struct {
 	*pair
 	router netns.NsHandle
 	speak  func() // has the router say what it drops
 }
 
 // newRouted makes a routed pair. Its hosts' devices have an MTU of 1500, and the router's of hop bytes.
-func newRouted(t *testing.T, hop int) *routed {
+func newRouted(t *testing.T, hop int) *routedPair {
 	t.Helper()
 	linktest.Lock(t)
-	r := &routed{pair: new(pair), router: linktest.New(t)}
+	r := &routedPair{pair: new(pair), router: linktest.New(t)}
 	for _, s := range []string{"net/ipv4/ip_forward", "net/ipv6/conf/all/forwarding"} {
 		linktest.Setting(t, s, "1")
 	}
@@ -112,7 +112,7 @@ func route(t *testing.T, dev string, to, by netip.Addr) {
 }
 
 // inRouter calls f with the test in the router.
-func (r *routed) inRouter(t *testing.T, f func()) {
+func (r *routedPair) inRouter(t *testing.T, f func()) {
 	t.Helper()
 	linktest.Return(t, func() {
 		linktest.Must(t, netns.Set(r.router))
@@ -121,7 +121,7 @@ func (r *routed) inRouter(t *testing.T, f func()) {
 }
 
 // narrow gives both devices of the router an MTU of hop bytes: what it sends on is no larger, in either direction.
-func (r *routed) narrow(t *testing.T, hop int) {
+func (r *routedPair) narrow(t *testing.T, hop int) {
 	t.Helper()
 	r.inRouter(t, func() {
 		for i := range r.ns {
@@ -141,7 +141,7 @@ func (r *routed) narrow(t *testing.T, hop int) {
 }
 
 // hush makes the router keep ICMP "fragmentation needed" and ICMPv6 "packet too big" to itself.
-func (r *routed) hush(t *testing.T) {
+func (r *routedPair) hush(t *testing.T) {
 	t.Helper()
 	var rules [][]expr.Any
 	for _, m := range []struct{ protocol, kind, code byte }{{unix.IPPROTO_ICMP, 3, 4}, {unix.IPPROTO_ICMPV6, 2, 0}} {
@@ -180,7 +180,7 @@ func filter(t *testing.T, hook *nftables.ChainHook, rules ...[]expr.Any) (open f
 
 // cut has both hosts lose, without a word, what comes in by one of their devices, and what comes from the addresses that
 // they have there, by whatever way. The function that it returns takes that back.
-func (r *routed) cut(t *testing.T, dev string, addresses [2]netip.Addr) (mend func()) {
+func (r *routedPair) cut(t *testing.T, dev string, addresses [2]netip.Addr) (mend func()) {
 	t.Helper()
 	wide := make([]byte, unix.IFNAMSIZ)
 	copy(wide, dev)

@@ -64,12 +64,13 @@ func (v *VTEP) Run(ctx context.Context) (err error) {
 		g.Go(func() error { return v.prober.Run(ctx) })
 		g.Go(func() error { v.peers.Run(ctx, v.resize); return nil })
 	}
-	g.Go(func() error { v.hooks.Run(ctx); return nil })
 	g.Go(func() error { v.reconcile(ctx); return nil })
 	g.Go(func() error { v.announcer(ctx); return nil })
 	g.Go(func() error { v.keys.Run(ctx, v.sealedPartners); return nil })
 	g.Go(func() error {
-		<-ctx.Done()
+		if v.hooks.Run(ctx); !v.cfg.Store.Restarting() {
+			emptyQueues(workers)
+		}
 		for _, w := range workers {
 			w.halt()
 		}

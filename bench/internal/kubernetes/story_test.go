@@ -196,9 +196,10 @@ func (s *story) rollout(t *testing.T) {
 	var traffic []func() error
 	for i, from := range s.web[:3] {
 		to := s.web[(i+1)%3]
-		for _, address := range to.ips {
+		for family, address := range to.ips {
+			size := []int{56, 4000}[(i+family)%2] // fragments pass the daemon while it runs
 			traffic = append(traffic, func() error {
-				r, err := load.Ping(t.Context(), load.PingConfig{From: from, To: address, Count: 200, Interval: 5 * time.Millisecond})
+				r, err := load.Ping(t.Context(), load.PingConfig{From: from, To: address, Size: size, Count: 200, Interval: 5 * time.Millisecond})
 				if err == nil && r.Received != r.Sent {
 					err = fmt.Errorf("pings from %s to %v: %+v", from.name, address, r)
 				}
