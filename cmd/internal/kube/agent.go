@@ -82,18 +82,20 @@ func Run(ctx context.Context, log *slog.Logger) error {
 	return g.Wait()
 }
 
+// repeat runs a step at intervals. They grow if the step is always slow, as in a large cluster.
 func repeat(ctx context.Context, every time.Duration, step func(context.Context) error, report func(error)) {
-	worked := time.Now()
+	worked, took := time.Now(), time.Duration(0)
 	loop.Run(ctx, nil, func() time.Duration {
 		limited, cancel := context.WithTimeout(ctx, stepTime)
 		defer cancel()
+		begin, tookBefore := time.Now(), took
 		err := step(limited)
-		if ctx.Err() == nil {
+		if took = time.Since(begin); ctx.Err() == nil {
 			report(err)
 		}
 		if err == nil {
 			worked = time.Now()
-			return every
+			return max(every, min(10*min(took, tookBefore), 3*every))
 		}
 		return max(every/4, min(time.Since(worked)/10, longestPause))
 	})

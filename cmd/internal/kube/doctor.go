@@ -28,7 +28,7 @@ type doctor struct {
 // reconcile asks on the leader, which merges the findings of all nodes. While there is none, each manager asks.
 func (d *doctor) reconcile(ctx context.Context) error {
 	var res *overlaydv1.DiagnoseResponse
-	if view, err := d.daemon.GetLocalView(ctx, &overlaydv1.GetLocalViewRequest{}); leads(view) || view.GetRaft() != nil && view.Raft.Leader == "" {
+	if view, err := d.daemon.GetLocalView(ctx, &overlaydv1.GetLocalViewRequest{}); err == nil && view.Raft != nil && (leads(view) || view.Raft.Leader == "") {
 		if res, err = d.daemon.Diagnose(ctx, &overlaydv1.DiagnoseRequest{Cluster: true}); err != nil {
 			return daemonProblem("run doctor", err)
 		}

@@ -1,8 +1,10 @@
 package kube
 
 import (
+	"bytes"
 	"fmt"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -164,4 +166,13 @@ func FuzzSubnets(f *testing.F) {
 			t.Errorf("%q gives %q, and that gives %q, %v", text, list, again, err)
 		}
 	})
+}
+
+func TestOnlyTheAgentImportsKubernetes(t *testing.T) {
+	for program, want := range map[string]bool{"overlayd": false, "overlayctl": false, "overlayd-kube": true} {
+		out, err := exec.Command("go", "list", "-deps", "../../"+program).CombinedOutput()
+		if err != nil || bytes.Contains(out, []byte("k8s.io/")) != want {
+			t.Errorf("%s: %v\n%s", program, err, out)
+		}
+	}
 }
