@@ -23,7 +23,8 @@ import (
 // routedHost is a host with a block of a routed network, and the stock plugins for its containers.
 type routedHost struct {
 	*runtime
-	block netip.Prefix
+	block    netip.Prefix
+	conflist string
 }
 
 // asHost gives the namespace of a host a name, as /proc/1/ns/net is that of this machine.
@@ -38,20 +39,22 @@ func asHost(t *testing.T, m *member) string {
 }
 
 // route installs the network on a host as a routed one.
-func route(t *testing.T, m *member) *routedHost {
+func route(t *testing.T, m *member, flags ...string) *routedHost {
 	t.Helper()
 	netns, dir := asHost(t, m), t.TempDir()
-	install := []string{"cni", "install", network, "--routed", "--host-netns", netns, "--config-dir", dir}
+	install := append([]string{"cni", "install", network, "--routed", "--host-netns", netns, "--config-dir", dir}, flags...)
 	said := m.ctl(install...)
 	if again := m.ctl(install...); again != said { // it keeps its block
 		t.Errorf("cni install says %q, and the second time %q", said, again)
 	}
 	_, text, _ := strings.Cut(strings.TrimSuffix(strings.TrimSpace(said), "."), "containers have ")
+	text, _, _ = strings.Cut(text, " and ")
 	block, err := netip.ParsePrefix(text)
 	if err != nil {
 		t.Fatalf("%q names no block: %v", said, err)
 	}
-	file, err := os.ReadFile(filepath.Join(dir, "10-overlayd-"+network+".conflist"))
+	path := filepath.Join(dir, "10-overlayd-"+network+".conflist")
+	file, err := os.ReadFile(path)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -62,7 +65,7 @@ func route(t *testing.T, m *member) *routedHost {
 		t.Fatal(err)
 	}
 	plugins := []string{"/usr/lib/cni", "/opt/cni/bin"}
-	return &routedHost{&runtime{libcni.NewCNIConfigWithCacheDir(plugins, t.TempDir(), nil), m, list, "", dir}, block}
+	return &routedHost{&runtime{libcni.NewCNIConfigWithCacheDir(plugins, t.TempDir(), nil), m, list, "", dir}, block, path}
 }
 
 // pod starts a container that answers on port 80. ports are such as a runtime states them.
@@ -77,7 +80,7 @@ func (h *routedHost) pod(t *testing.T, id string, ports ...map[string]any) *cont
 		t.Fatalf("ADD: %v", err)
 	}
 	got, err := current.NewResultFromResult(res)
-	if err != nil || len(got.IPs) != 1 {
+	if err != nil || len(got.IPs) == 0 {
 		t.Fatalf("ADD returns %v, %v", res, err)
 	}
 	ip, _ := netip.AddrFromSlice(got.IPs[0].Address.IP)
@@ -115,14 +118,8 @@ func proxy(t *testing.T, all []*routedHost, to *container) {
 // TestRoutedNetwork has the plugins of the CNI project connect containers to a network on which each host has a block of addresses. All
 // that they send passes the routing of their host, and servers see the containers that ask them, also behind a virtual address.
 func TestRoutedNetwork(t *testing.T) {
-	linktest.Need(t, "ip", "nft")
+	linktest.Need(t, "ip", "nft", "/usr/lib/cni/ptp")
 	root(t)
-	if _, err := os.Stat("/usr/lib/cni/ptp"); err != nil {
-		if os.Getenv("CI") == "true" {
-			t.Fatal(err)
-		}
-		t.Skip("install containernetworking-plugins")
-	}
 	members, _ := members(t, lab.IPv4, 3, nil)
 	outsider := members[2] // the only manager, without a part in the network
 	join(t, []*member{outsider, members[0], members[1]}, 1)
