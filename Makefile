@@ -41,9 +41,9 @@ PURE   := ./dataplane/... ./controlplane/... ./internal/...
 # Packages whose tests make network namespaces. Those with the longest tests come first, so that they start first.
 NETNS  := ./bench/... ./vtep/... ./cmd/...
 # Tests that need the cores for themselves: they count lost packets or compare delays.
-ALONE  := ^(TestBusyBetweenBulk|TestDiagnosis|TestDismissedUnheard|TestFirstPackets|TestPairsObeyWhatIsStated|TestSwarmMove|TestSystemd)$$
+ALONE  := ^(TestBusyBetweenBulk|TestDiagnosis|TestDismissedUnheard|TestFirstPackets|TestKubernetes|TestPairsObeyWhatIsStated|TestSwarmMove|TestSystemd)$$
 # Tests of half a minute and more, of what changes seldom: make soak runs them, make test does not.
-LONG   := ^(TestBesideDockersOverlay|TestBulkFromSilentPeer|TestCaptureCost|TestDebianKernel|TestFeaturesOff|TestManyNetworks|TestMemory|TestMTUStories|TestOutsideScenes|TestProbingCost|TestWorkloads)$$
+LONG   := ^(TestBesideDockersOverlay|TestBulkFromSilentPeer|TestCaptureCost|TestDebianKernel|TestFeaturesOff|TestKubernetesFaults|TestManyNetworks|TestMemory|TestMTUStories|TestOutsideScenes|TestProbingCost|TestWorkloads)$$
 # Tests of the control plane that wait for real clocks: once is enough, with the race detector where there is one.
 WAITING := ^(TestDismissedUnheard|TestMovedDisk|TestRotateAuthority|TestSecondAddresses)$$
 # Programs that check this repository. The leading dot keeps them out of ./... (see .ci/layout/doc.go).
@@ -143,12 +143,21 @@ bench-services: ## measure requests through a service address, and how fast a ch
 	@$(need-root)
 	$(GO) test -run '^$$' -bench '^BenchmarkServices$$' -benchtime 1x -timeout 30m ./bench/interop
 
+.PHONY: bench-kubernetes
+bench-kubernetes: ## compare pods with containers under Flannel's devices, and count lost SYNs under SNAT (root)
+	@$(need-root)
+	$(GO) test -run '^$$' -bench '^BenchmarkKubernetes$$' -benchtime 1x -timeout 30m ./bench/internal/kubernetes
+
 .PHONY: lint lint-format lint-vet lint-staticcheck lint-layout lint-api lint-generated lint-page lint-vteps lint-lessons
 lint: lint-format lint-vet lint-staticcheck lint-layout lint-api lint-generated lint-page lint-vteps lint-lessons ## check format, vet, staticcheck, structure, exported names, generated code, types of the live page, the VTEPs and scripts of the course
 
 lint-format:
 	@bad=$$(find . \( -path ./.git -o -path ./vendor \) -prune -o -name '*.go' -type f -print0 | xargs -0r gofmt -l); \
 	if [ -n "$$bad" ]; then printf '%s: not formatted; run gofmt -w on it\n' $$bad >&2; exit 1; fi
+
+# With the settings of the tests, the linters find the compiled packages in the build cache.
+lint-vet lint-staticcheck lint-api lint-generated: export CGO_ENABLED := 0
+lint-vet lint-staticcheck lint-api lint-generated: export GOFLAGS += -trimpath
 
 lint-vet:
 	$(GO) vet ./... $(CHECKS)
@@ -196,7 +205,7 @@ lint-vteps:
 # The scripts within steps.yaml are proven by running them. Drawn values are in the environment of all.
 lint-lessons:
 	@if ! command -v shellcheck >/dev/null; then echo 'left out: the scripts of the lessons, which need shellcheck'; exit 0; fi; \
-	shellcheck --shell=bash --severity=warning cmd/internal/learn/bashrc internal/faults/fault.sh $$(grep -rlE '^#!/(usr/bin/env |bin/)(ba)?sh' --exclude='*.go' cmd/internal/learn)
+	shellcheck --shell=bash --severity=warning cmd/internal/learn/bashrc internal/faults/fault.sh bench/internal/kubernetes/testdata/node.sh bench/interop/testdata/nomad.sh $$(grep -rlE '^#!/(usr/bin/env |bin/)(ba)?sh' --exclude='*.go' cmd/internal/learn)
 
 .PHONY: generate
 generate: ## generate Go code from the .proto files (needs protoc)
@@ -228,6 +237,7 @@ soak: build ## run the long tests of the control plane, a year of virtual time a
 	OVERLAYD_SOAK=200 GOMEMLIMIT=17GiB $(GO) test -count=1 -p 1 -v -timeout 150m -run 'Linearizable|Convergence|Simulation' ./controlplane/...
 	@$(MAKE) year
 	OVERLAYD_SOAK=1 OVERLAYD_CHURN=$(CHURN) $(GO) test -count=1 -v -timeout 90m -run 'CaptureCost|Cluster|CNI|DebianKernel|Swarm|Diagnosis|Docker|Doctor|Explain|ManyNetworks|MTU|NarrowHops|ProbingCost|Sealed|Systemd|WithoutDaemon' ./bench/interop
+	for mode in iptables nftables; do OVERLAYD_PROXY=$$mode $(GO) test -count=1 -v -timeout 30m ./bench/internal/kubernetes; done
 	bin/overlayctl lab run swarm
 	@round=0; while [ $$round = 0 ] || [ $$SECONDS -lt $(SOAKTIME) ]; do \
 		round=$$((round + 1)); echo "# round $$round, $$SECONDS s of $(SOAKTIME) s"; \
