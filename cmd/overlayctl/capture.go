@@ -48,7 +48,7 @@ Without a network or endpoint, it shows all networks of this host. An endpoint i
 a name, ID or address, or NETWORK/ENDPOINT. It is captured on the host where it
 runs, whichever host you are on. --cluster and --host merge the packets of
 several hosts by their clocks. Only a manager can capture encrypted networks on
-other hosts.
+other hosts. In Kubernetes, NAMESPACE/NAME is a pod or a Service.
 
 The filter has the words of tcpdump: host, net, port, portrange, proto, tcp, udp,
 icmp, icmp6, arp, ip, ip6, ether, src, dst, and, or, not, and parentheses. A

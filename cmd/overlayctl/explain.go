@@ -28,6 +28,7 @@ FROM and TO are names of endpoints, Docker containers or services, or IP
 addresses. NETWORK/NAME chooses among several of one name. One of them may be a
 host, or an address outside the cluster. explain then follows the egress or the
 published port, also through Docker's bridge, and says what it could not check.
+In Kubernetes, NAMESPACE/NAME is a pod or a Service.
 
 With --send, FROM tries it too: it sends a ping or an empty datagram, or opens a
 connection and closes it again. TO gets that like any other.
