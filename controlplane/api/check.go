@@ -158,8 +158,8 @@ func checkAddEndpoint(req *overlaydv1.AddEndpointRequest) error {
 	if err := cmp.Or(checkDockerRef("network", req.Network), checkNetNS("netns", req.Netns), checkName("name", req.Name)); err != nil {
 		return err
 	}
-	if req.CniConfig != "" && (!filepath.IsAbs(req.CniConfig) || len(req.CniConfig) > unix.PathMax) {
-		return invalid("cni_config", "%s is not an absolute path; give that of the conflist", show(req.CniConfig))
+	if req.CniConfig != "" && (!filepath.IsAbs(req.CniConfig) || filepath.Ext(req.CniConfig) != ".conflist" || len(req.CniConfig) > unix.PathMax) {
+		return invalid("cni_config", "%s is no conflist; give the absolute path of one", show(req.CniConfig))
 	}
 	if err := atMost("aliases", len(req.Aliases), maxAliases); err != nil {
 		return err
