@@ -37,14 +37,23 @@ func (t *Tables) arriveOver(f family, split bool) *program {
 	p.parse(inner, "next")
 	p.hashOuter(f)
 	p.findGate(t.arriveGates.m, "next")
-	p.readHeartbeat()
-	p.findNetwork("slow")
+	if split { // a daemon may have started since a headless program sent the train to the relay
+		p.set(headlessAt, 1)
+		p.Lookup(t.networks.m, vniAt, "slow")
+		p.Add(asm.Mov.Reg(netReg, asm.R0))
+	} else {
+		p.readHeartbeat()
+		p.findNetwork("slow")
+	}
 	p.findSource(f, "slow")
 	if !split {
 		p.noteBulk(f)
 	}
 	p.checkKind("slow")
 	p.checkGate("slow")
+	if split {
+		p.readHeartbeat()
+	}
 	p.checkOuter(f, "slow")
 	p.checkUnicast("slow")
 	p.checkRemoteSender("slow")

@@ -149,6 +149,26 @@ func TestOnlyDeliverableTrainsAreSplit(t *testing.T) {
 	}
 }
 
+// A train may be on the relay while a new daemon takes over. Its datagrams cannot go to the workers any more.
+func TestSplitTrainsOutlastTakeover(t *testing.T) {
+	w := newTalking(t)
+	w.net.SetMTU(0)
+	w.tables.Sync()
+	w.run(w.tables.Arrive, w.arriving) // closes the gate
+	w.net.SetMTU(1430)
+	w.tables.Sync()
+	for _, when := range []string{"with a heartbeat", "evicted"} {
+		if when == "evicted" {
+			linktest.Must(t, w.tables.anchors.Delete(uint32(vni)))
+		}
+		var skb [bpf.SkbGSOSize/4 + 4]uint32
+		skb[bpf.SkbMark/4] = markSplit
+		if verdict, err := w.tables.Uplink.Run(&ebpf.RunOptions{Data: w.arriving, Context: skb}); err != nil || verdict != bpf.Redirected {
+			t.Errorf("%s: verdict %d, %v", when, verdict, err)
+		}
+	}
+}
+
 func TestDisableLeavesNoEntry(t *testing.T) {
 	w := newTalking(t)
 	w.set(frametest.MAC(3), 1, addr.Permit{Router: true, Addresses: floating})
