@@ -16,7 +16,7 @@ const (
 	// swarmProgram is what runs in the plugin.
 	swarmProgram = "overlayd-swarm"
 	// engineTimeout bounds what the engine takes to unpack and start the plugin.
-	engineTimeout = time.Minute
+	engineTimeout = 3 * time.Minute
 )
 
 func (a *app) dockerCommand() *cobra.Command {

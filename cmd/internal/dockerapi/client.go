@@ -27,7 +27,12 @@ type Client struct{ client *http.Client }
 func New(socket string) Client { return newClient(socket, (&activation{socket: socket}).stopped) }
 
 // Waking is New for a command of the operator. It starts a socket-activated engine, as the docker command does.
-func Waking(socket string) Client { return newClient(socket, func() bool { return false }) }
+// Its requests may take longer, because the engine compresses and syncs a plugin that it creates.
+func Waking(socket string) Client {
+	c := newClient(socket, func() bool { return false })
+	c.client.Timeout = 4 * engineTime
+	return c
+}
 
 func newClient(socket string, stopped func() bool) Client {
 	return Client{&http.Client{Timeout: engineTime, Transport: &http.Transport{
