@@ -38,6 +38,7 @@ func (t *Tables) arriveOver(f family, split bool) *program {
 	p.hashOuter(f)
 	p.findGate(t.arriveGates.m, "next")
 	if split { // a daemon may have started since a headless program sent the train to the relay
+		p.Add(asm.LoadMapPtr(asm.R1, t.anchors.FD())) // only so that Evict finds the map by this program
 		p.set(headlessAt, 1)
 		p.Lookup(t.networks.m, vniAt, "slow")
 		p.Add(asm.Mov.Reg(netReg, asm.R0))

@@ -159,7 +159,11 @@ func TestSplitTrainsOutlastTakeover(t *testing.T) {
 	w.tables.Sync()
 	for _, when := range []string{"with a heartbeat", "evicted"} {
 		if when == "evicted" {
-			linktest.Must(t, w.tables.anchors.Delete(uint32(vni)))
+			info, err := w.tables.Uplink.Info()
+			linktest.Must(t, err)
+			id, _ := info.ID()
+			linktest.Must(t, Evict(id, vni))
+			w.expect(when, false)
 		}
 		var skb [bpf.SkbGSOSize/4 + 4]uint32
 		skb[bpf.SkbMark/4] = markSplit
