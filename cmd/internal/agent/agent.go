@@ -199,6 +199,10 @@ func (a *Agent) CatchUp(ctx context.Context) error {
 		}
 		a.caught.Wait()
 	}
+	if a.vtep == nil { // this node may have become a member after the update that has it
+		a.open(false)
+		a.reconcile()
+	}
 	return nil
 }
 
