@@ -55,8 +55,9 @@ func TestStartWithoutManagersIsQuiet(t *testing.T) {
 			return nil
 		})
 	}
-	for _, h := range []*host{v, w} {
-		if h.halt(); h.log.count("level=WARN") > 0 {
+	for _, h := range []*host{v, w} { // before either stops, which may reset a handshake with the other
+		if h.log.count("level=WARN") > 0 {
+			h.halt()
 			t.Errorf("%v warns:\n%s", h.addr, &h.log.text)
 		}
 	}

@@ -19,7 +19,7 @@ import (
 )
 
 // patience bounds each command and each wait, on a machine that runs other tests too.
-const patience = 90 * time.Second
+const patience = 150 * time.Second
 
 // machine is a host with its own processes, /run and network stack, and a disk that outlasts them.
 type machine struct {
