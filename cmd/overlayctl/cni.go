@@ -22,9 +22,7 @@ import (
 const (
 	// cniProgram is the plugin as it is installed.
 	cniProgram = "overlayd-cni"
-	// cniConfigs is where runtimes look for networks.
-	cniConfigs = "/etc/cni/net.d"
-	// nomadConfigs is where Nomad looks instead.
+	// nomadConfigs is where Nomad looks for networks.
 	nomadConfigs = "/opt/cni/config"
 )
 
@@ -95,7 +93,7 @@ package containernetworking-plugins.`,
 				if err := list.Write(); err != nil {
 					return fmt.Errorf("write the configuration of network %s: %w", name, err)
 				}
-				if link := cniconf.File(nomadConfigs, name); configs == cniConfigs {
+				if link := cniconf.File(nomadConfigs, name); configs == cniconf.Dir {
 					_ = os.MkdirAll(nomadConfigs, 0o755) // other runtimes must work on a host whose /opt is read-only
 					_ = os.Symlink(list.File, link)      // an operator's own file stays
 				}
@@ -109,7 +107,7 @@ package containernetworking-plugins.`,
 		},
 	}
 	f := cmd.Flags()
-	f.StringVar(&configs, "config-dir", cniConfigs, "`folder` in which runtimes look for networks")
+	f.StringVar(&configs, "config-dir", cniconf.Dir, "`folder` in which runtimes look for networks")
 	f.StringSliceVar(&folders, "bin-dir", cniPrograms, "`folders` in which runtimes look for plugins")
 	f.StringVar(&program, "plugin", "", "`path` of overlayd-cni (default: beside overlayctl)")
 	f.BoolVar(&r.on, "routed", false, "give this host a block of addresses, and have it route")
@@ -161,7 +159,7 @@ func (a *app) cniRemoveCommand() *cobra.Command {
 			return err
 		},
 	}
-	cmd.Flags().StringVar(&configs, "config-dir", cniConfigs, "`folder` in which runtimes look for networks")
+	cmd.Flags().StringVar(&configs, "config-dir", cniconf.Dir, "`folder` in which runtimes look for networks")
 	return cmd
 }
 

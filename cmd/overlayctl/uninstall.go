@@ -49,7 +49,7 @@ run overlayctl leave before you stop overlayd.`,
 				}
 				return nil
 			}
-			if err := errors.Join(vtep.Uninstall(), balancer.Uninstall(), unreachable.Set(nil, nil), unreachable.Reserve(nil), removeResolvConfs(), removeCNI(cniConfigs, cniPrograms)); err != nil {
+			if err := errors.Join(vtep.Uninstall(), balancer.Uninstall(), unreachable.Set(nil, nil), unreachable.Reserve(nil), removeResolvConfs(), removeCNI(cniconf.Dir, cniPrograms)); err != nil {
 				return fmt.Errorf("remove what overlayd has left on this host: %w", err)
 			}
 			return nil

@@ -1,9 +1,11 @@
 package agent
 
 import (
+	"cmp"
 	"net/netip"
 	"slices"
 
+	"github.com/overlayd/overlayd/cmd/internal/cniconf"
 	"github.com/overlayd/overlayd/cmd/internal/convert"
 	"github.com/overlayd/overlayd/cmd/internal/endpoint"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
@@ -67,10 +69,11 @@ func planContainer(r *endpoint.Record, mac addr.MAC, subnets []netip.Prefix, rou
 
 // planRouted returns the desired state of this host on a routed network, given the record of its endpoint.
 func planRouted(v *view, n *network, r *endpoint.Record, subnets []netip.Prefix) *vtep.RoutedSpec {
-	own := &statev1.Endpoint{Ips: r.IPs, AllowAddresses: r.AllowAddresses}
+	own := &statev1.Endpoint{Name: r.Name, Ips: r.IPs, AllowAddresses: r.AllowAddresses}
 	spec := &vtep.RoutedSpec{
 		Device: r.Interface, Addresses: inSubnets(r.IPs, subnets), Blocks: convert.HostBlocks(own, subnets), Legacy: len(convert.Blocks(own)) == 0,
-		Permit: convert.Permit(r.Router, r.AllowAddresses, nil), Remote: map[netip.Prefix]netip.Addr{}, CNIConfig: r.CNIConfig,
+		Permit: convert.Permit(r.Router, r.AllowAddresses, nil), Remote: map[netip.Prefix]netip.Addr{},
+		CNIConfig: cmp.Or(r.CNIConfig, cniconf.File(cniconf.Dir, n.Name)), // release e12dd05 did not store it
 	}
 	for _, e := range n.endpoints {
 		for _, block := range convert.Blocks(e) {

@@ -8,6 +8,9 @@ import (
 // Type is the name by which runtimes call overlayd-cni.
 const Type = "overlayd"
 
+// Dir is where runtimes look for networks.
+const Dir = "/etc/cni/net.d"
+
 // UseOverlayd has the plugin overlayd connect the containers of a list.
 func UseOverlayd(list *List, network, socket, defaultSocket string) error {
 	if list.plugin("ptp") != nil && list.plugin(Type) == nil { // it was routed

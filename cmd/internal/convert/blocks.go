@@ -10,15 +10,16 @@ const RoutedDevice = "ovr-"
 
 // Allowed is an endpoint of the state or of the API.
 type Allowed interface {
+	GetName() string
 	GetIps() []string
 	GetAllowAddresses() []string
 }
 
-// Blocks returns the prefixes for which an endpoint routes. A block is an allowed prefix whose first address is the endpoint's own.
+// Blocks returns the prefixes for which an endpoint without a name routes: the allowed ones whose first address is its own.
 // Managers of all releases refuse a prefix that contains another endpoint's address, so blocks cannot overlap.
 func Blocks(e Allowed) []netip.Prefix {
 	return slices.DeleteFunc(Prefixes(e.GetAllowAddresses()), func(p netip.Prefix) bool {
-		return p.IsSingleIP() || !slices.Contains(e.GetIps(), p.Addr().Next().String())
+		return e.GetName() != "" || p.IsSingleIP() || !slices.Contains(e.GetIps(), p.Addr().Next().String())
 	})
 }
 

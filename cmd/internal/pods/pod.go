@@ -51,7 +51,7 @@ func behind(host *statev1.Endpoint, name string, ips []string) *statev1.Endpoint
 func At(t *state.Replica, name string, ips ...string) *statev1.Endpoint {
 	a := cmp.Or(convert.Addrs(ips)...)
 	for _, n := range t.Networks() {
-		if !convert.Contains(convert.Prefixes(n.Subnets), a) {
+		if n.WayOut || !convert.Contains(convert.Prefixes(n.Subnets), a) {
 			continue
 		}
 		for bits := a.BitLen() - 1; bits > 0; bits-- { // a host has the first address of its block

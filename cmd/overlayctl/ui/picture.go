@@ -181,7 +181,7 @@ func draw(res *overlaydv1.GetLiveResponse) (*picture, error) {
 
 // nameOf is what people know a container by.
 func nameOf(e *overlaydv1.Endpoint) string {
-	if e.Name+e.Container == "" && len(convert.Blocks(e)) > 0 {
+	if e.Container == "" && len(convert.Blocks(e)) > 0 {
 		return "host " + e.Node
 	}
 	return cmp.Or(slices.Concat([]string{e.Name, e.Container}, e.Aliases, e.Ips, []string{e.Id})...)

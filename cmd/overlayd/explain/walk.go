@@ -72,7 +72,7 @@ func (x *Explainer) container(e *statev1.Endpoint) string {
 }
 
 // isHost reports whether an endpoint is a host's own interface on a network.
-func isHost(e *statev1.Endpoint) bool { return e.Host || e.Name == "" && len(convert.Blocks(e)) > 0 }
+func isHost(e *statev1.Endpoint) bool { return e.Host || len(convert.Blocks(e)) > 0 }
 
 // title says which endpoint it is, and where.
 func (w *walk) title(e *statev1.Endpoint) string {
