@@ -318,6 +318,11 @@ func (r *swarm) traits() traits {
 
 func (r *swarm) setUp(w *world) {
 	r.docker.setUp(w)
+	for _, n := range r.networks() { // Docker 20.10 may hang if `swarm init` runs while it creates a network
+		if !r.creates {
+			w.host.await("docker", "network", "inspect", n.name)
+		}
+	}
 	w.host.run("docker", "swarm", "init", "--advertise-addr", w.host.ip4().String(), "--data-path-port", "4790")
 	w.ctl(w.manager, "node", "promote", "host")
 	w.ctl(w.host, "docker", "setup", "--plugin", w.program("overlayd-swarm"))
