@@ -82,6 +82,9 @@ type Network struct {
 	FloodRate int
 	// FloodBurst is how many of them may come at once; 0 = twice FloodRate.
 	FloodBurst int
+
+	// Userspace keeps the network off the fast path.
+	Userspace bool
 }
 
 // Attachment says how a container is to be connected to a network with a sandbox.

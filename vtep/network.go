@@ -106,7 +106,11 @@ func (v *VTEP) newNetwork(c Network, others int) *network {
 		Counters:  new(forward.Counters),
 		Limit:     forward.NewLimiter(c.FloodRate, c.FloodBurst),
 	}
-	n.fast = v.hooks.NewNetwork(c.Name, c.VNI, v.fast.NewNetwork(n.fwd, addressesOf(c.Addresses)))
+	fast := v.fast
+	if c.Userspace {
+		fast = nil
+	}
+	n.fast = v.hooks.NewNetwork(c.Name, c.VNI, fast.NewNetwork(n.fwd, addressesOf(c.Addresses)))
 	n.fwd.SetMSS(c.MSS)
 	return n
 }
