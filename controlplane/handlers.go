@@ -106,6 +106,7 @@ func (m *member) mux() http.Handler {
 	m.manager.Register(mux)
 	mux.Handle("GET "+clone.Path, m.clones)
 	mux.Handle(forMembers(peerv1connect.NewAuthorityServiceHandler(s, limit)))
+	mux.Handle(forMembers(peerv1connect.NewBenchServiceHandler(s, limit)))
 	mux.Handle(forMembers(peerv1connect.NewCaptureServiceHandler(s, limit)))
 	mux.Handle(forMembers(peerv1connect.NewExplainServiceHandler(s, limit)))
 	mux.Handle(forMembers(peerv1connect.NewFiguresServiceHandler(s, limit)))

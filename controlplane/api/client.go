@@ -36,6 +36,7 @@ type Client struct {
 	overlaydv1connect.CaptureServiceClient
 	overlaydv1connect.AuthorityServiceClient
 	overlaydv1connect.CatalogServiceClient
+	overlaydv1connect.BenchServiceClient
 	overlaydv1connect.OrchestratorServiceClient // on the socket of overlayd-kube
 	http                                        *http.Client
 }
@@ -63,6 +64,7 @@ func NewClient(socket string) *Client {
 		ExplainServiceClient: overlaydv1connect.NewExplainServiceClient(hc, "http://overlayd", opts...),
 		LiveServiceClient:    overlaydv1connect.NewLiveServiceClient(hc, "http://overlayd", opts...),
 		CatalogServiceClient: overlaydv1connect.NewCatalogServiceClient(hc, "http://overlayd", opts...),
+		BenchServiceClient:   overlaydv1connect.NewBenchServiceClient(hc, "http://overlayd", opts...),
 		CaptureServiceClient: overlaydv1connect.NewCaptureServiceClient(hc, "http://overlayd", opts...),
 
 		AuthorityServiceClient:    overlaydv1connect.NewAuthorityServiceClient(hc, "http://overlayd", opts...),

@@ -51,7 +51,7 @@ func (l *limiter) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	slots := l.under
 	timeout := writeTimeout
 	switch r.URL.Path {
-	case overlaydv1connect.NodeServiceWatchDropsProcedure, overlaydv1connect.CaptureServiceCaptureProcedure:
+	case overlaydv1connect.NodeServiceWatchDropsProcedure, overlaydv1connect.CaptureServiceCaptureProcedure, overlaydv1connect.BenchServiceOpenBenchProcedure:
 		slots, timeout = l.streams, 0
 	case overlaydv1connect.ClusterServiceBackupProcedure, overlaydv1connect.ClusterServiceRestoreProcedure:
 		// How long they take depends on how much there is.

@@ -21,6 +21,7 @@ import (
 type Server struct {
 	node    Node
 	cluster Cluster
+	bench   overlaydv1connect.BenchServiceHandler
 	log     *slog.Logger
 	stop    chan struct{} // closed when Serve ends, so that streams do
 	apart   error         // why there is no cluster although the node is in one
@@ -38,6 +39,9 @@ func NewServer(node Node, cluster Cluster, log *slog.Logger) (*Server, error) {
 // WithoutCluster has all that is asked of the cluster refused with a reason. It is for a server without a Cluster, and to be
 // called before Serve.
 func (s *Server) WithoutCluster(why error) { s.apart = why }
+
+// WithBench adds overlayd.v1.BenchService to a server with a Cluster. Call it before Serve.
+func (s *Server) WithBench(h overlaydv1connect.BenchServiceHandler) { s.bench = h }
 
 // refusing answers every call with one error.
 type refusing struct{ err error }
@@ -88,6 +92,9 @@ func (s *Server) handler() http.Handler {
 		if c, ok := s.cluster.(overlaydv1connect.CatalogServiceHandler); ok {
 			mux.Handle(overlaydv1connect.NewCatalogServiceHandler(c, strict...))
 		}
+		if s.bench != nil {
+			mux.Handle(overlaydv1connect.NewBenchServiceHandler(s.bench, strict...))
+		}
 		if a, ok := s.cluster.(Authorities); ok {
 			mux.Handle(overlaydv1connect.NewAuthorityServiceHandler(authorityService{service, a}, strict...))
 		}
@@ -100,6 +107,7 @@ func (s *Server) handler() http.Handler {
 		strict = append(strict, connect.WithInterceptors(refusing{err}))
 		mux.Handle(overlaydv1connect.NewClusterServiceHandler(overlaydv1connect.UnimplementedClusterServiceHandler{}, strict...))
 		mux.Handle(overlaydv1connect.NewCatalogServiceHandler(overlaydv1connect.UnimplementedCatalogServiceHandler{}, strict...))
+		mux.Handle(overlaydv1connect.NewBenchServiceHandler(overlaydv1connect.UnimplementedBenchServiceHandler{}, strict...))
 	}
 	return newLimiter(mux)
 }

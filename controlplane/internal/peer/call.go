@@ -52,6 +52,7 @@ type Conn struct {
 	peerv1connect.PeerServiceClient
 	peerv1connect.RulesServiceClient
 	peerv1connect.SealServiceClient
+	peerv1connect.BenchServiceClient
 	client *http.Client
 	url    string
 }
@@ -63,7 +64,7 @@ func newConn(t http.RoundTripper, host string) Conn {
 		peerv1connect.NewExplainServiceClient(c, url, limit), peerv1connect.NewFiguresServiceClient(c, url, limit),
 		peerv1connect.NewJoinServiceClient(c, url, limit), peerv1connect.NewPeerServiceClient(c, url, limit),
 		peerv1connect.NewRulesServiceClient(c, url, limit), peerv1connect.NewSealServiceClient(c, url, connect.WithReadMaxBytes(MaxRequest)),
-		c, url,
+		peerv1connect.NewBenchServiceClient(c, url, connect.WithReadMaxBytes(MaxRequest)), c, url,
 	}
 }
 
