@@ -72,7 +72,9 @@ func RoundTrip(ctx context.Context, c RoundTripConfig) (Latency, error) {
 			answered <- answer(answering, server, c.Size)
 		}
 	}()
-	l, err := measure(ctx, c, client)
+	times, lost, err := measure(ctx, c, client)
+	l := Latency{Lost: lost}
+	l.summarise(times)
 	stop()
 	if err := cmp.Or(err, <-answered); err != nil {
 		return l, fmt.Errorf("round trips to %v: %w", c.Address, err)
@@ -80,19 +82,18 @@ func RoundTrip(ctx context.Context, c RoundTripConfig) (Latency, error) {
 	return l, nil
 }
 
-func measure(ctx context.Context, c RoundTripConfig, fd int) (Latency, error) {
+func measure(ctx context.Context, c RoundTripConfig, fd int) (times []time.Duration, lost int, _ error) {
 	expected := cmp.Or(c.Count, int(c.Duration/(10*time.Microsecond))) // more than any path here can do
-	times := make([]time.Duration, 0, expected)
+	times = make([]time.Duration, 0, expected)
 	out, in := make([]byte, c.Size), make([]byte, c.Size)
-	var l Latency
 	var begin time.Time
 	for i := 0; ; i++ {
 		if i == c.Warmup {
 			begin = time.Now()
-			l.Lost = 0
+			lost = 0
 		}
 		if i >= c.Warmup {
-			if c.Count > 0 && i-c.Warmup >= c.Count || c.Count == 0 && time.Since(begin) >= c.Duration {
+			if c.Count > 0 && i-c.Warmup >= c.Count || c.Count == 0 && i > c.Warmup && time.Since(begin) >= c.Duration {
 				break
 			}
 		}
@@ -104,15 +105,14 @@ func measure(ctx context.Context, c RoundTripConfig, fd int) (Latency, error) {
 		took := time.Since(start)
 		switch {
 		case err != nil:
-			return l, err
+			return nil, lost, err
 		case !ok:
-			l.Lost++
+			lost++
 		case i >= c.Warmup:
 			times = append(times, took)
 		}
 	}
-	l.summarise(times)
-	return l, nil
+	return times, lost, nil
 }
 
 // exchange does one round trip; not ok when it was lost, over UDP.

@@ -25,6 +25,9 @@ const (
 
 	// MinUDP is the smallest payload of a stream, in bytes.
 	MinUDP = 20
+	maxUDP = 65507
+	// maxGap is how far a sequence number may be ahead of the number received. It bounds the receiver's bitmap.
+	maxGap = 1 << 29
 )
 
 // UDPConfig says what to send.
@@ -84,7 +87,7 @@ const turn = 8
 func UDP(ctx context.Context, c UDPConfig) (UDPResult, error) {
 	c.Drain, c.Duration = cmp.Or(c.Drain, 300*time.Millisecond), cmp.Or(c.Duration, time.Second)
 	c.Flows = cmp.Or(c.Flows, 1)
-	if c.Size < MinUDP || c.Size > 65507 {
+	if c.Size < MinUDP || c.Size > maxUDP {
 		return UDPResult{}, fmt.Errorf("UDP stream to %v: payload of %d bytes is not between %d and 65507", c.Address, c.Size, MinUDP)
 	}
 	if c.Flows < 1 || c.Flows > maxUDPFlows {
@@ -117,8 +120,7 @@ func UDP(ctx context.Context, c UDPConfig) (UDPResult, error) {
 		tx = append(tx, fd)
 	}
 
-	s := &stream{config: c, token: rand.Uint64(), table: crc32.MakeTable(crc32.Castagnoli), highest: make([]uint64, c.Flows)}
-	s.sent.Store(-1)
+	s := newStream(c, rand.Uint64())
 	running, cancel := context.WithCancel(ctx)
 	defer cancel()
 	sender := make(chan error, 1)
@@ -160,6 +162,12 @@ type stream struct {
 	seen   []uint64 // a bit for each sequence number received
 
 	highest []uint64 // sequence number received, of each flow
+}
+
+func newStream(c UDPConfig, token uint64) *stream {
+	s := &stream{config: c, token: token, table: crc32.MakeTable(crc32.Castagnoli), highest: make([]uint64, c.Flows)}
+	s.sent.Store(-1)
+	return s
 }
 
 // flow is which flow the datagram with this sequence number belongs to.
@@ -299,7 +307,8 @@ func (s *stream) check(b []byte, flags int32) (uint64, bool) {
 		binary.BigEndian.Uint64(b[udpTokenOff:]) != s.token || binary.BigEndian.Uint32(b[udpCRCOff:]) != s.crc(b) {
 		return 0, false
 	}
-	return binary.BigEndian.Uint64(b[udpSeqOff:]), true
+	seq := binary.BigEndian.Uint64(b[udpSeqOff:])
+	return seq, seq < s.result.Received+maxGap
 }
 
 // mark notes a sequence number and reports whether it was noted before.
