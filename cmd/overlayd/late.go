@@ -22,6 +22,7 @@ type late struct {
 	open       func(vtep.Config) (tunnel, error)
 	hasAddress func(netip.Addr) (string, bool)
 	cfg        vtep.Config
+	closing    func()        // called before the cluster releases the tunnel; may be nil
 	port       func() uint16 // returns the cluster's VXLAN port; nil = that of cfg
 
 	mu   sync.RWMutex
@@ -116,6 +117,9 @@ func (l *late) Move(addresses []netip.Addr) error {
 
 // Close ends the tunnel, unless it serves networks stated by hand.
 func (l *late) Close() error {
+	if l.closing != nil {
+		l.closing()
+	}
 	if len(l.cfg.Networks) > 0 {
 		return nil
 	}

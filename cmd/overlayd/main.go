@@ -9,6 +9,7 @@ import (
 
 	"github.com/coreos/go-systemd/v22/daemon"
 
+	"github.com/overlayd/overlayd/cmd/internal/hostbench"
 	"github.com/overlayd/overlayd/cmd/overlayd/config"
 	"github.com/overlayd/overlayd/internal/printable"
 	"github.com/overlayd/overlayd/vtep"
@@ -22,6 +23,7 @@ import (
 const gcPercent = 25
 
 func main() {
+	hostbench.Main()
 	if err := abortOnCrash(); err != nil {
 		fmt.Fprintf(os.Stderr, "overlayd: a crash may write keys to a core dump: %v\n", err)
 	}

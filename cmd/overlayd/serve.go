@@ -16,6 +16,7 @@ import (
 
 	"github.com/overlayd/overlayd/cmd/internal/agent"
 	"github.com/overlayd/overlayd/cmd/internal/balancer"
+	"github.com/overlayd/overlayd/cmd/internal/hostbench"
 	"github.com/overlayd/overlayd/cmd/overlayd/config"
 	"github.com/overlayd/overlayd/cmd/overlayd/metrics"
 	"github.com/overlayd/overlayd/controlplane"
@@ -171,6 +172,14 @@ func serve(ctx context.Context, cfg *config.Config, sys system, log *slog.Logger
 	}
 	if isApart {
 		server.WithoutCluster(apart)
+	}
+	if member != nil {
+		bench := hostbench.New(member.cp, func() hostbench.VTEP { return tun.now() }, log)
+		server.WithBench(bench)
+		member.cp.SetBenchReceiver(bench.Receive)
+		tun.closing = bench.End
+		context.AfterFunc(ctx, bench.End) // its stream would delay the stop
+		defer bench.End()
 	}
 	registry, err := metrics.NewRegistry(scraped{tun, member}, metrics.Build{Version: version.Version, Revision: version.Revision})
 	if err != nil {

@@ -1,0 +1,80 @@
+package hostbench
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"math"
+	"net/netip"
+	"runtime"
+	"slices"
+	"time"
+
+	"github.com/safchain/ethtool"
+	"github.com/vishvananda/netlink"
+
+	"github.com/overlayd/overlayd/controlplane/api"
+	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	"github.com/overlayd/overlayd/internal/benchhost"
+	"github.com/overlayd/overlayd/internal/loop"
+	"github.com/overlayd/overlayd/internal/printable"
+	"github.com/overlayd/overlayd/vtep"
+)
+
+// pathWait limits the wait for the path MTU of a node that has just joined or started.
+const pathWait = 15 * time.Second
+
+func feature(v VTEP, name string) vtep.Feature {
+	all := v.Status().Features
+	return all[slices.IndexFunc(all, func(f vtep.Feature) bool { return f.Name == name })]
+}
+
+// awaitPath returns the path to a peer, once the probes have found its MTU.
+func awaitPath(ctx context.Context, v VTEP, peer netip.Addr) (path vtep.PathStatus, _ error) {
+	probes := feature(v, vtep.FeaturePathProbes).On
+	for end := time.Now().Add(pathWait); ; {
+		for _, p := range v.Paths() {
+			if p.Peer == peer {
+				path = p
+			}
+		}
+		late := time.Now().After(end) // the peer may have turned its probes off
+		switch {
+		case path.Local.IsValid() && (late || !probes || path.Settled && path.Learned == vtep.LearnedProbe):
+			return path, nil
+		case late:
+			return path, fmt.Errorf("there is no route to %v: run overlayctl doctor", peer)
+		case !loop.Sleep(ctx, 100*time.Millisecond):
+			return path, context.Cause(ctx)
+		}
+	}
+}
+
+// describe returns what the results depend on. It leaves out what the device does not report.
+func describe(p *vtep.PathStatus) *overlaydv1.BenchHost {
+	release, _ := benchhost.Kernel()
+	h := &overlaydv1.BenchHost{
+		Machine: fmt.Sprintf("Linux %s, %d cores of %s", release, runtime.NumCPU(), benchhost.CPUModel()), Version: api.BuildVersion().Version,
+		Device: printable.Line(p.Device), DeviceMtu: uint32(p.UnderlayMTU), PathMtu: uint32(p.PathMTU), Overhead: uint32(p.PathMTU) - uint32(p.OverlayMTU),
+		Mtus: map[string]uint32{}, Failures: map[string]string{},
+	}
+	h.Offloads, h.FixedOffloads, _ = benchhost.Offloads(p.Device)
+	l, err := netlink.LinkByName(p.Device)
+	if err != nil {
+		return h
+	}
+	// A veth or TUN device reports a speed that it does not have.
+	if mbits, err := new(ethtool.EthtoolCmd).CmdGet(p.Device); err == nil && mbits != math.MaxUint32 && l.Type() != "veth" && l.Type() != "tuntap" {
+		h.Speed = float64(mbits) * 1e6
+	}
+	qdiscs, _ := netlink.QdiscList(l)
+	for _, q := range qdiscs {
+		if slices.Contains([]string{"tbf", "htb", "hfsc", "cake", "netem"}, q.Type()) {
+			h.Shaper = q.Type()
+		}
+		if tbf, ok := q.(*netlink.Tbf); ok && tbf.Parent == netlink.HANDLE_ROOT {
+			h.Speed = min(cmp.Or(h.Speed, math.Inf(1)), 8*float64(tbf.Rate))
+		}
+	}
+	return h
+}
