@@ -30,6 +30,9 @@ const (
 // Chart draws the report as an SVG image: for each workload the median of its first metric as a multiple of the
 // kernel's, which is the line at 1. Contenders that are compared with nothing but themselves are left out.
 func (r *Report) Chart(w io.Writer) error {
+	if r.Overview != nil {
+		return r.overviewChart(w)
+	}
 	// The height is only known when all has been drawn.
 	body := chart{y: chartHead}
 	for i := range r.Workloads {

@@ -5,6 +5,19 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
+
+	"golang.org/x/text/encoding/unicode"
+	"golang.org/x/text/transform"
+)
+
+// Limits of a report. The full matrix has about 35 contenders, 100 metrics and 3,000 results.
+const (
+	maxFile       = 256 << 20
+	maxContenders = 100
+	maxMetrics    = 500
+	maxResults    = 10_000
+	maxDigits     = 20
 )
 
 // Encode writes the report as JSON.
@@ -21,8 +34,13 @@ func (r *Report) Encode(w io.Writer) error {
 // Decode reads what Encode wrote, and checks that it makes sense.
 func Decode(rd io.Reader) (*Report, error) {
 	r := new(Report)
-	if err := json.NewDecoder(rd).Decode(r); err != nil {
-		return nil, fmt.Errorf("read the report: %w", err)
+	limited := &io.LimitedReader{R: rd, N: maxFile}
+	// Windows adds a byte order mark, and may convert the file to UTF-16.
+	if err := json.NewDecoder(transform.NewReader(limited, unicode.BOMOverride(transform.Nop))).Decode(r); err != nil {
+		if limited.N == 0 {
+			err = fmt.Errorf("it is larger than %d MiB", maxFile>>20)
+		}
+		return nil, fmt.Errorf("read the report: %w; give a file that overlayctl bench --json has written", err)
 	}
 	if err := r.check(); err != nil {
 		return nil, fmt.Errorf("read the report: %w", err)
@@ -37,6 +55,16 @@ func (r *Report) check() error {
 	}
 	if len(r.Contenders) == 0 || len(r.Workloads) == 0 {
 		return errors.New("it has no contenders or no workloads")
+	}
+	metrics := 0
+	for _, w := range r.Workloads {
+		metrics += max(1, len(w.Metrics))
+		if slices.ContainsFunc(w.Metrics, func(m Metric) bool { return m.Digits > maxDigits }) {
+			return fmt.Errorf("a metric of %q has more than %d digits", w.Name, maxDigits)
+		}
+	}
+	if len(r.Contenders) > maxContenders || metrics > maxMetrics || len(r.Results) > maxResults {
+		return fmt.Errorf("it has more than %d contenders, %d metrics or %d results", maxContenders, maxMetrics, maxResults)
 	}
 	for i, c := range r.Contenders {
 		if c.Name == "" || r.contender(c.Baseline) == nil {

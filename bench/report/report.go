@@ -19,6 +19,8 @@ type Report struct {
 	Failures    []Failure   `json:"failures,omitempty"`
 	Floors      []Floor     `json:"floors,omitempty"`
 	Limits      []Limit     `json:"limits,omitempty"`
+	Command     string      `json:"command,omitempty"`
+	Overview    *Overview   `json:"overview,omitempty"`
 }
 
 // Environment is what the numbers depend on and a reader cannot see.
@@ -106,6 +108,8 @@ type Metric struct {
 	Better   Better `json:"better"`
 	Compared bool   `json:"compared"` // its ratio to the baseline says something
 	Digits   int    `json:"digits"`   // behind the point, in tables
+	// Headline is its title in the summary of an Overview; "" = it is not there.
+	Headline string `json:"headline,omitempty"`
 }
 
 // Better says which way a metric is good.

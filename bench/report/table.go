@@ -16,7 +16,12 @@ const lineWidth = 110
 
 // Print writes the report as tables for people.
 func (r *Report) Print(w io.Writer) error {
-	p := &printer{w: w}
+	p := &printer{w: w, width: lineWidth}
+	if r.Overview != nil {
+		p.width = overviewWidth
+		p.overview(r)
+		return p.err
+	}
 	p.head(r)
 	// What is read once comes first, so that what is looked for stands at the end, where a terminal stops.
 	p.contenders(r)
@@ -37,8 +42,9 @@ func (r *Report) Print(w io.Writer) error {
 
 // printer keeps the first error of its writer, which ends all further writing.
 type printer struct {
-	w   io.Writer
-	err error
+	w     io.Writer
+	width int
+	err   error
 }
 
 func (p *printer) printf(format string, args ...any) {
@@ -54,7 +60,7 @@ func (p *printer) text(first, text string) {
 	for i, word := range strings.Fields(text) {
 		switch {
 		case i == 0:
-		case utf8.RuneCountInString(line)+1+utf8.RuneCountInString(word) > lineWidth:
+		case utf8.RuneCountInString(line)+1+utf8.RuneCountInString(word) > p.width:
 			p.printf("%s\n", line)
 			line = indent
 		default:
@@ -102,7 +108,7 @@ func (p *printer) table(rows []row) {
 func (p *printer) head(r *Report) {
 	e := &r.Environment
 	took := (time.Duration(r.Seconds) * time.Second).String()
-	p.printf("overlayd beside the kernel's VXLAN, in one run of %s on %s\n", took, r.Start.UTC().Format("2006-01-02 15:04 UTC"))
+	p.printf("overlayd beside the kernel's VXLAN, in one run of %s on %s\n", took, r.started())
 	about := []string{
 		fmt.Sprintf("Linux %s on %s, %d cores of %s, %.1f GB of memory", e.Kernel, e.Architecture, e.Cores, e.CPU, float64(e.MemoryBytes)/1e9),
 	}

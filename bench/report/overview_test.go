@@ -1,0 +1,141 @@
+package report
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"io"
+	"math/rand/v2"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/overlayd/overlayd/bench/browsertest"
+)
+
+const hostile = `"><img src=x onerror=alert(1)>`
+
+// overviewRun has three contenders. The subject's throughput in each round is given, and the others' is about 4.
+func overviewRun(throughputs ...float64) *Report {
+	size := []Metric{{Name: sizeMetric}, {Name: goodputMetric}}
+	r := &Report{
+		Schema: Schema, Command: "overlayctl bench --to h2", Method: Method{Rounds: len(throughputs)},
+		Overview: &Overview{
+			Title: "From h1 to h2", Hosts: []string{"h1: Linux 6.1"}, Subject: "overlayd", LinkRate: 10, Headers: 42, Overhead: 50,
+			Bottlenecks: []Bottleneck{{"link", "The link.", "Buy more " + hostile}},
+		},
+		Workloads: []Workload{
+			{Name: "tcp-1", Metrics: []Metric{{Name: "throughput", Title: "Gb/s", Headline: "TCP", Better: More, Compared: true}}},
+			{Name: "rtt", Metrics: []Metric{{Name: "p50"}, {Name: "p01"}, {Name: "p999"}}},
+			{Name: "size-64", Metrics: size}, {Name: "size-mtu", Metrics: size},
+		},
+	}
+	for _, name := range []string{"kernel", "overlayd", hostile} {
+		r.Contenders = append(r.Contenders, Contender{Name: name, Baseline: "kernel"})
+		for i, v := range throughputs {
+			if name != "overlayd" {
+				v = 3.9 + float64(i)/10
+			}
+			for workload, values := range map[string][]float64{"tcp-1": {v}, "rtt": {30, 20, 900}, "size-64": {64, 0.1}, "size-mtu": {1422, 2}} {
+				r.Add(name, workload, i+1, values)
+			}
+		}
+	}
+	r.Summarise()
+	return r
+}
+
+func TestOverview(t *testing.T) {
+	var out strings.Builder
+	if err := overviewRun(1.9, 2, 2.1).Print(&out); err != nil {
+		t.Fatal(err)
+	}
+	for _, want := range []string{`64 .* 4\.10 +41 %`, `1422 .* 9\.39 +94 %`, `overlayd/kernel +0\.50`, `better, beyond the noise: nothing`, `worse, beyond the noise: TCP`, `Limit: The link`} {
+		if !regexp.MustCompile(want).MatchString(out.String()) {
+			t.Errorf("no %q in:\n%s", want, &out)
+		}
+	}
+}
+
+func TestComparison(t *testing.T) {
+	for want, rounds := range map[string][]float64{
+		`\+50 % .* better`: {2.9, 3, 3.1}, `-50 % .* worse`: {0.9, 1, 1.1}, `\+50 % .* within the noise`: {1.5, 3, 4}, `\+50 % .* unknown`: {3},
+	} {
+		var out strings.Builder
+		err := overviewRun(rounds...).PrintComparison(&out, overviewRun(1.9, 2, 2.1))
+		if err != nil || !regexp.MustCompile("Gb/s, overlayd .*"+want).MatchString(out.String()) {
+			t.Errorf("%v; no %q in:\n%s", err, want, &out)
+		}
+	}
+	if err := overviewRun(1).PrintComparison(io.Discard, overviewRun()); err == nil {
+		t.Error("runs without a common result were compared")
+	}
+}
+
+// TestNoiseIsRare draws both runs from one distribution.
+func TestNoiseIsRare(t *testing.T) {
+	random := rand.New(rand.NewPCG(1, 1))
+	for _, rounds := range []int{3, 7, 20} {
+		draw := func() *Result {
+			res := new(Result)
+			for range rounds {
+				res.Samples = append(res.Samples, Sample{Value: 10 + random.NormFloat64()})
+			}
+			res.summarise()
+			return res
+		}
+		alarms := 0
+		for range 2000 {
+			if judge(new(Metric), draw(), draw()) != same {
+				alarms++
+			}
+		}
+		if t.Log(rounds, alarms); alarms > 60 {
+			t.Errorf("with %d rounds, %d of 2000 equal pairs differ", rounds, alarms)
+		}
+	}
+}
+
+func TestPage(t *testing.T) {
+	var page bytes.Buffer
+	path := filepath.Join(t.TempDir(), "bench.html")
+	if err := errors.Join(overviewRun(1, 2, 3).HTML(&page, overviewRun(20, 21, 22)), os.WriteFile(path, page.Bytes(), 0o644)); err != nil {
+		t.Fatal(err)
+	}
+	b := browsertest.Open(t, (*exec.Cmd).Start, "file://"+path)
+	b.Shows("overlayctl bench --to h2", "Linux 6.1", "Buy more "+hostile, "1 are worse")
+	b.Eval(`var all = s => [...document.querySelectorAll(s)], width = (s, i) => all(s)[i].getBBox().width; ""`)
+	for expression, want := range map[string]string{
+		`(width(".bar", 1) / width(".bar", 0)).toFixed(2)`:                                "0.50",
+		`(width(".spread", 1) / width(".bar", 1)).toFixed(2)`:                             "1.00",
+		`all("#curves svg").map(s => s.querySelectorAll("polyline").length).join()`:       "4,3",
+		`String([...all("polyline")[4].points].every((p, i, a) => !i || p.y < a[i-1].y))`: "true",
+		`String(all("img, script, link").length)`:                                         "0",
+	} {
+		if got := b.Eval(expression); got != want {
+			t.Errorf("%s is %q, want %q", expression, got, want)
+		}
+	}
+	b.Looks("bench")
+	b.Faultless()
+}
+
+// FuzzShow checks that every report which Decode accepts can be shown in every way.
+func FuzzShow(f *testing.F) {
+	seed, _ := json.Marshal(overviewRun(1, 2))
+	f.Add(seed)
+	f.Fuzz(func(t *testing.T, data []byte) {
+		r, err := Decode(bytes.NewReader(data))
+		if err != nil {
+			return
+		}
+		var page bytes.Buffer
+		if err := errors.Join(r.Print(io.Discard), r.Chart(&page), r.HTML(&page, nil)); err != nil || bytes.Contains(page.Bytes(), []byte("<img")) {
+			t.Fatalf("%v:\n%s", err, &page)
+		}
+		_ = r.HTML(io.Discard, r) // fails if no metric is compared
+	})
+}

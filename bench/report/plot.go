@@ -1,0 +1,232 @@
+package report
+
+import (
+	"cmp"
+	"fmt"
+	"html"
+	"io"
+	"math"
+	"slices"
+	"strconv"
+	"strings"
+)
+
+// Sizes of a plot, in pixels.
+const (
+	plotWidth  = 440
+	plotTop    = 28 // below the title
+	barRow     = 22
+	curveLeft  = 48
+	curveRight = plotWidth - 20
+	curveArea  = 190 // height
+)
+
+// color returns the color of the contender with an index. The colors stay distinct for color-blind readers.
+func color(i int) string {
+	return []string{"#8c8c8c", "#e69f00", "#0072b2", "#56b4e9", "#009e73", "#cc79a7", "#d55e00"}[i%7]
+}
+
+// plot is one SVG figure. Its text has the CSS color of its surroundings.
+type plot struct {
+	chart
+	title string
+}
+
+func newPlot(title string) *plot {
+	p := &plot{chart{y: plotTop}, title}
+	p.text(0, 15, `font-weight="bold" font-size="13"`, title)
+	return p
+}
+
+// svg returns the finished figure at a position.
+func (p *plot) svg(x, y int) string {
+	return fmt.Sprintf(`<svg x="%d" y="%d" width="%d" height="%d" viewBox="0 0 %[3]d %[4]d" role="img" aria-label="%[5]s" fill="currentColor" font-family="sans-serif" font-size="12">`+"\n%s</svg>\n",
+		x, y, plotWidth, p.y, html.EscapeString(p.title), &p.out)
+}
+
+// bars draws the median of each contender, with a whisker from the lowest round to the highest. It returns nil without results.
+func (r *Report) bars(w *Workload, m *Metric) *plot {
+	most, left := 0.0, 0
+	for _, c := range r.Contenders {
+		if res := r.Result(c.Name, w.Name, m.Name); res != nil {
+			most, left = max(most, res.Max), max(left, min(220, 12+7*len(c.Name)))
+		}
+	}
+	if most == 0 {
+		return nil
+	}
+	p := newPlot(fmt.Sprintf("%s, %s (%s is better)", w.Name, m.Title, m.Better))
+	x := func(v float64) float64 { return float64(left) + max(0, v)/most*float64(plotWidth-left-56) }
+	for i, c := range r.Contenders {
+		res := r.Result(c.Name, w.Name, m.Name)
+		if res == nil {
+			continue
+		}
+		p.text(0, p.y+13, "", c.Name)
+		p.printf(`<rect class="bar" x="%d" y="%d" width="%.1f" height="16" fill="%s"><title>%s to %s</title></rect>`+"\n",
+			left, p.y, x(res.Median)-x(0), color(i), short(res.Min), short(res.Max))
+		p.printf(`<path class="spread" d="M%.1f %dv8m0-4H%.1fm0-4v8" stroke="currentColor" fill="none"/>`+"\n", x(res.Min), p.y+4, x(res.Max))
+		p.text(plotWidth, p.y+13, `text-anchor="end"`, res.median())
+		p.y += barRow
+	}
+	return p
+}
+
+// curve is one line of a plot.
+type curve struct {
+	name, style string
+	points      [][2]float64
+}
+
+// tick is a labelled position on the x axis.
+type tick struct {
+	at    float64
+	label string
+}
+
+// curves draws lines over a logarithmic y axis. It returns nil unless there are two ticks.
+func curves(title, xTitle string, ticks []tick, all []curve) *plot {
+	low, high := [2]float64{math.Inf(1), math.Inf(1)}, [2]float64{math.Inf(-1), math.Inf(-1)}
+	for i := range all {
+		all[i].points = slices.DeleteFunc(all[i].points, func(v [2]float64) bool { return !(v[1] > 1e-9 && v[1] < 1e12) })
+		slices.SortFunc(all[i].points, func(a, b [2]float64) int { return cmp.Compare(a[0], b[0]) })
+		for _, v := range all[i].points {
+			low, high = [2]float64{min(low[0], v[0]), min(low[1], v[1])}, [2]float64{max(high[0], v[0]), max(high[1], v[1])}
+		}
+	}
+	if len(ticks) < 2 || !(low[0] < high[0]) {
+		return nil
+	}
+	p, bottom, top := newPlot(title), math.Log10(low[1])-0.2, math.Log10(high[1])+0.2
+	x := func(v float64) float64 { return curveLeft + (v-low[0])/(high[0]-low[0])*(curveRight-curveLeft) }
+	y := func(v float64) float64 { return plotTop + (top-math.Log10(v))/(top-bottom)*curveArea }
+	for decade := int(math.Floor(bottom)); float64(decade) <= top; decade++ {
+		for _, step := range []float64{1, 2, 5} {
+			if v := step * math.Pow10(decade); y(v) >= plotTop && y(v) <= plotTop+curveArea && (step == 1 || top-bottom < 4) {
+				p.printf(`<path d="M%d %.1fH%d" stroke="currentColor" opacity=".15"/>`+"\n", curveLeft, y(v), curveRight)
+				p.text(curveLeft-6, int(y(v))+4, `text-anchor="end"`, number(v, max(0, -decade)))
+			}
+		}
+	}
+	p.y += curveArea + 16
+	last := math.Inf(-1)
+	slices.SortFunc(ticks, func(a, b tick) int { return cmp.Compare(a.at, b.at) })
+	for _, t := range ticks {
+		if x(t.at)-last >= 30 { // or the labels would overlap
+			last = x(t.at)
+			p.text(int(last), p.y, `text-anchor="middle"`, t.label)
+		}
+	}
+	p.y += 16
+	p.text((curveLeft+curveRight)/2, p.y, `text-anchor="middle"`, xTitle)
+	legend := plotWidth
+	for _, c := range all {
+		if len(c.points) == 0 {
+			continue
+		}
+		p.printf(`<polyline fill="none" stroke-width="2" %s points="`, c.style)
+		for _, v := range c.points {
+			p.printf("%.1f,%.1f ", x(v[0]), y(v[1]))
+		}
+		width := 34 + 7*len(c.name)
+		if legend+width > plotWidth {
+			legend, p.y = curveLeft, p.y+18
+		}
+		p.printf(`"/><path d="M%d %dh18" stroke-width="3" %s/>`+"\n", legend, p.y-4, c.style)
+		p.text(legend+22, p.y, "", c.name)
+		legend += width
+	}
+	p.y += 8
+	return p
+}
+
+// contenderCurves returns an empty curve for each contender.
+func (r *Report) contenderCurves() (all []curve) {
+	for i, c := range r.Contenders {
+		all = append(all, curve{name: c.Name, style: `stroke="` + color(i) + `"`})
+	}
+	return all
+}
+
+// sweep draws the goodput over the payload size, or returns nil.
+func (r *Report) sweep() *plot {
+	o := r.Overview
+	if o == nil {
+		return nil
+	}
+	var ticks []tick
+	all, theory := r.contenderCurves(), curve{name: "theory", style: `stroke="currentColor" stroke-dasharray="4 3"`}
+	for _, w := range r.Workloads {
+		named := 0.0
+		for i, c := range r.Contenders {
+			if size, goodput := r.Result(c.Name, w.Name, sizeMetric), r.Result(c.Name, w.Name, goodputMetric); size != nil && goodput != nil && size.Median > 0 {
+				all[i].points = append(all[i].points, [2]float64{math.Log2(size.Median), goodput.Median})
+				if named == 0 || c.Name == o.Subject {
+					named = size.Median
+				}
+			}
+		}
+		if named > 0 {
+			ticks = append(ticks, tick{math.Log2(named), number(named, 0)})
+			theory.points = append(theory.points, [2]float64{math.Log2(named), o.LinkRate * o.efficiency(named)})
+		}
+	}
+	return curves("UDP goodput by size, Gb/s", "bytes of payload", ticks, append(all, theory))
+}
+
+// distribution draws the metrics of a workload that are named as percentiles, such as p50 and p999. It returns nil if there are none.
+func (r *Report) distribution(w *Workload) *plot {
+	var ticks []tick
+	all := r.contenderCurves()
+	for _, m := range w.Metrics {
+		digits, ok := strings.CutPrefix(m.Name, "p")
+		q, err := strconv.ParseFloat("0."+digits, 64)
+		if !ok || err != nil || q <= 0 || q >= 1 {
+			continue
+		}
+		at := math.Log(q / (1 - q)) // stretches the tails
+		ticks = append(ticks, tick{at, fmt.Sprintf("%.4g", 100*q)})
+		for i, c := range r.Contenders {
+			if res := r.Result(c.Name, w.Name, m.Name); res != nil {
+				all[i].points = append(all[i].points, [2]float64{at, res.Median})
+			}
+		}
+	}
+	return curves(w.Name+", latency distribution, us", "percentile", ticks, all)
+}
+
+// plots returns the bars of the compared metrics, and the curves. An overview has bars only for its headline metrics.
+func (r *Report) plots() (bars, lines []*plot) {
+	lines = append(lines, r.sweep())
+	for _, w := range r.Workloads {
+		lines = append(lines, r.distribution(&w))
+		for _, m := range w.Metrics {
+			if m.Headline != "" || m.Compared && r.Overview == nil {
+				bars = append(bars, r.bars(&w, &m))
+			}
+		}
+	}
+	missing := func(p *plot) bool { return p == nil }
+	return slices.DeleteFunc(bars, missing), slices.DeleteFunc(lines, missing)
+}
+
+// overviewChart arranges the plots of an overview as one SVG image with two columns.
+func (r *Report) overviewChart(w io.Writer) error {
+	const gap = 24
+	var body strings.Builder
+	bars, lines := r.plots()
+	y := gap
+	for _, group := range [][]*plot{bars, lines} {
+		for pair := range slices.Chunk(group, 2) {
+			height := 0
+			for i, p := range pair {
+				body.WriteString(p.svg(gap+i*(plotWidth+2*gap), y))
+				height = max(height, p.y)
+			}
+			y += height + gap
+		}
+	}
+	_, err := fmt.Fprintf(w, `<svg xmlns="http://www.w3.org/2000/svg" width="%d" height="%d" viewBox="0 0 %[1]d %[2]d" color="#202124">`+"\n"+
+		`<rect width="100%%" height="100%%" fill="white"/>`+"\n%s</svg>\n", 2*plotWidth+4*gap, y, &body)
+	return err
+}
