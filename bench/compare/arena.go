@@ -9,14 +9,17 @@ import (
 
 	"github.com/overlayd/overlayd/bench/load"
 	"github.com/overlayd/overlayd/bench/testbed"
+	"github.com/overlayd/overlayd/dataplane/header"
+	"github.com/overlayd/overlayd/dataplane/mtu"
+	"github.com/overlayd/overlayd/internal/benchhost"
 )
 
 // stand is a contender whose lab is up.
 type stand struct {
 	contender
 	lab    *testbed.Lab
-	cabins []*cabin         // the containers that are not the lab's
-	inside []load.Namespace // containers whose traffic goes outside
+	cabins []*benchhost.Container // the containers that are not the lab's
+	inside []load.Namespace       // containers whose traffic goes outside
 	path   path
 	notes  notes
 }
@@ -25,7 +28,7 @@ type stand struct {
 func (s *stand) close() error {
 	var errs []error
 	for _, c := range s.cabins {
-		errs = append(errs, c.close())
+		errs = append(errs, c.Close())
 	}
 	s.cabins = nil
 	return errors.Join(append(errs, s.lab.Close())...)
@@ -96,15 +99,33 @@ func (s *stand) furnish() error {
 		s.path = path{from: c[0], to: c[1], address: c[1].Overlays(network)[0]}
 	default:
 		for i, h := range hosts {
-			c, err := newCabin(h, hosts[1-i], i+1)
-			if err != nil {
-				return fmt.Errorf("bring up %s: %w", s.name, err)
+			if err := s.addKernelContainer(h, hosts[1-i], i+1); err != nil {
+				return fmt.Errorf("bring up %s on %s: %w", s.name, h.Name(), err)
 			}
-			s.cabins = append(s.cabins, c)
 		}
-		s.path = path{from: s.cabins[0].container, to: s.cabins[1].container, address: s.cabins[1].address}
+		s.path = path{from: s.cabins[0], to: s.cabins[1], address: addressOf(2).Addr()}
 	}
 	return nil
+}
+
+// addKernelContainer puts a container behind the kernel's VXLAN device on a host.
+func (s *stand) addKernelContainer(host, peer *testbed.Host, number int) error {
+	wire, err := host.MTU(underlayDevice)
+	if err != nil {
+		return err
+	}
+	size, err := mtu.OverlayOf(mtu.PathMTU(wire), mtu.IPv4)
+	if err != nil {
+		return err
+	}
+	t := benchhost.Tunnel{Local: host.Underlay()[0].Addr(), Remote: peer.Underlay()[0].Addr(), VNI: networkVNI, MTU: int(size), Port: int(header.VXLANPort)}
+	return host.Do(func() error {
+		c, err := benchhost.NewContainer(t, addressOf(number))
+		if err == nil {
+			s.cabins = append(s.cabins, c)
+		}
+		return err
+	})
 }
 
 // congest sets the congestion control of all connections between the ends of the paths. It is a setting of each network

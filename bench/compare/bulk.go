@@ -8,6 +8,7 @@ import (
 	"github.com/overlayd/overlayd/bench/load"
 	"github.com/overlayd/overlayd/bench/report"
 	"github.com/overlayd/overlayd/bench/testbed"
+	"github.com/overlayd/overlayd/internal/benchhost"
 )
 
 // bulkMetrics are what measureBulk returns.
@@ -43,7 +44,7 @@ func bulk(name string, flows int, direction load.Direction) workload {
 
 // measureBulk moves data. If onWindow is set, it is called when what is measured begins and when it ends.
 func measureBulk(ctx context.Context, c load.TCPConfig, t timing, onWindow func() error) ([]float64, error) {
-	var looks [2]cpuTimes
+	var looks [2]benchhost.CPUTimes
 	var lookErr error
 	c.Warmup, c.Duration = t.warmup, t.duration
 	c.OnWindow = func(begins bool) {
@@ -52,7 +53,7 @@ func measureBulk(ctx context.Context, c load.TCPConfig, t timing, onWindow func(
 			which = 0
 		}
 		var err error
-		looks[which], err = readCPU()
+		looks[which], err = benchhost.ReadCPU()
 		if err == nil && onWindow != nil {
 			err = onWindow()
 		}
@@ -71,7 +72,7 @@ func measureBulk(ctx context.Context, c load.TCPConfig, t timing, onWindow func(
 	case moved.Bytes == 0:
 		return nil, errNothing
 	}
-	busy := looks[1].since(looks[0]).busy
+	busy := looks[1].Busy - looks[0].Busy
 	return []float64{
 		moved.BitsPerSecond() / 1e9,
 		busy.Seconds() / (float64(moved.Bytes) / 1e9),

@@ -1,82 +1,94 @@
 package compare
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
+	"math"
 	"os"
 	"os/signal"
+	"slices"
 	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 	"golang.org/x/sys/unix"
 
 	"github.com/overlayd/overlayd/bench/lab"
 	"github.com/overlayd/overlayd/bench/report"
+	"github.com/overlayd/overlayd/controlplane/api"
+	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	"github.com/overlayd/overlayd/internal/printable"
 )
 
-// The defaults of a run for figures, and of --quick.
-const (
-	rounds        = 3
-	duration      = 4 * time.Second
-	warmup        = 500 * time.Millisecond
-	quickRounds   = 1
-	quickDuration = time.Second
-	quickWarmup   = 100 * time.Millisecond
+// pace is a set of defaults for --rounds, --duration and --warmup.
+type pace struct {
+	rounds           int
+	duration, warmup time.Duration
+}
+
+var (
+	matrixPace   = pace{3, 4 * time.Second, 500 * time.Millisecond}
+	overviewPace = pace{7, time.Second, 250 * time.Millisecond}
+	nodePace     = pace{3, time.Second, 250 * time.Millisecond}
+	quickPace    = pace{1, time.Second, 100 * time.Millisecond}
 )
 
 // settings are the flags.
 type settings struct {
 	Options
-	json         string
-	quick, check bool
+	json, html, to         string
+	quick, check, overview bool
+	rate                   bitRate
+	port, kernelPort       uint16
 }
 
-// Command is "bench" with its subcommand, to be put below a root command.
+// Command returns "bench" with its subcommand. For --to, the root command needs the persistent flag --socket.
 func Command() *cobra.Command {
 	var s settings
+	var measure func(context.Context) (*report.Report, error)
 	cmd := &cobra.Command{
 		Use:   "bench",
-		Short: "Measure overlayd beside the kernel's VXLAN, in one run",
-		Long: "Measure overlayd beside the kernel's VXLAN: the same traffic over the same kind of wire, in turns, between\n" +
-			"network namespaces of this machine. Prints tables with the ratios. Needs root, and a machine with nothing\n" +
-			"else to do.\n\n" + describeChoice(),
-		Example: "  overlayctl bench --quick\n  overlayctl bench --json bench.json",
-		Args:    cobra.NoArgs,
-		PreRunE: func(cmd *cobra.Command, _ []string) error {
-			s.shorten(cmd)
-			_, err := s.plan()
+		Short: "Measure what encapsulation costs, between two nodes or in a lab",
+		Long: "Measure overlayd beside the kernel's VXLAN device, with the same traffic, in turns.\n\n" +
+			"--to NODE measures from this host to another node in about a minute, and says what limits the result.\n" +
+			"It fills the link unless you give --rate. --overview measures the same in a lab on this machine, in\n" +
+			"three minutes. Without either flag, the full matrix runs in a lab for half an hour. A lab needs root\n" +
+			"and an idle machine.\n\n" + describeChoice(),
+		Example: "  overlayctl bench --to host2 --html bench.html\n  overlayctl bench --to host2 --rate 200M\n" +
+			"  overlayctl bench --overview\n  overlayctl bench --json bench.json",
+		Args: cobra.NoArgs,
+		PreRunE: func(cmd *cobra.Command, _ []string) (err error) {
+			measure, err = s.prepare(cmd)
 			return err
 		},
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			s.Overlayd = lab.FindOverlayd(s.Overlayd)
-			if s.Overlayctl == "" {
-				self, err := os.Executable()
-				if err != nil {
-					return fmt.Errorf("find the binary of overlayctl: %w", err)
-				}
-				s.Overlayctl = self
-			}
-			s.Progress = cmd.ErrOrStderr()
 			ctx, stop := signal.NotifyContext(cmd.Context(), unix.SIGINT, unix.SIGTERM, unix.SIGHUP, unix.SIGPIPE)
 			defer stop()
-			return s.run(ctx, cmd.OutOrStdout())
+			return s.run(ctx, cmd, measure)
 		},
 	}
 	f := cmd.Flags()
-	f.StringSliceVar(&s.Contenders, "contenders", []string{wordDefault}, "`names` of what to measure, separated by commas; what they are compared with comes along")
-	f.StringSliceVar(&s.Workloads, "workloads", nil, "`names` of the traffic to measure with, separated by commas (default all)")
-	f.IntVar(&s.Rounds, "rounds", rounds, "how often everything is measured")
-	f.DurationVar(&s.Duration, "duration", duration, "of each measurement")
-	f.DurationVar(&s.Warmup, "warmup", warmup, "of traffic before each measurement, which is left out")
-	f.StringVar(&s.Congestion, "congestion-control", "", "`name` of the congestion control of TCP, such as cubic or bbr (default: that of this machine)")
-	f.BoolVar(&s.quick, "quick", false, fmt.Sprintf("%d round, %v and %v of warm-up, to see whether it works", quickRounds, quickDuration, quickWarmup))
-	f.StringVar(&s.json, "json", "", "`file` to write the results to")
-	f.BoolVar(&s.check, "check", false, "exit with 1 when a floor or limit is missed or not measured")
-	f.StringVar(&s.Overlayd, "overlayd", "", "`path` of the daemon's binary (default: overlayd beside this program, else in $PATH)")
-	f.StringVar(&s.Overlayctl, "overlayctl", "", "`path` of the program that makes the cluster of overlayd-containers (default: this one)")
+	f.StringVar(&s.to, "to", "", "measure from this host to another `node` of the cluster")
+	f.Var(&s.rate, "rate", "with --to: limit bulk TCP and UDP to this many bits a second, such as 200M")
+	f.Uint16Var(&s.port, "port", defaultPort, "with --to: TCP and UDP `port` of the other node for the bare underlay")
+	f.Uint16Var(&s.kernelPort, "kernel-port", defaultKernelPort, "with --to: UDP `port` of both nodes for the kernel's VXLAN device")
+	f.BoolVar(&s.overview, "overview", false, "measure containers in a lab whose wire carries single frames, and print a summary")
+	f.StringSliceVar(&s.Contenders, "contenders", []string{wordDefault}, "`names` of the contenders, separated by commas; their baselines are added")
+	f.StringSliceVar(&s.Workloads, "workloads", nil, "`names` of the workloads, separated by commas (default all)")
+	f.IntVar(&s.Rounds, "rounds", matrixPace.rounds, fmt.Sprintf("how often to measure everything; %d with --overview", overviewPace.rounds))
+	f.DurationVar(&s.Duration, "duration", matrixPace.duration, fmt.Sprintf("length of each measurement; %v with --to and --overview", nodePace.duration))
+	f.DurationVar(&s.Warmup, "warmup", matrixPace.warmup, fmt.Sprintf("unmeasured traffic before each measurement; %v or more with --to and --overview", nodePace.warmup))
+	f.StringVar(&s.Congestion, "congestion-control", "", "`name` of the TCP congestion control, such as cubic or bbr (default: this machine's)")
+	f.BoolVar(&s.quick, "quick", false, fmt.Sprintf("%d round of %v after a warm-up of %v, to see whether it works", quickPace.rounds, quickPace.duration, quickPace.warmup))
+	f.StringVar(&s.json, "json", "", "write the results to this `file`")
+	f.StringVar(&s.html, "html", "", "write a self-contained page with plots to this `file`")
+	f.BoolVar(&s.check, "check", false, "exit with 1 if a floor or limit of the full matrix is missed or not measured")
+	f.StringVar(&s.Overlayd, "overlayd", "", "`path` of the daemon for labs (default: overlayd beside this program, else in $PATH)")
+	f.StringVar(&s.Overlayctl, "overlayctl", "", "`path` of the program that creates the clusters of labs (default: this one)")
 	cmd.AddCommand(showCommand())
 	return cmd
 }
@@ -85,7 +97,12 @@ func Command() *cobra.Command {
 func describeChoice() string {
 	var out strings.Builder
 	width := contenderWidth(contenders())
-	out.WriteString("Contenders; those with a star are the default:\n")
+	var loads []string
+	for _, l := range overviewLoads(true) {
+		loads = append(loads, l.Name)
+	}
+	fmt.Fprintf(&out, "With --to and --overview, the contenders are %s.\nTheir workloads are %s.\n\n", contenderNames(overviewContenders()), strings.Join(loads, ", "))
+	out.WriteString("Contenders of the full matrix; those with a star are the default:\n")
 	for _, c := range contenders() {
 		star := " "
 		if c.byDefault {
@@ -102,39 +119,101 @@ func describeChoice() string {
 	return strings.TrimSuffix(out.String(), "\n")
 }
 
-// shorten applies --quick to what was not said otherwise.
-func (s *settings) shorten(cmd *cobra.Command) {
-	if !s.quick {
-		return
+// prepare checks the flags and returns the run that they ask for.
+func (s *settings) prepare(cmd *cobra.Command) (_ func(context.Context) (*report.Report, error), err error) {
+	f := cmd.Flags()
+	if err := s.applyMode(f); err != nil {
+		return nil, err
 	}
-	if !cmd.Flags().Changed("rounds") {
-		s.Rounds = quickRounds
-	}
-	if !cmd.Flags().Changed("duration") {
-		s.Duration = quickDuration
-	}
-	if !cmd.Flags().Changed("warmup") {
-		s.Warmup = quickWarmup
-	}
-}
-
-// run measures, prints and judges.
-func (s *settings) run(ctx context.Context, out io.Writer) error {
-	var file *resultFile
-	if s.json != "" {
-		var err error
-		if file, err = createResult(s.json); err != nil {
-			return err
+	s.Overlayd, s.Progress = lab.FindOverlayd(s.Overlayd), cmd.ErrOrStderr()
+	if s.Overlayctl == "" {
+		if s.Overlayctl, err = os.Executable(); err != nil {
+			return nil, fmt.Errorf("find the binary of overlayctl: %w", err)
 		}
 	}
-	r, err := Run(ctx, s.Options)
+	if !s.overview && !f.Changed("to") {
+		_, err := s.plan()
+		return func(ctx context.Context) (*report.Report, error) { return Run(ctx, s.Options) }, err
+	}
+	v, err := newOverview(s.Options, s.rate, !s.overview)
+	switch {
+	case err != nil:
+		return nil, err
+	case s.overview:
+		return func(ctx context.Context) (*report.Report, error) { return v.run(ctx, newLabPair(v)) }, nil
+	case s.to == "":
+		return nil, errors.New("--to is empty: give a node that overlayctl node ls lists")
+	case s.port == s.kernelPort:
+		return nil, errors.New("--port and --kernel-port are the same: choose two ports")
+	case v.seconds() > maxNodeRun.Seconds():
+		return nil, fmt.Errorf("this run would take %.0f minutes, and --to allows %.0f: use fewer rounds, fewer workloads or a shorter duration", math.Ceil(v.seconds()/60), maxNodeRun.Minutes())
+	}
+	socket, err := f.GetString("socket")
+	return func(ctx context.Context) (*report.Report, error) {
+		ctx, fail := context.WithCancelCause(ctx)
+		defer fail(nil)
+		return v.run(ctx, &nodePair{
+			view: v, client: api.NewClient(socket), fixedWarmup: f.Changed("warmup"), fail: fail,
+			request: &overlaydv1.OpenBenchRequest{Node: s.to, Port: uint32(s.port), KernelPort: uint32(s.kernelPort)},
+		})
+	}, err
+}
+
+// applyMode refuses the flags that the kind of run would ignore, and sets its defaults.
+func (s *settings) applyMode(f *pflag.FlagSet) error {
+	p, ignored, mode := matrixPace, []string{"rate", "port", "kernel-port"}, "without --to"
+	if f.Changed("to") {
+		p, ignored, mode = nodePace, []string{"overview", "check", "overlayd", "overlayctl"}, "with --to"
+	} else if s.overview {
+		p, ignored, mode = overviewPace, append(ignored, "check"), "with --overview"
+	}
+	if i := slices.IndexFunc(ignored, f.Changed); i >= 0 {
+		return fmt.Errorf("--%s has no effect %s: leave it out", ignored[i], mode)
+	}
+	if s.quick {
+		p = quickPace
+	}
+	if !f.Changed("rounds") {
+		s.Rounds = p.rounds
+	}
+	if !f.Changed("duration") {
+		s.Duration = p.duration
+	}
+	if !f.Changed("warmup") {
+		s.Warmup = p.warmup
+	}
+	return nil
+}
+
+// commandLine returns the command that repeats a run, without the paths of this machine.
+func commandLine(cmd *cobra.Command) string {
+	line := cmd.CommandPath()
+	cmd.Flags().Visit(func(f *pflag.Flag) {
+		switch value := strings.Trim(f.Value.String(), "[]"); {
+		case slices.Contains([]string{"socket", "json", "html", "overlayd", "overlayctl"}, f.Name):
+		case f.NoOptDefVal == "":
+			line += " --" + f.Name + " " + printable.Shell(value)
+		case value == f.NoOptDefVal:
+			line += " --" + f.Name
+		}
+	})
+	return line
+}
+
+// run measures, writes and prints the results, and returns an error if any is missing.
+func (s *settings) run(ctx context.Context, cmd *cobra.Command, measure func(context.Context) (*report.Report, error)) error {
+	var r *report.Report
+	data, dataErr := createResult(s.json)
+	page, pageErr := createResult(s.html)
+	err := cmp.Or(dataErr, pageErr, distinct(s.json, s.html))
+	if err == nil {
+		r, err = measure(ctx)
+	}
 	if r == nil {
-		return errors.Join(err, file.discard())
+		return errors.Join(err, data.discard(), page.discard())
 	}
-	if file != nil {
-		err = errors.Join(err, file.write(r))
-	}
-	err = errors.Join(err, r.Print(out))
+	r.Command = commandLine(cmd)
+	err = errors.Join(err, data.write(r.Encode), page.write(func(w io.Writer) error { return r.HTML(w, nil) }), r.Print(cmd.OutOrStdout()))
 	if n := len(r.Failures); n > 0 {
 		err = errors.Join(err, fmt.Errorf("%d measurements failed; see \"Not measured\" in the output", n))
 	}
@@ -142,79 +221,4 @@ func (s *settings) run(ctx context.Context, out io.Writer) error {
 		err = errors.Join(err, fmt.Errorf("%d of %d floors and limits were missed or not measured; see \"Floors and limits\" in the output", missed, all))
 	}
 	return err
-}
-
-// resultFile is where the JSON goes. It is opened before the measurements, so that minutes are not spent on
-// what cannot be written.
-type resultFile struct {
-	f   *os.File
-	old bool // it was there before
-}
-
-func createResult(path string) (*resultFile, error) {
-	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o644)
-	old := errors.Is(err, os.ErrExist)
-	if old {
-		f, err = os.OpenFile(path, os.O_WRONLY, 0)
-	}
-	if err != nil {
-		return nil, fmt.Errorf("open the file for the results: %w", err)
-	}
-	return &resultFile{f: f, old: old}, nil
-}
-
-// discard leaves things as they were. A nil file is fine.
-func (o *resultFile) discard() error {
-	if o == nil {
-		return nil
-	}
-	err := o.f.Close()
-	if !o.old {
-		err = errors.Join(err, os.Remove(o.f.Name()))
-	}
-	return err
-}
-
-// write replaces what is in the file.
-func (o *resultFile) write(r *report.Report) error {
-	defer o.f.Close()
-	if info, err := o.f.Stat(); err == nil && info.Mode().IsRegular() { // a pipe has nothing to be replaced
-		if err := o.f.Truncate(0); err != nil {
-			return fmt.Errorf("write the results: %w", err)
-		}
-	}
-	if err := r.Encode(o.f); err != nil {
-		return err
-	}
-	if err := o.f.Close(); err != nil {
-		return fmt.Errorf("write the results: %w", err)
-	}
-	return nil
-}
-
-func showCommand() *cobra.Command {
-	var chart bool
-	cmd := &cobra.Command{
-		Use:     "show FILE",
-		Short:   "Print the tables of an earlier run, from the file that --json has written",
-		Example: "  overlayctl bench show bench.json",
-		Args:    cobra.ExactArgs(1),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			f, err := os.Open(args[0])
-			if err != nil {
-				return fmt.Errorf("show the results: %w", err)
-			}
-			defer f.Close()
-			r, err := report.Decode(f)
-			if err != nil {
-				return fmt.Errorf("show the results in %s: %w", args[0], err)
-			}
-			if chart {
-				return r.Chart(cmd.OutOrStdout())
-			}
-			return r.Print(cmd.OutOrStdout())
-		},
-	}
-	cmd.Flags().BoolVar(&chart, "chart", false, "draw what is compared with the kernel, as an SVG image, instead of tables")
-	return cmd
 }

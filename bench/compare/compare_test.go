@@ -150,27 +150,6 @@ func TestPlanRefuses(t *testing.T) {
 	}
 }
 
-func TestParseCPU(t *testing.T) {
-	got, err := parseCPU([]byte("cpu  100 20 300 4000 50 6 7 80 9 0\ncpu0 1 1 1 1 1 1 1 1 1 1\n"))
-	if want := (cpuTimes{busy: 4330 * time.Millisecond, steal: 800 * time.Millisecond}); err != nil || got != want {
-		t.Errorf("%+v, %v; want %+v", got, err, want)
-	}
-	for _, bad := range []string{"", "cpu 1 2 3\n", "cpu0 1 2 3 4 5 6 7 8\n", "cpu 1 2 3 4 5 6 7 x\n"} {
-		if got, err := parseCPU([]byte(bad)); err == nil {
-			t.Errorf("%q is taken for %+v", bad, got)
-		}
-	}
-	if got, err := readCPU(); err != nil || got.busy <= 0 {
-		t.Errorf("this machine: %+v, %v", got, err)
-	}
-	if got := parseCPUModel([]byte("processor\t: 0\nmodel\t\t: 1\nmodel name\t: AMD  EPYC\nmodel name\t: other\n")); got != "AMD  EPYC" {
-		t.Errorf("model %q", got)
-	}
-	if got := parseCPUModel([]byte("processor : 0\nBogoMIPS : 243.75\n")); got != "unknown model" {
-		t.Errorf("model %q", got)
-	}
-}
-
 func TestProcess(t *testing.T) {
 	self := os.Getpid()
 	before, err := processCPU(self)

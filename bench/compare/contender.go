@@ -101,8 +101,9 @@ const (
 
 // chooseContenders returns those that are named, and those that they are compared with, in the order of the
 // tables.
-func chooseContenders(names []string) ([]contender, error) {
-	all := contenders()
+func chooseContenders(names []string) ([]contender, error) { return chooseFrom(contenders(), names) }
+
+func chooseFrom(all []contender, names []string) ([]contender, error) {
 	chosen := make(map[string]bool)
 	for _, name := range names {
 		found := false
@@ -112,18 +113,18 @@ func chooseContenders(names []string) ([]contender, error) {
 			}
 		}
 		if !found {
-			return nil, fmt.Errorf("there is no contender %q: choose from %s, %s, %s", name, wordDefault, wordAll, contenderNames())
+			return nil, fmt.Errorf("there is no contender %q: choose from %s, %s, %s", name, wordDefault, wordAll, contenderNames(all))
 		}
 	}
 	if len(chosen) == 0 {
-		return nil, fmt.Errorf("no contender is named: choose from %s, %s, %s", wordDefault, wordAll, contenderNames())
+		return nil, fmt.Errorf("no contender is named: choose from %s, %s, %s", wordDefault, wordAll, contenderNames(all))
 	}
 	return slices.DeleteFunc(all, func(c contender) bool { return !chosen[c.name] }), nil
 }
 
-func contenderNames() string {
+func contenderNames(all []contender) string {
 	var names []string
-	for _, c := range contenders() {
+	for _, c := range all {
 		names = append(names, c.name)
 	}
 	return strings.Join(names, ", ")

@@ -9,6 +9,9 @@
 // before a measurement; what those that are not in turn cost is measured too, and reported. A workload that
 // needs other hosts has a scene: a lab that is made of the contender for one measurement.
 //
+// That is the full matrix. An overview (overview*.go) is a short run of five contenders, in a lab or between two nodes of a
+// cluster. For nodes, the daemons send the traffic (cmd/internal/hostbench), and bottleneck.go says what limits the result.
+//
 // Beside the traffic, the daemons are watched: the CPU time of each while there is no traffic at all, and its
 // peak of memory in each workload.
 //

@@ -1,7 +1,6 @@
 package compare
 
 import (
-	"bytes"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -9,21 +8,13 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/safchain/ethtool"
 	"golang.org/x/sys/unix"
 
 	"github.com/overlayd/overlayd/bench/report"
 	"github.com/overlayd/overlayd/bench/testbed"
 	"github.com/overlayd/overlayd/controlplane/api"
+	"github.com/overlayd/overlayd/internal/benchhost"
 )
-
-// recordedOffloads are the features of a veth on which the numbers depend.
-func recordedOffloads() []string {
-	return []string{
-		"rx-gro", "tx-checksum-ip-generic", "tx-generic-segmentation", "tx-scatter-gather", "tx-tcp-segmentation",
-		"tx-tcp6-segmentation", "tx-udp-segmentation", "tx-udp_tnl-csum-segmentation", "tx-udp_tnl-segmentation",
-	}
-}
 
 // recordedSettings are the kernel's settings on which they depend, of the hosts' namespaces.
 func recordedSettings() []string {
@@ -58,27 +49,26 @@ func checkCongestion(name string) error {
 	return nil
 }
 
-// describe records the machine and the wires of the contenders.
-func (a *arena) describe() (report.Environment, error) {
-	cpuinfo, _ := os.ReadFile("/proc/cpuinfo") // without it, the model is unknown
+// thisMachine describes the machine on which overlayctl runs.
+func thisMachine() report.Environment {
 	e := report.Environment{
-		CPU:        parseCPUModel(cpuinfo),
+		CPU:        benchhost.CPUModel(),
 		Cores:      runtime.NumCPU(),
 		Governor:   readWord("/sys/devices/system/cpu/cpu0/cpufreq/scaling_governor"),
 		Go:         runtime.Version(),
 		Overlayctl: api.VersionLine(api.BuildVersion()),
 		Settings:   make(map[string]string),
 	}
-	var u unix.Utsname
-	if err := unix.Uname(&u); err != nil {
-		return e, fmt.Errorf("ask for the version of the kernel: %w", err)
-	}
-	e.Kernel, e.Architecture = unix.ByteSliceToString(u.Release[:]), unix.ByteSliceToString(u.Machine[:])
+	e.Kernel, e.Architecture = benchhost.Kernel()
 	var info unix.Sysinfo_t
-	if err := unix.Sysinfo(&info); err != nil {
-		return e, fmt.Errorf("ask for the size of the memory: %w", err)
-	}
+	_ = unix.Sysinfo(&info) // fails only for a bad pointer
 	e.MemoryBytes = uint64(info.Totalram) * uint64(info.Unit)
+	return e
+}
+
+// describe records the machine and the wires of the contenders.
+func (a *arena) describe() (report.Environment, error) {
+	e := thisMachine()
 	host := a.stands[0].lab.Hosts()[0]
 	if err := host.Do(func() error {
 		for _, name := range recordedSettings() {
@@ -106,23 +96,13 @@ func (a *arena) describe() (report.Environment, error) {
 
 // describeWire looks at one end of the wire; the other is made alike.
 func describeWire(w wire, h *testbed.Host) (report.Wire, error) {
-	out := report.Wire{Name: w.name, About: w.about, Offloads: make(map[string]bool)}
+	out := report.Wire{Name: w.name, About: w.about}
 	var err error
 	if out.MTU, err = h.MTU(underlayDevice); err != nil {
 		return out, err
 	}
 	err = h.Do(func() error {
-		tool, err := ethtool.NewEthtool()
-		if err != nil {
-			return err
-		}
-		defer tool.Close()
-		got, err := tool.Features(underlayDevice)
-		for _, name := range recordedOffloads() {
-			if on, known := got[name]; known {
-				out.Offloads[name] = on
-			}
-		}
+		out.Offloads, _, err = benchhost.Offloads(underlayDevice)
 		return err
 	})
 	if err != nil {
@@ -138,14 +118,4 @@ func readWord(path string) string {
 		return ""
 	}
 	return strings.Join(strings.Fields(string(text)), " ")
-}
-
-// parseCPUModel returns what /proc/cpuinfo calls the first CPU.
-func parseCPUModel(text []byte) string {
-	for line := range bytes.Lines(text) {
-		if name, value, ok := bytes.Cut(line, []byte(":")); ok && string(bytes.TrimSpace(name)) == "model name" {
-			return string(bytes.TrimSpace(value))
-		}
-	}
-	return "unknown model" // arm64 has none
 }

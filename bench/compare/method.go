@@ -72,9 +72,7 @@ func (p *plan) warnings(e *report.Environment) []string {
 	if p.Rounds < fullRounds || p.duration < fullDuration {
 		warn("a short run says that it works, not how fast: use at least %d rounds and %v for figures", fullRounds, fullDuration)
 	}
-	if e.BusyBefore > noisyShare*float64(e.Cores) {
-		warn("%.2f of %d cores were busy before the start: repeat it on a quiet machine", e.BusyBefore, e.Cores)
-	}
+	out = append(out, busyWarning(e)...)
 	if e.Steal > stolenShare*float64(e.Cores) {
 		warn("the hypervisor gave %.2f of %d cores to other guests during the run", e.Steal, e.Cores)
 	}
@@ -85,4 +83,11 @@ func (p *plan) warnings(e *report.Environment) []string {
 		warn("the floors are meant for %d cores, and this machine has %d", floorCores, e.Cores)
 	}
 	return out
+}
+
+func busyWarning(e *report.Environment) []string {
+	if e.BusyBefore <= noisyShare*float64(e.Cores) {
+		return nil
+	}
+	return []string{fmt.Sprintf("%.2f of %d cores were busy before the start: repeat it on a quiet machine", e.BusyBefore, e.Cores)}
 }

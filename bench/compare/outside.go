@@ -15,6 +15,7 @@ import (
 	"github.com/overlayd/overlayd/bench/load"
 	"github.com/overlayd/overlayd/bench/report"
 	"github.com/overlayd/overlayd/bench/testbed"
+	"github.com/overlayd/overlayd/internal/benchhost"
 	"github.com/overlayd/overlayd/vtep/hostnet"
 )
 
@@ -50,12 +51,12 @@ func settleBeyond(containers int) func(*stand) error {
 				return fmt.Errorf("make a bridge for containers on %s: %w", host.Name(), err)
 			}
 			for i := range containers {
-				c := &cabin{}
+				c := new(benchhost.Container)
 				s.cabins = append(s.cabins, c)
-				if err := c.lodge(host, i+1); err != nil {
+				if err := attachToBridge(c, host, i+1); err != nil {
 					return fmt.Errorf("put a container on the bridge of %s: %w", host.Name(), err)
 				}
-				s.inside = append(s.inside, c.container)
+				s.inside = append(s.inside, c)
 			}
 		}
 		s.path = path{from: s.inside[0], to: out, address: out.Underlay()[0].Addr()}
@@ -64,14 +65,18 @@ func settleBeyond(containers int) func(*stand) error {
 }
 
 // addressOf is the address with this number in the subnet of the network.
-func addressOf(number byte) netip.Addr { return netip.AddrFrom4([4]byte{10, networkVNI, 0, number}) }
+func addressOf(number int) netip.Prefix {
+	return netip.PrefixFrom(netip.AddrFrom4([4]byte{10, networkVNI, 0, byte(number)}), subnetOf(networkVNI).Bits())
+}
 
 // gateway is the address of the bridge, the last one of the subnet.
-func gateway() netip.Addr { return addressOf(254) }
+func gateway() netip.Addr { return addressOf(254).Addr() }
+
+const hostBridge = "br0"
 
 // makeBridge runs on the host.
 func makeBridge() error {
-	b := &netlink.Bridge{LinkAttrs: netlink.LinkAttrs{Name: cabinBridge}}
+	b := &netlink.Bridge{LinkAttrs: netlink.LinkAttrs{Name: hostBridge}}
 	if err := netlink.LinkAdd(b); err != nil {
 		return err
 	}
@@ -88,33 +93,32 @@ func makeBridge() error {
 		Name: "postrouting", Table: table, Type: nftables.ChainTypeNAT, Hooknum: nftables.ChainHookPostrouting, Priority: nftables.ChainPriorityNATSource,
 	})
 	conn.AddRule(&nftables.Rule{Table: table, Chain: chain, Exprs: []expr.Any{
-		&expr.Meta{Key: expr.MetaKeyOIFNAME, Register: 1}, &expr.Cmp{Op: expr.CmpOpNeq, Register: 1, Data: append([]byte(cabinBridge), 0)}, &expr.Masq{},
+		&expr.Meta{Key: expr.MetaKeyOIFNAME, Register: 1}, &expr.Cmp{Op: expr.CmpOpNeq, Register: 1, Data: append([]byte(hostBridge), 0)}, &expr.Masq{},
 	}})
 	return conn.Flush()
 }
 
-// lodge makes a container on the bridge of a host.
-func (c *cabin) lodge(host *testbed.Host, number int) (err error) {
-	if c.container, err = newSpace(); err != nil {
+// attachToBridge creates a container on the bridge of a host.
+func attachToBridge(c *benchhost.Container, host *testbed.Host, number int) (err error) {
+	if c.Namespace, err = benchhost.NewNamespace(); err != nil {
 		return err
 	}
-	c.address = addressOf(byte(number))
 	err = host.Do(func() error {
-		bridge, err := netlink.LinkByName(cabinBridge)
+		bridge, err := netlink.LinkByName(hostBridge)
 		if err != nil {
 			return err
 		}
 		veth := &netlink.Veth{
 			LinkAttrs: netlink.LinkAttrs{Name: fmt.Sprintf("veth%d", number), MasterIndex: bridge.Attrs().Index},
-			PeerName:  cabinDevice, PeerNamespace: netlink.NsFd(int(c.container.handle)),
+			PeerName:  benchhost.Device, PeerNamespace: netlink.NsFd(c.FD()),
 		}
 		return errors.Join(netlink.LinkAdd(veth), netlink.LinkSetUp(veth))
 	})
 	if err != nil {
 		return err
 	}
-	return c.container.Do(func() error {
-		return errors.Join(c.settle(), netlink.RouteAdd(&netlink.Route{Gw: gateway().AsSlice()}))
+	return c.Do(func() error {
+		return errors.Join(c.Configure(addressOf(number)), netlink.RouteAdd(&netlink.Route{Gw: gateway().AsSlice()}))
 	})
 }
 

@@ -1,6 +1,7 @@
 package compare
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -11,6 +12,7 @@ import (
 
 	"github.com/overlayd/overlayd/bench/report"
 	"github.com/overlayd/overlayd/bench/testbed"
+	"github.com/overlayd/overlayd/internal/benchhost"
 	"github.com/overlayd/overlayd/internal/loop"
 )
 
@@ -41,20 +43,24 @@ type plan struct {
 	workloads  []workload
 }
 
-func (o Options) plan() (*plan, error) {
-	p := &plan{Options: o, timing: timing{warmup: o.Warmup, duration: o.Duration}}
+func (o Options) check() error {
 	switch {
 	case o.Rounds < 1:
-		return nil, fmt.Errorf("%d rounds are not enough for anything: give at least 1", o.Rounds)
+		return fmt.Errorf("%d rounds are not enough for anything: give at least 1", o.Rounds)
 	case o.Duration < leastDuration:
-		return nil, fmt.Errorf("a duration of %v is too short to measure: give at least %v", o.Duration, leastDuration)
+		return fmt.Errorf("a duration of %v is too short to measure: give at least %v", o.Duration, leastDuration)
 	case o.Warmup < 0:
-		return nil, fmt.Errorf("the warm-up of %v is negative", o.Warmup)
+		return fmt.Errorf("the warm-up of %v is negative", o.Warmup)
 	}
+	return nil
+}
+
+func (o Options) plan() (*plan, error) {
+	p := &plan{Options: o, timing: timing{warmup: o.Warmup, duration: o.Duration}}
 	if p.Progress == nil {
 		p.Progress = io.Discard
 	}
-	err := checkCongestion(o.Congestion)
+	err := cmp.Or(o.check(), checkCongestion(o.Congestion))
 	if err != nil {
 		return nil, err
 	}
@@ -136,7 +142,7 @@ func (p *plan) measure(ctx context.Context, a *arena, r *report.Report) error {
 		return err
 	}
 	start := time.Now()
-	before, err := readCPU()
+	before, err := benchhost.ReadCPU()
 	if err != nil {
 		return err
 	}
@@ -153,11 +159,11 @@ func (p *plan) measure(ctx context.Context, a *arena, r *report.Report) error {
 			}
 		}
 	}
-	after, err := readCPU()
+	after, err := benchhost.ReadCPU()
 	if err != nil {
 		return err
 	}
-	e.Steal = after.since(before).steal.Seconds() / time.Since(start).Seconds()
+	e.Steal = (after.Steal - before.Steal).Seconds() / time.Since(start).Seconds()
 	e.Bystanders = b.cores()
 	r.Warnings = p.warnings(e)
 	for _, s := range a.stands {
@@ -252,15 +258,15 @@ func (p *plan) quiet() time.Duration { return min(quietDuration, 5*p.duration) }
 // busyNow is how many cores are busy while nothing is measured.
 func busyNow(ctx context.Context, d time.Duration) (float64, error) {
 	start := time.Now()
-	before, err := readCPU()
+	before, err := benchhost.ReadCPU()
 	if err != nil {
 		return 0, err
 	}
 	if !loop.Sleep(ctx, d) {
 		return 0, ctx.Err()
 	}
-	after, err := readCPU()
-	return after.since(before).busy.Seconds() / time.Since(start).Seconds(), err
+	after, err := benchhost.ReadCPU()
+	return (after.Busy - before.Busy).Seconds() / time.Since(start).Seconds(), err
 }
 
 // bystanders adds up what the contenders cost that are not in turn.

@@ -146,17 +146,17 @@ func TestCabins(t *testing.T) {
 		if got := devices(t, h); strings.Contains(got, "vxlan") || strings.Contains(got, "bridge") {
 			t.Errorf("%s has %s", h.Name(), got)
 		}
-		if got := devices(t, c.sandbox); got != "lo:device:65536 br0:bridge:1450 veth0:veth:1450 vxlan0:vxlan:1450" {
+		if got := devices(t, c.Sandbox); got != "lo:device:65536 br0:bridge:1450 veth0:veth:1450 vxlan0:vxlan:1450" {
 			t.Errorf("the sandbox on %s has %s", h.Name(), got)
 		}
-		if got := devices(t, c.container); got != "lo:device:65536 eth0:veth:1450" {
+		if got := devices(t, c); got != "lo:device:65536 eth0:veth:1450" {
 			t.Errorf("the container on %s has %s", h.Name(), got)
 		}
-		if !listens(t, h) || listens(t, c.sandbox) {
+		if !listens(t, h) || listens(t, c.Sandbox) {
 			t.Errorf("%s: the socket of the vxlan device is not on the host", h.Name())
 		}
 	}
-	if s.path.from != load.Namespace(s.cabins[0].container) || s.path.to != load.Namespace(s.cabins[1].container) {
+	if s.path.from != load.Namespace(s.cabins[0]) || s.path.to != load.Namespace(s.cabins[1]) {
 		t.Error("the traffic is not between the containers")
 	}
 }

@@ -69,20 +69,23 @@ func workloads() []workload {
 
 // chooseWorkloads returns those that are named, all when none is.
 func chooseWorkloads(names []string) ([]workload, error) {
-	all := workloads()
+	return chooseNamed(workloads(), names, func(w workload) string { return w.Name })
+}
+
+func chooseNamed[W any](all []W, names []string, nameOf func(W) string) ([]W, error) {
 	if len(names) == 0 {
 		return all, nil
 	}
 	var known []string
 	for _, w := range all {
-		known = append(known, w.Name)
+		known = append(known, nameOf(w))
 	}
 	for _, name := range names {
 		if !slices.Contains(known, name) {
 			return nil, fmt.Errorf("there is no workload %q: choose from %s", name, strings.Join(known, ", "))
 		}
 	}
-	return slices.DeleteFunc(all, func(w workload) bool { return !slices.Contains(names, w.Name) }), nil
+	return slices.DeleteFunc(all, func(w W) bool { return !slices.Contains(names, nameOf(w)) }), nil
 }
 
 // errNothing says that a path is dead though nobody complained.

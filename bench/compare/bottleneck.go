@@ -1,0 +1,212 @@
+package compare
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/overlayd/overlayd/bench/report"
+	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	"github.com/overlayd/overlayd/dataplane/header"
+	"github.com/overlayd/overlayd/internal/printable"
+)
+
+const (
+	near      = 0.8  // a throughput of this share of another one has the same limit
+	saturated = 80   // percent of a core
+	relaxed   = 50   // percent of a core, below which the CPU is not the limit
+	lossy     = 0.2  // percent
+	smallMTU  = 1450 // paths below this are worth a finding
+)
+
+// evidence is what the search for bottlenecks knows.
+type evidence struct {
+	*report.Report
+	hosts [2]*overlaydv1.BenchHost
+	found []report.Bottleneck
+}
+
+// bottlenecks returns what limits the TCP throughput of overlayd, the main cause first. It needs the workload tcp-4.
+// Settings that cost only CPU time are not limits while the link is full.
+func bottlenecks(r *report.Report, sender, receiver *overlaydv1.BenchHost, rate bitRate) []report.Bottleneck {
+	e := &evidence{Report: r, hosts: [2]*overlaydv1.BenchHost{sender, receiver}}
+	best := e.best(overlaydName)
+	if r.Result(overlaydName, fourFlows, throughput) == nil {
+		return nil
+	}
+	if loss := e.median(overlaydName, lossWorkload, lossMetric); loss >= lossy {
+		e.add("loss", "Run overlayctl doctor --cluster, and look for errors in ip -s link on both hosts. Until the path is fixed, sysctl net.ipv4.tcp_congestion_control=bbr suffers least.",
+			"Loss. The path drops %.1f %% of the packets even when it is idle, and TCP slows down for that.", loss)
+	}
+	_, busiest := e.busiest(fourFlows)
+	switch {
+	case rate > 0 && best >= near*rate:
+		e.add("rate", "Raise --rate, or leave it out.", "The rate limit. overlayd reaches %v of payload within the %v that you allowed.", best, rate)
+	case busiest < saturated && len(e.found) > 0: // the loss explains it
+		e.mtu()
+	case e.linkFull(busiest):
+		e.link()
+		e.mtu()
+		e.oneFlow()
+	default:
+		e.fastPath()
+		e.offloads()
+		e.mtu()
+		switch {
+		case e.core(fourFlows) || len(e.found) > 0:
+		case e.behind():
+			e.add("link", "Ask whether the network polices UDP. If it does not, repeat with a longer --warmup and --duration.",
+				"Probably the path, for the VXLAN port only. overlayd reaches %v and other traffic more, although no core is saturated.", best)
+		default:
+			e.link()
+		}
+	}
+	return e.found
+}
+
+func (e *evidence) add(kind, fix, format string, args ...any) {
+	e.found = append(e.found, report.Bottleneck{Kind: kind, Finding: fmt.Sprintf(format, args...), Fix: fix})
+}
+
+// median returns 0 for what was not measured.
+func (e *evidence) median(contender, workload, metric string) float64 {
+	return cmp.Or(e.Result(contender, workload, metric), new(report.Result)).Median
+}
+
+// best returns the highest TCP throughput of a contender.
+func (e *evidence) best(contender string) bitRate {
+	return bitRate(1e9 * max(e.median(contender, oneFlow, throughput), e.median(contender, fourFlows, throughput)))
+}
+
+// busiest returns the host with the busiest core during a workload of overlayd, and the load of that core in percent.
+func (e *evidence) busiest(workload string) (side int, percent float64) {
+	for i, suffix := range sides {
+		if p := e.median(overlaydName, workload, busiestCore+suffix); p > percent {
+			side, percent = i, p
+		}
+	}
+	return side, percent
+}
+
+// linkFull reports whether overlayd moves what the link carries. Other programs may keep the cores busy. The link then shows
+// in the speed of the device, or in that contenders of very different cost are equally fast.
+func (e *evidence) linkFull(busiest float64) bool {
+	return !e.behind() && (busiest < relaxed || e.atLineRate() != nil || e.level())
+}
+
+// behind reports whether overlayd is clearly slower than the underlay or the kernel's device.
+func (e *evidence) behind() bool {
+	return e.best(overlaydName) < near*max(e.best(underlayName), e.best(kernelName))
+}
+
+// level reports whether all contenders have the same throughput.
+func (e *evidence) level() bool {
+	var all []bitRate
+	for _, c := range e.Contenders {
+		if best := e.best(c.Name); best > 0 {
+			all = append(all, best)
+		}
+	}
+	return e.best(encryptedName) > 0 && slices.Min(all) >= near*slices.Max(all)
+}
+
+// atLineRate returns a host whose device runs at its speed, or nil.
+func (e *evidence) atLineRate() *overlaydv1.BenchHost {
+	for _, h := range e.hosts {
+		if best := float64(e.best(overlaydName)); best >= near*h.Speed && near*best <= h.Speed {
+			return h
+		}
+	}
+	return nil
+}
+
+func (e *evidence) link() {
+	fix := "Only more bandwidth between the hosts helps: check the limits of the provider, the switches and any VPN."
+	if h := e.hosts[0]; h.Shaper != "" {
+		fix = fmt.Sprintf("Raise the rate of the %s qdisc on %s: see tc qdisc show dev %s.", h.Shaper, h.Node, printable.Shell(h.Device))
+	} else if h := e.atLineRate(); h != nil {
+		fix = fmt.Sprintf("%s on %s runs at %v. Check the negotiated speed with ethtool %s, or use a faster link.", h.Device, h.Node, bitRate(h.Speed), printable.Shell(h.Device))
+	}
+	beside := ""
+	if bare := e.best(underlayName); bare > 0 {
+		beside = fmt.Sprintf(", and the bare underlay %v", bare)
+	}
+	e.add("link", fix, "The link. overlayd reaches %v%s.", e.best(overlaydName), beside)
+}
+
+// oneFlow explains a single flow that does not fill the link.
+func (e *evidence) oneFlow() {
+	if one := bitRate(1e9 * e.median(overlaydName, oneFlow, throughput)); one > 0 && one < e.best(overlaydName)/2 && !e.core(oneFlow) {
+		e.add("window", "Raise the last values of net.ipv4.tcp_wmem and net.ipv4.tcp_rmem on both hosts, or use several connections.",
+			"The TCP window, or a provider's limit for each flow. One flow reaches only %v.", one)
+	}
+}
+
+func (e *evidence) fastPath() {
+	for _, h := range e.hosts {
+		if h.NoFastPath != "" {
+			e.add("fast_path", "Check the keys disable and underlay.checksum, the flag --disable, and the kernel: it must be as new as Debian 12's. overlayctl status there shows the result.",
+				"No fast path on %s: %s. Its packets go through userspace.", h.Node, h.NoFastPath)
+		}
+	}
+}
+
+func (e *evidence) offloads() {
+	needed := [2][]string{{"tx-scatter-gather", "tx-generic-segmentation", "tx-tcp-segmentation", "tx-udp_tnl-segmentation"}, {"rx-gro"}}
+	for side, h := range e.hosts {
+		var off []string
+		command := ""
+		for _, name := range needed[side] {
+			if on, known := h.Offloads[name]; known && !on {
+				if off = append(off, name); !slices.Contains(h.FixedOffloads, name) {
+					command += " " + name + " on"
+				}
+			}
+		}
+		if strings.Contains(command, "tx-") {
+			command = " tx on" + command // segmentation needs checksum offload
+		}
+		fix := fmt.Sprintf("On %s: ethtool -K %s%s", h.Node, printable.Shell(h.Device), command)
+		if command == "" {
+			fix = "The driver cannot turn that on. Use a larger MTU, or another network card."
+		}
+		if off != nil {
+			e.add("offload", fix, "An offload. %s on %s has %s off, so the CPU handles each frame by itself.", h.Device, h.Node, strings.Join(off, ", "))
+		}
+	}
+}
+
+func (e *evidence) mtu() {
+	h, other := e.hosts[0], e.hosts[1]
+	if h.PathMtu >= max(smallMTU, min(h.DeviceMtu, other.DeviceMtu)) {
+		return
+	}
+	fix := "Raise the MTU of the narrow hop between the hosts; tracepath may show it."
+	for _, x := range []*overlaydv1.BenchHost{other, h} {
+		if x.DeviceMtu <= h.PathMtu {
+			fix = fmt.Sprintf("If the network carries more, on %s: ip link set %s mtu 1500", x.Node, printable.Shell(x.Device))
+		}
+	}
+	headers := h.Overhead + header.EthernetLen + tcpHeaders + tcpTimestamps
+	e.add("mtu", fix, "A small MTU. The path carries %d bytes, so the same data needs more packets, and headers take %.0f %% of each.",
+		h.PathMtu, 100*float64(headers)/float64(h.PathMtu+header.EthernetLen))
+}
+
+// core reports a saturated core.
+func (e *evidence) core(workload string) (found bool) {
+	side, percent := e.busiest(workload)
+	if percent < saturated {
+		return false
+	}
+	h := e.hosts[side]
+	cores := e.median(overlaydName, workload, cpuPerGB+sides[side]) * e.median(overlaydName, workload, throughput) / 8
+	fix := "Use a larger MTU if the network carries jumbo frames. Otherwise only more or faster cores help."
+	if device := printable.Shell(h.Device); workload == oneFlow {
+		fix = "One flow stays on one core: use several connections, or a larger MTU."
+	} else if cores < 1.5 {
+		fix = fmt.Sprintf("Spread the flows over the cores of %s: raise the queues with ethtool -L %s, and hash UDP ports with ethtool -N %[2]s rx-flow-hash udp4 sdfn.", h.Node, device)
+	}
+	e.add("core", fix, "The CPU. In %s, the busiest core of %s is %.0f %% busy, and the host uses %.1f cores in all.", workload, h.Node, percent, cores)
+	return true
+}

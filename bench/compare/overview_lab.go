@@ -1,0 +1,89 @@
+package compare
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net/netip"
+	"slices"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/overlayd/overlayd/bench/load"
+	"github.com/overlayd/overlayd/bench/report"
+	"github.com/overlayd/overlayd/controlplane/api"
+	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	"github.com/overlayd/overlayd/internal/benchhost"
+	"github.com/overlayd/overlayd/vtep/link"
+)
+
+// labPair is a hostPair on this machine. Each contender has hosts of its own, so overlayd's BPF programs cost the kernel's
+// device nothing.
+type labPair struct {
+	plan  plan
+	arena *arena
+}
+
+func newLabPair(v *overview) *labPair {
+	p := &labPair{plan: plan{Options: v.Options, timing: timing{v.Warmup, v.Duration}, contenders: v.contenders}}
+	p.plan.Congestion = "" // each socket sets it
+	return p
+}
+
+func (p *labPair) open(ctx context.Context, r *report.Report) (mtus map[string]int, err error) {
+	if p.arena, err = p.plan.bringUp(ctx); err != nil {
+		return nil, err
+	}
+	e := &r.Environment
+	if *e, err = p.arena.describe(); err != nil {
+		return nil, err
+	}
+	if e.BusyBefore, err = p.arena.settle(ctx, p.plan.quiet()/2); err != nil {
+		return nil, err
+	}
+	r.Warnings = busyWarning(e)
+	o := r.Overview
+	o.Title, o.Overhead = "Containers on two lab hosts, on a wire that carries single frames", vxlanOverhead
+	o.Hosts = []string{fmt.Sprintf("Linux %s, %d cores of %s, overlayd %s", e.Kernel, e.Cores, e.CPU, api.BuildVersion().Version)}
+	mtus = map[string]int{}
+	for _, s := range p.arena.stands {
+		err = errors.Join(err, s.path.from.Do(func() (err error) {
+			mtus[s.name], err = link.MTU(benchhost.Device)
+			return err
+		}))
+	}
+	return mtus, err
+}
+
+func (p *labPair) measure(ctx context.Context, contender string, l *overlaydv1.BenchLoad) (*overlaydv1.MeasureResponse, error) {
+	s := p.arena.stands[slices.IndexFunc(p.arena.stands, func(s *stand) bool { return s.name == contender })]
+	client := load.Client{From: s.path.from, To: netip.AddrPortFrom(s.path.address, defaultPort)}
+	server, err := load.Listen(s.path.to, client.To, client.Token)
+	if err != nil {
+		return nil, err
+	}
+	var watching errgroup.Group
+	cpu := new(overlaydv1.BenchCPU)
+	if l.Kind == overlaydv1.BenchLoad_KIND_TCP {
+		watching.Go(func() (err error) {
+			cpu.Cores, err = benchhost.WatchCores(ctx, l.Warmup.AsDuration(), l.Duration.AsDuration())
+			return err
+		})
+	}
+	res, err := client.Run(ctx, l)
+	if err := cmp.Or(s.alive(), err, watching.Wait(), server.Close()); err != nil {
+		return nil, err
+	}
+	res.Sender = cpu
+	return res, nil
+}
+
+func (p *labPair) conclude(*report.Report) {}
+
+func (p *labPair) close() error {
+	if p.arena == nil {
+		return nil
+	}
+	return p.arena.closeAll()
+}

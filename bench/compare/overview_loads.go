@@ -1,0 +1,132 @@
+package compare
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/overlayd/overlayd/bench/report"
+	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+)
+
+// Names that bottlenecks refers to.
+const (
+	fourFlows    = "tcp-4"
+	lossWorkload = "loss"
+	lossMetric   = "loss"
+	busiestCore  = "busiest_core"
+)
+
+// sides are the suffixes of the metrics that each of two machines has.
+var sides = [2]string{"_sender", "_receiver"}
+
+// loadSpec is a workload of an overview.
+type loadSpec struct {
+	report.Workload
+	values []func(sample) float64 // one for each metric
+
+	kind  overlaydv1.BenchLoad_Kind
+	share float64 // of --duration
+	only  string  // the only contender; "" = all
+	flows int
+	size  int // UDP payload; 0 = what fills the MTU
+	// UDP is limited to a multiple of what TCP has reached, and to maxRate bits a second unless that is 0.
+	linkShare, maxRate float64
+}
+
+// sample is one measurement.
+type sample struct {
+	load *overlaydv1.BenchLoad
+	*overlaydv1.MeasureResponse
+}
+
+func (s sample) lostPercent() float64 { return 100 * float64(s.Lost) / float64(max(1, s.Sent)) }
+func (s sample) thousands() float64   { return s.Rate / 1e3 }
+
+func (s sample) cores(side int) []float64 {
+	return []*overlaydv1.BenchCPU{s.Sender, s.Receiver}[side].GetCores()
+}
+
+func (l *loadSpec) add(m report.Metric, value func(sample) float64) {
+	m.Compared = m.Compared || m.Headline != ""
+	l.Metrics, l.values = append(l.Metrics, m), append(l.values, value)
+}
+
+// overviewLoads returns the workloads in the order in which they run. separate says that the hosts are separate machines.
+func overviewLoads(separate bool) []loadSpec {
+	all := []loadSpec{bulkLoad(1, separate), bulkLoad(4, separate), roundTripLoad(), connectLoad()}
+	if separate {
+		all = append(all, lossLoad())
+	}
+	for _, size := range []int{64, 256, 512, 1024, 4096, 0} {
+		all = append(all, sizeLoad(size))
+	}
+	return all
+}
+
+func bulkLoad(flows int, separate bool) loadSpec {
+	l := loadSpec{kind: overlaydv1.BenchLoad_KIND_TCP, share: 1, flows: flows}
+	l.Name, l.About = fmt.Sprintf("tcp-%d", flows), fmt.Sprintf("TCP payload that the receiver acknowledges; flows: %d", flows)
+	headline := map[int]string{1: "TCP Gb/s", 4: "4 FLOWS"}[flows]
+	l.add(report.Metric{Name: throughput, Title: "Gb/s", Unit: "Gb/s", Better: report.More, Digits: 2, Headline: headline}, func(s sample) float64 { return s.Rate / 1e9 })
+	l.add(report.Metric{Name: "retransmitted", Title: "RETRANSMITTED %", Unit: "%", Better: report.Less, Digits: 2}, sample.lostPercent)
+	machines := []struct{ suffix, title, headline string }{{"", "CPU s/GB", "CPU s/GB"}}
+	if separate {
+		machines = []struct{ suffix, title, headline string }{{sides[0], "sender CPU s/GB", "TX CPU s/GB"}, {sides[1], "receiver CPU s/GB", "RX CPU s/GB"}}
+	}
+	for side, m := range machines {
+		cpu := report.Metric{Name: cpuPerGB + m.suffix, Title: m.title, Unit: "CPU seconds per 10^9 bytes", Better: report.Less, Digits: 3}
+		if flows > 1 {
+			cpu.Headline = m.headline
+		}
+		l.add(cpu, func(s sample) (seconds float64) {
+			for _, share := range s.cores(side) {
+				seconds += share / (s.Rate / 8e9)
+			}
+			return seconds
+		})
+		l.add(report.Metric{Name: busiestCore + m.suffix, Title: "BUSIEST CORE %", Unit: "%", Better: report.Less},
+			func(s sample) float64 { return 100 * slices.Max(append([]float64{0}, s.cores(side)...)) })
+	}
+	return l
+}
+
+func roundTripLoad() loadSpec {
+	l := loadSpec{kind: overlaydv1.BenchLoad_KIND_ROUND_TRIP, share: 0.3}
+	l.Name, l.About = "rtt-tcp", "round trips of 64 bytes over TCP, one at a time"
+	for _, mille := range []int{500, 10, 100, 250, 750, 900, 950, 990, 999} { // the progress shows the first
+		l.add(report.Metric{
+			Name: "p" + strings.TrimSuffix(fmt.Sprintf("%03d", mille), "0"), Title: fmt.Sprintf("p%g us", float64(mille)/10), Unit: "us", Better: report.Less,
+			Headline: map[int]string{500: "RTT us", 990: "p99 us"}[mille],
+		}, func(s sample) float64 { return s.RoundTrips[mille*len(s.RoundTrips)/1000] })
+	}
+	return l
+}
+
+func connectLoad() loadSpec {
+	l := loadSpec{kind: overlaydv1.BenchLoad_KIND_CONNECT, share: 0.2}
+	l.Name, l.About = "new-conn", "new TCP connections with one request and response each, one at a time"
+	l.add(report.Metric{Name: "connections", Title: "k/s", Unit: "k/s", Better: report.More, Digits: 2, Headline: "CONN k/s"}, sample.thousands)
+	return l
+}
+
+// lossLoad stays far below the capacity of the path, so that no queue overflows.
+func lossLoad() loadSpec {
+	l := loadSpec{kind: overlaydv1.BenchLoad_KIND_UDP, share: 0.5, only: overlaydName, size: 64, linkShare: 0.25, maxRate: 5e6}
+	l.Name, l.About = lossWorkload, "UDP at 5 Mb/s or less: the loss of the idle path"
+	l.add(report.Metric{Name: lossMetric, Title: "LOST %", Unit: "%", Better: report.Less, Digits: 2}, sample.lostPercent)
+	return l
+}
+
+func sizeLoad(size int) loadSpec {
+	l := loadSpec{kind: overlaydv1.BenchLoad_KIND_UDP, share: 0.15, size: size, linkShare: 1.2}
+	l.Name, l.About = fmt.Sprintf("size-%d", size), fmt.Sprintf("UDP with %d bytes of payload, one datagram a system call", size)
+	if size == 0 {
+		l.Name, l.About = "size-mtu", "UDP that fills the MTU of each contender, one datagram a system call"
+	}
+	l.add(report.Metric{Name: "received", Title: "k packets/s", Unit: "k/s", Better: report.More, Compared: true, Headline: map[int]string{64: "UDP kpps"}[size]}, sample.thousands)
+	l.add(report.Metric{Name: "goodput", Title: "Gb/s", Unit: "Gb/s", Better: report.More, Digits: 3}, func(s sample) float64 { return s.Rate * float64(s.load.Size) * 8 / 1e9 })
+	l.add(report.Metric{Name: lossMetric, Title: "LOST %", Unit: "%", Better: report.Less, Digits: 2}, sample.lostPercent)
+	l.add(report.Metric{Name: "size", Title: "BYTES", Unit: "bytes", Better: report.More}, func(s sample) float64 { return float64(s.load.Size) })
+	return l
+}
