@@ -1,25 +1,28 @@
-# overlayd: a bare `make` says what there is.
+# Run `make` to list the targets.
 #
-# Settings, as in `make fuzz FUZZTIME=5m`:
-#   BENCHTIME  of each micro-benchmark (1s)     BENCH     which of them, a pattern (.)
-#   COSTTIME   of each one of bench-costs (300ms), which has six rounds
-#   FUZZTIME   of each fuzz target (20s)        FUZZ      which of them, a pattern (.)
-#   SEED       of the property tests in make test (1); 0 chooses one at random
-#   ARCH       of the packages and the image, amd64 or arm64 (that of this machine)
-#   IMAGE      the name of the image (localhost/overlayd:latest)
-#   SOAKTIME   of the soak, in seconds (600)  CHURN     containers that it makes and ends (300), by Docker as well
+# Settings and their defaults, as in `make fuzz FUZZTIME=5m`:
+#   ARCH       architecture of the packages, the archive and the image: amd64 or arm64 (this machine's)
+#   IMAGE      image name (localhost/overlayd:latest)
+#   SEED       seed of the property tests in make test; 0 picks a random one (1)
+#   BENCH      pattern that selects Go benchmarks (.)
+#   BENCHTIME  duration of each micro-benchmark (1s)
+#   COSTTIME   duration of each of the six rounds of a benchmark in bench-costs (300ms)
+#   FUZZ       pattern that selects fuzz targets (.)
+#   FUZZTIME   duration of each fuzz target (20s)
+#   SOAKTIME   duration of the soak's last phase, in seconds (600)
+#   CHURN      number of containers that the soak creates and removes, with and without Docker (300)
 
 SHELL       := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
 .DEFAULT_GOAL := help
-# Tests, benchmarks and labs share two cores and the kernel's names: never two at a time.
+# Tests, benchmarks and labs compete for cores and namespace names, so targets run one at a time.
 .NOTPARALLEL:
-# sudo takes the usual place of Go off the PATH.
+# sudo removes Go's default directory from PATH.
 export PATH := $(PATH):/usr/local/go/bin
 
 GO        ?= go
-# The commit goes into the build information too, unless there is no git, no commit, or git refuses the
-# checkout because it belongs to another user: then go build would fail.
+# Record the commit in the binaries if git can read it. Otherwise go build would fail, for example in a
+# checkout that belongs to another user.
 STAMP     := -buildvcs=$(if $(shell git rev-parse --verify -q HEAD 2>/dev/null),true,false)
 BENCHTIME ?= 1s
 BENCH     ?= .
@@ -32,26 +35,32 @@ CHURN     ?= 300
 ARCH      ?= $(shell $(GO) env GOARCH)
 IMAGE     ?= localhost/overlayd:latest
 IMAGEFILE ?= dist/overlayd-image.tar
-# The program that makes packages has a module file of its own: users of overlayd's Go packages need none of what it is built from.
-NFPM      := CGO_ENABLED=0 GOFLAGS=-trimpath $(GO) tool -modfile=package/nfpm.mod nfpm
+DIST      := dist
+PACKAGE   := docs/deploy/package
+# nfpm builds the packages. Its separate module file keeps its dependencies away from importers of overlayd.
+NFPM      := CGO_ENABLED=0 GOFLAGS=-trimpath $(GO) tool -modfile=$(PACKAGE)/nfpm.mod nfpm
 
 MODULE := github.com/overlayd/overlayd
 # Packages that need neither root nor Linux, tested under the race detector too.
 PURE   := ./dataplane/... ./controlplane/... ./internal/...
-# Packages whose tests make network namespaces. Those with the longest tests come first, so that they start first.
+# Packages whose tests create network namespaces. Those with the longest tests come first, so that they start first.
 NETNS  := ./bench/... ./vtep/... ./cmd/...
-# Tests that need the cores for themselves: they count lost packets or compare delays.
+# Tests that need idle cores: they count lost packets or compare delays.
 ALONE  := ^(TestBusyBetweenBulk|TestDiagnosis|TestDismissedUnheard|TestFirstPackets|TestKubernetes|TestPairsObeyWhatIsStated|TestSwarmMove|TestSystemd)$$
-# Tests of half a minute and more, of what changes seldom: make soak runs them, make test does not.
-LONG   := ^(TestBesideDockersOverlay|TestBulkFromSilentPeer|TestCaptureCost|TestDebianKernel|TestFeaturesOff|TestKubernetesFaults|TestManyNetworks|TestMemory|TestMTUStories|TestOutsideScenes|TestProbingCost|TestWorkloads)$$
-# Tests of the control plane that wait for real clocks: once is enough, with the race detector where there is one.
+# Tests that take 30 s or more and cover code that rarely changes: make soak runs them, make test does not.
+LONG   := ^(TestBesideDockersOverlay|TestBulkFromSilentPeer|TestCaptureCost|TestDebianKernel|TestFeaturesOff|TestKubernetesFaults|TestManyNetworks|TestMemory|TestMTUStories|TestOutsideScenes|TestProbingCost|TestMakeRelease|TestWorkloads)$$
+# Control plane tests that wait in real time. They run once, under the race detector if it is available.
 WAITING := ^(TestDismissedUnheard|TestMovedDisk|TestRotateAuthority|TestSecondAddresses)$$
 # Programs that check this repository. The leading dot keeps them out of ./... (see .ci/layout/doc.go).
 CHECKS := ./.ci/api ./.ci/image ./.ci/layout ./.ci/runner
-# The root of the .proto files; what they import is found from here.
+# The import root of the .proto files.
 PROTO  := controlplane/api
+UNITS  := overlayd.service overlayd-routes.service
 
-need-root = if [ "$$(id -u)" != 0 ]; then echo 'make $@ makes network namespaces and devices, which needs root; run: sudo make $@' >&2; exit 1; fi
+# Go derives the version from the git tag or commit. Without git it is 0.0.0.
+staged-version = $$($(GO) version -m dist/build/bin/overlayd | awk '$$1 == "mod" { print $$3 == "(devel)" ? "0.0.0" : substr($$3, 2) }')
+commit-time = $$(git log -1 --format=%ct 2>/dev/null || echo 0)
+need-root = if [ "$$(id -u)" != 0 ]; then echo 'make $@ creates network namespaces and devices, which needs root; run: sudo make $@' >&2; exit 1; fi
 
 # $(call protoc,DIR) generates the Go code of all .proto files below DIR, with the plugins of go.mod.
 protoc = protoc -I $(PROTO) \
@@ -60,30 +69,39 @@ protoc = protoc -I $(PROTO) \
 	$$(find $(PROTO) -name '*.proto' | sort)
 
 .PHONY: help
-help: ## say what can be made
+help: ## list the targets
 	@echo 'overlayd: userspace VXLAN overlay. Targets:'
-	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  %-14s %s\n", $$1, $$2 }' $(firstword $(MAKEFILE_LIST))
+	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  %-17s %s\n", $$1, $$2 }' $(firstword $(MAKEFILE_LIST))
 
 .PHONY: build
 build: ## build overlayd, overlayctl, overlayd-cni and overlayd-swarm into bin
 	CGO_ENABLED=0 $(GO) build -trimpath $(STAMP) -o bin/ ./cmd/overlayd ./cmd/overlayctl ./cmd/overlayd-cni ./cmd/overlayd-swarm
 
-# One architecture at a time: ARCH=arm64 builds for the other one.
-.PHONY: package
-package: ## build dist/overlayd_*.deb and .rpm for this machine, or for ARCH=arm64
-	@rm -rf dist/build dist/*.deb dist/*.rpm && mkdir -p dist/build/bin dist/build/man dist/build/completion
+# stage builds the files that the packages and the archive share into dist/build, for one architecture.
+.PHONY: stage
+stage:
+	@rm -rf dist/build && mkdir -p dist/build/{bin,man,completion} '$(DIST)'
 	CGO_ENABLED=0 GOARCH=$(ARCH) $(GO) build -trimpath $(STAMP) -ldflags "-s -w" -o dist/build/bin/ ./cmd/overlayd ./cmd/overlayctl ./cmd/overlayd-cni ./cmd/overlayd-swarm
 	@cd dist/build; ctl="env CGO_ENABLED=0 $(GO) run -trimpath $(STAMP) $(CURDIR)/cmd/overlayctl"; \
 	for shell in bash zsh fish; do $$ctl completion $$shell > completion/overlayctl.$$shell; done; \
-	SOURCE_DATE_EPOCH="$$(git log -1 --format=%ct 2>/dev/null || echo 0)" $$ctl man man; \
-	cp $(CURDIR)/package/overlayd.8 man; gzip -9n man/*; \
-	for unit in overlayd.service overlayd-routes.service; do sed 's|/usr/local/bin|/usr/bin|' $(CURDIR)/docs/deploy/$$unit > $$unit; done
-	@version="$$($(GO) version -m dist/build/bin/overlayd | awk '$$1 == "mod" { print $$3 }')"; \
-	[ "$$version" != '(devel)' ] || version=v0.0.0; \
-	for kind in deb rpm; do \
-		BUILD=dist/build ARCH=$(ARCH) VERSION="$$version" $(NFPM) package --config package/nfpm.yaml --packager $$kind --target dist/; \
+	SOURCE_DATE_EPOCH=$(commit-time) $$ctl man man; \
+	cp $(CURDIR)/$(PACKAGE)/overlayd.8 man; gzip -9n man/*; \
+	for unit in $(UNITS); do sed 's|/usr/local/bin|/usr/bin|' $(CURDIR)/docs/deploy/$$unit > $$unit; done
+
+.PHONY: package
+package: stage ## build dist/overlayd_*.deb and .rpm for this machine, or for ARCH=arm64
+	@rm -f '$(DIST)'/overlayd*.{deb,rpm}
+	@for kind in deb rpm; do \
+		BUILD=dist/build ARCH=$(ARCH) VERSION=$(staged-version) $(NFPM) package --config $(PACKAGE)/nfpm.yaml --packager $$kind --target '$(DIST)/'; \
 	done
-	@rm -rf dist/build
+
+# The archive has the original units, which expect the binaries in /usr/local/bin.
+.PHONY: archive
+archive: stage ## build dist/overlayd_*.tar.gz with the binaries, units, manual pages and license
+	@name=overlayd_$(staged-version)_linux_$(ARCH); \
+	tar -czf "$(DIST)/$$name.tar.gz" --transform "s|^|$$name/|" --sort=name --owner=root:0 --group=root:0 --mode=u=rwX,go=rX --mtime=@$(commit-time) \
+		LICENSE -C '$(CURDIR)/docs/deploy' $(UNITS) -C '$(CURDIR)/dist/build' bin completion man; \
+	echo "created archive: $(DIST)/$$name.tar.gz"
 
 # The CNI plugins have a module file of their own, like nfpm.
 .PHONY: image
@@ -91,14 +109,26 @@ image: ## build dist/overlayd-image.tar for Kubernetes, for this machine or for 
 	@case '$(ARCH)' in amd64 | arm64) ;; *) echo 'ARCH is $(ARCH): use amd64 or arm64' >&2; exit 1 ;; esac; \
 	work=$$(mktemp -d); trap 'rm -rf "$$work"' EXIT; usr=$$work/root/usr; export CGO_ENABLED=0; \
 	GOARCH=$(ARCH) $(GO) build -trimpath $(STAMP) -ldflags "-s -w" -o "$$usr/bin/" ./cmd/overlayd ./cmd/overlayctl ./cmd/overlayd-kube; \
-	GOARCH=$(ARCH) $(GO) build -trimpath -buildvcs=false -ldflags "-s -w" -modfile=package/cni.mod -o "$$usr/libexec/cni/" tool; \
+	GOARCH=$(ARCH) $(GO) build -trimpath -buildvcs=false -ldflags "-s -w" -modfile=$(PACKAGE)/cni.mod -o "$$usr/libexec/cni/" tool; \
 	install -Dm644 LICENSE "$$usr/share/licenses/overlayd/LICENSE"; \
-	install -Dm644 "$$($(GO) list -modfile=package/cni.mod -m -f '{{.Dir}}' github.com/containernetworking/plugins)/LICENSE" "$$usr/share/licenses/cni-plugins/LICENSE"; \
+	install -Dm644 "$$($(GO) list -modfile=$(PACKAGE)/cni.mod -m -f '{{.Dir}}' github.com/containernetworking/plugins)/LICENSE" "$$usr/share/licenses/cni-plugins/LICENSE"; \
 	$(GO) run -trimpath ./.ci/image '$(IMAGE)' $(ARCH) "$$work/root" overlayd > "$$work/image.tar"; \
 	install -Dm644 "$$work/image.tar" '$(IMAGEFILE)'; echo '$(IMAGEFILE): $(IMAGE) for $(ARCH)'
 
+# SHA256SUMS is written last, so an incomplete release has none.
+.PHONY: release
+release: ## build packages, archives, images and SHA256SUMS for amd64 and arm64 into dist/release
+	@rm -rf '$(DIST)/release'
+	@for arch in amd64 arm64; do \
+		out='$(DIST)/release'/$$arch; \
+		$(MAKE) --no-print-directory package archive ARCH=$$arch DIST="$$out"; \
+		$(MAKE) --no-print-directory image ARCH=$$arch IMAGEFILE="$$out/overlayd-image_$(staged-version)_$$arch.tar"; \
+		mv "$$out"/* '$(DIST)/release'; rmdir "$$out"; \
+	done
+	@cd '$(DIST)/release'; sha256sum overlayd* | tee SHA256SUMS
+
 .PHONY: lab
-lab: build ## a cluster of five hosts with containers that talk; its leader is killed meanwhile
+lab: build ## run a five-host cluster in network namespaces, send traffic and kill its leader
 	@exec bin/overlayctl lab run cluster
 
 .PHONY: deps
@@ -108,7 +138,7 @@ deps: ## install the programs that tests and linters need (root); without apt, l
 # Allocations are counted and assembly is timed only without the race detector, so the pure packages run both ways. A test skips
 # itself if it lacks root or a program, and the runner says so in its last lines; with CI=true that is a failure.
 .PHONY: test
-test: ## run all tests but the longest, which make soak has (root for those in network namespaces)
+test: ## run all tests except the long ones of make soak (namespace tests need root)
 	@passes=('-skip $(LONG) $(NETNS) $(CHECKS)'); \
 	if [ '$(CI)' = true ] || command -v "$$($(GO) env CC)" >/dev/null; then \
 		passes+=('-race $(PURE)' '-skip $(WAITING) $(PURE)'); \
@@ -127,9 +157,9 @@ bench: build ## compare with the kernel's VXLAN side by side, write bench.json (
 bench-micro: ## run the Go benchmarks of the packet path and the control plane: time and allocations
 	$(GO) test -run '^$$' -bench '$(BENCH)' -benchtime $(BENCHTIME) -benchmem -p 1 $(PURE)
 
-# What the kernel does for each step of the packet path, one package after the other, or they would measure each other.
+# Packages run one at a time so that they do not disturb each other's measurements.
 .PHONY: bench-costs
-bench-costs: ## measure what each system call of the packet path costs, in some two minutes (root)
+bench-costs: ## measure what each system call of the packet path costs, in about two minutes (root)
 	@$(need-root)
 	$(GO) test -run '^$$' -bench '$(BENCH)' -benchtime $(COSTTIME) -count 6 -timeout 30m -p 1 ./vtep/tap ./vtep/underlay ./vtep/inject ./vtep/poll ./vtep/internal/tables
 
@@ -149,7 +179,7 @@ bench-kubernetes: ## compare pods with containers under Flannel's devices, and c
 	$(GO) test -run '^$$' -bench '^BenchmarkKubernetes$$' -benchtime 1x -timeout 30m ./bench/internal/kubernetes
 
 .PHONY: lint lint-format lint-vet lint-staticcheck lint-layout lint-api lint-generated lint-page lint-vteps lint-lessons
-lint: lint-format lint-vet lint-staticcheck lint-layout lint-api lint-generated lint-page lint-vteps lint-lessons ## check format, vet, staticcheck, structure, exported names, generated code, types of the live page, the VTEPs and scripts of the course
+lint: lint-format lint-vet lint-staticcheck lint-layout lint-api lint-generated lint-page lint-vteps lint-lessons ## run gofmt, vet and staticcheck; check the layout, exported names, generated code, JavaScript and lessons
 
 lint-format:
 	@bad=$$(find . \( -path ./.git -o -path ./vendor \) -prune -o -name '*.go' -type f -print0 | xargs -0r gofmt -l); \
@@ -174,7 +204,7 @@ lint-layout:
 lint-api:
 	$(GO) run ./.ci/api
 
-# The version of protoc stands in what it generates and is all that may differ.
+# Generated files record the protoc version. Only that line may differ.
 lint-generated:
 	@if ! command -v protoc >/dev/null; then \
 		echo 'left out: whether generated code is up to date, which needs protoc; install protobuf-compiler and libprotobuf-dev'; exit 0; \
@@ -186,14 +216,14 @@ lint-generated:
 	for f in $$(list "$$fresh"); do \
 		[ ! -f "$$f" ] || diff -u -I '^// 	protoc  ' --label "$$f" --label generated "$$f" "$$fresh/$$f" || bad=1; \
 	done; \
-	if [ -n "$${bad-}" ]; then echo 'generated code is not what the .proto files say; run make generate' >&2; exit 1; fi
+	if [ -n "$${bad-}" ]; then echo 'generated code does not match the .proto files; run make generate' >&2; exit 1; fi
 
 # The JavaScript of the live page and of `wire --html` has its types in comments, so that it needs no build.
 lint-page:
 	@if ! command -v tsc >/dev/null; then echo 'left out: the types of the live page, which need tsc; install node-typescript'; exit 0; fi; \
 	tsc --project cmd/overlayctl/ui/page/jsconfig.json && tsc --project cmd/internal/learn/wire/page/jsconfig.json
 
-# The skeletons and solutions of lesson 4. lint-format has their Go.
+# The skeletons and solutions of lesson 4. lint-format covers their Go files.
 lint-vteps:
 	@has() { command -v "$$1" >/dev/null || { echo "left out: $$2, which needs $$1; run: sudo make deps"; return 1; }; }; \
 	for dir in cmd/internal/learn/ownvtep/_programs/*; do \
@@ -202,7 +232,7 @@ lint-vteps:
 		if has gcc "$$dir/vtep.c"; then gcc -O2 -Wall -Wextra -Werror -S -o /dev/null "$$dir/vtep.c"; fi; \
 	done
 
-# The scripts within steps.yaml are proven by running them. Drawn values are in the environment of all.
+# Tests run the scripts inside steps.yaml. All scripts get a lesson's random values from the environment.
 lint-lessons:
 	@if ! command -v shellcheck >/dev/null; then echo 'left out: the scripts of the lessons, which need shellcheck'; exit 0; fi; \
 	shellcheck --shell=bash --severity=warning cmd/internal/learn/bashrc internal/faults/fault.sh bench/internal/kubernetes/testdata/node.sh bench/interop/testdata/nomad.sh $$(grep -rlE '^#!/(usr/bin/env |bin/)(ba)?sh' --exclude='*.go' cmd/internal/learn)
@@ -211,6 +241,11 @@ lint-lessons:
 generate: ## generate Go code from the .proto files (needs protoc)
 	@command -v protoc >/dev/null || { echo 'make generate needs protoc; install protobuf-compiler and libprotobuf-dev' >&2; exit 1; }
 	$(call protoc,.)
+
+# The generators are the tests that check the pages: only a test can import a main package.
+.PHONY: reference
+reference: ## generate docs/reference from the code
+	OVERLAYD_WRITE_REFERENCE=1 CGO_ENABLED=0 $(GO) test -trimpath -count=1 -p 1 -run '^TestReference' ./cmd/overlayd ./cmd/overlayctl
 
 .PHONY: fuzz
 fuzz: ## run each fuzz target for FUZZTIME=20s in turn
@@ -221,8 +256,8 @@ fuzz: ## run each fuzz target for FUZZTIME=20s in turn
 		$(GO) test -run '^$$' -fuzz "^$${t##*:}\$$" -fuzztime $(FUZZTIME) -fuzzminimizetime 2s "./$$(dirname "$$t")"; \
 	done
 
-# A year of virtual time. Each host has a clock of its own, which needs a change of Go's package time. The disks are in memory, or
-# all would wait for real ones. Virtual time also gets a monotonic clock, which real hosts have and nobody can set.
+# A year of virtual time. A patch to Go's time package gives each host its own wall clock, and adds a monotonic clock as on
+# real hosts. Data directories are in memory to avoid waiting for the disk.
 .PHONY: year
 year: ## simulate a year of a cluster with faults; OVERLAYD_SEED chooses them (root)
 	@$(need-root)
@@ -232,11 +267,11 @@ year: ## simulate a year of a cluster with faults; OVERLAYD_SEED chooses them (r
 	OVERLAYD_SOAK=1 TMPDIR=/dev/shm GODEBUG=tlsmlkem=0 $(GO) test -tags clocks -overlay "$$dir/overlay.json" -count=1 -v -timeout 150m -run Year ./cmd/overlayd/cluster
 
 .PHONY: soak
-soak: build ## run the long tests of the control plane, a year of virtual time among them, then the namespace tests under the race detector for SOAKTIME=600 seconds (root)
+soak: build ## run the long tests and make year, then the namespace tests under the race detector for SOAKTIME=600 seconds (root)
 	@$(need-root)
 	OVERLAYD_SOAK=200 GOMEMLIMIT=17GiB $(GO) test -count=1 -p 1 -v -timeout 150m -run 'Linearizable|Convergence|Simulation' ./controlplane/...
 	@$(MAKE) year
-	OVERLAYD_SOAK=1 OVERLAYD_CHURN=$(CHURN) $(GO) test -count=1 -v -timeout 90m -run 'CaptureCost|Cluster|CNI|DebianKernel|Swarm|Diagnosis|Docker|Doctor|Explain|ManyNetworks|MTU|NarrowHops|ProbingCost|Sealed|Systemd|WithoutDaemon' ./bench/interop
+	OVERLAYD_SOAK=1 OVERLAYD_CHURN=$(CHURN) $(GO) test -count=1 -v -timeout 90m -run 'CaptureCost|Cluster|CNI|DebianKernel|Swarm|Diagnosis|Docker|Doctor|Explain|MakeRelease|ManyNetworks|MTU|NarrowHops|ProbingCost|Sealed|Systemd|WithoutDaemon' ./bench/interop
 	for mode in iptables nftables; do OVERLAYD_PROXY=$$mode $(GO) test -count=1 -v -timeout 30m ./bench/internal/kubernetes; done
 	bin/overlayctl lab run swarm
 	@round=0; while [ $$round = 0 ] || [ $$SECONDS -lt $(SOAKTIME) ]; do \
@@ -245,5 +280,5 @@ soak: build ## run the long tests of the control plane, a year of virtual time a
 	done
 
 .PHONY: clean
-clean: ## remove what was built and measured here
+clean: ## remove build output and benchmark results
 	rm -rf bin dist bench.json

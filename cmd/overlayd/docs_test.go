@@ -153,7 +153,7 @@ func TestDocsFeatures(t *testing.T) {
 // TestManual compares the flags in the manual page with those of the program.
 func TestManual(t *testing.T) {
 	var have []string
-	for _, m := range regexp.MustCompile(`(?m)^\.BI? ((?:\\-|\w)+)`).FindAllStringSubmatch(readDoc(t, "package/overlayd.8"), -1) {
+	for _, m := range regexp.MustCompile(`(?m)^\.BI? ((?:\\-|\w)+)`).FindAllStringSubmatch(readDoc(t, "docs/deploy/package/overlayd.8"), -1) {
 		if name, ok := strings.CutPrefix(strings.ReplaceAll(m[1], `\-`, "-"), "--"); ok {
 			have = append(have, name)
 		}
@@ -163,7 +163,7 @@ func TestManual(t *testing.T) {
 	slices.Sort(want)
 	slices.Sort(have)
 	if !slices.Equal(have, want) {
-		t.Errorf("package/overlayd.8 describes the flags\n%q, the program has\n%q", have, want)
+		t.Errorf("docs/deploy/package/overlayd.8 describes the flags\n%q, the program has\n%q", have, want)
 	}
 }
 

@@ -40,13 +40,13 @@ contents:
   - src: ${BUILD}/completion/overlayctl.fish
     dst: /usr/share/fish/vendor_completions.d/overlayctl.fish
     expand: true
-  - src: package/networkmanager.conf
+  - src: docs/deploy/package/networkmanager.conf
     dst: /usr/lib/NetworkManager/conf.d/overlayd.conf
-  - src: package/networkd.network
+  - src: docs/deploy/package/networkd.network
     dst: /usr/lib/systemd/network/05-overlayd.network
   - dst: /usr/libexec/overlayd
     type: dir
-  - src: package/forwarding.sh
+  - src: docs/deploy/package/forwarding.sh
     dst: /usr/libexec/overlayd/forwarding
     file_info: {mode: 0755}
   - src: LICENSE
@@ -54,10 +54,10 @@ contents:
   - dst: /etc/overlayd
     type: dir
 scripts:
-  preinstall: package/preinstall.sh
-  postinstall: package/postinstall.sh
-  preremove: package/preremove.sh
-  postremove: package/postremove.sh
+  preinstall: docs/deploy/package/preinstall.sh
+  postinstall: docs/deploy/package/postinstall.sh
+  preremove: docs/deploy/package/preremove.sh
+  postremove: docs/deploy/package/postremove.sh
 overrides:
   deb:
     recommends: [iproute2]
