@@ -11,7 +11,7 @@ import (
 // listFile names what was exported since the last release, with the reasons.
 const listFile = ".ci/api/added.txt"
 
-// names returns what a program can name, without the module's path: `vtep.VTEP`, `vtep.VTEP.Apply`. The fields and
+// names returns the exported names, without the module's path: `vtep.VTEP`, `vtep.VTEP.Apply`. The fields and
 // methods of an internal type count as those of its alias.
 func (m *module) names() (map[string]types.Object, error) {
 	all := map[string]types.Object{}
@@ -37,7 +37,7 @@ func (m *module) names() (map[string]types.Object, error) {
 	return all, nil
 }
 
-// hidden returns the declaration of a type of the module that programs cannot name but by an alias, or else nil.
+// hidden returns the declaration of an internal or unexported type of the module, or nil.
 func (m *module) hidden(t types.Type) *types.TypeName {
 	n, ok := types.Unalias(t).(*types.Named)
 	if !ok || n.Obj().Pkg() == nil {
@@ -50,7 +50,7 @@ func (m *module) hidden(t types.Type) *types.TypeName {
 	return n.Obj()
 }
 
-// members returns the exported methods and fields of a type, also those that an unexported embedded struct brings.
+// members returns the exported methods and fields of a type, including those promoted from unexported embedded structs.
 func members(t types.Type) (out []types.Object) {
 	out = fields(t, map[types.Type]bool{})
 	if !types.IsInterface(t) {
@@ -79,7 +79,7 @@ func fields(t types.Type, seen map[types.Type]bool) (out []types.Object) {
 	return out
 }
 
-// added returns the sorted names that now has and old has not, without those of generated files.
+// added returns the sorted names that are in now but not in old, except in generated files.
 func added(old, now *module) ([]string, error) {
 	was, err := old.names()
 	if err != nil {

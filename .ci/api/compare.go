@@ -10,7 +10,7 @@ import (
 	"strings"
 )
 
-// comparison finds what a program that uses the old version of the module would miss in the new one.
+// comparison finds incompatible changes between two versions of the module.
 type comparison struct {
 	old      *module
 	now      types.Importer
@@ -97,7 +97,7 @@ func instance(t types.Type) types.Type {
 // same reports a type that has changed.
 func (c *comparison) same(name string, was, is types.Type) {
 	was = c.translate(was)
-	if longer, ok := is.(*types.Array); ok { // one by drop reason gains an element with each new reason
+	if longer, ok := is.(*types.Array); ok { // an array indexed by drop reason grows with each new reason
 		if a, ok := was.(*types.Array); ok && a.Len() < longer.Len() {
 			was = types.NewArray(a.Elem(), longer.Len())
 		}
@@ -109,11 +109,11 @@ func (c *comparison) same(name string, was, is types.Type) {
 
 // defined compares two versions of a type that the module defines.
 func (c *comparison) defined(name string, was, is types.Type) {
-	// A pointer has the methods of its value and more.
+	// A pointer's method set includes the value's.
 	values, pointers := types.NewMethodSet(was), types.NewMethodSet(types.NewPointer(was))
 	c.methods(name, values, types.NewMethodSet(is), &types.MethodSet{})
 	c.methods(name, pointers, types.NewMethodSet(types.NewPointer(is)), values)
-	// Nobody compares the values of a type that is used by its pointer.
+	// A type that is used by pointer need not stay comparable.
 	if types.Comparable(was) && !types.Comparable(is) && (pointers.Len() == values.Len() || types.IsInterface(was)) {
 		c.report(name, "its values can no longer be compared by ==")
 	}
@@ -152,7 +152,7 @@ func (c *comparison) fields(name string, old *types.Struct, is types.Type) {
 	}
 }
 
-// implementable finds methods that an interface asks for and that programs cannot have yet.
+// implementable finds new interface methods, which would break existing implementations.
 func (c *comparison) implementable(name string, old *types.Interface, is types.Type) {
 	now, ok := is.Underlying().(*types.Interface)
 	if !ok {
@@ -173,7 +173,7 @@ func (c *comparison) implementable(name string, old *types.Interface, is types.T
 	}
 }
 
-// methods finds methods that a type has lost or changed, but for those in skip.
+// methods finds methods that a type has lost or changed, except those in skip.
 func (c *comparison) methods(name string, was, is, skip *types.MethodSet) {
 	for m := range was.Methods() {
 		o := m.Obj()
@@ -188,8 +188,8 @@ func (c *comparison) methods(name string, was, is, skip *types.MethodSet) {
 	}
 }
 
-// translate returns the type that programs now get where the old version had t: each name stands for what the
-// new version declares by it, so that an alias is as good as the type.
+// translate maps a type of the old version to the new version. Names are resolved in the new version, so an alias
+// matches its target.
 func (c *comparison) translate(t types.Type) types.Type {
 	switch t := types.Unalias(t).(type) {
 	case *types.Named:
@@ -236,7 +236,7 @@ func (c *comparison) tuple(t *types.Tuple) *types.Tuple {
 	return types.NewTuple(vars...)
 }
 
-// named finds what the new version declares by the name of a type.
+// named looks up a named type in the new version.
 func (c *comparison) named(t *types.Named) types.Type {
 	o := cmp.Or(c.aliases[t.Obj()], t.Obj()) // a hidden type may move or change its name
 	if o.Pkg() == nil {

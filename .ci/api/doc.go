@@ -1,6 +1,6 @@
 // Command api checks that Go programs written for any release of the module still compile. It
 // compares the exported names of each release, which it takes from the git history, with those of the working
-// tree. It prints one line a finding and exits 1 if there is any, 2 if it could not compare. `make lint` runs
+// tree. It prints one line per finding and exits 1 if there is any, 2 if it could not compare. `make lint` runs
 // it; by hand, from the root of the module:
 //
 //	go run ./.ci/api
@@ -20,10 +20,10 @@
 // The generated interfaces of a service are the exception: they gain a method with each new RPC. A program that
 // implements a handler embeds the generated Unimplemented type to be ready for that.
 //
-// An array may become longer: those by drop reason do, and programs name their length by forward.NumReasons.
+// An array may grow. Arrays indexed by drop reason do, and programs refer to their length as forward.NumReasons.
 //
-// What Go's own compatibility promise leaves open is open here too: a struct may gain fields. The values of
+// As under Go's own compatibility promise, a struct may gain fields. The values of
 // constants are not compared.
 //
-// It must import nothing but the standard library, as all checks. There are no goroutines.
+// Like all checks, it imports only the standard library. There are no goroutines.
 package main

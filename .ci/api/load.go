@@ -25,7 +25,7 @@ type module struct {
 	importer types.Importer
 }
 
-// load compiles the module in dir as far as its packages' types.
+// load loads the type information of the module in dir.
 func load(dir string) (*module, error) {
 	list, err := output(dir, "go", "list", "-export", "-deps", "-trimpath", "-buildvcs=false",
 		"-f", "{{.ImportPath}}\t{{.Export}}\t{{if and .Module .Module.Main (ne .Name \"main\")}}{{.Module.Path}}{{end}}", "./...")
@@ -51,7 +51,7 @@ func load(dir string) (*module, error) {
 	return m, nil
 }
 
-// generated reports whether a program wrote the file that declares o.
+// generated reports whether o is declared in a generated file.
 func (m *module) generated(o types.Object) bool {
 	name := strings.TrimPrefix(m.files.Position(o.Pos()).Filename, m.path) // as -trimpath writes it
 	f, err := parser.ParseFile(token.NewFileSet(), filepath.Join(m.dir, name), nil, parser.PackageClauseOnly|parser.ParseComments)

@@ -58,7 +58,7 @@ func check(dir string) (all []string, err error) {
 	return slices.Concat(all, findings, missing), err
 }
 
-// loadRelease loads a commit of the repository in dir. Its types stay in the build cache, and its files do not stay.
+// loadRelease loads a commit of the repository in dir. Its types stay in the build cache, and its files are removed.
 func loadRelease(dir, release string) (*module, error) {
 	temp, err := os.MkdirTemp("", "overlayd-api-")
 	if err != nil {
@@ -82,7 +82,7 @@ func extract(dir, commit, to string) error {
 		return err
 	}
 	archive := filepath.Join(to, "released.tar")
-	// CI may run as root on another user's checkout, which git reads only if it is named safe.
+	// CI may run as root on another user's checkout, which git reads only if it is listed in safe.directory.
 	if _, err := output("", "git", "-c", "safe.directory="+dir, "-C", dir, "archive", "-o", archive, commit); err != nil {
 		return err
 	}
@@ -90,7 +90,7 @@ func extract(dir, commit, to string) error {
 	return err
 }
 
-// output runs a command in dir and returns what it prints. The error holds what it complains about.
+// output runs a command in dir and returns its standard output. The error includes its standard error.
 func output(dir, name string, args ...string) ([]byte, error) {
 	c := exec.Command(name, args...)
 	c.Dir = dir

@@ -22,7 +22,7 @@ func Check(fsys fs.FS) ([]Finding, error) {
 		t.checkDoc(p)
 	}
 	for _, s := range t.sources {
-		t.checkArrows(s)
+		t.checkLayers(s)
 		t.checkTestKits(s)
 		t.checkDecoder(s)
 		t.checkGlobals(s)
@@ -38,7 +38,7 @@ func Check(fsys fs.FS) ([]Finding, error) {
 	return t.findings, nil
 }
 
-// under says whether p is dir or lies below it.
+// under reports whether p is dir or lies below it.
 func under(p, dir string) bool { return p == dir || strings.HasPrefix(p, dir+"/") }
 
 // top is the first element of a path.
@@ -47,17 +47,24 @@ func top(p string) string {
 	return first
 }
 
-// isTestKit says whether a package ships fakes and builders for tests: its name ends in test.
+// isTestKit reports whether a package ships fakes and builders for tests: its name ends in test.
 func isTestKit(dir string) bool {
 	return strings.HasSuffix(path.Base(dir), "test")
 }
 
-// isDecoder says whether an import path belongs to a packet decoder for people.
+// isDecoder reports whether an import path belongs to one of decoderPaths.
 func isDecoder(importPath string) bool {
 	return slices.ContainsFunc(decoderPaths, func(d string) bool { return under(importPath, d) })
 }
 
-// checkFolders finds names that say nothing.
+// checkTopLevel reports a folder that is not allowed at the root.
+func (t *tree) checkTopLevel(dir string) {
+	if dir == top(dir) && dir[0] != '.' && !slices.Contains(topLevel, dir) && !slices.Contains(buildOutput, dir) {
+		t.findings = append(t.findings, Finding{dir, 1, "unexpected top-level folder; move it under one of " + strings.Join(topLevel, ", ")})
+	}
+}
+
+// checkFolders finds generic folder names.
 func (t *tree) checkFolders() {
 	for _, dir := range t.folders {
 		if badFolders[path.Base(dir)] {
@@ -67,8 +74,8 @@ func (t *tree) checkFolders() {
 	}
 }
 
-// checkArrows finds imports that point from a layer to one that it must not know.
-func (t *tree) checkArrows(s *source) {
+// checkLayers finds forbidden imports between layers.
+func (t *tree) checkLayers(s *source) {
 	from := top(s.dir)
 	may, known := layers[from]
 	if !known {
@@ -84,12 +91,12 @@ func (t *tree) checkArrows(s *source) {
 		if !ok || slices.Contains(may, top(to)) || from == "internal" && to == namespaceTests {
 			continue
 		}
-		t.report(s, i.line, "%s must not import %s (%s); %s", from, top(to), i.path, arrowAdvice(from, top(to)))
+		t.report(s, i.line, "%s must not import %s (%s); %s", from, top(to), i.path, layerAdvice(from, top(to)))
 	}
 }
 
-// arrowAdvice says what to do about an arrow between two layers.
-func arrowAdvice(from, to string) string {
+// layerAdvice returns the fix for a forbidden import.
+func layerAdvice(from, to string) string {
 	switch {
 	case from == ".ci":
 		return "the checks use the standard library only"
@@ -115,14 +122,14 @@ func (t *tree) checkTestKits(s *source) {
 	}
 }
 
-// checkDecoder finds packet decoders where packets must be fast.
+// checkDecoder finds packet decoders in the packet path.
 func (t *tree) checkDecoder(s *source) {
 	if s.test || isTestKit(s.dir) || !slices.ContainsFunc(decoderFree, func(dir string) bool { return under(s.dir, dir) }) {
 		return
 	}
 	for _, i := range s.imports {
 		if isDecoder(i.path) {
-			t.report(s, i.line, "%s must not import %s, which allocates for each layer; use dataplane/header here, and decode for people in overlayctl", s.dir, i.path)
+			t.report(s, i.line, "%s must not import %s, which allocates for each layer; use dataplane/header here, and decode for display in overlayctl", s.dir, i.path)
 		}
 	}
 }
@@ -177,7 +184,7 @@ func (t *tree) checkOrder(s *source) {
 	}
 }
 
-// step is the name under which a package of dataplane stands in dataplaneOrder.
+// step returns a package's key in dataplaneOrder.
 func step(dir string) string { return top(strings.TrimPrefix(dir, "dataplane/")) }
 
 // checkPure finds what ties dataplane to an operating system, a clock or a scheduler.
@@ -196,10 +203,10 @@ func (t *tree) checkPure(s *source) {
 	})
 }
 
-// checkPureImport looks at one import of dataplane's product code.
+// checkPureImport checks one import of dataplane's product code.
 func (t *tree) checkPureImport(s *source, i imported) {
 	if _, ok := t.local(i.path); ok || i.path == t.module || isDecoder(i.path) {
-		return // looked at elsewhere
+		return // checked elsewhere
 	}
 	for _, a := range pureAllow {
 		if a.path == i.path && (a.dir == "" || a.dir == s.dir) {
@@ -223,7 +230,7 @@ func (t *tree) checkPureImport(s *source, i imported) {
 	}
 }
 
-// checkPureName looks at the use of a name of package time, or of a package allowed in part.
+// checkPureName checks the use of a name of package time, or of a package allowed in part.
 func (t *tree) checkPureName(s *source, n *ast.SelectorExpr) {
 	x, ok := n.X.(*ast.Ident)
 	if !ok {
@@ -244,7 +251,7 @@ func (t *tree) checkPureName(s *source, n *ast.SelectorExpr) {
 	}
 }
 
-// checkGlobals finds what runs or changes behind the back of a package's users.
+// checkGlobals finds init functions and exported variables.
 func (t *tree) checkGlobals(s *source) {
 	if s.test || s.generated {
 		return
@@ -253,7 +260,7 @@ func (t *tree) checkGlobals(s *source) {
 		switch d := d.(type) {
 		case *ast.FuncDecl:
 			if d.Recv == nil && d.Name.Name == "init" {
-				t.report(s, s.line(d), "init() runs before anyone has asked for it; do this in a constructor or in main, or let a sync.OnceValue do it at first use")
+				t.report(s, s.line(d), "init() runs as a side effect of an import; do this in a constructor or in main, or let a sync.OnceValue do it at first use")
 			}
 		case *ast.GenDecl:
 			if d.Tok == token.VAR {
@@ -275,7 +282,7 @@ func (t *tree) checkVars(s *source, d *ast.GenDecl) {
 	}
 }
 
-// checkDoc finds packages that do not say, in doc.go and only there, what they are.
+// checkDoc finds package comments that are missing, malformed or outside doc.go.
 func (t *tree) checkDoc(p *pkg) {
 	want := "Package " + p.name
 	if p.name == "main" {

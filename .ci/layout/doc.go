@@ -1,20 +1,16 @@
-// Command layout checks the structure of the module: which package may import which, how packages
-// are documented, and what product code must not hold. It prints one line a finding,
+// Command layout checks the structure of the module: top-level folders, imports between packages, package comments and
+// global state. It prints one line for each finding:
 //
 //	path:line: what is wrong; what to do
 //
-// and exits 1 if there is any, 2 if the tree could not be read. `make lint` runs it; by hand:
+// It exits with 1 if there are findings, and with 2 if it cannot read the tree. `make lint` runs it. To run it alone:
 //
 //	go run ./.ci/layout [module folder]
 //
-// The rules are data, in rules.go. They are read off the source of every file, whatever its build
-// constraints, so that a wrong import in a file for another system is found too.
+// The rules are in rules.go. Build constraints are ignored, so files for other systems are checked too.
 //
-// It lives under .ci because a leading dot keeps a package out of `./...`: it is built, tested and
-// shipped with nothing of the product, no product package can import it by an oversight, and the
-// top-level folders stay the ones of the design. The price is that tools must be given its path by
-// name, which the Makefile does.
+// The leading dot of .ci keeps its packages out of `./...`, and so out of the product. Tools need their paths explicitly,
+// which the Makefile provides.
 //
-// It must import nothing but the standard library: it has to run on a tree whose packages do not
-// compile. There are no goroutines.
+// The command imports only the standard library, because it must run on a tree that does not compile. There are no goroutines.
 package main

@@ -45,10 +45,12 @@ var sound = map[string]string{
 	"cmd/overlayctl/doc.go":  "// Command overlayctl is here.\npackage main\n",
 	"cmd/overlayctl/main.go": "package main\n\nimport (\n\t\"example.org/m/bench/lab\"\n\t\"github.com/google/gopacket\"\n)\n",
 
-	".ci/layout/doc.go":         "// Command layout is here.\npackage main\n",
-	"vendor/x/utils/x.go":       "package broken",
-	"vtep/testdata/types/y.go":  "not Go at all",
-	"docs/adr/0001-any-file.md": "# Text\n",
+	".ci/layout/doc.go":        "// Command layout is here.\npackage main\n",
+	"vendor/x/utils/x.go":      "package broken",
+	"vtep/testdata/types/y.go": "not Go at all",
+	"docs/adr/README.md":       "# Text\n",
+	"dist/release/SHA256SUMS":  "x",
+	".devcontainer/Dockerfile": "x",
 }
 
 func moduleOf(files map[string]string) fstest.MapFS {
@@ -79,6 +81,7 @@ func TestEachRuleFails(t *testing.T) {
 		text string
 		want string // path:line: and how the finding goes on
 	}{
+		{"a top-level folder", "package/nfpm.yaml", "name: x", "package:1: unexpected top-level folder"},
 		{"dataplane to vtep", "dataplane/forward/x.go", src("forward", "example.org/m/vtep"),
 			"dataplane/forward/x.go:3: dataplane must not import vtep"},
 		{"dataplane test to vtep", "dataplane/forward/x_test.go", src("forward_test", "example.org/m/vtep"),
@@ -143,8 +146,8 @@ func TestEachRuleFails(t *testing.T) {
 			"bench/lab/x.go:3: bench must not import cmd"},
 		{"checks to the product", ".ci/layout/x.go", src("main", "example.org/m/dataplane/addr"),
 			".ci/layout/x.go:3: .ci must not import dataplane"},
-		{"a package outside the layers", "tools/doc.go", "// Package tools is here.\npackage tools\n",
-			"tools/doc.go:2: package tools is in none of the module's layers"},
+		{"a package outside the layers", "docs/tools/doc.go", "// Package tools is here.\npackage tools\n",
+			"docs/tools/doc.go:2: package tools is in none of the module's layers"},
 		{"a package at the root", "doc.go", "// Package m is here.\npackage m\n",
 			"doc.go:2: package m is in none of the module's layers"},
 		{"no doc.go", "vtep/doc.go", "",

@@ -1,23 +1,29 @@
 package main
 
 // layers says, for each top-level folder that holds Go, which top-level folders its packages may
-// import. It holds for test files too: a test that reaches upward ties the layers together as
-// firmly as the product would.
+// import. The rule covers tests too, because their imports also couple the layers.
 var layers = map[string][]string{
-	"dataplane":    {"dataplane"},                                                     // pure: runs anywhere, knows nobody
+	"dataplane":    {"dataplane"},                                                     // pure: runs anywhere, imports no other layer
 	"internal":     {"internal"},                                                      // small parts that several layers share
-	"vtep":         {"dataplane", "internal", "vtep"},                                 // the seam to controlplane is a stream of deltas
-	"controlplane": {"dataplane", "internal", "controlplane"},                         // may one day be another process than vtep
-	"bench":        {"dataplane", "internal", "vtep", "controlplane", "bench"},        // sees everything, seen by cmd alone
-	"cmd":          {"dataplane", "internal", "vtep", "controlplane", "bench", "cmd"}, // alone joins the planes
+	"vtep":         {"dataplane", "internal", "vtep"},                                 // receives deltas from controlplane through cmd
+	"controlplane": {"dataplane", "internal", "controlplane"},                         // could run in a separate process from vtep
+	"bench":        {"dataplane", "internal", "vtep", "controlplane", "bench"},        // imported only by cmd
+	"cmd":          {"dataplane", "internal", "vtep", "controlplane", "bench", "cmd"}, // the only layer that connects the planes
 	".ci":          {},                                                                // runs on a tree that does not compile
 }
 
-// namespaceTests makes network namespaces for tests. Those of internal need it too, and its released path cannot change.
+// topLevel lists the folders allowed at the root, besides dot folders. internal has to be there: Go lets only packages below its
+// parent import it, and several layers share it.
+var topLevel = []string{"cmd", "dataplane", "controlplane", "vtep", "bench", "docs", "internal"}
+
+// buildOutput lists the top-level folders that make and go create. They are not checked.
+var buildOutput = []string{"bin", "dist", "vendor"}
+
+// namespaceTests creates network namespaces for tests. The tests in internal need it too, and its released path cannot change.
 const namespaceTests = "vtep/link/linktest"
 
 // dataplaneOrder is the order of packages inside dataplane: a package imports only those on a
-// lower step. Packages on the same step do not know each other.
+// lower step. Packages on the same step do not import each other.
 var dataplaneOrder = map[string]int{
 	"addr":     0,
 	"checksum": 1,
@@ -48,7 +54,7 @@ var pureDeny = map[string]string{
 // pureAllow lists imports that dataplane may have beyond pureDeny and the standard library. An
 // empty set of names stands for the whole package.
 var pureAllow = []struct {
-	dir   string // the package that may, "" = all of dataplane
+	dir   string // the importing package; "" = all of dataplane
 	path  string
 	names map[string]bool
 }{
@@ -58,29 +64,29 @@ var pureAllow = []struct {
 }
 
 // clockNames are the functions of package time that read or wait for a clock. The types and
-// constants of that package are values like any other.
+// constants of that package are allowed.
 var clockNames = map[string]bool{
 	"Now": true, "Since": true, "Until": true, "Sleep": true, "After": true, "AfterFunc": true,
 	"Tick": true, "NewTicker": true, "NewTimer": true,
 }
 
-// decoderPaths are the modules that decode for people and for tests. They allocate for each layer
-// of each packet, which is why the packet path and the daemon that carries it stay clear of them.
+// decoderPaths are the modules that decode packets for display and for tests. They allocate for each layer
+// of each packet, so the packet path and the daemon must not use them.
 var decoderPaths = []string{"github.com/google/gopacket", "github.com/gopacket/gopacket"}
 
-// decoderFree are the folders whose product code must not import a decoder; what daemonDir
-// imports, directly or not, must not either.
+// decoderFree are the folders whose product code must not import a decoder. The rule also covers
+// all transitive imports of daemonDir.
 var decoderFree = []string{"dataplane", "vtep", daemonDir}
 
 const daemonDir = "cmd/overlayd"
 
-// badFolders are names that say nothing of what is inside, so that anything ends up there.
+// badFolders are generic names, which attract unrelated code.
 var badFolders = map[string]bool{
 	"common": true, "helper": true, "helpers": true, "pkg": true,
 	"types": true, "util": true, "utils": true,
 }
 
-// fixedVars are exported package variables that are values in all but name: Go has no constant of
+// fixedVars are exported package variables that serve as constants, because Go has no constant of
 // their type. Nothing may assign to them.
 var fixedVars = map[string]bool{
 	"dataplane/addr.Broadcast": true, // an array

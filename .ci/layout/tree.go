@@ -15,7 +15,7 @@ import (
 	"strings"
 )
 
-// Finding is one thing that is wrong, at one place.
+// Finding is a rule violation and its position.
 type Finding struct {
 	Path string // relative to the module, slashes
 	Line int    // from 1
@@ -24,7 +24,7 @@ type Finding struct {
 
 func (f Finding) String() string { return fmt.Sprintf("%s:%d: %s", f.Path, f.Line, f.Text) }
 
-// tree is a module as the checks see it.
+// tree is a parsed module.
 type tree struct {
 	module   string // module path
 	folders  []string
@@ -33,7 +33,7 @@ type tree struct {
 	findings []Finding
 }
 
-// pkg is the Go files of one folder, external tests among them.
+// pkg is the Go files of one folder, including external tests.
 type pkg struct {
 	dir   string
 	name  string // without the _test of an external test package
@@ -72,7 +72,7 @@ func (t *tree) local(importPath string) (dir string, ok bool) {
 func (s *source) line(n ast.Node) int { return s.fset.Position(n.Pos()).Line }
 
 // load reads and parses the module at the root of fsys. A file that does not parse is a finding,
-// not an error, so that the rest is checked all the same.
+// not an error, so that the rest is still checked.
 func load(fsys fs.FS) (*tree, error) {
 	mod, err := fs.ReadFile(fsys, "go.mod")
 	if err != nil {
@@ -88,6 +88,7 @@ func load(fsys fs.FS) (*tree, error) {
 			return fmt.Errorf("reading %s: %w", p, err)
 		}
 		if d.IsDir() {
+			t.checkTopLevel(p)
 			if skipFolder(p) {
 				return fs.SkipDir
 			}
@@ -107,14 +108,13 @@ func load(fsys fs.FS) (*tree, error) {
 	return t, err
 }
 
-// skipFolder says which folders hold none of the module's packages. Those are the ones that the go
-// command passes over too, this program's own home aside.
+// skipFolder reports whether a folder is build output or is ignored by the go command. .ci is checked anyway.
 func skipFolder(p string) bool {
 	base := path.Base(p)
 	switch {
 	case p == "." || p == ".ci":
 		return false
-	case p == "bin":
+	case slices.Contains(buildOutput, p):
 		return true
 	}
 	return base == "vendor" || base == "testdata" || base[0] == '.' || base[0] == '_'

@@ -1,4 +1,4 @@
-// Command runner runs the tests of the module side by side, and reports those that did not run.
+// Command runner runs the tests of the module in parallel, and reports those that did not run.
 //
 //	go run ./.ci/runner [-strict] [-alone REGEXP] [-jobs N] [-timeout D] -- 'PASS' ['PASS' ...]
 //
@@ -8,12 +8,12 @@
 //
 // -run and -skip select top-level tests by name. Most tests wait for timers and packets, so each runs in a process of its own,
 // and another one starts whenever a core is idle, up to -jobs at once. They start in the order of passes and packages. The tests
-// that -alone matches need the cores for themselves: they run at the end, one at a time.
+// that -alone matches need idle cores: they run at the end, one at a time.
 //
 // As root, each test gets PID and mount namespaces with an empty /run and /etc/netns. Tests cannot see each other's processes and
 // named network namespaces, and leave none behind. OVERLAYD_TEST_SHARED names a folder for the programs that tests build.
 //
-// The runner prints one line a package, the output of failed tests, and the times of slow ones. A test is left out if it skipped
+// The runner prints one line per package, the output of failed tests, and the times of slow ones. A test is left out if it skipped
 // itself in every pass: a test of allocations that skips only under the race detector has run. The last lines say what was left
 // out and why, and repeat the messages of failed tests. With -strict a test that is left out is a failure, and so is a pass without
 // tests.

@@ -11,7 +11,7 @@ import (
 // grace is how long an interrupted test may take to end.
 const grace = 30 * time.Second
 
-// result is what came of a job.
+// result is the outcome of a job.
 type result struct {
 	job
 	output    string

@@ -21,7 +21,7 @@ func main() {
 	os.Exit(code)
 }
 
-// run makes all passes and returns the exit code.
+// run runs all passes and returns the exit code.
 func run(ctx context.Context, argv []string, out io.Writer) int {
 	flags := flag.NewFlagSet("runner", flag.ContinueOnError)
 	flags.SetOutput(out)

@@ -14,7 +14,7 @@ import (
 )
 
 const (
-	// slow is the time from which on a test is named, also if it passes.
+	// slow is the duration above which a test is listed even if it passes.
 	slow = 10 * time.Second
 	// marker begins the lines that package testing adds to the output with -test.v=test2json.
 	marker = "\x16"

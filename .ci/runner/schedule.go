@@ -17,7 +17,7 @@ const (
 	spare = 0.5
 )
 
-// schedule calls test for each job, for at most so many at once. One job a core may always run. More start while cores are idle:
+// schedule calls test for each job, with limited concurrency. One job per core may always run. More start while cores are idle:
 // tests that wait then overlap, and tests that compute do not starve the others.
 func schedule(ctx context.Context, jobs []job, most int, idle func() float64, test func(job)) {
 	var wg sync.WaitGroup
