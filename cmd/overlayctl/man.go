@@ -7,7 +7,7 @@ import (
 	"github.com/spf13/cobra/doc"
 )
 
-// manCommand writes the manual pages that packages hold. Users have --help.
+// manCommand writes the manual pages for the packages and archives.
 func manCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:    "man FOLDER",
@@ -19,7 +19,7 @@ func manCommand() *cobra.Command {
 				return err
 			}
 			root := cmd.Root()
-			root.DisableAutoGenTag = true // which has the date, so that no two builds would be alike
+			root.DisableAutoGenTag = true // the tag has the date, which would break reproducible builds
 			return doc.GenManTree(root, &doc.GenManHeader{Section: "8", Source: "overlayd", Manual: "overlayd"}, args[0])
 		},
 	}

@@ -1,4 +1,4 @@
-# Alert rules for Prometheus. Load this file by rule_files, and scrape port 9789 of each host.
+# Alert rules for Prometheus. Load this file with rule_files, and scrape port 9789 of each host.
 groups:
   - name: overlayd
     rules:
@@ -15,21 +15,21 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "The cluster has no leader"
-          description: "Changes fail: containers may not start. Those that run go on. See overlayctl cluster status."
+          description: "Changes fail: containers may not start. Running containers are not affected. See overlayctl cluster status."
       - alert: OverlaydClusterProblem
         expr: overlayd_cluster_problems > 0
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }}: this node has a problem with its cluster"
-          description: "overlayctl cluster status on this host names it, with the remedy."
+          description: "overlayctl cluster status on this host names it, with a fix."
       - alert: OverlaydStateOld
         expr: time() - overlayd_cluster_copy_confirmed_timestamp_seconds > 600
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }}: this node does not hear of changes"
-          description: "For ten minutes no manager has confirmed its copy of the state. It does not learn of new containers. See overlayctl cluster status there."
+          summary: "{{ $labels.instance }}: this node is not receiving cluster updates"
+          description: "No manager has confirmed its replica for ten minutes. It does not learn of new containers. See overlayctl cluster status there."
       - alert: OverlaydNodesUnheard
         expr: overlayd_cluster_nodes - overlayd_cluster_nodes_heard > 0
         for: 10m
@@ -42,14 +42,14 @@ groups:
         for: 1h
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }}: the node's certificate ends in {{ $value | humanizeDuration }}"
+          summary: "{{ $labels.instance }}: the node's certificate expires in {{ $value | humanizeDuration }}"
           description: "overlayd should have renewed it. Its log says why it could not."
       - alert: OverlaydPeerUnreachable
         expr: overlayd_peer_reachable == 0
         for: 2m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} does not reach {{ $labels.peer }}"
+          summary: "{{ $labels.instance }} cannot reach {{ $labels.peer }}"
           description: "Containers of the two hosts cannot talk. See overlayctl peers."
       - alert: OverlaydPathBlackHole
         expr: increase(overlayd_peer_path_black_holes_total[1h]) > 3
@@ -62,21 +62,21 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }}: {{ $value | humanize }} frames of {{ $labels.network }} a second are dropped: {{ $labels.reason }}"
+          summary: "{{ $labels.instance }}: {{ $value | humanize }} frames per second are dropped on {{ $labels.network }}: {{ $labels.reason }}"
           description: "overlayctl drops explains the reason and shows a frame."
       - alert: OverlaydQueueFull
         expr: rate(overlayd_receive_overflow_total[5m]) + on (instance) sum by (instance) (rate(overlayd_tap_overflow_total[5m])) > 1
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }}: {{ $value | humanize }} packets a second are lost because a queue is full"
+          summary: "{{ $labels.instance }}: {{ $value | humanize }} packets per second are lost because a queue is full"
           description: "The host has too little CPU time for its traffic."
       - alert: OverlaydConnectionsFull
         expr: overlayd_host_connections / overlayd_host_connections_limit > 0.8
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }}: the table of connections is {{ $value | humanizePercentage }} full"
+          summary: "{{ $labels.instance }}: the conntrack table is {{ $value | humanizePercentage }} full"
           description: "When it is full, new connections fail. Raise net.netfilter.nf_conntrack_max."
       - alert: OverlaydConnectionsLost
         expr: rate(overlayd_host_connections_dropped_total[5m]) + rate(overlayd_host_connections_collided_total[5m]) > 0

@@ -1,18 +1,16 @@
 #cloud-config
-# A host that joins the cluster when it boots for the first time, such as one that an autoscaling group makes. Fill in
-# what is in <>:
-#   <URL>     where overlayd, overlayctl and overlayd.service (the one beside this file) are. The binaries are static
-#   <SHA256>  their digests
-#   <TOKEN>   what `overlayctl token show worker --quiet` prints. Whoever can read this can join: let it come from a store
-#             of secrets where there is one, and replace it now and then by `overlayctl token rotate worker`, which nodes
-#             that have joined do not notice
-#   <MANAGER> addresses of managers, two or more, so that one may be down
+# Joins a host to the cluster at its first boot, for example in an autoscaling group. Replace these placeholders:
+#   <URL>     location of the static binaries overlayd and overlayctl, and of overlayd.service from this folder
+#   <SHA256>  checksum of each file
+#   <TOKEN>   output of `overlayctl token show worker --quiet`. Anyone who can read it can join, so use a secret store if you
+#             have one. Rotate it regularly with `overlayctl token rotate worker`, which does not affect existing nodes.
+#   <MANAGER> addresses of two or more managers, so that one may be down
 #
-# The addresses of the host itself are found out. For a host behind NAT add the address that leads to it, as in
-# `join --advertise <ADDRESS> ...`. An image must not hold /var/lib/overlayd: hosts made from it would be one node.
+# overlayd detects the host's addresses. Behind NAT, add the public address with `join --advertise <ADDRESS> ...`.
+# A machine image must not contain /var/lib/overlayd, or all its hosts would share one identity.
 #
-# A host that goes for good should run `overlayctl leave --force` before, from the hook that its provider calls then; of
-# one that cannot, `overlayctl node rm --force NODE` clears the list.
+# Run `overlayctl leave --force` from the provider's termination hook. If a host is already gone, remove it with
+# `overlayctl node rm --force NODE`.
 write_files:
   - path: /etc/overlayd/join.token
     owner: root:root
@@ -27,7 +25,7 @@ write_files:
       Description=Join the overlayd cluster
       After=overlayd.service
       Requires=overlayd.service
-      # Only until it has worked: node.json is there as long as the host is a member.
+      # Join only once: node.json exists while the host is a member.
       ConditionPathExists=!/var/lib/overlayd/node.json
       StartLimitIntervalSec=0
 
@@ -36,7 +34,7 @@ write_files:
       RemainAfterExit=yes
       ExecStart=/usr/local/bin/overlayctl join --token-file /etc/overlayd/join.token <MANAGER>:7789 <MANAGER>:7789
       ExecStartPost=/usr/bin/rm -f /etc/overlayd/join.token
-      # Managers may be busy with many hosts that boot at once, or not be there yet.
+      # Managers may be busy with many hosts that boot at once, or may not be up yet.
       Restart=on-failure
       RestartSec=5s
 

@@ -115,7 +115,7 @@ spec:
             # These two have no value here, so that `kubectl apply` keeps what `kubectl set env` has set.
             # value: "true" encrypts all traffic between the pods of different nodes.
             - {name: OVERLAYD_ENCRYPT}
-            # The --cluster-cidr of kube-controller-manager. Empty: that of kubeadm, or else the /16 and /56 around a podCIDR.
+            # The --cluster-cidr of kube-controller-manager. Default: kubeadm's value, or else the /16 and /56 around a podCIDR.
             - {name: OVERLAYD_SUBNETS}
             - {name: NODE_NAME, valueFrom: {fieldRef: {fieldPath: spec.nodeName}}}
             - {name: POD_NAMESPACE, valueFrom: {fieldRef: {fieldPath: metadata.namespace}}}

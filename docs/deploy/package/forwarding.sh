@@ -11,14 +11,14 @@ case "$1" in
 save)
 	(umask 077 && mkdir -p $saved)
 	{ devices && configured; } >$saved/host
-	# The settings for all devices come first, because they overwrite those of each one.
+	# The settings for all devices come first, because they overwrite the per-device settings.
 	cd /proc/sys/net
 	grep -sH . ipv4/ip_forward ipv6/conf/all/forwarding ipv4/conf/all/*_redirects >$saved/settings || true
 	grep -sH . ipv[46]/conf/*/forwarding ipv6/conf/*/accept_ra | grep -v /all/ >>$saved/settings || true
 	;;
 restore)
 	[ -f $saved/settings ] || exit 0
-	# Docker, a VPN or a virtual machine that came later has found forwarding on, and needs it.
+	# Docker, a VPN or a virtual machine that was installed later may rely on forwarding.
 	if new=$({ devices && configured; } | grep -m1 -vxFf $saved/host); then
 		echo "overlayd leaves IP forwarding as it is, because this is new on the host and may need it: $new"
 	else

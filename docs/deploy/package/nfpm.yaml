@@ -1,4 +1,4 @@
-# What `make package` puts into the .deb and the .rpm. It states VERSION, ARCH and BUILD, the folder with what was built.
+# Contents of the .deb and the .rpm. `make package` sets VERSION, ARCH and BUILD, the staging folder.
 name: overlayd
 arch: ${ARCH}
 version: ${VERSION}

@@ -19,7 +19,7 @@ if [ -d /run/systemd/system ]; then
 	elif [ "$1" = abort-remove ] && grep -qsx enabled $removed; then
 		systemctl enable --now overlayd.service
 	else
-		# Containers keep their interfaces meanwhile. A service that an operator has stopped stays so.
+		# Containers keep their interfaces meanwhile. A service that an operator has stopped stays stopped.
 		masked || systemctl try-restart overlayd.service
 	fi
 fi

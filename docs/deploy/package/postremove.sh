@@ -1,5 +1,5 @@
 #!/bin/sh
-# dpkg passes "purge" when the state and the configuration are to go too. With rpm they stay.
+# dpkg passes "purge" to delete the state and the configuration too. rpm always keeps them.
 # When another version has replaced this one, dpkg passes "upgrade" and rpm a number above 0.
 set -e
 kept=/usr/libexec/overlayd/overlayctl # see postinstall.sh

@@ -1,5 +1,5 @@
 #!/bin/sh
-# Stops overlayd and removes what it leaves for containers, but not when another version follows.
+# Stops overlayd and removes its devices and rules, except during an upgrade or downgrade.
 # dpkg passes "remove" or "upgrade", rpm the number of versions that stay.
 set -e
 case "$1" in remove | 0) ;; *) exit 0 ;; esac
