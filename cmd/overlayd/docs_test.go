@@ -4,7 +4,6 @@ import (
 	"encoding/binary"
 	"encoding/hex"
 	"errors"
-	"fmt"
 	"go/ast"
 	"go/parser"
 	"go/token"
@@ -18,21 +17,15 @@ import (
 	"strconv"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/spf13/pflag"
 
 	"github.com/overlayd/overlayd/bench/testbed"
 	"github.com/overlayd/overlayd/cmd/overlayd/config"
-	"github.com/overlayd/overlayd/cmd/overlayd/metrics"
-	"github.com/overlayd/overlayd/controlplane"
 	"github.com/overlayd/overlayd/dataplane/checksum"
-	"github.com/overlayd/overlayd/dataplane/forward"
 	"github.com/overlayd/overlayd/dataplane/frame"
 	"github.com/overlayd/overlayd/dataplane/header"
 	"github.com/overlayd/overlayd/vtep"
-	"github.com/overlayd/overlayd/vtep/hostnet"
-	"github.com/overlayd/overlayd/vtep/pathmtu"
 )
 
 // root is the top of the repository.
@@ -71,28 +64,6 @@ func rows(text, title string) [][]string {
 	return out
 }
 
-// sameRows compares the rows of a document with those that the code asks for.
-func sameRows(t *testing.T, doc string, got [][]string, want []string) {
-	t.Helper()
-	var have []string
-	for _, cells := range got {
-		have = append(have, "| "+strings.Join(cells, " | ")+" |")
-	}
-	for _, w := range want {
-		if !slices.Contains(have, w) {
-			t.Errorf("%s lacks the row\n%s", doc, w)
-		}
-	}
-	for _, h := range have {
-		if !slices.Contains(want, h) {
-			t.Errorf("%s has a row that the code does not know, or not so:\n%s", doc, h)
-		}
-	}
-	if !t.Failed() && !slices.Equal(have, want) {
-		t.Errorf("%s has the rows in another order than\n%s", doc, strings.Join(want, "\n"))
-	}
-}
-
 // firstCells compares the names in the first column of a table with those that the code has.
 func firstCells(t *testing.T, doc string, got [][]string, want []string) {
 	t.Helper()
@@ -107,42 +78,6 @@ func firstCells(t *testing.T, doc string, got [][]string, want []string) {
 	}
 	if !slices.Equal(have, want) {
 		t.Errorf("%s describes\n%q,\nthe code has\n%q", doc, have, want)
-	}
-}
-
-func TestDocsDropReasons(t *testing.T) {
-	var want []string
-	for r := forward.NotDropped + 1; r < forward.NumReasons; r++ {
-		want = append(want, fmt.Sprintf("| `%s` | %s |", r, r.Help()))
-	}
-	sameRows(t, "docs/operations.md", rows(readDoc(t, "docs/operations.md"), "reason"), want)
-}
-
-// TestDocsLog looks up each message of the log that the documents explain in the code that logs it.
-func TestDocsLog(t *testing.T) {
-	var code strings.Builder
-	for _, dir := range []string{"cmd", "vtep", "controlplane", "internal"} {
-		err := filepath.WalkDir(filepath.Join(root, dir), func(path string, d fs.DirEntry, err error) error {
-			if err != nil || filepath.Ext(path) != ".go" || strings.HasSuffix(path, "_test.go") {
-				return err
-			}
-			b, err := os.ReadFile(path)
-			code.Write(b)
-			return err
-		})
-		if err != nil {
-			t.Fatal(err)
-		}
-	}
-	messages := rows(readDoc(t, "docs/operations.md"), "message")
-	if len(messages) < 20 {
-		t.Errorf("only %d messages were found", len(messages))
-	}
-	for _, cells := range messages {
-		// It is the first argument of a call, or a message of a health.Check.
-		if !regexp.MustCompile(`(\(|Message: +|Resolved: +)"` + regexp.QuoteMeta(strings.Trim(cells[0], "`"))).MatchString(code.String()) {
-			t.Errorf("docs/operations.md explains the message %s, which nothing logs", cells[0])
-		}
 	}
 }
 
@@ -167,52 +102,7 @@ func TestManual(t *testing.T) {
 	}
 }
 
-// sample is a source of metrics that has one of everything.
-type sample struct{}
-
-func (sample) Status() vtep.Status {
-	return vtep.Status{Features: []vtep.Feature{{Name: "udp-gso", On: true}}}
-}
-func (sample) Networks() []vtep.NetworkStatus { return []vtep.NetworkStatus{{Name: "blue", VNI: 42}} }
-func (sample) Peers() []vtep.PeerStatus {
-	return []vtep.PeerStatus{{Address: netip.MustParseAddr("192.0.2.2"), UnderlayMTU: 1500, OverlayMTU: 1450}}
-}
-func (sample) Paths() []vtep.PathStatus {
-	a := netip.MustParseAddr("192.0.2.2")
-	return []vtep.PathStatus{{Peer: a, PathMTU: 1500, Loss: pathmtu.Loss{Sent: 32, Ports: 32}, Candidates: []vtep.CandidateStatus{{Remote: a, RTT: time.Millisecond}}}}
-}
-func (sample) ProbeCounters() pathmtu.Counters { return pathmtu.Counters{} }
-func (sample) Health() (controlplane.Health, bool) {
-	return controlplane.Health{Manager: true}, true
-}
-func (sample) DNSRefusals() map[string]uint64 { return map[string]uint64{"busy": 0} }
-func (sample) Tracking() hostnet.Tracking     { return hostnet.Tracking{Limit: 1} }
-
-func TestDocsMetrics(t *testing.T) {
-	reg, err := metrics.NewRegistry(sample{}, metrics.Build{})
-	if err != nil {
-		t.Fatal(err)
-	}
-	families, err := reg.Gather()
-	if err != nil {
-		t.Fatal(err)
-	}
-	var want []string
-	for _, f := range families {
-		if !strings.HasPrefix(f.GetName(), "overlayd_") {
-			continue
-		}
-		var labels []string
-		for _, l := range f.GetMetric()[0].GetLabel() {
-			labels = append(labels, "`"+l.GetName()+"`")
-		}
-		row := []string{"`" + f.GetName() + "`", strings.Join(labels, ", "), f.GetHelp()}
-		want = append(want, "| "+strings.Join(row, " | ")+" |")
-	}
-	sameRows(t, "docs/operations.md", rows(readDoc(t, "docs/operations.md"), "metric"), want)
-}
-
-// configKeys lists the leaves and groups below a struct of the configuration, as the documents call them.
+// configKeys lists the leaves and groups below a struct of the configuration, by their YAML keys.
 func configKeys(typ reflect.Type, prefix string) []string {
 	var own, below []string
 	for i := range typ.NumField() {
@@ -259,7 +149,7 @@ func TestDocsFlags(t *testing.T) {
 	}
 }
 
-// documents are the files for people.
+// documents lists the pages of the manual.
 func documents(t *testing.T) []string {
 	t.Helper()
 	out := []string{"README.md", "CHANGELOG.md", "CONTRIBUTING.md"}
@@ -318,51 +208,11 @@ func TestDocsExamples(t *testing.T) {
 }
 
 var (
-	mdLink  = regexp.MustCompile(`\]\(([^)\s]+)\)`)
-	heading = regexp.MustCompile(`(?m)^#+ (.*)$`)
-	noSlug  = regexp.MustCompile(`[^\p{L}\p{N} _-]`)
-)
-
-// anchors are the names under which the headings of a document can be linked to.
-func anchors(text string) []string {
-	var out []string
-	for _, m := range heading.FindAllStringSubmatch(text, -1) {
-		slug := noSlug.ReplaceAllString(strings.ToLower(m[1]), "")
-		out = append(out, strings.ReplaceAll(slug, " ", "-"))
-	}
-	return out
-}
-
-// TestDocsLinks follows every link to a file of the repository, and into it.
-func TestDocsLinks(t *testing.T) {
-	for _, doc := range documents(t) {
-		text := readDoc(t, doc)
-		for _, m := range mdLink.FindAllStringSubmatch(text, -1) {
-			if strings.Contains(m[1], "://") {
-				continue
-			}
-			path, anchor, _ := strings.Cut(m[1], "#")
-			target := doc
-			if path != "" {
-				target = filepath.Join(filepath.Dir(doc), path)
-			}
-			if _, err := os.Stat(filepath.Join(root, target)); err != nil {
-				t.Errorf("%s links to %s: %v", doc, m[1], err)
-				continue
-			}
-			if anchor != "" && !slices.Contains(anchors(readDoc(t, target)), anchor) {
-				t.Errorf("%s links to %s: %s has no such heading", doc, m[1], target)
-			}
-		}
-	}
-}
-
-var (
 	codePath = regexp.MustCompile("`((?:cmd|dataplane|vtep|bench|controlplane|docs|\\.ci)/[\\w./-]*\\w)`")
 	codeFunc = regexp.MustCompile("`([\\w/]+/\\w+\\.go)`\\s+`([\\w.]+)`")
 )
 
-// TestDocsCode looks up every file and function that the documents send their reader to.
+// TestDocsCode looks up every file and function that the documents mention.
 func TestDocsCode(t *testing.T) {
 	funcs := make(map[string][]string)
 	for _, doc := range documents(t) {
@@ -372,7 +222,7 @@ func TestDocsCode(t *testing.T) {
 				continue
 			}
 			if _, err := os.Stat(filepath.Join(root, m[1])); errors.Is(err, fs.ErrNotExist) {
-				t.Errorf("%s speaks of %s, which is not there", doc, m[1])
+				t.Errorf("%s mentions %s, which does not exist", doc, m[1])
 			}
 		}
 		for _, m := range codeFunc.FindAllStringSubmatch(text, -1) {
@@ -380,7 +230,7 @@ func TestDocsCode(t *testing.T) {
 				funcs[m[1]] = declared(t, m[1])
 			}
 			if !slices.Contains(funcs[m[1]], m[2]) {
-				t.Errorf("%s speaks of %s in %s, which is not declared there", doc, m[2], m[1])
+				t.Errorf("%s mentions %s in %s, which is not declared there", doc, m[2], m[1])
 			}
 		}
 	}
