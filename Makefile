@@ -36,6 +36,7 @@ ARCH      ?= $(shell $(GO) env GOARCH)
 IMAGE     ?= localhost/overlayd:latest
 IMAGEFILE ?= dist/overlayd-image.tar
 DIST      := dist
+STAGE     := $(DIST)/build
 PACKAGE   := docs/deploy/package
 # nfpm builds the packages. Its separate module file keeps its dependencies away from importers of overlayd.
 NFPM      := CGO_ENABLED=0 GOFLAGS=-trimpath $(GO) tool -modfile=$(PACKAGE)/nfpm.mod nfpm
@@ -48,7 +49,7 @@ NETNS  := ./bench/... ./vtep/... ./cmd/...
 # Tests that need idle cores: they count lost packets or compare delays.
 ALONE  := ^(TestBusyBetweenBulk|TestDiagnosis|TestDismissedUnheard|TestFirstPackets|TestKubernetes|TestPairsObeyWhatIsStated|TestSwarmMove|TestSystemd)$$
 # Tests that take 30 s or more and cover code that rarely changes: make soak runs them, make test does not.
-LONG   := ^(TestBesideDockersOverlay|TestBulkFromSilentPeer|TestCaptureCost|TestDebianKernel|TestFeaturesOff|TestKubernetesFaults|TestManyNetworks|TestMemory|TestMTUStories|TestOutsideScenes|TestProbingCost|TestMakeRelease|TestWorkloads)$$
+LONG   := ^(TestBesideDockersOverlay|TestBulkFromSilentPeer|TestCaptureCost|TestDebianKernel|TestFeaturesOff|TestKubernetesFaults|TestMakeRelease|TestManyNetworks|TestMemory|TestMTUStories|TestOutsideScenes|TestProbingCost|TestWorkloads)$$
 # Control plane tests that wait in real time. They run once, under the race detector if it is available.
 WAITING := ^(TestDismissedUnheard|TestMovedDisk|TestRotateAuthority|TestSecondAddresses)$$
 # Programs that check this repository. The leading dot keeps them out of ./... (see .ci/layout/doc.go).
@@ -58,7 +59,7 @@ PROTO  := controlplane/api
 UNITS  := overlayd.service overlayd-routes.service
 
 # Go derives the version from the git tag or commit. Without git it is 0.0.0.
-staged-version = $$($(GO) version -m dist/build/bin/overlayd | awk '$$1 == "mod" { print $$3 == "(devel)" ? "0.0.0" : substr($$3, 2) }')
+staged-version = $$($(GO) version -m $(STAGE)/bin/overlayd | awk '$$1 == "mod" { print $$3 == "(devel)" ? "0.0.0" : substr($$3, 2) }')
 commit-time = $$(git log -1 --format=%ct 2>/dev/null || echo 0)
 need-root = if [ "$$(id -u)" != 0 ]; then echo 'make $@ creates network namespaces and devices, which needs root; run: sudo make $@' >&2; exit 1; fi
 
@@ -77,22 +78,22 @@ help: ## list the targets
 build: ## build overlayd, overlayctl, overlayd-cni and overlayd-swarm into bin
 	CGO_ENABLED=0 $(GO) build -trimpath $(STAMP) -o bin/ ./cmd/overlayd ./cmd/overlayctl ./cmd/overlayd-cni ./cmd/overlayd-swarm
 
-# stage builds the files that the packages and the archive share into dist/build, for one architecture.
+# stage builds the files that the packages and the archive share, for one architecture.
 .PHONY: stage
 stage:
-	@rm -rf dist/build && mkdir -p dist/build/{bin,man,completion} '$(DIST)'
-	CGO_ENABLED=0 GOARCH=$(ARCH) $(GO) build -trimpath $(STAMP) -ldflags "-s -w" -o dist/build/bin/ ./cmd/overlayd ./cmd/overlayctl ./cmd/overlayd-cni ./cmd/overlayd-swarm
-	@cd dist/build; ctl="env CGO_ENABLED=0 $(GO) run -trimpath $(STAMP) $(CURDIR)/cmd/overlayctl"; \
-	for shell in bash zsh fish; do $$ctl completion $$shell > completion/overlayctl.$$shell; done; \
-	SOURCE_DATE_EPOCH=$(commit-time) $$ctl man man; \
-	cp $(CURDIR)/$(PACKAGE)/overlayd.8 man; gzip -9n man/*; \
-	for unit in $(UNITS); do sed 's|/usr/local/bin|/usr/bin|' $(CURDIR)/docs/deploy/$$unit > $$unit; done
+	@rm -rf '$(STAGE)' && mkdir -p $(STAGE)/{bin,man,completion} '$(DIST)'
+	CGO_ENABLED=0 GOARCH=$(ARCH) $(GO) build -trimpath $(STAMP) -ldflags "-s -w" -o $(STAGE)/bin/ ./cmd/overlayd ./cmd/overlayctl ./cmd/overlayd-cni ./cmd/overlayd-swarm
+	@ctl="env CGO_ENABLED=0 $(GO) run -trimpath $(STAMP) ./cmd/overlayctl"; \
+	for shell in bash zsh fish; do $$ctl completion $$shell > $(STAGE)/completion/overlayctl.$$shell; done; \
+	SOURCE_DATE_EPOCH=$(commit-time) $$ctl man $(STAGE)/man; \
+	cp $(PACKAGE)/overlayd.8 $(STAGE)/man; gzip -9n $(STAGE)/man/*; \
+	for unit in $(UNITS); do sed 's|/usr/local/bin|/usr/bin|' docs/deploy/$$unit > $(STAGE)/$$unit; done
 
 .PHONY: package
 package: stage ## build dist/overlayd_*.deb and .rpm for this machine, or for ARCH=arm64
 	@rm -f '$(DIST)'/overlayd*.{deb,rpm}
 	@for kind in deb rpm; do \
-		BUILD=dist/build ARCH=$(ARCH) VERSION=$(staged-version) $(NFPM) package --config $(PACKAGE)/nfpm.yaml --packager $$kind --target '$(DIST)/'; \
+		BUILD=$(STAGE) ARCH=$(ARCH) VERSION=$(staged-version) $(NFPM) package --config $(PACKAGE)/nfpm.yaml --packager $$kind --target '$(DIST)/'; \
 	done
 
 # The archive has the original units, which expect the binaries in /usr/local/bin.
@@ -100,7 +101,7 @@ package: stage ## build dist/overlayd_*.deb and .rpm for this machine, or for AR
 archive: stage ## build dist/overlayd_*.tar.gz with the binaries, units, manual pages and license
 	@name=overlayd_$(staged-version)_linux_$(ARCH); \
 	tar -czf "$(DIST)/$$name.tar.gz" --transform "s|^|$$name/|" --sort=name --owner=root:0 --group=root:0 --mode=u=rwX,go=rX --mtime=@$(commit-time) \
-		LICENSE -C '$(CURDIR)/docs/deploy' $(UNITS) -C '$(CURDIR)/dist/build' bin completion man; \
+		LICENSE -C '$(CURDIR)/docs/deploy' $(UNITS) -C '$(abspath $(STAGE))' bin completion man; \
 	echo "created archive: $(DIST)/$$name.tar.gz"
 
 # The CNI plugins have a module file of their own, like nfpm.
@@ -121,7 +122,7 @@ release: ## build packages, archives, images and SHA256SUMS for amd64 and arm64 
 	@rm -rf '$(DIST)/release'
 	@for arch in amd64 arm64; do \
 		out='$(DIST)/release'/$$arch; \
-		$(MAKE) --no-print-directory package archive ARCH=$$arch DIST="$$out"; \
+		$(MAKE) --no-print-directory package archive ARCH=$$arch DIST="$$out" STAGE=$(STAGE); \
 		$(MAKE) --no-print-directory image ARCH=$$arch IMAGEFILE="$$out/overlayd-image_$(staged-version)_$$arch.tar"; \
 		mv "$$out"/* '$(DIST)/release'; rmdir "$$out"; \
 	done
@@ -235,7 +236,7 @@ lint-vteps:
 # Tests run the scripts inside steps.yaml. All scripts get a lesson's random values from the environment.
 lint-lessons:
 	@if ! command -v shellcheck >/dev/null; then echo 'left out: the scripts of the lessons, which need shellcheck'; exit 0; fi; \
-	shellcheck --shell=bash --severity=warning cmd/internal/learn/bashrc internal/faults/fault.sh bench/internal/kubernetes/testdata/node.sh bench/interop/testdata/nomad.sh $$(grep -rlE '^#!/(usr/bin/env |bin/)(ba)?sh' --exclude='*.go' cmd/internal/learn)
+	shellcheck --shell=bash --severity=warning cmd/internal/learn/bashrc internal/faults/fault.sh bench/internal/kubernetes/testdata/node.sh bench/internal/manual/testdata/init.sh bench/interop/testdata/nomad.sh $$(grep -rlE '^#!/(usr/bin/env |bin/)(ba)?sh' --exclude='*.go' cmd/internal/learn)
 
 .PHONY: generate
 generate: ## generate Go code from the .proto files (needs protoc)

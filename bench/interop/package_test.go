@@ -11,8 +11,8 @@ import (
 	"github.com/overlayd/overlayd/vtep/link/linktest"
 )
 
-// TestPackage installs the .deb under a systemd of its own, as apt does: the daemon runs then, containers talk through an upgrade,
-// and a purge leaves the host as it was. Then it installs and removes the .rpm. Both go back to the second release in between.
+// TestPackage installs the .deb with apt under a private systemd. The daemon starts, traffic survives an upgrade,
+// and a purge leaves the host as it was. Then it installs and removes the .rpm. Both are downgraded to the second release in between.
 func TestPackage(t *testing.T) {
 	root(t)
 	for _, program := range []string{"apt-get", "rpm", "/lib/systemd/systemd", "unshare"} {
@@ -25,11 +25,11 @@ func TestPackage(t *testing.T) {
 	folder := t.TempDir()
 	out := filepath.Join(folder, "out")
 	linktest.Must(t, os.Mkdir(out, 0o755))
-	const build = "make package && cp dist/*.deb %[1]s.deb && cp dist/*.rpm %[1]s.rpm"
+	const build = "make package DIST=%[1]s && cp %[1]s/*.deb %[2]s.deb && cp %[1]s/*.rpm %[2]s.rpm"
 	// The older packages get the lowest version, and little compression, which is slow.
 	const older = `sed -i 's/^version:.*/version: 0.0.0-0\ndeb: {compression: none}\nrpm: {compression: "gzip:1"}/' package/nfpm.yaml && `
 	linktest.Must(t, runIn("testdata/package", "cp inside.sh preremove-e12dd05.sh "+out),
-		runIn("../..", fmt.Sprintf(build, out+"/overlayd")), runIn(source, older+fmt.Sprintf(build, out+"/older")))
+		runIn("../..", fmt.Sprintf(build, t.TempDir(), out+"/overlayd")), runIn(source, older+fmt.Sprintf(build, "dist", out+"/older")))
 	cmd := exec.CommandContext(t.Context(), "unshare", "--net", "--mount", "--pid", "--cgroup", "--fork", "--kill-child", "testdata/package/boot.sh", folder)
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	boot, err := cmd.CombinedOutput()
@@ -37,4 +37,16 @@ func TestPackage(t *testing.T) {
 		log, _ := os.ReadFile(filepath.Join(out, "log"))
 		t.Fatalf("%v\n%s\n%s", err, boot, log)
 	}
+}
+
+// TestMakeRelease unpacks every file of a release, and checks its contents, architecture and checksum.
+func TestMakeRelease(t *testing.T) {
+	for _, program := range []string{"dpkg-deb", "rpm2archive"} {
+		if _, err := exec.LookPath(program); err != nil {
+			t.Skipf("needs Debian with rpm: %v", err)
+		}
+	}
+	dist := t.TempDir()
+	linktest.Must(t, runIn("../..", "make release DIST="+dist))
+	linktest.Must(t, runIn("testdata/package", "./release.sh "+dist))
 }

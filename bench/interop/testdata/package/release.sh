@@ -1,0 +1,30 @@
+#!/bin/bash
+# release.sh DIST: checks DIST/release, and unpacks it into DIST.
+set -euxo pipefail
+release=$1/release
+cd "$release"
+sha256sum --check --strict SHA256SUMS
+[ "$(wc -l <SHA256SUMS) $(ls | wc -l)" = '8 9' ]
+
+for names in amd64:x86_64 arm64:aarch64; do
+	arch=${names%:*} machine=${names#*:}
+	mkdir -p "$1/$arch"/{deb,rpm,archive,oci,image}
+	cd "$1/$arch"
+	dpkg-deb -x "$release"/*_"$arch".deb deb
+	rpm2archive - <"$release"/*."$machine".rpm | tar -xzC rpm
+	tar -xf "$release"/*_linux_"$arch".tar.gz -C archive --strip-components 1
+	tar -xf "$release"/overlayd-image_*_"$arch".tar -C oci
+	tar -xf "oci/$(grep -oP '"Layers":\["\K[^"]+' oci/manifest.json)" -C image
+	grep -q "\"architecture\":\"$arch\"" oci/index.json
+
+	for program in {deb/usr,rpm/usr,archive}/bin/overlay{d,ctl,d-cni,d-swarm} image/usr/{bin/overlay{d,ctl,d-kube},libexec/cni/ptp}; do
+		[ -x "$program" ]
+		go version -m "$program" | grep "GOARCH=$arch"
+	done
+	ls archive/LICENSE {deb,rpm}/usr/share/doc/overlayd/copyright image/usr/share/licenses/overlayd/LICENSE
+	for unit in overlayd.service overlayd-routes.service; do
+		grep ^ExecStart=/usr/local/bin/overlayd archive/$unit
+		grep ^ExecStart=/usr/bin/overlayd deb/usr/lib/systemd/system/$unit
+	done
+done
+"$1/$(go env GOHOSTARCH)/archive/bin/overlayd" --version
