@@ -1,0 +1,4 @@
+// Package manual tests the commands in README.md and docs/tutorial.md. It reads them from the pages and runs them on testbed hosts.
+//
+// The package has only tests. Those that run commands need root.
+package manual

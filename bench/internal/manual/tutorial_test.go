@@ -1,0 +1,63 @@
+package manual
+
+import (
+	"regexp"
+	"strings"
+	"testing"
+)
+
+var (
+	// varying matches IDs, MAC addresses and ages.
+	varying = regexp.MustCompile(`\b[0-9a-f]{16}\b|(?:[0-9a-f]{2}:){5}[0-9a-f]{2}|just now|\d+ ?\w+ ago`)
+	spaces  = regexp.MustCompile(` +`)
+	// query matches the commands that change nothing. They are repeated until the cluster has converged.
+	query = regexp.MustCompile(`\bcurl |^overlayctl (mtu|doctor|explain)\b`)
+)
+
+// matches compares output with the page's version of it, in which the line "..." stands for any lines. Column widths may differ.
+func matches(got, want string) bool {
+	normalize := func(s string) string { return spaces.ReplaceAllString(varying.ReplaceAllString(s, "*"), " ") }
+	pattern := strings.ReplaceAll(regexp.QuoteMeta(normalize(want)), `\.\.\.`+"\n", `(.*\n)+`)
+	return regexp.MustCompile("^" + pattern + "$").MatchString(normalize(got))
+}
+
+// split separates the code blocks of a page, fenced or indented, from its prose.
+func split(page string) (code, prose string) {
+	fenced := false
+	for line := range strings.Lines(page) {
+		switch {
+		case strings.HasPrefix(strings.TrimSpace(line), "```"):
+			fenced = !fenced
+		case fenced || strings.HasPrefix(line, "    "):
+			code += line
+		default:
+			prose += line
+		}
+	}
+	return code, prose
+}
+
+func TestTutorial(t *testing.T) {
+	code, _ := split(read(t, root+"docs/tutorial.md"))
+	prompt := regexp.MustCompile(`(?m)^(h[12])# (.*)\n`)
+	steps, outputs := prompt.FindAllStringSubmatch(code, -1), prompt.Split(code, -1)
+	if len(steps) == 0 || outputs[0] != "" {
+		t.Fatal("the first code block must begin with the prompt h1# or h2#")
+	}
+	hosts := twoHosts(t)
+	install(t)
+	for _, h := range hosts {
+		h.startDaemon()
+	}
+	for i, step := range steps {
+		h, line, want := hosts[step[1]], step[2], outputs[i+1]
+		if query.MatchString(line) {
+			h.await(line, want)
+		} else if got := h.run(line); !matches(got, want) {
+			t.Errorf("%s: output\n%s\nwant\n%s", line, got, want)
+		}
+	}
+	for _, h := range hosts { // the clean-up is complete
+		h.await("ip netns; find /sys/class/net -name 'ov[hl]-*'", "")
+	}
+}
