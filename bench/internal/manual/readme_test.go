@@ -24,6 +24,7 @@ var runHere = map[string]string{
 // runElsewhere maps each expensive command to the test that runs it. One of the files must contain both the test and the call.
 var runElsewhere = map[string]struct{ files, test, call string }{
 	"make lab":                   {"bench/testbed/*_test.go", "func TestClusterDemo(", `"lab", "run"`},
+	"make package":               {"bench/interop/*_test.go", "func TestPackage(", `"make package`},
 	"make release":               {"bench/interop/*_test.go", "func TestMakeRelease(", `"make release`},
 	"overlayctl docker setup":    {"bench/interop/*_test.go", "func TestComposeCreatesNetwork(", `"docker setup"`},
 	"overlayctl bench --to NODE": {"bench/*/*_test.go", "func TestBenchTo(", `"--to"`},
