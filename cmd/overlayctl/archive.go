@@ -23,11 +23,11 @@ func (a *app) backupCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "backup FILE|-",
 		Short: "Save the cluster's state to a file",
-		Long: `backup saves the state of the cluster to a file, or to the standard output. Run
-it on a manager. An existing file is replaced only when the backup is complete.
+		Long: `backup saves the cluster state to a file or to standard output. Run it on a
+manager. An existing file is replaced only when the backup is complete.
 
-The backup holds the key of the cluster's CA and the join tokens: keep it like a
-password.`,
+The backup contains the private key of the cluster's CA and the join tokens.
+Protect it like a password.`,
 		Example:           "  overlayctl backup cluster.backup",
 		Args:              exactly("a file name, or -"),
 		ValidArgsFunction: positions(completeFile()),
@@ -56,14 +56,14 @@ func isTerminal(w io.Writer) bool {
 	return err == nil
 }
 
-// backup writes a backup into a file, which is there as a whole or as it was before.
+// backup writes a backup to file atomically.
 func (a *app) backup(ctx context.Context, c *api.Client, file string) error {
 	if st, err := os.Stat(file); err == nil && !st.Mode().IsRegular() {
 		return fmt.Errorf("write the backup: %s is not a regular file: choose another name, or - for the standard output", file)
 	}
 	sum := sha256.New()
 	size := &counter{}
-	var refused error // by the daemon, which says by itself what it was about
+	var refused error // the daemon's error, which needs no further context
 	if err := durable.Write(file, func(w io.Writer) error {
 		refused = c.BackupTo(ctx, io.MultiWriter(w, sum, size))
 		return refused
@@ -84,7 +84,7 @@ func (a *app) backup(ctx context.Context, c *api.Client, file string) error {
 	return err
 }
 
-// holdings says what a restored cluster has. It is empty if the cluster does not answer yet.
+// holdings summarizes the contents of a restored cluster. It returns "" if the cluster is not responding yet.
 func holdings(ctx context.Context, c *api.Client) string {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
@@ -148,7 +148,7 @@ A backup with a wrong checksum changes nothing.`,
 			return a.answer(res, "Restored the cluster %s%s.", res.ClusterId, holdings(cmd.Context(), client))
 		},
 	}
-	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "verify the backup and show what it holds; change nothing")
+	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "verify the backup and show its contents without restoring it")
 	a.addOutput(cmd)
 	return cmd
 }

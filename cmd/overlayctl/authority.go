@@ -13,7 +13,7 @@ import (
 )
 
 func (a *app) clusterCACommand() *cobra.Command {
-	group := &cobra.Command{Use: "ca", Short: "The certificate authority of the cluster"}
+	group := &cobra.Command{Use: "ca", Short: "Manage the cluster's certificate authority (CA)"}
 	group.AddCommand(a.rotateAuthorityCommand())
 	return group
 }
@@ -23,17 +23,17 @@ func (a *app) rotateAuthorityCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "rotate",
 		Short: "Replace the CA, the join tokens and the gossip keys while the cluster runs",
-		Long: `rotate replaces the certificate authority of the cluster, its join tokens and
-the keys of the gossip. Use it when somebody may have a backup or the disk of a
-manager. Run it on a manager. Traffic and changes go on.
+		Long: `rotate replaces the cluster's certificate authority, join tokens and gossip
+keys. Use it if a backup or a manager's disk may have been exposed. Run it on a
+manager. Traffic and cluster changes are not interrupted.
 
-First all nodes learn to trust the new CA, then they get certificates of it,
-then they forget the old one. overlayctl cluster status shows the step and the
-nodes that have not taken it. Make a new backup afterwards.
+All nodes first trust the new CA, then get certificates from it, and finally
+drop the old CA. overlayctl cluster status shows the current step and the nodes
+that have not completed it. Make a new backup afterwards.
 
-The replacement waits for nodes that cannot be reached. With --skip-unreachable,
-which you can also add while it is under way, it goes on without them. Such a
-node comes back with its endpoints by overlayctl join and a new token.`,
+The rotation waits for unreachable nodes unless you pass --skip-unreachable,
+which you can also do while it is in progress. A skipped node must run
+overlayctl join with a new token. It keeps its endpoints.`,
 		Example:           "  overlayctl cluster ca rotate",
 		Args:              exactly(),
 		ValidArgsFunction: completeNothing(),
@@ -41,21 +41,21 @@ node comes back with its endpoints by overlayctl join and a new token.`,
 			return a.change(cmd.Context(), func(ctx context.Context, c *api.Client) error {
 				res, err := c.RotateAuthority(ctx, req)
 				if connect.CodeOf(err) == connect.CodeUnimplemented {
-					return errors.New("the daemon of this host is of an older release: upgrade it first")
+					return errors.New("the daemon of this host runs an older release: upgrade it first")
 				}
 				if err != nil {
 					return err
 				}
-				return a.answer(res, "The CA is being replaced. `overlayctl cluster status` shows how far that is. Make a new backup afterwards.")
+				return a.answer(res, "The CA is being replaced. `overlayctl cluster status` shows the progress. Make a new backup afterwards.")
 			})
 		},
 	}
-	cmd.Flags().BoolVar(&req.SkipUnreachable, "skip-unreachable", false, "do not wait for nodes that cannot be reached: they have to join again")
+	cmd.Flags().BoolVar(&req.SkipUnreachable, "skip-unreachable", false, "do not wait for unreachable nodes; they will have to rejoin")
 	a.addOutput(cmd)
 	return cmd
 }
 
-// authorityText names the CA, and says how far its replacement is.
+// authorityText formats the CA's digest and the progress of its rotation.
 func authorityText(ca *overlaydv1.Authority) string {
 	text := fmt.Sprintf("%.16s", ca.GetDigest())
 	switch ca.GetStep() {

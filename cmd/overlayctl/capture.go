@@ -22,13 +22,13 @@ import (
 	"github.com/overlayd/overlayd/internal/printable"
 )
 
-// filterWords are those with which a filter begins.
+// filterWords are the keywords that can start a filter.
 var filterWords = []string{
 	"host", "net", "port", "portrange", "proto", "src", "dst", "ip", "ip6", "arp", "tcp", "udp", "sctp", "icmp", "icmp6", "ether",
 	"broadcast", "multicast", "not", "!", "(",
 }
 
-// captureOptions are those of overlayctl capture.
+// captureOptions holds the flags of overlayctl capture.
 type captureOptions struct {
 	req   overlaydv1.CaptureRequest
 	file  string // "" = text, "-" = the standard output
@@ -40,25 +40,26 @@ func (a *app) captureCommand() *cobra.Command {
 	o := &captureOptions{}
 	cmd := &cobra.Command{
 		Use:   "capture [NETWORK|ENDPOINT] [FILTER]",
-		Short: "Show the packets of containers, and dropped ones with the reason",
-		Long: `capture shows packets as containers send and get them, until you interrupt it.
-Dropped packets follow with their reason. Nothing on the way of a packet changes.
+		Short: "Capture container traffic, including dropped packets and their drop reasons",
+		Long: `capture shows the packets that containers send and receive, until you interrupt
+it. Dropped packets are shown with their drop reason. Capturing does not change
+how packets are forwarded.
 
-Without a network or endpoint, it shows all networks of this host. An endpoint is
-a name, ID or address, or NETWORK/ENDPOINT. It is captured on the host where it
-runs, whichever host you are on. --cluster and --host merge the packets of
-several hosts by their clocks. Only a manager can capture encrypted networks on
-other hosts. In Kubernetes, NAMESPACE/NAME is a pod or a Service.
+By default it captures all networks on this host. Specify an endpoint by name,
+ID, address or NETWORK/ENDPOINT. The capture runs on the endpoint's host,
+wherever you start it. --cluster and --host merge packets from several hosts by
+timestamp. Only a manager can capture encrypted networks on other hosts. In
+Kubernetes, NAMESPACE/NAME is a pod or a Service.
 
-The filter has the words of tcpdump: host, net, port, portrange, proto, tcp, udp,
-icmp, icmp6, arp, ip, ip6, ether, src, dst, and, or, not, and parentheses. A
-network or endpoint that is called like one of these words is given by its ID.
+The filter uses tcpdump syntax: host, net, port, portrange, proto, tcp, udp,
+icmp, icmp6, arp, ip, ip6, ether, src, dst, and, or, not, and parentheses. If
+the name of a network or endpoint is one of these keywords, use its ID.
 
-You see packets as the kernel has them. Segments may be joined to superframes of
-up to 64 KB, and checksums may be left for a device to complete.
+Packets appear as the kernel sees them. Segments may be merged into GSO packets
+of up to 64 KB, and offloaded checksums may be incomplete.
 
-If packets come faster than they can be taken, some are missed, which holds
-nobody up. The last line says how many.`,
+If the capture cannot keep up, it misses packets rather than slowing down
+traffic. The last line reports how many were missed.`,
 		Example: `  overlayctl capture web
   overlayctl capture blue tcp port 80 and not host 10.42.0.2
   overlayctl capture blue --cluster --snaplen 0 -w blue.pcapng
@@ -83,11 +84,11 @@ nobody up. The last line says how many.`,
 	}
 	f := cmd.Flags()
 	f.BoolVar(&o.req.Cluster, "cluster", false, "capture on all hosts of the cluster")
-	f.StringSliceVar(&o.req.Hosts, "host", nil, "capture on this `node`, and on others if it is repeated")
+	f.StringSliceVar(&o.req.Hosts, "host", nil, "capture on this `node`; can be repeated")
 	f.Uint64VarP(&o.count, "count", "c", 0, "stop after this `number` of packets")
 	f.DurationVar(&o.limit, "time", 0, "stop after this `duration`, such as 30s")
-	f.Uint32VarP(&o.req.SnapLength, "snaplen", "s", api.DefaultSnap, "take so many `bytes` of each packet; 0 for all")
-	f.StringVarP(&o.file, "write", "w", "", "write pcapng, which Wireshark and tcpdump read, to this `file`; - for the standard output")
+	f.Uint32VarP(&o.req.SnapLength, "snaplen", "s", api.DefaultSnap, "number of `bytes` to capture per packet; 0 for all")
+	f.StringVarP(&o.file, "write", "w", "", "write pcapng for Wireshark or tcpdump to this `file`; - for standard output")
 	cmd.MarkFlagsMutuallyExclusive("cluster", "host")
 	completeFlag(cmd, "host", a.completeNode())
 	completeFlag(cmd, "write", completeFile())
@@ -97,7 +98,7 @@ nobody up. The last line says how many.`,
 	return cmd
 }
 
-// beginsFilter tells the beginning of a filter from a name.
+// beginsFilter reports whether word starts a filter rather than naming a target.
 func beginsFilter(word string) bool {
 	first, _, several := strings.Cut(strings.TrimSpace(word), " ")
 	return several || slices.Contains(filterWords, strings.ToLower(first)) || strings.HasPrefix(first, "(") || strings.HasPrefix(first, "!")
@@ -112,7 +113,7 @@ type packetSink interface {
 // capture shows packets until the caller interrupts or a limit is reached, neither of which is an error.
 func (a *app) capture(ctx context.Context, o *captureOptions) error {
 	if o.file == "-" && isTerminal(a.stdout) {
-		return errors.New("-w - writes a file that a terminal cannot show: lead it into a file or a program, or leave out -w")
+		return errors.New("-w - writes binary data that a terminal cannot show: redirect it to a file or a program, or omit -w")
 	}
 	client := api.NewClient(a.socket)
 	defer client.Close()
@@ -123,11 +124,11 @@ func (a *app) capture(ctx context.Context, o *captureOptions) error {
 		return err
 	}
 	defer stream.Close()
-	defer cancel() // first: the stream has no end of its own
+	defer cancel() // must run before Close, because the stream never ends by itself
 	run := &captureRun{app: a, o: o, missed: map[string]uint64{}, drops: map[string]uint64{}}
 	begin := time.Now()
 	for !run.done && stream.Receive() {
-		if run.sink == nil { // the request was not refused, so a file may be replaced
+		if run.sink == nil { // overwrite the file only after the daemon has accepted the request
 			if err := run.open(); err != nil {
 				return err
 			}
@@ -145,7 +146,7 @@ func (a *app) capture(ctx context.Context, o *captureOptions) error {
 		err = nil
 	}
 	if connect.CodeOf(err) == connect.CodeUnimplemented && err != nil {
-		return errors.New("the overlayd of this host is of an older release than overlayctl: restart it")
+		return errors.New("the overlayd of this host runs an older release than overlayctl: restart it")
 	}
 	if run.sink == nil {
 		return err
@@ -158,9 +159,9 @@ type captureRun struct {
 	*app
 	o     *captureOptions
 	sink  packetSink
-	file  io.Closer // nil: it is not ours
+	file  io.Closer // nil when writing to stdout
 	order merge
-	end   uint64 // time of the first packet that is too late, by its clock; 0 = none is
+	end   uint64 // packets with this timestamp or a later one are ignored; 0 = no limit
 	taken uint64
 	done  bool
 
@@ -190,14 +191,14 @@ func (r *captureRun) open() error {
 
 func (r *captureRun) close() {
 	if r.file != nil {
-		_ = r.file.Close() // finish has told of an error
+		_ = r.file.Close() // finish reports errors
 	}
 }
 
-// take takes one message of the daemon.
+// take processes one message from the daemon.
 func (r *captureRun) take(res *overlaydv1.CaptureResponse) error {
 	if res.Problem != "" {
-		_, err := fmt.Fprintf(r.stderr, "nothing more comes from %s: %s\n", res.Node, res.Problem)
+		_, err := fmt.Fprintf(r.stderr, "the capture on %s has stopped: %s\n", res.Node, res.Problem)
 		return err
 	}
 	lost := res.Missed - min(r.missed[res.Node], res.Missed)
@@ -212,7 +213,7 @@ func (r *captureRun) take(res *overlaydv1.CaptureResponse) error {
 	return r.show(now)
 }
 
-// show passes on the packets that have waited long enough; a zero time stands for the end.
+// show outputs the packets whose reordering delay has elapsed. A zero time flushes all packets.
 func (r *captureRun) show(now time.Time) error {
 	for !r.done {
 		x := r.order.next(now)
@@ -228,7 +229,7 @@ func (r *captureRun) show(now time.Time) error {
 	return r.sink.flush()
 }
 
-// finish shows what has waited, and says how much there was.
+// finish flushes the buffered packets and prints the totals.
 func (r *captureRun) finish() error {
 	err := r.show(time.Time{})
 	if r.file != nil {
@@ -257,7 +258,7 @@ func (r *captureRun) finish() error {
 // textSink prints a line for each packet.
 type textSink struct {
 	w        *bufio.Writer
-	several  bool // hosts
+	several  bool // capturing on several hosts
 	location *time.Location
 	liner    *decode.Liner
 	widths   [2]int
@@ -279,7 +280,7 @@ func (s *textSink) packet(x *captured) error {
 	return err
 }
 
-// cell makes a column as wide as it has been so far.
+// cell pads text to the largest width seen in the column so far.
 func (s *textSink) cell(column int, text string) string {
 	n := utf8.RuneCountInString(text)
 	s.widths[column] = max(s.widths[column], n)

@@ -34,7 +34,7 @@ func TestCapture(t *testing.T) {
 	golden(t, "capture.txt", out+errs)
 
 	file := filepath.Join(t.TempDir(), "packets")
-	if code, _, errs := call(t.Context(), nil, "capture", "--socket", socket, "-w", file, "--time", "1ms"); code != exitOK || !strings.HasPrefix(errs, "nothing more comes from h3") {
+	if code, _, errs := call(t.Context(), nil, "capture", "--socket", socket, "-w", file, "--time", "1ms"); code != exitOK || !strings.HasPrefix(errs, "the capture on h3 has stopped") {
 		t.Errorf("%d, %s", code, errs)
 	}
 	written, err := os.ReadFile(file)

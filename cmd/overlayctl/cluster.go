@@ -46,7 +46,7 @@ func (a *app) printClusterStatus(res *overlaydv1.GetClusterStatusResponse) error
 		p.add("VXLAN", "UDP port %d", port)
 	}
 	p.add("quorum", "%s", quorumText(st))
-	if st.GetTerm() > 0 && isTerminal(a.stdout) { // scripts rely on the lines that they get
+	if st.GetTerm() > 0 && isTerminal(a.stdout) { // piped output must not gain lines, because scripts parse it
 		p.add("term", "%d", st.GetTerm())
 	}
 	for _, m := range st.GetManagers() {
@@ -62,7 +62,7 @@ func (a *app) printClusterStatus(res *overlaydv1.GetClusterStatusResponse) error
 		behind = fmt.Sprintf(", %s behind", count(st.GetRaftIndex()-st.GetReplicaIndex()))
 	}
 	p.add("index", "%s committed, %s applied here%s", count(st.GetRaftIndex()), count(st.GetReplicaIndex()), behind)
-	if r := st.GetRules(); r != nil { // an older daemon says nothing of them
+	if r := st.GetRules(); r != nil { // older daemons do not report the cluster version
 		p.add("rules", "%s", rulesText(r))
 	}
 	if ca := st.GetAuthority(); ca != nil {
@@ -77,7 +77,7 @@ func (a *app) printClusterStatus(res *overlaydv1.GetClusterStatusResponse) error
 	return p.print(a.stdout, a.width)
 }
 
-// quorumText says whether the cluster can change.
+// quorumText describes whether the cluster has a quorum.
 func quorumText(st *overlaydv1.ClusterStatus) string {
 	switch {
 	case st.GetQuorum() && st.GetLeader() != "":
@@ -89,7 +89,7 @@ func quorumText(st *overlaydv1.ClusterStatus) string {
 	}
 }
 
-// rulesText says by which rules the cluster works, and what keeps it from newer ones.
+// rulesText formats the cluster version and the nodes that block an upgrade.
 func rulesText(r *overlaydv1.Rules) string {
 	text := fmt.Sprintf("version %d", r.GetVersion())
 	if r.GetVersion() >= r.GetNewest() {
@@ -121,14 +121,15 @@ func (a *app) clusterFinishCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "finish-upgrade",
 		Short: "Finish an upgrade, after all nodes have the new release",
-		Long: `finish-upgrade switches the cluster to the newest rules that its nodes know.
+		Long: `finish-upgrade raises the cluster version to the newest that all nodes support.
+overlayctl cluster status shows this version as "rules".
 
-During an upgrade the cluster uses the rules of the older release, so each node
-can go back to it. That ends with this command, or with the first use of a
-feature that needs the newer rules.
+During an upgrade the cluster keeps the version of the older release, so any
+node can be rolled back. Rollback is no longer possible after this command, or
+after the first use of a feature that needs the newer version.
 
-The command fails while a node does not know the newer rules or cannot be
-reached, and names these nodes.`,
+The command fails if any node is unreachable or does not support the newer
+version, and lists those nodes.`,
 		Example:           "  overlayctl cluster finish-upgrade",
 		Args:              exactly(),
 		ValidArgsFunction: completeNothing(),
@@ -136,12 +137,12 @@ reached, and names these nodes.`,
 			return a.change(cmd.Context(), func(ctx context.Context, c *api.Client) error {
 				res, err := c.FinishUpgrade(ctx, &overlaydv1.FinishUpgradeRequest{})
 				if connect.CodeOf(err) == connect.CodeUnimplemented {
-					return errors.New("the daemon of this host is of an older release: upgrade it first")
+					return errors.New("the daemon of this host runs an older release: upgrade it first")
 				}
 				if err != nil {
 					return err
 				}
-				return a.answer(res, "The cluster works by version %d of the rules.", res.GetVersion())
+				return a.answer(res, "The cluster is at version %d.", res.GetVersion())
 			})
 		},
 	}
@@ -153,9 +154,10 @@ func (a *app) clusterRecoverCommand() *cobra.Command {
 	var dir string
 	cmd := &cobra.Command{
 		Use:   "recover --data-dir DIR",
-		Short: "Make this node the only manager, after most managers are lost for good",
-		Long: `recover makes this node the only manager of its cluster. Use it when most
-managers are lost for good. The CA, networks, VNIs, addresses and tokens stay.
+		Short: "Make this node the only manager after a permanent loss of quorum",
+		Long: `recover makes this node the only manager of its cluster. Use it when a majority
+of the managers is permanently lost. The CA, networks, VNIs, addresses and
+tokens are preserved.
 
 Stop the daemon, run this command on one manager only, and start the daemon
 again. Then remove the lost managers with overlayctl node rm --force, and add
@@ -186,7 +188,7 @@ cluster with the same name.`,
 		},
 	}
 	cmd.Flags().StringVar(&dir, "data-dir", "", "data `directory` of the daemon")
-	// As in completeFlag.
+	// This fails only if the flag does not exist.
 	_ = cmd.MarkFlagDirname("data-dir")
 	a.addOutput(cmd)
 	return cmd

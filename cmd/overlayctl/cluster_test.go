@@ -126,7 +126,7 @@ func TestSessions(t *testing.T) {
 	}
 }
 
-// again is the content of a session from the start.
+// again returns the initial content of a session.
 func again(name string) apitest.ClusterContent {
 	if name == "cluster" {
 		return cluster()
@@ -158,7 +158,7 @@ func TestUpgrading(t *testing.T) {
 	golden(t, "session_upgrade_json.txt", session(t, mixed, "json", commands))
 }
 
-// TestWarnings has what there is to say about paths go to where it is no part of the output.
+// TestWarnings checks that path warnings go to stderr.
 func TestWarnings(t *testing.T) {
 	c := cluster()
 	c.Warnings = []string{"the path to 192.0.2.3 carries 1400", "so does another"}
@@ -169,7 +169,7 @@ func TestWarnings(t *testing.T) {
 	}
 }
 
-// TestClusterCannotBeAsked shows what is known of the node all the same, and then the error.
+// TestClusterCannotBeAsked expects the local status followed by the error.
 func TestClusterCannotBeAsked(t *testing.T) {
 	fake := apitest.NewCluster(now, cluster())
 	fake.Fail(errors.New("the copy of the state is damaged"))
@@ -191,7 +191,7 @@ func TestClusterFaults(t *testing.T) {
 		{"join --token x --token-file y 192.0.2.1:7789", "join takes --token or --token-file, not both"},
 		{"join --token OVLTKN-1-x-y", "join needs the address of a manager, as in 192.0.2.1:7789"},
 		{"token", "overlayctl token needs one of the commands rotate, show"},
-		{"token show boss", `token show: "boss" is no role: choose worker or manager`},
+		{"token show boss", `token show: "boss" is not a role: choose worker or manager`},
 		{"token show -q", "token show --quiet needs a role: worker or manager"},
 		{"token show worker manager", "token show takes one role, worker or manager, not 2 arguments"},
 		{"token rotate", "token rotate takes one role, worker or manager, not 0 arguments"},
@@ -206,7 +206,7 @@ func TestClusterFaults(t *testing.T) {
 		{"endpoint add green", "endpoint add needs --netns: give the network namespace of the container"},
 		{"endpoint add green --netns c1 --publish=", "--publish is empty: give it a value, or leave it out"},
 		{"endpoint update green web --publish 80:80 --unpublish=", "--unpublish is empty: give it a value, or leave it out"},
-		{"endpoint rm green", "endpoint rm takes the name or ID of a network and that of an endpoint, not 1 argument"},
+		{"endpoint rm green", "endpoint rm takes the name or ID of a network and the name or ID of an endpoint, not 1 argument"},
 		{"cluster recover", "cluster recover needs --data-dir, with the data directory of the daemon"},
 		{"backup", "backup takes a file name, or -, not 0 arguments"},
 		{"restore a b", "restore takes a file name, or -, not 2 arguments"},
@@ -218,7 +218,7 @@ func TestClusterFaults(t *testing.T) {
 	}
 }
 
-// seeHelp is how the error about a command line ends.
+// seeHelp returns the suffix of a usage error.
 func seeHelp(args string) string {
 	a := &app{environment: environment{getenv: func(string) string { return "" }}}
 	cmd, _, _ := a.newRoot().Find(strings.Fields(args))
@@ -255,7 +255,7 @@ func TestTokenFile(t *testing.T) {
 		{"--token", "‘" + token + "’", "", ""},
 		{"--token", "«\u202f" + token + "\u200b\u00a0»", "", ""},
 		{"--token-file", write("env", "export TOKEN="+token+";\n"), "", ""},
-		{"--token-file", write("two", token+"\n"+token+"2"), "", "read the token: " + dir + "/two holds 2 tokens: leave the one of the role in it that this node is to have"},
+		{"--token-file", write("two", token+"\n"+token+"2"), "", "read the token: " + dir + "/two holds 2 tokens: keep only the one for this node's role"},
 	} {
 		socket := serveCluster(t, apitest.NewCluster(now, apitest.ClusterContent{}))
 		code, out, errs := callWith(t.Context(), c.stdin, map[string]string{"OVERLAYD_SOCKET": socket}, "join", c.flag, c.value, "192.0.2.1:7789")

@@ -20,13 +20,13 @@ import (
 )
 
 const (
-	// cniProgram is the plugin as it is installed.
+	// cniProgram is the file name of the installed plugin.
 	cniProgram = "overlayd-cni"
 	// nomadConfigs is where Nomad looks for networks.
 	nomadConfigs = "/opt/cni/config"
 )
 
-// cniPrograms are the folders in which runtimes look for plugins: that of most, and that of Debian's containerd.
+// cniPrograms are the CNI plugin directories: the common default, and the one that Debian's containerd uses.
 var cniPrograms = []string{"/opt/cni/bin", "/usr/lib/cni"}
 
 func (a *app) cniCommand() *cobra.Command {
@@ -42,14 +42,15 @@ func (a *app) cniInstallCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "install NETWORK",
 		Short: "Let container runtimes on this host use a network of the cluster",
-		Long: `install lets the container runtimes of this host use a network. It writes their
-configuration and links the plugin overlayd-cni into their plugin folders. Run it
-on each host, and again after you change a flag. Your edits of the file stay.
+		Long: `install makes a network available to the container runtimes on this host. It
+writes their CNI configuration and links overlayd-cni into their plugin
+directories. Run it on each host, and again to change a flag. Your own edits to
+the file are preserved.
 
-With --routed, the host gets a block of addresses of the network. Containers then
-start without overlayd, and their traffic passes the firewall of their host, as
-Kubernetes wants it. This takes an internal network, and the plugins of the
-package containernetworking-plugins.`,
+With --routed, the host is allocated an address block of the network. Containers
+then start without contacting overlayd, and their traffic passes through the
+host's firewall, as Kubernetes expects. This requires an internal network and
+the containernetworking-plugins package.`,
 		Example: "  overlayctl cni install blue\n  ctr run --cni --rm docker.io/library/alpine:latest web ip address",
 		Args: func(cmd *cobra.Command, args []string) error {
 			if r.block != "" && !r.on {
@@ -95,7 +96,7 @@ package containernetworking-plugins.`,
 				}
 				if link := cniconf.File(nomadConfigs, name); configs == cniconf.Dir {
 					_ = os.MkdirAll(nomadConfigs, 0o755) // other runtimes must work on a host whose /opt is read-only
-					_ = os.Symlink(list.File, link)      // an operator's own file stays
+					_ = os.Symlink(list.File, link)      // never replaces the operator's own file
 				}
 				for _, w := range list.Warnings {
 					if _, err := fmt.Fprintf(a.stderr, "warning: %s: %s\n", list.File, w); err != nil {
@@ -107,12 +108,12 @@ package containernetworking-plugins.`,
 		},
 	}
 	f := cmd.Flags()
-	f.StringVar(&configs, "config-dir", cniconf.Dir, "`folder` in which runtimes look for networks")
-	f.StringSliceVar(&folders, "bin-dir", cniPrograms, "`folders` in which runtimes look for plugins")
+	f.StringVar(&configs, "config-dir", cniconf.Dir, "CNI configuration `directory`")
+	f.StringSliceVar(&folders, "bin-dir", cniPrograms, "CNI plugin `directories`")
 	f.StringVar(&program, "plugin", "", "`path` of overlayd-cni (default: beside overlayctl)")
-	f.BoolVar(&r.on, "routed", false, "give this host a block of addresses, and have it route")
-	f.StringVar(&r.block, "block", "", "`prefix` of the block, such as 10.42.7.0/24; one of IPv6 may follow after a comma (default: one that is free)")
-	f.StringVar(&r.netns, "host-netns", cniconf.HostNamespace, "network `namespace` of the host, in which the runtimes connect containers with --routed")
+	f.BoolVar(&r.on, "routed", false, "allocate an address block to this host and route its containers' traffic")
+	f.StringVar(&r.block, "block", "", "`prefix` of the block, such as 10.42.7.0/24, optionally followed by a comma and an IPv6 prefix (default: a free block)")
+	f.StringVar(&r.netns, "host-netns", cniconf.HostNamespace, "the host's network `namespace`, to which runtimes attach containers with --routed")
 	completeFlag(cmd, "block", completeNothing())
 	completeFlag(cmd, "host-netns", a.completeNetNS())
 	a.addOutput(cmd)
@@ -122,11 +123,11 @@ package containernetworking-plugins.`,
 // routed has the flags for a routed network.
 type routed struct {
 	on    bool
-	block string // "" = one that is free
+	block string // "" = choose a free block
 	netns string
 }
 
-// install gives this host its blocks of a routed network, which it returns, and has the list use them.
+// install allocates this host's blocks of a routed network, configures list to use them, and returns them.
 func (r routed) install(ctx context.Context, c *api.Client, n *overlaydv1.ClusterNetwork, list *cniconf.List, folders []string) ([]netip.Prefix, error) {
 	versions, err := cniconf.RoutedVersions(ctx, folders)
 	file, absErr := filepath.Abs(list.File)
@@ -146,7 +147,7 @@ func (a *app) cniRemoveCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:               "rm NETWORK",
 		Aliases:           []string{"remove", "uninstall"},
-		Short:             "Take a network away from the container runtimes on this host; running containers keep it",
+		Short:             "Remove a network's CNI configuration from this host; running containers stay attached",
 		Example:           "  overlayctl cni rm blue",
 		Args:              exactly("the name of a network"),
 		ValidArgsFunction: positions(a.completeClusterNetwork()),
@@ -159,11 +160,11 @@ func (a *app) cniRemoveCommand() *cobra.Command {
 			return err
 		},
 	}
-	cmd.Flags().StringVar(&configs, "config-dir", cniconf.Dir, "`folder` in which runtimes look for networks")
+	cmd.Flags().StringVar(&configs, "config-dir", cniconf.Dir, "CNI configuration `directory`")
 	return cmd
 }
 
-// removeConflist removes a file, and the link by which Nomad finds it.
+// removeConflist removes a CNI configuration file and its symlink for Nomad.
 func removeConflist(file string) error {
 	link := filepath.Join(nomadConfigs, filepath.Base(file))
 	if to, _ := os.Readlink(link); to == file {
@@ -193,7 +194,7 @@ func findBeside(name, path string) (string, error) {
 	return path, nil
 }
 
-// linkTo makes link lead to program. What another program has put there stays.
+// linkTo points the symlink link at program. It replaces an existing symlink, but no other kind of file.
 func linkTo(program, link string) error {
 	if there, err := os.Readlink(link); err == nil && there == program {
 		return nil

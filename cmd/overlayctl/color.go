@@ -12,13 +12,13 @@ const (
 	plain  = "\x1b[0m"
 )
 
-// colorOf says how a state or weight is shown where there are colours. They never say more than the words do.
+// colorOf maps states and severities to colours. A colour only emphasizes the word and adds no information.
 var colorOf = map[string]string{
 	"down": red, "node-down": red, "unreachable": red, "detached": red, "lost": red, "loss": red,
 	"unknown": yellow, "pending": yellow, "drain": yellow, "risk": yellow,
 }
 
-// hasColors reports whether colours are wanted: on terminals alone, and not if the user has turned them off (no-color.org).
+// hasColors reports whether stdout is a terminal and the user has not disabled colours (no-color.org).
 func (e *environment) hasColors() bool {
 	return isTerminal(e.stdout) && e.getenv("NO_COLOR") == "" && e.getenv("TERM") != "dumb"
 }
@@ -31,7 +31,7 @@ func paint(word string) string {
 	return word
 }
 
-// width returns how many places a text takes on the screen.
+// width returns the display width of s, ignoring colour codes.
 func width(s string) int {
 	for _, c := range []string{red, yellow, plain} {
 		s = strings.ReplaceAll(s, c, "")

@@ -12,7 +12,7 @@ import (
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 )
 
-// terminal opens one, and returns the side that programs write to and the one that shows it.
+// terminal opens a pseudo-terminal and returns both sides.
 func terminal(t *testing.T) (program, screen *os.File) {
 	t.Helper()
 	screen, err := os.OpenFile("/dev/ptmx", os.O_RDWR|unix.O_NOCTTY, 0)

@@ -27,23 +27,23 @@ import (
 // The exit codes.
 const (
 	exitOK      = 0
-	exitFailure = 1 // something failed, such as a daemon that does not run
-	exitUsage   = 2 // the command line is at fault
+	exitFailure = 1 // runtime failure, such as a daemon that is not running
+	exitUsage   = 2 // invalid command line
 )
 
 const (
 	defaultSocket = "/run/overlayd/overlayd.sock"
 	socketEnv     = "OVERLAYD_SOCKET"
 
-	// callTimeout bounds one question to the daemon, which answers from memory.
+	// callTimeout bounds a read-only request, which the daemon serves from memory.
 	callTimeout = 30 * time.Second
-	// changeTimeout bounds one change of the cluster. The daemon gives up earlier, and says why.
+	// changeTimeout bounds a request that changes the cluster. The daemon times out first, with a more specific error.
 	changeTimeout = 70 * time.Second
-	// completionTimeout bounds what the shell waits for when a key is pressed.
+	// completionTimeout bounds a request for shell completion.
 	completionTimeout = time.Second
 )
 
-// environment is what the program takes from outside.
+// environment holds the program's external dependencies.
 type environment struct {
 	stdin          io.Reader
 	stdout, stderr io.Writer
@@ -51,8 +51,8 @@ type environment struct {
 	now            func() time.Time
 	// namespaces returns the names of the network namespaces of this host.
 	namespaces func() []string
-	// recoverNode makes the manager whose data directory is given the only one of its cluster, and returns the ID of
-	// its node. Its daemon must not run.
+	// recoverNode makes the manager with the given data directory the cluster's only manager, and returns its node ID.
+	// The daemon must be stopped.
 	recoverNode func(dir string) (string, error)
 }
 
@@ -61,10 +61,10 @@ type app struct {
 	environment
 	socket  string
 	output  format
-	line    *template.Template // of --format; nil = the name
+	line    *template.Template // the --format template; nil = print the name
 	colors  bool               // the output has colours
-	width   int                // of a line on the terminal, in characters; 0 = any
-	started bool               // a command began, so the command line was understood
+	width   int                // terminal width in characters; 0 = unlimited
+	started bool               // RunE was reached, so the command line is valid
 }
 
 // format is how a listing is printed.
@@ -72,15 +72,15 @@ type format string
 
 const (
 	formatTable format = "table"
-	formatWide  format = "wide" // a table with all columns, where a listing has more than usual
+	formatWide  format = "wide" // a table with additional columns
 	formatJSON  format = "json"
 	// JSON with 64-bit numbers as numbers. They are strings in the API and with json, and jq compares those as text.
 	formatNumbers format = "json-numbers"
 	formatYAML    format = "yaml"
-	formatLines   format = "lines" // of the flags --quiet and --format
+	formatLines   format = "lines" // selected by --quiet and --format
 )
 
-// formatFlag is the flag -o of a command, which offers some of the formats. It is a pflag.Value.
+// formatFlag is the pflag.Value of -o. Each command offers a subset of the formats.
 type formatFlag struct {
 	to     *format
 	offers []string
@@ -112,7 +112,7 @@ func alternatives(words []string) string {
 	return strings.Join(words[:last], ", ") + " or " + words[last]
 }
 
-// run is the program: it returns the exit code.
+// run executes the command line and returns the exit code.
 func run(ctx context.Context, args []string, env environment) int {
 	// All text is escaped here. Only binary output, and text that was escaped before it got its colours, goes to printable.Raw.
 	env.stdout, env.stderr = printable.Writer(env.stdout), printable.Writer(env.stderr)
@@ -140,10 +140,10 @@ func run(ctx context.Context, args []string, env environment) int {
 func (a *app) newRoot() *cobra.Command {
 	root := &cobra.Command{
 		Use:   "overlayctl",
-		Short: "Inspect the overlayd of this host and manage its cluster",
-		Long: `overlayctl shows what the overlayd of this host forwards and drops. It also
-manages the cluster: its nodes, networks and endpoints. You can run it on any
-host of the cluster.
+		Short: "Inspect the local overlayd daemon and manage its cluster",
+		Long: `overlayctl shows what the local overlayd daemon forwards and drops, and manages
+the cluster's nodes, networks and endpoints. You can run it on any host in the
+cluster.
 
 Exit codes: 0 for success, 1 if something failed or was refused, 2 if the
 command line is wrong.`,
@@ -155,10 +155,10 @@ command line is wrong.`,
 		SuggestionsMinimumDistance: 2,
 	}
 	root.SetVersionTemplate("overlayctl {{.Version}}\n")
-	socket := cmp.Or(strings.TrimPrefix(a.getenv(socketEnv), "unix://"), defaultSocket) // as DOCKER_HOST has it
+	socket := cmp.Or(strings.TrimPrefix(a.getenv(socketEnv), "unix://"), defaultSocket) // accept the syntax of DOCKER_HOST
 	root.PersistentFlags().StringVar(&a.socket, "socket", socket, "`path` of the daemon's socket; the environment variable "+socketEnv+" sets the default")
-	addGroup(root, "Find a fault", a.doctorCommand(), a.explainCommand(), a.captureCommand(), a.dropsCommand())
-	addGroup(root, "See the state", a.statusCommand(), a.uiCommand(), a.peersCommand(), a.mtuCommand(), a.fdbCommand(), a.versionCommand())
+	addGroup(root, "Troubleshoot", a.doctorCommand(), a.explainCommand(), a.captureCommand(), a.dropsCommand())
+	addGroup(root, "Show status", a.statusCommand(), a.uiCommand(), a.peersCommand(), a.mtuCommand(), a.fdbCommand(), a.versionCommand())
 	addGroup(root, "Connect containers", a.networkCommand(), a.endpointCommand(), a.serviceCommand(), a.dockerCommand(), a.cniCommand())
 	addGroup(root, "Add and remove hosts", a.initCommand(), a.joinCommand(), a.tokenCommand(), a.leaveCommand(), a.uninstallCommand())
 	addGroup(root, "Maintain the cluster", a.nodeCommand(), a.clusterCommand(), a.backupCommand(), a.restoreCommand())
@@ -171,8 +171,8 @@ command line is wrong.`,
 	return root
 }
 
-// prepare makes every command of the tree tell faults of the command line from failures: what happens before
-// its RunE is the former. A group of commands by itself is a fault too.
+// prepare wraps every command so that errors before its RunE count as usage errors. Running a command group without a
+// subcommand is a usage error too.
 func (a *app) prepare(cmd *cobra.Command) {
 	switch {
 	case cmd.RunE != nil:
@@ -208,7 +208,7 @@ func subcommands(cmd *cobra.Command) string {
 	return strings.Join(names, ", ")
 }
 
-// addOutput gives a listing the flag -o. It offers more formats than the usual ones if they are stated.
+// addOutput adds the -o flag with the standard formats and those in more.
 func (a *app) addOutput(cmd *cobra.Command, more ...format) {
 	offers := []string{string(formatTable)}
 	for _, f := range append(more, formatJSON, formatNumbers, formatYAML) {
@@ -218,17 +218,17 @@ func (a *app) addOutput(cmd *cobra.Command, more ...format) {
 	completeFlag(cmd, "output", cobra.FixedCompletions(offers, cobra.ShellCompDirectiveNoFileComp))
 }
 
-// ask runs f with a client whose calls are bounded in time.
+// ask runs f with an API client and callTimeout.
 func (a *app) ask(ctx context.Context, f func(context.Context, *api.Client) error) error {
 	return a.within(ctx, callTimeout, f)
 }
 
-// change is ask for what changes the cluster.
+// change runs f with an API client and changeTimeout.
 func (a *app) change(ctx context.Context, f func(context.Context, *api.Client) error) error {
 	return a.within(ctx, changeTimeout, f)
 }
 
-// changeEach changes one thing after the other. A failure does not keep it from the rest.
+// changeEach calls change for each name in turn. It continues after a failure and returns all errors.
 func (a *app) changeEach(ctx context.Context, names []string, f func(context.Context, *api.Client, string) error) error {
 	var failed []error
 	for _, name := range names {
@@ -246,7 +246,7 @@ func (a *app) within(ctx context.Context, timeout time.Duration, f func(context.
 	defer client.Close()
 	err := f(ctx, client)
 	if errors.Is(ctx.Err(), context.DeadlineExceeded) {
-		return fmt.Errorf("overlayd did not answer on %s within %v: look at its log, or at what keeps it busy", a.socket, timeout)
+		return fmt.Errorf("overlayd did not answer on %s within %v: check its log and the load on this host", a.socket, timeout)
 	}
 	return err
 }
@@ -256,7 +256,7 @@ func request[Req, Res any](cmd *cobra.Command, a *app, timeout time.Duration, me
 	return a.within(cmd.Context(), timeout, func(ctx context.Context, c *api.Client) error {
 		res, err := method(c, ctx, req)
 		if connect.CodeOf(err) == connect.CodeUnimplemented && !connect.IsWireError(err) {
-			return errors.New("the overlayd of this host is of an older release than overlayctl: restart it")
+			return errors.New("the overlayd of this host runs an older release than overlayctl: restart it")
 		}
 		if err != nil {
 			return err
@@ -265,7 +265,7 @@ func request[Req, Res any](cmd *cobra.Command, a *app, timeout time.Duration, me
 	})
 }
 
-// orData returns a function that prints an answer as data if -o asks for that, and otherwise by forPeople.
+// orData returns a function that prints a response as JSON or YAML if -o selects one, and otherwise calls forPeople.
 func orData[Res proto.Message](a *app, forPeople func(Res) error) func(Res) error {
 	return func(res Res) error {
 		if a.output.data() {
@@ -275,7 +275,7 @@ func orData[Res proto.Message](a *app, forPeople func(Res) error) func(Res) erro
 	}
 }
 
-// answer prints the answer to a request as JSON, or says in a sentence what has happened.
+// answer prints res as JSON or YAML if -o selects one, and otherwise prints the formatted sentence.
 func (a *app) answer(res proto.Message, format string, args ...any) error {
 	if a.output.data() {
 		return a.printMessage(res)
@@ -284,7 +284,7 @@ func (a *app) answer(res proto.Message, format string, args ...any) error {
 	return err
 }
 
-// exactly makes a command take as many arguments as it has names for them.
+// exactly requires one argument per name.
 func exactly(names ...string) cobra.PositionalArgs {
 	return func(cmd *cobra.Command, args []string) error {
 		if len(args) == len(names) {
@@ -310,7 +310,7 @@ func atMost(name string) cobra.PositionalArgs {
 	}
 }
 
-// atLeast makes a command take as many arguments as it has names for them, or more of the last one.
+// atLeast requires one argument per name, and allows the last to be repeated.
 func atLeast(names ...string) cobra.PositionalArgs {
 	return func(cmd *cobra.Command, args []string) error {
 		if len(args) > len(names) {

@@ -15,10 +15,10 @@ import (
 // maxCompletions bounds how many endpoints the shell is offered.
 const maxCompletions = 256
 
-// completion offers what may stand at one place of the command line.
+// completion returns the candidates for one argument or flag value.
 type completion = cobra.CompletionFunc
 
-// complete makes a completion of a question to the daemon, for which the shell does not wait long.
+// complete builds a completion that queries the daemon with a short timeout.
 func (a *app) complete(names func(context.Context, *api.Client, []string) ([]string, error)) completion {
 	return func(cmd *cobra.Command, args []string, _ string) ([]string, cobra.ShellCompDirective) {
 		ctx, cancel := context.WithTimeout(cmd.Context(), completionTimeout)
@@ -33,7 +33,7 @@ func (a *app) complete(names func(context.Context, *api.Client, []string) ([]str
 	}
 }
 
-// positions completes the arguments in turn, and nothing behind them.
+// positions uses one completion per positional argument, and offers nothing for further arguments.
 func positions(each ...completion) completion {
 	return func(cmd *cobra.Command, args []string, toComplete string) ([]string, cobra.ShellCompDirective) {
 		if len(args) >= len(each) {
@@ -45,7 +45,7 @@ func positions(each ...completion) completion {
 
 // completeFlag completes the values of a flag.
 func completeFlag(cmd *cobra.Command, name string, c completion) {
-	// The error says that the flag does not exist or is completed already; both would be seen at once.
+	// This fails only for an unknown flag or a duplicate registration. Both are obvious programming errors.
 	_ = cmd.RegisterFlagCompletionFunc(name, c)
 }
 
@@ -82,7 +82,7 @@ func (a *app) completeNode() completion {
 	})
 }
 
-// completeEndpoint offers the endpoints of the network that stands before.
+// completeEndpoint offers the endpoints of the network given as the first argument.
 func (a *app) completeEndpoint() completion {
 	return a.complete(func(ctx context.Context, c *api.Client, args []string) (names []string, _ error) {
 		req := &overlaydv1.ListEndpointsRequest{Network: args[0], PageSize: maxCompletions}
@@ -106,12 +106,12 @@ func completeRole() completion {
 	return cobra.FixedCompletions([]string{api.RoleWorker, api.RoleManager}, cobra.ShellCompDirectiveNoFileComp)
 }
 
-// completeFile leaves it to the shell.
+// completeFile uses the shell's file name completion.
 func completeFile() completion {
 	return cobra.FixedCompletions(nil, cobra.ShellCompDirectiveDefault)
 }
 
-// completeNothing offers what only the operator knows: nothing.
+// completeNothing disables completion for free-form values.
 func completeNothing() completion {
 	return cobra.FixedCompletions(nil, cobra.ShellCompDirectiveNoFileComp)
 }

@@ -26,7 +26,7 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 var update = flag.Bool("update", false, "write what is printed to testdata instead of comparing")
 
-// now is the moment of all tests.
+// now is the fixed time of all tests.
 var now = time.Date(2026, 11, 21, 12, 0, 0, 0, time.UTC)
 
 // arp is a request of 10.42.0.1 for 10.42.0.2.
@@ -121,7 +121,7 @@ func content() apitest.Content {
 	}
 }
 
-// pathsAt returns one path that is as it should be, one that is not there, and one that is narrow and the second choice.
+// pathsAt returns a healthy path, a path without a route, and a low-MTU path on a fallback address.
 func pathsAt(before func(time.Duration) *timestamppb.Timestamp) []*overlaydv1.Path {
 	overhead := []*overlaydv1.OverheadTerm{{Name: "outer IPv4", Bytes: 20}, {Name: "UDP", Bytes: 8}, {Name: "VXLAN", Bytes: 8}, {Name: "inner Ethernet", Bytes: 14}}
 	return []*overlaydv1.Path{
@@ -220,7 +220,7 @@ func TestListings(t *testing.T) {
 	golden(t, "network_wide.txt", out)
 }
 
-// TestDoctor has the exit code say whether something is lost, and nothing on stderr: all is said.
+// TestDoctor checks that the exit code reports a loss and that stderr stays empty.
 func TestDoctor(t *testing.T) {
 	node := apitest.New(content())
 	socket, _ := node.Serve(t)
@@ -237,7 +237,7 @@ func TestDoctor(t *testing.T) {
 	}
 }
 
-// TestQuietNode has nothing to tell.
+// TestQuietNode checks the output for an empty node.
 func TestQuietNode(t *testing.T) {
 	socket, _ := apitest.New(apitest.Content{Status: &overlaydv1.NodeStatus{Node: "h1", StartTime: timestamppb.New(now)}}).Serve(t)
 	for _, name := range []string{"status", "peers", "mtu", "drops", "doctor"} {
@@ -396,7 +396,7 @@ func TestFollow(t *testing.T) {
 	}
 }
 
-// TestFollowEnds loses its daemon.
+// TestFollowEnds stops the daemon during --follow.
 func TestFollowEnds(t *testing.T) {
 	socket, stop := apitest.New(content()).Serve(t)
 	out := make(writer)
@@ -414,7 +414,7 @@ func TestFollowEnds(t *testing.T) {
 	}
 }
 
-// TestMTUAdvice tells what an operator has to know or to do, each in a case of its own.
+// TestMTUAdvice has one case for each piece of advice.
 func TestMTUAdvice(t *testing.T) {
 	path := func(change func(*overlaydv1.Path)) []*overlaydv1.Path {
 		p := &overlaydv1.Path{

@@ -16,7 +16,7 @@ import (
 	"github.com/overlayd/overlayd/internal/printable"
 )
 
-// data says whether a format is for programs.
+// data reports whether the format is machine-readable.
 func (f format) data() bool {
 	return f == formatJSON || f == formatNumbers || f == formatYAML
 }
@@ -30,7 +30,7 @@ func (a *app) printMessage(m proto.Message) error {
 	return a.printData(line)
 }
 
-// field is one more field of a message that is printed as data.
+// field is an extra field to append to a message in JSON or YAML output.
 type field struct {
 	name  string
 	value proto.Message
@@ -47,13 +47,13 @@ func (a *app) printWith(m proto.Message, more ...field) error {
 		if err != nil {
 			return err
 		}
-		// The API writes every field, so the first one has at least one.
+		// The API emits all fields, so the object is never empty and always needs the comma.
 		line = fmt.Appendf(nil, "%s,%q:%s}", bytes.TrimSuffix(line, []byte("}")), f.name, below)
 	}
 	return a.printData(line)
 }
 
-// printValue prints as data what is no message of the API.
+// printValue prints a value that is not an API message as JSON or YAML.
 func (a *app) printValue(v any) error {
 	line, err := json.Marshal(v)
 	if err != nil {
@@ -75,7 +75,7 @@ func (a *app) marshal(m proto.Message) ([]byte, error) {
 	return out.Bytes(), nil
 }
 
-// number is a 64-bit number in an answer that is no message of the API.
+// number encodes a 64-bit number for printValue: as a string with -o json, otherwise as a number.
 func (a *app) number(n uint64) any {
 	if a.output == formatJSON {
 		return fmt.Sprint(n)
@@ -97,7 +97,7 @@ func (a *app) printData(line []byte) error {
 	return err
 }
 
-// writeYAML writes JSON, which is YAML as well, in the usual style of YAML.
+// writeYAML converts JSON to block-style YAML.
 func writeYAML(w io.Writer, line []byte) error {
 	var doc yaml.Node
 	if err := yaml.Unmarshal([]byte(printable.Text(string(line))), &doc); err != nil {
@@ -115,7 +115,7 @@ func writeYAML(w io.Writer, line []byte) error {
 // oldBools are words that YAML 1.1 reads as true or false, and the encoder does not quote.
 var oldBools = []string{"y", "n", "yes", "no", "on", "off"}
 
-// plainStyle takes the quotes and braces of JSON away. The encoder quotes other strings that would read as something else.
+// plainStyle removes JSON's quotes and braces. The encoder quotes any other ambiguous strings.
 func plainStyle(n *yaml.Node) {
 	escapes := printable.Text(n.Value) != n.Value // they keep their meaning only within double quotes
 	if len(n.Content) > 0 || n.Kind == yaml.ScalarNode && !escapes && !slices.Contains(oldBools, strings.ToLower(n.Value)) {
@@ -152,7 +152,7 @@ func eachField(out *bytes.Buffer, object []byte, write func(name string, value j
 		if err != nil {
 			return err
 		}
-		name, _ := token.(string) // as all keys are
+		name, _ := token.(string) // JSON keys are always strings
 		var value json.RawMessage
 		if err := dec.Decode(&value); err != nil {
 			return err
@@ -173,7 +173,7 @@ func eachField(out *bytes.Buffer, object []byte, write func(name string, value j
 	return nil
 }
 
-// writeField copies the value of a field, or each one of a list.
+// writeField copies a field's value, or each element of a repeated field.
 func writeField(out *bytes.Buffer, value json.RawMessage, field protoreflect.FieldDescriptor) error {
 	switch {
 	case field.IsList() && value[0] == '[':
@@ -195,7 +195,7 @@ func writeField(out *bytes.Buffer, value json.RawMessage, field protoreflect.Fie
 		return writeNumbers(out, value, field.Message())
 	case field.Kind() == protoreflect.Uint64Kind || field.Kind() == protoreflect.Int64Kind:
 		out.WriteString(strings.Trim(string(value), `"`))
-	default: // times and durations are messages that JSON has as strings
+	default: // includes timestamps and durations, which JSON encodes as strings
 		out.Write(value)
 	}
 	return nil

@@ -48,7 +48,7 @@ func TestNumbers(t *testing.T) {
 	}
 }
 
-// TestNumbersOfTimes prints what JSON has as strings by itself.
+// TestNumbersOfTimes checks the types that JSON always encodes as strings.
 func TestNumbersOfTimes(t *testing.T) {
 	var out bytes.Buffer
 	a := &app{environment: environment{stdout: &out}, output: formatNumbers}

@@ -13,9 +13,9 @@ import (
 )
 
 const (
-	// swarmProgram is what runs in the plugin.
+	// swarmProgram is the executable inside the managed plugin.
 	swarmProgram = "overlayd-swarm"
-	// engineTimeout bounds what the engine takes to unpack and start the plugin.
+	// engineTimeout bounds the time for the engine to unpack and start the plugin.
 	engineTimeout = 3 * time.Minute
 )
 
@@ -56,17 +56,17 @@ the cluster, such as blue, is then a network of the Swarm, such as blue_swarm.
 	return cmd
 }
 
-// pluginFlags say where a managed plugin comes from and goes to.
+// pluginFlags holds the paths needed to install a managed plugin.
 type pluginFlags struct{ program, engine, driver string }
 
 func (p *pluginFlags) add(cmd *cobra.Command) {
 	f := cmd.Flags()
 	f.StringVar(&p.engine, "engine", config.DefaultEngine, "`socket` of the Docker engine")
-	f.StringVar(&p.driver, "driver", config.DefaultPlugin, "`socket` on which overlayd answers the engine (docker.plugin in its configuration)")
+	f.StringVar(&p.driver, "driver", config.DefaultPlugin, "`socket` of overlayd's Docker driver (docker.plugin in its configuration)")
 	f.StringVar(&p.program, "plugin", "", "`path` of overlayd-swarm (default: beside overlayctl)")
 }
 
-// relay reads the program of the plugin.
+// relay reads the plugin's executable.
 func (p *pluginFlags) relay() ([]byte, error) {
 	path, err := findBeside(swarmProgram, p.program)
 	if err != nil {
@@ -74,7 +74,7 @@ func (p *pluginFlags) relay() ([]byte, error) {
 	}
 	relay, err := os.ReadFile(path)
 	if err != nil {
-		return nil, fmt.Errorf("read the program of the plugin: %w", err)
+		return nil, fmt.Errorf("read the plugin executable: %w", err)
 	}
 	return relay, nil
 }

@@ -39,7 +39,7 @@ func (a *app) dockerSetupCommand() *cobra.Command {
 	s := &dockerSetup{app: a}
 	cmd := &cobra.Command{
 		Use:   "setup [--token TOKEN HOST:PORT...]",
-		Short: "Do all that this Docker host needs, and print the command for the others",
+		Short: "Set up this Docker host and print the command for the other hosts",
 		Long: `setup creates a cluster or joins one, and installs the Docker plugins. It does not
 restart the engine or any container, and you can run it again.
 
@@ -185,7 +185,7 @@ func (s *dockerSetup) createBridge(ctx context.Context) error {
 	}}); err != nil {
 		return fmt.Errorf("create the Docker network %s: %w", name, err)
 	}
-	s.say("Created %s, by which containers reach the outside.", name)
+	s.say("Created %s, which provides egress for containers.", name)
 	return nil
 }
 
@@ -219,7 +219,7 @@ func (s *dockerSetup) advise(ctx context.Context, self *overlaydv1.Node) error {
 	return nil
 }
 
-// reachable adds this node's further addresses to those of the managers. Behind NAT, the first one is private.
+// reachable appends this node's other addresses to remotes, because its first address is private behind NAT.
 func (s *dockerSetup) reachable(self *overlaydv1.Node, remotes []string) []string {
 	for _, a := range self.Addresses {
 		if remote := net.JoinHostPort(a, fmt.Sprint(self.ControlPort)); !slices.Contains(remotes, remote) {

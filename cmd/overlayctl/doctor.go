@@ -21,7 +21,7 @@ import (
 	"github.com/overlayd/overlayd/internal/printable"
 )
 
-// errLoss ends the program with exitFailure. What there is to say has been printed.
+// errLoss exits with exitFailure without a message. The command has already printed its result.
 var errLoss = errors.New("something is lost")
 
 func (a *app) doctorCommand() *cobra.Command {
@@ -29,24 +29,24 @@ func (a *app) doctorCommand() *cobra.Command {
 	var standalone bool
 	cmd := &cobra.Command{
 		Use:   "doctor [HOST[:PORT]...]",
-		Short: "Find out what is wrong with the network, and how to fix it",
-		Long: `doctor lists what is wrong, one finding for each cause and the gravest first.
-Each names the host to fix. doctor changes nothing.
+		Short: "Diagnose network problems and suggest fixes",
+		Long: `doctor lists problems by severity, with one finding per cause. Each finding
+names the host to fix. doctor changes nothing.
 
-Without overlayd, it examines the network of Docker, Swarm, Flannel or Calico:
-MTUs, hairpins through floating IPs, a full conntrack table, and SNAT port
-races. It says what it has to leave out without root. With HOST it does the
-same, and measures the path MTU to that host, where nothing has to be installed.
-If ping is filtered, give an open TCP port.
+Without overlayd, it checks a Docker, Swarm, Flannel or Calico network for MTU
+mismatches, hairpins through floating IPs, a full conntrack table, and SNAT port
+races. Without root, it reports which checks it skipped. With HOST, it runs the
+same checks and measures the path MTU to that host, which needs nothing
+installed. If ping is filtered, specify an open TCP port.
 
-With overlayd, it exchanges test packets with the other nodes, measures their
-loss, and inspects the containers. That takes a few seconds.
+With overlayd, it exchanges test packets with the other nodes, measures packet
+loss, and inspects the containers. This takes a few seconds.
 
-A loss costs packets, connections or changes of the cluster now. A risk may do
-so. A notice needs no action.
+There are three severities. Loss: packets, connections or cluster changes are
+failing now. Risk: they may fail. Notice: no action is needed.
 
-Exit codes: 0 if there is no loss; 1 if there is one, or if overlayd is set up
-here and does not answer; 2 if the command line is wrong.`,
+Exit codes: 0 if no finding is a loss; 1 if one is, or if overlayd is set up on
+this host but does not respond; 2 if the command line is wrong.`,
 		Example: `  overlayctl doctor
   overlayctl doctor 192.0.2.7
   overlayctl doctor --cluster`,
@@ -107,7 +107,7 @@ func (a *app) examineHost(ctx context.Context, hosts []string) (err error) {
 	return a.showFindings(res)
 }
 
-// showFindings prints them, and returns errLoss if the first is a loss.
+// showFindings prints the findings, and returns errLoss if the most severe is a loss.
 func (a *app) showFindings(res *overlaydv1.DiagnoseResponse) error {
 	err := orData(a, a.printFindings)(res)
 	if err == nil && len(res.Findings) > 0 && res.Findings[0].Weight == api.WeightLoss {
@@ -138,12 +138,13 @@ func foldRemedy(out *strings.Builder, text string, most int) {
 	}
 }
 
-// known returns what the doctor knows without a test. That it cannot be asked, as of an older daemon, is a finding too.
+// known returns the daemon's findings without running active tests. A failed request, for example to an older daemon,
+// becomes a finding.
 func known(ctx context.Context, c *api.Client) *overlaydv1.DiagnoseResponse {
 	res, err := c.Diagnose(ctx, &overlaydv1.DiagnoseRequest{})
 	if err != nil {
 		res = &overlaydv1.DiagnoseResponse{Findings: []*overlaydv1.Finding{{
-			Weight: api.WeightNotice, Check: "doctor", Problem: "the daemon cannot say what is wrong: " + api.Message(err), Remedy: "if it is of an older release, restart it",
+			Weight: api.WeightNotice, Check: "doctor", Problem: "the daemon cannot run its checks: " + api.Message(err), Remedy: "if it runs an older release, restart it",
 		}}}
 	}
 	for _, f := range res.Findings {
@@ -152,7 +153,7 @@ func known(ctx context.Context, c *api.Client) *overlaydv1.DiagnoseResponse {
 	return res
 }
 
-// stepIndent is in front of all lines of a numbered paragraph but the first.
+// stepIndent indents the continuation lines of a numbered paragraph.
 const stepIndent = "   "
 
 func (a *app) printFindings(res *overlaydv1.DiagnoseResponse) error {

@@ -25,11 +25,11 @@ func (a *app) dropsCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "drops",
 		Short: "Show dropped frames, the reasons, and what to do",
-		Long: `drops lists the reasons for dropped frames: how many, when the last one was, what
-the reason means, and the first bytes of that frame.
+		Long: `drops lists dropped frames by reason. For each reason it shows the count, an
+explanation, and the time and headers of the last frame.
 
-With --follow it shows single frames until you interrupt it: first the most
-recent ones, then new ones as they are dropped.`,
+With --follow it prints the most recent drops, then streams new ones until you
+interrupt it.`,
 		Example: "  overlayctl drops\n  overlayctl drops --network blue --follow",
 		Args: func(cmd *cobra.Command, args []string) error {
 			if cmd.Flags().Changed("tail") && !follow {
@@ -45,8 +45,8 @@ recent ones, then new ones as they are dropped.`,
 		},
 	}
 	a.addOutput(cmd)
-	cmd.Flags().BoolVarP(&follow, "follow", "f", false, "show single frames as they are dropped")
-	cmd.Flags().IntVarP(&tail, "tail", "n", -1, "with --follow, show at most so `many` of the earlier frames first (default: all that are kept)")
+	cmd.Flags().BoolVarP(&follow, "follow", "f", false, "stream frames as they are dropped")
+	cmd.Flags().IntVarP(&tail, "tail", "n", -1, "with --follow, the `number` of earlier frames to show first (default: all buffered frames)")
 	completeFlag(cmd, "tail", completeNothing())
 	cmd.Flags().StringVar(&network, "network", "", "only frames of this `network`")
 	completeFlag(cmd, "network", a.completeNetwork())
@@ -92,7 +92,7 @@ func origin(s *overlaydv1.DropSample) string {
 	return fmt.Sprintf("%s, %d bytes", from, s.Length)
 }
 
-// followDrops prints samples until the caller interrupts, which is no error.
+// followDrops prints samples until ctx is cancelled, and then returns nil.
 func (a *app) followDrops(ctx context.Context, network string, tail int) error {
 	begin := a.now()
 	client := api.NewClient(a.socket)

@@ -14,7 +14,7 @@ import (
 )
 
 func (a *app) endpointCommand() *cobra.Command {
-	group := &cobra.Command{Use: "endpoint", Aliases: []string{"endpoints"}, Short: "Manage endpoints: the interfaces of containers on networks of the cluster"}
+	group := &cobra.Command{Use: "endpoint", Aliases: []string{"endpoints"}, Short: "Manage endpoints, the interfaces of containers on cluster networks"}
 	group.AddCommand(a.endpointAddCommand(), a.endpointUpdateCommand(), a.endpointListCommand(), a.endpointInspectCommand(), a.endpointRemoveCommand())
 	return group
 }
@@ -24,25 +24,25 @@ func (a *app) endpointAddCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "add NETWORK --netns NAMESPACE",
 		Short: "Attach a container, or any network namespace of this host, to a network",
-		Long: `add creates an interface in a network namespace of this host and attaches it to
-a network. It sets the addresses, the MTU, and a default route if the network
-has a way out. When the command returns, the interface works.
+		Long: `add creates an interface in a network namespace on this host and attaches it to
+a network. It configures the addresses, the MTU and, if the network has egress,
+a default route. The interface is ready when the command returns.
 
 The namespace is a name that ip netns lists, or an absolute path such as
 /proc/4711/ns/net. If you give no addresses, overlayd chooses free ones.
 
-If the namespace has this endpoint already, add changes nothing. A container
-that was made again under the same name gets the addresses of the old one.
+If the namespace already has this endpoint, add changes nothing. A container
+that is recreated under the same name keeps its addresses.
 
---publish forwards ports of this host to the endpoint. It takes what docker run
--p takes: 8080:80, 127.0.0.1:53:53/udp, 8000-8010:8000-8010, or 80 alone for a
-free port of the host.
+--publish forwards host ports to the endpoint, with the syntax of docker run -p:
+8080:80, 127.0.0.1:53:53/udp, 8000-8010:8000-8010, or just 80 to use a free host
+port.
 
-overlayd drops what a container sends from an address that is not its own.
---allow-address permits a floating address, as of keepalived (VRRP): give it to
-each endpoint that may take the address over. --router permits a VPN gateway or
-router to forward for the networks behind it. --allow-mac permits a macvlan or a
-virtual machine in the container; allow its IP address, too.`,
+overlayd drops packets whose source address does not belong to the container.
+--allow-address permits a floating address, such as a keepalived (VRRP) virtual
+IP; set it on every endpoint that may hold the address. --router lets a VPN
+gateway or router forward for the networks behind it. --allow-mac permits a
+macvlan or a virtual machine in the container; allow its IP address too.`,
 		Example: "  overlayctl endpoint add blue --netns web --publish 8080:80 --publish 192.0.2.1:53:53/udp",
 		Args: func(cmd *cobra.Command, args []string) error {
 			if err := exactly("the name or ID of a network")(cmd, args); err != nil {
@@ -67,12 +67,12 @@ virtual machine in the container; allow its IP address, too.`,
 		},
 	}
 	f := cmd.Flags()
-	f.StringVar(&req.Netns, "netns", "", "network `namespace`: a name of /run/netns, or a path")
+	f.StringVar(&req.Netns, "netns", "", "network `namespace`: a name in /run/netns, or a path")
 	f.StringVar(&req.Name, "name", "", "`name` of the endpoint, unique on its network (default: none)")
-	f.StringSliceVar(&req.Aliases, "alias", nil, "further `name`, which other endpoints may have too; DNS answers with the addresses of all")
-	f.StringSliceVar(&req.Ips, "ip", nil, "IP `address`, at most one of IPv4 and one of IPv6 (default: a free one of each subnet)")
-	f.StringVar(&req.Mac, "mac", "", "MAC `address` (default: made up)")
-	f.StringVar(&req.Interface, "interface", "", "`name` of the interface in the namespace (default: the first of eth0, eth1, ... that is free)")
+	f.StringSliceVar(&req.Aliases, "alias", nil, "additional DNS `name`; if endpoints share it, it resolves to all of them")
+	f.StringSliceVar(&req.Ips, "ip", nil, "IP `address`, at most one per address family (default: a free address in each subnet)")
+	f.StringVar(&req.Mac, "mac", "", "MAC `address` (default: generated)")
+	f.StringVar(&req.Interface, "interface", "", "interface `name` in the namespace (default: the first unused of eth0, eth1, ...)")
 	addPortsFlag(f, &req.Publish, "publish", publishHelp)
 	f.StringSliceVar(&req.AllowAddresses, "allow-address", nil, allowHelp)
 	f.StringSliceVar(&req.AllowMacs, "allow-mac", nil, allowMACHelp)
@@ -85,8 +85,8 @@ virtual machine in the container; allow its IP address, too.`,
 	return cmd
 }
 
-// notEmpty refuses flags that were given without a value, as scripts do whose variable is not set. Nobody would notice that a port is not
-// published.
+// notEmpty rejects flags with an empty value, typically from an unset shell variable. Otherwise a port would silently
+// stay unpublished.
 func notEmpty(cmd *cobra.Command) error {
 	for _, name := range []string{"publish", "unpublish", "allow-address", "disallow-address"} {
 		if f := cmd.Flags().Lookup(name); f != nil && f.Changed && f.Value.String() == "[]" {
@@ -97,11 +97,11 @@ func notEmpty(cmd *cobra.Command) error {
 }
 
 const (
-	allowHelp = "further `address` or prefix that it may use, such as a floating one; other endpoints may be allowed the same"
+	allowHelp = "additional `address` or prefix that the endpoint may use, such as a floating IP; endpoints can share it"
 
-	allowMACHelp = "MAC `address` of a further station behind its interface, such as a macvlan or a virtual machine"
+	allowMACHelp = "additional MAC `address` that the endpoint may use, such as for a macvlan or a virtual machine"
 
-	routerHelp = "let it forward for networks behind it, from any address outside of this network"
+	routerHelp = "allow any source address outside this network, so that the endpoint can route for others"
 )
 
 func (a *app) endpointUpdateCommand() *cobra.Command {
@@ -109,13 +109,13 @@ func (a *app) endpointUpdateCommand() *cobra.Command {
 	router := false
 	cmd := &cobra.Command{
 		Use:   "update NETWORK ENDPOINT",
-		Short: "Change the published ports of an endpoint, and which addresses it may use",
+		Short: "Change an endpoint's published ports and allowed addresses",
 		Long: `update changes an endpoint while its container runs. Published ports belong to
 the host of the endpoint, so run the command there to change them.`,
 		Example: `  overlayctl endpoint update blue web --publish 8443:443 --unpublish 8080
   overlayctl endpoint update blue web --allow-address 10.42.0.100`,
 		Args: func(cmd *cobra.Command, args []string) error {
-			if err := exactly("the name or ID of a network", "that of an endpoint")(cmd, args); err != nil {
+			if err := exactly("the name or ID of a network", "the name or ID of an endpoint")(cmd, args); err != nil {
 				return err
 			}
 			return notEmpty(cmd)
@@ -135,18 +135,18 @@ the host of the endpoint, so run the command there to change them.`,
 				case ports == 0:
 					return a.answer(res, "Besides its own addresses, %s may use: %s.", endpointName(e), cmp.Or(allowed(e), "none"))
 				case len(e.GetPublished()) == 0:
-					return a.answer(res, "No port of this host leads to %s.", endpointName(e))
+					return a.answer(res, "%s has no published ports.", endpointName(e))
 				}
-				return a.answer(res, "%s is reached by %s.", endpointName(e), strings.Join(e.GetPublished(), ", "))
+				return a.answer(res, "%s is published on %s.", endpointName(e), strings.Join(e.GetPublished(), ", "))
 			})
 		},
 	}
 	addPortsFlag(cmd.Flags(), &req.Publish, "publish", publishHelp)
 	addPortsFlag(cmd.Flags(), &req.Unpublish, "unpublish", unpublishHelp)
 	cmd.Flags().StringSliceVar(&req.AllowAddresses, "allow-address", nil, allowHelp)
-	cmd.Flags().StringSliceVar(&req.DisallowAddresses, "disallow-address", nil, "`address` or prefix that it may no longer use")
+	cmd.Flags().StringSliceVar(&req.DisallowAddresses, "disallow-address", nil, "`address` or prefix to remove from the allowed list")
 	cmd.Flags().StringSliceVar(&req.AllowMacs, "allow-mac", nil, allowMACHelp)
-	cmd.Flags().StringSliceVar(&req.DisallowMacs, "disallow-mac", nil, "MAC `address` that it may no longer use")
+	cmd.Flags().StringSliceVar(&req.DisallowMacs, "disallow-mac", nil, "MAC `address` to remove from the allowed list")
 	cmd.Flags().BoolVar(&router, "router", false, routerHelp)
 	for _, name := range []string{"publish", "unpublish", "allow-address", "disallow-address", "allow-mac", "disallow-mac"} {
 		completeFlag(cmd, name, completeNothing())
@@ -208,7 +208,7 @@ func (a *app) listEndpoints(ctx context.Context, c *api.Client, network, node st
 			}
 		}
 		if a.output == formatLines {
-			return printLines(a, slices.DeleteFunc(rows, (*overlaydv1.Endpoint).GetHost)) // the host's own port goes with the network
+			return printLines(a, slices.DeleteFunc(rows, (*overlaydv1.Endpoint).GetHost)) // a gateway interface is removed with its network
 		}
 		return a.printMessage(&overlaydv1.ListEndpointsResponse{Endpoints: rows})
 	}
@@ -230,7 +230,7 @@ func (a *app) listEndpoints(ctx context.Context, c *api.Client, network, node st
 			continue
 		}
 		if e.Host {
-			e.Name = "(host)" // no endpoint can be called so
+			e.Name = "(host)" // not a valid endpoint name, so it cannot collide
 		}
 		if down[e.NodeId] {
 			e.Status = "node-down"
@@ -250,7 +250,7 @@ func (a *app) endpointInspectCommand() *cobra.Command {
 		Use:               "inspect NETWORK ENDPOINT",
 		Short:             "Show the details of an endpoint",
 		Example:           "  overlayctl endpoint inspect blue web",
-		Args:              exactly("the name or ID of a network", "that of an endpoint"),
+		Args:              exactly("the name or ID of a network", "the name or ID of an endpoint"),
 		ValidArgsFunction: positions(a.completeClusterNetwork(), a.completeEndpoint()),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return a.ask(cmd.Context(), func(ctx context.Context, c *api.Client) error {
@@ -289,7 +289,7 @@ func (a *app) printEndpoint(e *overlaydv1.Endpoint) error {
 	return p.print(a.stdout, a.width)
 }
 
-// whereabouts says where the interface of an endpoint is; "" if that is on another host.
+// whereabouts formats an endpoint's interface and namespace. It returns "" for an endpoint on another host.
 func whereabouts(e *overlaydv1.Endpoint) string {
 	if e.Interface == "" || e.Netns == "" {
 		return e.Interface
@@ -303,7 +303,7 @@ func (a *app) endpointRemoveCommand() *cobra.Command {
 		Aliases:           []string{"remove", "delete"},
 		Short:             "Remove endpoints and their interfaces, and free their addresses",
 		Example:           "  overlayctl endpoint rm blue web",
-		Args:              atLeast("the name or ID of a network", "that of an endpoint"),
+		Args:              atLeast("the name or ID of a network", "the name or ID of an endpoint"),
 		ValidArgsFunction: positions(a.completeClusterNetwork(), a.completeEndpoint()),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return a.changeEach(cmd.Context(), args[1:], func(ctx context.Context, c *api.Client, endpoint string) error {
@@ -312,7 +312,7 @@ func (a *app) endpointRemoveCommand() *cobra.Command {
 					return err
 				}
 				if res.GetDeferred() {
-					return a.answer(res, "%s is the port of a host. It goes after that host's last container on %s.", endpoint, args[0])
+					return a.answer(res, "%s is a host's gateway interface. It is removed after that host's last container on %s.", endpoint, args[0])
 				}
 				return a.answer(res, "Removed %s from %s.", endpoint, args[0])
 			})

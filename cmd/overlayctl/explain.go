@@ -18,23 +18,24 @@ func (a *app) explainCommand() *cobra.Command {
 	req := &overlaydv1.ExplainRequest{}
 	cmd := &cobra.Command{
 		Use:   "explain FROM TO[:PORT] [PORT[/tcp|/udp]]",
-		Short: "Say whether one container can connect to another, and why not",
-		Long: `explain follows a connection from the container FROM to the container TO and
-back: their routes and firewalls, service addresses, both hosts, the underlay,
-and the server's socket. If it fails, the last step says where, and how to fix
-that. A port is one of TCP unless it ends in /udp. Without a port, it is a ping.
+		Short: "Trace a connection between two containers and show where it fails",
+		Long: `explain traces a connection from container FROM to container TO and back. It
+checks their routes and firewalls, service addresses, both hosts, the underlay,
+and the server's socket. If the connection fails, the last step shows where, and
+how to fix it. PORT is TCP unless it ends in /udp. Without a port, explain
+traces a ping.
 
-FROM and TO are names of endpoints, Docker containers or services, or IP
-addresses. NETWORK/NAME chooses among several of one name. One of them may be a
-host, or an address outside the cluster. explain then follows the egress or the
-published port, also through Docker's bridge, and says what it could not check.
+FROM and TO are IP addresses, or names of endpoints, Docker containers or
+services. Use NETWORK/NAME if a name is ambiguous. One of the two may be a host
+or an address outside the cluster. explain then traces the egress path or the
+published port, including Docker's bridge, and reports what it could not check.
 In Kubernetes, NAMESPACE/NAME is a pod or a Service.
 
-With --send, FROM tries it too: it sends a ping or an empty datagram, or opens a
-connection and closes it again. TO gets that like any other.
+With --send, FROM also sends real traffic: a ping, an empty datagram, or a TCP
+connection that it closes at once. TO receives it like any other traffic.
 
-Exit codes: 0 if nothing that was checked stops it, 1 if something does or may,
-2 if the command line is wrong.`,
+Exit codes: 0 if all checks pass, 1 if the connection is or may be blocked, 2 if
+the command line is wrong.`,
 		Example: `  overlayctl explain web db:5432
   overlayctl explain blue/web 10.42.0.7 53/udp
   overlayctl explain web 198.51.100.7:443 --send`,
@@ -55,7 +56,7 @@ Exit codes: 0 if nothing that was checked stops it, 1 if something does or may,
 			})
 		},
 	}
-	cmd.Flags().BoolVar(&req.Send, "send", false, "have FROM try it, and say where the packet was seen and whether a reply came")
+	cmd.Flags().BoolVar(&req.Send, "send", false, "send a real packet from FROM, and report where it was seen and whether it got a reply")
 	a.addOutput(cmd)
 	return cmd
 }
@@ -90,7 +91,7 @@ func packetArgument(req *overlaydv1.ExplainRequest, text string) error {
 	}
 	port, err := strconv.ParseUint(number, 10, 16)
 	if protocol != "tcp" && protocol != "udp" || err != nil || port == 0 {
-		return fmt.Errorf("%q is no port from 1 to 65535: write it as in 443, 53/udp or tcp/443", text)
+		return fmt.Errorf("%q is not a port from 1 to 65535: write it as in 443, 53/udp or tcp/443", text)
 	}
 	req.Protocol, req.Port = protocol, uint32(port)
 	return nil
@@ -124,7 +125,7 @@ func (a *app) printExplanation(req *overlaydv1.ExplainRequest, res *overlaydv1.E
 	return err
 }
 
-// printSightings tells where a packet that was sent has been seen.
+// printSightings prints where the test packet was seen.
 func printSightings(out *strings.Builder, all []*overlaydv1.Sighting, most int) {
 	if len(all) == 0 {
 		return

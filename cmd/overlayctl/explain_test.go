@@ -9,7 +9,7 @@ import (
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 )
 
-// TestExplain has the exit code say whether the packet arrives, and nothing on stderr: all is said.
+// TestExplain checks that the exit code reports whether the packet arrives and that stderr stays empty.
 func TestExplain(t *testing.T) {
 	content := apitest.Content{Explanation: &overlaydv1.ExplainResponse{
 		From: "web on h1 (10.42.0.2)", To: "db on h2 (10.42.0.3)", Outcome: api.OutcomeDrops,

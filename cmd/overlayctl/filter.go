@@ -13,13 +13,13 @@ import (
 	"github.com/overlayd/overlayd/internal/number"
 )
 
-// filter says which things of a listing are shown. It is a pflag.Value.
+// filter selects the rows of a listing. It is a pflag.Value.
 type filter struct {
-	fields []protoreflect.FieldDescriptor // that a condition can name
+	fields []protoreflect.FieldDescriptor // fields that can be filtered on
 	wanted map[string][]string            // patterns by name of the field
 }
 
-// addFilter gives a listing of things like these the flag --filter.
+// addFilter adds --filter to a listing whose rows have the same type as like.
 func addFilter(cmd *cobra.Command, like proto.Message) *filter {
 	f := &filter{wanted: map[string][]string{}}
 	for all, i := like.ProtoReflect().Descriptor().Fields(), 0; i < all.Len(); i++ {
@@ -27,7 +27,7 @@ func addFilter(cmd *cobra.Command, like proto.Message) *filter {
 			f.fields = append(f.fields, all.Get(i))
 		}
 	}
-	cmd.Flags().Var(f, "filter", "show only rows with this value, such as name=web*; repeat it for other values of the field, or for other fields")
+	cmd.Flags().Var(f, "filter", "show only matching rows, such as name=web*; repeat to allow more values or to match more fields")
 	completeFlag(cmd, "filter", cobra.FixedCompletions(f.names("="), cobra.ShellCompDirectiveNoSpace|cobra.ShellCompDirectiveNoFileComp))
 	return f
 }
@@ -51,7 +51,7 @@ func (f *filter) Set(s string) error {
 		return fmt.Errorf("there is no field %q: choose %s", name, alternatives(f.names("")))
 	}
 	if _, err := path.Match(pattern, ""); err != nil {
-		return fmt.Errorf("%q is no pattern: write \\[ for a bracket", pattern)
+		return fmt.Errorf("%q is not a valid pattern: write \\[ for a bracket", pattern)
 	}
 	if slices.ContainsFunc(f.fields, func(x protoreflect.FieldDescriptor) bool {
 		return string(x.Name()) == name && x.Kind() != protoreflect.StringKind
@@ -62,7 +62,7 @@ func (f *filter) Set(s string) error {
 	return nil
 }
 
-// keeps reports whether a thing is to be shown. One that lacks a field does not have the value.
+// keeps reports whether m matches the filter. A message without a filtered field does not match.
 func (f *filter) keeps(m proto.Message) bool {
 	r := m.ProtoReflect()
 	for name, patterns := range f.wanted {
@@ -88,14 +88,14 @@ func (f *filter) keeps(m proto.Message) bool {
 	return true
 }
 
-// matches compares a value with a pattern, in which * stands for any text, also one with slashes, as addresses have.
+// matches reports whether value matches a glob pattern. * also matches slashes, which occur in CIDR addresses.
 func matches(pattern, value string) bool {
 	const slash = "\x00"
 	ok, err := path.Match(strings.ReplaceAll(pattern, "/", slash), strings.ReplaceAll(value, "/", slash))
 	return err == nil && ok
 }
 
-// filtered returns what a filter keeps of a list.
+// filtered returns the elements that match f.
 func filtered[T proto.Message](f *filter, all []T) []T {
 	return slices.DeleteFunc(all, func(m T) bool { return !f.keeps(m) })
 }

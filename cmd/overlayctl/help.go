@@ -46,7 +46,7 @@ func (a *app) wrapHelp(root *cobra.Command) {
 	})
 }
 
-// inheritExamples gives a group of commands the first example of each.
+// inheritExamples gives a command group without examples the first example of each subcommand.
 func inheritExamples(cmd *cobra.Command) {
 	var lines []string
 	for _, sub := range cmd.Commands() {

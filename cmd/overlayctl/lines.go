@@ -16,11 +16,11 @@ import (
 
 // addLines gives a listing the flags --quiet and --format, which print one line for each row.
 func (a *app) addLines(cmd *cobra.Command) {
-	cmd.Flags().BoolFuncP("quiet", "q", "print the names alone, one on a line", func(string) error {
+	cmd.Flags().BoolFuncP("quiet", "q", "print only names, one per line", func(string) error {
 		a.output = formatLines
 		return nil
 	})
-	cmd.Flags().Func("format", "print each row by a Go `template`, such as '{{.Name}} {{.Id}}'", func(text string) (err error) {
+	cmd.Flags().Func("format", "print each row with a Go `template`, such as '{{.Name}} {{.Id}}'", func(text string) (err error) {
 		a.output = formatLines
 		a.line, err = template.New("--format").Funcs(template.FuncMap{"join": strings.Join}).Parse(strings.ReplaceAll(text, `\t`, "\t"))
 		if err == nil && !strings.Contains(text, "{{") {
@@ -39,11 +39,11 @@ type listed interface {
 	GetId() string
 }
 
-// printLines prints a listing for other commands. After an error it has printed nothing.
+// printLines prints one line per row, for scripts. If the template fails, it prints nothing.
 func printLines[T listed](a *app, rows []T) error {
 	var out strings.Builder
 	for _, row := range rows {
-		printable.Message(row) // not the output: the user's template may have control characters of its own
+		printable.Message(row) // escape the row, not the output: the template may contain intentional control characters
 		if a.line == nil {
 			out.WriteString(cmp.Or(row.GetName(), row.GetId()))
 		} else if err := a.line.Execute(&out, row); err != nil {

@@ -12,7 +12,7 @@ import (
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 )
 
-// place is how this node presents itself to a cluster.
+// place holds the name and addresses that this node advertises to a cluster.
 type place struct {
 	advertise []string
 	name      string
@@ -20,12 +20,12 @@ type place struct {
 
 func (p *place) flags(cmd *cobra.Command) {
 	cmd.Flags().StringSliceVar(&p.advertise, "advertise", nil, "`address` at which other hosts reach this one; give several in order of preference (default: the daemon chooses)")
-	cmd.Flags().StringVar(&p.name, "name", "", "`name` of this node (default: the daemon's)")
+	cmd.Flags().StringVar(&p.name, "name", "", "`name` of this node (default: the daemon's node name)")
 	completeFlag(cmd, "advertise", completeNothing())
 	completeFlag(cmd, "name", completeNothing())
 }
 
-// note returns a further line if the host has none of the advertised addresses. The daemon then puts its own first.
+// note returns an extra output line if none of the advertised addresses is local. The daemon then prepends a local one.
 func (p *place) note(n *overlaydv1.Node) string {
 	if len(p.advertise) == 0 || len(n.GetAddresses()) <= len(p.advertise) {
 		return ""
@@ -42,32 +42,32 @@ func (a *app) initCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "init",
 		Short: "Create a cluster with this node as its first manager",
-		Long: `init creates a cluster with this node as its first manager, and prints the
-commands with which other hosts join. These commands contain tokens. Anyone who
-has the token of a role can join in that role, until you rotate it.
+		Long: `init creates a cluster with this node as its first manager, and prints the join
+commands for other hosts. These commands contain tokens. Anyone with a token can
+join in its role until you rotate it.
 
-All hosts of a cluster use one UDP port for VXLAN, and joining hosts take it from
-the cluster. init fails if this host can neither have nor share that port.`,
+All hosts in a cluster use the same UDP port for VXLAN, which they learn when
+they join. init fails if this host can neither bind nor share that port.`,
 		Example:           "  overlayctl init --advertise 192.0.2.1",
 		Args:              exactly(),
 		ValidArgsFunction: completeNothing(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return request(cmd, a, changeTimeout, (*api.Client).Init, &overlaydv1.InitRequest{Advertise: p.advertise, Name: p.name, VxlanPort: port}, func(res *overlaydv1.InitResponse) error {
 				if got := res.GetNode().GetVxlanPort(); port != 0 && got != port {
-					return fmt.Errorf("the daemon is of an older release that ignores --vxlan-port, and has created the cluster on port %d: run `overlayctl leave --destroy-cluster`, upgrade overlayd and run init again", got)
+					return fmt.Errorf("the daemon runs an older release that ignores --vxlan-port, and has created the cluster on port %d: run `overlayctl leave --destroy-cluster`, upgrade overlayd and run init again", got)
 				}
 				return a.answer(res, "%s is now the first manager of the cluster %s.%s\n\n%s", res.GetNode().GetName(), res.ClusterId, p.note(res.Node), strings.TrimSuffix(joinText(res.GetTokens()), "\n"))
 			})
 		},
 	}
-	cmd.Flags().Uint32Var(&port, "vxlan-port", 0, "UDP `port` of VXLAN on all hosts (default: the daemon's underlay.port, or 4789)")
+	cmd.Flags().Uint32Var(&port, "vxlan-port", 0, "VXLAN UDP `port` on all hosts (default: the daemon's underlay.port, or 4789)")
 	completeFlag(cmd, "vxlan-port", completeNothing())
 	p.flags(cmd)
 	a.addOutput(cmd)
 	return cmd
 }
 
-// joinText is the commands by which others join, for the roles whose tokens are there.
+// joinText formats a join command for each token in t.
 func joinText(t *overlaydv1.JoinTokens) string {
 	var parts []string
 	for _, x := range []struct{ role, token string }{{api.RoleWorker, t.GetWorker()}, {api.RoleManager, t.GetManager()}} {
@@ -86,13 +86,13 @@ func (a *app) joinCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "join (--token TOKEN | --token-file FILE) HOST:PORT...",
 		Short: "Join a cluster",
-		Long: `join makes this node a member of the cluster that issued the token. The token
-also decides the role. HOST:PORT is the address of a manager. Give several if
-some may be down: the first that answers is enough.
+		Long: `join adds this node to the cluster that issued the token. The token determines
+the node's role. HOST:PORT is the address of a manager. List several if some may
+be down; only one has to respond.
 
-Everyone on this host can read a token on the command line while the command
-runs, and it stays in the shell's history. Use --token-file to avoid that, with
-- for the standard input.`,
+A token on the command line is visible to all users of this host while the
+command runs, and stays in the shell history. To avoid that, use --token-file
+with a file, or with - for standard input.`,
 		Example: "  overlayctl join --token-file token --advertise 192.0.2.2 192.0.2.1:7789",
 		Args: func(_ *cobra.Command, args []string) error {
 			switch {
@@ -127,31 +127,32 @@ func (a *app) leaveCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "leave",
 		Short: "Leave the cluster",
-		Long: `leave removes this node from its cluster. It fails while the node has endpoints,
-if the node is the last manager, and if the cluster would lose its quorum.
+		Long: `leave removes this node from its cluster. It fails if the node has endpoints or
+is the last manager, or if the cluster would lose its quorum.
 
-With --force the node removes its endpoints and leaves even if no manager agrees
-or answers. Then run overlayctl node rm --force on a manager. When the last
-manager leaves, the cluster is lost: that takes --destroy-cluster. So does
-leaving as a manager while too few others can be reached to go on without it.`,
+With --force, the node removes its endpoints and leaves even if no manager
+agrees or responds. Run overlayctl node rm --force on a manager afterwards. The
+last manager needs --destroy-cluster, because the cluster is lost when it
+leaves. So does a manager that cannot reach enough others to keep a quorum
+without it.`,
 		Example:           "  overlayctl leave",
 		Args:              exactly(),
 		ValidArgsFunction: completeNothing(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			req.Force = req.Force || req.DestroyCluster // all that a daemon of an earlier version knows
+			req.Force = req.Force || req.DestroyCluster // older daemons only know Force
 			return request(cmd, a, changeTimeout, (*api.Client).Leave, req, func(res *overlaydv1.LeaveResponse) error {
 				return a.answer(res, "This node has left its cluster.")
 			})
 		},
 	}
 	cmd.Flags().BoolVar(&req.Force, "force", false, "remove this node's endpoints, and leave even if no manager agrees")
-	cmd.Flags().BoolVar(&req.DestroyCluster, "destroy-cluster", false, "leave as the last manager, and lose the networks, the authority and the tokens")
+	cmd.Flags().BoolVar(&req.DestroyCluster, "destroy-cluster", false, "leave as the last manager, destroying the networks, the CA and the tokens")
 	a.addOutput(cmd)
 	return cmd
 }
 
 func (a *app) tokenCommand() *cobra.Command {
-	group := &cobra.Command{Use: "token", Short: "Join tokens"}
+	group := &cobra.Command{Use: "token", Short: "Manage join tokens"}
 	group.AddCommand(a.tokenShowCommand(), a.tokenRotateCommand())
 	return group
 }
@@ -160,7 +161,7 @@ func (a *app) tokenShowCommand() *cobra.Command {
 	var quiet bool
 	cmd := &cobra.Command{
 		Use:     "show [worker|manager]",
-		Short:   "Print the commands with which hosts join",
+		Short:   "Print the join commands",
 		Example: "  overlayctl token show worker --quiet > token",
 		Args: func(_ *cobra.Command, args []string) error {
 			if quiet && len(args) == 0 {
@@ -179,7 +180,7 @@ func (a *app) tokenShowCommand() *cobra.Command {
 			}))
 		},
 	}
-	cmd.Flags().BoolVarP(&quiet, "quiet", "q", false, "print the token alone")
+	cmd.Flags().BoolVarP(&quiet, "quiet", "q", false, "print only the token")
 	a.addOutput(cmd)
 	return cmd
 }
@@ -200,7 +201,7 @@ func (a *app) tokenRotateCommand() *cobra.Command {
 			}))
 		},
 	}
-	cmd.Flags().BoolVarP(&quiet, "quiet", "q", false, "print the new token alone")
+	cmd.Flags().BoolVarP(&quiet, "quiet", "q", false, "print only the new token")
 	a.addOutput(cmd)
 	return cmd
 }
@@ -208,7 +209,7 @@ func (a *app) tokenRotateCommand() *cobra.Command {
 func (a *app) printTokens(t *overlaydv1.JoinTokens, quiet bool) error {
 	text := joinText(t)
 	if quiet {
-		text = t.GetWorker() + t.GetManager() + "\n" // one of them is there
+		text = t.GetWorker() + t.GetManager() + "\n" // only one is set
 	}
 	_, err := io.WriteString(a.stdout, text)
 	return err
@@ -222,7 +223,7 @@ func roleArgument(command string, args []string, none bool) error {
 	case len(args) != 1:
 		return fmt.Errorf("%s takes one role, worker or manager, not %s", command, plural(uint64(len(args)), "argument"))
 	case args[0] != api.RoleWorker && args[0] != api.RoleManager:
-		return fmt.Errorf("%s: %q is no role: choose worker or manager", command, args[0])
+		return fmt.Errorf("%s: %q is not a role: choose worker or manager", command, args[0])
 	}
 	return nil
 }

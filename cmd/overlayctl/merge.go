@@ -8,21 +8,21 @@ import (
 )
 
 const (
-	// mergeTime is how long a packet waits for earlier ones that come later, from other hosts or because they were dropped.
+	// mergeTime is how long a packet is buffered for reordering. Drop samples and packets from other hosts arrive late.
 	mergeTime = 500 * time.Millisecond
-	// mergeMost is how many packets may wait.
+	// mergeMost limits the number of buffered packets.
 	mergeMost = 100_000
 )
 
-// captured is a packet on its way to the user.
+// captured is a packet waiting to be output.
 type captured struct {
 	*overlaydv1.CapturedPacket
 	node string
 	lost uint64    // packets of the node that are missing before this one
-	came time.Time // here
+	came time.Time // local arrival time
 }
 
-// merge puts packets of several sources into the order of their times.
+// merge orders packets from several sources by timestamp.
 type merge struct{ waiting captures }
 
 // captures is a heap, the earliest first.
@@ -42,8 +42,8 @@ func (c *captures) Pop() any {
 
 func (m *merge) add(x *captured) { heap.Push(&m.waiting, x) }
 
-// next returns the earliest packet if it has waited long enough at the time now, and nil otherwise. A zero time is the end, when none
-// waits any more.
+// next returns the earliest packet once its reordering delay has elapsed, and nil before that. A zero time skips the
+// delay, for the final flush.
 func (m *merge) next(now time.Time) *captured {
 	if len(m.waiting) == 0 || !now.IsZero() && len(m.waiting) <= mergeMost && now.Sub(m.waiting[0].came) < mergeTime {
 		return nil

@@ -16,16 +16,15 @@ import (
 func (a *app) mtuCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "mtu [NETWORK]",
-		Short: "Show the MTU of networks and paths, where it comes from, and how large packets were handled",
-		Long: `mtu shows the MTU of networks and what sets it, how overlayd handled packets that
-do not fit, and what the path to each remote VTEP carries. Start here if small
-requests work and large ones hang. The last lines say what to do.
+		Short: "Show network and path MTUs, and how oversized packets were handled",
+		Long: `mtu shows each network's MTU and what determines it, how overlayd handled
+oversized packets, and the path MTU to each remote VTEP. Start here if small
+requests work and large ones hang. The last lines suggest fixes.
 
-CLAMPED counts TCP SYNs whose MSS was lowered. ICMP SENT counts errors to
-senders, and in brackets those held back because there were too many. FRAGMENTED
-counts IPv4 packets that were fragmented, CUT SMALLER counts TCP superframes cut
-into smaller segments than asked for, and SPLIT counts single TCP segments that
-were split.`,
+CLAMPED counts TCP SYNs whose MSS was lowered. ICMP SENT counts ICMP errors
+returned to senders, with rate-limited errors in parentheses. FRAGMENTED counts
+fragmented IPv4 packets. CUT SMALLER counts TCP GSO packets that were segmented
+below their requested size. SPLIT counts single TCP segments that were split.`,
 		Example: "  overlayctl mtu\n  overlayctl mtu blue",
 		Args: func(cmd *cobra.Command, args []string) error {
 			if len(args) > 1 {
@@ -86,7 +85,7 @@ func (a *app) listPaths(ctx context.Context, c *api.Client, network string) erro
 	return nil
 }
 
-// printMTUs prints what each network carries and what was done about that.
+// printMTUs prints each network's MTU and its counters for oversized packets.
 func (a *app) printMTUs(res *overlaydv1.ListPathsResponse) error {
 	t := a.newTable(left("NETWORK"), right("MTU"), left("SET BY"), left("MSS"), right("CLAMPED").or(5), right("ICMP SENT").or(4), right("FRAGMENTED").or(3), right("CUT SMALLER").or(2), right("SPLIT").or(1))
 	for _, n := range res.Networks {
@@ -101,7 +100,7 @@ func (a *app) printMTUs(res *overlaydv1.ListPathsResponse) error {
 	return t.flush()
 }
 
-// setBy says what the MTU of a network comes from.
+// setBy describes what determines a network's MTU.
 func setBy(n *overlaydv1.Network) string {
 	limits := n.GetMtuLimits()
 	switch {
@@ -117,7 +116,7 @@ func setBy(n *overlaydv1.Network) string {
 	return "paths to " + listUpTo(2, limits)
 }
 
-// mssOf says to what the MSS is clamped.
+// mssOf describes a network's MSS clamp.
 func mssOf(n *overlaydv1.Network) string {
 	if n.GetMss() != 0 {
 		return fmt.Sprintf("at most %d", n.GetMss())
@@ -125,7 +124,7 @@ func mssOf(n *overlaydv1.Network) string {
 	return "follows the path"
 }
 
-// printPaths prints how each peer is reached and what fits.
+// printPaths prints the route and MTUs for each peer.
 func (a *app) printPaths(paths []*overlaydv1.Path) error {
 	t := a.newTable(left("PEER"), left("DEVICE").or(5), right("UNDERLAY MTU").or(6), right("PATH MTU"), left("LEARNED").or(4), right("OVERLAY MTU"), right("MSS IPv4").or(2), right("MSS IPv6").or(1), left("NETWORKS").or(3), left("STATE"))
 	for _, p := range paths {
@@ -178,7 +177,7 @@ func candidateState(p *overlaydv1.Path) string {
 	return ""
 }
 
-// pathState says how sure the path MTU is.
+// pathState describes whether probes have confirmed the path MTU.
 func pathState(p *overlaydv1.Path) string {
 	switch state := candidateState(p); {
 	case p.Problem != "":
@@ -195,7 +194,7 @@ func pathState(p *overlaydv1.Path) string {
 	return "proven"
 }
 
-// arithmetic shows how an overlay MTU comes from a path MTU, once for each way in which it does.
+// arithmetic returns one line per distinct encapsulation overhead, showing how the overlay MTU is calculated.
 func arithmetic(paths []*overlaydv1.Path) []string {
 	var lines []string
 	for _, p := range paths {
@@ -216,7 +215,7 @@ func arithmetic(paths []*overlaydv1.Path) []string {
 	return lines
 }
 
-// sizeFindings are those of the doctor that are about the size of packets: for one network, or all of them if that is "".
+// sizeFindings returns the MTU-related findings for network, or for all networks if it is "".
 func sizeFindings(all []*overlaydv1.Finding, network string) []string {
 	var out []string
 	for _, f := range all {
@@ -238,7 +237,7 @@ func sizeFindings(all []*overlaydv1.Finding, network string) []string {
 	return out
 }
 
-// advise says of which paths overlayd cannot find out what they carry.
+// advise returns advice for paths whose MTU overlayd cannot probe.
 func advise(res *overlaydv1.ListPathsResponse) []string {
 	var lines, silent, unprobed []string
 	for _, p := range res.Paths {
@@ -259,7 +258,7 @@ func advise(res *overlaydv1.ListPathsResponse) []string {
 	return lines
 }
 
-// printBridges prints what other containers of the host may send, and what its way out carries.
+// printBridges prints the MTUs of the host's other container bridges and their uplinks.
 func (a *app) printBridges(bridges []*overlaydv1.Bridge) error {
 	t := a.newTable(left("BRIDGE"), right("MTU"), left("WAY OUT"), right("CARRIES"), left("MSS"), right("CONNECTIONS"))
 	for _, b := range bridges {
@@ -272,7 +271,7 @@ func (a *app) printBridges(bridges []*overlaydv1.Bridge) error {
 	return t.flush()
 }
 
-// list joins names for a sentence, and does not name all of many.
+// list joins names with commas and abbreviates long lists.
 func list(names []string) string { return listUpTo(8, names) }
 
 func listUpTo(most int, names []string) string {

@@ -25,18 +25,18 @@ func (a *app) networkCreateCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "create NAME",
 		Short: "Create a network in the cluster",
-		Long: `create makes a network. Every host of the cluster can attach endpoints to it.
+		Long: `create creates a network that is available on every host in the cluster.
 
-Each host derives the MTU from its underlay and follows changes, unless you fix
-it with --mtu. It is the MTU of an interface on the network, in bytes.
+Each host derives the MTU from its underlay and tracks changes, unless you set
+--mtu. The value is the MTU of a container's interface, in bytes.
 
-The network has a way out: each host with containers on it takes an address of
-it, and routes between them and the rest of the world. With --internal,
-containers reach each other and nothing else.
+By default the network has egress: each host with containers on it takes one
+address in the subnet and acts as their gateway. With --internal, containers can
+reach only each other.
 
-With --encrypted, hosts encrypt and authenticate what they send each other, and
-drop what is not encrypted. That cannot be changed later. It costs speed, and 32
-bytes of each packet.`,
+With --encrypted, hosts encrypt and authenticate the traffic between them, and
+drop unencrypted packets. This cannot be changed later. It lowers throughput and
+adds 32 bytes per packet.`,
 		Example: `  overlayctl network create blue --subnet 10.42.0.0/24
   overlayctl network create vault --encrypted
   overlayctl network create backend --internal`,
@@ -54,9 +54,9 @@ bytes of each packet.`,
 		},
 	}
 	f := cmd.Flags()
-	f.StringSliceVar(&req.Subnets, "subnet", nil, "`prefix` of its addresses, at most one of IPv4 and one of IPv6 (default: a free IPv4 /24 that this host does not use)")
-	f.StringSliceVar(&req.Gateways, "gateway", nil, "`address` in a subnet for the default route (default: the address of each host, none with --internal)")
-	f.Uint32Var(&req.Vni, "vni", 0, "VXLAN network identifier, 1 to 16777215 (default: one that is free)")
+	f.StringSliceVar(&req.Subnets, "subnet", nil, "subnet `prefix`, at most one per address family (default: a free IPv4 /24 that this host does not use)")
+	f.StringSliceVar(&req.Gateways, "gateway", nil, "default gateway `address`, within a subnet (default: each host's own address; none with --internal)")
+	f.Uint32Var(&req.Vni, "vni", 0, "VXLAN network identifier, 1 to 16777215 (default: a free VNI)")
 	f.Uint32Var(&req.Mtu, "mtu", 0, "largest IP packet in `bytes` (default: derived from the underlay)")
 	f.Uint32Var(&req.Mss, "mss", 0, "upper limit for the TCP MSS in `bytes` (default: what each path allows)")
 	f.BoolVar(&req.Internal, "internal", false, internalHelp)
@@ -64,7 +64,7 @@ bytes of each packet.`,
 	f.Uint32Var(&req.FloodRate, "flood-rate", 0, floodRateHelp)
 	f.BoolVar(&req.Encrypted, "encrypted", false, "encrypt and authenticate the traffic between hosts")
 	f.BoolVar(&req.ServiceAddresses, "service-addresses", false, servicesHelp)
-	f.BoolVar(&req.Ingress, "ingress", false, "use it for the published ports of Swarm services, in place of swarm-ingress")
+	f.BoolVar(&req.Ingress, "ingress", false, "use this network for the published ports of Swarm services, in place of swarm-ingress")
 	for _, name := range []string{"subnet", "gateway", "vni", "mtu", "mss", "flood-rate"} {
 		completeFlag(cmd, name, completeNothing())
 	}
@@ -75,9 +75,9 @@ bytes of each packet.`,
 const (
 	internalHelp = "let containers reach only each other"
 	servicesHelp = "give each service and alias a virtual IP address, balanced over its containers"
-	metadataHelp = "let containers use the metadata service of a cloud, which takes them for their host"
+	metadataHelp = "allow access to the cloud metadata service, which treats containers as their host"
 
-	floodRateHelp = "broadcast and multicast `frames` a second that the containers of each host may send (default: cluster.flood_rate of the host, 1000)"
+	floodRateHelp = "rate limit for broadcast and multicast, in `frames` per second per host (default: the host's cluster.flood_rate, 1000)"
 )
 
 func (a *app) networkUpdateCommand() *cobra.Command {
@@ -86,8 +86,9 @@ func (a *app) networkUpdateCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "update NETWORK",
 		Short: "Change the egress, service addresses or multicast rate of a network",
-		Long: `update changes a network while its containers run. With the way out, their
-default route appears or disappears. Connections within the network continue.`,
+		Long: `update changes a network while its containers run. Enabling or disabling egress
+adds or removes their default route. Connections within the network are not
+interrupted.`,
 		Example: `  overlayctl network update blue --internal=false
   overlayctl network update blue --flood-rate 5000`,
 		Args:              exactly("the name or ID of a network"),
@@ -113,7 +114,7 @@ default route appears or disappears. Connections within the network continue.`,
 				if req.Internal == nil && req.Metadata == nil {
 					return a.answer(res, "Broadcast and multicast of %s: %s.", res.GetNetwork().GetName(), flooding(res.GetNetwork()))
 				}
-				return a.answer(res, "The way out of %s: %s.", res.GetNetwork().GetName(), wayOut(res.GetNetwork()))
+				return a.answer(res, "Egress of %s: %s.", res.GetNetwork().GetName(), wayOut(res.GetNetwork()))
 			})
 		},
 	}
@@ -126,7 +127,7 @@ default route appears or disappears. Connections within the network continue.`,
 	return cmd
 }
 
-// wayOut says what containers on a network reach.
+// wayOut describes a network's egress.
 func wayOut(n *overlaydv1.ClusterNetwork) string {
 	switch {
 	case !n.GetWayOut():
@@ -144,10 +145,10 @@ func yesNo(b bool) string {
 	return "no"
 }
 
-// flooding says how much containers may send to all others on a network.
+// flooding describes a network's rate limit for broadcast and multicast.
 func flooding(n *overlaydv1.ClusterNetwork) string {
 	if n.GetFloodRate() == 0 {
-		return "as many frames a second as cluster.flood_rate of each host says"
+		return "limited by each host's cluster.flood_rate"
 	}
 	return fmt.Sprintf("%d frames a second from each host", n.GetFloodRate())
 }
@@ -188,7 +189,7 @@ func (a *app) listNetworks(ctx context.Context, c *api.Client, f *filter) error 
 	if cluster != nil {
 		cluster.Networks = filtered(f, cluster.Networks)
 	}
-	// If the cluster cannot be asked, what is known of the node stands, and the error comes behind it.
+	// If the cluster query failed, print the local networks first and then return the error.
 	switch {
 	case a.output == formatLines:
 		return cmp.Or(printLines(a, allNetworks(res.Networks, cluster.GetNetworks())), err)
@@ -219,7 +220,7 @@ func hasName[T interface{ GetName() string }](networks []T, name string) bool {
 	return slices.ContainsFunc(networks, func(n T) bool { return n.GetName() == name })
 }
 
-// countedColumns are those for what this node counts on a network.
+// countedColumns returns the columns for this node's per-network counters.
 func (a *app) countedColumns() []column {
 	if a.output != formatWide {
 		return []column{right("PEERS").or(3), right("DROPPED")}
@@ -249,7 +250,7 @@ func (a *app) printNodeNetworks(networks []*overlaydv1.Network) error {
 	return t.flush()
 }
 
-// printNetworks prints the networks of a cluster, and below them those of the node that are none of these.
+// printNetworks prints the cluster's networks, followed by those that exist only on this node.
 func (a *app) printNetworks(node []*overlaydv1.Network, cluster []*overlaydv1.ClusterNetwork) error {
 	here := make(map[string]*overlaydv1.Network) // by ID
 	for _, n := range node {
@@ -274,7 +275,7 @@ func (a *app) printNetworks(node []*overlaydv1.Network, cluster []*overlaydv1.Cl
 			if here[n.NetworkId] == nil {
 				continue // printed above
 			}
-			from = "cluster" // removed there a moment ago
+			from = "cluster" // just removed from the cluster
 		}
 		t.add(append([]string{n.Name, strconv.Itoa(int(n.Vni)), from, strings.Join(n.Addresses, ","), "", n.Device, strconv.Itoa(int(n.Mtu))}, append(a.counted(n), yesNo(n.Encrypted))...)...)
 	}

@@ -16,9 +16,9 @@ func (a *app) nodeCommand() *cobra.Command {
 	group := &cobra.Command{Use: "node", Aliases: []string{"nodes"}, Short: "Manage the nodes of the cluster"}
 	group.AddCommand(a.nodeListCommand(), a.nodeInspectCommand(), a.nodeRemoveCommand(), a.nodeChangeCommand(),
 		a.nodeUpdateCommand("promote", "Make a worker a manager",
-			`promote makes a worker a manager. It votes once it has copied the cluster's log,
-which overlayctl cluster status shows. Have three or five managers: an even
-number survives no more failures than one less.`,
+			`promote makes a worker a manager. The node starts voting once it has replicated
+the Raft log; overlayctl cluster status shows when. Run three or five managers.
+An even number tolerates no more failures than the odd number below it.`,
 			"%s becomes a manager: overlayctl cluster status shows when it votes.", &overlaydv1.UpdateNodeRequest{Role: api.RoleManager}),
 		a.nodeUpdateCommand("demote", "Make a manager a worker",
 			`demote makes a manager a worker. It fails for the last manager, and if the cluster
@@ -76,7 +76,7 @@ func (a *app) printNodes(res *overlaydv1.ListNodesResponse, f *filter) error {
 	return t.flush()
 }
 
-// capital begins a word with a capital letter.
+// capital capitalizes the first letter of s.
 func capital(s string) string {
 	if s == "" {
 		return ""
@@ -87,7 +87,7 @@ func capital(s string) string {
 func (a *app) nodeInspectCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:               "inspect [NODE]",
-		Short:             "Show the details of a node; without a name, of this one",
+		Short:             "Show the details of a node (default: this node)",
 		Example:           "  overlayctl node inspect h2",
 		Args:              atMost("the name or ID of a node"),
 		ValidArgsFunction: positions(a.completeNode()),
@@ -146,7 +146,7 @@ func (a *app) printNode(n *overlaydv1.Node) error {
 	return p.print(a.stdout, a.width)
 }
 
-// roleText is the role of a node, and how it stands as a manager.
+// roleText formats a node's role and manager status.
 func roleText(n *overlaydv1.Node) string {
 	if n.GetManagerStatus() == "" {
 		return n.GetRole()
@@ -154,7 +154,7 @@ func roleText(n *overlaydv1.Node) string {
 	return n.GetRole() + " (" + n.GetManagerStatus() + ")"
 }
 
-// nodeUpdateCommand is a command that changes a node in one way. The sentence says what has happened to it.
+// nodeUpdateCommand builds a command that applies one fixed change to a node. It prints sentence on success.
 func (a *app) nodeUpdateCommand(verb, short, long, sentence string, change *overlaydv1.UpdateNodeRequest) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:               verb + " NODE",
@@ -180,7 +180,7 @@ func (a *app) nodeUpdateCommand(verb, short, long, sentence string, change *over
 	return cmd
 }
 
-// warnOfFewManagers says so if the cluster cannot change any more once a single manager fails.
+// warnOfFewManagers warns if the failure of a single manager would lose the quorum.
 func (a *app) warnOfFewManagers(ctx context.Context, c *api.Client) error {
 	res, err := c.ListNodes(ctx, &overlaydv1.ListNodesRequest{})
 	if err != nil {
@@ -203,11 +203,11 @@ func (a *app) nodeChangeCommand() *cobra.Command {
 	var p place
 	cmd := &cobra.Command{
 		Use:   "update [NODE]",
-		Short: "Give a node another name or other addresses; without NODE, this one",
-		Long: `update changes the name of a node, or the addresses at which other hosts reach it.
-Containers keep their interfaces. Change the name on a manager, and the addresses
-on the host itself, after it has the new ones. With --advertise auto, overlayd
-takes the addresses of the host's routes and follows them when they change.`,
+		Short: "Change the name or advertised addresses of a node (default: this node)",
+		Long: `update changes a node's name or advertised addresses. Containers keep their
+interfaces. Change the name on a manager. Change the addresses on the node
+itself, after configuring them on the host. With --advertise auto, overlayd uses
+the source addresses of the host's routes and tracks changes.`,
 		Example: "  overlayctl node update --advertise 192.0.2.12",
 		Args: func(cmd *cobra.Command, args []string) error {
 			if p.name == "" && len(p.advertise) == 0 {
@@ -262,7 +262,7 @@ rm fails if the node is up, has endpoints or is a manager, unless you give
 			})
 		},
 	}
-	cmd.Flags().BoolVar(&force, "force", false, "even if it is up, has endpoints or is a manager")
+	cmd.Flags().BoolVar(&force, "force", false, "remove the node even if it is up, has endpoints or is a manager")
 	a.addOutput(cmd)
 	return cmd
 }

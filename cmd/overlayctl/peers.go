@@ -19,10 +19,10 @@ func (a *app) peersCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "peers",
 		Short: "List the remote VTEPs with their addresses, routes and MTUs",
-		Long: `peers lists the remote VTEPs. VIA is the address that overlayd uses at the moment.
-If a VTEP has several addresses, they follow in order of preference, with the
-reason why an address is not used. STATE shows a measured loss, and source ports
-that lead into a dead path.`,
+		Long: `peers lists the remote VTEPs. VIA is the address currently in use. If a VTEP has
+several addresses, they are listed in order of preference, each unused one with
+the reason. STATE shows measured packet loss and source ports that hash onto a
+dead path.`,
 		Example:           "  overlayctl peers\n  overlayctl peers -o wide",
 		Args:              exactly(),
 		ValidArgsFunction: completeNothing(),
@@ -47,7 +47,7 @@ func (a *app) printPeers(res *overlaydv1.ListPeersResponse) error {
 		}
 		problem := cmp.Or(p.Problem, lossText(p.Loss))
 		state = cmp.Or(problem, state)
-		long := a.width > 0 && len(state) > len("unreachable") // it would take the place of columns
+		long := a.width > 0 && len(state) > len("unreachable") // a long state would push out other columns
 		if long && problem != "" {
 			state = "problem"
 		} else if long {
@@ -64,7 +64,7 @@ func (a *app) printPeers(res *overlaydv1.ListPeersResponse) error {
 	return t.flush()
 }
 
-// lossText says what a path loses, or returns "".
+// lossText describes a path's packet loss, or returns "" if there is none.
 func lossText(l *overlaydv1.PathLoss) string {
 	var facts []string
 	if l.GetLossy() {
@@ -76,7 +76,7 @@ func lossText(l *overlaydv1.PathLoss) string {
 	return strings.Join(facts, "; ")
 }
 
-// candidateLines has one line for each candidate of a peer, if they are not all said by the peer's own row.
+// candidateLines returns one line per candidate address of a peer, or nil if the peer's row already covers them.
 func candidateLines(p *overlaydv1.Peer) []string {
 	if len(p.Candidates) == 0 || len(p.Candidates) == 1 && p.Candidates[0].Remote == p.Address {
 		return nil
@@ -94,7 +94,7 @@ func candidateLines(p *overlaydv1.Peer) []string {
 		if c.Rtt != nil {
 			facts = append(facts, roundTrip(c.Rtt))
 		}
-		if c.PathMtu != 0 && c.State == stateReachable { // of others nothing is known but the route
+		if c.PathMtu != 0 && c.State == stateReachable { // otherwise only the route's MTU is known
 			facts = append(facts, fmt.Sprintf("path MTU %d", c.PathMtu))
 		}
 		if c.Origin == originObserved {
@@ -116,7 +116,7 @@ func candidateLines(p *overlaydv1.Peer) []string {
 	return lines
 }
 
-// What the daemon says of candidates and paths.
+// Values that the daemon reports for candidates and paths.
 const (
 	originObserved  = "observed"
 	learnedProbe    = "probe"
@@ -125,7 +125,7 @@ const (
 	stateNotProbed  = "not probed"
 )
 
-// size is a number of bytes that is not known if it is 0.
+// size formats a byte count. It returns "" for 0, which means unknown.
 func size(n uint32) string {
 	if n == 0 {
 		return ""
@@ -133,7 +133,7 @@ func size(n uint32) string {
 	return strconv.Itoa(int(n))
 }
 
-// roundTrip writes a round-trip time with what matters of its digits.
+// roundTrip formats a round-trip time with about three significant digits.
 func roundTrip(d *durationpb.Duration) string {
 	ms := float64(d.AsDuration()) / float64(time.Millisecond)
 	switch {

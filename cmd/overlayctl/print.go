@@ -15,15 +15,15 @@ import (
 // column is one column of a table.
 type column struct {
 	title string
-	right bool // numbers line up at their last digit
-	spare int  // on narrow terminals, that with the lowest number is left out first; 0 = it stays
+	right bool // right-aligned
+	spare int  // narrow terminals hide the lowest number first; 0 = never hidden
 }
 
 // columnGap is between columns.
 const columnGap = "  "
 
-// table prints rows in aligned columns. Rows wait for flush, which sets the widths by what there is so far;
-// rows that come after it are printed with those widths at least.
+// table prints rows in aligned columns. Rows are buffered until flush, which computes the widths. A later flush can
+// widen columns but never narrows them.
 type table struct {
 	w       io.Writer
 	columns []column
@@ -31,9 +31,9 @@ type table struct {
 	notes   map[int][]string // lines below a row, by its index
 	widths  []int
 	hidden  []bool // columns for which the terminal has no room
-	most    int    // characters of a line; 0 = any number
-	none    string // what a terminal shows where there are no rows
-	begun   bool   // rows have been printed, and with them the columns are settled
+	most    int    // maximum line width; 0 = unlimited
+	none    string // shown on a terminal instead of an empty table
+	begun   bool   // rows have been printed, so the set of columns is fixed
 	colors  bool
 }
 
@@ -61,7 +61,7 @@ func newTable(w io.Writer, columns ...column) *table {
 func left(title string) column  { return column{title: title} }
 func right(title string) column { return column{title: title, right: true} }
 
-// or is a column that may be left out; see column.spare.
+// or marks the column as optional; see column.spare.
 func (c column) or(spare int) column {
 	c.spare = spare
 	return c
@@ -84,7 +84,7 @@ func (t *table) note(line string) {
 	t.notes[last] = append(t.notes[last], line)
 }
 
-// flush prints the rows that wait.
+// flush prints the buffered rows.
 func (t *table) flush() error {
 	for _, row := range t.rows {
 		for i, c := range row {
@@ -130,7 +130,7 @@ func (t *table) flush() error {
 	return err
 }
 
-// count writes a number with its thousands apart.
+// count formats n with thousands separators.
 func count(n uint64) string {
 	s := strconv.FormatUint(n, 10)
 	for i := len(s) - 3; i > 0; i -= 3 {
@@ -139,7 +139,7 @@ func count(n uint64) string {
 	return s
 }
 
-// plural writes a number of things, in English.
+// plural formats a count with its noun, such as "2 nodes".
 func plural(n uint64, thing string) string {
 	if n == 1 {
 		return "1 " + thing
@@ -147,7 +147,7 @@ func plural(n uint64, thing string) string {
 	return count(n) + " " + thing + "s"
 }
 
-// span writes a duration in its one or two largest units: what matters about an age is its size.
+// span formats a duration using at most its two largest units.
 func span(d time.Duration) string {
 	const day = 24 * time.Hour
 	switch {
@@ -164,7 +164,7 @@ func span(d time.Duration) string {
 	}
 }
 
-// ago writes how long a moment is past.
+// ago formats the time elapsed since then.
 func ago(now, then time.Time) string {
 	if now.Sub(then) < time.Second {
 		return "just now"

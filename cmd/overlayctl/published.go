@@ -13,11 +13,11 @@ import (
 )
 
 const (
-	publishHelp   = "`ports` of this host and of the endpoint, as for docker run -p: [[ADDRESS:][PORTS]:]PORTS[/udp]"
+	publishHelp   = "host and endpoint `ports` to publish, as in docker run -p: [[ADDRESS:][PORTS]:]PORTS[/udp]"
 	unpublishHelp = "published `ports` of this host to remove: [ADDRESS:]PORTS[/udp]"
 )
 
-// portsFlag is a list with commas, except that the commas in published=8080,target=80 separate nothing.
+// portsFlag is a comma-separated list that treats the long syntax, published=8080,target=80, as one element.
 type portsFlag struct{ pflag.Value }
 
 func addPortsFlag(flags *pflag.FlagSet, list *[]string, name, help string) {

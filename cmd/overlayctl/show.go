@@ -10,7 +10,7 @@ import (
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 )
 
-// pageRows is how many rows of a forwarding database are gathered before they are printed.
+// pageRows is the number of rows that long listings buffer before printing.
 const pageRows = 65536
 
 func (a *app) fdbCommand() *cobra.Command {

@@ -46,7 +46,7 @@ func (a *app) status(ctx context.Context, c *api.Client) error {
 	if noCluster(clusterErr) {
 		clusterErr = nil
 	}
-	// If the cluster cannot be asked, what is known of the node stands, and the error comes behind it.
+	// If the cluster query failed, print the local status first and then return the error.
 	switch {
 	case !a.output.data():
 	case cluster == nil:
@@ -73,7 +73,8 @@ func (a *app) status(ctx context.Context, c *api.Client) error {
 	describeCluster(p, cluster.GetStatus())
 	p.add("underlay", "%s, UDP port %d", cmp.Or(strings.Join(u.GetAddresses(), ", "), "no address yet"), u.GetPort())
 	p.add("datagrams", "%s received, %s sent", count(u.GetDatagramsIn()), count(u.GetDatagramsOut()))
-	// The datagrams received include probes and their answers, and those sent do not. The frames can be compared.
+	// Received datagrams include probes and probe replies, but sent datagrams do not. Only the frame counts are
+	// comparable.
 	var in, out uint64
 	for _, n := range networks.Networks {
 		in += n.GetCounters().GetUnderlayIn().GetFrames()
@@ -141,7 +142,7 @@ func (a *app) status(ctx context.Context, c *api.Client) error {
 	return cmp.Or(p.print(a.stdout, a.width), clusterErr)
 }
 
-// brief has as much of the revision as people compare.
+// brief returns a copy of v with an abbreviated revision.
 func brief(v *overlaydv1.Version) *overlaydv1.Version {
 	const digits = 12
 	out := proto.CloneOf(v)
@@ -155,14 +156,13 @@ func brief(v *overlaydv1.Version) *overlaydv1.Version {
 	return out
 }
 
-// noCluster reports whether an error says that there is no cluster here: the node is in none, or the daemon offers
-// none.
+// noCluster reports whether err means that the node is not in a cluster, or that clustering is disabled.
 func noCluster(err error) bool {
 	kind, _ := api.Info(err)
 	return kind == api.NotMember || connect.CodeOf(err) == connect.CodeUnimplemented
 }
 
-// describeCluster tells of the cluster that the node is in, if it is in one.
+// describeCluster adds the cluster lines if the node is a member.
 func describeCluster(p *paragraph, st *overlaydv1.ClusterStatus) {
 	if st == nil {
 		return
@@ -171,7 +171,8 @@ func describeCluster(p *paragraph, st *overlaydv1.ClusterStatus) {
 	p.add("quorum", "%s", quorumText(st))
 }
 
-// describeFastPath tells how much of the traffic the kernel forwards by itself. Why it does not is told with the features.
+// describeFastPath adds the share of traffic forwarded in the kernel. If the fast path is off, the feature list gives
+// the reason.
 func describeFastPath(p *paragraph, features []*overlaydv1.Feature, networks []*overlaydv1.Network) {
 	const feature = "fast-path"
 	if !slices.ContainsFunc(features, func(f *overlaydv1.Feature) bool { return f.Name == feature && f.On }) {
@@ -191,7 +192,7 @@ func describeFastPath(p *paragraph, features []*overlaydv1.Feature, networks []*
 		p.add("fast path", "%s of stations", known)
 		return
 	}
-	permille := fast * 1000 / all // rounded down: 100 % is all of them
+	permille := fast * 1000 / all // round down, so that 100 % means every frame
 	p.add("fast path", "%s of stations, %d.%d %% of frames forwarded in the kernel", known, permille/10, permille%10)
 }
 
@@ -216,8 +217,7 @@ func describePeers(p *paragraph, peers []*overlaydv1.Peer) {
 	}
 }
 
-// paragraph is a list of labelled lines, with the labels in a column of their own. A label is printed once
-// for the lines in a row that have it.
+// paragraph is a two-column list of labelled lines. Consecutive lines with the same label print it once.
 type paragraph struct {
 	lines [][2]string // label and text
 }
@@ -226,7 +226,7 @@ func (p *paragraph) add(label, f string, args ...any) {
 	p.lines = append(p.lines, [2]string{label, fmt.Sprintf(f, args...)})
 }
 
-// print writes the lines, folded so that they have at most so many characters; 0 = any number.
+// print writes the lines, wrapped at most characters. 0 disables wrapping.
 func (p *paragraph) print(w io.Writer, most int) error {
 	width := 0
 	for _, l := range p.lines {
@@ -262,7 +262,7 @@ func (a *app) versionCommand() *cobra.Command {
 	return cmd
 }
 
-// version prints its own version also when no daemon answers; that is then the error.
+// version prints both versions. If the daemon does not respond, it prints the client's and returns the error.
 func (a *app) version(ctx context.Context, c *api.Client) error {
 	own := api.BuildVersion()
 	res, err := c.GetVersion(ctx, &overlaydv1.GetVersionRequest{})

@@ -16,7 +16,7 @@ import (
 )
 
 const (
-	// maxTokenFile bounds what is read as a token, in bytes. The daemon bounds it again.
+	// maxTokenFile is the size limit for a token file, in bytes. The daemon enforces its own limit.
 	maxTokenFile = 4096
 	// tokenPrefix is what every token begins with.
 	tokenPrefix = "OVLTKN-"
@@ -51,7 +51,7 @@ func (a *app) readToken(file string) (string, error) {
 	return token, nil
 }
 
-// findToken returns the token in a text, which may be all that `overlayctl token show` prints for one role.
+// findToken extracts the token from text, which may be the full output of `overlayctl token show` for one role.
 func findToken(text string) (string, error) {
 	// Chats and web pages add their own quotes and spaces, and invisible characters such as soft hyphens.
 	text = strings.Map(func(r rune) rune {
@@ -71,21 +71,21 @@ func findToken(text string) (string, error) {
 	case len(words) == 0:
 		return "", errors.New("is empty: write into it what `overlayctl token show worker --quiet` prints on a manager")
 	case len(tokens) > 1:
-		return "", fmt.Errorf("holds %d tokens: leave the one of the role in it that this node is to have", len(tokens))
+		return "", fmt.Errorf("holds %d tokens: keep only the one for this node's role", len(tokens))
 	case len(tokens) == 1:
 		return tokens[0], nil
 	}
-	return strings.Join(words, " "), nil // the daemon says what is wrong with it
+	return strings.Join(words, " "), nil // let the daemon explain why it is invalid
 }
 
 func tokenFlags(cmd *cobra.Command, token, file *string) {
-	cmd.Flags().StringVar(token, "token", "", "`token` of the role, or - for the standard input")
-	cmd.Flags().StringVar(file, "token-file", "", "`file` that holds the token, or - for the standard input")
+	cmd.Flags().StringVar(token, "token", "", "join `token`, or - for standard input")
+	cmd.Flags().StringVar(file, "token-file", "", "`file` containing the join token, or - for standard input")
 	completeFlag(cmd, "token", completeNothing())
 	completeFlag(cmd, "token-file", completeFile())
 }
 
-// tokenOf returns the token that the values of tokenFlags give.
+// tokenOf returns the token given by --token or --token-file.
 func (a *app) tokenOf(token, file string) (string, error) {
 	if token == "-" || file != "" {
 		return a.readToken(cmp.Or(file, token))

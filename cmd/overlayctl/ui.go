@@ -14,7 +14,7 @@ import (
 	"github.com/overlayd/overlayd/controlplane/api"
 )
 
-// uiPort is free on hosts of a cluster: the ports before it are those of the control plane.
+// uiPort is the first port after the control plane's ports.
 const uiPort = 7791
 
 func (a *app) uiCommand() *cobra.Command {
@@ -22,19 +22,19 @@ func (a *app) uiCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "ui",
 		Short: "Show hosts, networks and containers on a live page in the browser",
-		Long: `ui serves a page that shows the cluster as this host knows it: hosts, networks
-and containers, and what each path carries, loses and drops. It runs until you
+		Long: `ui serves a live page with this host's view of the cluster: hosts, networks,
+containers, and the traffic, loss and drops on each path. It runs until you
 interrupt it.
 
-The page is served on 127.0.0.1 to whoever has the address that ui prints, and
-changes nothing. From another machine, open a tunnel first:
+The page is read-only and listens on 127.0.0.1. Access requires the URL that ui
+prints. From another machine, open a tunnel first:
   ssh -L 7791:127.0.0.1:7791 HOST`,
 		Example:           "  overlayctl ui",
 		Args:              exactly(),
 		ValidArgsFunction: completeNothing(),
 		RunE:              func(cmd *cobra.Command, _ []string) error { return a.serveUI(cmd, port) },
 	}
-	cmd.Flags().Uint16Var(&port, "port", port, "`port` on 127.0.0.1; 0 takes any that is free")
+	cmd.Flags().Uint16Var(&port, "port", port, "`port` on 127.0.0.1; 0 picks a free port")
 	return cmd
 }
 

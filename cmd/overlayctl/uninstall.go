@@ -23,17 +23,17 @@ func (a *app) uninstallCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "uninstall",
 		Short: "Remove what a stopped overlayd has left on this host",
-		Long: `uninstall removes what overlayd leaves on the host when it stops, so that containers
-can go on: their interfaces, the fast path, the egress of their networks, nftables
-rules, the routes of encrypted subnets, and the configuration of container runtimes.
-Stop overlayd first.
+		Long: `uninstall removes the state that a stopped overlayd leaves in place to keep
+containers connected: their interfaces, the fast path, egress NAT, nftables
+rules, routes for encrypted subnets, and container runtime configuration. Stop
+overlayd first.
 
-With --fast-path-only, containers keep their interfaces and only stop reaching other
-hosts, until overlayd starts again. Do that before you go back to an older version
-without a package.
+With --fast-path-only, containers keep their interfaces but cannot reach other
+hosts until overlayd starts again. Use it before a downgrade that does not go
+through the package manager.
 
-It keeps /var/lib/overlayd and /etc/overlayd. If the host is to leave its cluster,
-run overlayctl leave before you stop overlayd.`,
+uninstall keeps /var/lib/overlayd and /etc/overlayd. To remove the host from its
+cluster, run overlayctl leave before you stop overlayd.`,
 		Example:           "  overlayctl uninstall",
 		Args:              exactly(),
 		ValidArgsFunction: completeNothing(),
@@ -41,7 +41,7 @@ run overlayctl leave before you stop overlayd.`,
 			// The socket of a frozen daemon accepts connections too.
 			if conn, err := new(net.Dialer).DialContext(cmd.Context(), "unix", a.socket); err == nil {
 				conn.Close()
-				return errors.New("overlayd is running on this host: stop it first, as by systemctl stop overlayd")
+				return errors.New("overlayd is running on this host: stop it first, for example with systemctl stop overlayd")
 			}
 			if fastPathOnly {
 				if err := vtep.RemoveFastPath(); err != nil {
@@ -55,7 +55,7 @@ run overlayctl leave before you stop overlayd.`,
 			return nil
 		},
 	}
-	cmd.Flags().BoolVar(&fastPathOnly, "fast-path-only", false, "only end forwarding between this host and others")
+	cmd.Flags().BoolVar(&fastPathOnly, "fast-path-only", false, "remove only the fast path, which stops forwarding to and from other hosts")
 	return cmd
 }
 

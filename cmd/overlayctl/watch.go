@@ -12,7 +12,7 @@ import (
 	"github.com/overlayd/overlayd/internal/printable"
 )
 
-// watchInterval is how often --watch asks again.
+// watchInterval is the refresh interval of --watch.
 const watchInterval = 2 * time.Second
 
 // addWatch gives a listing the flag --watch.
@@ -28,14 +28,14 @@ func (a *app) addWatch(cmd *cobra.Command) {
 	}
 }
 
-// watch prints what show prints, again and again: in its old place on a terminal, else below it. A failure ends it
-// if it is the first answer. Later ones are shown, as the daemon may come back.
+// watch calls show periodically. It redraws a terminal and appends to other outputs. An error from the first call ends
+// it. Later errors are only printed, because the daemon may come back.
 func (a *app) watch(cmd *cobra.Command, show func() error) error {
 	to := a.stdout
 	defer func() { a.stdout = to }()
 	clean := ""
 	if isTerminal(to) {
-		clean = "\x1b[H\x1b[2J" // the cursor goes to the upper left, and the screen is cleared
+		clean = "\x1b[H\x1b[2J" // cursor home, clear screen
 	}
 	tick := time.NewTicker(watchInterval)
 	defer tick.Stop()

@@ -11,11 +11,10 @@ import (
 	"github.com/overlayd/overlayd/internal/printable"
 )
 
-// proseWidth is how long lines of prose are at most where nobody says how wide the screen is.
+// proseWidth is the maximum line length for prose.
 const proseWidth = 100
 
-// screenWidth returns how many characters a line of the terminal has. It is 0 where the output goes elsewhere, as to a script: that gets
-// every column.
+// screenWidth returns the terminal width. It returns 0 if stdout is not a terminal, so that scripts get every column.
 func (e *environment) screenWidth() int {
 	f, ok := printable.Raw(e.stdout).(*os.File)
 	if !ok {
@@ -28,7 +27,7 @@ func (e *environment) screenWidth() int {
 	return int(size.Col)
 }
 
-// prose is how long lines of prose are at most.
+// prose returns the width at which to wrap prose.
 func (a *app) prose() int {
 	if a.width == 0 {
 		return proseWidth
@@ -36,12 +35,12 @@ func (a *app) prose() int {
 	return min(a.width, proseWidth)
 }
 
-// fold writes a text behind its beginning, and breaks it between words where the line has more than most characters. Further lines
-// begin with the indent. If most is 0, there is no limit.
+// fold writes begin and then text, word-wrapped at most characters. Continuation lines start with indent. If most is 0,
+// it does not wrap.
 func fold(out *strings.Builder, begin, indent, text string, most int) {
 	out.WriteString(begin)
 	at, empty := width(begin), true
-	for i, word := range strings.Split(printable.Line(text), " ") { // spaces that line things up stay
+	for i, word := range strings.Split(printable.Line(text), " ") { // preserves alignment spaces
 		n := utf8.RuneCountInString(word)
 		switch {
 		case i == 0:
@@ -59,8 +58,8 @@ func fold(out *strings.Builder, begin, indent, text string, most int) {
 	out.WriteByte('\n')
 }
 
-// fit leaves out columns, in the order that they state, until the rows have at most so many characters. Those go first that say nothing
-// in any row.
+// fit hides optional columns until the rows fit in most characters. It hides empty columns first, then goes by
+// column.spare.
 func (t *table) fit(most int) {
 	blank := func(i int) bool { // the first row has the titles
 		return !slices.ContainsFunc(t.rows[1:], func(row []string) bool { return row[i] != "-" })
@@ -82,7 +81,7 @@ func (t *table) fit(most int) {
 	}
 }
 
-// length is how many characters a row has.
+// length returns the width of a row in characters.
 func (t *table) length() int {
 	sum := -len(columnGap)
 	for i, w := range t.widths {

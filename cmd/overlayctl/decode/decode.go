@@ -10,11 +10,11 @@ import (
 	"github.com/google/gopacket/layers"
 )
 
-// maxLine bounds a line, in bytes: a frame can stack more headers than anyone wants to read.
+// maxLine is the maximum line length in bytes, because a frame can nest arbitrarily many headers.
 const maxLine = 240
 
-// Lines describes the beginning of a frame in one or two lines: first the link layer, from the VXLAN header
-// on if outer says that data begins with one, then what the frame carries. Data may end anywhere.
+// Lines describes a frame's headers in up to two lines: the link layer, then its payload. If outer is set, data starts
+// with a VXLAN header. The data may be truncated anywhere.
 func Lines(data []byte, outer bool) []string {
 	if len(data) == 0 {
 		return []string{"empty"}
@@ -26,7 +26,7 @@ func Lines(data []byte, outer bool) []string {
 	// NewPacket turns a panic of a decoder into a failure layer.
 	packet := gopacket.NewPacket(data, first, gopacket.DecodeOptions{NoCopy: true})
 	var link, inner []string
-	var last gopacket.Layer // with a description
+	var last gopacket.Layer // last layer that had a description
 	for _, layer := range packet.Layers() {
 		text := describe(layer)
 		if text == "" {
@@ -35,7 +35,7 @@ func Lines(data []byte, outer bool) []string {
 		last = layer
 		switch layer.(type) {
 		case *layers.VXLAN, *layers.Ethernet, *layers.Dot1Q:
-			// Those behind an IP header belong to a tunnel inside the frame.
+			// Link layers after an IP header belong to a nested tunnel.
 			if len(inner) == 0 {
 				link = append(link, text)
 				continue
@@ -58,14 +58,14 @@ func Lines(data []byte, outer bool) []string {
 	return lines
 }
 
-// beyond reports whether what follows the layer is the data of an application, which gopacket guesses at by
-// the port and whose faults are none of ours.
+// beyond reports whether application data follows the layer. gopacket guesses its protocol from the port, so decoding
+// errors there are ignored.
 func beyond(layer gopacket.Layer) bool {
 	udp, ok := layer.(*layers.UDP)
 	return ok && len(udp.Contents) > 0 && (udp.Length == 0 || udp.Length >= 8)
 }
 
-// clean takes out of a decoder's error whatever a terminal might act on.
+// clean replaces non-printable characters in a decoder's error.
 func clean(s string) string {
 	return strings.Map(func(r rune) rune {
 		if r < ' ' || r > '~' {
@@ -82,7 +82,7 @@ func limit(s string) string {
 	return s
 }
 
-// describe puts one layer into words; "" for one that is not worth any.
+// describe summarizes one layer. It returns "" for layers that are not shown.
 func describe(layer gopacket.Layer) string {
 	switch l := layer.(type) {
 	case *layers.VXLAN:
@@ -139,7 +139,7 @@ func describe(layer gopacket.Layer) string {
 	return ""
 }
 
-// arp is in the words in which ARP is usually read.
+// arp describes an ARP packet in the usual "who has" form.
 func arp(l *layers.ARP) string {
 	sender, okSender := netip.AddrFromSlice(l.SourceProtAddress)
 	target, okTarget := netip.AddrFromSlice(l.DstProtAddress)
@@ -155,8 +155,7 @@ func arp(l *layers.ARP) string {
 	return fmt.Sprintf("ARP operation %d from %v for %v", l.Operation, sender, target)
 }
 
-// etherType names a type whose content is not decoded further, which would leave the reader without a word
-// about it.
+// etherType formats an EtherType whose payload is not decoded. It returns "" for the others.
 func etherType(t layers.EthernetType) string {
 	switch t {
 	case layers.EthernetTypeIPv4, layers.EthernetTypeIPv6, layers.EthernetTypeARP, layers.EthernetTypeDot1Q, layers.EthernetTypeQinQ:
@@ -165,7 +164,7 @@ func etherType(t layers.EthernetType) string {
 	return fmt.Sprintf(" type 0x%04x", uint16(t))
 }
 
-// protocol does the same for what an IP packet carries.
+// protocol formats an IP protocol whose payload is not decoded. It returns "" for the others.
 func protocol(p layers.IPProtocol) string {
 	switch p {
 	case layers.IPProtocolTCP, layers.IPProtocolUDP, layers.IPProtocolSCTP, layers.IPProtocolICMPv4, layers.IPProtocolICMPv6,

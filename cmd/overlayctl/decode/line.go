@@ -8,14 +8,15 @@ import (
 	"github.com/google/gopacket/layers"
 )
 
-// Liner describes frames in one line each, up to the transport header. It keeps its memory, and belongs to one goroutine.
+// Liner describes frames in one line each, up to the transport header. It reuses its buffers and is not safe for
+// concurrent use.
 type Liner struct {
 	parser *gopacket.DecodingLayerParser
 	found  []gopacket.LayerType
 	all    map[gopacket.LayerType]gopacket.Layer
 }
 
-// NewLiner returns one that is ready for use.
+// NewLiner returns a new Liner.
 func NewLiner() *Liner {
 	l := &Liner{parser: gopacket.NewDecodingLayerParser(layers.LayerTypeEthernet), all: map[gopacket.LayerType]gopacket.Layer{}}
 	l.parser.IgnoreUnsupported = true
@@ -32,7 +33,7 @@ func NewLiner() *Liner {
 	return l
 }
 
-// Line describes the beginning of a frame. MAC addresses are left out where there are others.
+// Line describes a frame's headers. It omits the MAC addresses if the frame has network-layer addresses.
 func (l *Liner) Line(data []byte) string {
 	err := l.parser.DecodeLayers(data, &l.found)
 	var link, inner []string
@@ -49,7 +50,7 @@ func (l *Liner) Line(data []byte) string {
 		return fmt.Sprintf("%d bytes that cannot be decoded: % x", len(data), data[:min(len(data), 24)])
 	}
 	if len(inner) > 0 {
-		inner = append(link[1:], inner...) // tags
+		inner = append(link[1:], inner...) // keep VLAN tags
 	} else {
 		inner = link
 	}

@@ -1,5 +1,6 @@
-// Package pcapng writes captures as Wireshark and tcpdump read them (draft-ietf-opsawg-pcapng): frames that begin with
-// Ethernet, times in nanoseconds, interfaces with names, directions, counts of lost packets, and comments.
+// Package pcapng writes capture files for Wireshark and tcpdump (draft-ietf-opsawg-pcapng). It supports Ethernet
+// frames, nanosecond timestamps, named interfaces, packet direction, drop counts and comments.
 //
-// Concurrency: a Writer belongs to one goroutine. The package starts none, and imports nothing of this module.
+// Concurrency: a Writer is not safe for concurrent use. The package starts no goroutines and imports nothing from this
+// module.
 package pcapng

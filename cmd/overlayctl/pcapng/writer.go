@@ -30,28 +30,28 @@ const (
 	nanoseconds = 9 // -log10 of the unit of time
 	incoming    = 1
 	outgoing    = 2
-	maxText     = 1 << 10 // bytes of an option
+	maxText     = 1 << 10 // maximum option length in bytes
 )
 
-// Writer writes one section. What it writes is complete after each call.
+// Writer writes one pcapng section. The output is a valid file after each call.
 type Writer struct {
 	w          io.Writer
-	b          []byte // of the block that is being made
+	b          []byte // the block being built
 	interfaces int
 }
 
-// Packet is one frame, or its beginning.
+// Packet is a captured frame, possibly truncated.
 type Packet struct {
-	Interface int    // as AddInterface has returned it
+	Interface int    // index returned by AddInterface
 	Time      uint64 // nanoseconds since 1970
-	Length    int    // bytes of the whole
+	Length    int    // original length in bytes
 	Data      []byte
-	Out       bool   // it left by the interface; otherwise it came in
+	Out       bool   // outbound on the interface
 	Lost      uint64 // packets that are missing before this one
 	Comment   string
 }
 
-// NewWriter begins a file, and says which program has written it.
+// NewWriter writes the section header, with program as the capturing application.
 func NewWriter(w io.Writer, program string) (*Writer, error) {
 	p := &Writer{w: w}
 	p.begin(blockSection)
@@ -63,7 +63,7 @@ func NewWriter(w io.Writer, program string) (*Writer, error) {
 	return p, p.end()
 }
 
-// AddInterface describes an interface, and returns its number. Of a packet there, snap bytes are kept at most.
+// AddInterface writes an interface description with snapshot length snap, and returns the interface's index.
 func (p *Writer) AddInterface(name, description string, snap int) (int, error) {
 	p.begin(blockInterface)
 	p.u16(ethernet)
@@ -125,14 +125,14 @@ func (p *Writer) option(code uint16, value []byte) {
 	p.pad()
 }
 
-// text is an option that is left out if it is empty.
+// text appends a string option unless it is empty.
 func (p *Writer) text(code uint16, s string) {
 	if s != "" {
 		p.option(code, []byte(s[:min(len(s), maxText)]))
 	}
 }
 
-// end writes the block, whose options end here.
+// end terminates the options, fills in the length and writes the block.
 func (p *Writer) end() error {
 	p.u32(0)
 	size := uint32(len(p.b) + 4)

@@ -16,7 +16,7 @@ import (
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 )
 
-// few is a small cluster, as it is when its daemons have run for so long.
+// few returns a small cluster with the given uptime.
 func few(uptime time.Duration) *overlaydv1.GetLiveResponse {
 	live := &overlaydv1.GetLiveResponse{Node: "n1"}
 	networks := []string{"blue", "shop", "monitoring"}
@@ -53,7 +53,7 @@ func few(uptime time.Duration) *overlaydv1.GetLiveResponse {
 	return live
 }
 
-// TestFollow has the figures of a small cluster change, and then a host fail and a path become narrow.
+// TestFollow changes a small cluster's statistics, then fails a host and lowers a path MTU.
 func TestFollow(t *testing.T) {
 	node := apitest.New(apitest.Content{Status: &overlaydv1.NodeStatus{Node: "n1"}, Live: few(time.Hour)})
 	socket, _ := node.Serve(t)

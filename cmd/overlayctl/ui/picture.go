@@ -15,7 +15,7 @@ import (
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 )
 
-// How often the page asks again. In a large cluster one answer takes a question to each host.
+// Polling intervals of the page. Large clusters are polled less often, because each poll queries every host.
 const (
 	often      = 2 * time.Second
 	lessOften  = 5 * time.Second
@@ -27,13 +27,13 @@ const lone = "self"
 
 // picture is what the page shows; page.js has the same types.
 type picture struct {
-	Version string    `json:"version"`          // of the layout
-	Layout  *layout   `json:"layout,omitempty"` // absent if the page has it
-	Every   int64     `json:"every"`            // milliseconds until the page asks again
+	Version string    `json:"version"`          // hash of the layout
+	Layout  *layout   `json:"layout,omitempty"` // omitted if the page has this version
+	Every   int64     `json:"every"`            // polling interval in milliseconds
 	Figures []figures `json:"figures"`
 }
 
-// layout is what changes when somebody changes it.
+// layout is the cluster topology, which changes rarely.
 type layout struct {
 	Self       string      `json:"self"` // ID of the host that was asked
 	Member     bool        `json:"member"`
@@ -46,7 +46,7 @@ type host struct {
 	ID      string `json:"id"`
 	Name    string `json:"name"`
 	Address string `json:"address"`
-	State   string `json:"state"` // as Node.status, or "peer" for one of which only the address is known
+	State   string `json:"state"` // Node.status, or "peer" if only the address is known
 	Role    string `json:"role"`  // "leader", "manager", "worker" or empty
 	Drained bool   `json:"drained"`
 	Problem string `json:"problem"`
@@ -62,7 +62,7 @@ type network struct {
 type container struct {
 	ID      string   `json:"id"`
 	Name    string   `json:"name"`
-	Aliases []string `json:"aliases"` // further names, such as those that Docker gives
+	Aliases []string `json:"aliases"` // additional names, such as Docker's
 	Host    string   `json:"host"`    // ID
 	Network string   `json:"network"` // ID
 	IPs     []string `json:"ips"`
@@ -70,7 +70,7 @@ type container struct {
 	Status  string   `json:"status"`
 }
 
-// figures are counts since the daemon of the host started.
+// figures holds a host's counters since its daemon started.
 type figures struct {
 	Host   string  `json:"host"`   // ID
 	Uptime float64 `json:"uptime"` // seconds
@@ -82,12 +82,12 @@ type figures struct {
 }
 
 type drop struct {
-	Network string `json:"network"` // name; empty = none in particular
+	Network string `json:"network"` // name; empty = not attributed to a network
 	Reason  string `json:"reason"`
 	Count   uint64 `json:"count"`
 }
 
-// mtu is that of one network on the host.
+// mtu is a network's MTU on one host.
 type mtu struct {
 	Network string `json:"network"` // name
 	MTU     uint32 `json:"mtu"`
@@ -96,8 +96,8 @@ type mtu struct {
 type path struct {
 	To      string   `json:"to"` // ID of the host
 	State   string   `json:"state"`
-	Device  uint32   `json:"device"` // bytes that the device or route carries
-	MTU     uint32   `json:"mtu"`    // bytes that reach the other host
+	Device  uint32   `json:"device"` // MTU of the device or route
+	MTU     uint32   `json:"mtu"`    // path MTU
 	RTT     float64  `json:"rtt"`    // milliseconds; 0 = not known
 	Loss    *float64 `json:"loss"`   // ratio; nil = not known
 	Lossy   bool     `json:"lossy"`
@@ -116,7 +116,7 @@ type finding struct {
 	Remedy  string   `json:"remedy"`
 }
 
-// explanation says what becomes of a packet.
+// explanation is the result of a packet trace.
 type explanation struct {
 	Outcome string `json:"outcome"`
 	Verdict string `json:"verdict"`
@@ -132,7 +132,7 @@ type step struct {
 	Remedy   string `json:"remedy"`
 }
 
-// draw makes a picture of what the daemon says.
+// draw converts the daemon's response into a picture.
 func draw(res *overlaydv1.GetLiveResponse) (*picture, error) {
 	l := &layout{Self: lone, Member: len(res.Nodes) > 0, Hosts: []host{}, Networks: []network{}, Containers: []container{}}
 	byAddress := map[string]string{}
@@ -179,7 +179,7 @@ func draw(res *overlaydv1.GetLiveResponse) (*picture, error) {
 	return p, nil
 }
 
-// nameOf is what people know a container by.
+// nameOf returns a container's display name.
 func nameOf(e *overlaydv1.Endpoint) string {
 	if e.Container == "" && len(convert.Blocks(e)) > 0 {
 		return "host " + e.Node
@@ -187,7 +187,7 @@ func nameOf(e *overlaydv1.Endpoint) string {
 	return cmp.Or(slices.Concat([]string{e.Name, e.Container}, e.Aliases, e.Ips, []string{e.Id})...)
 }
 
-// lone completes the layout of a host that is in no cluster: it, its peers, and the networks that its configuration states.
+// lone fills in the layout of a host outside a cluster: the host, its peers and its static networks.
 func (l *layout) lone(res *overlaydv1.GetLiveResponse, byAddress map[string]string) {
 	l.Hosts = append(l.Hosts, host{ID: lone, Name: res.Node, State: api.NodeReady})
 	for _, f := range res.Figures {

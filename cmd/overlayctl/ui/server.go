@@ -33,18 +33,18 @@ const (
 	policy = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'"
 
 	headerTime = 10 * time.Second
-	askTime    = 20 * time.Second // for one answer of the daemon, which may ask all others
-	endTime    = time.Second      // for answers that are under way when the server ends
+	askTime    = 20 * time.Second // timeout for a daemon request, which may query all nodes
+	endTime    = time.Second      // grace period for requests in flight at shutdown
 	maxHeader  = 16 << 10
 )
 
-// How long an answer serves everybody who asks: several pages may be open.
+// Cache lifetimes. Several open pages share the cached responses.
 const (
 	liveFor     = time.Second
 	findingsFor = 10 * time.Second
 )
 
-// Daemon is what the page is shown of.
+// Daemon is the part of the daemon's API that the page uses.
 type Daemon interface {
 	overlaydv1connect.LiveServiceClient
 	overlaydv1connect.DoctorServiceClient
@@ -54,35 +54,35 @@ type Daemon interface {
 // Server serves the page. Make one with New.
 type Server struct {
 	daemon   Daemon
-	prefix   string // of all paths: the token
+	prefix   string // URL path prefix that contains the token
 	files    http.Handler
 	live     kept[*picture]
 	traffic  kept[*traffic]
 	findings kept[[]finding]
 }
 
-// New returns a server for the daemon with a token of its own.
+// New returns a server for daemon with a new random token.
 func New(daemon Daemon) *Server {
 	page, err := fs.Sub(files, "page")
 	if err != nil {
-		panic(err) // it is part of the program
+		panic(err) // the directory is embedded
 	}
 	return &Server{daemon: daemon, prefix: "/" + rand.Text() + "/", files: http.FileServerFS(page)}
 }
 
-// Path is that of the page, with the token.
+// Path returns the page's URL path, including the token.
 func (s *Server) Path() string { return s.prefix }
 
-// Check asks the daemon once, so that the operator learns at once if it does not answer.
+// Check queries the daemon once, so that the command can fail early.
 func (s *Server) Check(ctx context.Context) error {
 	_, err := s.picture(ctx)
 	if connect.CodeOf(err) == connect.CodeUnimplemented {
-		return errors.New("the overlayd of this host is of an older release than overlayctl: restart it")
+		return errors.New("the overlayd of this host runs an older release than overlayctl: restart it")
 	}
 	return err
 }
 
-// Serve answers until ctx ends, and closes the listener.
+// Serve handles requests until ctx is done, and closes the listener.
 func (s *Server) Serve(ctx context.Context, ln net.Listener) error {
 	srv := &http.Server{Handler: s, ReadHeaderTimeout: headerTime, MaxHeaderBytes: maxHeader}
 	ended := make(chan struct{})
@@ -95,7 +95,7 @@ func (s *Server) Serve(ctx context.Context, ln net.Listener) error {
 		}
 	})
 	err := srv.Serve(ln)
-	if stop() { // it failed by itself
+	if stop() { // the server failed before ctx was done
 		return err
 	}
 	<-ended
@@ -115,9 +115,9 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case !local(r.Host):
 		http.Error(w, "This page is served to 127.0.0.1 and localhost only. From another machine, use a tunnel: ssh -L.", http.StatusForbidden)
 	case r.Method != http.MethodGet && r.Method != http.MethodHead:
-		http.Error(w, "This page only reads.", http.StatusMethodNotAllowed)
+		http.Error(w, "This page is read-only.", http.StatusMethodNotAllowed)
 	case len(r.URL.Path) < len(s.prefix) || subtle.ConstantTimeCompare([]byte(r.URL.Path[:len(s.prefix)]), []byte(s.prefix)) != 1:
-		http.Error(w, "Open the whole address that `overlayctl ui` has printed. It is another one after each start.", http.StatusForbidden)
+		http.Error(w, "Open the full URL that `overlayctl ui` printed. It changes at every start.", http.StatusForbidden)
 	default:
 		switch name := r.URL.Path[len(s.prefix):]; name {
 		case "live":
@@ -137,7 +137,7 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// local reports whether a Host header is a name of this machine's loopback. The port may be that of a tunnel.
+// local reports whether a Host header names the loopback interface. It ignores the port, which a tunnel may change.
 func local(host string) bool {
 	name := host
 	if h, _, err := net.SplitHostPort(host); err == nil {
@@ -150,7 +150,7 @@ func local(host string) bool {
 	return err == nil && a.IsLoopback()
 }
 
-// serveLive leaves out what the page has already.
+// serveLive serves the picture, without the layout if the page has the current version.
 func (s *Server) serveLive(w http.ResponseWriter, r *http.Request) {
 	p, err := s.live.get(r.Context(), liveFor, s.picture)
 	if err == nil && r.URL.Query().Get("seen") == p.Version {
@@ -171,7 +171,7 @@ func (s *Server) picture(ctx context.Context) (*picture, error) {
 
 func (s *Server) diagnose(ctx context.Context) ([]finding, error) {
 	res, err := s.daemon.Diagnose(ctx, &overlaydv1.DiagnoseRequest{Cluster: true})
-	if err != nil { // such as that this host is in no cluster
+	if err != nil { // for example, this host is not in a cluster
 		res, err = s.daemon.Diagnose(ctx, &overlaydv1.DiagnoseRequest{})
 	}
 	if err != nil {
@@ -186,7 +186,7 @@ func (s *Server) diagnose(ctx context.Context) ([]finding, error) {
 	return out, nil
 }
 
-// explain follows a packet as the tables have it; none is sent.
+// explain traces a packet through the tables without sending one.
 func (s *Server) explain(ctx context.Context, q url.Values) (*explanation, error) {
 	req := &overlaydv1.ExplainRequest{From: q.Get("from"), To: q.Get("to"), Protocol: q.Get("protocol")}
 	if text := q.Get("port"); text != "" {
@@ -209,7 +209,7 @@ func (s *Server) explain(ctx context.Context, q url.Values) (*explanation, error
 	return out, nil
 }
 
-// answer writes what the page asked for, or why there is nothing.
+// answer writes v or err as JSON.
 func answer(w http.ResponseWriter, v any, err error) {
 	w.Header().Set("Content-Type", "application/json")
 	if err != nil {
@@ -219,14 +219,14 @@ func answer(w http.ResponseWriter, v any, err error) {
 	_ = json.NewEncoder(w).Encode(v) // it fails when the page has gone away
 }
 
-// kept holds the last answer to a question.
+// kept caches one response.
 type kept[T any] struct {
 	mu sync.Mutex
 	at time.Time
 	v  T
 }
 
-// get returns the last answer if it is younger than age, and asks otherwise. An error is not kept.
+// get returns the cached value if it is younger than age, and otherwise calls ask. Errors are not cached.
 func (k *kept[T]) get(ctx context.Context, age time.Duration, ask func(context.Context) (T, error)) (T, error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()

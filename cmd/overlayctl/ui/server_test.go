@@ -10,7 +10,7 @@ import (
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 )
 
-// The page is for whoever has its whole address, by a name of this host, and it only reads.
+// The page requires the full URL and a loopback host name, and is read-only.
 func TestGuard(t *testing.T) {
 	socket, _ := apitest.New(apitest.Content{Status: &overlaydv1.NodeStatus{Node: "h1"}}).Serve(t)
 	client := api.NewClient(socket)

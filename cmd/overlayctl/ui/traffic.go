@@ -48,7 +48,7 @@ func serviceOf(e *overlaydv1.Endpoint) string {
 	return cmp.Or(cmp.Or(e.Services...), nameOf(e))
 }
 
-// talks adds up the flows of all hosts by the names of their ends. An address that no container has stands for itself.
+// talks sums the flows of all hosts by client and server name. An address without a container is used as the name.
 func talks(res *overlaydv1.GetLiveResponse, name func(*overlaydv1.Endpoint) string) []*talk {
 	networks, names, sums := map[string]string{}, map[[2]string]string{}, map[ends]*talk{}
 	for _, n := range res.Networks {

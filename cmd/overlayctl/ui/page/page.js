@@ -1,9 +1,9 @@
-// The live page of `overlayctl ui`. What it is told, and by whom, is text: it makes elements and sets their textContent, and nothing
+// The live page of `overlayctl ui`. All data is untrusted text: the page creates elements and sets their textContent, and nothing
 // here turns a string into HTML. `make lint` checks the types.
 "use strict";
 
 /**
- * The answers of the server, as picture.go has them.
+ * The server's responses, as defined in picture.go.
  * @typedef {{id: string, name: string, address: string, state: string, role: string, drained: boolean, problem: string}} Host
  * @typedef {{id: string, name: string, vni: number, subnets: string[] | null}} Network
  * @typedef {{id: string, name: string, aliases: string[] | null, host: string, network: string, ips: string[] | null, mac: string, status: string}} Container
@@ -18,16 +18,16 @@
  */
 
 /**
- * What the page remembers of a host: the figures of the last minutes, the oldest first.
+ * A host's statistics for the last few minutes, oldest first.
  * @typedef {{last: Figures[], rates: number[], in: number, out: number, dropped: number, sent: Map<string, number>}} Course
  */
 
-const shownContainers = 12; // of one network on one host, until somebody asks for the rest
-const namedContainers = 150; // up to so many on the page, all have their names; otherwise those of opened hosts
+const shownContainers = 12; // per network and host, until the user expands the list
+const namedContainers = 150; // above this, only expanded hosts show container names
 const shownFindings = 2;
 const shownPaths = 12;
-const labelledHosts = 16; // up to so many, the map has all names and all paths
-const measuredHosts = 8; // up to so many, the map says what paths carry
+const labelledHosts = 16; // limit for showing all names and paths on the map
+const measuredHosts = 8; // limit for labelling paths on the map
 const roomyHosts = 6; // with more, cards are compact, and only those with few containers have their names
 const fewContainers = 2;
 const courseLength = 60;
@@ -46,7 +46,7 @@ const courses = new Map();
 /** @type {Map<string, Card>} */
 const cards = new Map();
 /**
- * What somebody has opened: a host, or a host and a network.
+ * The expanded items: a host, or a host and a network.
  * @type {Set<string>}
  */
 const opened = new Set();
@@ -111,7 +111,7 @@ function tell(e, text) {
 }
 
 /**
- * Changes a text only if it differs, so that the browser has nothing to do otherwise.
+ * Sets a text only if it changed, to avoid needless layout work.
  * @param {Element} e
  * @param {string} text
  */
@@ -159,7 +159,7 @@ function colour(id) {
 }
 
 /**
- * Judges a path: "" is good.
+ * Rates a path; "" means healthy.
  * @param {Path} p
  * @returns {keyof typeof ranks}
  */
@@ -180,7 +180,7 @@ function condition(h) {
 }
 
 /**
- * Takes new figures into the course of their host.
+ * Appends new statistics to their host's history.
  * @param {Figures} f
  */
 function follow(f) {
@@ -190,7 +190,7 @@ function follow(f) {
   const before = c.last[c.last.length - 1];
   if (before && f.uptime <= before.uptime) {
     if (f.uptime === before.uptime) return; // the same answer
-    c.last = []; // its daemon was started again, and counts from zero
+    c.last = []; // the daemon restarted and reset its counters
     c.rates = [];
     c.sent.clear();
   } else if (before) {
@@ -268,7 +268,7 @@ class Card {
     if (focus) for (const b of this.groups.querySelectorAll("button")) if (b.dataset.id === focus) b.focus();
   }
 
-  /** Shows the latest figures. */
+  /** Shows the latest statistics. */
   update() {
     const f = figures.get(this.id);
     const c = courses.get(this.id);
@@ -297,7 +297,7 @@ class Card {
 }
 
 /**
- * Makes many containers small: a square for each, in the colour of its network, and a button that shows their names.
+ * Renders containers compactly: one square each, in its network's colour, and a button that shows their names.
  * @param {Host} h
  * @param {Container[]} containers
  */
@@ -362,7 +362,7 @@ function groups(h, containers) {
 }
 
 /**
- * Shows what is known of a container.
+ * Shows a container's details.
  * @param {Container} c
  */
 function detail(c) {
@@ -398,7 +398,7 @@ function fullName(c) {
  */
 let explained;
 
-/** Says what becomes of a packet from the container that is shown. */
+/** Traces a packet from the selected container. */
 async function explain() {
   const end = part("explain-end", HTMLElement);
   const steps = part("explain-steps", HTMLElement);
@@ -433,13 +433,13 @@ async function explain() {
  * @param {string} id
  */
 function choose(id) {
-  if (layout.hosts.find((h) => h.id === id)?.state === "peer") return; // it tells no figures
+  if (layout.hosts.find((h) => h.id === id)?.state === "peer") return; // a static peer reports no statistics
   from = id;
   part("from", HTMLSelectElement).value = id;
   measure();
 }
 
-/** Puts hosts, networks and containers on the page: those that are looked for. */
+/** Renders the hosts, networks and containers that match the search. */
 function arrange() {
   const words = part("filter", HTMLInputElement).value.trim().toLowerCase();
   /** @param {(string | undefined)[]} texts */
@@ -564,7 +564,7 @@ function map() {
 }
 
 /**
- * Makes the words at a path of the map: what it carries, and what is wrong with it.
+ * Builds the label of a path on the map, including its problems.
  * @param {string} to
  * @param {{x: number, y: number}} near
  * @param {{x: number, y: number}} far
@@ -576,7 +576,7 @@ function measured(to, near, far) {
   return label;
 }
 
-/** Shows the latest figures everywhere. */
+/** Refreshes all statistics. */
 function measure() {
   for (const card of cards.values()) card.update();
   map();
@@ -638,7 +638,7 @@ function listFindings() {
 }
 
 /**
- * Asks the server. The error says what a person should know.
+ * Queries the server. Error messages are meant for the user.
  * @param {string} what
  */
 async function ask(what) {
@@ -695,7 +695,7 @@ async function look() {
 }
 
 /**
- * Does something again and again while somebody looks at the page.
+ * Runs a task periodically while the page is visible.
  * @param {() => Promise<number>} work returns the milliseconds until the next time
  */
 async function repeat(work) {

@@ -2,7 +2,7 @@
 "use strict";
 
 /**
- * As traffic.go has it.
+ * As defined in traffic.go.
  * @typedef {{client: string, server: string, port: string, network: string, sent: number, received: number, drops: number, reason: string}} Talk
  */
 
