@@ -14,37 +14,37 @@ import (
 	settings "github.com/overlayd/overlayd/cmd/overlayd/config"
 )
 
-// config is the part of a runtime's network configuration that is ours.
+// config is this plugin's part of a CNI network configuration.
 type config struct {
 	types.PluginConf
-	Network string `json:"network"` // of the cluster: name or ID
-	Socket  string `json:"socket"`  // of the daemon
-	// What the containers may do, as in AddEndpointRequest.
+	Network string `json:"network"` // name or ID of the cluster network
+	Socket  string `json:"socket"`  // the daemon's API socket
+	// Anti-spoofing exceptions, as in AddEndpointRequest.
 	AllowAddresses []string `json:"allowAddresses"`
 	Router         bool     `json:"router"`
 	Runtime        struct {
 		IPs []string `json:"ips"` // with or without prefix
 		MAC string   `json:"mac"`
-		// Ports of the host that lead to the container. Runtimes that have none to state send 0.
+		// Ports to publish. Runtimes send a host port of 0 for an unpublished port.
 		Ports []struct {
 			HostPort      uint16 `json:"hostPort"`
 			ContainerPort uint16 `json:"containerPort"`
 			Protocol      string `json:"protocol"`
 			HostIP        string `json:"hostIP"`
 		} `json:"portMappings"`
-		// A list, or, from Podman, lists by the name of the network configuration.
+		// A list of names. Podman sends a map from network configuration name to such a list.
 		Aliases json.RawMessage `json:"aliases"`
-		publish []string        // the same as the daemon takes them
-		aliases []string        // such as can be names
+		publish []string        // Ports in the daemon's syntax
+		aliases []string        // the valid names in Aliases
 	} `json:"runtimeConfig"`
 }
 
-// arguments are what older runtimes pass in CNI_ARGS in place of runtimeConfig, and what names the container for people.
+// arguments holds CNI_ARGS: the container's name, and values that older runtimes pass instead of runtimeConfig.
 type arguments struct {
 	types.CommonArgs
 	IP           types.UnmarshallableString
 	MAC          types.UnmarshallableString
-	K8S_POD_NAME types.UnmarshallableString // Podman has the container's name there
+	K8S_POD_NAME types.UnmarshallableString // Podman passes the container name here
 }
 
 func readConfig(a *skel.CmdArgs) (*config, *arguments, error) {
@@ -70,7 +70,7 @@ func readConfig(a *skel.CmdArgs) (*config, *arguments, error) {
 	for i, s := range c.Runtime.IPs {
 		ip, _, _ := strings.Cut(strings.TrimSpace(s), "/")
 		if _, err := netip.ParseAddr(ip); err != nil {
-			return nil, nil, types.NewError(types.ErrInvalidNetworkConfig, fmt.Sprintf("%q is no IP address", s), "write it as 10.42.0.5")
+			return nil, nil, types.NewError(types.ErrInvalidNetworkConfig, fmt.Sprintf("%q is not an IP address", s), "write it as 10.42.0.5")
 		}
 		c.Runtime.IPs[i] = ip
 	}
@@ -90,7 +90,7 @@ func readConfig(a *skel.CmdArgs) (*config, *arguments, error) {
 	return c, args, nil
 }
 
-// readAliases reads the names by which others are to find the container, its own first. Those that cannot be names are left out.
+// readAliases collects the container's DNS names, starting with own. It skips invalid names.
 func (c *config) readAliases(own string) error {
 	all := []string{own}
 	if len(c.Runtime.Aliases) > 0 {
@@ -108,7 +108,7 @@ func (c *config) readAliases(own string) error {
 	return nil
 }
 
-// aliasesOf returns those that can be names, each once.
+// aliasesOf returns the valid aliases in list, without duplicates.
 func aliasesOf(list []string) (out []string) {
 	for _, s := range list {
 		if s = strings.ToLower(s); len(s) <= maxName && alias.MatchString(s) && !slices.Contains(out, s) && len(out) < maxAliases {
@@ -118,14 +118,14 @@ func aliasesOf(list []string) (out []string) {
 	return out
 }
 
-// published is a port of the host and that of a container, as the daemon takes them. 0.0.0.0 and :: mean one address
-// family each, and no address means both.
+// published formats a port mapping in the daemon's syntax. 0.0.0.0 and :: select one address family; no address selects
+// both.
 func published(address string, port, to uint16, protocol string) (string, error) {
 	text := fmt.Sprintf("%d:%d", port, to)
 	if ip, err := netip.ParseAddr(address); err == nil {
 		text = netip.AddrPortFrom(ip.Unmap(), port).String() + ":" + fmt.Sprint(to)
 	} else if address != "" {
-		return "", types.NewError(types.ErrInvalidNetworkConfig, fmt.Sprintf("%q, for port %d, is no IP address of this host", address, port), "write it as 192.0.2.1, or leave it out")
+		return "", types.NewError(types.ErrInvalidNetworkConfig, fmt.Sprintf("%q, for port %d, is not an IP address of this host", address, port), "write it as 192.0.2.1, or leave it out")
 	}
 	switch strings.ToLower(protocol) {
 	case "", "tcp":

@@ -1,14 +1,14 @@
-// Command overlayd-cni connects containers to a network of overlayd's cluster for runtimes that speak CNI (the Container
-// Network Interface, versions 0.1.0 to 1.1.0): containerd, nerdctl, Podman, CRI-O, Nomad. It is a client of the daemon's
-// socket and keeps nothing itself.
+// Command overlayd-cni is the CNI plugin (Container Network Interface 0.1.0 to 1.1.0) that attaches containers to an
+// overlayd cluster network. It works with containerd, nerdctl, Podman, CRI-O and Nomad. It is a stateless client of the
+// daemon's API socket.
 //
-// A runtime names an attachment by the network configuration, the container's ID and the interface. The endpoint's name ends
-// with a digest of the three (attachmentName), so that DEL and GC find it without notes: a runtime may have lost its own, and
-// may call DEL before ADD, twice, or when the container is long gone. The name does not tell which configuration made
-// an endpoint, so ADD notes that in the alias of the container's interface, for GC.
+// A runtime identifies an attachment by network configuration, container ID and interface name. The endpoint's name
+// ends with a hash of these (attachmentName), so DEL and GC need no stored state. That matters because a runtime may
+// lose its own state, and may call DEL before ADD, twice, or long after the container has exited. The hash does not
+// reveal the configuration, so ADD records that in the interface's alias for GC.
 //
-// Podman from version 4.5 on speaks the protocol of netavark instead, with the command as an argument: create, setup, teardown, info.
-// The same program answers to that.
+// Podman 4.5 and later use the netavark plugin protocol, which passes the command (create, setup, teardown or info) as
+// an argument. The same program implements it.
 //
 // It starts no goroutines.
 package main

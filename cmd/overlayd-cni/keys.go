@@ -23,7 +23,7 @@ var (
 		"cniVersion", "cniVersions", "name", "type", "args", "runtimeConfig", "prevResult", "disableCheck", "disableGC",
 		"loadOnlyInlinedPlugins", "deviceID", "pciBusID", "nerdctlID", "nerdctlLabels",
 	}
-	// foreignKeys are usual for other plugins, and have no effect here for these reasons.
+	// foreignKeys maps common keys of other plugins to the reason why they are ignored here.
 	foreignKeys = map[string]string{
 		"mtu":    "the cluster derives the MTU from its paths, and `overlayctl network create --mtu` sets it",
 		"ipam":   "the cluster assigns addresses, and the capability ips requests one",
@@ -31,8 +31,8 @@ var (
 	}
 )
 
-// ignoredKeys returns a warning for each key of a plugin configuration that has no effect. They are no errors, because containers
-// with such a configuration have to keep starting.
+// ignoredKeys returns a warning for each configuration key that has no effect. These are not errors, because containers
+// with such a configuration must still start.
 func ignoredKeys(raw []byte) (warnings []string) {
 	var all map[string]any
 	if json.Unmarshal(raw, &all) != nil {
@@ -50,8 +50,8 @@ func ignoredKeys(raw []byte) (warnings []string) {
 				}
 			}
 		case slices.ContainsFunc(ownKeys, is), slices.ContainsFunc(runtimeKeys, is):
-		case strings.ContainsAny(key, "./"): // a key of some project's own, such as cni.dev/valid-attachments
-		case why != "" && (all[key] == nil || isObject && len(object) == 0): // as runtimes write an unset one
+		case strings.ContainsAny(key, "./"): // a namespaced key, such as cni.dev/valid-attachments
+		case why != "" && (all[key] == nil || isObject && len(object) == 0): // runtimes serialize an unset key this way
 		case why != "":
 			warnings = append(warnings, fmt.Sprintf("key %q is ignored: %s", key, why))
 		case misspelt(key, ownKeys) != "":
@@ -74,7 +74,7 @@ func misspelt(word string, known []string) string {
 	return ""
 }
 
-// decode reads a plugin configuration, and reports a value of the wrong type in the words of JSON.
+// decode parses a plugin configuration. It reports type errors in JSON terms.
 func decode(raw []byte, into *config) error {
 	err := json.Unmarshal(raw, into)
 	if err == nil {

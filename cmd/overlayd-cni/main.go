@@ -22,7 +22,7 @@ func main() {
 		return
 	}
 	if err.Print() != nil {
-		os.Exit(2) // the runtime does not hear
+		os.Exit(2) // the error could not be sent to the runtime
 	}
 	os.Exit(1)
 }

@@ -12,29 +12,30 @@ const (
 	maxAliases = 32
 )
 
-// alias is what an alias may be.
+// alias matches a valid alias.
 var alias = regexp.MustCompile(`^[a-z0-9_]([a-z0-9_-]*[a-z0-9_])?$`)
 
-// made matches IDs of containers that a tool has made up, behind what containerd has them in. The first 12 digits are enough for
-// people.
+// made matches a generated container ID with an optional prefix, such as a containerd namespace. The group keeps the
+// prefix and the first 12 digits.
 var made = regexp.MustCompile(`^(.*?[0-9a-f]{12})[0-9a-f]{52}$`)
 
-// nameEnd is what the names of our endpoints end with.
+// nameEnd matches the name suffix of endpoints that this plugin created.
 var nameEnd = regexp.MustCompile(`(^|-)cni[0-9a-f]{12}$`)
 
-// attachmentEnd is the end of the name of an attachment's endpoint: the same whenever a runtime speaks of it.
+// attachmentEnd returns the endpoint name suffix for an attachment. It is deterministic.
 func attachmentEnd(config, container, iface string) string {
 	sum := sha256.Sum256([]byte(config + "\x00" + container + "\x00" + iface))
 	return "cni" + hex.EncodeToString(sum[:6])
 }
 
-// listMark is the alias of the interfaces that a configuration list has made. An alias has at most 255 bytes, and a name no limit.
+// listMark returns the alias for interfaces that a configuration list created. It hashes the list's name, because an
+// alias is limited to 255 bytes.
 func listMark(list string) string {
 	sum := sha256.Sum256([]byte(list))
 	return "overlayd-cni " + hex.EncodeToString(sum[:6])
 }
 
-// attachmentName is the name of an endpoint. It begins with what people call the container, as far as a name can hold that.
+// attachmentName returns an endpoint name: the container's name, sanitized and truncated, followed by end.
 func attachmentName(container, end string) string {
 	if m := made.FindStringSubmatch(container); m != nil {
 		container = m[1]

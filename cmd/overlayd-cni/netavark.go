@@ -17,19 +17,19 @@ import (
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 )
 
-// Podman from version 4.5 on calls plugins by a protocol of its own, that of netavark: the command is an argument, and everything else
-// is JSON. This one is the driver "overlayd" there.
+// Podman 4.5 and later call plugins with the netavark protocol: the command is an argument, and the data is JSON. This
+// file implements the netavark driver "overlayd".
 
 // netavarkVersion is the version of the protocol.
 const netavarkVersion = "1.0.0"
 
 // Options of `podman network create -o`.
 const (
-	optionNetwork = "network" // of the cluster, if it has another name than that of Podman
-	optionSocket  = "socket"  // of the daemon
+	optionNetwork = "network" // the cluster network, if its name differs from the Podman network's
+	optionSocket  = "socket"  // the daemon's API socket
 )
 
-// podmanNetwork is a network of Podman, as far as it matters here.
+// podmanNetwork holds the relevant fields of a Podman network.
 type podmanNetwork struct {
 	Name     string            `json:"name"`
 	Options  map[string]string `json:"options"`
@@ -40,7 +40,7 @@ type podmanNetwork struct {
 	IPv6     bool              `json:"ipv6_enabled"`
 }
 
-// podmanContainer is a container that comes to a network, or leaves it.
+// podmanContainer is the input of setup and teardown.
 type podmanContainer struct {
 	ID    string `json:"container_id"`
 	Name  string `json:"container_name"`
@@ -48,8 +48,8 @@ type podmanContainer struct {
 		ContainerPort uint16 `json:"container_port"`
 		HostIP        string `json:"host_ip"`
 		HostPort      uint16 `json:"host_port"`
-		Protocol      string `json:"protocol"` // several with commas between them
-		Range         uint16 `json:"range"`    // number of ports from these on; 0 is 1
+		Protocol      string `json:"protocol"` // comma-separated
+		Range         uint16 `json:"range"`    // number of consecutive ports; 0 means 1
 	} `json:"port_mappings"`
 	Network podmanNetwork `json:"network"`
 	Options struct {
@@ -60,7 +60,7 @@ type podmanContainer struct {
 	} `json:"network_options"`
 }
 
-// podmanStatus is what a container has got.
+// podmanStatus is the output of setup.
 type podmanStatus struct {
 	Search     []string                   `json:"dns_search_domains"`
 	Servers    []string                   `json:"dns_server_ips"`
@@ -77,7 +77,7 @@ type podmanAddress struct {
 	Gateway string `json:"gateway,omitempty"`
 }
 
-// netavark follows one command. On an error, out has what Podman is to show.
+// netavark runs one command. On failure it writes the error to out for Podman to display.
 func netavark(args []string, in io.Reader, out io.Writer) error {
 	answer, err := netavarkAnswer(args, in)
 	if err != nil {
@@ -108,7 +108,7 @@ func netavarkAnswer(args []string, in io.Reader) (any, error) {
 	return nil, fmt.Errorf("overlayd-cni does not know the command %q: container runtimes call it, not people", strings.Join(args, " "))
 }
 
-// oneLine is an error as Podman shows it.
+// oneLine formats an error for Podman.
 func oneLine(err error) string {
 	if e, ok := errors.AsType[*types.Error](err); ok && e.Details != "" {
 		return e.Msg + ": " + e.Details
@@ -116,7 +116,7 @@ func oneLine(err error) string {
 	return err.Error()
 }
 
-// createNetwork makes a network of Podman one of the cluster, which chooses all addresses.
+// createNetwork maps a Podman network to a cluster network. The cluster allocates all addresses.
 func createNetwork(in io.Reader) (any, error) {
 	b, err := io.ReadAll(in)
 	var n podmanNetwork
@@ -125,7 +125,7 @@ func createNetwork(in io.Reader) (any, error) {
 		err = errors.Join(json.Unmarshal(b, &n), json.Unmarshal(b, &all))
 	}
 	if err != nil {
-		return nil, fmt.Errorf("read the network that Podman wants: %w", err)
+		return nil, fmt.Errorf("read Podman's network definition: %w", err)
 	}
 	if len(n.Subnets) > 0 {
 		return nil, errors.New("the cluster chooses the addresses, for all hosts: leave out --subnet, --gateway and --ip-range")
@@ -173,7 +173,7 @@ func (n podmanNetwork) session() *session {
 func openPodman(in io.Reader) (*session, *podmanContainer, error) {
 	c := new(podmanContainer)
 	if err := json.NewDecoder(in).Decode(c); err != nil {
-		return nil, nil, fmt.Errorf("read what Podman says of the container: %w", err)
+		return nil, nil, fmt.Errorf("read Podman's container description: %w", err)
 	}
 	s := c.Network.session()
 	s.end = attachmentEnd(c.Network.Name, c.ID, c.Options.Interface)
@@ -183,7 +183,7 @@ func openPodman(in io.Reader) (*session, *podmanContainer, error) {
 	return s, c, nil
 }
 
-// published returns the container's ports as the daemon takes them.
+// published returns the container's port mappings in the daemon's syntax.
 func (c *podmanContainer) published() (out []string, err error) {
 	for _, p := range c.Ports {
 		for i := range max(1, p.Range) {

@@ -19,9 +19,9 @@ func TestNetavarkCommands(t *testing.T) {
 	for _, args := range [][]string{{"help"}, {"setup"}, {"info", "more"}} {
 		run(t, "", nil, args...).fails(fmt.Sprint(args), 0, "does not know the command")
 	}
-	run(t, "{", nil, "create").fails("create", 0, "read the network that Podman wants")
+	run(t, "{", nil, "create").fails("create", 0, "read Podman's network definition")
 	for _, command := range []string{"setup", "teardown"} {
-		run(t, `{"container_id":7}`, nil, command, absent(t).netns).fails(command, 0, "read what Podman says")
+		run(t, `{"container_id":7}`, nil, command, absent(t).netns).fails(command, 0, "read Podman's container description")
 	}
 }
 

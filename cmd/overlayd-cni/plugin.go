@@ -27,7 +27,7 @@ import (
 const (
 	// addTime bounds ADD, CHECK and STATUS. The daemon itself waits 15 s for a leader.
 	addTime = 30 * time.Second
-	// delTime bounds DEL and GC. The daemon removes what they could not, once the container's namespace is gone.
+	// delTime bounds DEL and GC. After a timeout, the daemon cleans up once the container's namespace is gone.
 	delTime = 10 * time.Second
 	// startTime is how long ADD waits for a daemon that does not listen yet. At boot, runtimes start each container only once.
 	startTime = 10 * time.Second
@@ -35,17 +35,17 @@ const (
 	retryPause = 200 * time.Millisecond
 )
 
-// Errors of the protocol that the library does not name.
+// CNI error codes that the library does not define.
 const (
 	errNotAvailable uint = 50
 )
 
-// session is one call of a runtime.
+// session is one invocation by a runtime.
 type session struct {
 	*config
 	args   *arguments
 	client *api.Client
-	end    string // of the endpoint's name
+	end    string // endpoint name suffix
 }
 
 func open(a *skel.CmdArgs) (*session, error) {
@@ -56,7 +56,7 @@ func open(a *skel.CmdArgs) (*session, error) {
 	return &session{config: c, args: args, client: api.NewClient(c.Socket), end: attachmentEnd(c.Name, a.ContainerID, a.IfName)}, nil
 }
 
-// failed makes of an error of the daemon what the runtime is told.
+// failed converts a daemon error to a CNI error.
 func failed(doing string, err error) error {
 	code := types.ErrInternal
 	kind, _ := api.Info(err)
@@ -136,7 +136,8 @@ func mark(a *skel.CmdArgs, list string) error {
 	return withLink(a.Netns, a.IfName, func(l netlink.Link) error { return netlink.LinkSetAlias(l, listMark(list)) })
 }
 
-// whenStarted repeats a call for up to startTime while no daemon listens. Such a call has not reached it.
+// whenStarted retries a call for up to startTime while the daemon is not listening. Retrying is safe, because such a
+// call never reached the daemon.
 func whenStarted[In, Out any](call func(context.Context, In) (Out, error), in In) (Out, error) {
 	for end := time.Now().Add(startTime); ; time.Sleep(retryPause) {
 		ctx, cancel := context.WithTimeout(context.Background(), addTime)
@@ -155,14 +156,14 @@ func asRanges(list []string) []string {
 	for i, text := range list {
 		var err error
 		if ports[i], err = api.ParsePublished(text); err != nil {
-			return list // the daemon names the mistake
+			return list // let the daemon report the error
 		}
 	}
 	return portspec.Format(ports)
 }
 
-// areFree returns an error if somebody has one of the ports of this host. Runtimes that keep others from them, such as Podman 4, take
-// them after ADD.
+// areFree returns an error if any of the host ports is in use. Runtimes that reserve ports, such as Podman 4, bind them
+// after ADD.
 func areFree(ports []string) error {
 	for _, text := range ports {
 		p, err := api.ParsePublished(text)
@@ -183,7 +184,7 @@ func areFree(ports []string) error {
 	return nil
 }
 
-// connect has the daemon connect a container.
+// connect asks the daemon to attach the container.
 func (s *session) connect(a *skel.CmdArgs) (*current.Result, error) {
 	res, err := whenStarted(s.client.AddEndpoint, &overlaydv1.AddEndpointRequest{
 		Network: s.Network, Netns: a.Netns, Interface: a.IfName, Ips: s.Runtime.IPs, Mac: s.Runtime.MAC,
@@ -202,12 +203,12 @@ func (s *session) connect(a *skel.CmdArgs) (*current.Result, error) {
 	out.DNS = s.DNS
 	if own := res.Endpoint.GetResolver(); len(out.DNS.Nameservers) == 0 && own != "" {
 		out.DNS.Nameservers = []string{own}
-		out.DNS.Options = append(out.DNS.Options, "ndots:0") // so that the name of an endpoint is asked for as it is
+		out.DNS.Options = append(out.DNS.Options, "ndots:0") // try endpoint names before the search domains
 	}
 	return out, nil
 }
 
-// endpoints returns those of this host that this plugin made, whose names pass. The network "" means all.
+// endpoints returns this plugin's local endpoints whose names satisfy pass. An empty network means all networks.
 func (s *session) endpoints(ctx context.Context, network string, pass func(name string) bool) ([]*overlaydv1.Endpoint, error) {
 	var out []*overlaydv1.Endpoint
 	for e, err := range s.client.Endpoints(ctx, network, api.ThisNode) {
@@ -262,7 +263,7 @@ func wanted(c *config, a *skel.CmdArgs) ([]*current.IPConfig, error) {
 	}), nil
 }
 
-// inside looks at the interface itself.
+// inside verifies that the container's interface exists and has the expected addresses.
 func inside(a *skel.CmdArgs, want []*current.IPConfig) error {
 	ns, err := link.OpenNamespace(a.Netns)
 	if err != nil {
@@ -287,8 +288,8 @@ func inside(a *skel.CmdArgs, want []*current.IPConfig) error {
 	})
 }
 
-// status says whether ADD can work. A cluster without a leader is not reported: it has one again within seconds, and a runtime
-// that hears of it stops starting containers and even evicts them.
+// status reports whether ADD can succeed. It ignores a missing leader: an election takes seconds, and a runtime that
+// sees a failure stops starting containers and may evict them.
 func status(a *skel.CmdArgs) error {
 	s, err := open(a)
 	if err != nil {

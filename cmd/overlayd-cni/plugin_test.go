@@ -165,10 +165,10 @@ func TestBadInput(t *testing.T) {
 		{"ADD", h.config(`"router":"yes"`), "", types.ErrDecodingFailure, `key "router" has a string`},
 		{"ADD", h.config(`"prevResult":{"ips":[null]}`), "", types.ErrDecodingFailure, "ips contains null"},
 		{"ADD", h.config(`"runtimeConfig":{"aliases":7}`), "", types.ErrDecodingFailure, "aliases"},
-		{"ADD", h.config(`"runtimeConfig":{"ips":["10.42.0"]}`), "", types.ErrInvalidNetworkConfig, "is no IP address"},
+		{"ADD", h.config(`"runtimeConfig":{"ips":["10.42.0"]}`), "", types.ErrInvalidNetworkConfig, "is not an IP address"},
 		{"ADD", h.config(`"runtimeConfig":{"mac":"02:00"}`), "", types.ErrInvalidNetworkConfig, "02:00"}, // refused by the server
 		{"ADD", h.config(`"runtimeConfig":{"portMappings":[{"hostPort":80,"containerPort":80,"protocol":"sctp"}]}`), "", types.ErrUnsupportedField, "use tcp or udp"},
-		{"ADD", h.config(`"runtimeConfig":{"portMappings":[{"hostPort":80,"containerPort":80,"hostIP":"here"}]}`), "", types.ErrInvalidNetworkConfig, "no IP address of this host"},
+		{"ADD", h.config(`"runtimeConfig":{"portMappings":[{"hostPort":80,"containerPort":80,"hostIP":"here"}]}`), "", types.ErrInvalidNetworkConfig, "not an IP address of this host"},
 		{"GC", h.config(`"cni.dev/valid-attachments":[{"containerID":7}]`), "", types.ErrDecodingFailure, "cannot be read"},
 	} {
 		h.cni(c.command, web, c.config, strings.Fields(c.env)...).fails(c.config+c.env, c.code, c.text)

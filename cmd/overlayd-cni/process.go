@@ -7,13 +7,13 @@ import (
 	"strings"
 )
 
-// anyProcess reports whether is holds for the folder in /proc of some process.
+// anyProcess reports whether the predicate is true for the /proc directory of any process.
 func anyProcess(is func(dir string) bool) bool {
 	all, _ := filepath.Glob("/proc/[0-9]*") // the pattern is valid
 	return slices.ContainsFunc(all, is)
 }
 
-// hasProcess reports whether a process runs in a network namespace. If in doubt it says yes.
+// hasProcess reports whether a process runs in a network namespace. It returns true if it cannot tell.
 func hasProcess(netns string) bool {
 	want, err := os.Stat(netns)
 	return err != nil || anyProcess(func(dir string) bool {

@@ -28,7 +28,8 @@ func openLeniently(a *skel.CmdArgs) *session {
 	return &session{config: c, client: api.NewClient(cmp.Or(c.Socket, settings.DefaultSocket)), end: attachmentEnd(c.Name, a.ContainerID, a.IfName)}
 }
 
-// del disconnects a container. It succeeds whatever is missing: the daemon removes endpoints whose container is gone.
+// del detaches a container. It succeeds even if the endpoint or the daemon is missing, because the daemon later removes
+// endpoints whose container is gone.
 func del(a *skel.CmdArgs) error {
 	s := openLeniently(a)
 	defer s.client.Close()
@@ -51,7 +52,7 @@ func (s *session) disconnect() error {
 func gc(a *skel.CmdArgs) error {
 	s := openLeniently(a)
 	defer s.client.Close()
-	// Removing by a part of the valid attachments would hit the rest.
+	// A partially decoded list would make GC remove valid attachments.
 	var attachments struct {
 		Valid json.RawMessage `json:"cni.dev/valid-attachments"`
 	}
@@ -108,8 +109,8 @@ func (s *session) remove(ctx context.Context, all []*overlaydv1.Endpoint) error 
 	return errors.Join(errs...)
 }
 
-// forgiven leaves out errors after which nothing is left to do for the runtime: what is missing is what it wants, and what
-// the daemon cannot do now it does later.
+// forgiven is like failed, but returns nil if the runtime has nothing left to do: the endpoint is already gone, or the
+// daemon will remove it later.
 func forgiven(doing string, err error) error {
 	if err == nil {
 		return nil

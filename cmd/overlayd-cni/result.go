@@ -62,7 +62,7 @@ func union(a, b []string) []string {
 	return slices.Concat(a, slices.DeleteFunc(slices.Clone(b), func(s string) bool { return slices.Contains(a, s) }))
 }
 
-// result says what a container has got: the addresses of its interface, and the default routes that the daemon made.
+// result builds the CNI result from the interface's addresses and default routes.
 func result(e *overlaydv1.Endpoint, a *skel.CmdArgs) (*current.Result, error) {
 	out := &current.Result{CNIVersion: current.ImplementedSpecVersion, Interfaces: []*current.Interface{{
 		Name: e.GetInterface(), Mac: e.GetMac(), Mtu: int(e.GetMtu()), Sandbox: a.Netns,

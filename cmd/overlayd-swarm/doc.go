@@ -1,6 +1,6 @@
-// Command overlayd-swarm is what runs in the managed plugin that `overlayctl docker install-swarm-plugin` makes: services of a
-// Docker Swarm may use no other kind of driver. It answers the engine on one socket by asking the overlayd of the host on
-// another, and keeps nothing itself.
+// Command overlayd-swarm runs inside the managed plugin that `overlayctl docker install-swarm-plugin` installs. Swarm
+// services can only use drivers that are managed plugins. It is a stateless proxy from the Docker engine to the host's
+// overlayd.
 //
-// The HTTP server has a goroutine for each connection; one more ends it.
+// The HTTP server has one goroutine per connection, and one for shutdown.
 package main

@@ -29,7 +29,7 @@ func main() {
 	}
 }
 
-// serve answers on a socket until the engine ends the plugin.
+// serve handles the engine's requests until the engine stops the plugin.
 func serve(engine string, relay http.Handler) error {
 	l, err := docker.Listen(engine)
 	if err != nil {

@@ -41,7 +41,7 @@ func (n *node) Capture(ctx context.Context, req *overlaydv1.CaptureRequest, send
 	for _, job := range jobs {
 		running.Go(func() {
 			err := n.captureOn(ctx, job.node, job.spec, totals.sum(send))
-			if ctx.Err() == nil { // the others go on
+			if ctx.Err() == nil { // the other captures continue
 				if err := send(&overlaydv1.CaptureResponse{Node: job.node.GetName(), Problem: api.Message(err)}); err != nil {
 					cancel(err)
 				}
@@ -52,7 +52,7 @@ func (n *node) Capture(ctx context.Context, req *overlaydv1.CaptureRequest, send
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
-	return api.Errorf(api.Unavailable, "", "no node captures any more")
+	return api.Errorf(api.Unavailable, "", "the capture has stopped on all nodes")
 }
 
 // missedTotals adds up the counters of the captures on one node, because a client keeps them by node.
@@ -77,7 +77,7 @@ func (t *missedTotals) sum(send func(*overlaydv1.CaptureResponse) error) func(*o
 	}
 }
 
-// outward makes of an error what the caller is told.
+// outward converts err into an API error.
 func outward(ctx context.Context, err error) error {
 	if _, ok := errors.AsType[*connect.Error](err); ok || ctx.Err() != nil {
 		return err
@@ -123,7 +123,7 @@ func (n *node) captureHere(ctx context.Context, spec *peerv1.CaptureRequest, ski
 	}
 	cfg := vtep.CaptureConfig{VNI: addr.VNI(spec.Vni), Filter: f, Snap: int(min(max(spec.SnapLength, 1), api.MaxSnap)), SkipSealed: skipEncrypted}
 	copy(cfg.MAC[:], spec.Mac)
-	cfg.Pod, _ = netip.ParseAddr(spec.Address) // there may be none
+	cfg.Pod, _ = netip.ParseAddr(spec.Address) // optional
 	cfg.PodName = spec.Name
 	name := n.member.name(n.name)
 	return n.tun.Capture(ctx, cfg, func(c vtep.Captures) error {

@@ -16,7 +16,7 @@ import (
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 )
 
-// mostReplicas is how many replicas of a service one capture takes.
+// mostReplicas limits the number of service replicas in one capture.
 const mostReplicas = 16
 
 // captureJob is one capture on one node; nil is this one.
@@ -77,8 +77,7 @@ func capturePods(ctx context.Context, d *pods.Directory, target string, notFound
 	return all, nil
 }
 
-// captureNodes returns where to capture; nil stands for this host. An endpoint is captured where it is, unless other nodes
-// are asked for.
+// captureNodes returns the nodes to capture on; nil means this host. The default for an endpoint is its own node.
 func (n *node) captureNodes(req *overlaydv1.CaptureRequest, at string) ([]*statev1.Node, error) {
 	if n.member.name("") == "" {
 		if req.Cluster || len(req.Hosts) > 0 {
@@ -101,7 +100,7 @@ func (n *node) captureNodes(req *overlaydv1.CaptureRequest, at string) ([]*state
 		}
 	}
 	if len(out) == 0 {
-		out = append(out, t.Node(at)) // nil if it is anywhere
+		out = append(out, t.Node(at)) // nil if the target is not an endpoint
 	}
 	return out, nil
 }
@@ -112,7 +111,7 @@ func (n *node) captureTarget(target string) (vni uint32, endpoints []*statev1.En
 		return 0, nil, nil
 	}
 	for _, x := range n.tun.Networks() {
-		if x.Name == target && x.Sandbox == "" { // of the configuration file
+		if x.Name == target && x.Sandbox == "" { // a static network
 			return uint32(x.VNI), nil, nil
 		}
 	}

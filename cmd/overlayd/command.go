@@ -24,30 +24,30 @@ import (
 const (
 	exitOK      = 0
 	exitFailure = 1 // something failed while starting or running
-	exitConfig  = 2 // the command line or the configuration file is at fault
+	exitConfig  = 2 // invalid command line or configuration file
 )
 
-// defaultConfig is the file that is read when no other is named.
+// defaultConfig is the default path of the configuration file.
 const defaultConfig = "/etc/overlayd/overlayd.yaml"
 
-// system is what the daemon takes from outside of this program.
+// system holds the daemon's external dependencies.
 type system struct {
 	open   func(vtep.Config) (tunnel, error)
 	facts  func() (config.Facts, error)
 	notify func(state string) error           // to the service manager
-	relax  func() error                       // has the process cost less while nothing happens
-	host   func(hostnet.Config) *hostnet.Host // nil: the network of the host is nobody's business
+	relax  func() error                       // reduces the process's idle overhead
+	host   func(hostnet.Config) *hostnet.Host // nil: do not manage the host's network
 	// endForwarding removes the fast path that an earlier daemon has left; nil: there is none.
 	endForwarding func() error
 }
 
-// usageError is a fault of the command line.
+// usageError is an error in the command line.
 type usageError struct{ err error }
 
 func (e usageError) Error() string { return e.err.Error() + "; see overlayd --help" }
 func (e usageError) Unwrap() error { return e.err }
 
-// run is the program: it returns the exit code.
+// run executes the command line and returns the exit code.
 func run(ctx context.Context, args []string, stdout, stderr io.Writer, sys system) int {
 	stdout, stderr = printable.Writer(stdout), printable.Writer(stderr) // errors and the log repeat names that other programs chose
 	cmd := newCommand(sys)
@@ -87,9 +87,9 @@ func newCommand(sys system) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "overlayd",
 		Short: "The userspace VXLAN overlay daemon",
-		Long: `overlayd forwards for the VXLAN networks of its configuration file and of its
-cluster until SIGTERM or SIGINT. Without a file it waits for overlayctl init or
-overlayctl join.
+		Long: `overlayd forwards traffic for the VXLAN networks in its configuration file and
+its cluster, until it receives SIGTERM or SIGINT. Without a configuration file,
+it waits for overlayctl init or overlayctl join.
 
 Exit codes: 0 after such a signal, 1 if something failed, 2 if the command line
 or the configuration file is wrong.`,
@@ -101,12 +101,12 @@ or the configuration file is wrong.`,
 	flags := cmd.Flags()
 	flags.BoolVar(&check, "check", false, "check the configuration and exit")
 	flags.StringVar(&file, "config", defaultConfig, "configuration `file`")
-	flags.StringSliceVar(&clampMSS, "clamp-mss", nil, "`bridges` of others, such as docker0, whose TCP connections get an MSS that fits their route, instead of the key clamp_mss")
+	flags.StringSliceVar(&clampMSS, "clamp-mss", nil, "clamp the TCP MSS to the route MTU on these `bridges`, such as docker0; overrides the key clamp_mss")
 	flags.StringSliceVar(&disable, "disable", nil, "turn off these `features`; overrides the key disable:\n"+strings.Join(featureNames(sys), ", "))
-	flags.StringVar(&dataDir, "data-dir", "", "`directory` of the control plane; overrides the key data_dir")
-	flags.StringVar(&logLevel, "log", "info", "debug, info, warn or error; overrides the key log")
-	flags.StringVar(&metrics, "metrics", config.DefaultMetrics, "`address` for Prometheus, empty for none; overrides the key metrics")
-	flags.BoolVar(&routesOnly, "routes-only", false, "make encrypted subnets unreachable by the default route, and exit")
+	flags.StringVar(&dataDir, "data-dir", "", "`directory` for cluster state; overrides the key data_dir")
+	flags.StringVar(&logLevel, "log", "info", "log level: debug, info, warn or error; overrides the key log")
+	flags.StringVar(&metrics, "metrics", config.DefaultMetrics, "listen `address` for Prometheus metrics, empty to disable; overrides the key metrics")
+	flags.BoolVar(&routesOnly, "routes-only", false, "install unreachable routes that keep encrypted subnets off the default route, and exit")
 	flags.StringVar(&socket, "socket", config.DefaultSocket, "`path` of the local API's socket; overrides the key socket")
 	cmd.SetVersionTemplate("overlayd {{.Version}}\n")
 	cmd.SetFlagErrorFunc(func(_ *cobra.Command, err error) error { return usageError{err} })
@@ -153,7 +153,7 @@ or the configuration file is wrong.`,
 	return cmd
 }
 
-// load reads the file. The default one need not be there.
+// load reads the configuration file. A missing file is an error only if it was named explicitly.
 func load(file string, named bool, over []config.Override, facts config.Facts) (*config.Config, error) {
 	if _, err := os.Stat(file); errors.Is(err, fs.ErrNotExist) && !named {
 		return config.Defaults(over, facts)

@@ -86,7 +86,7 @@ func (all contacts) reach(ctx context.Context, paths []vtep.PathStatus, isSilent
 	}
 }
 
-// confirm contacts the nodes that have failed a test, and returns the paths once late answers have had their time.
+// confirm contacts the nodes that failed a test, waits briefly for late probe replies, and returns the paths.
 func (all contacts) confirm(ctx context.Context, paths func() []vtep.PathStatus) []vtep.PathStatus {
 	const patience, every = time.Second, 100 * time.Millisecond
 	end := time.Now().Add(patience)

@@ -78,7 +78,7 @@ func (n *node) report(ctx context.Context, test bool) *peerv1.Report {
 		others.reach(ctx, h.Paths, unanswered, test)
 	}
 	if work.Wait(); test {
-		// The test itself makes all hosts busy. So what has timed out meanwhile gets a second chance.
+		// The test itself loads all hosts, so retry the checks that timed out during it.
 		if slices.ContainsFunc(h.Cluster, func(f *overlaydv1.Finding) bool { return f.Check == "managers" || f.Check == "manager" }) {
 			work.Go(askCluster)
 		}
@@ -108,7 +108,7 @@ func (m *member) id() (self string) {
 	return self
 }
 
-// name returns what the cluster calls this node; stated if it is in none.
+// name returns this node's name in the cluster, or the given name outside a cluster.
 func (m *member) name(stated string) string {
 	if m == nil {
 		return stated

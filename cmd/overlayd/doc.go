@@ -12,16 +12,16 @@
 //
 // Where to look:
 //
-//   - start and end: command.go (flags), serve.go, late.go (a host gets its VTEP when it joins a cluster), member.go
-//     (its part in one), port.go (other users of the VXLAN port), routes.go (unreachable routes for encrypted subnets)
-//   - what the local API shows of this host: node.go, paths.go, live.go; diagnose.go, explain.go and capture.go also
-//     ask other hosts
-//   - the cluster: packages agent and service below cmd/internal; agent/restore.go has the order of a start
+//   - startup and shutdown: command.go (flags), serve.go, late.go (opens the VTEP when the host joins a cluster),
+//     member.go (cluster components), port.go (other users of the VXLAN port), routes.go (unreachable routes for
+//     encrypted subnets)
+//   - the local API: node.go, paths.go, live.go; diagnose.go, explain.go and capture.go also query other hosts
+//   - the cluster: packages agent and service in cmd/internal; agent/restore.go has the startup sequence
 //
 // Concurrency: package main starts one goroutine each for "vtep" (VTEP.Run), "api" (the local API) and "metrics" (if
 // it is on), and waits for all of them. The first to fail ends the others. The packages that they run describe their
 // own goroutines.
 //
-// This command joins vtep and controlplane/api, which must not know each other. It must not import gopacket or
-// anything of bench, so that the daemon stays small.
+// This command connects vtep and controlplane/api, which must not import each other. To keep the daemon small, it must
+// not import gopacket or any bench package.
 package main

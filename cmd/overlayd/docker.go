@@ -22,23 +22,23 @@ import (
 	"github.com/overlayd/overlayd/vtep/hostnet"
 )
 
-// installedEvery is how often it is looked whether Docker has been installed meanwhile.
+// installedEvery is the interval between checks for a newly installed Docker.
 const installedEvery = 15 * time.Second
 
-// dockerEngine is what this daemon does for the Docker engine of its host.
+// dockerEngine integrates the daemon with the local Docker engine.
 type dockerEngine struct {
 	plugin    *docker.Plugin
-	socket    string            // of the plugin
+	socket    string            // plugin socket path
 	listener  net.Listener      // nil until Docker is installed
-	engine    string            // socket
-	publisher *docker.Publisher // nil = none, nor sync
+	engine    string            // engine socket path
+	publisher *docker.Publisher // nil, like sync, if no engine is configured
 	sync      *dockersync.Sync
 	host      *hostnet.Host // nil: the daemon leaves the host's network alone
 	log       *slog.Logger
 }
 
-// newDockerEngine returns nil for a daemon beside the one of this machine, as in a lab, unless the configuration asks for it. Where
-// Docker is installed, the socket is there from now on: an engine that starts meanwhile waits for the answer.
+// newDockerEngine returns nil for a secondary daemon, as in a lab, unless docker.plugin is configured. If Docker is
+// installed, it listens at once, so that an engine that is starting waits for the plugin.
 func newDockerEngine(cfg *config.Config, m *member, store *fdstore.Store, log *slog.Logger) (*dockerEngine, error) {
 	socket := cfg.Docker.Plugin
 	if socket == "" || !cfg.PluginStated() && cfg.Socket != config.DefaultSocket {
@@ -85,7 +85,7 @@ func (d *dockerEngine) unable(why error) {
 	d.log.Warn("Docker containers cannot use the networks of the cluster", "error", why)
 }
 
-// dockerInstalled reports whether this host has a Docker engine, or had one: at boot overlayd starts first.
+// dockerInstalled reports whether Docker is installed. The engine need not be running: at boot, overlayd starts first.
 func dockerInstalled(engine string) bool {
 	if _, err := exec.LookPath("dockerd"); err == nil {
 		return true
@@ -118,7 +118,7 @@ func (d *dockerEngine) run(ctx context.Context) error {
 	return group.Wait()
 }
 
-// close takes the socket away, also if run was never called.
+// close removes the plugin socket, even if run was never called.
 func (d *dockerEngine) close() {
 	if d != nil && d.listener != nil {
 		_ = d.listener.Close() // it may be closed already

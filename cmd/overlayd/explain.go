@@ -18,7 +18,7 @@ func (n *node) Explain(ctx context.Context, req *overlaydv1.ExplainRequest) (*ov
 	return n.member.explains.Explain(ctx, req)
 }
 
-// followed returns the tunnel as packets are followed through it, or nil while there is none.
+// followed returns the tunnel as an explain.Host, or nil if it is not open.
 func (l *late) followed() explain.Host {
 	h, _ := l.now().(explain.Host)
 	return h

@@ -8,8 +8,8 @@ import (
 	"testing"
 )
 
-// TestInstall has `go install` take this tree from a git repository with a tag, as far as it can be told without compiling: go refuses
-// a module with a replace directive, or with a file that others could not unpack.
+// TestInstall checks, without compiling, that `go install` accepts this tree from a tagged git repository. go rejects a
+// module with a replace directive or a file that cannot be unpacked everywhere.
 func TestInstall(t *testing.T) {
 	const module, version = "github.com/overlayd/overlayd", "v1.2.3"
 	top, err := filepath.Abs("../..")

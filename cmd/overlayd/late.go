@@ -16,22 +16,23 @@ import (
 	"github.com/overlayd/overlayd/vtep/pathmtu"
 )
 
-// late is a tunnel that is there from the start, if there are networks stated by hand, or else as long as the node is in
-// a cluster: only then it is known at which addresses it is to end. Without one it shows nothing.
+// late is a tunnel that is opened on demand. With static networks it is open from startup. Otherwise it is open only
+// while the node is in a cluster, because its underlay addresses are unknown before that. While it is closed, the
+// status methods return empty results.
 type late struct {
 	open       func(vtep.Config) (tunnel, error)
 	hasAddress func(netip.Addr) (string, bool)
 	cfg        vtep.Config
-	port       func() uint16 // returns the cluster's VXLAN port; nil = that of cfg
+	port       func() uint16 // returns the cluster's VXLAN port; nil = use the port in cfg
 
 	mu   sync.RWMutex
-	cur  tunnel          // nil while there is none
-	run  context.Context // ends its Run
-	end  func()          // ends run
-	done chan struct{}   // closed when its Run has ended
+	cur  tunnel          // nil while closed
+	run  context.Context // context of cur.Run
+	end  func()          // cancels run
+	done chan struct{}   // closed when cur.Run returns
 	came chan struct{}   // capacity 1: there is a tunnel to run
 
-	moved loop.Signal // the tunnel may have other ends
+	moved loop.Signal // the underlay addresses may have changed
 }
 
 // newLate opens the tunnel at once if cfg has networks.
@@ -55,8 +56,8 @@ func (l *late) start(cfg vtep.Config) error {
 	return nil
 }
 
-// Open returns the tunnel, and opens it first if there is none: at those of the addresses that this host has. The others
-// only lead to it, as floating ones do.
+// Open returns the tunnel, opening it on the local ones among addresses if necessary. The other addresses, such as
+// floating IPs, are only forwarded to this host.
 func (l *late) Open(addresses []netip.Addr) (agent.VTEP, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -80,7 +81,7 @@ func (l *late) Open(addresses []netip.Addr) (agent.VTEP, error) {
 	return l.cur, nil
 }
 
-// clusterPort returns the UDP port on which the cluster's networks are to be.
+// clusterPort returns the VXLAN port for the cluster's networks.
 func (l *late) clusterPort() uint16 {
 	if l.port == nil {
 		return l.cfg.Underlay.Port
@@ -97,13 +98,13 @@ func (l *late) configFor(addresses []netip.Addr, port uint16) vtep.Config {
 	return cfg
 }
 
-// own returns those of the addresses that this host has.
+// own returns the addresses that are assigned to this host.
 func (l *late) own(addresses []netip.Addr) []netip.Addr {
 	return slices.DeleteFunc(slices.Clone(addresses), func(a netip.Addr) bool { _, has := l.hasAddress(a); return !has })
 }
 
-// Move puts the end of the tunnel at those of the addresses that this host has, unless the configuration file says where it
-// is, or has networks whose peers say so.
+// Move rebinds the tunnel to the local ones among addresses. It does nothing if the configuration file sets the
+// underlay addresses or has static networks, whose peers expect the old address.
 func (l *late) Move(addresses []netip.Addr) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -114,7 +115,7 @@ func (l *late) Move(addresses []netip.Addr) error {
 	return l.cur.SetAddresses(l.own(addresses))
 }
 
-// Close ends the tunnel, unless it serves networks stated by hand.
+// Close closes the tunnel unless it serves static networks.
 func (l *late) Close() error {
 	if len(l.cfg.Networks) > 0 {
 		return nil
@@ -122,7 +123,7 @@ func (l *late) Close() error {
 	return l.shut()
 }
 
-// shut ends the tunnel.
+// shut stops and closes the tunnel.
 func (l *late) shut() error {
 	l.mu.Lock()
 	t, done := l.cur, l.done
@@ -131,7 +132,7 @@ func (l *late) shut() error {
 		return nil
 	}
 	select {
-	case <-l.came: // nobody runs it yet
+	case <-l.came: // Run has not picked it up yet
 		close(done)
 	default:
 	}
@@ -144,7 +145,7 @@ func (l *late) shut() error {
 	return t.Close()
 }
 
-// Run forwards while there is a tunnel, until ctx ends or one fails.
+// Run runs each tunnel as it is opened, until ctx is done or a tunnel fails.
 func (l *late) Run(ctx context.Context) error {
 	for loop.Wait(ctx, l.came, loop.Idle) {
 		l.mu.Lock()

@@ -9,7 +9,7 @@ import (
 	"github.com/overlayd/overlayd/vtep"
 )
 
-// A tunnel that is closed before, while or after it is taken up ends, and the next one is another.
+// A tunnel can be closed before, while or after Run picks it up. The next Open creates a new one.
 func TestLateOpensAndCloses(t *testing.T) {
 	a := netip.MustParseAddr("192.0.2.1")
 	l := &late{
@@ -44,7 +44,7 @@ func TestLateOpensAndCloses(t *testing.T) {
 	}
 }
 
-// What only leads to this host, such as a floating address, is nothing to end a tunnel at; all that the host has is.
+// The tunnel binds all local addresses, but no floating ones.
 func TestLateOpensAtLocalAddresses(t *testing.T) {
 	var list []netip.Addr
 	for _, s := range []string{"203.0.113.1", "192.0.2.1", "198.51.100.1", "2001:db8::1"} {
@@ -66,7 +66,7 @@ func TestLateOpensAtLocalAddresses(t *testing.T) {
 	if err := l.Move([]netip.Addr{list[2], list[0], list[3]}); err != nil || !slices.Equal(at(), list[2:]) {
 		t.Errorf("moved to %v, %v, want %v", at(), err, list[2:])
 	}
-	// What the configuration file says stays.
+	// Configured addresses are not changed.
 	l.cfg.Underlay.Addresses = list[1:2]
 	if err := l.Move(list[3:]); err != nil || !slices.Equal(at(), list[2:]) {
 		t.Errorf("moved to %v, %v", at(), err)

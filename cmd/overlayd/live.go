@@ -37,7 +37,7 @@ func (n *node) GetLive(ctx context.Context, req *overlaydv1.GetLiveRequest) (*ov
 	if n.member != nil {
 		asked := make(chan []*overlaydv1.Figures, 1)
 		go func() {
-			figures, _ := n.member.cp.FiguresWithFlows(ctx, req.GetFlows()) // the error is that the node is in no cluster, or nobody waits any more
+			figures, _ := n.member.cp.FiguresWithFlows(ctx, req.GetFlows()) // fails only outside a cluster or on cancellation
 			asked <- figures
 		}()
 		out = n.member.serves.Live(ctx)
@@ -52,7 +52,7 @@ func (n *node) GetLive(ctx context.Context, req *overlaydv1.GetLiveRequest) (*ov
 	return out, ctx.Err()
 }
 
-// flows returns who talks to whom on this host. A worker that asks must not learn that of encrypted networks.
+// flows returns this host's flows. Flows on encrypted networks are withheld from workers.
 func (n *node) flows(ctx context.Context) (out []*overlaydv1.Flow) {
 	const most = 500
 	v, ok := n.member.explains.Host().(*vtep.VTEP)
@@ -76,7 +76,7 @@ func (n *node) flows(ctx context.Context) (out []*overlaydv1.Flow) {
 	return out
 }
 
-// figures says how this host does.
+// figures returns this host's statistics.
 func (n *node) figures() *overlaydv1.Figures {
 	st := n.tun.Status()
 	out := &overlaydv1.Figures{NodeId: n.member.id(), Uptime: durationpb.New(time.Since(n.start))}

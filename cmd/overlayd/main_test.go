@@ -201,7 +201,7 @@ func (d *instance) run(ctx context.Context, open func(vtep.Config) (tunnel, erro
 			}
 			return nil
 		},
-		relax: func() error { return errors.New("not permitted") }, // which keeps nothing from working
+		relax: func() error { return errors.New("not permitted") }, // this failure must not be fatal
 	})
 	return code, out.String()
 }

@@ -29,8 +29,8 @@ import (
 	"github.com/overlayd/overlayd/vtep/link"
 )
 
-// member is the node's part in a cluster: the control plane, and what brings it to the VTEP. It is nil on a node that
-// takes part in none.
+// member holds the node's cluster components: the control plane, and the agent that applies its state to the VTEP. It
+// is nil if clustering is disabled.
 type member struct {
 	cp       *controlplane.Node
 	agent    *agent.Agent
@@ -38,7 +38,7 @@ type member struct {
 	at       *advertise.Addresses
 	docker   *dockerEngine
 	routes   *encryptedRoutes   // nil: the daemon leaves the host's network alone
-	balancer *balancer.Balancer // nil: the same
+	balancer *balancer.Balancer // nil if routes is nil
 
 	explains *explain.Explainer
 	pods     *pods.Directory
@@ -91,7 +91,7 @@ func newMember(cfg *config.Config, tun *late, log *slog.Logger) (*member, error)
 	return m, nil
 }
 
-// timing stretches the patience of Raft.
+// timing scales the Raft timeouts by multiplier.
 func timing(multiplier int) consensus.Timing {
 	if multiplier == 1 {
 		return consensus.Timing{} // its defaults
@@ -100,7 +100,7 @@ func timing(multiplier int) consensus.Timing {
 	return consensus.Timing{Heartbeat: time.Duration(multiplier) * heartbeat}
 }
 
-// service is what the API serves of it.
+// service returns the handler of the cluster API, or nil.
 func (m *member) service() api.Cluster {
 	if m == nil {
 		return nil
@@ -137,7 +137,7 @@ func (m *member) Run(ctx context.Context, dog *watchdog.Watchdog, ready func()) 
 	return cmp.Or(group.Wait(), ctx.Err())
 }
 
-// clusterHost is this host as a service.Service asks for it.
+// clusterHost provides service.Service with information about this host.
 type clusterHost struct {
 	hostaddr.Local
 	tun *late
@@ -159,7 +159,7 @@ func (clusterHost) SourceTo(to netip.Addr) (netip.Addr, error) {
 		return link.StableSource(to)
 	}
 	var err error
-	// Any address of the Internet has the default route; these are of the documentation.
+	// Look up documentation addresses, which match the default route like any Internet address.
 	for _, to := range []netip.Addr{netip.MustParseAddr("192.0.2.1"), netip.MustParseAddr("2001:db8::1")} {
 		var source netip.Addr
 		if source, err = link.StableSource(to); err == nil {

@@ -7,21 +7,22 @@ import (
 	"path/filepath"
 )
 
-// monitorSlack is by how much a sleep of the runtime's monitor thread may be longer than it asks for.
+// monitorSlack is the timer slack of the Go runtime's monitor thread, sysmon.
 //
-// That thread (sysmon in the source of Go's runtime) sleeps while nothing runs, and wakes with the first goroutine and at each
-// timer. Then it looks every 20 us until everything sleeps again. But the thread that is to run the timer waits in
-// epoll_wait, which counts in milliseconds, and comes up to one too late. So for each timer there were seven to ten looks at
-// nothing, some 120 us apart, and with this there are one or two (nanosleep beside futex in `perf trace --tid` of that thread,
-// on an idle worker of a cluster). Of the run time of an idle daemon's threads (/proc/PID/task/*/schedstat, over 30 s) they are
-// 17 to 21 %, and 35 to 45 % once the kernel's default is written back.
+// sysmon sleeps while the process is idle. It wakes for the first goroutine and for each timer, and then polls every 20
+// us until the process is idle again. The thread that runs the timer waits in epoll_wait, which has millisecond
+// resolution and can be up to 1 ms late. With the default slack, each timer therefore causes seven to ten useless
+// polls, about 120 us apart; with this slack, one or two (compare nanosleep and futex in `perf trace --tid` on an idle
+// worker node). Polling takes 17 to 21 % of an idle daemon's CPU time, against 35 to 45 % with the default
+// (/proc/PID/task/*/schedstat, over 30 s).
 //
-// The monitor takes a processor from a goroutine that is in a system call, or has run for 10 ms, that much later. A worker waits
-// for that only if it comes back from a long sleep while every other processor (GOMAXPROCS) is held by such a goroutine.
+// In exchange, sysmon may be that much later in retaking a processor from a goroutine that is in a system call or has
+// run for 10 ms. This delays a worker only if it wakes from a long sleep while such goroutines hold all other
+// processors (GOMAXPROCS).
 const monitorSlack = "1000000" // ns; the kernel's default is 50,000
 
-// relaxMonitor sets monitorSlack. Threads that the monitor starts later have it too, and may sleep that much longer where they
-// sleep for a time: in the first millisecond of a wait for packets, for instance (vtep/poll).
+// relaxMonitor applies monitorSlack. Threads that sysmon starts later inherit it, so their timed sleeps may last longer
+// too, such as the first millisecond of a wait for packets (vtep/poll).
 func relaxMonitor() error {
 	id, err := monitorThread()
 	if err == nil {
@@ -36,8 +37,8 @@ func relaxMonitor() error {
 	return nil
 }
 
-// monitorThread returns the ID of the runtime's monitor thread. It is the first that the runtime starts, before it runs
-// anything of a program, and the kernel lists threads by age. Should that change, another thread sleeps a bit longer.
+// monitorThread returns the thread ID of sysmon. It is the first thread that the runtime starts, and the kernel lists
+// threads in creation order. If that ever changes, the only effect is that another thread gets the slack.
 func monitorThread() (string, error) {
 	dir, err := os.Open("/proc/self/task")
 	if err != nil {

@@ -21,14 +21,14 @@ import (
 	"github.com/overlayd/overlayd/vtep/hostnet"
 )
 
-// node shows a VTEP as the api.Node that the local API serves.
+// node adapts a VTEP to the api.Node interface of the local API.
 type node struct {
 	tun     view
 	name    string
 	version *overlaydv1.Version
 	start   time.Time
-	host    *hostnet.Host // nil: nothing is known of the host
-	member  *member       // nil: the node takes part in no cluster
+	host    *hostnet.Host // nil: the host's network is not monitored
+	member  *member       // nil: clustering is disabled
 }
 
 var _ api.Node = (*node)(nil)
@@ -84,7 +84,7 @@ func (n *node) Networks() []*overlaydv1.Network {
 		k := &s.Counters
 		byReason, sum := dropsOf(&k.Drops)
 		id := ""
-		if s.Sandbox != "" { // those stated by hand have none
+		if s.Sandbox != "" { // static networks have no ID
 			id = n.member.networkID(s.Name)
 		}
 		out = append(out, &overlaydv1.Network{
@@ -211,7 +211,7 @@ func (n *node) Samples(after uint64) []*overlaydv1.DropSample {
 	return out
 }
 
-// dropsOf names the reasons with a count above zero, and adds up all of them.
+// dropsOf returns the non-zero drop counts by reason, and their sum.
 func dropsOf(counts *[forward.NumReasons]uint64) (byReason map[string]uint64, sum uint64) {
 	byReason = make(map[string]uint64)
 	for r := forward.NotDropped + 1; r < forward.NumReasons; r++ {
@@ -227,7 +227,7 @@ func traffic(t vtep.Traffic) *overlaydv1.Traffic {
 	return &overlaydv1.Traffic{Frames: t.Frames, Bytes: t.Bytes}
 }
 
-// timestamp is nil for a time that is not known.
+// timestamp converts t. It returns nil for the zero time.
 func timestamp(t time.Time) *timestamppb.Timestamp {
 	if t.IsZero() {
 		return nil
@@ -235,7 +235,7 @@ func timestamp(t time.Time) *timestamppb.Timestamp {
 	return timestamppb.New(t)
 }
 
-// addressText is "" for an address that is not known.
+// addressText formats a. It returns "" for the zero address.
 func addressText(a netip.Addr) string {
 	if !a.IsValid() {
 		return ""

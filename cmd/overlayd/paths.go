@@ -14,7 +14,8 @@ import (
 	"github.com/overlayd/overlayd/vtep/pathmtu"
 )
 
-// vtepConfig adds the file that keeps the path MTUs. Without a data directory it is beside the socket, and an orderly stop removes it.
+// vtepConfig returns the VTEP's configuration, including the file that stores path MTUs. Without a data directory the
+// file is next to the socket, and a clean shutdown removes it.
 func vtepConfig(cfg *config.Config, log *slog.Logger) vtep.Config {
 	v := cfg.VTEP(log)
 	if v.PathsFile = cfg.Socket + ".paths.json"; cfg.DataDir != "" {
@@ -91,7 +92,7 @@ func candidates(in []vtep.CandidateStatus) []*overlaydv1.Candidate {
 	return out
 }
 
-// limits returns the peers whose paths leave no more than the MTU of a network that is derived.
+// limits returns the peers whose paths determine a network's derived MTU.
 func limits(n *vtep.NetworkStatus, paths []vtep.PathStatus) []string {
 	if !n.MTUDerived {
 		return nil

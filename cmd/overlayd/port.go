@@ -46,8 +46,7 @@ func (l *late) onPort(port uint16) error {
 	return nil
 }
 
-// isFree reports whether nothing keeps this process from binding a UDP port. An address that is not usable yet is no
-// fault of the port.
+// isFree reports whether this process can bind a UDP port. An address that is not available yet counts as free.
 func isFree(a netip.AddrPort) bool {
 	c, err := net.ListenUDP("udp", net.UDPAddrFromAddrPort(a))
 	if err != nil {
@@ -56,7 +55,7 @@ func isFree(a netip.AddrPort) bool {
 	return c.Close() == nil
 }
 
-// exclusive returns 0 if a kernel VXLAN socket that further devices can share has the port, and otherwise the port.
+// exclusive returns port, or 0 if the port is bound by a kernel VXLAN socket that other devices can share.
 func exclusive(port uint16) uint16 {
 	devices, _ := vxlans.List() // without the list, nothing shows that the port is shared
 	if slices.ContainsFunc(devices, func(d vxlans.Device) bool { return d.Port == port && d.Up && d.DefaultFlags() }) {

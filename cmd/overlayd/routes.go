@@ -23,7 +23,7 @@ import (
 const (
 	// routesEvery is the interval for changes that cause no event, such as a new resolver.
 	routesEvery = 30 * time.Second
-	// routesPause is the least time between two reconciliations. It limits a fight with another program.
+	// routesPause is the minimum time between reconciliations, in case another program keeps changing the routes.
 	routesPause = 20 * time.Millisecond
 )
 
@@ -43,8 +43,8 @@ type encryptedRoutes struct {
 	cleaned bool // the routes of an earlier daemon have been reconciled
 }
 
-// newEncryptedRoutes installs the routes for the local copy of the state. It does so before the daemon reports that it
-// is ready, because Docker starts containers then.
+// newEncryptedRoutes installs the routes from the local replica. This must precede the readiness notification, after
+// which Docker starts containers.
 func newEncryptedRoutes(cp *controlplane.Node, log *slog.Logger) *encryptedRoutes {
 	r := &encryptedRoutes{cp: cp, log: log, wake: loop.NewSignal(), health: health.New(log)}
 	r.reconcile()
@@ -92,7 +92,7 @@ func (r *encryptedRoutes) watchState(ctx context.Context) {
 func (r *encryptedRoutes) reconcile() {
 	t := r.cp.Tables()
 	if self, _ := r.cp.Self(); self != "" && t.Index() == 0 {
-		return // a member that has lost its copy keeps its routes until it has fetched the state
+		return // a member that lost its replica keeps its routes until it has fetched the state
 	}
 	subnets := encryptedSubnets(t.Networks())
 	if len(subnets) == 0 && !r.active && r.cleaned {
@@ -124,7 +124,7 @@ func encryptedSubnets(networks []*statev1.Network) []netip.Prefix {
 	return out
 }
 
-// installRoutes implements --routes-only. It installs the routes for the copy of the state in a data directory.
+// installRoutes implements --routes-only. It installs the routes from the replica in dataDir.
 func installRoutes(dataDir string) error {
 	if dataDir == "" {
 		return nil

@@ -16,13 +16,13 @@ import (
 	"github.com/overlayd/overlayd/vtep"
 )
 
-// Service answers the operators' requests about the cluster.
+// Service implements the cluster API.
 type Service = service.Service
 
-// Containers is a Service as the Docker engine of this host uses it.
+// Containers adapts a Service for the local Docker engine.
 type Containers = service.Containers
 
-// Host is what a Service asks of its host.
+// Host provides a Service with the host's addresses and routes.
 type Host = advertise.Host
 
 // Membership is what Addresses needs of the control plane. *controlplane.Node implements it.
@@ -41,7 +41,7 @@ func NewAddresses(cp Membership, f *Follower, h Host, log *slog.Logger) *Address
 	return advertise.New(cp, f.agent, f.agent.SelfChanged, h, log)
 }
 
-// Follower brings changes of the cluster's state to the VTEP.
+// Follower applies changes in the cluster state to the VTEP.
 type Follower struct {
 	agent *agent.Agent
 	cp    agent.Cluster
@@ -68,13 +68,14 @@ func (f *Follower) Run(ctx context.Context) error { return f.agent.Run(ctx) }
 // CatchUp waits until everything that the replica has at the time of the call has reached the VTEP.
 func (f *Follower) CatchUp(ctx context.Context) error { return f.agent.CatchUp(ctx) }
 
-// ServeNames gives the containers of this host a DNS server on each network. The server asks the resolvers in resolvConf for
-// other names. Files below netnsDir lead the containers to it. Call it once, before Run.
+// ServeNames runs a DNS server for the local containers on each network. The server forwards other names to the
+// resolvers in resolvConf. Files under netnsDir point the containers at it. Call it once, before Run.
 func (f *Follower) ServeNames(resolvConf, netnsDir string, log *slog.Logger) {
 	f.agent.DNS.Enable(resolvConf, netnsDir, f.agent.Table.All(), log)
 }
 
-// Attach creates the interface of an endpoint in a network namespace of this host. On an error nothing of it remains here.
+// Attach creates an endpoint's interface in a local network namespace. On failure it leaves nothing behind on this
+// host.
 func (f *Follower) Attach(ctx context.Context, e *statev1.Endpoint, netns, iface string) (vtep.Attached, error) {
 	id, err := f.agent.Table.Host.Identify(netns)
 	if err != nil {
@@ -83,8 +84,8 @@ func (f *Follower) Attach(ctx context.Context, e *statev1.Endpoint, netns, iface
 	return f.agent.Attach(ctx, e, endpoint.Data{NetNS: netns, Namespace: id, Interface: iface})
 }
 
-// Offer creates the interface of an endpoint for a container runtime, which finds it under the name device in the host's
-// namespace and moves it to the path netns. On an error nothing of it remains here.
+// Offer creates an endpoint's interface, named device, in the host's namespace. The container runtime moves it to the
+// namespace at netns. On failure Offer leaves nothing behind on this host.
 func (f *Follower) Offer(ctx context.Context, e *statev1.Endpoint, netns, device string) (vtep.Attached, error) {
 	return f.agent.Attach(ctx, e, endpoint.Data{NetNS: netns, Interface: device, Handover: true})
 }
@@ -94,7 +95,7 @@ func (f *Follower) Again(ctx context.Context, id, iface string) (vtep.Attached, 
 	return f.agent.Check(ctx, id, iface)
 }
 
-// Withdraw removes the interface that a container runtime had.
+// Withdraw removes an interface that was handed to a container runtime.
 func (f *Follower) Withdraw(id string) error { return f.agent.Withdraw(id) }
 
 // Detach removes the interface of an endpoint, if it is on this host.
@@ -106,7 +107,7 @@ func (f *Follower) DetachAll() error { return f.agent.ForgetAll() }
 // Attached returns the interfaces of this host by the IDs of their endpoints.
 func (f *Follower) Attached() map[string]vtep.Attached { return f.agent.Attached() }
 
-// Bare returns the IDs of the endpoints that the managers have on this host and that have no interface here.
+// Bare returns the IDs of endpoints that are registered on this host but have no interface.
 func (f *Follower) Bare() map[string]bool {
 	out := map[string]bool{}
 	for id := range f.agent.Detached() {
@@ -115,7 +116,7 @@ func (f *Follower) Bare() map[string]bool {
 	return out
 }
 
-// Problems lists what is wrong on this host, for people.
+// Problems returns human-readable descriptions of this host's problems.
 func (f *Follower) Problems() []string { return api.FindingLines(f.Findings()) }
 
 // Findings returns Problems with their severity.
@@ -166,6 +167,6 @@ func (f *Follower) Remove(ctx context.Context, id string) error {
 	return f.Detach(id)
 }
 
-// Release removes the interface of an endpoint, if it is on this host, and the endpoint from the cluster. It is no error if either
-// is gone. If the managers do not answer, it returns an error: the interface is gone, and they are told later.
+// Release removes an endpoint from the cluster, and its interface if it is local. It succeeds if either is already
+// gone. If the managers do not respond, it removes the interface, returns an error, and notifies them later.
 func (f *Follower) Release(ctx context.Context, id string) error { return f.agent.Remove(ctx, id) }

@@ -34,7 +34,7 @@ type VTEP interface {
 	Paths() []vtep.PathStatus
 }
 
-// Outside is what a VTEP does between networks and the rest of the world. *vtep.VTEP implements it.
+// Outside is the part of a VTEP that handles egress and published ports. *vtep.VTEP implements it.
 type Outside interface {
 	Publish(network, id string, ports []vtep.Published) error
 	Obstacles() []string
@@ -42,14 +42,14 @@ type Outside interface {
 
 // Underlay opens and closes the VTEP of a host that has one only while it is in a cluster.
 type Underlay interface {
-	// Open returns the VTEP. It uses those of the addresses that this host has.
+	// Open returns the VTEP, bound to the local ones among addresses.
 	Open(addresses []netip.Addr) (VTEP, error)
 	// Move makes the open VTEP use other addresses, unless the configuration file sets them.
 	Move(addresses []netip.Addr) error
 	Close() error
 }
 
-// underlay is an Underlay as the agent needs it.
+// underlay adapts an Underlay for the agent.
 type underlay struct{ Underlay }
 
 func (u underlay) Open(addresses []netip.Addr) (agent.VTEP, error) {
@@ -88,7 +88,7 @@ type adapter struct {
 	pruned   bool
 }
 
-// applied is what the VTEP has of a network.
+// applied is the network state last applied to the VTEP.
 type applied struct {
 	peers     []netip.Addr
 	floodRate int

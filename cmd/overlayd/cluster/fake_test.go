@@ -28,7 +28,7 @@ func TestMain(m *testing.M) {
 	goleak.VerifyTestMain(m, goleak.IgnoreAnyFunction("github.com/hashicorp/memberlist.(*Memberlist).probeNode"))
 }
 
-// fake is a VTEP and its Underlay. It has what it was told, and refuses what a real one does.
+// fake is a VTEP and its Underlay. It records calls and rejects what a real VTEP would.
 type fake struct {
 	fakeKeys
 	mu    sync.Mutex
@@ -36,7 +36,7 @@ type fake struct {
 	fail  map[string]error // by the first word of the call, or the call
 
 	open     bool
-	at       []netip.Addr // as Open was told
+	at       []netip.Addr // as passed to Open
 	networks map[string]*fakeNetwork
 	left     map[string][]string // unclaimed, by network
 	orphans  []addr.VNI          // kept
@@ -345,7 +345,7 @@ func (w *world) restarted(index uint64) *world {
 
 func (w *world) records() []*endpoint.Record { return w.agent.Table.All() }
 
-// tell gives an update.
+// tell delivers an update.
 func (w *world) tell(reset bool, deltas ...*statev1.Delta) {
 	w.index++
 	w.agent.Update(controlplane.Update{Index: w.index, Reset: reset, Deltas: deltas})

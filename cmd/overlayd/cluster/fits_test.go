@@ -25,7 +25,7 @@ func (nowhere) HasAddress(netip.Addr) (string, bool)    { return "", false }
 func (nowhere) SourceTo(netip.Addr) (netip.Addr, error) { return netip.Addr{}, errFake }
 func (nowhere) RouteWithin(netip.Prefix) string         { return "" }
 
-// A fixed MTU that a path does not carry is refused, with the narrowest named, and nothing is made of it.
+// A fixed MTU that exceeds a path MTU is rejected. The error names the smallest path, and no network is created.
 func TestCreateNetworkThatDoesNotFit(t *testing.T) {
 	cp, v := plane(t), newFake()
 	f := newFollower(t, cp, v, filepath.Join(t.TempDir(), "attachments.json"))
@@ -110,7 +110,7 @@ func TestCreateNetworkThatDoesNotFit(t *testing.T) {
 	}
 }
 
-// Whoever makes a network is told of paths that carry less than one would expect, the first few by name.
+// Creating a network warns about paths with an unexpectedly low MTU, and names the first few.
 func TestTightPaths(t *testing.T) {
 	cp, v := plane(t), newFake()
 	f := newFollower(t, cp, v, filepath.Join(t.TempDir(), "attachments.json"))
@@ -132,9 +132,9 @@ func TestTightPaths(t *testing.T) {
 	defer cancel()
 	res, err := s.CreateNetwork(ctx, &overlaydv1.CreateNetworkRequest{Name: "blue", Subnets: []string{"10.42.0.0/24"}})
 	want := []string{
-		"the path to 192.0.2.3 carries packets of 1400 bytes, of the 1500 that eth0 sends, which leaves 1350 to the overlay; interfaces follow by themselves",
-		"eth0 sends packets of at most 1450 bytes to 192.0.2.5, which leaves 1400 to the overlay; interfaces follow by themselves",
-		"the path to 192.0.2.6 carries packets of 1500 bytes, of the 9000 that eth0 sends, which leaves 1450 to the overlay; interfaces follow by themselves",
+		"the path to 192.0.2.3 carries packets of 1400 bytes, of the 1500 that eth0 sends, which leaves 1350 to the overlay; interfaces adjust automatically",
+		"eth0 sends packets of at most 1450 bytes to 192.0.2.5, which leaves 1400 to the overlay; interfaces adjust automatically",
+		"the path to 192.0.2.6 carries packets of 1500 bytes, of the 9000 that eth0 sends, which leaves 1450 to the overlay; interfaces adjust automatically",
 		"2 more such paths: overlayctl mtu shows all",
 	}
 	if err != nil || !slices.Equal(res.Warnings, want) {
@@ -142,7 +142,7 @@ func TestTightPaths(t *testing.T) {
 	}
 }
 
-// setPath makes a path carry packets of so many bytes.
+// setPath sets a path's MTU.
 func setPath(p *vtep.PathStatus, bytes int) {
 	p.PathMTU = mtu.PathMTU(bytes)
 	p.OverlayMTU = mtu.OverlayMTU(bytes - mtu.Overhead(mtu.IPv4, 0))

@@ -45,7 +45,7 @@ func newPlane(t *testing.T) (*controlplane.Node, func()) {
 	return cp, stop
 }
 
-// hold makes the follower one that has an endpoint on a network.
+// hold gives the follower a local endpoint on a network.
 func (w *world) hold(id, network string) {
 	w.agent.Table.Put(id, &endpoint.Record{
 		Data:  endpoint.Data{ID: id, Network: network, NetNS: "/proc/self/ns/net", VNI: 42},
@@ -53,7 +53,7 @@ func (w *world) hold(id, network string) {
 	})
 }
 
-// What an operator fixes of a network's sizes gets to the VTEP.
+// A network's configured sizes reach the VTEP.
 func TestFixedSizes(t *testing.T) {
 	w := newWorld(t)
 	w.hold("e0", "n1")
@@ -82,7 +82,7 @@ func started(t *testing.T) *world {
 	return w
 }
 
-// What changes becomes the calls that it takes, and no others, in an order in which nothing is sent astray.
+// Each change causes only the necessary calls, in an order that never misdirects traffic.
 func TestChanges(t *testing.T) {
 	linktest.Root(t)
 	w := started(t)
@@ -100,13 +100,13 @@ func TestChanges(t *testing.T) {
 	w.calls("peers blue [192.0.2.2 192.0.2.4 192.0.2.5 2001:db8::3]", "map blue 02:00:00:00:00:0e [10.42.0.14] 192.0.2.5", "peers blue [192.0.2.2 192.0.2.5 2001:db8::3]")
 	w.tell(false, goneEnd("e4"))
 	w.calls("unmap blue 02:00:00:00:00:0e", "peers blue [192.0.2.2 2001:db8::3]")
-	// An address that passes from one to another.
+	// An address moves to another endpoint.
 	w.tell(false, goneEnd("e3"), end("e5", "n1", "h1", 13))
 	w.calls("unmap blue 02:00:00:00:00:0d", "map blue 02:00:00:00:00:0d [10.42.0.13] 192.0.2.2")
-	// Of a node that shares no address family with this host, nothing is there to be said.
+	// A node without a common address family causes no calls.
 	w.tell(false, node("h4", "2001:db8::9"), end("e6", "n1", "h4", 16))
 	w.calls()
-	// The own endpoint goes, and with the last one the network.
+	// Removing the last local endpoint also removes the network.
 	w.tell(false, goneEnd("e0"))
 	w.calls("detach blue e0", "remove blue")
 	w.tell(false, end("e7", "n1", "h1", 17), goneEnd("e5"))
@@ -116,7 +116,7 @@ func TestChanges(t *testing.T) {
 	}
 }
 
-// A reset leads from what was to what is, as if it had been told bit by bit.
+// A reset has the same result as incremental updates.
 func TestReset(t *testing.T) {
 	linktest.Root(t)
 	w := started(t)
@@ -132,7 +132,7 @@ func TestReset(t *testing.T) {
 	}
 }
 
-// What cannot be done is tried again, is a problem that can be seen, and holds nothing else up.
+// A failure is retried and reported, and blocks nothing else.
 func TestRetry(t *testing.T) {
 	linktest.Root(t)
 	w := started(t)
@@ -152,7 +152,7 @@ func TestRetry(t *testing.T) {
 	w.calls()
 }
 
-// A host that cannot have a VTEP says so, and does not try it with every update.
+// A failure to open the VTEP is reported, and not retried on every update.
 func TestNoVTEP(t *testing.T) {
 	w := newWorld(t)
 	w.v.fail["open"] = errFake
@@ -194,7 +194,7 @@ func TestConflict(t *testing.T) {
 	}
 }
 
-// A network that has the name and the VNI of one that went in the same update has them at once.
+// A new network can reuse the name and VNI of one that the same update removed.
 func TestNameAgain(t *testing.T) {
 	linktest.Root(t)
 	w := started(t)
@@ -212,7 +212,7 @@ func TestNameAgain(t *testing.T) {
 	}
 }
 
-// Another daemon begins with what this one attached, takes on what is there, and removes what nobody knows.
+// A restarted daemon adopts the known attachments and removes unknown ones.
 func TestRestart(t *testing.T) {
 	linktest.Root(t)
 	w := started(t)
@@ -255,7 +255,7 @@ func TestRestart(t *testing.T) {
 	if len(old.records()) != 0 {
 		t.Errorf("left: %v", old.records())
 	}
-	// What went while no daemon ran is gone with the first update.
+	// The first update cleans up what was removed while the daemon was down.
 	gone := restart(w.index, 0)
 	gone.tell(true, node(w.self, "192.0.2.1"))
 	if len(gone.records()) != 0 {
@@ -272,7 +272,7 @@ func TestRestart(t *testing.T) {
 	}
 }
 
-// From an endpoint that is asked for to one whose namespace is gone, with the managers.
+// The life of an endpoint with real managers, from the request until its namespace is deleted.
 func TestAttach(t *testing.T) {
 	linktest.Root(t)
 	cp, v := plane(t), newFake()
@@ -332,7 +332,7 @@ func TestAttach(t *testing.T) {
 	if cp.Tables().Endpoint(good.Id) != nil || len(f.Attached()) != 0 {
 		t.Error("an endpoint outlives its namespace")
 	}
-	// Leaving takes all of it away, and who waits for what never comes is not left waiting.
+	// Leaving removes everything and unblocks waiting callers.
 	last := add()
 	if err := os.Symlink("/proc/self/ns/net", ns); err != nil {
 		t.Fatal(err)

@@ -12,7 +12,7 @@ import (
 	"github.com/overlayd/overlayd/vtep"
 )
 
-// keys is what a fake VTEP has of them.
+// fakeKeys is the key store of a fake VTEP.
 type fakeKeys struct {
 	mu       sync.Mutex
 	opens    map[netip.Addr][]seal.Key
@@ -69,7 +69,7 @@ func (k *fakeKeys) openedFor(peer netip.Addr) int {
 	return len(k.opens[peer])
 }
 
-// TestEncryptedNetwork follows a network from the managers to the VTEP: it is sealed there, or it is not there.
+// TestEncryptedNetwork checks that an encrypted network never reaches the VTEP unencrypted.
 func TestEncryptedNetwork(t *testing.T) {
 	w := newWorld(t)
 	w.hold("e0", "n1")
@@ -91,7 +91,7 @@ func TestEncryptedNetwork(t *testing.T) {
 	}
 }
 
-// TestCannotEncrypt has a VTEP that cannot seal: it gets no network that has to be sealed.
+// TestCannotEncrypt checks that a VTEP without encryption gets no encrypted network.
 func TestCannotEncrypt(t *testing.T) {
 	w := newWorld(t)
 	w.Follower = newFollower(t, w.cp, plain{w.v}, w.file)

@@ -24,7 +24,7 @@ func places(f *fake) []string {
 	return out
 }
 
-// Every other node is stated with all of its addresses, whether or not it has endpoints, and this one is not.
+// The VTEP gets all addresses of every other node, even of nodes without endpoints.
 func TestNodesAreStated(t *testing.T) {
 	w := newWorld(t)
 	w.tell(true, node(w.self, "192.0.2.1", "203.0.113.1"), node("h1", "192.0.2.2", "203.0.113.2", "2001:db8::2"), node("h2", "2001:db8::3", "192.0.2.3"), node("h3", "2001:db8::4"))
@@ -35,7 +35,7 @@ func TestNodesAreStated(t *testing.T) {
 	if w.v.self != netip.MustParseAddr("192.0.2.1") || len(w.v.keys) != 1 || len(w.v.keys[0]) != 32 {
 		t.Errorf("probes are sealed in the name of %v with %d keys", w.v.self, len(w.v.keys))
 	}
-	// What stays the same is not said again.
+	// An unchanged node causes no call.
 	w.v.traced = true
 	w.tell(false, node("h1", "192.0.2.2", "203.0.113.2", "2001:db8::2"))
 	w.tidy(t.Context())
@@ -44,13 +44,13 @@ func TestNodesAreStated(t *testing.T) {
 	}
 	w.tell(false, &statev1.Delta{RemovedNode: "h1"})
 	w.calls("forget 192.0.2.2")
-	// A reset without a node is its end, too.
+	// A node that is missing from a reset is removed.
 	w.tell(true, node(w.self, "192.0.2.1", "203.0.113.1"))
 	w.calls("forget 2001:db8::3")
 }
 
-// A node that gets another first address gets another name: it is stated before a network uses it, and forgotten when none
-// does any more.
+// When a node's first address changes, the new one is added before networks use it, and the old one is removed
+// afterwards.
 func TestNameOfANodeChanges(t *testing.T) {
 	linktest.Root(t)
 	w := started(t)
@@ -59,10 +59,10 @@ func TestNameOfANodeChanges(t *testing.T) {
 	w.calls("node 203.0.113.2 [203.0.113.2 192.0.2.2]",
 		"peers blue [192.0.2.2 203.0.113.2 2001:db8::3]", "map blue 02:00:00:00:00:0b [10.42.0.11] 203.0.113.2", "peers blue [203.0.113.2 2001:db8::3]",
 		"forget 192.0.2.2")
-	// Only a candidate more: the name stays.
+	// An additional candidate does not change the identifying address.
 	w.tell(false, node("h1", "203.0.113.2", "192.0.2.2", "192.0.2.20"))
 	w.calls("node 203.0.113.2 [203.0.113.2 192.0.2.2 192.0.2.20]")
-	// Another node on the same host, set up anew, has the name from now on.
+	// A reinstalled host takes over the address as a new node.
 	w.tell(false, &statev1.Delta{RemovedNode: "h1"}, node("h9", "203.0.113.2"), goneEnd("e1"), end("e9", "n1", "h9", 19))
 	w.calls("node 203.0.113.2 [203.0.113.2]", "unmap blue 02:00:00:00:00:0b", "map blue 02:00:00:00:00:13 [10.42.0.19] 203.0.113.2")
 	if got, want := places(w.v), []string{"203.0.113.2=203.0.113.2", "2001:db8::3=2001:db8::3,192.0.2.3"}; !slices.Equal(got, want) {
@@ -73,7 +73,7 @@ func TestNameOfANodeChanges(t *testing.T) {
 	w.calls("keys 1 192.0.2.9")
 }
 
-// What the VTEP does not take is tried again, and can be seen.
+// A change that the VTEP rejects is retried and reported.
 func TestStatingFails(t *testing.T) {
 	w := newWorld(t)
 	w.v.traced = true
@@ -89,7 +89,7 @@ func TestStatingFails(t *testing.T) {
 	}
 }
 
-// New keys of the gossip are new keys of the probes, at the latest with the next look at what failed.
+// New gossip keys lead to new probe keys by the next resync.
 func TestKeysFollow(t *testing.T) {
 	w := newWorld(t)
 	w.tell(true, node(w.self, "192.0.2.1"))

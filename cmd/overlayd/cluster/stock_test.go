@@ -140,7 +140,7 @@ func TestStock(t *testing.T) {
 	lists("db", "job", "web")
 	stocked(ipam.Spares)
 
-	// The managers go back to a backup of before: what a container has it keeps, and nothing else is left of the stock.
+	// After an older backup is restored, containers keep their addresses and the other spare endpoints are gone.
 	silent(true)
 	late := must("late")
 	silent(false)

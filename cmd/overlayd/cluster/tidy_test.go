@@ -15,8 +15,8 @@ import (
 	"github.com/overlayd/overlayd/vtep/link/linktest"
 )
 
-// A lease that ends before the managers could be told that the endpoint is attached costs the container neither its interface nor
-// its addresses, unless somebody else has them now.
+// If a lease expires before it is confirmed, the container keeps its interface and addresses, unless another endpoint
+// has taken them.
 func TestClaim(t *testing.T) {
 	linktest.Root(t)
 	cp, v := plane(t), newFake()
@@ -87,7 +87,7 @@ func TestClaim(t *testing.T) {
 		t.Errorf("the file has %+v", a)
 	}
 
-	// Somebody else is quicker.
+	// Another endpoint takes the address first.
 	f.agent.Registrar.Registering.Lock()
 	db := lapse("db")
 	collect(db)
@@ -102,7 +102,7 @@ func TestClaim(t *testing.T) {
 		t.Error("two have one address")
 	}
 
-	// What somebody removes is not claimed.
+	// An explicitly removed endpoint is not registered again.
 	if err := f.Remove(ctx, again.Id); err != nil {
 		t.Fatal(err)
 	}

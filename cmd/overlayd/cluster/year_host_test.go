@@ -31,7 +31,7 @@ type machine struct {
 	addr  netip.Addr
 	dir   string          // of the daemon
 	boots string          // names this run of the host, as bootID does
-	rules uint32          // that its release knows; 0 = all
+	rules uint32          // newest cluster version that its release supports; 0 = all
 	copy  bool            // of another machine's disk
 	tag   context.Context // profiler labels of all its goroutines, which have a clock of their own
 	boss  bool            // it is to be a manager
@@ -45,7 +45,7 @@ type machine struct {
 	end    func() // nil: the daemon is not running
 }
 
-// kernel is the VTEP of a machine. It tells when a container that lives loses its interface.
+// kernel is a machine's VTEP. It reports when a running container loses its interface.
 type kernel struct {
 	*fake
 	m *machine
@@ -74,10 +74,10 @@ func (k *kernel) interfaces() map[string][]string {
 	return out
 }
 
-// setAhead puts the clock of those goroutines ahead that have the profiler labels of the caller. It is there with the clocks of make soak only.
+// setAhead advances the clock of goroutines with the caller's profiler labels. It is set only under make soak.
 var setAhead func(time.Duration)
 
-// inside has the test act on the host, by its clock, until the function is called that it returns.
+// inside switches the test to the host's clock until the returned function is called.
 func (m *machine) inside() (leave func()) {
 	pprof.SetGoroutineLabels(m.tag)
 	return func() { pprof.SetGoroutineLabels(context.Background()) }
@@ -90,7 +90,7 @@ func (m *machine) setClock(ahead time.Duration) {
 	}
 }
 
-// start starts the daemon. What the one before it has left in the kernel is there, unless the host was off.
+// start starts the daemon. Kernel state survives from the previous one unless the host was powered off.
 func (m *machine) start() {
 	m.y.t.Helper()
 	defer m.inside()()
@@ -204,7 +204,7 @@ func (m *machine) dial(ctx context.Context, address string) (net.Conn, error) {
 
 func (m *machine) id() string { id, _ := m.cp.Self(); return id }
 
-// calm are intervals with which a day takes seconds to simulate. They are settings of the product; all else has its own.
+// These longer intervals let a simulated day run in seconds. All other settings keep their defaults.
 var (
 	calmRaft   = consensus.Timing{Heartbeat: 5 * time.Second}
 	calmGossip = gossip.Timing{Probe: 20 * time.Second, ProbeTimeout: 5 * time.Second, Suspicion: 2 * time.Minute, Gossip: time.Second, PushPull: 5 * time.Minute}

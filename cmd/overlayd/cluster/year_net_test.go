@@ -13,8 +13,8 @@ import (
 	"time"
 )
 
-// streams is a network for the control ports of simulated hosts. A write never waits, as somebody may hold a lock meanwhile, for which
-// virtual time would stand still. What a partition holds back arrives when it heals.
+// streams is the network for the control ports of simulated hosts. Writes never block, because blocking with a lock
+// held would stop virtual time. Data held back by a partition arrives when it heals.
 type streams struct {
 	mu    sync.Mutex
 	ports map[netip.AddrPort]*port

@@ -54,7 +54,7 @@ type year struct {
 	random  *rand.Rand
 	tokens  controlplane.Tokens
 	disks   int           // copies that were made
-	ahead   time.Duration // by which the clocks of all hosts are
+	ahead   time.Duration // clock offset of all hosts
 
 	machines []*machine       // members
 	away     map[*machine]int // days until they are back
@@ -77,10 +77,10 @@ type container struct {
 	ending bool
 }
 
-// TestYear has a cluster of five hosts live for a year. On some days the hosts are on, with containers that come and go, faults,
-// clones, upgrades, wrong clocks and other hosts; else they are off. At the end of each such day all copies of the state agree, every container has
-// its interface, and nobody else has an address. In short form there are OVERLAYD_DAYS=3 days, and with OVERLAYD_SOAK all 365.
-// OVERLAYD_SEED chooses what happens.
+// TestYear simulates a five-host cluster for a year. On active days there is container churn, with faults, clones,
+// upgrades, clock errors and host replacements. On other days the hosts are off. After each active day all replicas
+// must agree, every container must have its interface, and no address may be leaked. The short form has OVERLAYD_DAYS=3
+// active days, and OVERLAYD_SOAK enables all 365. OVERLAYD_SEED selects the events.
 func TestYear(t *testing.T) {
 	ns, err := link.OpenNamespace("/proc/self/ns/net")
 	if err != nil {
@@ -149,7 +149,7 @@ func (y *year) machine(rules uint32) *machine {
 	return m
 }
 
-// found makes the cluster, of the first release.
+// found creates the cluster with the first release.
 func (y *year) found() {
 	const first = 1
 	m := y.machine(first)
@@ -189,7 +189,7 @@ func (y *year) join(rules uint32, boss bool) {
 	y.machines = append(y.machines, m)
 }
 
-// managers are where a host can ask the managers.
+// managers returns the addresses of the running managers, except but.
 func (y *year) managers(but *machine) (remotes []string) {
 	for _, o := range y.on() {
 		if o.boss && o != but {
@@ -204,7 +204,7 @@ func (y *year) on() []*machine {
 	return slices.DeleteFunc(slices.Clone(y.machines), func(m *machine) bool { return m.end == nil })
 }
 
-// day is one on which the hosts are on, and the time until the next one, in which they are off.
+// day simulates one active day and the downtime until the next.
 func (y *year) day(day, days int) {
 	for _, m := range y.machines {
 		if m.end != nil {
@@ -241,7 +241,7 @@ func (y *year) day(day, days int) {
 	time.Sleep(365 * aDay / time.Duration(days))
 }
 
-// happen has something happen at random.
+// happen triggers a random event.
 func (y *year) happen() {
 	y.t.Helper()
 	type event struct {
@@ -348,7 +348,7 @@ func (y *year) finish(m *machine) {
 // last seconds from one that the power cut ended: it keeps the address, and asks the operator.
 func (y *year) beforePowerCut() { time.Sleep(time.Minute - time.Since(y.ended)) }
 
-// detached is told of each interface that is taken away.
+// detached is called for each interface that is removed.
 func (y *year) detached(m *machine, id string) {
 	y.mu.Lock()
 	defer y.mu.Unlock()
@@ -426,7 +426,7 @@ func (y *year) clone() bool {
 	return true
 }
 
-// oldDisk puts what a manager keeps of the cluster back to an earlier state, while the others are there.
+// oldDisk rolls back one manager's disk while the others are up.
 func (y *year) oldDisk() bool {
 	m := y.pick(func(m *machine) bool { return m.boss })
 	if m == nil || len(y.away) > 0 {
@@ -456,7 +456,7 @@ func (y *year) sendAway() bool {
 	return true
 }
 
-// replace takes a host without which the others can go on out of the cluster, and has another one join.
+// replace removes a worker and joins a new host.
 func (y *year) replace() bool {
 	m := y.pick(func(m *machine) bool { return !m.boss })
 	if m == nil || len(y.away) > 0 {
@@ -492,7 +492,7 @@ func (y *year) replace() bool {
 	return true
 }
 
-// jump is by how much a clock goes wrong.
+// jump returns a random clock error.
 func (y *year) jump() time.Duration {
 	d := []time.Duration{time.Minute, 3 * time.Hour, 50 * aDay, 400 * aDay}[y.random.IntN(4)]
 	if y.ahead > 0 || y.ahead == 0 && y.random.IntN(2) == 0 {
@@ -640,7 +640,7 @@ func (y *year) within(d time.Duration, what string, f func() error) {
 	}
 }
 
-// settled waits until all hosts agree, and on what is so.
+// settled waits until all hosts agree on the correct state.
 func (y *year) settled(after string) {
 	y.t.Helper()
 	y.within(settleTime, "agreement after "+after, func() error {

@@ -19,7 +19,7 @@ import (
 	"github.com/overlayd/overlayd/vtep/link/linktest"
 )
 
-// worker is a second host, in the cluster of first. What it has ends with end.
+// worker adds a second host to the cluster of first. end stops it.
 func worker(ctx context.Context, t *testing.T, first *controlplane.Node) (cp *controlplane.Node, end func()) {
 	t.Helper()
 	id, _ := first.Self()
@@ -48,7 +48,7 @@ func worker(ctx context.Context, t *testing.T, first *controlplane.Node) (cp *co
 	return cp, end
 }
 
-// Whoever states an address for a container gets it, though a host keeps it in stock or as its own, and no container has it twice.
+// A requested address is granted even if a host holds it as a spare or gateway address, and is never assigned twice.
 func TestStatedAddressHasPrecedence(t *testing.T) {
 	linktest.Root(t)
 	ctx, cancel := context.WithTimeout(t.Context(), limit)
@@ -131,7 +131,7 @@ func TestStatedAddressHasPrecedence(t *testing.T) {
 	stops[1]()
 	followers[1], services[1] = start(1)
 
-	// What a container has got from the stock, the managers do not know yet: it keeps it.
+	// A container keeps a spare address that it took without the managers' knowledge.
 	stock, _ := keeps(1)
 	followers[1].plane().leaderless.Store(true)
 	if err := add(services[1], "late", stock[0]); err != nil {
@@ -141,7 +141,7 @@ func TestStatedAddressHasPrecedence(t *testing.T) {
 		t.Errorf("an address that a container has: %v", err)
 	}
 
-	// What was given back, no container gets after a restart either, though the host has an old copy of the state and no leader.
+	// A released address is not reused after a restart, even with a stale replica and no leader.
 	spare := func(ip string) *statev1.Endpoint { return second.Tables().EndpointByIP(blue, netip.MustParseAddr(ip)) }
 	linktest.Must(t, followers[1].agent.Table.Retire(spare(stock[1])))
 	next := newFollower(t, second, newFake(), files[1]).agent.Table

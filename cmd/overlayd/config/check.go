@@ -18,16 +18,16 @@ import (
 )
 
 const (
-	maxName       = 63  // bytes of the name of a node or a network
+	maxName       = 63  // maximum length of a node or network name
 	maxSocketPath = 107 // sun_path holds 108 with the NUL (unix(7))
 	maxQueues     = 64
 	maxBusyPoll   = 10000 // microseconds
 )
 
-// devicePattern is the name of a device, of at most 15 bytes, or the beginning of one with a * behind it.
+// devicePattern matches a device name of at most 15 bytes, or a name prefix followed by *.
 var devicePattern = regexp.MustCompile(`^([A-Za-z0-9._-]{1,15}|[A-Za-z0-9._-]{1,14}\*)$`)
 
-// check applies every rule to what has been decoded, in the order of the keys.
+// check validates the decoded configuration, in key order.
 func (c *Config) check(facts Facts) error {
 	if err := cmp.Or(c.at("node", name(c.Node)), c.at("socket", socketPath(c.Socket)), c.at("metrics", listenAddress(c.Metrics))); err != nil {
 		return err
@@ -38,14 +38,14 @@ func (c *Config) check(facts Facts) error {
 		}
 	}
 	if c.Queues < 0 || c.Queues > maxQueues {
-		return c.failf("queues", "%d is out of range: choose from 1 to %d, or take the key out to have it chosen by the number of CPUs", c.Queues, maxQueues)
+		return c.failf("queues", "%d is out of range: choose from 1 to %d, or omit the key to derive it from the number of CPUs", c.Queues, maxQueues)
 	}
 	if c.BusyPoll < 0 || c.BusyPoll > maxBusyPoll {
 		return c.failf("busy_poll", "%d is out of range: choose from 0 to %d microseconds", c.BusyPoll, maxBusyPoll)
 	}
 	for i, d := range c.ClampMSS {
 		if !devicePattern.MatchString(d) {
-			return c.failf(fmt.Sprintf("clamp_mss[%d]", i), "%q is no name of a bridge: write one as `ip link` shows it, such as docker0, or br-* for all that begin with br-", d)
+			return c.failf(fmt.Sprintf("clamp_mss[%d]", i), "%q is not a bridge name: write one as `ip link` shows it, such as docker0, or br-* for all that begin with br-", d)
 		}
 	}
 	if err := cmp.Or(c.checkUnderlay(), c.checkCluster()); err != nil {
@@ -92,7 +92,8 @@ func (c *Config) checkUnderlay() error {
 	if policies := []string{"auto", "on", "off"}; !slices.Contains(policies, u.Checksum) {
 		return c.failf("underlay.checksum", "%q is not a policy: choose from %s", u.Checksum, strings.Join(policies, ", "))
 	}
-	// That this host has them, only the start can say: they may come later, and that is no fault of the configuration.
+	// Whether the host has these addresses is checked at startup. They may be assigned later, so a missing one is not a
+	// configuration error.
 	used := map[netip.Addr]string{}
 	for i, a := range u.Addresses {
 		path := fmt.Sprintf("underlay.addresses[%d]", i)
@@ -103,7 +104,7 @@ func (c *Config) checkUnderlay() error {
 	return nil
 }
 
-// checkCluster applies the rules for the control plane.
+// checkCluster validates the control plane settings.
 func (c *Config) checkCluster() error {
 	if c.DataDir == "" && len(c.Networks) == 0 {
 		return c.failf("data_dir", "there is neither a network nor a data directory for a cluster: set networks or data_dir")
@@ -119,10 +120,10 @@ func (c *Config) checkCluster() error {
 		return err
 	}
 	if k.ControlPort == k.GossipPort {
-		return c.failf("cluster.gossip_port", "%d is the control port too, and both use TCP: choose two", k.GossipPort)
+		return c.failf("cluster.gossip_port", "%d is the control port too, and both use TCP: choose two different ports", k.GossipPort)
 	}
 	if k.GossipPort == c.Underlay.Port {
-		return c.failf("cluster.gossip_port", "%d is the port of VXLAN too, and both use UDP: choose two", k.GossipPort)
+		return c.failf("cluster.gossip_port", "%d is the port of VXLAN too, and both use UDP: choose two different ports", k.GossipPort)
 	}
 	if k.FloodRate < 1 || k.FloodRate > maxFloodRate {
 		return c.failf("cluster.flood_rate", "%d is out of range: choose from 1 to %d frames a second", k.FloodRate, maxFloodRate)
@@ -130,7 +131,7 @@ func (c *Config) checkCluster() error {
 	return c.fromOneTo("cluster.raft_multiplier", k.RaftMultiplier, 10)
 }
 
-// fromOneTo checks the range of the key with this path.
+// fromOneTo checks that the value n of a key is between 1 and most.
 func (c *Config) fromOneTo(path string, n, most int) error {
 	if n < 1 || n > most {
 		return c.failf(path, "%d is out of range: choose from 1 to %d", n, most)
@@ -138,7 +139,7 @@ func (c *Config) fromOneTo(path string, n, most int) error {
 	return nil
 }
 
-// checkPeer applies the rules for the address of a remote VTEP.
+// checkPeer validates the address of a remote VTEP.
 func (c *Config) checkPeer(a netip.Addr, facts Facts) error {
 	if err := unicast(a); err != nil {
 		return err
@@ -157,7 +158,7 @@ func (c *Config) checkPeer(a netip.Addr, facts Facts) error {
 	return nil
 }
 
-// unicast checks that an address can be that of one host on the underlay.
+// unicast checks that a is a valid unicast underlay address.
 func unicast(a netip.Addr) error {
 	switch {
 	case a.Is4In6():
@@ -217,7 +218,7 @@ func listenAddress(s string) error {
 		return fmt.Errorf("%q is not host:port: write it such as %s or [::1]:9789, or leave it empty to turn metrics off", s, DefaultMetrics)
 	}
 	if n, err := strconv.Atoi(port); err != nil || n < 0 || n > 65535 {
-		return fmt.Errorf("port %q is out of range: choose from 1 to 65535, or 0 to have one chosen", port)
+		return fmt.Errorf("port %q is out of range: choose from 1 to 65535, or 0 for a free port", port)
 	}
 	if host != "" && host != "localhost" {
 		if _, err := netip.ParseAddr(host); err != nil {

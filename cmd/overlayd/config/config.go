@@ -14,20 +14,21 @@ import (
 	"github.com/overlayd/overlayd/internal/yamlfile"
 )
 
-// The defaults of keys that are not in the file.
+// Default values of the configuration keys.
 const (
 	DefaultSocket  = "/run/overlayd/overlayd.sock"
 	DefaultMetrics = "127.0.0.1:9789"
 	DefaultPort    = 4789 // RFC 7348, section 8
 	DefaultTTL     = 64
-	// DefaultDataDir is where the control plane keeps its state, if it has no networks stated by hand.
+	// DefaultDataDir is the control plane's state directory. It applies only if the file defines no static networks.
 	DefaultDataDir = "/var/lib/overlayd"
 	DefaultControl = 7789 // TCP
 	DefaultGossip  = 7790 // TCP and UDP
-	// DefaultFloodRate is how many frames a second a host floods in a network of the cluster.
+	// DefaultFloodRate limits how many frames per second a host floods on each cluster network.
 	DefaultFloodRate = 1000
 	maxFloodRate     = 1_000_000
-	// DefaultPlugin is in the folder in which the Docker engine looks for drivers. The name of the file is that of the driver.
+	// DefaultPlugin is the driver's socket in Docker's plugin directory. Docker derives the driver name from the file
+	// name.
 	DefaultPlugin = "/run/docker/plugins/overlayd.sock"
 	DefaultEngine = "/run/docker.sock"
 )
@@ -41,8 +42,8 @@ type Config struct {
 	Disable  []string   `yaml:"disable"`   // features that stay off
 	Queues   int        `yaml:"queues"`    // 0 = chosen by the number of CPUs
 	BusyPoll int        `yaml:"busy_poll"` // in microseconds; 0 = off
-	ClampMSS []string   `yaml:"clamp_mss"` // bridges of others whose connections get an MSS that fits their route
-	DataDir  string     `yaml:"data_dir"`  // of the control plane; "" = the node takes part in no cluster
+	ClampMSS []string   `yaml:"clamp_mss"` // other programs' bridges on which to clamp the TCP MSS
+	DataDir  string     `yaml:"data_dir"`  // control plane state; "" = clustering is disabled
 	Underlay Underlay   `yaml:"underlay"`
 	Cluster  Cluster    `yaml:"cluster"`
 	Docker   Docker     `yaml:"docker"`
@@ -50,10 +51,10 @@ type Config struct {
 
 	file  string
 	lines yamlfile.Lines
-	flags map[string]string // the flag that overrides a key of the top level
+	flags map[string]string // by top-level key: the flag that overrides it
 }
 
-// Underlay says how datagrams travel between hosts.
+// Underlay configures the transport between hosts.
 type Underlay struct {
 	Port      int          `yaml:"port"`
 	Addresses []netip.Addr `yaml:"addresses"` // in order of preference; default: the sources of the routes to the peers
@@ -61,19 +62,19 @@ type Underlay struct {
 	Checksum  string       `yaml:"checksum"` // auto, on or off
 }
 
-// Cluster says how the nodes of a cluster talk to each other.
+// Cluster configures the communication between cluster nodes.
 type Cluster struct {
-	Listen         netip.Addr `yaml:"listen"`          // the only local address for both ports; zero = all
+	Listen         netip.Addr `yaml:"listen"`          // bind address for both ports; zero = all
 	ControlPort    int        `yaml:"control_port"`    // TCP
 	GossipPort     int        `yaml:"gossip_port"`     // TCP and UDP
-	RaftMultiplier int        `yaml:"raft_multiplier"` // stretches all timeouts of Raft
-	FloodRate      int        `yaml:"flood_rate"`      // frames a second that this host floods in each network
+	RaftMultiplier int        `yaml:"raft_multiplier"` // scales all Raft timeouts
+	FloodRate      int        `yaml:"flood_rate"`      // limit for flooded frames per second, per network
 }
 
-// Docker says how the Docker engine of this host uses the networks of the cluster.
+// Docker configures the integration with the local Docker engine.
 type Docker struct {
-	Plugin string `yaml:"plugin"` // socket on which the engine finds the drivers; "" = off
-	Engine string `yaml:"engine"` // socket of the engine, for a Docker network of each network of the cluster; "" = none
+	Plugin string `yaml:"plugin"` // socket of the network and IPAM drivers; "" = off
+	Engine string `yaml:"engine"` // engine socket, used to mirror cluster networks in Docker; "" = off
 }
 
 // Network is one VXLAN network on this host.
@@ -85,13 +86,13 @@ type Network struct {
 	Peers       []netip.Addr   `yaml:"peers"`
 	Learning    bool           `yaml:"learning"` // default: true
 	AllowNested bool           `yaml:"allow_nested"`
-	MTU         mtu.OverlayMTU `yaml:"mtu"`       // default: what the paths to the peers carry
-	MSS         mtu.MSS        `yaml:"mss"`       // default: what each path carries
-	Encrypted   bool           `yaml:"encrypted"` // only networks of a cluster can be
+	MTU         mtu.OverlayMTU `yaml:"mtu"`       // default: derived from the path MTUs
+	MSS         mtu.MSS        `yaml:"mss"`       // default: derived per path
+	Encrypted   bool           `yaml:"encrypted"` // rejected: only cluster networks can be encrypted
 	Endpoints   []Endpoint     `yaml:"endpoints"`
 }
 
-// Endpoint is a station whose place is stated by hand.
+// Endpoint is a static mapping from a MAC address and its IP addresses to a VTEP.
 type Endpoint struct {
 	MAC  addr.MAC     `yaml:"mac"`
 	IPs  []netip.Addr `yaml:"ips"`
@@ -109,12 +110,11 @@ func (c *Config) setDefaults() {
 
 func (n *Network) setDefaults() { n.Learning = true }
 
-// Override is a key of the top level whose value is given by a flag of the command line. It takes the place
-// of what the file says.
+// Override is a command-line flag that replaces a top-level key of the file.
 type Override struct {
 	Key    string   // such as "log"
 	Flag   string   // such as "--log", for errors
-	Values []string // one, or for a list any number
+	Values []string // exactly one, unless the key is a list
 }
 
 // Facts is what the checks need to know about the host and this build.
@@ -124,10 +124,10 @@ type Facts struct {
 	HasAddress func(netip.Addr) (device string, local bool) // whether an address is on an interface of this host
 }
 
-// Error says what is wrong with the configuration, or went wrong because of it, and where.
+// Error is a configuration error, or a failure caused by the configuration, with its location.
 type Error struct {
 	Where string // FILE:LINE, FILE or a flag
-	Key   string // path of the key, such as networks[0].vni; "" when it is no matter of one key
+	Key   string // key path, such as networks[0].vni; "" if no single key is at fault
 	Err   error
 }
 
@@ -137,7 +137,7 @@ func (e *Error) Error() string {
 
 func (e *Error) Unwrap() error { return e.Err }
 
-// Load reads and checks a file. Every error that it returns is an *Error, the first one met.
+// Load reads and validates a file. It returns the first error, always as an *Error.
 func Load(path string, overrides []Override, facts Facts) (*Config, error) {
 	f, err := os.Open(path)
 	if err != nil {
@@ -181,7 +181,7 @@ func parse(file string, data []byte, overrides []Override, facts Facts) (*Config
 	return c, nil
 }
 
-// At gives an error about the key with this path its place: the line of the file or the flag.
+// At annotates an error about the key at path with its location: a line in the file, or a flag.
 func (c *Config) At(path string, err error) *Error {
 	where, flag := c.where(path)
 	if flag {
@@ -203,8 +203,7 @@ func (c *Config) failf(path, format string, args ...any) error {
 	return c.At(path, fmt.Errorf(format, args...))
 }
 
-// where is the place of a key, and whether that is a flag; of a key that is not there it is that of the
-// nearest one above.
+// where returns a key's location and whether that is a flag. For a missing key it uses the nearest ancestor.
 func (c *Config) where(path string) (where string, flag bool) {
 	if flag, ok := c.flagOf(path); ok {
 		return flag, true
@@ -235,11 +234,11 @@ func (c *Config) configured(path string) bool {
 	return inFile || byFlag
 }
 
-// PluginStated reports whether the socket for the Docker engine was stated, and is not just the default.
+// PluginStated reports whether docker.plugin was set explicitly.
 func (c *Config) PluginStated() bool { return c.configured("docker.plugin") }
 
-// PortConfigured reports whether the VXLAN port was configured, and is not just the default.
+// PortConfigured reports whether underlay.port was set explicitly.
 func (c *Config) PortConfigured() bool { return c.configured("underlay.port") }
 
-// NodeStated reports whether the name of the node was stated, and is not just that of the host.
+// NodeStated reports whether the node name was set explicitly.
 func (c *Config) NodeStated() bool { return c.configured("node") }

@@ -133,7 +133,7 @@ networks:
 	}
 }
 
-// TestSeveralUnderlayAddresses states two of one family.
+// TestSeveralUnderlayAddresses configures two addresses of one family.
 func TestSeveralUnderlayAddresses(t *testing.T) {
 	known := facts()
 	known.HasAddress = func(netip.Addr) (string, bool) { return "eth0", true }
@@ -154,7 +154,7 @@ func TestDefaults(t *testing.T) {
 	}
 }
 
-// TestAnchors reads what YAML offers for saying the same twice.
+// TestAnchors checks YAML anchors and aliases.
 func TestAnchors(t *testing.T) {
 	c, err := parse("f", []byte("networks:\n- {name: blue, vni: 42, device: blue0, peers: &p [192.0.2.2]}\n- {name: red, vni: 43, device: red0, peers: *p}"), nil, facts())
 	if err != nil || len(c.Networks[1].Peers) != 1 {
@@ -192,7 +192,7 @@ func TestOverrides(t *testing.T) {
 	}
 }
 
-// TestAt places complaints that come from elsewhere.
+// TestAt checks the locations given to errors from other packages.
 func TestAt(t *testing.T) {
 	c, err := parse("f", []byte(sample), []Override{{Key: "disable", Flag: "--disable", Values: []string{"udp-gso"}}}, facts())
 	if err != nil {
@@ -229,7 +229,7 @@ func TestLoadRefusesWhatIsNoFile(t *testing.T) {
 	}
 }
 
-// FuzzParse checks that no file makes the reader panic, and that what it says of one is always one line.
+// FuzzParse checks that the parser never panics and that its errors are single lines.
 func FuzzParse(f *testing.F) {
 	f.Add(sample)
 	f.Add("networks: &a [*a]")

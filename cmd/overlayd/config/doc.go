@@ -1,9 +1,8 @@
-// Package config reads the configuration file of overlayd: strict YAML into one typed struct, checked once.
+// Package config parses and validates overlayd's YAML configuration file.
 //
-// Nothing is passed over: an unknown key, a key that is there twice, a value of the wrong kind and a value
-// that cannot work are each an *Error with the line of the file, or the flag, that it comes from, and with
-// what to do about it. What can only be known by trying (a device or port that is taken, no route to a peer)
-// is left to the VTEP, and Config.At gives its complaints their line.
+// Parsing is strict. An unknown or duplicate key, a wrong type or an invalid value is an *Error that names the line or
+// flag and suggests a fix. The VTEP detects runtime problems, such as a device or port in use or a missing route to a
+// peer. Config.At adds the line to those errors.
 //
 // internal/yamlfile decodes by the `yaml` tags of Config, and decode.go adds this package's own types. check.go and
 // network.go hold the rules.

@@ -17,23 +17,23 @@ const (
 	maxDevice = 15 // bytes: IFNAMSIZ holds 16 with the NUL
 )
 
-// taken holds what may be used once only, with the path of the key that uses it.
+// taken maps values that must be unique to the path of the key that uses them.
 type taken struct {
 	names, vnis, devices map[string]string
 	addresses            map[netip.Addr]string
 }
 
-// once notes that the key with this path uses a value; the error names the key that does so already.
+// once records that the key at path uses v. If another key already does, the error names it.
 func once[V comparable](c *Config, used map[V]string, v V, path, what string) error {
 	if first, ok := used[v]; ok {
 		where, _ := c.where(first)
-		return c.failf(path, "%s %v is used by %s already (%s): choose another one, or take this one out", what, v, first, where)
+		return c.failf(path, "%s %v is used by %s already (%s): choose another one, or remove this one", what, v, first, where)
 	}
 	used[v] = path
 	return nil
 }
 
-// checkNetwork applies every rule to one network.
+// checkNetwork validates one network.
 func (c *Config) checkNetwork(i int, facts Facts, seen taken) error {
 	n := &c.Networks[i]
 	base := fmt.Sprintf("networks[%d]", i)
@@ -41,7 +41,7 @@ func (c *Config) checkNetwork(i int, facts Facts, seen taken) error {
 		return err
 	}
 	if n.Encrypted {
-		return c.failf(base+".encrypted", "a network that is stated here cannot be encrypted, because its hosts have no identities by which to agree on keys: make a cluster, and the network there by `overlayctl network create %s --encrypted`", n.Name)
+		return c.failf(base+".encrypted", "a static network cannot be encrypted, because its hosts have no identities for a key exchange: create a cluster, then run `overlayctl network create %s --encrypted`", n.Name)
 	}
 	if n.VNI == 0 {
 		return c.failf(base+".vni", "it is missing: choose a number from 1 to %d", addr.MaxVNI)
@@ -75,7 +75,7 @@ func (c *Config) checkPeers(n *Network, base string, facts Facts) error {
 	return nil
 }
 
-// checkMTU checks an MTU that the operator fixed. Whether the underlay carries it is for the VTEP to say.
+// checkMTU validates a configured MTU. The VTEP checks whether the underlay supports it.
 func (c *Config) checkMTU(n *Network, base string) error {
 	path := base + ".mtu"
 	if !c.configured(path) {
@@ -90,7 +90,7 @@ func (c *Config) checkMTU(n *Network, base string) error {
 		return c.At(path, err)
 	}
 	if n.MTU < mtu.MinIPv4 || n.MTU > most {
-		return c.failf(path, "%d is out of range: choose from %d to %d, or take the key out to have it derived from the underlay", n.MTU, mtu.MinIPv4, most)
+		return c.failf(path, "%d is out of range: choose from %d to %d, or omit the key to derive it from the underlay", n.MTU, mtu.MinIPv4, most)
 	}
 	for _, p := range n.Addresses {
 		if p.Addr().Is6() && !n.MTU.CarriesIPv6() {
@@ -107,7 +107,7 @@ func (c *Config) checkMTU(n *Network, base string) error {
 	return nil
 }
 
-// checkMSS checks an MSS that the operator fixed, which has to fit into an MTU that is fixed too.
+// checkMSS validates a configured MSS, which must fit the MTU if that is configured too.
 func (c *Config) checkMSS(n *Network, base string) error {
 	path := base + ".mss"
 	if !c.configured(path) {
@@ -129,10 +129,10 @@ func (c *Config) checkEndpoints(n *Network, base string) error {
 	for j, e := range n.Endpoints {
 		at := fmt.Sprintf("%s.endpoints[%d]", base, j)
 		if !c.configured(at + ".mac") {
-			return c.failf(at+".mac", "it is missing: give the MAC address of the station")
+			return c.failf(at+".mac", "it is missing: give the MAC address of the endpoint")
 		}
 		if e.MAC.IsZero() || e.MAC.IsMulticast() {
-			return c.failf(at+".mac", "%v is not the address of one station: give that one", e.MAC)
+			return c.failf(at+".mac", "%v is not a unicast MAC address: give the endpoint's own address", e.MAC)
 		}
 		if err := once(c, macs, e.MAC, at+".mac", "the MAC address"); err != nil {
 			return err
@@ -147,14 +147,14 @@ func (c *Config) checkEndpoints(n *Network, base string) error {
 			return c.failf(at+".vtep", "it is missing: give the address of one of the peers")
 		}
 		if !peers[e.VTEP] {
-			return c.failf(at+".vtep", "%v is none of the peers of this network: add it to %s.peers, or choose one of them", e.VTEP, base)
+			return c.failf(at+".vtep", "%v is not a peer of this network: add it to %s.peers, or choose one of them", e.VTEP, base)
 		}
 	}
 	return nil
 }
 
-// device checks the name of an interface as the kernel does (dev_valid_name), and what it would take for a
-// pattern or for something else.
+// device validates an interface name like the kernel's dev_valid_name. It also rejects reserved names and name
+// templates.
 func device(s string) error {
 	switch {
 	case s == "":
@@ -172,7 +172,7 @@ func device(s string) error {
 	return nil
 }
 
-// hostPrefix checks an address that is given to a TAP.
+// hostPrefix validates an address for a TAP device.
 func hostPrefix(p netip.Prefix) error {
 	a := p.Addr()
 	if err := station(a); err != nil {
@@ -188,25 +188,25 @@ func hostPrefix(p netip.Prefix) error {
 	}
 	if a == p.Masked().Addr() {
 		if a.Is4() {
-			return fmt.Errorf("%v is the address of the subnet itself: give that of a host in it, such as %v/%d", p, a.Next(), p.Bits())
+			return fmt.Errorf("%v is the address of the subnet itself: give a host address, such as %v/%d", p, a.Next(), p.Bits())
 		}
-		return fmt.Errorf("%v is the anycast address of the routers in the subnet (RFC 4291): give that of a host in it, such as %v/%d", p, a.Next(), p.Bits())
+		return fmt.Errorf("%v is the anycast address of the routers in the subnet (RFC 4291): give a host address, such as %v/%d", p, a.Next(), p.Bits())
 	}
 	if a.Is4() && !p.Contains(a.Next()) {
-		return fmt.Errorf("%v is the broadcast address of its subnet: give that of a host in it", p)
+		return fmt.Errorf("%v is the broadcast address of its subnet: give a host address", p)
 	}
 	return nil
 }
 
-// station checks that an address can be that of one station inside the overlay.
+// station checks that a is a valid unicast address in the overlay.
 func station(a netip.Addr) error {
 	switch {
 	case a.Is4In6():
 		return fmt.Errorf("%v is an IPv4 address in IPv6 form: write %v", a, a.Unmap())
 	case a.Zone() != "":
-		return fmt.Errorf("%v has a zone: write it without", a)
+		return fmt.Errorf("%v has a zone: remove the zone", a)
 	case a.IsUnspecified(), a.IsMulticast(), a.IsLoopback(), a == netip.AddrFrom4([4]byte{255, 255, 255, 255}):
-		return fmt.Errorf("%v is not the address of one host: give that", a)
+		return fmt.Errorf("%v is not the address of one host: give a unicast address", a)
 	}
 	return nil
 }

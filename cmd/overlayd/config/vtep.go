@@ -8,8 +8,8 @@ import (
 	"github.com/overlayd/overlayd/vtep"
 )
 
-// VTEP is the part of the configuration from which the VTEP is made. The paths of its fields are the same:
-// what vtep.New finds wrong with networks[0].device is wrong with that key of the file.
+// VTEP returns the VTEP's configuration. Field paths match key paths, so an error from vtep.New about
+// networks[0].device refers to that key in the file.
 func (c *Config) VTEP(log *slog.Logger) vtep.Config {
 	v := vtep.Config{
 		Underlay: vtep.Underlay{

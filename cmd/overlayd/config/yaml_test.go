@@ -47,7 +47,7 @@ func TestSpellings(t *testing.T) {
 
 // A merged key counts as configured, and its errors name the line on which it is written.
 func TestMergedKeyIsChecked(t *testing.T) {
-	wrong(t, one+"    <<:\n      mtu: 0\n", "f.yaml:7: networks[0].mtu: 0 is out of range: choose from 68 to 65485, or take the key out to have it derived from the underlay")
+	wrong(t, one+"    <<:\n      mtu: 0\n", "f.yaml:7: networks[0].mtu: 0 is out of range: choose from 68 to 65485, or omit the key to derive it from the underlay")
 	wrong(t, one+"    <<: 3\n", "f.yaml:6: networks[0].<<: a group of keys is wanted here, not a single value: write <<: *anchor")
 }
 

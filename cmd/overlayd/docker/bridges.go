@@ -14,7 +14,7 @@ import (
 const (
 	// bridgeTime bounds a request of Bridges to the engine. A DNS client waits for it.
 	bridgeTime = 3 * time.Second
-	// bridgeAge is how long Bridges keeps an answer.
+	// bridgeAge is how long Bridges caches a result.
 	bridgeAge = 5 * time.Second
 )
 
@@ -32,12 +32,12 @@ type bridge struct {
 	asked    time.Time
 }
 
-// NewBridges returns one for the engine that listens on a socket.
+// NewBridges returns a Bridges for the engine at the given socket.
 func NewBridges(engine string) *Bridges {
 	return &Bridges{engine: dockerapi.New(engine), known: map[string]bridge{}}
 }
 
-// Internal reports whether a device is that of an internal network. If the engine does not answer, it says yes.
+// Internal reports whether device belongs to an internal network. It returns true if the engine does not respond.
 func (b *Bridges) Internal(device string) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()

@@ -13,7 +13,7 @@ import (
 type creator interface {
 	// AcceptNetwork checks a new Docker network whose addresses Docker assigns. Its name is not known yet.
 	AcceptNetwork(context.Context, *dockerapi.Network) error
-	// NetworkDeleted is told of each Docker network that is being removed.
+	// NetworkDeleted is called for each Docker network that is being removed.
 	NetworkDeleted(ctx context.Context, id string)
 	// AssignedNetwork returns the ID of the cluster's network if Docker assigns the addresses, and otherwise "".
 	AssignedNetwork(ctx context.Context, id string) (string, error)
@@ -22,7 +22,7 @@ type creator interface {
 	AssignedEndpoint(network, endpoint, device string) string
 }
 
-// network returns as much of the Docker network as a driver is told.
+// network returns the fields of the Docker network that the request contains.
 func (r *networkRequest) network() *dockerapi.Network {
 	n := &dockerapi.Network{ID: r.NetworkID, IPAM: new(dockerapi.IPAM), Options: map[string]string{}}
 	for _, d := range slices.Concat(r.IPv4Data, r.IPv6Data) {

@@ -1,15 +1,15 @@
 // Package docker makes the networks of the cluster usable by a Docker engine on the same host.
 //
-// Plugin answers the engine's plugin protocol on a unix socket: it is the network driver and the IPAM driver. Publisher
-// makes a Docker network for each network of the cluster, by the engine's own API, and removes it again.
-// Bridges tells the DNS servers which of the engine's own networks are internal.
+// Plugin serves Docker's plugin protocol on a Unix socket, as both network driver and IPAM driver. Publisher uses the
+// engine's API to create and remove a Docker network for each cluster network. Bridges tells the DNS servers which of
+// the engine's own networks are internal.
 //
-// Services of a Swarm need a managed plugin, which the engine runs in a container. InstallSwarm makes it; Relay is what runs there,
-// and passes the calls on to Plugin.
+// Swarm services need a managed plugin, which the engine runs in a container. InstallSwarm installs it. Relay runs
+// inside it and proxies calls to Plugin.
 //
-// The subnet names the network: subnets in a cluster do not overlap, and the engine tells a driver neither the name nor the
-// labels of a network. Addresses come from the cluster, so that no two engines give out the same one. The engine connects
-// containers to a bridge of its own as well, which is their way to the outside and publishes their ports.
+// A network is identified by its subnet, because the engine passes neither names nor labels to a driver, and subnets in
+// a cluster do not overlap. The cluster allocates the addresses, so two engines never assign the same one. The engine
+// also attaches containers to its own bridge, for egress and published ports.
 //
 // A container is attached in these steps:
 //
@@ -23,8 +23,8 @@
 // On a network that Docker has created, Docker's own IPAM assigns the addresses (created.go). CreateEndpoint then leases the
 // endpoint, and DeleteEndpoint removes it.
 //
-// The engine repeats calls, gives up half way and forgets what it had after a crash, so each call may come at any time and
-// any number of times. A call must not ask the engine anything: it holds locks meanwhile, and both would wait for ever.
+// The engine retries calls, aborts sequences and loses state in a crash, so handlers must be idempotent and accept any
+// order. A handler must not call the engine, which holds locks during the call and would deadlock.
 //
 // Plugin.Serve runs a goroutine for each connection. Publisher.Run is one goroutine. Neither depends on the other.
 package docker

@@ -14,9 +14,8 @@ import (
 	"testing"
 )
 
-// TestEngines repeats what Docker engines have asked while networks and containers came and went, in the order and the form of each
-// version. That of 28.5 was content with the answers beside it. The files of 27.5 and 29.7 differ from its file where the sources of
-// these engines do.
+// TestEngines replays the plugin calls of several Docker versions. Docker 28.5 accepted the replies in its file. The
+// files for 27.5 and 29.7 differ from that file where the engines' sources do.
 func TestEngines(t *testing.T) {
 	files, err := filepath.Glob("testdata/engines/*")
 	if err != nil || len(files) == 0 {

@@ -11,11 +11,11 @@ import (
 	"time"
 )
 
-// mostPools is how many times in a row a pool is given out to an engine that left the choice to us and releases none. The
-// engine refuses a pool that overlaps a route of the host, and would ask for another one for ever.
+// mostPools limits consecutive requests for an automatically chosen pool without a release. The engine rejects a pool
+// that overlaps a host route, and would otherwise retry forever.
 const mostPools = 3
 
-// halfTime is how long the engine has to ask for the second address of a container before another one gets its first.
+// halfTime is how long to wait for a container's IPv6 request before answering the next container's IPv4 request.
 const halfTime = time.Second
 
 // Options that the engine passes on.
@@ -31,8 +31,8 @@ type poolRequest struct {
 	V6                          bool
 }
 
-// requestPool finds the network of the cluster that a Docker network is to be. It changes nothing there, so that any number
-// of Docker networks may be the same one.
+// requestPool maps a Docker network to a cluster network. It does not change the cluster, so several Docker networks
+// can map to the same one.
 func (p *Plugin) requestPool(_ context.Context, in *poolRequest) (any, error) {
 	n, i, err := p.networkFor(in)
 	if err != nil {
@@ -51,10 +51,10 @@ func (p *Plugin) requestPool(_ context.Context, in *poolRequest) (any, error) {
 		}
 		p.mu.Unlock()
 		if many {
-			return nil, fmt.Errorf("the engine does not take subnet %v of network %s: does it overlap a route of this host? See `ip route`, or state it by --subnet", n.Subnets[i], n.Name)
+			return nil, fmt.Errorf("the engine rejects subnet %v of network %s: does it overlap a route of this host? See `ip route`, or specify it with --subnet", n.Subnets[i], n.Name)
 		}
 	}
-	// With a gateway in the answer the engine asks for no gateway address, of which each host would take one.
+	// Returning a gateway stops the engine from requesting a gateway address, which would use up one address per host.
 	g := n.Subnets[i].Masked().Addr()
 	if i < len(n.Gateways) && n.Gateways[i].IsValid() {
 		g = n.Gateways[i]
@@ -65,7 +65,7 @@ func (p *Plugin) requestPool(_ context.Context, in *poolRequest) (any, error) {
 	}, nil
 }
 
-// networkFor returns the network that a request means, and which of its subnets.
+// networkFor returns the network that a request refers to, and the index of the subnet.
 func (p *Plugin) networkFor(in *poolRequest) (Network, int, error) {
 	all, err := p.cluster.Networks()
 	if err != nil {
@@ -74,7 +74,7 @@ func (p *Plugin) networkFor(in *poolRequest) (Network, int, error) {
 	if in.Pool != "" {
 		want, err := netip.ParsePrefix(in.Pool)
 		if err != nil {
-			return Network{}, 0, fmt.Errorf("--subnet %s is no subnet: write it as 10.42.0.0/24", in.Pool)
+			return Network{}, 0, fmt.Errorf("--subnet %s is not a subnet: write it as 10.42.0.0/24", in.Pool)
 		}
 		for _, n := range all {
 			if i := slices.Index(n.Subnets, want.Masked()); i >= 0 {
@@ -107,7 +107,7 @@ func family(v6 bool) string {
 	return "IPv4"
 }
 
-// list names networks with their subnets, for people.
+// list formats networks and their subnets for an error message.
 func list(all []Network) string {
 	if len(all) == 0 {
 		return "none yet (overlayctl network create NAME --subnet SUBNET)"
@@ -131,7 +131,7 @@ func poolID(network string, s netip.Prefix) string { return network + "/" + s.St
 func (p *Plugin) poolOf(id string) (network string, s netip.Prefix, err error) {
 	network, text, _ := strings.Cut(id, "/")
 	if s, err = netip.ParsePrefix(text); err != nil || network == "" {
-		return "", netip.Prefix{}, fmt.Errorf("there is no address pool %q: remove the Docker network and make it anew", id)
+		return "", netip.Prefix{}, fmt.Errorf("there is no address pool %q: remove the Docker network and create it again", id)
 	}
 	// A network that Docker has created gets another ID when it is created again for a stopped container.
 	all, _ := p.cluster.Networks() // the call that follows reports the error
@@ -157,8 +157,8 @@ type addressRequest struct {
 	Options         map[string]string
 }
 
-// requestAddress leases the endpoint of a container that is about to start. For a container with both families the engine
-// asks once for each, IPv4 first, and for no other container of the network in between.
+// requestAddress leases an endpoint for a starting container. For a dual-stack container the engine requests IPv4 and
+// then IPv6, with no other container of that Docker network in between.
 func (p *Plugin) requestAddress(ctx context.Context, in *addressRequest) (any, error) {
 	network, subnet, err := p.poolOf(in.PoolID)
 	if err != nil {
@@ -167,7 +167,7 @@ func (p *Plugin) requestAddress(ctx context.Context, in *addressRequest) (any, e
 	var want netip.Addr
 	if in.Address != "" {
 		if want, err = netip.ParseAddr(in.Address); err != nil {
-			return nil, fmt.Errorf("%q is no IP address", in.Address)
+			return nil, fmt.Errorf("%q is not an IP address", in.Address)
 		}
 	}
 	if in.Options[optionAddressType] == typeGateway {
@@ -182,14 +182,14 @@ func (p *Plugin) requestAddress(ctx context.Context, in *addressRequest) (any, e
 			return map[string]any{"Address": netip.PrefixFrom(ip, subnet.Bits()).String(), "Data": map[string]string{}}, nil
 		}
 	}
-	return nil, errors.Join(fmt.Errorf("the cluster gave no address of %v: make the Docker network anew", subnet), p.cluster.Remove(ctx, e.ID))
+	return nil, errors.Join(fmt.Errorf("the cluster allocated no address in %v: recreate the Docker network", subnet), p.cluster.Remove(ctx, e.ID))
 }
 
-// half is a lease of which the engine has the IPv4 address and may ask for the IPv6 address next. It does not say for which container
-// it asks.
+// half is a dual-stack lease whose IPv4 address the engine has received. The IPv6 request that may follow does not
+// identify the container.
 type half struct {
 	Endpoint
-	over chan struct{} // closed when the engine cannot ask for it any more
+	over chan struct{} // closed when no IPv6 request can follow
 }
 
 func (p *Plugin) lease(ctx context.Context, network string, subnet netip.Prefix, want netip.Addr) (Endpoint, error) {
@@ -210,8 +210,8 @@ func (p *Plugin) lease(ctx context.Context, network string, subnet netip.Prefix,
 	return e, err
 }
 
-// halve notes a lease whose IPv4 address the engine is about to get. If it has just got that of another container, the two are on
-// different Docker networks for one network of the cluster, and the other one goes first.
+// halve records a lease whose IPv4 address is about to be returned. If another lease is pending, two Docker networks
+// share the cluster network, and halve waits for that lease first.
 func (p *Plugin) halve(network string, e Endpoint) {
 	for {
 		p.mu.Lock()
@@ -230,7 +230,7 @@ func (p *Plugin) halve(network string, e Endpoint) {
 	}
 }
 
-// whole notes that the engine will ask for no other address of an endpoint.
+// whole records that the engine will request no more addresses for e.
 func (p *Plugin) whole(e Endpoint) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -240,8 +240,8 @@ func (p *Plugin) whole(e Endpoint) {
 	}
 }
 
-// otherHalf returns the lease that was made for the IPv4 address of the same container, with the IPv6 address that is wanted.
-// It is the zero Endpoint if there is none.
+// otherHalf returns the lease from the container's IPv4 request, with the IPv6 address want if that is valid. It
+// returns the zero Endpoint if no lease is pending.
 func (p *Plugin) otherHalf(ctx context.Context, network string, want netip.Addr) (Endpoint, error) {
 	p.mu.Lock()
 	h := p.halves[network]
@@ -261,7 +261,7 @@ func (p *Plugin) otherHalf(ctx context.Context, network string, want netip.Addr)
 	return p.again(ctx, e, []netip.Addr{first, want}, "")
 }
 
-// again leases an endpoint anew with other addresses, since those of an endpoint never change.
+// again replaces a lease with a new one, because an endpoint's addresses are immutable.
 func (p *Plugin) again(ctx context.Context, e Endpoint, ips []netip.Addr, mac string) (Endpoint, error) {
 	if err := p.cluster.Remove(ctx, e.ID); err != nil {
 		return Endpoint{}, err
@@ -269,7 +269,7 @@ func (p *Plugin) again(ctx context.Context, e Endpoint, ips []netip.Addr, mac st
 	return p.cluster.Lease(ctx, e.Network, ips, mac)
 }
 
-// gateway answers for the address that a Docker network was given as its gateway.
+// gateway handles a request for a Docker network's gateway address.
 func (p *Plugin) gateway(network string, subnet netip.Prefix, want netip.Addr) (any, error) {
 	all, err := p.cluster.Networks()
 	if err != nil {
@@ -294,8 +294,8 @@ func (p *Plugin) gateway(network string, subnet netip.Prefix, want netip.Addr) (
 
 type addressRelease struct{ PoolID, Address string }
 
-// releaseAddress removes an endpoint with the first of its addresses. The engine releases them one by one, and the IPv6 address of a
-// living container where a sysctl has turned IPv6 off.
+// releaseAddress removes an endpoint when its first address is released. The exception is the IPv6 address of a running
+// container, which the engine releases if a sysctl has disabled IPv6.
 func (p *Plugin) releaseAddress(ctx context.Context, in *addressRelease) (any, error) {
 	network, subnet, err := p.poolOf(in.PoolID)
 	if err != nil {

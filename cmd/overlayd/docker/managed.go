@@ -12,20 +12,20 @@ import (
 	"github.com/overlayd/overlayd/cmd/internal/dockerapi"
 )
 
-// SwarmDriver is the name of the managed plugin, and of the driver that it is. Swarm takes no driver that is a mere socket. It
-// must not be called as that is, or the engine would find neither.
+// SwarmDriver is the name of the managed plugin and its driver. Swarm does not accept plain socket drivers. The name
+// must differ from the socket driver's, or the engine finds neither.
 const SwarmDriver = "overlayd/net:1"
 
-// Where things are in the managed plugin. The engine expects its socket in the first folder.
+// Paths inside the managed plugin. The engine expects the plugin's socket in managedFolder.
 const (
 	managedFolder  = "/run/docker/plugins"
 	managedSocket  = "net.sock"
-	managedHost    = "/host" // the folder of the socket on which overlayd listens
+	managedHost    = "/host" // mount point for the directory of overlayd's socket
 	managedProgram = "/overlayd-swarm"
 )
 
-// InstallSwarm has the engine that listens on a socket run the managed plugin. relay is its program, overlayd-swarm; driver is the
-// socket on which overlayd answers the engine. A plugin that is there is enabled, and stays as it is.
+// InstallSwarm installs and enables the managed plugin in the engine at socket. relay is the overlayd-swarm executable,
+// and driver is overlayd's driver socket. An existing plugin is enabled but not replaced.
 func InstallSwarm(ctx context.Context, socket, driver string, relay []byte) error {
 	return install(ctx, SwarmDriver, socket, driver, relay)
 }
@@ -46,7 +46,7 @@ func install(ctx context.Context, name, socket, driver string, relay []byte) err
 			return err
 		}
 		if err := e.Send(ctx, http.MethodPost, "/plugins/create?name="+name, "application/x-tar", bytes.NewReader(archive), nil); err != nil {
-			return fmt.Errorf("make the plugin %s: %w", name, err)
+			return fmt.Errorf("create the plugin %s: %w", name, err)
 		}
 	case refused:
 		return fmt.Errorf("look for the plugin %s: %w", name, err)
@@ -62,8 +62,8 @@ func install(ctx context.Context, name, socket, driver string, relay []byte) err
 	return nil
 }
 
-// managedPlugin is the archive from which an engine makes the plugin: a description, and a file system with one program. It has no
-// network, no capabilities, and nothing of the host but the folder with the socket of overlayd.
+// managedPlugin builds the plugin archive: config.json and a root file system with one executable. The plugin has no
+// network and no capabilities, and mounts only the directory of overlayd's socket.
 func managedPlugin(name, driver string, relay []byte) ([]byte, error) {
 	command := []string{managedProgram, filepath.Join(managedFolder, managedSocket), filepath.Join(managedHost, filepath.Base(driver))}
 	types := []string{"docker.networkdriver/1.0", "docker.ipamdriver/1.0"}
@@ -98,7 +98,7 @@ func managedPlugin(name, driver string, relay []byte) ([]byte, error) {
 		{"rootfs/name", 0o644, []byte(name)}, // Docker refuses a second plugin with the same files
 		{"rootfs" + managedProgram, 0o755, relay},
 	} {
-		// The header of a folder is known by the slash at its end.
+		// A trailing slash marks a directory.
 		if err := w.WriteHeader(&tar.Header{Name: f.name, Mode: f.mode, Size: int64(len(f.body))}); err != nil {
 			return nil, err
 		}

@@ -9,8 +9,8 @@ import (
 	"slices"
 )
 
-// devicePrefix begins the names of interfaces that wait in the host's namespace for the engine. The first 12 digits of the
-// engine's endpoint ID follow.
+// devicePrefix is the name prefix of an interface until the engine moves it into a container. The first 12 digits of
+// Docker's endpoint ID follow it.
 const devicePrefix = "ov"
 
 type networkRequest struct {
@@ -21,10 +21,10 @@ type networkRequest struct {
 	}
 }
 
-// optionEncrypted is what Docker's own overlay calls it, by --opt encrypted. There its value does not matter.
+// optionEncrypted is the option of Docker's overlay driver, --opt encrypted. That driver ignores its value.
 const optionEncrypted = "encrypted"
 
-// createNetwork checks that a Docker network is one of the cluster, or can become one.
+// createNetwork checks that a Docker network matches a cluster network, or can become one.
 func (p *Plugin) createNetwork(ctx context.Context, in *networkRequest) (any, error) {
 	all, err := p.cluster.Networks()
 	if err != nil {
@@ -32,25 +32,25 @@ func (p *Plugin) createNetwork(ctx context.Context, in *networkRequest) (any, er
 	}
 	pools := slices.Concat(in.IPv4Data, in.IPv6Data)
 	if len(pools) == 0 {
-		return nil, errors.New("the Docker network has no subnet: give that of a network of the cluster: --subnet 10.42.0.0/24")
+		return nil, errors.New("the Docker network has no subnet: give the subnet of a cluster network: --subnet 10.42.0.0/24")
 	}
 	if c, ok := p.cluster.(creator); ok && pools[0].AddressSpace != addressSpace {
 		return nil, c.AcceptNetwork(ctx, in.network())
 	}
 	for _, d := range pools {
 		if d.AddressSpace != addressSpace {
-			return nil, errors.New("the Docker network would give out addresses by itself, the same ones on each host: add --ipam-driver overlayd (in Compose: ipam: {driver: overlayd}); services of a Swarm use the networks NAME_swarm, which overlayd makes")
+			return nil, errors.New("Docker would assign the same addresses on every host: add --ipam-driver overlayd (in Compose: ipam: {driver: overlayd}); services of a Swarm use the networks NAME_swarm, which overlayd makes")
 		}
 		s, err := netip.ParsePrefix(d.Pool)
 		if err != nil {
-			return nil, fmt.Errorf("%q is no subnet", d.Pool)
+			return nil, fmt.Errorf("%q is not a subnet", d.Pool)
 		}
 		i := slices.IndexFunc(all, func(n Network) bool { return slices.Contains(n.Subnets, s.Masked()) })
 		if i < 0 {
 			return nil, fmt.Errorf("no network of the cluster has the subnet %v: use one of %s", s, list(all))
 		}
 		if _, asked := in.Options.Generic[optionEncrypted]; asked && !all[i].Encrypted {
-			return nil, fmt.Errorf("network %s of the cluster is not encrypted, and stays so: leave --opt encrypted out, or make another one: overlayctl network create NAME --encrypted", all[i].Name)
+			return nil, fmt.Errorf("network %s of the cluster is not encrypted, and that cannot be changed: leave --opt encrypted out, or make another one: overlayctl network create NAME --encrypted", all[i].Name)
 		}
 	}
 	return nil, nil
@@ -61,7 +61,7 @@ type endpointRequest struct {
 	Interface             struct{ Address, AddressIPv6, MacAddress string }
 }
 
-// createEndpoint finds the lease that the engine got as IPAM, and answers with its MAC unless the engine brought one.
+// createEndpoint finds the lease from the IPAM request, and returns its MAC unless the engine supplied one.
 func (p *Plugin) createEndpoint(ctx context.Context, in *endpointRequest) (any, error) {
 	if in.EndpointID == "" {
 		return nil, errors.New("the engine named no endpoint: start the container again")
@@ -76,7 +76,7 @@ func (p *Plugin) createEndpoint(ctx context.Context, in *endpointRequest) (any, 
 	p.whole(e)
 	mac := map[string]string{"MacAddress": e.MAC}
 	if in.Interface.MacAddress != "" {
-		mac = map[string]string{} // to answer with what the engine has set is an error there
+		mac = map[string]string{} // the engine rejects a reply that repeats a field it has set
 		if in.Interface.MacAddress != e.MAC {
 			if e, err = p.again(ctx, e, e.IPs, in.Interface.MacAddress); err != nil {
 				return nil, err
@@ -108,7 +108,7 @@ func (p *Plugin) leasedAs(addresses ...string) (Endpoint, error) {
 				return e, nil
 			}
 		}
-		return Endpoint{}, fmt.Errorf("%v is not leased to this host: start the container again; if that does not help, remove the Docker network and make it anew", a.Addr())
+		return Endpoint{}, fmt.Errorf("%v is not leased to this host: start the container again; if that does not help, remove the Docker network and create it again", a.Addr())
 	}
 	return Endpoint{}, errors.New("the endpoint has no address: make the Docker network with --ipam-driver overlayd")
 }
@@ -119,8 +119,8 @@ func (r *joinRequest) device() string {
 	return devicePrefix + r.EndpointID[:min(12, len(r.EndpointID))]
 }
 
-// join makes the interface. The engine moves it into the container, names it and gives it its addresses. Without a gateway in
-// the answer the engine adds an interface on its own bridge for the way to the outside.
+// join creates the interface. The engine moves it into the container, renames it and assigns its addresses. The reply
+// has no gateway, so the engine adds an interface on its own bridge for egress.
 //
 // The engine adds the route to the DNS server for the first interface, so that it is there before the container's first lookup.
 // The VTEP adds those of further interfaces, each with its own metric, which the protocol cannot express.
@@ -144,7 +144,7 @@ func (p *Plugin) join(ctx context.Context, in *joinRequest) (any, error) {
 	return out, nil
 }
 
-// deleteEndpoint removes the interface. What this process has not seen being made goes with the address.
+// deleteEndpoint removes the interface. One created by an earlier process is removed when its address is released.
 func (p *Plugin) deleteEndpoint(ctx context.Context, in *joinRequest) (any, error) {
 	p.mu.Lock()
 	id := p.joined[in.EndpointID]
@@ -161,7 +161,7 @@ func (p *Plugin) deleteEndpoint(ctx context.Context, in *joinRequest) (any, erro
 	return nil, p.cluster.Disconnect(id)
 }
 
-// lives reports whether the engine has an endpoint of the cluster, as far as this process has seen it.
+// lives reports whether the engine is using a cluster endpoint. It knows only endpoints that this process created.
 func (p *Plugin) lives(id string) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()

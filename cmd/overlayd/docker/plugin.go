@@ -20,29 +20,29 @@ import (
 const (
 	// maxRequest bounds the body of a request, in bytes. The engine sends a few kilobytes at most.
 	maxRequest = 1 << 20
-	// callTime bounds what a request waits for the cluster. The engine itself waits for ever.
+	// callTime bounds how long a request waits for the cluster. The engine has no timeout of its own.
 	callTime = 20 * time.Second
-	// endTime is how long requests under way may go on once Serve is to end.
+	// endTime is the grace period for requests in flight at shutdown.
 	endTime = 2 * time.Second
-	// addressSpace is what the addresses of this driver are called in the engine. One name for both scopes keeps the engine
-	// from asking for pools again and again.
+	// addressSpace is the name of this driver's IPAM address space. Using one name for both scopes stops the engine
+	// from requesting pools repeatedly.
 	addressSpace = "overlayd"
 )
 
-// Network is one of the cluster's, as a Docker user knows it.
+// Network is a cluster network.
 type Network struct {
 	ID, Name string
 	Subnets  []netip.Prefix // at most one of each family
-	Gateways []netip.Addr   // of the subnets at the same places; invalid = none
+	Gateways []netip.Addr   // parallel to Subnets; invalid = none
 
-	Encrypted bool // hosts encrypt what they send each other on it
-	Internal  bool // it has no way out
+	Encrypted bool // traffic between hosts is encrypted
+	Internal  bool // no egress
 
 	Unpublished bool   // a Publisher leaves it alone: Docker has created it, or it is the ingress network
 	Origin      string // ID of the Docker network from which it was created; it outlasts ID
 }
 
-// Endpoint is a container's place in a network.
+// Endpoint is a container's attachment to a network.
 type Endpoint struct {
 	ID      string
 	Network string // ID
@@ -52,23 +52,24 @@ type Endpoint struct {
 
 // Cluster is what this package needs of the cluster and of this host.
 type Cluster interface {
-	// Networks returns all networks, as this node knows them. The error says why there are none: no cluster, for one.
+	// Networks returns all networks in this node's replica. It fails if, for example, the node is not in a cluster.
 	Networks() ([]Network, error)
-	// Lease adds an endpoint of this host for a container that is about to start. Addresses of families that are not
-	// among ips are chosen; so is a MAC if it is "". What is not connected within a minute is removed.
+	// Lease adds a local endpoint for a starting container. It allocates an address for each family missing from ips,
+	// and a MAC if mac is "". The lease expires unless it is connected within a minute.
 	Lease(ctx context.Context, network string, ips []netip.Addr, mac string) (Endpoint, error)
 	// Endpoint finds an endpoint of this host by its address.
 	Endpoint(network string, ip netip.Addr) (Endpoint, bool)
-	// Connect makes the interface of an endpoint in the host's namespace, called device, for the engine to move into the
-	// container, whose namespace will be at the path netns. It returns the address of the network's DNS server, to which the
-	// engine is to add a route. It is invalid if there is no server, or if another interface of the container has that route:
-	// the engine fails to add a route twice.
+	// Connect creates an endpoint's interface, named device, in the host's namespace. The engine moves it to the
+	// container's namespace at netns. Connect returns the address of the network's DNS server, for which the engine
+	// must add a route. The address is invalid if there is no server, or if another interface of the container has that
+	// route, because the engine fails on a duplicate route.
 	Connect(ctx context.Context, endpoint, device, netns string) (resolver netip.Addr, err error)
-	// SetNames has the containers of all hosts find an endpoint by these names. Others may have the same.
+	// SetNames sets an endpoint's cluster-wide DNS names. Endpoints may share names.
 	SetNames(ctx context.Context, endpoint string, names []string) error
-	// Disconnect removes the interface. That there is none is no error.
+	// Disconnect removes the interface. It succeeds if there is none.
 	Disconnect(endpoint string) error
-	// Remove removes the endpoint from the cluster, and what is left of its interface. That there is none is no error.
+	// Remove removes the endpoint from the cluster, and its interface if that still exists. It succeeds if there is no
+	// such endpoint.
 	Remove(ctx context.Context, endpoint string) error
 }
 
@@ -78,26 +79,26 @@ type Plugin struct {
 	log     *slog.Logger
 
 	mu     sync.Mutex
-	joined map[string]string // endpoint of the cluster by that of the engine, as far as this process has seen it
-	pools  map[string]int    // how often a pool was given out without a subnet that the user chose, and not released
+	joined map[string]string // cluster endpoint ID by Docker endpoint ID, since this process started
+	pools  map[string]int    // unreleased requests without an explicit subnet, by pool ID
 	halves map[string]*half  // by network
 }
 
-// NewPlugin returns a plugin. Serve has to be called.
+// NewPlugin returns a plugin. Call Serve next.
 func NewPlugin(c Cluster, log *slog.Logger) *Plugin {
 	return &Plugin{cluster: c, log: log, joined: map[string]string{}, pools: map[string]int{}, halves: map[string]*half{}}
 }
 
-// Driver returns the name by which users call the driver that listens on a socket: that of the file.
+// Driver returns the driver name that Docker derives from a socket path.
 func Driver(socket string) string { return strings.TrimSuffix(filepath.Base(socket), ".sock") }
 
-// Listen makes the socket, and its folder if there is none. What another process left there is replaced.
+// Listen creates the socket and, if necessary, its directory. It replaces a stale socket.
 func Listen(socket string) (net.Listener, error) {
 	fail := func(err error) (net.Listener, error) {
 		return nil, fmt.Errorf("listen for the Docker engine on %s: %w", socket, err)
 	}
 	if c, err := net.DialTimeout("unix", socket, time.Second); err == nil {
-		_ = c.Close() // only asked whether somebody listens
+		_ = c.Close() // the connection was only a probe
 		return fail(errors.New("another overlayd listens there: give each of them a socket of its own (docker.plugin in the configuration)"))
 	}
 	if err := os.MkdirAll(filepath.Dir(socket), 0o755); err != nil {
@@ -110,13 +111,13 @@ func Listen(socket string) (net.Listener, error) {
 	if err != nil {
 		return fail(err)
 	}
-	if err := os.Chmod(socket, 0o600); err != nil { // whoever may write to it attaches containers
+	if err := os.Chmod(socket, 0o600); err != nil { // write access allows attaching containers
 		return fail(errors.Join(err, l.Close()))
 	}
 	return l, nil
 }
 
-// Serve answers on l until ctx ends, and closes l.
+// Serve handles requests on l until ctx is done, and closes l.
 func (p *Plugin) Serve(ctx context.Context, l net.Listener) error {
 	srv := &http.Server{
 		Handler: p.handler(), ReadHeaderTimeout: 10 * time.Second, IdleTimeout: time.Minute,
@@ -126,7 +127,7 @@ func (p *Plugin) Serve(ctx context.Context, l net.Listener) error {
 		soon, cancel := context.WithTimeout(context.Background(), endTime)
 		defer cancel()
 		if srv.Shutdown(soon) != nil {
-			_ = srv.Close() // the requests had their time
+			_ = srv.Close() // the grace period has expired
 		}
 	})
 	defer stop()
@@ -159,8 +160,8 @@ func (p *Plugin) handler() http.Handler {
 	return mux
 }
 
-// constants answers what depends on nothing: what an engine asks when it meets a plugin, and never again if that fails, and calls
-// that leave nothing to do.
+// constants registers the calls with fixed replies: no-ops, and the handshake, which the engine never retries after a
+// failure.
 func constants(mux *http.ServeMux) {
 	constant(mux, "/Plugin.Activate", map[string]any{"Implements": []string{"NetworkDriver", "IpamDriver"}})
 	constant(mux, "/NetworkDriver.GetCapabilities", map[string]any{"Scope": "local", "ConnectivityScope": "global"})
@@ -183,7 +184,8 @@ func constant(mux *http.ServeMux, path string, out any) {
 	mux.HandleFunc(path, func(w http.ResponseWriter, _ *http.Request) { reply(w, http.StatusOK, out) })
 }
 
-// answer serves one call. A body that is missing counts as an empty request: the engine sends such when it tries again.
+// answer registers the handler for one call. A missing body counts as an empty request, because the engine omits it on
+// retries.
 func answer[In any](mux *http.ServeMux, path string, do func(context.Context, *In) (any, error)) {
 	mux.HandleFunc(path, func(w http.ResponseWriter, r *http.Request) {
 		in := new(In)

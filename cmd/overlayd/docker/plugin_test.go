@@ -189,7 +189,7 @@ func containersAtOnce(t *testing.T) {
 	}
 }
 
-// What the user stated is what the cluster has registered.
+// The cluster registers the values that the user specified.
 func TestStatedAddresses(t *testing.T) {
 	h := newHosts()
 	call := engineOf(t, h)
@@ -225,7 +225,7 @@ func TestPluginRefuses(t *testing.T) {
 		"Docker's IPAM":     {"NetworkDriver.CreateNetwork", `{"IPv4Data":[{"AddressSpace":"LocalDefault","Pool":"172.18.0.0/16"}]}`, "--ipam-driver overlayd"},
 		"not encrypted":     {"NetworkDriver.CreateNetwork", `{"IPv4Data":[{"AddressSpace":"overlayd","Pool":"10.43.0.0/24"}],"Options":{"com.docker.network.generic":{"encrypted":""}}}`, "is not encrypted"},
 		"foreign gateway":   {"IpamDriver.RequestAddress", `{"PoolID":"n2/10.43.0.0/24","Address":"10.43.0.254","Options":{"RequestAddressType":"com.docker.network.gateway"}}`, "10.43.0.1"},
-		"pool of nobody":    {"IpamDriver.RequestAddress", `{"PoolID":"x"}`, "make it anew"},
+		"pool of nobody":    {"IpamDriver.RequestAddress", `{"PoolID":"x"}`, "create it again"},
 		"no address":        {"NetworkDriver.CreateEndpoint", `{"EndpointID":"e"}`, "--ipam-driver overlayd"},
 		"address of others": {"NetworkDriver.CreateEndpoint", `{"EndpointID":"e","Interface":{"Address":"10.42.0.5/24"}}`, "not leased"},
 		"join out of order": {"NetworkDriver.Join", `{"EndpointID":"e"}`, "start it again"},

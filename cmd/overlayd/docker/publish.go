@@ -16,35 +16,35 @@ import (
 	"github.com/overlayd/overlayd/internal/loop"
 )
 
-// publishEvery is how often the engine is looked at without a change in the cluster: it may have come, or have lost a network.
+// publishEvery is the resync interval. The engine may have started or lost a network without any change in the cluster.
 const publishEvery = 15 * time.Second
 
 // labelNetwork marks the Docker networks that a Publisher made, with the ID of the cluster's network.
 const labelNetwork = "overlayd.network"
 
-// Publisher makes a Docker network for each network of the cluster, and removes it when that is gone.
+// Publisher creates a Docker network for each cluster network, and removes it with the cluster network.
 type Publisher struct {
-	// ExclusivePort, if set before Run, replaces the port that NewPublisher got. It returns the UDP port that overlayd keeps
-	// from Docker's own overlay at the moment, or 0 if they can share it.
+	// ExclusivePort, if set before Run, overrides the port passed to NewPublisher. It returns the UDP port that
+	// overlayd currently holds exclusively, or 0 if Docker's overlay driver can share it.
 	ExclusivePort func() uint16
 
 	cluster Cluster
 	engine  dockerapi.Client
 	driver  string
-	port    int // that overlayd has for VXLAN
+	port    int // overlayd's VXLAN port
 	log     *slog.Logger
 
 	mu       sync.Mutex
 	problems map[string]string // by name of the network
 }
 
-// NewPublisher returns a publisher for the engine that listens on the socket engine, whose users call the plugin driver. port is the
-// one that overlayd has for VXLAN.
+// NewPublisher returns a publisher for the engine at the given socket. driver is the plugin's name in Docker, and port
+// is overlayd's VXLAN port.
 func NewPublisher(c Cluster, engine, driver string, port int, log *slog.Logger) *Publisher {
 	return &Publisher{cluster: c, engine: dockerapi.New(engine), driver: driver, port: port, log: log}
 }
 
-// Run publishes until ctx ends: at once, whenever changed has something, and now and then.
+// Run reconciles at startup, on each signal from changed, and periodically, until ctx is done.
 func (p *Publisher) Run(ctx context.Context, changed <-chan struct{}) error {
 	loop.Run(ctx, changed, func() time.Duration {
 		p.publish(ctx)
@@ -53,18 +53,18 @@ func (p *Publisher) Run(ctx context.Context, changed <-chan struct{}) error {
 	return nil
 }
 
-// Problems says which networks the engine does not have, and why, for people.
+// Problems describes which networks could not be reconciled, and why.
 func (p *Publisher) Problems() []string {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return slices.Sorted(maps.Values(p.problems))
 }
 
-// publish makes the engine's networks agree with the cluster's. An engine that is not there is no problem.
+// publish reconciles the engine's networks with the cluster's. An unreachable engine is not reported as a problem.
 func (p *Publisher) publish(ctx context.Context) {
 	networks, err := p.cluster.Networks()
 	if err != nil {
-		return // not in a cluster, or nothing known of it yet: the engine keeps what it has
+		return // no cluster state yet: leave the engine's networks alone
 	}
 	networks = slices.DeleteFunc(networks, func(n Network) bool { return n.Unpublished })
 	there, err := p.engine.Networks(ctx)
@@ -81,7 +81,7 @@ func (p *Publisher) publish(ctx context.Context) {
 		switch {
 		case i < 0 && !slices.ContainsFunc(there, func(o dockerapi.Network) bool { return o.Driver == p.driver && o.Labels[labelNetwork] == n.ID }):
 			if err := p.create(ctx, p.local(n)); err != nil {
-				problems[n.Name] = fmt.Sprintf("network %s: the Docker engine does not take it: %v", n.Name, err)
+				problems[n.Name] = fmt.Sprintf("network %s: the Docker engine rejects it: %v", n.Name, err)
 			}
 		case i >= 0 && there[i].Driver != p.driver:
 			problems[n.Name] = fmt.Sprintf("network %s: the Docker engine has another network of that name, with driver %s: rename one, or make one of another name: docker network create -d %s --ipam-driver %s --subnet %v NAME",
@@ -93,7 +93,8 @@ func (p *Publisher) publish(ctx context.Context) {
 	p.note(problems)
 }
 
-// tidy removes the Docker networks whose network the cluster no longer has, or has with another egress setting, and returns the others.
+// tidy removes the Docker networks whose cluster network was removed or changed its egress setting. It returns the
+// rest.
 func (p *Publisher) tidy(ctx context.Context, networks []Network, there []dockerapi.Network, problems map[string]string) []dockerapi.Network {
 	stale := func(n dockerapi.Network) bool {
 		id := n.Labels[labelNetwork]
@@ -105,17 +106,17 @@ func (p *Publisher) tidy(ctx context.Context, networks []Network, there []docker
 		})
 	}
 	return slices.DeleteFunc(slices.Clone(there), func(n dockerapi.Network) bool {
-		// A network of the Swarm goes with the one that it has its settings from.
+		// A Swarm network is removed together with its config-only network.
 		staleSettings := func(o dockerapi.Network) bool { return o.Name == n.ConfigFrom.Network && stale(o) }
 		var why string // if the engine refuses
 		switch {
 		case changed(n):
 			if users, err := p.engine.Users(ctx, &n); err != nil || len(users) > 0 {
-				problems[n.Name] = fmt.Sprintf("network %s has another egress setting now (--internal) than its Docker network, which overlayd replaces once no container refers to it: remove or disconnect %s (docker network disconnect %s NAME), stopped ones too",
+				problems[n.Name] = fmt.Sprintf("network %s now differs in its egress setting (--internal) from its Docker network, which overlayd replaces once no container refers to it: remove or disconnect %s (docker network disconnect %s NAME), stopped ones too",
 					n.Name, cmp.Or(strings.Join(users[:min(len(users), 5)], ", "), "its containers"), n.Name)
 				return false
 			}
-			why = "has another egress setting now than its containers in the Docker engine, which have to end first"
+			why = "now differs in its egress setting from its Docker network, whose containers must be stopped first"
 		case stale(n), n.Scope == dockerapi.ScopeSwarm && n.ConfigFrom != nil && slices.ContainsFunc(there, staleSettings):
 			why = "is gone from the cluster, and the Docker engine still uses it"
 		default:
@@ -129,14 +130,14 @@ func (p *Publisher) tidy(ctx context.Context, networks []Network, there []docker
 	})
 }
 
-// local is the Docker network for containers of one engine.
+// local returns the local-scope Docker network for n.
 func (p *Publisher) local(n Network) dockerapi.Network {
 	out := dockerapi.Network{Name: n.Name, Driver: p.driver, Internal: n.Internal}
 	take(&out, n, p.driver)
 	return out
 }
 
-// take gives a Docker network the subnets of one of the cluster, and its label.
+// take sets a Docker network's subnets and label from the cluster network n.
 func take(e *dockerapi.Network, n Network, driver string) {
 	e.Labels = map[string]string{labelNetwork: n.ID}
 	e.SetSubnets(driver, n.Subnets)
@@ -150,7 +151,7 @@ func (p *Publisher) create(ctx context.Context, n dockerapi.Network) error {
 	return err
 }
 
-// note keeps the problems, and logs those that are new.
+// note stores the problems and logs the new ones.
 func (p *Publisher) note(problems map[string]string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -15,13 +15,13 @@ import (
 )
 
 const (
-	// relayPatience is how long a call waits for overlayd, which may just be starting anew.
+	// relayPatience is how long a call waits for overlayd, which may be restarting.
 	relayPatience = 5 * time.Second
 	relayAgain    = 100 * time.Millisecond
 )
 
-// Relay answers an engine as a Plugin does, by asking the one that listens on a socket. What depends on nothing it answers itself,
-// so that it does not matter which of the two starts first.
+// Relay proxies the engine's calls to the Plugin at socket. It answers calls with fixed replies itself, so the engine
+// and overlayd can start in either order.
 func Relay(socket string, log *slog.Logger) http.Handler { return relay(socket, relayPatience, log) }
 
 func relay(socket string, patience time.Duration, log *slog.Logger) http.Handler {
@@ -45,7 +45,7 @@ func relay(socket string, patience time.Duration, log *slog.Logger) http.Handler
 	return mux
 }
 
-// dial connects to a socket, which may appear only now.
+// dial connects to socket, and retries until the timeout expires.
 func dial(ctx context.Context, socket string, patience time.Duration) (c net.Conn, err error) {
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()

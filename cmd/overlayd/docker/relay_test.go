@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-// What the engine asks once is answered without overlayd; all else is overlayd's answer, or says that there is none.
+// The relay answers the handshake itself. It proxies other calls, or reports that overlayd is down.
 func TestRelay(t *testing.T) {
 	log := slog.New(slog.DiscardHandler)
 	socket := filepath.Join(t.TempDir(), "overlayd.sock")

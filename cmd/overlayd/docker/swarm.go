@@ -9,15 +9,15 @@ import (
 	"github.com/overlayd/overlayd/cmd/internal/dockerapi"
 )
 
-// What follows the name of a cluster's network, which has no underscore, in those of the two Docker networks that services need.
-// The managers of a Swarm pass on only the name of a network, its driver, and the name of another one that has its settings. So
-// each engine has one with the settings, and the Swarm has one that names it.
+// Name suffixes of the two Docker networks that services need. Cluster network names have no underscores, so these
+// cannot collide. Swarm managers distribute only a network's name, its driver and the name of its config-only network.
+// Each engine therefore has a config-only network, and one Swarm network refers to it.
 const (
 	ofSwarm    = "_swarm"
 	ofSettings = "_settings"
 )
 
-// swarm is what matters of an engine's part in a Swarm.
+// swarm describes an engine's role in a Swarm.
 type swarm struct {
 	driver  bool // the managed plugin is enabled
 	manager bool
@@ -41,7 +41,7 @@ func swarmOf(ctx context.Context, e dockerapi.Client) (swarm, error) {
 	return swarm{}, nil
 }
 
-// publishToSwarm makes the networks for services, where the managed plugin is installed.
+// publishToSwarm creates the networks for services if the managed plugin is enabled.
 func (p *Publisher) publishToSwarm(ctx context.Context, networks []Network, there []dockerapi.Network, problems map[string]string) {
 	s, err := swarmOf(ctx, p.engine)
 	if err != nil || !s.driver {
@@ -68,17 +68,17 @@ func (p *Publisher) publishToSwarm(ctx context.Context, networks []Network, ther
 			if there, again := p.engine.Networks(ctx); again == nil && slices.ContainsFunc(there, func(n dockerapi.Network) bool { return n.Name == want.Name }) {
 				continue
 			}
-			problems[want.Name] = fmt.Sprintf("services of the Docker Swarm cannot use network %s: the engine does not take %s: %v", n.Name, want.Name, err)
+			problems[want.Name] = fmt.Sprintf("services of the Docker Swarm cannot use network %s: the engine rejects %s: %v", n.Name, want.Name, err)
 			break
 		}
 	}
 }
 
-// ingress is the network that each Swarm has, by Docker's own overlay driver.
+// ingress is the name of Swarm's built-in ingress network, which uses Docker's overlay driver.
 const ingress = "ingress"
 
-// lookAtPort finds out whether Docker's own overlay wants a port that overlayd does not share. Docker says nothing of it: containers
-// on such networks do not start. Only the managers of a Swarm know its port.
+// lookAtPort detects a VXLAN port conflict with Docker's overlay driver. Docker does not report one; containers on its
+// overlay networks just fail to start. Only Swarm managers know the port.
 func (p *Publisher) lookAtPort(ctx context.Context, there []dockerapi.Network, problems map[string]string) {
 	if !slices.ContainsFunc(there, func(n dockerapi.Network) bool { return n.Name == ingress && n.Scope == dockerapi.ScopeSwarm }) {
 		return

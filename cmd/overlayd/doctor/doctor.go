@@ -13,7 +13,7 @@ import (
 	"github.com/overlayd/overlayd/vtep/hostnet"
 )
 
-// Host is what is known of a host.
+// Host is the snapshot of a host that the checks examine.
 type Host struct {
 	VTEP     vtep.Status
 	Networks []vtep.NetworkStatus
@@ -22,21 +22,21 @@ type Host struct {
 	Drops    []vtep.DropCount
 	Samples  []vtep.DropSample
 	Net      hostnet.Status
-	Nodes    map[netip.Addr]Node   // the others of the cluster, by the address that names them as a peer
+	Nodes    map[netip.Addr]Node   // the other cluster nodes, by peer address
 	Cluster  []*overlaydv1.Finding // of the control plane
 	// Neighbor reports whether an address is reached without a router.
 	Neighbor func(netip.Addr) bool
 	Now      time.Time
 	Name     string    // of this host
 	Tested   time.Time // when the test of the paths began; zero = there was none
-	// Local looks for causes in this host's own network; nil = it does not.
+	// Local searches the host's own network configuration for causes; nil disables that.
 	Local *hostcheck.Local
 }
 
 // Node is another node of the cluster.
 type Node struct {
 	Name        string
-	Alive, Down bool // whether its gossip is heard; neither if that is not known yet
+	Alive, Down bool // gossip state; both false if not known yet
 	// OtherPort is the VXLAN port with which it joined, if this host joined with another one.
 	OtherPort               uint16
 	ControlPort, GossipPort uint16
@@ -45,17 +45,17 @@ type Node struct {
 	Contact hostcheck.Contact
 }
 
-// findings gathers them, the causes before what follows from them.
+// findings collects findings, with causes before their consequences.
 type findings []*overlaydv1.Finding
 
 func (f *findings) add(weight, check, problem, effect, remedy string) {
 	*f = append(*f, &overlaydv1.Finding{Weight: weight, Check: check, Problem: problem, Effect: effect, Remedy: remedy})
 }
 
-// about says which network the last one is about.
+// about sets the network of the last finding.
 func (f findings) about(network string) { f[len(f)-1].Network = network }
 
-// Examine returns what is wrong as far as this host alone can tell, the gravest first.
+// Examine returns the problems that this host can detect alone, most severe first.
 func Examine(h *Host) []*overlaydv1.Finding { return diagnosis.Merge(Observe(h)) }
 
 // Observe returns the findings about this host, and the symptoms between it and its peers.
@@ -79,7 +79,7 @@ func Observe(h *Host) *peerv1.Report {
 	return r
 }
 
-// label is how a peer is called: by its node and its address.
+// label formats a peer as its node name and address.
 func (h *Host) label(peer netip.Addr) string {
 	if n, ok := h.Nodes[peer]; ok {
 		return n.Name + " (" + peer.String() + ")"

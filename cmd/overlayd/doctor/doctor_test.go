@@ -21,7 +21,7 @@ var (
 	other = netip.MustParseAddr("203.0.113.2")
 )
 
-// healthy is a host with one peer, of which all is well.
+// healthy returns a host with one healthy peer.
 func healthy() *Host {
 	tests := []pathmtu.TestResult{
 		{Shape: probe.ShapePlain, Size: 100, Sent: 3, Back: 3}, {Shape: probe.ShapeVXLAN, Size: 122, Sent: 3, Back: 3},
@@ -44,7 +44,7 @@ func healthy() *Host {
 	}
 }
 
-// Each fault is the first thing that is said, in the words that an operator needs.
+// Each fault is the first finding, with the expected wording.
 func TestExamine(t *testing.T) {
 	if got := Examine(healthy()); len(got) > 0 {
 		t.Errorf("all is well, and it says %v", got)
@@ -74,7 +74,7 @@ func TestExamine(t *testing.T) {
 			h.Nodes = nil
 			h.Peers[0].Heard, h.Paths[0].Sent = time.Time{}, 42
 		}, api.WeightRisk, "among its peers"},
-		"vxlan_eaten": {func(h *Host) { h.Paths[0].Tests[1].Back, h.Paths[0].Tests[3].Back = 0, 0 }, api.WeightLoss, "takes VXLAN for its own"},
+		"vxlan_eaten": {func(h *Host) { h.Paths[0].Tests[1].Back, h.Paths[0].Tests[3].Back = 0, 0 }, api.WeightLoss, "intercepts VXLAN"},
 		"path_back":   {func(h *Host) { h.Paths[0].Tests[2].Back, h.Paths[0].Tests[3].Back = 0, 0 }, api.WeightNotice, "1500 bytes"},
 		"path_narrow": {func(h *Host) { h.Paths[0].PathMTU = 1400 }, api.WeightNotice, "1400 bytes, of the 1500"},
 		"icmp_filtered": {func(h *Host) {
@@ -84,7 +84,7 @@ func TestExamine(t *testing.T) {
 			p := &h.Paths[0]
 			p.Remote = other
 			p.Candidates = []vtep.CandidateStatus{{Remote: peer, State: "lost"}, {Remote: other, State: "reachable", Chosen: true}}
-		}, api.WeightNotice, "by way of a router"},
+		}, api.WeightNotice, "through a router"},
 		"mtu_fixed": {func(h *Host) { h.Networks[0].MTU, h.Networks[0].MTUDerived = 1500, false }, api.WeightRisk, "at most 1450"},
 		"network":   {func(h *Host) { h.Networks[0].Problem = "the gateway is gone" }, api.WeightLoss, "gateway"},
 		"bad_checksum": {func(h *Host) {
@@ -106,7 +106,7 @@ func TestExamine(t *testing.T) {
 	}
 }
 
-// Of a node that is down, its peer is not told of too.
+// A node that is down gets no second finding as a peer.
 func TestNodeDown(t *testing.T) {
 	h := healthy()
 	h.Nodes[peer] = Node{Name: "h2", Down: true}

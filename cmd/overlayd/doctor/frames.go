@@ -14,7 +14,7 @@ import (
 	"github.com/overlayd/overlayd/vtep"
 )
 
-// networks tells of networks that are not as stated.
+// networks reports networks that differ from their configuration or have MTU problems.
 func (h *Host) networks(f *findings) {
 	for i := range h.Networks {
 		n := &h.Networks[i]
@@ -43,17 +43,17 @@ func (h *Host) networks(f *findings) {
 			}
 			if p.Problem == "" && p.OverlayMTU > 0 && room < n.MTU && slices.Contains(p.Networks, n.Name) {
 				f.add(api.WeightRisk, "mtu_fixed", fmt.Sprintf("network %s has the fixed MTU %d, but the path to %s leaves %d", n.Name, n.MTU, h.label(p.Peer), room),
-					"overlayd has to cut or refuse larger packets", fmt.Sprintf("set the MTU of the network to at most %d, or leave it out", room))
+					"overlayd has to split or reject larger packets", fmt.Sprintf("set the MTU of the network to at most %d, or leave it out", room))
 				f.about(n.Name)
 			}
 		}
 	}
 }
 
-// dropsLast is how long a drop is told of. overlayctl drops has all of them.
+// dropsLast is how long a drop remains a finding. overlayctl drops also shows older drops.
 const dropsLast = 30 * time.Second
 
-// drops tells of recent drops that are nobody's normal traffic.
+// drops reports recent drops that normal traffic does not cause.
 func (h *Host) drops(f *findings) {
 	weights := map[forward.DropReason]string{
 		forward.BadChecksum: api.WeightLoss, forward.SendDenied: api.WeightLoss, forward.TAPDown: api.WeightLoss,
@@ -88,8 +88,8 @@ func (h *Host) drops(f *findings) {
 	}
 }
 
-// converging reports whether drops are those of a network or a node that other hosts have heard of a moment earlier. Such
-// drops come from nodes of the cluster, and do not go on.
+// converging reports whether the drops occurred only because other hosts learned of a network or node slightly earlier.
+// Such drops come from cluster nodes and are brief.
 func (h *Host) converging(d vtep.DropCount) bool {
 	if d.Reason != forward.VNIUnknown && d.Reason != forward.VTEPUnknown || len(h.Nodes) == 0 {
 		return false
@@ -115,7 +115,7 @@ func (h *Host) converging(d vtep.DropCount) bool {
 	return h.Now.Sub(d.Last) > 2*time.Second || len(seconds) < lasting && samples < flood
 }
 
-// features tells of what is on and does not work everywhere.
+// features reports features that are enabled but only partly working.
 func (h *Host) features(f *findings) {
 	for _, x := range h.VTEP.Features {
 		if x.On && x.Reason != "" {

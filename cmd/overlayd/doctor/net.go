@@ -10,7 +10,7 @@ import (
 	"github.com/overlayd/overlayd/internal/printable"
 )
 
-// net tells of the host's network.
+// net reports problems in the host's network configuration.
 func (h *Host) net(f *findings) {
 	for _, x := range h.Net.Findings {
 		weight := api.WeightRisk
@@ -31,7 +31,7 @@ func (h *Host) net(f *findings) {
 	if rules := slices.DeleteFunc(slices.Clone(h.Net.Tracking.Predictable), isDefault); len(rules) > 0 {
 		f.add(api.WeightNotice, "masquerade",
 			"masquerade rules without random ports: "+diagnosis.List(rules),
-			"of many connections that containers open at once to one server, some lose their first packet",
+			"when containers open many connections to one server at once, some lose their first packet",
 			"add --random-fully to these rules")
 	}
 }

@@ -55,14 +55,14 @@ func (l *link) tests() {
 	case lost(probe.ShapePlain, false) > 0:
 	case lost(probe.ShapeVXLAN, false) > 0:
 		l.add(diagnosis.Eaten, api.WeightLoss, "vxlan_eaten", fmt.Sprintf("{path} carries datagrams to UDP port %d, but not those that hold VXLAN", l.host.VTEP.Port), cutOff,
-			"a device on the way takes VXLAN for its own: let it pass there, or set another underlay.port on all hosts")
+			"a device on the path intercepts VXLAN: allow it there, or set another underlay.port on all hosts")
 	case full > 0:
 		l.sized()
 		l.add(diagnosis.NarrowBack, api.WeightNotice, "path_back", fmt.Sprintf("{peers}: packets of %d bytes get there, but do not come back", full),
 			"overlayd there sends smaller ones", "see `overlayctl mtu` on that host")
 	case large > 0:
 		l.add(diagnosis.Eaten, api.WeightLoss, "vxlan_eaten", fmt.Sprintf("{path} loses VXLAN of %d bytes, but no other datagrams of that size", large),
-			"large transfers between its containers and those of {peers} hang", "look for a device on the way that counts the headers of VXLAN, and raise its MTU")
+			"large transfers between its containers and those of {peers} hang", "look for a device on the path that counts VXLAN headers towards its MTU, and raise that MTU")
 	}
 }
 
@@ -84,7 +84,7 @@ func (l *link) detour() {
 			continue
 		}
 		l.add(diagnosis.Detour, api.WeightNotice, "detour",
-			fmt.Sprintf("{peers} is on the subnet of this host, but does not answer there, at %v: packets go to its address %v, by way of a router", c.Remote, p.Remote),
+			fmt.Sprintf("{peers} is on the subnet of this host, but does not answer there, at %v: packets go to its address %v, through a router", c.Remote, p.Remote),
 			"traffic between these hosts is slower, and fails with the router",
 			fmt.Sprintf("open UDP port %d between %v and %v, such as in the security group of the subnet", h.VTEP.Port, c.Local, c.Remote))
 		return
@@ -107,5 +107,5 @@ func (l *link) size() {
 		return
 	}
 	l.add(diagnosis.Narrow, api.WeightNotice, "path_narrow", problem, "overlayd sends smaller packets, and networks have a smaller MTU",
-		"nothing has to be done; if all of the path should carry more, raise the MTU of its narrowest link")
+		"no action is needed; if the path should carry more, raise the MTU of its narrowest link")
 }

@@ -17,7 +17,8 @@ import (
 	"github.com/overlayd/overlayd/vtep/pathmtu"
 )
 
-// Silence says that a peer no longer answers path probes at any of its addresses; "" if that is not so.
+// Silence returns a problem description if a peer has stopped answering path probes at all its addresses, and otherwise
+// "".
 func Silence(all []vtep.CandidateStatus) string {
 	if !allAre(all, pathmtu.StateLost) {
 		return ""
@@ -114,7 +115,7 @@ func (l *link) reach() {
 	case problem != "" && (n.Name == "" || !l.has(pathmtu.StateReachable)):
 		l.add(diagnosis.Other, api.WeightLoss, "peer", "{peers}: "+problem, cutOff, "see `overlayctl peers`")
 	case n.Name == "" && l.peer.Heard.IsZero() && l.path.Sent > 0:
-		l.add(diagnosis.Other, api.WeightRisk, "peer_silent", "{peers}: packets were sent there, and nothing has ever come back", "stations behind it may not be reached",
+		l.add(diagnosis.Other, api.WeightRisk, "peer_silent", "{peers}: packets were sent there, and nothing has ever come back", "containers behind it may be unreachable",
 			fmt.Sprintf("check that it runs, that it has this host among its peers, and that UDP port %d is open between them", port))
 	}
 	l.control()
@@ -158,7 +159,7 @@ func (l *link) controlClosed() bool {
 // control checks the ports of the control plane.
 func (l *link) control() {
 	const changes = "changes, keys of encrypted networks and the requests of doctor and explain may not get through"
-	const gossip = "the nodes take each other for dead, and DNS leaves out their containers"
+	const gossip = "the nodes consider each other down, and DNS omits their containers"
 	n := l.node
 	closed := n.Needed && l.controlClosed()
 	if closed || n.Needed && !l.host.Tested.IsZero() { // this host does not notice a rule against incoming connections

@@ -23,7 +23,7 @@ import (
 // arriveTime is how long the destination's node has to answer.
 const arriveTime = 6 * time.Second
 
-// cross tells what becomes of the packet on the wire and on the other host.
+// cross traces the packet across the underlay and through the remote host.
 func (w *walk) cross(ctx context.Context, host Host, d *vtep.Departure) {
 	peer := d.Peers[0]
 	n := w.node(peer)
@@ -36,7 +36,7 @@ func (w *walk) cross(ctx context.Context, host Host, d *vtep.Departure) {
 		}
 	}
 	var res *peerv1.ArriveResponse
-	err := fmt.Errorf("%v is no node of the cluster any more", peer)
+	err := fmt.Errorf("%v is no longer a node of the cluster", peer)
 	if n != nil {
 		ctx, cancel := context.WithTimeout(ctx, arriveTime)
 		defer cancel()
@@ -61,7 +61,7 @@ func (w *walk) cross(ctx context.Context, host Host, d *vtep.Departure) {
 		return
 	}
 	for _, s := range res.Steps {
-		s.Node = w.peerName(peer) // whatever it says
+		s.Node = w.peerName(peer) // do not trust the name that the peer reports
 	}
 	if w.steps = append(w.steps, res.Steps...); !res.Connection {
 		w.unchecked = append(w.unchecked, olderRelease(w.peerName(peer)))
@@ -70,7 +70,7 @@ func (w *walk) cross(ctx context.Context, host Host, d *vtep.Departure) {
 	}
 }
 
-// returns says what overlayd on this host does with the reply. The client's own firewall has been checked with the request.
+// returns checks how this host handles the reply. The client's firewall was checked with the request.
 func (w *walk) returns(host Host, reply *peerv1.ArriveRequest, protocol byte) *overlaydv1.Step {
 	network, id, _ := w.Directory.InVTEP(w.from)
 	source, _ := netip.ParseAddr(reply.Source) // an invalid one is unknown to the VTEP
@@ -89,7 +89,7 @@ func (w *walk) returns(host Host, reply *peerv1.ArriveRequest, protocol byte) *o
 func (x *Explainer) Arrives(_ context.Context, req *peerv1.ArriveRequest) (*peerv1.ArriveResponse, error) {
 	source, err := netip.ParseAddr(req.Source)
 	if err != nil {
-		return nil, api.Errorf(api.Invalid, "source", "%q is no IP address", req.Source)
+		return nil, api.Errorf(api.Invalid, "source", "%q is not an IP address", req.Source)
 	}
 	host := x.Host()
 	if host == nil {
@@ -141,8 +141,8 @@ func heardAgo(host Host, source netip.Addr) int64 {
 	return -1
 }
 
-// underlay says whether a path carries packets. heard means that the other host has got something from here a moment ago, and asked that it
-// could be asked. sealed means that the packet is encrypted, so that it needs the daemon there.
+// underlay checks whether a path carries packets. heard: the remote host has just received something from this one.
+// asked: it answered the control request. sealed: the packet is encrypted, so the remote daemon must be running.
 func underlay(p *vtep.PathStatus, heard, asked, sealed bool) *overlaydv1.Step {
 	var tested, eaten, large bool
 	for _, r := range p.Tests {
@@ -164,7 +164,7 @@ func underlay(p *vtep.PathStatus, heard, asked, sealed bool) *overlaydv1.Step {
 	case p.Loss.Lossy():
 		return warns("loss", fmt.Sprintf("the underlay loses %.0f %% of the packets, there and back", 100*p.Loss.Ratio()), "connections stall, and some take seconds to open", "see `overlayctl doctor --cluster`")
 	case tested && eaten:
-		return drops("path", "it is lost on the way to the other host", "test packets come back, but not those that hold VXLAN", "have VXLAN pass on the way, or set another underlay.port on all hosts")
+		return drops("path", "it is lost on the way to the other host", "test packets come back, but not those that hold VXLAN", "allow VXLAN along the path, or set another underlay.port on all hosts")
 	case tested && large:
 		return warns("size", "the underlay carries it, but no VXLAN of full size", "large transfers hang", "see `overlayctl doctor --cluster`")
 	case tested:

@@ -1,8 +1,9 @@
-// Package explain follows a connection from one container to another and back, for `overlayctl explain`, and says in steps what becomes of it and why.
+// Package explain implements `overlayctl explain`. It traces a connection between two containers in both directions,
+// and reports each step with its outcome and reason.
 //
-// It decides nothing by itself. What a container does comes from its kernel, what overlayd does from package dataplane/forward by way of the
-// VTEP, and what the path carries from its probes. Each host tells of itself: the one that the packet starts from leads, and hands what it would
-// send to the host that it would go to.
+// The package has no forwarding logic of its own. It queries the container's kernel, package dataplane/forward (through
+// the VTEP) and the path probes. Each host reports its own steps. The source host drives the trace and passes the
+// datagram that it would send to the destination host.
 //
 // Inspect runs the steps inside containers for `overlayctl doctor`.
 //

@@ -34,13 +34,13 @@ type Host interface {
 
 // Directory knows the endpoints of the cluster.
 type Directory interface {
-	// Find returns those that a text may mean.
+	// Find returns the endpoints that match a name, ID or address.
 	Find(text string) []*statev1.Endpoint
 	// InVTEP returns the names by which the VTEP of this host knows an endpoint and its network.
 	InVTEP(*statev1.Endpoint) (network, id string, ok bool)
 }
 
-// Explainer follows packets. It implements api.Explainer and controlplane.Explainer.
+// Explainer traces packets. It implements api.Explainer and controlplane.Explainer.
 type Explainer struct {
 	Cluster   *controlplane.Node
 	Directory Directory
@@ -53,7 +53,8 @@ var (
 	_ controlplane.Explainer = (*Explainer)(nil)
 )
 
-// Explain has the node that the packet starts from follow it, or the first one that it comes to from outside.
+// Explain runs the trace on the source node. For an external source, it runs on the node where the packet enters the
+// cluster.
 func (x *Explainer) Explain(ctx context.Context, req *overlaydv1.ExplainRequest) (*overlaydv1.ExplainResponse, error) {
 	self, _ := x.Cluster.Self()
 	if self == "" {
@@ -91,9 +92,9 @@ func (x *Explainer) between(ctx context.Context, req *overlaydv1.ExplainRequest,
 	case first == "":
 		return nil, api.Errorf(api.NotFound, "from", "neither %s nor %s is an endpoint or a host of the cluster: see `overlayctl endpoint ls`", req.From, req.To)
 	case outside(from) && req.Send && from.Node != "" && pods.Is(to):
-		return nil, api.Errorf(api.Invalid, "send", "%s is a node, and only pods send test packets: leave that out", req.From)
+		return nil, api.Errorf(api.Invalid, "send", "%s is a node, and only pods send test packets: leave out --send", req.From)
 	case outside(from) && req.Send:
-		return nil, api.Errorf(api.Invalid, "send", "%s is outside of the cluster, which cannot have it send anything: leave that out", req.From)
+		return nil, api.Errorf(api.Invalid, "send", "%s is outside of the cluster, so overlayd cannot send from it: leave out --send", req.From)
 	}
 	ask := &peerv1.ExplainRequest{
 		ServiceAddress: service, Request: &overlaydv1.ExplainRequest{From: reference(from), To: reference(to), Protocol: req.Protocol, Port: req.Port, Send: req.Send},
@@ -104,13 +105,13 @@ func (x *Explainer) between(ctx context.Context, req *overlaydv1.ExplainRequest,
 	res, err := x.ask(ctx, first, ask)
 	if err != nil {
 		w := &walk{Explainer: x, from: from, to: to}
-		w.steps = at(w.nodeName(first), "overlayd", unknown("ask", "nobody can say what becomes of it: "+err.Error(), ""))
+		w.steps = at(w.nodeName(first), "overlayd", unknown("ask", "the packet cannot be traced: "+err.Error(), ""))
 		return w.response(), nil
 	}
 	return res, nil
 }
 
-// ask has another node follow a packet.
+// ask runs a trace on another node.
 func (x *Explainer) ask(ctx context.Context, node string, req *peerv1.ExplainRequest) (*overlaydv1.ExplainResponse, error) {
 	var res *peerv1.ExplainResponse
 	err := x.Cluster.AskExplainer(ctx, node, func(ctx context.Context, c peerv1connect.ExplainServiceClient) (err error) {
@@ -136,7 +137,7 @@ func (x *Explainer) Leaves(ctx context.Context, req *peerv1.ExplainRequest) (*pe
 	return &peerv1.ExplainResponse{Response: res, Connection: true}, nil
 }
 
-// ends returns the endpoints that a request means. One name may be that of several: then those are meant that share a network.
+// ends resolves the two ends of a request. If a name is ambiguous, it picks the pair that shares a network.
 func (x *Explainer) ends(from, to string) (a, b *statev1.Endpoint, err error) {
 	as, bs := x.find(from), x.find(to)
 	if len(as) == 0 {
@@ -164,7 +165,7 @@ func (x *Explainer) ends(from, to string) (a, b *statev1.Endpoint, err error) {
 	return nil, nil, x.several("to", to, bs)
 }
 
-// find returns what a text may mean: endpoints, a host of the cluster, or an address outside of it.
+// find resolves text to endpoints, a cluster host or an external address.
 func (x *Explainer) find(text string) []*statev1.Endpoint {
 	if all := x.Directory.Find(text); len(all) > 0 {
 		return all
@@ -184,7 +185,7 @@ func (x *Explainer) find(text string) []*statev1.Endpoint {
 	return []*statev1.Endpoint{{Node: x.node(ip.Unmap()).GetId(), Ips: []string{ip.Unmap().String()}}}
 }
 
-// portOf returns the port that a host has on the network of an endpoint, by which it speaks to that, or from if it has none.
+// portOf returns the gateway interface that the host from uses on the network of to. It returns from if there is none.
 func (x *Explainer) portOf(from, to *statev1.Endpoint) *statev1.Endpoint {
 	if from.Node == "" || outside(to) {
 		return from
@@ -197,10 +198,10 @@ func (x *Explainer) portOf(from, to *statev1.Endpoint) *statev1.Endpoint {
 	return from
 }
 
-// outside reports whether this is no endpoint, but an address that stands for itself.
+// outside reports whether e is a bare address rather than an endpoint.
 func outside(e *statev1.Endpoint) bool { return e.Id == "" }
 
-// reference is how another node is told of one end.
+// reference encodes one end for a request to another node.
 func reference(e *statev1.Endpoint) string {
 	if outside(e) {
 		return e.Ips[0]
@@ -208,7 +209,7 @@ func reference(e *statev1.Endpoint) string {
 	return e.Id
 }
 
-// referred returns what reference has made a text of, or nil.
+// referred decodes the result of reference. It returns nil for an unknown endpoint.
 func (x *Explainer) referred(text string) *statev1.Endpoint {
 	if e := pods.Endpoint(x.Cluster.Tables(), text); e != nil {
 		return e
@@ -236,7 +237,7 @@ func (x *Explainer) several(field, text string, all []*statev1.Endpoint) error {
 	return api.Errorf(api.Invalid, field, "%q may be any of %s: choose one", text, strings.Join(names, ", "))
 }
 
-// packetOf returns the packet that a request is about. Its addresses are those of the endpoints, of the first family that both have.
+// packetOf builds the packet for a request, using the first address family that both endpoints have.
 func packetOf(req *overlaydv1.ExplainRequest, from, to *statev1.Endpoint) (vtep.Packet, error) {
 	p := vtep.Packet{Protocol: header.ProtoICMP, SrcPort: specimenPort, DstPort: uint16(req.Port)}
 	switch req.Protocol {
@@ -257,8 +258,8 @@ func packetOf(req *overlaydv1.ExplainRequest, from, to *statev1.Endpoint) (vtep.
 			}
 		}
 	}
-	return p, api.Errorf(api.Refused, "to", "one has addresses of IPv4 alone and the other of IPv6: they cannot talk to each other")
+	return p, api.Errorf(api.Refused, "to", "one has only IPv4 addresses and the other only IPv6: they cannot talk to each other")
 }
 
-// specimenPort is the source port of a packet that is not sent, out of those from which kernels choose.
+// specimenPort is the source port of simulated packets. It is in the ephemeral range.
 const specimenPort = 49152

@@ -21,12 +21,13 @@ import (
 	"github.com/overlayd/overlayd/vtep/nat"
 )
 
-// pass tells what this host does with a packet that comes in by a device, or from outside, to be routed or for the host itself.
+// pass traces a packet through the host's IP stack, to be routed or delivered locally. It arrives on device, or from
+// outside if device is "".
 func (w *walk) pass(ctx context.Context, host Host, device string, p vtep.Packet) {
 	step := func(s *overlaydv1.Step) { w.here("routes of this host", s) }
 	r, err := host.Pass(device, p)
 	if err != nil {
-		step(unknown("pass", "nobody can say what this host does with it: "+err.Error(), ""))
+		step(unknown("pass", "the packet cannot be traced on this host: "+err.Error(), ""))
 		return
 	}
 	switch {
@@ -54,7 +55,7 @@ func (w *walk) pass(ctx context.Context, host Host, device string, p vtep.Packet
 		return
 	}
 	if r.Led.IsValid() {
-		step(passes("publish", fmt.Sprintf("this host leads it to %v", r.Led), fmt.Sprintf("port %d is published", p.DstPort)))
+		step(passes("publish", fmt.Sprintf("this host forwards it (DNAT) to %v", r.Led), fmt.Sprintf("port %d is published", p.DstPort)))
 		p.Dst, p.DstPort = r.Led.Addr(), r.Led.Port()
 		if others := len(r.Stack.Request.Targets) - 1; others > 0 {
 			w.unchecked = append(w.unchecked, fmt.Sprintf("%d more replicas behind that port", others))
@@ -75,23 +76,23 @@ func (w *walk) pass(ctx context.Context, host Host, device string, p vtep.Packet
 		return
 	}
 	if to := w.attached(r.Endpoint); to != nil {
-		step(passes("pass", "this host sends it on by "+r.Way.Device, fmt.Sprintf("%s has the address %v there", w.container(to), p.Dst)))
+		step(passes("pass", "this host forwards it via "+r.Way.Device, fmt.Sprintf("%s has the address %v there", w.container(to), p.Dst)))
 		w.hand(host, to, p.Bytes(0), true)
 		return
 	}
 	if !outside(w.to) {
-		step(drops("pass", "this host sends it on by "+r.Way.Device+", not into the overlay", "the sender is not on the "+w.place(w.to), "attach both to one network, or publish the port"))
+		step(drops("pass", "this host forwards it via "+r.Way.Device+", not into the overlay", "the sender is not on the "+w.place(w.to), "attach both to one network, or publish the port"))
 		return
 	}
 	// Only the host where a packet starts asks the next one, so that no loop can form.
 	if n := w.node(p.Dst); n != nil && n.Name != w.self() && (device != "" || r.Stack.Request.Packet.FromLocal) {
-		step(passes("pass", "this host sends it on by "+r.Way.Device, fmt.Sprintf("%v is an address of %s", p.Dst, n.Name)))
+		step(passes("pass", "this host forwards it via "+r.Way.Device, fmt.Sprintf("%v is an address of %s", p.Dst, n.Name)))
 		w.enter(ctx, n, p)
 		return
 	}
-	out := passes("pass", fmt.Sprintf("this host sends it on by %s from its address %v", r.Way.Device, r.Way.Src), "it is for somebody outside of the cluster, and what becomes of it there is not known here")
+	out := passes("pass", fmt.Sprintf("this host forwards it via %s from its address %v", r.Way.Device, r.Way.Src), "the destination is outside of the cluster, so the trace ends here")
 	if !r.Own {
-		out.Decision = "this host sends it on by " + r.Way.Device
+		out.Decision = "this host forwards it via " + r.Way.Device
 	}
 	if step(out); w.aside && !r.Own {
 		step(unknown("snat", "no rule masquerades it", fmt.Sprintf("the reply comes only if the network has a route to %v; a reload of the firewall may have removed Docker's rules", p.Src)))
@@ -99,14 +100,14 @@ func (w *walk) pass(ctx context.Context, host Host, device string, p vtep.Packet
 	w.unchecked = append(w.unchecked, fmt.Sprintf("the way from %s to %v, and the server there", w.self(), p.Dst))
 }
 
-// taken says what this host does with a packet for itself.
+// taken checks the local delivery of a packet addressed to this host.
 func taken(r *vtep.Passage) *overlaydv1.Step {
 	p := r.Stack.Request.Packet
 	if !r.Listens {
 		s := unheard("this host", p, r.Stack.Listeners)
 		if p.DstPort != 0 && !slices.ContainsFunc(r.Stack.Listeners, func(l holders.Listener) bool { return l.At.Port() == p.DstPort }) {
 			s.Reason = fmt.Sprintf("no program of the host listens on port %d of %v, and no container has published it", p.DstPort, p.Dst)
-			s.Remedy = "publish the port by `overlayctl endpoint update NETWORK NAME --publish PORT:PORT`, or start the server"
+			s.Remedy = "publish the port with `overlayctl endpoint update NETWORK NAME --publish PORT:PORT`, or start the server"
 		}
 		return s
 	}
@@ -117,7 +118,7 @@ func taken(r *vtep.Passage) *overlaydv1.Step {
 	return passes("pass", "this host takes it", fmt.Sprintf("%v is its own address", p.Dst))
 }
 
-// enter has another node tell what becomes of a packet that comes to it from outside of the network.
+// enter continues the trace on node n, where the packet arrives from outside the overlay.
 func (w *walk) enter(ctx context.Context, n *statev1.Node, p vtep.Packet) {
 	res, err := w.ask(ctx, n.Id, &peerv1.ExplainRequest{
 		Request: &overlaydv1.ExplainRequest{From: p.Src.String(), To: p.Dst.String(), Protocol: w.req.Protocol, Port: uint32(p.DstPort)},
@@ -162,7 +163,7 @@ func (w *walk) onward(ctx context.Context, host Host, gateway, to *statev1.Endpo
 	w.steps, w.unchecked, w.silent = leg.steps, leg.unchecked, leg.silent
 }
 
-// hand tells what a container of this host does with a packet.
+// hand traces the delivery of a packet to a local container.
 func (w *walk) hand(host Host, to *statev1.Endpoint, packet []byte, routed bool) {
 	place := w.container(to)
 	network, id, ok := w.Directory.InVTEP(to)
@@ -172,7 +173,7 @@ func (w *walk) hand(host Host, to *statev1.Endpoint, packet []byte, routed bool)
 	}
 	var a vtep.Arrival
 	if err := host.Deliver(&a, network, id, packet); err != nil {
-		w.here(place, unknown("deliver", "nobody can say whether the container takes it: "+err.Error(), ""))
+		w.here(place, unknown("deliver", "delivery to the container could not be checked: "+err.Error(), ""))
 		return
 	}
 	steps, reply := receive(host, network, id, &a, routed)

@@ -20,7 +20,8 @@ import (
 	"github.com/overlayd/overlayd/vtep"
 )
 
-// resolvePods returns the request with the IDs of pods for their names and addresses, and what its destination means.
+// resolvePods replaces pod names and addresses in the request with pod IDs. It also returns the match for the
+// destination.
 func (x *Explainer) resolvePods(ctx context.Context, req *overlaydv1.ExplainRequest) (_ *overlaydv1.ExplainRequest, to pods.Match, err error) {
 	req = proto.CloneOf(req)
 	for _, text := range []*string{&req.From, &req.To} {
@@ -82,7 +83,7 @@ func (x *Explainer) toClusterIP(ctx context.Context, req *overlaydv1.ExplainRequ
 	return w.response(), nil
 }
 
-// proxy checks that kube-proxy's rules on this host lead from a ClusterIP to the destination of p.
+// proxy checks that kube-proxy's rules on this host DNAT a ClusterIP to the destination of p.
 func (w *walk) proxy(host Host, service netip.AddrPort, p vtep.Packet) {
 	backend, device := netip.AddrPortFrom(p.Dst, p.DstPort), ""
 	p.Dst, p.DstPort = service.Addr(), service.Port()
@@ -149,7 +150,8 @@ func (w *walk) forward(ctx context.Context, host Host, to *statev1.Endpoint, p v
 	w.onward(ctx, host, own, to, p)
 }
 
-// receivePod says what this host and a pod do with a packet from another host. The departure is that of the reply from this host.
+// receivePod traces a packet from another host through this host to a pod. It also returns the reply's departure from
+// this host.
 func (x *Explainer) receivePod(host Host, pod *statev1.Endpoint, a *vtep.Arrival) ([]*overlaydv1.Step, *vtep.Departure) {
 	network, id, _ := x.Directory.InVTEP(pod)
 	var steps []*overlaydv1.Step

@@ -17,13 +17,13 @@ import (
 	"github.com/overlayd/overlayd/vtep"
 )
 
-// lookout is how long a packet that was sent is looked out for.
+// lookout is how long to watch for a test packet.
 const lookout = 2 * time.Second
 
 // answerTime covers two retransmissions of a SYN.
 const answerTime = 3500 * time.Millisecond
 
-// send has the container send such a packet, and adds to out where it was seen and whether it was answered.
+// send sends a real packet from the container, and records in out where it was seen and whether it got a reply.
 func (w *walk) send(ctx context.Context, host Host, p vtep.Packet, out *overlaydv1.ExplainResponse) error {
 	network, id, _ := w.Directory.InVTEP(w.from)
 	shot, err := host.Aim(network, id, p)
@@ -51,7 +51,7 @@ func (w *walk) send(ctx context.Context, host Host, p vtep.Packet, out *overlayd
 	if outside(w.to) || w.silent {
 		fire()
 	} else if far, err = w.watched(ctx, shot.Packet, fire); err != nil {
-		far = []*overlaydv1.Sighting{{Node: w.nodeName(w.to.Node), Place: w.container(w.to), Drop: "nobody could look: " + err.Error()}}
+		far = []*overlaydv1.Sighting{{Node: w.nodeName(w.to.Node), Place: w.container(w.to), Drop: "could not watch for it: " + err.Error()}}
 	}
 	if p.Protocol != header.ProtoUDP {
 		wait, cancel := context.WithDeadline(ctx, fired.Add(answerTime))
@@ -96,7 +96,7 @@ func (w *walk) conclude(out *overlaydv1.ExplainResponse, failed error) {
 	out.Steps, out.Outcome, out.Unchecked = append(out.Steps, at(w.self(), w.container(w.from), s)...), s.Outcome, nil
 }
 
-// watched has the host of the destination look out for a packet while fire sends it.
+// watched makes the destination host watch for the packet while fire sends it.
 func (w *walk) watched(ctx context.Context, p vtep.Packet, fire func()) (seen []*overlaydv1.Sighting, err error) {
 	req := &peerv1.WatchRequest{Endpoint: w.to.Id, Packet: p.Bytes(0)}
 	began := false
@@ -119,13 +119,13 @@ func (w *walk) watched(ctx context.Context, p vtep.Packet, fire func()) (seen []
 			}
 			defer stream.Close()
 			for stream.Receive() {
-				_ = take(stream.Msg()) // which has no error
+				_ = take(stream.Msg()) // never fails
 			}
 			return stream.Err()
 		})
 	}
 	for _, s := range seen {
-		s.Node = w.nodeName(w.to.Node) // whatever it says
+		s.Node = w.nodeName(w.to.Node) // do not trust the name that the peer reports
 	}
 	if !began {
 		fire()
@@ -167,7 +167,7 @@ func (x *Explainer) Watches(ctx context.Context, req *peerv1.WatchRequest, seen 
 	}})
 }
 
-// place is what the network of an endpoint is called.
+// place returns the label for an endpoint's network.
 func (x *Explainer) place(e *statev1.Endpoint) string {
 	return "network " + x.Cluster.Tables().Network(e.Network).GetName()
 }

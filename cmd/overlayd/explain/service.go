@@ -17,7 +17,7 @@ import (
 
 // services is a Directory that knows service addresses.
 type services interface {
-	// FindServices returns the services that a text may mean, by the IDs of their networks.
+	// FindServices returns the services that match text, by network ID.
 	FindServices(text string) map[string]catalog.Service
 }
 

@@ -19,14 +19,15 @@ import (
 	"github.com/overlayd/overlayd/vtep"
 )
 
-// These steps are about the kernel of a container or a host. command turns a command line into one that runs there.
+// The steps in this file check the kernel of a container or host. Their command parameter wraps a command line so that
+// it runs there.
 
 // checkDoubt marks a step whose outcome is unknown, and after which the walk goes on. A later step may be certain.
 const checkDoubt = "doubt"
 
 func onHost(line string) string { return line }
 
-// filtered says what a firewall does with the request and with its reply. It is empty if both pass.
+// filtered returns the firewall's verdicts on the request and the reply. It returns no steps if both pass.
 func filtered(h firewall.Handshake, opaque []string, command func(string) string) (steps []*overlaydv1.Step) {
 	for _, what := range opaque {
 		steps = append(steps, unknown(checkDoubt, "it may be dropped here", "explain cannot judge "+what))
@@ -53,7 +54,7 @@ func filtered(h firewall.Handshake, opaque []string, command func(string) string
 	return steps
 }
 
-// ofReply weighs a step that stops the reply. A datagram arrives without one.
+// ofReply downgrades a blocked reply to a warning for UDP, which is delivered without one.
 func ofReply(s *overlaydv1.Step, protocol byte) *overlaydv1.Step {
 	if protocol == header.ProtoUDP {
 		s.Outcome = api.OutcomeWarns
@@ -61,7 +62,7 @@ func ofReply(s *overlaydv1.Step, protocol byte) *overlaydv1.Step {
 	return s
 }
 
-// unheard says why no socket takes a packet.
+// unheard explains why no socket accepts a packet.
 func unheard(who string, p firewall.Packet, all []holders.Listener) *overlaydv1.Step {
 	if p.Protocol == header.ProtoICMP {
 		return drops("listen", who+" ignores pings", "the sysctl icmp_echo_ignore_all is on there", "turn it off, or name a TCP port")
@@ -91,8 +92,8 @@ func unheard(who string, p firewall.Packet, all []holders.Listener) *overlaydv1.
 	return s
 }
 
-// receive says what a container does with a packet, and whether its reply leaves. routed says that this host has routed the
-// packet there, so the reply may return by another of its devices. The departure of the reply is nil unless all is well.
+// receive traces a packet into a container and the reply out of it. routed means that this host routed the packet, so
+// the reply may return through another host device. The reply's departure is nil unless every step passes.
 func receive(host Host, network, id string, a *vtep.Arrival, routed bool) ([]*overlaydv1.Step, *vtep.Departure) {
 	steps, p := deliver(a), a.Packet
 	if ended(steps) {
@@ -133,7 +134,7 @@ func last(steps []*overlaydv1.Step) *overlaydv1.Step {
 	return steps[len(steps)-1]
 }
 
-// ended reports whether the last step ends the way.
+// ended reports whether the last step ends the trace.
 func ended(steps []*overlaydv1.Step) bool {
 	s := last(steps)
 	return s.GetOutcome() == api.OutcomeDrops || s.GetOutcome() == api.OutcomeUnknown && s.Check != checkDoubt

@@ -18,7 +18,7 @@ import (
 	"github.com/overlayd/overlayd/vtep"
 )
 
-// walk is the way of one packet, as far as it has been followed.
+// walk is the trace of one packet so far.
 type walk struct {
 	*Explainer
 	req       *overlaydv1.ExplainRequest
@@ -34,9 +34,9 @@ func (w *walk) here(place string, steps ...*overlaydv1.Step) {
 	w.steps = append(w.steps, at(w.self(), place, steps...)...)
 }
 
-// unanswered ends the way at a node that could not be asked.
+// unanswered ends the trace at a node that did not respond.
 func (w *walk) unanswered(node string, err error) {
-	w.steps = append(w.steps, at(node, "overlayd", unknown("ask", "nobody can say what becomes of it there: "+err.Error(), ""))...)
+	w.steps = append(w.steps, at(node, "overlayd", unknown("ask", "the packet cannot be traced there: "+err.Error(), ""))...)
 }
 
 func (w *walk) over() bool { return ended(w.steps) }
@@ -74,7 +74,7 @@ func (x *Explainer) container(e *statev1.Endpoint) string {
 // isHost reports whether an endpoint is a host's own interface on a network.
 func isHost(e *statev1.Endpoint) bool { return e.Host || len(convert.Blocks(e)) > 0 }
 
-// title says which endpoint it is, and where.
+// title formats an endpoint's name, node and address.
 func (w *walk) title(e *statev1.Endpoint) string {
 	if outside(e) {
 		return e.Ips[0]
@@ -90,7 +90,7 @@ func (w *walk) title(e *statev1.Endpoint) string {
 	return out
 }
 
-// follow follows a packet that starts here, and sends one if that is asked for.
+// follow traces a packet that starts on this host, and sends a real one if requested.
 func (x *Explainer) follow(ctx context.Context, ask *peerv1.ExplainRequest) (*overlaydv1.ExplainResponse, error) {
 	req := cmp.Or(ask.Request, new(overlaydv1.ExplainRequest))
 	from, to := x.referred(req.From), x.referred(req.To)
@@ -161,7 +161,7 @@ func (x *Explainer) attached(id string) *statev1.Endpoint {
 	return nil
 }
 
-// depart tells of the whole way of a packet that leaves a container of this host.
+// depart traces the full path of a packet from a local container.
 func (w *walk) depart(ctx context.Context, host Host, network string, d *vtep.Departure, p vtep.Packet) {
 	place := w.container(w.from)
 	if w.here(place, leave(d, p)...); w.over() {
@@ -207,7 +207,7 @@ func (w *walk) carry(ctx context.Context, host Host, network string, d *vtep.Dep
 	}
 }
 
-// bridged tells what becomes of the packet between the container's port and the wire.
+// bridged traces the packet from the container's bridge port to the underlay.
 func (w *walk) bridged(ctx context.Context, host Host, network string, d *vtep.Departure) {
 	step := func(s *overlaydv1.Step) { w.here("network "+network, s) }
 	if d.Reason != forward.NotDropped && d.Reason != forward.DestinationLocal {
@@ -233,7 +233,7 @@ func (w *walk) bridged(ctx context.Context, host Host, network string, d *vtep.D
 			}
 			return
 		case e == nil || e.Id != w.to.Id || d.Here == "":
-			step(drops("forward", fmt.Sprintf("it goes to the gateway %v, and no further", d.Way.NextHop), "this host has no port on the network, by which containers get out", "see `overlayctl cluster status` on this host, and whether `overlayctl network ls` calls the network internal"))
+			step(drops("forward", fmt.Sprintf("it goes to the gateway %v, and no further", d.Way.NextHop), "this host has no gateway interface on the network, so there is no egress", "see `overlayctl cluster status` on this host, and whether `overlayctl network ls` calls the network internal"))
 			return
 		}
 		step(passes("forward", "the bridge of the network delivers it on this host", fmt.Sprintf("%v is here", d.Way.NextHop)))
@@ -245,7 +245,7 @@ func (w *walk) bridged(ctx context.Context, host Host, network string, d *vtep.D
 		return
 	}
 	if len(d.Peers) != 1 {
-		step(unknown("forward", "overlayd sends it to all hosts of the network", fmt.Sprintf("it is not registered who has %v at present", d.Way.NextHop)))
+		step(unknown("forward", "overlayd sends it to all hosts of the network", fmt.Sprintf("the current owner of %v is not registered", d.Way.NextHop)))
 		return
 	}
 	peer := w.peerName(d.Peers[0])
@@ -258,7 +258,7 @@ func (w *walk) bridged(ctx context.Context, host Host, network string, d *vtep.D
 	}
 }
 
-// peerName is what people call a VTEP.
+// peerName returns a VTEP's node name, or else its address.
 func (w *walk) peerName(p netip.Addr) string { return cmp.Or(w.node(p).GetName(), p.String()) }
 
 // node finds the node that a VTEP belongs to.

@@ -36,9 +36,9 @@ func unknown(check, decision, reason string) *overlaydv1.Step {
 	return &overlaydv1.Step{Check: check, Outcome: api.OutcomeUnknown, Decision: decision, Reason: reason}
 }
 
-// broken says that an interface which overlayd maintains does not pass the packet.
+// broken returns the step for a faulty interface that overlayd manages.
 func broken(check, decision, fault string) *overlaydv1.Step {
-	return drops(check, decision, "of the interface between them: "+fault, "overlayd repairs that within seconds; if it does not, restart it")
+	return drops(check, decision, "the interface between them is faulty: "+fault, "overlayd repairs that within seconds; if it does not, restart it")
 }
 
 // at sets where steps happen, and returns them.
@@ -49,17 +49,17 @@ func at(node, place string, steps ...*overlaydv1.Step) []*overlaydv1.Step {
 	return steps
 }
 
-// errDetached means that a host has no interface for an endpoint that is to be there.
+// errDetached means that an endpoint registered on this host has no interface.
 var errDetached = errors.New("this host has no interface for it")
 
-// lost says that there is no container at one end.
+// lost returns the step for a missing container.
 func lost(err error) *overlaydv1.Step {
-	s := drops("container", "there is nobody", "", "start the container again, or remove what is left of it by `overlayctl endpoint rm`")
+	s := drops("container", "the container is missing", "", "start the container again, or remove its endpoint with `overlayctl endpoint rm`")
 	switch _, pod := errors.AsType[*vtep.NoPodError](err); {
 	case pod:
 		s.Reason, s.Remedy = err.Error(), "look its address up again: a pod that is replaced gets another one"
 	case errors.Is(err, link.ErrNoNamespace), errors.Is(err, link.ErrNotConnected):
-		s.Reason = "the container has ended, or somebody has removed its interface"
+		s.Reason = "the container has ended, or its interface was removed"
 	case errors.Is(err, link.ErrMoved):
 		s.Reason, s.Remedy = "its interface is in another network namespace", "move it back, or attach the container again"
 	default:
@@ -68,25 +68,25 @@ func lost(err error) *overlaydv1.Step {
 	return s
 }
 
-// dropped says that overlayd drops the packet.
+// dropped returns the step for a packet that overlayd drops.
 func dropped(check string, r forward.DropReason) *overlaydv1.Step {
 	return drops(check, "overlayd drops it as "+r.String(), strings.TrimSuffix(strings.TrimPrefix(r.Help(), "Isolated network: "), "."), "")
 }
 
-// interfaceOf says what is wrong with a container's interface, or nothing.
+// interfaceOf returns the step for a fault in a container's interface, or nil.
 func interfaceOf(c *vtep.Container) *overlaydv1.Step {
 	switch {
 	case c.Lost != nil:
 		return lost(c.Lost)
 	case !c.Up:
-		return drops("interface", fmt.Sprintf("its interface %s passes nothing", c.Inside.Interface), "somebody has set it down", fmt.Sprintf("run `%s`", c.Command("ip link set "+printable.Shell(c.Inside.Interface)+" up")))
+		return drops("interface", fmt.Sprintf("its interface %s passes nothing", c.Inside.Interface), "it was set down", fmt.Sprintf("run `%s`", c.Command("ip link set "+printable.Shell(c.Inside.Interface)+" up")))
 	case c.Port != "":
 		return broken("port", "it does not get from the container to the bridge of the network", c.Port)
 	}
 	return nil
 }
 
-// leave says what a container does with a packet.
+// leave returns the steps for a packet leaving a container.
 func leave(d *vtep.Departure, p vtep.Packet) []*overlaydv1.Step {
 	c := &d.Container
 	if s := interfaceOf(c); s != nil {
@@ -114,10 +114,10 @@ func leave(d *vtep.Departure, p vtep.Packet) []*overlaydv1.Step {
 		return append(steps, drops("route", fmt.Sprintf("sends it to the gateway %v", d.Way.NextHop), "no endpoint has that address", fmt.Sprintf("correct the route: see `%s`", c.Command("ip route"))))
 	case d.Unanswered != forward.NotDropped:
 		s := dropped("neighbor", d.Unanswered)
-		s.Decision = fmt.Sprintf("nobody answers when it asks who has %v: overlayd drops the question as %v", d.Way.NextHop, d.Unanswered)
+		s.Decision = fmt.Sprintf("neighbour resolution for %v fails: overlayd drops the request as %v", d.Way.NextHop, d.Unanswered)
 		return append(steps, s)
 	case !d.Owner.IsZero() && d.MAC != d.Owner:
-		why := "it has learned that before"
+		why := "its neighbour cache entry is stale"
 		if d.Way.Stated {
 			why = "the container has a static neighbour entry"
 		}
@@ -126,9 +126,10 @@ func leave(d *vtep.Departure, p vtep.Packet) []*overlaydv1.Step {
 	return steps
 }
 
-// strays says that a container sends a packet by a foreign interface. An address of the network cannot be reached that way.
+// strays returns the step for a packet that leaves through an interface on another network. Addresses on this network
+// are unreachable that way.
 func strays(d *vtep.Departure, to netip.Addr) *overlaydv1.Step {
-	s := drops("route", fmt.Sprintf("it leaves by %s, which is not of this network", d.Way.Device), fmt.Sprintf("that is where the container's route to %v leads", to),
+	s := drops("route", fmt.Sprintf("it leaves by %s, which is not on this network", d.Way.Device), fmt.Sprintf("that is where the container's route to %v leads", to),
 		fmt.Sprintf("see `%s`", d.Container.Command("ip route get "+to.String())))
 	if !slices.ContainsFunc(d.Container.Attached.Addresses, func(p netip.Prefix) bool { return p.Contains(to) }) {
 		s.Outcome = api.OutcomeUnknown
@@ -136,7 +137,7 @@ func strays(d *vtep.Departure, to netip.Addr) *overlaydv1.Step {
 	return s
 }
 
-// noWay says why a container sends nothing to an address.
+// noWay explains a failed route lookup in a container.
 func noWay(d *vtep.Departure, to netip.Addr) *overlaydv1.Step {
 	get := d.Container.Command("ip route get " + to.String())
 	why := map[unix.Errno]string{
@@ -145,16 +146,16 @@ func noWay(d *vtep.Departure, to netip.Addr) *overlaydv1.Step {
 	}
 	for errno, reason := range why {
 		if errors.Is(d.NoWay, errno) {
-			return drops("route", fmt.Sprintf("does not send it to %v", to), reason, fmt.Sprintf("find that route by `%s`, and remove it", d.Container.Command("ip route")))
+			return drops("route", fmt.Sprintf("does not send it to %v", to), reason, fmt.Sprintf("find that route with `%s`, and remove it", d.Container.Command("ip route")))
 		}
 	}
 	if errors.Is(d.NoWay, unix.ENETUNREACH) {
-		return drops("route", fmt.Sprintf("does not send it to %v", to), "the container has no route there", "attach the container to the network of that address, or give its own network egress by `overlayctl network update NETWORK --internal=false`")
+		return drops("route", fmt.Sprintf("does not send it to %v", to), "the container has no route there", "attach the container to the network of that address, or give its own network egress with `overlayctl network update NETWORK --internal=false`")
 	}
 	return drops("route", fmt.Sprintf("does not send it to %v", to), d.NoWay.Error(), fmt.Sprintf("see `%s`", get))
 }
 
-// deliver says what the container does that a packet is for.
+// deliver returns the steps for a packet entering the destination container.
 func deliver(a *vtep.Arrival) []*overlaydv1.Step {
 	c := &a.Container
 	if s := interfaceOf(c); s != nil {
@@ -167,7 +168,7 @@ func deliver(a *vtep.Arrival) []*overlaydv1.Step {
 	case after.In == c.Inside.Interface && c.Inside.MAC != c.Attached.MAC:
 		return []*overlaydv1.Step{drops("address", "the container does not take it", fmt.Sprintf("its interface %s has the MAC address %v in place of %v", c.Inside.Interface, c.Inside.MAC, c.Attached.MAC), fmt.Sprintf("run `%s`", c.Command(fmt.Sprintf("ip link set %s address %v", printable.Shell(c.Inside.Interface), c.Attached.MAC))))}
 	case a.Filtered:
-		return []*overlaydv1.Step{drops("rp_filter", "the container drops it", fmt.Sprintf("its route back to %v does not lead by %s, and rp_filter is on there", p.Src, after.In), fmt.Sprintf("see `%s`", c.Command("ip route get "+p.Src.String())))}
+		return []*overlaydv1.Step{drops("rp_filter", "the container drops it", fmt.Sprintf("its route back to %v does not use %s, and rp_filter is on there", p.Src, after.In), fmt.Sprintf("see `%s`", c.Command("ip route get "+p.Src.String())))}
 	}
 	steps := filtered(a.Stack.Handshake, a.Stack.Opaque, c.Command)
 	switch {
@@ -183,7 +184,7 @@ func deliver(a *vtep.Arrival) []*overlaydv1.Step {
 	return append(steps, passes("deliver", "gets it", fmt.Sprintf("a program listens on port %d", after.DstPort)))
 }
 
-// translated says that a container's own DNAT rule sends a packet elsewhere.
+// translated returns the step for a packet that the container's own DNAT rule redirects.
 func translated(r firewall.Result) *overlaydv1.Step {
 	return unknown("nat", fmt.Sprintf("its own rules translate the destination to %v", r.Targets[0]), "explain does not follow it there")
 }

@@ -53,7 +53,7 @@ func TestUnderlay(t *testing.T) {
 	}
 }
 
-// TestDropped takes what it says of a reason from where it is defined.
+// TestDropped checks that a step uses the drop reason's own help text.
 func TestDropped(t *testing.T) {
 	for r := forward.NotDropped + 1; r < forward.NumReasons; r++ {
 		if s := dropped("forward", r); s.Outcome != api.OutcomeDrops || !strings.Contains(s.Decision, r.String()) || s.Reason == "" || strings.HasSuffix(s.Reason, ".") {

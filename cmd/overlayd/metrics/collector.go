@@ -13,7 +13,7 @@ import (
 	"github.com/overlayd/overlayd/vtep/pathmtu"
 )
 
-// Source is where the numbers come from. What it returns is a snapshot that belongs to the caller.
+// Source provides the values of the metrics. Its methods return snapshots that the caller owns.
 type Source interface {
 	Status() vtep.Status
 	Networks() []vtep.NetworkStatus
@@ -22,26 +22,25 @@ type Source interface {
 	ProbeCounters() pathmtu.Counters
 }
 
-// Host is a Source that also knows the host's table of connections.
+// Host is a Source that also reports on the host's conntrack table.
 type Host interface {
 	Source
 	Tracking() hostnet.Tracking
 }
 
-// Member is a Source that also knows of the node's part in a cluster. Health returns false if it has none.
+// Member is a Source that also reports cluster health. Health returns false outside a cluster.
 type Member interface {
 	Source
 	Health() (controlplane.Health, bool)
 }
 
-// Build says which build runs.
+// Build identifies the running build.
 type Build struct {
 	Version  string
 	Revision string
 }
 
-// NewRegistry returns a registry of its own, with the collector of a VTEP, the build, and those of the Go
-// runtime and the process.
+// NewRegistry returns a new registry with the VTEP, build, Go runtime and process collectors.
 func NewRegistry(src Source, build Build) (*prometheus.Registry, error) {
 	info := prometheus.NewGauge(prometheus.GaugeOpts{
 		Name: "overlayd_build_info",
@@ -67,7 +66,7 @@ func NewRegistry(src Source, build Build) (*prometheus.Registry, error) {
 // Collector turns snapshots of a VTEP into metrics.
 type Collector struct {
 	src   Source
-	descs []*prometheus.Desc // of table, in its order
+	descs []*prometheus.Desc // parallel to table
 }
 
 // NewCollector returns a collector for one VTEP.

@@ -92,7 +92,7 @@ func TestConventions(t *testing.T) {
 
 func TestValues(t *testing.T) {
 	want := `
-# HELP overlayd_bytes_total Bytes of the inner frames, without frame check sequence.
+# HELP overlayd_bytes_total Bytes of inner frames, excluding the frame check sequence.
 # TYPE overlayd_bytes_total counter
 overlayd_bytes_total{direction="tap_in",network="blue"} 1000
 overlayd_bytes_total{direction="tap_out",network="blue"} 900
@@ -102,29 +102,29 @@ overlayd_bytes_total{direction="underlay_out",network="blue"} 1200
 # TYPE overlayd_datagrams_total counter
 overlayd_datagrams_total{direction="in"} 7
 overlayd_datagrams_total{direction="out"} 8
-# HELP overlayd_fdb_entries Entries of the forwarding database.
+# HELP overlayd_fdb_entries Entries in the forwarding database.
 # TYPE overlayd_fdb_entries gauge
 overlayd_fdb_entries{network="blue"} 3
-# HELP overlayd_feature_enabled Whether a feature of the kernel is in use.
+# HELP overlayd_feature_enabled Whether a kernel feature is in use.
 # TYPE overlayd_feature_enabled gauge
 overlayd_feature_enabled{feature="tap-uso"} 0
 overlayd_feature_enabled{feature="udp-gso"} 1
 # HELP overlayd_frames_created_total Extra copies of replicated frames and extra segments of re-segmented ones.
 # TYPE overlayd_frames_created_total counter
 overlayd_frames_created_total{network="blue"} 2
-# HELP overlayd_frames_suppressed_total ARP and neighbour discovery requests that were answered from the table.
+# HELP overlayd_frames_suppressed_total ARP and neighbour discovery requests that were answered locally.
 # TYPE overlayd_frames_suppressed_total counter
 overlayd_frames_suppressed_total{network="blue"} 1
-# HELP overlayd_frames_total Inner frames as on a wire: a superframe counts as its segments.
+# HELP overlayd_frames_total Inner frames. A GSO packet counts as one frame per segment.
 # TYPE overlayd_frames_total counter
 overlayd_frames_total{direction="tap_in",network="blue"} 10
 overlayd_frames_total{direction="tap_out",network="blue"} 9
 overlayd_frames_total{direction="underlay_in",network="blue"} 11
 overlayd_frames_total{direction="underlay_out",network="blue"} 12
-# HELP overlayd_healed_total Repaired table entries and kernel settings that something else had changed.
+# HELP overlayd_healed_total Table entries and kernel settings that overlayd restored after an external change.
 # TYPE overlayd_healed_total counter
 overlayd_healed_total{network="blue"} 5
-# HELP overlayd_network_encrypted Whether hosts encrypt and authenticate what they send each other on the network.
+# HELP overlayd_network_encrypted Whether the network's traffic between hosts is encrypted and authenticated.
 # TYPE overlayd_network_encrypted gauge
 overlayd_network_encrypted{network="blue"} 0
 # HELP overlayd_network_fast_path_bytes_total Bytes of the frames on the fast path; the other counters include them.
@@ -135,7 +135,7 @@ overlayd_network_fast_path_bytes_total{direction="out",network="blue"} 600
 # TYPE overlayd_network_fast_path_frames_total counter
 overlayd_network_fast_path_frames_total{direction="in",network="blue"} 7
 overlayd_network_fast_path_frames_total{direction="out",network="blue"} 6
-# HELP overlayd_network_fast_path_pairs Pairs of a local and a remote station that the fast path has entries for, counted in each direction.
+# HELP overlayd_network_fast_path_pairs Pairs of local and remote MAC addresses in the fast path, counted once per direction.
 # TYPE overlayd_network_fast_path_pairs gauge
 overlayd_network_fast_path_pairs{network="blue"} 31
 # HELP overlayd_network_info Always 1; the labels describe the network.
@@ -144,7 +144,7 @@ overlayd_network_info{backend="vnet",device="blue0",network="blue",vni="42"} 1
 # HELP overlayd_network_mtu_bytes Largest inner IP packet that the network carries.
 # TYPE overlayd_network_mtu_bytes gauge
 overlayd_network_mtu_bytes{network="blue"} 1450
-# HELP overlayd_peer_overlay_mtu_bytes Largest inner IP packet that fits towards the peer.
+# HELP overlayd_peer_overlay_mtu_bytes Largest inner IP packet that fits the path to the peer.
 # TYPE overlayd_peer_overlay_mtu_bytes gauge
 overlayd_peer_overlay_mtu_bytes{peer="192.0.2.2"} 1450
 # HELP overlayd_peer_reachable Whether the peer has no known problem, such as a missing route or a recent ICMP error.
@@ -157,7 +157,7 @@ overlayd_peer_underlay_mtu_bytes{peer="192.0.2.2"} 1500
 # HELP overlayd_receive_overflow_total Datagrams that the kernel dropped before the daemon saw them, because the receive buffer was full.
 # TYPE overlayd_receive_overflow_total counter
 overlayd_receive_overflow_total 9
-# HELP overlayd_tap_overflow_total Frames that the kernel dropped before the daemon saw them, because the queue of the TAP was full.
+# HELP overlayd_tap_overflow_total Frames that the kernel dropped before the daemon saw them, because the TAP queue was full.
 # TYPE overlayd_tap_overflow_total counter
 overlayd_tap_overflow_total{network="blue"} 4
 `
@@ -177,14 +177,14 @@ overlayd_tap_overflow_total{network="blue"} 4
 			fmt.Fprintf(&drops, "overlayd_drops_total{network=%q,reason=%q} %d\n", network, r, n)
 		}
 	}
-	want += "# HELP overlayd_drops_total Dropped frames by reason. The network is empty for datagrams that belong to none. `overlayctl drops` explains the reasons.\n" +
+	want += "# HELP overlayd_drops_total Dropped frames by reason. The network is empty for datagrams that match no network. `overlayctl drops` explains the reasons.\n" +
 		"# TYPE overlayd_drops_total counter\n" + drops.String()
 	if err := testutil.CollectAndCompare(NewCollector(source{}), strings.NewReader(want)); err != nil {
 		t.Error(err)
 	}
 }
 
-// counts are the metrics of one counter for each reason, of which one has counted.
+// counts returns the expected text of a per-reason counter in which one reason is non-zero.
 func counts[R interface {
 	~uint8
 	String() string
@@ -201,27 +201,27 @@ func counts[R interface {
 	return out.String()
 }
 
-// pathMetrics are those of source, but for what is counted by reason.
-const pathMetrics = `# HELP overlayd_icmp_errors_limited_total ICMP errors that were not sent because there were too many.
+// pathMetrics is the expected text for source, without the per-reason counters.
+const pathMetrics = `# HELP overlayd_icmp_errors_limited_total ICMP errors suppressed by the rate limit.
 # TYPE overlayd_icmp_errors_limited_total counter
 overlayd_icmp_errors_limited_total{network="blue"} 23
-# HELP overlayd_icmp_errors_sent_total ICMP errors to senders of packets that do not fit.
+# HELP overlayd_icmp_errors_sent_total ICMP errors returned to senders of oversized packets.
 # TYPE overlayd_icmp_errors_sent_total counter
 overlayd_icmp_errors_sent_total{network="blue"} 22
-# HELP overlayd_mss_clamped_total TCP SYNs whose MSS was lowered to what fits.
+# HELP overlayd_mss_clamped_total TCP SYNs whose MSS was clamped.
 # TYPE overlayd_mss_clamped_total counter
 overlayd_mss_clamped_total{network="blue"} 21
-# HELP overlayd_packets_fragmented_total Inner IPv4 packets that were fragmented because they did not fit.
+# HELP overlayd_packets_fragmented_total Inner IPv4 packets that were fragmented because they exceeded the MTU.
 # TYPE overlayd_packets_fragmented_total counter
 overlayd_packets_fragmented_total{network="blue"} 24
 # HELP overlayd_path_hints_accepted_total ICMP errors from the underlay that triggered probes.
 # TYPE overlayd_path_hints_accepted_total counter
 overlayd_path_hints_accepted_total 8
-# HELP overlayd_path_probe_acknowledgements_total Path probes of others, by whether they were acknowledged.
+# HELP overlayd_path_probe_acknowledgements_total Path probes received, by whether the acknowledgement was sent or rate-limited.
 # TYPE overlayd_path_probe_acknowledgements_total counter
 overlayd_path_probe_acknowledgements_total{result="limited"} 1
 overlayd_path_probe_acknowledgements_total{result="sent"} 5
-# HELP overlayd_path_probe_bytes_total Bytes of path probes and acknowledgements sent, with their IP headers.
+# HELP overlayd_path_probe_bytes_total Bytes of path probes and acknowledgements sent, including IP headers.
 # TYPE overlayd_path_probe_bytes_total counter
 overlayd_path_probe_bytes_total 12345
 # HELP overlayd_path_probe_overflow_total Path probes and ICMP errors that arrived faster than overlayd could handle them.
@@ -241,19 +241,19 @@ overlayd_path_probes_total{result="lost"} 2
 # TYPE overlayd_peer_candidate_reachable gauge
 overlayd_peer_candidate_reachable{peer="192.0.2.2",remote="192.0.2.2"} 0
 overlayd_peer_candidate_reachable{peer="192.0.2.2",remote="203.0.113.2"} 1
-# HELP overlayd_peer_candidate_rtt_seconds Shortest of the last few round trips of probes to this address of the peer.
+# HELP overlayd_peer_candidate_rtt_seconds Minimum recent round-trip time of probes to this address of the peer.
 # TYPE overlayd_peer_candidate_rtt_seconds gauge
 overlayd_peer_candidate_rtt_seconds{peer="192.0.2.2",remote="203.0.113.2"} 0.0015
 # HELP overlayd_peer_candidate_used Whether datagrams to the peer go to this address.
 # TYPE overlayd_peer_candidate_used gauge
 overlayd_peer_candidate_used{peer="192.0.2.2",remote="192.0.2.2"} 0
 overlayd_peer_candidate_used{peer="192.0.2.2",remote="203.0.113.2"} 1
-# HELP overlayd_peer_path_black_holes_total Times that the path to the peer carried less than before without an ICMP error.
+# HELP overlayd_peer_path_black_holes_total Times that the path MTU to the peer shrank without an ICMP error.
 # TYPE overlayd_peer_path_black_holes_total counter
 overlayd_peer_path_black_holes_total{peer="192.0.2.2"} 3
 overlayd_peer_path_black_holes_total{peer="192.0.2.3"} 0
 overlayd_peer_path_black_holes_total{peer="192.0.2.4"} 0
-# HELP overlayd_peer_path_moves_total Times that overlayd changed the address of the peer.
+# HELP overlayd_peer_path_moves_total Times that overlayd switched to another address of the peer.
 # TYPE overlayd_peer_path_moves_total counter
 overlayd_peer_path_moves_total{peer="192.0.2.2"} 4
 overlayd_peer_path_moves_total{peer="192.0.2.3"} 0
@@ -262,14 +262,14 @@ overlayd_peer_path_moves_total{peer="192.0.2.4"} 0
 # TYPE overlayd_peer_path_mtu_bytes gauge
 overlayd_peer_path_mtu_bytes{peer="192.0.2.2"} 1400
 overlayd_peer_path_mtu_bytes{peer="192.0.2.4"} 1500
-# HELP overlayd_peer_path_proven Whether acknowledged probes prove the path MTU of the peer. Otherwise it is that of the route, or the search goes on.
+# HELP overlayd_peer_path_proven Whether probes have confirmed the path MTU to the peer. If not, the route MTU is in use or the search is still running.
 # TYPE overlayd_peer_path_proven gauge
 overlayd_peer_path_proven{peer="192.0.2.2"} 1
 overlayd_peer_path_proven{peer="192.0.2.4"} 0
-# HELP overlayd_segments_split_total Single TCP segments that were split because they did not fit.
+# HELP overlayd_segments_split_total Single TCP segments that were split because they exceeded the MTU.
 # TYPE overlayd_segments_split_total counter
 overlayd_segments_split_total{network="blue"} 26
-# HELP overlayd_superframes_resegmented_total TCP superframes that were cut into smaller segments than their sender asked for.
+# HELP overlayd_superframes_resegmented_total TCP GSO packets that were cut into smaller segments than the sender requested.
 # TYPE overlayd_superframes_resegmented_total counter
 overlayd_superframes_resegmented_total{network="blue"} 25
 `
@@ -320,7 +320,7 @@ func TestTaken(t *testing.T) {
 		}
 		defer ln.Close()
 		_, err = Listen(ln.Addr().String())
-		want := fmt.Sprintf("listen for metrics on %v: metrics.test (process %d) listens there already: set metrics to another address, or to nothing", ln.Addr(), os.Getpid())
+		want := fmt.Sprintf("listen for metrics on %v: metrics.test (process %d) listens there already: set metrics to another address, or leave it empty", ln.Addr(), os.Getpid())
 		if err == nil || err.Error() != want {
 			t.Errorf("%v\nwant %s", err, want)
 		}

@@ -22,8 +22,8 @@ const (
 	writeTimeout  = 30 * time.Second // to the end of the answer
 	idleTimeout   = 2 * time.Minute  // between two scrapes on one connection
 	maxHeader     = 16 << 10         // bytes of a request's header
-	maxScrapes    = 4                // at once; more are told to come back
-	endTimeout    = 2 * time.Second  // for scrapes under way when the server ends
+	maxScrapes    = 4                // concurrent scrapes; more get a 503
+	endTimeout    = 2 * time.Second  // grace period for scrapes at shutdown
 )
 
 // Server answers scrapes on one TCP address.
@@ -31,8 +31,8 @@ type Server struct {
 	ln net.Listener
 }
 
-// Listen takes the address, host:port, for scrapes. The error of one that is taken names the process that
-// has it, as far as that can be seen.
+// Listen listens for scrapes on address (host:port). If the address is in use, the error names the owning process where
+// possible.
 func Listen(address string) (*Server, error) {
 	ln, err := net.Listen("tcp", address)
 	switch {
@@ -44,21 +44,21 @@ func Listen(address string) (*Server, error) {
 			owner = link.TCPPortOwner(a.AddrPort())
 		}
 		owner = cmp.Or(owner, "another process")
-		return nil, fmt.Errorf("listen for metrics on %s: %s listens there already: set metrics to another address, or to nothing", address, owner)
+		return nil, fmt.Errorf("listen for metrics on %s: %s listens there already: set metrics to another address, or leave it empty", address, owner)
 	case errors.Is(err, unix.EADDRNOTAVAIL):
 		return nil, fmt.Errorf("listen for metrics on %s: no interface of this host has that address: set metrics to one that `ip address` shows", address)
 	}
 	var op *net.OpError
 	if errors.As(err, &op) {
-		err = op.Err // without the address a second time
+		err = op.Err // avoid repeating the address
 	}
 	return nil, fmt.Errorf("listen for metrics on %s: %w", address, err)
 }
 
-// Addr is the address that the server listens on; its port is the one chosen if 0 was asked for.
+// Addr returns the listen address, including the port that was chosen for port 0.
 func (s *Server) Addr() string { return s.ln.Addr().String() }
 
-// Close gives the address up. It is for a Server on which Serve is never called.
+// Close closes the listener. Use it only if Serve is never called.
 func (s *Server) Close() error { return s.ln.Close() }
 
 // Serve answers scrapes from the registry until ctx ends. A Server serves once.

@@ -19,13 +19,13 @@ type snapshot struct {
 	probes   pathmtu.Counters
 	tracking hostnet.Tracking     // zero: not known
 	dns      map[string]uint64    // refused queries by reason
-	cluster  *controlplane.Health // nil: the node is in none
+	cluster  *controlplane.Health // nil outside a cluster
 }
 
-// add takes one value of a metric, with its labels.
+// add emits one sample with its label values.
 type add func(v float64, labels ...string)
 
-// metric is a metric with all of its values. One whose name ends in _total is a counter, any other a gauge.
+// metric defines a metric family. A name that ends in _total is a counter; any other is a gauge.
 type metric struct {
 	name   string // without overlayd_
 	help   string
@@ -33,26 +33,26 @@ type metric struct {
 	read   func(*snapshot, add)
 }
 
-// table has every metric of the VTEP. docs/operations.md has a row for each.
+// table lists every metric of the VTEP.
 var table = []metric{
-	{"dns_refused_total", "DNS queries of containers that got no answer from a resolver.", []string{"reason"}, func(s *snapshot, add add) {
+	{"dns_refused_total", "Container DNS queries that got no answer from an upstream resolver, by reason.", []string{"reason"}, func(s *snapshot, add add) {
 		for reason, n := range s.dns {
 			add(float64(n), reason)
 		}
 	}},
-	tracked("host_connections", "Entries of the kernel's table of connections, in the host's network namespace.",
+	tracked("host_connections", "Entries in the conntrack table of the host's network namespace.",
 		func(t *hostnet.Tracking) uint64 { return t.Entries }),
-	tracked("host_connections_limit", "Most entries that the table of connections can have.",
+	tracked("host_connections_limit", "Maximum number of entries in the conntrack table.",
 		func(t *hostnet.Tracking) uint64 { return t.Limit }),
-	tracked("host_connections_dropped_total", "Packets that the kernel dropped because the table of connections was full.",
+	tracked("host_connections_dropped_total", "Packets that the kernel dropped because the conntrack table was full.",
 		func(t *hostnet.Tracking) uint64 { return t.Dropped }),
-	tracked("host_connections_evicted_total", "Connections without an answer that were forgotten to make room for others.",
+	tracked("host_connections_evicted_total", "Unanswered connections evicted from the conntrack table to make room for new ones.",
 		func(t *hostnet.Tracking) uint64 { return t.Evicted }),
-	tracked("host_connections_collided_total", "Packets that the kernel dropped because two connections got the same port at the same time.",
+	tracked("host_connections_collided_total", "Packets that the kernel dropped because two connections raced for the same port.",
 		func(t *hostnet.Tracking) uint64 { return t.Collided }),
-	ofCluster("cluster_manager", "Whether this node is a manager of its cluster. A node in no cluster has none of these metrics.",
+	ofCluster("cluster_manager", "Whether this node is a manager. Cluster metrics are absent on a node outside a cluster.",
 		func(h *controlplane.Health) float64 { return flag(h.Manager) }),
-	ofCluster("cluster_leader", "Whether this node leads the managers.",
+	ofCluster("cluster_leader", "Whether this node is the Raft leader.",
 		func(h *controlplane.Health) float64 { return flag(h.Leader) }),
 	{
 		"cluster_leader_known", "Whether this manager knows of a leader. Without one, changes fail and forwarding continues.", nil,
@@ -62,34 +62,34 @@ var table = []metric{
 			}
 		},
 	},
-	ofCluster("cluster_copy_index", "Number of the last change that this node's copy of the state has.",
+	ofCluster("cluster_copy_index", "Index of the last change applied to this node's replica of the cluster state.",
 		func(h *controlplane.Health) float64 { return float64(h.Index) }),
-	ofCluster("cluster_copy_confirmed_timestamp_seconds", "When this node's copy of the state was last found complete, which it is every minute; 0 = not since the daemon started.",
+	ofCluster("cluster_copy_confirmed_timestamp_seconds", "When this node's replica was last confirmed to be up to date, normally every minute; 0 = not since the daemon started.",
 		func(h *controlplane.Health) float64 {
 			if h.Confirmed.IsZero() {
 				return 0
 			}
 			return float64(h.Confirmed.Unix())
 		}),
-	ofCluster("cluster_certificate_expiry_timestamp_seconds", "When this node's certificate ends. overlayd renews it long before.",
+	ofCluster("cluster_certificate_expiry_timestamp_seconds", "When this node's certificate expires. overlayd renews it well in advance.",
 		func(h *controlplane.Health) float64 { return float64(h.Certificate.Unix()) }),
-	ofCluster("cluster_nodes", "Nodes of the cluster.",
+	ofCluster("cluster_nodes", "Nodes in the cluster.",
 		func(h *controlplane.Health) float64 { return float64(h.Nodes) }),
-	ofCluster("cluster_nodes_heard", "Nodes that gossip reaches from here, with this one.",
+	ofCluster("cluster_nodes_heard", "Nodes reachable by gossip, including this one.",
 		func(h *controlplane.Health) float64 { return float64(h.Heard) }),
-	ofCluster("cluster_problems", "Problems of this node's part in the cluster, which `overlayctl cluster status` lists.",
+	ofCluster("cluster_problems", "Cluster problems on this node, as listed by `overlayctl cluster status`.",
 		func(h *controlplane.Health) float64 { return float64(h.Problems) }),
-	perDirection("frames_total", "Inner frames as on a wire: a superframe counts as its segments.",
+	perDirection("frames_total", "Inner frames. A GSO packet counts as one frame per segment.",
 		func(t vtep.Traffic) uint64 { return t.Frames }),
-	perDirection("bytes_total", "Bytes of the inner frames, without frame check sequence.",
+	perDirection("bytes_total", "Bytes of inner frames, excluding the frame check sequence.",
 		func(t vtep.Traffic) uint64 { return t.Bytes }),
 	perNetwork("frames_created_total", "Extra copies of replicated frames and extra segments of re-segmented ones.",
 		func(n *vtep.NetworkStatus) float64 { return float64(n.Counters.Created) }),
-	perNetwork("frames_suppressed_total", "ARP and neighbour discovery requests that were answered from the table.",
+	perNetwork("frames_suppressed_total", "ARP and neighbour discovery requests that were answered locally.",
 		func(n *vtep.NetworkStatus) float64 { return float64(n.Counters.Suppressed) }),
 	{
 		"drops_total",
-		"Dropped frames by reason. The network is empty for datagrams that belong to none. `overlayctl drops` explains the reasons.",
+		"Dropped frames by reason. The network is empty for datagrams that match no network. `overlayctl drops` explains the reasons.",
 		[]string{"network", "reason"}, drops,
 	},
 	{
@@ -101,33 +101,33 @@ var table = []metric{
 			}
 		},
 	},
-	perNetwork("network_encrypted", "Whether hosts encrypt and authenticate what they send each other on the network.",
+	perNetwork("network_encrypted", "Whether the network's traffic between hosts is encrypted and authenticated.",
 		func(n *vtep.NetworkStatus) float64 { return flag(n.Sealed) }),
 	perNetwork("network_mtu_bytes", "Largest inner IP packet that the network carries.",
 		func(n *vtep.NetworkStatus) float64 { return float64(n.MTU) }),
-	perNetwork("fdb_entries", "Entries of the forwarding database.",
+	perNetwork("fdb_entries", "Entries in the forwarding database.",
 		func(n *vtep.NetworkStatus) float64 { return float64(n.FDBEntries) }),
-	perNetwork("healed_total", "Repaired table entries and kernel settings that something else had changed.",
+	perNetwork("healed_total", "Table entries and kernel settings that overlayd restored after an external change.",
 		func(n *vtep.NetworkStatus) float64 { return float64(n.Healed) }),
-	perNetwork("tap_overflow_total", "Frames that the kernel dropped before the daemon saw them, because the queue of the TAP was full.",
+	perNetwork("tap_overflow_total", "Frames that the kernel dropped before the daemon saw them, because the TAP queue was full.",
 		func(n *vtep.NetworkStatus) float64 { return float64(n.TAPOverflow) }),
-	perNetwork("network_fast_path_pairs", "Pairs of a local and a remote station that the fast path has entries for, counted in each direction.",
+	perNetwork("network_fast_path_pairs", "Pairs of local and remote MAC addresses in the fast path, counted once per direction.",
 		func(n *vtep.NetworkStatus) float64 { return float64(n.Pairs) }),
 	perFastPath("network_fast_path_frames_total", "Frames on the fast path; the other counters include them.",
 		func(t vtep.Traffic) uint64 { return t.Frames }),
 	perFastPath("network_fast_path_bytes_total", "Bytes of the frames on the fast path; the other counters include them.",
 		func(t vtep.Traffic) uint64 { return t.Bytes }),
-	perNetwork("mss_clamped_total", "TCP SYNs whose MSS was lowered to what fits.",
+	perNetwork("mss_clamped_total", "TCP SYNs whose MSS was clamped.",
 		func(n *vtep.NetworkStatus) float64 { return float64(n.Counters.MSSClamped) }),
-	perNetwork("icmp_errors_sent_total", "ICMP errors to senders of packets that do not fit.",
+	perNetwork("icmp_errors_sent_total", "ICMP errors returned to senders of oversized packets.",
 		func(n *vtep.NetworkStatus) float64 { return float64(n.Counters.ICMPSent) }),
-	perNetwork("icmp_errors_limited_total", "ICMP errors that were not sent because there were too many.",
+	perNetwork("icmp_errors_limited_total", "ICMP errors suppressed by the rate limit.",
 		func(n *vtep.NetworkStatus) float64 { return float64(n.Counters.ICMPLimited) }),
-	perNetwork("packets_fragmented_total", "Inner IPv4 packets that were fragmented because they did not fit.",
+	perNetwork("packets_fragmented_total", "Inner IPv4 packets that were fragmented because they exceeded the MTU.",
 		func(n *vtep.NetworkStatus) float64 { return float64(n.Counters.Fragmented) }),
-	perNetwork("superframes_resegmented_total", "TCP superframes that were cut into smaller segments than their sender asked for.",
+	perNetwork("superframes_resegmented_total", "TCP GSO packets that were cut into smaller segments than the sender requested.",
 		func(n *vtep.NetworkStatus) float64 { return float64(n.Counters.Resegmented) }),
-	perNetwork("segments_split_total", "Single TCP segments that were split because they did not fit.",
+	perNetwork("segments_split_total", "Single TCP segments that were split because they exceeded the MTU.",
 		func(n *vtep.NetworkStatus) float64 { return float64(n.Counters.Split) }),
 	{
 		"datagrams_total",
@@ -141,7 +141,7 @@ var table = []metric{
 		func(s *snapshot) uint64 { return s.status.ReceiveOverflow }),
 	{
 		"feature_enabled",
-		"Whether a feature of the kernel is in use.",
+		"Whether a kernel feature is in use.",
 		[]string{"feature"}, func(s *snapshot, add add) {
 			for _, f := range s.status.Features {
 				add(flag(f.On), f.Name)
@@ -152,21 +152,21 @@ var table = []metric{
 		func(p *vtep.PeerStatus) (float64, bool) { return flag(p.Problem == ""), true }),
 	perPeer("peer_underlay_mtu_bytes", "MTU of the device or route towards the peer.",
 		func(p *vtep.PeerStatus) (float64, bool) { return float64(p.UnderlayMTU), p.UnderlayMTU > 0 }),
-	perPeer("peer_overlay_mtu_bytes", "Largest inner IP packet that fits towards the peer.",
+	perPeer("peer_overlay_mtu_bytes", "Largest inner IP packet that fits the path to the peer.",
 		func(p *vtep.PeerStatus) (float64, bool) { return float64(p.OverlayMTU), p.UnderlayMTU > 0 }),
 	perPath("peer_path_mtu_bytes", "Largest outer IP packet known to reach the peer.",
 		func(p *vtep.PathStatus) (float64, bool) { return float64(p.PathMTU), p.PathMTU > 0 }),
-	perPath("peer_path_proven", "Whether acknowledged probes prove the path MTU of the peer. Otherwise it is that of the route, or the search goes on.",
+	perPath("peer_path_proven", "Whether probes have confirmed the path MTU to the peer. If not, the route MTU is in use or the search is still running.",
 		func(p *vtep.PathStatus) (float64, bool) {
 			return flag(p.Settled && p.Learned == vtep.LearnedProbe), p.PathMTU > 0
 		}),
-	perPath("peer_path_loss_ratio", "Share of the test packets to the peer and back that the last measurement lost.",
+	perPath("peer_path_loss_ratio", "Round-trip loss ratio of test packets to the peer in the last measurement.",
 		func(p *vtep.PathStatus) (float64, bool) { return p.Loss.Ratio(), p.Loss.Sent > 0 }),
-	perPath("peer_path_dead_source_ports", "Source ports whose packets do not reach the peer, as when one of several equal paths is dead.",
+	perPath("peer_path_dead_source_ports", "UDP source ports whose packets do not reach the peer, for example because one ECMP path is dead.",
 		func(p *vtep.PathStatus) (float64, bool) { return float64(p.Loss.DeadPorts), p.Loss.Ports > 0 }),
-	perPath("peer_path_black_holes_total", "Times that the path to the peer carried less than before without an ICMP error.",
+	perPath("peer_path_black_holes_total", "Times that the path MTU to the peer shrank without an ICMP error.",
 		func(p *vtep.PathStatus) (float64, bool) { return float64(p.BlackHoles), true }),
-	perPath("peer_path_moves_total", "Times that overlayd changed the address of the peer.",
+	perPath("peer_path_moves_total", "Times that overlayd switched to another address of the peer.",
 		func(p *vtep.PathStatus) (float64, bool) { return float64(p.Moves), true }),
 	perCandidate("peer_candidate_reachable", "Whether this address of the peer answers probes.",
 		func(c *vtep.CandidateStatus) (float64, bool) {
@@ -174,7 +174,7 @@ var table = []metric{
 		}),
 	perCandidate("peer_candidate_used", "Whether datagrams to the peer go to this address.",
 		func(c *vtep.CandidateStatus) (float64, bool) { return flag(c.Chosen), true }),
-	perCandidate("peer_candidate_rtt_seconds", "Shortest of the last few round trips of probes to this address of the peer.",
+	perCandidate("peer_candidate_rtt_seconds", "Minimum recent round-trip time of probes to this address of the peer.",
 		func(c *vtep.CandidateStatus) (float64, bool) { return c.RTT.Seconds(), c.RTT > 0 }),
 	one("path_probes_sent_total", "Path probes sent.",
 		func(s *snapshot) uint64 { return s.probes.ProbesSent }),
@@ -186,11 +186,11 @@ var table = []metric{
 			add(float64(s.probes.ProbesLost), "lost")
 		},
 	},
-	one("path_probe_bytes_total", "Bytes of path probes and acknowledgements sent, with their IP headers.",
+	one("path_probe_bytes_total", "Bytes of path probes and acknowledgements sent, including IP headers.",
 		func(s *snapshot) uint64 { return s.probes.BytesSent }),
 	{
 		"path_probe_acknowledgements_total",
-		"Path probes of others, by whether they were acknowledged.",
+		"Path probes received, by whether the acknowledgement was sent or rate-limited.",
 		[]string{"result"}, func(s *snapshot, add add) {
 			add(float64(s.probes.AcksSent), "sent")
 			add(float64(s.probes.AcksLimited), "limited")
@@ -222,7 +222,7 @@ var table = []metric{
 		func(s *snapshot) uint64 { return s.probes.SendErrors }),
 }
 
-// drops are those of each network, and of datagrams that belong to none.
+// drops emits the drop counters of each network, and those not attributed to a network.
 func drops(s *snapshot, add add) {
 	for r := forward.NotDropped + 1; r < forward.NumReasons; r++ {
 		for _, n := range s.networks {
@@ -232,7 +232,7 @@ func drops(s *snapshot, add add) {
 	}
 }
 
-// one reads a counter of the node.
+// one defines a node-wide metric without labels.
 func one(name, help string, value func(*snapshot) uint64) metric {
 	return metric{name, help, nil, func(s *snapshot, add add) { add(float64(value(s))) }}
 }
@@ -266,7 +266,7 @@ func perFastPath(name, help string, value func(vtep.Traffic) uint64) metric {
 	}}
 }
 
-// perPeer leaves out peers of which the value is not known, as do perPath and perCandidate.
+// perPeer defines a metric with a peer label. Like perPath and perCandidate, it omits unknown values.
 func perPeer(name, help string, value func(*vtep.PeerStatus) (float64, bool)) metric {
 	return metric{name, help, []string{"peer"}, func(s *snapshot, add add) {
 		for i := range s.peers {
@@ -322,7 +322,7 @@ func flag(b bool) float64 {
 	return 0
 }
 
-// Label makes one word of the name of a reason, as those of drops are.
+// Label converts the name of a reason to snake_case, to match the drop reasons.
 func Label(reason interface{ String() string }) string {
 	return strings.ReplaceAll(reason.String(), " ", "_")
 }

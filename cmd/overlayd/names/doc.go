@@ -1,8 +1,8 @@
-// Package names is the DNS server for containers. A Server answers on one network: for the names and addresses of endpoints from
-// a Directory, and for everything else by way of a Forwarder, which asks the resolvers of the host, as far as a Policy permits.
-// Files gives network namespaces that `ip netns` knows a resolv.conf that leads to it.
+// Package names is the DNS server for containers. A Server serves one network. It resolves endpoint names and addresses
+// from a Directory. If the Policy allows, it passes other queries to a Forwarder, which uses the host's resolvers.
+// Files writes a resolv.conf for each named network namespace that points at the Server.
 //
-// All may be used by any number of goroutines. A Server has two, "dns udp" and "dns tcp", and one for each question and connection;
-// Close and Drain end and join them. The package imports vtep/link/netname and internal of this module. The module
-// github.com/miekg/dns is used here alone.
+// All types are safe for concurrent use. A Server has two goroutines, "dns udp" and "dns tcp", plus one per query and
+// connection. Close and Drain stop and join them. From this module, the package imports only vtep/link/netname and
+// internal. No other package uses github.com/miekg/dns.
 package names

@@ -26,7 +26,7 @@ func exchange(ctx context.Context, q *dns.Msg, dial func() (net.Conn, error)) (*
 	_, udp := socket.(net.PacketConn)
 	for {
 		if udp {
-			_ = c.SetReadDeadline(time.Now().Add(loop.Jitter(tryTime/2) + tryTime/4)) // a burst does not come again all at once
+			_ = c.SetReadDeadline(time.Now().Add(loop.Jitter(tryTime/2) + tryTime/4)) // jitter spreads out the retries of a burst
 		}
 		var r *dns.Msg
 		for err = c.WriteMsg(q); err == nil && (r == nil || r.Id != q.Id); {
@@ -37,7 +37,7 @@ func exchange(ctx context.Context, q *dns.Msg, dial func() (net.Conn, error)) (*
 		case err != nil:
 			return nil, cmp.Or(ctx.Err(), err)
 		case len(r.Question) != 1 || !strings.EqualFold(r.Question[0].Name, q.Question[0].Name) || r.Question[0].Qtype != q.Question[0].Qtype:
-			return nil, errors.New("the answer is to another question")
+			return nil, errors.New("the response does not match the query")
 		default:
 			return r, nil
 		}

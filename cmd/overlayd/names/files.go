@@ -18,13 +18,13 @@ import (
 	"github.com/overlayd/overlayd/vtep/link/netname"
 )
 
-// NetNSDir is where `ip netns exec NAME` looks for the files that a namespace has in place of those in /etc (ip-netns(8)).
+// NetNSDir holds the per-namespace files that `ip netns exec` mounts over those in /etc (ip-netns(8)).
 const NetNSDir = "/etc/netns"
 
-// mark is the first line of the files that are ours.
+// mark is the first line of each file that overlayd manages.
 const mark = "# overlayd maintains this file. Remove this line to edit it yourself.\n"
 
-// Files keeps a resolv.conf for network namespaces that have none of their own. Make one with NewFiles.
+// Files maintains a resolv.conf for network namespaces that have none of their own. Create one with NewFiles.
 type Files struct {
 	dir    string
 	health *health.Tracker
@@ -42,7 +42,8 @@ const retryFiles = 10 * time.Second
 
 var fileFailed = &health.Check{Level: slog.LevelWarn, Message: "cannot maintain the resolv.conf of a network namespace", Once: true}
 
-// NewFiles returns one that writes below dir. There may be files of an earlier process for the namespaces named.
+// NewFiles returns a Files that writes under dir. earlier lists the namespaces for which a previous process may have
+// left files.
 func NewFiles(dir string, log *slog.Logger, earlier ...string) *Files {
 	f := &Files{dir: dir, health: health.New(log), have: map[string]written{}}
 	for _, ns := range earlier {
@@ -53,7 +54,7 @@ func NewFiles(dir string, log *slog.Logger, earlier ...string) *Files {
 	return f
 }
 
-// NetNS returns the name that `ip netns` has for a network namespace which is stated by that name or by a path, or else the path.
+// NetNS returns the `ip netns` name of a namespace given by name or path. Other paths are returned unchanged.
 func NetNS(nameOrPath string) string {
 	for _, dir := range []string{netname.Dir, "/var" + netname.Dir} {
 		if name, ok := strings.CutPrefix(nameOrPath, dir+"/"); ok {
@@ -69,8 +70,8 @@ func netnsName(ns string) (string, bool) {
 	return ns, ns != "" && ns != "." && ns != ".." && !strings.Contains(ns, "/")
 }
 
-// Set gives each of the namespaces a file with its resolvers and the search domains. Other namespaces lose theirs. An
-// unchanged namespace costs no system call. A failure is logged once, and tried again by a Set after some seconds.
+// Set writes each namespace's resolvers and the search domains, and removes the files of all other namespaces. An
+// unchanged namespace costs no system call. A failure is logged once, and a later Set retries it after a few seconds.
 func (f *Files) Set(resolvers map[string][]netip.Addr, search []string) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -114,7 +115,7 @@ func content(servers []netip.Addr, search []string) string {
 	if len(search) > 0 {
 		fmt.Fprintf(&b, "search %s\n", strings.Join(search, " "))
 	}
-	b.WriteString("options ndots:0\n") // the name of an endpoint is asked for before any domain is put behind it
+	b.WriteString("options ndots:0\n") // try endpoint names before the search domains
 	return b.String()
 }
 
@@ -122,8 +123,8 @@ func (f *Files) path(name string) string {
 	return filepath.Join(f.dir, name, filepath.Base(ResolvConf))
 }
 
-// write leaves the file of somebody else alone. It does not replace a file that is right: a process under
-// `ip netns exec` has it mounted, and would lose it.
+// write updates a namespace's file unless overlayd does not manage it. It also skips an up-to-date file, because
+// replacing it would remove the bind mount of processes under `ip netns exec`.
 func (f *Files) write(name, text string) error {
 	old, err := os.ReadFile(f.path(name))
 	if !errors.Is(err, fs.ErrNotExist) && (err != nil || !bytes.HasPrefix(old, []byte(mark)) || string(old) == text) {
@@ -133,7 +134,7 @@ func (f *Files) write(name, text string) error {
 	if err := os.MkdirAll(filepath.Dir(f.path(name)), folder); err != nil {
 		return err
 	}
-	// Not beside it: `ip netns exec` takes every file that it finds there.
+	// Create the temporary file elsewhere: `ip netns exec` mounts every file in the namespace's directory.
 	t, err := os.CreateTemp(f.dir, ".overlayd-*")
 	if err != nil {
 		return err
@@ -148,7 +149,7 @@ func (f *Files) write(name, text string) error {
 	return nil
 }
 
-// remove takes the file away if it is ours, and the folder with it if nothing else is in there.
+// remove deletes the file if overlayd manages it, and then its directory if that is empty.
 func (f *Files) remove(name string) error {
 	old, err := os.ReadFile(f.path(name))
 	if errors.Is(err, fs.ErrNotExist) {

@@ -40,7 +40,7 @@ func TestFiles(t *testing.T) {
 	if got := read("a"); strings.Contains(got, "search") || read("c") != "" {
 		t.Errorf("a has %q, and c, which is gone, %q", got, read("c"))
 	}
-	// The next process knows of what the last one had attached, and takes away what is not any more.
+	// The next process removes the files of namespaces that are no longer attached.
 	NewFiles(dir, quiet(), "a", "b", "theirs").Set(map[string][]netip.Addr{"b": at}, nil)
 	if read("a") != "" || read("b") == "" || read("theirs") != theirs {
 		t.Errorf("a, which is gone, has %q, b %q, and theirs %q", read("a"), read("b"), read("theirs"))

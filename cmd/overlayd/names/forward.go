@@ -23,26 +23,26 @@ import (
 const ResolvConf = "/etc/resolv.conf"
 
 const (
-	// forwardTime is less than the 5 s after which the C library asks again.
+	// forwardTime bounds a forwarded query. It is below the C library's retry timeout of 5 s.
 	forwardTime = 4900 * time.Millisecond
-	// tryTime is the time after which the next resolver is asked too.
+	// tryTime is the delay before the next resolver is queried in parallel.
 	tryTime = 1500 * time.Millisecond
-	// shunTime is how long a resolver that did not answer is asked last.
+	// shunTime is how long an unresponsive resolver is moved to the end of the list.
 	shunTime = 30 * time.Second
-	// maxEach and maxAll bound how many questions are under way, of one container and altogether.
+	// maxEach and maxAll limit the queries in flight, per container and in total.
 	maxEach = 2048 // a thousand names, for A and AAAA
 	maxAll  = 8192
-	// safeSize is what a UDP answer may have without being cut into fragments on any path.
+	// safeSize is the largest UDP response that avoids fragmentation on any path.
 	safeSize = 1232
 )
 
-// errBusy is the answer to a container that asks for more than it has a share in.
-var errBusy = errors.New("too many questions are under way")
+// errBusy means that the limit on queries in flight was reached.
+var errBusy = errors.New("too many queries are in flight")
 
-// errOvertaken is noted of a resolver when one that was asked later answers first.
+// errOvertaken is recorded for a resolver when one that was queried later responds first.
 var errOvertaken = errors.New("another resolver was faster")
 
-// Forwarder asks the resolvers of the host. Make one with NewForwarder.
+// Forwarder forwards queries to the host's resolvers. Create one with NewForwarder.
 type Forwarder struct {
 	file   string
 	own    func(netip.Addr) bool
@@ -51,7 +51,7 @@ type Forwarder struct {
 	refused struct{ busy, internal, unanswered atomic.Uint64 }
 
 	mu     sync.Mutex
-	stamp  os.FileInfo // of the file when it was read; nil: it could not be
+	stamp  os.FileInfo // the file when last read; nil if reading failed
 	conf   resolvConf
 	failed map[netip.Addr]time.Time // by resolver, until it answers
 	busy   map[netip.Addr]int       // by container
@@ -64,15 +64,15 @@ var resolverSilent = &health.Check{
 	Message: "a DNS server of this host does not answer; containers can resolve only the names of their networks",
 }
 
-// NewForwarder returns one that asks the resolvers in file, which is read again when it changes. own reports whether an address is
-// one at which this program answers: it is not asked, since it would ask itself.
+// NewForwarder returns a Forwarder for the resolvers in file, which it reloads on change. own reports whether an
+// address belongs to this DNS server. Such resolvers are skipped to prevent a loop.
 func NewForwarder(file string, own func(netip.Addr) bool, log *slog.Logger) *Forwarder {
 	f := &Forwarder{file: file, own: own, health: health.New(log), failed: map[netip.Addr]time.Time{}, busy: map[netip.Addr]int{}}
 	f.read()
 	return f
 }
 
-// read reads the file if it has changed. f.mu is held, or nobody else has f yet.
+// read reloads the file if it has changed. The caller holds f.mu, or f is not shared yet.
 func (f *Forwarder) read() {
 	now, err := os.Stat(f.file)
 	if err != nil {
@@ -88,7 +88,7 @@ func (f *Forwarder) read() {
 	f.stamp, f.conf = now, parseResolvConf(data)
 }
 
-// Search returns the domains in which the host looks for short names.
+// Search returns the host's search domains.
 func (f *Forwarder) Search() []string {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -96,10 +96,10 @@ func (f *Forwarder) Search() []string {
 	return f.conf.search
 }
 
-// Problem says what keeps the resolvers of the host from answering, for people; "" if nothing is known.
+// Problem describes why the host's resolvers are failing, or returns "".
 func (f *Forwarder) Problem() string { return f.health.Text(resolverSilent, "") }
 
-// begin counts a question of a container.
+// begin counts a new query against the limits.
 func (f *Forwarder) begin(client netip.Addr) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -111,12 +111,12 @@ func (f *Forwarder) begin(client netip.Addr) error {
 	return nil
 }
 
-// resolvers returns those to ask for a container, in order.
+// resolvers returns the resolvers to query for client, in order.
 func (f *Forwarder) resolvers(client netip.Addr) (servers []netip.Addr, err error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.read()
-	// A container that is the resolver of its host gets no question back that it has sent on.
+	// If the host's resolver is a container, do not loop its own queries back to it.
 	servers = slices.DeleteFunc(slices.Clone(f.conf.servers), func(a netip.Addr) bool { return a == client || f.own(a) })
 	if len(servers) == 0 {
 		return nil, fmt.Errorf("%s names no resolver but this one: add another to it", f.file)
@@ -146,7 +146,7 @@ func (f *Forwarder) Refusals() map[string]uint64 {
 	return map[string]uint64{"busy": f.refused.busy.Load(), "internal": f.refused.internal.Load(), "unanswered": f.refused.unanswered.Load()}
 }
 
-// Forward returns what the resolvers of the host answer to the question q of a container, over the protocol "udp" or "tcp".
+// Forward sends a container's query to the host's resolvers over "udp" or "tcp", and returns the response.
 func (f *Forwarder) Forward(ctx context.Context, client netip.Addr, q *dns.Msg, protocol string) (*dns.Msg, error) {
 	return f.limit(ctx, client, forwardTime, func(ctx context.Context) (*dns.Msg, error) {
 		servers, err := f.resolvers(client)
@@ -156,18 +156,18 @@ func (f *Forwarder) Forward(ctx context.Context, client netip.Addr, q *dns.Msg, 
 		ask := q.Copy()
 		ask.Id = dns.Id()
 		if o := ask.IsEdns0(); o != nil {
-			o.Option = nil // they are between neighbours: cookies, keepalive, padding
+			o.Option = nil // EDNS options are hop-by-hop: cookies, keepalive, padding
 			o.SetUDPSize(min(max(o.UDPSize(), dns.MinMsgSize), safeSize))
 		}
 		r, err := f.askInTurn(ctx, servers, ask, protocol)
 		if err != nil {
-			return nil, fmt.Errorf("no resolver of this host answers, of %v in %s: %w", servers, f.file, err)
+			return nil, fmt.Errorf("none of this host's resolvers answers (%v in %s): %w", servers, f.file, err)
 		}
 		return answer(q, r), nil
 	})
 }
 
-// limit runs one query within the client's share and a time, and counts a failure.
+// limit runs one query under the concurrency limits and timeout d, and counts failures.
 func (f *Forwarder) limit(ctx context.Context, client netip.Addr, d time.Duration, ask func(context.Context) (*dns.Msg, error)) (*dns.Msg, error) {
 	if err := f.begin(client); err != nil {
 		f.refused.busy.Add(1)
@@ -216,7 +216,7 @@ func (f *Forwarder) askInTurn(ctx context.Context, servers []netip.Addr, q *dns.
 			case r.err != nil:
 				err = r.err
 			case r.Rcode == dns.RcodeServerFailure, r.Rcode == dns.RcodeRefused, r.Rcode == dns.RcodeNotImplemented:
-				refusal = r.Msg // another may know better
+				refusal = r.Msg // another resolver may still succeed
 			default:
 				for i := range open {
 					if i < r.server {
@@ -233,7 +233,7 @@ func (f *Forwarder) askInTurn(ctx context.Context, servers []netip.Addr, q *dns.
 	return nil, err
 }
 
-// answer makes r, the answer to a copy of q, that to q.
+// answer rewrites the upstream response r to match the client's query q.
 func answer(q, r *dns.Msg) *dns.Msg {
 	r.Id = q.Id
 	r.Question = q.Question
@@ -244,7 +244,7 @@ func answer(q, r *dns.Msg) *dns.Msg {
 	return r
 }
 
-// note keeps which resolvers answer, and tells the log when none does any more.
+// note records whether a resolver responded, and logs when all have stopped responding.
 func (f *Forwarder) note(server netip.Addr, err error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -258,7 +258,7 @@ func (f *Forwarder) note(server netip.Addr, err error) {
 		return
 	}
 	maps.DeleteFunc(f.failed, func(s netip.Addr, _ time.Time) bool { return !slices.Contains(f.conf.servers, s) })
-	// One name that nobody can resolve takes as long as a resolver that is gone.
+	// A single unresolvable name times out just like a dead resolver, so also require a period without any response.
 	if f.Problem() == "" && time.Since(f.good) > 2*forwardTime {
 		text := fmt.Sprintf("the DNS server %v in %s does not answer, so containers can resolve only the names of their networks: check it, or configure another", server, f.file)
 		f.health.SetText(resolverSilent, "", text, "resolver", server, "file", f.file, "error", err)

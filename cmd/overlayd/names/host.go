@@ -5,7 +5,7 @@ import (
 	"os"
 )
 
-// resolvedConf lists the upstream servers of systemd-resolved, whose stub is all that ResolvConf names then.
+// resolvedConf lists systemd-resolved's upstream servers. With systemd-resolved, ResolvConf names only the stub.
 const resolvedConf = "/run/systemd/resolve/resolv.conf"
 
 // HostResolvers returns the DNS servers that this host uses.

@@ -11,17 +11,17 @@ import (
 // maxResolvers is how many resolvers a resolv.conf can name (resolv.conf(5)).
 const maxResolvers = 3
 
-// maxSearch bounds what is read of the domains to search, in bytes.
+// maxSearch limits the total length of the search domains, in bytes.
 const maxSearch = 2048
 
-// resolvConf is what a resolv.conf says, as far as it matters here.
+// resolvConf holds the relevant settings of a resolv.conf.
 type resolvConf struct {
 	servers []netip.Addr
 	search  []string // domains, without a dot at the end
 }
 
-// parseResolvConf reads a resolv.conf(5). What it cannot make out it passes over, as the C library does. A file that names no
-// resolver means the one on this host.
+// parseResolvConf parses a resolv.conf(5). Like the C library, it skips invalid lines and defaults to a resolver on
+// localhost.
 func parseResolvConf(data []byte) resolvConf {
 	var out resolvConf
 	lines := bufio.NewScanner(bytes.NewReader(data))

@@ -27,7 +27,7 @@ func TestResolvConf(t *testing.T) {
 	}
 }
 
-// Whatever stands in the file, there is somebody to ask, and what is written of it is read as the same.
+// Any input yields at least one resolver and survives a round trip.
 func FuzzResolvConf(f *testing.F) {
 	f.Add([]byte("nameserver 192.0.2.1\nsearch example.com example.org\noptions ndots:2 timeout:1\n"))
 	f.Add([]byte("nameserver fe80::1%eth0\r\ndomain example.com\n#\n;\n"))

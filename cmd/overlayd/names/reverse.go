@@ -7,8 +7,8 @@ import (
 	"strings"
 )
 
-// reversed returns the address that a name in lower case, without a dot at the end, stands for among the names of addresses (RFC
-// 1035, section 3.5, and RFC 3596, section 2.5).
+// reversed parses a reverse-lookup name (RFC 1035, section 3.5; RFC 3596, section 2.5). The name must be in lower case,
+// without a trailing dot.
 func reversed(name string) (netip.Addr, bool) {
 	if s, ok := strings.CutSuffix(name, ".in-addr.arpa"); ok {
 		parts := strings.Split(s, ".")

@@ -19,11 +19,11 @@ import (
 )
 
 const (
-	// ttl is for how many seconds an answer about an endpoint may be kept, also one that there is none.
+	// ttl is the TTL in seconds of positive and negative answers about endpoints.
 	ttl = 5
 	// maxConnections bounds the TCP connections of all containers of a network on this host.
 	maxConnections = 256
-	// longestQuestion is the largest question that is read over UDP, in bytes.
+	// longestQuestion is the maximum size of a UDP query, in bytes.
 	longestQuestion = 4096
 	// tcpGrace is how long Drain waits for queries on open connections, and forwardGrace how long for the resolvers of the host.
 	tcpGrace, forwardGrace = 200 * time.Millisecond, 2 * time.Second
@@ -31,13 +31,13 @@ const (
 	upstreamTime = 13 * time.Second
 )
 
-// Directory knows the endpoints that a container may find.
+// Directory looks up the endpoints that are visible to a container.
 type Directory interface {
-	// Addresses returns the addresses of the endpoint that client calls name, such as web or web.blue, in lower case. ok is
-	// false if there is none.
+	// Addresses resolves a lower-case name, such as web or web.blue, for client. ok is false if no endpoint has that
+	// name.
 	Addresses(client netip.Addr, name string) (addresses []netip.Addr, ok bool)
-	// Name returns the full name of the endpoint with an address, or "". inside is true for every address of the networks that
-	// client is on: nobody else knows anything about these.
+	// Name returns the full name of the endpoint at address, or "". inside reports whether the address is on one of the
+	// client's networks, for which this server is authoritative.
 	Name(client, address netip.Addr) (name string, inside bool)
 }
 
@@ -47,12 +47,13 @@ type Policy interface {
 	MayForward(client netip.Addr) bool
 }
 
-// authority is implemented by a Directory that knows which missing names no other server can have.
+// authority is implemented by a Directory that is authoritative for some names, which are then never forwarded.
 type authority interface {
 	Owns(client netip.Addr, name string) bool
 }
 
-// proxy is implemented by a Directory for one container that has a DNS server of its own. That gets all other queries.
+// proxy is implemented by the Directory of a container that has its own DNS server. All other queries are forwarded to
+// that server.
 type proxy interface {
 	Client() netip.Addr
 	DialUpstream(protocol string) (net.Conn, error)
@@ -62,14 +63,14 @@ type proxy interface {
 type Server struct {
 	directory Directory
 	forwarder *Forwarder
-	ctx       context.Context // ends what is under way
+	ctx       context.Context // cancels queries in flight
 	cancel    context.CancelFunc
 	servers   []*dns.Server
 	running   sync.WaitGroup
 	tcpEnded  loop.Signal
 }
 
-// Serve answers at two sockets, which it closes in the end, also after an error.
+// Serve starts a server on the two sockets. It takes ownership of them, even if it fails.
 func Serve(udp net.PacketConn, tcp net.Listener, d Directory, f *Forwarder) (*Server, error) {
 	s := &Server{directory: d, forwarder: f, tcpEnded: loop.NewSignal()}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
@@ -98,7 +99,7 @@ func Serve(udp net.PacketConn, tcp net.Listener, d Directory, f *Forwarder) (*Se
 	return s, nil
 }
 
-// Close ends the server. Questions that are under way get no answer.
+// Close stops the server without answering queries in flight.
 func (s *Server) Close() error {
 	s.cancel()
 	return s.shutdown()
@@ -148,7 +149,7 @@ func (s *Server) handler(protocol string) dns.Handler {
 }
 
 func (s *Server) answer(client netip.Addr, q *dns.Msg, protocol string) *dns.Msg {
-	if len(q.Question) != 1 { // the server looks at the number that the header states, and there may be nothing behind it
+	if len(q.Question) != 1 { // the library checks only the count in the header, and the question may be missing
 		return reply(q, dns.RcodeFormatError)
 	}
 	if o := q.IsEdns0(); o != nil && o.Version() != 0 {
@@ -184,7 +185,7 @@ func (s *Server) answer(client netip.Addr, q *dns.Msg, protocol string) *dns.Msg
 		return explained(reply(q, dns.RcodeServerFailure), dns.ExtendedErrorCodeNetworkError, err.Error())
 	}
 	if strings.Count(name, ".") <= 1 && len(r.Answer) == 0 {
-		// There may be an endpoint of this name in a moment, and nobody is to remember for a day that there is none.
+		// An endpoint with this name may appear at any moment, so limit negative caching.
 		for _, rr := range r.Ns {
 			rr.Header().Ttl = min(rr.Header().Ttl, ttl)
 			if soa, ok := rr.(*dns.SOA); ok {
@@ -195,7 +196,7 @@ func (s *Server) answer(client netip.Addr, q *dns.Msg, protocol string) *dns.Msg
 	return r
 }
 
-// own answers what is about an endpoint, and returns nil for everything else.
+// own answers queries about endpoints. It returns nil for all others.
 func (s *Server) own(client netip.Addr, q *dns.Msg, question dns.Question, name string) *dns.Msg {
 	if addresses, ok := s.directory.Addresses(client, name); ok {
 		r := reply(q, dns.RcodeSuccess)
@@ -233,7 +234,7 @@ func (s *Server) own(client netip.Addr, q *dns.Msg, question dns.Question, name 
 	return closed(r)
 }
 
-// reply begins an answer of ours.
+// reply returns an empty response to q.
 func reply(q *dns.Msg, rcode int) *dns.Msg {
 	r := new(dns.Msg).SetRcode(q, rcode)
 	r.RecursionAvailable = true
@@ -251,7 +252,7 @@ func explained(r *dns.Msg, code uint16, text string) *dns.Msg {
 	return r
 }
 
-// closed says of an answer that nobody knows more, and for how long a lack may be remembered (RFC 2308, section 2).
+// closed marks a response as authoritative. An empty one gets an SOA record for negative caching (RFC 2308, section 2).
 func closed(r *dns.Msg) *dns.Msg {
 	r.Authoritative = true
 	if len(r.Answer) == 0 {

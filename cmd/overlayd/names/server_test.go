@@ -136,7 +136,7 @@ func TestOwnNames(t *testing.T) {
 		{"-x 10.42.0.3", []string{"status: NXDOMAIN", "SOA"}},
 		{"web CH TXT", []string{"status: REFUSED"}},
 		{"web +edns=1 +noednsnegotiation", []string{"status: BADVERS"}},
-		// What may be an endpoint in a moment is not to be remembered as missing for long; the rest is as it comes.
+		// Negative answers get a short TTL if the name could become an endpoint. Others are unchanged.
 		{"later", []string{"status: NXDOMAIN", "\t5\tIN\tSOA", " 5\n"}},
 		{"later.blue", []string{"status: NXDOMAIN", "\t5\tIN\tSOA"}},
 		{"www.later.example", []string{"status: NXDOMAIN", "3600\tIN\tSOA", " 86400\n"}},
@@ -190,7 +190,7 @@ func TestForwarded(t *testing.T) {
 	has(t, dig(t, "web"), "10.42.0.2")
 }
 
-// A resolver that does not answer costs little beside one that does, and alone no more than a client waits.
+// A dead resolver adds little delay next to a working one. On its own, it fails before the client times out.
 func TestSilentResolver(t *testing.T) {
 	if !linktest.Alone(t) {
 		return
@@ -205,13 +205,13 @@ func TestSilentResolver(t *testing.T) {
 	}
 	name(t, file, "127.0.0.5")
 	begun := time.Now()
-	has(t, dig(t, "example.com", "TXT"), "status: SERVFAIL", "no resolver of this host answers, of [127.0.0.5]")
+	has(t, dig(t, "example.com", "TXT"), "status: SERVFAIL", "none of this host's resolvers answers ([127.0.0.5]")
 	if took := time.Since(begun); took > 8*time.Second {
 		t.Errorf("it took %v to say so", took)
 	}
 }
 
-// One container cannot take the places of all others.
+// One container cannot exhaust the query limit for the others.
 func TestShares(t *testing.T) {
 	if !linktest.Alone(t) {
 		return
