@@ -11,34 +11,34 @@ import (
 	"github.com/overlayd/overlayd/controlplane/api"
 )
 
-// Host tells the addresses and routes of this host.
+// Host looks up the addresses and routes of this host.
 type Host interface {
-	// HasAddress says which interface of this host has an address.
+	// HasAddress returns the interface that has the address.
 	HasAddress(netip.Addr) (device string, ok bool)
-	// SourceTo returns the source address of the route to an address, or that of the default route of IPv4 or else
-	// IPv6 if it is invalid.
+	// SourceTo returns the source address of the route to a destination. For an invalid destination it uses the IPv4
+	// default route, or else the IPv6 one.
 	SourceTo(netip.Addr) (netip.Addr, error)
-	// RouteWithin returns a route of this host that overlaps with a prefix, in words, or "".
+	// RouteWithin describes a host route that overlaps the prefix, or returns "".
 	RouteWithin(netip.Prefix) string
 }
 
-// Any address of the Internet has the default route; these are of the documentation (RFC 5737, RFC 3849).
+// Documentation addresses (RFC 5737, RFC 3849), used to look up the default routes.
 var (
 	defaultRoute4 = netip.MustParseAddr("192.0.2.1")
 	defaultRoute6 = netip.MustParseAddr("2001:db8::1")
 )
 
-// Candidates returns the addresses at which other hosts should reach this one, the preferred one first. Addresses on
-// its interfaces come first, since nothing is in between. Then come addresses that only lead to it, such as floating
-// ones, to which no socket here can be bound. If none of the given ones is on the host, it adds the sources of its
-// routes: to the first of remotes that is an address, or by default.
+// Candidates returns the addresses to advertise, in order of preference. Local addresses come first, because they are
+// reached directly. Addresses that cannot be bound here, such as floating IPs, follow. If none of the given addresses
+// is local, Candidates adds the source address of the route to the first IP address in remotes, or of the default
+// route.
 func Candidates(host Host, advertise, remotes []string) ([]netip.Addr, controlplane.Choice, error) {
 	choice := controlplane.Choice{Toward: firstAddress(remotes)}
 	var local, elsewhere []netip.Addr
 	for _, t := range advertise {
 		a, err := netip.ParseAddr(t)
 		if err != nil {
-			return nil, choice, api.Errorf(api.Invalid, "advertise", "%q is no IP address", t)
+			return nil, choice, api.Errorf(api.Invalid, "advertise", "%q is not an IP address", t)
 		}
 		choice.Stated = append(choice.Stated, a)
 		if _, ok := host.HasAddress(a); ok {
@@ -60,13 +60,12 @@ func Candidates(host Host, advertise, remotes []string) ([]netip.Addr, controlpl
 	return append(local, elsewhere...), choice, nil
 }
 
-// renewed returns the new addresses of a node with derived ones. An address that the node still has stays, and stays
-// first, because the first one names the node. The sources of its routes are added, and lost addresses removed. If
-// there is no route to where the node joined, as on a host without a default route that was renumbered, the routes to
-// the managers count.
+// renewed recomputes a node's derived addresses. Addresses that the host still has stay in front, because the first one
+// identifies the node. Route source addresses are added, and lost addresses are removed. If the join address is
+// unroutable, as on a renumbered host without a default route, it uses the routes to the managers.
 func renewed(host Host, c controlplane.Choice, now, managers []netip.Addr) ([]netip.Addr, error) {
 	own, err := sources(host, c.Toward)
-	for _, m := range append([]netip.Addr{{}}, managers...) { // by default first
+	for _, m := range append([]netip.Addr{{}}, managers...) { // try the default route first
 		if err == nil {
 			break
 		}
@@ -120,8 +119,8 @@ func wanted(host Host, c controlplane.Choice, now, managers []netip.Addr) ([]net
 	return append(out, elsewhere...), nil
 }
 
-// sources returns the addresses from which this host sends: to a given address, or by default if that is invalid, and
-// by default in the other family if it has such a route.
+// sources returns the source address of the route to the given address, or of the default route if that is invalid. It
+// adds the source of the other family's default route, if there is one.
 func sources(host Host, to netip.Addr) ([]netip.Addr, error) {
 	first, err := host.SourceTo(to)
 	if err != nil {

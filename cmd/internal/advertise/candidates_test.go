@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-// routed is a host with addresses, from which it sends by the longest prefix that fits.
+// routed is a fake host that picks source addresses by longest prefix match.
 type routed struct {
 	has    []string
 	routes map[string]string // source by prefix
@@ -62,7 +62,7 @@ func TestCandidates(t *testing.T) {
 		"two floating":                     {both, "203.0.113.7 203.0.113.8", "198.51.100.1:7789", "198.51.100.10 2001:db8:1::10 203.0.113.7 203.0.113.8"},
 		"no route":                         {routed{}, "", "", "!no address is given, and none can be derived"},
 		"floating alone, and no own":       {routed{}, "203.0.113.7", "", "!none of 203.0.113.7 is on an interface of this host, and its own address cannot be derived"},
-		"no address":                       {four, "h1", "", `!"h1" is no IP address`},
+		"no address":                       {four, "h1", "", `!"h1" is not an IP address`},
 		"on one host, as for a try":        {routed{routes: map[string]string{"127.0.0.0/8": "127.0.0.1", "::/0": "2001:db8::9"}}, "", "127.0.0.2:7789", "127.0.0.1"},
 		"an address that is no one else's": {routed{routes: map[string]string{"0.0.0.0/0": "192.0.2.10", "::/0": "fe80::1"}}, "", "", "192.0.2.10"},
 	} {

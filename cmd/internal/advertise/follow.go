@@ -16,9 +16,8 @@ import (
 )
 
 const (
-	// lookEvery is the least time between two checks of the host's addresses, and the time until the next one while
-	// the managers do not have them. A change counts when it was found twice in a row, because a changing interface
-	// may have no address for a moment.
+	// lookEvery is the minimum interval between address checks, and the retry interval for reporting to the managers. A
+	// change must be seen twice in a row, because an interface that is being reconfigured may briefly have no address.
 	lookEvery = 2 * time.Second
 	// lookAnyway is the time between two checks without any notification, because routes can change without one.
 	lookAnyway = 30 * time.Second
@@ -43,7 +42,7 @@ var (
 	announceCheck = &health.Check{Level: slog.LevelWarn, Message: "cannot tell the managers the new addresses of this host yet"}
 )
 
-// movable is a Membership with connections, which end when this host has other addresses.
+// movable is a Membership whose connections must be closed when the host's addresses change.
 type movable interface{ Readdressed([]netip.Addr) }
 
 // Addresses keeps the addresses of this node in the cluster up to date. If they were derived and change, it moves the
@@ -58,8 +57,8 @@ type Addresses struct {
 	log     *slog.Logger
 
 	found []netip.Addr        // new addresses at the last check
-	moved []netip.Addr        // the last ones that the control plane was told
-	had   map[netip.Addr]bool // this host has it, or had it and its loss has been told of (false)
+	moved []netip.Addr        // last passed to the control plane
+	had   map[netip.Addr]bool // true: assigned to this host; false: lost, and the loss was logged
 }
 
 // New returns an Addresses. changed wakes it. Call Run next.
@@ -67,8 +66,8 @@ func New(cp Membership, agent Agent, changed <-chan struct{}, h Host, log *slog.
 	return &Addresses{cp: cp, agent: agent, changed: changed, health: health.New(log), host: h, log: log, had: map[netip.Addr]bool{}}
 }
 
-// Run checks the addresses of the host when they, or the managers' version of them, may have changed, and regularly,
-// until ctx ends.
+// Run checks the addresses periodically, and whenever the host or the node's record may have changed, until ctx is
+// done.
 func (a *Addresses) Run(ctx context.Context) error {
 	changes, err := link.Watch(ctx, a.log)
 	if err != nil {
@@ -80,7 +79,7 @@ func (a *Addresses) Run(ctx context.Context) error {
 
 // run is Run with a channel that reports changes of the host. It ends when ctx does, or when changes is closed.
 func (a *Addresses) run(ctx context.Context, changes <-chan struct{}) {
-	var last time.Time // it was looked
+	var last time.Time // time of the last check
 	due, soon := time.After(0), true
 	for {
 		select {
@@ -123,7 +122,7 @@ func (a *Addresses) check(ctx context.Context) (again bool) {
 	}
 	twice := slices.Equal(next, a.found)
 	if a.found = next; slices.Equal(next, now) {
-		_ = a.agent.Move(nil) // which cannot fail
+		_ = a.agent.Move(nil) // cannot fail
 		a.health.Forget("")
 		return false
 	}
@@ -149,7 +148,7 @@ func (a *Addresses) check(ctx context.Context) (again bool) {
 	return true
 }
 
-// tellLost logs once that an address which the operator has set is gone.
+// tellLost logs once when a configured address disappears from the host.
 func (a *Addresses) tellLost(c controlplane.Choice, now []netip.Addr) {
 	for _, x := range now {
 		if c.Derived && !slices.Contains(c.Stated, x) {

@@ -18,7 +18,7 @@ import (
 	"github.com/overlayd/overlayd/internal/loop"
 )
 
-// member is a Membership that takes note.
+// fakeMember is a Membership that records proposals.
 type fakeMember struct {
 	choice   controlplane.Choice
 	fail     error
@@ -113,7 +113,7 @@ func (r *readdressed) calls(want ...string) {
 
 func (r *readdressed) check() { r.a.check(r.t.Context()) }
 
-// proposes looks n times and fails the test unless that made these proposals.
+// proposes runs n checks and expects exactly these proposals.
 func (r *readdressed) proposes(n int, want ...string) {
 	r.t.Helper()
 	for range n {
@@ -128,13 +128,13 @@ func (r *readdressed) proposes(n int, want ...string) {
 	}
 }
 
-// A node whose own addresses were derived follows its host: the VTEP goes there and the managers are told, once it is certain.
+// Derived addresses follow the host. Once a change is stable, the VTEP moves and the managers are notified.
 func TestDerivedAddressesFollowTheHost(t *testing.T) {
 	r := newReaddressed(t, "192.0.2.10", "", true)
 	r.proposes(3)
 	r.calls()
 
-	// Another one, as by DHCP. For a moment there is none.
+	// The address changes, as with DHCP, and is briefly missing.
 	r.h.has, r.h.routes = nil, nil
 	r.proposes(3)
 	r.h.has, r.h.routes = []string{"192.0.2.77"}, map[string]string{"0.0.0.0/0": "192.0.2.77"}
@@ -149,14 +149,14 @@ func TestDerivedAddressesFollowTheHost(t *testing.T) {
 		t.Errorf("here %v", r.here)
 	}
 
-	// A new interface draws the default route, and the old address stays: so does the name.
+	// A new interface takes over the default route. The old address remains and still identifies the node.
 	r.h.has, r.h.routes["0.0.0.0/0"] = append(r.h.has, "198.51.100.7"), "198.51.100.7"
 	r.proposes(2, "192.0.2.77 198.51.100.7")
 	r.calls("move [192.0.2.77 198.51.100.7]")
 	r.tell("192.0.2.77", "198.51.100.7")
 	r.proposes(2)
 
-	// One that comes and goes is not passed on.
+	// A flapping address is not reported.
 	for range 5 {
 		r.h.routes["::/0"] = "2001:db8::7"
 		r.proposes(1)
@@ -166,7 +166,7 @@ func TestDerivedAddressesFollowTheHost(t *testing.T) {
 	r.calls()
 }
 
-// Floating addresses that were stated stay, behind its own.
+// Configured floating addresses are kept, after the host's own.
 func TestStatedAddressesStay(t *testing.T) {
 	r := newReaddressed(t, "192.0.2.10", "203.0.113.7", true)
 	r.tell("192.0.2.10", "203.0.113.7")
@@ -178,7 +178,7 @@ func TestStatedAddressesStay(t *testing.T) {
 	}
 }
 
-// Without managers the VTEP goes to the new address all the same; they are asked until they know.
+// The VTEP moves even without managers. The proposal is retried until it succeeds.
 func TestManagersAreAskedUntilTheyKnow(t *testing.T) {
 	r := newReaddressed(t, "192.0.2.10", "", true)
 	r.m.fail = errFake
@@ -197,7 +197,7 @@ func TestManagersAreAskedUntilTheyKnow(t *testing.T) {
 	r.proposes(1, "192.0.2.77")
 }
 
-// Of a stated address that is gone the log tells once, and of each time that it goes.
+// Each loss of a configured address is logged once.
 func TestLossOfAStatedAddressIsTold(t *testing.T) {
 	r := newReaddressed(t, "192.0.2.10", "192.0.2.10", false)
 	r.tell("192.0.2.10", "203.0.113.7")
@@ -242,7 +242,7 @@ func TestRenewed(t *testing.T) {
 	}
 }
 
-// slowHost is a host that changes while somebody looks.
+// slowHost is a host that can change during a check.
 type slowHost struct {
 	mu sync.Mutex
 	*routed
@@ -266,7 +266,7 @@ func (h *slowHost) now(address string) {
 	h.has, h.routes = []string{address}, map[string]string{"0.0.0.0/0": address}
 }
 
-// telling is a Membership that says what is proposed.
+// telling is a Membership that sends proposals to a channel.
 type telling struct {
 	fakeMember
 	told chan []string
@@ -277,7 +277,7 @@ func (m *telling) Propose(_ context.Context, c *statev1.Command) (*statev1.Resul
 	return &statev1.Result{}, nil
 }
 
-// The addresses are looked at when the kernel says that something changed, or the managers know others, until both agree.
+// A kernel notification or a change of the node's record triggers checks until both agree.
 func TestAddressesAreLookedAtAfterChanges(t *testing.T) {
 	r := newReaddressed(t, "192.0.2.10", "", true)
 	h, m := &slowHost{routed: r.h}, &telling{told: make(chan []string)}
@@ -327,8 +327,8 @@ func TestAddressesAreLookedAtAfterChanges(t *testing.T) {
 	}
 }
 
-// A stated address that the managers gave to another node while this host was away is asked for again, and one that the host does
-// not have is not.
+// A configured address that the managers reassigned while this host was down is claimed again, but only if the host has
+// it.
 func TestStatedAddressIsAskedForAgain(t *testing.T) {
 	r := newReaddressed(t, "192.0.2.10", "192.0.2.10 203.0.113.7", false)
 	r.tell("192.0.2.10", "203.0.113.7")

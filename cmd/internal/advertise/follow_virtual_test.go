@@ -12,7 +12,8 @@ import (
 	"github.com/overlayd/overlayd/internal/loop"
 )
 
-// A change that nobody tells of is found all the same. In virtual time, with which the race detector does not go.
+// A change without a notification is still detected. The test uses virtual time, which does not work with the race
+// detector.
 func TestAddressesAreLookedAtAnyway(t *testing.T) {
 	r := newReaddressed(t, "192.0.2.10", "", true)
 	synctest.Test(t, func(t *testing.T) {

@@ -23,7 +23,7 @@ import (
 	"github.com/overlayd/overlayd/vtep"
 )
 
-// retryEvery is the time between two attempts at what has failed, and between two searches for containers that have ended.
+// retryEvery is the interval for retrying failures and for detecting containers that have exited.
 const retryEvery = 5 * time.Second
 
 // Cluster is what an Agent needs of the control plane. *controlplane.Node implements it.
@@ -58,14 +58,14 @@ type VTEP interface {
 
 // Underlay opens and closes the VTEP of a host that has one only while it is in a cluster.
 type Underlay interface {
-	// Open returns the VTEP. It uses those of the addresses that this host has.
+	// Open returns the VTEP, bound to the local ones among addresses.
 	Open(addresses []netip.Addr) (VTEP, error)
 	// Move makes the open VTEP use other addresses, unless the configuration file sets them.
 	Move(addresses []netip.Addr) error
 	Close() error
 }
 
-// Config is what an Agent is made from.
+// Config holds an Agent's dependencies and settings.
 type Config struct {
 	Cluster  Cluster
 	Underlay Underlay
@@ -73,7 +73,7 @@ type Config struct {
 	File     string // of the endpoint table
 	// ResolvConf has the host's resolvers, and NetNSDir gets a resolv.conf for each container. "" = no DNS servers.
 	ResolvConf, NetNSDir string
-	Store                *fdstore.Store // tells a restart from a stop; may be nil
+	Store                *fdstore.Store // distinguishes a restart from a stop; may be nil
 	Log                  *slog.Logger
 }
 
@@ -103,7 +103,7 @@ type Agent struct {
 	vtep   VTEP // nil while there is none
 	nodes  nodes
 	moved  []netip.Addr // this node's addresses, if the managers may not know them yet
-	pruned bool         // what the previous process left is removed
+	pruned bool         // the previous process's leftovers have been removed
 }
 
 // New returns an Agent. Call Restore next, then Run.
@@ -159,8 +159,8 @@ func (a *Agent) Update(u controlplane.Update) {
 	}
 }
 
-// Resync retries what has failed, looks for containers that have ended, and sends the managers what this host owes them.
-// spares also refills the spare endpoints.
+// Resync retries failures, detects exited containers, and sends pending changes to the managers. If spares is set, it
+// also refills the spare endpoints.
 func (a *Agent) Resync(ctx context.Context, spares bool) {
 	for _, r := range a.Table.All() { // without the lock: a search for a thousand namespaces must not delay containers
 		a.Table.Locate(r.ID)

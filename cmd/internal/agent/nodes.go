@@ -15,8 +15,9 @@ import (
 
 var nodeCheck = &health.Check{Name: "not_forwarding", Loss: true, Level: slog.LevelWarn, Message: "cannot use the addresses of a node"}
 
-// nodes gives an open VTEP the addresses of the other nodes, and the keys of path probes. The first address of a node names it.
-// If that changes, the VTEP gets the new name before networks use it, and loses the old one afterwards.
+// nodes configures an open VTEP with the other nodes' addresses and the path probe keys. A node is identified by its
+// first address. When that changes, the new address is added before networks use it, and the old one is removed
+// afterwards.
 type nodes struct {
 	vtep   VTEP
 	cp     Cluster
@@ -24,9 +25,9 @@ type nodes struct {
 	health *health.Tracker
 
 	set       map[string]vtep.Node // by ID
-	stale     []netip.Addr         // names that may no longer belong to a node
+	stale     []netip.Addr         // identifying addresses that may be obsolete
 	probeKeys [][]byte
-	self      netip.Addr // names this node
+	self      netip.Addr // this node's identifying address
 }
 
 func newNodes(v VTEP, cp Cluster, keys *keyexchange.Exchange, h *health.Tracker) nodes {
@@ -63,8 +64,8 @@ func (ns *nodes) update(v *view) (changed bool) {
 	return changed
 }
 
-// removeStale removes the names that no node has any more. Another node may have one now, as after a new installation on the
-// same host.
+// removeStale removes identifying addresses that no node uses. Another node may have taken one over, for example after
+// a host was reinstalled.
 func (ns *nodes) removeStale() {
 	for _, a := range ns.stale {
 		if !slices.ContainsFunc(slices.Collect(maps.Values(ns.set)), func(n vtep.Node) bool { return n.Address == a }) {
@@ -84,7 +85,7 @@ func (ns *nodes) clear() error {
 	return ns.vtep.SetProbeKeys(nil, netip.Addr{})
 }
 
-// setProbeKeys sets the keys of path probes, which only members of the cluster have, and the name of this node.
+// setProbeKeys sets the cluster's path probe keys and this node's identifying address.
 func (ns *nodes) setProbeKeys(v *view) error {
 	own := v.nodes[v.self]
 	if own == nil {
@@ -127,7 +128,7 @@ func (ns *nodes) carries(paths []vtep.PathStatus) int {
 	return least
 }
 
-// Reachable reports whether nothing says that the address in use is dead.
+// Reachable reports whether the path's current address is not known to be dead.
 func Reachable(p *vtep.PathStatus) bool {
 	return !slices.ContainsFunc(p.Candidates, func(c vtep.CandidateStatus) bool { return c.Chosen && (c.State == "lost" || c.State == "no route") })
 }

@@ -8,7 +8,7 @@ import (
 	"github.com/overlayd/overlayd/vtep"
 )
 
-// What is told to the control plane is what reaches every node by every address that answers.
+// The control plane gets the smallest path MTU over all reachable addresses of all nodes.
 func TestCarries(t *testing.T) {
 	a, b := netip.MustParseAddr("192.0.2.2"), netip.MustParseAddr("192.0.2.3")
 	path := func(p netip.Addr, size mtu.PathMTU, candidates ...vtep.CandidateStatus) vtep.PathStatus {

@@ -28,7 +28,7 @@ var (
 
 // portChange has the new ports of an endpoint.
 type portChange struct {
-	*endpoint.Record   // as it was
+	*endpoint.Record   // the record before the change
 	published, standby []vtep.Published
 }
 
@@ -161,8 +161,8 @@ func (a *Agent) promoteStandby(records []*endpoint.Record) {
 	}
 }
 
-// planPromotion returns the changes by which r publishes those of its standby ports that it serves on more address families
-// than its siblings do. The last change is that of r.
+// planPromotion returns the changes that publish r's standby ports wherever r serves more address families than its
+// siblings. The last change is for r.
 func planPromotion(v *view, r *endpoint.Record, standby []vtep.Published, siblings []*endpoint.Record) (changes []portChange) {
 	held := heldBy(siblings, r)
 	own := portChange{Record: r, published: slices.Clone(r.Published)}

@@ -25,7 +25,7 @@ var (
 
 // The methods of this file need a.mu held, except for sync.
 
-// observe applies an update to the view, and what that shows of this node's endpoints to the table.
+// observe applies an update to the view, and updates the table's records of local endpoints.
 func (a *Agent) observe(u controlplane.Update) {
 	v := &a.view
 	v.self, _ = a.cp.Self()
@@ -69,11 +69,12 @@ func (a *Agent) sync() error {
 	return a.Table.Save()
 }
 
-// results are those of one pass, by the ID of the endpoint. An interface that was up has one only if it was checked or has failed.
+// results holds the outcome of one pass by endpoint ID. An interface that was already up appears only if it was checked
+// or failed.
 type results map[string]vtep.AttachmentResult
 
-// reconcile is one pass. It brings what has changed to the VTEP, the DNS servers and the disk. The interfaces with the IDs in
-// check are also compared with the kernel. What fails is reported as a problem, and Resync retries it.
+// reconcile runs one pass, which applies changes to the VTEP, the DNS servers and the disk. It also verifies the
+// interfaces in check against the kernel. Failures are reported as problems, and Resync retries them.
 func (a *Agent) reconcile(check ...string) results {
 	got, changed := a.apply(check...)
 	if changed || got != nil { // a network may have lost or gained egress
@@ -177,7 +178,7 @@ func (a *Agent) record(spec *vtep.NetworkSpec, res *vtep.NetworkResult, records 
 		r := byID[spec.Attachments[i].ID]
 		switch {
 		case r == nil && res.Attachments != nil && x.Err != nil:
-			errs = append(errs, fmt.Errorf("containers of this host have no way out: %w", x.Err))
+			errs = append(errs, fmt.Errorf("containers of this host have no egress: %w", x.Err))
 			continue
 		case r == nil:
 			continue
@@ -203,7 +204,7 @@ func (a *Agent) record(spec *vtep.NetworkSpec, res *vtep.NetworkResult, records 
 	return errors.Join(errs...)
 }
 
-// asRequested names an interface as the endpoint's user knows it.
+// asRequested replaces the VTEP's internal identifiers in x with those from the request.
 func asRequested(x vtep.Attached, r *endpoint.Record) vtep.Attached {
 	x.ID, x.NetNS, x.Interface = r.ID, r.NetNS, cmp.Or(x.Interface, r.Interface)
 	return x

@@ -52,7 +52,7 @@ type loss struct {
 	at          time.Time
 }
 
-// flush sends what this host owes to the managers.
+// flush sends this host's pending requests to the managers.
 func (g *Registrar) flush(ctx context.Context) {
 	if len(g.due()) == 0 {
 		return
@@ -168,7 +168,7 @@ func (g *Registrar) register(ctx context.Context, r *endpoint.Record) error {
 	self, _ := g.cp.Self()
 	macs := convert.MACs([]string{r.MAC})
 	if len(macs) == 0 {
-		return g.giveUp(r, errors.New("nothing is noted of its addresses"))
+		return g.giveUp(r, errors.New("its addresses were not recorded"))
 	}
 	var e *statev1.Endpoint
 	for _, x := range g.cp.Tables().Endpoints(r.Network, self) { // the answer to an earlier attempt may have been lost

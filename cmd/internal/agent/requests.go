@@ -17,11 +17,12 @@ var (
 
 	// ErrOtherInterface means that an endpoint's interface is in the right namespace, but has another name than requested.
 	ErrOtherInterface = errors.New("its interface has another name")
-	// ErrDeferred means that all is done on this host, and that the managers are told when they answer again.
+	// ErrDeferred means that the local work is done, and that the managers will be notified once they respond.
 	ErrDeferred = api.Errorf(api.Unavailable, "", "the managers have no leader and will be told later")
 )
 
-// Attach creates the interface of an endpoint for the container that d describes. On an error nothing of it remains here.
+// Attach creates an endpoint's interface for the container that d describes. On failure it leaves nothing behind on
+// this host.
 func (a *Agent) Attach(ctx context.Context, e *statev1.Endpoint, d endpoint.Data) (vtep.Attached, error) {
 	if err := a.CatchUp(ctx); err != nil {
 		return vtep.Attached{}, err
@@ -86,8 +87,8 @@ func (a *Agent) Check(ctx context.Context, id, iface string) (vtep.Attached, err
 	return x, errors.Join(err, got[id].PortErr, a.Table.Save())
 }
 
-// Withdraw removes the interface that a container runtime had. The endpoint goes when the runtime releases its addresses, or
-// else soon by itself.
+// Withdraw removes an interface that was handed to a container runtime. The endpoint is removed when the runtime
+// releases its addresses, or automatically soon after.
 func (a *Agent) Withdraw(id string) error {
 	a.Table.Update(id, endpoint.Ended, nil)
 	return a.sync()
@@ -110,13 +111,13 @@ func (a *Agent) ForgetAll() error {
 	return a.Forget(ids...)
 }
 
-// Remove removes an endpoint from the cluster, and first its interface if that is on this host. It is no error if either is
-// gone. For an endpoint of this host it returns ErrDeferred if the managers do not answer.
+// Remove removes an endpoint's local interface, if any, and then the endpoint. It succeeds if either is already gone.
+// For a local endpoint it returns ErrDeferred if the managers do not respond.
 func (a *Agent) Remove(ctx context.Context, id string) error {
 	a.Table.Unreserve(id)
 	if a.Table.Get(id) == nil {
 		if a.cp.Tables().Endpoint(id).GetSpare() {
-			return nil // no container came for it
+			return nil // the spare endpoint was never used
 		}
 		return a.IPAM.Delete(ctx, id)
 	}

@@ -10,7 +10,7 @@ import (
 
 var pruneCheck = &health.Check{Level: slog.LevelWarn, Message: "cannot remove leftovers of the previous daemon"}
 
-// Restore is the start of the daemon. It needs only this host's disk and kernel, and never waits for a manager.
+// Restore runs the daemon's startup sequence. It needs only the local disk and kernel, and never waits for a manager.
 //
 // Containers keep their interfaces, routes and NAT rules while no daemon runs. Nothing is removed before every network is
 // applied, so a slow start closes no port. The VTEP compares the containers with the kernel later, in the background.

@@ -36,10 +36,10 @@ type network struct {
 	endpoints        map[string]*statev1.Endpoint            // by ID
 	on               map[string]map[string]*statev1.Endpoint // by the ID of the node, then by ID
 
-	// before has the endpoints that have changed since the last pass, as they were then. There may be 100,000 others. It is nil
-	// if the VTEP needs all mappings.
+	// before holds the previous version of each endpoint that changed since the last pass, so a pass can skip the rest,
+	// which may number 100,000. It is nil if the VTEP needs all mappings.
 	before  map[string]*statev1.Endpoint
-	applied string // its name at the VTEP; "" if that has nothing of it
+	applied string // its name in the VTEP; "" if not applied
 }
 
 func newView() view {
@@ -184,8 +184,8 @@ func (v *view) event(r *endpoint.Record) (endpoint.Event, *statev1.Endpoint) {
 	return endpoint.SeenMissing, nil
 }
 
-// peer returns the address that names another node. It is the first of the node's list, so all hosts use the same name. It is
-// invalid if the two hosts share no address family, or if this host has taken over that address.
+// peer returns the address that identifies another node: the first in its list, so all hosts agree. It is invalid if
+// the two hosts share no address family, or if this host has taken over that address.
 func (v *view) peer(id string) netip.Addr {
 	if id == v.self || v.nodes[id] == nil {
 		return netip.Addr{}

@@ -106,7 +106,7 @@ func (b *Balancer) update() map[sidecar.Key]*spec {
 			s = clientSpec(services)
 		}
 		if old := before[id]; old != nil && reflect.DeepEqual(old.pools, s.pools) {
-			s = old // which wakes no sidecar
+			s = old // an unchanged pointer does not wake the sidecars
 		}
 		if b.specs[id] = s; gateway {
 			want[sidecar.Key{Path: hostNamespace, Name: fmt.Sprint(tablePrefix, n.Vni)}] = s

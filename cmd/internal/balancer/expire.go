@@ -16,7 +16,7 @@ import (
 // keepUnused is how long an alias keeps its service address without replicas. Clients such as nginx resolve a name only once.
 const keepUnused = time.Hour
 
-// expiry finds the services of aliases that nothing has used for keepUnused. It has since when, by the ID of the record.
+// expiry tracks alias services without replicas. It maps the record ID to the time when the service became unused.
 type expiry map[string]time.Time
 
 // due takes all services, and returns the IDs of those to delete.

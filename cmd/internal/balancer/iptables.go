@@ -18,7 +18,7 @@ const forwardCheck = 30 * time.Second
 // cannot do that. The rules follow the jump to DOCKER-USER, as those of Docker's mesh do.
 // They are written with the host's iptables, because only that knows the backend in use.
 type forwardRules struct {
-	device  string // that has rules; "" = none
+	device  string // the device that has rules; "" = none
 	checked time.Time
 }
 

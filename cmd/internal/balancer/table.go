@@ -56,12 +56,12 @@ func (t *table) Apply(s *spec) error {
 
 func (t *table) Close(remove bool) {
 	if remove {
-		_ = t.Apply(new(spec)) // the namespace may be on its way out
+		_ = t.Apply(new(spec)) // the namespace may be being deleted
 	}
 	_ = t.nft.Close() // nothing is pending
 }
 
-// strands reports whether flows that began under an older spec may lead to the wrong place now.
+// strands reports whether flows that began under old may now be pinned to the wrong replica.
 func (s *spec) strands(old *spec) bool {
 	if old == nil || old == s {
 		return old == nil && len(s.pools) > 0

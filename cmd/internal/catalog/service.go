@@ -24,7 +24,7 @@ type Replica struct {
 	Status Status
 }
 
-// Status says how fit a replica is for new connections. Less is better.
+// Status ranks a replica for new connections. Lower is better.
 type Status int
 
 // The values of Status.

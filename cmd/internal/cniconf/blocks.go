@@ -75,14 +75,15 @@ func (r *Routed) Take(ctx context.Context, c *api.Client, blocks []netip.Prefix)
 	return err
 }
 
-// Choose gives the host the blocks in a list with commas, and free ones in the other families. A host keeps those that it has.
+// Choose allocates the comma-separated blocks in list to the host, and free blocks for the other families. A host keeps
+// its existing blocks.
 func (r *Routed) Choose(ctx context.Context, c *api.Client, list string) error {
 	const another = "make another one: overlayctl network create NAME --internal --subnet 10.42.0.0/16"
 	name, subnet := r.Network.GetName(), ofFamily(r.subnets(), true)
 	bits := max(largestBlock, subnet.Bits()+blocksBits)
 	switch {
 	case r.Network.GetWayOut():
-		return fmt.Errorf("network %s has a way out of its own, and the containers of a routed network use that of their host: %s", name, another)
+		return fmt.Errorf("network %s has its own egress, but containers on a routed network use their host's: %s", name, another)
 	case !subnet.IsValid() && !strings.Contains(list, ":") || bits > 32-leastHostBits:
 		return fmt.Errorf("network %s has no IPv4 subnet of /%d or larger to be divided among hosts: %s", name, 32-leastHostBits-blocksBits, another)
 	}
@@ -110,7 +111,7 @@ func (r *Routed) Choose(ctx context.Context, c *api.Client, list string) error {
 		blocks = r.withIPv6(blocks)
 		for other, node := range taken {
 			if slices.ContainsFunc(blocks, other.Overlaps) {
-				return fmt.Errorf("%w: node %s has %v: choose another one, or none to have one chosen", errBlockTaken, node, other)
+				return fmt.Errorf("%w: node %s has %v: choose another one, or omit --block to get a free one", errBlockTaken, node, other)
 			}
 		}
 		return r.Take(ctx, c, blocks)
@@ -139,12 +140,12 @@ func (r *Routed) parseBlocks(list string, bits int) (blocks []netip.Prefix, err 
 		block, _ := netip.ParsePrefix(strings.TrimSpace(text))
 		switch subnet := ofFamily(r.subnets(), !strings.Contains(text, ":")); {
 		case !subnet.IsValid():
-			return nil, fmt.Errorf("%q is no block of network %s, which has no subnet of that family: leave it out", text, r.Network.GetName())
+			return nil, fmt.Errorf("%q is not a block of network %s, which has no subnet of that family: leave it out", text, r.Network.GetName())
 		case !Fits(block, r.subnets()):
 			if subnet.Addr().Is6() {
 				bits = min(subnet.Bits()+8, 128)
 			}
-			return nil, fmt.Errorf("%q is no block of %v: write it as %v", text, subnet, blockAt(subnet, bits, 1))
+			return nil, fmt.Errorf("%q is not a block of %v: write it as %v", text, subnet, blockAt(subnet, bits, 1))
 		case ofFamily(blocks, block.Addr().Is4()).IsValid():
 			return nil, fmt.Errorf("%v is the second block of its family: give at most one of IPv4 and one of IPv6", block)
 		}

@@ -87,7 +87,7 @@ func (c *List) parse(b []byte) error {
 	return err
 }
 
-// Name names the network, unless the file does.
+// Name sets the network name unless the file already has one.
 func (c *List) Name(name string) { setDefault(c.keys, "name", name) }
 
 // plugin returns the first plugin of a type, or nil.
@@ -102,8 +102,8 @@ func isPlugin(kind string) func(map[string]any) bool {
 	return func(p map[string]any) bool { return p["type"] == kind }
 }
 
-// replace prepares the change between a routed network and a plain one, in which the plugin to takes the place of from. It refuses if
-// from has other keys than those that `cni install` writes.
+// replace swaps the plugin from for the plugin to, when a network changes between routed and plain. It fails if from
+// has keys that `cni install` did not write.
 func (c *List) replace(from, to string, generated ...string) error {
 	old := c.plugin(from)
 	if old == nil || c.plugin(to) != nil {
@@ -145,7 +145,7 @@ func (c *List) set(object map[string]any, key string, value any) {
 }
 
 func asJSON(value any) string {
-	b, _ := json.Marshal(value) // it is made of what JSON has
+	b, _ := json.Marshal(value) // the value contains only JSON types
 	return string(b)
 }
 
@@ -166,8 +166,8 @@ func (c *List) encode() ([]byte, error) {
 	return b.Bytes(), err
 }
 
-// Write leaves a file alone whose content would mean the same. Otherwise it writes under another name in the same folder first:
-// containerd watches for renames there, and not for new files.
+// Write saves the file unless its content is semantically unchanged. It renames a temporary file into place, because
+// containerd watches for renames but not for new files.
 func (c *List) Write() error {
 	b, err := c.encode()
 	if err != nil || bytes.Equal(b, c.before) {

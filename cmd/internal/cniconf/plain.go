@@ -11,7 +11,7 @@ const Type = "overlayd"
 // Dir is where runtimes look for networks.
 const Dir = "/etc/cni/net.d"
 
-// UseOverlayd has the plugin overlayd connect the containers of a list.
+// UseOverlayd configures list to use the overlayd plugin.
 func UseOverlayd(list *List, network, socket, defaultSocket string) error {
 	if list.plugin("ptp") != nil && list.plugin(Type) == nil { // it was routed
 		list.plugins = slices.DeleteFunc(list.plugins, func(p map[string]any) bool { return asJSON(p) == asJSON(portmapPlugin()) })
@@ -37,7 +37,8 @@ func UseOverlayd(list *List, network, socket, defaultSocket string) error {
 	return nil
 }
 
-// File is the file of a network. Runtimes that know no names take the first one of the folder.
+// File returns the path of a network's conflist. Runtimes that cannot select a network by name use the first file in
+// the directory.
 func File(dir, network string) string {
 	return filepath.Join(dir, "10-overlayd-"+filepath.Base(network)+".conflist")
 }

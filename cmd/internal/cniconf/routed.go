@@ -22,7 +22,7 @@ import (
 // routedVersion is the version of CNI that a routed network gets if its plugins know it.
 const routedVersion = "1.0.0"
 
-// routedPlugins are those of the CNI project that a routed network needs.
+// routedPlugins are the CNI reference plugins that a routed network needs.
 var routedPlugins = []string{"ptp", "host-local", "portmap"}
 
 // ToRouted prepares a list for Configure. It refuses one whose settings for the plugin overlayd would be lost.
@@ -31,8 +31,8 @@ func (c *List) ToRouted() error { return c.replace(Type, "ptp", "network", "sock
 // PTP returns the settings of the plugin ptp, which Configure has added.
 func (c *List) PTP() map[string]any { return c.plugin("ptp") }
 
-// Configure has the plugins of the CNI project connect the containers of a list. Their host is their router, and masquerades what
-// leaves the network. versions are those of CNI that the plugins know, oldest first.
+// Configure sets up list to use the CNI reference plugins. The host routes for the containers and masquerades their
+// egress. versions lists the CNI versions that the plugins support, oldest first.
 func (r *Routed) Configure(list *List, versions []string) {
 	if v, _ := list.keys["cniVersion"].(string); !slices.Contains(versions, v) {
 		// Runtimes older than 1.1.0 know no later version.
@@ -117,7 +117,7 @@ func RoutedVersions(ctx context.Context, folders []string) ([]string, error) {
 			found = true
 			info, err := invoke.GetVersionInfo(ctx, path, nil)
 			if err != nil {
-				continue // the folder may be a mount for a runtime elsewhere, in which nothing can be run here
+				continue // the directory may be mounted for another runtime and not be executable here
 			}
 			versions = slices.DeleteFunc(versions, func(v string) bool { return !slices.Contains(info.SupportedVersions(), v) })
 			if len(versions) == 0 || versions[0] > routedVersion {
@@ -126,7 +126,7 @@ func RoutedVersions(ctx context.Context, folders []string) ([]string, error) {
 			}
 		}
 		if !found {
-			return nil, fmt.Errorf("there is no plugin %s in %s: install the package containernetworking-plugins, or give its folder with --bin-dir", name, strings.Join(folders, " or "))
+			return nil, fmt.Errorf("there is no plugin %s in %s: install the package containernetworking-plugins, or give its directory with --bin-dir", name, strings.Join(folders, " or "))
 		}
 	}
 	return versions, nil

@@ -5,7 +5,7 @@ import (
 	"slices"
 )
 
-// RoutedDevice begins the name of a host's interface on a routed network. The VNI follows.
+// RoutedDevice is the name prefix of a host's interface on a routed network. The VNI follows it.
 const RoutedDevice = "ovr-"
 
 // Allowed is an endpoint of the state or of the API.

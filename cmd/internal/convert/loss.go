@@ -5,7 +5,7 @@ import (
 	"github.com/overlayd/overlayd/vtep/pathmtu"
 )
 
-// Loss returns the measurement of a path as the API has it, or nil if there is none.
+// Loss converts a path's loss measurement for the API. It returns nil if there is none.
 func Loss(l pathmtu.Loss) *overlaydv1.PathLoss {
 	if l.Sent == 0 {
 		return nil

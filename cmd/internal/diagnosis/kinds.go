@@ -28,13 +28,13 @@ const (
 	NarrowBack   = "narrow_back"
 )
 
-// blame says which node of a pair gets a finding.
+// blame selects which node of a pair a finding is attributed to.
 type blame int
 
 const (
 	observer       blame = iota
 	peer                 // always
-	ratherObserver       // the node that most pairs have; this one at a tie
+	ratherObserver       // the node common to most pairs; the observer wins a tie
 	ratherPeer
 )
 
@@ -44,7 +44,7 @@ type kind struct {
 	cutsOff bool
 	control bool // it can break the control plane
 	narrows bool // it lowers the MTU of networks
-	varies  bool // its text has a figure that differs between the pairs of one cause
+	varies  bool // its text contains a number that differs between the pairs of one cause
 }
 
 // kinds is in the order of cause and effect.

@@ -18,7 +18,7 @@ type merger struct {
 	causes   []*cause
 }
 
-// Merge returns one finding for each cause in the reports, the gravest first. It does not modify them.
+// Merge returns one finding per cause, most severe first. It does not modify the reports.
 func Merge(reports ...*peerv1.Report) []*overlaydv1.Finding {
 	m := &merger{answered: map[string]bool{}, pairs: map[string]int{}}
 	var early, late []*overlaydv1.Finding

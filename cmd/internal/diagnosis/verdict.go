@@ -19,7 +19,7 @@ func Verdict(res *overlaydv1.ExplainResponse, where string) string {
 	case res.Outcome == api.OutcomeDrops:
 		return "It does not arrive" + where + "."
 	case res.Outcome != api.OutcomePasses:
-		return "Nobody can say whether it arrives" + where + "."
+		return "It is unknown whether it arrives" + where + "."
 	case len(res.Unchecked) > 0:
 		return "Nothing that was checked stops it. Not checked: " + strings.Join(res.Unchecked, "; ") + "."
 	}

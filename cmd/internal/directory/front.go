@@ -44,7 +44,7 @@ const (
 	// frontMark is the fwmark of the front's own queries.
 	frontMark   = 0x6f000000
 	frontBuffer = 4 << 20 // bytes: a burst of some thousand queries
-	// frontShare keeps fronts from taking the room of TAPs in the descriptor store.
+	// frontShare limits the fronts' share of the descriptor store, to leave room for TAPs.
 	frontShare = 2
 	// inventoryTime is how long the first queries of a container wait for the engine to list it.
 	inventoryTime = 2 * time.Second

@@ -28,7 +28,8 @@ import (
 type Servers struct {
 	// Fronts, if set before the first Start, answer in Docker's containers.
 	Fronts *Fronts
-	// Bridges tells whether a container's default route is by an internal network of Docker. Set it before the first Start.
+	// Bridges reports whether a container's default route uses an internal Docker network. Set it before the first
+	// Start.
 	Bridges *docker.Bridges
 
 	replica *state.Replica
@@ -64,8 +65,9 @@ func New(replica *state.Replica, c *catalog.Catalog, home uint64, log *slog.Logg
 	return s
 }
 
-// Enable makes Start work. The servers forward other names to the resolvers in resolvConf. Files below netnsDir lead the
-// containers to them. The previous process may have left such files for earlier.
+// Enable must be called before Start has any effect. The servers forward other names to the resolvers in resolvConf.
+// Files under netnsDir point the containers at the servers. earlier lists the records for which the previous process
+// may have left such files.
 func (s *Servers) Enable(resolvConf, netnsDir string, earlier []*endpoint.Record, log *slog.Logger) {
 	var paths []string
 	for _, r := range earlier {
@@ -118,8 +120,8 @@ func (s *Servers) closed(err error) {
 	}
 }
 
-// Close stops all servers after they have answered the queries that they have read. It also removes the files, because nobody
-// answers at their address now, unless the sockets stay open for a restart.
+// Close drains and stops all servers. It also removes the resolv.conf files, which would point at a dead address,
+// unless the sockets stay open for a restart.
 func (s *Servers) Close(restart bool) {
 	if s.Fronts != nil {
 		defer s.Fronts.set.Close()
@@ -133,7 +135,7 @@ func (s *Servers) Close(restart bool) {
 	}
 }
 
-// SetClients records the networks of each container, and writes the files that lead it to the servers. records are sorted by ID.
+// SetClients records each container's networks and writes its resolv.conf. records must be sorted by ID.
 func (s *Servers) SetClients(records []*endpoint.Record) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

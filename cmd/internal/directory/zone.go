@@ -29,7 +29,7 @@ func (z zone) client(from netip.Addr) *client {
 	return z.clients.Load().byEndpoint[z.replica.EndpointByIP(z.network, from).GetId()]
 }
 
-// networks returns those that a container is on. The one by which it asks comes first.
+// networks returns a container's networks, starting with the one on which the query arrived.
 func (z zone) networks(from netip.Addr) (out []*statev1.Network) {
 	ids := []string{z.network}
 	if c := z.client(from); c != nil {
@@ -90,7 +90,8 @@ func (z zone) service(from netip.Addr, n *statev1.Network, name string) (out []n
 	return out
 }
 
-// containers leaves out those on dead hosts, unless there are no others: gossip also takes a host without a daemon for dead.
+// containers resolves a container name or alias. It omits containers on dead hosts unless there are no others, because
+// gossip also reports a host as dead when only its daemon is down.
 func (z zone) containers(n *statev1.Network, name string) []netip.Addr {
 	all := slices.DeleteFunc(z.catalog.Aliased(n.Id, name), func(e *statev1.Endpoint) bool { return e.Name == name })
 	if e := z.replica.EndpointByName(n.Id, name); e != nil {
@@ -164,8 +165,8 @@ func (z zone) MayForward(from netip.Addr) bool {
 	return may
 }
 
-// hasEgress reports whether a container is the host itself, as on a routed network, or is on a network that is not internal: one of
-// the cluster, or one of its runtime. If in doubt it says no.
+// hasEgress reports whether a container is the host itself, as on a routed network, or is attached to a non-internal
+// network of the cluster or its runtime. It returns false if it cannot tell.
 func (z zone) hasEgress(c *client) bool {
 	if c == nil {
 		return false

@@ -27,8 +27,8 @@ func (e Client) OverlayPeers(ctx context.Context) (peers []netip.Addr, err error
 	return slices.Compact(peers), err
 }
 
-// ContainerAddresses returns the names of the containers on the engine's bridges by their addresses, as far as it answers.
-// Only the networks tell the addresses on docker_gwbridge.
+// ContainerAddresses maps addresses on the engine's bridges to container names, on a best-effort basis. It inspects the
+// networks, because only they list the addresses on docker_gwbridge.
 func (e Client) ContainerAddresses(ctx context.Context) map[netip.Addr]string {
 	var containers, networks []struct {
 		ID    string

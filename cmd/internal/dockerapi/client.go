@@ -16,7 +16,7 @@ import (
 const (
 	// engineTime bounds one request to the engine. To make a network it asks the plugin, which asks the cluster.
 	engineTime = 30 * time.Second
-	// mostAnswer bounds what is read of an answer, in bytes: some ten thousand networks.
+	// mostAnswer is the size limit for a response, in bytes. It allows for tens of thousands of networks.
 	mostAnswer = 64 << 20
 )
 
@@ -42,7 +42,7 @@ func newClient(socket string, stopped func() bool) Client {
 			}
 			return new(net.Dialer).DialContext(ctx, "unix", socket)
 		},
-		DisableKeepAlives: true, // it is asked now and then
+		DisableKeepAlives: true, // requests are infrequent
 	}}}
 }
 
@@ -80,7 +80,7 @@ func (e Client) request(ctx context.Context, method, path string, body io.Reader
 	return http.NewRequestWithContext(ctx, method, "http://docker"+path, body)
 }
 
-// Refusal is an answer of the engine that says no. Anything else that goes wrong means that it is not there.
+// Refusal is an error response from the engine. Any other error means that the engine is unavailable.
 type Refusal struct {
 	text   string
 	Status int
@@ -107,7 +107,7 @@ func (e Client) Get(ctx context.Context, path string, out any) error {
 	return e.Do(ctx, http.MethodGet, path, nil, out)
 }
 
-// Do asks with an object, if in is one, and reads the answer into out, if that is not nil.
+// Do sends in as JSON and decodes the response into out. Either may be nil.
 func (e Client) Do(ctx context.Context, method, path string, in, out any) error {
 	var body io.Reader
 	if in != nil {

@@ -10,10 +10,10 @@ import (
 	"strings"
 )
 
-// ScopeSwarm is the Scope of a network that a Swarm has.
+// ScopeSwarm is the Scope of a Swarm network.
 const ScopeSwarm = "swarm"
 
-// Network is a Docker network, as far as it matters here.
+// Network holds the relevant fields of a Docker network.
 type Network struct {
 	ID         string `json:"Id,omitempty"`
 	Name       string
@@ -26,7 +26,7 @@ type Network struct {
 	IPAM       *IPAM             `json:",omitempty"`
 	Options    map[string]string `json:",omitempty"`
 	Labels     map[string]string `json:",omitempty"`
-	// One with ConfigOnly holds settings for others, which name it in ConfigFrom.
+	// A ConfigOnly network holds settings for the networks that name it in ConfigFrom.
 	ConfigOnly bool        `json:",omitempty"`
 	ConfigFrom *ConfigFrom `json:",omitempty"`
 }
@@ -34,7 +34,7 @@ type Network struct {
 // ConfigFrom names the network that has the settings of another.
 type ConfigFrom struct{ Network string }
 
-// IPAM says who assigns which addresses.
+// IPAM is a network's IPAM driver and address pools.
 type IPAM struct {
 	Driver string
 	Config []Subnet

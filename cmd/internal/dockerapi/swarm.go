@@ -12,7 +12,7 @@ const (
 	StackOption = "overlayd.swarm"
 )
 
-// Swarm is an engine's part in a Swarm.
+// Swarm describes an engine's Swarm membership.
 type Swarm struct {
 	LocalNodeState   string // "inactive" outside a Swarm
 	NodeID, NodeAddr string
@@ -27,7 +27,8 @@ type Swarm struct {
 // Member reports whether the engine is in a Swarm, even if that does not work at the moment.
 func (s Swarm) Member() bool { return s.LocalNodeState != "" && s.LocalNodeState != "inactive" }
 
-// Swarm is costly: the engine runs several programs to answer.
+// Swarm returns the engine's Swarm membership. The call is expensive, because the engine runs several programs to
+// answer it.
 func (e Client) Swarm(ctx context.Context) (Swarm, error) {
 	var info struct{ Swarm Swarm }
 	err := e.Get(ctx, "/info", &info)

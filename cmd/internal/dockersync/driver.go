@@ -19,7 +19,7 @@ import (
 // adoptTime is how long a call of the driver waits for the cluster's network.
 const adoptTime = 10 * time.Second
 
-// Driver is the cluster as the network driver uses it. Docker can create networks in it.
+// Driver is the network driver's view of the cluster. It lets Docker create networks.
 type Driver struct {
 	service.Containers
 	networks  *networks

@@ -23,8 +23,8 @@ import (
 
 var networksCheck = &health.Check{Level: slog.LevelWarn, Message: "cannot reconcile a network that Docker has created", Name: "docker_network", Loss: true}
 
-// networks makes a cluster network of each Docker network whose addresses Docker assigns. A driver is not told the name of a
-// network, so that cannot happen in its call.
+// networks creates a cluster network for each Docker network whose addresses Docker assigns. The driver call cannot do
+// this, because Docker does not pass it the network's name.
 //
 // A Swarm brings its networks to the other nodes. The network of a single engine is copied to all others. It stays in the
 // cluster until it is removed on an engine while neither the original nor any container needs it.
@@ -34,7 +34,7 @@ type networks struct {
 
 	mu       sync.Mutex
 	assigned map[string]adoption // by Docker's ID: networks that wait for the cluster
-	copies   map[string]string   // the ID of the original by that of a copy
+	copies   map[string]string   // original network ID by the ID of its copy
 	bridge   string              // device of Docker's gateway bridge; "" = not known
 }
 
@@ -97,7 +97,7 @@ func (p *networks) reconcile(ctx context.Context) error {
 	return errors.Join(errs...)
 }
 
-// remember keeps what the driver needs, which must not ask the engine.
+// remember caches data for the driver, which must not call the engine.
 func (p *networks) remember(known []*statev1.Network, there []dockerapi.Network) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

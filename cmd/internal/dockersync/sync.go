@@ -27,7 +27,7 @@ const (
 	retryAfter  = time.Second
 )
 
-// Config is what a Sync is made from.
+// Config holds a Sync's dependencies and settings.
 type Config struct {
 	Cluster *controlplane.Node
 	Agent   *agent.Agent
@@ -52,7 +52,7 @@ type Sync struct {
 	ingress   *ingress
 }
 
-// New returns a Sync. Run has to be called.
+// New returns a Sync. Call Run next.
 func New(cfg Config) *Sync {
 	s := &Sync{cfg: &cfg, reconnect: loop.NewSignal(), role: &role{engine: cfg.Engine}}
 	s.Inventory = inventory.New(cfg.Engine, func() { s.names.wake.Notify(); s.ingress.wake.Notify() })
@@ -115,7 +115,7 @@ func (s *Sync) observe(e dockerapi.Event) {
 	}
 }
 
-// part is what all reconcilers have.
+// part holds the fields common to all reconcilers.
 type part struct {
 	*Config
 	wake  loop.Signal
@@ -127,7 +127,7 @@ func newPart(cfg *Config, check *health.Check) part {
 	return part{Config: cfg, wake: loop.NewSignal(), check: check}
 }
 
-// errNoEngine ends a pass without a finding. A stopped engine is no problem.
+// errNoEngine ends a pass without a finding, because a stopped engine is not a fault.
 var errNoEngine = errors.New("the Docker engine does not answer")
 
 // run repeats a pass while this host is in a cluster. A failure becomes a finding if the next pass fails too, because another
@@ -166,7 +166,7 @@ func (c *Config) propose(ctx context.Context, command *statev1.Command) error {
 	return err
 }
 
-// role caches the engine's part in a Swarm.
+// role caches the engine's Swarm membership.
 type role struct {
 	engine dockerapi.Client
 	stale  atomic.Bool

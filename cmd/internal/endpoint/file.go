@@ -192,8 +192,8 @@ func (f *file) removeTemporary() error {
 	return err
 }
 
-// Save writes the changes to the file. A full or failing disk is no error, because containers work without the file: it is
-// reported as a problem, and the next Save tries again.
+// Save writes the changes to the file. It returns nil for a full or failing disk, because containers work without the
+// file. The failure is reported as a problem, and the next Save retries.
 func (t *Table) Save() error {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -13,7 +13,7 @@ import (
 	"github.com/overlayd/overlayd/internal/health"
 )
 
-// What a crash has left of a file that was being written is removed with the next start.
+// Temporary files from a crash are removed at the next start.
 func TestUnfinishedAttachments(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "attachments.json")
 	for _, f := range []string{path + ".123", path + "x"} {
@@ -31,7 +31,7 @@ func TestUnfinishedAttachments(t *testing.T) {
 	}
 }
 
-// What the first version reads of the path, and does not start without.
+// first has the fields that the first release needs to start.
 type first struct {
 	ID        string `json:"id"`
 	Network   string `json:"network"`
@@ -43,7 +43,7 @@ type first struct {
 	Confirmed bool   `json:"confirmed"`
 }
 
-// The file of the first version is read, and what is written it can read. What later versions have noted stays.
+// The file is compatible with the first release in both directions, and keys from later releases are preserved.
 func TestAttachmentsOfVersions(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "attachments.json")
 	const entry = `{"id":"e0","network":"n1","name":"web","netns":"c1","interface":"eth0","vni":42,"index":7,"confirmed":true`

@@ -49,7 +49,7 @@ func identify(nameOrPath string) (link.Identity, error) {
 // ofProcess matches paths that lead to another namespace when the process ID is reused.
 var ofProcess = regexp.MustCompile(`^/proc/[0-9]+/`)
 
-// ofInit begins the paths of process 1, which stands for the host.
+// ofInit is the path prefix of process 1, which represents the host.
 const ofInit = "/proc/1/"
 
 // IsMistake reports whether a path leads to the host's own namespace by the ID of a process other than 1.

@@ -14,8 +14,8 @@ import (
 	"github.com/overlayd/overlayd/vtep/link/linktest"
 )
 
-// An engine that could not tell overlayd of the end of a container has put its interface back into the host's namespace: the
-// endpoint goes. It stays while the container starts, when the interface is there as well.
+// If a container exits while the engine cannot reach overlayd, its interface returns to the host's namespace, and the
+// endpoint is removed. A starting container's interface is there too, but its endpoint stays.
 func TestInterfaceThatWasPutBack(t *testing.T) {
 	linktest.Enter(t)
 	const name, mac = "ov0123456789ab", "02:00:00:00:00:05"
@@ -40,7 +40,7 @@ func TestInterfaceThatWasPutBack(t *testing.T) {
 	}
 }
 
-// The host is the same after it has started again, and so is its namespace. The number of any other process may be that of another one.
+// The path of the host's namespace stays valid across a reboot. Any other process ID may be reused.
 func TestHostThatStartedAgain(t *testing.T) {
 	linktest.Enter(t)
 	host, err := identify(fmt.Sprintf("/proc/%d/ns/net", os.Getpid())) // not every root may look at process 1

@@ -22,7 +22,7 @@ type Record struct {
 	State
 	EndedAt time.Time // when this process found the container gone
 
-	found string                     // leads to the namespace if NetNS no longer does
+	found string                     // alternative path to the namespace, if NetNS is no longer valid
 	seen  *statev1.Endpoint          // from which Data was last updated
 	extra map[string]json.RawMessage // keys of a later release
 }
@@ -68,7 +68,7 @@ func (r *Record) VTEPID() string { return cmp.Or(r.Key, r.ID) }
 // Title names the endpoint in messages.
 func (r *Record) Title() string { return cmp.Or(r.Name, r.ID) }
 
-// Path leads to the container's network namespace.
+// Path returns the path of the container's network namespace.
 func (r *Record) Path() string { return cmp.Or(r.found, r.NetNS) }
 
 // Adopt copies the managers' data. The record keeps its names if they are newer.

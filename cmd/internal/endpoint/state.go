@@ -27,7 +27,7 @@ const (
 	// host runs on a clone of another one's disk.
 	Absent
 	Gone    // the container has ended
-	Removed // somebody removed the endpoint
+	Removed // removal was requested
 	None    // a spare endpoint that is being released; it has no container
 )
 
@@ -48,7 +48,7 @@ const (
 	SeenLeased
 	SeenSpare
 	SeenConfirmed
-	// The replica is recent enough, and does not.
+	// The replica is up to date and does not show the endpoint on this node.
 	SeenMissing
 	SeenDeleted   // a command has deleted it
 	SeenElsewhere // it is on another node, or its network is gone
@@ -69,7 +69,7 @@ const (
 // registrations and links list every transition. Any other event leaves the state as it is.
 var registrations = map[Registration]map[Event]Registration{
 	Leased:     {SeenConfirmed: Confirmed, Acknowledged: Confirmed, SeenMissing: Lost, SeenDeleted: Forgotten},
-	Unreported: {Acknowledged: Confirmed, SeenMissing: Lost, SeenDeleted: Lost}, // whoever deleted it took it for a spare
+	Unreported: {Acknowledged: Confirmed, SeenMissing: Lost, SeenDeleted: Lost}, // it was deleted as an unused spare
 	Unlisted:   {SeenLeased: Leased, SeenSpare: Unreported, SeenConfirmed: Confirmed, SeenMissing: Forgotten, SeenDeleted: Forgotten},
 	Confirmed:  {SeenSpare: Unreported, SeenMissing: Lost, SeenDeleted: Forgotten},
 	Lost:       {SeenLeased: Leased, SeenSpare: Unreported, SeenConfirmed: Confirmed, Registered: Leased},
@@ -111,7 +111,7 @@ func (s State) Vacated() bool { return s.Link == Gone || s.Link == Removed }
 // Reusable reports whether another container may take the endpoint without the managers.
 func (s State) Reusable() bool { return s.Vacated() && s.Registration != Releasing }
 
-// Action is a request that this host owes to the managers.
+// Action is a request that this host still has to send to the managers.
 type Action uint8
 
 // The actions.

@@ -242,8 +242,8 @@ func (t *Table) vacant(e *statev1.Endpoint) bool {
 // ErrTaken means that a container has a spare endpoint.
 var ErrTaken = errors.New("a container has the endpoint")
 
-// Retire stores that no container gets a spare endpoint any more. Only then may the managers be asked to delete it, because
-// this host may restart with an older replica and without a leader.
+// Retire durably marks a spare endpoint as unavailable to containers. This must precede the request to delete it,
+// because the host may restart with an older replica and no leader.
 func (t *Table) Retire(e *statev1.Endpoint) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -32,7 +32,7 @@ type Surveyor interface {
 
 // Local surveys the host of this process. What cannot be read is left out.
 type Local struct {
-	root string // of the file system; "" = that of this process
+	root string // file system root; "" = /
 }
 
 // resolverFiles name the host's DNS servers. If the first one names a stub on the loopback address, the others have the
@@ -90,7 +90,8 @@ func (l Local) survey(allRoutes bool) (h Host) {
 	return h
 }
 
-// ownPorts returns a test for the indexes of the host's gateway interfaces. It lists all devices only for many questions.
+// ownPorts returns a predicate that matches the indexes of the host's gateway interfaces. If many is set, it lists all
+// devices once instead of looking up each one.
 func ownPorts(many bool) func(index int) bool {
 	own := func(l netlink.Link) bool { return strings.HasPrefix(l.Attrs().Name, nat.DevicePrefix) }
 	if !many {

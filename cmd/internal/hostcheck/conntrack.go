@@ -60,7 +60,8 @@ func (r *run) conntrack(ctx context.Context, before, now hostnet.Tracking) {
 		cmp.Or(remedy, "containers get random ports already: look for other SNAT rules, or for a port range that is too small, in `iptables -t nat -S` and `nft list ruleset`"))
 }
 
-// fillers returns additions to a problem and its remedy: who has the most conntrack entries. names has those of containers.
+// fillers describes the largest users of the conntrack table, as suffixes for a finding's problem and remedy. names
+// maps addresses to container names.
 func fillers(names map[netip.Addr]string) (who, remedy string, err error) {
 	const sample = 10_000
 	flows, err := ctflow.Sample(sample)

@@ -21,8 +21,8 @@ import (
 	"github.com/overlayd/overlayd/vtep/underlay"
 )
 
-// Local looks for the causes on this host that keep packets from a peer. It reads the firewall once, when it first needs it.
-// A nil Local finds nothing.
+// Local looks for local causes of an unreachable peer. It reads the firewall once, on first use. A nil Local finds
+// nothing.
 type Local struct {
 	rules  func() (*firewall.Ruleset, error)
 	pinged map[netip.Addr]bool
@@ -33,7 +33,8 @@ func NewLocal() *Local {
 	return &Local{sync.OnceValues(func() (*firewall.Ruleset, error) { return firewall.Read(firewall.Filtering) }), map[netip.Addr]bool{}}
 }
 
-// Cause is empty if none was found. Its texts have the placeholders of package diagnosis.
+// Cause is a local cause and its fix. It is empty if none was found. Its texts may contain the placeholders of package
+// diagnosis.
 type Cause struct{ Problem, Remedy string }
 
 // Ends are the ends of a path.
@@ -42,7 +43,7 @@ type Ends struct {
 	Device        string
 }
 
-// Port is a port that both ends have.
+// Port is a port on which both ends listen.
 type Port struct {
 	Protocol  string // "tcp" or "udp"
 	Number    uint16
@@ -195,7 +196,7 @@ func (l *Local) nextHop(e Ends) Cause {
 	return Cause{}
 }
 
-// Detail adds who fills the conntrack table, or the commands against SNAT races, to a finding of the daemon.
+// Detail extends a daemon finding with the largest users of the conntrack table, or with commands that fix SNAT races.
 func (l *Local) Detail(f *overlaydv1.Finding) {
 	switch {
 	case l == nil:

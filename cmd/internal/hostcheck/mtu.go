@@ -33,7 +33,7 @@ const (
 type oversize struct {
 	check             string
 	devices, commands []string
-	settings          []string // make the fix last
+	settings          []string // settings that make the fix persistent
 }
 
 func (o *oversize) add(check, device, setting string, commands ...string) {
@@ -46,13 +46,13 @@ func (o *oversize) add(check, device, setting string, commands ...string) {
 	}
 }
 
-// limit is a device, or a path behind it, that carries packets of a size.
+// limit is the MTU of a device, or of a path through it.
 type limit struct {
 	device string
 	size   int
 }
 
-// sizes compares the devices of containers with what is under them.
+// sizes compares the MTUs of container devices with those of the underlying devices and paths.
 type sizes struct {
 	*run
 	narrow *path // nil = none is known
@@ -146,7 +146,7 @@ func (s *sizes) bridges() {
 	}
 }
 
-// setting says where the MTU of a device comes from.
+// setting returns advice on how to set a device's MTU persistently.
 func setting(device string, size int) string {
 	switch {
 	case device == "docker0":
@@ -223,7 +223,7 @@ func (s *sizes) overlays() {
 			s.note("Left out: the Swarm's overlay with VNI %d, whose MTU of %d is too large. Its namespace is not visible from here.", d.VNI, d.MTU)
 		} else if !fixed {
 			o.add("tunnel_wide", fmt.Sprintf("the Swarm's overlay with VNI %d (MTU %d plus %d of headers)", d.VNI, d.MTU, vxlanIPv4),
-				fmt.Sprintf("create the overlay networks anew with --opt com.docker.network.driver.mtu=%d", size),
+				fmt.Sprintf("recreate the overlay networks with --opt com.docker.network.driver.mtu=%d", size),
 				bridgeCommands("nsenter --net="+printable.Shell(file)+" ", bridge, inner)...)
 		}
 	}

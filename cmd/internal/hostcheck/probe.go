@@ -97,7 +97,7 @@ func echo(to netip.Addr, size int) (err error) {
 		b[0], protocol = header.ICMPv6Echo, unix.IPPROTO_ICMPV6
 	}
 	binary.BigEndian.PutUint64(b[4:], rand.Uint64())
-	header.ICMP(b).SetChecksum(^checksum.Fold(checksum.Sum(b, 0))) // the kernel replaces that of ICMPv6
+	header.ICMP(b).SetChecksum(^checksum.Fold(checksum.Sum(b, 0))) // the kernel computes the ICMPv6 checksum itself
 	for _, kind := range []int{unix.SOCK_RAW, unix.SOCK_DGRAM} {
 		err = exchange(kind, protocol, netip.AddrPortFrom(to, 0), b, func(a []byte) bool { return a[0] != b[0] && bytes.Equal(a[6:12], b[6:12]) })
 		if !errors.Is(err, os.ErrPermission) {

@@ -30,7 +30,7 @@ const MaxHosts = 64
 // Target is a host whose path is measured.
 type Target struct {
 	Name string
-	At   netip.AddrPort // the port is an open or refusing one of TCP; 0 = try the usual ones
+	At   netip.AddrPort // an unfiltered TCP port, open or closed; 0 = try common ports
 }
 
 // Resolve reads HOST or HOST:PORT.

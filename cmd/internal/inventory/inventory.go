@@ -48,7 +48,7 @@ func New(engine dockerapi.Client, changed func()) *Inventory {
 	}
 }
 
-// Observe takes an event of the engine.
+// Observe processes an engine event.
 func (v *Inventory) Observe(e dockerapi.Event) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -108,7 +108,7 @@ func (v *Inventory) refresh(ctx context.Context) error {
 			ids[c.ID] = true
 		}
 	}
-	var reads errgroup.Group // side by side, because a container that starts or stops keeps its request waiting
+	var reads errgroup.Group // in parallel, because inspecting a starting or stopping container blocks
 	reads.SetLimit(4)
 	for id := range ids {
 		reads.Go(func() error { return v.read(ctx, id) })

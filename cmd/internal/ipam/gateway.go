@@ -34,11 +34,11 @@ func (a *Allocator) reconcileGateway(ctx context.Context, n Network, inUse, rece
 	switch i := slices.IndexFunc(n.Own, (*statev1.Endpoint).GetHost); {
 	case i < 0 && inUse:
 		if err := a.LeaseGateway(ctx, n.Network); err != nil {
-			problem = fmt.Errorf("network %s: containers of this host have no way out, since the host got no address on the network: %w", n.Name, err)
+			problem = fmt.Errorf("network %s: containers of this host have no egress, since the host got no address on the network: %w", n.Name, err)
 		}
-	case i >= 0 && !(n.WayOut && recent) && !n.Ingress: // that one stays while the host is in a Swarm
+	case i >= 0 && !(n.WayOut && recent) && !n.Ingress: // the ingress gateway stays while the host is in a Swarm
 		if err := a.Delete(ctx, n.Own[i].Id); err != nil {
-			a.log.Debug("cannot give back the port of this host yet", "network", n.Name, "error", err)
+			a.log.Debug("cannot release this host's gateway interface yet", "network", n.Name, "error", err)
 		}
 	}
 	a.health.Set(gatewayCheck, n.Id, problem, "network", n.Name)
@@ -63,7 +63,7 @@ func (a *Allocator) LeaseGateway(ctx context.Context, n *statev1.Network) error 
 			}
 			if len(add.Ips) == 0 {
 				return controlplane.Refusal{Kind: statev1.Error_KIND_EXHAUSTED, Message: fmt.Sprintf(
-					"containers have all addresses of %v: remove one, or do without egress by `overlayctl network update %s --internal`", subnet, n.Name)}
+					"containers have all addresses of %v: remove one, or disable egress with `overlayctl network update %s --internal`", subnet, n.Name)}
 			}
 		}
 		switch err := a.add(ctx, add); {

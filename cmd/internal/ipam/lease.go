@@ -126,7 +126,7 @@ func (a *Allocator) Lease(ctx context.Context, req Request) (e *statev1.Endpoint
 	}
 	if n := a.cp.Tables().Network(req.Network); n != nil {
 		if err := a.LeaseGateway(ctx, n); err != nil {
-			warnings = []string{fmt.Sprintf("it has no way out, since this host got no address on %s: %s", n.Name, convert.ErrorText(convert.APIError(err)))}
+			warnings = []string{fmt.Sprintf("it has no egress, since this host got no address on %s: %s", n.Name, convert.ErrorText(convert.APIError(err)))}
 		}
 	}
 	return res.Endpoint, warnings, nil
@@ -167,7 +167,7 @@ func MACFor(network, ip string) []byte {
 	return sum[:len(addr.MAC{})]
 }
 
-// Delete asks the managers to delete an endpoint. It is no error if that is gone.
+// Delete asks the managers to delete an endpoint. It succeeds if the endpoint is already gone.
 func (a *Allocator) Delete(ctx context.Context, id string) error {
 	if e := a.cp.Tables().Endpoint(id); e.GetSpare() && a.table.Get(id) == nil {
 		if err := a.table.Retire(e); err != nil {

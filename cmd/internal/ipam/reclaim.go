@@ -110,7 +110,8 @@ func (a *Allocator) reclaimAll(ctx context.Context, network string) (got bool) {
 	return got
 }
 
-// gatewayAdvice ends the error about a full network. It says how to get the addresses of the gateway interfaces.
+// gatewayAdvice returns a suffix for the error about a full network, explaining how to free the gateway interfaces'
+// addresses.
 func (a *Allocator) gatewayAdvice(network string) string {
 	t := a.cp.Tables()
 	n, gateways := t.Network(network), slices.DeleteFunc(t.Endpoints(network, ""), func(e *statev1.Endpoint) bool { return !e.Host })
@@ -146,7 +147,7 @@ func (a *Allocator) ask(ctx context.Context, node string, ip netip.Addr, network
 	}
 	if err != nil {
 		a.log.Info("a node did not give back an address that a container is to have", "peer", n.Name, "address", ip, "error", err)
-		return fmt.Errorf("node %s keeps %v for itself and does not give it back: start overlayd there, or choose another address; if the node is lost for good, remove it by `overlayctl node rm %s`", n.Name, ip, n.Name)
+		return fmt.Errorf("node %s keeps %v for itself and does not give it back: start overlayd there, or choose another address; if the node is lost for good, remove it with `overlayctl node rm %s`", n.Name, ip, n.Name)
 	}
 	return nil
 }

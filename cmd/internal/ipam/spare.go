@@ -63,7 +63,7 @@ func (a *Allocator) reserveSpare(add *statev1.AddEndpoint) *statev1.Endpoint {
 	return a.table.Reserve(fitting)
 }
 
-// Network is a network of the cluster, as Reconcile needs it.
+// Network is a cluster network with the endpoint data that Reconcile needs.
 type Network struct {
 	*statev1.Network
 	Endpoints int                 // of all nodes
@@ -157,13 +157,13 @@ func (a *Allocator) refill(ctx context.Context, self string, missing []*statev1.
 		}
 		add.Mac = MACOf(add) // a container that asks for this address gets the MAC that peers know already
 		if err := a.add(ctx, add); err != nil {
-			a.log.Debug("cannot put an address in stock yet", "network", n.Name, "error", err)
+			a.log.Debug("cannot reserve a spare address yet", "network", n.Name, "error", err)
 			continue
 		}
 		got[n.Name]++
 	}
 	for name, count := range got {
-		a.log.Info("put addresses in stock, for containers that start while the managers have no leader", "network", name, "addresses", count)
+		a.log.Info("reserved spare addresses for containers that start while the managers have no leader", "network", name, "addresses", count)
 	}
 }
 

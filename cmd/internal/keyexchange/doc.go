@@ -1,4 +1,5 @@
-// Package keyexchange gets the keys of encrypted networks from other nodes, and passes on those that this node gives to them.
+// Package keyexchange fetches keys for encrypted networks from other nodes, and installs the keys that this node issues
+// to them.
 //
 // An Exchange owns the list of nodes, the time of the next request to each, and their lock. The VTEP says which keys it needs,
 // and owns their lifetimes. Run starts one goroutine for each node that has not answered yet, and waits for them.

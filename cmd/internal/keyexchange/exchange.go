@@ -24,14 +24,14 @@ import (
 )
 
 const (
-	// minKeyPause and maxKeyPause limit the time between two requests to a node that gives no key.
+	// minKeyPause and maxKeyPause bound the backoff after a failed key request.
 	minKeyPause = 50 * time.Millisecond
 	maxKeyPause = 5 * time.Second
 	// keysAtOnce is how many nodes are asked at the same time.
 	keysAtOnce = 32
 	// stillWanted is how long to ask for a key after the VTEP has requested it, which it repeats every second.
 	stillWanted = 5 * time.Second
-	// tellNoKey is how long a node gives no key before that is reported.
+	// tellNoKey is how long key requests to a node must fail before that is reported.
 	tellNoKey = 5 * time.Second
 )
 
@@ -51,13 +51,13 @@ type Cluster interface {
 	Alive() map[string]bool
 }
 
-// Exchange gets the keys that the VTEP needs from other nodes, and passes to it the keys that this node gives to them.
+// Exchange fetches the keys that the VTEP needs from other nodes, and installs the keys that this node issues to them.
 type Exchange struct {
 	cp   Cluster
 	log  *slog.Logger
 	wake loop.Signal
 
-	wanted atomic.Pointer[[]netip.Addr] // peers for which the VTEP needs a key, as it said last
+	wanted atomic.Pointer[[]netip.Addr] // the VTEP's latest list of peers that need a key
 
 	mu    sync.Mutex
 	vtep  VTEP                // nil while there is none
@@ -67,13 +67,13 @@ type Exchange struct {
 // keyPeer is another node.
 type keyPeer struct {
 	name    string
-	address netip.Addr // that names it
+	address netip.Addr // its identifying address
 	given   bool       // it has a key from this node
 	asking  bool
-	wanted  time.Time // when a key of it was needed last
-	due     time.Time // when to ask it; zero = it need not be asked
+	wanted  time.Time // when the VTEP last needed its key
+	due     time.Time // time of the next request; zero = none
 	retry   loop.Backoff
-	problem string    // why it gives no key; "" when nothing is known against it
+	problem string    // why the last request failed, or ""
 	since   time.Time // of the problem
 }
 
@@ -151,7 +151,7 @@ func (r *Exchange) takeWanted() {
 	}
 }
 
-// open passes a key that this node gives to another one to the VTEP.
+// open installs a key that this node has issued to another node.
 func (r *Exchange) open(node string, k seal.Key, askBack bool) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -236,7 +236,7 @@ func (r *Exchange) end(id string, p *keyPeer, k seal.Key, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.peers[id] != p || r.vtep == nil {
-		return // it was removed meanwhile, or is elsewhere
+		return // the node was removed or changed its address meanwhile
 	}
 	p.asking = false
 	if err == nil {
@@ -261,7 +261,7 @@ func (r *Exchange) end(id string, p *keyPeer, k seal.Key, err error) {
 	r.wake.Notify()
 }
 
-// Findings returns the nodes that give no keys, except those that gossip reports dead.
+// Findings reports the nodes whose key requests fail, except those that gossip reports dead.
 func (r *Exchange) Findings() []*overlaydv1.Finding {
 	alive := r.cp.Alive()
 	r.mu.Lock()
@@ -283,7 +283,7 @@ func (r *Exchange) Findings() []*overlaydv1.Finding {
 			Weight: api.WeightLoss, Check: "seal_key",
 			Problem: fmt.Sprintf("%s gives this host no key for encrypted networks: %s", p.name, p.problem),
 			Effect:  "this host sends nothing to containers there on encrypted networks",
-			Remedy:  "let this host reach the control port of that one (TCP 7789, unless cluster.control_port is set), and compare the clocks of both",
+			Remedy:  "let this host reach that host's control port (TCP 7789, unless cluster.control_port is set), and compare the clocks of both",
 		}
 		if !k.Sealed.IsZero() {
 			f.Weight = api.WeightRisk

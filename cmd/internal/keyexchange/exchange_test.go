@@ -18,7 +18,7 @@ import (
 	"github.com/overlayd/overlayd/vtep"
 )
 
-// keys is what a fake VTEP has of them.
+// fakeKeys is the key store of a fake VTEP.
 type fakeKeys struct {
 	mu       sync.Mutex
 	opens    map[netip.Addr][]seal.Key
@@ -69,7 +69,7 @@ func (k *fakeKeys) Keys() (out []vtep.KeyStatus) {
 	return out
 }
 
-// needs has the VTEP need keys for peers.
+// needs makes the VTEP request keys for peers.
 func (k *fakeKeys) needs(peers ...netip.Addr) {
 	k.mu.Lock()
 	k.partners = map[netip.Addr]bool{}
@@ -80,7 +80,7 @@ func (k *fakeKeys) needs(peers ...netip.Addr) {
 	k.want(peers)
 }
 
-// sealedFor returns the key by which this host seals for a peer; 0 = there is none.
+// sealedFor returns the key with which this host encrypts for a peer; 0 = none.
 func (k *fakeKeys) sealedFor(peer netip.Addr) uint32 {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -93,7 +93,7 @@ func (k *fakeKeys) openedFor(peer netip.Addr) int {
 	return len(k.opens[peer])
 }
 
-// town is a number of hosts whose keyrings ask each other, without a network in between.
+// town is a set of hosts that exchange keys in memory.
 type town struct {
 	t    *testing.T
 	mu   sync.Mutex
@@ -121,7 +121,7 @@ func newTown(t *testing.T, ids ...string) *town {
 	return w
 }
 
-// start starts a host, which knows nothing of keys, and has it meet all others.
+// start starts a host without keys and introduces it to all others.
 func (w *town) start(id string, at netip.Addr) *townHost {
 	h := &townHost{town: w, id: id, at: at}
 	r := New(h, slog.New(slog.NewTextHandler(io.Discard, nil)))
@@ -183,7 +183,7 @@ func until(t *testing.T, what string, done func() bool) {
 	}
 }
 
-// agree waits until two hosts seal for each other by keys that the other one opens.
+// agree waits until each of two hosts can decrypt what the other encrypts.
 func (w *town) agree(a, b string) {
 	w.t.Helper()
 	for _, x := range [][2]*townHost{{w.host[a], w.host[b]}, {w.host[b], w.host[a]}} {
@@ -201,8 +201,8 @@ func (w *town) agree(a, b string) {
 	}
 }
 
-// TestKeyring has hosts give each other keys as soon as they share a network, again after one was started anew, and none to one that
-// was removed.
+// TestKeyring checks that hosts exchange keys when they share a network and after a restart, but not with a removed
+// host.
 func TestKeyring(t *testing.T) {
 	w := newTown(t, "a", "b", "c")
 	a, b, c := w.host["a"], w.host["b"], w.host["c"]
@@ -213,7 +213,7 @@ func TestKeyring(t *testing.T) {
 	}
 
 	old := a.sealedFor(b.at)
-	a.needs(b.at) // the end of the key is near
+	a.needs(b.at) // the key is about to expire
 	until(t, "another key", func() bool { return a.sealedFor(b.at) != old })
 
 	a.fakeKeys.ForgetKeys(b.at) // as after a revert to a snapshot: both directions get new keys
@@ -238,7 +238,7 @@ func TestKeyring(t *testing.T) {
 	}
 }
 
-// TestNoKey has a host give no key for a while.
+// TestNoKey makes key requests to a host fail for a while.
 func TestNoKey(t *testing.T) {
 	w := newTown(t, "a", "b")
 	a, b := w.host["a"], w.host["b"]

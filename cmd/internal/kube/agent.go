@@ -32,7 +32,7 @@ const (
 	longestPause = 10 * time.Second
 )
 
-// Run is the agent, until ctx ends. It leaves the node's network as it is then.
+// Run runs the agent until ctx is done. It leaves the node's network in place when it returns.
 func Run(ctx context.Context, log *slog.Logger) error {
 	klog.SetSlogLogger(slog.New(slog.DiscardHandler)) // the agent reports failed requests, with the remedy
 	namespace, node := os.Getenv("POD_NAMESPACE"), os.Getenv("NODE_NAME")

@@ -125,7 +125,7 @@ func apiProblem(err error) error {
 	return err
 }
 
-// each lists a resource in pages, past the caches.
+// each lists a resource page by page, bypassing the caches.
 func each[T runtime.Object](ctx context.Context, c *rest.RESTClient, resource, namespace string, f func(T)) error {
 	list := cache.NewListWatchFromClient(c, resource, namespace, fields.Everything())
 	return apiProblem(pager.New(list.ListWithContext).EachListItem(ctx, metav1.ListOptions{}, func(o runtime.Object) error { f(o.(T)); return nil }))

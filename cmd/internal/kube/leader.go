@@ -27,7 +27,7 @@ const (
 	controlPlaneLabel = "node-role.kubernetes.io/control-plane"
 )
 
-// leader has the duties of the agent whose daemon leads Raft, so the agents need no election of their own.
+// leader performs the cluster-wide tasks. It acts only on the Raft leader, so the agents need no election of their own.
 type leader struct {
 	kube     *client
 	daemon   *api.Client
@@ -205,7 +205,7 @@ func (l *leader) applySettings(ctx context.Context, old, r *record, nodes []*cor
 		return &problem{"SettingsNotApplied", fmt.Sprintf("the pod network keeps the settings %s, because %s", asJSON(r.settings), why), remedy}
 	}
 	if r.Shared {
-		return refuse("a change rebuilds the cluster, which has hosts or networks that are not of Kubernetes", "remove those, or restore the variables of the DaemonSet")
+		return refuse("a change rebuilds the cluster, which has hosts or networks outside Kubernetes", "remove those, or restore the variables of the DaemonSet")
 	}
 	for _, n := range nodes {
 		if its := n.Annotations[settingsAnnotation]; its != "" && its != string(asJSON(l.settings)) && silentFor(n, time.Now()) == 0 {

@@ -11,7 +11,7 @@ import (
 // replaceAfter is how long a manager may be down before another node takes its place.
 const replaceAfter = 5 * time.Minute
 
-// member is a node of the overlayd cluster, as far as the choice of managers needs it.
+// member holds the node properties that matter for choosing managers.
 type member struct {
 	id, name, zone string
 	created        time.Time
@@ -57,7 +57,7 @@ func nextRole(all []member) (who member, role string) {
 			candidates = append(candidates, m)
 		}
 	}
-	rank := func(m member) []int { // the least is the best
+	rank := func(m member) []int { // lower is better
 		yes := map[bool]int{true: -1}
 		return []int{yes[m.fit()], yes[m.down == 0], yes[m.controlPlane], zones[m.zone], yes[m.leader]}
 	}

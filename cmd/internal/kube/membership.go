@@ -121,7 +121,7 @@ func (m *membership) follow(ctx context.Context, self *corev1.Node, r *record) e
 	case err != nil:
 		return err
 	case lost && r.Shared:
-		return &problem{"MajorityLost", "most managers are gone, and the cluster is not rebuilt because it has hosts or networks that are not of Kubernetes",
+		return &problem{"MajorityLost", "most managers are gone, and the cluster is not rebuilt because it has hosts or networks outside Kubernetes",
 			"run `overlayctl cluster recover` on a manager that is left, or restore a backup"}
 	case lost:
 		m.log.Warn("most managers are gone for good; rebuilding the cluster", "cluster", r.Cluster)
@@ -148,7 +148,7 @@ func (m *membership) lost(ctx context.Context, r *record) (bool, error) {
 			return false, daemonProblem("ask the daemon", err)
 		}
 	}
-	if r.Shared { // nothing follows that could not be undone
+	if r.Shared { // a shared cluster is never rebuilt, so cached data is good enough
 		return true, nil
 	}
 	nodes, err := m.kube.currentNodes(ctx)

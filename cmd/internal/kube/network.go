@@ -55,7 +55,7 @@ func (p *podNetwork) reconcile(ctx context.Context, self *corev1.Node) error {
 	subnets := convert.Prefixes(p.host.Network.Subnets)
 	blocks, err := podCIDRs(self)
 	if i := slices.IndexFunc(blocks, func(b netip.Prefix) bool { return !cniconf.Fits(b, subnets) }); i >= 0 {
-		err = &problem{outsideSubnet, fmt.Sprintf("the podCIDR %v is no block of at least 16 addresses in the pod network %s", blocks[i], strings.Join(p.host.Network.Subnets, ",")),
+		err = &problem{outsideSubnet, fmt.Sprintf("the podCIDR %v is not a block of at least 16 addresses in the pod network %s", blocks[i], strings.Join(p.host.Network.Subnets, ",")),
 			"set OVERLAYD_SUBNETS in the DaemonSet to the --cluster-cidr of kube-controller-manager"}
 	}
 	other := otherNetwork(confDir, installed)
@@ -152,7 +152,7 @@ func otherRoutes(subnets []netip.Prefix) error {
 		}
 		if l, err := netlink.LinkByIndex(r.LinkIndex); err == nil && !strings.HasPrefix(l.Attrs().Name, "veth") && !strings.HasPrefix(l.Attrs().Name, convert.RoutedDevice) {
 			return &problem{"OtherRoutes", fmt.Sprintf("the node routes %v by %s, which overlaps with the pod network", to, l.Attrs().Name),
-				"if that is left of another pod network, drain and reboot the node; otherwise set OVERLAYD_SUBNETS in the DaemonSet"}
+				"if that is left over from another pod network, drain and reboot the node; otherwise set OVERLAYD_SUBNETS in the DaemonSet"}
 		}
 	}
 	return err

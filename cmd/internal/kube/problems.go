@@ -47,7 +47,7 @@ type report struct {
 	since, posted time.Time
 }
 
-// problems logs what lasts, and posts it as Events. Any goroutine may call its methods.
+// problems logs persistent problems and posts them as Events. It is safe for concurrent use.
 type problems struct {
 	node string
 	log  *slog.Logger

@@ -34,7 +34,7 @@ func parseSubnets(list string) (string, error) {
 	for text := range strings.FieldsSeq(strings.ReplaceAll(list, ",", " ")) {
 		p, err := netip.ParsePrefix(text)
 		if err != nil || p.Addr().Is4In6() || !p.Masked().Addr().IsGlobalUnicast() {
-			return "", fmt.Errorf("%.60q is no subnet for pods", text)
+			return "", fmt.Errorf("%.60q is not a valid subnet for pods", text)
 		}
 		if slices.ContainsFunc(all, func(o netip.Prefix) bool { return o.Addr().Is4() == p.Addr().Is4() }) {
 			return "", fmt.Errorf("%v is the second subnet of its family", p)

@@ -13,10 +13,11 @@ import (
 
 const dataDir = "/var/lib/overlayd"
 
-// Uninstall removes the pod network from this node. Then it reports that it is ready until ctx ends, as a DaemonSet needs it.
+// Uninstall removes the pod network from this node. It then reports ready until ctx is done, because a DaemonSet's pods
+// must keep running.
 func Uninstall(ctx context.Context, log *slog.Logger) error {
 	if os.Getenv("KUBERNETES_SERVICE_HOST") == "" {
-		return errors.New("this is no pod: apply docs/deploy/kubernetes-uninstall.yaml, or run `overlayctl uninstall` on a host")
+		return errors.New("not running in a pod: apply docs/deploy/kubernetes-uninstall.yaml, or run `overlayctl uninstall` on a host")
 	}
 	if out, err := exec.CommandContext(ctx, "overlayctl", "uninstall").CombinedOutput(); err != nil {
 		return fmt.Errorf("%w: %s; in Kubernetes, run `kubectl delete -f kubernetes.yaml` first", err, bytes.TrimSpace(out))

@@ -18,7 +18,7 @@ import (
 	"github.com/overlayd/overlayd/controlplane/state"
 )
 
-// These limit the wait for names that a request needs, and for what it can do without.
+// Timeouts for required and for optional name lookups.
 const needTime, wishTime = 5 * time.Second, time.Second
 
 // Socket returns the path of the agent's socket, given that of the daemon.
@@ -30,7 +30,7 @@ type Directory struct {
 	Agent  *api.Client // for Socket
 }
 
-// Match is what a text means. A pod and a Service may have one name.
+// Match is the result of a lookup. A pod and a Service may share a name.
 type Match struct {
 	Pod      *statev1.Endpoint
 	Service  *overlaydv1.PodService
@@ -47,7 +47,7 @@ func (d *Directory) list(ctx context.Context, namespace string, limit time.Durat
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	res, err := d.Agent.ListWorkloads(ctx, &overlaydv1.ListWorkloadsRequest{Namespace: namespace})
-	if err == nil || errors.Is(err, fs.ErrNotExist) { // this host is no node of Kubernetes
+	if err == nil || errors.Is(err, fs.ErrNotExist) { // this host is not a Kubernetes node
 		return res, nil
 	}
 	why := api.Message(err)
@@ -70,7 +70,7 @@ func qualify(text string) (namespace, name string) {
 	return "default", text
 }
 
-// Find returns what a name or an address means. A nil Directory finds nothing.
+// Find looks up a name or address. A nil Directory finds nothing.
 func (d *Directory) Find(ctx context.Context, text string) (m Match, err error) {
 	if d == nil {
 		return m, nil

@@ -82,7 +82,7 @@ func Remove(ports []vtep.Published, specs []string) ([]vtep.Published, error) {
 			remove(netip.Addr{})
 		}
 		if !found {
-			return nil, api.Errorf(api.NotFound, field, "%s does not lead to it: see `overlayctl endpoint ls`", text)
+			return nil, api.Errorf(api.NotFound, field, "%s is not published for this endpoint: see `overlayctl endpoint ls`", text)
 		}
 	}
 	return slices.DeleteFunc(ports, func(p vtep.Published) bool { return p.Port == 0 }), nil

@@ -31,8 +31,8 @@ func TestAddAndRemove(t *testing.T) {
 		{"0.0.0.0:80:80 [::]:80:81 192.0.2.1:80:80", "80", "192.0.2.1:80:80"},
 		{"80:80 81:81", "0.0.0.0:80", "81:81"},
 		{"80:80 80:80/sctp", "80/sctp", "80:80"},
-		{"0.0.0.0:80:80", "[::]:80", "error: does not lead to it"},
-		{"80:80", "80:81", "error: does not lead to it"},
+		{"0.0.0.0:80:80", "[::]:80", "error: is not published for this endpoint"},
+		{"80:80", "80:81", "error: is not published for this endpoint"},
 		{"1-32768:1-32768 40000:1", "", "error: at most 32768"},
 	} {
 		var ports []vtep.Published

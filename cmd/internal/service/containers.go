@@ -21,10 +21,11 @@ import (
 	"github.com/overlayd/overlayd/internal/loop"
 )
 
-// vacateTime is how long a container waits for a stated address that another one of the same engine has.
+// vacateTime is how long a container waits for a requested address that another container of the same engine still
+// holds.
 const vacateTime = 2 * time.Second
 
-// Containers is a Service as the Docker engine of this host uses it.
+// Containers adapts a Service for the local Docker engine.
 type Containers struct{ *Service }
 
 var _ docker.Cluster = Containers{}
@@ -61,7 +62,7 @@ func endpointFor(e *statev1.Endpoint) docker.Endpoint {
 	return docker.Endpoint{ID: e.Id, Network: e.Network, MAC: convert.MACText(e.Mac), IPs: convert.Addrs(e.Ips)}
 }
 
-// Lease adds an endpoint that has a minute to be connected.
+// Lease adds an endpoint that must be connected within a minute.
 func (c Containers) Lease(ctx context.Context, network string, ips []netip.Addr, mac string) (docker.Endpoint, error) {
 	leaderless, err := c.agent.IPAM.Leaderless(ctx)
 	if err != nil {
@@ -69,10 +70,10 @@ func (c Containers) Lease(ctx context.Context, network string, ips []netip.Addr,
 	}
 	e, err := c.lease(ctx, network, ips, mac, leaderless)
 	if kind, _ := api.Info(err); kind == overlaydv1.ErrorInfo_KIND_EXISTS && leaderless {
-		// The managers have just come back. The address may be that of an ended container which this host's copy did not
-		// show, and Docker does not ask twice.
+		// The managers have just come back. The address may belong to an exited container that the local replica did
+		// not show. Retry here, because Docker does not.
 		c.agent.IPAM.LeaderIsBack()
-		if leaderless, err = c.agent.IPAM.Leaderless(ctx); err == nil { // which brings the copy up to date
+		if leaderless, err = c.agent.IPAM.Leaderless(ctx); err == nil { // also refreshes the replica
 			e, err = c.lease(ctx, network, ips, mac, leaderless)
 		}
 	}
@@ -94,7 +95,7 @@ func (c Containers) lease(ctx context.Context, network string, ips []netip.Addr,
 	}
 	for _, ip := range ips {
 		if err := c.vacate(ctx, network, ip); errors.Is(err, agent.ErrDeferred) {
-			leaderless = true // and the address is free for a container of this host
+			leaderless = true // a local container can reuse the address meanwhile
 		} else if err != nil {
 			return docker.Endpoint{}, convert.APIError(err)
 		}
@@ -124,18 +125,18 @@ func (c Containers) vacate(ctx context.Context, network string, ip netip.Addr) e
 		c.log.Debug("looked for the interface of a container", "endpoint", e.ID, "error", err)
 		return r == nil || r.Vacated()
 	}) {
-		return ctx.Err() // the managers say who has the address
+		return ctx.Err() // let the managers report the conflict
 	}
 	return c.agent.Remove(ctx, e.ID)
 }
 
-// plain is an error as a user of Docker reads it, without the field of a request that is not his.
+// plain strips the API field name from an error, because it means nothing to a Docker user.
 func plain(err error) error {
 	_, field := api.Info(err)
 	return errors.New(strings.TrimPrefix(api.Message(err), field+": "))
 }
 
-// Endpoint finds an endpoint of this host by its address, if it is the engine's: leased, or with an interface that it has.
+// Endpoint finds a local endpoint by address, if it is leased or its interface was handed to the engine.
 func (c Containers) Endpoint(network string, ip netip.Addr) (docker.Endpoint, bool) {
 	self, _ := c.cp.Self()
 	for _, e := range c.cp.Tables().Endpoints(network, self) {
@@ -148,7 +149,7 @@ func (c Containers) Endpoint(network string, ip netip.Addr) (docker.Endpoint, bo
 	return docker.Endpoint{}, false
 }
 
-// Connect makes the interface of an endpoint, for the engine to move it.
+// Connect creates an endpoint's interface for the engine to move into the container.
 func (c Containers) Connect(ctx context.Context, id, device, netns string) (resolver netip.Addr, err error) {
 	e := c.cp.Tables().Endpoint(id)
 	if e == nil {
@@ -182,7 +183,7 @@ func (c Containers) SetNames(ctx context.Context, id string, names []string) err
 // Disconnect removes the interface of an endpoint.
 func (c Containers) Disconnect(id string) error { return c.agent.Withdraw(id) }
 
-// Remove removes an endpoint. What the managers cannot be told now, the agent tells them later.
+// Remove removes an endpoint. If the managers are unreachable, the agent notifies them later.
 func (c Containers) Remove(ctx context.Context, id string) error {
 	err := c.agent.Remove(ctx, id)
 	if err != nil && !errors.Is(err, agent.ErrDeferred) {
@@ -195,14 +196,14 @@ func (c Containers) Remove(ctx context.Context, id string) error {
 // a Swarm.
 func (c Containers) EngineUp() { c.agent.RuntimeRestarted() }
 
-// Report has the problems that f returns appear in the status of the cluster.
+// Report adds the problems that f returns to the cluster status.
 func (c Containers) Report(f func() []string) { c.others = append(c.others, f) }
 
-// UseBridges has the DNS servers ask b whether a container's default route is by an internal network of the engine. Call it before
-// the agent runs.
+// UseBridges makes the DNS servers use b to detect default routes through internal Docker networks. Call it before the
+// agent runs.
 func (c Containers) UseBridges(b *docker.Bridges) { c.agent.DNS.Bridges = b }
 
-// Changed has something whenever the networks of the cluster may have changed, until ctx ends.
+// Changed returns a channel that signals possible changes to the cluster's networks, until ctx is done.
 func (c Containers) Changed(ctx context.Context) <-chan struct{} {
 	out := loop.NewSignal()
 	go func() { // watch networks

@@ -32,8 +32,8 @@ const (
 	releaseTime = 5 * time.Second
 )
 
-// AddEndpoint leases addresses, creates the interface, and confirms the lease. In this order, an error on the way
-// leaves no address that is used twice or never freed.
+// AddEndpoint leases addresses, creates the interface, and confirms the lease. With this order, a failure at any step
+// neither duplicates nor leaks an address.
 //
 // If the namespace already has an endpoint with that name and these addresses, AddEndpoint returns it. If the
 // container of such an endpoint is gone, the new one gets its addresses.
@@ -63,7 +63,7 @@ func (s *Service) AddEndpoint(ctx context.Context, req *overlaydv1.AddEndpointRe
 		return nil, dockerPublishes(n)
 	}
 	if len(req.Publish) > 0 && !n.WayOut && !req.PublishHeld {
-		return nil, api.Errorf(api.Refused, "publish", "network %s has no way out, and so none in: give it one by `overlayctl network update %s --internal=false`", n.Name, n.Name)
+		return nil, api.Errorf(api.Refused, "publish", "network %s is internal, so it cannot publish ports: run `overlayctl network update %s --internal=false`", n.Name, n.Name)
 	}
 	if req.AliasesOptional && s.cp.Tables().Rules() < aliasRules {
 		req.Aliases = nil
@@ -76,7 +76,7 @@ func (s *Service) AddEndpoint(ctx context.Context, req *overlaydv1.AddEndpointRe
 	if req.Mac != "" {
 		mac, err := addr.ParseMAC(req.Mac)
 		if err != nil {
-			return nil, api.Errorf(api.Invalid, "mac", "%q is no MAC address", req.Mac)
+			return nil, api.Errorf(api.Invalid, "mac", "%q is not a MAC address", req.Mac)
 		}
 		add.Mac = mac[:]
 	}
@@ -137,8 +137,8 @@ func dockerPublishes(n *statev1.Network) error {
 	return api.Errorf(api.Refused, "publish", "Docker created network %s, so only Docker can publish ports there: use `docker run -p`, or a network from `overlayctl network create`", n.Name)
 }
 
-// needsLeader reports whether this node's copy alone would refuse a request that the managers may grant: the copy lacks the network,
-// or the container's name or address still belongs to its endpoint from before a reboot.
+// needsLeader reports whether the local replica would reject a request that the managers may grant. That happens if it
+// lacks the network, or if the container's name or address still belongs to its endpoint from before a reboot.
 func (s *Service) needsLeader(req *overlaydv1.AddEndpointRequest) bool {
 	n, err := FindNetwork(s.cp.Tables(), "network", req.Network)
 	if err != nil {
@@ -313,7 +313,7 @@ func (s *Service) makeRoom(ctx context.Context, req *overlaydv1.AddEndpointReque
 		named := req.Name != "" && e.Name == req.Name
 		same, free := s.occupies(e.Id, req.Netns, ns)
 		if free && !named && e.LeaseEnd != nil {
-			continue // somebody is about to attach it
+			continue // another request is about to attach it
 		}
 		switch {
 		case same && e.Name == req.Name && (req.Mac == "" || convert.MACText(e.Mac) == req.Mac) && convert.Subset(req.Ips, e.Ips):
@@ -333,7 +333,7 @@ func (s *Service) makeRoom(ctx context.Context, req *overlaydv1.AddEndpointReque
 				return nil, err
 			}
 			return s.confirmed(ctx, e, got)
-		case free && !leaderless && !endpoint.Idle(e): // what is idle, propose gets
+		case free && !leaderless && !endpoint.Idle(e): // IPAM.Propose reclaims idle endpoints
 			s.log.Info("attached a new container in place of one that is gone", "endpoint", cmp.Or(e.Name, e.Id), "netns", req.Netns)
 			if err := s.agent.Remove(ctx, e.Id); err != nil {
 				return nil, convert.APIError(err)
@@ -363,8 +363,8 @@ func (s *Service) permitAgain(ctx context.Context, e *statev1.Endpoint, add *sta
 	return convert.APIError(err)
 }
 
-// release gives back an endpoint that could not be attached. If that fails, its lease ends by itself, or the managers
-// are told later.
+// release removes an endpoint that could not be attached. If that fails, its lease expires or the managers are notified
+// later.
 func (s *Service) release(id string) error {
 	ctx, cancel := context.WithTimeout(context.Background(), releaseTime)
 	defer cancel()
@@ -408,7 +408,7 @@ func (s *Service) resolver(e *statev1.Endpoint) netip.Addr {
 	return netip.Addr{}
 }
 
-// withoutLength formats prefixes for people: one of a single address has no length.
+// withoutLength formats prefixes, omitting the length of single addresses.
 func withoutLength(prefixes []string) []string {
 	out := slices.Clone(prefixes)
 	for i, s := range out {
@@ -473,8 +473,8 @@ func (s *Service) ListEndpoints(ctx context.Context, req *overlaydv1.ListEndpoin
 	return res, nil
 }
 
-// RemoveEndpoint removes an endpoint, and its interface if that is here. For an endpoint of this host, the managers
-// may be told later. The port of a host goes with the host's last container on the network.
+// RemoveEndpoint removes an endpoint, and its interface if it is local. For a local endpoint, the managers may be
+// notified later. A gateway interface is removed only with its host's last container on the network.
 func (s *Service) RemoveEndpoint(ctx context.Context, req *overlaydv1.RemoveEndpointRequest) (*overlaydv1.RemoveEndpointResponse, error) {
 	leaderless, err := s.agent.IPAM.Leaderless(ctx)
 	if err != nil {
@@ -492,7 +492,7 @@ func (s *Service) RemoveEndpoint(ctx context.Context, req *overlaydv1.RemoveEndp
 	gone := false
 	if !leaderless {
 		if gone, err = s.gateways.finish(ctx, s.cp, n.Id, e.Node); err != nil {
-			s.log.Debug("cannot remove the port of a host now; its host will give it back", "network", n.Name, "error", err)
+			s.log.Debug("cannot remove a gateway interface now; its host will release it", "network", n.Name, "error", err)
 		}
 	}
 	if e.Host && !gone {

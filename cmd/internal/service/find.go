@@ -13,7 +13,7 @@ import (
 	"github.com/overlayd/overlayd/controlplane/state"
 )
 
-// FindNetwork finds a network by its ID, its name or its name in Docker, which a request has in field.
+// FindNetwork finds a network by ID, name or Docker name. field names the request field for errors.
 func FindNetwork(t *state.Replica, field, name string) (*statev1.Network, error) {
 	if n := cmp.Or(t.Network(name), t.NetworkByName(name)); n != nil {
 		return n, nil
@@ -26,7 +26,7 @@ func FindNetwork(t *state.Replica, field, name string) (*statev1.Network, error)
 	return nil, api.Errorf(api.NotFound, field, "there is no network %q: see `overlayctl network ls`", name)
 }
 
-// FindNode finds a node by its ID or name, which a request has in field.
+// FindNode finds a node by ID or name. field names the request field for errors.
 func FindNode(t *state.Replica, field, name string) (*statev1.Node, error) {
 	if n := cmp.Or(t.Node(name), t.NodeByName(name)); n != nil {
 		return n, nil
@@ -95,8 +95,8 @@ func (s *Service) InVTEP(e *statev1.Endpoint) (network, id string, ok bool) {
 	return s.agent.InVTEP(e)
 }
 
-// FindServices returns the services whose name, alias or address is a text, by the IDs of their networks. The text may name the
-// network as in Find.
+// FindServices returns the services whose name, alias or address matches text, by network ID. text may include the
+// network, as in Find.
 func (s *Service) FindServices(text string) map[string]catalog.Service {
 	t, out := s.cp.Tables(), map[string]catalog.Service{}
 	for _, n := range t.Networks() {

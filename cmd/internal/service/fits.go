@@ -13,10 +13,10 @@ import (
 	"github.com/overlayd/overlayd/vtep"
 )
 
-// narrow is a path that leaves less than the wanted MTU.
+// narrow is a path with the overlay MTU that it allows.
 type narrow struct {
 	leaves mtu.OverlayMTU
-	path   string // in words
+	path   string // description for messages
 }
 
 // fits refuses an MTU for a network if the path from this node to another one does not carry it, and names the
@@ -45,13 +45,13 @@ func (s *Service) fits(want uint32, encrypted bool) error {
 	return api.Errorf(api.Invalid, "mtu", "%d does not fit: %s, which leaves %d; choose at most that, or leave it out to have it derived", want, worst.path, worst.leaves)
 }
 
-// Of paths that carry less than one would expect, so many are named.
+// mostTight limits how many paths tight lists.
 const mostTight = 3
 
-// tight lists the paths from this node that carry less than their device, or less than Ethernet.
+// tight describes the paths from this node whose MTU is below their device's MTU or below 1500.
 func (s *Service) tight() []string {
 	paths, _ := s.agent.Paths()
-	const ethernet = 1500 // bytes, which everybody believes in
+	const ethernet = 1500 // the MTU that users expect
 	var out []string
 	for _, p := range paths {
 		var found string
@@ -65,7 +65,7 @@ func (s *Service) tight() []string {
 		default:
 			continue
 		}
-		out = append(out, fmt.Sprintf("%s, which leaves %d to the overlay; interfaces follow by themselves", found, p.OverlayMTU))
+		out = append(out, fmt.Sprintf("%s, which leaves %d to the overlay; interfaces adjust automatically", found, p.OverlayMTU))
 	}
 	if more := len(out) - mostTight; more > 0 {
 		out = append(out[:mostTight], fmt.Sprintf("%d more such paths: overlayctl mtu shows all", more))
@@ -73,7 +73,7 @@ func (s *Service) tight() []string {
 	return out
 }
 
-// leaves returns what the path to a node carries, or nil if that is not certain.
+// leaves returns the overlay MTU of the path to a node, or nil if it is uncertain.
 func (s *Service) leaves(n *statev1.Node, stated vtep.Node, paths []vtep.PathStatus) *narrow {
 	if !stated.Address.IsValid() { // it is this node, or it cannot be reached from here
 		return nil
@@ -106,7 +106,7 @@ func (s *Service) routeLeaves(name string, candidates []netip.Addr) *narrow {
 func deviceLeaves(name string, to netip.Addr, device string, most mtu.UnderlayMTU) *narrow {
 	m, err := mtu.OverlayOf(mtu.PathMTU(most), mtu.FamilyOf(to))
 	if err != nil {
-		return nil // it is not known, or so small that the log tells of it
+		return nil // the MTU is unknown, or so small that it is already logged
 	}
 	return &narrow{m, fmt.Sprintf("the route to node %s at %v by %s sends packets of at most %d bytes", name, to, device, most)}
 }

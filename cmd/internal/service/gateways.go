@@ -10,9 +10,9 @@ import (
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
 )
 
-// gatewayRemovals are the gateway interfaces that somebody has asked this node to remove. Listings show them among the
-// endpoints, so a script that removes all endpoints names them too, before or after the containers that need them.
-// A gateway interface goes with the last of these containers. If this node forgets the request, it goes a minute later.
+// gatewayRemovals tracks pending requests to remove gateway interfaces. These appear in endpoint listings, so a script
+// that removes all endpoints may name one before the containers that need it. The interface is removed with the last of
+// those containers, or a minute later if this node loses the request.
 type gatewayRemovals struct {
 	mu    sync.Mutex
 	asked map[string]bool // by ID of the endpoint

@@ -7,8 +7,8 @@ import (
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 )
 
-// Live shows nodes, networks and the endpoints with containers as this node's copy has them. It asks a manager only who leads.
-// On a node that is in no cluster there are none.
+// Live returns the nodes, networks and container endpoints from the local replica. It queries a manager only for the
+// leader. The result is empty outside a cluster.
 func (s *Service) Live(ctx context.Context) *overlaydv1.GetLiveResponse {
 	out := &overlaydv1.GetLiveResponse{}
 	if self, _ := s.cp.Self(); self == "" {

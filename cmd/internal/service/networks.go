@@ -41,7 +41,7 @@ func containers(list []*statev1.Endpoint) (n uint64) {
 	return n
 }
 
-// wayOutRules is the version of the rules of the cluster's state with which networks came to have a way out.
+// wayOutRules is the cluster version that introduced egress.
 const wayOutRules = 2
 
 // CreateNetwork creates a network. It refuses subnets into which this host has routes, because containers on the
@@ -53,7 +53,7 @@ func (s *Service) CreateNetwork(ctx context.Context, req *overlaydv1.CreateNetwo
 	for i, t := range req.Subnets {
 		p, err := netip.ParsePrefix(t)
 		if err != nil {
-			return nil, api.Errorf(api.Invalid, fmt.Sprintf("subnets[%d]", i), "%q is no prefix such as 10.42.0.0/24", t)
+			return nil, api.Errorf(api.Invalid, fmt.Sprintf("subnets[%d]", i), "%q is not a prefix such as 10.42.0.0/24", t)
 		}
 		if r := s.host.RouteWithin(p); r != "" && !req.IgnoreRoutes {
 			return nil, api.Errorf(api.Exists, fmt.Sprintf("subnets[%d]", i), "%v overlaps with a route of this host, %s: choose another subnet", p, r)
@@ -70,7 +70,7 @@ func (s *Service) CreateNetwork(ctx context.Context, req *overlaydv1.CreateNetwo
 	var warnings []string
 	if create.WayOut && !create.Metadata && create.FloodRate == 0 && !create.Encrypted && !create.ServiceAddresses && !create.Ingress && s.cp.Tables().Rules() < wayOutRules {
 		create.WayOut = false // the default must not prevent nodes from going back to their old release
-		warnings = append(warnings, fmt.Sprintf("%s has no way out, because the upgrade of the cluster is not finished: once all nodes run this release, give it one by `overlayctl network update %s --internal=false`", req.Name, req.Name))
+		warnings = append(warnings, fmt.Sprintf("%s has no egress, because the upgrade of the cluster is not finished: once all nodes run this release, enable it with `overlayctl network update %s --internal=false`", req.Name, req.Name))
 	}
 	res, err := s.createNetwork(ctx, create)
 	if err != nil {
@@ -92,7 +92,7 @@ func (s *Service) UpdateNetwork(ctx context.Context, req *overlaydv1.UpdateNetwo
 		return nil, err
 	}
 	update := &statev1.UpdateNetwork{Id: n.Id, Metadata: req.Metadata, FloodRate: req.FloodRate}
-	if req.GetServiceAddresses() != n.ServiceAddresses { // no change must not finish an upgrade
+	if req.GetServiceAddresses() != n.ServiceAddresses { // a no-op must not finish an upgrade
 		update.ServiceAddresses = req.ServiceAddresses
 	}
 	if req.Internal != nil {

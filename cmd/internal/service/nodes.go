@@ -23,15 +23,15 @@ import (
 const (
 	// freshTime is how long a listing waits for the managers.
 	freshTime = 1500 * time.Millisecond
-	// raftTime is how long it waits for one of them to say how Raft is.
+	// raftTime is how long a listing waits for a manager's Raft status.
 	raftTime = time.Second
 )
 
-// agreed updates the node's copy before a change that depends on it.
+// agreed refreshes the replica before a change that depends on it.
 func (s *Service) agreed(ctx context.Context) error { return convert.APIError(s.cp.Fresh(ctx)) }
 
-// fresh updates the node's copy before a listing. Without a leader, the listing shows the old copy, because an
-// operator who looks for the cause needs it most.
+// fresh refreshes the replica before a listing. Without a leader the listing shows the stale replica, because operators
+// need it most during an outage.
 func (s *Service) fresh(ctx context.Context) error {
 	if self, _ := s.cp.Self(); self == "" {
 		return api.ErrNotMember()
@@ -39,7 +39,7 @@ func (s *Service) fresh(ctx context.Context) error {
 	soon, cancel := context.WithTimeout(ctx, freshTime)
 	defer cancel()
 	if err := s.cp.Fresh(soon); err != nil {
-		s.log.Warn("no manager answers; listing this node's own copy, which may be old", "error", err)
+		s.log.Warn("no manager answers; listing this node's replica, which may be stale", "error", err)
 	}
 	return ctx.Err()
 }
@@ -58,7 +58,7 @@ func roleOf(s string) statev1.Role {
 	return statev1.Role_ROLE_UNSPECIFIED
 }
 
-// show is a node as the API has it.
+// show converts a node for the API.
 func (s *Service) show(n *statev1.Node, raft controlplane.RaftStatus) *overlaydv1.Node {
 	self, _ := s.cp.Self()
 	out := &overlaydv1.Node{
@@ -113,7 +113,7 @@ func troubled(raft controlplane.RaftStatus, id string) string {
 	return ""
 }
 
-// raft returns what is known of Raft; that may be nothing.
+// raft returns the Raft status, which is empty if no manager responds.
 func (s *Service) raft(ctx context.Context, wait time.Duration) controlplane.RaftStatus {
 	ctx, cancel := context.WithTimeout(ctx, wait)
 	defer cancel()
@@ -187,8 +187,7 @@ func (s *Service) UpdateNode(ctx context.Context, req *overlaydv1.UpdateNodeRequ
 	return &overlaydv1.UpdateNodeResponse{Node: s.show(res.Node, s.raft(ctx, raftTime))}, nil
 }
 
-// readdress makes this host use other addresses, and adds them to the command for the managers. back reverts the
-// former.
+// readdress switches this host to new addresses and adds them to the command u. back reverts the local change.
 func (s *Service) readdress(u *statev1.UpdateNode, name string, stated []string) (back func(), err error) {
 	if self, _ := s.cp.Self(); u.Id != self {
 		return nil, api.Errorf(api.Refused, "advertise", "%s is another host, and only it knows its addresses: run this there", name)
@@ -241,7 +240,7 @@ func (s *Service) RemoveNode(ctx context.Context, req *overlaydv1.RemoveNodeRequ
 	case shown.Status == api.NodeReady:
 		return nil, api.Errorf(api.InUse, "node", "%s is up: run `overlayctl leave` there, or use --force", n.Name)
 	case n.Role == statev1.Role_ROLE_MANAGER:
-		return nil, api.Errorf(api.InUse, "node", "%s is a manager: demote it first by `overlayctl node demote %s`, or use --force", n.Name, n.Name)
+		return nil, api.Errorf(api.InUse, "node", "%s is a manager: demote it first with `overlayctl node demote %s`, or use --force", n.Name, n.Name)
 	}
 	_, err = s.cp.Propose(ctx, &statev1.Command{Kind: &statev1.Command_RemoveNode{RemoveNode: &statev1.RemoveNode{Id: n.Id, Force: req.Force}}})
 	if err != nil {
@@ -260,9 +259,9 @@ func (s *Service) GetClusterStatus(ctx context.Context, _ *overlaydv1.GetCluster
 	return &overlaydv1.GetClusterStatusResponse{Status: st}, nil
 }
 
-// Findings returns what is wrong with the cluster and with this host's part in it, as far as this node knows.
+// Findings returns the problems with the cluster and this host's membership that this node knows of.
 func (s *Service) Findings(ctx context.Context) []*overlaydv1.Finding {
-	_, findings, _ := s.examine(ctx) // the error is that the node is in no cluster
+	_, findings, _ := s.examine(ctx) // fails only outside a cluster
 	return findings
 }
 
@@ -311,7 +310,7 @@ func (s *Service) examine(ctx context.Context) (*overlaydv1.ClusterStatus, []*ov
 		m := &overlaydv1.Manager{Id: x.ID, Name: t.Node(x.ID).GetName(), Address: x.Address, Voter: x.Voter, Status: api.ManagerUnreachable}
 		if x.Trouble == "" {
 			m.Status = api.ManagerReachable
-		} else if x.ID != self { // of which it is said already
+		} else if x.ID != self { // this node's own problem is already reported
 			lost = append(lost, fmt.Sprintf("manager %s does not work: %s", cmp.Or(m.Name, m.Id), x.Trouble))
 		}
 		if x.ID == raft.Leader {
@@ -344,7 +343,7 @@ func (s *Service) examine(ctx context.Context) (*overlaydv1.ClusterStatus, []*ov
 		if st.Quorum && reached == voters/2+1 {
 			text += "; if one more is lost, changes fail"
 		}
-		add(api.WeightRisk, "manager", "%s: repair it, or remove it by `overlayctl node rm --force` and add another one", text)
+		add(api.WeightRisk, "manager", "%s: repair it, or remove it with `overlayctl node rm --force` and add another one", text)
 	}
 	for _, text := range s.down(alive, raft) {
 		add(api.WeightLoss, "node_down", "%s", text)
@@ -352,7 +351,7 @@ func (s *Service) examine(ctx context.Context) (*overlaydv1.ClusterStatus, []*ov
 	return st, findings, nil
 }
 
-// behind returns how many changes up to index this node's copy lacks, after some time to get them.
+// behind waits briefly for the replica to reach index, and returns how many changes it still lacks.
 func (s *Service) behind(ctx context.Context, index uint64) uint64 {
 	ctx, cancel := context.WithTimeout(ctx, raftTime)
 	defer cancel()
@@ -375,10 +374,10 @@ func (s *Service) down(alive map[string]bool, raft controlplane.RaftStatus) []st
 	if others := len(s.cp.Tables().Nodes()) - 1; len(names) == others && others > 1 {
 		return []string{"gossip reaches no other node: check the network of this host, and the firewalls"}
 	}
-	return []string{fmt.Sprintf("gossip does not reach %s: start %s, check the firewalls, or remove what is gone by `overlayctl node rm`", agent.FirstOf(names, 5), plural(len(names), "it", "them"))}
+	return []string{fmt.Sprintf("gossip does not reach %s: start %s, check the firewalls, or remove lost nodes with `overlayctl node rm`", agent.FirstOf(names, 5), plural(len(names), "it", "them"))}
 }
 
-// rules returns how far the upgrade of the cluster is. It asks no node once the upgrade is finished.
+// rules returns the cluster version and the upgrade's progress. It queries other nodes only during an upgrade.
 func (s *Service) rules(ctx context.Context) *overlaydv1.Rules {
 	out := &overlaydv1.Rules{Version: s.cp.Tables().Rules(), Newest: s.cp.NewestRules()}
 	if out.Version >= out.Newest {
@@ -386,7 +385,7 @@ func (s *Service) rules(ctx context.Context) *overlaydv1.Rules {
 	}
 	all, err := s.cp.Rules(ctx)
 	if err != nil {
-		s.log.Debug("cannot ask the nodes which rules they know", "error", err)
+		s.log.Debug("cannot ask the nodes which cluster versions they support", "error", err)
 	}
 	for _, k := range all {
 		if k.Rules < out.Newest {
@@ -397,7 +396,7 @@ func (s *Service) rules(ctx context.Context) *overlaydv1.Rules {
 	return out
 }
 
-// FinishUpgrade makes the cluster use the newest rules that this node knows.
+// FinishUpgrade raises the cluster version to the newest that this node supports.
 func (s *Service) FinishUpgrade(ctx context.Context, _ *overlaydv1.FinishUpgradeRequest) (*overlaydv1.FinishUpgradeResponse, error) {
 	if err := s.cp.FinishUpgrade(ctx); err != nil {
 		return nil, convert.APIError(err)

@@ -45,7 +45,7 @@ func (s *Service) republish(ctx context.Context, e *statev1.Endpoint, req *overl
 	r := s.agent.Table.Get(e.Id)
 	if r == nil {
 		where := cmp.Or(s.cp.Tables().Node(e.Node).GetName(), e.Node)
-		return nil, api.Errorf(api.Refused, "endpoint", "it is on node %s, whose ports it is about: run this there", where)
+		return nil, api.Errorf(api.Refused, "endpoint", "it is on node %s, which owns its published ports: run this there", where)
 	}
 	kept, err := publish.Remove(r.Published, req.Unpublish)
 	if err != nil {

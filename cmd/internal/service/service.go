@@ -19,12 +19,12 @@ import (
 	"github.com/overlayd/overlayd/controlplane/state"
 )
 
-// Service answers what operators ask of the cluster.
+// Service implements the cluster API.
 type Service struct {
 	cp       *controlplane.Node
 	agent    *agent.Agent
 	host     advertise.Host
-	name     string // of this node, unless a request says otherwise; "" = the control plane's choice
+	name     string // default node name; "" = let the control plane choose
 	log      *slog.Logger
 	turns    turns
 	gateways gatewayRemovals
@@ -41,7 +41,7 @@ func New(cp *controlplane.Node, a *agent.Agent, h advertise.Host, name string, l
 	return &Service{cp: cp, agent: a, host: h, name: name, log: log}
 }
 
-// Init makes a cluster.
+// Init creates a cluster.
 func (s *Service) Init(ctx context.Context, req *overlaydv1.InitRequest) (*overlaydv1.InitResponse, error) {
 	o, err := s.options(req.Advertise, req.Name, nil)
 	if err != nil {
@@ -59,7 +59,7 @@ func (s *Service) Init(ctx context.Context, req *overlaydv1.InitRequest) (*overl
 	return &overlaydv1.InitResponse{ClusterId: id, Node: self, Tokens: s.tokens(tokens, "")}, nil
 }
 
-// Join enters a cluster.
+// Join joins a cluster.
 func (s *Service) Join(ctx context.Context, req *overlaydv1.JoinRequest) (*overlaydv1.JoinResponse, error) {
 	o, err := s.options(req.Advertise, req.Name, req.Remotes)
 	if err != nil {
@@ -85,7 +85,7 @@ func (s *Service) joined(ctx context.Context) (cluster string, self *overlaydv1.
 	return cluster, s.show(n, controlplane.RaftStatus{}), convert.APIError(s.agent.CatchUp(ctx))
 }
 
-// options finds out under which addresses this node appears.
+// options determines the name and addresses that this node advertises.
 func (s *Service) options(stated []string, name string, remotes []string) (controlplane.Options, error) {
 	addresses, choice, err := advertise.Candidates(s.host, stated, remotes)
 	o := controlplane.Options{Name: cmp.Or(name, s.name), Addresses: addresses, Choice: choice}
@@ -113,13 +113,13 @@ func (s *Service) Leave(ctx context.Context, req *overlaydv1.LeaveRequest) (*ove
 	return &overlaydv1.LeaveResponse{}, nil
 }
 
-// mayLeave returns all that stands against it that this node leaves, the gravest first, and recommends nothing that would
-// override more than it names.
+// mayLeave returns an error with every reason why this node must not leave, most severe first. It never suggests a flag
+// that would override more than the listed reasons.
 func (s *Service) mayLeave(ctx context.Context, self string, req *overlaydv1.LeaveRequest) error {
 	if req.DestroyCluster || s.cp.IsCopy() { // the other host stays a member, with its endpoints
 		return nil
 	}
-	if err := s.fresh(ctx); err != nil { // or else another manager may have left just now
+	if err := s.fresh(ctx); err != nil { // another manager may have just left
 		return err
 	}
 	t := s.cp.Tables()
@@ -133,24 +133,24 @@ func (s *Service) mayLeave(ctx context.Context, self string, req *overlaydv1.Lea
 			others = append(others, n.Name)
 		}
 	}
-	// Its own ports on networks go with it, and its stock.
+	// Gateway interfaces and spare endpoints are removed with the node.
 	mine := slices.DeleteFunc(t.Endpoints("", self), endpoint.Idle)
 	me := t.Node(self)
 	if me.GetRole() == statev1.Role_ROLE_MANAGER && len(managers) == 0 {
 		text := "this is the last manager: if it leaves, the cluster is lost, with its networks, authority and tokens"
 		if len(others) > 0 {
-			text += fmt.Sprintf(", for %s too: promote another node first, such as by `overlayctl node promote %s`", count(len(others), "other node"), slices.Min(others))
+			text += fmt.Sprintf(", for %s too: promote another node first, for example with `overlayctl node promote %s`", count(len(others), "other node"), slices.Min(others))
 		}
 		if len(mine) > 0 {
 			text += fmt.Sprintf("; this node also has %s", count(len(mine), "endpoint"))
 		}
-		return api.Errorf(api.Refused, "", "%s; to give all of that up, save it by `overlayctl backup FILE` and use --destroy-cluster", text)
+		return api.Errorf(api.Refused, "", "%s; to give all of that up, save it with `overlayctl backup FILE` and use --destroy-cluster", text)
 	}
 	if req.Force && me.GetRole() == statev1.Role_ROLE_MANAGER {
 		return s.mayAbandon(ctx, self, len(managers))
 	}
 	if req.Force || len(mine) == 0 {
-		return nil // whether the managers can do without this one, their leader says
+		return nil // the leader checks whether the quorum survives
 	}
 	text := fmt.Sprintf("this node has %s: remove %s first", count(len(mine), "endpoint"), plural(len(mine), "it", "them"))
 	if me.GetRole() == statev1.Role_ROLE_MANAGER {
@@ -167,14 +167,14 @@ func (s *Service) mayLeave(ctx context.Context, self string, req *overlaydv1.Lea
 	return api.Errorf(api.InUse, "", "%s, or use --force to remove %s", text, plural(len(mine), "it", "them"))
 }
 
-// mayAbandon returns an error if this manager must not leave without the consent of the others, because too few of them work to go
-// on without it. Nobody else may have the state then.
+// mayAbandon rejects a forced leave if the remaining managers would have no quorum. This node might then hold the only
+// copy of the state.
 func (s *Service) mayAbandon(ctx context.Context, self string, managers int) error {
 	voters, work := 0, 0
 	for _, x := range s.raft(ctx, freshTime).Servers {
 		switch {
 		case x.ID == self && !x.Voter:
-			return nil // they do without it as it is
+			return nil // a non-voter does not count towards the quorum
 		case x.ID == self || !x.Voter:
 		case x.Trouble == "":
 			voters, work = voters+1, work+1
@@ -182,17 +182,17 @@ func (s *Service) mayAbandon(ctx context.Context, self string, managers int) err
 			voters++
 		}
 	}
-	if voters == 0 { // nobody knows
+	if voters == 0 { // the Raft status is unavailable
 		voters = managers
 	}
 	need := voters/2 + 1
 	if work >= need {
 		return nil
 	}
-	return api.Errorf(api.Refused, "", "of the %s that would be left, %d can be reached, and changes need %d: without this one the cluster stands still, and if the others are lost for good, so are its networks, authority and tokens. Repair the others first, or make this one the only manager by `overlayctl cluster recover`. To give all of that up, save it by `overlayctl backup FILE` and use --destroy-cluster", count(voters, "manager"), work, need)
+	return api.Errorf(api.Refused, "", "of the %s that would be left, %d can be reached, and changes need %d: without this one the cluster stands still, and if the others are lost for good, so are its networks, authority and tokens. Repair the others first, or make this one the only manager with `overlayctl cluster recover`. To give all of that up, save it with `overlayctl backup FILE` and use --destroy-cluster", count(voters, "manager"), work, need)
 }
 
-// count is a number of things, in words.
+// count formats a count with its noun.
 func count(n int, thing string) string { return fmt.Sprintf("%d %s%s", n, thing, plural(n, "", "s")) }
 
 func plural(n int, one, more string) string {
@@ -247,7 +247,7 @@ func (s *Service) Backup(ctx context.Context, w io.Writer) error {
 	return convert.APIError(s.cp.Backup(ctx, w))
 }
 
-// Restore replaces the whole state, or makes the cluster of a backup anew.
+// Restore replaces the cluster state with a backup. Outside a cluster, it recreates the backup's cluster.
 func (s *Service) Restore(ctx context.Context, r io.Reader) (*overlaydv1.RestoreResponse, error) {
 	var o controlplane.Options
 	if self, _ := s.cp.Self(); self == "" {

@@ -113,8 +113,8 @@ func (s *Service) subnetWarnings(n *statev1.Network) (out []string) {
 	return out
 }
 
-// servesOnNetwork reports whether a container may have the address on purpose: a host can use one as its DNS server.
-// A container that the managers gave the address by chance has a MAC address that does not follow from it.
+// servesOnNetwork reports whether a container may have been given the address on purpose, for example as the host's DNS
+// server. A requested address is recognized by the MAC address derived from it.
 func servesOnNetwork(t *state.Replica, n *statev1.Network, a netip.Addr) bool {
 	return slices.ContainsFunc(t.Endpoints(n.Id, ""), func(e *statev1.Endpoint) bool {
 		return convert.Contains(convert.Prefixes(e.AllowAddresses), a) ||

@@ -6,13 +6,13 @@ import (
 	"sync"
 )
 
-// turns lets one goroutine at a time work on each named thing. The zero value is ready for use.
+// turns is a set of named locks. The zero value is ready for use.
 type turns struct {
 	mu   sync.Mutex
-	busy map[string]chan struct{} // closed at the end
+	busy map[string]chan struct{} // closed on unlock
 }
 
-// take waits until nobody else works on any of the names, and returns the function to call at the end.
+// take locks all names at once, and returns the unlock function.
 func (t *turns) take(ctx context.Context, names ...string) (end func(), err error) {
 	for {
 		t.mu.Lock()

@@ -147,7 +147,7 @@ type visit[T any] struct {
 	worker Worker[T] // nil = nothing is open
 }
 
-// enter follows the path. It is no error if that leads to no namespace, or to another container.
+// enter opens the namespace at the key's path. It returns nil if there is none, or if it belongs to another container.
 func (v *visit[T]) enter(key Key, open func(Key, *link.Namespace) (Worker[T], error)) error {
 	path := key.Path
 	if !strings.Contains(path, "/") {

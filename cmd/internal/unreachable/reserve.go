@@ -8,9 +8,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Reserve keeps Docker from choosing IPv4 subnets, and no others, for its new networks. Docker skips a subnet that overlaps
-// a route of link scope in the main table. The route is to the subnet's last address, so it hides no host. Docker 28 goes on
-// searching behind the route, so an earlier address would lead it into the subnet.
+// Reserve sets the IPv4 subnets that Docker must not choose for new networks. Docker skips a subnet that overlaps a
+// link-scope route in the main table. The route covers only the subnet's last address, so it hides no host. An earlier
+// address would not work, because Docker 28 resumes its search right after the route.
 func Reserve(subnets []netip.Prefix) error {
 	wanted := map[netip.Prefix]int{}
 	for _, s := range subnets {
