@@ -84,8 +84,8 @@ func (a *app) backup(ctx context.Context, c *api.Client, file string) error {
 	return err
 }
 
-// holdings summarizes the contents of a restored cluster. It returns "" if the cluster is not responding yet.
-func holdings(ctx context.Context, c *api.Client) string {
+// contentsText summarizes the contents of a restored cluster. It returns "" if the cluster is not responding yet.
+func contentsText(ctx context.Context, c *api.Client) string {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	nodes, err := c.ListNodes(ctx, &overlaydv1.ListNodesRequest{})
@@ -145,7 +145,7 @@ A backup with a wrong checksum changes nothing.`,
 			if err != nil {
 				return err
 			}
-			return a.answer(res, "Restored the cluster %s%s.", res.ClusterId, holdings(cmd.Context(), client))
+			return a.answer(res, "Restored the cluster %s%s.", res.ClusterId, contentsText(cmd.Context(), client))
 		},
 	}
 	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "verify the backup and show its contents without restoring it")

@@ -265,13 +265,13 @@ func request[Req, Res any](cmd *cobra.Command, a *app, timeout time.Duration, me
 	})
 }
 
-// orData returns a function that prints a response as JSON or YAML if -o selects one, and otherwise calls forPeople.
-func orData[Res proto.Message](a *app, forPeople func(Res) error) func(Res) error {
+// orData returns a function that prints a response as JSON or YAML if -o selects one, and otherwise calls printText.
+func orData[Res proto.Message](a *app, printText func(Res) error) func(Res) error {
 	return func(res Res) error {
 		if a.output.data() {
 			return a.printMessage(res)
 		}
-		return forPeople(res)
+		return printText(res)
 	}
 }
 

@@ -235,7 +235,7 @@ func (a *app) listEndpoints(ctx context.Context, c *api.Client, network, node st
 		if down[e.NodeId] {
 			e.Status = "node-down"
 		}
-		t.add(e.Id, e.Network, cmp.Or(e.Name, e.Container), strings.Join(e.Ips, ","), e.Mac, e.Node, capital(e.Status), whereabouts(e), strings.Join(e.Published, ","), allowed(e))
+		t.add(e.Id, e.Network, cmp.Or(e.Name, e.Container), strings.Join(e.Ips, ","), e.Mac, e.Node, capital(e.Status), interfaceText(e), strings.Join(e.Published, ","), allowed(e))
 		if len(t.rows) == pageRows {
 			if err := t.flush(); err != nil {
 				return err
@@ -279,7 +279,7 @@ func (a *app) printEndpoint(e *overlaydv1.Endpoint) error {
 	for _, x := range [][2]string{
 		{"endpoint", cmp.Or(e.GetName(), e.GetContainer(), "(no name)")}, {"id", e.GetId()}, {"also called", strings.Join(e.GetAliases(), ", ")}, {"network", e.GetNetwork()},
 		{"address", strings.Join(e.GetIps(), ", ")}, {"MAC", e.GetMac()}, {"node", e.GetNode()}, {"status", e.GetStatus()},
-		{"interface", whereabouts(e)}, {"MTU", size(e.GetMtu())}, {"DNS server", e.GetResolver()},
+		{"interface", interfaceText(e)}, {"MTU", size(e.GetMtu())}, {"DNS server", e.GetResolver()},
 		{"published", strings.Join(e.GetPublished(), ", ")}, {"may also use", allowed(e)}, {"replica of", strings.Join(e.GetServices(), ", ")},
 	} {
 		if x[1] != "" {
@@ -289,8 +289,8 @@ func (a *app) printEndpoint(e *overlaydv1.Endpoint) error {
 	return p.print(a.stdout, a.width)
 }
 
-// whereabouts formats an endpoint's interface and namespace. It returns "" for an endpoint on another host.
-func whereabouts(e *overlaydv1.Endpoint) string {
+// interfaceText formats an endpoint's interface and namespace. It returns "" for an endpoint on another host.
+func interfaceText(e *overlaydv1.Endpoint) string {
 	if e.Interface == "" || e.Netns == "" {
 		return e.Interface
 	}

@@ -10,8 +10,8 @@ import (
 const (
 	// mergeTime is how long a packet is buffered for reordering. Drop samples and packets from other hosts arrive late.
 	mergeTime = 500 * time.Millisecond
-	// mergeMost limits the number of buffered packets.
-	mergeMost = 100_000
+	// maxBuffered limits the number of buffered packets.
+	maxBuffered = 100_000
 )
 
 // captured is a packet waiting to be output.
@@ -45,7 +45,7 @@ func (m *merge) add(x *captured) { heap.Push(&m.waiting, x) }
 // next returns the earliest packet once its reordering delay has elapsed, and nil before that. A zero time skips the
 // delay, for the final flush.
 func (m *merge) next(now time.Time) *captured {
-	if len(m.waiting) == 0 || !now.IsZero() && len(m.waiting) <= mergeMost && now.Sub(m.waiting[0].came) < mergeTime {
+	if len(m.waiting) == 0 || !now.IsZero() && len(m.waiting) <= maxBuffered && now.Sub(m.waiting[0].came) < mergeTime {
 		return nil
 	}
 	return heap.Pop(&m.waiting).(*captured)

@@ -26,10 +26,10 @@ func TestMerge(t *testing.T) {
 		}
 	}
 
-	for _, i := range rand.Perm(mergeMost + 10) {
+	for _, i := range rand.Perm(maxBuffered + 10) {
 		add(uint64(i), now)
 	}
-	for want := range uint64(mergeMost + 10) {
+	for want := range uint64(maxBuffered + 10) {
 		at := now
 		if want >= 10 { // so many do not have to wait
 			if at = (time.Time{}); want == 10 && m.next(now) != nil {

@@ -114,7 +114,7 @@ interrupted.`,
 				if req.Internal == nil && req.Metadata == nil {
 					return a.answer(res, "Broadcast and multicast of %s: %s.", res.GetNetwork().GetName(), flooding(res.GetNetwork()))
 				}
-				return a.answer(res, "Egress of %s: %s.", res.GetNetwork().GetName(), wayOut(res.GetNetwork()))
+				return a.answer(res, "Egress of %s: %s.", res.GetNetwork().GetName(), egressText(res.GetNetwork()))
 			})
 		},
 	}
@@ -127,8 +127,8 @@ interrupted.`,
 	return cmd
 }
 
-// wayOut describes a network's egress.
-func wayOut(n *overlaydv1.ClusterNetwork) string {
+// egressText describes a network's egress.
+func egressText(n *overlaydv1.ClusterNetwork) string {
 	switch {
 	case !n.GetWayOut():
 		return "none, containers reach each other only"
@@ -331,7 +331,7 @@ func (a *app) printNetwork(n *overlaydv1.ClusterNetwork) error {
 	if n.GetMss() != 0 {
 		p.add("MSS", "%d at most (fixed)", n.GetMss())
 	}
-	p.add("way out", "%s", wayOut(n))
+	p.add("way out", "%s", egressText(n))
 	p.add("encrypted", "%s", yesNo(n.GetEncrypted()))
 	if n.GetFloodRate() != 0 {
 		p.add("multicast", "%s", flooding(n))

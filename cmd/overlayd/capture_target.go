@@ -16,8 +16,8 @@ import (
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 )
 
-// mostReplicas limits the number of service replicas in one capture.
-const mostReplicas = 16
+// maxReplicas limits the number of service replicas in one capture.
+const maxReplicas = 16
 
 // captureJob is one capture on one node; nil is this one.
 type captureJob struct {
@@ -71,8 +71,8 @@ func capturePods(ctx context.Context, d *pods.Directory, target string, notFound
 		return nil, cmp.Or(err, notFound)
 	case len(all) == 0:
 		return nil, api.Errorf(api.Refused, "target", "%q has no ready pod on the pod network: for a pod in the host's network, run tcpdump on its node", target)
-	case len(all) > mostReplicas:
-		return nil, api.Errorf(api.Refused, "target", "%q has %d pods, and a capture takes at most %d: choose one of them", target, len(all), mostReplicas)
+	case len(all) > maxReplicas:
+		return nil, api.Errorf(api.Refused, "target", "%q has %d pods, and a capture takes at most %d: choose one of them", target, len(all), maxReplicas)
 	}
 	return all, nil
 }
@@ -130,8 +130,8 @@ func (n *node) captureTarget(target string) (vni uint32, endpoints []*statev1.En
 	switch {
 	case len(endpoints) == 0:
 		return 0, nil, api.Errorf(api.NotFound, "target", "there is no network or endpoint %q: see `overlayctl network ls` and `overlayctl endpoint ls`", target)
-	case len(endpoints) > mostReplicas:
-		return 0, nil, api.Errorf(api.Refused, "target", "%q has %d endpoints, and a capture takes at most %d: choose one of them, or their network", target, len(endpoints), mostReplicas)
+	case len(endpoints) > maxReplicas:
+		return 0, nil, api.Errorf(api.Refused, "target", "%q has %d endpoints, and a capture takes at most %d: choose one of them, or their network", target, len(endpoints), maxReplicas)
 	case catalog.Related(endpoints):
 		return 0, endpoints, nil
 	}

@@ -109,9 +109,9 @@ func (m *member) id() (self string) {
 }
 
 // name returns this node's name in the cluster, or the given name outside a cluster.
-func (m *member) name(stated string) string {
+func (m *member) name(configured string) string {
 	if m == nil {
-		return stated
+		return configured
 	}
-	return cmp.Or(m.cp.Tables().Node(m.id()).GetName(), stated)
+	return cmp.Or(m.cp.Tables().Node(m.id()).GetName(), configured)
 }

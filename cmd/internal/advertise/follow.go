@@ -16,11 +16,11 @@ import (
 )
 
 const (
-	// lookEvery is the minimum interval between address checks, and the retry interval for reporting to the managers. A
+	// checkEvery is the minimum interval between address checks, and the retry interval for reporting to the managers. A
 	// change must be seen twice in a row, because an interface that is being reconfigured may briefly have no address.
-	lookEvery = 2 * time.Second
-	// lookAnyway is the time between two checks without any notification, because routes can change without one.
-	lookAnyway = 30 * time.Second
+	checkEvery = 2 * time.Second
+	// resyncEvery is the time between two checks without any notification, because routes can change without one.
+	resyncEvery = 30 * time.Second
 	// proposeTime limits one request to the managers to change the addresses.
 	proposeTime = 5 * time.Second
 )
@@ -89,16 +89,16 @@ func (a *Addresses) run(ctx context.Context, changes <-chan struct{}) {
 			}
 		case <-a.changed:
 		case <-due:
-			last, due = time.Now(), time.After(lookAnyway)
+			last, due = time.Now(), time.After(resyncEvery)
 			if soon = a.check(ctx); soon {
-				due = time.After(lookEvery)
+				due = time.After(checkEvery)
 			}
 			continue
 		case <-ctx.Done():
 			return
 		}
 		if !soon {
-			due, soon = time.After(time.Until(last.Add(lookEvery))), true
+			due, soon = time.After(time.Until(last.Add(checkEvery))), true
 		}
 	}
 }
@@ -113,7 +113,7 @@ func (a *Addresses) check(ctx context.Context) (again bool) {
 		return false
 	}
 	choice := a.cp.Choice()
-	a.tellLost(choice, now)
+	a.logLost(choice, now)
 	next, err := wanted(a.host, choice, now, managers)
 	if err != nil {
 		a.log.Debug("this host has no address for other nodes at the moment", "error", err)
@@ -135,7 +135,7 @@ func (a *Addresses) check(ctx context.Context) (again bool) {
 		}
 		a.moved = next
 	}
-	a.health.Set(moveCheck, "", a.agent.Move(next), "addresses", next, "retry", lookEvery)
+	a.health.Set(moveCheck, "", a.agent.Move(next), "addresses", next, "retry", checkEvery)
 	ctx, cancel := context.WithTimeout(ctx, proposeTime)
 	defer cancel()
 	_, err = a.cp.Propose(ctx, &statev1.Command{Kind: &statev1.Command_UpdateNode{UpdateNode: &statev1.UpdateNode{Id: id, Addresses: convert.Texts(next)}}})
@@ -143,13 +143,13 @@ func (a *Addresses) check(ctx context.Context) (again bool) {
 		a.log.Info("announced the new addresses of this host to the cluster", "before", now, "addresses", next)
 	}
 	if ctx.Err() == nil || a.health.Text(announceCheck, "") == "" { // the text of a timeout varies
-		a.health.Set(announceCheck, "", err, "addresses", next, "retry", lookEvery)
+		a.health.Set(announceCheck, "", err, "addresses", next, "retry", checkEvery)
 	}
 	return true
 }
 
-// tellLost logs once when a configured address disappears from the host.
-func (a *Addresses) tellLost(c controlplane.Choice, now []netip.Addr) {
+// logLost logs once when a configured address disappears from the host.
+func (a *Addresses) logLost(c controlplane.Choice, now []netip.Addr) {
 	for _, x := range now {
 		if c.Derived && !slices.Contains(c.Stated, x) {
 			continue // it will be replaced

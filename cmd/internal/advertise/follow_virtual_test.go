@@ -23,14 +23,14 @@ func TestAddressesAreLookedAtAnyway(t *testing.T) {
 		a := New(m, r, r.changed, h, slog.New(slog.DiscardHandler))
 		changes, ended := make(chan struct{}), make(chan struct{})
 		go func() { defer close(ended); a.run(t.Context(), changes) }()
-		time.Sleep(10 * lookAnyway)
+		time.Sleep(10 * resyncEvery)
 		h.now("192.0.2.77")
 		select {
 		case got := <-m.told:
 			if !slices.Equal(got, []string{"192.0.2.77"}) {
 				t.Errorf("proposed %v", got)
 			}
-		case <-time.After(lookAnyway + 2*lookEvery):
+		case <-time.After(resyncEvery + 2*checkEvery):
 			t.Error("the address that came without a word was not proposed")
 		}
 		close(changes)

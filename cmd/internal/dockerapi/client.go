@@ -16,8 +16,8 @@ import (
 const (
 	// engineTime bounds one request to the engine. To make a network it asks the plugin, which asks the cluster.
 	engineTime = 30 * time.Second
-	// mostAnswer is the size limit for a response, in bytes. It allows for tens of thousands of networks.
-	mostAnswer = 64 << 20
+	// maxResponse is the size limit for a response, in bytes. It allows for tens of thousands of networks.
+	maxResponse = 64 << 20
 )
 
 // Client is the API of a Docker engine.
@@ -132,7 +132,7 @@ func (e Client) Send(ctx context.Context, method, path, kind string, body io.Rea
 		return err
 	}
 	defer res.Body.Close()
-	answer := json.NewDecoder(io.LimitReader(res.Body, mostAnswer))
+	answer := json.NewDecoder(io.LimitReader(res.Body, maxResponse))
 	if res.StatusCode >= http.StatusBadRequest {
 		var why struct{ Message string }
 		if err := answer.Decode(&why); err != nil || why.Message == "" {

@@ -68,7 +68,7 @@ func (l Local) survey(allRoutes bool) (h Host) {
 			add(a, "DNS server ("+file+")")
 		}
 	}
-	own := ownPorts(allRoutes)
+	own := gatewayInterfaces(allRoutes)
 	for _, family := range []int{netlink.FAMILY_V4, netlink.FAMILY_V6} {
 		_ = netlink.RouteListFilteredIter(family, &netlink.Route{Table: unix.RT_TABLE_UNSPEC}, netlink.RT_FILTER_TABLE, func(r netlink.Route) bool {
 			to := destination(&r)
@@ -90,9 +90,9 @@ func (l Local) survey(allRoutes bool) (h Host) {
 	return h
 }
 
-// ownPorts returns a predicate that matches the indexes of the host's gateway interfaces. If many is set, it lists all
+// gatewayInterfaces returns a predicate that matches the indexes of the host's gateway interfaces. If many is set, it lists all
 // devices once instead of looking up each one.
-func ownPorts(many bool) func(index int) bool {
+func gatewayInterfaces(many bool) func(index int) bool {
 	own := func(l netlink.Link) bool { return strings.HasPrefix(l.Attrs().Name, nat.DevicePrefix) }
 	if !many {
 		return func(index int) bool {

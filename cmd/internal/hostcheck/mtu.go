@@ -92,7 +92,7 @@ func (s *sizes) report(l limit, o *oversize) {
 	weight, check, problem := api.WeightRisk, o.check, fmt.Sprintf("the uplink %s carries packets of %d bytes", l.device, l.size)
 	if p := s.narrow; p != nil && l == (limit{p.Device, p.size}) {
 		check, problem = "path_narrow", fmt.Sprintf("the path to %s carries packets of %d bytes, of the %d that %s sends", p.Name, p.size, p.MTU, p.Device)
-		if !p.told {
+		if !p.reported {
 			weight, check, problem = api.WeightLoss, "icmp_filtered", problem+", and no router says so"
 			o.commands = append(o.commands, routeCommand(p))
 			o.settings = append(o.settings, "add the route to the host's network configuration")

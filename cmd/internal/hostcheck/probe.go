@@ -162,9 +162,9 @@ func (m method) try(to netip.Addr, size int) (err error) {
 
 // measured is the result of measure.
 type measured struct {
-	size   int // 0 = nothing answers
-	method string
-	told   bool // a router reports larger packets
+	size     int // 0 = nothing answers
+	method   string
+	reported bool // a router reports larger packets
 }
 
 // measure finds the largest packet up to limit that reaches a host.
@@ -179,7 +179,7 @@ func measure(ctx context.Context, to netip.AddrPort, limit int) (out measured) {
 		if err := all[i].try(to.Addr(), size); err == nil {
 			out.size = size
 		} else {
-			bad, out.told = size, out.told || errors.Is(err, unix.EMSGSIZE)
+			bad, out.reported = size, out.reported || errors.Is(err, unix.EMSGSIZE)
 		}
 	}
 	return out

@@ -17,8 +17,8 @@ import (
 // one takes the endpoint, so a container can be recreated any number of times.
 
 const (
-	// spareRules is the cluster version that introduced spare endpoints.
-	spareRules = 2
+	// spareVersion is the cluster version that introduced spare endpoints.
+	spareVersion = 2
 	// Spares is how many spare endpoints a host keeps on each network on which it has containers.
 	Spares = 4
 	// minSubnet is the size of the smallest IPv4 subnet that has spare endpoints.
@@ -33,7 +33,7 @@ const (
 // mayUseSpares is false on a drained node, and while the managers could not be told who took a spare endpoint.
 func (a *Allocator) mayUseSpares(self string) bool {
 	t := a.cp.Tables()
-	return t.Rules() >= spareRules && t.Node(self).GetAvailability() != statev1.Availability_AVAILABILITY_DRAIN
+	return t.Rules() >= spareVersion && t.Node(self).GetAvailability() != statev1.Availability_AVAILABILITY_DRAIN
 }
 
 // reserveSpare returns an endpoint of this host that a container can have at once, or nil. It prefers the endpoint of the

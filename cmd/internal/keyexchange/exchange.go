@@ -31,8 +31,8 @@ const (
 	keysAtOnce = 32
 	// stillWanted is how long to ask for a key after the VTEP has requested it, which it repeats every second.
 	stillWanted = 5 * time.Second
-	// tellNoKey is how long key requests to a node must fail before that is reported.
-	tellNoKey = 5 * time.Second
+	// reportAfter is how long key requests to a node must fail before that is reported.
+	reportAfter = 5 * time.Second
 )
 
 // VTEP is what an Exchange needs of a VTEP. See *vtep.VTEP for the methods.
@@ -276,7 +276,7 @@ func (r *Exchange) Findings() []*overlaydv1.Finding {
 	var out []*overlaydv1.Finding
 	for id, p := range r.peers {
 		k, partner := keys[p.address]
-		if up, heard := alive[id]; heard && !up || !partner || p.problem == "" || time.Since(p.since) < tellNoKey {
+		if up, heard := alive[id]; heard && !up || !partner || p.problem == "" || time.Since(p.since) < reportAfter {
 			continue
 		}
 		f := &overlaydv1.Finding{

@@ -248,7 +248,7 @@ func TestNoKey(t *testing.T) {
 	a.needs(b.at)
 	until(t, "several questions", func() bool { return a.questions() > 2 })
 	a.Exchange.mu.Lock()
-	a.Exchange.peers["b"].since = time.Now().Add(-2 * tellNoKey)
+	a.Exchange.peers["b"].since = time.Now().Add(-2 * reportAfter)
 	a.Exchange.mu.Unlock()
 	if got := a.Findings(); len(got) != 1 || got[0].Weight != api.WeightLoss || !strings.Contains(got[0].Problem, "b gives this host no key for encrypted networks") || !strings.Contains(got[0].Problem, "it does not answer") {
 		t.Errorf("findings %v", got)

@@ -174,7 +174,7 @@ func (c Containers) Connect(ctx context.Context, id, device, netns string) (reso
 
 // SetNames sets the aliases of an endpoint. Aliases need a finished upgrade, and starting a container must not finish it.
 func (c Containers) SetNames(ctx context.Context, id string, names []string) error {
-	if c.cp.Tables().Rules() < aliasRules {
+	if c.cp.Tables().Rules() < aliasVersion {
 		return errors.New("not all nodes are known to be upgraded: run `overlayctl cluster finish-upgrade` when they are")
 	}
 	return SetAliases(ctx, c.cp, id, names)

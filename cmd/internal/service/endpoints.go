@@ -26,8 +26,8 @@ import (
 )
 
 const (
-	// aliasRules is the cluster version that introduced aliases.
-	aliasRules = 2
+	// aliasVersion is the cluster version that introduced aliases.
+	aliasVersion = 2
 	// releaseTime limits the removal of an endpoint that could not be attached.
 	releaseTime = 5 * time.Second
 )
@@ -65,7 +65,7 @@ func (s *Service) AddEndpoint(ctx context.Context, req *overlaydv1.AddEndpointRe
 	if len(req.Publish) > 0 && !n.WayOut && !req.PublishHeld {
 		return nil, api.Errorf(api.Refused, "publish", "network %s is internal, so it cannot publish ports: run `overlayctl network update %s --internal=false`", n.Name, n.Name)
 	}
-	if req.AliasesOptional && s.cp.Tables().Rules() < aliasRules {
+	if req.AliasesOptional && s.cp.Tables().Rules() < aliasVersion {
 		req.Aliases = nil
 	}
 	self, _ := s.cp.Self()

@@ -45,8 +45,8 @@ func (s *Service) fits(want uint32, encrypted bool) error {
 	return api.Errorf(api.Invalid, "mtu", "%d does not fit: %s, which leaves %d; choose at most that, or leave it out to have it derived", want, worst.path, worst.leaves)
 }
 
-// mostTight limits how many paths tight lists.
-const mostTight = 3
+// maxTight limits how many paths tight lists.
+const maxTight = 3
 
 // tight describes the paths from this node whose MTU is below their device's MTU or below 1500.
 func (s *Service) tight() []string {
@@ -67,20 +67,20 @@ func (s *Service) tight() []string {
 		}
 		out = append(out, fmt.Sprintf("%s, which leaves %d to the overlay; interfaces adjust automatically", found, p.OverlayMTU))
 	}
-	if more := len(out) - mostTight; more > 0 {
-		out = append(out[:mostTight], fmt.Sprintf("%d more such paths: overlayctl mtu shows all", more))
+	if more := len(out) - maxTight; more > 0 {
+		out = append(out[:maxTight], fmt.Sprintf("%d more such paths: overlayctl mtu shows all", more))
 	}
 	return out
 }
 
 // leaves returns the overlay MTU of the path to a node, or nil if it is uncertain.
-func (s *Service) leaves(n *statev1.Node, stated vtep.Node, paths []vtep.PathStatus) *narrow {
-	if !stated.Address.IsValid() { // it is this node, or it cannot be reached from here
+func (s *Service) leaves(n *statev1.Node, configured vtep.Node, paths []vtep.PathStatus) *narrow {
+	if !configured.Address.IsValid() { // it is this node, or it cannot be reached from here
 		return nil
 	}
-	at := slices.IndexFunc(paths, func(p vtep.PathStatus) bool { return p.Peer == stated.Address })
+	at := slices.IndexFunc(paths, func(p vtep.PathStatus) bool { return p.Peer == configured.Address })
 	if at < 0 {
-		return s.routeLeaves(n.Name, stated.Candidates)
+		return s.routeLeaves(n.Name, configured.Candidates)
 	}
 	p := &paths[at]
 	switch {

@@ -41,8 +41,8 @@ func containers(list []*statev1.Endpoint) (n uint64) {
 	return n
 }
 
-// wayOutRules is the cluster version that introduced egress.
-const wayOutRules = 2
+// egressVersion is the cluster version that introduced egress.
+const egressVersion = 2
 
 // CreateNetwork creates a network. It refuses subnets into which this host has routes, because containers on the
 // network could not tell the two apart.
@@ -68,7 +68,7 @@ func (s *Service) CreateNetwork(ctx context.Context, req *overlaydv1.CreateNetwo
 		ServiceAddresses: req.ServiceAddresses, Ingress: req.Ingress,
 	}
 	var warnings []string
-	if create.WayOut && !create.Metadata && create.FloodRate == 0 && !create.Encrypted && !create.ServiceAddresses && !create.Ingress && s.cp.Tables().Rules() < wayOutRules {
+	if create.WayOut && !create.Metadata && create.FloodRate == 0 && !create.Encrypted && !create.ServiceAddresses && !create.Ingress && s.cp.Tables().Rules() < egressVersion {
 		create.WayOut = false // the default must not prevent nodes from going back to their old release
 		warnings = append(warnings, fmt.Sprintf("%s has no egress, because the upgrade of the cluster is not finished: once all nodes run this release, enable it with `overlayctl network update %s --internal=false`", req.Name, req.Name))
 	}

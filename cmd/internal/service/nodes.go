@@ -188,19 +188,19 @@ func (s *Service) UpdateNode(ctx context.Context, req *overlaydv1.UpdateNodeRequ
 }
 
 // readdress switches this host to new addresses and adds them to the command u. back reverts the local change.
-func (s *Service) readdress(u *statev1.UpdateNode, name string, stated []string) (back func(), err error) {
+func (s *Service) readdress(u *statev1.UpdateNode, name string, configured []string) (back func(), err error) {
 	if self, _ := s.cp.Self(); u.Id != self {
 		return nil, api.Errorf(api.Refused, "advertise", "%s is another host, and only it knows its addresses: run this there", name)
 	}
-	if api.FollowsHost(stated) {
-		stated = nil
+	if api.FollowsHost(configured) {
+		configured = nil
 	}
 	was := s.cp.Choice()
 	var remotes []string
 	if was.Toward.IsValid() {
 		remotes = []string{was.Toward.String()}
 	}
-	addresses, choice, err := advertise.Candidates(s.host, stated, remotes)
+	addresses, choice, err := advertise.Candidates(s.host, configured, remotes)
 	if err != nil {
 		return nil, err
 	}

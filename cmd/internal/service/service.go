@@ -86,8 +86,8 @@ func (s *Service) joined(ctx context.Context) (cluster string, self *overlaydv1.
 }
 
 // options determines the name and addresses that this node advertises.
-func (s *Service) options(stated []string, name string, remotes []string) (controlplane.Options, error) {
-	addresses, choice, err := advertise.Candidates(s.host, stated, remotes)
+func (s *Service) options(configured []string, name string, remotes []string) (controlplane.Options, error) {
+	addresses, choice, err := advertise.Candidates(s.host, configured, remotes)
 	o := controlplane.Options{Name: cmp.Or(name, s.name), Addresses: addresses, Choice: choice}
 	if host, able := s.host.(PortHost); able {
 		o.CheckVXLANPort = func(port uint16) error { return host.CheckPort(addresses, port) }

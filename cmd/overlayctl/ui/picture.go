@@ -27,10 +27,10 @@ const lone = "self"
 
 // picture is what the page shows; page.js has the same types.
 type picture struct {
-	Version string    `json:"version"`          // hash of the layout
-	Layout  *layout   `json:"layout,omitempty"` // omitted if the page has this version
-	Every   int64     `json:"every"`            // polling interval in milliseconds
-	Figures []figures `json:"figures"`
+	Version string      `json:"version"`          // hash of the layout
+	Layout  *layout     `json:"layout,omitempty"` // omitted if the page has this version
+	Every   int64       `json:"every"`            // polling interval in milliseconds
+	Figures []hostStats `json:"figures"`
 }
 
 // layout is the cluster topology, which changes rarely.
@@ -70,8 +70,8 @@ type container struct {
 	Status  string   `json:"status"`
 }
 
-// figures holds a host's counters since its daemon started.
-type figures struct {
+// hostStats holds a host's counters since its daemon started.
+type hostStats struct {
 	Host   string  `json:"host"`   // ID
 	Uptime float64 `json:"uptime"` // seconds
 	In     uint64  `json:"in"`     // bytes from other hosts
@@ -163,7 +163,7 @@ func draw(res *overlaydv1.GetLiveResponse) (*picture, error) {
 		l.lone(res, byAddress)
 	}
 
-	p := &picture{Layout: l, Every: often.Milliseconds(), Figures: []figures{}}
+	p := &picture{Layout: l, Every: often.Milliseconds(), Figures: []hostStats{}}
 	if len(l.Hosts) > largeHosts {
 		p.Every = lessOften.Milliseconds()
 	}
@@ -201,8 +201,8 @@ func (l *layout) lone(res *overlaydv1.GetLiveResponse, byAddress map[string]stri
 	}
 }
 
-func count(f *overlaydv1.Figures, byAddress map[string]string) figures {
-	out := figures{Host: cmp.Or(f.NodeId, lone), Uptime: f.Uptime.AsDuration().Seconds(), Drops: []drop{}, MTUs: []mtu{}, Paths: []path{}}
+func count(f *overlaydv1.Figures, byAddress map[string]string) hostStats {
+	out := hostStats{Host: cmp.Or(f.NodeId, lone), Uptime: f.Uptime.AsDuration().Seconds(), Drops: []drop{}, MTUs: []mtu{}, Paths: []path{}}
 	add := func(network string, reasons map[string]uint64) {
 		for _, r := range slices.Sorted(maps.Keys(reasons)) {
 			out.Drops = append(out.Drops, drop{network, r, reasons[r]})

@@ -11,9 +11,9 @@ import (
 	"time"
 )
 
-// mostPools limits consecutive requests for an automatically chosen pool without a release. The engine rejects a pool
+// maxPools limits consecutive requests for an automatically chosen pool without a release. The engine rejects a pool
 // that overlaps a host route, and would otherwise retry forever.
-const mostPools = 3
+const maxPools = 3
 
 // halfTime is how long to wait for a container's IPv6 request before answering the next container's IPv4 request.
 const halfTime = time.Second
@@ -45,7 +45,7 @@ func (p *Plugin) requestPool(_ context.Context, in *poolRequest) (any, error) {
 	if in.Pool == "" {
 		p.mu.Lock()
 		p.pools[id]++
-		many := p.pools[id] > mostPools
+		many := p.pools[id] > maxPools
 		if many {
 			delete(p.pools, id)
 		}

@@ -241,7 +241,7 @@ func TestPluginRefuses(t *testing.T) {
 // An engine that dislikes every pool gets an error instead of asking for ever.
 func TestPoolsEnd(t *testing.T) {
 	call := engineOf(t, newHosts())
-	for range mostPools {
+	for range maxPools {
 		if _, text := call("IpamDriver.RequestPool", `{"Options":{"network":"blue"}}`); text != "" {
 			t.Fatal(text)
 		}

@@ -75,7 +75,7 @@ func (p *Publisher) publish(ctx context.Context) {
 		c.EngineUp()
 	}
 	problems := map[string]string{}
-	there = p.tidy(ctx, networks, there, problems)
+	there = p.removeStale(ctx, networks, there, problems)
 	for _, n := range networks {
 		i := slices.IndexFunc(there, func(o dockerapi.Network) bool { return o.Name == n.Name })
 		switch {
@@ -89,13 +89,13 @@ func (p *Publisher) publish(ctx context.Context) {
 		}
 	}
 	p.publishToSwarm(ctx, networks, there, problems)
-	p.lookAtPort(ctx, there, problems)
+	p.checkPort(ctx, there, problems)
 	p.note(problems)
 }
 
-// tidy removes the Docker networks whose cluster network was removed or changed its egress setting. It returns the
+// removeStale removes the Docker networks whose cluster network was removed or changed its egress setting. It returns the
 // rest.
-func (p *Publisher) tidy(ctx context.Context, networks []Network, there []dockerapi.Network, problems map[string]string) []dockerapi.Network {
+func (p *Publisher) removeStale(ctx context.Context, networks []Network, there []dockerapi.Network, problems map[string]string) []dockerapi.Network {
 	stale := func(n dockerapi.Network) bool {
 		id := n.Labels[labelNetwork]
 		return id != "" && (n.Driver == p.driver || n.ConfigOnly) && !slices.ContainsFunc(networks, func(c Network) bool { return c.ID == id })

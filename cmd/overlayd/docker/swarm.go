@@ -77,9 +77,9 @@ func (p *Publisher) publishToSwarm(ctx context.Context, networks []Network, ther
 // ingress is the name of Swarm's built-in ingress network, which uses Docker's overlay driver.
 const ingress = "ingress"
 
-// lookAtPort detects a VXLAN port conflict with Docker's overlay driver. Docker does not report one; containers on its
+// checkPort detects a VXLAN port conflict with Docker's overlay driver. Docker does not report one; containers on its
 // overlay networks just fail to start. Only Swarm managers know the port.
-func (p *Publisher) lookAtPort(ctx context.Context, there []dockerapi.Network, problems map[string]string) {
+func (p *Publisher) checkPort(ctx context.Context, there []dockerapi.Network, problems map[string]string) {
 	if !slices.ContainsFunc(there, func(n dockerapi.Network) bool { return n.Name == ingress && n.Scope == dockerapi.ScopeSwarm }) {
 		return
 	}

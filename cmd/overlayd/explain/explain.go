@@ -83,7 +83,7 @@ func (x *Explainer) Explain(ctx context.Context, req *overlaydv1.ExplainRequest)
 func (x *Explainer) between(ctx context.Context, req *overlaydv1.ExplainRequest, from, to *statev1.Endpoint, service string) (*overlaydv1.ExplainResponse, error) {
 	self, _ := x.Cluster.Self()
 	if outside(from) {
-		from = x.portOf(from, to)
+		from = x.gatewayOf(from, to)
 	} else if pods.Is(to) && len(convert.Blocks(from)) > 0 {
 		from = &statev1.Endpoint{Node: from.Node, Ips: from.Ips} // the host itself
 	}
@@ -185,8 +185,8 @@ func (x *Explainer) find(text string) []*statev1.Endpoint {
 	return []*statev1.Endpoint{{Node: x.node(ip.Unmap()).GetId(), Ips: []string{ip.Unmap().String()}}}
 }
 
-// portOf returns the gateway interface that the host from uses on the network of to. It returns from if there is none.
-func (x *Explainer) portOf(from, to *statev1.Endpoint) *statev1.Endpoint {
+// gatewayOf returns the gateway interface that the host from uses on the network of to. It returns from if there is none.
+func (x *Explainer) gatewayOf(from, to *statev1.Endpoint) *statev1.Endpoint {
 	if from.Node == "" || outside(to) {
 		return from
 	}
@@ -239,7 +239,7 @@ func (x *Explainer) several(field, text string, all []*statev1.Endpoint) error {
 
 // packetOf builds the packet for a request, using the first address family that both endpoints have.
 func packetOf(req *overlaydv1.ExplainRequest, from, to *statev1.Endpoint) (vtep.Packet, error) {
-	p := vtep.Packet{Protocol: header.ProtoICMP, SrcPort: specimenPort, DstPort: uint16(req.Port)}
+	p := vtep.Packet{Protocol: header.ProtoICMP, SrcPort: tracePort, DstPort: uint16(req.Port)}
 	switch req.Protocol {
 	case "tcp":
 		p.Protocol = header.ProtoTCP
@@ -261,5 +261,5 @@ func packetOf(req *overlaydv1.ExplainRequest, from, to *statev1.Endpoint) (vtep.
 	return p, api.Errorf(api.Refused, "to", "one has only IPv4 addresses and the other only IPv6: they cannot talk to each other")
 }
 
-// specimenPort is the source port of simulated packets. It is in the ephemeral range.
-const specimenPort = 49152
+// tracePort is the source port of simulated packets. It is in the ephemeral range.
+const tracePort = 49152

@@ -80,7 +80,7 @@ func (x *Explainer) inspect(host Host, e *statev1.Endpoint, others []*statev1.En
 	}
 	address := func(e *statev1.Endpoint) netip.Addr { return cmp.Or(convert.Addrs(e.Ips)...) }
 	arrive := func(from *statev1.Endpoint, port uint16) (a vtep.Arrival, s *overlaydv1.Step) {
-		p := vtep.Packet{Src: address(from), Dst: address(e), Protocol: header.ProtoTCP, SrcPort: specimenPort, DstPort: port}
+		p := vtep.Packet{Src: address(from), Dst: address(e), Protocol: header.ProtoTCP, SrcPort: tracePort, DstPort: port}
 		if host.Deliver(&a, network, id, p.Bytes(0)) == nil && a.Container.Lost == nil && a.Container.Master == "" {
 			s = last(at("", "a packet from "+convert.Title(from), deliver(&a)...))
 		}

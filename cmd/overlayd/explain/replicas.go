@@ -13,8 +13,8 @@ import (
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 )
 
-// mostPairs is how many pairs of replicas one request follows.
-const mostPairs = 8
+// maxPairs is how many pairs of replicas one request follows.
+const maxPairs = 8
 
 // replicaPairs returns pairs in which each replica of either end occurs. There are none if a name means unrelated endpoints.
 func replicaPairs(from, to []*statev1.Endpoint) (pairs [][2]*statev1.Endpoint) {
@@ -55,7 +55,7 @@ type attempt struct {
 
 // tryAll shows the first attempt that does not arrive.
 func (x *Explainer) tryAll(ctx context.Context, pairs []attempt) (*overlaydv1.ExplainResponse, error) {
-	all := make([]*overlaydv1.ExplainResponse, min(len(pairs), mostPairs))
+	all := make([]*overlaydv1.ExplainResponse, min(len(pairs), maxPairs))
 	var asking errgroup.Group
 	for i, a := range pairs[:len(all)] {
 		asking.Go(func() (err error) { all[i], err = x.between(ctx, a.req, a.from, a.to, a.service); return err })

@@ -17,8 +17,8 @@ import (
 	"github.com/overlayd/overlayd/vtep"
 )
 
-// lookout is how long to watch for a test packet.
-const lookout = 2 * time.Second
+// watchTime is how long to watch for a test packet.
+const watchTime = 2 * time.Second
 
 // answerTime covers two retransmissions of a SYN.
 const answerTime = 3500 * time.Millisecond
@@ -65,7 +65,7 @@ func (w *walk) send(ctx context.Context, host Host, p vtep.Packet, out *overlayd
 		return nil
 	}
 	if refused == "" {
-		wait, cancel := context.WithDeadline(ctx, fired.Add(lookout))
+		wait, cancel := context.WithDeadline(ctx, fired.Add(watchTime))
 		near.Await(wait)
 		cancel()
 	}
@@ -158,7 +158,7 @@ func (x *Explainer) Watches(ctx context.Context, req *peerv1.WatchRequest, seen 
 	if err := seen(&peerv1.WatchResponse{}); err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(ctx, lookout)
+	ctx, cancel := context.WithTimeout(ctx, watchTime)
 	defer cancel()
 	s.Await(ctx)
 	port, inside := s.Seen()

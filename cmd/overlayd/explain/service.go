@@ -63,7 +63,7 @@ func (w *walk) balance(host Host, network, id string, service netip.Addr, p vtep
 	}
 	switch r, place := d.Stack.Request, w.container(w.from); {
 	case d.NoWay != nil:
-		w.here(place, noWay(d, service))
+		w.here(place, noRoute(d, service))
 	case r.Dropped && len(r.Targets) == 0:
 		w.here(place, filtered(d.Stack.Handshake, nil, d.Container.Command)...)
 	case len(r.Targets) == 0:

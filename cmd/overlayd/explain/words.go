@@ -93,7 +93,7 @@ func leave(d *vtep.Departure, p vtep.Packet) []*overlaydv1.Step {
 		return []*overlaydv1.Step{s}
 	}
 	if d.NoWay != nil {
-		return []*overlaydv1.Step{noWay(d, p.Dst)}
+		return []*overlaydv1.Step{noRoute(d, p.Dst)}
 	}
 	if d.Way.Here {
 		return []*overlaydv1.Step{passes("route", "the container keeps it", fmt.Sprintf("%v is its own address", p.Dst))}
@@ -137,8 +137,8 @@ func strays(d *vtep.Departure, to netip.Addr) *overlaydv1.Step {
 	return s
 }
 
-// noWay explains a failed route lookup in a container.
-func noWay(d *vtep.Departure, to netip.Addr) *overlaydv1.Step {
+// noRoute explains a failed route lookup in a container.
+func noRoute(d *vtep.Departure, to netip.Addr) *overlaydv1.Step {
 	get := d.Container.Command("ip route get " + to.String())
 	why := map[unix.Errno]string{
 		unix.EINVAL: "a route of the container throws packets away (blackhole)", unix.EACCES: "a route of the container forbids it (prohibit)",
