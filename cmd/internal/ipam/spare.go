@@ -17,8 +17,8 @@ import (
 // one takes the endpoint, so a container can be recreated any number of times.
 
 const (
-	// spareRules is the cluster version that introduced spare endpoints.
-	spareRules = 2
+	// spareVersion is the cluster version that introduced spare endpoints.
+	spareVersion = 2
 	// Spares is how many spare endpoints a host keeps on each network on which it has containers.
 	Spares = 4
 	// minSubnet is the size of the smallest IPv4 subnet that has spare endpoints.
@@ -33,7 +33,7 @@ const (
 // mayUseSpares is false on a drained node, and while the managers could not be told who took a spare endpoint.
 func (a *Allocator) mayUseSpares(self string) bool {
 	t := a.cp.Tables()
-	return t.Rules() >= spareRules && t.Node(self).GetAvailability() != statev1.Availability_AVAILABILITY_DRAIN
+	return t.Rules() >= spareVersion && t.Node(self).GetAvailability() != statev1.Availability_AVAILABILITY_DRAIN
 }
 
 // reserveSpare returns an endpoint of this host that a container can have at once, or nil. It prefers the endpoint of the
@@ -63,7 +63,7 @@ func (a *Allocator) reserveSpare(add *statev1.AddEndpoint) *statev1.Endpoint {
 	return a.table.Reserve(fitting)
 }
 
-// Network is a network of the cluster, as Reconcile needs it.
+// Network is a cluster network with the endpoint data that Reconcile needs.
 type Network struct {
 	*statev1.Network
 	Endpoints int                 // of all nodes
@@ -157,13 +157,13 @@ func (a *Allocator) refill(ctx context.Context, self string, missing []*statev1.
 		}
 		add.Mac = MACOf(add) // a container that asks for this address gets the MAC that peers know already
 		if err := a.add(ctx, add); err != nil {
-			a.log.Debug("cannot put an address in stock yet", "network", n.Name, "error", err)
+			a.log.Debug("cannot reserve a spare address yet", "network", n.Name, "error", err)
 			continue
 		}
 		got[n.Name]++
 	}
 	for name, count := range got {
-		a.log.Info("put addresses in stock, for containers that start while the managers have no leader", "network", name, "addresses", count)
+		a.log.Info("reserved spare addresses for containers that start while the managers have no leader", "network", name, "addresses", count)
 	}
 }
 
