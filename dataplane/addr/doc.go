@@ -1,6 +1,7 @@
-// Package addr holds the vocabulary that all planes share: the VXLAN network identifier (VNI), the
-// Ethernet address (MAC) and the Mapping that says behind which VTEP a container lives.
+// Package addr defines the address types that the data plane and control plane share: the VXLAN network identifier
+// (VNI), the Ethernet address (MAC), and the Mapping from a station to its VTEP. A station is anything with a MAC
+// address, usually a container.
 //
-// Everything here is a plain value: no I/O, no goroutines, safe to copy and to compare with ==. The
-// package imports nothing of this module.
+// The types are plain values. The package does no I/O, starts no goroutines and imports no other package of this
+// module.
 package addr

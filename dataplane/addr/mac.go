@@ -20,8 +20,7 @@ func ParseMAC(s string) (MAC, error) {
 	return MAC(hw), nil
 }
 
-// Uint64 returns the address as a number below 2^48, the first octet on the wire being the most
-// significant. It is the key under which tables keep the address.
+// Uint64 returns the address as a 48-bit big-endian number. Tables use it as their key.
 func (m MAC) Uint64() uint64 {
 	return uint64(m[0])<<40 | uint64(m[1])<<32 | uint64(m[2])<<24 | uint64(m[3])<<16 | uint64(m[4])<<8 | uint64(m[5])
 }
@@ -42,7 +41,7 @@ func (m MAC) IsZero() bool { return m == MAC{} }
 
 func (m MAC) String() string { return net.HardwareAddr(m[:]).String() }
 
-// MarshalText and UnmarshalText let a MAC stand in YAML and JSON.
+// MarshalText formats the address for YAML and JSON.
 func (m MAC) MarshalText() ([]byte, error) { return []byte(m.String()), nil }
 
 // UnmarshalText reads what MarshalText wrote, or any form that ParseMAC takes.

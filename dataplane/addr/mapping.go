@@ -2,12 +2,12 @@ package addr
 
 import "net/netip"
 
-// Mapping says that the station with this MAC, and these IP addresses if any are known, lives behind
-// VTEP in the network VNI. It is the unit in which the control plane feeds the tables of the VTEP.
+// Mapping places a station behind a VTEP in the network VNI. IPs holds the station's addresses, if known. The control
+// plane fills the forwarding tables with Mappings.
 type Mapping struct {
 	VNI    VNI
 	MAC    MAC
 	IPs    []netip.Addr
 	VTEP   netip.Addr
-	Permit Permit // on an isolated network
+	Permit Permit // isolated networks only
 }

@@ -5,8 +5,8 @@ import (
 	"math/bits"
 )
 
-// longMin is the length from which a buffer is summed by sumLong. Below it the way to the assembly, and its final
-// reduction, cost more than they save.
+// longMin is the shortest buffer that sumLong handles. For shorter ones, the assembly call and its final reduction cost
+// more than they save.
 const longMin = 192
 
 // Sum adds the 16-bit big-endian words of b to initial, in one's complement arithmetic (RFC 1071). An
@@ -25,9 +25,8 @@ func Sum(b []byte, initial uint64) uint64 {
 	return initial + uint64(bits.ReverseBytes16(Fold(sum)))
 }
 
-// Fold reduces a partial sum to 16 bits by end-around carry. It does not complement the result: that is
-// what a checksum field of an outgoing packet holds while the rest of the sum is left to the hardware.
-// A packet whose checksum is right folds to 0xffff.
+// Fold reduces a partial sum to 16 bits by end-around carry. It does not complement the result, because checksum
+// offload expects the uncomplemented sum in the checksum field. A packet with a valid checksum folds to 0xffff.
 func Fold(sum uint64) uint16 {
 	sum = sum>>32 + sum&0xffffffff
 	sum = sum>>16 + sum&0xffff // at most 18 bits now: the next two steps absorb all carries
@@ -36,8 +35,8 @@ func Fold(sum uint64) uint16 {
 	return uint16(sum)
 }
 
-// Checksum returns the Internet checksum of b: what goes into the checksum field if that field is zero
-// in b, and 0 if b holds a checksum that is right.
+// Checksum returns the Internet checksum of b. If the checksum field in b is zero, the result is the value to store
+// there. If the field holds a valid checksum, the result is 0.
 func Checksum(b []byte) uint16 {
 	return ^Fold(Sum(b, 0))
 }
@@ -63,9 +62,8 @@ func sum16(a []byte) uint64 {
 	return hi>>32 + hi&0xffffffff + lo>>32 + lo&0xffffffff
 }
 
-// Update returns the checksum that follows old once a 16-bit word under it, aligned to 16 bits, changes
-// from from to to (RFC 1624, equation 3). A UDP checksum that comes out as 0 must be sent as 0xffff
-// (RFC 768), and one that is 0 stands for "none" and must not be updated.
+// Update adjusts the checksum old for a change of one aligned 16-bit word (RFC 1624, equation 3). For UDP, a result of
+// 0 must be sent as 0xffff (RFC 768). A UDP checksum of 0 means "none" and must not be updated.
 func Update(old, from, to uint16) uint16 {
 	sum := uint32(^old) + uint32(^from) + uint32(to)
 	sum = sum>>16 + sum&0xffff

@@ -50,7 +50,7 @@ func sumGeneric(b []byte) uint64 {
 	// At most seven bytes are left: they make one last load, padded with zeros.
 	var last uint64
 	if len(all) >= 8 {
-		// The load ends where the buffer does; the shift takes out what has been added already.
+		// Load the last eight bytes and shift out those that are already summed.
 		last = binary.LittleEndian.Uint64(all[len(all)-8:]) >> (64 - 8*uint(len(b)))
 	} else {
 		last = loadShort(b)
@@ -64,7 +64,7 @@ func loadShort(b []byte) uint64 {
 	var v uint64
 	if len(b) >= 4 {
 		v = uint64(binary.LittleEndian.Uint32(b))
-		// The last bytes once more, shifted to where they belong: what overlaps is equal.
+		// Merge in the last four bytes. Overlapping bytes are identical, so the OR leaves them unchanged.
 		v |= uint64(binary.LittleEndian.Uint32(b[len(b)-4:])) << (8 * uint(len(b)-4))
 		return v
 	}

@@ -9,7 +9,7 @@ import (
 // vectorMax is the longest buffer that goes to the assembly: far below the 16 GiB at which its sum could overflow.
 const vectorMax = 1 << 30
 
-// sumLong is sumGeneric by the fastest way that the processor has.
+// sumLong computes the same sum as sumGeneric, with AVX2 if the CPU has it.
 func sumLong(b []byte) uint64 {
 	if len(b) > vectorMax || !cpu.X86.HasAVX2 {
 		return sumGeneric(b)
@@ -17,7 +17,7 @@ func sumLong(b []byte) uint64 {
 	return sumVector(b)
 }
 
-// sumVector is sumGeneric by way of AVX2, for any length up to vectorMax.
+// sumVector is the AVX2 version of sumGeneric, for lengths up to vectorMax.
 func sumVector(b []byte) uint64 {
 	blocks := len(b) &^ 31
 	acc, carry := bits.Add64(sumBlocksAVX2(b), sumGeneric(b[blocks:]), 0)

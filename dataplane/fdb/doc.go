@@ -1,25 +1,22 @@
-// Package fdb holds the tables that say where a frame goes: Table, from a MAC to the VTEP behind which it
-// lives, and Neighbors, from an IP address to the MAC of its owner. There is one of each for a network.
+// Package fdb implements the forwarding tables. Table maps a MAC to a VTEP, and Neighbors maps an IP address to a MAC.
+// Each network has one of each.
 //
-// A station behind this host's own bridge has an entry too, with Local in place of a VTEP.
+// Stations on the local bridge have entries too, with Local as their VTEP.
 //
-// Any number of goroutines may read while others write. Readers take no lock and never wait. Neither does
-// the refresh of an entry that is already known, which is what nearly every received frame asks for. Changes
-// are serialised by a mutex in each table.
+// Reads are lock-free and may run concurrently with writes. Refreshing a known entry is also lock-free, and nearly
+// every received frame needs only that. A mutex in each table serialises changes.
 //
-// Both tables are open-addressing hash tables that keep these promises by three rules:
+// Both are open-addressing hash tables. Three rules make lock-free reads safe:
 //
-//   - A slot that has been given a key keeps it for as long as its array lives. Removing an entry marks its
-//     value as dead; no other key ever takes the slot. So a reader that has found its key cannot be shown the
-//     value of another.
-//   - Everything about an entry that can change is one 64-bit word, read and written atomically.
-//   - Dead slots go away, and room is made, by copying an array into a new one which is then published.
+//   - A slot keeps its key for the lifetime of its array. Removal only marks the value as dead. A reader that has found
+//     its key therefore never sees another key's value.
+//   - All mutable state of an entry is one 64-bit word, accessed atomically.
+//   - To grow or to discard dead slots, a writer copies the array and publishes the copy.
 //
-// A table is divided into 256 parts by hash, each with an array of its own, so that making room in a table of
-// a million entries moves a few thousand of them at a time. The arrays that were too small on the way there took
-// three times as much memory as those that remain: they are garbage, but have no pointers, and so cost little to
-// collect. The hash is keyed with random numbers: a station that picks its addresses cannot make them collide.
+// A table has 256 shards, each with its own array. Growing a table of a million entries therefore moves only a few
+// thousand at a time. The outgrown arrays add up to three times the final size, but they contain no pointers and are
+// cheap to collect. The hash has a random seed, so a station cannot choose colliding addresses.
 //
-// The package starts no goroutines, reads no clock (times are handed in) and imports only dataplane/addr of
-// this module.
+// The package starts no goroutines and reads no clock: callers pass the time. Within this module it imports only
+// dataplane/addr.
 package fdb

@@ -8,29 +8,26 @@ import (
 	"github.com/overlayd/overlayd/dataplane/addr"
 )
 
-// Neighbors is the neighbour table of one network: it maps an IP address to the MAC of its owner. Entries
-// are put by the operator or the control plane and do not age. All methods are safe for concurrent use;
-// Lookup never locks.
+// Neighbors is the neighbour table of one network. It maps IP addresses to MACs. Entries come from the operator or the
+// control plane and do not expire. All methods are safe for concurrent use, and Lookup is lock-free.
 //
-// An IPv4 address mapped into IPv6 is taken as the IPv4 address, and a zone is ignored: the network is the
-// zone.
+// IPv4-mapped IPv6 addresses are treated as IPv4. Zones are ignored, because a table covers only one network.
 type Neighbors struct {
 	v4    store[uint64]    // IPv4 address -> known | MAC
 	v6    store[[2]uint64] // IPv6 address, high and low half -> known | MAC
 	seeds seeds
 
-	// Changed, if it is not nil, is called after every change of who owns an address, never where Set states what is so
-	// already. What is said of Table.Changed holds here too.
+	// Changed, if not nil, is called after an address changes its owner. A Set that changes nothing does not call it.
+	// The rules for Table.Changed apply.
 	Changed func()
-	// ChangedIP is Changed with the address.
+	// ChangedIP is like Changed, but receives the address.
 	ChangedIP func(netip.Addr)
 }
 
-// known sets a live value apart from the store's empty and dead, whatever the MAC.
+// known is a flag bit that distinguishes every MAC from the store's empty and dead values.
 const known = 1 << 48
 
-// NewNeighbors makes an empty table. It takes memory as it fills: at most 29 bytes an IPv4 address and 43 an
-// IPv6 address, and 4 KB when empty.
+// NewNeighbors returns an empty table of 4 KB. It grows by at most 29 bytes per IPv4 address and 43 per IPv6 address.
 func NewNeighbors() *Neighbors {
 	n := &Neighbors{seeds: newSeeds()}
 	n.v4.hash = n.seeds.hash64
@@ -67,7 +64,7 @@ func (n *Neighbors) Lookup(ip netip.Addr) (addr.MAC, bool) {
 	return addr.MACFromUint64(v), true
 }
 
-// Set makes mac the owner of ip, in place of any other. The zero Addr has no owner and is passed over.
+// Set maps ip to mac, replacing any previous entry. It ignores the zero Addr.
 func (n *Neighbors) Set(ip netip.Addr, mac addr.MAC) {
 	switch v := known | mac.Uint64(); {
 	case isV4(ip):
@@ -92,7 +89,7 @@ func (n *Neighbors) Delete(ip netip.Addr) bool {
 	return false
 }
 
-// changed tells who asked, if there is something to tell, and returns whether there is.
+// changed runs the change callbacks if modified is true, and returns modified.
 func (n *Neighbors) changed(ip netip.Addr, something bool) bool {
 	if something && n.ChangedIP != nil {
 		n.ChangedIP(ip.Unmap().WithZone(""))
@@ -103,8 +100,7 @@ func (n *Neighbors) changed(ip netip.Addr, something bool) bool {
 	return something
 }
 
-// set and delete are put and remove for a table that keeps no accounts of its own. They report whether anything is
-// different.
+// set and delete call put and remove under the mutex. They report whether the store changed.
 func (s *store[K]) set(h uint64, k K, v uint64) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -124,8 +120,8 @@ func (s *store[K]) delete(h uint64, k K) bool {
 // Len returns the number of entries.
 func (n *Neighbors) Len() int { return int(n.v4.live.Load() + n.v6.live.Load()) }
 
-// All yields the entries, IPv4 first, otherwise in no particular order. Entries that are put or removed
-// meanwhile may be missed or seen; no address is seen twice.
+// All yields the IPv4 entries and then the IPv6 entries, each in no particular order. It may or may not see concurrent
+// changes. No address appears twice.
 func (n *Neighbors) All() iter.Seq2[netip.Addr, addr.MAC] {
 	return func(yield func(netip.Addr, addr.MAC) bool) {
 		more := true

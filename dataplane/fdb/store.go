@@ -7,7 +7,7 @@ import (
 	"sync/atomic"
 )
 
-// Values with a meaning in every store. All others are live and belong to the table that owns the store.
+// Reserved values. All other values are live, and the owning table defines their meaning.
 const (
 	empty uint64 = 0 // no key was ever put here; the end of a probe
 	dead  uint64 = 1 // the key was removed
@@ -19,8 +19,8 @@ const (
 	minSlots  = 8
 )
 
-// slot is one place of an array. The key is written once, before the value first becomes something else than
-// empty, and never again: whoever has seen a value other than empty may read it without further ado.
+// slot is one array element. Its key is written once, while the value is still empty. A reader that has loaded a
+// non-empty value can read the key without synchronisation.
 type slot[K comparable] struct {
 	value atomic.Uint64
 	key   K
@@ -33,17 +33,16 @@ type array[K comparable] struct {
 
 	// For writers only, under the store's mutex.
 	used int // slots that have a key
-	live int // those of them whose value is not dead
+	live int // used slots that are not dead
 }
 
-// store maps keys to 64-bit values as doc.go says.
+// store maps keys to 64-bit values. The package comment describes the design.
 //
-// A live value may be replaced without the mutex, by compare-and-swap, only by a numerically larger one, and
-// whoever does so has to start anew if the shard's array is no longer the same afterwards. With that, no such
-// replacement is lost while an array is copied: see rebuild.
+// A caller may raise a live value by compare-and-swap without the mutex, but never lower it. It must retry if the
+// shard's array has been replaced afterwards. These rules keep rebuild from losing an update.
 type store[K comparable] struct {
 	arrays [shards]atomic.Pointer[array[K]] // nil = no entry
-	hash   func(K) uint64                   // for rebuild; hot paths hash by themselves and hand the hash in
+	hash   func(K) uint64                   // used by rebuild; hot paths pass a precomputed hash
 	live   atomic.Int64                     // entries in the whole store
 	mu     sync.Mutex                       // held by writers
 }
@@ -53,8 +52,7 @@ type seeds struct{ a, b uint64 }
 
 func newSeeds() seeds { return seeds{rand.Uint64(), rand.Uint64()} }
 
-// hash64 and hash128 mix every bit of the key into every bit of the hash, of which the highest choose the
-// shard and the lower 32 the slot.
+// hash64 and hash128 mix every key bit into every hash bit. The top bits select the shard and the low 32 bits the slot.
 func (s seeds) hash64(k uint64) uint64 { return mix(mix(k^s.a, s.b|1), 0x9e3779b97f4a7c15) }
 
 func (s seeds) hash128(k [2]uint64) uint64 {
@@ -66,18 +64,18 @@ func mix(x, y uint64) uint64 {
 	return hi ^ lo
 }
 
-// shard returns the place where the array of the keys with hash h is published.
+// shard returns the pointer to the array for hash h.
 func (s *store[K]) shard(h uint64) *atomic.Pointer[array[K]] {
 	return &s.arrays[h>>(64-shardBits)]
 }
 
-// start is the index at which the probe for hash h begins: the lower 32 bits scaled to the number of slots,
-// which thereby need not be a power of two.
+// start returns the first index to probe for hash h. It scales the low 32 bits to the array size, so the size need not
+// be a power of two.
 func (a *array[K]) start(h uint64) int {
 	return int(uint64(uint32(h)) * uint64(len(a.slots)) >> 32)
 }
 
-// find returns the slot of k, be it live or dead, or nil. The array may be nil.
+// find returns k's slot, live or dead, or nil if there is none. The array may be nil.
 func (a *array[K]) find(h uint64, k K) *slot[K] {
 	if a == nil {
 		return nil
@@ -105,7 +103,7 @@ func (s *store[K]) get(h uint64, k K) uint64 {
 	return empty
 }
 
-// put gives k, which may be present, dead or absent, the live value v. The mutex is held.
+// put stores the live value v for k, which may be present, dead or absent. The caller holds the mutex.
 func (s *store[K]) put(h uint64, k K, v uint64) {
 	p := s.shard(h)
 	a := p.Load()
@@ -124,7 +122,7 @@ func (s *store[K]) put(h uint64, k K, v uint64) {
 	s.live.Add(1)
 }
 
-// insert adds a key that has no slot yet. There is room.
+// insert adds a key that has no slot yet. The array must have room.
 func (a *array[K]) insert(h uint64, k K, v uint64) *slot[K] {
 	i := a.start(h)
 	for a.slots[i].value.Load() != empty {
@@ -158,9 +156,8 @@ func (s *store[K]) remove(h uint64, k K) uint64 {
 	return v
 }
 
-// sweep removes the entries whose value the function condemns and returns how many. It takes the mutex for
-// one shard at a time, so that other writers wait for a few microseconds, not for the whole table; drop is
-// called under it with the number removed from a shard.
+// sweep removes the entries whose value matches and returns their number. It locks the mutex once per shard, so other
+// writers wait only microseconds. It calls drop under the mutex with the number removed from each shard.
 func (s *store[K]) sweep(condemned func(v uint64) bool, drop func(n int)) int {
 	total := 0
 	for i := range s.arrays {
@@ -173,7 +170,7 @@ func (s *store[K]) sweep(condemned func(v uint64) bool, drop func(n int)) int {
 			n := 0
 			for j := range a.slots {
 				value := &a.slots[j].value
-				// The loop is for a value that is raised at this very moment: it has to be judged anew.
+				// Check again if the value is refreshed concurrently.
 				for v := value.Load(); v > dead && condemned(v); v = value.Load() {
 					if value.CompareAndSwap(v, dead) {
 						n++
@@ -192,7 +189,7 @@ func (s *store[K]) sweep(condemned func(v uint64) bool, drop func(n int)) int {
 	return total
 }
 
-// shrink gives memory back when an array has become much too large for what lives in it. The mutex is held.
+// shrink frees memory when an array is mostly unused. The caller holds the mutex.
 func (s *store[K]) shrink(p *atomic.Pointer[array[K]]) {
 	a := p.Load()
 	switch {
@@ -203,9 +200,8 @@ func (s *store[K]) shrink(p *atomic.Pointer[array[K]]) {
 	}
 }
 
-// slotsFor is the number of slots of a new array for live entries and at least one more. Five ninths full
-// when new and three quarters when the next one is made: a million entries of 16 bytes take from 21 to
-// 29 MB.
+// slotsFor sizes a new array for the live entries plus at least one. An array starts 5/9 full and is replaced at 3/4,
+// so a million 16-byte entries use 21 to 29 MB.
 func slotsFor(live int) int { return max(minSlots, live*9/5+4) }
 
 // rebuild replaces an array by one without dead slots and with room for more, and returns it. The mutex is
@@ -225,9 +221,8 @@ func (s *store[K]) rebuild(p *atomic.Pointer[array[K]]) *array[K] {
 	}
 	p.Store(a)
 
-	// Values in the old array may have been raised since they were copied. Those raised before they are looked
-	// at here are taken over; for a moment, readers may still get the smaller value from the new array. Whoever
-	// raises one later finds afterwards that another array is published, and starts anew.
+	// Carry over values that were raised in the old array during the copy. Until then, readers may briefly see the
+	// smaller value. A goroutine that raises a value after this pass sees the new array and retries.
 	for i := range old.slots {
 		v := old.slots[i].value.Load()
 		if v <= dead {
@@ -243,8 +238,8 @@ func (s *store[K]) rebuild(p *atomic.Pointer[array[K]]) *array[K] {
 	return a
 }
 
-// all calls yield with each live entry until it returns false. Entries that come or go meanwhile may be
-// missed or seen; none is seen twice.
+// all calls yield for each live entry until it returns false. It may or may not see concurrent changes. No entry
+// appears twice.
 func (s *store[K]) all(yield func(k K, v uint64) bool) {
 	for i := range s.arrays {
 		a := s.arrays[i].Load()

@@ -8,22 +8,21 @@ import (
 	"github.com/overlayd/overlayd/dataplane/addr"
 )
 
-// VTEPID names a remote VTEP: its index in the daemon's registry of them, stable for the life of the daemon.
+// VTEPID is the index of a remote VTEP in the daemon's VTEP list. It is stable until the daemon exits.
 type VTEPID uint32
 
-// Local stands in an entry for no VTEP at all: the MAC lives behind this host's own bridge. It is no index into
-// anything.
+// Local marks a MAC on this host's bridge. It is not a valid index.
 const Local VTEPID = ^VTEPID(0)
 
-// Outcome says what Learn did.
+// Outcome is the result of Learn.
 type Outcome uint8
 
 const (
-	Refreshed Outcome = iota // known there; the time at which it was last seen is up to date
-	Added                    // was not known
-	Moved                    // was learned behind another VTEP
-	Pinned                   // a static entry says another VTEP; nothing changed
-	Full                     // not known, and as many are learned as may be; nothing changed
+	Refreshed Outcome = iota // already known at this VTEP; the timestamp is current
+	Added                    // new entry
+	Moved                    // previously learned at another VTEP
+	Pinned                   // a static entry points to another VTEP; nothing changed
+	Full                     // the limit of learned entries is reached; nothing changed
 )
 
 func (o Outcome) String() string {
@@ -48,35 +47,32 @@ type Entry struct {
 	MAC      addr.MAC
 	VTEP     VTEPID
 	Static   bool
-	LastSeen uint32 // seconds, as handed to Learn; 0 for a static entry
+	LastSeen uint32 // seconds, as passed to Learn; 0 for a static entry
 }
 
-// Table is the forwarding database of one network: it maps a MAC to the VTEP behind which it lives. Entries
-// are either static, put and removed by the operator or the control plane, or learned from received frames,
-// in which case they age. All methods are safe for concurrent use; Lookup never locks, and neither does Learn
-// for an entry that it only refreshes.
+// Table is the forwarding database of one network. It maps MACs to VTEPs. Static entries come from the operator or the
+// control plane. Learned entries come from received frames and expire. All methods are safe for concurrent use. Lookup
+// is lock-free, and so is Learn when it only refreshes an entry.
 type Table struct {
 	store   store[uint64] // MAC -> VTEPID<<32 | stamp
 	seeds   seeds
 	max     int64
 	learned atomic.Int64 // learned entries; written under the store's mutex
 
-	// Changed, if it is not nil, is called after every change of where a MAC lives or of whether that is static: an entry
-	// was added, moved, pinned, deleted or has expired; once for all that one call changed. A refresh is no change, nor
-	// is what SetStatic finds to be so already. The table shows the change by then, and its lock is not held. It may be
-	// called from several goroutines at once, and from the packet path: it must not block, nor change the table. It
-	// is set before the table is used.
+	// Changed, if not nil, is called once after each call that adds, moves, pins, deletes or expires entries. A refresh
+	// or a redundant SetStatic does not trigger it. It runs after the change is visible, without the table's lock. It
+	// may run concurrently and on the packet path, so it must not block or modify the table. Set it before using the
+	// table.
 	Changed func()
-	// ChangedMAC is Changed with the MAC of the entry. It gets the zero MAC after a call that may have removed several.
+	// ChangedMAC is like Changed, but receives the MAC. The zero MAC means that several entries may have been removed.
 	ChangedMAC func(addr.MAC)
-	// QuietMoves leaves out the calls of both where Learn returns Moved: whoever calls Learn then deals with that. It is set
-	// before the table is used.
+	// QuietMoves skips both callbacks when Learn returns Moved, so the caller of Learn must handle the move. Set it
+	// before using the table.
 	QuietMoves bool
 }
 
-// A stamp is the lower half of a live value: pinned, or firstStamp plus the second in which the station was
-// last seen. Stamps below stand for the store's empty and dead. Of two values of one entry with the same VTEP,
-// the larger is therefore the more recent, as the store demands.
+// A stamp is the low half of a live value. It is either pinned, or firstStamp plus the last-seen time in seconds. Lower
+// stamps are the store's empty and dead. A refresh therefore always raises the value, as the store requires.
 const (
 	pinned     = 2
 	firstStamp = 3
@@ -92,16 +88,16 @@ func isStatic(v uint64) bool   { return uint32(v) == pinned }
 func vtepOf(v uint64) VTEPID   { return VTEPID(v >> 32) }
 func lastSeen(v uint64) uint32 { return uint32(v) - firstStamp }
 
-// NewTable makes an empty table that learns at most maxLearned entries, so that a station that makes up
-// addresses cannot take all memory; with 0 or less it learns none. Static entries are not limited. It takes
-// memory as it fills: 29 bytes an entry at most, and 2 KB when empty.
+// NewTable returns an empty table that learns at most maxLearned entries, so that MAC flooding cannot exhaust memory. A
+// limit of 0 or less disables learning. Static entries are unlimited. The table starts at 2 KB and grows by at most 29
+// bytes per entry.
 func NewTable(maxLearned int) *Table {
 	t := &Table{seeds: newSeeds(), max: int64(maxLearned)}
 	t.store.hash = t.seeds.hash64
 	return t
 }
 
-// Lookup returns the VTEP behind which mac lives. It takes no lock and does not allocate.
+// Lookup returns the VTEP for mac. It takes no lock and does not allocate.
 func (t *Table) Lookup(mac addr.MAC) (VTEPID, bool) {
 	k := mac.Uint64()
 	if v := t.store.get(t.seeds.hash64(k), k); v > dead {
@@ -110,7 +106,7 @@ func (t *Table) Lookup(mac addr.MAC) (VTEPID, bool) {
 	return 0, false
 }
 
-// LookupStatic is Lookup for static entries alone: what was learned is what somebody claimed.
+// LookupStatic is like Lookup, but ignores learned entries, which a sender can spoof.
 func (t *Table) LookupStatic(mac addr.MAC) (VTEPID, bool) {
 	k := mac.Uint64()
 	if v := t.store.get(t.seeds.hash64(k), k); isStatic(v) {
@@ -119,10 +115,9 @@ func (t *Table) LookupStatic(mac addr.MAC) (VTEPID, bool) {
 	return 0, false
 }
 
-// Learn notes that a frame from mac came from vtep at the second now, counted from any instant as long as it
-// is always the same. The caller has made sure that mac is the address of one station. An entry that is
-// refreshed costs no lock, no allocation, and one store a second; so do frames of stations that find the
-// table full or are pinned elsewhere, for which nothing is stored at all.
+// Learn records that a frame from mac arrived from vtep. now is in seconds since any fixed epoch. mac must be a valid
+// unicast address. A refresh takes no lock, does not allocate, and writes at most once per second. The outcomes Full
+// and Pinned are as cheap and write nothing.
 func (t *Table) Learn(mac addr.MAC, vtep VTEPID, now uint32) Outcome {
 	k := mac.Uint64()
 	h := t.seeds.hash64(k)
@@ -150,13 +145,12 @@ func (t *Table) Learn(mac addr.MAC, vtep VTEPID, now uint32) Outcome {
 		case s.value.CompareAndSwap(v, want) && p.Load() == a:
 			return Refreshed
 		}
-		// Another goroutine changed the entry or moved it to a new array: look again.
+		// Another goroutine changed the entry or replaced the array: retry.
 	}
 }
 
-// Refresh notes, as Learn does, that mac was last seen at the second now, if there is an entry that says that it lives
-// behind vtep, and reports whether there is one. It adds and moves nothing, so that it does no harm if it comes late:
-// the frames that it is about may be older than what was learned since. It takes no lock.
+// Refresh updates the last-seen time of mac if its entry points to vtep, and reports whether it does. It never adds or
+// moves an entry, so a late call cannot undo newer learning. It takes no lock.
 func (t *Table) Refresh(mac addr.MAC, vtep VTEPID, now uint32) bool {
 	k := mac.Uint64()
 	h := t.seeds.hash64(k)
@@ -179,7 +173,7 @@ func (t *Table) Refresh(mac addr.MAC, vtep VTEPID, now uint32) bool {
 	}
 }
 
-// learnSlow is Learn for what cannot be done without the mutex.
+// learnSlow handles the cases of Learn that need the mutex.
 func (t *Table) learnSlow(h, k, want uint64) Outcome {
 	o := t.learnLocked(h, k, want)
 	if o == Added || o == Moved && !t.QuietMoves {
@@ -197,7 +191,7 @@ func (t *Table) changed(mac addr.MAC) {
 	}
 }
 
-// learnLocked is learnSlow under the mutex. The entry is looked at anew.
+// learnLocked takes the mutex, looks the entry up again and updates it.
 func (t *Table) learnLocked(h, k, want uint64) Outcome {
 	t.store.mu.Lock()
 	defer t.store.mu.Unlock()
@@ -208,7 +202,7 @@ func (t *Table) learnLocked(h, k, want uint64) Outcome {
 	}
 	switch {
 	case v > dead && vtepOf(v) == vtepOf(want):
-		// Put here a moment ago by another goroutine. If the exchange fails, it has also been refreshed.
+		// Another goroutine just added the entry. A failed swap means that it was also refreshed.
 		if !isStatic(v) && v < want {
 			s.value.CompareAndSwap(v, want)
 		}
@@ -226,14 +220,14 @@ func (t *Table) learnLocked(h, k, want uint64) Outcome {
 	return Added
 }
 
-// SetStatic puts an entry that is never learned over and does not age, in place of any other entry of mac.
+// SetStatic replaces any entry for mac with a static one, which learning cannot override and which does not expire.
 func (t *Table) SetStatic(mac addr.MAC, vtep VTEPID) {
 	if t.pin(mac.Uint64(), staticValue(vtep)) {
 		t.changed(mac)
 	}
 }
 
-// pin gives k a static value, and reports whether it had another.
+// pin stores a static value for k and reports whether the value changed.
 func (t *Table) pin(k, want uint64) bool {
 	h := t.seeds.hash64(k)
 	t.store.mu.Lock()
@@ -258,7 +252,7 @@ func (t *Table) Delete(mac addr.MAC) bool {
 	return was
 }
 
-// remove takes the entry of k away, and reports whether there was one.
+// remove deletes k's entry and reports whether it existed.
 func (t *Table) remove(k uint64) bool {
 	t.store.mu.Lock()
 	defer t.store.mu.Unlock()
@@ -285,7 +279,7 @@ func (t *Table) Expire(now, maxAge uint32) int {
 	})
 }
 
-// sweep removes the entries whose value the function condemns, all of them learned, and returns how many.
+// sweep removes the entries whose value matches and returns their number. match must reject static entries.
 func (t *Table) sweep(condemned func(v uint64) bool) int {
 	n := t.store.sweep(condemned, func(n int) { t.learned.Add(int64(-n)) })
 	if n > 0 {
@@ -297,8 +291,8 @@ func (t *Table) sweep(condemned func(v uint64) bool) int {
 // Len returns the number of entries, static ones included.
 func (t *Table) Len() int { return int(t.store.live.Load()) }
 
-// All yields the entries in no particular order. Entries that are put or removed meanwhile may be missed or
-// seen; each that is seen was true at some moment of the iteration, and no MAC is seen twice.
+// All yields the entries in no particular order. It may or may not see concurrent changes. Each entry was valid at some
+// point during the iteration, and no MAC appears twice.
 func (t *Table) All() iter.Seq[Entry] {
 	return func(yield func(Entry) bool) {
 		t.store.all(func(k, v uint64) bool {

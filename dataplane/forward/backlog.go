@@ -9,68 +9,68 @@ import (
 	"github.com/overlayd/overlayd/dataplane/fdb"
 )
 
-// A station of an isolated network is registered on its own host first and on the others a moment later. What it says in
-// between, and what is said to it, is no lie, and its sender would repeat it after a second, or never. So what is refused only
-// for what the tables do not have yet waits in a Backlog, and is decided on anew when they have changed: by all the same
-// rules, so that nothing gets to a station that would not get there otherwise. Until then it has not come in as far as
-// the counters are concerned. What is still refused when its time is over is dropped as if it had come then.
+// On an isolated network, a new station is registered on its own host first and on the others shortly after. Frames
+// sent in that gap are legitimate. If they were dropped, the sender would retransmit after a second, or never. So a
+// frame that fails only for a missing table entry waits in a Backlog and is processed again when the tables change. The
+// retry applies all the usual checks. A waiting frame is not yet counted as received. If it still fails after HoldTime,
+// it is counted and dropped.
 
 const (
-	// HoldTime is how long a frame waits for the tables to change, in nanoseconds. It is longer than any way takes by which a
-	// host learns of a station, and short enough for whoever waits for an answer.
+	// HoldTime is how long a frame waits for the tables to change, in nanoseconds. It exceeds the time that a
+	// registration needs to reach a host, but the sender is still likely to be waiting for a reply.
 	HoldTime = int64(2e9)
-	// backlogRoom is how many bytes the frames of one Backlog take at most.
+	// backlogRoom is the capacity of one Backlog in bytes.
 	backlogRoom = 1 << 20
-	// heldCost is what a frame takes besides its own bytes.
+	// heldCost is the bookkeeping overhead per frame in bytes.
 	heldCost = 256
 )
 
-// Backlog bounds the memory of the frames that wait at the halves of one goroutine. Whoever floods it does not push out
-// others: a host gets no more of it than remains free, and a station no more than that leaves to its host. So there is always
-// room for one more, be it a small one, and the frames of a flood that find none cost what a drop costs.
+// Backlog limits the memory of the frames that wait in one worker's Egresses and Ingress. A flooding sender cannot
+// crowd out others: a host may use at most as much as remains free, and a station at most what its host has left. Some
+// room therefore always remains for a new sender. A frame that does not fit costs no more than any other drop.
 type Backlog struct {
-	// Wanted is set when a frame begins to wait for what other hosts know. The goroutine sets it back.
+	// Wanted is set when a frame starts to wait for an update from other hosts. The worker clears it.
 	Wanted bool
 
 	used     int                // bytes
-	hosts    map[fdb.VTEPID]int // bytes by where they come from; fdb.Local: the TAP
-	stations [256]int           // bytes by who sends them; a few share a place
-	seed     uint64             // so that nobody can tell who shares one
+	hosts    map[fdb.VTEPID]int // bytes per source host; fdb.Local is the TAP
+	stations [256]int           // bytes per hash bucket of source stations
+	seed     uint64             // makes bucket collisions unpredictable
 }
 
-// stranger is in the place of the VTEP of a host of which nothing is known yet. All of them share what one gets.
+// stranger is the ID for all hosts that are not yet known. They share one host's quota.
 const stranger = fdb.Local - 1
 
-// heldSource is where a frame comes from.
+// heldSource identifies the quotas that a frame is charged to.
 type heldSource struct {
 	host    fdb.VTEPID
-	station uint8 // its place in Backlog.stations
+	station uint8 // index in Backlog.stations
 }
 
 // NewBacklog returns an empty backlog.
 func NewBacklog() *Backlog { return &Backlog{hosts: map[fdb.VTEPID]int{}, seed: rand.Uint64()} }
 
-// Len returns how many bytes wait.
+// Len returns the number of bytes in use.
 func (b *Backlog) Len() int { return b.used }
 
-// stationOf is the source of what the station mac sends, from behind host.
+// stationOf returns the heldSource for station mac on host.
 func (b *Backlog) stationOf(host fdb.VTEPID, mac addr.MAC) heldSource {
 	return heldSource{host, b.place(uint64(binary.BigEndian.Uint32(mac[:]))<<16 | uint64(binary.BigEndian.Uint16(mac[4:])))}
 }
 
-// strangerAt is the source of what comes from the unknown host at a.
+// strangerAt returns the heldSource for the unknown host at address a.
 func (b *Backlog) strangerAt(a netip.Addr) heldSource {
 	ip := a.As16()
 	return heldSource{stranger, b.place(binary.BigEndian.Uint64(ip[:]) ^ binary.BigEndian.Uint64(ip[8:]))}
 }
 
 func (b *Backlog) place(key uint64) uint8 {
-	const golden = 0x9e3779b97f4a7c15 // 2^64 by the golden ratio, which spreads neighbouring keys
+	const golden = 0x9e3779b97f4a7c15 // 2^64 divided by the golden ratio; spreads adjacent keys
 	key = (key ^ b.seed) * golden
 	return uint8((key ^ key>>32) * golden >> 56)
 }
 
-// take makes room for size bytes, if s may have them.
+// take reserves size bytes and reports whether the quotas of s allow it.
 func (b *Backlog) take(s heldSource, size int) bool {
 	host := b.hosts[s.host] + size
 	if left := backlogRoom - b.used - size - host; b.stations[s.station]+size > left {
@@ -90,7 +90,7 @@ func (b *Backlog) give(s heldSource, size int) {
 	}
 }
 
-// held is a frame that waits, as it came.
+// held is a waiting frame.
 type held[T any] struct {
 	frame  T
 	since  int64
@@ -98,16 +98,16 @@ type held[T any] struct {
 	size   int
 }
 
-// queue holds the frames that wait at one half, in the order in which they came.
+// queue holds the waiting frames of one Egress or Ingress in arrival order.
 type queue[T any] struct {
-	backlog *Backlog // nil: nothing waits
+	backlog *Backlog // nil disables waiting
 	list    []held[T]
-	again   *held[T] // the one that is being decided on again, until it is held again
-	last    bool     // and for the last time
+	again   *held[T] // the frame being retried; nil once it is requeued
+	last    bool     // this is the final retry
 }
 
-// hold keeps a frame that came from source and has size bytes, which clone copies, unless there is no room for it. One that
-// waited before stays, unless its time is over.
+// hold queues a copy, made by clone, of a frame of size bytes and reports whether it fit. A frame that is being retried
+// is requeued unless it has timed out.
 func (q *queue[T]) hold(now int64, source heldSource, size int, clone func() T) bool {
 	if q.again != nil {
 		if q.last || now-q.again.since >= HoldTime {
@@ -125,8 +125,8 @@ func (q *queue[T]) hold(now int64, source heldSource, size int, clone func() T) 
 	return true
 }
 
-// retry has decide look at up to most of the frames that wait, oldest first. Those that are held again go to the end, so that
-// who goes on until all have been looked at keeps their order.
+// retry passes the oldest waiting frames to decide, up to the given limit. Requeued frames go to the tail, so a full
+// pass preserves their order.
 func (q *queue[T]) retry(most int, last bool, decide func(*T)) {
 	batch := q.list[:min(most, len(q.list))]
 	q.list, q.last = q.list[len(batch):], last

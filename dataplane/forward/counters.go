@@ -2,7 +2,7 @@ package forward
 
 import "sync/atomic"
 
-// Traffic counts wire frames and the bytes of the frames, without their check sequence.
+// Traffic counts wire frames and their bytes, excluding the FCS.
 type Traffic struct {
 	Frames atomic.Uint64
 	Bytes  atomic.Uint64
@@ -40,8 +40,8 @@ func (d *Drops) Sum() uint64 {
 	return n
 }
 
-// Counters are those of one network; see the package comment for what always holds. All methods may be
-// called from any goroutine; workers add once a batch, not once a frame, to those that many frames count in.
+// Counters are the statistics of one network. The package comment gives their invariant. All methods are safe for
+// concurrent use. Workers update the busy counters once per batch.
 type Counters struct {
 	TAPIn, TAPOut           Traffic
 	UnderlayIn, UnderlayOut Traffic
@@ -49,11 +49,11 @@ type Counters struct {
 	Suppressed              atomic.Uint64
 	Drops                   Drops
 
-	// What was done for paths that carry less than their stations believe.
+	// Path MTU handling.
 	MSSClamped  atomic.Uint64 // SYNs whose MSS option was lowered
-	ICMPSent    atomic.Uint64 // errors that told a station what the path carries
-	ICMPLimited atomic.Uint64 // errors that were not sent, for the rate
-	Fragmented  atomic.Uint64 // IPv4 packets that were cut into fragments
-	Resegmented atomic.Uint64 // TCP superframes that were cut smaller than asked
-	Split       atomic.Uint64 // single TCP segments that were cut
+	ICMPSent    atomic.Uint64 // ICMP errors that reported the path MTU to a station
+	ICMPLimited atomic.Uint64 // ICMP errors suppressed by the rate limit
+	Fragmented  atomic.Uint64 // IPv4 packets that were fragmented
+	Resegmented atomic.Uint64 // TCP superframes segmented below their GSO size
+	Split       atomic.Uint64 // single TCP segments that were split
 }

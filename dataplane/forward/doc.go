@@ -1,31 +1,30 @@
-// Package forward decides what becomes of every frame: where it goes, or for what reason it is dropped.
+// Package forward makes the forwarding decision for every frame: a destination or a drop reason.
 //
-// Egress takes batches of frames from a TAP and turns them into sends: one send is what one call of
-// sendmsg takes, up to a whole superframe cut into equal datagrams. Ingress takes batches of received
-// buffers and turns them into items for TAPs. Both are plain code over memory: no system calls, no clocks
-// (time is handed in), no logs.
+// Egress turns batches of frames from a TAP into sends, each of which is one sendmsg call. Ingress turns batches of
+// received buffers into TAP writes. Neither makes system calls, logs or reads a clock: callers pass the time.
 //
-// Counting. The unit is the wire frame; a superframe counts as the number of segments it stands for. For
-// every network
+// Terms. A station is anything with a MAC address. A superframe is a GSO packet. A train is a UDP GSO or GRO batch of
+// equal-sized datagrams.
+//
+// Counting. The unit is the wire frame, so a superframe counts once per segment. For every network
 //
 //	TAPIn + UnderlayIn + Created = TAPOut + UnderlayOut + the sum over all drop reasons
 //
-// once all sends and writes have been reported to Counters. Created are the copies that head-end
-// replication adds, the segments and fragments that are more than what came in, and ICMP errors. A request that is
-// answered from the neighbour table comes in from the TAP and goes out to it as the answer.
+// once all sends and writes have been reported. Created counts the extra copies from head-end replication, extra
+// segments and fragments, and ICMP errors. An ARP or ND request answered from the neighbour table counts as TAPIn, and
+// its reply as TAPOut.
 //
-// Paths. What is too large for the path to its VTEP is cut smaller, or fragmented, or its sender is told: see repair.go.
-// The MSS of every SYN is lowered to what the path leaves, in both directions.
+// Path MTU. A frame that exceeds the path MTU is resegmented, fragmented or answered with an ICMP error (repair.go).
+// The MSS of every SYN is clamped to the path, in both directions.
 //
-// Isolation. On a network that isolates its stations, all of them are registered, and a frame that claims to be from
-// another one than it is, is dropped where it leaves and where it arrives: see isolate.go. A Limiter bounds what a
-// network floods.
+// Isolation. On an isolated network every station is registered, and both the sending and the receiving host drop
+// spoofed frames (isolate.go). A Limiter caps a network's flood rate.
 //
-// Pairs. Leave and Arrive say for all plain packets of one station to another at once what Egress and Ingress would do
-// with them, so that something faster can forward them, and Tables counts what that did: see pair.go.
+// Pairs. Leave and Arrive return one verdict for all plain packets between two stations, so that the fast path can
+// forward them. Tables also counts that traffic (pair.go).
 //
-// Concurrency. An Egress or Ingress belongs to one goroutine. They share Tables, Networks, Limiters and Counters with
-// each other and with whoever changes these: all reads on the packet path are lock-free.
+// Concurrency. An Egress or Ingress belongs to one goroutine. Tables, Networks, Limiters and Counters are shared
+// between workers and with the code that updates them. All reads on the packet path are lock-free.
 //
 // The package imports only the other packages of dataplane.
 package forward

@@ -9,85 +9,87 @@ import (
 	"github.com/overlayd/overlayd/dataplane/suppress"
 )
 
-// maxSend is the most payload that one UDP send takes: 65,535 less the headers of IPv4 and UDP.
+// maxSend is the largest payload of one UDP send: 65,535 minus the IPv4 and UDP headers.
 const maxSend = 65507
 
-// arenaSize holds the headers of a batch of superframes of gso.MaxSegments frames, each with the largest headers
-// there are (IPv6, TCP with options, two tags, VXLAN), and the payload of a batch of a TAP. Replication to many peers reuses
-// them.
+// arenaSize fits one TAP batch: its payload, plus worst-case headers (IPv6, TCP options, two tags, VXLAN) for
+// gso.MaxSegments segments per superframe. Flooded copies share the headers.
 const arenaSize = 4*gso.MaxSegments*160 + 4*65536
 
-// trainMost is the longest frame that is worth to be copied into a train: of a superframe of 62 KB in frames of 1,450 bytes
-// a send takes 7.3 us as a train, which takes 1.5 us to make, and 11 in pieces. With frames of 4,500 bytes it is 9.1 and 1.9, and 9.4.
-// These were measured once, by hand: of the two kinds of sends no benchmark has both. What it takes to make a train is about
-// what BenchmarkEgress takes longer for known/TCP_superframe than for TCP_superframe, which is flooded in pieces.
+// trainMost is the longest frame worth copying into a contiguous train. Sending a 62 KB superframe takes:
+//
+//	frame size   copy + send as a train   scatter-gather send
+//	1,450        1.5 + 7.3 us             11 us
+//	4,500        1.9 + 9.1 us             9.4 us
+//
+// These are one-off measurements: no benchmark covers both kinds of send. The copy cost is roughly the difference
+// between known/TCP_superframe and TCP_superframe in BenchmarkEgress.
 const trainMost = 3 << 10
 
-// Options are the limits of the underlay that an Egress keeps to, and its memory.
+// Options holds the underlay's limits and the worker's buffers.
 type Options struct {
 	Port        uint16     // UDP port of VXLAN, to recognise VXLAN inside VXLAN
 	Buckets     int        // number of outer source ports to spread flows over; a power of two
 	MaxSegments int        // datagrams that one send may carry
 	Arena       *gso.Arena // from NewArena
-	Scratch     *Scratch   // of the same goroutine; nil: an Egress makes its own
-	Backlog     *Backlog   // of the same goroutine; nil: no frame waits for news of stations
-	Sealer      *Sealer    // of the same goroutine, for the Egress of a sealed network alone
+	Scratch     *Scratch   // per goroutine; if nil, the Egress allocates its own
+	Backlog     *Backlog   // per goroutine; if nil, frames never wait for table updates
+	Sealer      *Sealer    // per goroutine; needed only by the Egress of an encrypted network
 }
 
-// NewArena makes the memory for the headers of a batch, and for the payload of what is sent as a train. All halves of one
-// goroutine share one: Process of any of them ends the life of what the others have made in it. It is large, and there are as
-// many halves as queues of all networks.
+// NewArena allocates the buffer for a batch's headers and train payloads. It is large, and there is one Egress per TAP
+// queue, so a goroutine's Egresses and Ingress share one arena. Calling Process on any of them invalidates the others'
+// results.
 func NewArena() *gso.Arena { return gso.NewArena(make([]byte, arenaSize)) }
 
-// Scratch is the memory in which an Egress lists what it makes of a batch. All of one goroutine share one, as they do the arena: a
-// goroutine has as many as queues of all networks, and handles one batch at a time.
+// Scratch backs an Egress's result slices. A goroutine handles one batch at a time, so all its Egresses share one
+// Scratch.
 type Scratch struct {
 	sends   []Send
 	pieces  [][]byte
 	answers [][]byte
-	sealed  struct { // the second list of sealed networks
+	sealed  struct { // results after encryption
 		sends  []Send
 		pieces [][]byte
 	}
 }
 
-// NewScratch makes room for the usual batch. It grows with what needs more.
+// NewScratch returns a Scratch sized for a typical batch. It grows on demand.
 func NewScratch() *Scratch {
 	return &Scratch{sends: make([]Send, 0, 128), pieces: make([][]byte, 0, 512), answers: make([][]byte, 0, 64)}
 }
 
-// Send is one call of sendmsg: one or several datagrams to one VTEP from one source port. All datagrams are
-// Size bytes long but for the last, which may be shorter. Each is made of PerDatagram consecutive pieces
-// of Egress.Pieces[First:End].
+// Send is one sendmsg call: one or more datagrams to one VTEP from one source port. Every datagram is Size bytes long
+// except the last, which may be shorter. Each consists of PerDatagram consecutive pieces of Egress.Pieces[First:End].
 //
-// Or, if Whole is set, it is one superframe behind its VXLAN header, in one piece, for the kernel to cut as Offload
-// says. Offsets in Offload count from the VXLAN header.
+// If Whole is set, the Send is a single piece instead: a VXLAN header and a superframe, which the kernel segments
+// according to Offload. Offsets in Offload are relative to the VXLAN header.
 type Send struct {
 	VTEP        fdb.VTEPID
-	Bucket      int   // which source port: all frames of a flow have the same
+	Bucket      int   // selects the source port; constant for a flow
 	TOS         uint8 // outer traffic class: the ECN field of the inner packet (RFC 6040, section 4.1)
 	Size        int
 	First, End  int
 	PerDatagram int
 	Frames      int // datagrams, each with one frame
-	Bytes       int // of the frames
+	Bytes       int // total length of the frames
 	Whole       bool
 	Sealed      bool // each datagram is mtu.SealLen bytes longer than a frame and its VXLAN header
 	Offload     header.VirtioNet
-	clear       int // of a sealed send: where in Egress.clear.pieces it begins
-	total       int // of the datagrams
+	clear       int // encrypted sends only: start index in Egress.clear.pieces
+	total       int // total length of the datagrams
 	closed      bool
 }
 
-// Egress turns batches of frames from the TAP of one network into sends. What the fields Sends, Pieces and
-// Answers hold is valid until the next Process of any half that has the same arena, as long as the batch is.
+// Egress turns batches of frames from one network's TAP into sends. Sends, Pieces and Answers point into the batch and
+// the arena. They are valid until the batch is reused or any user of the arena calls Process.
 type Egress struct {
 	Sends   []Send
 	Pieces  [][]byte
-	Answers [][]byte // frames for the TAP: replies to requests, and errors about frames that are too large
+	Answers [][]byte // frames for the TAP: ARP and ND replies, and ICMP errors
 
-	// Whole says to which VTEPs superframes are sent uncut, and how long they then may be, VXLAN header included;
-	// 0 and what is beyond its end mean none. It is indexed by VTEPID and set before Process.
+	// Whole is the longest superframe, VXLAN header included, that may be sent unsegmented to each VTEP. It is indexed
+	// by VTEPID. A zero or missing entry disables this. Set it before Process.
 	Whole []int
 
 	tables  *Tables
@@ -99,20 +101,20 @@ type Egress struct {
 	now     int64
 	p       frame.Parsed
 	prefix  [header.VXLANLen]byte
-	cut     struct{ size, first, per int } // where in Pieces the frame in hand is cut to this size, with how many a frame; 0: not yet
-	frags   struct{ size, first int }      // and where into fragments of this size
-	known   bool                           // the frame in hand goes to one VTEP, behind which its destination is
+	cut     struct{ size, first, per int } // cached segmentation of the current frame: size (0 if none), index in Pieces, pieces per frame
+	frags   struct{ size, first int }      // cached fragmentation, likewise
+	known   bool                           // the current frame is known unicast
 	created int
 	repairs repairs
 	answers int
 	in      struct{ frames, bytes int }
 	queue   queue[waiting]
-	seal    int       // by how many bytes sealing makes a datagram longer; 0: the network is not sealed
-	clear   clearText // of a sealed network
-	keyless keyless   // and who of its members has no key
+	seal    int       // encryption overhead per datagram in bytes; 0 if unencrypted
+	clear   clearText // sends awaiting encryption
+	keyless keyless   // members that have no key
 }
 
-// NewEgress makes the egress half of one worker of n.
+// NewEgress returns an Egress for one worker of n.
 func NewEgress(t *Tables, n *Network, s *Samples, opt Options) *Egress {
 	if opt.Scratch == nil {
 		opt.Scratch = NewScratch()
@@ -129,7 +131,7 @@ func NewEgress(t *Tables, n *Network, s *Samples, opt Options) *Egress {
 	return e
 }
 
-// Process decides on every frame of the batch at the time now, in nanoseconds of the caller's clock.
+// Process makes the forwarding decision for each frame in the batch. now is in nanoseconds on the caller's clock.
 func (e *Egress) Process(batch []frame.Frame, now int64) {
 	e.begin(now)
 	for i := range batch {
@@ -141,15 +143,15 @@ func (e *Egress) Process(batch []frame.Frame, now int64) {
 // Waiting returns how many frames wait for the tables to change.
 func (e *Egress) Waiting() int { return len(e.queue.list) }
 
-// Retry is Process for up to most of the frames that wait, oldest first. Those that still can go nowhere wait on, behind
-// the others, until their time is over or this is the last time.
+// Retry is like Process for the oldest waiting frames; most limits their number. Frames that still cannot be forwarded
+// are requeued, unless they have timed out or last is set.
 func (e *Egress) Retry(most int, now int64, last bool) {
 	e.begin(now)
 	e.queue.retry(most, last, e.again)
 	e.end()
 }
 
-// begin begins a batch.
+// begin resets the per-batch state.
 func (e *Egress) begin(now int64) {
 	m := e.opt.Scratch
 	e.Sends, e.Pieces, e.Answers = m.sends[:0], m.pieces[:0], m.answers[:0]
@@ -160,7 +162,7 @@ func (e *Egress) begin(now int64) {
 	e.clear.left = 0
 }
 
-// end counts a batch.
+// end adds the batch to the counters.
 func (e *Egress) end() {
 	c := e.net.Counters
 	c.TAPIn.Add(e.in.frames, e.in.bytes)
@@ -175,13 +177,13 @@ func (e *Egress) end() {
 		e.repairs = repairs{}
 	}
 	m := e.opt.Scratch
-	m.sends, m.pieces, m.answers = e.Sends, e.Pieces, e.Answers // which may have grown
+	m.sends, m.pieces, m.answers = e.Sends, e.Pieces, e.Answers // keep the slices, which may have grown
 	if e.seal != 0 {
 		e.hide()
 	}
 }
 
-// one decides on one frame.
+// one processes a single frame.
 func (e *Egress) one(f *frame.Frame) {
 	b := f.Bytes()
 	e.cut.size, e.frags.size, e.known = 0, 0, false
@@ -247,17 +249,17 @@ func (e *Egress) one(f *frame.Frame) {
 	e.flood(f, size, s)
 }
 
-// refuse drops f, which is counted as having come in, unless it may be refused only because this host has not been told yet
-// of a station, or has no key yet for its host: then it waits, as if it had not come in yet.
+// refuse drops f, which is already counted as received. If the cause may be a registration or key that has not arrived
+// yet, it holds f instead and undoes the count.
 func (e *Egress) refuse(reason DropReason, f *frame.Frame, size, frames, bytes int) {
 	b, q := f.Bytes(), e.queue.backlog
 	switch reason {
-	case SourceMACUnknown, NeighborUnknown, DestinationUnknown, SealNoKey: // the first three of isolated networks alone
+	case SourceMACUnknown, NeighborUnknown, DestinationUnknown, SealNoKey: // the first three occur only on isolated networks
 		if q == nil {
 			break
 		}
 		held := e.queue.hold(e.now, q.stationOf(fdb.Local, header.Ethernet(b).Src()), len(b), func() waiting {
-			// Of its own stations no other host has to tell, and a key comes by another way.
+			// Local stations and keys do not arrive with updates from other hosts.
 			q.Wanted = q.Wanted || reason == NeighborUnknown || reason == DestinationUnknown
 			return copyOf(f, size)
 		})
@@ -270,8 +272,8 @@ func (e *Egress) refuse(reason DropReason, f *frame.Frame, size, frames, bytes i
 	e.drop(reason, frames, b, nil)
 }
 
-// complete finishes the checksum of b that h asks for. Where it goes is for the sender to say, who may thereby change
-// any two bytes to what it likes. So what does not go into the checksum field of TCP or UDP is looked at anew.
+// complete finishes the checksum that h requests. The sender chooses the offset and could use it to rewrite any two
+// bytes. The frame is therefore parsed again unless the offset is the TCP or UDP checksum field.
 func (e *Egress) complete(b []byte, h *header.VirtioNet) DropReason {
 	if !gso.CompleteOffload(b, h) {
 		return BadOffload
@@ -283,7 +285,7 @@ func (e *Egress) complete(b []byte, h *header.VirtioNet) DropReason {
 	return faultReasons[e.p.Parse(b)]
 }
 
-// isolated decides whether b may leave the host on an isolated network, or answers it.
+// isolated applies an isolated network's egress checks to b, and answers ARP and ND requests from the table.
 func (e *Egress) isolated(b []byte) (answered bool, reason DropReason) {
 	if reason := e.net.verify(b, &e.p, fdb.Local); reason != NotDropped {
 		return false, reason
@@ -294,8 +296,7 @@ func (e *Egress) isolated(b []byte) (answered bool, reason DropReason) {
 	return false, e.net.unanswered(b, &e.p)
 }
 
-// reaches reports whether id is the number of a VTEP, and sees to it that the view in hand has it: the tables are
-// changed while a batch is under way, and name VTEPs that are younger than the batch.
+// reaches reports whether id is a remote VTEP. It reloads the view if the VTEP was added after the batch began.
 func (e *Egress) reaches(id fdb.VTEPID) bool {
 	if int(id) < len(e.view.vteps) {
 		return true
@@ -307,7 +308,7 @@ func (e *Egress) reaches(id fdb.VTEPID) bool {
 	return true
 }
 
-// flood sends a copy of f to each member of the network, as far as its limit lets it.
+// flood sends a copy of f to each member of the network, subject to the flood rate limit.
 func (e *Egress) flood(f *frame.Frame, size int, s Send) {
 	flood := e.net.flood()
 	if e.seal != 0 {
@@ -344,8 +345,8 @@ func (e *Egress) flood(f *frame.Frame, size int, s Send) {
 	e.created += copies - s.Frames
 }
 
-// limit returns how many of the frames for which b stands may be flooded, and drops the rest. Of a superframe with
-// segments of size bytes, e.p then describes the first ones.
+// limit returns how many of b's segments the flood rate allows, and drops the rest. For a superframe with GSO size
+// size, it truncates e.p to the allowed segments.
 func (e *Egress) limit(b []byte, size, frames int) int {
 	n := e.net.Limit.Allow(e.now, frames)
 	if n == frames {
@@ -357,16 +358,15 @@ func (e *Egress) limit(b []byte, size, frames int) int {
 	}
 	e.p.End = int(e.p.PayloadOff) + n*size
 	if e.p.Proto == header.ProtoTCP {
-		// What these flags say of the end of the superframe is not true of its new end.
+		// FIN and PSH belong to the last segment, which was dropped.
 		tcp := header.TCP(b[e.p.L4Off:])
 		tcp.SetFlags(tcp.Flags() &^ (header.TCPFin | header.TCPPsh))
 	}
 	return n
 }
 
-// segmentSize checks the offload header of a superframe against the frame and returns its GSO size, or 0 for a SYN. That
-// may carry data (RFC 7413) and so bear the mark of a superframe; but there is no way to cut it, and it must be a single
-// segment.
+// segmentSize validates a superframe's offload header and returns its GSO size, or 0 for a SYN. A SYN with data (RFC
+// 7413) may be marked as GSO, but it cannot be segmented and must fit one segment.
 func segmentSize(b []byte, p *frame.Parsed, h *header.VirtioNet) (int, DropReason) {
 	var want struct {
 		l3    frame.Layer3
@@ -410,8 +410,8 @@ func (e *Egress) suppress(b []byte) bool {
 	}
 	reply, ok := suppress.Answer(b, int(e.p.L3Off), e.p.EtherType, e.net.Neighbors, out)
 	if ok {
-		// A station behind our own bridge has heard the question and answers itself. If we did, in its name, the
-		// bridge would take the TAP for its port.
+		// A local station has seen the request and replies itself. A reply from the TAP would make the bridge learn the
+		// station's MAC on the wrong port.
 		id, known := e.net.FDB.Lookup(header.Ethernet(reply).Src())
 		ok = !known || id != fdb.Local
 	}
@@ -424,8 +424,7 @@ func (e *Egress) suppress(b []byte) bool {
 	return true
 }
 
-// send appends what is to go to s.VTEP and returns the number of wire frames that it took on, dropped ones
-// included.
+// send appends the sends for s.VTEP and returns the number of wire frames, including dropped ones.
 func (e *Egress) send(f *frame.Frame, size int, s Send) int {
 	room := e.net.room(&e.view.vteps[s.VTEP])
 	if size == 0 {
@@ -440,7 +439,7 @@ func (e *Egress) send(f *frame.Frame, size int, s Send) int {
 	return e.sendSuperframe(f, size, s)
 }
 
-// sendPlain appends the datagram buf, to which the frame in hand and its VXLAN header amount.
+// sendPlain appends buf, the current frame with its VXLAN header, as one datagram.
 func (e *Egress) sendPlain(buf []byte, s Send) int {
 	s.Size, s.PerDatagram = len(buf), 1
 	if n := len(e.Sends); n > 0 && e.Sends[n-1].join(&s, e.opt.MaxSegments, e.seal) {
@@ -455,9 +454,9 @@ func (e *Egress) sendPlain(buf []byte, s Send) int {
 	return 1
 }
 
-// join lets the single datagram s ride with l, the send before it, if the kernel can send both as one: the
-// same size, or the last one shorter, from and to the same place. Only the last send is looked at, so that
-// order is kept. Sealing makes each datagram longer by seal bytes.
+// join merges the single datagram s into the previous send l if UDP GSO can carry both. They need the same source and
+// destination, and only the last datagram may be shorter. Merging only with the previous send preserves order. seal is
+// the encryption overhead per datagram.
 func (l *Send) join(s *Send, maxSegments, seal int) bool {
 	if l.closed || l.Whole || l.PerDatagram != 1 || l.VTEP != s.VTEP || l.Bucket != s.Bucket || l.TOS != s.TOS ||
 		s.Size > l.Size || l.Frames == maxSegments || l.total+s.Size+(l.Frames+1)*seal > maxSend {
@@ -470,7 +469,7 @@ func (l *Send) join(s *Send, maxSegments, seal int) bool {
 	return true
 }
 
-// sendSuperframe sends the superframe f in segments with size bytes of payload, which fit.
+// sendSuperframe sends f in segments of size payload bytes. The segments must fit the path.
 func (e *Egress) sendSuperframe(f *frame.Frame, size int, s Send) int {
 	if e.sendWhole(f, size, &s) {
 		return s.Frames
@@ -478,15 +477,15 @@ func (e *Egress) sendSuperframe(f *frame.Frame, size int, s Send) int {
 	return e.sendCut(f.Bytes(), size, s)
 }
 
-// sendCut cuts b into segments with size bytes of payload and appends as many sends as they need. b is a superframe, or
-// a TCP segment that is too long.
+// sendCut splits b into segments of size payload bytes and appends their sends. b is a superframe or an oversized TCP
+// segment.
 func (e *Egress) sendCut(b []byte, size int, s Send) int {
 	payload := gso.Payload(&e.p)
 	frames := gso.Segments(payload, size)
 	if e.cut.size != size {
 		first, per := len(e.Pieces), 1
 		var pieces [][]byte
-		if e.known && int(e.p.PayloadOff)+size <= trainMost { // of a flood each size would have a copy of its own
+		if e.known && int(e.p.PayloadOff)+size <= trainMost { // flooding would copy the payload once per segment size
 			pieces = gso.Train(e.Pieces, e.arena, e.prefix[:], b, &e.p, size)
 		}
 		if pieces == nil {
@@ -505,11 +504,11 @@ func (e *Egress) sendCut(b []byte, size int, s Send) int {
 	return frames
 }
 
-// emit appends as many sends as frames take that have been cut, from e.Pieces[first] on, with s.PerDatagram pieces, hlen
-// bytes of headers each, and size bytes of payload, payload bytes in all.
+// emit appends the sends for the segmented frames that start at e.Pieces[first]. Each frame has s.PerDatagram pieces,
+// hlen header bytes and up to size payload bytes. payload is the total for all frames.
 func (e *Egress) emit(s Send, first, frames, hlen, size, payload int) {
 	s.Size = header.VXLANLen + hlen + min(size, payload)
-	s.closed = true // the last frame of a superframe is shorter, or the send full
+	s.closed = true // the send is full or ends with a short frame
 	most := min(e.opt.MaxSegments, maxSend/(s.Size+e.seal))
 	for left := frames; left > 0; left -= s.Frames {
 		s.Frames = min(left, most)
@@ -531,7 +530,7 @@ func (e *Egress) drop(reason DropReason, frames int, b []byte, to *VTEP) {
 	e.samples.Add(s, b)
 }
 
-// Report counts the outcome of frames of s, of bytes together: NotDropped when the kernel took them.
+// Report counts the outcome for the given frames and bytes of s. NotDropped means that the kernel accepted them.
 func (e *Egress) Report(s *Send, frames, bytes int, outcome DropReason) {
 	c, to := e.net.Counters, &e.view.vteps[s.VTEP]
 	to.sent.Add(frames, bytes)
@@ -550,7 +549,7 @@ func (e *Egress) Report(s *Send, frames, bytes int, outcome DropReason) {
 	}, first[at])
 }
 
-// ReportAnswer counts the outcome of writing answer to the TAP: NotDropped when the kernel took it.
+// ReportAnswer counts the outcome of writing answer to the TAP. NotDropped means that the kernel accepted it.
 func (e *Egress) ReportAnswer(answer []byte, outcome DropReason) {
 	if outcome == NotDropped {
 		e.net.Counters.TAPOut.Add(1, len(answer))

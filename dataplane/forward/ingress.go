@@ -17,35 +17,35 @@ import (
 	"github.com/overlayd/overlayd/dataplane/seal"
 )
 
-// Received is what one receive from the underlay delivered: one datagram, or a train of datagrams of
-// Stride bytes each (the last may be shorter) that the kernel joined.
+// Received is one buffer from the underlay socket: a datagram, or a UDP GRO train of datagrams of Stride bytes each.
+// The last may be shorter.
 //
-// Data belongs to the receiver of the batch, who may write to it, until the next receive.
+// The batch's consumer owns Data, and may modify it, until the next receive.
 type Received struct {
 	From   netip.Addr
-	Port   uint16 // from which it came
+	Port   uint16 // source port
 	Data   []byte
-	Stride int   // as the kernel stated it (UDP_GRO), 0 if it stated none
+	Stride int   // segment size from UDP_GRO, or 0
 	TOS    uint8 // traffic class of the outer header
-	// Segment is the payload of each segment if Data is one datagram with a superframe inside, or 0 if that is not known.
+	// Segment is the inner GSO size if Data is one datagram that holds a superframe. It is 0 if unknown.
 	Segment int
 
-	key *opening // with which Data was sealed, if it has been opened
+	key *opening // the key that decrypted Data, if any
 }
 
-// Delivery is what one batch has for the TAP of one network.
+// Delivery holds a batch's writes to one network's TAP.
 type Delivery struct {
 	Net   *Network
 	Items []gro.Item
 }
 
-// ProbeDatagram is a path probe, or the acknowledgement of one, as package probe describes them.
+// ProbeDatagram is a path probe or acknowledgement. Package probe defines the format.
 type ProbeDatagram struct {
-	Remote  netip.Addr // outer source, be it that of a known VTEP or not
-	Payload []byte     // of the UDP datagram: where it was received
+	Remote  netip.Addr // outer source, not necessarily a known VTEP
+	Payload []byte     // UDP payload; points into the receive buffer
 }
 
-// Station is one station of one network.
+// Station identifies a MAC address on a network.
 type Station struct {
 	Net *Network
 	MAC addr.MAC
@@ -59,51 +59,51 @@ type sink struct {
 	in   struct{ frames, bytes int }
 }
 
-// Ingress turns batches of received buffers into items for TAPs. What Deliveries and Probes hold is valid until
-// the next Process of any half that has the same arena, as long as the batch is.
+// Ingress turns batches of received buffers into TAP writes. Deliveries and Probes point into the batch and the arena.
+// They are valid until the batch is reused or any user of the arena calls Process.
 type Ingress struct {
 	Deliveries []Delivery
-	// Probes are the datagrams of the batch that are path probes. They are no frames, and none is dropped here.
+	// Probes are the path probes in the last batch. Ingress neither counts them as frames nor drops them.
 	Probes []ProbeDatagram
-	// Moved are the stations that were learned, in the last batch, to be behind another VTEP than before.
+	// Moved lists the stations that moved to another VTEP in the last batch.
 	Moved []Station
-	// UnknownKeys are those under which sealed datagrams came, in the last batch, that this host does not know.
+	// UnknownKeys lists the unknown keys that encrypted datagrams used in the last batch.
 	UnknownKeys []UnknownKey
-	// ReplayedKeys are those under which sealed datagrams came a second time, in the last batch.
+	// ReplayedKeys lists the keys of replayed datagrams in the last batch.
 	ReplayedKeys []ReplayedKey
 	// Datagrams counts the datagrams of the last batch.
 	Datagrams int
 
 	tables     *Tables
 	samples    *Samples
-	drops      *Drops // of datagrams that belong to no network
+	drops      *Drops // drops that belong to no network
 	opt        Options
 	sinks      map[addr.VNI]*sink
-	last       *sink  // of the frame before, which nearly always is that of this one
-	lead       *sink  // that of the datagram before in the same train, if it was delivered as it is, and
-	leadHeader uint64 // its VXLAN header
+	last       *sink  // cache: the previous frame's sink
+	lead       *sink  // sink of the train's previous datagram, if that was delivered unchanged
+	leadHeader uint64 // VXLAN header of that datagram
 	used       []*sink
 	cut        [][]byte
 	arena      *gso.Arena
 	queue      queue[Received]
 	view       *view
-	removed    uint64 // view.removals, when sinks were last gone through
+	removed    uint64 // view.removals when sinks was last pruned
 	now        int64
 	seconds    uint32
 	p          frame.Parsed
-	from       netip.Addr // outer source of the buffer in hand, and
-	vtep       fdb.VTEPID // its number, if
-	known      bool       // it has one
+	from       netip.Addr // outer source of the current buffer
+	vtep       fdb.VTEPID // ID of that source
+	known      bool       // vtep is valid
 	tos        uint8
 	sealed     sealedIn
-	learned    struct { // what was learned last in this batch, to do it once a train
+	learned    struct { // last source learned in this batch, so that a train is learned once
 		mac  addr.MAC
 		vtep fdb.VTEPID
 		net  *Network
 	}
 }
 
-// NewIngress makes the ingress half of one worker. Drops that belong to no network are counted in drops.
+// NewIngress returns the Ingress for one worker. Drops that belong to no network are counted in drops.
 func NewIngress(t *Tables, drops *Drops, s *Samples, opt Options) *Ingress {
 	return &Ingress{
 		tables: t, drops: drops, samples: s, opt: opt,
@@ -113,7 +113,7 @@ func NewIngress(t *Tables, drops *Drops, s *Samples, opt Options) *Ingress {
 	}
 }
 
-// Process decides on everything in the batch at the time now, in nanoseconds of the caller's clock.
+// Process makes the forwarding decision for each datagram in the batch. now is in nanoseconds on the caller's clock.
 func (in *Ingress) Process(batch []Received, now int64) {
 	in.begin(now)
 	for i := range batch {
@@ -125,15 +125,15 @@ func (in *Ingress) Process(batch []Received, now int64) {
 // Waiting returns how many datagrams wait for the tables to change.
 func (in *Ingress) Waiting() int { return len(in.queue.list) }
 
-// Retry is Process for up to most of the datagrams that wait, oldest first. Those that still cannot be let in wait on,
-// behind the others, until their time is over or this is the last time.
+// Retry is like Process for the oldest waiting datagrams; most limits their number. Datagrams that still cannot be
+// delivered are requeued, unless they have timed out or last is set.
 func (in *Ingress) Retry(most int, now int64, last bool) {
 	in.begin(now)
 	in.queue.retry(most, last, in.receive)
 	in.end()
 }
 
-// begin begins a batch.
+// begin resets the per-batch state.
 func (in *Ingress) begin(now int64) {
 	in.view, in.now, in.seconds = in.tables.view.Load(), now, uint32(now/1e9)
 	in.Deliveries, in.Probes, in.used, in.cut = in.Deliveries[:0], in.Probes[:0], in.used[:0], in.cut[:0]
@@ -146,7 +146,7 @@ func (in *Ingress) begin(now int64) {
 	in.last, in.learned.net, in.Datagrams, in.known = nil, nil, 0, false
 }
 
-// end makes the deliveries of a batch.
+// end counts the batch and fills Deliveries.
 func (in *Ingress) end() {
 	for _, o := range in.used {
 		o.used = false
@@ -158,7 +158,7 @@ func (in *Ingress) end() {
 	}
 }
 
-// forget lets go of the networks that have been removed.
+// forget drops all references to removed networks.
 func (in *Ingress) forget() {
 	in.removed = in.view.removals
 	maps.DeleteFunc(in.sinks, func(vni addr.VNI, o *sink) bool { return in.view.networks[vni] != o.net })
@@ -167,7 +167,7 @@ func (in *Ingress) forget() {
 	clear(in.Deliveries[:cap(in.Deliveries)])
 }
 
-// receive tells a train from a superframe and handles each datagram.
+// receive determines whether r is a train or a superframe, and handles each datagram.
 func (in *Ingress) receive(r *Received) {
 	if r.key != nil {
 		in.receiveOpened(r)
@@ -179,7 +179,7 @@ func (in *Ingress) receive(r *Received) {
 	}
 	if !in.known {
 		if in.vtep, in.known = in.view.byAddr[r.From]; in.known && in.queue.again == nil {
-			in.view.vteps[in.vtep].heard.Store(in.now) // once a batch and source
+			in.view.vteps[in.vtep].heard.Store(in.now) // once per batch and source
 		}
 	}
 	in.tos, in.lead, in.sealed.lead = r.TOS, nil, nil
@@ -189,8 +189,8 @@ func (in *Ingress) receive(r *Received) {
 		in.datagram(b, r.Segment)
 		return
 	}
-	// A kernel VXLAN peer on the same machine hands over whole superframes, and of a UDP one the stated size
-	// is that of the inner segments. So the inner lengths decide, never the stride alone.
+	// A kernel VXLAN peer on the same machine delivers whole superframes. For inner UDP, the stride is then the inner
+	// segment size. The stride alone is ambiguous, so check the inner lengths.
 	const outer = header.VXLANLen
 	if len(b) > outer && header.VXLAN(b).ValidVNI() {
 		if in.p.Parse(b[outer:]) == frame.Sound && gso.Splittable(b[outer:], &in.p) && outer+in.p.End == len(b) {
@@ -198,7 +198,8 @@ func (in *Ingress) receive(r *Received) {
 			in.datagram(b, r.Stride)
 			return
 		}
-		// GRO may have joined the inner segments and called the result a train. A station's payload must not become datagrams then.
+		// GRO may have merged the inner segments and still reported a train. Splitting it would turn a station's
+		// payload into VXLAN datagrams.
 		if end := outer + statedEnd(b[outer:]); end > r.Stride && end <= len(b) {
 			n := (len(b) + r.Stride - 1) / r.Stride
 			in.Datagrams += n
@@ -216,7 +217,8 @@ func (in *Ingress) receive(r *Received) {
 	}
 }
 
-// statedEnd returns where the IP packet in the frame f ends by its own header, or 0 if there is none. f need not be sound.
+// statedEnd returns the end of the IP packet in frame f according to its length field, or 0 if f is not IP. f may be
+// malformed.
 func statedEnd(f []byte) int {
 	for ip := header.EthernetLen; ip+6 <= len(f); ip += header.VLANLen {
 		switch binary.BigEndian.Uint16(f[ip-2:]) {
@@ -232,9 +234,8 @@ func statedEnd(f []byte) int {
 	return 0
 }
 
-// following takes the datagram b if it is like the last of the same train that was delivered, but for where its frame is in
-// its flow. All that is decided here depends on what is the same, and so need not be decided again. It reports
-// whether it has.
+// following is the shortcut for trains. It accepts b if b continues the flow of the train's last delivered datagram,
+// and reports whether it did. The checks depend only on fields that both share, so they are skipped.
 func (in *Ingress) following(b []byte) bool {
 	const outer = header.VXLANLen
 	o := in.lead
@@ -288,8 +289,8 @@ func (in *Ingress) datagram(b []byte, size int) {
 	in.deliver(o, b, size, sum)
 }
 
-// hold keeps the datagram b, with the frame in hand, if it may be refused only because this host has not been told yet of a
-// station, or of the host that it is on.
+// hold queues datagram b, which contains the current frame, if the drop may be due to a station or host whose
+// registration has not arrived yet.
 func (in *Ingress) hold(reason DropReason, b []byte, stride int) bool {
 	switch reason {
 	case VTEPUnknown, SourceMACUnknown, SourceSpoofed, SourceIPSpoofed, ARPSpoofed, NDSpoofed, DestinationUnknown:
@@ -312,10 +313,10 @@ func (in *Ingress) hold(reason DropReason, b []byte, stride int) bool {
 	})
 }
 
-// noFrame handles a datagram that is not VXLAN as RFC 7348 has it.
+// noFrame handles a datagram that is not RFC 7348 VXLAN.
 func (in *Ingress) noFrame(b []byte) {
 	switch {
-	case in.sealed.key != nil: // only frames are sealed
+	case in.sealed.key != nil: // only frames are encrypted
 		in.dropOuter(VXLANBadFlags, 1, b)
 	case seal.Is(b):
 		in.open(b)
@@ -328,8 +329,7 @@ func (in *Ingress) noFrame(b []byte) {
 	}
 }
 
-// clamp lowers the MSS of the SYN f, so that the station here that it is for sends nothing that would not get back to
-// the VTEP in hand.
+// clamp lowers the MSS of the SYN f, so that the local station's segments fit the return path to the sending VTEP.
 func (in *Ingress) clamp(n *Network, f []byte, sum gso.Checksum) {
 	most := n.mostMSS(&in.p, n.room(&in.view.vteps[in.vtep]))
 	if mss.Clamp(f[in.p.L4Off:in.p.PayloadOff], most, sum == gso.Partial) {
@@ -337,8 +337,8 @@ func (in *Ingress) clamp(n *Network, f []byte, sum gso.Checksum) {
 	}
 }
 
-// superSize returns the segment size of f if it is a superframe, or 0. Without a stated size, a TCP segment
-// that is larger than the network's MTU is one; it gets the largest segments that the MTU admits.
+// superSize returns the GSO size of f, or 0 if f is not a superframe. If no size was reported, a TCP segment above the
+// network's MTU counts as a superframe with MTU-sized segments.
 func superSize(f []byte, p *frame.Parsed, stated int, n *Network) int {
 	if !gso.Splittable(f, p) {
 		return 0
@@ -355,7 +355,7 @@ func superSize(f []byte, p *frame.Parsed, stated int, n *Network) int {
 	return 0
 }
 
-// check applies every test to the frame f for n: who sent it, whether it is sound, and what it claims.
+// check validates frame f for network n: the sending VTEP, the headers and the source addresses.
 func (in *Ingress) check(n *Network, f []byte, fault frame.Fault) (DropReason, gso.Checksum) {
 	switch {
 	case n.Sealed != (in.sealed.key != nil):
@@ -382,7 +382,7 @@ func (in *Ingress) check(n *Network, f []byte, fault frame.Fault) (DropReason, g
 	return NotDropped, sum
 }
 
-// source reports whether mac may come from behind the VTEP in hand, and learns it if the network learns.
+// source reports whether the sending VTEP may use mac as a source, and learns it if learning is enabled.
 func (in *Ingress) source(n *Network, mac addr.MAC) bool {
 	if in.learned.net == n && in.learned.mac == mac && in.learned.vtep == in.vtep {
 		return true
@@ -409,7 +409,7 @@ func (in *Ingress) source(n *Network, mac addr.MAC) bool {
 // because programs that read raw sockets, such as DHCP clients, reject a partial one.
 const sumOnceFrom = 512
 
-// deliver hands the frame in the datagram b on in the form that the TAP takes.
+// deliver queues the frame in datagram b, adapted to the TAP's offloads.
 func (in *Ingress) deliver(o *sink, b []byte, size int, sum gso.Checksum) {
 	p, tap := &in.p, &o.net.TAP
 	f := b[header.VXLANLen:]
@@ -419,7 +419,7 @@ func (in *Ingress) deliver(o *sink, b []byte, size int, sum gso.Checksum) {
 			gso.CompleteTransport(f, p)
 			sum = gso.Complete
 		case sum == gso.Complete && tap.Checksum && p.Proto == header.ProtoTCP && gso.Payload(p) >= sumOnceFrom && p.End == len(f):
-			sum = gso.Partial // Add makes it so; a device that completes it would sum a trailer, too
+			sum = gso.Partial // Add rewrites the field. Padded frames are excluded, because a device would sum the padding
 		}
 		o.gro.Add(f, p, sum)
 		in.lead, in.leadHeader = o, binary.BigEndian.Uint64(b)
@@ -471,7 +471,7 @@ func (in *Ingress) dropOuter(reason DropReason, frames int, b []byte) {
 	in.samples.Add(Sample{Time: in.now, Reason: reason, Outer: true, Sealed: in.sealed.key != nil, Peer: in.from}, b)
 }
 
-// Report counts the outcome of writing item to the TAP of n: NotDropped when the kernel took it.
+// Report counts the outcome of writing item to n's TAP. NotDropped means that the kernel accepted it.
 func (in *Ingress) Report(n *Network, item *gro.Item, outcome DropReason) {
 	if outcome == NotDropped {
 		n.Counters.TAPOut.Add(item.Frames, item.Bytes)

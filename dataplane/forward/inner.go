@@ -8,7 +8,7 @@ import (
 	"github.com/overlayd/overlayd/dataplane/header"
 )
 
-// faultReasons maps what the parser finds to the reason under which it is counted.
+// faultReasons maps parser faults to drop reasons.
 var faultReasons = [frame.NumFaults]DropReason{
 	frame.Sound:        NotDropped,
 	frame.Runt:         FrameRunt,
@@ -25,7 +25,7 @@ func nested(b []byte, p *frame.Parsed, port uint16) bool {
 	return p.Proto == header.ProtoUDP && p.L4Off != 0 && binary.BigEndian.Uint16(b[p.L4Off+2:]) == port
 }
 
-// innerECN returns the ECN field of the packet in b; 0 (not ECN-capable) for what is not IP.
+// innerECN returns the ECN field of the packet in b, or Not-ECT for a non-IP frame.
 func innerECN(b []byte, p *frame.Parsed) uint8 {
 	switch p.L3 {
 	case frame.IPv4:
@@ -36,9 +36,8 @@ func innerECN(b []byte, p *frame.Parsed) uint8 {
 	return header.ECNNotECT
 }
 
-// decapECN brings the ECN field of the outer header into the inner one as RFC 6040, figure 4 says. It
-// reports false when the combination says that the frame must be dropped: congestion was marked on a packet
-// whose sender would not hear of it.
+// decapECN propagates the outer ECN field to the inner header (RFC 6040, figure 4). It returns false if the frame must
+// be dropped, because the outer header is marked CE and the inner packet is Not-ECT.
 func decapECN(b []byte, p *frame.Parsed, outer uint8) bool {
 	outer &= header.ECNMask
 	inner := innerECN(b, p)

@@ -10,25 +10,23 @@ import (
 	"github.com/overlayd/overlayd/dataplane/header"
 )
 
-// On an isolated network the tables are complete: every station is registered with its MAC, its addresses and the
-// host behind which it lives. So a frame that claims something else is a lie, and a destination that is not there
-// need not be looked for.
+// On an isolated network the tables are complete: every station is registered with its MAC, addresses and host. A frame
+// that contradicts them is spoofed, and unknown unicast is never flooded.
 //
-// Both ends check, by the same rules. The sender's host keeps a station from posing as another; the receiver's host
-// keeps a host from posing as another, should one be taken over. What passes between two stations behind one bridge
-// is not seen here.
+// Both ends apply the same checks. The sending host stops a station from impersonating another. The receiving host
+// stops a compromised host from impersonating another. Traffic between two stations on one bridge does not pass through
+// this code.
 //
-// A station may use the addresses that Neighbors has for its MAC. Link-local IPv6 addresses are not registered: each
-// station has the one that follows from its MAC by EUI-64 (RFC 4291, appendix A), which nobody else can have, and no
-// other. If such an address is registered nevertheless, it belongs to whom it is registered for. What else a station may use,
-// SetPermit says.
+// A station may use the addresses that Neighbors maps to its MAC. IPv6 link-local addresses are normally not
+// registered: a station may use only the EUI-64 address of its MAC (RFC 4291, appendix A). If one is registered, the
+// registration wins. SetPermit allows further addresses.
 //
-// Frames with VLAN tags and protocols other than ARP and IP are refused. Nothing is known of stations on other VLANs;
-// and a receiver takes tags with the VLAN 0 off, however many there are, so that behind them anything could hide.
+// VLAN-tagged frames and protocols other than ARP and IP are dropped. The tables do not cover other VLANs. Receivers
+// also strip any number of VLAN 0 tags, which could hide a spoofed packet.
 
-// owner returns the MAC that may use ip: the one that it is registered for, or the one that it is made of.
+// owner returns the MAC that may use ip, by registration or by EUI-64.
 func (n *Network) owner(ip netip.Addr) (addr.MAC, bool) {
-	if ip.Is4In6() { // registered as IPv4, and never on a wire
+	if ip.Is4In6() { // would match the IPv4 entry, but is invalid on the wire
 		return addr.MAC{}, false
 	}
 	if mac, ok := n.Neighbors.Lookup(ip); ok {
@@ -40,7 +38,7 @@ func (n *Network) owner(ip netip.Addr) (addr.MAC, bool) {
 	return addr.MAC{}, false
 }
 
-// fromEUI64 returns the MAC of which the link-local address ip is made (RFC 4291, section 2.5.6 and appendix A).
+// fromEUI64 extracts the MAC from the link-local address ip (RFC 4291, section 2.5.6 and appendix A).
 func fromEUI64(ip [16]byte) (addr.MAC, bool) {
 	const group, local = 1, 2 // bits of a MAC's first octet; the second is inverted
 	if binary.BigEndian.Uint64(ip[:]) != 0xfe80<<48 || ip[11] != 0xff || ip[12] != 0xfe || ip[8]&group != 0 {
@@ -56,7 +54,7 @@ func (n *Network) owns(mac addr.MAC, ip netip.Addr) bool {
 	return n.permitted(mac, ip)
 }
 
-// verify reports why the sound frame b, which p describes, cannot be from a station behind the VTEP from.
+// verify applies the anti-spoofing checks to the well-formed frame b, parsed as p. from is the VTEP that sent it.
 func (n *Network) verify(b []byte, p *frame.Parsed, from fdb.VTEPID) DropReason {
 	mac := header.Ethernet(b).Src()
 	switch at, ok := n.FDB.LookupStatic(mac); {
@@ -65,7 +63,7 @@ func (n *Network) verify(b []byte, p *frame.Parsed, from fdb.VTEPID) DropReason 
 	case at != from:
 		return SourceSpoofed
 	case mac == n.GatewayMAC && from == fdb.Local:
-		return DestinationLocal // every host has a gateway of this MAC, and this one's is for its own containers
+		return DestinationLocal // all hosts' gateways share this MAC, and each serves only local containers
 	case p.Tags != 0:
 		return ProtocolRefused
 	}
@@ -86,8 +84,8 @@ func (n *Network) verify(b []byte, p *frame.Parsed, from fdb.VTEPID) DropReason 
 	return ProtocolRefused
 }
 
-// accept is verify for a frame from the underlay, which must also be for somebody here: the bridge would flood it
-// to all stations else.
+// accept verifies a frame from the underlay. A unicast destination must be local, or the bridge would flood the frame
+// to all stations.
 func (n *Network) accept(b []byte, p *frame.Parsed, from fdb.VTEPID) DropReason {
 	if reason := n.verify(b, p, from); reason != NotDropped {
 		return reason
@@ -102,7 +100,7 @@ func (n *Network) accept(b []byte, p *frame.Parsed, from fdb.VTEPID) DropReason 
 	return NotDropped
 }
 
-// upper4 returns where the header of the upper layer begins in an IPv4 packet, or 0 if it has none: a later fragment.
+// upper4 returns the offset of the upper-layer header in an IPv4 packet, or 0 for a non-first fragment.
 func upper4(b []byte, p *frame.Parsed) int {
 	ip := header.IPv4(b[p.L3Off:])
 	if p.Fragment && ip.FragmentOffset() != 0 {
@@ -111,16 +109,16 @@ func upper4(b []byte, p *frame.Parsed) int {
 	return int(p.L3Off) + ip.HeaderLen()
 }
 
-// upper6 returns the protocol and the place of the upper layer in an IPv6 packet. The place is 0 where none can be
-// seen: in later fragments, and behind a routing header of an unknown kind, which nobody lets pass. The parser does
-// not look into fragments; the first one has to show its upper layer, which is false if it hides it (RFC 7112).
+// upper6 returns the upper-layer protocol and offset of an IPv6 packet. The offset is 0 for non-first fragments, and
+// after an unknown routing header, which receivers reject. The parser stops at a fragment header, so upper6 walks the
+// chain itself. shown is false if a first fragment lacks its upper-layer header (RFC 7112).
 func upper6(b []byte, p *frame.Parsed) (proto uint8, off int, shown bool) {
 	if !p.Fragment {
 		return p.Proto, int(p.L4Off), true
 	}
 	const (
-		most = 16 // extension headers; what has more hides something
-		seen = 4  // bytes of the upper layer that are looked at
+		most = 16 // extension headers; a longer chain counts as evasion
+		seen = 4  // upper-layer bytes that the checks read
 	)
 	off = int(p.L3Off) + header.IPv6Len
 	proto = header.IPv6(b[p.L3Off:]).NextHeader()
@@ -152,14 +150,14 @@ func upper6(b []byte, p *frame.Parsed) (proto uint8, off int, shown bool) {
 	return 0, 0, false
 }
 
-// toPort reports whether the UDP header at off, if that is not 0, names this destination port.
+// toPort reports whether the UDP header at off has this destination port. It is false if off is 0.
 func toPort(b []byte, off int, port uint16) bool {
 	return off != 0 && header.UDP(b[off:]).DstPort() == port
 }
 
-// verifyARP holds the sender that an ARP packet names against who sent the frame. A probe names none (RFC 5227,
-// section 1.1). It must be for an address of its sender; for one of somebody else, it gets as far as this host's own
-// table, which tells the prober that the address is taken.
+// verifyARP checks an ARP packet's sender fields against the frame's source. A probe has no sender IP (RFC 5227,
+// section 1.1), so the sender must own its target. A local probe for another station's address passes only so that ARP
+// suppression can report the conflict.
 func (n *Network) verifyARP(a header.ARP, mac addr.MAC, from fdb.VTEPID) DropReason {
 	if !a.IsEthernetIPv4() {
 		return ProtocolRefused
@@ -195,15 +193,14 @@ func (n *Network) verifyIPv6(b []byte, p *frame.Parsed, mac addr.MAC, from fdb.V
 	return NotDropped
 }
 
-// verifyICMPv6 looks at the messages that have a say in who has which address. Stations that have no address yet send
-// some of them from none: solicitations (RFC 4861, section 4.1; RFC 4862, section 5.4.2) and multicast listener reports
-// (RFC 3590, section 4).
+// verifyICMPv6 checks the messages that affect address resolution. A station without an address may use the unspecified
+// source for solicitations (RFC 4861, section 4.1; RFC 4862, section 5.4.2) and MLD reports (RFC 3590, section 4).
 func (n *Network) verifyICMPv6(m header.ICMPv6, fragment, nameless bool, mac addr.MAC, from fdb.VTEPID) DropReason {
 	switch m.Type() {
 	case header.ICMPv6RouterAdv, header.ICMPv6Redirect:
 		return RogueRouter
 	case header.ICMPv6NeighborSol, header.ICMPv6NeighborAdv, header.ICMPv6RouterSol:
-		if fragment { // which nobody may send, and nobody take (RFC 6980, section 5)
+		if fragment { // ND must not be fragmented (RFC 6980, section 5)
 			return NDSpoofed
 		}
 	case header.ICMPv6MLDReport, header.ICMPv6MLDDone, header.ICMPv6MLDv2Report:
@@ -222,8 +219,8 @@ func (n *Network) verifyICMPv6(m header.ICMPv6, fragment, nameless bool, mac add
 			return NDSpoofed
 		}
 		nd := header.NDNeighbor(m)
-		// What is advertised must be the sender's own, and so must what is asked for in duplicate address
-		// detection; for the address of somebody else, that is as with an ARP probe.
+		// The sender must own the target of an advertisement or of duplicate address detection. Local detection for
+		// another station's address is treated like an ARP probe.
 		advert := m.Type() == header.ICMPv6NeighborAdv
 		if advert && nameless || (advert || nameless && from != fdb.Local) && !n.owns(mac, nd.Target()) {
 			return NDSpoofed
@@ -242,14 +239,13 @@ func (n *Network) verifyICMPv6(m header.ICMPv6, fragment, nameless bool, mac add
 	return NotDropped
 }
 
-// unanswered decides on the frame b from the TAP, which verify has passed and which may be a question for the owner
-// of an address that suppress did not answer. A question for an address that nobody has goes nowhere, so that a
-// station that scans a subnet burdens no other host.
+// unanswered handles a verified frame from the TAP that suppress did not answer. ARP and ND requests for unregistered
+// addresses are dropped, so a subnet scan puts no load on other hosts.
 func (n *Network) unanswered(b []byte, p *frame.Parsed) DropReason {
 	var (
 		target   netip.Addr
 		nameless bool
-		taken    DropReason // for a nameless question after the address of somebody else
+		taken    DropReason // reason for a probe of another station's address
 	)
 	switch {
 	case p.L3 == frame.ARP:
@@ -272,7 +268,7 @@ func (n *Network) unanswered(b []byte, p *frame.Parsed) DropReason {
 	eth := header.Ethernet(b)
 	switch {
 	case !known && (n.floats(target) || n.permitted(eth.Src(), target)):
-		return NotDropped // whoever has it answers by itself
+		return NotDropped // the current holder replies
 	case !known:
 		return NeighborUnknown
 	case owner == eth.Src():

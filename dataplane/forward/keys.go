@@ -8,20 +8,20 @@ import (
 	"github.com/overlayd/overlayd/dataplane/seal"
 )
 
-// keys are those of a view. Workers find them without a lock; whoever changes them decides when.
+// keys holds a view's encryption keys. Workers read them without a lock. The caller manages their lifetimes.
 type keys struct {
-	sealing []*seal.Sealing     // indexed by VTEPID; nil, and what is beyond the end: there is none
-	opening map[uint32]*opening // by index
+	sealing []*seal.Sealing     // indexed by VTEPID; a nil or missing entry means no key
+	opening map[uint32]*opening // by key index
 }
 
-// opening is a key under which datagrams of one VTEP are taken.
+// opening is a receive key and the VTEP that it authenticates.
 type opening struct {
 	*seal.Opening
 	vtep fdb.VTEPID
 }
 
-// SealWith has frames for a VTEP on sealed networks sealed with s, which has a lane for each worker; nil: they are dropped. It is
-// so from the next batch on.
+// SealWith sets the send key for a VTEP, starting with the next batch. s needs one lane per worker. If s is nil,
+// encrypted networks drop their frames for that VTEP.
 func (t *Tables) SealWith(id fdb.VTEPID, s *seal.Sealing) {
 	t.changeKeys(func(k *keys) {
 		k.sealing = slices.Clone(k.sealing)
@@ -32,8 +32,8 @@ func (t *Tables) SealWith(id fdb.VTEPID, s *seal.Sealing) {
 	})
 }
 
-// OpenWith takes datagrams under o from now on: what is in them comes from that VTEP, wherever the datagram does. It is false if
-// there is a key of this index.
+// OpenWith adds the receive key o. Frames that it decrypts are attributed to VTEP id, regardless of the outer source
+// address. It returns false if the key index is in use.
 func (t *Tables) OpenWith(id fdb.VTEPID, o *seal.Opening) (free bool) {
 	t.changeKeys(func(k *keys) {
 		if _, taken := k.opening[o.Index()]; taken {
@@ -49,7 +49,7 @@ func (t *Tables) OpenWith(id fdb.VTEPID, o *seal.Opening) (free bool) {
 	return free
 }
 
-// CloseKeys takes no datagrams under the keys of these indices any more, from the next batch on.
+// CloseKeys removes the receive keys with these indices, starting with the next batch.
 func (t *Tables) CloseKeys(indices ...uint32) {
 	t.changeKeys(func(k *keys) {
 		k.opening = maps.Clone(k.opening)
@@ -59,7 +59,8 @@ func (t *Tables) CloseKeys(indices ...uint32) {
 	})
 }
 
-// changeKeys publishes a view with other keys. Nobody is told of the change, as the fast path does not depend on it.
+// changeKeys publishes a view with modified keys. It skips the change callback, because the fast path does not use
+// keys.
 func (t *Tables) changeKeys(change func(*keys)) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

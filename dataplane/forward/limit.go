@@ -8,29 +8,29 @@ import (
 // Limiter is a token bucket for the frames that one network floods. All workers of the network share it: Allow is
 // lock-free and may be called from any goroutine.
 //
-// It limits what comes from the TAP, before a copy is made for each VTEP, and so what one host can burden all others
-// with. What comes in from the underlay is not limited: its sender's host has done so, it goes to one TAP and makes
-// no copies, and a bucket that the frames of all hosts share would let the noisiest of them silence the others.
+// It applies to frames from the TAP before replication, which bounds the load that one host puts on the others. Frames
+// from the underlay are not limited. The sending host has limited them already, they are not replicated, and a shared
+// bucket would let one noisy host starve the rest.
 type Limiter struct {
 	rate   atomic.Pointer[rate]
 	bucket bucket
 }
 
-// rate is how a bucket fills.
+// rate holds the parameters of a token bucket.
 type rate struct {
-	interval int64 // nanoseconds in which one token comes
-	depth    int64 // nanoseconds in which an empty bucket fills
+	interval int64 // nanoseconds per token
+	depth    int64 // nanoseconds to fill an empty bucket
 }
 
 // bucket is the state of a token bucket that many goroutines share. The zero bucket is full if time begins at 0.
 type bucket struct {
-	// full is when the bucket will be full again, were nothing taken any more. That one word is all its state.
+	// full is the time at which the bucket will be full if no more tokens are taken.
 	full atomic.Int64
 }
 
-// NewLimiter returns a bucket for burst frames, at least 1, that is full and refilled at perSecond, or nil, which is no
-// limit, if perSecond is not above 0. The time between two frames is rounded to nanoseconds: of a rate up to a million
-// a second, that changes less than a thousandth.
+// NewLimiter returns a full bucket of burst tokens (at least 1) that refills at perSecond. If perSecond is not
+// positive, it returns nil, which means no limit. The token interval is rounded to nanoseconds. The error is below 0.1%
+// for rates up to a million per second.
 func NewLimiter(perSecond, burst int) *Limiter {
 	if perSecond <= 0 {
 		return nil
@@ -41,7 +41,7 @@ func NewLimiter(perSecond, burst int) *Limiter {
 	return l
 }
 
-// Set changes the rate and the burst, each at least 1, from the next frame on. What was taken stays so.
+// Set changes the rate and burst, each at least 1, starting with the next frame. It does not refill the bucket.
 func (l *Limiter) Set(perSecond, burst int) {
 	perSecond = max(1, perSecond)
 	interval := max(1, (int64(1e9)+int64(perSecond)/2)/int64(perSecond))
@@ -49,14 +49,13 @@ func (l *Limiter) Set(perSecond, burst int) {
 	l.rate.Store(&rate{interval: interval, depth: min(max(1, int64(burst)), most) * interval})
 }
 
-// Allow takes tokens for n frames at the time now, in nanoseconds of a clock that never goes back by much, and returns
-// for how many of them there were any.
+// Allow takes up to n tokens and returns how many it got. now is in nanoseconds on a roughly monotonic clock.
 func (l *Limiter) Allow(now int64, n int) int {
 	r := l.rate.Load()
 	return l.bucket.take(now, n, r.interval, r.depth)
 }
 
-// take takes up to n tokens, of which one comes every interval, from a bucket that fills in depth.
+// take takes up to n tokens. See rate for interval and depth.
 func (b *bucket) take(now int64, n int, interval, depth int64) int {
 	for {
 		full := b.full.Load()

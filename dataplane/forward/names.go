@@ -1,6 +1,6 @@
 package forward
 
-// reasons holds what is said of each DropReason, in the order of the constants.
+// reasons holds the name and help text of each DropReason.
 var reasons = [NumReasons]struct{ name, help string }{
 	NotDropped:         {"none", "Not dropped."},
 	VXLANTruncated:     {"vxlan_truncated", "Datagram too short for a VXLAN header and an Ethernet frame: something else sends to this port."},
@@ -55,7 +55,7 @@ var reasons = [NumReasons]struct{ name, help string }{
 	ConntrackInvalid:   {"conntrack_invalid", "From a container to the outside, and invalid or untracked for conntrack, so it cannot be masqueraded: mostly a late FIN or RST, which is harmless."},
 }
 
-// String returns the reason as it stands in metrics and listings: snake_case, stable.
+// String returns the stable snake_case name that metrics and listings use.
 func (r DropReason) String() string {
 	if r >= NumReasons {
 		return "unknown"
@@ -63,7 +63,7 @@ func (r DropReason) String() string {
 	return reasons[r].name
 }
 
-// Help returns one sentence for the operator: what it means and what to do.
+// Help explains the reason to an operator and suggests a fix.
 func (r DropReason) Help() string {
 	if r >= NumReasons {
 		return ""

@@ -11,56 +11,55 @@ import (
 	"github.com/overlayd/overlayd/dataplane/mtu"
 )
 
-// Network is the forwarding state of one VNI. The exported fields are set before AddNetwork and stay as they
-// are; the tables that they point to change at any time.
+// Network is the forwarding state of one VNI. Its exported fields must not change after AddNetwork. The tables that
+// they point to may change at any time.
 type Network struct {
 	Name        string
 	VNI         addr.VNI
 	Learning    bool           // learn MAC to VTEP from received frames
-	Isolate     bool           // every address is registered, and no frame may claim another; see isolate.go. Nothing is learned
+	Isolate     bool           // enforce anti-spoofing and disable learning; see isolate.go
 	AllowNested bool           // let VXLAN inside VXLAN pass
-	Sealed      bool           // datagrams are encrypted, and no others are taken; see sealed.go
-	TAP         Offload        // what the TAP takes
-	LocalMAC    addr.MAC       // of the TAP: no frame from the underlay may bear it as its source
-	GatewayMAC  addr.MAC       // of the gateway that each host has for its own containers; zero = none. Isolated networks only
-	Subnets     []netip.Prefix // of the network, from which a router may not send for others. Isolated networks only
+	Sealed      bool           // encrypt datagrams and reject unencrypted ones; see sealed.go
+	TAP         Offload        // the TAP's offloads
+	LocalMAC    addr.MAC       // the TAP's MAC; rejected as a source from the underlay
+	GatewayMAC  addr.MAC       // isolated networks: the MAC of every host's local gateway, or zero
+	Subnets     []netip.Prefix // isolated networks: source addresses that a router permit does not cover
 	FDB         *fdb.Table
 	Neighbors   *fdb.Neighbors
 	Counters    *Counters
-	Limit       *Limiter // of the frames from the TAP that are flooded; nil: none
+	Limit       *Limiter // limits flooding from the TAP; nil means unlimited
 
-	// Changed, if it is not nil, is called after SetMembers, SetMTU and SetMSS have published something different, by
-	// whoever called them.
+	// Changed, if not nil, is called synchronously after SetMembers, SetMTU, SetMSS or SetPermit changes a value.
 	Changed func()
 
 	members atomic.Pointer[members]
 	mtu     atomic.Int64 // overlay MTU of the TAP
-	mss     atomic.Int64 // of every SYN; 0: as the path leaves
+	mss     atomic.Int64 // configured MSS limit; 0 follows the path MTU
 	permits atomic.Pointer[permits]
-	errors  bucket // of the ICMP errors to its stations
+	errors  bucket // rate limit for ICMP errors
 }
 
-// What bounds the ICMP errors of one network: a thousand a second, and a hundred at once. A station needs one for each
-// address that it talks to; the rest only tells it again (RFC 1812, section 4.3.2.8; RFC 4443, section 2.4(f)).
+// Each network sends at most 1,000 ICMP errors per second, with a burst of 100. A station needs only one per
+// destination (RFC 1812, section 4.3.2.8; RFC 4443, section 2.4(f)).
 const (
 	errorInterval = int64(1e9 / 1000)
 	errorDepth    = 100 * errorInterval
 )
 
-// Offload says what a TAP does for those who write to it.
+// Offload lists the offloads that a TAP supports on writes.
 type Offload struct {
-	Checksum bool      // takes frames with partial checksums
-	Super    gro.Kinds // takes superframes of these kinds
+	Checksum bool      // accepts partial checksums
+	Super    gro.Kinds // accepts these kinds of superframe
 }
 
-// members is the flood list of a network, and who may send to it.
+// members is a network's flood list and its set of allowed senders.
 type members struct {
 	list []fdb.VTEPID
 	has  []bool // indexed by VTEPID
 }
 
-// SetMembers publishes the VTEPs that take part in n: broadcast, unknown unicast and multicast frames go
-// to each, and only from them frames are accepted. fdb.Local is passed over.
+// SetMembers sets the VTEPs that belong to n. Broadcast, unknown unicast and multicast frames go to each of them, and
+// frames from other VTEPs are dropped. fdb.Local is ignored.
 func (n *Network) SetMembers(ids []fdb.VTEPID) {
 	m := &members{list: slices.DeleteFunc(slices.Clone(ids), func(id fdb.VTEPID) bool { return id == fdb.Local })}
 	for _, id := range m.list {
@@ -80,7 +79,7 @@ func (n *Network) changed() {
 	}
 }
 
-// Members returns what SetMembers published.
+// Members returns a copy of the member list.
 func (n *Network) Members() []fdb.VTEPID { return slices.Clone(n.flood()) }
 
 func (n *Network) flood() []fdb.VTEPID {
@@ -102,16 +101,16 @@ func (n *Network) SetMTU(m mtu.OverlayMTU) {
 	}
 }
 
-// MTU returns what SetMTU published.
+// MTU returns the overlay MTU.
 func (n *Network) MTU() mtu.OverlayMTU { return mtu.OverlayMTU(n.mtu.Load()) }
 
-// SetMSS publishes the MSS that no SYN of the network exceeds, even where the path would carry more. 0 leaves it to the
-// paths alone. A fixed MSS never makes up for a path that carries less.
+// SetMSS sets an upper limit for the MSS of every SYN, or removes it if m is 0. A smaller path MTU still lowers the MSS
+// further.
 func (n *Network) SetMSS(m mtu.MSS) {
 	if n.mss.Swap(int64(m)) != int64(m) {
 		n.changed()
 	}
 }
 
-// MSS returns what SetMSS published.
+// MSS returns the configured MSS limit, or 0.
 func (n *Network) MSS() mtu.MSS { return mtu.MSS(n.mss.Load()) }

@@ -10,30 +10,34 @@ import (
 	"github.com/overlayd/overlayd/dataplane/mtu"
 )
 
-// Most packets are plain: sound, unicast, untagged, IPv4 without options or IPv6 without extension headers, no fragments,
-// and of TCP, UDP, or an ICMP echo. What Egress and Ingress decide on those depends on who sends them to whom and on
-// little else. Leave and Arrive say it for all of them at once, so that somebody else can forward them. They say nothing
-// but what Egress and Ingress would do, and of the rest, that it is for these to look at.
+// Most packets are plain: well-formed, unicast, untagged, unfragmented TCP, UDP or ICMP echo, without IPv4 options or
+// IPv6 extension headers. Their verdict depends on little more than source and destination. Leave and Arrive compute it
+// once per pair, so that the fast path can forward them. The verdict always matches what Egress and Ingress would do.
+// All other packets must go through Egress or Ingress.
 
-// Pair names the plain packets of one station to another, as far as a decision depends on it.
+// Pair identifies the plain packets from one station to another by the fields that determine their verdict.
 type Pair struct {
 	Src, Dst addr.MAC
-	From     netip.Addr // source address of the packets: IPv4 or IPv6, never IPv4 in IPv6, and without a zone
+	From     netip.Addr // source IP address; not IPv4-mapped, and without a zone
 }
 
-// Fate is what becomes of the plain packets of a Pair. It holds until the network, its tables or the VTEPs change; see
-// Tables.OnChange, Network.Changed, and Changed of the two tables.
+// Fate is the verdict for the plain packets of a Pair. It is valid until the network, its tables or the VTEPs change.
+// See Tables.OnChange, Network.Changed, fdb.Table.Changed and fdb.Neighbors.Changed.
 type Fate struct {
 	Net      *Network
-	VTEP     fdb.VTEPID // behind which the other station is: that of Dst if they leave, of Src if they arrive
-	MaxFrame int        // longest frame, in bytes with the Ethernet header, that needs nothing done to it
-	MSS      mtu.MSS    // a SYN that states at most this needs no change
+	VTEP     fdb.VTEPID // the remote station's VTEP: Dst's on egress, Src's on ingress
+	MaxFrame int        // longest frame that passes unchanged, in bytes with the Ethernet header
+	MSS      mtu.MSS    // largest MSS that needs no clamping
 }
 
-// Leave says what Egress does with the plain packets that come from the TAP of n. It is true if each of them is sent to
-// one VTEP, unchanged, as long as the frame has at most MaxFrame bytes, a SYN states an MSS of at most MSS or none, and
-// a UDP datagram is neither for the port of VXLAN nor for those of DHCP clients (68 and 546). A checksum that is only
-// begun has to be completed, as for every frame. False means that every packet is to be looked at by itself.
+// Leave returns the Egress verdict for p's plain packets from n's TAP. True means that they are sent unchanged to one
+// VTEP, provided that:
+//
+//   - the frame is at most MaxFrame bytes long;
+//   - a SYN has no MSS option above MSS;
+//   - a UDP datagram is not for the VXLAN port or a DHCP client port (68, 546).
+//
+// Partial checksums must still be completed. False means that Egress must process each packet.
 //
 // It takes no lock and may be called from any goroutine.
 func (t *Tables) Leave(n *Network, p Pair) (Fate, bool) {
@@ -47,7 +51,7 @@ func (t *Tables) Leave(n *Network, p Pair) (Fate, bool) {
 	if !ok || id == fdb.Local {
 		return Fate{}, false
 	}
-	// Loaded after the lookup, so that it has the VTEP.
+	// Load the view after the lookup, so that it contains the VTEP.
 	room := t.view.Load().vteps[id].MaxFrame
 	if room <= header.EthernetLen {
 		return Fate{}, false
@@ -55,10 +59,10 @@ func (t *Tables) Leave(n *Network, p Pair) (Fate, bool) {
 	return Fate{Net: n, VTEP: id, MaxFrame: room, MSS: p.mostMSS(n, room)}, true
 }
 
-// Arrive says what Ingress does with the plain packets that arrive in datagrams with this VNI from the address outer. It
-// is true if each of them goes to the TAP of Fate.Net, unchanged, under the conditions that Leave names, and if its
-// checksum is right and the ECN field of the datagram changes nothing about its own (RFC 6040, figure 4). False means that
-// every packet is to be looked at by itself, if only to learn where its source is.
+// Arrive returns the Ingress verdict for p's plain packets with this VNI and outer source. True means that they go
+// unchanged to Fate.Net's TAP, under the conditions listed for Leave. Their checksum must also be valid, and the outer
+// ECN field must not alter the inner one (RFC 6040, figure 4). False means that Ingress must process each packet, for
+// example to learn its source.
 //
 // It takes no lock, may be called from any goroutine, and learns nothing.
 func (t *Tables) Arrive(vni addr.VNI, outer netip.Addr, p Pair) (Fate, bool) {
@@ -74,7 +78,7 @@ func (t *Tables) Arrive(vni addr.VNI, outer netip.Addr, p Pair) (Fate, bool) {
 	if !ok || !n.isMember(id) || !n.arrives(p, id) {
 		return Fate{}, false
 	}
-	// A TCP segment that is longer may be several that a kernel on this machine has not cut.
+	// A longer TCP segment may be a superframe from a kernel peer on this machine.
 	overlay := int(n.MTU())
 	if overlay <= 0 {
 		return Fate{}, false
@@ -82,20 +86,20 @@ func (t *Tables) Arrive(vni addr.VNI, outer netip.Addr, p Pair) (Fate, bool) {
 	return Fate{Net: n, VTEP: id, MaxFrame: overlay + header.EthernetLen, MSS: p.mostMSS(n, v.vteps[id].MaxFrame)}, true
 }
 
-// plain reports whether there are such packets, and they are unicast.
+// plain reports whether p's addresses are valid for unicast traffic.
 func (p *Pair) plain() bool {
 	return !p.Src.IsMulticast() && !p.Src.IsZero() && !p.Dst.IsMulticast() &&
 		p.From.IsValid() && !p.From.Is4In6() && !p.From.IsUnspecified() && !p.From.IsMulticast() && !p.From.IsLoopback()
 }
 
-// registered is verify for the packets of p on an isolated network.
+// registered is the per-pair equivalent of verify.
 func (n *Network) registered(p Pair, from fdb.VTEPID) bool {
 	at, ok := n.FDB.LookupStatic(p.Src)
 	return ok && at == from && n.owns(p.Src, p.From)
 }
 
-// arrives is accept and source for the packets of p from behind the VTEP from, except that nothing is learned: where a
-// network learns, that has been done.
+// arrives is the per-pair equivalent of accept and source. It does not learn: on a learning network, the source must
+// already be in the FDB.
 func (n *Network) arrives(p Pair, from fdb.VTEPID) bool {
 	if n.Isolate {
 		at, ok := n.FDB.LookupStatic(p.Dst)
@@ -108,7 +112,7 @@ func (n *Network) arrives(p Pair, from fdb.VTEPID) bool {
 	return ok && at == from || !ok && !n.Learning
 }
 
-// mostMSS is what the SYNs of p are clamped to, for a path that carries frames of at most room bytes.
+// mostMSS returns the MSS limit for p on a path that carries frames of up to room bytes.
 func (p *Pair) mostMSS(n *Network, room int) mtu.MSS {
 	plain := frame.Parsed{L3: frame.IPv4, L3Off: header.EthernetLen}
 	if p.From.Is6() {
@@ -117,17 +121,16 @@ func (p *Pair) mostMSS(n *Network, room int) mtu.MSS {
 	return n.mostMSS(&plain, room)
 }
 
-// CountLeft counts frames, of bytes together, that came from the TAP and were sent as Leave said, but not by an Egress.
+// CountLeft counts frames and bytes that the fast path sent under a verdict from Leave.
 func (t *Tables) CountLeft(f *Fate, frames, bytes int) {
 	f.Net.Counters.TAPIn.Add(frames, bytes)
 	f.Net.Counters.UnderlayOut.Add(frames, bytes)
 	t.view.Load().vteps[f.VTEP].sent.Add(frames, bytes)
 }
 
-// CountArrived counts frames of p, of bytes together, that came from the VTEP and went to the TAP as Arrive said, but not
-// through an Ingress. The last of them came at the time now, in nanoseconds of the clock that is handed to
-// Ingress.Process; until then, the VTEP was heard, and the source was where it was learned to be. If it has been learned
-// elsewhere or forgotten since, it stays so. No frames are no sign of life.
+// CountArrived counts frames and bytes of p that the fast path delivered under a verdict from Arrive. now is when the
+// last one arrived, in nanoseconds on the clock passed to Ingress.Process. It refreshes the VTEP's last-heard time and
+// the source's FDB entry, but does not restore an entry that has moved or expired. It does nothing if frames is 0.
 func (t *Tables) CountArrived(f *Fate, p Pair, frames, bytes int, now int64) {
 	if frames <= 0 {
 		return

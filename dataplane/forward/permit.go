@@ -10,16 +10,15 @@ import (
 	"github.com/overlayd/overlayd/dataplane/addr"
 )
 
-// permits are those of the stations of an isolated network. They are never changed, only replaced.
+// permits holds an isolated network's permits by station. It is immutable: updates replace it.
 type permits struct {
 	by map[addr.MAC]addr.Permit
-	// floating are the addresses that some station is permitted, each once. Nobody registers who has them at the moment, so that
-	// questions for them go to all.
+	// floating is the union of all permitted addresses. Their current holder is not registered, so ARP and ND requests
+	// for them are flooded.
 	floating []netip.Prefix
 }
 
-// SetPermit states what the station mac may do besides using its own addresses, in place of what was said before. It is called
-// by one goroutine at a time.
+// SetPermit replaces the permit of station mac. Calls must not be concurrent.
 func (n *Network) SetPermit(mac addr.MAC, p addr.Permit) {
 	if n.PermitOf(mac).Equal(p) {
 		return
@@ -40,7 +39,7 @@ func (n *Network) SetPermit(mac addr.MAC, p addr.Permit) {
 	n.changed()
 }
 
-// PermitOf returns what SetPermit said of the station mac.
+// PermitOf returns the permit of station mac.
 func (n *Network) PermitOf(mac addr.MAC) addr.Permit {
 	if all := n.permits.Load(); all != nil {
 		return all.by[mac]
@@ -53,14 +52,14 @@ func (n *Network) Permits() iter.Seq2[addr.MAC, addr.Permit] {
 	return maps.All(cmp.Or(n.permits.Load(), &permits{}).by)
 }
 
-// permitted reports whether the station mac may use ip, which is registered for nobody.
+// permitted reports whether station mac may use the unregistered address ip.
 func (n *Network) permitted(mac addr.MAC, ip netip.Addr) bool {
 	p := n.PermitOf(mac)
 	return !p.IsZero() && !ip.Is4In6() &&
 		(contain(p.Addresses, ip) || p.Router && ip.IsGlobalUnicast() && !contain(n.Subnets, ip))
 }
 
-// floats reports whether some station may have ip that is not registered for it.
+// floats reports whether any station's permit lists ip.
 func (n *Network) floats(ip netip.Addr) bool {
 	all := n.permits.Load()
 	return all != nil && contain(all.floating, ip)

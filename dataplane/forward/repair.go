@@ -10,24 +10,22 @@ import (
 	"github.com/overlayd/overlayd/dataplane/mtu"
 )
 
-// A frame may be larger than what the path to its VTEP carries: its station was told another MTU, or the path has become
-// narrower since. What can be done about it, in this order:
+// A frame can exceed the path MTU if its sender has the wrong MTU or the path MTU has dropped. The remedies, in order:
 //
-//   - TCP is cut into smaller segments. Neither end notices, and a connection that was opened before the path became
-//     narrower goes on without anybody being told. Segments that are signed (TCP-MD5, TCP-AO) or urgent, and those
-//     that open or reset a connection, cannot be cut so.
-//   - An IPv4 packet is cut into fragments if its sender allows it. So is each datagram of a run of UDP datagrams: unlike
-//     the boundaries between segments of TCP, those between datagrams mean something.
-//   - The sender is told by ICMP what the path carries, and the frame is dropped.
+//   - Split TCP into smaller segments. Neither end notices, so established connections survive a drop in the path MTU.
+//     This does not work for signed (TCP-MD5, TCP-AO), URG, SYN or RST segments.
+//   - Fragment IPv4 packets without DF. Each datagram of a UDP superframe is fragmented separately, because datagram
+//     boundaries must be preserved.
+//   - Drop the frame and report the MTU to the sender by ICMP.
 //
-// A frame that is flooded is cut for each path that needs it, but nobody is told: where its destination is, is not known,
-// and so neither is what it has to fit. It may even be behind this host's own bridge, which would take the TAP for its
-// port on seeing an answer in its name.
+// A flooded frame is split for each path that needs it, but never triggers an ICMP error. The destination's path is
+// unknown, so there is no MTU to report. The destination may also be local. An error from its MAC would then make the
+// bridge learn that MAC on the TAP.
 //
-// All copies of a flooded frame share its memory. So nothing here writes to it: what is changed is written anew into the
-// arena. The MSS of a SYN is the exception, and is the same for all copies.
+// All copies of a flooded frame share one buffer, so modified headers are written to the arena. Only the MSS of a SYN
+// is changed in place, to one value for all copies.
 
-// repairs counts what was done in one batch.
+// repairs holds the path MTU counters of one batch.
 type repairs struct{ clamped, told, limited, fragmented, resegmented, split uint64 }
 
 func (r *repairs) count(c *Counters) {
@@ -39,7 +37,7 @@ func (r *repairs) count(c *Counters) {
 	c.Split.Add(r.split)
 }
 
-// mostMSS returns the MSS for a frame whose path, to where its answers come from, carries frames of at most room bytes.
+// mostMSS returns the MSS limit for the parsed frame on a path that carries frames of up to room bytes.
 func (n *Network) mostMSS(p *frame.Parsed, room int) mtu.MSS {
 	overlay := mtu.OverlayMTU(room - int(p.L3Off))
 	if m := n.MTU(); m > 0 {
@@ -56,15 +54,14 @@ func (n *Network) mostMSS(p *frame.Parsed, room int) mtu.MSS {
 	return most
 }
 
-// clamp lowers the MSS of the frame b to what is left by a path for frames of at most room bytes, if it is a SYN. Its
-// checksum is complete.
+// clamp lowers the MSS of b, if it is a SYN, to fit frames of room bytes. The checksum of b must be complete.
 func (e *Egress) clamp(b []byte, room int) {
 	if e.p.TCPFlags&header.TCPSyn != 0 && mss.Clamp(b[e.p.L4Off:e.p.PayloadOff], e.net.mostMSS(&e.p, room), false) {
 		e.repairs.clamped++
 	}
 }
 
-// narrowest returns the largest frame that gets to all VTEPs of a flood.
+// narrowest returns the largest frame size that fits the paths to all VTEPs in flood.
 func (e *Egress) narrowest(flood []fdb.VTEPID) int {
 	room := int(^uint16(0))
 	for _, id := range flood {
@@ -75,22 +72,22 @@ func (e *Egress) narrowest(flood []fdb.VTEPID) int {
 	return room
 }
 
-// fits reports whether no segment of a superframe, with size bytes of payload, is longer than room.
+// fits reports whether every segment of a superframe fits in room bytes. size is the GSO size.
 func fits(p *frame.Parsed, size, room int) bool {
 	return int(p.PayloadOff)+min(size, gso.Payload(p)) <= room
 }
 
-// shrink deals with the single frame f, which is longer than room. It returns the number of wire frames that it took on.
+// shrink handles a single frame that is longer than room. It returns the resulting number of wire frames.
 func (e *Egress) shrink(f *frame.Frame, room int, s Send) int {
 	b, p := f.Bytes(), &e.p
 	if p.L3 != frame.Opaque && p.End <= room {
-		s.Bytes = p.End // what is behind the packet is padding
+		s.Bytes = p.End // strip the padding
 		return e.sendPlain(f.Buf[:frame.Headroom+p.End], s)
 	}
 	if !e.cuttable(b, room) {
 		return e.fragment(b, 0, room, s)
 	}
-	// All segments get checksums that are right. That must not make good data of bad.
+	// Segmentation writes fresh checksums, which would hide corruption.
 	if gso.Verify(b, p) == gso.Wrong {
 		e.drop(BadChecksum, 1, b, &e.view.vteps[s.VTEP])
 		return 1
@@ -99,7 +96,7 @@ func (e *Egress) shrink(f *frame.Frame, room int, s Send) int {
 	return e.sendCut(b, room-int(p.PayloadOff), s)
 }
 
-// shrinkSuperframe is shrink for a superframe whose segments, with size bytes of payload, are longer than room.
+// shrinkSuperframe handles a superframe whose segments are longer than room. size is the GSO size.
 func (e *Egress) shrinkSuperframe(f *frame.Frame, size, room int, s Send) int {
 	if !e.cuttable(f.Bytes(), room) {
 		return e.fragment(f.Bytes(), size, room, s)
@@ -116,8 +113,8 @@ func (e *Egress) cuttable(b []byte, room int) bool {
 		most > 0 && gso.Segments(gso.Payload(p), most) <= gso.MaxSegments && !gso.Signed(b, p)
 }
 
-// fragment sends b in fragments of at most room bytes, each segment of it if it is a superframe with segments of size
-// bytes of payload. If there must be none, it drops b.
+// fragment sends b in fragments of at most room bytes, or drops it if it cannot be fragmented. If size is not 0, b is a
+// superframe with that GSO size, and each segment is fragmented separately.
 func (e *Egress) fragment(b []byte, size, room int, s Send) int {
 	p := &e.p
 	l3 := int(p.L3Off)
@@ -125,8 +122,8 @@ func (e *Egress) fragment(b []byte, size, room int, s Send) int {
 		return e.exceeds(b, size, room, s)
 	}
 	hlen := l3 + header.IPv4(b[l3:]).HeaderLen()
-	part := gso.FragmentSize(header.IPv4(b[l3:]), room-l3) // of the payload of IP
-	// full and last are the payloads of IP in each segment, and in the last.
+	part := gso.FragmentSize(header.IPv4(b[l3:]), room-l3) // IP payload per fragment
+	// full and last are the IP payload lengths of a full segment and of the last one.
 	last, full, n := p.End-hlen, 0, 1
 	if size != 0 {
 		n = gso.Segments(gso.Payload(p), size)
@@ -156,7 +153,7 @@ func (e *Egress) fragment(b []byte, size, room int, s Send) int {
 	return frames
 }
 
-// cutFragments cuts b into fragments, and remembers where they are. It is false if there is no room for their headers.
+// cutFragments fragments b and caches the result in e.frags. It returns false if the arena is full.
 func (e *Egress) cutFragments(b []byte, size, hlen, part int) bool {
 	l3 := int(e.p.L3Off)
 	at, mark := len(e.Pieces), e.arena.Mark()
@@ -180,8 +177,7 @@ func (e *Egress) cutFragments(b []byte, size, hlen, part int) bool {
 	return true
 }
 
-// exceeds drops b, whose segments have size bytes of payload if it is a superframe, because it is too large, and tells
-// its sender how large a frame may be.
+// exceeds drops the oversized frame b and reports the MTU to its sender by ICMP. size is the GSO size, or 0.
 func (e *Egress) exceeds(b []byte, size, room int, s Send) int {
 	e.drop(ExceedsPathMTU, s.Frames, b, &e.view.vteps[s.VTEP])
 	m := mtu.OverlayMTU(room - int(e.p.L3Off))
@@ -194,7 +190,8 @@ func (e *Egress) exceeds(b []byte, size, room int, s Send) int {
 	}
 	head, body := b[:e.p.End], []byte(nil)
 	if size != 0 {
-		// What is quoted is the first segment, as it would have been on a wire: one byte more, and it is not the last.
+		// Quote the first segment as it would appear on the wire. The extra byte keeps Split from treating it as the
+		// last.
 		q := e.p
 		q.End = min(q.End, int(q.PayloadOff)+size+1)
 		if cut := gso.Split(e.Pieces, e.arena, nil, b, &q, size); cut != nil {

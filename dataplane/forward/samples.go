@@ -11,31 +11,31 @@ const SampleLen = 192
 
 // Sample is one dropped frame, or its beginning.
 type Sample struct {
-	Seq     uint64 // rises by one from sample to sample, from 1
-	Time    int64  // nanoseconds of the clock that was handed in
-	Network string // "" for a datagram that belongs to none
+	Seq     uint64 // sequence number, starting at 1
+	Time    int64  // nanoseconds on the caller's clock
+	Network string // empty if the datagram belongs to no network
 	Reason  DropReason
 	Egress  bool       // it came from the TAP
 	Outer   bool       // Data begins with a VXLAN header
-	Sealed  bool       // Data may be clear text of a sealed network
-	Peer    netip.Addr // VTEP that it came from or was meant for, if known
-	Length  int        // bytes of the whole
-	Kept    int        // bytes of Data that are filled
+	Sealed  bool       // Data may be plaintext from an encrypted network
+	Peer    netip.Addr // source or destination VTEP, if known
+	Length  int        // original length in bytes
+	Kept    int        // valid bytes in Data
 	Data    [SampleLen]byte
 }
 
-// Samples keeps the most recent drops. Writers and readers may be many; a write copies a few hundred bytes
-// under a mutex, which is affordable because a frame that is dropped costs nothing else.
+// Samples is a ring buffer of recent drops, safe for concurrent use. A write copies a few hundred bytes under a mutex.
+// That is affordable because a dropped frame needs no further work.
 type Samples struct {
 	mu   sync.Mutex
 	ring []Sample
 	next uint64 // sequence number of the next sample
 }
 
-// NewSamples keeps the last n.
+// NewSamples returns a ring buffer for n samples.
 func NewSamples(n int) *Samples { return &Samples{ring: make([]Sample, n), next: 1} }
 
-// Add keeps one sample: s with the beginning of data.
+// Add stores s with the first SampleLen bytes of data.
 func (r *Samples) Add(s Sample, data []byte) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -47,7 +47,7 @@ func (r *Samples) Add(s Sample, data []byte) {
 	r.next++
 }
 
-// After returns the samples that are still kept whose Seq is above seq, oldest first.
+// After returns the stored samples with a Seq above seq, oldest first.
 func (r *Samples) After(seq uint64) []Sample {
 	r.mu.Lock()
 	defer r.mu.Unlock()

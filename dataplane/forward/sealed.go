@@ -11,36 +11,36 @@ import (
 	"github.com/overlayd/overlayd/dataplane/seal"
 )
 
-// Of a sealed network, no frame leaves the host in the clear and none is taken that was. Nothing depends on a setting of the
-// kernel, or on a check that somebody might forget:
+// An encrypted network never sends or accepts plaintext. The structure of the code enforces this, independently of
+// kernel settings:
 //
-//   - What Process makes is kept in Egress.clear, out of reach of whoever sends. Egress.Seal turns it into sends.
-//   - A frame for a VTEP without a key is dropped, after it has waited for one.
-//   - Ingress takes a datagram only if it was sealed with a key of the VTEP that it is from, and takes that VTEP from the key.
-//   - Leave and Arrive give no pair to the fast path, and superframes are not sent whole.
+//   - Process leaves its output in Egress.clear, which the sending code cannot access. Only Egress.Seal turns it into
+//     sends.
+//   - A frame for a VTEP without a key waits for the key, and is dropped on timeout.
+//   - Ingress accepts only authenticated datagrams, and identifies the sending VTEP by the key.
+//   - Leave and Arrive keep all pairs off the fast path, and superframes are never sent unsegmented.
 
-// sealedRoom is the memory for sealed datagrams: a portion is as many sends as fit. It holds the largest send, and two that are
-// as long as they get, which is about what one batch of a TAP comes to.
+// sealedRoom is the size of the ciphertext buffer. It holds two maximum-size sends, which is about one TAP batch. Each
+// Seal call encrypts as many sends as fit.
 const sealedRoom = 2 << 16
 
-// Sealer is the memory of one worker for the datagrams that it seals, and says which lane of each key is its own. All Egresses of
-// the worker share it, as they do the Arena.
+// Sealer holds a worker's ciphertext buffer and its lane number in each key. All Egresses of the worker share it.
 type Sealer struct {
 	lane int
 	mem  []byte
 }
 
-// NewSealer makes the memory of worker number lane.
+// NewSealer returns the Sealer for the worker that uses this lane.
 func NewSealer(lane int) *Sealer { return &Sealer{lane: lane, mem: make([]byte, 0, sealedRoom)} }
 
-// clearText is what a sealed network has to send.
+// clearText holds an encrypted network's sends before encryption.
 type clearText struct {
 	sends  []Send
 	pieces [][]byte
-	left   int // sends that are not sealed yet: the last ones
+	left   int // number of trailing sends still to encrypt
 }
 
-// hide takes what has been decided on out of reach.
+// hide moves the plaintext sends out of the exported fields.
 func (e *Egress) hide() {
 	c, m := &e.clear, &e.opt.Scratch.sealed
 	c.sends, e.Sends = e.Sends, m.sends[:0]
@@ -48,8 +48,9 @@ func (e *Egress) hide() {
 	c.left = len(c.sends)
 }
 
-// Seal replaces Sends and Pieces by the next portion of what a sealed network has to send; what they held has to be sent by then.
-// It is false when there is nothing more, which is always so for other networks: these have everything in Sends after Process.
+// Seal encrypts the next group of pending sends into Sends and Pieces. The caller must have sent their previous
+// contents. It returns false when nothing is left. On an unencrypted network it always returns false, because Process
+// fills Sends directly.
 func (e *Egress) Seal() bool {
 	if e.clear.left == 0 {
 		return false
@@ -59,7 +60,7 @@ func (e *Egress) Seal() bool {
 	for c := &e.clear; c.left > 0; c.left-- {
 		s := c.sends[len(c.sends)-c.left]
 		if len(out) > 0 && len(out)+s.Frames*(s.Size+e.seal) > cap(out) {
-			break // in the next portion there is room
+			break // the buffer is full; the next call continues here
 		}
 		s.clear, s.Sealed = s.First, true
 		key := e.key(s.VTEP)
@@ -79,7 +80,7 @@ func (e *Egress) Seal() bool {
 	return true
 }
 
-// key returns what frames for a VTEP are sealed with, or nil.
+// key returns the send key for a VTEP, or nil.
 func (e *Egress) key(id fdb.VTEPID) *seal.Sealing {
 	if keys := e.view.keys.sealing; int(id) < len(keys) {
 		return keys[id]
@@ -87,15 +88,15 @@ func (e *Egress) key(id fdb.VTEPID) *seal.Sealing {
 	return nil
 }
 
-// sealSend appends the datagrams of s to out, sealed, and makes s refer to them. It is false, and out as it was, if the key is
-// used up.
+// sealSend encrypts the datagrams of s, appends them to out and points s at them. If the key is exhausted, it returns
+// out unchanged and false.
 func (e *Egress) sealSend(out []byte, s *Send, lane *seal.Lane) ([]byte, bool) {
 	first, start := len(e.Pieces), len(out)
 	for i := s.First; i < s.End; i += s.PerDatagram {
 		at := len(out)
 		datagram := e.clear.pieces[i]
 		if s.PerDatagram > 1 {
-			// The cipher takes one piece: it is put together where it is sealed.
+			// The cipher needs contiguous input. Gather the pieces in out and encrypt in place.
 			datagram = out[at+seal.HeaderLen : at+seal.HeaderLen]
 			for _, p := range e.clear.pieces[i : i+s.PerDatagram] {
 				datagram = append(datagram, p...)
@@ -117,27 +118,28 @@ func (e *Egress) sealSend(out []byte, s *Send, lane *seal.Lane) ([]byte, bool) {
 // waiting is a frame that waits at an Egress.
 type waiting struct {
 	frame.Frame
-	// owed are the VTEPs that still have to get it, if it is flooded on a sealed network and others have got it. nil: it has gone
-	// nowhere yet, and has not been counted.
+	// owed lists the VTEPs that lacked a key when the frame was flooded to the others. If it is nil, the frame has been
+	// neither sent nor counted.
 	owed []fdb.VTEPID
 }
 
-// copyOf returns a copy of f that may wait. size is that of its segments, or 0.
+// copyOf copies f for the backlog. size is its GSO size, or 0.
 func copyOf(f *frame.Frame, size int) waiting {
 	c := waiting{Frame: frame.Frame{Buf: slices.Clone(f.Buf)}}
-	if size != 0 { // or else its checksum is complete by now
+	if size != 0 { // otherwise the checksum is already complete
 		c.Offload = f.Offload
 	}
 	return c
 }
 
-// keyless are those members of a sealed network that cannot get the frame in hand, which is flooded. Its memory is used again.
+// keyless splits the recipients of a flooded frame into those without a key (list) and the others. Its slices are
+// reused.
 type keyless struct {
 	list, others []fdb.VTEPID
-	owed         []fdb.VTEPID // to whom alone the frame is to go; nil: to all
+	owed         []fdb.VTEPID // if not nil, flood only to these VTEPs
 }
 
-// again decides anew on a frame that has waited.
+// again retries a waiting frame.
 func (e *Egress) again(w *waiting) {
 	if w.owed == nil {
 		e.one(&w.Frame)
@@ -147,11 +149,11 @@ func (e *Egress) again(w *waiting) {
 	e.keyless.owed = w.owed
 	e.one(&w.Frame)
 	e.keyless.owed = nil
-	e.created += e.in.frames - in.frames // it came in when it went to the others
+	e.created += e.in.frames - in.frames // already counted as received when it was first flooded
 	e.in = in
 }
 
-// withKeys returns those of the members to which a flooded frame can be sealed, and leaves the others in e.keyless.list.
+// withKeys returns the members that have a send key, and stores the rest in e.keyless.list.
 func (e *Egress) withKeys(members []fdb.VTEPID) []fdb.VTEPID {
 	k := &e.keyless
 	k.list, k.others = k.list[:0], k.others[:0]
@@ -160,7 +162,7 @@ func (e *Egress) withKeys(members []fdb.VTEPID) []fdb.VTEPID {
 	}
 	for _, id := range members {
 		switch {
-		case k.owed != nil && !e.net.isMember(id): // any more
+		case k.owed != nil && !e.net.isMember(id): // has left the network
 		case e.reaches(id) && e.key(id) == nil:
 			k.list = append(k.list, id)
 		default:
@@ -170,8 +172,8 @@ func (e *Egress) withKeys(members []fdb.VTEPID) []fdb.VTEPID {
 	return k.others
 }
 
-// owe has the flooded frame f wait for the keys of those who could not get it, if it may, and returns how many frames it has
-// dropped instead. f stands for that many frames, and is whole if no limit has taken some of them away.
+// owe holds the flooded frame f for the members that lack a key. If it cannot, it drops their copies and returns the
+// number of dropped frames. frames is f's segment count. whole is false if the rate limit truncated f.
 func (e *Egress) owe(f *frame.Frame, size, frames int, whole bool) int {
 	to := e.keyless.list
 	if len(to) == 0 {
@@ -203,29 +205,29 @@ func (n *Network) room(v *VTEP) int {
 	return v.MaxFrame
 }
 
-// UnknownKey names a key that somebody seals with and this host does not know.
+// UnknownKey identifies a key that a sender uses and this host does not have.
 type UnknownKey struct {
 	From  netip.Addr // outer source
 	Index uint32
 }
 
-// ReplayedKey names a key under which a datagram came a second time. The datagram was not authenticated.
+// ReplayedKey identifies the key of a replayed datagram. The datagram was not authenticated.
 type ReplayedKey struct {
 	From netip.Addr // outer source
 	Key  *seal.Opening
 }
 
-// sealedIn is what an Ingress knows of sealed datagrams.
+// sealedIn is the decryption state of an Ingress.
 type sealedIn struct {
 	opener seal.Opener
-	last   *opening // that of the datagram before in this batch
-	key    *opening // that of the datagram in hand; nil: it was not sealed
-	// Ingress.lead and leadHeader, among the sealed datagrams of a train that come from one VTEP.
+	last   *opening // key of the previous datagram in this batch
+	key    *opening // key of the current datagram; nil if unencrypted
+	// Like the Ingress fields of the same names, for a train's encrypted datagrams from one VTEP.
 	lead       *sink
 	leadHeader uint64
 }
 
-// open handles the sealed datagram b.
+// open decrypts and processes datagram b.
 func (in *Ingress) open(b []byte) {
 	index, whole := seal.Index(b)
 	if !whole {
@@ -243,7 +245,7 @@ func (in *Ingress) open(b []byte) {
 			return
 		}
 		if s.last == nil || s.last.vtep != k.vtep {
-			s.lead = nil // another VTEP may have sent a datagram that looks like the next of the same flow
+			s.lead = nil // one VTEP's datagram must not continue another VTEP's flow
 		}
 	}
 	text, fault := s.opener.Open(k.Opening, b)
@@ -265,10 +267,10 @@ func (in *Ingress) open(b []byte) {
 	in.lead, in.leadHeader = s.lead, s.leadHeader
 	in.opened(k, text, 0)
 	s.lead, s.leadHeader = in.lead, in.leadHeader
-	in.lead = nil // a plain datagram in the same train must not pass as the next of a sealed one
+	in.lead = nil // an unencrypted datagram in the same train must not continue an encrypted flow
 }
 
-// opened handles the VXLAN datagram b, which was sealed with k: it comes from the VTEP that has the key.
+// opened processes the decrypted VXLAN datagram b and attributes it to k's VTEP.
 func (in *Ingress) opened(k *opening, b []byte, size int) {
 	vtep, known := in.vtep, in.known
 	in.vtep, in.known, in.sealed.key = k.vtep, true, k
@@ -278,8 +280,8 @@ func (in *Ingress) opened(k *opening, b []byte, size int) {
 	in.vtep, in.known, in.sealed.key = vtep, known, nil
 }
 
-// receiveOpened decides anew on a datagram that has been opened and waits for news of its station. If its key was taken away
-// since, its sender may have been removed.
+// receiveOpened retries a decrypted datagram from the backlog. It drops the datagram if its key is gone, because the
+// sender may have been removed from the cluster.
 func (in *Ingress) receiveOpened(r *Received) {
 	in.from, in.known, in.tos, in.lead = r.From, false, r.TOS, nil
 	in.Datagrams++
@@ -292,7 +294,7 @@ func (in *Ingress) receiveOpened(r *Received) {
 	in.opened(r.key, r.Data, r.Stride)
 }
 
-// wrongSeal says what is wrong with the datagram in hand, whose network is sealed if it is not, and the other way round.
+// wrongSeal returns the drop reason for a datagram whose encryption does not match its network's setting.
 func (in *Ingress) wrongSeal() DropReason {
 	if in.sealed.key == nil {
 		return SealMissing

@@ -17,12 +17,12 @@ type view struct {
 	networks map[addr.VNI]*Network
 	removals uint64                    // how many networks have been removed
 	vteps    []VTEP                    // indexed by fdb.VTEPID
-	byAddr   map[netip.Addr]fdb.VTEPID // by all addresses that datagrams of a VTEP come from, its name first of all
+	byAddr   map[netip.Addr]fdb.VTEPID // by every source address of a VTEP; names take priority
 	keys     keys
 }
 
-// Tables holds what all workers of a daemon share: its networks and the VTEPs that they name. Readers take
-// one atomic load; every change publishes a new view.
+// Tables holds the networks and VTEPs that all workers share. A read is one atomic load. Every change publishes a new
+// view.
 type Tables struct {
 	mu      sync.Mutex // serialises writers
 	view    atomic.Pointer[view]
@@ -36,11 +36,11 @@ func NewTables() *Tables {
 	return t
 }
 
-// OnChange has f called after every change of the networks and VTEPs, which readers see by then. It is called once, before
-// the tables are used. f is called under the lock of the writers: it must neither block nor change the tables.
+// OnChange registers f to run after each change to the networks or VTEPs is published. Call it once, before using the
+// tables. f runs under the writer lock, so it must not block or modify the tables.
 func (t *Tables) OnChange(f func()) { t.changed = f }
 
-// publish lets the readers see v.
+// publish makes v the current view and runs the change callback.
 func (t *Tables) publish(v *view) {
 	t.view.Store(v)
 	if t.changed != nil {
@@ -63,9 +63,9 @@ func (t *Tables) AddNetwork(n *Network) error {
 	return nil
 }
 
-// RemoveNetwork makes the workers forget the network with this VNI, and reports whether there was one. Datagrams for
-// it are those of an unknown VNI from the next batch on; what a worker has in hand is still delivered and counted.
-// Each Ingress lets go of the network's memory at its next batch; an Egress of it is the caller's to end.
+// RemoveNetwork removes the network with this VNI and reports whether it existed. Batches in progress are still
+// delivered and counted. Later datagrams are dropped as VNIUnknown. Each Ingress releases the network at its next
+// batch. The caller must stop the network's Egresses.
 func (t *Tables) RemoveNetwork(vni addr.VNI) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()

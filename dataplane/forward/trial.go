@@ -14,20 +14,20 @@ import (
 	"github.com/overlayd/overlayd/dataplane/header"
 )
 
-// Trial is what an Egress or an Ingress does with one frame. TryLeave and TryArrive have a new one decide, which has the tables of the
-// network and counters of its own. So nothing is sent, counted, learned or limited by it.
+// Trial is the result of a dry run for one frame. TryLeave and TryArrive use a temporary Egress or Ingress with the
+// real tables and private counters. Nothing is sent, counted, learned or rate-limited.
 type Trial struct {
 	Reason    DropReason   // why the frame is dropped, or NotDropped
-	Answer    []byte       // the frame that goes back to the TAP: the answer to a request, or an ICMP error; nil if there is none
-	VTEPs     []fdb.VTEPID // to which the frame is sent
-	Datagrams [][]byte     // what is sent to the first of them, in the clear
-	Sealed    bool         // on a sealed network, they are sealed before
+	Answer    []byte       // ARP or ND reply or ICMP error for the TAP, or nil
+	VTEPs     []fdb.VTEPID // destinations
+	Datagrams [][]byte     // plaintext datagrams for the first destination
+	Sealed    bool         // the datagrams would be encrypted
 }
 
-// trialArenas keeps a series of trials from making a large allocation each.
+// trialArenas avoids a large allocation per trial.
 var trialArenas = sync.Pool{New: func() any { return NewArena() }}
 
-// TryLeave returns what would become of the frame f from the TAP of n. port is that of VXLAN.
+// TryLeave does a dry run of frame f from n's TAP. port is the VXLAN port.
 func (t *Tables) TryLeave(n *Network, f []byte, port uint16) Trial {
 	tables, own := t.aside(n)
 	samples, arena := NewSamples(1), trialArenas.Get().(*gso.Arena)
@@ -58,15 +58,15 @@ func (t *Tables) TryLeave(n *Network, f []byte, port uint16) Trial {
 	return out
 }
 
-// TryArrive returns what would become of the datagram b from the outer source from. It goes to the TAP of the network that its VNI
-// names if it is not dropped. sealed says that it would come sealed, though b is in the clear. port is that of VXLAN.
+// TryArrive does a dry run of datagram b with the given outer source. Unless dropped, it would go to the TAP for its
+// VNI. b is always plaintext; sealed treats it as if it had arrived encrypted. port is the VXLAN port.
 func (t *Tables) TryArrive(from netip.Addr, b []byte, sealed bool, port uint16) Trial {
 	tables := t
 	if len(b) >= header.VXLANLen+header.EthernetLen {
 		if n := t.view.Load().networks[header.VXLAN(b).VNI()]; n != nil {
 			var own *Network
 			if tables, own = t.aside(n); own.Learning && !own.Isolate {
-				own.FDB = fdb.NewTable(1) // in which the source can be learned, unless it is pinned
+				own.FDB = fdb.NewTable(1) // learn into a scratch table, but honour a static entry
 				src := header.Ethernet(b[header.VXLANLen:]).Src()
 				if at, ok := n.FDB.LookupStatic(src); ok {
 					own.FDB.SetStatic(src, at)
@@ -94,7 +94,7 @@ func (t *Tables) TryArrive(from netip.Addr, b []byte, sealed bool, port uint16) 
 	return Trial{Reason: samples.reason()}
 }
 
-// aside returns tables in which n alone is, as it is now, and on which nobody else looks.
+// aside returns private Tables that contain only a copy of n, with separate counters.
 func (t *Tables) aside(n *Network) (*Tables, *Network) {
 	own := &Network{
 		Name: n.Name, VNI: n.VNI, Learning: n.Learning, Isolate: n.Isolate, AllowNested: n.AllowNested, Sealed: n.Sealed, TAP: n.TAP,
@@ -116,7 +116,7 @@ func (t *Tables) aside(n *Network) (*Tables, *Network) {
 	return tables, own
 }
 
-// reason returns that of the last sample, or NotDropped.
+// reason returns the drop reason of the last sample, or NotDropped.
 func (r *Samples) reason() DropReason {
 	if all := r.After(0); len(all) > 0 {
 		return all[len(all)-1].Reason

@@ -9,9 +9,9 @@ import (
 	"github.com/overlayd/overlayd/dataplane/mtu"
 )
 
-// VTEP is a remote tunnel end point. It is named by one address and may be reached at another.
+// VTEP is a remote tunnel endpoint. The address that identifies it may differ from the address that reaches it.
 type VTEP struct {
-	Name netip.Addr // by which tables, peers and mappings call it
+	Name netip.Addr // identifies the VTEP in tables, peer lists and mappings
 	VTEPAddress
 	// MaxFrame is the largest inner frame, in bytes with its Ethernet header and tags, that fits one datagram
 	// to it.
@@ -21,15 +21,15 @@ type VTEP struct {
 	sent  *Traffic
 }
 
-// VTEPAddress says where a VTEP is reached, and from where its datagrams come.
+// VTEPAddress holds a VTEP's destination address and accepted source addresses.
 type VTEPAddress struct {
-	Addr netip.Addr  // to which datagrams go at present
-	Path mtu.PathMTU // what is known to reach it there
-	// Accept are the outer sources that belong to the VTEP, besides its name and Addr. Nobody writes to it any more.
+	Addr netip.Addr  // current destination address
+	Path mtu.PathMTU // path MTU to Addr
+	// Accept lists the VTEP's outer source addresses besides its name and Addr. It must not be modified.
 	Accept []netip.Addr
 }
 
-// Heard returns when the last datagram came from v, on the clock that is handed to Ingress.Process, or 0.
+// Heard returns when the last datagram arrived from v, on the clock passed to Ingress.Process, or 0.
 func (v VTEP) Heard() int64 {
 	if v.heard == nil {
 		return 0
@@ -37,8 +37,8 @@ func (v VTEP) Heard() int64 {
 	return v.heard.Load()
 }
 
-// Sent returns how many datagrams have been handed to the kernel for v. Those that it refused are among them: they are
-// traffic to v as much as the others, and the more reason to look after the path.
+// Sent returns the number of datagrams passed to the kernel for v. It includes failed sends, because they also show
+// that the path is in use and needs probing.
 func (v VTEP) Sent() uint64 {
 	if v.sent == nil {
 		return 0
@@ -54,8 +54,8 @@ func (v VTEP) SentBytes() uint64 {
 	return v.sent.Bytes.Load()
 }
 
-// AddVTEP returns the number of the VTEP named a, which it is given when it is named for the first time and keeps from
-// then on. A new VTEP is reached at a, by the given path.
+// AddVTEP returns the ID of the VTEP named a, adding it if necessary. IDs never change. A new VTEP gets the destination
+// a and the given path MTU.
 func (t *Tables) AddVTEP(a netip.Addr, path mtu.PathMTU) fdb.VTEPID {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -69,17 +69,15 @@ func (t *Tables) AddVTEP(a netip.Addr, path mtu.PathMTU) fdb.VTEPID {
 	return fdb.VTEPID(len(old.vteps))
 }
 
-// SetVTEP changes where a VTEP is reached and what is accepted as coming from it; frames already decided on are not
-// affected. An address that several VTEPs claim belongs to the one that is named by it, else to the one that is reached at
-// it, and else to the one with the lowest number. fdb.Local is nowhere.
+// SetVTEP changes a VTEP's destination and accepted sources. Frames already processed are not affected. If several
+// VTEPs claim an address, a match on Name wins, then a match on Addr, then the lowest ID. fdb.Local is ignored.
 func (t *Tables) SetVTEP(id fdb.VTEPID, a VTEPAddress) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.setVTEP(id, a)
 }
 
-// SetPath changes the path MTU of a VTEP and leaves its addresses; frames already decided on are not affected. There is
-// no path to fdb.Local.
+// SetPath changes only a VTEP's path MTU. Frames already processed are not affected. fdb.Local is ignored.
 func (t *Tables) SetPath(id fdb.VTEPID, path mtu.PathMTU) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -91,7 +89,7 @@ func (t *Tables) SetPath(id fdb.VTEPID, path mtu.PathMTU) {
 	t.setVTEP(id, a)
 }
 
-// setVTEP does what SetVTEP says, under the lock.
+// setVTEP implements SetVTEP. The caller holds t.mu.
 func (t *Tables) setVTEP(id fdb.VTEPID, a VTEPAddress) {
 	if id == fdb.Local {
 		return
@@ -106,7 +104,7 @@ func (t *Tables) setVTEP(id fdb.VTEPID, a VTEPAddress) {
 	t.publishVTEPs(vteps)
 }
 
-// move sets where v is reached.
+// move sets v's address and recomputes MaxFrame.
 func (v *VTEP) move(a VTEPAddress) {
 	v.VTEPAddress = a
 	v.MaxFrame = mtu.MaxFrame(a.Path, mtu.FamilyOf(a.Addr))
@@ -136,8 +134,7 @@ func (t *Tables) publishVTEPs(vteps []VTEP) {
 	t.publish(&next)
 }
 
-// VTEP returns the VTEP with this number, which must have come from AddVTEP. That of fdb.Local is the zero VTEP,
-// which has no address.
+// VTEP returns the VTEP for an ID from AddVTEP. For fdb.Local it returns the zero VTEP.
 func (t *Tables) VTEP(id fdb.VTEPID) VTEP {
 	if id == fdb.Local {
 		return VTEP{}
@@ -145,7 +142,7 @@ func (t *Tables) VTEP(id fdb.VTEPID) VTEP {
 	return t.view.Load().vteps[id]
 }
 
-// Lookup returns the number of the VTEP named a or, if there is none, of the one whose datagrams come from a.
+// Lookup returns the ID of the VTEP named a, or else of the VTEP that has a as a source address.
 func (t *Tables) Lookup(a netip.Addr) (fdb.VTEPID, bool) {
 	id, ok := t.view.Load().byAddr[a]
 	return id, ok

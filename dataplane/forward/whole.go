@@ -8,10 +8,10 @@ import (
 	"github.com/overlayd/overlayd/dataplane/header"
 )
 
-// sendWhole appends the superframe f to the sends uncut, to become segments with size bytes of payload, if
-// s.VTEP takes it so. It fills in s, and leaves the checksum of f to be completed in each segment.
+// sendWhole appends the superframe f unsegmented, with the given GSO size, if e.Whole allows that for s.VTEP. It fills
+// in s and leaves f's checksum partial.
 //
-// What has VLAN tags, IP options or extension headers is cut here: not every device looks behind these.
+// It declines frames with VLAN tags, IP options or extension headers, because not every device can segment them.
 func (e *Egress) sendWhole(f *frame.Frame, size int, s *Send) bool {
 	if e.net.Sealed || int(s.VTEP) >= len(e.Whole) {
 		return false
@@ -41,7 +41,7 @@ func (e *Egress) sendWhole(f *frame.Frame, size int, s *Send) bool {
 		}
 	}
 	if total != len(ip) {
-		return false // the end of it has been taken off
+		return false // the superframe was truncated
 	}
 	if p.TCPFlags&header.TCPCwr != 0 {
 		typ |= header.GSOECN

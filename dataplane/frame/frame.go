@@ -2,16 +2,13 @@ package frame
 
 import "github.com/overlayd/overlayd/dataplane/header"
 
-// Headroom is the number of bytes kept free in front of every frame, into which a VXLAN header can be
-// written so that header and frame leave the host without a copy.
+// Headroom is the number of bytes reserved before each frame, so that the VXLAN header can be prepended without a copy.
 const Headroom = header.VXLANLen
 
-// Frame is one frame of a batch as a queue delivered it: an Ethernet frame of at most the MTU, or a
-// superframe that stands for several.
+// Frame is one frame read from a TAP queue: an Ethernet frame within the MTU, or a superframe (GSO packet).
 //
-// Buf begins Headroom bytes in front of the Ethernet header. The memory belongs to the queue that filled
-// the batch and is valid until that queue is read again; until then the reader of the batch may write to
-// all of it.
+// Buf starts Headroom bytes before the Ethernet header. It belongs to the queue and is valid until the queue's next
+// read. Until then, the consumer may modify all of it.
 type Frame struct {
 	Buf     []byte
 	Offload header.VirtioNet

@@ -2,15 +2,13 @@ package frame
 
 import "encoding/binary"
 
-// HashFactor is what FlowHash multiplies by: 2^64 over the golden ratio, odd, and with bits that have no pattern. It
-// is exported, and the hash no more than one multiplication of 64 bits a word, because a BPF program computes the same
-// number for the packets that it forwards, see vtep/fastpath: BPF has no multiplication with a result of 128 bits, and
-// a flow must keep its source port whichever of the two forwards a packet.
+// HashFactor is the multiplier of FlowHash: 2^64 divided by the golden ratio, an odd number. The BPF programs in
+// vtep/fastpath compute the same hash, so that a flow has the same source port on both paths. BPF has no 128-bit
+// product, so the hash uses one 64-bit multiplication per word.
 const HashFactor uint64 = 0x9e3779b97f4a7c15
 
-// FlowHash returns a number that is the same for all frames of one flow of the parsed frame b, for use as
-// entropy in the outer source port (RFC 7348, section 5): protocol, addresses and ports where they can be
-// seen; protocol and addresses for fragments; the two MAC addresses for what is not IP.
+// FlowHash returns a per-flow hash of the parsed frame b for the outer source port (RFC 7348, section 5). It covers the
+// protocol, addresses and ports. Fragments are hashed without ports, and non-IP frames by their MAC addresses.
 func (p *Parsed) FlowHash(b []byte) uint32 {
 	h := uint64(p.Proto) + 1
 	switch p.L3 {
@@ -33,7 +31,8 @@ func (p *Parsed) FlowHash(b []byte) uint32 {
 	return uint32(h)
 }
 
-// Mix folds w into h, as FlowHash does with one word after the other. A product's low bits know only the low bits of its factors; so the high ones are folded in.
+// Mix adds one word to a FlowHash state. The low bits of a product depend only on the low bits of its factors, so Mix
+// folds the high half in.
 func Mix(h, w uint64) uint64 {
 	h = (h ^ w) * HashFactor
 	return h ^ h>>32

@@ -11,61 +11,58 @@ type Fault uint8
 
 // The faults that Parse finds.
 const (
-	Sound        Fault = iota // nothing wrong
+	Sound        Fault = iota // well-formed
 	Runt                      // shorter than one of its own headers
 	BadLength                 // a length field contradicts the frame
 	BadSource                 // source MAC is a group address or zero
-	BadIPHeader               // version, header length or header checksum that cannot be
+	BadIPHeader               // invalid version, header length or header checksum
 	BadIPOption               // malformed option or extension header, or source routing
 	BadFragment               // fragment that cannot be part of a valid packet
-	BadTCPOption              // option list that runs over its header
-	NumFaults                 // how many there are
+	BadTCPOption              // options overrun the header
+	NumFaults                 // number of faults
 )
 
 // Layer3 is the network layer protocol of a frame, as far as Parse knows it.
 type Layer3 uint8
 
-// What Parse can see above Ethernet.
+// The network protocols that Parse recognises.
 const (
-	Opaque Layer3 = iota // some other EtherType: carried as it is
+	Opaque Layer3 = iota // any other EtherType; forwarded unchanged
 	ARP
 	IPv4
 	IPv6
 )
 
-// maxTags is the number of VLAN tags that Parse looks behind: one of 802.1Q, or two of 802.1ad. A frame
-// with more is carried as Opaque.
+// maxTags is how many VLAN tags Parse skips: one for 802.1Q, two for 802.1ad. A frame with more is Opaque.
 const maxTags = 2
 
 // maxExtensions is how many IPv6 extension headers a packet may have: the seven that RFC 8200, section 4.1
 // names.
 const maxExtensions = 7
 
-// Parsed is the result of Parse: offsets in bytes from the first byte of the Ethernet header. Offsets of
-// layers that are not there are 0.
+// Parsed is the result of Parse. Offsets are in bytes from the start of the Ethernet header, and 0 for absent layers.
 type Parsed struct {
 	L3Off      uint16 // network layer header
-	L4Off      uint16 // TCP, UDP, ICMP or ICMPv6 header; 0 for other protocols, for fragments, and see DstOff
-	PayloadOff uint16 // behind the TCP or UDP header
-	EtherType  uint16 // innermost: behind the VLAN tags
+	L4Off      uint16 // TCP, UDP, ICMP or ICMPv6 header; 0 for other protocols and fragments; see also DstOff
+	PayloadOff uint16 // TCP or UDP payload
+	EtherType  uint16 // innermost, after the VLAN tags
 	End        int    // end of the network layer packet; what follows is Ethernet padding
 	L3         Layer3
-	Proto      uint8 // upper-layer protocol number (IANA), behind IPv6 extension headers
+	Proto      uint8 // upper-layer protocol number (IANA), after IPv6 extension headers
 	Tags       uint8 // VLAN tags
 	TCPFlags   uint8
-	Fragment   bool // a fragment of a larger packet; its ports are not looked at
+	Fragment   bool // an IP fragment; its ports are not parsed
 
-	// DstOff is where, in an IPv6 packet, the address is that transport checksums have as destination: in the
-	// fixed header, or in a routing header that leads on to another (RFC 8200, section 8.1). It is 0 if that
-	// routing header is of an unknown kind; the transport header is not looked at then.
+	// DstOff is the offset of an IPv6 packet's final destination, which the pseudo-header uses. It points into the
+	// fixed header or a routing header (RFC 8200, section 8.1). For an unknown routing type it is 0, and the transport
+	// header is not parsed.
 	DstOff uint16
 }
 
-// Parse fills p from the Ethernet frame b, or says what is wrong with it, in which case p is undefined
-// except for the fields of the layers below the fault. It resets every field first.
+// Parse resets p and fills it from the Ethernet frame b. After a fault, only the fields of the layers below the fault
+// are valid.
 //
-// b may be a superframe. Bytes behind the network layer packet are padding and no fault (IEEE 802.3,
-// 3.2.7).
+// b may be a superframe. Bytes after the network layer packet are accepted as padding (IEEE 802.3, 3.2.7).
 func (p *Parsed) Parse(b []byte) Fault {
 	*p = Parsed{}
 	if len(b) < header.EthernetLen {
@@ -127,7 +124,7 @@ func (p *Parsed) parseIPv4(b []byte, off int) Fault {
 	if word := binary.BigEndian.Uint16(ip[6:]); word&0x3fff != 0 {
 		p.Fragment = true
 		offset := int(word&0x1fff) * 8
-		if offset+total > header.MaxIPPacket { // more than the header of the whole packet could state
+		if offset+total > header.MaxIPPacket { // the reassembled packet would overflow its length field
 			return BadFragment
 		}
 		return fragmentFault(p.Proto, offset, word&0x2000 != 0, total-hlen)
@@ -149,8 +146,8 @@ func headerSumOK(h []byte) bool {
 	return sum == 0xffff
 }
 
-// ipv4OptionsOK refuses lists that overrun and the two source routes (options 131 and 137), which let a
-// sender choose a way around whatever guards the receiver (RFC 7126, sections 4.3 and 4.4).
+// ipv4OptionsOK rejects overrunning option lists and source routes (options 131 and 137), which can bypass firewalls
+// (RFC 7126, sections 4.3 and 4.4).
 func ipv4OptionsOK(o []byte) bool {
 	const (
 		end, nop          = 0, 1
@@ -174,10 +171,12 @@ func ipv4OptionsOK(o []byte) bool {
 	return true
 }
 
-// fragmentFault refuses fragments that no sender makes and that have been used to get past filters or to
-// crash receivers: an end beyond 65,535 bytes, a part that is empty, one that is not the last and no multiple
-// of 8, a first TCP fragment that hides the flags (RFC 1858, section 3), and an overlap of the TCP header
-// (RFC 3128).
+// fragmentFault rejects fragments that are known from filter evasion and crash attacks:
+//
+//   - a fragment that is empty or ends beyond 65,535 bytes;
+//   - a non-last fragment whose size is not a multiple of 8;
+//   - a first TCP fragment too short for the TCP header (RFC 1858, section 3);
+//   - a fragment that overlaps the TCP header (RFC 3128).
 func fragmentFault(proto uint8, offset int, more bool, size int) Fault {
 	switch {
 	case offset+size > header.MaxIPPacket,
@@ -208,7 +207,7 @@ func (p *Parsed) parseIPv6(b []byte, off int) Fault {
 	ip = ip[:end]
 	next := ip[6]
 	at := header.IPv6Len
-	for range maxExtensions + 1 { // and what is behind them
+	for range maxExtensions + 1 { // one more round for the upper layer
 		var size int
 		switch next {
 		case header.ProtoHopByHop, header.ProtoRouting, header.ProtoDestOpts:
@@ -250,7 +249,7 @@ func (p *Parsed) parseIPv6(b []byte, off int) Fault {
 	return BadIPOption
 }
 
-// parseExtension looks into the extension header h at offset off of the frame.
+// parseExtension validates the extension header h at frame offset off.
 func (p *Parsed) parseExtension(kind uint8, h []byte, off int) bool {
 	switch kind {
 	case header.ProtoHopByHop, header.ProtoDestOpts:
@@ -278,16 +277,15 @@ func ipv6OptionsOK(o []byte) bool {
 	return true
 }
 
-// parseRoute handles the routing header h at offset off of the frame, on a packet that is to go on to another
-// address than the one in its fixed header. Type 0 is the IPv6 source route, deprecated by RFC 5095.
+// parseRoute handles the routing header h, at frame offset off, when it has segments left. Type 0 is the source route
+// that RFC 5095 deprecates.
 func (p *Parsed) parseRoute(h []byte, off int) bool {
 	const source, mobility, segment = 0, 2, 4
 	switch h[2] {
 	case source:
 		return false
 	case mobility, segment:
-		// The home address of RFC 6275, section 6.4.1, and the last segment of RFC 8754, section 2, which comes
-		// first, are at the same place.
+		// The home address (RFC 6275, section 6.4.1) and the final segment (RFC 8754, section 2) have the same offset.
 		if len(h) < 8+16 {
 			return false
 		}
@@ -298,8 +296,8 @@ func (p *Parsed) parseRoute(h []byte, off int) bool {
 	return true
 }
 
-// parseIPv6Fragment handles the fragment header at ip[at:]. It returns the next header and its offset, or
-// 0 for a bad fragment. A fragment that is alone ("atomic", RFC 6946) is not treated as a fragment.
+// parseIPv6Fragment handles the fragment header at ip[at:]. It returns the next header and its offset, which is 0 for a
+// bad fragment. An atomic fragment (RFC 6946) counts as a whole packet.
 func (p *Parsed) parseIPv6Fragment(ip []byte, at int) (next uint8, off int) {
 	next = ip[at]
 	word := binary.BigEndian.Uint16(ip[at+2:])
@@ -314,7 +312,7 @@ func (p *Parsed) parseIPv6Fragment(ip []byte, at int) (next uint8, off int) {
 	return next, off
 }
 
-// parseL4 looks at the transport header at b[off:p.End].
+// parseL4 parses the transport header at b[off:p.End].
 func (p *Parsed) parseL4(b []byte, off int) Fault {
 	l4 := b[off:p.End]
 	switch p.Proto {
@@ -341,7 +339,7 @@ func (p *Parsed) parseL4(b []byte, off int) Fault {
 		p.PayloadOff = uint16(off + header.UDPLen)
 	case header.ProtoICMP, header.ProtoICMPv6:
 		if (p.Proto == header.ProtoICMP) != (p.L3 == IPv4) {
-			return Sound // the one of the other family is any other protocol
+			return Sound // treat the other family's ICMP as an unknown protocol
 		}
 		if len(l4) < 8 {
 			return Runt

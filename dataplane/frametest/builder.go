@@ -17,14 +17,14 @@ import (
 type Builder struct {
 	layers []gopacket.SerializableLayer
 	ip     gopacket.NetworkLayer // the nearest IP layer below, for pseudo-headers
-	next   func(nextType)        // tells the layer below what comes on top of it
+	next   func(nextType)        // sets the top layer's next-protocol field
 	tcp    *layers.TCP           // the innermost transport layer, if it is TCP
 	udp    *layers.UDP           // the innermost transport layer, if it is UDP
-	tail   int                   // bytes on top of the innermost transport layer
+	tail   int                   // payload length of the innermost transport layer
 	err    error
 }
 
-// nextType is how the layers below name a layer: Ethernet and VLAN by etherType, IP by proto.
+// nextType identifies a layer to the one below: etherType for Ethernet and VLAN, proto for IP.
 type nextType struct {
 	etherType layers.EthernetType
 	proto     layers.IPProtocol
@@ -45,8 +45,8 @@ func (b *Builder) ethernet(l *layers.Ethernet, edit []func(*layers.Ethernet)) *B
 	return push(b, unpadded{l}, nil, nextType{}, func(n nextType) { l.EthernetType = n.etherType })
 }
 
-// unpadded is an Ethernet layer without the padding to 60 bytes that gopacket gives it: frames from a TAP
-// have none, and what is inside VXLAN has none.
+// unpadded is an Ethernet layer that gopacket does not pad to 60 bytes. TAP frames and inner VXLAN frames are not
+// padded.
 type unpadded struct{ *layers.Ethernet }
 
 func (l unpadded) SerializeTo(b gopacket.SerializeBuffer, _ gopacket.SerializeOptions) error {
@@ -60,7 +60,7 @@ func (l unpadded) SerializeTo(b gopacket.SerializeBuffer, _ gopacket.SerializeOp
 	return nil
 }
 
-// push puts a layer on top. own is what the layer below is told; next is how l is told what comes above.
+// push adds layer l. own goes into the previous layer's next-protocol field, and next sets that field of l.
 func push[L gopacket.SerializableLayer](b *Builder, l L, edit []func(L), own nextType, next func(nextType)) *Builder {
 	if b.next != nil {
 		b.next(own)
@@ -73,12 +73,12 @@ func push[L gopacket.SerializableLayer](b *Builder, l L, edit []func(L), own nex
 	return b
 }
 
-// VLAN puts an 802.1Q tag.
+// VLAN adds an 802.1Q tag.
 func (b *Builder) VLAN(id uint16, edit ...func(*layers.Dot1Q)) *Builder {
 	return b.tag(layers.EthernetTypeDot1Q, id, edit)
 }
 
-// QinQ puts an 802.1ad service tag.
+// QinQ adds an 802.1ad service tag.
 func (b *Builder) QinQ(id uint16, edit ...func(*layers.Dot1Q)) *Builder {
 	return b.tag(layers.EthernetTypeQinQ, id, edit)
 }
@@ -88,7 +88,7 @@ func (b *Builder) tag(t layers.EthernetType, id uint16, edit []func(*layers.Dot1
 	return push(b, l, edit, nextType{etherType: t}, func(n nextType) { l.Type = n.etherType })
 }
 
-// ARP puts an ARP packet for IPv4 on Ethernet.
+// ARP adds an ARP packet for IPv4 on Ethernet.
 func (b *Builder) ARP(op uint16, senderMAC addr.MAC, sender netip.Addr, targetMAC addr.MAC, target netip.Addr, edit ...func(*layers.ARP)) *Builder {
 	l := &layers.ARP{
 		AddrType: layers.LinkTypeEthernet, Protocol: layers.EthernetTypeIPv4,
@@ -99,7 +99,7 @@ func (b *Builder) ARP(op uint16, senderMAC addr.MAC, sender netip.Addr, targetMA
 	return push(b, l, edit, nextType{etherType: layers.EthernetTypeARP}, nil)
 }
 
-// IPv4 puts an IPv4 header, with DF, a TTL of 64 and an identification of 0x1234.
+// IPv4 adds an IPv4 header, with DF, a TTL of 64 and an identification of 0x1234.
 func (b *Builder) IPv4(src, dst netip.Addr, edit ...func(*layers.IPv4)) *Builder {
 	l := &layers.IPv4{
 		Version: 4, TTL: 64, Id: 0x1234, Flags: layers.IPv4DontFragment,
@@ -116,7 +116,7 @@ func (b *Builder) IPv4(src, dst netip.Addr, edit ...func(*layers.IPv4)) *Builder
 	return b
 }
 
-// IPv6 puts an IPv6 header with a hop limit of 64.
+// IPv6 adds an IPv6 header with a hop limit of 64.
 func (b *Builder) IPv6(src, dst netip.Addr, edit ...func(*layers.IPv6)) *Builder {
 	l := &layers.IPv6{Version: 6, HopLimit: 64, SrcIP: src.AsSlice(), DstIP: dst.AsSlice()}
 	if !src.Is6() || !dst.Is6() {
@@ -130,8 +130,8 @@ func (b *Builder) IPv6(src, dst netip.Addr, edit ...func(*layers.IPv6)) *Builder
 	return b
 }
 
-// bounded is an IP layer that refuses more than its length field can say: gopacket would let IPv4 wrap around,
-// and make IPv6 a jumbogram.
+// bounded is an IP layer that rejects a payload too long for its length field. gopacket would wrap the IPv4 length or
+// build an IPv6 jumbogram.
 type bounded struct{ gopacket.SerializableLayer }
 
 func (l bounded) SerializeTo(b gopacket.SerializeBuffer, opts gopacket.SerializeOptions) error {
@@ -148,7 +148,7 @@ func (l bounded) SerializeTo(b gopacket.SerializeBuffer, opts gopacket.Serialize
 	return l.SerializableLayer.SerializeTo(b, opts)
 }
 
-// Extension puts an IPv6 extension header of one of the kinds that have a length: hop-by-hop options, routing,
+// Extension adds an IPv6 extension header of one of the kinds that have a length: hop-by-hop options, routing,
 // destination options, authentication. body is what follows the length byte; it is padded with zeros, which are
 // Pad1 in options.
 func (b *Builder) Extension(kind uint8, body []byte) *Builder {
@@ -163,7 +163,7 @@ func (b *Builder) Extension(kind uint8, body []byte) *Builder {
 	return push(b, l, nil, nextType{proto: layers.IPProtocol(kind)}, func(n nextType) { l.data[0] = byte(n.proto) })
 }
 
-// Fragment6 puts an IPv6 fragment header. offset is in bytes, a multiple of 8.
+// Fragment6 adds an IPv6 fragment header. offset is in bytes, a multiple of 8.
 func (b *Builder) Fragment6(offset int, more bool, id uint32) *Builder {
 	v := uint16(offset)
 	if offset%8 != 0 || offset < 0 || offset > 0xfff8 {
@@ -192,7 +192,7 @@ func (e *extension) SerializeTo(b gopacket.SerializeBuffer, _ gopacket.Serialize
 
 func (e *extension) LayerType() gopacket.LayerType { return layers.IPProtocol(e.kind).LayerType() }
 
-// TCP puts a TCP header with the ACK flag and a window of 65535.
+// TCP adds a TCP header with the ACK flag and a window of 65535.
 func (b *Builder) TCP(srcPort, dstPort uint16, edit ...func(*layers.TCP)) *Builder {
 	l := &layers.TCP{SrcPort: layers.TCPPort(srcPort), DstPort: layers.TCPPort(dstPort), Seq: 1, Ack: 1, ACK: true, Window: 0xffff}
 	b.under(l.SetNetworkLayerForChecksum)
@@ -201,7 +201,7 @@ func (b *Builder) TCP(srcPort, dstPort uint16, edit ...func(*layers.TCP)) *Build
 	return b
 }
 
-// UDP puts a UDP header.
+// UDP adds a UDP header.
 func (b *Builder) UDP(srcPort, dstPort uint16, edit ...func(*layers.UDP)) *Builder {
 	l := &layers.UDP{SrcPort: layers.UDPPort(srcPort), DstPort: layers.UDPPort(dstPort)}
 	b.under(l.SetNetworkLayerForChecksum)
@@ -227,7 +227,7 @@ func (u onesUDP) SerializeTo(b gopacket.SerializeBuffer, opts gopacket.Serialize
 	return err
 }
 
-// VXLAN puts a VXLAN header. The inner frame follows as InnerEthernet or as Data.
+// VXLAN adds a VXLAN header. The inner frame follows as InnerEthernet or as Data.
 func (b *Builder) VXLAN(vni addr.VNI, edit ...func(*layers.VXLAN)) *Builder {
 	return push(b, &layers.VXLAN{ValidIDFlag: true, VNI: uint32(vni)}, edit, nextType{}, nil)
 }
@@ -239,20 +239,20 @@ func (b *Builder) InnerEthernet(dst, src addr.MAC, edit ...func(*layers.Ethernet
 	return b.ethernet(l, edit)
 }
 
-// ICMP puts an ICMP message. id and seq are the second four bytes of the header, whatever the type.
+// ICMP adds an ICMP message. id and seq are the second four bytes of the header, whatever the type.
 func (b *Builder) ICMP(typ, code uint8, id, seq uint16) *Builder {
 	l := &layers.ICMPv4{TypeCode: layers.CreateICMPv4TypeCode(typ, code), Id: id, Seq: seq}
 	return push(b, l, nil, nextType{proto: layers.IPProtocolICMPv4}, nil)
 }
 
-// ICMPv6 puts the first four bytes of an ICMPv6 message: type, code, checksum. The body follows as Data.
+// ICMPv6 adds the first four bytes of an ICMPv6 message: type, code, checksum. The body follows as Data.
 func (b *Builder) ICMPv6(typ, code uint8) *Builder {
 	l := &layers.ICMPv6{TypeCode: layers.CreateICMPv6TypeCode(typ, code)}
 	b.under(l.SetNetworkLayerForChecksum)
 	return push(b, l, nil, nextType{proto: layers.IPProtocolICMPv6}, nil)
 }
 
-// Data puts bytes that are taken as they are.
+// Data adds raw bytes.
 func (b *Builder) Data(p []byte) *Builder {
 	b.layers = append(b.layers, gopacket.Payload(p))
 	b.next = nil
@@ -260,10 +260,10 @@ func (b *Builder) Data(p []byte) *Builder {
 	return b
 }
 
-// Payload puts n bytes of Pattern.
+// Payload adds n bytes of Pattern.
 func (b *Builder) Payload(n int) *Builder { return b.Data(Pattern(n)) }
 
-// under tells a layer with a pseudo-header about the IP layer below it.
+// under passes the enclosing IP layer to a layer that needs a pseudo-header.
 func (b *Builder) under(set func(gopacket.NetworkLayer) error) {
 	if b.ip == nil {
 		b.fail("a transport layer without an IP layer below it")
@@ -280,8 +280,7 @@ func (b *Builder) fail(format string, args ...any) {
 	}
 }
 
-// Bytes returns the frame in memory of its own, with all lengths and checksums right. The frame is not
-// padded to the minimum of Ethernet.
+// Bytes returns the frame in a new buffer, with valid lengths and checksums and without Ethernet padding.
 func (b *Builder) Bytes() []byte {
 	if b.err != nil {
 		panic(b.err)

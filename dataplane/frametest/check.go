@@ -15,8 +15,7 @@ import (
 	"github.com/overlayd/overlayd/dataplane/header"
 )
 
-// Packet is a decoded frame. Of the pointers, those of layers that the frame lacks are nil. The layers and
-// Payload are views of the frame that was decoded.
+// Packet is a decoded frame. Absent layers are nil. The layers and Payload point into the original frame.
 type Packet struct {
 	Ethernet   layers.Ethernet
 	VLANs      []layers.Dot1Q // outermost first
@@ -28,7 +27,7 @@ type Packet struct {
 	UDP        *layers.UDP
 	ICMP       *layers.ICMPv4
 	ICMPv6     *layers.ICMPv6
-	Fragment   bool   // part of an IP packet, be it the first: its transport layer is not decoded
+	Fragment   bool   // an IP fragment, including the first; its transport layer is not decoded
 	Payload    []byte // above the last layer that was decoded
 
 	src, dst netip.Addr
@@ -40,36 +39,35 @@ type Extension struct {
 	Bytes []byte
 }
 
-// checksumState is what the transport checksum of a frame is to be.
+// checksumState is the expected state of a transport checksum.
 type checksumState uint8
 
 const (
-	checksumFull    checksumState = iota // over all, as on a wire
-	checksumPartial                      // over the pseudo-header, as behind an offload
+	checksumFull    checksumState = iota // complete, as on the wire
+	checksumPartial                      // pseudo-header only, as with checksum offload
 	checksumAny
 )
 
-// minFrame is the least length of an Ethernet frame without FCS: up to it a sender may pad.
+// minFrame is the minimum Ethernet frame length without FCS. Senders may pad up to it.
 const minFrame = 60
 
-// Check decodes a frame and fails the test unless every length agrees with the bytes that are there and
-// every checksum is right. What is above UDP and TCP is not looked at.
+// Check decodes a frame and fails the test if any length or checksum is wrong. It does not inspect TCP or UDP payload.
 func Check(t testing.TB, frame []byte) *Packet {
 	t.Helper()
 	return must(t, frame, checksumFull)
 }
 
-// CheckPartial is Check for a frame whose TCP or UDP checksum is to be that of the pseudo-header alone.
+// CheckPartial is like Check, but expects a partial TCP or UDP checksum.
 func CheckPartial(t testing.TB, frame []byte) *Packet {
 	t.Helper()
 	return must(t, frame, checksumPartial)
 }
 
-// Verify is Check with an error, for properties and fuzz targets.
+// Verify is like Check, but returns an error, for property and fuzz tests.
 func Verify(frame []byte) (*Packet, error) { return decode(frame, checksumFull) }
 
-// CheckVXLAN checks a frame that carries VXLAN in UDP, and the frame inside it, and fails the test if either is
-// wrong, the header of VXLAN has anything set but the I flag and the VNI, or the VNI is another.
+// CheckVXLAN checks a VXLAN packet and its inner frame. It also fails the test if the VNI differs or a reserved bit is
+// set.
 func CheckVXLAN(t testing.TB, frame []byte, vni addr.VNI) (outer, inner *Packet) {
 	t.Helper()
 	outer = Check(t, frame)
@@ -86,8 +84,8 @@ func CheckVXLAN(t testing.TB, frame []byte, vni addr.VNI) (outer, inner *Packet)
 	return outer, Check(t, payload)
 }
 
-// Datagram takes a VXLAN header off the payload of a UDP datagram. It is an error if the I flag is not set or
-// anything reserved is (RFC 7348, section 5: a sender sets it to zero).
+// Datagram strips the VXLAN header from a UDP payload. It fails if the I flag is clear or a reserved bit is set (RFC
+// 7348, section 5).
 func Datagram(datagram []byte) (addr.VNI, []byte, error) {
 	if len(datagram) < header.VXLANLen {
 		return 0, nil, fmt.Errorf("VXLAN: datagram of %d bytes is shorter than the header", len(datagram))
@@ -107,7 +105,7 @@ func must(t testing.TB, frame []byte, state checksumState) *Packet {
 	return p
 }
 
-// dump shows the first bytes of a frame that a test is about to complain of.
+// dump formats the start of a frame for a failure message.
 func dump(frame []byte) string {
 	const most = 160
 	if len(frame) <= most {
@@ -116,13 +114,13 @@ func dump(frame []byte) string {
 	return hex.Dump(frame[:most]) + fmt.Sprintf("(the first %d of %d bytes)", most, len(frame))
 }
 
-// feedback notes whether gopacket missed bytes.
+// feedback records whether gopacket found the input truncated.
 type feedback struct{ truncated bool }
 
 func (f *feedback) SetTruncated() { f.truncated = true }
 
-// layer decodes one layer, and returns what is above it. Some layers of gopacket index past the end of
-// malformed input, which gopacket.NewPacket would turn into an error; so does this.
+// layer decodes one layer and returns its payload. Some gopacket layers panic on malformed input. Like
+// gopacket.NewPacket, layer turns that into an error.
 func layer(l interface {
 	DecodeFromBytes([]byte, gopacket.DecodeFeedback) error
 	LayerPayload() []byte
@@ -142,7 +140,7 @@ func layer(l interface {
 	return l.LayerPayload(), nil
 }
 
-// decode takes a frame apart.
+// decode decodes and validates a frame.
 func decode(frame []byte, state checksumState) (*Packet, error) {
 	p := new(Packet)
 	rest, err := layer(&p.Ethernet, "Ethernet", frame)
@@ -185,7 +183,7 @@ func (p *Packet) decodeIPv4(b []byte, padded bool, state checksumState) error {
 	if err != nil {
 		return err
 	}
-	// gopacket takes a total length of zero for one that was left to the hardware, so the field itself counts.
+	// Read the length field directly, because gopacket accepts a total length of zero as TSO.
 	ip, n := p.IPv4, int(binary.BigEndian.Uint16(b[2:]))
 	switch {
 	case ip.Version != 4:
@@ -204,7 +202,7 @@ func (p *Packet) decodeIPv4(b []byte, padded bool, state checksumState) error {
 
 func (p *Packet) decodeIPv6(b []byte, padded bool, state checksumState) error {
 	p.IPv6 = new(layers.IPv6)
-	// gopacket would take the hop-by-hop header with the fixed one, so only the fixed header is its own.
+	// gopacket merges the hop-by-hop header into the IPv6 layer, so extension headers are walked here.
 	if len(b) < header.IPv6Len {
 		return fmt.Errorf("IPv6: %d bytes are fewer than a header", len(b))
 	}
@@ -330,8 +328,7 @@ func plainSum(b []byte, initial uint16) uint16 {
 	return uint16(sum)
 }
 
-// pseudoSum is the sum of the pseudo-header, written out as RFC 8200, section 8.1, draws it. That of IPv4 has the
-// same words, but for zeros.
+// pseudoSum sums the pseudo-header as laid out in RFC 8200, section 8.1. The IPv4 layout differs only in zero words.
 func pseudoSum(src, dst []byte, proto uint8, length int) uint16 {
 	h := append(append([]byte(nil), src...), dst...)
 	h = binary.BigEndian.AppendUint32(h, uint32(length))

@@ -1,22 +1,19 @@
-// Package frametest builds and checks frames for tests. What it builds and how it checks is independent of
-// the code under test: headers are written and read by gopacket, checksums are verified by the plain loop
-// of RFC 1071.
+// Package frametest builds and checks frames for tests, independently of the code under test. gopacket writes and reads
+// the headers, and the reference loop of RFC 1071 verifies checksums.
 //
-// A Builder puts layers on top of each other, outermost first, and joins them by the right type fields:
+// A Builder stacks layers, outermost first, and fills in their next-protocol fields:
 //
 //	frame := frametest.Ethernet(dst, src).VLAN(7).IPv4(a, b).TCP(40000, 80).Payload(1400).Bytes()
 //
-// Every layer takes edits on the gopacket layer, for the fields that a test is about. Lengths and checksums
-// are always computed; a test of hostile input changes the bytes afterwards. TCP4, UDP6 and their like start
-// from an Opts that is useful when zero. Offload gives the same frame as a TAP with offloads would: a checksum
-// that is only begun, and a virtio-net header. Segments splits a superframe plainly, as an oracle for the code
-// that does it fast.
+// Each layer accepts functions that edit its gopacket fields. Lengths and checksums are always computed, so a test of
+// malformed input edits the bytes afterwards. Shortcuts such as TCP4 and UDP6 take an Opts with useful defaults.
+// Offload returns the frame as a TAP would, with a partial checksum and a virtio-net header. Segments is a simple
+// reference implementation of GSO.
 //
 // Check decodes a frame strictly and fails the test on any length, checksum or reserved field that is
 // wrong. Verify is the same with an error.
 //
-// Builders panic on a frame that cannot be built, which is a mistake in the test. Nothing here is fast, all of
-// it allocates, no goroutines are started, and a Builder belongs to one goroutine. Packages that are not tests
-// must not import this one. It imports nothing of this module but dataplane/addr and dataplane/header, and from
-// header only constants and the struct of the virtio-net header.
+// A Builder panics on an impossible frame and belongs to one goroutine. The package is slow, allocates freely and
+// starts no goroutines. Only tests may import it. Within this module it imports only dataplane/addr, and the constants
+// and virtio-net struct of dataplane/header.
 package frametest

@@ -21,8 +21,7 @@ func IP6(n uint16) netip.Addr {
 	return netip.AddrFrom16([16]byte{0xfd, 0x42, 14: byte(n >> 8), 15: byte(n)})
 }
 
-// Pattern returns n bytes that differ from place to place without a short period, so that payload that went
-// to the wrong place is seen.
+// Pattern returns n deterministic pseudo-random bytes, so that tests detect misplaced payload.
 func Pattern(n int) []byte {
 	p := make([]byte, n)
 	x := uint32(0x9e3779b9)
@@ -35,8 +34,7 @@ func Pattern(n int) []byte {
 	return p
 }
 
-// Opts says what is special about a frame. The zero value is a frame from station 1 to station 2, without
-// tags, with no payload.
+// Opts overrides a frame's defaults. The zero value is an untagged, empty frame from station 1 to station 2.
 type Opts struct {
 	SrcMAC, DstMAC   addr.MAC   // zero: MAC(1), MAC(2)
 	VLANs            []uint16   // 802.1Q tags, outermost first
@@ -73,7 +71,7 @@ func Ping6(o Opts) *Builder {
 	return o.ip6().ICMPv6(header.ICMPv6Echo, 0).Data(append([]byte{0, 1, 0, 1}, o.payload()...))
 }
 
-// ARPRequest asks everybody for target.
+// ARPRequest is a broadcast ARP request for target.
 func ARPRequest(src addr.MAC, sender, target netip.Addr) *Builder {
 	return Ethernet(addr.Broadcast, src).ARP(header.ARPRequest, src, sender, addr.MAC{}, target)
 }
@@ -129,13 +127,13 @@ func Timestamps(value, echo uint32) layers.TCPOption {
 	return option(layers.TCPOptionKindTimestamps, binary.BigEndian.AppendUint32(binary.BigEndian.AppendUint32(nil, value), echo))
 }
 
-// MD5 is the option with the signature of RFC 2385, which is not right: nothing here verifies it.
+// MD5 is a TCP-MD5 option (RFC 2385) with a dummy signature.
 func MD5() layers.TCPOption { return option(layers.TCPOptionKind(header.TCPOptionMD5), Pattern(16)) }
 
-// AO is the option with the signature of RFC 5925, which is not right either.
+// AO is a TCP-AO option (RFC 5925) with a dummy signature.
 func AO() layers.TCPOption { return option(layers.TCPOptionKind(header.TCPOptionAO), Pattern(14)) }
 
-// Nop is the option that pads.
+// Nop is the padding option.
 func Nop() layers.TCPOption {
 	return layers.TCPOption{OptionType: layers.TCPOptionKindNop, OptionLength: 1}
 }

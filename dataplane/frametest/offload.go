@@ -9,10 +9,8 @@ import (
 	"github.com/overlayd/overlayd/dataplane/header"
 )
 
-// Offload returns the frame as a TAP with offloads would hand it over, with its virtio-net header: the
-// checksum of the innermost transport header is only that of the pseudo-header. A gsoSize over 0 makes it a
-// superframe whose segments have that much payload each; 0 makes it a plain frame. NumBuffers is 0, as
-// it is for everything that does not come from a real queue.
+// Offload returns the frame and virtio-net header as a TAP with offloads would deliver them. The innermost transport
+// checksum is partial. A positive gsoSize makes it a superframe with that payload per segment. NumBuffers is 0.
 func (b *Builder) Offload(gsoSize int) (header.VirtioNet, []byte) {
 	frame := b.Bytes()
 	h := header.VirtioNet{Flags: header.VirtioFlagNeedsCsum, GSOSize: uint16(gsoSize)}
@@ -59,16 +57,15 @@ func (b *Builder) Offload(gsoSize int) (header.VirtioNet, []byte) {
 	return h, frame
 }
 
-// Partial returns the frame with the checksum of the innermost transport header only begun.
+// Partial returns the frame with a partial checksum in the innermost transport header.
 func (b *Builder) Partial() []byte {
 	_, frame := b.Offload(0)
 	return frame
 }
 
-// Segments splits the payload of a TCP or UDP frame into frames of at most size bytes of payload each, the plain
-// way: the frame is decoded, and every segment is built anew with all its checksums. As Linux does it, the IPv4
-// identification counts up from that of the frame, FIN and PSH stay with the last segment, and CWR with the
-// first. The checksum of the frame itself is not looked at.
+// Segments splits a TCP or UDP frame into frames of at most size payload bytes by rebuilding each from scratch. As in
+// Linux, the IPv4 ID increments, only the last segment keeps FIN and PSH, and only the first keeps CWR. The input's
+// transport checksum is ignored.
 func Segments(frame []byte, size int) ([][]byte, error) {
 	p, err := decode(frame, checksumAny)
 	if err != nil {
@@ -91,8 +88,8 @@ func Segments(frame []byte, size int) ([][]byte, error) {
 	return out, nil
 }
 
-// setOptions puts TCP options at the end of headers, which have some of that length there, byte by byte: gopacket
-// keeps nothing that stands behind an end of the list. The checksum follows (RFC 1624, equation 3).
+// setOptions overwrites the placeholder TCP options at the end of headers and updates the checksum (RFC 1624, equation
+// 3). gopacket cannot do this, because it discards bytes after an end-of-list option.
 func setOptions(headers, options []byte) {
 	at := headers[len(headers)-len(options):]
 	tcp := headers[len(headers)-len(options)-header.TCPMinLen:]

@@ -9,12 +9,11 @@ import (
 	"github.com/overlayd/overlayd/dataplane/header"
 )
 
-// Reassemble puts the IPv4 fragments of one packet together, in the order in which they come, and returns the frame that
-// they are of, with the headers of the first (RFC 791, section 3.2). If the last one says that more follow, or the first
-// that some went before, the frame is a fragment itself. Fragments that overlap, leave a gap, do not belong together or
-// are no valid packets are an error; so are headers that differ in more than what fragments may.
+// Reassemble joins the IPv4 fragments of one packet in the given order, using the first fragment's headers (RFC 791,
+// section 3.2). If the start or end of the packet is missing, the result is itself a fragment. Overlaps, gaps, invalid
+// packets and inconsistent headers are errors.
 //
-// It is the plain way: fragments are read one after the other, and nothing is shared with the code that makes them.
+// It is a reference implementation and shares no code with the fragmenter.
 func Reassemble(fragments [][]byte) ([]byte, error) {
 	if len(fragments) == 0 {
 		return nil, errors.New("frametest: no fragments")
@@ -63,7 +62,7 @@ func Reassemble(fragments [][]byte) ([]byte, error) {
 	return out, nil
 }
 
-// laterOptions checks that a later fragment has all options of the first that are to be copied, and no other.
+// laterOptions checks that a non-first fragment has exactly those options of the first that have the copied flag.
 func laterOptions(got, first []byte) error {
 	list := func(o []byte, all bool) (out [][]byte) {
 		for len(o) > 0 && o[0] != 0 {

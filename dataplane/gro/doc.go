@@ -1,11 +1,11 @@
-// Package gro joins consecutive frames of one flow into superframes, the inverse of dataplane/gso.
+// Package gro coalesces consecutive frames of a flow into superframes (GSO packets). It is the inverse of
+// dataplane/gso.
 //
-// Terms. An item is what one write to a TAP takes: a frame, or a superframe made of several. Its first
-// piece is the first frame, headers and all; every further piece is the payload of a further frame, where it
-// lies. Payload is never copied.
+// Terms. An item is one TAP write: a frame or a superframe. Its first piece is the whole first frame. Each further
+// piece points to another frame's payload, which is never copied.
 //
-// Order. Within a flow frames leave in the order in which they came: a frame that cannot join the open
-// item of its flow closes it. Between flows the order may change, by no more than one batch.
+// Order. Frames of one flow stay in order: a frame that cannot join its flow's open item closes that item. Different
+// flows may be reordered within a batch.
 //
 // A Coalescer belongs to one goroutine and keeps its memory from batch to batch, so that it allocates
 // nothing once warm. The package imports the wire formats, the checksum, the parse result and dataplane/gso.

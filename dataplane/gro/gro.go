@@ -20,24 +20,24 @@ const (
 	maxTCPFrames = 1023
 )
 
-// Kinds says what the receiver of the items takes as a superframe.
+// Kinds lists the kinds of superframe that the TAP accepts.
 type Kinds struct {
 	TCP bool
 	UDP bool
 }
 
-// Item is one write: Pieces, in order, make up a frame, and Offload is its virtio-net header. It stands for
-// Frames wire frames of Bytes bytes together.
+// Item is one TAP write. Pieces concatenate to a frame, and Offload is its virtio-net header. Frames and Bytes count
+// the wire frames that it represents.
 type Item struct {
 	Pieces  [][]byte
 	Offload header.VirtioNet
 	Frames  int
 	Bytes   int
 
-	first  []byte       // the first frame, whose headers are those of the item, and
-	parsed frame.Parsed // what it is parsed into
-	end    int          // of the item: that of the first frame, and the payloads of all others
-	size   int          // payload of each frame, but for the last
+	first  []byte       // the first frame, which supplies the headers
+	parsed frame.Parsed // parse result for first
+	end    int          // item length: the first frame plus the other payloads
+	size   int          // payload per frame, except the last
 	next   uint32       // TCP sequence number that the next frame must have
 	id     uint16       // IPv4 identification of the last frame
 	merged bool
@@ -50,10 +50,10 @@ type Coalescer struct {
 	n     int
 	open  [maxOpen]int // indices into items, most recently used first
 	nopen int
-	last  *Item // to which the frame before was added, if it is still open
+	last  *Item // the previous frame's item, if still open
 }
 
-// New makes a Coalescer for a receiver that takes these kinds.
+// New returns a Coalescer that builds these kinds of superframe.
 func New(kinds Kinds) *Coalescer {
 	return &Coalescer{kinds: kinds, items: make([]Item, 0, 64)}
 }
@@ -61,8 +61,8 @@ func New(kinds Kinds) *Coalescer {
 // Reset begins a new batch. The items of the last one become invalid.
 func (c *Coalescer) Reset() { c.n, c.nopen, c.last = 0, 0, nil }
 
-// Items finishes the batch and returns what is to be written, in order. It is valid until Reset. The first
-// frame of each superframe has had its headers rewritten.
+// Items finishes the batch and returns the writes in order. They are valid until Reset. It rewrites the headers of each
+// superframe's first frame in place.
 func (c *Coalescer) Items() []Item {
 	items := c.items[:c.n]
 	for i := range items {
@@ -75,12 +75,12 @@ func (c *Coalescer) Items() []Item {
 	return items
 }
 
-// Add takes the frame b, whose transport checksum is in the given state, which must not be gso.Wrong. p
-// must come from parsing b. b must stay as it is until the items have been written.
+// Add adds frame b, parsed as p. sum is the state of its transport checksum and must not be gso.Wrong. b must not
+// change until the items are written.
 func (c *Coalescer) Add(b []byte, p *frame.Parsed, sum gso.Checksum) {
 	c.last = nil
 	if p.PayloadOff == 0 {
-		// It may be a fragment of a flow that has an open item: nothing that follows may overtake it.
+		// This may be a fragment of an open flow. Close all items, so that later frames cannot overtake it.
 		c.nopen = 0
 		c.push(b, p, sum)
 		return
@@ -111,10 +111,9 @@ func (c *Coalescer) Add(b []byte, p *frame.Parsed, sum gso.Checksum) {
 	}
 }
 
-// Continue takes the frame b if it is what the frame of the last Add would be further on in its flow: of the same length,
-// with the same headers but for what says where in the flow it is, and with checksums that are right. It reports whether
-// it has. What has been decided on that frame by its headers goes for b then, which need not be parsed. b must stay as it is
-// until the items have been written.
+// Continue adds b if it is the next frame in the flow of the last Add, and reports whether it did. b must have the same
+// length, valid checksums, and the same headers except for the sequence number and IPv4 ID. Header-based decisions
+// about the earlier frame then apply to b, so b needs no parsing. b must not change until the items are written.
 func (c *Coalescer) Continue(b []byte) bool {
 	it := c.last
 	if it == nil || !it.continuedBy(b) || gso.Verify(b, &it.parsed) != gso.Complete {
@@ -128,8 +127,8 @@ func (c *Coalescer) Continue(b []byte) bool {
 	return true
 }
 
-// AddSuperframe takes a frame that already is a superframe of frames with size bytes of payload each. p must
-// come from parsing b and gso.Splittable hold.
+// AddSuperframe adds an existing superframe b, parsed as p, with the given GSO size. gso.Splittable must be true for
+// it.
 func (c *Coalescer) AddSuperframe(b []byte, p *frame.Parsed, size int) {
 	c.last = nil
 	for i := range c.open[:c.nopen] {
@@ -147,7 +146,7 @@ func (c *Coalescer) AddSuperframe(b []byte, p *frame.Parsed, size int) {
 	it.offload()
 }
 
-// AddCut takes frames that gso.Split made: two pieces each, checksums complete. They are written one by one.
+// AddCut adds the output of gso.Split: two pieces per frame, with complete checksums. Each frame becomes one write.
 func (c *Coalescer) AddCut(pieces [][]byte) {
 	c.nopen, c.last = 0, nil
 	for ; len(pieces) >= 2; pieces = pieces[2:] {
@@ -194,12 +193,12 @@ func (c *Coalescer) push(b []byte, p *frame.Parsed, sum gso.Checksum) int {
 	return at
 }
 
-// mergeable reports whether b is of a kind that can be part of a superframe at all.
+// mergeable reports whether b is eligible for coalescing.
 func (c *Coalescer) mergeable(b []byte, p *frame.Parsed, sum gso.Checksum) bool {
 	if sum != gso.Complete && sum != gso.Partial || p.End == int(p.PayloadOff) {
 		return false
 	}
-	// IP options and extension headers stay with the frame that carried them.
+	// Frames with IP options or extension headers are not merged.
 	l3len := int(p.L4Off - p.L3Off)
 	if p.L3 == frame.IPv4 && l3len != header.IPv4MinLen || p.L3 == frame.IPv6 && l3len != header.IPv6Len {
 		return false
@@ -252,8 +251,8 @@ func (it *Item) join(b []byte, p *frame.Parsed) bool {
 	return true
 }
 
-// identified reports whether the identification of the IPv4 packet in b is that of the one behind the item. It means
-// nothing where fragmentation is forbidden (RFC 6864, section 4.1).
+// identified reports whether b's IPv4 ID follows the item's last ID. The ID is ignored if DF is set (RFC 6864, section
+// 4.1).
 func (it *Item) identified(b []byte) bool {
 	ip := header.IPv4(b[it.parsed.L3Off:])
 	return ip.DontFragment() || binary.BigEndian.Uint16(ip[4:]) == it.id+1
@@ -277,8 +276,8 @@ func (it *Item) take(b []byte, p *frame.Parsed) {
 	}
 }
 
-// continuedBy reports whether b has the length of the first frame and, but for where it is in the flow, its headers. That of
-// IPv4 has a checksum that is right; that of TCP or UDP is not looked at, and neither is the payload.
+// continuedBy reports whether b is the item's next frame, with the first frame's length and matching headers. It
+// verifies the IPv4 header checksum, but not the transport checksum.
 func (it *Item) continuedBy(b []byte) bool {
 	f, p := it.first, &it.parsed
 	l3, l4 := int(p.L3Off), int(p.L4Off)
@@ -286,7 +285,7 @@ func (it *Item) continuedBy(b []byte) bool {
 		return false
 	}
 	if p.L3 == frame.IPv4 {
-		// What follows the identification, but for the checksum. That there are no options is what opens an item.
+		// Compare the fields after the ID, except the checksum. An open item never has IP options.
 		if binary.BigEndian.Uint32(b[l3+6:]) != binary.BigEndian.Uint32(f[l3+6:]) ||
 			binary.BigEndian.Uint64(b[l3+12:]) != binary.BigEndian.Uint64(f[l3+12:]) ||
 			!it.identified(b) || checksum.Checksum(b[l3:l4]) != 0 {
@@ -301,18 +300,18 @@ func (it *Item) continuedBy(b []byte) bool {
 	if p.Proto == header.ProtoUDP {
 		return binary.BigEndian.Uint16(b[l4+4:]) == binary.BigEndian.Uint16(f[l4+4:])
 	}
-	const urgent = 18 // the urgent pointer, and behind it the options
+	const urgent = 18 // offset of the urgent pointer, which the options follow
 	return binary.BigEndian.Uint32(b[l4+4:]) == it.next &&
 		binary.BigEndian.Uint64(b[l4+8:]) == binary.BigEndian.Uint64(f[l4+8:]) &&
 		bytes.Equal(b[l4+urgent:p.PayloadOff], f[l4+urgent:p.PayloadOff])
 }
 
-// continuesTCP compares two TCP headers: sequence in line, and all else the same, lengths too, but for PSH, FIN
-// and the checksum. That takes in the reserved bits, of which RFC 9768 uses one.
+// continuesTCP reports whether header h has the next sequence number and otherwise equals f, ignoring PSH, FIN and the
+// checksum. It also compares the reserved bits, because RFC 9768 uses one.
 func (it *Item) continuesTCP(h, f []byte) bool {
 	const (
 		last   = uint64(header.TCPPsh|header.TCPFin) << 16 // in the 8 bytes that begin with the acknowledgement
-		urgent = 18                                        // the urgent pointer, and behind it the options
+		urgent = 18                                        // offset of the urgent pointer, which the options follow
 	)
 	return binary.BigEndian.Uint32(h[4:]) == it.next &&
 		(binary.BigEndian.Uint64(h[8:])^binary.BigEndian.Uint64(f[8:]))&^last == 0 &&
@@ -371,8 +370,7 @@ func (it *Item) offload() {
 	}
 }
 
-// opened makes items[at] the most recently used open item. The least recently used one is forgotten when
-// there are too many.
+// opened makes items[at] the most recently used open item. If the list is full, it closes the least recently used one.
 func (c *Coalescer) opened(at int) {
 	if c.nopen < maxOpen {
 		c.nopen++
@@ -391,7 +389,7 @@ func (c *Coalescer) touch(i int) {
 	c.open[0] = at
 }
 
-// close forgets the i-th open item: nothing will join it any more.
+// close removes the i-th item from the open list, so no more frames join it.
 func (c *Coalescer) close(i int) {
 	copy(c.open[i:], c.open[i+1:c.nopen])
 	c.nopen--

@@ -1,13 +1,13 @@
 package gso
 
-// Arena hands out pieces of one block of memory, for headers and for trains. Everything that it gave is valid until Reset.
-// It is for one goroutine.
+// Arena is a bump allocator for headers and trains. Allocations are valid until Reset. It is not safe for concurrent
+// use.
 type Arena struct {
 	mem  []byte
 	used int
 }
 
-// NewArena makes an arena over mem, which it owns from now on. Memory outside the Go heap will do.
+// NewArena returns an arena that owns mem, which may be outside the Go heap.
 func NewArena(mem []byte) *Arena { return &Arena{mem: mem} }
 
 // Alloc returns n bytes of unspecified content, or nil when the arena is used up.
@@ -20,11 +20,11 @@ func (a *Arena) Alloc(n int) []byte {
 	return b
 }
 
-// Reset takes everything back.
+// Reset frees all allocations.
 func (a *Arena) Reset() { a.used = 0 }
 
-// Mark returns the point to which Release can go back.
+// Mark returns the current position, for Release.
 func (a *Arena) Mark() int { return a.used }
 
-// Release takes back all that was given since mark, which came from Mark after the last Reset.
+// Release frees all allocations since mark, which must come from a Mark call after the last Reset.
 func (a *Arena) Release(mark int) { a.used = mark }

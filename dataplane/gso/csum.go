@@ -11,12 +11,12 @@ import (
 // Checksum is the state of the transport checksum of a frame.
 type Checksum uint8
 
-// The states that Verify tells apart.
+// The results of Verify.
 const (
 	None     Checksum = iota // the frame has none: other protocol, fragment, or UDP over IPv4 without one
-	Partial                  // holds the sum of the pseudo-header alone: left for hardware to complete
-	Complete                 // holds the right checksum
-	Wrong                    // holds something else
+	Partial                  // pseudo-header sum only, as with checksum offload
+	Complete                 // valid
+	Wrong                    // invalid
 )
 
 // checksumField returns the offset of the checksum in the TCP or UDP header.
@@ -36,11 +36,10 @@ func transportEnd(b []byte, p *frame.Parsed) int {
 	return p.End
 }
 
-// Verify tells in which state the transport checksum of b is. p must come from parsing b.
+// Verify returns the state of b's transport checksum. p must come from parsing b.
 //
-// A sender on the same machine leaves checksums partial, and they arrive so over virtual links. A complete
-// checksum that happens to equal the pseudo-header's sum is reported as Partial; completing it again gives
-// the same value.
+// Partial checksums arrive over virtual links from senders on the same machine. A complete checksum that happens to
+// equal the pseudo-header sum is reported as Partial. Completing it again gives the same value.
 func Verify(b []byte, p *frame.Parsed) Checksum {
 	if p.PayloadOff == 0 {
 		return None
@@ -72,9 +71,8 @@ func CompleteTransport(b []byte, p *frame.Parsed) {
 	binary.BigEndian.PutUint16(b[at:], v)
 }
 
-// MakePartial writes the sum of the pseudo-header into the checksum field of b, as a kernel expects it in a
-// frame whose virtio-net header says NEEDS_CSUM, and returns where the sum starts and where, relative to
-// that, the field is.
+// MakePartial writes the pseudo-header sum into b's checksum field, as the kernel expects with NEEDS_CSUM. It returns
+// csum_start and csum_offset for the virtio-net header.
 func MakePartial(b []byte, p *frame.Parsed) (start, offset uint16) {
 	at := checksumField(p)
 	binary.BigEndian.PutUint16(b[at:], checksum.Fold(pseudo(b, p, transportEnd(b, p)-int(p.L4Off))))

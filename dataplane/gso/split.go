@@ -8,13 +8,11 @@ import (
 	"github.com/overlayd/overlayd/dataplane/header"
 )
 
-// MaxSegments is how many frames one superframe may become. A full one has that many at an MSS of 48, the
-// least that Linux accepts (net.ipv4.tcp_min_snd_mss); more would let a hostile header turn one superframe
-// into tens of thousands of frames.
+// MaxSegments limits the frames per superframe. It allows a full superframe at an MSS of 48, the Linux minimum
+// (net.ipv4.tcp_min_snd_mss). Without a limit, a hostile header could produce tens of thousands of frames.
 const MaxSegments = 65536 / 48
 
-// Segments returns how many frames a superframe with this much payload stands for at a GSO size of size
-// bytes: at least 1.
+// Segments returns the number of frames, at least 1, for a payload length and GSO size.
 func Segments(payload, size int) int {
 	if size <= 0 || payload <= size {
 		return 1
@@ -22,7 +20,7 @@ func Segments(payload, size int) int {
 	return (payload + size - 1) / size
 }
 
-// Payload returns the bytes behind the transport header of the superframe that p describes.
+// Payload returns the length of the transport payload in bytes.
 func Payload(p *frame.Parsed) int { return p.End - int(p.PayloadOff) }
 
 // Splittable reports whether b, which p describes, is a whole TCP segment or UDP datagram that Split can
@@ -37,9 +35,8 @@ func Splittable(b []byte, p *frame.Parsed) bool {
 	return p.Proto == header.ProtoTCP && p.TCPFlags&(header.TCPSyn|header.TCPRst|header.TCPUrg) == 0
 }
 
-// Signed reports whether the TCP segment b, which p describes, carries a signature: TCP-MD5 (RFC 2385) or TCP-AO (RFC
-// 5925). It covers the payload of one segment, so that a segment with other boundaries would not be taken by its
-// receiver.
+// Signed reports whether the TCP segment b, parsed as p, has a TCP-MD5 (RFC 2385) or TCP-AO (RFC 5925) signature.
+// Resegmenting it would invalidate the signature.
 func Signed(b []byte, p *frame.Parsed) bool {
 	if p.Proto != header.ProtoTCP || int(p.PayloadOff-p.L4Off) <= header.TCPMinLen {
 		return false
@@ -52,23 +49,20 @@ func Signed(b []byte, p *frame.Parsed) bool {
 	return false
 }
 
-// Split cuts the superframe b, which may also be a single segment, into frames of at most size bytes of payload each
-// and appends two pieces a frame to pieces: the headers, preceded by a copy of prefix, and the payload, which is part of
-// b. The frames carry complete checksums, whatever b had in its checksum fields.
+// Split splits b, a superframe or single segment, into frames of at most size payload bytes. It appends two pieces per
+// frame: prefix plus headers, and a slice of b's payload. It computes complete checksums and ignores those in b.
 //
-// p must come from parsing b, Splittable(b, p) must hold and size be at least 1. Split returns nil when the
-// arena has no room; nothing is appended then.
+// p must come from parsing b, Splittable(b, p) must be true, and size must be at least 1. Split returns nil and appends
+// nothing if the arena is full.
 //
-// Sequence numbers, IPv4 identification and TCP flags follow what the Linux kernel does in software: FIN
-// and PSH on the last frame alone, CWR on the first alone (RFC 3168, section 6.1.2), identification rising
-// by one.
+// Sequence numbers, IPv4 IDs and TCP flags follow Linux's software GSO. The ID increments, only the last frame keeps
+// FIN and PSH, and only the first keeps CWR (RFC 3168, section 6.1.2).
 func Split(pieces [][]byte, a *Arena, prefix, b []byte, p *frame.Parsed, size int) [][]byte {
 	return split(pieces, a, prefix, b, p, size, false)
 }
 
-// Train is Split with one piece for each frame: its payload is copied behind its headers, and the frames lie behind one
-// another. A kernel that is to take them in one send has one piece of memory to read, not two a frame, which is worth more
-// than the copy while frames are short.
+// Train is like Split, but copies the payload and returns one piece per frame, contiguous in memory. The kernel then
+// reads one buffer instead of two per frame. For short frames, that saves more than the copy costs.
 func Train(pieces [][]byte, a *Arena, prefix, b []byte, p *frame.Parsed, size int) [][]byte {
 	return split(pieces, a, prefix, b, p, size, true)
 }
@@ -105,13 +99,13 @@ func split(pieces [][]byte, a *Arena, prefix, b []byte, p *frame.Parsed, size in
 	return pieces
 }
 
-// cutter holds what stays the same from frame to frame of one superframe.
+// cutter holds the state that the segments of one superframe share.
 type cutter struct {
 	p      *frame.Parsed
 	seq    uint32
 	id     uint16
-	pseudo uint64 // sum of the pseudo-header but for the length
-	ipSum  uint64 // sum of the IPv4 header but for total length, identification and checksum
+	pseudo uint64 // pseudo-header sum without the length
+	ipSum  uint64 // IPv4 header sum without total length, ID and checksum
 }
 
 func (c *cutter) init(b []byte, p *frame.Parsed) {

@@ -30,8 +30,7 @@ const (
 	arpTargetIP     = 24
 )
 
-// ARP is an ARP packet (RFC 826). The fields from Op on lie where the accessors look for them only if
-// IsEthernetIPv4.
+// ARP is an ARP packet (RFC 826). The accessors from Op on are valid only if IsEthernetIPv4 is true.
 type ARP []byte
 
 // IsEthernetIPv4 reports whether the packet maps IPv4 addresses to Ethernet addresses: the one layout

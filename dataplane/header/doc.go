@@ -1,16 +1,15 @@
-// Package header knows the wire formats of the packet path: Ethernet with VLAN tags, ARP, IPv4, IPv6 with
-// its extension headers, ICMP, ICMPv6 with Neighbor Discovery, TCP, UDP, VXLAN, and the virtio-net
-// header that Linux puts before a frame of a TAP. One protocol, one file.
+// Package header implements the wire formats of the packet path, one file per protocol: Ethernet with VLAN tags, ARP,
+// IPv4, IPv6 with extension headers, ICMP, ICMPv6 with Neighbor Discovery, TCP, UDP, VXLAN, and the virtio-net header
+// of TAP frames.
 //
-// A header is a view: a []byte type that begins at the first byte of the header and may run on into the
-// payload. Views borrow the memory they were made from. Multi-byte fields are big endian on the wire and are
-// taken and returned as numbers; only the virtio-net header, which never travels, is little endian.
+// Each header type is a []byte view that starts at the header and may extend into the payload. It shares the packet's
+// memory. Accessors convert multi-byte fields from and to network byte order. The virtio-net header is little endian
+// and never leaves the host.
 //
-// Accessors do not check lengths. Whoever makes a view has checked that at least the fixed part of the
-// header is there (the constants ending in Len or MinLen), and, before anything that depends on a length field
-// inside the header is used, that the field is consistent; dataplane/frame does so for frames. An
-// accessor on a view that is too short panics: it never reads past the slice. The option walks are the
-// exception: they take bytes that nobody has looked at, and report malformed ones.
+// Accessors do not check lengths. The caller must check that the fixed header is present (see the Len and MinLen
+// constants) and that any length field it relies on is consistent. dataplane/frame does this for frames. An accessor
+// panics on a view that is too short. Only the option iterators accept unchecked input, and they report malformed
+// options.
 //
 // Nothing here allocates, starts goroutines, or reads a clock. Views may be read concurrently; writing through one
 // needs the same exclusion as any other write to its memory. The package imports nothing of this module but

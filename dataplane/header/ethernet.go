@@ -33,7 +33,7 @@ func (h Ethernet) Dst() addr.MAC { return addr.MAC(h[ethernetDst:ethernetSrc]) }
 // Src returns the source address.
 func (h Ethernet) Src() addr.MAC { return addr.MAC(h[ethernetSrc:ethernetType]) }
 
-// EtherType returns the type of what follows; EtherTypeVLAN and EtherTypeQinQ mean that a VLAN tag does.
+// EtherType returns the payload type. EtherTypeVLAN and EtherTypeQinQ mean that a VLAN tag follows.
 func (h Ethernet) EtherType() uint16 {
 	return binary.BigEndian.Uint16(h[ethernetType:EthernetLen])
 }

@@ -45,8 +45,8 @@ func (h ICMP) ID() uint16 { return binary.BigEndian.Uint16(h[icmpID:icmpSeq]) }
 // Seq returns the sequence number of an echo request or reply.
 func (h ICMP) Seq() uint16 { return binary.BigEndian.Uint16(h[icmpSeq:ICMPLen]) }
 
-// NextHopMTU returns the MTU that a "fragmentation needed" message states (RFC 1191, section 4); 0 if the
-// router does not know RFC 1191.
+// NextHopMTU returns the MTU in a "fragmentation needed" message (RFC 1191, section 4). It is 0 from routers that
+// predate RFC 1191.
 func (h ICMP) NextHopMTU() uint16 { return binary.BigEndian.Uint16(h[icmpSeq:ICMPLen]) }
 
 // IsError reports whether the message is about another packet, whose first bytes it quotes from ICMPLen

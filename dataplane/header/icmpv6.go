@@ -53,7 +53,7 @@ func (h ICMPv6) ID() uint16 { return binary.BigEndian.Uint16(h[icmpv6Body:icmpv6
 // Seq returns the sequence number of an echo request or reply.
 func (h ICMPv6) Seq() uint16 { return binary.BigEndian.Uint16(h[icmpv6Seq:ICMPv6Len]) }
 
-// MTU returns the MTU that a "packet too big" message states (RFC 4443, section 3.2).
+// MTU returns the MTU in a "packet too big" message (RFC 4443, section 3.2).
 func (h ICMPv6) MTU() uint32 { return binary.BigEndian.Uint32(h[icmpv6Body:ICMPv6Len]) }
 
 // IsError reports whether the message is about another packet, whose first bytes it quotes from ICMPv6Len

@@ -7,7 +7,7 @@ import (
 	"github.com/overlayd/overlayd/dataplane/checksum"
 )
 
-// MaxIPPacket is the length in bytes of the longest IP packet: more does not fit the length fields of IPv4 and UDP.
+// MaxIPPacket is the maximum IP packet length in bytes, set by the 16-bit length fields of IPv4 and UDP.
 const MaxIPPacket = 65535
 
 // Bounds of the length of an IPv4 header, in bytes.
@@ -42,10 +42,10 @@ const (
 	ipv4OffsetMask = 0x1fff // in units of 8 bytes
 )
 
-// IPv4 is an IPv4 header, and what follows it (RFC 791, section 3.1).
+// IPv4 is an IPv4 header and its payload (RFC 791, section 3.1).
 type IPv4 []byte
 
-// Version returns the version, 4 in a header that is what it says.
+// Version returns the version field, which is 4 in a valid header.
 func (h IPv4) Version() uint8 { return h[ipv4VersionIHL] >> 4 }
 
 // HeaderLen returns the length of the header with its options, in bytes: 0 to 60, a multiple of 4.
@@ -69,10 +69,10 @@ func (h IPv4) DontFragment() bool { return h.FlagsFragment()&ipv4DF != 0 }
 // MoreFragments returns the MF flag.
 func (h IPv4) MoreFragments() bool { return h.FlagsFragment()&ipv4MF != 0 }
 
-// FragmentOffset returns where the payload lies in that of the whole packet, in bytes.
+// FragmentOffset returns the fragment offset in bytes.
 func (h IPv4) FragmentOffset() int { return int(h.FlagsFragment()&ipv4OffsetMask) * 8 }
 
-// IsFragment reports whether the packet is a fragment, be it the first.
+// IsFragment reports whether the packet is a fragment, including a first fragment.
 func (h IPv4) IsFragment() bool { return h.FlagsFragment()&(ipv4MF|ipv4OffsetMask) != 0 }
 
 // TTL returns the time to live in hops.
@@ -99,7 +99,7 @@ func (h IPv4) DstBytes() []byte { return h[ipv4Dst:IPv4MinLen:IPv4MinLen] }
 // Options returns the options, empty for a header of IPv4MinLen.
 func (h IPv4) Options() []byte { return h[IPv4MinLen:h.HeaderLen()] }
 
-// OptionList returns the options to be walked.
+// OptionList returns an option iterator.
 func (h IPv4) OptionList() Options { return Options{list: h.Options()} }
 
 // WalkOptions calls fn for each option with its kind and its data (without kind and length), leaving out
@@ -111,7 +111,7 @@ func (h IPv4) WalkOptions(fn func(kind byte, data []byte) bool) bool { return h.
 // IPv4MinLen to IPv4MaxLen.
 func (h IPv4) SetHeaderLen(n int) { h[ipv4VersionIHL] = 4<<4 | uint8(n/4)&0x0f }
 
-// SetTOS sets the byte of DSCP and ECN.
+// SetTOS sets the DSCP and ECN byte.
 func (h IPv4) SetTOS(v uint8) { h[ipv4TOS] = v }
 
 // SetTotalLen sets the length of header and payload in bytes.

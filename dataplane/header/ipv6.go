@@ -33,14 +33,14 @@ const (
 	ipv6TrafficClass  = 20 // bits to the right of the traffic class in the first word
 )
 
-// IPv6 is an IPv6 header, and what follows it (RFC 8200, section 3).
+// IPv6 is an IPv6 header and its payload (RFC 8200, section 3).
 type IPv6 []byte
 
 func (h IPv6) word() uint32 { return binary.BigEndian.Uint32(h[ipv6Version:ipv6PayloadLen]) }
 
 func (h IPv6) setWord(v uint32) { binary.BigEndian.PutUint32(h[ipv6Version:ipv6PayloadLen], v) }
 
-// Version returns the version, 6 in a header that is what it says.
+// Version returns the version field, which is 6 in a valid header.
 func (h IPv6) Version() uint8 { return h[ipv6Version] >> 4 }
 
 // TrafficClass returns the byte of DSCP (high six bits) and ECN (low two bits).
@@ -73,7 +73,7 @@ func (h IPv6) DstBytes() []byte { return h[ipv6Dst:IPv6Len:IPv6Len] }
 // SetVersion sets the version to 6.
 func (h IPv6) SetVersion() { h[ipv6Version] = h[ipv6Version]&0x0f | 6<<4 }
 
-// SetTrafficClass sets the byte of DSCP and ECN.
+// SetTrafficClass sets the DSCP and ECN byte.
 func (h IPv6) SetTrafficClass(v uint8) {
 	h.setWord(h.word()&^(0xff<<ipv6TrafficClass) | uint32(v)<<ipv6TrafficClass)
 }
@@ -123,8 +123,8 @@ type IPv6Extension []byte
 // NextHeader returns the protocol of what follows the extension header.
 func (h IPv6Extension) NextHeader() uint8 { return h[ipv6ExtNext] }
 
-// Len returns the length of the whole extension header in bytes, 8 to 2048. kind is the protocol number that
-// led here, since the authentication header counts in other units than the rest.
+// Len returns the length of the extension header in bytes, 8 to 2048. kind is its protocol number, which matters
+// because AH uses a different length unit.
 func (h IPv6Extension) Len(kind uint8) int {
 	if kind == ProtoAH {
 		return int(h[ipv6ExtLen])*4 + 8
@@ -147,7 +147,7 @@ const (
 	ipv6FragmentID     = 4
 
 	ipv6FragmentMore       = 0x0001
-	ipv6FragmentOffsetMask = 0xfff8 // the offset in bytes, as it happens: its unit is 8 and it lies 3 bits up
+	ipv6FragmentOffsetMask = 0xfff8 // masking yields bytes, because the field counts 8-byte units and starts at bit 3
 )
 
 // IPv6Fragment is a fragment header (RFC 8200, section 4.5).
@@ -160,7 +160,7 @@ func (h IPv6Fragment) word() uint16 {
 // NextHeader returns the protocol of the first header of the fragmented part.
 func (h IPv6Fragment) NextHeader() uint8 { return h[ipv6FragmentNext] }
 
-// Offset returns where the payload lies in the fragmented part of the whole packet, in bytes.
+// Offset returns the fragment offset in bytes.
 func (h IPv6Fragment) Offset() int { return int(h.word() & ipv6FragmentOffsetMask) }
 
 // More returns the M flag: more fragments follow.

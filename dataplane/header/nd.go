@@ -36,14 +36,14 @@ const (
 const (
 	NDFlagRouter    uint8 = 0x80 // R: the sender is a router
 	NDFlagSolicited uint8 = 0x40 // S: in answer to a solicitation
-	NDFlagOverride  uint8 = 0x20 // O: replaces what a cache holds
+	NDFlagOverride  uint8 = 0x20 // O: overrides a cached entry
 )
 
 const (
 	ndFlags  = 4
 	ndTarget = 8
 
-	ndOptionUnit = 8 // option lengths count in these
+	ndOptionUnit = 8 // unit of option lengths, in bytes
 )
 
 // NDNeighbor is a neighbor solicitation or advertisement, seen from its ICMPv6 type on (RFC 4861, sections 4.3
@@ -65,7 +65,7 @@ func (h NDNeighbor) Override() bool { return h[ndFlags]&NDFlagOverride != 0 }
 // Target returns the address asked for or advertised.
 func (h NDNeighbor) Target() netip.Addr { return netip.AddrFrom16([16]byte(h[ndTarget:NDNeighborLen])) }
 
-// OptionList returns the options to be walked; h must end where the message ends.
+// OptionList returns an option iterator; h must end where the message ends.
 func (h NDNeighbor) OptionList() NDOptions { return NDOptions{list: h[NDNeighborLen:]} }
 
 // WalkOptions calls fn for each option with its type and its data (without type and length) until fn
@@ -90,12 +90,12 @@ func (h ICMPv6) RouterSolOptions() NDOptions { return NDOptions{list: h[NDRouter
 // message ends.
 func (h ICMPv6) RouterAdvOptions() NDOptions { return NDOptions{list: h[NDRouterAdvLen:]} }
 
-// NDOptions walks the options of a Neighbor Discovery message: a type, a length that covers all of the option
-// in units of 8 bytes, and the data (RFC 4861, section 4.6). The zero value is an empty list. It is
-// bounded by the list, since every step goes at least 8 bytes on, and never reads outside it.
+// NDOptions iterates over the options of a Neighbor Discovery message. Each has a type, a total length in 8-byte units,
+// and data (RFC 4861, section 4.6). The zero value is an empty list. Iteration always terminates and never reads
+// outside the list.
 type NDOptions struct {
 	list       []byte
-	start, end int // of the option at hand, in list
+	start, end int // bounds of the current option in list
 	malformed  bool
 }
 
@@ -119,21 +119,19 @@ func (o *NDOptions) Next() bool {
 	return true
 }
 
-// Malformed reports whether the walk met an option that cannot be; it says nothing about options that
-// Next has not come to.
+// Malformed reports whether Next has encountered a malformed option so far.
 func (o *NDOptions) Malformed() bool { return o.malformed }
 
-// Kind returns the type of the option that Next came to.
+// Kind returns the type of the current option.
 func (o *NDOptions) Kind() uint8 { return o.list[o.start] }
 
-// Data returns what follows the type and the length of the option that Next came to: at least 6 bytes, in
-// place.
+// Data returns the current option's data, at least 6 bytes. It points into the packet.
 func (o *NDOptions) Data() []byte { return o.list[o.start+2 : o.end : o.end] }
 
-// LinkAddr returns the address in the source or target link-layer address option that Next came to.
+// LinkAddr returns the address in the current option, which must be a source or target link-layer address.
 func (o *NDOptions) LinkAddr() addr.MAC { return addr.MAC(o.Data()[:6]) }
 
-// walk calls fn for each option until fn returns false, and reports whether all it met was well formed.
+// walk calls fn for each option until fn returns false. It reports whether the visited options were well-formed.
 func (o NDOptions) walk(fn func(kind byte, data []byte) bool) bool {
 	for o.Next() {
 		if !fn(o.Kind(), o.Data()) {

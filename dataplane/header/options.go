@@ -1,22 +1,22 @@
 package header
 
-// Kinds of one byte in the option lists of IPv4 and TCP. They have no length and no data.
+// The single-byte options of IPv4 and TCP. They have no length or data.
 const (
 	OptionEnd uint8 = 0 // end of the list; what follows is padding
 	OptionNop uint8 = 1
 )
 
-// Options walks a list of options in the form that IPv4 and TCP share: a kind, a length that covers both
-// and the data, and the data (RFC 791, section 3.1; RFC 9293, section 3.1). The zero value is an empty list.
+// Options iterates over IPv4 or TCP options. Each has a kind, a total length and data (RFC 791, section 3.1; RFC 9293,
+// section 3.1). The zero value is an empty list.
 //
 //	for o := tcp.OptionList(); o.Next(); {
 //		switch o.Kind() { ... }
 //	}
 //
-// It is bounded by the list, since every step goes at least one byte on, and never reads outside it.
+// Iteration always terminates and never reads outside the list.
 type Options struct {
 	list       []byte
-	start, end int // of the option at hand, in list
+	start, end int // bounds of the current option in list
 	malformed  bool
 }
 
@@ -43,22 +43,20 @@ func (o *Options) Next() bool {
 	return false
 }
 
-// Malformed reports whether the walk met an option that cannot be; it says nothing about options that
-// Next has not come to.
+// Malformed reports whether Next has encountered a malformed option so far.
 func (o *Options) Malformed() bool { return o.malformed }
 
-// Kind returns the kind of the option that Next came to.
+// Kind returns the kind of the current option.
 func (o *Options) Kind() uint8 { return o.list[o.start] }
 
-// Data returns what follows the kind and the length of the option that Next came to. It is a view of the
-// header: writing to it changes the packet.
+// Data returns the current option's data. Writing to it changes the packet.
 func (o *Options) Data() []byte { return o.list[o.start+2 : o.end : o.end] }
 
-// Offset returns where the kind of the option that Next came to lies, in bytes from the start of the
-// list. Lists start at an even offset in their packet, so that its parity is that of the checksum.
+// Offset returns the current option's byte offset in the list. Lists start at an even packet offset, so its parity also
+// gives the alignment for checksum updates.
 func (o *Options) Offset() int { return o.start }
 
-// walk calls fn for each option until fn returns false, and reports whether all it met was well formed.
+// walk calls fn for each option until fn returns false. It reports whether the visited options were well-formed.
 func (o Options) walk(fn func(kind byte, data []byte) bool) bool {
 	for o.Next() {
 		if !fn(o.Kind(), o.Data()) {

@@ -8,7 +8,7 @@ const (
 	TCPMaxLen = 60
 )
 
-// TCPChecksumOffset is where the checksum lies in a TCP header, in bytes: the csum_offset of a
+// TCPChecksumOffset is the offset of the checksum in a TCP header, in bytes: the csum_offset of a
 // virtio-net header.
 const TCPChecksumOffset = 16
 
@@ -51,7 +51,7 @@ const (
 	tcpUrgent     = 18
 )
 
-// TCP is a TCP header, and what follows it (RFC 9293, section 3.1).
+// TCP is a TCP header and its payload (RFC 9293, section 3.1).
 type TCP []byte
 
 // SrcPort returns the source port.
@@ -63,7 +63,7 @@ func (h TCP) DstPort() uint16 { return binary.BigEndian.Uint16(h[tcpDstPort:tcpS
 // Seq returns the sequence number of the first byte of payload, or of the SYN.
 func (h TCP) Seq() uint32 { return binary.BigEndian.Uint32(h[tcpSeq:tcpAck]) }
 
-// Ack returns the acknowledgment number; it counts only with TCPAck.
+// Ack returns the acknowledgment number, which is valid only if TCPAck is set.
 func (h TCP) Ack() uint32 { return binary.BigEndian.Uint32(h[tcpAck:tcpDataOffset]) }
 
 // DataOffset returns the length of the header with its options in bytes: 0 to 60, a multiple of 4.
@@ -78,13 +78,13 @@ func (h TCP) Window() uint16 { return binary.BigEndian.Uint16(h[tcpWindow:TCPChe
 // Checksum returns the checksum of pseudo-header, header and payload.
 func (h TCP) Checksum() uint16 { return binary.BigEndian.Uint16(h[TCPChecksumOffset:tcpUrgent]) }
 
-// Urgent returns the urgent pointer; it counts only with TCPUrg.
+// Urgent returns the urgent pointer, which is valid only if TCPUrg is set.
 func (h TCP) Urgent() uint16 { return binary.BigEndian.Uint16(h[tcpUrgent:TCPMinLen]) }
 
 // Options returns the options, empty for a header of TCPMinLen.
 func (h TCP) Options() []byte { return h[TCPMinLen:h.DataOffset()] }
 
-// OptionList returns the options to be walked.
+// OptionList returns an option iterator.
 func (h TCP) OptionList() Options { return Options{list: h.Options()} }
 
 // WalkOptions calls fn for each option with its kind and its data (without kind and length), leaving out

@@ -5,11 +5,11 @@ import "encoding/binary"
 // UDPLen is the length of a UDP header in bytes.
 const UDPLen = 8
 
-// UDPChecksumOffset is where the checksum lies in a UDP header, in bytes: the csum_offset of a
+// UDPChecksumOffset is the offset of the checksum in a UDP header, in bytes: the csum_offset of a
 // virtio-net header.
 const UDPChecksumOffset = 6
 
-// Ports at which the clients of DHCP listen, and nobody else (RFC 2131, section 4.1; RFC 8415, section 7.2).
+// The DHCP client ports (RFC 2131, section 4.1; RFC 8415, section 7.2).
 const (
 	DHCPClientPort   uint16 = 68
 	DHCPv6ClientPort uint16 = 546
@@ -21,7 +21,7 @@ const (
 	udpLength  = 4
 )
 
-// UDP is a UDP header, and what follows it (RFC 768).
+// UDP is a UDP header and its payload (RFC 768).
 type UDP []byte
 
 // SrcPort returns the source port.

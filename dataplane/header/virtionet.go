@@ -16,8 +16,8 @@ const (
 	VirtioFlagTunnelCsum uint8 = 8 // the outer UDP header of a tunnel needs a checksum
 )
 
-// Types of superframes. GSOUDP is fragmentation into IP fragments, GSOUDPL4 segmentation into datagrams. The
-// tunnel bits and GSOECN go on top of a type.
+// GSO types. GSOUDP produces IP fragments, and GSOUDPL4 produces datagrams. The tunnel bits and GSOECN are ORed with a
+// type.
 const (
 	GSONone          uint8 = 0
 	GSOTCPv4         uint8 = 1
@@ -42,12 +42,11 @@ const (
 	virtioInnerNetwork   = 22
 )
 
-// VirtioNet is the header that a TAP opened with IFF_VNET_HDR puts before each frame, and wants before each
-// frame written to it (virtio 1.3, section 5.1.6; Linux include/uapi/linux/virtio_net.h). All offsets and
-// lengths are in bytes; offsets count from the start of the frame, that is from behind this header.
+// VirtioNet is the header that precedes each frame read from or written to a TAP with IFF_VNET_HDR (virtio 1.3, section
+// 5.1.6; Linux include/uapi/linux/virtio_net.h). Offsets and lengths are in bytes. Offsets are relative to the start of
+// the frame, after this header.
 //
-// It is decoded into a struct rather than viewed in place, since its form depends on the TAP and since it
-// goes to the kernel from other memory than the frame.
+// It is a struct instead of a view, because its layout depends on the TAP and it is written from a separate buffer.
 type VirtioNet struct {
 	Flags      uint8
 	GSOType    uint8
@@ -61,9 +60,8 @@ type VirtioNet struct {
 	InnerNetwork   uint16 // offset of the inner IP header; 24-byte form, 0 otherwise
 }
 
-// Decode reads a header in the form that len(b) names: VirtioNetLen, VirtioNetMrgLen or
-// VirtioNetTunnelLen. It sets every field. The order of bytes is little endian, which is the host's on
-// all platforms that have both a TAP and this program, or is asked for with TUNSETVNETLE.
+// Decode sets every field from b. len(b) selects the layout: VirtioNetLen, VirtioNetMrgLen or VirtioNetTunnelLen. The
+// byte order is little endian, which is native on all supported platforms or requested with TUNSETVNETLE.
 func (h *VirtioNet) Decode(b []byte) {
 	_ = b[VirtioNetLen-1]
 	*h = VirtioNet{
@@ -83,8 +81,8 @@ func (h *VirtioNet) Decode(b []byte) {
 	}
 }
 
-// Encode writes the header in the form that len(b) names, every byte of it. Fields that the form lacks
-// are left out; hash and padding of the long form become zero.
+// Encode fills all of b. len(b) selects the layout. Fields that the layout lacks are omitted, and the hash and padding
+// are zeroed.
 func (h VirtioNet) Encode(b []byte) {
 	_ = b[VirtioNetLen-1]
 	b[virtioFlags] = h.Flags

@@ -21,14 +21,14 @@ const MaxLen = header.EthernetLen + 2*header.VLANLen + most6
 
 const (
 	ttl = 64
-	tos = 0xc0 // network control: errors are not to be lost where packets are (RFC 1812, section 4.3.2.5)
+	tos = 0xc0 // network control, so that errors survive congestion (RFC 1812, section 4.3.2.5)
 )
 
-// Write writes into out, which must have MaxLen bytes, the frame that tells the sender of a packet that the way to its
-// destination carries packets of at most m bytes, and returns that frame.
+// Write builds an error frame in out that reports the MTU m to a packet's sender, and returns it. out must have MaxLen
+// bytes.
 //
-// The frame in question is head and body, one after the other, without padding. p must come from parsing it, head reach
-// at least to the end of its IP header, and Answerable hold.
+// The offending frame is head followed by body, without padding, parsed as p. head must include the IP header, and
+// Answerable must be true.
 func Write(out, head, body []byte, p *frame.Parsed, m mtu.OverlayMTU) []byte {
 	l3 := int(p.L3Off)
 	copy(out, head[:l3])
@@ -55,7 +55,7 @@ func write4(out, head, body []byte, m mtu.OverlayMTU) int {
 	ip.SetHeaderLen(header.IPv4MinLen)
 	ip.SetTOS(tos)
 	ip.SetTotalLen(uint16(n))
-	ip.SetID(0) // of no use where DF is set (RFC 6864, section 4.1)
+	ip.SetID(0) // unused when DF is set (RFC 6864, section 4.1)
 	ip.SetFlagsFragment(true, false, 0)
 	ip.SetTTL(ttl)
 	ip.SetProtocol(header.ProtoICMP)
@@ -94,12 +94,11 @@ func write6(out, head, body []byte, m mtu.OverlayMTU) int {
 	return n
 }
 
-// Answerable reports whether there may be an error about the sound frame b, which p describes.
+// Answerable reports whether an ICMP error may be sent for the well-formed frame b, parsed as p.
 //
-// There must be none about other errors, about fragments other than the first, about what was sent to many or from
-// no single station (RFC 1122, section 3.2.2; RFC 4443, section 2.4(e)), and none to an IPv4 sender who allows
-// fragmentation. RFC 4443 would let packets to groups be answered; but such an answer would bear the address of the
-// group as its source.
+// It is false for ICMP errors, non-first fragments, and non-unicast sources or destinations (RFC 1122, section 3.2.2;
+// RFC 4443, section 2.4(e)). It is also false for IPv4 without DF. RFC 4443 allows errors for multicast packets, but
+// here they would have a multicast source address.
 func Answerable(b []byte, p *frame.Parsed) bool {
 	eth := header.Ethernet(b)
 	if eth.Dst().IsMulticast() || eth.Dst().IsZero() {
@@ -123,7 +122,7 @@ func Answerable(b []byte, p *frame.Parsed) bool {
 		}
 		switch p.Proto {
 		case header.ProtoHopByHop, header.ProtoRouting, header.ProtoDestOpts, header.ProtoAH:
-			return false // of a fragment: what is behind it might be an error
+			return false // in a fragment, this header might hide an ICMP error
 		case header.ProtoICMPv6:
 			return first && !isError6(b, off)
 		}
@@ -132,7 +131,7 @@ func Answerable(b []byte, p *frame.Parsed) bool {
 	return false
 }
 
-// station4 reports whether ip can be the address of one station.
+// station4 reports whether ip is a usable unicast address.
 func station4(ip netip.Addr) bool {
 	const reserved = 240 // class E, and the broadcast address
 	return !ip.IsUnspecified() && !ip.IsLoopback() && !ip.IsMulticast() && ip.As4()[0] < reserved
@@ -142,7 +141,7 @@ func station6(ip netip.Addr) bool {
 	return !ip.IsUnspecified() && !ip.IsLoopback() && !ip.IsMulticast()
 }
 
-// isError4 reports whether the ICMP message at off is an error. One that cannot be seen might be.
+// isError4 reports whether the ICMP message at off is an error. A truncated message counts as one.
 func isError4(b []byte, off int) bool {
 	return off+header.ICMPLen > len(b) || header.ICMP(b[off:]).IsError()
 }
@@ -151,8 +150,8 @@ func isError6(b []byte, off int) bool {
 	return off == 0 || off+header.ICMPv6Len > len(b) || header.ICMPv6(b[off:]).IsError()
 }
 
-// fragmentPayload returns where the fragment of a larger packet in b begins, behind its fragment header, and whether it
-// is the first. Parse has found a fragment header, and everything in front of it to be sound.
+// fragmentPayload returns the offset after b's fragment header, and whether b is the first fragment. Parse must have
+// validated the chain up to that header.
 func fragmentPayload(b []byte, p *frame.Parsed) (off int, first bool) {
 	next := header.IPv6(b[p.L3Off:]).NextHeader()
 	off = int(p.L3Off) + header.IPv6Len
@@ -163,7 +162,7 @@ func fragmentPayload(b []byte, p *frame.Parsed) (off int, first bool) {
 			continue
 		}
 		word := binary.BigEndian.Uint16(b[off+2:])
-		if off += header.IPv6FragmentLen; word != 0 { // 0: a fragment that is alone, which may be in front of another
+		if off += header.IPv6FragmentLen; word != 0 { // 0 is an atomic fragment; another fragment header may follow
 			return off, word&0xfff8 == 0
 		}
 		next = b[off-header.IPv6FragmentLen]

@@ -9,15 +9,17 @@ import (
 	"github.com/overlayd/overlayd/dataplane/mtu"
 )
 
-// Clamp lowers the MSS option of a SYN or SYN-ACK to most, and reports whether it did. It never raises one. tcp begins
-// with the TCP header; how much of it is there does not matter. partial says that the checksum is only that of the
-// pseudo-header, which says nothing of options; a complete one is updated (RFC 1624), so that one that was wrong stays
-// wrong.
+// Clamp lowers the MSS option of a SYN or SYN-ACK to the given limit and reports whether it did. It never raises the
+// MSS. tcp starts at the TCP header and may be truncated. If partial is set, the checksum covers only the pseudo-header
+// and needs no update. Otherwise it is updated incrementally (RFC 1624), so a wrong checksum stays wrong.
 //
-// It leaves alone: other segments; a SYN without the option, to whose sender segments have 536 or 1220 bytes (RFC 9293,
-// section 3.7.1); an option of another length than 4; an MSS of 0, which means nothing; what comes behind an option
-// that cannot be; and a SYN that is signed with TCP-AO, which covers the options (RFC 5925, section 5.1), and which
-// nobody would take any more. TCP-MD5 does not cover them (RFC 2385, section 2.0).
+// Clamp does not change:
+//
+//   - a SYN without the option, which implies an MSS of 536 or 1220 (RFC 9293, section 3.7.1);
+//   - an MSS option whose length is not 4 or whose value is 0;
+//   - anything after a malformed option;
+//   - a SYN with TCP-AO, whose signature covers the options (RFC 5925, section 5.1). TCP-MD5 does not cover them (RFC
+//     2385, section 2.0).
 func Clamp(tcp []byte, most mtu.MSS, partial bool) (lowered bool) {
 	if len(tcp) < header.TCPMinLen || tcp[13]&header.TCPSyn == 0 || most <= 0 {
 		return false
@@ -44,8 +46,7 @@ func Clamp(tcp []byte, most mtu.MSS, partial bool) (lowered bool) {
 	return lowered
 }
 
-// optionLen returns the length of the option with which list begins, or 0 if it ends there: at the end of the list, or
-// at an option that cannot be.
+// optionLen returns the length of the first option in list, or 0 for end-of-list or a malformed option.
 func optionLen(list []byte) int {
 	switch {
 	case list[0] == header.TCPOptionEnd:
@@ -80,8 +81,8 @@ func set(tcp []byte, at int, old, v uint16, partial bool) {
 		return
 	}
 	if at%2 != 0 {
-		// The number lies across two words. In one's complement arithmetic, to shift it by a byte is to swap
-		// its bytes (RFC 1071, section 2 (B)).
+		// The value straddles two words. In one's complement arithmetic, a one-byte shift is a byte swap (RFC 1071,
+		// section 2 (B)).
 		old, v = bits.ReverseBytes16(old), bits.ReverseBytes16(v)
 	}
 	h := header.TCP(tcp)

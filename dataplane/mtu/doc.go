@@ -1,9 +1,8 @@
-// Package mtu holds the units in which sizes of packets are counted, a type for each so that no two can
-// be confused, and the one function that knows what the encapsulation costs.
+// Package mtu computes the encapsulation overhead. It defines a distinct type for each kind of packet size, so that
+// they cannot be confused.
 //
-// From the outside inwards: an UnderlayMTU is what the interface or route towards a peer can send; a
-// PathMTU is what has been proven to reach that peer, at most the former; an OverlayMTU is what is left
-// for the IP packet of a container; an MSS is what is left for its TCP payload.
+// UnderlayMTU is the MTU of the interface or route to a peer. PathMTU is the size proven to reach that peer, and is
+// never larger. OverlayMTU is what remains for a container's IP packet, and MSS for its TCP payload.
 //
 //	|<--------------------------- PathMTU ---------------------------->|
 //	+----------+-----+-------+----------------+----------+-----+---------+

@@ -22,7 +22,7 @@ type OverlayMTU int
 // MSS is the largest TCP payload of one segment, in bytes, without options (RFC 9293, section 3.7.1).
 type MSS int
 
-// The smallest MTU with which each version of IP works at all.
+// The minimum MTU of each IP version.
 const (
 	MinIPv4 OverlayMTU = 68   // RFC 791, section 3.2
 	MinIPv6 OverlayMTU = 1280 // RFC 8200, section 5
@@ -35,14 +35,13 @@ func (m OverlayMTU) CarriesIPv6() bool { return m >= MinIPv6 }
 // Family is a version of IP.
 type Family uint8
 
-// The families; the zero Family is that of an invalid address.
+// The address families. An invalid address has Family 0.
 const (
 	IPv4 Family = 4
 	IPv6 Family = 6
 )
 
-// FamilyOf returns the family in which packets to a travel: an IPv4 address mapped into IPv6 is IPv4. It
-// is 0 for the zero Addr.
+// FamilyOf returns the family of a, or 0 for the zero Addr. IPv4-mapped addresses count as IPv4.
 func FamilyOf(a netip.Addr) Family {
 	switch {
 	case a.Is4(), a.Is4In6():
@@ -85,18 +84,17 @@ func ipLen(f Family) int {
 	return ipv6Len
 }
 
-// Overhead is the number of bytes by which a datagram on the underlay, outer IP header included, is longer
-// than the inner IP packet in it, when the inner frame has vlanTags tags: 50 over IPv4 and 70 over IPv6
-// without tags, and 4 more for each tag.
+// Overhead returns the difference in bytes between the outer and the inner IP packet: 50 over IPv4 and 70 over IPv6,
+// plus 4 per inner VLAN tag.
 func Overhead(outer Family, vlanTags int) int {
 	return ipLen(outer) + udpLen + vxlanLen + ethernetLen + vlanTags*vlanLen
 }
 
-// SealLen is the number of bytes by which sealing makes a datagram longer.
+// SealLen is the encryption overhead per datagram in bytes.
 const SealLen = 32
 
-// Sealed is what a path leaves to the datagrams of a sealed network before they are sealed: MaxFrame and OverlayOf of it are
-// right for such a network.
+// Sealed subtracts the encryption overhead from a path MTU. For an encrypted network, pass the result to MaxFrame and
+// OverlayOf.
 func Sealed(path PathMTU) PathMTU {
 	return PathMTU(min(int(path), header.MaxIPPacket)) - SealLen
 }
@@ -107,7 +105,7 @@ type Term struct {
 	Bytes int
 }
 
-// Terms lists what Overhead is made of, from the outside inwards.
+// Terms lists the parts of Overhead, outermost first.
 func Terms(outer Family, vlanTags int) []Term {
 	ip := Term{"outer IPv6", ipv6Len}
 	if outer == IPv4 {
@@ -120,8 +118,8 @@ func Terms(outer Family, vlanTags int) []Term {
 	return terms
 }
 
-// OverlayOf is the OverlayMTU that a path leaves to untagged inner frames. The error says that it would be
-// below MinIPv4, where no IP can work; whether it is enough for inner IPv6 is for CarriesIPv6 to say.
+// OverlayOf returns a path's OverlayMTU for untagged frames. It fails if the result is below MinIPv4. Use CarriesIPv6
+// to check for IPv6.
 func OverlayOf(path PathMTU, outer Family) (OverlayMTU, error) {
 	if outer != IPv4 && outer != IPv6 {
 		return 0, fmt.Errorf("overlay MTU for a path of %d bytes: the outer address family is neither IPv4 nor IPv6: give the VTEP a valid address", path)
@@ -135,8 +133,8 @@ func OverlayOf(path PathMTU, outer Family) (OverlayMTU, error) {
 	return m, nil
 }
 
-// MaxFrame is the length in bytes of the largest inner frame, from its Ethernet header on and with its tags,
-// that fits in one unfragmented datagram on the path; 0 when there is no room even for an Ethernet header.
+// MaxFrame returns the largest inner frame, including Ethernet header and tags, that fits one unfragmented datagram on
+// the path. It returns 0 if not even an Ethernet header fits.
 func MaxFrame(path PathMTU, outer Family) int {
 	n := min(int(path), header.MaxIPPacket) - Overhead(outer, 0) + ethernetLen
 	if n < ethernetLen {

@@ -11,12 +11,12 @@ const KeyLen = 32
 
 const keyIDLen = 4
 
-// publicKey seals between nodes that have no keys. Everyone can know it: it keeps damage and chance out, and
-// nothing else. Against those who are not on the path the nonce protects.
+// publicKey is the well-known HMAC key for nodes without secret keys. It detects only corruption and stray datagrams.
+// The nonce protects against off-path attackers.
 const publicKey = "overlayd path probe, no secret.."
 
-// Keys seals messages with one key and opens those that were sealed with any of several, so that keys can be
-// changed at one node after another. The zero Keys has the public key alone.
+// Keys authenticates outgoing messages with one key and accepts any of several, so that keys can be rotated node by
+// node. The zero Keys uses only the well-known key.
 type Keys struct {
 	keys []key
 }
@@ -26,8 +26,8 @@ type key struct {
 	secret [KeyLen]byte
 }
 
-// NewKeys returns Keys that seal with the first of the given keys and open with all of them. Each has to be
-// KeyLen bytes. Without keys, the public key is used.
+// NewKeys returns Keys that send with the first secret and accept all of them. Each must be KeyLen bytes long. Without
+// secrets, it uses the well-known key.
 func NewKeys(secrets [][]byte) (Keys, error) {
 	var k Keys
 	for i, s := range secrets {
@@ -44,10 +44,10 @@ func newKey(secret [KeyLen]byte) key {
 	return key{id: [keyIDLen]byte(sum[:]), secret: secret}
 }
 
-// Public reports whether these are no secret keys but the one that everyone can know.
+// Public reports whether k has only the well-known key.
 func (k Keys) Public() bool { return len(k.keys) == 0 }
 
-// String says how many keys there are, and never what they are.
+// String returns the number of keys without revealing them.
 func (k Keys) String() string {
 	if k.Public() {
 		return "the public key"
@@ -75,7 +75,7 @@ func (k Keys) opening(id [keyIDLen]byte) (key, bool) {
 	return key{}, false
 }
 
-// tag computes the tag of a whole message, whatever its tag field holds.
+// tag computes a message's HMAC, skipping the tag field.
 func (k key) tag(datagram []byte) [tagLen]byte {
 	mac := hmac.New(sha256.New, k.secret[:])
 	mac.Write(datagram[:offTag])
@@ -84,7 +84,7 @@ func (k key) tag(datagram []byte) [tagLen]byte {
 	return [tagLen]byte(mac.Sum(sum[:0]))
 }
 
-// opens reports whether a whole message has the right tag, in a time that does not depend on where it differs.
+// opens verifies a message's tag in constant time.
 func (k key) opens(datagram []byte) bool {
 	tag := k.tag(datagram)
 	return hmac.Equal(tag[:], datagram[offTag:offTag+tagLen])

@@ -15,7 +15,7 @@ const Len = 72
 // MaxLen is the length in bytes of the longest payload of a UDP datagram.
 const MaxLen = header.MaxIPPacket - header.UDPLen
 
-// Where the fields are.
+// Field offsets.
 const (
 	offType     = 8
 	offReserved = 9
@@ -31,7 +31,7 @@ const (
 // magic is a VXLAN header with no flag and "ovlprb1" in its reserved fields.
 const magic = 0x006f766c70726231
 
-// Type says what a message is.
+// Type is the message type.
 type Type uint8
 
 // The types of message.
@@ -39,10 +39,10 @@ const (
 	Probe      Type = 1 // asks for an acknowledgement
 	Ack        Type = 2 // answers a probe
 	Trains     Type = 3 // asks the sender of a flow for trains of datagrams
-	Test       Type = 4 // asks for an answer as large as itself and of the same shape; not every release knows it
+	Test       Type = 4 // asks for an answer of the same size and shape; unknown to older releases
 	Answer     Type = 5 // answers a test
-	Rekey      Type = 6 // says to the sender of sealed datagrams that their key is not known here, or that some came twice; not every release knows it
-	Withdrawal Type = 7 // ends an invitation early; not every release knows it
+	Rekey      Type = 6 // reports an unknown key or replayed datagrams to their sender; unknown to older releases
+	Withdrawal Type = 7 // cancels a train request; unknown to older releases
 )
 
 func (t Type) String() string {
@@ -66,17 +66,17 @@ func (t Type) String() string {
 	}
 }
 
-// Message is what a probe, an acknowledgement or an invitation says.
+// Message is a decoded message of any Type.
 type Message struct {
 	Type     Type
 	Size     int        // bytes of the outer IP packet, as the probe was sent or as it arrived; at most 65535
-	Nonce    uint64     // chosen by who sent the probe; in an invitation or withdrawal: the flow; in a request for a key: the index of the old one
-	Sender   netip.Addr // the address by which others name the node that sends this; invalid = none
-	Observed netip.Addr // in an acknowledgement: where the probe came from; invalid = not said
-	Shape    Shape      // of a test or an answer
+	Nonce    uint64     // chosen by the prober; the flow for Trains and Withdrawal; the old key's index for Rekey
+	Sender   netip.Addr // identifies the sending node; may be unset
+	Observed netip.Addr // in an acknowledgement, the probe's source address; may be unset
+	Shape    Shape      // Test and Answer only
 }
 
-// Why a datagram is not a message.
+// Errors returned by Parse.
 var (
 	ErrTruncated  = errors.New("too short or too long for a path probe")
 	ErrNotProbe   = errors.New("not a path probe")
@@ -85,15 +85,15 @@ var (
 	ErrBadTag     = errors.New("path probe whose seal is broken")
 )
 
-// Is reports whether a UDP payload on the VXLAN port says that it is one of these messages, whole or not. It
-// looks at the first eight bytes only: what it takes, no VTEP would take for a frame.
+// Is reports whether a UDP payload starts with the eight magic bytes of a message. It does not validate the rest. No
+// valid VXLAN datagram matches.
 func Is(datagram []byte) bool {
 	return len(datagram) >= 8 && binary.BigEndian.Uint64(datagram) == magic
 }
 
-// QuotedNonce returns the nonce of a probe of which a router has quoted the beginning in an ICMP error (RFC
-// 1812, section 4.3.2.3). It is false if this is no probe, or if less than its nonce was quoted. Nothing
-// proves that the quote is genuine: the caller has to know the nonce.
+// QuotedNonce returns the nonce of a probe quoted in an ICMP error (RFC 1812, section 4.3.2.3). ok is false if the
+// quote is not a probe or is too short. The quote is not authenticated, so the caller must match the nonce to a probe
+// that it sent.
 func QuotedNonce(quoted []byte) (nonce uint64, ok bool) {
 	if !Is(quoted) || len(quoted) < offSender || Type(quoted[offType]) != Probe {
 		return 0, false
@@ -101,8 +101,8 @@ func QuotedNonce(quoted []byte) (nonce uint64, ok bool) {
 	return binary.BigEndian.Uint64(quoted[offNonce:]), true
 }
 
-// Append appends to dst a datagram of length bytes that says m, sealed with the first of the keys. A length
-// below Len counts as Len, one above MaxLen as MaxLen.
+// Append encodes m as a datagram of length bytes, authenticates it with the first key and appends it to dst. length is
+// clamped between Len and MaxLen.
 func (k Keys) Append(dst []byte, m Message, length int) []byte {
 	length = min(max(length, Len), MaxLen)
 	start := len(dst)
@@ -111,7 +111,7 @@ func (k Keys) Append(dst []byte, m Message, length int) []byte {
 	return dst
 }
 
-// seal writes m to the beginning of b, and seals it with what follows.
+// seal encodes m at the start of b and authenticates all of b.
 func (k Keys) seal(b []byte, m *Message) {
 	key := k.sealing()
 	binary.BigEndian.PutUint64(b, magic)
@@ -125,8 +125,7 @@ func (k Keys) seal(b []byte, m *Message) {
 	copy(b[offTag:], tag[:])
 }
 
-// Parse returns what a datagram says once its seal has been found whole. The error is one of those of this
-// package.
+// Parse authenticates and decodes a datagram. It returns only this package's Err values.
 func (k Keys) Parse(datagram []byte) (Message, error) {
 	shape := ShapePlain
 	if IsFrame(datagram) {
@@ -160,7 +159,7 @@ func (k Keys) Parse(datagram []byte) (Message, error) {
 	}, nil
 }
 
-// putAddr writes an address, or zeros for none. A zone says something on its own host only and stays there.
+// putAddr writes an address, or leaves zeros if it is invalid. It omits the zone, which has only local meaning.
 func putAddr(b []byte, a netip.Addr) {
 	if a.IsValid() {
 		a16 := a.As16()

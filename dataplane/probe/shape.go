@@ -7,13 +7,13 @@ import (
 	"github.com/overlayd/overlayd/dataplane/header"
 )
 
-// Shape is what a test looks like to whom it passes on its way.
+// Shape is how a test packet looks to middleboxes.
 type Shape uint8
 
 // The shapes.
 const (
-	ShapePlain Shape = iota // a datagram to the VXLAN port that is no VXLAN
-	ShapeVXLAN              // a frame in VXLAN
+	ShapePlain Shape = iota // a non-VXLAN datagram to the VXLAN port
+	ShapeVXLAN              // a VXLAN-encapsulated frame
 )
 
 func (s Shape) String() string {
@@ -27,15 +27,14 @@ func (s Shape) String() string {
 	}
 }
 
-// wrapLen is the length of what makes a message look like a frame in VXLAN.
+// wrapLen is the length of the headers that ShapeVXLAN adds.
 const wrapLen = header.VXLANLen + header.EthernetLen
 
 // wrap is a VXLAN header with VNI 0, which no network has, and an Ethernet header with the EtherType for experiments (IEEE 802,
 // section 9.2.3).
 var wrap = [wrapLen]byte{0: header.VXLANFlagVNI, 8: 0x02, 'o', 'v', 'l', 'p', '1', 0x02, 'o', 'v', 'l', 'p', '2', 0x88, 0xb5}
 
-// IsFrame reports whether a UDP payload on the VXLAN port says that it is a test that looks like a frame in VXLAN. No VTEP has a
-// network for it.
+// IsFrame reports whether a UDP payload starts like a ShapeVXLAN message. No network uses its VNI.
 func IsFrame(datagram []byte) bool {
 	return len(datagram) >= wrapLen+8 && [wrapLen]byte(datagram) == wrap && binary.BigEndian.Uint64(datagram[wrapLen:]) == magic
 }
@@ -48,8 +47,8 @@ func LenOf(s Shape) int {
 	return Len
 }
 
-// AppendTest appends to dst a datagram of m.Shape that says m, a test or an answer. Behind it stands the padding, which should be
-// random: some links treat zeros otherwise than what people send.
+// AppendTest appends the test or answer m to dst in the shape m.Shape, followed by padding. The padding should be
+// random, because some links treat zeros differently from real traffic.
 func (k Keys) AppendTest(dst []byte, m Message, padding []byte) []byte {
 	if m.Shape == ShapeVXLAN {
 		dst = append(dst, wrap[:]...)

@@ -1,32 +1,31 @@
-// Package seal encrypts and authenticates datagrams between two hosts: their format, keys, and the protection against
-// datagrams that somebody repeats.
+// Package seal encrypts and authenticates datagrams between two hosts. It defines the wire format, the keys and replay
+// protection. Seal and open are the AEAD operations.
 //
 // # Keys
 //
-// A Key is for one direction. The receiver chooses its Index and takes datagrams under it before the sender knows it, so there is
-// no moment at which a datagram cannot be opened. The secret is made of random bytes of both sides (Derive), so neither can have
-// the other use a key a second time. The sender makes a Sealing of it, the receiver an Opening.
+// A Key covers one direction. The receiver chooses its Index and installs it before the sender learns it, so every
+// datagram can be decrypted. Derive mixes random bytes from both sides, so neither can force the other to reuse a key.
+// The sender uses the key as a Sealing, and the receiver as an Opening.
 //
 // # Datagrams
 //
 // A sealed datagram is Overhead bytes longer than the VXLAN datagram in it. Numbers are big endian.
 //
-//	0       0: the I flag of VXLAN is clear, so that no other VTEP takes it for a frame
+//	0       0: the VXLAN I flag is clear, so other VTEPs discard the datagram
 //	1..3    "ovs"
 //	4..7    index of the key
-//	8       lane: which worker of the sender has sealed it
-//	9..15   number, which rises by one with each datagram of a lane
+//	8       lane: the sending worker
+//	9..15   sequence number within the lane
 //	16..    the VXLAN datagram, encrypted with AES-256-GCM
-//	last 16 its tag
+//	last 16 authentication tag
 //
-// The nonce is made of 4 bytes that come with the key and of bytes 8 to 15. So nothing in the clear can be changed without
-// being noticed: another number or lane is another nonce, and another index another key.
+// The nonce is a 4-byte salt derived from the key, followed by bytes 8 to 15. This authenticates the header implicitly:
+// changing the lane or sequence number changes the nonce, and changing the index changes the key.
 //
 // # Concurrency
 //
-// Each worker of the sender has a Lane of its own, which it shares with nobody. An Opening may be used by any number of
-// goroutines at the same time, each with an Opener of its own. Nothing here takes a lock, allocates for a datagram, reads a clock
-// or starts a goroutine.
+// Each sending worker has its own Lane. Any number of goroutines may share an Opening, each with its own Opener. The
+// package takes no locks, does not allocate per datagram, reads no clock and starts no goroutines.
 //
 // The package imports nothing of this module.
 package seal

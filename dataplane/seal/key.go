@@ -10,7 +10,7 @@ import (
 	"fmt"
 )
 
-// SecretLen is how many bytes a secret has, and RandomLen how many each side gives to it.
+// SecretLen is the length of a secret in bytes. RandomLen is the length of each side's random contribution.
 const (
 	SecretLen = 32
 	RandomLen = 32
@@ -18,20 +18,21 @@ const (
 
 // Limits of one key.
 const (
-	// RenewBytes is after how many bytes, sealed by all lanes together, a new key is due, and MaxBytes after how many the old one must
-	// not be used any more. A lane that has sealed so many by itself refuses to go on; to add them up is for others (Sealing.Bytes).
+	// RenewBytes is the volume, over all lanes, after which a key should be rotated. After MaxBytes it must not be
+	// used. Each lane enforces MaxBytes only for itself. The caller must check the total with Sealing.Bytes.
 	//
-	// After n blocks of AES, they can be told from chance with a probability of about n*n/2^129. MaxBytes is 2^35 blocks.
+	// An attacker can distinguish n AES blocks from random with an advantage of about n*n/2^129. MaxBytes is 2^35
+	// blocks.
 	RenewBytes = 256 << 30
 	MaxBytes   = 512 << 30
-	// MaxNumber is the number of the last datagram of a lane. No key lives long enough for so many.
+	// MaxNumber is a lane's highest sequence number. Keys are rotated long before it is reached.
 	MaxNumber = 1<<46 - 1
 )
 
-// Key is what two hosts agree on for the datagrams of one of them to the other. It is used for one Sealing, ever: a second one
-// would begin with the same numbers, and whoever has two datagrams under one number can forge.
+// Key is the shared key for one direction between two hosts. Never use it for more than one Sealing: a second one would
+// repeat nonces, which allows forgery.
 type Key struct {
-	Index  uint32 // chosen by the receiver, at random, and unlike that of any other key that it takes
+	Index  uint32 // random, chosen by the receiver, and unique among its receive keys
 	Secret [SecretLen]byte
 }
 
@@ -41,8 +42,9 @@ func (k Key) String() string { return fmt.Sprintf("key %08x", k.Index) }
 // GoString is String, so that %#v does not show the secret either.
 func (k Key) GoString() string { return k.String() }
 
-// Derive makes the key of one direction from RandomLen fresh random bytes of each side, which travel under a secret of their own.
-// sender and receiver name the two hosts, in a way that is the same on both: a key that was meant for others is a different one.
+// Derive derives the key for one direction from RandomLen fresh random bytes from each side. The bytes must be
+// exchanged over an encrypted channel. sender and receiver bind the key to the two hosts, and both sides must pass the
+// same names.
 func Derive(index uint32, fromSender, fromReceiver []byte, sender, receiver string) (Key, error) {
 	if len(fromSender) != RandomLen || len(fromReceiver) != RandomLen {
 		return Key{}, fmt.Errorf("deriving a key: got %d and %d random bytes, want %d of each side", len(fromSender), len(fromReceiver), RandomLen)
@@ -63,7 +65,7 @@ func Derive(index uint32, fromSender, fromReceiver []byte, sender, receiver stri
 
 const saltLen = 4
 
-// open makes what both sides need of a key: the cipher, and the beginning of its nonces.
+// open derives the cipher and the nonce salt from the key.
 func (k Key) open() (cipher.AEAD, [saltLen]byte, error) {
 	fail := func(err error) (cipher.AEAD, [saltLen]byte, error) {
 		return nil, [saltLen]byte{}, fmt.Errorf("AES-256-GCM cannot be used: %w", err)
@@ -90,7 +92,7 @@ func newCipher(key []byte) (cipher.AEAD, error) {
 	return cipher.NewGCM(block)
 }
 
-// Check seals and opens a datagram and says why that does not work: Go refuses this use of AES-GCM with GODEBUG=fips140=only.
+// Check runs an encryption self-test. It fails with GODEBUG=fips140=only, under which Go refuses this use of AES-GCM.
 func Check() error {
 	k := Key{Index: 1, Secret: [SecretLen]byte{1}}
 	s, err := NewSealing(k, 1)

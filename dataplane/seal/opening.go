@@ -9,11 +9,11 @@ import (
 // Fault says what is wrong with a datagram.
 type Fault uint8
 
-// The faults. Sound is none.
+// The results of Open. Sound means success.
 const (
 	Sound    Fault = iota
-	Forged         // not sealed with this key, or changed since, or too short
-	Replayed       // seen before, or so old that this cannot be told
+	Forged         // failed authentication, or too short
+	Replayed       // a duplicate, or older than the replay window
 )
 
 // Opening is the receiver's half of a key. Any number of goroutines may use it at the same time.
@@ -22,7 +22,7 @@ type Opening struct {
 	aead    cipher.AEAD
 	salt    [saltLen]byte
 	used    atomic.Bool
-	windows [MaxLanes]atomic.Pointer[window] // made when the first datagram of a lane has been opened
+	windows [MaxLanes]atomic.Pointer[window] // allocated on a lane's first authentic datagram
 }
 
 // NewOpening makes the receiver's half of k.
@@ -69,14 +69,14 @@ func ResumeOpening(k Key, windows Windows) (*Opening, error) {
 	return o, nil
 }
 
-// Index returns that of the key.
+// Index returns the key index.
 func (o *Opening) Index() uint32 { return o.index }
 
 // Used reports whether a datagram has been opened.
 func (o *Opening) Used() bool { return o.used.Load() }
 
-// Seen returns how many datagrams the sender has sealed at least, by the highest number that was opened on each lane.
-// It exceeds the sender's Sealing.Datagrams only if the sender's counters went back. It reads 4 KB for each lane in use.
+// Seen returns a lower bound on the datagrams sent, from the highest sequence number on each lane. It exceeds the
+// sender's Sealing.Datagrams only if the sender's counters were rolled back. It reads 4 KB per active lane.
 func (o *Opening) Seen() uint64 {
 	var n uint64
 	for i := range o.windows {
@@ -87,11 +87,11 @@ func (o *Opening) Seen() uint64 {
 	return n
 }
 
-// Opener is the memory that one goroutine needs to open datagrams. The zero Opener is ready.
+// Opener is one goroutine's scratch space for decryption. The zero value is ready to use.
 type Opener struct{ nonce [nonceLen]byte }
 
-// Open decrypts a sealed datagram where it lies and returns what is in it. Each datagram is opened once: of those who try it at
-// the same time, one succeeds. After a fault its content is unspecified, and is none of the plain text.
+// Open decrypts a datagram in place and returns the plaintext. It accepts each datagram only once, even under
+// concurrent calls. After a fault, the buffer's content is unspecified but includes no plaintext.
 func (with *Opener) Open(o *Opening, datagram []byte) ([]byte, Fault) {
 	if len(datagram) < Overhead || !Is(datagram) || binary.BigEndian.Uint32(datagram[offIndex:]) != o.index {
 		return nil, Forged
@@ -111,7 +111,7 @@ func (with *Opener) Open(o *Opening, datagram []byte) ([]byte, Fault) {
 		return nil, Forged
 	}
 	if w == nil {
-		// Only now, so that nobody but the sender has us make windows.
+		// Allocate only after authentication, so that forged datagrams cannot consume memory.
 		o.windows[lane].CompareAndSwap(nil, new(window))
 		w = o.windows[lane].Load()
 	}

@@ -15,19 +15,19 @@ type Sealing struct {
 	lanes []Lane
 }
 
-// Lane seals datagrams for one worker. It is for one goroutine, Account apart.
+// Lane encrypts datagrams for one worker. Other goroutines may read only the totals that Account publishes.
 type Lane struct {
 	s     *Sealing
-	nonce [nonceLen]byte // here, as it goes through an interface and would be allocated otherwise
+	nonce [nonceLen]byte // a local variable would escape through the AEAD interface
 	next  uint64         // lane and number of the next datagram
-	end   uint64         // and after the last
+	end   uint64         // value of next when the lane is exhausted
 	bytes uint64
-	told  atomic.Uint64 // bytes, as others may read them
-	count atomic.Uint64 // datagrams, as others may read them
-	_     [64]byte      // so that workers do not write to one cache line
+	told  atomic.Uint64 // bytes, as published by Account
+	count atomic.Uint64 // datagrams, as published by Account
+	_     [64]byte      // prevents false sharing between workers
 }
 
-// NewSealing makes the sender's half of k for a number of workers. There must be one of each key, ever.
+// NewSealing returns the sender's half of k, with one lane per worker. Never call it twice for the same key.
 func NewSealing(k Key, lanes int) (*Sealing, error) {
 	if lanes < 1 || lanes > MaxLanes {
 		return nil, fmt.Errorf("sealing for %d workers: choose 1 to %d", lanes, MaxLanes)
@@ -47,13 +47,13 @@ func NewSealing(k Key, lanes int) (*Sealing, error) {
 	return s, nil
 }
 
-// Index returns that of the key.
+// Index returns the key index.
 func (s *Sealing) Index() uint32 { return s.index }
 
-// Lane returns the lane of worker i, which must be below the number that NewSealing was told.
+// Lane returns the lane of worker i. i must be less than the lane count passed to NewSealing.
 func (s *Sealing) Lane(i int) *Lane { return &s.lanes[i] }
 
-// Bytes returns how many bytes have been sealed, as far as workers have called Account. Any goroutine may ask.
+// Bytes returns the bytes encrypted up to each lane's last Account. It is safe for concurrent use.
 func (s *Sealing) Bytes() uint64 {
 	var n uint64
 	for i := range s.lanes {
@@ -62,7 +62,7 @@ func (s *Sealing) Bytes() uint64 {
 	return n
 }
 
-// Datagrams returns how many datagrams have been sealed, as far as workers have called Account. Any goroutine may ask.
+// Datagrams returns the datagrams encrypted up to each lane's last Account. It is safe for concurrent use.
 func (s *Sealing) Datagrams() uint64 {
 	var n uint64
 	for i := range s.lanes {
@@ -71,16 +71,18 @@ func (s *Sealing) Datagrams() uint64 {
 	return n
 }
 
-// Account publishes how much the lane has sealed: after each train, as it costs what a few bytes of it do.
+// Account publishes the lane's totals. It is cheap enough to call after each train.
 func (l *Lane) Account() {
 	l.told.Store(l.bytes)
 	l.count.Store(l.next & (1<<laneBits - 1))
 }
 
-// Seal appends the sealed datagram to dst and returns it. It does not allocate if dst has room for it, with Overhead bytes more.
-// datagram may lie where it is to be sealed, HeaderLen bytes behind the end of dst, and must not overlap with it otherwise.
+// Seal encrypts datagram and appends the result to dst. It does not allocate if dst has capacity for
+// len(datagram)+Overhead more bytes. To encrypt in place, put datagram HeaderLen bytes past the end of dst. Any other
+// overlap is forbidden.
 //
-// It is false, and dst as it was, when the key is used up. The number of a datagram is never used again, whatever becomes of it.
+// If the key is exhausted, Seal returns dst unchanged and false. A sequence number is never reused, even if its
+// datagram is not sent.
 func (l *Lane) Seal(dst, datagram []byte) ([]byte, bool) {
 	if l.next == l.end || l.bytes >= MaxBytes {
 		return dst, false

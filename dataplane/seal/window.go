@@ -5,8 +5,8 @@ import (
 	"sync/atomic"
 )
 
-// Window is how far a datagram may be behind the newest of its lane and still be taken. The flows of one worker reach several
-// sockets, which are emptied at different times, and each holds thousands of datagrams.
+// Window is the size of a lane's replay window in datagrams. It is large because one worker's flows arrive on several
+// sockets, which are drained at different times and each hold thousands of datagrams.
 const Window = words*perWord - perWord
 
 const (
@@ -14,18 +14,18 @@ const (
 	perWord = 32
 )
 
-// window remembers which numbers of a lane have come. Each word stands for 32 consecutive numbers: its lower half has a bit for
-// each of them, and its upper half says which 32 numbers these are of all that share the word. So one atomic operation decides on
-// a datagram. The upper half only rises, and a bit is never cleared while it stays the same: no number is taken twice.
+// window is the replay window of one lane. Each word covers 32 consecutive sequence numbers. Its low half is a bitmap
+// and its high half counts laps around the ring, so one atomic operation checks and records a datagram. The lap only
+// increases, and bits are never cleared within a lap. No number is therefore accepted twice.
 type window struct{ words [words]atomic.Uint64 }
 
-// split returns where number is noted, what the upper half of that word is then, and its bit.
+// split returns the word index, lap and bit for a sequence number.
 func split(number uint64) (at int, lap, bit uint64) {
 	block := number / perWord
 	return int(block % words), block / words, 1 << (number % perWord)
 }
 
-// end returns the number after the highest one that was taken, or 0.
+// end returns the highest accepted sequence number plus one, or 0.
 func (w *window) end() uint64 {
 	var end uint64
 	for at := range w.words {
@@ -37,14 +37,14 @@ func (w *window) end() uint64 {
 	return end
 }
 
-// isNew reports whether take may still take number. It saves the work of opening what will not be taken.
+// isNew reports whether take could accept number. It avoids decrypting obvious replays.
 func (w *window) isNew(number uint64) bool {
 	at, lap, bit := split(number)
 	now := w.words[at].Load()
 	return now>>32 < lap || now>>32 == lap && now&bit == 0
 }
 
-// take notes number. It is false if that has come before, or is too old for that to be known.
+// take records number. It returns false for a duplicate or a number older than the window.
 func (w *window) take(number uint64) bool {
 	at, lap, bit := split(number)
 	for {

@@ -7,12 +7,11 @@ import (
 	"github.com/overlayd/overlayd/dataplane/header"
 )
 
-// Announce returns the frame by which the station mac tells all others on a link that ip is its own, so that those that
-// know ip by another MAC use this one from now on: an ARP announcement (RFC 5227, section 3), or an unsolicited
-// neighbor advertisement (RFC 4861, section 7.2.6). It has no tags. Nobody who does not know ip learns it by that.
+// Announce builds an untagged gratuitous ARP (RFC 5227, section 3) or unsolicited neighbor advertisement (RFC 4861,
+// section 7.2.6) that maps ip to mac. Receivers update existing cache entries but create no new ones.
 //
-// ok is false, and there is no frame, if ip or mac is not that of one station, or ip is link-local, for the reason that
-// the package comment gives. The frame lies at the start of out; there is none if the capacity of that does not suffice.
+// The frame is written to the start of out. ok is false if out's capacity is too small, ip or mac is not unicast, or ip
+// is link-local (see the package comment).
 func Announce(ip netip.Addr, mac addr.MAC, out []byte) (frame []byte, ok bool) {
 	const arpLen, ndLen = header.EthernetLen + header.ARPLen, header.EthernetLen + header.IPv6Len + advertLen
 	if !ip.IsGlobalUnicast() || ip.Is4In6() || mac.IsMulticast() || mac.IsZero() {

@@ -8,11 +8,11 @@ import (
 	"github.com/overlayd/overlayd/dataplane/header"
 )
 
-// solicitLen is the length of a neighbor solicitation with the link-layer address of who asks.
+// solicitLen is the length of a neighbor solicitation with a source link-layer address option.
 const solicitLen = header.NDNeighborLen + 8
 
-// Question returns the frame by which the station mac, which has the address sender, asks for the MAC address of target: an ARP request
-// or a neighbor solicitation (RFC 4861, section 4.3). Both addresses are of one family.
+// Question builds an ARP request or neighbor solicitation (RFC 4861, section 4.3) for target, with the source addresses
+// mac and sender. sender and target must be in the same family.
 func Question(mac addr.MAC, sender, target netip.Addr) []byte {
 	if target.Is4() {
 		out := make([]byte, header.EthernetLen+header.ARPLen)

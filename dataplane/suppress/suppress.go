@@ -15,12 +15,12 @@ const advertLen = header.NDNeighborLen + header.NDLinkAddrLen
 // MaxReplyLen is the capacity in bytes that out needs for the answer to any frame with up to two VLAN tags.
 const MaxReplyLen = header.EthernetLen + 2*header.VLANLen + header.IPv6Len + advertLen
 
-// Answer returns the answer to an ARP request or neighbor solicitation whose target n knows, in the name of the
-// target and with the tags of the frame; ok is false when there is none and the frame is to go on.
+// Answer builds the reply to an ARP request or neighbor solicitation whose target is in n. The reply has the target's
+// source addresses and the request's VLAN tags. If ok is false, the caller should forward the request.
 //
-// The network header is at frame[l3off], after all tags, and etherType says what it is. The frame need not be
-// checked any further. It is only read, and neither it nor n is kept. The reply lies at the start of out, as
-// far as its capacity reaches, which must not overlap frame; there is none if that does not suffice.
+// l3off and etherType describe the network header after all tags. The frame needs no other validation. Answer does not
+// modify it, and retains neither it nor n. The reply is written to the start of out, which must not overlap frame. ok
+// is false if out's capacity is too small.
 func Answer(frame []byte, l3off int, etherType uint16, n *fdb.Neighbors, out []byte) (reply []byte, ok bool) {
 	if l3off < header.EthernetLen || l3off > len(frame) {
 		return nil, false
@@ -47,7 +47,7 @@ func answerARP(frame []byte, l3off int, asker addr.MAC, n *fdb.Neighbors, out []
 	if !q.IsEthernetIPv4() || q.Op() != header.ARPRequest || q.SenderMAC() != asker {
 		return nil, false
 	}
-	// A probe comes from 0.0.0.0 and is answered to there. An announcement names its sender twice.
+	// A probe has the sender 0.0.0.0 and is answered normally. An announcement has the same sender and target.
 	sender, target := q.SenderIP(), q.TargetIP()
 	if sender == target {
 		return nil, false
@@ -102,7 +102,7 @@ func answerND(frame []byte, l3off int, asker addr.MAC, n *fdb.Neighbors, out []b
 		return nil, false
 	}
 
-	// Who has no address yet is answered by way of all nodes, and did not solicit it (RFC 4861, section 7.2.4).
+	// The reply to an unspecified source goes to all nodes, without the solicited flag (RFC 4861, section 7.2.4).
 	to, at, flags := src, asker, header.NDFlagSolicited|header.NDFlagOverride
 	if src.IsUnspecified() {
 		to, at, flags = netip.IPv6LinkLocalAllNodes(), addr.MAC{0x33, 0x33, 0, 0, 0, 1}, header.NDFlagOverride
@@ -113,7 +113,7 @@ func answerND(frame []byte, l3off int, asker addr.MAC, n *fdb.Neighbors, out []b
 	return out, true
 }
 
-// putAdvert writes a neighbor advertisement with its IPv6 header, by which owner tells to that target is its own.
+// putAdvert writes an IPv6 header and a neighbor advertisement that maps target to owner.
 func putAdvert(out []byte, owner addr.MAC, target, to netip.Addr, flags uint8) {
 	clear(out)
 	ip := header.IPv6(out)
@@ -132,14 +132,14 @@ func putAdvert(out []byte, owner addr.MAC, target, to netip.Addr, flags uint8) {
 	header.ICMPv6(advert).SetChecksum(^checksum.Fold(sum))
 }
 
-// ownerOf looks up the station that answers for target: not the asker itself, and one that can have sent a frame.
+// ownerOf returns the MAC for target, unless it is the requester's own or is not a valid source MAC.
 func ownerOf(target netip.Addr, asker addr.MAC, n *fdb.Neighbors) (addr.MAC, bool) {
 	owner, ok := n.Lookup(target)
 	return owner, ok && owner != asker && !owner.IsMulticast() && !owner.IsZero()
 }
 
-// validOptions makes the checks of RFC 4861, section 7.1.1, on the options of a solicitation: none is malformed, and
-// there is no source link-layer address when there is no source. If there is one, it must be the asker's.
+// validOptions checks a solicitation's options (RFC 4861, section 7.1.1). They must be well-formed. A source link-layer
+// address must match the requester, and must be absent if the source IP is unspecified.
 func validOptions(solicitation []byte, asker addr.MAC, noSource bool) bool {
 	options := header.NDNeighbor(solicitation).OptionList()
 	for options.Next() {
