@@ -16,13 +16,13 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// patience is for a busy machine.
+// patience is long enough for a busy machine.
 const patience = time.Minute
 
-// pictureHeight is how much of a page a picture has at most, in pixels.
+// pictureHeight is the maximum height of a screenshot in pixels.
 const pictureHeight = 1500
 
-// Browser is a Chromium without a window, with one page open. It is told what to do by a pipe, in the DevTools protocol.
+// Browser is a headless Chromium with one open page, controlled by the DevTools protocol over a pipe.
 type Browser struct {
 	t       *testing.T
 	to      io.Writer
@@ -31,10 +31,10 @@ type Browser struct {
 	mu      sync.Mutex
 	last    int
 	waiting map[int]chan message
-	errors  []string // that the page has had
+	errors  []string // page errors so far
 }
 
-// message is one of the DevTools protocol, in either direction.
+// message is a DevTools request, response or event.
 type message struct {
 	ID      int             `json:"id,omitempty"`
 	Method  string          `json:"method,omitempty"`
@@ -46,7 +46,7 @@ type message struct {
 	} `json:"error,omitempty"`
 }
 
-// Open opens an address in a browser, which start starts. It reaches nothing but this machine, and ends with the test.
+// Open launches a browser with start and loads url. The browser can reach only 127.0.0.1 and exits with the test.
 func Open(t *testing.T, start func(*exec.Cmd) error, url string) *Browser {
 	t.Helper()
 	program, err := exec.LookPath("chromium")
@@ -73,7 +73,7 @@ func Open(t *testing.T, start func(*exec.Cmd) error, url string) *Browser {
 		t.Fatal(err)
 	}
 	cmd := exec.Command(program, append(args, "about:blank")...)
-	cmd.ExtraFiles = []*os.File{commands, answers} // 3 and 4, as the browser wants them
+	cmd.ExtraFiles = []*os.File{commands, answers} // Chromium expects descriptors 3 and 4
 	cmd.SysProcAttr = &unix.SysProcAttr{Setpgid: true}
 	err = start(cmd)
 	commands.Close()
@@ -88,7 +88,7 @@ func Open(t *testing.T, start func(*exec.Cmd) error, url string) *Browser {
 		b.read(from)
 	}()
 	t.Cleanup(func() {
-		_ = unix.Kill(-cmd.Process.Pid, unix.SIGKILL) // with all of its processes
+		_ = unix.Kill(-cmd.Process.Pid, unix.SIGKILL) // the whole process group
 		_ = cmd.Wait()
 		to.Close()
 		<-read
@@ -125,7 +125,7 @@ func (b *Browser) read(from io.Reader) {
 			b.waiting[m.ID] <- m
 			delete(b.waiting, m.ID)
 		case m.Method == "Runtime.exceptionThrown", m.Method == "Log.entryAdded", m.Method == "Page.javascriptDialogOpening":
-			if what := fmt.Sprint(m.Method, " ", m.Params); !strings.Contains(what, "source:network") { // a server may refuse something
+			if what := fmt.Sprint(m.Method, " ", m.Params); !strings.Contains(what, "source:network") { // HTTP errors may be expected
 				b.errors = append(b.errors, what)
 			}
 		}
@@ -133,7 +133,7 @@ func (b *Browser) read(from io.Reader) {
 	}
 }
 
-// Call has the browser do something.
+// Call invokes a DevTools method and decodes the response into result, unless that is nil.
 func (b *Browser) Call(method string, params, result any) {
 	b.t.Helper()
 	if params == nil {
@@ -166,7 +166,7 @@ func (b *Browser) Call(method string, params, result any) {
 	}
 }
 
-// Eval returns what an expression in JavaScript has as its value.
+// Eval evaluates a JavaScript expression and returns its value as text.
 func (b *Browser) Eval(expression string) string {
 	b.t.Helper()
 	var r struct {
@@ -180,10 +180,10 @@ func (b *Browser) Eval(expression string) string {
 	return fmt.Sprint(r.Result.Value)
 }
 
-// text is what the page shows to people.
+// text returns the page's visible text.
 func (b *Browser) text() string { return b.Eval("document.body?.innerText ?? ''") }
 
-// Shows waits until the page shows all of the words, upper and lower case alike.
+// Shows waits until the page shows all the words, ignoring case.
 func (b *Browser) Shows(words ...string) {
 	b.t.Helper()
 	b.Until(fmt.Sprintf("show %q", words), func() (bool, string) {
@@ -197,10 +197,10 @@ func (b *Browser) Shows(words ...string) {
 	})
 }
 
-// Until waits until the page does what it is to do. The condition says what there is instead.
+// Until polls holds until it returns true. On timeout, the test fails with what and the last state.
 func (b *Browser) Until(what string, holds func() (ok bool, state string)) {
 	b.t.Helper()
-	for end := time.Now().Add(patience); ; time.Sleep(20 * time.Millisecond) { // the condition asks the browser
+	for end := time.Now().Add(patience); ; time.Sleep(20 * time.Millisecond) { // poll the browser
 		ok, state := holds()
 		if ok {
 			return
@@ -211,7 +211,7 @@ func (b *Browser) Until(what string, holds func() (ok bool, state string)) {
 	}
 }
 
-// Size makes the window so wide, in the dark if asked.
+// Size sets the viewport size and the colour scheme.
 func (b *Browser) Size(width, height int, dark bool) {
 	b.t.Helper()
 	b.Call("Emulation.setDeviceMetricsOverride", map[string]any{"width": width, "height": height, "deviceScaleFactor": 1, "mobile": width < 500}, nil)
@@ -222,7 +222,7 @@ func (b *Browser) Size(width, height int, dark bool) {
 	b.Call("Emulation.setEmulatedMedia", map[string]any{"features": []any{map[string]string{"name": "prefers-color-scheme", "value": scheme}}}, nil)
 }
 
-// Press hits a key.
+// Press presses and releases a key.
 func (b *Browser) Press(key string, code int) {
 	b.t.Helper()
 	event := map[string]any{"type": "keyDown", "key": key, "code": key, "windowsVirtualKeyCode": code}
@@ -235,7 +235,7 @@ func (b *Browser) Press(key string, code int) {
 	b.Call("Input.dispatchKeyEvent", event, nil)
 }
 
-// Picture saves what the page looks like if OVERLAYD_PICTURES names a folder.
+// Picture saves a screenshot if OVERLAYD_PICTURES names a directory.
 func (b *Browser) Picture(name string) {
 	b.t.Helper()
 	dir := os.Getenv("OVERLAYD_PICTURES")
@@ -254,7 +254,7 @@ func (b *Browser) Picture(name string) {
 	}
 }
 
-// Looks checks that the page fits into a phone's window and a large one, in light and dark, and takes a Picture of each.
+// Looks checks for horizontal overflow at phone and desktop width, in light and dark mode, and calls Picture for each.
 func (b *Browser) Looks(name string) {
 	b.t.Helper()
 	for _, dark := range []bool{false, true} {
@@ -268,7 +268,7 @@ func (b *Browser) Looks(name string) {
 	}
 }
 
-// Faultless expects that the page has had no errors so far, such as a breach of its Content-Security-Policy.
+// Faultless fails the test if the page has reported errors, such as Content-Security-Policy violations.
 func (b *Browser) Faultless() {
 	b.t.Helper()
 	b.mu.Lock()

@@ -1,5 +1,5 @@
-// Package browsertest looks at a web page as a person does: with Chromium, which it finds on the PATH.
+// Package browsertest tests web pages in headless Chromium, which must be on the PATH.
 //
-// Concurrency: one goroutine, reader, takes what the browser says, and ends with it. A Browser belongs to the goroutine of its test.
-// The package is for tests alone, and must not import anything else of this module.
+// Concurrency: the reader goroutine receives DevTools messages until the browser exits. A Browser belongs to its test's
+// goroutine. Only tests use the package. It must not import other packages of this module.
 package browsertest

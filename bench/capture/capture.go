@@ -16,13 +16,13 @@ import (
 )
 
 const (
-	// queueBytes is how much may wait for the handler before the kernel leaves packets out. It counts memory,
-	// not bytes on a wire: a small packet takes some hundred bytes, one of 1,500 takes 2,304.
+	// queueBytes is the socket's receive buffer size. The kernel charges memory, not wire bytes: a few hundred bytes
+	// for a small packet, and 2,304 for a 1,500-byte packet.
 	queueBytes = 64 << 20
-	// wake is how often the reader looks whether it is still wanted.
+	// wake is how often the reader checks for Stop.
 	wake = 50 * time.Millisecond
-	// maxPacket is the largest superframe: a full IP packet behind Ethernet and tags, rounded up. Larger ones
-	// (BIG TCP) have to be asked for and are reported as an error.
+	// maxPacket fits a maximum IP packet with Ethernet header and tags. Larger packets occur only if BIG TCP is
+	// enabled, and cause an error.
 	maxPacket = 1<<16 + 256
 )
 
@@ -36,14 +36,14 @@ type Namespace interface {
 // returns; the handler may write to Data.
 type Packet struct {
 	Data    []byte           // from the Ethernet header on
-	Offload header.VirtioNet // what is left to do: NEEDS_CSUM, and the kind and size of segments
+	Offload header.VirtioNet // pending offloads: NEEDS_CSUM, GSO type and GSO size
 	Sent    bool             // this host sent it; otherwise it was received
 }
 
-// Direction says which packets a Capture takes, as seen from the namespace.
+// Direction selects the packets to capture, from the namespace's point of view.
 type Direction uint8
 
-// The directions. On a link whose ends are both captured, Received at each is every packet once.
+// The directions. Capturing Received at both ends of a link sees every packet once.
 const (
 	Both Direction = iota
 	Received
@@ -55,20 +55,20 @@ type Capture struct {
 	handler func(*Packet)
 	stop    atomic.Bool
 	done    chan struct{}
-	err     error // of the reader, once done is closed
+	err     error // the reader's error; valid once done is closed
 
 	mu    sync.Mutex // guards what follows: reading the kernel's counters resets them
 	stats Stats
 }
 
-// Stats says how much of the traffic was seen.
+// Stats holds a capture's packet counts.
 type Stats struct {
 	Packets uint64 // crossed the interface
-	Missed  uint64 // of these, left out because the handler was too slow
+	Missed  uint64 // subset of Packets dropped because the handler was too slow
 }
 
-// Open starts a capture of all packets of a device, of any protocol. handler is called on the capture's
-// goroutine. The device must exist; it is no error if it goes away, nothing comes then.
+// Open starts capturing all protocols on a device. handler runs on the capture's goroutine. The device must exist. If
+// it is deleted later, the capture goes silent without an error.
 func Open(ns Namespace, device string, d Direction, handler func(*Packet)) (*Capture, error) {
 	c := &Capture{fd: -1, handler: handler, done: make(chan struct{})}
 	if err := ns.Do(func() error { return c.open(device, d) }); err != nil {
@@ -87,7 +87,7 @@ func (c *Capture) open(device string, d Direction) error {
 	if err != nil {
 		return err
 	}
-	// Without a protocol nothing is received before everything is set and the socket is bound.
+	// Protocol 0 receives nothing until the socket is configured and bound.
 	if c.fd, err = unix.Socket(unix.AF_PACKET, unix.SOCK_RAW|unix.SOCK_CLOEXEC, 0); err != nil {
 		return fmt.Errorf("open a packet socket: %w", err)
 	}
@@ -111,7 +111,7 @@ func (c *Capture) open(device string, d Direction) error {
 	return nil
 }
 
-// read is the reader.
+// read passes packets to the handler until Stop.
 func (c *Capture) read() {
 	defer close(c.done)
 	buf := make([]byte, header.VirtioNetLen+maxPacket)
@@ -119,7 +119,7 @@ func (c *Capture) read() {
 	for {
 		flags := 0
 		if c.stop.Load() {
-			flags = unix.MSG_DONTWAIT // what is there already is still wanted
+			flags = unix.MSG_DONTWAIT // drain the queue
 		}
 		n, from, err := unix.Recvfrom(c.fd, buf, flags|unix.MSG_TRUNC)
 		switch {
@@ -131,7 +131,7 @@ func (c *Capture) read() {
 			}
 			continue
 		case errors.Is(err, unix.ENETDOWN):
-			continue // told once when the device goes down or away
+			continue // reported once when the device goes down or is deleted
 		case err == nil && (n > len(buf) || n < header.VirtioNetLen):
 			err = fmt.Errorf("a packet of %d bytes", n-header.VirtioNetLen)
 		}
@@ -147,7 +147,7 @@ func (c *Capture) read() {
 	}
 }
 
-// Stats returns what was seen until now.
+// Stats returns the counts so far.
 func (c *Capture) Stats() Stats {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -155,7 +155,7 @@ func (c *Capture) Stats() Stats {
 	return c.stats
 }
 
-// count adds the kernel's counters, which start again from zero each time.
+// count accumulates the kernel's counters, which reset on each read.
 func (c *Capture) count() {
 	if c.fd < 0 {
 		return
@@ -170,8 +170,8 @@ func (c *Capture) count() {
 	}
 }
 
-// Stop ends the capture, after the handler has had all that came before. It returns the error that ended the
-// reader before its time, if there was one. A second Stop does nothing.
+// Stop ends the capture after the handler has seen all queued packets. It returns the reader's error, if any. It is
+// idempotent.
 func (c *Capture) Stop() error {
 	c.stop.Store(true)
 	<-c.done

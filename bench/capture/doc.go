@@ -1,14 +1,12 @@
-// Package capture reads packets off an interface together with what the kernel knows about them and the
-// bytes do not show: which checksum is still to be completed, and which packet is a superframe that will be
-// cut on its way. So a checker can tell an unfinished packet from a wrong one.
+// Package capture captures packets with their offload metadata: partial checksums and GSO. A test can then distinguish
+// an offloaded packet from a corrupt one.
 //
-// It is made for links between namespaces, where both happen all the time: a veth passes on what its sender
-// left to the hardware.
+// This matters on links between namespaces, because a veth delivers offloaded packets unfinished.
 //
 // # Concurrency
 //
-// Each Capture has one goroutine, reader, which calls the handler for one packet after the other. It ends
-// with Stop. Statistics may be asked for by any goroutine.
+// Each Capture has one goroutine, reader, which calls the handler sequentially until Stop. Stats is safe for concurrent
+// use.
 //
 // Linux only, and needs CAP_NET_RAW in the namespace. The package imports nothing of this module but
 // dataplane/header, for the struct of the virtio-net header.

@@ -1,5 +1,5 @@
-// Package engine runs Docker engines on the hosts of a lab. Each has files, containers and a name of the driver of its own, so
-// that several live on one machine, beside the one that the machine may have.
+// Package engine runs Docker engines on lab hosts. Each has its own files, containers and driver name, so several can
+// run on one machine next to its regular engine.
 //
 // Goroutines: waiter reaps dockerd, and ends with it. Linux only, and root. The package may import package testbed and nothing
 // else of this module.

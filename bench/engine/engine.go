@@ -18,7 +18,7 @@ import (
 )
 
 const (
-	// plugins is where every Docker engine of a machine looks for drivers. It cannot be changed.
+	// plugins is Docker's plugin directory. It is not configurable, so all engines share it.
 	plugins = "/run/docker/plugins"
 	// Image is the name of the only image: it has busybox and nothing else.
 	Image = "box"
@@ -27,7 +27,7 @@ const (
 	stopTime  = 30 * time.Second // dockerd ends its containers first
 )
 
-// Engine is one Docker engine. Its methods are for one goroutine at a time, but for Run.
+// Engine is one Docker engine. Only Run is safe for concurrent use.
 type Engine struct {
 	dir    string
 	driver string
@@ -37,7 +37,7 @@ type Engine struct {
 	host   *testbed.Host
 }
 
-// Missing says which programs an engine needs that are not there, and how they are installed.
+// Missing returns an error with installation advice if a required program is not on the PATH.
 func Missing() error {
 	for _, name := range []string{"dockerd", "docker", "busybox"} {
 		if _, err := exec.LookPath(name); err != nil {
@@ -47,18 +47,19 @@ func Missing() error {
 	return nil
 }
 
-// Option changes what an engine is started with.
+// Option configures an Engine.
 type Option func(*Engine)
 
-// Bridge gives the engine the network that Docker has by default, with its device docker0 and its rules for iptables.
+// Bridge enables Docker's default network, with docker0 and its iptables rules.
 func Bridge(e *Engine) { e.bridge = true }
 
-// New makes the folder of an engine. overlayd can be told of its sockets before it is there.
+// New creates an engine's directory without starting it, so that overlayd can be configured with its socket paths
+// first.
 func New(options ...Option) (*Engine, error) {
 	if err := Missing(); err != nil {
 		return nil, err
 	}
-	dir, err := os.MkdirTemp("", "ovd") // short, as sockets want it
+	dir, err := os.MkdirTemp("", "ovd") // socket paths must be short
 	if err != nil {
 		return nil, fmt.Errorf("make the folder of a Docker engine: %w", err)
 	}
@@ -69,7 +70,7 @@ func New(options ...Option) (*Engine, error) {
 	return e, e.Configure("{}")
 }
 
-// Configure replaces the configuration file of dockerd, which is JSON. One that runs reads it soon.
+// Configure replaces dockerd's JSON configuration. A running dockerd reloads it asynchronously.
 func (e *Engine) Configure(text string) error {
 	if err := os.WriteFile(e.config(), []byte(text), 0o600); err != nil {
 		return fmt.Errorf("configure dockerd: %w", err)
@@ -82,13 +83,13 @@ func (e *Engine) Configure(text string) error {
 
 func (e *Engine) config() string { return filepath.Join(e.dir, "daemon.json") }
 
-// Socket is where the engine listens.
+// Socket returns the path of the engine's API socket.
 func (e *Engine) Socket() string { return filepath.Join(e.dir, "d.sock") }
 
-// Driver is the name by which containers of this engine call overlayd's driver.
+// Driver returns the name of overlayd's network driver in this engine.
 func (e *Engine) Driver() string { return e.driver }
 
-// Plugin is the socket on which overlayd has to answer the engine.
+// Plugin returns the path of the driver socket that overlayd must listen on.
 func (e *Engine) Plugin() string { return filepath.Join(plugins, e.driver+".sock") }
 
 // Start starts dockerd on a host, also after Stop or Kill, and waits until it answers.
@@ -106,14 +107,14 @@ func (e *Engine) Start(ctx context.Context, h *testbed.Host) error {
 	}
 	cmd.Stdout, cmd.Stderr = log, log
 	cmd.Env = append(os.Environ(), "DOCKER_SERVICE_PREFER_OFFLINE_IMAGE=1") // there is no registry to ask
-	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}                    // the Ctrl-C of a terminal is for the lab to act on
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}                    // the lab handles Ctrl-C itself
 	if err := h.Start(cmd); err != nil {
 		return fmt.Errorf("start dockerd on %s: %w", h.Name(), err)
 	}
 	ended := make(chan struct{})
 	go func() { // waiter
 		defer close(ended)
-		_ = cmd.Wait() // how it ended is in its log
+		_ = cmd.Wait() // its log has the cause
 	}()
 	e.cmd, e.ended, e.host = cmd, ended, h
 	if err := testbed.Await(ctx, "the Docker engine of "+h.Name(), func(ctx context.Context) (bool, error) {
@@ -136,7 +137,7 @@ func (e *Engine) Start(ctx context.Context, h *testbed.Host) error {
 	return err
 }
 
-// Run runs the docker command against the engine, and returns what it writes. The error has that, too.
+// Run runs the docker CLI against the engine and returns its output. An error includes the output too.
 func (e *Engine) Run(ctx context.Context, stdin []byte, args ...string) (string, error) {
 	cmd := exec.CommandContext(ctx, "docker", append([]string{"--host", "unix://" + e.Socket()}, args...)...)
 	cmd.Stdin = bytes.NewReader(stdin)
@@ -148,15 +149,16 @@ func (e *Engine) Run(ctx context.Context, stdin []byte, args ...string) (string,
 	return out, err
 }
 
-// Stop ends dockerd in order, and its containers with it.
+// Stop shuts down dockerd and its containers gracefully.
 func (e *Engine) Stop() error { return e.end(unix.SIGTERM) }
 
-// Kill ends dockerd as the kernel does when memory is short. Containers go on.
+// Kill sends dockerd SIGKILL, like the OOM killer. Containers keep running.
 func (e *Engine) Kill() error {
 	if err := e.end(unix.SIGKILL); err != nil {
 		return err
 	}
-	// Its containerd dies with it. Where no init reaps that, as in a bare PID namespace, the next dockerd would take it for alive.
+	// containerd dies too. In a PID namespace without an init it stays a zombie, which the next dockerd would consider
+	// alive.
 	if err := os.Remove(filepath.Join(e.dir, "exec/containerd/containerd.pid")); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return err
 	}
@@ -188,16 +190,16 @@ func (e *Engine) runs() bool {
 	}
 }
 
-// Close ends the engine and its containers, and removes all that it had.
+// Close stops the engine and its containers, and removes their files.
 func (e *Engine) Close() error {
 	ctx, cancel := context.WithTimeout(context.Background(), closeTime)
 	defer cancel()
 	var errs []error
 	if e.cmd != nil {
-		if !e.runs() { // only an engine ends the containers that one has left
+		if !e.runs() { // only a running engine can remove leftover containers
 			errs = append(errs, e.Start(ctx, e.host))
 		}
-		_, _ = e.Run(ctx, nil, "swarm", "leave", "--force") // it may be in none
+		_, _ = e.Run(ctx, nil, "swarm", "leave", "--force") // fails if it is not in a Swarm
 		errs = append(errs, e.removeAll(ctx, []string{"ps", "--all", "--quiet"}, "rm", "--force"))
 		if ids, err := e.Run(ctx, nil, "plugin", "ls", "--quiet", "--no-trunc"); err == nil && ids != "" {
 			errs = append(errs, e.removeAll(ctx, []string{"plugin", "ls", "--quiet"}, "plugin", "rm", "--force"))
@@ -237,7 +239,7 @@ func (e *Engine) unmount() error {
 	var errs []error
 	for line := range strings.Lines(string(text)) {
 		if f := strings.Fields(line); len(f) > 4 && strings.HasPrefix(f[4], e.dir+"/") {
-			if err := unix.Unmount(f[4], unix.MNT_DETACH); err != nil && !errors.Is(err, unix.EINVAL) { // it went with one above it
+			if err := unix.Unmount(f[4], unix.MNT_DETACH); err != nil && !errors.Is(err, unix.EINVAL) { // already unmounted with its parent
 				errs = append(errs, fmt.Errorf("unmount %s: %w", f[4], err))
 			}
 		}
@@ -247,7 +249,7 @@ func (e *Engine) unmount() error {
 
 func (e *Engine) log() string { return filepath.Join(e.dir, "log") }
 
-// LogTail is the end of the log of dockerd.
+// LogTail returns the end of dockerd's log.
 func (e *Engine) LogTail() string {
 	const most = 6000
 	b, _ := os.ReadFile(e.log())

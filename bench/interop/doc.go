@@ -1,16 +1,14 @@
-// Package interop proves the daemon from end to end: its real binary in network namespaces, real TAPs, a
-// real underlay, next to the kernel's own vxlan device. It has no product code.
+// Package interop holds the end-to-end tests. They run the real daemon in network namespaces, with real TAPs and a real
+// underlay, next to the kernel's vxlan device. It has no product code.
 //
-// The tests ask for what a user would see: the same bytes at the other end, in order, at every size, over
-// both address families, with the offloads of the links on and off; wrong input counted under its name and
-// nothing else changed; the host after the end as it was before the start. While traffic flows, every packet
-// on the wire is captured and decoded by gopacket, which knows nothing of our code, and compared with the
-// standards field by field (see wire in wire_test.go).
+// The tests check what users see. Data arrives intact and in order at every size, over IPv4 and IPv6, with link
+// offloads on and off. Bad input is counted under its drop reason and has no other effect. The host is left as it was
+// found. Packets on the wire are captured, decoded independently by gopacket and checked against the standards field by
+// field (see wire in wire_test.go).
 //
-// Labs come from bench/testbed, traffic from bench/load. The tests run one after the other, since two at a time
-// would only take CPU from each other. They need root; without it they skip themselves, or fail where
-// CI=true.
+// Labs come from bench/testbed and traffic from bench/load. Tests run sequentially, because parallel ones would compete
+// for CPU. They need root. Without it they are skipped, or fail if CI=true.
 //
-// Goroutines: for each capture its reader, see bench/capture; for each daemon that a test starts itself,
-// waiter, which reaps it. TestMain fails when any is left at the end.
+// Goroutines: a reader per capture (see bench/capture), and a waiter that reaps each daemon started by a test. TestMain
+// fails if any leaks.
 package interop

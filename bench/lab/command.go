@@ -22,7 +22,7 @@ import (
 	"github.com/overlayd/overlayd/internal/userns"
 )
 
-// Command is "lab" with its subcommands, to be put below a root command.
+// Command returns the "lab" command and its subcommands.
 func Command() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "lab",
@@ -54,8 +54,8 @@ func completeScenario(_ *cobra.Command, args []string, _ string) ([]string, cobr
 	return testbed.Names(), cobra.ShellCompDirectiveDefault
 }
 
-// tidySignals returns a context that ends with any signal that would otherwise end the process before it
-// has cleaned up: a broken pipe at the output, too.
+// tidySignals returns a context that is cancelled by the signals that would otherwise kill the process before cleanup,
+// including SIGPIPE.
 func tidySignals(ctx context.Context) (context.Context, context.CancelFunc) {
 	return signal.NotifyContext(ctx, unix.SIGINT, unix.SIGTERM, unix.SIGHUP, unix.SIGPIPE)
 }
@@ -65,8 +65,8 @@ func addOverlayd(cmd *cobra.Command, path *string) {
 	cmd.Flags().StringVar(path, "overlayd", "", "`path` of the daemon's binary (default: overlayd beside this program, else in $PATH)")
 }
 
-// FindOverlayd returns the path of the daemon's binary: the one that the user named, else the one beside this
-// program, else the one in $PATH; "" when there is none, which matters only to a scenario that runs it.
+// FindOverlayd returns the path of the daemon. It tries flag, this program's directory and then $PATH. It returns "" if
+// there is none, which is fine for scenarios without overlayd.
 func FindOverlayd(flag string) string {
 	if flag != "" {
 		return flag
@@ -170,7 +170,7 @@ func upCommand() *cobra.Command {
 	return cmd
 }
 
-// hint says what may be done with a lab that is up. self is the command of which the others are part.
+// hint suggests commands for a running lab. self is the parent command, such as "overlayctl lab".
 func hint(l *testbed.Lab, p *page.Page, self string) {
 	p.Printf("\nLook around:\n")
 	host := l.Hosts()[0].Name()
@@ -201,8 +201,7 @@ func hint(l *testbed.Lab, p *page.Page, self string) {
 	}
 }
 
-// labName is the name under which a scenario is up. A file is read for it, so that what brought a lab up
-// takes it down, too.
+// labName returns the lab name for a scenario name or file, so that up and down accept the same argument.
 func labName(scenario string) (string, error) {
 	if !strings.Contains(scenario, "/") && filepath.Ext(scenario) == "" {
 		return scenario, nil
@@ -320,7 +319,7 @@ func describe(l *testbed.Lab, p *page.Page) {
 // spaced writes values with spaces between them.
 func spaced[T fmt.Stringer](values []T) string { return strings.Trim(fmt.Sprint(values), "[]") }
 
-// status shows what runs; it is an error when something that should run does not.
+// status prints the lab's state. It returns an error if a daemon has exited.
 func status(l *testbed.Lab, p *page.Page) error {
 	p.Printf("%s, up for %v\n%s\n\n", p.Style(page.Bold, l.Scenario().Name), time.Since(l.Created()).Round(time.Second), page.Wrap(l.Scenario().About, page.Width))
 	if !l.Built() {
@@ -386,6 +385,6 @@ func execCommand() *cobra.Command {
 		},
 		ValidArgsFunction: completeScenario,
 	}
-	cmd.Flags().SetInterspersed(false) // what comes after the host is the command's
+	cmd.Flags().SetInterspersed(false) // later flags belong to the executed command
 	return cmd
 }

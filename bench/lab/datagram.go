@@ -14,8 +14,8 @@ import (
 	"github.com/overlayd/overlayd/bench/testbed"
 )
 
-// TooBig sends UDP of so many bytes with its IP header, which may not be cut, until the kernel says that this is too big:
-// at once, or when an error has come from the network. It returns the MTU that the kernel then knows of.
+// TooBig sends UDP packets of size bytes, IP header included, with DF set until the kernel returns EMSGSIZE. That
+// happens at once or after an ICMP error. It returns the kernel's path MTU.
 func TooBig(ctx context.Context, from load.Namespace, to netip.Addr, size int) (told int, err error) {
 	fd, err := dontCut(from, to)
 	if err != nil {
@@ -29,7 +29,7 @@ func TooBig(ctx context.Context, from load.Namespace, to netip.Addr, size int) (
 	}
 	err = testbed.Await(ctx, "an error from the network", func(context.Context) (bool, error) {
 		_, err := unix.Write(fd, payload)
-		if errors.Is(err, unix.ECONNREFUSED) { // nobody listens there, and it matters to nobody
+		if errors.Is(err, unix.ECONNREFUSED) { // the port is closed, as expected
 			err = nil
 		}
 		if !errors.Is(err, unix.EMSGSIZE) {
@@ -41,7 +41,7 @@ func TooBig(ctx context.Context, from load.Namespace, to netip.Addr, size int) (
 	return told, err
 }
 
-// whole sends UDP of so many bytes with its IP header, which may not be cut, until one has arrived.
+// whole sends UDP packets of size bytes, IP header included, with DF set until one arrives.
 func whole(ctx context.Context, from, to testbed.Station, at netip.Addr, size int) error {
 	var rx *net.UDPConn
 	if err := to.Do(func() (err error) {
@@ -81,7 +81,7 @@ func udpHeaders(a netip.Addr) int {
 	return 20 + 8
 }
 
-// sockaddr is an address for system calls.
+// sockaddr converts a to a socket address.
 func sockaddr(a netip.AddrPort) unix.Sockaddr {
 	if a.Addr().Is4() {
 		return &unix.SockaddrInet4{Port: int(a.Port()), Addr: a.Addr().As4()}

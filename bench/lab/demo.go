@@ -15,34 +15,33 @@ import (
 	"github.com/overlayd/overlayd/internal/page"
 )
 
-// What the demo sends.
+// Traffic parameters.
 const (
 	pingCount    = 5
-	pingWait     = 300 * time.Millisecond // five of them outlast a lost address resolution
+	pingWait     = 300 * time.Millisecond // five pings outlast a lost ARP or ND request
 	verifyBytes  = 50 << 20               // each way at once
 	tcpTime      = time.Second
 	udpSize      = 1200
-	udpRate      = 10000 // a second
+	udpRate      = 10000 // per second
 	udpTime      = time.Second
 	bigSize      = 16000
 	bigCount     = 20
 	bigRate      = 200
-	udpTolerance = 0.02 // loss that is put down to a busy machine, on top of what the scenario wants
+	udpTolerance = 0.02 // loss allowed for a busy machine, on top of the scenario's
 )
 
-// demo is one run of a scenario for people to watch.
+// demo is one narrated run of a scenario.
 type demo struct {
 	*page.Page
 	options testbed.Options
 	lab     *testbed.Lab
-	engines map[string]*engine.Engine // by host, where the story is about Docker
+	engines map[string]*engine.Engine // by host; Docker stories only
 	start   time.Time
-	failed  []string // what was expected and not seen
+	failed  []string // failed checks
 	checks  int
 }
 
-// Demo brings a lab up, sends traffic through it, tells what happened and takes it down. The error says
-// what did not work; whatever it is, nothing is left behind.
+// Demo brings a lab up, sends traffic through it, prints the results and takes it down. It cleans up even on error.
 func Demo(ctx context.Context, sc testbed.Scenario, o testbed.Options, out io.Writer) error {
 	engines, err := newEngines(&sc, &o)
 	if err != nil {
@@ -91,7 +90,7 @@ func explainUp(sc *testbed.Scenario) string {
 	return text.String()
 }
 
-// interrupted puts the end of the context into words.
+// interrupted replaces a cancellation error with a readable one.
 func interrupted(ctx context.Context, err error) error {
 	if ctx.Err() != nil && errors.Is(err, context.Canceled) {
 		return errors.New("interrupted; everything is removed again")
@@ -99,7 +98,7 @@ func interrupted(ctx context.Context, err error) error {
 	return err
 }
 
-// check shows what was expected and what was seen, and keeps count.
+// check prints and records one check with its expected and actual result.
 func (d *demo) check(ok bool, expected, seen string) {
 	d.checks++
 	mark := d.Style(page.Green, "ok    ")
@@ -110,7 +109,7 @@ func (d *demo) check(ok bool, expected, seen string) {
 	d.Printf("  %s  expected %s\n          saw %s\n", mark, expected, seen)
 }
 
-// show goes through all the parts. Its error is one that makes going on pointless.
+// show runs all sections of the demo. It returns only fatal errors; failed checks go to d.failed.
 func (d *demo) show(ctx context.Context) error {
 	sc := d.lab.Scenario()
 	if sc.HasCluster() && sc.Story != testbed.SwarmMove {
@@ -176,7 +175,7 @@ func (d *demo) ping(ctx context.Context, n *testbed.NetworkSpec, members []testb
 					return ctx.Err()
 				}
 				pairs++
-				// One answer proves the path; how many there are is a matter of what the scenario loses.
+				// One reply proves the path. The number of replies depends on the scenario's loss.
 				if err == nil && r.Received > 0 && r.Corrupt == 0 {
 					answered++
 					row = append(row, millis(r.Min))
@@ -207,7 +206,7 @@ func because(err error) string {
 	return ": " + err.Error()
 }
 
-// tcp compares a transfer both ways by its hash and then measures each direction.
+// tcp measures throughput in each direction, then verifies a bidirectional transfer by its hash.
 func (d *demo) tcp(ctx context.Context, n *testbed.NetworkSpec, members []testbed.Station) error {
 	if len(members) < 2 {
 		return nil
@@ -270,7 +269,7 @@ func (d *demo) udp(ctx context.Context, n *testbed.NetworkSpec, members []testbe
 		}
 		errs = append(errs, err)
 		corrupt += r.Corrupt
-		if c.Size == udpSize || lossy == 0 { // what is in many pieces is lost with any of them
+		if c.Size == udpSize || lossy == 0 { // losing one fragment loses the whole datagram
 			most = max(most, r.Loss())
 		}
 		table.Add(from.Name(), to.Name(), grouped(uint64(c.Size)), grouped(r.Sent), grouped(r.Received), percent(r.Loss()), grouped(r.Reordered), grouped(r.Duplicate), grouped(r.Corrupt))

@@ -6,7 +6,7 @@ import (
 	"github.com/overlayd/overlayd/bench/testbed"
 )
 
-// These names are here for programs that were written when this package also made the hosts. New code uses package testbed.
+// These names moved to package testbed. They remain here for compatibility.
 
 // Deprecated: use package testbed.
 type (
@@ -59,42 +59,42 @@ var (
 	ErrNotPermitted = testbed.ErrNotPermitted
 )
 
-// Detached is that of package testbed.
+// Detached calls testbed.Detached.
 //
 // Deprecated: use package testbed.
 func Detached() ([]string, error) { return testbed.Detached() }
 
-// Down is that of package testbed.
+// Down calls testbed.Down.
 //
 // Deprecated: use package testbed.
 func Down(name string) error { return testbed.Down(name) }
 
-// Load is that of package testbed.
+// Load calls testbed.Load.
 //
 // Deprecated: use package testbed.
 func Load(nameOrPath string) (Scenario, error) { return testbed.Load(nameOrPath) }
 
-// Names is that of package testbed.
+// Names calls testbed.Names.
 //
 // Deprecated: use package testbed.
 func Names() []string { return testbed.Names() }
 
-// OffloadGroups is that of package testbed.
+// OffloadGroups calls testbed.OffloadGroups.
 //
 // Deprecated: use package testbed.
 func OffloadGroups() map[string][]string { return testbed.OffloadGroups() }
 
-// Open is that of package testbed.
+// Open calls testbed.Open.
 //
 // Deprecated: use package testbed.
 func Open(name string) (*Lab, error) { return testbed.Open(name) }
 
-// Parse is that of package testbed.
+// Parse calls testbed.Parse.
 //
 // Deprecated: use package testbed.
 func Parse(text []byte) (Scenario, error) { return testbed.Parse(text) }
 
-// Up is that of package testbed.
+// Up calls testbed.Up.
 //
 // Deprecated: use package testbed.
 func Up(ctx context.Context, sc Scenario, o Options) (*Lab, error) { return testbed.Up(ctx, sc, o) }

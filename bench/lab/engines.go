@@ -25,7 +25,8 @@ func publicAddress(h *testbed.Host) netip.Addr {
 	return cmp.Or(h.Spec().Floating.Addr, h.Underlay()[0].Addr())
 }
 
-// newEngines makes ready a Docker engine for each host, and tells overlayd of them. They are started when the hosts are there.
+// newEngines prepares a Docker engine for each host and adds it to overlayd's configuration. formSwarm starts them
+// later.
 func newEngines(sc *testbed.Scenario, o *testbed.Options) (map[string]*engine.Engine, error) {
 	if !hasEngines(sc) {
 		return nil, nil

@@ -11,14 +11,14 @@ import (
 	"github.com/overlayd/overlayd/internal/loop"
 )
 
-// What the demo does about the leader.
+// Failover parameters.
 const (
-	streamRate = 500 // datagrams a second
+	streamRate = 500 // datagrams per second
 	streamSize = 200 // bytes
-	// streamTime outlasts an election and what follows it. Should it not, the next stream begins at once.
+	// streamTime normally outlasts the election and recovery. If not, another stream follows immediately.
 	streamTime  = 8 * time.Second
-	streamAhead = 500 * time.Millisecond // how long it runs before anything happens
-	// newNetwork is longer than the name of a network of a scenario may be, so that it is none of them.
+	streamAhead = 500 * time.Millisecond // traffic time before the leader is killed
+	// newNetwork is too long for a scenario's network name, so it cannot collide with one.
 	newNetwork = "after-failover"
 )
 
@@ -64,7 +64,7 @@ func (d *demo) failover(ctx context.Context) error {
 	return nil
 }
 
-// findLeader waits until all managers vote, so that one can be lost, and returns the host of the one that leads.
+// findLeader waits until all managers are voters, so that the cluster can lose one, and returns the leader's host.
 func (d *demo) findLeader(ctx context.Context) (*testbed.Host, error) {
 	asked := d.lab.Host(d.lab.Scenario().ClusterHosts()[0].Name)
 	var st *overlaydv1.ClusterStatus
@@ -80,7 +80,7 @@ func (d *demo) findLeader(ctx context.Context) (*testbed.Host, error) {
 	return d.lab.Host(st.GetLeader()), nil
 }
 
-// succession kills the leader, waits for the next and changes something.
+// succession kills the leader, waits for a new one and checks that a network can be created.
 func (d *demo) succession(ctx context.Context, leader *testbed.Host, from, to testbed.Station) error {
 	if err := leader.KillOverlayd(); err != nil {
 		return err
@@ -116,7 +116,7 @@ func (d *demo) succession(ctx context.Context, leader *testbed.Host, from, to te
 	return nil
 }
 
-// comeBack starts the daemon of the former leader again, whose containers nobody has touched.
+// comeBack restarts the former leader's daemon and checks that its containers are reachable.
 func (d *demo) comeBack(ctx context.Context, h *testbed.Host, from testbed.Station, n *testbed.NetworkSpec) error {
 	if err := h.StartOverlayd(ctx); err != nil {
 		return err
@@ -143,8 +143,8 @@ func (d *demo) comeBack(ctx context.Context, h *testbed.Host, from testbed.Stati
 	return nil
 }
 
-// talk sends one stream after the other, until the function that it returns is called: that waits for the end of the
-// last one, and returns the sum. It has to be called.
+// talk sends UDP streams back to back. The caller must call end, which waits for the current stream and returns the
+// totals.
 func talk(ctx context.Context, c load.UDPConfig) (end func() (load.UDPResult, error)) {
 	stop := make(chan struct{})
 	done := make(chan struct{})
@@ -180,8 +180,8 @@ func pause(ctx context.Context, d time.Duration) error {
 	return ctx.Err()
 }
 
-// failoverNetwork finds a network on which two containers can talk whichever host is lost. It is nil when there is none,
-// or the cluster cannot lose its leader.
+// failoverNetwork returns a network with containers on at least three hosts, so that two survive any failure. It
+// returns nil if there is none, or if the cluster has fewer than three managers.
 func failoverNetwork(l *testbed.Lab) *testbed.NetworkSpec {
 	if l.Scenario().Managers() < 3 {
 		return nil

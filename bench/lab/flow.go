@@ -19,39 +19,38 @@ import (
 
 const (
 	flowChunk = 256 << 10 // bytes that are written or compared at once
-	flowStamp = 4 << 10   // how far apart the data have their position in them, so that no two parts are alike
-	// flowPause is between two chunks where a flow is not to take all that there is: 100 Mb/s are left of it.
+	flowStamp = 4 << 10   // interval at which the stream offset is embedded, so that no two blocks are equal
+	// flowPause between chunks limits a flow to about 100 Mb/s.
 	flowPause = 20 * time.Millisecond
-	// flowIdle is when a connection counts as dead: longer than the kernel waits before it sends a lost segment for the
-	// eighth time.
+	// flowIdle is the idle timeout. It exceeds the kernel's backoff before the eighth transmission of a segment.
 	flowIdle = time.Minute
 )
 
-// flow is one TCP connection between two stations on which both send, until each has sent so much or it is to end. What
-// arrives is compared with what was sent, and it is known for how long nothing did.
+// flow is a bidirectional TCP transfer between two stations. It verifies the received data and records the longest
+// stall.
 type flow struct {
 	conns [2]*net.TCPConn
 	ways  [2]way // ways[0] is what conns[0] sends
 	rest  time.Duration
 	pumps sync.WaitGroup
 	stop  chan struct{}
-	halt  func() bool // no longer ends the connections with the context
+	halt  func() bool // stops closing the connections on context cancellation
 
 	mu  sync.Mutex
-	err error // the first
+	err error // first error
 }
 
 // way is one direction of a flow.
 type way struct {
 	mu      sync.Mutex
-	bytes   int64     // that arrived
+	bytes   int64     // received
 	since   time.Time // the last arrival, or the last mark if that was later
 	longest time.Duration
-	done    time.Time // when the last byte was there; zero before
+	done    time.Time // time of EOF; zero until then
 }
 
-// startFlow connects and has both sides send: so many bytes each, or without end where that is 0, and with such a rest after
-// each chunk.
+// startFlow connects and sends limit bytes in each direction, or indefinitely if limit is 0. Senders sleep for rest
+// after each chunk.
 func startFlow(ctx context.Context, from, to testbed.Station, at netip.Addr, limit int64, rest time.Duration) (*flow, error) {
 	f := &flow{stop: make(chan struct{}), rest: rest}
 	if err := f.connect(ctx, from, to, at); err != nil {
@@ -79,7 +78,7 @@ func startFlow(ctx context.Context, from, to testbed.Station, at netip.Addr, lim
 	return f, nil
 }
 
-// connect opens the connection. A socket lies in the namespace of the goroutine that makes it.
+// connect opens the connection, creating each socket inside its station's namespace.
 func (f *flow) connect(ctx context.Context, from, to testbed.Station, at netip.Addr) error {
 	var config net.ListenConfig
 	config.SetMultipathTCP(false)
@@ -121,19 +120,19 @@ func (f *flow) fail(err error) {
 func (f *flow) close() {
 	for _, c := range f.conns {
 		if c != nil {
-			_ = c.Close() // what matters is known
+			_ = c.Close() // transfer errors are recorded elsewhere
 		}
 	}
 }
 
-// pattern is what one side sends, over and over, with another position in each stamp.
+// pattern returns the chunk that one side sends repeatedly. stamp makes each repetition unique.
 func pattern(seed byte) []byte {
 	buf := make([]byte, flowChunk)
 	_, _ = rand.NewChaCha8([32]byte{seed}).Read(buf) // never fails
 	return buf
 }
 
-// stamp puts into a chunk where it begins.
+// stamp writes stream offsets into a chunk that starts at offset at.
 func stamp(chunk []byte, at int64) {
 	for i := 0; i+8 <= len(chunk); i += flowStamp {
 		binary.BigEndian.PutUint64(chunk[i:], uint64(at)+uint64(i))
@@ -192,7 +191,7 @@ func (w *way) receive(conn net.Conn, seed byte) error {
 	}
 }
 
-// arrived notes that so many bytes did, and returns how many there are in all.
+// arrived records n received bytes and returns the total.
 func (w *way) arrived(n int) int64 {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -204,7 +203,7 @@ func (w *way) arrived(n int) int64 {
 	return w.bytes
 }
 
-// mark makes pause look at what comes from now on.
+// mark restarts the stall measurement.
 func (f *flow) mark() {
 	for i := range f.ways {
 		w := &f.ways[i]
@@ -214,8 +213,7 @@ func (f *flow) mark() {
 	}
 }
 
-// pause is for how long, since the last mark, nothing arrived in one of the directions, at the longest. If that is so now, it
-// counts.
+// pause returns the longest stall in either direction since the last mark, including an ongoing one.
 func (f *flow) pause() time.Duration {
 	var longest time.Duration
 	for i := range f.ways {
@@ -238,7 +236,7 @@ func (f *flow) arrived() (bytes [2]int64) {
 	return bytes
 }
 
-// wait returns when all has arrived, with how many bytes each direction carried. It has to be called, or end.
+// wait waits for the transfer to finish and returns the bytes per direction. The caller must call wait or end.
 func (f *flow) wait() (bytes [2]int64, err error) {
 	f.pumps.Wait()
 	f.halt()
@@ -248,7 +246,7 @@ func (f *flow) wait() (bytes [2]int64, err error) {
 	return f.arrived(), f.err
 }
 
-// end has both sides stop to send, and waits.
+// end stops both senders and calls wait.
 func (f *flow) end() (bytes [2]int64, err error) {
 	close(f.stop)
 	return f.wait()

@@ -9,7 +9,7 @@ import (
 	"github.com/overlayd/overlayd/internal/page"
 )
 
-// printCommand shows a command that is about to run, and how long that is after the start.
+// printCommand prints a command with its host and the elapsed time.
 func printCommand(p *page.Page, after time.Duration, host, line string) {
 	p.Printf("  %s  %-6s  %s\n", p.Style(page.Faint, fmt.Sprintf("%5.1f s", after.Seconds())), host, line)
 }
@@ -21,7 +21,7 @@ func (d *demo) quote(text string) {
 	}
 }
 
-// grouped writes a number with its thousands apart.
+// grouped formats n with thousands separators.
 func grouped(n uint64) string {
 	s := strconv.FormatUint(n, 10)
 	for i := len(s) - 3; i > 0; i -= 3 {

@@ -16,10 +16,10 @@ import (
 	"github.com/overlayd/overlayd/internal/page"
 )
 
-// settle bounds how long counters may take to agree: frames are under way when they are read.
+// settle limits the wait for counters to balance. Frames may be in flight while they are read.
 const settle = 2 * time.Second
 
-// view is what the overlayd of a host says about itself.
+// view is a snapshot of one daemon's state.
 type view struct {
 	host     *testbed.Host
 	status   *overlaydv1.NodeStatus
@@ -29,7 +29,7 @@ type view struct {
 	drops    []*overlaydv1.Drop
 }
 
-// look asks the overlayd of a host for everything.
+// look reads a view from a host's daemon.
 func look(ctx context.Context, h *testbed.Host) (*view, error) {
 	c := api.NewClient(h.Socket())
 	defer c.Close()
@@ -52,7 +52,7 @@ func look(ctx context.Context, h *testbed.Host) (*view, error) {
 	return v, nil
 }
 
-// settled reads the networks until the counters of each balance, or time is over.
+// settled polls the networks until their counters balance or the timeout expires.
 func settled(ctx context.Context, c *api.Client) ([]*overlaydv1.Network, error) {
 	unbalanced := func(n *overlaydv1.Network) bool { return missing(n.GetCounters()) != 0 }
 	waiting, cancel := context.WithTimeout(ctx, settle)
@@ -72,7 +72,7 @@ func missing(k *overlaydv1.Counters) int64 {
 	return int64(in - out)
 }
 
-// inspect shows what every overlayd says about itself.
+// inspect prints each daemon's MTUs, FDB, counters and drops.
 func (d *demo) inspect(ctx context.Context) error {
 	var views []*view
 	for _, h := range d.lab.Hosts() {
@@ -113,7 +113,7 @@ func (d *demo) showMTU(views []*view) {
 				size += " (set)"
 			}
 			first := []string{v.host.Name(), n.Name, size}
-			alike := make(map[string][]string) // peers, by what is said about them
+			alike := make(map[string][]string) // peers grouped by identical rows
 			var order []string
 			for _, p := range v.peers {
 				if !slices.Contains(p.Networks, n.Name) {
@@ -144,7 +144,7 @@ func (d *demo) showMTU(views []*view) {
 	d.Table(table)
 	for _, v := range views {
 		for _, p := range v.peers {
-			// Not a failure: it may be from when that peer was not up yet, and the traffic has proven the path.
+			// Not a failure: the problem may predate the peer's start, and the traffic has proven the path.
 			if p.Problem != "" {
 				d.Printf("  %s heard about %s not long ago: %s\n", v.host.Name(), p.Address, p.Problem)
 			}
@@ -166,7 +166,7 @@ func (d *demo) showFDB(views []*view) error {
 		if err != nil {
 			return err
 		}
-		hosts := make(map[string][]string) // by what is in their databases
+		hosts := make(map[string][]string) // hosts grouped by identical FDBs
 		var order []string
 		for _, v := range views {
 			if !slices.ContainsFunc(v.networks, func(n *overlaydv1.Network) bool { return n.Name == name }) {
@@ -212,14 +212,14 @@ func networksOf(views []*view) []string {
 	return names
 }
 
-// entries are those of the FDB as lines of cells, and whose they are.
+// entries returns the FDB as tab-separated lines, and the set of stations in it.
 func (v *view) entries(network string, owners map[string]testbed.Station) (lines string, known map[string]bool) {
 	var out strings.Builder
 	known = make(map[string]bool)
 	for _, e := range v.fdb[network] {
 		station, ok := owners[e.Mac]
 		if !ok {
-			continue // the DNS server, which every host has for its own containers
+			continue // the host's local DNS server
 		}
 		owner := station.Name()
 		known[owner] = true

@@ -16,7 +16,7 @@ const sharedSpace = "labs"
 func openShared() (*userns.Space, error) { return userns.Open(sharedSpace, testbed.Root) }
 func joinShared() (*userns.Space, error) { return userns.Join(sharedSpace) }
 
-// rootless makes a command start itself again in the user's own namespaces, unless it runs as root or is there already. If the
+// rootless makes a command re-execute in the user's own namespaces, unless it runs as root or is already inside. If the
 // user has none to join, the command sees root's labs.
 func rootless(cmd *cobra.Command, enter func() (*userns.Space, error)) *cobra.Command {
 	direct := cmd.RunE

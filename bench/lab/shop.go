@@ -98,7 +98,7 @@ func shopArchive(ctx context.Context) ([]byte, error) {
 // place is a host or a container.
 type place interface{ Do(func() error) error }
 
-// request sends a GET, or a PUT if there is a body, on a new connection from a place. It returns the body of a good answer.
+// request sends a GET, or a PUT if body is not nil, on a new connection. It returns the body of a 2xx response.
 func request(ctx context.Context, from place, url string, body []byte, limit time.Duration) ([]byte, error) {
 	method := http.MethodGet
 	if body != nil {
@@ -123,10 +123,10 @@ func request(ctx context.Context, from place, url string, body []byte, limit tim
 	return io.ReadAll(res.Body)
 }
 
-// visits are the requests of clients that keep coming.
+// visits holds the results of visit.
 type visits struct {
 	mu       sync.Mutex
-	answered map[string]int // by the body of the answer
+	answered map[string]int // by response body
 	total    int
 	failed   []error
 }

@@ -14,7 +14,7 @@ import (
 	"github.com/overlayd/overlayd/dataplane/mtu"
 )
 
-// stories are told by these functions, whose error is one that makes going on pointless.
+// stories returns the function for each story. They return only fatal errors.
 func stories() map[testbed.Story]func(*demo, context.Context) error {
 	return map[testbed.Story]func(*demo, context.Context) error{
 		Narrow: (*demo).narrow, Shrink: (*demo).shrink, Live: (*demo).live, Floating: (*demo).floating, testbed.Swarm: (*demo).swarm,
@@ -22,35 +22,35 @@ func stories() map[testbed.Story]func(*demo, context.Context) error {
 	}
 }
 
-// What the stories expect of overlayd.
+// Deadlines that the stories check.
 const (
-	proveTime  = 3 * time.Second  // from the start of a daemon until it knows what each path carries
-	resumeTime = 3 * time.Second  // for which a transfer stands still when the path becomes narrower
-	stallTime  = time.Second      // for which it does otherwise
-	raiseTime  = 13 * time.Second // until a path that has become wider is known to be: re-validation is every 10 s
-	moveTime   = 5 * time.Second  // from the failure of an address until another one is used
-	returnTime = 30 * time.Second // until the better one is used again
+	proveTime  = 3 * time.Second  // from daemon start until all path MTUs are known
+	resumeTime = 3 * time.Second  // longest stall after the path MTU drops
+	stallTime  = time.Second      // longest stall otherwise
+	raiseTime  = 13 * time.Second // to detect a larger path MTU; revalidation runs every 10 s
+	moveTime   = 5 * time.Second  // to fail over to another address
+	returnTime = 30 * time.Second // to fail back to the preferred address
 )
 
-// limit is within which time the demo expects something.
+// limit scales a deadline by Options.Slack.
 func (d *demo) limit(t time.Duration) time.Duration {
 	return t * time.Duration(max(d.options.Slack, 1))
 }
 
-// timely checks that something took no longer than it may.
+// timely checks a duration against its deadline.
 func (d *demo) timely(what string, most, took time.Duration) {
 	most = d.limit(most)
 	d.check(took <= most, fmt.Sprintf("%s within %v", what, most), fmt.Sprintf("%.2f s", took.Seconds()))
 }
 
-// actors are the network of the story and the two stations that have the parts.
+// actors returns the story's network and its first and last station.
 func (d *demo) actors() (n *testbed.NetworkSpec, from, to testbed.Station) {
 	n = &d.lab.Scenario().Networks[0]
 	all := d.lab.Stations(n.Name)
 	return n, all[0], all[len(all)-1]
 }
 
-// paths are how the overlayd of the host reaches the others.
+// paths returns the daemon's paths to its peers.
 func paths(h *testbed.Host, ctx context.Context) ([]*overlaydv1.Path, error) {
 	c := api.NewClient(h.Socket())
 	defer c.Close()
@@ -61,8 +61,8 @@ func paths(h *testbed.Host, ctx context.Context) ([]*overlaydv1.Path, error) {
 	return r.GetPaths(), nil
 }
 
-// prove waits until these hosts have proven that the paths to all others carry so much. It returns how long that took, and
-// the smallest that any of them settled on meanwhile.
+// prove waits until these hosts have probed a path MTU of size to all others. It returns the elapsed time and the
+// smallest final result seen meanwhile.
 func (d *demo) prove(ctx context.Context, hosts []*testbed.Host, size mtu.UnderlayMTU) (took time.Duration, least uint32, err error) {
 	start := time.Now()
 	least = uint32(size)
@@ -95,12 +95,12 @@ func (d *demo) prove(ctx context.Context, hosts []*testbed.Host, size mtu.Underl
 	return time.Since(start), least, err
 }
 
-// proven reports whether a path is known to carry exactly so much.
+// proven reports whether probing has finished with a path MTU of exactly size.
 func proven(p *overlaydv1.Path, size mtu.UnderlayMTU) bool {
 	return p.Settled && p.Learned == "probe" && p.PathMtu == uint32(size)
 }
 
-// showPaths has overlayctl tell what there is to know about a host's paths, and looks that scripts are told the same.
+// showPaths prints "overlayctl mtu" and checks its JSON output against size.
 func (d *demo) showPaths(ctx context.Context, h *testbed.Host, size mtu.UnderlayMTU) error {
 	text, err := h.Overlayctl(ctx, "mtu")
 	if err != nil {
@@ -129,7 +129,7 @@ func (d *demo) showPaths(ctx context.Context, h *testbed.Host, size mtu.Underlay
 	return nil
 }
 
-// fitted waits until the interfaces of all stations have the MTU that a path leaves, unless the operator has fixed it.
+// fitted waits until all stations' interfaces have the overlay MTU for path. It skips networks with a configured MTU.
 func (d *demo) fitted(ctx context.Context, n *testbed.NetworkSpec, path mtu.UnderlayMTU) error {
 	want, err := mtu.OverlayOf(mtu.PathMTU(path), d.lab.Scenario().Outer(n))
 	if err != nil || n.MTU != 0 {

@@ -13,10 +13,10 @@ import (
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 )
 
-// beat is how often the story of the floating addresses asks whether the other container answers.
+// beat is the ping timeout during failover.
 const beat = 50 * time.Millisecond
 
-// floating is the story of two hosts that can reach each other in two ways, of which the better one fails.
+// floating runs the story of two hosts with two paths between them. The preferred path fails.
 func (d *demo) floating(ctx context.Context) error {
 	n, from, to := d.actors()
 	inner := to.Host.Spec().Address(testbed.IPv4)
@@ -26,8 +26,8 @@ func (d *demo) floating(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	// Mostly at once. But if the first question is lost, as when the other host has not heard of this one yet, the other way is
-	// taken first, and left after the time that keeps hosts from going to and fro.
+	// This is usually immediate. If the first probe is lost, for example because the peer does not know this host yet,
+	// the other path is used until the hold-down time expires.
 	d.timely(fmt.Sprintf("proof of the path to %v, which is to be used,", inner), returnTime, took)
 	if took, err = d.spare(ctx, from.Host, to.Host); err != nil {
 		return err
@@ -82,7 +82,7 @@ func (d *demo) detour(ctx context.Context, from, to testbed.Station) error {
 	return d.showCandidates(ctx, from.Host, outer)
 }
 
-// answered asks until the other station answers, and returns how long that took.
+// answered pings until the other station replies, and returns the elapsed time.
 func answered(ctx context.Context, from, to testbed.Station) (time.Duration, error) {
 	start := time.Now()
 	err := testbed.Await(ctx, to.Name()+" to answer", func(ctx context.Context) (bool, error) {
@@ -92,7 +92,7 @@ func answered(ctx context.Context, from, to testbed.Station) (time.Duration, err
 	return time.Since(start), err
 }
 
-// moved waits until two hosts use this address of the second one, and of the first one the address of the same kind.
+// moved waits until a sends to b's address to, and b sends to a's address of the same kind (subnet or floating).
 func (d *demo) moved(ctx context.Context, a, b *testbed.Host, to netip.Addr) (time.Duration, error) {
 	back := a.Spec().Address(testbed.IPv4)
 	if to == b.Spec().Floating.Addr {
@@ -120,7 +120,7 @@ func (d *demo) moved(ctx context.Context, a, b *testbed.Host, to netip.Addr) (ti
 	return time.Since(start), err
 }
 
-// spare waits until each of two hosts has had an answer at every address of the other.
+// spare waits until each host has found all of its peer's addresses reachable.
 func (d *demo) spare(ctx context.Context, hosts ...*testbed.Host) (time.Duration, error) {
 	start := time.Now()
 	err := testbed.Await(ctx, "answers at all addresses", func(ctx context.Context) (bool, error) {
@@ -140,12 +140,12 @@ func (d *demo) spare(ctx context.Context, hosts ...*testbed.Host) (time.Duration
 	return time.Since(start), err
 }
 
-// inUse reports whether an address is used, and how large packets to it may be is proven.
+// inUse reports whether the path uses the address want and has a probed MTU.
 func inUse(p *overlaydv1.Path, want netip.Addr) bool {
 	return p.Remote == want.String() && p.Settled && p.Learned == "probe"
 }
 
-// showCandidates has overlayctl tell at which addresses a peer may be reached, and looks that it says why not at this one.
+// showCandidates prints "overlayctl peers" and checks that it explains why the address loser was not chosen.
 func (d *demo) showCandidates(ctx context.Context, h *testbed.Host, loser netip.Addr) error {
 	text, err := h.Overlayctl(ctx, "peers")
 	if err != nil {

@@ -23,7 +23,7 @@ const transferSize = 10_000_000 // bytes
 // move is the story of a stack that moves from Docker's overlay to overlayd.
 type move struct {
 	*demo
-	hosts            []*testbed.Host // of the Swarm
+	hosts            []*testbed.Host // Swarm nodes
 	manager, outside *testbed.Host
 	urls             []string // the published port on each host
 }
@@ -51,12 +51,12 @@ func (d *demo) move(ctx context.Context) error {
 	return nil
 }
 
-// ask runs docker on the manager, and does not show that.
+// ask runs docker on the manager without printing the command.
 func (m *move) ask(ctx context.Context, args ...string) (string, error) {
 	return m.engines[m.manager.Name()].Run(ctx, nil, args...)
 }
 
-// await waits until a command prints a text.
+// await waits until a docker command prints want.
 func (m *move) await(ctx context.Context, what string, h *testbed.Host, want string, args ...string) error {
 	return testbed.Await(ctx, what, func(ctx context.Context) (bool, error) {
 		loop.Sleep(ctx, 200*time.Millisecond) // each command is a process
@@ -89,7 +89,8 @@ func (m *move) task(ctx context.Context, h *testbed.Host, service string) (ns *l
 	return ns, address, err
 }
 
-// transfers has a task of mail upload to web, at an address or else at a task on another host. It also downloads from outside.
+// transfers uploads from a mail task to a web task on another host, and to the address web if set. It also downloads
+// from outside.
 func (m *move) transfers(ctx context.Context, web string, limit time.Duration) (upload, download, err error) {
 	mail, _, err := m.task(ctx, m.hosts[1], "mail")
 	if err != nil {

@@ -16,13 +16,13 @@ import (
 
 const (
 	defaultTransfer = 1 << 30                // bytes, each way
-	lossyStarts     = 5                      // how often a daemon is started where probes are lost
+	lossyStarts     = 5                      // daemon restarts in scenarios with packet loss
 	shrunken        = 1280                   // bytes; see testbed.Shrink
 	lowered         = 1400                   // see testbed.Live
-	runUp           = 500 * time.Millisecond // how long a transfer runs before anything happens to it
+	runUp           = 500 * time.Millisecond // transfer time before the first change
 )
 
-// narrow is the story of a hop that says nothing of what it drops.
+// narrow runs the story of an MTU black hole.
 func (d *demo) narrow(ctx context.Context) error {
 	size := d.lab.Scenario().Router.MTU
 	n, from, to := d.actors()
@@ -49,7 +49,7 @@ func (d *demo) narrow(ctx context.Context) error {
 	return d.datagrams(ctx, n, from, to)
 }
 
-// restarts kills a daemon and starts it again, which has then forgotten what it had found out.
+// restarts restarts a daemon and checks that it rediscovers the path MTU.
 func (d *demo) restarts(ctx context.Context, h *testbed.Host, size mtu.UnderlayMTU, least uint32) error {
 	d.Section("A daemon starts", "The new daemon does not know the path yet.")
 	starts := 1
@@ -77,7 +77,7 @@ func (d *demo) restarts(ctx context.Context, h *testbed.Host, size mtu.UnderlayM
 	return nil
 }
 
-// bulk sends much both ways at once.
+// bulk runs a large TCP transfer in both directions at once.
 func (d *demo) bulk(ctx context.Context, from, to testbed.Station, subnet netip.Prefix) error {
 	size := cmp.Or(d.options.Transfer, defaultTransfer)
 	d.Section("TCP "+family(subnet.Addr()), fmt.Sprintf("%d MB each way at once, on one connection between %s and %s.", size>>20, from.Name(), to.Name()))
@@ -97,7 +97,7 @@ func (d *demo) bulk(ctx context.Context, from, to testbed.Station, subnet netip.
 	return nil
 }
 
-// datagrams sends UDP that may not be cut and UDP that may, both larger than what fits.
+// datagrams sends oversized UDP packets with and without DF.
 func (d *demo) datagrams(ctx context.Context, n *testbed.NetworkSpec, from, to testbed.Station) error {
 	fits, err := mtu.OverlayOf(mtu.PathMTU(d.lab.Scenario().Router.MTU), d.lab.Scenario().Outer(n))
 	if err != nil {
@@ -122,7 +122,7 @@ func (d *demo) datagrams(ctx context.Context, n *testbed.NetworkSpec, from, to t
 				return ctx.Err()
 			}
 			least := uint64(bigCount)
-			if a.Host.Spec().Loss+b.Host.Spec().Loss > 0 { // one with any of its pieces
+			if a.Host.Spec().Loss+b.Host.Spec().Loss > 0 { // losing one fragment loses the whole datagram
 				least = bigCount / 2
 			}
 			d.check(err == nil && r.Received >= least && r.Corrupt == 0, fmt.Sprintf("%d of %s bytes from %s", least, grouped(bigSize), a.Name()), fmt.Sprintf("%d, %d corrupt%s", r.Received, r.Corrupt, because(err)))
@@ -131,7 +131,7 @@ func (d *demo) datagrams(ctx context.Context, n *testbed.NetworkSpec, from, to t
 	return nil
 }
 
-// shrink is the story of a path that changes under a transfer.
+// shrink changes the path MTU during a transfer.
 func (d *demo) shrink(ctx context.Context) error {
 	wide := min(d.lab.Hosts()[0].Spec().MTU, d.lab.Hosts()[len(d.lab.Hosts())-1].Spec().MTU)
 	return d.underTransfer(ctx, "the hop", []change{
@@ -140,7 +140,7 @@ func (d *demo) shrink(ctx context.Context) error {
 	}, d.lab.SetHopMTU)
 }
 
-// live is the story of a link whose MTU is changed.
+// live changes a link's MTU during a transfer.
 func (d *demo) live(ctx context.Context) error {
 	_, from, _ := d.actors()
 	return d.underTransfer(ctx, "the link of "+from.Host.Name(), []change{
@@ -149,15 +149,15 @@ func (d *demo) live(ctx context.Context) error {
 	}, func(size mtu.UnderlayMTU) error { return d.lab.SetLinkMTU(from.Host.Name(), size) })
 }
 
-// change is one of those that a transfer has to survive.
+// change is an MTU change that a transfer must survive.
 type change struct {
 	what          string
 	set           mtu.UnderlayMTU
-	path          mtu.UnderlayMTU // what is to be proven after it
-	known, resume time.Duration   // within which it has to be, and the transfer has to go on
+	path          mtu.UnderlayMTU // expected path MTU afterwards
+	known, resume time.Duration   // deadlines for detection and for the transfer to resume
 }
 
-// underTransfer changes something, step by step, while both stations send as fast as they can.
+// underTransfer applies the changes in order while both stations send at full speed.
 func (d *demo) underTransfer(ctx context.Context, what string, changes []change, set func(mtu.UnderlayMTU) error) error {
 	n, from, to := d.actors()
 	first := changes[len(changes)-1].path

@@ -15,11 +15,11 @@ const (
 	ownOverlay           = "plain"    // the network of Docker's own driver
 )
 
-// serve is what runs in web: two files, by HTTP.
+// serve is the command of the container web. It serves two files over HTTP.
 var serve = []string{"busybox", "sh", "-c", fmt.Sprintf("busybox mkdir /www; echo small > /www/small; "+
 	"busybox yes | busybox head -c %d > /www/large; exec busybox httpd -f -h /www", largeFile)}
 
-// swarm is the story of a Swarm on hosts whose path is narrower than their links say.
+// swarm runs the story of a Swarm whose path MTU is below its link MTU.
 func (d *demo) swarm(ctx context.Context) error {
 	hosts := d.lab.Hosts()
 	server, client := hosts[0], hosts[len(hosts)-1]
@@ -79,7 +79,7 @@ func (d *demo) swarm(ctx context.Context) error {
 	return nil
 }
 
-// fetchBoth has client ask web for both files over a network, and returns how many bytes of each arrived.
+// fetchBoth downloads both files from web to client over a network, and returns the bytes received of each.
 func (d *demo) fetchBoth(ctx context.Context, server, client *testbed.Host, network string) (small, large uint64, err error) {
 	at, err := d.engines[server.Name()].Run(ctx, nil, "inspect", "--format", fmt.Sprintf("{{(index .NetworkSettings.Networks %q).IPAddress}}", network), "web")
 	if err != nil {
@@ -90,7 +90,7 @@ func (d *demo) fetchBoth(ctx context.Context, server, client *testbed.Host, netw
 		got  *uint64
 	}{{"small", &small}, {"large", &large}} {
 		printCommand(d.Page, time.Since(d.start), client.Name(), fmt.Sprintf("(client asks for http://%s/%s)", at, f.name))
-		// Not wget: that of a busybox with a static glibc crashes where there is no glibc besides.
+		// Avoid wget: in a busybox linked statically with glibc, it crashes if the image has no glibc.
 		text, err := d.engines[client.Name()].Run(ctx, nil, "exec", "client", "busybox", "sh", "-c", fmt.Sprintf(
 			`exec 2>/dev/null; busybox printf 'GET /%s HTTP/1.0\r\n\r\n' | busybox timeout %d busybox nc %s 80 | busybox sed '1,/^.$/d' | busybox wc -c`, f.name, hangTime, at))
 		if err != nil {

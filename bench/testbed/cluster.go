@@ -19,16 +19,16 @@ import (
 	"github.com/overlayd/overlayd/internal/loop"
 )
 
-// controlPort is where a manager is joined through.
+// controlPort is the port that joining nodes connect to.
 const controlPort = 7789
 
 const (
-	// Patience is how long anything in a cluster may take. An election is the longest; that is a few seconds.
+	// Patience is the timeout for cluster operations. The slowest, an election, takes a few seconds.
 	Patience     = time.Minute
-	pollInterval = 20 * time.Millisecond // between two looks
+	pollInterval = 20 * time.Millisecond
 )
 
-// shown is a command as Options.Tell has it: short, and without secrets.
+// shown formats a command for Options.Tell, with placeholders for paths and tokens.
 func shown(program string, args ...string) string {
 	words := map[string]string{"--data-dir": "DIR", "--socket": "SOCK", "--config": "FILE", "--token": "TOKEN", "--engine": "SOCK", "--driver": "SOCK"}
 	line := []string{program}
@@ -41,7 +41,7 @@ func shown(program string, args ...string) string {
 	return strings.Join(line, " ")
 }
 
-// show tells of a command that is about to run.
+// show passes a command to Options.Tell.
 func (l *Lab) show(h *Host, program string, args ...string) {
 	if l.tell == nil {
 		return
@@ -51,8 +51,7 @@ func (l *Lab) show(h *Host, program string, args ...string) {
 	l.tell(h.name, shown(program, args...))
 }
 
-// Overlayctl runs overlayctl on the host, against its overlayd, and returns what it writes to its standard output. The
-// error has what it writes to the other.
+// Overlayctl runs overlayctl against the host's daemon and returns its stdout. An error includes its stderr.
 func (h *Host) Overlayctl(ctx context.Context, args ...string) (string, error) {
 	args = slices.Concat([]string{"--socket", h.Socket()}, args)
 	h.lab.show(h, "overlayctl", args...)
@@ -60,7 +59,7 @@ func (h *Host) Overlayctl(ctx context.Context, args ...string) (string, error) {
 	cmd := exec.CommandContext(ctx, h.lab.state.Overlayctl, args...)
 	cmd.Dir = "/"
 	cmd.Stdout, cmd.Stderr = &out, &errs
-	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true} // as that of overlayd
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true} // the lab handles Ctrl-C itself
 	err := h.Start(cmd)
 	if err == nil {
 		err = cmd.Wait()
@@ -75,7 +74,7 @@ func (h *Host) Overlayctl(ctx context.Context, args ...string) (string, error) {
 	return out.String(), nil
 }
 
-// clusterSteps make the cluster, its networks and their endpoints.
+// clusterSteps returns the steps that create the cluster, its networks and their endpoints.
 func (l *Lab) clusterSteps(ctx context.Context) []func() error {
 	var all []*Host
 	for _, h := range l.hosts {
@@ -105,7 +104,7 @@ func (l *Lab) clusterSteps(ctx context.Context) []func() error {
 		if !n.OfCluster() {
 			continue
 		}
-		steps = append(steps, ctl(last, createArgs(n)...)) // any node does
+		steps = append(steps, ctl(last, createArgs(n)...)) // works on any node
 		for _, e := range n.Endpoints {
 			steps = append(steps, func() error { return l.Container(e.Container).Attach(ctx, n.Name, e.IP) })
 		}
@@ -114,7 +113,7 @@ func (l *Lab) clusterSteps(ctx context.Context) []func() error {
 	return steps
 }
 
-// admit has hosts join the cluster in a role, which is that of the token that they join with.
+// admit joins hosts to the cluster with the token for role.
 func (l *Lab) admit(ctx context.Context, first *Host, role Role, joining []*Host) error {
 	token, err := first.Overlayctl(ctx, "token", "show", string(role), "--quiet")
 	if err != nil {
@@ -133,7 +132,7 @@ func (l *Lab) admit(ctx context.Context, first *Host, role Role, joining []*Host
 	return nil
 }
 
-// advertised are the underlay addresses of a host as overlayctl takes them, or the one that leads to it.
+// advertised returns the value for --advertise: the floating address if there is one, otherwise the underlay addresses.
 func (h *Host) advertised() string {
 	if h.spec.Floating.IsValid() {
 		return h.spec.Floating.String()
@@ -162,7 +161,7 @@ func createArgs(n *NetworkSpec) []string {
 	return args
 }
 
-// ClusterStatus asks the overlayd of the host how the cluster is.
+// ClusterStatus returns the cluster status from the host's daemon.
 func (h *Host) ClusterStatus(ctx context.Context) (*overlaydv1.ClusterStatus, error) {
 	c := api.NewClient(h.Socket())
 	defer c.Close()
@@ -173,7 +172,7 @@ func (h *Host) ClusterStatus(ctx context.Context) (*overlaydv1.ClusterStatus, er
 	return r.GetStatus(), nil
 }
 
-// Voters counts the managers that vote. One that has joined does so after it has kept up for a while.
+// Voters counts the voting managers. A new manager becomes a voter after it has caught up.
 func Voters(st *overlaydv1.ClusterStatus) int {
 	n := 0
 	for _, m := range st.GetManagers() {
@@ -184,7 +183,7 @@ func Voters(st *overlaydv1.ClusterStatus) int {
 	return n
 }
 
-// Await asks until the answer is yes, or its patience is over.
+// Await polls ask until it returns true without an error, for at most Patience.
 func Await(ctx context.Context, what string, ask func(context.Context) (bool, error)) error {
 	ctx, cancel := context.WithTimeout(ctx, Patience)
 	defer cancel()

@@ -7,10 +7,10 @@ import (
 	"slices"
 )
 
-// maxManagers is how many managers a cluster takes.
+// maxManagers is the maximum number of managers in a cluster.
 const maxManagers = 7
 
-// ClusterHosts are the hosts of the cluster, the one that makes it first.
+// ClusterHosts returns the cluster's hosts. The first one runs init.
 func (sc Scenario) ClusterHosts() []*HostSpec {
 	var out []*HostSpec
 	for i := range sc.Hosts {
@@ -21,10 +21,10 @@ func (sc Scenario) ClusterHosts() []*HostSpec {
 	return out
 }
 
-// HasCluster reports whether any host is in one.
+// HasCluster reports whether any host is in a cluster.
 func (sc Scenario) HasCluster() bool { return len(sc.ClusterHosts()) > 0 }
 
-// Managers counts those of the cluster.
+// Managers returns the number of managers.
 func (sc Scenario) Managers() int {
 	n := 0
 	for _, h := range sc.ClusterHosts() {
@@ -53,16 +53,16 @@ func (sc *Scenario) containerHost(container string) *HostSpec {
 	return nil
 }
 
-// OfCluster reports whether the network is one of the cluster's.
+// OfCluster reports whether the cluster manages the network.
 func (n *NetworkSpec) OfCluster() bool { return len(n.Endpoints) > 0 }
 
-// reaches reports whether a host has a part in the network, by itself or by its containers.
+// reaches reports whether a host or one of its containers is on the network.
 func (n *NetworkSpec) reaches(h *HostSpec) bool {
 	_, member := n.Members[h.Name]
 	return member || slices.ContainsFunc(n.Endpoints, func(e EndpointSpec) bool { return slices.Contains(h.Containers, e.Container) })
 }
 
-// checkCluster checks what the hosts say about the cluster and their containers. Their own settings are complete.
+// checkCluster validates the hosts' cluster roles and containers. Host defaults must already be filled in.
 func (sc *Scenario) checkCluster() error {
 	if all := sc.ClusterHosts(); len(all) > 0 && all[0].Cluster == Worker {
 		return fmt.Errorf("hosts: %s is the first of the cluster, makes it, and has to be a %s", all[0].Name, Manager)
@@ -92,7 +92,7 @@ func (sc *Scenario) checkCluster() error {
 	return nil
 }
 
-// checkMember checks what one host says.
+// checkMember validates one host's cluster settings.
 func (sc *Scenario) checkMember(h *HostSpec) error {
 	switch {
 	case h.Cluster == "":
@@ -107,7 +107,7 @@ func (sc *Scenario) checkMember(h *HostSpec) error {
 	return nil
 }
 
-// checkEndpoints checks a network that has any.
+// checkEndpoints validates a cluster network.
 func (sc *Scenario) checkEndpoints(n *NetworkSpec) error {
 	switch {
 	case len(n.Members) > 0:

@@ -23,10 +23,10 @@ type endpoint struct {
 	IPs       []netip.Addr `json:"ips"`
 }
 
-// Host is where the container runs.
+// Host returns the container's host.
 func (c *Container) Host() *Host { return c.host }
 
-// Overlays are the container's addresses on a network, one of each family at most; none if it is not on it.
+// Overlays returns the container's addresses on a network, at most one per family, or nil if it is not attached.
 func (c *Container) Overlays(network string) []netip.Addr {
 	for _, e := range c.host.lab.endpoints(network) {
 		if e.Container == c.name {
@@ -36,7 +36,7 @@ func (c *Container) Overlays(network string) []netip.Addr {
 	return nil
 }
 
-// Containers are ordered by their hosts.
+// Containers returns all containers, ordered by host.
 func (l *Lab) Containers() []*Container { return l.containers }
 
 // Container returns the container of this name, or nil when there is none.
@@ -49,7 +49,7 @@ func (l *Lab) Container(name string) *Container {
 	return nil
 }
 
-// endpoints lists those of a network.
+// endpoints returns a network's endpoints.
 func (l *Lab) endpoints(network string) []endpoint {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -76,7 +76,7 @@ func (c *Container) Attach(ctx context.Context, network string, ips []netip.Addr
 	return writeState(l.claim.dir, l.state)
 }
 
-// ask has the overlayd of the host say what the container's interface on a network is.
+// ask reads the container's endpoint on a network from the host's daemon.
 func (c *Container) ask(ctx context.Context, network string) (endpoint, error) {
 	out := endpoint{Network: network, Container: c.name}
 	client := api.NewClient(c.host.Socket())
@@ -101,7 +101,7 @@ func (c *Container) ask(ctx context.Context, network string) (endpoint, error) {
 	return out, fmt.Errorf("the overlayd of %s does not list the endpoint %s of %s that was just added", c.host.name, c.name, network)
 }
 
-// AwaitKnown waits until every host with an endpoint on a network forwards to all endpoints there are.
+// AwaitKnown waits until every host on a network has FDB entries for all its endpoints.
 func (l *Lab) AwaitKnown(ctx context.Context, network string) error {
 	all := l.endpoints(network)
 	for _, e := range all {
@@ -117,7 +117,7 @@ func (l *Lab) AwaitKnown(ctx context.Context, network string) error {
 	return nil
 }
 
-// macs are the addresses in the forwarding database of the host.
+// macs returns the MACs in the host's FDB.
 func (h *Host) macs(ctx context.Context, network string) (map[string]bool, error) {
 	c := api.NewClient(h.Socket())
 	defer c.Close()

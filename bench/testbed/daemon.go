@@ -23,7 +23,7 @@ import (
 	"github.com/overlayd/overlayd/dataplane/mtu"
 )
 
-// startPatience is how long an overlayd may take to say that it is ready.
+// startPatience limits the wait for a daemon to report ready.
 const startPatience = 15 * time.Second
 
 // Names in the directory of a host.
@@ -35,7 +35,7 @@ const (
 	dataDir    = "data"
 )
 
-// defaultConfig is where an overlayd that is told of no configuration file looks for one.
+// defaultConfig is the file that overlayd reads without --config.
 const defaultConfig = "/etc/overlayd/overlayd.yaml"
 
 // metricsAddress is the same on every host: each has a loopback of its own.
@@ -71,7 +71,7 @@ type daemonNetwork struct {
 	AllowNested bool           `yaml:"allow_nested,omitempty"`
 }
 
-// stated is what the scenario says to the overlayd of a host.
+// stated builds a host's daemon configuration from the scenario.
 func (l *Lab) stated(h *Host) daemonConfig {
 	c := daemonConfig{
 		Node:     h.name,
@@ -107,7 +107,7 @@ func (l *Lab) stated(h *Host) daemonConfig {
 	return c
 }
 
-// arguments are those of the overlayd of a host. Its configuration file, if it is to have one, is written.
+// arguments returns the command line for a host's daemon, and writes its configuration file if it needs one.
 func (l *Lab) arguments(h *Host) ([]string, error) {
 	if h.spec.Cluster != "" {
 		args := []string{"--data-dir", h.DataDir(), "--socket", h.Socket()}
@@ -123,7 +123,7 @@ func (l *Lab) arguments(h *Host) ([]string, error) {
 			}
 			return append(args, "--config", h.ConfigPath()), nil
 		}
-		// That of this machine is not that of a host of the lab.
+		// Lab hosts must not read this machine's configuration.
 		if _, err := os.Stat(defaultConfig); err == nil {
 			args = append(args, "--config", os.DevNull)
 		}
@@ -139,8 +139,7 @@ func (l *Lab) arguments(h *Host) ([]string, error) {
 	return []string{"--config", h.ConfigPath()}, nil
 }
 
-// startDaemon starts the overlayd of a host and waits until it says that it forwards, by the protocol of
-// sd_notify(3).
+// startDaemon starts a host's daemon and waits for its sd_notify(3) ready message.
 func (l *Lab) startDaemon(ctx context.Context, h *Host) error {
 	if err := os.MkdirAll(h.dir, 0o755); err != nil {
 		return fmt.Errorf("make the directory of %s: %w", h.name, err)
@@ -167,12 +166,12 @@ func (l *Lab) startDaemon(ctx context.Context, h *Host) error {
 	cmd.Dir = "/"
 	cmd.Stdout, cmd.Stderr = log, log
 	cmd.Env = append(os.Environ(), "NOTIFY_SOCKET="+notifyPath)
-	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true} // the Ctrl-C of a terminal is for the lab to act on
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true} // the lab handles Ctrl-C itself
 	if err := h.Start(cmd); err != nil {
 		return fmt.Errorf("start overlayd on %s: %w", h.name, err)
 	}
 	d := process{Host: h.name, PID: cmd.Process.Pid}
-	d.Start, _ = startOf(d.PID) // not reaped yet; 0 when it is a zombie already, which nothing has to stop
+	d.Start, _ = startOf(d.PID) // not reaped yet; 0 for a zombie, which needs no stopping
 	ended := make(chan error, 1)
 	l.daemons.Go(func() { ended <- cmd.Wait() })
 	if err := l.remember(h, d); err != nil {
@@ -204,8 +203,7 @@ func (l *Lab) startDaemon(ctx context.Context, h *Host) error {
 	return nil
 }
 
-// StartOverlayd starts the overlayd of the host again after it has ended, on the data that it had, and waits until it
-// is ready.
+// StartOverlayd restarts the host's stopped daemon with its existing data and waits until it is ready.
 func (h *Host) StartOverlayd(ctx context.Context) error {
 	switch {
 	case !h.RunsOverlayd():
@@ -216,7 +214,7 @@ func (h *Host) StartOverlayd(ctx context.Context) error {
 	return h.lab.startDaemon(ctx, h)
 }
 
-// KillOverlayd ends the overlayd of the host by SIGKILL, as the kernel does when memory is short, and waits for its end.
+// KillOverlayd sends the host's daemon SIGKILL, like the OOM killer, and waits for it to exit.
 func (h *Host) KillOverlayd() error {
 	h.lab.mu.Lock()
 	p := h.daemon
@@ -247,7 +245,7 @@ func awaitReady(notify *net.UnixConn) error {
 	}
 }
 
-// tail quotes the last lines of a log for an error; the log goes with the lab.
+// tail returns the last lines of a log for an error message, because the log is deleted with the lab.
 func tail(path string) string {
 	text, err := os.ReadFile(path)
 	if err != nil || len(bytes.TrimSpace(text)) == 0 {

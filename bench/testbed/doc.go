@@ -1,33 +1,29 @@
-// Package testbed makes hosts out of network namespaces, joins them by a router namespace and puts an
-// overlay on top: overlayd, the kernel's own vxlan device, or both on one network. A scenario, a small
-// YAML file, says what there is to be: hosts, their underlay addresses, the MTU, loss and offloads of
-// their links, what ICMP the router swallows, and the networks. Tests, benchmarks and "overlayctl lab"
-// (package lab) all run the same scenarios through it.
+// Package testbed builds hosts from network namespaces, connects them through a router namespace and adds an overlay:
+// overlayd, the kernel's vxlan device, or a mix. A scenario is a small YAML file that defines the hosts, their underlay
+// addresses, link MTU, loss and offloads, the router's ICMP filter, and the networks. Tests, benchmarks and "overlayctl
+// lab" (package lab) share these scenarios.
 //
-// A network is stated by hand, in a configuration file on each host that is a member, or it is one of a
-// cluster and has endpoints: interfaces in containers, which are network namespaces, too. A cluster is made
-// as an operator would make it, by overlayctl on its hosts. Whatever runs on a host has that host's name.
+// A static network is defined in each member host's configuration file. A cluster network has endpoints in containers,
+// which are also network namespaces. The cluster is set up with overlayctl, as an operator would do it. Processes on a
+// host see that host's hostname.
 //
-// Each host has one interface, eth0, a veth whose other end lies in the router namespace and bears the
-// name of the host. Routed, every host has a subnet of its own and the router forwards between them;
-// bridged, all share one subnet and the router namespace holds a bridge. Direct, two hosts are the two ends
-// of one veth, and there is no router. No link leaves the namespaces.
+// Each host has one interface, eth0. Its veth peer is in the router namespace and is named after the host. In the
+// routed topology, each host has its own subnet. In the bridged topology, all hosts share a subnet on a bridge in the
+// router namespace. In the direct topology, one veth connects two hosts without a router. No link leaves the
+// namespaces.
 //
-// A lab is written down before it is made: its directory under Root holds state.json with the names of
-// the namespaces and the processes. A lab that ends with its process holds a lock on that directory for
-// as long as it lives, so that the leftovers of a process that was killed are known as such and are
-// removed by the next lab that is started. A detached one stays until it is taken down.
+// A lab records its namespaces and processes in state.json, in its directory under Root. Namespaces are recorded before
+// they are created. The owning process holds a lock on the directory. If it is killed, the next lab finds the directory
+// unlocked and removes the leftovers. A detached lab stays until it is taken down.
 //
 // docs/labs.md lists the keys of a scenario.
 //
 // # Concurrency
 //
-// A Lab, its Hosts and Namespaces may be used by several goroutines at once; Close may not be called
-// together with anything else. Namespace.Do runs its function on a goroutine of its own, locked to an
-// operating system thread that enters the namespace and returns; a thread that fails to return is thrown
-// away, as is that of Host.Start, which takes the name of the host. Further goroutines: for each overlayd, waiter
-// (reaps the process and keeps how it ended); while the daemons start, for each a starter and a listener (waits for
-// its word that it is ready). All have ended when Close returns.
+// A Lab, its Hosts and its Namespaces are safe for concurrent use, except for Close. Namespace.Do runs its function on
+// a new goroutine, locked to a thread that enters the namespace and switches back. A thread that cannot switch back is
+// discarded. So is the thread of Host.Start, which changes its hostname. Each daemon has a waiter goroutine that reaps
+// it. During startup it also has a starter, and a listener for its ready message. All have exited when Close returns.
 //
 // Linux only. It needs root, or the capabilities of a user namespace. The package may import anything of this module but cmd and the other packages of bench. Only cmd and the other packages of bench import it.
 package testbed

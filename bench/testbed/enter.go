@@ -22,7 +22,8 @@ const (
 
 var hostsLine = regexp.MustCompile(`(?m)^\s*hosts:.*$`)
 
-// Place returns the namespace of a host, a container or the router, and the host that it is or is on. The router has no host.
+// Place returns the namespace of a host, a container or the router, and the corresponding Host. The Host is nil for the
+// router.
 func (l *Lab) Place(name string) (*Namespace, *Host, error) {
 	if name == RouterName && l.router != nil {
 		return l.router, nil, nil
@@ -44,8 +45,8 @@ func (l *Lab) Place(name string) (*Namespace, *Host, error) {
 	return nil, nil, err
 }
 
-// Exec replaces this process by a command in a place of the lab. There the lab's names resolve, and overlayctl asks the daemon of
-// that host. Exec returns only on error.
+// Exec replaces this process with a command on a host, in a container or on the router. The lab's hostnames resolve
+// there, and overlayctl uses that host's daemon. Exec returns only on error.
 func (l *Lab) Exec(place string, command []string) error {
 	ns, h, err := l.Place(place)
 	if err != nil {
@@ -76,9 +77,9 @@ func (n *Namespace) Become(path string, command, env []string) error {
 	return n.become(path, command, env, "")
 }
 
-// become takes the files in etc for those that the namespace does not have in /etc/netns.
+// become implements Become. The directory etc supplies defaults for files that /etc/netns lacks.
 func (n *Namespace) become(path string, command, env []string, etc string) error {
-	// The calling thread alone changes; exec then makes it the whole process.
+	// Only the calling thread switches. exec then makes it the whole process.
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
 	if err := netns.Set(n.handle); err != nil {
@@ -87,7 +88,7 @@ func (n *Namespace) become(path string, command, env []string, etc string) error
 	if err := takeName(n.name); err != nil {
 		return err
 	}
-	// Where mounts are not allowed, /sys and the names are those of the machine, and the rest works.
+	// If mounting is not allowed, the command still runs, with the machine's /sys and /etc.
 	if unix.Unshare(unix.CLONE_NEWNS) == nil && unix.Mount("", "/", "", unix.MS_SLAVE|unix.MS_REC, "") == nil {
 		_ = unix.Mount(n.name, "/sys", "sysfs", unix.MS_NOSUID|unix.MS_NODEV|unix.MS_NOEXEC, "")
 		files := make(map[string]string)

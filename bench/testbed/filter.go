@@ -23,7 +23,7 @@ const (
 	icmp6ND, icmp6NDLast            = 133, 137 // router solicitation to redirect, RFC 4861, section 4
 )
 
-// filterFamily is where the router sees what it passes on: as IP packets or as frames on its bridge.
+// filterFamily returns the nftables family that sees forwarded traffic: inet or bridge.
 func (l *Lab) filterFamily() nftables.TableFamily {
 	if l.scenario.Topology == Bridged {
 		return nftables.TableFamilyBridge
@@ -31,8 +31,8 @@ func (l *Lab) filterFamily() nftables.TableFamily {
 	return nftables.TableFamilyINet
 }
 
-// makeFilter writes the rules of the router: loss on what it forwards, and what it holds back of its own.
-// Without a rule there is no table, so that nothing stands in the way of what is measured.
+// makeFilter installs the router's rules for packet loss and ICMP filtering. If none is needed, it creates no table, so
+// that nftables does not affect measurements.
 func (l *Lab) makeFilter() error {
 	lossy := slices.ContainsFunc(l.scenario.Hosts, func(h HostSpec) bool { return h.Loss > 0 })
 	if !lossy && l.scenario.Router.DropICMP == DropNone {
@@ -41,7 +41,7 @@ func (l *Lab) makeFilter() error {
 	return l.changeRules("write the nftables rules of the router", l.addFilter)
 }
 
-// changeRules applies what edit queues to the nftables of the router, in one transaction.
+// changeRules applies edit to the router's nftables in one transaction.
 func (l *Lab) changeRules(doing string, edit func(*nftables.Conn)) error {
 	conn, err := nftables.New(nftables.WithNetNSFd(int(l.router.handle)))
 	if err != nil {
@@ -67,7 +67,7 @@ func (l *Lab) addFilter(conn *nftables.Conn) {
 			UserData: userdata.AppendString(nil, userdata.TypeComment, name)})
 	}
 
-	// In the router and not in the OUTPUT of the host, where the sender would see EPERM.
+	// Drop in the router. In the host's OUTPUT chain, the sender would see EPERM.
 	forward := addFilterChain(conn, table, "forward", nftables.ChainHookForward)
 	for _, h := range l.scenario.Hosts {
 		if h.Loss == 0 {
@@ -128,8 +128,8 @@ func notNeighbourDiscovery() []expr.Any {
 	}
 }
 
-// Filtered says how many packets the router has dropped on purpose: for each host what was lost on its
-// link, in both directions, and under "router" the ICMP that it held back. Without a router it is empty.
+// Filtered returns the router's deliberate drops: each host's link loss in both directions, and filtered ICMP under
+// "router". It is empty without a router.
 func (l *Lab) Filtered() (map[string]uint64, error) {
 	if l.router == nil {
 		return nil, nil

@@ -12,8 +12,7 @@ import (
 	"github.com/overlayd/overlayd/internal/osthread"
 )
 
-// Start starts a command on the host: in its namespace, and under its host name. Files and mounts are those of this
-// process.
+// Start starts a command with the host's network namespace and hostname. It shares this process's mounts.
 func (h *Host) Start(cmd *exec.Cmd) error {
 	return osthread.Disposable(func() error {
 		if err := netns.Set(h.handle); err != nil {
@@ -26,7 +25,7 @@ func (h *Host) Start(cmd *exec.Cmd) error {
 	})
 }
 
-// takeName gives the calling thread a host name of its own, which is that of what it starts.
+// takeName gives the calling thread its own hostname, which its children inherit.
 func takeName(name string) error {
 	if err := unix.Unshare(unix.CLONE_NEWUTS); err != nil {
 		return fmt.Errorf("take the host name %s: %w", name, err)
@@ -37,13 +36,13 @@ func takeName(name string) error {
 	return nil
 }
 
-// Kind says what speaks VXLAN for the host on a network; "" when the host has no part in it.
+// Kind returns the host's VXLAN implementation on a network, or "" if it is not a member.
 func (h *Host) Kind(network string) Kind { return h.members[network] }
 
 // Device is the name of the interface of a network on this host.
 func (h *Host) Device(network string) string { return deviceName(network) }
 
-// Overlay is the host's address on a network, in its first subnet; invalid when the host has no part in it.
+// Overlay returns the host's address in a network's first subnet, or the zero Addr if it is not a member.
 func (h *Host) Overlay(network string) netip.Addr {
 	if all := h.Overlays(network); len(all) > 0 {
 		return all[0]
@@ -51,7 +50,7 @@ func (h *Host) Overlay(network string) netip.Addr {
 	return netip.Addr{}
 }
 
-// Overlays are the host's addresses on a network, one for each subnet in the order of the scenario.
+// Overlays returns the host's addresses on a network, one per subnet in scenario order.
 func (h *Host) Overlays(network string) []netip.Addr {
 	var out []netip.Addr
 	for _, p := range h.overlay[network] {
@@ -60,16 +59,16 @@ func (h *Host) Overlays(network string) []netip.Addr {
 	return out
 }
 
-// Underlay are the host's addresses on eth0.
+// Underlay returns the host's addresses on eth0.
 func (h *Host) Underlay() []netip.Prefix { return h.spec.Underlay }
 
-// Spec is what the scenario says about the host.
+// Spec returns the host's entry in the scenario.
 func (h *Host) Spec() HostSpec { return *h.spec }
 
 // RunsOverlayd reports whether the host has a daemon.
 func (h *Host) RunsOverlayd() bool { return h.lab.scenario.runsOverlayd(h.name) }
 
-// PID is the process of the host's overlayd; 0 when it has none or that has ended.
+// PID returns the process ID of the host's daemon, or 0 if it is not running.
 func (h *Host) PID() int {
 	h.lab.mu.Lock()
 	defer h.lab.mu.Unlock()
@@ -82,14 +81,15 @@ func (h *Host) PID() int {
 // Socket is the path of the local API of the host's overlayd.
 func (h *Host) Socket() string { return filepath.Join(h.dir, socketFile) }
 
-// DataDir is the directory in which the overlayd of a host of the cluster keeps what has to outlast it.
+// DataDir returns the daemon's data directory on a cluster host.
 func (h *Host) DataDir() string { return filepath.Join(h.dir, dataDir) }
 
-// ConfigPath is the path of the configuration of the host's overlayd. There is none on a host of the cluster.
+// ConfigPath returns the path of the daemon's configuration file. A cluster host has one only if Options.Config is set
+// for it.
 func (h *Host) ConfigPath() string { return filepath.Join(h.dir, configFile) }
 
 // LogPath is the path of the log of the host's overlayd. It is gone after Close.
 func (h *Host) LogPath() string { return filepath.Join(h.dir, logFile) }
 
-// LogTail quotes the end of that log, for an error message; it begins with a separator.
+// LogTail returns the end of the daemon's log with a leading separator, to append to an error message.
 func (h *Host) LogTail() string { return tail(h.LogPath()) }

@@ -13,9 +13,8 @@ import (
 // deviceName is the interface of a network on its hosts, whether a TAP or a vxlan device.
 func deviceName(network string) string { return network + "0" }
 
-// makeKernelVXLAN makes the vxlan device of a host, as one would by hand: learning, and for each peer an
-// all-zero entry, to which everything goes that has no entry of its own. The outer UDP checksum is the
-// kernel's default: sent over both families, and required over IPv6.
+// makeKernelVXLAN creates a host's vxlan device with learning and an all-zero flood entry per peer. The outer UDP
+// checksum has the kernel's default: sent over both families, and required over IPv6.
 func (l *Lab) makeKernelVXLAN(h *Host, n *NetworkSpec) error {
 	size, err := l.scenario.kernelMTU(n)
 	if err != nil {

@@ -16,31 +16,30 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-// Options say how a lab is brought up.
+// Options configures Up.
 type Options struct {
 	// Overlayd is the path of the daemon's binary; needed if any host runs it.
 	Overlayd string
-	// Overlayctl is the path of the operator's command line; needed if there is a cluster, which is made with it.
+	// Overlayctl is the path of the overlayctl binary. It is needed to set up a cluster.
 	Overlayctl string
-	// Tell, if set, is given each command that starts a daemon or makes the cluster, before it runs on that host. Paths and
-	// tokens are in it by a word such as SOCK. There is one call at a time.
+	// Tell, if set, receives each command that starts a daemon or sets up the cluster, before it runs. Placeholders
+	// such as SOCK replace paths and tokens. Calls are serialised.
 	Tell func(host, command string)
-	// Detach lets the lab stay when this process ends, for Open and Down to find by the name of the
-	// scenario. Otherwise it ends with Close, or is swept away after this process was killed.
+	// Detach keeps the lab after this process exits. Open and Down find it by scenario name. Without Detach, Close
+	// removes the lab, or the next lab does if this process is killed.
 	Detach bool
 	// PlainNames names each network namespace as its host or container, and leaves the machine's /etc/hosts out of the lab's.
 	// It is for a process with a /run/netns of its own.
 	PlainNames bool
-	// Config has lines for the configuration file of the overlayd of a host in the cluster, by the name of the host. Without
-	// any it has no file.
+	// Config maps cluster hosts by name to the text of their configuration file. Hosts without an entry have no file.
 	Config map[string]string
-	// Slack multiplies the times within which a demo expects something: 0 = 1. More is for machines that do other things.
+	// Slack multiplies a demo's deadlines, for busy machines. 0 means 1.
 	Slack int
-	// Transfer is how many bytes a demo sends each way where it sends much: 0 = 2^30.
+	// Transfer is the size of a demo's bulk transfer in bytes per direction. 0 means 1 GiB.
 	Transfer int64
 }
 
-// Lab is a set of hosts that is up.
+// Lab is a running set of hosts.
 type Lab struct {
 	scenario   Scenario
 	claim      *claim
@@ -55,7 +54,7 @@ type Lab struct {
 	telling sync.Mutex // held while tell runs
 	tell    func(host, command string)
 
-	mu    sync.Mutex // guards state and what is in the daemon of each host
+	mu    sync.Mutex // guards state and each Host.daemon
 	state *state
 }
 
@@ -65,14 +64,14 @@ type Host struct {
 	spec    *HostSpec
 	members map[string]Kind           // by network
 	overlay map[string][]netip.Prefix // by network
-	dir     string                    // of its configuration, socket and log
+	dir     string                    // holds its configuration, socket and log
 	lab     *Lab
 	daemon  process // zero when it runs none
 }
 
-// Up builds a lab and returns when every host is reachable on the underlay, every overlayd has said that it is
-// ready, and the cluster, if there is one, has its networks and endpoints. When ctx ends before that, or anything fails, everything is removed again. The error is
-// ErrNotPermitted without CAP_SYS_ADMIN, and ErrExists when a detached lab of this name is there.
+// Up builds a lab. It returns when the underlay is up, all daemons are ready, and the cluster, if any, has its networks
+// and endpoints. On error or cancellation it removes everything. It returns ErrNotPermitted without CAP_SYS_ADMIN, and
+// ErrExists if a detached lab has the same name.
 func Up(ctx context.Context, sc Scenario, o Options) (*Lab, error) {
 	if err := sc.complete(); err != nil {
 		return nil, fmt.Errorf("scenario %s: %w", sc.Name, err)
@@ -131,7 +130,7 @@ func findBinary(name, path string) (string, error) {
 	return full, nil
 }
 
-// namespaces are those of the hosts, in their order, of the router if there is one, and of the containers.
+// namespaces lists the namespaces in order: hosts, the router if any, and containers.
 func (l *Lab) namespaces() []stateNamespace {
 	var all []stateNamespace
 	for _, h := range l.scenario.Hosts {
@@ -148,7 +147,7 @@ func (l *Lab) namespaces() []stateNamespace {
 	return all
 }
 
-// build makes everything, step by step, looking between steps whether ctx has ended.
+// build creates the lab and checks ctx between steps.
 func (l *Lab) build(ctx context.Context) error {
 	if err := writeState(l.claim.dir, l.state); err != nil {
 		return err
@@ -227,7 +226,7 @@ func (l *Lab) startDaemons(ctx context.Context) error {
 	return group.Wait()
 }
 
-// attach opens or creates the namespaces that the state names and makes the hosts of them.
+// attach opens or creates the namespaces listed in the state, and builds their Hosts and Containers.
 func (l *Lab) attach(get func(name, full string) (*Namespace, error)) error {
 	for i, ns := range l.state.Namespaces {
 		n, err := get(cmp.Or(ns.Container, ns.Host), ns.NetNS)
@@ -271,7 +270,7 @@ func (l *Lab) attach(get func(name, full string) (*Namespace, error)) error {
 	return nil
 }
 
-// remember writes down that a daemon runs.
+// remember records a running daemon in the state file.
 func (l *Lab) remember(h *Host, d process) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -280,8 +279,7 @@ func (l *Lab) remember(h *Host, d process) error {
 	return writeState(l.claim.dir, l.state)
 }
 
-// Open attaches to a detached lab that was brought up by another process. Let go of it with Release.
-// ErrNoLab if there is none of this name.
+// Open attaches to a detached lab, or returns ErrNoLab. The caller must call Release.
 func Open(name string) (*Lab, error) {
 	dir := filepath.Join(Root, name)
 	s, err := readState(dir)
@@ -299,7 +297,7 @@ func Open(name string) (*Lab, error) {
 	return l, nil
 }
 
-// Down takes a detached lab down, also one that was cut short or damaged. ErrNoLab if there is none.
+// Down removes a detached lab, even an incomplete or damaged one. It returns ErrNoLab if there is none.
 func Down(name string) error {
 	sweep()
 	c, err := claimExisting(filepath.Join(Root, name))
@@ -310,7 +308,7 @@ func Down(name string) error {
 	return c.dismantle()
 }
 
-// Release lets go of a lab without taking it down: what is detached stays up.
+// Release closes this process's handles. A detached lab keeps running.
 func (l *Lab) Release() {
 	for _, h := range l.hosts {
 		h.close()
@@ -324,9 +322,8 @@ func (l *Lab) Release() {
 	l.claim.release()
 }
 
-// Close takes the lab down: it ends the daemons and everything else that runs in the namespaces, and removes
-// namespaces, logs and sockets. When something could not be removed the error says what, and another Close
-// may be tried.
+// Close stops all processes in the lab and removes its namespaces, logs and sockets. If it fails, the error names what
+// is left, and Close may be called again.
 func (l *Lab) Close() error {
 	l.mu.Lock()
 	err := l.state.clear()
@@ -341,7 +338,7 @@ func (l *Lab) Close() error {
 	return dir.remove()
 }
 
-// Scenario is what the lab was made from, with its defaults filled in.
+// Scenario returns the lab's scenario with defaults filled in.
 func (l *Lab) Scenario() Scenario { return l.scenario }
 
 // Dir is the directory of the lab's state, with one directory below it for each host.
@@ -353,10 +350,10 @@ func (l *Lab) Built() bool { return l.state.Built }
 // Created is when the lab was brought up.
 func (l *Lab) Created() time.Time { return l.state.Created }
 
-// Hosts are in the order of the scenario.
+// Hosts returns the hosts in scenario order.
 func (l *Lab) Hosts() []*Host { return l.hosts }
 
-// Router is the namespace between the hosts, nil in the direct topology. Its links bear the names of the hosts.
+// Router returns the router's namespace, or nil in the direct topology. Its links are named after the hosts.
 func (l *Lab) Router() *Namespace { return l.router }
 
 // Host returns the host of this name, or nil when there is none.

@@ -21,8 +21,8 @@ const (
 	bridgeName = "br0"  // in the router namespace of a bridged lab
 )
 
-// hostSettings make addresses usable at once and keep the wire free of chatter that no test asked for.
-// They come before the first link, which takes "default" over.
+// hostSettings returns sysctls that make addresses usable immediately and suppress background traffic. Apply them
+// before creating links, which inherit the defaults.
 func hostSettings() [][2]string {
 	return [][2]string{
 		{"ipv4/ip_forward", "0"},
@@ -41,7 +41,7 @@ func routerSettings() [][2]string {
 		// The ICMP errors of a router must not be lost to a rate limit, or path MTU tests would depend on luck.
 		{"ipv4/icmp_ratelimit", "0"},
 		{"ipv6/icmp/ratelimit", "0"},
-		// Translating between two hosts of one subnet, it must not tell them of a shorter way.
+		// Hairpin NAT within a subnet must not trigger ICMP redirects.
 		{"ipv4/conf/all/send_redirects", "0"},
 		{"ipv4/conf/default/send_redirects", "0"},
 	}...)
@@ -103,7 +103,7 @@ func (l *Lab) connect(h *Host) error {
 		if err != nil {
 			return err
 		}
-		if err := l.router.addAddress(link, via); err != nil && !errors.Is(err, unix.EEXIST) { // the others share it
+		if err := l.router.addAddress(link, via); err != nil && !errors.Is(err, unix.EEXIST) { // bridged hosts share this address
 			return err
 		}
 		if err := h.nl.RouteAdd(&netlink.Route{Gw: via.Addr().AsSlice()}); err != nil {
@@ -143,8 +143,7 @@ func (l *Lab) join() error {
 	return nil
 }
 
-// makeBridge makes the bridge that joins the hosts of a bridged lab. Its MTU is that of the widest
-// link: left alone it would follow the narrowest.
+// makeBridge creates the bridge of a bridged lab with the largest link MTU. By default it would take the smallest.
 func (l *Lab) makeBridge() error {
 	var widest mtu.UnderlayMTU
 	for _, h := range l.scenario.Hosts {
@@ -206,8 +205,7 @@ func (n *Namespace) MTU(link string) (int, error) {
 	return dev.Attrs().MTU, nil
 }
 
-// awaitUp waits until a device has carrier and its IPv6 addresses may be used: both come some time after
-// the request, from the kernel's own workers.
+// awaitUp waits until a device has carrier and no tentative IPv6 addresses. The kernel updates both asynchronously.
 func (n *Namespace) awaitUp(ctx context.Context, link string) error {
 	for {
 		dev, err := n.nl.LinkByName(link)
@@ -233,8 +231,8 @@ func (n *Namespace) awaitUp(ctx context.Context, link string) error {
 	}
 }
 
-// OffloadGroups are names for sets of kernel features that belong together; HostSpec.Offloads and
-// SetOffloads take them as well as the kernel's own names (those that ethtool -k shows).
+// OffloadGroups returns short names for groups of related device features. HostSpec.Offloads and SetOffloads accept
+// them as well as the names from ethtool -k.
 func OffloadGroups() map[string][]string {
 	return map[string][]string{
 		"tunnel":   {"tx-udp_tnl-segmentation", "tx-udp_tnl-csum-segmentation"},
@@ -296,7 +294,7 @@ func (l *Lab) SetOffloads(host string, want map[string]bool) error {
 	return l.bothEnds(host, func(n *Namespace, link string) error { return setOffloads(n, link, want) })
 }
 
-// SetHopMTU changes the MTU of the hop between the hosts, which is that of RouterSpec.MTU; 0 takes it away.
+// SetHopMTU changes RouterSpec.MTU at run time. 0 removes the limit.
 func (l *Lab) SetHopMTU(size mtu.UnderlayMTU) error {
 	if l.scenario.Topology != Routed {
 		return errors.New("set the MTU of the hop between the hosts: only routed hosts have one")
@@ -304,8 +302,8 @@ func (l *Lab) SetHopMTU(size mtu.UnderlayMTU) error {
 	return l.narrow(size)
 }
 
-// narrow has the router forward no larger packets than this to any host: by a route to each of its addresses, whose MTU is
-// locked so that forwarding heeds it.
+// narrow limits the size of forwarded packets with a host route to each address. The route MTU is locked, so that it
+// applies to forwarding.
 func (l *Lab) narrow(size mtu.UnderlayMTU) error {
 	for _, h := range l.hosts {
 		for _, p := range h.spec.Underlay {
@@ -336,7 +334,7 @@ func (l *Lab) SetLinkMTU(host string, size mtu.UnderlayMTU) error {
 	return l.bothEnds(host, func(n *Namespace, link string) error { return n.setMTU(link, int(size)) })
 }
 
-// bothEnds does something to both ends of a host's link.
+// bothEnds calls do for both ends of a host's link.
 func (l *Lab) bothEnds(host string, do func(n *Namespace, link string) error) error {
 	h, err := l.Find(host)
 	if err != nil {

@@ -19,8 +19,8 @@ const (
 	cutTable = "lab-cut"
 )
 
-// makeNAT has the router translate the floating addresses, one to one and with the ports as they are: what goes to one goes
-// on to its host, and seems to come from that of the sender. Hosts of the subnet reach each other so through the router.
+// makeNAT sets up 1:1 NAT for floating addresses, preserving ports: DNAT to the host, and SNAT to the sender's floating
+// address. Hosts on the same subnet can hairpin through the router.
 func (l *Lab) makeNAT() error {
 	if !l.scenario.translates() {
 		return nil
@@ -58,8 +58,8 @@ func (l *Lab) addNAT(conn *nftables.Conn) {
 	}
 }
 
-// routeTranslated keeps the bridge from passing on by itself what the router translates to another of its ports. It does so
-// where the kernel has bridge netfilter, and then what is translated goes the way of what is not, and is cut with it.
+// routeTranslated disables bridge netfilter. With it, DNATed packets would be bridged instead of routed, and Cut would
+// block them too.
 func (n *Namespace) routeTranslated() error {
 	const key = "bridge/bridge-nf-call-iptables"
 	return n.Do(func() error {
@@ -79,7 +79,7 @@ func matchAddress(offset uint32, a netip.Addr) []expr.Any {
 	}
 }
 
-// translated matches what belongs to a connection whose destination is translated.
+// translated matches DNATed connections.
 func translated() []expr.Any {
 	const dnat = 1 << 5 // IPS_DST_NAT
 	return []expr.Any{
@@ -89,8 +89,8 @@ func translated() []expr.Any {
 	}
 }
 
-// Cut has nothing pass any more between two hosts that share a subnet, in either direction. What one sends to the other
-// by way of an address that the router translates still does.
+// Cut blocks direct traffic between two hosts on one subnet, in both directions. Traffic through floating addresses
+// still passes.
 func (l *Lab) Cut(a, b string) error {
 	if l.scenario.Topology != Bridged {
 		return errors.New("cut a subnet: only bridged hosts share one that the router could cut")
@@ -111,14 +111,14 @@ func (l *Lab) Cut(a, b string) error {
 	})
 }
 
-// Restore ends all cuts.
+// Restore undoes all calls of Cut.
 func (l *Lab) Restore() error {
 	if l.scenario.Topology != Bridged {
 		return nil
 	}
 	return l.changeRules("restore what was cut", func(conn *nftables.Conn) {
 		table := &nftables.Table{Family: nftables.TableFamilyBridge, Name: cutTable}
-		conn.AddTable(table) // or else there may be none to delete
+		conn.AddTable(table) // so that the deletion cannot fail
 		conn.DelTable(table)
 	})
 }

@@ -18,9 +18,9 @@ import (
 
 // Namespace is a network namespace of a lab.
 type Namespace struct {
-	name   string          // in the lab: that of the host, or "router"
-	full   string          // in the system: a file in netname.Dir
-	inode  uint64          // what /proc/PID/ns/net of those inside says
+	name   string          // scenario name: a host, a container or "router"
+	full   string          // system name: a file in netname.Dir
+	inode  uint64          // as shown by /proc/PID/ns/net
 	handle netns.NsHandle  // keeps the namespace alive until close
 	nl     *netlink.Handle // sockets inside it
 }
@@ -70,8 +70,8 @@ func namespaceInode(full string) (uint64, error) {
 	return st.Ino, nil
 }
 
-// deleteNamespace takes the name away; the kernel removes the namespace with everything in it when nothing
-// uses it any more. It is no error if there is none of that name.
+// deleteNamespace removes a namespace's name, if it exists. The kernel destroys the namespace when its last user is
+// gone.
 func deleteNamespace(full string) error {
 	unlock, err := netname.Lock()
 	if err != nil {
@@ -91,14 +91,14 @@ func (n *Namespace) close() {
 	}
 }
 
-// Name is the name in the scenario: that of the host, or "router".
+// Name returns the name in the scenario: a host, a container or "router".
 func (n *Namespace) Name() string { return n.name }
 
-// NetNS is the name in the system, as "ip netns" shows it; unique to the run of the lab.
+// NetNS returns the name that "ip netns" shows. It is unique to this run of the lab.
 func (n *Namespace) NetNS() string { return n.full }
 
-// Do runs f in the namespace and returns its error. Sockets that f opens stay in the namespace for good;
-// goroutines that f starts do not begin in it. f must not end its goroutine, as testing.T.FailNow does.
+// Do runs f in the namespace and returns its error. Sockets that f opens stay in the namespace. Goroutines that f
+// starts run outside it. f must not exit its goroutine, so it must not call testing.T.FailNow.
 func (n *Namespace) Do(f func() error) error {
 	done := make(chan error, 1)
 	go func() {
@@ -123,7 +123,7 @@ func (n *Namespace) enter(f func() error) error {
 		return fmt.Errorf("enter the network namespace %s: %w", n.full, err)
 	}
 	defer func() {
-		// A thread that cannot get home stays locked, and ends with this goroutine.
+		// A thread that cannot switch back stays locked and exits with this goroutine.
 		if netns.Set(home) == nil {
 			runtime.UnlockOSThread()
 		}
@@ -131,7 +131,7 @@ func (n *Namespace) enter(f func() error) error {
 	return f()
 }
 
-// Start starts a command in the namespace. Its files and mounts are those of this process.
+// Start starts a command in the namespace. It shares this process's mounts.
 func (n *Namespace) Start(cmd *exec.Cmd) error {
 	return n.Do(cmd.Start) // the child is forked from the calling thread and has its namespace
 }

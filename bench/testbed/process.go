@@ -19,14 +19,14 @@ const (
 	killPatience = 5 * time.Second // from SIGKILL to giving up
 )
 
-// process identifies a process beyond the life of its number: a recycled PID has another start time.
+// process identifies a process by PID and start time, because PIDs are recycled.
 type process struct {
 	Host  string `json:"host"`
 	PID   int    `json:"pid"`
 	Start uint64 `json:"start"` // in clock ticks since the boot, field 22 of /proc/PID/stat
 }
 
-// startOf reads the start time of a process; false when there is none of this number, or a zombie.
+// startOf returns a process's start time, or false if it does not exist or is a zombie.
 func startOf(pid int) (uint64, bool) {
 	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 	if err != nil {
@@ -47,8 +47,8 @@ func (p process) alive() bool {
 	return ok && start == p.Start
 }
 
-// open returns a pidfd of the process, or -1 when it has ended. The start time is read after the pidfd is
-// open, so that both are of one process.
+// open returns a pidfd, or -1 if the process has exited. It checks the start time after opening the pidfd, which rules
+// out PID reuse.
 func (p process) open() int {
 	fd, err := unix.PidfdOpen(p.PID, 0)
 	if err != nil {
@@ -61,7 +61,7 @@ func (p process) open() int {
 	return fd
 }
 
-// stop ends all of the processes: these signals to each, SIGKILL to those that do not heed them in time.
+// stop sends the signals to each process, and SIGKILL to those that do not exit in time.
 func stop(processes []process, signals ...unix.Signal) error {
 	var fds []int
 	for _, p := range processes {
@@ -106,7 +106,7 @@ func awaitEnd(pidfds []int, patience time.Duration) []int {
 	return nil
 }
 
-// inside lists the processes that live in any of the namespaces, this one aside.
+// inside lists the processes in the given namespaces, except the caller.
 func inside(inodes []uint64) []process {
 	entries, err := os.ReadDir("/proc")
 	if err != nil {

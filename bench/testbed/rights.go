@@ -11,7 +11,7 @@ import (
 // ErrNotPermitted says that this process may not make network namespaces.
 var ErrNotPermitted = errors.New("not permitted to make network namespaces: run as root")
 
-// checkRights finds out before the start whether this process may build the lab.
+// checkRights checks that this process has the privileges to build the lab.
 func checkRights(sc *Scenario) error {
 	header, caps := unix.CapUserHeader{Version: unix.LINUX_CAPABILITY_VERSION_3}, [2]unix.CapUserData{}
 	if unix.Capget(&header, &caps[0]) != nil || caps[0].Effective&(1<<unix.CAP_SYS_ADMIN) == 0 {

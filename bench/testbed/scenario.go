@@ -15,11 +15,11 @@ import (
 	"github.com/overlayd/overlayd/internal/yamlfile"
 )
 
-// Scenario describes a lab. Load and Parse return it complete and checked; one that is written in Go is
-// checked by Up.
+// Scenario describes a lab. Load and Parse fill in defaults and validate it. Up does the same for a Scenario built in
+// Go.
 type Scenario struct {
 	Name     string        `yaml:"name"`
-	About    string        `yaml:"about"` // one or two sentences for people
+	About    string        `yaml:"about"` // short description
 	Story    Story         `yaml:"story,omitempty"`
 	Topology Topology      `yaml:"topology"` // empty = Routed
 	Router   RouterSpec    `yaml:"router,omitempty"`
@@ -33,32 +33,31 @@ type Topology string
 const (
 	// Routed gives each host a subnet of its own; the router forwards and sends ICMP errors.
 	Routed Topology = "routed"
-	// Bridged puts all hosts on one subnet, joined by a bridge that drops too-big frames in silence.
+	// Bridged puts all hosts on one subnet. The bridge silently drops oversized frames.
 	Bridged Topology = "bridged"
-	// Direct joins two hosts by one veth, with nothing in between: there is no router namespace. MTU and
-	// offloads are those of the link, so both hosts have the same.
+	// Direct connects two hosts with one veth and no router. They share the link, so their MTU and offloads must match.
 	Direct Topology = "direct"
 )
 
 // RouterSpec describes the router between the hosts.
 type RouterSpec struct {
 	DropICMP ICMPFilter `yaml:"drop_icmp,omitempty"` // empty = DropNone
-	// MTU is that of a hop between the hosts, which their own links do not show; 0 = there is none narrower than these.
+	// MTU limits the path between the hosts without changing their link MTU. 0 means no limit.
 	MTU mtu.UnderlayMTU `yaml:"mtu,omitempty"`
-	// VPN has the hop behave as the gateways of many VPNs and clouds do: it lowers the MSS of TCP connections to what fits, so
-	// that the hosts' own ones work, and IPv4 packets that it has to cut get lost.
+	// VPN imitates a typical VPN or cloud gateway. It clamps the TCP MSS, so the hosts' own connections work, and it
+	// drops IPv4 fragments.
 	VPN bool `yaml:"vpn,omitempty"`
 }
 
-// ICMPFilter says which of its own ICMP messages the router keeps to itself.
+// ICMPFilter selects which of its own ICMP messages the router drops.
 type ICMPFilter string
 
 const (
-	// DropNone lets all ICMP of the router out.
+	// DropNone drops nothing.
 	DropNone ICMPFilter = "none"
-	// DropTooBig holds back ICMP "fragmentation needed" (RFC 1191) and ICMPv6 "packet too big" (RFC 8201).
+	// DropTooBig drops ICMP "fragmentation needed" (RFC 1191) and ICMPv6 "packet too big" (RFC 8201).
 	DropTooBig ICMPFilter = "too-big"
-	// DropAll holds back everything but neighbour discovery, without which IPv6 would not work at all.
+	// DropAll drops all ICMP except neighbour discovery, which IPv6 needs.
 	DropAll ICMPFilter = "all"
 )
 
@@ -66,62 +65,62 @@ const (
 type HostSpec struct {
 	Name     string           `yaml:"name"`
 	Underlay []netip.Prefix   `yaml:"underlay"`           // address and subnet of eth0, at most one of each family
-	MTU      mtu.UnderlayMTU  `yaml:"mtu,omitempty"`      // of the link, both ends; 0 = 1500
-	Loss     Loss             `yaml:"loss,omitempty"`     // of what crosses the link, in each direction
-	Offloads map[string]bool  `yaml:"offloads,omitempty"` // of both ends of the link: kernel feature names or OffloadGroups
+	MTU      mtu.UnderlayMTU  `yaml:"mtu,omitempty"`      // both ends of the link; 0 = 1500
+	Loss     Loss             `yaml:"loss,omitempty"`     // packet loss in each direction
+	Offloads map[string]bool  `yaml:"offloads,omitempty"` // both ends of the link: kernel feature names or OffloadGroups
 	Overlayd OverlaydSettings `yaml:"overlayd,omitempty"`
-	// Card has the host receive as from a network card: the router's end of the link segments all superframes, and eth0 has GRO.
+	// Card imitates a physical NIC on receive: the router's end segments all superframes, and eth0 has GRO enabled.
 	Card bool `yaml:"card,omitempty"`
-	// Floating is an address that only leads to the host: the router translates it, for the others on the subnet as well. A
-	// host of the cluster advertises that alone, and the others join by that of the first. A routed host is reached only there.
+	// Floating is a floating IP that the router NATs to the host, including for hosts on the same subnet. A cluster
+	// host advertises only this address, and nodes join through the first host's. A routed host is reachable only at
+	// this address.
 	Floating Address `yaml:"floating,omitempty"`
-	// Cluster is the part of the host in the cluster, if it is to be in one; its overlayd has no configuration file then.
-	// The first of these hosts makes the cluster, the others join, by the commands that an operator would type.
+	// Cluster is the host's role in the cluster, if any. Its daemon then has no configuration file. The first such host
+	// runs "overlayctl init", and the others join.
 	Cluster    Role     `yaml:"cluster,omitempty"`
 	Containers []string `yaml:"containers,omitempty,flow"` // names; outside the cluster they get no interface
 }
 
-// Role is a host's part in the cluster of the scenario.
+// Role is a host's cluster role.
 type Role string
 
 const (
-	// Manager holds the cluster's log.
+	// Manager stores the Raft log.
 	Manager Role = "manager"
-	// Worker forwards, and holds a copy of the state.
+	// Worker forwards traffic and keeps a replica of the state.
 	Worker Role = "worker"
 )
 
-// OverlaydSettings go into the configuration of the host's overlayd. On a host of the cluster, which has none, Disable
-// and Log become flags, and the others are not possible.
+// OverlaydSettings configures the host's daemon. A cluster host has no configuration file, so it supports only Disable
+// and Log, as flags.
 type OverlaydSettings struct {
 	Disable  []string `yaml:"disable,omitempty"`   // features that stay off
 	Queues   int      `yaml:"queues,omitempty"`    // 0 = overlayd chooses
-	BusyPoll int      `yaml:"busy_poll,omitempty"` // microseconds for which workers look on before they sleep
+	BusyPoll int      `yaml:"busy_poll,omitempty"` // microseconds that workers poll before sleeping
 	Checksum string   `yaml:"checksum,omitempty"`  // outer UDP checksum: auto, on or off; empty = auto
-	Log      string   `yaml:"log,omitempty"`       // level; empty = overlayd's own
+	Log      string   `yaml:"log,omitempty"`       // level; empty = overlayd's default
 }
 
-// NetworkSpec describes one overlay network. Either it has Members, hosts whose configuration states it by hand, or it
-// has Endpoints and is one of the cluster's.
+// NetworkSpec describes an overlay network. A static network has Members, and a cluster network has Endpoints.
 type NetworkSpec struct {
 	Name        string          `yaml:"name"`
 	VNI         uint32          `yaml:"vni,omitempty"`          // 0 = the cluster chooses
-	Subnets     []netip.Prefix  `yaml:"subnets"`                // as a member, host number N of the scenario has the Nth address of each
-	Underlay    Family          `yaml:"underlay,omitempty"`     // of the outer header; empty = IPv4 where all members have it
+	Subnets     []netip.Prefix  `yaml:"subnets"`                // the scenario's Nth host gets the Nth address of each, if it is a member
+	Underlay    Family          `yaml:"underlay,omitempty"`     // outer family; empty = IPv4 if all members have it
 	MTU         mtu.OverlayMTU  `yaml:"mtu,omitempty"`          // 0 = derived from the links
 	AllowNested bool            `yaml:"allow_nested,omitempty"` // overlayd only
-	Encrypted   bool            `yaml:"encrypted,omitempty"`    // of a cluster only
-	Members     map[string]Kind `yaml:"members,omitempty"`      // by host; a host that is not named has no part in it
+	Encrypted   bool            `yaml:"encrypted,omitempty"`    // cluster networks only
+	Members     map[string]Kind `yaml:"members,omitempty"`      // by host name
 	Endpoints   []EndpointSpec  `yaml:"endpoints,omitempty"`
 }
 
-// EndpointSpec puts an interface on a network into a container. The endpoint is called as the container is.
+// EndpointSpec attaches a container to a network. The endpoint is named after the container.
 type EndpointSpec struct {
 	Container string       `yaml:"container"`
-	IP        []netip.Addr `yaml:"ip,omitempty,flow"` // at most one of each subnet; where there is none the cluster chooses
+	IP        []netip.Addr `yaml:"ip,omitempty,flow"` // at most one per subnet; the cluster allocates the rest
 }
 
-// Kind is what speaks VXLAN for a host on a network.
+// Kind is a host's VXLAN implementation on a network.
 type Kind string
 
 const (
@@ -131,17 +130,17 @@ const (
 	Kernel Kind = "kernel"
 )
 
-// Family is an address family, by the word that YAML has for it.
+// Family is an address family as written in YAML.
 type Family string
 
 const (
-	// IPv4 is the family of outer headers of 20 bytes.
+	// IPv4 selects an IPv4 underlay.
 	IPv4 Family = "ipv4"
-	// IPv6 is the family of outer headers of 40 bytes.
+	// IPv6 selects an IPv6 underlay.
 	IPv6 Family = "ipv6"
 )
 
-// outer is the same family as the MTU arithmetic knows it.
+// outer converts f to an mtu.Family.
 func (f Family) outer() mtu.Family {
 	if f == IPv6 {
 		return mtu.IPv6
@@ -149,14 +148,14 @@ func (f Family) outer() mtu.Family {
 	return mtu.IPv4
 }
 
-// Address is one that may be left out.
+// Address is an optional IP address.
 type Address struct{ netip.Addr }
 
-// IsZero reports whether it is left out.
+// IsZero reports whether the address is unset.
 func (a Address) IsZero() bool { return !a.IsValid() }
 
-// Loss is a probability in millionths. In YAML it is a percentage such as "0.5%". It applies to what the
-// router's netfilter sees: a superframe that crosses a veth in one piece is lost in one piece.
+// Loss is a probability in millionths, written in YAML as a percentage such as "0.5%". The router applies it in
+// netfilter, so an unsegmented superframe is lost as a whole.
 type Loss uint32
 
 // UnmarshalText reads a percentage from "0%" to "100%".
@@ -178,7 +177,7 @@ func (l Loss) String() string { return strconv.FormatFloat(float64(l)/1e4, 'f', 
 //go:embed scenarios/*.yaml
 var embedded embed.FS
 
-// Names lists the scenarios that come with the program.
+// Names lists the built-in scenarios.
 func Names() []string {
 	entries, _ := fs.ReadDir(embedded, "scenarios") // the directory is compiled in
 	var names []string
@@ -188,8 +187,8 @@ func Names() []string {
 	return names
 }
 
-// Load returns the scenario that comes with the program under this name, or the one in the file of this
-// path. What has a slash or ends in .yaml or .yml is a path.
+// Load returns a built-in scenario or reads one from a file. An argument that contains a slash or ends in .yaml or .yml
+// is a path.
 func Load(nameOrPath string) (Scenario, error) {
 	var text []byte
 	var err error

@@ -22,23 +22,23 @@ const Root = "/run/overlayd-lab"
 
 const (
 	stateFile   = "state.json"
-	privateMark = "~" // between scenario and ID in the name of the directory of a lab that ends with its process
+	privateMark = "~" // separates scenario and ID in the directory name of a non-detached lab
 )
 
-// ErrExists says that a detached lab of this name is there already.
+// ErrExists means that a detached lab with this name already exists.
 var ErrExists = errors.New("the lab is there already")
 
 // ErrNoLab says that there is no detached lab of this name.
 var ErrNoLab = errors.New("there is no such lab")
 
-// state is what must be known to take a lab down, whoever made it.
+// state holds what any process needs to take a lab down.
 type state struct {
 	ID         string           `json:"id"`
 	Scenario   Scenario         `json:"scenario"`
 	Created    time.Time        `json:"created"`
 	Overlayd   string           `json:"overlayd,omitempty"`   // path of the binary, where one is needed
 	Overlayctl string           `json:"overlayctl,omitempty"` // likewise
-	Built      bool             `json:"built"`                // false: still being built, or that was cut short
+	Built      bool             `json:"built"`                // false while building, or if that was interrupted
 	Namespaces []stateNamespace `json:"namespaces"`           // written before they are made
 	Processes  []process        `json:"processes"`            // written after they were started; others are found by their namespace
 	Endpoints  []endpoint       `json:"endpoints,omitempty"`
@@ -47,23 +47,23 @@ type state struct {
 type stateNamespace struct {
 	Host      string `json:"host"`                // or "router"
 	Container string `json:"container,omitempty"` // on that host; empty = it is the host itself
-	NetNS     string `json:"netns"`               // in the system
+	NetNS     string `json:"netns"`               // system name
 }
 
 // claim is a directory under Root, locked by this process.
 type claim struct {
 	dir  string
-	lock *os.File // the directory itself; the kernel lets the lock go when the process ends
+	lock *os.File // the directory itself; the kernel unlocks it when the process exits
 }
 
-// newID returns an identifier of a run, short because namespaces are called by it.
+// newID returns a random run ID. It is short, because it becomes part of namespace names.
 func newID() string {
 	var b [3]byte
 	_, _ = rand.Read(b[:]) // never fails
 	return hex.EncodeToString(b[:])
 }
 
-// claimNew makes and locks the directory of a lab. ErrExists if it is there.
+// claimNew creates and locks a lab's directory. It returns ErrExists if the directory exists.
 func claimNew(dir string) (*claim, error) {
 	for {
 		if err := os.MkdirAll(Root, 0o755); err != nil {
@@ -74,11 +74,11 @@ func claimNew(dir string) (*claim, error) {
 		case errors.Is(err, os.ErrExist):
 			return nil, ErrExists
 		case errors.Is(err, os.ErrNotExist):
-			continue // the last lab went, and Root with it
+			continue // Root was just removed with the last lab
 		case err != nil:
 			return nil, fmt.Errorf("make the directory of the lab: %w", err)
 		}
-		// Who has it now takes it for a leftover, and will have removed it or let it go in a moment.
+		// Block on the lock. Any other holder is a sweep, which soon removes or unlocks the directory.
 		c, err := lockDir(dir, unix.LOCK_EX)
 		if !errors.Is(err, ErrNoLab) {
 			return c, err
@@ -89,7 +89,7 @@ func claimNew(dir string) (*claim, error) {
 // ErrBusy says that another process has the lock.
 var ErrBusy = errors.New("another process is at work on the lab")
 
-// claimExisting locks the directory of a lab that is there: ErrNoLab if it is not, ErrBusy if it is locked.
+// claimExisting locks an existing lab's directory. It returns ErrNoLab if that is missing, and ErrBusy if it is locked.
 func claimExisting(dir string) (*claim, error) {
 	return lockDir(dir, unix.LOCK_EX|unix.LOCK_NB)
 }
@@ -109,7 +109,7 @@ func lockDir(dir string, how int) (*claim, error) {
 		}
 		return nil, fmt.Errorf("lock %s: %w", dir, err)
 	}
-	// Between open and lock it may have been removed, and even made anew.
+	// The directory may have been removed or recreated between open and lock.
 	locked, err := f.Stat()
 	if err == nil {
 		var there os.FileInfo
@@ -121,7 +121,7 @@ func lockDir(dir string, how int) (*claim, error) {
 	return nil, ErrNoLab
 }
 
-// release lets the lock go and leaves the directory.
+// release unlocks the directory and keeps it.
 func (c *claim) release() {
 	if c.lock != nil {
 		_ = c.lock.Close() // nothing was written through it
@@ -129,7 +129,7 @@ func (c *claim) release() {
 	}
 }
 
-// remove takes the directory away, and Root if that was the last.
+// remove deletes the directory, and Root if it is then empty.
 func (c *claim) remove() error {
 	if err := os.RemoveAll(c.dir); err != nil {
 		return fmt.Errorf("remove the directory of the lab: %w", err)
@@ -139,7 +139,7 @@ func (c *claim) remove() error {
 	return nil
 }
 
-// writeState replaces the state in one step, so that a reader or a crash never sees half of it.
+// writeState replaces the state file atomically.
 func writeState(dir string, s *state) error {
 	text, err := json.MarshalIndent(s, "", "  ")
 	if err != nil {
@@ -167,8 +167,7 @@ func readState(dir string) (*state, error) {
 	return s, nil
 }
 
-// dismantle removes everything that a state names, whatever of it is still there, and then the directory.
-// What cannot be removed is in the error, and the state stays for another try.
+// dismantle removes everything in the state file, and then the directory. On error it keeps the state for a retry.
 func (c *claim) dismantle() error {
 	s, err := readState(c.dir)
 	if err == nil && s != nil {
@@ -189,8 +188,8 @@ func (s *state) clear() error {
 			inodes = append(inodes, inode)
 		}
 	}
-	// Shells that someone left open (an interactive one heeds SIGHUP, not SIGTERM), and daemons whose start
-	// was cut short before it was written down. One that is just forking may escape the first look.
+	// Stop open shells (interactive ones ignore SIGTERM, but not SIGHUP) and daemons that were never recorded. Repeat,
+	// because a forking process can escape a scan.
 	for range 3 {
 		rest := inside(inodes)
 		if len(rest) == 0 {
@@ -204,7 +203,7 @@ func (s *state) clear() error {
 	return errors.Join(errs...)
 }
 
-// removeSandboxes removes the namespaces that the overlayd of a host keeps for the networks of a cluster. They outlast it.
+// removeSandboxes removes the bridge namespaces of a host's cluster networks, which outlive the daemon.
 func removeSandboxes(netns string) error {
 	ns, err := link.OpenNamespace(netns)
 	if errors.Is(err, link.ErrNoNamespace) {
@@ -221,8 +220,8 @@ func removeSandboxes(netns string) error {
 	return err
 }
 
-// sweep removes what is left of labs whose process was killed. Errors are for the next sweep: they must not
-// keep anyone from starting a lab of his own.
+// sweep removes the leftovers of labs whose process was killed. It ignores errors, so that they cannot block a new lab.
+// The next sweep retries.
 func sweep() {
 	entries, err := os.ReadDir(Root)
 	if err != nil {
@@ -240,7 +239,7 @@ func sweep() {
 	}
 }
 
-// Detached lists the labs that were brought up to stay, by the names of their scenarios.
+// Detached returns the scenario names of the detached labs.
 func Detached() ([]string, error) {
 	entries, err := os.ReadDir(Root)
 	if err != nil && !errors.Is(err, os.ErrNotExist) {

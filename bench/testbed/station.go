@@ -6,15 +6,15 @@ import (
 	"slices"
 )
 
-// Station is what speaks on a network: a host, or a container of one.
+// Station is a host or container on an overlay network.
 type Station struct {
 	*Namespace
 	Host  *Host
 	Addrs []netip.Addr // one for each subnet
-	MAC   string       // "" = that of the network's device on the host
+	MAC   string       // empty for a host, which uses its overlay device's MAC
 }
 
-// Stations lists those of a network.
+// Stations returns a network's stations.
 func (l *Lab) Stations(network string) []Station {
 	endpoints := l.endpoints(network)
 	var out []Station

@@ -6,15 +6,15 @@ import (
 	"slices"
 )
 
-// Story is what a demo does with a scenario, in place of the usual ping, TCP and UDP. It takes place between the first and
-// the last host of the first network.
+// Story selects a scripted demo instead of the default ping, TCP and UDP tests. It runs between the first and last host
+// of the first network.
 type Story string
 
 const (
-	// Narrow proves that a hop is found out that carries less than the links of the hosts, with everything that a container
-	// may send, and after each start of a daemon.
+	// Narrow checks that a path MTU below the link MTU is discovered after each daemon start, and that TCP and UDP work
+	// across it.
 	Narrow Story = "narrow"
-	// Shrink makes a hop narrower, and wide again, under a transfer.
+	// Shrink lowers and restores the path MTU during a transfer.
 	Shrink Story = "shrink"
 	// Live changes the MTU of the first host's link under a transfer.
 	Live Story = "live"
@@ -26,7 +26,7 @@ const (
 	SwarmMove Story = "swarm-move"
 )
 
-// checkStory checks that there is what the story is about.
+// checkStory checks that the scenario meets the story's requirements.
 func (sc *Scenario) checkStory() error {
 	if sc.Story == "" {
 		return nil

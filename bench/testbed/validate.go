@@ -23,7 +23,8 @@ var (
 	networkNames  = regexp.MustCompile(`^[a-z][a-z0-9-]{0,12}$`)
 )
 
-// complete fills in the defaults and checks the whole. Each error begins with the key at fault, by which Parse finds its line.
+// complete fills in defaults and validates the scenario. Each error starts with the offending key, which Parse uses to
+// find the line.
 func (sc *Scenario) complete() error {
 	if !scenarioNames.MatchString(sc.Name) {
 		return fmt.Errorf("name %q: use small letters, digits and hyphens, at most 40", sc.Name)
@@ -192,7 +193,7 @@ func (sc *Scenario) completeNetwork(i int) error {
 	return sc.checkWidth(n)
 }
 
-// checkMembers checks a network that is stated by hand, and settles its family.
+// checkMembers validates a static network and chooses its underlay family.
 func (sc *Scenario) checkMembers(n *NetworkSpec) error {
 	if len(n.Members) == 0 {
 		return errors.New("members: there is none, and there are no endpoints")
@@ -214,7 +215,7 @@ func (sc *Scenario) checkMembers(n *NetworkSpec) error {
 	return sc.chooseFamily(n)
 }
 
-// checkWidth makes sure that the links are wide enough for IPv6 inside, if there is to be any.
+// checkWidth checks that the overlay MTU is large enough for any IPv6 subnet.
 func (sc *Scenario) checkWidth(n *NetworkSpec) error {
 	size, err := sc.kernelMTU(n)
 	if err != nil {
@@ -228,7 +229,7 @@ func (sc *Scenario) checkWidth(n *NetworkSpec) error {
 	return nil
 }
 
-// chooseFamily settles which underlay addresses of the members a network uses.
+// chooseFamily selects the network's underlay family.
 func (sc *Scenario) chooseFamily(n *NetworkSpec) error {
 	lacks := func(f Family) string {
 		for _, h := range sc.Hosts {
@@ -255,7 +256,7 @@ func (sc *Scenario) chooseFamily(n *NetworkSpec) error {
 	return nil
 }
 
-// translates reports whether the router does.
+// translates reports whether any host has a floating address.
 func (sc *Scenario) translates() bool {
 	return slices.ContainsFunc(sc.Hosts, func(h HostSpec) bool { return h.Floating.IsValid() })
 }
@@ -269,7 +270,7 @@ func (sc *Scenario) host(name string) *HostSpec {
 	return nil
 }
 
-// needsOverlayd reports whether any host runs it.
+// needsOverlayd reports whether any host runs overlayd.
 func (sc *Scenario) needsOverlayd() bool {
 	return slices.ContainsFunc(sc.Hosts, func(h HostSpec) bool { return sc.runsOverlayd(h.Name) })
 }
@@ -302,8 +303,8 @@ func (sc *Scenario) peers(n *NetworkSpec, host string) []netip.Addr {
 	return out
 }
 
-// kernelMTU is what an operator would have to set by hand on a kernel vxlan device: what fits through the
-// Narrowest link of any member.
+// kernelMTU returns the MTU that an operator would set on a kernel vxlan device: the configured one, or what fits the
+// smallest path MTU.
 func (sc *Scenario) kernelMTU(n *NetworkSpec) (mtu.OverlayMTU, error) {
 	if n.MTU != 0 {
 		return n.MTU, nil
@@ -311,7 +312,7 @@ func (sc *Scenario) kernelMTU(n *NetworkSpec) (mtu.OverlayMTU, error) {
 	return mtu.OverlayOf(mtu.PathMTU(sc.Narrowest(n)), sc.Outer(n))
 }
 
-// Narrowest is what every path between hosts on a network carries.
+// Narrowest returns the smallest path MTU between a network's hosts.
 func (sc Scenario) Narrowest(n *NetworkSpec) mtu.UnderlayMTU {
 	least := sc.Router.MTU
 	for i := range sc.Hosts {
@@ -350,11 +351,11 @@ func lastAddress(p netip.Prefix) netip.Addr {
 	for i := p.Bits(); i < len(b)*8; i++ {
 		b[i/8] |= 1 << (7 - i%8)
 	}
-	a, _ := netip.AddrFromSlice(b) // the length is that of an address
+	a, _ := netip.AddrFromSlice(b) // b has a valid length
 	return a
 }
 
-// routerAddress is the address of the router on the link of a host: the highest that a host can have.
+// routerAddress returns the router's address in a host's subnet: the highest usable one.
 func routerAddress(host netip.Prefix) (netip.Prefix, error) {
 	a := lastAddress(host)
 	if a.Is4() {

@@ -15,7 +15,7 @@ func (l *Lab) makeVPN() error {
 	})
 }
 
-// clampMSS lowers the MSS that both ends of a TCP connection state to what the route carries.
+// clampMSS clamps the TCP MSS to the route MTU in both directions.
 func (l *Lab) clampMSS(conn *nftables.Conn) {
 	const (
 		flags, syn, rst = 13, 2, 4 // offset and bits in the TCP header (RFC 9293, 3.1)
@@ -36,9 +36,10 @@ func (l *Lab) clampMSS(conn *nftables.Conn) {
 	})
 }
 
-// dropFragments drops what the router has cut. That happens behind all chains of IP, so it takes one at each link.
+// dropFragments drops IPv4 fragments. Fragmentation happens after all IP hooks, so this needs an egress chain on each
+// link.
 func (l *Lab) dropFragments(conn *nftables.Conn) {
-	const offset, fragment = 6, 0x3fff // in the IPv4 header: more fragments follow, or this is not the first (RFC 791, 3.1)
+	const offset, fragment = 6, 0x3fff // offset and mask of the MF flag and fragment offset (RFC 791, 3.1)
 	table := conn.AddTable(&nftables.Table{Family: nftables.TableFamilyNetdev, Name: filterTable + "-vpn"})
 	for _, h := range l.scenario.Hosts {
 		conn.AddRule(&nftables.Rule{

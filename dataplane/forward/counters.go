@@ -8,7 +8,7 @@ type Traffic struct {
 	Bytes  atomic.Uint64
 }
 
-// Add counts frames of bytes together.
+// Add adds to the frame and byte counts.
 func (t *Traffic) Add(frames, bytes int) {
 	t.Frames.Add(uint64(frames))
 	t.Bytes.Add(uint64(bytes))

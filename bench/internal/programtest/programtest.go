@@ -51,7 +51,7 @@ func Once(name string, create func(path string) error) (string, error) {
 	if info, err := lock.Stat(); err != nil || info.Size() > 0 {
 		return path, err
 	}
-	if err := os.RemoveAll(path); err != nil { // of an attempt that failed
+	if err := os.RemoveAll(path); err != nil { // left by a failed attempt
 		return "", err
 	}
 	if err := create(path); err != nil {

@@ -1,5 +1,5 @@
-// Command gocni starts, looks after and ends a container's network by the library of containerd, nerdctl and Nomad. The tests build
-// it with two versions of that library: go.mod has the one of containerd 2, older.mod that of containerd 1.7.
+// Command gocni sets up, checks and removes a container's network with go-cni, the library that containerd, nerdctl and
+// Nomad use. The tests build it twice: go.mod has containerd 2's version, and older.mod has containerd 1.7's.
 package main
 
 import (
