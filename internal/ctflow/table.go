@@ -24,7 +24,7 @@ type Flow struct {
 	Replied         bool // a packet came back
 }
 
-// DNAT reports whether the flow goes elsewhere than it was sent.
+// DNAT reports whether the flow's destination is translated.
 func (f Flow) DNAT() bool { return f.Reply.Src != f.Original.Dst }
 
 const nfgenmsgLen = 4

@@ -125,7 +125,7 @@ func (s *Store) Prune(prefix string) {
 	s.remove(keys...)
 }
 
-// Slot is the place of a group of descriptors.
+// Slot identifies a group of descriptors in the store.
 type Slot struct {
 	store     *Store
 	key, name string
@@ -176,7 +176,7 @@ func (s Slot) Take(n int, valid func(fd int) bool) (fds []int) {
 // Put stores descriptors, unless the slot is occupied or the store is full. The caller still owns them.
 func (s Slot) Put(fds ...int) { s.put(1, fds) }
 
-// PutLast is Put for the one place that stays free when the store is full.
+// PutLast is like Put, but may use the one entry that is reserved when the store is full.
 func (s Slot) PutLast(fd int) { s.put(0, []int{fd}) }
 
 // PutFiles is Put for files and sockets. They are stored only while the store is less than 1/share full.
@@ -244,8 +244,8 @@ func (s *Store) add(key, name string, n int) *group {
 	return s.groups[key]
 }
 
-// remove waits until systemd has closed its copies. So ports and device names are free after our own close, and it is
-// not systemd that waits for the kernel to remove a device.
+// remove waits until systemd has closed its copies. Our own close then frees ports and device names, and systemd does
+// not block on device removal.
 func (s *Store) remove(keys ...string) {
 	var removed []*group
 	s.mu.Lock()

@@ -10,7 +10,8 @@ import (
 	"github.com/overlayd/overlayd/internal/nft"
 )
 
-// register returns the registers from one on. They have two kinds of numbers, for 16 and for 4 bytes.
+// register returns the registers starting at the given one. nftables has separate numbers for 16-byte and 4-byte
+// registers.
 func (e *evaluation) register(number nft.Attrs) value {
 	at := number.Number() * 16
 	if n := number.Number(); n >= unix.NFT_REG32_00 {

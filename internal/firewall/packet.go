@@ -79,7 +79,7 @@ func (t truth) unless(inverted bool) truth {
 // value is a string of partly known bits. Those past its end are unknown.
 type value []octet
 
-// octet has zeros in bits where known has.
+// octet is a partly known byte. Unknown bits are zero in both bits and known.
 type octet struct{ bits, known byte }
 
 func exact(b ...byte) value {
@@ -99,7 +99,7 @@ func (v value) slice(at, n int) value {
 	return out
 }
 
-// bounds returns the least and the greatest that v may be.
+// bounds returns the minimum and maximum possible value of v.
 func (v value) bounds() (low, high []byte) {
 	for _, o := range v {
 		low, high = append(low, o.bits), append(high, o.bits|^o.known)

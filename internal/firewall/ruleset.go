@@ -83,7 +83,7 @@ type Ruleset struct {
 // exempting is overlayd's table that exempts VXLAN from conntrack and clamps the MSS. It drops nothing.
 const exempting = "overlayd-host"
 
-// Filtering selects all chains but those with which overlayd tries VXLAN as tracked and as untracked.
+// Filtering selects all chains except those that overlayd uses to test tracked and untracked VXLAN.
 func Filtering(c *Chain) bool { return c.Table.Name != exempting }
 
 // Read reads the base chains for which want is true, and their tables. nil selects all. It needs CAP_NET_ADMIN.
@@ -109,13 +109,13 @@ const MSSOfRoute = 0xffff
 type Result struct {
 	Dropped bool // for certain
 	Unsure  bool // it may be dropped
-	Rule    Rule // that drops it, or on which that depends; otherwise the last that accepted it
+	Rule    Rule // the rule that drops or may drop the packet; otherwise the last one that accepted it
 
 	Packet      Packet           // after DNAT to the first target
 	Targets     []netip.AddrPort // the possible destinations after DNAT
 	SNAT        *Rule            // nil = none
 	RandomPorts bool             // of that rule
-	MSS         int              // to which it is clamped; 0 = it is not
+	MSS         int              // clamped MSS; 0 = not clamped
 }
 
 // Through follows a packet through hooks, in the given order. Prerouting includes ingress, and Postrouting egress.
@@ -167,7 +167,7 @@ func (r *Ruleset) Connect(p Packet, there, back []Hook) Handshake {
 
 const (
 	maxJumps = 16      // the depth of the kernel's jump stack
-	maxRules = 1 << 20 // that one walk evaluates; past it the result is unsure
+	maxRules = 1 << 20 // limit per walk; beyond it the result is unsure
 )
 
 // walk is the state of one packet.

@@ -55,7 +55,7 @@ func newSet(a nft.Attrs, messages []nft.Attrs) *set {
 	return s
 }
 
-// find returns whether the set has a key, and the data of all elements that it may be.
+// find returns whether the set contains a key, and the data of all elements that might match.
 func (s *set) find(key value) (is truth, data []nft.Attrs) {
 	if s.keyLen == 0 {
 		return unknown, nil

@@ -94,7 +94,7 @@ func (e *evaluation) isDevice(device value, name []byte) truth {
 		e.meant = e.meant || is != no
 		return is
 	}
-	// The open device of a class is neither lo nor of the kind of its other device.
+	// A class's wildcard device matches neither lo nor devices of the same kind as its other device.
 	other := strings.Trim(e.Packet.In+e.Packet.Out, "*")
 	if e.Packet.Class && (text(name) == "lo" || bytes.HasPrefix(name, []byte(other))) {
 		return no

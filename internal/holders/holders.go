@@ -16,8 +16,8 @@ import (
 	"github.com/overlayd/overlayd/internal/printable"
 )
 
-// Port names the processes whose udp or tcp socket is in the way of a, such as `nginx (process 4711)`. bound reports
-// whether there is such a socket: it may belong to the kernel, or to a process that cannot be seen.
+// Port names the processes whose UDP or TCP socket conflicts with a, such as `nginx (process 4711)`. bound reports
+// whether such a socket exists. It may belong to the kernel or to an invisible process.
 func Port(protocol string, a netip.AddrPort) (names []string, bound bool) {
 	inode, bound := socketInode(a, protocol)
 	if !bound || inode == "0" { // a socket of the kernel's own
@@ -36,8 +36,8 @@ func Bound(protocol string, a netip.AddrPort) bool {
 	return found
 }
 
-// socketInode finds the socket in this network namespace that is bound to the port of a, and to its address or to
-// all addresses, or to any address if a has none. The protocol is udp, or tcp for sockets that listen.
+// socketInode finds a socket in this network namespace that is bound to a's port and a conflicting address. The
+// protocol is udp, or tcp for listening sockets.
 func socketInode(a netip.AddrPort, protocol string) (inode string, found bool) {
 	for _, name := range []string{protocol, protocol + "6"} {
 		// Not /proc/net, which shows the namespace of the process's first thread.
@@ -72,10 +72,8 @@ func inTheWay(have, want netip.Addr) bool {
 	}
 }
 
-// parseSocket takes the local address, whether it is a TCP socket that listens, and the inode from a line of /proc/net/udp, tcp,
-// udp6 or tcp6. Addresses there are
-// numbers of 32 bits in hexadecimal as the CPU reads them from memory, so that their bytes stand the wrong way
-// round on a little-endian one.
+// parseSocket extracts the local address, the TCP listen state and the inode from a line of /proc/net/udp, tcp, udp6 or
+// tcp6. Addresses there are 32-bit hexadecimal words in host byte order.
 func parseSocket(line string) (local netip.AddrPort, listening bool, inode string, ok bool) {
 	const localField, stateField, inodeField = 1, 3, 9
 	f := strings.Fields(line)
@@ -95,8 +93,8 @@ func parseSocket(line string) (local netip.AddrPort, listening bool, inode strin
 	return netip.AddrPortFrom(a, uint16(p)), f[stateField] == "0A", f[inodeField], ok // 0A: TCP_LISTEN
 }
 
-// File names the processes with a file descriptor that matches: near those in the network namespace of the
-// caller, far all others.
+// File names the processes that have a matching file descriptor. near lists those in the caller's network namespace,
+// and far the rest.
 func File(match func(pid, fd string) bool) (near, far []string) {
 	here, _ := os.Readlink("/proc/thread-self/ns/net")
 	procs, err := os.ReadDir("/proc")

@@ -16,15 +16,15 @@ type Listener struct {
 	At     netip.AddrPort
 	V6Only bool
 	Device string // to which it is bound; "" = none
-	Full   bool   // its accept queue
+	Full   bool   // its accept queue is full
 }
 
-// Takes reports whether the socket gets packets for an address that arrive by a device.
+// Takes reports whether the socket receives packets for an address that arrive on a device.
 func (l Listener) Takes(to netip.AddrPort, device string) bool {
 	return l.At.Port() == to.Port() && inTheWay(l.At.Addr(), to.Addr()) && !(l.V6Only && to.Addr().Is4()) && (l.Device == "" || l.Device == device)
 }
 
-// Listeners lists those of IPPROTO_TCP or IPPROTO_UDP in the namespace of the calling thread. It fails without sock_diag(7).
+// Listeners lists the IPPROTO_TCP or IPPROTO_UDP listeners in the calling thread's namespace. It needs sock_diag(7).
 func Listeners(protocol byte) (out []Listener, err error) {
 	const (
 		requestLen, messageLen = 56, 72 // struct inet_diag_req_v2 and inet_diag_msg

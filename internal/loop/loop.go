@@ -62,8 +62,8 @@ func Until(ctx context.Context, interval time.Duration, done func() bool) bool {
 // Jitter returns a random delay from half to one and a half times d, so that nodes do not act in step.
 func Jitter(d time.Duration) time.Duration { return d/2 + rand.N(d) }
 
-// UntilWhole returns the time until the clock shows a whole multiple of d. All periodic work of this process is done
-// then, so it wakes once for all of it, and so do the processes that receive its messages.
+// UntilWhole returns the time until the clock reaches a multiple of d. Aligning periodic work this way coalesces
+// wake-ups, both in this process and in those that receive its messages.
 func UntilWhole(now time.Time, d time.Duration) time.Duration { return d - now.Sub(now.Truncate(d)) }
 
 // Backoff schedules retries. The delay starts at Min and doubles up to Max.

@@ -22,7 +22,7 @@ const (
 	timeout = time.Minute
 	// socketBuffer bounds the bytes of one transaction and of its answers, which the kernel holds all at once.
 	socketBuffer = 256 << 20
-	// nfgenmsgLen is the length of the netfilter header, which follows that of netlink.
+	// nfgenmsgLen is the length of the netfilter header, which follows the netlink header.
 	nfgenmsgLen = 4
 	// tableAttribute names the table in every message about a table, chain, rule, set, element or counter.
 	tableAttribute = 1

@@ -215,7 +215,7 @@ func (tx *transaction) set(s Set) {
 	s.Table = tx.table
 	old, exists := tx.have.sets[s.Name]
 	if exists && tx.replace {
-		tx.elements(deleteReferences, tx.conn.SetDeleteElements, s, old, nil) // older kernels release the chains of a map only so
+		tx.elements(deleteReferences, tx.conn.SetDeleteElements, s, old, nil) // older kernels release a map's chains only when its elements are deleted
 		tx.deleteSet(s.Name)
 		old, exists = nil, false
 	}

@@ -13,7 +13,7 @@ func countOf(a Attrs) Count {
 	return Count{a.Get(unix.NFTA_COUNTER_PACKETS).Number(), a.Get(unix.NFTA_COUNTER_BYTES).Number()}
 }
 
-// state is what the kernel has of a table.
+// state is a table's content in the kernel.
 type state struct {
 	exists   bool
 	chains   map[string]chainState

@@ -21,7 +21,7 @@ type Table struct {
 	conn       *Conn
 	known      *state   // nil = it has to be read
 	watcher    *Watcher // nil = every transaction of another socket invalidates known
-	generation uint64   // of the namespace when known was right; unused with a watcher
+	generation uint64   // the namespace's generation when known was valid; unused with a watcher
 	reread     bool
 	owned      bool // see Own
 }
@@ -35,7 +35,7 @@ func Open(family nftables.TableFamily, name string) (*Table, error) {
 	return &Table{id: &nftables.Table{Family: family, Name: name}, conn: conn}, nil
 }
 
-// With calls f with a table that is open for just that long.
+// With opens a table, calls f and closes it.
 func With[T any](family nftables.TableFamily, name string, f func(*Table) (T, error)) (result T, err error) {
 	t, err := Open(family, name)
 	if err != nil {

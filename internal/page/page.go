@@ -15,14 +15,14 @@ import (
 // Width is where text is wrapped, in characters.
 const Width = 100
 
-// Page writes text for people. The first error of the writer stays, and ends all further writing.
+// Page writes formatted text. It keeps the first write error and writes nothing after it.
 type Page struct {
 	w      io.Writer
 	colour bool
 	err    error
 }
 
-// New colours what goes to a terminal, unless the user does not want that (no-color.org).
+// New returns a Page. It uses colour on a terminal unless the user has disabled it (no-color.org).
 func New(w io.Writer) *Page {
 	p := &Page{w: w}
 	if f, ok := printable.Raw(w).(*os.File); ok && os.Getenv("NO_COLOR") == "" && os.Getenv("TERM") != "dumb" {

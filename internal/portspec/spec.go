@@ -13,12 +13,12 @@ import (
 // Max is how many ports one endpoint may publish. A range counts with each of its ports.
 const Max = 32768
 
-// Pair is a port of a host and the port of an endpoint that it is published for.
+// Pair maps a published host port to an endpoint port.
 type Pair struct {
 	UDP     bool       // or else TCP, unless SCTP is set
-	Address netip.Addr // of the host; 0.0.0.0 and :: = all of that family; invalid = all of both
-	Port    uint16     // of the host
-	ToPort  uint16     // of the endpoint; 0 where only that of the host is meant
+	Address netip.Addr // host address; 0.0.0.0 and :: = all of that family; invalid = all of both
+	Port    uint16     // host port
+	ToPort  uint16     // endpoint port; 0 if only the host port is given
 	SCTP    bool
 	Ranged  bool // it was published as part of a range
 }
@@ -50,7 +50,7 @@ type Spec struct {
 	UDP, SCTP bool       // neither = TCP
 	Address   netip.Addr // as in Pair
 	Host      Range      // none = any free ports
-	Endpoint  Range      // none where only the ports of the host are meant
+	Endpoint  Range      // empty if only host ports are given
 }
 
 // Dynamic reports whether the daemon chooses the ports of the host.
@@ -207,7 +207,7 @@ func (p Pair) spec() Spec {
 // String is the form that Parse reads, or ParseHost if only the port of the host is meant.
 func (p Pair) String() string { return p.spec().String() }
 
-// listedSingly is how many ports Format lists one by one. It is what daemons without ranges take in one request.
+// listedSingly is how many ports Format lists individually. It is the request limit of daemons that lack ranges.
 const listedSingly = 512
 
 // Format lists ports in the form that Parse reads. Consecutive ports become a range if they were published as one, or

@@ -1,5 +1,5 @@
-// Package route asks the kernel how it routes the datagrams of the tunnel. Routing rules may select by source address,
-// protocol and port, so a question that leaves one of them out can get the route of other traffic.
+// Package route looks up the kernel's routes for tunnel datagrams. Policy rules can match on source address, protocol
+// and port, so a lookup without them may return the wrong route.
 //
 // The functions act in the network namespace of the calling thread, and are safe for concurrent use. There is no state, and
 // there are no goroutines. The package imports nothing of this module. Linux only.

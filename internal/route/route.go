@@ -15,7 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Flow describes the packets whose route is asked for.
+// Flow describes the packets to look up.
 type Flow struct {
 	Src  netip.Addr // the zero Addr leaves the choice to the kernel
 	Dst  netip.Addr // its zone names the outgoing device
@@ -24,12 +24,12 @@ type Flow struct {
 
 // Route is how the kernel sends a Flow.
 type Route struct {
-	Src     netip.Addr // that of the Flow, or else the kernel's choice
+	Src     netip.Addr // the Flow's source, or else the kernel's choice
 	Device  string
 	Index   int  // of the device
 	Gateway bool // the packets pass a router
-	// MTU is that of the device, or of the route where one is set there and is smaller, in bytes. What the kernel has learned
-	// from ICMP messages is not in it: anybody may have sent those.
+	// MTU is the smaller of the device MTU and the configured route MTU, in bytes. It ignores MTUs learned from ICMP,
+	// which can be spoofed.
 	MTU int
 }
 
@@ -60,7 +60,7 @@ func Among(locals []netip.Addr, dst netip.Addr, port uint16) (Route, error) {
 	}
 	var first error
 	for _, src := range sources {
-		// Also for the kernel's own choice: it chose before it knew the source, so no rule for that source has applied.
+		// Repeat the lookup for the kernel's choice too, because source rules did not apply to the unbound lookup.
 		r, err := Lookup(Flow{Src: src, Dst: dst, Port: port})
 		if err == nil {
 			return r, nil
@@ -101,7 +101,7 @@ func lookup(f Flow) (Route, error) {
 	}
 	limited := r.MTU > 0
 	if r.MTU = l.Attrs().MTU; limited {
-		// The entry of the table lacks what the kernel has learned. A kernel that cannot be asked is taken to have no limit.
+		// The FIB entry excludes learned MTUs. If the kernel does not support this query, assume no limit.
 		if entry, err := ask(f, device, unix.RTM_F_FIB_MATCH); err == nil && entry.MTU > 0 {
 			r.MTU = min(r.MTU, entry.MTU)
 		}
@@ -109,8 +109,8 @@ func lookup(f Flow) (Route, error) {
 	return r, nil
 }
 
-// ask returns what one answer of the kernel has: no Device, and an MTU only if the route has one. Package netlink cannot ask by
-// protocol and port.
+// ask sends one route query. The result has no Device, and an MTU only if the route has one. Package netlink cannot
+// query by protocol and port.
 func ask(f Flow, device int, flags uint32) (r Route, err error) {
 	msg := &nl.RtMsg{RtMsg: unix.RtMsg{Family: unix.AF_INET6, Dst_len: uint8(f.Dst.BitLen()), Src_len: uint8(f.Src.BitLen()), Flags: flags}}
 	if f.Dst.Is4() {
@@ -162,7 +162,7 @@ func family(a netip.Addr) string {
 	return "IPv6"
 }
 
-// hint says what the operator can do about the kernel's refusal to name a route.
+// hint suggests a fix for a failed route lookup.
 func hint(err error) string {
 	switch {
 	case errors.Is(err, unix.ENETUNREACH), errors.Is(err, unix.EHOSTUNREACH):

@@ -123,7 +123,7 @@ func accept(listener *net.UnixListener, joined chan<- *net.UnixConn) {
 	}
 }
 
-// reapOrphans does the duty of process 1.
+// reapOrphans reaps orphaned processes, as process 1 must.
 func reapOrphans() {
 	exited := make(chan os.Signal, 1)
 	signal.Notify(exited, unix.SIGCHLD)

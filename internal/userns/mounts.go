@@ -31,8 +31,8 @@ func mountPrivate() error {
 	return errors.Join(os.Mkdir(ownDir, 0o755), os.Mkdir("/run/netns", 0o755), os.Mkdir("/etc/netns", 0o755))
 }
 
-// shadow covers a directory with a tmpfs and mounts its entries there again, but for those that begin with a hidden prefix.
-// overlayfs would be shorter, but refuses a directory with mounts in it, as /etc is in a container.
+// shadow covers a directory with a tmpfs and remounts its entries, except those with a hidden prefix. overlayfs would
+// be simpler, but rejects a directory that contains mounts, such as /etc in a container.
 func shadow(dir string, hidden ...string) error {
 	old, err := os.Open(dir)
 	if err != nil {

@@ -18,7 +18,7 @@ import (
 // Command is a run of this program in a space. It inherits the environment and the working directory.
 type Command struct {
 	Args  []string    // with argv[0]
-	Files [3]*os.File // standard input, output and error; nil = that of this process
+	Files [3]*os.File // standard input, output and error; nil = inherited
 }
 
 // Run runs a command and returns its exit code, or 128 plus the signal that killed it. Signals to this process go to the command,

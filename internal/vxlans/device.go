@@ -48,7 +48,7 @@ type Device struct {
 	Flags []string
 	// Own is true for overlayd's devices.
 	Own bool
-	// Owner says for a message whose device it is: Swarm, "Flannel (vxlan device flannel.1)" or "vxlan device vx0".
+	// Owner names the device's creator for messages: Swarm, "Flannel (vxlan device flannel.1)" or "vxlan device vx0".
 	Owner string
 }
 

@@ -13,10 +13,10 @@ import (
 	"github.com/overlayd/overlayd/internal/printable"
 )
 
-// Error is a fault of a file.
+// Error is a problem in a file.
 type Error struct {
 	Line int    // 0 if it is not known
-	Key  string // a path such as networks[0].vni; "" if the fault is not that of one key
+	Key  string // a path such as networks[0].vni; "" if no single key is at fault
 	Err  error
 }
 

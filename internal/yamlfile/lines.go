@@ -6,7 +6,7 @@ import (
 	"strings"
 )
 
-// Lines records where the keys and list items of a file are. The zero value is that of an empty file.
+// Lines records the line numbers of a file's keys and list items. The zero value represents an empty file.
 type Lines struct {
 	line  int
 	key   string  // "" for an item of a list

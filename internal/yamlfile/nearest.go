@@ -5,8 +5,7 @@ import (
 	"strings"
 )
 
-// Unknown says that a word is none of those known, and which one may have been meant. what says what the
-// word was to be.
+// Unknown reports an unknown word and suggests the closest known one. what names the kind of word.
 func Unknown(what, word string, known []string) error {
 	if near, ok := nearest(word, known); ok {
 		return fmt.Errorf("unknown %s: did you mean %s?", what, near)
@@ -14,7 +13,7 @@ func Unknown(what, word string, known []string) error {
 	return fmt.Errorf("unknown %s: choose from %s", what, strings.Join(known, ", "))
 }
 
-// nearest finds the known word that fewest edits lead to, if they are so few that it may have been meant.
+// nearest returns the known word with the smallest edit distance, if it is close enough to be a typo.
 func nearest(word string, known []string) (string, bool) {
 	best, bestCost := "", max(len(word)/3, 2)+1
 	for _, k := range known {
@@ -28,8 +27,8 @@ func nearest(word string, known []string) (string, bool) {
 	return best, best != ""
 }
 
-// edits is the number of insertions, deletions, replacements and swaps of neighbours that make b out of a
-// (optimal string alignment), in bytes.
+// edits returns the optimal string alignment distance between a and b: the number of byte insertions, deletions,
+// replacements and adjacent swaps.
 func edits(a, b string) int {
 	// Three rows of the table: two above, the one above, and the one being filled.
 	two, one, row := make([]int, len(b)+1), make([]int, len(b)+1), make([]int, len(b)+1)

@@ -33,7 +33,7 @@ func (f *examFlags) add(cmd *cobra.Command) {
 	cmd.Flags().IntVar(&f.faults, "faults", 2, "how `many` faults each exam has")
 }
 
-// class returns the exams. What reveals their faults is for the teacher, who has the seed itself.
+// class returns the class's exams. Teacher commands reveal the faults, so they need the seed and reject a ticket.
 func (f *examFlags) class(teacher bool) (exam.Exam, error) {
 	if teacher && exam.IsTicket(f.seed) {
 		return exam.Exam{}, errors.New("--seed is a student's ticket: give the teacher's seed, from which it was made")
@@ -100,7 +100,7 @@ func loginName() string {
 	return cmp.Or(os.Getenv("USER"), strconv.Itoa(os.Getuid()))
 }
 
-// sitting is an exam with the student's folder. Its ID stands where that of a lesson does.
+// sitting is an exam and the student's folder. Its ID can be used in place of a lesson ID.
 type sitting struct {
 	exam.Exam
 	Dir []byte // a path need not be UTF-8
@@ -168,7 +168,7 @@ func inExam(all []*cobra.Command) []*cobra.Command {
 	return all
 }
 
-// check shows the student their grade, but for the diagnosis.
+// check shows the student their grade, without the points for the diagnosis.
 func (s sitting) check(ctx context.Context, p *page.Page) error {
 	p.Printf("%s\n", p.Style(page.Faint, "Running fix.sh on new hosts. The hosts of this shell stay as they are."))
 	r, err := exam.Grade(s.read())

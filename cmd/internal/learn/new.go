@@ -27,7 +27,7 @@ func newCommand() *cobra.Command {
 				return fmt.Errorf("write the lesson: %w", err)
 			}
 			if !filepath.IsAbs(dir) {
-				dir = "./" + dir // a bare name may be that of a lesson of the course
+				dir = "./" + dir // a bare name could select a built-in lesson
 			}
 			_, err := fmt.Fprintf(cmd.OutOrStdout(), `Wrote a lesson into %s:
 

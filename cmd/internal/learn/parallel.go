@@ -7,7 +7,8 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-// inParallel runs work on so many items at once, and reports the results in the order of the items. It stops at report's first error.
+// inParallel runs work on up to jobs items at once and reports the results in item order. It stops at report's first
+// error.
 func inParallel[T, R any](ctx context.Context, items []T, jobs int, work func(T) R, report func(T, R) error) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()

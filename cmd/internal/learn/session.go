@@ -103,7 +103,7 @@ func (s *session) saveRecord() error {
 	return err
 }
 
-// textWidth is that of the terminal, but no more than reads well.
+// textWidth returns the terminal width, capped for readability.
 func textWidth() int {
 	if size, err := unix.IoctlGetWinsize(1, unix.TIOCGWINSZ); err == nil && size.Col > 40 {
 		return min(int(size.Col)-1, 92)

@@ -26,7 +26,7 @@ import (
 const (
 	lessonEnv   = "OVERLAYD_LESSON" // the lesson's name, in its shells and scripts
 	enterName   = "learn-enter"
-	enterFailed = 125 // an exit code that tells a lab that did not start from the last command of a shell
+	enterFailed = 125 // exit code for a lab that did not start, distinct from a shell's usual codes
 	rcFile      = scene.Dir + "/bashrc"
 )
 
@@ -36,7 +36,7 @@ var bashrc string
 // errReported ends a command with exit code 1 and no further message.
 var errReported = errors.New("the step is not passed")
 
-// shellCommands are the programs that this one can be in a lesson. `help` lists those that are not hidden.
+// shellCommands returns the commands that this binary provides in a lesson. `help` lists those that are not hidden.
 func shellCommands() []*cobra.Command {
 	return inExam([]*cobra.Command{
 		onCommand(), taskCommand(), mapCommand(), checkCommand(), answerCommand(), hintCommand(), solutionCommand(),

@@ -273,7 +273,7 @@ func resetCommand() *cobra.Command {
 	var all bool
 	cmd := &cobra.Command{Use: "reset [--all]", Short: "build the hosts again, as they were when this step began", Args: noArgs}
 	cmd.Flags().BoolVar(&all, "all", false, "go back to the first step")
-	// It needs neither the lab nor the lock: the student may have broken the one, and a check may hang with the other.
+	// Use neither the lab nor the lock: the lab may be broken, and a hung check may hold the lock.
 	cmd.RunE = func(*cobra.Command, []string) error {
 		var s state
 		if err := readJSON(sessionFile, &s); err != nil || inScript() {

@@ -34,7 +34,7 @@ var ticketForm = regexp.MustCompile(`^ticket-[0-9a-f]{12}$`)
 // IsTicket reports whether a seed has the form that students get. A ticket draws the same exams as its seed, but does not reveal it.
 func IsTicket(seed string) bool { return ticketForm.MatchString(seed) }
 
-// New returns the exams of a class. For chooses a student's.
+// New returns a class's exam. Call For to get a student's variant.
 func New(seed string, faults int) (Exam, error) {
 	switch all := len(readCatalogue().Faults); {
 	case faults < 1 || faults > all:
@@ -55,7 +55,7 @@ func (e Exam) For(name string) Exam {
 	return e
 }
 
-// Command is what opens the exam.
+// Command returns the command line that opens the exam.
 func (e Exam) Command() string {
 	return fmt.Sprintf("overlayctl learn exam --seed %s --faults %d %s", e.Ticket, e.Faults, printable.Shell(e.Name))
 }
@@ -156,7 +156,7 @@ func (e Exam) lesson() (*lesson.Lesson, error) {
 	return l, nil
 }
 
-// Lesson returns the exam for a student's shell: one step, which asks for all. dir is the student's folder.
+// Lesson returns the exam as a one-step lesson with all checks, for the student's shell. dir is the student's folder.
 func (e Exam) Lesson(dir string) (*lesson.Lesson, error) {
 	l, err := e.lesson()
 	if err != nil {

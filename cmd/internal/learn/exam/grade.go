@@ -13,7 +13,7 @@ const (
 	goalPoints      = 10
 	diagnosisPoints = 40
 
-	// MaxRepair is what a script can get.
+	// MaxRepair is the highest score for a script.
 	MaxRepair = goals * goalPoints
 	// NotRun is the status of a script that is missing or cannot be read.
 	NotRun = "not run"

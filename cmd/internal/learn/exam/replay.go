@@ -159,7 +159,7 @@ func startJail(e Exam) (*jail, error) {
 	return j, nil
 }
 
-// share makes the jail's lab that of this space too. It reads the jail's files, so it must come before the script.
+// share exposes the jail's lab in this space. It reads the jail's files, so it must run before the untrusted script.
 func (j *jail) share() error {
 	root := fmt.Sprintf("/proc/%d/root", j.cmd.Process.Pid)
 	err := os.CopyFS(testbed.Root, os.DirFS(root+testbed.Root))

@@ -79,7 +79,7 @@ func create(file, text string) error {
 	return cmp.Or(err, f.Close())
 }
 
-// ReadClass reads each entry of a folder as a submission, but for hidden ones and results.
+// ReadClass reads each entry of a folder as a submission, except hidden entries and result files.
 func (e Exam) ReadClass(dir string) ([]Submission, error) {
 	entries, err := os.ReadDir(dir)
 	if err != nil {
@@ -179,7 +179,7 @@ func readText(folder *os.File, name string) (string, error) {
 	return decode(data)
 }
 
-// decode returns text in an encoding that editors write as UTF-8 with Unix line ends.
+// decode converts text from common editor encodings to UTF-8 with Unix line ends.
 func decode(data []byte) (string, error) {
 	begins := func(prefix string) bool { return bytes.HasPrefix(data, []byte(prefix)) }
 	var from encoding.Encoding = unicode.UTF8

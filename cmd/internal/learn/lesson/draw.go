@@ -91,7 +91,7 @@ func badName(name string) error {
 	return nil
 }
 
-// Expand replaces $NAME, ${NAME} and $((NAME - 50)). What names anything else is left for the shell.
+// Expand replaces $NAME, ${NAME} and $((NAME - 50)). It leaves unknown names for the shell.
 func (v Values) Expand(text string) string {
 	return reference.ReplaceAllStringFunc(text, func(ref string) string {
 		if sum, ok := strings.CutPrefix(ref, "$("); ok {

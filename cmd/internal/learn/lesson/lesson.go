@@ -89,7 +89,7 @@ type Check struct {
 type Traffic struct {
 	From    string     `yaml:"from"`
 	To      string     `yaml:"to"`
-	Address netip.Addr `yaml:"address"` // default: that of To on the scenario's first network that it is on
+	Address netip.Addr `yaml:"address"` // default: To's address on its first network in the scenario
 	Size    int        `yaml:"size"`    // ping and udp: of the IP packet
 	DF      bool       `yaml:"df"`      // ping
 	Bytes   int64      `yaml:"bytes"`   // tcp: each way
@@ -106,7 +106,7 @@ type Wire struct {
 	None     bool   `yaml:"none"` // no packet may match; otherwise at least one must
 }
 
-// Script is bash, and where it stands.
+// Script is a bash script with its source position.
 type Script struct {
 	Text string
 	File string

@@ -38,7 +38,7 @@ type Source struct {
 	Files  fs.FS
 }
 
-// ID is what Find takes to find the lesson again, from any directory.
+// ID returns an argument for Find that works from any directory.
 func (s Source) ID() string {
 	if s.Path != "" {
 		return s.Path

@@ -45,7 +45,7 @@ func (p position) fault(key, format string, args ...any) error {
 
 var blockScalar = regexp.MustCompile(`: +[|>][-+\d]* *(#.*)?$`)
 
-// locate tells a script where it stands, so that bash reports the lines of the file.
+// locate sets a script's source position, so that bash reports the file's line numbers.
 func (p position) locate(key string, s *Script) {
 	s.File = stepsFile
 	if s.Line, _ = p.lines.Find(p.below(key).path); s.Line > 0 && s.Line <= len(p.text) && blockScalar.MatchString(p.text[s.Line-1]) {

@@ -21,7 +21,7 @@ type Program struct {
 // Result is the outcome of a Check. Its texts are safe for a terminal.
 type Result struct {
 	Passed        bool
-	Stage         string // that failed; it may be earlier than the one that was asked for
+	Stage         string // the failed stage, which may precede the requested one
 	Expected, Saw string // one line each; after a pass, Expected is the goal of the stage
 	Detail        string // several lines, or none: the bytes side by side, and the end of the program's output
 }
@@ -34,8 +34,8 @@ type failure struct {
 
 func (f *failure) Error() string { return "expected " + f.expected + ", saw " + f.saw }
 
-// Check starts a program, tests all stages up to the given one, and stops it. The error is that of ctx, or says that the
-// lab or the stage cannot be used. Whatever the program does is in the Result.
+// Check starts a program, tests all stages up to the given one, and stops it. It returns an error only if ctx ends or
+// the lab or stage is unusable. The program's own failures are in the Result.
 func Check(ctx context.Context, lab *testbed.Lab, stage string, program Program) (Result, error) {
 	return check(ctx, lab, stage, program, defaultLimits())
 }

@@ -64,7 +64,7 @@ func start(ctx context.Context, s *site, program Program, stdout, stderr io.Writ
 	p.ctx, p.abort = context.WithCancelCause(ctx)
 	cmd := exec.CommandContext(p.ctx, "bash", append([]string{"-p", "-c", initScript, "vtep", path}, program.Args[1:]...)...)
 	cmd.Dir = program.Dir
-	// Python would keep its last words in a buffer.
+	// Python would otherwise lose buffered output when it is killed.
 	cmd.Env = append(append(cmd.Environ(), "PYTHONUNBUFFERED=1"), s.environment()...)
 	cmd.Stdout, cmd.Stderr, cmd.ExtraFiles = stdout, stderr, []*os.File{s.tap}
 	cmd.SysProcAttr = &syscall.SysProcAttr{Cloneflags: unix.CLONE_NEWPID, Setsid: true, Pdeathsig: unix.SIGKILL}

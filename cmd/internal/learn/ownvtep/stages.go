@@ -91,7 +91,8 @@ func floodFrames(t *trial) error {
 	return t.flush()
 }
 
-// announce has a station speak from behind a peer. After the flush, even a program that learns last has learned it.
+// announce sends a frame from a station behind a peer. The flush gives a program that learns after forwarding time to
+// do so.
 func announce(t *trial, station byte, at *peer, dst addr.MAC) error {
 	if err := t.send(test{what: "a frame of the station " + t.station(station).String(), from: at}, dst, t.station(station), smallFrame); err != nil {
 		return err

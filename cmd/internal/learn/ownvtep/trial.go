@@ -23,7 +23,7 @@ const (
 	experimental = 0x88b5
 )
 
-// errGaveUp says that the patience for a condition is used up.
+// errGaveUp means that a wait timed out.
 var errGaveUp = errors.New("gave up waiting")
 
 // test is a labelled frame or datagram, with what the program has to do with it.
@@ -137,11 +137,11 @@ func (t *trial) play(stages []stage) error {
 	return nil
 }
 
-// await polls a condition until it holds or fails, the program ends, or the patience is used up.
+// await polls a condition until it holds or fails, the program exits, or the wait times out.
 func (t *trial) await(p patience, done func() (bool, error)) error {
 	began, idle := time.Now(), t.program.idle.Load()
 	for {
-		// Patience is read before the condition: this process may be kept waiting between the two.
+		// Check the timeout before the condition, because this process may be descheduled between the two.
 		over := time.Since(began) > p.total || time.Duration(t.program.idle.Load()-idle)*sampleInterval > p.asleep
 		switch ok, err := done(); {
 		case ok || err != nil:

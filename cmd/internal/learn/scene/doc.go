@@ -8,5 +8,5 @@
 //   - check.go, traffic.go, wire.go, unchanged.go, vtep.go: the checks
 //   - picture.go: the drawing of the hosts
 //
-// A Scene belongs to one goroutine, but for Evaluate. The goroutines of bench/load and bench/capture end before a check returns.
+// Only Evaluate is safe for concurrent use. The goroutines of bench/load and bench/capture end before a check returns.
 package scene

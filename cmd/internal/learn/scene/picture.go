@@ -58,7 +58,7 @@ func Picture(l *testbed.Lab, width int) string {
 	return draw(boxes, middle[l.Scenario().Topology], width)
 }
 
-// addresses lists the devices of a namespace with their first global address, but for those that overlayd has for itself.
+// addresses lists a namespace's devices with their first global address, except overlayd's internal devices.
 func addresses(ns *testbed.Namespace) (rows [][2]string) {
 	_ = ns.Do(func() error { // a namespace that cannot be read is drawn empty
 		devices, err := net.Interfaces()

@@ -24,7 +24,7 @@ const (
 	WorkDir  = Dir + "/work"   // where scripts run
 )
 
-// labName is that of every scene's lab. A space has one.
+// labName is the name of every scene's lab. A space has only one lab.
 const labName = "lesson"
 
 // Scene is a lesson's lab that is up.

@@ -22,7 +22,7 @@ const (
 // RoleEnv tells the commands of the shell that a script calls them, and for whom.
 const RoleEnv = "OVERLAYD_LEARN_ROLE"
 
-// Role is whom a script acts for. In any script, `answer` and `check` only record their arguments.
+// Role is the user that a script runs for. In any script, `answer` and `check` only record their arguments.
 type Role string
 
 const (

@@ -15,7 +15,7 @@ import (
 
 // Control sequences of a terminal.
 const (
-	eraseLines = "\r\x1b[%dA\x1b[J" // moves up so many lines, and erases from there on
+	eraseLines = "\r\x1b[%dA\x1b[J" // moves up %d lines and erases to the end of the screen
 	noWrap     = "\x1b[?7l"         // cuts long lines, so that each takes one row
 	wrap       = "\x1b[?7h"
 )

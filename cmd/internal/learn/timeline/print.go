@@ -10,7 +10,7 @@ import (
 	"github.com/overlayd/overlayd/internal/printable"
 )
 
-// quiet is how long nothing must change before the next change begins a paragraph. Gossip takes less from a suspicion to a death.
+// quiet is the idle time after which a change starts a new paragraph. It exceeds gossip's suspicion timeout.
 const quiet = 15 * time.Second
 
 // printer formats changes in paragraphs, with the seconds since the start of the paragraph. A change of a daemon always begins one.

@@ -24,7 +24,7 @@ type Sighting struct {
 	fragmentOf  string // outer addresses and identification, if this is a fragment
 }
 
-// Datagram is one UDP datagram on its way.
+// Datagram is one UDP datagram and the hops where it was seen.
 type Datagram struct {
 	Number int        // counts up through the life of a recorder
 	Way    []Sighting // at least one
@@ -36,7 +36,7 @@ type Datagram struct {
 func (d *Datagram) first() *Sighting { return &d.Way[0] }
 func (d *Datagram) last() *Sighting  { return &d.Way[len(d.Way)-1] }
 
-// fromHost reports whether the way begins where the datagram was sent. It does not if the router cut it from a GSO packet.
+// fromHost reports whether the first sighting is at the sender. It is not if the router segmented a GSO packet.
 func (d *Datagram) fromHost() bool { return d.first().Out && d.first().Place != testbed.RouterName }
 
 // arrived reports whether the way ends at a host's uplink.
@@ -59,8 +59,8 @@ type journal struct {
 	count     int
 }
 
-// update adds the sightings of a round, which are in the order of their times. In a lane with gaps, a missing hop does not
-// mean that the datagram was lost, so only complete ways are kept there.
+// update adds one round's sightings, which are sorted by time. If a lane's capture overflowed, a missing hop does not
+// prove loss, so only complete paths are kept.
 func (j *journal) update(seen []Sighting, gaps [lanes]bool) {
 	for _, s := range seen {
 		j.add(s)
@@ -158,7 +158,7 @@ func (j *journal) predecessor(key uint64, s *Sighting) *Datagram {
 	return best
 }
 
-// follows reports whether b is the next place behind a. The router's links bear the names of their hosts.
+// follows reports whether b is the next hop after a. The router's links are named after their hosts.
 func follows(a, b *Sighting) bool {
 	switch {
 	case a.Out == b.Out:

@@ -17,7 +17,7 @@ import (
 
 const (
 	socketName = "wire.sock"
-	// round is the time between two readings of the taps. A question causes a reading too, so answers are never stale.
+	// round is the interval for reading the taps. A query also triggers a read, so results are never stale.
 	round = 500 * time.Millisecond
 	// slowRound is that time while queues overflow: the recorder keeps only samples then, and fewer cost less.
 	slowRound = 2 * time.Second

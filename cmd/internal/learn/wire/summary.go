@@ -153,7 +153,7 @@ func (p Packet) summary() string {
 	return fmt.Sprintf("a frame of EtherType 0x%04x", p.number(h, "EtherType"))
 }
 
-// size is that of the outer IP packet before any fragmentation.
+// size returns the length of the outer IP packet before fragmentation.
 func (p Packet) size() int {
 	ip, _ := p.ip(false)
 	if udp, ok := p.Find(UDP, false); ok && ip.fragment {

@@ -18,7 +18,7 @@ import (
 	overlaydv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 )
 
-// path is what the live lab says about the way of a datagram. page.js has the same types.
+// path describes a datagram's path through the running lab. page.js has the same types.
 type path struct {
 	Sender   end     `json:"sender"`
 	Router   *middle `json:"router"`   // nil if the hosts share one link
@@ -38,9 +38,9 @@ type end struct {
 	Inner     device `json:"inner"` // the interface with the frame's MAC; without a name if there is none
 	VTEP      string `json:"vtep"`
 	Bridged   bool   `json:"bridged"`   // the kernel's VTEP is a port of a bridge
-	PathMTU   int    `json:"pathMTU"`   // to which overlayd keeps, or 0
+	PathMTU   int    `json:"pathMTU"`   // overlayd's path MTU, or 0
 	UplinkMTU int    `json:"uplinkMTU"` // of the device
-	RouteMTU  int    `json:"routeMTU"`  // of the sender's route, with what ICMP has taught it
+	RouteMTU  int    `json:"routeMTU"`  // the sender's route MTU, including ICMP updates
 }
 
 type device struct {
@@ -146,7 +146,7 @@ func surveyEnd(lab *testbed.Lab, h *testbed.Host, p Packet, macField string) (en
 	return e, nil
 }
 
-// routeMTU returns the MTU that the current namespace's route to an address states. Without one it returns the largest.
+// routeMTU returns the MTU of the current namespace's route to an address, or the maximum if the route has none.
 func routeMTU(to netip.Addr) int {
 	if routes, err := netlink.RouteGet(to.AsSlice()); err == nil && len(routes) > 0 && routes[0].MTU > 0 {
 		return routes[0].MTU
@@ -154,7 +154,7 @@ func routeMTU(to netip.Addr) int {
 	return 1<<16 - 1
 }
 
-// overlaydPathMTU asks overlayd how large it lets datagrams to an address become. It returns 0 if overlayd does not say.
+// overlaydPathMTU returns overlayd's path MTU to an address, or 0 if it is not available.
 func overlaydPathMTU(ctx context.Context, h *testbed.Host, to netip.Addr) int {
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()

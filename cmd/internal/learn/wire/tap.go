@@ -27,7 +27,7 @@ const (
 	maxReads = 400
 )
 
-// lane is a share of the traffic with queues of its own, so that a transfer cannot crowd out a ping.
+// lane is a traffic class with its own queues, so that a bulk transfer cannot crowd out a ping.
 type lane int
 
 const (
