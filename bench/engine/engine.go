@@ -41,7 +41,7 @@ type Engine struct {
 func Missing() error {
 	for _, name := range []string{"dockerd", "docker", "busybox"} {
 		if _, err := exec.LookPath(name); err != nil {
-			return fmt.Errorf("there is no %s here: apt-get install docker.io busybox-static", name)
+			return fmt.Errorf("%s is not installed: apt-get install docker.io busybox-static", name)
 		}
 	}
 	return nil
@@ -174,7 +174,7 @@ func (e *Engine) end(sig unix.Signal) error {
 	case <-e.ended:
 		return nil
 	case <-time.After(stopTime):
-		return fmt.Errorf("dockerd does not end within %v: process %d", stopTime, e.cmd.Process.Pid)
+		return fmt.Errorf("dockerd did not exit within %v: process %d", stopTime, e.cmd.Process.Pid)
 	}
 }
 

@@ -105,7 +105,7 @@ func runCommand() *cobra.Command {
 		Short: "Bring a lab up, send traffic through it, show what happened, and take it down",
 		Long: "run brings a lab up, sends traffic through it, shows the results, and takes it down. In a cluster of three or\n" +
 			"more managers it kills the leader while containers on other hosts talk. Some scenarios, such as narrow-hop, have\n" +
-			"a story of their own. Each check shows what was expected and what was seen. The exit code is 1 if one failed.",
+			"their own sequence of tests. Each check shows what was expected and what was seen. The exit code is 1 if one failed.",
 		Example: "  overlayctl lab run cluster",
 		Args:    cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -114,7 +114,7 @@ func runCommand() *cobra.Command {
 				return err
 			}
 			if slack < 1 || transfer < 1 {
-				return fmt.Errorf("--slack %d --transfer %d: each has to be 1 at least", slack, transfer)
+				return fmt.Errorf("--slack %d --transfer %d: both must be at least 1", slack, transfer)
 			}
 			o.Slack, o.Transfer = slack, int64(transfer)<<20
 			ctx, stop := tidySignals(cmd.Context())
@@ -124,7 +124,7 @@ func runCommand() *cobra.Command {
 		ValidArgsFunction: completeScenario,
 	}
 	addOverlayd(cmd, &overlayd)
-	cmd.Flags().IntVar(&slack, "slack", 1, "`factor` by which all deadlines are longer, for a slow machine")
+	cmd.Flags().IntVar(&slack, "slack", 1, "multiply all deadlines by this `factor`, for a slow machine")
 	cmd.Flags().IntVar(&transfer, "transfer", defaultTransfer>>20, "how `many` MB narrow-hop sends each way")
 	return cmd
 }
@@ -133,7 +133,7 @@ func upCommand() *cobra.Command {
 	var overlayd string
 	cmd := &cobra.Command{
 		Use:     "up SCENARIO",
-		Short:   "Bring a lab up and leave it there to look around",
+		Short:   "Bring a lab up and leave it running",
 		Example: "  overlayctl lab up two-hosts",
 		Args:    cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {

@@ -79,9 +79,9 @@ func explainUp(sc *testbed.Scenario) string {
 	var text strings.Builder
 	text.WriteString("Each host is a network namespace of this machine, with one link, eth0. ")
 	if sc.Topology == testbed.Direct {
-		text.WriteString("It leads to the other. ")
+		text.WriteString("It connects to the other host. ")
 	} else {
-		text.WriteString("It leads to a router, a namespace too. ")
+		text.WriteString("It connects to a router, which is also a namespace. ")
 	}
 	text.WriteString("These are the commands that run on them, each with the seconds since the start.")
 	if sc.HasCluster() {
@@ -120,7 +120,7 @@ func (d *demo) show(ctx context.Context) error {
 		}
 		d.quote(out)
 	}
-	d.Section("What there is now", "")
+	d.Section("Hosts and networks", "")
 	describe(d.lab, d.Page)
 	tell, ok := stories()[sc.Story]
 	if ok {
@@ -187,7 +187,7 @@ func (d *demo) ping(ctx context.Context, n *testbed.NetworkSpec, members []testb
 			table.Add(row...)
 		}
 		d.Table(table)
-		d.check(answered == pairs, fmt.Sprintf("answers in all %d pairs %s", pairs, family(subnet.Addr())), fmt.Sprintf("them in %d%s", answered, wrong.String()))
+		d.check(answered == pairs, fmt.Sprintf("answers in all %d pairs %s", pairs, family(subnet.Addr())), fmt.Sprintf("answers in %d%s", answered, wrong.String()))
 	}
 	return nil
 }

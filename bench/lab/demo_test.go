@@ -16,12 +16,12 @@ import (
 // TestDemo shows three hosts without a cluster, which run the daemon as it is now.
 func TestDemo(t *testing.T) {
 	root(t)
-	sc, o := scenario(t, "three-hosts", nil), programsOf(t) // built before the time runs
+	sc, o := scenario(t, "three-hosts", nil), programsOf(t) // build before the timeout starts
 	var out bytes.Buffer
 	if err := Demo(within(t), sc, o, &out); err != nil {
 		t.Fatalf("%v\n%s", err, out.String())
 	}
-	for _, want := range []string{"Ping on blue", "saw them in 6", "50 MB and 50 MB", "UDP on blue", "1450", "Forwarding database", "nothing missing", "All 7 checks passed"} {
+	for _, want := range []string{"Ping on blue", "saw answers in 6", "50 MB and 50 MB", "UDP on blue", "1450", "Forwarding database", "nothing missing", "All 7 checks passed"} {
 		if !strings.Contains(out.String(), want) {
 			t.Errorf("%q is not in\n%s", want, out.String())
 		}

@@ -59,8 +59,8 @@ func (d *demo) failover(ctx context.Context) error {
 		return err
 	}
 	d.check(serr == nil && said.Sent > 0 && said.Received == said.Sent && said.Corrupt == 0 && said.Duplicate == 0,
-		fmt.Sprintf("nothing lost, damaged or doubled from %s to %s in these %.0f s", from.Name(), to.Name(), said.SendTime.Seconds()),
-		fmt.Sprintf("%s of %s datagrams arrive, %d damaged, %d doubled%s", grouped(said.Received), grouped(said.Sent), said.Corrupt, said.Duplicate, because(serr)))
+		fmt.Sprintf("nothing lost, damaged or duplicated from %s to %s in these %.0f s", from.Name(), to.Name(), said.SendTime.Seconds()),
+		fmt.Sprintf("%s of %s datagrams arrive, %d damaged, %d duplicated%s", grouped(said.Received), grouped(said.Sent), said.Corrupt, said.Duplicate, because(serr)))
 	return nil
 }
 
@@ -112,7 +112,7 @@ func (d *demo) succession(ctx context.Context, leader *testbed.Host, from, to te
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}
-	d.check(err == nil && r.Received > 0, fmt.Sprintf("%s to reach %s on the network made now", a.Name(), b.Name()), fmt.Sprintf("%d of %d pings answered%s", r.Received, r.Sent, because(err)))
+	d.check(err == nil && r.Received > 0, fmt.Sprintf("%s to reach %s on the new network", a.Name(), b.Name()), fmt.Sprintf("%d of %d pings answered%s", r.Received, r.Sent, because(err)))
 	return nil
 }
 

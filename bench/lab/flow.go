@@ -172,7 +172,7 @@ func (w *way) receive(conn net.Conn, seed byte) error {
 		}
 		n, err := conn.Read(got[:flowChunk-at])
 		if !bytes.Equal(got[:n], want[at:at+n]) {
-			return fmt.Errorf("after %d bytes come others than were sent", w.arrived(0))
+			return fmt.Errorf("the received data is corrupt after %d bytes", w.arrived(0))
 		}
 		total := w.arrived(n)
 		if at += n; at == flowChunk {

@@ -13,7 +13,7 @@ import (
 	"github.com/vishvananda/netlink"
 )
 
-// TestFlow measures how long nothing arrives, and sees that a byte is another one.
+// TestFlow checks stall measurement and corruption detection.
 func TestFlow(t *testing.T) {
 	root(t)
 	l := up(t, scenario(t, "kernel-only", nil))
@@ -70,7 +70,7 @@ func TestFlow(t *testing.T) {
 		chunk[flowChunk-1]++
 		_, _ = theirs.Write(chunk)
 	}()
-	if err := w.receive(ours, 7); err == nil || !strings.Contains(err.Error(), "others than were sent") {
+	if err := w.receive(ours, 7); err == nil || !strings.Contains(err.Error(), "data is corrupt") {
 		t.Errorf("a damaged byte: %v", err)
 	}
 
@@ -84,7 +84,7 @@ func TestFlow(t *testing.T) {
 	}
 }
 
-// TestTalk makes sure that a loss is seen, and that streams follow each other until they are to end.
+// TestTalk checks that loss is detected and that streams repeat until stopped.
 func TestTalk(t *testing.T) {
 	l := up(t, scenario(t, "kernel-only", func(sc *testbed.Scenario) { sc.Hosts[1].Loss = 5e4 }))
 	a, b := l.Host("h1"), l.Host("h2")

@@ -102,7 +102,7 @@ func (d *demo) inspect(ctx context.Context) error {
 }
 
 func (d *demo) showMTU(views []*view) {
-	d.Section("MTU", "Nobody has to configure it. overlayd finds out what the path to each peer carries. A network gets the smallest of these sizes, less the encapsulation.")
+	d.Section("MTU", "overlayd probes the path MTU to each peer. A network gets the smallest one, minus the encapsulation overhead. No configuration is needed.")
 	table := page.Rows{{"HOST", "NETWORK", " MTU", "PEER", " UNDERLAY", " PATH", " OVERHEAD", " FITS"}}
 	paths, fit := 0, 0
 	var wrong strings.Builder
@@ -146,17 +146,17 @@ func (d *demo) showMTU(views []*view) {
 		for _, p := range v.peers {
 			// Not a failure: the problem may predate the peer's start, and the traffic has proven the path.
 			if p.Problem != "" {
-				d.Printf("  %s heard about %s not long ago: %s\n", v.host.Name(), p.Address, p.Problem)
+				d.Printf("  %s recently had a problem with %s: %s\n", v.host.Name(), p.Address, p.Problem)
 			}
 		}
 	}
-	d.check(fit == paths, fmt.Sprintf("MTUs that fit on all %d paths", paths), fmt.Sprintf("that on %d%s", fit, wrong.String()))
+	d.check(fit == paths, fmt.Sprintf("MTUs that fit on all %d paths", paths), fmt.Sprintf("%d that fit%s", fit, wrong.String()))
 }
 
 func (d *demo) showFDB(views []*view) error {
-	explanation := "The host behind which each MAC address lives, learned from received frames."
+	explanation := "The FDB maps each MAC address to a host. Entries are learned from received frames."
 	if d.lab.Scenario().HasCluster() {
-		explanation = "The host behind which each container lives. Every host knows that from the cluster, and overlayd answers ARP with it."
+		explanation = "The FDB maps each container to its host. The cluster distributes the entries, and overlayd answers ARP locally."
 	}
 	d.Section("Forwarding database", explanation)
 	table := page.Rows{{"HOST", "NETWORK", "MAC", "VTEP", "WHO", " AGE"}}
@@ -195,7 +195,7 @@ func (d *demo) showFDB(views []*view) error {
 		}
 	}
 	d.Table(table)
-	d.check(found == expected, fmt.Sprintf("all that live behind other hosts, %d entries", expected), fmt.Sprint(found))
+	d.check(found == expected, fmt.Sprintf("%d entries for remote MAC addresses", expected), fmt.Sprint(found))
 	return nil
 }
 
@@ -251,11 +251,11 @@ func (d *demo) showCounters(views []*view) {
 	d.check(wrong.Len() == 0, "in + created = out + dropped, and so nothing missing", fmt.Sprintf("%d balances%s", len(table)-1, cmp.Or(wrong.String(), ", nothing missing")))
 	for _, v := range views {
 		if n := v.status.GetUnderlay().GetReceiveOverflow(); n > 0 {
-			d.Printf("  %s: the kernel dropped %s datagrams before overlayd saw them, its receive buffer being full\n", v.host.Name(), grouped(n))
+			d.Printf("  %s: the kernel dropped %s datagrams before overlayd saw them, because the receive buffer was full\n", v.host.Name(), grouped(n))
 		}
 		for _, n := range v.networks {
 			if n.TapOverflow > 0 {
-				d.Printf("  %s: the kernel dropped %s frames of %s before overlayd saw them, the queue being full\n", v.host.Name(), grouped(n.TapOverflow), n.Device)
+				d.Printf("  %s: the kernel dropped %s frames of %s before overlayd saw them, because the queue was full\n", v.host.Name(), grouped(n.TapOverflow), n.Device)
 			}
 		}
 		var off []string

@@ -63,7 +63,7 @@ http {
 func shopArchive(ctx context.Context) ([]byte, error) {
 	program, err := exec.LookPath("nginx")
 	if err != nil {
-		return nil, errors.New("there is no nginx here: apt-get install nginx-light")
+		return nil, errors.New("nginx is not installed: apt-get install nginx-light")
 	}
 	libraries, err := exec.CommandContext(ctx, "ldd", program).Output()
 	if err != nil {

@@ -21,14 +21,14 @@ func (d *demo) floating(ctx context.Context) error {
 	n, from, to := d.actors()
 	inner := to.Host.Spec().Address(testbed.IPv4)
 	outer := to.Host.Spec().Floating.Addr
-	d.Section("Two ways to each other", fmt.Sprintf("%s has the address %v on the shared subnet, and the floating address %v, which the router translates. It advertises the floating one.", to.Host.Name(), inner, outer))
+	d.Section("Two paths between the hosts", fmt.Sprintf("%s has the address %v on the shared subnet, and the floating address %v, which the router translates. It advertises the floating one.", to.Host.Name(), inner, outer))
 	took, err := d.moved(ctx, from.Host, to.Host, inner)
 	if err != nil {
 		return err
 	}
 	// This is usually immediate. If the first probe is lost, for example because the peer does not know this host yet,
 	// the other path is used until the hold-down time expires.
-	d.timely(fmt.Sprintf("proof of the path to %v, which is to be used,", inner), returnTime, took)
+	d.timely(fmt.Sprintf("proof of the preferred path, to %v,", inner), returnTime, took)
 	if took, err = d.spare(ctx, from.Host, to.Host); err != nil {
 		return err
 	}
@@ -164,6 +164,6 @@ func (d *demo) showCandidates(ctx context.Context, h *testbed.Host, loser netip.
 			}
 		}
 	}
-	d.check(why != "" && strings.Contains(text, why), fmt.Sprintf("a reason why not %v", loser), fmt.Sprintf("%q", why))
+	d.check(why != "" && strings.Contains(text, why), fmt.Sprintf("a reason why %v is not used", loser), fmt.Sprintf("%q", why))
 	return nil
 }

@@ -26,7 +26,7 @@ const (
 func (d *demo) narrow(ctx context.Context) error {
 	size := d.lab.Scenario().Router.MTU
 	n, from, to := d.actors()
-	d.Section("What the path carries", fmt.Sprintf("The links of the hosts have an MTU of %d. The router between them carries %d bytes and silently drops larger packets. Each daemon has to find that out, to the byte.", from.Host.Spec().MTU, size))
+	d.Section("Path MTU", fmt.Sprintf("The links of the hosts have an MTU of %d. The router between them carries %d bytes and silently drops larger packets. Each daemon has to find that out, to the byte.", from.Host.Spec().MTU, size))
 	took, least, err := d.prove(ctx, d.lab.Hosts(), size)
 	if err != nil {
 		return err
@@ -73,7 +73,7 @@ func (d *demo) restarts(ctx context.Context, h *testbed.Host, size mtu.UnderlayM
 		least = min(least, low)
 		d.timely(fmt.Sprintf("proof of %d bytes", size), proveTime, time.Since(start))
 	}
-	d.check(least == uint32(size), "that nobody has settled on less at any time", fmt.Sprintf("%d at least", least))
+	d.check(least == uint32(size), "no daemon to report a smaller path MTU at any time", fmt.Sprintf("a minimum of %d", least))
 	return nil
 }
 
@@ -93,7 +93,7 @@ func (d *demo) bulk(ctx context.Context, from, to testbed.Station, subnet netip.
 	took := time.Since(start)
 	d.check(err == nil && bytes == [2]int64{size, size}, fmt.Sprintf("%d MB each way, every byte as it was sent", size>>20),
 		fmt.Sprintf("%d MB and %d MB in %.1f s, %s each%s", bytes[0]>>20, bytes[1]>>20, took.Seconds(), gigabits(float64(size)*8/took.Seconds()), because(err)))
-	d.timely("that something arrives, at any time,", stallTime, f.pause())
+	d.timely("every stall to end", stallTime, f.pause())
 	return nil
 }
 
@@ -111,12 +111,12 @@ func (d *demo) datagrams(ctx context.Context, n *testbed.NetworkSpec, from, to t
 			if ctx.Err() != nil {
 				return ctx.Err()
 			}
-			d.check(err == nil && told == int(fits), fmt.Sprintf("that %s is told of MTU %d %s", a.Name(), fits, family(subnet.Addr())), fmt.Sprintf("%d%s", told, because(err)))
+			d.check(err == nil && told == int(fits), fmt.Sprintf("%s to get an error with MTU %d %s", a.Name(), fits, family(subnet.Addr())), fmt.Sprintf("%d%s", told, because(err)))
 			err = whole(ctx, a, b, b.In(subnet), int(fits))
 			if ctx.Err() != nil {
 				return ctx.Err()
 			}
-			d.check(err == nil, fmt.Sprintf("a packet of %d bytes that may not be cut to arrive in %s", fits, b.Name()), map[bool]string{true: "it"}[err == nil]+strings.TrimPrefix(because(err), ": "))
+			d.check(err == nil, fmt.Sprintf("a packet of %d bytes with DF set to arrive in %s", fits, b.Name()), map[bool]string{true: "it"}[err == nil]+strings.TrimPrefix(because(err), ": "))
 			r, err := load.UDP(ctx, load.UDPConfig{From: a, To: b, Address: b.In(subnet), Size: bigSize, Rate: bigRate, Count: bigCount})
 			if ctx.Err() != nil {
 				return ctx.Err()
@@ -200,7 +200,7 @@ func (d *demo) survive(ctx context.Context, f *flow, n *testbed.NetworkSpec, wha
 	if err := pause(ctx, runUp); err != nil {
 		return err
 	}
-	d.Section(strings.ToUpper(what[:1])+what[1:]+" "+c.what, fmt.Sprintf("From now on it takes %d bytes.", c.path))
+	d.Section(strings.ToUpper(what[:1])+what[1:]+" "+c.what, fmt.Sprintf("The path MTU is now %d bytes.", c.path))
 	f.mark()
 	if err := set(c.set); err != nil {
 		return err
@@ -224,6 +224,6 @@ func (d *demo) survive(ctx context.Context, f *flow, n *testbed.NetworkSpec, wha
 		d.check(false, "the transfer to go on", err.Error())
 		return nil
 	}
-	d.timely("that the transfer goes on, both ways,", c.resume, f.pause())
+	d.timely("the transfer to resume in both directions", c.resume, f.pause())
 	return nil
 }

@@ -167,7 +167,7 @@ func (h *Host) ClusterStatus(ctx context.Context) (*overlaydv1.ClusterStatus, er
 	defer c.Close()
 	r, err := c.GetClusterStatus(ctx, &overlaydv1.GetClusterStatusRequest{})
 	if err != nil {
-		return nil, fmt.Errorf("ask the overlayd of %s how the cluster is: %s", h.name, api.Message(err))
+		return nil, fmt.Errorf("ask the overlayd of %s for the cluster status: %s", h.name, api.Message(err))
 	}
 	return r.GetStatus(), nil
 }

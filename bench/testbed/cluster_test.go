@@ -21,7 +21,7 @@ import (
 	"github.com/overlayd/overlayd/vtep/link"
 )
 
-// programsOf are the daemon and the command line as they are now.
+// programsOf builds the current overlayd and overlayctl.
 func programsOf(t *testing.T) Options {
 	t.Helper()
 	daemon, err := programtest.Path("overlayd")
@@ -32,7 +32,7 @@ func programsOf(t *testing.T) Options {
 	return Options{Overlayd: daemon, Overlayctl: ctl}
 }
 
-// long bounds what takes elections, on a machine that has other things to do.
+// long returns a context with enough time for elections on a busy machine.
 func long(t *testing.T) context.Context {
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
 	t.Cleanup(cancel)
@@ -56,14 +56,14 @@ type writerFunc func([]byte) (int, error)
 
 func (f writerFunc) Write(b []byte) (int, error) { return f(b) }
 
-// witness remembers what a lab consists of while it is up: nothing of it may be left.
+// witness records a running lab's resources, to check later that none is left.
 type witness struct {
 	state     *state
 	processes []process // in any of the namespaces
 	hosts     []uint64  // the IDs of the namespaces, as sandboxes have them
 }
 
-// witnessOf reads what the lab of a scenario has written down. Of a lab that is being made, some is not there yet.
+// witnessOf reads a lab's state file, which may be incomplete during startup.
 func witnessOf(t *testing.T, sc Scenario) *witness {
 	t.Helper()
 	dirs, err := filepath.Glob(filepath.Join(Root, sc.Name+"*"))
@@ -89,7 +89,7 @@ func witnessOf(t *testing.T, sc Scenario) *witness {
 	return w
 }
 
-// sandboxes counts those of the hosts.
+// sandboxes counts the hosts' sandboxes.
 func (w *witness) sandboxes(t *testing.T) int {
 	t.Helper()
 	n := 0
@@ -141,8 +141,8 @@ func TestClusterDemo(t *testing.T) {
 		"h2      overlayctl --socket SOCK join --token TOKEN --advertise 192.0.2.17 192.0.2.1:7789\n",
 		"h5      overlayctl --socket SOCK network create blue --subnet 10.42.0.0/24\n",
 		"--name c1 --ip 10.42.0.10\n",
-		"saw them in 20", "50 MB and 50 MB", "another leader than h", "5 of 5 pings", "c1 to be reached again",
-		"datagrams arrive, 0 damaged, 0 doubled", "All 12 checks passed",
+		"saw answers in 20", "50 MB and 50 MB", "another leader than h", "5 of 5 pings", "c1 to be reached again",
+		"datagrams arrive, 0 damaged, 0 duplicated", "All 12 checks passed",
 	} {
 		if !strings.Contains(out.String(), want) {
 			t.Errorf("%q is not in what is shown", want)
@@ -160,12 +160,12 @@ func TestClusterDemo(t *testing.T) {
 	seen.nothingLeft(t)
 }
 
-// TestClusterRefused makes something that the cluster does not take, in the middle of all.
+// TestClusterRefused makes the cluster reject a request midway through the setup.
 func TestClusterRefused(t *testing.T) {
 	root(t)
 	sc := clusterScenario(t, func(sc *Scenario) {
 		sc.Hosts[1].Cluster, sc.Hosts[2].Cluster = Worker, Worker
-		sc.Networks[0].Endpoints[2].IP = []netip.Addr{netip.MustParseAddr("10.42.0.10")} // that of the first
+		sc.Networks[0].Endpoints[2].IP = []netip.Addr{netip.MustParseAddr("10.42.0.10")} // duplicates the first endpoint's address
 	})
 	var told []string
 	var seen *witness
@@ -212,7 +212,7 @@ func TestClusterInterrupted(t *testing.T) {
 	for at, sig := range map[string]unix.Signal{
 		"init --advertise":        unix.SIGINT,  // while overlayctl waits for the first leader
 		"endpoint add blue":       unix.SIGTERM, // some hosts have sandboxes
-		"--name c3":               unix.SIGKILL, // nothing can be cleaned up but by the next
+		"--name c3":               unix.SIGKILL, // only the next lab can clean up
 		"sends to c5 from now on": unix.SIGINT,  // while two talk
 	} {
 		t.Run(sig.String()+" at "+at, func(t *testing.T) {
@@ -236,7 +236,7 @@ func TestClusterInterrupted(t *testing.T) {
 				t.Fatalf("%v did not interrupt:\n%s", sig, out.String())
 			}
 			if sig == unix.SIGKILL {
-				// A child that was being forked has the lock until it is another program.
+				// A forked child holds the lock until it execs.
 				if err := Await(long(t), "the leftovers to be swept", func(context.Context) (bool, error) {
 					sweep()
 					left, err := filepath.Glob(filepath.Join(Root, sc.Name+"*"))
@@ -315,7 +315,7 @@ func opened(t *testing.T, name string) {
 	}
 }
 
-// TestOverlayctlEnds ends one that hangs with its context.
+// TestOverlayctlEnds checks that cancelling the context kills a hung overlayctl.
 func TestOverlayctlEnds(t *testing.T) {
 	o := standIn(t, "silent")
 	l := up(t, kernelScenario(t, nil), Options{})

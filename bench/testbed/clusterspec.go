@@ -65,7 +65,7 @@ func (n *NetworkSpec) reaches(h *HostSpec) bool {
 // checkCluster validates the hosts' cluster roles and containers. Host defaults must already be filled in.
 func (sc *Scenario) checkCluster() error {
 	if all := sc.ClusterHosts(); len(all) > 0 && all[0].Cluster == Worker {
-		return fmt.Errorf("hosts: %s is the first of the cluster, makes it, and has to be a %s", all[0].Name, Manager)
+		return fmt.Errorf("hosts: %s is the first host of the cluster, so it has to be a %s", all[0].Name, Manager)
 	}
 	if n := sc.Managers(); n > maxManagers {
 		return fmt.Errorf("hosts: %d managers: a cluster has at most %d", n, maxManagers)
@@ -82,7 +82,7 @@ func (sc *Scenario) checkCluster() error {
 		for _, name := range h.Containers {
 			switch {
 			case !hostNames.MatchString(name):
-				return fmt.Errorf("hosts[%d] (%s): containers: %q: use small letters, digits and hyphens, at most 14, a letter first", i, h.Name, name)
+				return fmt.Errorf("hosts[%d] (%s): containers: %q: use lowercase letters, digits and hyphens, at most 14, a letter first", i, h.Name, name)
 			case taken[name]:
 				return fmt.Errorf("hosts[%d] (%s): containers: %s is the name of the router, a host or another container, too", i, h.Name, name)
 			}
@@ -100,7 +100,7 @@ func (sc *Scenario) checkMember(h *HostSpec) error {
 	case h.Cluster != Manager && h.Cluster != Worker:
 		return fmt.Errorf("cluster: %q is neither %s nor %s", h.Cluster, Manager, Worker)
 	case h.Overlayd.Queues != 0 || h.Overlayd.BusyPoll != 0 || h.Overlayd.Checksum != "":
-		return errors.New("overlayd: queues, busy_poll and checksum stand in a configuration file, which a host of the cluster has not: leave them out")
+		return errors.New("overlayd: queues, busy_poll and checksum need a configuration file, and cluster hosts have none: remove them")
 	case !h.Address(sc.clusterFamily()).IsValid():
 		return fmt.Errorf("underlay: the cluster prefers %s, and the host has no such address", sc.clusterFamily())
 	}
@@ -111,7 +111,7 @@ func (sc *Scenario) checkMember(h *HostSpec) error {
 func (sc *Scenario) checkEndpoints(n *NetworkSpec) error {
 	switch {
 	case len(n.Members) > 0:
-		return errors.New("members: a network with endpoints is one of the cluster's, where hosts have no addresses: take either out")
+		return errors.New("members: a network with endpoints is a cluster network, where hosts have no addresses: remove members or endpoints")
 	case n.AllowNested:
 		return errors.New("allow_nested: networks of the cluster have no such setting")
 	case n.Underlay != "":

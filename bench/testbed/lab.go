@@ -292,7 +292,7 @@ func Open(name string) (*Lab, error) {
 	l := &Lab{scenario: s.Scenario, claim: &claim{dir: dir}, state: s}
 	if err := l.attach(openNamespace); err != nil {
 		l.Release()
-		return nil, fmt.Errorf("the lab %s is not whole, take it down: %w", name, err)
+		return nil, fmt.Errorf("the lab %s is incomplete, take it down: %w", name, err)
 	}
 	return l, nil
 }

@@ -28,7 +28,7 @@ func (l *Lab) makeNAT() error {
 	if err := l.router.routeTranslated(); err != nil {
 		return err
 	}
-	return l.changeRules("write the translations of the router", l.addNAT)
+	return l.changeRules("write the NAT rules of the router", l.addNAT)
 }
 
 func (l *Lab) addNAT(conn *nftables.Conn) {

@@ -80,7 +80,7 @@ func stop(processes []process, signals ...unix.Signal) error {
 		_ = unix.PidfdSendSignal(fd, unix.SIGKILL, nil, 0)
 	}
 	if fds = awaitEnd(fds, killPatience); len(fds) > 0 {
-		return fmt.Errorf("%d processes do not end though they were killed: look for state D in ps", len(fds))
+		return fmt.Errorf("%d processes did not exit after SIGKILL: look for state D in ps", len(fds))
 	}
 	return nil
 }

@@ -19,7 +19,7 @@ func TestEmbeddedScenarios(t *testing.T) {
 		if sc.Name != name || sc.About == "" {
 			t.Errorf("%s calls itself %q, about %q", name, sc.Name, sc.About)
 		}
-		// What is written is what was read.
+		// The scenario survives a round trip.
 		text, err := yaml.Marshal(sc)
 		if err != nil {
 			t.Fatal(err)
@@ -120,11 +120,11 @@ func TestParseRefuses(t *testing.T) {
 		{"vni: 42", "vni: 42\n    underlay: ipx", "neither"},
 		{"about: A test.", "topology: ring", "topology"},
 		{"about: A test.", "topology: bridged", "share one"},
-		{"about: A test.", "topology: direct", "router that loses"},
+		{"about: A test.", "topology: direct", "needs a router"},
 		{"about: A test.", "topology: direct\nrouter: {drop_icmp: all}", "sends ICMP"},
 		{"about: A test.", "router: {drop_icmp: some}", "drop_icmp"},
 		{"[10.42.0.0/24]", "[10.42.0.0/24]\n    mtu: 1200\n    allow_nested: maybe", "maybe"},
-		{"[10.42.0.0/24]", "[10.42.0.0/24]\n    encrypted: true", "only a network of the cluster"},
+		{"[10.42.0.0/24]", "[10.42.0.0/24]\n    encrypted: true", "only cluster networks"},
 	} {
 		text := strings.Replace(good, c.old, c.new, 1)
 		if text == good {
@@ -165,13 +165,13 @@ hosts:
 		"[c2]|[a]":                                                   "a is the name",
 		"[c2]|[c1]":                                                  "c1 is the name",
 		"[c2]|[c2, router]":                                          "router is the name",
-		"[c2]|[C2]":                                                  "small letters",
+		"[c2]|[C2]":                                                  "lowercase letters",
 		"{container: c2}|{container: c3}":                            "no host has it",
 		"{container: c2}|{container: c1}":                            "already",
 		"{container: c2}|{contaner: c2}":                             "contaner",
 		"10.42.0.10|10.43.0.10":                                      "none of the subnets",
 		"10.42.0.10|10.42.0.10, 10.42.0.11":                          "two addresses",
-		"endpoints:|members: {a: overlayd}\n    endpoints:":          "take either out",
+		"endpoints:|members: {a: overlayd}\n    endpoints:":          "remove members or endpoints",
 		"endpoints:|underlay: ipv4\n    endpoints:":                  "leave it out",
 		"endpoints:|allow_nested: true\n    endpoints:":              "no such setting",
 		"10.42.0.0/24|10.42.1.0/24":                                  "none of the subnets",

@@ -26,7 +26,7 @@ const (
 )
 
 // ErrExists means that a detached lab with this name already exists.
-var ErrExists = errors.New("the lab is there already")
+var ErrExists = errors.New("the lab already exists")
 
 // ErrNoLab says that there is no detached lab of this name.
 var ErrNoLab = errors.New("there is no such lab")
@@ -87,7 +87,7 @@ func claimNew(dir string) (*claim, error) {
 }
 
 // ErrBusy says that another process has the lock.
-var ErrBusy = errors.New("another process is at work on the lab")
+var ErrBusy = errors.New("another process has locked the lab")
 
 // claimExisting locks an existing lab's directory. It returns ErrNoLab if that is missing, and ErrBusy if it is locked.
 func claimExisting(dir string) (*claim, error) {

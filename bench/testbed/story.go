@@ -39,7 +39,7 @@ func (sc *Scenario) checkStory() error {
 	}
 	if sc.Story == Swarm {
 		if len(sc.ClusterHosts()) != len(sc.Hosts) || len(sc.Hosts) < 2 || sc.Router.MTU == 0 {
-			return errors.New("story: it is about hosts of a cluster, two at least, and a narrow hop between them: give cluster on each host, and router.mtu")
+			return errors.New("story: it needs at least two cluster hosts and a narrow hop between them: set cluster on each host, and router.mtu")
 		}
 		return nil
 	}
@@ -59,13 +59,13 @@ func (sc *Scenario) checkStory() error {
 	case !slices.Contains([]Story{Narrow, Shrink, Live, Floating}, sc.Story):
 		return fmt.Errorf("story: %q is none of %s, %s, %s, %s, %s, %s", sc.Story, Narrow, Shrink, Live, Floating, Swarm, SwarmMove)
 	case daemons < 2 || daemons != len(sc.Hosts):
-		return errors.New("story: it is about the first network, of which all hosts must be, two at least, with overlayd on each")
+		return errors.New("story: it needs at least two hosts, and all hosts must be on the first network, with overlayd on each")
 	case sc.Story == Floating && floating < len(sc.Hosts):
-		return errors.New("story: it is about floating addresses, and a host has none")
+		return errors.New("story: it needs floating addresses, and a host has none")
 	case sc.Story != Floating && sc.Topology != Routed:
 		return fmt.Errorf("story: hosts that are %s have no hop between them; use the routed topology", sc.Topology)
 	case sc.Story == Narrow && sc.Router.MTU == 0:
-		return errors.New("story: it is about a narrow hop, and there is none: give router.mtu")
+		return errors.New("story: it needs a narrow hop: set router.mtu")
 	}
 	return nil
 }

@@ -27,7 +27,7 @@ var (
 // find the line.
 func (sc *Scenario) complete() error {
 	if !scenarioNames.MatchString(sc.Name) {
-		return fmt.Errorf("name %q: use small letters, digits and hyphens, at most 40", sc.Name)
+		return fmt.Errorf("name %q: use lowercase letters, digits and hyphens, at most 40", sc.Name)
 	}
 	sc.Topology = cmp.Or(sc.Topology, Routed)
 	sc.Router.DropICMP = cmp.Or(sc.Router.DropICMP, DropNone)
@@ -43,7 +43,7 @@ func (sc *Scenario) complete() error {
 	case sc.Router.MTU != 0 && (sc.Router.MTU < 576 || sc.Router.MTU > 65535):
 		return fmt.Errorf("router.mtu: %d is not between 576 and 65535", sc.Router.MTU)
 	case sc.Router.VPN && sc.Router.MTU == 0:
-		return errors.New("router.vpn: it is about a narrow hop, and there is none: give router.mtu")
+		return errors.New("router.vpn: it needs a narrow hop: set router.mtu")
 	case len(sc.Hosts) == 0:
 		return errors.New("hosts: there is none")
 	case sc.Topology == Direct && len(sc.Hosts) != 2:
@@ -84,7 +84,7 @@ func (sc *Scenario) completeHost(h *HostSpec) error {
 	h.MTU = cmp.Or(h.MTU, 1500)
 	switch {
 	case !hostNames.MatchString(h.Name):
-		return errors.New("name: use small letters, digits and hyphens, at most 14, a letter first")
+		return errors.New("name: use lowercase letters, digits and hyphens, at most 14, a letter first")
 	case h.Name == RouterName || h.Name == bridgeName || h.Name == "lo":
 		return fmt.Errorf("name: %s is taken by the lab itself", h.Name)
 	case len(h.Underlay) == 0 || len(h.Underlay) > 2:
@@ -94,9 +94,9 @@ func (sc *Scenario) completeHost(h *HostSpec) error {
 	case h.MTU < 576 || h.MTU > 65535:
 		return fmt.Errorf("mtu: %d is not between 576 and 65535", h.MTU)
 	case h.Loss > 1e6:
-		return fmt.Errorf("loss: %s is more than all", h.Loss)
+		return fmt.Errorf("loss: %s is more than 100%%", h.Loss)
 	case sc.Topology == Direct && h.Loss > 0:
-		return errors.New("loss: it is the router that loses, and directly joined hosts have none; use the routed or bridged topology")
+		return errors.New("loss: it needs a router, and directly joined hosts have none; use the routed or bridged topology")
 	case h.Floating.IsValid() && sc.Topology == Direct:
 		return errors.New("floating: direct hosts have no router that could translate; use the routed or the bridged topology")
 	case h.Floating.IsValid() && (!h.Floating.Is4() || !h.Address(IPv4).IsValid()):
@@ -136,7 +136,7 @@ func (sc *Scenario) disjoint(a, b *HostSpec) error {
 		return errors.New("card: directly joined hosts have no router that could segment; choose another topology")
 	}
 	if a.Floating.IsValid() && a.Floating == b.Floating {
-		return fmt.Errorf("floating: %s is that of %s, too", a.Floating, b.Name)
+		return fmt.Errorf("floating: %s is also used by %s", a.Floating, b.Name)
 	}
 	for _, p := range a.Underlay {
 		for _, q := range b.Underlay {
@@ -156,7 +156,7 @@ func (sc *Scenario) disjoint(a, b *HostSpec) error {
 func (sc *Scenario) completeNetwork(i int) error {
 	n := &sc.Networks[i]
 	if !networkNames.MatchString(n.Name) {
-		return errors.New("name: use small letters, digits and hyphens, at most 13, a letter first")
+		return errors.New("name: use lowercase letters, digits and hyphens, at most 13, a letter first")
 	}
 	chosen := n.VNI == 0 && n.OfCluster() // by the cluster
 	if _, err := addr.NewVNI(uint64(n.VNI)); err != nil && !chosen {
@@ -199,7 +199,7 @@ func (sc *Scenario) checkMembers(n *NetworkSpec) error {
 		return errors.New("members: there is none, and there are no endpoints")
 	}
 	if n.Encrypted {
-		return errors.New("encrypted: only a network of the cluster can be: give it endpoints instead of members")
+		return errors.New("encrypted: only cluster networks can be encrypted: give it endpoints instead of members")
 	}
 	for _, name := range slices.Sorted(maps.Keys(n.Members)) {
 		if k := n.Members[name]; k != Overlayd && k != Kernel {
@@ -223,7 +223,7 @@ func (sc *Scenario) checkWidth(n *NetworkSpec) error {
 	}
 	for _, p := range n.Subnets {
 		if p.Addr().Is6() && !size.CarriesIPv6() {
-			return fmt.Errorf("subnets: %s: IPv6 needs an MTU of %d and there are only %d: widen the links or take the subnet out", p, mtu.MinIPv6, size)
+			return fmt.Errorf("subnets: %s: IPv6 needs an MTU of %d and there are only %d: raise the link MTU or remove the subnet", p, mtu.MinIPv6, size)
 		}
 	}
 	return nil

@@ -80,9 +80,9 @@ type Message struct {
 var (
 	ErrTruncated  = errors.New("too short or too long for a path probe")
 	ErrNotProbe   = errors.New("not a path probe")
-	ErrType       = errors.New("neither a path probe nor an acknowledgement nor an invitation, or not as these are built")
-	ErrUnknownKey = errors.New("path probe sealed with a key that is not known here")
-	ErrBadTag     = errors.New("path probe whose seal is broken")
+	ErrType       = errors.New("path probe with an unknown type or a malformed header")
+	ErrUnknownKey = errors.New("path probe authenticated with an unknown key")
+	ErrBadTag     = errors.New("path probe failed authentication")
 )
 
 // Is reports whether a UDP payload starts with the eight magic bytes of a message. It does not validate the rest. No

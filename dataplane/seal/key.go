@@ -106,16 +106,16 @@ func Check() error {
 	const text = "self-test of sealing"
 	sealed, ok := s.Lane(0).Seal(nil, []byte(text))
 	if !ok {
-		return errors.New("the self-test of AES-256-GCM failed: a datagram was not sealed")
+		return errors.New("the self-test of AES-256-GCM failed: a datagram was not encrypted")
 	}
 	forged := append([]byte(nil), sealed...)
 	forged[HeaderLen] ^= 1
 	var with Opener
 	if _, fault := with.Open(o, forged); fault != Forged {
-		return errors.New("the self-test of AES-256-GCM failed: a forged datagram was taken")
+		return errors.New("the self-test of AES-256-GCM failed: a forged datagram was accepted")
 	}
 	if got, fault := with.Open(o, sealed); fault != Sound || string(got) != text {
-		return errors.New("the self-test of AES-256-GCM failed: a datagram was not opened")
+		return errors.New("the self-test of AES-256-GCM failed: a datagram was not decrypted")
 	}
 	return nil
 }

@@ -30,7 +30,7 @@ type Lane struct {
 // NewSealing returns the sender's half of k, with one lane per worker. Never call it twice for the same key.
 func NewSealing(k Key, lanes int) (*Sealing, error) {
 	if lanes < 1 || lanes > MaxLanes {
-		return nil, fmt.Errorf("sealing for %d workers: choose 1 to %d", lanes, MaxLanes)
+		return nil, fmt.Errorf("encrypting with %d workers: choose 1 to %d", lanes, MaxLanes)
 	}
 	aead, salt, err := k.open()
 	if err != nil {

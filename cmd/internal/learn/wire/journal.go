@@ -39,7 +39,7 @@ func (d *Datagram) last() *Sighting  { return &d.Way[len(d.Way)-1] }
 // fromHost reports whether the first sighting is at the sender. It is not if the router segmented a GSO packet.
 func (d *Datagram) fromHost() bool { return d.first().Out && d.first().Place != testbed.RouterName }
 
-// arrived reports whether the way ends at a host's uplink.
+// arrived reports whether the last sighting is at the receiver's uplink.
 func (d *Datagram) arrived() bool { return !d.last().Out && d.last().Place != testbed.RouterName }
 
 const (
