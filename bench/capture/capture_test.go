@@ -62,8 +62,7 @@ func loopback(t *testing.T) fresh {
 	return f
 }
 
-// send sends one UDP buffer to a port of the loopback on which nobody listens, cut by the kernel to segments
-// of size unless that is 0.
+// send sends one UDP buffer to a closed loopback port, with the given GSO size unless that is 0.
 func send(t *testing.T, ns fresh, payload []byte, size int) {
 	t.Helper()
 	if err := ns.Do(func() error {
@@ -129,7 +128,7 @@ func TestWhatIsLeftToDo(t *testing.T) {
 		if !bytes.Equal(got[i].payload, want) || got[i].sent {
 			t.Errorf("packet %d: sent %v, payload %.40q of %d bytes", i, got[i].sent, got[i].payload, len(got[i].payload))
 		}
-		// The loopback leaves all to the receiver, who has no need to check it.
+		// Loopback never completes checksums.
 		if o := got[i].offload; o.Flags&header.VirtioFlagNeedsCsum == 0 || o.CsumStart != 34 || o.CsumOffset != 6 {
 			t.Errorf("packet %d: offload %+v, want that the UDP checksum is left to do", i, o)
 		}
@@ -160,7 +159,7 @@ func TestDirections(t *testing.T) {
 	}
 }
 
-// TestMissed holds the handler until more is there than the queue takes.
+// TestMissed blocks the handler until the queue overflows.
 func TestMissed(t *testing.T) {
 	ns := loopback(t)
 	hold, handled := make(chan struct{}), 0

@@ -72,7 +72,7 @@ func fdbOf(t *testing.T, socket, network string) []string {
 	})
 }
 
-// in, out and dropped are the sides of the law of conservation, in frames.
+// in, out and dropped are the terms of the counter invariant, in frames.
 func in(k *overlaydv1.Counters) uint64 {
 	return k.GetTapIn().GetFrames() + k.GetUnderlayIn().GetFrames() + k.GetFramesCreated()
 }
@@ -81,8 +81,8 @@ func out(k *overlaydv1.Counters) uint64 {
 	return k.GetTapOut().GetFrames() + k.GetUnderlayOut().GetFrames() + k.GetFramesDropped()
 }
 
-// conserved waits until all that went into each network has come out or is counted as dropped, which takes a
-// moment as frames are under way when counters are read. It returns the networks as they are then, by name.
+// conserved waits until each network's frames in equal its frames out plus drops, and returns the networks by name.
+// Frames in flight delay this briefly.
 func conserved(t *testing.T, socket string) map[string]*overlaydv1.Network {
 	t.Helper()
 	var all map[string]*overlaydv1.Network
@@ -110,7 +110,7 @@ func conserved(t *testing.T, socket string) map[string]*overlaydv1.Network {
 	return all
 }
 
-// tally is how often each reason has counted, in all networks and outside of any.
+// tally holds drop counts by reason, including drops that belong to no network.
 type tally map[string]uint64
 
 // drops reads a tally.
@@ -128,7 +128,7 @@ func drops(t *testing.T, socket string) tally {
 	return sums
 }
 
-// since is what has been counted after before was read.
+// since returns the drops counted after before.
 func (n tally) since(before tally) tally {
 	d := make(tally)
 	for reason, c := range n {
@@ -150,7 +150,7 @@ func (n tally) String() string {
 	return strings.Join(parts, ", ")
 }
 
-// dropped waits until exactly want has been dropped since before, and looks that it stays at that.
+// dropped waits until the drops since before equal want, and checks that no more follow.
 func dropped(t *testing.T, socket string, before, want tally) {
 	t.Helper()
 	var got tally
@@ -174,7 +174,7 @@ func covers(got, want tally) bool {
 	return true
 }
 
-// alive fails when the daemon of a host is another process than before, or none.
+// alive fails the test if the host's daemon has exited or restarted.
 func alive(t *testing.T, h *lab.Host, pid int) {
 	t.Helper()
 	if now := h.PID(); now != pid || pid == 0 {

@@ -16,9 +16,9 @@ import (
 	lab "github.com/overlayd/overlayd/bench/testbed"
 )
 
-// TestCaptureCost says what a capture costs one TCP flow at full speed between containers, in turns with and without one on
-// the sender's host: in speed, and in CPU time for each byte, which other programs on the machine disturb less. It fails only
-// if nothing is captured: how fast a machine is, is not for a test to judge.
+// TestCaptureCost measures a capture's effect on one TCP flow between containers. It alternates runs with and without a
+// capture on the sending host. It reports throughput and CPU time per byte, which is less sensitive to other load. It
+// fails only if nothing is captured.
 func TestCaptureCost(t *testing.T) {
 	const rounds = 5
 	all, _ := members(t, lab.IPv4, 2, nil)
@@ -99,7 +99,7 @@ func (f flowCost) String() string {
 	return fmt.Sprintf("%.1f Gb/s and %.3f CPU seconds for 10^9 bytes", f.speed(), f.cpu.Seconds()/float64(f.bytes)*1e9)
 }
 
-// spent is the CPU time that this process, the daemons and the kernel's work for the network have taken.
+// spent returns the CPU time of this process, the daemons and the kernel's network processing.
 func spent(t *testing.T, all []*member) time.Duration {
 	t.Helper()
 	const tick = 10 * time.Millisecond

@@ -29,7 +29,7 @@ type output struct {
 func (o *output) Write(p []byte) (int, error) { o.mu.Lock(); defer o.mu.Unlock(); return o.b.Write(p) }
 func (o *output) String() string              { o.mu.Lock(); defer o.mu.Unlock(); return o.b.String() }
 
-// capturing is an overlayctl capture that runs.
+// capturing is a running "overlayctl capture".
 type capturing struct {
 	t         *testing.T
 	cmd       *exec.Cmd
@@ -63,7 +63,7 @@ func (c *capturing) interrupt() (out, errs string) {
 	return c.out.String(), c.errs.String()
 }
 
-// TestCapture has overlayctl capture show what containers of two hosts exchange, on the fast path, and what is dropped.
+// TestCapture checks that overlayctl capture shows cross-host traffic on the fast path, and drops.
 func TestCapture(t *testing.T) {
 	linktest.Need(t, "tcpdump", "ping")
 	all, _ := members(t, lab.IPv4, 2, nil)
@@ -88,7 +88,7 @@ func TestCapture(t *testing.T) {
 
 	t.Run("text", func(t *testing.T) {
 		c := h1.capture(network, "--cluster", "icmp")
-		// Both hosts capture when a whole exchange is there, in the order in which it happened.
+		// A complete, ordered exchange shows that both hosts are capturing.
 		steps := []string{"n1  web1 sent", "n2  web2 got", "n2  web2 sent", "n1  web1 got"}
 		settled(t, "an exchange to be shown", func() (bool, string) {
 			ping(20)

@@ -9,7 +9,8 @@ import (
 	lab "github.com/overlayd/overlayd/bench/testbed"
 )
 
-// TestAddressOfALostHost makes a host anew that was lost with its disk, at the same address, and lets another one ask for that too.
+// TestAddressOfALostHost rebuilds a host that lost its disk at the same address. Another host then claims that address
+// too.
 func TestAddressOfALostHost(t *testing.T) {
 	all, _ := members(t, lab.IPv4, 3, nil)
 	join(t, all[:2], 1)

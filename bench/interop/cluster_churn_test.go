@@ -17,7 +17,7 @@ import (
 	"github.com/overlayd/overlayd/vtep/link/linktest"
 )
 
-// churned is how many containers are made: as many as OVERLAYD_CHURN says, which `make soak` sets, or some.
+// churned returns the number of containers to create. `make soak` raises it with OVERLAYD_CHURN.
 func churned(t *testing.T) int {
 	t.Helper()
 	text := os.Getenv("OVERLAYD_CHURN")
@@ -31,8 +31,8 @@ func churned(t *testing.T) int {
 	return n
 }
 
-// TestClusterChurn makes containers on three hosts, ends them and makes them again, in any order, while daemons are killed in
-// between. No address may be given twice or leak, and each container has to work.
+// TestClusterChurn creates and removes containers on three hosts in random order while daemons are killed. No address
+// may be duplicated or leaked, and every container must work.
 func TestClusterChurn(t *testing.T) {
 	all, _ := members(t, lab.IPv4, 3, nil)
 	join(t, all, 1)
@@ -75,12 +75,12 @@ func TestClusterChurn(t *testing.T) {
 		s := slots[random.IntN(len(slots))]
 		switch what := random.IntN(10); {
 		case what == 0:
-			// A daemon dies, and another one takes its place: a second passes in which its host forwards less.
+			// Kill and restart a daemon. Its host's forwarding is degraded for about a second.
 			s.host.kill()
 			s.host.start()
 			meet(t, slices.Collect(maps.Values(anchors)))
 		case what <= 2 && s.lives:
-			// A container ends, and nobody says so.
+			// Remove a container without notifying the daemon.
 			linktest.Delete(t, s.netns)
 			s.lives = false
 		default:
@@ -113,7 +113,7 @@ func TestClusterChurn(t *testing.T) {
 		}
 		return len(ends) == len(by)+len(anchors), fmt.Sprint(ends)
 	})
-	// What the cluster knows is what the containers have, and they reach each other.
+	// The cluster state matches the containers, and they reach each other.
 	var live []*container
 	ends := all[0].ends()
 	for _, s := range slots {

@@ -17,7 +17,7 @@ import (
 	"github.com/overlayd/overlayd/vtep/link/netname"
 )
 
-// ends is what a node says of the endpoints, by their names.
+// ends returns a node's endpoint listing by name.
 func (m *member) ends() map[string]end {
 	m.t.Helper()
 	var out struct{ Endpoints []end }
@@ -36,10 +36,10 @@ func (m *member) ends() map[string]end {
 type end struct {
 	Id, Name, Mac, Node, Status, Netns, Interface string
 	Ips                                           []string
-	Host                                          bool // it is the host's own port
+	Host                                          bool // the host's gateway interface
 }
 
-// container makes a network namespace of a name, in place of the one that has it.
+// container creates a named network namespace, replacing any existing one.
 func (m *member) container(name string) {
 	m.t.Helper()
 	linktest.Delete(m.t, name)
@@ -61,7 +61,7 @@ func indexOf(t *testing.T, netns, iface string) (index int) {
 	return index
 }
 
-// edit changes the file in which a daemon that does not run has noted its attachments.
+// edit changes a stopped daemon's attachments file.
 func (m *member) edit(change func(string) string) {
 	m.t.Helper()
 	file := filepath.Join(m.dir, "attachments.json")
@@ -74,8 +74,9 @@ func (m *member) edit(change func(string) string) {
 	}
 }
 
-// TestClusterContainers has containers go and come, with and without the daemon, the host and the managers. What lives keeps its
-// interface and its addresses, what is made again gets them back, and nobody else does.
+// TestClusterContainers removes and recreates containers across outages of the daemon, the host and the managers.
+// Surviving containers keep their interfaces and addresses. Recreated ones get their addresses back, and no other
+// container gets them.
 func TestClusterContainers(t *testing.T) {
 	all, _ := members(t, lab.IPv4, 2, nil)
 	join(t, all, 1)
@@ -203,7 +204,7 @@ func TestClusterContainers(t *testing.T) {
 				answered = time.Now()
 				answer <- errs
 			}()
-			time.Sleep(time.Duration(i) * 10 * time.Millisecond) // the subject is the time itself: another point of the change
+			time.Sleep(time.Duration(i) * 10 * time.Millisecond) // interrupt the change at a different point each time
 			stopped := time.Now()
 			m.daemon.terminate(t)
 			errs, log := <-answer, m.daemon.log()[len(before):]

@@ -26,7 +26,7 @@ func TestWorkerCutOffFromManagers(t *testing.T) {
 		}`, manager.address()))
 		return nil
 	})
-	// has waits until the saved copy of a node has a network, or lacks it.
+	// has waits until a node's stored replica has or lacks a network.
 	has := func(t *testing.T, m *member, name string, want bool) {
 		t.Helper()
 		settled(t, fmt.Sprintf("network %s on %s: %v", name, m.host.Name(), want), func() (bool, string) {

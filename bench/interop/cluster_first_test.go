@@ -27,13 +27,13 @@ type newcomer struct {
 
 const (
 	newcomerPort = 80
-	// firstAnswer is how long the first packets of a container may be under way. What is lost does not come at all.
+	// firstAnswer is the timeout for a container's first packets. It can be long, because a lost packet never arrives.
 	firstAnswer = 10 * time.Second
 )
 
-// TestFirstPackets has a container on one host and starts 49 on two others at once. As soon as `endpoint add` has returned, each
-// speaks with the first one and with the one that came before it, and these with it. No packet may get lost. Gossip is off, so
-// the first host learns of the others only because packets come.
+// TestFirstPackets runs one container on one host and starts 49 on two others at once. Right after `endpoint add`, each
+// exchanges traffic with the first container and with its predecessor. No packet may be lost. Gossip is off, so only
+// incoming packets make the first host learn of the others.
 func TestFirstPackets(t *testing.T) {
 	const count = 50
 	all, _ := members(t, lab.IPv4, 3, nil)
@@ -101,7 +101,7 @@ func TestFirstPackets(t *testing.T) {
 func newNewcomer(t *testing.T, i int) *newcomer {
 	t.Helper()
 	c := &newcomer{name: linktest.Named(t, fmt.Sprintf("n%d", i+1))}
-	// From the first half of the subnet, as hosts keep some of the other one in stock.
+	// Use the lower half of the subnet. Hosts take spare addresses from the upper half.
 	c.ips = [2]netip.Addr{netip.AddrFrom4([4]byte{10, 42, 0, byte(11 + i)}), netip.MustParseAddr(fmt.Sprintf("fd00:42::%x", 0x101+i))}
 	var err error
 	if c.Namespace, err = link.OpenNamespace(c.name); err != nil {

@@ -89,7 +89,7 @@ func (c *container) forget(t *testing.T) {
 	})
 }
 
-// counted reads what `overlayctl drops` says of the network.
+// counted returns the network's counts from `overlayctl drops`.
 func (m *member) counted() tally {
 	m.t.Helper()
 	var out struct {
@@ -162,13 +162,13 @@ func (s *sightseer) want(name string, f []byte) {
 	s.wanted[name] = f
 }
 
-// spoof is a frame that is not who it says that it is.
+// spoof is a frame with a forged source.
 type spoof struct {
 	name, reason string
 	frame        []byte
 }
 
-// spoofsOf are frames by which the station me, at mine, could pose as another one, at theirs, towards a victim.
+// spoofsOf returns frames to victim in which station me, with address mine, impersonates other, with address theirs.
 func spoofsOf(me, other, victim addr.MAC, mine, theirs, to, mine6, theirs6, to6 netip.Addr) []spoof {
 	udp := func(src addr.MAC, from netip.Addr) []byte {
 		return frametest.UDP4(frametest.Opts{SrcMAC: src, DstMAC: victim, Src: from, Dst: to, Payload: 40}).Bytes()
@@ -189,7 +189,7 @@ func spoofsOf(me, other, victim addr.MAC, mine, theirs, to, mine6, theirs6, to6 
 	}
 }
 
-// soundness looks whether a frame is wrong in no other way than the one for which it is to be dropped.
+// soundness checks that a frame is well-formed, so that only the spoofing can cause its drop.
 func soundness(t *testing.T, f []byte) {
 	t.Helper()
 	var p frame.Parsed
@@ -198,9 +198,8 @@ func soundness(t *testing.T, f []byte) {
 	}
 }
 
-// isolation has containers and hosts pose as what they are not. All of it is dropped where it is met first, counted
-// under its name, and reaches nobody. h4 and h5 have containers on the network, h3 has one too, h1 has none, and h6 is
-// in no cluster.
+// isolation sends spoofed frames from containers and hosts. Each must be dropped at the first check and counted under
+// the right reason. h3, h4 and h5 have containers on the network, h1 has none, and h6 is outside the cluster.
 func isolation(t *testing.T, l *lab.Lab, all []*member, at map[string]*container) {
 	h4, h5 := all[3], all[4]
 	c3, c4, c5 := at["h3"], at["h4"], at["h5"]
@@ -219,7 +218,7 @@ func isolation(t *testing.T, l *lab.Lab, all []*member, at map[string]*container
 			}
 		}()
 	}
-	// refused sends one thing and looks what the daemon of a host says of it.
+	// refused sends one frame and checks a host's drop counters.
 	refused := func(t *testing.T, at *member, reason string, f []byte, send func()) {
 		t.Helper()
 		look.want(t.Name(), f)
@@ -233,7 +232,7 @@ func isolation(t *testing.T, l *lab.Lab, all []*member, at map[string]*container
 	t.Run("a container", func(t *testing.T) {
 		spoofs := append(spoofsOf(macs[c4], macs[c3], macs[c5], c4.ip, c3.ip, c5.ip, c4.six(t), c3.six(t), c5.six(t)),
 			spoof{"another's MAC", "source_spoofed", frametest.UDP4(frametest.Opts{SrcMAC: macs[c3], DstMAC: macs[c5], Src: c3.ip, Dst: c5.ip, Payload: 41}).Bytes()},
-			// A bridge that guards its ports knows that it is not that of the container; where it cannot, nobody knows it.
+			// The port guard reports the MAC as spoofed. Without the guard, it is merely unknown.
 			spoof{"nobody's MAC", "source_spoofed or source_mac_unknown", frametest.UDP4(frametest.Opts{SrcMAC: frametest.MAC(666), DstMAC: macs[c5], Src: c4.ip, Dst: c5.ip, Payload: 41}).Bytes()},
 			spoof{"to a station that is not there", "destination_unknown", frametest.UDP4(frametest.Opts{SrcMAC: macs[c4], DstMAC: frametest.MAC(667), Src: c4.ip, Dst: c5.ip, Payload: 41}).Bytes()},
 			spoof{"a question for nobody", "neighbor_unknown", frametest.ARPRequest(macs[c4], c4.ip, netip.MustParseAddr("10.42.0.100")).Bytes()}) // hosts take theirs from the upper half
@@ -245,7 +244,7 @@ func isolation(t *testing.T, l *lab.Lab, all []*member, at map[string]*container
 		}
 	})
 	t.Run("a host", func(t *testing.T) {
-		// What a host that was taken over can send, as if by its VTEP: its container c5 poses as c3, which is behind h3.
+		// A compromised host sends VXLAN in which its container c5 impersonates c3 on h3.
 		conn := sender4789(t, h5.host, h4.host)
 		spoofs := append(spoofsOf(macs[c5], macs[c3], macs[c4], c5.ip, c3.ip, c4.ip, c5.six(t), c3.six(t), c4.six(t)),
 			spoof{"a station behind another host", "source_spoofed", frametest.UDP4(frametest.Opts{SrcMAC: macs[c3], DstMAC: macs[c4], Src: c3.ip, Dst: c4.ip, Payload: 42}).Bytes()},
@@ -260,7 +259,7 @@ func isolation(t *testing.T, l *lab.Lab, all []*member, at map[string]*container
 		}
 	})
 	t.Run("a stranger", func(t *testing.T) {
-		// A frame without a fault, but for where it comes from. Each says which it is.
+		// A valid frame from the wrong host. The payload names the test case.
 		good := func(name string) []byte {
 			return frametest.UDP4(frametest.Opts{SrcMAC: macs[c5], DstMAC: macs[c4], Src: c5.ip, Dst: c4.ip, Data: []byte(name)}).Bytes()
 		}
@@ -276,7 +275,7 @@ func isolation(t *testing.T, l *lab.Lab, all []*member, at map[string]*container
 			f := good("another network")
 			refused(t, h4, "vni_unknown", f, func() { send(t, conn, encapsulate(number+1, f)) })
 		})
-		// The same from where it belongs arrives, or all of the above would prove nothing.
+		// Control: the same frame arrives from the right host.
 		look.want("good", good("good"))
 		send(t, conn, encapsulate(number, good("good")))
 		eventually(t, "a frame without a fault to arrive", func() (bool, string) {
@@ -319,8 +318,8 @@ func linkLocal(m addr.MAC) netip.Addr {
 
 func hopLimit(l *layers.IPv6) { l.HopLimit = header.NDHopLimit }
 
-// questions has all containers forget each other and find each other again, by ARP and neighbour discovery, and looks
-// that none of that is on the underlay, where the pings themselves are.
+// questions flushes the containers' neighbour caches and pings between them. The underlay must carry the pings, but no
+// ARP or neighbour discovery.
 func questions(t *testing.T, l *lab.Lab, all []*member, at []*container) {
 	number := all[3].vniOf(network)
 	var mu sync.Mutex
@@ -389,7 +388,7 @@ func innerOf(b []byte, v addr.VNI) ([]byte, bool) {
 	return vx[header.VXLANLen:], vx.VNI() == v
 }
 
-// askedBy says which question for a neighbour, or answer, a frame is, or "".
+// askedBy returns the type of an ARP or ND frame, or "" for other frames.
 func askedBy(f []byte) string {
 	switch binary.BigEndian.Uint16(f[12:]) {
 	case header.EtherTypeARP:

@@ -17,8 +17,8 @@ import (
 	"github.com/overlayd/overlayd/vtep/link/linktest"
 )
 
-// moves takes an endpoint away here and adds it there, with the same name and address, over and over. Everybody has to
-// find it where it is, and only there.
+// moves repeatedly moves an endpoint between hosts, keeping its name and address. All hosts must find it only at its
+// current location.
 func moves(t *testing.T, all []*member, from []*container) {
 	linktest.Lock(t)
 	ip := netip.MustParseAddr("10.42.0.77")
@@ -41,7 +41,7 @@ func moves(t *testing.T, all []*member, from []*container) {
 				return err == nil && r.Received == 1, fmt.Sprintf("move %d: %+v, %v", i, r, err)
 			})
 		}
-		// The copies agree on who has it: exactly one VTEP, or this host.
+		// All replicas agree on exactly one location.
 		for _, h := range homes {
 			mac := macOf(t, m, "roamer")
 			settled(t, "the tables of "+h.host.Name(), func() (bool, string) {
@@ -93,8 +93,7 @@ func macOf(t *testing.T, m *member, name string) string {
 	return ""
 }
 
-// heals breaks by hand what the daemon has made in a sandbox, one thing after the other. It has to be put right within
-// five seconds, and told of.
+// heals breaks the objects in a sandbox one by one. The daemon must repair and report each within five seconds.
 func heals(t *testing.T, m *member, here, there *container) {
 	number := m.vniOf(network)
 	at := 0 // index of the container's port in the sandbox
@@ -163,7 +162,7 @@ func heals(t *testing.T, m *member, here, there *container) {
 	}
 }
 
-// learned makes the bridge believe that a station is at another port than it is.
+// learned adds a bridge FDB entry that points to the wrong port.
 func learned(port netlink.Link, mac []byte) error {
 	links, err := netlink.LinkList()
 	if err != nil {

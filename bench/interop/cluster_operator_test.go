@@ -18,8 +18,8 @@ import (
 	"github.com/overlayd/overlayd/vtep/link/linktest"
 )
 
-// TestClusterOperator does to a cluster what operators do, in the right way and in the wrong one. Everything is said at
-// the most talkative level, and no secret may be in it.
+// TestClusterOperator runs valid and invalid operator commands at the most verbose log level. No secret may appear in
+// the output.
 func TestClusterOperator(t *testing.T) {
 	all, _ := places(t, lab.IPv4, 4, nil)
 	for _, m := range all {
@@ -63,7 +63,7 @@ func (s *secrets) of(token string) string {
 	return token
 }
 
-// watchProcesses looks at the arguments of all processes of the machine, over and over, until stop is called.
+// watchProcesses scans all processes' arguments for secrets until stop is called.
 func (s *secrets) watchProcesses(t *testing.T) (stop func()) {
 	t.Helper()
 	end, done := make(chan struct{}), make(chan struct{})
@@ -113,7 +113,7 @@ func file(t *testing.T, token string) string {
 
 func (m *member) control() string { return net.JoinHostPort(m.address(), "7789") }
 
-// usage expects that overlayctl does not understand.
+// usage expects a usage error from overlayctl.
 func (m *member) usage(words []string, args ...string) {
 	m.t.Helper()
 	_, errs, code := m.try(args...)
@@ -127,7 +127,7 @@ func (m *member) usage(words []string, args ...string) {
 	}
 }
 
-// node is what a listing says of one.
+// listed is a row of the node listing.
 type listed struct {
 	Id, Name, Role, Availability, Status, ManagerStatus string
 	Addresses                                           []string
@@ -198,7 +198,7 @@ func tokens(t *testing.T, all []*member, s *secrets) {
 	}
 	stop()
 
-	// Whoever is asked shows the token that is the newest.
+	// Every manager shows the newest token.
 	managers := []*member{h1, h2, h4}
 	settled(t, "three votes", func() (bool, string) { return voting(h1) == 3, fmt.Sprint(h1.status()) })
 	for i := range 6 {
@@ -228,7 +228,7 @@ func voting(m *member) int {
 	return n
 }
 
-// refusals asks for what cannot be.
+// refusals makes invalid requests.
 func refusals(t *testing.T, all []*member) {
 	linktest.Lock(t)
 	h1, h3 := all[0], all[2]
@@ -280,7 +280,7 @@ func refusals(t *testing.T, all []*member) {
 		t.Errorf("a subnet of 8 addresses has room for %d", taken)
 	}
 	add([]string{"ips: ", "10.43.0.0/29", "remove endpoints", "larger subnet"}, "tiny")
-	// What was refused has left nothing.
+	// Rejected requests leave no state.
 	if got := h3.fresh(); !slices.Equal(got, []string{network, "tiny"}) {
 		t.Errorf("the networks are %q", got)
 	}
@@ -292,7 +292,7 @@ func refusals(t *testing.T, all []*member) {
 	h1.ctl("network", "rm", "tiny")
 }
 
-// roles changes what nodes are.
+// roles changes the roles and settings of nodes.
 func roles(t *testing.T, all []*member) {
 	linktest.Lock(t)
 	h1, h2, h3, h4 := all[0], all[1], all[2], all[3]
@@ -300,13 +300,13 @@ func roles(t *testing.T, all []*member) {
 		h1.refuses([]string{"node: ", "nonesuch", "node ls"}, "node", verb, "nonesuch")
 	}
 	h3.ctl("node", "ls")
-	h3.refuses([]string{"manager"}, "node", "promote", "n3") // by its own word
+	h3.refuses([]string{"manager"}, "node", "promote", "n3") // a worker cannot promote itself
 	h1.ctl("node", "promote", "n3")
 	settled(t, "four votes", func() (bool, string) { return voting(h2) == 4, fmt.Sprint(h2.status()) })
 	if n := h3.nodes()["n3"]; n.Role != "manager" || !n.Self {
 		t.Errorf("n3 is %+v", n)
 	}
-	h3.ctl("node", "demote", "n3") // by a manager, though the same
+	h3.ctl("node", "demote", "n3") // a manager can demote itself
 	settled(t, "three votes", func() (bool, string) {
 		return voting(h1) == 3 && len(h1.status().Status.Managers) == 3, fmt.Sprint(h1.status())
 	})
@@ -335,7 +335,7 @@ func roles(t *testing.T, all []*member) {
 	}
 	h1.ctl("node", "update", "n5", "--name", "n3")
 	was := h3.nodes()["n3"].Addresses
-	h3.ctl("node", "update", "--advertise", "192.0.2.77", "--advertise", h3.address()) // the first leads to it from elsewhere
+	h3.ctl("node", "update", "--advertise", "192.0.2.77", "--advertise", h3.address()) // the first is an external address
 	if n := h1.nodes()["n3"]; !slices.Equal(n.Addresses, []string{h3.address(), "192.0.2.77"}) {
 		t.Errorf("n3 is at %v", n.Addresses)
 	}
@@ -350,7 +350,7 @@ func roles(t *testing.T, all []*member) {
 		h3.ctl("endpoint", "rm", network, n)
 	}
 
-	// Of three managers one is away: the others are needed.
+	// With one of three managers down, quorum needs both others.
 	h4.kill()
 	h4.earlier += h4.daemon.log()
 	h1.refuses([]string{"repair or remove", "n4"}, "node", "demote", "n2")
@@ -369,7 +369,7 @@ func roles(t *testing.T, all []*member) {
 	})
 }
 
-// removedWhileAway takes nodes off the list while their daemons are down. They are told when they come back.
+// removedWhileAway removes nodes while their daemons are down. They learn of it when they restart.
 func removedWhileAway(t *testing.T, all []*member, s *secrets) {
 	linktest.Lock(t)
 	h1, h3, h4 := all[0], all[2], all[3]
@@ -406,7 +406,7 @@ func removedWhileAway(t *testing.T, all []*member, s *secrets) {
 		if files, err := filepath.Glob(filepath.Join(m.dir, "identity", "*")); err != nil || len(files) > 0 {
 			t.Errorf("%s has kept %q, %v", name, files, err)
 		}
-		// It can come in again, under its name.
+		// It can rejoin under the same name.
 		worker := s.of(h1.ctl("token", "show", "worker", "--quiet"))
 		m.ctl("join", "--token-file", file(t, worker), "--name", name, "--advertise", m.address(), h1.control())
 		m.ctl("endpoint", "add", network, "--netns", c, "--name", "of-"+name)

@@ -46,7 +46,7 @@ func answers(t *testing.T, c *container, word string) {
 			if err != nil {
 				return
 			}
-			_, _ = io.WriteString(conn, word) // who asks says so if nothing arrives
+			_, _ = io.WriteString(conn, word) // the client reports a missing reply
 			conn.Close()
 		}
 	}()
@@ -115,7 +115,7 @@ func floats(t *testing.T, all []*member, c []*container) {
 			})
 		}
 	}
-	// Not permitted yet: the container has the address, and nobody is to reach it.
+	// Without a permit, the container's new address must be unreachable.
 	address := func(do func(netlink.Link, *netlink.Addr) error) {
 		t.Helper()
 		on(t, one, func() error {
@@ -238,7 +238,7 @@ func nests(t *testing.T, all []*member, c []*container) {
 	sees(t, c[2], "10.42.0.77:80", "")
 }
 
-// floods sends more broadcasts at once than a network may flood, until it may.
+// floods sends a broadcast burst above the flood rate, and again after raising the rate.
 func floods(t *testing.T, all []*member, c []*container) {
 	const burst = 100
 	send := func() (dropped uint64) {

@@ -25,12 +25,12 @@ import (
 	"github.com/overlayd/overlayd/vtep/link"
 )
 
-// wiretap looks for what stations say in all that passes the router between the hosts.
+// wiretap searches the router's traffic for plaintext.
 type wiretap struct {
 	packets, clear atomic.Uint64 // all, and those with the secret in them
 }
 
-// secret is what stations say to each other.
+// secret is the payload that containers exchange.
 var secret = []byte("overlayd-test-secret-7f3a")
 
 func tap(t *testing.T, l *lab.Lab) *wiretap {
@@ -55,7 +55,7 @@ func tap(t *testing.T, l *lab.Lab) *wiretap {
 	return w
 }
 
-// whisper has each container say the secret to all others, and to everybody at once, until the end of the test or a call of stop.
+// whisper sends the secret from each container by unicast and broadcast, until stop is called or the test ends.
 func whisper(t *testing.T, all []*container) (stop func()) {
 	t.Helper()
 	ctx, cancel := context.WithCancel(context.Background())
@@ -77,7 +77,7 @@ func whisper(t *testing.T, all []*container) (stop func()) {
 					_, _ = socket.WriteTo(long[:len(secret)*(1+i%50)], net.UDPAddrFromAddrPort(netip.AddrPortFrom(to.ip, 9)))
 				}
 				_, _ = socket.WriteTo(secret, &net.UDPAddr{IP: net.IPv4(10, 42, 0, 255), Port: 9})
-				time.Sleep(5 * time.Millisecond) // so many, and no more
+				time.Sleep(5 * time.Millisecond) // limit the rate
 			}
 		})
 	}
@@ -100,8 +100,8 @@ func hears(t *testing.T, from, to *container) bool {
 	return err == nil && r.Received == 1
 }
 
-// TestSealedNetwork has containers on three hosts talk on an encrypted network while daemons end, are killed and start, while there is
-// no manager, and while a host is thrown out that does not want to go. Nobody on the way may read a word at any time.
+// TestSealedNetwork runs traffic on an encrypted network of three hosts through daemon restarts and crashes, a manager
+// outage and a forced node removal. No plaintext may appear on the underlay.
 func TestSealedNetwork(t *testing.T) {
 	all, l := members(t, lab.IPv4, 3, func(sc *lab.Scenario) {
 		for i := range sc.Hosts {
@@ -127,7 +127,7 @@ func TestSealedNetwork(t *testing.T) {
 	}
 	sealed(t)
 
-	// Links only become narrower: that they are wider again is found when each host looks the next time, which takes minutes.
+	// Only lower the MTU, because detecting an increase takes minutes.
 	for _, size := range []int{9000, 1500, 1400} {
 		t.Run(fmt.Sprintf("on links of %d", size), func(t *testing.T) {
 			for _, h := range l.Hosts() {
@@ -236,7 +236,7 @@ func TestSealedNetwork(t *testing.T) {
 		}); err != nil {
 			t.Fatal(err)
 		}
-		// The keys that were agreed on do without the control port.
+		// Established keys work without the control port.
 		settled(t, "it to be heard", func() (bool, string) { return hears(t, containers[2], containers[0]), "it is not" })
 		all[0].ctl("node", "rm", "n3", "--force")
 		began, out := time.Now(), time.Duration(0)
@@ -257,7 +257,7 @@ func TestSealedNetwork(t *testing.T) {
 		sealed(t)
 	})
 	t.Run("a network that is not encrypted", func(t *testing.T) {
-		// The test can see what it is to find.
+		// Control: the wiretap does detect plaintext.
 		for i := range all[:2] {
 			all[i].ctl("endpoint", "rm", network, fmt.Sprintf("web%d", i+1))
 		}

@@ -21,8 +21,8 @@ import (
 	"github.com/overlayd/overlayd/vtep/link/linktest"
 )
 
-// bare starts the daemon with its flags alone: without a configuration file, and without a service manager. It is ended,
-// in order, with the test.
+// bare starts the daemon with only flags: no configuration file or service manager. It stops gracefully when the test
+// ends.
 func (m *member) bare() {
 	m.t.Helper()
 	overlayd := program(m.t)
@@ -74,7 +74,7 @@ type writer func([]byte) (int, error)
 
 func (w writer) Write(b []byte) (int, error) { return w(b) }
 
-// TestClusterSession types what the first page of the documentation says, on fresh hosts, and nothing else.
+// TestClusterSession runs exactly the quick start commands on fresh hosts.
 func TestClusterSession(t *testing.T) {
 	if _, err := os.Stat("/etc/overlayd/overlayd.yaml"); err == nil {
 		t.Fatal("this machine has a configuration of overlayd, which the daemons would read")
@@ -107,7 +107,7 @@ func TestClusterSession(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer from.Close()
-	// It is there when the command is, and soon known everywhere.
+	// The endpoint exists when the command returns, and all hosts learn of it soon after.
 	began := time.Now()
 	settled(t, "the endpoint to be reached", func() (bool, string) {
 		r, err := load.Ping(within(t), load.PingConfig{From: from, To: netip.MustParseAddr("10.42.0.10"), Timeout: 200 * time.Millisecond})

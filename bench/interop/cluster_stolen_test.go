@@ -26,11 +26,11 @@ import (
 	"github.com/overlayd/overlayd/dataplane/seal"
 )
 
-// thief sits on the way between the hosts and has what is on the disk of one of them: its certificate and key.
+// thief is an on-path attacker with one host's certificate and private key.
 type thief struct {
 	at   *lab.Namespace
 	has  *identity.Credentials
-	to   *member // whom it asks for keys, and sends to
+	to   *member // the target host
 	id   string  // of that node
 	conn *net.UDPConn
 
@@ -54,7 +54,7 @@ func steal(t *testing.T, l *lab.Lab, from, to *member, name string) *thief {
 	return x
 }
 
-// record keeps the sealed datagrams that hosts send for a while.
+// record captures encrypted datagrams between the hosts.
 func (x *thief) record(t *testing.T, l *lab.Lab, enough int) {
 	t.Helper()
 	for _, h := range l.Hosts() {
@@ -82,7 +82,7 @@ func (x *thief) record(t *testing.T, l *lab.Lab, enough int) {
 	})
 }
 
-// ask gets a key by which to send, as the host could whose identity this is.
+// ask requests a send key with the stolen identity.
 func (x *thief) ask(t *testing.T) (seal.Key, error) {
 	protocols := new(http.Protocols)
 	protocols.SetHTTP2(true)
@@ -106,7 +106,7 @@ func (x *thief) ask(t *testing.T) (seal.Key, error) {
 	return seal.Derive(r.Index, random, r.Random, name(x.has.NodeID()), name(x.id))
 }
 
-// lane is what the thief seals with, by a new key.
+// lane returns a seal.Lane for a new key.
 func (x *thief) lane(t *testing.T) *seal.Lane {
 	t.Helper()
 	k, err := x.ask(t)
@@ -120,7 +120,7 @@ func (x *thief) lane(t *testing.T) *seal.Lane {
 	return s.Lane(0)
 }
 
-// say sends a datagram from a station to the container of the host, sealed.
+// say sends an encrypted datagram from a station to the target host's container.
 func (x *thief) say(t *testing.T, l *seal.Lane, v addr.VNI, from addr.MAC, ip netip.Addr, to *container, port uint16) {
 	t.Helper()
 	f := frametest.UDP4(frametest.Opts{SrcMAC: from, DstMAC: to.mac(t), Src: ip, Dst: to.ip, DstPort: port, Data: []byte("from a thief")}).Bytes()
@@ -131,8 +131,8 @@ func (x *thief) say(t *testing.T, l *seal.Lane, v addr.VNI, from addr.MAC, ip ne
 	send(t, x.conn, b)
 }
 
-// opens shows what the identity of the third host is good for: it speaks for the containers there. It opens nothing that was recorded,
-// and speaks for nobody else. What it returns is to hold once that host was removed.
+// opens checks the limits of the stolen identity. It can impersonate the third host's containers, but cannot decrypt
+// recorded traffic or impersonate others. Call the returned check after removing that host.
 func (x *thief) opens(t *testing.T, l *lab.Lab, c []*container) (removed func(t *testing.T)) {
 	victim := x.to
 	v := victim.vniOf(network)
@@ -167,7 +167,7 @@ func (x *thief) opens(t *testing.T, l *lab.Lab, c []*container) (removed func(t 
 	port := ear.LocalAddr().(*net.UDPAddr).AddrPort().Port()
 	settled(t, "the thief to be taken for the host", func() (bool, string) {
 		x.say(t, lane, v, c[2].mac(t), c[2].ip, c[1], port)
-		_ = ear.SetReadDeadline(time.Now().Add(100 * time.Millisecond)) // an error is that of the read, too
+		_ = ear.SetReadDeadline(time.Now().Add(100 * time.Millisecond)) // the read would fail too
 		_, from, err := ear.ReadFromUDPAddrPort(make([]byte, 100))
 		return err == nil && from.Addr() == c[2].ip, fmt.Sprint(from, err)
 	})

@@ -24,14 +24,14 @@ import (
 	"github.com/overlayd/overlayd/vtep/link/linktest"
 )
 
-// member is a host of a cluster: its daemon has a data directory and no networks stated by hand.
+// member is a cluster host. Its daemon has a data directory and no static networks.
 type member struct {
 	t      *testing.T
 	host   *lab.Host
 	dir    string
 	more   string // lines of its configuration file
 	socket string // of the daemon that runs
-	// earlier is what daemons that were ended have logged, for those tests that look at it.
+	// earlier holds the logs of this host's previous daemons.
 	earlier string
 	daemon  *running
 	release release // whose programs it runs; zero = this code's
@@ -81,7 +81,7 @@ func (m *member) start() {
 	m.socket = m.daemon.socket
 }
 
-// kill ends the daemon as the kernel does when memory is short.
+// kill sends the daemon SIGKILL.
 func (m *member) kill() {
 	m.t.Helper()
 	if err := m.daemon.cmd.Process.Signal(unix.SIGKILL); err != nil {
@@ -134,7 +134,7 @@ func (m *member) feed(stdin string, args ...string) (stdout, stderr string, code
 	return out.String(), errs.String(), cmd.ProcessState.ExitCode()
 }
 
-// ctl is try for what has to succeed.
+// ctl is like try, but fails the test on error.
 func (m *member) ctl(args ...string) string {
 	m.t.Helper()
 	out, errs, code := m.try(args...)
@@ -222,7 +222,7 @@ func attach(t *testing.T, all []*member) []*container {
 	return out
 }
 
-// settled waits until a condition holds, as eventually does, with the patience that elections ask for on a busy machine.
+// settled is like eventually, with a timeout long enough for elections on a busy machine.
 func settled(t *testing.T, what string, holds func() (ok bool, state string)) {
 	t.Helper()
 	settledWithin(t, time.Minute, what, holds)
@@ -243,7 +243,7 @@ func settledWithin(t *testing.T, patience time.Duration, what string, holds func
 	}
 }
 
-// meet has all containers find all others.
+// meet waits until all containers reach each other.
 func meet(t *testing.T, all []*container) {
 	t.Helper()
 	for _, a := range all {
@@ -259,8 +259,8 @@ func meet(t *testing.T, all []*container) {
 	}
 }
 
-// TestCluster goes the way of the first hour with a cluster: three hosts, a network, containers, a leader that dies under
-// traffic, and all managers gone.
+// TestCluster covers basic use: three hosts, a network, containers, leader failure under traffic, and the loss of all
+// managers.
 func TestCluster(t *testing.T) {
 	all, _ := members(t, lab.IPv4, 3, nil)
 	all[0].refuses([]string{"in no cluster", "init", "join"}, "node", "ls")
@@ -341,7 +341,7 @@ func TestCluster(t *testing.T) {
 			}
 		}()
 		all[1].kill() // one of three: there is a quorum
-		all[0].kill() // now there is none, and the one that is started again forwards by its copy
+		all[0].kill() // no quorum: the restarted daemon forwards from its stored replica
 		all[0].start()
 		<-done
 		meet(t, []*container{containers[0], containers[2]})
@@ -399,8 +399,8 @@ func TestCluster(t *testing.T) {
 	})
 }
 
-// TestClusterOverNarrowPath has a hop of 1280 bytes between the hosts that says nothing of what it drops: the cluster has to
-// form, and its state to reach everyone.
+// TestClusterOverNarrowPath puts a 1280-byte MTU black hole between the hosts. The cluster must form and replicate its
+// state.
 func TestClusterOverNarrowPath(t *testing.T) {
 	all, l := members(t, lab.IPv4, 3, func(sc *lab.Scenario) { sc.Router.DropICMP = lab.DropTooBig })
 	for _, m := range all {

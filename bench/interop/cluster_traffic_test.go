@@ -17,14 +17,11 @@ import (
 	"github.com/overlayd/overlayd/bench/load"
 )
 
-// traffic is one TCP connection and one flow of pings between two containers, both slow and both long: they are what an
-// operator has on a cluster while something happens to it.
+// traffic is background load between two containers: one slow, long-lived TCP connection and a stream of pings.
 //
-// That it loses nothing means: every ping is answered, the connection is never broken, and each record that was written
-// to it comes back once and in order. TCP would hide what the overlay loses, so that segments that were sent again are
-// counted too; a machine that stalls for longer than TCP's timer has some without a loss, so they are told of and do
-// not fail a test. Nothing is lost in silence either: the frames that the hosts of both containers have dropped are
-// looked at by quiet.
+// It is lossless if every ping is answered, the connection survives, and each record is echoed once and in order. TCP
+// hides loss, so retransmissions are counted too. They are only logged, because a stalled machine also causes them.
+// quiet checks both hosts' drop counters.
 type traffic struct {
 	stop  context.CancelFunc
 	tasks sync.WaitGroup
@@ -64,7 +61,7 @@ func keepTalking(t *testing.T, from, to *container) *traffic {
 	}
 	w.tasks.Go(func() { // echo
 		defer peer.Close()
-		_, _ = io.Copy(peer, peer) // that it ends early, the other side sees
+		_, _ = io.Copy(peer, peer) // the client notices an early end
 	})
 	begun := make(chan struct{})
 	w.tasks.Go(func() { // records
@@ -147,8 +144,7 @@ func (w *traffic) end(t *testing.T, during string) {
 	}
 }
 
-// quiet expects that the daemons have dropped nothing of the network since before was read, and that none of them was
-// started since.
+// quiet checks that the daemons have neither dropped frames of the network nor restarted since before.
 func quiet(t *testing.T, all []*member, before []tally, during string) {
 	t.Helper()
 	for i, m := range all {

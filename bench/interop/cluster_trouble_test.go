@@ -15,7 +15,7 @@ import (
 	lab "github.com/overlayd/overlayd/bench/testbed"
 )
 
-// withoutQuorum is how long the cluster is without one; `make soak` has the five minutes that operators need.
+// withoutQuorum returns the length of the quorum outage. `make soak` uses five minutes.
 func withoutQuorum() time.Duration {
 	if os.Getenv("OVERLAYD_SOAK") != "" {
 		return 5 * time.Minute
@@ -23,8 +23,8 @@ func withoutQuorum() time.Duration {
 	return 20 * time.Second
 }
 
-// TestClusterInService has three managers and two workers, and a container on one manager and on each worker. All that
-// operators fear happens to the managers, one after the other, while a connection between the workers goes on.
+// TestClusterInService has three managers and two workers, with containers on one manager and both workers. It puts the
+// managers through a series of failures while a connection between the workers stays up.
 func TestClusterInService(t *testing.T) {
 	all, l := places(t, lab.IPv4, 6, nil)
 	for _, m := range all[:5] {
@@ -121,8 +121,8 @@ func (m *member) knows() []string {
 	return names
 }
 
-// fresh is knows, of a listing that the daemon does not say may be old: where managers take their time to answer, as on a
-// busy machine, it says so and lists what it has.
+// fresh is like knows, but retries while the daemon marks the listing as stale. That happens when managers answer
+// slowly.
 func (m *member) fresh() (names []string) {
 	m.t.Helper()
 	said := func() int { return strings.Count(m.daemon.log(), "listing this node's own copy") }
@@ -135,8 +135,8 @@ func (m *member) fresh() (names []string) {
 	return names
 }
 
-// stopped stops the process of the leader for longer than an election takes, and lets it go on. It is to tell nobody what
-// is no longer so, and nothing that was acknowledged may be gone.
+// stopped freezes the leader for longer than an election and resumes it. It must not serve stale reads, and no
+// acknowledged write may be lost.
 func stopped(t *testing.T, managers, workers []*member, at map[string]*container) {
 	talk, before := keepTalking(t, at["h4"], at["h5"]), tallies(t, workers)
 	name := managers[0].led("")
@@ -146,7 +146,7 @@ func stopped(t *testing.T, managers, workers []*member, at map[string]*container
 
 	leader.signal(unix.SIGSTOP)
 	pending := make(chan int, 1)
-	go func() { // asked of the one that stands still; it is to be done, or refused, and not half
+	go func() { // a request to the frozen leader must succeed or fail atomically
 		_, _, code := leader.try("network", "create", "pending")
 		pending <- code
 	}()
@@ -155,7 +155,7 @@ func stopped(t *testing.T, managers, workers []*member, at map[string]*container
 		others[i%2].ctl("network", "create", fmt.Sprintf("meanwhile-%d", i))
 	}
 	leader.signal(unix.SIGCONT)
-	// It is asked before it can have heard of the others, if it is quick.
+	// Try to query it before it learns of the new leader.
 	for range 5 {
 		if got := leader.fresh(); !slices.Contains(got, "meanwhile-4") {
 			t.Errorf("the old leader lists %q, which is old", got)
@@ -196,16 +196,16 @@ func abandoned(t *testing.T, managers, workers []*member, at map[string]*contain
 		st := managers[2].status().Status
 		return !st.Quorum && slices.ContainsFunc(st.Problems, func(p string) bool { return strings.Contains(p, "cluster recover") }), fmt.Sprintf("%+v", st)
 	})
-	if got := workers[1].knows(); !slices.Contains(got, network) { // listings come from the copy
+	if got := workers[1].knows(); !slices.Contains(got, network) { // listings come from the replica
 		t.Errorf("without a quorum the networks are %q", got)
 	}
-	time.Sleep(withoutQuorum() - time.Since(begin)) // the subject is the time itself
+	time.Sleep(withoutQuorum() - time.Since(begin)) // the outage's duration is under test
 	talk.end(t, fmt.Sprintf("no quorum for %v", time.Since(begin).Round(time.Second)))
 	quiet(t, workers, before, "no quorum")
 
 	talk, before = keepTalking(t, at["h4"], at["h5"]), tallies(t, workers)
 	managers[2].kill()
-	time.Sleep(3 * time.Second) // the subject again: nobody is there
+	time.Sleep(3 * time.Second) // likewise, with all managers down
 	talk.end(t, "no manager")
 	quiet(t, workers, before, "no manager")
 
@@ -228,7 +228,7 @@ func abandoned(t *testing.T, managers, workers []*member, at map[string]*contain
 	talk.end(t, "daemons of other hosts started")
 	quiet(t, workers, before, "daemons of other hosts started")
 	workers[0].ctl("network", "rm", "again")
-	if slices.Contains(workers[0].fresh(), "never") { // the leader of then had it in its log, and has come back
+	if slices.Contains(workers[0].fresh(), "never") { // the former leader had logged it and has returned
 		workers[0].ctl("network", "rm", "never")
 	}
 }
@@ -264,7 +264,7 @@ func essence(t *testing.T, m *member) string {
 	return fmt.Sprintf("%q\n%+v\n%+v", out, nets, ends)
 }
 
-// recovered loses two of three managers for ever, and makes the third the only one.
+// recovered permanently loses two of three managers and recovers with the third alone.
 func recovered(t *testing.T, managers, workers []*member, at map[string]*container) {
 	talk, before := keepTalking(t, at["h4"], at["h5"]), tallies(t, workers)
 	last := managers[0]
@@ -307,7 +307,7 @@ func recovered(t *testing.T, managers, workers []*member, at map[string]*contain
 	quiet(t, workers, before, "two of three managers were lost")
 }
 
-// reborn destroys the last manager, and makes the cluster anew on a host that has never been in it.
+// reborn destroys the last manager and restores the cluster from a backup on a new host.
 func reborn(t *testing.T, old, fresh *member, workers []*member, at map[string]*container) {
 	backup := filepath.Join(t.TempDir(), "backup")
 	old.ctl("backup", backup)

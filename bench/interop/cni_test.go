@@ -24,7 +24,7 @@ import (
 	"github.com/overlayd/overlayd/vtep/link/linktest"
 )
 
-// runtime is what a container runtime has of CNI on one host: the library that they all use, and what `cni install` wrote.
+// runtime is one host's CNI setup: libcni and the files from `cni install`.
 type runtime struct {
 	*libcni.CNIConfig
 	host      *member
@@ -59,7 +59,7 @@ func runtimes(t *testing.T, all []*member) []*runtime {
 	return out
 }
 
-// conf is how a runtime names the interface of a container, whose namespace it has made.
+// conf creates a container's namespace and returns its CNI runtime configuration.
 func conf(t *testing.T, id string) *libcni.RuntimeConf {
 	t.Helper()
 	name := linktest.Named(t, "pod")
@@ -72,7 +72,7 @@ func conf(t *testing.T, id string) *libcni.RuntimeConf {
 func (r *runtime) add(t *testing.T, c *libcni.RuntimeConf) *container {
 	t.Helper()
 	var res types.Result
-	err := r.host.host.Do(func() (err error) { // the plugin looks whether ports of its host are free
+	err := r.host.host.Do(func() (err error) { // the plugin checks that the host's ports are free
 		res, err = r.AddNetworkList(within(t), r.list, c)
 		return err
 	})
@@ -100,7 +100,7 @@ func gocni(t *testing.T, mod string) string {
 	return program
 }
 
-// cnitool has the command with which the CNI project tries plugins connect a container, look after it and delete it.
+// cnitool runs ADD, CHECK and DEL with the CNI project's cnitool.
 func cnitool(t *testing.T, r *runtime) {
 	program := filepath.Join(t.TempDir(), "cnitool")
 	linktest.Must(t, programtest.Build("", program, "github.com/containernetworking/cni/cnitool"))
@@ -128,7 +128,7 @@ func cnitool(t *testing.T, r *runtime) {
 	}
 }
 
-// TestCNIRefusals asks for what cannot be. The runtime shows one sentence to people, which has to say what to do.
+// TestCNIRefusals makes invalid requests. Runtimes show users only one sentence, so each error must include the fix.
 func TestCNIRefusals(t *testing.T) {
 	hosts, _ := members(t, lab.IPv4, 1, nil)
 	linktest.Lock(t)
@@ -212,7 +212,7 @@ func netavark(t *testing.T, r *runtime) {
 	}
 }
 
-// TestCNI does what runtimes do with containers: start, look after, end, and forget.
+// TestCNI runs a container's lifecycle: ADD, CHECK, DEL and GC.
 func TestCNI(t *testing.T) {
 	hosts, _ := members(t, lab.IPv4, 2, nil)
 	join(t, hosts, 1)
@@ -250,7 +250,7 @@ func TestCNI(t *testing.T) {
 	if _, err := rt[0].AddNetworkList(within(t), rt[0].list, &other); err == nil || !strings.Contains(err.Error(), "eth0") {
 		t.Errorf("ADD of an interface that is there: %v", err)
 	}
-	// An address that the runtime states, and one that is taken.
+	// Request a static address, and one that is in use.
 	stated := conf(t, "stated")
 	stated.CapabilityArgs = map[string]any{"ips": []string{"10.42.0.77/24"}, "mac": "02:00:00:00:00:77", "portMappings": []map[string]any{
 		{"hostPort": 8077, "containerPort": 77, "protocol": "tcp"}, {"hostPort": 8077, "containerPort": 77, "protocol": "UDP", "hostIP": rt[0].host.address()}, {"containerPort": 1},
@@ -279,8 +279,8 @@ func TestCNI(t *testing.T) {
 	t.Run("cnitool", func(t *testing.T) { cnitool(t, rt[0]) })
 	t.Run("netavark", func(t *testing.T) { netavark(t, rt[0]) })
 
-	// GC removes what the runtime does not know any more, and nothing else; DEL may come any number of times, also when the
-	// namespace is gone.
+	// GC removes only attachments that the runtime no longer lists. DEL is idempotent, even after the namespace is
+	// gone.
 	hosts[0].ctl("endpoint", "add", network, "--netns", linktest.Named(t, "byhand"), "--name", "byhand")
 	if err := rt[0].GCNetworkList(within(t), rt[0].list, &libcni.GCArgs{ValidAttachments: []types.GCAttachment{{ContainerID: ids[0], IfName: "eth0"}}}); err != nil {
 		t.Errorf("GC: %v", err)
@@ -410,7 +410,7 @@ func manyAtOnce(t *testing.T, hosts []*member, rt []*runtime) {
 	hosts[0].ctl("network", "rm", second)
 }
 
-// TestCNIWithoutLeader starts containers while the only manager is away, and has it told of them later.
+// TestCNIWithoutLeader starts containers while the only manager is down. They are registered when it returns.
 func TestCNIWithoutLeader(t *testing.T) {
 	hosts, _ := members(t, lab.IPv4, 3, nil)
 	join(t, hosts, 1)
@@ -430,7 +430,7 @@ func TestCNIWithoutLeader(t *testing.T) {
 	began := time.Now()
 	all = append(all, rt[1].add(t, late))
 	t.Logf("the first container without a leader took %v", time.Since(began))
-	for i := range 6 { // more than there are in stock, one after the other
+	for i := range 6 { // sequentially, and more than there are spare addresses
 		c := conf(t, fmt.Sprint("job", i))
 		rt[1].add(t, c)
 		if err := rt[1].DelNetworkList(within(t), rt[1].list, c); err != nil {

@@ -81,7 +81,7 @@ func TestNothingLeft(t *testing.T) {
 	}
 }
 
-// reachableOnUnderlay makes two hosts know each other, so that what they know is not counted as a leftover.
+// reachableOnUnderlay fills two hosts' neighbour caches, so that the entries do not count as leftovers.
 func reachableOnUnderlay(t *testing.T, a, b *lab.Host) {
 	t.Helper()
 	reachable(t, a, underlay(b))
@@ -102,8 +102,8 @@ func findingsOf(t *testing.T, dir string) []string {
 	return out
 }
 
-// TestKilled ends a daemon the hard way: the kernel takes away all that it had, but for the file of the API's
-// socket, which the next one takes over.
+// TestKilled sends a daemon SIGKILL. The kernel frees everything except the API socket file, which the next daemon
+// reuses.
 func TestKilled(t *testing.T) {
 	l := up(t, scenario(lab.IPv4, "", ""))
 	h1 := l.Host("h1")
@@ -131,11 +131,11 @@ func TestKilled(t *testing.T) {
 	unchanged(t, h1, before)
 }
 
-// TestTaken lets the daemon find what it needs in the hands of others. It must say whose they are.
+// TestTaken starts the daemon while its resources are in use. The error must name the holder.
 func TestTaken(t *testing.T) {
 	l := up(t, scenario(lab.IPv4, "", ""))
 	h1, h2 := l.Host("h1"), l.Host("h2")
-	// One with a device of the same name on another host is not to be blamed.
+	// A daemon with the same device name on another host must not be blamed.
 	start(t, h2, derived("10.42.0.2", underlay(h1)))
 	device := network + "0"
 	self := fmt.Sprintf("(process %d)", os.Getpid())
@@ -241,7 +241,7 @@ func TestSecondDaemon(t *testing.T) {
 	}
 }
 
-// TestNotAllowed takes away what the daemon cannot do without.
+// TestNotAllowed starts the daemon without the privileges and devices that it needs.
 func TestNotAllowed(t *testing.T) {
 	l := up(t, scenario(lab.IPv4, "", ""))
 	h1 := l.Host("h1")
@@ -267,8 +267,8 @@ func TestNotAllowed(t *testing.T) {
 	}
 }
 
-// TestBadConfig gives the daemon files that are wrong on this host or on any. One line says what, where and what
-// to do.
+// TestBadConfig starts the daemon with invalid configurations. A one-line error must give the problem, its location and
+// the fix.
 func TestBadConfig(t *testing.T) {
 	l := up(t, scenario(lab.IPv4, "", ""))
 	h1 := l.Host("h1")
@@ -306,7 +306,7 @@ func TestBadConfig(t *testing.T) {
 			}
 		})
 	}
-	// That may come later, and supervisors try again after 1.
+	// The address may appear later, and supervisors retry on exit code 1.
 	t.Run("address that the host does not have", func(t *testing.T) {
 		before := findings(t, h1)
 		d := launch(t, h1, replaced(`"192.0.2.1"`, `"192.0.2.200"`), "")

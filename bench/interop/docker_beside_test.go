@@ -15,8 +15,8 @@ import (
 	"github.com/overlayd/overlayd/bench/engine"
 )
 
-// Bounds for containers on a network of the cluster, as a multiple of those on Docker's own overlay. Those of performance.md are better:
-// the machine may be busy.
+// Limits relative to Docker's overlay. They are looser than the results in performance.md, because the machine may be
+// busy.
 const (
 	longestStart    = 1.2
 	leastThroughput = 0.8
@@ -27,8 +27,8 @@ const (
 	besideContainers = 20
 )
 
-// TestBesideDockersOverlay compares the cluster's network with one of Docker's own overlay driver, on the same engines and in turns: how long 20
-// containers take that are started at once, and how fast two of them exchange data.
+// TestBesideDockersOverlay alternates between overlayd and Docker's overlay driver on the same engines. It compares the
+// time to start 20 containers at once, and the throughput between two.
 func TestBesideDockersOverlay(t *testing.T) {
 	if os.Getenv(soakEnv) == "" {
 		t.Skip("make soak measures it")
@@ -81,7 +81,8 @@ func TestBesideDockersOverlay(t *testing.T) {
 	}
 }
 
-// startMany starts containers on all engines at once, and returns how long it took until all ran. It looks at them and removes them.
+// startMany starts containers on all engines at once and returns the time until all run. It then calls look and removes
+// them.
 func startMany(t *testing.T, hosts []*dockerHost, network string, look func()) time.Duration {
 	t.Helper()
 	names := make([][]string, len(hosts))

@@ -17,7 +17,7 @@ import (
 	lab "github.com/overlayd/overlayd/bench/testbed"
 )
 
-// dockerHost is a host with an engine of its own, as far as that can be had on one machine.
+// dockerHost is a lab host with its own Docker engine.
 type dockerHost struct {
 	*member
 	*engine.Engine
@@ -78,7 +78,7 @@ func (h *dockerHost) startEngine() {
 // run is the docker command against the engine of this host.
 func (h *dockerHost) run(args ...string) (string, error) { return h.Run(within(h.t), nil, args...) }
 
-// docker is run for what has to succeed.
+// docker is like run, but fails the test on error.
 func (h *dockerHost) docker(args ...string) string {
 	h.t.Helper()
 	out, err := h.run(args...)
@@ -154,13 +154,13 @@ func (h *dockerHost) reaches(container, to string) {
 	})
 }
 
-// addressOf is what the engine says that a container has on a network.
+// addressOf returns a container's address on a network, according to the engine.
 func (h *dockerHost) addressOf(container, network string) string {
 	h.t.Helper()
 	return h.docker("inspect", "--format", fmt.Sprintf("{{(index .NetworkSettings.Networks %q).IPAddress}}", network), container)
 }
 
-// agreed waits until the engines and the cluster say the same of the addresses on some Docker networks, and returns these.
+// agreed waits until the engines and the cluster agree on the addresses in the given Docker networks, and returns them.
 func agreed(t *testing.T, hosts []*dockerHost, networks ...string) []string {
 	t.Helper()
 	var known []string
@@ -171,7 +171,7 @@ func agreed(t *testing.T, hosts []*dockerHost, networks ...string) []string {
 			for _, n := range networks {
 				out, err := h.run("network", "inspect", n)
 				if err != nil {
-					continue // a network of a Swarm is only where it is used
+					continue // a Swarm network exists only on nodes that use it
 				}
 				var there []struct {
 					Containers map[string]struct{ IPv4Address string }

@@ -12,13 +12,13 @@ import (
 	"github.com/overlayd/overlayd/vtep/link/linktest"
 )
 
-// dockerOutside has a container on a network of the cluster reach the rest of the world by Docker's own bridge, and the other way
-// round, unless the network is internal.
+// dockerOutside checks egress and inbound traffic through Docker's bridge for a container on a cluster network. An
+// internal network must block both.
 func dockerOutside(t *testing.T, a *dockerHost, b *member) {
 	a.has(network)
 	on(t, b.host, func() error { linktest.Serve(t, 8099); return nil })
 	out := func(container string) string {
-		got, _ := a.run("exec", container, "busybox", "sh", "-c", "busybox nc -w 5 "+b.address()+" 8099 </dev/null 2>/dev/null") // no answer says so
+		got, _ := a.run("exec", container, "busybox", "sh", "-c", "busybox nc -w 5 "+b.address()+" 8099 </dev/null 2>/dev/null") // a failure shows as empty output
 		return got
 	}
 	a.docker("run", "--detach", "--name", "open", "--network", network, "--publish", "8080:80", engine.Image, "busybox", "httpd", "-f")
@@ -29,7 +29,7 @@ func dockerOutside(t *testing.T, a *dockerHost, b *member) {
 				return nil
 			}
 			defer c.Close()
-			_ = c.SetDeadline(time.Now().Add(5 * time.Second)) // what fails is seen by what is read
+			_ = c.SetDeadline(time.Now().Add(5 * time.Second)) // a failure shows in the read
 			_, _ = io.WriteString(c, "GET / HTTP/1.0\r\n\r\n")
 			answer, _ := io.ReadAll(c)
 			state = string(answer)
@@ -54,7 +54,7 @@ func dockerOutside(t *testing.T, a *dockerHost, b *member) {
 		return strings.Contains(text, "network quiet has another egress setting now"), text
 	})
 	a.docker("rm", "--force", "open", "closed", "friend")
-	a.ctl("network", "update", quiet, "--metadata") // a change, for the engine to be looked at now
+	a.ctl("network", "update", quiet, "--metadata") // any change makes the daemon check the engine now
 	settled(t, "the network in the engine to have a way out", func() (bool, string) {
 		got, err := a.run("network", "inspect", "--format", "{{.Internal}}", quiet)
 		return err == nil && got == "false", got

@@ -71,7 +71,7 @@ func TestSwarm(t *testing.T) {
 	})
 }
 
-// found waits until a task on each of the hosts finds so many by the name of the service, and reaches them all.
+// found waits until a task on each host resolves the service name to want addresses and reaches them all.
 func found(t *testing.T, hosts []*dockerHost, want int) {
 	t.Helper()
 	const ask = `n=0

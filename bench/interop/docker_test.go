@@ -24,7 +24,8 @@ import (
 // dnsFlag makes Docker forward to the DNS server of the network.
 const dnsFlag = "--dns=169.254.53.53"
 
-// TestDocker uses two real engines as people do: a network of the cluster is there by itself, and containers on two hosts talk.
+// TestDocker uses two real engines. A cluster network appears in both automatically, and containers on the two hosts
+// communicate.
 func TestDocker(t *testing.T) {
 	hosts := dockers(t, 2, nil)
 	a, b := hosts[0], hosts[1]
@@ -47,7 +48,7 @@ func TestDocker(t *testing.T) {
 		if out := a.docker("exec", "web", "busybox", "ip", "address", "show", "eth0"); !strings.Contains(out, "mtu 1450") || !strings.Contains(out, "10.42.0.77/24") {
 			t.Errorf("the interface in the container is\n%s", out)
 		}
-		// Names of containers, and those that several have, hold on all hosts.
+		// Container names and shared aliases resolve on all hosts.
 		a.reaches("web", "second_1")
 		a.reaches("web", "pool")
 		b.reaches("Second_1", "web")
@@ -211,7 +212,7 @@ func TestDocker(t *testing.T) {
 		}
 		b.reaches("Second_1", "10.42.0.77")
 	})
-	// reboot starts the first host anew, with this copy of the cluster's state if it is not nil.
+	// reboot simulates a reboot of the first host, with state as its stored replica if not nil.
 	copyFile := filepath.Join(a.dir, "copy.pb")
 	reboot := func(t *testing.T, state []byte) {
 		pid := a.pid("web")
@@ -252,8 +253,8 @@ func TestDocker(t *testing.T) {
 	})
 }
 
-// compose brings up a project on each host, one by the network that is there, the other by a network that it makes. They find
-// each other by the names of their services.
+// compose starts a project on each host: one on an existing network, and one that creates its network. They reach each
+// other by service name.
 func compose(t *testing.T, a, b *dockerHost) {
 	program, err := exec.LookPath("docker-compose")
 	if err != nil {
@@ -297,8 +298,8 @@ networks:
 	stock("down", "--timeout", "1")
 }
 
-// churn starts containers on both engines at once, round after round, and ends them: by a command, or by killing them. Where there are
-// many, overlayd or an engine is killed in every third round while containers start. No address may be given twice or be left over.
+// churn repeatedly starts containers on both engines and then removes or kills them. Long runs also kill overlayd or an
+// engine during every third round. No address may be duplicated or leaked.
 func churn(t *testing.T, hosts []*dockerHost) {
 	total, long := 10, os.Getenv("OVERLAYD_CHURN")
 	if long != "" {
@@ -316,7 +317,7 @@ func churn(t *testing.T, hosts []*dockerHost) {
 		var starts, ends sync.WaitGroup
 		for i := range n {
 			starts.Go(func() {
-				// The process heeds no other signal, and an engine that comes back ends it in order.
+				// The process ignores other signals, and a restarted engine tries to stop it gracefully.
 				_, errs[i] = hosts[i%len(hosts)].run("run", "--detach", "--name", fmt.Sprint("c", i), "--stop-signal", "KILL", "--network", network, engine.Image, "busybox", "sleep", "1000")
 			})
 		}
@@ -332,7 +333,7 @@ func churn(t *testing.T, hosts []*dockerHost) {
 				made++
 			} else if failed++; long == "" {
 				t.Fatal(errs[i])
-			} else if h != victim { // one that does not start has to leave nothing either
+			} else if h != victim { // a failed start must not leak either
 				t.Log(errs[i])
 			}
 			ends.Go(func() {

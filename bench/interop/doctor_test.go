@@ -24,7 +24,7 @@ import (
 	"github.com/overlayd/overlayd/vtep/link/linktest"
 )
 
-// finding is what overlayctl doctor says of one fault.
+// finding is one problem reported by overlayctl doctor.
 type finding struct{ Weight, Check, Problem, Effect, Remedy, Node string }
 
 // doctor returns what overlayctl doctor says, and its exit code.
@@ -38,7 +38,7 @@ func (m *member) doctor(args ...string) (findings []finding, code int) {
 	return res.Findings, code
 }
 
-// sound waits until the doctor has nothing to say.
+// sound waits until doctor reports no findings.
 func (m *member) sound(args ...string) {
 	m.t.Helper()
 	settled(m.t, "the doctor to find nothing on "+m.host.Name(), func() (bool, string) {
@@ -58,19 +58,19 @@ func shell(t *testing.T, at place, script string) {
 	})
 }
 
-// fault is something that is really wrong while it lasts.
+// fault is a real failure that the test injects and removes.
 type fault struct {
 	check     string // what the doctor calls it
 	on        *member
 	put, take func()
-	lasts     bool // the doctor tells of it for a while after it has gone
+	lasts     bool // doctor keeps reporting it for a while after the fix
 }
 
 // number is what may change in a finding from one moment to the next.
 var number = regexp.MustCompile(`\d+`)
 
-// TestDoctor puts one fault after the other into a healthy cluster. Each has to be the first finding, in overlayctl status too, and
-// go when it is mended.
+// TestDoctor injects faults into a healthy cluster one by one. Each must be the first finding, also in overlayctl
+// status, and must clear when fixed.
 func TestDoctor(t *testing.T) {
 	linktest.Need(t, "ip", "nft", "iptables")
 	all, l := places(t, lab.IPv4, 3, nil)
@@ -125,7 +125,7 @@ func TestDoctor(t *testing.T) {
 		{check: "vxlan_eaten", on: h1, put: drop("udp dport 4789 @th,64,8 0x08 drop"), take: pass},
 		{check: "managers", on: h2, put: drop("tcp dport 7789 drop", "tcp sport 7789 drop"), take: pass},
 		{check: "rp_filter", on: h2, put: func() {
-			// What comes to h2 takes another link than what it sends.
+			// Make h2's routing asymmetric.
 			shell(t, router, fmt.Sprintf("ip link add second type veth peer name eth1 netns %d; ip link set second up", h2.daemon.cmd.Process.Pid))
 			shell(t, h2.host, "sysctl -qw net.ipv4.conf.eth1.rp_filter=1; ip link set eth1 up")
 			shell(t, router, fmt.Sprintf("ip neigh replace %[1]s dev second nud permanent lladdr %[2]s; ip route replace %[1]s/32 dev second", h2.address(), mac(t, h2, "eth1")))
@@ -163,7 +163,7 @@ func TestDoctor(t *testing.T) {
 			// All hosts of this machine share the table.
 			fault{check: "neighbors_full", on: h2, put: func() { leave = crowd(t, h2) }, take: func() { leave() }},
 			fault{check: "checksum", on: h1, lasts: true, put: func() {
-				offload(false) // or nobody would look at the sum
+				offload(false) // otherwise the checksum is never verified
 				drop("ip daddr " + h1.address() + " udp dport 4789 udp checksum set 0xbad")()
 			}, take: func() { pass(); offload(true) }},
 			fault{check: "node_copied", on: spare, lasts: true, put: func() {
@@ -216,7 +216,7 @@ func mac(t *testing.T, m *member, device string) (address string) {
 	return address
 }
 
-// connections fills the table of connections of a host, each with one datagram to nobody.
+// connections fills a host's conntrack table with unanswered UDP flows.
 func connections(t *testing.T, m *member) {
 	t.Helper()
 	shell(t, m.host, "sysctl -qw net.netfilter.nf_conntrack_udp_timeout=3600") // a busy machine may take longer to fill it than 30 s
@@ -242,7 +242,7 @@ func connections(t *testing.T, m *member) {
 	})
 }
 
-// collide has two connections of a host to one server get the same port by its rules, so that the first packet of the second is dropped.
+// collide SNATs two connections to the same port, so that the second one's first packet is dropped.
 func collide(t *testing.T, m, server *member) {
 	t.Helper()
 	const port = 7000
@@ -269,8 +269,8 @@ func collide(t *testing.T, m, server *member) {
 	})
 }
 
-// crowd has a host know so many neighbours that the table is nearly full, until leave is called. The kernel forgets those of which it has not
-// heard for 5 seconds.
+// crowd keeps the neighbour table nearly full until leave is called. The kernel evicts entries that are idle for 5
+// seconds.
 func crowd(t *testing.T, m *member) (leave func()) {
 	t.Helper()
 	shell(t, m.host, "ip link add crowd type veth peer name crowd2; ip link set crowd up; ip link set crowd2 up")

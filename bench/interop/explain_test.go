@@ -23,7 +23,7 @@ import (
 // earPort is where the containers of TestExplain listen.
 const earPort = 7000
 
-// ear is a container that sends numbered datagrams to others, and notes which have come.
+// ear is a container that sends numbered datagrams and records those that it receives.
 type ear struct {
 	*container
 	member *member
@@ -87,7 +87,7 @@ func (e *ear) reachesAt(to *ear, at netip.AddrPort, most time.Duration) bool {
 	number := rand.Uint64()
 	b := binary.BigEndian.AppendUint64(nil, number)
 	for end := time.Now().Add(most); time.Now().Before(end); time.Sleep(10 * time.Millisecond) {
-		_, _ = e.mouth.WriteToUDPAddrPort(b, at) // whatever the kernel says: it comes or not
+		_, _ = e.mouth.WriteToUDPAddrPort(b, at) // only arrival matters
 		if to.has(number) {
 			return true
 		}
@@ -95,7 +95,8 @@ func (e *ear) reachesAt(to *ear, at netip.AddrPort, most time.Duration) bool {
 	return to.has(number)
 }
 
-// agrees waits until overlayctl explain says of a datagram what becomes of it, which it has to as soon as a fault has had its effect.
+// agrees waits until overlayctl explain matches the fate of a real datagram. It must do so once a fault has taken
+// effect.
 func agrees(ctx context.Context, from, to *ear) (drops string, err error) {
 	const patience = time.Minute
 	client := api.NewClient(from.member.socket)
@@ -122,8 +123,8 @@ func agrees(ctx context.Context, from, to *ear) (drops string, err error) {
 	}
 }
 
-// TestExplain puts random faults into a cluster, and compares what overlayctl explain says of random pairs of containers with what becomes of
-// real datagrams. The soak has 200 pairs, other runs as many as come in some seconds.
+// TestExplain injects random faults and compares overlayctl explain with real datagrams for random container pairs. The
+// soak tests 200 pairs. Other runs stop after a few seconds.
 func TestExplain(t *testing.T) {
 	linktest.Need(t, "ip", "nft")
 	const (
@@ -236,7 +237,7 @@ func TestExplain(t *testing.T) {
 	t.Logf("%d pairs; dropped by %v", pairs, dropped)
 }
 
-// explainsBeyond looks at what leaves the network, and at a packet that is sent for that.
+// explainsBeyond checks explain for traffic that leaves the network, and with a test packet.
 func explainsBeyond(t *testing.T, hosts []*member, ears []*ear) {
 	t.Helper()
 	const published = 8080

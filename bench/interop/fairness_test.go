@@ -25,23 +25,23 @@ import (
 	"github.com/overlayd/overlayd/vtep"
 )
 
-// Two networks of the same two daemons. Where one has the greater load, it is the first.
+// Two networks on the same two daemons. The first carries the heavier load, if loads differ.
 const (
 	greedy = "greedy"
 	modest = "modest"
 )
 
-// All send what they can for as long as window; TCP does so for warmup before that, to find its speed.
+// Senders run at full speed for window. TCP first ramps up for warmup.
 const (
 	warmup = 300 * time.Millisecond
 	window = time.Second
 )
 
-// windows is how often a contest is held at most.
+// windows is the maximum number of attempts per contest.
 const windows = 3
 
-// TestFairness has networks, and the flows of one, compete for what two daemons carry. How much that is depends on the
-// machine: only shares are looked at, and what is lost of little.
+// TestFairness makes networks, and flows within a network, compete for two daemons' capacity. Capacity depends on the
+// machine, so it checks only the shares and the loss of light traffic.
 func TestFairness(t *testing.T) {
 	for name, disable := range map[string][]string{"fast path": nil, "slow path": {vtep.FeatureFastPath}} {
 		t.Run(name, func(t *testing.T) {
@@ -55,7 +55,7 @@ func TestFairness(t *testing.T) {
 			t.Run("little beside TCP", c.littleBesideTCP)
 			t.Run("little beside UDP", c.littleBesideUDP)
 			t.Run("flows of one network", c.flows)
-			if len(disable) > 0 { // the kernel does not stand still when a daemon does
+			if len(disable) > 0 { // the fast path keeps forwarding while a daemon is frozen
 				t.Run("backlog", c.backlog)
 			}
 			t.Run("counters", func(t *testing.T) { c.byKernel(t, len(disable) == 0) })
@@ -63,7 +63,7 @@ func TestFairness(t *testing.T) {
 	}
 }
 
-// rivals makes two hosts that both have both networks. Each has one worker, so that it matters whom that serves next.
+// rivals creates two hosts with both networks. Each has one worker, so its scheduling determines the shares.
 func rivals(t *testing.T, disable []string) *lab.Lab {
 	t.Helper()
 	sc := lab.Scenario{Name: unique("interop-"), About: "Made by a test.", Topology: lab.Direct}
@@ -86,10 +86,10 @@ func rivals(t *testing.T, disable []string) *lab.Lab {
 	return up(t, sc)
 }
 
-// contest is between what one host sends to another.
+// contest runs competing traffic from one host to another.
 type contest struct{ from, to *lab.Host }
 
-// competitor is what competes. It returns how much of it the overlay has delivered.
+// competitor generates traffic and returns the amount delivered.
 type competitor func(context.Context) (int64, error)
 
 // compete runs competitors at once and returns what each got.
@@ -110,7 +110,7 @@ func compete(t *testing.T, all ...competitor) []int64 {
 	return got
 }
 
-// tcp sends by as many connections; what counts is bytes.
+// tcp sends on the given number of connections and counts bytes.
 func (c contest) tcp(network string, flows int) competitor {
 	return func(ctx context.Context) (int64, error) {
 		r, err := load.TCP(ctx, load.TCPConfig{
@@ -120,11 +120,11 @@ func (c contest) tcp(network string, flows int) competitor {
 	}
 }
 
-// many is how many flows it takes to leave no queue of a TAP, and no socket of the underlay, empty.
+// many is enough flows to use every TAP queue and underlay socket.
 const many = 64
 
-// flood sends the smallest datagrams by many flows; what counts is how many got as far as the receiver's socket. How many it has
-// sent goes into sent.
+// flood sends minimum-size datagrams on many flows and counts those that reach the receiving socket. It stores the
+// number sent in sent.
 func (c contest) flood(network string, sent *int64) competitor {
 	return func(ctx context.Context) (int64, error) {
 		r, err := load.UDP(ctx, load.UDPConfig{
@@ -135,8 +135,7 @@ func (c contest) flood(network string, sent *int64) competitor {
 	}
 }
 
-// hold holds a contest, which returns what was wrong in its window, until nothing was. A machine whose CPUs are away for most of
-// a window takes from one what it does not take from the others; where the overlay does, it does so in each window.
+// hold retries a contest until it passes. A CPU stall can skew one window, but an unfair overlay skews them all.
 func (c contest) hold(t *testing.T, once func() (wrong string)) {
 	t.Helper()
 	var wrong []string
@@ -163,7 +162,7 @@ func (c contest) bothUDP(t *testing.T) {
 	})
 }
 
-// halves wants each of two to have got at least a third of what both got, or nearly all that it has sent.
+// halves checks that each of two competitors got a third of the total, or nearly all that it sent.
 func halves(t *testing.T, got []int64, sent [2]int64) (wrong string) {
 	t.Helper()
 	sum := got[0] + got[1]
@@ -178,9 +177,9 @@ func halves(t *testing.T, got []int64, sent [2]int64) (wrong string) {
 
 func percent(part, whole int64) float64 { return 100 * float64(part) / float64(whole) }
 
-// backlog lets a daemon stand still until both networks have frames waiting at their TAPs, one from many flows, which
-// are in all queues, and one from a single flow, which are in one. It looks in which order they go out: once the flow is through,
-// the other network must not have had more than three times as many, though it waits in eight times as many queues.
+// backlog freezes a daemon until both networks have frames queued: one with many flows in all TAP queues, the other
+// with one flow in one queue. When the single flow has drained, the first network must have sent at most three times as
+// many frames, although it has eight times as many queues.
 func (c contest) backlog(t *testing.T) {
 	const each, size = 1024, 18
 	crowd := make([]*net.UDPConn, many)
@@ -204,7 +203,7 @@ func (c contest) backlog(t *testing.T) {
 	payload := make([]byte, size)
 	for range each / 4 {
 		for _, conn := range crowd {
-			_, _ = conn.Write(payload) // what a full queue does not take is no matter
+			_, _ = conn.Write(payload) // queue overflow is harmless here
 		}
 	}
 	for range each {
@@ -238,7 +237,7 @@ func standsStill(t *testing.T, pid int) (still bool, states string) {
 	return states != "" && strings.Trim(states, "T") == "", states
 }
 
-// threadsOf returns what the kernel says of each thread of a process: the fields of proc_pid_stat(5) from the third on.
+// threadsOf returns each thread's proc_pid_stat(5) fields, starting with the third.
 func threadsOf(t *testing.T, pid int) (stats [][]string) {
 	t.Helper()
 	all, err := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/stat", pid))
@@ -273,7 +272,7 @@ func (c contest) dial(t *testing.T, network string) *net.UDPConn {
 	return from
 }
 
-// departures counts what goes out, by network, up to the moment when most frames of the single flow have.
+// departures counts sent frames by network until most of the single flow has left.
 type departures struct {
 	frame  int // bytes of a frame with its VXLAN header
 	single addr.VNI
@@ -316,8 +315,8 @@ func (c contest) littleBesideUDP(t *testing.T) {
 	c.hold(t, func() string { return c.little(t, c.flood(greedy, &sent[0]), c.flood(greedy, &sent[1])) })
 }
 
-// little has in one network a stream and round trips, at the rate that they ask for, beside the load of the other. They have to
-// get all of it, but for what a busy machine may cost.
+// little runs a fixed-rate stream and round trips on one network while the other is loaded. They may lose only what a
+// busy machine explains.
 func (c contest) little(t *testing.T, heavy ...competitor) (wrong string) {
 	t.Helper()
 	const rate = 2000
@@ -341,14 +340,14 @@ func (c contest) little(t *testing.T, heavy ...competitor) (wrong string) {
 	if stream.Sent != uint64(count) || stream.Corrupt+stream.Duplicate > 0 {
 		t.Errorf("a stream of little beside the load of another network: %+v; %s", stream, c.losses(t))
 	}
-	if stream.Lost*50 > stream.Sent || trips.Lost > 1 { // each trip has taken half a second of the one that there is
+	if stream.Lost*50 > stream.Sent || trips.Lost > 1 { // each lost round trip takes half of the one-second window
 		wrong = fmt.Sprintf("little beside the load of another network: a stream %+v, round trips %+v", stream, trips)
 	}
 	return wrong
 }
 
-// flows has TCP flows in one network, of which none may starve. They are as many as a worker has lanes: one that is served badly
-// has some of them in nearly every window.
+// flows checks that no TCP flow in a network starves. It uses as many flows as a worker has lanes, so a starved lane
+// affects nearly every window.
 func (c contest) flows(t *testing.T) {
 	const n = 8
 	c.hold(t, func() (wrong string) {
@@ -365,7 +364,7 @@ func (c contest) flows(t *testing.T) {
 	})
 }
 
-// byKernel looks that all frames are accounted for, and that the kernel has forwarded some of each network by itself, or none.
+// byKernel checks that the counters balance, and that the fast path carried frames of each network only if some is set.
 func (c contest) byKernel(t *testing.T, some bool) {
 	for _, h := range []*lab.Host{c.from, c.to} {
 		for _, n := range conserved(t, h.Socket()) {

@@ -13,7 +13,7 @@ import (
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 )
 
-// fast returns what the kernel of a host forwards by itself.
+// fast returns a host's fast path statistics.
 func fast(t *testing.T, socket string) (pairs, out, in uint64) {
 	t.Helper()
 	n := networksOf(t, socket)
@@ -23,8 +23,8 @@ func fast(t *testing.T, socket string) (pairs, out, in uint64) {
 	return n[0].GetFastPathPairs(), n[0].GetFastPathOut().GetFrames(), n[0].GetFastPathIn().GetFrames()
 }
 
-// takeOver makes traffic until the kernels behind the sockets forward it by themselves, both ways. From then on they forward
-// whole connections: as long as a path is searched for, SYNs go through userspace, and what is behind them may have to follow.
+// takeOver sends traffic until the daemons use the fast path in both directions. Only then do whole connections use it:
+// during path MTU discovery, SYNs go through userspace, and later segments may follow them.
 func takeOver(t *testing.T, traffic func(), sockets ...string) {
 	t.Helper()
 	for _, s := range sockets {
@@ -51,7 +51,7 @@ func pingOnce(t *testing.T, from load.Namespace, to netip.Addr) {
 	}
 }
 
-// bothWays moves bytes by TCP in both directions, looks at every one, and returns.
+// bothWays runs a verified TCP transfer in both directions.
 func bothWays(t *testing.T, from, to load.Namespace, address netip.Addr) {
 	t.Helper()
 	r, err := load.TCP(within(t), load.TCPConfig{From: from, To: to, Address: address, Direction: load.Both, Bytes: 20 * megabyte, Verify: true})
@@ -60,8 +60,8 @@ func bothWays(t *testing.T, from, to load.Namespace, address netip.Addr) {
 	}
 }
 
-// TestFastPath has an overlayd forward in the kernel what passes between it and another one, and between it and the kernel's
-// own vxlan device. Every packet on the wire is looked at.
+// TestFastPath tests the fast path against another overlayd and against the kernel's vxlan device. It checks every
+// packet on the wire.
 func TestFastPath(t *testing.T) {
 	l := up(t, scenario(lab.IPv4, lab.Overlayd, lab.Overlayd, lab.Kernel))
 	h1 := l.Host("h1")
@@ -99,8 +99,8 @@ func TestFastPath(t *testing.T) {
 	}
 }
 
-// TestFastPathOfContainers has the kernels of a cluster take over what passes between two containers, and asks overlayctl
-// about it.
+// TestFastPathOfContainers checks that container traffic in a cluster moves to the fast path, and that overlayctl shows
+// it.
 func TestFastPathOfContainers(t *testing.T) {
 	all, _ := members(t, lab.IPv4, 2, nil)
 	join(t, all, 1)
@@ -123,7 +123,7 @@ func TestFastPathOfContainers(t *testing.T) {
 			t.Errorf("overlayctl fdb, without %s:\n%s", mac, text)
 		}
 	}
-	// Who is removed is not reached any more, and what is still sent to it is counted.
+	// A removed endpoint is unreachable, and frames sent to it count as drops.
 	told := func(m *member) []*overlaydv1.Drop { return dropsOf(t, m.socket) }
 	quiet(t, all, before, "traffic by the fast path")
 	all[1].ctl("endpoint", "rm", network, "web2")

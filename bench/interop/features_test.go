@@ -48,7 +48,7 @@ func TestFeaturesOff(t *testing.T) {
 			t.Run("all at once", func(t *testing.T) { groups(t, w, l) })
 			seen := w.end(t)
 			trains := seen.trains[underlay(h1)]
-			// The water backend reads one frame at a time, so that there is nothing to put together.
+			// The water backend reads one frame at a time, so it cannot batch.
 			cut := slices.Contains(r.disable, vtep.FeatureUDPGSO) || slices.Contains(r.disable, vtep.FeatureTAPVNet) || r.checksum == "off" || r.offloads != nil
 			if cut && trains > 0 {
 				t.Errorf("%d trains on the wire", trains)
@@ -68,7 +68,7 @@ func TestFeaturesOff(t *testing.T) {
 	}
 }
 
-// isOff looks that the daemon says so of just these features, and of those that need them.
+// isOff checks that the daemon reports exactly these features and their dependants as off.
 func isOff(t *testing.T, h *lab.Host, disable []string) {
 	t.Helper()
 	want := slices.Clone(disable)

@@ -33,7 +33,7 @@ func change(frame []byte, at int, bytes ...byte) []byte {
 	return frame
 }
 
-// resum4 makes the header checksum of the IPv4 packet in a frame right again, and leaves all else wrong.
+// resum4 recomputes only the IPv4 header checksum.
 func resum4(frame []byte) []byte {
 	h := frame[header.EthernetLen:]
 	binary.BigEndian.PutUint16(h[10:], 0)
@@ -55,7 +55,7 @@ const (
 	l6At = ipAt + header.IPv6Len
 )
 
-// hostileFrames are wrong whichever way they come. Their stations exist nowhere.
+// hostileFrames returns frames that are invalid in both directions. Their MACs are not in use.
 func hostileFrames() []hostile {
 	o := frametest.Opts{SrcMAC: frametest.MAC(666), DstMAC: frametest.MAC(667), Payload: 40}
 	tcp, udp, udp6 := frametest.TCP4(o).Bytes(), frametest.UDP4(o).Bytes(), frametest.UDP6(o).Bytes()
@@ -159,8 +159,8 @@ func send(t *testing.T, conn *net.UDPConn, datagram []byte) {
 	}
 }
 
-// TestHostileDatagrams sends garbage to a daemon and looks that each counts once, under the right name, and
-// that nothing else changes.
+// TestHostileDatagrams sends malformed datagrams to a daemon. Each must count once, under the right reason, and have no
+// other effect.
 func TestHostileDatagrams(t *testing.T) {
 	for _, outer := range []lab.Family{lab.IPv4, lab.IPv6} {
 		t.Run("over "+string(outer), func(t *testing.T) {
@@ -215,7 +215,7 @@ func TestHostileDatagrams(t *testing.T) {
 			t.Run("strangers", func(t *testing.T) {
 				before := drops(t, h1.Socket())
 				send(t, other, encapsulate(vni, good))
-				send(t, other, datagrams[0].frame) // who sends comes before what is sent
+				send(t, other, datagrams[0].frame) // the sender is checked before the content
 				dropped(t, h1.Socket(), before, tally{"vtep_unknown": 2})
 			})
 			want["vtep_unknown"] += 2
@@ -277,7 +277,7 @@ func talk(t *testing.T, from, to *lab.Host) {
 	}
 }
 
-// remembered looks that the daemon explains each reason and shows the last frame that it counted.
+// remembered checks that the daemon has help text and a drop sample for each reason.
 func remembered(t *testing.T, h *lab.Host, want tally) {
 	t.Helper()
 	got := make(tally)
@@ -292,8 +292,7 @@ func remembered(t *testing.T, h *lab.Host, want tally) {
 	}
 }
 
-// TestCongestionMark lets a router mark congestion on the outside and looks that the inside has it in the end
-// (RFC 6040, section 4.2).
+// TestCongestionMark checks that an outer CE mark propagates to the inner packet (RFC 6040, section 4.2).
 func TestCongestionMark(t *testing.T) {
 	for _, outer := range []lab.Family{lab.IPv4, lab.IPv6} {
 		t.Run("over "+string(outer), func(t *testing.T) {
@@ -391,7 +390,7 @@ func TestHostileFrames(t *testing.T) {
 	})
 	l := up(t, sc)
 	h1, h2 := l.Host("h1"), l.Host("h2")
-	// The stack of the host would send something of its own to the group of all routers now and then.
+	// Otherwise the host would send occasional router solicitations.
 	setting(t, h1, "ipv6/conf/lone0/disable_ipv6", "1")
 	talk(t, h1, h2)
 	pid, fdb := h1.PID(), fdbOf(t, h1.Socket(), network)

@@ -53,7 +53,7 @@ func hardware(t *testing.T, h *lab.Host, name string) net.HardwareAddr {
 	return mac
 }
 
-// entire asks for a list until nothing came or went meanwhile, as other processes and the kernel have it.
+// entire retries a netlink dump until no concurrent change interrupts it.
 func entire[T any](list func() ([]T, error)) (all []T, err error) {
 	for all, err = list(); errors.Is(err, netlink.ErrDumpInterrupted); {
 		all, err = list()
@@ -61,7 +61,7 @@ func entire[T any](list func() ([]T, error)) (all []T, err error) {
 	return all, err
 }
 
-// neighbours lists what the kernel of the namespace knows about neighbours on an interface.
+// neighbours lists an interface's neighbour entries.
 func neighbours(name string) ([]netlink.Neigh, error) {
 	dev, err := netlink.LinkByName(name)
 	if err != nil {
@@ -113,8 +113,8 @@ func setting(t *testing.T, h *lab.Host, key, value string) {
 	on(t, h, func() error { return os.WriteFile(filepath.Join("/proc/sys/net", key), []byte(value), 0) })
 }
 
-// routed waits until the kernel has routes to all addresses of a host: those of IPv6 come later than the address, from a
-// worker of the kernel, and the address is tentative until then.
+// routed waits for the local routes of all host addresses. The kernel adds IPv6 routes asynchronously, and the address
+// is tentative until then.
 func routed(t *testing.T, h *lab.Host) {
 	t.Helper()
 	eventually(t, "the addresses of "+h.Name()+" to have routes", func() (ok bool, state string) {
@@ -204,7 +204,7 @@ func findings(t *testing.T, h *lab.Host, folders ...string) []string {
 	return out
 }
 
-// socketKey leaves out of a line of /proc/net what changes from moment to moment.
+// socketKey strips the volatile fields from a line of /proc/net.
 func socketKey(table, line string) string {
 	f := strings.Fields(line)
 	switch {
@@ -236,8 +236,8 @@ func differences(before, after []string) []string {
 	return out
 }
 
-// unchanged waits until a host is as it was found. Some of it goes with a delay: the kernel removes a device
-// after the descriptor was closed.
+// unchanged waits until a host is back in its earlier state. The kernel removes a device shortly after its descriptor
+// is closed.
 func unchanged(t *testing.T, h *lab.Host, before []string, folders ...string) {
 	t.Helper()
 	unchangedBut(t, h, before, closedSocket, folders...)

@@ -105,8 +105,7 @@ func TestMTUUnderLoad(t *testing.T) {
 			if err := l.SetLinkMTU("h1", mtu.UnderlayMTU(next)); err != nil {
 				t.Fatal(err)
 			}
-			// Without traffic nobody finds out that a path carries more than it did. And a flow that stands still for long is no test
-			// of the next change.
+			// Detecting a larger path MTU needs traffic, and a stalled flow would not test the next change.
 			arrived := received(t, h2)
 			settled(t, "the flow to go on", func() (bool, string) {
 				got, frames := mtuOf(t, h1), received(t, h2)-arrived
@@ -205,7 +204,7 @@ func list(all []netip.Addr) string {
 	return out + "]"
 }
 
-// TestAddressChanges moves a host to another underlay address under a daemon that was not told one.
+// TestAddressChanges changes the underlay address of a host whose daemon has none configured.
 func TestAddressChanges(t *testing.T) {
 	for _, outer := range []lab.Family{lab.IPv4, lab.IPv6} {
 		t.Run("over "+string(outer), func(t *testing.T) {

@@ -80,14 +80,14 @@ func program(t *testing.T) string {
 	return path
 }
 
-// within bounds what one step may take.
+// within returns a context with the timeout for one step.
 func within(t *testing.T) context.Context {
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	t.Cleanup(cancel)
 	return ctx
 }
 
-// deadline is when a socket gives up to wait for one datagram.
+// deadline returns the read deadline for one datagram.
 func deadline() time.Time { return time.Now().Add(20 * time.Second) }
 
 // unique returns a name that no other run uses.
@@ -97,8 +97,7 @@ func unique(prefix string) string {
 	return prefix + hex.EncodeToString(b[:])
 }
 
-// eventually waits until a condition holds, asking it over and over. what completes the message of the
-// failure, and so does what the condition says when it does not hold.
+// eventually polls a condition until it holds. On timeout, the test fails with what and the last state.
 func eventually(t *testing.T, what string, holds func() (ok bool, state string)) {
 	t.Helper()
 	const patience = 30 * time.Second
@@ -153,7 +152,7 @@ func scenario(outer lab.Family, kinds ...lab.Kind) lab.Scenario {
 // up brings a lab up and takes it down with the test. When the test fails, it shows the logs of the daemons.
 func up(t *testing.T, sc lab.Scenario) *lab.Lab {
 	t.Helper()
-	o := lab.Options{Overlayd: program(t)} // before the time runs
+	o := lab.Options{Overlayd: program(t)} // build before the timeout starts
 	l, err := lab.Up(within(t), sc, o)
 	if err != nil {
 		t.Fatal(err)

@@ -16,8 +16,8 @@ import (
 	"github.com/overlayd/overlayd/dataplane/header"
 )
 
-// offloads are the states of the links that the matrix goes through, from all to nothing: once a socket has
-// learned that its device cannot segment, it does not try again.
+// offloads lists the link settings from all offloads to none. The order matters, because a socket never retries
+// segmentation once it has failed.
 var offloads = []struct {
 	name     string
 	set      map[string]bool
@@ -59,7 +59,7 @@ func TestMatrix(t *testing.T) {
 			for _, h := range []*lab.Host{h1, h2} {
 				n := conserved(t, h.Socket())[network]
 				for reason, count := range n.GetCounters().GetDropsByReason() {
-					// TCP at full speed fills the queue of a device, and that is how it learns the speed.
+					// TCP at full speed is expected to overflow the device queue.
 					if reason != "send_no_buffer" {
 						t.Errorf("%s dropped %d frames: %s", h.Name(), count, reason)
 					}
@@ -72,8 +72,8 @@ func TestMatrix(t *testing.T) {
 	}
 }
 
-// pair moves everything between two hosts. bulk is how many bytes of TCP go each way, over IPv4 and a tenth
-// of it over IPv6; 0 leaves TCP out.
+// pair runs all traffic types between two hosts. bulk is the TCP volume per direction over IPv4; IPv6 gets a tenth. 0
+// skips TCP.
 func pair(t *testing.T, w *wire, a, b *lab.Host, bulk int64) {
 	t.Helper()
 	for _, to := range b.Overlays(network) {
@@ -93,7 +93,7 @@ func pair(t *testing.T, w *wire, a, b *lab.Host, bulk int64) {
 	}
 }
 
-// resolve makes both hosts forget each other and finds out whether they find each other again.
+// resolve flushes both hosts' neighbour caches and checks address resolution.
 func resolve(t *testing.T, w *wire, a, b *lab.Host, to netip.Addr) {
 	t.Helper()
 	kinds := []string{"arp-request", "arp-reply"}
@@ -114,7 +114,7 @@ func resolve(t *testing.T, w *wire, a, b *lab.Host, to netip.Addr) {
 	}
 }
 
-// headersOf is how many bytes of an IP packet without options a UDP or ICMP echo payload leaves.
+// headersOf returns the length of the IP header plus a UDP or ICMP echo header.
 func headersOf(a netip.Addr) int {
 	if a.Is4() {
 		return header.IPv4MinLen + header.UDPLen
@@ -132,7 +132,7 @@ func mtuOf(t *testing.T, h *lab.Host) int {
 	return size
 }
 
-// pings asks with small and with the largest packets.
+// pings sends small and maximum-size pings.
 func pings(t *testing.T, a *lab.Host, to netip.Addr) {
 	t.Helper()
 	most := mtuOf(t, a) - headersOf(to)
@@ -162,14 +162,14 @@ func sizes(t *testing.T, a, b *lab.Host, to netip.Addr) {
 	}
 }
 
-// bursts sends UDP as fast as the sender can, each burst short enough for all queues on the way. Whether
-// order is kept is for TestOrder to say: when the sender changes its CPU, veths do not.
+// bursts sends UDP at full speed in bursts that fit all queues. It leaves ordering to TestOrder, because veths reorder
+// when the sender changes CPU.
 func bursts(t *testing.T, a, b *lab.Host, to netip.Addr) {
 	t.Helper()
 	const count, attempts = 400, 3
 	for _, size := range []int{64, 500, mtuOf(t, a) - headersOf(to)} {
 		var r load.UDPResult
-		for range attempts { // the CPUs may be away when a queue fills; nothing else is excused
+		for range attempts { // tolerate only queue overflows from a CPU stall
 			var err error
 			r, err = load.UDP(within(t), load.UDPConfig{From: a, To: b, Address: to, Size: size, Count: count})
 			if err != nil || r.Corrupt+r.Duplicate > 0 {
@@ -195,7 +195,7 @@ func transfer(t *testing.T, a, b *lab.Host, to netip.Addr, bytes int64) {
 	t.Logf("TCP, %d MB each way: %.1f and %.1f Gb/s", bytes/megabyte, r.Forward.BitsPerSecond()/1e9, r.Reverse.BitsPerSecond()/1e9)
 }
 
-// groups sends to all hosts at once, from each. What a busy machine loses is not lost in each attempt.
+// groups sends broadcast and multicast from each host. It retries to tolerate loss on a busy machine.
 func groups(t *testing.T, w *wire, l *lab.Lab) {
 	t.Helper()
 	const count, attempts = 10, 3
@@ -226,13 +226,13 @@ func groups(t *testing.T, w *wire, l *lab.Lab) {
 		}
 	}
 	for kind, before := range map[string]int{"broadcast": broadcasts, "multicast6": multicasts} {
-		eventually(t, kind+" on the wire", func() (bool, string) { // who captures reads at leisure
+		eventually(t, kind+" on the wire", func() (bool, string) { // the capture is asynchronous
 			return w.soFar(kind) > before, "none was seen"
 		})
 	}
 }
 
-// congestion sends UDP with each ECN field, which the wire compares, and looks that it arrives as it was.
+// congestion sends UDP with each ECN value and checks that it arrives unchanged. wire checks the outer field.
 func congestion(t *testing.T, w *wire, from *lab.Host, to ...*lab.Host) {
 	t.Helper()
 	before := w.ecn()
@@ -329,7 +329,7 @@ func readTOS(conn *net.UDPConn) (uint8, error) {
 		v4 := m.Header.Level == unix.IPPROTO_IP && m.Header.Type == unix.IP_TOS
 		v6 := m.Header.Level == unix.IPPROTO_IPV6 && m.Header.Type == unix.IPV6_TCLASS
 		if v4 || v6 {
-			return m.Data[0], nil // the byte, or the first of a number in the order of this little-endian host
+			return m.Data[0], nil // a byte, or the low byte of a little-endian int
 		}
 	}
 	return 0, fmt.Errorf("no traffic class in %d control messages", len(msgs))

@@ -87,7 +87,7 @@ func TestMemory(t *testing.T) {
 		}
 	}
 	for _, h := range hosts {
-		// Medians of the first and of the last fifth: a collection of garbage that has just begun or ended is no trend.
+		// Compare the medians of the first and last fifth, to smooth out garbage collection.
 		s := samples[h]
 		fifth := len(s) / 5
 		if fifth < 10 {

@@ -33,24 +33,23 @@ func (s seen) String() string {
 	return fmt.Sprintf("%d packets in %.1f s, %d bytes, %d at most, %.0f bytes a second for each watcher", s.packets, s.took.Seconds(), s.bytes, s.largest, s.rate())
 }
 
-// watchers is how many daemons watch the path between two hosts: each does so by itself.
+// watchers is the number of daemons that probe a path independently.
 const watchers = 2
 
-// fullSize is that of the packets that show whether the path still carries them.
+// fullSize is the size of a revalidation probe.
 const fullSize = 1500
 
-// exceeds reports whether that is more than so many bytes a second. Where there is one packet of full size in so and so long,
-// there may be one more in the time in which they are counted, with a small one and the acknowledgements of both.
+// exceeds reports whether the rate is above limit bytes per second. It allows one extra round at the window's edge: a
+// full-size probe, a small one and both acknowledgements.
 func (s seen) exceeds(limit int) bool {
 	const once = fullSize + 3*(header.IPv4MinLen+header.UDPLen+probe.Len)
 	return float64(s.bytes) > watchers*(float64(limit)*s.took.Seconds()+once)
 }
 
-// rate is how many bytes a second each of the two costs.
+// rate returns the bytes per second for each daemon.
 func (s seen) rate() float64 { return float64(s.bytes) / watchers / s.took.Seconds() }
 
-// countProbes watches what a host sends and receives. What is no frame on the port of VXLAN, where the hosts of a test send
-// nothing but frames and probes, is a probe.
+// countProbes captures a host's traffic. It counts every datagram on the VXLAN port that is not a frame as a probe.
 func countProbes(t *testing.T, h *lab.Host) *probes {
 	t.Helper()
 	p := &probes{}
@@ -75,7 +74,7 @@ func countProbes(t *testing.T, h *lab.Host) *probes {
 	return p
 }
 
-// during returns what there was meanwhile.
+// during returns the probes seen while f runs.
 func (p *probes) during(f func()) seen {
 	p.mu.Lock()
 	p.seen = seen{}
@@ -96,7 +95,7 @@ func TestProbingCost(t *testing.T) {
 	l := up(t, sc)
 	h1, h2 := l.Host("h1"), l.Host("h2")
 	for _, h := range l.Hosts() {
-		// IPv6 has a word to say every now and then, which is traffic.
+		// IPv6 background packets would count as traffic.
 		setting(t, h, "ipv6/conf/"+h.Device(network)+"/disable_ipv6", "1")
 		eventually(t, "a proven path", func() (bool, string) {
 			p := pathsOf(t, h).Paths
@@ -118,7 +117,7 @@ func TestProbingCost(t *testing.T) {
 		t.Errorf("idle: %v; the most is %d", quiet, idleLimit)
 	}
 
-	// What a busy machine answers late is asked again, and says nothing of what it costs to watch.
+	// Late replies on a busy machine cause retries, which would distort the measurement.
 	for try, lost := 1, true; lost; try++ {
 		before := lostProbes(t, l)
 		loaded := p.during(func() { chatter(t, h1, h2, busy) })

@@ -13,7 +13,7 @@ import (
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 )
 
-// pathsOf lists how a daemon reaches the others, and what it sends to find out.
+// pathsOf returns a daemon's paths and probe statistics.
 func pathsOf(t *testing.T, h *testbed.Host) *overlaydv1.ListPathsResponse {
 	t.Helper()
 	return ask(t, h.Socket(), func(c *api.Client) (*overlaydv1.ListPathsResponse, error) {
@@ -21,8 +21,8 @@ func pathsOf(t *testing.T, h *testbed.Host) *overlaydv1.ListPathsResponse {
 	})
 }
 
-// TestMTUTowardsKernel has the kernel's own VTEP behind a hop of 1400 that says nothing. It answers no probes, so that the
-// operator has to state that MTU on the route. Then TCP must not notice anything, though nobody has told the kernel's host.
+// TestMTUTowardsKernel puts a kernel VTEP behind a 1400-byte MTU black hole. It does not answer probes, so the operator
+// sets the MTU on the route. TCP must then work without any change on the kernel peer.
 func TestMTUTowardsKernel(t *testing.T) {
 	const path, hop = 1350, 1400
 	for _, c := range []struct {
@@ -74,7 +74,7 @@ func TestMTUTowardsKernel(t *testing.T) {
 				if r.Forward.MSS > most || r.Reverse.MSS > most || r.Forward.MSS < most-40 {
 					t.Errorf("segments of %d and %d bytes to %v; %d fit", r.Forward.MSS, r.Reverse.MSS, to, most)
 				}
-				// Who sends with DF set is told. IPv6 is cut by its sender alone, who has learned by that.
+				// A packet with DF gets an error. An IPv6 sender needs that error before it fragments.
 				if told, err := lab.TooBig(within(t), h1, to, path+1); err != nil || told != path {
 					t.Errorf("a packet to %v that does not fit: MTU %d, %v; want %d", to, told, err, path)
 				}

@@ -15,15 +15,14 @@ import (
 	"github.com/overlayd/overlayd/dataplane/mtu"
 )
 
-// soakEnv makes tests send as much, and look for as long, as is claimed, which takes minutes.
+// soakEnv enables the full volumes and durations, which take minutes.
 const soakEnv = "OVERLAYD_SOAK"
 
-// slack is for machines that do other things, too: what is measured is in what a failed test shows, and with -v.
+// slack extends deadlines for busy machines. The measured times appear on failure and with -v.
 const slack = 5
 
-// tell has a story told as "overlayctl lab run" does, and shows it when something was not as expected. A story during which
-// the kernel ran out of room for frames says nothing about overlayd, and is told once more: what overlayd itself does
-// wrong is wrong then too.
+// tell runs a story like "overlayctl lab run" and prints its output on failure. It retries if the kernel's backlog
+// overflowed. A bug in overlayd would fail again.
 func tell(t *testing.T, sc testbed.Scenario) {
 	t.Helper()
 	ctl, err := buildCtl()
@@ -53,8 +52,8 @@ func tell(t *testing.T, sc testbed.Scenario) {
 	}
 }
 
-// backlogDrops is how many frames the kernel has dropped, modulo 2^32 for each CPU, because it got more of them than it
-// could look at (net.core.netdev_max_backlog). They may be of any namespace of the machine: nobody counts them apart.
+// backlogDrops returns the machine-wide drops due to net.core.netdev_max_backlog, modulo 2^32. The kernel has no
+// per-namespace count.
 func backlogDrops(t *testing.T) (sum uint32) {
 	t.Helper()
 	const path, dropped = "/proc/net/softnet_stat", 1 // a line for each CPU, hexadecimal
@@ -76,7 +75,7 @@ func backlogDrops(t *testing.T) (sum uint32) {
 	return sum
 }
 
-// told is the scenario that comes with the program, by another name.
+// told returns a built-in scenario under a unique name.
 func told(t *testing.T, name string) testbed.Scenario {
 	t.Helper()
 	sc, err := testbed.Load(name)
@@ -95,7 +94,7 @@ func TestMTUStories(t *testing.T) {
 	}
 }
 
-// TestMTUOfContainers looks at interfaces in containers for whose MTU nobody has done anything.
+// TestMTUOfContainers checks container MTUs without any MTU configuration.
 func TestMTUOfContainers(t *testing.T) {
 	ctl, err := buildCtl()
 	if err != nil {
@@ -116,7 +115,7 @@ func TestMTUOfContainers(t *testing.T) {
 			if c.outer == testbed.IPv6 {
 				over6(&sc)
 			}
-			o := testbed.Options{Overlayd: program(t), Overlayctl: ctl} // before the time runs
+			o := testbed.Options{Overlayd: program(t), Overlayctl: ctl} // build before the timeout starts
 			l, err := testbed.Up(within(t), sc, o)
 			if err != nil {
 				t.Fatal(err)
@@ -153,7 +152,7 @@ func over6(sc *testbed.Scenario) {
 	}
 }
 
-// byHand is a narrow hop between hosts whose networks are stated in files.
+// byHand returns a scenario with a narrow hop and a static network.
 func byHand(outer testbed.Family, hop mtu.UnderlayMTU, subnets ...string) testbed.Scenario {
 	sc := scenario(outer, testbed.Overlayd, testbed.Overlayd)
 	sc.Story = testbed.Narrow
@@ -165,14 +164,14 @@ func byHand(outer testbed.Family, hop mtu.UnderlayMTU, subnets ...string) testbe
 	return sc
 }
 
-// TestNarrowHops has hops of odd sizes, over either family, with networks stated by hand.
+// TestNarrowHops tests odd path MTUs over both families, with static networks.
 func TestNarrowHops(t *testing.T) {
 	const subnet4, subnet6 = "10.42.0.0/24", "fd00:42::/64"
 	t.Run("1337 over IPv4", func(t *testing.T) { tell(t, byHand(testbed.IPv4, 1337, subnet4, subnet6)) })
 	t.Run("1281 over IPv4", func(t *testing.T) { tell(t, byHand(testbed.IPv4, 1281, subnet4)) }) // IPv6 needs 1280 inside
 	t.Run("1400 over IPv6", func(t *testing.T) { tell(t, byHand(testbed.IPv6, 1400, subnet4, subnet6)) })
 	t.Run("1281 over IPv6", func(t *testing.T) { tell(t, byHand(testbed.IPv6, 1281, subnet4)) })
-	// Interfaces that are wider than the path, as in a container whose MTU somebody has set: now the errors come from overlayd.
+	// With a configured MTU above the path's, overlayd itself must send the ICMP errors.
 	t.Run("1400 below a fixed MTU", func(t *testing.T) {
 		sc := byHand(testbed.IPv4, 1400, subnet4, subnet6)
 		sc.Networks[0].MTU = 1450
@@ -180,7 +179,7 @@ func TestNarrowHops(t *testing.T) {
 	})
 	t.Run("1400 with loss", func(t *testing.T) {
 		sc := byHand(testbed.IPv4, 1400, subnet4)
-		// Superframes are cut before the link, so that a loss is that of one datagram.
+		// Segment before the link, so that each loss affects one datagram.
 		for i := range sc.Hosts {
 			sc.Hosts[i].Offloads = map[string]bool{"tso": false, "uso": false, "tunnel": false}
 		}

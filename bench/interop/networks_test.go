@@ -16,7 +16,7 @@ import (
 	"github.com/overlayd/overlayd/vtep/link/linktest"
 )
 
-// networksMost is what a thousand networks may take of the memory of the kernel and of the daemon together.
+// networksMost limits the combined kernel and daemon memory for a thousand networks.
 const networksMost = 1000 * megabyte
 
 // kernelMemory is what the kernel uses for itself, in bytes.

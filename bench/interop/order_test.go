@@ -13,7 +13,7 @@ import (
 	lab "github.com/overlayd/overlayd/bench/testbed"
 )
 
-// TestOrder sends eight UDP flows at once through the queues of four workers and looks that each arrives in order and whole.
+// TestOrder sends eight UDP flows through four workers and checks that each arrives complete and in order.
 func TestOrder(t *testing.T) {
 	sc := scenario(lab.IPv4, lab.Overlayd, lab.Overlayd, lab.Kernel)
 	for i := range sc.Hosts {
@@ -25,7 +25,7 @@ func TestOrder(t *testing.T) {
 			t.Fatalf("%s has %d queues, want 8 of each of 4 workers", h, n[0].Queues)
 		}
 	}
-	// What the veths do to the order is no matter of the overlay.
+	// Rule out reordering by the veths.
 	spaces := []*lab.Namespace{l.Router()}
 	for _, h := range l.Hosts() {
 		spaces = append(spaces, &h.Namespace)
@@ -56,8 +56,7 @@ func TestOrder(t *testing.T) {
 	}
 }
 
-// settle makes from find the MAC of to. While it looks, the sender's own kernel holds packets back, drops those
-// that are too many, and lets new ones overtake those that it held.
+// settle resolves the peer's MAC in advance. During resolution, the sender's kernel queues, drops and reorders packets.
 func settle(t *testing.T, from, to *lab.Host) {
 	t.Helper()
 	for _, a := range to.Overlays(network) {
@@ -86,8 +85,8 @@ func become(t *testing.T, n *lab.Namespace, part string) {
 	}
 }
 
-// parallel runs the flows of one direction. They are run again where they lost some to a full backlog, as one CPU has it when it
-// stands still for a moment while all that is received is steered to it.
+// parallel runs the flows of one direction. It retries after a backlog overflow, which occurs when the one receiving
+// CPU stalls.
 func parallel(t *testing.T, from, to *lab.Host) {
 	t.Helper()
 	const attempts = 3
@@ -98,7 +97,7 @@ func parallel(t *testing.T, from, to *lab.Host) {
 		if len(short) == 0 {
 			return
 		}
-		const train = 8 // datagrams that may be in what is dropped as one
+		const train = 8 // one backlog drop can lose this many datagrams
 		if attempt == attempts || missing > train*uint64(full) {
 			t.Errorf("attempt %d, while the kernel dropped %d frames of whatever namespace: %s", attempt, full, strings.Join(short, "; "))
 			return
@@ -129,7 +128,7 @@ func flowsAtOnce(t *testing.T, from, to *lab.Host) (missing uint64, short []stri
 			t.Errorf("flow %d: %+v, %v", i, r, errs[i])
 		}
 		missing += r.Lost
-		if r.Received < count*99/100 { // what a busy machine may cost
+		if r.Received < count*99/100 { // allow for a busy machine
 			short = append(short, fmt.Sprintf("flow %d: %d of %d arrived: %+v", i, r.Received, count, r))
 		}
 	}

@@ -11,11 +11,11 @@ import (
 	"github.com/overlayd/overlayd/vtep/link/linktest"
 )
 
-// place is a network namespace in which something can be done.
+// place is a network namespace that can run a function.
 type place interface{ Do(func() error) error }
 
-// sees waits until a server that linktest.Serve has started is reached, and fails the test unless that sees the client as from. ""
-// is for a server that must not be reached.
+// sees waits until the client reaches a linktest.Serve server, and checks that the server sees the source address from.
+// An empty from means that the server must be unreachable.
 func sees(t *testing.T, client place, to string, from string) {
 	t.Helper()
 	settled(t, "an answer from "+to, func() (bool, string) {
@@ -25,8 +25,8 @@ func sees(t *testing.T, client place, to string, from string) {
 	})
 }
 
-// TestOutside has the containers of two hosts reach the rest of the world, and the other way round: while the daemon is away as
-// well, and until the network loses its way out.
+// TestOutside tests egress and published ports on two hosts, including while the daemon is down and after the network
+// becomes internal.
 func TestOutside(t *testing.T) {
 	linktest.Need(t, "ip", "nft", "iptables")
 	hosts, _ := members(t, testbed.IPv4, 3, nil)

@@ -13,15 +13,14 @@ import (
 	"github.com/overlayd/overlayd/vtep"
 )
 
-// TestPrecedence looks at what the workers of a daemon have of the scheduler: the nice value that the documentation states, and
-// patience while much passes.
+// TestPrecedence checks the workers' scheduling: the documented nice value, and SCHED_BATCH under load.
 func TestPrecedence(t *testing.T) {
 	const normal, batch = "0", "3" // SCHED_OTHER and SCHED_BATCH in linux/sched.h
 	sc := scenario(lab.IPv4, lab.Overlayd, lab.Overlayd)
 	const workers = 2
 	for i := range sc.Hosts {
 		sc.Hosts[i].Overlayd.Queues = workers
-		sc.Hosts[i].Overlayd.Disable = []string{vtep.FeatureFastPath} // by which packets would pass the workers
+		sc.Hosts[i].Overlayd.Disable = []string{vtep.FeatureFastPath} // the fast path would bypass the workers
 	}
 	sc.Hosts[1].Overlayd.Disable = append(sc.Hosts[1].Overlayd.Disable, vtep.FeaturePrecedence)
 	l := up(t, sc)

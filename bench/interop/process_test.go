@@ -21,11 +21,10 @@ import (
 	lab "github.com/overlayd/overlayd/bench/testbed"
 )
 
-// actAsEnv makes the test binary play another part: it takes something away from itself and then becomes the
-// program that its arguments name.
+// actAsEnv makes the test binary restrict its environment and then exec the program in its arguments.
 const actAsEnv = "OVERLAYD_INTEROP_TEST_ACT_AS"
 
-// The parts.
+// The values of actAsEnv.
 const (
 	withoutTun   = "without-tun"       // /dev/net is empty
 	withoutAdmin = "without-net-admin" // CAP_NET_ADMIN is gone for good
@@ -34,7 +33,7 @@ const (
 
 // actAs does not return.
 func actAs(part string) {
-	goruntime.LockOSThread() // a thread alone gets another view of the files, and what it mounts must not be mounted for all
+	goruntime.LockOSThread() // only this thread gets the private mount namespace
 	err := func() error {
 		switch part {
 		case withoutTun:
@@ -48,7 +47,7 @@ func actAs(part string) {
 				return err
 			}
 		case withoutAdmin:
-			// What is not in the bounding set, root does not get with the next program (capabilities(7)).
+			// After exec, root gets only the capabilities in the bounding set (capabilities(7)).
 			if err := unix.Prctl(unix.PR_CAPBSET_DROP, unix.CAP_NET_ADMIN, 0, 0, 0); err != nil {
 				return err
 			}
@@ -69,9 +68,8 @@ func actAs(part string) {
 	os.Exit(99)
 }
 
-// steer lets the first CPU handle everything that any device of this process's namespace receives. Otherwise the
-// CPU of the sender does it, and when that changes in the middle of a flow, what waits at the old one is
-// overtaken.
+// steer directs all receive processing in this namespace to the first CPU. Otherwise it runs on the sender's CPU, and a
+// migration reorders packets.
 func steer() error {
 	if err := unix.Unshare(unix.CLONE_NEWNS); err != nil {
 		return err
@@ -105,8 +103,7 @@ func steerAll() error {
 	return nil
 }
 
-// running is a daemon that a test started itself, because the lab would have written another configuration or
-// because it is to fail.
+// running is a daemon that a test starts directly, because it needs a custom configuration or is expected to fail.
 type running struct {
 	cmd    *exec.Cmd
 	dir    string // of its configuration and socket, made for it
@@ -116,7 +113,7 @@ type running struct {
 
 	mu     sync.Mutex
 	stderr bytes.Buffer
-	told   []string // what it told the service manager
+	told   []string // sd_notify messages
 }
 
 // Write takes the standard error of the daemon.
@@ -132,14 +129,14 @@ func (r *running) log() string {
 	return r.stderr.String()
 }
 
-// state lists what the daemon has told the service manager.
+// state returns the daemon's sd_notify messages.
 func (r *running) state() []string {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return append([]string(nil), r.told...)
 }
 
-// config completes a configuration with a socket of its own and without metrics.
+// configHead gives a configuration its own socket and disables metrics.
 const configHead = "socket: %s\nmetrics: \"\"\n"
 
 // launch starts a daemon on a host. part is empty or one of the parts of actAs. It is killed with the test if
@@ -158,7 +155,7 @@ func launchOf(t *testing.T, overlayd string, h *lab.Host, config, part string, a
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { os.RemoveAll(dir) })
-	// The socket lies one folder down: that the daemon makes, and has to remove.
+	// The socket is in a subdirectory that the daemon must create and remove.
 	r := &running{dir: dir, socket: filepath.Join(dir, "run", "api.sock"), ready: make(chan struct{}), ended: make(chan struct{})}
 	file := filepath.Join(dir, "overlayd.yaml")
 	if err := os.WriteFile(file, fmt.Appendf(nil, configHead+"%s", r.socket, config), 0o600); err != nil {
@@ -208,7 +205,7 @@ func launchOf(t *testing.T, overlayd string, h *lab.Host, config, part string, a
 	return r
 }
 
-// listen keeps what the daemon tells the service manager.
+// listen records the daemon's sd_notify messages.
 func (r *running) listen(notify *net.UnixConn) {
 	buf := make([]byte, 4096)
 	for {

@@ -118,7 +118,7 @@ func (s script) first() {
 	h1.sh("network rm tiny")
 }
 
-// second has those of the second release.
+// second runs the command lines of the second release.
 func (s script) second() {
 	t, h1, h2, outsider := s.t, s.h1, s.h2, s.outsider
 	h1.sh("network create blue --subnet 10.42.0.0/24 --gateway 10.42.0.1")

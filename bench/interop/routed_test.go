@@ -27,7 +27,7 @@ type routedHost struct {
 	conflist string
 }
 
-// asHost gives the namespace of a host a name, as /proc/1/ns/net is that of this machine.
+// asHost names a host's namespace, as a substitute for /proc/1/ns/net.
 func asHost(t *testing.T, m *member) string {
 	t.Helper()
 	name := unique("ovhost-")
@@ -58,7 +58,7 @@ func route(t *testing.T, m *member, flags ...string) *routedHost {
 	if err != nil {
 		t.Fatal(err)
 	}
-	// The files in which the plugin notes addresses are the same for all hosts of this machine.
+	// By default, all lab hosts would share host-local's data directory.
 	mine := strings.Replace(string(file), `"type": "host-local"`, fmt.Sprintf(`"type": "host-local", "dataDir": %q`, t.TempDir()), 1)
 	list, err := libcni.NetworkConfFromBytes([]byte(mine))
 	if err != nil {
@@ -68,7 +68,7 @@ func route(t *testing.T, m *member, flags ...string) *routedHost {
 	return &routedHost{&runtime{libcni.NewCNIConfigWithCacheDir(plugins, t.TempDir(), nil), m, list, "", dir}, block, path}
 }
 
-// pod starts a container that answers on port 80. ports are such as a runtime states them.
+// pod starts a container that answers on port 80. ports are CNI port mappings.
 func (h *routedHost) pod(t *testing.T, id string, ports ...map[string]any) *container {
 	t.Helper()
 	c := conf(t, id)
@@ -96,8 +96,8 @@ func (h *routedHost) pod(t *testing.T, id string, ports ...map[string]any) *cont
 	return &container{Namespace: ns, name: id, ip: ip}
 }
 
-// proxy leads a virtual address, and a port of each host, to a container by the rules of kube-proxy: clients that are not containers, and
-// the container itself, are masqueraded.
+// proxy adds kube-proxy-style rules that DNAT a virtual address and a node port to a container. External and hairpin
+// clients are masqueraded.
 func proxy(t *testing.T, all []*routedHost, to *container) {
 	t.Helper()
 	var b strings.Builder
@@ -115,8 +115,8 @@ func proxy(t *testing.T, all []*routedHost, to *container) {
 	}
 }
 
-// TestRoutedNetwork has the plugins of the CNI project connect containers to a network on which each host has a block of addresses. All
-// that they send passes the routing of their host, and servers see the containers that ask them, also behind a virtual address.
+// TestRoutedNetwork attaches containers with the standard CNI plugins to a network with one address block per host. All
+// their traffic is routed by the host. Servers see the real client address, even behind a virtual address.
 func TestRoutedNetwork(t *testing.T) {
 	linktest.Need(t, "ip", "nft", "/usr/lib/cni/ptp")
 	root(t)

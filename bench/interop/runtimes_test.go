@@ -22,7 +22,7 @@ import (
 	"github.com/overlayd/overlayd/vtep/link/linktest"
 )
 
-// The container tools that people have, as Debian ships them, with networks that `overlayctl cni install` has set up.
+// These tests run Debian's container tools with networks from `overlayctl cni install`.
 
 // toolHost is a host with its own folders of CNI networks and plugins.
 type toolHost struct {
@@ -41,7 +41,7 @@ func toolHosts(t *testing.T, n int, tools ...string) []*toolHost {
 	all[0].ctl("network", "create", network, "--subnet", "10.42.0.0/24")
 	var out []*toolHost
 	for i, r := range runtimes(t, all) {
-		dir, err := os.MkdirTemp("", "ovt") // short, as sockets want it
+		dir, err := os.MkdirTemp("", "ovt") // socket paths must be short
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -108,7 +108,7 @@ func withContainerd(t *testing.T, hosts []*toolHost) {
 		h.containerd()
 	}
 	hosts[0].becomesReady(t)
-	// ctr cannot be told where to look. Each host has folders of its own there.
+	// ctr's CNI paths are fixed, so each host bind-mounts its own directories there.
 	const own = `mkdir -p /etc/cni/net.d /opt/cni/bin /usr/lib/cni && mount --bind "$1" /etc/cni/net.d &&
 		mount --bind "$2" /opt/cni/bin && mount --bind "$2" /usr/lib/cni && shift 2 && exec ctr "$@"`
 	ctr := func(h *toolHost, args ...string) string {
@@ -120,7 +120,7 @@ func withContainerd(t *testing.T, hosts []*toolHost) {
 	if out := ctr(hosts[1], "run", "--rm", "--cni", "--rootfs", hosts[1].root, "client", "/bin/busybox", "ping", "-c", "3", "-W", "5", web); !strings.Contains(out, " 0% packet loss") {
 		t.Errorf("ping between the hosts:\n%s", out)
 	}
-	hosts[0].only() // that of the client is gone
+	hosts[0].only() // the client's endpoint is gone
 
 	// ctr does not tell the plugin of a container that is killed. The daemon sees it by itself.
 	ctr(hosts[0], "task", "rm", "-f", "web")
@@ -152,7 +152,7 @@ events_logger = "none"
 	}
 }
 
-// withPodman has Podman 4 use its CNI backend: a port of the host, a stated address, and names.
+// withPodman tests Podman 4's CNI backend with a published port, a static address and DNS names.
 func withPodman(t *testing.T, hosts []*toolHost) {
 	first, second := hosts[0].podman(t), hosts[1].podman(t)
 	first("run", "-d", "--network", network, "--name", "web", "--ip", "10.42.0.77", "-p", "8080:80", "--rootfs", hosts[0].root, "/bin/busybox", "httpd", "-f", "-h", "/etc")
@@ -211,7 +211,7 @@ func (h *toolHost) only() string {
 // lateConf is the folder in which containerd looks for the network of a kubelet's containers.
 func (h *toolHost) lateConf() string { return filepath.Join(h.dir, "late") }
 
-// becomesReady installs the network while containerd runs, which then tells the kubelet that containers can have one.
+// becomesReady installs the network while containerd runs, and waits until it reports NetworkReady.
 func (h *toolHost) becomesReady(t *testing.T) {
 	protocols := new(http.Protocols)
 	protocols.SetUnencryptedHTTP2(true)

@@ -12,8 +12,8 @@ import (
 	"github.com/overlayd/overlayd/vtep/link/linktest"
 )
 
-// TestManyConnections opens 10,000 connections from 20 containers to one address and port outside, all from the same ports at the same time. None
-// loses its first packet, and takes a second for that.
+// TestManyConnections opens 10,000 simultaneous connections from 20 containers, with the same source ports, to one
+// external server. None may lose its SYN, which would cost a second.
 func TestManyConnections(t *testing.T) {
 	all, _ := members(t, lab.IPv4, 2, nil)
 	m, outsider := all[0], all[1]
@@ -42,7 +42,7 @@ func TestManyConnections(t *testing.T) {
 		t.Errorf("the table of connections was %+v, and is %+v", before, after)
 	}
 
-	// Collisions are rare in any case. What keeps them from happening is that the host chooses ports at random, also where it need not.
+	// Collisions are rare anyway, so also check the mechanism: SNAT randomises the port even without a conflict.
 	const port = 9999
 	var l net.Listener
 	on(t, outsider.host, func() (err error) { l, err = net.Listen("tcp4", ":0"); return err })

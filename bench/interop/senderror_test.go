@@ -21,9 +21,8 @@ import (
 // attempts is how many frames a test sends while nothing can leave the host.
 const attempts = 25
 
-// broken puts the underlay of a host into a state in which sends fail, sends frames of the given size inside
-// the overlay, repairs it, and looks that each frame counts under the reason, that nothing else does, and that
-// all is well afterwards.
+// broken makes a host's sends fail, sends frames of the given size and repairs the underlay. Each frame must count
+// under reason and no other, and traffic must work afterwards.
 func broken(t *testing.T, l *lab.Lab, reason string, size int, harm, repair func() error) {
 	t.Helper()
 	h1, h2 := l.Host("h1"), l.Host("h2")
@@ -47,7 +46,7 @@ func broken(t *testing.T, l *lab.Lab, reason string, size int, harm, repair func
 	on(t, h1, repair)
 
 	k := conserved(t, h1.Socket())[network].GetCounters()
-	// Frames that the stack of the host sent meanwhile have met the same fate, and are in both sums.
+	// The host's own background frames are dropped too, and appear in both sums.
 	if in := k.TapIn.Frames - was.TapIn.Frames; in < attempts || k.FramesDropped-was.FramesDropped > in || got[reason] < attempts || len(got) != 1 {
 		t.Errorf("%d frames went in, and dropped are %v", in, got)
 	}
@@ -58,7 +57,7 @@ func broken(t *testing.T, l *lab.Lab, reason string, size int, harm, repair func
 	whole(t, l)
 }
 
-// whole looks that two hosts talk as if nothing had happened, at once and in bulk.
+// whole checks that two hosts communicate normally again, immediately and in bulk.
 func whole(t *testing.T, l *lab.Lab) {
 	t.Helper()
 	h1, h2 := l.Host("h1"), l.Host("h2")
@@ -70,7 +69,7 @@ func whole(t *testing.T, l *lab.Lab) {
 
 const sourcePort, destinationPort = 0, 2 // in the headers of UDP and of TCP
 
-// filter makes a table that drops what passes a hook with a port in one of these places.
+// filter adds a table that drops packets at a hook if they have the port at one of the offsets.
 func filter(hook *nftables.ChainHook, port uint16, places ...uint32) error {
 	conn, err := nftables.New()
 	if err != nil {
@@ -114,12 +113,12 @@ func cutRoute(family int) (netlink.Route, error) {
 	return netlink.Route{}, errors.New("there is no default route")
 }
 
-// TestSendErrors lets the kernel refuse what the daemon sends, in each of the ways that it has.
+// TestSendErrors provokes each kind of send error.
 func TestSendErrors(t *testing.T) {
 	for _, outer := range []lab.Family{lab.IPv4, lab.IPv6} {
 		t.Run("over "+string(outer), func(t *testing.T) {
 			sc := scenario(outer, lab.Overlayd, lab.Overlayd)
-			// What the kernel sends by itself is refused by nobody.
+			// The fast path would bypass the send errors.
 			sc.Hosts[0].Overlayd = lab.OverlaydSettings{Disable: []string{vtep.FeatureFastPath}}
 			l := up(t, sc)
 			h1 := l.Host("h1")
@@ -166,8 +165,8 @@ func TestSendErrors(t *testing.T) {
 	}
 }
 
-// tooBig leads the datagrams, and nothing else, over a device with a smaller MTU, of which the route to the peer
-// says nothing: the daemon finds out from the error.
+// tooBig routes only VXLAN datagrams over a device with a smaller MTU. The normal route to the peer does not show it,
+// so the daemon must learn it from the error.
 func tooBig(t *testing.T, l *lab.Lab, outer lab.Family) {
 	t.Helper()
 	const table, small = 100, 1300

@@ -20,8 +20,8 @@ const (
 	atOnceAsked = 8
 )
 
-// services has clients reach containers by a virtual address and by a port of any host, as kube-proxy makes them: its rules are in the
-// host's namespace, translate the destination, and choose one of several servers each time.
+// services reaches containers through a virtual address and a node port. As with kube-proxy, rules in the host's
+// namespace DNAT each connection to one of several servers.
 func services(t *testing.T, all []*member, containers []*container, outsider *member) {
 	rules := func(servers ...*container) {
 		t.Helper()
@@ -72,7 +72,7 @@ func services(t *testing.T, all []*member, containers []*container, outsider *me
 		}
 	}
 
-	// Resolvers send two questions at once from one socket. Connection tracking meets both as new.
+	// Resolvers send two queries at once from one socket, and conntrack sees both as new.
 	rules(containers...)
 	var late, lost int
 	var mu sync.Mutex
@@ -90,7 +90,7 @@ func services(t *testing.T, all []*member, containers []*container, outsider *me
 				began := time.Now()
 				var both sync.WaitGroup
 				for range 2 {
-					both.Go(func() { _, _ = c.Write([]byte("?")) }) // no answer says so
+					both.Go(func() { _, _ = c.Write([]byte("?")) }) // a failure shows as a missing reply
 				}
 				both.Wait()
 				_ = c.SetReadDeadline(began.Add(linktest.Patience))

@@ -41,7 +41,7 @@ func TestSubnetHidesNothing(t *testing.T) {
 		return strings.Contains(text, "subnet_hides_server")
 	}
 	boss.ctl("network", "create", "e", "--subnet", "10.0.0.0/24", "--internal")
-	worker.ctl("network", "ls") // which brings its copy up to date
+	worker.ctl("network", "ls") // updates its replica
 	if reports() {
 		t.Error("doctor reports an internal network, for which the host has no route")
 	}

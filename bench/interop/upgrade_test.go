@@ -20,7 +20,7 @@ const (
 	secondRelease = "e12dd05"
 )
 
-// release is the programs of one; "" = those of this code.
+// release holds a release's binary paths. Empty paths select the current code.
 type release struct{ overlayd, overlayctl string }
 
 // These make the programs of a release, once.
@@ -60,7 +60,7 @@ func buildRelease(commit string) (release, error) {
 	return release{filepath.Join(dir, "bin", "overlayd"), filepath.Join(dir, "bin", "overlayctl")}, err
 }
 
-// replace ends the daemon in order and starts that of another release on what it has left.
+// replace stops the daemon gracefully and starts another release on the same data.
 func (m *member) replace(r release) {
 	m.t.Helper()
 	if code := m.daemon.terminate(m.t); code != 0 {
@@ -70,7 +70,7 @@ func (m *member) replace(r release) {
 	m.start()
 }
 
-// card is what must stay the same of a container's interface: another one has another index.
+// card returns the identity of a container's interface. A recreated interface has a different index.
 func (c *container) card(t *testing.T) (card string) {
 	t.Helper()
 	on(t, c, func() error {
@@ -85,9 +85,8 @@ func (c *container) card(t *testing.T) (card string) {
 	return card
 }
 
-// TestUpgrade takes a cluster of the first release, three managers and a worker, node by node to this one, and one manager back
-// in between. Each time that a host's daemon is replaced, containers on two other hosts talk and lose nothing, and afterwards
-// old and new nodes make changes that all of them learn of.
+// TestUpgrade upgrades three managers and a worker from the first release node by node, with one rollback. During each
+// step, containers on two other hosts lose no traffic. After each, changes from old and new nodes reach all nodes.
 func TestUpgrade(t *testing.T) {
 	root(t)
 	first, err := buildFirst()
@@ -159,7 +158,7 @@ func TestUpgrade(t *testing.T) {
 	step(all[3], now, "the worker is upgraded")
 	rest := slices.DeleteFunc(slices.Clone(all[:3]), func(m *member) bool { return m == leader })
 	step(rest[0], now, "a second manager is upgraded")
-	// From here on two of three managers are new. The old one is started anew, so that one of them leads it.
+	// Two of three managers are now new. Restart the old one, so that a new one is its leader.
 	step(rest[1], first, "the old manager follows a new leader")
 	if rest[1].led("") == fmt.Sprintf("n%d", slices.Index(all, rest[1])+1) {
 		t.Error("the old manager leads")
@@ -203,8 +202,8 @@ func TestUpgrade(t *testing.T) {
 	outsider.refuses([]string{"install the release that the other nodes have"}, through(leader)...)
 }
 
-// TestUnusableMembership starts a daemon on files that are damaged, open to others or of a newer release: it runs without the
-// cluster, says why, and leaves the interfaces of containers alone. With the files as they were all is as before.
+// TestUnusableMembership starts a daemon with files that are damaged, too permissive or from a newer release. It runs
+// without the cluster, reports why and keeps the containers' interfaces. It recovers when the files are restored.
 func TestUnusableMembership(t *testing.T) {
 	all, _ := members(t, lab.IPv4, 1, nil)
 	m := all[0]

@@ -21,7 +21,7 @@ import (
 	lab "github.com/overlayd/overlayd/bench/testbed"
 )
 
-// page is what web servers have: 10 MB.
+// page is the 10 MB file that the web servers serve.
 var page = bytes.Repeat([]byte("overlayd\n\r"), megabyte)
 
 // website is a nginx.
@@ -83,7 +83,7 @@ func (w *website) visitors(t *testing.T) string {
 	return strings.Join(out, " ")
 }
 
-// visitor fetches the page from somewhere, always by the same connection.
+// visitor fetches the page repeatedly over one connection.
 type visitor struct {
 	t      *testing.T
 	url    string
@@ -122,8 +122,8 @@ func (v *visitor) fetch(when string) {
 	}
 }
 
-// TestWebServers has a container fetch from a web server beyond a router, and the other way round by a published port. Connections that are
-// there go on while the daemon is stopped, killed and started, and new ones begin.
+// TestWebServers tests HTTP from a container to an external server, and to a published port. Existing and new
+// connections work while the daemon is stopped, killed and restarted.
 func TestWebServers(t *testing.T) {
 	all, _ := members(t, lab.IPv4, 2, nil)
 	m, outsider := all[0], all[1]
@@ -160,8 +160,8 @@ func TestWebServers(t *testing.T) {
 	}
 }
 
-// TestDockerBehindNarrowUplink has a container of Docker's own network fetch over a way out that is narrower than its bridge, of which nobody
-// hears by ICMP; and one of overlayd's beside it, though Docker drops whatever is not its own.
+// TestDockerBehindNarrowUplink downloads into a Docker bridge container over an uplink with a smaller MTU and no ICMP
+// errors. An overlayd container must work too, although Docker drops other forwarded traffic.
 func TestDockerBehindNarrowUplink(t *testing.T) {
 	root(t)
 	e, err := engine.New(engine.Bridge)

@@ -58,7 +58,7 @@ func pseudo(b []byte, ip, length int) uint16 {
 	return uint16(sum)
 }
 
-// TestWireSees breaks one thing after the other and looks that the wire complains of just that.
+// TestWireSees corrupts one field at a time and checks that wire reports exactly that.
 func TestWireSees(t *testing.T) {
 	needsCsum := header.VirtioNet{Flags: header.VirtioFlagNeedsCsum, CsumStart: outerUDP, CsumOffset: header.UDPChecksumOffset}
 	// train is two datagrams in one packet, the first of size bytes.
@@ -140,7 +140,7 @@ func TestWireSees(t *testing.T) {
 	}
 }
 
-// partial is a good packet whose outer checksum is only begun.
+// partial returns a valid packet with a partial outer checksum.
 func partial(o header.VirtioNet) *capture.Packet {
 	b := sample()
 	binary.BigEndian.PutUint16(b[outerUDP+header.UDPChecksumOffset:], pseudo(b, outerIP, len(b)-outerUDP))

@@ -22,12 +22,11 @@ import (
 	"github.com/overlayd/overlayd/dataplane/probe"
 )
 
-// Terms. A packet is what crosses a link between a host and the router. It carries a datagram, or it is a
-// train of several that the link's other end will cut apart (UDP GSO), or a superframe: a datagram whose
-// inner TCP segment will be cut (tunnel GSO, which the kernel's vxlan device does). A packet is finished when
-// nothing is left to do to it: it is one datagram and all its checksums are there.
+// Terms. A packet crosses a link between a host and the router. It is one datagram, a train of datagrams (UDP GSO), or
+// a superframe with unsegmented inner TCP (tunnel GSO, from the kernel's vxlan device). A packet is finished if it is
+// one datagram with complete checksums.
 
-// wire looks at every packet that a host sends on its link.
+// wire validates every packet that a host sends on its link.
 type wire struct {
 	senders  map[netip.Addr]sender
 	finished bool // the links have no offloads, so every packet must be finished
@@ -46,11 +45,11 @@ type sender struct {
 	mtu      int  // of its link
 	entropy  bool // source ports from a pool
 	checksum bool // of the outer UDP header
-	fast     bool // what the kernel sends by itself has none
+	fast     bool // fast path packets have no outer checksum
 	probes   bool // sends path probes
 }
 
-// sightings counts what went by, so that a test can tell whether it tested what it says.
+// sightings counts packets by kind, so that a test can confirm that it exercised them.
 type sightings struct {
 	datagrams   int
 	trains      map[netip.Addr]int // packets, by sender
@@ -69,14 +68,14 @@ type flow struct {
 	ports    [2]uint16
 }
 
-// fastPath reports whether the kernel may send by itself.
+// fastPath reports whether the settings allow the fast path.
 func fastPath(s *lab.OverlaydSettings) bool {
 	return s.Checksum != "on" && !slices.ContainsFunc([]string{"fast-path", "tap-vnet", "tap-tso"}, func(f string) bool {
 		return slices.Contains(s.Disable, f)
 	})
 }
 
-// watch starts to look at the links of all hosts. finished says that their offloads are off.
+// watch starts capturing on all hosts' links. finished means that their offloads are off.
 func watch(t *testing.T, l *lab.Lab, finished bool) *wire {
 	t.Helper()
 	w := newWire(finished)
@@ -122,7 +121,7 @@ func (w *wire) stop() error {
 	return errors.Join(errs...)
 }
 
-// end stops to look and fails the test if anything was wrong.
+// end stops the captures and fails the test if any packet was invalid.
 func (w *wire) end(t *testing.T) sightings {
 	t.Helper()
 	if err := w.stop(); err != nil {
@@ -144,7 +143,7 @@ func (w *wire) end(t *testing.T) sightings {
 	return w.seen
 }
 
-// so far is what has gone by until now.
+// soFar returns the number of frames of a kind seen so far.
 func (w *wire) soFar(kind string) int {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -171,8 +170,7 @@ func (w *wire) packet(p *capture.Packet) {
 	}
 }
 
-// check looks at one packet. It finishes a partial checksum in place, as the hardware would: the result is
-// right only if what was there before was right.
+// check validates one packet. It completes a partial checksum in place, like a NIC, so a wrong partial sum is detected.
 func (w *wire) check(p *capture.Packet) error {
 	o := p.Offload
 	if w.finished && (o.Flags&header.VirtioFlagNeedsCsum != 0 || o.GSOType != header.GSONone) {
@@ -264,7 +262,7 @@ func (w *wire) outer(p *frametest.Packet) (netip.Addr, sender, error) {
 	switch {
 	case !known || !toHost || src == dst:
 		return src, s, fmt.Errorf("from %v to %v, which are not two of the hosts", src, dst)
-	case s.kind != lab.Overlayd: // the kernel has its own ways with what follows
+	case s.kind != lab.Overlayd: // the remaining checks apply only to overlayd
 		return src, s, nil
 	case !df:
 		return src, s, errors.New("DF is not set")
@@ -285,7 +283,7 @@ func (w *wire) outer(p *frametest.Packet) (netip.Addr, sender, error) {
 	return src, s, nil
 }
 
-// datagrams cuts a train apart and checks each datagram, and the size that packets will have in the end.
+// datagrams splits a train and checks each datagram and its final packet size.
 func (w *wire) datagrams(p *capture.Packet, outer *frametest.Packet, src netip.Addr, s sender) error {
 	o, payload := p.Offload, outer.Payload
 	below := len(p.Data) - header.EthernetLen - len(payload) // outer IP and UDP headers
@@ -374,7 +372,7 @@ func (w *wire) probe(b []byte, outer *frametest.Packet, s sender) error {
 	if outer.IPv6 != nil {
 		family = mtu.IPv6
 	}
-	// What the datagram would take of a packet if it were a frame with its VXLAN header.
+	// Compute the size of the outer IP packet.
 	if size := mtu.Overhead(family, 0) - header.EthernetLen - header.VXLANLen + len(b); m.Type == probe.Probe && m.Size != size {
 		return fmt.Errorf("a path probe that says %d in an IP packet of %d bytes", m.Size, size)
 	}

@@ -49,7 +49,7 @@ func within(t *testing.T) context.Context {
 	return ctx
 }
 
-// scenario loads one that comes with the program, under a name that no other test has; change, if any, alters it.
+// scenario loads a built-in scenario under a unique name and applies change, if not nil.
 func scenario(t *testing.T, name string, change func(*testbed.Scenario)) testbed.Scenario {
 	t.Helper()
 	sc, err := testbed.Load(name)

@@ -23,8 +23,7 @@ func bare(t *testing.T, text string) Scenario {
 	return sc
 }
 
-// answers reports whether there is an answer to a ping. Where one is expected, a busy machine may have lost the first, or be
-// late with it; where none is, it is not waited for long.
+// answers reports whether a ping is answered. It retries if a reply is expected, and waits only briefly otherwise.
 func answers(t *testing.T, expected bool, c load.PingConfig) bool {
 	t.Helper()
 	tries := 1
@@ -43,8 +42,7 @@ func answers(t *testing.T, expected bool, c load.PingConfig) bool {
 	return false
 }
 
-// largest is the largest packet that arrives without being cut, of those about the expected size; 0 if none does. Sizes are
-// asked one by one, from below.
+// largest tries sizes around expected in ascending order. It returns the largest that arrives unfragmented, or 0.
 func largest(t *testing.T, from load.Namespace, to netip.Addr, expected int) int {
 	t.Helper()
 	headers := 20 + 8

@@ -246,7 +246,7 @@ func TestDropICMP(t *testing.T) {
 			h1, h2 := l.Host("h1"), l.Host("h2")
 			for _, p := range h2.Underlay() {
 				to := p.Addr()
-				// Neighbour discovery goes on whatever is held back, and so do hosts' own echoes.
+				// The filter never blocks neighbour discovery or pings between hosts.
 				if r, err := load.Ping(within(t), load.PingConfig{From: h1, To: to, Count: 2}); err != nil || r.Received != 2 {
 					t.Errorf("small ping to %v: %+v, %v", to, r, err)
 				}
@@ -318,7 +318,7 @@ func TestLinkSettings(t *testing.T) {
 	}
 }
 
-// TestDirect looks at what a direct lab has in place of a router: nothing.
+// TestDirect checks a lab without a router.
 func TestDirect(t *testing.T) {
 	l := up(t, kernelScenario(t, func(sc *Scenario) {
 		sc.Topology = Direct
@@ -394,7 +394,7 @@ func TestDoReturnsHome(t *testing.T) {
 	}
 }
 
-// TestHostName runs commands under the name of a host, and keeps that of this machine.
+// TestHostName checks that commands get the host's hostname and that the machine's is unchanged.
 func TestHostName(t *testing.T) {
 	l := up(t, kernelScenario(t, nil), Options{})
 	home, err := os.Hostname()
@@ -420,7 +420,7 @@ func TestHostName(t *testing.T) {
 	}
 }
 
-// TestInterrupted ends the context after every step there is, and looks for what is left.
+// TestInterrupted cancels the context after each step and checks for leftovers.
 func TestInterrupted(t *testing.T) {
 	root(t)
 	host := "t" + newID()
@@ -450,7 +450,7 @@ func TestInterrupted(t *testing.T) {
 	}
 }
 
-// countdown is a context that ends when its error was asked for often enough.
+// countdown is a context that is cancelled after a number of Err calls.
 type countdown struct {
 	context.Context
 	left int
@@ -463,7 +463,7 @@ func (c *countdown) Err() error {
 	return c.Context.Err()
 }
 
-// namespaces lists those of hosts of this name, whatever the run.
+// namespaces lists the namespaces for a host name across all labs.
 func namespaces(t *testing.T, host string) []string {
 	t.Helper()
 	found, err := filepath.Glob(filepath.Join(netname.Dir, "ovl-*-"+host))

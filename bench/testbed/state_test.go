@@ -95,7 +95,7 @@ func TestDownDamaged(t *testing.T) {
 	nothingLeft(t, l.state)
 }
 
-// TestRecycledPID makes sure that a process is known by more than its number.
+// TestRecycledPID checks that a reused PID is not mistaken for the original process.
 func TestRecycledPID(t *testing.T) {
 	cmd := exec.Command("sleep", "1000")
 	if err := cmd.Start(); err != nil {

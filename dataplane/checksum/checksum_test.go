@@ -237,7 +237,7 @@ func TestUpdateProperties(t *testing.T) {
 	})
 }
 
-// The carries of the updates meet in sums that random input hardly ever gives.
+// These carry cases rarely occur with random input.
 func TestUpdateEdges(t *testing.T) {
 	plain := func(old uint16, words ...uint16) uint16 {
 		sum := uint32(^old)

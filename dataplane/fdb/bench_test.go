@@ -58,7 +58,7 @@ func BenchmarkLookupMiss(b *testing.B) {
 	}
 }
 
-// BenchmarkLearn measures the four things that Learn does: nothing is due, a new second, a move, a new entry.
+// BenchmarkLearn measures four cases: no change, a timestamp update, a move and a new entry.
 func BenchmarkLearn(b *testing.B) {
 	const n = 10_000
 	macs := scattered(n)
@@ -98,7 +98,7 @@ func BenchmarkExpire(b *testing.B) {
 	}
 }
 
-// BenchmarkMemory reports the heap that a table of a million takes, and fails above the 32 MB that it may.
+// BenchmarkMemory reports the heap size of a million entries, and fails above 32 MB.
 func BenchmarkMemory(b *testing.B) {
 	const n, limit = 1_000_000, 32e6
 	measure := func(b *testing.B, fill func() any) {

@@ -24,8 +24,8 @@ func places(tab *Table) map[addr.MAC]placed {
 	return m
 }
 
-// TestTableSaysWhenItChanges does things at random, and holds what Changed is told against what is different. It is told
-// once for each call, and finds the change in the table, whose lock is free.
+// TestTableSaysWhenItChanges compares Changed calls with actual changes under random operations. Changed must run once
+// per call, after the change is visible and without the lock.
 func TestTableSaysWhenItChanges(t *testing.T) {
 	macs := rapid.Custom(func(r *rapid.T) addr.MAC { return mac(rapid.Uint64Range(0, 7).Draw(r, "n")) })
 	vteps := rapid.SampledFrom([]VTEPID{0, 1, Local})
@@ -70,7 +70,7 @@ func TestTableSaysWhenItChanges(t *testing.T) {
 	})
 }
 
-// What Learn found to be different may be so no more when it has the lock.
+// Another goroutine may make the same change before Learn gets the lock.
 func TestTableSaysNothingIfAnotherWasFaster(t *testing.T) {
 	tab := NewTable(1)
 	tab.Learn(mac(1), 7, 100)
@@ -123,7 +123,7 @@ func TestNeighborsSayWhenTheyChange(t *testing.T) {
 	})
 }
 
-// TestRefresh looks at what a refresh that comes late must leave alone.
+// TestRefresh checks that a late refresh does not undo newer changes.
 func TestRefresh(t *testing.T) {
 	tab := NewTable(10)
 	tab.Learn(mac(1), 7, 100)

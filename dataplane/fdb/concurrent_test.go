@@ -11,8 +11,8 @@ import (
 	"github.com/overlayd/overlayd/dataplane/addr"
 )
 
-// home is the invariant of the tests below: whatever is stored for key k says k in its lower bits, in all its
-// variants. A reader that is shown the value of another key, or a mixture of two values, notices.
+// Every value stored for key k has k in its low homeBits bits. A reader can therefore detect another key's value or a
+// torn read.
 const homeBits = 12
 
 // while returns a function that is true until the stress of one test has lasted long enough.
@@ -28,8 +28,7 @@ func while() func() bool {
 func variant(k, n uint64) uint64 { return n<<homeBits | k }
 func home(v uint64) uint64       { return v & (1<<homeBits - 1) }
 
-// TestTableTornReads lets readers and lock-free refreshers loose on a table whose entries come, move and go and
-// whose arrays are replaced all the time.
+// TestTableTornReads runs readers and lock-free refreshes while entries change and arrays are replaced.
 func TestTableTornReads(t *testing.T) {
 	const keys = 1 << homeBits
 	tab := NewTable(keys)
@@ -96,7 +95,7 @@ func TestTableTornReads(t *testing.T) {
 	stop.Store(true)
 	readers.Wait()
 
-	// The accounts agree with what is there.
+	// The counters match the entries.
 	n, learned := 0, 0
 	for e := range tab.All() {
 		n++

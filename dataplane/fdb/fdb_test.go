@@ -335,7 +335,7 @@ func entries(tab *Table) map[addr.MAC]Entry {
 	return m
 }
 
-// TestQuietMoves has whoever learns see to stations that have moved; all other changes are told as ever.
+// TestQuietMoves checks that only moves skip the callback.
 func TestQuietMoves(t *testing.T) {
 	tab, told := NewTable(10), 0
 	tab.Changed, tab.QuietMoves = func() { told++ }, true

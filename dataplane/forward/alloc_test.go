@@ -9,8 +9,7 @@ import (
 	"github.com/overlayd/overlayd/dataplane/frametest"
 )
 
-// TestThePacketPathAllocatesNothing runs both halves over every kind of batch: superframes, small frames,
-// drops and answers.
+// TestThePacketPathAllocatesNothing runs Egress and Ingress on superframes, small frames, drops and replies.
 func TestThePacketPathAllocatesNothing(t *testing.T) {
 	for name, make := range batches() {
 		t.Run(name, func(t *testing.T) {

@@ -29,7 +29,7 @@ func (w *world) register(n uint16, at fdb.VTEPID) {
 	w.net.FDB.SetStatic(frametest.MAC(n), at)
 }
 
-// arrive runs the ingress half, or has it try again with what waits if there are no buffers, and returns the frames for the TAP.
+// arrive runs Ingress.Process, or Retry if there are no buffers, and returns the frames for the TAP.
 func (w *world) arrive(now int64, buffers ...Received) [][]byte {
 	if len(buffers) > 0 {
 		w.ingress.Process(buffers, now)
@@ -46,7 +46,7 @@ func (w *world) arrive(now int64, buffers ...Received) [][]byte {
 	return out
 }
 
-// leave is arrive for the egress half, and returns the datagrams and the answers.
+// leave is like arrive for Egress. It returns the datagrams and the replies.
 func (w *world) leave(now int64, frames ...frame.Frame) (sent, answers [][]byte) {
 	if len(frames) > 0 {
 		w.egress.Process(frames, now)
@@ -72,8 +72,8 @@ func datagram(src, dst, port uint16) []byte {
 	}).Bytes()
 }
 
-// TestFramesWaitForTheirStation has frames arrive before this host knows who sends them, where that one is, or who they are
-// for. They pass in order once it does, and count as having come then.
+// TestFramesWaitForTheirStation delivers frames before their source, its host or their destination is registered. After
+// registration they pass in order and are counted.
 func TestFramesWaitForTheirStation(t *testing.T) {
 	newcomer := netip.MustParseAddr("192.0.2.77")
 	for name, c := range map[string]struct {
@@ -150,7 +150,7 @@ func (w *world) checkDone(t *testing.T) {
 	}
 }
 
-// TestFramesThatLieNeverPass has frames wait of which it turns out that they were lies.
+// TestFramesThatLieNeverPass checks that waiting frames are dropped if they turn out to be spoofed.
 func TestFramesThatLieNeverPass(t *testing.T) {
 	w := newWaiting(t)
 	w.arrive(1e9, Received{From: peerB, Data: encap(testVNI, datagram(nobody, here, 1))})
@@ -165,7 +165,7 @@ func TestFramesThatLieNeverPass(t *testing.T) {
 	w.checkDone(t)
 }
 
-// TestTimeOver lets nobody come: what waits is dropped for the reason that it waited for.
+// TestTimeOver checks that frames that time out are dropped with their original reason.
 func TestTimeOver(t *testing.T) {
 	w := newWaiting(t)
 	w.arrive(1e9, Received{From: peerB, Data: encap(testVNI, datagram(nobody, here, 1))})
@@ -190,7 +190,7 @@ func (w *world) wantNone(t *testing.T) {
 	}
 }
 
-// TestFramesWaitForTheirDestination has a station here speak to one of which this host has not heard, and ask for its address.
+// TestFramesWaitForTheirDestination sends frames and address requests to a station that is not registered yet.
 func TestFramesWaitForTheirDestination(t *testing.T) {
 	w := newWaiting(t)
 	question := func() frame.Frame {
@@ -211,7 +211,8 @@ func TestFramesWaitForTheirDestination(t *testing.T) {
 	w.checkDone(t)
 }
 
-// TestFloodLeavesRoom has a station, a host and strangers flood the backlog. A frame of anybody else still finds room.
+// TestFloodLeavesRoom floods the backlog from a station, a host and unknown hosts. Other senders' frames must still
+// fit.
 func TestFloodLeavesRoom(t *testing.T) {
 	const flood = 2 * backlogRoom / heldCost
 	from := func(a netip.Addr, mac uint16) Received {
@@ -251,7 +252,7 @@ func TestFloodLeavesRoom(t *testing.T) {
 	}
 }
 
-// BenchmarkFlood has a host flood this one with frames of stations that nobody knows.
+// BenchmarkFlood receives a flood of frames from unregistered stations.
 func BenchmarkFlood(b *testing.B) {
 	for name, backlog := range map[string]*Backlog{"dropped at once": nil, "no room to wait": NewBacklog()} {
 		b.Run(name, func(b *testing.B) {

@@ -113,7 +113,7 @@ func TestIngressClamps(t *testing.T) {
 	}
 }
 
-// A SYN that goes to all peers has one MSS in all copies, as they share memory: that of the narrowest path.
+// The copies of a flooded SYN share memory, so all get the MSS of the narrowest path.
 func TestFloodedSYN(t *testing.T) {
 	w := newWorld(t, full, peerA, peerB, peerC)
 	w.setPath(t, peerA, 1400)
@@ -127,7 +127,7 @@ func TestFloodedSYN(t *testing.T) {
 	w.checkLaw(t)
 }
 
-// A SYN is never cut: a superframe of several segments that says that it is one is a lie.
+// A SYN cannot be segmented, so a multi-segment SYN superframe is invalid.
 func TestSYNOfSeveralSegments(t *testing.T) {
 	w := narrow(t, 1500)
 	w.send(t, offloaded(synOf(ft.Opts{Payload: 3000}, false, 1460), 1398))
@@ -135,7 +135,7 @@ func TestSYNOfSeveralSegments(t *testing.T) {
 	w.checkLaw(t)
 }
 
-// What is not for the clamp goes through as it came.
+// Other frames pass unchanged.
 func TestNothingElseIsClamped(t *testing.T) {
 	w := narrow(t, 1300)
 	ao := ft.TCP4(ft.Opts{Flags: header.TCPSyn, Options: []layers.TCPOption{ft.MSS(1460), ft.AO()}})
@@ -148,7 +148,7 @@ func TestNothingElseIsClamped(t *testing.T) {
 	w.wantRepaired(t, repaired{})
 }
 
-// Nothing is clamped that does not get through: a stranger's SYN, or one whose checksum is wrong.
+// Dropped SYNs are not clamped, whether the sender is unknown or the checksum is wrong.
 func TestDroppedSYNsAreNotCounted(t *testing.T) {
 	w := newWorld(t, full, peerA)
 	w.setPath(t, peerA, 1300)
@@ -162,13 +162,13 @@ func TestDroppedSYNsAreNotCounted(t *testing.T) {
 	w.checkLaw(t)
 }
 
-// probeDatagram is a path probe as far as the forwarding looks at it.
+// probeDatagram returns a datagram that Ingress classifies as a path probe.
 func probeDatagram(n int) []byte {
 	b := append([]byte{0, 'o', 'v', 'l', 'p', 'r', 'b', '1', 1}, ft.Pattern(n)...)
 	return b[:n]
 }
 
-// Probes are handed on, from whomever they come, each of a train alone, and are neither frames nor drops.
+// Probes from any source are passed on individually, and count as neither frames nor drops.
 func TestProbesAreHandedOn(t *testing.T) {
 	w := newWorld(t, full, peerA)
 	stranger := netip.MustParseAddr("203.0.113.9")
@@ -203,7 +203,7 @@ func TestProbesAreHandedOn(t *testing.T) {
 	}
 }
 
-// A probe is whatever begins like one. What is in it is for others to look at, even if it looks like a superframe.
+// Only the prefix identifies a probe, even if the rest looks like a superframe.
 func TestProbeThatLooksLikeASuperframe(t *testing.T) {
 	w := newWorld(t, full, peerA)
 	b := append(probeDatagram(8), ft.TCP4(ft.Opts{Payload: 1400}).Bytes()...)
@@ -216,7 +216,7 @@ func TestProbeThatLooksLikeASuperframe(t *testing.T) {
 	w.checkLaw(t)
 }
 
-// What is not quite a probe is dropped for the reason for which it always was.
+// A datagram that almost matches a probe keeps its usual drop reason.
 func TestWhatIsNoProbe(t *testing.T) {
 	w := newWorld(t, full, peerA)
 	almost := probeDatagram(100)
@@ -229,7 +229,7 @@ func TestWhatIsNoProbe(t *testing.T) {
 	}
 }
 
-// A VTEP is called by one name, reached at one address, and heard from several.
+// A VTEP has one name, one destination address and several source addresses.
 func TestVTEPsMove(t *testing.T) {
 	at := netip.MustParseAddr
 	tables := NewTables()
@@ -287,7 +287,7 @@ func TestVTEPsMove(t *testing.T) {
 	}
 }
 
-// Frames are taken from every address that belongs to a VTEP, and from no other; what they teach names the VTEP.
+// Frames are accepted only from a VTEP's source addresses, and are learned under that VTEP.
 func TestAcceptedSources(t *testing.T) {
 	w := newWorld(t, full, peerA, peerB)
 	far := netip.MustParseAddr("198.51.100.1")
@@ -305,7 +305,7 @@ func TestAcceptedSources(t *testing.T) {
 	w.wantDropped(t, VTEPUnknown, 1)
 }
 
-// Every datagram for a VTEP counts as traffic to it, taken by the kernel or not; what never left for it does not.
+// Sent counts successful and failed sends, but not frames dropped earlier.
 func TestSent(t *testing.T) {
 	w := narrow(t, 1400)
 	a, b := w.id(t, peerA), w.id(t, peerB)

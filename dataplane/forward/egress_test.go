@@ -98,7 +98,7 @@ func TestEgressCutsSuperframes(t *testing.T) {
 	}
 }
 
-// TestEgressMakesTrains looks at which superframes are copied: those of short frames, as long as there is room.
+// TestEgressMakesTrains checks that only superframes with short segments are copied, and only while the arena has room.
 func TestEgressMakesTrains(t *testing.T) {
 	const payload, headers = 60000, 50 * (header.VXLANLen + 54)
 	for name, c := range map[string]struct {
@@ -153,7 +153,7 @@ func TestEgressFloodsManySizes(t *testing.T) {
 	w.checkLaw(t)
 }
 
-// What has no room in the arena is dropped, and does not touch what was cut before for others.
+// A copy that does not fit the arena is dropped without damaging earlier copies.
 func TestEgressFloodsWithoutRoom(t *testing.T) {
 	a, b, c := frametest.IP4(200), frametest.IP4(201), frametest.IP4(202)
 	w := newWorld(t, full, a, b, c)
@@ -211,7 +211,7 @@ func TestEgressCutsSmallerForANarrowPath(t *testing.T) {
 	w.send(t, plain(frametest.UDP4(frametest.Opts{Payload: 1300}).Bytes()))
 	w.wantDropped(t, ExceedsPathMTU, 1)
 	w.checkLaw(t)
-	// Datagrams cannot be cut at other places than their sender chose.
+	// UDP datagram boundaries cannot change.
 	h, b = frametest.UDP4(frametest.Opts{Payload: 4000}).Offload(1400)
 	if got := w.send(t, fromTAP(h, b)); len(got) != 0 {
 		t.Errorf("a UDP superframe left as %d datagrams", len(got))

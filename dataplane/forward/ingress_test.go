@@ -68,7 +68,7 @@ func TestIngressWithoutLearningKeepsTheTable(t *testing.T) {
 	w.wantDropped(t, SourceSpoofed, 1)
 }
 
-// hostile lists frames that no sound sender makes, and the reason under which each must be counted.
+// hostile lists malformed frames with their expected drop reasons.
 func hostile() map[string]struct {
 	inner []byte
 	want  DropReason
@@ -78,7 +78,7 @@ func hostile() map[string]struct {
 		do(f)
 		return f
 	}
-	// fixIP makes the IPv4 header checksum right after an edit, so that it is not what is found.
+	// fixIP recomputes the IPv4 header checksum, so that it does not mask the edit.
 	fixIP := func(f []byte) {
 		h := header.IPv4(f[14:])
 		h.UpdateChecksum()
@@ -151,7 +151,7 @@ func TestIngressDropsHostileFrames(t *testing.T) {
 	}
 }
 
-// TestEgressDropsHostileFrames offers the same to the other direction. What only the receiver can know passes.
+// TestEgressDropsHostileFrames sends the same frames through Egress. Faults that only the receiver checks pass.
 func TestEgressDropsHostileFrames(t *testing.T) {
 	for name, c := range hostile() {
 		if c.want == SourceSpoofed || c.want == BadChecksum {
@@ -261,8 +261,8 @@ func TestIngressJoinsTrains(t *testing.T) {
 	}
 }
 
-// TestIngressTakesKernelSuperframes offers what a kernel VXLAN peer on a virtual link hands over: a whole superframe in
-// one datagram, its checksum partial; of UDP with the size of the inner segments as if it were a train.
+// TestIngressTakesKernelSuperframes imitates a kernel VXLAN peer on a virtual link: one datagram holds a superframe
+// with a partial checksum. For UDP, the stride is the inner segment size.
 func TestIngressTakesKernelSuperframes(t *testing.T) {
 	for name, c := range map[string]struct {
 		b      *frametest.Builder
@@ -341,7 +341,7 @@ func TestIngressNeverSplitsBlindly(t *testing.T) {
 		w.wantDropped(t, VXLANBadTrain, 3)
 	}
 
-	// A train of frames that are no IP has nothing but the stride to go by.
+	// A train of non-IP frames is split by stride alone.
 	opaque := encap(testVNI, frametest.Ethernet(frametest.MAC(2), frametest.MAC(1), func(l *layers.Ethernet) { l.EthernetType = 0x88b5 }).Payload(46).Bytes())
 	w = newWorld(t, full, peerA)
 	if items := w.receive(train(peerA, opaque, bytes.Clone(opaque), bytes.Clone(opaque))); len(items) != 3 {

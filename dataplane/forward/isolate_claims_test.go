@@ -20,7 +20,7 @@ type claim struct {
 	want  DropReason
 }
 
-// claims lists what station self may, and may not, say of itself. All of it is meant for station to, or for all.
+// claims lists valid and spoofed frames from station self, addressed to station to or to all.
 func claims(self, to uint16) map[string]claim {
 	const victim = behindA
 	me, you, them := frametest.MAC(self), frametest.MAC(to), frametest.MAC(victim)
@@ -217,8 +217,7 @@ func TestIsolatedIngress(t *testing.T) {
 	}
 }
 
-// TestIsolatedOffloads has a station ask for its checksum to be written over its own, honest, source address, after
-// which that of another stands there.
+// TestIsolatedOffloads tries to spoof a source address by pointing checksum offload at it.
 func TestIsolatedOffloads(t *testing.T) {
 	const field = 14 + 8 + 14 // the last two bytes of the IPv6 source
 	w := newIsolated(t, full)
@@ -239,8 +238,8 @@ func TestIsolatedOffloads(t *testing.T) {
 	w.checkLaw(t)
 }
 
-// TestIsolatedProbesOfAnother offers what this host's table would have answered on the way out: from the underlay,
-// nobody honest sends it.
+// TestIsolatedProbesOfAnother receives probes for another station's address. An honest sending host would have answered
+// them locally.
 func TestIsolatedProbesOfAnother(t *testing.T) {
 	me := frametest.MAC(behindB)
 	for name, c := range map[string]claim{
@@ -258,7 +257,7 @@ func TestIsolatedProbesOfAnother(t *testing.T) {
 	}
 }
 
-// wantClaim checks the outcome of one frame of claims, out of which came this many.
+// wantClaim checks one claim's outcome. passed is the number of frames forwarded.
 func (w *world) wantClaim(t *testing.T, c claim, passed int) {
 	t.Helper()
 	w.checkLaw(t)

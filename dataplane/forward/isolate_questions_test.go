@@ -8,7 +8,7 @@ import (
 	"github.com/overlayd/overlayd/dataplane/header"
 )
 
-// TestIsolatedQuestions asks for addresses from behind the TAP.
+// TestIsolatedQuestions sends ARP and ND requests from the TAP.
 func TestIsolatedQuestions(t *testing.T) {
 	const answered, flooded = "answered", "flooded"
 	me, mine4, mine6 := frametest.MAC(here), frametest.IP4(here), frametest.IP6(here)

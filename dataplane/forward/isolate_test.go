@@ -40,7 +40,7 @@ func linkLocal(n uint16) netip.Addr {
 	return netip.AddrFrom16([16]byte{0xfe, 0x80, 8: m[0] ^ 2, 9: m[1], 10: m[2], 11: 0xff, 12: 0xfe, 13: m[3], 14: m[4], 15: m[5]})
 }
 
-// TestIsolatedSuperframes offers superframes that lie. Each counts as all its segments, either way.
+// TestIsolatedSuperframes sends spoofed superframes in both directions. Each segment counts as a drop.
 func TestIsolatedSuperframes(t *testing.T) {
 	const segments, size = 10, 1300
 	for name, c := range map[string]struct {
@@ -104,7 +104,7 @@ func kernelSuperframe(b []byte, size int) Received {
 	return Received{From: peerB, Data: encap(testVNI, b), Stride: size}
 }
 
-// TestIsolatedTrains sends a train in which one frame lies: the others arrive.
+// TestIsolatedTrains sends a train with one spoofed frame. The others must arrive.
 func TestIsolatedTrains(t *testing.T) {
 	o := frametest.Opts{Payload: 100, SrcMAC: frametest.MAC(behindB), DstMAC: frametest.MAC(here), Src: frametest.IP4(behindB), Dst: frametest.IP4(here)}
 	good := encap(testVNI, frametest.UDP4(o).Bytes())
@@ -181,7 +181,7 @@ func TestIsolatedGatewayStaysOnItsHost(t *testing.T) {
 	w.checkLaw(t)
 }
 
-// TestIsolationEnds removes a station's registration: from the next frame on it is a stranger.
+// TestIsolationEnds checks that removing a registration takes effect with the next frame.
 func TestIsolationEnds(t *testing.T) {
 	w := newIsolated(t, full)
 	f := frametest.UDP4(frametest.Opts{}).Bytes()
@@ -204,7 +204,7 @@ func TestLocalStationsOfOpenNetworks(t *testing.T) {
 	w := newWorld(t, full, peerA)
 	w.net.FDB.SetStatic(frametest.MAC(2), fdb.Local)
 	w.net.Neighbors.Set(frametest.IP4(2), frametest.MAC(2))
-	// The owner has heard the question itself. An answer from the TAP would move its MAC there, in the bridge's eyes.
+	// The local owner replies itself. A reply from the TAP would make the bridge learn its MAC there.
 	if got := w.send(t, plain(frametest.ARPRequest(frametest.MAC(1), frametest.IP4(1), frametest.IP4(2)).Bytes())); len(got) != 1 || len(w.egress.Answers) != 0 {
 		t.Errorf("%d datagrams and %d answers, want 1 and 0", len(got), len(w.egress.Answers))
 	}
@@ -212,7 +212,7 @@ func TestLocalStationsOfOpenNetworks(t *testing.T) {
 	w.send(t, fromTAP(h, b))
 	w.wantDropped(t, DestinationLocal, 10)
 	w.checkLaw(t)
-	// From outside, that MAC is no source.
+	// That MAC is rejected as a source from the underlay.
 	w.receive(Received{From: peerA, Data: encap(testVNI, frametest.UDP4(frametest.Opts{SrcMAC: frametest.MAC(2)}).Bytes())})
 	if w.dropped(SourceSpoofed) != 1 {
 		t.Error("a local MAC came in from the underlay")

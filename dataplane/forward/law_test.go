@@ -67,7 +67,7 @@ func anyFrame(t *rapid.T) frame.Frame {
 	return fromTAP(h, f)
 }
 
-// outcome draws what the kernel says to a send or a write.
+// outcome draws a random result for a send or write.
 func outcome(t *rapid.T, failures ...DropReason) DropReason {
 	if rapid.IntRange(0, 4).Draw(t, "fails") == 0 {
 		return rapid.SampledFrom(failures).Draw(t, "reason")
@@ -75,8 +75,8 @@ func outcome(t *rapid.T, failures ...DropReason) DropReason {
 	return NotDropped
 }
 
-// TestFramesAreConserved sends random batches from one host to another over an underlay that joins, cuts and
-// loses, and checks the law of the package comment on both, whatever kernels say.
+// TestFramesAreConserved sends random batches over an underlay that coalesces, segments and drops. The counter
+// invariant must hold on both hosts, even when sends and writes fail.
 func TestFramesAreConserved(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {
 		a := newWorld(t, full, peerB, peerC)
@@ -169,8 +169,7 @@ func TestFramesAreConserved(t *testing.T) {
 	})
 }
 
-// TestFlowsKeepTheirOrder sends several flows through both halves and checks that the payload of each arrives in
-// order.
+// TestFlowsKeepTheirOrder sends several flows through Egress and Ingress and checks each flow's order.
 func TestFlowsKeepTheirOrder(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {
 		a, b := newWorld(t, full, peerB), newWorld(t, full, peerA)

@@ -140,8 +140,7 @@ func TestFloodingIsLimited(t *testing.T) {
 	w.wantDropped(t, NoPeers, 2)
 }
 
-// TestFloodingCutsSuperframesShort floods superframes for which the tokens do not suffice: as many segments leave as
-// there are tokens, each as it would have been.
+// TestFloodingCutsSuperframesShort floods superframes above the rate limit. One unmodified segment leaves per token.
 func TestFloodingCutsSuperframesShort(t *testing.T) {
 	const size = 1000
 	for name, b := range map[string]*frametest.Builder{
@@ -235,7 +234,7 @@ func TestLocalIsNoIndex(t *testing.T) {
 	w.checkLaw(t)
 }
 
-// TestVTEPsYoungerThanTheBatch has the tables name VTEPs that there were not when the batch began.
+// TestVTEPsYoungerThanTheBatch adds VTEPs in the middle of a batch.
 func TestVTEPsYoungerThanTheBatch(t *testing.T) {
 	w := newWorld(t, full, peerA)
 	w.egress.Process(nil, 1)
@@ -295,7 +294,7 @@ func TestTablesChangeUnderWorkers(t *testing.T) {
 	w.checkLaw(t)
 }
 
-// worker is one of several of a host. The memory of a batch is its own.
+// worker is one of a host's workers, with its own buffers.
 type worker struct {
 	e  *Egress
 	in *Ingress

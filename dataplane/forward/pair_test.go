@@ -25,7 +25,7 @@ var (
 	fromMAC1   = netip.MustParseAddr("fe80::ff:fe00:1") // follows from MAC(1)
 )
 
-// Source addresses that nobody may speak from, whoever they are registered for.
+// These source addresses are invalid even if registered.
 var improper = []netip.Addr{
 	netip.MustParseAddr("0.0.0.0"), netip.MustParseAddr("127.0.0.1"), netip.MustParseAddr("224.0.0.5"),
 	netip.MustParseAddr("::"), netip.MustParseAddr("::1"), netip.MustParseAddr("ff02::1"), netip.MustParseAddr("::ffff:10.42.0.1"),
@@ -102,7 +102,7 @@ func drawPair(rt *rapid.T) (p Pair, proper bool) {
 	return p, true
 }
 
-// A plainPacket is one that a Fate is about. Its frame is as long as asked for, or nil if it has no room for its headers.
+// plainPacket builds a packet that a Fate applies to. The frame is nil if the requested length cannot hold its headers.
 type plainPacket struct {
 	name  string
 	build func(p Pair, size int, o frametest.Opts) []byte
@@ -186,7 +186,7 @@ func (t tally) minus(o tally) tally {
 	}
 }
 
-// sentAs runs b through Egress and returns where it went, if that was as it is and to one VTEP only.
+// sentAs runs b through Egress and returns its destination, if it was sent unchanged to exactly one VTEP.
 func (w *world) sentAs(t testing.TB, b []byte) (to fdb.VTEPID, ok bool) {
 	before := w.tally(0).others
 	out := w.send(t, plain(b))
@@ -200,7 +200,7 @@ func (w *world) sentAs(t testing.TB, b []byte) (to fdb.VTEPID, ok bool) {
 	return e.Sends[0].VTEP, bytes.Equal(out[0], encap(w.net.VNI, b))
 }
 
-// TestLeaveSaysWhatEgressDoes holds Leave against Egress, in worlds and with pairs of all kinds.
+// TestLeaveSaysWhatEgressDoes compares Leave with Egress for random tables and pairs.
 func TestLeaveSaysWhatEgressDoes(t *testing.T) {
 	leaves := 0
 	rapid.Check(t, func(rt *rapid.T) {
@@ -283,7 +283,7 @@ func (w *world) entries() map[addr.MAC]fdb.Entry {
 	return m
 }
 
-// TestArriveSaysWhatIngressDoes holds Arrive against Ingress, in worlds and with pairs of all kinds.
+// TestArriveSaysWhatIngressDoes compares Arrive with Ingress for random tables and pairs.
 func TestArriveSaysWhatIngressDoes(t *testing.T) {
 	arrives := 0
 	rapid.Check(t, func(rt *rapid.T) {
@@ -301,7 +301,7 @@ func TestArriveSaysWhatIngressDoes(t *testing.T) {
 				rt.Fatalf("Arrive has learned: %v became %v", before, w.entries())
 			}
 			if !ok {
-				// Where it is delivered, what was to be learned has been.
+				// Delivery learns the source first.
 				delivered := w.deliveredAs(vni, outer, 0, plainPing.build(p, 62, frametest.Opts{}))
 				_, ok := w.tables.Arrive(vni, outer, p)
 				if want := delivered && proper && !p.Dst.IsMulticast() && w.net.MTU() != 0; ok != want {
@@ -344,7 +344,7 @@ func TestArriveSaysWhatIngressDoes(t *testing.T) {
 	}
 }
 
-// What was forwarded elsewhere is a sign of life, but an old one when it is counted.
+// Fast path traffic refreshes an entry, but is counted too late to add or move one.
 func TestCountArrivedRefreshesAndNoMore(t *testing.T) {
 	w := newWorld(t, full, peerA, peerB)
 	a, b := w.id(t, peerA), w.id(t, peerB)
@@ -395,15 +395,15 @@ func TestNoPairWithoutAnAddress(t *testing.T) {
 	}
 }
 
-// TestEveryChangeIsTold goes through what a decision depends on besides the tables of fdb, in order, and looks whether it
-// is told of, once, and not of what stays as it was.
+// TestEveryChangeIsTold checks that each change outside package fdb triggers one callback, and that a no-op triggers
+// none.
 func TestEveryChangeIsTold(t *testing.T) {
 	var network, tables int
 	w := &world{tables: NewTables()}
 	w.net = &Network{Name: "blue", VNI: testVNI, Changed: func() { network++ }}
 	w.tables.OnChange(func() {
 		tables++
-		w.tables.Networks() // readers may look, and see it
+		w.tables.Networks() // the callback may read the tables
 	})
 	moved := VTEPAddress{Addr: peerMoved, Path: 1400, Accept: []netip.Addr{peerAccept}}
 	for _, c := range []struct {

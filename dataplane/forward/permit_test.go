@@ -9,8 +9,7 @@ import (
 	"github.com/overlayd/overlayd/dataplane/header"
 )
 
-// TestPermits has a station use addresses that are not registered for it: what it is permitted passes in both directions and on the fast
-// path, and nothing else does.
+// TestPermits sends from unregistered addresses. Only permitted ones pass, in both directions and on the fast path.
 func TestPermits(t *testing.T) {
 	floating4, floating6 := frametest.IP4(50), frametest.IP6(50)
 	beyond4, beyond6 := netip.MustParseAddr("198.51.100.7"), netip.MustParseAddr("2001:db8:ffff::7")

@@ -14,8 +14,8 @@ import (
 
 const allFlags = header.TCPAck | header.TCPPsh | header.TCPFin | header.TCPCwr | header.TCPEce
 
-// A TCP segment that does not fit is cut, whether the superframe or the single segment is too large, and whatever its
-// checksum is: the segments are those that its sender would have made.
+// Oversized TCP superframes and segments are split, with partial or complete checksums. The result equals what the
+// sender would have produced.
 func TestTCPIsCutToThePath(t *testing.T) {
 	timestamps := []layers.TCPOption{ft.Nop(), ft.Nop(), ft.Timestamps(7, 8)}
 	for name, o := range map[string]ft.Opts{
@@ -59,7 +59,7 @@ func TestTCPIsCutToThePath(t *testing.T) {
 	}
 }
 
-// What fits is left as it is, to the byte.
+// Frames that fit pass unchanged.
 func TestWhatFitsIsLeftAlone(t *testing.T) {
 	w := narrow(t, 1400)
 	room := 1400 - 50 + 14
@@ -91,7 +91,7 @@ func TestPaddingIsCutOff(t *testing.T) {
 	}
 }
 
-// A segment that is too large and whose checksum is wrong must not become two with checksums that are right.
+// Splitting a corrupt segment must not give it valid checksums.
 func TestSplitDoesNotMakeGoodOfBad(t *testing.T) {
 	w := narrow(t, 1300)
 	f := ft.TCP4(ft.Opts{Payload: 1398}).Bytes()
@@ -104,7 +104,7 @@ func TestSplitDoesNotMakeGoodOfBad(t *testing.T) {
 	w.checkLaw(t)
 }
 
-// A superframe that a device cuts is bounded by the path too, and one that is signed keeps its segments.
+// Unsegmented sends respect the path MTU too, and signed superframes keep their segment size.
 func TestWholeSuperframesKeepToThePath(t *testing.T) {
 	md5 := []layers.TCPOption{ft.Nop(), ft.Nop(), ft.MD5()}
 	for name, c := range map[string]struct {

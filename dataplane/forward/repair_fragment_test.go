@@ -14,7 +14,7 @@ import (
 	"github.com/overlayd/overlayd/dataplane/mtu"
 )
 
-// IPv4 packets whose sender allows it are fragmented, each datagram of a run too.
+// IPv4 packets without DF are fragmented, including each datagram of a UDP superframe.
 func TestFragmentsToThePath(t *testing.T) {
 	md5 := []layers.TCPOption{ft.Nop(), ft.Nop(), ft.MD5()}
 	for name, c := range map[string]struct {
@@ -83,7 +83,7 @@ func TestFragmentsToThePath(t *testing.T) {
 	}
 }
 
-// Whatever UDP is sent over whatever path: the datagrams that arrive are those that were sent, one by one, in order.
+// UDP datagrams arrive intact and in order for any path MTU.
 func TestDatagramsSurviveFragmentation(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {
 		path := rapid.IntRange(150, 1500).Draw(rt, "path")

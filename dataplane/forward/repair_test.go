@@ -13,7 +13,7 @@ import (
 	"github.com/overlayd/overlayd/dataplane/mtu"
 )
 
-// repaired are the counters of what was done for narrow paths.
+// repaired holds the path MTU counters.
 type repaired struct{ Clamped, Told, Limited, Fragmented, Resegmented, Split uint64 }
 
 func (w *world) wantRepaired(t testing.TB, want repaired) {
@@ -56,7 +56,7 @@ func inner(t testing.TB, room int, datagrams [][]byte) (out [][]byte) {
 	return out
 }
 
-// answers returns what the egress half has for the TAP, and reports it as written.
+// answers returns Egress's frames for the TAP and reports them as written.
 func (w *world) answers() (out [][]byte) {
 	for _, a := range w.egress.Answers {
 		out = append(out, bytes.Clone(a))
@@ -86,7 +86,7 @@ func mustSegment(t testing.TB, b *ft.Builder, size int) [][]byte {
 	return out
 }
 
-// A flooded frame goes to each peer as its path wants it; what goes to one does not change what goes to another.
+// Each copy of a flooded frame fits its own path and does not affect the others.
 func TestFloodOverUnequalPaths(t *testing.T) {
 	for name, c := range map[string]struct {
 		b        *ft.Builder
@@ -122,7 +122,7 @@ func TestFloodOverUnequalPaths(t *testing.T) {
 	}
 }
 
-// Where there is no room for the headers of all segments or fragments, they are dropped, every one.
+// If the arena cannot hold all headers, all of the frame's segments or fragments are dropped.
 func TestRepairWithoutRoomForHeaders(t *testing.T) {
 	single := ft.UDP4(ft.Opts{SrcPort: 7, Payload: 1400, Fragmentable: true}).Bytes()
 	for _, super := range []*ft.Builder{ft.UDP4(ft.Opts{Payload: 65507, Fragmentable: true}), ft.TCP4(ft.Opts{Payload: 65000})} {
@@ -135,7 +135,7 @@ func TestRepairWithoutRoomForHeaders(t *testing.T) {
 		if w.dropped(GSOUnsupported) == 0 {
 			t.Error("the arena was never used up: the test tests nothing")
 		}
-		// What was begun and could not be ended has left its room to others.
+		// The failed attempt has released its arena space.
 		if b, err := ft.Reassemble(inner(t, 540, got[len(got)-3:])); err != nil || !bytes.Equal(b, single) {
 			t.Errorf("the last packet is not there: %v", err)
 		}
@@ -143,7 +143,7 @@ func TestRepairWithoutRoomForHeaders(t *testing.T) {
 	}
 }
 
-// A path so narrow that a superframe would become thousands of frames is as good as none.
+// A superframe is dropped if the path would need thousands of segments.
 func TestTooManyPieces(t *testing.T) {
 	md5 := []layers.TCPOption{ft.Nop(), ft.Nop(), ft.MD5(), ft.Nop(), ft.Nop(), ft.Timestamps(1, 2)}
 	for name, c := range map[string]struct {
@@ -168,7 +168,7 @@ func TestTooManyPieces(t *testing.T) {
 	}
 }
 
-// VTEPs whose paths are equal share what a flooded frame was cut into.
+// VTEPs with equal path MTUs share a flooded frame's segments.
 func TestCutOnce(t *testing.T) {
 	for _, f := range []frame.Frame{
 		offloaded(ft.TCP4(ft.Opts{DstMAC: ft.MAC(9), Payload: 1398}), 0), offloaded(ft.TCP4(ft.Opts{DstMAC: ft.MAC(9), Payload: 13980}), 1398),
@@ -184,7 +184,7 @@ func TestCutOnce(t *testing.T) {
 	}
 }
 
-// tooLarge returns frames of all the kinds that a narrow path makes something else of.
+// tooLarge returns each kind of frame that a narrow path changes.
 func tooLarge() []frame.Frame {
 	md5 := []layers.TCPOption{ft.Nop(), ft.Nop(), ft.MD5()}
 	return []frame.Frame{

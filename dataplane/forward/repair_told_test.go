@@ -48,7 +48,7 @@ func toldTo(t testing.TB, answers [][]byte, b []byte, path int) {
 	}
 }
 
-// What can neither be cut nor fragmented is dropped, and its sender is told, once a superframe.
+// A frame that can be neither segmented nor fragmented is dropped, with one ICMP error per superframe.
 func TestSenderIsTold(t *testing.T) {
 	md5 := []layers.TCPOption{ft.Nop(), ft.Nop(), ft.MD5()}
 	ao := []layers.TCPOption{ft.AO()}
@@ -104,7 +104,7 @@ func TestSenderIsToldOfAPathOverIPv6(t *testing.T) {
 	w.checkLaw(t)
 }
 
-// Errors are bounded. What is too much is dropped all the same, and counted.
+// ICMP errors are rate-limited. The frames are still dropped and counted.
 func TestErrorsAreLimited(t *testing.T) {
 	w := narrow(t, 1300)
 	var batch []frame.Frame
@@ -124,7 +124,7 @@ func TestErrorsAreLimited(t *testing.T) {
 	w.checkLaw(t)
 }
 
-// One for which there is no memory in the batch is counted like one too many.
+// An error that does not fit the arena counts as rate-limited.
 func TestErrorWithoutRoom(t *testing.T) {
 	w := narrow(t, 1300)
 	w.egress.arena = gso.NewArena(make([]byte, icmperr.MaxLen))
@@ -136,7 +136,7 @@ func TestErrorWithoutRoom(t *testing.T) {
 	w.checkLaw(t)
 }
 
-// Nobody is told of what is flooded, or could be told of it.
+// Flooded frames, and frames that ICMP may not answer, cause no error.
 func TestNobodyIsTold(t *testing.T) {
 	for name, b := range map[string]*ft.Builder{
 		"unknown destination": ft.UDP4(ft.Opts{DstMAC: ft.MAC(9), Payload: 1422}),
@@ -166,7 +166,7 @@ func TestNobodyIsTold(t *testing.T) {
 	}
 }
 
-// A path that leaves no room for IP at all is nothing that a sender could keep to.
+// A path MTU too small for IP is not reported to the sender.
 func TestHopelessPath(t *testing.T) {
 	for _, path := range []mtu.PathMTU{0, 49, 50, 64, 100, 110, 117} {
 		for _, b := range []*ft.Builder{ft.UDP4(ft.Opts{Payload: 1400}), ft.UDP6(ft.Opts{Payload: 1400})} {

@@ -44,7 +44,7 @@ func agree(t testing.TB, from *world, a netip.Addr, to *world, b netip.Addr, ind
 	from.tables.SealWith(from.id(t, b), s)
 }
 
-// sealed runs frames through the egress half of a sealed network and returns what goes on the wire, by VTEP.
+// sealed runs frames through an encrypted network's Egress and returns the datagrams by VTEP.
 func (w *world) sealed(t interface{ Errorf(string, ...any) }, frames ...frame.Frame) map[fdb.VTEPID][]Received {
 	w.egress.Process(frames, 1e9)
 	if len(w.egress.Sends)+len(w.egress.Pieces) > 0 {
@@ -56,7 +56,7 @@ func (w *world) sealed(t interface{ Errorf(string, ...any) }, frames ...frame.Fr
 	return w.seal(t)
 }
 
-// seal returns what goes on the wire of what has been decided on, by VTEP.
+// seal encrypts the pending sends and returns the datagrams by VTEP.
 func (w *world) seal(t interface{ Errorf(string, ...any) }) map[fdb.VTEPID][]Received {
 	out := map[fdb.VTEPID][]Received{}
 	for w.egress.Seal() {
@@ -80,8 +80,8 @@ func (w *world) seal(t interface{ Errorf(string, ...any) }) map[fdb.VTEPID][]Rec
 	return out
 }
 
-// Whatever stations send, a sealed network carries it as a plain one does whose paths are as much narrower as sealing takes, and
-// nothing of it can be read on the way.
+// An encrypted network forwards like an unencrypted one whose path MTU is smaller by the overhead, and leaks no
+// plaintext.
 func TestSealedIsPlainInside(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {
 		batch := rapid.SliceOfN(rapid.Custom(anyFrame), 1, 8).Draw(rt, "frames")
@@ -245,7 +245,7 @@ func TestSealedFloodWaitsForKeys(t *testing.T) {
 	}
 }
 
-// What is not sealed is dropped before anything is learned from it, also in a train with what is.
+// Unencrypted datagrams are dropped before learning, even inside an encrypted train.
 func TestSealMissing(t *testing.T) {
 	a, b := newSealedWorld(t, peerB), newSealedWorld(t, peerA)
 	agree(t, a, peerA, b, peerB, 1)
@@ -280,8 +280,8 @@ func TestSealMissing(t *testing.T) {
 	plainNet.checkLaw(t)
 }
 
-// Datagrams that come back to their sender, that go to a third host, that come again, that are changed, or that are under the
-// index of another host: none is taken, and nothing is learned.
+// Datagrams that are reflected, redirected, replayed, modified or given another host's key index are dropped without
+// learning.
 func TestSealedElsewhere(t *testing.T) {
 	a, b, c := newSealedWorld(t, peerB, peerC), newSealedWorld(t, peerA, peerC), newSealedWorld(t, peerA, peerB)
 	agree(t, a, peerA, b, peerB, 1)
@@ -324,7 +324,7 @@ func TestSealedElsewhere(t *testing.T) {
 	b.checkLaw(t)
 }
 
-// A member of the network that joins its datagram to a train of another's gets it judged by its own key.
+// A datagram appended to another member's train is attributed by its own key.
 func TestSealedTrainOfTwo(t *testing.T) {
 	a, b, c := newSealedWorld(t, peerB), newSealedWorld(t, peerA, peerC), newSealedWorld(t, peerB)
 	agree(t, a, peerA, b, peerB, 1)
@@ -373,7 +373,7 @@ func TestSealedStaysInUserspace(t *testing.T) {
 	if pairs, whole := may(); pairs != 0 || whole != 0 {
 		t.Errorf("%d pairs may take the fast path, %d superframes go whole", pairs, whole)
 	}
-	// The same is so for a plain network, or this test shows nothing.
+	// Control: an unencrypted network does use both.
 	a.net.Sealed = false
 	a.egress = NewEgress(a.tables, a.net, a.samples, a.egress.opt)
 	if pairs, whole := may(); pairs != 2 || whole != 1 {
@@ -381,7 +381,7 @@ func TestSealedStaysInUserspace(t *testing.T) {
 	}
 }
 
-// What waits for news of its station is taken later, unless the key was taken away.
+// A datagram that waits for a registration is delivered later, unless its key was removed.
 func TestSealedWaits(t *testing.T) {
 	for _, forgotten := range []bool{false, true} {
 		a, b := newSealedWorld(t, peerB), newSealedWorld(t, peerA)

@@ -17,7 +17,7 @@ import (
 	"github.com/overlayd/overlayd/dataplane/header"
 )
 
-// delivered is an item, out of the memory of the batch.
+// delivered is a copy of an item that outlives its batch.
 type delivered struct {
 	offload       header.VirtioNet
 	frames, bytes int
@@ -31,7 +31,7 @@ func keep(items []gro.Item) (out []delivered) {
 	return out
 }
 
-// apart are the datagrams of r by themselves, which are all parsed and checked.
+// apart splits r into single datagrams, which each get the full checks.
 func apart(r Received) (out []Received) {
 	for b := range slices.Chunk(bytes.Clone(r.Data), r.Stride) {
 		out = append(out, Received{From: r.From, TOS: r.TOS, Data: b})
@@ -84,8 +84,8 @@ func trainKinds() []*frametest.Builder {
 	}
 }
 
-// anyTrains cuts one or two flows into trains, from senders of all sorts, and changes some of their bytes, but for the
-// first datagram of each train: as long as it has the length that it states, what follows is a train.
+// anyTrains builds trains from one or two flows and random senders, and corrupts some bytes. It keeps each train's
+// first datagram intact, because that one's length identifies a train.
 func anyTrains(t *rapid.T) (out []Received) {
 	kinds := trainKinds()
 	size := rapid.SampledFrom([]int{50, 100, 128}).Draw(t, "size")
@@ -119,7 +119,7 @@ func anyTrains(t *rapid.T) (out []Received) {
 	return out
 }
 
-// TestTrainsAreAsDatagrams holds what spares a datagram its checks to what it would be without.
+// TestTrainsAreAsDatagrams checks that the shortcut for trains gives the same result as the full checks.
 func TestTrainsAreAsDatagrams(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {
 		trains := anyTrains(rt)
@@ -136,8 +136,7 @@ func TestTrainsAreAsDatagrams(t *testing.T) {
 	})
 }
 
-// TestTrainsDiffer changes each byte of the headers of one datagram of a train: as a broken one has it, and as one of another
-// flow has it, whose checksums are right.
+// TestTrainsDiffer changes each header byte of one datagram in a train, with and without fixing the checksums.
 func TestTrainsDiffer(t *testing.T) {
 	for kind, b := range trainKinds() {
 		parts := segments(t, b, 100)
@@ -161,7 +160,7 @@ func TestTrainsDiffer(t *testing.T) {
 	}
 }
 
-// mend makes the checksums of the frame f right, as far as it has any.
+// mend recomputes the checksums of frame f.
 func mend(f []byte) {
 	at := header.EthernetLen
 	if header.Ethernet(f).EtherType() == header.EtherTypeVLAN {
@@ -215,7 +214,7 @@ func TestTrainsShorten(t *testing.T) {
 	}
 }
 
-// TestTrainOfAStranger has a host that is no member send what follows in a flow of one that is.
+// TestTrainOfAStranger has a non-member try to continue a member's flow.
 func TestTrainOfAStranger(t *testing.T) {
 	parts := segments(t, frametest.TCP4(frametest.Opts{Payload: 10000}), 1000)
 	w := newWorld(t, full, peerA)

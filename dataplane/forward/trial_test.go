@@ -13,7 +13,7 @@ import (
 	"github.com/overlayd/overlayd/dataplane/mtu"
 )
 
-// TestTrialAgrees compares what is tried with what is done then, for frames of any kind, and sees that trying leaves no trace.
+// TestTrialAgrees compares dry runs with real forwarding for random frames, and checks that they have no side effects.
 func TestTrialAgrees(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {
 		a, b := newWorld(t, full, peerB, peerC), newWorld(t, full, peerA)
@@ -84,7 +84,7 @@ func TestTrialHasAll(t *testing.T) {
 	}
 }
 
-// TestTrialSealed has what is tried on a sealed network depend on keys that it does not use up.
+// TestTrialSealed checks that a dry run on an encrypted network needs keys but consumes no nonces.
 func TestTrialSealed(t *testing.T) {
 	a, b := newSealedWorld(t, peerB), newSealedWorld(t, peerA)
 	a.net.FDB.SetStatic(frametest.MAC(2), a.id(t, peerB))

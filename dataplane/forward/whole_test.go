@@ -94,7 +94,7 @@ func TestEgressLeavesSuperframesWhole(t *testing.T) {
 	}
 }
 
-// What cannot go whole is cut, and goes by the same port.
+// Superframes that cannot be sent whole are segmented, and keep their source port.
 func TestEgressCutsWhatCannotGoWhole(t *testing.T) {
 	big := frametest.Opts{Payload: 9000}
 	tagged := big
@@ -139,7 +139,7 @@ func TestEgressCutsWhatCannotGoWhole(t *testing.T) {
 	}
 }
 
-// Only to whom it may go whole it does, and copies to several do not disturb each other.
+// Only eligible VTEPs get the whole superframe, and the copies do not affect each other.
 func TestEgressMixesWholeAndCut(t *testing.T) {
 	w := newWorld(t, full, peerA, peerB, peerC)
 	w.egress.Whole = make([]int, w.id(t, peerB)+1) // peerC is behind its end
@@ -177,7 +177,7 @@ func TestEgressMixesWholeAndCut(t *testing.T) {
 	w.checkLaw(t)
 }
 
-// TestWholeFramesAreConserved sends anything and looks that what goes whole is sound and that all of it is counted.
+// TestWholeFramesAreConserved checks with random frames that unsegmented sends are valid and fully counted.
 func TestWholeFramesAreConserved(t *testing.T) {
 	rapid.Check(t, func(r *rapid.T) {
 		w := newWorld(t, full, peerA, peerB)

@@ -22,7 +22,7 @@ var (
 	full  = Offload{Checksum: true, Super: gro.Kinds{TCP: true, UDP: true}}
 )
 
-// world is one host: a network with its tables and both halves of a worker.
+// world is one host: a network, its tables, an Egress and an Ingress.
 type world struct {
 	tables  *Tables
 	net     *Network
@@ -87,7 +87,7 @@ func wire(e *Egress, i int) [][]byte {
 	return out
 }
 
-// send runs frames through the egress half and returns what goes on the wire; all sends succeed.
+// send runs frames through Egress and returns the datagrams. All sends succeed.
 func (w *world) send(t testing.TB, frames ...frame.Frame) [][]byte {
 	t.Helper()
 	w.egress.Process(frames, 1e9)
@@ -116,7 +116,7 @@ func encap(vni addr.VNI, b []byte) []byte {
 	return append(d, b...)
 }
 
-// receive runs buffers through the ingress half and returns what is written to the TAP; all writes succeed.
+// receive runs buffers through Ingress and returns the TAP writes. All writes succeed.
 func (w *world) receive(buffers ...Received) []gro.Item {
 	w.ingress.Process(buffers, 2e9)
 	var out []gro.Item

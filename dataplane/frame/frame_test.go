@@ -34,7 +34,7 @@ func TestParseHostile(t *testing.T) {
 	}
 }
 
-// A frame that lost its end is a fault, unless nothing in it says how long it is or only padding was lost.
+// A truncated frame is a fault, unless it has no length field or lost only padding.
 func TestParseTruncated(t *testing.T) {
 	for _, s := range sound() {
 		for n := range s.frame {
@@ -53,8 +53,7 @@ func TestParseTruncated(t *testing.T) {
 	}
 }
 
-// checkOrder fails the test unless the offsets of a sound frame stand where they can be used without a look
-// at the length.
+// checkOrder checks that a well-formed frame's offsets are ordered and in bounds.
 func checkOrder(t *testing.T, p *Parsed, b []byte) {
 	t.Helper()
 	l3, l4, payload := int(p.L3Off), int(p.L4Off), int(p.PayloadOff)

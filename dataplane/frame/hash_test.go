@@ -78,8 +78,7 @@ func hashesOf(t *testing.T, b []byte, count []counter, flows int) []uint32 {
 	return hashes
 }
 
-// spread compares how hashes fall into the buckets that width bits from low on name with what chance would do, by the sum
-// of chi-square. What spreads more evenly than chance is welcome.
+// spread applies a one-sided chi-square test to width bits of the hashes, starting at bit low.
 func spread(t *testing.T, flows, what string, hashes []uint32, low, width int) {
 	t.Helper()
 	n := make([]float64, 1<<width)

@@ -11,7 +11,7 @@ import (
 	"github.com/overlayd/overlayd/dataplane/header"
 )
 
-// sample is a frame, and what Parse is to find in it.
+// sample is a frame and its expected parse result.
 type sample struct {
 	name  string
 	frame []byte

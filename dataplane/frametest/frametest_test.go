@@ -109,7 +109,7 @@ func TestVerifySeesLengths(t *testing.T) {
 	}
 }
 
-// A whole decode by gopacket, chained by itself, must come to the layers that were asked for.
+// gopacket's own decoder chain must find the requested layers.
 func TestLayersAreJoined(t *testing.T) {
 	frame := Ethernet(MAC(2), MAC(1)).QinQ(5).VLAN(6).IPv6(IP6(1), IP6(2)).Extension(header.ProtoHopByHop, []byte{5, 2, 0, 0, 1, 0}).UDP(50000, 4789).VXLAN(42).
 		InnerEthernet(MAC(4), MAC(3)).VLAN(7).IPv4(IP4(1), IP4(2)).TCP(1, 2).Payload(5).Bytes()
@@ -219,7 +219,7 @@ func TestSegments(t *testing.T) {
 	}
 }
 
-// What stands behind an end of the list of TCP options stays as it is.
+// Bytes after the TCP end-of-list option are preserved.
 func TestSegmentsKeepAllOptions(t *testing.T) {
 	const at = header.EthernetLen + header.IPv4MinLen + header.TCPMinLen
 	frame := TCP4(Opts{Payload: 100, Options: []layers.TCPOption{Timestamps(1, 2), MSS(1000)}}).Bytes()

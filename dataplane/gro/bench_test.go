@@ -10,7 +10,7 @@ import (
 	"github.com/overlayd/overlayd/dataplane/gso"
 )
 
-// batch is frames with what Add wants to know about them.
+// batch holds frames with their arguments for Add.
 type batch []struct {
 	b       []byte
 	p       frame.Parsed

@@ -126,9 +126,8 @@ func flow(b []byte, p *frame.Parsed) string {
 	return s
 }
 
-// finish takes the items, cuts each up again, and fails the test unless that gives the frames that went in:
-// all of them, those of a flow in their order, and byte for byte, but for padding and for the identification
-// of packets that must not be fragmented. It returns the items.
+// finish segments the items again and compares them with the input, byte for byte and in order within each flow. It
+// ignores padding and the ID of DF packets. It returns the items.
 func (x *bench) finish() []Item {
 	x.t.Helper()
 	items := x.c.Items()

@@ -101,8 +101,7 @@ func TestJoins(t *testing.T) {
 	}
 }
 
-// A frame that differs from the one before in anything that the superframe has but once must begin an item of
-// its own.
+// A frame starts a new item if it differs in any header field that segments share.
 func TestDoesNotJoin(t *testing.T) {
 	udp := func(s *stream) { s.udp = true }
 	v6 := func(s *stream) { s.v6 = true }
@@ -282,7 +281,7 @@ func TestSuperframeOfAnotherFlow(t *testing.T) {
 	}
 }
 
-// What would make a packet longer than a header can state does not continue an item.
+// An item does not grow beyond the maximum IP length.
 func TestContinueTooLong(t *testing.T) {
 	for _, udp := range []bool{false, true} {
 		s := newStream()
@@ -321,7 +320,7 @@ func TestReset(t *testing.T) {
 	}
 }
 
-// A UDP datagram may be shorter than the packet that carries it. No superframe can say so.
+// A UDP datagram may be shorter than its IP packet, which a superframe cannot represent.
 func TestShortUDPStaysAlone(t *testing.T) {
 	x := newBench(t, both)
 	for range 3 {
@@ -334,7 +333,7 @@ func TestShortUDPStaysAlone(t *testing.T) {
 	}
 }
 
-// Items may be asked for twice, and what is added in between joins nothing that was given out.
+// Items may be called twice. Frames added in between do not join items already returned.
 func TestItemsAgain(t *testing.T) {
 	x, s := newBench(t, both), newStream()
 	for range 4 {

@@ -104,7 +104,7 @@ func (s *stream) next(n int) []byte {
 	return f
 }
 
-// Whatever a batch holds, what comes out stands for exactly what went in.
+// For any batch, the output is equivalent to the input.
 func TestCoalesceProperty(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		x := newBench(t, both)

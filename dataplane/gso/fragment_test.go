@@ -14,8 +14,8 @@ import (
 	"github.com/overlayd/overlayd/dataplane/header"
 )
 
-// fragment cuts b, of whose IP payload extra bytes are in the head, and checks all but the content: prefixes, sizes, that
-// b has not changed.
+// fragment fragments b, with extra payload bytes in the head. It checks the prefixes and sizes, and that b is
+// unchanged.
 func fragment(t tb, b []byte, p *frame.Parsed, room, extra int) [][]byte {
 	t.Helper()
 	before := bytes.Clone(b)
@@ -178,7 +178,7 @@ func TestFragmentNoRoom(t *testing.T) {
 	}
 }
 
-// What is signed must keep its boundaries.
+// Signed segments must not be resegmented.
 func TestSigned(t *testing.T) {
 	nop, ts := ft.Nop(), ft.Timestamps(1, 2)
 	for name, c := range map[string]struct {
@@ -236,7 +236,7 @@ func TestFragmentProperty(t *testing.T) {
 	})
 }
 
-// FuzzFragment cuts any sound IPv4 packet. What it becomes must be sound for whoever parses it, and be the packet again.
+// FuzzFragment fragments any valid IPv4 packet. The fragments must parse and reassemble to the original.
 func FuzzFragment(f *testing.F) {
 	for _, b := range fragmentables() {
 		f.Add(b.Bytes(), 600)
@@ -260,7 +260,7 @@ func FuzzFragment(f *testing.F) {
 				t.Fatalf("fragment %d: fault %d", i, fault)
 			}
 		}
-		// The options of what the oracle decodes may be none that gopacket takes; the parser's word is enough there.
+		// gopacket may reject the options. In that case, passing Parse is enough.
 		if whole, err := ft.Reassemble(got); err == nil {
 			if binary.BigEndian.Uint16(b[l3+6:])&0x2000 == 0 && !bytes.Equal(whole, b[:p.End]) {
 				t.Fatalf("another packet\n got % x\nwant % x", whole, b[:p.End])

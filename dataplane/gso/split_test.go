@@ -70,7 +70,7 @@ func split(t tb, b []byte, p *frame.Parsed, size int) [][]byte {
 	return out
 }
 
-// wantTrain looks at whether Train makes the same frames, one behind another in memory.
+// wantTrain checks that Train produces the same frames, contiguous in memory.
 func wantTrain(t tb, prefix, b []byte, p *frame.Parsed, size int, want [][]byte) {
 	t.Helper()
 	before := bytes.Clone(b)
@@ -240,8 +240,7 @@ func TestSplitProperty(t *testing.T) {
 	})
 }
 
-// The transport checksum of a packet on its way along a routing header has the last address in it, and so
-// must have those of its segments.
+// With a routing header, each segment's checksum must use the final destination.
 func TestSplitRouted(t *testing.T) {
 	via := ft.IP6(0x0909).As16()
 	final := ft.IP6(2).As16()

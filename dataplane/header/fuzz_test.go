@@ -21,9 +21,8 @@ func optionSeeds(f *testing.F) {
 	}
 }
 
-// FuzzOptions walks any bytes as the options of TCP and of IPv4, and holds the walk to its word: options lie in the
-// list one behind the other, what lies between is padding, and a walk that says that all is well has come to an end
-// of list.
+// FuzzOptions iterates over arbitrary TCP and IPv4 options. Options must be in order with only padding between them,
+// and a successful iteration must reach the end of the list.
 func FuzzOptions(f *testing.F) {
 	optionSeeds(f)
 	f.Fuzz(func(t *testing.T, b []byte) {

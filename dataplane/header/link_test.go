@@ -14,9 +14,8 @@ import (
 	"github.com/overlayd/overlayd/dataplane/header"
 )
 
-// Each protocol is tested both ways against gopacket: what the setters write is what it decodes, over memory
-// full of noise, so that a setter which leaves bits standing or touches a neighbour is seen; and the getters
-// return what was set.
+// Each protocol's setters are checked against gopacket's decoder, and its getters against the setters. Buffers start
+// with random bytes, which exposes setters that leave stale bits or overwrite adjacent fields.
 
 // decoder is what every gopacket layer of these tests can do.
 type decoder interface {

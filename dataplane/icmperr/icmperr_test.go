@@ -188,7 +188,7 @@ func TestNotAnswerable(t *testing.T) {
 	}
 }
 
-// FuzzWrite makes an error about anything that is sound and may have one. It must be right, and bounded.
+// FuzzWrite builds an error for any valid, answerable frame, and checks its content and size.
 func FuzzWrite(f *testing.F) {
 	for _, b := range []*ft.Builder{
 		ft.UDP4(ft.Opts{Payload: 1422}), ft.TCP6(ft.Opts{Payload: 1402, VLANs: []uint16{1}}), ft.Ping4(ft.Opts{}), ft.Ping6(ft.Opts{Payload: 3}),

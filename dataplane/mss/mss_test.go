@@ -60,7 +60,7 @@ func families(t *testing.T, run func(t *testing.T, v6 bool)) {
 	t.Run("IPv6", func(t *testing.T) { run(t, true) })
 }
 
-// What Clamp makes of a SYN is what its sender would have sent with the smaller option.
+// A clamped SYN equals one built with the smaller MSS.
 func TestClamp(t *testing.T) {
 	families(t, func(t *testing.T, v6 bool) {
 		for name := range handshakes(0) {
@@ -119,7 +119,7 @@ func TestClampLeavesAlone(t *testing.T) {
 	}
 }
 
-// An option whose length cannot be ends the list: what is in front of it counts, and nothing behind it is touched.
+// An invalid option length ends the list. Only earlier options are clamped.
 func TestClampMalformed(t *testing.T) {
 	for _, length := range []byte{0, 1, 255, 13, 9} {
 		for _, kind := range []byte{2, 3, 8, 34, 254} {
@@ -136,8 +136,7 @@ func TestClampMalformed(t *testing.T) {
 	}
 }
 
-// Every truncation of every handshake, wherever it comes from: nothing outside is read or written, and an option that
-// is not there as a whole is left alone.
+// For every truncation, Clamp stays in bounds and ignores an incomplete option.
 func TestClampTruncated(t *testing.T) {
 	for name, options := range handshakes(9000) {
 		b, at := syn(false, header.TCPSyn, 0, options)
@@ -212,8 +211,8 @@ func TestClampProperty(t *testing.T) {
 	})
 }
 
-// FuzzClamp looks at any bytes as a TCP header. Only numbers that were above the maximum and the checksum may change,
-// the sum over all must not, and there must be nothing to do a second time.
+// FuzzClamp clamps arbitrary bytes. Only MSS values above the limit and the checksum may change. The total sum must
+// stay the same, and Clamp must be idempotent.
 func FuzzClamp(f *testing.F) {
 	for _, options := range handshakes(9000) {
 		b, at := syn(false, header.TCPSyn, 2, options)

@@ -59,7 +59,7 @@ func TestRoundTrip(t *testing.T) {
 	}
 }
 
-// The bytes are what the package says they are, put together by hand.
+// The encoding matches the layout in the package comment.
 func TestBytes(t *testing.T) {
 	m := Message{Type: Ack, Size: 0x0102, Nonce: 0x1112131415161718, Sender: netip.MustParseAddr("192.0.2.1"), Observed: netip.MustParseAddr("2001:db8::5")}
 	got := keysOf(t, "k").Append(nil, m, 0)
@@ -115,7 +115,7 @@ func TestKeys(t *testing.T) {
 	}
 }
 
-// Each bit of a message is sealed, the padding included.
+// Every bit of a message is authenticated, including the padding.
 func TestSeal(t *testing.T) {
 	keys := keysOf(t, "k")
 	for _, s := range samples {

@@ -8,7 +8,7 @@ import (
 	"github.com/overlayd/overlayd/dataplane/header"
 )
 
-// A test says the same in each shape, whatever its padding, all of which is sealed. Only one of the shapes looks like VXLAN.
+// A test decodes the same in each shape, and its padding is authenticated. Only one shape looks like VXLAN.
 func TestShapes(t *testing.T) {
 	keys := keysOf(t, "k")
 	for _, shape := range []Shape{ShapePlain, ShapeVXLAN} {
@@ -27,7 +27,7 @@ func TestShapes(t *testing.T) {
 				t.Errorf("%v: the padding is not sealed", shape)
 			}
 		}
-		// Probes have no such shape: what they prove is of datagrams that VTEPs pass over.
+		// Probes must not use this shape: they measure with datagrams that other VTEPs ignore.
 		if _, err := keys.Parse(keys.AppendTest(nil, Message{Type: Probe, Shape: ShapeVXLAN}, nil)); err == nil {
 			t.Error("a probe in VXLAN was taken")
 		}

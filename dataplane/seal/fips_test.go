@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// Where Go refuses AES-GCM with numbers of our own, the self-test says so, and nothing is sealed.
+// If Go refuses AES-GCM with custom nonces, the self-test fails and nothing is encrypted.
 func TestCheckWithoutGCM(t *testing.T) {
 	const child = "OVERLAYD_SEAL_TEST_CHECK"
 	if os.Getenv(child) != "" {

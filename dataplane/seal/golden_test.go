@@ -10,8 +10,8 @@ import (
 	"testing"
 )
 
-// What follows is the format written down a second time, from the definitions in RFC 5869 and NIST SP 800-38D alone: slow, and
-// with nothing in common with the product but AES itself.
+// This is a slow, independent implementation of the format from RFC 5869 and NIST SP 800-38D. It shares only AES with
+// the product.
 
 func expand(secret []byte, info string, n int) []byte {
 	var out, t []byte

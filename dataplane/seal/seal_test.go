@@ -108,7 +108,7 @@ func TestKeyEnds(t *testing.T) {
 	}
 }
 
-// Each bit counts, and what is cut off or added.
+// Any bit flip, truncation or extension is detected.
 func TestForged(t *testing.T) {
 	s, o := pair(t, 2)
 	var with Opener
@@ -201,7 +201,7 @@ func TestReordered(t *testing.T) {
 	}
 }
 
-// Of several sockets that get the same datagrams at the same time, one takes each.
+// If several sockets receive the same datagram concurrently, exactly one accepts it.
 func TestReplayToSeveral(t *testing.T) {
 	s, o := pair(t, 1)
 	const n, readers = 20000, 4

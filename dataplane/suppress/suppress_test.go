@@ -288,8 +288,8 @@ func TestAllocatesNothing(t *testing.T) {
 	}
 }
 
-// FuzzAnswer hands arbitrary frames to Answer: nothing panics, and whatever is answered is a sound frame in the name
-// of the owner, is not sent to it, and is not a request that would be answered again.
+// FuzzAnswer passes arbitrary frames to Answer. Any reply must be valid, come from the owner, not be addressed to the
+// owner, and not trigger another reply.
 func FuzzAnswer(f *testing.F) {
 	for _, b := range []*frametest.Builder{
 		frametest.ARPRequest(asker, frametest.IP4(1), frametest.IP4(2)),
@@ -327,7 +327,7 @@ func FuzzAnswer(f *testing.F) {
 		if !bytes.Equal(reply[12:l3off], frame[12:l3off]) {
 			t.Fatalf("tags % x, want % x", reply[12:l3off], frame[12:l3off])
 		}
-		// Tags that are not tags, because the caller said so, are beyond the checker.
+		// Strip the tags: an arbitrary l3off may leave bytes there that the checker rejects.
 		untagged := slices.Delete(slices.Clone(reply), 12, l3off-2)
 		if _, err := frametest.Verify(untagged); err != nil {
 			t.Fatalf("%v\n%s", err, hex.Dump(reply))
