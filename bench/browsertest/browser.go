@@ -16,8 +16,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// patience is long enough for a busy machine.
-const patience = time.Minute
+// timeout is long enough for a busy machine.
+const timeout = time.Minute
 
 // pictureHeight is the maximum height of a screenshot in pixels.
 const pictureHeight = 1500
@@ -161,7 +161,7 @@ func (b *Browser) Call(method string, params, result any) {
 				b.t.Fatalf("%s: %s: %v", method, m.Result, err)
 			}
 		}
-	case <-time.After(patience):
+	case <-time.After(timeout):
 		b.t.Fatalf("%s: the browser does not answer", method)
 	}
 }
@@ -200,13 +200,13 @@ func (b *Browser) Shows(words ...string) {
 // Until polls holds until it returns true. On timeout, the test fails with what and the last state.
 func (b *Browser) Until(what string, holds func() (ok bool, state string)) {
 	b.t.Helper()
-	for end := time.Now().Add(patience); ; time.Sleep(20 * time.Millisecond) { // poll the browser
+	for end := time.Now().Add(timeout); ; time.Sleep(20 * time.Millisecond) { // poll the browser
 		ok, state := holds()
 		if ok {
 			return
 		}
 		if time.Now().After(end) {
-			b.t.Fatalf("waited %v for the page to %s; it is still: %s", patience, what, state)
+			b.t.Fatalf("waited %v for the page to %s; it is still: %s", timeout, what, state)
 		}
 	}
 }

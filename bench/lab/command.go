@@ -54,9 +54,9 @@ func completeScenario(_ *cobra.Command, args []string, _ string) ([]string, cobr
 	return testbed.Names(), cobra.ShellCompDirectiveDefault
 }
 
-// tidySignals returns a context that is cancelled by the signals that would otherwise kill the process before cleanup,
+// cancelOnSignal returns a context that is cancelled by the signals that would otherwise kill the process before cleanup,
 // including SIGPIPE.
-func tidySignals(ctx context.Context) (context.Context, context.CancelFunc) {
+func cancelOnSignal(ctx context.Context) (context.Context, context.CancelFunc) {
 	return signal.NotifyContext(ctx, unix.SIGINT, unix.SIGTERM, unix.SIGHUP, unix.SIGPIPE)
 }
 
@@ -117,7 +117,7 @@ func runCommand() *cobra.Command {
 				return fmt.Errorf("--slack %d --transfer %d: both must be at least 1", slack, transfer)
 			}
 			o.Slack, o.Transfer = slack, int64(transfer)<<20
-			ctx, stop := tidySignals(cmd.Context())
+			ctx, stop := cancelOnSignal(cmd.Context())
 			defer stop()
 			return Demo(ctx, sc, o, cmd.OutOrStdout())
 		},
@@ -148,7 +148,7 @@ func upCommand() *cobra.Command {
 			start := time.Now()
 			o.Detach = true
 			o.Tell = func(host, line string) { printCommand(p, time.Since(start), host, line) }
-			ctx, stop := tidySignals(cmd.Context())
+			ctx, stop := cancelOnSignal(cmd.Context())
 			defer stop()
 			l, err := testbed.Up(ctx, sc, o)
 			if errors.Is(err, testbed.ErrExists) {

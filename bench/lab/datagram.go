@@ -16,8 +16,8 @@ import (
 
 // TooBig sends UDP packets of size bytes, IP header included, with DF set until the kernel returns EMSGSIZE. That
 // happens at once or after an ICMP error. It returns the kernel's path MTU.
-func TooBig(ctx context.Context, from load.Namespace, to netip.Addr, size int) (told int, err error) {
-	fd, err := dontCut(from, to)
+func TooBig(ctx context.Context, from load.Namespace, to netip.Addr, size int) (reported int, err error) {
+	fd, err := dialDF(from, to)
 	if err != nil {
 		return 0, err
 	}
@@ -35,14 +35,14 @@ func TooBig(ctx context.Context, from load.Namespace, to netip.Addr, size int) (
 		if !errors.Is(err, unix.EMSGSIZE) {
 			return false, err
 		}
-		told, err = unix.GetsockoptInt(fd, level, option)
+		reported, err = unix.GetsockoptInt(fd, level, option)
 		return true, err
 	})
-	return told, err
+	return reported, err
 }
 
-// whole sends UDP packets of size bytes, IP header included, with DF set until one arrives.
-func whole(ctx context.Context, from, to testbed.Station, at netip.Addr, size int) error {
+// sendUnfragmented sends UDP packets of size bytes, IP header included, with DF set until one arrives.
+func sendUnfragmented(ctx context.Context, from, to testbed.Station, at netip.Addr, size int) error {
 	var rx *net.UDPConn
 	if err := to.Do(func() (err error) {
 		rx, err = net.ListenUDP("udp", &net.UDPAddr{IP: at.AsSlice()})
@@ -52,7 +52,7 @@ func whole(ctx context.Context, from, to testbed.Station, at netip.Addr, size in
 	}
 	defer rx.Close()
 	port := netip.AddrPortFrom(at, uint16(rx.LocalAddr().(*net.UDPAddr).Port))
-	fd, err := dontCut(from, at)
+	fd, err := dialDF(from, at)
 	if err != nil {
 		return err
 	}
@@ -96,8 +96,8 @@ func domain(a netip.Addr) int {
 	return unix.AF_INET6
 }
 
-// dontCut makes a UDP socket whose packets have DF set, connected to the discard port of an address.
-func dontCut(from load.Namespace, to netip.Addr) (fd int, err error) {
+// dialDF makes a UDP socket whose packets have DF set, connected to the discard port of an address.
+func dialDF(from load.Namespace, to netip.Addr) (fd int, err error) {
 	err = from.Do(func() error {
 		if fd, err = unix.Socket(domain(to), unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0); err != nil {
 			return fmt.Errorf("open a UDP socket: %w", err)

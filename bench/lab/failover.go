@@ -46,10 +46,10 @@ func (d *demo) failover(ctx context.Context) error {
 	end := talk(talking, load.UDPConfig{From: from, To: to, Address: to.Addrs[0], Size: streamSize, Rate: streamRate, Duration: streamTime})
 	err = pause(ctx, streamAhead)
 	if err == nil {
-		err = d.succession(ctx, leader, from, to)
+		err = d.replaceLeader(ctx, leader, from, to)
 	}
 	if err == nil {
-		err = d.comeBack(ctx, leader, from, n)
+		err = d.restartLeader(ctx, leader, from, n)
 	}
 	if err != nil {
 		cancel()
@@ -80,8 +80,8 @@ func (d *demo) findLeader(ctx context.Context) (*testbed.Host, error) {
 	return d.lab.Host(st.GetLeader()), nil
 }
 
-// succession kills the leader, waits for a new one and checks that a network can be created.
-func (d *demo) succession(ctx context.Context, leader *testbed.Host, from, to testbed.Station) error {
+// replaceLeader kills the leader, waits for a new one and checks that a network can be created.
+func (d *demo) replaceLeader(ctx context.Context, leader *testbed.Host, from, to testbed.Station) error {
 	if err := leader.KillOverlayd(); err != nil {
 		return err
 	}
@@ -116,8 +116,8 @@ func (d *demo) succession(ctx context.Context, leader *testbed.Host, from, to te
 	return nil
 }
 
-// comeBack restarts the former leader's daemon and checks that its containers are reachable.
-func (d *demo) comeBack(ctx context.Context, h *testbed.Host, from testbed.Station, n *testbed.NetworkSpec) error {
+// restartLeader restarts the former leader's daemon and checks that its containers are reachable.
+func (d *demo) restartLeader(ctx context.Context, h *testbed.Host, from testbed.Station, n *testbed.NetworkSpec) error {
 	if err := h.StartOverlayd(ctx); err != nil {
 		return err
 	}

@@ -16,8 +16,8 @@ import (
 	"github.com/overlayd/overlayd/internal/page"
 )
 
-// settle limits the wait for counters to balance. Frames may be in flight while they are read.
-const settle = 2 * time.Second
+// balanceTimeout limits the wait for counters to balance. Frames may be in flight while they are read.
+const balanceTimeout = 2 * time.Second
 
 // view is a snapshot of one daemon's state.
 type view struct {
@@ -29,14 +29,14 @@ type view struct {
 	drops    []*overlaydv1.Drop
 }
 
-// look reads a view from a host's daemon.
-func look(ctx context.Context, h *testbed.Host) (*view, error) {
+// readView reads a view from a host's daemon.
+func readView(ctx context.Context, h *testbed.Host) (*view, error) {
 	c := api.NewClient(h.Socket())
 	defer c.Close()
 	status, statusErr := c.GetStatus(ctx, &overlaydv1.GetStatusRequest{})
 	peers, peersErr := c.ListPeers(ctx, &overlaydv1.ListPeersRequest{})
 	drops, dropsErr := c.ListDrops(ctx, &overlaydv1.ListDropsRequest{})
-	networks, err := settled(ctx, c)
+	networks, err := balancedNetworks(ctx, c)
 	if err := cmp.Or(statusErr, peersErr, dropsErr, err); err != nil {
 		return nil, err
 	}
@@ -52,10 +52,10 @@ func look(ctx context.Context, h *testbed.Host) (*view, error) {
 	return v, nil
 }
 
-// settled polls the networks until their counters balance or the timeout expires.
-func settled(ctx context.Context, c *api.Client) ([]*overlaydv1.Network, error) {
+// balancedNetworks polls the networks until their counters balance or the timeout expires.
+func balancedNetworks(ctx context.Context, c *api.Client) ([]*overlaydv1.Network, error) {
 	unbalanced := func(n *overlaydv1.Network) bool { return missing(n.GetCounters()) != 0 }
-	waiting, cancel := context.WithTimeout(ctx, settle)
+	waiting, cancel := context.WithTimeout(ctx, balanceTimeout)
 	defer cancel()
 	for {
 		r, err := c.ListNetworks(ctx, &overlaydv1.ListNetworksRequest{})
@@ -79,7 +79,7 @@ func (d *demo) inspect(ctx context.Context) error {
 		if !h.RunsOverlayd() {
 			continue
 		}
-		v, err := look(ctx, h)
+		v, err := readView(ctx, h)
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}

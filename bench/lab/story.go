@@ -110,18 +110,18 @@ func (d *demo) showPaths(ctx context.Context, h *testbed.Host, size mtu.Underlay
 	if text, err = h.Overlayctl(ctx, "mtu", "-o", "json"); err != nil {
 		return err
 	}
-	var told struct {
+	var reported struct {
 		Paths []struct {
 			PathMtu int
 			Learned string
 			Settled bool
 		}
 	}
-	if err := json.Unmarshal([]byte(text), &told); err != nil {
+	if err := json.Unmarshal([]byte(text), &reported); err != nil {
 		return fmt.Errorf("read what overlayctl mtu -o json writes: %w", err)
 	}
 	var seen []string
-	for _, p := range told.Paths {
+	for _, p := range reported.Paths {
 		seen = append(seen, fmt.Sprintf("%d by %s, settled: %v", p.PathMtu, p.Learned, p.Settled))
 	}
 	want := fmt.Sprintf("%d by probe, settled: true", size)

@@ -107,12 +107,12 @@ func (d *demo) datagrams(ctx context.Context, n *testbed.NetworkSpec, from, to t
 	for _, subnet := range n.Subnets {
 		for _, way := range [][2]testbed.Station{{from, to}, {to, from}} {
 			a, b := way[0], way[1]
-			told, err := TooBig(ctx, a, b.In(subnet), int(fits)+1)
+			reported, err := TooBig(ctx, a, b.In(subnet), int(fits)+1)
 			if ctx.Err() != nil {
 				return ctx.Err()
 			}
-			d.check(err == nil && told == int(fits), fmt.Sprintf("%s to get an error with MTU %d %s", a.Name(), fits, family(subnet.Addr())), fmt.Sprintf("%d%s", told, because(err)))
-			err = whole(ctx, a, b, b.In(subnet), int(fits))
+			d.check(err == nil && reported == int(fits), fmt.Sprintf("%s to get an error with MTU %d %s", a.Name(), fits, family(subnet.Addr())), fmt.Sprintf("%d%s", reported, because(err)))
+			err = sendUnfragmented(ctx, a, b, b.In(subnet), int(fits))
 			if ctx.Err() != nil {
 				return ctx.Err()
 			}

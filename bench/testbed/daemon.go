@@ -23,8 +23,8 @@ import (
 	"github.com/overlayd/overlayd/dataplane/mtu"
 )
 
-// startPatience limits the wait for a daemon to report ready.
-const startPatience = 15 * time.Second
+// startTimeout limits the wait for a daemon to report ready.
+const startTimeout = 15 * time.Second
 
 // Names in the directory of a host.
 const (
@@ -71,8 +71,8 @@ type daemonNetwork struct {
 	AllowNested bool           `yaml:"allow_nested,omitempty"`
 }
 
-// stated builds a host's daemon configuration from the scenario.
-func (l *Lab) stated(h *Host) daemonConfig {
+// staticConfig builds a host's daemon configuration from the scenario.
+func (l *Lab) staticConfig(h *Host) daemonConfig {
 	c := daemonConfig{
 		Node:     h.name,
 		Socket:   h.Socket(),
@@ -129,7 +129,7 @@ func (l *Lab) arguments(h *Host) ([]string, error) {
 		}
 		return args, nil
 	}
-	config, err := yaml.Marshal(l.stated(h))
+	config, err := yaml.Marshal(l.staticConfig(h))
 	if err != nil {
 		return nil, fmt.Errorf("encode the configuration of %s: %w", h.name, err)
 	}
@@ -178,7 +178,7 @@ func (l *Lab) startDaemon(ctx context.Context, h *Host) error {
 		return err
 	}
 
-	ctx, cancel := context.WithTimeout(ctx, startPatience)
+	ctx, cancel := context.WithTimeout(ctx, startTimeout)
 	defer cancel()
 	ready := make(chan error, 1)
 	go func() { ready <- awaitReady(notify) }()

@@ -85,7 +85,7 @@ func (n *Namespace) become(path string, command, env []string, etc string) error
 	if err := netns.Set(n.handle); err != nil {
 		return fmt.Errorf("enter the network namespace %s: %w", n.full, err)
 	}
-	if err := takeName(n.name); err != nil {
+	if err := setHostname(n.name); err != nil {
 		return err
 	}
 	// If mounting is not allowed, the command still runs, with the machine's /sys and /etc.

@@ -18,15 +18,15 @@ func (h *Host) Start(cmd *exec.Cmd) error {
 		if err := netns.Set(h.handle); err != nil {
 			return err
 		}
-		if err := takeName(h.name); err != nil {
+		if err := setHostname(h.name); err != nil {
 			return err
 		}
 		return cmd.Start() // forked from this thread
 	})
 }
 
-// takeName gives the calling thread its own hostname, which its children inherit.
-func takeName(name string) error {
+// setHostname gives the calling thread its own hostname, which its children inherit.
+func setHostname(name string) error {
 	if err := unix.Unshare(unix.CLONE_NEWUTS); err != nil {
 		return fmt.Errorf("take the host name %s: %w", name, err)
 	}

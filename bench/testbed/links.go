@@ -94,7 +94,7 @@ func (l *Lab) connect(h *Host) error {
 		}
 		link := spec.Name
 		if l.scenario.Topology == Bridged {
-			if !l.scenario.translates() {
+			if !l.scenario.hasFloating() {
 				continue
 			}
 			link = bridgeName

@@ -22,10 +22,10 @@ const (
 // makeNAT sets up 1:1 NAT for floating addresses, preserving ports: DNAT to the host, and SNAT to the sender's floating
 // address. Hosts on the same subnet can hairpin through the router.
 func (l *Lab) makeNAT() error {
-	if !l.scenario.translates() {
+	if !l.scenario.hasFloating() {
 		return nil
 	}
-	if err := l.router.routeTranslated(); err != nil {
+	if err := l.router.disableBridgeNetfilter(); err != nil {
 		return err
 	}
 	return l.changeRules("write the NAT rules of the router", l.addNAT)
@@ -47,7 +47,7 @@ func (l *Lab) addNAT(conn *nftables.Conn) {
 			&expr.Immediate{Register: 1, Data: local.AsSlice()},
 			&expr.NAT{Type: expr.NATTypeDestNAT, Family: unix.NFPROTO_IPV4, RegAddrMin: 1})})
 		// Bridged hosts also talk directly, without SNAT. The subnet of a routed host is private.
-		which := translated()
+		which := matchDNAT()
 		if l.scenario.Topology == Routed {
 			which = nil
 			conn.AddRule(&nftables.Rule{Table: table, Chain: in, Exprs: append(matchAddress(16, local), &expr.Verdict{Kind: expr.VerdictDrop})})
@@ -58,9 +58,9 @@ func (l *Lab) addNAT(conn *nftables.Conn) {
 	}
 }
 
-// routeTranslated disables bridge netfilter. With it, DNATed packets would be bridged instead of routed, and Cut would
+// disableBridgeNetfilter disables bridge netfilter. With it, DNATed packets would be bridged instead of routed, and Cut would
 // block them too.
-func (n *Namespace) routeTranslated() error {
+func (n *Namespace) disableBridgeNetfilter() error {
 	const key = "bridge/bridge-nf-call-iptables"
 	return n.Do(func() error {
 		err := os.WriteFile(filepath.Join("/proc/sys/net", key), []byte("0"), 0)
@@ -79,8 +79,8 @@ func matchAddress(offset uint32, a netip.Addr) []expr.Any {
 	}
 }
 
-// translated matches DNATed connections.
-func translated() []expr.Any {
+// matchDNAT matches DNATed connections.
+func matchDNAT() []expr.Any {
 	const dnat = 1 << 5 // IPS_DST_NAT
 	return []expr.Any{
 		&expr.Ct{Key: expr.CtKeySTATUS, Register: 1},

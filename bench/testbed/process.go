@@ -15,8 +15,8 @@ import (
 )
 
 const (
-	termPatience = 5 * time.Second // from SIGTERM to SIGKILL
-	killPatience = 5 * time.Second // from SIGKILL to giving up
+	termTimeout = 5 * time.Second // from SIGTERM to SIGKILL
+	killTimeout = 5 * time.Second // from SIGKILL to giving up
 )
 
 // process identifies a process by PID and start time, because PIDs are recycled.
@@ -75,11 +75,11 @@ func stop(processes []process, signals ...unix.Signal) error {
 			_ = unix.PidfdSendSignal(fd, sig, nil, 0) // ESRCH: it has ended by itself
 		}
 	}
-	fds = awaitEnd(fds, termPatience)
+	fds = awaitEnd(fds, termTimeout)
 	for _, fd := range fds {
 		_ = unix.PidfdSendSignal(fd, unix.SIGKILL, nil, 0)
 	}
-	if fds = awaitEnd(fds, killPatience); len(fds) > 0 {
+	if fds = awaitEnd(fds, killTimeout); len(fds) > 0 {
 		return fmt.Errorf("%d processes did not exit after SIGKILL: look for state D in ps", len(fds))
 	}
 	return nil

@@ -115,7 +115,7 @@ func (sc *Scenario) completeHost(h *HostSpec) error {
 		if p.Addr().Is6() && (h.MTU < 1280 || sc.Router.MTU != 0 && sc.Router.MTU < 1280) {
 			return fmt.Errorf("mtu: less than 1280 here or at the router, which is the least that IPv6 runs on (RFC 8200, section 5)")
 		}
-		if sc.Topology == Routed || sc.translates() {
+		if sc.Topology == Routed || sc.hasFloating() {
 			if _, err := routerAddress(p); err != nil {
 				return fmt.Errorf("underlay: %w", err)
 			}
@@ -256,8 +256,8 @@ func (sc *Scenario) chooseFamily(n *NetworkSpec) error {
 	return nil
 }
 
-// translates reports whether any host has a floating address.
-func (sc *Scenario) translates() bool {
+// hasFloating reports whether any host has a floating address.
+func (sc *Scenario) hasFloating() bool {
 	return slices.ContainsFunc(sc.Hosts, func(h HostSpec) bool { return h.Floating.IsValid() })
 }
 

@@ -90,14 +90,14 @@ func (n *Neighbors) Delete(ip netip.Addr) bool {
 }
 
 // changed runs the change callbacks if modified is true, and returns modified.
-func (n *Neighbors) changed(ip netip.Addr, something bool) bool {
-	if something && n.ChangedIP != nil {
+func (n *Neighbors) changed(ip netip.Addr, modified bool) bool {
+	if modified && n.ChangedIP != nil {
 		n.ChangedIP(ip.Unmap().WithZone(""))
 	}
-	if something && n.Changed != nil {
+	if modified && n.Changed != nil {
 		n.Changed()
 	}
-	return something
+	return modified
 }
 
 // set and delete call put and remove under the mutex. They report whether the store changed.

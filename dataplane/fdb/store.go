@@ -158,7 +158,7 @@ func (s *store[K]) remove(h uint64, k K) uint64 {
 
 // sweep removes the entries whose value matches and returns their number. It locks the mutex once per shard, so other
 // writers wait only microseconds. It calls drop under the mutex with the number removed from each shard.
-func (s *store[K]) sweep(condemned func(v uint64) bool, drop func(n int)) int {
+func (s *store[K]) sweep(match func(v uint64) bool, drop func(n int)) int {
 	total := 0
 	for i := range s.arrays {
 		p := &s.arrays[i]
@@ -171,7 +171,7 @@ func (s *store[K]) sweep(condemned func(v uint64) bool, drop func(n int)) int {
 			for j := range a.slots {
 				value := &a.slots[j].value
 				// Check again if the value is refreshed concurrently.
-				for v := value.Load(); v > dead && condemned(v); v = value.Load() {
+				for v := value.Load(); v > dead && match(v); v = value.Load() {
 					if value.CompareAndSwap(v, dead) {
 						n++
 						break

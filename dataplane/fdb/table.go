@@ -280,8 +280,8 @@ func (t *Table) Expire(now, maxAge uint32) int {
 }
 
 // sweep removes the entries whose value matches and returns their number. match must reject static entries.
-func (t *Table) sweep(condemned func(v uint64) bool) int {
-	n := t.store.sweep(condemned, func(n int) { t.learned.Add(int64(-n)) })
+func (t *Table) sweep(match func(v uint64) bool) int {
+	n := t.store.sweep(match, func(n int) { t.learned.Add(int64(-n)) })
 	if n > 0 {
 		t.changed(addr.MAC{})
 	}

@@ -19,8 +19,8 @@ const (
 	// HoldTime is how long a frame waits for the tables to change, in nanoseconds. It exceeds the time that a
 	// registration needs to reach a host, but the sender is still likely to be waiting for a reply.
 	HoldTime = int64(2e9)
-	// backlogRoom is the capacity of one Backlog in bytes.
-	backlogRoom = 1 << 20
+	// backlogSize is the capacity of one Backlog in bytes.
+	backlogSize = 1 << 20
 	// heldCost is the bookkeeping overhead per frame in bytes.
 	heldCost = 256
 )
@@ -38,8 +38,8 @@ type Backlog struct {
 	seed     uint64             // makes bucket collisions unpredictable
 }
 
-// stranger is the ID for all hosts that are not yet known. They share one host's quota.
-const stranger = fdb.Local - 1
+// unknownVTEP is the ID for all hosts that are not yet known. They share one host's quota.
+const unknownVTEP = fdb.Local - 1
 
 // heldSource identifies the quotas that a frame is charged to.
 type heldSource struct {
@@ -58,10 +58,10 @@ func (b *Backlog) stationOf(host fdb.VTEPID, mac addr.MAC) heldSource {
 	return heldSource{host, b.place(uint64(binary.BigEndian.Uint32(mac[:]))<<16 | uint64(binary.BigEndian.Uint16(mac[4:])))}
 }
 
-// strangerAt returns the heldSource for the unknown host at address a.
-func (b *Backlog) strangerAt(a netip.Addr) heldSource {
+// unknownSource returns the heldSource for the unknown host at address a.
+func (b *Backlog) unknownSource(a netip.Addr) heldSource {
 	ip := a.As16()
-	return heldSource{stranger, b.place(binary.BigEndian.Uint64(ip[:]) ^ binary.BigEndian.Uint64(ip[8:]))}
+	return heldSource{unknownVTEP, b.place(binary.BigEndian.Uint64(ip[:]) ^ binary.BigEndian.Uint64(ip[8:]))}
 }
 
 func (b *Backlog) place(key uint64) uint8 {
@@ -73,7 +73,7 @@ func (b *Backlog) place(key uint64) uint8 {
 // take reserves size bytes and reports whether the quotas of s allow it.
 func (b *Backlog) take(s heldSource, size int) bool {
 	host := b.hosts[s.host] + size
-	if left := backlogRoom - b.used - size - host; b.stations[s.station]+size > left {
+	if left := backlogSize - b.used - size - host; b.stations[s.station]+size > left {
 		return false
 	}
 	b.used += size
@@ -82,7 +82,7 @@ func (b *Backlog) take(s heldSource, size int) bool {
 	return true
 }
 
-func (b *Backlog) give(s heldSource, size int) {
+func (b *Backlog) release(s heldSource, size int) {
 	b.used -= size
 	b.stations[s.station] -= size
 	if b.hosts[s.host] -= size; b.hosts[s.host] == 0 {
@@ -134,7 +134,7 @@ func (q *queue[T]) retry(most int, last bool, decide func(*T)) {
 		q.again = &batch[i]
 		decide(&batch[i].frame)
 		if q.again != nil {
-			q.backlog.give(batch[i].source, batch[i].size)
+			q.backlog.release(batch[i].source, batch[i].size)
 		}
 	}
 	q.again = nil

@@ -214,7 +214,7 @@ func TestFramesWaitForTheirDestination(t *testing.T) {
 // TestFloodLeavesRoom floods the backlog from a station, a host and unknown hosts. Other senders' frames must still
 // fit.
 func TestFloodLeavesRoom(t *testing.T) {
-	const flood = 2 * backlogRoom / heldCost
+	const flood = 2 * backlogSize / heldCost
 	from := func(a netip.Addr, mac uint16) Received {
 		return Received{From: a, Data: encap(testVNI, datagram(mac, here, 1))}
 	}
@@ -235,7 +235,7 @@ func TestFloodLeavesRoom(t *testing.T) {
 				w.arrive(1e9, c.flood(i))
 			}
 			held := w.ingress.Waiting()
-			if w.backlog().Len() > backlogRoom || held == 0 || w.net.Counters.Drops.Sum() != uint64(flood-held) {
+			if w.backlog().Len() > backlogSize || held == 0 || w.net.Counters.Drops.Sum() != uint64(flood-held) {
 				t.Fatalf("%d of %d wait, in %d bytes, and %d were dropped", held, flood, w.backlog().Len(), w.net.Counters.Drops.Sum())
 			}
 			w.arrive(1e9, c.honest)

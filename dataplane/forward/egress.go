@@ -16,7 +16,7 @@ const maxSend = 65507
 // gso.MaxSegments segments per superframe. Flooded copies share the headers.
 const arenaSize = 4*gso.MaxSegments*160 + 4*65536
 
-// trainMost is the longest frame worth copying into a contiguous train. Sending a 62 KB superframe takes:
+// maxTrainFrame is the longest frame worth copying into a contiguous train. Sending a 62 KB superframe takes:
 //
 //	frame size   copy + send as a train   scatter-gather send
 //	1,450        1.5 + 7.3 us             11 us
@@ -24,7 +24,7 @@ const arenaSize = 4*gso.MaxSegments*160 + 4*65536
 //
 // These are one-off measurements: no benchmark covers both kinds of send. The copy cost is roughly the difference
 // between known/TCP_superframe and TCP_superframe in BenchmarkEgress.
-const trainMost = 3 << 10
+const maxTrainFrame = 3 << 10
 
 // Options holds the underlay's limits and the worker's buffers.
 type Options struct {
@@ -179,7 +179,7 @@ func (e *Egress) end() {
 	m := e.opt.Scratch
 	m.sends, m.pieces, m.answers = e.Sends, e.Pieces, e.Answers // keep the slices, which may have grown
 	if e.seal != 0 {
-		e.hide()
+		e.stashPlaintext()
 	}
 }
 
@@ -340,7 +340,7 @@ func (e *Egress) flood(f *frame.Frame, size int, s Send) {
 		}
 	}
 	if e.seal != 0 {
-		copies += e.owe(f, size, s.Frames, s.Frames == whole)
+		copies += e.holdForKeys(f, size, s.Frames, s.Frames == whole)
 	}
 	e.created += copies - s.Frames
 }
@@ -485,7 +485,7 @@ func (e *Egress) sendCut(b []byte, size int, s Send) int {
 	if e.cut.size != size {
 		first, per := len(e.Pieces), 1
 		var pieces [][]byte
-		if e.known && int(e.p.PayloadOff)+size <= trainMost { // flooding would copy the payload once per segment size
+		if e.known && int(e.p.PayloadOff)+size <= maxTrainFrame { // flooding would copy the payload once per segment size
 			pieces = gso.Train(e.Pieces, e.arena, e.prefix[:], b, &e.p, size)
 		}
 		if pieces == nil {

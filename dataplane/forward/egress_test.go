@@ -106,8 +106,8 @@ func TestEgressMakesTrains(t *testing.T) {
 		flooded             bool
 	}{
 		"short frames":           {1398, arenaSize, 1, false},
-		"long frames":            {trainMost, arenaSize, 2, false},
-		"the longest in a train": {trainMost - 54, arenaSize, 1, false},
+		"long frames":            {maxTrainFrame, arenaSize, 2, false},
+		"the longest in a train": {maxTrainFrame - 54, arenaSize, 1, false},
 		"no room for payload":    {1398, headers + payload/2, 2, false},
 		"flooded":                {1398, arenaSize, 2, true},
 	} {

@@ -74,29 +74,29 @@ type Ingress struct {
 	// Datagrams counts the datagrams of the last batch.
 	Datagrams int
 
-	tables     *Tables
-	samples    *Samples
-	drops      *Drops // drops that belong to no network
-	opt        Options
-	sinks      map[addr.VNI]*sink
-	last       *sink  // cache: the previous frame's sink
-	lead       *sink  // sink of the train's previous datagram, if that was delivered unchanged
-	leadHeader uint64 // VXLAN header of that datagram
-	used       []*sink
-	cut        [][]byte
-	arena      *gso.Arena
-	queue      queue[Received]
-	view       *view
-	removed    uint64 // view.removals when sinks was last pruned
-	now        int64
-	seconds    uint32
-	p          frame.Parsed
-	from       netip.Addr // outer source of the current buffer
-	vtep       fdb.VTEPID // ID of that source
-	known      bool       // vtep is valid
-	tos        uint8
-	sealed     sealedIn
-	learned    struct { // last source learned in this batch, so that a train is learned once
+	tables      *Tables
+	samples     *Samples
+	drops       *Drops // drops that belong to no network
+	opt         Options
+	sinks       map[addr.VNI]*sink
+	last        *sink  // cache: the previous frame's sink
+	trainSink   *sink  // sink of the train's previous datagram, if that was delivered unchanged
+	trainHeader uint64 // VXLAN header of that datagram
+	used        []*sink
+	cut         [][]byte
+	arena       *gso.Arena
+	queue       queue[Received]
+	view        *view
+	removed     uint64 // view.removals when sinks was last pruned
+	now         int64
+	seconds     uint32
+	p           frame.Parsed
+	from        netip.Addr // outer source of the current buffer
+	vtep        fdb.VTEPID // ID of that source
+	known       bool       // vtep is valid
+	tos         uint8
+	sealed      sealedIn
+	learned     struct { // last source learned in this batch, so that a train is learned once
 		mac  addr.MAC
 		vtep fdb.VTEPID
 		net  *Network
@@ -182,7 +182,7 @@ func (in *Ingress) receive(r *Received) {
 			in.view.vteps[in.vtep].heard.Store(in.now) // once per batch and source
 		}
 	}
-	in.tos, in.lead, in.sealed.lead = r.TOS, nil, nil
+	in.tos, in.trainSink, in.sealed.trainSink = r.TOS, nil, nil
 	b := r.Data
 	if r.Stride <= 0 || r.Stride >= len(b) {
 		in.Datagrams++
@@ -200,7 +200,7 @@ func (in *Ingress) receive(r *Received) {
 		}
 		// GRO may have merged the inner segments and still reported a train. Splitting it would turn a station's
 		// payload into VXLAN datagrams.
-		if end := outer + statedEnd(b[outer:]); end > r.Stride && end <= len(b) {
+		if end := outer + ipPacketEnd(b[outer:]); end > r.Stride && end <= len(b) {
 			n := (len(b) + r.Stride - 1) / r.Stride
 			in.Datagrams += n
 			in.dropOuter(VXLANBadTrain, n, b)
@@ -210,16 +210,16 @@ func (in *Ingress) receive(r *Received) {
 	for len(b) > 0 {
 		n := min(r.Stride, len(b))
 		in.Datagrams++
-		if !in.following(b[:n:n]) {
+		if !in.continueTrain(b[:n:n]) {
 			in.datagram(b[:n:n], 0)
 		}
 		b = b[n:]
 	}
 }
 
-// statedEnd returns the end of the IP packet in frame f according to its length field, or 0 if f is not IP. f may be
+// ipPacketEnd returns the end of the IP packet in frame f according to its length field, or 0 if f is not IP. f may be
 // malformed.
-func statedEnd(f []byte) int {
+func ipPacketEnd(f []byte) int {
 	for ip := header.EthernetLen; ip+6 <= len(f); ip += header.VLANLen {
 		switch binary.BigEndian.Uint16(f[ip-2:]) {
 		case header.EtherTypeVLAN, header.EtherTypeQinQ:
@@ -234,12 +234,12 @@ func statedEnd(f []byte) int {
 	return 0
 }
 
-// following is the shortcut for trains. It accepts b if b continues the flow of the train's last delivered datagram,
+// continueTrain is the shortcut for trains. It accepts b if b continues the flow of the train's last delivered datagram,
 // and reports whether it did. The checks depend only on fields that both share, so they are skipped.
-func (in *Ingress) following(b []byte) bool {
+func (in *Ingress) continueTrain(b []byte) bool {
 	const outer = header.VXLANLen
-	o := in.lead
-	if o == nil || len(b) < outer || binary.BigEndian.Uint64(b) != in.leadHeader || !o.gro.Continue(b[outer:]) {
+	o := in.trainSink
+	if o == nil || len(b) < outer || binary.BigEndian.Uint64(b) != in.trainHeader || !o.gro.Continue(b[outer:]) {
 		return false
 	}
 	o.in.frames++
@@ -305,7 +305,7 @@ func (in *Ingress) hold(reason DropReason, b []byte, stride int) bool {
 	if in.known {
 		from = q.stationOf(in.vtep, header.Ethernet(b[header.VXLANLen:]).Src())
 	} else {
-		from = q.strangerAt(in.from)
+		from = q.unknownSource(in.from)
 	}
 	return in.queue.hold(in.now, from, len(b), func() Received {
 		q.Wanted = true
@@ -331,7 +331,7 @@ func (in *Ingress) noFrame(b []byte) {
 
 // clamp lowers the MSS of the SYN f, so that the local station's segments fit the return path to the sending VTEP.
 func (in *Ingress) clamp(n *Network, f []byte, sum gso.Checksum) {
-	most := n.mostMSS(&in.p, n.room(&in.view.vteps[in.vtep]))
+	most := n.maxMSS(&in.p, n.room(&in.view.vteps[in.vtep]))
 	if mss.Clamp(f[in.p.L4Off:in.p.PayloadOff], most, sum == gso.Partial) {
 		n.Counters.MSSClamped.Add(1)
 	}
@@ -339,16 +339,16 @@ func (in *Ingress) clamp(n *Network, f []byte, sum gso.Checksum) {
 
 // superSize returns the GSO size of f, or 0 if f is not a superframe. If no size was reported, a TCP segment above the
 // network's MTU counts as a superframe with MTU-sized segments.
-func superSize(f []byte, p *frame.Parsed, stated int, n *Network) int {
+func superSize(f []byte, p *frame.Parsed, reported int, n *Network) int {
 	if !gso.Splittable(f, p) {
 		return 0
 	}
 	payload := gso.Payload(p)
-	valid := stated > 0 && stated < payload && gso.Segments(payload, stated) <= gso.MaxSegments
+	valid := reported > 0 && reported < payload && gso.Segments(payload, reported) <= gso.MaxSegments
 	room := int(n.MTU()) - int(p.PayloadOff-p.L3Off)
 	switch tcp := p.Proto == header.ProtoTCP; {
-	case valid && (!tcp || stated <= room):
-		return stated
+	case valid && (!tcp || reported <= room):
+		return reported
 	case tcp && room > 0 && payload > room:
 		return room
 	}
@@ -422,7 +422,7 @@ func (in *Ingress) deliver(o *sink, b []byte, size int, sum gso.Checksum) {
 			sum = gso.Partial // Add rewrites the field. Padded frames are excluded, because a device would sum the padding
 		}
 		o.gro.Add(f, p, sum)
-		in.lead, in.leadHeader = o, binary.BigEndian.Uint64(b)
+		in.trainSink, in.trainHeader = o, binary.BigEndian.Uint64(b)
 		return
 	}
 	if p.Proto == header.ProtoTCP && tap.Super.TCP || p.Proto == header.ProtoUDP && tap.Super.UDP {

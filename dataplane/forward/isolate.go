@@ -175,8 +175,8 @@ func (n *Network) verifyARP(a header.ARP, mac addr.MAC, from fdb.VTEPID) DropRea
 
 func (n *Network) verifyIPv6(b []byte, p *frame.Parsed, mac addr.MAC, from fdb.VTEPID) DropReason {
 	src := header.IPv6(b[p.L3Off:]).Src()
-	nameless := src.IsUnspecified()
-	if !nameless && !n.owns(mac, src) {
+	unspecified := src.IsUnspecified()
+	if !unspecified && !n.owns(mac, src) {
 		return SourceIPSpoofed
 	}
 	proto, off, shown := upper6(b, p)
@@ -186,8 +186,8 @@ func (n *Network) verifyIPv6(b []byte, p *frame.Parsed, mac addr.MAC, from fdb.V
 	case proto == header.ProtoUDP && toPort(b, off, header.DHCPv6ClientPort):
 		return RogueDHCP
 	case proto == header.ProtoICMPv6 && off != 0:
-		return n.verifyICMPv6(header.ICMPv6(b[off:p.End]), p.Fragment, nameless, mac, from)
-	case nameless:
+		return n.verifyICMPv6(header.ICMPv6(b[off:p.End]), p.Fragment, unspecified, mac, from)
+	case unspecified:
 		return SourceIPSpoofed
 	}
 	return NotDropped
@@ -195,7 +195,7 @@ func (n *Network) verifyIPv6(b []byte, p *frame.Parsed, mac addr.MAC, from fdb.V
 
 // verifyICMPv6 checks the messages that affect address resolution. A station without an address may use the unspecified
 // source for solicitations (RFC 4861, section 4.1; RFC 4862, section 5.4.2) and MLD reports (RFC 3590, section 4).
-func (n *Network) verifyICMPv6(m header.ICMPv6, fragment, nameless bool, mac addr.MAC, from fdb.VTEPID) DropReason {
+func (n *Network) verifyICMPv6(m header.ICMPv6, fragment, unspecified bool, mac addr.MAC, from fdb.VTEPID) DropReason {
 	switch m.Type() {
 	case header.ICMPv6RouterAdv, header.ICMPv6Redirect:
 		return RogueRouter
@@ -206,7 +206,7 @@ func (n *Network) verifyICMPv6(m header.ICMPv6, fragment, nameless bool, mac add
 	case header.ICMPv6MLDReport, header.ICMPv6MLDDone, header.ICMPv6MLDv2Report:
 		return NotDropped
 	default:
-		if nameless {
+		if unspecified {
 			return SourceIPSpoofed
 		}
 		return NotDropped
@@ -222,7 +222,7 @@ func (n *Network) verifyICMPv6(m header.ICMPv6, fragment, nameless bool, mac add
 		// The sender must own the target of an advertisement or of duplicate address detection. Local detection for
 		// another station's address is treated like an ARP probe.
 		advert := m.Type() == header.ICMPv6NeighborAdv
-		if advert && nameless || (advert || nameless && from != fdb.Local) && !n.owns(mac, nd.Target()) {
+		if advert && unspecified || (advert || unspecified && from != fdb.Local) && !n.owns(mac, nd.Target()) {
 			return NDSpoofed
 		}
 		options = nd.OptionList()
@@ -243,9 +243,9 @@ func (n *Network) verifyICMPv6(m header.ICMPv6, fragment, nameless bool, mac add
 // addresses are dropped, so a subnet scan puts no load on other hosts.
 func (n *Network) unanswered(b []byte, p *frame.Parsed) DropReason {
 	var (
-		target   netip.Addr
-		nameless bool
-		taken    DropReason // reason for a probe of another station's address
+		target      netip.Addr
+		unspecified bool
+		taken       DropReason // reason for a probe of another station's address
 	)
 	switch {
 	case p.L3 == frame.ARP:
@@ -253,10 +253,10 @@ func (n *Network) unanswered(b []byte, p *frame.Parsed) DropReason {
 		if a.Op() != header.ARPRequest {
 			return NotDropped
 		}
-		target, nameless, taken = a.TargetIP(), a.SenderIP().IsUnspecified(), ARPSpoofed
+		target, unspecified, taken = a.TargetIP(), a.SenderIP().IsUnspecified(), ARPSpoofed
 	case p.L3 == frame.IPv6 && p.Proto == header.ProtoICMPv6 && p.L4Off != 0 && header.ICMPv6(b[p.L4Off:]).Type() == header.ICMPv6NeighborSol:
 		target = header.NDNeighbor(b[p.L4Off:p.End]).Target()
-		nameless, taken = header.IPv6(b[p.L3Off:]).Src().IsUnspecified(), NDSpoofed
+		unspecified, taken = header.IPv6(b[p.L3Off:]).Src().IsUnspecified(), NDSpoofed
 	default:
 		return NotDropped
 	}
@@ -275,7 +275,7 @@ func (n *Network) unanswered(b []byte, p *frame.Parsed) DropReason {
 		return NotDropped // an announcement, or duplicate address detection
 	case at == fdb.Local && eth.Dst().IsMulticast():
 		return DestinationLocal
-	case nameless:
+	case unspecified:
 		return taken
 	}
 	return NotDropped

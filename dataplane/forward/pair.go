@@ -56,7 +56,7 @@ func (t *Tables) Leave(n *Network, p Pair) (Fate, bool) {
 	if room <= header.EthernetLen {
 		return Fate{}, false
 	}
-	return Fate{Net: n, VTEP: id, MaxFrame: room, MSS: p.mostMSS(n, room)}, true
+	return Fate{Net: n, VTEP: id, MaxFrame: room, MSS: p.maxMSS(n, room)}, true
 }
 
 // Arrive returns the Ingress verdict for p's plain packets with this VNI and outer source. True means that they go
@@ -83,7 +83,7 @@ func (t *Tables) Arrive(vni addr.VNI, outer netip.Addr, p Pair) (Fate, bool) {
 	if overlay <= 0 {
 		return Fate{}, false
 	}
-	return Fate{Net: n, VTEP: id, MaxFrame: overlay + header.EthernetLen, MSS: p.mostMSS(n, v.vteps[id].MaxFrame)}, true
+	return Fate{Net: n, VTEP: id, MaxFrame: overlay + header.EthernetLen, MSS: p.maxMSS(n, v.vteps[id].MaxFrame)}, true
 }
 
 // plain reports whether p's addresses are valid for unicast traffic.
@@ -112,13 +112,13 @@ func (n *Network) arrives(p Pair, from fdb.VTEPID) bool {
 	return ok && at == from || !ok && !n.Learning
 }
 
-// mostMSS returns the MSS limit for p on a path that carries frames of up to room bytes.
-func (p *Pair) mostMSS(n *Network, room int) mtu.MSS {
+// maxMSS returns the MSS limit for p on a path that carries frames of up to room bytes.
+func (p *Pair) maxMSS(n *Network, room int) mtu.MSS {
 	plain := frame.Parsed{L3: frame.IPv4, L3Off: header.EthernetLen}
 	if p.From.Is6() {
 		plain.L3 = frame.IPv6
 	}
-	return n.mostMSS(&plain, room)
+	return n.maxMSS(&plain, room)
 }
 
 // CountLeft counts frames and bytes that the fast path sent under a verdict from Leave.

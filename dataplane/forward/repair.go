@@ -26,19 +26,19 @@ import (
 // is changed in place, to one value for all copies.
 
 // repairs holds the path MTU counters of one batch.
-type repairs struct{ clamped, told, limited, fragmented, resegmented, split uint64 }
+type repairs struct{ clamped, icmpSent, limited, fragmented, resegmented, split uint64 }
 
 func (r *repairs) count(c *Counters) {
 	c.MSSClamped.Add(r.clamped)
-	c.ICMPSent.Add(r.told)
+	c.ICMPSent.Add(r.icmpSent)
 	c.ICMPLimited.Add(r.limited)
 	c.Fragmented.Add(r.fragmented)
 	c.Resegmented.Add(r.resegmented)
 	c.Split.Add(r.split)
 }
 
-// mostMSS returns the MSS limit for the parsed frame on a path that carries frames of up to room bytes.
-func (n *Network) mostMSS(p *frame.Parsed, room int) mtu.MSS {
+// maxMSS returns the MSS limit for the parsed frame on a path that carries frames of up to room bytes.
+func (n *Network) maxMSS(p *frame.Parsed, room int) mtu.MSS {
 	overlay := mtu.OverlayMTU(room - int(p.L3Off))
 	if m := n.MTU(); m > 0 {
 		overlay = min(overlay, m)
@@ -56,7 +56,7 @@ func (n *Network) mostMSS(p *frame.Parsed, room int) mtu.MSS {
 
 // clamp lowers the MSS of b, if it is a SYN, to fit frames of room bytes. The checksum of b must be complete.
 func (e *Egress) clamp(b []byte, room int) {
-	if e.p.TCPFlags&header.TCPSyn != 0 && mss.Clamp(b[e.p.L4Off:e.p.PayloadOff], e.net.mostMSS(&e.p, room), false) {
+	if e.p.TCPFlags&header.TCPSyn != 0 && mss.Clamp(b[e.p.L4Off:e.p.PayloadOff], e.net.maxMSS(&e.p, room), false) {
 		e.repairs.clamped++
 	}
 }
@@ -204,7 +204,7 @@ func (e *Egress) exceeds(b []byte, size, room int, s Send) int {
 		return s.Frames
 	}
 	e.Answers = append(e.Answers, icmperr.Write(out, head, body, &e.p, m))
-	e.repairs.told++
+	e.repairs.icmpSent++
 	e.created++
 	return s.Frames
 }

@@ -40,8 +40,8 @@ type clearText struct {
 	left   int // number of trailing sends still to encrypt
 }
 
-// hide moves the plaintext sends out of the exported fields.
-func (e *Egress) hide() {
+// stashPlaintext moves the plaintext sends out of the exported fields.
+func (e *Egress) stashPlaintext() {
 	c, m := &e.clear, &e.opt.Scratch.sealed
 	c.sends, e.Sends = e.Sends, m.sends[:0]
 	c.pieces, e.Pieces = e.Pieces, m.pieces[:0]
@@ -118,9 +118,9 @@ func (e *Egress) sealSend(out []byte, s *Send, lane *seal.Lane) ([]byte, bool) {
 // waiting is a frame that waits at an Egress.
 type waiting struct {
 	frame.Frame
-	// owed lists the VTEPs that lacked a key when the frame was flooded to the others. If it is nil, the frame has been
+	// pending lists the VTEPs that lacked a key when the frame was flooded to the others. If it is nil, the frame has been
 	// neither sent nor counted.
-	owed []fdb.VTEPID
+	pending []fdb.VTEPID
 }
 
 // copyOf copies f for the backlog. size is its GSO size, or 0.
@@ -136,19 +136,19 @@ func copyOf(f *frame.Frame, size int) waiting {
 // reused.
 type keyless struct {
 	list, others []fdb.VTEPID
-	owed         []fdb.VTEPID // if not nil, flood only to these VTEPs
+	pending      []fdb.VTEPID // if not nil, flood only to these VTEPs
 }
 
 // again retries a waiting frame.
 func (e *Egress) again(w *waiting) {
-	if w.owed == nil {
+	if w.pending == nil {
 		e.one(&w.Frame)
 		return
 	}
 	in := e.in
-	e.keyless.owed = w.owed
+	e.keyless.pending = w.pending
 	e.one(&w.Frame)
-	e.keyless.owed = nil
+	e.keyless.pending = nil
 	e.created += e.in.frames - in.frames // already counted as received when it was first flooded
 	e.in = in
 }
@@ -157,12 +157,12 @@ func (e *Egress) again(w *waiting) {
 func (e *Egress) withKeys(members []fdb.VTEPID) []fdb.VTEPID {
 	k := &e.keyless
 	k.list, k.others = k.list[:0], k.others[:0]
-	if k.owed != nil {
-		members = k.owed
+	if k.pending != nil {
+		members = k.pending
 	}
 	for _, id := range members {
 		switch {
-		case k.owed != nil && !e.net.isMember(id): // has left the network
+		case k.pending != nil && !e.net.isMember(id): // has left the network
 		case e.reaches(id) && e.key(id) == nil:
 			k.list = append(k.list, id)
 		default:
@@ -172,20 +172,20 @@ func (e *Egress) withKeys(members []fdb.VTEPID) []fdb.VTEPID {
 	return k.others
 }
 
-// owe holds the flooded frame f for the members that lack a key. If it cannot, it drops their copies and returns the
+// holdForKeys holds the flooded frame f for the members that lack a key. If it cannot, it drops their copies and returns the
 // number of dropped frames. frames is f's segment count. whole is false if the rate limit truncated f.
-func (e *Egress) owe(f *frame.Frame, size, frames int, whole bool) int {
+func (e *Egress) holdForKeys(f *frame.Frame, size, frames int, whole bool) int {
 	to := e.keyless.list
 	if len(to) == 0 {
 		return 0
 	}
 	if q := &e.queue; q.backlog != nil && whole {
 		if q.again != nil {
-			q.again.frame.owed = slices.Clone(to)
+			q.again.frame.pending = slices.Clone(to)
 		}
 		if q.hold(e.now, q.backlog.stationOf(fdb.Local, header.Ethernet(f.Bytes()).Src()), len(f.Buf)+4*len(to), func() waiting {
 			c := copyOf(f, size)
-			c.owed = slices.Clone(to)
+			c.pending = slices.Clone(to)
 			return c
 		}) {
 			return 0
@@ -223,8 +223,8 @@ type sealedIn struct {
 	last   *opening // key of the previous datagram in this batch
 	key    *opening // key of the current datagram; nil if unencrypted
 	// Like the Ingress fields of the same names, for a train's encrypted datagrams from one VTEP.
-	lead       *sink
-	leadHeader uint64
+	trainSink   *sink
+	trainHeader uint64
 }
 
 // open decrypts and processes datagram b.
@@ -245,7 +245,7 @@ func (in *Ingress) open(b []byte) {
 			return
 		}
 		if s.last == nil || s.last.vtep != k.vtep {
-			s.lead = nil // one VTEP's datagram must not continue another VTEP's flow
+			s.trainSink = nil // one VTEP's datagram must not continue another VTEP's flow
 		}
 	}
 	text, fault := s.opener.Open(k.Opening, b)
@@ -264,17 +264,17 @@ func (in *Ingress) open(b []byte) {
 		s.last = k
 		in.view.vteps[k.vtep].heard.Store(in.now)
 	}
-	in.lead, in.leadHeader = s.lead, s.leadHeader
+	in.trainSink, in.trainHeader = s.trainSink, s.trainHeader
 	in.opened(k, text, 0)
-	s.lead, s.leadHeader = in.lead, in.leadHeader
-	in.lead = nil // an unencrypted datagram in the same train must not continue an encrypted flow
+	s.trainSink, s.trainHeader = in.trainSink, in.trainHeader
+	in.trainSink = nil // an unencrypted datagram in the same train must not continue an encrypted flow
 }
 
 // opened processes the decrypted VXLAN datagram b and attributes it to k's VTEP.
 func (in *Ingress) opened(k *opening, b []byte, size int) {
 	vtep, known := in.vtep, in.known
 	in.vtep, in.known, in.sealed.key = k.vtep, true, k
-	if !in.following(b) {
+	if !in.continueTrain(b) {
 		in.datagram(b, size)
 	}
 	in.vtep, in.known, in.sealed.key = vtep, known, nil
@@ -283,7 +283,7 @@ func (in *Ingress) opened(k *opening, b []byte, size int) {
 // receiveOpened retries a decrypted datagram from the backlog. It drops the datagram if its key is gone, because the
 // sender may have been removed from the cluster.
 func (in *Ingress) receiveOpened(r *Received) {
-	in.from, in.known, in.tos, in.lead = r.From, false, r.TOS, nil
+	in.from, in.known, in.tos, in.trainSink = r.From, false, r.TOS, nil
 	in.Datagrams++
 	if in.view.keys.opening[r.key.Index()] != r.key {
 		in.sealed.key = r.key // marks the sample: the datagram is decrypted

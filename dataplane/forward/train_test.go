@@ -147,7 +147,7 @@ func TestTrainsDiffer(t *testing.T) {
 					odd := bytes.Clone(parts[3])
 					odd[at] ^= change
 					if mended {
-						mend(odd[min(header.VXLANLen, len(odd)):])
+						fixChecksums(odd[min(header.VXLANLen, len(odd)):])
 					}
 					r := train(peerA, parts[0], parts[1], parts[2], odd, parts[4], parts[5])
 					wantAsApart(t, func() *world { return newWorld(t, full, peerA) }, []Received{r})
@@ -160,8 +160,8 @@ func TestTrainsDiffer(t *testing.T) {
 	}
 }
 
-// mend recomputes the checksums of frame f.
-func mend(f []byte) {
+// fixChecksums recomputes the checksums of frame f.
+func fixChecksums(f []byte) {
 	at := header.EthernetLen
 	if header.Ethernet(f).EtherType() == header.EtherTypeVLAN {
 		at += header.VLANLen

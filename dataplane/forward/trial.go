@@ -29,7 +29,7 @@ var trialArenas = sync.Pool{New: func() any { return NewArena() }}
 
 // TryLeave does a dry run of frame f from n's TAP. port is the VXLAN port.
 func (t *Tables) TryLeave(n *Network, f []byte, port uint16) Trial {
-	tables, own := t.aside(n)
+	tables, own := t.privateCopy(n)
 	samples, arena := NewSamples(1), trialArenas.Get().(*gso.Arena)
 	defer trialArenas.Put(arena)
 	e := NewEgress(tables, own, samples, Options{Port: port, Buckets: 1, MaxSegments: 1, Arena: arena})
@@ -65,7 +65,7 @@ func (t *Tables) TryArrive(from netip.Addr, b []byte, sealed bool, port uint16) 
 	if len(b) >= header.VXLANLen+header.EthernetLen {
 		if n := t.view.Load().networks[header.VXLAN(b).VNI()]; n != nil {
 			var own *Network
-			if tables, own = t.aside(n); own.Learning && !own.Isolate {
+			if tables, own = t.privateCopy(n); own.Learning && !own.Isolate {
 				own.FDB = fdb.NewTable(1) // learn into a scratch table, but honour a static entry
 				src := header.Ethernet(b[header.VXLANLen:]).Src()
 				if at, ok := n.FDB.LookupStatic(src); ok {
@@ -94,8 +94,8 @@ func (t *Tables) TryArrive(from netip.Addr, b []byte, sealed bool, port uint16) 
 	return Trial{Reason: samples.reason()}
 }
 
-// aside returns private Tables that contain only a copy of n, with separate counters.
-func (t *Tables) aside(n *Network) (*Tables, *Network) {
+// privateCopy returns private Tables that contain only a copy of n, with separate counters.
+func (t *Tables) privateCopy(n *Network) (*Tables, *Network) {
 	own := &Network{
 		Name: n.Name, VNI: n.VNI, Learning: n.Learning, Isolate: n.Isolate, AllowNested: n.AllowNested, Sealed: n.Sealed, TAP: n.TAP,
 		LocalMAC: n.LocalMAC, GatewayMAC: n.GatewayMAC, Subnets: n.Subnets, FDB: n.FDB, Neighbors: n.Neighbors,

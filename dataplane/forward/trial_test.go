@@ -71,7 +71,7 @@ func TestTrialAgrees(t *testing.T) {
 	})
 }
 
-// TestTrialHasAll fails when a field of Network is added that aside does not know.
+// TestTrialHasAll fails when a field of Network is added that privateCopy does not know.
 func TestTrialHasAll(t *testing.T) {
 	known := map[string]bool{"Limit": true, "Changed": true, "Counters": true, "errors": true} // which are its own
 	for _, f := range []string{"Name", "VNI", "Learning", "Isolate", "AllowNested", "Sealed", "TAP", "LocalMAC", "GatewayMAC", "Subnets", "FDB", "Neighbors", "members", "mtu", "mss", "permits"} {
@@ -79,7 +79,7 @@ func TestTrialHasAll(t *testing.T) {
 	}
 	for f := range reflect.TypeFor[Network]().Fields() {
 		if !known[f.Name] {
-			t.Errorf("Tables.aside does not take over %s", f.Name)
+			t.Errorf("Tables.privateCopy does not copy %s", f.Name)
 		}
 	}
 }

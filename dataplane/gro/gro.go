@@ -235,7 +235,7 @@ func (it *Item) join(b []byte, p *frame.Parsed) bool {
 		return false
 	}
 	if p.L3 == frame.IPv4 {
-		if b[l3+1] != f[l3+1] || b[l3+8] != f[l3+8] || b[l3+6] != f[l3+6] || !it.identified(b) {
+		if b[l3+1] != f[l3+1] || b[l3+8] != f[l3+8] || b[l3+6] != f[l3+6] || !it.idFollows(b) {
 			return false
 		}
 	} else if binary.BigEndian.Uint32(b[l3:]) != binary.BigEndian.Uint32(f[l3:]) || b[l3+7] != f[l3+7] {
@@ -251,9 +251,9 @@ func (it *Item) join(b []byte, p *frame.Parsed) bool {
 	return true
 }
 
-// identified reports whether b's IPv4 ID follows the item's last ID. The ID is ignored if DF is set (RFC 6864, section
+// idFollows reports whether b's IPv4 ID follows the item's last ID. The ID is ignored if DF is set (RFC 6864, section
 // 4.1).
-func (it *Item) identified(b []byte) bool {
+func (it *Item) idFollows(b []byte) bool {
 	ip := header.IPv4(b[it.parsed.L3Off:])
 	return ip.DontFragment() || binary.BigEndian.Uint16(ip[4:]) == it.id+1
 }
@@ -288,7 +288,7 @@ func (it *Item) continuedBy(b []byte) bool {
 		// Compare the fields after the ID, except the checksum. An open item never has IP options.
 		if binary.BigEndian.Uint32(b[l3+6:]) != binary.BigEndian.Uint32(f[l3+6:]) ||
 			binary.BigEndian.Uint64(b[l3+12:]) != binary.BigEndian.Uint64(f[l3+12:]) ||
-			!it.identified(b) || checksum.Checksum(b[l3:l4]) != 0 {
+			!it.idFollows(b) || checksum.Checksum(b[l3:l4]) != 0 {
 			return false
 		}
 	} else if !bytes.Equal(b[l3+4:l4], f[l3+4:l4]) {

@@ -12,12 +12,12 @@ import (
 
 // The longest errors, in bytes with their IP header.
 const (
-	most4 = 576  // RFC 1812, section 4.3.2.3
-	most6 = 1280 // RFC 4443, section 3.2: the minimum MTU of IPv6
+	maxLen4 = 576  // RFC 1812, section 4.3.2.3
+	maxLen6 = 1280 // RFC 4443, section 3.2: the minimum MTU of IPv6
 )
 
 // MaxLen is the length of the longest error, as a frame with two VLAN tags.
-const MaxLen = header.EthernetLen + 2*header.VLANLen + most6
+const MaxLen = header.EthernetLen + 2*header.VLANLen + maxLen6
 
 const (
 	ttl = 64
@@ -50,7 +50,7 @@ func quote(out, head, body []byte) int {
 func write4(out, head, body []byte, m mtu.OverlayMTU) int {
 	const icmpOff = header.IPv4MinLen
 	n := icmpOff + header.ICMPLen
-	n += quote(out[n:most4], head, body)
+	n += quote(out[n:maxLen4], head, body)
 	ip, was := header.IPv4(out[:n]), header.IPv4(head)
 	ip.SetHeaderLen(header.IPv4MinLen)
 	ip.SetTOS(tos)
@@ -75,7 +75,7 @@ func write4(out, head, body []byte, m mtu.OverlayMTU) int {
 func write6(out, head, body []byte, m mtu.OverlayMTU) int {
 	const icmpOff = header.IPv6Len
 	n := icmpOff + header.ICMPv6Len
-	n += quote(out[n:most6], head, body)
+	n += quote(out[n:maxLen6], head, body)
 	ip, was := header.IPv6(out[:n]), header.IPv6(head)
 	clear(ip[:4])
 	ip.SetVersion()
@@ -107,13 +107,13 @@ func Answerable(b []byte, p *frame.Parsed) bool {
 	switch p.L3 {
 	case frame.IPv4:
 		ip := header.IPv4(b[p.L3Off:])
-		if !ip.DontFragment() || ip.FragmentOffset() != 0 || !station4(ip.Src()) || !station4(ip.Dst()) {
+		if !ip.DontFragment() || ip.FragmentOffset() != 0 || !unicast4(ip.Src()) || !unicast4(ip.Dst()) {
 			return false
 		}
 		return p.Proto != header.ProtoICMP || !isError4(b, int(p.L3Off)+ip.HeaderLen())
 	case frame.IPv6:
 		ip := header.IPv6(b[p.L3Off:])
-		if !station6(ip.Src()) || !station6(ip.Dst()) {
+		if !unicast6(ip.Src()) || !unicast6(ip.Dst()) {
 			return false
 		}
 		off, first := int(p.L4Off), true
@@ -131,13 +131,13 @@ func Answerable(b []byte, p *frame.Parsed) bool {
 	return false
 }
 
-// station4 reports whether ip is a usable unicast address.
-func station4(ip netip.Addr) bool {
+// unicast4 reports whether ip is a usable unicast address.
+func unicast4(ip netip.Addr) bool {
 	const reserved = 240 // class E, and the broadcast address
 	return !ip.IsUnspecified() && !ip.IsLoopback() && !ip.IsMulticast() && ip.As4()[0] < reserved
 }
 
-func station6(ip netip.Addr) bool {
+func unicast6(ip netip.Addr) bool {
 	return !ip.IsUnspecified() && !ip.IsLoopback() && !ip.IsMulticast()
 }
 

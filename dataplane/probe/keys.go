@@ -55,16 +55,16 @@ func (k Keys) String() string {
 	return fmt.Sprintf("%d keys", len(k.keys))
 }
 
-func (k Keys) sealing() key {
+func (k Keys) sendKey() key {
 	if k.Public() {
 		return newKey([KeyLen]byte([]byte(publicKey)))
 	}
 	return k.keys[0]
 }
 
-func (k Keys) opening(id [keyIDLen]byte) (key, bool) {
+func (k Keys) receiveKey(id [keyIDLen]byte) (key, bool) {
 	if k.Public() {
-		public := k.sealing()
+		public := k.sendKey()
 		return public, public.id == id
 	}
 	for _, key := range k.keys {
@@ -84,8 +84,8 @@ func (k key) tag(datagram []byte) [tagLen]byte {
 	return [tagLen]byte(mac.Sum(sum[:0]))
 }
 
-// opens verifies a message's tag in constant time.
-func (k key) opens(datagram []byte) bool {
+// verify verifies a message's tag in constant time.
+func (k key) verify(datagram []byte) bool {
 	tag := k.tag(datagram)
 	return hmac.Equal(tag[:], datagram[offTag:offTag+tagLen])
 }

@@ -107,13 +107,13 @@ func (k Keys) Append(dst []byte, m Message, length int) []byte {
 	length = min(max(length, Len), MaxLen)
 	start := len(dst)
 	dst = append(dst, make([]byte, length)...)
-	k.seal(dst[start:], &m)
+	k.sign(dst[start:], &m)
 	return dst
 }
 
-// seal encodes m at the start of b and authenticates all of b.
-func (k Keys) seal(b []byte, m *Message) {
-	key := k.sealing()
+// sign encodes m at the start of b and authenticates all of b.
+func (k Keys) sign(b []byte, m *Message) {
+	key := k.sendKey()
 	binary.BigEndian.PutUint64(b, magic)
 	b[offType] = byte(m.Type)
 	binary.BigEndian.PutUint16(b[offSize:], uint16(m.Size))
@@ -142,11 +142,11 @@ func (k Keys) Parse(datagram []byte) (Message, error) {
 	if t < Probe || t > Withdrawal || datagram[offReserved] != 0 || fixed && len(datagram) != Len || shape != ShapePlain && t != Test && t != Answer {
 		return Message{}, ErrType
 	}
-	key, ok := k.opening([keyIDLen]byte(datagram[offKey:]))
+	key, ok := k.receiveKey([keyIDLen]byte(datagram[offKey:]))
 	if !ok {
 		return Message{}, ErrUnknownKey
 	}
-	if !key.opens(datagram) {
+	if !key.verify(datagram) {
 		return Message{}, ErrBadTag
 	}
 	return Message{

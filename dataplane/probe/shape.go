@@ -56,6 +56,6 @@ func (k Keys) AppendTest(dst []byte, m Message, padding []byte) []byte {
 	start := len(dst)
 	dst = append(dst, make([]byte, Len)...)
 	dst = append(dst, padding...)
-	k.seal(dst[start:], &m)
+	k.sign(dst[start:], &m)
 	return dst
 }

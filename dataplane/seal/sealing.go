@@ -17,14 +17,14 @@ type Sealing struct {
 
 // Lane encrypts datagrams for one worker. Other goroutines may read only the totals that Account publishes.
 type Lane struct {
-	s     *Sealing
-	nonce [nonceLen]byte // a local variable would escape through the AEAD interface
-	next  uint64         // lane and number of the next datagram
-	end   uint64         // value of next when the lane is exhausted
-	bytes uint64
-	told  atomic.Uint64 // bytes, as published by Account
-	count atomic.Uint64 // datagrams, as published by Account
-	_     [64]byte      // prevents false sharing between workers
+	s         *Sealing
+	nonce     [nonceLen]byte // a local variable would escape through the AEAD interface
+	next      uint64         // lane and number of the next datagram
+	end       uint64         // value of next when the lane is exhausted
+	bytes     uint64
+	published atomic.Uint64 // bytes, as published by Account
+	count     atomic.Uint64 // datagrams, as published by Account
+	_         [64]byte      // prevents false sharing between workers
 }
 
 // NewSealing returns the sender's half of k, with one lane per worker. Never call it twice for the same key.
@@ -57,7 +57,7 @@ func (s *Sealing) Lane(i int) *Lane { return &s.lanes[i] }
 func (s *Sealing) Bytes() uint64 {
 	var n uint64
 	for i := range s.lanes {
-		n += s.lanes[i].told.Load()
+		n += s.lanes[i].published.Load()
 	}
 	return n
 }
@@ -73,7 +73,7 @@ func (s *Sealing) Datagrams() uint64 {
 
 // Account publishes the lane's totals. It is cheap enough to call after each train.
 func (l *Lane) Account() {
-	l.told.Store(l.bytes)
+	l.published.Store(l.bytes)
 	l.count.Store(l.next & (1<<laneBits - 1))
 }
 
