@@ -22,7 +22,7 @@ import (
 	"github.com/overlayd/overlayd/internal/userns"
 )
 
-// Command is "lab" with its subcommands, to be put below a root command.
+// Command returns the "lab" command and its subcommands.
 func Command() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "lab",
@@ -54,9 +54,9 @@ func completeScenario(_ *cobra.Command, args []string, _ string) ([]string, cobr
 	return testbed.Names(), cobra.ShellCompDirectiveDefault
 }
 
-// tidySignals returns a context that ends with any signal that would otherwise end the process before it
-// has cleaned up: a broken pipe at the output, too.
-func tidySignals(ctx context.Context) (context.Context, context.CancelFunc) {
+// cancelOnSignal returns a context that is cancelled by the signals that would otherwise kill the process before cleanup,
+// including SIGPIPE.
+func cancelOnSignal(ctx context.Context) (context.Context, context.CancelFunc) {
 	return signal.NotifyContext(ctx, unix.SIGINT, unix.SIGTERM, unix.SIGHUP, unix.SIGPIPE)
 }
 
@@ -65,8 +65,8 @@ func addOverlayd(cmd *cobra.Command, path *string) {
 	cmd.Flags().StringVar(path, "overlayd", "", "`path` of the daemon's binary (default: overlayd beside this program, else in $PATH)")
 }
 
-// FindOverlayd returns the path of the daemon's binary: the one that the user named, else the one beside this
-// program, else the one in $PATH; "" when there is none, which matters only to a scenario that runs it.
+// FindOverlayd returns the path of the daemon. It tries flag, this program's directory and then $PATH. It returns "" if
+// there is none, which is fine for scenarios without overlayd.
 func FindOverlayd(flag string) string {
 	if flag != "" {
 		return flag
@@ -105,7 +105,7 @@ func runCommand() *cobra.Command {
 		Short: "Bring a lab up, send traffic through it, show what happened, and take it down",
 		Long: "run brings a lab up, sends traffic through it, shows the results, and takes it down. In a cluster of three or\n" +
 			"more managers it kills the leader while containers on other hosts talk. Some scenarios, such as narrow-hop, have\n" +
-			"a story of their own. Each check shows what was expected and what was seen. The exit code is 1 if one failed.",
+			"their own sequence of tests. Each check shows what was expected and what was seen. The exit code is 1 if one failed.",
 		Example: "  overlayctl lab run cluster",
 		Args:    cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -114,17 +114,17 @@ func runCommand() *cobra.Command {
 				return err
 			}
 			if slack < 1 || transfer < 1 {
-				return fmt.Errorf("--slack %d --transfer %d: each has to be 1 at least", slack, transfer)
+				return fmt.Errorf("--slack %d --transfer %d: both must be at least 1", slack, transfer)
 			}
 			o.Slack, o.Transfer = slack, int64(transfer)<<20
-			ctx, stop := tidySignals(cmd.Context())
+			ctx, stop := cancelOnSignal(cmd.Context())
 			defer stop()
 			return Demo(ctx, sc, o, cmd.OutOrStdout())
 		},
 		ValidArgsFunction: completeScenario,
 	}
 	addOverlayd(cmd, &overlayd)
-	cmd.Flags().IntVar(&slack, "slack", 1, "`factor` by which all deadlines are longer, for a slow machine")
+	cmd.Flags().IntVar(&slack, "slack", 1, "multiply all deadlines by this `factor`, for a slow machine")
 	cmd.Flags().IntVar(&transfer, "transfer", defaultTransfer>>20, "how `many` MB narrow-hop sends each way")
 	return cmd
 }
@@ -133,7 +133,7 @@ func upCommand() *cobra.Command {
 	var overlayd string
 	cmd := &cobra.Command{
 		Use:     "up SCENARIO",
-		Short:   "Bring a lab up and leave it there to look around",
+		Short:   "Bring a lab up and leave it running",
 		Example: "  overlayctl lab up two-hosts",
 		Args:    cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -148,7 +148,7 @@ func upCommand() *cobra.Command {
 			start := time.Now()
 			o.Detach = true
 			o.Tell = func(host, line string) { printCommand(p, time.Since(start), host, line) }
-			ctx, stop := tidySignals(cmd.Context())
+			ctx, stop := cancelOnSignal(cmd.Context())
 			defer stop()
 			l, err := testbed.Up(ctx, sc, o)
 			if errors.Is(err, testbed.ErrExists) {
@@ -170,7 +170,7 @@ func upCommand() *cobra.Command {
 	return cmd
 }
 
-// hint says what may be done with a lab that is up. self is the command of which the others are part.
+// hint suggests commands for a running lab. self is the parent command, such as "overlayctl lab".
 func hint(l *testbed.Lab, p *page.Page, self string) {
 	p.Printf("\nLook around:\n")
 	host := l.Hosts()[0].Name()
@@ -201,8 +201,7 @@ func hint(l *testbed.Lab, p *page.Page, self string) {
 	}
 }
 
-// labName is the name under which a scenario is up. A file is read for it, so that what brought a lab up
-// takes it down, too.
+// labName returns the lab name for a scenario name or file, so that up and down accept the same argument.
 func labName(scenario string) (string, error) {
 	if !strings.Contains(scenario, "/") && filepath.Ext(scenario) == "" {
 		return scenario, nil
@@ -320,7 +319,7 @@ func describe(l *testbed.Lab, p *page.Page) {
 // spaced writes values with spaces between them.
 func spaced[T fmt.Stringer](values []T) string { return strings.Trim(fmt.Sprint(values), "[]") }
 
-// status shows what runs; it is an error when something that should run does not.
+// status prints the lab's state. It returns an error if a daemon has exited.
 func status(l *testbed.Lab, p *page.Page) error {
 	p.Printf("%s, up for %v\n%s\n\n", p.Style(page.Bold, l.Scenario().Name), time.Since(l.Created()).Round(time.Second), page.Wrap(l.Scenario().About, page.Width))
 	if !l.Built() {
@@ -386,6 +385,6 @@ func execCommand() *cobra.Command {
 		},
 		ValidArgsFunction: completeScenario,
 	}
-	cmd.Flags().SetInterspersed(false) // what comes after the host is the command's
+	cmd.Flags().SetInterspersed(false) // later flags belong to the executed command
 	return cmd
 }

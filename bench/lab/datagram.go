@@ -14,10 +14,10 @@ import (
 	"github.com/overlayd/overlayd/bench/testbed"
 )
 
-// TooBig sends UDP of so many bytes with its IP header, which may not be cut, until the kernel says that this is too big:
-// at once, or when an error has come from the network. It returns the MTU that the kernel then knows of.
-func TooBig(ctx context.Context, from load.Namespace, to netip.Addr, size int) (told int, err error) {
-	fd, err := dontCut(from, to)
+// TooBig sends UDP packets of size bytes, IP header included, with DF set until the kernel returns EMSGSIZE. That
+// happens at once or after an ICMP error. It returns the kernel's path MTU.
+func TooBig(ctx context.Context, from load.Namespace, to netip.Addr, size int) (reported int, err error) {
+	fd, err := dialDF(from, to)
 	if err != nil {
 		return 0, err
 	}
@@ -29,20 +29,20 @@ func TooBig(ctx context.Context, from load.Namespace, to netip.Addr, size int) (
 	}
 	err = testbed.Await(ctx, "an error from the network", func(context.Context) (bool, error) {
 		_, err := unix.Write(fd, payload)
-		if errors.Is(err, unix.ECONNREFUSED) { // nobody listens there, and it matters to nobody
+		if errors.Is(err, unix.ECONNREFUSED) { // the port is closed, as expected
 			err = nil
 		}
 		if !errors.Is(err, unix.EMSGSIZE) {
 			return false, err
 		}
-		told, err = unix.GetsockoptInt(fd, level, option)
+		reported, err = unix.GetsockoptInt(fd, level, option)
 		return true, err
 	})
-	return told, err
+	return reported, err
 }
 
-// whole sends UDP of so many bytes with its IP header, which may not be cut, until one has arrived.
-func whole(ctx context.Context, from, to testbed.Station, at netip.Addr, size int) error {
+// sendUnfragmented sends UDP packets of size bytes, IP header included, with DF set until one arrives.
+func sendUnfragmented(ctx context.Context, from, to testbed.Station, at netip.Addr, size int) error {
 	var rx *net.UDPConn
 	if err := to.Do(func() (err error) {
 		rx, err = net.ListenUDP("udp", &net.UDPAddr{IP: at.AsSlice()})
@@ -52,7 +52,7 @@ func whole(ctx context.Context, from, to testbed.Station, at netip.Addr, size in
 	}
 	defer rx.Close()
 	port := netip.AddrPortFrom(at, uint16(rx.LocalAddr().(*net.UDPAddr).Port))
-	fd, err := dontCut(from, at)
+	fd, err := dialDF(from, at)
 	if err != nil {
 		return err
 	}
@@ -81,7 +81,7 @@ func udpHeaders(a netip.Addr) int {
 	return 20 + 8
 }
 
-// sockaddr is an address for system calls.
+// sockaddr converts a to a socket address.
 func sockaddr(a netip.AddrPort) unix.Sockaddr {
 	if a.Addr().Is4() {
 		return &unix.SockaddrInet4{Port: int(a.Port()), Addr: a.Addr().As4()}
@@ -96,8 +96,8 @@ func domain(a netip.Addr) int {
 	return unix.AF_INET6
 }
 
-// dontCut makes a UDP socket whose packets have DF set, connected to the discard port of an address.
-func dontCut(from load.Namespace, to netip.Addr) (fd int, err error) {
+// dialDF makes a UDP socket whose packets have DF set, connected to the discard port of an address.
+func dialDF(from load.Namespace, to netip.Addr) (fd int, err error) {
 	err = from.Do(func() error {
 		if fd, err = unix.Socket(domain(to), unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0); err != nil {
 			return fmt.Errorf("open a UDP socket: %w", err)

@@ -16,10 +16,10 @@ import (
 	"github.com/overlayd/overlayd/internal/page"
 )
 
-// settle bounds how long counters may take to agree: frames are under way when they are read.
-const settle = 2 * time.Second
+// balanceTimeout limits the wait for counters to balance. Frames may be in flight while they are read.
+const balanceTimeout = 2 * time.Second
 
-// view is what the overlayd of a host says about itself.
+// view is a snapshot of one daemon's state.
 type view struct {
 	host     *testbed.Host
 	status   *overlaydv1.NodeStatus
@@ -29,14 +29,14 @@ type view struct {
 	drops    []*overlaydv1.Drop
 }
 
-// look asks the overlayd of a host for everything.
-func look(ctx context.Context, h *testbed.Host) (*view, error) {
+// readView reads a view from a host's daemon.
+func readView(ctx context.Context, h *testbed.Host) (*view, error) {
 	c := api.NewClient(h.Socket())
 	defer c.Close()
 	status, statusErr := c.GetStatus(ctx, &overlaydv1.GetStatusRequest{})
 	peers, peersErr := c.ListPeers(ctx, &overlaydv1.ListPeersRequest{})
 	drops, dropsErr := c.ListDrops(ctx, &overlaydv1.ListDropsRequest{})
-	networks, err := settled(ctx, c)
+	networks, err := balancedNetworks(ctx, c)
 	if err := cmp.Or(statusErr, peersErr, dropsErr, err); err != nil {
 		return nil, err
 	}
@@ -52,10 +52,10 @@ func look(ctx context.Context, h *testbed.Host) (*view, error) {
 	return v, nil
 }
 
-// settled reads the networks until the counters of each balance, or time is over.
-func settled(ctx context.Context, c *api.Client) ([]*overlaydv1.Network, error) {
+// balancedNetworks polls the networks until their counters balance or the timeout expires.
+func balancedNetworks(ctx context.Context, c *api.Client) ([]*overlaydv1.Network, error) {
 	unbalanced := func(n *overlaydv1.Network) bool { return missing(n.GetCounters()) != 0 }
-	waiting, cancel := context.WithTimeout(ctx, settle)
+	waiting, cancel := context.WithTimeout(ctx, balanceTimeout)
 	defer cancel()
 	for {
 		r, err := c.ListNetworks(ctx, &overlaydv1.ListNetworksRequest{})
@@ -72,14 +72,14 @@ func missing(k *overlaydv1.Counters) int64 {
 	return int64(in - out)
 }
 
-// inspect shows what every overlayd says about itself.
+// inspect prints each daemon's MTUs, FDB, counters and drops.
 func (d *demo) inspect(ctx context.Context) error {
 	var views []*view
 	for _, h := range d.lab.Hosts() {
 		if !h.RunsOverlayd() {
 			continue
 		}
-		v, err := look(ctx, h)
+		v, err := readView(ctx, h)
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}
@@ -102,7 +102,7 @@ func (d *demo) inspect(ctx context.Context) error {
 }
 
 func (d *demo) showMTU(views []*view) {
-	d.Section("MTU", "Nobody has to configure it. overlayd finds out what the path to each peer carries. A network gets the smallest of these sizes, less the encapsulation.")
+	d.Section("MTU", "overlayd probes the path MTU to each peer. A network gets the smallest one, minus the encapsulation overhead. No configuration is needed.")
 	table := page.Rows{{"HOST", "NETWORK", " MTU", "PEER", " UNDERLAY", " PATH", " OVERHEAD", " FITS"}}
 	paths, fit := 0, 0
 	var wrong strings.Builder
@@ -113,7 +113,7 @@ func (d *demo) showMTU(views []*view) {
 				size += " (set)"
 			}
 			first := []string{v.host.Name(), n.Name, size}
-			alike := make(map[string][]string) // peers, by what is said about them
+			alike := make(map[string][]string) // peers grouped by identical rows
 			var order []string
 			for _, p := range v.peers {
 				if !slices.Contains(p.Networks, n.Name) {
@@ -144,19 +144,19 @@ func (d *demo) showMTU(views []*view) {
 	d.Table(table)
 	for _, v := range views {
 		for _, p := range v.peers {
-			// Not a failure: it may be from when that peer was not up yet, and the traffic has proven the path.
+			// Not a failure: the problem may predate the peer's start, and the traffic has proven the path.
 			if p.Problem != "" {
-				d.Printf("  %s heard about %s not long ago: %s\n", v.host.Name(), p.Address, p.Problem)
+				d.Printf("  %s recently had a problem with %s: %s\n", v.host.Name(), p.Address, p.Problem)
 			}
 		}
 	}
-	d.check(fit == paths, fmt.Sprintf("MTUs that fit on all %d paths", paths), fmt.Sprintf("that on %d%s", fit, wrong.String()))
+	d.check(fit == paths, fmt.Sprintf("MTUs that fit on all %d paths", paths), fmt.Sprintf("%d that fit%s", fit, wrong.String()))
 }
 
 func (d *demo) showFDB(views []*view) error {
-	explanation := "The host behind which each MAC address lives, learned from received frames."
+	explanation := "The FDB maps each MAC address to a host. Entries are learned from received frames."
 	if d.lab.Scenario().HasCluster() {
-		explanation = "The host behind which each container lives. Every host knows that from the cluster, and overlayd answers ARP with it."
+		explanation = "The FDB maps each container to its host. The cluster distributes the entries, and overlayd answers ARP locally."
 	}
 	d.Section("Forwarding database", explanation)
 	table := page.Rows{{"HOST", "NETWORK", "MAC", "VTEP", "WHO", " AGE"}}
@@ -166,7 +166,7 @@ func (d *demo) showFDB(views []*view) error {
 		if err != nil {
 			return err
 		}
-		hosts := make(map[string][]string) // by what is in their databases
+		hosts := make(map[string][]string) // hosts grouped by identical FDBs
 		var order []string
 		for _, v := range views {
 			if !slices.ContainsFunc(v.networks, func(n *overlaydv1.Network) bool { return n.Name == name }) {
@@ -195,7 +195,7 @@ func (d *demo) showFDB(views []*view) error {
 		}
 	}
 	d.Table(table)
-	d.check(found == expected, fmt.Sprintf("all that live behind other hosts, %d entries", expected), fmt.Sprint(found))
+	d.check(found == expected, fmt.Sprintf("%d entries for remote MAC addresses", expected), fmt.Sprint(found))
 	return nil
 }
 
@@ -212,14 +212,14 @@ func networksOf(views []*view) []string {
 	return names
 }
 
-// entries are those of the FDB as lines of cells, and whose they are.
+// entries returns the FDB as tab-separated lines, and the set of stations in it.
 func (v *view) entries(network string, owners map[string]testbed.Station) (lines string, known map[string]bool) {
 	var out strings.Builder
 	known = make(map[string]bool)
 	for _, e := range v.fdb[network] {
 		station, ok := owners[e.Mac]
 		if !ok {
-			continue // the DNS server, which every host has for its own containers
+			continue // the host's local DNS server
 		}
 		owner := station.Name()
 		known[owner] = true
@@ -251,11 +251,11 @@ func (d *demo) showCounters(views []*view) {
 	d.check(wrong.Len() == 0, "in + created = out + dropped, and so nothing missing", fmt.Sprintf("%d balances%s", len(table)-1, cmp.Or(wrong.String(), ", nothing missing")))
 	for _, v := range views {
 		if n := v.status.GetUnderlay().GetReceiveOverflow(); n > 0 {
-			d.Printf("  %s: the kernel dropped %s datagrams before overlayd saw them, its receive buffer being full\n", v.host.Name(), grouped(n))
+			d.Printf("  %s: the kernel dropped %s datagrams before overlayd saw them, because the receive buffer was full\n", v.host.Name(), grouped(n))
 		}
 		for _, n := range v.networks {
 			if n.TapOverflow > 0 {
-				d.Printf("  %s: the kernel dropped %s frames of %s before overlayd saw them, the queue being full\n", v.host.Name(), grouped(n.TapOverflow), n.Device)
+				d.Printf("  %s: the kernel dropped %s frames of %s before overlayd saw them, because the queue was full\n", v.host.Name(), grouped(n.TapOverflow), n.Device)
 			}
 		}
 		var off []string

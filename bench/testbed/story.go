@@ -6,15 +6,15 @@ import (
 	"slices"
 )
 
-// Story is what a demo does with a scenario, in place of the usual ping, TCP and UDP. It takes place between the first and
-// the last host of the first network.
+// Story selects a scripted demo instead of the default ping, TCP and UDP tests. It runs between the first and last host
+// of the first network.
 type Story string
 
 const (
-	// Narrow proves that a hop is found out that carries less than the links of the hosts, with everything that a container
-	// may send, and after each start of a daemon.
+	// Narrow checks that a path MTU below the link MTU is discovered after each daemon start, and that TCP and UDP work
+	// across it.
 	Narrow Story = "narrow"
-	// Shrink makes a hop narrower, and wide again, under a transfer.
+	// Shrink lowers and restores the path MTU during a transfer.
 	Shrink Story = "shrink"
 	// Live changes the MTU of the first host's link under a transfer.
 	Live Story = "live"
@@ -26,7 +26,7 @@ const (
 	SwarmMove Story = "swarm-move"
 )
 
-// checkStory checks that there is what the story is about.
+// checkStory checks that the scenario meets the story's requirements.
 func (sc *Scenario) checkStory() error {
 	if sc.Story == "" {
 		return nil
@@ -39,7 +39,7 @@ func (sc *Scenario) checkStory() error {
 	}
 	if sc.Story == Swarm {
 		if len(sc.ClusterHosts()) != len(sc.Hosts) || len(sc.Hosts) < 2 || sc.Router.MTU == 0 {
-			return errors.New("story: it is about hosts of a cluster, two at least, and a narrow hop between them: give cluster on each host, and router.mtu")
+			return errors.New("story: it needs at least two cluster hosts and a narrow hop between them: set cluster on each host, and router.mtu")
 		}
 		return nil
 	}
@@ -59,13 +59,13 @@ func (sc *Scenario) checkStory() error {
 	case !slices.Contains([]Story{Narrow, Shrink, Live, Floating}, sc.Story):
 		return fmt.Errorf("story: %q is none of %s, %s, %s, %s, %s, %s", sc.Story, Narrow, Shrink, Live, Floating, Swarm, SwarmMove)
 	case daemons < 2 || daemons != len(sc.Hosts):
-		return errors.New("story: it is about the first network, of which all hosts must be, two at least, with overlayd on each")
+		return errors.New("story: it needs at least two hosts, and all hosts must be on the first network, with overlayd on each")
 	case sc.Story == Floating && floating < len(sc.Hosts):
-		return errors.New("story: it is about floating addresses, and a host has none")
+		return errors.New("story: it needs floating addresses, and a host has none")
 	case sc.Story != Floating && sc.Topology != Routed:
 		return fmt.Errorf("story: hosts that are %s have no hop between them; use the routed topology", sc.Topology)
 	case sc.Story == Narrow && sc.Router.MTU == 0:
-		return errors.New("story: it is about a narrow hop, and there is none: give router.mtu")
+		return errors.New("story: it needs a narrow hop: set router.mtu")
 	}
 	return nil
 }

@@ -23,10 +23,11 @@ var (
 	networkNames  = regexp.MustCompile(`^[a-z][a-z0-9-]{0,12}$`)
 )
 
-// complete fills in the defaults and checks the whole. Each error begins with the key at fault, by which Parse finds its line.
+// complete fills in defaults and validates the scenario. Each error starts with the offending key, which Parse uses to
+// find the line.
 func (sc *Scenario) complete() error {
 	if !scenarioNames.MatchString(sc.Name) {
-		return fmt.Errorf("name %q: use small letters, digits and hyphens, at most 40", sc.Name)
+		return fmt.Errorf("name %q: use lowercase letters, digits and hyphens, at most 40", sc.Name)
 	}
 	sc.Topology = cmp.Or(sc.Topology, Routed)
 	sc.Router.DropICMP = cmp.Or(sc.Router.DropICMP, DropNone)
@@ -42,7 +43,7 @@ func (sc *Scenario) complete() error {
 	case sc.Router.MTU != 0 && (sc.Router.MTU < 576 || sc.Router.MTU > 65535):
 		return fmt.Errorf("router.mtu: %d is not between 576 and 65535", sc.Router.MTU)
 	case sc.Router.VPN && sc.Router.MTU == 0:
-		return errors.New("router.vpn: it is about a narrow hop, and there is none: give router.mtu")
+		return errors.New("router.vpn: it needs a narrow hop: set router.mtu")
 	case len(sc.Hosts) == 0:
 		return errors.New("hosts: there is none")
 	case sc.Topology == Direct && len(sc.Hosts) != 2:
@@ -83,7 +84,7 @@ func (sc *Scenario) completeHost(h *HostSpec) error {
 	h.MTU = cmp.Or(h.MTU, 1500)
 	switch {
 	case !hostNames.MatchString(h.Name):
-		return errors.New("name: use small letters, digits and hyphens, at most 14, a letter first")
+		return errors.New("name: use lowercase letters, digits and hyphens, at most 14, a letter first")
 	case h.Name == RouterName || h.Name == bridgeName || h.Name == "lo":
 		return fmt.Errorf("name: %s is taken by the lab itself", h.Name)
 	case len(h.Underlay) == 0 || len(h.Underlay) > 2:
@@ -93,9 +94,9 @@ func (sc *Scenario) completeHost(h *HostSpec) error {
 	case h.MTU < 576 || h.MTU > 65535:
 		return fmt.Errorf("mtu: %d is not between 576 and 65535", h.MTU)
 	case h.Loss > 1e6:
-		return fmt.Errorf("loss: %s is more than all", h.Loss)
+		return fmt.Errorf("loss: %s is more than 100%%", h.Loss)
 	case sc.Topology == Direct && h.Loss > 0:
-		return errors.New("loss: it is the router that loses, and directly joined hosts have none; use the routed or bridged topology")
+		return errors.New("loss: it needs a router, and directly joined hosts have none; use the routed or bridged topology")
 	case h.Floating.IsValid() && sc.Topology == Direct:
 		return errors.New("floating: direct hosts have no router that could translate; use the routed or the bridged topology")
 	case h.Floating.IsValid() && (!h.Floating.Is4() || !h.Address(IPv4).IsValid()):
@@ -114,7 +115,7 @@ func (sc *Scenario) completeHost(h *HostSpec) error {
 		if p.Addr().Is6() && (h.MTU < 1280 || sc.Router.MTU != 0 && sc.Router.MTU < 1280) {
 			return fmt.Errorf("mtu: less than 1280 here or at the router, which is the least that IPv6 runs on (RFC 8200, section 5)")
 		}
-		if sc.Topology == Routed || sc.translates() {
+		if sc.Topology == Routed || sc.hasFloating() {
 			if _, err := routerAddress(p); err != nil {
 				return fmt.Errorf("underlay: %w", err)
 			}
@@ -135,7 +136,7 @@ func (sc *Scenario) disjoint(a, b *HostSpec) error {
 		return errors.New("card: directly joined hosts have no router that could segment; choose another topology")
 	}
 	if a.Floating.IsValid() && a.Floating == b.Floating {
-		return fmt.Errorf("floating: %s is that of %s, too", a.Floating, b.Name)
+		return fmt.Errorf("floating: %s is also used by %s", a.Floating, b.Name)
 	}
 	for _, p := range a.Underlay {
 		for _, q := range b.Underlay {
@@ -155,7 +156,7 @@ func (sc *Scenario) disjoint(a, b *HostSpec) error {
 func (sc *Scenario) completeNetwork(i int) error {
 	n := &sc.Networks[i]
 	if !networkNames.MatchString(n.Name) {
-		return errors.New("name: use small letters, digits and hyphens, at most 13, a letter first")
+		return errors.New("name: use lowercase letters, digits and hyphens, at most 13, a letter first")
 	}
 	chosen := n.VNI == 0 && n.OfCluster() // by the cluster
 	if _, err := addr.NewVNI(uint64(n.VNI)); err != nil && !chosen {
@@ -192,13 +193,13 @@ func (sc *Scenario) completeNetwork(i int) error {
 	return sc.checkWidth(n)
 }
 
-// checkMembers checks a network that is stated by hand, and settles its family.
+// checkMembers validates a static network and chooses its underlay family.
 func (sc *Scenario) checkMembers(n *NetworkSpec) error {
 	if len(n.Members) == 0 {
 		return errors.New("members: there is none, and there are no endpoints")
 	}
 	if n.Encrypted {
-		return errors.New("encrypted: only a network of the cluster can be: give it endpoints instead of members")
+		return errors.New("encrypted: only cluster networks can be encrypted: give it endpoints instead of members")
 	}
 	for _, name := range slices.Sorted(maps.Keys(n.Members)) {
 		if k := n.Members[name]; k != Overlayd && k != Kernel {
@@ -214,7 +215,7 @@ func (sc *Scenario) checkMembers(n *NetworkSpec) error {
 	return sc.chooseFamily(n)
 }
 
-// checkWidth makes sure that the links are wide enough for IPv6 inside, if there is to be any.
+// checkWidth checks that the overlay MTU is large enough for any IPv6 subnet.
 func (sc *Scenario) checkWidth(n *NetworkSpec) error {
 	size, err := sc.kernelMTU(n)
 	if err != nil {
@@ -222,13 +223,13 @@ func (sc *Scenario) checkWidth(n *NetworkSpec) error {
 	}
 	for _, p := range n.Subnets {
 		if p.Addr().Is6() && !size.CarriesIPv6() {
-			return fmt.Errorf("subnets: %s: IPv6 needs an MTU of %d and there are only %d: widen the links or take the subnet out", p, mtu.MinIPv6, size)
+			return fmt.Errorf("subnets: %s: IPv6 needs an MTU of %d and there are only %d: raise the link MTU or remove the subnet", p, mtu.MinIPv6, size)
 		}
 	}
 	return nil
 }
 
-// chooseFamily settles which underlay addresses of the members a network uses.
+// chooseFamily selects the network's underlay family.
 func (sc *Scenario) chooseFamily(n *NetworkSpec) error {
 	lacks := func(f Family) string {
 		for _, h := range sc.Hosts {
@@ -255,8 +256,8 @@ func (sc *Scenario) chooseFamily(n *NetworkSpec) error {
 	return nil
 }
 
-// translates reports whether the router does.
-func (sc *Scenario) translates() bool {
+// hasFloating reports whether any host has a floating address.
+func (sc *Scenario) hasFloating() bool {
 	return slices.ContainsFunc(sc.Hosts, func(h HostSpec) bool { return h.Floating.IsValid() })
 }
 
@@ -269,7 +270,7 @@ func (sc *Scenario) host(name string) *HostSpec {
 	return nil
 }
 
-// needsOverlayd reports whether any host runs it.
+// needsOverlayd reports whether any host runs overlayd.
 func (sc *Scenario) needsOverlayd() bool {
 	return slices.ContainsFunc(sc.Hosts, func(h HostSpec) bool { return sc.runsOverlayd(h.Name) })
 }
@@ -302,8 +303,8 @@ func (sc *Scenario) peers(n *NetworkSpec, host string) []netip.Addr {
 	return out
 }
 
-// kernelMTU is what an operator would have to set by hand on a kernel vxlan device: what fits through the
-// Narrowest link of any member.
+// kernelMTU returns the MTU that an operator would set on a kernel vxlan device: the configured one, or what fits the
+// smallest path MTU.
 func (sc *Scenario) kernelMTU(n *NetworkSpec) (mtu.OverlayMTU, error) {
 	if n.MTU != 0 {
 		return n.MTU, nil
@@ -311,7 +312,7 @@ func (sc *Scenario) kernelMTU(n *NetworkSpec) (mtu.OverlayMTU, error) {
 	return mtu.OverlayOf(mtu.PathMTU(sc.Narrowest(n)), sc.Outer(n))
 }
 
-// Narrowest is what every path between hosts on a network carries.
+// Narrowest returns the smallest path MTU between a network's hosts.
 func (sc Scenario) Narrowest(n *NetworkSpec) mtu.UnderlayMTU {
 	least := sc.Router.MTU
 	for i := range sc.Hosts {
@@ -350,11 +351,11 @@ func lastAddress(p netip.Prefix) netip.Addr {
 	for i := p.Bits(); i < len(b)*8; i++ {
 		b[i/8] |= 1 << (7 - i%8)
 	}
-	a, _ := netip.AddrFromSlice(b) // the length is that of an address
+	a, _ := netip.AddrFromSlice(b) // b has a valid length
 	return a
 }
 
-// routerAddress is the address of the router on the link of a host: the highest that a host can have.
+// routerAddress returns the router's address in a host's subnet: the highest usable one.
 func routerAddress(host netip.Prefix) (netip.Prefix, error) {
 	a := lastAddress(host)
 	if a.Is4() {

@@ -13,7 +13,7 @@ import (
 	"github.com/overlayd/overlayd/dataplane/mtu"
 )
 
-// TestTrialAgrees compares what is tried with what is done then, for frames of any kind, and sees that trying leaves no trace.
+// TestTrialAgrees compares dry runs with real forwarding for random frames, and checks that they have no side effects.
 func TestTrialAgrees(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {
 		a, b := newWorld(t, full, peerB, peerC), newWorld(t, full, peerA)
@@ -71,7 +71,7 @@ func TestTrialAgrees(t *testing.T) {
 	})
 }
 
-// TestTrialHasAll fails when a field of Network is added that aside does not know.
+// TestTrialHasAll fails when a field of Network is added that privateCopy does not know.
 func TestTrialHasAll(t *testing.T) {
 	known := map[string]bool{"Limit": true, "Changed": true, "Counters": true, "errors": true} // which are its own
 	for _, f := range []string{"Name", "VNI", "Learning", "Isolate", "AllowNested", "Sealed", "TAP", "LocalMAC", "GatewayMAC", "Subnets", "FDB", "Neighbors", "members", "mtu", "mss", "permits"} {
@@ -79,12 +79,12 @@ func TestTrialHasAll(t *testing.T) {
 	}
 	for f := range reflect.TypeFor[Network]().Fields() {
 		if !known[f.Name] {
-			t.Errorf("Tables.aside does not take over %s", f.Name)
+			t.Errorf("Tables.privateCopy does not copy %s", f.Name)
 		}
 	}
 }
 
-// TestTrialSealed has what is tried on a sealed network depend on keys that it does not use up.
+// TestTrialSealed checks that a dry run on an encrypted network needs keys but consumes no nonces.
 func TestTrialSealed(t *testing.T) {
 	a, b := newSealedWorld(t, peerB), newSealedWorld(t, peerA)
 	a.net.FDB.SetStatic(frametest.MAC(2), a.id(t, peerB))

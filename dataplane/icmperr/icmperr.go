@@ -12,23 +12,23 @@ import (
 
 // The longest errors, in bytes with their IP header.
 const (
-	most4 = 576  // RFC 1812, section 4.3.2.3
-	most6 = 1280 // RFC 4443, section 3.2: the minimum MTU of IPv6
+	maxLen4 = 576  // RFC 1812, section 4.3.2.3
+	maxLen6 = 1280 // RFC 4443, section 3.2: the minimum MTU of IPv6
 )
 
 // MaxLen is the length of the longest error, as a frame with two VLAN tags.
-const MaxLen = header.EthernetLen + 2*header.VLANLen + most6
+const MaxLen = header.EthernetLen + 2*header.VLANLen + maxLen6
 
 const (
 	ttl = 64
-	tos = 0xc0 // network control: errors are not to be lost where packets are (RFC 1812, section 4.3.2.5)
+	tos = 0xc0 // network control, so that errors survive congestion (RFC 1812, section 4.3.2.5)
 )
 
-// Write writes into out, which must have MaxLen bytes, the frame that tells the sender of a packet that the way to its
-// destination carries packets of at most m bytes, and returns that frame.
+// Write builds an error frame in out that reports the MTU m to a packet's sender, and returns it. out must have MaxLen
+// bytes.
 //
-// The frame in question is head and body, one after the other, without padding. p must come from parsing it, head reach
-// at least to the end of its IP header, and Answerable hold.
+// The offending frame is head followed by body, without padding, parsed as p. head must include the IP header, and
+// Answerable must be true.
 func Write(out, head, body []byte, p *frame.Parsed, m mtu.OverlayMTU) []byte {
 	l3 := int(p.L3Off)
 	copy(out, head[:l3])
@@ -50,12 +50,12 @@ func quote(out, head, body []byte) int {
 func write4(out, head, body []byte, m mtu.OverlayMTU) int {
 	const icmpOff = header.IPv4MinLen
 	n := icmpOff + header.ICMPLen
-	n += quote(out[n:most4], head, body)
+	n += quote(out[n:maxLen4], head, body)
 	ip, was := header.IPv4(out[:n]), header.IPv4(head)
 	ip.SetHeaderLen(header.IPv4MinLen)
 	ip.SetTOS(tos)
 	ip.SetTotalLen(uint16(n))
-	ip.SetID(0) // of no use where DF is set (RFC 6864, section 4.1)
+	ip.SetID(0) // unused when DF is set (RFC 6864, section 4.1)
 	ip.SetFlagsFragment(true, false, 0)
 	ip.SetTTL(ttl)
 	ip.SetProtocol(header.ProtoICMP)
@@ -75,7 +75,7 @@ func write4(out, head, body []byte, m mtu.OverlayMTU) int {
 func write6(out, head, body []byte, m mtu.OverlayMTU) int {
 	const icmpOff = header.IPv6Len
 	n := icmpOff + header.ICMPv6Len
-	n += quote(out[n:most6], head, body)
+	n += quote(out[n:maxLen6], head, body)
 	ip, was := header.IPv6(out[:n]), header.IPv6(head)
 	clear(ip[:4])
 	ip.SetVersion()
@@ -94,12 +94,11 @@ func write6(out, head, body []byte, m mtu.OverlayMTU) int {
 	return n
 }
 
-// Answerable reports whether there may be an error about the sound frame b, which p describes.
+// Answerable reports whether an ICMP error may be sent for the well-formed frame b, parsed as p.
 //
-// There must be none about other errors, about fragments other than the first, about what was sent to many or from
-// no single station (RFC 1122, section 3.2.2; RFC 4443, section 2.4(e)), and none to an IPv4 sender who allows
-// fragmentation. RFC 4443 would let packets to groups be answered; but such an answer would bear the address of the
-// group as its source.
+// It is false for ICMP errors, non-first fragments, and non-unicast sources or destinations (RFC 1122, section 3.2.2;
+// RFC 4443, section 2.4(e)). It is also false for IPv4 without DF. RFC 4443 allows errors for multicast packets, but
+// here they would have a multicast source address.
 func Answerable(b []byte, p *frame.Parsed) bool {
 	eth := header.Ethernet(b)
 	if eth.Dst().IsMulticast() || eth.Dst().IsZero() {
@@ -108,13 +107,13 @@ func Answerable(b []byte, p *frame.Parsed) bool {
 	switch p.L3 {
 	case frame.IPv4:
 		ip := header.IPv4(b[p.L3Off:])
-		if !ip.DontFragment() || ip.FragmentOffset() != 0 || !station4(ip.Src()) || !station4(ip.Dst()) {
+		if !ip.DontFragment() || ip.FragmentOffset() != 0 || !unicast4(ip.Src()) || !unicast4(ip.Dst()) {
 			return false
 		}
 		return p.Proto != header.ProtoICMP || !isError4(b, int(p.L3Off)+ip.HeaderLen())
 	case frame.IPv6:
 		ip := header.IPv6(b[p.L3Off:])
-		if !station6(ip.Src()) || !station6(ip.Dst()) {
+		if !unicast6(ip.Src()) || !unicast6(ip.Dst()) {
 			return false
 		}
 		off, first := int(p.L4Off), true
@@ -123,7 +122,7 @@ func Answerable(b []byte, p *frame.Parsed) bool {
 		}
 		switch p.Proto {
 		case header.ProtoHopByHop, header.ProtoRouting, header.ProtoDestOpts, header.ProtoAH:
-			return false // of a fragment: what is behind it might be an error
+			return false // in a fragment, this header might hide an ICMP error
 		case header.ProtoICMPv6:
 			return first && !isError6(b, off)
 		}
@@ -132,17 +131,17 @@ func Answerable(b []byte, p *frame.Parsed) bool {
 	return false
 }
 
-// station4 reports whether ip can be the address of one station.
-func station4(ip netip.Addr) bool {
+// unicast4 reports whether ip is a usable unicast address.
+func unicast4(ip netip.Addr) bool {
 	const reserved = 240 // class E, and the broadcast address
 	return !ip.IsUnspecified() && !ip.IsLoopback() && !ip.IsMulticast() && ip.As4()[0] < reserved
 }
 
-func station6(ip netip.Addr) bool {
+func unicast6(ip netip.Addr) bool {
 	return !ip.IsUnspecified() && !ip.IsLoopback() && !ip.IsMulticast()
 }
 
-// isError4 reports whether the ICMP message at off is an error. One that cannot be seen might be.
+// isError4 reports whether the ICMP message at off is an error. A truncated message counts as one.
 func isError4(b []byte, off int) bool {
 	return off+header.ICMPLen > len(b) || header.ICMP(b[off:]).IsError()
 }
@@ -151,8 +150,8 @@ func isError6(b []byte, off int) bool {
 	return off == 0 || off+header.ICMPv6Len > len(b) || header.ICMPv6(b[off:]).IsError()
 }
 
-// fragmentPayload returns where the fragment of a larger packet in b begins, behind its fragment header, and whether it
-// is the first. Parse has found a fragment header, and everything in front of it to be sound.
+// fragmentPayload returns the offset after b's fragment header, and whether b is the first fragment. Parse must have
+// validated the chain up to that header.
 func fragmentPayload(b []byte, p *frame.Parsed) (off int, first bool) {
 	next := header.IPv6(b[p.L3Off:]).NextHeader()
 	off = int(p.L3Off) + header.IPv6Len
@@ -163,7 +162,7 @@ func fragmentPayload(b []byte, p *frame.Parsed) (off int, first bool) {
 			continue
 		}
 		word := binary.BigEndian.Uint16(b[off+2:])
-		if off += header.IPv6FragmentLen; word != 0 { // 0: a fragment that is alone, which may be in front of another
+		if off += header.IPv6FragmentLen; word != 0 { // 0 is an atomic fragment; another fragment header may follow
 			return off, word&0xfff8 == 0
 		}
 		next = b[off-header.IPv6FragmentLen]
