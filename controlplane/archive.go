@@ -17,7 +17,7 @@ import (
 	"github.com/overlayd/overlayd/controlplane/state"
 )
 
-// Backup writes the whole state, with the secrets and a checksum. Only managers have it.
+// Backup writes the full state, including the secrets and a checksum. It works only on a manager.
 func (n *Node) Backup(ctx context.Context, w io.Writer) error {
 	s, err := n.server()
 	if err != nil {
@@ -26,9 +26,9 @@ func (n *Node) Backup(ctx context.Context, w io.Writer) error {
 	return s.Raft.Backup(ctx, w)
 }
 
-// Restore reads what Backup wrote and returns the index of the state. In a cluster it replaces the whole state, which
-// only the leader can do. On a node that is in no cluster it makes the cluster anew, with this node as the first
-// manager, as o describes it.
+// Restore reads a backup and returns the index of the restored state. In a cluster it replaces the full state and works
+// only on the leader. Outside a cluster it recreates the cluster, with this node, configured by o, as the first
+// manager.
 func (n *Node) Restore(ctx context.Context, in io.Reader, o Options) (uint64, error) {
 	if n.member.Load() == nil {
 		return n.recreate(ctx, in, o)
@@ -40,7 +40,7 @@ func (n *Node) Restore(ctx context.Context, in io.Reader, o Options) (uint64, er
 	return s.Restore(ctx, in)
 }
 
-// recreate makes the cluster of a backup anew, with this node as its first manager.
+// recreate rebuilds a cluster from a backup, with this node as its first manager.
 func (n *Node) recreate(ctx context.Context, in io.Reader, o Options) (index uint64, err error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -60,13 +60,13 @@ func (n *Node) recreate(ctx context.Context, in io.Reader, o Options) (index uin
 	secrets := store.Secrets()
 	authority, err := identity.ParseAuthority(secrets.GetCaCertificate(), secrets.GetCaKey())
 	if err != nil {
-		return 0, fmt.Errorf("the authority of the backup: %w", err)
+		return 0, fmt.Errorf("parse the backup's certificate authority: %w", err)
 	}
 	if err := n.cfg.backupPort(l, o, store.Nodes()); err != nil {
 		return 0, err
 	}
 	l.ClusterID = store.ClusterID()
-	l.Joined = math.MaxUint64 // the state of the backup does not know this node; that is no removal
+	l.Joined = math.MaxUint64 // this node is missing from the backup, which must not count as a removal
 	for store.NodeByName(l.Name) != nil {
 		if o.Name != "" {
 			return 0, Refusal{Kind: statev1.Error_KIND_EXISTS, Field: "restore.name", Message: fmt.Sprintf("the backup has a node %q: choose another name for this one", l.Name)}
@@ -89,20 +89,20 @@ func (n *Node) recreate(ctx context.Context, in io.Reader, o Options) (index uin
 		return result, err
 	}
 	if err := n.start(ctx, m); err != nil {
-		return 0, fmt.Errorf("make the cluster of the backup anew: %w", err)
+		return 0, fmt.Errorf("recreate the cluster from the backup: %w", err)
 	}
 	return index, nil
 }
 
-// BackupSummary says what a backup holds.
+// BackupSummary describes the contents of a backup.
 type BackupSummary struct {
 	ClusterID string `json:"clusterId"`
 	Nodes     uint64 `json:"nodes"`
 	Networks  uint64 `json:"networks"`
-	Endpoints uint64 `json:"endpoints"` // of containers
+	Endpoints uint64 `json:"endpoints"` // container endpoints only
 }
 
-// InspectBackup verifies a backup and says what it holds. It needs no node.
+// InspectBackup verifies and summarizes a backup. It does not need a running node.
 func InspectBackup(in io.Reader) (BackupSummary, error) {
 	store, err := readState(in)
 	if err != nil {
@@ -151,9 +151,9 @@ func (n *Node) server() (*manager.Server, error) {
 	return nil, peer.Refusef("only managers have the complete state: run this on a manager")
 }
 
-// Recover makes the manager whose data is in dir the only manager of its cluster. It is for clusters that lost so
-// many managers for good that no leader can be elected. Networks, endpoints, addresses, VNIs and the CA stay. The
-// daemon must not run. Recover returns the ID of the node.
+// Recover makes the manager whose data is in dir the only manager of its cluster. Use it after a permanent loss of
+// quorum. Networks, endpoints, addresses, VNIs and the CA are preserved. The daemon must be stopped. Recover returns
+// the node ID.
 func Recover(dir string) (string, error) {
 	cfg := Config{Dir: dir}
 	if err := cfg.complete(); err != nil {

@@ -13,18 +13,18 @@ import (
 	"github.com/overlayd/overlayd/controlplane/internal/peer"
 )
 
-// Steps of a replacement of the authority.
+// Steps of a CA rotation.
 const (
-	StepTrust = manager.StepTrust // nodes learn of the next authority
-	StepRenew = manager.StepRenew // nodes get certificates of it
+	StepTrust = manager.StepTrust // nodes start to trust the new CA
+	StepRenew = manager.StepRenew // nodes get certificates from the new CA
 )
 
-// Authority is what this node knows of the authority of its cluster.
+// Authority is this node's view of the cluster's certificate authority (CA).
 type Authority struct {
-	Digest          string   // of the certificate of the one that issues, as in tokens
-	Step            string   // "" = it is not being replaced
-	Waiting         []string // names of the nodes that have not taken the step; known to managers
-	SkipUnreachable bool     // nodes that cannot be reached are not waited for
+	Digest          string   // digest of the issuing CA's certificate, as in tokens
+	Step            string   // "" = no rotation in progress
+	Waiting         []string // names of the nodes that have not completed the step; set on managers only
+	SkipUnreachable bool     // the rotation does not wait for unreachable nodes
 }
 
 // freshSecrets returns this manager's Raft server and the newest secrets. It waits for a server that is just starting,
@@ -42,9 +42,8 @@ func (n *Node) freshSecrets(ctx context.Context) (s *manager.Server, secrets *st
 	return s, secrets, err
 }
 
-// RotateAuthority starts to replace the authority of the cluster and returns at once; Authority reports the progress.
-// With skipUnreachable it does not wait for nodes that cannot be reached, which also works for a replacement that is
-// under way.
+// RotateAuthority starts a CA rotation and returns immediately. Authority reports the progress. With skipUnreachable
+// the rotation does not wait for unreachable nodes. That option can also be set on a rotation in progress.
 func (n *Node) RotateAuthority(ctx context.Context, skipUnreachable bool) error {
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
@@ -65,7 +64,7 @@ func (n *Node) RotateAuthority(ctx context.Context, skipUnreachable bool) error 
 		}
 		next = &statev1.Succession{Certificate: a.CertificateDER(), Key: a.KeyDER(), SkipUnreachable: skipUnreachable}
 	case !skipUnreachable || next.SkipUnreachable:
-		return peer.Refusef("the authority is being replaced already: `overlayctl cluster status` says how far that is")
+		return peer.Refusef("the authority is being replaced already: `overlayctl cluster status` shows the progress")
 	default:
 		next.SkipUnreachable = true
 	}
@@ -76,7 +75,7 @@ func (n *Node) RotateAuthority(ctx context.Context, skipUnreachable bool) error 
 	return err
 }
 
-// Authority reports how far a replacement of the authority is. While one is under way, managers ask all nodes.
+// Authority reports the progress of a CA rotation. During a rotation, a manager queries all nodes.
 func (n *Node) Authority(ctx context.Context) (Authority, error) {
 	m, err := n.current()
 	if err != nil {
@@ -92,7 +91,7 @@ func (n *Node) Authority(ctx context.Context) (Authority, error) {
 	return out, nil
 }
 
-// Tokens returns the tokens with which hosts join. Only managers have them.
+// Tokens returns the join tokens. It works only on a manager.
 func (n *Node) Tokens(ctx context.Context) (Tokens, error) {
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
@@ -103,7 +102,8 @@ func (n *Node) Tokens(ctx context.Context) (Tokens, error) {
 	return tokensOf(secrets)
 }
 
-// RotateToken replaces the token for a role. Hosts can no longer join with the old one. Nodes that did so stay.
+// RotateToken replaces the join token for a role. The old token stops working. Nodes that joined with it remain
+// members.
 func (n *Node) RotateToken(ctx context.Context, role statev1.Role) (Tokens, error) {
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()

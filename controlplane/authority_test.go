@@ -22,7 +22,7 @@ import (
 	"github.com/overlayd/overlayd/controlplane/state"
 )
 
-// Who has no valid token does not get in, and learns nothing; no error shows one.
+// A host without a valid token cannot join and learns nothing. No error contains a token.
 func TestJoinRefused(t *testing.T) {
 	s := newSite(t)
 	a, other, x := s.host(), s.host(), s.host()
@@ -70,7 +70,7 @@ func TestJoinRefused(t *testing.T) {
 	x.join("x", rotated.Worker, a)
 }
 
-// A joiner gets the role of its token, whatever it asks for, and cannot pass for a node that is there.
+// A joining host gets its token's role, whatever it requests, and cannot impersonate an existing node.
 func TestJoinClaims(t *testing.T) {
 	s := newSite(t)
 	a := s.host()
@@ -128,7 +128,7 @@ func TestJoinClaims(t *testing.T) {
 	}
 }
 
-// A worker may speak for itself, and for nobody else, whichever manager it asks.
+// Every manager restricts a worker to changes of its own records.
 func TestWorkerProposals(t *testing.T) {
 	s := newSite(t)
 	a, w := s.host(), s.host()
@@ -207,7 +207,7 @@ func completed(t *testing.T) *statev1.Command {
 	return c
 }
 
-// A lease lasts as long as was asked for, also if the clock of its node is wrong by days.
+// A lease has the requested duration, even if the node's clock is off by days.
 func TestLeaseOfAnotherClock(t *testing.T) {
 	s := newSite(t)
 	a := s.host()
@@ -225,7 +225,7 @@ func TestLeaseOfAnotherClock(t *testing.T) {
 	}
 }
 
-// What is signed by no manager of this cluster changes nothing, and is not passed on.
+// A batch that no manager of this cluster has signed is neither applied nor forwarded.
 func TestGossipIsNoAuthority(t *testing.T) {
 	s := newSite(t)
 	a, w := s.host(), s.host()
@@ -301,8 +301,8 @@ func TestGossipIsNoAuthority(t *testing.T) {
 	}
 }
 
-// A manager that was down when others became managers learns so from a copy that is newer than its own log, and then
-// lets the new leader in; whom the newest that it knows takes the role from is kept out.
+// A manager that missed promotions learns of them from its replica, which is newer than its log, and admits the new
+// leader. It rejects a node that is demoted in its newest state.
 func TestAdmit(t *testing.T) {
 	s := newSite(t)
 	a, b := s.host(), s.host()
@@ -330,7 +330,7 @@ func TestAdmit(t *testing.T) {
 	}
 }
 
-// A backup makes the state what it was, everywhere, and nobody loses the membership by it.
+// A restore rolls back the state on all nodes, and every node remains a member.
 func TestRestoreInPlace(t *testing.T) {
 	s := newSite(t)
 	a, w := s.host(), s.host()
@@ -375,7 +375,7 @@ func TestRestoreInPlace(t *testing.T) {
 	}
 }
 
-// The same host, installed anew, makes the cluster again, as does another one.
+// A backup recreates the cluster on the reinstalled host or on another host.
 func TestRestoreOnFreshNode(t *testing.T) {
 	s := newSite(t)
 	a, w := s.host(), s.host()
@@ -407,7 +407,7 @@ func TestRestoreOnFreshNode(t *testing.T) {
 		t.Errorf("the manager is %v", n)
 	}
 	w.until("the worker to find the new manager", func() error { return w.reaches(id) })
-	// The next start finds it all.
+	// The state survives a restart.
 	a.halt()
 	a.open()
 	if again, _ := a.Self(); again != id {

@@ -15,7 +15,7 @@ import (
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 )
 
-// A node sends its packets to other nodes, in its own name, and to nobody else.
+// A node streams captures under its own name, and only to members.
 func TestCapture(t *testing.T) {
 	s := newSite(t)
 	a, b := s.host(), s.host()

@@ -15,8 +15,8 @@ import (
 	"github.com/overlayd/overlayd/controlplane/state"
 )
 
-// A host that is made anew at the address of one that is dead joins; the dead one keeps its membership and has no address. Where
-// a node answers, nobody else can join, and is told who is there.
+// A new host can join at a dead node's address. The dead node remains a member without an address. A join at a live
+// node's address fails with that node's name.
 func TestAddressOfADeadNodePasses(t *testing.T) {
 	s := newSite(t)
 	a, b, c, d := s.host(), s.host(), s.host(), s.host()
@@ -47,7 +47,7 @@ func TestAddressOfADeadNodePasses(t *testing.T) {
 	}
 }
 
-// moveTo restarts a host at another address, which the cluster has not been told of.
+// moveTo restarts a host at another address without updating the state.
 func (h *host) moveTo(to netip.Addr) {
 	h.halt()
 	h.addr = to
@@ -55,7 +55,7 @@ func (h *host) moveTo(to netip.Addr) {
 	h.run()
 }
 
-// at has hosts say where they are until the cluster knows it, all at the same time, as the daemon does.
+// at makes the hosts announce their addresses concurrently, like the daemon, until the state has them.
 func (h *host) at(all ...*host) {
 	h.t.Helper()
 	for _, x := range all {
@@ -73,7 +73,7 @@ func (h *host) at(all ...*host) {
 	}
 }
 
-// Hosts that exchange their addresses find each other again, whoever they are, and agree on changes.
+// Hosts of any role that swap addresses reconnect and can commit changes.
 func TestExchangedAddresses(t *testing.T) {
 	for name, c := range map[string]struct {
 		managers int
@@ -138,7 +138,7 @@ func TestExchangedAddresses(t *testing.T) {
 	}
 }
 
-// The refusal of the state has the words by which a manager knows that nobody was asked.
+// The state's refusal contains manager.Unasked, which managers match.
 func TestRefusalThatNobodyWasAskedFor(t *testing.T) {
 	s := newSite(t)
 	a := s.host()

@@ -17,7 +17,7 @@ import (
 	"github.com/overlayd/overlayd/controlplane/internal/peer"
 )
 
-// A manager that does not answer leaves the others their share of the time.
+// A hung manager uses only its share of the deadline.
 func TestAskManagersShares(t *testing.T) {
 	s := newSite(t)
 	a, b, w := s.host(), s.host(), s.host()
@@ -45,7 +45,7 @@ func TestAskManagersShares(t *testing.T) {
 	}
 }
 
-// A manager of an older release, which does not know the call, and one that does not know the caller yet are not the last word.
+// The client tries the next manager if one lacks the method or does not know the caller yet.
 func TestAskManagersDeaf(t *testing.T) {
 	s := newSite(t)
 	a, b, w := s.host(), s.host(), s.host()
@@ -87,7 +87,7 @@ func TestAskManagersDeaf(t *testing.T) {
 			t.Errorf("%d and then %d: %d managers were asked, and in the end there was %v", c.status, c.second, asked, err)
 		}
 	}
-	// What a manager says after it has looked is final. One that has just started its Raft server may have to leave it to the next.
+	// A manager's answer to a request that it has read is final. One that has just started Raft may defer to the next.
 	w.until("the first answer to be final", func() error {
 		asked := 0
 		err := w.member.Load().peers.AnyManager(peer.CallTimeout)(w.ctx(), func(ctx context.Context, p peer.Conn) error {

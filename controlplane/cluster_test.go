@@ -30,11 +30,11 @@ func TestMain(m *testing.M) {
 const (
 	worker = statev1.Role_ROLE_WORKER
 	boss   = statev1.Role_ROLE_MANAGER
-	// limit is how long tests wait for what takes a second or so on a machine with nothing else to do.
+	// limit is the timeout for steps that take about a second on an idle machine.
 	limit = 60 * time.Second
 )
 
-// site is a loopback network of its own, on which each host has an address.
+// site is a dedicated loopback subnet with one address per host.
 type site struct {
 	t    *testing.T
 	base [4]byte
@@ -58,7 +58,7 @@ func newSite(t *testing.T) *site {
 	}
 }
 
-// host is a Node that runs, or not.
+// host is a Node that the test can start and stop.
 type host struct {
 	*Node
 	t    *testing.T
@@ -66,14 +66,14 @@ type host struct {
 	addr netip.Addr
 	halt func()
 
-	rules uint32    // that it is to know; 0 = all
+	rules uint32    // highest supported cluster version; 0 = the latest
 	log   *messages // nil = none
 }
 
-// host makes one that runs.
+// host creates and starts a host.
 func (s *site) host() *host { return s.hostOf(0) }
 
-// hostOf makes one that knows the rules of the state up to a version.
+// hostOf creates a host that supports cluster versions up to rules.
 func (s *site) hostOf(rules uint32) *host {
 	s.next++
 	s.base[3] = s.next
@@ -83,7 +83,7 @@ func (s *site) hostOf(rules uint32) *host {
 	return h
 }
 
-// open reads what is on the disk.
+// open loads the node from its data directory.
 func (h *host) open() {
 	h.t.Helper()
 	log := slog.DiscardHandler
@@ -149,7 +149,7 @@ func (h *host) join(name, token string, via ...*host) {
 	}
 }
 
-// propose has a command applied, and tries again while there is no leader.
+// propose applies a command and retries while there is no leader.
 func (h *host) propose(c *statev1.Command) *statev1.Result {
 	h.t.Helper()
 	var res *statev1.Result
@@ -211,7 +211,7 @@ func (h *host) leads() bool {
 	return s != nil && s.Raft.IsLeader()
 }
 
-// leaderOf returns which one leads.
+// leaderOf returns the Raft leader among hosts.
 func leaderOf(hosts ...*host) *host {
 	var found *host
 	hosts[0].until("a leader", func() error {
@@ -244,7 +244,7 @@ func remove(id string, force bool) *statev1.Command {
 	return &statev1.Command{Kind: &statev1.Command_RemoveNode{RemoveNode: &statev1.RemoveNode{Id: id, Force: force}}}
 }
 
-// seen is what a watcher has been told, by ID.
+// seen holds the records that a watcher has received, by ID.
 type seen struct {
 	w    *Watcher
 	have map[string]uint64 // index
@@ -257,7 +257,7 @@ func (h *host) follow() *seen {
 	return s
 }
 
-// until follows until the state is at an index.
+// until reads updates until the state reaches index.
 func (s *seen) until(ctx context.Context, index uint64) error {
 	for s.at < index {
 		u, err := s.w.Next(ctx)

@@ -25,23 +25,23 @@ const (
 
 // Config configures a Node.
 type Config struct {
-	Dir         string           // holds everything that the node keeps; made, with mode 0700, if it is not there
+	Dir         string           // data directory; created with mode 0700 if missing
 	Listen      netip.Addr       // the only local address on which to listen; zero = all
 	ControlPort uint16           // TCP, for the API between nodes and Raft; 0 = DefaultControlPort
 	GossipPort  uint16           // TCP and UDP; 0 = DefaultGossipPort
-	VXLANPort   uint16           // UDP; 0 = that of the cluster, as Options allow, or else DefaultVXLANPort
-	Timing      consensus.Timing // of Raft; zero = its defaults
+	VXLANPort   uint16           // UDP; 0 = the cluster's port if Options allow it, otherwise DefaultVXLANPort
+	Timing      consensus.Timing // Raft timing; zero = defaults
 	Log         *slog.Logger     // nil = slog.Default()
 
 	// ForeignVNIs returns the VNIs that other programs use on a UDP port of this host. If there are any, new networks get
 	// their VNI from a range far from the default one. nil = there are none.
 	ForeignVNIs func(port uint16) []uint32
 
-	// Simulation is for tests in virtual time; nil = the node lives on this host.
+	// Simulation is for tests in virtual time; nil = use the host's network.
 	Simulation *Simulation
 
-	rules uint32        // newest version of the rules of the state that this node says it knows; 0 = state.RulesVersion, tests choose less
-	rest  time.Duration // least time between two steps of the rotation of gossip keys; 0 = keyRest, tests choose less
+	rules uint32        // highest cluster version that this node advertises; 0 = state.RulesVersion, lower in tests
+	rest  time.Duration // minimum time between gossip key rotation steps; 0 = keyRest, shorter in tests
 }
 
 func (c *Config) complete() error {
@@ -72,7 +72,7 @@ func (c *Config) complete() error {
 func (c *Config) writable() error {
 	f, err := os.CreateTemp(c.Dir, "writable.*")
 	if err != nil {
-		return fmt.Errorf("the data directory %s cannot be written: %w: make it writable, or choose another one by data_dir", c.Dir, errors.Unwrap(err))
+		return fmt.Errorf("the data directory %s cannot be written: %w: make it writable, or set data_dir to another one", c.Dir, errors.Unwrap(err))
 	}
 	return errors.Join(f.Close(), os.Remove(f.Name()))
 }
@@ -83,7 +83,7 @@ func (c *Config) raftDir() string     { return filepath.Join(c.Dir, "raft") }
 func (c *Config) localFile() string   { return filepath.Join(c.Dir, "node.json") }
 func (c *Config) copyFile() string    { return filepath.Join(c.Dir, "copy.pb") }
 
-// restorePattern is the name of a backup while it is read.
+// restorePattern names the temporary file that holds a backup during a restore.
 const restorePattern = "restore.*"
 
 // tidy removes temporary files that a crash left.

@@ -7,9 +7,9 @@ import (
 	"testing"
 )
 
-// A start removes what a crash has left of files that were being written, and nothing else.
+// Startup removes only the temporary files that a crash left.
 func TestUnfinishedFiles(t *testing.T) {
-	dir := filepath.Join(t.TempDir(), "data[1") // no pattern
+	dir := filepath.Join(t.TempDir(), "data[1") // must not be treated as a glob
 	if err := os.Mkdir(dir, 0o700); err != nil {
 		t.Fatal(err)
 	}

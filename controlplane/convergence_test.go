@@ -13,13 +13,13 @@ import (
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
 )
 
-// move is one change of place of an endpoint.
+// move is one move of an endpoint to another node.
 type move struct {
 	endpoint   string
 	generation uint64
 }
 
-// arrivals is when each move was seen in the copy of each of a number of nodes.
+// arrivals records when each move reached each node's replica.
 type arrivals struct {
 	mu    sync.Mutex
 	begun map[move]time.Time
@@ -43,7 +43,7 @@ func (a *arrivals) follow(ctx context.Context, w *Watcher) {
 	}
 }
 
-// note takes down which moves one node has seen.
+// note records the moves in one node's update.
 func (a *arrivals) note(u Update, now time.Time) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -66,7 +66,7 @@ func (a *arrivals) all() []time.Duration {
 	return out
 }
 
-// inForce returns how long each move that all nodes have seen took until the last of them had, sorted.
+// inForce returns the sorted convergence times of the moves that reached all nodes.
 func (a *arrivals) inForce(nodes int) []time.Duration {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -80,8 +80,8 @@ func (a *arrivals) inForce(nodes int) []time.Duration {
 	return out
 }
 
-// TestConvergence moves endpoints between five nodes at 20 a second, over real sockets and disks, and looks at when each
-// move is in force on all of them. With OVERLAYD_SOAK set it has the full size, 1,000 endpoints for a minute, and a bound.
+// TestConvergence moves 20 endpoints per second between five nodes, with real sockets and disks, and measures the
+// convergence time. With OVERLAYD_SOAK it runs 1,000 endpoints for a minute and enforces a limit.
 func TestConvergence(t *testing.T) {
 	endpoints, moves, full := 50, 60, os.Getenv("OVERLAYD_SOAK") != ""
 	if full {

@@ -24,13 +24,13 @@ import (
 const (
 	// keysEvery is how often a node fetches the gossip keys.
 	keysEvery = 20 * time.Second
-	// keyRest is the least time between two steps of a rotation. A node hands new keys to its path probes within 5 s.
+	// keyRest is the minimum time between two rotation steps. A node passes new keys to its path probes within 5 s.
 	keyRest = 10 * time.Second
-	// clockEvery is how often a node checks whether its certificate is valid and when to renew it. A timer for that
-	// moment would stop while the host is suspended, and would not follow a clock that is set.
+	// clockEvery is how often a node checks whether its certificate is valid or due for renewal. A single timer would
+	// pause during suspend and would miss clock changes.
 	clockEvery = 10 * time.Second
-	// renewPause is the wait after a failed renewal, and overduePause that of a node whose certificate is not valid
-	// now. It is also the least time between two renewals.
+	// renewPause is the delay after a failed renewal. overduePause applies instead while the certificate is outside its
+	// validity period. It is also the minimum time between two renewals.
 	renewPause   = time.Minute
 	overduePause = 2 * time.Second
 )
@@ -45,14 +45,14 @@ type credentials struct {
 	sync    *replica.Syncer
 	health  *health.Tracker
 	file    *localFile
-	dir     string      // of the identity
-	recheck loop.Signal // has the open connections checked, because the trusted authorities have changed
+	dir     string      // identity directory
+	recheck loop.Signal // triggers a check of open connections after the trusted CAs change
 	keysDue loop.Signal
 
-	renewing     *semaphore.Weighted // one change of the certificate at a time, so that the newest is kept
+	renewing     *semaphore.Weighted // serializes certificate changes, so that the newest one wins
 	fetching     *semaphore.Weighted // one fetch of the gossip keys at a time
-	index        atomic.Uint64       // of the secrets that were fetched last
-	relayedIndex uint64              // of those that were relayed last; guarded by fetching
+	index        atomic.Uint64       // index of the last fetched secrets
+	relayedIndex uint64              // index of the last relayed secrets; guarded by fetching
 }
 
 // keysLoop keeps the gossip keys and the addresses of the managers up to date.
@@ -93,7 +93,7 @@ func (c *credentials) fetchKeys(ctx context.Context) (err error) {
 	return err
 }
 
-// fetchRelayedKeys gets the gossip keys, and nothing else, through another worker. fetching is held.
+// fetchRelayedKeys fetches only the gossip keys, through another worker. The caller holds fetching.
 func (c *credentials) fetchRelayedKeys(ctx context.Context) error {
 	var errs []error
 	for _, via := range c.sync.Relays() {
@@ -110,7 +110,7 @@ func (c *credentials) fetchRelayedKeys(ctx context.Context) error {
 	return errors.Join(errs...)
 }
 
-// useKeys starts to use the gossip keys, and saves them and the managers.
+// useKeys installs the gossip keys and saves them with the list of managers.
 func (c *credentials) useKeys(keys [][]byte, managers []*peerv1.Manager) error {
 	if len(keys) == 0 {
 		return errors.New("the manager has no keys")
@@ -123,7 +123,7 @@ func (c *credentials) useKeys(keys [][]byte, managers []*peerv1.Manager) error {
 	})
 }
 
-// follow fetches the public part of the secrets for the leader, and returns how far this node is.
+// follow fetches the shared secrets at the leader's request and returns this node's rotation progress.
 func (c *credentials) follow(ctx context.Context) (*peerv1.FollowResponse, error) {
 	if err := c.fetchKeys(ctx); err != nil {
 		return nil, err
@@ -132,8 +132,7 @@ func (c *credentials) follow(ctx context.Context) (*peerv1.FollowResponse, error
 	return &peerv1.FollowResponse{Index: c.index.Load(), Issuer: creds.Issuer(), PublicKey: creds.PublicKey()}, nil
 }
 
-// followAuthorities makes this node trust the authorities that a manager names, and gets a certificate from the one
-// that issues now.
+// followAuthorities trusts the CAs that a manager lists and gets a certificate from the issuing CA.
 func (c *credentials) followAuthorities(ctx context.Context, named [][]byte) error {
 	var renew bool
 	if err := c.replace(ctx, func(old *identity.Credentials) (next *identity.Credentials, err error) {
@@ -142,7 +141,7 @@ func (c *credentials) followAuthorities(ctx context.Context, named [][]byte) err
 	}); err != nil {
 		return fmt.Errorf("follow the replacement of the authority: %w", err)
 	}
-	if renew { // with a new key, so that an old copy of this node's disk is not this node
+	if renew { // use a new key, so that an old disk image cannot impersonate this node
 		if err := c.renew(ctx, true); err != nil {
 			return err
 		}
@@ -150,8 +149,8 @@ func (c *credentials) followAuthorities(ctx context.Context, named [][]byte) err
 	return c.registerKey(ctx)
 }
 
-// replace uses the credentials that change returns. It saves them first: after a crash this node must still trust whom
-// it reported to trust.
+// replace installs the credentials that change returns. It saves them first: after a crash the node must still trust
+// every CA that it reported as trusted.
 func (c *credentials) replace(ctx context.Context, change func(old *identity.Credentials) (*identity.Credentials, error)) error {
 	if err := c.renewing.Acquire(ctx, 1); err != nil {
 		return err
@@ -170,21 +169,21 @@ func (c *credentials) replace(ctx context.Context, change func(old *identity.Cre
 	return nil
 }
 
-// registerKey tells the managers the present key of this node. They may not have it if the daemon crashed after it got
-// the certificate.
+// registerKey sends this node's current public key to the managers. They may lack it if the daemon crashed right after
+// it got the certificate.
 func (c *credentials) registerKey(ctx context.Context) error {
 	id, key := c.peers.Self.ID, c.Load().PublicKey()
 	if n := c.peers.Newest().Node(id); n == nil || c.peers.Replica.Rules() < manager.SuccessionVersion || bytes.Equal(n.PublicKey, key) {
 		return nil
 	}
 	if _, err := c.manager.Propose(ctx, manager.UpdateNode(&statev1.UpdateNode{Id: id, PublicKey: key})); err != nil {
-		return fmt.Errorf("tell the managers the new key of this node: %w", err)
+		return fmt.Errorf("register this node's new key with the managers: %w", err)
 	}
 	return nil
 }
 
-// renewLoop renews the certificate in the second half of its life, and at once if it is not valid now: this host may
-// have been off for long, or a clock may have been wrong.
+// renewLoop renews the certificate in the second half of its lifetime. It renews an invalid certificate immediately:
+// the host may have been off for a long time, or a clock may have been wrong.
 func (c *credentials) renewLoop(ctx context.Context) {
 	loop.Run(ctx, nil, func() time.Duration {
 		creds := c.Load()
@@ -196,7 +195,7 @@ func (c *credentials) renewLoop(ctx context.Context) {
 		if ctx.Err() == nil {
 			c.health.Set(notRenewed, "", err, "valid from", creds.NotBefore(), "until", creds.NotAfter())
 		}
-		if err == nil && overdue { // no manager has accepted its requests until now
+		if err == nil && overdue { // the managers rejected this node's requests until now
 			c.sync.Request()
 			c.keysDue.Notify()
 		}
@@ -207,7 +206,7 @@ func (c *credentials) renewLoop(ctx context.Context) {
 	})
 }
 
-// renew gets a new certificate for this node's present role. With rekey it is for a new key.
+// renew gets a new certificate for this node's current role. rekey also generates a new key.
 func (c *credentials) renew(ctx context.Context, rekey bool) error {
 	if err := c.renewing.Acquire(ctx, 1); err != nil {
 		return err
@@ -244,17 +243,17 @@ func (c *credentials) renew(ctx context.Context, rekey bool) error {
 			return accept(conn.Renew(ctx, &peerv1.RenewRequest{CertificateRequest: csr}))
 		})
 	}
-	if err == nil && rekey { // the old key must become worthless, and the new one must not get lost
+	if err == nil && rekey { // the new key invalidates the old one, so it must not be lost
 		err = creds.Save(c.dir)
 	}
 	if err != nil {
 		return err
 	}
 	c.Store(creds)
-	c.peers.Reconnect() // new requests show the new certificate
+	c.peers.Reconnect() // new connections present the new certificate
 	c.peers.Log.Info("renewed the certificate of this node", "role", peer.RoleName(creds.Role()), "expires", creds.NotAfter())
 	if err := creds.Save(c.dir); err != nil {
-		// It is valid until the daemon ends, which gets another one when it starts again.
+		// The certificate remains usable in memory. The daemon renews it again after a restart.
 		c.peers.Log.Warn("cannot save the renewed certificate", "error", err)
 	}
 	return nil

@@ -6,10 +6,10 @@ import (
 )
 
 type (
-	// Refusal is why the managers refused a command. The state has not changed.
+	// Refusal is the error for a command that the managers rejected. The state is unchanged.
 	Refusal = peer.Refusal
 	// Update is a change of the public state. Its messages are shared and must not be modified.
 	Update = replica.Update
-	// Watcher follows the state. Use it from one goroutine.
+	// Watcher receives state changes. Use it from one goroutine.
 	Watcher = replica.Watcher
 )

@@ -14,7 +14,7 @@ import (
 	"github.com/overlayd/overlayd/controlplane/internal/peer"
 )
 
-// detour is another address of a host's control port, to which Raft can be cut off.
+// detour is a proxy for a host's control port that can block Raft.
 type detour struct {
 	ln   net.Listener
 	to   string
@@ -56,7 +56,7 @@ func newDetour(t *testing.T, at netip.Addr, h *host) *detour {
 	return d
 }
 
-// pass carries one connection on. What it is for stands in its first message (RFC 8446, 4.1.2).
+// pass proxies one connection. It reads the protocol from the ClientHello (RFC 8446, 4.1.2).
 func (d *detour) pass(c net.Conn) {
 	defer c.Close()
 	hello := make([]byte, 4096)
@@ -90,7 +90,7 @@ func (d *detour) pass(c net.Conn) {
 	_, _ = io.Copy(on, c)
 }
 
-// cutRaft ends the connections of Raft, and lets no more through.
+// cutRaft closes the Raft connections and blocks new ones.
 func (d *detour) cutRaft() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -100,15 +100,15 @@ func (d *detour) cutRaft() {
 	}
 }
 
-// A manager that is dismissed while Raft does not reach it finds that out, works as the worker that it is then, and does not wait
-// for what it will not hear when it leaves.
+// A manager that is demoted while Raft cannot reach it detects the demotion and continues as a worker. When it leaves,
+// it does not wait for the Raft message.
 func TestDismissedUnheard(t *testing.T) {
 	s := newSite(t)
 	a, b := s.host(), s.host()
 	tokens := a.init("a")
 	b.join("b", tokens.Manager, a)
 	a.voters(a, b)
-	// Three more are reached by way of detours.
+	// Three more hosts are reached through proxies.
 	var hosts [3]*host
 	var to [3]*detour
 	for i := range hosts {
@@ -133,7 +133,7 @@ func TestDismissedUnheard(t *testing.T) {
 	c := demote(0)
 	c.until("the Raft server to stop", func() error {
 		if c.raft() != nil {
-			c.member.Load().sync.Request() // or else it hears of it by the gossip, which goes no detour, or much later
+			c.member.Load().sync.Request() // otherwise it learns by gossip, which bypasses the proxy, or much later
 			return errors.New("it is not")
 		}
 		return nil

@@ -24,7 +24,7 @@ func (s *site) clone(of *host) *host {
 	return h
 }
 
-// copyDisk copies a data directory to one that is not there.
+// copyDisk copies a data directory to a new path.
 func copyDisk(t *testing.T, to, from string) {
 	t.Helper()
 	if err := os.CopyFS(to, os.DirFS(from)); err != nil {
@@ -46,7 +46,7 @@ func copyDisk(t *testing.T, to, from string) {
 	}
 }
 
-// Of two hosts with one identity, that which the cluster does not know where it is changes nothing, and both say so.
+// Of two hosts with one identity, the one at an unregistered address changes nothing. Both report the clone.
 func TestClonedHost(t *testing.T) {
 	s := newSite(t)
 	a, b := s.host(), s.host()
@@ -80,7 +80,7 @@ func TestClonedHost(t *testing.T) {
 			}
 			return nil
 		})
-		// The copy gives up the identity, and the other one keeps it.
+		// The clone gives up the identity, and the original keeps it.
 		if err := copied.Leave(copied.ctx(), false); err != nil {
 			t.Fatal(err)
 		}
@@ -96,7 +96,7 @@ func TestClonedHost(t *testing.T) {
 	}
 }
 
-// A disk that was moved to other hardware on purpose, where it has another address, goes on as the node that it was.
+// A disk that is moved to another machine with another address continues as the same node.
 func TestMovedDisk(t *testing.T) {
 	s := newSite(t)
 	a, b := s.host(), s.host()

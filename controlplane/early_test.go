@@ -13,7 +13,7 @@ import (
 	"github.com/overlayd/overlayd/controlplane/internal/replica"
 )
 
-// lone is a cluster without gossip, whose messages the test carries itself to the worker.
+// lone returns a cluster without gossip. The test delivers messages to the worker itself.
 func lone(t *testing.T) (s *simulation, w *simNode) {
 	s = &simulation{t: t, net: gossiptest.NewNetwork(1), random: rand.New(rand.NewPCG(1, 0)), arrived: &arrivals{begun: map[move]time.Time{}, seen: map[move][]time.Duration{}}}
 	s.found(simManagers+1, 20)
@@ -24,7 +24,7 @@ func lone(t *testing.T) (s *simulation, w *simNode) {
 	return s, s.nodes[simManagers]
 }
 
-// messages makes moves and returns what the leader says of them.
+// messages moves endpoints and returns the leader's gossip messages.
 func (s *simulation) messages(moves int) (out [][]byte) {
 	s.t.Helper()
 	leader := s.nodes[0].manager.Server()
@@ -43,7 +43,7 @@ func (s *simulation) messages(moves int) (out [][]byte) {
 	return out
 }
 
-// What comes out of turn waits for its turn, and nobody is asked.
+// Out-of-order batches are buffered without a request to a manager.
 func TestOutOfTurn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, w := lone(t)
@@ -67,7 +67,7 @@ func TestOutOfTurn(t *testing.T) {
 	})
 }
 
-// What is missing is asked for, once it is late, and so is what another node is said to have.
+// A node fetches a missing batch after the reorder timeout. It does the same when a peer reports a higher index.
 func TestOverdue(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, w := lone(t)
@@ -98,14 +98,14 @@ func TestOverdue(t *testing.T) {
 		w.sync.Compare("", gossip.Digest{Index: index, Sum: sum})
 		settle("another node has more", 1)
 
-		// The one that was missing comes, and by then others are.
+		// The missing batch arrives, but a new gap has opened by then.
 		late := s.messages(2)
 		w.sync.Deliver(late[1])
 		time.Sleep(replica.ReorderTime / 2)
 		more := s.messages(2)
 		w.sync.Deliver(more[1])
 		w.sync.Deliver(late[0])
-		time.Sleep(replica.ReorderTime) // the turn of the first gap is over, that of the second is not
+		time.Sleep(replica.ReorderTime) // only the first gap has timed out
 		if n := w.asked.questions.Load(); n != 2 {
 			t.Errorf("a manager was asked %d times, want 2", n)
 		}

@@ -7,7 +7,7 @@ import (
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 )
 
-// A node tells others how it does, in its own name.
+// A node reports its statistics to others under its own name.
 func TestFigures(t *testing.T) {
 	s := newSite(t)
 	a, b := s.host(), s.host()

@@ -19,12 +19,12 @@ import (
 	"github.com/overlayd/overlayd/controlplane/state"
 )
 
-// What the first release (0dd08cc) has written lies in testdata/first: the data directories of a manager and a worker, a backup, and
-// the tokens. Its keys are of no other use. The certificates of the nodes ran out long ago, as those of a host that was switched
-// off, and the manager's Raft has a snapshot and entries behind it.
+// testdata/first holds data from the first release (0dd08cc): the data directories of a manager and a worker, a backup,
+// and the tokens. Its keys are used nowhere else. The node certificates have expired, as on a host that was off for a
+// long time. The manager's Raft has a snapshot and later entries.
 const first = "testdata/first"
 
-// unpack makes a host of a data directory of the first release. It keeps its address, which no other test has.
+// unpack creates a host from a data directory of the first release. It keeps its address, which no other test uses.
 func unpack(t *testing.T, name string, last byte) *host {
 	t.Helper()
 	h := &host{t: t, dir: filepath.Join(t.TempDir(), "data"), addr: netip.AddrFrom4([4]byte{127, 251, 251, last})}
@@ -38,7 +38,7 @@ func unpack(t *testing.T, name string, last byte) *host {
 	return h
 }
 
-// content is what there is to lose, in words.
+// content returns the host's state as text, for comparison.
 func (h *host) content() string {
 	var out []string
 	t := h.Tables()
@@ -63,11 +63,11 @@ blue/web 10.42.0.2 on a
 red 4096 [10.42.43.0/24] [""] mtu 0 mss 0
 red/ 10.42.43.1 on w
 w worker AVAILABILITY_DRAIN`
-	w := unpack(t, "worker", 2) // which forwards by this before it has spoken to anyone
+	w := unpack(t, "worker", 2) // it forwards with this replica before it contacts another node
 	if got := w.content(); got != want {
 		t.Errorf("the worker has\n%s\nwant\n%s", got, want)
 	}
-	// A node of the first release has to make the same of it, to the byte and in the digest, or the two would fetch each other's.
+	// The bytes and the digest must match the first release's, or mixed nodes would keep resyncing.
 	var b bytes.Buffer
 	if _, err := w.Tables().WriteTo(&b); err != nil {
 		t.Fatal(err)
@@ -105,7 +105,7 @@ w worker AVAILABILITY_DRAIN`
 			}
 			return nil
 		})
-		a.propose(network("green", 44)) // and it can go on
+		a.propose(network("green", 44)) // it accepts new changes
 		a.propose(&statev1.Command{Kind: &statev1.Command_RemoveNetwork{RemoveNetwork: &statev1.RemoveNetwork{Id: a.Tables().NetworkByName("green").GetId()}}})
 		a.halt()
 		a.open()
@@ -118,7 +118,7 @@ func TestFirstReleaseBackup(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer f.Close()
-	// What managers of the two releases send each other as a snapshot is the same, to the byte.
+	// Both releases write byte-identical Raft snapshots.
 	var was, now bytes.Buffer
 	if err := consensus.ReadBackup(f, &was); err != nil {
 		t.Fatal(err)

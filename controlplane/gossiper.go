@@ -17,18 +17,18 @@ import (
 )
 
 const (
-	// farewellTime limits how long a gossip that restarts says goodbye, and how long it waits for its port.
+	// farewellTime limits two waits when gossip restarts: for the leave announcement and for the port to become free.
 	farewellTime = time.Second
-	// rejoinTries is how often a restarted gossip looks for other nodes itself. After that, the usual search every 10
-	// to 30 s takes over.
+	// rejoinTries is the number of join attempts after gossip restarts. After that, the periodic rejoin every 10 to 30
+	// s takes over.
 	rejoinTries = 20
-	// leastPath is the IP packet, in bytes, that every path carries.
+	// leastPath is the path MTU, in bytes, that every path is assumed to have.
 	leastPath = int(mtu.MinIPv6)
-	// gossipHeaders are the IPv6 and UDP headers of a gossip packet, which may go to nodes of either family.
+	// gossipHeaders is the size of the IPv6 and UDP headers. A gossip packet must fit with either address family.
 	gossipHeaders = 40 + 8
 )
 
-// gossiper opens and runs the gossip of a membership. Other parts get the gossip from peer.Directory.
+// gossiper opens and runs a member's gossip instance. Other components get the instance from peer.Directory.
 type gossiper struct {
 	peers      *peer.Client
 	file       *localFile
@@ -37,7 +37,7 @@ type gossiper struct {
 	moved      loop.Signal   // the address of this node may have changed
 	nodes      loop.Signal   // there may be managers to join
 
-	advertised netip.Addr     // belongs to the goroutine that opens the gossip
+	advertised netip.Addr     // owned by the goroutine that calls open
 	joining    sync.WaitGroup // goroutines that use the gossip
 }
 
@@ -61,7 +61,7 @@ func (g *gossiper) open() (err error) {
 	return err
 }
 
-// close closes the gossip, if it is open.
+// close closes the gossip instance, if any.
 func (g *gossiper) close() error {
 	if old := g.peers.SwapGossip(nil); old != nil {
 		return old.Close()
@@ -69,9 +69,9 @@ func (g *gossiper) close() error {
 	return nil
 }
 
-// run runs the open gossip until ctx ends. A running gossip cannot change the address that it advertises, and others
-// reject a new address of a node that they believe alive. So when the state has a new address for this node, run says
-// goodbye and restarts the gossip.
+// run runs gossip until ctx ends. A running instance cannot change its advertised address, and peers reject a new
+// address for a node that they consider alive. When this node's address changes in the state, run therefore leaves and
+// restarts gossip.
 func (g *gossiper) run(ctx context.Context) error {
 	for {
 		current := g.peers.Gossip()
@@ -100,13 +100,13 @@ func (g *gossiper) reopen(ctx context.Context) error {
 	}
 	for began, err := time.Now(), g.open(); err != nil; err = g.open() {
 		if time.Since(began) > farewellTime || !loop.Sleep(ctx, 50*time.Millisecond) {
-			return fmt.Errorf("open the gossip with another address: %w", err)
+			return fmt.Errorf("restart gossip on the new address: %w", err)
 		}
 	}
 	g.peers.Log.Info("the gossip advertises another address", "address", g.advertised)
 	current := g.peers.Gossip()
 	g.joining.Go(func() {
-		for range rejoinTries { // while a host's addresses change, it may reach nobody for a moment
+		for range rejoinTries { // peers may be briefly unreachable during an address change
 			if ctx.Err() != nil || g.join(current, g.seeds()) {
 				return
 			}
@@ -116,7 +116,7 @@ func (g *gossiper) reopen(ctx context.Context) error {
 	return nil
 }
 
-// join reports whether the gossip has reached one of seeds. That takes 10 s if none answers, unless the gossip is closed.
+// join contacts seeds and reports whether one answered. If none does, it blocks for 10 s or until current is closed.
 func (g *gossiper) join(current *gossip.Gossip, seeds []netip.AddrPort) bool {
 	reached, err := current.Join(seeds)
 	if err != nil {
@@ -125,8 +125,8 @@ func (g *gossiper) join(current *gossip.Gossip, seeds []netip.AddrPort) bool {
 	return reached > 0
 }
 
-// meet joins the gossip of the managers as soon as this node knows their addresses. After that the gossip finds lost
-// managers by itself.
+// meet joins the managers by gossip as soon as their addresses are known. After that, package gossip reconnects to lost
+// managers.
 func (g *gossiper) meet(ctx context.Context) {
 	g.joining.Go(func() {
 		for more := true; more; more = loop.Wait(ctx, g.nodes, loop.Idle) {
@@ -138,8 +138,8 @@ func (g *gossiper) meet(ctx context.Context) {
 	})
 }
 
-// seeds returns the gossip addresses of the managers. A manager that is alone calls other nodes as well: after a
-// restore at another address they do not know it. So does a worker that hears no manager.
+// seeds returns the managers' gossip addresses. An isolated manager adds some workers, because they do not know its
+// address after a restore on another host. A worker that sees no live manager does the same.
 func (g *gossiper) seeds() []netip.AddrPort {
 	alone, worker := true, g.peers.Store() == nil
 	for id, alive := range g.peers.Alive() {
@@ -206,9 +206,9 @@ func gossipBind(self peer.Self) []netip.AddrPort {
 	return append(out, netip.AddrPortFrom(netip.IPv4Unspecified(), self.GossipPort))
 }
 
-// SetPathMTU sets the largest IP packet, in bytes with its header, that is proven to reach all other nodes; 0 = not
-// known. The next gossip packets are no larger. Values below leastPath have no effect: smaller packets would not hold
-// a change, and the network fragments them.
+// SetPathMTU sets the size of the largest IP packet, in bytes including the header, that is known to reach all nodes; 0
+// = unknown. It limits later gossip packets. Values below leastPath have no effect: a change would not fit into a
+// smaller packet, so gossip relies on IP fragmentation.
 func (n *Node) SetPathMTU(bytes int) { n.path.Store(int64(max(bytes, 0))) }
 
 // gossipPayload returns the largest UDP payload of the gossip in bytes.

@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-// Who cannot join is told why, and what to do about it.
+// A failed join reports the cause and the fix.
 func TestJoinSaysWhatToDo(t *testing.T) {
 	s := newSite(t)
 	a, b, c := s.host(), s.host(), s.host()

@@ -15,12 +15,12 @@ import (
 	"github.com/overlayd/overlayd/controlplane/internal/peer"
 )
 
-// The formats of the file that holds local. A later release may add keys without a new format, because releases that do
-// not know a key keep it. The first release wrote no version and drops unknown keys.
+// Format versions of node.json. A release may add keys without a new version, because other releases preserve unknown
+// keys. The first release wrote no version and drops unknown keys.
 const (
 	localVersion = 1
-	// portVersion is the format while the node gets its VXLAN port from this file. A release that does not know the key
-	// would use another port than the cluster, so it must refuse the file.
+	// portVersion is used while this file determines the VXLAN port. A release that ignores the key would use the wrong
+	// port, so it must reject the file.
 	portVersion = 2
 )
 
@@ -32,24 +32,24 @@ func (c *Config) localVersion(l *local) int {
 	return localVersion
 }
 
-// local is what a node stores of its membership, apart from its keys and its replica.
+// local is the membership data in node.json. The identity and the replica are stored separately.
 type local struct {
 	Version     int            `json:"version"`
 	ClusterID   string         `json:"cluster_id"`
 	NodeID      string         `json:"node_id"`
 	Name        string         `json:"name"`
-	Addresses   []netip.Addr   `json:"addresses"` // when it became a member
+	Addresses   []netip.Addr   `json:"addresses"` // at join time
 	Choice      Choice         `json:"choice"`
 	ControlPort uint16         `json:"control_port"`
 	GossipPort  uint16         `json:"gossip_port"`
-	Managers    []peer.Manager `json:"managers"`    // as last heard
-	GossipKeys  [][]byte       `json:"gossip_keys"` // as last heard, the first one encrypts
-	Joined      uint64         `json:"joined"`      // index of the state as of which this node is a member
-	Machine     string         `json:"machine"`     // as machineID; "" = not known
-	// VXLANPort is the cluster's port; 0 = the default one, or the configuration had it when the node became a member.
+	Managers    []peer.Manager `json:"managers"`    // last known
+	GossipKeys  [][]byte       `json:"gossip_keys"` // last known; the first key encrypts
+	Joined      uint64         `json:"joined"`      // state index at which this node joined
+	Machine     string         `json:"machine"`     // see machineID; "" = unknown
+	// VXLANPort is the cluster's port; 0 = the default, or the configuration set the port at join time.
 	VXLANPort uint16 `json:"vxlan_port,omitempty"`
 
-	others map[string]json.RawMessage // keys of the file that this release does not know; never changed
+	others map[string]json.RawMessage // unknown keys in the file, preserved unchanged
 }
 
 // loadLocal returns nil if the node is in no cluster.
@@ -59,7 +59,7 @@ func loadLocal(file string) (*local, error) {
 		return nil, nil
 	}
 	if err != nil {
-		return nil, fmt.Errorf("read what this node knows of its cluster: %w", err)
+		return nil, fmt.Errorf("read the cluster membership: %w", err)
 	}
 	l := new(local)
 	err = json.Unmarshal(b, l)
@@ -70,7 +70,7 @@ func loadLocal(file string) (*local, error) {
 		return nil, fmt.Errorf("%s is damaged: %w: restore it, or remove the data directory and join again", file, err)
 	}
 	if l.Version > portVersion {
-		return nil, fmt.Errorf("%s is of a newer release, of version %d, and this one reads version %d: install the newer release again", file, l.Version, portVersion)
+		return nil, fmt.Errorf("%s is of a newer release (format version %d), and this one reads version %d: install the newer release again", file, l.Version, portVersion)
 	}
 	if l.ClusterID == "" || l.NodeID == "" || checkAddresses(l.Addresses) != nil {
 		return nil, fmt.Errorf("%s lacks the cluster, the node or an address: restore it, or remove the data directory and join again", file)
@@ -85,7 +85,7 @@ func (l *local) save(file string) error {
 		return err
 	}
 	all := maps.Clone(l.others)
-	if err := json.Unmarshal(b, &all); err != nil { // which replaces those that this release knows
+	if err := json.Unmarshal(b, &all); err != nil { // overwrites the known keys
 		return err
 	}
 	if b, err = json.MarshalIndent(all, "", "  "); err != nil {
@@ -94,7 +94,7 @@ func (l *local) save(file string) error {
 	return durable.Write(file, durable.Bytes(append(b, '\n')))
 }
 
-// localFile owns the local of a member, and its file.
+// localFile guards the membership data and its file.
 type localFile struct {
 	path  string
 	mu    sync.Mutex
@@ -131,7 +131,7 @@ func (f *localFile) setKeys(keys [][]byte, managers []peer.Manager, use func() e
 	defer f.mu.Unlock()
 	if !slices.EqualFunc(keys, f.local.GossipKeys, slices.Equal) {
 		if err := use(); err != nil {
-			return fmt.Errorf("use the new keys of the gossip: %w", err)
+			return fmt.Errorf("install the new gossip keys: %w", err)
 		}
 	} else if slices.Equal(managers, f.local.Managers) {
 		return nil

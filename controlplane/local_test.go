@@ -8,8 +8,7 @@ import (
 	"testing"
 )
 
-// TestLocalFile reads what other releases wrote: the first one, which had no version, one that knows more keys, and one with
-// another form.
+// TestLocalFile reads node.json from other releases: without a version, with unknown keys, and in a newer format.
 func TestLocalFile(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "node.json")
 	write := func(text string) {

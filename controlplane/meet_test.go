@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// Nodes that join hear each other as soon as they know of each other, and not only when the gossip next looks for managers
-// that are missing, which takes it 10 s at least.
+// New nodes join gossip as soon as they know each other. They do not wait for the periodic rejoin, which takes at least
+// 10 s.
 func TestMeetAtOnce(t *testing.T) {
 	s := newSite(t)
 	h, x := s.host(), s.host()

@@ -32,14 +32,14 @@ const (
 	// recheckAfter is how long connections of a removed node stay open, so that a node which asked for its removal gets
 	// the answer. Further requests on them are refused.
 	recheckAfter = time.Second
-	// raftAgain is how long a manager waits before it tries again to open Raft.
+	// raftAgain is the retry interval for opening Raft.
 	raftAgain = 5 * time.Second
 )
 
 // errGone ends a membership because the node left or was removed.
 var errGone = errors.New("this node is no longer a member")
 
-// member is this node's part in one cluster. It connects the parts, runs them, and follows the role of the node.
+// member is this node's membership in one cluster. It connects and runs the components and tracks the node's role.
 type member struct {
 	node   *Node
 	self   peer.Self
@@ -54,7 +54,7 @@ type member struct {
 	creds   *credentials
 	gossip  *gossiper
 
-	// create makes the cluster whose first manager this is; nil = it exists.
+	// create bootstraps the cluster on its first manager; nil = the cluster exists.
 	create      func(context.Context, *manager.Server) (*statev1.Result, error)
 	roleDue     loop.Signal   // check the role
 	raftDue     loop.Signal   // try again to open Raft
@@ -96,8 +96,8 @@ func newMember(n *Node, l *local, creds *identity.Credentials) *member {
 	return m
 }
 
-// run takes part in the cluster until ctx ends or something fails. It sends one value to started: nil when the node can
-// be reached and, on a manager, Raft runs.
+// run runs the membership until ctx ends or a component fails. It sends one value to started: nil once the node is
+// reachable and, on a manager, Raft is running.
 func (m *member) run(ctx context.Context, started chan<- error) (err error) {
 	var once sync.Once
 	defer once.Do(func() { started <- err })
@@ -160,7 +160,7 @@ func (m *member) run(ctx context.Context, started chan<- error) (err error) {
 	return err
 }
 
-// begin opens Raft on a manager, and makes the cluster on the first one.
+// begin opens Raft on a manager. On the first manager it also creates the cluster.
 func (m *member) begin(ctx context.Context) error {
 	if m.create == nil {
 		m.startRaft(ctx)
@@ -188,7 +188,7 @@ func (m *member) startRaft(ctx context.Context) {
 	}
 }
 
-// roleLoop follows changes of this node's role, and closes connections of nodes that lost theirs.
+// roleLoop applies changes of this node's role and closes connections from removed or demoted nodes.
 func (m *member) roleLoop(ctx context.Context, listener *wire.Listener) {
 	var recheck <-chan time.Time
 	for {
@@ -240,7 +240,7 @@ func (m *member) changeRole(ctx context.Context, role statev1.Role) error {
 		return err
 	}
 	if got := m.creds.Load().Role(); got != role {
-		return fmt.Errorf("the managers issued a certificate for the role %v, and %v is due", got, role)
+		return fmt.Errorf("the managers issued a certificate for the role %v, expected %v", got, role)
 	}
 	m.startRaft(ctx)
 	m.log.Info("the role of this node changed", "role", role)

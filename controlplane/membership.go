@@ -37,25 +37,26 @@ type Options struct {
 
 	// VXLANPort is the UDP port of the cluster that Init creates; 0 = Config.VXLANPort, or else the default.
 	VXLANPort uint16
-	// CheckVXLANPort returns why this host cannot use a port. It is called before anything is stored. If it is set and
-	// Config.VXLANPort is not, the node takes the port of the cluster that it joins or restores: see Node.VXLANPort.
+	// CheckVXLANPort returns an error if this host cannot use a port. It is called before anything is stored. If it is
+	// set and Config.VXLANPort is not, the node adopts the port of the cluster that it joins or restores: see
+	// Node.VXLANPort.
 	CheckVXLANPort func(port uint16) error
 }
 
-// Choice says how the addresses of a node were chosen, so that they can be chosen again when the host's addresses
-// change. The node only stores it.
+// Choice records how a node's addresses were selected, so that the selection can be repeated when the host's addresses
+// change. Node only stores it.
 type Choice struct {
-	Stated  []netip.Addr `json:"stated,omitempty"` // named by the operator
-	Derived bool         `json:"derived"`          // the addresses on interfaces follow the routes of the host
-	Toward  netip.Addr   `json:"toward"`           // the route to it comes first; invalid = the default route
+	Stated  []netip.Addr `json:"stated,omitempty"` // configured by the operator
+	Derived bool         `json:"derived"`          // interface addresses are derived from the host's routes
+	Toward  netip.Addr   `json:"toward"`           // the route to this address is preferred; invalid = the default route
 }
 
-// Tokens let hosts join. Keep them secret.
+// Tokens holds the join tokens. Keep them secret.
 type Tokens struct {
 	Worker, Manager string
 }
 
-// Init makes a cluster with this node as its first manager.
+// Init creates a cluster with this node as its first manager.
 func (n *Node) Init(ctx context.Context, o Options) (Tokens, error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -85,7 +86,7 @@ func (n *Node) Init(ctx context.Context, o Options) (Tokens, error) {
 		return s.Propose(ctx, &statev1.Command{Version: n.cfg.rules, Kind: &statev1.Command_Bootstrap{Bootstrap: boot}})
 	}
 	if err := n.start(ctx, m); err != nil {
-		return Tokens{}, fmt.Errorf("make a cluster: %w", err)
+		return Tokens{}, fmt.Errorf("create a cluster: %w", err)
 	}
 	return tokensOf(secrets)
 }
@@ -125,8 +126,8 @@ func invalid(field, message string) error {
 	return Refusal{Kind: statev1.Error_KIND_INVALID, Field: field, Message: message}
 }
 
-// Join enters the cluster of a token through the first of its managers at remotes, each host:port, that answers. The
-// token decides the role. A member whose cluster has replaced its authority comes back to it.
+// Join joins the token's cluster through the first manager in remotes (host:port) that answers. The token determines
+// the role. Join also readmits a member that missed a CA rotation.
 func (n *Node) Join(ctx context.Context, token string, remotes []string, o Options) (*statev1.Node, error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -158,7 +159,7 @@ func (n *Node) Join(ctx context.Context, token string, remotes []string, o Optio
 	}
 	res, err := n.cfg.joinOnPort(ctx, l, o, req, ask)
 	if r := peer.Refused(err); r.GetKind() == statev1.Error_KIND_EXISTS && r.Field == nameField && o.Name == "" {
-		// Hosts made from one image may share their name, which nobody chose for this node.
+		// Hosts built from one image may share a hostname. The operator did not choose it, so add a suffix.
 		l.Name = fmt.Sprintf("%.56s-%.6s", l.Name, l.NodeID)
 		req.Node.Name = l.Name
 		res, err = ask(ctx, req)
@@ -183,7 +184,7 @@ func (n *Node) Join(ctx context.Context, token string, remotes []string, o Optio
 		return nil, err
 	}
 	if err := n.start(ctx, m); err != nil {
-		// The cluster has this node already, and would wait for it.
+		// The managers already list this node and would wait for it.
 		m.withdraw()
 		return nil, fmt.Errorf("join the cluster: %w", err)
 	}
@@ -193,8 +194,8 @@ func (n *Node) Join(ctx context.Context, token string, remotes []string, o Optio
 	return res.Node, nil
 }
 
-// rejoin brings back a member that trusts an authority which its cluster has replaced. The token proves the new
-// authority to the node, and the node to the managers. The node keeps its ID and its endpoints.
+// rejoin readmits a member that missed a CA rotation. The token authenticates the new CA to the node, and the node to
+// the managers. The node keeps its ID and its endpoints.
 func (m *member) rejoin(ctx context.Context, t identity.Token, remotes []string, o Options) (*statev1.Node, error) {
 	old := m.creds.Load()
 	csr, err := old.CSR()
@@ -237,15 +238,15 @@ func (m *member) rejoin(ctx context.Context, t identity.Token, remotes []string,
 	if !m.await(ctx, res.Node.GetIndex()) {
 		return nil, fmt.Errorf("this node is back in the cluster, but has not received its state yet: %w; see `overlayctl cluster status`", cmp.Or(ctx.Err(), errGone))
 	}
-	// The disk may have been copied while this node was away, so get a certificate for a new key.
+	// The disk may have been copied while this node was offline, so get a certificate for a new key.
 	if err := m.creds.renew(ctx, true); err != nil {
-		return nil, fmt.Errorf("this node is back in the cluster, and has its old key still: %w", err)
+		return nil, fmt.Errorf("this node is back in the cluster, but cannot replace its old key: %w", err)
 	}
 	return res.Node, m.creds.registerKey(ctx)
 }
 
-// joinAny asks one manager after the other. It repeats that while one of them answers that it cannot at the moment,
-// as without a leader. It verifies the authority in the answer against the token.
+// joinAny tries each manager in turn. It retries while a manager returns a transient error, for example during an
+// election. It verifies the CA in the response against the token.
 func joinAny(ctx context.Context, network *wire.Network, t identity.Token, remotes []string, req *peerv1.JoinRequest) (*peerv1.JoinResponse, error) {
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
@@ -287,7 +288,7 @@ func joinOnce(ctx context.Context, network *wire.Network, t identity.Token, remo
 	return nil, errors.Join(errs...)
 }
 
-// unreached adds what an operator can do about a manager that does not answer.
+// unreached replaces a connection error with advice for the operator.
 func unreached(remote string, err error) error {
 	advice := ""
 	host, _, _ := net.SplitHostPort(remote)
@@ -307,7 +308,7 @@ func unreached(remote string, err error) error {
 	return connect.NewError(connect.CodeOf(err), errors.New(advice))
 }
 
-// withdraw removes this node from the cluster again, if possible.
+// withdraw tries to remove this node from the cluster after a failed join.
 func (m *member) withdraw() {
 	ctx, cancel := context.WithTimeout(context.Background(), peer.CallTimeout)
 	defer cancel()
@@ -318,8 +319,8 @@ func (m *member) withdraw() {
 	}
 }
 
-// Leave removes this node from its cluster and deletes its keys. It fails while the node has endpoints, and for a
-// manager that the others need for a majority. With force it does so anyway, even if nobody answers.
+// Leave removes this node from its cluster and deletes its keys. It fails if the node has endpoints or is needed for
+// quorum. With force it leaves anyway, even if no manager answers.
 func (n *Node) Leave(ctx context.Context, force bool) error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -338,7 +339,7 @@ func (n *Node) Leave(ctx context.Context, force bool) error {
 	}
 	if g := m.peers.Gossip(); g != nil {
 		if err := g.Leave(time.Second); err != nil {
-			m.log.Debug("cannot tell the other nodes that this one leaves", "error", err)
+			m.log.Debug("cannot announce the leave by gossip", "error", err)
 		}
 	}
 	m.leave()
@@ -364,7 +365,7 @@ func (m *member) resign(ctx context.Context, force bool) error {
 	_, err := m.propose(ctx, manager.RemoveNode(m.self.ID, force))
 	select {
 	case <-m.gone:
-		return nil // it got word of its removal, though not by the answer
+		return nil // the removal arrived as a state change before the response
 	default:
 		return err
 	}
@@ -397,7 +398,7 @@ func (n *Node) newLocal(o Options) (*local, error) {
 	}, nil
 }
 
-// plainName makes a node name from a host name: its first label, with the letters that names may have.
+// plainName derives a node name from the first label of a hostname, replacing invalid characters.
 func plainName(host string) string {
 	host, _, _ = strings.Cut(strings.ToLower(host), ".")
 	host = strings.Trim(strings.Map(func(r rune) rune {
@@ -412,7 +413,7 @@ func plainName(host string) string {
 	return strings.TrimRight(fmt.Sprintf("%.63s", host), "-")
 }
 
-// wire returns this node as a message of the state.
+// wire returns this node's record for the state.
 func (l *local) wire(vxlan uint16, creds *identity.Credentials, role statev1.Role) *statev1.Node {
 	n := &statev1.Node{
 		Id: l.NodeID, Name: l.Name, Role: role, Availability: statev1.Availability_AVAILABILITY_ACTIVE,

@@ -25,13 +25,13 @@ var (
 	ErrMember    = errors.New("this node is in a cluster already: run `overlayctl leave` first")
 )
 
-// DataError means that the stored data of the membership cannot be used: it is damaged, of a newer release, or
-// readable by others. Whatever does not need the cluster can continue.
+// DataError means that the stored membership is unusable: it is corrupt, from a newer release, or readable by other
+// users. Features that do not need the cluster can still run.
 type DataError struct{ Err error }
 
 func (e *DataError) Error() string { return e.Err.Error() }
 
-// Unwrap returns the reason.
+// Unwrap returns the cause.
 func (e *DataError) Unwrap() error { return e.Err }
 
 // minRestartWait is the first wait before a failed membership is started again. It doubles up to maxRestartWait.
@@ -50,7 +50,7 @@ type Node struct {
 
 	mu     sync.Mutex // serialises Init, Join and Leave
 	member atomic.Pointer[member]
-	begin  chan *attempt // to Run
+	begin  chan *attempt // received by Run
 }
 
 // attempt is the first start of a membership.
@@ -59,8 +59,8 @@ type attempt struct {
 	started chan error // capacity 1
 }
 
-// New returns a node with its stored state, which can be watched at once. It creates cfg.Dir. Call Run next. The
-// error is a *DataError if the node is in a cluster and cannot take part in it.
+// New creates cfg.Dir and loads the stored state, which can be watched immediately. Call Run next. The error is a
+// *DataError if the node has a membership that it cannot load.
 func New(cfg Config) (*Node, error) {
 	if err := cfg.complete(); err != nil {
 		return nil, err
@@ -94,15 +94,15 @@ func New(cfg Config) (*Node, error) {
 		}
 	}
 	if err := n.replica.Load(); err != nil {
-		// The file only saves time until a manager answers.
-		n.log.Warn("cannot use the local copy of the state; fetching it again", "error", err)
+		// The file is only a cache of the managers' state.
+		n.log.Warn("cannot load the replica of the state; fetching it again", "error", err)
 	}
 	n.member.Store(newMember(n, l, creds))
 	return n, nil
 }
 
-// Run takes part in the cluster, or waits for Init or Join, until ctx ends. It logs errors and tries again, because
-// forwarding does not depend on the control plane.
+// Run runs the membership, or waits for Init or Join, until ctx ends. It logs errors and retries, because forwarding
+// does not depend on the control plane.
 func (n *Node) Run(ctx context.Context) error {
 	backoff := loop.Backoff{Min: minRestartWait, Max: maxRestartWait}
 	for {
@@ -161,7 +161,8 @@ func machineID() string {
 	return ""
 }
 
-// bind ties the identity to this machine, after no other host has answered with it. A disk may be moved on purpose.
+// bind records this machine as the owner of the identity, after the clone check has passed. Moving a disk to another
+// machine is allowed.
 func (m *member) bind(machine string) {
 	was := m.file.get().Machine
 	if machine == "" || machine == was {
@@ -173,7 +174,7 @@ func (m *member) bind(machine string) {
 	}
 }
 
-// start makes Run begin the membership m, and returns when the node takes part. If that fails, nothing of m remains.
+// start passes the membership m to Run and waits until it is running. On failure it deletes the membership's files.
 func (n *Node) start(ctx context.Context, m *member) error {
 	m.markChecked()      // a new identity has no clone
 	if m.create == nil { // the first manager saves it when the cluster exists: a crash before that leaves no membership
@@ -187,25 +188,25 @@ func (n *Node) start(ctx context.Context, m *member) error {
 	case <-ctx.Done():
 		return errors.Join(ctx.Err(), n.forget())
 	}
-	// From here on the attempt ends by itself.
+	// The attempt has its own timeout from here on.
 	if err := <-a.started; err != nil {
 		return errors.Join(err, n.forget())
 	}
 	return nil
 }
 
-// forget deletes everything that this node stores of its cluster. It deletes the files before it ends the membership,
-// because Init and Join may write new ones right after that.
+// forget deletes all cluster data on this node. It deletes the files before it ends the membership, because Init and
+// Join may write new ones right afterwards.
 func (n *Node) forget() error {
-	// Delete the file that shows a membership first, so that a crash leaves none.
+	// Delete node.json first, so that a crash does not leave a partial membership.
 	err := errors.Join(os.RemoveAll(n.cfg.localFile()), os.RemoveAll(n.cfg.identityDir()), os.RemoveAll(n.cfg.raftDir()))
 	if err = errors.Join(err, n.replica.Clear(func() { n.member.Store(nil) })); err != nil {
-		return fmt.Errorf("remove what is left of the membership: %w", err)
+		return fmt.Errorf("delete the membership data: %w", err)
 	}
 	return nil
 }
 
-// Watch follows the networks, nodes and endpoints that this node knows. The watch continues when the node leaves a
+// Watch returns a Watcher for the networks, nodes and endpoints in the replica. It remains valid when the node leaves a
 // cluster and joins another.
 func (n *Node) Watch() *Watcher { return n.replica.Watch() }
 
@@ -217,8 +218,8 @@ func (n *Node) Self() (nodeID, clusterID string) {
 	return "", ""
 }
 
-// Choice returns how the addresses of this node were chosen. It is zero outside a cluster, and for members since the
-// first release.
+// Choice returns how this node's addresses were selected. It is zero outside a cluster and on nodes that joined with
+// the first release.
 func (n *Node) Choice() Choice {
 	if m := n.member.Load(); m != nil {
 		return m.file.get().Choice
@@ -237,8 +238,8 @@ func (n *Node) SetChoice(c Choice) error {
 	return m.file.save()
 }
 
-// Readdressed reports that the addresses of this host have changed. It drops connections from the old ones, which
-// would fail one by one.
+// Readdressed notifies the node that the host's addresses have changed. It drops connections from the old addresses,
+// which would otherwise fail one by one.
 func (n *Node) Readdressed([]netip.Addr) {
 	if m := n.member.Load(); m != nil {
 		m.peers.Reconnect()
@@ -248,25 +249,26 @@ func (n *Node) Readdressed([]netip.Addr) {
 // Tables returns this node's replica of the state, for reading. It may be behind the managers: see Fresh.
 func (n *Node) Tables() *state.Replica { return n.replica.Tables }
 
-// Ask requests missing changes from a manager, without waiting for the answer. It is called for packets of unknown
-// endpoints. Anybody can send such packets, so it makes at most 50 requests at once, and then four a second.
+// Ask requests missing changes from a manager and does not wait for the response. It is called for packets of unknown
+// endpoints. Anyone can send those, so requests are limited to four per second with a burst of 50.
 func (n *Node) Ask() {
 	if m := n.member.Load(); m != nil {
 		m.sync.RequestLimited()
 	}
 }
 
-// SaveReplica writes the replica to disk and waits for the disk, unless the file is up to date. After a crash, the next
-// start sees at least what Tables showed before the call. Outside a cluster it does nothing.
+// SaveReplica writes and fsyncs the replica, unless the file is up to date. After a crash, the next start sees at least
+// what Tables showed before the call. Outside a cluster it does nothing.
 func (n *Node) SaveReplica() error { return n.replica.Save(true) }
 
-// ReadCopy returns the replica in a data directory, and changes nothing there. It is empty if there is no file.
+// ReadCopy loads the replica from a data directory without modifying the directory. The replica is empty if there is no
+// file.
 func ReadCopy(dir string) (*state.Replica, error) {
 	r := replica.New((&Config{Dir: dir}).copyFile())
 	return r.Tables, r.Load()
 }
 
-// Doubles describes, for people, which hosts share an identity.
+// Doubles returns human-readable reports of hosts that share an identity.
 func (n *Node) Doubles() []string {
 	if m := n.member.Load(); m != nil {
 		return m.clones.Reports()
@@ -274,14 +276,14 @@ func (n *Node) Doubles() []string {
 	return nil
 }
 
-// IsCopy reports whether this host was found to be a clone of another one that runs.
+// IsCopy reports whether this host was detected as a clone of a running host.
 func (n *Node) IsCopy() bool {
 	m := n.member.Load()
 	return m != nil && m.clones.Refusal() != nil
 }
 
-// Sole returns an error if this host is the clone of another one. A clone must neither change anything nor use the
-// node's addresses. After a start, Sole waits until that is known.
+// Sole returns an error if this host is a clone. A clone must not change the state or use the node's addresses. After a
+// start, Sole waits for the first clone check.
 func (n *Node) Sole(ctx context.Context) error {
 	m, err := n.current()
 	if err != nil {

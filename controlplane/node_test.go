@@ -14,13 +14,13 @@ import (
 	"github.com/overlayd/overlayd/controlplane/internal/manager"
 )
 
-// Whatever a node proposes, all nodes have; and they go on when the leader goes, also those that were away meanwhile.
+// Every proposal reaches all nodes. The cluster survives the loss of its leader, and offline nodes catch up.
 func TestCluster(t *testing.T) {
 	s := newSite(t)
 	a, b, c, d := s.host(), s.host(), s.host(), s.host()
 	all := []*host{a, b, c, d}
 	tokens := a.init("a")
-	watch := d.follow() // goes on over joining
+	watch := d.follow() // the watch survives the join
 	b.join("b", tokens.Manager, a)
 	c.join("c", tokens.Manager, b)
 	d.join("d", tokens.Worker, c, a)
@@ -32,7 +32,7 @@ func TestCluster(t *testing.T) {
 			t.Errorf("%d: what was proposed does not show in the proposer's copy", i)
 		}
 		blue = n.Id
-		// What was acknowledged anywhere is in every copy that is fresh.
+		// After Fresh, every replica has every acknowledged change.
 		for j, other := range all {
 			if err := other.Fresh(other.ctx()); err != nil {
 				t.Fatal(err)
@@ -81,7 +81,7 @@ func TestCluster(t *testing.T) {
 		})
 	}
 
-	// Without a majority a listing does not wait long, and all that was known still is.
+	// Without quorum, a listing returns quickly with the last known state.
 	a.halt()
 	b.halt()
 	began := time.Now()
@@ -102,7 +102,7 @@ func isKind(err error, k statev1.Error_Kind) bool {
 	return ok && r.Kind == k
 }
 
-// Managers that are demoted, leave or are removed take no majority with them, not even as one of two.
+// Quorum survives when a manager is demoted, leaves or is removed, even one of two.
 func TestManagersComeAndGo(t *testing.T) {
 	s := newSite(t)
 	a, b := s.host(), s.host()
@@ -157,7 +157,7 @@ func TestManagersComeAndGo(t *testing.T) {
 		t.Errorf("the last manager leaves: %v", err)
 	}
 
-	// At once: nothing of the old membership may hit the new one.
+	// Rejoin immediately: the old membership's cleanup must not affect the new one.
 	fresh, err := other.Tokens(other.ctx())
 	if err != nil {
 		t.Fatal(err)
@@ -175,7 +175,7 @@ func TestManagersComeAndGo(t *testing.T) {
 	}
 }
 
-// By force, a manager that is lost is taken out, but not one that the others need.
+// A forced removal works for a dead manager, but not for one that quorum needs.
 func TestForceLeavesAMajority(t *testing.T) {
 	s := newSite(t)
 	a, b, c := s.host(), s.host(), s.host()
@@ -199,11 +199,11 @@ func TestForceLeavesAMajority(t *testing.T) {
 	lead.voters(lead)
 }
 
-// What a crash left behind of an Init that was never acknowledged is no membership, and not in the way of the next one.
+// A crash during Init leaves no membership and does not block the next Init.
 func TestInitAfterCrash(t *testing.T) {
 	s := newSite(t)
 	h := s.host()
-	// What says that there is a membership comes when there is a cluster, and not before.
+	// node.json is written only after the cluster exists.
 	early := make(chan bool, 1)
 	go func() {
 		for range time.Tick(time.Millisecond) {
@@ -255,7 +255,7 @@ func TestInitFails(t *testing.T) {
 	h.init("a")
 }
 
-// TestDamagedRaft starts a manager whose Raft store is damaged. It goes on as a worker, and says what is wrong.
+// TestDamagedRaft starts a manager with a corrupt Raft store. It continues as a worker and reports the problem.
 func TestDamagedRaft(t *testing.T) {
 	s := newSite(t)
 	a, b, c := s.host(), s.host(), s.host()
@@ -285,7 +285,7 @@ func TestDamagedRaft(t *testing.T) {
 	if got := c.Problems(); len(got) != 1 || !strings.Contains(got[0], "takes no part in Raft") {
 		t.Errorf("problems: %q", got)
 	}
-	c.propose(network("blue", 2)) // by the others
+	c.propose(network("blue", 2)) // through the other managers
 	if err := os.WriteFile(file, good, 0o600); err != nil {
 		t.Fatal(err)
 	}

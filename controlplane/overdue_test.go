@@ -16,8 +16,8 @@ import (
 	"github.com/overlayd/overlayd/controlplane/wire"
 )
 
-// overdue gives a host, which must not run, a certificate that is valid in two months only, as a manager issues one whose clock is
-// ahead. To the other nodes it is no better than one that has run out.
+// overdue gives a stopped host a certificate that becomes valid in two months, as if the manager's clock were ahead.
+// Other nodes treat it like an expired one.
 func (h *host) overdue(secrets *statev1.Secrets) *identity.Credentials {
 	h.t.Helper()
 	old, err := identity.Load(h.cfg.identityDir())
@@ -103,7 +103,7 @@ func TestOverdueCertificates(t *testing.T) {
 	}
 }
 
-// An overdue certificate is good for a new one and nothing else, and not even for that after its node was removed.
+// An overdue certificate permits only its renewal, and nothing after its node is removed.
 func TestOverdueIsNoMembership(t *testing.T) {
 	s := newSite(t)
 	a, b := s.host(), s.host()

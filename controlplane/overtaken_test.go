@@ -18,8 +18,8 @@ func (h *host) networks() []string {
 	return out
 }
 
-// A manager comes back after the others went on without what it knows, since the disk of one of them was put back to an older
-// state. It takes over what they have, in its copy of the state too.
+// A manager returns after the others lost its changes in a disk rollback and continued. It adopts their state,
+// including in its replica.
 func TestCopyAheadOfTheManagers(t *testing.T) {
 	s := newSite(t)
 	a, b, c := s.host(), s.host(), s.host()

@@ -8,7 +8,7 @@ import (
 	"github.com/overlayd/overlayd/controlplane/internal/manager"
 )
 
-// The keys are those of HKDF (RFC 5869), in the order of the secrets, and not the secrets.
+// Probe keys are derived from the secrets with HKDF (RFC 5869), in the same order.
 func TestProbeKeys(t *testing.T) {
 	n := &Node{}
 	if keys, err := n.ProbeKeys(); len(keys) != 0 || err != nil {
@@ -21,7 +21,7 @@ func TestProbeKeys(t *testing.T) {
 	if err != nil || len(keys) != 2 {
 		t.Fatalf("%d keys, %v", len(keys), err)
 	}
-	// From an implementation of its own, of HMAC alone.
+	// Computed by an independent implementation on plain HMAC.
 	if got := hex.EncodeToString(keys[0]); got != "b3b3f67d3c06f4c38075e86bf92c445ec57fff5cad42bae22b04f7e144187918" {
 		t.Errorf("the first is %s", got)
 	}

@@ -31,7 +31,7 @@ func (n *Node) Propose(ctx context.Context, c *statev1.Command) (*statev1.Result
 func (m *member) propose(ctx context.Context, c *statev1.Command) (*statev1.Result, error) {
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
-	// A clone must not change anything. Above all it must not announce its own addresses as those of the node.
+	// A clone must not change the state. In particular, it must not overwrite the node's addresses with its own.
 	loop.Wait(ctx, m.checked, loop.Idle)
 	if u := c.GetUpdateNode(); u.GetId() == m.self.ID && len(u.Addresses) > 0 {
 		_ = m.clones.Check(ctx) // Refusal has the result
@@ -41,7 +41,7 @@ func (m *member) propose(ctx context.Context, c *statev1.Command) (*statev1.Resu
 	}
 	manager.Complete(c)
 	if c.Version > m.peers.Replica.Rules() {
-		// The leader checks this too, if its release does.
+		// A leader that runs an older release may not check this.
 		if err := m.peers.RequireVersion(ctx, m.peers.Newest().Nodes(), c.Version); err != nil {
 			return nil, err
 		}
@@ -57,11 +57,11 @@ func (m *member) propose(ctx context.Context, c *statev1.Command) (*statev1.Resu
 	return res.Result, peer.RefusalOf(res.Result.GetError())
 }
 
-// NewestRules returns the newest cluster version that this node knows. Tables has the version that the cluster uses.
+// NewestRules returns the highest cluster version that this node supports. Tables has the active version.
 func (n *Node) NewestRules() uint32 { return n.cfg.rules }
 
-// FinishUpgrade makes the cluster use the newest version that this node knows. It fails, and names the nodes, while
-// some do not know it. Afterwards no node can go back to an older release.
+// FinishUpgrade raises the cluster version to the highest one that this node supports. If other nodes do not support
+// it, the error names them. Afterwards no node can be downgraded.
 func (n *Node) FinishUpgrade(ctx context.Context) error {
 	_, err := n.Propose(ctx, &statev1.Command{Kind: &statev1.Command_RaiseRules{RaiseRules: &statev1.RaiseRules{Version: n.cfg.rules}}})
 	return err
@@ -78,7 +78,7 @@ func (n *Node) Fresh(ctx context.Context) error {
 	defer cancel()
 	index, err := peer.Retry(ctx, func() (uint64, error) { return m.manager.ReadIndex(ctx, false) })
 	if err == nil && !m.await(ctx, index) {
-		return peer.Errorf(connect.CodeUnavailable, "this node's copy of the state is at index %d and does not reach %d", n.Tables().Index(), index)
+		return peer.Errorf(connect.CodeUnavailable, "this node's replica is at index %d and has not caught up to %d", n.Tables().Index(), index)
 	}
 	return err
 }

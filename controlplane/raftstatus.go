@@ -13,25 +13,25 @@ import (
 
 // RaftStatus is the managers' view of Raft.
 type RaftStatus struct {
-	Leader  string // ID of the node; "" = not known
-	Index   uint64 // of the last applied entry
+	Leader  string // node ID; "" = unknown
+	Index   uint64 // index of the last applied entry
 	Term    uint64 // 0 = not known
 	Servers []RaftServer
 }
 
-// RaftServer is one server of Raft.
+// RaftServer describes one server in the Raft configuration.
 type RaftServer struct {
-	ID      string // of the node
+	ID      string // node ID
 	Address string // host:port
 	Voter   bool   // false while it catches up
-	Trouble string // why it does not take part, for people; "" = it does
+	Trouble string // human-readable reason why it is not participating; "" = healthy
 }
 
-// raftAnswer is the answer of one manager, or the reason why there is none.
+// raftAnswer is one manager's response or error.
 type raftAnswer = peer.Answer[peer.Manager, *peerv1.GetRaftResponse]
 
-// Raft asks all managers for their view of Raft, because a manager may answer and yet not take part. It returns an
-// error if none answers.
+// Raft queries all managers for their view of Raft, because a reachable manager may still not be participating. It
+// returns an error if none answers.
 func (n *Node) Raft(ctx context.Context) (RaftStatus, error) {
 	m, err := n.current()
 	if err != nil {
@@ -69,7 +69,7 @@ func troubleOf(x *peerv1.Server, answers map[string]raftAnswer, leader string) s
 	a, asked := answers[x.Id]
 	switch {
 	case !asked:
-		return "" // there is no answer about it
+		return "" // the server was not queried
 	case connect.CodeOf(a.Err) == connect.CodeDeadlineExceeded:
 		return "it does not answer on its control port"
 	case a.Err != nil:

@@ -5,8 +5,8 @@ import (
 	"testing"
 )
 
-// A manager that takes no part in Raft, as with a full disk, has others decide what its host proposes. All see that it does not
-// work, and which manager is down.
+// A manager whose Raft has failed, for example with a full disk, forwards its proposals. All nodes report its failure
+// and which manager is down.
 func TestManagerWithoutRaft(t *testing.T) {
 	s := newSite(t)
 	a, b, c, w := s.host(), s.host(), s.host(), s.host()

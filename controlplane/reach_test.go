@@ -12,15 +12,13 @@ import (
 	"github.com/overlayd/overlayd/controlplane/internal/peer"
 )
 
-// behind returns how a host appears whose preferred address nobody here can use, such as one of a network inside of which
-// this one has no part.
+// behind returns options with an unreachable preferred address, such as one on a remote private network.
 func (h *host) behind(name string) Options {
 	last := h.addr.As4()[3]
 	return Options{Name: name, Addresses: []netip.Addr{netip.AddrFrom4([4]byte{198, 51, 100, last}), h.addr}}
 }
 
-// A cluster works whose nodes are reached at their second addresses alone: by joining, by Raft, by the API and by gossip, after
-// a restart as well.
+// Join, Raft, the API and gossip work when nodes are reachable only at their second addresses, also after a restart.
 func TestSecondAddresses(t *testing.T) {
 	s := newSite(t)
 	a, b, c := s.host(), s.host(), s.host()
@@ -46,7 +44,7 @@ func TestSecondAddresses(t *testing.T) {
 	for _, h := range all {
 		h.until("the gossip to reach everybody", func() error { return alive(h) })
 	}
-	// Longer than it takes to be taken for dead.
+	// Wait longer than failure detection takes.
 	for end := time.Now().Add(13 * time.Second); time.Now().Before(end); time.Sleep(100 * time.Millisecond) {
 		for _, h := range all {
 			if err := alive(h); err != nil {
@@ -76,8 +74,7 @@ func TestSecondAddresses(t *testing.T) {
 	}
 }
 
-// All addresses of a control port are found by each of them: of nodes that are known, and before any is of the managers that
-// were named by joining.
+// Any address of a control port resolves to all of them, from the replica or else from the managers saved at join.
 func TestReachedAt(t *testing.T) {
 	s := newSite(t)
 	a := s.host()

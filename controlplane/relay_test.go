@@ -44,7 +44,7 @@ func TestRelay(t *testing.T) {
 	m, via := c.member.Load(), c.Tables().Node(b.id())
 	index := c.Tables().Index()
 
-	// A batch that the copy has from a manager is still passed on, once.
+	// A batch that the replica already fetched from a manager is still forwarded, once.
 	if err := m.sync.Fetch(c.ctx(), m.peers.Relayed(via, limit), true); err != nil {
 		t.Fatalf("a snapshot through another worker: %v", err)
 	}

@@ -16,35 +16,34 @@ import (
 	"github.com/overlayd/overlayd/internal/loop"
 )
 
-// A node that was removed while it was down is refused by everybody when it comes back, so nobody tells it why. It
-// therefore asks the managers without its certificate, as a joining host would.
+// All nodes reject a node that was removed while it was down, so it cannot learn of the removal from the state. It
+// therefore queries the managers without a client certificate, like a joining host.
 //
-// The node believes only a manager that proves by its certificate to be one of this cluster, and that has looked at
-// the latest state. A state older than the node's own replica, such as that of a backup, proves nothing. A node may also
-// be missing for a moment while a backup is restored, so the answer has to be the same twice.
+// The node trusts only a manager that has a certificate from this cluster and has read the latest state. It ignores a
+// state that is older than its replica, such as a backup. A node may also be missing briefly during a restore, so it
+// requires the same answer twice.
 //
-// A demoted or removed manager uses the same request to find out whether Raft still counts on it.
+// A demoted or removed manager uses the same request to check whether it is still in the Raft configuration.
 
 const (
 	// membershipAgain is the time between the two requests.
 	membershipAgain = 3 * time.Second
-	// dismissTime limits how long a former manager waits until Raft no longer counts on it.
+	// dismissTime limits how long a former manager waits for its removal from the Raft configuration.
 	dismissTime = 15 * time.Second
-	// dismissAsk is how often it asks the other managers.
+	// dismissAsk is how often it polls the other managers.
 	dismissAsk = 250 * time.Millisecond
-	// dismissHear is how long it waits for an answer before it checks its own configuration of Raft again.
+	// dismissHear is how long it waits for a response before it rechecks its own Raft configuration.
 	dismissHear = time.Second
-	// rejoinRemedy tells an operator how to bring back a node that missed a replacement of the authority.
+	// rejoinRemedy tells an operator how to readmit a node that missed a CA rotation.
 	rejoinRemedy = "run `overlayctl join` here with a new token, which `overlayctl token show` on a manager prints; endpoints stay"
 )
 
 var otherAuthority = &health.Check{
-	Name: "authority", Loss: true, Effect: "this node hears of no changes and can make none", Remedy: rejoinRemedy,
+	Name: "authority", Loss: true, Effect: "this node cannot receive or make changes", Remedy: rejoinRemedy,
 	Level: slog.LevelError, Message: "the authority of the cluster was replaced while this node was away; " + rejoinRemedy,
 }
 
-// synced finds out why a request for changes has failed: the managers may have another authority, or may have removed
-// this node.
+// synced diagnoses a failed sync: the managers may have rotated the CA or removed this node.
 func (m *member) synced(ctx context.Context, err error) {
 	if err == nil {
 		m.health.Set(otherAuthority, "", nil)
@@ -65,8 +64,8 @@ func (m *member) missing(ctx context.Context) bool {
 	return ok && !a.Member
 }
 
-// awaitDismissal waits until Raft no longer counts on this node, which the state no longer has as a manager. If the node
-// stopped earlier, the others might lack the majority that they need to remove it.
+// awaitDismissal waits until this former manager is removed from the Raft configuration. If it stopped earlier, the
+// others might lack the quorum to remove it.
 func (m *member) awaitDismissal(ctx context.Context) {
 	s, asked := m.manager.Server(), time.Now()
 	ctx, cancel := context.WithTimeout(ctx, dismissTime)
@@ -88,8 +87,8 @@ func (m *member) awaitDismissal(ctx context.Context) {
 	})
 }
 
-// askMembership asks the managers one after the other until one answers. ok reports whether its state is at least as
-// new as that of this node, so that the answer counts.
+// askMembership queries the managers in turn until one answers. ok reports whether that manager's state is at least as
+// new as this node's.
 func (m *member) askMembership(ctx context.Context) (a manager.Membership, ok bool) {
 	cfg := m.creds.ClientTLS(identity.Expect{Role: statev1.Role_ROLE_MANAGER})
 	cfg.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return new(tls.Certificate), nil } // none

@@ -17,7 +17,7 @@ import (
 	"github.com/overlayd/overlayd/controlplane/internal/peer"
 )
 
-// impostor answers every question whether a node is a member, at the address of a host that is halted. It ends with stop.
+// impostor answers membership queries at a stopped host's address until stop is called.
 func impostor(t *testing.T, at *host, creds *identity.Credentials, index uint64) (asked func() bool, stop func()) {
 	t.Helper()
 	ln, err := net.Listen("tcp", at.control())
@@ -26,7 +26,7 @@ func impostor(t *testing.T, at *host, creds *identity.Credentials, index uint64)
 	}
 	was := make(chan struct{}, 100)
 	srv := &http.Server{ErrorLog: log.New(io.Discard, "", 0), TLSConfig: creds.ServerTLS(peer.ProtocolAPI), Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if r.URL.Path != manager.MembershipPath { // of a node that runs and takes it for the manager that it knows
+		if r.URL.Path != manager.MembershipPath { // from a running node that mistakes it for the real manager
 			http.NotFound(w, r)
 			return
 		}
@@ -46,7 +46,7 @@ func impostor(t *testing.T, at *host, creds *identity.Credentials, index uint64)
 	}
 }
 
-// A node leaves on the word of a manager of its own cluster that has a newer state, and of nobody else.
+// A node accepts its removal only from a manager of its own cluster with a newer state.
 func TestMissing(t *testing.T) {
 	s := newSite(t)
 	a, w, v, stranger := s.host(), s.host(), s.host(), s.host()
@@ -115,7 +115,7 @@ func TestRemovedWhileAway(t *testing.T) {
 	}
 }
 
-// A token that was replaced lets nobody in, whoever is asked, from the moment at which that is acknowledged.
+// Every manager rejects the old token as soon as the rotation is acknowledged.
 func TestRotatedToken(t *testing.T) {
 	s := newSite(t)
 	a, b, c, w := s.host(), s.host(), s.host(), s.host()
@@ -142,7 +142,7 @@ func TestRotatedToken(t *testing.T) {
 	w.join("w", old, c)
 }
 
-// A node whose managers do not answer ends at once all the same.
+// A node stops promptly even if its managers do not answer.
 func TestStopWhileMeeting(t *testing.T) {
 	s := newSite(t)
 	a, w := s.host(), s.host()
@@ -153,7 +153,7 @@ func TestStopWhileMeeting(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer ln.Close() // takes connections, and says nothing
+	defer ln.Close() // accepts connections and stays silent
 	w.open()
 	w.run()
 	w.until("the first exchange", func() error {

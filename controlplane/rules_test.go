@@ -13,7 +13,7 @@ import (
 	"github.com/overlayd/overlayd/controlplane/state"
 )
 
-// upgrade starts a host anew with all that this code knows.
+// upgrade restarts a host with support for the latest cluster version.
 func (h *host) upgrade() {
 	h.halt()
 	h.rules = 0
@@ -21,7 +21,7 @@ func (h *host) upgrade() {
 	h.run()
 }
 
-// TestFinishUpgrade takes a cluster of the first version of the rules, node by node, to the newest.
+// TestFinishUpgrade upgrades a cluster from version 1 to the latest, node by node.
 func TestFinishUpgrade(t *testing.T) {
 	s := newSite(t)
 	a, b, c := s.hostOf(1), s.hostOf(1), s.hostOf(1)
@@ -81,7 +81,7 @@ func TestFinishUpgrade(t *testing.T) {
 	}
 }
 
-// TestNewClusterRules looks at a cluster that no older release has seen.
+// TestNewClusterRules checks the version of a newly created cluster.
 func TestNewClusterRules(t *testing.T) {
 	a := newSite(t).host()
 	a.init("a")
@@ -99,7 +99,7 @@ func TestNewClusterRules(t *testing.T) {
 	}
 }
 
-// TestUnknownChange gives a worker a change of a kind that only a later release knows. It says so, and does not stop following.
+// TestUnknownChange sends a worker a change from a later release. The worker reports it and keeps syncing.
 func TestUnknownChange(t *testing.T) {
 	s := newSite(t)
 	a, w := s.host(), s.host()
@@ -114,7 +114,7 @@ func TestUnknownChange(t *testing.T) {
 	})
 	m := w.member.Load()
 	_, clusterID := w.Self()
-	w.until("it to say so", func() error { // again, if it has asked a manager in between, who told it all
+	w.until("it to say so", func() error { // repeat, because a sync in between clears the problem
 		index := w.Tables().Index()
 		later := &statev1.Delta{Index: index + 1}
 		later.ProtoReflect().SetUnknown(protowire.AppendVarint(protowire.AppendTag(nil, 1000, protowire.VarintType), 1))
@@ -135,7 +135,8 @@ func TestUnknownChange(t *testing.T) {
 	})
 }
 
-// TestRestoreNewerRules restores backups from before and after the rules were raised: the latter only if all nodes know them.
+// TestRestoreNewerRules restores backups from before and after a version raise. The newer one requires support on all
+// nodes.
 func TestRestoreNewerRules(t *testing.T) {
 	s := newSite(t)
 	a := s.hostOf(1)

@@ -15,21 +15,21 @@ import (
 	"github.com/overlayd/overlayd/dataplane/seal"
 )
 
-// Each key for encrypted networks is for one direction. The receiver gives the key to the sender, and accepts
-// datagrams under it before it answers. So two nodes that ask each other at once do not conflict, no manager takes
-// part, and the sender never uses a key that the receiver lacks. Only the node itself can give out its keys, because
-// the caller checks its certificate.
+// Each key for encrypted networks protects one direction. The receiver issues the key to the sender and installs it
+// before it responds. Simultaneous requests therefore do not conflict, no manager is involved, and the sender never
+// uses a key that the receiver lacks. Only a node itself can issue its keys, because the caller verifies its
+// certificate.
 
-// SealOpener accepts datagrams of a node under a key from now on. askBack reports that this node has no key for the
-// other direction.
+// SealOpener installs a receive key for datagrams from a node. askBack tells this node to request a key for the other
+// direction.
 type SealOpener func(node string, k seal.Key, askBack bool) error
 
-// OpenSealed sets the function that accepts the keys which this node gives to others. Before that, other nodes get
-// none. The node that asked receives f's error.
+// OpenSealed registers the function that installs the keys which this node issues. Key requests fail until it is
+// called. An error from f is returned to the requesting node.
 func (n *Node) OpenSealed(f SealOpener) { register(&n.handlers, f) }
 
-// SealKey asks another node, given by its ID, for a key to encrypt what this node sends there. askBack makes that
-// node ask for one, too.
+// SealKey requests a key for encrypting traffic to the node with the given ID. askBack makes that node request a key
+// for the other direction.
 func (n *Node) SealKey(ctx context.Context, node string, askBack bool) (seal.Key, error) {
 	m, err := n.current()
 	if err != nil {
@@ -37,7 +37,7 @@ func (n *Node) SealKey(ctx context.Context, node string, askBack bool) (seal.Key
 	}
 	other := m.peers.Newest().Node(node)
 	if other == nil || node == m.self.ID {
-		return seal.Key{}, fmt.Errorf("node %s is no other member of the cluster", node)
+		return seal.Key{}, fmt.Errorf("node %s is not another member of the cluster", node)
 	}
 	if c := m.creds.Load(); !c.InTime(time.Now()) {
 		return seal.Key{}, fmt.Errorf("the certificate of this node is valid from %v to %v, and other nodes give no keys to it now: this node renews it as soon as a manager answers; compare the clocks", c.NotBefore(), c.NotAfter())
@@ -51,12 +51,12 @@ func (n *Node) SealKey(ctx context.Context, node string, askBack bool) (seal.Key
 		return seal.Key{}, err
 	}
 	if res.Index == 0 {
-		return seal.Key{}, errors.New("its answer names no key")
+		return seal.Key{}, errors.New("its response has no key index")
 	}
 	return seal.Derive(res.Index, random, res.Random, sealName(m.self, m.self.ID), sealName(m.self, node))
 }
 
-// sealName is the name of a node in the derivation of keys.
+// sealName returns the name that identifies a node in key derivation.
 func sealName(self peer.Self, node string) string { return self.ClusterID + "/" + node }
 
 func newSealRandom() []byte {
@@ -65,7 +65,7 @@ func newSealRandom() []byte {
 	return b
 }
 
-// newSealIndex returns a random number that names a key, so that outsiders cannot guess it.
+// newSealIndex returns a key index. It is random so that an attacker cannot guess it.
 func newSealIndex() uint32 {
 	for {
 		var b [4]byte

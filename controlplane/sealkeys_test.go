@@ -19,14 +19,14 @@ import (
 	"github.com/overlayd/overlayd/dataplane/seal"
 )
 
-// openings are the keys by which a host opens datagrams, by the ID of the node that seals by them.
+// openings holds a host's receive keys, by sender ID.
 type openings struct {
 	mu   sync.Mutex
 	keys map[string][]seal.Key
-	back map[string]bool // whether that node wanted to be asked as well
+	back map[string]bool // whether that node set askBack
 }
 
-// opens has a host keep the keys that it gives.
+// opens makes a host record the keys that it issues.
 func (h *host) opens() *openings {
 	o := &openings{keys: map[string][]seal.Key{}, back: map[string]bool{}}
 	h.OpenSealed(func(node string, k seal.Key, askBack bool) error {
@@ -38,7 +38,7 @@ func (h *host) opens() *openings {
 	return o
 }
 
-// has reports whether datagrams of a node are opened by a key.
+// has reports whether k is a receive key for node.
 func (o *openings) has(node string, k seal.Key) bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -50,7 +50,8 @@ func (o *openings) has(node string, k seal.Key) bool {
 	return false
 }
 
-// TestSealKeys has two workers give each other keys, both at once and without a manager, and looks who else gets one.
+// TestSealKeys exchanges keys between two workers, concurrently and without a manager, and checks which callers are
+// rejected.
 func TestSealKeys(t *testing.T) {
 	s := newSite(t)
 	a, b, c := s.host(), s.host(), s.host()
@@ -114,7 +115,7 @@ func TestSealKeys(t *testing.T) {
 		}
 	}
 
-	// With a certificate that is not valid now there are no keys, from whichever side one looks.
+	// An overdue certificate prevents the exchange in both directions.
 	ofC = c.opens()
 	creds := b.member.Load().creds
 	good := creds.Load()
@@ -130,7 +131,7 @@ func TestSealKeys(t *testing.T) {
 	}
 	creds.Store(good)
 
-	// Nor after the node was removed, by a certificate that is good for months.
+	// A removed node gets no key, although its certificate is still valid.
 	at := c.Tables().Index()
 	_, cluster := c.Self()
 	if err := c.member.Load().sync.Apply(&statev1.Batch{ClusterId: cluster, Previous: at, Index: at + 1, Deltas: []*statev1.Delta{{Index: at + 1, RemovedNode: b.id()}}}); err != nil {
@@ -147,7 +148,7 @@ func TestSealKeys(t *testing.T) {
 	}
 }
 
-// askSealKey asks another node for a key without a look at anything.
+// askSealKey requests a key without the client-side checks.
 func (h *host) askSealKey(to *host) error {
 	h.t.Helper()
 	_, err := peer.Ask(h.ctx(), peer.Dialed(to.control(), time.Minute, func(ctx context.Context) (*tls.Conn, error) {
@@ -156,11 +157,12 @@ func (h *host) askSealKey(to *host) error {
 	return err
 }
 
-// TestEncryptedNeedsAll has a node that does not know encrypted networks keep the cluster from making one.
+// TestEncryptedNeedsAll checks that one node without support for encryption blocks the creation of an encrypted
+// network.
 func TestEncryptedNeedsAll(t *testing.T) {
 	s := newSite(t)
 	a, b := s.host(), s.hostOf(2)
-	tokens := a.init("a") // by the newest rules
+	tokens := a.init("a") // at the latest cluster version
 	if _, err := b.Join(b.ctx(), tokens.Worker, []string{a.control()}, b.options("b")); !isKind(err, statev1.Error_KIND_REFUSED) {
 		t.Errorf("a node joined that would carry encrypted networks in the clear: %v", err)
 	}

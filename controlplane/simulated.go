@@ -9,12 +9,12 @@ import (
 	"github.com/overlayd/overlayd/controlplane/wire"
 )
 
-// Simulation replaces the host's network in tests with virtual time, which sockets do not have.
+// Simulation replaces the host's network in tests, because real sockets do not work in virtual time.
 type Simulation struct {
 	Control wire.Network
 	Gossip  func(at netip.AddrPort) (memberlist.Transport, error)
 	Timing  gossip.Timing
-	Rules   uint32 // newest version of the rules that the node claims to know; 0 = state.RulesVersion
+	Rules   uint32 // highest cluster version that the node advertises; 0 = state.RulesVersion
 }
 
 func (s *Simulation) network() *wire.Network {

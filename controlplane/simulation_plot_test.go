@@ -10,7 +10,7 @@ import (
 
 // Sizes of the plot, in pixels.
 const (
-	plotWidth, plotHeight          = 430.0, 240.0 // of what is inside the axes
+	plotWidth, plotHeight          = 430.0, 240.0 // area inside the axes
 	plotLeft, plotTop, plotBetween = 60.0, 50.0, 70.0
 )
 
@@ -20,7 +20,7 @@ type line struct {
 	points        [][2]float64
 }
 
-// panel is one of the two coordinate systems: shares from 0 to 1 over x from 0 on.
+// panel is one of the two charts. It plots a fraction from 0 to 1 against x.
 type panel struct {
 	title, unit string
 	lines       []line
@@ -88,7 +88,7 @@ func (p panel) draw(b *bytes.Buffer, left float64) {
 	}
 }
 
-// tick returns a round distance between four to ten marks up to a value.
+// tick returns a round interval that gives four to ten ticks up to most.
 func tick(most float64) float64 {
 	if most <= 0 {
 		return 1

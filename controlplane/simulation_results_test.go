@@ -10,7 +10,7 @@ import (
 	"strconv"
 )
 
-// simTraffic is what one node sends on average, and what it asks of managers.
+// simTraffic is one node's average traffic and its requests to managers.
 type simTraffic struct{ packets, bytes, streams, streamBytes, questions, questionBytes, answerBytes float64 }
 
 func (s *simulation) traffic() (t simTraffic) {
@@ -27,7 +27,7 @@ func (s *simulation) traffic() (t simTraffic) {
 	return t.times(1 / float64(len(s.nodes)))
 }
 
-// less returns t without part of o.
+// less returns t minus part times o.
 func (t simTraffic) less(o simTraffic, part float64) simTraffic {
 	o = o.times(part)
 	return simTraffic{t.packets - o.packets, t.bytes - o.bytes, t.streams - o.streams, t.streamBytes - o.streamBytes,
@@ -38,8 +38,7 @@ func (t simTraffic) times(x float64) simTraffic {
 	return simTraffic{t.packets * x, t.bytes * x, t.streams * x, t.streamBytes * x, t.questions * x, t.questionBytes * x, t.answerBytes * x}
 }
 
-// cost reports what something cost. What is a little less than nothing, after what an idle cluster costs was taken off, is
-// nothing.
+// cost reports a scenario's traffic. It clamps values that are negative after subtracting the idle baseline.
 func (s *simulation) cost(scenario, per string, t simTraffic, units float64) {
 	t = t.times(1 / units)
 	for _, m := range []struct {

@@ -12,14 +12,14 @@ import (
 	"github.com/overlayd/overlayd/controlplane/gossip/gossiptest"
 )
 
-// run is what happens to the cluster, one thing after the other.
+// run runs the scenarios in order.
 func (s *simulation) run() {
 	link := gossiptest.Link{Latency: simLatency, Jitter: simLatency, MTU: 1500}
 	s.net.SetLink(link)
 	s.form()
 	idle := s.idle()
 
-	// One change after the other, and many.
+	// Single changes first, then a burst.
 	if p99 := s.changes("change", 30, time.Second, idle); p99 > time.Second {
 		s.t.Errorf("a change was at 99 %% of the nodes after %v, want 1 s at most", p99)
 	}
@@ -40,8 +40,8 @@ func (s *simulation) run() {
 	s.die(idle)
 }
 
-// form starts the nodes one after the other, and has each join by a manager. They must not all start at one moment: what
-// they do ten times a second would be in step, as it is in no real cluster.
+// form starts the nodes one by one and joins each through a manager. A simultaneous start would synchronize their
+// timers, unlike in a real cluster.
 func (s *simulation) form() {
 	s.t.Helper()
 	for i, n := range s.nodes {
@@ -60,7 +60,7 @@ func (s *simulation) form() {
 	s.cost("form", "cluster", s.traffic(), 1)
 }
 
-// idle returns what a second costs in which nothing happens.
+// idle returns the traffic of one idle second.
 func (s *simulation) idle() simTraffic {
 	time.Sleep(time.Minute) // until the first exchanges are over
 	const quiet = 60
@@ -71,8 +71,8 @@ func (s *simulation) idle() simTraffic {
 	return idle
 }
 
-// changes moves k endpoints, one every so often, waits until all nodes know, and returns the time within which 99 % of them
-// had a move, over all moves.
+// changes moves k endpoints at a fixed interval, waits for convergence, and returns the 99th percentile of the delivery
+// time.
 func (s *simulation) changes(scenario string, k int, every time.Duration, idle simTraffic) time.Duration {
 	s.t.Helper()
 	a := s.watch()
@@ -87,7 +87,7 @@ func (s *simulation) changes(scenario string, k int, every time.Duration, idle s
 	return s.times(scenario, a, k)
 }
 
-// watch begins to note when moves arrive.
+// watch starts to record when moves arrive.
 func (s *simulation) watch() *arrivals {
 	synctest.Wait()
 	a := &arrivals{begun: map[move]time.Time{}, seen: map[move][]time.Duration{}}
@@ -121,7 +121,7 @@ func (s *simulation) times(scenario string, a *arrivals, moves int) time.Duratio
 	return p99
 }
 
-// heal cuts the cluster in half for two minutes, and looks at how it comes together again.
+// heal partitions the cluster for two minutes and measures its recovery.
 func (s *simulation) heal() {
 	s.t.Helper()
 	var half []netip.AddrPort // with the third manager
@@ -184,7 +184,7 @@ func (s *simulation) setCut(half map[netip.Addr]bool) {
 	s.cut = half
 }
 
-// die takes one worker in ten away at once, without a farewell, and moves endpoints meanwhile.
+// die crashes a tenth of the workers at once and moves endpoints meanwhile.
 func (s *simulation) die(idle simTraffic) {
 	s.t.Helper()
 	var dead, left []*simNode

@@ -17,12 +17,12 @@ import (
 
 func discard() *slog.Logger { return slog.New(slog.DiscardHandler) }
 
-// simAsked is what a node asked managers. Bytes are those of messages, as they are compressed and framed for HTTP.
+// simAsked counts a node's requests to managers. Byte counts are after compression and HTTP framing.
 type simAsked struct{ questions, failed, bytesOut, bytesIn atomic.Int64 }
 
-// way returns the way from a node to a manager, in memory.
+// way returns an in-memory transport from a node to a manager.
 func (s *simulation) way(from, to *simNode) *http.Transport {
-	t := &http.Transport{Protocols: new(http.Protocols)} // none by itself
+	t := &http.Transport{Protocols: new(http.Protocols)} // no built-in protocols
 	leaf, err := x509.ParseCertificate(from.creds.Load().CertificateDER())
 	if err != nil {
 		s.t.Fatal(err)
@@ -34,10 +34,10 @@ func (s *simulation) way(from, to *simNode) *http.Transport {
 type simWay struct {
 	s        *simulation
 	from, to *simNode
-	shown    *tls.ConnectionState // by the one that asks
+	shown    *tls.ConnectionState // the caller's certificate
 }
 
-// RoundTrip carries a request and its answer. It takes the time of the path for each, and none for their length.
+// RoundTrip delivers a request and its response. Each takes the path's latency, regardless of size.
 func (w *simWay) RoundTrip(req *http.Request) (*http.Response, error) {
 	var body []byte
 	if req.Body != nil {
@@ -66,7 +66,7 @@ func (w *simWay) RoundTrip(req *http.Request) (*http.Response, error) {
 	return answer.Result(), nil
 }
 
-// pass takes the time that something takes one way.
+// pass waits for the one-way latency.
 func (w *simWay) pass(req *http.Request) error {
 	d, err := simLatency+time.Duration(w.s.draw(int64(simLatency))), error(nil)
 	if w.s.isCut(w.from.addr) != w.s.isCut(w.to.addr) {

@@ -35,21 +35,20 @@ import (
 const (
 	simCluster  = "00000000c1057e12"
 	simManagers = 3
-	// simLatency is that of a path, one way, and as much again at random.
+	// simLatency is the one-way latency. Jitter adds up to the same again.
 	simLatency = 500 * time.Microsecond
-	// simDead is how long a question takes to fail that nothing answers: what pings on the connection take to find out.
+	// simDead is the time until HTTP/2 pings fail an unanswered request.
 	simDead = peer.PingAfter + peer.PingTimeout
 )
 
-// simulation is a cluster in virtual time. Each node has the gossip, the copy of the state and the loop that asks managers
-// as the product has them. Not there are Raft, of which all managers that are not cut off have the results at once, TLS
-// and disks.
+// simulation is a cluster in virtual time. Each node runs the real gossip, replica and sync loop. TLS and disks are
+// omitted. So is Raft: all reachable managers apply each command immediately.
 type simulation struct {
 	t         *testing.T
 	net       *gossiptest.Network
 	nodes     []*simNode
 	endpoints []*statev1.Endpoint
-	index     uint64 // of the last command
+	index     uint64 // index of the last command
 	entries   [][]byte
 	arrived   *arrivals
 	deaths    atomic.Int64
@@ -60,12 +59,12 @@ type simulation struct {
 	random *rand.Rand
 }
 
-// simNode is one of them.
+// simNode is one simulated node.
 type simNode struct {
 	*member
 	addr    netip.Addr
 	applied int          // commands that this manager's store has
-	control http.Handler // of a manager: its control port
+	control http.Handler // a manager's control port
 	tr      *gossiptest.Transport
 	asked   simAsked
 	watcher *Watcher
@@ -89,7 +88,7 @@ func TestSimulation(t *testing.T) {
 	}
 	s := &simulation{results: simResults{nodes: nodes, endpoints: endpoints}}
 	synctest.Test(t, func(t *testing.T) {
-		// What memberlist has under way when it is closed ends by itself, within 4 s.
+		// memberlist's goroutines end within 4 s of Close.
 		t.Cleanup(func() { time.Sleep(5 * time.Second) })
 		s.t, s.net, s.random = t, gossiptest.NewNetwork(1), rand.New(rand.NewPCG(2, 0))
 		s.found(nodes, endpoints)
@@ -108,7 +107,7 @@ func simAddr(i int) netip.Addr {
 	return netip.AddrFrom16(a)
 }
 
-// found makes the state of the cluster, and the nodes, which do not gossip yet.
+// found creates the cluster state and the nodes, without starting gossip.
 func (s *simulation) found(nodes, endpoints int) {
 	s.t.Helper()
 	authority, err := identity.NewAuthority(simCluster, time.Now())
@@ -175,8 +174,8 @@ func (s *simulation) credentials(a *identity.Authority, n *statev1.Node) *identi
 	return creds
 }
 
-// fill has the managers agree on the nodes and the endpoints, of which each node has as many. They have no names: another
-// index in a thousand copies would take 2 GB.
+// fill commits the nodes and an equal number of endpoints for each. The endpoints have no names, because that index
+// would take 2 GB in a thousand replicas.
 func (s *simulation) fill(a *identity.Authority, nodes []*statev1.Node, endpoints int) {
 	s.command(&statev1.Command{Kind: &statev1.Command_Bootstrap{Bootstrap: &statev1.Bootstrap{
 		ClusterId: simCluster, Node: nodes[0], Secrets: &statev1.Secrets{
@@ -204,7 +203,7 @@ func (s *simulation) fill(a *identity.Authority, nodes []*statev1.Node, endpoint
 
 func simKey() []byte { return slices.Repeat([]byte{7}, 32) }
 
-// command has the managers that can be reached apply a command. What it changed is theirs to spread.
+// command applies a command on the reachable managers, which then distribute the change.
 func (s *simulation) command(c *statev1.Command) *statev1.Result {
 	s.t.Helper()
 	c.Seed = make([]byte, 16)
@@ -225,7 +224,7 @@ func (s *simulation) command(c *statev1.Command) *statev1.Result {
 	return result
 }
 
-// agree has the managers that can be reached apply what they have not yet, and returns the last result of the leader.
+// agree applies pending commands on the reachable managers and returns the leader's last result.
 func (s *simulation) agree() (last *statev1.Result) {
 	s.t.Helper()
 	for i, n := range s.nodes[:simManagers] {
@@ -254,7 +253,7 @@ func (s *simulation) agree() (last *statev1.Result) {
 	return last
 }
 
-// connect makes the gossip of a node, and what asks managers.
+// connect creates a node's gossip instance and its client for the managers.
 func (s *simulation) connect(n *simNode) {
 	s.t.Helper()
 	at := netip.AddrPortFrom(n.addr, DefaultGossipPort)
@@ -299,7 +298,7 @@ func (s *simulation) connect(n *simNode) {
 	s.t.Cleanup(n.stop)
 }
 
-// follow tells whoever looks at arrivals at the moment.
+// follow passes updates to the current arrivals recorder.
 func (s *simulation) follow(ctx context.Context, w *Watcher) {
 	defer w.Close()
 	for {
@@ -316,7 +315,7 @@ func (s *simulation) follow(ctx context.Context, w *Watcher) {
 	}
 }
 
-// move has the managers move an endpoint to another node.
+// move moves an endpoint to another node.
 func (s *simulation) move() {
 	s.t.Helper()
 	i := s.random.IntN(len(s.endpoints))
@@ -337,7 +336,7 @@ func (s *simulation) isCut(a netip.Addr) bool {
 	return s.cut[a]
 }
 
-// informed returns how many nodes have all that was decided.
+// informed returns the number of up-to-date nodes.
 func (s *simulation) informed() (n int) {
 	index, sum := s.nodes[0].node.Tables().Position()
 	for _, x := range s.nodes {
@@ -350,7 +349,7 @@ func (s *simulation) informed() (n int) {
 
 func (s *simulation) everywhere() bool { return s.informed() == len(s.nodes) }
 
-// known returns which part of all nodes all nodes know of as members.
+// known returns the average fraction of the cluster that a node sees as members.
 func (s *simulation) known() float64 {
 	sum := 0
 	for _, n := range s.nodes {

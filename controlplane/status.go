@@ -14,20 +14,20 @@ import (
 	"github.com/overlayd/overlayd/controlplane/internal/manager"
 )
 
-// Health is what this node knows of its part in the cluster without asking others.
+// Health is this node's cluster status, collected without querying other nodes.
 type Health struct {
-	Manager     bool      // it runs a Raft server
-	Leader      bool      // it leads
-	Led         bool      // on a manager: it knows a leader, as it does while the managers have a majority
-	Index       uint64    // of the last change in its replica
-	Confirmed   time.Time // when its replica was last found complete; zero = not since the daemon started
+	Manager     bool      // the node runs a Raft server
+	Leader      bool      // the node is the Raft leader
+	Led         bool      // managers only: a leader is known, which requires quorum
+	Index       uint64    // index of the last change in the replica
+	Confirmed   time.Time // when the replica was last confirmed up to date; zero = not since the daemon started
 	Certificate time.Time // when its certificate expires
-	Nodes       int       // of the cluster
-	Heard       int       // number of these that gossip reaches
+	Nodes       int       // number of nodes in the cluster
+	Heard       int       // number of nodes that gossip reports alive
 	Problems    int       // see Problems
 }
 
-// Health returns false on a node that is in no cluster.
+// Health returns the node's status, or false outside a cluster.
 func (n *Node) Health() (Health, bool) {
 	m := n.member.Load()
 	if m == nil {
@@ -49,8 +49,8 @@ func (n *Node) Health() (Health, bool) {
 	return h, true
 }
 
-// Alive returns, for each node known to the gossip, whether it is alive. Nodes that the gossip does not know are
-// missing from the result during its first minute, and count as not alive afterwards.
+// Alive returns the gossip liveness of each node. Nodes that gossip has not seen are omitted during its first minute
+// and reported as dead afterwards.
 func (n *Node) Alive() map[string]bool {
 	if m := n.member.Load(); m != nil {
 		return m.peers.Alive()
@@ -58,13 +58,13 @@ func (n *Node) Alive() map[string]bool {
 	return map[string]bool{}
 }
 
-// Problems lists what is wrong with this node's part in the cluster, with remedies.
+// Problems lists this node's control plane problems with their fixes.
 func (n *Node) Problems() []string { return api.FindingLines(n.Findings()) }
 
 // Findings returns Problems with their severity.
 func (n *Node) Findings() []*overlaydv1.Finding { return n.findings(time.Now()) }
 
-// findings adds the problems that depend on the time, or that nothing reports, to those of the tracker.
+// findings returns the tracker's problems plus those that are computed on demand, such as certificate expiry.
 func (n *Node) findings(now time.Time) []*overlaydv1.Finding {
 	m := n.member.Load()
 	if m == nil {
@@ -77,7 +77,8 @@ func (n *Node) findings(now time.Time) []*overlaydv1.Finding {
 	skews := m.peers.Clocks.Skews(now)
 	for _, at := range slices.Sorted(maps.Keys(skews)) {
 		add(api.WeightRisk, "clock", fmt.Sprintf("the clock of this host is %v that of the manager at %s", skews[at], at),
-			fmt.Sprintf("nodes refuse each other's new certificates when clocks are over %v apart", time.Hour), "set both clocks, such as by `timedatectl set-ntp true`")
+			fmt.Sprintf("nodes refuse each other's new certificates when clocks are over %v apart", time.Hour), "synchronize both clocks, for example "+
+				"with `timedatectl set-ntp true`")
 	}
 	switch c := m.creds.Load(); {
 	case m.health.Text(otherAuthority, "") != "": // the node needs a token, and a renewal would not help
@@ -86,7 +87,8 @@ func (n *Node) findings(now time.Time) []*overlaydv1.Finding {
 			stamp(c.NotBefore()), stamp(c.NotAfter()), stamp(now)), "", "")
 	case now.After(c.NotAfter().Add(-c.NotAfter().Sub(c.NotBefore()) / lateRenewal)):
 		add(api.WeightRisk, "certificate", fmt.Sprintf("the certificate of this node ends on %s, and no manager has renewed it, which is due since %s", stamp(c.NotAfter()), stamp(c.RenewAt())),
-			"the other nodes refuse this one from then on", "see in its log why it cannot be renewed, and have this host reach a manager")
+			"the other nodes refuse this one from then on", "check its log for the renewal error, and make sure that this "+
+				"host can reach a manager")
 	}
 	if at := m.manager.LostChanges(); at != nil && time.Since(*at) < lostChangesFor {
 		add(api.WeightLoss, "changes_lost", fmt.Sprintf("on %s %s", stamp(*at), manager.LostChangesText), "", "")
@@ -105,14 +107,15 @@ func (n *Node) findings(now time.Time) []*overlaydv1.Finding {
 }
 
 const (
-	// lateRenewal is the last part of a certificate's life, in which it should have been renewed: renewal begins
-	// after half of it.
+	// lateRenewal makes a renewal count as late in the last 1/lateRenewal of a certificate's lifetime. Renewal starts
+	// after half of the lifetime.
 	lateRenewal = 8
-	// leastRoom is how many free bytes a manager needs on its disk. Snapshots and logs take a multiple of the state.
+	// leastRoom is the free disk space, in bytes, that a manager needs. Snapshots and logs take several times the size
+	// of the state.
 	leastRoom = 64 << 20
 	// lostChangesFor is how long the status reports lost changes.
 	lostChangesFor = 24 * time.Hour
 )
 
-// stamp formats a time for people.
+// stamp formats a time for display.
 func stamp(t time.Time) string { return t.UTC().Format("2006-01-02 15:04 UTC") }

@@ -14,7 +14,7 @@ import (
 	"github.com/overlayd/overlayd/controlplane/internal/peer"
 )
 
-// A certificate that nobody has renewed is told of before it ends.
+// A certificate that has not been renewed is reported before it expires.
 func TestCertificateNearItsEnd(t *testing.T) {
 	s := newSite(t)
 	a, b := s.host(), s.host()
@@ -27,7 +27,7 @@ func TestCertificateNearItsEnd(t *testing.T) {
 	}
 }
 
-// Clocks are compared by the answers of managers, and told of when they are far apart.
+// Clock skew is measured from the managers' responses and reported when it is large.
 func TestClocks(t *testing.T) {
 	const at = "192.0.2.1:7789"
 	off := 5 * time.Minute
@@ -69,7 +69,7 @@ func TestClocks(t *testing.T) {
 	}
 }
 
-// A node answers others what its examiner says, in its own name, and is told of when it does not answer.
+// A node returns its findings under its own name. A node that does not answer is reported.
 func TestDiagnose(t *testing.T) {
 	s := newSite(t)
 	a, b := s.host(), s.host()

@@ -12,7 +12,7 @@ import (
 	"github.com/overlayd/overlayd/controlplane/identity"
 )
 
-// replaced waits until all hosts have nothing but an authority that is not the old one, and one new key of the gossip.
+// replaced waits until all hosts trust only a new CA and have a single, new gossip key.
 func replaced(old *identity.Credentials, keys [][]byte, all ...*host) {
 	all[0].t.Helper()
 	for _, h := range all {
@@ -35,14 +35,14 @@ func replaced(old *identity.Credentials, keys [][]byte, all ...*host) {
 	}
 }
 
-// keysOf returns the keys of the gossip that a host has.
+// keysOf returns a host's gossip keys.
 func (h *host) keysOf() [][]byte {
 	m := h.member.Load()
 	return slices.Clone(m.file.get().GossipKeys)
 }
 
-// TestRotateAuthority replaces the authority of a cluster in which a node is away. What is from before is good for nothing then: a
-// backup, a token, a disk. The node that was away comes back by a new token, as the same node.
+// TestRotateAuthority rotates the CA while one node is offline. Old backups, tokens and disks then grant no access. The
+// offline node rejoins with a new token and keeps its ID.
 func TestRotateAuthority(t *testing.T) {
 	s := newSite(t)
 	a, b, c, w, away := s.host(), s.host(), s.host(), s.host(), s.host()
@@ -85,7 +85,7 @@ func TestRotateAuthority(t *testing.T) {
 		t.Fatal(err)
 	}
 	replaced(former, keys, a, b, c, w)
-	w.propose(network("red", 2)) // all goes on
+	w.propose(network("red", 2)) // the cluster keeps working
 
 	away.open()
 	away.run()
@@ -149,7 +149,7 @@ func TestRotateAuthority(t *testing.T) {
 	x.join("x", now.Worker, b)
 }
 
-// TestKeyAfterRemoval removes a node. The others have another key for the gossip soon.
+// TestKeyAfterRemoval checks that removing a node triggers a gossip key rotation.
 func TestKeyAfterRemoval(t *testing.T) {
 	s := newSite(t)
 	a, w, x := s.host(), s.host(), s.host()

@@ -9,7 +9,7 @@ import (
 	"github.com/overlayd/overlayd/controlplane/gossip"
 )
 
-// When a node is known by another address, the gossip of the others takes it over at once.
+// Other nodes adopt a node's new gossip address immediately.
 func TestGossipOfANewAddress(t *testing.T) {
 	s := newSite(t)
 	a, b, c := s.host(), s.host(), s.host()

@@ -14,7 +14,7 @@ import (
 	"github.com/overlayd/overlayd/controlplane/internal/peer"
 )
 
-// LocalView returns what this node believes about Raft and the other nodes, from memory. It returns nil outside a cluster.
+// LocalView returns this node's in-memory view of Raft and the other nodes. It returns nil outside a cluster.
 func (n *Node) LocalView() *overlaydv1.GetLocalViewResponse {
 	m := n.member.Load()
 	if m == nil {
@@ -26,7 +26,7 @@ func (n *Node) LocalView() *overlaydv1.GetLocalViewResponse {
 	}
 }
 
-// localView reads the parts of a member.
+// localView holds the components that LocalView reads.
 type localView struct {
 	self    string // the node's ID
 	peers   *peer.Client
@@ -59,8 +59,8 @@ func (l localView) raft() *overlaydv1.RaftView {
 	return out
 }
 
-// gossip lists the other nodes of the replica. memberlist does not tell its users whom it suspects: package gossip reads
-// that from the messages that memberlist sends.
+// gossip lists the other nodes in the replica. memberlist does not expose the suspect state, so package gossip derives
+// it from memberlist's outgoing messages.
 func (l localView) gossip() []*overlaydv1.GossipPeer {
 	known := map[string]gossip.Member{}
 	if g := l.peers.Gossip(); g != nil {

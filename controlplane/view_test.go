@@ -55,7 +55,7 @@ func TestLocalView(t *testing.T) {
 	old := leaderOf(managers...)
 	before, stopped := old.LocalView(), time.Now()
 	old.halt()
-	w.views("a suspicion", believes(before.Node, "suspect")) // it passes, so it comes before the wait for an election
+	w.views("a suspicion", believes(before.Node, "suspect")) // the state is transient, so check it before waiting for an election
 	managers = slices.DeleteFunc(managers, func(h *host) bool { return h == old })
 	var leader, follower *host
 	w.until("a new leader that all know", func() error {

@@ -110,7 +110,7 @@ func (c *Config) joinOnPort(ctx context.Context, l *local, o Options, req *peerv
 	}
 	res, err := ask(ctx, req)
 	if unusable != nil && peer.Refused(err).GetField() == "add_node.node.vxlan_port" {
-		return nil, unusable // the manager is of a release that does not tell its port
+		return nil, unusable // the manager's release does not report its port
 	}
 	if err != nil || len(res.Certificate) > 0 {
 		return res, err

@@ -131,7 +131,7 @@ func TestFDBPages(t *testing.T) {
 	if strings.Join(got, " ") != "01 02 03" {
 		t.Errorf("entries %v", got)
 	}
-	// A page that is full by chance has none behind it.
+	// An exactly full last page has no next page token.
 	if res, err := c.ListFDB(t.Context(), &overlaydv1.ListFDBRequest{Network: "blue", PageSize: 3}); err != nil || res.NextPageToken != "" || len(res.Entries) != 3 {
 		t.Errorf("page of 3 = %v, %v", res, err)
 	}
@@ -204,7 +204,7 @@ func TestWatchDrops(t *testing.T) {
 	if !stream.Receive() || len(stream.Msg().Samples) != 3 || stream.Msg().Missed != 0 {
 		t.Fatalf("first message %v, %v; want the three samples that are held", stream.Msg(), stream.Err())
 	}
-	// Samples 7 to 9 are overwritten before anyone looks.
+	// Samples 7 to 9 are overwritten before the next poll.
 	node.Change(func(c *apitest.Content) {
 		c.Samples = []*overlaydv1.DropSample{{Seq: 10, Network: "red"}}
 	})
@@ -249,7 +249,7 @@ func TestWatchDropsOfOneNetwork(t *testing.T) {
 	}
 }
 
-// TestPlainHTTP speaks as curl does.
+// TestPlainHTTP sends requests like curl.
 func TestPlainHTTP(t *testing.T) {
 	socket, _ := apitest.New(content()).Serve(t)
 	hc := &http.Client{Transport: &http.Transport{DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {

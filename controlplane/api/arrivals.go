@@ -8,17 +8,17 @@ import (
 	"time"
 )
 
-// arrivals are the connections whose first request has not come yet. A server that shuts down gives such a request no answer,
-// and the caller would not know what has become of it.
+// arrivals tracks connections that have not sent their first request. During shutdown net/http would leave that request
+// unanswered, and the caller would not know whether it took effect.
 type arrivals struct {
 	mu    sync.Mutex
 	conns map[net.Conn]struct{}
 }
 
-// arrivalKey is the key of a connection in the context of its requests.
+// arrivalKey is the context key for a request's connection.
 type arrivalKey struct{}
 
-// watch has srv, which does not serve yet, tell of its connections.
+// watch installs the tracking hooks in srv. Call it before srv starts to serve.
 func (a *arrivals) watch(srv *http.Server) {
 	a.conns = map[net.Conn]struct{}{}
 	next := srv.Handler
@@ -43,7 +43,8 @@ func (a *arrivals) watch(srv *http.Server) {
 	})
 }
 
-// await waits until all have come, or for the limit: some connect and say nothing.
+// await waits until every connection has sent a request. It gives up after limit, because a client may connect and stay
+// silent.
 func (a *arrivals) await(limit time.Duration) {
 	for end := time.Now().Add(limit); time.Now().Before(end); time.Sleep(time.Millisecond) {
 		a.mu.Lock()

@@ -6,7 +6,7 @@ import (
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 )
 
-// Authorities is a Cluster whose CA can be replaced.
+// Authorities is implemented by a Cluster that supports CA rotation.
 type Authorities interface {
 	RotateAuthority(context.Context, *overlaydv1.RotateAuthorityRequest) (*overlaydv1.RotateAuthorityResponse, error)
 }

@@ -11,19 +11,18 @@ import (
 )
 
 const (
-	// DefaultSnap is how much of each packet a capture takes unless that is stated, in bytes: the headers, and the beginning
-	// of what they carry.
+	// DefaultSnap is the default snapshot length in bytes. It covers the headers and the start of the payload.
 	DefaultSnap = 256
-	// MaxSnap is more than any packet has.
+	// MaxSnap is the maximum snapshot length. It exceeds the size of any packet.
 	MaxSnap = 1 << 18
 
 	maxHosts = 1024
 )
 
-// Capturer is a Node that shows packets as they pass.
+// Capturer is implemented by a Node that can capture packets.
 type Capturer interface {
-	// Capture calls send, which may be called by several goroutines at once, until ctx ends or send fails. The request is
-	// checked, and has a snap_length.
+	// Capture calls send until ctx ends or send fails. send is safe for concurrent use. The request is validated and
+	// has a snap_length.
 	Capture(ctx context.Context, req *overlaydv1.CaptureRequest, send func(*overlaydv1.CaptureResponse) error) error
 }
 
@@ -61,7 +60,7 @@ func checkCapture(req *overlaydv1.CaptureRequest) error {
 		return err
 	}
 	if req.Cluster && len(req.Hosts) > 0 {
-		return invalid("hosts", "all nodes are asked for already; leave out hosts or cluster")
+		return invalid("hosts", "cluster already selects all nodes; leave out hosts or cluster")
 	}
 	for i, h := range req.Hosts {
 		if err := checkRef(element("hosts", i), h); err != nil {

@@ -12,9 +12,8 @@ import (
 	"github.com/overlayd/overlayd/internal/portspec"
 )
 
-// Each check of this file returns an error of the kind Invalid that names the first field at fault, and
-// otherwise puts the request into the canonical form that Cluster promises. Whether what a request asks for is
-// possible is for the Cluster to say.
+// Each check in this file returns an Invalid error that names the first invalid field. On success it leaves the request
+// in the canonical form that Cluster documents. The Cluster decides whether the request can be fulfilled.
 
 const (
 	maxAdvertise = 8
@@ -52,7 +51,7 @@ func checkAdvertise(list []string) error {
 			return err
 		}
 		if a.IsLoopback() {
-			return invalid(field, "%v is only this host's own; give an address that the other hosts can reach", a)
+			return invalid(field, "%v is a loopback address; give an address that the other hosts can reach", a)
 		}
 		list[i] = a.String()
 		if err := notTwice(field, list[:i], list[i]); err != nil {
@@ -96,8 +95,8 @@ func checkUpdateNode(req *overlaydv1.UpdateNodeRequest) error {
 	)
 }
 
-// AdvertiseAuto is in the place of an address in UpdateNodeRequest.advertise, alone, for a node that is to be known by the addresses
-// of its routes and to follow them.
+// AdvertiseAuto, as the only element of UpdateNodeRequest.advertise, makes a node derive its addresses from its routes
+// and track changes.
 const AdvertiseAuto = "auto"
 
 // FollowsHost reports whether a list of addresses to advertise is AdvertiseAuto.
@@ -145,7 +144,7 @@ func checkUpdateNetwork(req *overlaydv1.UpdateNetworkRequest) error {
 
 func checkWayOut(internal, metadata bool) error {
 	if internal && metadata {
-		return invalid("metadata", "an internal network has no way to the metadata service; leave out metadata or internal")
+		return invalid("metadata", "an internal network cannot reach the metadata service; leave out metadata or internal")
 	}
 	return nil
 }
@@ -159,13 +158,13 @@ func checkAddEndpoint(req *overlaydv1.AddEndpointRequest) error {
 		return err
 	}
 	if req.CniConfig != "" && (!filepath.IsAbs(req.CniConfig) || filepath.Ext(req.CniConfig) != ".conflist" || len(req.CniConfig) > unix.PathMax) {
-		return invalid("cni_config", "%s is no conflist; give the absolute path of one", show(req.CniConfig))
+		return invalid("cni_config", "%s is not a conflist; give the absolute path of one", show(req.CniConfig))
 	}
 	if err := atMost("aliases", len(req.Aliases), maxAliases); err != nil {
 		return err
 	}
 	for i, s := range req.Aliases {
-		// Docker makes up names with underscores.
+		// Docker generates names with underscores.
 		if len(s) > maxName || !namePattern.MatchString(strings.ReplaceAll(s, "_", "a")) {
 			return invalid(element("aliases", i), "%s cannot be a name; use 1 to %d lower-case letters, digits, hyphens and underscores, with no hyphen at either end", show(s), maxName)
 		}
@@ -239,7 +238,7 @@ func checkRemoveEndpoint(req *overlaydv1.RemoveEndpointRequest) error {
 	return cmp.Or(checkDockerRef("network", req.Network), checkDockerRef("endpoint", req.Endpoint))
 }
 
-// invalid is the error of a field that is missing or malformed.
+// invalid returns the error for a missing or malformed field.
 func invalid(field, format string, args ...any) error { return Errorf(Invalid, field, format, args...) }
 
 // element is the name of one element of a repeated field.

@@ -7,7 +7,7 @@ import (
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 )
 
-// The words that fields of overlayd.v1 have for what other software has enumerations for.
+// Values of the enum-like string fields in overlayd.v1.
 const (
 	RoleWorker  = "worker"
 	RoleManager = "manager"
@@ -15,20 +15,20 @@ const (
 	AvailabilityActive = "active"
 	AvailabilityDrain  = "drain"
 
-	// Of Node.status.
+	// Values of Node.status.
 	NodeReady   = "ready"
 	NodeDown    = "down"
 	NodeUnknown = "unknown"
 
-	// Of Node.manager_status and Manager.status.
+	// Values of Node.manager_status and Manager.status.
 	ManagerLeader      = "leader"
 	ManagerReachable   = "reachable"
 	ManagerUnreachable = "unreachable"
 
-	// ThisNode stands for the node that is asked, in ListEndpointsRequest.node. No node can be called so.
+	// ThisNode selects the local node in ListEndpointsRequest.node. It is not a valid node name.
 	ThisNode = "."
 
-	// Of Endpoint.status.
+	// Values of Endpoint.status.
 	EndpointAttached = "attached"
 	EndpointPending  = "pending"
 	EndpointDetached = "detached"
@@ -36,26 +36,26 @@ const (
 
 // Limits of overlayd.v1.ClusterService.
 const (
-	// MaxEndpoints is how many endpoints one page has at most, and how many it has unless asked for less.
+	// MaxEndpoints is the default and maximum number of endpoints per page.
 	MaxEndpoints = 16384
 	// MaxChunk bounds one chunk of a backup, in bytes.
 	MaxChunk = 64 << 10
 )
 
-// Membership is how a node comes into a cluster, and out of it.
+// Membership creates, joins and leaves a cluster.
 type Membership interface {
 	Init(context.Context, *overlaydv1.InitRequest) (*overlaydv1.InitResponse, error)
 	Join(context.Context, *overlaydv1.JoinRequest) (*overlaydv1.JoinResponse, error)
 	Leave(context.Context, *overlaydv1.LeaveRequest) (*overlaydv1.LeaveResponse, error)
 }
 
-// Tokens let nodes join.
+// Tokens manages the join tokens.
 type Tokens interface {
 	GetTokens(context.Context, *overlaydv1.GetTokensRequest) (*overlaydv1.GetTokensResponse, error)
 	RotateToken(context.Context, *overlaydv1.RotateTokenRequest) (*overlaydv1.RotateTokenResponse, error)
 }
 
-// Members are the nodes of a cluster.
+// Members manages the nodes of a cluster.
 type Members interface {
 	GetClusterStatus(context.Context, *overlaydv1.GetClusterStatusRequest) (*overlaydv1.GetClusterStatusResponse, error)
 	ListNodes(context.Context, *overlaydv1.ListNodesRequest) (*overlaydv1.ListNodesResponse, error)
@@ -64,7 +64,7 @@ type Members interface {
 	RemoveNode(context.Context, *overlaydv1.RemoveNodeRequest) (*overlaydv1.RemoveNodeResponse, error)
 }
 
-// Networks are those of a cluster.
+// Networks manages the networks of a cluster.
 type Networks interface {
 	CreateNetwork(context.Context, *overlaydv1.CreateNetworkRequest) (*overlaydv1.CreateNetworkResponse, error)
 	ListClusterNetworks(context.Context, *overlaydv1.ListClusterNetworksRequest) (*overlaydv1.ListClusterNetworksResponse, error)
@@ -72,48 +72,47 @@ type Networks interface {
 	RemoveNetwork(context.Context, *overlaydv1.RemoveNetworkRequest) (*overlaydv1.RemoveNetworkResponse, error)
 }
 
-// Endpoints are those of a cluster.
+// Endpoints manages the endpoints of a cluster.
 type Endpoints interface {
 	AddEndpoint(context.Context, *overlaydv1.AddEndpointRequest) (*overlaydv1.AddEndpointResponse, error)
-	// ListEndpoints returns those whose ID stands behind page_token, sorted by ID and at most page_size,
-	// and the ID of the last one as the next page token if there are more. It is given a page_size from 1
-	// to MaxEndpoints, and a page_token that is an ID or empty.
+	// ListEndpoints returns up to page_size endpoints with an ID above page_token, sorted by ID. If more remain, the
+	// last ID is the next page token. page_size is between 1 and MaxEndpoints, and page_token is an ID or empty.
 	ListEndpoints(context.Context, *overlaydv1.ListEndpointsRequest) (*overlaydv1.ListEndpointsResponse, error)
 	RemoveEndpoint(context.Context, *overlaydv1.RemoveEndpointRequest) (*overlaydv1.RemoveEndpointResponse, error)
 }
 
-// Ways are those between networks and the rest of the world. A Cluster may have them.
+// Ways updates settings of networks and endpoints, such as egress and published ports. It is optional for a Cluster.
 type Ways interface {
 	UpdateNetwork(context.Context, *overlaydv1.UpdateNetworkRequest) (*overlaydv1.UpdateNetworkResponse, error)
 	UpdateEndpoint(context.Context, *overlaydv1.UpdateEndpointRequest) (*overlaydv1.UpdateEndpointResponse, error)
 }
 
-// Archive saves the state of a cluster and brings it back.
+// Archive backs up and restores the cluster state.
 type Archive interface {
-	// Backup writes all of it. A write fails when the caller has gone away.
+	// Backup writes the full state. Writes fail after the caller disconnects.
 	Backup(context.Context, io.Writer) error
-	// Restore reads what Backup wrote. An end of the stream before the caller's is an error other than
-	// io.EOF, such as one of a caller that has gone away. The reader must not be used after Restore returned.
+	// Restore reads a backup. If the stream is truncated, for example by a disconnect, the reader returns an error
+	// other than io.EOF. The reader must not be used after Restore returns.
 	Restore(context.Context, io.Reader) (*overlaydv1.RestoreResponse, error)
 }
 
-// Upgrader is a Cluster that goes on by the rules of older releases until it is told that all nodes are upgraded.
+// Upgrader is implemented by a Cluster that keeps its old cluster version until the upgrade is finished.
 type Upgrader interface {
 	FinishUpgrade(context.Context, *overlaydv1.FinishUpgradeRequest) (*overlaydv1.FinishUpgradeResponse, error)
 }
 
-// Cluster is what a Server offers as overlayd.v1.ClusterService. Its methods are called by many goroutines
-// at once, with requests whose fields were checked:
+// Cluster is the backend of overlayd.v1.ClusterService. It must be safe for concurrent use. The Server validates each
+// request first:
 //
-//   - names, IDs, roles, ports, VNIs and MTUs are in their ranges, and what must be there is;
-//   - IP addresses, prefixes and MAC addresses are in their canonical form (netip's String, lower-case
-//     hexadecimal digits with colons), prefixes have no host bits, and each gateway is a host of its subnet;
-//   - CreateNetworkRequest.Gateways is empty or has an element for each subnet at the same place, "" for none;
-//   - ports to be published are in the form of portspec.Spec.String;
-//   - RestoreRequest never has more than MaxChunk.
+//   - Required fields are set, and names, IDs, roles, ports, VNIs and MTUs are valid.
+//   - IP addresses, prefixes and MAC addresses are canonical (netip's String; lower-case hexadecimal with colons).
+//     Prefixes have no host bits, and each gateway is a host address in its subnet.
+//   - CreateNetworkRequest.Gateways is empty or parallel to the subnets, with "" for none.
+//   - Published ports have the form of portspec.Spec.String.
+//   - A RestoreRequest has at most MaxChunk bytes.
 //
-// It may be an Upgrader too. What an error says is for the operator; Errorf makes one of a Kind. Any other error is reported as an
-// internal one. The context ends when the caller has gone away or waited for too long.
+// A Cluster may also implement Upgrader. Its error messages are shown to the operator. Use Errorf to give an error a
+// Kind; other errors are reported as internal. The context ends when the caller disconnects or the call times out.
 type Cluster interface {
 	Membership
 	Tokens

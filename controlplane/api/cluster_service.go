@@ -16,12 +16,12 @@ import (
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1/overlaydv1connect"
 )
 
-// callTimeout bounds one call of a Cluster that is not a stream. It is shorter than writeTimeout, so that the
-// caller learns what happened.
+// callTimeout limits a unary call to a Cluster. It is shorter than writeTimeout, so that the caller receives the
+// timeout error.
 const callTimeout = 50 * time.Second
 
-// clusterService implements overlayd.v1.ClusterService: it checks what comes in, and puts what goes out into
-// the form that the API promises.
+// clusterService implements overlayd.v1.ClusterService. It validates requests and converts errors to the documented
+// form.
 type clusterService struct {
 	cluster Cluster
 	log     *slog.Logger
@@ -39,7 +39,7 @@ func (s upgradeService) FinishUpgrade(ctx context.Context, req *overlaydv1.Finis
 	return call(ctx, s.clusterService, "FinishUpgrade", req, unchecked, s.upgrader.FinishUpgrade)
 }
 
-// call is one unary call of the Cluster.
+// call validates a request and makes one unary call to the Cluster.
 func call[Req, Res any](ctx context.Context, s clusterService, name string, req *Req, check func(*Req) error, do func(context.Context, *Req) (*Res, error)) (*Res, error) {
 	if err := check(req); err != nil {
 		return nil, err
@@ -50,7 +50,7 @@ func call[Req, Res any](ctx context.Context, s clusterService, name string, req 
 	return outcome(ctx, s, name, res, err)
 }
 
-// outcome is what the caller is told of the result of a Cluster's method.
+// outcome converts the result of a Cluster method to an API response.
 func outcome[Res any](ctx context.Context, s clusterService, name string, res *Res, err error) (*Res, error) {
 	if err == nil && res == nil {
 		err = errors.New("the daemon gave no answer: this is a bug in overlayd, please report it")
@@ -61,16 +61,16 @@ func outcome[Res any](ctx context.Context, s clusterService, name string, res *R
 	return res, nil
 }
 
-// errEnding is why requests are given up when the server ends.
+// errEnding is the cancellation cause of requests at server shutdown.
 var errEnding = errors.New("overlayd is ending")
 
-// outward makes of an error of the Cluster what the caller is told.
+// outward converts a Cluster error to an API error.
 func (s clusterService) outward(ctx context.Context, name string, err error) error {
 	if context.Cause(ctx) == errEnding {
 		return Errorf(Unavailable, "", "overlayd was stopped before this finished: %s; check whether it took effect before you try again", Message(err))
 	}
 	if ce, ok := errors.AsType[*connect.Error](err); ok {
-		// One that came from a manager over the wire has that connection's headers with it.
+		// Copy the error, because one from a remote manager carries that connection's headers.
 		out := connect.NewError(ce.Code(), errors.New(text(err, ce)))
 		for _, d := range ce.Details() {
 			out.AddDetail(d)
@@ -87,7 +87,7 @@ func (s clusterService) outward(ctx context.Context, name string, err error) err
 	return connect.NewError(connect.CodeInternal, err)
 }
 
-// text is the message of err, in which ce stands somewhere, without the name of ce's code.
+// text returns the message of err, which wraps ce, without the name of ce's code.
 func text(err error, ce *connect.Error) string {
 	return strings.Replace(err.Error(), ce.Error(), ce.Message(), 1)
 }
@@ -100,7 +100,7 @@ func recovered(log *slog.Logger) func(context.Context, connect.Spec, http.Header
 	}
 }
 
-// unchecked is the check of a request without fields that could be wrong.
+// unchecked is the check for requests that need no validation.
 func unchecked[Req any](*Req) error { return nil }
 
 func (s clusterService) Init(ctx context.Context, req *overlaydv1.InitRequest) (*overlaydv1.InitResponse, error) {
@@ -151,7 +151,9 @@ func (s clusterService) GetNetwork(ctx context.Context, req *overlaydv1.GetNetwo
 	return call(ctx, s, "GetNetwork", req, checkGetNetwork, s.cluster.GetNetwork)
 }
 
-func errNoWays() error { return Errorf(Refused, "", "this daemon knows no way out of networks") }
+func errNoWays() error {
+	return Errorf(Refused, "", "this daemon does not support updating networks or endpoints")
+}
 
 func (s clusterService) UpdateNetwork(ctx context.Context, req *overlaydv1.UpdateNetworkRequest) (*overlaydv1.UpdateNetworkResponse, error) {
 	w, ok := s.cluster.(Ways)
@@ -205,15 +207,15 @@ func (s clusterService) Restore(ctx context.Context, stream *connect.ClientStrea
 	r := &chunkReader{stream: stream}
 	res, err := s.cluster.Restore(ctx, r)
 	if r.fault != nil {
-		// That of the stream says more than what the Cluster made of it.
+		// The stream's error is more specific than the Cluster's.
 		return nil, r.fault
 	}
 	return outcome(ctx, s, "Restore", res, err)
 }
 
-// chunkWriter sends what is written to it in chunks of MaxChunk.
+// chunkWriter sends written data in chunks of MaxChunk bytes.
 type chunkWriter struct {
-	ctx    context.Context // of the request
+	ctx    context.Context // the request's context
 	stream *connect.ServerStream[overlaydv1.BackupResponse]
 	buf    []byte
 }
@@ -232,7 +234,7 @@ func (w *chunkWriter) Write(p []byte) (int, error) {
 	return n, nil
 }
 
-// flush sends what waits.
+// flush sends the buffered data.
 func (w *chunkWriter) flush() error {
 	if len(w.buf) == 0 {
 		return nil
@@ -242,13 +244,13 @@ func (w *chunkWriter) flush() error {
 	return err
 }
 
-// chunkReader reads what comes in chunks.
+// chunkReader adapts a stream of chunks to io.Reader.
 type chunkReader struct {
 	stream *connect.ClientStream[overlaydv1.RestoreRequest]
 	rest   []byte
-	any    bool  // something came
-	last   bool  // nothing more will
-	fault  error // of the request
+	any    bool  // some data was received
+	last   bool  // the final chunk was received
+	fault  error // first error of the request stream
 }
 
 func (r *chunkReader) Read(p []byte) (int, error) {
@@ -271,7 +273,7 @@ func (r *chunkReader) Read(p []byte) (int, error) {
 	return n, nil
 }
 
-// next takes the next chunk, if there is one.
+// next receives the next chunk, if any.
 func (r *chunkReader) next() error {
 	if r.last {
 		return nil
@@ -280,7 +282,7 @@ func (r *chunkReader) next() error {
 		if err := r.stream.Err(); err != nil {
 			return err
 		}
-		return Errorf(Invalid, "last", "the stream ended before the backup; send all of it, with last set in the end")
+		return Errorf(Invalid, "last", "the stream ended before the backup; send all of it, and set last on the final chunk")
 	}
 	msg := r.stream.Msg()
 	r.rest, r.last = msg.Chunk, msg.Last
@@ -289,7 +291,7 @@ func (r *chunkReader) next() error {
 	case len(r.rest) > MaxChunk:
 		return Errorf(Invalid, "chunk", "%d bytes are too many; send at most %d at once", len(r.rest), MaxChunk)
 	case r.last && !r.any:
-		return Errorf(Invalid, "chunk", "the backup is empty; send what Backup gave")
+		return Errorf(Invalid, "chunk", "the backup is empty; send the output of Backup")
 	}
 	return nil
 }

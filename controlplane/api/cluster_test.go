@@ -81,7 +81,7 @@ func TestKindsMatch(t *testing.T) {
 	}
 }
 
-// canonical is a Cluster that shows what came in.
+// canonical is a Cluster that exposes the requests it receives.
 type canonical struct {
 	api.Cluster
 	got chan proto.Message
@@ -107,7 +107,7 @@ func (c canonical) ListEndpoints(_ context.Context, req *overlaydv1.ListEndpoint
 	return &overlaydv1.ListEndpointsResponse{}, nil
 }
 
-// TestCanonicalForm shows that a Cluster sees one form of everything.
+// TestCanonicalForm checks that a Cluster receives canonical values.
 func TestCanonicalForm(t *testing.T) {
 	c := canonical{got: make(chan proto.Message, 1)}
 	hc, _ := serveCluster(t, c)
@@ -135,7 +135,7 @@ func TestCanonicalForm(t *testing.T) {
 	}
 }
 
-// TestNoCluster asks a daemon that offers none.
+// TestNoCluster calls a daemon without a ClusterService.
 func TestNoCluster(t *testing.T) {
 	socket, _ := apitest.New(content()).Serve(t)
 	_, err := client(t, socket).ListNodes(t.Context(), &overlaydv1.ListNodesRequest{})
@@ -148,7 +148,7 @@ func TestNoCluster(t *testing.T) {
 	}
 }
 
-// broken is a Cluster with faults of its own.
+// broken is a buggy Cluster.
 type broken struct{ api.Cluster }
 
 func (broken) GetNode(context.Context, *overlaydv1.GetNodeRequest) (*overlaydv1.GetNodeResponse, error) {
@@ -220,7 +220,7 @@ func TestPanics(t *testing.T) {
 	}
 }
 
-// TestBackupAndRestore moves a cluster of several chunks.
+// TestBackupAndRestore transfers a backup of several chunks.
 func TestBackupAndRestore(t *testing.T) {
 	_, from := serveCluster(t, apitest.NewCluster(time.Unix(0, 0), clusterContent()))
 	var backup bytes.Buffer
@@ -257,7 +257,7 @@ func TestBackupAndRestore(t *testing.T) {
 	}
 }
 
-// TestRestoreChunks sends chunks by hand that the client would not.
+// TestRestoreChunks sends invalid chunks that the client would never send.
 func TestRestoreChunks(t *testing.T) {
 	for name, c := range map[string]struct {
 		chunk []byte
@@ -267,8 +267,8 @@ func TestRestoreChunks(t *testing.T) {
 	}{
 		"too large":      {make([]byte, api.MaxChunk+1), true, connect.CodeInvalidArgument, "chunk: 65537 bytes are too many; send at most 65536 at once"},
 		"far too large":  {make([]byte, 8<<20), true, connect.CodeResourceExhausted, "larger than configured max"},
-		"empty":          {nil, true, connect.CodeInvalidArgument, "chunk: the backup is empty; send what Backup gave"},
-		"without an end": {[]byte("c000000000000001\nend\n"), false, connect.CodeInvalidArgument, "last: the stream ended before the backup; send all of it, with last set in the end"},
+		"empty":          {nil, true, connect.CodeInvalidArgument, "chunk: the backup is empty; send the output of Backup"},
+		"without an end": {[]byte("c000000000000001\nend\n"), false, connect.CodeInvalidArgument, "last: the stream ended before the backup; send all of it, and set last on the final chunk"},
 	} {
 		cluster := apitest.NewCluster(time.Unix(0, 0), apitest.ClusterContent{})
 		_, socket := serveCluster(t, cluster)

@@ -10,19 +10,19 @@ import (
 	"github.com/overlayd/overlayd/internal/health"
 )
 
-// The words of Finding.weight, the gravest first.
+// Values of Finding.weight, most severe first.
 const (
 	WeightLoss   = "loss"   // packets, connections or changes are lost now
-	WeightRisk   = "risk"   // they may be
-	WeightNotice = "notice" // overlayd copes with it
+	WeightRisk   = "risk"   // a loss is possible
+	WeightNotice = "notice" // overlayd works around the problem
 )
 
-// Doctor is a Node that says what is not as it should be.
+// Doctor is implemented by a Node that can diagnose problems.
 type Doctor interface {
 	Diagnose(context.Context, *overlaydv1.DiagnoseRequest) (*overlaydv1.DiagnoseResponse, error)
 }
 
-// SortFindings puts the gravest first, and otherwise leaves the order.
+// SortFindings sorts findings stably, most severe first.
 func SortFindings(findings []*overlaydv1.Finding) {
 	weights := []string{WeightLoss, WeightRisk, WeightNotice}
 	slices.SortStableFunc(findings, func(a, b *overlaydv1.Finding) int {
@@ -43,7 +43,7 @@ func FindingsOf(problems []health.Problem) []*overlaydv1.Finding {
 	return out
 }
 
-// FindingLine puts a finding on one line: what is wrong, what that does, and what mends it.
+// FindingLine formats a finding on one line: problem, effect and fix.
 func FindingLine(f *overlaydv1.Finding) string {
 	line := f.GetProblem()
 	if f.GetEffect() != "" {
@@ -55,7 +55,7 @@ func FindingLine(f *overlaydv1.Finding) string {
 	return strings.ReplaceAll(line, "\n", "; ")
 }
 
-// FindingLines is FindingLine for each of them.
+// FindingLines applies FindingLine to each finding.
 func FindingLines(findings []*overlaydv1.Finding) []string {
 	var out []string
 	for _, f := range findings {

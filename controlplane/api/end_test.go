@@ -15,7 +15,7 @@ import (
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 )
 
-// asked is a Cluster that tells when it is asked, and takes its time. As a Node it is asked nothing.
+// asked is a slow Cluster that signals each call. Its Node methods are unused.
 type asked struct {
 	Cluster
 	takes time.Duration
@@ -59,11 +59,11 @@ func TestBrokenOff(t *testing.T) {
 	}
 }
 
-// A server that ends lets the requests under way end, and tells the callers of those that take too long.
+// At shutdown the server lets running requests finish and returns an error for those that take too long.
 func TestServerEndsInOrder(t *testing.T) {
 	for name, c := range map[string]struct {
 		takes time.Duration
-		want  string // of the error
+		want  string // expected error text
 	}{
 		"a change that takes its time": {200 * time.Millisecond, ""},
 		"one that hangs":               {time.Hour, "overlayd was stopped before this finished"},
@@ -105,7 +105,7 @@ func TestServerEndsInOrder(t *testing.T) {
 	}
 }
 
-// Whoever could connect gets an answer, also when the server ends at that moment.
+// Every accepted connection gets a response, even during shutdown.
 func TestServerEndsUnderLoad(t *testing.T) {
 	for range 20 {
 		s, err := NewServer(unasked{}, prompt{}, slog.New(slog.DiscardHandler))

@@ -9,24 +9,24 @@ import (
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 )
 
-// Kind says what sort of refusal an error is. Its numbers are those of overlayd.v1.ErrorInfo.Kind, the first
-// seven of which are also those of the kinds that the replicated state has.
+// Kind classifies an API error. The first seven values of overlayd.v1.ErrorInfo.Kind match the error kinds of the
+// replicated state.
 type Kind = overlaydv1.ErrorInfo_Kind
 
 // The kinds of errors.
 const (
 	Invalid     = overlaydv1.ErrorInfo_KIND_INVALID     // a field is missing or malformed
-	NotFound    = overlaydv1.ErrorInfo_KIND_NOT_FOUND   // what is named is not there
+	NotFound    = overlaydv1.ErrorInfo_KIND_NOT_FOUND   // the named object does not exist
 	Exists      = overlaydv1.ErrorInfo_KIND_EXISTS      // a name, an address or a VNI is taken
-	Conflict    = overlaydv1.ErrorInfo_KIND_CONFLICT    // somebody else changed it meanwhile
+	Conflict    = overlaydv1.ErrorInfo_KIND_CONFLICT    // the object was modified concurrently
 	Exhausted   = overlaydv1.ErrorInfo_KIND_EXHAUSTED   // no address or VNI is left
-	InUse       = overlaydv1.ErrorInfo_KIND_IN_USE      // something still needs it
-	Refused     = overlaydv1.ErrorInfo_KIND_REFUSED     // it would harm the cluster
+	InUse       = overlaydv1.ErrorInfo_KIND_IN_USE      // the object is still in use
+	Refused     = overlaydv1.ErrorInfo_KIND_REFUSED     // the change would harm the cluster
 	Unavailable = overlaydv1.ErrorInfo_KIND_UNAVAILABLE // no manager, no quorum or no leader can be reached
 	NotMember   = overlaydv1.ErrorInfo_KIND_NOT_MEMBER  // this node is in no cluster
 )
 
-// codeOf is the status that goes over the wire with a kind.
+// codeOf returns the RPC status code for a kind.
 func codeOf(kind Kind) connect.Code {
 	switch kind {
 	case Invalid:
@@ -47,9 +47,8 @@ func codeOf(kind Kind) connect.Code {
 	return connect.CodeInternal
 }
 
-// Errorf returns an error for the caller of the API. The field is the request's, as JSON users know it, such
-// as subnets[0], or "" for none in particular; it goes before the message. The message says what is wrong and
-// what to do. Arguments for %w stay reachable to errors.Is on this side of the wire, and only there.
+// Errorf returns an API error. field names the request field, such as subnets[0], and prefixes the message; "" = none.
+// The message should state the problem and the fix. errors.Is finds %w arguments only on the server side.
 func Errorf(kind Kind, field, format string, args ...any) error {
 	err := fmt.Errorf(format, args...)
 	if field != "" {
@@ -63,13 +62,13 @@ func Errorf(kind Kind, field, format string, args ...any) error {
 	return ce
 }
 
-// ErrNotMember is the error of a node that is in no cluster.
+// ErrNotMember returns the error for a node that is not in a cluster.
 func ErrNotMember() error {
 	return Errorf(NotMember, "", "this node is in no cluster: create one with `overlayctl init`, or join one with `overlayctl join`")
 }
 
-// Info returns the kind and the field of an error that Errorf made, on either side of the wire. For another
-// error the kind is unspecified.
+// Info returns the kind and field of an error from Errorf, on the server or the client. For other errors the kind is
+// unspecified.
 func Info(err error) (Kind, string) {
 	ce, ok := errors.AsType[*connect.Error](err)
 	if !ok {

@@ -7,15 +7,15 @@ import (
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 )
 
-// The words of Step.outcome and ExplainResponse.outcome.
+// Values of Step.outcome and ExplainResponse.outcome.
 const (
 	OutcomePasses  = "passes"
 	OutcomeWarns   = "warns" // this packet passes, but others of the same connection may not
 	OutcomeDrops   = "drops"
-	OutcomeUnknown = "unknown" // nobody could say
+	OutcomeUnknown = "unknown" // the outcome could not be determined
 )
 
-// Explainer is a Node that says what becomes of a packet.
+// Explainer is implemented by a Node that can trace a packet's path.
 type Explainer interface {
 	Explain(context.Context, *overlaydv1.ExplainRequest) (*overlaydv1.ExplainResponse, error)
 }
@@ -32,7 +32,7 @@ func (s explainService) Explain(ctx context.Context, req *overlaydv1.ExplainRequ
 
 func checkExplain(req *overlaydv1.ExplainRequest) error {
 	for _, f := range []struct{ field, s string }{{"from", req.From}, {"to", req.To}} {
-		const most = 255 // of a name in DNS
+		const most = 255 // maximum length of a DNS name
 		switch {
 		case f.s == "":
 			return invalid(f.field, "it is missing; give the name or the address of an endpoint")
@@ -49,7 +49,7 @@ func checkExplain(req *overlaydv1.ExplainRequest) error {
 	case ported && (req.Port == 0 || req.Port > highest):
 		return invalid("port", "%d is not a port; choose one from 1 to %d", req.Port, highest)
 	case !ported && req.Port != 0:
-		return invalid("port", "a ping has none; leave it out, or say tcp or udp")
+		return invalid("port", "a ping has no port; leave it out, or choose tcp or udp")
 	}
 	return nil
 }

@@ -15,14 +15,14 @@ import (
 )
 
 const (
-	maxName      = 63   // bytes of a name, as RFC 1123 has it for a label
-	maxToken     = 256  // bytes of a join token, which has about a hundred
+	maxName      = 63   // bytes in a name; the label limit of RFC 1123
+	maxToken     = 256  // bytes in a join token; real ones have about 100
 	maxHost      = 253  // bytes of a host name, RFC 1035 section 2.3.4
-	maxInterface = 15   // bytes of the name of an interface, IFNAMSIZ without its NUL
-	maxFile      = 255  // bytes of the name of a file, NAME_MAX
+	maxInterface = 15   // bytes in an interface name, IFNAMSIZ without its NUL
+	maxFile      = 255  // bytes in a file name, NAME_MAX
 	maxPath      = 4095 // bytes of a path, PATH_MAX without its NUL
 
-	maxMTU = 65485 // what fits into the largest datagram with the headers of VXLAN over IPv4
+	maxMTU = 65485 // largest IP packet minus the overhead of VXLAN over IPv4
 )
 
 var (
@@ -36,26 +36,27 @@ var (
 	tokenRest   = regexp.MustCompile(`^[A-Za-z0-9_-]+$`)
 )
 
-// show repeats a value in an error: quoted, and not all of a long one.
+// show quotes and truncates a value for an error message.
 func show(s string) string { return printable.Quote(s) }
 
 func isID(s string) bool { return idPattern.MatchString(s) }
 
-// checkName checks the name of something new; empty means that none is wanted.
+// checkName validates the optional name of a new object.
 func checkName(field, s string) error {
 	if s == "" {
 		return nil
 	}
 	if len(s) > maxName || !namePattern.MatchString(s) {
-		return invalid(field, "%s is no name; use 1 to %d lower-case letters, digits and hyphens, with no hyphen at either end%s", show(s), maxName, suggestName(s))
+		return invalid(field, "%s is not a valid name; use 1 to %d lower-case letters, digits and hyphens, with no hyphen at "+
+			"either end%s", show(s), maxName, suggestName(s))
 	}
 	if isID(s) {
-		return invalid(field, "%s has the form of an ID; choose a name that cannot be taken for one", show(s))
+		return invalid(field, "%s has the form of an ID; choose a name that cannot be mistaken for one", show(s))
 	}
 	return nil
 }
 
-// suggestName returns the end of an error that offers a valid name like s, or "" if there is none.
+// suggestName returns an error suffix that suggests a valid name similar to s, or "".
 func suggestName(s string) string {
 	words := strings.FieldsFunc(strings.ToLower(s), func(r rune) bool { return strings.ContainsRune("-_. ", r) })
 	if name := strings.Join(words, "-"); namePattern.MatchString(name) && !isID(name) {
@@ -64,7 +65,7 @@ func suggestName(s string) string {
 	return ""
 }
 
-// checkRef checks what names something that there is.
+// checkRef validates the name or ID of an existing object.
 func checkRef(field, s string) error {
 	if s == "" {
 		return invalid(field, "it is missing; give a name or an ID")
@@ -85,7 +86,7 @@ func checkDockerRef(field, s string) error {
 	return checkRef(field, s)
 }
 
-// checkWord checks a field that is empty or one of some words.
+// checkWord checks that s is empty or one of words.
 func checkWord(field, s string, words ...string) error {
 	if s == "" || slices.Contains(words, s) {
 		return nil
@@ -107,7 +108,7 @@ func notTwice(field string, before []string, s string) error {
 	return nil
 }
 
-// checkToken checks the form of a join token. No error repeats any of it.
+// checkToken validates the syntax of a join token. Errors never quote the token.
 func checkToken(field, s string) error {
 	const copyIt = "; copy all of what `overlayctl token show` prints on a manager"
 	switch {
@@ -123,7 +124,7 @@ func checkToken(field, s string) error {
 	return nil
 }
 
-// checkRemotes checks where managers are to be asked.
+// checkRemotes validates the manager addresses of a join.
 func checkRemotes(field string, list []string) error {
 	if len(list) == 0 {
 		return invalid(field, "it is missing; give the address of a manager, as in 192.0.2.1:7789")
@@ -135,18 +136,18 @@ func checkRemotes(field string, list []string) error {
 		one := element(field, i)
 		host, port, err := net.SplitHostPort(s)
 		if bare := strings.TrimSuffix(strings.TrimPrefix(s, "["), "]"); err != nil && (hostPattern.MatchString(bare) || isAddr(bare)) {
-			host, port, err = bare, "7789", nil // the usual one
+			host, port, err = bare, "7789", nil // default control port
 		}
 		if err != nil || len(s) > maxHost+len(":65535") {
 			return invalid(one, "%s is not host:port; write it as in 192.0.2.1:7789 or [2001:db8::1]:7789", show(s))
 		}
-		// ParseUint takes no sign.
+		// ParseUint rejects a sign.
 		if n, err := strconv.ParseUint(port, 10, 16); err != nil || n == 0 {
 			return invalid(one, "%s has no port from 1 to 65535; write it as in 192.0.2.1:7789", show(s))
 		}
 		if a, err := netip.ParseAddr(host); err == nil {
 			if a.IsUnspecified() || a.IsMulticast() {
-				return invalid(one, "%v is not the address of a host; give that of a manager", a)
+				return invalid(one, "%v is not the address of a host; give a manager's address", a)
 			}
 		} else if len(host) > maxHost || !hostPattern.MatchString(host) {
 			return invalid(one, "%s has neither an IP address nor a host name before its port; write it as in 192.0.2.1:7789", show(s))
@@ -163,7 +164,7 @@ func isAddr(s string) bool {
 	return err == nil
 }
 
-// checkAddress returns an address that one interface can have.
+// checkAddress parses a unicast address that is not link-local.
 func checkAddress(field, s string) (netip.Addr, error) {
 	a, err := netip.ParseAddr(s)
 	switch {
@@ -174,7 +175,7 @@ func checkAddress(field, s string) (netip.Addr, error) {
 	case a.Zone() != "":
 		return a, invalid(field, "%s has a zone, which is valid on one host only; give an address without one", show(s))
 	case a.Is4In6():
-		return a, invalid(field, "%s is an IPv4 address in the form of IPv6; write %v", show(s), a.Unmap())
+		return a, invalid(field, "%s is an IPv4-mapped IPv6 address; write %v", show(s), a.Unmap())
 	case a.IsUnspecified(), a.IsMulticast(), a == netip.AddrFrom4([4]byte{255, 255, 255, 255}):
 		return a, invalid(field, "%v is not the address of one interface; give a unicast address", a)
 	case a.IsLinkLocalUnicast():
@@ -183,13 +184,13 @@ func checkAddress(field, s string) (netip.Addr, error) {
 	return a, nil
 }
 
-// notUnicast are the blocks that no network may reach into (RFC 6890).
+// notUnicast lists the blocks that a subnet must not overlap (RFC 6890).
 var notUnicast = []netip.Prefix{
 	netip.MustParsePrefix("0.0.0.0/8"), netip.MustParsePrefix("127.0.0.0/8"), netip.MustParsePrefix("169.254.0.0/16"),
 	netip.MustParsePrefix("224.0.0.0/3"), netip.MustParsePrefix("::/8"), netip.MustParsePrefix("fe80::/10"), netip.MustParsePrefix("ff00::/8"),
 }
 
-// checkSubnets returns the prefixes of a list, and writes them back in their canonical form.
+// checkSubnets parses a list of prefixes and canonicalizes it in place.
 func checkSubnets(field string, list []string) ([]netip.Prefix, error) {
 	if err := atMost(field, len(list), maxIPs); err != nil {
 		return nil, err
@@ -202,17 +203,17 @@ func checkSubnets(field string, list []string) ([]netip.Prefix, error) {
 			return nil, invalid(one, "%s is not a prefix; write it as in 10.42.0.0/24 or 2001:db8:42::/64", show(s))
 		}
 		if p.Addr().Is4In6() {
-			return nil, invalid(one, "%s is an IPv4 address in the form of IPv6; write it as in 10.42.0.0/24", show(s))
+			return nil, invalid(one, "%s is an IPv4-mapped IPv6 prefix; write it as in 10.42.0.0/24", show(s))
 		}
 		if p != p.Masked() {
-			return nil, invalid(one, "%v has bits set behind its prefix; write %v", p, p.Masked())
+			return nil, invalid(one, "%v has host bits set; write %v", p, p.Masked())
 		}
 		if p.Addr().BitLen()-p.Bits() < 2 {
 			return nil, invalid(one, "%v has no room for two hosts; choose at most /%d", p, p.Addr().BitLen()-2)
 		}
 		for _, bad := range notUnicast {
 			if p.Overlaps(bad) {
-				return nil, invalid(one, "%v reaches into %v, whose addresses no host can have; choose another one", p, bad)
+				return nil, invalid(one, "%v overlaps the reserved range %v; choose another one", p, bad)
 			}
 		}
 		for _, q := range out {
@@ -226,13 +227,13 @@ func checkSubnets(field string, list []string) ([]netip.Prefix, error) {
 	return out, nil
 }
 
-// checkGateways returns the gateways at the places of their subnets, "" for none; nil if there are none at all.
+// checkGateways returns one gateway per subnet, with "" for none. It returns nil for an empty list.
 func checkGateways(field string, list []string, subnets []netip.Prefix) ([]string, error) {
 	if err := atMost(field, len(list), maxIPs); err != nil || len(list) == 0 {
 		return nil, err
 	}
 	if len(subnets) == 0 {
-		return nil, invalid(field, "there is no subnet that it could be in; give subnets too")
+		return nil, invalid(field, "a gateway needs a subnet; give subnets too")
 	}
 	out := make([]string, len(subnets))
 	for i, s := range list {
@@ -248,14 +249,14 @@ func checkGateways(field string, list []string, subnets []netip.Prefix) ([]strin
 		case out[at] != "":
 			return nil, invalid(one, "%v is the second gateway in %v, after %s; give one", a, subnets[at], out[at])
 		case a == subnets[at].Addr() || a.Is4() && !subnets[at].Contains(a.Next()):
-			return nil, invalid(one, "%v stands for all of %v; choose another address of it", a, subnets[at])
+			return nil, invalid(one, "%v is the network or broadcast address of %v; choose a host address", a, subnets[at])
 		}
 		out[at] = a.String()
 	}
 	return out, nil
 }
 
-// checkMACs puts a list of MAC addresses into their canonical form.
+// checkMACs validates a list of MAC addresses and canonicalizes it in place.
 func checkMACs(field string, list []string) (err error) {
 	if err := atMost(field, len(list), maxAllowed); err != nil {
 		return err
@@ -294,11 +295,11 @@ func checkAllowed(field string, list []string) error {
 			return invalid(one, "%s is neither an address nor a prefix; write it as in 10.42.0.200 or 10.42.0.192/28", show(s))
 		}
 		if p != p.Masked() {
-			return invalid(one, "%v has bits set behind its prefix; write %v", p, p.Masked())
+			return invalid(one, "%v has host bits set; write %v", p, p.Masked())
 		}
 		for _, bad := range notUnicast {
 			if p.Overlaps(bad) {
-				return invalid(one, "%v reaches into %v, whose addresses no container can have; choose another one", p, bad)
+				return invalid(one, "%v overlaps the reserved range %v; choose another one", p, bad)
 			}
 		}
 		list[i] = p.String()
@@ -311,7 +312,7 @@ func checkAllowed(field string, list []string) error {
 
 func checkFloodRate(n uint32) error {
 	if n > maxFloodRate {
-		return invalid("flood_rate", "%d is out of range; choose from 1 to %d frames a second, or 0 for what each host says", n, maxFloodRate)
+		return invalid("flood_rate", "%d is out of range; choose from 1 to %d frames a second, or 0 for each host's own setting", n, maxFloodRate)
 	}
 	return nil
 }
@@ -341,7 +342,7 @@ func checkMTU(field string, n uint32, subnets []netip.Prefix) error {
 	return nil
 }
 
-// checkMSS looks at an MSS that is fixed, and has to fit into an MTU that is fixed too.
+// checkMSS validates a configured MSS. It must fit the configured MTU, if there is one.
 func checkMSS(field string, n, fixedMTU uint32) error {
 	if n == 0 {
 		return nil
@@ -367,7 +368,7 @@ func checkMAC(field, s string) (string, error) {
 	return m.String(), nil
 }
 
-// checkNetNS checks what names a network namespace: a file in /run/netns or an absolute path.
+// checkNetNS validates a network namespace reference: a name in /run/netns or an absolute path.
 func checkNetNS(field, s string) error {
 	const forms = "give a name of /run/netns, such as c1, or an absolute path, such as /proc/4711/ns/net"
 	switch {
@@ -383,7 +384,7 @@ func checkNetNS(field, s string) error {
 	return nil
 }
 
-// checkInterface checks the name of an interface that is to be made; empty means the daemon's choice.
+// checkInterface validates the name of a new interface. An empty name lets the daemon choose.
 func checkInterface(field, s string) error {
 	switch {
 	case s == "":

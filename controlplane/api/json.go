@@ -11,15 +11,14 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 )
 
-// MarshalJSON writes a message as the API does: the proto3 mapping on one line, with fields at their
-// defaults, because a counter that is missing for being zero puzzles those who read with jq. The same message
-// gives the same bytes.
+// MarshalJSON encodes a message like the API: deterministically, on one line, in the proto3 mapping. It includes
+// default values, so that jq users see a zero counter instead of null.
 func MarshalJSON(m proto.Message) ([]byte, error) {
 	raw, err := protojson.MarshalOptions{EmitDefaultValues: true}.Marshal(m)
 	if err != nil {
 		return nil, fmt.Errorf("write %s as JSON: %w", m.ProtoReflect().Descriptor().Name(), err)
 	}
-	// protojson puts in spaces at random, lest anyone rely on them.
+	// protojson deliberately randomizes whitespace.
 	var out bytes.Buffer
 	if err := json.Compact(&out, raw); err != nil {
 		return nil, fmt.Errorf("write %s as JSON: %w", m.ProtoReflect().Descriptor().Name(), err)
@@ -27,14 +26,14 @@ func MarshalJSON(m proto.Message) ([]byte, error) {
 	return out.Bytes(), nil
 }
 
-// jsonCodec is Connect's JSON codec with MarshalJSON's form. Unless it is strict, unknown fields are passed
-// over, so that a newer client can ask an older daemon.
+// jsonCodec is a Connect codec that uses MarshalJSON. Unless it is strict, it ignores unknown fields, so that a newer
+// client can query an older daemon.
 type jsonCodec struct {
 	name   string
 	strict bool
 }
 
-// jsonCodecs makes a handler speak JSON.
+// jsonCodecs returns the handler options that enable JSON.
 func jsonCodecs(strict bool) []connect.HandlerOption {
 	return []connect.HandlerOption{
 		connect.WithCodec(jsonCodec{name: "json", strict: strict}),
@@ -71,8 +70,8 @@ func (c jsonCodec) Unmarshal(data []byte, message any) error {
 	return err
 }
 
-// findMisfit says which field of a request does not take the value that it has in JSON, which protojson does not
-// always say. It returns nil if that is not what is wrong.
+// findMisfit returns an error that names the field with an invalid JSON value, which protojson does not always do. It
+// returns nil if no single field is invalid.
 func findMisfit(opts protojson.UnmarshalOptions, data []byte, m proto.Message) error {
 	var values map[string]json.RawMessage
 	if json.Unmarshal(data, &values) != nil {
@@ -98,7 +97,7 @@ func findMisfit(opts protojson.UnmarshalOptions, data []byte, m proto.Message) e
 	return nil
 }
 
-// wanted says what a field takes.
+// wanted describes the values that a field accepts.
 func wanted(f protoreflect.FieldDescriptor) string {
 	one, many := "a "+f.Kind().String(), f.Kind().String()+"s"
 	switch f.Kind() {

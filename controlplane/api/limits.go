@@ -13,21 +13,20 @@ import (
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1/overlaydv1connect"
 )
 
-// What one caller, and all of them together, may take of the daemon. The memory for requests is bounded by
-// maxRequest times maxUnder + maxStreams.
+// Resource limits, per caller and in total. Request memory is bounded by maxRequest * (maxUnder + maxStreams).
 const (
-	maxRequest     = 256 << 10        // bytes of one request, or of one message of a stream; they have a few hundred
+	maxRequest     = 256 << 10        // bytes per request or stream message; typical ones have a few hundred
 	maxHeader      = 16 << 10         // bytes of one request's HTTP header
-	maxConnections = 512              // those above wait to be accepted
-	maxUnder       = 64               // requests under way, besides streams
-	maxStreams     = 32               // streams under way
-	minRate        = 64 << 10         // bytes a second in which the body of a request has to come, after bodyTimeout
+	maxConnections = 512              // further connections wait in the listen backlog
+	maxUnder       = 64               // concurrent unary requests
+	maxStreams     = 32               // concurrent streams
+	minRate        = 64 << 10         // minimum request body rate after bodyTimeout, in bytes per second
 	headerTimeout  = 5 * time.Second  // from the start of a request to the end of its header
-	bodyTimeout    = 10 * time.Second // from there to the end of its body
+	bodyTimeout    = 10 * time.Second // from the end of the header to the end of the body
 	writeTimeout   = 60 * time.Second // from the header to the end of the answer; for each message of Backup
 	idleTimeout    = 2 * time.Minute  // between two requests of a connection
-	endTimeout     = 2 * time.Second  // for the requests under way when the server ends
-	tellTimeout    = time.Second      // from there on, for their callers to be told that they were given up
+	endTimeout     = 2 * time.Second  // grace period for running requests at shutdown
+	tellTimeout    = time.Second      // additional time to send errors for cancelled requests
 )
 
 // limiter bounds how many requests are served at once, and how long one may occupy the server.
@@ -54,7 +53,7 @@ func (l *limiter) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case overlaydv1connect.NodeServiceWatchDropsProcedure, overlaydv1connect.CaptureServiceCaptureProcedure:
 		slots, timeout = l.streams, 0
 	case overlaydv1connect.ClusterServiceBackupProcedure, overlaydv1connect.ClusterServiceRestoreProcedure:
-		// How long they take depends on how much there is.
+		// Their duration depends on the size of the state.
 		slots, timeout = l.streams, 0
 	}
 	rc := http.NewResponseController(w)
@@ -66,21 +65,22 @@ func (l *limiter) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case slots <- struct{}{}:
 		defer func() { <-slots }()
 	default:
-		// The error is that of a caller that has gone away.
+		// The write fails only if the caller has disconnected.
 		_ = l.errors.Write(w, r, Errorf(Exhausted, "", "%d requests are under way already; try again when one has ended", cap(slots)))
 		return
 	}
 	l.next.ServeHTTP(w, r.WithContext(context.WithValue(r.Context(), controllerKey{}, rc)))
 	if timeout == 0 {
-		// What waits in the buffers of a stream goes out after this. If it cannot be bounded, the connection is gone.
+		// Buffered stream data is flushed after the handler returns. Setting the deadline fails only on a closed
+		// connection.
 		_ = rc.SetWriteDeadline(time.Now().Add(writeTimeout))
 	}
 }
 
-// bound sets the deadlines of one request. A timeout of 0 is none, for the answer.
+// bound sets the deadlines of one request. A timeout of 0 disables the write deadline.
 func (l *limiter) bound(w http.ResponseWriter, rc *http.ResponseController, r *http.Request, timeout time.Duration) error {
 	now := time.Now()
-	// The deadline of the request before on this connection has to go in any case.
+	// Always replace the deadline of the previous request on this connection.
 	var until time.Time
 	if timeout > 0 {
 		until = now.Add(timeout)
@@ -89,7 +89,7 @@ func (l *limiter) bound(w http.ResponseWriter, rc *http.ResponseController, r *h
 		return err
 	}
 	if r.Body == nil || r.Body == http.NoBody {
-		// net/http watches the connection already, and would take a deadline that passes for the end of the caller.
+		// net/http is already reading the connection and would treat an expired read deadline as a disconnect.
 		return nil
 	}
 	body := &pacedBody{ReadCloser: r.Body, header: w.Header(), controller: rc, start: now}
@@ -97,11 +97,11 @@ func (l *limiter) bound(w http.ResponseWriter, rc *http.ResponseController, r *h
 	return body.extend()
 }
 
-// pacedBody is the body of a request that must come at minRate at least. Behind its end net/http takes the deadline
-// away: the request may take longer than its body.
+// pacedBody enforces minRate on a request body. net/http clears the read deadline at EOF, so the handler may run
+// longer.
 type pacedBody struct {
 	io.ReadCloser
-	header     http.Header // of the answer
+	header     http.Header // response header
 	controller *http.ResponseController
 	start      time.Time
 	read       int64
@@ -121,27 +121,27 @@ func (b *pacedBody) Read(p []byte) (int, error) {
 		err = b.extend()
 	}
 	if err != nil {
-		// net/http would take the rest of the body, should it come yet, for the next request.
+		// net/http would otherwise parse the rest of the body as the next request.
 		b.header.Set("Connection", "close")
 	}
 	return n, err
 }
 
-// bounded runs send, which has the time of writeTimeout. While a stream has nothing to send there is no deadline:
-// over HTTP/2 its passing would end the stream.
+// bounded runs send with a deadline of writeTimeout. It then clears the deadline, which would otherwise reset an idle
+// HTTP/2 stream.
 func bounded(ctx context.Context, send func() error) error {
 	rc, ok := ctx.Value(controllerKey{}).(*http.ResponseController)
 	if !ok {
-		return errors.New("bound the time to send: the request did not come through the server")
+		return errors.New("set the write deadline: the request did not come through the server")
 	}
 	if err := rc.SetWriteDeadline(time.Now().Add(writeTimeout)); err != nil {
-		return fmt.Errorf("bound the time to send: %w", err)
+		return fmt.Errorf("set the write deadline: %w", err)
 	}
 	if err := send(); err != nil {
 		return err
 	}
 	if err := rc.SetWriteDeadline(time.Time{}); err != nil {
-		return fmt.Errorf("unbound the time to send: %w", err)
+		return fmt.Errorf("clear the write deadline: %w", err)
 	}
 	return nil
 }

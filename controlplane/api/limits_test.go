@@ -48,15 +48,15 @@ func (p *pipes) dial(context.Context, string, string) (net.Conn, error) {
 	return near, nil
 }
 
-// idle is a Node of which nothing is asked.
+// idle is a Node that is never called.
 type idle struct{ Node }
 
 // slow is a Cluster that takes its time.
 type slow struct {
 	Cluster
-	get     time.Duration // that GetNode takes
+	get     time.Duration // duration of GetNode
 	backup  int           // chunks
-	blocked chan struct{} // GetNode waits for it, if it is there
+	blocked chan struct{} // GetNode waits for it, if set
 }
 
 func (s slow) GetNode(ctx context.Context, _ *overlaydv1.GetNodeRequest) (*overlaydv1.GetNodeResponse, error) {
@@ -112,7 +112,7 @@ func virtually(t *testing.T, c func() Cluster, f func(*testing.T, *pipes, overla
 	})
 }
 
-// drip sends text, and then rest a second until the server hangs up. It returns how long that took.
+// drip sends text, and then rest once per second until the server disconnects. It returns the elapsed time.
 func drip(t *testing.T, ln *pipes, text, rest string) time.Duration {
 	t.Helper()
 	conn, err := ln.dial(t.Context(), "", "")
@@ -121,7 +121,7 @@ func drip(t *testing.T, ln *pipes, text, rest string) time.Duration {
 	}
 	defer conn.Close()
 	gone := make(chan struct{})
-	go func() { // what the server has to say
+	go func() { // read the server's response
 		defer close(gone)
 		_, _ = io.Copy(io.Discard, conn)
 	}()
@@ -175,7 +175,7 @@ func TestSlowRequests(t *testing.T) {
 	}
 }
 
-// TestPacedRestore sends a backup faster and slower than it has to come.
+// TestPacedRestore sends a backup above and below the minimum rate.
 func TestPacedRestore(t *testing.T) {
 	for rate, fine := range map[int]bool{minRate: true, minRate / 2: false} {
 		virtually(t, func() Cluster { return slow{} }, func(t *testing.T, _ *pipes, c overlaydv1connect.ClusterServiceClient) {
@@ -203,7 +203,7 @@ func TestPacedRestore(t *testing.T) {
 	}
 }
 
-// TestSlowAnswers shows that an answer may take longer than a body, and not as long as it likes.
+// TestSlowAnswers checks that a response may exceed the body timeout but is still bounded.
 func TestSlowAnswers(t *testing.T) {
 	for get, want := range map[time.Duration]connect.Code{callTimeout - time.Second: 0, callTimeout + time.Second: connect.CodeUnavailable} {
 		virtually(t, func() Cluster { return slow{get: get} }, func(t *testing.T, ln *pipes, posting overlaydv1connect.ClusterServiceClient) {
@@ -222,7 +222,7 @@ func TestSlowAnswers(t *testing.T) {
 	}
 }
 
-// TestSlowReader takes a backup slowly, and then not at all.
+// TestSlowReader reads a backup slowly and then stops reading.
 func TestSlowReader(t *testing.T) {
 	virtually(t, func() Cluster { return slow{backup: 20} }, func(t *testing.T, _ *pipes, c overlaydv1connect.ClusterServiceClient) {
 		ctx, cancel := context.WithCancel(t.Context())
@@ -261,7 +261,7 @@ func TestSlowReader(t *testing.T) {
 func TestTooManyRequests(t *testing.T) {
 	var blocked chan struct{}
 	setUp := func() Cluster {
-		blocked = make(chan struct{}) // of the virtual time
+		blocked = make(chan struct{}) // must be created inside the synctest bubble
 		return slow{blocked: blocked}
 	}
 	virtually(t, setUp, func(t *testing.T, _ *pipes, c overlaydv1connect.ClusterServiceClient) {

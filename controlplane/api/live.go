@@ -7,7 +7,7 @@ import (
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1/overlaydv1connect"
 )
 
-// Live is a Node that has a picture of its cluster.
+// Live is implemented by a Node that reports the topology and statistics of its cluster.
 type Live interface {
 	GetLive(context.Context, *overlaydv1.GetLiveRequest) (*overlaydv1.GetLiveResponse, error)
 }

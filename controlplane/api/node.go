@@ -9,44 +9,42 @@ import (
 	"github.com/overlayd/overlayd/dataplane/addr"
 )
 
-// ErrNoNetwork is what Tables.FDB returns for a network that the node does not have.
+// ErrNoNetwork is returned by Tables.FDB for an unknown network.
 var ErrNoNetwork = errors.New("no such network")
 
-// Overview says what a node is and what it forwards. What it returns is a snapshot that belongs to the
-// caller.
+// Overview reports a node's status, networks and peers. Each result is a snapshot that the caller owns.
 type Overview interface {
 	Status() *overlaydv1.NodeStatus
 	Networks() []*overlaydv1.Network
 	Peers() []*overlaydv1.Peer
-	// Paths are those to the peers, in the order of their addresses.
+	// Paths returns the paths to the peers, sorted by peer address.
 	Paths() []*overlaydv1.Path
 	Probes() *overlaydv1.Probes
 }
 
-// Tables are the forwarding tables of a node.
+// Tables gives access to a node's forwarding tables.
 type Tables interface {
-	// FDB returns at most limit entries of one network, in the order of their MAC addresses, that come
-	// behind the address after; the zero address stands before all. An error for which errors.Is(err,
-	// ErrNoNetwork) holds says that there is no such network.
+	// FDB returns up to limit entries of a network with a MAC address above after, sorted by MAC address. The zero
+	// address starts at the beginning. For an unknown network the error matches ErrNoNetwork.
 	FDB(network string, after addr.MAC, limit int) ([]*overlaydv1.FDBEntry, error)
 }
 
-// DropLog is what a node remembers of the frames that it dropped.
+// DropLog reports counts and samples of dropped frames.
 type DropLog interface {
 	// Drops returns the rows with a count above zero, without their LastSample.
 	Drops() []*overlaydv1.Drop
-	// Samples returns those still held with a Seq above after, oldest first.
+	// Samples returns the buffered samples with a Seq above after, oldest first.
 	Samples(after uint64) []*overlaydv1.DropSample
 }
 
-// Node is what a Server serves. Its methods are called by many goroutines at once.
+// Node is the backend of a Server. It must be safe for concurrent use.
 type Node interface {
 	Overview
 	Tables
 	DropLog
 }
 
-// BuildVersion describes the running binary by what the Go tool recorded in it.
+// BuildVersion returns the version from the binary's Go build information.
 func BuildVersion() *overlaydv1.Version {
 	info, ok := debug.ReadBuildInfo()
 	if !ok {
@@ -68,7 +66,7 @@ func BuildVersion() *overlaydv1.Version {
 	return v
 }
 
-// VersionLine puts a version into words for an operator, on one line and without a line end.
+// VersionLine formats a version on one line, without a newline.
 func VersionLine(v *overlaydv1.Version) string {
 	line := v.GetVersion()
 	if v.GetRevision() != "" {

@@ -6,13 +6,13 @@ import (
 	"github.com/overlayd/overlayd/internal/portspec"
 )
 
-// PublishedPort is a port of a host that leads to one of an endpoint.
+// PublishedPort maps a host port to an endpoint port.
 type PublishedPort = portspec.Pair
 
 // ParsePublished reads one pair of ports: [ADDRESS:]PORT:PORT[/PROTOCOL].
 func ParsePublished(s string) (PublishedPort, error) { return onePort(s, portspec.Parse) }
 
-// ParseHostPort reads [ADDRESS:]PORT[/PROTOCOL]. It takes what ParsePublished reads, too: that is what people see in lists.
+// ParseHostPort parses [ADDRESS:]PORT[/PROTOCOL]. It also accepts the ParsePublished form, which listings show.
 func ParseHostPort(s string) (PublishedPort, error) { return onePort(s, portspec.ParseHost) }
 
 func onePort(s string, parse func(string) (portspec.Spec, error)) (PublishedPort, error) {
@@ -26,7 +26,7 @@ func onePort(s string, parse func(string) (portspec.Spec, error)) (PublishedPort
 	return PublishedPort{UDP: p.UDP, SCTP: p.SCTP, Address: p.Address, Port: p.Host.First, ToPort: p.Endpoint.First}, nil
 }
 
-// checkPorts puts a list of ports into their canonical form.
+// checkPorts validates a list of ports and canonicalizes it in place.
 func checkPorts(field string, list []string, parse func(string) (portspec.Spec, error)) error {
 	if err := atMost(field, len(list), portspec.Max); err != nil {
 		return err

@@ -15,11 +15,11 @@ import (
 )
 
 const (
-	maxPage = 65536 // entries of a forwarding database in one answer
-	maxSend = 256   // samples of drops in one message of a stream
+	maxPage = 65536 // FDB entries per response
+	maxSend = 256   // drop samples per stream message
 
-	// watchInterval is how often a stream of drops looks for new samples. The node takes samples without
-	// telling anyone: on the path of a frame there is nobody to wake.
+	// watchInterval is how often a drop stream polls for new samples. The data path records samples without waking
+	// readers.
 	watchInterval = 200 * time.Millisecond
 )
 
@@ -79,7 +79,7 @@ func (s nodeService) ListFDB(_ context.Context, req *overlaydv1.ListFDBRequest) 
 				fmt.Errorf("unknown page_token %s: use next_page_token from the previous response", show(req.PageToken)))
 		}
 	}
-	// One more than asked for tells whether there is another page.
+	// Fetch one extra entry to detect whether another page follows.
 	entries, err := s.node.FDB(req.Network, after, limit+1)
 	if errors.Is(err, ErrNoNetwork) {
 		return nil, s.noNetwork(req.Network)
@@ -118,7 +118,7 @@ func (s nodeService) WatchDrops(ctx context.Context, req *overlaydv1.WatchDropsR
 	if err := s.checkNetwork(req.Network); err != nil {
 		return err
 	}
-	// The header tells the caller that the watch stands, before there is anything to see.
+	// Send the header now, so that the caller knows that the watch has started.
 	if err := bounded(ctx, func() error { return stream.Send(nil) }); err != nil {
 		return err
 	}
@@ -147,8 +147,8 @@ func (s nodeService) WatchDrops(ctx context.Context, req *overlaydv1.WatchDropsR
 	}
 }
 
-// sendSamples sends those of one network, or all of them if it is "", in messages of bounded size. The
-// first message says how many were missed.
+// sendSamples sends the samples of one network, or all if network is "", in messages of bounded size. The first message
+// carries the missed count.
 func sendSamples(ctx context.Context, stream *connect.ServerStream[overlaydv1.WatchDropsResponse], network string, samples []*overlaydv1.DropSample, missed uint64) error {
 	res := &overlaydv1.WatchDropsResponse{Missed: missed}
 	for _, sample := range samples {
@@ -184,7 +184,7 @@ func (s nodeService) checkNetwork(name string) error {
 	return s.noNetwork(name)
 }
 
-// noNetwork says that there is no network of this name, and which there are.
+// noNetwork returns the error for an unknown network, with a list of the existing ones.
 func (s nodeService) noNetwork(name string) error {
 	var known []string
 	for _, n := range s.node.Networks() {

@@ -20,8 +20,8 @@ import (
 )
 
 const (
-	socketMode    fs.FileMode = 0o660 // of the socket: owner and group
-	directoryMode fs.FileMode = 0o750 // of its directory, if it has to be made
+	socketMode    fs.FileMode = 0o660 // owner and group only
+	directoryMode fs.FileMode = 0o750 // used if Listen creates the directory
 
 	// maxSocketPath is the longest path of a socket in bytes: sun_path holds 108 with the NUL (unix(7)).
 	maxSocketPath = 107
@@ -29,19 +29,18 @@ const (
 	// claimTimeout bounds the wait for another daemon that is claiming a socket in the same directory. A
 	// claim takes well under a millisecond.
 	claimTimeout = 2 * time.Second
-	// probeTimeout bounds the connection to a socket that may be live.
+	// probeTimeout limits the test connection to an existing socket.
 	probeTimeout = 2 * time.Second
-	// drainTimeout bounds the wait for callers to be accepted when the server ends.
+	// drainTimeout limits the time to drain the listen backlog at shutdown.
 	drainTimeout = 500 * time.Millisecond
 )
 
-// Socket is a unix socket that this process listens on. Make one with Listen; give it to Server.Serve, or
-// call Close.
+// Socket is a listening unix socket. Create it with Listen, then pass it to Server.Serve or call Close.
 type Socket struct {
 	path   string
 	ln     *net.UnixListener
-	file   fs.FileInfo // of the socket as it was made, to know it again
-	made   string      // the directory that Listen made, "" if it was there
+	file   fs.FileInfo // identifies the socket file, to detect a replacement
+	made   string      // the directory that Listen created; "" if it existed
 	closed sync.Once
 	store  *fdstore.Store
 	slot   fdstore.Slot
@@ -49,9 +48,8 @@ type Socket struct {
 	drainLimit time.Duration // drainTimeout, except in tests
 }
 
-// Listen claims the path for this process. It makes the directory of the path if there is none, takes over
-// a socket file whose daemon is gone, and refuses, naming the process, when a live one holds it. Nothing is
-// left behind on an error.
+// Listen listens on path. It creates a missing directory and replaces a stale socket file. If another process listens
+// there, the error names that process. On error it leaves nothing behind.
 func Listen(path string) (*Socket, error) {
 	s, err := listen(path)
 	if err != nil {
@@ -64,7 +62,7 @@ func Listen(path string) (*Socket, error) {
 func ListenStored(path string, store *fdstore.Store) (s *Socket, err error) {
 	slot := func(file fs.FileInfo) fdstore.Slot { return store.Slot("api", path, file.Sys().(*syscall.Stat_t).Ino) }
 	if file, err := os.Lstat(path); err == nil {
-		// listen makes this process the one that clients see at the other end.
+		// Call listen(2) again, so that SO_PEERCRED reports this process to clients.
 		if fds := slot(file).Take(1, func(fd int) bool { return unix.Listen(fd, unix.SOMAXCONN) == nil }); fds != nil {
 			f := os.NewFile(uintptr(fds[0]), path)
 			defer f.Close()
@@ -113,8 +111,8 @@ func listen(path string) (_ *Socket, err error) {
 		return nil, err
 	}
 
-	// The mode is set on the socket before bind gives it a name, so that there is no moment in which the
-	// file can be opened by more than owner and group. bind takes the umask off; the chmod puts it back.
+	// Set the mode before bind, so that the file is never accessible beyond owner and group. bind applies the umask,
+	// and the later chmod undoes that.
 	lc := net.ListenConfig{Control: func(_, _ string, c syscall.RawConn) error {
 		var err error
 		if cerr := c.Control(func(fd uintptr) { err = unix.Fchmod(int(fd), uint32(socketMode)) }); cerr != nil {
@@ -139,15 +137,15 @@ func listen(path string) (_ *Socket, err error) {
 	return s, nil
 }
 
-// Path returns what Listen was called with.
+// Path returns the socket's path.
 func (s *Socket) Path() string { return s.path }
 
-// Close ends listening and removes the socket file, unless somebody put another one there, and the
-// directory if Listen made it and it is empty. It may be called more than once.
+// Close stops listening and removes the socket file, unless another process has replaced it. It also removes the
+// directory if Listen created it and it is empty. Close may be called more than once.
 func (s *Socket) Close() error {
 	var err error
 	s.closed.Do(func() {
-		err = s.removeName() // before the listener goes: nobody shall find a file that refuses
+		err = s.removeName() // unlink first, so that no client finds a dead socket file
 		s.slot.Release()
 		if cerr := s.ln.Close(); cerr != nil && !errors.Is(cerr, net.ErrClosed) {
 			err = errors.Join(err, cerr)
@@ -169,7 +167,7 @@ func (s *Socket) removeName() error {
 	return nil
 }
 
-// drain lets nobody else connect, and waits until those who have are accepted: they would get no answer.
+// drain stops new connections and waits until the backlog is accepted. Those callers would otherwise get no response.
 func (s *Socket) drain() error {
 	if err := s.removeName(); err != nil || s.store.Restarting() { // the next process accepts them
 		return err
@@ -189,7 +187,7 @@ func (s *Socket) drain() error {
 	return nil
 }
 
-// lockDirectory takes the exclusive lock of a directory, which is advisory and needs no file of its own.
+// lockDirectory takes an exclusive flock on a directory, which avoids a lock file.
 func lockDirectory(dir string) (unlock func(), err error) {
 	f, err := os.Open(dir)
 	if err != nil {
@@ -203,7 +201,7 @@ func lockDirectory(dir string) (unlock func(), err error) {
 	for {
 		err := unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB)
 		if err == nil {
-			return func() { _ = f.Close() }, nil // the lock goes with the last descriptor
+			return func() { _ = f.Close() }, nil // closing the descriptor releases the lock
 		}
 		if err != unix.EINTR && (err != unix.EWOULDBLOCK || time.Now().After(deadline)) {
 			_ = f.Close()
@@ -213,8 +211,7 @@ func lockDirectory(dir string) (unlock func(), err error) {
 	}
 }
 
-// removeStale removes a socket file that nobody listens on. It is an error if somebody does, or if the
-// file is not a socket.
+// removeStale removes a socket file that has no listener. It fails if there is a listener or the file is not a socket.
 func removeStale(path string) error {
 	st, err := os.Lstat(path)
 	if errors.Is(err, fs.ErrNotExist) {

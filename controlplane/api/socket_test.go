@@ -18,7 +18,7 @@ import (
 func TestSocketModesAndEnd(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "run")
 	path := filepath.Join(dir, "overlayd.sock")
-	// Neither an open nor a closed umask shows in the mode.
+	// The umask does not affect the mode.
 	for _, umask := range []int{0, 0o077} {
 		old := syscall.Umask(umask)
 		s, err := api.Listen(path)
@@ -44,7 +44,7 @@ func TestSocketModesAndEnd(t *testing.T) {
 	}
 }
 
-// stale makes a socket file that nobody listens on, as a daemon that was killed leaves it.
+// stale creates a socket file without a listener, like a killed daemon.
 func stale(t *testing.T, path string) {
 	t.Helper()
 	ln, err := net.ListenUnix("unix", &net.UnixAddr{Name: path, Net: "unix"})
@@ -87,7 +87,7 @@ func TestSocketLiveIsRefused(t *testing.T) {
 	}
 }
 
-// TestSocketClaimedByMany lets several claim one stale socket at once: one shall have it.
+// TestSocketClaimedByMany claims one stale socket concurrently. Exactly one claim must succeed.
 func TestSocketClaimedByMany(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "overlayd.sock")
 	stale(t, path)

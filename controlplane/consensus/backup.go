@@ -25,7 +25,7 @@ const (
 	backupMagic    = "overlayd backup "
 	backupVersion  = 1
 	backupHeader   = "index %d term %d length %d\n"
-	maxHeader      = 128 // bytes of each of its lines
+	maxHeader      = 128 // bytes per header line
 	restorePattern = "restore-*" + temporary
 )
 
@@ -97,7 +97,7 @@ func readBackup(in io.Reader, state io.Writer) (m raft.SnapshotMeta, err error) 
 				return string(b), nil
 			}
 		}
-		return "", errors.New("it is no backup of overlayd")
+		return "", errors.New("it is not an overlayd backup")
 	}
 	first, err := line()
 	if err != nil {
@@ -105,7 +105,7 @@ func readBackup(in io.Reader, state io.Writer) (m raft.SnapshotMeta, err error) 
 	}
 	var version int
 	if n, err := fmt.Sscanf(first, backupMagic+"%d\n", &version); n != 1 || err != nil {
-		return m, errors.New("it is no backup of overlayd")
+		return m, errors.New("it is not an overlayd backup")
 	}
 	if version != backupVersion {
 		return m, fmt.Errorf("it has format %d and this version of overlayd reads %d: use the version that wrote it, or a newer one", version, backupVersion)
@@ -122,7 +122,7 @@ func readBackup(in io.Reader, state io.Writer) (m raft.SnapshotMeta, err error) 
 		return m, err
 	}
 	if n != m.Size {
-		return m, fmt.Errorf("it is cut off: it holds %d bytes of the state, and there are %d", n, m.Size)
+		return m, fmt.Errorf("it is cut off: it holds %d of %d bytes of the state", n, m.Size)
 	}
 	want := make([]byte, sha256.Size)
 	if _, err := io.ReadFull(r, want); err != nil {
@@ -132,7 +132,7 @@ func readBackup(in io.Reader, state io.Writer) (m raft.SnapshotMeta, err error) 
 		return m, errors.New("its checksum is wrong: it was changed or damaged")
 	}
 	if _, err := r.ReadByte(); err != io.EOF {
-		return m, errors.New("there is more behind its end: it was changed or damaged")
+		return m, errors.New("it has trailing data: it was changed or damaged")
 	}
 	m.Version = raft.SnapshotVersionMax
 	return m, nil
@@ -145,10 +145,9 @@ func noEOF(err error) error {
 	return err
 }
 
-// Restore replaces the state on all managers with that of a backup. The servers of the cluster stay. Only the leader
-// can do it. Restore reads and verifies the whole backup before it changes anything, and keeps it in Config.Dir
-// meanwhile. Proposals that are under way end with ErrUnknownOutcome. If ctx ends while the managers take over the
-// state, Restore returns and they continue.
+// Restore replaces the state on all managers with a backup. The Raft configuration is unchanged. It works only on the
+// leader. Restore spools the backup to Config.Dir and verifies it before it changes anything. In-flight proposals fail
+// with ErrUnknownOutcome. If ctx ends while the managers install the state, Restore returns and they continue.
 func (r *Raft) Restore(ctx context.Context, in io.Reader) error {
 	if err := r.restore(ctx, in); err != nil {
 		return fmt.Errorf("restore a backup: %w", err)
@@ -180,7 +179,7 @@ func (r *Raft) restore(ctx context.Context, in io.Reader) error {
 	if err != nil {
 		return errors.Join(err, discard(f))
 	}
-	// From here on the file belongs to the call, which may go on after ctx has ended.
+	// The closure now owns the file and may outlive ctx.
 	return r.outcome(s.await(ctx, func() error {
 		return errors.Join(s.replaceState(&m, f, patience(ctx)), discard(f))
 	}))
@@ -210,8 +209,8 @@ func discard(f *os.File) error {
 	return errors.Join(f.Close(), os.Remove(f.Name()))
 }
 
-// replaceState makes hashicorp/raft load a state as a snapshot. If hashicorp/raft is shut down, or if the FSM or the
-// disk fails, between the start of that and the moment when the FSM has the state, it panics.
+// replaceState makes hashicorp/raft install a state as a snapshot. Until the FSM has the state, hashicorp/raft panics
+// on a shutdown, an FSM error or a disk error.
 func (s *session) replaceState(meta *raft.SnapshotMeta, f *os.File, wait time.Duration) error {
 	m := s.r.machine
 	in := &beginning{r: f}
@@ -225,7 +224,7 @@ func (s *session) replaceState(meta *raft.SnapshotMeta, f *os.File, wait time.Du
 	s.restoring = func() bool { return s.raft.AppliedIndex() < in.index.Load() }
 	s.restoreMu.Unlock()
 	m.replace(func(id string, err error) {
-		s.store.fail(fatal{err}) // nothing may follow a state that nobody has
+		s.store.fail(fatal{err}) // no entry may be appended after a state that failed to load
 		if aside := s.snaps.setAside(id); aside != nil {
 			s.r.cfg.Log.Error("cannot remove a backup that cannot be used", "snapshot", id, "error", aside)
 		}

@@ -24,7 +24,7 @@ func TestBackup(t *testing.T) {
 		want := n.fsm.history()
 		backup := b.Bytes()
 
-		// Into another cluster, of three.
+		// Restore into another cluster with three managers.
 		other := newCluster(t, 3, func(cfg *Config) {
 			cfg.Check = func(r io.Reader) error { _, err := readRegisters(r); return err }
 		})
@@ -32,7 +32,7 @@ func TestBackup(t *testing.T) {
 		other.set("own", "1")
 		lead := other.awaitLeader()
 
-		// Nothing damaged gets in.
+		// Corrupt backups are rejected.
 		for i := range 80 {
 			bad := bytes.Clone(backup)
 			switch at := i * len(bad) / 80; i % 3 {
@@ -56,7 +56,7 @@ func TestBackup(t *testing.T) {
 		if left, _ := filepath.Glob(filepath.Join(lead.dir, restorePattern)); len(left) > 0 {
 			t.Errorf("left behind: %v", left)
 		}
-		// Nor one that the FSM would refuse.
+		// So is a backup that the FSM would refuse.
 		strange := sealed(t, 99, `{"Data":{"refuse":"1"}}`)
 		if err := lead.raft.Restore(other.ctx(), bytes.NewReader(strange)); err == nil {
 			t.Error("a state that the FSM does not know was restored")
@@ -120,7 +120,7 @@ func (f fixed) WriteTo(w io.Writer) (int64, error) {
 	return int64(n), err
 }
 
-// Without a Check the FSM itself refuses a backup, when hashicorp/raft has gone too far to go back, and would panic.
+// Without Check, the FSM rejects a backup only at a point where hashicorp/raft would panic.
 func TestRestoreThatTheFSMRefuses(t *testing.T) {
 	inTime(t, func(t *testing.T) {
 		c, n := single(t, nil)

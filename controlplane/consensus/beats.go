@@ -11,34 +11,32 @@ import (
 	"github.com/overlayd/overlayd/internal/loop"
 )
 
-// hashicorp/raft has a timer for each follower that sends it a heartbeat every tenth to fifth of its
-// HeartbeatTimeout, which is also the time after which a follower misses its leader. Each timer wakes this manager
-// twice. So on a leader, which misses nobody, this package sets a timeout that is longer by slowFactor, and sends all
-// heartbeats at the same time with one timer of its own. The timers of hashicorp/raft are left for when its main loop
-// is busy with the disk.
+// hashicorp/raft sends heartbeats from one timer per follower, at a tenth to a fifth of HeartbeatTimeout. Each timer
+// wakes this manager twice. Followers also use that timeout to detect a lost leader, but the leader does not. On the
+// leader, this package therefore multiplies it by slowFactor and sends all heartbeats from a single timer.
+// hashicorp/raft's timers remain as a fallback while its main loop waits for the disk.
 const (
 	slowFactor = 3
-	// beatsPerTimeout is how many heartbeats beat sends in Timing.Heartbeat. A follower that misses two in a row
-	// still hears from its leader in time. The heartbeats of hashicorp/raft itself are slower: with these alone, a
-	// follower could afford to miss none.
+	// beatsPerTimeout is the number of heartbeats per Timing.Heartbeat. A follower tolerates two lost heartbeats in a
+	// row. With only hashicorp/raft's slowed timers it would tolerate none.
 	beatsPerTimeout = 4
 )
 
 // beats decides when a session sends heartbeats.
 type beats struct {
-	look loop.Signal // the leader, the voters, or those that answer may have changed
+	look loop.Signal // the leader, the voters or their reachability may have changed
 
 	mu      sync.Mutex
 	failing map[raft.ServerID]bool // servers that do not answer: hashicorp/raft backs off, up to half of its timeout
-	held    int                    // how many handovers of leadership are under way, which use the timeout of hashicorp/raft, too
+	held    int                    // leadership transfers in progress, which also use hashicorp/raft's timeout
 }
 
 func (b *beats) init() { b.look, b.failing = loop.NewSignal(), map[raft.ServerID]bool{} }
 
 // observe passes changes of leadership to Watch, and wakes the parts of the session that depend on them.
 func (s *session) observe(ctx context.Context) {
-	// hashicorp/raft reports a change after it has made it. A report that finds no room is not needed: the one in the
-	// channel says the same.
+	// hashicorp/raft notifies after each change. A dropped notification is harmless, because the queued one triggers
+	// the same checks.
 	changes := make(chan raft.Observation, 1)
 	o := raft.NewObserver(changes, false, func(o *raft.Observation) bool {
 		s.roles.record(o) // here, because the channel drops reports
@@ -58,7 +56,7 @@ func (s *session) observe(ctx context.Context) {
 	}
 }
 
-// concerns records what hashicorp/raft reports, and returns whether something has to be checked.
+// concerns records an observation and reports whether it requires a check.
 func (b *beats) concerns(o *raft.Observation) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -92,7 +90,7 @@ func (s *session) hold(on bool) {
 	s.pace()
 }
 
-// pace sets the timeout of hashicorp/raft that is right at the moment.
+// pace switches hashicorp/raft between the normal and the slowed timeout.
 func (s *session) pace() {
 	s.beats.mu.Lock()
 	defer s.beats.mu.Unlock()

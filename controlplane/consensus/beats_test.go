@@ -12,10 +12,10 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// patient makes a cluster that says nothing by itself but heartbeats.
+// patient configures a cluster that sends only heartbeats while idle.
 func patient(cfg *Config) { cfg.Timing.Commit = time.Hour }
 
-// Followers learn at once what was committed, with nothing else being said.
+// Followers get the commit index immediately, without further entries.
 func TestCommitsAreTold(t *testing.T) {
 	inTime(t, func(t *testing.T) {
 		c := newCluster(t, 3, patient)
@@ -34,7 +34,7 @@ func TestCommitsAreTold(t *testing.T) {
 	})
 }
 
-// A follower that was restarted, with connections left that nobody answers, is told what is committed of its log.
+// A restarted follower gets the commit index again, despite stale pooled connections.
 func TestCommitsAreToldAgain(t *testing.T) {
 	skipInRealTime(t)
 	inTime(t, func(t *testing.T) {
@@ -64,7 +64,7 @@ func TestCommitsAreToldAgain(t *testing.T) {
 	})
 }
 
-// Connections that died unnoticed cost a change nothing.
+// Stale connections do not delay a change.
 func TestDeadConnections(t *testing.T) {
 	skipInRealTime(t)
 	inTime(t, func(t *testing.T) {
@@ -96,7 +96,7 @@ func TestDeadConnections(t *testing.T) {
 	})
 }
 
-// Leadership is offered to one that does not take it for no longer than Timing says.
+// A leadership transfer to an unresponsive server times out according to Timing.
 func TestPaceOfAHandover(t *testing.T) {
 	skipInRealTime(t)
 	inTime(t, func(t *testing.T) {
@@ -112,7 +112,7 @@ func TestPaceOfAHandover(t *testing.T) {
 		}
 		done := make(chan error, 1)
 		go func() { done <- lead.raft.TransferLeadership(c.ctx()) }()
-		time.Sleep(tempo.Heartbeat / 20) // nothing is missed yet
+		time.Sleep(tempo.Heartbeat / 20) // before failure detection
 		if got := timeout(); got != tempo.Election {
 			t.Errorf("while leadership is handed over the timeout is %v", got)
 		}
@@ -131,7 +131,7 @@ func (c *cluster) others() (out []*node) {
 	return out
 }
 
-// What a manager missed is sent to it when it answers again, and not when Timing.Commit is over.
+// Missed entries are resent as soon as a manager answers, without waiting for Timing.Commit.
 func TestMissedEntriesAreSentAgain(t *testing.T) {
 	skipInRealTime(t)
 	inTime(t, func(t *testing.T) {
@@ -157,7 +157,7 @@ func TestMissedEntriesAreSentAgain(t *testing.T) {
 	})
 }
 
-// A manager that is added before it runs gets the state when it does.
+// A manager that is added before it starts gets the state as soon as it runs.
 func TestJoiningTakesNoWait(t *testing.T) {
 	skipInRealTime(t)
 	inTime(t, func(t *testing.T) {
@@ -182,7 +182,7 @@ func TestJoiningTakesNoWait(t *testing.T) {
 	})
 }
 
-// A follower that has lost its log gets all of it again, and until then it counts as one that holds nothing.
+// A follower that lost its log receives it again. Until then its match index is 0.
 func TestLostLog(t *testing.T) {
 	skipInRealTime(t)
 	inTime(t, func(t *testing.T) {
@@ -216,7 +216,7 @@ func TestLostLog(t *testing.T) {
 	})
 }
 
-// Entries that nobody answers are not sent again and again, on one connection after the other: each try may take long.
+// Timed-out entries are not retried on every pooled connection, because each attempt is slow.
 func TestTimeoutsAreNotTriedAgain(t *testing.T) {
 	skipInRealTime(t)
 	inTime(t, func(t *testing.T) {
@@ -225,7 +225,7 @@ func TestTimeoutsAreNotTriedAgain(t *testing.T) {
 		lead, f := c.awaitLeader(), c.others()[0]
 		s := lead.raft.current()
 		var all sync.WaitGroup
-		for range poolSize { // which leaves as many connections
+		for range poolSize { // fill the connection pool
 			all.Go(func() { _, _ = s.trans.heartbeat(lead.id, f.id, f.address, s.raft.CurrentTerm()) })
 		}
 		all.Wait()
@@ -241,7 +241,7 @@ func TestTimeoutsAreNotTriedAgain(t *testing.T) {
 	})
 }
 
-// A non-voter hears from a leader that is the only voter as often as it has to.
+// A leader that is the only voter still sends a non-voter enough heartbeats.
 func TestBeatsOfOneVoter(t *testing.T) {
 	skipInRealTime(t)
 	inTime(t, func(t *testing.T) {
@@ -282,7 +282,7 @@ func TestBeatsOfOneVoter(t *testing.T) {
 	})
 }
 
-// Heartbeats go out when the clock shows a whole multiple of what lies between them.
+// Heartbeats are aligned to multiples of their interval.
 func TestBeatsAreWhole(t *testing.T) {
 	skipInRealTime(t)
 	inTime(t, func(t *testing.T) {
@@ -314,7 +314,7 @@ func TestBeatsAreWhole(t *testing.T) {
 	})
 }
 
-// A leader is slow to send by hashicorp/raft's own timers while all answer; followers never are slow to miss it.
+// The leader slows hashicorp/raft's timers while all followers answer. Followers keep the normal timeout.
 func TestPace(t *testing.T) {
 	inTime(t, func(t *testing.T) {
 		c := newCluster(t, 3, nil)
@@ -336,7 +336,7 @@ func TestPace(t *testing.T) {
 	})
 }
 
-// paced returns whether the leader has a timeout, and all others that of Timing.
+// paced returns a condition: the leader has the given timeout, and all others have Timing's.
 func (c *cluster) paced(leader time.Duration) func() bool {
 	return func() bool {
 		for _, n := range c.nodes {
@@ -356,7 +356,7 @@ func (c *cluster) paced(leader time.Duration) func() bool {
 	}
 }
 
-// However patient followers are, a leader does not wait for longer than usual before it looks what they lack.
+// The default of Timing.Commit is capped, even with a long heartbeat timeout.
 func TestCommitIsCapped(t *testing.T) {
 	c := newCluster(t, 1, func(cfg *Config) { cfg.Timing = Timing{Heartbeat: 20 * time.Second} })
 	cfg := c.config(c.nodes[0], &registers{})
@@ -365,7 +365,7 @@ func TestCommitIsCapped(t *testing.T) {
 	}
 }
 
-// Of a manager that was removed because it is dead nobody expects an answer.
+// A dead manager stops counting as failing once it is removed.
 func TestPaceAfterARemoval(t *testing.T) {
 	skipInRealTime(t)
 	inTime(t, func(t *testing.T) {
@@ -382,8 +382,7 @@ func TestPaceAfterARemoval(t *testing.T) {
 	})
 }
 
-// Nobody is missed for as long as nothing happens: not by the leader, and not by its followers. Nor does the log grow, also
-// with one that is down.
+// An idle cluster has no false failure detections. Its log does not grow, even with one manager down.
 func TestIdleClusterKeepsItsLeader(t *testing.T) {
 	skipInRealTime(t)
 	inTime(t, func(t *testing.T) {

@@ -142,7 +142,7 @@ func (d disk) Set(k, v []byte) error {
 	return d.database.Set(k, v)
 }
 
-// openQuick opens raft.db without waiting for the disk: in these tests no power fails.
+// openQuick opens raft.db without fsync. These tests do not simulate power failures.
 func openQuick(path string, readOnly bool) (database, error) {
 	db, err := raftboltdb.New(raftboltdb.Options{Path: path, NoSync: true, BoltOptions: &bbolt.Options{
 		Timeout: lockTimeout, NoFreelistSync: true, FreelistType: bbolt.FreelistMapType, ReadOnly: readOnly}})
@@ -157,9 +157,9 @@ type node struct {
 	id      string
 	address string
 	dir     string
-	fault   atomic.Pointer[func() error] // what a write gives
+	fault   atomic.Pointer[func() error] // injects the result of writes
 
-	// Of the current life; nil raft = it is down.
+	// State of the current run; raft is nil while the node is down.
 	mu   sync.Mutex
 	fsm  *registers
 	raft *Raft
@@ -214,7 +214,7 @@ func (c *cluster) config(n *node, fsm FSM) Config {
 	return cfg
 }
 
-// open starts a node on what is on its disk.
+// open starts a node from its directory.
 func (c *cluster) open(n *node) error {
 	fsm := &registers{}
 	r, err := open(c.config(n, fsm), func(path string, readOnly bool) (database, error) {
@@ -251,8 +251,8 @@ func (c *cluster) start() {
 	c.awaitVoters(len(c.nodes))
 }
 
-// awaitVoters waits until all nodes of the cluster know of that many voters. A leader that dies before leaves voters
-// behind that do not know of each other, and then hashicorp/raft has no leader until it is back.
+// awaitVoters waits until all nodes see want voters. If the leader died earlier, the remaining voters might not know
+// each other and could not elect a new one.
 func (c *cluster) awaitVoters(want int) {
 	c.t.Helper()
 	c.await(fmt.Sprintf("%d voters", want), func() bool {
@@ -277,7 +277,7 @@ func (c *cluster) awaitVoters(want int) {
 	})
 }
 
-// ctx ends when nothing should take that long.
+// ctx returns a context with a generous timeout.
 func (c *cluster) ctx() context.Context {
 	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
 	c.t.Cleanup(cancel)
@@ -328,8 +328,7 @@ func (c *cluster) set(k, v string) {
 	})
 }
 
-// kill ends a node as kill -9 does: from one moment to the next nothing goes out and nothing is written. What was
-// written stays, as it does in the kernel's cache.
+// kill simulates kill -9: sends and writes stop immediately. Completed writes remain, as in the page cache.
 func (c *cluster) kill(n *node) {
 	n.mu.Lock()
 	r := n.raft

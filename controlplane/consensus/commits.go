@@ -10,14 +10,13 @@ import (
 	"github.com/overlayd/overlayd/internal/loop"
 )
 
-// commitPause is how long the leader waits after an answer that may commit something: until it is committed, and in
-// case more entries come, which carry the commit index with them.
+// commitPause delays the commit notification after a follower's response. It allows the commit to complete and further
+// entries, which carry the commit index, to arrive.
 const commitPause = 20 * time.Millisecond
 
-// sendCommits sends followers the commit index as soon as it changes. hashicorp/raft sends it along with further
-// entries, or else in an empty message after once to twice Timing.Commit, which is late. A message that fails or
-// comes too early is repeated after the next answer, that of a heartbeat at the latest. The same goes for entries
-// that hashicorp/raft could not send.
+// sendCommits sends followers the commit index as soon as it changes. Without new entries, hashicorp/raft would wait
+// one to two times Timing.Commit. A failed or premature message is repeated after the follower's next response, at the
+// latest after a heartbeat. So are entries that hashicorp/raft could not send.
 func (s *session) sendCommits(ctx context.Context) {
 	var told sync.WaitGroup
 	defer told.Wait()
@@ -86,8 +85,8 @@ func (t *transport) untold(servers []Server, term, index uint64) []Server {
 	return out
 }
 
-// beginTelling reports whether no message to a server is under way yet. A server that does not answer blocks one
-// goroutine at most.
+// beginTelling reserves the single in-flight commit message to a server and reports whether it succeeded. An
+// unresponsive server thus blocks at most one goroutine.
 func (t *transport) beginTelling(id string) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -104,8 +103,8 @@ func (t *transport) endTelling(id string) {
 	delete(t.telling, id)
 }
 
-// commit tells a server that the log is committed up to an entry that it has. The message names that entry as the one
-// before the new ones, of which there are none. A server that has another entry in its place refuses.
+// commit sends an empty AppendEntries with last as both the previous entry and the commit index. A server with a
+// different entry at that index rejects it.
 func (t *transport) commit(self, id, to string, term uint64, last *raft.Log) error {
 	q := t.request(self, term)
 	q.PrevLogEntry, q.PrevLogTerm, q.LeaderCommitIndex = last.Index, last.Term, last.Index
@@ -113,8 +112,8 @@ func (t *transport) commit(self, id, to string, term uint64, last *raft.Log) err
 	return t.AppendEntries(raft.ServerID(id), raft.ServerAddress(to), q, &a)
 }
 
-// forget makes the leader send the commit index to all servers again. After a new connection a server may be another
-// process, which does not know it.
+// forget makes the leader resend the commit index to all servers. A new connection may mean that a server restarted and
+// lost the index.
 func (t *transport) forget() {
 	t.mu.Lock()
 	defer t.mu.Unlock()

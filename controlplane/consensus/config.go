@@ -13,25 +13,24 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// StreamLayer makes and accepts the connections between managers, and decides who may connect. A connection has to
-// notice by itself when the other host is gone, by TCP keepalive, for example, which is on by default in Go, because
-// connections are idle for long between elections. Close ends Accept; Stop calls it.
+// StreamLayer dials, accepts and authorizes connections between managers. Connections can be idle for a long time
+// between elections, so they must detect dead peers, for example with Go's default TCP keepalive. Stop calls Close,
+// which must unblock Accept.
 type StreamLayer = raft.StreamLayer
 
 // ServerDialer is a StreamLayer that verifies which server answers. Otherwise a manager that now has the address of
 // another one would count as both, and two copies of an entry could pass for a majority.
 type ServerDialer interface {
-	// DialServer connects to the server with an ID. address, host:port, is where Raft expects it.
+	// DialServer connects to the server with an ID. at is the host:port where Raft expects it.
 	DialServer(id, at string, timeout time.Duration) (net.Conn, error)
 }
 
-// FSM is what the commands are applied to, in the same order on every manager. Its methods are called from one
-// goroutine at a time.
+// FSM is the replicated state machine. Every manager applies the same commands in the same order. Its methods are
+// called from one goroutine at a time.
 type FSM interface {
-	// Apply applies a command. It has to be deterministic. The result goes to the caller of Propose. A
-	// result that is an error means that this copy cannot go on, as when a newer version wrote the command: the node
-	// stops taking part for good, applies nothing any more, and nothing of the command may show. The same happens on
-	// a panic. What is merely refused is no error but a result.
+	// Apply applies a command deterministically. Propose returns the result. A result of type error, or a panic,
+	// permanently halts Raft on this node, for example when a newer release wrote the command. The command must then
+	// have no effect. Report an ordinary refusal as a non-error result.
 	Apply(index uint64, command []byte) any
 	// Snapshot freezes the state. It has to be fast, because no command is applied meanwhile.
 	Snapshot() (Snapshot, error)
@@ -39,21 +38,20 @@ type FSM interface {
 	Restore(r io.Reader) error
 }
 
-// Snapshot is a frozen state. WriteTo may be called several times, and writes the same each time, while commands are
-// applied. A method Release(), if there is one, is called at the end.
+// Snapshot is a point-in-time state. WriteTo may run several times, concurrently with Apply, and must always write the
+// same bytes. An optional Release() method is called at the end.
 type Snapshot interface {
 	WriteTo(w io.Writer) (int64, error)
 }
 
-// Timing sets the timeouts of Raft. The defaults are twice those of hashicorp/raft, for two cores that do other work,
-// too.
+// Timing sets Raft's timeouts. The defaults are twice hashicorp/raft's, to suit a busy two-core host.
 type Timing struct {
-	Heartbeat time.Duration // after which a follower that does not hear from the leader stands for election; 0 = 2 s
-	Election  time.Duration // after which an election without result is repeated, at least Heartbeat; 0 = 2 s, or Heartbeat if that is longer
-	Lease     time.Duration // without contact to a quorum after which a leader steps down, at most Heartbeat; 0 = Heartbeat
-	// Commit is the time, once to twice, after which a follower that got no entries gets an empty message. From its
-	// answer the leader learns what the follower lacks. Lost entries are sent again then, or earlier if the follower
-	// answers a heartbeat. 0 = Heartbeat, but at most 2 s.
+	Heartbeat time.Duration // a follower starts an election after this long without the leader; 0 = 2 s
+	Election  time.Duration // an undecided election is repeated after this long; at least Heartbeat; 0 = max(2 s, Heartbeat)
+	Lease     time.Duration // a leader steps down after this long without a quorum; at most Heartbeat; 0 = Heartbeat
+	// Commit is the idle time, randomized up to double, after which a follower gets an empty AppendEntries. Its
+	// response shows which entries it lacks. Lost entries are resent then, or earlier if the follower answers a
+	// heartbeat. 0 = min(2 s, Heartbeat).
 	Commit time.Duration
 }
 
@@ -61,32 +59,32 @@ type Timing struct {
 type Retention struct {
 	Threshold uint64        // entries after which a snapshot is made; 0 = 8192
 	Trailing  uint64        // entries kept before a snapshot, for followers that are a little behind; 0 = 10240
-	Interval  time.Duration // between checks of the threshold, drawn from once to twice this; 0 = 2 min
+	Interval  time.Duration // time between threshold checks, randomized up to double; 0 = 2 min
 }
 
 // Disk sets when the disk is too slow for a leader.
 type Disk struct {
-	Limit  time.Duration // for one write; 0 = 1 s
-	Window time.Duration // during which all writes were slower, or one did not end; 0 = 10 s
+	Limit  time.Duration // latency limit for one write; 0 = 1 s
+	Window time.Duration // how long all writes must exceed Limit, or one must hang; 0 = 10 s
 }
 
-// Config is what a Raft is made from.
+// Config configures a Raft.
 type Config struct {
-	ID      string // of this node, the same for all time
-	Dir     string // for raft.db and snapshots/; made, with mode 0700, if it is not there
-	Address string // host:port under which the other managers reach this one
+	ID      string // node ID; must never change
+	Dir     string // holds raft.db and snapshots/; created with mode 0700 if missing
+	Address string // advertised host:port
 	Stream  StreamLayer
 	FSM     FSM
 
-	// Check says whether FSM.Restore would accept a state, without touching the FSM. Restore asks it before
-	// anything is changed. nil = the checksum of the backup has to do.
+	// Check tests whether FSM.Restore would accept a state, without modifying the FSM. Restore calls it before any
+	// change. nil = rely on the backup's checksum.
 	Check func(r io.Reader) error
-	// Amend is as Check, and may return a state that Restore is to take in the place of that of the backup. nil = none.
+	// Amend is like Check, but may return a state to restore instead of the backup's. It is optional.
 	Amend func(r io.Reader) (io.WriterTo, error)
 	// ResolveAddress returns the current address of a server, and whether it is known. nil = the addresses that
 	// AddNonvoter was called with.
 	ResolveAddress func(id string) (address string, ok bool)
-	// WantVoter says whether the leader is to promote a non-voter. nil = all of them.
+	// WantVoter reports whether the leader should promote a non-voter. nil = promote all.
 	WantVoter func(id string) bool
 	// StabilizeTime is how long a non-voter has to keep up before it is promoted; 0 = 10 s.
 	StabilizeTime time.Duration
@@ -98,19 +96,19 @@ type Config struct {
 }
 
 const (
-	// maxCommand is the largest command in bytes: up to 64 of them travel in one message.
+	// maxCommand is the maximum command size in bytes. One message carries up to 64 commands.
 	maxCommand = 1 << 20
-	// keptSnapshots is how many snapshots stay on disk: a damaged one can be done without if the log reaches back
-	// to the one before.
+	// keptSnapshots is the number of snapshots on disk. The older one can replace a corrupt one if the log reaches back
+	// to it.
 	keptSnapshots = 2
-	// lockTimeout is how long Open waits for the lock of raft.db, which a daemon that is ending may still hold.
+	// lockTimeout is how long Open waits for the lock on raft.db, which an exiting daemon may still hold.
 	lockTimeout = 2 * time.Second
-	// entriesPerMessage is the most entries that go to a follower at once.
+	// entriesPerMessage is the maximum number of entries per AppendEntries.
 	entriesPerMessage = 64
 )
 
-// rpcTimeout is how long one message between managers may take: long enough for a write to a slow disk at the other
-// end, short enough to be over soon after a partition has healed.
+// rpcTimeout returns the timeout of one RPC between managers. It allows for a slow remote disk, but expires soon after
+// a partition heals.
 func (t Timing) rpcTimeout() time.Duration { return max(5*t.Election/2, 500*time.Millisecond) }
 
 // complete checks a configuration and fills in the defaults.
@@ -166,7 +164,7 @@ func (c *Config) complete() error {
 func checkAddress(address string) error {
 	host, port, err := net.SplitHostPort(address)
 	if err != nil {
-		return fmt.Errorf("%q is no host:port: %w", address, err)
+		return fmt.Errorf("%q is not host:port: %w", address, err)
 	}
 	if host == "" || port == "" || port == "0" {
 		return fmt.Errorf("%q lacks a host or a port", address)
@@ -174,7 +172,7 @@ func checkAddress(address string) error {
 	return nil
 }
 
-// raftConfig is what hashicorp/raft gets.
+// raftConfig returns the configuration for hashicorp/raft.
 func (c *Config) raftConfig() *raft.Config {
 	rc := raft.DefaultConfig()
 	rc.LocalID = raft.ServerID(c.ID)
@@ -186,7 +184,7 @@ func (c *Config) raftConfig() *raft.Config {
 	rc.SnapshotThreshold = c.Retention.Threshold
 	rc.TrailingLogs = c.Retention.Trailing
 	rc.SnapshotInterval = c.Retention.Interval
-	rc.ShutdownOnRemove = false // a manager that was removed may be made one again
+	rc.ShutdownOnRemove = false // a removed manager may be promoted again
 	rc.NoLegacyTelemetry = true
 	rc.Logger = newLogger(c.Log, c.ID)
 	return rc

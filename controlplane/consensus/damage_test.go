@@ -30,7 +30,7 @@ func written(t *testing.T, entries int, retention Retention) (c *cluster, n *nod
 	return c, n, acked
 }
 
-// outcomeOf opens a damaged directory and says what came of it: an error, or the history that the FSM ended up with.
+// outcomeOf opens a corrupt directory and returns the FSM's history or the error.
 func outcomeOf(t *testing.T, c *cluster, dir string) ([]string, error) {
 	t.Helper()
 	n := &node{id: c.nodes[0].id, address: c.nodes[0].address, dir: dir}
@@ -61,8 +61,8 @@ func copyDir(t *testing.T, from string) string {
 	return to
 }
 
-// judge checks the promise: a directory is refused with the name of the file and a repair, or what is
-// started on is a prefix of what was acknowledged.
+// judge checks that either the error names the file and a fix, or the loaded history is a prefix of the acknowledged
+// one.
 func judge(t *testing.T, what, file string, acked, got []string, err error) (refused bool) {
 	t.Helper()
 	if err != nil {
@@ -82,9 +82,8 @@ func judge(t *testing.T, what, file string, acked, got []string, err error) (ref
 	return false
 }
 
-// Each case changes one place of one file. A changed byte that matters is refused; one that does not (in a page that is
-// not in use) changes nothing. raft.db, which bbolt protects by no checksum but that of two meta pages, is
-// hit at all kinds of places.
+// Each case corrupts one location in one file. Corruption of live data is rejected, and corruption of a free page has
+// no effect. The cases cover all parts of raft.db, where bbolt checksums only the two meta pages.
 func TestDamagedLog(t *testing.T) {
 	skipInRealTime(t)
 	inTime(t, func(t *testing.T) {
@@ -197,12 +196,11 @@ func TestDamagedSnapshot(t *testing.T) {
 	})
 }
 
-// A snapshot that a newer version wrote is refused, not replaced by an older one from which the log does not reach to
-// the present.
+// A snapshot from a newer release is rejected. Raft does not fall back to an older one that the log does not continue.
 func TestSnapshotThatTheFSMRefuses(t *testing.T) {
 	skipInRealTime(t)
 	inTime(t, func(t *testing.T) {
-		for _, behind := range []int{0, 5} { // entries behind the snapshot
+		for _, behind := range []int{0, 5} { // entries after the snapshot
 			c, n, _ := written(t, 50, Retention{Threshold: 20, Trailing: 1, Interval: 20 * time.Millisecond})
 			time.Sleep(time.Second)
 			c.set("refuse", "1")

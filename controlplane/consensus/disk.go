@@ -8,17 +8,17 @@ import (
 	"github.com/overlayd/overlayd/internal/loop"
 )
 
-// diskWatch judges the disk by how long writes take.
+// diskWatch tracks write latency to detect a slow or hung disk.
 type diskWatch struct {
 	limit, window time.Duration
-	began         loop.Signal // a write began since the last look
+	began         loop.Signal // a write started since the last check
 
 	mu        sync.Mutex
-	slowSince time.Time // begin of the first of the slow writes that no fast one followed; zero = the last one was fast
+	slowSince time.Time // start of the current run of slow writes; zero = the last write was fast
 	last      time.Time // end of the last write
 }
 
-// wrote takes note of a write.
+// wrote records a completed write.
 func (d *diskWatch) wrote(begin, end time.Time) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -31,8 +31,7 @@ func (d *diskWatch) wrote(begin, end time.Time) {
 	}
 }
 
-// judge returns whether the disk is too slow, and whether it hangs, given since when a write is under way and none
-// has ended (zero = none is under way).
+// judge reports whether the disk is slow and whether it hangs. started is the result of store.underWay.
 func (d *diskWatch) judge(started, now time.Time) (slow, hangs bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -45,19 +44,19 @@ func (d *diskWatch) judge(started, now time.Time) (slow, hangs bool) {
 		return false, hangs
 	}
 	if started.IsZero() && now.Sub(d.last) > d.window {
-		return false, hangs // nothing was written for long: the slow writes say nothing about now
+		return false, hangs // the slow writes are too old to count
 	}
 	return now.Sub(since) >= d.window, hangs
 }
 
-// calm returns whether the verdict cannot change until the next write begins.
+// calm reports whether the result of judge is stable until the next write.
 func (d *diskWatch) calm(started, now time.Time) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return started.IsZero() && (d.slowSince.IsZero() || now.Sub(d.last) > d.window)
 }
 
-// underWay returns since when a write is under way and none has ended, or zero.
+// underWay returns the time since which writes have been pending without one completing, or zero if none is pending.
 func (s *store) underWay() time.Time {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -67,16 +66,16 @@ func (s *store) underWay() time.Time {
 	return s.started
 }
 
-// watchDisk hands leadership over while the disk is slow, and stops the heartbeats of this node while a write hangs.
-// Otherwise the main loop of Raft would be stuck, while its heartbeats kept the others from electing another leader.
-// It runs while something is written, and until the disk is known to work again.
+// watchDisk transfers leadership while the disk is slow, and stops this node's heartbeats while a write hangs.
+// Otherwise the heartbeats would prevent an election although Raft's main loop is stuck. It polls only during writes
+// and until the disk has recovered.
 func (s *session) watchDisk(ctx context.Context) {
 	var again <-chan time.Time
 	log := s.r.cfg.Log
 	for {
 		began := s.store.watch.began
 		if again != nil {
-			began = nil // it is looked at anyway
+			began = nil // a check is already scheduled
 		}
 		select {
 		case <-began:

@@ -14,8 +14,8 @@ import (
 	"time"
 )
 
-// A full disk ends the session with an error that names the file; the others go on; when there is room again, so does
-// this one.
+// A full disk ends the session with an error that names the file. The others continue, and the node recovers once there
+// is space.
 func TestFullDisk(t *testing.T) {
 	skipInRealTime(t)
 	for _, leads := range []bool{true, false} {
@@ -54,7 +54,7 @@ func TestFullDisk(t *testing.T) {
 				c.await("all of the state on the node that was full", func() bool {
 					return sick.fsm.get("before") == "b" && sick.fsm.get("during") == "d" && sick.fsm.get("later") == "l"
 				})
-				// The FSM lived on, and hashicorp/raft brought it the log from the start again.
+				// The FSM survived, and hashicorp/raft replayed the log from the start.
 				for _, n := range c.nodes {
 					if got, want := sick.fsm.history(), n.fsm.history(); !slices.Equal(got, want) {
 						t.Errorf("it applied %v, and another node %v", got, want)
@@ -65,7 +65,7 @@ func TestFullDisk(t *testing.T) {
 	}
 }
 
-// While this process could not use the directory, somebody put an older state there.
+// The directory is replaced with an older state between two sessions.
 func TestReopenNoticesAnotherHistory(t *testing.T) {
 	inTime(t, func(t *testing.T) {
 		c, n := single(t, nil)
@@ -105,7 +105,7 @@ func TestTermCannotBeWritten(t *testing.T) {
 			}
 		}
 		c.kill(lead)
-		// The first that stands for election fails; then the other has nobody who could vote for it.
+		// The first candidate fails, which leaves the other without a quorum.
 		c.await("failure", func() bool {
 			for _, n := range c.nodes {
 				if n == lead {
@@ -129,7 +129,7 @@ func TestTermCannotBeWritten(t *testing.T) {
 	})
 }
 
-// A disk that hangs for good does not keep a leader in office, although its heartbeats do not need the disk.
+// A leader with a hung disk loses leadership, although heartbeats do not need the disk.
 func TestHungDisk(t *testing.T) {
 	inTime(t, func(t *testing.T) {
 		c := newCluster(t, 3, func(cfg *Config) { cfg.Disk = Disk{Limit: 100 * time.Millisecond, Window: time.Second} })
@@ -137,7 +137,7 @@ func TestHungDisk(t *testing.T) {
 		c.set("before", "1")
 		sick := c.awaitLeader()
 		if virtualTime {
-			time.Sleep(time.Minute) // by when nobody looks at the disk
+			time.Sleep(time.Minute) // until the disk watcher is idle
 		}
 		var hang atomic.Bool
 		hang.Store(true)
@@ -193,7 +193,7 @@ func TestSlowDisk(t *testing.T) {
 	})
 }
 
-// A write that hangs is seen also when another one that was under way has ended.
+// A hung write is detected even after a concurrent write completes.
 func TestWritesUnderWay(t *testing.T) {
 	s := &store{}
 	begin := func() (end func()) {

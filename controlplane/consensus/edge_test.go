@@ -33,7 +33,7 @@ func TestMain(m *testing.M) {
 		writeUntilKilled(dir)
 		return
 	}
-	// What waits for a lock that bbolt left behind when it panicked stays: see doc.go.
+	// Goroutines blocked on a lock after a bbolt panic leak: see doc.go.
 	goleak.VerifyTestMain(m, goleak.IgnoreAnyFunction("go.etcd.io/bbolt.(*DB).beginRWTx"), goleak.IgnoreAnyFunction("go.etcd.io/bbolt.(*DB).beginTx"))
 }
 
@@ -106,7 +106,7 @@ func TestKilledProcess(t *testing.T) {
 			}
 		}
 		_ = child.Process.Kill()
-		for lines.Scan() { // what it managed to say
+		for lines.Scan() { // drain its remaining output
 			acked, _ = strconv.Atoi(lines.Text())
 		}
 		_ = child.Wait()
@@ -130,14 +130,14 @@ func TestKilledProcess(t *testing.T) {
 		if len(got) <= acked {
 			t.Fatalf("round %d: %d was acknowledged, and %d values are there", round, acked, len(got))
 		}
-		acked = len(got) - 1 // one more than was said may have made it
+		acked = len(got) - 1 // one unreported write may have been committed
 		if err := r.Stop(t.Context()); err != nil {
 			t.Error(err)
 		}
 	}
 }
 
-// A file system that is full: the node stops, says so, and goes on when there is room.
+// On a full file system the node stops, reports the error, and resumes once there is space.
 func TestFullFileSystem(t *testing.T) {
 	if os.Geteuid() != 0 {
 		t.Skip("mounting a small file system needs root")
@@ -209,8 +209,7 @@ func TestFullFileSystem(t *testing.T) {
 	}
 }
 
-// A file that is cut off under a running process (or that cannot be read) faults in bbolt's mapping of it. That must
-// not end the process.
+// A truncated or unreadable file causes a fault in bbolt's memory mapping. That must not crash the process.
 func TestFileCutOffWhileInUse(t *testing.T) {
 	dir := t.TempDir()
 	r, err := lead(dir, &registers{})
@@ -244,7 +243,7 @@ func TestFileCutOffWhileInUse(t *testing.T) {
 	}
 }
 
-// lockedDB is a database whose reading panics with a lock that writing needs.
+// lockedDB is a database whose reads panic while they hold a lock that writes need.
 type lockedDB struct {
 	database
 	lock             sync.Mutex
@@ -266,7 +265,7 @@ func (d *lockedDB) StoreLogs([]*raft.Log) error {
 	return nil
 }
 
-// What waits for a lock that a call which panicked holds does not wait for ever.
+// A call that waits for the lock of a panicked call times out.
 func TestPanicUnderAnotherCall(t *testing.T) {
 	d := &lockedDB{locked: make(chan struct{}), writing: make(chan struct{}), fault: make(chan struct{}), abandoned: make(chan struct{})}
 	s := &store{path: "raft.db", db: d, broke: make(chan struct{})}
@@ -311,7 +310,7 @@ func TestPeerThatStopsInTheMiddleOfASnapshot(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer conn.Close()
-		// The header of a snapshot of a newer term, and nothing of the snapshot.
+		// Send a snapshot header with a newer term, but no data.
 		half := newSessionStream(onlyDials{conn}, "192.0.2.66:1", time.Minute)
 		peer := newTransport(half, time.Minute, nil, newLogger(quiet(), "x"))
 		defer peer.Close()

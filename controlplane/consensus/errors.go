@@ -9,18 +9,17 @@ import (
 )
 
 var (
-	// ErrUnknownOutcome is the error of a proposal that may have been, or may still be, applied. Repeat it only if
-	// applying it twice does no harm.
+	// ErrUnknownOutcome means that a proposal may have been applied, or may still be. Retry only idempotent commands.
 	ErrUnknownOutcome = errors.New("the managers may or may not have agreed: the proposal may still take effect")
-	// ErrStopped is the error of calls after Stop.
+	// ErrStopped is returned by calls after Stop.
 	ErrStopped = errors.New("Raft was stopped on this node")
-	// ErrHasState is the error of Bootstrap on a node that belongs to a cluster.
+	// ErrHasState is returned by Bootstrap on a node that already has Raft state.
 	ErrHasState = errors.New("this node has a Raft log already: it can only be made the first manager of a new cluster with an empty directory")
-	// ErrLocked is the error when another process uses the directory.
+	// ErrLocked means that another process is using the directory.
 	ErrLocked = errors.New("another overlayd holds this directory, see `lslocks`: stop it, or choose another --data-dir")
 )
 
-// NotLeaderError is the error of calls that only the leader answers. Nothing was changed.
+// NotLeaderError is returned by leader-only calls on other nodes. Nothing was changed.
 type NotLeaderError struct {
 	LeaderID      string // "" if none is known, as during an election
 	LeaderAddress string // host:port
@@ -33,10 +32,10 @@ func (e *NotLeaderError) Error() string {
 	return fmt.Sprintf("this manager is not the leader: ask %s at %s", e.LeaderID, e.LeaderAddress)
 }
 
-// DamagedError says that something on disk cannot be used as it is.
+// DamagedError reports corrupt data on disk.
 type DamagedError struct {
-	Path string // of the file
-	What string // is wrong with it
+	Path string // the corrupt file
+	What string // description of the corruption
 }
 
 func (e *DamagedError) Error() string {
@@ -49,24 +48,24 @@ func damaged(path, format string, args ...any) error {
 	return &DamagedError{Path: path, What: fmt.Sprintf(format, args...)}
 }
 
-// fatal marks the error of a session after which there must be no other one in this process.
+// fatal marks an error after which this process must not open another session.
 type fatal struct{ error }
 
 func (f fatal) Unwrap() error { return f.error }
 
-// isFatal says whether opening again is of no use, or not safe.
+// isFatal reports whether reopening the session would be useless or unsafe.
 func isFatal(err error) bool {
 	_, damage := errors.AsType[*DamagedError](err)
 	_, marked := errors.AsType[fatal](err)
 	return damage || marked
 }
 
-// isPassing says whether an error is likely to go away when somebody makes room on the disk.
+// isPassing reports whether freeing disk space is likely to fix an error.
 func isPassing(err error) bool {
 	return errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT)
 }
 
-// outcome turns the error of a future of hashicorp/raft into one of this package.
+// outcome converts the error of a hashicorp/raft future to this package's errors.
 func (r *Raft) outcome(err error) error {
 	switch {
 	case err == nil:
@@ -74,7 +73,7 @@ func (r *Raft) outcome(err error) error {
 	case errors.Is(err, raft.ErrNotLeader):
 		return r.notLeader()
 	case errors.Is(err, raft.ErrLeadershipTransferInProgress):
-		return &NotLeaderError{} // this one still leads, but not for long, and the next one is not known
+		return &NotLeaderError{} // the next leader is not known yet
 	case errors.Is(err, raft.ErrLeadershipLost), errors.Is(err, raft.ErrRaftShutdown), errors.Is(err, raft.ErrAbortedByRestore):
 		return fmt.Errorf("%w (%w)", ErrUnknownOutcome, err)
 	}

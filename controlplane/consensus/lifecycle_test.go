@@ -14,7 +14,7 @@ func encode(k, v string) []byte {
 	return b
 }
 
-// skipInRealTime leaves out, under the race detector, what takes long and shows it nothing new.
+// skipInRealTime skips slow tests that add no coverage under the race detector.
 func skipInRealTime(t *testing.T) {
 	t.Helper()
 	if !virtualTime {

@@ -23,7 +23,7 @@ type swap struct {
 	write string
 }
 
-// model is what registers have to look like from outside. An output of nil is not known: the client heard nothing.
+// model is the sequential specification of registers. A nil output means that the client got no response.
 var model = porcupine.Model{
 	Partition: func(history []porcupine.Operation) [][]porcupine.Operation {
 		by := map[string][]porcupine.Operation{}
@@ -48,11 +48,11 @@ var model = porcupine.Model{
 	},
 }
 
-// clients load a cluster and write down what they see.
+// clients generates load and records the history.
 type clients struct {
 	c     *cluster
 	clock atomic.Int64
-	epoch atomic.Int64 // keys change with it, so that few outcomes a key are not known
+	epoch atomic.Int64 // rotates the keys, to limit unknown outcomes per key
 	stop  chan struct{}
 	wg    sync.WaitGroup
 
@@ -62,7 +62,7 @@ type clients struct {
 }
 
 func (c *cluster) load(count int, pause time.Duration) *clients {
-	c.net.slow.Store(int64(8 * time.Millisecond)) // so that things happen in the middle of others
+	c.net.slow.Store(int64(8 * time.Millisecond)) // so that operations overlap
 	l := &clients{c: c, stop: make(chan struct{})}
 	for id := range count {
 		l.wg.Go(func() { l.client(id, pause) })
@@ -78,7 +78,7 @@ func (l *clients) client(id int, pause time.Duration) {
 			return
 		case <-time.After(time.Duration(rnd.Int64N(int64(2 * pause)))):
 		}
-		// Mostly whoever says that it leads, now and then anyone: two may say so at once.
+		// Usually pick a node that claims to lead, of which there may be two, and sometimes any node.
 		var to *node
 		for _, k := range rnd.Perm(len(l.c.nodes)) {
 			n := l.c.nodes[k]
@@ -284,8 +284,7 @@ func TestLinearizableUnderRestartOfAll(t *testing.T) {
 	})
 }
 
-// A leader that is stopped (SIGSTOP) finds, when it goes on, the answers to its last heartbeats in its socket buffers,
-// from a time when it was still the leader. They must not make it answer a read.
+// After SIGSTOP, a resumed leader finds old heartbeat responses in its socket buffers. They must not validate a read.
 func TestReadAfterFreezeTrustsNoOldAnswer(t *testing.T) {
 	inTime(t, func(t *testing.T) {
 		c := newCluster(t, 3, nil)
@@ -315,7 +314,7 @@ func TestReadAfterFreezeTrustsNoOldAnswer(t *testing.T) {
 		var value string
 		got := make(chan error, 1)
 		go func() {
-			// The reader has read, and then it all stands still; the question goes out afterwards.
+			// Freeze after the read and before the verifying heartbeat.
 			got <- r.Read(c.ctx(), func() {
 				value = fsm.get("k")
 				for _, o := range others {

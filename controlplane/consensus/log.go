@@ -10,19 +10,19 @@ import (
 	"github.com/hashicorp/go-hclog"
 )
 
-// quietFor is how long a message of hashicorp/raft is not repeated: it complains several times a second, without end,
-// about a server that is down.
+// quietFor is how long repeats of a hashicorp/raft message are suppressed. The library logs several times per second
+// while a server is down.
 const quietFor = 30 * time.Second
 
-// newLogger returns a logger for hashicorp/raft that writes to log. What that calls information is of interest to
-// those who debug Raft, so everything goes down one level.
+// newLogger adapts log for hashicorp/raft. It lowers every message by one level, because the library's info messages
+// are useful only for debugging.
 func newLogger(log *slog.Logger, id string) hclog.Logger {
 	l := hclog.NewInterceptLogger(&hclog.LoggerOptions{Level: hclog.Off})
 	l.RegisterSink(&sink{log: log.With("raft", id), last: map[string]*said{}})
 	return l
 }
 
-// sink is where the messages of hashicorp/raft go.
+// sink forwards hashicorp/raft's messages to slog.
 type sink struct {
 	log *slog.Logger
 
@@ -32,7 +32,7 @@ type sink struct {
 
 type said struct {
 	at     time.Time
-	unsaid int // how often it would have been said since
+	unsaid int // repeats suppressed since then
 }
 
 // Accept implements hclog.SinkAdapter.
@@ -66,7 +66,7 @@ func (s *sink) Accept(_ string, level hclog.Level, msg string, args ...any) {
 	s.log.Log(ctx, l, msg, args...)
 }
 
-// due says whether a message is to be said now, and how often it was not.
+// due reports whether to log a message now, and how many repeats were suppressed.
 func (s *sink) due(msg string) (unsaid int, say bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -9,24 +9,23 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// machine is the FSM as hashicorp/raft sees it. It outlives sessions: when one is opened again, hashicorp/raft restores
-// a snapshot and applies the log from there, all of which the FSM has seen. The machine knows how far it
-// got and skips that.
+// machine adapts the FSM to hashicorp/raft and outlives sessions. A reopened session restores a snapshot and replays
+// the log. The machine tracks its applied index and skips the entries that the FSM already has.
 type machine struct {
 	fsm FSM
 
 	mu        sync.Mutex
 	applied   uint64 // index of the last command in the FSM, or of the snapshot that was restored
-	term      uint64 // of that entry
-	delivered uint64 // index of the last entry that this session brought, whether skipped or not
-	opening   bool   // a session is being opened: what it restores may be older than what the FSM has
-	halted    error  // why nothing is applied any more
-	refused   error  // of the last Restore, if it failed
+	term      uint64 // term of that entry
+	delivered uint64 // index of the last entry that this session delivered, including skipped ones
+	opening   bool   // a session is opening, and its snapshot may be older than the FSM
+	halted    error  // why the machine stopped applying entries
+	refused   error  // error of the last Restore, if any
 
 	onHalt    func(error)
-	onServers func() // a change of the servers was committed
-	// replacing is set while the leader restores a backup: hashicorp/raft panics on an error then. It is called
-	// with that error and the snapshot.
+	onServers func() // called when a configuration change is committed
+	// replacing is set while the leader restores a backup. It receives the snapshot ID and any restore error, because
+	// hashicorp/raft would panic on that error.
 	replacing func(id string, err error)
 }
 
@@ -35,7 +34,8 @@ var (
 	_ raft.ConfigurationStore = (*machine)(nil)
 )
 
-// guardFSM turns a panic of the FSM into an error: it would hit all managers at once, and again at each start.
+// guardFSM converts an FSM panic to an error. The panic would otherwise crash all managers at once, and again on every
+// restart.
 func guardFSM(what string, f func() error) (err error) {
 	defer func() {
 		if p := recover(); p != nil {
@@ -52,7 +52,7 @@ func (m *machine) begin() {
 	m.delivered, m.refused, m.opening = 0, nil, true
 }
 
-// opened is called when a session is open. A snapshot that comes from then on is the leader's, and holds what was agreed on.
+// opened is called once a session is open. Later snapshots come from the leader and are authoritative.
 func (m *machine) opened() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -68,7 +68,7 @@ func (m *machine) Apply(l *raft.Log) any {
 	}
 	m.delivered = l.Index
 	if l.Index <= m.applied {
-		return nil // nobody waits for it: its proposer's session is over
+		return nil // a replayed entry has no waiting proposer
 	}
 	var result any
 	err := guardFSM(fmt.Sprintf("apply entry %d", l.Index), func() error {
@@ -94,8 +94,8 @@ func (m *machine) halt(err error) {
 	}
 }
 
-// StoreConfiguration implements raft.ConfigurationStore. Without it hashicorp/raft makes no snapshot while the last
-// entry is a change of the servers.
+// StoreConfiguration implements raft.ConfigurationStore. Without it, hashicorp/raft takes no snapshot while the last
+// entry is a configuration change.
 func (m *machine) StoreConfiguration(uint64, raft.Configuration) {
 	m.onServers()
 }
@@ -108,8 +108,8 @@ func (m *machine) Snapshot() (raft.FSMSnapshot, error) {
 	case m.halted != nil:
 		return nil, fmt.Errorf("the state ends before an entry that could not be applied: %w", m.halted)
 	case m.delivered < m.applied:
-		// It would be labelled with the index of an older entry than it holds.
-		return nil, fmt.Errorf("the log is still being read again, at %d of %d", m.delivered, m.applied)
+		// The snapshot's index would be older than its contents.
+		return nil, fmt.Errorf("the log is still being replayed, at %d of %d", m.delivered, m.applied)
 	}
 	s, err := m.fsm.Snapshot()
 	if err != nil {
@@ -118,7 +118,7 @@ func (m *machine) Snapshot() (raft.FSMSnapshot, error) {
 	return frozen{s}, nil
 }
 
-// freeze returns the state as it is now and where in the log that is.
+// freeze returns a snapshot of the current state with its index and term.
 func (m *machine) freeze() (s Snapshot, index, term uint64, err error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -163,21 +163,21 @@ func (m *machine) Restore(r io.ReadCloser) error {
 	return nil
 }
 
-// replace sets or clears what is done if the FSM refuses a backup.
+// replace sets or clears the handler for a backup that the FSM rejects.
 func (m *machine) replace(f func(id string, err error)) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.replacing = f
 }
 
-// refusal is why the FSM refused the last snapshot, if it did.
+// refusal returns the FSM's error for the last snapshot, if any.
 func (m *machine) refusal() error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.refused
 }
 
-// frozen is a Snapshot as hashicorp/raft sees it.
+// frozen adapts a Snapshot to raft.FSMSnapshot.
 type frozen struct{ Snapshot }
 
 // Persist implements raft.FSMSnapshot. The sink is closed or cancelled by the caller.
@@ -197,7 +197,7 @@ func release(s Snapshot) {
 	}
 }
 
-// snapshotIn finds the snapshot inside of what hashicorp/raft wraps around it.
+// snapshotIn unwraps hashicorp/raft's reader wrappers to find the snapshot.
 func snapshotIn(r io.ReadCloser) *openSnapshot {
 	for {
 		switch v := r.(type) {

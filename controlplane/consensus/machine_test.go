@@ -8,7 +8,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// An entry that this version cannot apply stops the node for good, and it makes no snapshot that claims to hold it.
+// An unsupported entry halts the node permanently, and no snapshot claims to contain it.
 func TestHalt(t *testing.T) {
 	inTime(t, func(t *testing.T) {
 		for _, bad := range []string{`{"k": newer}`, `{"k": "panic"}`} {

@@ -13,17 +13,17 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// network connects the managers of a test in memory. Its connections behave like TCP: what a partition holds back
-// arrives when it heals, unless the connection was reset.
+// network connects the managers in memory. As with TCP, data delayed by a partition arrives after it heals, unless the
+// connection was reset.
 type network struct {
 	mu        sync.Mutex
 	listeners map[string]*memStream
 	blocked   map[[2]string]bool // from, to
 	conns     map[*memConn]struct{}
-	slow      atomic.Int64 // the longest that anything takes, in ns
+	slow      atomic.Int64 // maximum latency in ns
 }
 
-// delay is how long something takes to arrive.
+// delay returns the latency of one transmission.
 func (n *network) delay() time.Duration {
 	if slow := n.slow.Load(); slow > 0 {
 		return time.Duration(rand.Int64N(slow))
@@ -35,7 +35,7 @@ func newNetwork() *network {
 	return &network{listeners: map[string]*memStream{}, blocked: map[[2]string]bool{}, conns: map[*memConn]struct{}{}}
 }
 
-// block holds back everything from one node to another, or lets it go.
+// block holds or releases the traffic from one node to another.
 func (n *network) block(from, to string, hold bool) {
 	n.mu.Lock()
 	n.blocked[[2]string{from, to}] = hold
@@ -65,7 +65,7 @@ func (n *network) split(a, b []string, hold bool) {
 	}
 }
 
-// reset breaks all connections of a node, as a host does that dies and one that was stopped for long.
+// reset breaks all connections of a node, as after a crash or a long pause.
 func (n *network) reset(address string) {
 	n.mu.Lock()
 	var broken []*memConn
@@ -182,7 +182,7 @@ type memConn struct {
 	in, out       *half
 
 	mu       sync.Mutex
-	deadline time.Time // of reads; writes never wait
+	deadline time.Time // read deadline; writes never block
 }
 
 func (n *network) pair(a, b string) (*memConn, *memConn) {

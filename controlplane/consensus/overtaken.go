@@ -5,29 +5,29 @@ import (
 	"fmt"
 )
 
-// A manager drops the end of its log when the leader has other entries there. That is normal for entries that were
-// not committed. It happens to a committed entry only if another manager lost entries, as when its disk was put back
-// to an older state, and was counted for a majority while the managers that have the entry were away. The entry has
-// then been applied here, and its effects have to go.
+// A follower truncates its log where it conflicts with the leader's. That is normal for uncommitted entries. A
+// committed entry is truncated only if another manager lost it, for example in a disk rollback, and then formed a
+// quorum while the managers with the entry were down. This node has already applied such an entry, so it must rebuild
+// its state.
 
-// Beginner is an FSM that can start again from nothing. After an OvertakenError, the log is applied to it again from
-// the newest valid snapshot, or from the first entry. Without this interface, the node stops for good.
+// Beginner is an FSM that can be reset. After an OvertakenError, the log is replayed from the newest valid snapshot or
+// from the first entry. Without this interface, Raft stops permanently on this node.
 type Beginner interface {
 	// Begin empties the state, for the given reason.
 	Begin(*OvertakenError)
 }
 
-// OvertakenError means that the managers agreed on other entries than this one has applied.
+// OvertakenError means that the other managers committed entries that conflict with those applied here.
 type OvertakenError struct {
-	From, To uint64 // indexes of the entries that are given up
+	From, To uint64 // index range of the discarded entries
 }
 
 func (e *OvertakenError) Error() string {
-	return fmt.Sprintf("this manager gives up the entries %d to %d of its log, since the others have agreed on other ones", e.From, e.To)
+	return fmt.Sprintf("this manager discards entries %d to %d of its log, because the other managers committed different ones", e.From, e.To)
 }
 
-// overtaken is called before the log loses its end. If some of that was applied, it returns an error, stops the FSM,
-// and removes the snapshots that contain it.
+// overtaken is called before the log is truncated. If a truncated entry was applied, it halts the FSM, removes the
+// snapshots that contain the entry, and returns an error.
 func (s *session) overtaken(from, to uint64) (*OvertakenError, error) {
 	e := &OvertakenError{From: from, To: to}
 	if !s.r.machine.giveUp(from, e) {
@@ -36,7 +36,7 @@ func (s *session) overtaken(from, to uint64) (*OvertakenError, error) {
 	return e, s.snaps.giveUp(from)
 }
 
-// giveUp stops the machine if it has applied an entry from an index on, and reports whether it has.
+// giveUp halts the machine if it has applied the entry at from, and reports whether it did.
 func (m *machine) giveUp(from uint64, why *OvertakenError) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -47,7 +47,7 @@ func (m *machine) giveUp(from uint64, why *OvertakenError) bool {
 	return true
 }
 
-// beginAnew empties the FSM after giveUp has stopped it. The session has to be closed.
+// beginAnew resets the FSM after giveUp. The session must be closed.
 func (m *machine) beginAnew() error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -64,7 +64,7 @@ func (m *machine) beginAnew() error {
 	return nil
 }
 
-// giveUp sets aside the snapshots that contain an entry from an index on, and prevents further ones.
+// giveUp moves aside the snapshots at or above index from, and blocks new ones.
 func (s *snapshots) giveUp(from uint64) error {
 	s.finishing.Lock()
 	defer s.finishing.Unlock()
@@ -78,7 +78,7 @@ func (s *snapshots) giveUp(from uint64) error {
 			continue
 		}
 		if err := s.setAside(m.ID); err != nil {
-			return fmt.Errorf("set the snapshot %s aside, which holds what is given up: %w", m.ID, err)
+			return fmt.Errorf("set aside snapshot %s, which holds discarded entries: %w", m.ID, err)
 		}
 	}
 	return nil

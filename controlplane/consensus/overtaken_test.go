@@ -14,8 +14,8 @@ func (r *registers) Begin(*OvertakenError) {
 	r.data, r.order = nil, nil
 }
 
-// The disk of a manager is put back to an older state while the only other one that knows better is cut off. What was agreed on
-// in between is lost, but all managers have the same state afterwards, with and without snapshots of what was lost.
+// One manager's disk is rolled back while the only other up-to-date manager is partitioned. The commits in between are
+// lost, but all managers converge, with or without snapshots of the lost entries.
 func TestOldDisk(t *testing.T) {
 	skipInRealTime(t)
 	for name, retention := range map[string]Retention{
@@ -40,7 +40,7 @@ func TestOldDisk(t *testing.T) {
 				for i := range 20 {
 					c.set("lost", fmt.Sprint(i))
 				}
-				time.Sleep(time.Second) // in which snapshots are made
+				time.Sleep(time.Second) // time for snapshots
 				c.await("the last value", func() bool { return first.fsm.get("lost") == "19" })
 
 				c.kill(back)

@@ -8,9 +8,8 @@ import (
 	"io"
 )
 
-// The layout of a bbolt file, as of its format version 2. Integers are in the byte order of the host. The file
-// consists of pages; pages 0 and 1 are meta pages, which transactions write in turn; the others form B+ trees, one
-// a bucket, with the buckets in the tree of the root.
+// The bbolt file format, version 2. Integers are in host byte order. Pages 0 and 1 are meta pages, which transactions
+// write alternately. The other pages form one B+ tree per bucket, and the root tree lists the buckets.
 const (
 	pageHeader  = 16 // id 8, flags 2, count 2, overflow 4
 	elementSize = 16 // branch: pos 4, ksize 4, pgid 8; leaf: flags 4, pos 4, ksize 4, vsize 4
@@ -27,7 +26,7 @@ const (
 	metaSize    = 64 // magic 4, version 4, page size 4, flags 4, root 16, freelist 8, high water mark 8, txid 8, checksum 8
 
 	noFreelist = ^uint64(0)
-	maxDepth   = 64 // of a tree; a real one has less than ten levels
+	maxDepth   = 64 // real trees have fewer than ten levels
 )
 
 var order = binary.NativeEndian
@@ -43,12 +42,12 @@ type meta struct {
 
 func parseMeta(page []byte) (meta, error) {
 	if order.Uint16(page[8:]) != flagMeta {
-		return meta{}, fmt.Errorf("it is no meta page")
+		return meta{}, fmt.Errorf("it is not a meta page")
 	}
 	b := page[pageHeader : pageHeader+metaSize]
 	switch {
 	case order.Uint32(b) != metaMagic:
-		return meta{}, fmt.Errorf("it does not start as one of bbolt")
+		return meta{}, fmt.Errorf("it lacks bbolt's magic number")
 	case order.Uint32(b[4:]) != metaVersion:
 		return meta{}, fmt.Errorf("it has format version %d, not %d", order.Uint32(b[4:]), metaVersion)
 	}
@@ -75,10 +74,10 @@ type pages struct {
 	buckets map[string][][]byte // keys of each bucket that is not the log, by its name
 }
 
-// checkPages finds out whether bbolt can use a file without trouble: bbolt trusts what it reads, and where it does not,
-// it panics, partly on goroutines of its own. Both meta pages have to be good. If the newer one is not, bbolt takes
-// the older one and thereby silently forgets its last transaction, which may have been a vote or an entry that
-// this node has confirmed. A file is empty if it was made and nothing was ever written to it.
+// checkPages verifies a file's structure before bbolt opens it. bbolt panics on corrupt pages, sometimes on its own
+// goroutines. Both meta pages must be valid. Otherwise bbolt could fall back to the older one and silently lose its
+// last transaction, which may hold a vote or an acknowledged entry. empty reports a file that was created but never
+// written.
 func checkPages(file io.ReaderAt, size int64) (empty bool, err error) {
 	p := &pages{file: file, size: size, seen: map[uint64]bool{}, buckets: map[string][][]byte{}}
 	if err := p.readMeta(); err != nil {
@@ -94,7 +93,7 @@ func checkPages(file io.ReaderAt, size int64) (empty bool, err error) {
 }
 
 func (p *pages) readMeta() error {
-	const smallest = 4096 // of the page sizes of Linux
+	const smallest = 4096 // smallest page size on Linux
 	head := make([]byte, smallest)
 	if n, err := p.file.ReadAt(head, 0); err != nil {
 		return fmt.Errorf("only %d bytes of its first page can be read: %w", n, err)
@@ -126,7 +125,7 @@ func (p *pages) readMeta() error {
 	return nil
 }
 
-// bounds are what the keys of a subtree have to keep: min <= key < max; nil = no bound.
+// bounds is the key range of a subtree: min <= key < max; nil = unbounded.
 type bounds struct{ min, max []byte }
 
 func (b bounds) check(key []byte) error {
@@ -151,7 +150,7 @@ func (p *pages) tree(id uint64, within bounds, depth int, leaf func(flags uint32
 	return nil
 }
 
-// read returns a page with those that continue it, and notes that they are in use.
+// read returns a page with its overflow pages and marks them as seen.
 func (p *pages) read(id uint64) ([]byte, error) {
 	if id < 2 || id >= p.meta.high {
 		return nil, fmt.Errorf("page %d is referred to, but the file has pages 2 to %d", id, p.meta.high-1)
@@ -166,7 +165,7 @@ func (p *pages) read(id uint64) ([]byte, error) {
 	}
 	more := uint64(order.Uint32(head[12:]))
 	if more >= p.meta.high-id {
-		return nil, fmt.Errorf("page %d: its %d further pages are not all there", id, more)
+		return nil, fmt.Errorf("page %d: some of its %d overflow pages are missing", id, more)
 	}
 	for i := id; i <= id+more; i++ {
 		if p.seen[i] {
@@ -181,7 +180,7 @@ func (p *pages) read(id uint64) ([]byte, error) {
 	return page, nil
 }
 
-// elements checks what a page holds. The page may lie inside of a value: then it has no pages below it.
+// elements checks the elements of a page. An inline page, stored inside a value, must have no children.
 func (p *pages) elements(page []byte, within bounds, depth int, leaf func(uint32, []byte, []byte) error) error {
 	flags, count := order.Uint16(page[8:]), int(order.Uint16(page[10:]))
 	if flags != flagLeaf && flags != flagBranch {
@@ -191,7 +190,7 @@ func (p *pages) elements(page []byte, within bounds, depth int, leaf func(uint32
 		return fmt.Errorf("%d elements do not fit", count)
 	}
 	if flags == flagBranch && count == 0 {
-		return fmt.Errorf("it has nothing below it")
+		return fmt.Errorf("the branch page has no children")
 	}
 	type element struct {
 		flags      uint32
@@ -211,7 +210,7 @@ func (p *pages) elements(page []byte, within bounds, depth int, leaf func(uint32
 		}
 		from := uint64(at) + uint64(pos)
 		if klen == 0 || from+uint64(klen)+uint64(vlen) > uint64(len(page)) {
-			return fmt.Errorf("element %d reaches over its end", i)
+			return fmt.Errorf("element %d extends past the end of the page", i)
 		}
 		all[i].key = page[from : from+uint64(klen)]
 		all[i].value = page[from+uint64(klen) : from+uint64(klen)+uint64(vlen)]
@@ -230,7 +229,7 @@ func (p *pages) elements(page []byte, within bounds, depth int, leaf func(uint32
 			continue
 		}
 		if depth < 0 {
-			return fmt.Errorf("a bucket inside of a page has pages below it")
+			return fmt.Errorf("an inline bucket has child pages")
 		}
 		below := bounds{min: e.key, max: within.max}
 		if i == 0 {
@@ -249,7 +248,7 @@ func (p *pages) elements(page []byte, within bounds, depth int, leaf func(uint32
 // rootElement checks a bucket.
 func (p *pages) rootElement(flags uint32, name, value []byte) error {
 	if flags != leafIsBucket {
-		return fmt.Errorf("%q is no bucket", name)
+		return fmt.Errorf("%q is not a bucket", name)
 	}
 	if len(value) < bucketSize {
 		return fmt.Errorf("the bucket %q has only %d bytes", name, len(value))
@@ -262,7 +261,7 @@ func (p *pages) rootElement(flags uint32, name, value []byte) error {
 		if string(name) != logBucket {
 			keys = append(keys, bytes.Clone(key))
 		} else if len(key) != 8 {
-			return fmt.Errorf("the key %x is no index", key)
+			return fmt.Errorf("the key %x is not an index", key)
 		}
 		return nil
 	}
@@ -281,14 +280,14 @@ func (p *pages) rootElement(flags uint32, name, value []byte) error {
 	return err
 }
 
-// checkBuckets looks for what has vanished: both buckets are made in one transaction, and a term is always there
-// before an entry or a vote.
+// checkBuckets detects missing data. Both buckets are created in one transaction, and the term is always stored before
+// an entry or a vote.
 func (p *pages) checkBuckets() error {
 	_, logs := p.buckets[logBucket]
 	conf, stable := p.buckets[stableBucket]
 	switch {
 	case !logs && !stable && len(p.buckets) == 0 && p.meta.txid <= 2:
-		return nil // it was made, and then the power failed
+		return nil // power failed right after the file was created
 	case !logs || !stable || len(p.buckets) != 2:
 		return fmt.Errorf("it does not hold the buckets %q and %q", logBucket, stableBucket)
 	}
@@ -298,7 +297,7 @@ func (p *pages) checkBuckets() error {
 		case keyTerm, keyVoteTerm, keyVoteFor:
 			have[string(k)] = true
 		default:
-			return fmt.Errorf("the key %q is none that Raft uses", k)
+			return fmt.Errorf("the key %q is not one that Raft uses", k)
 		}
 	}
 	if have[keyVoteFor] && !have[keyVoteTerm] || (have[keyVoteTerm] || have[keyVoteFor]) && !have[keyTerm] {

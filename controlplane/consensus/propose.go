@@ -10,9 +10,9 @@ import (
 	"github.com/overlayd/overlayd/internal/loop"
 )
 
-// Propose has a command applied by all managers and returns what this one's FSM returned for it, with the index of
-// its entry. Only the leader can (*NotLeaderError; nothing was changed). ErrUnknownOutcome, which also comes with the
-// end of ctx, means that the command may be applied, now or later.
+// Propose replicates a command and returns the local FSM's result and the entry's index. On a follower it returns
+// *NotLeaderError and changes nothing. ErrUnknownOutcome, which it also returns when ctx ends, means that the command
+// may have been applied or may still be.
 func (r *Raft) Propose(ctx context.Context, command []byte) (result any, index uint64, err error) {
 	if len(command) > maxCommand {
 		return nil, 0, fmt.Errorf("propose a command of %d bytes: at most %d are allowed", len(command), maxCommand)
@@ -32,7 +32,7 @@ func (r *Raft) Propose(ctx context.Context, command []byte) (result any, index u
 	switch {
 	case err == nil:
 	case s.store.failure() != nil:
-		// What could not be written may be on the disk all the same, and be found there by the next session.
+		// A failed write may still have reached the disk, where the next session finds it.
 		return nil, 0, fmt.Errorf("%w (%w)", ErrUnknownOutcome, err)
 	default:
 		return nil, 0, r.outcome(err)
@@ -43,22 +43,22 @@ func (r *Raft) Propose(ctx context.Context, command []byte) (result any, index u
 	return f.Response(), f.Index(), nil
 }
 
-// failure is the first error of the store.
+// failure returns the store's first error.
 func (s *store) failure() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.err
 }
 
-// Read makes a read of the FSM linearizable: what read sees holds every command whose Propose had returned, on any manager,
-// before Read was called. It calls read, which may be repeated, and returns nil if that was a valid read;
-// otherwise what it saw must not be used. Only the leader can (*NotLeaderError).
+// Read makes a read of the FSM linearizable: read sees every command whose Propose returned, on any manager, before
+// Read was called. read must be repeatable, and its result is valid only if Read returns nil. On a follower Read
+// returns *NotLeaderError.
 //
-// The steps, and their order, matter. First the FSM has to have caught up with all that earlier leaders committed: a
-// barrier, once a leadership. Then comes the read. Then a quorum of voters has to recognise this node as the leader of
-// the same term, in answer to messages that were sent after the read: so no other leader can have been elected,
-// and have had anything committed, before the read. Verifying first would leave a gap; so would an answer to an older
-// message, such as one that lay in a socket buffer while this process was stopped.
+// The order of the steps matters. First, a barrier, once per term, ensures that the FSM has everything that earlier
+// leaders committed. Then read runs. Finally, a quorum of voters must confirm this leader's term in response to
+// messages sent after the read. That proves that no other leader committed anything before the read. Verifying first
+// would leave a gap. So would a response to an older message, such as one that waited in a socket buffer during a
+// process pause.
 func (r *Raft) Read(ctx context.Context, read func()) error {
 	s, err := r.use()
 	if err != nil {
@@ -72,7 +72,7 @@ func (r *Raft) Read(ctx context.Context, read func()) error {
 	return s.verifier.verify(ctx, term)
 }
 
-// ready waits until the FSM holds all that was committed before this node became the leader, and returns the term.
+// ready waits until the FSM has all entries committed before this node became leader, and returns the term.
 func (s *session) ready(ctx context.Context) (term uint64, err error) {
 	term = s.raft.CurrentTerm()
 	if !s.isLeader() {
@@ -93,7 +93,7 @@ func (s *session) ready(ctx context.Context) (term uint64, err error) {
 		return 0, s.r.notLeader()
 	}
 	if s.raft.CurrentTerm() != term {
-		return 0, s.r.notLeader() // the barrier may be one of another term
+		return 0, s.r.notLeader() // the barrier may belong to another term
 	}
 	s.verifier.mu.Lock()
 	s.verifier.ready = max(s.verifier.ready, term)
@@ -101,7 +101,7 @@ func (s *session) ready(ctx context.Context) (term uint64, err error) {
 	return term, nil
 }
 
-// verifier asks the voters whether this node still leads. Reads that wait at the same time share a round.
+// verifier confirms this node's leadership with the voters. Concurrent reads share a round.
 type verifier struct {
 	s *session
 
@@ -111,7 +111,7 @@ type verifier struct {
 	work    loop.Signal       // there is a round that has not begun
 }
 
-// round is one question to all voters.
+// round is one heartbeat to all voters.
 type round struct {
 	done chan struct{}
 	err  error // read after done is closed
@@ -135,14 +135,13 @@ func (v *verifier) verify(ctx context.Context, term uint64) error {
 	case <-q.done:
 		return q.err
 	case <-ctx.Done():
-		return fmt.Errorf("make sure that this manager still leads: %w", context.Cause(ctx))
+		return fmt.Errorf("verify that this manager is still the leader: %w", context.Cause(ctx))
 	case <-v.s.gone:
 		return v.s.r.notLeader()
 	}
 }
 
-// run begins rounds. Each is on its own, so that a voter that does not answer delays nobody for longer than the others
-// take to form a quorum.
+// run starts the rounds. A round ends as soon as a quorum responds, so an unresponsive voter does not delay reads.
 func (v *verifier) run(ctx context.Context) {
 	var rounds sync.WaitGroup
 	defer rounds.Wait()
@@ -158,7 +157,7 @@ func (v *verifier) run(ctx context.Context) {
 	}
 }
 
-// ask sends a heartbeat of a term, in which this node led, to all voters and returns nil when a quorum recognises it.
+// ask sends a heartbeat for term to all voters and returns nil once a quorum accepts it.
 func (v *verifier) ask(ctx context.Context, rounds *sync.WaitGroup, term uint64) error {
 	s := v.s
 	need, have := 0, 0

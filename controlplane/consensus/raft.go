@@ -15,13 +15,13 @@ import (
 )
 
 const (
-	firstBackoff = time.Second      // before a session is opened again
+	firstBackoff = time.Second      // initial delay before a session is reopened
 	maxBackoff   = 30 * time.Second // it doubles up to this
-	goodAfter    = time.Minute      // a session that lasts so long starts the backoff anew
-	probeSize    = 1 << 20          // bytes that have to fit on the disk before a session is opened again
+	goodAfter    = time.Minute      // a session that lasts this long resets the backoff
+	probeSize    = 1 << 20          // free bytes required before a session is reopened
 )
 
-// Raft is this node's part in the agreement of the managers. Make one with Open; Stop ends it.
+// Raft is this node's Raft server. Create it with Open and end it with Stop.
 type Raft struct {
 	cfg      Config
 	raftConf *raft.Config
@@ -31,18 +31,18 @@ type Raft struct {
 	stopping chan struct{} // closed by Stop
 	stopOnce sync.Once
 	done     chan struct{} // closed when all goroutines have ended
-	failures chan error    // for Failed; holds the newest one that nobody took
-	servers  loop.Signal   // look at the servers, and at who leads, again
+	failures chan error    // for Failed; holds the latest unread error
+	servers  loop.Signal   // triggers a check of the configuration and the leadership
 
 	mu       sync.Mutex
 	session  *session // nil while there is none
-	err      error    // why there is none
-	stopErr  error    // of the end
+	err      error    // why session is nil
+	stopErr  error    // error from the shutdown
 	watchers map[chan Leadership]struct{}
 	told     Leadership
 }
 
-// State is the part that a node plays.
+// State is a node's Raft role.
 type State string
 
 // The states. A node that is stopped has no session; Err says why.
@@ -53,17 +53,16 @@ const (
 	Stopped   State = "stopped"
 )
 
-// Leadership is who leads, as far as this node knows.
+// Leadership is this node's view of the current leader.
 type Leadership struct {
-	State         State  // of this node
+	State         State  // this node's role
 	LeaderID      string // "" if no leader is known
 	LeaderAddress string
 }
 
-// Open checks and opens what is in Config.Dir and takes part from then on. A node without state waits for Bootstrap, or
-// for a leader that calls AddNonvoter for it. Open refuses a directory that another process uses (ErrLocked) and one
-// with damaged content (*DamagedError). If the disk is full, it returns a Raft that is stopped and
-// tries again until there is room.
+// Open verifies and opens the data in Config.Dir and starts Raft. A node without state waits for Bootstrap or for a
+// leader's AddNonvoter. Open fails if another process uses the directory (ErrLocked) or its data is corrupt
+// (*DamagedError). If the disk is full, it returns a stopped Raft that retries until there is space.
 func Open(cfg Config) (*Raft, error) { return open(cfg, openBolt) }
 
 func open(cfg Config, openDB func(string, bool) (database, error)) (*Raft, error) {
@@ -95,7 +94,7 @@ func open(cfg Config, openDB func(string, bool) (database, error)) (*Raft, error
 		return nil, fmt.Errorf("open the Raft store: %w", err)
 	}
 	for _, f := range leftovers {
-		_ = os.Remove(f) // of a restore that the end of the process broke off
+		_ = os.Remove(f) // left by an interrupted restore
 	}
 	r.set(s, err)
 	go r.accept()
@@ -108,7 +107,7 @@ func (r *Raft) accept() {
 	for {
 		c, err := r.cfg.Stream.Accept()
 		if err != nil {
-			if !r.sleep(100 * time.Millisecond) { // no descriptors, perhaps
+			if !r.sleep(100 * time.Millisecond) { // for example, out of file descriptors
 				return
 			}
 		} else if s := r.current(); s == nil || !s.trans.stream.offer(c) {
@@ -126,7 +125,7 @@ func (r *Raft) supervise(s *session, err error) {
 		if s != nil {
 			opened := time.Now()
 			if r.machineHalted() != nil {
-				s.fail(fatal{r.machineHalted()}) // before there was a session to tell
+				s.fail(fatal{r.machineHalted()}) // the machine halted before the session was set
 			}
 			select {
 			case err = <-s.failed:
@@ -180,7 +179,7 @@ func (r *Raft) reopen() (*session, error) {
 	return s, nil
 }
 
-// probe finds out whether there is room on the disk. bbolt can open a file on a full disk, only to fail later.
+// probe checks for free disk space. bbolt can open a file on a full disk and would fail only later.
 func (r *Raft) probe() error {
 	f, err := os.CreateTemp(r.cfg.Dir, "probe-*"+temporary)
 	if err != nil {
@@ -197,7 +196,7 @@ func (r *Raft) probe() error {
 	return nil
 }
 
-// report makes a failure known.
+// report logs a failure and publishes it to Err and Failed.
 func (r *Raft) report(err error) {
 	err = fmt.Errorf("this manager does not take part in Raft: %w", err)
 	if r.Err() == nil || r.Err().Error() != err.Error() {
@@ -210,7 +209,7 @@ func (r *Raft) report(err error) {
 			return
 		default:
 		}
-		select { // make room: the newest one counts
+		select { // drop the older error
 		case <-r.failures:
 		default:
 		}
@@ -246,24 +245,24 @@ func (r *Raft) use() (*session, error) {
 	return r.session, nil
 }
 
-// Err returns why this node takes no part in Raft at the moment; nil if it does.
+// Err returns why this node is not participating in Raft, or nil if it is.
 func (r *Raft) Err() error {
 	_, err := r.use()
 	return err
 }
 
-// Failed delivers an error each time that this node stops taking part, except by Stop. It takes part again by itself
-// when the cause is gone, unless what is on disk is damaged or the FSM could not apply an entry. Only
-// the newest error is kept for a slow reader.
+// Failed delivers an error whenever Raft stops on this node, except through Stop. Raft restarts automatically once the
+// cause is gone, unless the data is corrupt or the FSM failed to apply an entry. A slow reader gets only the latest
+// error.
 func (r *Raft) Failed() <-chan error { return r.failures }
 
-// Stop hands leadership over, if this node leads and ctx leaves time for it, and ends all of it. It closes
-// Config.Stream. When ctx ends first, it returns an error, and the end goes on in the background.
+// Stop shuts Raft down and closes Config.Stream. A leader first transfers leadership, if ctx allows. If ctx ends first,
+// Stop returns an error and the shutdown continues in the background.
 func (r *Raft) Stop(ctx context.Context) error {
 	if s := r.current(); s != nil && s.isLeader() && s.hasOtherVoters() {
 		bounded, cancel := context.WithTimeout(ctx, 2*r.cfg.Timing.Election)
 		if err := s.transfer(bounded); err != nil {
-			r.cfg.Log.Warn("leadership was not handed over: the other managers elect a leader when they miss this one", "error", err)
+			r.cfg.Log.Warn("leadership was not handed over: the other managers elect a leader after a timeout", "error", err)
 		}
 		cancel()
 	}
@@ -281,7 +280,7 @@ func (r *Raft) Stop(ctx context.Context) error {
 	}
 }
 
-// HasState says whether this node has a log, a snapshot or a vote.
+// HasState reports whether this node has a log, a snapshot or a vote.
 func (r *Raft) HasState() (bool, error) {
 	s, err := r.use()
 	if err != nil {
@@ -290,7 +289,8 @@ func (r *Raft) HasState() (bool, error) {
 	return raft.HasExistingState(s.store, s.store, s.snaps)
 }
 
-// Bootstrap makes this node the first manager, with a vote, of a new cluster. ErrHasState if it is in one.
+// Bootstrap makes this node the first voter of a new cluster. It returns ErrHasState if the node already has Raft
+// state.
 func (r *Raft) Bootstrap() error {
 	s, err := r.use()
 	if err != nil {

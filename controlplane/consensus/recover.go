@@ -14,12 +14,12 @@ import (
 
 const damagedSuffix = ".damaged"
 
-// Recover makes this node the only server, with a vote, of its cluster, for when so many managers are lost for good that
-// no leader can be elected. It keeps the snapshot and the log, which become one new snapshot; entries that were never
-// committed take effect too. What the log holds behind a damaged place is lost; then the old
-// file stays as raft.db.damaged. fsm has to be empty, and must not be used afterwards. No process may use the directory.
+// Recover makes this node the only voter of its cluster, after a permanent loss of quorum. It merges the snapshot and
+// the log, including uncommitted entries, into a new snapshot. Entries after a corrupt one are lost, and the old file
+// is then kept as raft.db.damaged. fsm must be empty and must not be used afterwards. No other process may use the
+// directory.
 //
-// The other managers must not come back with their old directories: they would elect a leader among themselves.
+// The other managers must not return with their old directories, or they would elect their own leader.
 func Recover(dir string, self Server, fsm FSM) error {
 	if err := recoverAlone(dir, self, fsm); err != nil {
 		return fmt.Errorf("recover the cluster from %s: %w", dir, err)
@@ -38,7 +38,7 @@ func recoverAlone(dir string, self Server, fsm FSM) (err error) {
 		return errors.New("the only server of a cluster has to be a voter")
 	}
 	if st, err := os.Stat(dir); err != nil || !st.IsDir() {
-		return fmt.Errorf("this node was no manager: there is no such directory (%v)", err)
+		return fmt.Errorf("this node was not a manager: there is no such directory (%v)", err)
 	}
 	path := filepath.Join(dir, "raft.db")
 	unlock, err := lockExisting(path)
@@ -65,7 +65,7 @@ func recoverAlone(dir string, self Server, fsm FSM) (err error) {
 	if err := os.RemoveAll(fresh); err != nil {
 		return err
 	}
-	defer os.Remove(fresh) // no longer there after success
+	defer os.Remove(fresh) // already renamed on success
 	lost, err := salvage(path, fresh, base)
 	if err != nil {
 		return err
@@ -83,15 +83,15 @@ func recoverAlone(dir string, self Server, fsm FSM) (err error) {
 			return err
 		}
 	}
-	// Until here the old log and the new snapshot lay side by side, which is as good: the snapshot holds all
-	// of the log, and the servers that count are those in the snapshot.
+	// A crash before this rename is safe: the new snapshot covers the whole old log, and its configuration takes
+	// precedence.
 	if err := os.Rename(fresh, path); err != nil {
 		return err
 	}
 	return syncDir(dir)
 }
 
-// lockExisting takes the lock of raft.db, if it is there.
+// lockExisting locks raft.db, if it exists.
 func lockExisting(path string) (unlock func(), err error) {
 	f, err := os.Open(path)
 	if errors.Is(err, os.ErrNotExist) {
@@ -100,7 +100,7 @@ func lockExisting(path string) (unlock func(), err error) {
 	if err != nil {
 		return nil, err
 	}
-	// Shared, because it is opened for reading once more below.
+	// Take a shared lock, because salvage opens the file again for reading.
 	if err := unix.Flock(int(f.Fd()), unix.LOCK_SH|unix.LOCK_NB); err != nil {
 		_ = f.Close()
 		if err == unix.EWOULDBLOCK {
@@ -138,8 +138,8 @@ func (s *snapshots) usable() (newest found, err error) {
 	return newest, nil
 }
 
-// salvage copies the entries after a snapshot, up to the first that cannot be read, and the term and the vote, to a
-// new file. lost says what could not be read.
+// salvage copies the term and the entries after a snapshot to a new file. It stops at the first unreadable entry. lost
+// describes what could not be read.
 func salvage(from, to string, base found) (lost, err error) {
 	raw, err := openBolt(to, false)
 	if err != nil {
@@ -160,7 +160,7 @@ func salvage(from, to string, base found) (lost, err error) {
 			if err != nil {
 				return nil, err
 			}
-			lost = cmp.Or(lost, whole) // what was found is good, but there may have been more
+			lost = cmp.Or(lost, whole) // the copied entries are valid, but others may be missing
 		}
 	}
 	if have, err := in.savedTerm(); err == nil {
@@ -170,9 +170,9 @@ func salvage(from, to string, base found) (lost, err error) {
 		if lost != nil {
 			return nil, fmt.Errorf("nothing in it can be used: %w", lost)
 		}
-		return nil, errors.New("this node was no manager: it has neither a log nor a snapshot")
+		return nil, errors.New("this node was not a manager: it has neither a log nor a snapshot")
 	}
-	// A vote in this term does not matter any more: nobody else takes part, and the next term is a new one.
+	// The vote need not be copied: no other server remains, and the next election starts a new term.
 	return lost, out.SetUint64([]byte(keyTerm), term)
 }
 
@@ -215,14 +215,14 @@ func copyEntries(in, out *store, base found) (term uint64, lost, err error) {
 	return term, lost, nil
 }
 
-// recoverInto makes a snapshot of everything, with one server.
+// recoverInto writes a snapshot of the full state with self as the only server.
 func recoverInto(path string, self Server, fsm FSM, conf *raft.Config, sn *snapshots) error {
 	raw, err := openBolt(path, false)
 	if err != nil {
 		return err
 	}
 	st := &store{path: path, db: raw}
-	_, trans := raft.NewInmemTransport(raft.ServerAddress(self.Address)) // only names addresses
+	_, trans := raft.NewInmemTransport(raft.ServerAddress(self.Address)) // used only to encode addresses
 	m := &machine{fsm: fsm}
 	defer trans.Close()
 	err = raft.RecoverCluster(conf, m, st, st, sn, trans, raft.Configuration{Servers: []raft.Server{{ID: raft.ServerID(self.ID), Address: raft.ServerAddress(self.Address)}}})

@@ -11,10 +11,10 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// maxBehind is how many entries a non-voter may lack and still count as one that keeps up.
+// maxBehind is how many entries a non-voter may lag and still count as caught up.
 const maxBehind = 256
 
-// Server is a manager as Raft knows it.
+// Server is a member of the Raft configuration.
 type Server struct {
 	ID      string
 	Address string // host:port
@@ -22,7 +22,7 @@ type Server struct {
 }
 
 func (s *session) servers() []Server {
-	conf := s.raft.GetConfiguration().Configuration() // answers at once
+	conf := s.raft.GetConfiguration().Configuration() // does not block
 	out := make([]Server, 0, len(conf.Servers))
 	for _, x := range conf.Servers {
 		out = append(out, Server{ID: string(x.ID), Address: string(x.Address), Voter: x.Suffrage == raft.Voter})
@@ -30,8 +30,7 @@ func (s *session) servers() []Server {
 	return out
 }
 
-// Servers returns the servers that this node knows of, the last change included even if it is not committed; none if
-// this node takes no part.
+// Servers returns the latest Raft configuration, even if it is uncommitted. It returns nil while Raft is stopped.
 func (r *Raft) Servers() []Server {
 	if s := r.current(); s != nil {
 		return s.servers()
@@ -45,7 +44,7 @@ func (s *session) hasOtherVoters() bool {
 	return slices.ContainsFunc(s.servers(), func(x Server) bool { return x.Voter && x.ID != s.r.cfg.ID })
 }
 
-// useAsLeader is use for what only the leader can do.
+// useAsLeader is like use, but fails unless this node is the leader.
 func (r *Raft) useAsLeader() (*session, error) {
 	s, err := r.use()
 	if err == nil && !s.isLeader() {
@@ -54,7 +53,7 @@ func (r *Raft) useAsLeader() (*session, error) {
 	return s, err
 }
 
-// change has the leader change the servers.
+// change applies a configuration change on the leader.
 func (r *Raft) change(ctx context.Context, what, id string, f func(s *session, id raft.ServerID, wait time.Duration) raft.IndexFuture) error {
 	s, err := r.useAsLeader()
 	if err != nil {
@@ -67,8 +66,8 @@ func (r *Raft) change(ctx context.Context, what, id string, f func(s *session, i
 	return nil
 }
 
-// AddNonvoter adds a server, or changes the address of one; then it keeps its vote. The leader promotes it when it has
-// kept up for Config.StabilizeTime. Only the leader can. It waits until the change is committed.
+// AddNonvoter adds a server, or updates the address of an existing one without changing its vote. The leader promotes a
+// non-voter that has kept up for Config.StabilizeTime. AddNonvoter works only on the leader and waits for the commit.
 func (r *Raft) AddNonvoter(ctx context.Context, id, address string) error {
 	if id == "" {
 		return errors.New("add a server: no ID is given")
@@ -81,24 +80,24 @@ func (r *Raft) AddNonvoter(ctx context.Context, id, address string) error {
 	})
 }
 
-// Remove removes a server; it is no error if there is none with that ID. Only the leader can. Ask CanLose first: Remove
-// does what it is told.
+// Remove removes a server. An unknown ID is not an error. It works only on the leader and does not check quorum, so
+// call CanLose first.
 func (r *Raft) Remove(ctx context.Context, id string) error {
 	return r.change(ctx, "remove", id, func(s *session, id raft.ServerID, wait time.Duration) raft.IndexFuture {
 		return s.raft.RemoveServer(id, 0, wait)
 	})
 }
 
-// Demote takes the vote from a server. Config.WantVoter has to say so too, or else it is promoted again. Only the
-// leader can. Ask CanLose first.
+// Demote turns a voter into a non-voter. Config.WantVoter must return false for it, or it is promoted again. Demote
+// works only on the leader. Call CanLose first.
 func (r *Raft) Demote(ctx context.Context, id string) error {
 	return r.change(ctx, "demote", id, func(s *session, id raft.ServerID, wait time.Duration) raft.IndexFuture {
 		return s.raft.DemoteVoter(id, 0, wait)
 	})
 }
 
-// CanLose returns nil if the managers can still agree when the server with that ID is gone, and otherwise an error that
-// says why not. It counts voters that answer now. Only the leader can say.
+// CanLose returns an error if removing a server would break quorum. It counts only voters that are responding. It works
+// only on the leader.
 func (r *Raft) CanLose(id string) error {
 	s, err := r.useAsLeader()
 	if err != nil {
@@ -132,12 +131,12 @@ func (r *Raft) CanLose(id string) error {
 	return nil
 }
 
-// inContact says whether a server answered the leader of a term lately.
+// inContact reports whether a server recently responded to the leader of term.
 func (s *session) inContact(id string, term uint64) bool {
 	return time.Since(s.trans.of(id, term).contact) <= s.r.cfg.Timing.Election
 }
 
-// TransferLeadership has another manager lead: the one that answers and holds most of the log. Only the leader can.
+// TransferLeadership transfers leadership to the reachable voter with the longest log. It works only on the leader.
 func (r *Raft) TransferLeadership(ctx context.Context) error {
 	s, err := r.useAsLeader()
 	if err != nil {
@@ -146,7 +145,7 @@ func (r *Raft) TransferLeadership(ctx context.Context) error {
 	return s.transfer(ctx)
 }
 
-// transfer tries the others in turn. hashicorp/raft would pick one by what it has sent to it, down or not.
+// transfer tries the reachable voters in turn. hashicorp/raft's own choice ignores whether the target is up.
 func (s *session) transfer(ctx context.Context) error {
 	s.hold(true)
 	defer s.hold(false)
@@ -176,12 +175,12 @@ func (s *session) transfer(ctx context.Context) error {
 	return errors.Join(errs...)
 }
 
-// autopilot promotes, while this node leads, non-voters that are wanted and have kept up for long enough. While there are
-// none it sleeps.
+// autopilot runs on the leader and promotes wanted non-voters that have kept up long enough. It sleeps while there are
+// no non-voters.
 func (s *session) autopilot(ctx context.Context) {
 	var again <-chan time.Time
 	var term uint64
-	since := map[string]time.Time{} // a non-voter keeps up
+	since := map[string]time.Time{} // when each non-voter caught up
 	for {
 		select {
 		case <-s.r.servers:
@@ -201,7 +200,7 @@ func (s *session) autopilot(ctx context.Context) {
 	}
 }
 
-// promote promotes one non-voter, if one is due, and reports whether there are any.
+// promote promotes at most one eligible non-voter and reports whether any non-voters exist.
 func (s *session) promote(ctx context.Context, term uint64, since map[string]time.Time) (any bool) {
 	cfg := &s.r.cfg
 	now := time.Now()
@@ -228,7 +227,7 @@ func (s *session) promote(ctx context.Context, term uint64, since map[string]tim
 		} else {
 			cfg.Log.Info("a manager has a vote now", "id", x.ID)
 		}
-		return true // one at a time: the others may count on it now
+		return true // one at a time, because each promotion changes the quorum
 	}
 	return any
 }

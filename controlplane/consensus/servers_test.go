@@ -44,7 +44,7 @@ func TestAutopilot(t *testing.T) {
 		wanted.Store(true)
 		c.await("a vote", func() bool { return votes(second) })
 
-		// One that kept up, and then cannot be reached, gets none, and its clock begins anew when it is back.
+		// A non-voter that becomes unreachable is not promoted, and its stabilization time restarts when it returns.
 		wanted.Store(false)
 		if err := lead.raft.AddNonvoter(c.ctx(), third.id, third.address); err != nil {
 			t.Fatal(err)
@@ -125,7 +125,7 @@ func TestCanLose(t *testing.T) {
 	})
 }
 
-// One that lost its vote for no reason gets it back, however long nobody looked at the servers.
+// A wrongly demoted server is promoted again, even after a long idle period.
 func TestDemotedByMistake(t *testing.T) {
 	skipInRealTime(t)
 	inTime(t, func(t *testing.T) {

@@ -16,7 +16,7 @@ import (
 	"github.com/overlayd/overlayd/internal/loop"
 )
 
-// session is one life of hashicorp/raft.
+// session is one run of hashicorp/raft.
 type session struct {
 	r     *Raft
 	raft  *raft.Raft
@@ -26,7 +26,7 @@ type session struct {
 
 	failOnce sync.Once
 	failed   chan error    // gets the error that ends the session
-	gone     chan struct{} // closed when hashicorp/raft answers nobody any more
+	gone     chan struct{} // closed once hashicorp/raft has shut down
 	end      context.CancelFunc
 	routines sync.WaitGroup
 
@@ -45,8 +45,8 @@ type session struct {
 // file is the path of raft.db.
 func (c *Config) file() string { return filepath.Join(c.Dir, "raft.db") }
 
-// checkFile looks at raft.db before bbolt does. It waits for the lock, so that it does not read what a daemon
-// that is ending writes. A file is empty if it is not there or nothing was ever written to it.
+// checkFile verifies raft.db before bbolt opens it. It waits for the lock, because an exiting daemon may still be
+// writing. empty reports a file that is missing or was never written.
 func checkFile(path string) (empty bool, err error) {
 	f, err := os.Open(path)
 	if errors.Is(err, os.ErrNotExist) {
@@ -55,7 +55,7 @@ func checkFile(path string) (empty bool, err error) {
 	if err != nil {
 		return false, err
 	}
-	defer f.Close() // gives the lock back
+	defer f.Close() // releases the lock
 	deadline := time.Now().Add(lockTimeout)
 	for {
 		err := unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB)
@@ -75,7 +75,7 @@ func checkFile(path string) (empty bool, err error) {
 		return false, err
 	}
 	if st.Size() == 0 {
-		return true, nil // made by a process that was killed at once; bbolt makes a new database of it
+		return true, nil // the creator was killed before its first write; bbolt initializes the file
 	}
 	if empty, err = checkPages(f, st.Size()); err != nil {
 		return false, damaged(path, "%v", err)
@@ -83,8 +83,8 @@ func checkFile(path string) (empty bool, err error) {
 	return empty, nil
 }
 
-// openStore checks raft.db and the snapshots and opens them. It changes nothing before all is found good: opening a
-// database for writing writes to it.
+// openStore verifies and opens raft.db and the snapshots. It verifies in read-only mode, because opening a database for
+// writing modifies it.
 func (r *Raft) openStore() (*store, *snapshots, error) {
 	path := r.cfg.file()
 	empty, err := checkFile(path)
@@ -154,7 +154,7 @@ func (r *Raft) openSession() (_ *session, err error) {
 	return s, nil
 }
 
-// start calls raft.NewRaft, which panics on some of what it does not like to read.
+// start calls raft.NewRaft and recovers from its panics on bad data.
 func (s *session) start() (out *raft.Raft, err error) {
 	defer func() {
 		p := recover()
@@ -163,10 +163,10 @@ func (s *session) start() (out *raft.Raft, err error) {
 		}
 		out = nil
 		if err = s.refusal(); err != nil {
-			return // it then takes an older snapshot, from which the log need not reach on
+			return // it fell back to an older snapshot, which the log may not continue
 		}
 		if err = s.store.failure(); err != nil {
-			return // it saves its term before anything else
+			return // it failed to save its term, which is its first write
 		}
 		if cause, ok := p.(error); ok && isFatal(cause) {
 			err = cause // an entry that cannot be read
@@ -189,7 +189,7 @@ func (s *session) start() (out *raft.Raft, err error) {
 	return out, nil
 }
 
-// refusal is the error to report if the FSM refused a snapshot while hashicorp/raft was started.
+// refusal returns an error if the FSM rejected a snapshot during startup.
 func (s *session) refusal() error {
 	if refused := s.r.machine.refusal(); refused != nil {
 		return fatal{fmt.Errorf("%s: %w; if a newer overlayd wrote it, install that version again", filepath.Join(s.r.cfg.Dir, snapshotDir), refused)}
@@ -197,8 +197,8 @@ func (s *session) refusal() error {
 	return nil
 }
 
-// checkPosition makes sure that the FSM, which may have lived through an earlier session, has applied what is in
-// the stores, and no other history. Somebody may have recovered the directory in between.
+// checkPosition verifies that the FSM's history, from an earlier session, matches the stores. Recover may have
+// rewritten the directory between sessions.
 func (r *Raft) checkPosition(st *store, sn *snapshots) error {
 	index, term := r.machine.position()
 	if index == 0 {
@@ -209,7 +209,7 @@ func (r *Raft) checkPosition(st *store, sn *snapshots) error {
 		return err
 	}
 	if len(list) > 0 && (list[0].Index > index || list[0].Index == index && list[0].Term == term) {
-		return nil // the snapshot replaces, or is, what the FSM holds
+		return nil // the snapshot is at or ahead of the FSM
 	}
 	var l raft.Log
 	if err := st.entry(index, &l); err != nil || l.Term != term {
@@ -222,12 +222,12 @@ func (r *Raft) checkPosition(st *store, sn *snapshots) error {
 func (s *session) fail(err error) {
 	s.failOnce.Do(func() {
 		s.failed <- err
-		// Nothing that this node says from now on may rest on a write that did not happen.
+		// Stop sending, because later messages could depend on a failed write.
 		s.trans.cut.Store(true)
 	})
 }
 
-// close ends hashicorp/raft and closes the stores. It blocks for as long as a write does.
+// close shuts down hashicorp/raft and closes the stores. It blocks while a disk write is pending.
 func (s *session) close() error {
 	s.end()
 	s.r.cfg.Log.Debug("closing Raft", "dir", s.r.cfg.Dir)
@@ -240,8 +240,8 @@ func (s *session) close() error {
 	return errors.Join(err, s.store.close())
 }
 
-// settle waits until hashicorp/raft may be shut down: during a restore it would panic, and it would not answer
-// calls whose entries are on their way to the FSM. The latter does no harm, so that wait is bounded.
+// settle waits until hashicorp/raft can shut down safely. During a restore it would panic. It would also abandon calls
+// whose entries are queued for the FSM. That is harmless, so the wait for those calls is bounded.
 func (s *session) settle() {
 	loop.Wait(context.Background(), s.idle(), 2*s.r.cfg.Timing.Lease+s.r.cfg.Timing.Commit)
 	loop.Until(context.Background(), time.Millisecond, func() bool {
@@ -251,8 +251,8 @@ func (s *session) settle() {
 	})
 }
 
-// await calls f, which waits for an answer of hashicorp/raft, and returns what it returns, or when ctx or the session
-// ends. Then it is not known whether f had an effect.
+// await runs f, which waits for a hashicorp/raft future, and returns its result. If ctx or the session ends first, it
+// returns ErrUnknownOutcome.
 func (s *session) await(ctx context.Context, f func() error) error {
 	s.callsMu.Lock()
 	s.calls++
@@ -297,7 +297,7 @@ func (s *session) idle() <-chan struct{} {
 	return quiet
 }
 
-// patience is for how long hashicorp/raft may take to take a request on: what is left of ctx, but not without end.
+// patience returns the enqueue timeout for hashicorp/raft: the time left in ctx, or one minute without a deadline.
 func patience(ctx context.Context) time.Duration {
 	if d, ok := ctx.Deadline(); ok {
 		return max(time.Until(d), time.Millisecond)

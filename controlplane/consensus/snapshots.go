@@ -20,7 +20,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// The names that hashicorp/raft gives.
+// File names in the snapshot store, most of them defined by hashicorp/raft.
 const (
 	snapshotDir   = "snapshots"
 	temporary     = ".tmp"
@@ -30,20 +30,20 @@ const (
 	preambleMagic = "OVLSNAP1"
 )
 
-// snapshots is raft.SnapshotStore over files. In front of the state it writes a preamble with what meta.json says,
-// because hashicorp/raft covers only the state by a checksum: a digit changed in the index would go unnoticed.
+// snapshots is a file-based raft.SnapshotStore. hashicorp/raft checksums only the state, so a corrupt index in
+// meta.json would go unnoticed. This store therefore repeats the metadata in a preamble before the state.
 //
-// The preamble is "OVLSNAP1", then big endian: index 8, term 8, index of the configuration 8, length 4, and the
-// configuration as hashicorp/raft encodes it.
+// The preamble is "OVLSNAP1", followed by big-endian fields: index (8 bytes), term (8), configuration index (8), length
+// (4), and the configuration in hashicorp/raft's encoding.
 type snapshots struct {
 	raft.SnapshotStore
-	dir    string // that of the Raft
+	dir    string // Config.Dir
 	newest atomic.Uint64
 	// replacing is set while a backup is restored: hashicorp/raft panics if it cannot open the snapshot then.
 	replacing atomic.Bool
 
 	finishing sync.Mutex
-	barred    uint64 // no snapshot is finished any more that holds this entry; 0 = all are. See giveUp
+	barred    uint64 // snapshots at or above this index are cancelled; 0 = none. See giveUp
 }
 
 var _ raft.SnapshotStore = (*snapshots)(nil)
@@ -53,7 +53,7 @@ func openSnapshots(dir string, log hclog.Logger) (*snapshots, error) {
 	if err := os.MkdirAll(path, 0o700); err != nil {
 		return nil, fmt.Errorf("make the directory for snapshots: %w", err)
 	}
-	// hashicorp/raft never removes what was not finished when the process ended.
+	// hashicorp/raft never removes partial snapshots after a crash.
 	old, err := filepath.Glob(filepath.Join(path, "*"+temporary))
 	if err != nil {
 		return nil, err
@@ -93,7 +93,7 @@ func (s *snapshots) Create(version raft.SnapshotVersion, index, term uint64, con
 	return &countedSink{SnapshotSink: sink, index: index, to: s}, nil
 }
 
-// countedSink notes the index of a snapshot when it is complete.
+// countedSink records a snapshot's index when the snapshot is complete.
 type countedSink struct {
 	raft.SnapshotSink
 	index uint64
@@ -104,7 +104,7 @@ func (c *countedSink) Close() error {
 	c.to.finishing.Lock()
 	defer c.to.finishing.Unlock()
 	if c.to.barred > 0 && c.index >= c.to.barred {
-		return errors.Join(fmt.Errorf("the snapshot up to entry %d holds entries that are given up, from %d on", c.index, c.to.barred), c.Cancel())
+		return errors.Join(fmt.Errorf("the snapshot up to entry %d holds discarded entries, from %d on", c.index, c.to.barred), c.Cancel())
 	}
 	if err := c.SnapshotSink.Close(); err != nil {
 		return err
@@ -122,25 +122,24 @@ func (s *snapshots) noteNewest(index uint64) {
 	}
 }
 
-// openSnapshot is a snapshot that is being read, from behind its preamble.
+// openSnapshot is a snapshot reader positioned after the preamble.
 type openSnapshot struct {
 	io.ReadCloser
 	id          string
 	index, term uint64
 }
 
-// Open implements raft.SnapshotStore. The size that it returns is that of the state alone, which is what is sent
-// to a follower.
+// Open implements raft.SnapshotStore. The returned size excludes the preamble, which is not sent to followers.
 func (s *snapshots) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
 	m, r, err := s.open(id)
 	if err != nil && s.replacing.Load() {
-		// The FSM refuses this one, which is something that can be dealt with.
+		// Defer the error to the FSM's Restore, which handles it without a panic.
 		return &raft.SnapshotMeta{ID: id}, &openSnapshot{ReadCloser: io.NopCloser(failing{err}), id: id, index: ^uint64(0)}, nil
 	}
 	return m, r, err
 }
 
-// failing is a reader that cannot be read.
+// failing is a reader that always returns err.
 type failing struct{ err error }
 
 func (f failing) Read([]byte) (int, error) { return 0, f.err }
@@ -160,14 +159,14 @@ func (s *snapshots) open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
 	return m, &openSnapshot{ReadCloser: r, id: id, index: m.Index, term: m.Term}, nil
 }
 
-// found is a directory that holds a snapshot, or what is left of one.
+// found describes a snapshot directory, which may be corrupt.
 type found struct {
 	id          string
-	index, term uint64 // by its name
-	err         error  // what is wrong with it
+	index, term uint64 // parsed from the directory name
+	err         error  // why the snapshot is unusable, or nil
 }
 
-// scan looks at all snapshots and reads them to the end.
+// scan lists and fully verifies all snapshots.
 func (s *snapshots) scan() ([]found, error) {
 	dirs, err := os.ReadDir(filepath.Join(s.dir, snapshotDir))
 	if err != nil {
@@ -192,7 +191,7 @@ func (s *snapshots) scan() ([]found, error) {
 	return all, nil
 }
 
-// check reads a snapshot.
+// check verifies a snapshot's metadata and checksum.
 func (s *snapshots) check(f found) error {
 	dir := filepath.Join(s.dir, snapshotDir, f.id)
 	var m struct {
@@ -231,7 +230,7 @@ func (s *snapshots) check(f found) error {
 	return r.Close()
 }
 
-// setAside takes a snapshot that cannot be used out of the way of hashicorp/raft.
+// setAside moves an unusable snapshot out of hashicorp/raft's directory.
 func (s *snapshots) setAside(id string) error {
 	to := filepath.Join(s.dir, asideDir)
 	if err := os.RemoveAll(to); err != nil {
@@ -243,15 +242,15 @@ func (s *snapshots) setAside(id string) error {
 	return os.Rename(filepath.Join(s.dir, snapshotDir, id), filepath.Join(to, id))
 }
 
-// checkContent checks all entries and snapshots. What the log needs and does not have is damage; so is a snapshot that
-// cannot be read, unless an older one and the log together hold what was in it: then it is set aside.
+// checkContent verifies all entries and snapshots. A missing entry is an error. So is an unreadable snapshot, unless an
+// older snapshot and the log cover its contents. In that case it is moved aside.
 func checkContent(st *store, sn *snapshots, log *slog.Logger) error {
 	all, err := sn.scan()
 	if err != nil {
 		return err
 	}
 	var base uint64 // index of the newest good snapshot
-	var need found  // the damaged one with the highest index above that
+	var need found  // the newest corrupt snapshot above base
 	for _, f := range all {
 		if f.err == nil {
 			base = max(base, f.index)
@@ -286,8 +285,8 @@ func checkContent(st *store, sn *snapshots, log *slog.Logger) error {
 	return nil
 }
 
-// checkEntries reads all entries. Those after base, the index of a snapshot, have to be complete. It returns the index
-// of the last one.
+// checkEntries verifies all entries and returns the last index. There must be no gap after base, the index of a
+// snapshot.
 func checkEntries(st *store, base uint64) (last uint64, err error) {
 	first, err := st.FirstIndex()
 	if err != nil {
@@ -316,7 +315,7 @@ func checkEntries(st *store, base uint64) (last uint64, err error) {
 		}
 	}
 	if term, err := st.GetUint64([]byte(keyTerm)); last > 0 && (err != nil || term < l.Term) {
-		return 0, damaged(st.path, "the log has entries of term %d, but this node's term is not that far", l.Term)
+		return 0, damaged(st.path, "the log has entries of term %d, but this node's stored term is lower", l.Term)
 	}
 	return last, nil
 }

@@ -18,7 +18,7 @@ import (
 	bolterrors "go.etcd.io/bbolt/errors"
 )
 
-// What raft-boltdb and hashicorp/raft call things in the file.
+// Bucket and key names used by raft-boltdb and hashicorp/raft.
 const (
 	logBucket    = "logs"
 	stableBucket = "conf"
@@ -27,7 +27,7 @@ const (
 	keyVoteFor   = "LastVoteCand"
 )
 
-// database is what a store keeps entries, term and vote in: raft-boltdb.
+// database stores the log entries, term and vote. raft-boltdb implements it.
 type database interface {
 	raft.LogStore
 	Set(key, value []byte) error
@@ -39,7 +39,7 @@ type database interface {
 func openBolt(path string, readOnly bool) (database, error) {
 	db, err := raftboltdb.New(raftboltdb.Options{Path: path, BoltOptions: &bbolt.Options{
 		Timeout:        lockTimeout,
-		NoFreelistSync: true, // it is found again at open; writing it would double what an entry costs
+		NoFreelistSync: true, // bbolt rebuilds it on open; syncing it would double the cost of an entry
 		FreelistType:   bbolt.FreelistMapType,
 		ReadOnly:       readOnly,
 	}})
@@ -57,7 +57,7 @@ const checksumSize = 8
 
 var crcTable = crc64.MakeTable(crc64.ECMA)
 
-// entrySum covers all of an entry that Raft depends on, its place in the log included.
+// entrySum returns a checksum of all entry fields that Raft depends on, including the index.
 func entrySum(l *raft.Log, extensions []byte) []byte {
 	var head [25]byte
 	binary.BigEndian.PutUint64(head[0:], l.Index)
@@ -75,29 +75,30 @@ func valueSum(key, value []byte) []byte {
 	return binary.BigEndian.AppendUint64(nil, crc64.Update(sum, crcTable, value))
 }
 
-// store is raft.LogStore and raft.StableStore over a database that may fail. After the first failed write, nothing
-// is written any more and the session ends: hashicorp/raft is not made to go on after one.
+// store implements raft.LogStore and raft.StableStore on a database that may fail. The first failed write blocks all
+// later writes and ends the session, because hashicorp/raft cannot continue after one.
 type store struct {
 	path string
 	db   database
 
-	// live is set once hashicorp/raft runs. From then on an error that it would panic on ends the calling goroutine
-	// instead, which is one of hashicorp/raft's.
+	// live is set once hashicorp/raft is running. After that, an error that would make it panic exits the calling
+	// goroutine instead.
 	live   atomic.Bool
 	onFail func(error)
-	// onCut is called before the log loses its end. If that was applied already, the session ends with the error that it returns.
+	// onCut is called before the log is truncated. If truncated entries were already applied, it returns the error that
+	// ends the session.
 	onCut   func(from, to uint64) (*OvertakenError, error)
 	covered func() uint64 // index of the newest snapshot: entries up to there need not be in the log
 
-	broken atomic.Bool   // bbolt panicked, and may hold its locks for good: it is not called any more
-	broke  chan struct{} // closed then; nil in a store that has one user only
-	last   atomic.Uint64 // index
+	broken atomic.Bool   // bbolt panicked and may still hold its locks, so it must not be called again
+	broke  chan struct{} // closed when broken is set; nil in a single-goroutine store
+	last   atomic.Uint64 // index of the last entry
 	watch  *diskWatch
 
 	mu      sync.Mutex
-	err     error     // of the first failure
-	writing int       // writes that are under way: bbolt has them wait for each other
-	started time.Time // since when none of them has ended
+	err     error     // first failure
+	writing int       // pending writes; bbolt serializes them
+	started time.Time // last time that the pending writes made progress
 }
 
 var (
@@ -105,17 +106,18 @@ var (
 	_ raft.StableStore = (*store)(nil)
 )
 
-// abandonAfter is how long a call may go on after another one panicked, which may have left it waiting for a lock for ever.
+// abandonAfter is how long to wait for a call after another one panicked. The call may be blocked on a lock that is
+// never released.
 const abandonAfter = time.Second
 
-// guard is guarded for what returns nothing.
+// guard is like guarded, for calls without a result.
 func (s *store) guard(what string, f func() error) error {
 	_, err := guarded(s, what, func() (struct{}, error) { return struct{}{}, f() })
 	return err
 }
 
-// guarded calls the database. A panic of bbolt, or a fault because its mapped file cannot be read any more, becomes an
-// error, of this call and of all that wait for what the one that panicked holds.
+// guarded calls the database. It converts a bbolt panic, or a fault on the memory-mapped file, to an error. Calls that
+// are blocked on the panicked call's locks fail too.
 func guarded[T any](s *store, what string, f func() (T, error)) (T, error) {
 	var none T
 	if s.broken.Load() {
@@ -139,14 +141,14 @@ func guarded[T any](s *store, what string, f func() (T, error)) (T, error) {
 	case <-s.broke:
 	}
 	select {
-	case r := <-done: // it is the one that panicked, or had what it needs
+	case r := <-done: // this call panicked, or did not need the lock
 		return r.value, r.err
 	case <-time.After(abandonAfter):
 		return none, damaged(s.path, "%s: bbolt panicked meanwhile", what)
 	}
 }
 
-// call is guarded in the calling goroutine.
+// call runs f in the calling goroutine and converts panics and faults to errors.
 func call[T any](s *store, what string, f func() (T, error)) (value T, err error) {
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
 	defer func() {
@@ -166,7 +168,7 @@ func call[T any](s *store, what string, f func() (T, error)) (value T, err error
 	return value, nil
 }
 
-// write is guard for what changes the file.
+// write is like guard, for calls that modify the file. It also tracks latency and failures.
 func (s *store) write(what string, f func() error) error {
 	begin := time.Now()
 	s.mu.Lock()
@@ -212,7 +214,8 @@ func (s *store) fail(err error) {
 	}
 }
 
-// close closes the database; calls from then on fail. One that is broken stays open, and locked, until the process ends.
+// close closes the database. Later calls fail. After a bbolt panic, the database stays open and locked until the
+// process exits.
 func (s *store) close() error {
 	s.mu.Lock()
 	if s.err == nil {
@@ -235,8 +238,8 @@ func (s *store) LastIndex() (uint64, error) {
 	return guarded(s, "find the last entry", func() (uint64, error) { return s.db.LastIndex() })
 }
 
-// GetLog implements raft.LogStore. hashicorp/raft panics if it gets an error for a committed entry; it does not if a
-// follower wants one that was compacted, or asks about one that was never there. Only those return an error.
+// GetLog implements raft.LogStore. It returns an error only for an entry that was compacted or never existed.
+// hashicorp/raft would panic on other errors, so those end the session and exit the goroutine.
 func (s *store) GetLog(index uint64, l *raft.Log) error {
 	err := s.entry(index, l)
 	if err == nil || !s.live.Load() {
@@ -285,7 +288,7 @@ func (s *store) StoreLogs(logs []*raft.Log) error {
 	}
 	sealed := make([]*raft.Log, len(logs))
 	for i, l := range logs {
-		c := *l // the caller's stays as it is: it goes to the followers and to the FSM
+		c := *l // copy it, because the original goes to the followers and the FSM
 		c.Extensions = append(append(make([]byte, 0, len(l.Extensions)+checksumSize), l.Extensions...), entrySum(l, l.Extensions)...)
 		sealed[i] = &c
 	}
@@ -306,7 +309,7 @@ func (s *store) DeleteRange(from, to uint64) error {
 			return err
 		}
 	}
-	err := s.write("shorten the log", func() error {
+	err := s.write("truncate the log", func() error {
 		if err := s.db.DeleteRange(from, to); err != nil {
 			return err
 		}
@@ -326,8 +329,8 @@ func (s *store) DeleteRange(from, to uint64) error {
 	return err
 }
 
-// Set implements raft.StableStore. hashicorp/raft panics if it cannot save its term; a goroutine that was about to
-// ends here instead.
+// Set implements raft.StableStore. hashicorp/raft panics if it cannot save its term, so Set exits the goroutine
+// instead.
 func (s *store) Set(key, value []byte) error {
 	sealed := append(append(make([]byte, 0, len(value)+checksumSize), value...), valueSum(key, value)...)
 	err := s.write(fmt.Sprintf("save %s", key), func() error { return s.db.Set(key, sealed) })
@@ -359,8 +362,8 @@ func (s *store) SetUint64(key []byte, v uint64) error {
 	return s.Set(key, binary.BigEndian.AppendUint64(nil, v))
 }
 
-// GetUint64 implements raft.StableStore. A key that is not there gives the error "not found", by which hashicorp/raft
-// knows it.
+// GetUint64 implements raft.StableStore. A missing key returns the error "not found", whose text hashicorp/raft
+// matches.
 func (s *store) GetUint64(key []byte) (uint64, error) {
 	b, err := s.Get(key)
 	if err != nil {

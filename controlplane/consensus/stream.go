@@ -16,12 +16,12 @@ import (
 type sessionStream struct {
 	stream  StreamLayer
 	address address
-	timeout time.Duration // of one read inside of a message, and of one write
-	conns   chan net.Conn // that were accepted
+	timeout time.Duration // limits each write, and each read within a message
+	conns   chan net.Conn // accepted connections
 	closed  chan struct{}
-	dialled func() // called for each connection that was made
+	dialled func() // called after each successful dial
 
-	handlers sync.WaitGroup // goroutines of NetworkTransport, one an accepted connection; each closes its own in the end
+	handlers sync.WaitGroup // NetworkTransport's goroutines, one per accepted connection; each ends by closing it
 
 	mu   sync.Mutex
 	open map[net.Conn]struct{} // nil once it is closed
@@ -36,7 +36,7 @@ func newSessionStream(stream StreamLayer, addr string, timeout time.Duration) *s
 		conns: make(chan net.Conn), closed: make(chan struct{}), open: map[net.Conn]struct{}{}}
 }
 
-// address is a host:port that is not looked up.
+// address is an unresolved host:port.
 type address string
 
 func (a address) Network() string { return "tcp" }
@@ -85,7 +85,7 @@ func (s *sessionStream) dial(to raft.ServerAddress, timeout time.Duration) (net.
 	return s.stream.Dial(raft.ServerAddress(at), timeout)
 }
 
-// named is an address along with the ID of the server that is to be there.
+// named appends the expected server's ID to an address.
 func named(id string, at raft.ServerAddress) raft.ServerAddress {
 	return at + " " + raft.ServerAddress(id)
 }
@@ -128,7 +128,7 @@ func (s *sessionStream) track(c, inner net.Conn, accepted bool) (net.Conn, error
 	return t, nil
 }
 
-// tracked is a connection that its session knows.
+// tracked is a connection registered with its session.
 type tracked struct {
 	net.Conn
 	inner   net.Conn
@@ -148,10 +148,9 @@ func (t *tracked) Close() error {
 	return t.Conn.Close()
 }
 
-// inbound sets the deadlines that NetworkTransport does not set on connections that it accepted. Between messages a
-// peer may be silent for as long as it likes. Inside of one it may not: the main loop of Raft itself reads snapshots.
-// A message has begun when something was read since the last answer was written. Reads and writes come from one
-// goroutine at a time.
+// inbound adds the deadlines that NetworkTransport omits on accepted connections. A peer may be idle between messages,
+// but not within one, because Raft's main loop reads snapshots itself. A message starts with the first read after a
+// response. Reads and writes come from one goroutine at a time.
 type inbound struct {
 	net.Conn
 	timeout time.Duration

@@ -15,8 +15,7 @@ import (
 
 var errMuted = errors.New("this node has paused because its disk hangs or has failed")
 
-// transport is a NetworkTransport that records the answers of followers, because hashicorp/raft does not report how
-// far each of them is.
+// transport wraps NetworkTransport to track each follower's progress, which hashicorp/raft does not expose.
 type transport struct {
 	*raft.NetworkTransport
 	stream *sessionStream
@@ -24,7 +23,7 @@ type transport struct {
 	log    hclog.Logger
 	hasty  time.Duration // a message that fails sooner than this was sent on a dead connection
 	muted  atomic.Bool   // no entries and no heartbeats are sent, because the disk hangs
-	cut    atomic.Bool   // the same, for good, because the session has failed
+	cut    atomic.Bool   // like muted, but permanent, because the session has failed
 
 	mu      sync.Mutex
 	peers   map[raft.ServerID]progress
@@ -43,20 +42,20 @@ var (
 // poolSize is how many connections to each other manager stay open: for heartbeats, entries, reads and commits.
 const poolSize = 4
 
-// progress is what the leader of a term knows of a follower.
+// progress is a follower's replication state in one term.
 type progress struct {
 	term    uint64
 	match   uint64    // the follower holds the log up to this index
-	told    uint64    // and knows that it is committed up to this index
+	told    uint64    // the commit index that the follower has received
 	missed  bool      // it did not accept the last entries that were sent
-	contact time.Time // of the last answer that recognised the leader
+	contact time.Time // time of the last response that accepted this leader
 }
 
 func newTransport(s *sessionStream, timeout time.Duration, resolve func(string) (string, bool), log hclog.Logger) *transport {
 	c := &raft.NetworkTransportConfig{
 		Stream:  s,
 		MaxPool: poolSize,
-		// One message at a time: answers to pipelined ones would pass the transport by, and the log is short.
+		// Disable pipelining, whose responses would bypass this wrapper. The log is short, so it gains little.
 		MaxRPCsInFlight:         1,
 		Timeout:                 timeout,
 		Logger:                  log,
@@ -70,8 +69,8 @@ func newTransport(s *sessionStream, timeout time.Duration, resolve func(string) 
 	return t
 }
 
-// at returns the present address of a server, with its ID as named has it. Connections are kept by that name, so a
-// connection to one server is never used for another that now has its address.
+// at returns a server's current address with its ID appended. The connection pool uses this key, so a connection is
+// never reused for another server that took over the address.
 func (t *transport) at(id raft.ServerID, to raft.ServerAddress) raft.ServerAddress {
 	return named(string(id), t.resolve(id, to))
 }
@@ -124,7 +123,7 @@ func (t *transport) AppendEntries(id raft.ServerID, to raft.ServerAddress, q *ra
 				p.match, p.told, p.missed = max(p.match, match), max(p.told, min(match, q.LeaderCommitIndex)), false
 			default:
 				if a.LastLog < p.match {
-					t.log.Error("a manager lost log entries that it had confirmed, as happens when its disk is put back to an older state; sending them again. Do not put back disks of managers: remove the manager, and let it join again", "id", id, "confirmed", p.match, "has", a.LastLog)
+					t.log.Error("a manager lost log entries that it had confirmed, probably because its disk was rolled back; sending them again. Do not roll back a manager's disk: remove the manager, and let it join again", "id", id, "confirmed", p.match, "has", a.LastLog)
 				}
 				p.match, p.missed = 0, true
 			}
@@ -133,9 +132,9 @@ func (t *transport) AppendEntries(id raft.ServerID, to raft.ServerAddress, q *ra
 	return err
 }
 
-// send sends a message. If one with entries fails quickly on an existing connection, that may have died unnoticed, as
-// when the other process restarted, so send tries again at once. Otherwise hashicorp/raft repeats the message when
-// the other server answers a heartbeat, or after Timing.Commit.
+// send sends an AppendEntries. If one with entries fails quickly on a pooled connection, the connection is probably
+// stale, for example after a peer restart, so send retries immediately. Otherwise hashicorp/raft retries after the next
+// heartbeat response or after Timing.Commit.
 func (t *transport) send(id raft.ServerID, to raft.ServerAddress, q *raft.AppendEntriesRequest, a *raft.AppendEntriesResponse) error {
 	for tries := 1; ; tries++ {
 		if t.muted.Load() || t.cut.Load() {
@@ -167,7 +166,7 @@ func (t *transport) InstallSnapshot(id raft.ServerID, to raft.ServerAddress, q *
 	return nil
 }
 
-// answered records an answer that recognised the leader of a term, and what else it says.
+// answered records a response that accepted the leader of term, and updates the follower's progress with says.
 func (t *transport) answered(id raft.ServerID, term uint64, says func(*progress)) {
 	t.note(id, term, func(p *progress) {
 		says(p)
@@ -178,7 +177,7 @@ func (t *transport) answered(id raft.ServerID, term uint64, says func(*progress)
 	})
 }
 
-// note changes the record of a follower in a term, unless there is one of a later term.
+// note updates a follower's progress for term. It ignores an outdated term.
 func (t *transport) note(id raft.ServerID, term uint64, change func(*progress)) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -203,7 +202,7 @@ func (t *transport) of(id string, term uint64) progress {
 	return progress{}
 }
 
-// request returns what all messages of the leader of a term begin with.
+// request returns an empty AppendEntries request from the leader of term.
 func (t *transport) request(self string, term uint64) *raft.AppendEntriesRequest {
 	me := t.EncodePeer(raft.ServerID(self), t.LocalAddr())
 	return &raft.AppendEntriesRequest{

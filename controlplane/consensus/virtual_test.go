@@ -8,12 +8,12 @@ import (
 	"time"
 )
 
-// Clusters are tested in virtual time, except under the race detector, with which testing/synctest does not go before
-// Go 1.27: then the same tests run in real time, in a shorter form.
+// Clusters are tested in virtual time. Before Go 1.27, testing/synctest does not work with the race detector, so
+// shorter versions of the tests then run in real time.
 
 const virtualTime = true
 
-// tempo is what clusters in tests run with. In virtual time the machine is never too slow for it.
+// tempo is the Raft timing for tests. In virtual time a slow machine cannot miss it.
 var tempo = Timing{Heartbeat: 200 * time.Millisecond, Election: 200 * time.Millisecond}
 
 func inTime(t *testing.T, f func(t *testing.T)) {

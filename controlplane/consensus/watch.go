@@ -6,7 +6,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// leadership is what this node knows now.
+// leadership returns this node's current view of the leader.
 func (r *Raft) leadership() Leadership { return r.current().leadership() }
 
 func (s *session) leadership() Leadership {
@@ -27,11 +27,11 @@ func (s *session) leadership() Leadership {
 	return l
 }
 
-// State returns the part that this node plays.
+// State returns this node's Raft role.
 func (r *Raft) State() State { return r.leadership().State }
 
-// IsLeader says whether this node leads, as far as it knows: another one may have been elected already. Only a
-// successful Propose or Read proves it.
+// IsLeader reports whether this node considers itself the leader. Another one may already have been elected. Only a
+// successful Propose or Read proves leadership.
 func (r *Raft) IsLeader() bool { return r.State() == Leader }
 
 // Leader returns the leader that this node knows of; empty strings if none.
@@ -40,8 +40,8 @@ func (r *Raft) Leader() (id, address string) {
 	return l.LeaderID, l.LeaderAddress
 }
 
-// Watch returns a channel that delivers who leads: first what is known now, then each change. Only the newest is kept for
-// a slow reader. The channel is closed when ctx ends or Stop was called.
+// Watch returns a channel that delivers the current leadership and each later change. A slow reader gets only the
+// latest value. The channel is closed when ctx ends or Stop is called.
 func (r *Raft) Watch(ctx context.Context) <-chan Leadership {
 	c := make(chan Leadership, 1)
 	r.mu.Lock()
@@ -65,7 +65,7 @@ func (r *Raft) Watch(ctx context.Context) <-chan Leadership {
 
 // notify passes the present leadership to all watchers, if it has changed.
 func (r *Raft) notify() {
-	r.mu.Lock() // before the look, so that of two at the same time the later one has the last word
+	r.mu.Lock() // lock before reading, so that concurrent calls publish in order
 	defer r.mu.Unlock()
 	now := r.session.leadership()
 	if now == r.told {
@@ -74,14 +74,14 @@ func (r *Raft) notify() {
 	r.told = now
 	for c := range r.watchers {
 		select {
-		case <-c: // overtaken
+		case <-c: // drop the stale value
 		default:
 		}
 		c <- now // there is room: only this function sends, under mu
 	}
 }
 
-// unwatch ends all channels.
+// unwatch closes all watch channels.
 func (r *Raft) unwatch() {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -1,4 +1,5 @@
-// Package durable writes files that are there as a whole or not at all.
+// Package durable replaces files atomically.
 //
-// Its functions may be called concurrently for different files. It starts no goroutines and imports nothing of this module.
+// Its functions may be called concurrently for different files. It starts no goroutines and imports nothing from this
+// module.
 package durable

@@ -9,21 +9,21 @@ import (
 	"path/filepath"
 )
 
-// Write replaces a file by what fill writes, also when the machine stops in between. Only the owner may read it. On error
-// the file is as it was.
+// Write replaces a file with the output of fill, atomically even across a power failure. The file gets mode 0600. On
+// error it is unchanged.
 func Write(file string, fill func(io.Writer) error) error {
 	if err := replace(file, fill, (*os.File).Sync); err != nil {
 		return err
 	}
 	dir, err := os.Open(filepath.Dir(file))
 	if err != nil {
-		return nil // the file is in place; only whether that outlasts a power cut is open
+		return nil // the file is in place, though the rename may not survive a power failure
 	}
-	_ = dir.Sync() // likewise
+	_ = dir.Sync() // best effort, as above
 	return dir.Close()
 }
 
-// WriteSoon is Write for a file whose reader notices damage. It does not wait for the disk, so a power cut may damage it.
+// WriteSoon is like Write without fsync. A power failure may corrupt the file, so its reader must detect corruption.
 func WriteSoon(file string, fill func(io.Writer) error) error {
 	return replace(file, fill, func(*os.File) error { return nil })
 }
@@ -51,7 +51,7 @@ func replace(file string, fill func(io.Writer) error, sync func(*os.File) error)
 	return os.Rename(f.Name(), file)
 }
 
-// Bytes fills a file with b.
+// Bytes returns a fill function that writes b.
 func Bytes(b []byte) func(io.Writer) error {
 	return func(w io.Writer) error {
 		_, err := w.Write(b)

@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// A round that has nothing to say goes on for a while after the last sign, then waits for the next one.
+// Empty rounds continue for the quiet period and then block until the next activity.
 func TestCalm(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const after = 5 * time.Second
@@ -33,7 +33,7 @@ func TestCalm(t *testing.T) {
 		time.Sleep(after + 10*time.Millisecond)
 		look("at the start", 49)
 		time.Sleep(time.Hour)
-		look("when nothing happens", 0) // although stir left its token in the channel
+		look("when nothing happens", 0) // although wakeUp left a signal in the channel
 		c.wakeUp()
 		look("at a sign", 1)
 		time.Sleep(after - 50*time.Millisecond)
@@ -42,15 +42,15 @@ func TestCalm(t *testing.T) {
 		time.Sleep(time.Hour)
 		look("after that", 50)
 		c.end()
-		<-ended // which it does only if it waits no more
+		<-ended // proves that wait has returned
 		if rounds < 100 {
 			t.Errorf("%d rounds after the end, want all that were left", rounds)
 		}
 	})
 }
 
-// Probes that are answered while all is quiet are made when the clock shows a whole second, none of them is left out, and
-// whenever there is a sign they are made by memberlist's ticks.
+// While gossip is idle, probes are aligned to whole seconds and none is skipped. During activity they follow
+// memberlist's ticker.
 func TestRest(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const (
@@ -79,7 +79,7 @@ func TestRest(t *testing.T) {
 			}
 		}()
 		time.Sleep(100 * time.Millisecond) // so that nothing else happens when look begins or ends
-		// look lets some time pass, and compares where in a second probes were made then, and how many.
+		// look waits for d and checks the number of probes and their offset within the second.
 		look := func(what string, d, want time.Duration, least int) {
 			t.Helper()
 			probes = nil
@@ -106,7 +106,7 @@ func TestRest(t *testing.T) {
 		time.Sleep(3 * every)
 		look("after one without an answer", 10*every, 0, 9)
 		c.end()
-		<-ended // which it does only if it rests no more
+		<-ended // proves that rest has returned
 	})
 }
 

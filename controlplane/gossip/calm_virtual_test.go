@@ -10,8 +10,8 @@ import (
 	"github.com/overlayd/overlayd/controlplane/gossip"
 )
 
-// A cluster in which nothing happens makes no rounds, which shows in what a message does not wait for: the next round, 50 ms
-// in the mean. It goes out at once, and so do those after it in the rounds that follow.
+// An idle cluster runs no rounds, so a message is sent immediately instead of after 50 ms on average. Later messages go
+// out in the following rounds.
 func TestCalmClusterSpreadsAtOnce(t *testing.T) {
 	virtual(t, func(t *testing.T) {
 		c := newCluster(t, 5, nil)
@@ -23,7 +23,7 @@ func TestCalmClusterSpreadsAtOnce(t *testing.T) {
 			if err := c.nodes[i%5].Broadcast(m); err != nil {
 				t.Fatal(err)
 			}
-			time.Sleep(5 * time.Millisecond) // a path takes 2 at most
+			time.Sleep(5 * time.Millisecond) // the latency is at most 2 ms
 			for k, n := range c.nodes {
 				if k != i%5 && n.count(string(m)) == 0 {
 					t.Errorf("node %d does not have message %d after 5 ms", k, i)
@@ -36,7 +36,7 @@ func TestCalmClusterSpreadsAtOnce(t *testing.T) {
 	})
 }
 
-// What memberlist has to say of members wakes a cluster in which nothing happens.
+// Membership updates wake an idle cluster.
 func TestCalmClusterHearsOfMembers(t *testing.T) {
 	virtual(t, func(t *testing.T) {
 		c := newCluster(t, 40, nil)
@@ -68,7 +68,7 @@ func TestCalmClusterHearsOfMembers(t *testing.T) {
 	})
 }
 
-// While nothing happens all nodes probe when the clock shows a whole second, and are silent between.
+// In an idle cluster all nodes probe at whole seconds and are silent in between.
 func TestCalmClusterProbesTogether(t *testing.T) {
 	virtual(t, func(t *testing.T) {
 		time.Sleep(370 * time.Millisecond)

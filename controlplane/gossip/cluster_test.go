@@ -35,7 +35,7 @@ type cluster struct {
 	nodes []*node
 }
 
-// node is one Gossip with a caller that remembers what it is told.
+// node is one Gossip with callbacks that record their arguments.
 type node struct {
 	*gossip.Gossip
 	id     string
@@ -44,14 +44,14 @@ type node struct {
 	run    sync.WaitGroup
 
 	mu     sync.Mutex
-	got    map[string]int // message to how often
-	refuse bool           // to spread
+	got    map[string]int // delivery count by message
+	refuse bool           // do not forward messages
 	digest gossip.Digest
 	behind map[string]gossip.Digest
 	events []gossip.Event
 }
 
-// newCluster makes n nodes that have not met. change may alter their configuration.
+// newCluster creates n unconnected nodes. change may alter their configuration.
 func newCluster(t testing.TB, n int, change func(i int, c *gossip.Config)) *cluster {
 	c := &cluster{t: t, net: gossiptest.NewNetwork(1)}
 	c.net.SetLink(gossiptest.Link{Latency: time.Millisecond, Jitter: time.Millisecond})
@@ -154,7 +154,7 @@ func within(t testing.TB, d time.Duration, what string, ok func() bool) time.Dur
 	return time.Since(start)
 }
 
-// in returns how many nodes n takes for members.
+// in returns how many nodes n sees in one of the given states.
 func (n *node) in(states ...gossip.Kind) int {
 	k := 0
 	for _, m := range n.Members() {

@@ -24,22 +24,21 @@ type Config struct {
 	// Advertise is where other nodes reach this one.
 	Advertise netip.AddrPort
 
-	// Addresses returns the addresses of a member that has more than the one that it advertises: by its ID or, if
-	// that is "", by one of the addresses. It returns none for an unknown member. The preferred address comes first,
-	// but a packet goes to all of them until one answers. nil = every member has one address. It is called by several
-	// goroutines and must be fast.
+	// Addresses returns all addresses of a member, the preferred one first, or none for an unknown member. The member
+	// is given by ID or, if that is "", by one address. Packets go to all addresses until one answers. nil = every
+	// member has only its advertised address. It is called concurrently and must be fast.
 	Addresses func(nodeID string, to netip.AddrPort) []netip.AddrPort
 
-	Keys [][]byte // 32 bytes each; the first one seals, all of them open
+	Keys [][]byte // 32 bytes each; the first one encrypts, all decrypt
 
-	// PacketSize returns the UDP payload in bytes that the paths to all members carry: the smallest path MTU
-	// less 28 for IPv4 or 48 for IPv6. It is asked for every packet, so that a change is in force at once.
+	// PacketSize returns the largest UDP payload, in bytes, that reaches all members: the lowest path MTU minus 28 for
+	// IPv4 or 48 for IPv6. It is called for every packet, so a change takes effect immediately.
 	PacketSize func() int
 
-	// Deliver handles a message that arrived and reports whether to pass it on. It should return true once for each
-	// genuine message that was not known, because only a few nodes get a message from its sender. Messages arrive in
-	// any order. A copy of a recent message is not delivered again, but one of an older message may be, so Deliver
-	// must be idempotent. It may keep the bytes but not modify them. It is called by several goroutines.
+	// Deliver handles a received message and reports whether to forward it. It should return true once for each new,
+	// authentic message, because the sender reaches only a few nodes directly. Messages arrive in any order. Only
+	// recent duplicates are filtered, so Deliver must be idempotent. It may retain the bytes but not modify them. It is
+	// called concurrently.
 	Deliver func(message []byte) (spread bool)
 
 	// State returns the digest of this node. It is called often and must be fast.
@@ -61,7 +60,7 @@ type Config struct {
 	// Rejoin returns the gossip addresses of all managers. It is called every 10 to 30 s, and managers that are not
 	// members are joined. That heals partitions.
 	Rejoin func() []netip.AddrPort
-	// RejoinAfter returns how long to wait until Rejoin is asked next. Default: random, 10 to 30 s.
+	// RejoinAfter returns the delay until the next rejoin attempt. Default: random, 10 to 30 s.
 	RejoinAfter func() time.Duration
 
 	Timing Timing
@@ -73,20 +72,19 @@ type Config struct {
 
 // Timing has the intervals of the protocol, which should be the same on all nodes. Zero values are the defaults.
 type Timing struct {
-	// Probe is how often this node probes another one, each in turn. 1 s.
+	// Probe is the interval between probes, which go to each node in turn. Default: 1 s.
 	Probe time.Duration
-	// ProbeTimeout is how long an answer may take before others are asked to probe the node. 500 ms.
+	// ProbeTimeout is the wait for an acknowledgement before indirect probes start. Default: 500 ms.
 	ProbeTimeout time.Duration
-	// Suspicion is how long a node that does not answer is suspect before it is dead. This is the shortest
-	// time, with up to 10 nodes. It grows with the logarithm of their number, and to at most twice that while
-	// nobody else confirms it. In a cluster of three nobody is there to confirm, so it has to be long
-	// enough for a machine that stalls. 10 s.
+	// Suspicion is the minimum time from suspect to dead, for up to 10 nodes. It grows with the logarithm of the
+	// cluster size, and up to twofold without confirmation from other nodes. A three-node cluster expects no
+	// confirmation, so the value must cover a stalled host. Default: 10 s.
 	Suspicion time.Duration
-	// Gossip is how often messages are sent to some nodes, while there are any; the first one after a quiet time goes at
-	// once. 100 ms.
+	// Gossip is the interval between rounds while messages are queued. The first message after an idle period is sent
+	// immediately. Default: 100 ms.
 	Gossip time.Duration
-	// PushPull is how often full membership and digests are exchanged with one other node; longer with more
-	// than 32 nodes. 30 s.
+	// PushPull is the interval between full exchanges of membership and digests with one node. It grows above 32 nodes.
+	// Default: 30 s.
 	PushPull time.Duration
 }
 
@@ -101,11 +99,11 @@ const (
 	reclaimAfter = 7 * time.Second
 	// streamTimeout bounds dialling, and each step of an exchange over a stream.
 	streamTimeout = 5 * time.Second
-	// maxSuspicion is the factor by which suspicion is longer while nobody confirms it.
+	// maxSuspicion multiplies the timeout of an unconfirmed suspicion.
 	maxSuspicion = 2
 )
 
-// ErrConfig is in the chain of every error that New returns for a Config that cannot work.
+// ErrConfig is wrapped by every error that New returns for an invalid Config.
 var ErrConfig = errors.New("gossip configuration")
 
 // check validates c and fills in defaults.
@@ -153,7 +151,7 @@ func (c *Config) checkBind() error {
 		}
 	}
 	if four > 1 || six > 1 {
-		return fmt.Errorf("%d IPv4 and %d IPv6 addresses to listen on, at most one of each is possible: which one to send from would be anybody's guess", four, six)
+		return fmt.Errorf("%d IPv4 and %d IPv6 addresses to listen on, at most one of each is possible: the source address would be ambiguous", four, six)
 	}
 	return nil
 }
@@ -217,7 +215,7 @@ const (
 	maxKeys = 8
 )
 
-// checkKeys never shows a key.
+// checkKeys validates the keys. Its errors never contain a key.
 func checkKeys(keys [][]byte) error {
 	if len(keys) == 0 || len(keys) > maxKeys {
 		return fmt.Errorf("%d gossip keys, must be 1 to %d", len(keys), maxKeys)

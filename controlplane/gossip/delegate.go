@@ -10,17 +10,16 @@ import (
 	"github.com/hashicorp/memberlist"
 )
 
-// Types of messages: their first byte.
+// Message types, stored in the first byte.
 const (
 	messageBatch    byte = 1 // for Deliver
 	messageAnnounce byte = 2 // a claim
 )
 
-// delegateVersion says to other nodes which messages this one understands.
+// delegateVersion advertises the message formats that this node supports.
 const delegateVersion = 1
 
-// delegate has the callbacks of memberlist, which calls some of them with its lock held. So nothing here calls
-// memberlist.
+// delegate implements memberlist's callbacks. Some run with memberlist's lock held, so none may call memberlist.
 type delegate struct {
 	g *Gossip
 }
@@ -32,8 +31,7 @@ var (
 	_ memberlist.PingDelegate  = delegate{}
 )
 
-// NodeMeta implements memberlist.Delegate. A node's name is its ID, and there is nothing else to say that does not
-// change all the time.
+// NodeMeta implements memberlist.Delegate. There is no static metadata: the node's name is its ID.
 func (d delegate) NodeMeta(int) []byte { return nil }
 
 // NotifyMsg implements memberlist.Delegate.
@@ -43,9 +41,9 @@ func (d delegate) NotifyMsg(b []byte) {
 	}
 }
 
-// GetBroadcasts implements memberlist.Delegate. memberlist assumes the largest packet, and a burst of them. A round
-// with nothing to send waits here until there may be something. memberlist holds no lock meanwhile. The next round
-// then follows at once and chooses its targets anew.
+// GetBroadcasts implements memberlist.Delegate. limit assumes a burst of maximum-size packets. An empty round blocks
+// here until there is activity, and memberlist holds no lock meanwhile. The next round then starts immediately with new
+// targets.
 func (d delegate) GetBroadcasts(overhead, limit int) [][]byte {
 	messages := d.messages(overhead, limit)
 	if len(messages) == 0 && limit == roundRoom {
@@ -57,7 +55,7 @@ func (d delegate) GetBroadcasts(overhead, limit int) [][]byte {
 func (d delegate) messages(overhead, limit int) [][]byte {
 	g := d.g
 	room := g.room()
-	// memberlist does not count the length of the message that it adds these to.
+	// memberlist omits the length field of the message that these are piggybacked on.
 	limit -= burst*(maxRoom-room) + compoundPartLen
 	present, _ := g.members.counts()
 	return g.queue.take(overhead, limit, maxMessage(room)+1, sendTimes(present))
@@ -78,23 +76,23 @@ func (d delegate) NotifyPingComplete(_ *memberlist.Node, took time.Duration, pay
 	d.g.calm.rest(d.g.cfg.Timing.Probe, took)
 }
 
-// NotifyAlive implements memberlist.AliveDelegate. A node without a protocol version in common must not get in:
-// memberlist would then stop exchanging state.
+// NotifyAlive implements memberlist.AliveDelegate. It rejects a node without a common protocol version, which would
+// make memberlist stop exchanging state.
 func (d delegate) NotifyAlive(n *memberlist.Node) error {
 	if _, ok := parseID(n.Name); !ok {
-		return fmt.Errorf("the name is no node ID")
+		return fmt.Errorf("the name is not a node ID")
 	}
 	if len(n.Meta) != 0 {
 		return fmt.Errorf("%d bytes of metadata where there should be none", len(n.Meta))
 	}
 	if a := addressOf(n); !a.IsValid() || a.Port() == 0 || a.Addr().IsUnspecified() || a.Addr().IsMulticast() {
-		return fmt.Errorf("the address %v is not one of a node", a)
+		return fmt.Errorf("%v is not a valid node address", a)
 	}
 	if n.PMin > protocolVersion || n.PMax < protocolVersion || n.PCur < memberlist.ProtocolVersionMin || n.PCur > memberlist.ProtocolVersionMax {
-		return fmt.Errorf("protocol %d (%d to %d), here is %d", n.PCur, n.PMin, n.PMax, protocolVersion)
+		return fmt.Errorf("protocol %d (%d to %d), this node uses %d", n.PCur, n.PMin, n.PMax, protocolVersion)
 	}
 	if n.DMin > delegateVersion || n.DMax < delegateVersion || n.DCur < delegateVersion {
-		return fmt.Errorf("messages of version %d (%d to %d), here is %d", n.DCur, n.DMin, n.DMax, delegateVersion)
+		return fmt.Errorf("messages of version %d (%d to %d), this node uses %d", n.DCur, n.DMin, n.DMax, delegateVersion)
 	}
 	return nil
 }
@@ -111,7 +109,7 @@ func (d delegate) NotifyLeave(n *memberlist.Node) {
 	d.g.calm.wakeUp()
 }
 
-// NotifyUpdate implements memberlist.EventDelegate. Metadata is all that it is about.
+// NotifyUpdate implements memberlist.EventDelegate. It concerns only metadata, which is unused.
 func (d delegate) NotifyUpdate(*memberlist.Node) {}
 
 // NotifyConflict implements memberlist.ConflictDelegate.
@@ -146,7 +144,7 @@ func (g *Gossip) receive(b []byte) {
 		g.count.delivered.Add(1)
 		spread = g.cfg.Deliver(b[1:len(b):len(b)])
 	} else {
-		// Others know at least as much as this node does.
+		// Forward an announcement only if it is ahead of this node.
 		spread = g.heed(b[1:])
 	}
 	if !spread {
@@ -160,7 +158,7 @@ func (g *Gossip) receive(b []byte) {
 	g.calm.wakeUp()
 }
 
-// sent looks for signs (see calm) in a part of a packet that memberlist sends.
+// sent inspects an outgoing packet part for membership activity: see calm.
 func (g *Gossip) sent(part []byte) {
 	g.members.sent(part)
 	if tellsOfMembers(part) {
@@ -168,7 +166,7 @@ func (g *Gossip) sent(part []byte) {
 	}
 }
 
-// got looks for signs in a part of a packet for memberlist.
+// got inspects an incoming packet part for membership activity.
 func (g *Gossip) got(part []byte) {
 	g.members.received(part)
 	if tellsOfMembers(part) {
@@ -176,7 +174,7 @@ func (g *Gossip) got(part []byte) {
 	}
 }
 
-// heed handles the digest of another node, and reports whether that node knows more than this one.
+// heed processes another node's digest and reports whether that node is ahead.
 func (g *Gossip) heed(b []byte) bool {
 	c, ok := parseClaim(b)
 	if !ok || c.cluster != g.cluster {
@@ -194,5 +192,5 @@ func (g *Gossip) claim() claim {
 	return claim{cluster: g.cluster, node: g.id, digest: g.cfg.State()}
 }
 
-// ipOf returns the form of an address in memberlist's configuration.
+// ipOf formats an address for memberlist's configuration.
 func ipOf(a netip.Addr) string { return net.IP(a.AsSlice()).String() }

@@ -7,12 +7,12 @@ import (
 
 // Digest describes the state of a node in a few bytes.
 type Digest struct {
-	Index uint64 // of the last change that it has
-	Sum   uint64 // over its content; nodes with the same index have the same
+	Index uint64 // index of the last applied change
+	Sum   uint64 // content hash; equal on nodes with the same index
 }
 
-// aheadOf reports whether a node with digest d has something that one with digest ours lacks, as far as digests show.
-// If two nodes have the same index and different sums, one of them is wrong, and neither knows which.
+// aheadOf reports whether d is newer than ours or has diverged from it. With equal indexes and different sums, neither
+// node knows which one is wrong.
 func (d Digest) aheadOf(ours Digest) bool {
 	return d.Index > ours.Index || d.Index == ours.Index && d.Sum != ours.Sum
 }
@@ -43,8 +43,8 @@ func (c claim) append(b []byte) []byte {
 	return binary.BigEndian.AppendUint64(b, c.digest.Sum)
 }
 
-// parseClaim refuses other versions and lengths. A later version can only be sent once no node is left that
-// does not know it, and until then they travel beside each other in messages of another type.
+// parseClaim rejects other versions and lengths. A new version must use another message type until all nodes support
+// it.
 func parseClaim(b []byte) (c claim, ok bool) {
 	if len(b) != claimLen || b[0] != claimVersion {
 		return c, false

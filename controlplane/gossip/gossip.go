@@ -17,26 +17,26 @@ import (
 )
 
 const (
-	// Limits of PacketSize. Every path carries the smaller one (RFC 1122, section 3.3.2, less 28). The larger
-	// is that of Ethernet; more would save little.
+	// Limits of PacketSize. The minimum fits every path (RFC 1122, section 3.3.2, minus 28). The maximum fits Ethernet;
+	// larger packets would gain little.
 	minPacket = 548
 	maxPacket = 1472
-	// maxRoom is what remains for memberlist in the largest packet.
+	// maxRoom is the plaintext capacity of the largest packet.
 	maxRoom = maxPacket - packetOverhead
-	// burst is the most packets of messages that a node gets at once. With one packet, each interval would carry only
-	// a change or two to four nodes, and a host that starts a hundred containers would delay every change for
-	// seconds. With eight, a node sends at most 350 kB a second.
+	// burst is the maximum number of packets per target and round. With one packet, a round would carry only one or two
+	// changes, and starting a hundred containers would delay all changes for seconds. With eight, a node sends at most
+	// 350 kB per second.
 	burst = 8
-	// roundRoom is the room that memberlist reports for a round in which it has nothing to send itself. When messages
-	// ride on something else, there is less.
+	// roundRoom is the limit that memberlist passes to GetBroadcasts in a round without messages of its own.
+	// Piggybacking passes a lower limit.
 	roundRoom = burst*maxRoom - compoundHeaderLen
 	// maxAwareness limits the factor by which a node that loses probes waits longer for answers.
 	maxAwareness = 4
 
-	protocolVersion = 5 // of memberlist
+	protocolVersion = 5 // memberlist's protocol
 )
 
-// Gossip is this node's membership in a cluster. Make one with New, call Run, and Close it.
+// Gossip is this node's gossip instance. Create it with New, call Run, and end it with Close.
 type Gossip struct {
 	cfg         Config
 	id, cluster [8]byte
@@ -49,14 +49,14 @@ type Gossip struct {
 	sockets     *sockets // nil with Config.Transport
 	list        *memberlist.Memberlist
 	closed      atomic.Bool
-	joins       sync.WaitGroup // those of rejoin
+	joins       sync.WaitGroup // joins started by rejoin
 
-	entry sync.Mutex     // guards closed against calls that enter
-	calls sync.WaitGroup // calls under way that memberlist does not allow after its end
+	entry sync.Mutex     // orders enter against Close
+	calls sync.WaitGroup // running calls that must finish before memberlist shuts down
 }
 
-// enter starts a call that memberlist does not allow after its end. calls.Done ends it. enter returns false if the
-// gossip is closing.
+// enter registers a call that must finish before memberlist shuts down. End it with calls.Done. enter returns false
+// once Close has started.
 func (g *Gossip) enter() bool {
 	g.entry.Lock()
 	defer g.entry.Unlock()
@@ -67,8 +67,8 @@ func (g *Gossip) enter() bool {
 	return true
 }
 
-// New opens the sockets and starts to answer other nodes. An error for a Config that cannot work is ErrConfig;
-// that of an address that is taken is EADDRINUSE.
+// New opens the sockets and starts to answer other nodes. The error wraps ErrConfig for an invalid Config, or
+// EADDRINUSE for an address in use.
 func New(cfg Config) (*Gossip, error) {
 	if err := cfg.check(); err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrConfig, err)
@@ -118,7 +118,7 @@ func (g *Gossip) memberlistConfig(t *transport) *memberlist.Config {
 	c.Delegate, c.Events, c.Alive, c.Ping, c.Conflict = d, d, d, d, d
 	c.Logger = logger(g.cfg.Log)
 
-	c.UDPBufferSize = burst * maxRoom // packets are cut to what the path carries by the transport
+	c.UDPBufferSize = burst * maxRoom // the transport splits packets to the path MTU
 	c.EnableCompression = false
 	c.TCPTimeout = streamTimeout
 	c.ProbeInterval, c.ProbeTimeout = timing.Probe, timing.ProbeTimeout
@@ -128,31 +128,31 @@ func (g *Gossip) memberlistConfig(t *transport) *memberlist.Config {
 	c.GossipInterval, c.PushPullInterval = timing.Gossip, timing.PushPull
 	c.GossipNodes = 4 // in a cluster of five each round reaches everybody
 	c.DeadNodeReclaimTime = reclaimAfter
-	c.HandoffQueueDepth = 4096 // a cluster of a thousand says as much when it starts
+	c.HandoffQueueDepth = 4096 // a thousand nodes send this many messages at startup
 	return c
 }
 
-// packet returns the UDP payload that paths carry now.
+// packet returns the current maximum UDP payload.
 func (g *Gossip) packet() int { return max(minPacket, min(maxPacket, g.cfg.PacketSize())) }
 
-// room returns what remains of a packet for memberlist.
+// room returns the current plaintext capacity of a packet.
 func (g *Gossip) room() int { return g.packet() - packetOverhead }
 
-// segment returns the largest TCP segment that paths carry: TCP's header is 12 bytes longer than UDP's.
+// segment returns the current TCP MSS. TCP's header is 12 bytes longer than UDP's.
 func (g *Gossip) segment() int { return g.packet() - 12 }
 
-// maxMessage returns the length of a message for which there is always a packet with room for it: one that it
-// shares with nothing but the framing of a compound and the types of the part and the message.
+// maxMessage returns the length of the largest message that fits into room, after the compound framing and the type
+// bytes of the part and the message.
 func maxMessage(room int) int {
 	return room - compoundHeaderLen - 2*compoundPartLen - 1 - 1
 }
 
-// MaxMessage returns how long in bytes a message may be now. It follows PacketSize.
+// MaxMessage returns the current maximum message length in bytes. It depends on PacketSize.
 func (g *Gossip) MaxMessage() int { return maxMessage(g.room()) }
 
-// Broadcast queues a message for all members, some of which may never get it: see Config.Behind. If it returns
-// ErrTooBig or ErrQueueFull, nobody gets the message; Announce then makes others ask for the change. This node's
-// Deliver does not get the message. A message that is broadcast again while it is queued is sent twice as often.
+// Broadcast queues a message for best-effort delivery to all other members: see Config.Behind. After ErrTooBig or
+// ErrQueueFull the message is not sent; call Announce so that the others fetch the change. The local Deliver is not
+// called. A message that is queued twice is sent twice as often.
 func (g *Gossip) Broadcast(message []byte) error {
 	if n, most := len(message), g.MaxMessage(); n == 0 || n > most {
 		return fmt.Errorf("broadcasting %d bytes, 1 to %d are possible: %w", n, most, ErrTooBig)
@@ -160,9 +160,8 @@ func (g *Gossip) Broadcast(message []byte) error {
 	return g.enqueue(append([]byte{messageBatch}, message...))
 }
 
-// Announce sends the digest of this node to all members, so that those which know less ask for the rest. Use it for
-// changes that Broadcast cannot carry. Without it, others notice them within a few probe intervals. The error is
-// ErrQueueFull.
+// Announce broadcasts this node's digest, so that lagging members fetch the missing changes. Use it for changes that
+// Broadcast cannot carry. Without it, members notice them within a few probe intervals. It can fail with ErrQueueFull.
 func (g *Gossip) Announce() error {
 	return g.enqueue(g.claim().append([]byte{messageAnnounce}))
 }
@@ -202,11 +201,11 @@ func (g *Gossip) Answers(nodeID string, at netip.AddrPort) bool {
 	return err == nil
 }
 
-// Members returns all nodes, this one included, by ID. Those that are dead or have left stay for 10 minutes.
+// Members returns all nodes, including this one, sorted by ID. Dead and departed nodes remain listed for 10 minutes.
 func (g *Gossip) Members() []Member { return g.members.list() }
 
-// SetKeys replaces the keys, starting with the next packet and stream. To keep all nodes in contact, first add a new
-// key behind the others on all nodes, then put it first on all, and only then remove the old one.
+// SetKeys replaces the keys for later packets and streams. To rotate without interruption, append the new key on all
+// nodes, then make it the first on all nodes, then remove the old key.
 func (g *Gossip) SetKeys(keys [][]byte) error {
 	ring, err := newKeyring(keys)
 	if err != nil {
@@ -216,7 +215,7 @@ func (g *Gossip) SetKeys(keys [][]byte) error {
 	return nil
 }
 
-// Stats returns counts.
+// Stats returns the current counters.
 func (g *Gossip) Stats() Stats {
 	c := &g.count
 	s := Stats{
@@ -258,8 +257,8 @@ func (g *Gossip) reportEvents(ctx context.Context) {
 	})
 }
 
-// Close ends all communication without a farewell, and joins the goroutines of this package, those of Run
-// and of calls of Join excepted, which end soon. It may be called again.
+// Close stops all communication without announcing a leave. It waits for this package's goroutines, except those of Run
+// and Join, which end soon. It may be called more than once.
 func (g *Gossip) Close() error {
 	g.entry.Lock()
 	before := g.closed.Swap(true)
@@ -268,7 +267,7 @@ func (g *Gossip) Close() error {
 	if before {
 		return nil
 	}
-	err := g.list.Shutdown() // before calm ends, or else the probe that rests there would be made, and fail
+	err := g.list.Shutdown() // before calm.end, or the delayed probe would be sent and fail
 	g.calm.end()
 	g.joins.Wait()
 	if err != nil {
@@ -277,8 +276,8 @@ func (g *Gossip) Close() error {
 	return nil
 }
 
-// Join exchanges membership with the nodes at addrs, and returns how many of them could be reached. The
-// error says why the others could not. It takes some 10 s for each 8 addresses that do not answer.
+// Join exchanges membership with the nodes at addrs and returns how many it reached. The error covers the others. It
+// takes about 10 s per 8 unresponsive addresses.
 func (g *Gossip) Join(addrs []netip.AddrPort) (reached int, err error) {
 	const atOnce = 8
 	var group errgroup.Group
@@ -305,7 +304,7 @@ func (g *Gossip) joinOne(a netip.AddrPort) error {
 	}
 	if _, err := g.list.Join([]string{a.String()}); err != nil {
 		if one := errors.Unwrap(err); one != nil {
-			err = one // a list of one
+			err = one // unwrap the single-element error list
 		}
 		return fmt.Errorf("joining %v: %w; check that it runs, that this host may reach its gossip port by TCP and UDP, and that both have the same gossip keys", a, err)
 	}

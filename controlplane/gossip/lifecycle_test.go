@@ -25,7 +25,7 @@ func TestLeaveIsNotDeath(t *testing.T) {
 			if err := leaver.Leave(5 * time.Second); err != nil {
 				t.Fatal(err)
 			}
-			// It is told several times: in two rounds, or in four if there is one other node only.
+			// The leave is retransmitted for two rounds, or four with only one other node.
 			if took := time.Since(begin); took > 420*time.Millisecond || size > 2 && took > 120*time.Millisecond {
 				t.Errorf("%d nodes: the farewell took %v, which is more than the next rounds", size, took)
 			}
@@ -116,7 +116,7 @@ func TestGraceInSmallClusters(t *testing.T) {
 // A node dies and comes back under the same ID at another address.
 func TestNewAddress(t *testing.T) {
 	virtual(t, func(t *testing.T) {
-		seldom := func(_ int, cfg *gossip.Config) { cfg.Timing.PushPull = time.Hour } // which would do it too, by chance
+		seldom := func(_ int, cfg *gossip.Config) { cfg.Timing.PushPull = time.Hour } // a push/pull could hide the bug
 		c := newCluster(t, 3, seldom)
 		c.join()
 		within(t, 10*time.Second, "all know each other", func() bool { return full(c.nodes) })
@@ -147,8 +147,7 @@ func TestNewAddress(t *testing.T) {
 	})
 }
 
-// What a node sends gets through, what is sent to it does not. Others relay nothing for messages, but it must
-// not be a source of disorder: after that all is as before.
+// A node can send but not receive. Messages are not relayed, but the cluster must recover fully afterwards.
 func TestOneWayPartition(t *testing.T) {
 	virtual(t, func(t *testing.T) {
 		managers := []netip.AddrPort{addrOf(0), addrOf(1), addrOf(2)}
@@ -171,7 +170,7 @@ func TestOneWayPartition(t *testing.T) {
 	})
 }
 
-// An ID at two addresses: the first one stays, nobody panics, and the log says so.
+// With one ID at two addresses, the first one stays, nothing panics, and the conflict is logged.
 func TestTwoNodesOneID(t *testing.T) {
 	virtual(t, func(t *testing.T) {
 		var log logBuffer
@@ -194,7 +193,7 @@ func TestTwoNodesOneID(t *testing.T) {
 	})
 }
 
-// Streams that say nothing, or never end, take no room from members and are ended.
+// Silent and endless streams are closed and do not crowd out members.
 func TestSlowStrangers(t *testing.T) {
 	virtual(t, func(t *testing.T) {
 		c := newCluster(t, 2, nil)
@@ -210,7 +209,7 @@ func TestSlowStrangers(t *testing.T) {
 			}
 			defer func() { _ = s.Close() }()
 			if i < 8 {
-				go func() { // a byte a second, of a preamble that begins well
+				go func() { // send a valid preamble at one byte per second
 					for _, b := range append([]byte{2, 0, 0, 0, 0, 0xc1, 0x05, 0x7e, 0x12}, make([]byte, 100)...) {
 						if _, err := s.Write([]byte{b}); err != nil {
 							return
@@ -236,7 +235,7 @@ func TestSlowStrangers(t *testing.T) {
 	})
 }
 
-// A closed node calls nobody, and what memberlist leaves behind ends: synctest fails on what does not.
+// A closed node makes no callbacks, and memberlist's goroutines end. synctest fails on a leak.
 func TestCloseIsQuiet(t *testing.T) {
 	virtual(t, func(t *testing.T) {
 		c := newCluster(t, 4, nil)

@@ -16,7 +16,7 @@ const (
 	linesRate  = 5.0
 )
 
-// bridge turns memberlist's lines into records.
+// bridge converts memberlist's log lines to slog records.
 type bridge struct {
 	log *slog.Logger
 
@@ -30,10 +30,10 @@ func logger(l *slog.Logger) *log.Logger {
 	return log.New(&bridge{log: l, tokens: linesBurst, at: time.Now()}, "", 0)
 }
 
-// unencrypted is memberlist's warning about encryption of its own, which is not used.
+// unencrypted is memberlist's warning that its own encryption is off. The transport encrypts instead.
 const unencrypted = "Binding to public address without encryption"
 
-// Write takes one line.
+// Write logs one line.
 func (b *bridge) Write(line []byte) (int, error) {
 	level, text := parseLine(string(line))
 	ctx := context.Background()
@@ -52,7 +52,7 @@ func (b *bridge) Write(line []byte) (int, error) {
 	return len(line), nil
 }
 
-// allow reports whether a line may pass, and how many did not since the last one that did.
+// allow reports whether the rate limit admits a line, and how many lines were suppressed before it.
 func (b *bridge) allow() (bool, int) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -69,7 +69,7 @@ func (b *bridge) allow() (bool, int) {
 	return true, n
 }
 
-// parseLine splits off the level. A line without one is an error of memberlist that has no prefix.
+// parseLine splits a line into level and text. A line without a level counts as an error.
 func parseLine(line string) (slog.Level, string) {
 	line = strings.TrimSpace(line)
 	level := slog.LevelError

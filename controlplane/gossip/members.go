@@ -11,15 +11,15 @@ import (
 	"github.com/overlayd/overlayd/internal/loop"
 )
 
-// Kind is what is known of a node.
+// Kind is a node's liveness state.
 type Kind uint8
 
-// The kinds, each of which replaces any other one.
+// The liveness states. Any state can follow any other.
 const (
 	Alive   Kind = iota + 1
-	Suspect      // it did not answer; still a member
-	Dead         // it has not answered for long: not a member, until it comes back
-	Left         // it said that it goes
+	Suspect      // a probe failed; still a member
+	Dead         // the suspicion timed out; not a member until it returns
+	Left         // it left gracefully
 )
 
 // String returns the name of a kind in lower case.
@@ -37,38 +37,37 @@ func (k Kind) String() string {
 	return "unknown"
 }
 
-// Event says that a node has become what Kind says.
+// Event reports a node's new liveness state.
 type Event struct {
 	NodeID string
 	Kind   Kind
 }
 
-// Member is a node that is in the cluster, or was lately.
+// Member is a current or recent member of the cluster.
 type Member struct {
 	NodeID string
-	Addr   netip.AddrPort // as it advertises itself
+	Addr   netip.AddrPort // advertised address
 	State  Kind
-	Since  time.Time // when that began, as seen from here
+	Since  time.Time // when this node saw the state begin
 }
 
 const (
-	// settleAfter is how long a node must have been gone before that is reported. Its farewell may take
-	// that long to be noticed.
+	// settleAfter delays the report of a dead node, because its leave message may still arrive.
 	settleAfter = time.Second
 	// forgetAfter is how long a node that is gone stays in the list.
 	forgetAfter = 10 * time.Minute
 )
 
-// members is what this node knows of all. memberlist tells who comes and goes while it holds its lock, so nothing
-// here calls back; the rest is read off the parts that it sends and receives.
+// members tracks the liveness of all nodes. memberlist reports joins and leaves with its lock held, so no method may
+// call memberlist. All other state comes from inspecting packets.
 //
-// memberlist sends everything on that it takes for new, so what goes out is what it believes. Two things are looked
-// for in what comes in as well: farewells, as in a cluster of two there is nobody to send one on to, and life
-// signs, as memberlist v0.7.0 may lose one that it is to send on: its queue numbers messages from the start whenever
-// it is empty, and of two with the same number, length and age the newer one replaces the other.
+// memberlist forwards every update that it accepts, so outgoing packets reflect its view. Two kinds of incoming
+// messages are inspected as well. Leave messages are not forwarded in a two-node cluster. Alive messages can be lost in
+// memberlist v0.7.0: its queue restarts the numbering whenever it is empty, and a new message replaces one with the
+// same number, length and age.
 type members struct {
 	self    string
-	changed loop.Signal // something is to be reported
+	changed loop.Signal // events are pending
 
 	mu      sync.Mutex
 	nodes   map[string]*node
@@ -80,14 +79,14 @@ type node struct {
 	addr     netip.AddrPort
 	state    Kind
 	since    time.Time
-	reported Kind // in an event, 0 = none yet
+	reported Kind // last state reported in an event; 0 = none
 
-	// The order of events in memberlist. A node raises its incarnation to contradict, and of equal ones the
-	// worse news wins.
+	// Incarnation numbers order memberlist's updates. A node raises its number to refute a suspicion. With equal
+	// numbers, the worse state wins.
 	incarnation uint64 // the highest seen
-	suspected   uint64 // of the suspicion
-	farewell    bool   // there was one, with
-	left        uint64 // this incarnation
+	suspected   uint64 // incarnation of the suspicion
+	farewell    bool   // a leave message was seen
+	left        uint64 // incarnation of the leave message
 }
 
 func newMembers(self string) *members {
@@ -116,7 +115,7 @@ func is(b bool) int {
 	return 0
 }
 
-// joined notes that a node is a member now.
+// joined records that a node became a member.
 func (m *members) joined(id string, addr netip.AddrPort) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -129,7 +128,7 @@ func (m *members) joined(id string, addr netip.AddrPort) {
 	m.set(id, n, Alive)
 }
 
-// gone notes that a node is no member any more.
+// gone records that a node left or died.
 func (m *members) gone(id string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -146,7 +145,7 @@ func (m *members) gone(id string) {
 
 func (n *node) saidFarewell() bool { return n.farewell && n.left >= n.incarnation }
 
-// sent takes up what memberlist tells others.
+// sent updates the states from an outgoing packet part.
 func (m *members) sent(part []byte) {
 	v, ok := parseNotice(part)
 	if !ok || v.node == m.self {
@@ -156,7 +155,7 @@ func (m *members) sent(part []byte) {
 	defer m.mu.Unlock()
 	n := m.nodes[v.node]
 	if n == nil || v.incarnation < n.incarnation {
-		return // old news that was on its way
+		return // unknown node or stale update
 	}
 	n.incarnation = v.incarnation
 	switch v.part {
@@ -172,7 +171,7 @@ func (m *members) sent(part []byte) {
 	}
 }
 
-// received takes up farewells and life signs.
+// received updates the states from incoming leave and alive messages.
 func (m *members) received(part []byte) {
 	if len(part) == 0 || part[0] != partDead && part[0] != partAlive {
 		return
@@ -193,7 +192,7 @@ func (m *members) received(part []byte) {
 	}
 }
 
-// contradicted ends a suspicion that is older than a life sign. The lock must be held.
+// contradicted clears a suspicion that an alive message refutes. The lock must be held.
 func (m *members) contradicted(v notice, n *node) {
 	if n.state == Suspect && v.incarnation > n.suspected {
 		n.incarnation = max(n.incarnation, v.incarnation)
@@ -201,7 +200,7 @@ func (m *members) contradicted(v notice, n *node) {
 	}
 }
 
-// said notes a farewell, which is a node's message that it is dead itself. The lock must be held.
+// said records a leave, which is a dead message that a node sends about itself. The lock must be held.
 func (m *members) said(v notice, n *node) {
 	if v.node != v.from || v.incarnation < n.incarnation {
 		return
@@ -212,8 +211,7 @@ func (m *members) said(v notice, n *node) {
 	}
 }
 
-// report returns what has not been reported yet, in the order in which it happened, and if something has to
-// wait, for how long.
+// report returns the pending events in chronological order, and the time until the next delayed event, if any.
 func (m *members) report() (events []Event, wait time.Duration) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -239,7 +237,7 @@ func (m *members) report() (events []Event, wait time.Duration) {
 	return events, wait
 }
 
-// forget drops nodes that have been gone for long.
+// forget drops nodes that have been gone for forgetAfter.
 func (m *members) forget() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -248,7 +246,7 @@ func (m *members) forget() {
 	})
 }
 
-// list returns all, by ID.
+// list returns all nodes, sorted by ID.
 func (m *members) list() []Member {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -279,11 +277,11 @@ func (m *members) random() []netip.AddrPort {
 	return nil
 }
 
-// missing returns those of addrs that no member has.
+// missing returns the addresses in addrs that belong to no live member.
 func (m *members) missing(addrs []netip.AddrPort) []netip.AddrPort {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	absent := make(map[netip.AddrPort]bool, len(addrs)) // which are few, and the members may be many
+	absent := make(map[netip.AddrPort]bool, len(addrs)) // index addrs, which is much smaller than the member list
 	for _, a := range addrs {
 		absent[a] = true
 	}

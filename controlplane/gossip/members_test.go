@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// part makes a part that says something of node x.
+// part returns a membership message about node x.
 func part(kind, incarnation byte, from string) []byte {
 	b := deadPart(incarnation, "x", from)
 	b[0] = kind

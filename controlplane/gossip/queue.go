@@ -10,19 +10,18 @@ import (
 )
 
 var (
-	// ErrTooBig says that a message does not fit into a packet, see MaxMessage.
+	// ErrTooBig means that a message does not fit into a packet: see MaxMessage.
 	ErrTooBig = errors.New("too big for a packet")
-	// ErrQueueFull says that so many messages wait to be sent for the first time that another one would only
-	// make all of them late.
+	// ErrQueueFull means that the queue is full of messages that have not been sent even once.
 	ErrQueueFull = errors.New("too many messages wait to be sent")
 )
 
-// maxQueued bounds the messages in a queue, at 1.5 MB: it takes a second and more to send as many.
+// maxQueued limits the queue to 1.5 MB of messages, which takes over a second to send.
 const maxQueued = 1024
 
-// queue has the messages that are to be sent, each to several nodes. memberlist has such a queue too, in which
-// a message that is too large for any packet stays for ever, and the newest go first. Here the oldest
-// go first among those that have been sent equally often, because every batch builds on the one before it.
+// queue holds outgoing messages, each of which is sent to several nodes. memberlist's own queue keeps oversized
+// messages forever and sends the newest first. This one sends the oldest first among messages with the same transmit
+// count, because each batch depends on the previous one.
 type queue struct {
 	dropped *atomic.Uint64
 
@@ -41,7 +40,7 @@ func (q *queued) compare(o *queued) int {
 	return cmp.Or(cmp.Compare(q.sent, o.sent), cmp.Compare(q.seq, o.seq))
 }
 
-// add appends a message, which must not change any more.
+// add queues a message. The caller must not modify it afterwards.
 func (q *queue) add(message []byte) error {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -49,7 +48,7 @@ func (q *queue) add(message []byte) error {
 		if q.items[n-1].sent == 0 {
 			return ErrQueueFull
 		}
-		// What has gone out most often will be missed least.
+		// Evict the message with the most transmissions.
 		q.items = q.items[:n-1]
 		q.dropped.Add(1)
 	}
@@ -59,9 +58,8 @@ func (q *queue) add(message []byte) error {
 	return nil
 }
 
-// take returns messages for one packet with limit bytes of room, of which each message takes overhead more
-// than its length. Those that have been sent times times are dropped from the queue; so are, counted, those
-// longer than longest: paths have become narrower since they were added.
+// take returns messages that fit into limit bytes, each costing its length plus overhead. It removes a message after
+// times transmissions. It drops and counts messages longer than longest, which occur when the path MTU shrinks.
 func (q *queue) take(overhead, limit, longest, times int) [][]byte {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -96,9 +94,9 @@ func (q *queue) len() int {
 	return len(q.items)
 }
 
-// sendTimes returns how often each node sends a message, in a cluster of n. When every node that gets a message
-// sends it to c random ones, a part of exp(-c) never gets it. So this leaves one node without one message in
-// sixty, whatever n, and with 10 % loss one in twenty. They find out by digests.
+// sendTimes returns the transmit count per message in a cluster of n nodes. If each receiver forwards to c random
+// nodes, a fraction exp(-c) misses the message. With this count, one message in sixty misses one node, regardless of n,
+// or one in twenty with 10 % loss. Digests reveal the gap.
 func sendTimes(n int) int {
 	return 4 + int(math.Ceil(math.Log(float64(n+1))))
 }

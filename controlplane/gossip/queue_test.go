@@ -129,7 +129,7 @@ func TestMaxMessageFits(t *testing.T) {
 		if got := join([][]byte{m}, room); len(got) != 1 || len(got[0]) > room {
 			t.Errorf("packet of %d: the longest message takes %d bytes", packet, len(got[0]))
 		}
-		// And memberlist's arithmetic gives it its place.
+		// The message also fits the limit that memberlist computes.
 		limit := burst*maxRoom - compoundHeaderLen - (burst*(maxRoom-room) + compoundPartLen)
 		q := newQueue()
 		if err := q.add(m[1:]); err != nil {
@@ -141,7 +141,7 @@ func TestMaxMessageFits(t *testing.T) {
 	}
 }
 
-// What memberlist is given beside what it has goes into a burst of packets that the path carries, and no more.
+// The messages and memberlist's own parts fit into one burst of path-sized packets.
 func TestGetBroadcastsKeepsToThePath(t *testing.T) {
 	for _, packet := range []int{minPacket, 1252, maxPacket, 9000} {
 		g := &Gossip{members: newMembers("self"), cfg: Config{PacketSize: func() int { return packet }}}
@@ -163,7 +163,7 @@ func TestGetBroadcastsKeepsToThePath(t *testing.T) {
 				t.Errorf("packet of %d: one with %d bytes, %d fit", packet, len(p), g.room())
 			}
 		}
-		// What does not fill a packet to its end costs another one at most for each that holds two messages or more.
+		// Imperfect packing at most doubles the count of packets that hold two or more messages.
 		if each := g.room() / (length + compoundPartLen + 2); len(got) > 2*burst || len(packed)-1 < burst*max(each-1, 1) {
 			t.Errorf("packet of %d: %d messages with a ping take %d packets", packet, len(packed)-1, len(got))
 		}

@@ -65,8 +65,8 @@ func TestShutdownEndsStreams(t *testing.T) {
 	}
 }
 
-// A member that means harm: its packets are sealed, and memberlist would decompress 40 MB from one of them, or
-// follow nested compounds.
+// A malicious member sends correctly encrypted packets that would make memberlist decompress 40 MB or follow nested
+// compounds.
 func TestPacketsNoMemberSends(t *testing.T) {
 	network := gossiptest.NewNetwork(1)
 	at, from := netip.MustParseAddrPort("192.0.2.1:7790"), netip.MustParseAddrPort("192.0.2.2:7790")

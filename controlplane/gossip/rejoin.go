@@ -14,15 +14,15 @@ import (
 const (
 	rejoinLeast = 10 * time.Second
 	rejoinMost  = 30 * time.Second
-	// joinsAtOnce is how many missing managers are tried in one round: the first one that answers knows the
-	// others, and a thousand nodes do this at the same time.
+	// joinsAtOnce limits the missing managers contacted per round. One answer is enough to learn the others, and a
+	// thousand nodes may be trying at once.
 	joinsAtOnce = 3
-	// assertions is in how many rounds a node exchanges membership with any other one, after its start and
-	// after managers were lost. One that has come back at another address is refused until its old self is long
-	// enough dead, and is not told. And when two halves find each other everybody has so much news that some of
-	// it is lost; in a large cluster memberlist itself exchanges every few minutes only.
+	// assertions is the number of extra push/pull rounds with a random member, after startup and after managers were
+	// lost. A node that returns at a new address is silently rejected until its old entry has been dead long enough.
+	// Merging partitions also lose some of their many updates. In a large cluster, memberlist's own push/pull runs only
+	// every few minutes.
 	assertions = 3
-	// tendEvery is how often managers are looked for, sockets are told the segment size, and nodes forgotten.
+	// tendEvery is how often rejoin checks for missing managers, updates the listeners' MSS, and expires dead nodes.
 	tendEvery = 5 * time.Second
 )
 
@@ -30,8 +30,8 @@ func rejoinAfter() time.Duration {
 	return rejoinLeast + rand.N(rejoinMost-rejoinLeast)
 }
 
-// rejoin is the goroutine "rejoin". A partition that lasts makes both sides forget the other one. Then nobody
-// talks across, healed or not, unless somebody who knows from elsewhere who should be there tries again and again.
+// rejoin is the goroutine "rejoin". After a long partition, each side has forgotten the other and would never contact
+// it again. rejoin therefore keeps trying the managers from Config.Rejoin.
 func (g *Gossip) rejoin(ctx context.Context) {
 	tend := time.NewTimer(loop.UntilWhole(time.Now(), tendEvery))
 	defer tend.Stop()
@@ -66,7 +66,7 @@ func (g *Gossip) rejoin(ctx context.Context) {
 	}
 }
 
-// exchange exchanges membership with the nodes at addrs, or stops waiting for that when ctx is done.
+// exchange runs a push/pull with the nodes at addrs. It returns early when ctx ends.
 func (g *Gossip) exchange(ctx context.Context, addrs []netip.AddrPort) {
 	if len(addrs) == 0 {
 		return
@@ -91,8 +91,8 @@ func (g *Gossip) exchange(ctx context.Context, addrs []netip.AddrPort) {
 
 // managers remembers which managers were missing, to count heals.
 type managers struct {
-	known    map[netip.AddrPort]bool // that have been members
-	lost     map[netip.AddrPort]bool // of these, those that are not now
+	known    map[netip.AddrPort]bool // managers that have been members
+	lost     map[netip.AddrPort]bool // known managers that are missing now
 	returned bool                    // some that were lost have come back, while others are still lost
 }
 

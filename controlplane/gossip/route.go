@@ -14,22 +14,22 @@ import (
 )
 
 const (
-	// heardFor is how long an address from which something came is believed to be the one to answer to.
+	// heardFor is how long a received packet marks its source address as working.
 	heardFor = 5 * time.Second
-	// maxHeard bounds the addresses that are remembered for that.
+	// maxHeard limits the number of tracked source addresses.
 	maxHeard = 4096
 )
 
-// routes says where a node is reached that has several addresses. memberlist knows one, which not everybody can use: that of
-// the network inside, say, and not the floating one by which it is found from outside.
+// routes selects among the addresses of a multihomed node. memberlist knows only one address, which some peers may not
+// reach. For example, they may need the floating IP instead of the private address.
 type routes struct {
 	all func(nodeID string, to netip.AddrPort) []netip.AddrPort // nil = nodes have one address
 
 	mu    sync.Mutex
-	heard map[netip.AddrPort]time.Time // when the last packet came from there
+	heard map[netip.AddrPort]time.Time // time of the last packet from each address
 }
 
-// exactly is the address of a packet that is to go there and nowhere else.
+// exactly is a destination that bypasses address selection.
 type exactly netip.AddrPort
 
 const exactMark = "!"
@@ -37,7 +37,7 @@ const exactMark = "!"
 func (e exactly) Network() string { return "udp" }
 func (e exactly) String() string  { return netip.AddrPort(e).String() + exactMark }
 
-// note remembers that a packet which a key has opened came from an address.
+// note records the source address of an authenticated packet.
 func (r *routes) note(from net.Addr) {
 	if r.all == nil {
 		return
@@ -50,13 +50,13 @@ func (r *routes) note(from net.Addr) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.heard == nil || len(r.heard) >= maxHeard {
-		r.heard = map[netip.AddrPort]time.Time{} // what is forgotten costs a copy of a packet
+		r.heard = map[netip.AddrPort]time.Time{} // a lost entry only causes a duplicate packet
 	}
 	r.heard[netip.AddrPortFrom(p.Addr().Unmap(), p.Port())] = time.Now()
 }
 
-// to returns the addresses to which a packet for a is to be sent: the first one of the node's from which something came a
-// moment ago, or else all. A packet that arrives twice does no harm.
+// to returns the destinations of a packet for a: the node's first address that was recently heard from, or else all its
+// addresses. Duplicates are harmless.
 func (r *routes) to(a memberlist.Address) []string {
 	all := r.addresses(a)
 	if len(all) == 1 {
@@ -72,7 +72,7 @@ func (r *routes) to(a memberlist.Address) []string {
 	return all
 }
 
-// addresses returns all addresses of a node: the one that memberlist knows, if there is no other.
+// addresses returns all addresses of a node. It falls back to the one that memberlist knows.
 func (r *routes) addresses(a memberlist.Address) []string {
 	if to, exact := strings.CutSuffix(a.Addr, exactMark); exact {
 		return []string{to}
@@ -91,7 +91,7 @@ func (r *routes) addresses(a memberlist.Address) []string {
 }
 
 func parse(s string) netip.AddrPort {
-	p, _ := netip.ParseAddrPort(s) // what is none is nowhere
+	p, _ := netip.ParseAddrPort(s) // an invalid address becomes the zero value
 	return netip.AddrPortFrom(p.Addr().Unmap(), p.Port())
 }
 

@@ -14,8 +14,8 @@ import (
 	"github.com/hashicorp/memberlist"
 )
 
-// A packet goes to all addresses of a node until something has come from one of them, and then to that for a moment. What comes
-// from elsewhere changes nothing.
+// Packets go to all addresses of a node until one answers, and then briefly only to that one. Packets from other
+// sources have no effect.
 func TestRoutes(t *testing.T) {
 	const inside, floating, alone = "192.0.2.1:7790", "203.0.113.1:7790", "192.0.2.9:7790"
 	synctest.Test(t, func(t *testing.T) {
@@ -49,7 +49,7 @@ func TestRoutes(t *testing.T) {
 		want("the first is silent", a, floating)
 		time.Sleep(heardFor)
 		want("both are", a, inside, floating)
-		// What it remembers is bounded.
+		// The table of source addresses is bounded.
 		for i := range 3 * maxHeard {
 			r.note(net.UDPAddrFromAddrPort(netip.AddrPortFrom(netip.AddrFrom4([4]byte{198, 51, byte(i >> 8), byte(i)}), 1)))
 		}
@@ -84,6 +84,6 @@ func TestRoutesDial(t *testing.T) {
 		}
 		time.Sleep(2 * streamTimeout)
 		synctest.Wait()
-		_ = c.Close() // the pipe's
+		_ = c.Close() // only a pipe
 	})
 }

@@ -8,19 +8,19 @@ import (
 	"fmt"
 )
 
-// A sealed packet is
+// An encrypted packet has this format:
 //
-//	0   1  kind, 1
-//	1   8  cluster
-//	9   24 nonce, random
-//	33  n  ciphertext
-//	    16 tag
+//	 0   1  kind, 1
+//	 1   8  cluster
+//	 9  24  nonce, random
+//	33   n  ciphertext
+//	    16  tag
 //
-// The first 9 bytes are authenticated. The cipher is XAES-256-GCM (C2SP): AES-256-GCM under a key that is
-// derived for each nonce, which makes random nonces safe for as many packets as a cluster will ever send.
+// The first 9 bytes are authenticated. The cipher is XAES-256-GCM (C2SP), which derives an AES-256-GCM key for each
+// nonce. Random nonces are therefore safe for any realistic number of packets.
 const (
 	kindPacket   byte = 1
-	kindDialled  byte = 2 // a stream, from the one that opened it
+	kindDialled  byte = 2 // a stream, from the dialler
 	kindAccepted byte = 3 // a stream, the other direction
 
 	headerLen      = 9 // kind and cluster
@@ -30,12 +30,12 @@ const (
 )
 
 var (
-	errCluster   = errors.New("it is of another cluster")
-	errKey       = errors.New("no key opens it")
+	errCluster   = errors.New("it belongs to another cluster")
+	errKey       = errors.New("no key decrypts it")
 	errMalformed = errors.New("it is malformed")
 )
 
-// A keyring is immutable. Its first key seals, all of them open.
+// A keyring is immutable. Its first key encrypts, and all keys decrypt.
 type keyring struct {
 	keys []*sealKey
 }
@@ -48,7 +48,7 @@ func newKeyring(keys [][]byte) (*keyring, error) {
 	for i, k := range keys {
 		s, err := newSealKey(k)
 		if err != nil {
-			return nil, fmt.Errorf("taking up gossip key %d: %w", i, err)
+			return nil, fmt.Errorf("loading gossip key %d: %w", i, err)
 		}
 		r.keys = append(r.keys, s)
 	}
@@ -97,7 +97,7 @@ func (k *sealKey) derive(prefix []byte) (cipher.AEAD, error) {
 	return cipher.NewGCM(block)
 }
 
-// sealPacket returns a new packet with the content plain.
+// sealPacket encrypts plain into a new packet.
 func (r *keyring) sealPacket(cluster [8]byte, plain []byte) ([]byte, error) {
 	out := make([]byte, headerLen+nonceLen, packetOverhead+len(plain))
 	out[0] = kindPacket
@@ -113,7 +113,7 @@ func (r *keyring) sealPacket(cluster [8]byte, plain []byte) ([]byte, error) {
 	return aead.Seal(out, nonce[12:], plain, out[:headerLen]), nil
 }
 
-// openPacket returns the content of a packet, never empty, in new memory.
+// openPacket decrypts a packet into a new, non-empty buffer.
 func (r *keyring) openPacket(cluster [8]byte, packet []byte) ([]byte, error) {
 	if len(packet) <= packetOverhead || packet[0] != kindPacket {
 		return nil, errMalformed

@@ -102,7 +102,7 @@ func FuzzOpenPacket(f *testing.F) {
 	})
 }
 
-// recorder is a connection of which one side is bytes.
+// recorder is a connection backed by a byte buffer.
 type recorder struct {
 	net.Conn
 	in  io.Reader
@@ -131,7 +131,7 @@ func records(b []byte) (preamble []byte, recs [][]byte) {
 	return preamble, recs
 }
 
-// question is a valid push/pull of no nodes, followed by filling.
+// question returns a valid, empty push/pull followed by padding.
 func question(n int) []byte {
 	return append([]byte{partPushPull, 0x80}, bytes.Repeat([]byte("x"), n)...)
 }
@@ -203,7 +203,7 @@ func TestStream(t *testing.T) {
 	if got, err := io.ReadAll(s); !errors.Is(err, errMalformed) || len(got) != 0 {
 		t.Errorf("a compressed stream: %q, %v, want that it is malformed", got, err)
 	}
-	// An answer to another question.
+	// A response to another request.
 	other, otherWire := streamOver(t, nil, true, here, 1, 2)
 	if _, err := other.Write(ask); err != nil {
 		t.Fatal(err)
@@ -214,7 +214,7 @@ func TestStream(t *testing.T) {
 	}
 }
 
-// What only a member that means harm would send.
+// Stream headers that only a malicious member would send.
 func TestStreamStart(t *testing.T) {
 	header := func(nodes, state []byte) []byte {
 		b := append([]byte{partPushPull, 0x83, 0xa5}, "Nodes"...)
@@ -248,7 +248,7 @@ func TestStreamStart(t *testing.T) {
 			t.Errorf("%s: %v, want %v", name, got, c.want)
 		}
 	}
-	// The limit counts for all that a stream brings.
+	// The limit applies to the whole stream.
 	s, w := streamOver(t, nil, true, here, 1)
 	if _, err := s.Write(question(maxStream)); err != nil {
 		t.Fatal(err)

@@ -12,7 +12,7 @@ import (
 	"github.com/overlayd/overlayd/controlplane/gossip/gossiptest"
 )
 
-// Keys are replaced node by node, each step at its own time on each node, and nobody loses anybody.
+// Keys are rotated node by node, at different times, without a loss of contact.
 func TestKeyRotation(t *testing.T) {
 	virtual(t, func(t *testing.T) {
 		c := newCluster(t, 5, nil)
@@ -101,8 +101,8 @@ func TestStrangersStayOut(t *testing.T) {
 	}
 }
 
-// Everything that was ever sent is sent again, twice, to everybody, from somebody else. Nobody goes, nobody who
-// has left comes back, and messages are delivered once.
+// All recorded traffic is replayed twice to all nodes from another source. Membership does not change, and messages are
+// delivered once.
 func TestReplayIsHarmless(t *testing.T) {
 	virtual(t, func(t *testing.T) {
 		c := newCluster(t, 4, nil)
@@ -152,7 +152,7 @@ func TestReplayIsHarmless(t *testing.T) {
 	})
 }
 
-// Whatever comes in that is not sealed, or is sealed and cut, is counted and does nothing.
+// Unencrypted and truncated input is counted and has no effect.
 func TestGarbage(t *testing.T) {
 	virtual(t, func(t *testing.T) {
 		c := newCluster(t, 2, nil)

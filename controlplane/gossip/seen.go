@@ -5,10 +5,10 @@ import (
 	"sync"
 )
 
-// remembered is how many messages a node knows again: those of half a minute at a rate that gossip can carry.
+// remembered is the size of the duplicate filter: about 30 s of messages at a rate that gossip can sustain.
 const remembered = 8192
 
-// seen remembers the last messages by a hash with a secret seed, so that nobody can make one that looks known.
+// seen filters duplicate messages by hash. The seed is secret, so an attacker cannot craft collisions.
 type seen struct {
 	seed maphash.Seed
 
@@ -22,7 +22,7 @@ func newSeen() *seen {
 	return &seen{seed: maphash.MakeSeed(), known: map[uint64]struct{}{}}
 }
 
-// add reports whether the message was not known, and remembers it.
+// add records a message and reports whether it is new.
 func (s *seen) add(message []byte) bool {
 	h := maphash.Bytes(s.seed, message)
 	s.mu.Lock()

@@ -26,8 +26,8 @@ func socketOption(t *testing.T, c syscall.Conn, level, option int) int {
 	return v
 }
 
-// Where ICMP is filtered, nothing but this keeps a stream from being lost on a narrow path. It must hold in both
-// directions, and follow the path.
+// Where ICMP is filtered, only the MSS limit keeps streams working on a low-MTU path. It must apply in both directions
+// and track the path MTU.
 func TestSegmentsFollowThePath(t *testing.T) {
 	l, err := net.Listen("tcp4", "127.0.0.1:0")
 	if err != nil {
@@ -54,7 +54,7 @@ func TestSegmentsFollowThePath(t *testing.T) {
 	for _, want := range []int{1240, 1000, 1400} {
 		size.Store(int64(want))
 		s.tend(slog.New(slog.DiscardHandler))
-		// A peer that knows nothing of narrow paths.
+		// A peer without an MSS limit.
 		plain, err := net.Dial("tcp4", at.String())
 		if err != nil {
 			t.Fatal(err)

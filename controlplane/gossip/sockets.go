@@ -18,15 +18,15 @@ import (
 )
 
 const (
-	// readBuffer is longer than any packet that is sent: what comes truncated was not sent by a node.
+	// readBuffer exceeds any valid packet, so only foreign packets are truncated.
 	readBuffer    = 4096
 	receiveBuffer = 2 << 20 // bytes of socket buffer
-	// retry is how long to wait after an error, such as that the process has no descriptor left.
+	// retry is the delay after a socket error, such as EMFILE.
 	retry = 100 * time.Millisecond
 )
 
-// sockets are the UDP and TCP sockets of a node. memberlist's own transport sends everything from the first of
-// its addresses, whatever the family, and takes 64 KiB of fresh memory for each packet.
+// sockets holds a node's UDP and TCP sockets. It replaces memberlist's transport, which sends from its first address
+// regardless of family and allocates 64 KiB per packet.
 type sockets struct {
 	segment func() int // the largest TCP segment in bytes
 	ends    []*end
@@ -38,18 +38,18 @@ type sockets struct {
 	wg     sync.WaitGroup
 }
 
-// end is what listens on one address.
+// end holds the sockets bound to one address.
 type end struct {
 	addr netip.AddrPort
 	udp  *net.UDPConn
 	tcp  *net.TCPListener
-	said int // segment size that tcp announces
+	said int // MSS currently set on tcp
 }
 
 var _ memberlist.Transport = (*sockets)(nil)
 
-// listen opens sockets on all addresses. Connections come from the address of their family that is listened
-// on. If that is unspecified the kernel chooses: the advertised one need not be an address of this host.
+// listen opens sockets on all addresses. Outgoing connections use the bound address of their family. If that is
+// unspecified, the kernel chooses, because the advertised address need not be local.
 func listen(bind []netip.AddrPort, segment func() int) (*sockets, error) {
 	s := &sockets{segment: segment, packets: make(chan *memberlist.Packet), streams: make(chan net.Conn)}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
@@ -87,7 +87,7 @@ func (s *sockets) open(a netip.AddrPort) (*end, error) {
 	return e, nil
 }
 
-// network returns the network of one family: "udp" alone would take IPv4 on an IPv6 socket too.
+// network returns a single-family network name. Plain "udp" would open a dual-stack socket.
 func network(name string, a netip.Addr) string {
 	if a.Is4() {
 		return name + "4"
@@ -109,7 +109,7 @@ func (s *sockets) prepare(network, _ string, c syscall.RawConn) error {
 		case "tcp4", "tcp6":
 			set(fd, unix.IPPROTO_TCP, unix.TCP_MAXSEG, s.segment(), "TCP_MAXSEG")
 		case "udp4":
-			// No DF, and no belief in ICMP: packets have the size of the path already.
+			// Clear DF and ignore ICMP: packets already fit the path MTU.
 			set(fd, unix.IPPROTO_IP, unix.IP_MTU_DISCOVER, unix.IP_PMTUDISC_OMIT, "IP_MTU_DISCOVER")
 			set(fd, unix.SOL_SOCKET, unix.SO_RCVBUF, receiveBuffer, "SO_RCVBUF")
 		case "udp6":
@@ -120,7 +120,7 @@ func (s *sockets) prepare(network, _ string, c syscall.RawConn) error {
 	return errors.Join(control, err)
 }
 
-// tend makes new connections follow the path's size. A connection takes the listener's when it is made.
+// tend updates the listeners' MSS to the current path MTU. New connections inherit it.
 func (s *sockets) tend(log *slog.Logger) {
 	want := s.segment()
 	for _, e := range s.ends {
@@ -175,18 +175,18 @@ func (s *sockets) accept(e *end) {
 		select {
 		case s.streams <- c:
 		case <-s.ctx.Done():
-			_ = c.Close() // nothing has been said on it
+			_ = c.Close() // no data was exchanged
 			return
 		}
 	}
 }
 
-// FinalAdvertiseAddr implements memberlist.Transport. It is not asked: transport is in between.
+// FinalAdvertiseAddr implements memberlist.Transport. It is never called, because transport wraps this type.
 func (s *sockets) FinalAdvertiseAddr(ip string, port int) (net.IP, int, error) {
 	return net.ParseIP(ip), port, nil
 }
 
-// endTo parses an address, and returns what sends to its family.
+// endTo parses an address and returns the sockets for its family.
 func (s *sockets) endTo(addr string) (*end, netip.AddrPort, error) {
 	to, err := netip.ParseAddrPort(addr)
 	if err != nil {

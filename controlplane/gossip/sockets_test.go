@@ -70,8 +70,7 @@ func onSockets(t *testing.T, n int, ip string, log *slog.Logger) *cluster {
 	return c
 }
 
-// All at once on real sockets, which the race detector sees: joins, messages, keys that are replaced, members
-// that leave, Close.
+// Joins, messages, key changes, leaves and Close run concurrently on real sockets, for the race detector.
 func TestSockets(t *testing.T) {
 	for _, ip := range []string{"127.0.0.1", "::1"} {
 		t.Run(ip, func(t *testing.T) {
@@ -132,10 +131,9 @@ func TestSockets(t *testing.T) {
 	}
 }
 
-// A node that has been quiet, and whose memberlist rests until the next probe, is closed without another one: it could only
-// fail, and have a member suspected that is there.
+// Closing an idle node does not release its delayed probe. That probe would fail and make a live member suspect.
 func TestCloseWhileItRests(t *testing.T) {
-	const probe = time.Second // as it is without Timing
+	const probe = time.Second // the default
 	var logs [3]logBuffer
 	c := &cluster{t: t}
 	t.Cleanup(c.close)
@@ -150,10 +148,10 @@ func TestCloseWhileItRests(t *testing.T) {
 	}
 	c.join()
 	within(t, 20*time.Second, "all know each other", func() bool { return full(c.nodes) })
-	time.Sleep(10 * probe) // it is quiet after 9 without a sign: this is its first rest
+	time.Sleep(10 * probe) // it is idle after 9 intervals, so this is its first rest
 	for i, closing := range c.nodes {
 		log := &logs[i]
-		// Long after a probe, so that memberlist's tick for the next has come, and not so near to it that it may be under way.
+		// Wait until memberlist's next tick is pending, but the next probe has not started.
 		within(t, 20*time.Second, "it is the time between two probes", func() bool {
 			now := time.Now()
 			into := now.Sub(now.Truncate(probe))
@@ -163,7 +161,7 @@ func TestCloseWhileItRests(t *testing.T) {
 		before, sent := log.String(), closing.Stats().PacketsSent
 		closing.stop()
 		if time.Now().After(next) {
-			time.Sleep(20 * probe) // the machine stood still meanwhile, and the probe was made; there are more nodes
+			time.Sleep(20 * probe) // the machine stalled and the probe was sent; try the next node
 			continue
 		}
 		time.Sleep(2 * probe)

@@ -5,31 +5,30 @@ import (
 	"sync/atomic"
 )
 
-// Stats counts since New, unless it says otherwise. Bytes are those of UDP and TCP payloads.
+// Stats holds totals since New, unless noted otherwise. Byte counts cover UDP and TCP payloads.
 type Stats struct {
 	PacketsSent, PacketsReceived         uint64
-	BytesSent, BytesReceived             uint64 // of packets
+	BytesSent, BytesReceived             uint64 // UDP only
 	StreamsDialled, StreamsAccepted      uint64
 	StreamBytesSent, StreamBytesReceived uint64
 
 	Delivered  uint64 // messages given to Deliver
-	Duplicates uint64 // messages that were not, because they had been lately
-	Spread     uint64 // messages that were sent on
+	Duplicates uint64 // messages filtered as recent duplicates
+	Spread     uint64 // messages forwarded
 	Unknown    uint64 // messages of a type that this version does not know
 
-	Queued       int    // messages that wait or are being repeated, now
-	QueueDropped uint64 // messages that were taken out of the queue before they had been sent often enough
+	Queued       int    // current queue length
+	QueueDropped uint64 // messages dropped before they reached their transmit count
 
-	RejectedCluster   uint64 // packets and streams of another cluster
-	RejectedKey       uint64 // that none of the keys opens
-	RejectedMalformed uint64 // that are not of this protocol, or from a member against its rules
-	RejectedBusy      uint64 // streams beyond what is allowed at once
-	Oversize          uint64 // packets that could not be cut to the size of the path
+	RejectedCluster   uint64 // packets and streams from another cluster
+	RejectedKey       uint64 // packets and streams that no key decrypts
+	RejectedMalformed uint64 // packets and streams that violate the protocol
+	RejectedBusy      uint64 // streams over the concurrency limit
+	Oversize          uint64 // packets that could not be split to fit the path MTU
 
-	Members int // alive or suspect, this node included, now
-	Suspect int // now
-	// Heals counts how often managers were found again after any had been missing. A manager that was
-	// down and comes back looks the same from here as one that was cut off.
+	Members int // current number of alive or suspect nodes, including this one
+	Suspect int // current number of suspect nodes
+	// Heals counts recoveries from missing managers. It cannot distinguish a restarted manager from a healed partition.
 	Heals uint64
 	// Missing is how many of the addresses that Rejoin returned last were not members.
 	Missing int
@@ -46,14 +45,14 @@ type counters struct {
 	missing                                                               atomic.Int64
 }
 
-// reject counts why something was not taken.
+// reject counts a rejected packet or stream by its cause.
 func (c *counters) reject(err error) {
 	switch {
 	case errors.Is(err, errCluster):
 		c.rejectedCluster.Add(1)
 	case errors.Is(err, errKey):
 		c.rejectedKey.Add(1)
-	default: // also a stream on which nothing came, or not in time
+	default: // includes silent and timed-out streams
 		c.rejectedMalformed.Add(1)
 	}
 }

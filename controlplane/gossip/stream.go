@@ -10,44 +10,43 @@ import (
 	"net"
 )
 
-// Each direction of a stream begins with a preamble, and goes on with records:
+// Each direction of a stream is a preamble followed by records:
 //
-//	preamble             record
-//	0   1  kind          0  4  length n of the ciphertext, big-endian
-//	1   8  cluster       4  n  ciphertext, the last 16 bytes of which are the tag
-//	9   16 salt, random
+//	preamble                  record
+//	0   1  kind               0  4  length n of the ciphertext, big-endian
+//	1   8  cluster            4  n  ciphertext, including the 16-byte tag
+//	9  16  salt, random
 //
-// The nonce of a record is the salt and the number of the record, 8 bytes big-endian. What is authenticated
-// beside the ciphertext is the preamble, in the direction to the one that opened the stream also its salt, and
-// the length. So a record cannot be moved within a stream or to another one, and an answer belongs to one
-// question. A record is never empty, and it is checked before its content is read: 64 KiB is all that anybody
-// without a key can make a node keep.
+// A record's nonce is the salt followed by the record number, 8 bytes big-endian. The additional authenticated data is
+// the sender's preamble, the dialler's salt (in responses only), and the length. Records therefore cannot be reordered
+// or moved to another stream, and a response is bound to its request. A record is never empty and is authenticated
+// before it is parsed. A peer without a key can make a node buffer at most 64 KiB.
 const (
 	saltLen     = 16
 	preambleLen = headerLen + saltLen
 	maxRecord   = 64 << 10 // plaintext
-	// maxStream is how much one direction of one stream may carry: the membership of maxNodes takes half of it.
+	// maxStream limits the bytes in one direction of a stream. The member list for maxNodes takes half of it.
 	maxStream = 4 << 20
 )
 
-// stream is one end of a sealed connection. It belongs to one goroutine at a time.
+// stream is one end of an encrypted connection. Use it from one goroutine at a time.
 type stream struct {
 	net.Conn
 	t    *transport
-	done func() // gives back what the transport holds for it; safe to call again
+	done func() // releases the transport's accounting; idempotent
 
 	dialled bool
 	ring    *keyring
 
-	// Of the reading side.
+	// Read state.
 	peer   [preambleLen]byte
-	opener cipher.AEAD // nil until a first record has been opened
+	opener cipher.AEAD // nil until the first record is decrypted
 	read   uint64      // records
 	total  int         // bytes of plaintext
-	plain  []byte      // of the last record, not yet read
+	plain  []byte      // unread plaintext of the last record
 	err    error       // why reading has ended
 
-	// Of the writing side.
+	// Write state.
 	own     [preambleLen]byte
 	sealer  cipher.AEAD // nil until something has been written
 	written uint64
@@ -57,7 +56,7 @@ func newStream(c net.Conn, t *transport, dialled bool) *stream {
 	return &stream{Conn: c, t: t, done: func() {}, dialled: dialled, ring: t.keys.Load()}
 }
 
-// Read returns opened bytes. After an error it returns that error again.
+// Read returns decrypted bytes. Errors are sticky.
 func (s *stream) Read(p []byte) (int, error) {
 	if len(s.plain) == 0 {
 		if err := s.next(); err != nil {
@@ -111,7 +110,7 @@ func (s *stream) readRecord() error {
 	nonce := nonceOf(s.peer, s.read)
 	aad := s.authenticated(s.peer, s.own, s.dialled, length)
 	if s.opener != nil {
-		// The tag says that it failed if the record was touched: nothing is left to try.
+		// The key is known, so a failure means that the record was modified.
 		plain, err := s.opener.Open(record[:0], nonce, record, aad)
 		if err != nil {
 			return errKey
@@ -121,14 +120,14 @@ func (s *stream) readRecord() error {
 		return err
 	} else if !streamStart(s.plain) {
 		s.plain = nil
-		return fmt.Errorf("%w: it begins with what no node sends", errMalformed)
+		return fmt.Errorf("%w: it begins with an unexpected message", errMalformed)
 	}
 	s.read++
 	s.t.count.streamBytesReceived.Add(uint64(len(length)) + uint64(n))
 	return nil
 }
 
-// openFirst finds the key of the stream.
+// openFirst decrypts the first record and selects the stream's key.
 func (s *stream) openFirst(record, nonce, aad []byte) error {
 	plain := make([]byte, 0, len(record)-tagLen)
 	for _, k := range s.ring.keys {
@@ -144,7 +143,7 @@ func (s *stream) openFirst(record, nonce, aad []byte) error {
 	return errKey
 }
 
-// Write seals p. A stream that was accepted can be written to only when something has been read from it.
+// Write encrypts and sends p. An accepted stream must read a record before it can write.
 func (s *stream) Write(p []byte) (int, error) {
 	if !s.dialled && s.opener == nil {
 		return 0, errors.New("answering a stream before anything was received on it")
@@ -182,8 +181,8 @@ func (s *stream) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// authenticated returns what a record vouches for beside its content: the preamble of its sender and, if it
-// goes to the one that opened the stream, the salt of that one.
+// authenticated returns a record's additional authenticated data. A record sent to the dialler also covers the
+// dialler's salt.
 func (s *stream) authenticated(sender, receiver [preambleLen]byte, toOpener bool, length [4]byte) []byte {
 	b := append(make([]byte, 0, preambleLen+saltLen+len(length)), sender[:]...)
 	if toOpener {
@@ -198,7 +197,7 @@ func nonceOf(preamble [preambleLen]byte, record uint64) []byte {
 	return binary.BigEndian.AppendUint64(n, record)
 }
 
-// unexpected turns an end within a record into an error that does not look like an orderly end.
+// unexpected converts an EOF within a record to io.ErrUnexpectedEOF.
 func unexpected(err error) error {
 	if errors.Is(err, io.EOF) {
 		return io.ErrUnexpectedEOF

@@ -15,18 +15,18 @@ import (
 )
 
 const (
-	maxIncoming  = 128 // streams at once
-	maxPerSource = 16  // of these from one address
+	maxIncoming  = 128 // concurrent incoming streams
+	maxPerSource = 16  // concurrent incoming streams per source address
 )
 
 var errClosed = errors.New("gossip is closed")
 
-// transport lies between memberlist and the network, and sees what goes by in clear. See doc.go.
+// transport sits between memberlist and the network. It encrypts traffic and inspects the plaintext. See doc.go.
 type transport struct {
 	inner   memberlist.Transport
 	cluster [8]byte
 	keys    *atomic.Pointer[keyring]
-	room    func() int // bytes of content that a packet may have now
+	room    func() int // current plaintext capacity of a packet in bytes
 	sent    func(part []byte)
 	got     func(part []byte)
 	count   *counters
@@ -76,8 +76,8 @@ func (t *transport) WriteTo(b []byte, addr string) (time.Time, error) {
 	return t.WriteToAddress(b, memberlist.Address{Addr: addr})
 }
 
-// WriteToAddress implements memberlist.NodeAwareTransport. It sends the parts of a packet in as many packets
-// as it takes. The checksum goes: the seal is a better one.
+// WriteToAddress implements memberlist.NodeAwareTransport. It repacks the parts into packets that fit the path. It
+// strips memberlist's checksum, which the authentication tag makes redundant.
 func (t *transport) WriteToAddress(b []byte, a memberlist.Address) (time.Time, error) {
 	ps := parts(b)
 	for _, p := range ps {
@@ -87,7 +87,7 @@ func (t *transport) WriteToAddress(b []byte, a memberlist.Address) (time.Time, e
 	ring, room, to := t.keys.Load(), t.room(), t.routes.to(a)
 	for _, plain := range join(ps, room) {
 		if len(plain) > room {
-			t.count.oversize.Add(1) // nothing that memberlist sends is so long; perhaps it gets there
+			t.count.oversize.Add(1) // not expected from memberlist; send it anyway
 		}
 		sealed, err := ring.sealPacket(t.cluster, plain)
 		if err == nil {
@@ -98,12 +98,12 @@ func (t *transport) WriteToAddress(b []byte, a memberlist.Address) (time.Time, e
 		}
 	}
 	if len(errs) == 1 {
-		return time.Time{}, errs[0] // memberlist looks at its type
+		return time.Time{}, errs[0] // memberlist checks the error's type
 	}
 	return time.Now(), errors.Join(errs...)
 }
 
-// write sends one packet to all addresses of a list. That it does not leave for some is no error, if it does for one.
+// write sends a packet to each address. It fails only if all sends fail.
 func (t *transport) write(sealed []byte, to []string) error {
 	var failed error
 	sent := false
@@ -180,7 +180,7 @@ func (t *transport) takeStreams() {
 			s := newStream(c, t, false)
 			if !t.hold(s, parse(c.RemoteAddr().String()).Addr()) {
 				t.count.rejectedBusy.Add(1)
-				_ = c.Close() // nothing has been said on it
+				_ = c.Close() // no data was exchanged
 				continue
 			}
 			t.wg.Go(func() { t.greet(s) })
@@ -190,7 +190,7 @@ func (t *transport) takeStreams() {
 	}
 }
 
-// greet is the goroutine "greeting". memberlist gets a connection only when a key has opened its first record.
+// greet is the goroutine "greeting". It passes a connection to memberlist only after authenticating its first record.
 func (t *transport) greet(s *stream) {
 	err := s.SetDeadline(time.Now().Add(streamTimeout))
 	if err == nil {
@@ -198,7 +198,7 @@ func (t *transport) greet(s *stream) {
 	}
 	if err != nil {
 		t.count.reject(err)
-		_ = s.Close() // it ends either way
+		_ = s.Close() // the stream is already rejected
 		return
 	}
 	t.count.streamsAccepted.Add(1)
@@ -209,9 +209,8 @@ func (t *transport) greet(s *stream) {
 	}
 }
 
-// hold notes a connection, so that Shutdown can end it, and arranges for it to be forgotten when it is closed.
-// It reports false if there is no room for it or none is to be made any more. source is invalid for one that
-// was dialled.
+// hold tracks a connection until it is closed, so that Shutdown can close it. It returns false at a connection limit or
+// after Shutdown. source is invalid for an outgoing connection.
 func (t *transport) hold(s *stream, source netip.Addr) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -241,7 +240,7 @@ func (t *transport) hold(s *stream, source netip.Addr) bool {
 	return true
 }
 
-// Shutdown implements memberlist.Transport: it ends all that this transport does and joins its goroutines.
+// Shutdown implements memberlist.Transport. It closes all connections and waits for the transport's goroutines.
 func (t *transport) Shutdown() error {
 	t.mu.Lock()
 	if t.closed {
@@ -252,11 +251,11 @@ func (t *transport) Shutdown() error {
 	open := slices.Collect(maps.Keys(t.conns))
 	t.mu.Unlock()
 
-	// The inner one first, while its packets and streams are still being taken: it may wait for that.
+	// Shut down the inner transport first. It may block until its channels are drained.
 	err := t.inner.Shutdown()
 	close(t.done)
 	for _, s := range open {
-		_ = s.Close() // whoever uses it finds out by its next read
+		_ = s.Close() // its user gets an error on the next read
 	}
 	t.wg.Wait()
 	return err

@@ -66,15 +66,15 @@ func TestConverge(t *testing.T) {
 	})
 }
 
-// A burst, as when a host starts many containers, does not make what comes after it wait.
+// A burst, as when a host starts many containers, does not delay later messages.
 func TestBurst(t *testing.T) {
 	virtual(t, func(t *testing.T) {
 		c := newCluster(t, 5, nil)
 		c.join()
 		within(t, 10*time.Second, "all five know each other", func() bool { return full(c.nodes) })
 		const messages = 500
-		// Whom a packet goes to is left to chance, which one burst in eight has against it, and one in a thousand
-		// so that only digests would tell some node of the last message. Out of turn each burst would take 1.7 s.
+		// Targets are random, so one burst in eight is slow, and in one of a thousand some node learns of the last
+		// message only by digest. Sent out of turn, each burst would take 1.7 s.
 		best := time.Hour
 		for burst := range 6 {
 			for i := range messages {
@@ -92,7 +92,7 @@ func TestBurst(t *testing.T) {
 			}
 			t.Logf("the last of %d messages is everywhere after %v", messages, took)
 			best = min(best, took)
-			time.Sleep(10 * time.Second) // until no queue has any
+			time.Sleep(10 * time.Second) // until all queues are empty
 		}
 		if best > time.Second {
 			t.Errorf("the last of %d messages was everywhere after %v at best, want 1 s at most", messages, best)
@@ -100,7 +100,7 @@ func TestBurst(t *testing.T) {
 	})
 }
 
-// Without others that spread it a message reaches some of the members, and with a bad signature nobody spreads it.
+// A message with a bad signature is not forwarded, so it reaches only some members.
 func TestRefusedMessageIsNotSpread(t *testing.T) {
 	virtual(t, func(t *testing.T) {
 		c := newCluster(t, 40, nil)
@@ -127,7 +127,7 @@ func TestRefusedMessageIsNotSpread(t *testing.T) {
 	})
 }
 
-// What loss keeps from a node, the node hears of. With 10 % that is next to nothing, with half of all packets some.
+// Digests reveal lost messages. Almost none are lost at 10 % packet loss, and some at 50 %.
 func TestLossIsRepairedByDigests(t *testing.T) {
 	for _, loss := range []float64{0.1, 0.5} {
 		virtual(t, func(t *testing.T) {
@@ -156,7 +156,7 @@ func TestLossIsRepairedByDigests(t *testing.T) {
 			if missed == 0 && loss > 0.1 || missed > messages/2 {
 				t.Errorf("%d deliveries were missed: this test shows nothing", missed)
 			}
-			// With half of all packets lost few probes are answered; then push/pull tells.
+			// At 50 % loss few probes succeed, so push/pull carries the digests.
 			time.Sleep(2 * time.Minute)
 			for _, n := range c.nodes[1:] {
 				if n.received() < messages && len(n.behindWhom()) == 0 {
@@ -295,8 +295,8 @@ func TestNobodyIsForgottenInAHeal(t *testing.T) {
 	})
 }
 
-// A path of 1,280 bytes that answers nothing to larger packets: with the size of the path all gets through, and with
-// the usual one it does not.
+// On a 1,280-byte path that silently drops larger packets, delivery works with the right packet size and fails with the
+// default.
 func TestBlackhole(t *testing.T) {
 	const messages, length = 60, 650 // two in a packet of 1,472, one in a packet of 1,252
 	run := func(t *testing.T, size *int) (delivered int, everybody bool) {
@@ -380,7 +380,7 @@ func TestPathShrinks(t *testing.T) {
 	})
 }
 
-// No packet is ever larger than the path, even when all have much to say at once.
+// No packet exceeds the path MTU, even under load.
 func TestPacketSize(t *testing.T) {
 	virtual(t, func(t *testing.T) {
 		for _, size := range []int{548, 1252, 1472} {

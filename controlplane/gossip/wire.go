@@ -5,8 +5,7 @@ import (
 	"slices"
 )
 
-// The parts of memberlist's packets that this package has to know. They are its protocol, versions 2 to 5, and
-// their numbers do not change.
+// The memberlist message types that this package inspects. Their numbers are fixed in protocol versions 2 to 5.
 const (
 	partPing         = 0
 	partIndirectPing = 1
@@ -27,8 +26,8 @@ const (
 	maxParts          = 255
 )
 
-// parts returns the parts of a packet of memberlist. A packet that is no compound is one part; so is one that
-// cannot be understood, which memberlist will say of it too.
+// parts splits a memberlist compound packet. Any other packet is returned as one part, including a malformed one, which
+// memberlist also rejects.
 func parts(packet []byte) [][]byte {
 	if len(packet) > checksumLen && packet[0] == partChecksum {
 		packet = packet[checksumLen:]
@@ -54,16 +53,16 @@ func parts(packet []byte) [][]byte {
 	return out
 }
 
-// maxNodes bounds the nodes in one exchange, for which memberlist takes 112 bytes each when it reads their number.
+// maxNodes limits the nodes in one push/pull. memberlist allocates 112 bytes per node as soon as it reads the count.
 const maxNodes = 16 << 10
 
-// packetPart reports whether a part may come in a packet. Others only a member that means harm would send:
-// memberlist does not nest compounds, and compresses nothing here. It would decompress 40 MB from one packet.
+// packetPart reports whether a part's type is allowed in a packet. memberlist does not nest compounds and compression
+// is off, so only a malicious member would send other types. One compressed packet could expand to 40 MB.
 func packetPart(part []byte) bool {
 	return len(part) > 0 && slices.Contains([]byte{partPing, partIndirectPing, partAck, partSuspect, partAlive, partDead, partUser, partNack}, part[0])
 }
 
-// streamStart reports whether a stream may begin with b, of which memberlist writes at least this much at once.
+// streamStart reports whether b is a valid start of a stream. memberlist sends the checked header in a single write.
 func streamStart(b []byte) bool {
 	if len(b) == 0 {
 		return false
@@ -88,8 +87,7 @@ func streamStart(b []byte) bool {
 	return false
 }
 
-// join packs parts, in their order, into as few packets of at most size bytes as that order allows. A part
-// that does not fit gets a packet of its own, as it is.
+// join packs parts, in order, into packets of at most size bytes. An oversized part gets its own packet, unchanged.
 func join(parts [][]byte, size int) [][]byte {
 	var out [][]byte
 	for len(parts) > 0 {
@@ -116,15 +114,15 @@ func join(parts [][]byte, size int) [][]byte {
 	return out
 }
 
-// notice is what a suspect, alive or dead part says.
+// notice is a decoded suspect, alive or dead message.
 type notice struct {
 	part        byte
-	node, from  string // from: who says so; not in alive parts
+	node, from  string // from is the reporter; empty in alive messages
 	incarnation uint64
 }
 
-// parseNotice reads a part, which is its type and a MessagePack map. It reports false for other parts, and for
-// one that it does not understand.
+// parseNotice decodes a type byte followed by a MessagePack map. It returns false for other types and for malformed
+// parts.
 func parseNotice(part []byte) (n notice, ok bool) {
 	if len(part) < 2 || part[0] < partSuspect || part[0] > partDead {
 		return n, false
@@ -149,8 +147,8 @@ func parseNotice(part []byte) (n notice, ok bool) {
 	return n, !r.bad && n.node != ""
 }
 
-// reader reads MessagePack (https://github.com/msgpack/msgpack/blob/master/spec.md) as far as flat maps of
-// numbers and byte strings go. After an error bad is set, and all it returns is zero.
+// reader decodes a subset of MessagePack (https://github.com/msgpack/msgpack/blob/master/spec.md): flat maps of numbers
+// and byte strings. After an error, bad is set and all methods return zero values.
 type reader struct {
 	b   []byte
 	bad bool

@@ -50,7 +50,7 @@ func TestPartsOfOddPackets(t *testing.T) {
 	}
 }
 
-// dead is a part of memberlist, taken off a network in memory.
+// deadPart returns a memberlist dead message, as captured on the in-memory network.
 func deadPart(incarnation byte, node, from string) []byte {
 	b := append([]byte{partDead, 0x83, 0xab}, "Incarnation"...)
 	b = append(append(b, incarnation, 0xa4), "Node"...)

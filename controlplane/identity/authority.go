@@ -17,8 +17,8 @@ import (
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
 )
 
-// An authority is valid at any time: the clock of the host that makes it may be wrong by years, and certificates of one that is not
-// valid are worth nothing. RFC 5280, 4.1.2.5 has the date that stands for no end.
+// A CA certificate is always valid. The clock of the host that creates it may be off by years, and an invalid CA would
+// invalidate all node certificates. RFC 5280, section 4.1.2.5, defines the date that means no expiry.
 var (
 	always  = time.Unix(0, 0)
 	forever = time.Date(9999, time.December, 31, 23, 59, 59, 0, time.UTC)
@@ -26,31 +26,31 @@ var (
 
 const (
 	nodeLife = 90 * 24 * time.Hour
-	// backdate is by how much the clock of a host may be behind that of the manager which issued a certificate.
+	// backdate is how far a host's clock may lag behind the issuing manager's.
 	backdate = time.Hour
-	// maxDER bounds what is read of others, in bytes. A certificate or a request here has some 500.
+	// maxDER limits untrusted DER input, in bytes. Real certificates and requests have about 500.
 	maxDER       = 8 << 10
 	organization = "overlayd"
 )
 
-// Authority is a cluster's certificate authority. Whoever has it can make nodes of any role: only managers do.
+// Authority is a cluster's certificate authority. It can issue certificates for any role, so only managers hold it.
 type Authority struct {
 	cert    *x509.Certificate
 	cluster string
 	key     *ecdsa.PrivateKey
 }
 
-// NewAuthority makes the authority of a new cluster, whose certificate names the cluster. It is valid at any time, whatever
-// the clock says now.
+// NewAuthority creates the CA of a new cluster. Its certificate names the cluster and is always valid, so the time
+// argument is ignored.
 func NewAuthority(clusterID string, _ time.Time) (*Authority, error) {
 	return authorityFrom(clusterID, always)
 }
 
-// authorityFrom makes an authority that is valid from a time on.
+// authorityFrom creates a CA that is valid from begin.
 func authorityFrom(clusterID string, begin time.Time) (*Authority, error) {
 	a, err := newAuthority(clusterID, begin)
 	if err != nil {
-		return nil, fmt.Errorf("make the authority of the cluster: %w", err)
+		return nil, fmt.Errorf("create the cluster's certificate authority: %w", err)
 	}
 	return a, nil
 }
@@ -70,7 +70,7 @@ func newAuthority(clusterID string, begin time.Time) (*Authority, error) {
 		KeyUsage:              x509.KeyUsageCertSign,
 		BasicConstraintsValid: true,
 		IsCA:                  true,
-		MaxPathLenZero:        true, // it issues to nodes, and to no other authority
+		MaxPathLenZero:        true, // no intermediate CAs
 	}
 	certDER, err := x509.CreateCertificate(rand.Reader, template, template, &key.PublicKey, key)
 	if err != nil {
@@ -83,8 +83,7 @@ func newAuthority(clusterID string, begin time.Time) (*Authority, error) {
 	return ParseAuthority(certDER, keyDER)
 }
 
-// ParseAuthority returns the authority that CertificateDER and KeyDER were taken of. An authority that has expired is
-// no error here, but issues nothing.
+// ParseAuthority parses the output of CertificateDER and KeyDER. It accepts an expired CA, but Issue then fails.
 func ParseAuthority(certDER, keyDER []byte) (*Authority, error) {
 	cert, cluster, err := parseAuthorityCertificate(certDER)
 	if err != nil {
@@ -100,11 +99,11 @@ func ParseAuthority(certDER, keyDER []byte) (*Authority, error) {
 	return &Authority{cert: cert, cluster: cluster, key: key}, nil
 }
 
-// CertificateDER returns the certificate, X.509 in DER. It is no secret.
+// CertificateDER returns the public CA certificate, X.509 in DER.
 func (a *Authority) CertificateDER() []byte { return slices.Clone(a.cert.Raw) }
 
-// KeyDER returns the private key, PKCS 8 in DER. It is not kept in this form: bytes in a struct are what fmt shows of it
-// where it cannot ask the type.
+// KeyDER returns the private key, PKCS 8 in DER. The struct does not store these bytes, because fmt could print them
+// when it bypasses Format.
 func (a *Authority) KeyDER() []byte {
 	der, _ := x509.MarshalPKCS8PrivateKey(a.key) // fails for unknown curves only
 	return der
@@ -113,11 +112,11 @@ func (a *Authority) KeyDER() []byte {
 // ClusterID returns the ID of the cluster.
 func (a *Authority) ClusterID() string { return a.cluster }
 
-// Digest returns what tokens name the authority by: SHA-256 of the certificate, 64 hexadecimal digits.
+// Digest returns the SHA-256 of the CA certificate as 64 hexadecimal digits. Tokens use it to identify the CA.
 func (a *Authority) Digest() string { return digestOf(a.cert.Raw) }
 
-// Issue returns a certificate for the key of a request (RFC 2986), of which nothing else is believed. It is valid for
-// 90 days from now, or as long as the authority is, and for the hour before.
+// Issue returns a certificate for the key in a CSR (RFC 2986) and ignores the CSR's other fields. The certificate is
+// valid from one hour before now until 90 days after, within the CA's validity period.
 func (a *Authority) Issue(csrDER []byte, nodeID string, role statev1.Role, now time.Time) (certDER []byte, err error) {
 	certDER, err = a.issue(csrDER, Identity{ClusterID: a.cluster, NodeID: nodeID, Role: role}, now)
 	if err != nil {
@@ -173,9 +172,9 @@ func requestKey(csrDER []byte) (*ecdsa.PublicKey, error) {
 	}
 	key, ok := csr.PublicKey.(*ecdsa.PublicKey)
 	if !ok || key.Curve != elliptic.P256() {
-		return nil, errors.New("the key of the certificate request is not ECDSA on P-256, as those of nodes are")
+		return nil, errors.New("the key of the certificate request is not ECDSA on P-256")
 	}
-	// Only who has the private key can have signed: nobody gets a certificate for the key of another.
+	// The signature proves possession of the private key.
 	if err := csr.CheckSignature(); err != nil {
 		return nil, fmt.Errorf("the certificate request is not signed by its own key: %w", err)
 	}
@@ -194,7 +193,7 @@ func parseAuthorityCertificate(der []byte) (cert *x509.Certificate, cluster stri
 	key, ok := cert.PublicKey.(*ecdsa.PublicKey)
 	switch {
 	case !cert.BasicConstraintsValid || !cert.IsCA || cert.KeyUsage != x509.KeyUsageCertSign:
-		return nil, "", errors.New("the certificate is not one of an authority")
+		return nil, "", errors.New("the certificate is not a CA certificate")
 	case !ok || key.Curve != elliptic.P256():
 		return nil, "", errors.New("the key of the authority is not ECDSA on P-256")
 	}
@@ -207,7 +206,7 @@ func parseAuthorityCertificate(der []byte) (cert *x509.Certificate, cluster stri
 	return cert, cert.Subject.CommonName, nil
 }
 
-// digestOf is by what tokens name an authority.
+// digestOf returns the digest that identifies a CA in tokens.
 func digestOf(certDER []byte) string {
 	sum := sha256.Sum256(certDER)
 	return hex.EncodeToString(sum[:])
@@ -227,5 +226,5 @@ func latest(a, b time.Time) time.Time {
 	return b
 }
 
-// day is how errors write a time.
+// day formats a time for error messages.
 func day(t time.Time) string { return t.UTC().Format(time.RFC3339) }

@@ -38,7 +38,7 @@ func TestAuthoritySurvivesItsStorage(t *testing.T) {
 	if b.ClusterID() != id || b.Digest() != a.Digest() || !bytes.Equal(a.KeyDER(), b.KeyDER()) {
 		t.Errorf("%v became %v", a, b)
 	}
-	// What is handed out is the caller's to change.
+	// The caller may modify the returned slices.
 	a.KeyDER()[20] ^= 1
 	a.CertificateDER()[20] ^= 1
 	if a.Digest() != b.Digest() || !bytes.Equal(a.KeyDER(), b.KeyDER()) {
@@ -61,7 +61,7 @@ func TestAuthorityRefusesWhatDoesNotFit(t *testing.T) {
 		"Ed25519":          {a.authority.CertificateDER(), must(x509.MarshalPKCS8PrivateKey(ed)), "not ECDSA on P-256"},
 		"no certificate":   {nil, a.authority.KeyDER(), "cannot be read"},
 		"a long one":       {make([]byte, 9000), a.authority.KeyDER(), "9000 bytes"},
-		"a node's":         {leaf, a.authority.KeyDER(), "not one of an authority"},
+		"a node's":         {leaf, a.authority.KeyDER(), "not a CA certificate"},
 		"signature broken": {flip(a.authority.CertificateDER(), -3), a.authority.KeyDER(), "not signed by its own key"},
 	} {
 		if _, err := identity.ParseAuthority(c.cert, c.key); !contains(err, c.want) {
@@ -69,7 +69,7 @@ func TestAuthorityRefusesWhatDoesNotFit(t *testing.T) {
 		}
 	}
 	for _, id := range []string{"", "0123", "0123456789ABCDEF", "0123456789abcdeg", "0123456789abcdef0", "../../../../../.."} {
-		if _, err := identity.NewAuthority(id, time.Now()); !contains(err, "no ID of a cluster") {
+		if _, err := identity.NewAuthority(id, time.Now()); !contains(err, "not a cluster ID") {
 			t.Errorf("cluster ID %q: %v", id, err)
 		}
 	}
@@ -103,7 +103,7 @@ func TestIssuedCertificate(t *testing.T) {
 	}
 }
 
-// A request says what it likes; only its key is taken.
+// Issue ignores everything in a request except the key.
 func TestIssueBelievesNothingButTheKey(t *testing.T) {
 	c := newCluster()
 	key := must(ecdsa.GenerateKey(elliptic.P256(), rand.Reader))
@@ -128,7 +128,7 @@ func limited(now time.Time) *cluster {
 	return &cluster{authority: must(identity.ParseAuthority(cert, a.KeyDER()))}
 }
 
-// A cluster may be made by a host whose clock is wrong by years: what its authority issues afterwards is good.
+// A CA created with a clock that is off by years still issues valid certificates.
 func TestAuthorityOfAWrongClock(t *testing.T) {
 	for name, then := range map[string]time.Time{"ahead": time.Now().AddDate(30, 0, 0), "at its start": time.Unix(10, 0), "right": time.Now()} {
 		c := &cluster{authority: must(identity.NewAuthority(identity.NewID(), then))}
@@ -161,8 +161,8 @@ func TestIssueRefuses(t *testing.T) {
 		"a huge request": {make([]byte, 1<<20), id, worker, now, "at most 8192 are read"},
 		"another curve":  {other, id, worker, now, "not ECDSA on P-256"},
 		"not its key":    {flip(good, -2), id, worker, now, "not signed by its own key"},
-		"no ID":          {good, "", worker, now, "no ID of a node"},
-		"ID of a path":   {good, "../manager/0000000", worker, now, "no ID of a node"},
+		"no ID":          {good, "", worker, now, "not a node ID"},
+		"ID of a path":   {good, "../manager/0000000", worker, now, "not a node ID"},
 		"no role":        {good, id, 0, now, "neither worker nor manager"},
 		"a strange role": {good, id, 7, now, "neither worker nor manager"},
 		"expired":        {good, id, worker, now.AddDate(21, 0, 0), "correct the clock"},
@@ -177,7 +177,7 @@ func TestIssueRefuses(t *testing.T) {
 			}
 		}
 	}
-	// At the end of its life the authority gives no more than it has.
+	// A certificate does not outlive its CA.
 	late := c.issue(id, worker, now.AddDate(20, 0, -1))
 	if ca := must(x509.ParseCertificate(c.authority.CertificateDER())); late.NotAfter().After(ca.NotAfter) {
 		t.Errorf("the certificate is valid until %v, its authority until %v", late.NotAfter(), ca.NotAfter)
@@ -204,8 +204,8 @@ func TestNewCredentialsRefuse(t *testing.T) {
 		"no key":            {nil, cert, ca, "do not belong together"},
 		"another key":       {must(identity.NewKey()), cert, ca, "do not belong together"},
 		"another authority": {key, cert, b.authority.CertificateDER(), "unknown authority"},
-		"node as authority": {key, cert, cert, "not one of an authority"},
-		"authority as node": {key, ca, ca, "not of a node"},
+		"node as authority": {key, cert, cert, "not a CA certificate"},
+		"authority as node": {key, ca, ca, "not to a node"},
 		"no certificate":    {key, nil, ca, "cannot be read"},
 		"damaged":           {key, flip(cert, -2), ca, "unknown authority"},
 	} {
@@ -225,7 +225,7 @@ func TestRenewed(t *testing.T) {
 		t.Errorf("%v was renewed as %v", old, n)
 	}
 	for want, cert := range map[string][]byte{
-		"that of node ffffffffffffffff": must(a.authority.Issue(csr, "ffffffffffffffff", worker, time.Now())),
+		"for node ffffffffffffffff": must(a.authority.Issue(csr, "ffffffffffffffff", worker, time.Now())),
 		"do not belong together":        a.node(worker).CertificateDER(),
 		"unknown authority":             must(b.authority.Issue(csr, "00112233445566ff", worker, time.Now())),
 	} {
@@ -264,7 +264,7 @@ func TestSignatures(t *testing.T) {
 	if err := identity.VerifySignature(a.PublicKey(), data, sig); err != nil {
 		t.Error(err)
 	}
-	// As state.proto defines it, and not only the inverse of itself.
+	// Verify against the definition in state.proto, not only by a round trip.
 	sum := sha256.Sum256([]byte("overlayd batch 1\x00a batch"))
 	if !ecdsa.VerifyASN1(must(x509.ParsePKIXPublicKey(a.PublicKey())).(*ecdsa.PublicKey), sum[:], sig) {
 		t.Error("the signature is not one over SHA-256 of the context and the data")

@@ -29,7 +29,7 @@ func must[T any](v T, err error) T {
 	return v
 }
 
-// cluster is an authority with what can be made of it, good and bad.
+// cluster is a CA with helpers that create valid and invalid certificates.
 type cluster struct {
 	authority *identity.Authority
 	secret    []byte
@@ -54,7 +54,7 @@ func (c *cluster) token() identity.Token {
 	return must(identity.ParseToken(identity.FormatToken(c.authority.Digest(), c.secret)))
 }
 
-// forge signs whatever the authority itself would not, after change has had its way with a good template.
+// forge applies change to a valid template and signs it without the CA's checks.
 func (c *cluster) forge(change func(*x509.Certificate)) tls.Certificate {
 	ca := must(x509.ParseCertificate(c.authority.CertificateDER()))
 	caKey := must(x509.ParsePKCS8PrivateKey(c.authority.KeyDER()))
@@ -73,15 +73,15 @@ func (c *cluster) uri(role string) *url.URL {
 	return must(url.Parse("overlayd://" + c.authority.ClusterID() + "/" + role + "/" + identity.NewID()))
 }
 
-// ends are what a handshake came to.
+// ends holds the results of a handshake.
 type ends struct {
 	server, client       error
 	atServer, atClient   tls.ConnectionState
-	heard                bool // the client has got the byte that the server sends to those it has let in
+	heard                bool // the client received the byte that the server sends after accepting it
 	sentToServer, reason string
 }
 
-// shake lets a client meet a server. A client that has no complaint says hello once its handshake is over.
+// shake runs a handshake. If it succeeds on the client, the client sends a greeting.
 func shake(t *testing.T, server, client *tls.Config) ends {
 	t.Helper()
 	// Not net.Pipe: the ends of TLS may both write at once.
@@ -126,5 +126,5 @@ func shake(t *testing.T, server, client *tls.Config) ends {
 	return e
 }
 
-// contains is for errors.
+// contains reports whether err's text contains want.
 func contains(err error, want string) bool { return err != nil && strings.Contains(err.Error(), want) }

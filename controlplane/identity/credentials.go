@@ -16,20 +16,20 @@ import (
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
 )
 
-// Key is the private key of a node. It keeps it for as long as it is a member.
+// Key is a node's private key.
 type Key struct{ private *ecdsa.PrivateKey }
 
-// NewKey makes the key of a new node.
+// NewKey generates a node key.
 func NewKey() (*Key, error) {
 	k, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
-		return nil, fmt.Errorf("make a key: %w", err)
+		return nil, fmt.Errorf("generate a key: %w", err)
 	}
 	return &Key{private: k}, nil
 }
 
-// CSR returns a certificate request for the key (RFC 2986), in DER. It says nothing else: who the node is, the
-// manager that issues knows better.
+// CSR returns a certificate request (RFC 2986) in DER. It holds only the public key, because the issuing manager
+// assigns the identity.
 func (k *Key) CSR() ([]byte, error) {
 	csr, err := x509.CreateCertificateRequest(rand.Reader, new(x509.CertificateRequest), k.private)
 	if err != nil {
@@ -38,19 +38,19 @@ func (k *Key) CSR() ([]byte, error) {
 	return csr, nil
 }
 
-// Credentials are what a node shows to others: its key, the certificate for it, and the authority's certificate. They
-// do not change; renewal makes new ones.
+// Credentials holds a node's key, its certificate and the CA certificate. It is immutable; a renewal returns a new
+// value.
 type Credentials struct {
 	id   Identity
 	key  *Key
 	leaf *x509.Certificate
-	ca   *x509.Certificate   // that issued leaf
-	more []*x509.Certificate // of other authorities of the cluster: nodes with a certificate of theirs are believed too
+	ca   *x509.Certificate   // issuer of leaf
+	more []*x509.Certificate // other trusted CAs of the cluster, during a rotation
 	pool *x509.CertPool      // holds ca and more
 }
 
-// NewCredentials joins a key with the certificate that was issued for it and with that of the authority which did.
-// Credentials that have expired are no error here: their node still knows who it is, though nobody else believes it.
+// NewCredentials combines a key, its certificate and the issuing CA's certificate. It accepts an expired certificate,
+// which still tells the node its own identity.
 func NewCredentials(key *Key, certDER, caDER []byte) (*Credentials, error) {
 	c, err := newCredentials(key, certDER, caDER)
 	if err != nil {
@@ -73,7 +73,7 @@ func newCredentials(key *Key, certDER, caDER []byte) (*Credentials, error) {
 	}
 	c := &Credentials{key: key, leaf: leaf, ca: ca, pool: x509.NewCertPool()}
 	c.pool.AddCert(ca)
-	// At the one moment at which both are valid if they are ever.
+	// Verify at the start of the common validity period, so that expiry is ignored.
 	if c.id, err = verify(leaf, c.pool, cluster, x509.ExtKeyUsageAny, latest(leaf.NotBefore, ca.NotBefore)); err != nil {
 		return nil, err
 	}
@@ -83,14 +83,14 @@ func newCredentials(key *Key, certDER, caDER []byte) (*Credentials, error) {
 	return c, nil
 }
 
-// trust adds authorities of the cluster, as it has while one takes the place of another.
+// trust adds further CAs of the same cluster, as needed during a rotation.
 func (c *Credentials) trust(more ...*x509.Certificate) error {
 	for _, ca := range more {
 		if ca.Equal(c.ca) || slices.ContainsFunc(c.more, ca.Equal) {
 			continue
 		}
 		if ca.Subject.CommonName != c.id.ClusterID {
-			return fmt.Errorf("it has the authority of cluster %q, and is of cluster %s", ca.Subject.CommonName, c.id.ClusterID)
+			return fmt.Errorf("it has the authority of cluster %q, and belongs to cluster %s", ca.Subject.CommonName, c.id.ClusterID)
 		}
 		c.more = append(c.more, ca)
 		c.pool.AddCert(ca)
@@ -98,8 +98,8 @@ func (c *Credentials) trust(more ...*x509.Certificate) error {
 	return nil
 }
 
-// Renewed returns the credentials with a new certificate for the same key. The node and the cluster must be the same, and the
-// authority one that is trusted; the role may be another one.
+// Renewed returns credentials with a new certificate for the same key. The certificate must name the same node and
+// cluster and come from a trusted CA. The role may differ.
 func (c *Credentials) Renewed(certDER, caDER []byte) (*Credentials, error) {
 	n, err := NewCredentials(c.key, certDER, caDER)
 	if err != nil {
@@ -107,9 +107,9 @@ func (c *Credentials) Renewed(certDER, caDER []byte) (*Credentials, error) {
 	}
 	switch {
 	case !n.ca.Equal(c.ca) && !slices.ContainsFunc(c.more, n.ca.Equal):
-		return nil, fmt.Errorf("renew the certificate of node %s: the new one is of another authority", c.id.NodeID)
+		return nil, fmt.Errorf("renew the certificate of node %s: the new one is from another authority", c.id.NodeID)
 	case n.id.NodeID != c.id.NodeID:
-		return nil, fmt.Errorf("renew the certificate of node %s: the new one is that of node %s", c.id.NodeID, n.id.NodeID)
+		return nil, fmt.Errorf("renew the certificate of node %s: the new one is for node %s", c.id.NodeID, n.id.NodeID)
 	}
 	return n, n.trust(append([]*x509.Certificate{c.ca}, c.more...)...)
 }
@@ -123,7 +123,7 @@ func (c *Credentials) NodeID() string { return c.id.NodeID }
 // ClusterID returns the ID of the cluster.
 func (c *Credentials) ClusterID() string { return c.id.ClusterID }
 
-// Role returns the role that the certificate gives.
+// Role returns the role in the certificate.
 func (c *Credentials) Role() statev1.Role { return c.id.Role }
 
 // NotAfter returns when the certificate expires.
@@ -132,11 +132,12 @@ func (c *Credentials) NotAfter() time.Time { return c.leaf.NotAfter }
 // InTime reports whether the certificate is valid at a time.
 func (c *Credentials) InTime(now time.Time) bool { return inTime(c.leaf, now) }
 
-// NotBefore returns from when on the certificate is valid.
+// NotBefore returns the start of the certificate's validity period.
 func (c *Credentials) NotBefore() time.Time { return c.leaf.NotBefore }
 
-// RenewAt returns when the certificate is to be renewed: at 50 to 80 % of its life. Where between them is a property of
-// the certificate, so that a restart does not put it off, and nodes that joined together do not renew together.
+// RenewAt returns the renewal time, at 50 to 80 % of the certificate's lifetime. The exact point is derived from the
+// certificate's hash. A restart therefore does not postpone it, and nodes that joined together renew at different
+// times.
 func (c *Credentials) RenewAt() time.Time {
 	sum := sha256.Sum256(c.leaf.Raw)
 	spread := float64(binary.BigEndian.Uint32(sum[:4])) / (1 << 32) // [0, 1)
@@ -153,7 +154,7 @@ func (c *Credentials) CertificateDER() []byte { return slices.Clone(c.leaf.Raw) 
 // AuthorityDER returns the certificate of the cluster's authority, X.509 in DER.
 func (c *Credentials) AuthorityDER() []byte { return slices.Clone(c.ca.Raw) }
 
-// certificate is what TLS shows: the authority's certificate goes along for those that know only its digest.
+// certificate returns the TLS chain. It includes the CA certificate for joining hosts, which know only its digest.
 func (c *Credentials) certificate() *tls.Certificate {
 	return &tls.Certificate{Certificate: [][]byte{c.leaf.Raw, c.ca.Raw}, PrivateKey: c.key.private, Leaf: c.leaf}
 }

@@ -24,11 +24,12 @@ func NewCurrent(c *Credentials) *Current {
 // Load returns the credentials in use, nil if there are none.
 func (c *Current) Load() *Credentials { return c.now.Load() }
 
-// Store puts other credentials into use, or none. Connections that are up stay.
+// Store replaces the credentials, which may be nil. Established connections are unaffected.
 func (c *Current) Store(creds *Credentials) { c.now.Store(creds) }
 
-// Vouch has f decide about certificates that are not valid at this time: those of callers, and those of nodes that are called
-// with Expect.Overdue. Without it they are refused. What a caller may do with one is for the protocol to decide, by Overdue.
+// Vouch sets the function that may accept a certificate outside its validity period. It applies to clients, and to
+// servers dialled with Expect.Overdue. Without it, such certificates are rejected. Each protocol must use Overdue to
+// restrict these clients.
 func (c *Current) Vouch(f Vouch) { c.vouch.Store(&f) }
 
 func (c *Current) voucher() Vouch {
@@ -38,8 +39,8 @@ func (c *Current) voucher() Vouch {
 	return nil
 }
 
-// ServerTLS is Credentials.ServerTLS of what is in use at each handshake. Without credentials every handshake fails,
-// with ErrNone.
+// ServerTLS is like Credentials.ServerTLS, but loads the current credentials for each handshake. Without credentials,
+// handshakes fail with ErrNone.
 func (c *Current) ServerTLS(alpn ...string) *tls.Config {
 	return &tls.Config{
 		MinVersion:             tls.VersionTLS13,
@@ -55,8 +56,8 @@ func (c *Current) ServerTLS(alpn ...string) *tls.Config {
 	}
 }
 
-// ClientTLS is Credentials.ClientTLS of what is in use at each handshake. Without credentials every handshake fails,
-// with ErrNone.
+// ClientTLS is like Credentials.ClientTLS, but loads the current credentials for each handshake. Without credentials,
+// handshakes fail with ErrNone.
 func (c *Current) ClientTLS(expect Expect) *tls.Config {
 	return &tls.Config{
 		MinVersion:         tls.VersionTLS13,

@@ -17,22 +17,22 @@ import (
 	"github.com/overlayd/overlayd/internal/printable"
 )
 
-// ErrNone says that there are no credentials: the node is in no cluster.
+// ErrNone means that the node has no credentials, because it is not in a cluster.
 var ErrNone = errors.New("this node has no credentials: it is in no cluster")
 
 const (
-	// fileName is the one file. Key and certificates are renewed by one rename, so that they always fit together.
+	// fileName holds both the key and the certificates, so that one rename replaces them atomically.
 	fileName = "node.pem"
-	// tempName is what is being written. A crash may leave it; nothing reads it.
+	// tempName is the temporary file for Save. A crash may leave it behind; it is never read.
 	tempName = "node.pem.new"
 
 	directoryMode fs.FileMode = 0o700
 	fileMode      fs.FileMode = 0o600
-	maxFile                   = 64 << 10 // bytes; it has some 2,000
+	maxFile                   = 64 << 10 // bytes; a real file has about 2,000
 )
 
-// What the file holds, in this order (RFC 7468): the key, the certificate for it, that of the authority which issued it, and those
-// of other authorities that are trusted, if any.
+// PEM block types (RFC 7468). The file holds, in order: the key, its certificate, the issuing CA, and any other trusted
+// CAs.
 const (
 	pemKey         = "PRIVATE KEY"
 	pemCertificate = "CERTIFICATE"
@@ -56,8 +56,8 @@ func Load(dir string) (*Credentials, error) {
 	return c, nil
 }
 
-// Save writes the credentials to a file in the directory, which it makes if there is none. The file is replaced as a
-// whole: after a crash it is the old one or the new one. Two processes must not save to one directory at once.
+// Save writes the credentials atomically to a file in dir, and creates dir if needed. Two processes must not save to
+// the same directory concurrently.
 func (c *Credentials) Save(dir string) error {
 	if err := c.save(dir); err != nil {
 		return fmt.Errorf("save the credentials of the node to %s: %w", dir, err)
@@ -93,9 +93,9 @@ func (c *Credentials) save(dir string) error {
 	return syncDirectory(dir)
 }
 
-// writeNew writes a file that was not there, to the disk.
+// writeNew creates, writes and fsyncs a file.
 func writeNew(path string, data []byte) error {
-	// What a crash left must not lend its mode, nor a link its target.
+	// Remove any leftover first, so that its mode or symlink target is not reused.
 	if err := os.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
@@ -103,7 +103,7 @@ func writeNew(path string, data []byte) error {
 	if err != nil {
 		return err
 	}
-	err = f.Chmod(fileMode) // the umask may have taken something off
+	err = f.Chmod(fileMode) // undo the umask
 	if err == nil {
 		_, err = f.Write(data)
 	}
@@ -113,7 +113,7 @@ func writeNew(path string, data []byte) error {
 	return errors.Join(err, f.Close())
 }
 
-// syncDirectory brings the names in a directory to the disk.
+// syncDirectory fsyncs a directory.
 func syncDirectory(dir string) error {
 	d, err := os.Open(dir)
 	if err != nil {
@@ -122,12 +122,12 @@ func syncDirectory(dir string) error {
 	return errors.Join(d.Sync(), d.Close())
 }
 
-// readPrivate reads a file of bounded size that nobody else may read.
+// readPrivate reads a file of bounded size. It fails if other users can access the file.
 func readPrivate(dir, path string) ([]byte, error) {
 	if err := checkDirectory(dir); err != nil {
 		return nil, err
 	}
-	// Not blocking, lest a pipe in its place holds up the start.
+	// O_NONBLOCK keeps a FIFO at this path from blocking startup.
 	f, err := os.OpenFile(path, os.O_RDONLY|syscall.O_NOFOLLOW|syscall.O_NONBLOCK, 0)
 	if errors.Is(err, syscall.ELOOP) {
 		return nil, errors.New("it is a symbolic link: put the file itself there")
@@ -151,12 +151,12 @@ func readPrivate(dir, path string) ([]byte, error) {
 		return nil, err
 	}
 	if len(data) > maxFile {
-		return nil, fmt.Errorf("it has more than %d bytes and cannot be what was saved", maxFile)
+		return nil, fmt.Errorf("it has more than %d bytes, too many for a credentials file", maxFile)
 	}
 	return data, nil
 }
 
-// checkDirectory refuses a directory in which others could put a file in the place of ours.
+// checkDirectory rejects a directory that other users can access, because they could replace the file.
 func checkDirectory(dir string) error {
 	st, err := os.Stat(dir)
 	switch {
@@ -170,7 +170,7 @@ func checkDirectory(dir string) error {
 	return nil
 }
 
-// encode writes what parse reads.
+// encode returns the credentials in the PEM form that parse reads.
 func (c *Credentials) encode() ([]byte, error) {
 	key, err := x509.MarshalPKCS8PrivateKey(c.key.private)
 	if err != nil {
@@ -189,7 +189,7 @@ func (c *Credentials) encode() ([]byte, error) {
 	return b.Bytes(), nil
 }
 
-// parse reads a file. Its errors do not repeat what is in it.
+// parse decodes a credentials file. Its errors never quote the contents.
 func parse(data []byte) (*Credentials, error) {
 	var der [][]byte
 	for want := pemKey; len(der) < 3 || len(data) > 0; want = pemCertificate {
@@ -219,7 +219,7 @@ func parse(data []byte) (*Credentials, error) {
 	return c, nil
 }
 
-// parseKey reads a private key. What the decoder has to say of one that is damaged is left out: it may quote it.
+// parseKey decodes a private key. It omits the decoder's error, which may quote key material.
 func parseKey(der []byte) (*ecdsa.PrivateKey, error) {
 	if len(der) > maxDER {
 		return nil, fmt.Errorf("the key has %d bytes, at most %d are read", len(der), maxDER)

@@ -15,7 +15,7 @@ import (
 	"github.com/overlayd/overlayd/controlplane/identity"
 )
 
-// pemBlock returns the first part of what was saved.
+// pemBlock returns the first block of the saved file.
 func pemBlock(t *testing.T, dir string) []byte {
 	t.Helper()
 	b, _ := pem.Decode(must(os.ReadFile(filepath.Join(dir, "node.pem"))))
@@ -65,7 +65,7 @@ func TestSaveAndLoad(t *testing.T) {
 	}
 }
 
-// Credentials that have run out still say who the node is.
+// Expired credentials still load and identify the node.
 func TestExpiredCredentialsLoad(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "identity")
 	a := must(identity.NewAuthority(identity.NewID(), time.Now().AddDate(-1, 0, 0)))
@@ -105,7 +105,7 @@ func TestLooseModesAreRefused(t *testing.T) {
 	}
 }
 
-// Wherever a crash comes while the file is written, the one before is what is read.
+// After a crash at any point of a write, Load returns the previous credentials.
 func TestHalfWrittenFileIsNotRead(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "identity")
 	path := filepath.Join(dir, "node.pem")
@@ -119,7 +119,7 @@ func TestHalfWrittenFileIsNotRead(t *testing.T) {
 		if err := old.Save(dir); err != nil {
 			t.Fatal(err)
 		}
-		// What the crash left, with modes and owners that a careless process may have given it.
+		// The leftover temporary file may have a permissive mode.
 		must(0, os.WriteFile(path+".new", written[:n], 0o644))
 		if got, err := identity.Load(dir); err != nil || !same(got, old) {
 			t.Fatalf("after %d bytes: %v, %v", n, got, err)
@@ -131,7 +131,7 @@ func TestHalfWrittenFileIsNotRead(t *testing.T) {
 			t.Fatalf("saved again after %d bytes: %v, %v", n, got, err)
 		}
 	}
-	// In place of the file itself, as a copy by hand may end, no part of it is taken for the whole.
+	// A truncated credentials file is rejected at any length.
 	for n := 0; n < len(written)-1; n += 7 {
 		must(0, os.WriteFile(path, written[:n], 0o600))
 		if _, err := identity.Load(dir); !contains(err, path) || errors.Is(err, identity.ErrNone) || !contains(err, "restore the file from a backup") {
@@ -140,7 +140,7 @@ func TestHalfWrittenFileIsNotRead(t *testing.T) {
 	}
 }
 
-// Whoever loads while another one saves gets the old credentials or the new ones.
+// A Load during a Save returns the old or the new credentials.
 func TestSaveIsAtomic(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "identity")
 	c := newCluster()
@@ -171,7 +171,7 @@ func TestSaveIsAtomic(t *testing.T) {
 	}
 }
 
-// A link in place of the temporary file does not lead the key elsewhere, and one in place of the file is not followed.
+// Symlinks are not followed, for either the temporary or the final file.
 func TestLinksAreNotFollowed(t *testing.T) {
 	base := t.TempDir()
 	dir, victim := filepath.Join(base, "identity"), filepath.Join(base, "victim")
@@ -244,8 +244,8 @@ func TestSaveSaysWhatIsInTheWay(t *testing.T) {
 	}
 }
 
-// TestSeveralAuthorities gives a node the certificate of a second authority of its cluster, as while one takes the place of the
-// other: it believes nodes of both, also after a restart and a renewal.
+// TestSeveralAuthorities adds a second CA, as during a rotation. The node trusts certificates from both, also after a
+// restart and a renewal.
 func TestSeveralAuthorities(t *testing.T) {
 	old := newCluster()
 	now := time.Now()
@@ -266,7 +266,7 @@ func TestSeveralAuthorities(t *testing.T) {
 	believes := func(what string, c, other *identity.Credentials, want bool) {
 		t.Helper()
 		client := other.ClientTLS(identity.Expect{})
-		client.VerifyConnection = nil // who believes c is not the question
+		client.VerifyConnection = nil // only c's verification is under test
 		if e := shake(t, c.ServerTLS(), client); (e.server == nil) != want {
 			t.Errorf("%s: %v", what, e.server)
 		}

@@ -14,47 +14,46 @@ import (
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
 )
 
-// ErrNoCertificate says that the other end of a connection has shown no certificate. A host that is about to join
-// has none.
-var ErrNoCertificate = errors.New("the other end has shown no certificate")
+// ErrNoCertificate means that the peer presented no certificate. A joining host has none.
+var ErrNoCertificate = errors.New("the peer presented no certificate")
 
-// ErrOtherRole says that a node answers which has not the role that was expected.
-var ErrOtherRole = errors.New("the other end has another role")
+// ErrOtherRole means that the peer does not have the expected role.
+var ErrOtherRole = errors.New("the peer has another role")
 
 type otherRole string
 
 func (e otherRole) Error() string      { return string(e) }
 func (otherRole) Is(target error) bool { return target == ErrOtherRole }
 
-// ErrOtherNode says that a node answers which is of the cluster, but not the one that was expected.
+// ErrOtherNode means that the peer belongs to the cluster but is not the expected node.
 var ErrOtherNode = errors.New("its address may have passed to another host")
 
 const (
-	idBytes = 8 // of an ID; twice as many digits
+	idBytes = 8 // bytes per ID; two hexadecimal digits each
 	scheme  = "overlayd"
 )
 
 // NewID returns a random ID for a cluster or a node: 16 lower-case hexadecimal digits.
 func NewID() string {
 	var b [idBytes]byte
-	_, _ = rand.Read(b[:]) // does not fail: it ends the process where there is no randomness
+	_, _ = rand.Read(b[:]) // never returns an error; it crashes the process instead
 	return hex.EncodeToString(b[:])
 }
 
-// Identity is what a certificate says of its node.
+// Identity is the node identity in a certificate.
 type Identity struct {
 	ClusterID string // 16 hexadecimal digits
 	NodeID    string // 16 hexadecimal digits
 	Role      statev1.Role
 }
 
-// String is for people: `manager 0123456789abcdef of cluster fedcba9876543210`.
+// String returns a form such as `manager 0123456789abcdef of cluster fedcba9876543210`.
 func (i Identity) String() string {
 	return fmt.Sprintf("%s %s of cluster %s", roleName(i.Role), i.NodeID, i.ClusterID)
 }
 
-// Peer returns who is at the other end of a connection that was made with a TLS configuration of this package: these
-// verify the certificate while they shake hands, Peer only reads it. The error is ErrNoCertificate if there is none.
+// Peer returns the identity of a connection's peer, or ErrNoCertificate. It does not verify the certificate, so the
+// connection must use a TLS configuration from this package.
 func Peer(cs tls.ConnectionState) (Identity, error) {
 	if len(cs.PeerCertificates) == 0 {
 		return Identity{}, ErrNoCertificate
@@ -62,12 +61,12 @@ func Peer(cs tls.ConnectionState) (Identity, error) {
 	return identityOf(cs.PeerCertificates[0])
 }
 
-// uri is the form in which an identity stands in a certificate.
+// uri returns the identity's URI SAN.
 func (i Identity) uri() string {
 	return scheme + "://" + i.ClusterID + "/" + roleName(i.Role) + "/" + i.NodeID
 }
 
-// check says what is wrong with an identity.
+// check validates the identity.
 func (i Identity) check() error {
 	if err := cmp.Or(checkID("cluster", i.ClusterID), checkID("node", i.NodeID)); err != nil {
 		return err
@@ -78,8 +77,8 @@ func (i Identity) check() error {
 	return nil
 }
 
-// identityOf reads the identity in a certificate. There must be exactly one, in exactly the form that Issue writes:
-// of two, another reader might believe the other one.
+// identityOf returns the identity in a certificate. It requires exactly one URI in canonical form, so that no two
+// parsers can disagree.
 func identityOf(c *x509.Certificate) (Identity, error) {
 	if n := len(c.URIs); n != 1 {
 		return Identity{}, fmt.Errorf("the certificate has %d URIs and must have 1, %s://CLUSTER/ROLE/NODE: it was not issued to a node", n, scheme)
@@ -96,15 +95,15 @@ func parseURI(u *url.URL) (Identity, error) {
 	return i, nil
 }
 
-// checkID says what is wrong with the ID of a cluster or node.
+// checkID validates a cluster or node ID.
 func checkID(what, id string) error {
 	if !isHex(id, idBytes) {
-		return fmt.Errorf("%.40q is no ID of a %s: one has %d lower-case hexadecimal digits", id, what, 2*idBytes)
+		return fmt.Errorf("%.40q is not a %s ID: it must have %d lower-case hexadecimal digits", id, what, 2*idBytes)
 	}
 	return nil
 }
 
-// roleName is how a role is written in a certificate and for people.
+// roleName returns a role's name in certificates and messages.
 func roleName(r statev1.Role) string {
 	switch r {
 	case statev1.Role_ROLE_WORKER:

@@ -11,7 +11,7 @@ import (
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
 )
 
-// Whatever stands in the file, it is refused or is what Save would write again, and no error repeats it.
+// Any input is either rejected or round-trips through Save. No error quotes it.
 func FuzzParse(f *testing.F) {
 	a, err := NewAuthority(NewID(), time.Now())
 	if err != nil {
@@ -28,8 +28,8 @@ func FuzzParse(f *testing.F) {
 	if err != nil {
 		f.Fatal(err)
 	}
-	// The whole file is no seed: what ECDSA covers differs from run to run, and the fuzzer would spend its time on
-	// making that smaller. TestSaveAndLoad reads it.
+	// The complete file is not a seed: ECDSA's coverage varies between runs, and the fuzzer would waste time minimizing
+	// it. TestSaveAndLoad covers it.
 	f.Add(good[:len(good)/2])
 	f.Add(bytes.ReplaceAll(good[:400], []byte("\n"), []byte("\r\n")))
 	f.Add(bytes.Replace(good, []byte("PRIVATE"), []byte("PUBLIC"), 2))

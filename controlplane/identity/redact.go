@@ -6,11 +6,11 @@ import (
 	"log/slog"
 )
 
-// shown gives a type that holds a secret one text for every verb of fmt that vet lets pass. A pointer receiver or a String method alone
-// would leave %#v, %x or %d to show the fields.
+// shown writes the redacted text of a secret for any fmt verb. With a pointer receiver or only a String method, %#v, %x
+// or %d would print the fields.
 func shown(f fmt.State, text string) { _, _ = io.WriteString(f, text) }
 
-// String says which authority the token is of.
+// String identifies the token's CA and omits the secret.
 func (t Token) String() string {
 	if !isHex(t.Digest, len(t.Digest)/2) {
 		return "token (not shown)"
@@ -18,46 +18,46 @@ func (t Token) String() string {
 	return fmt.Sprintf("token of the authority %.12s (not shown)", t.Digest)
 }
 
-// GoString is String.
+// GoString returns the redacted form.
 func (t Token) GoString() string { return t.String() }
 
-// Format writes String, whatever the verb.
+// Format writes the redacted form for every verb.
 func (t Token) Format(f fmt.State, _ rune) { shown(f, t.String()) }
 
-// LogValue is String.
+// LogValue returns the redacted form.
 func (t Token) LogValue() slog.Value { return slog.StringValue(t.String()) }
 
-// MarshalText is String: what a token is sent as is FormatToken's to write.
+// MarshalText returns the redacted form. Use FormatToken for the real token.
 func (t Token) MarshalText() ([]byte, error) { return []byte(t.String()), nil }
 
-// String says whose authority it is.
+// String names the CA's cluster and omits the key.
 func (a Authority) String() string { return "authority of cluster " + a.cluster }
 
-// Format writes String, whatever the verb.
+// Format writes the redacted form for every verb.
 func (a Authority) Format(f fmt.State, _ rune) { shown(f, a.String()) }
 
-// LogValue is String.
+// LogValue returns the redacted form.
 func (a Authority) LogValue() slog.Value { return slog.StringValue(a.String()) }
 
-// String says that it is a key.
+// String returns a placeholder instead of the key.
 func (k Key) String() string { return "key (not shown)" }
 
-// Format writes String, whatever the verb.
+// Format writes the redacted form for every verb.
 func (k Key) Format(f fmt.State, _ rune) { shown(f, k.String()) }
 
-// LogValue is String.
+// LogValue returns the redacted form.
 func (k Key) LogValue() slog.Value { return slog.StringValue(k.String()) }
 
-// String says whose credentials they are.
+// String names the node and omits the key.
 func (c Credentials) String() string { return "credentials of " + c.id.String() }
 
-// Format writes String, whatever the verb.
+// Format writes the redacted form for every verb.
 func (c Credentials) Format(f fmt.State, _ rune) { shown(f, c.String()) }
 
-// LogValue is String.
+// LogValue returns the redacted form.
 func (c Credentials) LogValue() slog.Value { return slog.StringValue(c.String()) }
 
-// String says whose credentials are in use.
+// String names the node of the current credentials.
 func (c *Current) String() string {
 	if now := c.Load(); now != nil {
 		return now.String()
@@ -65,8 +65,8 @@ func (c *Current) String() string {
 	return "no credentials"
 }
 
-// Format writes String, whatever the verb.
+// Format writes the redacted form for every verb.
 func (c *Current) Format(f fmt.State, _ rune) { shown(f, c.String()) }
 
-// LogValue is String.
+// LogValue returns the redacted form.
 func (c *Current) LogValue() slog.Value { return slog.StringValue(c.String()) }

@@ -20,7 +20,7 @@ import (
 
 func digestOf(der []byte) string { sum := sha256.Sum256(der); return hex.EncodeToString(sum[:]) }
 
-// spellings are the ways in which a secret number could show: of all of them, a few digits from its middle.
+// spellings returns a middle fragment of each encoding in which a secret could leak.
 func spellings(secret []byte) []string {
 	decimals := make([]string, len(secret))
 	for i, b := range secret {
@@ -35,7 +35,7 @@ func spellings(secret []byte) []string {
 	}
 }
 
-// No verb of fmt, no handler of slog and no encoder shows what is secret in an exported type.
+// No fmt verb, slog handler or encoder reveals the secret of an exported type.
 func TestSecretsDoNotShow(t *testing.T) {
 	c := newCluster()
 	creds := c.node(manager)
@@ -72,7 +72,7 @@ func TestSecretsDoNotShow(t *testing.T) {
 	values["struct of unexported pointers"] = hidden
 	for name, v := range values {
 		var out bytes.Buffer
-		// Not %p and %w: fmt asks no method about them where they do not fit, and vet refuses them.
+		// Skip %p and %w: fmt bypasses methods when they do not apply, and vet rejects them.
 		for _, verb := range strings.Fields("v +v #v s +s q #q x #x X d b o O c U e g t T z") {
 			fmt.Fprintf(&out, "%"+verb+"\n", v)
 		}

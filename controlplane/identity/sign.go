@@ -10,7 +10,8 @@ import (
 	"fmt"
 )
 
-// batchContext stands before what is signed, so that no signature made for another purpose passes for one of a batch.
+// batchContext prefixes the signed data for domain separation: a signature for another purpose is not valid for a
+// batch.
 const batchContext = "overlayd batch 1\x00"
 
 // Sign signs a statev1.Batch in wire form: ECDSA over SHA-256 of "overlayd batch 1\0" and the data, in ASN.1.
@@ -22,8 +23,8 @@ func (c *Credentials) Sign(data []byte) ([]byte, error) {
 	return sig, nil
 }
 
-// VerifySignature reports whether the node with this public key (PKIX, DER; see Credentials.PublicKey) signed the data.
-// Whether that node may sign is for the caller to say.
+// VerifySignature checks a signature against a public key (PKIX, DER; see Credentials.PublicKey). The caller must check
+// that the signer is authorized.
 func VerifySignature(publicKeyPKIX, data, sig []byte) error {
 	if len(publicKeyPKIX) > maxDER || len(sig) > maxDER {
 		return fmt.Errorf("verify a signature: the key has %d bytes and the signature %d, at most %d are read", len(publicKeyPKIX), len(sig), maxDER)
@@ -34,7 +35,7 @@ func VerifySignature(publicKeyPKIX, data, sig []byte) error {
 	}
 	key, ok := pub.(*ecdsa.PublicKey)
 	if !ok || key.Curve != elliptic.P256() {
-		return errors.New("verify a signature: the public key is not ECDSA on P-256, as those of nodes are")
+		return errors.New("verify a signature: the public key is not ECDSA on P-256")
 	}
 	if !ecdsa.VerifyASN1(key, batchDigest(data), sig) {
 		return errors.New("verify a signature: it was not made by this key over this data")

@@ -9,34 +9,34 @@ import (
 	"time"
 )
 
-// One authority takes the place of another in steps: all nodes trust both, then all get certificates of the new one, then the old one
-// is forgotten. Which of two is the newer one, their certificates say by NotBefore, which is no time of the clock.
+// A CA rotation has three steps: all nodes trust both CAs, all get certificates from the new CA, and the old CA is
+// removed. NotBefore orders the CAs. It serves as a generation number, not as a real time.
 
-// ErrOtherAuthority says that the other end is of the same cluster by its word, but of an authority that this node does not trust. So
-// it is after the authority was replaced without this node.
+// ErrOtherAuthority means that the peer claims the same cluster but uses a CA that this node does not trust. This
+// happens when the node has missed a CA rotation.
 var ErrOtherAuthority = errors.New("the cluster has another authority now")
 
-// NewSuccessor makes the authority that is to take the place of a.
+// NewSuccessor creates the CA that replaces a.
 func (a *Authority) NewSuccessor() (*Authority, error) {
-	return authorityFrom(a.cluster, a.cert.NotBefore.Add(time.Second)) // certificates count whole ones
+	return authorityFrom(a.cluster, a.cert.NotBefore.Add(time.Second)) // X.509 times have a resolution of one second
 }
 
-// Follow returns the credentials with the authorities that a manager names, certificates in DER, of which the first one issues. It
-// adds those that are newer, and forgets older ones that are not named. So a manager that lags takes nothing back. renew
-// reports whether the node is to get a certificate of another authority. The result is c itself if nothing changes.
+// Follow returns credentials that trust the CAs listed by a manager, in DER, with the issuing CA first. It adds newer
+// CAs and drops only older, unlisted ones, so a lagging manager cannot undo a rotation. renew reports that the node
+// needs a certificate from a newer CA. If nothing changes, next is c.
 func (c *Credentials) Follow(authorities [][]byte) (next *Credentials, renew bool, err error) {
 	var named []*x509.Certificate
 	for _, der := range authorities {
 		ca, cluster, err := parseAuthorityCertificate(der)
 		if err == nil && cluster != c.id.ClusterID {
-			err = fmt.Errorf("it is of cluster %s", cluster)
+			err = fmt.Errorf("it belongs to cluster %s", cluster)
 		}
 		if err != nil {
 			return nil, false, fmt.Errorf("follow the authorities of cluster %s: %w", c.id.ClusterID, err)
 		}
 		named = append(named, ca)
 	}
-	if len(named) == 0 { // the manager is of a release that names none
+	if len(named) == 0 { // older releases send no list
 		return c, false, nil
 	}
 	newer := func(ca *x509.Certificate) bool { return ca.NotBefore.After(c.ca.NotBefore) }
@@ -57,7 +57,7 @@ func (c *Credentials) Follow(authorities [][]byte) (next *Credentials, renew boo
 	return next, renew, next.trust(more...)
 }
 
-// Rekeyed is Renewed for a certificate of another key.
+// Rekeyed is like Renewed, but for a certificate with a new key.
 func (c *Credentials) Rekeyed(key *Key, certDER, caDER []byte) (*Credentials, error) {
 	with := *c
 	with.key = key
@@ -67,13 +67,13 @@ func (c *Credentials) Rekeyed(key *Key, certDER, caDER []byte) (*Credentials, er
 // Issuer returns the digest of the authority that issued the certificate, as Authority.Digest does.
 func (c *Credentials) Issuer() string { return digestOf(c.ca.Raw) }
 
-// Trusts reports whether a certificate that was verified before is of an authority that is trusted still.
+// Trusts reports whether the issuer of a previously verified certificate is still trusted.
 func (c *Credentials) Trusts(leaf *x509.Certificate) bool {
 	of := func(ca *x509.Certificate) bool { return bytes.Equal(leaf.AuthorityKeyId, ca.SubjectKeyId) }
 	return of(c.ca) || slices.ContainsFunc(c.more, of)
 }
 
-// began returns a time at which a certificate was valid if it ever was: when it began, or the authority that issued it.
+// began returns the earliest time at which both a certificate and its issuer were valid.
 func (c *Credentials) began(leaf *x509.Certificate) time.Time {
 	for _, ca := range append([]*x509.Certificate{c.ca}, c.more...) {
 		if bytes.Equal(leaf.AuthorityKeyId, ca.SubjectKeyId) {
@@ -83,13 +83,14 @@ func (c *Credentials) began(leaf *x509.Certificate) time.Time {
 	return leaf.NotBefore
 }
 
-// IssuedBy reports whether the authority with a certificate, in DER, issued another one.
+// IssuedBy reports whether the CA with the given DER certificate signed leaf.
 func IssuedBy(authorityDER []byte, leaf *x509.Certificate) bool {
 	ca, _, err := parseAuthorityCertificate(authorityDER)
 	return err == nil && leaf.CheckSignatureFrom(ca) == nil
 }
 
-// elsewhere returns err, and says so if the other end is of another authority of the same cluster. Anybody can claim that.
+// elsewhere returns ErrOtherAuthority if the peer's chain has an untrusted CA that names this cluster, and err
+// otherwise. That claim is not authenticated.
 func (c *Credentials) elsewhere(shown []*x509.Certificate, err error) error {
 	if len(shown) != 2 || c.Trusts(shown[0]) {
 		return err
@@ -101,12 +102,12 @@ func (c *Credentials) elsewhere(shown []*x509.Certificate, err error) error {
 	return ErrOtherAuthority
 }
 
-// Readmitted returns the credentials with a certificate for the same key that is of an authority which was not trusted before. The
-// caller has verified that by a token.
+// Readmitted returns credentials with a certificate for the same key from a previously untrusted CA. The caller must
+// have verified that CA against a token.
 func (c *Credentials) Readmitted(certDER, caDER []byte) (*Credentials, error) {
 	n, err := NewCredentials(c.key, certDER, caDER)
 	if err == nil && n.id.ClusterID != c.id.ClusterID {
-		err = fmt.Errorf("it is of cluster %s, and this node is in cluster %s: run `overlayctl leave --force` first", n.id.ClusterID, c.id.ClusterID)
+		err = fmt.Errorf("it is for cluster %s, and this node is in cluster %s: run `overlayctl leave --force` first", n.id.ClusterID, c.id.ClusterID)
 	}
 	if err == nil && n.id.NodeID != c.id.NodeID {
 		err = fmt.Errorf("it is for node %s, and this is node %s", n.id.NodeID, c.id.NodeID)
@@ -114,7 +115,7 @@ func (c *Credentials) Readmitted(certDER, caDER []byte) (*Credentials, error) {
 	return n, err
 }
 
-// Knows reports whether a token names an authority that is trusted.
+// Knows reports whether a token's CA is trusted.
 func (c *Credentials) Knows(t Token) bool {
 	of := func(ca *x509.Certificate) bool { return digestOf(ca.Raw) == t.Digest }
 	return of(c.ca) || slices.ContainsFunc(c.more, of)

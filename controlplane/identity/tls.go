@@ -11,21 +11,20 @@ import (
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
 )
 
-// Expect says who has to be at the other end. The cluster always has to be the own one.
+// Expect specifies the required peer. The peer must always belong to this node's cluster.
 type Expect struct {
 	NodeID string       // "" = any node
 	Role   statev1.Role // unspecified = any role
-	// Overdue accepts a certificate that is not valid at this time, if Current.Vouch vouches for its node.
+	// Overdue accepts a certificate outside its validity period, if the function set by Current.Vouch approves.
 	Overdue bool
 }
 
-// Vouch says whether a node is known to have a public key, PKIX in DER. The certificates of hosts that were off for long have run
-// out, and one that was issued by a wrong clock may not be valid yet. Their key is as good as it was.
+// Vouch reports whether publicKey, PKIX in DER, is registered for a node. A certificate may expire while its host is
+// off, or be postdated by a wrong clock. Its key remains trustworthy.
 type Vouch func(node Identity, publicKey []byte) bool
 
-// ServerTLS returns how a node answers others. A client may come without a certificate, since one that joins has
-// none; one that shows a certificate must have a good one. What may be said without is for the protocol to enforce, by
-// Peer.
+// ServerTLS returns a node's TLS server configuration. A client certificate is optional, because a joining host has
+// none, but it must be valid if presented. Each protocol must use Peer to restrict anonymous clients.
 func (c *Credentials) ServerTLS(alpn ...string) *tls.Config {
 	return c.serverTLS(nil, alpn...)
 }
@@ -47,15 +46,15 @@ func (c *Credentials) serverTLS(vouch Vouch, alpn ...string) *tls.Config {
 	}
 }
 
-// ClientTLS returns how a node calls another one that it expects. In TLS 1.3 a client is done before the server has
-// looked at its certificate: a refusal shows at the first read.
+// ClientTLS returns a TLS client configuration that accepts only the expected node. In TLS 1.3 the client finishes its
+// handshake before the server verifies it, so a rejection appears on the first read.
 func (c *Credentials) ClientTLS(expect Expect) *tls.Config {
 	return &tls.Config{
 		MinVersion: tls.VersionTLS13,
-		// Shown whatever authorities the server names: of another cluster's, it shall say no, and not take
-		// this node for one without a certificate.
+		// Always present the certificate, whichever CAs the server lists. A server of another cluster then rejects this
+		// node instead of treating it as anonymous.
 		GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return c.certificate(), nil },
-		// Host names are not in the certificates. All the rest is verified below.
+		// Certificates have no hostnames. VerifyConnection checks everything else.
 		InsecureSkipVerify: true,
 		VerifyConnection: func(cs tls.ConnectionState) error {
 			return c.verifyPeer(cs, expect, x509.ExtKeyUsageServerAuth, nil)
@@ -63,16 +62,17 @@ func (c *Credentials) ClientTLS(expect Expect) *tls.Config {
 	}
 }
 
-// JoinTLS returns how a host that has only a token calls a manager. The handshake fails unless the other end is a
-// manager of the cluster whose authority the token names, so that nobody else is sent the secret.
+// JoinTLS returns the TLS client configuration for a joining host. The handshake succeeds only with a manager certified
+// by the token's CA, so no other party receives the secret.
 func JoinTLS(t Token) *tls.Config {
 	return &tls.Config{
 		MinVersion: tls.VersionTLS13,
-		// There are no roots to verify by but what the other end brings along and the token confirms.
+		// There is no root CA yet. The peer sends it, and VerifyConnection checks it against the token.
 		InsecureSkipVerify: true,
 		VerifyConnection: func(cs tls.ConnectionState) error {
 			if len(cs.PeerCertificates) != 2 {
-				return fmt.Errorf("verify the cluster: the other end shows %d certificates, and a manager its own and the authority's", len(cs.PeerCertificates))
+				return fmt.Errorf("verify the cluster: the peer presents %d certificates, but a manager presents its own and "+
+					"the authority's", len(cs.PeerCertificates))
 			}
 			leaf, ca := cs.PeerCertificates[0], cs.PeerCertificates[1]
 			if err := t.VerifyCA(ca.Raw); err != nil {
@@ -89,7 +89,7 @@ func JoinTLS(t Token) *tls.Config {
 	}
 }
 
-// verifyPeer holds the other end of a connection to the own cluster and to what is expected. vouch may be nil.
+// verifyPeer checks that the peer belongs to this cluster and matches expect. vouch may be nil.
 func (c *Credentials) verifyPeer(cs tls.ConnectionState, expect Expect, usage x509.ExtKeyUsage, vouch Vouch) error {
 	if len(cs.PeerCertificates) == 0 {
 		return ErrNoCertificate
@@ -103,10 +103,10 @@ func (c *Credentials) verifyPeer(cs tls.ConnectionState, expect Expect, usage x5
 		}
 	}
 	if err != nil {
-		return fmt.Errorf("verify the other end: %w", c.elsewhere(cs.PeerCertificates, err))
+		return fmt.Errorf("verify the peer: %w", c.elsewhere(cs.PeerCertificates, err))
 	}
 	if expect.NodeID != "" && id.NodeID != expect.NodeID {
-		return fmt.Errorf("verify the other end: it is %v, and node %s was expected: %w", id, expect.NodeID, ErrOtherNode)
+		return fmt.Errorf("verify the peer: it is %v, and node %s was expected: %w", id, expect.NodeID, ErrOtherNode)
 	}
 	if expect.Role != statev1.Role_ROLE_UNSPECIFIED {
 		return expectRole(id, expect.Role)
@@ -116,19 +116,19 @@ func (c *Credentials) verifyPeer(cs tls.ConnectionState, expect Expect, usage x5
 
 func expectRole(id Identity, role statev1.Role) error {
 	if id.Role != role {
-		return otherRole(fmt.Sprintf("verify the other end: it is %v, and a %s was expected", id, roleName(role)))
+		return otherRole(fmt.Sprintf("verify the peer: it is %v, and a %s was expected", id, roleName(role)))
 	}
 	return nil
 }
 
-// verify returns who a certificate is of, if the authority in the pool issued it, directly, and it is valid now.
+// verify returns a certificate's identity, if a CA in the pool issued it directly and it is valid at now.
 func verify(leaf *x509.Certificate, ca *x509.CertPool, cluster string, usage x509.ExtKeyUsage, now time.Time) (Identity, error) {
 	_, err := leaf.Verify(x509.VerifyOptions{Roots: ca, KeyUsages: []x509.ExtKeyUsage{usage}, CurrentTime: now})
 	if err != nil {
 		return Identity{}, explain(err)
 	}
 	if leaf.IsCA {
-		return Identity{}, errors.New("the certificate is one of an authority and not of a node")
+		return Identity{}, errors.New("the certificate belongs to an authority, not to a node")
 	}
 	id, err := identityOf(leaf)
 	if err != nil {
@@ -145,19 +145,19 @@ func inTime(c *x509.Certificate, now time.Time) bool {
 	return !now.Before(c.NotBefore) && !now.After(c.NotAfter)
 }
 
-// Overdue reports whether the other end of a connection has shown a certificate that is not valid at this time, and was let in
-// because Current.Vouch vouched for it.
+// Overdue reports whether the peer's certificate is outside its validity period. A handshake accepts such a certificate
+// only through Current.Vouch.
 func Overdue(cs tls.ConnectionState) bool {
 	return len(cs.PeerCertificates) > 0 && !inTime(cs.PeerCertificates[0], time.Now())
 }
 
-// explain adds what an operator can do.
+// explain adds advice for the operator to a verification error.
 func explain(err error) error {
 	if invalid, ok := errors.AsType[x509.CertificateInvalidError](err); ok && invalid.Reason == x509.Expired {
-		return fmt.Errorf("%w; compare the clocks of both hosts: a node renews a certificate that has run out as soon as a manager answers it", err)
+		return fmt.Errorf("%w; compare the clocks of both hosts: a node renews an expired certificate as soon as a manager answers it", err)
 	}
 	if _, ok := errors.AsType[x509.UnknownAuthorityError](err); ok {
-		return fmt.Errorf("%w; its node is of another cluster", err)
+		return fmt.Errorf("%w; its node belongs to another cluster", err)
 	}
 	return err
 }

@@ -15,7 +15,7 @@ import (
 
 const proto = "test"
 
-// showing is a client that asks for the protocol and shows a certificate, or none, without looking at the server's.
+// showing returns a client configuration that presents certs, if any, and does not verify the server.
 func showing(certs ...tls.Certificate) *tls.Config {
 	c := &tls.Config{NextProtos: []string{proto}, InsecureSkipVerify: true}
 	if len(certs) > 0 {
@@ -25,12 +25,12 @@ func showing(certs ...tls.Certificate) *tls.Config {
 	return c
 }
 
-// answering is a server that shows any certificate.
+// answering returns a server configuration that presents cert.
 func answering(cert tls.Certificate) *tls.Config {
 	return &tls.Config{NextProtos: []string{proto}, Certificates: []tls.Certificate{cert}}
 }
 
-// asTLS is the certificate that credentials show.
+// asTLS returns the TLS certificate of c.
 func asTLS(c *identity.Credentials) tls.Certificate { return c.ServerTLS().Certificates[0] }
 
 func day(n int) time.Time { return time.Now().Add(time.Duration(n) * 24 * time.Hour) }
@@ -60,7 +60,7 @@ func TestServerKnowsItsClients(t *testing.T) {
 	}
 }
 
-// What is shown to a server, and what it says to it. Nobody of these is let in.
+// The server rejects each invalid client certificate with the right error.
 func TestServerRefusesClients(t *testing.T) {
 	c, other := newCluster(), newCluster()
 	server := c.node(manager)
@@ -96,7 +96,7 @@ func TestServerRefusesClients(t *testing.T) {
 			"unknown authority"},
 	} {
 		e := shake(t, server.ServerTLS(proto), x.client)
-		if x.want == "" { // within what clocks may differ
+		if x.want == "" { // within the allowed clock skew
 			if !e.heard {
 				t.Errorf("%s: %s", name, e.reason)
 			}
@@ -108,7 +108,7 @@ func TestServerRefusesClients(t *testing.T) {
 	}
 }
 
-// expired makes a certificate that is valid no more, from an authority that is.
+// expired returns an expired certificate from a valid CA.
 func expired(c *cluster) tls.Certificate {
 	return c.forge(func(x *x509.Certificate) { x.NotBefore, x.NotAfter = day(-100), day(-10) })
 }
@@ -121,7 +121,7 @@ func below(c *cluster, parent tls.Certificate) tls.Certificate {
 	return tls.Certificate{Certificate: [][]byte{der, parent.Certificate[0]}, PrivateKey: good.PrivateKey}
 }
 
-// A host that joins has no certificate. It is let in, and known to be nobody.
+// A joining host has no certificate. It is accepted as anonymous.
 func TestClientWithoutCertificateIsNobody(t *testing.T) {
 	c := newCluster()
 	e := shake(t, c.node(manager).ServerTLS(proto), showing())
@@ -151,7 +151,7 @@ func TestClientRefusesServers(t *testing.T) {
 		"the ID, but not the role":    {server.ServerTLS(proto), identity.Expect{NodeID: server.NodeID(), Role: worker}, "a worker was expected"},
 		"another cluster's":           {answering(asTLS(other.node(manager))), identity.Expect{}, "unknown authority"},
 		"the key of another":          {answering(wrongKey), identity.Expect{}, "invalid signature by the server"},
-		"expired":                     {answering(expired(c)), anyManager, "a node renews a certificate that has run out"},
+		"expired":                     {answering(expired(c)), anyManager, "a node renews an expired certificate"},
 		"not valid yet":               {answering(asTLS(c.issue(identity.NewID(), manager, day(2)))), anyManager, "compare the clocks"},
 		"for clients only":            {answering(c.forge(func(x *x509.Certificate) { x.ExtKeyUsage = []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth} })), anyManager, "key usage"},
 		"two URIs":                    {answering(c.forge(func(x *x509.Certificate) { x.URIs = []*url.URL{c.uri("manager"), c.uri("manager")} })), anyManager, "has 2 URIs"},
@@ -173,7 +173,7 @@ func TestJoinSendsItsSecretToManagersOnly(t *testing.T) {
 	c, other := newCluster(), newCluster()
 	leafOnly := asTLS(c.node(manager))
 	leafOnly.Certificate = leafOnly.Certificate[:1]
-	// Who has seen the authority's certificate can show it, but has no certificate of it.
+	// An attacker can present the public CA certificate, but no leaf signed by it.
 	claims := asTLS(other.node(manager))
 	claims.Certificate = [][]byte{claims.Certificate[0], c.authority.CertificateDER()}
 	itself := tls.Certificate{Certificate: [][]byte{c.authority.CertificateDER(), c.authority.CertificateDER()},
@@ -188,10 +188,10 @@ func TestJoinSendsItsSecretToManagersOnly(t *testing.T) {
 		"a worker":                      {c.node(worker).ServerTLS(proto), "a manager was expected"},
 		"another cluster":               {other.node(manager).ServerTLS(proto), "not the one that the token names"},
 		"another with the authority":    {answering(claims), "unknown authority"},
-		"no authority":                  {answering(leafOnly), "shows 1 certificates"},
-		"one too many":                  {answering(more), "shows 3 certificates"},
+		"no authority":                  {answering(leafOnly), "presents 1 certificates"},
+		"one too many":                  {answering(more), "presents 3 certificates"},
 		"the authority itself":          {answering(itself), ""},
-		"expired":                       {answering(expired(c)), "run out"},
+		"expired":                       {answering(expired(c)), "expired"},
 		"not valid yet":                 {answering(asTLS(c.issue(identity.NewID(), manager, day(2)))), "clocks"},
 		"two URIs":                      {answering(c.forge(func(x *x509.Certificate) { x.URIs = append(x.URIs, c.uri("worker")) })), "2 URIs"},
 		"another cluster in its name":   {answering(c.forge(func(x *x509.Certificate) { x.URIs[0] = other.uri("manager") })), "this is cluster"},
@@ -209,7 +209,7 @@ func TestJoinSendsItsSecretToManagersOnly(t *testing.T) {
 			t.Errorf("%s: sent %q, the client says %v, want %q", name, e.sentToServer, e.client, x.want)
 		}
 	}
-	// Of every character of the digest.
+	// Every character of the digest is checked.
 	for i := range c.authority.Digest() {
 		tok := c.token()
 		tok.Digest = string(flip([]byte(tok.Digest), i))
@@ -219,7 +219,7 @@ func TestJoinSendsItsSecretToManagersOnly(t *testing.T) {
 	}
 }
 
-// A renewed certificate is shown at the next handshake, and who had none is refused until there is one.
+// The next handshake uses a renewed certificate. Handshakes fail while there are no credentials.
 func TestCurrentIsLookedUpAtEachHandshake(t *testing.T) {
 	c := newCluster()
 	srv, cli := new(identity.Current), new(identity.Current)
@@ -246,7 +246,7 @@ func TestCurrentIsLookedUpAtEachHandshake(t *testing.T) {
 	}
 }
 
-// No session is kept by which a client could come back unchecked.
+// Sessions are not resumed, so a returning client is verified again.
 func TestSessionsAreNotResumed(t *testing.T) {
 	c := newCluster()
 	client := c.node(worker).ClientTLS(identity.Expect{})
@@ -260,8 +260,8 @@ func TestSessionsAreNotResumed(t *testing.T) {
 	}
 }
 
-// A certificate that has run out is good where the key of its node is known, for who asks for that, and for nobody without it. One
-// that another authority signed never is.
+// An expired certificate is accepted only if the verifier opts in and knows the node's key. One from another CA is
+// never accepted.
 func TestVouch(t *testing.T) {
 	aged := func() *cluster { return &cluster{must(identity.NewAuthority(identity.NewID(), day(-200))), nil} }
 	c, other := aged(), aged()

@@ -33,10 +33,10 @@ func TestParseTokenRefuses(t *testing.T) {
 		"SWMTKN-1-" + digest + "-" + secret: "does not begin with OVLTKN-1-",
 		"ovltkn-1-" + digest + "-" + secret: "does not begin with",
 		"OVLTKN":                            "does not begin with",
-		"OVLTKN-2-" + digest + "-" + secret: "another format than 1",
+		"OVLTKN-2-" + digest + "-" + secret: "format is not 1",
 		"OVLTKN-1-" + digest:                "its end is missing",
-		"OVLTKN-1-" + digest + "-" + secret + "-":            "behind its end",
-		"OVLTKN-1-" + digest + "-" + secret + "-1":           "behind its end",
+		"OVLTKN-1-" + digest + "-" + secret + "-":            "trailing text",
+		"OVLTKN-1-" + digest + "-" + secret + "-1":           "trailing text",
 		"OVLTKN-1-" + digest[1:] + "-" + secret:              "its third part",
 		"OVLTKN-1-" + strings.ToUpper(digest) + "-" + secret: "its third part",
 		"OVLTKN-1-" + digest + "-" + secret[2:]:              "its last part",
@@ -45,10 +45,10 @@ func TestParseTokenRefuses(t *testing.T) {
 		"OVLTKN-1-" + digest + "-" + secret[:30] + "é":       "its last part",
 		"OVLTKN-1--":                                               "its third part",
 		"OVLTKN-1-" + digest + "\n-" + secret:                      "its third part",
-		"OVLTKN-1-" + strings.Repeat("-", 1<<16):                   "behind its end",
+		"OVLTKN-1-" + strings.Repeat("-", 1<<16):                   "trailing text",
 		"OVLTKN-1-" + strings.Repeat("ab", 1<<16) + "-" + secret:   "its third part",
 		"OVLTKN-1-" + digest + "-" + secret[:31] + "\x00":          "its last part",
-		"OVLTKN-1-" + digest + "-" + secret + " OVLTKN-1-x-" + "y": "behind its end",
+		"OVLTKN-1-" + digest + "-" + secret + " OVLTKN-1-x-" + "y": "trailing text",
 	} {
 		_, err := identity.ParseToken(s)
 		if !contains(err, want) {
@@ -60,13 +60,13 @@ func TestParseTokenRefuses(t *testing.T) {
 	}
 }
 
-// admitted does what a join does with a token: both ends have their say.
+// admitted runs the client's and the manager's checks of a token.
 func admitted(c *cluster, s string) bool {
 	tok, err := identity.ParseToken(s)
 	return err == nil && tok.VerifyCA(c.authority.CertificateDER()) == nil && identity.Matches(c.secret, tok)
 }
 
-// Whichever character is changed, the token is one no more.
+// Changing any character invalidates the token.
 func TestTamperedTokenAdmitsNobody(t *testing.T) {
 	c := newCluster()
 	good := identity.FormatToken(c.authority.Digest(), c.secret)
@@ -124,9 +124,9 @@ func TestVerifyCARefuses(t *testing.T) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
-	// A token that names what is no authority at all.
+	// A token with the digest of a certificate that is not a CA.
 	leaf := a.node(manager).CertificateDER()
-	if err := (identity.Token{Digest: digestOf(leaf)}).VerifyCA(leaf); !contains(err, "not one of an authority") {
+	if err := (identity.Token{Digest: digestOf(leaf)}).VerifyCA(leaf); !contains(err, "not a CA certificate") {
 		t.Errorf("a node's certificate: %v", err)
 	}
 	if err := (identity.Token{}).VerifyCA(nil); err == nil {

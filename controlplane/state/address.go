@@ -8,12 +8,11 @@ import (
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
 )
 
-// nowhere is the prefix whose packets every router discards (RFC 6666). Each node needs an address. A node that lost
-// its only one to another node gets one of these, which ends in the node's ID, so nobody else has it.
+// nowhere is the discard-only prefix (RFC 6666). Every node needs an address. A node that loses its last one gets a
+// placeholder from this prefix, made unique by the node ID.
 var nowhere = netip.MustParsePrefix("100::/64")
 
-// Without returns the addresses that a node keeps when it loses some. It returns at least one, which may lead
-// nowhere.
+// Without returns a node's addresses minus lost. If none remain, it returns an unroutable placeholder.
 func Without(n *statev1.Node, lost []string) []string {
 	left := slices.DeleteFunc(slices.Clone(n.GetAddresses()), func(a string) bool { return slices.Contains(lost, a) })
 	if id := idOrZero(n.GetId()); len(left) == 0 && id != 0 {
@@ -24,8 +23,8 @@ func Without(n *statev1.Node, lost []string) []string {
 	return left
 }
 
-// Addresses returns the candidate underlay addresses of a node, the preferred one first. It returns none for a node
-// whose place is unknown.
+// Addresses returns a node's candidate underlay addresses, the preferred one first. It omits the placeholder from
+// Without.
 func Addresses(n *statev1.Node) []netip.Addr {
 	var out []netip.Addr
 	for _, s := range n.GetAddresses() {

@@ -6,11 +6,11 @@ import (
 	"unique"
 )
 
-// maxAliases is how many further names an endpoint may have.
+// maxAliases is the maximum number of aliases per endpoint.
 const maxAliases = 32
 
-// aliases are the further names of an endpoint, sorted, with a comma between them. Few endpoints have any, and those of one
-// service have the same: so they are kept once, and a record has room for a pointer. The zero value is none.
+// aliases holds an endpoint's additional names, sorted and comma-separated. Few endpoints have any, and those of one
+// service share them, so the string is interned and costs a record one pointer. The zero value means none.
 type aliases unique.Handle[string]
 
 func (a aliases) list() []string {
@@ -20,8 +20,8 @@ func (a aliases) list() []string {
 	return strings.Split(unique.Handle[string](a).Value(), ",")
 }
 
-// parseAliases checks names that containers may be asked for by. Unlike other names they may have underscores, as those that
-// Docker makes up do.
+// parseAliases validates the DNS aliases of a container. Unlike other names they may contain underscores, as Docker's
+// generated names do.
 func parseAliases(field string, list []string) (aliases, *refusal) {
 	if len(list) == 0 {
 		return aliases{}, nil
@@ -44,7 +44,8 @@ func IsAlias(s string) bool {
 }
 
 func noAlias(field, s string) *refusal {
-	return invalid(field, "%s is no name: use 1 to 63 lower-case letters, digits, hyphens and underscores, with no hyphen at either end", show(s))
+	return invalid(field, "%s is not a valid name: use 1 to 63 lower-case letters, digits, hyphens and underscores, with no "+
+		"hyphen at either end", show(s))
 }
 
 // checkDots refuses aliases with dots in commands before version 4, exactly as nodes of those versions do.

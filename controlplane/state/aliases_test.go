@@ -10,7 +10,7 @@ import (
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
 )
 
-// Several endpoints share an alias, copies have it too, and what cannot be a name changes nothing.
+// Several endpoints may share an alias, and replicas receive it. An invalid alias changes nothing.
 func TestAliases(t *testing.T) {
 	w := newWorld(t)
 	w.raise()

@@ -18,7 +18,7 @@ func heap() uint64 {
 	return m.HeapAlloc
 }
 
-// million is a store with n endpoints in a /8, each with a name of 9 bytes, and how much memory they take.
+// million returns a store with n endpoints in a /8, each with a 9-byte name, and their memory use.
 func million(t testing.TB, n int) (s *Store, network *statev1.Network, perEndpoint float64) {
 	s = NewStore()
 	index := uint64(0)
@@ -41,12 +41,12 @@ func million(t testing.TB, n int) (s *Store, network *statev1.Network, perEndpoi
 	for i := range n {
 		apply(entry(index+1, 0, &statev1.AddEndpoint{Network: network.Id, Node: id(2 + i%100), Name: fmt.Sprintf("web-%05x", i)}))
 	}
-	// Besides the endpoints there are the batches of the ring, which are as many for any number of endpoints.
+	// Exclude the ring, whose size does not depend on the number of endpoints.
 	s.ring = ring{}
 	return s, network, float64(heap()-before) / float64(n)
 }
 
-// TestMemoryPerEndpoint logs what an endpoint costs and holds it to a bound, with which a million are a few hundred MB.
+// TestMemoryPerEndpoint logs and bounds the memory per endpoint, so that a million take a few hundred MB.
 func TestMemoryPerEndpoint(t *testing.T) {
 	s, _, built := million(t, 5_000)
 	t.Logf("%.0f bytes an endpoint, as built", built)
@@ -130,7 +130,7 @@ func BenchmarkMillion(b *testing.B) {
 		}
 		before := heap()
 		r := NewReplica()
-		for b.Loop() { // the first time into an empty copy, and then without a difference
+		for b.Loop() { // the first run loads an empty replica; later runs find no difference
 			if _, err := r.Load(bytes.NewReader(buf.Bytes())); err != nil {
 				b.Fatal(err)
 			}

@@ -4,21 +4,20 @@ import "math/bits"
 
 const (
 	fanout   = 64
-	leafBits = 12 // numbers of a leaf, as a power of two: 64 words of 64 bits
+	leafBits = 12 // log2 of a leaf's capacity: 64 words of 64 bits
 )
 
-// bitmap is a set of numbers from 0 to a bound, in which the next number that is missing is found in time that grows
-// with the logarithm of the bound, however full the set is. It is a tree of 64-way nodes; a node that holds nothing is
-// not there.
+// bitmap is a set of integers from 0 to a bound. It finds the next free number in O(log bound), however full it is. It
+// is a 64-way tree that omits empty nodes.
 type bitmap struct {
 	height int // levels above the leaves
 	root   *bitNode
 }
 
-// bitNode is a leaf with words or a branch with kids. Of full, bit i says that word or kid i holds all it can.
+// bitNode is a leaf with words or a branch with children. Bit i of full is set if word or child i is full.
 type bitNode struct {
 	full  uint64
-	used  int // words or kids that hold anything
+	used  int // number of non-empty words or children
 	words *[fanout]uint64
 	kids  *[fanout]*bitNode
 }
@@ -39,7 +38,7 @@ func newBitNode(height int) *bitNode {
 	return &bitNode{kids: new([fanout]*bitNode)}
 }
 
-// shift is how far a number is shifted to get the place in a node of this height.
+// shift returns the right shift that yields the child index in a node of this height.
 func shift(height int) int { return leafBits + 6*(height-1) }
 
 func (b *bitmap) add(n uint64) {
@@ -94,7 +93,7 @@ func (b *bitNode) remove(height int, n uint64) bool {
 		if b.kids[i] == nil {
 			return false
 		}
-		b.full &^= 1 << i // whatever was in it, n is not any more
+		b.full &^= 1 << i // the child no longer contains n
 		if b.kids[i].remove(height-1, n) {
 			b.kids[i] = nil
 			b.used--
@@ -115,7 +114,7 @@ func (b *bitNode) remove(height int, n uint64) bool {
 	return b.used == 0
 }
 
-// missing counts from the first number of the node. What is above the node's place in n is ignored.
+// missing returns a number relative to the start of the node. It ignores the bits of n above the node's range.
 func (b *bitNode) missing(height int, n uint64) (uint64, bool) {
 	width := leafBits + 6*height
 	n &= 1<<width - 1

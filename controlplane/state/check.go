@@ -10,12 +10,12 @@ import (
 
 const (
 	idLen   = 16 // hexadecimal digits
-	maxName = 63 // bytes, as RFC 1123 section 2.1 has it for a label
+	maxName = 63 // bytes; the label limit of RFC 1123, section 2.1
 
 	nameBytes = "abcdefghijklmnopqrstuvwxyz0123456789-"
 )
 
-// parseID reads an ID. It stands for exactly one number, which is never 0.
+// parseID converts an ID to its unique, nonzero number.
 func parseID(field, s string) (uint64, *refusal) {
 	if n := idOrZero(s); n != 0 {
 		return n, nil
@@ -23,7 +23,7 @@ func parseID(field, s string) (uint64, *refusal) {
 	return 0, invalid(field, "%s is not an ID: give 16 lower-case hexadecimal digits, not all 0", show(s))
 }
 
-// idOrZero returns 0, which no record has, for what is not an ID.
+// idOrZero parses an ID and returns 0 if it is invalid. No record has ID 0.
 func idOrZero(s string) uint64 {
 	if len(s) != idLen {
 		return 0
@@ -42,7 +42,7 @@ func idOrZero(s string) uint64 {
 	return n
 }
 
-// formatID is the inverse of parseID. Listings and snapshots call it three times an endpoint.
+// formatID is the inverse of parseID. Listings and snapshots call it three times per endpoint.
 func formatID(id uint64) string {
 	var b [idLen]byte
 	for i := idLen - 1; i >= 0; i-- {
@@ -52,18 +52,18 @@ func formatID(id uint64) string {
 	return string(b[:])
 }
 
-// checkName checks a name that has to be there: lower-case letters, digits and hyphens, at most 63, no hyphen at either
-// end. What could be taken for an ID is refused, as operators may write either.
+// checkName validates a required name: at most 63 lower-case letters, digits and hyphens, with no hyphen at either end.
+// It rejects names that look like IDs, because commands accept either.
 func checkName(field, s string) *refusal {
 	const form = "use 1 to 63 lower-case letters, digits and hyphens, with no hyphen at either end"
 	if s == "" {
 		return invalid(field, "it is empty: %s", form)
 	}
 	if !isLabel(s, nameBytes) {
-		return invalid(field, "%s is no name: %s", show(s), form)
+		return invalid(field, "%s is not a valid name: %s", show(s), form)
 	}
 	if idOrZero(s) != 0 {
-		return invalid(field, "%s has the form of an ID: choose a name that cannot be taken for one", show(s))
+		return invalid(field, "%s has the form of an ID: choose a name that cannot be mistaken for one", show(s))
 	}
 	return nil
 }
@@ -73,7 +73,7 @@ func isLabel(s, allowed string) bool {
 	return s != "" && len(s) <= maxName && s[0] != '-' && s[len(s)-1] != '-' && strings.Trim(s, allowed) == ""
 }
 
-// parseAddr reads an address that one interface can have.
+// parseAddr parses a unicast address that is not link-local.
 func parseAddr(field, s string) (netip.Addr, *refusal) {
 	a, err := netip.ParseAddr(s)
 	switch {
@@ -82,7 +82,7 @@ func parseAddr(field, s string) (netip.Addr, *refusal) {
 	case a.Zone() != "":
 		return a, invalid(field, "%s has a zone, which is valid on one host only: give an address without one", show(s))
 	case a.Is4In6():
-		return a, invalid(field, "%s is an IPv4 address in the form of IPv6: write %v", show(s), a.Unmap())
+		return a, invalid(field, "%s is an IPv4-mapped IPv6 address: write %v", show(s), a.Unmap())
 	case a.IsUnspecified(), a.IsMulticast(), a == netip.AddrFrom4([4]byte{255, 255, 255, 255}):
 		return a, invalid(field, "%v is not the address of one interface: give a unicast address", a)
 	case a.IsLinkLocalUnicast():
@@ -97,7 +97,7 @@ func checkTime(field string, t *timestamppb.Timestamp) (*timestamppb.Timestamp, 
 		return nil, invalid(field, "it is missing: give the time")
 	}
 	if t.CheckValid() != nil {
-		return nil, invalid(field, "%d s and %d ns is no time between the years 1 and 9999: check the clock of the node that sent it", t.Seconds, t.Nanos)
+		return nil, invalid(field, "%d s and %d ns is not a time between the years 1 and 9999: check the clock of the node that sent it", t.Seconds, t.Nanos)
 	}
 	return &timestamppb.Timestamp{Seconds: t.Seconds, Nanos: t.Nanos}, nil
 }

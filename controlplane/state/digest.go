@@ -9,12 +9,12 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 )
 
-// nodesDigest is where Digest has the nodes: no network has this VNI.
+// nodesDigest is the key of the nodes in Digest. It is not a valid VNI.
 const nodesDigest = 0
 
-// Digest returns, for each VNI, a number that stands for the network and its endpoints, and at 0 one for the nodes. Two
-// copies with the same contents have the same numbers, in whatever order the contents came. Copies that differ have
-// different ones but for accidents of 1 in 2^64. It takes time for the networks but not for the endpoints.
+// Digest returns a hash of each network and its endpoints by VNI, and a hash of the nodes at key 0. The hashes do not
+// depend on insertion order. Different contents collide with a probability of 2^-64. The cost depends on the number of
+// networks, not endpoints.
 func (t *Tables) Digest() map[uint32]uint64 {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
@@ -28,23 +28,23 @@ func (t *Tables) Digest() map[uint32]uint64 {
 	return out
 }
 
-// Position returns the index, and one number for all that Digest returns, of the same moment. Copies at the same index
-// that have different numbers are not the same, which one cannot tell from an index and a digest taken one after the other.
+// Position atomically returns the index and the sum of all hashes in Digest. Replicas with the same index and different
+// sums have diverged. Separate calls to Index and Digest could race with a change.
 func (t *Tables) Position() (index, sum uint64) {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
 	sum = t.c.nodeSum
 	for _, seg := range t.c.segments {
-		sum += seg.sum // of networks, in no order
+		sum += seg.sum // order does not matter
 	}
 	return t.c.index, sum
 }
 
-// The digests of records are added up modulo 2^64, which needs no order and can be taken back. Each is the first 64
-// bits of the SHA-256 of a form of the record of this package's own: how protobuf encodes is not fixed over versions.
-// Variable parts have their length before them, so that no two records have the same form.
+// Record digests are summed modulo 2^64, which is commutative and reversible. Each is the first 64 bits of the SHA-256
+// of a custom encoding, because protobuf encoding is not stable across versions. Variable-length parts are
+// length-prefixed, so the encoding is unambiguous.
 
-// form is a record on its way to its digest.
+// form is the canonical encoding of a record for hashing.
 type form []byte
 
 func (f form) number(n uint64) form { return binary.BigEndian.AppendUint64(f, n) }
@@ -61,8 +61,8 @@ func (f form) time(t *timestamppb.Timestamp) form {
 	return f.number(uint64(t.GetSeconds())).number(uint64(t.GetNanos()))
 }
 
-// later appends a field that came with a later version of the rules, under its name. One that is empty leaves the form as it
-// is, so that a record without it has the same digest on nodes that do not know the field.
+// later appends the name and value of a field that was added after cluster version 1. It skips an empty field, so that
+// the digest matches on nodes that do not know the field.
 func (f form) later(name string, values ...string) form {
 	if !slices.ContainsFunc(values, func(s string) bool { return s != "" }) {
 		return f
@@ -75,7 +75,7 @@ func (f form) sum() uint64 {
 	return binary.BigEndian.Uint64(sum[:])
 }
 
-// digestOfRules stands for the version by which the cluster works. The first one has none, as it was once the only one.
+// digestOfRules hashes the cluster version. Version 1 hashes to 0, because the first release had no versions.
 func digestOfRules(version uint32) uint64 {
 	if version == firstRules {
 		return 0
@@ -109,7 +109,7 @@ func (e *endpoint) digest() uint64 {
 		later("allowed", e.rights.granted().list()...).later("macs", e.rights.granted().macs).later("router", yes(e.rights.granted().router)).workload(e.workload).sum()
 }
 
-// yes is a field of later that is true or not.
+// yes encodes a boolean for form.later; false is empty.
 func yes(b bool) string {
 	if b {
 		return "yes"
@@ -117,7 +117,7 @@ func yes(b bool) string {
 	return ""
 }
 
-// some is a field of later that is a number; 0 is none.
+// some encodes a number for form.later; 0 is empty.
 func some(n uint32) string {
 	if n == 0 {
 		return ""
@@ -125,8 +125,8 @@ func some(n uint32) string {
 	return strconv.FormatUint(uint64(n), 10)
 }
 
-// derive makes a number out of a command's seed, another one for each purpose and attempt. The index is in it too, so
-// that a proposer that repeats a seed does not repeat what comes of it.
+// derive derives a pseudorandom number from a command's seed, purpose and attempt. It also hashes the log index, so
+// that a reused seed gives a new result.
 func derive(seed []byte, index uint64, purpose string, attempt int) uint64 {
 	return make(form, 0, 64).text("overlayd " + purpose).number(index).number(uint64(attempt)).text(string(seed)).sum()
 }

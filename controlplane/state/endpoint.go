@@ -13,8 +13,7 @@ import (
 	"github.com/overlayd/overlayd/dataplane/addr"
 )
 
-// endpoint is a record of an endpoint. It is never changed, only replaced. There can be a million, so it is small:
-// 128 bytes and the name.
+// endpoint is an immutable endpoint record. There can be a million, so it is compact: 128 bytes plus the name.
 type endpoint struct {
 	id, network, node uint64
 	generation, index uint64
@@ -27,9 +26,9 @@ type endpoint struct {
 	ip4               uint32 // 0 = none
 	leaseNanos        int32
 	mac               addr.MAC
-	leased            bool // has a lease, with the end above
-	host              bool // is the node's own port
-	spare             bool // is in the node's stock
+	leased            bool // leaseSeconds and leaseNanos hold an expiry
+	host              bool // the node's gateway interface
+	spare             bool // a spare address of the node
 }
 
 func of4(a netip.Addr) uint32 {
@@ -43,7 +42,8 @@ func number4(n uint32) netip.Addr {
 	return netip.AddrFrom4(b)
 }
 
-// idle reports whether the endpoint is in nobody's way: it goes with its network and its node.
+// idle reports whether the endpoint has no container. Such an endpoint does not block the removal of its network or
+// node.
 func (e *endpoint) idle() bool { return e.host || e.spare || e.isService() }
 
 // ips returns the addresses, IPv4 first.
@@ -58,7 +58,7 @@ func (e *endpoint) ips() []netip.Addr {
 	return out
 }
 
-// setIP sets the address of its family.
+// setIP sets the IPv4 or IPv6 address, depending on a.
 func (e *endpoint) setIP(a netip.Addr) {
 	if a.Is4() {
 		e.ip4 = of4(a)
@@ -110,7 +110,7 @@ func (e *endpoint) message() *statev1.Endpoint {
 	return m
 }
 
-// parseEndpoint checks an endpoint by itself and returns its record. m is not kept.
+// parseEndpoint validates an endpoint in isolation and returns its record. It does not retain m.
 func parseEndpoint(m *statev1.Endpoint) (*endpoint, *refusal) {
 	if m == nil {
 		return nil, invalid("", "it is missing: give the endpoint")
@@ -168,7 +168,7 @@ func (e *endpoint) parseRights(allowed []string, stations [][]byte, router bool)
 	return bad
 }
 
-// parseIPs reads the addresses that are given.
+// parseIPs parses at most one address per family into e.
 func (e *endpoint) parseIPs(list []string) *refusal {
 	if len(list) > 2 {
 		return invalid("ips", "%d addresses are too many: give at most one of IPv4 and one of IPv6", len(list))
@@ -188,7 +188,7 @@ func (e *endpoint) parseIPs(list []string) *refusal {
 
 func (e *endpoint) parseMAC(b []byte) *refusal {
 	if len(b) != len(e.mac) {
-		return invalid("mac", "%d bytes are no MAC address: give 6", len(b))
+		return invalid("mac", "%d bytes are not a MAC address: give 6", len(b))
 	}
 	e.mac = addr.MAC(b)
 	if e.mac.IsZero() || e.mac.IsMulticast() {
@@ -197,13 +197,13 @@ func (e *endpoint) parseMAC(b []byte) *refusal {
 	return nil
 }
 
-// misfit says why the addresses that an endpoint has cannot be those of n. It may have fewer than n has subnets. list
-// are its addresses as they were given.
+// misfit checks that the addresses in list are assignable in n. list is in the command's order and need not cover every
+// subnet.
 func (e *endpoint) misfit(n *network, list []netip.Addr) *refusal {
 	for i, a := range list {
 		at := slices.IndexFunc(n.subnets, func(s subnet) bool { return s.prefix.Contains(a) })
 		if at < 0 {
-			return invalid(element("ips", i), "%v is in no subnet of network %s, which has %v: choose an address of these", a, n.msg.Name, n.msg.Subnets)
+			return invalid(element("ips", i), "%v is in no subnet of network %s, which has %v: choose an address in these subnets", a, n.msg.Name, n.msg.Subnets)
 		}
 		if why := n.subnets[at].reserved(a); why != "" {
 			return invalid(element("ips", i), "%v is %s %v, which no endpoint can have: choose another one", a, why, n.subnets[at].prefix)
@@ -212,8 +212,8 @@ func (e *endpoint) misfit(n *network, list []netip.Addr) *refusal {
 	return nil
 }
 
-// endpointConflict says what stands against having e in the state, be it new or in place of the endpoint with its ID.
-// ips are its addresses in the order in which they were given.
+// endpointConflict checks a new or updated endpoint for conflicts with the state. ips holds its addresses in the
+// command's order.
 func (c *content) endpointConflict(e *endpoint, ips []netip.Addr) *refusal {
 	if e.name != "" {
 		if other := c.byName.find(e); other != nil && other.id != e.id {
@@ -226,7 +226,8 @@ func (c *content) endpointConflict(e *endpoint, ips []netip.Addr) *refusal {
 		case other.isService():
 			return refuse(statev1.Error_KIND_EXISTS, element("ips", i), "%v is the address of %s: choose another one, or none to have one allocated", a, other.name)
 		case other.spare:
-			return refuse(statev1.Error_KIND_EXISTS, element("ips", i), "%v is in the stock of node %s, for its next container: try again, or choose another one", a, c.node(other.node).msg.Name)
+			return refuse(statev1.Error_KIND_EXISTS, element("ips", i), "%v is a spare address of node %s, reserved for its "+
+				"next container: try again, or choose another one", a, c.node(other.node).msg.Name)
 		default:
 			return refuse(statev1.Error_KIND_EXISTS, element("ips", i), "%v belongs to endpoint %s on node %s: choose another one, or none to have one allocated", a, other.label(), c.node(other.node).msg.Name)
 		}
@@ -245,7 +246,7 @@ func (c *content) endpointConflict(e *endpoint, ips []netip.Addr) *refusal {
 	return nil
 }
 
-// label is what an operator knows the endpoint by: its name, or that which Docker has given to the container.
+// label identifies the endpoint in messages by its ID and its name, container name or first alias.
 func (e *endpoint) label() string {
 	container, _ := e.workload.get()
 	name := cmp.Or(e.name, container.GetName())
@@ -258,7 +259,7 @@ func (e *endpoint) label() string {
 	return name + " (" + formatID(e.id) + ")"
 }
 
-// whole says what is wrong with an endpoint as a record of the state, with all that it refers to.
+// whole validates a complete endpoint record against the state, including its network and node.
 func (c *content) whole(e *endpoint) *refusal {
 	seg := c.segments[e.network]
 	if seg == nil {
@@ -280,7 +281,7 @@ func (c *content) whole(e *endpoint) *refusal {
 	return c.endpointConflict(e, ips)
 }
 
-// putEndpoint makes e part of the state and returns the record whose place it takes, if any. It has been checked.
+// putEndpoint stores a validated endpoint and returns the record that it replaces, if any.
 func (c *content) putEndpoint(e *endpoint) (old *endpoint) {
 	if old = c.byID.find(e); old != nil {
 		c.dropEndpoint(old)
@@ -294,7 +295,7 @@ func (c *content) putEndpoint(e *endpoint) (old *endpoint) {
 	return old
 }
 
-// dropEndpoint takes e out of the state.
+// dropEndpoint removes e from the state.
 func (c *content) dropEndpoint(e *endpoint) {
 	c.refile(e, endpointTree.Delete, (*index).remove)
 	seg := c.segments[e.network]

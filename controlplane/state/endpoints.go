@@ -12,11 +12,11 @@ import (
 )
 
 const (
-	// MaxLease is how long a lease may last. What is not confirmed for so long has been forgotten by whoever asked for it.
+	// MaxLease is the maximum lease duration. An endpoint that stays unconfirmed for this long has been abandoned.
 	MaxLease = 24 * time.Hour
 
-	// MaxCollected is how many endpoints one CollectLeases removes at most, so that its batch stays of a size that
-	// travels well. If Result.collected is as many, there may be more to collect.
+	// MaxCollected limits the endpoints that one CollectLeases removes, to bound the size of its batch. If
+	// Result.collected reaches it, more may remain.
 	MaxCollected = 4096
 )
 
@@ -26,7 +26,7 @@ func (c *command) addEndpoint(k *statev1.AddEndpoint) *refusal {
 		return bad
 	}
 	find := c.activeNode
-	if k.Host { // which a drained node needs as long as it has containers
+	if k.Host { // a drained node needs its gateway interface while it has containers
 		find = c.knownNode
 	}
 	host, bad := find("node", k.Node)
@@ -40,14 +40,14 @@ func (c *command) addEndpoint(k *statev1.AddEndpoint) *refusal {
 		}
 	}
 	if e.spare && (e.host || k.Name != "" || len(k.Aliases) > 0 || k.LeaseEnd != nil) {
-		return invalid("spare", "a spare endpoint has no names, no lease, and is no node's port: leave these out")
+		return invalid("spare", "a spare endpoint has no names or lease, and is not a gateway interface: leave these out")
 	}
 	if bad := cmp.Or(e.setName(k.Name), c.checkDots("aliases", k.Aliases), e.parseNames(k.Name, k.Aliases), e.parseRights(k.AllowAddresses, k.AllowMacs, k.Router), c.checkLease(e, k.LeaseEnd), e.parseIPs(k.Ips)); bad != nil {
 		return bad
 	}
-	var ips []netip.Addr // in the order of the command, for its fields to be named right
+	var ips []netip.Addr // in the command's order, so that errors name the right element
 	for _, s := range k.Ips {
-		ips = append(ips, netip.MustParseAddr(s)) // parseIPs has read it
+		ips = append(ips, netip.MustParseAddr(s)) // validated by parseIPs
 	}
 	if bad := e.misfit(seg.net, ips); bad != nil {
 		return bad
@@ -64,7 +64,7 @@ func (c *command) addEndpoint(k *statev1.AddEndpoint) *refusal {
 		return bad
 	}
 
-	// Nothing is wrong with what was asked for. What was not asked for is chosen.
+	// The request is valid. Allocate the addresses that it left open.
 	found := map[*pool]netip.Addr{}
 	for _, p := range c.alloc.pools[e.network] {
 		if e.hasFamily(p.subnet.prefix.Addr()) {
@@ -88,20 +88,20 @@ func (c *command) addEndpoint(k *statev1.AddEndpoint) *refusal {
 	return nil
 }
 
-// onlyPort refuses a second port of a node on a network, and one on a network that has no way out.
+// onlyPort rejects a node's second gateway interface on a network, and any on an internal network.
 func (c *command) onlyPort(e *endpoint, n *network) *refusal {
 	if !n.msg.WayOut {
-		return refuse(statev1.Error_KIND_REFUSED, "host", "network %s has no way out: give it one with `overlayctl network update %s --internal=false`", n.msg.Name, n.msg.Name)
+		return refuse(statev1.Error_KIND_REFUSED, "host", "network %s is internal: enable egress with `overlayctl network update %s --internal=false`", n.msg.Name, n.msg.Name)
 	}
 	for o := range c.onNode(e.node) {
 		if o.host && o.network == e.network {
-			return refuse(statev1.Error_KIND_EXISTS, "host", "the node has a port on network %s already, endpoint %s", n.msg.Name, o.label())
+			return refuse(statev1.Error_KIND_EXISTS, "host", "the node has a gateway interface on network %s already, endpoint %s", n.msg.Name, o.label())
 		}
 	}
 	return nil
 }
 
-// checkLease reads when the lease is to end. An end that is past would be collected before anyone could confirm it.
+// checkLease validates and sets the lease expiry. An expired lease would be collected before it could be confirmed.
 func (c *command) checkLease(e *endpoint, end *timestamppb.Timestamp) *refusal {
 	if end == nil {
 		return nil
@@ -132,7 +132,7 @@ func (c *command) makeMAC(e *endpoint) *refusal {
 	return refuse(statev1.Error_KIND_EXHAUSTED, "mac", "no free MAC address was found: give one")
 }
 
-// updateEndpoint changes what is set in k.
+// updateEndpoint applies the fields that are set in k.
 func (c *command) updateEndpoint(k *statev1.UpdateEndpoint) *refusal {
 	old, bad := c.knownEndpoint("id", k.Id)
 	if bad != nil {
@@ -149,7 +149,7 @@ func (c *command) updateEndpoint(k *statev1.UpdateEndpoint) *refusal {
 	}
 	if k.Taken != nil {
 		if k.Aliases == nil {
-			e.aliases = aliases{} // they were those of another container
+			e.aliases = aliases{} // they belonged to the previous container
 		}
 		if bad := c.takeEndpoint(&e, k.Taken); bad != nil {
 			return bad.under("taken")
@@ -183,7 +183,7 @@ func (c *command) updateEndpoint(k *statev1.UpdateEndpoint) *refusal {
 	return nil
 }
 
-// changeEndpoint puts e in the place of old. If nothing is different, nothing changes.
+// changeEndpoint replaces old with e, unless they are equal.
 func (c *command) changeEndpoint(old, e *endpoint) {
 	if *e == *old {
 		c.result.Endpoint = old.message()
@@ -193,10 +193,10 @@ func (c *command) changeEndpoint(old, e *endpoint) {
 	c.commitEndpoint(e)
 }
 
-// takeEndpoint gives an endpoint that its node has to a container of that node.
+// takeEndpoint assigns an existing endpoint to a new container on the same node.
 func (c *command) takeEndpoint(e *endpoint, k *statev1.Taken) *refusal {
 	if e.host {
-		return refuse(statev1.Error_KIND_REFUSED, "", "it is the node's own port")
+		return refuse(statev1.Error_KIND_REFUSED, "", "it is the node's gateway interface")
 	}
 	if bad := e.setName(k.Name); bad != nil {
 		return bad
@@ -229,7 +229,7 @@ func (c *command) moveEndpoint(k *statev1.MoveEndpoint) *refusal {
 		return bad
 	}
 	if k.Generation != 0 && k.Generation != old.generation {
-		return refuse(statev1.Error_KIND_CONFLICT, "generation", "endpoint %s is of generation %d, not %d: it was moved meanwhile; look where it is now", old.label(), old.generation, k.Generation)
+		return refuse(statev1.Error_KIND_CONFLICT, "generation", "endpoint %s has generation %d, not %d: it was moved meanwhile; check where it is now", old.label(), old.generation, k.Generation)
 	}
 	e := *old
 	if idOrZero(k.Node) != old.node {
@@ -255,8 +255,8 @@ func (c *command) removeEndpoint(k *statev1.RemoveEndpoint) *refusal {
 	return nil
 }
 
-// collectLeases compares the time of the command with the ends of leases and with nothing else: if it is before that of
-// an earlier command, less is collected, and nothing that is gone comes back.
+// collectLeases removes leases that expired before the command's time. That time need not be monotonic: an earlier time
+// only collects fewer leases.
 func (c *command) collectLeases(k *statev1.CollectLeases) *refusal {
 	var due []*endpoint
 	for e := range c.byLease.Ascend {
@@ -303,7 +303,7 @@ func (c *command) knownEndpoint(field, id string) (*endpoint, *refusal) {
 	return nil, refuse(statev1.Error_KIND_NOT_FOUND, field, "there is no endpoint %s: it was removed, or its lease ended before it was confirmed; add it again", id)
 }
 
-// activeNode returns a node that may be given endpoints.
+// activeNode returns a node that accepts new endpoints.
 func (c *command) activeNode(field, id string) (*node, *refusal) {
 	n, bad := c.knownNode(field, id)
 	if bad != nil {
@@ -315,7 +315,7 @@ func (c *command) activeNode(field, id string) (*node, *refusal) {
 	return n, nil
 }
 
-// Leases returns the endpoints that nobody has confirmed yet, those whose lease ends first in front.
+// Leases returns the unconfirmed endpoints, earliest expiry first.
 func (s *Store) Leases() []*statev1.Endpoint {
 	s.mu.RLock()
 	records := s.c.byLease.list()

@@ -10,8 +10,8 @@ import (
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
 )
 
-// FuzzApply applies two entries of any bytes to a small cluster. Whatever comes, a refusal and an error leave no trace,
-// two stores agree, and a copy can follow.
+// FuzzApply applies two arbitrary entries to a small cluster. Refusals and errors must leave no trace, two stores must
+// agree, and a replica must be able to follow.
 func FuzzApply(f *testing.F) {
 	w := smallWorld(f)
 	blue := w.NetworkByName("blue")
@@ -67,8 +67,8 @@ func FuzzApply(f *testing.F) {
 	})
 }
 
-// FuzzRestore reads any bytes as a snapshot, and also any parts with a trailer that is right. What is accepted is a state
-// whose own snapshot is accepted too.
+// FuzzRestore reads arbitrary bytes as a snapshot, with and without a valid trailer. An accepted state must survive
+// another snapshot and restore.
 func FuzzRestore(f *testing.F) {
 	w := smallWorld(f)
 	for _, frozen := range []*Frozen{w.Snapshot(), w.PublicSnapshot(), NewStore().Snapshot()} {
@@ -108,7 +108,7 @@ func FuzzRestore(f *testing.F) {
 	})
 }
 
-// sealed puts a trailer that is right behind b, if b consists of parts.
+// sealed appends a valid trailer to b, if b consists of parts.
 func sealed(b []byte) []byte {
 	p := newPartReader(bytes.NewReader(b))
 	var parts []*statev1.Snapshot
@@ -123,8 +123,8 @@ func sealed(b []byte) []byte {
 	return joined(parts...)
 }
 
-// FuzzReplicaApply applies any bytes as a batch. What is refused leaves no trace; what is accepted can be written and
-// loaded.
+// FuzzReplicaApply applies arbitrary bytes as a batch. A rejected batch must leave no trace. After an accepted one, the
+// replica must save and load.
 func FuzzReplicaApply(f *testing.F) {
 	w := smallWorld(f)
 	blue := w.NetworkByName("blue")

@@ -2,14 +2,14 @@ package state
 
 import "slices"
 
-// index finds the endpoint that has a key: a name, an address, all on one network. It is a hash table with linear probing
-// of nothing but pointers: the key is looked up in the endpoint. That takes 11 to 22 bytes an endpoint, where a map that
-// holds the keys takes three times as much.
+// index looks up endpoints by a per-network key, such as a name or an address. It is a linear-probing hash table that
+// stores only pointers and reads the key from the endpoint. It takes 11 to 22 bytes per endpoint, a third of what a map
+// takes.
 //
-// Nobody sees the order of what is in it, so that its hash may be another one in each process: whoever picks names or
-// addresses cannot make them collide.
+// The slot order is never exposed, so each process can use its own hash seed. This prevents hash flooding with chosen
+// names or addresses.
 type index struct {
-	slots []*endpoint // as many as a power of two, at least a quarter empty
+	slots []*endpoint // length is a power of two; at least a quarter are empty
 	used  int
 	hash  func(*endpoint) uint64
 	same  func(a, b *endpoint) bool // whether they have the same key
@@ -17,7 +17,7 @@ type index struct {
 
 const minSlots = 16
 
-// place returns where the endpoint with e's key is, or the empty slot where it would be.
+// place returns the slot that holds e's key, or the empty slot for it.
 func (x *index) place(e *endpoint) int {
 	mask := len(x.slots) - 1
 	i := int(x.hash(e)) & mask
@@ -35,7 +35,7 @@ func (x *index) find(e *endpoint) *endpoint {
 	return x.slots[x.place(e)]
 }
 
-// put makes e the endpoint with its key.
+// put inserts e or replaces the endpoint with the same key.
 func (x *index) put(e *endpoint) {
 	if (x.used+1)*4 > len(x.slots)*3 {
 		x.resize(max(minSlots, 2*len(x.slots)))
@@ -47,21 +47,21 @@ func (x *index) put(e *endpoint) {
 	x.slots[i] = e
 }
 
-// clone returns an index of its own with the same endpoints in it.
+// clone returns an independent index of the same endpoints.
 func (x *index) clone() *index {
 	out := *x
 	out.slots = slices.Clone(x.slots)
 	return &out
 }
 
-// remove takes out the endpoint with e's key.
+// remove deletes the endpoint with e's key.
 func (x *index) remove(e *endpoint) {
 	if x.find(e) == nil {
 		return
 	}
 	mask := len(x.slots) - 1
 	hole := x.place(e)
-	// What was pushed on by the one that goes moves up, so that no probe ends early.
+	// Shift displaced entries back, so that no probe stops early at the hole.
 	for i := (hole + 1) & mask; x.slots[i] != nil; i = (i + 1) & mask {
 		home := int(x.hash(x.slots[i])) & mask
 		if (i-home)&mask >= (i-hole)&mask {

@@ -11,35 +11,35 @@ import (
 )
 
 const (
-	// firstVNI is the smallest VNI that is allocated. Those below are left to networks that are set up by hand.
+	// firstVNI is the lowest automatic VNI. Lower ones are reserved for manual configuration.
 	firstVNI = 4096
 
 	vniWidth   = 24 // bits
 	blockWidth = 16 // bits: the /24 blocks of 10.0.0.0/8
 	blockBits  = 24 // prefix length of a block
 
-	// denseBits is up to how many host bits a subnet hands out its addresses one after the other. In larger ones they are
-	// derived from the seed, so far apart that nobody finds them by counting (RFC 7721, section 4.1).
+	// denseBits is the maximum number of host bits for sequential allocation. Larger subnets get pseudorandom addresses
+	// from the seed, which defeats address scanning (RFC 7721, section 4.1).
 	denseBits = 32
 
-	// attempts is how often a derived number is derived anew because it is taken. With a million taken of 2^33, the
-	// smallest space, 64 failures in a row do not happen.
+	// attempts limits the retries after a derived number collides. With a million of 2^33 numbers in use, the smallest
+	// space, 64 collisions in a row are practically impossible.
 	attempts = 64
 )
 
-// allocator knows what is free of what the managers hand out. What was given out last is where the search for the next
-// begins, so that what is freed comes round again as late as possible: until then, everybody has heard of it.
+// allocator tracks free VNIs, subnets and addresses. Each search starts after the last allocation. A freed value is
+// therefore reused as late as possible, when all nodes have seen its release.
 //
-// A nil allocator, that of a replica, takes notes of nothing.
+// A replica has a nil allocator, which ignores updates.
 type allocator struct {
-	vnis       *bitmap // that are taken
+	vnis       *bitmap // VNIs in use
 	nextVNI    uint32
-	blocks     *bitmap // that a subnet or the address of a node reaches into
+	blocks     *bitmap // blocks that overlap a subnet or a node address
 	nextSubnet uint32
 	pools      map[uint64][]*pool // by network, one for each subnet
 }
 
-// pool is the addresses of one subnet, counted from its first.
+// pool tracks the addresses of one subnet as offsets from its first address.
 type pool struct {
 	subnet subnet
 	taken  *bitmap // nil if addresses are derived
@@ -64,10 +64,10 @@ func newPool(s subnet) *pool {
 // mask has the host bits of the subnet set, at most 64.
 func (p *pool) mask() uint64 { return 1<<hostBits(p.subnet.prefix) - 1 }
 
-// middle is the first number of the upper half.
+// middle returns the first offset of the upper half.
 func (p *pool) middle() uint64 { return p.mask()/2 + 1 }
 
-// last is the largest number that an endpoint can have: behind it there is the broadcast address, in IPv4.
+// last returns the highest assignable offset, which excludes the IPv4 broadcast address.
 func (p *pool) last() uint64 {
 	if p.subnet.prefix.Addr().Is4() {
 		return p.mask() - 1
@@ -75,7 +75,7 @@ func (p *pool) last() uint64 {
 	return p.mask()
 }
 
-// offset is the number of an address of a subnet with at most 64 host bits.
+// offset returns the offset of a in a subnet with at most 64 host bits.
 func (p *pool) offset(a netip.Addr) uint64 {
 	if a.Is4() {
 		return uint64(of4(a) - of4(p.subnet.prefix.Addr()))
@@ -84,7 +84,7 @@ func (p *pool) offset(a netip.Addr) uint64 {
 	return binary.BigEndian.Uint64(b[8:]) & p.mask()
 }
 
-// at is the address with a number: that many after the first, in IPv6 within the last 64 bits.
+// at returns the address at offset n. For IPv6 the offset covers the low 64 bits.
 func (p *pool) at(n uint64) netip.Addr {
 	first := p.subnet.prefix.Addr()
 	if first.Is4() {
@@ -95,7 +95,7 @@ func (p *pool) at(n uint64) netip.Addr {
 	return netip.AddrFrom16(b)
 }
 
-// find returns a free address. In a subnet that is handed out in order that is the first one from next on, round and round.
+// find returns a free address. A sequential pool searches from next and wraps around.
 func (p *pool) find(c *content, network, next uint64, derive func(attempt int) uint64) (netip.Addr, bool) {
 	seg := c.segments[network]
 	if p.taken != nil {
@@ -118,7 +118,7 @@ func (p *pool) find(c *content, network, next uint64, derive func(attempt int) u
 	return netip.Addr{}, false
 }
 
-// free returns the first number from n on whose address nobody has, nor is allowed to use.
+// free returns the first offset from n on that is neither assigned nor in an endpoint's allowed addresses.
 func (p *pool) free(seg *segment, n uint64) (uint64, bool) {
 	for {
 		found, ok := p.taken.missing(n)
@@ -132,11 +132,11 @@ func (p *pool) free(seg *segment, n uint64) (uint64, bool) {
 		if held.Bits() <= p.subnet.prefix.Bits() {
 			return 0, false
 		}
-		n = p.offset(held.Addr()) + 1<<hostBits(held) // behind it
+		n = p.offset(held.Addr()) + 1<<hostBits(held) // skip the allowed prefix
 	}
 }
 
-// nextFree returns the first number from next on, and else from first on, that is not taken and at most last.
+// nextFree returns a free number between first and last. It searches from next and wraps around.
 func nextFree(taken *bitmap, next, first, last uint64) (uint64, bool) {
 	if n, ok := taken.missing(max(next, first)); ok && n <= last {
 		return n, true
@@ -145,7 +145,7 @@ func nextFree(taken *bitmap, next, first, last uint64) (uint64, bool) {
 	return n, ok && n <= last
 }
 
-// moveOn makes the next search begin behind an address that was found.
+// moveOn makes the next search start after a.
 func (p *pool) moveOn(a netip.Addr) {
 	if p.taken != nil {
 		p.next = p.offset(a) + 1
@@ -170,7 +170,7 @@ func (al *allocator) dropNetwork(n *network) {
 	al.vnis.remove(uint64(n.msg.Vni))
 }
 
-// note adds the addresses of e to those that are taken, or removes them.
+// note marks the addresses of e as used or free, depending on do.
 func (al *allocator) note(e *endpoint, do func(*bitmap, uint64)) {
 	if al == nil {
 		return
@@ -189,7 +189,7 @@ func block(n uint64) netip.Prefix {
 	return netip.PrefixFrom(netip.AddrFrom4([4]byte{10, byte(n >> 8), byte(n)}), blockBits)
 }
 
-// noteSubnet looks anew which of the blocks that p reaches into are in use.
+// noteSubnet recomputes whether each block that overlaps p is in use.
 func (al *allocator) noteSubnet(c *content, p netip.Prefix) {
 	if al == nil || !p.Addr().Is4() || p.Addr().As4()[0] != 10 || p.Bits() < 8 {
 		return
@@ -212,19 +212,19 @@ func (al *allocator) noteAddr(c *content, a netip.Addr) {
 	al.noteSubnet(c, netip.PrefixFrom(a, a.BitLen()))
 }
 
-// findVNI returns a free VNI, the next one, round and round.
+// findVNI returns the next free VNI, wrapping around.
 func (al *allocator) findVNI() (uint32, bool) {
 	n, ok := nextFree(al.vnis, uint64(al.nextVNI), firstVNI, uint64(addr.MaxVNI))
 	return uint32(n), ok
 }
 
-// findSubnet returns a free block, the next one, round and round.
+// findSubnet returns the next free block, wrapping around.
 func (al *allocator) findSubnet() (uint32, netip.Prefix, bool) {
 	n, ok := nextFree(al.blocks, uint64(al.nextSubnet), 0, 1<<blockWidth-1)
 	return uint32(n), block(n), ok
 }
 
-// cursors is where the next searches begin, as messages. Pools are in the order of the networks' IDs.
+// cursors returns the search positions as messages, with the pools sorted by network ID.
 func (al *allocator) cursors() (*statev1.Cursors, []*statev1.Pool) {
 	ids := slices.Sorted(maps.Keys(al.pools))
 	pools := make([]*statev1.Pool, len(ids))

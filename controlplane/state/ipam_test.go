@@ -57,7 +57,7 @@ func TestBitmap(t *testing.T) {
 	})
 }
 
-// TestBitmapFull fills one to the last number.
+// TestBitmapFull fills a bitmap completely.
 func TestBitmapFull(t *testing.T) {
 	b := newBitmap(18)
 	for _, n := range rand.Perm(1 << 18) {
@@ -98,7 +98,7 @@ func TestBitmapLeaves(t *testing.T) {
 	}
 }
 
-// TestDerivedAddresses steps over what is reserved and what is taken, and gives up in the end.
+// TestDerivedAddresses checks that allocation skips reserved and used addresses and eventually gives up.
 func TestDerivedAddresses(t *testing.T) {
 	p := newPool(subnet{netip.MustParsePrefix("2001:db8:42::/64"), netip.MustParseAddr("2001:db8:42::1")})
 	c := newContent(nil)
@@ -115,7 +115,7 @@ func TestDerivedAddresses(t *testing.T) {
 	}
 }
 
-// TestFreedAddressesRest: an address that is freed comes round only when all others have been given out.
+// TestFreedAddressesRest checks that a freed address is reused only after all others.
 func TestFreedAddressesRest(t *testing.T) {
 	w := newWorld(t)
 	blue := w.must(&statev1.CreateNetwork{Name: "blue", Subnets: []string{"10.42.0.0/29"}, Gateways: []string{"10.42.0.2"}}).Network
@@ -129,7 +129,7 @@ func TestFreedAddressesRest(t *testing.T) {
 	if fmt.Sprint(got) != want {
 		t.Errorf("%v\nwant %s", got, want)
 	}
-	// What is given by hand is skipped, and does not move the search on.
+	// An explicitly requested address is skipped and does not advance the cursor.
 	w.must(&statev1.AddEndpoint{Network: blue.Id, Node: id(2), Ips: []string{"10.42.0.4"}})
 	if ip := w.endpoint(blue, "").Ips[0]; ip != "10.42.0.5" {
 		t.Error(ip)
@@ -143,7 +143,7 @@ func TestFreedAddressesRest(t *testing.T) {
 	}
 }
 
-// TestSmallestSubnets are usable.
+// TestSmallestSubnets checks that the smallest subnets are usable.
 func TestSmallestSubnets(t *testing.T) {
 	w := newWorld(t)
 	tiny := w.must(&statev1.CreateNetwork{Name: "tiny", Subnets: []string{"10.42.0.4/30", "2001:db8:42::4/126"}, Gateways: []string{"10.42.0.5", "2001:db8:42::7"}}).Network
@@ -193,7 +193,7 @@ func TestMACsAreLocal(t *testing.T) {
 	}
 }
 
-// TestVNIs are given out from 4096 on, round and round.
+// TestVNIs checks that VNIs are allocated from 4096 and wrap around.
 func TestVNIs(t *testing.T) {
 	w := newWorld(t)
 	create := func(name string, vni uint32) *statev1.Network {
@@ -218,7 +218,7 @@ func TestVNIs(t *testing.T) {
 	if e := create("e", 0); e.Vni != 4096 {
 		t.Error(e.Vni)
 	}
-	// Exhausted, with the given ones below left.
+	// The automatic range is exhausted, but lower VNIs can still be requested.
 	w.c.alloc.vnis.root.full = ^uint64(0)
 	if res := w.do(&statev1.CreateNetwork{Name: "f"}); res.Error.GetKind() != kExhausted || res.Error.Field != "create_network.vni" {
 		t.Error(res)
@@ -226,7 +226,7 @@ func TestVNIs(t *testing.T) {
 	create("f", 8)
 }
 
-// TestDefaultSubnets keep clear of other subnets and of the nodes.
+// TestDefaultSubnets checks that automatic subnets avoid other subnets and node addresses.
 func TestDefaultSubnets(t *testing.T) {
 	w := newWorld(t)
 	n := testNode(4, worker)

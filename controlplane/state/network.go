@@ -11,10 +11,10 @@ import (
 	"github.com/overlayd/overlayd/dataplane/mtu"
 )
 
-// network is a record of a network. It is never changed, only replaced.
+// network is an immutable network record.
 type network struct {
 	id      uint64
-	msg     *statev1.Network // canonical; not to be handed out
+	msg     *statev1.Network // canonical; clone it before returning it to callers
 	subnets []subnet
 }
 
@@ -24,21 +24,21 @@ type subnet struct {
 	gateway netip.Addr
 }
 
-// netSubnet says whose subnet prefix is.
+// netSubnet maps a prefix to its network.
 type netSubnet struct {
 	prefix netip.Prefix
 	net    *network
 }
 
-// segment is what the endpoints of a network add up to.
+// segment holds a network and totals over its endpoints.
 type segment struct {
 	net       *network
 	endpoints int
-	sum       uint64      // of the digests of the network and its endpoints
-	allowed   []*endpoint // those that are allowed something
+	sum       uint64      // sum of the digests of the network and its endpoints
+	allowed   []*endpoint // endpoints with anti-spoofing exceptions
 }
 
-// notUnicast are the blocks that no subnet may reach into (RFC 6890).
+// notUnicast lists the blocks that a subnet must not overlap (RFC 6890).
 var notUnicast = []netip.Prefix{
 	netip.MustParsePrefix("0.0.0.0/8"),      // this network
 	netip.MustParsePrefix("127.0.0.0/8"),    // loopback
@@ -50,10 +50,11 @@ var notUnicast = []netip.Prefix{
 	netip.MustParsePrefix("ff00::/8"),       // multicast
 }
 
-// maxFloodRate is how many broadcast and multicast frames a second a network may be given.
+// maxFloodRate is the highest configurable flood rate, in broadcast and multicast frames per second.
 const maxFloodRate = 1_000_000
 
-// parseNetwork checks a network by itself and returns its record. m is not kept. Gateways are as many as subnets.
+// parseNetwork validates a network in isolation and returns its record, with one gateway entry per subnet. It does not
+// retain m.
 func parseNetwork(m *statev1.Network) (*network, *refusal) {
 	if m == nil {
 		return nil, invalid("", "it is missing: give the network")
@@ -79,7 +80,7 @@ func parseNetwork(m *statev1.Network) (*network, *refusal) {
 		return nil, bad
 	}
 	if m.FloodRate > maxFloodRate {
-		return nil, invalid("flood_rate", "%d is out of range: choose from 1 to %d frames a second, or 0 for what each host says", m.FloodRate, maxFloodRate)
+		return nil, invalid("flood_rate", "%d is out of range: choose from 1 to %d frames a second, or 0 for each host's own setting", m.FloodRate, maxFloodRate)
 	}
 	created, bad := checkTime("created", m.Created)
 	if bad != nil {
@@ -117,7 +118,7 @@ func parseSubnets(list []string) ([]subnet, *refusal) {
 			return nil, invalid(field, "%s is not a prefix: write it as in 10.42.0.0/24 or 2001:db8:42::/64", show(s))
 		}
 		if p.Addr().Is4In6() {
-			return nil, invalid(field, "%s is an IPv4 prefix in the form of IPv6: write it as in 10.42.0.0/24", show(s))
+			return nil, invalid(field, "%s is an IPv4-mapped IPv6 prefix: write it as in 10.42.0.0/24", show(s))
 		}
 		if p != p.Masked() {
 			return nil, invalid(field, "%v has host bits set: write %v", p, p.Masked())
@@ -126,7 +127,7 @@ func parseSubnets(list []string) ([]subnet, *refusal) {
 			return nil, invalid(field, "%v has no room for hosts: choose /%d or a larger one", p, p.Addr().BitLen()-2)
 		}
 		if at := slices.IndexFunc(notUnicast, p.Overlaps); at >= 0 {
-			return nil, invalid(field, "%v reaches into %v, whose addresses no host can have: choose unicast addresses", p, notUnicast[at])
+			return nil, invalid(field, "%v overlaps the reserved range %v: choose unicast addresses", p, notUnicast[at])
 		}
 		if len(out) > 0 && out[0].prefix.Addr().Is4() == p.Addr().Is4() {
 			return nil, invalid(field, "%v is of the same family as %v: give at most one subnet of IPv4 and one of IPv6", p, out[0].prefix)
@@ -154,10 +155,10 @@ func parseGateways(list []string, subnets []subnet) *refusal {
 			return bad
 		}
 		if p := subnets[i].prefix; !p.Contains(a) {
-			return invalid(field, "%v is outside of the subnet %v: choose an address of it", a, p)
+			return invalid(field, "%v is outside of the subnet %v: choose an address inside it", a, p)
 		}
 		if why := subnets[i].reserved(a); why != "" {
-			return invalid(field, "%v is %s %v: choose another address of it", a, why, subnets[i].prefix)
+			return invalid(field, "%v is %s %v: choose another address in the subnet", a, why, subnets[i].prefix)
 		}
 		subnets[i].gateway = a
 	}
@@ -174,7 +175,7 @@ func checkMTU(n uint32, subnets []subnet) *refusal {
 			least = mtu.MinIPv6
 		}
 	}
-	// The largest IP packet of the underlay leaves this much; IPv4 has the smaller overhead.
+	// The upper bound follows from the largest underlay IP packet. IPv4 has the smaller overhead.
 	most, err := mtu.OverlayOf(math.MaxUint16, mtu.IPv4)
 	if err != nil || int64(n) < int64(least) || int64(n) > int64(most) {
 		return invalid("mtu", "%d is out of range: choose from %d to %d for these subnets, or 0 to have it derived from the underlay", n, least, most)
@@ -182,7 +183,7 @@ func checkMTU(n uint32, subnets []subnet) *refusal {
 	return nil
 }
 
-// checkMSS looks at an MSS that the operator fixes, which has to fit into an MTU that is fixed too.
+// checkMSS validates a configured MSS. It must fit the configured MTU, if there is one.
 func checkMSS(n, fixedMTU uint32) *refusal {
 	if n == 0 {
 		return nil
@@ -195,7 +196,8 @@ func checkMSS(n, fixedMTU uint32) *refusal {
 
 func hostBits(p netip.Prefix) int { return p.Addr().BitLen() - p.Bits() }
 
-// reserved returns what an address of the subnet is set aside for, as in "it is ... subnet", or "".
+// reserved describes why a is reserved, as a phrase that precedes the subnet in a message. It returns "" for an
+// assignable address.
 func (s subnet) reserved(a netip.Addr) string {
 	switch {
 	case a == s.prefix.Addr() && a.Is4():
@@ -215,8 +217,8 @@ func lastOf(p netip.Prefix) netip.Addr {
 	return number4(of4(p.Addr()) | uint32(1<<hostBits(p)-1))
 }
 
-// subnetOver returns a subnet of the state that overlaps p. Those of the state do not overlap each other, so it is the
-// one that begins last before p, or first in it.
+// subnetOver returns an existing subnet that overlaps p. Existing subnets are disjoint, so only the two neighbours of p
+// in sort order need checking.
 func (c *content) subnetOver(p netip.Prefix) (found netSubnet, ok bool) {
 	look := func(s netSubnet) bool {
 		found, ok = s, s.prefix.Overlaps(p)
@@ -237,7 +239,7 @@ func (c *content) nodeWithin(p netip.Prefix) (found nodeAddr, ok bool) {
 	return found, ok
 }
 
-// networkConflict returns why the state cannot have n, as a new network or in place of the one with its ID.
+// networkConflict checks a new or updated network for conflicts with the state.
 func (c *content) networkConflict(n *network) *refusal {
 	if other := c.netNames[n.msg.Name]; other != nil && other.id != n.id {
 		return refuse(statev1.Error_KIND_EXISTS, "name", "there is a network %s already, with the ID %s: choose another name", n.msg.Name, other.msg.Id)
@@ -264,7 +266,7 @@ func sameShape(a, b *network) bool {
 	return a.msg.Vni == b.msg.Vni && a.msg.Encrypted == b.msg.Encrypted && slices.Equal(a.subnets, b.subnets)
 }
 
-// putNetwork makes n part of the state and returns the record whose place it takes, if any. It has been checked.
+// putNetwork stores a validated network and returns the record that it replaces, if any.
 func (c *content) putNetwork(n *network) (old *network) {
 	seg := c.segments[n.id]
 	if seg == nil {
@@ -288,7 +290,7 @@ func (c *content) putNetwork(n *network) (old *network) {
 	return old
 }
 
-// dropNetwork takes a network without endpoints out of the state.
+// dropNetwork removes a network that has no endpoints.
 func (c *content) dropNetwork(n *network) {
 	delete(c.segments, n.id)
 	c.networks.Delete(n)

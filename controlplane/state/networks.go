@@ -16,14 +16,14 @@ func (c *command) createNetwork(k *statev1.CreateNetwork) *refusal {
 		ServiceAddresses: k.ServiceAddresses, Docker: k.Docker, Ingress: k.Ingress,
 		Id: formatID(c.newID("network", func(id uint64) bool { return c.segments[id] != nil })),
 	}
-	// What was asked for is checked before anything is allocated, so that a full pool hides no mistake.
+	// Validate before allocating, so that an exhausted pool does not mask an invalid request.
 	if bad := checkName("name", m.Name); bad != nil {
 		return bad
 	}
 	nextVNI, nextSubnet := c.alloc.nextVNI, c.alloc.nextSubnet
 	if len(m.Subnets) == 0 {
 		if len(m.Gateways) > 0 {
-			return invalid("gateways", "there is no subnet that they could be in: give subnets too")
+			return invalid("gateways", "gateways need a subnet: give subnets too")
 		}
 		if bad := cmp.Or(checkMTU(m.Mtu, nil), checkMSS(m.Mss, m.Mtu)); bad != nil {
 			return bad

@@ -9,27 +9,27 @@ import (
 )
 
 const (
-	// MaxManagers is how many managers a cluster may have. Every change waits for more than half of them.
+	// MaxManagers is the maximum number of managers. Every change waits for a majority of them.
 	MaxManagers = 7
 
-	maxAddresses = 16   // of a node
+	maxAddresses = 16   // per node
 	maxKey       = 1024 // bytes of a node's public key
 )
 
-// node is a record of a node. It is never changed, only replaced.
+// node is an immutable node record.
 type node struct {
 	id    uint64
-	msg   *statev1.Node // canonical; not to be handed out
+	msg   *statev1.Node // canonical; clone it before returning it to callers
 	addrs []netip.Addr
 }
 
-// nodeAddr says whose candidate address addr is.
+// nodeAddr maps a candidate address to its node.
 type nodeAddr struct {
 	addr netip.Addr
 	node *node
 }
 
-// parseNode checks a node by itself and returns its record. m is not kept.
+// parseNode validates a node in isolation and returns its record. It does not retain m.
 func parseNode(m *statev1.Node) (*node, *refusal) {
 	if m == nil {
 		return nil, invalid("", "it is missing: give the node")
@@ -42,10 +42,10 @@ func parseNode(m *statev1.Node) (*node, *refusal) {
 		return nil, bad
 	}
 	if m.Role != statev1.Role_ROLE_WORKER && m.Role != statev1.Role_ROLE_MANAGER {
-		return nil, invalid("role", "%d is no role: choose worker or manager", m.Role)
+		return nil, invalid("role", "%d is not a role: choose worker or manager", m.Role)
 	}
 	if m.Availability != statev1.Availability_AVAILABILITY_ACTIVE && m.Availability != statev1.Availability_AVAILABILITY_DRAIN {
-		return nil, invalid("availability", "%d is no availability: choose active or drain", m.Availability)
+		return nil, invalid("availability", "%d is not an availability: choose active or drain", m.Availability)
 	}
 	addrs, bad := parseAddresses("addresses", m.Addresses)
 	if bad != nil {
@@ -56,11 +56,11 @@ func parseNode(m *statev1.Node) (*node, *refusal) {
 		port  uint32
 	}{{"control_port", m.ControlPort}, {"gossip_port", m.GossipPort}, {"vxlan_port", m.VxlanPort}} {
 		if p.port == 0 || p.port > 65535 {
-			return nil, invalid(p.field, "%d is no port: choose from 1 to 65535", p.port)
+			return nil, invalid(p.field, "%d is not a port: choose from 1 to 65535", p.port)
 		}
 	}
 	if len(m.PublicKey) == 0 || len(m.PublicKey) > maxKey {
-		return nil, invalid("public_key", "%d bytes are no public key: give the key of the node's certificate, of at most %d bytes", len(m.PublicKey), maxKey)
+		return nil, invalid("public_key", "%d bytes are not a public key: give the key of the node's certificate, of at most %d bytes", len(m.PublicKey), maxKey)
 	}
 	joined, bad := checkTime("joined", m.Joined)
 	if bad != nil {
@@ -77,8 +77,8 @@ func parseNode(m *statev1.Node) (*node, *refusal) {
 	return n, nil
 }
 
-// parseAddresses reads the candidate addresses of a node. Loopback addresses are let through: several nodes may run on
-// one host, and whether others reach an address is not for the state to know.
+// parseAddresses parses a node's candidate addresses. It allows loopback addresses, because several nodes may run on
+// one host and the state cannot judge reachability.
 func parseAddresses(field string, list []string) ([]netip.Addr, *refusal) {
 	if len(list) == 0 {
 		return nil, invalid(field, "there is none: give an address at which the other nodes reach this one")
@@ -100,13 +100,13 @@ func parseAddresses(field string, list []string) ([]netip.Addr, *refusal) {
 	return addrs, nil
 }
 
-// nodeConflict returns why the state cannot have n, as a new node or in place of the one with its ID.
+// nodeConflict checks a new or updated node for conflicts with the state.
 func (c *content) nodeConflict(n *node) *refusal {
 	if other := c.nodeNames[n.msg.Name]; other != nil && other.id != n.id {
 		return refuse(statev1.Error_KIND_EXISTS, "name", "the name %s belongs to node %s: choose another one", n.msg.Name, other.msg.Id)
 	}
 	if other := c.nodeKeys[string(n.msg.PublicKey)]; other != nil && other.id != n.id {
-		return refuse(statev1.Error_KIND_EXISTS, "public_key", "the key belongs to node %s (%s): make a new one, as by joining with an empty data directory", other.msg.Name, other.msg.Id)
+		return refuse(statev1.Error_KIND_EXISTS, "public_key", "the key belongs to node %s (%s): join with an empty data directory to generate a new one", other.msg.Name, other.msg.Id)
 	}
 	for i, a := range n.addrs {
 		if taken, ok := c.nodeAddrs.Get(nodeAddr{addr: a}); ok && taken.node.id != n.id {
@@ -121,7 +121,7 @@ func (c *content) nodeConflict(n *node) *refusal {
 	return nil
 }
 
-// putNode makes n part of the state and returns the record whose place it takes, if any. It has been checked.
+// putNode stores a validated node and returns the record that it replaces, if any.
 func (c *content) putNode(n *node) (old *node) {
 	if old, _ = c.nodes.Get(n); old != nil {
 		c.dropNode(old)
@@ -140,7 +140,7 @@ func (c *content) putNode(n *node) (old *node) {
 	return old
 }
 
-// dropNode takes n out of the state.
+// dropNode removes n from the state.
 func (c *content) dropNode(n *node) {
 	c.nodes.Delete(n)
 	delete(c.nodeNames, n.msg.Name)

@@ -35,7 +35,7 @@ func (c *command) bootstrap(k *statev1.Bootstrap) *refusal {
 	return nil
 }
 
-// newcomer returns the new node with the fields that the state decides on. It returns nil for nil.
+// newcomer returns a copy of m with the index, join time and default availability set. It returns nil for nil.
 func (c *command) newcomer(m *statev1.Node) *statev1.Node {
 	if m == nil {
 		return nil
@@ -96,7 +96,7 @@ func (c *command) updateNode(k *statev1.UpdateNode) *refusal {
 	return c.changeNode(old, n)
 }
 
-// changeNode puts n in the place of old, or adds it if old is nil. If nothing is different, nothing changes.
+// changeNode replaces old with n unless they are equal. If old is nil, it adds n.
 func (c *command) changeNode(old, n *node) *refusal {
 	if old != nil && sameNode(old.msg, n.msg) {
 		c.result.Node = proto.CloneOf(old.msg)
@@ -108,7 +108,7 @@ func (c *command) changeNode(old, n *node) *refusal {
 	was := old != nil && old.msg.Role == statev1.Role_ROLE_MANAGER
 	is := n.msg.Role == statev1.Role_ROLE_MANAGER
 	if is && !was && c.managers >= MaxManagers {
-		return refuse(statev1.Error_KIND_REFUSED, "role", "there are already %d managers, and each more slows every change down: join as a worker, or demote a manager first", c.managers)
+		return refuse(statev1.Error_KIND_REFUSED, "role", "there are already %d managers, and more would slow down every change: join as a worker, or demote a manager first", c.managers)
 	}
 	if was && !is && c.managers == 1 {
 		return refuse(statev1.Error_KIND_REFUSED, "role", "node %s is the last manager: promote another node first", old.msg.Name)
@@ -117,7 +117,7 @@ func (c *command) changeNode(old, n *node) *refusal {
 	return nil
 }
 
-// sameNode reports whether two nodes differ in nothing but the index of their last change.
+// sameNode reports whether two records of a node have the same settings.
 func sameNode(a, b *statev1.Node) bool {
 	return a.Name == b.Name && a.Role == b.Role && a.Availability == b.Availability && slices.Equal(a.Addresses, b.Addresses) &&
 		a.ControlPort == b.ControlPort && a.GossipPort == b.GossipPort && a.VxlanPort == b.VxlanPort && bytes.Equal(a.PublicKey, b.PublicKey)

@@ -13,8 +13,7 @@ import (
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
 )
 
-// drawn draws a command that has a fair chance not to be refused in s: it picks from few names and addresses, so that
-// commands meet.
+// drawn generates a command that s is likely to accept. It uses few names and addresses, so that commands collide.
 func drawn(t *rapid.T, s *Store) proto.Message {
 	nodeID := func() string {
 		return id(rapid.IntRange(1, 9).Draw(t, "node"))
@@ -110,7 +109,7 @@ func founding() []byte {
 	return entry(1, 0, &statev1.Bootstrap{ClusterId: cluster, Node: testNode(1, manager), Secrets: testSecrets()})
 }
 
-// TestStoreProperties applies random logs and looks after every command at what always has to hold.
+// TestStoreProperties applies random logs and checks the invariants after every command.
 func TestStoreProperties(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		s, twin, follower, late := NewStore(), NewStore(), NewReplica(), NewReplica()
@@ -156,7 +155,7 @@ func TestStoreProperties(t *testing.T) {
 				t.Fatal("two stores with the same log have different snapshots")
 			}
 
-			// Copies follow by batches, from the start or from a snapshot.
+			// Replicas apply batches, from the start or from a snapshot.
 			public := frozenBytes(t, s.PublicSnapshot())
 			if batch != nil {
 				if batch.Previous != beforeIndex || batch.Index != index || s.Index() != index {
@@ -208,7 +207,7 @@ func everything(t *rapid.T, s *Store) string {
 	return string(frozenBytes(t, s.PublicSnapshot())) + string(b) + string(wire(s.Secrets()))
 }
 
-// follow applies a batch as it came over a wire, and again.
+// follow applies a batch after a round trip through its encoding, and then a second time.
 func follow(t *rapid.T, r *Replica, b *statev1.Batch) {
 	received := new(statev1.Batch)
 	if err := proto.Unmarshal(wire(b), received); err != nil {
@@ -231,7 +230,7 @@ func digestAnew(s *Store) map[uint32]uint64 {
 	return out
 }
 
-// invariants looks at the state as a reader sees it.
+// invariants checks the state through its read methods.
 func invariants(t *rapid.T, s *Store) {
 	seen := map[string]bool{}
 	once := func(what ...any) {
@@ -337,10 +336,10 @@ func invariants(t *rapid.T, s *Store) {
 	}
 }
 
-// TestLoadDeltas: the deltas that Load returns lead from any content to any other, and removals come first.
+// TestLoadDeltas checks that Load's deltas transform any content into any other, with removals first.
 func TestLoadDeltas(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		// Two lines of history that part after a while, as after a recovery.
+		// Two histories that diverge, as after a recovery.
 		s, other := NewStore(), NewStore()
 		parting := rapid.IntRange(1, 25).Draw(t, "parting")
 		for i := range rapid.IntRange(1, 50).Draw(t, "commands") {

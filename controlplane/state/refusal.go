@@ -10,7 +10,7 @@ import (
 // not implement error, so that a nil refusal cannot become a non-nil error.
 type refusal struct {
 	kind    statev1.Error_Kind
-	field   string // of the message that was looked at, "" = none in particular
+	field   string // field of the validated message; "" = none
 	message string
 }
 
@@ -37,7 +37,7 @@ func (r *refusal) toWire() *statev1.Error {
 	return &statev1.Error{Kind: r.kind, Field: r.field, Message: r.message}
 }
 
-// err is the refusal as an error, for records that no command brought.
+// err converts the refusal to an error, for records from a snapshot or batch.
 func (r *refusal) err() error {
 	if r == nil {
 		return nil
@@ -48,10 +48,10 @@ func (r *refusal) err() error {
 	return fmt.Errorf("%s: %s", r.field, r.message)
 }
 
-// maxShown is how many bytes of a value a message repeats.
+// maxShown is the maximum number of bytes of a value that a message quotes.
 const maxShown = 48
 
-// show repeats a value of somebody else's in a message: quoted, and not all of a long one.
+// show quotes and truncates an untrusted value for a message.
 func show(s string) string {
 	if len(s) > maxShown {
 		return fmt.Sprintf("%+q... (%d bytes)", s[:maxShown], len(s))

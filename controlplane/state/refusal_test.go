@@ -49,7 +49,7 @@ func newRefusalWorld(t *testing.T) refusalWorld {
 	return w
 }
 
-// TestRefusals has every refusal once: its kind, its field, advice, and no trace in the state.
+// TestRefusals triggers every refusal. It checks the kind, field and advice, and that the state is unchanged.
 func TestRefusals(t *testing.T) {
 	w := newRefusalWorld(t)
 	node := func(change func(*statev1.Node)) *statev1.AddNode {
@@ -123,7 +123,7 @@ func TestRefusals(t *testing.T) {
 		{"node port max", node(func(n *statev1.Node) { n.VxlanPort = 1<<32 - 1 }), kInvalid, "add_node.node.vxlan_port", "1 to 65535"},
 		{"node key none", node(func(n *statev1.Node) { n.PublicKey = nil }), kInvalid, "add_node.node.public_key", "give the key"},
 		{"node key large", node(func(n *statev1.Node) { n.PublicKey = []byte(long) }), kInvalid, "add_node.node.public_key", "at most 1024"},
-		{"node key taken", node(func(n *statev1.Node) { n.PublicKey = []byte("key-1") }), kExists, "add_node.node.public_key", "make a new one"},
+		{"node key taken", node(func(n *statev1.Node) { n.PublicKey = []byte("key-1") }), kExists, "add_node.node.public_key", "generate a new one"},
 		{"node with another key", node(func(n *statev1.Node) { n.Id = id(2) }), kConflict, "add_node.node.public_key", "remove that node"},
 		{"last manager joins as a worker", &statev1.AddNode{Node: testNode(1, worker)}, kRefused, "add_node.node.role", "promote another"},
 
@@ -257,7 +257,7 @@ func TestRefusals(t *testing.T) {
 	}
 }
 
-// TestRefusalsBeforeBootstrap looks at a store of no cluster.
+// TestRefusalsBeforeBootstrap checks an empty store.
 func TestRefusalsBeforeBootstrap(t *testing.T) {
 	boot := func(change func(*statev1.Bootstrap)) *statev1.Bootstrap {
 		b := &statev1.Bootstrap{ClusterId: cluster, Node: testNode(1, manager), Secrets: testSecrets()}
@@ -289,14 +289,14 @@ func TestRefusalsBeforeBootstrap(t *testing.T) {
 	if w.ClusterID() != "" || w.Index() != 0 || w.Secrets() != nil || len(w.batches) > 0 || len(w.Nodes()) > 0 {
 		t.Error("refusals left traces")
 	}
-	// A snapshot of nothing is one, too.
+	// An empty store has a valid snapshot.
 	if err := NewStore().Restore(bytes.NewReader(snapshotOf(t, w.Snapshot()))); err != nil {
 		t.Error(err)
 	}
 	w.must(boot(func(*statev1.Bootstrap) {}))
 }
 
-// TestEnvelope looks at what all commands have.
+// TestEnvelope checks the fields common to all commands.
 func TestEnvelope(t *testing.T) {
 	w := newWorld(t)
 	for name, c := range map[string]struct {
@@ -322,7 +322,7 @@ func TestEnvelope(t *testing.T) {
 	}
 }
 
-// TestNotUnderstood looks at entries that are errors: they leave everything as it was, the index too.
+// TestNotUnderstood checks that entries which fail Apply change nothing, not even the index.
 func TestNotUnderstood(t *testing.T) {
 	w := newWorld(t)
 	before := snapshotOf(t, w.Snapshot())
@@ -334,7 +334,7 @@ func TestNotUnderstood(t *testing.T) {
 		entry []byte
 		says  []string
 	}{
-		"newer":       {w.at + 1, wire(newer), []string{"index 3", fmt.Sprintf("needs version %d", RulesVersion+1), fmt.Sprintf("knows version %d", RulesVersion), "upgrade"}},
+		"newer":       {w.at + 1, wire(newer), []string{"index 3", fmt.Sprintf("needs cluster version %d", RulesVersion+1), fmt.Sprintf("supports only version %d", RulesVersion), "upgrade"}},
 		"garbage":     {w.at + 1, []byte("garbage"), []string{"index 3", "decoded"}},
 		"empty":       {w.at + 1, nil, []string{"index 3", "kind", "upgrade"}},
 		"newer kind":  {w.at + 1, unknown, []string{"index 3", "kind", "upgrade"}},
@@ -380,7 +380,7 @@ func TestManagersAreFew(t *testing.T) {
 	if res := w.do(&statev1.UpdateNode{Id: id(2), Role: manager}); res.Error.GetKind() != kRefused || res.Error.Field != "update_node.role" {
 		t.Errorf("one promotion too many: %v", res)
 	}
-	// All but one can go, be they demoted or removed.
+	// All managers except one can be demoted or removed.
 	for n := 3; n <= MaxManagers+1; n++ {
 		w.must(&statev1.UpdateNode{Id: id(n), Role: worker})
 	}

@@ -11,60 +11,59 @@ import (
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
 )
 
-// Errors of Replica.Apply. The copy has not changed, and has to catch up from a manager.
+// Errors of Replica.Apply. The replica is unchanged and must catch up from a manager.
 var (
 	// ErrGap means that earlier batches are missing.
 	ErrGap = errors.New("batches are missing before this one: get them, or a snapshot, from a manager")
 
-	// ErrDiverged means that the batch does not continue this copy, as after the managers went back to a backup. It
-	// also matches ErrGap (errors.Is), because the remedy is the same; here only a snapshot helps.
+	// ErrDiverged means that the batch belongs to a different history, for example after a restore. It also matches
+	// ErrGap (errors.Is), because both require a sync. Only a snapshot fixes it.
 	ErrDiverged error = divergence{}
 
-	// ErrUnknown means that a batch has a kind of change that this node does not know. A snapshot may help if its
-	// rules are known.
+	// ErrUnknown means that a batch has an unknown kind of change. A snapshot may help if this node supports its
+	// cluster version.
 	ErrUnknown = errors.New("it has a change that this node does not know: upgrade overlayd on this node")
 )
 
 type divergence struct{}
 
 func (divergence) Error() string {
-	return "the copy on this node is not one that the batch continues: get a snapshot from a manager"
+	return "this node's replica has diverged from the batch's history: get a snapshot from a manager"
 }
 
 func (divergence) Is(target error) bool { return target == ErrGap }
 
-// Replica is a node's copy of what every node may know. Make one with NewReplica. Its methods may be called from many
-// goroutines.
+// Replica holds the public state on one node. Create it with NewReplica. It is safe for concurrent use.
 //
-// It checks that what it is given makes sense, but not who gave it: signatures are the caller's to verify.
+// It validates its input but does not authenticate it. The caller must verify signatures.
 type Replica struct{ Tables }
 
-// NewReplica returns an empty copy, of no cluster. The first batch or snapshot says which one it is of.
+// NewReplica returns an empty replica. The first batch or snapshot sets its cluster ID.
 func NewReplica() *Replica { return &Replica{Tables{c: newContent(nil)}} }
 
-// Clear makes the copy an empty one, of no cluster.
+// Clear empties the replica and resets its cluster ID.
 func (r *Replica) Clear() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.c = newContent(nil)
 }
 
-// Apply applies one batch to the copy. It returns false without an error if the copy has it already. On an error,
-// which may be ErrGap or ErrDiverged, nothing has changed. The batch is not kept.
+// Apply applies one batch. It returns false and no error if the replica already has the batch. After an error, such as
+// ErrGap or ErrDiverged, the replica is unchanged. Apply does not retain b.
 func (r *Replica) Apply(b *statev1.Batch) (applied bool, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	c := r.c
 	fail := func(err error) (bool, error) {
-		return false, fmt.Errorf("apply the batch from index %d to %d to the copy at index %d: %w", b.GetPrevious(), b.GetIndex(), c.index, err)
+		return false, fmt.Errorf("apply the batch from index %d to %d to the replica at index %d: %w", b.GetPrevious(), b.GetIndex(), c.index, err)
 	}
 	switch _, bad := parseID("cluster_id", b.GetClusterId()); {
 	case bad != nil:
 		return fail(bad.err())
 	case c.clusterID != "" && b.ClusterId != c.clusterID:
-		return fail(fmt.Errorf("it is of cluster %s, and the copy of cluster %s: find out who sent it", b.ClusterId, c.clusterID))
+		return fail(fmt.Errorf("it belongs to cluster %s, and the replica to cluster %s: check its sender", b.ClusterId, c.clusterID))
 	case b.Previous >= b.Index || len(b.Deltas) == 0:
-		return fail(errors.New("it leads nowhere: find out who sent it"))
+		return fail(errors.New("the batch is empty or does not advance the index: check its sender"))
 	case b.Index <= c.index:
 		return false, nil
 	case b.Previous > c.index:
@@ -102,7 +101,7 @@ func (c *content) applyDelta(d *statev1.Delta, index uint64) (undo func(), err e
 	case set == 0:
 		return nil, ErrUnknown
 	case set > 1:
-		return nil, fmt.Errorf("it has %d changes, not one: find out who sent it", set)
+		return nil, fmt.Errorf("it has %d changes, not one: check its sender", set)
 	case d.Network != nil:
 		return applyRecord("network", d.Network, index, parseNetwork, c.networkConflict, c.putNetwork, c.dropNetwork)
 	case d.Node != nil:
@@ -115,7 +114,7 @@ func (c *content) applyDelta(d *statev1.Delta, index uint64) (undo func(), err e
 	return c.applyRemoval(d)
 }
 
-// diverged is the error for a record that is sound but does not go with what the copy has.
+// diverged returns the error for a valid record that conflicts with the replica.
 func diverged(bad *refusal) error { return fmt.Errorf("%w: %w", bad.err(), ErrDiverged) }
 
 // applyRecord is applyDelta for the network, node or endpoint m, which is in a field of a delta.
@@ -166,34 +165,34 @@ func (c *content) applyRemoval(d *statev1.Delta) (func(), error) {
 			return func() { c.putEndpoint(e) }, nil
 		}
 	}
-	return nil, diverged(invalid(field, "%s is not there, or has endpoints", text))
+	return nil, diverged(invalid(field, "%s does not exist, or has endpoints", text))
 }
 
-// Load replaces the copy with a snapshot that Store.PublicSnapshot or Replica.WriteTo wrote. It returns the deltas
-// between the two, removals first, and reads in to its end. The snapshot may be older than the copy, because the
-// managers may have gone back to a backup; the caller has to know whether to trust it. Load refuses a snapshot of
-// another cluster. On an error, such as ErrDamaged or a *VersionError, the copy has not changed.
+// Load replaces the replica with a snapshot from Store.PublicSnapshot or Replica.WriteTo. It reads until EOF and
+// returns the resulting deltas, removals first. It accepts an older snapshot, because the managers may have restored a
+// backup, so the caller must trust the source. It rejects a snapshot from another cluster. After an error, such as
+// ErrDamaged or a *VersionError, the replica is unchanged.
 func (r *Replica) Load(in io.Reader) ([]*statev1.Delta, error) {
 	x, err := readSnapshot(in, true)
 	if err != nil {
-		return nil, fmt.Errorf("load a snapshot into the copy: %w", err)
+		return nil, fmt.Errorf("load a snapshot into the replica: %w", err)
 	}
 	deltas, err := r.become(x.content)
 	if err != nil {
-		return nil, fmt.Errorf("load a snapshot into the copy: %w", err)
+		return nil, fmt.Errorf("load a snapshot into the replica: %w", err)
 	}
 	return deltas, nil
 }
 
-// Adopt replaces the copy with a store of the same process, as Load does with its PublicSnapshot. The two share
-// records and trees until these change, so a manager has most of them in memory once.
+// Adopt is like Load with the PublicSnapshot of a store in the same process. Records and trees are shared
+// copy-on-write, so a manager holds most of them only once.
 func (r *Replica) Adopt(s *Store) ([]*statev1.Delta, error) {
 	s.mu.Lock()
 	c := s.c.share()
 	s.mu.Unlock()
 	deltas, err := r.become(c)
 	if err != nil {
-		return nil, fmt.Errorf("make the copy what the managers' state is: %w", err)
+		return nil, fmt.Errorf("update the replica from the managers' state: %w", err)
 	}
 	return deltas, nil
 }
@@ -203,7 +202,7 @@ func (r *Replica) become(c *content) ([]*statev1.Delta, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.c.clusterID != "" && c.clusterID != r.c.clusterID {
-		return nil, fmt.Errorf("it is of cluster %q, and the copy of cluster %q: find out who sent it", c.clusterID, r.c.clusterID)
+		return nil, fmt.Errorf("it belongs to cluster %q, and the replica to cluster %q: check its sender", c.clusterID, r.c.clusterID)
 	}
 	deltas := difference(r.c, c)
 	r.c = c
@@ -242,7 +241,7 @@ func difference(from, to *content) []*statev1.Delta {
 	return out
 }
 
-// WriteTo writes the copy as PublicSnapshot does, for Load. It returns the number of bytes written.
+// WriteTo writes the replica in the format of PublicSnapshot, for Load. It returns the number of bytes written.
 func (r *Replica) WriteTo(w io.Writer) (int64, error) {
 	r.mu.Lock()
 	f := r.c.freeze()

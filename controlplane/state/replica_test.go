@@ -12,7 +12,7 @@ import (
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
 )
 
-// replicaOf is a copy of w.
+// replicaOf returns a replica of w.
 func replicaOf(t testing.TB, w *world) *Replica {
 	t.Helper()
 	r := NewReplica()
@@ -63,8 +63,7 @@ func TestReplicaChain(t *testing.T) {
 	apply(w.batches[0], true, nil)
 }
 
-// TestReplicaGoesBack: a snapshot of the managers counts, even if it is older. What was added, removed and changed since
-// is taken back.
+// TestReplicaGoesBack checks that loading an older snapshot reverts all later changes.
 func TestReplicaGoesBack(t *testing.T) {
 	w := smallWorld(t)
 	old := snapshotOf(t, w.PublicSnapshot())
@@ -83,7 +82,7 @@ func TestReplicaGoesBack(t *testing.T) {
 	}
 }
 
-// TestAdopt: a copy that was made what the store is goes its own way from there, and so does the store.
+// TestAdopt checks that the replica and the store are independent after Adopt.
 func TestAdopt(t *testing.T) {
 	w := smallWorld(t)
 	blue := w.NetworkByName("blue")
@@ -156,7 +155,7 @@ func TestReplicaOfAnotherCluster(t *testing.T) {
 	}
 }
 
-// TestBadBatches have sound changes before one that is none. Nothing of them stays.
+// TestBadBatches checks that an invalid delta rolls back the valid ones before it.
 func TestBadBatches(t *testing.T) {
 	w := smallWorld(t)
 	r := replicaOf(t, w)
@@ -193,7 +192,7 @@ func TestBadBatches(t *testing.T) {
 		return d
 	}
 	none := func(*statev1.Node) {}
-	// Every kind of change, in an order in which each of them has to be taken back in turn.
+	// Every kind of change, ordered so that the rollback must run in reverse.
 	sound := []*statev1.Delta{
 		node(none),
 		node(func(n *statev1.Node) { n.Name = "renamed" }),

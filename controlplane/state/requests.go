@@ -7,8 +7,7 @@ import (
 )
 
 const (
-	// maxRequests is how many are remembered. Whoever repeats a request does so for some 15 s, in which a thousand others
-	// a second may come.
+	// maxRequests is the number of cached results. It covers 15 s of retries at 1,000 requests per second.
 	maxRequests  = 1 << 14
 	maxRequestID = 128 // bytes
 )
@@ -22,7 +21,7 @@ type requests struct {
 
 func newRequests() *requests { return &requests{byID: map[string]*statev1.Result{}} }
 
-// add keeps the result of a request that is not there yet. The result is not to be changed afterwards.
+// add caches the result of a new request. The caller must not modify the result afterwards.
 func (r *requests) add(id string, result *statev1.Result) {
 	if len(r.queue) == maxRequests {
 		delete(r.byID, r.queue[0].RequestId)
@@ -36,7 +35,7 @@ func (r *requests) add(id string, result *statev1.Result) {
 // restore adds a request of a snapshot.
 func (r *requests) restore(m *statev1.AppliedRequest) *refusal {
 	if m.RequestId == "" || len(m.RequestId) > maxRequestID {
-		return invalid("request_id", "%s is no ID of a request", show(m.RequestId))
+		return invalid("request_id", "%s is not a request ID", show(m.RequestId))
 	}
 	if r.byID[m.RequestId] != nil {
 		return invalid("request_id", "%s is listed twice", show(m.RequestId))
@@ -45,7 +44,7 @@ func (r *requests) restore(m *statev1.AppliedRequest) *refusal {
 		return invalid("result", "it is missing")
 	}
 	if len(r.queue) == maxRequests {
-		return invalid("", "it is one more than the %d requests that are kept", maxRequests)
+		return invalid("", "it exceeds the limit of %d cached requests", maxRequests)
 	}
 	r.add(m.RequestId, proto.CloneOf(m.Result))
 	return nil

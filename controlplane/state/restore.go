@@ -15,13 +15,13 @@ import (
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
 )
 
-// ErrDamaged says that a snapshot is not what was once written.
+// ErrDamaged means that a snapshot is corrupt.
 var ErrDamaged = errors.New("the snapshot is damaged: take another copy of it, or get the state from another manager")
 
-// maxPart is the largest part in bytes that is read. None that is written comes near it.
+// maxPart limits the size of a snapshot part, in bytes. Valid parts are far smaller.
 const maxPart = 1 << 20
 
-// Places of the kinds of parts in a snapshot. They do not go back.
+// The sections of a snapshot, in their required order.
 const (
 	placeHeader = iota
 	placeCursors
@@ -33,11 +33,11 @@ const (
 	placeTrailer
 )
 
-// partReader reads the parts of a snapshot and checks that they are whole and in order.
+// partReader reads the parts of a snapshot and checks their integrity and order.
 type partReader struct {
 	r     *bufio.Reader
 	sum   hash.Hash
-	parts uint64 // behind the header
+	parts uint64 // parts read so far
 	place int
 }
 
@@ -45,7 +45,7 @@ func newPartReader(r io.Reader) *partReader {
 	return &partReader{r: bufio.NewReaderSize(r, 64<<10), sum: sha256.New()}
 }
 
-// damaged is an error that wraps ErrDamaged and says what was seen.
+// damaged wraps ErrDamaged with details.
 func damaged(format string, args ...any) error {
 	return fmt.Errorf("%s: %w", fmt.Sprintf(format, args...), ErrDamaged)
 }
@@ -73,7 +73,7 @@ func (p *partReader) size() (uint64, error) {
 		}
 		size |= uint64(b&0x7f) << shift
 		if size > maxPart || b >= 0x80 && shift > 21 {
-			return 0, damaged("part %d is larger than any", p.parts)
+			return 0, damaged("part %d is too large", p.parts)
 		}
 		if b < 0x80 {
 			return size, nil
@@ -81,7 +81,7 @@ func (p *partReader) size() (uint64, error) {
 	}
 }
 
-// next returns the next part, nil behind the trailer.
+// next returns the next part, or nil at the trailer.
 func (p *partReader) next() (*statev1.Snapshot, error) {
 	part, body, err := p.raw()
 	switch {
@@ -115,15 +115,15 @@ func (p *partReader) next() (*statev1.Snapshot, error) {
 		return nil, damaged("its checksum is wrong")
 	}
 	if _, err := p.r.ReadByte(); err == nil {
-		return nil, damaged("it goes on behind its trailer")
+		return nil, damaged("it has data after its trailer")
 	} else if !errors.Is(err, io.EOF) {
 		return nil, err
 	}
 	return nil, nil
 }
 
-// newer is the error for a snapshot of a newer version, whose header was just read. Only a checksum that is right tells such
-// a version from a damaged header, so it reads to the end, without looking into the parts.
+// newer returns the error for a snapshot whose header has an unsupported version. Only the checksum distinguishes that
+// from a corrupt header, so newer reads the remaining parts without decoding them.
 func (p *partReader) newer(version uint32) error {
 	part, body, err := p.raw()
 	for err == nil {
@@ -167,19 +167,19 @@ func placeOf(m *statev1.Snapshot) int {
 	return -1
 }
 
-// restored is what a snapshot holds.
+// restored is a decoded snapshot.
 type restored struct {
 	*content
 	header   *statev1.SnapshotHeader
 	secrets  *statev1.Secrets
 	cursors  bool
 	requests *requests
-	lastID   uint64 // of the records of this kind before; they are sorted
+	lastID   uint64 // ID of the previous record of this kind; records are sorted
 	pools    int
 }
 
-// readSnapshot reads a snapshot to its end. A public one has nothing in it that is for managers only; one that is not has
-// all of it, if there is a cluster.
+// readSnapshot reads a complete snapshot. A public snapshot must have no manager-only parts. A full snapshot of a
+// cluster must have all of them.
 func readSnapshot(r io.Reader, public bool) (*restored, error) {
 	var alloc *allocator
 	if !public {
@@ -212,7 +212,7 @@ func readSnapshot(r io.Reader, public bool) (*restored, error) {
 	return out, out.complete(public)
 }
 
-// complete checks what can be seen only at the end.
+// complete runs the checks that need the whole snapshot.
 func (x *restored) complete(public bool) error {
 	switch {
 	case x.clusterID == "" && (x.nodes.Len() > 0 || x.networks.Len() > 0 || x.secrets != nil || x.index > 0):
@@ -231,7 +231,7 @@ func (x *restored) complete(public bool) error {
 	return nil
 }
 
-// add makes a part of the snapshot part of the content.
+// add validates and stores one part of the snapshot.
 func (x *restored) add(m *statev1.Snapshot, place int) error {
 	switch part := m.Part.(type) {
 	case *statev1.Snapshot_Header:
@@ -247,7 +247,7 @@ func (x *restored) add(m *statev1.Snapshot, place int) error {
 			return bad.under("secrets").err()
 		}
 		if part.Secrets.Index > x.header.Index {
-			return errors.New("secrets.index: it is behind that of the snapshot")
+			return errors.New("secrets.index: it is newer than the snapshot")
 		}
 		x.secrets = mergeSecrets(nil, part.Secrets, part.Secrets.Index)
 		return nil
@@ -273,7 +273,7 @@ func (x *restored) add(m *statev1.Snapshot, place int) error {
 		return x.ordered("network", n.id, n.msg.Index)
 	case *statev1.Snapshot_Pool:
 		if x.alloc == nil || idOrZero(part.Pool.GetNetwork()) != x.lastID {
-			return errors.New("pool.network: it is not that of the network before it")
+			return errors.New("pool.network: it does not match the preceding network")
 		}
 		x.pools++
 		return x.alloc.restorePool(part.Pool).under("pool").err()
@@ -296,7 +296,7 @@ func (x *restored) add(m *statev1.Snapshot, place int) error {
 func (x *restored) addHeader(h *statev1.SnapshotHeader) error {
 	x.header = h
 	if h.Version > RulesVersion {
-		return nil // said by the caller, and nothing else about it
+		return nil // the caller reports the version; skip the other checks
 	}
 	if h.ClusterId != "" {
 		if _, bad := parseID("cluster_id", h.ClusterId); bad != nil {
@@ -304,7 +304,7 @@ func (x *restored) addHeader(h *statev1.SnapshotHeader) error {
 		}
 	}
 	if h.Version == 0 || h.Previous > h.Index {
-		return errors.New("header: its version or its indexes cannot be")
+		return errors.New("header: its version or indexes are invalid")
 	}
 	x.clusterID, x.index = h.ClusterId, h.Previous
 	x.setRules(h.Version)
@@ -317,15 +317,15 @@ func (x *restored) ordered(what string, id, index uint64) error {
 		return fmt.Errorf("%s.id: %s is out of order", what, formatID(id))
 	}
 	if index > x.index {
-		return fmt.Errorf("%s.index: %d is newer than the snapshot, which is of %d", what, index, x.index)
+		return fmt.Errorf("%s.index: %d is newer than the snapshot's index %d", what, index, x.index)
 	}
 	x.lastID = id
 	return nil
 }
 
-// Restore replaces the whole state by that of a snapshot that Store.Snapshot wrote. It reads r to its end. If it returns
-// an error, such as ErrDamaged or a *VersionError, the state is as before. Copies that follow this Store have to take a
-// PublicSnapshot: what leads from the old state to the new one is not known.
+// Restore replaces the state with a snapshot from Store.Snapshot. It reads r until EOF. After an error, such as
+// ErrDamaged or a *VersionError, the state is unchanged. Restore produces no batch, so replicas must load a
+// PublicSnapshot.
 func (s *Store) Restore(r io.Reader) error {
 	x, err := readSnapshot(r, false)
 	if err != nil {

@@ -10,15 +10,15 @@ import (
 	"github.com/overlayd/overlayd/dataplane/addr"
 )
 
-// maxAllowed is how many further addresses, or prefixes, an endpoint may be allowed.
+// maxAllowed is the maximum number of allowed prefixes, and of allowed MAC addresses, per endpoint.
 const maxAllowed = 32
 
-// rights are what an endpoint may do besides using its own addresses. Few endpoints have any: so they are kept once, and a record
-// has room for a pointer. The zero value is none.
+// rights holds an endpoint's anti-spoofing exceptions. Few endpoints have any, so the value is interned and costs a
+// record one pointer. The zero value means none.
 type rights unique.Handle[granted]
 
 type granted struct {
-	addresses string // prefixes, sorted, with a comma between them
+	addresses string // prefixes, sorted and comma-separated
 	macs      string // the bytes of MAC addresses, sorted
 	router    bool
 }
@@ -44,7 +44,7 @@ func (g granted) list() []string {
 	return strings.Split(g.addresses, ",")
 }
 
-// stations are the MAC addresses that are allowed.
+// stations returns the allowed MAC addresses.
 func (g granted) stations() (out []addr.MAC) {
 	for m := range slices.Chunk([]byte(g.macs), len(addr.MAC{})) {
 		out = append(out, addr.MAC(m))
@@ -59,7 +59,7 @@ func (g granted) macList() (out [][]byte) {
 	return out
 }
 
-// parseMACs checks the MAC addresses of further stations, and returns them in the form in which they are kept.
+// parseMACs validates additional MAC addresses and returns them in stored form.
 func parseMACs(field string, list [][]byte) (string, *refusal) {
 	if len(list) > maxAllowed {
 		return "", invalid(field, "%d MAC addresses are too many: allow at most %d", len(list), maxAllowed)
@@ -75,7 +75,7 @@ func parseMACs(field string, list [][]byte) (string, *refusal) {
 	return strings.Join(slices.Compact(texts), ""), nil
 }
 
-// takenMAC says which other endpoint has one of the MAC addresses of e, or is allowed it.
+// takenMAC checks whether another endpoint owns or is allowed one of e's MAC addresses.
 func (c *content) takenMAC(e *endpoint) *refusal {
 	more := e.rights.granted().stations()
 	for _, m := range more {
@@ -97,16 +97,16 @@ func (c *content) takenMAC(e *endpoint) *refusal {
 	return nil
 }
 
-// prefixes are the addresses that are allowed.
+// prefixes returns the allowed prefixes.
 func (r rights) prefixes() []netip.Prefix {
 	var out []netip.Prefix
 	for _, s := range r.granted().list() {
-		out = append(out, netip.MustParsePrefix(s)) // parseAllowed has made it
+		out = append(out, netip.MustParsePrefix(s)) // validated by parseAllowed
 	}
 	return out
 }
 
-// parseAllowed checks prefixes of addresses that an endpoint may use, and returns them in the form in which they are kept.
+// parseAllowed validates an endpoint's allowed prefixes and returns them in stored form.
 func parseAllowed(field string, list []string) (string, *refusal) {
 	if len(list) > maxAllowed {
 		return "", invalid(field, "%d prefixes are too many: allow at most %d", len(list), maxAllowed)
@@ -122,7 +122,7 @@ func parseAllowed(field string, list []string) (string, *refusal) {
 			return "", invalid(at, "%v has host bits set: write %v", p, p.Masked())
 		}
 		if i := slices.IndexFunc(notUnicast, p.Overlaps); i >= 0 {
-			return "", invalid(at, "%v reaches into %v, whose addresses no container can have: choose unicast addresses, or make it a router", p, notUnicast[i])
+			return "", invalid(at, "%v overlaps the reserved range %v: choose unicast addresses, or make it a router", p, notUnicast[i])
 		}
 		out = append(out, p)
 	}
@@ -134,7 +134,8 @@ func parseAllowed(field string, list []string) (string, *refusal) {
 	return strings.Join(texts, ","), nil
 }
 
-// misplaced says why an endpoint cannot be allowed what it is to be: another one has an address of that as its own, or the network has.
+// misplaced checks that e's allowed prefixes cover neither another endpoint's address nor an address that the network
+// reserves.
 func (c *content) misplaced(e *endpoint) *refusal {
 	const field = "allow_addresses"
 	if e.rights == (rights{}) {
@@ -164,7 +165,8 @@ func (c *content) misplaced(e *endpoint) *refusal {
 			case other.isService():
 				return refuse(statev1.Error_KIND_EXISTS, field, "%v is the address of %s: choose another one", a, other.name)
 			case other.spare:
-				return refuse(statev1.Error_KIND_EXISTS, field, "%v is in the stock of node %s, for its next container: try again, or choose another one", a, node)
+				return refuse(statev1.Error_KIND_EXISTS, field, "%v is a spare address of node %s, reserved for its next "+
+					"container: try again, or choose another one", a, node)
 			case other.host:
 				return refuse(statev1.Error_KIND_EXISTS, field, "%v is the address of node %s itself on this network: try again, or choose another one", a, node)
 			}
@@ -174,7 +176,8 @@ func (c *content) misplaced(e *endpoint) *refusal {
 	return nil
 }
 
-// ownWithin returns another endpoint on the network of e that has an address of its own in p, and that address; nil if there is none.
+// ownWithin returns another endpoint on e's network that has an address in p, and that address. It returns nil if there
+// is none.
 func (c *content) ownWithin(e *endpoint, p netip.Prefix) (*endpoint, netip.Addr) {
 	if p.IsSingleIP() {
 		if other := c.withIP(e.network, p.Addr()); other != nil && other.id != e.id {
@@ -190,7 +193,8 @@ func (c *content) ownWithin(e *endpoint, p netip.Prefix) (*endpoint, netip.Addr)
 	return nil, netip.Addr{}
 }
 
-// allowedTo returns the endpoint that is allowed an address which is not its own, and the prefix that says so; nil if there is none but e.
+// allowedTo returns an endpoint other than e whose allowed prefixes contain a, and the matching prefix. It returns nil
+// if there is none.
 func (s *segment) allowedTo(e *endpoint, a netip.Addr) (*endpoint, netip.Prefix) {
 	if s == nil {
 		return nil, netip.Prefix{}
@@ -208,7 +212,7 @@ func (s *segment) allowedTo(e *endpoint, a netip.Addr) (*endpoint, netip.Prefix)
 	return nil, netip.Prefix{}
 }
 
-// allow and disallow note which endpoints are allowed something. The list is never changed, as snapshots have it too.
+// allow and disallow maintain the list of endpoints with exceptions. They copy the list, because snapshots share it.
 func (s *segment) allow(e *endpoint) {
 	if e.rights != (rights{}) {
 		s.allowed = append(slices.Clip(s.allowed), e)

@@ -9,7 +9,8 @@ import (
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
 )
 
-// Several endpoints may be allowed one address, which nobody gets as his own; and nobody may be allowed an address that another has.
+// Several endpoints may be allowed one address, which is then never assigned. An assigned address cannot be allowed to
+// another endpoint.
 func TestAllowedAddresses(t *testing.T) {
 	w := newWorld(t)
 	w.raise()
@@ -51,7 +52,7 @@ func TestAllowedAddresses(t *testing.T) {
 	if e := w.doBy(2, &statev1.AddEndpoint{Network: blue.Id, Node: id(2), Ips: []string{"10.43.0.2"}, AllowAddresses: []string{"10.42.0.1/32"}}); e.Error != nil {
 		t.Errorf("on another network: %v", e)
 	}
-	// 1 to 7 are taken or allowed, and 14 and 15 nobody can have.
+	// 1 to 7 are taken or allowed, and 14 and 15 are reserved.
 	for i, want := range []string{"10.42.0.8", "10.42.0.9", "10.42.0.10", "10.42.0.11", "10.42.0.12", "10.42.0.13"} {
 		if e := add(&statev1.AddEndpoint{}).GetEndpoint(); e == nil || e.Ips[0] != want {
 			t.Fatalf("endpoint %d is %v, want %s", i, e, want)

@@ -10,13 +10,13 @@ import (
 // Bounds of the ring.
 const (
 	maxBatches = 4096
-	maxDeltas  = 65536 // in all batches together; a batch that has more alone is kept until the next one comes
+	maxDeltas  = 65536 // across all batches; a single larger batch is kept until the next one arrives
 )
 
-// ring holds the newest batches, each of which continues the one before it.
+// ring holds the latest consecutive batches.
 type ring struct {
 	batches []*statev1.Batch // the oldest first
-	deltas  int              // in all
+	deltas  int              // total across batches
 }
 
 func (r *ring) add(b *statev1.Batch) {
@@ -28,18 +28,18 @@ func (r *ring) add(b *statev1.Batch) {
 	}
 }
 
-// since returns the batches that lead on from index, if the ring has them all.
+// since returns the batches after index, if the ring has them all.
 func (r *ring) since(index uint64) ([]*statev1.Batch, bool) {
 	i, found := slices.BinarySearchFunc(r.batches, index, func(b *statev1.Batch, index uint64) int { return cmp.Compare(b.Previous, index) })
 	if !found {
-		return nil, false // too old, or none of ours
+		return nil, false // too old, or from another history
 	}
 	return slices.Clone(r.batches[i:]), true
 }
 
-// Since returns the batches after index, the oldest first; none if index is the newest. They are shared and must not
-// be modified. false means that they are no longer available, or that nothing changed at index. A copy at index then
-// needs a PublicSnapshot.
+// Since returns the batches after index, oldest first, and none if index is current. They are shared and must not be
+// modified. false means that they were evicted or that no batch has that index. The replica then needs a
+// PublicSnapshot.
 func (s *Store) Since(index uint64) ([]*statev1.Batch, bool) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()

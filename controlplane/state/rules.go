@@ -9,38 +9,37 @@ import (
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
 )
 
-// RulesVersion is the newest version of the rules that this code knows. Tables.Rules returns the one that the cluster
-// uses.
+// RulesVersion is the highest cluster version that this code supports. Tables.Rules returns the active one.
 const RulesVersion = 4
 
 // firstRules is the version of a new cluster, and of nodes that report none.
 const firstRules = 1
 
-// VersionError means that something was written by newer rules than this node knows.
+// VersionError means that data needs a higher cluster version than this node supports.
 type VersionError struct {
 	What  string // "the command", "the snapshot"
 	Needs uint32
 }
 
 func (e *VersionError) Error() string {
-	return fmt.Sprintf("%s needs version %d of the rules of the cluster's state, and this node knows version %d: upgrade overlayd on this node",
+	return fmt.Sprintf("%s needs cluster version %d, and this node supports only version %d: upgrade overlayd on this node",
 		e.What, e.Needs, RulesVersion)
 }
 
-// Rules returns the version of the rules that the cluster uses. All nodes knew it when it was raised. The state has
-// nothing of later versions, and commands that need one are refused.
+// Rules returns the active cluster version. All nodes supported it when it was raised. The state has no data from later
+// versions, and commands that need one are refused.
 func (t *Tables) Rules() uint32 {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
 	return t.c.rules
 }
 
-// Needs returns the lowest version of the rules that a command needs, judging by its fields.
+// Needs returns the lowest cluster version that supports a command's fields.
 func Needs(cmd *statev1.Command) uint32 {
 	return max(firstRules, cmd.GetVersion(), cmd.GetRaiseRules().GetVersion(), since(cmd.ProtoReflect()))
 }
 
-// since returns the newest version of the rules with which a field came that is set in a message.
+// since returns the highest (since) option among the fields that are set in m, recursively.
 func since(m protoreflect.Message) uint32 {
 	newest := uint32(firstRules)
 	m.Range(func(field protoreflect.FieldDescriptor, value protoreflect.Value) bool {
@@ -61,17 +60,17 @@ func since(m protoreflect.Message) uint32 {
 	return newest
 }
 
-// raiseRules makes the cluster use a later version.
+// raiseRules raises the cluster version.
 func (c *command) raiseRules(k *statev1.RaiseRules) *refusal {
 	if k.Version > c.version {
-		return invalid("version", "%d is newer than the version %d of the command, and nodes that do not know it would go on by the old rules", k.Version, c.version)
+		return invalid("version", "%d is newer than the command's version %d, so nodes that do not support it would keep the old behaviour", k.Version, c.version)
 	}
 	if k.Version <= c.rules {
-		return nil // somebody else did it
+		return nil // already raised
 	}
 	for n := range c.nodes.Ascend {
 		if n.msg.Index > k.Nodes {
-			return refuse(statev1.Error_KIND_CONFLICT, "nodes", "node %s joined or changed meanwhile: look again at what all nodes know", n.msg.Name)
+			return refuse(statev1.Error_KIND_CONFLICT, "nodes", "node %s joined or changed meanwhile: check the versions of all nodes again", n.msg.Name)
 		}
 	}
 	c.changeRules(k.Version)
@@ -83,15 +82,14 @@ func (c *command) changeRules(version uint32) {
 	c.deltas = append(c.deltas, &statev1.Delta{Index: c.index, Rules: version})
 }
 
-// setRules sets the version of the rules. Existing records stay as they are: a version may forbid something only for
-// later changes.
+// setRules sets the cluster version. Existing records are unchanged: a new restriction applies only to later changes.
 func (c *content) setRules(version uint32) {
 	c.nodeSum -= digestOfRules(c.rules)
 	c.rules = version
 	c.nodeSum += digestOfRules(c.rules)
 }
 
-// applyRules has a copy follow to a later version.
+// applyRules raises a replica's cluster version.
 func (c *content) applyRules(version uint32) (func(), error) {
 	if version > RulesVersion {
 		return nil, &VersionError{What: "what follows", Needs: version}

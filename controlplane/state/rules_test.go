@@ -15,7 +15,7 @@ import (
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
 )
 
-// doBy applies a command that carries a version of the rules.
+// doBy applies a command with an explicit cluster version.
 func (w *world) doBy(version uint32, kind proto.Message) *statev1.Result {
 	w.t.Helper()
 	c := withKind(kind)
@@ -23,7 +23,7 @@ func (w *world) doBy(version uint32, kind proto.Message) *statev1.Result {
 	return w.apply(wire(c))
 }
 
-// raise has the cluster work by the newest version.
+// raise raises the cluster to the latest version.
 func (w *world) raise() {
 	w.t.Helper()
 	if res := w.doBy(RulesVersion, &statev1.RaiseRules{Version: RulesVersion, Nodes: w.Index()}); res.Error != nil {
@@ -31,8 +31,7 @@ func (w *world) raise() {
 	}
 }
 
-// TestRaiseRules follows a cluster from the first version of the rules to the newest, with copies that follow by batches and by
-// snapshots.
+// TestRaiseRules raises a cluster from version 1 to the latest, with replicas that follow by batches and by snapshots.
 func TestRaiseRules(t *testing.T) {
 	w := newWorld(t)
 	red := w.network("red")
@@ -93,7 +92,7 @@ func TestRaiseRules(t *testing.T) {
 	}
 }
 
-// TestNewCluster looks at one that begins with the newest version.
+// TestNewCluster checks a cluster that starts at the latest version.
 func TestNewCluster(t *testing.T) {
 	w := &world{t: t, Store: NewStore()}
 	w.doBy(RulesVersion, &statev1.Bootstrap{ClusterId: cluster, Node: testNode(1, statev1.Role_ROLE_MANAGER), Secrets: testSecrets()})
@@ -106,7 +105,7 @@ func TestNewCluster(t *testing.T) {
 	}
 }
 
-// TestNewerDelta has a copy meet a version of the rules that it does not know: it stays as it was and says why.
+// TestNewerDelta sends a replica an unsupported cluster version. The replica stays unchanged and reports why.
 func TestNewerDelta(t *testing.T) {
 	w := newWorld(t)
 	r := NewReplica()
@@ -143,8 +142,8 @@ func TestNeeds(t *testing.T) {
 	}
 }
 
-// TestFieldsOfOldRules compares the messages of the state with those of the first version of the rules. What is not among those
-// has to say with which version it came, or else it would reach nodes that drop it; and none of those may go or change.
+// TestFieldsOfOldRules compares the state's messages with those of cluster version 1. Every new field must have a
+// (since) option, or older nodes would drop it. Old fields must not change or disappear.
 func TestFieldsOfOldRules(t *testing.T) {
 	var old []string
 	seen := map[protoreflect.FullName]bool{}
@@ -160,7 +159,7 @@ func TestFieldsOfOldRules(t *testing.T) {
 				if v > RulesVersion {
 					t.Errorf("%s came with version %d of the rules, and RulesVersion is %d", f.FullName(), v, RulesVersion)
 				}
-				continue // and what is below it cannot be set without it
+				continue // its option also covers nested fields
 			}
 			kind := f.Kind().String()
 			if f.Message() != nil {
@@ -190,7 +189,7 @@ func TestFieldsOfOldRules(t *testing.T) {
 	}
 }
 
-// TestLater looks at the digest of fields that came later.
+// TestLater checks the digest of fields added after version 1.
 func TestLater(t *testing.T) {
 	old := form(nil).text("network")
 	if got := old.later("aliases").later("aliases", ""); got.sum() != old.sum() {

@@ -9,7 +9,7 @@ import (
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
 )
 
-// Bounds of the secrets, in bytes but for maxGossipKeys.
+// Limits of the secrets. All except maxGossipKeys are in bytes.
 const (
 	maxDER         = 16 << 10
 	minTokenSecret = 16 // 128 bits
@@ -18,11 +18,10 @@ const (
 	maxGossipKeys  = 16
 )
 
-// exposureRules is the first version of the rules in which the state records that a removed node knows the gossip
-// keys.
+// exposureRules is the first cluster version that records when a removed node still holds the gossip keys.
 const exposureRules = 2
 
-// checkSecrets checks those parts that are set. No message has any of them in it.
+// checkSecrets validates the fields that are set. Its messages never contain a secret.
 func checkSecrets(m *statev1.Secrets) *refusal {
 	if (len(m.CaCertificate) == 0) != (len(m.CaKey) == 0) {
 		return invalid("ca_key", "the certificate and the key of the CA belong together: give both or neither")
@@ -58,7 +57,7 @@ func checkSecrets(m *statev1.Secrets) *refusal {
 	return nil
 }
 
-// checkAllSecrets checks that nothing is missing, too.
+// checkAllSecrets is like checkSecrets but also requires every secret.
 func checkAllSecrets(m *statev1.Secrets) *refusal {
 	for _, x := range []struct {
 		field   string
@@ -83,7 +82,7 @@ func checkAllSecrets(m *statev1.Secrets) *refusal {
 	return nil
 }
 
-// mergeSecrets returns the secrets with the parts of changes that are set in place of the old ones. Either may be nil.
+// mergeSecrets returns old, overridden by the fields that are set in changes. Either may be nil.
 func mergeSecrets(old, changes *statev1.Secrets, index uint64) *statev1.Secrets {
 	pick := func(before, after []byte) []byte {
 		if len(after) > 0 {
@@ -101,7 +100,7 @@ func mergeSecrets(old, changes *statev1.Secrets, index uint64) *statev1.Secrets 
 			return !slices.ContainsFunc(old.GetGossipKeys(), func(o []byte) bool { return bytes.Equal(k, o) })
 		})
 		if rotation = proto.CloneOf(changes.GossipRotation); exposed && rotation != nil {
-			rotation.Exposed = true // somebody left after the leader looked
+			rotation.Exposed = true // a node was removed after the leader read the secrets
 		}
 	}
 	succession := old.GetSuccession()
@@ -135,14 +134,15 @@ func (c *command) expose() {
 	c.store.secrets = next
 }
 
-// Secrets returns what only managers have, or nil before there is a cluster.
+// Secrets returns the manager-only secrets, or nil before bootstrap.
 func (s *Store) Secrets() *statev1.Secrets {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	return proto.CloneOf(s.secrets)
 }
 
-// KeepSecrets gives a store that is read from a backup the secrets that are in force, before the managers take it over.
+// KeepSecrets replaces the secrets of a store loaded from a backup with the current ones. Call it before the managers
+// install the store.
 func (s *Store) KeepSecrets(now *statev1.Secrets) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -162,7 +162,7 @@ func (c *command) setSecrets(k *statev1.SetSecrets) *refusal {
 	}
 	ends := c.store.secrets.GetSuccession() != nil && next.Succession == nil
 	c.store.secrets = next
-	if ends { // until now the keys were told to who had a certificate of the former CA
+	if ends { // until now, a certificate from the old CA could fetch the keys
 		c.expose()
 	}
 	return nil

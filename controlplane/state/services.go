@@ -56,13 +56,13 @@ func (c *command) setService(k *statev1.SetService) *refusal {
 		return nil
 	}
 	if old != nil {
-		e.id = old.id // which makes its name no conflict
+		e.id = old.id // so that the name does not conflict with the old record
 	}
 	if bad := c.allocateService(n, e); bad != nil {
 		return bad
 	}
 	if old != nil {
-		c.commitRemoval(old) // a record keeps its addresses
+		c.commitRemoval(old) // the addresses of a record are immutable
 	}
 	c.commitEndpoint(e)
 	return nil

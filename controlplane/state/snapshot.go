@@ -15,11 +15,11 @@ import (
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
 )
 
-// Frozen is the state at one moment. What is applied later does not show in it. It shares memory with the state that it
-// was taken from, and keeps it until it is released or out of use.
+// Frozen is a point-in-time snapshot of the state. Later commands do not affect it. It shares memory with the state and
+// pins that memory until it is released or garbage collected.
 type Frozen struct {
 	header    *statev1.SnapshotHeader
-	cursors   *statev1.Cursors // nil in a public snapshot, as pools, secrets and requests
+	cursors   *statev1.Cursors // nil in a public snapshot, like pools, secrets and requests
 	secrets   *statev1.Secrets
 	nodes     *btree.BTreeG[*node]
 	networks  *btree.BTreeG[*network]
@@ -28,8 +28,8 @@ type Frozen struct {
 	requests  []*statev1.AppliedRequest
 }
 
-// freeze takes what every node may know, with the index that a public snapshot has. The lock must be held for writing:
-// a tree that is cloned is changed, although not in what it holds.
+// freeze takes a public snapshot. The caller must hold the write lock, because Clone modifies a tree's copy-on-write
+// metadata.
 func (c *content) freeze() *Frozen {
 	return &Frozen{
 		header:    &statev1.SnapshotHeader{Version: c.rules, ClusterId: c.clusterID, Index: c.index, Previous: c.index},
@@ -39,8 +39,8 @@ func (c *content) freeze() *Frozen {
 	}
 }
 
-// Snapshot takes the whole state, for other managers and for backups. It has the secrets of the cluster in it. It takes
-// time for the networks and the requests that are remembered, but not for the endpoints.
+// Snapshot returns the full state, including the secrets, for other managers and for backups. Its cost depends on the
+// number of networks and cached requests, not endpoints.
 func (s *Store) Snapshot() *Frozen {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -52,20 +52,20 @@ func (s *Store) Snapshot() *Frozen {
 	return f
 }
 
-// PublicSnapshot takes what every node may know, for Replica.Load. Stores and replicas at the same Index write the same
-// bytes.
+// PublicSnapshot returns the state without secrets, for Replica.Load. Stores and replicas at the same Index write the
+// same bytes.
 func (s *Store) PublicSnapshot() *Frozen {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.c.freeze()
 }
 
-// Release lets go of the memory that is shared with the state. WriteTo fails afterwards.
+// Release drops the references to shared memory. WriteTo fails afterwards.
 func (f *Frozen) Release() { *f = Frozen{} }
 
-// WriteTo writes the snapshot as length-delimited statev1.Snapshot messages, one record at a time; give it a writer with
-// a buffer. The header is first, then cursors, secrets, nodes, networks each with its pool, endpoints, requests, and
-// the trailer with the checksum. It returns the number of bytes written.
+// WriteTo writes the snapshot as length-delimited statev1.Snapshot messages. It makes one write per record, so w should
+// be buffered. The order is header, cursors, secrets, nodes, each network with its pool, endpoints, requests, and the
+// trailer with the checksum. It returns the number of bytes written.
 func (f *Frozen) WriteTo(w io.Writer) (int64, error) {
 	if f.header == nil {
 		return 0, errors.New("write a snapshot of the state: it was released; take another one")
@@ -104,7 +104,7 @@ func (f *Frozen) WriteTo(w io.Writer) (int64, error) {
 	return p.n, nil
 }
 
-// trailer is the last part of a snapshot, behind so many others with this checksum.
+// trailer returns the final part of a snapshot, with the part count and the checksum.
 func trailer(parts uint64, sum hash.Hash) *statev1.Snapshot {
 	return &statev1.Snapshot{Part: &statev1.Snapshot_Trailer{Trailer: &statev1.SnapshotTrailer{Parts: parts, Sha256: sum.Sum(nil)}}}
 }
@@ -119,7 +119,7 @@ type partWriter struct {
 	err     error
 }
 
-// write reports whether there is no error yet.
+// write writes one part and reports whether all writes so far succeeded.
 func (p *partWriter) write(m *statev1.Snapshot) bool {
 	if p.err != nil {
 		return false
@@ -135,7 +135,7 @@ func (p *partWriter) write(m *statev1.Snapshot) bool {
 	return err == nil
 }
 
-// appendPart appends a part with its length. The encoding depends on nothing but the message.
+// appendPart appends a length-prefixed part in deterministic encoding.
 func appendPart(b []byte, m *statev1.Snapshot) ([]byte, error) {
 	opts := proto.MarshalOptions{Deterministic: true}
 	b = protowire.AppendVarint(b, uint64(opts.Size(m)))

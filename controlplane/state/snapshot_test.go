@@ -102,8 +102,8 @@ func TestDamagedSnapshots(t *testing.T) {
 		refused("more behind it", len(c.whole), append(bytes.Clone(c.whole), 0))
 		refused("twice", len(c.whole), append(bytes.Clone(c.whole), c.whole...))
 		for _, length := range [][]byte{{0x81, 0x80, 0x40}, {0xff, 0xff, 0xff, 0xff, 0x0f}, bytes.Repeat([]byte{0xff}, 20), bytes.Repeat([]byte{0x80}, 20)} {
-			// They are refused for what they say, before memory is taken for it.
-			if err := c.read(bytes.NewReader(length)); !errors.Is(err, ErrDamaged) || !strings.Contains(err.Error(), "larger than any") {
+			// Oversized lengths are rejected before allocation.
+			if err := c.read(bytes.NewReader(length)); !errors.Is(err, ErrDamaged) || !strings.Contains(err.Error(), "too large") {
 				t.Errorf("%s of a part with the length %x: %v", c.name, length, err)
 			}
 		}
@@ -122,7 +122,7 @@ func TestDamagedSnapshots(t *testing.T) {
 	}
 }
 
-// TestNewerSnapshots are told from damaged ones, although parts of them are of unknown kinds.
+// TestNewerSnapshots checks that newer snapshots with unknown parts are distinguished from corrupt ones.
 func TestNewerSnapshots(t *testing.T) {
 	w := smallWorld(t)
 	parts := partsOf(t, snapshotOf(t, w.Snapshot()))
@@ -147,7 +147,7 @@ func TestNewerSnapshots(t *testing.T) {
 	}
 }
 
-// TestSenselessSnapshots have a checksum that is right, and something in them that cannot be.
+// TestSenselessSnapshots checks snapshots with a valid checksum and invalid contents.
 func TestSenselessSnapshots(t *testing.T) {
 	w := smallWorld(t)
 	// header 0, cursors 1, secrets 2, nodes 3 and 4, network 5, pool 6, endpoints 7 and 8, request 9
@@ -218,7 +218,7 @@ func TestSenselessSnapshots(t *testing.T) {
 	}
 }
 
-// nilHash is the checksum of nothing in particular.
+// nilHash is a dummy checksum.
 type nilHash struct{ hashOfNothing }
 
 type hashOfNothing interface {
@@ -230,7 +230,7 @@ type hashOfNothing interface {
 
 func (nilHash) Sum(b []byte) []byte { return append(b, make([]byte, 32)...) }
 
-// TestSnapshotsStayApart: a whole snapshot gives no copy its secrets, and a public one makes no manager.
+// TestSnapshotsStayApart checks that a replica rejects a full snapshot and a store rejects a public one.
 func TestSnapshotsStayApart(t *testing.T) {
 	w := smallWorld(t)
 	if _, err := NewReplica().Load(bytes.NewReader(snapshotOf(t, w.Snapshot()))); err == nil || !strings.Contains(err.Error(), "managers only") {
@@ -241,7 +241,7 @@ func TestSnapshotsStayApart(t *testing.T) {
 	}
 }
 
-// TestFrozen: what is applied later does not show, and a released one says so.
+// TestFrozen checks that later commands do not affect a snapshot and that a released one returns an error.
 func TestFrozen(t *testing.T) {
 	w := smallWorld(t)
 	f := w.Snapshot()
@@ -307,8 +307,8 @@ func TestRestoreGoesOn(t *testing.T) {
 	}
 }
 
-// TestReadersBesideApply has readers of all kinds run beside one that applies. It is for the race detector; that each
-// snapshot is sound is checked by loading it.
+// TestReadersBesideApply runs all kinds of readers concurrently with Apply, for the race detector. It validates each
+// snapshot by loading it.
 func TestReadersBesideApply(t *testing.T) {
 	w := newWorld(t)
 	blue := w.network("blue", "10.0.0.0/16")

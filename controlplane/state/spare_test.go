@@ -8,7 +8,7 @@ import (
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
 )
 
-// TestSpare has a node keep addresses in stock and give them to containers, one after the other.
+// TestSpare reserves spare addresses on a node and assigns them to containers one by one.
 func TestSpare(t *testing.T) {
 	w := newWorld(t)
 	w.raise()
@@ -70,7 +70,7 @@ func TestSpare(t *testing.T) {
 		}
 	}
 
-	// Leases alone are collected, unless the state comes from a backup.
+	// Only leases are collected, except after a restore.
 	w.must(&statev1.CollectLeases{})
 	if w.Endpoint(second.Id) == nil {
 		t.Error("the stock was collected")
@@ -79,7 +79,7 @@ func TestSpare(t *testing.T) {
 		t.Errorf("after a restore: %v, %v", res, w.Endpoints(red.Id, ""))
 	}
 
-	// What is in stock goes with its node and its network, and all of it is free again.
+	// Spare addresses are freed with their node or network.
 	for range 2 {
 		spare()
 	}

@@ -12,22 +12,22 @@ import (
 
 const seedLen = 16 // bytes
 
-// Store is the managers' copy of the state: what the Raft log builds. Make one with NewStore. Its methods may be called
-// from many goroutines; the calls of Apply are the caller's to put in the order of the log.
+// Store is the full state that a manager builds from the Raft log. Create it with NewStore. It is safe for concurrent
+// use, but Apply must be called in log order.
 type Store struct {
 	Tables
 	applied  uint64           // index of the last entry that was applied
-	secrets  *statev1.Secrets // replaced and never changed; nil before there is a cluster
+	secrets  *statev1.Secrets // immutable, replaced on change; nil before bootstrap
 	requests *requests
 	ring     ring
 }
 
-// NewStore returns a Store of no cluster. Its first command is Bootstrap.
+// NewStore returns an empty Store. Its first command must be Bootstrap.
 func NewStore() *Store {
 	return &Store{Tables: Tables{c: newContent(newAllocator())}, requests: newRequests()}
 }
 
-// Clear makes the Store one of no cluster.
+// Clear resets the Store to its state before bootstrap.
 func (s *Store) Clear() {
 	fresh := NewStore()
 	s.mu.Lock()
@@ -35,25 +35,23 @@ func (s *Store) Clear() {
 	s.c, s.applied, s.secrets, s.requests, s.ring = fresh.c, 0, nil, fresh.requests, ring{}
 }
 
-// command is a command that is being applied. Its methods check everything first: after the first change they do not
-// refuse.
+// command is the context for applying one command. Its methods validate first and never refuse after the first change.
 type command struct {
 	*content
 	store   *Store
 	index   uint64
-	version uint32 // of the rules, as the command says
+	version uint32 // cluster version that the command declares
 	time    *timestamppb.Timestamp
 	seed    []byte
 	result  *statev1.Result
 	deltas  []*statev1.Delta
 }
 
-// Apply applies the entry of the Raft log at index, a statev1.Command in wire form. The result says whether the
-// command was refused, and why. The batch has its public changes, or is nil; it is shared with Since and must not be
-// modified.
+// Apply applies the Raft log entry at index, an encoded statev1.Command. The result reports whether and why the command
+// was refused. The batch holds the public changes, or is nil. It is shared with Since and must not be modified.
 //
-// An error means that this code cannot know what the command does: it is a *VersionError, or the entry is no command
-// or comes out of order. The state has not changed, and the node must stop applying entries and report it.
+// An error means that the entry needs a newer release (*VersionError), cannot be decoded, or is out of order. The state
+// is unchanged. The node must stop applying entries and report the error.
 func (s *Store) Apply(index uint64, entry []byte) (*statev1.Result, *statev1.Batch, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -96,23 +94,23 @@ func (s *Store) Apply(index uint64, entry []byte) (*statev1.Result, *statev1.Bat
 	return c.result, batch, nil
 }
 
-// Understood returns an error, such as a *VersionError, for a command at which Apply would stop. A leader has to
-// check a foreign command with it before the command enters the log: nothing removes it from there, and each manager
-// of the same version would stop.
+// Understood returns an error, such as a *VersionError, if Apply would fail on the command. The leader must call it
+// before it appends another node's command to the log. An entry cannot be removed and would halt every manager with the
+// same release.
 func Understood(cmd *statev1.Command) error {
 	if v := cmd.GetVersion(); v > RulesVersion {
 		return &VersionError{What: "the command", Needs: v}
 	}
 	if kindOf(cmd) == nil {
-		return errors.New("the command is of a kind that this node does not know: upgrade overlayd on this node")
+		return errors.New("this node does not know this kind of command: upgrade overlayd on this node")
 	}
 	return nil
 }
 
-// begin checks what all commands have.
+// begin validates the fields common to all commands.
 func (c *command) begin(cmd *statev1.Command) (bad *refusal) {
 	if cmd.Version == 0 {
-		return invalid("version", "it is missing: give the version of the rules that the command needs, at most %d", RulesVersion)
+		return invalid("version", "it is missing: give the cluster version that the command needs, at most %d", RulesVersion)
 	}
 	if len(cmd.RequestId) > maxRequestID {
 		return invalid("request_id", "%d bytes are too many: give at most %d", len(cmd.RequestId), maxRequestID)
@@ -124,10 +122,10 @@ func (c *command) begin(cmd *statev1.Command) (bad *refusal) {
 		return bad
 	}
 	switch cmd.Kind.(type) {
-	case *statev1.Command_Bootstrap, *statev1.Command_RaiseRules: // which say by which version the cluster is to work
+	case *statev1.Command_Bootstrap, *statev1.Command_RaiseRules: // these set the cluster version
 	default:
 		if cmd.Version > c.rules {
-			return refuse(statev1.Error_KIND_REFUSED, "version", "the command needs version %d of the rules of the cluster's state, and the cluster works by version %d: upgrade all nodes first", cmd.Version, c.rules)
+			return refuse(statev1.Error_KIND_REFUSED, "version", "the command needs cluster version %d, and the cluster is at version %d: upgrade all nodes first", cmd.Version, c.rules)
 		}
 	}
 	if _, first := cmd.Kind.(*statev1.Command_Bootstrap); !first && c.clusterID == "" {
@@ -136,7 +134,7 @@ func (c *command) begin(cmd *statev1.Command) (bad *refusal) {
 	return nil
 }
 
-// kindOf returns what applies a command, nil if this code does not know its kind.
+// kindOf returns the handler for a command, or nil if its kind is unknown.
 func kindOf(cmd *statev1.Command) func(*command) *refusal {
 	switch k := cmd.GetKind().(type) {
 	case *statev1.Command_Bootstrap:
@@ -175,12 +173,12 @@ func kindOf(cmd *statev1.Command) func(*command) *refusal {
 	return nil
 }
 
-// derive makes a number of the seed for a purpose.
+// derive returns a pseudorandom number from the command's seed.
 func (c *command) derive(purpose string, attempt int) uint64 {
 	return derive(c.seed, c.index, purpose, attempt)
 }
 
-// newID makes an ID that taken does not know.
+// newID derives an ID for which taken returns false.
 func (c *command) newID(purpose string, taken func(uint64) bool) uint64 {
 	for attempt := 0; ; attempt++ {
 		if id := c.derive(purpose, attempt); id != 0 && !taken(id) {

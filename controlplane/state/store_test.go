@@ -88,7 +88,7 @@ func TestEndpointListings(t *testing.T) {
 	}
 }
 
-// TestNothingChanges applies what is so already: no batch, no new index.
+// TestNothingChanges checks that a no-op command produces no batch and no new index.
 func TestNothingChanges(t *testing.T) {
 	w := newWorld(t)
 	blue := w.network("blue", "10.42.0.0/24")
@@ -203,7 +203,7 @@ func TestLeases(t *testing.T) {
 	if e := w.must(&statev1.ConfirmEndpoint{Id: kept.Id, Node: id(2)}).Endpoint; e.LeaseEnd != nil || e.Index != w.at {
 		t.Errorf("confirmed: %v", e)
 	}
-	collect(30, 0) // it ends then, and did not end before
+	collect(30, 0) // it expires exactly then
 	collect(31, 1)
 	if w.Endpoint(early.Id) != nil || w.Endpoint(late.Id) == nil {
 		t.Error("another one was collected than the one that was due")
@@ -226,7 +226,7 @@ func TestLeases(t *testing.T) {
 	w.must(&statev1.AddEndpoint{Network: blue.Id, Node: id(2), Name: "late", Ips: late.Ips, Mac: late.Mac}) // all of it is free again
 }
 
-// TestLeasesWithinASecond are told apart.
+// TestLeasesWithinASecond checks that lease expiry has subsecond precision.
 func TestLeasesWithinASecond(t *testing.T) {
 	w := newWorld(t)
 	blue := w.network("blue", "10.42.0.0/24")
@@ -282,7 +282,7 @@ func TestRequestsAreAppliedOnce(t *testing.T) {
 		t.Errorf("repeated: %v, want %v", again, first)
 	}
 	want := proto.CloneOf(first)
-	first.Endpoint.Name, again.Endpoint.Name = "x", "x" // the caller's own
+	first.Endpoint.Name, again.Endpoint.Name = "x", "x" // the caller owns the results
 	if first = request("r", add); !proto.Equal(first, want) {
 		t.Errorf("changed from outside: %v, want %v", first, want)
 	}
@@ -290,7 +290,7 @@ func TestRequestsAreAppliedOnce(t *testing.T) {
 		t.Errorf("repeated: %v, want %v", again, refused)
 	}
 
-	// The memory survives a snapshot, and then forgets the oldest first.
+	// The cache survives a snapshot and evicts the oldest first.
 	restored := &world{t: t, Store: NewStore(), at: w.at}
 	if err := restored.Restore(bytes.NewReader(snapshotOf(t, w.Snapshot()))); err != nil {
 		t.Fatal(err)
@@ -356,7 +356,7 @@ func TestSetSecrets(t *testing.T) {
 	}
 }
 
-// TestSince follows the ring past its bound of batches.
+// TestSince overflows the ring's batch limit.
 func TestSince(t *testing.T) {
 	w := newWorld(t)
 	check := func(index uint64, want int, ok bool) {
@@ -397,7 +397,7 @@ func TestSince(t *testing.T) {
 	check(w.Index()-1, 0, false)
 }
 
-// TestRingIsBoundedByDeltas: a batch of many deltas drives out as many as it takes, be it all.
+// TestRingIsBoundedByDeltas checks that a large batch evicts older ones, all if necessary.
 func TestRingIsBoundedByDeltas(t *testing.T) {
 	var r ring
 	index := uint64(0)

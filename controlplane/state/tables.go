@@ -16,25 +16,25 @@ import (
 	"github.com/overlayd/overlayd/dataplane/addr"
 )
 
-// Tables are the networks, nodes and endpoints of a Store or a Replica, for reading by any number of goroutines. What its
-// methods return are copies.
+// Tables gives read access to the networks, nodes and endpoints of a Store or a Replica. It is safe for concurrent use.
+// Its methods return copies.
 type Tables struct {
-	mu sync.RWMutex // of everything in the Store or Replica around it too
+	mu sync.RWMutex // also guards the enclosing Store or Replica
 	c  *content
 }
 
-// content is what every node may know, with what finds it. The trees are copied on write: see freeze.
+// content is the public state with its lookup indexes. The trees are copy-on-write: see freeze.
 type content struct {
 	clusterID string
-	index     uint64 // of the last entry that changed something
-	rules     uint32 // version by which the cluster works; changed by setRules
+	index     uint64 // index of the last entry that changed the content
+	rules     uint32 // active cluster version; set by setRules
 
 	nodes     *btree.BTreeG[*node]
 	nodeNames map[string]*node
 	nodeKeys  map[string]*node
 	nodeAddrs *btree.BTreeG[nodeAddr]
 	managers  int
-	nodeSum   uint64 // of the digests of the nodes
+	nodeSum   uint64 // sum of the digests of the nodes
 
 	networks *btree.BTreeG[*network]
 	segments map[uint64]*segment
@@ -42,27 +42,27 @@ type content struct {
 	vnis     map[uint32]*network
 	subnets  *btree.BTreeG[netSubnet]
 
-	byID, byNode, byNetwork endpointTree // all endpoints; the latter two by that and then by ID
-	byLease                 endpointTree // by the end of their lease; those that have one
-	byMAC                   *index       // and network
-	byIP4, byIP6            *index       // and network; those that have one
-	byName                  *index       // and network; those that have one
+	byID, byNode, byNetwork endpointTree // all endpoints; ties are ordered by ID
+	byLease                 endpointTree // leased endpoints, by expiry
+	byMAC                   *index       // keyed per network
+	byIP4, byIP6            *index       // keyed per network; endpoints with that family only
+	byName                  *index       // keyed per network; named endpoints only
 
-	alloc *allocator // nil in a replica, which gives out nothing
+	alloc *allocator // nil in a replica, which does not allocate
 }
 
-// degree of the trees: nodes of 31 to 63 entries.
+// degree gives B-tree nodes of 31 to 63 entries.
 const degree = 32
 
-// endpointTree holds endpoints in an order of its own.
+// endpointTree is an ordered set of endpoints.
 type endpointTree struct{ *btree.BTreeG[*endpoint] }
 
-// newEndpointTree orders by what compare says, which has to tell any two endpoints of the tree apart.
+// newEndpointTree returns a tree ordered by compare, which must be a total order.
 func newEndpointTree(compare func(a, b *endpoint) int) endpointTree {
 	return endpointTree{btree.NewG(degree, func(a, b *endpoint) bool { return compare(a, b) < 0 })}
 }
 
-// find returns the endpoint that is in e's place in the order, or nil.
+// find returns the endpoint that compares equal to e, or nil.
 func (t endpointTree) find(e *endpoint) *endpoint {
 	found, _ := t.Get(e)
 	return found
@@ -102,9 +102,8 @@ func newContent(alloc *allocator) *content {
 	}
 }
 
-// share returns a content of its own with the same things in it, without what gives out addresses. Records, which are
-// never changed, are in both, and the trees until they are changed. The lock must be held for writing: a tree that is
-// cloned is changed, although not in what it holds.
+// share returns an independent copy of c without the allocator. Records are immutable and shared. Trees are
+// copy-on-write. The caller must hold the write lock, because Clone modifies a tree's metadata.
 func (c *content) share() *content {
 	out := *c
 	out.alloc = nil
@@ -124,7 +123,7 @@ func (c *content) share() *content {
 
 func (t endpointTree) clone() endpointTree { return endpointTree{t.Clone()} }
 
-// newIndex makes an index by what key returns, and the network.
+// newIndex returns an index keyed by network and key.
 func newIndex[K comparable](key func(*endpoint) K) *index {
 	type full struct {
 		network uint64
@@ -137,7 +136,7 @@ func newIndex[K comparable](key func(*endpoint) K) *index {
 	}
 }
 
-// refile calls tree and table for each tree and each index that e belongs in, to put it there or to take it out.
+// refile inserts or removes e, by calling tree and table for each tree and index that applies to it.
 func (c *content) refile(e *endpoint, tree func(endpointTree, *endpoint) (*endpoint, bool), table func(*index, *endpoint)) {
 	tree(c.byID, e)
 	tree(c.byNode, e)
@@ -164,7 +163,7 @@ func (t *Tables) ClusterID() string {
 	return t.c.clusterID
 }
 
-// Index returns the index of the last entry of the Raft log that changed something that every node may know.
+// Index returns the index of the last Raft log entry that changed the public state.
 func (t *Tables) Index() uint64 {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
@@ -257,8 +256,8 @@ func (t *Tables) EndpointByIP(networkID string, a netip.Addr) *statev1.Endpoint 
 	return t.c.withIP(idOrZero(networkID), a).message()
 }
 
-// Endpoints returns the endpoints of a network, of a node, of a network on a node, or all, sorted by ID. The arguments are
-// IDs; "" means all. Nobody waits while the messages are made, however many there are.
+// Endpoints returns the endpoints that match a network ID and a node ID, sorted by ID. "" matches all. It builds the
+// messages outside the lock, so a large result does not block writers.
 func (t *Tables) Endpoints(networkID, nodeID string) []*statev1.Endpoint {
 	if records := t.endpointRecords(networkID, nodeID); len(records) > 0 {
 		return messages(records)
@@ -271,7 +270,7 @@ func (t *Tables) endpointRecords(networkID, nodeID string) []*endpoint {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
 	switch {
-	case nodeID != "" && node == 0: // services have this number
+	case nodeID != "" && node == 0: // node 0 would match the services
 		return nil
 	case nodeID != "":
 		return slices.DeleteFunc(slices.Collect(t.c.onNode(node)), func(e *endpoint) bool { return networkID != "" && e.network != network })
@@ -297,7 +296,7 @@ func (c *content) onNetwork(network uint64) iter.Seq[*endpoint] {
 
 func (c *content) endpoint(id uint64) *endpoint { return c.byID.find(&endpoint{id: id}) }
 
-// withIP returns the endpoint that has an address on a network as its own, or nil.
+// withIP returns the endpoint that owns an address on a network, or nil.
 func (c *content) withIP(network uint64, a netip.Addr) *endpoint {
 	if a.Is4() {
 		return c.byIP4.find(&endpoint{network: network, ip4: of4(a)})

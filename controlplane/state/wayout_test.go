@@ -9,7 +9,7 @@ import (
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
 )
 
-// TestWayOut has nodes take ports on a network that has a way out, and lose them with it.
+// TestWayOut adds gateway interfaces to a network with egress and checks that they are removed with it.
 func TestWayOut(t *testing.T) {
 	w := newWorld(t)
 	old := w.network("old")
@@ -28,7 +28,7 @@ func TestWayOut(t *testing.T) {
 			t.Errorf("%s: %v, want %v with %q", what, res, kind, says)
 		}
 	}
-	refused("a port on a network without a way out", w.doBy(2, &statev1.AddEndpoint{Network: old.Id, Node: id(2), Host: true}), statev1.Error_KIND_REFUSED, "no way out")
+	refused("a port on a network without a way out", w.doBy(2, &statev1.AddEndpoint{Network: old.Id, Node: id(2), Host: true}), statev1.Error_KIND_REFUSED, "is internal")
 	if n := w.doBy(2, &statev1.UpdateNetwork{Id: old.Id, WayOut: &yes, Metadata: &yes}).Network; n == nil || !n.WayOut || !n.Metadata || n.Index <= old.Index {
 		t.Errorf("changed to %v", n)
 	}
@@ -78,7 +78,8 @@ func TestWayOut(t *testing.T) {
 	w.must(&statev1.RemoveNode{Id: id(2)})
 }
 
-// TestPortsHideNothing removes a node whose ports come before its container in the order of the IDs, and one that has ports alone.
+// TestPortsHideNothing removes a node whose gateway interfaces sort before its container, and a node with only gateway
+// interfaces.
 func TestPortsHideNothing(t *testing.T) {
 	w := newWorld(t)
 	w.raise()

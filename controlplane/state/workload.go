@@ -90,7 +90,7 @@ func (e *endpoint) parseService(m *statev1.Service) *refusal {
 	for i, p := range m.Ports {
 		const tcp, udp, lastPort = 6, 17, 65535
 		if p.GetProtocol() != tcp && p.GetProtocol() != udp || min(p.Published, p.Target) == 0 || max(p.Published, p.Target) > lastPort {
-			return invalid(element("ports", i), "it is no TCP or UDP port: give protocol 6 or 17, and ports from 1 to %d", lastPort)
+			return invalid(element("ports", i), "it is not a TCP or UDP port: give protocol 6 or 17, and ports from 1 to %d", lastPort)
 		}
 		s.Ports = append(s.Ports, &statev1.ServicePort{Protocol: p.Protocol, Published: p.Published, Target: p.Target})
 	}

@@ -26,7 +26,7 @@ func at(seconds int) *timestamppb.Timestamp {
 
 func id(n int) string { return fmt.Sprintf("%016x", n) }
 
-// testNode is a sound node; different numbers share nothing.
+// testNode returns a valid node. Nodes with different n do not conflict.
 func testNode(n int, role statev1.Role) *statev1.Node {
 	return &statev1.Node{
 		Id: id(n), Name: fmt.Sprintf("node-%d", n), Role: role, Availability: statev1.Availability_AVAILABILITY_ACTIVE,
@@ -43,7 +43,7 @@ func testSecrets() *statev1.Secrets {
 	}
 }
 
-// withKind returns a command of a kind, which is one of the messages of the oneof.
+// withKind wraps a message of the oneof in a command.
 func withKind(kind proto.Message) *statev1.Command {
 	c := new(statev1.Command)
 	m := c.ProtoReflect()
@@ -57,7 +57,7 @@ func withKind(kind proto.Message) *statev1.Command {
 	panic("no such kind")
 }
 
-// entry is a command of a kind, complete and in wire form. What it draws on is made of the index.
+// entry returns a complete, encoded command. Its seed is derived from index.
 func entry(index uint64, seconds int, kind proto.Message) []byte {
 	c := withKind(kind)
 	seed := sha256.Sum256(binary.BigEndian.AppendUint64(nil, index))
@@ -114,7 +114,7 @@ func (w *world) apply(e []byte) *statev1.Result {
 	return res
 }
 
-// must applies a command that is not refused.
+// must applies a command and fails the test on a refusal.
 func (w *world) must(kind proto.Message) *statev1.Result {
 	w.t.Helper()
 	res := w.do(kind)
@@ -186,7 +186,7 @@ func contentOf(t testing.TB, s *Store) string {
 	return string(b)
 }
 
-// joined puts parts together as a snapshot, with a trailer that is right.
+// joined builds a snapshot from parts and a valid trailer.
 func joined(parts ...*statev1.Snapshot) []byte {
 	var b []byte
 	for _, m := range parts {

@@ -24,7 +24,7 @@ const (
 	worker  = statev1.Role_ROLE_WORKER
 	manager = statev1.Role_ROLE_MANAGER
 
-	// patience is for what must happen, on however busy a machine.
+	// patience is a timeout long enough for a busy machine.
 	patience = 20 * time.Second
 )
 
@@ -51,7 +51,7 @@ func (c cluster) node(role statev1.Role) *identity.Credentials {
 	return c.issue(identity.NewID(), role, time.Now())
 }
 
-// port is a listener that runs.
+// port is a running listener.
 type port struct {
 	*Listener
 	log  *logBuffer
@@ -138,7 +138,7 @@ func call(t *testing.T, p *port, cfg *tls.Config, name string) (*tls.Conn, error
 	return c, err
 }
 
-// raw connects and says nothing.
+// raw connects and sends nothing.
 func raw(t *testing.T, p *port) net.Conn {
 	t.Helper()
 	c := must(net.Dial("tcp", p.Addr().String()))

@@ -17,17 +17,18 @@ import (
 const unlimited = -1
 
 var (
-	errTooLong = errors.New("the handshake is longer than any of a node")
-	errEvicted = errors.New("it took too long while many others wanted to connect")
+	errTooLong = errors.New("the handshake exceeds the size limit")
+	errEvicted = errors.New("it was the oldest at the connection limit")
 )
 
-// conn is a TCP connection that is counted until it is closed. Whoever accepts has the *tls.Conn above it.
+// conn is a TCP connection that counts against the limits until it is closed. Accept returns the *tls.Conn that wraps
+// it.
 type conn struct {
 	net.Conn
 	l      *Listener
 	source netip.Addr
 
-	// Of the handshake goroutine alone, until it hands the connection over.
+	// Owned by the handshake goroutine until it dispatches the connection.
 	budget  int  // bytes that it may still receive, or unlimited
 	refused bool // by Check
 
@@ -42,7 +43,7 @@ type conn struct {
 	close error
 }
 
-// Read bounds what a client can make crypto/tls keep: a handshake message may be up to 256 KB.
+// Read enforces the handshake size limit. crypto/tls alone would buffer a message of up to 256 KB.
 func (c *conn) Read(b []byte) (int, error) {
 	if c.budget == unlimited {
 		return c.Conn.Read(b)
@@ -55,7 +56,7 @@ func (c *conn) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// Close closes the connection and gives back what it occupied.
+// Close closes the connection and releases its share of the limits.
 func (c *conn) Close() error {
 	c.once.Do(func() {
 		c.close = c.Conn.Close()
@@ -67,7 +68,7 @@ func (c *conn) Close() error {
 	return c.close
 }
 
-// sourceOf is what limits for each source go by: an IPv6 host has a whole /64 to itself.
+// sourceOf returns the key for per-source limits. For IPv6 it is the /64, because one host may own all of it.
 func sourceOf(a net.Addr) netip.Addr {
 	p, err := netip.ParseAddrPort(a.String())
 	if err != nil {
@@ -82,7 +83,7 @@ func sourceOf(a net.Addr) netip.Addr {
 	return ip
 }
 
-// admit lets a connection begin its handshake. If too many are at it, the oldest one is closed.
+// admit registers a new connection for its handshake. At the limit it evicts the oldest handshake.
 func (l *Listener) admit(raw net.Conn) (*conn, error) {
 	c := &conn{Conn: raw, l: l, source: sourceOf(raw.RemoteAddr()), budget: l.limits.handshakeBytes}
 	l.mu.Lock()
@@ -109,8 +110,8 @@ func (l *Listener) admit(raw net.Conn) (*conn, error) {
 	return c, nil
 }
 
-// establish notes that a handshake is over. A connection without a certificate stays on the account of its source, and
-// if there are too many of them, the oldest is closed.
+// establish records a completed handshake. An anonymous connection still counts against its source. At the limit of
+// anonymous connections, the oldest is evicted.
 func (l *Listener) establish(c *conn, t *tls.Conn, anonymous bool) error {
 	l.mu.Lock()
 	if c.waiting == nil || l.closed { // closed meanwhile, or about to be
@@ -145,7 +146,7 @@ func (l *Listener) evict(from *list.List) *conn {
 	return c
 }
 
-// release takes a connection off all accounts. It is called with l.mu held.
+// release removes a connection from all limits. It is called with l.mu held.
 func (l *Listener) release(c *conn) {
 	if c.waiting != nil {
 		l.handshakes.Remove(c.waiting)
@@ -158,7 +159,7 @@ func (l *Listener) release(c *conn) {
 	l.discharge(c)
 }
 
-// discharge takes a connection off the account of its source. It is called with l.mu held.
+// discharge removes a connection from its source's count. It is called with l.mu held.
 func (l *Listener) discharge(c *conn) {
 	if !c.charged {
 		return
@@ -169,21 +170,21 @@ func (l *Listener) discharge(c *conn) {
 	}
 }
 
-// failed counts and tells why a handshake came to nothing.
+// failed counts and logs a failed handshake.
 func (l *Listener) failed(c *conn, err error) {
 	l.mu.Lock()
 	evicted, closed := c.evicted, l.closed
 	l.mu.Unlock()
 	switch {
 	case closed:
-	case evicted: // is counted
+	case evicted: // already counted
 		l.warn(c.RemoteAddr(), "closed a connection", errEvicted)
 	case (errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET)) && c.budget == l.limits.handshakeBytes:
-		// Who connects and says nothing looks whether the port is open.
+		// A connection without data is a port check.
 		l.log.Debug("a connection ended before its handshake", "remote", c.RemoteAddr())
 	case errors.Is(err, os.ErrDeadlineExceeded):
 		l.counters.timedOut.Add(1)
-		l.warn(c.RemoteAddr(), "closed a connection", fmt.Errorf("its handshake was not over after %v", l.limits.handshakeTime))
+		l.warn(c.RemoteAddr(), "closed a connection", fmt.Errorf("its handshake timed out after %v", l.limits.handshakeTime))
 	case c.refused:
 		l.counters.refused.Add(1)
 		l.warn(c.RemoteAddr(), "refused a connection", err)

@@ -8,11 +8,11 @@ import (
 	"time"
 )
 
-// dialTime bounds how long Dial takes, whatever its context allows.
+// dialTime limits Dial, even if its context has no deadline.
 const dialTime = 10 * time.Second
 
-// Dial connects to the port of another node, host:port, shakes hands as cfg says, and agrees on the protocol. The
-// server looks at the client's certificate after that: its refusal is the error of the first Read.
+// Dial connects to a node's control port, host:port, and negotiates TLS and the protocol. The server verifies the
+// client certificate afterwards, so a rejection appears on the first Read.
 func Dial(ctx context.Context, address string, cfg *tls.Config, protocol string) (*tls.Conn, error) {
 	return (*Network)(nil).Connect(ctx, address, cfg, protocol)
 }
@@ -37,7 +37,7 @@ func (n *Network) connect(ctx context.Context, address string, cfg *tls.Config, 
 	}
 	if got := t.ConnectionState().NegotiatedProtocol; got != protocol {
 		_ = t.Close()
-		return nil, fmt.Errorf("the other end agreed to the protocol %q only: it is no node, or of a release that this one does not know", got)
+		return nil, fmt.Errorf("the peer agreed to the protocol %q only: it is not a node, or runs an incompatible release", got)
 	}
 	return t, nil
 }

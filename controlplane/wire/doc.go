@@ -1,16 +1,14 @@
-// Package wire is the one TCP port on which nodes talk to each other: a TLS 1.3 listener that hands each connection to
-// the protocol that both ends agreed on (ALPN, RFC 7301), and the way to call such a port.
+// Package wire implements the control port, the TCP port for calls between nodes. Its TLS 1.3 listener dispatches each
+// connection by ALPN protocol (RFC 7301). Dial is the client side.
 //
-// It gives a connection away only when its handshake is over and Config.Check had no objection. What strangers can
-// occupy until then is bounded: the time and the bytes of a handshake, the number of handshakes at once, and the
-// connections without a certificate, for each source and in all. Where a bound on all is reached, the oldest gives
-// way: an honest handshake is short, one that is held open is not.
+// A connection is dispatched only after its handshake completes and Config.Check accepts it. Unauthenticated clients
+// are limited in handshake time and size, concurrent handshakes, and connections without a certificate, per source and
+// in total. At a global limit the oldest connection is evicted, because legitimate handshakes are short.
 //
-// Goroutines. accept is Listener.Run itself. handshake is one for each connection until it is handed over or refused.
-// stop waits for the end of Run's context. Run joins them all. attempt is one for each address that First tries: it ends when
-// its call does, which First's return asks for but does not wait for. A connection that was handed over belongs to whoever
-// accepted it.
+// Goroutines: Listener.Run is the accept loop. It starts one "handshake" per connection and one "stop", which waits for
+// the context, and it waits for all of them. First starts one "attempt" per address and cancels them on return without
+// waiting. The caller of Accept owns the connection.
 //
-// A Listener is safe for use by several goroutines. The package does not know what a certificate says: it must not
-// import identity, nor anything else of controlplane.
+// A Listener is safe for concurrent use. The package does not interpret certificates and must not import identity or
+// any other part of controlplane.
 package wire

@@ -19,12 +19,12 @@ import (
 	"github.com/overlayd/overlayd/controlplane/identity"
 )
 
-// From one source only so many may come without a certificate, and those that have one do not count.
+// Connections without a certificate are limited per source. Authenticated ones do not count.
 func TestConnectionsOfOneSourceAreBounded(t *testing.T) {
 	c := newCluster()
 	p := open(t, Config{TLS: c.node(manager).ServerTLS()}, func(l *limits) { l.perSource = 4 })
 	p.greet(t, "h2")
-	for range 10 { // members: as many as they like
+	for range 10 { // members are not limited
 		must(call(t, p, c.node(worker).ClientTLS(identity.Expect{}), "h2"))
 	}
 	var held []net.Conn
@@ -45,7 +45,7 @@ func TestConnectionsOfOneSourceAreBounded(t *testing.T) {
 			t.Error("one that was there before was closed")
 		}
 	}
-	// Each one that goes makes room.
+	// Each close frees a slot.
 	for _, conn := range held {
 		_ = conn.Close()
 	}
@@ -54,7 +54,7 @@ func TestConnectionsOfOneSourceAreBounded(t *testing.T) {
 	must(call(t, p, c.node(worker).ClientTLS(identity.Expect{}), "h2"))
 }
 
-// Attackers of many sources cannot take all places for good: the oldest gives way, and nodes still get in.
+// Attackers with many sources cannot hold all slots: the oldest is evicted, and nodes can still connect.
 func TestHandshakesAreBounded(t *testing.T) {
 	c := newCluster()
 	p := open(t, Config{TLS: c.node(manager).ServerTLS()}, func(l *limits) { l.handshakes, l.perSource = 8, 1<<20 })
@@ -77,7 +77,7 @@ func TestHandshakesAreBounded(t *testing.T) {
 	must(call(t, p, anonymous(), "h2"))
 }
 
-// The same for those that finish their handshake without a certificate and then stay.
+// The same holds for established connections without a certificate.
 func TestStrangersThatStayAreBounded(t *testing.T) {
 	c := newCluster()
 	p := open(t, Config{TLS: c.node(manager).ServerTLS()}, func(l *limits) { l.anonymous, l.perSource = 3, 1000 })
@@ -118,7 +118,7 @@ func TestBytesOfAHandshakeAreBounded(t *testing.T) {
 	p.await(t, "said why", func(Stats) bool { return strings.Contains(p.log.String(), errTooLong.Error()) })
 }
 
-// However many strangers hold on, each with as much as it may send, the memory they cost is bounded.
+// Memory is bounded for any number of unauthenticated clients that send maximum-size handshakes.
 func TestMemoryIsBounded(t *testing.T) {
 	p := open(t, Config{TLS: newCluster().node(manager).ServerTLS()}, func(l *limits) { l.perSource = 1 << 20 })
 	var before, after runtime.MemStats
@@ -137,7 +137,7 @@ func TestMemoryIsBounded(t *testing.T) {
 	}
 }
 
-// What nobody accepts is closed, and does not hold up another protocol.
+// Connections for a stalled protocol are closed and do not block other protocols.
 func TestProtocolThatNobodyServes(t *testing.T) {
 	c := newCluster()
 	p := open(t, Config{TLS: c.node(manager).ServerTLS()}, func(l *limits) { l.backlog = 2 })
@@ -157,7 +157,7 @@ func TestProtocolThatNobodyServes(t *testing.T) {
 	}
 }
 
-// The end closes what is in its handshake or waits, and leaves alone what was accepted.
+// Shutdown closes pending handshakes and queued connections, but not accepted ones.
 func TestEnd(t *testing.T) {
 	c := newCluster()
 	p := open(t, Config{TLS: c.node(manager).ServerTLS()}, nil)
@@ -250,7 +250,7 @@ func TestListenOnAllAddresses(t *testing.T) {
 	}
 }
 
-// scripted is a net.Listener that returns errors before it goes on as another one.
+// scripted is a net.Listener that returns a list of errors and then delegates.
 type scripted struct {
 	net.Listener
 	mu   sync.Mutex
@@ -300,7 +300,7 @@ func TestSourceOf(t *testing.T) {
 	}
 }
 
-// The configuration that is handed in is the caller's, and what it verifies is still verified.
+// Listen does not modify the caller's TLS configuration, and still runs its verification.
 func TestConfigIsNotChanged(t *testing.T) {
 	c := newCluster()
 	cfg := c.node(manager).ServerTLS()

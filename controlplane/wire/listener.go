@@ -18,10 +18,10 @@ import (
 	"github.com/overlayd/overlayd/internal/loop"
 )
 
-// acceptPause is how long accept waits when the host has run out of something, such as file descriptors.
+// acceptPause is the delay after a temporary accept error, such as EMFILE.
 const acceptPause = 100 * time.Millisecond
 
-// Listener takes connections and hands them to protocols. Make one with Listen; call Run, and Close if Run is not called.
+// Listener accepts connections and dispatches them by protocol. Create it with Listen, then call Run or Close.
 type Listener struct {
 	cfg       Config
 	limits    limits
@@ -41,7 +41,7 @@ type Listener struct {
 	sources    map[netip.Addr]int
 }
 
-// Listen takes the port. Connections wait in the kernel until Run.
+// Listen binds the port. Connections wait in the kernel's backlog until Run.
 func Listen(cfg Config) (*Listener, error) {
 	if err := cfg.check(); err != nil {
 		return nil, fmt.Errorf("listen for other nodes: %w", err)
@@ -53,7 +53,7 @@ func Listen(cfg Config) (*Listener, error) {
 	return newListener(ln, cfg, defaultLimits()), nil
 }
 
-// endpoint is an address as package net takes it.
+// endpoint converts an address to the arguments of net.Listen.
 func endpoint(a netip.AddrPort) (network, address string) {
 	switch ip := a.Addr(); {
 	case !ip.IsValid(), ip == netip.IPv6Unspecified():
@@ -65,7 +65,7 @@ func endpoint(a netip.AddrPort) (network, address string) {
 	}
 }
 
-// explain adds to an error of the kernel what to do about it.
+// explain adds advice for the operator to a bind error.
 func explain(err error, a netip.AddrPort) error {
 	switch {
 	case errors.Is(err, syscall.EADDRINUSE):
@@ -77,7 +77,7 @@ func explain(err error, a netip.AddrPort) error {
 	case errors.Is(err, syscall.EADDRNOTAVAIL):
 		return fmt.Errorf("no interface of this host has the address: choose another one, or add it to an interface (%w)", err)
 	case errors.Is(err, syscall.EACCES):
-		return fmt.Errorf("only root may take a port this low: become root, or choose another control port (%w)", err)
+		return fmt.Errorf("only root may bind a port this low: become root, or choose another control port (%w)", err)
 	}
 	return err
 }
@@ -97,12 +97,11 @@ func newListener(ln net.Listener, cfg Config, lim limits) *Listener {
 	return l
 }
 
-// Addr returns where it listens.
+// Addr returns the listen address.
 func (l *Listener) Addr() net.Addr { return l.ln.Addr() }
 
-// Protocol returns the connections of one protocol: Accept returns a *tls.Conn whose handshake is over. Closing it
-// refuses that protocol from then on and leaves the others alone. Accept's error is net.ErrClosed when nothing will come
-// any more, and for a protocol that is not in the configuration from the start.
+// Protocol returns a listener for one protocol. Its Accept returns a *tls.Conn with a completed handshake. Closing it
+// disables only that protocol. Accept returns net.ErrClosed after a close, and always for an unconfigured protocol.
 func (l *Listener) Protocol(name string) net.Listener {
 	if p, ok := l.protocols[name]; ok {
 		return p
@@ -112,8 +111,8 @@ func (l *Listener) Protocol(name string) net.Listener {
 	return p
 }
 
-// Run takes connections until ctx ends, when it returns nil, or listening fails. It closes the port, ends the handshakes
-// that are under way and closes what nobody has accepted; connections that were accepted stay. It may be called once.
+// Run accepts connections until ctx ends, and then returns nil, or until the listener fails. On return it closes the
+// port, pending handshakes and queued connections. Accepted connections stay open. Call it only once.
 func (l *Listener) Run(ctx context.Context) error {
 	stopped := make(chan struct{})
 	stop := context.AfterFunc(ctx, func() { // stop
@@ -129,10 +128,10 @@ func (l *Listener) Run(ctx context.Context) error {
 	if ctx.Err() != nil || errors.Is(err, net.ErrClosed) {
 		return nil
 	}
-	return fmt.Errorf("take connections of other nodes on %v: %w", l.Addr(), err)
+	return fmt.Errorf("accept connections from other nodes on %v: %w", l.Addr(), err)
 }
 
-// Close does what the end of Run's context does, without waiting. It may be called more than once.
+// Close stops the listener like cancelling Run's context, but does not wait. It may be called more than once.
 func (l *Listener) Close() error {
 	l.mu.Lock()
 	first := !l.closed
@@ -161,7 +160,7 @@ func (l *Listener) accept(ctx context.Context) error {
 		switch {
 		case err == nil:
 		case isPassing(err):
-			// Connections under way go on; new ones wait in the kernel.
+			// Existing connections continue. New ones wait in the kernel's backlog.
 			l.warn(nil, "cannot accept connections from other nodes at the moment", err)
 			if !loop.Sleep(ctx, acceptPause) {
 				return nil
@@ -181,7 +180,7 @@ func (l *Listener) accept(ctx context.Context) error {
 			l.warn(raw.RemoteAddr(), "refused a connection", err)
 			continue
 		}
-		// Were all slots taken, the oldest connection has been closed by now and its goroutine is about to end.
+		// If all slots are taken, admit has evicted the oldest connection, so this blocks only briefly.
 		l.slots <- struct{}{}
 		l.handshook.Go(func() { // handshake
 			defer func() { <-l.slots }()
@@ -193,8 +192,8 @@ func (l *Listener) accept(ctx context.Context) error {
 // isPassing reports whether accept may succeed later.
 func isPassing(err error) bool {
 	for _, e := range []error{
-		syscall.EMFILE, syscall.ENFILE, syscall.ENOBUFS, syscall.ENOMEM, // the host's
-		syscall.ECONNABORTED, syscall.EPERM, // the client's, a firewall's
+		syscall.EMFILE, syscall.ENFILE, syscall.ENOBUFS, syscall.ENOMEM, // resource exhaustion
+		syscall.ECONNABORTED, syscall.EPERM, // aborted by the client or a firewall
 	} {
 		if errors.Is(err, e) {
 			return true
@@ -203,7 +202,7 @@ func isPassing(err error) bool {
 	return false
 }
 
-// handshake brings a connection to its protocol or closes it.
+// handshake negotiates TLS and dispatches the connection, or closes it on failure.
 func (l *Listener) handshake(c *conn) {
 	t := tls.Server(c, l.tlsFor(c))
 	p, err := l.negotiate(c, t)
@@ -236,15 +235,15 @@ func (l *Listener) negotiate(c *conn, t *tls.Conn) (*protocol, error) {
 	if err := l.establish(c, t, len(cs.PeerCertificates) == 0); err != nil {
 		return nil, err
 	}
-	// Once more, now that a Recheck would find it: what changed in between has either been seen by this call, or
-	// makes whoever changed it call Recheck.
+	// Check again, now that Recheck can find the connection. A concurrent change is then caught either here or by its
+	// Recheck.
 	if err := l.check(c, cs); err != nil {
 		return nil, err
 	}
 	return l.protocols[cs.NegotiatedProtocol], nil
 }
 
-// tlsFor is the configuration for one connection.
+// tlsFor returns the TLS configuration for one connection.
 func (l *Listener) tlsFor(c *conn) *tls.Config {
 	base := l.harden(l.cfg.TLS, c)
 	if choose := base.GetConfigForClient; choose != nil {
@@ -259,12 +258,12 @@ func (l *Listener) tlsFor(c *conn) *tls.Config {
 	return base
 }
 
-// harden adds to a configuration what holds for all connections of this port.
+// harden returns a copy of cfg with the port's mandatory settings.
 func (l *Listener) harden(cfg *tls.Config, c *conn) *tls.Config {
 	cfg = cfg.Clone()
 	cfg.MinVersion = tls.VersionTLS13
 	cfg.NextProtos = l.cfg.Protocols
-	cfg.SessionTicketsDisabled = true // a session would outlive what Check says
+	cfg.SessionTicketsDisabled = true // a resumed session could outlive Check's decision
 	verify := cfg.VerifyConnection
 	cfg.VerifyConnection = func(cs tls.ConnectionState) error {
 		if verify != nil {
@@ -277,12 +276,11 @@ func (l *Listener) harden(cfg *tls.Config, c *conn) *tls.Config {
 	return cfg
 }
 
-// check refuses a connection that agreed on no protocol, as crypto/tls lets a client do that names none, or that
-// Check does not want.
+// check rejects a connection that fails Config.Check or has no protocol. crypto/tls accepts clients that offer no ALPN.
 func (l *Listener) check(c *conn, cs tls.ConnectionState) error {
 	var err error
 	if _, ok := l.protocols[cs.NegotiatedProtocol]; !ok {
-		err = fmt.Errorf("the other end named none of the protocols %q: it is no node, or of a release that this one does not know", l.cfg.Protocols)
+		err = fmt.Errorf("the peer offered none of the protocols %q: it is not a node, or runs an incompatible release", l.cfg.Protocols)
 	} else if l.cfg.Check != nil {
 		err = l.cfg.Check(cs)
 	}
@@ -290,8 +288,8 @@ func (l *Listener) check(c *conn, cs tls.ConnectionState) error {
 	return err
 }
 
-// Recheck asks Check about every connection that is up, and closes those that it refuses now: a node that was removed
-// is not to go on with what it has open. It returns how many.
+// Recheck runs Check on all established connections and closes the rejected ones, so that a removed node loses access.
+// It returns the number closed.
 func (l *Listener) Recheck() int {
 	if l.cfg.Check == nil {
 		return 0

@@ -9,7 +9,7 @@ import (
 	"strings"
 )
 
-// Network is where nodes listen and connect, in place of the host's network. nil is that of the host.
+// Network replaces the host's network for listening and dialling. A nil *Network uses the host's.
 type Network struct {
 	Listen func(at netip.AddrPort) (net.Listener, error)
 	Dial   func(ctx context.Context, address string) (net.Conn, error)

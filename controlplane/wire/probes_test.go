@@ -20,7 +20,7 @@ import (
 
 var errDeadline = os.ErrDeadlineExceeded
 
-// membership is what a node may ask about the others.
+// membership is a fake list of cluster members.
 type membership struct {
 	mu      sync.Mutex
 	removed map[string]bool
@@ -28,7 +28,7 @@ type membership struct {
 
 func (m *membership) remove(id string) { m.mu.Lock(); defer m.mu.Unlock(); m.removed[id] = true }
 
-// check lets strangers speak h2 only, workers all but Raft, and removed nodes nothing.
+// check allows anonymous clients only h2, workers everything except Raft, and removed nodes nothing.
 func (m *membership) check(cs tls.ConnectionState) error {
 	peer, err := identity.Peer(cs)
 	if errors.Is(err, identity.ErrNoCertificate) && cs.NegotiatedProtocol == "h2" {
@@ -48,7 +48,7 @@ func (m *membership) check(cs tls.ConnectionState) error {
 	return nil
 }
 
-// Whoever has no business on the Raft protocol does not get there.
+// Unauthorized clients cannot reach the Raft protocol.
 func TestProbes(t *testing.T) {
 	c, other := newCluster(), newCluster()
 	members := &membership{removed: map[string]bool{}}
@@ -58,7 +58,7 @@ func TestProbes(t *testing.T) {
 	p.greet(t, "raft")
 	removed := c.node(manager)
 	members.remove(removed.NodeID())
-	// shows is a client that takes any server, so that it is the server that has to refuse.
+	// shows returns a client that accepts any server, so that only the server can reject.
 	shows := func(creds *identity.Credentials) *tls.Config {
 		cfg := creds.ClientTLS(identity.Expect{})
 		cfg.VerifyConnection = nil
@@ -136,13 +136,13 @@ func TestProbes(t *testing.T) {
 		isClosed(t, conn)
 		p.await(t, name, func(s Stats) bool { return s.Failed == before.Failed+1 })
 	}
-	// Of all that, the log says something, but not one line each.
+	// The rejections are logged with a rate limit.
 	if n := strings.Count(p.log.String(), "level=WARN"); n == 0 || n > 15 {
 		t.Errorf("%d warnings", n)
 	}
 }
 
-// What Listen promises holds also where the configuration that it is given asks for less.
+// Listen enforces its TLS settings even with a weaker configuration.
 func TestWeakConfigurationIsHardened(t *testing.T) {
 	weak := &tls.Config{Certificates: newCluster().node(manager).ServerTLS().Certificates, MinVersion: tls.VersionTLS12, NextProtos: []string{"gopher"}}
 	chosen := &tls.Config{GetConfigForClient: func(*tls.ClientHelloInfo) (*tls.Config, error) { return weak, nil }}
@@ -170,7 +170,7 @@ func TestWeakConfigurationIsHardened(t *testing.T) {
 	}
 }
 
-// A node that is removed loses also what it has open; the others do not.
+// Recheck closes only the connections of a removed node.
 func TestRecheckClosesWhatIsRefusedNow(t *testing.T) {
 	c := newCluster()
 	members := &membership{removed: map[string]bool{}}
@@ -196,7 +196,7 @@ func TestRecheckClosesWhatIsRefusedNow(t *testing.T) {
 	}
 }
 
-// A removal between the two looks at a connection, during its handshake and after, is not missed by both.
+// A removal during the handshake is caught by the check after it.
 func TestRemovalDuringTheHandshake(t *testing.T) {
 	c := newCluster()
 	asked := 0
@@ -216,7 +216,7 @@ func TestRemovalDuringTheHandshake(t *testing.T) {
 	}
 }
 
-// Renewal needs no new listener: who is connected stays, who comes sees the new certificate.
+// Renewal needs no new listener. Existing connections stay, and new ones see the new certificate.
 func TestRenewalKeepsTheListener(t *testing.T) {
 	c := newCluster()
 	cur := identity.NewCurrent(c.issue("00112233445566ff", worker, time.Now().Add(-time.Minute).Add(2*time.Minute)))
@@ -236,7 +236,7 @@ func TestRenewalKeepsTheListener(t *testing.T) {
 	}
 }
 
-// The connections are what net/http needs for HTTP/2 in both directions.
+// The connections work with net/http's HTTP/2 client and server.
 func TestHTTP2(t *testing.T) {
 	c := newCluster()
 	p := open(t, Config{TLS: c.node(manager).ServerTLS()}, nil)
@@ -306,7 +306,7 @@ func TestDialRefuses(t *testing.T) {
 	if _, err := Dial(ctx, address, anonymous(), "raft"); !errors.Is(err, context.Canceled) {
 		t.Errorf("ended context: %v", err)
 	}
-	// One that accepts and says nothing.
+	// A server that accepts and stays silent.
 	mute := must(net.Listen("tcp", "127.0.0.1:0"))
 	defer mute.Close()
 	ctx, cancel = context.WithTimeout(t.Context(), 50*time.Millisecond)

@@ -32,7 +32,7 @@ func (p *protocol) Accept() (net.Conn, error) {
 	}
 }
 
-// hand puts a connection into the queue. It never waits: a protocol that is not served must not hold up the others.
+// hand queues a connection for Accept. It never blocks, so that a stalled protocol cannot delay the others.
 func (p *protocol) hand(t *tls.Conn) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -59,12 +59,12 @@ func (p *protocol) Close() error {
 	for {
 		select {
 		case t := <-p.queue:
-			_ = t.NetConn().Close() // at once: a farewell may have to wait for the other end
+			_ = t.NetConn().Close() // skip close_notify, which could block on the peer
 		default:
 			return nil
 		}
 	}
 }
 
-// Addr returns where the port is.
+// Addr returns the listen address.
 func (p *protocol) Addr() net.Addr { return p.addr }

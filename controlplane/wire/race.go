@@ -8,13 +8,12 @@ import (
 	"time"
 )
 
-// attemptDelay is how long one of several addresses has before the next one is tried beside it, as RFC 8305, section 5,
-// recommends.
+// attemptDelay is the delay between connection attempts that RFC 8305, section 5, recommends.
 const attemptDelay = 250 * time.Millisecond
 
-// First calls dial for one address after the other, in their order, and returns what the first of them to succeed gives. The
-// next one is not waited for: it is called after a quarter of a second without an answer, or at once after an error. Those
-// calls that come too late are told so by their context, and what they give is closed. The error holds those of all addresses.
+// First dials the addresses in order and returns the first connection that succeeds, as in Happy Eyeballs. It starts
+// the next attempt after 250 ms, or immediately after an error. It cancels the remaining attempts and closes their
+// connections. If all fail, it joins their errors.
 func First[C io.Closer](ctx context.Context, addresses []string, dial func(ctx context.Context, address string) (C, error)) (C, error) {
 	type result struct {
 		conn C
@@ -64,8 +63,7 @@ func First[C io.Closer](ctx context.Context, addresses []string, dial func(ctx c
 	return none, errors.Join(errs...)
 }
 
-// DialAny is Dial for a node that may be reached at several addresses, in order of preference: the first at which a
-// handshake succeeds is taken.
+// DialAny is like Dial for a node with several addresses, in order of preference. The first successful handshake wins.
 func DialAny(ctx context.Context, addresses []string, cfg *tls.Config, protocol string) (*tls.Conn, error) {
 	return (*Network)(nil).ConnectAny(ctx, addresses, cfg, protocol)
 }

@@ -12,7 +12,7 @@ import (
 	"time"
 )
 
-// book has what happened, in its order.
+// book records events in order.
 type book struct {
 	mu    sync.Mutex
 	lines []string
@@ -30,7 +30,7 @@ func (b *book) String() string {
 	return strings.Join(b.lines, " ")
 }
 
-// line is a connection that notes down that it was closed.
+// line is a connection that records its Close.
 type line struct {
 	to     string
 	closed *book
@@ -41,11 +41,11 @@ func (l line) Close() error {
 	return nil
 }
 
-// TestFirst dials in virtual time. Each address says after how many milliseconds it answers, with ! before those that refuse.
+// TestFirst dials in virtual time. Each address is its delay in milliseconds, prefixed with ! if it refuses.
 func TestFirst(t *testing.T) {
 	for name, c := range map[string]struct {
 		addresses string
-		want      string // what is got, or the error with ! before it
+		want      string // the result, or the error prefixed with !
 		after     time.Duration
 		dialled   string
 		closed    string
@@ -90,7 +90,7 @@ func TestFirst(t *testing.T) {
 					return line{address, &closed}, nil
 				})
 				took := time.Since(begin)
-				time.Sleep(time.Second) // virtual: what is late comes to its end
+				time.Sleep(time.Second) // let late attempts finish, in virtual time
 				synctest.Wait()
 				if want, fails := strings.CutPrefix(c.want, "!"); fails {
 					if err == nil || err.Error() != want {

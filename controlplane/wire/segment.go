@@ -8,13 +8,12 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// maxSegment is the most payload that a TCP segment carries here, in bytes: what fits a packet of 1280 with the headers
-// of IPv6 and TCP, which every path carries (RFC 8200, section 5). A router that takes less than its interface says, and
-// swallows the ICMP message about it, would otherwise let small requests through and hang on the first large one. The
-// state of a cluster is no bulk, so that little is lost.
+// maxSegment is the control port's TCP MSS in bytes. It fits the IPv6 minimum MTU of 1280 (RFC 8200, section 5).
+// Otherwise a path MTU black hole would pass small requests and hang large ones. The cluster state is small, so the
+// cost is low.
 const maxSegment = 1280 - 40 - 20
 
-// small has a socket send and announce segments of maxSegment, before it connects or listens.
+// small sets TCP_MAXSEG to maxSegment before a socket connects or listens.
 func small(_, _ string, c syscall.RawConn) error {
 	var err error
 	if cerr := c.Control(func(fd uintptr) {

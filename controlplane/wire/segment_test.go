@@ -8,7 +8,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// TestSegments looks at what both ends of a connection agreed on: on loopback it would be 64 KB.
+// TestSegments checks the negotiated MSS, which would otherwise be 64 KB on loopback.
 func TestSegments(t *testing.T) {
 	c := newCluster().node(manager)
 	l, err := Listen(Config{Address: netip.MustParseAddrPort("127.0.0.1:0"), TLS: c.ServerTLS("a"), Protocols: []string{"a"}})
@@ -16,7 +16,7 @@ func TestSegments(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer l.Close()
-	conn, err := (&net.Dialer{}).Dial("tcp", l.Addr().String()) // one that does not limit itself
+	conn, err := (&net.Dialer{}).Dial("tcp", l.Addr().String()) // a client without an MSS limit
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -25,7 +25,7 @@ func TestSegments(t *testing.T) {
 		t.Errorf("who connects here sends segments of %d bytes, want at most %d", got, maxSegment)
 	}
 
-	free, err := net.Listen("tcp", "127.0.0.1:0") // one that does not limit itself
+	free, err := net.Listen("tcp", "127.0.0.1:0") // a listener without an MSS limit
 	if err != nil {
 		t.Fatal(err)
 	}

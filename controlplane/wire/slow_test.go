@@ -39,7 +39,7 @@ type from struct {
 
 func (f from) RemoteAddr() net.Addr { return f.addr }
 
-// Who sends a byte a second to keep its handshake going is through after ten seconds, however many it is.
+// Clients that trickle one byte per second are disconnected after ten seconds, however many there are.
 func TestSlowHandshakesEndInTime(t *testing.T) {
 	cfg := newCluster().node(manager).ServerTLS()
 	synctest.Test(t, func(t *testing.T) {
@@ -80,7 +80,7 @@ func TestSlowHandshakesEndInTime(t *testing.T) {
 	})
 }
 
-// After its handshake a connection has all the time that its protocol gives it.
+// The handshake deadline is cleared after the handshake.
 func TestDeadlineEndsWithTheHandshake(t *testing.T) {
 	cfg := newCluster().node(manager).ServerTLS()
 	synctest.Test(t, func(t *testing.T) {
@@ -111,7 +111,7 @@ func TestDeadlineEndsWithTheHandshake(t *testing.T) {
 	})
 }
 
-// The end does not wait for handshakes.
+// Shutdown does not wait for handshakes.
 func TestEndDoesNotWaitForHandshakes(t *testing.T) {
 	cfg := newCluster().node(manager).ServerTLS()
 	synctest.Test(t, func(t *testing.T) {
@@ -131,7 +131,7 @@ func TestEndDoesNotWaitForHandshakes(t *testing.T) {
 	})
 }
 
-// However fast they come, only so many handshakes compute at once: one that has given way counts until it has ended.
+// Concurrent handshakes are bounded at any arrival rate. An evicted one counts until its goroutine ends.
 func TestGoroutinesAreBounded(t *testing.T) {
 	cfg := newCluster().node(manager).ServerTLS()
 	synctest.Test(t, func(t *testing.T) {

@@ -8,29 +8,30 @@ import (
 	"time"
 )
 
-// Stats says what a Listener has and had to do.
+// Stats holds a Listener's gauges and counters.
 type Stats struct {
-	// Now.
-	Handshakes  int // under way
-	Connections int // all of them, those in their handshake included
+	// Gauges.
+	Handshakes  int // in progress
+	Connections int // all connections, including handshakes
 	Anonymous   int // established without a client's certificate
 
-	// Since the start. Accepted connections end as one of the others, or end before their handshake.
+	// Counters since the start. Each accepted connection also appears in one of the other counters, unless it closes
+	// before its handshake.
 	Accepted    uint64
 	Established uint64 // handed to their protocol
 	Failed      uint64 // the handshake did not succeed
 	TimedOut    uint64 // the handshake took too long
-	Refused     uint64 // by Config.Check, later ones by Recheck included
-	Evicted     uint64 // gave way to younger ones, established ones without a certificate included
-	OverSource  uint64 // one source has too many without a certificate
-	Overflow    uint64 // nobody took them from their protocol
+	Refused     uint64 // rejected by Config.Check, including in Recheck
+	Evicted     uint64 // closed at a global limit, including established anonymous connections
+	OverSource  uint64 // rejected by the per-source limit
+	Overflow    uint64 // the protocol's queue was full or closed
 }
 
 type counters struct {
 	accepted, established, failed, timedOut, refused, evicted, overSource, overflow atomic.Uint64
 }
 
-// Stats returns what the listener has to do at the moment and had to do.
+// Stats returns the current gauges and counters.
 func (l *Listener) Stats() Stats {
 	l.mu.Lock()
 	s := Stats{Handshakes: l.handshakes.Len(), Connections: len(l.conns), Anonymous: l.anonymous.Len()}
@@ -41,17 +42,17 @@ func (l *Listener) Stats() Stats {
 	return s
 }
 
-// noisePause is how far apart warnings are: whoever can connect can cause one, and must not fill the disk by it.
+// noisePause is the minimum time between warnings. Any client can cause one and must not be able to fill the disk.
 const noisePause = time.Second
 
-// noise thins out warnings.
+// noise rate-limits warnings.
 type noise struct {
 	mu   sync.Mutex
 	next time.Time
-	kept int // not logged since the last one that was
+	kept int // warnings suppressed since the last logged one
 }
 
-// warn logs what a stranger caused, once a second at most, with the number of those left out before.
+// warn logs a client-triggered warning at most once per second, with the number of suppressed ones.
 func (l *Listener) warn(remote net.Addr, what string, err error) {
 	l.noise.mu.Lock()
 	defer l.noise.mu.Unlock()

@@ -11,7 +11,7 @@ import (
 
 var _ api.Capturer = (*Node)(nil)
 
-// Capture implements api.Capturer. It sends Content.Captured once, and then nothing but signs of life.
+// Capture implements api.Capturer. It sends Content.Captured once, followed by keepalives.
 func (n *Node) Capture(ctx context.Context, _ *overlaydv1.CaptureRequest, send func(*overlaydv1.CaptureResponse) error) error {
 	all := read(n, &n.c.Captured)
 	for {

@@ -19,7 +19,7 @@ import (
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 )
 
-// ClusterContent is what a Cluster holds. A node of it is the one that is asked if its Self is set.
+// ClusterContent is the state of a Cluster. The node with Self set is the local one.
 type ClusterContent struct {
 	ID        string // empty: the node is in no cluster
 	Nodes     []*overlaydv1.Node
@@ -29,19 +29,19 @@ type ClusterContent struct {
 	Manager   string
 	NoQuorum  bool
 	Problems  []string
-	Warnings  []string // about each new network
-	Index     uint64   // of the last change
+	Warnings  []string // returned for each new network
+	Index     uint64   // index of the last change
 	Rules     *overlaydv1.Rules
 }
 
-// Cluster is an api.Cluster that keeps all in memory. It allocates in the simplest way there is, and refuses
-// what the tests of its users need to see refused. IDs and tokens are the same in every run.
+// Cluster is an in-memory api.Cluster. It allocates sequentially and implements only the refusals that tests need. IDs
+// and tokens are deterministic.
 type Cluster struct {
 	mu      sync.Mutex
 	c       ClusterContent
 	now     time.Time
 	fail    error
-	last    uint64 // number of the ID given out last
+	last    uint64 // last allocated ID
 	changes int
 }
 
@@ -50,28 +50,28 @@ var _ api.Cluster = (*Cluster)(nil)
 // NewCluster returns a Cluster with content c, at the time now.
 func NewCluster(now time.Time, c ClusterContent) *Cluster { return &Cluster{now: now, c: c} }
 
-// Change lets f change the content.
+// Change calls f with the content locked.
 func (c *Cluster) Change(f func(*ClusterContent)) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	f(&c.c)
 }
 
-// Fail lets every call from now on fail with err, or none if that is nil.
+// Fail makes all later calls return err. nil restores normal operation.
 func (c *Cluster) Fail(err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.fail = err
 }
 
-// Calls returns how many calls came that could change something.
+// Calls returns the number of mutating calls received.
 func (c *Cluster) Calls() int {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.changes
 }
 
-// enter begins a call, and holds c.mu unless it fails. A member's call needs a cluster.
+// enter starts a call. On success it returns with c.mu held. member requires the node to be in a cluster.
 func (c *Cluster) enter(member, change bool) error {
 	c.mu.Lock()
 	if change {
@@ -90,7 +90,7 @@ func (c *Cluster) enter(member, change bool) error {
 	return err
 }
 
-// id gives out an ID.
+// id allocates an ID.
 func (c *Cluster) id() string {
 	c.last++
 	return fmt.Sprintf("%016x", 0xa000+c.last)
@@ -134,7 +134,7 @@ func (c *Cluster) Init(_ context.Context, req *overlaydv1.InitRequest) (*overlay
 	return &overlaydv1.InitResponse{ClusterId: c.c.ID, Node: proto.CloneOf(n), Tokens: c.tokens("")}, nil
 }
 
-// Join implements api.Membership. Every token is taken, for the role that it names.
+// Join implements api.Membership. It accepts any token and derives the role from it.
 func (c *Cluster) Join(_ context.Context, req *overlaydv1.JoinRequest) (*overlaydv1.JoinResponse, error) {
 	if err := c.enter(false, true); err != nil {
 		return nil, err
@@ -218,7 +218,7 @@ func (c *Cluster) RotateToken(_ context.Context, req *overlaydv1.RotateTokenRequ
 	return &overlaydv1.RotateTokenResponse{Tokens: c.tokens(req.Role)}, nil
 }
 
-// Backup implements api.Archive: it writes the nodes, a line each, more than one chunk of them.
+// Backup implements api.Archive. It writes one line per node, repeated to exceed one chunk.
 func (c *Cluster) Backup(_ context.Context, w io.Writer) error {
 	if err := c.enter(true, false); err != nil {
 		return err
@@ -238,9 +238,9 @@ func (c *Cluster) Backup(_ context.Context, w io.Writer) error {
 	return err
 }
 
-// Restore implements api.Archive: it takes what Backup gave.
+// Restore implements api.Archive. It accepts the output of Backup.
 func (c *Cluster) Restore(_ context.Context, r io.Reader) (*overlaydv1.RestoreResponse, error) {
-	data, err := io.ReadAll(r) // the caller decides how long this takes: no lock
+	data, err := io.ReadAll(r) // read without the lock, because the caller may be slow
 	if err != nil {
 		return nil, fmt.Errorf("read the backup: %w", err)
 	}

@@ -25,7 +25,7 @@ type Content struct {
 	FDB      map[string][]*overlaydv1.FDBEntry // by network, sorted by MAC
 	Drops    []*overlaydv1.Drop
 	Samples  []*overlaydv1.DropSample // sorted by Seq
-	Findings []*overlaydv1.Finding    // the gravest first
+	Findings []*overlaydv1.Finding    // most severe first
 	Cluster  api.Cluster              // nil: not offered
 	// Explanation is the answer to every ExplainRequest; nil: the node is in no cluster.
 	Explanation *overlaydv1.ExplainResponse
@@ -33,7 +33,7 @@ type Content struct {
 	Captured    []*overlaydv1.CaptureResponse
 }
 
-// Node is an api.Node with content of the test's choice.
+// Node is an api.Node that serves content supplied by the test.
 type Node struct {
 	mu sync.Mutex
 	c  Content
@@ -48,7 +48,7 @@ var (
 // New returns a Node that serves c.
 func New(c Content) *Node { return &Node{c: c} }
 
-// Change lets f change the content.
+// Change calls f with the content locked.
 func (n *Node) Change(f func(*Content)) {
 	n.mu.Lock()
 	defer n.mu.Unlock()

@@ -33,7 +33,7 @@ func (c *Cluster) network(ref string) (*overlaydv1.ClusterNetwork, error) {
 	return nil, api.Errorf(api.NotFound, "network", "there is no network %q; see `overlayctl network ls`", ref)
 }
 
-// enterAt is enter for a member's call about the node or network ref, which it returns.
+// enterAt calls enter and looks up the node or network ref.
 func enterAt[T any](c *Cluster, change bool, find func(ref string) (*T, error), ref string) (*T, error) {
 	if err := c.enter(true, change); err != nil {
 		return nil, err
@@ -256,7 +256,7 @@ func (c *Cluster) UpdateEndpoint(_ context.Context, req *overlaydv1.UpdateEndpoi
 	return &overlaydv1.UpdateEndpointResponse{Endpoint: proto.CloneOf(e)}, nil
 }
 
-// endpoint finds one of a network by its name or ID.
+// endpoint looks up an endpoint of n by name or ID.
 func (c *Cluster) endpoint(n *overlaydv1.ClusterNetwork, name string) (*overlaydv1.Endpoint, error) {
 	for _, e := range c.c.Endpoints {
 		if e.NetworkId == n.Id && (e.Name == name || e.Id == name) {

@@ -1,16 +1,15 @@
-// Package gossiptest is a network in memory for tests of gossip: packets and streams between transports of
-// hashicorp/memberlist, with latency, loss, partitions, and paths that swallow large packets.
+// Package gossiptest is an in-memory network for gossip tests. It carries packets and streams between
+// hashicorp/memberlist transports, with latency, loss, partitions and MTU black holes.
 //
-// It takes its time from package time and waits for nothing else, so that under testing/synctest a cluster
-// of a thousand nodes lives in virtual time. What it draws at random comes from a seed. Runs are still not equal to
-// the last packet: memberlist draws from the runtime's random source, and the order of goroutines that run at
-// the same virtual instant is open. So tests should ask for what holds in every run.
+// It blocks only on package time, so testing/synctest can run a thousand nodes in virtual time. Its randomness is
+// seeded. Runs are still not identical, because memberlist uses the runtime's random source and goroutine order varies.
+// Tests should assert only invariants.
 //
-// Packets may be lost, and arrive in another order than sent when latency varies. Streams are reliable: loss
-// does not touch them, nor does Link.MTU, as TCP segments follow the path. A partition stops both.
+// Packets may be lost, and reordered by jitter. Streams are reliable and unaffected by loss and Link.MTU, because TCP
+// segments are sized to the path. A partition blocks both.
 //
-// Concurrency: all methods may be called by many goroutines. Each packet under way is one timer; there are no
-// other goroutines.
+// Concurrency: all methods are safe for concurrent use. Each packet in flight is one timer. There are no other
+// goroutines.
 //
 // The package must not import gossip.
 package gossiptest

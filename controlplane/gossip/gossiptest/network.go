@@ -12,17 +12,17 @@ import (
 	"github.com/hashicorp/memberlist"
 )
 
-// Link is what a path between two nodes is like.
+// Link describes the path between two nodes.
 type Link struct {
 	Latency time.Duration // one way
 	Jitter  time.Duration // added to Latency, random from 0 to this
-	Loss    float64       // part of packets that get lost, 0 to 1
-	// MTU is the size in bytes of the largest IP packet that gets through, with headers of 20 or 40 and 8
-	// bytes. Larger ones vanish, as where ICMP is filtered. 0 = no limit.
+	Loss    float64       // fraction of packets lost, 0 to 1
+	// MTU is the size in bytes of the largest IP packet, including the IP and UDP headers. Larger packets are silently
+	// dropped. 0 = no limit.
 	MTU int
 }
 
-// Counts are what a transport has sent and received. Bytes are payloads.
+// Counts holds a transport's traffic counters. Byte counts cover payloads.
 type Counts struct {
 	PacketsSent, PacketsReceived         uint64
 	BytesSent, BytesReceived             uint64
@@ -31,19 +31,19 @@ type Counts struct {
 	Lost                                 uint64 // packets sent that did not arrive
 }
 
-// Packet is one packet as it is on the way.
+// Packet is a packet in flight.
 type Packet struct {
 	From, To netip.AddrPort
-	Payload  []byte // not to be changed
+	Payload  []byte // must not be modified
 }
 
-// Network joins transports. Make one with NewNetwork.
+// Network connects transports. Create it with NewNetwork.
 type Network struct {
 	mu         sync.Mutex
 	random     *rand.Rand
 	link       Link
 	transports map[netip.AddrPort]*Transport
-	group      map[netip.AddrPort]int // 0 = in none
+	group      map[netip.AddrPort]int // 0 = no group
 	oneWay     []cut
 	tap        func(Packet)
 }
@@ -61,15 +61,15 @@ func NewNetwork(seed uint64) *Network {
 	}
 }
 
-// SetLink makes all paths like l from now on.
+// SetLink applies l to all paths.
 func (n *Network) SetLink(l Link) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.link = l
 }
 
-// Partition cuts every path between nodes of different groups, both ways. Nodes that are in no group make one
-// more. It replaces an earlier partition.
+// Partition blocks traffic between groups in both directions. Unlisted nodes form one more group. It replaces an
+// earlier partition.
 func (n *Network) Partition(groups ...[]netip.AddrPort) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -81,7 +81,7 @@ func (n *Network) Partition(groups ...[]netip.AddrPort) {
 	}
 }
 
-// CutOneWay makes nothing that nodes in from send arrive at nodes in to.
+// CutOneWay drops all traffic from the nodes in from to the nodes in to.
 func (n *Network) CutOneWay(from, to []netip.AddrPort) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -95,15 +95,14 @@ func (n *Network) Heal() {
 	n.group, n.oneWay = nil, nil
 }
 
-// Tap has f called for every packet that is sent, whether it arrives or not. f must not block nor call the
-// network. nil ends it.
+// Tap calls f for every packet sent, even a lost one. f must not block or call the Network. nil removes the tap.
 func (n *Network) Tap(f func(Packet)) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.tap = f
 }
 
-// Inject delivers a packet at once, whoever it says it is from.
+// Inject delivers a packet immediately, with any source address.
 func (n *Network) Inject(p Packet) error {
 	n.mu.Lock()
 	to := n.transports[p.To]
@@ -115,12 +114,12 @@ func (n *Network) Inject(p Packet) error {
 	return nil
 }
 
-// Transport makes a transport at an address. The address of one that has been shut down can be used again.
+// Transport creates a transport at an address. An address can be reused after Shutdown.
 func (n *Network) Transport(a netip.AddrPort) (*Transport, error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if n.transports[a] != nil {
-		return nil, fmt.Errorf("making a transport at %v: there is one", a)
+		return nil, fmt.Errorf("creating a transport at %v: the address is in use", a)
 	}
 	t := &Transport{
 		net: n, addr: a, done: make(chan struct{}),
@@ -131,7 +130,7 @@ func (n *Network) Transport(a netip.AddrPort) (*Transport, error) {
 	return t, nil
 }
 
-// passes reports whether anything gets from one node to the other. The lock must be held.
+// passes reports whether traffic can flow from one node to another. The lock must be held.
 func (n *Network) passes(from, to netip.AddrPort) bool {
 	if n.group != nil && n.group[from] != n.group[to] {
 		return false
@@ -139,7 +138,7 @@ func (n *Network) passes(from, to netip.AddrPort) bool {
 	return !slices.ContainsFunc(n.oneWay, func(c cut) bool { return slices.Contains(c.from, from) && slices.Contains(c.to, to) })
 }
 
-// delay draws how long something takes. The lock must be held.
+// delay returns the latency plus random jitter. The lock must be held.
 func (n *Network) delay() time.Duration {
 	d := n.link.Latency
 	if n.link.Jitter > 0 {
@@ -148,7 +147,7 @@ func (n *Network) delay() time.Duration {
 	return d
 }
 
-// send takes a packet on its way, and reports whether it will arrive unless to is gone by then.
+// send schedules the delivery of a packet. It returns false if the packet is dropped.
 func (n *Network) send(from, to netip.AddrPort, b []byte) bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -170,7 +169,7 @@ func (n *Network) send(from, to netip.AddrPort, b []byte) bool {
 	return true
 }
 
-// reach returns the transport at an address if something gets there and back, and how long one way takes.
+// reach returns the transport at to and the one-way delay, if the path works in both directions.
 func (n *Network) reach(from, to netip.AddrPort) (*Transport, time.Duration) {
 	n.mu.Lock()
 	defer n.mu.Unlock()

@@ -13,7 +13,7 @@ import (
 	"github.com/hashicorp/memberlist"
 )
 
-// socketBuffer is how many packets wait for a node that is busy. More are lost, as with a socket.
+// socketBuffer is the length of a node's receive queue. Further packets are dropped.
 const socketBuffer = 4096
 
 var errShutdown = errors.New("the transport is shut down")
@@ -34,7 +34,7 @@ type Transport struct {
 
 var _ memberlist.Transport = (*Transport)(nil)
 
-// Counts returns what has passed so far.
+// Counts returns the current counters.
 func (t *Transport) Counts() Counts {
 	return Counts{
 		PacketsSent: t.packetsSent.Load(), PacketsReceived: t.packetsReceived.Load(),
@@ -49,7 +49,7 @@ func (t *Transport) FinalAdvertiseAddr(string, int) (net.IP, int, error) {
 	return t.addr.Addr().AsSlice(), int(t.addr.Port()), nil
 }
 
-// WriteTo implements memberlist.Transport. Like a socket it does not tell that a packet got lost.
+// WriteTo implements memberlist.Transport. Like a UDP socket, it does not report loss.
 func (t *Transport) WriteTo(b []byte, addr string) (time.Time, error) {
 	to, err := netip.ParseAddrPort(addr)
 	if err != nil {
@@ -88,7 +88,7 @@ func (t *Transport) PacketCh() <-chan *memberlist.Packet { return t.packets }
 // StreamCh implements memberlist.Transport.
 func (t *Transport) StreamCh() <-chan net.Conn { return t.streams }
 
-// DialTimeout implements memberlist.Transport. Where nothing gets through it takes the whole timeout.
+// DialTimeout implements memberlist.Transport. It blocks for the full timeout if the peer is unreachable.
 func (t *Transport) DialTimeout(addr string, timeout time.Duration) (net.Conn, error) {
 	to, err := netip.ParseAddrPort(addr)
 	if err != nil {
@@ -141,7 +141,7 @@ type conn struct {
 	local, remote *Transport
 }
 
-// Write sends b after the latency of the path. What cannot get through vanishes, and the other end waits.
+// Write sends b after the path's latency. During a partition it silently drops b.
 func (c *conn) Write(b []byte) (int, error) {
 	n := c.local.net
 	n.mu.Lock()

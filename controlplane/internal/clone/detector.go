@@ -20,11 +20,11 @@ import (
 )
 
 const (
-	// Path returns the ID of the process that answers.
+	// Path is the HTTP path that returns the daemon's random process ID.
 	Path = "/overlayd/process"
-	// askTime limits such a request.
+	// askTime is the timeout of a request to Path.
 	askTime = time.Second
-	// askAgain is how often a clone asks again, so that the original goes on reporting it.
+	// askAgain is how often a clone repeats the request, so that the original keeps reporting it.
 	askAgain = 15 * time.Second
 	// reportStays is how long a clone is reported after its last request.
 	reportStays = time.Minute
@@ -47,7 +47,7 @@ type Detector struct {
 
 	mu       sync.Mutex
 	original string               // address of the host that this one is a clone of; "" = none
-	reports  map[string]time.Time // when each problem was last seen, by its text for people
+	reports  map[string]time.Time // when each problem was last seen, by message
 	compared time.Time            // last check whether two other hosts share an identity
 }
 
@@ -66,7 +66,7 @@ func (d *Detector) report(text string) {
 	d.reports[text] = time.Now()
 }
 
-// Reports describes, for people, which hosts share an identity.
+// Reports returns human-readable reports of hosts that share an identity.
 func (d *Detector) Reports() []string {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -84,10 +84,9 @@ func (d *Detector) Refusal() error {
 	return peer.Refusef("another host, at %s, has the identity of this node, as after cloning a disk, so this one stays out of the cluster. To make it a separate node, run `overlayctl leave --force` and join again. If the other host is the copy, do that there, and restart overlayd here", d.original)
 }
 
-// elsewhere returns the addresses that the cluster has for the control port of this node and that are not on this
-// host.
+// elsewhere returns this node's registered control addresses that are not local to this host.
 func (d *Detector) elsewhere() []string {
-	own, _ := net.InterfaceAddrs() // without addresses, nothing is on this host
+	own, _ := net.InterfaceAddrs() // on error, no address counts as local
 	self := d.peers.Self
 	return slices.DeleteFunc(peer.HostPorts(d.peers.Replica.Node(self.ID), uint32(self.ControlPort)), func(at string) bool {
 		a, err := netip.ParseAddrPort(at)
@@ -98,13 +97,13 @@ func (d *Detector) elsewhere() []string {
 	})
 }
 
-// Check returns ErrClone, and has Run return it, if another host answers with this node's identity.
+// Check returns ErrClone if another host answers with this node's identity. Run then returns ErrClone too.
 func (d *Detector) Check(ctx context.Context) error {
 	if d.Refusal() != nil {
 		return ErrClone
 	}
 	for _, a := range peer.AskAll(d.elsewhere(), func(at string) (string, error) { return d.processAt(ctx, d.peers.Self.ID, at) }) {
-		// An address that leads back here, such as a floating one, returns the ID of this process.
+		// An address that maps to this host, such as a floating IP, returns the ID of this process.
 		if a.Err == nil && a.Value != d.process {
 			d.mu.Lock()
 			d.original = a.From
@@ -178,8 +177,8 @@ func (d *Detector) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	peer.WriteJSON(w, process{d.process})
 }
 
-// Conflict checks a report of the gossip that a node is at two addresses: two hosts may answer as that node, or it may
-// have moved. It checks one node at a time.
+// Conflict investigates a node that gossip has seen at two addresses. The node may have been cloned or may have moved.
+// Conflict checks one node at a time.
 func (d *Detector) Conflict(id string, a, b netip.Addr) {
 	d.peers.Seen(id, b) // perhaps a manager whose new address this node could not learn
 	n := d.peers.Replica.Node(id)

@@ -1,8 +1,8 @@
-// Package clone detects hosts that share the identity of a node, as after cloning a disk.
+// Package clone detects hosts that share a node identity, for example after a disk was cloned.
 //
-// Two such hosts would take containers and addresses from each other and vote twice. So a node checks whether another
-// process answers with its own certificate, at those of its addresses in the cluster that are not on this host. If one
-// does, this host is the clone and takes no part until an operator decides. The original reports the clone as well.
+// Two such hosts would take containers and addresses from each other and vote twice. A node therefore probes each of
+// its registered addresses that is not local. If another process answers with the node's certificate, this host is the
+// clone and stays out of the cluster until an operator intervenes. The original reports the clone as well.
 //
-// A Detector owns the verdict and the reports. Any goroutine may use it. Conflict starts a goroutine: see Wait.
+// A Detector holds the result and the reports. It is safe for concurrent use. Conflict starts a goroutine: see Wait.
 package clone

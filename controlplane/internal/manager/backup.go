@@ -31,9 +31,8 @@ func (s *Server) Restore(ctx context.Context, backup io.Reader) (uint64, error) 
 	return s.Store.Index(), nil
 }
 
-// checkBackup reports whether this cluster can continue from the state of a backup. If the authority was replaced
-// since the backup, the present secrets are kept: the nodes no longer trust the old authority, and its key and tokens
-// must stay worthless.
+// checkBackup checks that a backup can be restored into this cluster. If the CA was rotated since the backup, it keeps
+// the current secrets: the nodes no longer trust the old CA, and its key and tokens must stay invalid.
 func (s *Server) checkBackup(r io.Reader) (io.WriterTo, error) {
 	store := state.NewStore()
 	if err := store.Restore(r); err != nil {
@@ -42,7 +41,7 @@ func (s *Server) checkBackup(r io.Reader) (io.WriterTo, error) {
 	if here := s.Store.ClusterID(); here != "" && store.ClusterID() != here {
 		return nil, peer.Refusef("the backup is of cluster %s, and this is %s: restore it on a host that is in no cluster", store.ClusterID(), here)
 	}
-	if v := store.Rules(); v > max(s.Store.Rules(), 1) { // older managers would stop at it, and older workers not follow
+	if v := store.Rules(); v > max(s.Store.Rules(), 1) { // older managers would halt, and older workers could not sync
 		ctx, cancel := context.WithTimeout(context.Background(), peer.CallTimeout)
 		defer cancel()
 		if err := s.peers.RequireVersion(ctx, s.Store.Nodes(), v); err != nil {
@@ -57,9 +56,9 @@ func (s *Server) checkBackup(r io.Reader) (io.WriterTo, error) {
 	return store.Snapshot(), nil
 }
 
-// keepNodes adds the present nodes to a state that is older than their membership. Otherwise managers that joined
-// later, perhaps this one, would leave. It is also a change that reaches every node: their replicas have a later index
-// than the backup, so nothing else would tell them that the managers went back.
+// keepNodes adds the current nodes to a restored state. Otherwise managers that joined after the backup, perhaps this
+// one, would leave. It also commits a change that reaches every node. Replicas have a higher index than the backup, so
+// they would not otherwise notice the rollback.
 func (s *Server) keepNodes(ctx context.Context, present []*statev1.Node) error {
 	var errs []error
 	for _, n := range present {
@@ -80,7 +79,7 @@ func (s *Server) keepNodes(ctx context.Context, present []*statev1.Node) error {
 	self := s.peers.Self.ID
 	for _, a := range []statev1.Availability{statev1.Availability_AVAILABILITY_DRAIN, statev1.Availability_AVAILABILITY_ACTIVE, s.Store.Node(self).GetAvailability()} {
 		if _, err := s.Propose(ctx, UpdateNode(&statev1.UpdateNode{Id: self, Availability: a})); err != nil {
-			errs = append(errs, fmt.Errorf("tell the other nodes: %w", err))
+			errs = append(errs, fmt.Errorf("notify the other nodes: %w", err))
 		}
 	}
 	return errors.Join(errs...)
@@ -91,15 +90,15 @@ func (s *Server) keepNodes(ctx context.Context, present []*statev1.Node) error {
 func (s *Server) removeSpares(ctx context.Context) error {
 	for slices.ContainsFunc(s.Store.Endpoints("", ""), func(e *statev1.Endpoint) bool { return e.Spare }) {
 		if _, err := s.Propose(ctx, &statev1.Command{Kind: &statev1.Command_CollectLeases{CollectLeases: &statev1.CollectLeases{Spares: true}}}); err != nil {
-			return fmt.Errorf("remove the addresses that nodes had in stock: %w", err)
+			return fmt.Errorf("remove the nodes' spare addresses: %w", err)
 		}
 	}
 	return nil
 }
 
-// Recreate makes a cluster anew from a backup, and returns the result of adding self as its first manager. That may
-// have the address of a node of the backup, as when the same host was installed again. That node is then gone, with
-// its endpoints. It has to give up the address before it is removed, because it may be the last manager.
+// Recreate rebuilds a cluster from a backup and returns the result of adding self as its first manager. self may have
+// the address of a node in the backup, for example on a reinstalled host. That node is then removed with its endpoints.
+// It may be the last manager, so it first releases the address and is removed after self is added.
 func (s *Server) Recreate(ctx context.Context, backup io.Reader, self *statev1.Node) (*statev1.Result, error) {
 	if err := s.Raft.Restore(ctx, backup); err != nil {
 		return nil, err
@@ -109,7 +108,7 @@ func (s *Server) Recreate(ctx context.Context, backup io.Reader, self *statev1.N
 	}
 	former := s.taken(claim{addresses: self.Addresses})
 	for id := range former {
-		nowhere := netip.MustParseAddr("2001:db8::").As16() // for documentation (RFC 3849): nobody has it
+		nowhere := netip.MustParseAddr("2001:db8::").As16() // documentation prefix (RFC 3849), never in use
 		suffix, err := hex.DecodeString(id)
 		if err != nil {
 			return nil, err
@@ -133,7 +132,7 @@ func Recover(dir string, self consensus.Server) error {
 	return consensus.Recover(dir, self, recovering{state.NewStore()})
 }
 
-// recovering is the state while Raft is made anew, when nobody watches it.
+// recovering is the FSM during Recover. It has no watchers.
 type recovering struct{ *state.Store }
 
 func (r recovering) Apply(index uint64, command []byte) any {

@@ -18,10 +18,10 @@ import (
 	"github.com/overlayd/overlayd/internal/loop"
 )
 
-// An underlay address belongs to the node that proves to be there now. Clouds and DHCP reuse addresses, and two hosts
-// may swap theirs. The state refuses an address that another node has. So a manager first asks that node at that
-// address. If the node does not answer there, the manager takes the address away from it, by a command that every
-// release knows.
+// An underlay address belongs to the node that currently authenticates there. Clouds and DHCP reuse addresses, and two
+// hosts may swap theirs. The state rejects an address that another node holds, so a manager first probes the holder at
+// that address. If the holder does not answer, the manager revokes the address with a command that every release
+// supports.
 
 const (
 	// answerTime is how long a node has to answer at an address that another one claims. Its daemon may be
@@ -29,16 +29,16 @@ const (
 	answerTime = 2 * time.Second
 	// answerAgain is the time between two attempts.
 	answerAgain = 200 * time.Millisecond
-	// Unasked is part of the refusal that the state returns without asking the other node. It shows that the leader
-	// does not grant claims, as leaders of the first release do not.
+	// Unasked is a substring of the state's refusal of a duplicate address. It identifies a leader that did not probe
+	// the holder, such as one that runs the first release.
 	Unasked = "remove that node if it is gone"
 )
 
-// claim is the part of a command that gives addresses to a node.
+// claim is the part of a command that assigns addresses to a node.
 type claim struct {
-	node      string // its ID
+	node      string // node ID
 	addresses []string
-	field     string // of the command that has them
+	field     string // command field that holds the addresses
 }
 
 func claimOf(c *statev1.Command) claim {
@@ -61,7 +61,7 @@ func (s *Server) taken(k claim) map[string][]string {
 	return out
 }
 
-// contest asks the nodes that have claimed addresses whether they are still there. It refuses if one of them is.
+// contest probes the current holders of the claimed addresses. It returns a Refusal if one of them answers.
 func (s *Server) contest(ctx context.Context, k claim, taken map[string][]string) error {
 	type holder struct {
 		node    *statev1.Node
@@ -108,7 +108,7 @@ func (s *Server) answers(ctx context.Context, n *statev1.Node, address string) b
 	for ctx.Err() == nil {
 		c, err := s.peers.Dial(ctx, identity.Expect{NodeID: n.Id, Overdue: true}, netip.AddrPortFrom(usable[0], uint16(n.ControlPort)).String(), peer.ProtocolAPI)
 		if err == nil {
-			_ = c.Close() // nothing was asked
+			_ = c.Close() // no request was sent
 			return true
 		}
 		if errors.Is(err, identity.ErrOtherNode) {
@@ -126,8 +126,7 @@ func (s *Server) answers(ctx context.Context, n *statev1.Node, address string) b
 	}
 }
 
-// grant applies the command c of a claim, on the leader. Before, it takes the addresses from nodes that no longer
-// answer there.
+// grant applies the claim's command c on the leader. It first revokes the addresses from holders that no longer answer.
 func (s *Server) grant(ctx context.Context, k claim, c *statev1.Command) (*statev1.Result, error) {
 	silent := s.taken(k)
 	if err := s.contest(ctx, k, silent); err != nil {
@@ -143,7 +142,7 @@ func (s *Server) grant(ctx context.Context, k claim, c *statev1.Command) (*state
 	defer s.claims.Unlock()
 	for id, list := range s.taken(k) {
 		if _, asked := silent[id]; !asked {
-			continue // it got the address since; the state refuses
+			continue // the node got the address after the probe; the state rejects the claim
 		}
 		if err := s.revoke(ctx, id, list, s.Propose); err != nil {
 			return nil, err
@@ -152,7 +151,7 @@ func (s *Server) grant(ctx context.Context, k claim, c *statev1.Command) (*state
 	return s.Propose(ctx, c)
 }
 
-// revoke takes addresses from a node.
+// revoke removes addresses from a node.
 func (s *Server) revoke(ctx context.Context, id string, lost []string, propose func(context.Context, *statev1.Command) (*statev1.Result, error)) error {
 	n := s.Store.Node(id)
 	if n == nil {
@@ -165,8 +164,8 @@ func (s *Server) revoke(ctx context.Context, id string, lost []string, propose f
 	return nil
 }
 
-// grantForLeader takes addresses away as grant does, after a leader whose release does not has refused the command c.
-// It reports whether to try the command again.
+// grantForLeader revokes addresses like grant, after a leader with an older release has rejected c. It reports whether
+// to retry the command.
 func (s *Server) grantForLeader(ctx context.Context, c *statev1.Command, refusal *statev1.Error) bool {
 	k := claimOf(c)
 	if len(k.addresses) == 0 || !strings.Contains(refusal.GetMessage(), Unasked) || s.m.CatchUp(ctx, s.Store) != nil {

@@ -13,21 +13,22 @@ import (
 )
 
 const (
-	// dutyAgain is how long the leader waits before it retries a failed duty.
+	// dutyAgain is the retry interval for a failed leader task.
 	dutyAgain = time.Second
-	// dutyEvery is how often the leader checks what depends on time alone: leases that end, and old keys.
+	// dutyEvery is how often the leader checks for expired leases and old keys.
 	dutyEvery = 10 * time.Second
-	// collectAfter is how long a new leader leaves ended leases alone. While there was no leader, hosts could not
-	// confirm their endpoints. They try again every 5 s.
+	// collectAfter is a new leader's grace period for expired leases. Hosts could not confirm their endpoints while
+	// there was no leader. They retry every 5 s.
 	collectAfter = 20 * time.Second
-	// longLease is how long a leader leaves a lease alone that ends implausibly late. Hosts take one of a minute.
+	// longLease is how long the leader keeps a lease with an implausibly late expiry. Hosts request one minute.
 	longLease = 5 * time.Minute
 )
 
-// lead does the leader's duties while this manager leads: after an election, when nodes change, and regularly.
+// lead runs the leader's tasks while this manager is the leader: after an election, when nodes change, and
+// periodically.
 func (s *Server) lead(ctx context.Context) {
 	leaders := s.Raft.Watch(ctx)
-	caughtUp := false // the state is at least as new as the leadership
+	caughtUp := false // the store has all entries from before this leadership
 	var again <-chan time.Time
 	for {
 		select {
@@ -45,7 +46,7 @@ func (s *Server) lead(ctx context.Context) {
 		if !s.Raft.IsLeader() {
 			continue
 		}
-		// With an old state, this leader might take the vote from a manager that was added since.
+		// With a stale state, this leader might remove a recently added voter.
 		if caughtUp = caughtUp || s.barrier(ctx); caughtUp && s.duties(ctx) {
 			again = time.After(dutyEvery)
 		} else {
@@ -61,15 +62,15 @@ func (s *Server) barrier(ctx context.Context) bool {
 	return s.Raft.Read(ctx, func() {}) == nil && s.Store.ClusterID() != ""
 }
 
-// duties does what is due, and reports whether all of it worked.
+// duties runs the leader's tasks once and reports whether all succeeded.
 func (s *Server) duties(ctx context.Context) bool {
 	ok := true
 	for what, do := range map[string]func(context.Context) error{
-		"bring the Raft servers in line with the managers": s.reconcileServers,
-		"collect the leases that ended":                    s.collectLeases,
-		"collect the leases of a clock that was ahead":     s.collectLateLeases,
-		"rotate the keys of the gossip":                    s.rotateKeys,
-		"replace the authority of the cluster":             s.replaceAuthority,
+		"reconcile the Raft servers with the managers":    s.reconcileServers,
+		"collect expired leases":                          s.collectLeases,
+		"collect leases issued while the clock was ahead": s.collectLateLeases,
+		"rotate the gossip keys":                          s.rotateKeys,
+		"replace the authority of the cluster":            s.replaceAuthority,
 	} {
 		if err := do(ctx); err != nil && ctx.Err() == nil {
 			ok = false
@@ -79,7 +80,7 @@ func (s *Server) duties(ctx context.Context) bool {
 	return ok
 }
 
-// reconcileServers makes the managers the servers of Raft. New ones start without a vote.
+// reconcileServers makes the Raft configuration match the managers in the state. New servers start as nonvoters.
 func (s *Server) reconcileServers(ctx context.Context) error {
 	servers := map[string]string{} // addresses by ID
 	for _, x := range s.Raft.Servers() {

@@ -39,7 +39,7 @@ func TestNextKeys(t *testing.T) {
 	}
 }
 
-// A lease that was taken before the clock was set back ends all the same.
+// A lease expires even if the clock was set back after it was issued.
 func TestLeaseOfAClockThatWasAhead(t *testing.T) {
 	s := &Server{Store: state.NewStore()}
 	index := uint64(0)

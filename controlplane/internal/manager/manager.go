@@ -25,27 +25,26 @@ const stabilizeTime = 3 * time.Second
 
 var notStarted = &health.Check{Name: "manager", Level: slog.LevelError, Message: "this manager cannot take part in Raft; continuing as a worker"}
 
-var errNoManager = errors.New("this node is no manager")
+var errNoManager = errors.New("this node is not a manager")
 
-// Manager is a member's part in Raft. A worker has one, too, without a Server. Set the exported fields before the
-// first use.
+// Manager is a member's access to Raft. On a worker it has no Server. Set the exported fields before first use.
 type Manager struct {
 	Peers   *peer.Client
 	Replica *replica.Syncer
 	Health  *health.Tracker
-	Dir     string // of Raft
+	Dir     string // Raft directory
 	Timing  consensus.Timing
-	KeyRest time.Duration // least time between two steps of a rotation of secrets
+	KeyRest time.Duration // minimum time between two steps of a key or CA rotation
 	// Follow answers AuthorityService.Follow for this node.
 	Follow func(context.Context) (*peerv1.FollowResponse, error)
-	// Propose applies a command through whichever node leads.
+	// Propose applies a command through the current leader.
 	Propose func(context.Context, *statev1.Command) (*statev1.Result, error)
 	// ForeignVNIs returns the VNIs that other programs use on a UDP port of this host. It may be nil.
 	ForeignVNIs func(port uint16) []uint32
 
 	server atomic.Pointer[Server]
 	stream atomic.Pointer[streamLayer] // takes incoming Raft connections; set before server, and cleared after it
-	lostAt atomic.Pointer[time.Time]   // when this manager gave up changes that the others do not have; nil = never
+	lostAt atomic.Pointer[time.Time]   // when this manager discarded changes that the others lack; nil = never
 }
 
 func (m *Manager) newServer() *Server {
@@ -108,7 +107,7 @@ func (m *Manager) Stop() {
 	s.running.Wait()
 }
 
-// Report records why this manager continues without Raft. nil ends the problem.
+// Report records why this manager runs without Raft. nil clears the problem.
 func (m *Manager) Report(err error) {
 	text := ""
 	if err != nil {
@@ -128,8 +127,8 @@ func (m *Manager) Store() *state.Store {
 	return nil
 }
 
-// Working returns the Server while it takes part in Raft. It returns nil on a worker, and on a manager that has
-// stopped, as with a full disk. Such a manager's state gets old, so it asks the others like a worker.
+// Working returns the Server while it participates in Raft. It returns nil on a worker and on a manager whose Raft has
+// failed, for example with a full disk. That manager's store goes stale, so it queries the others like a worker.
 func (m *Manager) Working() *Server {
 	if s := m.Server(); s != nil && s.Raft.Err() == nil {
 		return s
@@ -156,7 +155,7 @@ func (m *Manager) CatchUp(ctx context.Context, store *state.Store) error {
 	return peer.Unavailable(err)
 }
 
-// LostChanges returns when this manager last gave up changes that the others did not have, or nil.
+// LostChanges returns when this manager last discarded changes that the others lacked, or nil.
 func (m *Manager) LostChanges() *time.Time { return m.lostAt.Load() }
 
 // Status returns this node's own view of Raft, if it is a manager.

@@ -30,8 +30,8 @@ const (
 // errNoLeader is the answer of a manager that knows no leader to forward a request to.
 var errNoLeader = errors.New("this manager is not the leader and knows none")
 
-// otherLeader interprets the error of a call that only the leader answers. elsewhere reports whether it means that this
-// manager does not lead. Then leader has no ID if this manager knows none.
+// otherLeader interprets the error of a leader-only call. elsewhere reports that this manager is not the leader. leader
+// has no ID if the leader is unknown.
 func (m *Manager) otherLeader(err error) (leader peer.Manager, elsewhere bool) {
 	e, elsewhere := errors.AsType[*consensus.NotLeaderError](err)
 	if elsewhere && e.LeaderID != m.Peers.Self.ID {
@@ -64,7 +64,7 @@ func (m *Manager) Route(ctx context.Context, req *peerv1.ProposeRequest) (*peerv
 	first := !req.Forwarded
 	res, err := m.route(ctx, req)
 	if s := m.Server(); err == nil && s != nil && first && req.Forwarded && s.grantForLeader(ctx, req.Command, res.GetResult().GetError()) {
-		req.Forwarded, req.Command.RequestId = false, identity.NewID() // the refusal is stored under the other ID
+		req.Forwarded, req.Command.RequestId = false, identity.NewID() // the refusal is cached under the old request ID
 		return m.route(ctx, req)
 	}
 	return res, err
@@ -103,8 +103,7 @@ func (m *Manager) route(ctx context.Context, req *peerv1.ProposeRequest) (*peerv
 	if leader.ID != "" {
 		return peer.Ask(ctx, m.Peers.Manager(leader, peer.CallTimeout), forward, req)
 	}
-	// The leader may run but not reach this manager, whose address has changed, for example. One of the others is the
-	// leader.
+	// A leader may exist but be unable to reach this manager, for example after an address change. Try all managers.
 	res, err := peer.Ask(ctx, anyManager, forward, req)
 	if peer.IsTransient(err) {
 		err = peer.Unavailable(errNoLeader)
@@ -114,7 +113,7 @@ func (m *Manager) route(ctx context.Context, req *peerv1.ProposeRequest) (*peerv
 
 // decide is Propose after the checks that only the leader can make.
 func (s *Server) decide(ctx context.Context, c *statev1.Command) (*statev1.Result, error) {
-	// Every manager has to apply what is in the log, and would stop at a command that this version does not know.
+	// Every manager must apply each log entry, so an unsupported command would halt them.
 	if err := state.Understood(c); err != nil {
 		return nil, connect.NewError(connect.CodeUnimplemented, err)
 	}
@@ -132,7 +131,7 @@ func (s *Server) decide(ctx context.Context, c *statev1.Command) (*statev1.Resul
 		}
 	}
 	if a := c.GetAddEndpoint(); a.GetLeaseEnd() != nil && c.Time != nil {
-		// The lease ends by the clock of the leader, which also collects it.
+		// Rebase the expiry on the leader's clock, because the leader collects expired leases.
 		now := time.Now()
 		a.LeaseEnd = timestamppb.New(now.Add(a.LeaseEnd.AsTime().Sub(c.Time.AsTime())))
 		c.Time = timestamppb.New(now)
@@ -143,9 +142,8 @@ func (s *Server) decide(ctx context.Context, c *statev1.Command) (*statev1.Resul
 	return s.Propose(ctx, c)
 }
 
-// raiseVersion makes the cluster use a version if all nodes know it. The leader does that when a command needs a newer
-// version, or when an operator finishes the upgrade, and never by itself. Until then every node can go back to its old
-// release.
+// raiseVersion raises the cluster version if all nodes support it. The leader does so only when a command needs the
+// version or an operator finishes the upgrade. Until then every node can be downgraded.
 func (s *Server) raiseVersion(ctx context.Context, version uint32) error {
 	for attempt := 1; s.Store.Rules() < version; attempt++ {
 		nodes := s.Store.Nodes()
@@ -158,7 +156,7 @@ func (s *Server) raiseVersion(ctx context.Context, version uint32) error {
 		}
 		_, err := s.Propose(ctx, &statev1.Command{Kind: &statev1.Command_RaiseRules{RaiseRules: &statev1.RaiseRules{Version: version, Nodes: newest}}})
 		if err == nil {
-			s.log.Info("the cluster uses newer rules now; no node can go back to a release that does not know them", "rules", version)
+			s.log.Info("raised the cluster version; nodes cannot be downgraded to a release that does not support it", "rules", version)
 		} else if peer.Refused(err).GetKind() != statev1.Error_KIND_CONFLICT || attempt == raiseAttempts {
 			return err
 		}
@@ -171,11 +169,11 @@ func losesVoter(c *statev1.Command) string {
 	if u := c.GetUpdateNode(); u.GetRole() == statev1.Role_ROLE_WORKER {
 		return u.Id
 	}
-	return c.GetRemoveNode().GetId() // also with force: to remove a lost manager never costs the majority
+	return c.GetRemoveNode().GetId() // even with force: removing a dead manager never breaks quorum
 }
 
-// canLose refuses if the cluster could make no changes without a manager. The state has its own, clearer refusal for
-// the last manager. canLose checks for a while before it refuses, because a machine may hang for a moment.
+// canLose returns a Refusal if removing a manager would break quorum. The state has a clearer refusal for the last
+// manager. canLose retries briefly, because a host may stall for a moment.
 func (s *Server) canLose(ctx context.Context, id string) error {
 	if len(s.managers()) == 1 {
 		return nil
@@ -189,7 +187,7 @@ func (s *Server) canLose(ctx context.Context, id string) error {
 			return err
 		}
 		if !loop.Sleep(ctx, quorumAgain) || time.Since(began) >= peer.QuickTimeout {
-			text := err.Error() // Raft knows no names
+			text := err.Error() // Raft's errors have IDs, not names
 			for _, n := range s.Store.Nodes() {
 				text = strings.ReplaceAll(text, n.Id, n.Name)
 			}
@@ -208,7 +206,7 @@ func (s *Server) checkQuorum(ctx context.Context, without string) error {
 			return nil, nil
 		}
 		if at, known := s.controlAddress(x.ID); known {
-			x.Address = at // that of Raft may be old
+			x.Address = at // Raft's address may be stale
 		}
 		return peer.Ask(ctx, s.peers.Manager(peer.Manager{ID: x.ID, Address: x.Address}, peer.QuickTimeout), peer.Conn.GetRaft, &peerv1.GetRaftRequest{})
 	}) {

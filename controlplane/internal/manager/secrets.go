@@ -20,17 +20,17 @@ import (
 const (
 	// KeyLen is the length of a gossip key in bytes: AES-256.
 	KeyLen = 32
-	// keyAge is how long one key encrypts the gossip.
+	// keyAge is the rotation interval of the gossip key.
 	keyAge = 12 * time.Hour
 	// keyStep is the time between two steps of a rotation if some nodes do not answer. By then every node has fetched
 	// the keys several times.
 	keyStep = 5 * time.Minute
-	// SuccessionVersion is the first cluster version in which an authority can be replaced. Nodes of the first release
-	// trust one authority only.
+	// SuccessionVersion is the first cluster version that supports CA rotation. Nodes of the first release trust only
+	// one CA.
 	SuccessionVersion = 2
 )
 
-// Steps of a replacement of the authority: see replaceAuthority.
+// Steps of a CA rotation: see replaceAuthority.
 const (
 	StepTrust = "trust"
 	StepRenew = "renew"
@@ -67,7 +67,7 @@ func (s *Server) FreshSecrets(ctx context.Context) (secrets *statev1.Secrets, _ 
 
 // Keys returns the part of the secrets that every node may have.
 func (s *Server) Keys(secrets *statev1.Secrets) *peerv1.GetKeysResponse {
-	authorities := [][]byte{secrets.GetCaCertificate()} // the first one issues
+	authorities := [][]byte{secrets.GetCaCertificate()} // the issuing CA comes first
 	if other := secrets.GetSuccession().GetCertificate(); len(other) > 0 {
 		authorities = append(authorities, other)
 	}
@@ -79,8 +79,8 @@ func (s *Server) managers() []*peerv1.Manager {
 	return peer.ManagersToWire(s.Store.Nodes(), func(n *statev1.Node) []string { return peer.HostPorts(n, n.ControlPort) })
 }
 
-// Renew issues a certificate for a member's present role. It is for the key in the state, or for another one if the
-// caller has proven that it has that key.
+// Renew issues a certificate for a member's current role. The CSR must be for the key in the state, unless the caller
+// has proven that it holds that key.
 func (s *Server) Renew(id string, proven, csr []byte) (*peerv1.RenewResponse, error) {
 	n, secrets := s.Store.Node(id), s.Store.Secrets()
 	if n == nil || secrets == nil {
@@ -91,13 +91,13 @@ func (s *Server) Renew(id string, proven, csr []byte) (*peerv1.RenewResponse, er
 		return nil, connect.NewError(connect.CodeInvalidArgument, err)
 	}
 	if !bytes.Equal(key, n.PublicKey) && (s.Store.Rules() < SuccessionVersion || !bytes.Equal(proven, n.PublicKey)) {
-		return nil, peer.Errorf(connect.CodePermissionDenied, "the certificate request is for another key than the one that the node joined with")
+		return nil, peer.Errorf(connect.CodePermissionDenied, "the certificate request is not for the node's registered key")
 	}
 	cert, err := Issue(secrets, csr, id, n.Role)
 	return &peerv1.RenewResponse{Certificate: cert, CaCertificate: secrets.CaCertificate}, err
 }
 
-// Issue returns a certificate of the authority in secrets. It does not check who asks.
+// Issue signs a certificate with the CA in secrets. It does not authorize the caller.
 func Issue(secrets *statev1.Secrets, csr []byte, id string, role statev1.Role) ([]byte, error) {
 	authority, err := identity.ParseAuthority(secrets.GetCaCertificate(), secrets.GetCaKey())
 	if err != nil {
@@ -106,18 +106,18 @@ func Issue(secrets *statev1.Secrets, csr []byte, id string, role statev1.Role) (
 	return authority.Issue(csr, id, role, time.Now())
 }
 
-// rotation is what this leader has seen of the gossip keys. It matters only in cluster version 1, whose state has no
+// rotation is this leader's record of the gossip key rotation. It matters only in cluster version 1, whose state has no
 // such record. A new leader starts from zero, so a key may live longer.
 type rotation struct {
-	index  uint64    // of the secrets when this leader first saw the step
-	since  time.Time // when that was
+	index  uint64    // index of the secrets when this leader first saw the step
+	since  time.Time // when this leader first saw the step
 	before [][]byte  // the keys before the last step of this leader
 }
 
-// rotateKeys replaces the gossip key regularly, and after a node that knows it was removed. It works in steps, so
-// that every node can always read every other: all nodes learn the new key, then all use it, then the old key goes. A
-// step follows when all nodes have finished the one before, or after keyStep. A node that was away gets the keys when
-// it is back.
+// rotateKeys replaces the gossip key periodically and after a node is removed. It takes three steps, so that all nodes
+// can always decrypt each other's messages: distribute the new key, make it primary, and remove the old key. A step
+// starts when all nodes have completed the previous one, or after keyStep. An offline node fetches the keys when it
+// returns.
 func (s *Server) rotateKeys(ctx context.Context) error {
 	secrets := s.Store.Secrets()
 	if secrets == nil || len(secrets.GossipKeys) == 0 {
@@ -155,7 +155,7 @@ func (s *Server) rotateKeys(ctx context.Context) error {
 		return err
 	}
 	if s.rotation.before = secrets.GossipKeys; len(next) == 1 {
-		s.follow(ctx) // nobody waits for the nodes after the last step
+		s.follow(ctx) // notify the nodes, because no later step polls them
 	}
 	return nil
 }
@@ -175,7 +175,7 @@ func nextKeys(keys, before [][]byte, age time.Duration) [][]byte {
 	return nil
 }
 
-// Step returns the step of a replacement of the authority that the secrets are at, or "".
+// Step returns the current step of a CA rotation, or "".
 func Step(secrets *statev1.Secrets) string {
 	switch next := secrets.GetSuccession(); {
 	case next == nil:
@@ -186,22 +186,22 @@ func Step(secrets *statev1.Secrets) string {
 	return StepRenew
 }
 
-// replaceAuthority takes the next step of a replacement when all nodes have finished the one before. So at any moment
-// every node trusts every other:
+// replaceAuthority advances a CA rotation when all nodes have completed the current step, so that all nodes trust each
+// other throughout:
 //
-//  1. All nodes learn to trust the next authority as well.
-//  2. The next authority issues, and all nodes get certificates from it.
-//  3. The former authority is forgotten.
+//   - All nodes trust the new CA in addition to the old one.
+//   - The new CA starts to issue, and all nodes renew their certificates.
+//   - The old CA is removed.
 //
-// Join tokens, node keys and gossip keys are replaced along with the authority, so an old backup or disk is of no use
-// to anybody. A node that misses a step trusts nobody afterwards, and nobody trusts it. It comes back with a new token.
+// Join tokens, node keys and gossip keys are rotated with the CA, so an old backup or disk grants no access. A node
+// that misses a step can no longer authenticate and must rejoin with a new token.
 func (s *Server) replaceAuthority(ctx context.Context) error {
 	secrets := s.Store.Secrets()
 	step := Step(secrets)
 	if step == "" {
 		return nil
 	}
-	if len(s.Waiting(ctx, secrets, secrets.Succession.SkipUnreachable)) > 0 { // cluster status says for whom it waits
+	if len(s.Waiting(ctx, secrets, secrets.Succession.SkipUnreachable)) > 0 { // `cluster status` lists these nodes
 		time.AfterFunc(s.m.KeyRest, s.wake.Notify)
 		return nil
 	}
@@ -220,7 +220,7 @@ func (s *Server) replaceAuthority(ctx context.Context) error {
 		s.log.Info("all nodes trust the next authority of the cluster, which issues certificates from now on")
 	} else {
 		s.log.Info("the authority of the cluster was replaced")
-		s.follow(ctx) // nobody waits for the nodes after the last step
+		s.follow(ctx) // notify the nodes, because no later step polls them
 	}
 	return nil
 }
@@ -250,7 +250,7 @@ func (s *Server) lagging(ctx context.Context, index uint64, issuer string, skipD
 	return names
 }
 
-// follow has all nodes fetch the public part of the secrets, and returns how far each of them is.
+// follow tells all nodes to fetch the shared secrets and returns each node's progress.
 func (s *Server) follow(ctx context.Context) []peer.Answer[*statev1.Node, *peerv1.FollowResponse] {
 	return peer.AskAll(s.Store.Nodes(), func(n *statev1.Node) (res *peerv1.FollowResponse, err error) {
 		if n.Id == s.peers.Self.ID {
@@ -259,7 +259,7 @@ func (s *Server) follow(ctx context.Context) []peer.Answer[*statev1.Node, *peerv
 			res, err = peer.Ask(ctx, s.peers.Node(n, peer.CallTimeout), peer.Conn.Follow, &peerv1.FollowRequest{})
 		}
 		if err != nil {
-			s.log.Debug("cannot have a node fetch the keys of the cluster", "peer", n.Name, "error", err)
+			s.log.Debug("cannot make a node fetch the cluster's keys", "peer", n.Name, "error", err)
 		}
 		return res, err
 	})

@@ -22,15 +22,16 @@ import (
 )
 
 const (
-	// FirstLeader limits how long Bootstrap waits for the only manager to lead.
+	// FirstLeader limits how long Bootstrap waits for the only manager to become leader.
 	FirstLeader = 30 * time.Second
 	// pollEvery is how often a request checks whether the store has caught up.
 	pollEvery = 2 * time.Millisecond
 )
 
 // LostChangesText describes the problem of Manager.LostChanges.
-const LostChangesText = "changes were lost: the other managers had agreed on something else than this one. One of them was put back to an older disk or backup while another one was away. " +
-	"Compare `overlayctl network ls` and `overlayctl endpoint ls` with what should be there"
+const LostChangesText = "changes were lost: this manager's log conflicts with the other managers'. One of them was rolled " +
+	"back to an older disk or backup while another one was down. Check `overlayctl network ls` and `overlayctl " +
+	"endpoint ls` for missing entries"
 
 // Server is the Raft server of a manager.
 type Server struct {
@@ -41,7 +42,7 @@ type Server struct {
 	peers   *peer.Client
 	log     *slog.Logger
 	stream  *streamLayer
-	wake    loop.Signal // has the leader do its duties
+	wake    loop.Signal // triggers the leader's tasks
 	cancel  context.CancelFunc
 	running sync.WaitGroup
 
@@ -49,12 +50,12 @@ type Server struct {
 
 	since    time.Time // when this manager became the leader; this field and those below belong to lead
 	rotation rotation
-	late     map[string]time.Time // see lateLeases: since when this leader knows of them
+	late     map[string]time.Time // when this leader first saw each lease: see lateLeases
 }
 
 // Complete fills in the fields that every command has.
 func Complete(c *statev1.Command) {
-	c.Version = state.Needs(c) // not a newer one, at which old managers would stop
+	c.Version = state.Needs(c) // a higher version would halt older managers
 	if c.Time == nil {
 		c.Time = timestamppb.Now()
 	}
@@ -95,7 +96,7 @@ func (s *Server) Bootstrap(ctx context.Context, first func(context.Context, *Ser
 		return err
 	}
 	if !loop.Until(ctx, 10*time.Millisecond, s.Raft.IsLeader) {
-		return fmt.Errorf("wait for the only manager to lead: %w", ctx.Err())
+		return fmt.Errorf("wait for the only manager to become leader: %w", ctx.Err())
 	}
 	_, err := peer.Retry(ctx, func() (*statev1.Result, error) {
 		res, err := first(ctx, s)
@@ -107,8 +108,8 @@ func (s *Server) Bootstrap(ctx context.Context, first func(context.Context, *Ser
 	return err
 }
 
-// Counts reports whether Raft counts on a node, as far as this manager knows. Raft uses a new configuration before it
-// is committed, and so does Counts.
+// Counts reports whether a node is in this manager's Raft configuration. Like Raft, it uses a new configuration before
+// it is committed.
 func (s *Server) Counts(id string) bool {
 	return slices.ContainsFunc(s.Raft.Servers(), func(x consensus.Server) bool { return x.ID == id })
 }
@@ -161,11 +162,11 @@ func (f fsm) Begin(why *consensus.OvertakenError) {
 
 // spread applies a batch to this manager's replica. The leader also sends it to the other nodes.
 func (s *Server) spread(b *statev1.Batch) {
-	replayed := s.peers.Replica.Index() >= b.Index // Raft reads its log again after a start
+	replayed := s.peers.Replica.Index() >= b.Index // Raft replays its log after a start
 	if err := s.m.Replica.Apply(b); err != nil {
 		// The replica is older than the log that Raft replays, or has another history.
 		if err = s.m.Replica.Reload(s.Store); err != nil {
-			s.log.Error("cannot update the local copy of the state from Raft", "error", err)
+			s.log.Error("cannot update the replica from Raft", "error", err)
 		}
 	}
 	g := s.peers.Gossip()

@@ -26,15 +26,15 @@ const (
 	MembershipPath = "/overlayd/membership"
 	// secretsPath is where a manager asks the leader for the index of the secrets.
 	secretsPath = "/overlayd/secrets-index"
-	// syncChunk is how many bytes of a snapshot one message has.
+	// syncChunk is the maximum number of snapshot bytes in one message.
 	syncChunk = 256 << 10
 )
 
 // Membership says whether a node is a member.
 type Membership struct {
 	Member    bool   `json:"member"`
-	Index     uint64 `json:"index"`     // of the state in which it was looked up
-	Dismissed bool   `json:"dismissed"` // Raft does not count on it
+	Index     uint64 `json:"index"`     // index of the state that was read
+	Dismissed bool   `json:"dismissed"` // the node is not in the Raft configuration
 }
 
 type secretsAnswer struct {
@@ -102,17 +102,17 @@ func (m *Manager) Join(ctx context.Context, req *peerv1.JoinRequest) (*peerv1.Jo
 	}
 	token := identity.Token{Secret: req.TokenSecret}
 	var role statev1.Role
-	// Always compare both, so that the time reveals nothing.
+	// Always compare both tokens, to avoid a timing side channel.
 	switch worker, manager := identity.Matches(secrets.WorkerToken, token), identity.Matches(secrets.ManagerToken, token); {
 	case manager:
 		role = statev1.Role_ROLE_MANAGER
 	case worker:
 		role = statev1.Role_ROLE_WORKER
 	default:
-		return nil, peer.Errorf(connect.CodePermissionDenied, "the token is not one of this cluster, or was rotated: get the current one by `overlayctl token show` on a manager")
+		return nil, peer.Errorf(connect.CodePermissionDenied, "the token is not valid for this cluster, or was rotated: get the current one with `overlayctl token show` on a manager")
 	}
 	if known, needed := max(req.Rules, 1), s.Store.Rules(); known < needed { // an old release sends none and knows version 1
-		return nil, peer.ToWire(peer.Refusef("the cluster works by version %d of the rules of its state, and overlayd on the host that joins knows version %d: install the release that the other nodes have", needed, known))
+		return nil, peer.ToWire(peer.Refusef("the cluster version is %d, and overlayd on the joining host supports only version %d: install the release that the other nodes have", needed, known))
 	}
 	key, err := identity.RequestKey(req.CertificateRequest)
 	if err != nil {
@@ -123,7 +123,7 @@ func (m *Manager) Join(ctx context.Context, req *peerv1.JoinRequest) (*peerv1.Jo
 		return nil, peer.Errorf(connect.CodeInvalidArgument, "node: is missing")
 	}
 	node.Role, node.PublicKey, node.Availability, node.Joined = role, key, statev1.Availability_AVAILABILITY_ACTIVE, nil
-	if old := s.Store.Node(node.Id); old != nil { // it missed a replacement of the authority
+	if old := s.Store.Node(node.Id); old != nil { // the node missed a CA rotation
 		if node.Availability = old.Availability; old.Role != role {
 			return nil, peer.ToWire(peer.Refusef("node %s is a %s of this cluster: use the token for that role", old.Name, peer.RoleName(old.Role)))
 		}
@@ -155,8 +155,8 @@ func (m *Manager) Join(ctx context.Context, req *peerv1.JoinRequest) (*peerv1.Jo
 // peerService implements overlayd.peer.v1.PeerService.
 type peerService struct{ m *Manager }
 
-// server returns the Server if it takes part in Raft. Otherwise its state gets old, and two such managers could forward
-// a request to each other forever.
+// server returns the Server if it participates in Raft. Otherwise its state is stale, and two such managers could
+// forward a request to each other forever.
 func (p peerService) server() (*Server, error) {
 	if s := p.m.Working(); s != nil {
 		return s, nil
@@ -200,7 +200,7 @@ func (s *Server) allowed(id string, c *statev1.Command) error {
 		if node == id {
 			return nil
 		}
-		return errors.New("a worker may only change what is its own: run this on that node, or on a manager")
+		return errors.New("a worker may only change its own node and endpoints: run this on that node, or on a manager")
 	}
 	switch k := c.Kind.(type) {
 	case *statev1.Command_CreateNetwork, *statev1.Command_UpdateNetwork, *statev1.Command_RemoveNetwork:
@@ -246,8 +246,8 @@ func (p peerService) Sync(_ context.Context, req *peerv1.SyncRequest, stream *co
 	if err != nil {
 		return err
 	}
-	// A manager that lags would take the caller back to an older state. Only the leader knows whether the managers
-	// went back on purpose, as to a backup.
+	// A lagging manager would roll the caller back. Only the leader knows whether a rollback is intended, as after a
+	// restore.
 	if s.Store.Index() < req.Since && !s.Raft.IsLeader() {
 		return peer.Errorf(connect.CodeUnavailable, "this manager is at index %d, and behind the caller's %d", s.Store.Index(), req.Since)
 	}
@@ -290,7 +290,7 @@ func (p peerService) Renew(ctx context.Context, req *peerv1.RenewRequest) (*peer
 	if err := p.m.CatchUp(ctx, s.Store); err != nil { // otherwise a removed node might get a certificate here
 		return nil, err
 	}
-	if _, err := s.FreshSecrets(ctx); err != nil { // otherwise the certificate might be of the former authority
+	if _, err := s.FreshSecrets(ctx); err != nil { // otherwise the old CA might issue the certificate
 		return nil, err
 	}
 	caller := peer.CallerOf(ctx)

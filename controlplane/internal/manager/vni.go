@@ -6,8 +6,8 @@ import (
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
 )
 
-// The range of automatic VNIs beside other users of the VXLAN port. The state counts its VNIs up from 4096, and so does
-// Docker Swarm, which would have to create ten million networks to get here.
+// The range of automatic VNIs when other programs share the VXLAN port. Both the state and Docker Swarm allocate upward
+// from 4096. Swarm would need ten million networks to reach this range.
 const (
 	firstSharedVNI = 10_000_000
 	sharedVNIs     = 6_000_000

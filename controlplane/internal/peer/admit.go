@@ -17,7 +17,7 @@ import (
 // AnyRole admits managers and workers.
 const AnyRole = statev1.Role_ROLE_UNSPECIFIED
 
-// errOverdue is an answer to other nodes, which recognize it by its text.
+// errOverdue is returned to other nodes, which match its text. Do not reword it.
 var errOverdue = errors.New("the certificate of this node is not valid now: it has to be renewed first, which the node does by itself")
 
 // Check decides whether to accept a connection. One without a certificate is accepted, so that the node can join.
@@ -33,7 +33,7 @@ func (c *Client) Check(cs tls.ConnectionState) error {
 		return err
 	}
 	if creds := c.Creds.Load(); creds != nil && !creds.Trusts(cs.PeerCertificates[0]) {
-		return errors.New("its certificate is of the former authority of the cluster")
+		return errors.New("its certificate is from the cluster's former authority")
 	}
 	if cs.NegotiatedProtocol == ProtocolRaft {
 		return c.Admit(caller, statev1.Role_ROLE_MANAGER)
@@ -55,7 +55,8 @@ func (d *Directory) Admit(caller identity.Identity, role statev1.Role) error {
 	return nil
 }
 
-// Vouch reports whether a node is a member with that key. It identifies a node whose certificate is not valid now.
+// Vouch reports whether a node is a member with that key. It authenticates a node whose certificate is outside its
+// validity period.
 func (d *Directory) Vouch(caller identity.Identity, publicKey []byte) bool {
 	n := d.Newest().Node(caller.NodeID)
 	return n != nil && bytes.Equal(n.PublicKey, publicKey)
@@ -75,7 +76,7 @@ func (d *Directory) Authorize(w http.ResponseWriter, r *http.Request, role state
 		err = errOverdue
 	}
 	if err == nil && role != AnyRole && caller.Role != role {
-		err = fmt.Errorf("node %s came as a %s", caller.NodeID, RoleName(caller.Role))
+		err = fmt.Errorf("node %s presented a %s certificate", caller.NodeID, RoleName(caller.Role))
 	}
 	if err != nil {
 		http.Error(w, err.Error(), http.StatusForbidden)
@@ -113,7 +114,7 @@ func (d *Directory) ForMembers(path string, service http.Handler) (string, http.
 	})
 }
 
-// RoleName returns the name of a role for people.
+// RoleName returns the display name of a role.
 func RoleName(r statev1.Role) string {
 	switch r {
 	case statev1.Role_ROLE_MANAGER:

@@ -24,9 +24,9 @@ const (
 
 // Sizes in bytes.
 const (
-	MaxRequest = 64 << 10 // of a request from another node
-	MaxMessage = 4 << 20  // of one message in an answer
-	MaxAnswer  = 1024     // of a short JSON answer
+	MaxRequest = 64 << 10 // limit for a request from another node
+	MaxMessage = 4 << 20  // limit for one response message
+	MaxAnswer  = 1024     // limit for a short JSON response
 )
 
 const (

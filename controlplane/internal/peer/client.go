@@ -23,7 +23,7 @@ import (
 )
 
 const (
-	// MinShare is the least time for one of several managers, even if all of them have less.
+	// MinShare is the minimum timeout per manager when several share one deadline.
 	MinShare = 500 * time.Millisecond
 	// maxNamed is how many nodes an error names.
 	maxNamed = 10
@@ -33,7 +33,7 @@ const (
 type Client struct {
 	Directory
 	Creds     *identity.Current
-	Network   *wire.Network // nil = that of the host
+	Network   *wire.Network // nil = the host's network
 	Log       *slog.Logger
 	Transport func(Manager) *http.Transport // for simulations; nil = TLS over Network
 	Clocks    Clocks
@@ -75,7 +75,7 @@ func (c *Client) Dial(ctx context.Context, expect identity.Expect, address, prot
 // because a manager that was restored on the same host has a new ID.
 func (c *Client) DialManager(ctx context.Context, m Manager, protocol string) (*tls.Conn, error) {
 	return wire.First(ctx, c.AddressesOf(m), func(ctx context.Context, address string) (*tls.Conn, error) {
-		// Managers that were all off for long have to elect a leader before they can renew their certificates.
+		// After a long outage of all managers, they must elect a leader before they can renew their certificates.
 		return c.Dial(ctx, identity.Expect{NodeID: m.ID, Role: statev1.Role_ROLE_MANAGER, Overdue: protocol == ProtocolRaft}, address, protocol)
 	})
 }
@@ -100,7 +100,7 @@ func (c *Client) FindManager(ctx context.Context, addresses []string, limit time
 		return found{conn, address}, nil
 	})
 	if err == nil {
-		_ = first.Close() // nothing was asked
+		_ = first.Close() // no request was sent
 	}
 	return first.address, err
 }
@@ -136,14 +136,14 @@ func (c *Client) transport(m Manager) *http.Transport {
 	return c.transports[m]
 }
 
-// Node is one node, manager or worker. The connection ends with the call.
+// Node returns a Target for one manager or worker. The connection closes after the call.
 func (c *Client) Node(n *statev1.Node, limit time.Duration) Target {
 	return Dialed(n.Name, limit, func(ctx context.Context) (*tls.Conn, error) {
 		return c.Connect(ctx, identity.Expect{NodeID: n.Id}, c.Controls(n)...)
 	})
 }
 
-// Manager is one manager. The connection stays for further calls.
+// Manager returns a Target for one manager. The connection is reused.
 func (c *Client) Manager(m Manager, limit time.Duration) Target {
 	return func(ctx context.Context, f Func) error {
 		ctx, cancel := context.WithTimeout(ctx, limit)
@@ -155,13 +155,13 @@ func (c *Client) Manager(m Manager, limit time.Duration) Target {
 	}
 }
 
-// AnyManager tries one manager after the other. It goes on to the next only if a manager cannot be reached, cannot
-// answer at the moment, or does not read the request. No manager gets more than limit, nor more than its share of the
-// time that the context leaves, so one that hangs does not keep the others from being asked.
+// AnyManager returns a Target that tries the managers in turn. It moves on only if a manager is unreachable, returns a
+// transient error, or rejects the request unread. Each attempt is bounded by limit and by its share of the context's
+// deadline, so a hung manager does not block the others.
 func (c *Client) AnyManager(limit time.Duration) Target {
 	return func(ctx context.Context, f Func) error {
 		var errs []error
-		var unread error // of the first manager that did not read the request
+		var unread error // first error from a manager that rejected the request unread
 		all := c.Managers()
 		for i, m := range all {
 			m.ID = "" // any other manager at this address will do
@@ -192,8 +192,8 @@ func Share(ctx context.Context, limit time.Duration, n int) time.Duration {
 	return limit
 }
 
-// Versions asks nodes for the newest cluster version that they know. It does not rely on the gossip, which may be
-// outdated and which anybody with a gossip key could forge.
+// Versions queries nodes for the highest cluster version that they support. It does not use gossip, which may be stale
+// and which any holder of a gossip key could forge.
 func (c *Client) Versions(ctx context.Context, nodes []*statev1.Node) []Answer[*statev1.Node, uint32] {
 	return AskAll(nodes, func(n *statev1.Node) (uint32, error) {
 		if n.Id == c.Self.ID {
@@ -207,7 +207,7 @@ func (c *Client) Versions(ctx context.Context, nodes []*statev1.Node) []Answer[*
 	})
 }
 
-// RequireVersion returns a Refusal that names the nodes which do not confirm that they know a cluster version.
+// RequireVersion returns a Refusal that names the nodes which do not confirm support for a cluster version.
 func (c *Client) RequireVersion(ctx context.Context, nodes []*statev1.Node, version uint32) error {
 	var old, silent, todo []string
 	for _, a := range c.Versions(ctx, nodes) {
@@ -224,12 +224,12 @@ func (c *Client) RequireVersion(ctx context.Context, nodes []*statev1.Node, vers
 		todo = append(todo, "upgrade overlayd on "+names(old))
 	}
 	if len(silent) > 0 {
-		todo = append(todo, "start "+names(silent)+", which cannot be reached, or remove what is gone for good")
+		todo = append(todo, "start "+names(silent)+", which cannot be reached, or remove nodes that are permanently gone")
 	}
 	if len(todo) == 0 {
 		return nil
 	}
-	return Refusef("this needs version %d of the rules of the cluster's state, and not all nodes are known to know it: %s", version, strings.Join(todo, "; "))
+	return Refusef("this needs cluster version %d, and not all nodes have confirmed that they support it: %s", version, strings.Join(todo, "; "))
 }
 
 func names(list []string) string {

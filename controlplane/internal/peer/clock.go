@@ -11,7 +11,7 @@ import (
 )
 
 const (
-	// minSkew is the least difference between two clocks that is reported.
+	// minSkew is the smallest clock skew that is reported.
 	minSkew = 30 * time.Second
 	// skewLasts is how long a comparison is valid.
 	skewLasts = 10 * time.Minute
@@ -19,7 +19,8 @@ const (
 	maxTrip = 5 * time.Second
 )
 
-// Clocks compares the clocks of managers with that of this host, by the time in each HTTP answer, which has seconds.
+// Clocks measures the skew between this host and the managers. It uses the HTTP Date header, which has a resolution of
+// one second.
 type Clocks struct {
 	mu    sync.Mutex
 	skews map[string]Skew // by host:port
@@ -43,7 +44,7 @@ type roundTripper func(*http.Request) (*http.Response, error)
 
 func (f roundTripper) RoundTrip(req *http.Request) (*http.Response, error) { return f(req) }
 
-// Reader compares the clock at address with each answer that next returns.
+// Reader wraps next and measures the skew to address on each response.
 func (c *Clocks) Reader(address string, next http.RoundTripper) http.RoundTripper {
 	return roundTripper(func(req *http.Request) (*http.Response, error) {
 		begin := time.Now()
@@ -56,8 +57,8 @@ func (c *Clocks) Reader(address string, next http.RoundTripper) http.RoundTrippe
 			return res, nil
 		}
 		if skew := c.record(address, time.Now(), theirs); res.StatusCode == http.StatusForbidden && skew.Ahead.Abs() >= minSkew {
-			// By that clock a good certificate may look invalid. An error here counts as a manager that cannot be
-			// reached, so containers get spare addresses.
+			// With this skew a valid certificate may appear invalid. An error here marks the manager as unreachable, so
+			// containers get spare addresses.
 			defer res.Body.Close()
 			reason, _ := io.ReadAll(io.LimitReader(res.Body, MaxAnswer))
 			if string(bytes.TrimSpace(reason)) == errOverdue.Error() {

@@ -13,7 +13,7 @@ import (
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1/peerv1connect"
 )
 
-// A manager that refuses a certificate by another clock counts as away, and the error names the clocks.
+// A manager that rejects a certificate because of clock skew counts as unreachable, and the error mentions the clocks.
 func TestRefusedByAnotherClock(t *testing.T) {
 	for _, c := range []struct {
 		ahead        time.Duration

@@ -14,12 +14,11 @@ import (
 	"github.com/overlayd/overlayd/controlplane/state"
 )
 
-// A node has a preferred address and may have others, such as one on a network that it shares with its neighbours and
-// a floating one that leads to it from elsewhere. Only the caller can find out which of them work.
+// A node has a preferred address and may have others, such as a private address and a floating IP. Only the caller can
+// determine which of them work.
 //
-// A node may also have moved. If two hosts swap their addresses, or all managers change theirs, nobody could update
-// the state that says where they are. So this node also tries the addresses at which others have proved their
-// identity by certificate.
+// A node may also have moved. If two hosts swap addresses, or all managers change theirs, no node can update the
+// addresses in the state. This node therefore also tries the addresses at which peers have authenticated.
 
 const (
 	// warmUp is how long this node's gossip has to run before a node that it has not heard from counts as dead. Other
@@ -45,7 +44,7 @@ type Manager struct {
 	Address string `json:"address"` // host:port of its control port
 }
 
-// ManagersFromWire returns the complete ones among the managers that another node has named.
+// ManagersFromWire converts another node's list of managers, skipping incomplete entries.
 func ManagersFromWire(in []*peerv1.Manager) []Manager {
 	var out []Manager
 	for _, m := range in {
@@ -105,7 +104,7 @@ func Rank[T any](list []T, rank func(T) int) []T {
 type Directory struct {
 	Self    Self
 	Replica *state.Replica
-	Store   func() *state.Store // of this node's Raft server; nil without one
+	Store   func() *state.Store // returns the store of this node's Raft server, or nil
 	Saved   func() []Manager    // the managers that this node has on disk
 
 	gossip      atomic.Pointer[gossip.Gossip]
@@ -115,8 +114,8 @@ type Directory struct {
 	seen map[string]netip.Addr // addresses that the state does not have, by node ID
 }
 
-// Newest returns the newest state on this host. On a manager that may be the replica: one that was down has to learn
-// from another manager who the managers are, before it accepts anything from the leader.
+// Newest returns the newest state on this host. Even on a manager that may be the replica: after downtime it must sync
+// the current list of managers before it accepts entries from the leader.
 func (d *Directory) Newest() *state.Tables {
 	if s := d.Store(); s != nil && s.Index() > d.Replica.Index() {
 		return &s.Tables
@@ -134,7 +133,8 @@ func (d *Directory) Workers() []*statev1.Node {
 	return slices.DeleteFunc(d.Others(d.Replica.Nodes()), IsManager)
 }
 
-// Addresses returns the addresses of this node, at least one. Before there is a replica, they are those of the join.
+// Addresses returns at least one address of this node. Until the replica has the node, it returns the addresses used to
+// join.
 func (d *Directory) Addresses() []netip.Addr {
 	if out := state.Addresses(d.Replica.Node(d.Self.ID)); len(out) > 0 {
 		return out
@@ -151,7 +151,7 @@ func (d *Directory) SwapGossip(g *gossip.Gossip) *gossip.Gossip {
 	return d.gossip.Swap(g)
 }
 
-// Liveness says by node ID whether the gossip reaches a node. A missing node is not known either way.
+// Liveness maps node IDs to their gossip liveness. A missing entry means unknown.
 type Liveness map[string]bool
 
 // Dead reports whether a node is known to be down.
@@ -231,7 +231,7 @@ func (d *Directory) Managers() []Manager {
 	}
 	if len(out) == 0 {
 		for _, m := range d.Saved() {
-			// Its first address stands for all: see AddressesOf.
+			// One address per manager is enough: AddressesOf finds the rest.
 			if m.ID != d.Self.ID && !slices.ContainsFunc(out, func(o Manager) bool { return o.ID == m.ID }) {
 				out = append(out, m)
 			}

@@ -12,10 +12,10 @@ import (
 	"github.com/overlayd/overlayd/internal/loop"
 )
 
-// Refusal is why the managers refused a command. The state has not changed.
+// Refusal is the error for a command that the managers rejected. The state is unchanged.
 type Refusal struct {
 	Kind    statev1.Error_Kind
-	Field   string // of the command, such as create_network.subnets[0]; "" = none in particular
+	Field   string // command field, such as create_network.subnets[0]; "" = none
 	Message string // what was wrong and what to do
 }
 
@@ -65,7 +65,7 @@ func ToWire(err error) error {
 		code = connect.CodeResourceExhausted
 	}
 	ce := connect.NewError(code, err)
-	if detail, err := connect.NewErrorDetail(r); err == nil { // it fails for no text of the state
+	if detail, err := connect.NewErrorDetail(r); err == nil { // never fails for the state's messages
 		ce.AddDetail(detail)
 	}
 	return ce
@@ -97,7 +97,7 @@ func Unavailable(err error) error {
 	return connect.NewError(connect.CodeUnavailable, err)
 }
 
-// IsTransient reports whether err is a failure that another manager, or the same one later, may not have.
+// IsTransient reports whether a retry, later or on another manager, may succeed.
 func IsTransient(err error) bool {
 	switch connect.CodeOf(err) {
 	case connect.CodeUnavailable, connect.CodeDeadlineExceeded, connect.CodeUnknown, connect.CodeCanceled, connect.CodeAborted:

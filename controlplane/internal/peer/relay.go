@@ -27,7 +27,8 @@ const (
 	maxRelayed = 16
 )
 
-// Relayed is a manager that another node reaches for this one. TLS runs from end to end, so the relay needs no trust.
+// Relayed returns a Target that reaches a manager through another node. TLS is end to end, so the relay need not be
+// trusted.
 func (c *Client) Relayed(via *statev1.Node, limit time.Duration) Target {
 	return func(ctx context.Context, f Func) error {
 		return c.Node(via, limit)(ctx, func(ctx context.Context, relay Conn) error {
@@ -69,7 +70,7 @@ func (c *Client) relayedTLS() *tls.Config {
 		}
 		other, err := identity.Peer(cs)
 		if err == nil && !IsManager(c.Replica.Node(other.NodeID)) {
-			err = fmt.Errorf("node %s is no manager that this node knows", other.NodeID)
+			err = fmt.Errorf("node %s is not a known manager", other.NodeID)
 		}
 		return err
 	}
@@ -100,7 +101,7 @@ func (c *Client) RelayHandler() (pattern string, _ http.Handler) {
 		if conn.SetDeadline(end) != nil || out.SetWriteDeadline(end) != nil || out.Flush() != nil {
 			return
 		}
-		// Errors are for the two ends to notice.
+		// The two ends detect errors themselves.
 		copying.Go(func() {
 			_, _ = io.Copy(conn, r.Body)
 			conn.Close()

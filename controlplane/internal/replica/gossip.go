@@ -14,7 +14,7 @@ import (
 )
 
 // errSigner means that this node does not know the signer of a gossip message as a manager.
-var errSigner = errors.New("its signer is no manager that this node knows")
+var errSigner = errors.New("its signer is not a known manager")
 
 // Broadcast signs a batch and gossips it. Only the leader does that.
 func (s *Syncer) Broadcast(g *gossip.Gossip, b *statev1.Batch) {
@@ -60,13 +60,13 @@ func (s *Syncer) verify(message []byte) (*statev1.Batch, error) {
 		return nil, fmt.Errorf("the batch cannot be decoded: %w", err)
 	}
 	if b.ClusterId != s.peers.Self.ClusterID {
-		return nil, fmt.Errorf("it is of cluster %s", b.ClusterId)
+		return nil, fmt.Errorf("it belongs to cluster %s", b.ClusterId)
 	}
 	return b, nil
 }
 
-// Deliver handles a message of the gossip, which is only a transport: it drops whatever no manager has signed. It
-// reports whether to pass the message on.
+// Deliver handles a gossip message and reports whether to forward it. Gossip is not trusted, so Deliver drops messages
+// that no manager has signed.
 func (s *Syncer) Deliver(message []byte) (spread bool) {
 	b, err := s.verify(message)
 	if errors.Is(err, errSigner) {
@@ -92,7 +92,7 @@ func (s *Syncer) Deliver(message []byte) (spread bool) {
 		s.log.Warn("dropped a gossip message", "error", err)
 		return false
 	}
-	// The replica may have had the batch already, from Raft or from a manager. Other nodes still depend on this one.
+	// Forward the batch even if the replica already got it from Raft or a manager. Other nodes may still need it.
 	return s.Journal.Add(b.Previous, b.Index, message)
 }
 

@@ -13,15 +13,15 @@ import (
 const (
 	// JournalPath answers a GET with a JSON list of the signed batches after the index in the parameter since.
 	JournalPath = "/overlayd/journal"
-	// journalPage is the most batches in one answer.
+	// journalPage is the maximum number of batches in one response.
 	journalPage = 256
 	// maxJournal is how many batches a journal keeps.
 	maxJournal = 4096
-	// maxJournalMessage is more bytes than a gossip packet has. It limits a journal to 6 MB.
+	// maxJournalMessage exceeds the size of any gossip packet. It limits a journal to 6 MB.
 	maxJournalMessage = 1500
 )
 
-// Journal keeps the newest batches that gossip brought, with their signatures, so that this node can pass them on.
+// Journal keeps the latest signed batches received by gossip, so that this node can serve them to others.
 type Journal struct {
 	mu      sync.Mutex
 	entries []journalEntry // sorted by previous
@@ -80,7 +80,7 @@ func (j *Journal) Clear() {
 func (j *Journal) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	since, err := strconv.ParseUint(r.URL.Query().Get("since"), 10, 64)
 	if err != nil {
-		http.Error(w, "since: give the index of your copy", http.StatusBadRequest)
+		http.Error(w, "since: give the index of your replica", http.StatusBadRequest)
 		return
 	}
 	peer.WriteJSON(w, j.since(since, journalPage))

@@ -22,7 +22,7 @@ import (
 const (
 	// relayAfter is how long gossip and the managers have to close a gap before other workers are asked.
 	relayAfter = 500 * time.Millisecond
-	// maxRelayPause is the longest wait between two attempts that bring nothing. Any node can claim to be ahead.
+	// maxRelayPause caps the backoff between attempts that make no progress. Any node can claim to be ahead.
 	maxRelayPause = 8 * time.Second
 )
 

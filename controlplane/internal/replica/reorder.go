@@ -9,21 +9,21 @@ import (
 )
 
 const (
-	// ReorderTime is how long a batch waits for the ones before it until a manager is asked for them. Gossip takes that
-	// long in a large cluster, so what comes later is probably lost.
+	// ReorderTime is how long an out-of-order batch waits for its predecessors before they are fetched from a manager.
+	// Gossip converges within this time in a large cluster, so a later batch is probably lost.
 	ReorderTime = 200 * time.Millisecond
-	// maxEarly is the most batches that wait. Each of them fits into a packet.
+	// maxEarly is the maximum number of buffered batches. Each fits into a packet.
 	maxEarly = 1024
 )
 
 // reorder holds batches that arrived before their predecessors. When changes are made faster than they spread, most do.
 type reorder struct {
-	index   func() uint64 // of the replica
+	index   func() uint64 // returns the replica's index
 	overdue func()        // asks a manager
 
 	mu         sync.Mutex
 	byPrevious map[uint64]*statev1.Batch
-	wanted     uint64 // highest index that this node has heard of since the timer last found it behind
+	wanted     uint64 // highest index announced since the timer last found the replica behind
 	waiting    bool   // the timer is on
 }
 

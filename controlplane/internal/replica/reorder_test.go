@@ -10,7 +10,7 @@ import (
 	"github.com/overlayd/overlayd/internal/health"
 )
 
-// What can wait is bounded.
+// The reorder buffer is bounded.
 func TestEarlyIsBounded(t *testing.T) {
 	e := reorder{byPrevious: map[uint64]*statev1.Batch{}}
 	for i := range uint64(maxEarly + 100) {
@@ -31,7 +31,7 @@ type noRaft struct{ Raft }
 
 func (noRaft) Agreed() (*state.Store, bool) { return nil, false }
 
-// Batches that wait, and those of the journal, may have another history than a state that is fetched as a whole.
+// Loading a snapshot drops buffered and journalled batches, which may belong to another history.
 func TestMirrorDropsBatches(t *testing.T) {
 	log := slog.New(slog.DiscardHandler)
 	s := NewSyncer(New(""), &peer.Client{Log: log}, health.New(log))

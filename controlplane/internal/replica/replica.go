@@ -22,7 +22,7 @@ type Replica struct {
 
 	file   string
 	saveMu sync.Mutex    // serialises writing and removing the file
-	synced gossip.Digest // of the tables when Save wrote them; zero = the file may be older
+	synced gossip.Digest // digest at the last fsync; zero = the file may be older
 }
 
 // New returns an empty replica that is stored in file.
@@ -69,7 +69,7 @@ func (r *Replica) Load() error {
 	return nil
 }
 
-// Save writes the file, unless the replica is empty or known to be on disk. wait makes it wait for the disk.
+// Save writes the file, unless the replica is empty or already on disk. wait adds an fsync.
 func (r *Replica) Save(wait bool) error {
 	r.saveMu.Lock()
 	defer r.saveMu.Unlock()
@@ -92,7 +92,7 @@ func (r *Replica) Save(wait bool) error {
 	return err
 }
 
-// Clear removes the file and empties the replica. It calls before in between, when no watcher can look.
+// Clear removes the file, calls before, and empties the replica. Watchers are blocked during the last two steps.
 func (r *Replica) Clear(before func()) error {
 	r.saveMu.Lock()
 	defer r.saveMu.Unlock()

@@ -20,19 +20,19 @@ import (
 const (
 	// syncEvery is how often a worker asks a manager whether it has missed a change.
 	syncEvery = 30 * time.Second
-	// syncPause is the least time between two such requests.
+	// syncPause is the minimum time between two sync requests.
 	syncPause = 100 * time.Millisecond
 	// askEvery and maxAsks are the rate and the burst of RequestLimited.
 	askEvery = 250 * time.Millisecond
 	maxAsks  = 50
-	// wholeEvery is the least time between two fetches of the whole state because replicas differ.
+	// wholeEvery is the minimum time between two full fetches caused by diverged replicas.
 	wholeEvery = time.Minute
 )
 
-// Request has Follow ask a manager for changes. It does not wait.
+// Request makes Follow fetch changes from a manager. It does not block.
 func (s *Syncer) Request() { s.behind.Notify() }
 
-// RequestLimited is Request for causes that anybody can produce.
+// RequestLimited is a rate-limited Request, for triggers that an attacker can cause.
 func (s *Syncer) RequestLimited() {
 	if len(s.behind) == 0 && s.limiter.take(time.Now()) {
 		s.Request()
@@ -57,7 +57,7 @@ func (l *limiter) take(now time.Time) bool {
 	return true
 }
 
-// Confirmed returns when the replica was last found complete, or zero.
+// Confirmed returns when the replica was last confirmed up to date, or zero.
 func (s *Syncer) Confirmed() time.Time { return *s.confirmed.Load() }
 
 // Follow keeps the replica up to date by asking the managers, until ctx ends. It passes the result of each attempt to
@@ -81,22 +81,22 @@ func (s *Syncer) Follow(ctx context.Context, synced func(context.Context, error)
 	}
 }
 
-// align replaces the replica of this manager if it has changes that the managers did not agree on. That happens when
-// the managers went back, as after the disk of one was put back to an older state.
+// align replaces this manager's replica if it has changes that are not in Raft. That happens after a rollback, for
+// example when a manager's disk was restored from an older image.
 func (s *Syncer) align(ctx context.Context, store *state.Store) {
 	differs := s.differs.Swap(false)
 	index, sum := s.tables.Position()
 	if index <= store.Index() && !differs || s.Raft.CatchUp(ctx, store) != nil {
 		return
 	}
-	// The store now has everything that was agreed on when the replica was read.
+	// The store now has everything that was committed when the replica was read.
 	at, agreed := store.Position()
 	if index < at || index == at && sum == agreed {
 		return
 	}
-	s.log.Warn("the local copy of the state has changes that the managers did not agree on; replacing it", "index", index, "agreed", at)
+	s.log.Warn("the replica has changes that the managers did not agree on; replacing it", "index", index, "agreed", at)
 	if err := s.Mirror(store); err != nil {
-		s.log.Error("cannot replace the copy of the state", "error", err)
+		s.log.Error("cannot replace the replica", "error", err)
 	}
 }
 
@@ -111,7 +111,7 @@ func (s *Syncer) sync(ctx context.Context) error {
 		s.wholeAt = time.Now()
 	}
 	if whole && differs {
-		s.log.Warn("the local copy of the state differs from another node's; fetching it again")
+		s.log.Warn("the replica differs from another node's; fetching it again")
 	}
 	err := s.Fetch(ctx, s.peers.AnyManager(peer.SyncTimeout), whole)
 	if !peer.IsTransient(err) {
@@ -154,7 +154,7 @@ func (s *Syncer) Fetch(ctx context.Context, from peer.Target, whole bool) error 
 			case b == nil:
 				snapshot.Write(stream.Msg().Snapshot)
 			case b.ClusterId != s.peers.Self.ClusterID:
-				return fmt.Errorf("the batch is of cluster %s", b.ClusterId)
+				return fmt.Errorf("the batch belongs to cluster %s", b.ClusterId)
 			default:
 				if err := s.Apply(b); err != nil {
 					return err
@@ -168,8 +168,8 @@ func (s *Syncer) Fetch(ctx context.Context, from peer.Target, whole bool) error 
 	})
 }
 
-// askWorkers asks some workers for addresses of managers that this node does not know. While this host was off, all
-// managers may have been replaced or moved. A manager proves its identity, whoever named it.
+// askWorkers asks some workers for manager addresses that this node does not know. All managers may have been replaced
+// or moved while this host was off. The workers need not be trusted, because a manager must authenticate.
 func (s *Syncer) askWorkers(ctx context.Context) (out []string) {
 	known := s.peers.ManagerAddresses()
 	for _, n := range peer.Sample(s.peers.Workers()) {
@@ -186,11 +186,10 @@ func (s *Syncer) askWorkers(ctx context.Context) (out []string) {
 	return out
 }
 
-// candidates returns addresses where unknown managers may be. If the cluster was made anew from a backup at another
-// address, its manager is known to the gossip but not to any replica. candidates assumes that it has the same control
-// port as this node. It also returns the addresses at which gossip reaches known nodes and that the replica does not
-// have, and those of workers, because a manager may have exchanged addresses with one. All of them have to prove that
-// they are managers.
+// candidates returns addresses to search for unknown managers. After a cluster is recreated from a backup at another
+// address, its manager appears in gossip but in no replica. candidates assumes that it uses this node's control port.
+// It also returns gossip addresses of known nodes that the replica lacks, and worker addresses, because a manager may
+// have swapped addresses with a worker. Every candidate must authenticate as a manager.
 func (s *Syncer) candidates() []string {
 	g, self := s.peers.Gossip(), s.peers.Self
 	if g == nil {

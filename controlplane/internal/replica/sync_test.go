@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// TestAsksAreBounded has packets want more questions than a node may ask.
+// TestAsksAreBounded exceeds the rate limit for packet-triggered sync requests.
 func TestAsksAreBounded(t *testing.T) {
 	var a limiter
 	now := time.Now()

@@ -17,7 +17,7 @@ import (
 )
 
 const (
-	// saveEvery is the least time between two writes of the replica to disk.
+	// saveEvery is the minimum time between two writes of the replica to disk.
 	saveEvery = 2 * time.Second
 	// saveAgain is the wait after a failed write.
 	saveAgain = 10 * time.Second
@@ -32,7 +32,7 @@ var (
 	}
 	notSaved = &health.Check{
 		Name: "disk", Level: slog.LevelWarn, Once: true,
-		Message: "cannot save the local copy of the state; after a restart this node needs a manager before it forwards",
+		Message: "cannot save the replica of the state; after a restart this node needs a manager before it forwards",
 	}
 )
 
@@ -60,7 +60,7 @@ type Syncer struct {
 	signMu  sync.Mutex // signs and sends one batch at a time, in order
 
 	behind    loop.Signal   // ask a manager for changes
-	unsaved   loop.Signal   // the file is old
+	unsaved   loop.Signal   // the file is out of date
 	changes   []loop.Signal // see Changes
 	differs   atomic.Bool   // another node has a different replica with the same index
 	ahead     atomic.Bool   // a timer will check why the replica is ahead of Raft
@@ -98,7 +98,7 @@ func (s *Syncer) saveLoop(ctx context.Context) error {
 	for ctx.Err() == nil && loop.Wait(ctx, s.unsaved, loop.Idle) {
 		text, err := "", s.replica.Save(false)
 		if err != nil {
-			text = fmt.Sprintf("this node cannot save its copy of the cluster's state, and needs a manager after a restart before it forwards: %v: make room on the disk, or repair it", err)
+			text = fmt.Sprintf("this node cannot save its replica of the cluster's state, and needs a manager after a restart before it forwards: %v: make room on the disk, or repair it", err)
 			time.AfterFunc(saveAgain, s.unsaved.Notify)
 		}
 		s.health.SetText(notSaved, "", text, "error", err)
@@ -137,8 +137,8 @@ func (s *Syncer) Apply(b *statev1.Batch) error {
 	return err
 }
 
-// Reload is Mirror, unless the store is older. Raft replays its log after a start, and meanwhile the replica must keep
-// what is forwarded already.
+// Reload calls Mirror unless the store is older than the replica. Raft replays its log after a start, and forwarding
+// must not regress meanwhile.
 func (s *Syncer) Reload(store *state.Store) error {
 	if store.ClusterID() == "" || store.Index() < s.tables.Index() {
 		return nil
@@ -156,14 +156,14 @@ func (s *Syncer) Mirror(store *state.Store) error {
 func (s *Syncer) change(replaces bool, f func() ([]*statev1.Delta, error)) (err error) {
 	s.replica.change(replaces, func() (_ uint64, deltas []*statev1.Delta) {
 		if deltas, err = f(); replaces && err == nil {
-			// Their batches may have another history.
+			// Buffered batches may belong to a different history.
 			s.early.clear()
 			s.Journal.Clear()
 		}
 		return s.tables.Index(), deltas
 	})
 	if _, newer := errors.AsType[*state.VersionError](err); newer || errors.Is(err, state.ErrUnknown) {
-		s.health.SetText(unknownChange, "", fmt.Sprintf("this node does not understand what the managers have, and forwards by what it knew at index %d: %v", s.tables.Index(), err), "error", err)
+		s.health.SetText(unknownChange, "", fmt.Sprintf("this node does not understand the managers' state, and forwards with its replica at index %d: %v", s.tables.Index(), err), "error", err)
 	}
 	if err != nil {
 		return err

@@ -13,21 +13,21 @@ const maxPending = 65536
 
 // Update is a change of the public state. Its messages are shared and must not be modified.
 type Update struct {
-	Index uint64 // of the state after the change; it may be all that changed
-	// Reset means that Deltas are the whole state: whatever is missing from them is gone.
+	Index uint64 // state index after the change; it may advance without deltas
+	// Reset means that Deltas hold the full state. Records that they omit no longer exist.
 	Reset  bool
 	Deltas []*statev1.Delta
-	// Replaced means that the whole state was replaced. Whatever is gone was removed by somebody, or is missing from
-	// a backup.
+	// Replaced means that the full state was replaced. A missing record was either removed or absent from a restored
+	// backup.
 	Replaced bool
 }
 
-// Watcher follows the state. Use it from one goroutine.
+// Watcher receives state changes. Use it from one goroutine.
 type Watcher struct {
 	hub    *hub
 	wake   loop.Signal
 	reset  bool   // this field and those below are guarded by hub.mu
-	index  uint64 // of the last update
+	index  uint64 // index of the last update
 	deltas []*statev1.Delta
 	whole  bool // see Update.Replaced
 }

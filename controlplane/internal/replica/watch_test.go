@@ -39,13 +39,13 @@ func TestWatch(t *testing.T) {
 	if u := next(); u.Reset || u.Index != 9 || len(u.Deltas) != 3 {
 		t.Errorf("two changes: %v", u)
 	}
-	// What came and went between two looks leaves a higher index, for which somebody may wait.
+	// A change that is reverted between two reads still raises the index, which a caller may wait for.
 	change(11, 0)
 	if u := next(); u.Reset || u.Index != 11 || len(u.Deltas) != 0 {
 		t.Errorf("a new index: %v", u)
 	}
 	nothing()
-	// Who is slow is given the whole, and the memory for it is bounded.
+	// A slow watcher gets the full state, which bounds its backlog.
 	change(12, maxPending)
 	change(13, 1)
 	if len(w.deltas) != 0 {

@@ -109,12 +109,12 @@ func (x *RotateAuthorityResponse) GetAuthority() *Authority {
 	return nil
 }
 
-// Authority is the CA of a cluster, as one node knows it.
+// Authority is one node's view of the cluster's CA.
 type Authority struct {
 	state           protoimpl.MessageState `protogen:"open.v1"`
-	Digest          string                 `protobuf:"bytes,1,opt,name=digest,proto3" json:"digest,omitempty"`                                           // of its certificate, which join tokens begin with: SHA-256, in hexadecimal digits
-	Step            string                 `protobuf:"bytes,2,opt,name=step,proto3" json:"step,omitempty"`                                               // of its replacement: "trust" while nodes learn of the next CA, "renew" while they get certificates of it; empty = none
-	Waiting         []string               `protobuf:"bytes,3,rep,name=waiting,proto3" json:"waiting,omitempty"`                                         // names of nodes that have not taken the step
+	Digest          string                 `protobuf:"bytes,1,opt,name=digest,proto3" json:"digest,omitempty"`                                           // hexadecimal SHA-256 of the CA certificate, as in join tokens
+	Step            string                 `protobuf:"bytes,2,opt,name=step,proto3" json:"step,omitempty"`                                               // rotation step: "trust" (nodes add the new CA) or "renew" (they get certificates from it); empty = none
+	Waiting         []string               `protobuf:"bytes,3,rep,name=waiting,proto3" json:"waiting,omitempty"`                                         // names of nodes that have not completed the step
 	SkipUnreachable bool                   `protobuf:"varint,4,opt,name=skip_unreachable,json=skipUnreachable,proto3" json:"skip_unreachable,omitempty"` // as in RotateAuthorityRequest
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache

@@ -26,10 +26,9 @@ type CaptureRequest struct {
 	// target is a network, by its name or ID, or an endpoint, by its name, ID or address, or as NETWORK/ENDPOINT. Empty means
 	// every network. An unknown one is NOT_FOUND.
 	Target     string `protobuf:"bytes,1,opt,name=target,proto3" json:"target,omitempty"`
-	Filter     string `protobuf:"bytes,2,opt,name=filter,proto3" json:"filter,omitempty"`                            // in the words of tcpdump; empty lets everything through
-	SnapLength uint32 `protobuf:"varint,3,opt,name=snap_length,json=snapLength,proto3" json:"snap_length,omitempty"` // bytes of each packet that are wanted; 0 = 256
-	// hosts are nodes of the cluster, by name or ID. Without any, it is the node where the endpoint is, or else the one that is
-	// asked.
+	Filter     string `protobuf:"bytes,2,opt,name=filter,proto3" json:"filter,omitempty"`                            // tcpdump syntax; empty matches everything
+	SnapLength uint32 `protobuf:"varint,3,opt,name=snap_length,json=snapLength,proto3" json:"snap_length,omitempty"` // bytes to capture per packet; 0 = 256
+	// hosts selects nodes by name or ID. The default is the endpoint's node, or else the local node.
 	Hosts         []string `protobuf:"bytes,4,rep,name=hosts,proto3" json:"hosts,omitempty"`
 	Cluster       bool     `protobuf:"varint,5,opt,name=cluster,proto3" json:"cluster,omitempty"` // on all nodes
 	unknownFields protoimpl.UnknownFields
@@ -101,14 +100,14 @@ func (x *CaptureRequest) GetCluster() bool {
 	return false
 }
 
-// CaptureResponse comes from one node at a time, and from each several times a second, even if there are no packets.
+// CaptureResponse holds packets from one node. Each node sends several per second, even without packets.
 type CaptureResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Node          string                 `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`                                   // its name
 	Packets       []*CapturedPacket      `protobuf:"bytes,2,rep,name=packets,proto3" json:"packets,omitempty"`                             // dropped ones may come some hundred milliseconds late
-	Missed        uint64                 `protobuf:"varint,3,opt,name=missed,proto3" json:"missed,omitempty"`                              // packets since the beginning that came faster than they were taken
-	MissedDrops   uint64                 `protobuf:"varint,4,opt,name=missed_drops,json=missedDrops,proto3" json:"missed_drops,omitempty"` // dropped packets since the beginning, of any network, that came faster than they were looked at
-	Problem       string                 `protobuf:"bytes,5,opt,name=problem,proto3" json:"problem,omitempty"`                             // why nothing more comes from this node; empty while it captures
+	Missed        uint64                 `protobuf:"varint,3,opt,name=missed,proto3" json:"missed,omitempty"`                              // total packets lost because the reader was too slow
+	MissedDrops   uint64                 `protobuf:"varint,4,opt,name=missed_drops,json=missedDrops,proto3" json:"missed_drops,omitempty"` // total drop samples, on any network, lost because the reader was too slow
+	Problem       string                 `protobuf:"bytes,5,opt,name=problem,proto3" json:"problem,omitempty"`                             // why this node stopped capturing; empty while it captures
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -178,16 +177,16 @@ func (x *CaptureResponse) GetProblem() string {
 	return ""
 }
 
-// CapturedPacket is one as the kernel has it: segments may be joined, and checksums may be for a device to complete.
+// CapturedPacket is a packet as the kernel sees it. With offloads, segments may be merged and checksums incomplete.
 type CapturedPacket struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Time          uint64                 `protobuf:"fixed64,1,opt,name=time,proto3" json:"time,omitempty"`       // nanoseconds since 1970, by the clock of its node
-	Network       string                 `protobuf:"bytes,2,opt,name=network,proto3" json:"network,omitempty"`   // empty for a datagram that belongs to none
+	Network       string                 `protobuf:"bytes,2,opt,name=network,proto3" json:"network,omitempty"`   // empty if the datagram matches no network
 	Endpoint      string                 `protobuf:"bytes,3,opt,name=endpoint,proto3" json:"endpoint,omitempty"` // the container whose port it passed, or the host's interface; empty if the packet was dropped
-	Sent          bool                   `protobuf:"varint,4,opt,name=sent,proto3" json:"sent,omitempty"`        // by that container; a dropped one: it was to leave this node
+	Sent          bool                   `protobuf:"varint,4,opt,name=sent,proto3" json:"sent,omitempty"`        // the container sent it; for a dropped packet: it was outbound
 	Dropped       string                 `protobuf:"bytes,5,opt,name=dropped,proto3" json:"dropped,omitempty"`   // the reason; empty = it was not dropped
-	Length        uint32                 `protobuf:"varint,6,opt,name=length,proto3" json:"length,omitempty"`    // bytes of the whole
-	Data          []byte                 `protobuf:"bytes,7,opt,name=data,proto3" json:"data,omitempty"`         // its first bytes, from Ethernet on
+	Length        uint32                 `protobuf:"varint,6,opt,name=length,proto3" json:"length,omitempty"`    // original length in bytes
+	Data          []byte                 `protobuf:"bytes,7,opt,name=data,proto3" json:"data,omitempty"`         // captured bytes, starting at the Ethernet header
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }

@@ -29,10 +29,10 @@ const (
 	ErrorInfo_KIND_INVALID     ErrorInfo_Kind = 1 // a field is missing or malformed; INVALID_ARGUMENT
 	ErrorInfo_KIND_NOT_FOUND   ErrorInfo_Kind = 2 // NOT_FOUND
 	ErrorInfo_KIND_EXISTS      ErrorInfo_Kind = 3 // a name, an address or a VNI is taken; ALREADY_EXISTS
-	ErrorInfo_KIND_CONFLICT    ErrorInfo_Kind = 4 // somebody else changed it meanwhile; ABORTED
+	ErrorInfo_KIND_CONFLICT    ErrorInfo_Kind = 4 // the object was modified concurrently; ABORTED
 	ErrorInfo_KIND_EXHAUSTED   ErrorInfo_Kind = 5 // no address or VNI is left; RESOURCE_EXHAUSTED
-	ErrorInfo_KIND_IN_USE      ErrorInfo_Kind = 6 // something still needs it; FAILED_PRECONDITION
-	ErrorInfo_KIND_REFUSED     ErrorInfo_Kind = 7 // it would harm the cluster; FAILED_PRECONDITION
+	ErrorInfo_KIND_IN_USE      ErrorInfo_Kind = 6 // the object is still in use; FAILED_PRECONDITION
+	ErrorInfo_KIND_REFUSED     ErrorInfo_Kind = 7 // the change would harm the cluster; FAILED_PRECONDITION
 	ErrorInfo_KIND_UNAVAILABLE ErrorInfo_Kind = 8 // no manager, no quorum or no leader can be reached; UNAVAILABLE
 	ErrorInfo_KIND_NOT_MEMBER  ErrorInfo_Kind = 9 // this node is in no cluster; FAILED_PRECONDITION
 )
@@ -96,7 +96,7 @@ func (ErrorInfo_Kind) EnumDescriptor() ([]byte, []int) {
 type ErrorInfo struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Kind          ErrorInfo_Kind         `protobuf:"varint,1,opt,name=kind,proto3,enum=overlayd.v1.ErrorInfo_Kind" json:"kind,omitempty"`
-	Field         string                 `protobuf:"bytes,2,opt,name=field,proto3" json:"field,omitempty"` // of the request, such as subnets[0]; empty = none in particular
+	Field         string                 `protobuf:"bytes,2,opt,name=field,proto3" json:"field,omitempty"` // request field, such as subnets[0]; empty = none
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -147,9 +147,9 @@ func (x *ErrorInfo) GetField() string {
 
 type InitRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Advertise     []string               `protobuf:"bytes,1,rep,name=advertise,proto3" json:"advertise,omitempty"`                   // IP addresses of this host for the others, the preferred one first; none = the daemon's choice
-	Name          string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`                             // of this node; empty = the daemon's choice
-	VxlanPort     uint32                 `protobuf:"varint,3,opt,name=vxlan_port,json=vxlanPort,proto3" json:"vxlan_port,omitempty"` // UDP, of all nodes; 0 = the daemon's underlay.port, or 4789
+	Advertise     []string               `protobuf:"bytes,1,rep,name=advertise,proto3" json:"advertise,omitempty"`                   // underlay IP addresses of this host, the preferred one first; empty = automatic
+	Name          string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`                             // node name; empty = automatic
+	VxlanPort     uint32                 `protobuf:"varint,3,opt,name=vxlan_port,json=vxlanPort,proto3" json:"vxlan_port,omitempty"` // UDP port for all nodes; 0 = the daemon's underlay.port, or 4789
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -208,7 +208,7 @@ func (x *InitRequest) GetVxlanPort() uint32 {
 type InitResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	ClusterId     string                 `protobuf:"bytes,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
-	Node          *Node                  `protobuf:"bytes,2,opt,name=node,proto3" json:"node,omitempty"` // this one
+	Node          *Node                  `protobuf:"bytes,2,opt,name=node,proto3" json:"node,omitempty"` // the local node
 	Tokens        *JoinTokens            `protobuf:"bytes,3,opt,name=tokens,proto3" json:"tokens,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -265,7 +265,7 @@ func (x *InitResponse) GetTokens() *JoinTokens {
 	return nil
 }
 
-// JoinTokens are what a host needs to join.
+// JoinTokens holds the tokens and addresses needed to join.
 type JoinTokens struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Worker        string                 `protobuf:"bytes,1,opt,name=worker,proto3" json:"worker,omitempty"`   // secret
@@ -397,7 +397,7 @@ func (x *JoinRequest) GetName() string {
 type JoinResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	ClusterId     string                 `protobuf:"bytes,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
-	Node          *Node                  `protobuf:"bytes,2,opt,name=node,proto3" json:"node,omitempty"` // this one
+	Node          *Node                  `protobuf:"bytes,2,opt,name=node,proto3" json:"node,omitempty"` // the local node
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -448,8 +448,8 @@ func (x *JoinResponse) GetNode() *Node {
 
 type LeaveRequest struct {
 	state          protoimpl.MessageState `protogen:"open.v1"`
-	Force          bool                   `protobuf:"varint,1,opt,name=force,proto3" json:"force,omitempty"`                                         // also with endpoints, which are removed, and without the consent of the managers
-	DestroyCluster bool                   `protobuf:"varint,2,opt,name=destroy_cluster,json=destroyCluster,proto3" json:"destroy_cluster,omitempty"` // also as the last manager: the cluster is lost then, and the node's endpoints with it
+	Force          bool                   `protobuf:"varint,1,opt,name=force,proto3" json:"force,omitempty"`                                         // remove remaining endpoints, and leave even if the managers do not confirm
+	DestroyCluster bool                   `protobuf:"varint,2,opt,name=destroy_cluster,json=destroyCluster,proto3" json:"destroy_cluster,omitempty"` // leave even as the last manager, which destroys the cluster and the node's endpoints
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -668,7 +668,7 @@ func (x *RotateTokenRequest) GetRole() string {
 
 type RotateTokenResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Tokens        *JoinTokens            `protobuf:"bytes,1,opt,name=tokens,proto3" json:"tokens,omitempty"` // only that of the role
+	Tokens        *JoinTokens            `protobuf:"bytes,1,opt,name=tokens,proto3" json:"tokens,omitempty"` // only the rotated token is set
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -717,16 +717,16 @@ type Node struct {
 	Name          string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
 	Role          string                 `protobuf:"bytes,3,opt,name=role,proto3" json:"role,omitempty"`                                        // "worker" or "manager"
 	Availability  string                 `protobuf:"bytes,4,opt,name=availability,proto3" json:"availability,omitempty"`                        // "active" or "drain": a drained node gets no new endpoints
-	Status        string                 `protobuf:"bytes,5,opt,name=status,proto3" json:"status,omitempty"`                                    // "ready", "down", or "unknown" when the node that was asked cannot tell
+	Status        string                 `protobuf:"bytes,5,opt,name=status,proto3" json:"status,omitempty"`                                    // "ready", "down" or "unknown", as seen by the local node
 	ManagerStatus string                 `protobuf:"bytes,6,opt,name=manager_status,json=managerStatus,proto3" json:"manager_status,omitempty"` // "leader", "reachable" or "unreachable"; empty for a worker, and when that is not known
-	Addresses     []string               `protobuf:"bytes,7,rep,name=addresses,proto3" json:"addresses,omitempty"`                              // of its underlay, the preferred one first
+	Addresses     []string               `protobuf:"bytes,7,rep,name=addresses,proto3" json:"addresses,omitempty"`                              // underlay addresses, the preferred one first
 	ControlPort   uint32                 `protobuf:"varint,8,opt,name=control_port,json=controlPort,proto3" json:"control_port,omitempty"`      // TCP
 	GossipPort    uint32                 `protobuf:"varint,9,opt,name=gossip_port,json=gossipPort,proto3" json:"gossip_port,omitempty"`         // TCP and UDP
 	VxlanPort     uint32                 `protobuf:"varint,10,opt,name=vxlan_port,json=vxlanPort,proto3" json:"vxlan_port,omitempty"`           // UDP
 	Endpoints     uint64                 `protobuf:"varint,11,opt,name=endpoints,proto3" json:"endpoints,omitempty"`
 	Joined        *timestamppb.Timestamp `protobuf:"bytes,12,opt,name=joined,proto3" json:"joined,omitempty"`
-	Self          bool                   `protobuf:"varint,13,opt,name=self,proto3" json:"self,omitempty"`      // it is the node that was asked
-	Problem       string                 `protobuf:"bytes,14,opt,name=problem,proto3" json:"problem,omitempty"` // what is known against it; empty = nothing
+	Self          bool                   `protobuf:"varint,13,opt,name=self,proto3" json:"self,omitempty"`      // this is the local node
+	Problem       string                 `protobuf:"bytes,14,opt,name=problem,proto3" json:"problem,omitempty"` // known problem with the node; empty = none
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1030,11 +1030,11 @@ func (x *GetNodeResponse) GetNode() *Node {
 type UpdateNodeRequest struct {
 	state        protoimpl.MessageState `protogen:"open.v1"`
 	Node         string                 `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`                 // name or ID
-	Role         string                 `protobuf:"bytes,2,opt,name=role,proto3" json:"role,omitempty"`                 // "worker" or "manager"; empty = as it is
-	Availability string                 `protobuf:"bytes,3,opt,name=availability,proto3" json:"availability,omitempty"` // "active" or "drain"; empty = as it is
-	Name         string                 `protobuf:"bytes,4,opt,name=name,proto3" json:"name,omitempty"`                 // the new one; empty = as it is
-	// Addresses at which other hosts reach it, the preferred one first, or "auto" alone for those of its routes. None = as they are.
-	// Only the node itself can be asked for this.
+	Role         string                 `protobuf:"bytes,2,opt,name=role,proto3" json:"role,omitempty"`                 // "worker" or "manager"; empty = unchanged
+	Availability string                 `protobuf:"bytes,3,opt,name=availability,proto3" json:"availability,omitempty"` // "active" or "drain"; empty = unchanged
+	Name         string                 `protobuf:"bytes,4,opt,name=name,proto3" json:"name,omitempty"`                 // new name; empty = unchanged
+	// Underlay addresses, the preferred one first, or only "auto" to derive them from the routes; empty = unchanged. This
+	// works only for the local node.
 	Advertise     []string `protobuf:"bytes,5,rep,name=advertise,proto3" json:"advertise,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1240,18 +1240,18 @@ func (*RemoveNodeResponse) Descriptor() ([]byte, []int) {
 type CreateNetworkRequest struct {
 	state            protoimpl.MessageState `protogen:"open.v1"`
 	Name             string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	Vni              uint32                 `protobuf:"varint,2,opt,name=vni,proto3" json:"vni,omitempty"`                                                    // 24 bits; 0 = one that is free
+	Vni              uint32                 `protobuf:"varint,2,opt,name=vni,proto3" json:"vni,omitempty"`                                                    // 24 bits; 0 = allocate
 	Subnets          []string               `protobuf:"bytes,3,rep,name=subnets,proto3" json:"subnets,omitempty"`                                             // as CIDR, at most one IPv4 and one IPv6; none = a free IPv4 /24
 	Gateways         []string               `protobuf:"bytes,4,rep,name=gateways,proto3" json:"gateways,omitempty"`                                           // at most one in each subnet; a subnet without one has no default route
 	Mtu              uint32                 `protobuf:"varint,5,opt,name=mtu,proto3" json:"mtu,omitempty"`                                                    // bytes of the largest inner IP packet; 0 = derived from the underlay
-	Mss              uint32                 `protobuf:"varint,6,opt,name=mss,proto3" json:"mss,omitempty"`                                                    // most payload of a TCP segment in bytes, to which connections are lowered; 0 = what each path leaves
+	Mss              uint32                 `protobuf:"varint,6,opt,name=mss,proto3" json:"mss,omitempty"`                                                    // clamp the TCP MSS to this many bytes; 0 = derived from each path's MTU
 	Internal         bool                   `protobuf:"varint,12,opt,name=internal,proto3" json:"internal,omitempty"`                                         // containers reach each other and nothing else
-	Metadata         bool                   `protobuf:"varint,13,opt,name=metadata,proto3" json:"metadata,omitempty"`                                         // containers may use the metadata service of a cloud, which takes them for their host
-	FloodRate        uint32                 `protobuf:"varint,14,opt,name=flood_rate,json=floodRate,proto3" json:"flood_rate,omitempty"`                      // broadcast and multicast frames a second that the containers of a host may send, at most 1,000,000; 0 = cluster.flood_rate of each host
-	Encrypted        bool                   `protobuf:"varint,15,opt,name=encrypted,proto3" json:"encrypted,omitempty"`                                       // hosts encrypt and authenticate what they send each other on it; cannot be changed later
+	Metadata         bool                   `protobuf:"varint,13,opt,name=metadata,proto3" json:"metadata,omitempty"`                                         // containers may use a cloud's metadata service, with their host's identity
+	FloodRate        uint32                 `protobuf:"varint,14,opt,name=flood_rate,json=floodRate,proto3" json:"flood_rate,omitempty"`                      // broadcast and multicast limit per host, in frames per second, at most 1,000,000; 0 = each host's cluster.flood_rate
+	Encrypted        bool                   `protobuf:"varint,15,opt,name=encrypted,proto3" json:"encrypted,omitempty"`                                       // encrypt and authenticate traffic between hosts; cannot be changed later
 	ServiceAddresses bool                   `protobuf:"varint,16,opt,name=service_addresses,json=serviceAddresses,proto3" json:"service_addresses,omitempty"` // services and aliases get virtual IP addresses
 	Ingress          bool                   `protobuf:"varint,18,opt,name=ingress,proto3" json:"ingress,omitempty"`                                           // it carries the routing mesh of a Docker Swarm, and nothing else
-	IgnoreRoutes     bool                   `protobuf:"varint,19,opt,name=ignore_routes,json=ignoreRoutes,proto3" json:"ignore_routes,omitempty"`             // also if this host has routes into the subnets, such as those to its running pods
+	IgnoreRoutes     bool                   `protobuf:"varint,19,opt,name=ignore_routes,json=ignoreRoutes,proto3" json:"ignore_routes,omitempty"`             // create it even if this host has routes into the subnets, for example to running pods
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
 }
@@ -1380,7 +1380,7 @@ func (x *CreateNetworkRequest) GetIgnoreRoutes() bool {
 type CreateNetworkResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Network       *ClusterNetwork        `protobuf:"bytes,1,opt,name=network,proto3" json:"network,omitempty"`
-	Warnings      []string               `protobuf:"bytes,2,rep,name=warnings,proto3" json:"warnings,omitempty"` // of what is less than one would expect, such as what paths from this node carry
+	Warnings      []string               `protobuf:"bytes,2,rep,name=warnings,proto3" json:"warnings,omitempty"` // non-fatal problems, such as a low path MTU from this node
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1429,24 +1429,24 @@ func (x *CreateNetworkResponse) GetWarnings() []string {
 	return nil
 }
 
-// ClusterNetwork is one network as the cluster knows it.
+// ClusterNetwork is the cluster-wide definition of a network.
 type ClusterNetwork struct {
 	state            protoimpl.MessageState `protogen:"open.v1"`
 	Id               string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
 	Name             string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
 	Vni              uint32                 `protobuf:"varint,3,opt,name=vni,proto3" json:"vni,omitempty"`
 	Subnets          []string               `protobuf:"bytes,4,rep,name=subnets,proto3" json:"subnets,omitempty"`      // as CIDR
-	Gateways         []string               `protobuf:"bytes,5,rep,name=gateways,proto3" json:"gateways,omitempty"`    // for each subnet at the same place; empty = none
-	Mtu              uint32                 `protobuf:"varint,6,opt,name=mtu,proto3" json:"mtu,omitempty"`             // bytes, as fixed by the operator; 0 = derived from the underlay
+	Gateways         []string               `protobuf:"bytes,5,rep,name=gateways,proto3" json:"gateways,omitempty"`    // parallel to subnets; empty = none
+	Mtu              uint32                 `protobuf:"varint,6,opt,name=mtu,proto3" json:"mtu,omitempty"`             // configured MTU in bytes; 0 = derived from the underlay
 	Endpoints        uint64                 `protobuf:"varint,7,opt,name=endpoints,proto3" json:"endpoints,omitempty"` // on all nodes
 	Created          *timestamppb.Timestamp `protobuf:"bytes,8,opt,name=created,proto3" json:"created,omitempty"`
-	Mss              uint32                 `protobuf:"varint,9,opt,name=mss,proto3" json:"mss,omitempty"`                                                    // bytes, as fixed by the operator; 0 = what each path leaves
-	WayOut           bool                   `protobuf:"varint,12,opt,name=way_out,json=wayOut,proto3" json:"way_out,omitempty"`                               // each host has a port on it, and routes between its containers there and the rest of the world
+	Mss              uint32                 `protobuf:"varint,9,opt,name=mss,proto3" json:"mss,omitempty"`                                                    // configured MSS in bytes; 0 = derived from each path's MTU
+	WayOut           bool                   `protobuf:"varint,12,opt,name=way_out,json=wayOut,proto3" json:"way_out,omitempty"`                               // egress: each host has a gateway interface and routes between its containers and external networks
 	Metadata         bool                   `protobuf:"varint,13,opt,name=metadata,proto3" json:"metadata,omitempty"`                                         // as in CreateNetworkRequest
 	FloodRate        uint32                 `protobuf:"varint,14,opt,name=flood_rate,json=floodRate,proto3" json:"flood_rate,omitempty"`                      // as in CreateNetworkRequest
 	Encrypted        bool                   `protobuf:"varint,15,opt,name=encrypted,proto3" json:"encrypted,omitempty"`                                       // as in CreateNetworkRequest
 	ServiceAddresses bool                   `protobuf:"varint,16,opt,name=service_addresses,json=serviceAddresses,proto3" json:"service_addresses,omitempty"` // as in CreateNetworkRequest
-	DockerName       string                 `protobuf:"bytes,17,opt,name=docker_name,json=dockerName,proto3" json:"docker_name,omitempty"`                    // of the Docker network from which it was created; empty = Docker did not create it
+	DockerName       string                 `protobuf:"bytes,17,opt,name=docker_name,json=dockerName,proto3" json:"docker_name,omitempty"`                    // name of the originating Docker network; empty = Docker did not create it
 	Ingress          bool                   `protobuf:"varint,18,opt,name=ingress,proto3" json:"ingress,omitempty"`                                           // as in CreateNetworkRequest
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
@@ -1765,10 +1765,10 @@ func (x *GetNetworkResponse) GetNetwork() *ClusterNetwork {
 type UpdateNetworkRequest struct {
 	state            protoimpl.MessageState `protogen:"open.v1"`
 	Network          string                 `protobuf:"bytes,1,opt,name=network,proto3" json:"network,omitempty"`                                                  // name or ID
-	Internal         *bool                  `protobuf:"varint,2,opt,name=internal,proto3,oneof" json:"internal,omitempty"`                                         // as in CreateNetworkRequest; unset = as it is
-	Metadata         *bool                  `protobuf:"varint,3,opt,name=metadata,proto3,oneof" json:"metadata,omitempty"`                                         // as internal
-	FloodRate        *uint32                `protobuf:"varint,4,opt,name=flood_rate,json=floodRate,proto3,oneof" json:"flood_rate,omitempty"`                      // as internal
-	ServiceAddresses *bool                  `protobuf:"varint,5,opt,name=service_addresses,json=serviceAddresses,proto3,oneof" json:"service_addresses,omitempty"` // as internal
+	Internal         *bool                  `protobuf:"varint,2,opt,name=internal,proto3,oneof" json:"internal,omitempty"`                                         // as in CreateNetworkRequest; unset = unchanged
+	Metadata         *bool                  `protobuf:"varint,3,opt,name=metadata,proto3,oneof" json:"metadata,omitempty"`                                         // unset = unchanged
+	FloodRate        *uint32                `protobuf:"varint,4,opt,name=flood_rate,json=floodRate,proto3,oneof" json:"flood_rate,omitempty"`                      // unset = unchanged
+	ServiceAddresses *bool                  `protobuf:"varint,5,opt,name=service_addresses,json=serviceAddresses,proto3,oneof" json:"service_addresses,omitempty"` // unset = unchanged
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
 }
@@ -1971,17 +1971,17 @@ type Endpoint struct {
 	Name           string                 `protobuf:"bytes,4,opt,name=name,proto3" json:"name,omitempty"` // unique on its network; may be empty
 	Ips            []string               `protobuf:"bytes,5,rep,name=ips,proto3" json:"ips,omitempty"`   // at most one of each family
 	Mac            string                 `protobuf:"bytes,6,opt,name=mac,proto3" json:"mac,omitempty"`
-	Node           string                 `protobuf:"bytes,7,opt,name=node,proto3" json:"node,omitempty"` // name of the node that it is behind
+	Node           string                 `protobuf:"bytes,7,opt,name=node,proto3" json:"node,omitempty"` // name of its node
 	NodeId         string                 `protobuf:"bytes,8,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
-	Generation     uint64                 `protobuf:"varint,9,opt,name=generation,proto3" json:"generation,omitempty"`                               // rises with every move
-	Status         string                 `protobuf:"bytes,10,opt,name=status,proto3" json:"status,omitempty"`                                       // "attached", "pending" until its node has confirmed it, or "detached" if the node that was asked is its own and has no interface for it
-	Netns          string                 `protobuf:"bytes,11,opt,name=netns,proto3" json:"netns,omitempty"`                                         // where its interface is; known for endpoints of the node that was asked
-	Interface      string                 `protobuf:"bytes,12,opt,name=interface,proto3" json:"interface,omitempty"`                                 // as netns
-	Mtu            uint32                 `protobuf:"varint,13,opt,name=mtu,proto3" json:"mtu,omitempty"`                                            // bytes, of the interface; as netns
-	Resolver       string                 `protobuf:"bytes,14,opt,name=resolver,proto3" json:"resolver,omitempty"`                                   // address at which it finds the DNS server of its network; as netns
-	Aliases        []string               `protobuf:"bytes,25,rep,name=aliases,proto3" json:"aliases,omitempty"`                                     // further names; other endpoints may have them too
-	Host           bool                   `protobuf:"varint,20,opt,name=host,proto3" json:"host,omitempty"`                                          // it is the node's own port on the network
-	Published      []string               `protobuf:"bytes,21,rep,name=published,proto3" json:"published,omitempty"`                                 // ports of the node that lead to it, as in AddEndpointRequest; as netns
+	Generation     uint64                 `protobuf:"varint,9,opt,name=generation,proto3" json:"generation,omitempty"`                               // incremented by every move
+	Status         string                 `protobuf:"bytes,10,opt,name=status,proto3" json:"status,omitempty"`                                       // "attached", "pending" until its node confirms it, or "detached" for a local endpoint without an interface
+	Netns          string                 `protobuf:"bytes,11,opt,name=netns,proto3" json:"netns,omitempty"`                                         // namespace of its interface; local endpoints only
+	Interface      string                 `protobuf:"bytes,12,opt,name=interface,proto3" json:"interface,omitempty"`                                 // local endpoints only
+	Mtu            uint32                 `protobuf:"varint,13,opt,name=mtu,proto3" json:"mtu,omitempty"`                                            // interface MTU in bytes; local endpoints only
+	Resolver       string                 `protobuf:"bytes,14,opt,name=resolver,proto3" json:"resolver,omitempty"`                                   // address of its network's DNS server; local endpoints only
+	Aliases        []string               `protobuf:"bytes,25,rep,name=aliases,proto3" json:"aliases,omitempty"`                                     // additional names; not unique
+	Host           bool                   `protobuf:"varint,20,opt,name=host,proto3" json:"host,omitempty"`                                          // it is the node's gateway interface on the network
+	Published      []string               `protobuf:"bytes,21,rep,name=published,proto3" json:"published,omitempty"`                                 // published ports, as in AddEndpointRequest; local endpoints only
 	AllowAddresses []string               `protobuf:"bytes,30,rep,name=allow_addresses,json=allowAddresses,proto3" json:"allow_addresses,omitempty"` // as in AddEndpointRequest
 	Router         bool                   `protobuf:"varint,31,opt,name=router,proto3" json:"router,omitempty"`                                      // as in AddEndpointRequest
 	AllowMacs      []string               `protobuf:"bytes,32,rep,name=allow_macs,json=allowMacs,proto3" json:"allow_macs,omitempty"`                // as in AddEndpointRequest
@@ -2180,21 +2180,23 @@ type AddEndpointRequest struct {
 	Network         string                 `protobuf:"bytes,1,opt,name=network,proto3" json:"network,omitempty"`                                          // name or ID
 	Netns           string                 `protobuf:"bytes,2,opt,name=netns,proto3" json:"netns,omitempty"`                                              // name of a network namespace in /run/netns, or an absolute path
 	Name            string                 `protobuf:"bytes,3,opt,name=name,proto3" json:"name,omitempty"`                                                // unique on its network; may be empty
-	Ips             []string               `protobuf:"bytes,4,rep,name=ips,proto3" json:"ips,omitempty"`                                                  // at most one of each family; of subnets that are not mentioned a free address is taken
-	Mac             string                 `protobuf:"bytes,5,opt,name=mac,proto3" json:"mac,omitempty"`                                                  // unicast; empty = made up
+	Ips             []string               `protobuf:"bytes,4,rep,name=ips,proto3" json:"ips,omitempty"`                                                  // at most one per family; subnets without an entry get a free address
+	Mac             string                 `protobuf:"bytes,5,opt,name=mac,proto3" json:"mac,omitempty"`                                                  // unicast; empty = generated
 	Interface       string                 `protobuf:"bytes,6,opt,name=interface,proto3" json:"interface,omitempty"`                                      // in the namespace; empty = the first of eth0, eth1, ... that is free
-	Aliases         []string               `protobuf:"bytes,25,rep,name=aliases,proto3" json:"aliases,omitempty"`                                         // further names, which other endpoints may have too; the DNS server returns all of them
-	AliasesOptional bool                   `protobuf:"varint,26,opt,name=aliases_optional,json=aliasesOptional,proto3" json:"aliases_optional,omitempty"` // leave them out if not all nodes are known to be upgraded, instead of an error
-	// Ports of this host that lead to ports of the endpoint: [[ADDRESS:][PORTS]:]PORTS[/udp|/sctp], as for `docker run -p`. PORTS is a
-	// port or a range. 0.0.0.0 and [::] mean all addresses of one family, and no address those of both.
+	Aliases         []string               `protobuf:"bytes,25,rep,name=aliases,proto3" json:"aliases,omitempty"`                                         // additional names; DNS returns all endpoints that share one
+	AliasesOptional bool                   `protobuf:"varint,26,opt,name=aliases_optional,json=aliasesOptional,proto3" json:"aliases_optional,omitempty"` // omit the aliases instead of failing if the cluster upgrade is not finished
+	// Host ports to forward to the endpoint: [[ADDRESS:][PORTS]:]PORTS[/udp|/sctp], as for `docker run -p`. PORTS is a
+	// port or a range. 0.0.0.0 and [::] mean all addresses of one family. Without an address, both families are
+	// published.
 	Publish []string `protobuf:"bytes,20,rep,name=publish,proto3" json:"publish,omitempty"`
-	// The caller keeps others from these ports itself, as some container tools do, and may have taken them already.
-	// They are the ports of the container then: of its endpoints that list a port, one publishes it, and an internal network is no error.
+	// The caller reserves the host ports itself, as some container tools do, and may have bound them already. The ports
+	// then belong to the container: if several of its endpoints list a port, one publishes it, and an internal network is
+	// not an error.
 	PublishHeld bool `protobuf:"varint,27,opt,name=publish_held,json=publishHeld,proto3" json:"publish_held,omitempty"`
-	// Further addresses or prefixes that it may use, such as 10.42.0.200. Other endpoints may be allowed the same, so that an address can
-	// move between them, but none may have it as its own.
+	// Additional addresses or prefixes that the endpoint may use, such as 10.42.0.200. Several endpoints may list the
+	// same address, so that it can fail over between them. It must not be another endpoint's assigned address.
 	AllowAddresses []string `protobuf:"bytes,30,rep,name=allow_addresses,json=allowAddresses,proto3" json:"allow_addresses,omitempty"`
-	AllowMacs      []string `protobuf:"bytes,32,rep,name=allow_macs,json=allowMacs,proto3" json:"allow_macs,omitempty"` // of further stations behind the interface, such as a macvlan or a virtual machine in the container
+	AllowMacs      []string `protobuf:"bytes,32,rep,name=allow_macs,json=allowMacs,proto3" json:"allow_macs,omitempty"` // additional MAC addresses behind the interface, for a macvlan or a virtual machine in the container
 	Router         bool     `protobuf:"varint,31,opt,name=router,proto3" json:"router,omitempty"`                       // it forwards for networks behind it, and so may send from any address outside of the network
 	// For the host's own endpoint on a routed network: the absolute path of the conflist, where "ipMasq": false turns SNAT off.
 	CniConfig     string `protobuf:"bytes,33,opt,name=cni_config,json=cniConfig,proto3" json:"cni_config,omitempty"`
@@ -2333,7 +2335,7 @@ func (x *AddEndpointRequest) GetCniConfig() string {
 type AddEndpointResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Endpoint      *Endpoint              `protobuf:"bytes,1,opt,name=endpoint,proto3" json:"endpoint,omitempty"`
-	Warnings      []string               `protobuf:"bytes,2,rep,name=warnings,proto3" json:"warnings,omitempty"` // of what the endpoint has not got
+	Warnings      []string               `protobuf:"bytes,2,rep,name=warnings,proto3" json:"warnings,omitempty"` // parts of the request that were not applied
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2386,13 +2388,13 @@ type UpdateEndpointRequest struct {
 	state             protoimpl.MessageState `protogen:"open.v1"`
 	Network           string                 `protobuf:"bytes,1,opt,name=network,proto3" json:"network,omitempty"`                                              // name or ID
 	Endpoint          string                 `protobuf:"bytes,2,opt,name=endpoint,proto3" json:"endpoint,omitempty"`                                            // name or ID
-	Publish           []string               `protobuf:"bytes,3,rep,name=publish,proto3" json:"publish,omitempty"`                                              // further ports, as in AddEndpointRequest
-	Unpublish         []string               `protobuf:"bytes,4,rep,name=unpublish,proto3" json:"unpublish,omitempty"`                                          // ports of this host that are to lead there no more: [ADDRESS:]PORTS[/udp|/sctp]
-	AllowAddresses    []string               `protobuf:"bytes,5,rep,name=allow_addresses,json=allowAddresses,proto3" json:"allow_addresses,omitempty"`          // further ones, as in AddEndpointRequest
-	DisallowAddresses []string               `protobuf:"bytes,6,rep,name=disallow_addresses,json=disallowAddresses,proto3" json:"disallow_addresses,omitempty"` // those that it may use no more
-	Router            *bool                  `protobuf:"varint,7,opt,name=router,proto3,oneof" json:"router,omitempty"`                                         // as in AddEndpointRequest; unset = as it is
-	AllowMacs         []string               `protobuf:"bytes,8,rep,name=allow_macs,json=allowMacs,proto3" json:"allow_macs,omitempty"`                         // further ones, as in AddEndpointRequest
-	DisallowMacs      []string               `protobuf:"bytes,9,rep,name=disallow_macs,json=disallowMacs,proto3" json:"disallow_macs,omitempty"`                // those that it may use no more
+	Publish           []string               `protobuf:"bytes,3,rep,name=publish,proto3" json:"publish,omitempty"`                                              // ports to add, as in AddEndpointRequest
+	Unpublish         []string               `protobuf:"bytes,4,rep,name=unpublish,proto3" json:"unpublish,omitempty"`                                          // host ports to stop publishing: [ADDRESS:]PORTS[/udp|/sctp]
+	AllowAddresses    []string               `protobuf:"bytes,5,rep,name=allow_addresses,json=allowAddresses,proto3" json:"allow_addresses,omitempty"`          // addresses to add, as in AddEndpointRequest
+	DisallowAddresses []string               `protobuf:"bytes,6,rep,name=disallow_addresses,json=disallowAddresses,proto3" json:"disallow_addresses,omitempty"` // addresses to remove
+	Router            *bool                  `protobuf:"varint,7,opt,name=router,proto3,oneof" json:"router,omitempty"`                                         // as in AddEndpointRequest; unset = unchanged
+	AllowMacs         []string               `protobuf:"bytes,8,rep,name=allow_macs,json=allowMacs,proto3" json:"allow_macs,omitempty"`                         // MAC addresses to add, as in AddEndpointRequest
+	DisallowMacs      []string               `protobuf:"bytes,9,rep,name=disallow_macs,json=disallowMacs,proto3" json:"disallow_macs,omitempty"`                // MAC addresses to remove
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
 }
@@ -2536,11 +2538,11 @@ func (x *UpdateEndpointResponse) GetEndpoint() *Endpoint {
 
 type ListEndpointsRequest struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
-	Network string                 `protobuf:"bytes,1,opt,name=network,proto3" json:"network,omitempty"` // name or ID; empty = of all networks
-	// Name or ID; empty = of all nodes. "." is the node that is asked, which answers at once with what it knows itself.
+	Network string                 `protobuf:"bytes,1,opt,name=network,proto3" json:"network,omitempty"` // name or ID; empty = all networks
+	// Name or ID; empty = all nodes. "." selects the local node, which answers immediately from local data.
 	Node          string `protobuf:"bytes,2,opt,name=node,proto3" json:"node,omitempty"`
-	PageSize      uint32 `protobuf:"varint,3,opt,name=page_size,json=pageSize,proto3" json:"page_size,omitempty"`   // 0 means the most that one answer may hold, 16384
-	PageToken     string `protobuf:"bytes,4,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"` // next_page_token of the answer before; empty asks for the first page
+	PageSize      uint32 `protobuf:"varint,3,opt,name=page_size,json=pageSize,proto3" json:"page_size,omitempty"`   // 0 = the maximum, 16384
+	PageToken     string `protobuf:"bytes,4,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"` // next_page_token of the previous response; empty = first page
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2709,7 +2711,8 @@ func (x *RemoveEndpointRequest) GetEndpoint() string {
 
 type RemoveEndpointResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The endpoint is the port of a host, and is still there. It goes after the host's last container on the network.
+	// The endpoint is a host's gateway interface and still exists. It is removed after the host's last container on the
+	// network.
 	Deferred      *bool `protobuf:"varint,1,opt,name=deferred,proto3,oneof" json:"deferred,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2832,24 +2835,24 @@ func (x *GetClusterStatusResponse) GetStatus() *ClusterStatus {
 	return nil
 }
 
-// ClusterStatus is what one node knows of the cluster's health.
+// ClusterStatus is one node's view of the cluster's health.
 type ClusterStatus struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	ClusterId     string                 `protobuf:"bytes,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
-	Node          *Node                  `protobuf:"bytes,2,opt,name=node,proto3" json:"node,omitempty"`     // the one that was asked
-	Leader        string                 `protobuf:"bytes,3,opt,name=leader,proto3" json:"leader,omitempty"` // name of the manager that leads; empty = none is known
+	Node          *Node                  `protobuf:"bytes,2,opt,name=node,proto3" json:"node,omitempty"`     // the local node
+	Leader        string                 `protobuf:"bytes,3,opt,name=leader,proto3" json:"leader,omitempty"` // name of the Raft leader; empty = unknown
 	LeaderId      string                 `protobuf:"bytes,4,opt,name=leader_id,json=leaderId,proto3" json:"leader_id,omitempty"`
 	Quorum        bool                   `protobuf:"varint,5,opt,name=quorum,proto3" json:"quorum,omitempty"`                                 // whether changes are possible, as far as is known
-	Managers      []*Manager             `protobuf:"bytes,6,rep,name=managers,proto3" json:"managers,omitempty"`                              // empty when no manager could be asked
-	RaftIndex     uint64                 `protobuf:"varint,7,opt,name=raft_index,json=raftIndex,proto3" json:"raft_index,omitempty"`          // of the last change that the managers agreed on, as far as is known
-	ReplicaIndex  uint64                 `protobuf:"varint,8,opt,name=replica_index,json=replicaIndex,proto3" json:"replica_index,omitempty"` // of the last change that this node's copy has
+	Managers      []*Manager             `protobuf:"bytes,6,rep,name=managers,proto3" json:"managers,omitempty"`                              // empty if no manager is reachable
+	RaftIndex     uint64                 `protobuf:"varint,7,opt,name=raft_index,json=raftIndex,proto3" json:"raft_index,omitempty"`          // index of the last known committed change
+	ReplicaIndex  uint64                 `protobuf:"varint,8,opt,name=replica_index,json=replicaIndex,proto3" json:"replica_index,omitempty"` // index of the last change in this node's replica
 	Nodes         uint64                 `protobuf:"varint,9,opt,name=nodes,proto3" json:"nodes,omitempty"`                                   // counts
 	Networks      uint64                 `protobuf:"varint,10,opt,name=networks,proto3" json:"networks,omitempty"`
 	Endpoints     uint64                 `protobuf:"varint,11,opt,name=endpoints,proto3" json:"endpoints,omitempty"`
-	Problems      []string               `protobuf:"bytes,12,rep,name=problems,proto3" json:"problems,omitempty"` // signs of trouble, each with what to do
+	Problems      []string               `protobuf:"bytes,12,rep,name=problems,proto3" json:"problems,omitempty"` // problems, each with a fix
 	Rules         *Rules                 `protobuf:"bytes,13,opt,name=rules,proto3" json:"rules,omitempty"`
 	Authority     *Authority             `protobuf:"bytes,14,opt,name=authority,proto3" json:"authority,omitempty"`
-	Term          uint64                 `protobuf:"varint,15,opt,name=term,proto3" json:"term,omitempty"` // of Raft, which every election raises; 0 = not known
+	Term          uint64                 `protobuf:"varint,15,opt,name=term,proto3" json:"term,omitempty"` // Raft term, incremented by every election; 0 = unknown
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2989,13 +2992,13 @@ func (x *ClusterStatus) GetTerm() uint64 {
 	return 0
 }
 
-// Rules say how far the upgrade of a cluster is. Nodes of different releases work by a version of the rules that all know. What
-// a newer version brings is refused until they do.
+// Rules reports the progress of an upgrade. Nodes with different releases use a cluster version that all of them
+// support. Features of a higher version are refused until all nodes support it.
 type Rules struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Version       uint32                 `protobuf:"varint,1,opt,name=version,proto3" json:"version,omitempty"` // by which the cluster works
-	Newest        uint32                 `protobuf:"varint,2,opt,name=newest,proto3" json:"newest,omitempty"`   // that the node that was asked knows
-	Missing       []*NodeRules           `protobuf:"bytes,3,rep,name=missing,proto3" json:"missing,omitempty"`  // nodes that are not known to know newest, sorted by name
+	Version       uint32                 `protobuf:"varint,1,opt,name=version,proto3" json:"version,omitempty"` // active cluster version
+	Newest        uint32                 `protobuf:"varint,2,opt,name=newest,proto3" json:"newest,omitempty"`   // highest version that the local node supports
+	Missing       []*NodeRules           `protobuf:"bytes,3,rep,name=missing,proto3" json:"missing,omitempty"`  // nodes that have not confirmed support for newest, sorted by name
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3051,7 +3054,7 @@ func (x *Rules) GetMissing() []*NodeRules {
 	return nil
 }
 
-// NodeRules is what one node knows.
+// NodeRules is the highest cluster version that one node supports.
 type NodeRules struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Node          string                 `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"` // name
@@ -3150,7 +3153,7 @@ func (*FinishUpgradeRequest) Descriptor() ([]byte, []int) {
 
 type FinishUpgradeResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Version       uint32                 `protobuf:"varint,1,opt,name=version,proto3" json:"version,omitempty"` // by which the cluster works now
+	Version       uint32                 `protobuf:"varint,1,opt,name=version,proto3" json:"version,omitempty"` // the new cluster version
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3192,10 +3195,10 @@ func (x *FinishUpgradeResponse) GetVersion() uint32 {
 	return 0
 }
 
-// Manager is one holder of the cluster's log.
+// Manager is one Raft server.
 type Manager struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"` // of the node
+	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"` // node ID
 	Name          string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
 	Address       string                 `protobuf:"bytes,3,opt,name=address,proto3" json:"address,omitempty"` // host:port
 	Voter         bool                   `protobuf:"varint,4,opt,name=voter,proto3" json:"voter,omitempty"`    // false while it still catches up
@@ -3352,7 +3355,7 @@ func (x *BackupResponse) GetChunk() []byte {
 type RestoreRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Chunk         []byte                 `protobuf:"bytes,1,opt,name=chunk,proto3" json:"chunk,omitempty"` // at most 64 KiB
-	Last          bool                   `protobuf:"varint,2,opt,name=last,proto3" json:"last,omitempty"`  // the backup ends with this chunk; a stream that ends without it was cut, and is refused
+	Last          bool                   `protobuf:"varint,2,opt,name=last,proto3" json:"last,omitempty"`  // marks the final chunk; a stream without it is rejected as truncated
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3404,7 +3407,7 @@ func (x *RestoreRequest) GetLast() bool {
 type RestoreResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	ClusterId     string                 `protobuf:"bytes,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
-	Index         uint64                 `protobuf:"varint,2,opt,name=index,proto3" json:"index,omitempty"` // of the last change in the backup
+	Index         uint64                 `protobuf:"varint,2,opt,name=index,proto3" json:"index,omitempty"` // index of the last change in the backup
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }

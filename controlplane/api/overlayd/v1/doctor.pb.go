@@ -23,8 +23,8 @@ const (
 
 type DiagnoseRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Cluster       bool                   `protobuf:"varint,1,opt,name=cluster,proto3" json:"cluster,omitempty"` // on all nodes of the cluster; otherwise on the one that is asked
-	Test          bool                   `protobuf:"varint,2,opt,name=test,proto3" json:"test,omitempty"`       // exchange test packets with the peers before, which takes up to 3 s
+	Cluster       bool                   `protobuf:"varint,1,opt,name=cluster,proto3" json:"cluster,omitempty"` // check all nodes, not only the local one
+	Test          bool                   `protobuf:"varint,2,opt,name=test,proto3" json:"test,omitempty"`       // first exchange test packets with the peers, which takes up to 3 s
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -76,8 +76,8 @@ func (x *DiagnoseRequest) GetTest() bool {
 type DiagnoseResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Findings      []*Finding             `protobuf:"bytes,1,rep,name=findings,proto3" json:"findings,omitempty"`
-	Nodes         []string               `protobuf:"bytes,2,rep,name=nodes,proto3" json:"nodes,omitempty"` // names of those that have answered
-	Notes         []string               `protobuf:"bytes,3,rep,name=notes,proto3" json:"notes,omitempty"` // of `overlayctl doctor` without a daemon: what it measured, and what it left out
+	Nodes         []string               `protobuf:"bytes,2,rep,name=nodes,proto3" json:"nodes,omitempty"` // names of the nodes that answered
+	Notes         []string               `protobuf:"bytes,3,rep,name=notes,proto3" json:"notes,omitempty"` // what `overlayctl doctor` measured and skipped when it ran without a daemon
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -133,17 +133,17 @@ func (x *DiagnoseResponse) GetNotes() []string {
 	return nil
 }
 
-// Finding is something that is not as it should be.
+// Finding describes one problem.
 type Finding struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Weight        string                 `protobuf:"bytes,1,opt,name=weight,proto3" json:"weight,omitempty"`                           // "loss": packets, connections or changes are lost now; "risk": they may be; "notice": overlayd copes with it
-	Check         string                 `protobuf:"bytes,2,opt,name=check,proto3" json:"check,omitempty"`                             // what was looked at, such as path_narrow
+	Weight        string                 `protobuf:"bytes,1,opt,name=weight,proto3" json:"weight,omitempty"`                           // "loss": packets, connections or changes are being lost; "risk": a loss is possible; "notice": overlayd works around it
+	Check         string                 `protobuf:"bytes,2,opt,name=check,proto3" json:"check,omitempty"`                             // name of the check, such as path_narrow
 	Problem       string                 `protobuf:"bytes,3,opt,name=problem,proto3" json:"problem,omitempty"`                         // what is wrong
-	Effect        string                 `protobuf:"bytes,4,opt,name=effect,proto3" json:"effect,omitempty"`                           // what that does, and to whom; may be empty
-	Remedy        string                 `protobuf:"bytes,5,opt,name=remedy,proto3" json:"remedy,omitempty"`                           // what mends it; empty if problem says it
+	Effect        string                 `protobuf:"bytes,4,opt,name=effect,proto3" json:"effect,omitempty"`                           // the impact; may be empty
+	Remedy        string                 `protobuf:"bytes,5,opt,name=remedy,proto3" json:"remedy,omitempty"`                           // the fix; empty if problem includes it
 	Node          string                 `protobuf:"bytes,6,opt,name=node,proto3" json:"node,omitempty"`                               // name of the node to fix
-	Network       string                 `protobuf:"bytes,7,opt,name=network,proto3" json:"network,omitempty"`                         // that it is about; empty = none in particular
-	OtherNodes    []string               `protobuf:"bytes,8,rep,name=other_nodes,json=otherNodes,proto3" json:"other_nodes,omitempty"` // that need the same fix
+	Network       string                 `protobuf:"bytes,7,opt,name=network,proto3" json:"network,omitempty"`                         // affected network; empty = none in particular
+	OtherNodes    []string               `protobuf:"bytes,8,rep,name=other_nodes,json=otherNodes,proto3" json:"other_nodes,omitempty"` // other nodes that need the same fix
 	SeenBy        []string               `protobuf:"bytes,9,rep,name=seen_by,json=seenBy,proto3" json:"seen_by,omitempty"`             // the nodes that observe a fault between nodes
 	Explains      []string               `protobuf:"bytes,10,rep,name=explains,proto3" json:"explains,omitempty"`                      // checks whose findings follow from this one, and are merged into it
 	CutOff        bool                   `protobuf:"varint,11,opt,name=cut_off,json=cutOff,proto3" json:"cut_off,omitempty"`           // the containers of node do not reach those of some other nodes

@@ -23,12 +23,13 @@ const (
 
 type ExplainRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Each is the ID of an endpoint, its name, NETWORK/NAME, a further name such as that of a Docker container, or an IP address.
+	// from and to are each an endpoint ID, a name, NETWORK/NAME, an alias such as a Docker container name, or an IP
+	// address.
 	From          string `protobuf:"bytes,1,opt,name=from,proto3" json:"from,omitempty"`
 	To            string `protobuf:"bytes,2,opt,name=to,proto3" json:"to,omitempty"`
 	Protocol      string `protobuf:"bytes,3,opt,name=protocol,proto3" json:"protocol,omitempty"` // "icmp", which is a ping, "tcp" or "udp"; "" = "icmp"
 	Port          uint32 `protobuf:"varint,4,opt,name=port,proto3" json:"port,omitempty"`        // destination port of TCP and UDP
-	Send          bool   `protobuf:"varint,5,opt,name=send,proto3" json:"send,omitempty"`        // send such a packet too, and say where it was seen
+	Send          bool   `protobuf:"varint,5,opt,name=send,proto3" json:"send,omitempty"`        // also send a test packet and report where it was seen
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -100,12 +101,12 @@ func (x *ExplainRequest) GetSend() bool {
 
 type ExplainResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Steps         []*Step                `protobuf:"bytes,1,rep,name=steps,proto3" json:"steps,omitempty"`     // in the order in which the packet takes them; the last one says where it ends
-	Outcome       string                 `protobuf:"bytes,2,opt,name=outcome,proto3" json:"outcome,omitempty"` // of all steps together: "passes" if nothing stops the packet or, for TCP and ping, its reply; "drops" or "unknown"
-	From          string                 `protobuf:"bytes,3,opt,name=from,proto3" json:"from,omitempty"`       // who sends it, in words
+	Steps         []*Step                `protobuf:"bytes,1,rep,name=steps,proto3" json:"steps,omitempty"`     // in path order; the last one is where the packet ends
+	Outcome       string                 `protobuf:"bytes,2,opt,name=outcome,proto3" json:"outcome,omitempty"` // overall result: "passes" if nothing stops the packet or, for TCP and ping, its reply; "drops" or "unknown"
+	From          string                 `protobuf:"bytes,3,opt,name=from,proto3" json:"from,omitempty"`       // description of the sender
 	To            string                 `protobuf:"bytes,4,opt,name=to,proto3" json:"to,omitempty"`
-	Sightings     []*Sighting            `protobuf:"bytes,5,rep,name=sightings,proto3" json:"sightings,omitempty"` // with send: where the packet could be seen, in the order of its way
-	Unchecked     []string               `protobuf:"bytes,6,rep,name=unchecked,proto3" json:"unchecked,omitempty"` // parts of the way that the outcome does not cover
+	Sightings     []*Sighting            `protobuf:"bytes,5,rep,name=sightings,proto3" json:"sightings,omitempty"` // with send: the observation points, in path order
+	Unchecked     []string               `protobuf:"bytes,6,rep,name=unchecked,proto3" json:"unchecked,omitempty"` // parts of the path that the outcome does not cover
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -182,17 +183,17 @@ func (x *ExplainResponse) GetUnchecked() []string {
 	return nil
 }
 
-// Step is one thing that decides on the packet.
+// Step is one forwarding decision.
 type Step struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Node  string                 `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`   // name of the host
-	Place string                 `protobuf:"bytes,2,opt,name=place,proto3" json:"place,omitempty"` // what is looked at there, such as "container web"
-	Check string                 `protobuf:"bytes,3,opt,name=check,proto3" json:"check,omitempty"` // the same as a word that does not change, such as "route"
-	// "passes"; "warns": this packet passes, others of the same connection may not; "drops"; "unknown": nobody could say
+	Place string                 `protobuf:"bytes,2,opt,name=place,proto3" json:"place,omitempty"` // the component checked, such as "container web"
+	Check string                 `protobuf:"bytes,3,opt,name=check,proto3" json:"check,omitempty"` // stable identifier of the check, such as "route"
+	// One of "passes", "warns" (this packet passes, but others of the same connection may not), "drops" or "unknown".
 	Outcome       string `protobuf:"bytes,4,opt,name=outcome,proto3" json:"outcome,omitempty"`
-	Decision      string `protobuf:"bytes,5,opt,name=decision,proto3" json:"decision,omitempty"` // what becomes of the packet here
+	Decision      string `protobuf:"bytes,5,opt,name=decision,proto3" json:"decision,omitempty"` // what happens to the packet here
 	Reason        string `protobuf:"bytes,6,opt,name=reason,proto3" json:"reason,omitempty"`     // why; may be empty
-	Remedy        string `protobuf:"bytes,7,opt,name=remedy,proto3" json:"remedy,omitempty"`     // what mends it; empty if nothing has to be mended
+	Remedy        string `protobuf:"bytes,7,opt,name=remedy,proto3" json:"remedy,omitempty"`     // the fix; empty if none is needed
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -276,7 +277,7 @@ func (x *Step) GetRemedy() string {
 	return ""
 }
 
-// Sighting is a place that the packet was to pass.
+// Sighting reports whether the test packet was seen at one point on its path.
 type Sighting struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Node          string                 `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`

@@ -69,11 +69,11 @@ func (x *GetLiveRequest) GetFlows() bool {
 
 type GetLiveResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Node          string                 `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`           // name of the one that was asked
+	Node          string                 `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`           // name of the local node
 	Nodes         []*Node                `protobuf:"bytes,2,rep,name=nodes,proto3" json:"nodes,omitempty"`         // sorted by name; none = the host is in no cluster
-	Networks      []*ClusterNetwork      `protobuf:"bytes,3,rep,name=networks,proto3" json:"networks,omitempty"`   // of the cluster, sorted by name
-	Endpoints     []*Endpoint            `protobuf:"bytes,4,rep,name=endpoints,proto3" json:"endpoints,omitempty"` // that have containers, sorted by ID
-	Figures       []*Figures             `protobuf:"bytes,5,rep,name=figures,proto3" json:"figures,omitempty"`     // of the nodes that have answered
+	Networks      []*ClusterNetwork      `protobuf:"bytes,3,rep,name=networks,proto3" json:"networks,omitempty"`   // cluster networks, sorted by name
+	Endpoints     []*Endpoint            `protobuf:"bytes,4,rep,name=endpoints,proto3" json:"endpoints,omitempty"` // container endpoints, sorted by ID
+	Figures       []*Figures             `protobuf:"bytes,5,rep,name=figures,proto3" json:"figures,omitempty"`     // statistics of the nodes that answered
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -143,15 +143,15 @@ func (x *GetLiveResponse) GetFigures() []*Figures {
 	return nil
 }
 
-// Figures say how one node does.
+// Figures holds one node's statistics.
 type Figures struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	NodeId        string                 `protobuf:"bytes,1,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"` // empty for a host that is in no cluster
-	Uptime        *durationpb.Duration   `protobuf:"bytes,2,opt,name=uptime,proto3" json:"uptime,omitempty"`               // of its daemon: all counts begin with it
+	Uptime        *durationpb.Duration   `protobuf:"bytes,2,opt,name=uptime,proto3" json:"uptime,omitempty"`               // daemon uptime; all counters start with the daemon
 	Networks      []*NetworkFigures      `protobuf:"bytes,3,rep,name=networks,proto3" json:"networks,omitempty"`
 	Paths         []*PathFigures         `protobuf:"bytes,4,rep,name=paths,proto3" json:"paths,omitempty"`                                                                                                                   // to the other nodes
-	DropsByReason map[string]uint64      `protobuf:"bytes,5,rep,name=drops_by_reason,json=dropsByReason,proto3" json:"drops_by_reason,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"` // datagrams of no network; reasons above zero only
-	Flows         []*Flow                `protobuf:"bytes,6,rep,name=flows,proto3" json:"flows,omitempty"`                                                                                                                   // if asked for: the 500 with the most drops and bytes; workers get none of other nodes' encrypted networks
+	DropsByReason map[string]uint64      `protobuf:"bytes,5,rep,name=drops_by_reason,json=dropsByReason,proto3" json:"drops_by_reason,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"` // datagrams that match no network; nonzero counts only
+	Flows         []*Flow                `protobuf:"bytes,6,rep,name=flows,proto3" json:"flows,omitempty"`                                                                                                                   // if requested: the top 500 by drops and bytes; workers do not get other nodes' flows on encrypted networks
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -228,17 +228,17 @@ func (x *Figures) GetFlows() []*Flow {
 	return nil
 }
 
-// Flow is what one address sends to another, estimated from samples on the sender's node.
+// Flow is the traffic from one address to another, estimated from samples on the sender's node.
 type Flow struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Network       string                 `protobuf:"bytes,1,opt,name=network,proto3" json:"network,omitempty"` // name
 	Client        string                 `protobuf:"bytes,2,opt,name=client,proto3" json:"client,omitempty"`   // IP address
 	Server        string                 `protobuf:"bytes,3,opt,name=server,proto3" json:"server,omitempty"`
-	Port          string                 `protobuf:"bytes,4,opt,name=port,proto3" json:"port,omitempty"`                               // of the server, such as "5432/tcp", or a protocol without ports
-	Reply         bool                   `protobuf:"varint,5,opt,name=reply,proto3" json:"reply,omitempty"`                            // the server sends it
-	Rate          float64                `protobuf:"fixed64,6,opt,name=rate,proto3" json:"rate,omitempty"`                             // bytes of IP packets a second, in the last 4 s
+	Port          string                 `protobuf:"bytes,4,opt,name=port,proto3" json:"port,omitempty"`                               // server port, such as "5432/tcp", or a protocol without ports
+	Reply         bool                   `protobuf:"varint,5,opt,name=reply,proto3" json:"reply,omitempty"`                            // the direction is server to client
+	Rate          float64                `protobuf:"fixed64,6,opt,name=rate,proto3" json:"rate,omitempty"`                             // IP bytes per second over the last 4 s
 	Drops         uint32                 `protobuf:"varint,7,opt,name=drops,proto3" json:"drops,omitempty"`                            // packets that this node has dropped since it began to sample
-	DropReason    string                 `protobuf:"bytes,8,opt,name=drop_reason,json=dropReason,proto3" json:"drop_reason,omitempty"` // of the last one
+	DropReason    string                 `protobuf:"bytes,8,opt,name=drop_reason,json=dropReason,proto3" json:"drop_reason,omitempty"` // reason for the last drop
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -329,15 +329,15 @@ func (x *Flow) GetDropReason() string {
 	return ""
 }
 
-// NetworkFigures say what a node has forwarded and dropped on one network.
+// NetworkFigures holds a node's traffic and drop counters for one network.
 type NetworkFigures struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	Vni           uint32                 `protobuf:"varint,2,opt,name=vni,proto3" json:"vni,omitempty"`
 	Mtu           uint32                 `protobuf:"varint,3,opt,name=mtu,proto3" json:"mtu,omitempty"`                                                                                                                      // bytes of the largest inner IP packet
-	BytesIn       uint64                 `protobuf:"varint,4,opt,name=bytes_in,json=bytesIn,proto3" json:"bytes_in,omitempty"`                                                                                               // of inner frames, from other hosts
-	BytesOut      uint64                 `protobuf:"varint,5,opt,name=bytes_out,json=bytesOut,proto3" json:"bytes_out,omitempty"`                                                                                            // of inner frames, to other hosts
-	DropsByReason map[string]uint64      `protobuf:"bytes,6,rep,name=drops_by_reason,json=dropsByReason,proto3" json:"drops_by_reason,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"` // frames; reasons above zero only
+	BytesIn       uint64                 `protobuf:"varint,4,opt,name=bytes_in,json=bytesIn,proto3" json:"bytes_in,omitempty"`                                                                                               // inner frame bytes from other hosts
+	BytesOut      uint64                 `protobuf:"varint,5,opt,name=bytes_out,json=bytesOut,proto3" json:"bytes_out,omitempty"`                                                                                            // inner frame bytes to other hosts
+	DropsByReason map[string]uint64      `protobuf:"bytes,6,rep,name=drops_by_reason,json=dropsByReason,proto3" json:"drops_by_reason,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"` // frames; nonzero counts only
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -414,18 +414,18 @@ func (x *NetworkFigures) GetDropsByReason() map[string]uint64 {
 	return nil
 }
 
-// PathFigures say how datagrams get from one node to another.
+// PathFigures holds the statistics of the path from one node to another.
 type PathFigures struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Peer          string                 `protobuf:"bytes,1,opt,name=peer,proto3" json:"peer,omitempty"`                                   // address that names the other one: the first of Node.addresses
+	Peer          string                 `protobuf:"bytes,1,opt,name=peer,proto3" json:"peer,omitempty"`                                   // identifies the peer: the first of Node.addresses
 	State         string                 `protobuf:"bytes,2,opt,name=state,proto3" json:"state,omitempty"`                                 // as Candidate.state
-	UnderlayMtu   uint32                 `protobuf:"varint,3,opt,name=underlay_mtu,json=underlayMtu,proto3" json:"underlay_mtu,omitempty"` // bytes, of the device or route
+	UnderlayMtu   uint32                 `protobuf:"varint,3,opt,name=underlay_mtu,json=underlayMtu,proto3" json:"underlay_mtu,omitempty"` // device or route MTU in bytes
 	PathMtu       uint32                 `protobuf:"varint,4,opt,name=path_mtu,json=pathMtu,proto3" json:"path_mtu,omitempty"`             // bytes of the largest outer IP packet that reaches it
-	Rtt           *durationpb.Duration   `protobuf:"bytes,5,opt,name=rtt,proto3" json:"rtt,omitempty"`                                     // absent when that is not known
-	Probes        uint32                 `protobuf:"varint,6,opt,name=probes,proto3" json:"probes,omitempty"`                              // of the last minute, of sizes that are known to pass
-	Lost          uint32                 `protobuf:"varint,7,opt,name=lost,proto3" json:"lost,omitempty"`                                  // those of them that were not acknowledged
-	Problem       string                 `protobuf:"bytes,8,opt,name=problem,proto3" json:"problem,omitempty"`                             // what keeps datagrams from it; empty when nothing is known that does
-	BytesOut      uint64                 `protobuf:"varint,9,opt,name=bytes_out,json=bytesOut,proto3" json:"bytes_out,omitempty"`          // of inner frames that were sent to it
+	Rtt           *durationpb.Duration   `protobuf:"bytes,5,opt,name=rtt,proto3" json:"rtt,omitempty"`                                     // absent if unknown
+	Probes        uint32                 `protobuf:"varint,6,opt,name=probes,proto3" json:"probes,omitempty"`                              // probes in the last minute, counting only sizes known to pass
+	Lost          uint32                 `protobuf:"varint,7,opt,name=lost,proto3" json:"lost,omitempty"`                                  // how many of these probes were not acknowledged
+	Problem       string                 `protobuf:"bytes,8,opt,name=problem,proto3" json:"problem,omitempty"`                             // why the peer is unreachable; empty = no known problem
+	BytesOut      uint64                 `protobuf:"varint,9,opt,name=bytes_out,json=bytesOut,proto3" json:"bytes_out,omitempty"`          // inner frame bytes sent to the peer
 	Loss          *PathLoss              `protobuf:"bytes,10,opt,name=loss,proto3" json:"loss,omitempty"`                                  // absent until it has been measured
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -569,11 +569,11 @@ func (*GetLocalViewRequest) Descriptor() ([]byte, []int) {
 
 type GetLocalViewResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Node          string                 `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"` // name of the one that was asked
+	Node          string                 `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"` // name of the local node
 	NodeId        string                 `protobuf:"bytes,2,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
 	Raft          *RaftView              `protobuf:"bytes,3,opt,name=raft,proto3" json:"raft,omitempty"`                                      // absent on a worker
-	ReplicaIndex  uint64                 `protobuf:"varint,4,opt,name=replica_index,json=replicaIndex,proto3" json:"replica_index,omitempty"` // of the last change that this node's copy has
-	Peers         []*GossipPeer          `protobuf:"bytes,5,rep,name=peers,proto3" json:"peers,omitempty"`                                    // the other nodes of this node's copy, sorted by name
+	ReplicaIndex  uint64                 `protobuf:"varint,4,opt,name=replica_index,json=replicaIndex,proto3" json:"replica_index,omitempty"` // index of the last change in this node's replica
+	Peers         []*GossipPeer          `protobuf:"bytes,5,rep,name=peers,proto3" json:"peers,omitempty"`                                    // the other nodes in the replica, sorted by name
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -650,10 +650,10 @@ type RaftView struct {
 	RoleSince     *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=role_since,json=roleSince,proto3" json:"role_since,omitempty"`             // absent if the role has not changed since Raft started
 	LastCandidacy *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=last_candidacy,json=lastCandidacy,proto3" json:"last_candidacy,omitempty"` // when it last became a candidate, which may last only milliseconds; absent = never
 	Term          uint64                 `protobuf:"varint,4,opt,name=term,proto3" json:"term,omitempty"`
-	LastIndex     uint64                 `protobuf:"varint,5,opt,name=last_index,json=lastIndex,proto3" json:"last_index,omitempty"`          // of the last entry in its log
-	CommitIndex   uint64                 `protobuf:"varint,6,opt,name=commit_index,json=commitIndex,proto3" json:"commit_index,omitempty"`    // of the last entry that it knows a majority to have
-	AppliedIndex  uint64                 `protobuf:"varint,7,opt,name=applied_index,json=appliedIndex,proto3" json:"applied_index,omitempty"` // of the last entry that it passed to the state machine
-	Leader        string                 `protobuf:"bytes,8,opt,name=leader,proto3" json:"leader,omitempty"`                                  // name of the manager that it takes for the leader; empty = none
+	LastIndex     uint64                 `protobuf:"varint,5,opt,name=last_index,json=lastIndex,proto3" json:"last_index,omitempty"`          // last entry in its log
+	CommitIndex   uint64                 `protobuf:"varint,6,opt,name=commit_index,json=commitIndex,proto3" json:"commit_index,omitempty"`    // last entry known to be committed
+	AppliedIndex  uint64                 `protobuf:"varint,7,opt,name=applied_index,json=appliedIndex,proto3" json:"applied_index,omitempty"` // last entry passed to the state machine
+	Leader        string                 `protobuf:"bytes,8,opt,name=leader,proto3" json:"leader,omitempty"`                                  // name of the leader in this manager's view; empty = none
 	LeaderId      string                 `protobuf:"bytes,9,opt,name=leader_id,json=leaderId,proto3" json:"leader_id,omitempty"`
 	Voters        []string               `protobuf:"bytes,10,rep,name=voters,proto3" json:"voters,omitempty"` // names of the managers with a vote, sorted
 	unknownFields protoimpl.UnknownFields
@@ -760,13 +760,13 @@ func (x *RaftView) GetVoters() []string {
 	return nil
 }
 
-// GossipPeer is what one node's gossip believes about another node.
+// GossipPeer is the gossip state of another node, as seen locally.
 type GossipPeer struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	Id    string                 `protobuf:"bytes,2,opt,name=id,proto3" json:"id,omitempty"`
-	// "alive", "suspect" (a probe failed), "dead" (it did not refute the suspicion) or "left" (it said goodbye).
-	// "unknown" if gossip has not met it since the daemon started, or has held it dead for 10 minutes.
+	// "alive", "suspect" (a probe failed), "dead" (it did not refute the suspicion) or "left" (it left gracefully).
+	// "unknown" if gossip has not seen it since the daemon started, or it has been dead for 10 minutes.
 	State         string                 `protobuf:"bytes,3,opt,name=state,proto3" json:"state,omitempty"`
 	Since         *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=since,proto3" json:"since,omitempty"` // when that state began, for a suspicion when this node first passed it on; absent if "unknown"
 	unknownFields protoimpl.UnknownFields

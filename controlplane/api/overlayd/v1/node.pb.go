@@ -103,11 +103,11 @@ func (x *GetVersionResponse) GetVersion() *Version {
 	return nil
 }
 
-// Version says which build a daemon is.
+// Version identifies a build of the daemon.
 type Version struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Version       string                 `protobuf:"bytes,1,opt,name=version,proto3" json:"version,omitempty"`   // of the module, such as v0.3.1; "(devel)" for a build from a working tree
-	Revision      string                 `protobuf:"bytes,2,opt,name=revision,proto3" json:"revision,omitempty"` // of the source, if the build recorded it; "-dirty" at its end for changed files
+	Version       string                 `protobuf:"bytes,1,opt,name=version,proto3" json:"version,omitempty"`   // module version, such as v0.3.1; "(devel)" for a build from a working tree
+	Revision      string                 `protobuf:"bytes,2,opt,name=revision,proto3" json:"revision,omitempty"` // VCS revision, if recorded; ends in "-dirty" for uncommitted changes
 	GoVersion     string                 `protobuf:"bytes,3,opt,name=go_version,json=goVersion,proto3" json:"go_version,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -244,7 +244,7 @@ func (x *GetStatusResponse) GetStatus() *NodeStatus {
 	return nil
 }
 
-// NodeStatus is what holds for a node as a whole.
+// NodeStatus is the node-wide status.
 type NodeStatus struct {
 	state              protoimpl.MessageState `protogen:"open.v1"`
 	Node               string                 `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
@@ -254,8 +254,8 @@ type NodeStatus struct {
 	Underlay           *Underlay              `protobuf:"bytes,5,opt,name=underlay,proto3" json:"underlay,omitempty"`
 	Features           []*Feature             `protobuf:"bytes,6,rep,name=features,proto3" json:"features,omitempty"`
 	ConnectionTracking *ConnectionTracking    `protobuf:"bytes,7,opt,name=connection_tracking,json=connectionTracking,proto3" json:"connection_tracking,omitempty"` // unset: the host tracks no connections
-	Bridges            []*Bridge              `protobuf:"bytes,8,rep,name=bridges,proto3" json:"bridges,omitempty"`                                                 // by which others connect containers of this host
-	Problems           []string               `protobuf:"bytes,9,rep,name=problems,proto3" json:"problems,omitempty"`                                               // of the host's network, each with what helps
+	Bridges            []*Bridge              `protobuf:"bytes,8,rep,name=bridges,proto3" json:"bridges,omitempty"`                                                 // container bridges of other software on this host
+	Problems           []string               `protobuf:"bytes,9,rep,name=problems,proto3" json:"problems,omitempty"`                                               // host network problems, each with a fix
 	unknownFields      protoimpl.UnknownFields
 	sizeCache          protoimpl.SizeCache
 }
@@ -353,14 +353,14 @@ func (x *NodeStatus) GetProblems() []string {
 	return nil
 }
 
-// ConnectionTracking is the kernel's table of connections in the host's network namespace.
+// ConnectionTracking describes the conntrack table in the host's network namespace.
 type ConnectionTracking struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Entries       uint64                 `protobuf:"varint,1,opt,name=entries,proto3" json:"entries,omitempty"`
 	Limit         uint64                 `protobuf:"varint,2,opt,name=limit,proto3" json:"limit,omitempty"`
-	Dropped       uint64                 `protobuf:"varint,3,opt,name=dropped,proto3" json:"dropped,omitempty"`        // packets, because the table was full
-	Evicted       uint64                 `protobuf:"varint,4,opt,name=evicted,proto3" json:"evicted,omitempty"`        // entries without an answer that made room
-	Collided      uint64                 `protobuf:"varint,5,opt,name=collided,proto3" json:"collided,omitempty"`      // packets, because another connection got the same addresses and ports at the same time
+	Dropped       uint64                 `protobuf:"varint,3,opt,name=dropped,proto3" json:"dropped,omitempty"`        // packets dropped because the table was full
+	Evicted       uint64                 `protobuf:"varint,4,opt,name=evicted,proto3" json:"evicted,omitempty"`        // unreplied entries evicted to make room
+	Collided      uint64                 `protobuf:"varint,5,opt,name=collided,proto3" json:"collided,omitempty"`      // packets dropped because another connection claimed the same tuple concurrently
 	Predictable   []string               `protobuf:"bytes,6,rep,name=predictable,proto3" json:"predictable,omitempty"` // chains of nftables that masquerade without random ports, such as "ip nat POSTROUTING"
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -438,15 +438,15 @@ func (x *ConnectionTracking) GetPredictable() []string {
 	return nil
 }
 
-// Bridge is one that has an address of the host, which routes for what is behind it.
+// Bridge is a Linux bridge that has a host address and whose traffic the host routes.
 type Bridge struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Device        string                 `protobuf:"bytes,1,opt,name=device,proto3" json:"device,omitempty"`
 	Mtu           uint32                 `protobuf:"varint,2,opt,name=mtu,proto3" json:"mtu,omitempty"`
 	Uplink        string                 `protobuf:"bytes,3,opt,name=uplink,proto3" json:"uplink,omitempty"`                         // device of the default route; empty = there is none
-	UplinkMtu     uint32                 `protobuf:"varint,4,opt,name=uplink_mtu,json=uplinkMtu,proto3" json:"uplink_mtu,omitempty"` // of that route
-	Clamped       bool                   `protobuf:"varint,5,opt,name=clamped,proto3" json:"clamped,omitempty"`                      // the MSS of its connections is lowered to what their route carries
-	Syns          uint64                 `protobuf:"varint,6,opt,name=syns,proto3" json:"syns,omitempty"`                            // that were looked at for that
+	UplinkMtu     uint32                 `protobuf:"varint,4,opt,name=uplink_mtu,json=uplinkMtu,proto3" json:"uplink_mtu,omitempty"` // MTU of the default route
+	Clamped       bool                   `protobuf:"varint,5,opt,name=clamped,proto3" json:"clamped,omitempty"`                      // the MSS of its connections is clamped to the route MTU
+	Syns          uint64                 `protobuf:"varint,6,opt,name=syns,proto3" json:"syns,omitempty"`                            // SYNs that the clamping rule examined
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -523,7 +523,7 @@ func (x *Bridge) GetSyns() uint64 {
 	return 0
 }
 
-// Underlay is the side of the node on which datagrams travel between hosts.
+// Underlay describes the node's host-to-host transport.
 type Underlay struct {
 	state           protoimpl.MessageState `protogen:"open.v1"`
 	Port            uint32                 `protobuf:"varint,1,opt,name=port,proto3" json:"port,omitempty"` // UDP
@@ -531,7 +531,7 @@ type Underlay struct {
 	DatagramsIn     uint64                 `protobuf:"varint,3,opt,name=datagrams_in,json=datagramsIn,proto3" json:"datagrams_in,omitempty"`                                                                                   // received
 	DatagramsOut    uint64                 `protobuf:"varint,4,opt,name=datagrams_out,json=datagramsOut,proto3" json:"datagrams_out,omitempty"`                                                                                // sent
 	ReceiveOverflow uint64                 `protobuf:"varint,5,opt,name=receive_overflow,json=receiveOverflow,proto3" json:"receive_overflow,omitempty"`                                                                       // dropped by the kernel because the receive buffer was full
-	DropsByReason   map[string]uint64      `protobuf:"bytes,6,rep,name=drops_by_reason,json=dropsByReason,proto3" json:"drops_by_reason,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"` // of datagrams that belong to no network; reasons above zero only
+	DropsByReason   map[string]uint64      `protobuf:"bytes,6,rep,name=drops_by_reason,json=dropsByReason,proto3" json:"drops_by_reason,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"` // datagrams that match no network; nonzero counts only
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -608,7 +608,7 @@ func (x *Underlay) GetDropsByReason() map[string]uint64 {
 	return nil
 }
 
-// Feature is one thing that the kernel may or may not be able to do, as found when the daemon started.
+// Feature is an optional kernel capability, detected at daemon startup.
 type Feature struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
@@ -755,27 +755,27 @@ type Network struct {
 	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	Vni           uint32                 `protobuf:"varint,2,opt,name=vni,proto3" json:"vni,omitempty"`
 	Device        string                 `protobuf:"bytes,3,opt,name=device,proto3" json:"device,omitempty"`   // name of the TAP
-	Mac           string                 `protobuf:"bytes,4,opt,name=mac,proto3" json:"mac,omitempty"`         // of the TAP
+	Mac           string                 `protobuf:"bytes,4,opt,name=mac,proto3" json:"mac,omitempty"`         // MAC address of the TAP
 	Backend       string                 `protobuf:"bytes,5,opt,name=backend,proto3" json:"backend,omitempty"` // "vnet" or "water"
 	Queues        uint32                 `protobuf:"varint,6,opt,name=queues,proto3" json:"queues,omitempty"`
 	Mtu           uint32                 `protobuf:"varint,7,opt,name=mtu,proto3" json:"mtu,omitempty"`                                 // bytes of the largest inner IP packet
-	MtuDerived    bool                   `protobuf:"varint,8,opt,name=mtu_derived,json=mtuDerived,proto3" json:"mtu_derived,omitempty"` // false when the operator fixed it
-	Addresses     []string               `protobuf:"bytes,9,rep,name=addresses,proto3" json:"addresses,omitempty"`                      // of the TAP, as CIDR
+	MtuDerived    bool                   `protobuf:"varint,8,opt,name=mtu_derived,json=mtuDerived,proto3" json:"mtu_derived,omitempty"` // false if the MTU is configured
+	Addresses     []string               `protobuf:"bytes,9,rep,name=addresses,proto3" json:"addresses,omitempty"`                      // addresses of the TAP, as CIDR
 	Peers         []string               `protobuf:"bytes,10,rep,name=peers,proto3" json:"peers,omitempty"`
 	Learning      bool                   `protobuf:"varint,11,opt,name=learning,proto3" json:"learning,omitempty"`
 	AllowNested   bool                   `protobuf:"varint,12,opt,name=allow_nested,json=allowNested,proto3" json:"allow_nested,omitempty"`
 	FdbEntries    uint64                 `protobuf:"varint,13,opt,name=fdb_entries,json=fdbEntries,proto3" json:"fdb_entries,omitempty"`
 	Counters      *Counters              `protobuf:"bytes,14,opt,name=counters,proto3" json:"counters,omitempty"`
 	TapOverflow   uint64                 `protobuf:"varint,15,opt,name=tap_overflow,json=tapOverflow,proto3" json:"tap_overflow,omitempty"`         // frames that the kernel dropped because the queue of the TAP was full
-	NetworkId     string                 `protobuf:"bytes,16,opt,name=network_id,json=networkId,proto3" json:"network_id,omitempty"`                // of the cluster's network that it is; empty for one that is stated in the node's configuration
-	Mss           uint32                 `protobuf:"varint,17,opt,name=mss,proto3" json:"mss,omitempty"`                                            // bytes that the operator fixed as the most for a TCP segment; 0 means that it follows the paths
-	MtuLimits     []string               `protobuf:"bytes,18,rep,name=mtu_limits,json=mtuLimits,proto3" json:"mtu_limits,omitempty"`                // peers whose paths are the narrowest, and so determine a derived mtu
-	Healed        uint64                 `protobuf:"varint,19,opt,name=healed,proto3" json:"healed,omitempty"`                                      // entries and settings that were found other than stated, and put right
+	NetworkId     string                 `protobuf:"bytes,16,opt,name=network_id,json=networkId,proto3" json:"network_id,omitempty"`                // ID of the cluster network; empty for a network from the configuration file
+	Mss           uint32                 `protobuf:"varint,17,opt,name=mss,proto3" json:"mss,omitempty"`                                            // configured TCP MSS in bytes; 0 = derived from the path MTU
+	MtuLimits     []string               `protobuf:"bytes,18,rep,name=mtu_limits,json=mtuLimits,proto3" json:"mtu_limits,omitempty"`                // peers with the lowest path MTU, which determines a derived mtu
+	Healed        uint64                 `protobuf:"varint,19,opt,name=healed,proto3" json:"healed,omitempty"`                                      // entries and settings that had drifted and were reconciled
 	FastPathPairs uint64                 `protobuf:"varint,20,opt,name=fast_path_pairs,json=fastPathPairs,proto3" json:"fast_path_pairs,omitempty"` // pairs of a local and a remote station that the fast path has entries for, counted in each direction
-	FastPathOut   *Traffic               `protobuf:"bytes,21,opt,name=fast_path_out,json=fastPathOut,proto3" json:"fast_path_out,omitempty"`        // what the kernel sent to VTEPs by itself; counters has it as well, in tap_in and underlay_out
-	FastPathIn    *Traffic               `protobuf:"bytes,22,opt,name=fast_path_in,json=fastPathIn,proto3" json:"fast_path_in,omitempty"`           // what it handed to the TAP by itself; counters has it as well, in underlay_in and tap_out
-	Problem       string                 `protobuf:"bytes,23,opt,name=problem,proto3" json:"problem,omitempty"`                                     // what in the kernel is not as stated, and could not be put right so far; empty when all is well
-	Encrypted     bool                   `protobuf:"varint,24,opt,name=encrypted,proto3" json:"encrypted,omitempty"`                                // hosts encrypt and authenticate what they send each other on it; never those stated by hand
+	FastPathOut   *Traffic               `protobuf:"bytes,21,opt,name=fast_path_out,json=fastPathOut,proto3" json:"fast_path_out,omitempty"`        // sent to VTEPs by the fast path; included in counters.tap_in and underlay_out
+	FastPathIn    *Traffic               `protobuf:"bytes,22,opt,name=fast_path_in,json=fastPathIn,proto3" json:"fast_path_in,omitempty"`           // delivered to the TAP by the fast path; included in counters.underlay_in and tap_out
+	Problem       string                 `protobuf:"bytes,23,opt,name=problem,proto3" json:"problem,omitempty"`                                     // kernel state that could not be reconciled yet; empty = none
+	Encrypted     bool                   `protobuf:"varint,24,opt,name=encrypted,proto3" json:"encrypted,omitempty"`                                // traffic between hosts is encrypted and authenticated; cluster networks only
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -978,8 +978,8 @@ func (x *Network) GetEncrypted() bool {
 	return false
 }
 
-// Traffic counts inner frames as they are on a wire, and their bytes without frame check sequence. A
-// superframe counts as the segments that it stands for.
+// Traffic counts inner frames as they would appear on the wire, and their bytes without the frame check sequence. A
+// superframe (GSO packet) counts once per segment.
 type Traffic struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Frames        uint64                 `protobuf:"varint,1,opt,name=frames,proto3" json:"frames,omitempty"`
@@ -1032,8 +1032,8 @@ func (x *Traffic) GetBytes() uint64 {
 	return 0
 }
 
-// Counters are those of one network. In frames, always:
-// tap_in + underlay_in + frames_created = tap_out + underlay_out + frames_dropped.
+// Counters holds one network's counters. In frames, tap_in + underlay_in + frames_created always equals tap_out +
+// underlay_out + frames_dropped.
 type Counters struct {
 	state                  protoimpl.MessageState `protogen:"open.v1"`
 	TapIn                  *Traffic               `protobuf:"bytes,1,opt,name=tap_in,json=tapIn,proto3" json:"tap_in,omitempty"`                                                                                                      // read from the TAP
@@ -1043,13 +1043,13 @@ type Counters struct {
 	FramesCreated          uint64                 `protobuf:"varint,5,opt,name=frames_created,json=framesCreated,proto3" json:"frames_created,omitempty"`                                                                             // extra copies of replicated frames, extra segments
 	FramesSuppressed       uint64                 `protobuf:"varint,6,opt,name=frames_suppressed,json=framesSuppressed,proto3" json:"frames_suppressed,omitempty"`                                                                    // ARP and ND requests that were answered from the table
 	FramesDropped          uint64                 `protobuf:"varint,7,opt,name=frames_dropped,json=framesDropped,proto3" json:"frames_dropped,omitempty"`                                                                             // the sum of drops_by_reason
-	DropsByReason          map[string]uint64      `protobuf:"bytes,8,rep,name=drops_by_reason,json=dropsByReason,proto3" json:"drops_by_reason,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"` // reasons above zero only
-	MssClamped             uint64                 `protobuf:"varint,9,opt,name=mss_clamped,json=mssClamped,proto3" json:"mss_clamped,omitempty"`                                                                                      // TCP SYNs whose MSS was lowered to what fits
-	IcmpSent               uint64                 `protobuf:"varint,10,opt,name=icmp_sent,json=icmpSent,proto3" json:"icmp_sent,omitempty"`                                                                                           // errors to senders of packets that do not fit
-	IcmpLimited            uint64                 `protobuf:"varint,11,opt,name=icmp_limited,json=icmpLimited,proto3" json:"icmp_limited,omitempty"`                                                                                  // of such errors, those not sent because there were too many
-	PacketsFragmented      uint64                 `protobuf:"varint,12,opt,name=packets_fragmented,json=packetsFragmented,proto3" json:"packets_fragmented,omitempty"`                                                                // IPv4 packets cut because they may be and did not fit
+	DropsByReason          map[string]uint64      `protobuf:"bytes,8,rep,name=drops_by_reason,json=dropsByReason,proto3" json:"drops_by_reason,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"` // nonzero counts only
+	MssClamped             uint64                 `protobuf:"varint,9,opt,name=mss_clamped,json=mssClamped,proto3" json:"mss_clamped,omitempty"`                                                                                      // TCP SYNs whose MSS was clamped
+	IcmpSent               uint64                 `protobuf:"varint,10,opt,name=icmp_sent,json=icmpSent,proto3" json:"icmp_sent,omitempty"`                                                                                           // ICMP errors sent for oversized packets
+	IcmpLimited            uint64                 `protobuf:"varint,11,opt,name=icmp_limited,json=icmpLimited,proto3" json:"icmp_limited,omitempty"`                                                                                  // ICMP errors suppressed by the rate limit
+	PacketsFragmented      uint64                 `protobuf:"varint,12,opt,name=packets_fragmented,json=packetsFragmented,proto3" json:"packets_fragmented,omitempty"`                                                                // oversized IPv4 packets without DF that were fragmented
 	SuperframesResegmented uint64                 `protobuf:"varint,13,opt,name=superframes_resegmented,json=superframesResegmented,proto3" json:"superframes_resegmented,omitempty"`                                                 // TCP superframes cut into smaller segments than their sender asked for
-	SegmentsSplit          uint64                 `protobuf:"varint,14,opt,name=segments_split,json=segmentsSplit,proto3" json:"segments_split,omitempty"`                                                                            // single TCP segments that did not fit and became several
+	SegmentsSplit          uint64                 `protobuf:"varint,14,opt,name=segments_split,json=segmentsSplit,proto3" json:"segments_split,omitempty"`                                                                            // oversized single TCP segments that were split
 	unknownFields          protoimpl.UnknownFields
 	sizeCache              protoimpl.SizeCache
 }
@@ -1185,8 +1185,8 @@ func (x *Counters) GetSegmentsSplit() uint64 {
 type ListFDBRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Network       string                 `protobuf:"bytes,1,opt,name=network,proto3" json:"network,omitempty"`
-	PageSize      uint32                 `protobuf:"varint,2,opt,name=page_size,json=pageSize,proto3" json:"page_size,omitempty"`   // 0 means the most that one answer may hold, 65536
-	PageToken     string                 `protobuf:"bytes,3,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"` // next_page_token of the answer before; empty asks for the first page
+	PageSize      uint32                 `protobuf:"varint,2,opt,name=page_size,json=pageSize,proto3" json:"page_size,omitempty"`   // 0 = the maximum, 65536
+	PageToken     string                 `protobuf:"bytes,3,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"` // next_page_token of the previous response; empty = first page
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1294,14 +1294,14 @@ func (x *ListFDBResponse) GetNextPageToken() string {
 	return ""
 }
 
-// FDBEntry says behind which VTEP a station lives.
+// FDBEntry maps a MAC address to a remote VTEP.
 type FDBEntry struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Mac           string                 `protobuf:"bytes,1,opt,name=mac,proto3" json:"mac,omitempty"`
 	Vtep          string                 `protobuf:"bytes,2,opt,name=vtep,proto3" json:"vtep,omitempty"`
-	Static        bool                   `protobuf:"varint,3,opt,name=static,proto3" json:"static,omitempty"` // stated by the operator: never learned over, never aged
-	Age           *durationpb.Duration   `protobuf:"bytes,4,opt,name=age,proto3" json:"age,omitempty"`        // since a frame from the station was last seen; none for a static entry
-	Ips           []string               `protobuf:"bytes,5,rep,name=ips,proto3" json:"ips,omitempty"`        // known addresses of the station
+	Static        bool                   `protobuf:"varint,3,opt,name=static,proto3" json:"static,omitempty"` // configured: never overwritten by learning, never aged
+	Age           *durationpb.Duration   `protobuf:"bytes,4,opt,name=age,proto3" json:"age,omitempty"`        // time since the last frame from this MAC; absent for a static entry
+	Ips           []string               `protobuf:"bytes,5,rep,name=ips,proto3" json:"ips,omitempty"`        // known IP addresses of this MAC
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1455,15 +1455,15 @@ func (x *ListPeersResponse) GetPeers() []*Peer {
 type Peer struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Address       string                 `protobuf:"bytes,1,opt,name=address,proto3" json:"address,omitempty"`
-	LocalAddress  string                 `protobuf:"bytes,2,opt,name=local_address,json=localAddress,proto3" json:"local_address,omitempty"` // source of datagrams towards it
-	Device        string                 `protobuf:"bytes,3,opt,name=device,proto3" json:"device,omitempty"`                                 // of the underlay, towards it
-	UnderlayMtu   uint32                 `protobuf:"varint,4,opt,name=underlay_mtu,json=underlayMtu,proto3" json:"underlay_mtu,omitempty"`   // bytes, of the device or route towards it
+	LocalAddress  string                 `protobuf:"bytes,2,opt,name=local_address,json=localAddress,proto3" json:"local_address,omitempty"` // source address for datagrams to the peer
+	Device        string                 `protobuf:"bytes,3,opt,name=device,proto3" json:"device,omitempty"`                                 // outgoing underlay device
+	UnderlayMtu   uint32                 `protobuf:"varint,4,opt,name=underlay_mtu,json=underlayMtu,proto3" json:"underlay_mtu,omitempty"`   // device or route MTU in bytes
 	Overhead      uint32                 `protobuf:"varint,5,opt,name=overhead,proto3" json:"overhead,omitempty"`                            // bytes of encapsulation towards it
 	OverlayMtu    uint32                 `protobuf:"varint,6,opt,name=overlay_mtu,json=overlayMtu,proto3" json:"overlay_mtu,omitempty"`      // bytes of the largest inner IP packet that fits towards it
 	Networks      []string               `protobuf:"bytes,7,rep,name=networks,proto3" json:"networks,omitempty"`
 	LastHeard     *timestamppb.Timestamp `protobuf:"bytes,9,opt,name=last_heard,json=lastHeard,proto3" json:"last_heard,omitempty"`              // when the last datagram came from it; absent if none has
-	Problem       string                 `protobuf:"bytes,8,opt,name=problem,proto3" json:"problem,omitempty"`                                   // what keeps datagrams from it, such as no route; empty when nothing is known that does
-	RemoteAddress string                 `protobuf:"bytes,10,opt,name=remote_address,json=remoteAddress,proto3" json:"remote_address,omitempty"` // of its candidates, the one that datagrams go to
+	Problem       string                 `protobuf:"bytes,8,opt,name=problem,proto3" json:"problem,omitempty"`                                   // why the peer is unreachable, such as no route; empty = no known problem
+	RemoteAddress string                 `protobuf:"bytes,10,opt,name=remote_address,json=remoteAddress,proto3" json:"remote_address,omitempty"` // the candidate address in use
 	PathMtu       uint32                 `protobuf:"varint,11,opt,name=path_mtu,json=pathMtu,proto3" json:"path_mtu,omitempty"`                  // bytes of the largest outer IP packet that reaches it, as far as is known
 	Candidates    []*Candidate           `protobuf:"bytes,12,rep,name=candidates,proto3" json:"candidates,omitempty"`                            // in order of preference
 	Loss          *PathLoss              `protobuf:"bytes,13,opt,name=loss,proto3" json:"loss,omitempty"`                                        // absent until it has been measured
@@ -1595,8 +1595,8 @@ func (x *Peer) GetLoss() *PathLoss {
 // PathLoss is the last measurement of a path.
 type PathLoss struct {
 	state           protoimpl.MessageState `protogen:"open.v1"`
-	Ratio           float64                `protobuf:"fixed64,1,opt,name=ratio,proto3" json:"ratio,omitempty"` // of the test packets that were lost, there and back
-	Lossy           bool                   `protobuf:"varint,2,opt,name=lossy,proto3" json:"lossy,omitempty"`  // that is enough for a finding
+	Ratio           float64                `protobuf:"fixed64,1,opt,name=ratio,proto3" json:"ratio,omitempty"` // round-trip loss of the test packets
+	Lossy           bool                   `protobuf:"varint,2,opt,name=lossy,proto3" json:"lossy,omitempty"`  // the ratio is high enough for a finding
 	SourcePorts     uint32                 `protobuf:"varint,3,opt,name=source_ports,json=sourcePorts,proto3" json:"source_ports,omitempty"`
 	DeadSourcePorts uint32                 `protobuf:"varint,4,opt,name=dead_source_ports,json=deadSourcePorts,proto3" json:"dead_source_ports,omitempty"` // their packets do not arrive, so flows avoid them; ratio leaves them out
 	unknownFields   protoimpl.UnknownFields
@@ -1665,14 +1665,14 @@ func (x *PathLoss) GetDeadSourcePorts() uint32 {
 type Candidate struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Remote        string                 `protobuf:"bytes,1,opt,name=remote,proto3" json:"remote,omitempty"`
-	Local         string                 `protobuf:"bytes,2,opt,name=local,proto3" json:"local,omitempty"`                     // source of datagrams to it
-	Origin        string                 `protobuf:"bytes,3,opt,name=origin,proto3" json:"origin,omitempty"`                   // "stated", or "observed" if its probes were seen to come from there
+	Local         string                 `protobuf:"bytes,2,opt,name=local,proto3" json:"local,omitempty"`                     // source address for datagrams to it
+	Origin        string                 `protobuf:"bytes,3,opt,name=origin,proto3" json:"origin,omitempty"`                   // "stated" if configured, or "observed" if the peer's probes came from this address
 	State         string                 `protobuf:"bytes,4,opt,name=state,proto3" json:"state,omitempty"`                     // "reachable", "unanswered", "lost", "no route", or "not probed"
-	Rtt           *durationpb.Duration   `protobuf:"bytes,5,opt,name=rtt,proto3" json:"rtt,omitempty"`                         // absent when that is not known
+	Rtt           *durationpb.Duration   `protobuf:"bytes,5,opt,name=rtt,proto3" json:"rtt,omitempty"`                         // absent if unknown
 	PathMtu       uint32                 `protobuf:"varint,6,opt,name=path_mtu,json=pathMtu,proto3" json:"path_mtu,omitempty"` // bytes of the largest outer IP packet that reaches it, as far as is known
-	Chosen        bool                   `protobuf:"varint,7,opt,name=chosen,proto3" json:"chosen,omitempty"`                  // datagrams go there
-	Why           string                 `protobuf:"bytes,8,opt,name=why,proto3" json:"why,omitempty"`                         // why it is not chosen or, of the one that is, what is wrong with it
-	SeenAs        string                 `protobuf:"bytes,9,opt,name=seen_as,json=seenAs,proto3" json:"seen_as,omitempty"`     // the address from which the VTEP sees this node's probes come; empty when that is not known
+	Chosen        bool                   `protobuf:"varint,7,opt,name=chosen,proto3" json:"chosen,omitempty"`                  // this candidate is in use
+	Why           string                 `protobuf:"bytes,8,opt,name=why,proto3" json:"why,omitempty"`                         // why it was not chosen, or the problem with the chosen one
+	SeenAs        string                 `protobuf:"bytes,9,opt,name=seen_as,json=seenAs,proto3" json:"seen_as,omitempty"`     // source address of this node's probes as the VTEP sees it; empty if unknown
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1817,9 +1817,9 @@ func (x *ListPathsRequest) GetNetwork() string {
 type ListPathsResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Networks      []*Network             `protobuf:"bytes,1,rep,name=networks,proto3" json:"networks,omitempty"`
-	Paths         []*Path                `protobuf:"bytes,2,rep,name=paths,proto3" json:"paths,omitempty"`     // to the peers of these networks, in the order of their addresses
-	Probes        *Probes                `protobuf:"bytes,3,opt,name=probes,proto3" json:"probes,omitempty"`   // of the whole node
-	Bridges       []*Bridge              `protobuf:"bytes,4,rep,name=bridges,proto3" json:"bridges,omitempty"` // of the whole node, if no network was asked for
+	Paths         []*Path                `protobuf:"bytes,2,rep,name=paths,proto3" json:"paths,omitempty"`     // paths to the peers of these networks, sorted by address
+	Probes        *Probes                `protobuf:"bytes,3,opt,name=probes,proto3" json:"probes,omitempty"`   // node-wide
+	Bridges       []*Bridge              `protobuf:"bytes,4,rep,name=bridges,proto3" json:"bridges,omitempty"` // node-wide; set only if the request names no network
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1882,28 +1882,28 @@ func (x *ListPathsResponse) GetBridges() []*Bridge {
 	return nil
 }
 
-// Path is how datagrams get to one remote VTEP, and what they may hold.
+// Path describes the route and MTU to one remote VTEP.
 type Path struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Peer          string                 `protobuf:"bytes,1,opt,name=peer,proto3" json:"peer,omitempty"`                                   // names the VTEP
-	Remote        string                 `protobuf:"bytes,2,opt,name=remote,proto3" json:"remote,omitempty"`                               // datagrams go to this one of its candidates
-	Local         string                 `protobuf:"bytes,3,opt,name=local,proto3" json:"local,omitempty"`                                 // and have this source
-	Device        string                 `protobuf:"bytes,4,opt,name=device,proto3" json:"device,omitempty"`                               // of the underlay, towards it
-	UnderlayMtu   uint32                 `protobuf:"varint,5,opt,name=underlay_mtu,json=underlayMtu,proto3" json:"underlay_mtu,omitempty"` // bytes, of the device or route
+	Peer          string                 `protobuf:"bytes,1,opt,name=peer,proto3" json:"peer,omitempty"`                                   // identifies the VTEP
+	Remote        string                 `protobuf:"bytes,2,opt,name=remote,proto3" json:"remote,omitempty"`                               // the candidate address in use
+	Local         string                 `protobuf:"bytes,3,opt,name=local,proto3" json:"local,omitempty"`                                 // source address
+	Device        string                 `protobuf:"bytes,4,opt,name=device,proto3" json:"device,omitempty"`                               // outgoing underlay device
+	UnderlayMtu   uint32                 `protobuf:"varint,5,opt,name=underlay_mtu,json=underlayMtu,proto3" json:"underlay_mtu,omitempty"` // device or route MTU in bytes
 	PathMtu       uint32                 `protobuf:"varint,6,opt,name=path_mtu,json=pathMtu,proto3" json:"path_mtu,omitempty"`             // bytes of the largest outer IP packet that reaches it
-	Learned       string                 `protobuf:"bytes,7,opt,name=learned,proto3" json:"learned,omitempty"`                             // "probe": it acknowledged a datagram of this size and of no larger one; "route": it is what the route says
-	LearnedTime   *timestamppb.Timestamp `protobuf:"bytes,8,opt,name=learned_time,json=learnedTime,proto3" json:"learned_time,omitempty"`  // absent when that is not known
+	Learned       string                 `protobuf:"bytes,7,opt,name=learned,proto3" json:"learned,omitempty"`                             // source of path_mtu: "probe" (largest acknowledged size) or "route"
+	LearnedTime   *timestamppb.Timestamp `protobuf:"bytes,8,opt,name=learned_time,json=learnedTime,proto3" json:"learned_time,omitempty"`  // absent if unknown
 	Settled       bool                   `protobuf:"varint,9,opt,name=settled,proto3" json:"settled,omitempty"`                            // the search for the path MTU is complete
-	Overhead      []*OverheadTerm        `protobuf:"bytes,10,rep,name=overhead,proto3" json:"overhead,omitempty"`                          // what lies between path_mtu and overlay_mtu
+	Overhead      []*OverheadTerm        `protobuf:"bytes,10,rep,name=overhead,proto3" json:"overhead,omitempty"`                          // breakdown of path_mtu minus overlay_mtu
 	OverlayMtu    uint32                 `protobuf:"varint,11,opt,name=overlay_mtu,json=overlayMtu,proto3" json:"overlay_mtu,omitempty"`   // bytes of the largest inner IP packet that fits
 	MssIpv4       uint32                 `protobuf:"varint,12,opt,name=mss_ipv4,json=mssIpv4,proto3" json:"mss_ipv4,omitempty"`            // bytes of TCP payload in a segment that fits
 	MssIpv6       uint32                 `protobuf:"varint,13,opt,name=mss_ipv6,json=mssIpv6,proto3" json:"mss_ipv6,omitempty"`
-	BlackHoles    uint64                 `protobuf:"varint,14,opt,name=black_holes,json=blackHoles,proto3" json:"black_holes,omitempty"` // times that it turned out to carry less than before, without notice
+	BlackHoles    uint64                 `protobuf:"varint,14,opt,name=black_holes,json=blackHoles,proto3" json:"black_holes,omitempty"` // times that the path MTU shrank without an ICMP error
 	Moves         uint64                 `protobuf:"varint,15,opt,name=moves,proto3" json:"moves,omitempty"`                             // times that another candidate was chosen
 	Candidates    []*Candidate           `protobuf:"bytes,16,rep,name=candidates,proto3" json:"candidates,omitempty"`                    // in order of preference
 	Networks      []string               `protobuf:"bytes,17,rep,name=networks,proto3" json:"networks,omitempty"`
-	Problem       string                 `protobuf:"bytes,18,opt,name=problem,proto3" json:"problem,omitempty"`                         // what keeps datagrams from it; empty when nothing is known that does
-	ChosenTime    *timestamppb.Timestamp `protobuf:"bytes,19,opt,name=chosen_time,json=chosenTime,proto3" json:"chosen_time,omitempty"` // since when datagrams go to remote; absent when that is not known
+	Problem       string                 `protobuf:"bytes,18,opt,name=problem,proto3" json:"problem,omitempty"`                         // why the peer is unreachable; empty = no known problem
+	ChosenTime    *timestamppb.Timestamp `protobuf:"bytes,19,opt,name=chosen_time,json=chosenTime,proto3" json:"chosen_time,omitempty"` // when remote was chosen; absent if unknown
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2071,7 +2071,7 @@ func (x *Path) GetChosenTime() *timestamppb.Timestamp {
 	return nil
 }
 
-// OverheadTerm is one part of what encapsulation adds to an inner IP packet.
+// OverheadTerm is one component of the encapsulation overhead.
 type OverheadTerm struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"` // such as "outer IPv4"
@@ -2124,22 +2124,22 @@ func (x *OverheadTerm) GetBytes() uint32 {
 	return 0
 }
 
-// Probes counts what the node does to find out what paths carry. All of it is zero where the feature path-probes is off.
+// Probes holds the path probe counters. All are zero if the path-probes feature is off.
 type Probes struct {
 	state                   protoimpl.MessageState `protogen:"open.v1"`
 	Sent                    uint64                 `protobuf:"varint,1,opt,name=sent,proto3" json:"sent,omitempty"` // probes
 	Acknowledged            uint64                 `protobuf:"varint,2,opt,name=acknowledged,proto3" json:"acknowledged,omitempty"`
 	Lost                    uint64                 `protobuf:"varint,3,opt,name=lost,proto3" json:"lost,omitempty"`                                                                                                                                           // not acknowledged in time
-	BytesSent               uint64                 `protobuf:"varint,4,opt,name=bytes_sent,json=bytesSent,proto3" json:"bytes_sent,omitempty"`                                                                                                                // of outer IP packets, acknowledgements included
-	AcknowledgementsSent    uint64                 `protobuf:"varint,5,opt,name=acknowledgements_sent,json=acknowledgementsSent,proto3" json:"acknowledgements_sent,omitempty"`                                                                               // for the probes of others
-	AcknowledgementsLimited uint64                 `protobuf:"varint,6,opt,name=acknowledgements_limited,json=acknowledgementsLimited,proto3" json:"acknowledgements_limited,omitempty"`                                                                      // not sent because too many were asked for
-	IgnoredByReason         map[string]uint64      `protobuf:"bytes,7,rep,name=ignored_by_reason,json=ignoredByReason,proto3" json:"ignored_by_reason,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`                  // messages that came in and count for nothing; reasons above zero only
+	BytesSent               uint64                 `protobuf:"varint,4,opt,name=bytes_sent,json=bytesSent,proto3" json:"bytes_sent,omitempty"`                                                                                                                // outer IP bytes, including acknowledgements
+	AcknowledgementsSent    uint64                 `protobuf:"varint,5,opt,name=acknowledgements_sent,json=acknowledgementsSent,proto3" json:"acknowledgements_sent,omitempty"`                                                                               // in response to peers' probes
+	AcknowledgementsLimited uint64                 `protobuf:"varint,6,opt,name=acknowledgements_limited,json=acknowledgementsLimited,proto3" json:"acknowledgements_limited,omitempty"`                                                                      // suppressed by the rate limit
+	IgnoredByReason         map[string]uint64      `protobuf:"bytes,7,rep,name=ignored_by_reason,json=ignoredByReason,proto3" json:"ignored_by_reason,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`                  // received messages that were ignored; nonzero counts only
 	HintsAccepted           uint64                 `protobuf:"varint,8,opt,name=hints_accepted,json=hintsAccepted,proto3" json:"hints_accepted,omitempty"`                                                                                                    // ICMP errors that made the node probe at once
-	HintsIgnoredByReason    map[string]uint64      `protobuf:"bytes,9,rep,name=hints_ignored_by_reason,json=hintsIgnoredByReason,proto3" json:"hints_ignored_by_reason,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"` // reasons above zero only
-	BlackHoles              uint64                 `protobuf:"varint,10,opt,name=black_holes,json=blackHoles,proto3" json:"black_holes,omitempty"`                                                                                                            // times that a path turned out to carry less than before, without notice
+	HintsIgnoredByReason    map[string]uint64      `protobuf:"bytes,9,rep,name=hints_ignored_by_reason,json=hintsIgnoredByReason,proto3" json:"hints_ignored_by_reason,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"` // nonzero counts only
+	BlackHoles              uint64                 `protobuf:"varint,10,opt,name=black_holes,json=blackHoles,proto3" json:"black_holes,omitempty"`                                                                                                            // times that a path MTU shrank without an ICMP error
 	Moves                   uint64                 `protobuf:"varint,11,opt,name=moves,proto3" json:"moves,omitempty"`                                                                                                                                        // times that another candidate of a peer was chosen
-	Overflow                uint64                 `protobuf:"varint,12,opt,name=overflow,proto3" json:"overflow,omitempty"`                                                                                                                                  // messages that came in faster than they could be looked at
-	SendErrors              uint64                 `protobuf:"varint,13,opt,name=send_errors,json=sendErrors,proto3" json:"send_errors,omitempty"`                                                                                                            // what the host did not send, for another reason than its size
+	Overflow                uint64                 `protobuf:"varint,12,opt,name=overflow,proto3" json:"overflow,omitempty"`                                                                                                                                  // received messages dropped because the queue was full
+	SendErrors              uint64                 `protobuf:"varint,13,opt,name=send_errors,json=sendErrors,proto3" json:"send_errors,omitempty"`                                                                                                            // failed sends, except those caused by the packet size
 	unknownFields           protoimpl.UnknownFields
 	sizeCache               protoimpl.SizeCache
 }
@@ -2267,7 +2267,7 @@ func (x *Probes) GetSendErrors() uint64 {
 
 type ListDropsRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Network       string                 `protobuf:"bytes,1,opt,name=network,proto3" json:"network,omitempty"` // empty means every network, and the datagrams that belong to none
+	Network       string                 `protobuf:"bytes,1,opt,name=network,proto3" json:"network,omitempty"` // empty = every network, plus datagrams that match no network
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2353,15 +2353,15 @@ func (x *ListDropsResponse) GetDrops() []*Drop {
 	return nil
 }
 
-// Drop is the sum of one reason in one network.
+// Drop is the count for one drop reason in one network.
 type Drop struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Network       string                 `protobuf:"bytes,1,opt,name=network,proto3" json:"network,omitempty"`                         // empty for datagrams that belong to no network
 	Reason        string                 `protobuf:"bytes,2,opt,name=reason,proto3" json:"reason,omitempty"`                           // such as vni_unknown
 	Help          string                 `protobuf:"bytes,3,opt,name=help,proto3" json:"help,omitempty"`                               // what it means and what to do about it
 	Count         uint64                 `protobuf:"varint,4,opt,name=count,proto3" json:"count,omitempty"`                            // frames
-	LastTime      *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=last_time,json=lastTime,proto3" json:"last_time,omitempty"`       // of the last one; absent when that is not known
-	LastSample    *DropSample            `protobuf:"bytes,6,opt,name=last_sample,json=lastSample,proto3" json:"last_sample,omitempty"` // absent when the node holds none any more
+	LastTime      *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=last_time,json=lastTime,proto3" json:"last_time,omitempty"`       // time of the last drop; absent if unknown
+	LastSample    *DropSample            `protobuf:"bytes,6,opt,name=last_sample,json=lastSample,proto3" json:"last_sample,omitempty"` // absent if no sample is still buffered
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2441,13 +2441,13 @@ func (x *Drop) GetLastSample() *DropSample {
 // DropSample holds the first bytes of one dropped frame or datagram.
 type DropSample struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Seq           uint64                 `protobuf:"varint,1,opt,name=seq,proto3" json:"seq,omitempty"` // rises by one a sample
+	Seq           uint64                 `protobuf:"varint,1,opt,name=seq,proto3" json:"seq,omitempty"` // increments by one per sample
 	Time          *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=time,proto3" json:"time,omitempty"`
 	Network       string                 `protobuf:"bytes,3,opt,name=network,proto3" json:"network,omitempty"` // empty for a datagram that belongs to no network
 	Reason        string                 `protobuf:"bytes,4,opt,name=reason,proto3" json:"reason,omitempty"`
 	Egress        bool                   `protobuf:"varint,5,opt,name=egress,proto3" json:"egress,omitempty"` // true: it came from the TAP; false: from the underlay
-	Peer          string                 `protobuf:"bytes,6,opt,name=peer,proto3" json:"peer,omitempty"`      // the VTEP it came from or was to go to; empty when that is not known
-	Length        uint32                 `protobuf:"varint,7,opt,name=length,proto3" json:"length,omitempty"` // bytes of the whole
+	Peer          string                 `protobuf:"bytes,6,opt,name=peer,proto3" json:"peer,omitempty"`      // source or destination VTEP; empty if unknown
+	Length        uint32                 `protobuf:"varint,7,opt,name=length,proto3" json:"length,omitempty"` // original length in bytes
 	Data          []byte                 `protobuf:"bytes,8,opt,name=data,proto3" json:"data,omitempty"`      // its first bytes
 	Outer         bool                   `protobuf:"varint,9,opt,name=outer,proto3" json:"outer,omitempty"`   // data begins with the VXLAN header; otherwise with Ethernet
 	unknownFields protoimpl.UnknownFields

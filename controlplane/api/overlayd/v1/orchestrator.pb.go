@@ -67,7 +67,7 @@ func (x *ListWorkloadsRequest) GetNamespace() string {
 
 type ListWorkloadsResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Pods          []*Pod                 `protobuf:"bytes,1,rep,name=pods,proto3" json:"pods,omitempty"` // that have addresses and have not ended
+	Pods          []*Pod                 `protobuf:"bytes,1,rep,name=pods,proto3" json:"pods,omitempty"` // pods that have addresses and have not terminated
 	Services      []*PodService          `protobuf:"bytes,2,rep,name=services,proto3" json:"services,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -117,7 +117,7 @@ func (x *ListWorkloadsResponse) GetServices() []*PodService {
 	return nil
 }
 
-// Pod is a pod of Kubernetes.
+// Pod is a Kubernetes pod.
 type Pod struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"` // NAMESPACE/NAME
@@ -170,7 +170,7 @@ func (x *Pod) GetIps() []string {
 	return nil
 }
 
-// PodService is a Service of Kubernetes.
+// PodService is a Kubernetes Service.
 type PodService struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`   // NAMESPACE/NAME

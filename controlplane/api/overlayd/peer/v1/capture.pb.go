@@ -24,12 +24,12 @@ const (
 
 type CaptureRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Vni           uint32                 `protobuf:"varint,1,opt,name=vni,proto3" json:"vni,omitempty"`      // of the network; 0 = all
-	Mac           []byte                 `protobuf:"bytes,2,opt,name=mac,proto3" json:"mac,omitempty"`       // of the endpoint; empty = all
+	Vni           uint32                 `protobuf:"varint,1,opt,name=vni,proto3" json:"vni,omitempty"`      // selects a network; 0 = all
+	Mac           []byte                 `protobuf:"bytes,2,opt,name=mac,proto3" json:"mac,omitempty"`       // selects an endpoint; empty = all
 	Filter        string                 `protobuf:"bytes,3,opt,name=filter,proto3" json:"filter,omitempty"` // as in overlayd.v1.CaptureRequest
 	SnapLength    uint32                 `protobuf:"varint,4,opt,name=snap_length,json=snapLength,proto3" json:"snap_length,omitempty"`
-	Address       string                 `protobuf:"bytes,5,opt,name=address,proto3" json:"address,omitempty"` // of a container in a block of that endpoint; empty = the endpoint itself
-	Name          string                 `protobuf:"bytes,6,opt,name=name,proto3" json:"name,omitempty"`       // of that container
+	Address       string                 `protobuf:"bytes,5,opt,name=address,proto3" json:"address,omitempty"` // selects a container in the endpoint's address block; empty = the endpoint itself
+	Name          string                 `protobuf:"bytes,6,opt,name=name,proto3" json:"name,omitempty"`       // name of that container
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }

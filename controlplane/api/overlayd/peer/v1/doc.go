@@ -1,3 +1,2 @@
-// Package peerv1 holds the generated code of what nodes of a cluster say to each other on the control port. See
-// peer.proto, which is its documentation.
+// Package peerv1 holds the generated messages that nodes exchange on the control port. peer.proto documents them.
 package peerv1

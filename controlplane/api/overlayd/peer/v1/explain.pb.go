@@ -25,7 +25,7 @@ const (
 type ExplainRequest struct {
 	state          protoimpl.MessageState `protogen:"open.v1"`
 	Request        *v1.ExplainRequest     `protobuf:"bytes,1,opt,name=request,proto3" json:"request,omitempty"`                                     // from and to are IDs of endpoints or IP addresses
-	ServiceAddress string                 `protobuf:"bytes,2,opt,name=service_address,json=serviceAddress,proto3" json:"service_address,omitempty"` // by which the client reaches the destination, with a port for a ClusterIP; "" = directly
+	ServiceAddress string                 `protobuf:"bytes,2,opt,name=service_address,json=serviceAddress,proto3" json:"service_address,omitempty"` // address that the client connects to, with a port for a ClusterIP; "" = direct
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -128,10 +128,10 @@ func (x *ExplainResponse) GetConnection() bool {
 
 type ArriveRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Endpoint      string                 `protobuf:"bytes,1,opt,name=endpoint,proto3" json:"endpoint,omitempty"` // ID of the one that the packet is for
+	Endpoint      string                 `protobuf:"bytes,1,opt,name=endpoint,proto3" json:"endpoint,omitempty"` // ID of the destination endpoint
 	Source        string                 `protobuf:"bytes,2,opt,name=source,proto3" json:"source,omitempty"`     // outer IP address of the datagram
-	Datagram      []byte                 `protobuf:"bytes,3,opt,name=datagram,proto3" json:"datagram,omitempty"` // its VXLAN header and all behind it, in the clear
-	Sealed        bool                   `protobuf:"varint,4,opt,name=sealed,proto3" json:"sealed,omitempty"`    // it would come encrypted
+	Datagram      []byte                 `protobuf:"bytes,3,opt,name=datagram,proto3" json:"datagram,omitempty"` // VXLAN header and payload, unencrypted
+	Sealed        bool                   `protobuf:"varint,4,opt,name=sealed,proto3" json:"sealed,omitempty"`    // the datagram would arrive encrypted
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -197,7 +197,7 @@ func (x *ArriveRequest) GetSealed() bool {
 type ArriveResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Steps []*v1.Step             `protobuf:"bytes,1,rep,name=steps,proto3" json:"steps,omitempty"`
-	// How long ago the last datagram came from the source, path probes included, in milliseconds; negative = none ever has.
+	// Milliseconds since the last datagram from the source, including path probes; negative = never.
 	HeardAgo      int64          `protobuf:"varint,2,opt,name=heard_ago,json=heardAgo,proto3" json:"heard_ago,omitempty"`
 	Connection    bool           `protobuf:"varint,3,opt,name=connection,proto3" json:"connection,omitempty"` // as in ExplainResponse
 	Reply         *ArriveRequest `protobuf:"bytes,4,opt,name=reply,proto3" json:"reply,omitempty"`            // the datagram that would come back, without endpoint
@@ -265,7 +265,7 @@ func (x *ArriveResponse) GetReply() *ArriveRequest {
 
 type WatchRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Endpoint      string                 `protobuf:"bytes,1,opt,name=endpoint,proto3" json:"endpoint,omitempty"` // ID of the one that the packet is for
+	Endpoint      string                 `protobuf:"bytes,1,opt,name=endpoint,proto3" json:"endpoint,omitempty"` // ID of the destination endpoint
 	Packet        []byte                 `protobuf:"bytes,2,opt,name=packet,proto3" json:"packet,omitempty"`     // the IP packet
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

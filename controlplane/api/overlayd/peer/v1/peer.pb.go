@@ -28,7 +28,7 @@ type JoinRequest struct {
 	TokenSecret        string                 `protobuf:"bytes,1,opt,name=token_secret,json=tokenSecret,proto3" json:"token_secret,omitempty"`                      // the last part of the token
 	CertificateRequest []byte                 `protobuf:"bytes,2,opt,name=certificate_request,json=certificateRequest,proto3" json:"certificate_request,omitempty"` // PKCS 10, DER
 	Node               *v1.Node               `protobuf:"bytes,3,opt,name=node,proto3" json:"node,omitempty"`                                                       // ID, name, addresses and ports; the role comes from the token
-	Rules              uint32                 `protobuf:"varint,4,opt,name=rules,proto3" json:"rules,omitempty"`                                                    // version of the rules of the state that the host knows; 0 = 1
+	Rules              uint32                 `protobuf:"varint,4,opt,name=rules,proto3" json:"rules,omitempty"`                                                    // highest cluster version that the host supports; 0 = 1
 	AnyVxlanPort       bool                   `protobuf:"varint,5,opt,name=any_vxlan_port,json=anyVxlanPort,proto3" json:"any_vxlan_port,omitempty"`                // the host can switch to the cluster's port, if that is not the one in node
 	unknownFields      protoimpl.UnknownFields
 	sizeCache          protoimpl.SizeCache
@@ -192,7 +192,7 @@ func (x *JoinResponse) GetVxlanPort() uint32 {
 	return 0
 }
 
-// Manager is where a manager can be asked.
+// Manager is the address of a manager.
 type Manager struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
@@ -248,7 +248,7 @@ func (x *Manager) GetAddress() string {
 type YieldRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Network       string                 `protobuf:"bytes,1,opt,name=network,proto3" json:"network,omitempty"`   // ID
-	Prefixes      []string               `protobuf:"bytes,2,rep,name=prefixes,proto3" json:"prefixes,omitempty"` // all that the node has in these, but for what its containers have
+	Prefixes      []string               `protobuf:"bytes,2,rep,name=prefixes,proto3" json:"prefixes,omitempty"` // release all addresses in these prefixes, except those of containers
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -336,7 +336,7 @@ func (*YieldResponse) Descriptor() ([]byte, []int) {
 type DiagnoseRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Test          bool                   `protobuf:"varint,1,opt,name=test,proto3" json:"test,omitempty"`                     // as in overlayd.v1.DiagnoseRequest
-	RelayTo       string                 `protobuf:"bytes,2,opt,name=relay_to,json=relayTo,proto3" json:"relay_to,omitempty"` // ID of a node that the caller cannot reach; only nodes that send a Report know this
+	RelayTo       string                 `protobuf:"bytes,2,opt,name=relay_to,json=relayTo,proto3" json:"relay_to,omitempty"` // ID of a node that the caller cannot reach; supported by nodes that send a Report
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -388,7 +388,7 @@ func (x *DiagnoseRequest) GetRelayTo() string {
 type DiagnoseResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Findings      []*v11.Finding         `protobuf:"bytes,1,rep,name=findings,proto3" json:"findings,omitempty"`
-	Report        *Report                `protobuf:"bytes,2,opt,name=report,proto3" json:"report,omitempty"` // what findings is made of; older releases have none
+	Report        *Report                `protobuf:"bytes,2,opt,name=report,proto3" json:"report,omitempty"` // raw data behind findings; absent in older releases
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -437,7 +437,7 @@ func (x *DiagnoseResponse) GetReport() *Report {
 	return nil
 }
 
-// Report is what one node observes.
+// Report holds one node's observations.
 type Report struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Node          string                 `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`         // its name
@@ -666,7 +666,7 @@ func (x *GetManagersResponse) GetManagers() []*Manager {
 type ProposeRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Command       *v1.Command            `protobuf:"bytes,1,opt,name=command,proto3" json:"command,omitempty"`
-	Forwarded     bool                   `protobuf:"varint,2,opt,name=forwarded,proto3" json:"forwarded,omitempty"` // by a manager for somebody else: is not forwarded again
+	Forwarded     bool                   `protobuf:"varint,2,opt,name=forwarded,proto3" json:"forwarded,omitempty"` // forwarded by a manager; must not be forwarded again
 	Origin        string                 `protobuf:"bytes,3,opt,name=origin,proto3" json:"origin,omitempty"`        // ID of the node that asked, when forwarded
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -726,7 +726,7 @@ func (x *ProposeRequest) GetOrigin() string {
 type ProposeResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Result        *v1.Result             `protobuf:"bytes,1,opt,name=result,proto3" json:"result,omitempty"`
-	Index         uint64                 `protobuf:"varint,2,opt,name=index,proto3" json:"index,omitempty"` // of a copy of the state that shows the result
+	Index         uint64                 `protobuf:"varint,2,opt,name=index,proto3" json:"index,omitempty"` // replica index at which the result is visible
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -865,8 +865,8 @@ func (x *ReadIndexResponse) GetIndex() uint64 {
 
 type SyncRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Since         uint64                 `protobuf:"varint,1,opt,name=since,proto3" json:"since,omitempty"` // what the caller has
-	Whole         bool                   `protobuf:"varint,2,opt,name=whole,proto3" json:"whole,omitempty"` // the whole state is wanted
+	Since         uint64                 `protobuf:"varint,1,opt,name=since,proto3" json:"since,omitempty"` // the caller's replica index
+	Whole         bool                   `protobuf:"varint,2,opt,name=whole,proto3" json:"whole,omitempty"` // request a snapshot
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1066,7 +1066,7 @@ func (x *RenewResponse) GetCaCertificate() []byte {
 
 type GetKeysRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Index         uint64                 `protobuf:"varint,1,opt,name=index,proto3" json:"index,omitempty"` // that of the last response; a manager that knows less does not answer
+	Index         uint64                 `protobuf:"varint,1,opt,name=index,proto3" json:"index,omitempty"` // index from the last response; a follower that is behind it returns an error
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1113,7 +1113,7 @@ type GetKeysResponse struct {
 	GossipKeys    [][]byte               `protobuf:"bytes,1,rep,name=gossip_keys,json=gossipKeys,proto3" json:"gossip_keys,omitempty"`
 	Managers      []*Manager             `protobuf:"bytes,2,rep,name=managers,proto3" json:"managers,omitempty"`
 	Authorities   [][]byte               `protobuf:"bytes,3,rep,name=authorities,proto3" json:"authorities,omitempty"` // certificates of the CAs to trust, DER; the first one issues
-	Index         uint64                 `protobuf:"varint,4,opt,name=index,proto3" json:"index,omitempty"`            // of the last change of the secrets
+	Index         uint64                 `protobuf:"varint,4,opt,name=index,proto3" json:"index,omitempty"`            // index of the last secrets change
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1215,10 +1215,10 @@ func (*GetRaftRequest) Descriptor() ([]byte, []int) {
 type GetRaftResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Leader        string                 `protobuf:"bytes,1,opt,name=leader,proto3" json:"leader,omitempty"` // ID; "" = none is known
-	Index         uint64                 `protobuf:"varint,2,opt,name=index,proto3" json:"index,omitempty"`  // of the last entry that was applied
+	Index         uint64                 `protobuf:"varint,2,opt,name=index,proto3" json:"index,omitempty"`  // index of the last applied entry
 	Servers       []*Server              `protobuf:"bytes,3,rep,name=servers,proto3" json:"servers,omitempty"`
-	Trouble       string                 `protobuf:"bytes,4,opt,name=trouble,proto3" json:"trouble,omitempty"` // why this manager takes no part in Raft; "" = it does, or is of the first release
-	Term          uint64                 `protobuf:"varint,5,opt,name=term,proto3" json:"term,omitempty"`      // 0 = it takes no part in Raft, or is of an older release
+	Trouble       string                 `protobuf:"bytes,4,opt,name=trouble,proto3" json:"trouble,omitempty"` // why this manager is not participating in Raft; "" = healthy, or the first release
+	Term          uint64                 `protobuf:"varint,5,opt,name=term,proto3" json:"term,omitempty"`      // 0 = not participating in Raft, or an older release
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1288,10 +1288,10 @@ func (x *GetRaftResponse) GetTerm() uint64 {
 	return 0
 }
 
-// Server is one that Raft counts on.
+// Server is a member of the Raft configuration.
 type Server struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`           // of the node
+	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`           // node ID
 	Address       string                 `protobuf:"bytes,2,opt,name=address,proto3" json:"address,omitempty"` // host:port
 	Voter         bool                   `protobuf:"varint,3,opt,name=voter,proto3" json:"voter,omitempty"`    // false while it catches up
 	unknownFields protoimpl.UnknownFields

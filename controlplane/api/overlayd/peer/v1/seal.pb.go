@@ -24,7 +24,7 @@ const (
 type GetSealKeyRequest struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Random []byte                 `protobuf:"bytes,1,opt,name=random,proto3" json:"random,omitempty"` // 32 bytes; the caller's part of the secret
-	// ask_back has the node that is asked ask the caller for a key too: the caller has given it none, as it was started since.
+	// ask_back makes this node request a key from the caller too. The caller has issued none since it started.
 	AskBack       bool `protobuf:"varint,2,opt,name=ask_back,json=askBack,proto3" json:"ask_back,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -76,7 +76,7 @@ func (x *GetSealKeyRequest) GetAskBack() bool {
 
 type GetSealKeyResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Index         uint32                 `protobuf:"varint,1,opt,name=index,proto3" json:"index,omitempty"`  // names the key in datagrams; not 0
+	Index         uint32                 `protobuf:"varint,1,opt,name=index,proto3" json:"index,omitempty"`  // identifies the key in datagrams; nonzero
 	Random        []byte                 `protobuf:"bytes,2,opt,name=random,proto3" json:"random,omitempty"` // 32 bytes; the other part of the secret
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -1,3 +1,3 @@
-// Package statev1 holds the generated code of what the managers agree on and what is stored of it: the commands of
-// the Raft log, snapshots, and the changes that travel to all nodes. See state.proto, which is its documentation.
+// Package statev1 holds the generated messages of the replicated state: Raft log commands, snapshots, and the change
+// batches sent to all nodes. state.proto documents them.
 package statev1

@@ -23,7 +23,7 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// Role is what a node does for the cluster.
+// Role is a node's role in the cluster.
 type Role int32
 
 const (
@@ -73,7 +73,7 @@ func (Role) EnumDescriptor() ([]byte, []int) {
 	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{0}
 }
 
-// Availability says whether a node is to be given new endpoints.
+// Availability determines whether a node accepts new endpoints.
 type Availability int32
 
 const (
@@ -130,10 +130,10 @@ const (
 	Error_KIND_INVALID     Error_Kind = 1 // a field is malformed
 	Error_KIND_NOT_FOUND   Error_Kind = 2
 	Error_KIND_EXISTS      Error_Kind = 3 // a name, an address or a VNI is taken
-	Error_KIND_CONFLICT    Error_Kind = 4 // somebody else changed it meanwhile
+	Error_KIND_CONFLICT    Error_Kind = 4 // the object was modified concurrently
 	Error_KIND_EXHAUSTED   Error_Kind = 5 // no address or VNI is left
-	Error_KIND_IN_USE      Error_Kind = 6 // something still needs it
-	Error_KIND_REFUSED     Error_Kind = 7 // it would harm the cluster
+	Error_KIND_IN_USE      Error_Kind = 6 // the object is still in use
+	Error_KIND_REFUSED     Error_Kind = 7 // the change would harm the cluster
 )
 
 // Enum value maps for Error_Kind.
@@ -190,19 +190,19 @@ func (Error_Kind) EnumDescriptor() ([]byte, []int) {
 // Network is one virtual Ethernet segment.
 type Network struct {
 	state            protoimpl.MessageState `protogen:"open.v1"`
-	Id               string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"` // 16 hexadecimal digits; never used again
+	Id               string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"` // 16 hexadecimal digits; never reused
 	Name             string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
 	Vni              uint32                 `protobuf:"varint,3,opt,name=vni,proto3" json:"vni,omitempty"`          // 24 bits
 	Subnets          []string               `protobuf:"bytes,4,rep,name=subnets,proto3" json:"subnets,omitempty"`   // at most one IPv4 and one IPv6, with no host bits set
-	Gateways         []string               `protobuf:"bytes,5,rep,name=gateways,proto3" json:"gateways,omitempty"` // for each subnet at the same place; "" = none
+	Gateways         []string               `protobuf:"bytes,5,rep,name=gateways,proto3" json:"gateways,omitempty"` // parallel to subnets; "" = none
 	Mtu              uint32                 `protobuf:"varint,6,opt,name=mtu,proto3" json:"mtu,omitempty"`          // overlay MTU in bytes; 0 = derived from the underlay
-	Index            uint64                 `protobuf:"varint,7,opt,name=index,proto3" json:"index,omitempty"`      // of the Raft entry that last changed it
+	Index            uint64                 `protobuf:"varint,7,opt,name=index,proto3" json:"index,omitempty"`      // Raft index of the last change
 	Created          *timestamppb.Timestamp `protobuf:"bytes,8,opt,name=created,proto3" json:"created,omitempty"`
-	Mss              uint32                 `protobuf:"varint,9,opt,name=mss,proto3" json:"mss,omitempty"`                                                    // most payload of a TCP segment in bytes; 0 = what the paths leave
-	WayOut           bool                   `protobuf:"varint,12,opt,name=way_out,json=wayOut,proto3" json:"way_out,omitempty"`                               // each host routes between its containers there and the rest of the world
+	Mss              uint32                 `protobuf:"varint,9,opt,name=mss,proto3" json:"mss,omitempty"`                                                    // TCP MSS in bytes; 0 = derived from the path MTU
+	WayOut           bool                   `protobuf:"varint,12,opt,name=way_out,json=wayOut,proto3" json:"way_out,omitempty"`                               // egress: each host routes between its containers and external networks
 	Metadata         bool                   `protobuf:"varint,13,opt,name=metadata,proto3" json:"metadata,omitempty"`                                         // containers may use the metadata service of a cloud
-	FloodRate        uint32                 `protobuf:"varint,14,opt,name=flood_rate,json=floodRate,proto3" json:"flood_rate,omitempty"`                      // broadcast and multicast frames a second that the containers of a host may send; 0 = what the host says
-	Encrypted        bool                   `protobuf:"varint,15,opt,name=encrypted,proto3" json:"encrypted,omitempty"`                                       // hosts seal what they send each other on it, and take nothing else; never changes
+	FloodRate        uint32                 `protobuf:"varint,14,opt,name=flood_rate,json=floodRate,proto3" json:"flood_rate,omitempty"`                      // broadcast and multicast limit per host, in frames per second; 0 = the host's setting
+	Encrypted        bool                   `protobuf:"varint,15,opt,name=encrypted,proto3" json:"encrypted,omitempty"`                                       // hosts encrypt this network's traffic and drop plaintext; immutable
 	ServiceAddresses bool                   `protobuf:"varint,16,opt,name=service_addresses,json=serviceAddresses,proto3" json:"service_addresses,omitempty"` // services and aliases get virtual IP addresses
 	Docker           *DockerNetwork         `protobuf:"bytes,17,opt,name=docker,proto3" json:"docker,omitempty"`                                              // set if Docker created the network; never changes
 	Ingress          bool                   `protobuf:"varint,18,opt,name=ingress,proto3" json:"ingress,omitempty"`                                           // it carries the routing mesh; a cluster has at most one; never changes
@@ -360,8 +360,8 @@ type DockerNetwork struct {
 	// ID of the Swarm, which assigns all addresses. "" = a single engine, which assigns the lower half of each subnet.
 	Swarm         string   `protobuf:"bytes,3,opt,name=swarm,proto3" json:"swarm,omitempty"`
 	Labels        []string `protobuf:"bytes,4,rep,name=labels,proto3" json:"labels,omitempty"`     // KEY=VALUE; Compose compares them on each engine
-	Options       []string `protobuf:"bytes,5,rep,name=options,proto3" json:"options,omitempty"`   // as labels
-	Gateways      []string `protobuf:"bytes,6,rep,name=gateways,proto3" json:"gateways,omitempty"` // that Docker has reserved; nothing answers there
+	Options       []string `protobuf:"bytes,5,rep,name=options,proto3" json:"options,omitempty"`   // KEY=VALUE, like labels
+	Gateways      []string `protobuf:"bytes,6,rep,name=gateways,proto3" json:"gateways,omitempty"` // reserved by Docker; nothing answers there
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -441,7 +441,7 @@ func (x *DockerNetwork) GetGateways() []string {
 // Node is one host that runs overlayd.
 type Node struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"` // 16 hexadecimal digits; never used again
+	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"` // 16 hexadecimal digits; never reused
 	Name          string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
 	Role          Role                   `protobuf:"varint,3,opt,name=role,proto3,enum=overlayd.state.v1.Role" json:"role,omitempty"`
 	Availability  Availability           `protobuf:"varint,4,opt,name=availability,proto3,enum=overlayd.state.v1.Availability" json:"availability,omitempty"`
@@ -566,22 +566,23 @@ func (x *Node) GetJoined() *timestamppb.Timestamp {
 // Endpoint is one container interface on a network.
 type Endpoint struct {
 	state      protoimpl.MessageState `protogen:"open.v1"`
-	Id         string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`           // 16 hexadecimal digits; never used again
+	Id         string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`           // 16 hexadecimal digits; never reused
 	Network    string                 `protobuf:"bytes,2,opt,name=network,proto3" json:"network,omitempty"` // ID
 	Name       string                 `protobuf:"bytes,3,opt,name=name,proto3" json:"name,omitempty"`       // unique on its network; "" = none
-	Ips        []string               `protobuf:"bytes,4,rep,name=ips,proto3" json:"ips,omitempty"`         // one of each subnet of the network, IPv4 first
+	Ips        []string               `protobuf:"bytes,4,rep,name=ips,proto3" json:"ips,omitempty"`         // one per subnet of the network, IPv4 first
 	Mac        []byte                 `protobuf:"bytes,5,opt,name=mac,proto3" json:"mac,omitempty"`
 	Node       string                 `protobuf:"bytes,6,opt,name=node,proto3" json:"node,omitempty"`              // ID
-	Generation uint64                 `protobuf:"varint,7,opt,name=generation,proto3" json:"generation,omitempty"` // rises with every move
+	Generation uint64                 `protobuf:"varint,7,opt,name=generation,proto3" json:"generation,omitempty"` // incremented by every move
 	Index      uint64                 `protobuf:"varint,8,opt,name=index,proto3" json:"index,omitempty"`
-	LeaseEnd   *timestamppb.Timestamp `protobuf:"bytes,9,opt,name=lease_end,json=leaseEnd,proto3" json:"lease_end,omitempty"` // unset = confirmed by its node; set = to be collected after it
-	Aliases    []string               `protobuf:"bytes,10,rep,name=aliases,proto3" json:"aliases,omitempty"`                  // further names, sorted; others may have them too
-	Host       bool                   `protobuf:"varint,12,opt,name=host,proto3" json:"host,omitempty"`                       // it is the node's own port, by which it routes for its containers on the network
-	// Its node keeps the addresses in stock. It may have given them to a container already, while it could ask no manager.
+	LeaseEnd   *timestamppb.Timestamp `protobuf:"bytes,9,opt,name=lease_end,json=leaseEnd,proto3" json:"lease_end,omitempty"` // expiry of an unconfirmed endpoint; unset = confirmed by its node
+	Aliases    []string               `protobuf:"bytes,10,rep,name=aliases,proto3" json:"aliases,omitempty"`                  // additional names, sorted; not unique
+	Host       bool                   `protobuf:"varint,12,opt,name=host,proto3" json:"host,omitempty"`                       // the node's gateway interface, which routes for its containers on the network
+	// The node holds these addresses in reserve. It may already have assigned them to a container while no manager was
+	// reachable.
 	Spare          bool       `protobuf:"varint,14,opt,name=spare,proto3" json:"spare,omitempty"`
-	AllowAddresses []string   `protobuf:"bytes,15,rep,name=allow_addresses,json=allowAddresses,proto3" json:"allow_addresses,omitempty"` // prefixes of further addresses that it may use, as others may; sorted
-	Router         bool       `protobuf:"varint,16,opt,name=router,proto3" json:"router,omitempty"`                                      // it forwards for others, from any address outside of the network
-	AllowMacs      [][]byte   `protobuf:"bytes,17,rep,name=allow_macs,json=allowMacs,proto3" json:"allow_macs,omitempty"`                // of further stations behind it; sorted
+	AllowAddresses []string   `protobuf:"bytes,15,rep,name=allow_addresses,json=allowAddresses,proto3" json:"allow_addresses,omitempty"` // additional prefixes that it may use; not exclusive; sorted
+	Router         bool       `protobuf:"varint,16,opt,name=router,proto3" json:"router,omitempty"`                                      // it may forward packets with any source address outside the network
+	AllowMacs      [][]byte   `protobuf:"bytes,17,rep,name=allow_macs,json=allowMacs,proto3" json:"allow_macs,omitempty"`                // additional MAC addresses behind it; sorted
 	Container      *Container `protobuf:"bytes,18,opt,name=container,proto3" json:"container,omitempty"`
 	Service        *Service   `protobuf:"bytes,19,opt,name=service,proto3" json:"service,omitempty"` // if set, ips are virtual IP addresses, and there is no node and no interface
 	unknownFields  protoimpl.UnknownFields
@@ -737,7 +738,7 @@ func (x *Endpoint) GetService() *Service {
 	return nil
 }
 
-// Container is what a Docker engine reports about the container of an endpoint. Other containers have at most unready.
+// Container describes an endpoint's container, as reported by Docker. For other runtimes only unready is used.
 type Container struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`         // as in `docker ps`
@@ -944,7 +945,7 @@ func (x *ServicePort) GetTarget() uint32 {
 	return 0
 }
 
-// Secrets are what only managers have.
+// Secrets holds the cluster's keys and tokens. Only managers store it.
 type Secrets struct {
 	state          protoimpl.MessageState `protogen:"open.v1"`
 	CaCertificate  []byte                 `protobuf:"bytes,1,opt,name=ca_certificate,json=caCertificate,proto3" json:"ca_certificate,omitempty"` // DER
@@ -953,8 +954,8 @@ type Secrets struct {
 	ManagerToken   []byte                 `protobuf:"bytes,4,opt,name=manager_token,json=managerToken,proto3" json:"manager_token,omitempty"`
 	GossipKeys     [][]byte               `protobuf:"bytes,5,rep,name=gossip_keys,json=gossipKeys,proto3" json:"gossip_keys,omitempty"` // the first one encrypts, all decrypt
 	Index          uint64                 `protobuf:"varint,6,opt,name=index,proto3" json:"index,omitempty"`
-	Succession     *Succession            `protobuf:"bytes,7,opt,name=succession,proto3" json:"succession,omitempty"`                               // of the CA; unset, or in a change without a certificate = none
-	GossipRotation *GossipRotation        `protobuf:"bytes,8,opt,name=gossip_rotation,json=gossipRotation,proto3" json:"gossip_rotation,omitempty"` // how far that of gossip_keys is; changes only with them
+	Succession     *Succession            `protobuf:"bytes,7,opt,name=succession,proto3" json:"succession,omitempty"`                               // CA rotation in progress; unset = none; a change without a certificate ends it
+	GossipRotation *GossipRotation        `protobuf:"bytes,8,opt,name=gossip_rotation,json=gossipRotation,proto3" json:"gossip_rotation,omitempty"` // progress of the gossip key rotation; set together with gossip_keys
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -1045,11 +1046,11 @@ func (x *Secrets) GetGossipRotation() *GossipRotation {
 	return nil
 }
 
-// Succession is that another CA takes the place of one. All nodes trust both meanwhile.
+// Succession is a CA rotation in progress. All nodes trust both CAs until it ends.
 type Succession struct {
 	state           protoimpl.MessageState `protogen:"open.v1"`
-	Certificate     []byte                 `protobuf:"bytes,1,opt,name=certificate,proto3" json:"certificate,omitempty"`                                 // DER; that of the next CA, or, once that issues certificates, of the former one
-	Key             []byte                 `protobuf:"bytes,2,opt,name=key,proto3" json:"key,omitempty"`                                                 // PKCS 8, DER; only of the next CA
+	Certificate     []byte                 `protobuf:"bytes,1,opt,name=certificate,proto3" json:"certificate,omitempty"`                                 // DER; the new CA's certificate, or the old CA's once the new one issues
+	Key             []byte                 `protobuf:"bytes,2,opt,name=key,proto3" json:"key,omitempty"`                                                 // PKCS 8, DER; set only for the new CA
 	SkipUnreachable bool                   `protobuf:"varint,3,opt,name=skip_unreachable,json=skipUnreachable,proto3" json:"skip_unreachable,omitempty"` // do not wait for nodes that cannot be reached
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
@@ -1106,12 +1107,12 @@ func (x *Succession) GetSkipUnreachable() bool {
 	return false
 }
 
-// GossipRotation says how far the leader is with the rotation of the gossip keys.
+// GossipRotation records the progress of the gossip key rotation.
 type GossipRotation struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	Since *timestamppb.Timestamp `protobuf:"bytes,1,opt,name=since,proto3" json:"since,omitempty"` // when the keys changed last, by the clock of the leader
+	Since *timestamppb.Timestamp `protobuf:"bytes,1,opt,name=since,proto3" json:"since,omitempty"` // time of the last key change, on the leader's clock
 	Next  bool                   `protobuf:"varint,2,opt,name=next,proto3" json:"next,omitempty"`  // the last key has not been used yet
-	// Somebody knows the keys who is no member: replace them at once. Each key that is added takes it back.
+	// A non-member knows the keys, so they must be rotated immediately. Adding a key clears the flag.
 	Exposed       bool `protobuf:"varint,3,opt,name=exposed,proto3" json:"exposed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1171,12 +1172,11 @@ func (x *GossipRotation) GetExposed() bool {
 // Command is one entry of the Raft log.
 type Command struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// version is the lowest version of the rules of application that a node needs to know. A node that knows
-	// less stops instead of guessing.
+	// version is the lowest cluster version needed to apply the command. A node that does not support it halts.
 	Version   uint32                 `protobuf:"varint,1,opt,name=version,proto3" json:"version,omitempty"`
-	Time      *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=time,proto3" json:"time,omitempty"`                            // of the proposer; the only clock that application may look at
-	Seed      []byte                 `protobuf:"bytes,3,opt,name=seed,proto3" json:"seed,omitempty"`                            // 16 random bytes of the proposer; the only randomness that application may use
-	RequestId string                 `protobuf:"bytes,4,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"` // the same for all attempts of one request; a second application returns the first result
+	Time      *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=time,proto3" json:"time,omitempty"`                            // the proposer's time; the only clock that the state machine may use
+	Seed      []byte                 `protobuf:"bytes,3,opt,name=seed,proto3" json:"seed,omitempty"`                            // 16 random bytes from the proposer; the only randomness that the state machine may use
+	RequestId string                 `protobuf:"bytes,4,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"` // the same for all attempts of a request; a duplicate returns the first result
 	// Types that are valid to be assigned to Kind:
 	//
 	//	*Command_Bootstrap
@@ -1509,8 +1509,7 @@ func (*Command_UpdateNetwork) isCommand_Kind() {}
 
 func (*Command_SetService) isCommand_Kind() {}
 
-// Bootstrap makes the cluster, which works by the version of the rules that the command carries. It is the first command,
-// and only that.
+// Bootstrap creates the cluster at the command's version. It is valid only as the first command.
 type Bootstrap struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	ClusterId     string                 `protobuf:"bytes,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"` // 16 hexadecimal digits
@@ -1571,7 +1570,7 @@ func (x *Bootstrap) GetSecrets() *Secrets {
 	return nil
 }
 
-// AddNode makes a node a member. Applied again for the same ID and public key it updates the node.
+// AddNode adds a member. If the ID and public key match an existing node, it updates that node.
 type AddNode struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Node          *Node                  `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
@@ -1616,15 +1615,15 @@ func (x *AddNode) GetNode() *Node {
 	return nil
 }
 
-// UpdateNode changes what is set.
+// UpdateNode changes the fields that are set.
 type UpdateNode struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
-	Role          Role                   `protobuf:"varint,2,opt,name=role,proto3,enum=overlayd.state.v1.Role" json:"role,omitempty"`                         // unspecified = as it is
-	Availability  Availability           `protobuf:"varint,3,opt,name=availability,proto3,enum=overlayd.state.v1.Availability" json:"availability,omitempty"` // unspecified = as it is
-	Addresses     []string               `protobuf:"bytes,4,rep,name=addresses,proto3" json:"addresses,omitempty"`                                            // none = as they are
-	Name          string                 `protobuf:"bytes,5,opt,name=name,proto3" json:"name,omitempty"`                                                      // "" = as it is
-	PublicKey     []byte                 `protobuf:"bytes,6,opt,name=public_key,json=publicKey,proto3" json:"public_key,omitempty"`                           // none = as it is
+	Role          Role                   `protobuf:"varint,2,opt,name=role,proto3,enum=overlayd.state.v1.Role" json:"role,omitempty"`                         // unspecified = unchanged
+	Availability  Availability           `protobuf:"varint,3,opt,name=availability,proto3,enum=overlayd.state.v1.Availability" json:"availability,omitempty"` // unspecified = unchanged
+	Addresses     []string               `protobuf:"bytes,4,rep,name=addresses,proto3" json:"addresses,omitempty"`                                            // empty = unchanged
+	Name          string                 `protobuf:"bytes,5,opt,name=name,proto3" json:"name,omitempty"`                                                      // "" = unchanged
+	PublicKey     []byte                 `protobuf:"bytes,6,opt,name=public_key,json=publicKey,proto3" json:"public_key,omitempty"`                           // empty = unchanged
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1701,8 +1700,8 @@ func (x *UpdateNode) GetPublicKey() []byte {
 	return nil
 }
 
-// RemoveNode makes a node no member. Its endpoints go with it if force is set; otherwise it must have none
-// but its own ports and spare ones.
+// RemoveNode removes a member and its endpoints. Without force, the node may have only gateway interfaces and spare
+// endpoints.
 type RemoveNode struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
@@ -1755,8 +1754,8 @@ func (x *RemoveNode) GetForce() bool {
 	return false
 }
 
-// CreateNetwork makes a network. vni 0 = allocate; no subnets = allocate one IPv4 /24 of 10.0.0.0/8;
-// no gateways = none.
+// CreateNetwork creates a network. A vni of 0 allocates one. Without subnets it allocates a /24 from 10.0.0.0/8.
+// Gateways are optional.
 type CreateNetwork struct {
 	state            protoimpl.MessageState `protogen:"open.v1"`
 	Name             string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
@@ -1897,7 +1896,7 @@ func (x *CreateNetwork) GetIngress() bool {
 	return false
 }
 
-// UpdateNetwork changes what is set.
+// UpdateNetwork changes the fields that are set.
 type UpdateNetwork struct {
 	state            protoimpl.MessageState `protogen:"open.v1"`
 	Id               string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
@@ -1974,7 +1973,7 @@ func (x *UpdateNetwork) GetServiceAddresses() bool {
 	return false
 }
 
-// RemoveNetwork removes a network that has no endpoints but ports of nodes and spare ones, which go with it.
+// RemoveNetwork removes a network with its gateway interfaces and spare endpoints. The network must have no containers.
 type RemoveNetwork struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
@@ -2019,14 +2018,14 @@ func (x *RemoveNetwork) GetId() string {
 	return ""
 }
 
-// AddEndpoint leases addresses to an endpoint: those that are given, or free ones of each subnet. Unless its node
-// confirms it before lease_end, it is collected.
+// AddEndpoint creates an endpoint and leases it one address per subnet. The endpoint is removed unless its node
+// confirms it before lease_end.
 type AddEndpoint struct {
 	state          protoimpl.MessageState `protogen:"open.v1"`
 	Network        string                 `protobuf:"bytes,1,opt,name=network,proto3" json:"network,omitempty"` // ID
 	Node           string                 `protobuf:"bytes,2,opt,name=node,proto3" json:"node,omitempty"`       // ID
 	Name           string                 `protobuf:"bytes,3,opt,name=name,proto3" json:"name,omitempty"`
-	Ips            []string               `protobuf:"bytes,4,rep,name=ips,proto3" json:"ips,omitempty"`                                              // of subnets that are not mentioned a free address is taken
+	Ips            []string               `protobuf:"bytes,4,rep,name=ips,proto3" json:"ips,omitempty"`                                              // subnets without an entry get a free address
 	Mac            []byte                 `protobuf:"bytes,5,opt,name=mac,proto3" json:"mac,omitempty"`                                              // none = derived from the seed
 	LeaseEnd       *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=lease_end,json=leaseEnd,proto3" json:"lease_end,omitempty"`                    // none = confirmed at once; otherwise within 24 hours of the command
 	Aliases        []string               `protobuf:"bytes,10,rep,name=aliases,proto3" json:"aliases,omitempty"`                                     // at most 32
@@ -2034,7 +2033,7 @@ type AddEndpoint struct {
 	Spare          bool                   `protobuf:"varint,14,opt,name=spare,proto3" json:"spare,omitempty"`                                        // as in Endpoint; without names, lease and host
 	AllowAddresses []string               `protobuf:"bytes,15,rep,name=allow_addresses,json=allowAddresses,proto3" json:"allow_addresses,omitempty"` // addresses or prefixes, at most 32, none of which another endpoint has
 	Router         bool                   `protobuf:"varint,16,opt,name=router,proto3" json:"router,omitempty"`
-	AllowMacs      [][]byte               `protobuf:"bytes,17,rep,name=allow_macs,json=allowMacs,proto3" json:"allow_macs,omitempty"` // at most 32, that no other endpoint has or is allowed
+	AllowMacs      [][]byte               `protobuf:"bytes,17,rep,name=allow_macs,json=allowMacs,proto3" json:"allow_macs,omitempty"` // at most 32; no other endpoint may own or be allowed them
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -2153,7 +2152,7 @@ func (x *AddEndpoint) GetAllowMacs() [][]byte {
 	return nil
 }
 
-// UpdateEndpoint changes what is set.
+// UpdateEndpoint changes the fields that are set.
 type UpdateEndpoint struct {
 	state          protoimpl.MessageState `protogen:"open.v1"`
 	Id             string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
@@ -2251,7 +2250,7 @@ type SetService struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Network       string                 `protobuf:"bytes,1,opt,name=network,proto3" json:"network,omitempty"` // ID
 	Service       *Service               `protobuf:"bytes,2,opt,name=service,proto3" json:"service,omitempty"`
-	Ips           []string               `protobuf:"bytes,3,rep,name=ips,proto3" json:"ips,omitempty"` // none = keep those that it has, or allocate
+	Ips           []string               `protobuf:"bytes,3,rep,name=ips,proto3" json:"ips,omitempty"` // empty = keep the current addresses, or allocate
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2307,7 +2306,7 @@ func (x *SetService) GetIps() []string {
 	return nil
 }
 
-// MACs are MAC addresses.
+// MACs is a list of MAC addresses.
 type MACs struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Macs          [][]byte               `protobuf:"bytes,1,rep,name=macs,proto3" json:"macs,omitempty"`
@@ -2352,7 +2351,7 @@ func (x *MACs) GetMacs() [][]byte {
 	return nil
 }
 
-// Addresses are addresses or prefixes.
+// Addresses is a list of addresses or prefixes.
 type Addresses struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Prefixes      []string               `protobuf:"bytes,1,rep,name=prefixes,proto3" json:"prefixes,omitempty"`
@@ -2397,8 +2396,8 @@ func (x *Addresses) GetPrefixes() []string {
 	return nil
 }
 
-// Taken says that the node has given the addresses of one of its endpoints to another container, or the first one. The endpoint
-// is spare no more, and has the name of that container.
+// Taken records that a node assigned one of its endpoints to a new container. The endpoint stops being spare and gets
+// the container's name.
 type Taken struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"` // "" = none
@@ -2443,7 +2442,7 @@ func (x *Taken) GetName() string {
 	return ""
 }
 
-// Aliases are further names of an endpoint.
+// Aliases is a list of additional endpoint names.
 type Aliases struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Names         []string               `protobuf:"bytes,1,rep,name=names,proto3" json:"names,omitempty"`
@@ -2488,7 +2487,7 @@ func (x *Aliases) GetNames() []string {
 	return nil
 }
 
-// ConfirmEndpoint says that an endpoint is attached.
+// ConfirmEndpoint records that an endpoint is attached.
 type ConfirmEndpoint struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
@@ -2541,12 +2540,12 @@ func (x *ConfirmEndpoint) GetNode() string {
 	return ""
 }
 
-// MoveEndpoint puts an endpoint behind another node.
+// MoveEndpoint moves an endpoint to another node.
 type MoveEndpoint struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
 	Node          string                 `protobuf:"bytes,2,opt,name=node,proto3" json:"node,omitempty"`
-	Generation    uint64                 `protobuf:"varint,3,opt,name=generation,proto3" json:"generation,omitempty"` // that the mover saw; another one is a conflict. 0 = any
+	Generation    uint64                 `protobuf:"varint,3,opt,name=generation,proto3" json:"generation,omitempty"` // expected generation; a mismatch is a conflict; 0 = any
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2602,7 +2601,7 @@ func (x *MoveEndpoint) GetGeneration() uint64 {
 	return 0
 }
 
-// RemoveEndpoint frees an endpoint's addresses. Removing what is gone is no error.
+// RemoveEndpoint removes an endpoint and frees its addresses. It is idempotent.
 type RemoveEndpoint struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
@@ -2647,11 +2646,10 @@ func (x *RemoveEndpoint) GetId() string {
 	return ""
 }
 
-// CollectLeases removes the endpoints whose lease ended before the time of the command, those that ended first and at most
-// 4096 at once.
+// CollectLeases removes up to 4096 endpoints whose lease expired before the command's time, oldest first.
 type CollectLeases struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Spare endpoints go too. Those of a backup may have been used and given back since, and their addresses be others' now.
+	// Also remove spare endpoints. After a restore, their addresses may have been reassigned since the backup.
 	Spares        bool `protobuf:"varint,1,opt,name=spares,proto3" json:"spares,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2694,7 +2692,7 @@ func (x *CollectLeases) GetSpares() bool {
 	return false
 }
 
-// SetSecrets replaces those parts of the secrets that are set.
+// SetSecrets replaces the secrets that are set.
 type SetSecrets struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Secrets       *Secrets               `protobuf:"bytes,1,opt,name=secrets,proto3" json:"secrets,omitempty"`
@@ -2739,11 +2737,11 @@ func (x *SetSecrets) GetSecrets() *Secrets {
 	return nil
 }
 
-// RaiseRules has the cluster work by a later version of the rules from here on. Nothing takes it back.
+// RaiseRules raises the cluster version. It cannot be undone.
 type RaiseRules struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Version       uint32                 `protobuf:"varint,1,opt,name=version,proto3" json:"version,omitempty"` // at most that of the command
-	Nodes         uint64                 `protobuf:"varint,2,opt,name=nodes,proto3" json:"nodes,omitempty"`     // index of the newest node that is known to know it; a newer one is a conflict
+	Version       uint32                 `protobuf:"varint,1,opt,name=version,proto3" json:"version,omitempty"` // at most the command's version
+	Nodes         uint64                 `protobuf:"varint,2,opt,name=nodes,proto3" json:"nodes,omitempty"`     // highest index among the node records checked for support; a newer record is a conflict
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2792,15 +2790,15 @@ func (x *RaiseRules) GetNodes() uint64 {
 	return 0
 }
 
-// Result is what the application of a command returned.
+// Result is the outcome of applying a command.
 type Result struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Index         uint64                 `protobuf:"varint,1,opt,name=index,proto3" json:"index,omitempty"`
 	Error         *Error                 `protobuf:"bytes,2,opt,name=error,proto3" json:"error,omitempty"`          // unset = applied
-	Node          *Node                  `protobuf:"bytes,3,opt,name=node,proto3" json:"node,omitempty"`            // of Bootstrap, AddNode, UpdateNode
-	Network       *Network               `protobuf:"bytes,4,opt,name=network,proto3" json:"network,omitempty"`      // of CreateNetwork, UpdateNetwork
-	Endpoint      *Endpoint              `protobuf:"bytes,5,opt,name=endpoint,proto3" json:"endpoint,omitempty"`    // of AddEndpoint, ConfirmEndpoint, MoveEndpoint, UpdateEndpoint, SetService
-	Collected     uint32                 `protobuf:"varint,6,opt,name=collected,proto3" json:"collected,omitempty"` // of CollectLeases
+	Node          *Node                  `protobuf:"bytes,3,opt,name=node,proto3" json:"node,omitempty"`            // set by Bootstrap, AddNode, UpdateNode
+	Network       *Network               `protobuf:"bytes,4,opt,name=network,proto3" json:"network,omitempty"`      // set by CreateNetwork, UpdateNetwork
+	Endpoint      *Endpoint              `protobuf:"bytes,5,opt,name=endpoint,proto3" json:"endpoint,omitempty"`    // set by AddEndpoint, ConfirmEndpoint, MoveEndpoint, UpdateEndpoint, SetService
+	Collected     uint32                 `protobuf:"varint,6,opt,name=collected,proto3" json:"collected,omitempty"` // set by CollectLeases
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2877,11 +2875,11 @@ func (x *Result) GetCollected() uint32 {
 	return 0
 }
 
-// Error says why a command was refused. The state is as it was before.
+// Error describes why a command was refused. The state is unchanged.
 type Error struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Kind          Error_Kind             `protobuf:"varint,1,opt,name=kind,proto3,enum=overlayd.state.v1.Error_Kind" json:"kind,omitempty"`
-	Field         string                 `protobuf:"bytes,2,opt,name=field,proto3" json:"field,omitempty"`     // of the command, such as create_network.subnets[0]; "" = none in particular
+	Field         string                 `protobuf:"bytes,2,opt,name=field,proto3" json:"field,omitempty"`     // command field, such as create_network.subnets[0]; "" = none
 	Message       string                 `protobuf:"bytes,3,opt,name=message,proto3" json:"message,omitempty"` // for the operator: what was wrong and what to do
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2938,7 +2936,7 @@ func (x *Error) GetMessage() string {
 	return ""
 }
 
-// Delta is one change of what every node may know. Exactly one of the fields behind index is set.
+// Delta is one change to the public state. Exactly one field besides index is set.
 type Delta struct {
 	state           protoimpl.MessageState `protogen:"open.v1"`
 	Index           uint64                 `protobuf:"varint,1,opt,name=index,proto3" json:"index,omitempty"`
@@ -2948,7 +2946,7 @@ type Delta struct {
 	RemovedNetwork  string                 `protobuf:"bytes,5,opt,name=removed_network,json=removedNetwork,proto3" json:"removed_network,omitempty"` // IDs
 	RemovedNode     string                 `protobuf:"bytes,6,opt,name=removed_node,json=removedNode,proto3" json:"removed_node,omitempty"`
 	RemovedEndpoint string                 `protobuf:"bytes,7,opt,name=removed_endpoint,json=removedEndpoint,proto3" json:"removed_endpoint,omitempty"`
-	Rules           uint32                 `protobuf:"varint,8,opt,name=rules,proto3" json:"rules,omitempty"` // version of the rules by which the cluster works from here on
+	Rules           uint32                 `protobuf:"varint,8,opt,name=rules,proto3" json:"rules,omitempty"` // the new cluster version
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -3039,7 +3037,7 @@ func (x *Delta) GetRules() uint32 {
 	return 0
 }
 
-// Batch is what one Raft entry changed. A copy at index previous becomes one at index index by it.
+// Batch holds the changes of one Raft entry. It advances a replica from previous to index.
 type Batch struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	ClusterId     string                 `protobuf:"bytes,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
@@ -3108,7 +3106,7 @@ func (x *Batch) GetDeltas() []*Delta {
 	return nil
 }
 
-// SignedBatch is a batch as it travels between nodes.
+// SignedBatch is a batch with a manager's signature, as sent by gossip.
 type SignedBatch struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Batch         []byte                 `protobuf:"bytes,1,opt,name=batch,proto3" json:"batch,omitempty"`         // a Batch in wire form
@@ -3169,8 +3167,8 @@ func (x *SignedBatch) GetSignature() []byte {
 	return nil
 }
 
-// Snapshot is the state in parts: a stream of length-delimited Snapshot messages of bounded size, the header first, the
-// trailer last.
+// Snapshot is one part of a snapshot. A snapshot is a stream of length-delimited parts of bounded size, from header to
+// trailer.
 type Snapshot struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Types that are valid to be assigned to Part:
@@ -3344,7 +3342,7 @@ type Snapshot_Cursors struct {
 }
 
 type Snapshot_Pool struct {
-	Pool *Pool `protobuf:"bytes,9,opt,name=pool,proto3,oneof"` // for managers only; behind its network
+	Pool *Pool `protobuf:"bytes,9,opt,name=pool,proto3,oneof"` // for managers only; follows its network
 }
 
 func (*Snapshot_Header) isSnapshot_Part() {}
@@ -3367,10 +3365,10 @@ func (*Snapshot_Pool) isSnapshot_Part() {}
 
 type SnapshotHeader struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Version       uint32                 `protobuf:"varint,1,opt,name=version,proto3" json:"version,omitempty"` // of the rules by which the cluster worked
+	Version       uint32                 `protobuf:"varint,1,opt,name=version,proto3" json:"version,omitempty"` // cluster version
 	ClusterId     string                 `protobuf:"bytes,2,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
-	Index         uint64                 `protobuf:"varint,3,opt,name=index,proto3" json:"index,omitempty"`       // of the last entry that was applied
-	Previous      uint64                 `protobuf:"varint,4,opt,name=previous,proto3" json:"previous,omitempty"` // of the last entry that changed something that every node may know, at most index
+	Index         uint64                 `protobuf:"varint,3,opt,name=index,proto3" json:"index,omitempty"`       // index of the last applied entry
+	Previous      uint64                 `protobuf:"varint,4,opt,name=previous,proto3" json:"previous,omitempty"` // index of the last entry that changed the public state; at most index
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3433,12 +3431,12 @@ func (x *SnapshotHeader) GetPrevious() uint64 {
 	return 0
 }
 
-// Cursors say where the next search for a free number begins. What was freed is not given out again at once: somebody may
-// not know yet that it was.
+// Cursors holds the positions of the next VNI and subnet searches. Freed values are not reused immediately, because
+// some nodes may not have seen the release yet.
 type Cursors struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	NextVni       uint32                 `protobuf:"varint,1,opt,name=next_vni,json=nextVni,proto3" json:"next_vni,omitempty"`
-	NextSubnet    uint32                 `protobuf:"varint,2,opt,name=next_subnet,json=nextSubnet,proto3" json:"next_subnet,omitempty"` // of the /24 blocks of 10.0.0.0/8, counted from 0
+	NextSubnet    uint32                 `protobuf:"varint,2,opt,name=next_subnet,json=nextSubnet,proto3" json:"next_subnet,omitempty"` // number of a /24 block in 10.0.0.0/8, from 0
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3487,11 +3485,11 @@ func (x *Cursors) GetNextSubnet() uint32 {
 	return 0
 }
 
-// Pool says where the next search for a free address of a network begins.
+// Pool holds the positions of a network's next address searches.
 type Pool struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Network       string                 `protobuf:"bytes,1,opt,name=network,proto3" json:"network,omitempty"`   // ID
-	Next          []uint64               `protobuf:"varint,2,rep,packed,name=next,proto3" json:"next,omitempty"` // for each subnet at the same place, counted from its first address
+	Next          []uint64               `protobuf:"varint,2,rep,packed,name=next,proto3" json:"next,omitempty"` // one offset per subnet, from its first address
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3543,7 +3541,7 @@ func (x *Pool) GetNext() []uint64 {
 type SnapshotTrailer struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Parts         uint64                 `protobuf:"varint,1,opt,name=parts,proto3" json:"parts,omitempty"`  // without header and trailer
-	Sha256        []byte                 `protobuf:"bytes,2,opt,name=sha256,proto3" json:"sha256,omitempty"` // of all before the trailer, length prefixes included
+	Sha256        []byte                 `protobuf:"bytes,2,opt,name=sha256,proto3" json:"sha256,omitempty"` // covers everything before the trailer, including length prefixes
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3592,7 +3590,7 @@ func (x *SnapshotTrailer) GetSha256() []byte {
 	return nil
 }
 
-// AppliedRequest remembers the result of a recent request.
+// AppliedRequest caches the result of a recent request.
 type AppliedRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	RequestId     string                 `protobuf:"bytes,1,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
@@ -3659,7 +3657,7 @@ var file_overlayd_state_v1_state_proto_extTypes = []protoimpl.ExtensionInfo{
 // Extension fields to descriptorpb.FieldOptions.
 var (
 	// optional uint32 since = 50001;
-	E_Since = &file_overlayd_state_v1_state_proto_extTypes[0] // lowest version of the rules under which the field may be set; unset = 1
+	E_Since = &file_overlayd_state_v1_state_proto_extTypes[0] // lowest cluster version at which the field may be set; unset = 1
 )
 
 var File_overlayd_state_v1_state_proto protoreflect.FileDescriptor

@@ -40,8 +40,8 @@ const (
 
 // AuthorityServiceClient is a client for the overlayd.v1.AuthorityService service.
 type AuthorityServiceClient interface {
-	// RotateAuthority begins to replace the CA, its join tokens and the keys of the gossip, and returns before that has ended. Only
-	// managers can. While it is under way, it is refused unless skip_unreachable is set, which then holds from there on.
+	// RotateAuthority starts to rotate the CA, the join tokens and the gossip keys, and does not wait for completion. It
+	// works only on a manager. During a rotation it is refused, unless it turns on skip_unreachable.
 	RotateAuthority(context.Context, *v1.RotateAuthorityRequest) (*v1.RotateAuthorityResponse, error)
 }
 
@@ -81,8 +81,8 @@ func (c *authorityServiceClient) RotateAuthority(ctx context.Context, req *v1.Ro
 
 // AuthorityServiceHandler is an implementation of the overlayd.v1.AuthorityService service.
 type AuthorityServiceHandler interface {
-	// RotateAuthority begins to replace the CA, its join tokens and the keys of the gossip, and returns before that has ended. Only
-	// managers can. While it is under way, it is refused unless skip_unreachable is set, which then holds from there on.
+	// RotateAuthority starts to rotate the CA, the join tokens and the gossip keys, and does not wait for completion. It
+	// works only on a manager. During a rotation it is refused, unless it turns on skip_unreachable.
 	RotateAuthority(context.Context, *v1.RotateAuthorityRequest) (*v1.RotateAuthorityResponse, error)
 }
 

@@ -39,7 +39,7 @@ const (
 
 // CaptureServiceClient is a client for the overlayd.v1.CaptureService service.
 type CaptureServiceClient interface {
-	// Capture streams packets as they pass the containers' ports, and those that were dropped, until the caller goes away.
+	// Capture streams packets from the containers' ports, and dropped packets, until the caller disconnects.
 	Capture(context.Context, *v1.CaptureRequest) (*connect.ServerStreamForClient[v1.CaptureResponse], error)
 }
 
@@ -75,7 +75,7 @@ func (c *captureServiceClient) Capture(ctx context.Context, req *v1.CaptureReque
 
 // CaptureServiceHandler is an implementation of the overlayd.v1.CaptureService service.
 type CaptureServiceHandler interface {
-	// Capture streams packets as they pass the containers' ports, and those that were dropped, until the caller goes away.
+	// Capture streams packets from the containers' ports, and dropped packets, until the caller disconnects.
 	Capture(context.Context, *v1.CaptureRequest, *connect.ServerStream[v1.CaptureResponse]) error
 }
 

@@ -99,53 +99,52 @@ const (
 
 // ClusterServiceClient is a client for the overlayd.v1.ClusterService service.
 type ClusterServiceClient interface {
-	// Init makes a cluster with this node as its first manager. Refused on a node that is in one.
+	// Init creates a cluster with this node as its first manager. It fails if the node is already a member.
 	Init(context.Context, *v1.InitRequest) (*v1.InitResponse, error)
-	// Join makes this node a member of the cluster that the token is of. Refused on a node that is in one.
+	// Join adds this node to the token's cluster. It fails if the node is already a member.
 	Join(context.Context, *v1.JoinRequest) (*v1.JoinResponse, error)
-	// Leave takes this node out of its cluster. Refused where that would lose the quorum, or while it has
-	// endpoints, unless force is set; refused for the last manager unless destroy_cluster is.
+	// Leave removes this node from its cluster. It requires force if the node has endpoints or is needed for quorum, and
+	// destroy_cluster if the node is the last manager.
 	Leave(context.Context, *v1.LeaveRequest) (*v1.LeaveResponse, error)
 	// GetTokens returns the join tokens.
 	GetTokens(context.Context, *v1.GetTokensRequest) (*v1.GetTokensResponse, error)
-	// RotateToken replaces the join token of a role. The old one lets nobody in any more; members stay.
+	// RotateToken replaces the join token of a role. The old token stops working. Existing members are unaffected.
 	RotateToken(context.Context, *v1.RotateTokenRequest) (*v1.RotateTokenResponse, error)
 	// ListNodes returns the members, sorted by name.
 	ListNodes(context.Context, *v1.ListNodesRequest) (*v1.ListNodesResponse, error)
 	// GetNode returns one member.
 	GetNode(context.Context, *v1.GetNodeRequest) (*v1.GetNodeResponse, error)
-	// UpdateNode changes what is set in the request. The demotion of the last manager, and what would lose
-	// the quorum, is refused.
+	// UpdateNode changes the fields that are set. It refuses to demote the last manager or to break quorum.
 	UpdateNode(context.Context, *v1.UpdateNodeRequest) (*v1.UpdateNodeResponse, error)
-	// RemoveNode takes another node out of the cluster. A node that is up or has endpoints, and a manager, is
-	// refused unless force is set; what would lose the quorum is refused in any case.
+	// RemoveNode removes another node. It requires force if that node is up, has endpoints or is a manager. It always
+	// refuses to break quorum.
 	RemoveNode(context.Context, *v1.RemoveNodeRequest) (*v1.RemoveNodeResponse, error)
-	// CreateNetwork makes a network.
+	// CreateNetwork creates a network.
 	CreateNetwork(context.Context, *v1.CreateNetworkRequest) (*v1.CreateNetworkResponse, error)
-	// ListClusterNetworks returns the networks of the cluster, sorted by name. NodeService.ListNetworks has
-	// those of one node, with their counters.
+	// ListClusterNetworks returns the cluster's networks, sorted by name. NodeService.ListNetworks returns one node's
+	// networks with their counters.
 	ListClusterNetworks(context.Context, *v1.ListClusterNetworksRequest) (*v1.ListClusterNetworksResponse, error)
 	// GetNetwork returns one network of the cluster.
 	GetNetwork(context.Context, *v1.GetNetworkRequest) (*v1.GetNetworkResponse, error)
-	// UpdateNetwork changes what is set in the request.
+	// UpdateNetwork changes the fields that are set.
 	UpdateNetwork(context.Context, *v1.UpdateNetworkRequest) (*v1.UpdateNetworkResponse, error)
-	// RemoveNetwork removes a network. One that has endpoints, other than the hosts' own ports, is refused.
+	// RemoveNetwork removes a network. It fails if the network has endpoints other than the hosts' gateway interfaces.
 	RemoveNetwork(context.Context, *v1.RemoveNetworkRequest) (*v1.RemoveNetworkResponse, error)
-	// AddEndpoint gives a network namespace of this host an interface on a network, and returns when it works.
+	// AddEndpoint attaches a local network namespace to a network. It returns when the interface is ready.
 	AddEndpoint(context.Context, *v1.AddEndpointRequest) (*v1.AddEndpointResponse, error)
-	// UpdateEndpoint changes which ports of this host lead to an endpoint of this host, and what an endpoint of any host may do.
+	// UpdateEndpoint changes the published ports of a local endpoint, or the anti-spoofing exceptions of any endpoint.
 	UpdateEndpoint(context.Context, *v1.UpdateEndpointRequest) (*v1.UpdateEndpointResponse, error)
 	// ListEndpoints returns endpoints of all nodes, sorted by ID.
 	ListEndpoints(context.Context, *v1.ListEndpointsRequest) (*v1.ListEndpointsResponse, error)
-	// RemoveEndpoint removes an endpoint and frees its addresses. If it is this host's, its interface goes too.
+	// RemoveEndpoint removes an endpoint and frees its addresses. For a local endpoint it also deletes the interface.
 	RemoveEndpoint(context.Context, *v1.RemoveEndpointRequest) (*v1.RemoveEndpointResponse, error)
-	// GetClusterStatus returns what this node knows of the cluster's health. It needs no quorum.
+	// GetClusterStatus returns this node's view of the cluster's health. It needs no quorum.
 	GetClusterStatus(context.Context, *v1.GetClusterStatusRequest) (*v1.GetClusterStatusResponse, error)
-	// Backup streams the whole state with a checksum. It holds the key of the cluster's CA and the join tokens.
-	// Only managers have it.
+	// Backup streams the full state with a checksum, including the CA key and the join tokens. It works only on a
+	// manager.
 	Backup(context.Context, *v1.BackupRequest) (*connect.ServerStreamForClient[v1.BackupResponse], error)
-	// Restore replaces the state of the cluster by what Backup gave, on the manager that leads. Nothing is
-	// changed before the checksum was found right.
+	// Restore replaces the cluster state with a backup. Call it on the leader. It verifies the checksum before it changes
+	// anything.
 	Restore(context.Context) (*connect.ClientStreamForClientSimple[v1.RestoreRequest, v1.RestoreResponse], error)
 }
 
@@ -503,53 +502,52 @@ func (c *clusterServiceClient) Restore(ctx context.Context) (*connect.ClientStre
 
 // ClusterServiceHandler is an implementation of the overlayd.v1.ClusterService service.
 type ClusterServiceHandler interface {
-	// Init makes a cluster with this node as its first manager. Refused on a node that is in one.
+	// Init creates a cluster with this node as its first manager. It fails if the node is already a member.
 	Init(context.Context, *v1.InitRequest) (*v1.InitResponse, error)
-	// Join makes this node a member of the cluster that the token is of. Refused on a node that is in one.
+	// Join adds this node to the token's cluster. It fails if the node is already a member.
 	Join(context.Context, *v1.JoinRequest) (*v1.JoinResponse, error)
-	// Leave takes this node out of its cluster. Refused where that would lose the quorum, or while it has
-	// endpoints, unless force is set; refused for the last manager unless destroy_cluster is.
+	// Leave removes this node from its cluster. It requires force if the node has endpoints or is needed for quorum, and
+	// destroy_cluster if the node is the last manager.
 	Leave(context.Context, *v1.LeaveRequest) (*v1.LeaveResponse, error)
 	// GetTokens returns the join tokens.
 	GetTokens(context.Context, *v1.GetTokensRequest) (*v1.GetTokensResponse, error)
-	// RotateToken replaces the join token of a role. The old one lets nobody in any more; members stay.
+	// RotateToken replaces the join token of a role. The old token stops working. Existing members are unaffected.
 	RotateToken(context.Context, *v1.RotateTokenRequest) (*v1.RotateTokenResponse, error)
 	// ListNodes returns the members, sorted by name.
 	ListNodes(context.Context, *v1.ListNodesRequest) (*v1.ListNodesResponse, error)
 	// GetNode returns one member.
 	GetNode(context.Context, *v1.GetNodeRequest) (*v1.GetNodeResponse, error)
-	// UpdateNode changes what is set in the request. The demotion of the last manager, and what would lose
-	// the quorum, is refused.
+	// UpdateNode changes the fields that are set. It refuses to demote the last manager or to break quorum.
 	UpdateNode(context.Context, *v1.UpdateNodeRequest) (*v1.UpdateNodeResponse, error)
-	// RemoveNode takes another node out of the cluster. A node that is up or has endpoints, and a manager, is
-	// refused unless force is set; what would lose the quorum is refused in any case.
+	// RemoveNode removes another node. It requires force if that node is up, has endpoints or is a manager. It always
+	// refuses to break quorum.
 	RemoveNode(context.Context, *v1.RemoveNodeRequest) (*v1.RemoveNodeResponse, error)
-	// CreateNetwork makes a network.
+	// CreateNetwork creates a network.
 	CreateNetwork(context.Context, *v1.CreateNetworkRequest) (*v1.CreateNetworkResponse, error)
-	// ListClusterNetworks returns the networks of the cluster, sorted by name. NodeService.ListNetworks has
-	// those of one node, with their counters.
+	// ListClusterNetworks returns the cluster's networks, sorted by name. NodeService.ListNetworks returns one node's
+	// networks with their counters.
 	ListClusterNetworks(context.Context, *v1.ListClusterNetworksRequest) (*v1.ListClusterNetworksResponse, error)
 	// GetNetwork returns one network of the cluster.
 	GetNetwork(context.Context, *v1.GetNetworkRequest) (*v1.GetNetworkResponse, error)
-	// UpdateNetwork changes what is set in the request.
+	// UpdateNetwork changes the fields that are set.
 	UpdateNetwork(context.Context, *v1.UpdateNetworkRequest) (*v1.UpdateNetworkResponse, error)
-	// RemoveNetwork removes a network. One that has endpoints, other than the hosts' own ports, is refused.
+	// RemoveNetwork removes a network. It fails if the network has endpoints other than the hosts' gateway interfaces.
 	RemoveNetwork(context.Context, *v1.RemoveNetworkRequest) (*v1.RemoveNetworkResponse, error)
-	// AddEndpoint gives a network namespace of this host an interface on a network, and returns when it works.
+	// AddEndpoint attaches a local network namespace to a network. It returns when the interface is ready.
 	AddEndpoint(context.Context, *v1.AddEndpointRequest) (*v1.AddEndpointResponse, error)
-	// UpdateEndpoint changes which ports of this host lead to an endpoint of this host, and what an endpoint of any host may do.
+	// UpdateEndpoint changes the published ports of a local endpoint, or the anti-spoofing exceptions of any endpoint.
 	UpdateEndpoint(context.Context, *v1.UpdateEndpointRequest) (*v1.UpdateEndpointResponse, error)
 	// ListEndpoints returns endpoints of all nodes, sorted by ID.
 	ListEndpoints(context.Context, *v1.ListEndpointsRequest) (*v1.ListEndpointsResponse, error)
-	// RemoveEndpoint removes an endpoint and frees its addresses. If it is this host's, its interface goes too.
+	// RemoveEndpoint removes an endpoint and frees its addresses. For a local endpoint it also deletes the interface.
 	RemoveEndpoint(context.Context, *v1.RemoveEndpointRequest) (*v1.RemoveEndpointResponse, error)
-	// GetClusterStatus returns what this node knows of the cluster's health. It needs no quorum.
+	// GetClusterStatus returns this node's view of the cluster's health. It needs no quorum.
 	GetClusterStatus(context.Context, *v1.GetClusterStatusRequest) (*v1.GetClusterStatusResponse, error)
-	// Backup streams the whole state with a checksum. It holds the key of the cluster's CA and the join tokens.
-	// Only managers have it.
+	// Backup streams the full state with a checksum, including the CA key and the join tokens. It works only on a
+	// manager.
 	Backup(context.Context, *v1.BackupRequest, *connect.ServerStream[v1.BackupResponse]) error
-	// Restore replaces the state of the cluster by what Backup gave, on the manager that leads. Nothing is
-	// changed before the checksum was found right.
+	// Restore replaces the cluster state with a backup. Call it on the leader. It verifies the checksum before it changes
+	// anything.
 	Restore(context.Context, *connect.ClientStream[v1.RestoreRequest]) (*v1.RestoreResponse, error)
 }
 
@@ -831,8 +829,8 @@ func (UnimplementedClusterServiceHandler) Restore(context.Context, *connect.Clie
 
 // UpgradeServiceClient is a client for the overlayd.v1.UpgradeService service.
 type UpgradeServiceClient interface {
-	// FinishUpgrade has the cluster work by the newest rules that the node that is asked knows. Refused while nodes are left
-	// that do not know them, or cannot be asked. No node can go back to such a release afterwards.
+	// FinishUpgrade raises the cluster version to the highest one that this node supports. It fails if a node lacks
+	// support or is unreachable. Afterwards no node can be downgraded to a release without that version.
 	FinishUpgrade(context.Context, *v1.FinishUpgradeRequest) (*v1.FinishUpgradeResponse, error)
 }
 
@@ -872,8 +870,8 @@ func (c *upgradeServiceClient) FinishUpgrade(ctx context.Context, req *v1.Finish
 
 // UpgradeServiceHandler is an implementation of the overlayd.v1.UpgradeService service.
 type UpgradeServiceHandler interface {
-	// FinishUpgrade has the cluster work by the newest rules that the node that is asked knows. Refused while nodes are left
-	// that do not know them, or cannot be asked. No node can go back to such a release afterwards.
+	// FinishUpgrade raises the cluster version to the highest one that this node supports. It fails if a node lacks
+	// support or is unreachable. Afterwards no node can be downgraded to a release without that version.
 	FinishUpgrade(context.Context, *v1.FinishUpgradeRequest) (*v1.FinishUpgradeResponse, error)
 }
 

@@ -39,7 +39,7 @@ const (
 
 // DoctorServiceClient is a client for the overlayd.v1.DoctorService service.
 type DoctorServiceClient interface {
-	// Diagnose returns what is not as it should be, the gravest first.
+	// Diagnose returns the current problems, most severe first.
 	Diagnose(context.Context, *v1.DiagnoseRequest) (*v1.DiagnoseResponse, error)
 }
 
@@ -80,7 +80,7 @@ func (c *doctorServiceClient) Diagnose(ctx context.Context, req *v1.DiagnoseRequ
 
 // DoctorServiceHandler is an implementation of the overlayd.v1.DoctorService service.
 type DoctorServiceHandler interface {
-	// Diagnose returns what is not as it should be, the gravest first.
+	// Diagnose returns the current problems, most severe first.
 	Diagnose(context.Context, *v1.DiagnoseRequest) (*v1.DiagnoseResponse, error)
 }
 

@@ -39,7 +39,7 @@ const (
 
 // ExplainServiceClient is a client for the overlayd.v1.ExplainService service.
 type ExplainServiceClient interface {
-	// Explain walks the way of a packet through all hosts that it passes, as their tables and rules are now.
+	// Explain evaluates a packet against the current tables and rules of every host on its path.
 	Explain(context.Context, *v1.ExplainRequest) (*v1.ExplainResponse, error)
 }
 
@@ -79,7 +79,7 @@ func (c *explainServiceClient) Explain(ctx context.Context, req *v1.ExplainReque
 
 // ExplainServiceHandler is an implementation of the overlayd.v1.ExplainService service.
 type ExplainServiceHandler interface {
-	// Explain walks the way of a packet through all hosts that it passes, as their tables and rules are now.
+	// Explain evaluates a packet against the current tables and rules of every host on its path.
 	Explain(context.Context, *v1.ExplainRequest) (*v1.ExplainResponse, error)
 }
 

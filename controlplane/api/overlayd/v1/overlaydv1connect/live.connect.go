@@ -42,11 +42,11 @@ const (
 
 // LiveServiceClient is a client for the overlayd.v1.LiveService service.
 type LiveServiceClient interface {
-	// GetLive returns what there is and how it does. The node that is asked answers from its own copy of the state, so it needs no
-	// manager; it asks the other nodes for their figures.
+	// GetLive returns nodes, networks, endpoints and statistics. The node answers from its replica, so it needs no
+	// manager. It queries the other nodes for their statistics.
 	GetLive(context.Context, *v1.GetLiveRequest) (*v1.GetLiveResponse, error)
-	// GetLocalView returns what this node believes about Raft and the other nodes. It answers from memory and asks nobody, so it works
-	// without a leader and in a partition. Nodes may disagree. A node that is in no cluster refuses with KIND_NOT_MEMBER.
+	// GetLocalView returns this node's view of Raft and the other nodes. It answers from memory, so it works without a
+	// leader and in a partition. Nodes may disagree. Outside a cluster it fails with KIND_NOT_MEMBER.
 	GetLocalView(context.Context, *v1.GetLocalViewRequest) (*v1.GetLocalViewResponse, error)
 }
 
@@ -104,11 +104,11 @@ func (c *liveServiceClient) GetLocalView(ctx context.Context, req *v1.GetLocalVi
 
 // LiveServiceHandler is an implementation of the overlayd.v1.LiveService service.
 type LiveServiceHandler interface {
-	// GetLive returns what there is and how it does. The node that is asked answers from its own copy of the state, so it needs no
-	// manager; it asks the other nodes for their figures.
+	// GetLive returns nodes, networks, endpoints and statistics. The node answers from its replica, so it needs no
+	// manager. It queries the other nodes for their statistics.
 	GetLive(context.Context, *v1.GetLiveRequest) (*v1.GetLiveResponse, error)
-	// GetLocalView returns what this node believes about Raft and the other nodes. It answers from memory and asks nobody, so it works
-	// without a leader and in a partition. Nodes may disagree. A node that is in no cluster refuses with KIND_NOT_MEMBER.
+	// GetLocalView returns this node's view of Raft and the other nodes. It answers from memory, so it works without a
+	// leader and in a partition. Nodes may disagree. Outside a cluster it fails with KIND_NOT_MEMBER.
 	GetLocalView(context.Context, *v1.GetLocalViewRequest) (*v1.GetLocalViewResponse, error)
 }
 

@@ -56,23 +56,21 @@ const (
 type NodeServiceClient interface {
 	// GetVersion returns the version of the daemon.
 	GetVersion(context.Context, *v1.GetVersionRequest) (*v1.GetVersionResponse, error)
-	// GetStatus returns what holds for the node as a whole.
+	// GetStatus returns the node-wide status.
 	GetStatus(context.Context, *v1.GetStatusRequest) (*v1.GetStatusResponse, error)
 	// ListNetworks returns the networks of this node, in the order of its configuration.
 	ListNetworks(context.Context, *v1.ListNetworksRequest) (*v1.ListNetworksResponse, error)
-	// ListFDB returns the forwarding database of one network, in the order of the MAC addresses.
-	// An unknown network is NOT_FOUND.
+	// ListFDB returns one network's forwarding database, sorted by MAC address. An unknown network is NOT_FOUND.
 	ListFDB(context.Context, *v1.ListFDBRequest) (*v1.ListFDBResponse, error)
-	// ListPeers returns the remote VTEPs, in the order of their addresses.
+	// ListPeers returns the remote VTEPs, sorted by address.
 	ListPeers(context.Context, *v1.ListPeersRequest) (*v1.ListPeersResponse, error)
-	// ListPaths returns what each network carries and why, with the paths to the remote VTEPs that take part in it.
-	// An unknown network is NOT_FOUND.
+	// ListPaths returns each network's MTU and the paths to its remote VTEPs. An unknown network is NOT_FOUND.
 	ListPaths(context.Context, *v1.ListPathsRequest) (*v1.ListPathsResponse, error)
 	// ListDrops returns one row for each network and reason with a count above zero.
 	// An unknown network is NOT_FOUND.
 	ListDrops(context.Context, *v1.ListDropsRequest) (*v1.ListDropsResponse, error)
-	// WatchDrops streams samples of dropped frames: first those that the node still holds, then new ones
-	// as they come, until the caller goes away. An unknown network is NOT_FOUND.
+	// WatchDrops streams samples of dropped frames until the caller disconnects, starting with the buffered ones. An
+	// unknown network is NOT_FOUND.
 	WatchDrops(context.Context, *v1.WatchDropsRequest) (*connect.ServerStreamForClient[v1.WatchDropsResponse], error)
 }
 
@@ -229,23 +227,21 @@ func (c *nodeServiceClient) WatchDrops(ctx context.Context, req *v1.WatchDropsRe
 type NodeServiceHandler interface {
 	// GetVersion returns the version of the daemon.
 	GetVersion(context.Context, *v1.GetVersionRequest) (*v1.GetVersionResponse, error)
-	// GetStatus returns what holds for the node as a whole.
+	// GetStatus returns the node-wide status.
 	GetStatus(context.Context, *v1.GetStatusRequest) (*v1.GetStatusResponse, error)
 	// ListNetworks returns the networks of this node, in the order of its configuration.
 	ListNetworks(context.Context, *v1.ListNetworksRequest) (*v1.ListNetworksResponse, error)
-	// ListFDB returns the forwarding database of one network, in the order of the MAC addresses.
-	// An unknown network is NOT_FOUND.
+	// ListFDB returns one network's forwarding database, sorted by MAC address. An unknown network is NOT_FOUND.
 	ListFDB(context.Context, *v1.ListFDBRequest) (*v1.ListFDBResponse, error)
-	// ListPeers returns the remote VTEPs, in the order of their addresses.
+	// ListPeers returns the remote VTEPs, sorted by address.
 	ListPeers(context.Context, *v1.ListPeersRequest) (*v1.ListPeersResponse, error)
-	// ListPaths returns what each network carries and why, with the paths to the remote VTEPs that take part in it.
-	// An unknown network is NOT_FOUND.
+	// ListPaths returns each network's MTU and the paths to its remote VTEPs. An unknown network is NOT_FOUND.
 	ListPaths(context.Context, *v1.ListPathsRequest) (*v1.ListPathsResponse, error)
 	// ListDrops returns one row for each network and reason with a count above zero.
 	// An unknown network is NOT_FOUND.
 	ListDrops(context.Context, *v1.ListDropsRequest) (*v1.ListDropsResponse, error)
-	// WatchDrops streams samples of dropped frames: first those that the node still holds, then new ones
-	// as they come, until the caller goes away. An unknown network is NOT_FOUND.
+	// WatchDrops streams samples of dropped frames until the caller disconnects, starting with the buffered ones. An
+	// unknown network is NOT_FOUND.
 	WatchDrops(context.Context, *v1.WatchDropsRequest, *connect.ServerStream[v1.WatchDropsResponse]) error
 }
 

@@ -39,8 +39,8 @@ const (
 
 // AuthorityServiceClient is a client for the overlayd.peer.v1.AuthorityService service.
 type AuthorityServiceClient interface {
-	// Follow has the node ask a manager for the keys of the gossip and the CAs to trust, and get a certificate of the one that issues.
-	// It returns what the node has then.
+	// Follow makes the node fetch the gossip keys and trusted CAs from a manager and get a certificate from the issuing
+	// CA. It returns the node's progress.
 	Follow(context.Context, *v1.FollowRequest) (*v1.FollowResponse, error)
 }
 
@@ -80,8 +80,8 @@ func (c *authorityServiceClient) Follow(ctx context.Context, req *v1.FollowReque
 
 // AuthorityServiceHandler is an implementation of the overlayd.peer.v1.AuthorityService service.
 type AuthorityServiceHandler interface {
-	// Follow has the node ask a manager for the keys of the gossip and the CAs to trust, and get a certificate of the one that issues.
-	// It returns what the node has then.
+	// Follow makes the node fetch the gossip keys and trusted CAs from a manager and get a certificate from the issuing
+	// CA. It returns the node's progress.
 	Follow(context.Context, *v1.FollowRequest) (*v1.FollowResponse, error)
 }
 

@@ -43,11 +43,11 @@ const (
 
 // ExplainServiceClient is a client for the overlayd.peer.v1.ExplainService service.
 type ExplainServiceClient interface {
-	// Explain is asked of the node that the packet starts from, which asks the others.
+	// Explain is called on the source node, which queries the others.
 	Explain(context.Context, *v1.ExplainRequest) (*v1.ExplainResponse, error)
-	// Arrive returns what becomes of a datagram that comes to the node.
+	// Arrive traces a datagram as if this node had received it.
 	Arrive(context.Context, *v1.ArriveRequest) (*v1.ArriveResponse, error)
-	// Watch looks out for a packet. Its first answer says that it has begun, and each further one has a new sighting.
+	// Watch waits for a packet. The first response confirms the start, and each later one reports a new sighting.
 	Watch(context.Context, *v1.WatchRequest) (*connect.ServerStreamForClient[v1.WatchResponse], error)
 }
 
@@ -115,11 +115,11 @@ func (c *explainServiceClient) Watch(ctx context.Context, req *v1.WatchRequest) 
 
 // ExplainServiceHandler is an implementation of the overlayd.peer.v1.ExplainService service.
 type ExplainServiceHandler interface {
-	// Explain is asked of the node that the packet starts from, which asks the others.
+	// Explain is called on the source node, which queries the others.
 	Explain(context.Context, *v1.ExplainRequest) (*v1.ExplainResponse, error)
-	// Arrive returns what becomes of a datagram that comes to the node.
+	// Arrive traces a datagram as if this node had received it.
 	Arrive(context.Context, *v1.ArriveRequest) (*v1.ArriveResponse, error)
-	// Watch looks out for a packet. Its first answer says that it has begun, and each further one has a new sighting.
+	// Watch waits for a packet. The first response confirms the start, and each later one reports a new sighting.
 	Watch(context.Context, *v1.WatchRequest, *connect.ServerStream[v1.WatchResponse]) error
 }
 

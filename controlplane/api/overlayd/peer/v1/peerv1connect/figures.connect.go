@@ -40,7 +40,7 @@ const (
 
 // FiguresServiceClient is a client for the overlayd.peer.v1.FiguresService service.
 type FiguresServiceClient interface {
-	// GetFigures returns how the node that is asked does.
+	// GetFigures returns this node's statistics.
 	GetFigures(context.Context, *v1.GetFiguresRequest) (*v1.GetFiguresResponse, error)
 }
 
@@ -80,7 +80,7 @@ func (c *figuresServiceClient) GetFigures(ctx context.Context, req *v1.GetFigure
 
 // FiguresServiceHandler is an implementation of the overlayd.peer.v1.FiguresService service.
 type FiguresServiceHandler interface {
-	// GetFigures returns how the node that is asked does.
+	// GetFigures returns this node's statistics.
 	GetFigures(context.Context, *v1.GetFiguresRequest) (*v1.GetFiguresResponse, error)
 }
 

@@ -138,19 +138,18 @@ func (UnimplementedJoinServiceHandler) Join(context.Context, *v1.JoinRequest) (*
 
 // PeerServiceClient is a client for the overlayd.peer.v1.PeerService service.
 type PeerServiceClient interface {
-	// Propose has a command applied. Workers may propose what concerns networks, and endpoints of their own.
+	// Propose applies a command. Workers may change networks and their own endpoints.
 	Propose(context.Context, *v1.ProposeRequest) (*v1.ProposeResponse, error)
-	// ReadIndex returns an index such that a copy of the state at that index holds every change that was acknowledged
-	// before the call.
+	// ReadIndex returns an index at which a replica holds every change that was acknowledged before the call.
 	ReadIndex(context.Context, *v1.ReadIndexRequest) (*v1.ReadIndexResponse, error)
-	// Sync returns what happened after an index: batches, or the whole state in parts if that is too long ago.
+	// Sync streams the batches after an index, or a snapshot in chunks if they are no longer available.
 	Sync(context.Context, *v1.SyncRequest) (*connect.ServerStreamForClient[v1.SyncResponse], error)
-	// Renew returns a new certificate for the caller, with the role that it has now. It may be for another key, which the caller
-	// then has to make its own by UpdateNode.
+	// Renew issues a certificate for the caller's current role. If it is for a new key, the caller must register the key
+	// with UpdateNode.
 	Renew(context.Context, *v1.RenewRequest) (*v1.RenewResponse, error)
-	// GetKeys returns the keys of the gossip and the managers.
+	// GetKeys returns the gossip keys and the list of managers.
 	GetKeys(context.Context, *v1.GetKeysRequest) (*v1.GetKeysResponse, error)
-	// GetRaft returns what the manager that is asked knows of Raft.
+	// GetRaft returns this manager's view of Raft.
 	GetRaft(context.Context, *v1.GetRaftRequest) (*v1.GetRaftResponse, error)
 }
 
@@ -266,19 +265,18 @@ func (c *peerServiceClient) GetRaft(ctx context.Context, req *v1.GetRaftRequest)
 
 // PeerServiceHandler is an implementation of the overlayd.peer.v1.PeerService service.
 type PeerServiceHandler interface {
-	// Propose has a command applied. Workers may propose what concerns networks, and endpoints of their own.
+	// Propose applies a command. Workers may change networks and their own endpoints.
 	Propose(context.Context, *v1.ProposeRequest) (*v1.ProposeResponse, error)
-	// ReadIndex returns an index such that a copy of the state at that index holds every change that was acknowledged
-	// before the call.
+	// ReadIndex returns an index at which a replica holds every change that was acknowledged before the call.
 	ReadIndex(context.Context, *v1.ReadIndexRequest) (*v1.ReadIndexResponse, error)
-	// Sync returns what happened after an index: batches, or the whole state in parts if that is too long ago.
+	// Sync streams the batches after an index, or a snapshot in chunks if they are no longer available.
 	Sync(context.Context, *v1.SyncRequest, *connect.ServerStream[v1.SyncResponse]) error
-	// Renew returns a new certificate for the caller, with the role that it has now. It may be for another key, which the caller
-	// then has to make its own by UpdateNode.
+	// Renew issues a certificate for the caller's current role. If it is for a new key, the caller must register the key
+	// with UpdateNode.
 	Renew(context.Context, *v1.RenewRequest) (*v1.RenewResponse, error)
-	// GetKeys returns the keys of the gossip and the managers.
+	// GetKeys returns the gossip keys and the list of managers.
 	GetKeys(context.Context, *v1.GetKeysRequest) (*v1.GetKeysResponse, error)
-	// GetRaft returns what the manager that is asked knows of Raft.
+	// GetRaft returns this manager's view of Raft.
 	GetRaft(context.Context, *v1.GetRaftRequest) (*v1.GetRaftResponse, error)
 }
 
@@ -374,14 +372,14 @@ func (UnimplementedPeerServiceHandler) GetRaft(context.Context, *v1.GetRaftReque
 
 // RulesServiceClient is a client for the overlayd.peer.v1.RulesService service.
 type RulesServiceClient interface {
-	// GetRules returns which version of the rules of the state the node knows. One that does not know the call knows
-	// version 1.
+	// GetRules returns the highest cluster version that the node supports. A node without this method supports version 1.
 	GetRules(context.Context, *v1.GetRulesRequest) (*v1.GetRulesResponse, error)
-	// GetManagers returns where the managers are, as far as the node knows. It is for nodes that find none where they knew them.
+	// GetManagers returns the manager addresses that the node knows. A node calls it when none of its known managers
+	// answers.
 	GetManagers(context.Context, *v1.GetManagersRequest) (*v1.GetManagersResponse, error)
-	// Diagnose returns what is not as it should be on the node that is asked.
+	// Diagnose returns this node's problems.
 	Diagnose(context.Context, *v1.DiagnoseRequest) (*v1.DiagnoseResponse, error)
-	// Yield has the node that is asked give back addresses that it keeps for itself, since a container is to have them.
+	// Yield makes the node release addresses that it has reserved, so that a container can use them.
 	Yield(context.Context, *v1.YieldRequest) (*v1.YieldResponse, error)
 }
 
@@ -469,14 +467,14 @@ func (c *rulesServiceClient) Yield(ctx context.Context, req *v1.YieldRequest) (*
 
 // RulesServiceHandler is an implementation of the overlayd.peer.v1.RulesService service.
 type RulesServiceHandler interface {
-	// GetRules returns which version of the rules of the state the node knows. One that does not know the call knows
-	// version 1.
+	// GetRules returns the highest cluster version that the node supports. A node without this method supports version 1.
 	GetRules(context.Context, *v1.GetRulesRequest) (*v1.GetRulesResponse, error)
-	// GetManagers returns where the managers are, as far as the node knows. It is for nodes that find none where they knew them.
+	// GetManagers returns the manager addresses that the node knows. A node calls it when none of its known managers
+	// answers.
 	GetManagers(context.Context, *v1.GetManagersRequest) (*v1.GetManagersResponse, error)
-	// Diagnose returns what is not as it should be on the node that is asked.
+	// Diagnose returns this node's problems.
 	Diagnose(context.Context, *v1.DiagnoseRequest) (*v1.DiagnoseResponse, error)
-	// Yield has the node that is asked give back addresses that it keeps for itself, since a container is to have them.
+	// Yield makes the node release addresses that it has reserved, so that a container can use them.
 	Yield(context.Context, *v1.YieldRequest) (*v1.YieldResponse, error)
 }
 

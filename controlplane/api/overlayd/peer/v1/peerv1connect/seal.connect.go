@@ -39,8 +39,8 @@ const (
 
 // SealServiceClient is a client for the overlayd.peer.v1.SealService service.
 type SealServiceClient interface {
-	// GetSealKey returns a key by which the caller seals what it sends to the node that is asked. That node opens datagrams by it
-	// before it answers.
+	// GetSealKey returns the material for a key that encrypts traffic from the caller to this node. This node installs
+	// the key before it responds.
 	GetSealKey(context.Context, *v1.GetSealKeyRequest) (*v1.GetSealKeyResponse, error)
 }
 
@@ -80,8 +80,8 @@ func (c *sealServiceClient) GetSealKey(ctx context.Context, req *v1.GetSealKeyRe
 
 // SealServiceHandler is an implementation of the overlayd.peer.v1.SealService service.
 type SealServiceHandler interface {
-	// GetSealKey returns a key by which the caller seals what it sends to the node that is asked. That node opens datagrams by it
-	// before it answers.
+	// GetSealKey returns the material for a key that encrypts traffic from the caller to this node. This node installs
+	// the key before it responds.
 	GetSealKey(context.Context, *v1.GetSealKeyRequest) (*v1.GetSealKeyResponse, error)
 }
 
