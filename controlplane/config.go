@@ -81,19 +81,19 @@ func (c *Config) writable() error {
 func (c *Config) identityDir() string { return filepath.Join(c.Dir, "identity") }
 func (c *Config) raftDir() string     { return filepath.Join(c.Dir, "raft") }
 func (c *Config) localFile() string   { return filepath.Join(c.Dir, "node.json") }
-func (c *Config) copyFile() string    { return filepath.Join(c.Dir, "copy.pb") }
+func (c *Config) replicaFile() string { return filepath.Join(c.Dir, "copy.pb") }
 
 // restorePattern names the temporary file that holds a backup during a restore.
 const restorePattern = "restore.*"
 
-// tidy removes temporary files that a crash left.
-func (c *Config) tidy() error {
+// removeTempFiles removes temporary files that a crash left.
+func (c *Config) removeTempFiles() error {
 	entries, err := os.ReadDir(c.Dir)
 	if err != nil {
 		return fmt.Errorf("control plane: look for unfinished files: %w", err)
 	}
 	for _, e := range entries {
-		for _, pattern := range []string{restorePattern, filepath.Base(c.localFile()) + ".*", filepath.Base(c.copyFile()) + ".*"} {
+		for _, pattern := range []string{restorePattern, filepath.Base(c.localFile()) + ".*", filepath.Base(c.replicaFile()) + ".*"} {
 			if !strings.HasPrefix(e.Name(), strings.TrimSuffix(pattern, "*")) {
 				continue
 			}

@@ -72,7 +72,7 @@ w worker AVAILABILITY_DRAIN`
 	if _, err := w.Tables().WriteTo(&b); err != nil {
 		t.Fatal(err)
 	}
-	if was, err := os.ReadFile(w.cfg.copyFile()); err != nil || !bytes.Equal(was, b.Bytes()) {
+	if was, err := os.ReadFile(w.cfg.replicaFile()); err != nil || !bytes.Equal(was, b.Bytes()) {
 		t.Errorf("the copy is written as\n%x\nand was\n%x, %v", b.Bytes(), was, err)
 	}
 	if index, sum := w.Tables().Position(); index != 16 || sum != 0x626f78f88ba9ec5a {

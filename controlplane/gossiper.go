@@ -17,13 +17,13 @@ import (
 )
 
 const (
-	// farewellTime limits two waits when gossip restarts: for the leave announcement and for the port to become free.
-	farewellTime = time.Second
+	// leaveTimeout limits two waits when gossip restarts: for the leave announcement and for the port to become free.
+	leaveTimeout = time.Second
 	// rejoinTries is the number of join attempts after gossip restarts. After that, the periodic rejoin every 10 to 30
 	// s takes over.
 	rejoinTries = 20
-	// leastPath is the path MTU, in bytes, that every path is assumed to have.
-	leastPath = int(mtu.MinIPv6)
+	// minPathMTU is the path MTU, in bytes, that every path is assumed to have.
+	minPathMTU = int(mtu.MinIPv6)
 	// gossipHeaders is the size of the IPv6 and UDP headers. A gossip packet must fit with either address family.
 	gossipHeaders = 40 + 8
 )
@@ -85,7 +85,7 @@ func (g *gossiper) run(ctx context.Context) error {
 		if ctx.Err() != nil {
 			return nil
 		}
-		if err := current.Leave(farewellTime); err != nil {
+		if err := current.Leave(leaveTimeout); err != nil {
 			g.peers.Log.Debug("cannot announce to other nodes that gossip restarts here", "error", err)
 		}
 		if err := g.reopen(ctx); err != nil {
@@ -99,7 +99,7 @@ func (g *gossiper) reopen(ctx context.Context) error {
 		g.peers.Log.Debug("the gossip did not shut down cleanly", "error", err)
 	}
 	for began, err := time.Now(), g.open(); err != nil; err = g.open() {
-		if time.Since(began) > farewellTime || !loop.Sleep(ctx, 50*time.Millisecond) {
+		if time.Since(began) > leaveTimeout || !loop.Sleep(ctx, 50*time.Millisecond) {
 			return fmt.Errorf("restart gossip on the new address: %w", err)
 		}
 	}
@@ -110,7 +110,7 @@ func (g *gossiper) reopen(ctx context.Context) error {
 			if ctx.Err() != nil || g.join(current, g.seeds()) {
 				return
 			}
-			loop.Sleep(ctx, farewellTime)
+			loop.Sleep(ctx, leaveTimeout)
 		}
 	})
 	return nil
@@ -125,9 +125,9 @@ func (g *gossiper) join(current *gossip.Gossip, seeds []netip.AddrPort) bool {
 	return reached > 0
 }
 
-// meet joins the managers by gossip as soon as their addresses are known. After that, package gossip reconnects to lost
-// managers.
-func (g *gossiper) meet(ctx context.Context) {
+// joinManagers joins the managers by gossip as soon as their addresses are known. After that, package gossip reconnects
+// to lost managers.
+func (g *gossiper) joinManagers(ctx context.Context) {
 	g.joining.Go(func() {
 		for more := true; more; more = loop.Wait(ctx, g.nodes, loop.Idle) {
 			if current, seeds := g.peers.Gossip(), g.seeds(); current != nil && len(seeds) > 0 {
@@ -207,9 +207,9 @@ func gossipBind(self peer.Self) []netip.AddrPort {
 }
 
 // SetPathMTU sets the size of the largest IP packet, in bytes including the header, that is known to reach all nodes; 0
-// = unknown. It limits later gossip packets. Values below leastPath have no effect: a change would not fit into a
+// = unknown. It limits later gossip packets. Values below minPathMTU have no effect: a change would not fit into a
 // smaller packet, so gossip relies on IP fragmentation.
 func (n *Node) SetPathMTU(bytes int) { n.path.Store(int64(max(bytes, 0))) }
 
 // gossipPayload returns the largest UDP payload of the gossip in bytes.
-func (n *Node) gossipPayload() int { return max(int(n.path.Load()), leastPath) - gossipHeaders }
+func (n *Node) gossipPayload() int { return max(int(n.path.Load()), minPathMTU) - gossipHeaders }

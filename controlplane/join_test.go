@@ -20,7 +20,7 @@ func TestJoinSaysWhatToDo(t *testing.T) {
 			t.Errorf("through %s: %v, which does not say %q", remote, err, want)
 		}
 	}
-	if err := unreached("h1:7789", &net.DNSError{Name: "h1"}); !strings.Contains(err.Error(), "the name h1 cannot be resolved") {
+	if err := withAdvice("h1:7789", &net.DNSError{Name: "h1"}); !strings.Contains(err.Error(), "the name h1 cannot be resolved") {
 		t.Error(err)
 	}
 	if _, err := c.Join(c.ctx(), tokens.Worker, []string{a.addr.String()}, c.options("c")); err != nil {

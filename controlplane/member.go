@@ -32,8 +32,8 @@ const (
 	// recheckAfter is how long connections of a removed node stay open, so that a node which asked for its removal gets
 	// the answer. Further requests on them are refused.
 	recheckAfter = time.Second
-	// raftAgain is the retry interval for opening Raft.
-	raftAgain = 5 * time.Second
+	// raftRetry is the retry interval for opening Raft.
+	raftRetry = 5 * time.Second
 )
 
 // errGone ends a membership because the node left or was removed.
@@ -134,7 +134,7 @@ func (m *member) run(ctx context.Context, started chan<- error) (err error) {
 		group.Go(func() error { return failed })
 	} else {
 		m.node.member.Store(m)
-		m.gossip.meet(ctx)
+		m.gossip.joinManagers(ctx)
 		group.Go(func() error { return m.sync.Run(ctx, m.synced) })
 		group.Go(func() error { return m.clones.Run(ctx) })
 		group.Go(func() error { m.creds.keysLoop(ctx); return nil })
@@ -184,7 +184,7 @@ func (m *member) startRaft(ctx context.Context) {
 		err = m.manager.Start(ctx)
 	}
 	if m.manager.Report(err); err != nil {
-		time.AfterFunc(raftAgain, m.raftDue.Notify)
+		time.AfterFunc(raftRetry, m.raftDue.Notify)
 	}
 }
 

@@ -279,7 +279,7 @@ func joinOnce(ctx context.Context, network *wire.Network, t identity.Token, remo
 		if r, refused := errors.AsType[Refusal](peer.FromWire(err)); refused {
 			return nil, r
 		}
-		err = fmt.Errorf("join through %s: %w", remote, unreached(remote, err))
+		err = fmt.Errorf("join through %s: %w", remote, withAdvice(remote, err))
 		if !peer.IsTransient(err) {
 			return nil, err
 		}
@@ -288,8 +288,8 @@ func joinOnce(ctx context.Context, network *wire.Network, t identity.Token, remo
 	return nil, errors.Join(errs...)
 }
 
-// unreached replaces a connection error with advice for the operator.
-func unreached(remote string, err error) error {
+// withAdvice replaces a connection error with advice for the operator.
+func withAdvice(remote string, err error) error {
 	advice := ""
 	host, _, _ := net.SplitHostPort(remote)
 	var name *net.DNSError

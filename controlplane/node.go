@@ -65,10 +65,10 @@ func New(cfg Config) (*Node, error) {
 	if err := cfg.complete(); err != nil {
 		return nil, err
 	}
-	if err := cfg.tidy(); err != nil {
+	if err := cfg.removeTempFiles(); err != nil {
 		return nil, err
 	}
-	n := &Node{cfg: cfg, log: cfg.Log, replica: replica.New(cfg.copyFile()), begin: make(chan *attempt)}
+	n := &Node{cfg: cfg, log: cfg.Log, replica: replica.New(cfg.replicaFile()), begin: make(chan *attempt)}
 	if err := cfg.writable(); err != nil {
 		n.log.Warn("cannot use the data directory; this host can neither create nor join a cluster", "error", err)
 	}
@@ -264,7 +264,7 @@ func (n *Node) SaveReplica() error { return n.replica.Save(true) }
 // ReadCopy loads the replica from a data directory without modifying the directory. The replica is empty if there is no
 // file.
 func ReadCopy(dir string) (*state.Replica, error) {
-	r := replica.New((&Config{Dir: dir}).copyFile())
+	r := replica.New((&Config{Dir: dir}).replicaFile())
 	return r.Tables, r.Load()
 }
 

@@ -114,7 +114,7 @@ func TestManagersComeAndGo(t *testing.T) {
 	if _, err := b.Tokens(b.ctx()); err != nil {
 		t.Errorf("a promoted manager: %v", err)
 	}
-	counted, end := context.WithTimeout(b.ctx(), 5*dismissAsk) // it asks the other one meanwhile
+	counted, end := context.WithTimeout(b.ctx(), 5*dismissPoll) // it asks the other one meanwhile
 	defer end()
 	if b.member.Load().awaitDismissal(counted); counted.Err() == nil {
 		t.Error("a manager on which Raft counts takes itself for dismissed")

@@ -30,10 +30,10 @@ const (
 	membershipAgain = 3 * time.Second
 	// dismissTime limits how long a former manager waits for its removal from the Raft configuration.
 	dismissTime = 15 * time.Second
-	// dismissAsk is how often it polls the other managers.
-	dismissAsk = 250 * time.Millisecond
-	// dismissHear is how long it waits for a response before it rechecks its own Raft configuration.
-	dismissHear = time.Second
+	// dismissPoll is how often it polls the other managers.
+	dismissPoll = 250 * time.Millisecond
+	// dismissReplyTimeout is how long it waits for a response before it rechecks its own Raft configuration.
+	dismissReplyTimeout = time.Second
 	// rejoinRemedy tells an operator how to readmit a node that missed a CA rotation.
 	rejoinRemedy = "run `overlayctl join` here with a new token, which `overlayctl token show` on a manager prints; endpoints stay"
 )
@@ -74,13 +74,13 @@ func (m *member) awaitDismissal(ctx context.Context) {
 		if s == nil || !s.Counts(m.self.ID) {
 			return true
 		}
-		if time.Since(asked) < dismissAsk {
+		if time.Since(asked) < dismissPoll {
 			return false
 		}
 		// The leader sends the change at most once, and not at all if an earlier message is still under way. So ask the
 		// others, too.
 		asked = time.Now()
-		ctx, cancel := context.WithTimeout(ctx, dismissHear)
+		ctx, cancel := context.WithTimeout(ctx, dismissReplyTimeout)
 		defer cancel()
 		a, ok := m.askMembership(ctx)
 		return ok && a.Dismissed

@@ -268,7 +268,7 @@ func (s *simulation) connect(n *simNode) {
 	n.peers.Transport = func(m peer.Manager) *http.Transport { return ways[m.Address] }
 	g, err := gossip.New(gossip.Config{
 		NodeID: n.self.ID, Cluster: simCluster, Advertise: at, Keys: [][]byte{simKey()}, Transport: n.tr,
-		PacketSize: func() int { return leastPath - gossipHeaders },
+		PacketSize: func() int { return minPathMTU - gossipHeaders },
 		Deliver:    n.sync.Deliver,
 		State:      n.node.replica.Digest,
 		Behind:     n.sync.Compare,

@@ -100,8 +100,8 @@ func (n *Node) findings(now time.Time) []*overlaydv1.Finding {
 	}
 	var fs unix.Statfs_t
 	err := unix.Statfs(n.cfg.Dir, &fs)
-	if free := fs.Bavail * uint64(fs.Bsize); err == nil && free < leastRoom && m.creds.Load().Role() == statev1.Role_ROLE_MANAGER {
-		add(api.WeightRisk, "disk", fmt.Sprintf("%d MiB are free in %s", free>>20, n.cfg.Dir), "this manager takes no part in changes when the disk is full", fmt.Sprintf("make room, at least %d MiB", leastRoom>>20))
+	if free := fs.Bavail * uint64(fs.Bsize); err == nil && free < minFreeSpace && m.creds.Load().Role() == statev1.Role_ROLE_MANAGER {
+		add(api.WeightRisk, "disk", fmt.Sprintf("%d MiB are free in %s", free>>20, n.cfg.Dir), "this manager takes no part in changes when the disk is full", fmt.Sprintf("make room, at least %d MiB", minFreeSpace>>20))
 	}
 	return out
 }
@@ -110,9 +110,9 @@ const (
 	// lateRenewal makes a renewal count as late in the last 1/lateRenewal of a certificate's lifetime. Renewal starts
 	// after half of the lifetime.
 	lateRenewal = 8
-	// leastRoom is the free disk space, in bytes, that a manager needs. Snapshots and logs take several times the size
-	// of the state.
-	leastRoom = 64 << 20
+	// minFreeSpace is the free disk space, in bytes, that a manager needs. Snapshots and logs take several times the
+	// size of the state.
+	minFreeSpace = 64 << 20
 	// lostChangesFor is how long the status reports lost changes.
 	lostChangesFor = 24 * time.Hour
 )

@@ -95,8 +95,8 @@ func checkUpdateNode(req *overlaydv1.UpdateNodeRequest) error {
 	)
 }
 
-// AdvertiseAuto, as the only element of UpdateNodeRequest.advertise, makes a node derive its addresses from its routes
-// and track changes.
+// AdvertiseAuto makes a node derive its addresses from its routes and track changes. It must be the only element of
+// UpdateNodeRequest.advertise.
 const AdvertiseAuto = "auto"
 
 // FollowsHost reports whether a list of addresses to advertise is AdvertiseAuto.
@@ -123,7 +123,7 @@ func checkCreateNetwork(req *overlaydv1.CreateNetworkRequest) error {
 	return cmp.Or(
 		checkMTU("mtu", req.Mtu, subnets),
 		checkFloodRate(req.FloodRate),
-		checkWayOut(req.Internal, req.Metadata),
+		checkEgress(req.Internal, req.Metadata),
 		checkMSS("mss", req.Mss, req.Mtu),
 	)
 }
@@ -139,10 +139,10 @@ func checkUpdateNetwork(req *overlaydv1.UpdateNetworkRequest) error {
 	if req.Internal == nil && req.Metadata == nil && req.FloodRate == nil && req.ServiceAddresses == nil {
 		return invalid("internal", "neither it nor metadata nor flood_rate nor service_addresses is set, so nothing would change; set one of them")
 	}
-	return cmp.Or(checkWayOut(req.GetInternal(), req.GetMetadata()), checkFloodRate(req.GetFloodRate()))
+	return cmp.Or(checkEgress(req.GetInternal(), req.GetMetadata()), checkFloodRate(req.GetFloodRate()))
 }
 
-func checkWayOut(internal, metadata bool) error {
+func checkEgress(internal, metadata bool) error {
 	if internal && metadata {
 		return invalid("metadata", "an internal network cannot reach the metadata service; leave out metadata or internal")
 	}

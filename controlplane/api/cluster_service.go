@@ -151,14 +151,14 @@ func (s clusterService) GetNetwork(ctx context.Context, req *overlaydv1.GetNetwo
 	return call(ctx, s, "GetNetwork", req, checkGetNetwork, s.cluster.GetNetwork)
 }
 
-func errNoWays() error {
+func errNoUpdates() error {
 	return Errorf(Refused, "", "this daemon does not support updating networks or endpoints")
 }
 
 func (s clusterService) UpdateNetwork(ctx context.Context, req *overlaydv1.UpdateNetworkRequest) (*overlaydv1.UpdateNetworkResponse, error) {
 	w, ok := s.cluster.(Ways)
 	if !ok {
-		return nil, errNoWays()
+		return nil, errNoUpdates()
 	}
 	return call(ctx, s, "UpdateNetwork", req, checkUpdateNetwork, w.UpdateNetwork)
 }
@@ -178,7 +178,7 @@ func (s clusterService) ListEndpoints(ctx context.Context, req *overlaydv1.ListE
 func (s clusterService) UpdateEndpoint(ctx context.Context, req *overlaydv1.UpdateEndpointRequest) (*overlaydv1.UpdateEndpointResponse, error) {
 	w, ok := s.cluster.(Ways)
 	if !ok {
-		return nil, errNoWays()
+		return nil, errNoUpdates()
 	}
 	return call(ctx, s, "UpdateEndpoint", req, checkUpdateEndpoint, w.UpdateEndpoint)
 }

@@ -64,15 +64,15 @@ func (c jsonCodec) Unmarshal(data []byte, message any) error {
 	if err == nil {
 		return nil
 	}
-	if misfit := findMisfit(opts, data, m); misfit != nil {
-		return misfit
+	if fieldErr := findInvalidField(opts, data, m); fieldErr != nil {
+		return fieldErr
 	}
 	return err
 }
 
-// findMisfit returns an error that names the field with an invalid JSON value, which protojson does not always do. It
-// returns nil if no single field is invalid.
-func findMisfit(opts protojson.UnmarshalOptions, data []byte, m proto.Message) error {
+// findInvalidField returns an error that names the field with an invalid JSON value, which protojson does not always
+// do. It returns nil if no single field is invalid.
+func findInvalidField(opts protojson.UnmarshalOptions, data []byte, m proto.Message) error {
 	var values map[string]json.RawMessage
 	if json.Unmarshal(data, &values) != nil {
 		return nil

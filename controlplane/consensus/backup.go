@@ -181,7 +181,7 @@ func (r *Raft) restore(ctx context.Context, in io.Reader) error {
 	}
 	// The closure now owns the file and may outlive ctx.
 	return r.outcome(s.await(ctx, func() error {
-		return errors.Join(s.replaceState(&m, f, patience(ctx)), discard(f))
+		return errors.Join(s.replaceState(&m, f, enqueueTimeout(ctx)), discard(f))
 	}))
 }
 

@@ -24,14 +24,14 @@ const (
 
 // beats decides when a session sends heartbeats.
 type beats struct {
-	look loop.Signal // the leader, the voters or their reachability may have changed
+	recheck loop.Signal // the leader, the voters or their reachability may have changed
 
 	mu      sync.Mutex
 	failing map[raft.ServerID]bool // servers that do not answer: hashicorp/raft backs off, up to half of its timeout
 	held    int                    // leadership transfers in progress, which also use hashicorp/raft's timeout
 }
 
-func (b *beats) init() { b.look, b.failing = loop.NewSignal(), map[raft.ServerID]bool{} }
+func (b *beats) init() { b.recheck, b.failing = loop.NewSignal(), map[raft.ServerID]bool{} }
 
 // observe passes changes of leadership to Watch, and wakes the parts of the session that depend on them.
 func (s *session) observe(ctx context.Context) {
@@ -47,7 +47,7 @@ func (s *session) observe(ctx context.Context) {
 	for {
 		s.r.notify()
 		s.r.servers.Notify()
-		s.beats.look.Notify()
+		s.beats.recheck.Notify()
 		select {
 		case <-changes:
 		case <-ctx.Done():
@@ -123,7 +123,7 @@ func (s *session) beat(ctx context.Context) {
 		select {
 		case <-due:
 			s.raft.VerifyLeader() // asks all voters, which is what sends the heartbeats; the answer does not matter
-		case <-s.beats.look:
+		case <-s.beats.recheck:
 		case <-ctx.Done():
 			return
 		}

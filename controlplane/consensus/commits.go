@@ -18,8 +18,8 @@ const commitPause = 20 * time.Millisecond
 // one to two times Timing.Commit. A failed or premature message is repeated after the follower's next response, at the
 // latest after a heartbeat. So are entries that hashicorp/raft could not send.
 func (s *session) sendCommits(ctx context.Context) {
-	var told sync.WaitGroup
-	defer told.Wait()
+	var senders sync.WaitGroup
+	defer senders.Wait()
 	for {
 		select {
 		case <-s.trans.news:
@@ -30,7 +30,7 @@ func (s *session) sendCommits(ctx context.Context) {
 			return
 		}
 		if loop.Sleep(ctx, commitPause) {
-			s.sendCommit(&told)
+			s.sendCommit(&senders)
 		}
 	}
 }
@@ -45,13 +45,13 @@ func (s *session) sendAgain() {
 
 // sendCommit sends the commit index to followers that have the last committed entry and may not know that it is
 // committed. The others get it when they have the entry.
-func (s *session) sendCommit(told *sync.WaitGroup) {
+func (s *session) sendCommit(senders *sync.WaitGroup) {
 	term := s.raft.CurrentTerm()
 	if !s.isLeader() || s.raft.CurrentTerm() != term {
 		return // the message would carry a term in which another node leads
 	}
 	index := s.raft.CommitIndex()
-	due := s.trans.untold(s.servers(), term, index)
+	due := s.trans.needCommit(s.servers(), term, index)
 	if len(due) == 0 {
 		return
 	}
@@ -60,11 +60,11 @@ func (s *session) sendCommit(told *sync.WaitGroup) {
 		return // it is in a snapshot only, or the session ends
 	}
 	for _, x := range due {
-		if !s.trans.beginTelling(x.ID) {
+		if !s.trans.beginNotify(x.ID) {
 			continue
 		}
-		told.Go(func() {
-			defer s.trans.endTelling(x.ID)
+		senders.Go(func() {
+			defer s.trans.endNotify(x.ID)
 			if err := s.trans.commit(s.r.cfg.ID, x.ID, x.Address, term, &last); err != nil {
 				s.r.cfg.Log.Debug("cannot send a manager the commit index; will retry", "id", x.ID, "error", err)
 			}
@@ -72,35 +72,35 @@ func (s *session) sendCommit(told *sync.WaitGroup) {
 	}
 }
 
-// untold returns the servers that have the log up to an index, and may not know that it is committed.
-func (t *transport) untold(servers []Server, term, index uint64) []Server {
+// needCommit returns the servers that have the log up to an index, and may not know that it is committed.
+func (t *transport) needCommit(servers []Server, term, index uint64) []Server {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	var out []Server
 	for _, x := range servers {
-		if p := t.peers[raft.ServerID(x.ID)]; p.term == term && p.told < index && p.match >= index {
+		if p := t.peers[raft.ServerID(x.ID)]; p.term == term && p.committed < index && p.match >= index {
 			out = append(out, x)
 		}
 	}
 	return out
 }
 
-// beginTelling reserves the single in-flight commit message to a server and reports whether it succeeded. An
+// beginNotify reserves the single in-flight commit message to a server and reports whether it succeeded. An
 // unresponsive server thus blocks at most one goroutine.
-func (t *transport) beginTelling(id string) bool {
+func (t *transport) beginNotify(id string) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.telling[id] {
+	if t.notifying[id] {
 		return false
 	}
-	t.telling[id] = true
+	t.notifying[id] = true
 	return true
 }
 
-func (t *transport) endTelling(id string) {
+func (t *transport) endNotify(id string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	delete(t.telling, id)
+	delete(t.notifying, id)
 }
 
 // commit sends an empty AppendEntries with last as both the previous entry and the commit index. A server with a
@@ -118,7 +118,7 @@ func (t *transport) forget() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for id, p := range t.peers {
-		p.told = 0
+		p.committed = 0
 		t.peers[id] = p
 	}
 }

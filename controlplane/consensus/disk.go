@@ -31,7 +31,7 @@ func (d *diskWatch) wrote(begin, end time.Time) {
 	}
 }
 
-// judge reports whether the disk is slow and whether it hangs. started is the result of store.underWay.
+// judge reports whether the disk is slow and whether it hangs. started is the result of store.pendingSince.
 func (d *diskWatch) judge(started, now time.Time) (slow, hangs bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -56,8 +56,9 @@ func (d *diskWatch) calm(started, now time.Time) bool {
 	return started.IsZero() && (d.slowSince.IsZero() || now.Sub(d.last) > d.window)
 }
 
-// underWay returns the time since which writes have been pending without one completing, or zero if none is pending.
-func (s *store) underWay() time.Time {
+// pendingSince returns the time since which writes have been pending without one completing, or zero if none is
+// pending.
+func (s *store) pendingSince() time.Time {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.writing == 0 {
@@ -85,7 +86,7 @@ func (s *session) watchDisk(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		}
-		started, now := s.store.underWay(), time.Now()
+		started, now := s.store.pendingSince(), time.Now()
 		slow, hangs := s.store.watch.judge(started, now)
 		if again = nil; !s.store.watch.calm(started, now) {
 			again = time.After(max(s.r.cfg.Disk.Window/20, time.Millisecond))

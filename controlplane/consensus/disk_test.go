@@ -209,16 +209,16 @@ func TestWritesUnderWay(t *testing.T) {
 	first := begin()
 	between := time.Now()
 	second := begin()
-	if at := s.underWay(); at.Before(before) || at.After(between) {
+	if at := s.pendingSince(); at.Before(before) || at.After(between) {
 		t.Errorf("two are under way, since %v", at.Sub(before))
 	}
 	after := time.Now()
 	first()
-	if at := s.underWay(); at.Before(after) {
+	if at := s.pendingSince(); at.Before(after) {
 		t.Errorf("one is under way, since %v", at)
 	}
 	second()
-	if at := s.underWay(); !at.IsZero() {
+	if at := s.pendingSince(); !at.IsZero() {
 		t.Errorf("none is under way, since %v", at)
 	}
 }

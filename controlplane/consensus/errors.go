@@ -60,8 +60,8 @@ func isFatal(err error) bool {
 	return damage || marked
 }
 
-// isPassing reports whether freeing disk space is likely to fix an error.
-func isPassing(err error) bool {
+// isDiskFull reports whether freeing disk space is likely to fix an error.
+func isDiskFull(err error) bool {
 	return errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT)
 }
 

@@ -18,7 +18,7 @@ const quietFor = 30 * time.Second
 // are useful only for debugging.
 func newLogger(log *slog.Logger, id string) hclog.Logger {
 	l := hclog.NewInterceptLogger(&hclog.LoggerOptions{Level: hclog.Off})
-	l.RegisterSink(&sink{log: log.With("raft", id), last: map[string]*said{}})
+	l.RegisterSink(&sink{log: log.With("raft", id), last: map[string]*lastLogged{}})
 	return l
 }
 
@@ -27,12 +27,12 @@ type sink struct {
 	log *slog.Logger
 
 	mu   sync.Mutex
-	last map[string]*said // by message; these are constants in the library, so there are few
+	last map[string]*lastLogged // by message; these are constants in the library, so there are few
 }
 
-type said struct {
-	at     time.Time
-	unsaid int // repeats suppressed since then
+type lastLogged struct {
+	at         time.Time
+	suppressed int // repeats suppressed since then
 }
 
 // Accept implements hclog.SinkAdapter.
@@ -49,12 +49,12 @@ func (s *sink) Accept(_ string, level hclog.Level, msg string, args ...any) {
 		return
 	}
 	if l > slog.LevelDebug {
-		unsaid, say := s.due(msg)
+		suppressed, say := s.due(msg)
 		if !say {
 			return
 		}
-		if unsaid > 0 {
-			args = append(args, "unsaid", unsaid)
+		if suppressed > 0 {
+			args = append(args, "unsaid", suppressed)
 		}
 	}
 	for i, a := range args {
@@ -67,22 +67,22 @@ func (s *sink) Accept(_ string, level hclog.Level, msg string, args ...any) {
 }
 
 // due reports whether to log a message now, and how many repeats were suppressed.
-func (s *sink) due(msg string) (unsaid int, say bool) {
+func (s *sink) due(msg string) (suppressed int, say bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	now := time.Now()
 	e := s.last[msg]
 	if e == nil {
-		s.last[msg] = &said{at: now}
+		s.last[msg] = &lastLogged{at: now}
 		return 0, true
 	}
 	if now.Sub(e.at) < quietFor {
-		e.unsaid++
+		e.suppressed++
 		return 0, false
 	}
-	unsaid = e.unsaid
-	*e = said{at: now}
-	return unsaid, true
+	suppressed = e.suppressed
+	*e = lastLogged{at: now}
+	return suppressed, true
 }
 
 // lazy formats a value of hclog when it is printed.

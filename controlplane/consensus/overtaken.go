@@ -30,14 +30,14 @@ func (e *OvertakenError) Error() string {
 // snapshots that contain the entry, and returns an error.
 func (s *session) overtaken(from, to uint64) (*OvertakenError, error) {
 	e := &OvertakenError{From: from, To: to}
-	if !s.r.machine.giveUp(from, e) {
+	if !s.r.machine.discardFrom(from, e) {
 		return nil, nil
 	}
-	return e, s.snaps.giveUp(from)
+	return e, s.snaps.discardFrom(from)
 }
 
-// giveUp halts the machine if it has applied the entry at from, and reports whether it did.
-func (m *machine) giveUp(from uint64, why *OvertakenError) bool {
+// discardFrom halts the machine if it has applied the entry at from, and reports whether it did.
+func (m *machine) discardFrom(from uint64, why *OvertakenError) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.applied < from || m.halted != nil {
@@ -47,8 +47,8 @@ func (m *machine) giveUp(from uint64, why *OvertakenError) bool {
 	return true
 }
 
-// beginAnew resets the FSM after giveUp. The session must be closed.
-func (m *machine) beginAnew() error {
+// resetFSM resets the FSM after discardFrom. The session must be closed.
+func (m *machine) resetFSM() error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	why, overtaken := errors.AsType[*OvertakenError](m.halted)
@@ -64,8 +64,8 @@ func (m *machine) beginAnew() error {
 	return nil
 }
 
-// giveUp moves aside the snapshots at or above index from, and blocks new ones.
-func (s *snapshots) giveUp(from uint64) error {
+// discardFrom moves aside the snapshots at or above index from, and blocks new ones.
+func (s *snapshots) discardFrom(from uint64) error {
 	s.finishing.Lock()
 	defer s.finishing.Unlock()
 	s.barred = from

@@ -26,7 +26,7 @@ func (r *Raft) Propose(ctx context.Context, command []byte) (result any, index u
 	}
 	var f raft.ApplyFuture
 	err = s.await(ctx, func() error {
-		f = s.raft.Apply(command, patience(ctx))
+		f = s.raft.Apply(command, enqueueTimeout(ctx))
 		return f.Error()
 	})
 	switch {
@@ -84,7 +84,7 @@ func (s *session) ready(ctx context.Context) (term uint64, err error) {
 	if done {
 		return term, nil
 	}
-	err = s.await(ctx, func() error { return s.raft.Barrier(patience(ctx)).Error() })
+	err = s.await(ctx, func() error { return s.raft.Barrier(enqueueTimeout(ctx)).Error() })
 	if err != nil {
 		// A barrier changes nothing, so the outcome is not in doubt.
 		if ctx.Err() != nil {

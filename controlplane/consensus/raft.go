@@ -34,12 +34,12 @@ type Raft struct {
 	failures chan error    // for Failed; holds the latest unread error
 	servers  loop.Signal   // triggers a check of the configuration and the leadership
 
-	mu       sync.Mutex
-	session  *session // nil while there is none
-	err      error    // why session is nil
-	stopErr  error    // error from the shutdown
-	watchers map[chan Leadership]struct{}
-	told     Leadership
+	mu        sync.Mutex
+	session   *session // nil while there is none
+	err       error    // why session is nil
+	stopErr   error    // error from the shutdown
+	watchers  map[chan Leadership]struct{}
+	published Leadership
 }
 
 // State is a node's Raft role.
@@ -73,7 +73,7 @@ func open(cfg Config, openDB func(string, bool) (database, error)) (*Raft, error
 		cfg: cfg, raftConf: cfg.raftConfig(), machine: &machine{fsm: cfg.FSM}, openDB: openDB,
 		stopping: make(chan struct{}), done: make(chan struct{}), failures: make(chan error, 1),
 		servers:  loop.NewSignal(),
-		watchers: map[chan Leadership]struct{}{}, told: Leadership{State: Stopped},
+		watchers: map[chan Leadership]struct{}{}, published: Leadership{State: Stopped},
 	}
 	r.machine.onServers = r.servers.Notify
 	r.machine.onHalt = func(err error) {
@@ -90,7 +90,7 @@ func open(cfg Config, openDB func(string, bool) (database, error)) (*Raft, error
 		return nil, fmt.Errorf("set up Raft in %q: %w", cfg.Dir, err)
 	}
 	s, err := r.openSession()
-	if err != nil && (isFatal(err) || !isPassing(err)) {
+	if err != nil && (isFatal(err) || !isDiskFull(err)) {
 		return nil, fmt.Errorf("open the Raft store: %w", err)
 	}
 	for _, f := range leftovers {
@@ -141,7 +141,7 @@ func (r *Raft) supervise(s *session, err error) {
 			if cerr := s.close(); cerr != nil {
 				r.cfg.Log.Warn("Raft did not shut down cleanly", "error", cerr)
 			}
-			if aerr := r.machine.beginAnew(); aerr != nil {
+			if aerr := r.machine.resetFSM(); aerr != nil {
 				err = aerr
 				r.report(err)
 			}

@@ -48,7 +48,7 @@ func recoverAlone(dir string, self Server, fsm FSM) (err error) {
 	defer unlock()
 
 	cfg := Config{ID: self.ID, Dir: dir, Address: self.Address, FSM: fsm, Log: slog.Default()}
-	cfg.Stream = deaf{}
+	cfg.Stream = unusedStream{}
 	if err := cfg.complete(); err != nil {
 		return err
 	}
@@ -237,5 +237,5 @@ func syncDir(dir string) error {
 	return errors.Join(d.Sync(), d.Close())
 }
 
-// deaf is the stream layer of a Raft that never runs.
-type deaf struct{ StreamLayer }
+// unusedStream is the stream layer of a Raft that never runs.
+type unusedStream struct{ StreamLayer }

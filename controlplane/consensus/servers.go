@@ -59,7 +59,7 @@ func (r *Raft) change(ctx context.Context, what, id string, f func(s *session, i
 	if err != nil {
 		return err
 	}
-	err = s.await(ctx, func() error { return f(s, raft.ServerID(id), patience(ctx)).Error() })
+	err = s.await(ctx, func() error { return f(s, raft.ServerID(id), enqueueTimeout(ctx)).Error() })
 	if err := r.outcome(err); err != nil {
 		return fmt.Errorf("%s server %s: %w", what, id, err)
 	}
@@ -184,7 +184,7 @@ func (s *session) autopilot(ctx context.Context) {
 	for {
 		select {
 		case <-s.r.servers:
-			s.beats.look.Notify()
+			s.beats.recheck.Notify()
 		case <-again:
 		case <-ctx.Done():
 			return
@@ -219,7 +219,7 @@ func (s *session) promote(ctx context.Context, term uint64, since map[string]tim
 		}
 		bounded, cancel := context.WithTimeout(ctx, cfg.Timing.rpcTimeout())
 		err := s.await(bounded, func() error {
-			return s.raft.AddVoter(raft.ServerID(x.ID), raft.ServerAddress(x.Address), 0, patience(bounded)).Error()
+			return s.raft.AddVoter(raft.ServerID(x.ID), raft.ServerAddress(x.Address), 0, enqueueTimeout(bounded)).Error()
 		})
 		cancel()
 		if err != nil {

@@ -232,7 +232,7 @@ func (s *session) close() error {
 	s.end()
 	s.r.cfg.Log.Debug("closing Raft", "dir", s.r.cfg.Dir)
 	err := s.trans.Close() // a leader without contact steps down, which answers the pending calls
-	s.settle()
+	s.drain()
 	err = errors.Join(err, s.raft.Shutdown().Error())
 	s.trans.stream.wait()
 	close(s.gone)
@@ -240,9 +240,9 @@ func (s *session) close() error {
 	return errors.Join(err, s.store.close())
 }
 
-// settle waits until hashicorp/raft can shut down safely. During a restore it would panic. It would also abandon calls
+// drain waits until hashicorp/raft can shut down safely. During a restore it would panic. It would also abandon calls
 // whose entries are queued for the FSM. That is harmless, so the wait for those calls is bounded.
-func (s *session) settle() {
+func (s *session) drain() {
 	loop.Wait(context.Background(), s.idle(), 2*s.r.cfg.Timing.Lease+s.r.cfg.Timing.Commit)
 	loop.Until(context.Background(), time.Millisecond, func() bool {
 		s.restoreMu.Lock()
@@ -297,8 +297,9 @@ func (s *session) idle() <-chan struct{} {
 	return quiet
 }
 
-// patience returns the enqueue timeout for hashicorp/raft: the time left in ctx, or one minute without a deadline.
-func patience(ctx context.Context) time.Duration {
+// enqueueTimeout returns the enqueue timeout for hashicorp/raft: the time left in ctx, or one minute without a
+// deadline.
+func enqueueTimeout(ctx context.Context) time.Duration {
 	if d, ok := ctx.Deadline(); ok {
 		return max(time.Until(d), time.Millisecond)
 	}

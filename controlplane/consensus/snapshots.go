@@ -43,7 +43,7 @@ type snapshots struct {
 	replacing atomic.Bool
 
 	finishing sync.Mutex
-	barred    uint64 // snapshots at or above this index are cancelled; 0 = none. See giveUp
+	barred    uint64 // snapshots at or above this index are cancelled; 0 = none. See discardFrom
 }
 
 var _ raft.SnapshotStore = (*snapshots)(nil)

@@ -18,16 +18,16 @@ var errMuted = errors.New("this node has paused because its disk hangs or has fa
 // transport wraps NetworkTransport to track each follower's progress, which hashicorp/raft does not expose.
 type transport struct {
 	*raft.NetworkTransport
-	stream *sessionStream
-	where  func(id string) (address string, ok bool) // see Config.ResolveAddress; nil = only the addresses that Raft has
-	log    hclog.Logger
-	hasty  time.Duration // a message that fails sooner than this was sent on a dead connection
-	muted  atomic.Bool   // no entries and no heartbeats are sent, because the disk hangs
-	cut    atomic.Bool   // like muted, but permanent, because the session has failed
+	stream      *sessionStream
+	where       func(id string) (address string, ok bool) // see Config.ResolveAddress; nil = only the addresses that Raft has
+	log         hclog.Logger
+	staleWithin time.Duration // a message that fails sooner than this was sent on a dead connection
+	muted       atomic.Bool   // no entries and no heartbeats are sent, because the disk hangs
+	cut         atomic.Bool   // like muted, but permanent, because the session has failed
 
-	mu      sync.Mutex
-	peers   map[raft.ServerID]progress
-	telling map[string]bool // IDs of servers that are getting the commit index
+	mu        sync.Mutex
+	peers     map[raft.ServerID]progress
+	notifying map[string]bool // IDs of servers that are getting the commit index
 
 	news loop.Signal // the commit index may have to be sent
 	back loop.Signal // a follower that may lack entries answers again
@@ -44,11 +44,11 @@ const poolSize = 4
 
 // progress is a follower's replication state in one term.
 type progress struct {
-	term    uint64
-	match   uint64    // the follower holds the log up to this index
-	told    uint64    // the commit index that the follower has received
-	missed  bool      // it did not accept the last entries that were sent
-	contact time.Time // time of the last response that accepted this leader
+	term      uint64
+	match     uint64    // the follower holds the log up to this index
+	committed uint64    // the commit index that the follower has received
+	missed    bool      // it did not accept the last entries that were sent
+	contact   time.Time // time of the last response that accepted this leader
 }
 
 func newTransport(s *sessionStream, timeout time.Duration, resolve func(string) (string, bool), log hclog.Logger) *transport {
@@ -62,8 +62,8 @@ func newTransport(s *sessionStream, timeout time.Duration, resolve func(string) 
 		MsgpackUseNewTimeFormat: true,
 	}
 	t := &transport{
-		NetworkTransport: raft.NewNetworkTransportWithConfig(c), stream: s, where: resolve, log: log, hasty: timeout / 10,
-		peers: map[raft.ServerID]progress{}, telling: map[string]bool{}, news: loop.NewSignal(), back: loop.NewSignal(),
+		NetworkTransport: raft.NewNetworkTransportWithConfig(c), stream: s, where: resolve, log: log, staleWithin: timeout / 10,
+		peers: map[raft.ServerID]progress{}, notifying: map[string]bool{}, news: loop.NewSignal(), back: loop.NewSignal(),
 	}
 	s.dialled = t.forget
 	return t
@@ -120,7 +120,7 @@ func (t *transport) AppendEntries(id raft.ServerID, to raft.ServerAddress, q *ra
 				t.back.Notify()
 			case beat:
 			case a.Success:
-				p.match, p.told, p.missed = max(p.match, match), max(p.told, min(match, q.LeaderCommitIndex)), false
+				p.match, p.committed, p.missed = max(p.match, match), max(p.committed, min(match, q.LeaderCommitIndex)), false
 			default:
 				if a.LastLog < p.match {
 					t.log.Error("a manager lost log entries that it had confirmed, probably because its disk was rolled back; sending them again. Do not roll back a manager's disk: remove the manager, and let it join again", "id", id, "confirmed", p.match, "has", a.LastLog)
@@ -143,7 +143,7 @@ func (t *transport) send(id raft.ServerID, to raft.ServerAddress, q *raft.Append
 		begin := time.Now()
 		err := t.NetworkTransport.AppendEntries(id, t.at(id, to), q, a)
 		// The error does not show that a deadline has passed, because the decoder keeps only its text.
-		if err == nil || len(q.Entries) == 0 || tries > poolSize || errors.Is(err, errNoConnection) || time.Since(begin) > t.hasty {
+		if err == nil || len(q.Entries) == 0 || tries > poolSize || errors.Is(err, errNoConnection) || time.Since(begin) > t.staleWithin {
 			return err
 		}
 	}
@@ -160,7 +160,7 @@ func (t *transport) InstallSnapshot(id raft.ServerID, to raft.ServerAddress, q *
 	}
 	if a.Success && a.Term == q.Term {
 		t.answered(id, q.Term, func(p *progress) {
-			p.match, p.told, p.missed = max(p.match, q.LastLogIndex), max(p.told, q.LastLogIndex), false
+			p.match, p.committed, p.missed = max(p.match, q.LastLogIndex), max(p.committed, q.LastLogIndex), false
 		})
 	}
 	return nil
@@ -171,7 +171,7 @@ func (t *transport) answered(id raft.ServerID, term uint64, says func(*progress)
 	t.note(id, term, func(p *progress) {
 		says(p)
 		p.contact = time.Now()
-		if p.told < p.match {
+		if p.committed < p.match {
 			t.news.Notify()
 		}
 	})

@@ -68,10 +68,10 @@ func (r *Raft) notify() {
 	r.mu.Lock() // lock before reading, so that concurrent calls publish in order
 	defer r.mu.Unlock()
 	now := r.session.leadership()
-	if now == r.told {
+	if now == r.published {
 		return
 	}
-	r.told = now
+	r.published = now
 	for c := range r.watchers {
 		select {
 		case <-c: // drop the stale value

@@ -79,7 +79,7 @@ func (c *calm) rest(every, took time.Duration) {
 // would still be sent.
 func (c *calm) end() { close(c.done) }
 
-// tellsOfMembers reports whether a packet part indicates that memberlist has, or may soon have, something to send.
-func tellsOfMembers(part []byte) bool {
+// isMembershipPart reports whether a packet part indicates that memberlist has, or may soon have, something to send.
+func isMembershipPart(part []byte) bool {
 	return len(part) > 0 && slices.Contains([]byte{partSuspect, partAlive, partDead, partIndirectPing}, part[0])
 }

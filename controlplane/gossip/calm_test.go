@@ -113,11 +113,11 @@ func TestRest(t *testing.T) {
 func TestTellsOfMembers(t *testing.T) {
 	want := map[byte]bool{partSuspect: true, partAlive: true, partDead: true, partIndirectPing: true}
 	for part := range byte(20) {
-		if got := tellsOfMembers([]byte{part, 0x80}); got != want[part] {
+		if got := isMembershipPart([]byte{part, 0x80}); got != want[part] {
 			t.Errorf("part %d: %v", part, got)
 		}
 	}
-	if tellsOfMembers(nil) {
+	if isMembershipPart(nil) {
 		t.Error("an empty part tells something")
 	}
 }

@@ -65,14 +65,14 @@ func (d delegate) messages(overhead, limit int) [][]byte {
 func (d delegate) LocalState(bool) []byte { return d.g.claim().append(nil) }
 
 // MergeRemoteState implements memberlist.Delegate.
-func (d delegate) MergeRemoteState(b []byte, _ bool) { d.g.heed(b) }
+func (d delegate) MergeRemoteState(b []byte, _ bool) { d.g.handleDigest(b) }
 
 // AckPayload implements memberlist.PingDelegate.
 func (d delegate) AckPayload() []byte { return d.g.claim().append(nil) }
 
 // NotifyPingComplete implements memberlist.PingDelegate. memberlist calls it at the end of a probe.
 func (d delegate) NotifyPingComplete(_ *memberlist.Node, took time.Duration, payload []byte) {
-	d.g.heed(payload)
+	d.g.handleDigest(payload)
 	d.g.calm.rest(d.g.cfg.Timing.Probe, took)
 }
 
@@ -145,7 +145,7 @@ func (g *Gossip) receive(b []byte) {
 		spread = g.cfg.Deliver(b[1:len(b):len(b)])
 	} else {
 		// Forward an announcement only if it is ahead of this node.
-		spread = g.heed(b[1:])
+		spread = g.handleDigest(b[1:])
 	}
 	if !spread {
 		return
@@ -161,7 +161,7 @@ func (g *Gossip) receive(b []byte) {
 // sent inspects an outgoing packet part for membership activity: see calm.
 func (g *Gossip) sent(part []byte) {
 	g.members.sent(part)
-	if tellsOfMembers(part) {
+	if isMembershipPart(part) {
 		g.calm.wakeUp()
 	}
 }
@@ -169,13 +169,13 @@ func (g *Gossip) sent(part []byte) {
 // got inspects an incoming packet part for membership activity.
 func (g *Gossip) got(part []byte) {
 	g.members.received(part)
-	if tellsOfMembers(part) {
+	if isMembershipPart(part) {
 		g.calm.wakeUp()
 	}
 }
 
-// heed processes another node's digest and reports whether that node is ahead.
-func (g *Gossip) heed(b []byte) bool {
+// handleDigest processes another node's digest and reports whether that node is ahead.
+func (g *Gossip) handleDigest(b []byte) bool {
 	c, ok := parseClaim(b)
 	if !ok || c.cluster != g.cluster {
 		g.count.rejectedMalformed.Add(1)

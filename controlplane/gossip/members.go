@@ -52,8 +52,8 @@ type Member struct {
 }
 
 const (
-	// settleAfter delays the report of a dead node, because its leave message may still arrive.
-	settleAfter = time.Second
+	// deadReportDelay delays the report of a dead node, because its leave message may still arrive.
+	deadReportDelay = time.Second
 	// forgetAfter is how long a node that is gone stays in the list.
 	forgetAfter = 10 * time.Minute
 )
@@ -85,7 +85,7 @@ type node struct {
 	// numbers, the worse state wins.
 	incarnation uint64 // the highest seen
 	suspected   uint64 // incarnation of the suspicion
-	farewell    bool   // a leave message was seen
+	leaving     bool   // a leave message was seen
 	left        uint64 // incarnation of the leave message
 }
 
@@ -124,7 +124,7 @@ func (m *members) joined(id string, addr netip.AddrPort) {
 		n = &node{}
 		m.nodes[id] = n
 	}
-	n.addr, n.farewell = addr, false
+	n.addr, n.leaving = addr, false
 	m.set(id, n, Alive)
 }
 
@@ -136,14 +136,14 @@ func (m *members) gone(id string) {
 	if n == nil {
 		return
 	}
-	if n.saidFarewell() {
+	if n.announcedLeave() {
 		m.set(id, n, Left)
 	} else {
 		m.set(id, n, Dead)
 	}
 }
 
-func (n *node) saidFarewell() bool { return n.farewell && n.left >= n.incarnation }
+func (n *node) announcedLeave() bool { return n.leaving && n.left >= n.incarnation }
 
 // sent updates the states from an outgoing packet part.
 func (m *members) sent(part []byte) {
@@ -165,9 +165,9 @@ func (m *members) sent(part []byte) {
 			m.set(v.node, n, Suspect)
 		}
 	case partAlive:
-		m.contradicted(v, n)
+		m.refute(v, n)
 	case partDead:
-		m.said(v, n)
+		m.recordLeave(v, n)
 	}
 }
 
@@ -186,26 +186,26 @@ func (m *members) received(part []byte) {
 	switch {
 	case n == nil:
 	case v.part == partAlive:
-		m.contradicted(v, n)
+		m.refute(v, n)
 	default:
-		m.said(v, n)
+		m.recordLeave(v, n)
 	}
 }
 
-// contradicted clears a suspicion that an alive message refutes. The lock must be held.
-func (m *members) contradicted(v notice, n *node) {
+// refute clears a suspicion that an alive message refutes. The lock must be held.
+func (m *members) refute(v notice, n *node) {
 	if n.state == Suspect && v.incarnation > n.suspected {
 		n.incarnation = max(n.incarnation, v.incarnation)
 		m.set(v.node, n, Alive)
 	}
 }
 
-// said records a leave, which is a dead message that a node sends about itself. The lock must be held.
-func (m *members) said(v notice, n *node) {
+// recordLeave records a leave, which is a dead message that a node sends about itself. The lock must be held.
+func (m *members) recordLeave(v notice, n *node) {
 	if v.node != v.from || v.incarnation < n.incarnation {
 		return
 	}
-	n.farewell, n.left = true, v.incarnation
+	n.leaving, n.left = true, v.incarnation
 	if n.state == Dead {
 		m.set(v.node, n, Left)
 	}
@@ -221,7 +221,7 @@ func (m *members) report() (events []Event, wait time.Duration) {
 		if id == m.self || n.state == n.reported {
 			continue
 		}
-		if left := settleAfter - now.Sub(n.since); n.state == Dead && left > 0 {
+		if left := deadReportDelay - now.Sub(n.since); n.state == Dead && left > 0 {
 			if wait == 0 || left < wait {
 				wait = left
 			}

@@ -77,7 +77,7 @@ func TestMembersReport(t *testing.T) {
 	}
 	m.gone("x")
 	got, wait := m.report()
-	if got != nil || wait <= 0 || wait > settleAfter {
+	if got != nil || wait <= 0 || wait > deadReportDelay {
 		t.Errorf("%v, wait %v: a farewell may still come", got, wait)
 	}
 	m.joined("x", at)
@@ -85,7 +85,7 @@ func TestMembersReport(t *testing.T) {
 		t.Errorf("%v, wait %v: it has not been away long enough for anybody to know", got, wait)
 	}
 	m.gone("x")
-	m.nodes["x"].since = time.Now().Add(-settleAfter)
+	m.nodes["x"].since = time.Now().Add(-deadReportDelay)
 	if got, _ := m.report(); !slices.Equal(got, []Event{{"x", Dead}}) {
 		t.Errorf("%v, want x dead", got)
 	}

@@ -17,13 +17,14 @@ const (
 	// joinsAtOnce limits the missing managers contacted per round. One answer is enough to learn the others, and a
 	// thousand nodes may be trying at once.
 	joinsAtOnce = 3
-	// assertions is the number of extra push/pull rounds with a random member, after startup and after managers were
-	// lost. A node that returns at a new address is silently rejected until its old entry has been dead long enough.
-	// Merging partitions also lose some of their many updates. In a large cluster, memberlist's own push/pull runs only
-	// every few minutes.
-	assertions = 3
-	// tendEvery is how often rejoin checks for missing managers, updates the listeners' MSS, and expires dead nodes.
-	tendEvery = 5 * time.Second
+	// extraExchanges is the number of extra push/pull rounds with a random member, after startup and after managers
+	// were lost. A node that returns at a new address is silently rejected until its old entry has been dead long
+	// enough. Merging partitions also lose some of their many updates. In a large cluster, memberlist's own push/pull
+	// runs only every few minutes.
+	extraExchanges = 3
+	// maintainEvery is how often rejoin checks for missing managers, updates the listeners' MSS, and expires dead
+	// nodes.
+	maintainEvery = 5 * time.Second
 )
 
 func rejoinAfter() time.Duration {
@@ -33,26 +34,26 @@ func rejoinAfter() time.Duration {
 // rejoin is the goroutine "rejoin". After a long partition, each side has forgotten the other and would never contact
 // it again. rejoin therefore keeps trying the managers from Config.Rejoin.
 func (g *Gossip) rejoin(ctx context.Context) {
-	tend := time.NewTimer(loop.UntilWhole(time.Now(), tendEvery))
-	defer tend.Stop()
+	maintenance := time.NewTimer(loop.UntilWhole(time.Now(), maintainEvery))
+	defer maintenance.Stop()
 	next := time.NewTimer(g.cfg.RejoinAfter())
 	defer next.Stop()
 	m := managers{lost: map[netip.AddrPort]bool{}}
-	for left := assertions; ; {
+	for left := extraExchanges; ; {
 		select {
-		case <-tend.C:
+		case <-maintenance.C:
 			g.members.forget()
 			if g.sockets != nil {
-				g.sockets.tend(g.cfg.Log)
+				g.sockets.updateMSS(g.cfg.Log)
 			}
 			g.missingManagers(&m)
-			tend.Reset(loop.UntilWhole(time.Now(), tendEvery))
+			maintenance.Reset(loop.UntilWhole(time.Now(), maintainEvery))
 		case <-next.C:
 			targets := g.missingManagers(&m)
 			rand.Shuffle(len(targets), func(i, j int) { targets[i], targets[j] = targets[j], targets[i] })
 			targets = targets[:min(len(targets), joinsAtOnce)]
 			if len(m.lost) > 0 {
-				left = assertions
+				left = extraExchanges
 			} else if left > 0 {
 				left--
 				targets = append(targets, g.members.random()...)

@@ -53,7 +53,7 @@ func TestSegmentsFollowThePath(t *testing.T) {
 	}
 	for _, want := range []int{1240, 1000, 1400} {
 		size.Store(int64(want))
-		s.tend(slog.New(slog.DiscardHandler))
+		s.updateMSS(slog.New(slog.DiscardHandler))
 		// A peer without an MSS limit.
 		plain, err := net.Dial("tcp4", at.String())
 		if err != nil {

@@ -43,7 +43,7 @@ type end struct {
 	addr netip.AddrPort
 	udp  *net.UDPConn
 	tcp  *net.TCPListener
-	said int // MSS currently set on tcp
+	mss  int // MSS currently set on tcp
 }
 
 var _ memberlist.Transport = (*sockets)(nil)
@@ -72,7 +72,7 @@ func listen(bind []netip.AddrPort, segment func() int) (*sockets, error) {
 }
 
 func (s *sockets) open(a netip.AddrPort) (*end, error) {
-	e := &end{addr: a, said: s.segment()}
+	e := &end{addr: a, mss: s.segment()}
 	c := net.ListenConfig{Control: s.prepare}
 	u, err := c.ListenPacket(s.ctx, network("udp", a.Addr()), a.String())
 	if err != nil {
@@ -120,11 +120,11 @@ func (s *sockets) prepare(network, _ string, c syscall.RawConn) error {
 	return errors.Join(control, err)
 }
 
-// tend updates the listeners' MSS to the current path MTU. New connections inherit it.
-func (s *sockets) tend(log *slog.Logger) {
+// updateMSS updates the listeners' MSS to the current path MTU. New connections inherit it.
+func (s *sockets) updateMSS(log *slog.Logger) {
 	want := s.segment()
 	for _, e := range s.ends {
-		if e.said == want {
+		if e.mss == want {
 			continue
 		}
 		raw, err := e.tcp.SyscallConn()
@@ -138,7 +138,7 @@ func (s *sockets) tend(log *slog.Logger) {
 			log.Warn("gossip: cannot set the segment size of incoming connections", "address", e.addr, "bytes", want, "error", err)
 			continue
 		}
-		e.said = want
+		e.mss = want
 	}
 }
 

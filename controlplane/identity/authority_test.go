@@ -226,8 +226,8 @@ func TestRenewed(t *testing.T) {
 	}
 	for want, cert := range map[string][]byte{
 		"for node ffffffffffffffff": must(a.authority.Issue(csr, "ffffffffffffffff", worker, time.Now())),
-		"do not belong together":        a.node(worker).CertificateDER(),
-		"unknown authority":             must(b.authority.Issue(csr, "00112233445566ff", worker, time.Now())),
+		"do not belong together":    a.node(worker).CertificateDER(),
+		"unknown authority":         must(b.authority.Issue(csr, "00112233445566ff", worker, time.Now())),
 	} {
 		if _, err := old.Renewed(cert, a.authority.CertificateDER()); !contains(err, want) {
 			t.Errorf("%v, want %q", err, want)

@@ -73,8 +73,8 @@ func (c *Credentials) Trusts(leaf *x509.Certificate) bool {
 	return of(c.ca) || slices.ContainsFunc(c.more, of)
 }
 
-// began returns the earliest time at which both a certificate and its issuer were valid.
-func (c *Credentials) began(leaf *x509.Certificate) time.Time {
+// validFrom returns the earliest time at which both a certificate and its issuer were valid.
+func (c *Credentials) validFrom(leaf *x509.Certificate) time.Time {
 	for _, ca := range append([]*x509.Certificate{c.ca}, c.more...) {
 		if bytes.Equal(leaf.AuthorityKeyId, ca.SubjectKeyId) {
 			return latest(leaf.NotBefore, ca.NotBefore)
@@ -89,9 +89,9 @@ func IssuedBy(authorityDER []byte, leaf *x509.Certificate) bool {
 	return err == nil && leaf.CheckSignatureFrom(ca) == nil
 }
 
-// elsewhere returns ErrOtherAuthority if the peer's chain has an untrusted CA that names this cluster, and err
+// classifyAuthority returns ErrOtherAuthority if the peer's chain has an untrusted CA that names this cluster, and err
 // otherwise. That claim is not authenticated.
-func (c *Credentials) elsewhere(shown []*x509.Certificate, err error) error {
+func (c *Credentials) classifyAuthority(shown []*x509.Certificate, err error) error {
 	if len(shown) != 2 || c.Trusts(shown[0]) {
 		return err
 	}

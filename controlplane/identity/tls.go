@@ -97,13 +97,13 @@ func (c *Credentials) verifyPeer(cs tls.ConnectionState, expect Expect, usage x5
 	leaf := cs.PeerCertificates[0]
 	id, err := verify(leaf, c.pool, c.id.ClusterID, usage, time.Now())
 	if err != nil && expect.Overdue && vouch != nil && !inTime(leaf, time.Now()) {
-		then, late := verify(leaf, c.pool, c.id.ClusterID, usage, c.began(leaf))
+		then, late := verify(leaf, c.pool, c.id.ClusterID, usage, c.validFrom(leaf))
 		if late == nil && vouch(then, leaf.RawSubjectPublicKeyInfo) {
 			id, err = then, nil
 		}
 	}
 	if err != nil {
-		return fmt.Errorf("verify the peer: %w", c.elsewhere(cs.PeerCertificates, err))
+		return fmt.Errorf("verify the peer: %w", c.classifyAuthority(cs.PeerCertificates, err))
 	}
 	if expect.NodeID != "" && id.NodeID != expect.NodeID {
 		return fmt.Errorf("verify the peer: it is %v, and node %s was expected: %w", id, expect.NodeID, ErrOtherNode)

@@ -75,9 +75,9 @@ func (f form) sum() uint64 {
 	return binary.BigEndian.Uint64(sum[:])
 }
 
-// digestOfRules hashes the cluster version. Version 1 hashes to 0, because the first release had no versions.
-func digestOfRules(version uint32) uint64 {
-	if version == firstRules {
+// digestOfVersion hashes the cluster version. Version 1 hashes to 0, because the first release had no versions.
+func digestOfVersion(version uint32) uint64 {
+	if version == firstVersion {
 		return 0
 	}
 	return make(form, 0, 32).text("rules").number(uint64(version)).sum()

@@ -12,7 +12,7 @@
 //
 // Files:
 //
-//   - commands: store.go (Apply), then networks.go, nodes.go, endpoints.go, services.go, secrets.go, rules.go
+//   - commands: store.go (Apply), then networks.go, nodes.go, endpoints.go, services.go, secrets.go, version.go
 //   - records and validation: network.go, node.go, endpoint.go, aliases.go, rights.go, workload.go, docker.go, check.go
 //   - allocation: ipam.go, bitmap.go; lookup: tables.go, index.go
 //   - replicas and snapshots: replica.go, ring.go, digest.go, snapshot.go, restore.go
@@ -43,7 +43,7 @@
 //     A test compares the messages with the first release's.
 //   - Parse a new record field in parseNetwork, parseNode or parseEndpoint. Add it to the record's digest with
 //     form.later, which leaves the digest unchanged while the field is empty.
-//   - If an existing command behaves differently from version N on, test content.rules, as in `if c.rules >= N`. Do the
+//   - If an existing command behaves differently from version N on, test content.clusterVersion, as in `if c.clusterVersion >= N`. Do the
 //     same in checks that replicas run, such as networkConflict. Existing records are not migrated and must remain
 //     readable: a new rule applies only to later changes.
 //

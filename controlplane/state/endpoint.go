@@ -197,9 +197,9 @@ func (e *endpoint) parseMAC(b []byte) *refusal {
 	return nil
 }
 
-// misfit checks that the addresses in list are assignable in n. list is in the command's order and need not cover every
-// subnet.
-func (e *endpoint) misfit(n *network, list []netip.Addr) *refusal {
+// checkAssignable checks that the addresses in list are assignable in n. list is in the command's order and need not
+// cover every subnet.
+func (e *endpoint) checkAssignable(n *network, list []netip.Addr) *refusal {
 	for i, a := range list {
 		at := slices.IndexFunc(n.subnets, func(s subnet) bool { return s.prefix.Contains(a) })
 		if at < 0 {
@@ -237,7 +237,7 @@ func (c *content) endpointConflict(e *endpoint, ips []netip.Addr) *refusal {
 			return refuse(statev1.Error_KIND_EXISTS, element("ips", i), "endpoint %s is allowed to use %v, which may move to it at any time (%v): choose another one, or none to have one allocated", other.label(), a, p)
 		}
 	}
-	if bad := cmp.Or(c.misplaced(e), c.takenMAC(e)); bad != nil {
+	if bad := cmp.Or(c.allowedConflict(e), c.takenMAC(e)); bad != nil {
 		return bad
 	}
 	if other := c.byMAC.find(e); other != nil && other.id != e.id {
@@ -269,13 +269,13 @@ func (c *content) whole(e *endpoint) *refusal {
 		return refuse(statev1.Error_KIND_NOT_FOUND, "node", "there is no node %s", formatID(e.node))
 	}
 	ips := e.ips()
-	if bad := e.misfit(seg.net, ips); bad != nil {
+	if bad := e.checkAssignable(seg.net, ips); bad != nil {
 		return bad
 	}
 	if len(ips) != len(seg.net.subnets) {
 		return invalid("ips", "there are %d for the %d subnets of network %s", len(ips), len(seg.net.subnets), seg.net.msg.Name)
 	}
-	if old := c.byID.find(e); old != nil && (old.network != e.network || old.ip4 != e.ip4 || old.ip6 != e.ip6 || old.mac != e.mac || old.name != e.name && c.rules < 2) {
+	if old := c.byID.find(e); old != nil && (old.network != e.network || old.ip4 != e.ip4 || old.ip6 != e.ip6 || old.mac != e.mac || old.name != e.name && c.clusterVersion < 2) {
 		return refuse(statev1.Error_KIND_CONFLICT, "id", "an endpoint keeps its network and addresses")
 	}
 	return c.endpointConflict(e, ips)
@@ -286,7 +286,7 @@ func (c *content) putEndpoint(e *endpoint) (old *endpoint) {
 	if old = c.byID.find(e); old != nil {
 		c.dropEndpoint(old)
 	}
-	c.refile(e, endpointTree.ReplaceOrInsert, (*index).put)
+	c.updateIndexes(e, endpointTree.ReplaceOrInsert, (*index).put)
 	seg := c.segments[e.network]
 	seg.endpoints++
 	seg.sum += e.digest()
@@ -297,7 +297,7 @@ func (c *content) putEndpoint(e *endpoint) (old *endpoint) {
 
 // dropEndpoint removes e from the state.
 func (c *content) dropEndpoint(e *endpoint) {
-	c.refile(e, endpointTree.Delete, (*index).remove)
+	c.updateIndexes(e, endpointTree.Delete, (*index).remove)
 	seg := c.segments[e.network]
 	seg.endpoints--
 	seg.sum -= e.digest()

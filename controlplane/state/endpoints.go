@@ -35,7 +35,7 @@ func (c *command) addEndpoint(k *statev1.AddEndpoint) *refusal {
 	}
 	e := &endpoint{network: seg.net.id, node: host.id, generation: 1, index: c.index, host: k.Host, spare: k.Spare}
 	if e.host {
-		if bad := c.onlyPort(e, seg.net); bad != nil {
+		if bad := c.checkGatewayInterface(e, seg.net); bad != nil {
 			return bad
 		}
 	}
@@ -49,7 +49,7 @@ func (c *command) addEndpoint(k *statev1.AddEndpoint) *refusal {
 	for _, s := range k.Ips {
 		ips = append(ips, netip.MustParseAddr(s)) // validated by parseIPs
 	}
-	if bad := e.misfit(seg.net, ips); bad != nil {
+	if bad := e.checkAssignable(seg.net, ips); bad != nil {
 		return bad
 	}
 	if len(k.Mac) > 0 {
@@ -82,14 +82,14 @@ func (c *command) addEndpoint(k *statev1.AddEndpoint) *refusal {
 	}
 	e.id = c.newID("endpoint", func(id uint64) bool { return c.endpoint(id) != nil })
 	for p, a := range found {
-		p.moveOn(a)
+		p.advance(a)
 	}
 	c.commitEndpoint(e)
 	return nil
 }
 
-// onlyPort rejects a node's second gateway interface on a network, and any on an internal network.
-func (c *command) onlyPort(e *endpoint, n *network) *refusal {
+// checkGatewayInterface rejects a node's second gateway interface on a network, and any on an internal network.
+func (c *command) checkGatewayInterface(e *endpoint, n *network) *refusal {
 	if !n.msg.WayOut {
 		return refuse(statev1.Error_KIND_REFUSED, "host", "network %s is internal: enable egress with `overlayctl network update %s --internal=false`", n.msg.Name, n.msg.Name)
 	}
@@ -175,7 +175,7 @@ func (c *command) updateEndpoint(k *statev1.UpdateEndpoint) *refusal {
 		g.router = *k.Router
 	}
 	if e.rights = g.rights(); e.rights != old.rights {
-		if bad := cmp.Or(c.misplaced(&e), c.takenMAC(&e)); bad != nil {
+		if bad := cmp.Or(c.allowedConflict(&e), c.takenMAC(&e)); bad != nil {
 			return bad
 		}
 	}

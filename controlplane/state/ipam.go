@@ -145,8 +145,8 @@ func nextFree(taken *bitmap, next, first, last uint64) (uint64, bool) {
 	return n, ok && n <= last
 }
 
-// moveOn makes the next search start after a.
-func (p *pool) moveOn(a netip.Addr) {
+// advance makes the next search start after a.
+func (p *pool) advance(a netip.Addr) {
 	if p.taken != nil {
 		p.next = p.offset(a) + 1
 	}

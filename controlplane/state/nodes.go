@@ -27,8 +27,8 @@ func (c *command) bootstrap(k *statev1.Bootstrap) *refusal {
 		return bad.under("secrets")
 	}
 	c.clusterID = k.ClusterId
-	if c.version > c.rules {
-		c.changeRules(c.version)
+	if c.version > c.clusterVersion {
+		c.changeVersion(c.version)
 	}
 	c.store.secrets = mergeSecrets(nil, k.Secrets, c.index)
 	c.commitNode(n)

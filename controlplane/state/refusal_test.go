@@ -213,7 +213,7 @@ func TestRefusals(t *testing.T) {
 		{"pool exhausted", endpoint(func(e *statev1.AddEndpoint) { e.Network = w.full.Id }), kExhausted, "add_endpoint.ips", "larger subnet"},
 		{"lease past", endpoint(func(e *statev1.AddEndpoint) { e.LeaseEnd = at(0) }), kInvalid, "add_endpoint.lease_end", "later"},
 		{"lease long", endpoint(func(e *statev1.AddEndpoint) { e.LeaseEnd = at(24*60*60 + 1) }), kInvalid, "add_endpoint.lease_end", "earlier"},
-		{"lease no time", endpoint(func(e *statev1.AddEndpoint) { e.LeaseEnd = &timestamppb.Timestamp{Nanos: -1} }), kInvalid, "add_endpoint.lease_end", "no time"},
+		{"lease no time", endpoint(func(e *statev1.AddEndpoint) { e.LeaseEnd = &timestamppb.Timestamp{Nanos: -1} }), kInvalid, "add_endpoint.lease_end", "not a time"},
 		{"confirm malformed", &statev1.ConfirmEndpoint{Id: "web", Node: id(2)}, kInvalid, "confirm_endpoint.id", "16 lower-case"},
 		{"confirm unknown", &statev1.ConfirmEndpoint{Id: id(5), Node: id(2)}, kNotFound, "confirm_endpoint.id", "add it again"},
 		{"confirm node malformed", &statev1.ConfirmEndpoint{Id: w.web.Id}, kInvalid, "confirm_endpoint.node", "16 lower-case"},

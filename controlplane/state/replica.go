@@ -109,7 +109,7 @@ func (c *content) applyDelta(d *statev1.Delta, index uint64) (undo func(), err e
 	case d.Endpoint != nil:
 		return applyRecord("endpoint", d.Endpoint, index, parseEndpoint, c.whole, c.putEndpoint, c.dropEndpoint)
 	case d.Rules != 0:
-		return c.applyRules(d.Rules)
+		return c.applyVersion(d.Rules)
 	}
 	return c.applyRemoval(d)
 }

@@ -307,7 +307,7 @@ func (x *restored) addHeader(h *statev1.SnapshotHeader) error {
 		return errors.New("header: its version or indexes are invalid")
 	}
 	x.clusterID, x.index = h.ClusterId, h.Previous
-	x.setRules(h.Version)
+	x.setVersion(h.Version)
 	return nil
 }
 

@@ -134,9 +134,9 @@ func parseAllowed(field string, list []string) (string, *refusal) {
 	return strings.Join(texts, ","), nil
 }
 
-// misplaced checks that e's allowed prefixes cover neither another endpoint's address nor an address that the network
-// reserves.
-func (c *content) misplaced(e *endpoint) *refusal {
+// allowedConflict checks that e's allowed prefixes cover neither another endpoint's address nor an address that the
+// network reserves.
+func (c *content) allowedConflict(e *endpoint) *refusal {
 	const field = "allow_addresses"
 	if e.rights == (rights{}) {
 		return nil

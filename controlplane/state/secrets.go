@@ -18,8 +18,8 @@ const (
 	maxGossipKeys  = 16
 )
 
-// exposureRules is the first cluster version that records when a removed node still holds the gossip keys.
-const exposureRules = 2
+// exposureVersion is the first cluster version that records when a removed node still holds the gossip keys.
+const exposureVersion = 2
 
 // checkSecrets validates the fields that are set. Its messages never contain a secret.
 func checkSecrets(m *statev1.Secrets) *refusal {
@@ -123,7 +123,7 @@ func mergeSecrets(old, changes *statev1.Secrets, index uint64) *statev1.Secrets 
 
 // expose records that a removed node knows the gossip keys.
 func (c *command) expose() {
-	if c.rules < exposureRules || c.store.secrets == nil {
+	if c.clusterVersion < exposureVersion || c.store.secrets == nil {
 		return
 	}
 	next := proto.CloneOf(c.store.secrets)

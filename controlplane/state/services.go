@@ -45,7 +45,7 @@ func (c *command) setService(k *statev1.SetService) *refusal {
 	if bad := cmp.Or(e.parseService(k.Service).under("service"), e.parseIPs(k.Ips)); bad != nil {
 		return bad
 	}
-	if bad := cmp.Or(e.misfit(n, e.ips()), c.portConflict(n, k.Service)); bad != nil {
+	if bad := cmp.Or(e.checkAssignable(n, e.ips()), c.portConflict(n, k.Service)); bad != nil {
 		return bad
 	}
 	old := c.byName.find(e)

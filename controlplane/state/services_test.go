@@ -105,9 +105,9 @@ func TestNetworksOfDocker(t *testing.T) {
 	w.must4(&statev1.SetService{Network: mesh, Service: port("proxy", 80)})
 	for want, kind := range map[string]proto.Message{
 		"service proxy publishes port 80": &statev1.SetService{Network: mesh, Service: port("other", 80)},
-		"not a TCP or UDP port":              &statev1.SetService{Network: mesh, Service: port("other", 65536)},
+		"not a TCP or UDP port":           &statev1.SetService{Network: mesh, Service: port("other", 65536)},
 		"not the ingress network":         &statev1.SetService{Network: compose, Service: port("other", 81)},
-		"is not a valid name":                      &statev1.SetService{Network: compose},
+		"is not a valid name":             &statev1.SetService{Network: compose},
 		"the address of service web":      &statev1.AddEndpoint{Network: stack, Node: id(2), Ips: record.Ips},
 		"a Docker Swarm assigns":          &statev1.AddEndpoint{Network: stack, Node: id(2)},
 		"there is no endpoint":            &statev1.MoveEndpoint{Id: record.Id, Node: id(2)},

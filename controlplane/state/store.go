@@ -124,8 +124,8 @@ func (c *command) begin(cmd *statev1.Command) (bad *refusal) {
 	switch cmd.Kind.(type) {
 	case *statev1.Command_Bootstrap, *statev1.Command_RaiseRules: // these set the cluster version
 	default:
-		if cmd.Version > c.rules {
-			return refuse(statev1.Error_KIND_REFUSED, "version", "the command needs cluster version %d, and the cluster is at version %d: upgrade all nodes first", cmd.Version, c.rules)
+		if cmd.Version > c.clusterVersion {
+			return refuse(statev1.Error_KIND_REFUSED, "version", "the command needs cluster version %d, and the cluster is at version %d: upgrade all nodes first", cmd.Version, c.clusterVersion)
 		}
 	}
 	if _, first := cmd.Kind.(*statev1.Command_Bootstrap); !first && c.clusterID == "" {

@@ -25,9 +25,9 @@ type Tables struct {
 
 // content is the public state with its lookup indexes. The trees are copy-on-write: see freeze.
 type content struct {
-	clusterID string
-	index     uint64 // index of the last entry that changed the content
-	rules     uint32 // active cluster version; set by setRules
+	clusterID      string
+	index          uint64 // index of the last entry that changed the content
+	clusterVersion uint32 // active cluster version; set by setVersion
 
 	nodes     *btree.BTreeG[*node]
 	nodeNames map[string]*node
@@ -76,11 +76,11 @@ func (t endpointTree) list() []*endpoint {
 func newContent(alloc *allocator) *content {
 	byID := func(a, b *endpoint) int { return cmp.Compare(a.id, b.id) }
 	return &content{
-		rules:     firstRules,
-		nodes:     btree.NewG(degree, func(a, b *node) bool { return a.id < b.id }),
-		nodeNames: map[string]*node{},
-		nodeKeys:  map[string]*node{},
-		nodeAddrs: btree.NewG(degree, func(a, b nodeAddr) bool { return a.addr.Less(b.addr) }),
+		clusterVersion: firstVersion,
+		nodes:          btree.NewG(degree, func(a, b *node) bool { return a.id < b.id }),
+		nodeNames:      map[string]*node{},
+		nodeKeys:       map[string]*node{},
+		nodeAddrs:      btree.NewG(degree, func(a, b nodeAddr) bool { return a.addr.Less(b.addr) }),
 
 		networks: btree.NewG(degree, func(a, b *network) bool { return a.id < b.id }),
 		segments: map[uint64]*segment{},
@@ -136,8 +136,8 @@ func newIndex[K comparable](key func(*endpoint) K) *index {
 	}
 }
 
-// refile inserts or removes e, by calling tree and table for each tree and index that applies to it.
-func (c *content) refile(e *endpoint, tree func(endpointTree, *endpoint) (*endpoint, bool), table func(*index, *endpoint)) {
+// updateIndexes inserts or removes e, by calling tree and table for each tree and index that applies to it.
+func (c *content) updateIndexes(e *endpoint, tree func(endpointTree, *endpoint) (*endpoint, bool), table func(*index, *endpoint)) {
 	tree(c.byID, e)
 	tree(c.byNode, e)
 	tree(c.byNetwork, e)

@@ -33,11 +33,11 @@ type conn struct {
 	refused bool // by Check
 
 	// Guarded by l.mu.
-	tls     *tls.Conn     // set when the handshake is over
-	waiting *list.Element // in l.handshakes
-	nobody  *list.Element // in l.anonymous
-	charged bool          // counted in l.sources
-	evicted bool
+	tls            *tls.Conn     // set when the handshake is over
+	waiting        *list.Element // in l.handshakes
+	anonymousEntry *list.Element // in l.anonymous
+	charged        bool          // counted in l.sources
+	evicted        bool
 
 	once  sync.Once
 	close error
@@ -126,7 +126,7 @@ func (l *Listener) establish(c *conn, t *tls.Conn, anonymous bool) error {
 		if l.anonymous.Len() >= l.limits.anonymous {
 			oldest = l.evict(&l.anonymous)
 		}
-		c.nobody = l.anonymous.PushBack(c)
+		c.anonymousEntry = l.anonymous.PushBack(c)
 	} else {
 		l.discharge(c)
 	}
@@ -152,9 +152,9 @@ func (l *Listener) release(c *conn) {
 		l.handshakes.Remove(c.waiting)
 		c.waiting = nil
 	}
-	if c.nobody != nil {
-		l.anonymous.Remove(c.nobody)
-		c.nobody = nil
+	if c.anonymousEntry != nil {
+		l.anonymous.Remove(c.anonymousEntry)
+		c.anonymousEntry = nil
 	}
 	l.discharge(c)
 }

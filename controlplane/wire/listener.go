@@ -23,15 +23,15 @@ const acceptPause = 100 * time.Millisecond
 
 // Listener accepts connections and dispatches them by protocol. Create it with Listen, then call Run or Close.
 type Listener struct {
-	cfg       Config
-	limits    limits
-	ln        net.Listener
-	log       *slog.Logger
-	protocols map[string]*protocol
-	slots     chan struct{} // one for each handshake goroutine
-	handshook sync.WaitGroup
-	counters  counters
-	noise     noise
+	cfg         Config
+	limits      limits
+	ln          net.Listener
+	log         *slog.Logger
+	protocols   map[string]*protocol
+	slots       chan struct{} // one for each handshake goroutine
+	handshook   sync.WaitGroup
+	counters    counters
+	warnLimiter warnLimiter
 
 	mu         sync.Mutex
 	closed     bool
@@ -159,7 +159,7 @@ func (l *Listener) accept(ctx context.Context) error {
 		raw, err := l.ln.Accept()
 		switch {
 		case err == nil:
-		case isPassing(err):
+		case isTemporary(err):
 			// Existing connections continue. New ones wait in the kernel's backlog.
 			l.warn(nil, "cannot accept connections from other nodes at the moment", err)
 			if !loop.Sleep(ctx, acceptPause) {
@@ -189,8 +189,8 @@ func (l *Listener) accept(ctx context.Context) error {
 	}
 }
 
-// isPassing reports whether accept may succeed later.
-func isPassing(err error) bool {
+// isTemporary reports whether accept may succeed later.
+func isTemporary(err error) bool {
 	for _, e := range []error{
 		syscall.EMFILE, syscall.ENFILE, syscall.ENOBUFS, syscall.ENOMEM, // resource exhaustion
 		syscall.ECONNABORTED, syscall.EPERM, // aborted by the client or a firewall

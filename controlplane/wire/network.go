@@ -20,7 +20,7 @@ func (n *Network) listen(at netip.AddrPort) (net.Listener, error) {
 		return n.Listen(at)
 	}
 	network, address := endpoint(at)
-	ln, err := (&net.ListenConfig{Control: small}).Listen(context.Background(), network, address)
+	ln, err := (&net.ListenConfig{Control: clampMSS}).Listen(context.Background(), network, address)
 	if err != nil {
 		return nil, fmt.Errorf("listen for other nodes on %s, TCP: %w", address, explain(err, at))
 	}
@@ -32,7 +32,7 @@ func (n *Network) DialTCP(ctx context.Context, address string) (net.Conn, error)
 	if n != nil {
 		return n.Dial(ctx, address)
 	}
-	return (&net.Dialer{Control: small}).DialContext(ctx, "tcp", address)
+	return (&net.Dialer{Control: clampMSS}).DialContext(ctx, "tcp", address)
 }
 
 // Connect is Dial on this network.

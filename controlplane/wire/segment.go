@@ -13,8 +13,8 @@ import (
 // cost is low.
 const maxSegment = 1280 - 40 - 20
 
-// small sets TCP_MAXSEG to maxSegment before a socket connects or listens.
-func small(_, _ string, c syscall.RawConn) error {
+// clampMSS sets TCP_MAXSEG to maxSegment before a socket connects or listens.
+func clampMSS(_, _ string, c syscall.RawConn) error {
 	var err error
 	if cerr := c.Control(func(fd uintptr) {
 		err = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_MAXSEG, maxSegment)

@@ -30,7 +30,7 @@ func TestSegments(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer free.Close()
-	d, err := (&net.Dialer{Control: small}).Dial("tcp", free.Addr().String())
+	d, err := (&net.Dialer{Control: clampMSS}).Dial("tcp", free.Addr().String())
 	if err != nil {
 		t.Fatal(err)
 	}

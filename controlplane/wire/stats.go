@@ -42,11 +42,11 @@ func (l *Listener) Stats() Stats {
 	return s
 }
 
-// noisePause is the minimum time between warnings. Any client can cause one and must not be able to fill the disk.
-const noisePause = time.Second
+// warnInterval is the minimum time between warnings. Any client can cause one and must not be able to fill the disk.
+const warnInterval = time.Second
 
-// noise rate-limits warnings.
-type noise struct {
+// warnLimiter rate-limits warnings.
+type warnLimiter struct {
 	mu   sync.Mutex
 	next time.Time
 	kept int // warnings suppressed since the last logged one
@@ -54,20 +54,20 @@ type noise struct {
 
 // warn logs a client-triggered warning at most once per second, with the number of suppressed ones.
 func (l *Listener) warn(remote net.Addr, what string, err error) {
-	l.noise.mu.Lock()
-	defer l.noise.mu.Unlock()
+	l.warnLimiter.mu.Lock()
+	defer l.warnLimiter.mu.Unlock()
 	now := time.Now()
-	if now.Before(l.noise.next) {
-		l.noise.kept++
+	if now.Before(l.warnLimiter.next) {
+		l.warnLimiter.kept++
 		return
 	}
 	args := []any{slog.Any("reason", err)}
 	if remote != nil {
 		args = append(args, slog.Any("remote", remote))
 	}
-	if l.noise.kept > 0 {
-		args = append(args, slog.Int("like_this_before", l.noise.kept))
+	if l.warnLimiter.kept > 0 {
+		args = append(args, slog.Int("like_this_before", l.warnLimiter.kept))
 	}
-	l.noise.next, l.noise.kept = now.Add(noisePause), 0
+	l.warnLimiter.next, l.warnLimiter.kept = now.Add(warnInterval), 0
 	l.log.Warn(what, args...)
 }

@@ -155,7 +155,7 @@ func TestFieldsOfOldRules(t *testing.T) {
 		seen[m.FullName()] = true
 		for i := range m.Fields().Len() {
 			f := m.Fields().Get(i)
-			if v, _ := proto.GetExtension(f.Options(), statev1.E_Since).(uint32); v > firstRules {
+			if v, _ := proto.GetExtension(f.Options(), statev1.E_Since).(uint32); v > firstVersion {
 				if v > RulesVersion {
 					t.Errorf("%s came with version %d of the rules, and RulesVersion is %d", f.FullName(), v, RulesVersion)
 				}

@@ -12,8 +12,8 @@ import (
 // RulesVersion is the highest cluster version that this code supports. Tables.Rules returns the active one.
 const RulesVersion = 4
 
-// firstRules is the version of a new cluster, and of nodes that report none.
-const firstRules = 1
+// firstVersion is the version of a new cluster, and of nodes that report none.
+const firstVersion = 1
 
 // VersionError means that data needs a higher cluster version than this node supports.
 type VersionError struct {
@@ -31,17 +31,17 @@ func (e *VersionError) Error() string {
 func (t *Tables) Rules() uint32 {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
-	return t.c.rules
+	return t.c.clusterVersion
 }
 
 // Needs returns the lowest cluster version that supports a command's fields.
 func Needs(cmd *statev1.Command) uint32 {
-	return max(firstRules, cmd.GetVersion(), cmd.GetRaiseRules().GetVersion(), since(cmd.ProtoReflect()))
+	return max(firstVersion, cmd.GetVersion(), cmd.GetRaiseRules().GetVersion(), since(cmd.ProtoReflect()))
 }
 
 // since returns the highest (since) option among the fields that are set in m, recursively.
 func since(m protoreflect.Message) uint32 {
-	newest := uint32(firstRules)
+	newest := uint32(firstVersion)
 	m.Range(func(field protoreflect.FieldDescriptor, value protoreflect.Value) bool {
 		if v, ok := proto.GetExtension(field.Options(), statev1.E_Since).(uint32); ok {
 			newest = max(newest, v)
@@ -65,7 +65,7 @@ func (c *command) raiseRules(k *statev1.RaiseRules) *refusal {
 	if k.Version > c.version {
 		return invalid("version", "%d is newer than the command's version %d, so nodes that do not support it would keep the old behaviour", k.Version, c.version)
 	}
-	if k.Version <= c.rules {
+	if k.Version <= c.clusterVersion {
 		return nil // already raised
 	}
 	for n := range c.nodes.Ascend {
@@ -73,31 +73,31 @@ func (c *command) raiseRules(k *statev1.RaiseRules) *refusal {
 			return refuse(statev1.Error_KIND_CONFLICT, "nodes", "node %s joined or changed meanwhile: check the versions of all nodes again", n.msg.Name)
 		}
 	}
-	c.changeRules(k.Version)
+	c.changeVersion(k.Version)
 	return nil
 }
 
-func (c *command) changeRules(version uint32) {
-	c.setRules(version)
+func (c *command) changeVersion(version uint32) {
+	c.setVersion(version)
 	c.deltas = append(c.deltas, &statev1.Delta{Index: c.index, Rules: version})
 }
 
-// setRules sets the cluster version. Existing records are unchanged: a new restriction applies only to later changes.
-func (c *content) setRules(version uint32) {
-	c.nodeSum -= digestOfRules(c.rules)
-	c.rules = version
-	c.nodeSum += digestOfRules(c.rules)
+// setVersion sets the cluster version. Existing records are unchanged: a new restriction applies only to later changes.
+func (c *content) setVersion(version uint32) {
+	c.nodeSum -= digestOfVersion(c.clusterVersion)
+	c.clusterVersion = version
+	c.nodeSum += digestOfVersion(c.clusterVersion)
 }
 
-// applyRules raises a replica's cluster version.
-func (c *content) applyRules(version uint32) (func(), error) {
+// applyVersion raises a replica's cluster version.
+func (c *content) applyVersion(version uint32) (func(), error) {
 	if version > RulesVersion {
 		return nil, &VersionError{What: "what follows", Needs: version}
 	}
-	old := c.rules
+	old := c.clusterVersion
 	if version <= old {
 		return nil, diverged(invalid("rules", "version %d does not follow version %d", version, old))
 	}
-	c.setRules(version)
-	return func() { c.setRules(old) }, nil
+	c.setVersion(version)
+	return func() { c.setVersion(old) }, nil
 }
