@@ -10,29 +10,29 @@ import (
 	"github.com/hashicorp/go-hclog"
 )
 
-// quietFor is how long a message of hashicorp/raft is not repeated: it complains several times a second, without end,
-// about a server that is down.
+// quietFor is how long repeats of a hashicorp/raft message are suppressed. The library logs several times per second
+// while a server is down.
 const quietFor = 30 * time.Second
 
-// newLogger returns a logger for hashicorp/raft that writes to log. What that calls information is of interest to
-// those who debug Raft, so everything goes down one level.
+// newLogger adapts log for hashicorp/raft. It lowers every message by one level, because the library's info messages
+// are useful only for debugging.
 func newLogger(log *slog.Logger, id string) hclog.Logger {
 	l := hclog.NewInterceptLogger(&hclog.LoggerOptions{Level: hclog.Off})
-	l.RegisterSink(&sink{log: log.With("raft", id), last: map[string]*said{}})
+	l.RegisterSink(&sink{log: log.With("raft", id), last: map[string]*lastLogged{}})
 	return l
 }
 
-// sink is where the messages of hashicorp/raft go.
+// sink forwards hashicorp/raft's messages to slog.
 type sink struct {
 	log *slog.Logger
 
 	mu   sync.Mutex
-	last map[string]*said // by message; these are constants in the library, so there are few
+	last map[string]*lastLogged // by message; these are constants in the library, so there are few
 }
 
-type said struct {
-	at     time.Time
-	unsaid int // how often it would have been said since
+type lastLogged struct {
+	at         time.Time
+	suppressed int // repeats suppressed since then
 }
 
 // Accept implements hclog.SinkAdapter.
@@ -49,12 +49,12 @@ func (s *sink) Accept(_ string, level hclog.Level, msg string, args ...any) {
 		return
 	}
 	if l > slog.LevelDebug {
-		unsaid, say := s.due(msg)
+		suppressed, say := s.due(msg)
 		if !say {
 			return
 		}
-		if unsaid > 0 {
-			args = append(args, "unsaid", unsaid)
+		if suppressed > 0 {
+			args = append(args, "unsaid", suppressed)
 		}
 	}
 	for i, a := range args {
@@ -66,23 +66,23 @@ func (s *sink) Accept(_ string, level hclog.Level, msg string, args ...any) {
 	s.log.Log(ctx, l, msg, args...)
 }
 
-// due says whether a message is to be said now, and how often it was not.
-func (s *sink) due(msg string) (unsaid int, say bool) {
+// due reports whether to log a message now, and how many repeats were suppressed.
+func (s *sink) due(msg string) (suppressed int, say bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	now := time.Now()
 	e := s.last[msg]
 	if e == nil {
-		s.last[msg] = &said{at: now}
+		s.last[msg] = &lastLogged{at: now}
 		return 0, true
 	}
 	if now.Sub(e.at) < quietFor {
-		e.unsaid++
+		e.suppressed++
 		return 0, false
 	}
-	unsaid = e.unsaid
-	*e = said{at: now}
-	return unsaid, true
+	suppressed = e.suppressed
+	*e = lastLogged{at: now}
+	return suppressed, true
 }
 
 // lazy formats a value of hclog when it is printed.

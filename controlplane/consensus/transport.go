@@ -15,20 +15,19 @@ import (
 
 var errMuted = errors.New("this node has paused because its disk hangs or has failed")
 
-// transport is a NetworkTransport that records the answers of followers, because hashicorp/raft does not report how
-// far each of them is.
+// transport wraps NetworkTransport to track each follower's progress, which hashicorp/raft does not expose.
 type transport struct {
 	*raft.NetworkTransport
-	stream *sessionStream
-	where  func(id string) (address string, ok bool) // see Config.ResolveAddress; nil = only the addresses that Raft has
-	log    hclog.Logger
-	hasty  time.Duration // a message that fails sooner than this was sent on a dead connection
-	muted  atomic.Bool   // no entries and no heartbeats are sent, because the disk hangs
-	cut    atomic.Bool   // the same, for good, because the session has failed
+	stream      *sessionStream
+	where       func(id string) (address string, ok bool) // see Config.ResolveAddress; nil = only the addresses that Raft has
+	log         hclog.Logger
+	staleWithin time.Duration // a message that fails sooner than this was sent on a dead connection
+	muted       atomic.Bool   // no entries and no heartbeats are sent, because the disk hangs
+	cut         atomic.Bool   // like muted, but permanent, because the session has failed
 
-	mu      sync.Mutex
-	peers   map[raft.ServerID]progress
-	telling map[string]bool // IDs of servers that are getting the commit index
+	mu        sync.Mutex
+	peers     map[raft.ServerID]progress
+	notifying map[string]bool // IDs of servers that are getting the commit index
 
 	news loop.Signal // the commit index may have to be sent
 	back loop.Signal // a follower that may lack entries answers again
@@ -43,35 +42,35 @@ var (
 // poolSize is how many connections to each other manager stay open: for heartbeats, entries, reads and commits.
 const poolSize = 4
 
-// progress is what the leader of a term knows of a follower.
+// progress is a follower's replication state in one term.
 type progress struct {
-	term    uint64
-	match   uint64    // the follower holds the log up to this index
-	told    uint64    // and knows that it is committed up to this index
-	missed  bool      // it did not accept the last entries that were sent
-	contact time.Time // of the last answer that recognised the leader
+	term      uint64
+	match     uint64    // the follower holds the log up to this index
+	committed uint64    // the commit index that the follower has received
+	missed    bool      // it did not accept the last entries that were sent
+	contact   time.Time // time of the last response that accepted this leader
 }
 
 func newTransport(s *sessionStream, timeout time.Duration, resolve func(string) (string, bool), log hclog.Logger) *transport {
 	c := &raft.NetworkTransportConfig{
 		Stream:  s,
 		MaxPool: poolSize,
-		// One message at a time: answers to pipelined ones would pass the transport by, and the log is short.
+		// Disable pipelining, whose responses would bypass this wrapper. The log is short, so it gains little.
 		MaxRPCsInFlight:         1,
 		Timeout:                 timeout,
 		Logger:                  log,
 		MsgpackUseNewTimeFormat: true,
 	}
 	t := &transport{
-		NetworkTransport: raft.NewNetworkTransportWithConfig(c), stream: s, where: resolve, log: log, hasty: timeout / 10,
-		peers: map[raft.ServerID]progress{}, telling: map[string]bool{}, news: loop.NewSignal(), back: loop.NewSignal(),
+		NetworkTransport: raft.NewNetworkTransportWithConfig(c), stream: s, where: resolve, log: log, staleWithin: timeout / 10,
+		peers: map[raft.ServerID]progress{}, notifying: map[string]bool{}, news: loop.NewSignal(), back: loop.NewSignal(),
 	}
 	s.dialled = t.forget
 	return t
 }
 
-// at returns the present address of a server, with its ID as named has it. Connections are kept by that name, so a
-// connection to one server is never used for another that now has its address.
+// at returns a server's current address with its ID appended. The connection pool uses this key, so a connection is
+// never reused for another server that took over the address.
 func (t *transport) at(id raft.ServerID, to raft.ServerAddress) raft.ServerAddress {
 	return named(string(id), t.resolve(id, to))
 }
@@ -121,10 +120,10 @@ func (t *transport) AppendEntries(id raft.ServerID, to raft.ServerAddress, q *ra
 				t.back.Notify()
 			case beat:
 			case a.Success:
-				p.match, p.told, p.missed = max(p.match, match), max(p.told, min(match, q.LeaderCommitIndex)), false
+				p.match, p.committed, p.missed = max(p.match, match), max(p.committed, min(match, q.LeaderCommitIndex)), false
 			default:
 				if a.LastLog < p.match {
-					t.log.Error("a manager lost log entries that it had confirmed, as happens when its disk is put back to an older state; sending them again. Do not put back disks of managers: remove the manager, and let it join again", "id", id, "confirmed", p.match, "has", a.LastLog)
+					t.log.Error("a manager lost log entries that it had confirmed, probably because its disk was rolled back; sending them again. Do not roll back a manager's disk: remove the manager, and let it join again", "id", id, "confirmed", p.match, "has", a.LastLog)
 				}
 				p.match, p.missed = 0, true
 			}
@@ -133,9 +132,9 @@ func (t *transport) AppendEntries(id raft.ServerID, to raft.ServerAddress, q *ra
 	return err
 }
 
-// send sends a message. If one with entries fails quickly on an existing connection, that may have died unnoticed, as
-// when the other process restarted, so send tries again at once. Otherwise hashicorp/raft repeats the message when
-// the other server answers a heartbeat, or after Timing.Commit.
+// send sends an AppendEntries. If one with entries fails quickly on a pooled connection, the connection is probably
+// stale, for example after a peer restart, so send retries immediately. Otherwise hashicorp/raft retries after the next
+// heartbeat response or after Timing.Commit.
 func (t *transport) send(id raft.ServerID, to raft.ServerAddress, q *raft.AppendEntriesRequest, a *raft.AppendEntriesResponse) error {
 	for tries := 1; ; tries++ {
 		if t.muted.Load() || t.cut.Load() {
@@ -144,7 +143,7 @@ func (t *transport) send(id raft.ServerID, to raft.ServerAddress, q *raft.Append
 		begin := time.Now()
 		err := t.NetworkTransport.AppendEntries(id, t.at(id, to), q, a)
 		// The error does not show that a deadline has passed, because the decoder keeps only its text.
-		if err == nil || len(q.Entries) == 0 || tries > poolSize || errors.Is(err, errNoConnection) || time.Since(begin) > t.hasty {
+		if err == nil || len(q.Entries) == 0 || tries > poolSize || errors.Is(err, errNoConnection) || time.Since(begin) > t.staleWithin {
 			return err
 		}
 	}
@@ -161,24 +160,24 @@ func (t *transport) InstallSnapshot(id raft.ServerID, to raft.ServerAddress, q *
 	}
 	if a.Success && a.Term == q.Term {
 		t.answered(id, q.Term, func(p *progress) {
-			p.match, p.told, p.missed = max(p.match, q.LastLogIndex), max(p.told, q.LastLogIndex), false
+			p.match, p.committed, p.missed = max(p.match, q.LastLogIndex), max(p.committed, q.LastLogIndex), false
 		})
 	}
 	return nil
 }
 
-// answered records an answer that recognised the leader of a term, and what else it says.
+// answered records a response that accepted the leader of term, and updates the follower's progress with says.
 func (t *transport) answered(id raft.ServerID, term uint64, says func(*progress)) {
 	t.note(id, term, func(p *progress) {
 		says(p)
 		p.contact = time.Now()
-		if p.told < p.match {
+		if p.committed < p.match {
 			t.news.Notify()
 		}
 	})
 }
 
-// note changes the record of a follower in a term, unless there is one of a later term.
+// note updates a follower's progress for term. It ignores an outdated term.
 func (t *transport) note(id raft.ServerID, term uint64, change func(*progress)) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -203,7 +202,7 @@ func (t *transport) of(id string, term uint64) progress {
 	return progress{}
 }
 
-// request returns what all messages of the leader of a term begin with.
+// request returns an empty AppendEntries request from the leader of term.
 func (t *transport) request(self string, term uint64) *raft.AppendEntriesRequest {
 	me := t.EncodePeer(raft.ServerID(self), t.LocalAddr())
 	return &raft.AppendEntriesRequest{

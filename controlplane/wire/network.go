@@ -9,7 +9,7 @@ import (
 	"strings"
 )
 
-// Network is where nodes listen and connect, in place of the host's network. nil is that of the host.
+// Network replaces the host's network for listening and dialling. A nil *Network uses the host's.
 type Network struct {
 	Listen func(at netip.AddrPort) (net.Listener, error)
 	Dial   func(ctx context.Context, address string) (net.Conn, error)
@@ -20,7 +20,7 @@ func (n *Network) listen(at netip.AddrPort) (net.Listener, error) {
 		return n.Listen(at)
 	}
 	network, address := endpoint(at)
-	ln, err := (&net.ListenConfig{Control: small}).Listen(context.Background(), network, address)
+	ln, err := (&net.ListenConfig{Control: clampMSS}).Listen(context.Background(), network, address)
 	if err != nil {
 		return nil, fmt.Errorf("listen for other nodes on %s, TCP: %w", address, explain(err, at))
 	}
@@ -32,7 +32,7 @@ func (n *Network) DialTCP(ctx context.Context, address string) (net.Conn, error)
 	if n != nil {
 		return n.Dial(ctx, address)
 	}
-	return (&net.Dialer{Control: small}).DialContext(ctx, "tcp", address)
+	return (&net.Dialer{Control: clampMSS}).DialContext(ctx, "tcp", address)
 }
 
 // Connect is Dial on this network.
