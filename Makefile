@@ -47,7 +47,7 @@ PURE   := ./dataplane/... ./controlplane/... ./internal/...
 # Packages whose tests create network namespaces. Those with the longest tests come first, so that they start first.
 NETNS  := ./bench/... ./vtep/... ./cmd/...
 # Tests that need idle cores: they count lost packets or compare delays.
-ALONE  := ^(TestBusyBetweenBulk|TestDiagnosis|TestDismissedUnheard|TestFirstPackets|TestKubernetes|TestPairsObeyWhatIsStated|TestSwarmMove|TestSystemd)$$
+ALONE  := ^(TestBenchLimits|TestBusyBetweenBulk|TestDiagnosis|TestDismissedUnheard|TestFirstPackets|TestKubernetes|TestPairsObeyWhatIsStated|TestSwarmMove|TestSystemd)$$
 # Tests that take 30 s or more and cover code that rarely changes: make soak runs them, make test does not.
 LONG   := ^(TestBesideDockersOverlay|TestBulkFromSilentPeer|TestCaptureCost|TestDebianKernel|TestFeaturesOff|TestKubernetesFaults|TestMakeRelease|TestManyNetworks|TestMemory|TestMTUStories|TestOutsideScenes|TestProbingCost|TestWorkloads)$$
 # Control plane tests that wait in real time. They run once, under the race detector if it is available.
@@ -150,9 +150,19 @@ test: ## run all tests except the long ones of make soak (namespace tests need r
 	RAPID_SEED=$(SEED) CGO_ENABLED=0 $(GO) run -trimpath ./.ci/runner $(if $(filter true,$(CI)),-strict) -alone '$(ALONE)' -- "$${passes[@]}"
 
 .PHONY: bench
-bench: build ## compare with the kernel's VXLAN side by side, write bench.json (root)
+bench: build ## compare containers on overlayd and on the kernel's VXLAN in three minutes; write bench.json and bench.html (root)
 	@$(need-root)
-	@exec ./bin/overlayctl bench --json bench.json
+	@exec ./bin/overlayctl bench --overview --json bench.json --html bench.html
+
+.PHONY: bench-all
+bench-all: build ## run the full matrix of contenders and workloads, in half an hour (root)
+	@$(need-root)
+	@exec ./bin/overlayctl bench --json bench.json --html bench.html
+
+.PHONY: bench-tools
+bench-tools: ## compare the figures of overlayctl bench --to with those of iperf3 and sockperf (root)
+	@$(need-root)
+	$(GO) test -run '^$$' -bench '^BenchmarkAgreement$$/$(BENCH)' -benchtime 1x -timeout 30m ./bench/internal/nodebench
 
 .PHONY: bench-micro
 bench-micro: ## run the Go benchmarks of the packet path and the control plane: time and allocations
@@ -273,6 +283,7 @@ soak: build ## run the long tests and make year, then the namespace tests under 
 	OVERLAYD_SOAK=200 GOMEMLIMIT=17GiB $(GO) test -count=1 -p 1 -v -timeout 150m -run 'Linearizable|Convergence|Simulation' ./controlplane/...
 	@$(MAKE) year
 	OVERLAYD_SOAK=1 OVERLAYD_CHURN=$(CHURN) $(GO) test -count=1 -v -timeout 90m -run 'CaptureCost|Cluster|CNI|DebianKernel|Swarm|Diagnosis|Docker|Doctor|Explain|MakeRelease|ManyNetworks|MTU|NarrowHops|ProbingCost|Sealed|Systemd|WithoutDaemon' ./bench/interop
+	OVERLAYD_SOAK=1 $(GO) test -count=1 -v -timeout 30m -run Limits ./bench/internal/nodebench
 	for mode in iptables nftables; do OVERLAYD_PROXY=$$mode $(GO) test -count=1 -v -timeout 30m ./bench/internal/kubernetes; done
 	bin/overlayctl lab run swarm
 	@round=0; while [ $$round = 0 ] || [ $$SECONDS -lt $(SOAKTIME) ]; do \
@@ -282,4 +293,4 @@ soak: build ## run the long tests and make year, then the namespace tests under 
 
 .PHONY: clean
 clean: ## remove build output and benchmark results
-	rm -rf bin dist bench.json
+	rm -rf bin dist bench.json bench.html

@@ -27,8 +27,8 @@ var runElsewhere = map[string]struct{ files, test, call string }{
 	"make package":               {"bench/interop/*_test.go", "func TestPackage(", `"make package`},
 	"make release":               {"bench/interop/*_test.go", "func TestMakeRelease(", `"make release`},
 	"overlayctl docker setup":    {"bench/interop/*_test.go", "func TestComposeCreatesNetwork(", `"docker setup"`},
-	"overlayctl bench --to NODE": {"bench/*/*_test.go", "func TestBenchTo(", `"--to"`},
-	"sudo make bench":            {"bench/compare/*_test.go", "func TestQuick(", ""},
+	"overlayctl bench --to NODE": {"bench/internal/nodebench/*_test.go", "func TestBenchTo(", "bench --to"},
+	"sudo make bench":            {"bench/compare/*_test.go", "func TestOverview(", `"--overview"`},
 	"sudo make deps test":        {".ci/run", "", "\nmake deps test\n"},
 }
 

@@ -61,8 +61,8 @@ func TestFirewall(t *testing.T) {
 	l.awaitClean("h1", "h2")
 }
 
-// TestBottlenecks sets up one limit at a time. With OVERLAYD_SOAK, each run has the default length and all contenders.
-func TestBottlenecks(t *testing.T) {
+// TestBenchLimits sets up one limit at a time. With OVERLAYD_SOAK, each run has the default length and all contenders.
+func TestBenchLimits(t *testing.T) {
 	for _, c := range []struct {
 		name           string
 		change         func(*testbed.Scenario)
