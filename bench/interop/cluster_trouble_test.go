@@ -125,7 +125,7 @@ func (m *member) knows() []string {
 // slowly.
 func (m *member) fresh() (names []string) {
 	m.t.Helper()
-	said := func() int { return strings.Count(m.daemon.log(), "listing this node's own copy") }
+	said := func() int { return strings.Count(m.daemon.log(), "listing this node's replica") }
 	settled(m.t, m.host.Name()+" to list what is not old", func() (bool, string) {
 		before := said()
 		names = m.knows()

@@ -421,7 +421,7 @@ func TestCNIWithoutLeader(t *testing.T) {
 	for _, m := range hosts[1:] {
 		settled(t, "the stock of "+m.host.Name(), func() (bool, string) {
 			log := m.daemon.log()
-			return strings.Contains(log, "put addresses in stock"), log
+			return strings.Contains(log, "reserved spare addresses"), log
 		})
 	}
 

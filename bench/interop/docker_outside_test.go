@@ -51,7 +51,7 @@ func dockerOutside(t *testing.T, a *dockerHost, b *member) {
 	a.ctl("network", "update", quiet, "--internal=false")
 	settled(t, "the container that is in the way to be named", func() (bool, string) {
 		text := a.ctl("cluster", "status")
-		return strings.Contains(text, "network quiet has another egress setting now"), text
+		return strings.Contains(text, "network quiet now differs in its egress setting"), text
 	})
 	a.docker("rm", "--force", "open", "closed", "friend")
 	a.ctl("network", "update", quiet, "--metadata") // any change makes the daemon check the engine now

@@ -136,7 +136,7 @@ func TestDocker(t *testing.T) {
 	t.Run("overlayd is killed, and with it the only manager", func(t *testing.T) {
 		settled(t, "the stock of "+b.host.Name(), func() (bool, string) {
 			log := b.daemon.log()
-			return strings.Contains(log, "put addresses in stock"), log
+			return strings.Contains(log, "reserved spare addresses"), log
 		})
 		a.kill()
 		waited := make(chan error, 1)

@@ -253,7 +253,7 @@ func explainsBeyond(t *testing.T, hosts []*member, ears []*ear) {
 			return true, ""
 		})
 	}
-	lead := fmt.Sprintf("this host leads it to %v:%d", ears[1].ip, earPort)
+	lead := fmt.Sprintf("this host forwards it (DNAT) to %v:%d", ears[1].ip, earPort)
 	explain(0, lead, "web1", hosts[1].address(), fmt.Sprintf("udp/%d", published))
 	if !ears[0].reachesAt(ears[1], netip.AddrPortFrom(netip.MustParseAddr(hosts[1].address()), published), linktest.Patience) {
 		t.Error("a published port leads nowhere")

@@ -125,7 +125,7 @@ func TestRoutedNetwork(t *testing.T) {
 	join(t, []*member{outsider, members[0], members[1]}, 1)
 	linktest.Lock(t)
 	members[0].ctl("network", "create", "open", "--subnet", "10.43.0.0/16")
-	members[0].refuses([]string{"way out", "--internal"}, "cni", "install", "open", "--routed")
+	members[0].refuses([]string{"has its own egress", "--internal"}, "cni", "install", "open", "--routed")
 	members[0].ctl("network", "create", "small", "--subnet", "10.44.0.0/28", "--internal")
 	members[0].refuses([]string{"/24 or larger"}, "cni", "install", "small", "--routed")
 	members[0].ctl("network", "create", network, "--subnet", "10.42.0.0/16", "--internal")

@@ -319,7 +319,7 @@ func TestBackupAndRestore(t *testing.T) {
 		{[]string{"backup", "/dev/null"}, "write the backup: /dev/null is not a regular file: choose another name, or - for the standard output"},
 		{[]string{"restore", filepath.Join(dir, "none")}, "read the backup: open " + dir + "/none: no such file or directory"},
 		{[]string{"restore", dir}, "read the backup: read " + dir + ": is a directory"},
-		{[]string{"restore", "-"}, "chunk: the backup is empty; send what Backup gave"},
+		{[]string{"restore", "-"}, "chunk: the backup is empty; send the output of Backup"},
 	} {
 		code, out, errs := call(t.Context(), none, c.args...)
 		if code != exitFailure || out != "" || errs != "overlayctl: "+c.want+"\n" {

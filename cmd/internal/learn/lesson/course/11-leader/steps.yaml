@@ -53,7 +53,7 @@ steps:
   - title: Kill the leader
     setup: |
       # h4 reserves its spare addresses a few seconds after its first container.
-      until daemon log h4 | grep -q 'addresses in stock'; do sleep 0.2; done
+      until daemon log h4 | grep -q 'reserved spare addresses'; do sleep 0.2; done
     ask: |
       It will all be over in seconds, so a small script does the typing. `measure` pings from c4 to the other containers, starts a
       container and creates a network, all at once. Run it by itself, to see a healthy cluster:
