@@ -68,7 +68,7 @@ func readReport(path string) (*report.Report, error) {
 	defer f.Close()
 	r, err := report.Decode(f)
 	if err != nil {
-		return nil, fmt.Errorf("show the results in %s: %w", path, err)
+		return nil, fmt.Errorf("show the results in %s: %v", path, err) // overlayctl would take a wrapped EOF for a lost daemon
 	}
 	return r, nil
 }

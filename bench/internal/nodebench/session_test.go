@@ -113,7 +113,7 @@ func TestBenchTo(t *testing.T) {
 // TestSession uses the API. It checks that the contenders differ as their names say, and that bad requests are refused.
 func TestSession(t *testing.T) {
 	l := up(t, nil)
-	for flags, want := range map[string]string{"--to h1": "h1 is this host", "--to h3": "h3", "--to h2 --port 22": "port 22 is out of range"} {
+	for flags, want := range map[string]string{"--to h1": "h1 is this host", "--to h3": "h3", "show /dev/null": "give a file", "--to h2 --port 22": "port 22 is out of range"} {
 		l.finish(l.ctl("h1", "bench "+flags), 1, want)
 	}
 	c := api.NewClient(l.Host("h1").Socket())
