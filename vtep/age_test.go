@@ -1,6 +1,6 @@
 //go:build !race
 
-// Before Go 1.27 testing/synctest does not go together with the race detector.
+// Before Go 1.27, testing/synctest does not work with the race detector.
 
 package vtep
 

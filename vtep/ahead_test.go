@@ -11,7 +11,8 @@ import (
 	"github.com/overlayd/overlayd/vtep/link/linktest"
 )
 
-// TestProgramAhead has a program of somebody else take what arrives before ours sees it. The status names it, until it is gone.
+// TestProgramAhead attaches a foreign program that consumes incoming packets first. The status names it until it is
+// detached.
 func TestProgramAhead(t *testing.T) {
 	p := newPair(t)
 	p.enter(t, 0)

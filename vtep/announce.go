@@ -14,8 +14,8 @@ import (
 	"github.com/overlayd/overlayd/vtep/stations"
 )
 
-// maxAnnouncements limits the announcements that wait, and so the memory for them. Further ones are dropped, and the
-// caches that they would have corrected expire as usual.
+// maxAnnouncements bounds the announcement queue. Further announcements are dropped, and the stale neighbour cache
+// entries expire as usual.
 const maxAnnouncements = 65536
 
 // announcement is an IP address that has moved to another station. Containers of this host that have talked to the
@@ -26,7 +26,7 @@ type announcement struct {
 	mac addr.MAC
 }
 
-// announcements are waiting to be sent, so that the caller does not have to wait.
+// announcements is the queue of unsent announcements. It keeps callers from blocking.
 type announcements struct {
 	mu      sync.Mutex
 	waiting []announcement
@@ -79,7 +79,7 @@ func (v *VTEP) makeAnnouncements() {
 	out := make([]byte, suppress.MaxReplyLen)
 	for _, w := range waiting {
 		if owner, ok := w.n.fwd.Neighbors.Lookup(w.ip); !ok || owner != w.mac || !slices.Contains(v.networks, w.n) {
-			continue // something has changed since
+			continue // the announcement is stale
 		}
 		frame, ok := suppress.Announce(w.ip, w.mac, out)
 		if !ok {

@@ -13,8 +13,7 @@ import (
 	"github.com/overlayd/overlayd/vtep/link/linktest"
 )
 
-// knowTo makes a container believe in the MAC of an address, as if it had spoken with it a moment ago. By itself it would
-// doubt that after 15 seconds at the earliest.
+// knowTo adds a fresh neighbour entry to a container. The kernel would not revalidate it for at least 15 seconds.
 func knowTo(t *testing.T, container string, ip netip.Addr, mac addr.MAC) {
 	t.Helper()
 	linktest.In(t, container, func() {
@@ -25,7 +24,7 @@ func knowTo(t *testing.T, container string, ip netip.Addr, mac addr.MAC) {
 	})
 }
 
-// entire asks for a list until nothing came or went meanwhile.
+// entire retries a netlink dump until it is not interrupted.
 func entire[T any](list func() ([]T, error)) (all []T, err error) {
 	for all, err = list(); errors.Is(err, netlink.ErrDumpInterrupted); {
 		all, err = list()
@@ -55,8 +54,8 @@ func learns(t *testing.T, container string, ip netip.Addr, mac addr.MAC) {
 	})
 }
 
-// An address that comes back with another MAC is reached by those who knew it at once, and not when their caches age: on
-// another host with its old station still there or long gone, and on this one.
+// When an address moves to another MAC, neighbour caches are updated at once. This covers local and remote moves,
+// whether or not the old station still exists.
 func TestAddressesThatChangeTheirMACAreAnnounced(t *testing.T) {
 	c := newCluster(t)
 	h, near := c.hosts[0], c.containers[0]

@@ -16,15 +16,15 @@ import (
 	"github.com/overlayd/overlayd/vtep/link"
 )
 
-// job is one NetworkSpec on its way through Apply.
+// job tracks one NetworkSpec during Apply.
 type job struct {
 	spec *NetworkSpec
 	NetworkResult
 	n  *network // nil: the network does not exist
 	at string   // prefix of the network's fields in errors
-	// force makes an attachment follow its NetNS path, and gives it the ports that are free.
+	// force resolves the NetNS path of each attachment again, and publishes its free ports even if others are taken.
 	force bool
-	// undo takes back what depends on NAT rules that could not be written.
+	// undo rolls back the changes that depend on NAT rules, if writing the rules fails.
 	undo []func(error)
 }
 
@@ -99,11 +99,11 @@ func (v *VTEP) Prune(keep []addr.VNI) error {
 // Problems returns the current failures that cost traffic, or put it at risk.
 func (v *VTEP) Problems() []health.Problem { return v.health.Problems() }
 
-// maxOverlapped is how many networks are worked on at a time.
+// maxOverlapped is the number of networks processed concurrently.
 const maxOverlapped = 16
 
-// overlap calls f for all items, side by side, because the kernel waits some milliseconds for each device and rule set. f runs
-// in the network namespace of the caller.
+// overlap calls f for all items concurrently, because the kernel waits some milliseconds for each device and rule set.
+// f runs in the caller's network namespace.
 func overlap[T any](items []T, f func(T)) {
 	var next atomic.Int64
 	work := func() error {
@@ -118,7 +118,7 @@ func overlap[T any](items []T, f func(T)) {
 			defer here.Close()
 			defer helpers.Wait()
 			for range min(len(items), maxOverlapped) - 1 {
-				helpers.Go(func() { _ = here.Do(work) }) // the caller does what a helper cannot
+				helpers.Go(func() { _ = here.Do(work) }) // on failure the caller takes over the items
 			}
 		}
 	}

@@ -426,7 +426,7 @@ func TestApplyPorts(t *testing.T) {
 	}
 	n.open(8000, 9000)
 
-	// What needs new rules is taken back while they cannot be written.
+	// Changes that need new rules are rolled back if the rules cannot be written.
 	release := ownTable(t, unix.NFPROTO_INET, "overlayd-nat")
 	other := n.routed(1, 1)
 	if r := ports(8002); !strings.Contains(r.PortErr, "NAT rules") || len(r.Published) != 2 {

@@ -19,7 +19,7 @@ import (
 // An attachment has three parts: a station in the forwarding tables, an interface in package sandbox, and the masquerade
 // and DNAT rules of package egress. The host routes for its containers by a gateway interface: an attachment with Router set.
 
-// hostNetNS is the network namespace of this process, in which all of its threads are unless they have entered another.
+// hostNetNS is the network namespace of this process, unless the thread has entered another.
 const hostNetNS = "/proc/thread-self/ns/net"
 
 func gatewayDevice(vni addr.VNI) string { return nat.DevicePrefix + vni.String() }
@@ -46,7 +46,7 @@ func (v *VTEP) applyAttachments(jobs []*job) {
 	}
 	for _, gateways := range []bool{true, false} {
 		v.attachAll(jobs, gateways)
-		// Containers get no default route by way of a new gateway interface before it has its rules.
+		// A new gateway interface needs its rules before containers get a default route through it.
 		if gateways && !slices.ContainsFunc(jobs, func(j *job) bool { return len(j.undo) > 0 }) {
 			continue
 		}
@@ -150,7 +150,7 @@ func (v *VTEP) attachAll(jobs []*job, gateways bool) {
 	}
 }
 
-// interfaceSpec returns what package sandbox needs of an attachment. It gets no default route by way of an unreachable address.
+// interfaceSpec converts an attachment to a sandbox.Spec. It omits default routes through unreachable gateways.
 func interfaceSpec(n *network, a *Attachment, unreachable []netip.Addr) sandbox.Spec {
 	s := sandbox.Spec{
 		ID: a.ID, Name: a.Name, NetNS: a.NetNS, Interface: a.Interface, MAC: a.MAC, Addresses: a.Addresses, Gateways: a.Gateways,
@@ -164,7 +164,7 @@ func interfaceSpec(n *network, a *Attachment, unreachable []netip.Addr) sandbox.
 	return s
 }
 
-// unregistered reports whether a mapping that is gone by now has taken the MAC or an address of an attachment.
+// unregistered reports whether an attachment lost its MAC or an address to a mapping that has since been removed.
 func (n *network) unregistered(a *Attachment) bool {
 	id, known := n.fwd.FDB.LookupStatic(a.MAC)
 	return !known || id == fdb.Local && slices.ContainsFunc(a.Addresses, func(p netip.Prefix) bool {
@@ -230,7 +230,7 @@ func (v *VTEP) connect(n *network, spec sandbox.Spec, mode sandbox.Mode) (create
 	return created, nil
 }
 
-// setEgress gives package egress the addresses and published ports of an attachment. One that has failed keeps the
+// setEgress passes the addresses and published ports of an attachment to package egress. A failed attachment keeps the
 // rules that an earlier process wrote for its interface.
 func (v *VTEP) setEgress(j *job, a *Attachment, r *AttachmentResult) {
 	var e egress.Endpoint
@@ -265,8 +265,8 @@ func egressOf(c *Network, a *Attachment, addresses []netip.Prefix, aside []netip
 	return egress.Endpoint{ID: a.ID, Name: a.Name, Network: c.Name, Addresses: addresses, Aside: aside, Ports: a.Published, PortsHeld: a.PortsHeld}
 }
 
-// keepFailed protects what an earlier process left of a network that could not be created: its sandbox, and the NAT rules that
-// follow from the spec. v.change is held.
+// keepFailed preserves the existing sandbox and NAT rules of a network that could not be created. It derives the rules
+// from the spec. v.change is held.
 func (v *VTEP) keepFailed(spec *NetworkSpec) {
 	if !spec.Sandbox || slices.ContainsFunc(v.networks, func(n *network) bool { return n.cfg.VNI == spec.VNI }) {
 		return
@@ -284,7 +284,7 @@ func (v *VTEP) keepFailed(spec *NetworkSpec) {
 	v.egress.Retain(spec.VNI, func(id string) bool { return kept[id] })
 }
 
-// Attachments returns what is attached to a network, sorted by ID; nothing if there is no such network.
+// Attachments returns the attachments of a network, sorted by ID, or nil if the network does not exist.
 func (v *VTEP) Attachments(network string) (out []Attached) {
 	n, err := v.named(network)
 	if err != nil {
@@ -309,7 +309,7 @@ func (v *VTEP) status(n *network, i *sandbox.Interface) Attached {
 	return a
 }
 
-// phrases joins those that are not empty.
+// phrases joins the non-empty strings with semicolons.
 func phrases(all ...string) string {
 	return strings.Join(slices.DeleteFunc(all, func(s string) bool { return s == "" }), "; ")
 }

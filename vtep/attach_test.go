@@ -74,7 +74,7 @@ func newCluster(t *testing.T) *cluster {
 	return c
 }
 
-// startAt starts the VTEP of host i as after a restart: with nothing, and then all that is known.
+// startAt starts an empty VTEP on host i, as after a restart, and then configures it.
 func (c *cluster) startAt(t *testing.T, i int) {
 	t.Helper()
 	c.enter(t, i)
@@ -185,7 +185,8 @@ func TestInterfaceNames(t *testing.T) {
 			}
 		}
 	}
-	// A path will do as well as a name, and what is asked for again under another name keeps its own, and says so.
+	// A path works like a name. An interface that is attached again under another name keeps its name, and the status
+	// reports that.
 	a := endpoint(1, "/run/netns/"+container)
 	a.Interface, a.Gateways = "other", nil
 	if got, err := v.Attach("blue", a); err != nil || got.Interface != "eth2" || !strings.Contains(got.Problem, "eth2") {
@@ -210,7 +211,7 @@ func TestInterfaceNames(t *testing.T) {
 	}
 }
 
-// A default route that is there stays, and is no reason to fail.
+// An existing default route is kept and is not an error.
 func TestDefaultRouteOfTheContainerStays(t *testing.T) {
 	newPair(t)
 	v := sandboxVTEP(t)
@@ -233,7 +234,7 @@ func TestDefaultRouteOfTheContainerStays(t *testing.T) {
 			routes, err := entire(func() ([]netlink.Route, error) { return netlink.RouteList(linktest.Device(t, c.dev), c.family) })
 			linktest.Must(t, err)
 			if !slices.ContainsFunc(routes, func(r netlink.Route) bool { return r.Gw != nil }) {
-				t.Errorf("no default route by way of %s: %v", c.dev, routes)
+				t.Errorf("no default route via %s: %v", c.dev, routes)
 			}
 		}
 	})
@@ -261,7 +262,7 @@ func TestFailedAttachmentsLeaveNothing(t *testing.T) {
 		"folder":              {func(a *Attachment) { a.NetNS = ".." }, "netns", "folder"},
 		"relative path":       {func(a *Attachment) { a.NetNS = "../netns/" + container }, "netns", "absolute"},
 		"no such process":     {func(a *Attachment) { a.NetNS = "/proc/0/ns/net" }, "netns", "nothing is at"},
-		"file":                {func(a *Attachment) { a.NetNS = "/etc/passwd" }, "netns", "no namespace"},
+		"file":                {func(a *Attachment) { a.NetNS = "/etc/passwd" }, "netns", "not a namespace"},
 		"other kind":          {func(a *Attachment) { a.NetNS = "/proc/self/ns/mnt" }, "netns", "another kind"},
 		"sandbox":             {func(a *Attachment) { a.NetNS = n.sandbox.Name() }, "", "is the sandbox"},
 		"ID":                  {func(a *Attachment) { a.ID = "../x" }, "id", "letters"},
@@ -269,14 +270,14 @@ func TestFailedAttachmentsLeaveNothing(t *testing.T) {
 		"long interface":      {func(a *Attachment) { a.Interface = "0123456789abcdef" }, "interface", "15 bytes"},
 		"interface is a path": {func(a *Attachment) { a.Interface = "../all" }, "interface", "must not"},
 		"interface taken":     {func(a *Attachment) { a.Interface = "lo" }, "", `"lo" already`},
-		"no MAC":              {func(a *Attachment) { a.MAC = addr.MAC{} }, "mac", "one station"},
-		"group MAC":           {func(a *Attachment) { a.MAC = addr.Broadcast }, "mac", "one station"},
+		"no MAC":              {func(a *Attachment) { a.MAC = addr.MAC{} }, "mac", "not a unicast MAC"},
+		"group MAC":           {func(a *Attachment) { a.MAC = addr.Broadcast }, "mac", "not a unicast MAC"},
 		"gateway's MAC":       {func(a *Attachment) { a.MAC = gatewayMAC(42) }, "mac", "gateway"},
 		"MAC taken":           {func(a *Attachment) { a.MAC = frametest.MAC(101) }, "mac", "endpoint"},
 		"no address":          {func(a *Attachment) { a.Addresses[0] = netip.Prefix{} }, "addresses[0]", "missing"},
-		"group address":       {func(a *Attachment) { a.Addresses[1] = netip.MustParsePrefix("ff02::1/64") }, "addresses[1]", "one host"},
-		"loopback":            {func(a *Attachment) { a.Addresses[0] = netip.MustParsePrefix("127.0.0.9/8") }, "addresses[0]", "not an address"},
-		"link-local":          {func(a *Attachment) { a.Addresses[1] = netip.MustParsePrefix("fe80::9/64") }, "addresses[1]", "not an address"},
+		"group address":       {func(a *Attachment) { a.Addresses[1] = netip.MustParsePrefix("ff02::1/64") }, "addresses[1]", "not a unicast address"},
+		"loopback":            {func(a *Attachment) { a.Addresses[0] = netip.MustParsePrefix("127.0.0.9/8") }, "addresses[0]", "loopback or link-local"},
+		"link-local":          {func(a *Attachment) { a.Addresses[1] = netip.MustParsePrefix("fe80::9/64") }, "addresses[1]", "loopback or link-local"},
 		"address taken":       {func(a *Attachment) { a.Addresses[1] = netip.PrefixFrom(inside6(1), 64) }, "addresses[1]", "endpoint"},
 		"gateway's address":   {func(a *Attachment) { a.Addresses[0] = netip.PrefixFrom(gateway4, 24) }, "addresses[0]", "gateway"},
 		"address twice":       {func(a *Attachment) { a.Addresses = append(a.Addresses, a.Addresses[0]) }, "addresses[2]", "twice"},
@@ -298,12 +299,12 @@ func TestFailedAttachmentsLeaveNothing(t *testing.T) {
 			t.Errorf("%s: tables %v, %v before", name, now, before)
 		}
 	}
-	// The last step in the container fails: its gateway is itself, by an address that it has elsewhere.
+	// The last step in the container fails, because the gateway is one of its own addresses.
 	linktest.In(t, container, func() {
 		linktest.Must(t, netlink.LinkAdd(&netlink.Bridge{LinkAttrs: netlink.LinkAttrs{Name: "x0"}}),
 			link.SetUp("x0"), link.AddAddress("x0", netip.PrefixFrom(gateway6, 128)))
 	})
-	if _, err := v.Attach("blue", endpoint(0, container)); err == nil || !strings.Contains(err.Error(), "default route by way of fd42::1") {
+	if _, err := v.Attach("blue", endpoint(0, container)); err == nil || !strings.Contains(err.Error(), "default route via fd42::1") {
 		t.Errorf("with itself for a gateway: %v", err)
 	}
 	linktest.In(t, container, func() {

@@ -17,7 +17,7 @@ import (
 	"github.com/overlayd/overlayd/vtep/link/linktest"
 )
 
-// shape lists what there is of a device in the namespace that the test is in: sizes, addresses and routes.
+// shape lists the sizes, addresses and routes of a device in the current namespace.
 func shape(t *testing.T, device string) (out []string) {
 	t.Helper()
 	l, err := netlink.LinkByName(device)
@@ -59,8 +59,8 @@ func downAndUp(l netlink.Link) error {
 	return errors.Join(netlink.LinkSetDown(l), netlink.LinkSetUp(l))
 }
 
-// What a container, or somebody who enters it, does to its interface is undone, but for its being down: of that the status says what
-// to do.
+// Changes to a container's interface are reverted. An interface that was set down stays down, and the status gives the
+// fix.
 func TestChangedContainersHeal(t *testing.T) {
 	c := newCluster(t)
 	h, container := c.hosts[0], c.containers[0]
@@ -148,7 +148,7 @@ func TestBridgesInContainersStay(t *testing.T) {
 	reaches(t, c.containers[0], inside4(1), 56)
 }
 
-// The host's own port on a network comes back whatever becomes of it.
+// The gateway interface is restored after any change.
 func TestHostPortHeals(t *testing.T) {
 	c := newOpenCluster(t)
 	const port = "ovh-42"
@@ -187,7 +187,7 @@ func TestHostPortHeals(t *testing.T) {
 	}
 }
 
-// An interface that a container tool has configured gets back what the tool gave it.
+// An interface that a container runtime has configured gets back what the tool gave it.
 func TestChangedHandoversHeal(t *testing.T) {
 	c := newCluster(t)
 	h, container := c.hosts[0], linktest.Named(t, "tool")

@@ -17,15 +17,15 @@ type (
 
 // How a path MTU was learned.
 const (
-	LearnedRoute = peers.LearnedRoute // it is that of the route
+	LearnedRoute = peers.LearnedRoute // taken from the route
 	LearnedProbe = peers.LearnedProbe // the VTEP has acknowledged a datagram of this size
 )
 
 // StateNotProbed is the state of a candidate where path probes are off.
 const StateNotProbed = peers.StateNotProbed
 
-// Peers returns what is known of every remote VTEP that takes part in a network, sorted by address.
+// Peers returns the status of every remote VTEP that is a member of a network, sorted by address.
 func (v *VTEP) Peers() []PeerStatus { return v.peers.Peers() }
 
-// Paths returns how each remote VTEP is reached that is probed or takes part in a network, sorted by name.
+// Paths returns the path to each remote VTEP that is probed or is a member of a network, sorted by name.
 func (v *VTEP) Paths() []PathStatus { return v.peers.Paths() }

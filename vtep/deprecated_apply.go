@@ -56,7 +56,7 @@ func (v *VTEP) SetMapping(name string, m addr.Mapping) error {
 	return v.changeNetwork(name, func(n *network) error { return v.setMapping(n, m) })
 }
 
-// RemoveMapping removes a station behind another host. It is no error if the station is unknown, or attached to this
+// RemoveMapping removes a station behind another host. It is not an error if the station is unknown, or attached to this
 // host now. The error wraps ErrNoNetwork.
 func (v *VTEP) RemoveMapping(name string, mac addr.MAC) error {
 	n, err := v.named(name)
@@ -77,8 +77,8 @@ func (v *VTEP) applyOne(n *network, force bool, attachments ...Attachment) *job 
 	return j
 }
 
-// Attach applies one attachment. An interface that exists is repaired at once, and follows a.NetNS into the namespace that it
-// leads to now. The error wraps ErrNoNetwork, a *ConfigError, or link.ErrNoNamespace. Then there is no new interface.
+// Attach applies one attachment. An existing interface is repaired at once, in the namespace that a.NetNS now refers
+// to. The error wraps ErrNoNetwork, a *ConfigError, or link.ErrNoNamespace. On error no interface is created.
 func (v *VTEP) Attach(name string, a Attachment) (got Attached, err error) {
 	err = v.changeNetwork(name, func(n *network) error {
 		r := v.applyOne(n, true, a).Attachments[0]
@@ -91,7 +91,7 @@ func (v *VTEP) Attach(name string, a Attachment) (got Attached, err error) {
 }
 
 // Detach removes an interface, and forgets its addresses unless they are mapped to another host by now. An endpoint that is not
-// attached is no error. The error wraps ErrNoNetwork if there is no such network.
+// attached is not an error. The error wraps ErrNoNetwork if there is no such network.
 func (v *VTEP) Detach(name, id string) error {
 	return v.changeNetwork(name, func(n *network) error {
 		if n.sandbox == nil {
@@ -102,7 +102,8 @@ func (v *VTEP) Detach(name, id string) error {
 	})
 }
 
-// Publish replaces Attachment.Published of a container. The error wraps ErrNoNetwork or a *ConfigError, and then all is as it was.
+// Publish replaces Attachment.Published of a container. The error wraps ErrNoNetwork or a *ConfigError. On error
+// nothing changes.
 func (v *VTEP) Publish(name, id string, ports []Published) error {
 	return v.changeNetwork(name, func(n *network) error {
 		i := n.sandbox.Get(id)
@@ -135,15 +136,15 @@ func (n *network) unclaimed() ([]string, error) {
 	return slices.DeleteFunc(ids, func(id string) bool { return !n.sandbox.IsLeft(id) }), err
 }
 
-// Orphans returns the VNIs of sandboxes that a VTEP on this host has left, and that are of no network now.
+// Orphans returns the VNIs of leftover sandboxes on this host that belong to no current network.
 func (v *VTEP) Orphans() ([]addr.VNI, error) {
 	v.change.Lock()
 	defer v.change.Unlock()
 	return v.sandboxes.Orphans(nil)
 }
 
-// RemoveOrphans removes the sandboxes that Orphans lists, those of keep apart, with the containers' interfaces in them,
-// and returns which it has removed.
+// RemoveOrphans removes the sandboxes that Orphans lists, except those in keep, with their container interfaces. It
+// returns the removed VNIs.
 func (v *VTEP) RemoveOrphans(keep []addr.VNI) (removed []addr.VNI, err error) {
 	v.change.Lock()
 	defer v.change.Unlock()

@@ -1,13 +1,13 @@
-// Package vtep is the tunnel end point. It owns the file descriptors and goroutines between the TAPs of its networks
-// and the UDP sockets of the underlay. dataplane/forward decides what happens to each frame.
+// Package vtep implements the VXLAN tunnel endpoint. It owns the file descriptors and goroutines between the TAPs of
+// its networks and the UDP sockets of the underlay. dataplane/forward decides what happens to each frame.
 //
 // Where to look:
 //
-//   - frames on their way: worker.go; on the fast path: packages internal/tables and internal/hooks; frames that wait
-//     for news: waits.go
+//   - userspace forwarding: worker.go; the fast path: packages internal/tables and internal/hooks; frames that wait for
+//     a mapping: waits.go
 //   - desired state: spec.go, apply.go (Apply and Prune)
-//   - networks: networks.go (add, remove, peers, mappings), network.go (the TAP), package stations (who is behind which
-//     VTEP), announce.go
+//   - networks: networks.go (add, remove, peers, mappings), network.go (the TAP), package stations (MAC to VTEP),
+//     announce.go
 //   - containers: attach.go, and from there packages internal/sandbox (bridge, veths, guard rules) and internal/egress
 //     (masquerade, DNAT for published ports); resolver.go (DNS)
 //   - MTUs: mtu.go (of a network's interfaces), package internal/peers (what the paths carry)
@@ -23,7 +23,7 @@
 //     batch from a socket, has forward.Ingress turn it into items, and writes these to the TAPs.
 //   - watch, one: when links, addresses or routes change, it derives the MTUs again, moves to another underlay
 //     address if necessary, and wakes the prober.
-//   - ports, one: after watch, tells reconcile which gateway interfaces somebody has changed.
+//   - ports, one: runs after watch, and tells reconcile which gateway interfaces were modified.
 //   - sharing, two: after watch or unknown VNIs, list the other VXLAN devices on the port; see package internal/steer.
 //   - age, one: removes learned MAC addresses that have been silent.
 //   - announcer, one: tells containers of this host when an IP address has moved to another station.
@@ -40,8 +40,7 @@
 //   - prober, one, of package pathmtu: probes the paths to other VTEPs.
 //   - paths, one: applies the results of the prober to addresses and MTUs. The prober itself must answer probes at
 //     once, so it does not wait for that.
-//   - remind, one for each worker, now and then while frames wait for news of stations: wakes the worker; see
-//     waits.go.
+//   - remind, one for each worker, on a timer while frames wait for mappings: wakes the worker; see waits.go.
 //   - await keys, one for a second after a restart; see restart.go.
 //   - watchdog, two under systemd: probe the workers and VTEP.change.
 //   - halt, one: wakes the workers when the context ends.
@@ -55,20 +54,19 @@
 //
 // Capture reads packets on the goroutine of its caller.
 //
-// Networks, their peers, stations and attached containers come and go at any time: see Apply. A
-// network of the host has its TAP among the host's interfaces. A network with a sandbox has it in its own network
-// namespace, on a bridge with a port for each container; see package link. Package link works in a sandbox on threads
-// that enter it, with a goroutine for each piece of work, and waits for that.
+// Networks, peers, stations and containers can be added and removed at any time: see Apply. The TAP of a host network
+// is in the host's network namespace. A network with a sandbox has its own namespace, where a bridge connects the TAP
+// and one port per container. Package link runs each sandbox operation on a goroutine whose thread enters that
+// namespace, and waits for it.
 //
 // The configured state of a network (types stations.Table, Network, Attachment) is kept apart from its actual state, so
-// that reconcile can compare them. The mutex VTEP.change serialises changes, but not the checks of sandboxes.
-// Workers learn of a change by a function that they call between two batches. What is taken away from a worker is closed
-// only after that, so no frame is written to a closed TAP.
+// that reconcile can compare them. The mutex VTEP.change serialises changes, but not sandbox checks. Workers apply a
+// change by calling a function between two batches. A descriptor is closed only after its worker has released it, so no
+// frame is written to a closed TAP.
 //
-// A remote VTEP is named by one address, which peers and mappings use, and may be reached at several: see Node.
-// Datagrams to it go to the address that the prober has chosen, and frames from any of its addresses count as its
-// own. The interfaces of a network follow the settled size of a path. While a path is being searched, the packet path
-// makes frames fit.
+// One address identifies a remote VTEP in peers and mappings, but the VTEP may be reachable at several: see Node.
+// Datagrams go to the address that the prober has chosen, and are accepted from all of them. Interface MTUs follow the
+// settled path MTU. During a path MTU search, the packet path makes frames fit.
 //
 // Workers share forward.Tables, which they read without locks. Each queue of a TAP has a mutex for writing, because a
 // TAP may have fewer queues than there are workers. Senders hold a read lock for a batch, so that sockets can be

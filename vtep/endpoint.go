@@ -51,8 +51,8 @@ func (v *VTEP) openEndpoint(a netip.Addr) (*underlay.Endpoint, error) {
 	return e, nil
 }
 
-// openAtPort opens an endpoint behind the kernel's socket if it can, and otherwise binds the port. It tries the first way also
-// after that has failed for another address, because an endpoint that is open already may hold the port.
+// openAtPort opens an endpoint behind the kernel's VXLAN socket, and falls back to binding the port. It tries the
+// kernel's socket even after a failure for another address, because an open endpoint may already hold the port.
 func openAtPort(port *steer.Port, f *features, c underlay.Config) (*underlay.Endpoint, error) {
 	if port == nil || !f.on(FeatureFastPath) && !port.InUse() {
 		return steer.Bind(c, FeatureTunnelGRO+" is off ("+f.whyOff(FeatureTunnelGRO)+")")
@@ -68,7 +68,8 @@ func openAtPort(port *steer.Port, f *features, c underlay.Config) (*underlay.End
 	return e, err
 }
 
-// watchUnknownVNIs notifies wake when datagrams with unknown VNIs have come. It looks less often while they keep coming.
+// watchUnknownVNIs notifies wake when datagrams with unknown VNIs have arrived. It polls less often while they keep
+// arriving.
 func watchUnknownVNIs(ctx context.Context, drops *forward.Drops, wake loop.Signal) {
 	var seen uint64
 	for pause := reconcileEvery; loop.Sleep(ctx, loop.UntilWhole(time.Now(), pause)); {
@@ -92,7 +93,7 @@ func followSharing(ctx context.Context, port *steer.Port, programs *hooks.Set, w
 			shared = !shared
 			programs.RepairUnderlay(time.Now(), true)
 		}
-		loop.Sleep(ctx, reconcileShare*took) // it asks every namespace of the host
+		loop.Sleep(ctx, reconcileShare*took) // FindOthers queries every namespace of the host
 		if again {
 			return sharedPoll
 		}

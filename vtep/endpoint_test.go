@@ -78,7 +78,7 @@ func (h *host) feature(name string) Feature {
 	return all[slices.IndexFunc(all, func(f Feature) bool { return f.Name == name })]
 }
 
-// A card joins the inner TCP of a plain network and, at the same time, the datagrams of an encrypted one.
+// GRO coalesces the inner TCP of a plain network and, at the same time, the datagrams of an encrypted one.
 func TestCardJoinsPlainAndEncrypted(t *testing.T) {
 	secret := func(i int) netip.Addr { return netip.AddrFrom4([4]byte{10, 43, 0, byte(1 + i)}) }
 	for family := range underlays {

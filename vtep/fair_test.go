@@ -11,9 +11,8 @@ import (
 	"github.com/overlayd/overlayd/vtep/link/linktest"
 )
 
-// A flow that sends more than can be carried loses what is its own. Others wait, and are lost, behind the frames of
-// their lane and not behind all. That nothing can be carried for a while is because a VTEP stands still: that of the
-// sender, so that the TAP fills, or that of the receiver, so that its socket does.
+// An overloading flow causes delay and loss only in its own lane. The test pauses the sending VTEP to fill the TAP, or
+// the receiving VTEP to fill its socket.
 func TestFloodLeavesOtherFlowsAlone(t *testing.T) {
 	const flows, each = 64, 10
 	const least = flows * 3 / 4 // that lose nothing: one lane of 16 has the flood; of two lanes for two workers, one would
@@ -48,7 +47,7 @@ func TestFloodLeavesOtherFlowsAlone(t *testing.T) {
 
 		came, whole := [flows]int{}, 0
 		b := make([]byte, 10)
-		// What is not lost is on its way: the end is that nothing comes for long, if too little has come.
+		// Wait for the packets in flight, and give up after a long silence.
 		for left, last := flows*each, time.Now(); left > 0; {
 			over := time.Since(last) > linktest.Patience // before the look, as this one may stand still, too
 			linktest.Must(t, quiet.SetReadDeadline(time.Now().Add(time.Second)))
@@ -69,7 +68,7 @@ func TestFloodLeavesOtherFlowsAlone(t *testing.T) {
 	}
 }
 
-// idle awaits that the host has sent on what waits in its TAP.
+// idle waits until the host has drained its TAP.
 func (h *host) idle() {
 	h.t.Helper()
 	const long = 200 * time.Millisecond

@@ -8,7 +8,7 @@ import (
 	"github.com/overlayd/overlayd/vtep/internal/tables"
 )
 
-// openFastPath finds out whether the kernel can forward by itself, if that is wanted.
+// openFastPath sets up the BPF fast path if it is enabled and the kernel supports it.
 func (v *VTEP) openFastPath() {
 	if v.cfg.Underlay.Checksum == ChecksumOn {
 		v.features.missing(FeatureFastPath, errors.New("its datagrams have no outer UDP checksum, but underlay.checksum requires one"))

@@ -15,14 +15,14 @@ import (
 	"github.com/overlayd/overlayd/vtep/link/linktest"
 )
 
-// said returns how often the log of a host has a text.
+// said counts the occurrences of a text in a host's log.
 func (h *host) said(text string) int {
 	h.t.Helper()
 	return strings.Count(h.tell("log").Text, text)
 }
 
-// What keeps programs from a TAP, here a device in the way of its relay, does not keep them for ever: it is tried again, less
-// and less often, and the log tells of it once, and of the end.
+// A failed attachment is retried with backoff; here another device has the transit veth's name. The failure and the
+// recovery are each logged once.
 func TestHooksAreTriedAgain(t *testing.T) {
 	c := newCluster(t)
 	reaches(t, c.containers[0], inside4(1), 56)
@@ -55,7 +55,7 @@ func TestHooksAreTriedAgain(t *testing.T) {
 	conserved(t, "blue", h.network().Counters)
 }
 
-// The same for what comes in by a device of the underlay, where others have taken all places.
+// The same holds for an underlay device on which other programs use all slots.
 func TestUnderlayHooksAreTriedAgain(t *testing.T) {
 	c := newCluster(t)
 	c.hosts[0].tell("stop")

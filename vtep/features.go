@@ -12,27 +12,27 @@ const (
 	FeatureTAPVNet       = "tap-vnet"            // virtio-net header; without it, the water backend
 	FeatureTAPTSO        = "tap-tso"             // TCP superframes at the TAP
 	FeatureTAPUSO        = "tap-uso"             // UDP superframes at the TAP
-	FeatureTAPMultiqueue = "tap-multiqueue"      // several queues a TAP
-	FeatureFairQueues    = "fair-queues"         // several queues a worker, over which flows are spread
+	FeatureTAPMultiqueue = "tap-multiqueue"      // several queues per TAP
+	FeatureFairQueues    = "fair-queues"         // flows are spread over several queues per worker
 	FeatureUDPGSO        = "udp-gso"             // UDP_SEGMENT
 	FeatureUDPGRO        = "udp-gro"             // UDP_GRO
 	FeatureUDPBatch      = "udp-batch"           // recvmmsg and sendmmsg with more than one message
 	FeatureSourcePorts   = "source-port-entropy" // a pool of source ports
 	FeatureGSOMaxSize    = "gso-max-size"        // TCP superframes sized to fit one send
 	FeatureTunnelGSO     = "tunnel-gso"          // a part of the fast path; turning it off has no effect
-	FeatureBulkPoll      = "bulk-poll"           // a worker does not sleep between superframes that come fast
-	FeaturePrecedence    = "precedence"          // workers run before other programs
+	FeatureBulkPoll      = "bulk-poll"           // workers poll between superframes of a fast flow
+	FeaturePrecedence    = "precedence"          // workers get a higher scheduling priority
 	FeatureFastPath      = "fast-path"           // BPF programs forward the traffic of known stations
 	FeatureTunnelGRO     = "tunnel-gro"          // a kernel VXLAN socket holds the port, for the card's GRO and for sharing
-	FeaturePathProbes    = "path-probes"         // proof of what each path carries, and of which address is best
-	FeaturePortGuard     = "port-guard"          // nftables rules that keep containers of one host from posing as each other
+	FeaturePathProbes    = "path-probes"         // probes measure path MTUs and choose peer addresses
+	FeaturePortGuard     = "port-guard"          // nftables anti-spoofing rules between containers of one host
 	FeatureDNS           = "dns"                 // a DNS server for the containers of each network, at an address of its own
 
 	FeatureTCX                  = "tcx"                   // the programs are attached by tcx; without it, as classic tc filters
 	FeaturePersistentForwarding = "persistent-forwarding" // the programs go on forwarding for containers while no daemon runs
 )
 
-// featureTable lists all features, each with those that it needs.
+// featureTable lists all features and their dependencies.
 var featureTable = []struct {
 	name  string
 	needs []string
@@ -68,12 +68,12 @@ func FeatureNames() []string {
 	return names
 }
 
-// features keeps what is on and why the rest is off. Any goroutine may use it: what is missing may turn out
-// while the VTEP runs and its status is read.
+// features records which features are off, and why. It is safe for concurrent use, because a feature may turn out to be
+// unsupported while the VTEP runs.
 type features struct {
 	mu  sync.Mutex
 	off map[string]string // guarded by mu
-	// suspended holds what is on and does not work at the moment, at least not everywhere; guarded by mu.
+	// suspended holds the enabled features that are currently degraded; guarded by mu.
 	suspended map[string]string
 }
 
@@ -92,7 +92,7 @@ func newFeatures(disable []string) (*features, error) {
 	return f, nil
 }
 
-// followNeeds turns off the features that need one which is off. f.mu is held, or f is new.
+// followNeeds turns off the features with a disabled dependency. f.mu is held, or f is new.
 func (f *features) followNeeds() {
 	for _, row := range featureTable {
 		for _, needed := range row.needs {
@@ -112,7 +112,7 @@ func (f *features) whyOff(name string) string {
 	return f.off[name]
 }
 
-// missing notes why a feature that was asked for is not there. The first reason stands.
+// missing turns a feature off if err is not nil. The first reason is kept.
 func (f *features) missing(name string, err error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -122,7 +122,7 @@ func (f *features) missing(name string, err error) {
 	}
 }
 
-// suspend notes why a feature that is on does not work at the moment, or, with "", that it does.
+// suspend records why an enabled feature is degraded. An empty reason clears the record.
 func (f *features) suspend(name, why string) {
 	f.mu.Lock()
 	defer f.mu.Unlock()

@@ -12,7 +12,7 @@ import (
 	"github.com/overlayd/overlayd/vtep/link/linktest"
 )
 
-// flow is a TCP connection from one container to the next on which bytes never stop, until stop.
+// flow is a TCP connection between two containers that carries data until stop.
 type flow struct {
 	in       net.Conn // its receiving end
 	received atomic.Int64
@@ -47,7 +47,7 @@ func runFlow(t *testing.T, out, in net.Conn) *flow {
 	t.Cleanup(f.stop)
 	end := func(err error) { f.ended.CompareAndSwap(nil, &err) }
 	wait.Go(func() {
-		// Slower than what the machine can do, so that it can do other things.
+		// Throttle the flow to leave CPU time for other work.
 		for data := make([]byte, 32<<10); ; time.Sleep(5 * time.Millisecond) {
 			if _, err := out.Write(data); err != nil {
 				end(err)
@@ -81,7 +81,7 @@ func (f *flow) goesOn(t *testing.T) {
 	})
 }
 
-// patiently is linktest.Await for what takes its time.
+// patiently is linktest.Await for slow conditions.
 func patiently(t *testing.T, what string, is func() bool) {
 	t.Helper()
 	const patience = time.Minute
@@ -92,8 +92,8 @@ func patiently(t *testing.T, what string, is func() bool) {
 	}
 }
 
-// chatter sends datagrams through the overlay from either host to the other all the time. What it returns waits until
-// some have come to each since.
+// chatter keeps sending datagrams through the overlay in both directions. The returned function waits until each host
+// has received more.
 func (r *routedPair) chatter(t *testing.T) func(*testing.T) {
 	t.Helper()
 	var s [2]*net.UDPConn

@@ -14,7 +14,8 @@ import (
 	"github.com/overlayd/overlayd/vtep/nat"
 )
 
-// ignoreOldDrops reads what the guard rules have counted for an earlier process. It also finds out whether the kernel has such rules.
+// ignoreOldDrops takes the baseline of the guard counters, which may include drops under an earlier process. It also
+// detects a kernel that does not support the rules.
 func (v *VTEP) ignoreOldDrops(n *network) {
 	if !n.sandbox.Guarded() {
 		return
@@ -92,7 +93,7 @@ func (v *VTEP) countRuleDrops(networks []*network) {
 	}
 }
 
-// Obstacles says which firewall rules of others keep containers from the rest of the world, each with the remedy.
+// Obstacles lists the foreign firewall rules that block container egress, each with a fix.
 func (v *VTEP) Obstacles() (out []string) {
 	var err error
 	if v.hasGateways() {
@@ -110,7 +111,8 @@ func (v *VTEP) Obstacles() (out []string) {
 	return out
 }
 
-// bridgeObstacles says which firewall rules of others keep a TAP of the host from the other ports of its bridge, each with the remedy.
+// bridgeObstacles lists the foreign firewall rules that block traffic between a host TAP and the other ports of its
+// bridge, each with a fix.
 func (v *VTEP) bridgeObstacles(n *network) []string {
 	bridge := link.BridgeOf(n.cfg.Device)
 	if bridge == "" {

@@ -31,7 +31,7 @@ func sendRaw(t *testing.T, from string, frame []byte) {
 	})
 }
 
-// heard is what has come to a container by UDP, up to the datagram that says so.
+// heard returns the UDP payloads that a container receives, up to the datagram last.
 func heard(t *testing.T, c *net.UDPConn, last string) (all []string) {
 	t.Helper()
 	linktest.Must(t, c.SetReadDeadline(time.Now().Add(linktest.Patience)))
@@ -45,8 +45,7 @@ func heard(t *testing.T, c *net.UDPConn, last string) (all []string) {
 	}
 }
 
-// TestContainersOfOneHost has one container pose as another before a third of the same host, whose frames the VTEP never
-// sees.
+// TestContainersOfOneHost checks spoofing between containers of one host, whose frames never reach the VTEP.
 func TestContainersOfOneHost(t *testing.T) {
 	c := newCluster(t)
 	h, posing := c.hosts[0], c.containers[0]
@@ -81,7 +80,7 @@ func TestContainersOfOneHost(t *testing.T) {
 		t.Errorf("%d things were put right, and nothing was wrong", n.Healed)
 	}
 
-	// What was dropped is counted once, and the rules are there before the next VTEP has been told who is attached.
+	// Drops are counted once, and the rules stay in force before the next VTEP knows the attachments.
 	h.tell("stop")
 	h.tell("close")
 	pose()
@@ -103,8 +102,8 @@ func TestContainersOfOneHost(t *testing.T) {
 	}
 }
 
-// TestPermitsOnOneHost has a container use addresses that are not its own before another of the same host: what is permitted is
-// heard, until it is taken back.
+// TestPermitsOnOneHost checks that a container can use permitted addresses towards a local container until the permit
+// is revoked.
 func TestPermitsOnOneHost(t *testing.T) {
 	c := newCluster(t)
 	h := c.hosts[0]
@@ -167,7 +166,7 @@ func TestWithoutPortGuard(t *testing.T) {
 	heard(t, socket, "heard")
 }
 
-// ownTable takes a table for one connection, so that nobody else can write to it until that is closed.
+// ownTable makes one netlink socket the owner of a table, which blocks other writers until release.
 func ownTable(t *testing.T, family byte, table string) (release func()) {
 	t.Helper()
 	c, err := nl.Dial(unix.NETLINK_NETFILTER, nil)
@@ -194,8 +193,8 @@ func ownTable(t *testing.T, family byte, table string) (release func()) {
 	return func() { linktest.Must(t, c.Close()) }
 }
 
-// While its rules cannot be written no container is attached, a TAP that is lost does not come back, and both are made up
-// for as soon as they can.
+// While the rules cannot be written, no container is attached and a lost TAP is not restored. Both succeed once the
+// rules are writable.
 func TestRulesThatCannotBeWritten(t *testing.T) {
 	c := newCluster(t)
 	h := c.hosts[0]
@@ -208,7 +207,7 @@ func TestRulesThatCannotBeWritten(t *testing.T) {
 	linktest.Await(t, "word of the rules", func() bool { return strings.Contains(h.network().Problem, "--disable port-guard") })
 	other := linktest.Named(t, "c2")
 	a := endpoint(2, other)
-	if r := h.ask(request{Op: "attach", Name: "blue", Attach: &a}); !strings.Contains(r.Err, "posing") {
+	if r := h.ask(request{Op: "attach", Name: "blue", Attach: &a}); !strings.Contains(r.Err, "anti-spoofing") {
 		t.Errorf("attaching a container without its rules: %q", r.Err)
 	}
 	release()

@@ -180,7 +180,7 @@ func TestForwardingEndsOnRequest(t *testing.T) {
 	}
 }
 
-// What the host sends on a relay reaches no container, and an address does not stay there.
+// Host traffic on a transit veth reaches no container, and addresses are removed from that device.
 func TestRelayIsNoPartOfTheNetwork(t *testing.T) {
 	c := newCluster(t)
 	c.straight(t)

@@ -25,7 +25,7 @@ func (c *cluster) inSandbox(t *testing.T, i int, f func()) {
 	linktest.In(t, c.hosts[i].network().Sandbox, f)
 }
 
-// Whatever is taken away from a network, or changed, comes back within a few seconds, and is counted.
+// Every removed or modified part of a network is repaired within a few seconds, and the repair is counted.
 func TestNetworksHeal(t *testing.T) {
 	c := newCluster(t)
 	h := c.hosts[0]
@@ -113,7 +113,7 @@ func TestSandboxSysctlsAreRestored(t *testing.T) {
 	}
 }
 
-// A container that vanishes is noticed by itself, and so is that it is back.
+// The VTEP notices when a container disappears and when it returns.
 func TestVanishedContainers(t *testing.T) {
 	c := newCluster(t)
 	h := c.hosts[0]
@@ -137,7 +137,7 @@ func TestVanishedContainers(t *testing.T) {
 	}
 }
 
-// Where nothing changes, nobody looks into the sandbox, and the tables are compared all the same.
+// An unchanged sandbox is not checked, but the tables are still compared.
 func TestIdleSandboxesAreLeftAlone(t *testing.T) {
 	c := newCluster(t)
 	h := c.hosts[0]
@@ -163,7 +163,7 @@ func TestIdleSandboxesAreLeftAlone(t *testing.T) {
 	linktest.Await(t, "a look", func() bool { return next() != last })
 }
 
-// A station that was stated to be elsewhere leaves nothing of itself where it was.
+// A remapped station leaves no entries at its old location.
 func TestMappingsMove(t *testing.T) {
 	c := newCluster(t)
 	h := c.hosts[0]
@@ -195,7 +195,7 @@ func TestMappingsMove(t *testing.T) {
 			t.Errorf("FDB %+v", rows)
 		}
 	}
-	// What is here is not removed by news of its having been elsewhere.
+	// Removing a stale remote mapping does not remove the local station.
 	h.must(request{Op: "unmap", Name: "blue", Mapping: mapping(0, 1)})
 	reaches(t, c.containers[0], inside4(1), 56)
 }
@@ -230,7 +230,7 @@ func TestBadMappings(t *testing.T) {
 	}
 }
 
-// What others change about a TAP of the host comes back, too, but for its being down: of that the status says what to do.
+// Changes to a host TAP are reverted. A TAP that was set down stays down, and the status gives the fix.
 func TestChangedTAPHeals(t *testing.T) {
 	p := newPair(t)
 	hosts := p.startBoth(t, "IPv4")

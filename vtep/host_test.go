@@ -28,10 +28,9 @@ import (
 	"github.com/overlayd/overlayd/vtep/pathmtu"
 )
 
-// A VTEP that runs has goroutines on several threads, and each asks netlink in the network namespace of the
-// thread that it happens to be on. So a VTEP under test is a process of its own, as in life: this test binary,
-// started by a thread that is in the namespace, which then is that of all threads of the child. The child does
-// what it is told on its standard input, one JSON value a request.
+// A running VTEP uses netlink from several threads, which must all be in the same network namespace. So a VTEP under
+// test runs in a child process: this test binary, started from a thread in that namespace. The child reads one JSON
+// request at a time from its standard input.
 
 // hostVariable makes this binary such a child.
 const hostVariable = "OVERLAYD_VTEP_TEST_HOST"
@@ -64,7 +63,7 @@ type request struct {
 	Key       seal.Key
 }
 
-// response is what came of it; what is filled in depends on the request.
+// response is the result of a request. The request determines which fields are set.
 type response struct {
 	Err      string
 	Kind     string // of the error
@@ -148,7 +147,7 @@ func (s *served) do(q *request, a *response) (err error) {
 		s.done = make(chan error, 1)
 		go func() { s.done <- s.v.Run(ctx) }()
 	case "wait":
-		// The context goes on, so that what Run leaves behind is seen.
+		// The context stays active, to expose goroutines that Run leaks.
 		err = <-s.done
 	case "stop":
 		s.cancel()
@@ -254,7 +253,7 @@ func (s *served) do(q *request, a *response) (err error) {
 	return err
 }
 
-// spoil does to the tables what nobody should be able to.
+// spoil corrupts the forwarding tables.
 func (s *served) spoil(q *request) error {
 	n, err := s.v.named(q.Name)
 	if err != nil {
@@ -271,8 +270,8 @@ func (s *served) spoil(q *request) error {
 	return nil
 }
 
-// timeOf returns a time, in milliseconds, that a network keeps to: when its sandbox was last checked,
-// or how long it waits until it tries again to attach programs.
+// timeOf returns a timer value of a network in milliseconds: the last sandbox check, or the backoff for attaching
+// programs.
 func (s *served) timeOf(q *request, what func(n *network) int64) (int, error) {
 	n, err := s.v.named(q.Name)
 	if err != nil {
@@ -339,7 +338,7 @@ func descriptors() (string, error) {
 	return fmt.Sprint(kinds), err
 }
 
-// descriptors is what the child usually has open: for a moment it may have more, such as to ask the kernel something.
+// descriptors returns the child's open descriptors, ignoring transient ones such as netlink sockets.
 func (h *host) descriptors() string {
 	seen := map[string]int{}
 	usual := ""
@@ -363,7 +362,7 @@ type host struct {
 	signal func(os.Signal) error
 }
 
-// startHost starts a child in the namespace that the test is in, under the command wrapper if there is one.
+// startHost starts a child in the current namespace, under the command wrapper if there is one.
 func startHost(t *testing.T, wrapper ...string) *host {
 	t.Helper()
 	args := append(wrapper, fmt.Sprintf("/proc/%d/exe", os.Getpid()))
@@ -394,7 +393,7 @@ func startHost(t *testing.T, wrapper ...string) *host {
 	return &host{t: t, in: json.NewEncoder(in), out: json.NewDecoder(out), kill: kill, killed: killed, signal: cmd.Process.Signal}
 }
 
-// ask has the child do something and returns what came of it.
+// ask sends a request to the child and returns the response.
 func (h *host) ask(q request) response {
 	h.t.Helper()
 	var a response

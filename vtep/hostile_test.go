@@ -24,8 +24,8 @@ import (
 	"github.com/overlayd/overlayd/vtep/pathmtu"
 )
 
-// sourcesOf returns the UDP ports that a VTEP at a sends from, in the namespace that the test is in. Whoever tries all of
-// them finds them, too.
+// sourcesOf returns the UDP source ports of the VTEP at a in the current namespace. An attacker could find them by
+// scanning.
 func sourcesOf(t *testing.T, a netip.Addr) (ports []uint16) {
 	t.Helper()
 	b, err := os.ReadFile("/proc/thread-self/net/udp")
@@ -47,7 +47,7 @@ func sourcesOf(t *testing.T, a netip.Addr) (ports []uint16) {
 	return ports
 }
 
-// saysTooBig sends what a router says of a datagram, with this payload, that was too big for a path of m bytes.
+// saysTooBig sends an ICMP error that quotes this payload and reports a path MTU of m.
 func saysTooBig(t *testing.T, from netip.Addr, source uint16, to netip.Addr, m int, payload []byte) {
 	t.Helper()
 	quote, err := (&ipv4.Header{
@@ -82,8 +82,8 @@ func (p *pair) flows(t *testing.T) {
 	}
 }
 
-// ICMP errors that a stranger makes up move nothing, whatever they quote and claim, whether the peer answers probes or
-// not. The counters say why.
+// Forged ICMP errors change no MTU, whatever they quote and whether or not the peer answers probes. The counters record
+// why.
 func TestForgedICMP(t *testing.T) {
 	for _, kernel := range []bool{false, true} {
 		t.Run(fmt.Sprintf("kernel peer %v", kernel), func(t *testing.T) {
@@ -147,7 +147,7 @@ func TestForgedICMP(t *testing.T) {
 					t.Errorf("why: %q", why)
 				}
 			}
-			// Nor later, when routes are looked at anew: the kernel believes it all.
+			// A later route lookup must also ignore the forged MTU that the kernel has cached.
 			p.enter(t, 0)
 			if m := linktest.Believed(t, ends[1]); m >= 1500 {
 				t.Errorf("the kernel was told nothing: %d", m)
@@ -165,8 +165,7 @@ func TestForgedICMP(t *testing.T) {
 	}
 }
 
-// liar is a VTEP at one address of the underlay that answers each probe of up to so many bytes, twice, and every one with
-// lies.
+// liar is a fake VTEP. It acknowledges probes up to a size twice, and sends forged acknowledgements for all probes.
 type liar struct {
 	t               *testing.T
 	keys            probe.Keys
@@ -214,7 +213,7 @@ func (l *liar) run() {
 	}
 }
 
-// Acknowledgements that are made up or repeated prove nothing, as they come through the socket.
+// Forged or replayed acknowledgements from the socket confirm no size.
 func TestForgedAcknowledgements(t *testing.T) {
 	p := newPair(t)
 	ends := underlays["IPv4"]

@@ -12,8 +12,8 @@ import (
 	"github.com/overlayd/overlayd/vtep/internal/keys"
 )
 
-// Encrypted networks need two keys for each pair of hosts, one for each direction. The VTEP reports which it lacks and
-// uses those that it is given; package keys holds them. Whoever negotiates them keeps to this order:
+// Encrypted networks need two keys for each pair of hosts, one for each direction. The VTEP reports missing keys and
+// uses the keys it is given; package keys stores them. The key exchange must follow this order:
 //
 //  1. OnKeysWanted names a peer. This host asks it for a key over an authenticated connection, and sends
 //     seal.RandomLen fresh random bytes.
@@ -47,7 +47,7 @@ func (v *VTEP) OpenWith(peer netip.Addr, k seal.Key) error {
 		err = v.keys.Open(id, peer, k, time.Now())
 	}
 	if err != nil {
-		return fmt.Errorf("taking datagrams of %v under %v: %w", peer, k, err)
+		return fmt.Errorf("installing the receiving key for %v (%v): %w", peer, k, err)
 	}
 	return nil
 }
@@ -59,7 +59,7 @@ func (v *VTEP) SealWith(peer netip.Addr, k seal.Key) error {
 		err = v.keys.Seal(id, peer, k, time.Now())
 	}
 	if err != nil {
-		return fmt.Errorf("sealing for %v with %v: %w", peer, k, err)
+		return fmt.Errorf("installing the sending key for %v (%v): %w", peer, k, err)
 	}
 	v.tablesChanged() // frames may wait for it
 	return nil
@@ -72,7 +72,7 @@ func (v *VTEP) ForgetKeys(peer netip.Addr) {
 	v.syncWorkers()
 }
 
-// keyPartner returns the number of the VTEP with this name, which may not take part in any network yet.
+// keyPartner returns the ID of a remote VTEP, which need not be a member of any network yet.
 func (v *VTEP) keyPartner(peer netip.Addr) (fdb.VTEPID, error) {
 	if err := unicast(peer); err != nil {
 		return 0, err
@@ -80,7 +80,7 @@ func (v *VTEP) keyPartner(peer netip.Addr) (fdb.VTEPID, error) {
 	return v.peers.Add(peer), nil
 }
 
-// sealedPartners returns the peers of all sealed networks.
+// sealedPartners returns the peers of all encrypted networks.
 func (v *VTEP) sealedPartners() []netip.Addr {
 	v.mu.RLock()
 	defer v.mu.RUnlock()
@@ -94,22 +94,22 @@ func (v *VTEP) sealedPartners() []netip.Addr {
 	return slices.Compact(all)
 }
 
-// unknownKey has the sender of sealed datagrams told that they cannot be opened.
-// Without path probes it is not told, and asks for another key when this one is 120 seconds old.
+// unknownKey notifies a sender that this host lacks the key for its datagrams. The notice needs path probes. Without
+// them the sender rekeys when its key is 120 seconds old.
 func (in *socketReader) unknownKey(k *forward.UnknownKey) {
 	if in.mayTell(k.From) {
 		in.w.v.prober.Rekey(in.local, k.From, k.Index)
 	}
 }
 
-// replayedKey tells the sender of sealed datagrams that some came twice.
+// replayedKey notifies a sender that some of its encrypted datagrams were replayed.
 func (in *socketReader) replayedKey(k *forward.ReplayedKey) {
 	if in.mayTell(k.From) {
 		in.w.v.prober.Replayed(in.local, k.From, k.Key.Index(), uint32(k.Key.Seen()))
 	}
 }
 
-// mayTell allows one message about keys a second to an address, because anybody can send datagrams from it.
+// mayTell limits key notices to one per second and address, because the source address can be spoofed.
 func (in *socketReader) mayTell(to netip.Addr) bool {
 	at, second := to.As16()[15], in.w.v.now()/1e9+1
 	if in.w.v.prober == nil || in.told[at] == second {

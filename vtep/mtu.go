@@ -14,7 +14,7 @@ import (
 
 var mtuFailed = &health.Check{Level: slog.LevelWarn, Message: "cannot adjust the MTU of a network to its underlay; large frames may be dropped"}
 
-// applyMTU gives a network the MTU that the paths carry now: its TAP and, by resize, the bridge and the containers.
+// applyMTU derives a network's MTU from the current path MTUs, and sets it on the TAP, the bridge and the containers.
 func (v *VTEP) applyMTU(n *network) error {
 	m, err := v.peers.MTU(n.cfg.Name)
 	if err != nil {
@@ -31,7 +31,7 @@ func (v *VTEP) applyMTU(n *network) error {
 		return err
 	}
 	if old != 0 && !old.CarriesIPv6() && m.CarriesIPv6() {
-		// The kernel took IPv6 off the device, addresses and all, and brings back only the device.
+		// The kernel disabled IPv6 on the device at the low MTU. It enables it again, but without the addresses.
 		if err := n.giveAddresses("", m); err != nil {
 			return err
 		}
@@ -74,7 +74,7 @@ func (v *VTEP) resize() {
 	v.peers.Resize(v.followMTU)
 }
 
-// gsoMaxSize returns the gso_max_size of the interfaces of n, or 0 if that is to stay as it is.
+// gsoMaxSize returns the gso_max_size for the interfaces of n, or 0 to leave it unchanged.
 func (v *VTEP) gsoMaxSize(n *network) int {
 	if p := n.tap.Load(); p == nil || !p.Offload.TSO || !v.features.on(FeatureGSOMaxSize) {
 		return 0
@@ -82,15 +82,14 @@ func (v *VTEP) gsoMaxSize(n *network) int {
 	return gsoMaxSize(n.fwd.MTU(), n.cfg.Sealed)
 }
 
-// gsoMaxSize returns the size of TCP superframes for which one superframe, cut and wrapped, fills one send
-// and does not spill into a second one.
+// gsoMaxSize returns the largest TCP superframe size that fits in one send after segmentation and encapsulation.
 func gsoMaxSize(m mtu.OverlayMTU, sealed bool) int {
 	const (
 		maxSend = 65507
-		// What the kernel sets aside for headers of lower layers when it sizes a superframe, and a part of one
-		// segment more, which it rounds away. More would be a whole segment of TCP over IPv6.
+		// slack covers the kernel's reserve for lower-layer headers, plus a partial segment that the kernel rounds off.
+		// A larger value would admit another whole segment of TCP over IPv6.
 		slack = 512
-		// IPv4 and TCP with timestamps: the headers that leave most room for payload in common use.
+		// IPv4 and TCP with timestamps: the smallest headers in common use.
 		headers = 20 + 32
 	)
 	datagram := header.VXLANLen + header.EthernetLen + int(m)

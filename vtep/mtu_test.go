@@ -8,7 +8,7 @@ import (
 	"github.com/overlayd/overlayd/vtep/underlay"
 )
 
-// A TCP superframe of gso_max_size over IPv4, cut and wrapped, goes into one send, and nearly fills it.
+// A TCP superframe of gso_max_size over IPv4 nearly fills one send after segmentation and encapsulation.
 func TestGSOMaxSizeFillsOneSend(t *testing.T) {
 	const (
 		most    = 65507 // bytes of one send

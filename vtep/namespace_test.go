@@ -68,7 +68,7 @@ func (p *pair) enter(t *testing.T, i int) {
 	linktest.Must(t, netns.Set(p.ns[i]))
 }
 
-// removeSandboxes removes what tests that failed, or that mean to, leave behind.
+// removeSandboxes removes the sandboxes that a test leaves behind.
 func removeSandboxes(t *testing.T, host uint64) {
 	vnis, err := link.Sandboxes(host)
 	if err != nil {

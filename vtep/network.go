@@ -30,27 +30,25 @@ import (
 )
 
 const (
-	// maxLearned bounds what one network learns, so that a host that makes up addresses cannot take all
-	// memory: 2 MB.
+	// maxLearned limits the learned MAC addresses of a network to about 2 MB, so MAC flooding cannot exhaust memory.
 	maxLearned = 65536
-	// queueLength is how many frames wait in one queue of a TAP before the kernel drops. At its default of 500 one
-	// burst of a fast sender overruns it.
+	// queueLength is the length of each TAP queue in frames. One burst from a fast sender overruns the default of 500.
 	queueLength = 4096
-	// lanes is how many queues of a TAP, and sockets of an underlay address, a worker reads in turn. A flow
-	// waits behind the others of its lane, and of each other network no longer than a batch of as many lanes.
+	// lanes is the number of queues per TAP, and of sockets per underlay address, that a worker reads round-robin. A
+	// flow waits behind the flows in its own lane, and for at most one batch per lane of each other network.
 	lanes = 8
-	// manyQueues is how many networks have that many queues. A TAP with several takes 0.4 MB of the kernel's memory more than one with
-	// a single queue, because the kernel makes room for 256 of them, and a descriptor for each. So further networks have one, which
-	// one worker reads.
+	// manyQueues is the number of networks that get a multiqueue TAP. Such a TAP costs a descriptor per queue and 0.4
+	// MB more kernel memory, because the kernel allocates 256 queues. Further networks get one queue, read by one
+	// worker.
 	manyQueues = 64
-	// sandboxTAP is the name of the TAP in a sandbox, where nobody else chooses names.
+	// sandboxTAP is the name of the TAP in a sandbox, where it cannot collide with other programs' devices.
 	sandboxTAP = "tap0"
-	// floodRate is how many frames a second are replicated in a network with a sandbox, unless stated. ARP and ND,
-	// which make up most of them, are answered from the table and do not count.
+	// floodRate is the default limit of replicated frames per second in a network with a sandbox. ARP and ND, which
+	// make up most BUM traffic, are answered from the table and do not count.
 	floodRate = 1000
 )
 
-// openedTAP is an open TAP, with what forwards for it.
+// openedTAP is an open TAP and its assignment to workers.
 type openedTAP struct {
 	*tap.Device
 	writing []sync.Mutex // serialises the writers of each queue
@@ -63,33 +61,33 @@ type network struct {
 	fwd      *forward.Network
 	tap      atomic.Pointer[openedTAP] // nil while there is no TAP
 	single   bool                      // the TAP has one queue
-	lost     atomic.Bool               // the TAP was deleted by somebody
-	refused  sync.Once                 // the log has been told of a frame that the TAP refused
+	lost     atomic.Bool               // another program deleted the TAP
+	refused  sync.Once                 // logs the first frame that the TAP rejects
 	stations stations.Table
 	healed   atomic.Uint64
 	fast     *hooks.Network
 
 	sandbox  *sandbox.Sandbox // nil: the TAP is an interface of the host
-	guarded  ruleDrops        // what the rules at the ports have dropped
-	spoofed  ruleDrops        // what the source check of a routed network has dropped
+	guarded  ruleDrops        // drops by the port guard rules
+	spoofed  ruleDrops        // drops by the source check of a routed network
 	routed   atomic.Pointer[routed.Host]
-	unrouted ruleDrops   // what the rules of the host have dropped
-	dirty    atomic.Bool // the TAP or its programs are to be checked
+	unrouted ruleDrops   // drops by the host's NAT table
+	dirty    atomic.Bool // the TAP or its programs need a check
 
 	// Guarded by VTEP.change.
 	floodRate int             // as in the last spec
 	wanted    map[string]bool // IDs of the interfaces that the last spec has named
-	checked   time.Time       // of the last check
-	mtuCap    mtu.OverlayMTU  // that of an adopted sandbox, until capEnds; 0 = none
+	checked   time.Time       // time of the last check
+	mtuCap    mtu.OverlayMTU  // MTU of an adopted sandbox, the limit until capEnds; 0 = none
 	capEnds   time.Time
-	retry     loop.Backoff // of a failed repair of the TAP
+	retry     loop.Backoff // backoff after a failed TAP repair
 
 	// As v.networks: guarded by VTEP.mu, and written with VTEP.change held.
 	peers   []netip.Addr
 	members []fdb.VTEPID
 }
 
-// newNetwork makes the empty tables of a network that comes after so many others.
+// newNetwork creates a network with empty tables. others is the number of existing networks.
 func (v *VTEP) newNetwork(c Network, others int) *network {
 	n := &network{single: others >= manyQueues, floodRate: c.FloodRate, retry: loop.Backoff{Min: reconcileEvery, Max: checkEvery}}
 	if c.Sandbox && c.FloodRate == 0 {
@@ -154,7 +152,7 @@ func (v *VTEP) closeNetwork(n *network, remove bool) error {
 	return errors.Join(err, n.sandbox.Close())
 }
 
-// in calls f in the network namespace in which the TAP is.
+// in calls f in the TAP's network namespace.
 func (n *network) in(f func() error) error {
 	if n.sandbox == nil {
 		return f()
@@ -170,7 +168,7 @@ func (v *VTEP) createTAP(n *network) error {
 			n.single = queues == 1
 		}
 		if n.single {
-			first = int(n.cfg.VNI) % v.cfg.Queues // so that each worker has as many
+			first = int(n.cfg.VNI) % v.cfg.Queues // spreads the networks over the workers
 		}
 		dev, err := v.openTAP(n, first, slot)
 		if err != nil {
@@ -209,7 +207,7 @@ func (v *VTEP) openTAP(n *network, first int, slot fdstore.Slot) (*tap.Device, e
 	}
 	dev, err := tap.Open(t)
 	if err != nil && t.VNet && !isTaken(err) && !errors.Is(err, tap.ErrNoDevice) && !errors.Is(err, unix.EPERM) {
-		// Whatever the kernel has against the virtio-net header, a plain TAP may still do.
+		// A kernel that rejects the virtio-net header may still support a plain TAP.
 		t.VNet = false
 		refused := err
 		if dev, err = tap.Open(t); err == nil {
@@ -265,13 +263,12 @@ func (v *VTEP) fillTables(n *network, mappings []addr.Mapping) error {
 	return nil
 }
 
-// stationMAC returns the MAC of this host's TAP in the network vni: the same after every restart, so that
-// nobody's ARP cache goes stale, and different on every host. The underlay address alone would not do: two hosts
-// behind two NATs may have the same one; nor would the machine's ID, which network namespaces share. The MAC
-// is locally administered (IEEE 802, 8.2).
+// stationMAC returns the MAC of this host's TAP in network vni. It is stable across restarts, so ARP caches stay valid,
+// and differs between hosts. It hashes both inputs, because hosts behind different NATs may share an underlay address,
+// and network namespaces share a machine ID. The MAC is locally administered (IEEE 802, 8.2).
 func stationMAC(vni addr.VNI, local netip.Addr, machine []byte) addr.MAC {
 	h := fnv.New64a()
-	_ = binary.Write(h, binary.BigEndian, vni) // a hash takes everything
+	_ = binary.Write(h, binary.BigEndian, vni) // writing to a hash cannot fail
 	_, _ = h.Write(local.AsSlice())
 	_, _ = h.Write(machine)
 	mac := addr.MACFromUint64(h.Sum64())
@@ -279,21 +276,21 @@ func stationMAC(vni addr.VNI, local netip.Addr, machine []byte) addr.MAC {
 	return mac
 }
 
-// gatewayMAC returns the MAC of the gateway of the network vni, which is the same on every host, so that a
-// container that moves finds the gateway where it was. It is locally administered (IEEE 802, 8.2).
+// gatewayMAC returns the gateway MAC of network vni. It is the same on every host, so a migrated container's neighbour
+// entry stays valid. It is locally administered (IEEE 802, 8.2).
 func gatewayMAC(vni addr.VNI) addr.MAC {
 	return addr.MAC{2, 'o', 'v', byte(vni >> 16), byte(vni >> 8), byte(vni)}
 }
 
-// machineID tells this machine from others.
+// machineID returns the contents of /etc/machine-id.
 var machineID = sync.OnceValue(func() []byte {
-	// Without the file, as on a host that has no systemd and no D-Bus, the address has to do.
+	// Hosts without systemd or D-Bus lack the file. stationMAC then relies on the address.
 	id, _ := os.ReadFile("/etc/machine-id")
 	return id
 })
 
-// up gives the interface its addresses and sets it up; in a sandbox, it makes it a port of the bridge. at is what the
-// names of the network's fields begin with in errors.
+// up assigns the TAP's addresses and sets it up, or adds it to the bridge of its sandbox. at is the prefix of the
+// network's fields in errors.
 func (v *VTEP) up(n *network, at string) error {
 	if n.sandbox != nil {
 		if err := n.sandbox.Start(n.fwd.MTU(), v.gsoMaxSize(n)); err != nil {
@@ -313,8 +310,8 @@ func (v *VTEP) up(n *network, at string) error {
 	return nil
 }
 
-// giveAddresses gives the TAP its addresses, those of IPv6 only if its MTU m carries that: the kernel would have none of them.
-// Once it does, applyMTU makes up for it.
+// giveAddresses assigns the TAP's addresses. It skips IPv6 addresses if the MTU m is too small for IPv6, because the
+// kernel would reject them. applyMTU adds them when the MTU grows.
 func (n *network) giveAddresses(at string, m mtu.OverlayMTU) error {
 	for i, p := range n.cfg.Addresses {
 		if p.Addr().Is6() && !m.CarriesIPv6() {

@@ -15,8 +15,8 @@ import (
 	"github.com/overlayd/overlayd/vtep/link"
 )
 
-// addNetworks creates the networks of jobs, or adopts their sandboxes. Of one that fails nothing new is left behind, and its
-// error is a *ConfigError or *HostError. The steps that wait for the kernel overlap. v.change is held.
+// addNetworks creates the networks of jobs, or adopts their sandboxes. A failed job is rolled back and gets a
+// *ConfigError or *HostError. Steps that wait for the kernel run concurrently. v.change is held.
 func (v *VTEP) addNetworks(jobs []*job) {
 	if len(jobs) == 0 {
 		return
@@ -61,7 +61,7 @@ func (v *VTEP) addNetworks(jobs []*job) {
 	v.followAddresses(false) // the peers may use a new address family
 }
 
-// admit checks a new network by itself, and against the others.
+// admit validates a new network and checks it for conflicts with the others.
 func (v *VTEP) admit(c *Network, at string, others []*network) error {
 	if c.Name == "" && at == "" {
 		return &ConfigError{"name", errors.New("the name is missing")}
@@ -71,21 +71,21 @@ func (v *VTEP) admit(c *Network, at string, others []*network) error {
 		case o.cfg.Name == c.Name:
 			return &ConfigError{"name", errors.New("there is a network of this name: remove it first, or choose another")}
 		case o.cfg.VNI == c.VNI:
-			return &ConfigError{"vni", fmt.Errorf("%v is that of network %s: choose another", c.VNI, o.cfg.Name)}
+			return &ConfigError{"vni", fmt.Errorf("%v is already used by network %s: choose another", c.VNI, o.cfg.Name)}
 		case !c.Sandbox && !o.cfg.Sandbox && o.cfg.Device == c.Device:
-			return &ConfigError{"device", fmt.Errorf("%v is that of network %s: choose another", c.Device, o.cfg.Name)}
+			return &ConfigError{"device", fmt.Errorf("%v is already used by network %s: choose another", c.Device, o.cfg.Name)}
 		}
 	}
 	if err := c.validate(at, v.cfg.Underlay.Addresses, v.peers.Nodes()); err != nil || !c.Sealed {
 		return err
 	}
 	if err := seal.Check(); err != nil {
-		return &HostError{at + "sealed", fmt.Errorf("this host cannot encrypt, so it cannot take part: %w", err)}
+		return &HostError{at + "sealed", fmt.Errorf("this host cannot encrypt, so it cannot join the network: %w", err)}
 	}
 	return nil
 }
 
-// list publishes a further network.
+// list adds n to the network list and registers its VNI with the port.
 func (v *VTEP) list(n *network) {
 	v.port.AddNetwork(n.cfg.VNI, n.cfg.Name)
 	v.mu.Lock()
@@ -94,7 +94,7 @@ func (v *VTEP) list(n *network) {
 	v.names[n.cfg.Name] = n
 }
 
-// withdraw removes n from the workers and the listings. When it returns, nobody uses its TAP any more.
+// withdraw removes n from the workers and the network list. When it returns, the TAP is no longer in use.
 func (v *VTEP) withdraw(n *network) error {
 	v.tables.RemoveNetwork(n.fwd.VNI)
 	err := v.onWorkers(func(w *worker) error { return w.leave(n) })
@@ -126,7 +126,7 @@ func (v *VTEP) RemoveNetwork(name string) error {
 		return err
 	default:
 		if vni = n.cfg.VNI; n.tap.Load() != nil && !n.lost.Load() {
-			// Nothing more comes in, and what is there will be read.
+			// Stop new frames, so that the workers can drain the queues.
 			err = n.in(func() error { return link.SetDown(n.cfg.Device) })
 		}
 		err = errors.Join(err, v.withdraw(n), v.closeNetwork(n, true))
@@ -187,7 +187,7 @@ func (v *VTEP) followPeers(networks ...string) {
 	}
 }
 
-// setPeers gives the peers their numbers and publishes them. v.change is held.
+// setPeers assigns IDs to the peers and publishes them. v.change is held.
 func (v *VTEP) setPeers(n *network, names []netip.Addr) {
 	members := v.peers.SetMembers(peers.Network{Name: n.cfg.Name, Device: n.cfg.Device, Sandbox: n.cfg.Sandbox, Sealed: n.cfg.Sealed, MTU: n.cfg.MTU}, names)
 	n.fwd.SetMembers(members)
@@ -212,15 +212,15 @@ func (v *VTEP) setFloodRate(n *network, rate int) error {
 	return nil
 }
 
-// setMapping sets a station behind another host, in place of an earlier mapping of its MAC. An address belongs to the station
-// that got it last, and the containers of this host are told. v.change is held.
+// setMapping adds or replaces the mapping of a remote station. An IP address belongs to the station that got it last,
+// and a move is announced to local containers. v.change is held.
 func (v *VTEP) setMapping(n *network, m addr.Mapping) error {
 	if err := v.checkMapping(n, &m); err != nil {
 		return fmt.Errorf("adding %v to network %q: %w", m.MAC, n.cfg.Name, err)
 	}
 	moved := newAddresses(n, m.MAC, m.IPs)
 	n.stations.Set(n.fwd, m.MAC, v.peers.Add(m.VTEP), m.IPs, m.Permit)
-	n.fast.Tables.Sync() // before the answer to a frame that has waited
+	n.fast.Tables.Sync() // before the reply to a queued frame arrives
 	v.tablesChanged()
 	v.announce(n, m.MAC, moved)
 	return nil
@@ -229,15 +229,15 @@ func (v *VTEP) setMapping(n *network, m addr.Mapping) error {
 func (v *VTEP) checkMapping(n *network, m *addr.Mapping) error {
 	switch {
 	case m.MAC.IsMulticast() || m.MAC.IsZero():
-		return &ConfigError{"mac", fmt.Errorf("%v is not the address of one station", m.MAC)}
+		return &ConfigError{"mac", fmt.Errorf("%v is not a unicast MAC address", m.MAC)}
 	case len(n.cfg.Gateways) > 0 && m.MAC == gatewayMAC(n.cfg.VNI):
-		return &ConfigError{"mac", fmt.Errorf("%v is that of the network's gateway: choose another", m.MAC)}
+		return &ConfigError{"mac", fmt.Errorf("%v is already used by the network's gateway: choose another", m.MAC)}
 	case m.VNI != 0 && m.VNI != n.cfg.VNI:
-		return &ConfigError{"vni", fmt.Errorf("%v is not that of the network, which is %v", m.VNI, n.cfg.VNI)}
+		return &ConfigError{"vni", fmt.Errorf("%v differs from the network's VNI, %v", m.VNI, n.cfg.VNI)}
 	}
 	for i, ip := range m.IPs {
 		if slices.Contains(n.cfg.Gateways, ip.Unmap()) {
-			return &ConfigError{fmt.Sprintf("ips[%d]", i), fmt.Errorf("%v is that of the network's gateway: choose another", ip)}
+			return &ConfigError{fmt.Sprintf("ips[%d]", i), fmt.Errorf("%v is already used by the network's gateway: choose another", ip)}
 		}
 	}
 	if err := unicast(m.VTEP); err != nil {
@@ -249,7 +249,7 @@ func (v *VTEP) checkMapping(n *network, m *addr.Mapping) error {
 	return nil
 }
 
-// stationsBesides returns the stations behind other hosts that mappings lacks.
+// stationsBesides returns the static remote stations that are not in mappings.
 func (n *network) stationsBesides(mappings []addr.Mapping) (out []addr.MAC) {
 	wanted := make(map[addr.MAC]bool, len(mappings))
 	for i := range mappings {

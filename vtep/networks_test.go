@@ -141,7 +141,7 @@ func TestHostNetworkComesAndGoes(t *testing.T) {
 	}
 }
 
-// Fifty networks that come and go leave nothing, be it in this process or in the kernel.
+// Adding and removing fifty networks leaks nothing in the process or the kernel.
 func TestNetworksLeaveNothing(t *testing.T) {
 	newPair(t)
 	h := startHost(t)
@@ -151,7 +151,7 @@ func TestNetworksLeaveNothing(t *testing.T) {
 	first, c := sandboxed(0), endpoint(0, container)
 	h.must(request{Op: "add", Network: &first})
 	h.must(request{Op: "attach", Name: first.Name, Attach: &c})
-	// The VTEP keeps open what tells it of changes in containers, from the first one that it looks at.
+	// The container observer stays open once the first container is watched.
 	linktest.Await(t, "watch of containers", func() bool { return strings.Contains(h.tell("descriptors").Text, "net:") })
 	h.must(request{Op: "remove", Name: first.Name})
 	var before, goroutines = "", 0
@@ -202,7 +202,7 @@ func sandboxNames(t *testing.T) (names []string) {
 	return names
 }
 
-// What is changed from several sides under traffic does no harm to it.
+// Concurrent changes do not disturb traffic.
 func TestChangesUnderTraffic(t *testing.T) {
 	c := newCluster(t)
 	var socks [2]*net.UDPConn
@@ -258,7 +258,7 @@ func TestRemovalSendsWhatWaits(t *testing.T) {
 	defer v.Close()
 	linktest.Must(t, v.AddNetwork(blue(0, "IPv4")))
 	n := v.networks[0]
-	// As it is between two turns of a worker: frames have come, and the worker has not looked.
+	// Simulate the time between two rounds: frames are queued, and the worker has not read them.
 	w, err := newWorker(v, 0)
 	linktest.Must(t, err)
 	linktest.Must(t, w.serve(n))
@@ -290,8 +290,7 @@ func udpOn(t *testing.T, p *pair, i int) *net.UDPConn {
 	return linktest.UDP(t, netip.AddrPortFrom(underlays["IPv4"][i], 4789))
 }
 
-// Containers outlive the daemon, however it ends, and the next one takes them on, without a frame lost that could
-// have gone.
+// Containers survive a stop or crash of the daemon. The next daemon adopts them without avoidable frame loss.
 func TestContainersOutliveTheDaemon(t *testing.T) {
 	for name, end := range map[string]func(h *host){
 		"stopped": func(h *host) { h.tell("stop"); h.tell("close") },
@@ -349,7 +348,7 @@ func TestContainersOutliveTheDaemon(t *testing.T) {
 	}
 }
 
-// Networks that the next daemon does not have go when it says so, and those that it keeps do not.
+// The next daemon removes orphaned sandboxes on request, except those that it keeps.
 func TestOrphans(t *testing.T) {
 	newPair(t)
 	v := sandboxVTEP(t)
@@ -413,7 +412,7 @@ func TestContainersFollowTheMTU(t *testing.T) {
 	}
 }
 
-// What a container says in the name of another is dropped, and counted as what it is.
+// Spoofed packets from a container are dropped and counted under the right reason.
 func TestSpoofedSourcesAreDropped(t *testing.T) {
 	c := newCluster(t)
 	reaches(t, c.containers[0], inside4(1), 56)

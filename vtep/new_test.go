@@ -30,13 +30,13 @@ func red(i int, family string) Network {
 	return n
 }
 
-// me is how the error about a taken port calls this process.
+// me returns this process's name in a port conflict error.
 func me() string {
 	comm, _ := os.ReadFile("/proc/self/comm")
 	return fmt.Sprintf("%s (process %d)", strings.TrimSpace(string(comm)), os.Getpid())
 }
 
-// ports lists the UDP sockets of the namespace that the test is in.
+// ports lists the UDP sockets of the current namespace.
 func ports(t *testing.T) (lines []string) {
 	t.Helper()
 	for _, name := range []string{"udp", "udp6"} {
@@ -50,7 +50,7 @@ func ports(t *testing.T) (lines []string) {
 	return lines
 }
 
-// Every step of New can fail. Then it says which field of the file the host stands against, and leaves nothing.
+// If any step of New fails, the error names the configuration field, and nothing is left behind.
 func TestNewLeavesNothingBehindWhenItFails(t *testing.T) {
 	both := Config{Networks: []Network{blue(0, "IPv4"), red(0, "IPv6")}, Log: slog.New(slog.DiscardHandler)}
 	taken := func(a netip.Addr) func(t *testing.T) {
@@ -167,7 +167,7 @@ func TestNewMakesAndCloseRemoves(t *testing.T) {
 		if a.MTU != mtu || a.TxQLen != queueLength || a.RawFlags&unix.IFF_UP == 0 || a.NumTxQueues < 2 {
 			t.Errorf("%s: MTU %d, queue %d, flags %v, %d queues", name, a.MTU, a.TxQLen, a.Flags, a.NumTxQueues)
 		}
-		// A queue of the kernel's would be one for each of the 256 that the driver may have, 24 MB together.
+		// A default qdisc for each of the driver's 256 possible queues would take 24 MB.
 		queues, err := netlink.QdiscList(linktest.Device(t, name))
 		if err != nil || len(queues) != 1 || queues[0].Type() != "noqueue" {
 			t.Errorf("%s: queueing disciplines %v, %v", name, queues, err)
@@ -245,7 +245,7 @@ func TestPeersOfSeveralNetworks(t *testing.T) {
 	}
 }
 
-// A peer that is this host itself is a mistake in the file, though no address is stated there.
+// Listing this host as a peer is a configuration error, even if the underlay address is derived.
 func TestNewRefusesItselfAsPeer(t *testing.T) {
 	newPair(t)
 	n := blue(0, "IPv4")
@@ -260,7 +260,7 @@ func TestNewRefusesItselfAsPeer(t *testing.T) {
 	}
 }
 
-// A peer behind the overlay itself would be a loop, and is called one.
+// A peer that is routed through the overlay is reported as a loop.
 func TestPeerInsideTheOverlayIsAProblem(t *testing.T) {
 	newPair(t)
 	n := blue(0, "IPv4")
@@ -277,7 +277,7 @@ func TestPeerInsideTheOverlayIsAProblem(t *testing.T) {
 	}
 }
 
-// What the file alone shows to be wrong is found before anything is made.
+// Static configuration errors are detected before anything is created.
 func TestConfigErrors(t *testing.T) {
 	good := func() Config {
 		return Config{Networks: []Network{blue(0, "IPv4"), red(0, "IPv4")}, Underlay: Underlay{TTL: 64, Addresses: []netip.Addr{underlays["IPv4"][0]}}}
@@ -298,7 +298,7 @@ func TestConfigErrors(t *testing.T) {
 		"large MSS":         {func(c *Config) { c.Networks[1].MSS = 65446 }, "networks[1].mss", "65446"},
 		"MSS above the MTU": {func(c *Config) { c.Networks[1].MTU, c.Networks[1].MSS = 1300, 1261 }, "networks[1].mss", "1260"},
 		"no address":        {func(c *Config) { c.Underlay.Addresses[0] = netip.Addr{} }, "underlay.addresses[0]", "missing"},
-		"any address":       {func(c *Config) { c.Underlay.Addresses[0] = netip.IPv4Unspecified() }, "underlay.addresses[0]", "one host"},
+		"any address":       {func(c *Config) { c.Underlay.Addresses[0] = netip.IPv4Unspecified() }, "underlay.addresses[0]", "not a unicast address"},
 		"mapped address":    {func(c *Config) { c.Underlay.Addresses[0] = netip.MustParseAddr("::ffff:192.0.2.1") }, "underlay.addresses[0]", "write 192.0.2.1"},
 		"name twice":        {func(c *Config) { c.Networks[1].Name = "blue" }, "networks[1].name", "networks[0]"},
 		"VNI twice":         {func(c *Config) { c.Networks[1].VNI = 42 }, "networks[1].vni", "networks[0]"},
@@ -307,13 +307,13 @@ func TestConfigErrors(t *testing.T) {
 		"peer of no family": {func(c *Config) { c.Networks[1].Peers = blue(0, "IPv6").Peers }, "networks[1].peers[0]", "IPv6"},
 		"peer twice":        {func(c *Config) { c.Networks[1].Peers = append(c.Networks[1].Peers, underlays["IPv4"][1]) }, "networks[1].peers[1]", "twice"},
 		"peer itself":       {func(c *Config) { c.Networks[1].Peers = blue(1, "IPv4").Peers }, "networks[1].peers[0]", "own"},
-		"peer multicast":    {func(c *Config) { c.Networks[1].Peers[0] = netip.MustParseAddr("239.0.0.1") }, "networks[1].peers[0]", "one host"},
-		"peer broadcast":    {func(c *Config) { c.Networks[1].Peers[0] = netip.MustParseAddr("255.255.255.255") }, "networks[1].peers[0]", "one host"},
+		"peer multicast":    {func(c *Config) { c.Networks[1].Peers[0] = netip.MustParseAddr("239.0.0.1") }, "networks[1].peers[0]", "not a unicast address"},
+		"peer broadcast":    {func(c *Config) { c.Networks[1].Peers[0] = netip.MustParseAddr("255.255.255.255") }, "networks[1].peers[0]", "not a unicast address"},
 		"peer with zone":    {func(c *Config) { c.Networks[1].Peers[0] = netip.MustParseAddr("fe80::1%eth0") }, "networks[1].peers[0]", "zone"},
 		"endpoint's VTEP": {func(c *Config) {
 			c.Networks[1].Mappings = []addr.Mapping{{MAC: frametest.MAC(1), VTEP: underlays["IPv4"][0]}}
 		}, "networks[1].endpoints[0].vtep", "peers"},
-		"endpoint's MAC": {func(c *Config) { c.Networks[1].Mappings = []addr.Mapping{{VTEP: underlays["IPv4"][1]}} }, "networks[1].endpoints[0].mac", "one station"},
+		"endpoint's MAC": {func(c *Config) { c.Networks[1].Mappings = []addr.Mapping{{VTEP: underlays["IPv4"][1]}} }, "networks[1].endpoints[0].mac", "not a unicast MAC"},
 	} {
 		cfg := good()
 		c.change(&cfg)

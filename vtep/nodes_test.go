@@ -16,8 +16,8 @@ import (
 	"github.com/overlayd/overlayd/vtep/pathmtu"
 )
 
-// A node whose name is of a family that this host does not have is reached at another of its addresses, whether that is
-// found out by probes or not, and goes by its name all the same.
+// A node whose identifying address is of an unavailable family is reached at another address, with or without probes.
+// It keeps its identity.
 func TestNodeNamedInAnotherFamily(t *testing.T) {
 	for _, disable := range [][]string{nil, {FeaturePathProbes}} {
 		t.Run(fmt.Sprint("without ", disable), func(t *testing.T) {
@@ -60,15 +60,15 @@ func TestNodeNamedInAnotherFamily(t *testing.T) {
 				}
 			}
 			r.exchange(t, overlay, 1300)
-			// What is no longer stated can no longer be reached, and says so.
+			// A removed node is reported as unreachable.
 			hosts[0].must(request{Op: "remove node", Node: &Node{Address: six[1]}})
 			linktest.Await(t, "problem", func() bool { return strings.Contains(hosts[0].path().Problem, "no IPv6 address") })
 		})
 	}
 }
 
-// A TAP that is to have addresses of IPv6 comes up with those of IPv4 on a path that is too narrow for IPv6, and gets the
-// others when there is room.
+// On a path too narrow for IPv6, a TAP starts with only its IPv4 addresses. It gets the IPv6 addresses when the MTU
+// grows.
 func TestIPv6ComesWhenThereIsRoom(t *testing.T) {
 	p := newPair(t)
 	p.enter(t, 0)
@@ -96,7 +96,7 @@ func TestIPv6ComesWhenThereIsRoom(t *testing.T) {
 	linktest.Await(t, "both addresses", func() bool { return slices.Equal(has(), []netip.Addr{overlay(0), overlay6(0)}) })
 }
 
-// When a path is searched anew from another local address, the interfaces stay with what was settled until it is again.
+// Interfaces keep their MTU until a search from a new local address has settled.
 func TestInterfacesFollowOnlyWhatIsSettled(t *testing.T) {
 	r := newRouted(t, 1400)
 	hosts := r.startBoth(t, "IPv4")

@@ -13,9 +13,9 @@ import (
 	"github.com/overlayd/overlayd/vtep/link/linktest"
 )
 
-// steerPackets has the first CPU handle everything that the underlay device and the TAP receive, in the namespace that the test is
-// in: what the kernel makes of the order between CPUs is no matter of ours. The device by which superframes go out has to
-// stay as it is: what is written to it leaves before the write returns.
+// steerPackets steers all packets of the underlay device and the TAP in the current namespace to the first CPU. This
+// excludes reordering between CPUs by the kernel. A device that injects superframes must stay unchanged, because it
+// sends within the write.
 func steerPackets(t *testing.T) {
 	t.Helper()
 	const script = `mount -t sysfs sysfs /sys && for q in /sys/class/net/eth0/queues/rx-*/rps_cpus /sys/class/net/blue0/queues/rx-*/rps_cpus; do echo 1 > $q || exit 1; done`
@@ -24,7 +24,7 @@ func steerPackets(t *testing.T) {
 	}
 }
 
-// unevenly is a pace with pauses of all lengths, and runs without any that are better off in trains.
+// unevenly returns pauses of varying length, mixed with bursts.
 func unevenly(round int) time.Duration {
 	switch {
 	case round%500 < 60:
@@ -35,7 +35,7 @@ func unevenly(round int) time.Duration {
 	return time.Duration(round%10) * 100 * time.Microsecond
 }
 
-// ooo returns how many segments have come to a connection before others that were sent earlier.
+// ooo returns the number of out-of-order segments that a connection has received.
 func ooo(t *testing.T, c net.Conn) (n uint32) {
 	t.Helper()
 	raw, err := c.(*net.TCPConn).SyscallConn()
@@ -45,7 +45,7 @@ func ooo(t *testing.T, c net.Conn) (n uint32) {
 	return info.Rcv_ooopack
 }
 
-// No packet overtakes another of its flow, and none is lost, while pairs become fast and slow again all the time.
+// No packet is reordered or lost while pairs keep switching between the fast and the slow path.
 func TestPairsKeepTheOrder(t *testing.T) {
 	p := newPair(t)
 	hosts := p.startBoth(t, "IPv4")
@@ -62,7 +62,7 @@ func TestPairsKeepTheOrder(t *testing.T) {
 	patiently(t, "fifty turns in which the kernel has forwarded", func() bool {
 		k++
 		for i, h := range hosts {
-			// That the other station is forgotten makes it slow: its frames are flooded, which is the same with one peer.
+			// Removing the mapping forces the slow path. The frames are flooded, which still reaches the only peer.
 			other := &addr.Mapping{MAC: macs[1-i], VTEP: underlays["IPv4"][1-i]}
 			stranger := &addr.Mapping{MAC: addr.MAC{2, 9, byte(k)}, IPs: []netip.Addr{netip.AddrFrom4([4]byte{10, 42, 9, byte(k)})}, VTEP: underlays["IPv4"][1-i]}
 			fast := h.network().FastOut.Frames

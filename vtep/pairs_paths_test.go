@@ -14,7 +14,7 @@ import (
 	"github.com/overlayd/overlayd/vtep/link/linktest"
 )
 
-// A station that is heard elsewhere is answered there from its first packet on, though the kernel sends to where it was.
+// Replies follow a moved station from its first packet, although the fast path had its old location.
 func TestPairsFollowStations(t *testing.T) {
 	p := newPair(t)
 	ends, away := underlays["IPv4"], netip.MustParseAddr("192.0.2.66")
@@ -60,13 +60,13 @@ func TestPairsFollowStations(t *testing.T) {
 	}
 }
 
-// sentBy returns how many packets a device has sent, of the namespace that the test is in.
+// sentBy returns the TX packet count of a device in the current namespace.
 func sentBy(t *testing.T, device string) uint64 {
 	t.Helper()
 	return linktest.Device(t, device).Attrs().Statistics.TxPackets
 }
 
-// A peer to which another way leads is sent to by that way.
+// The fast path follows a changed route to a peer.
 func TestPairsFollowRoutes(t *testing.T) {
 	r := newRouted(t, 1500)
 	hosts := r.startBoth(t, "IPv4")
@@ -137,7 +137,7 @@ func TestPairsFollowIPsecPolicies(t *testing.T) {
 	hosts[0].gains(fastOut, 10, nil)
 }
 
-// Where the peer's underlay address has to be resolved anew, packets of fast pairs wait for that like any others.
+// Fast-path packets wait for neighbour resolution of the peer like any others.
 func TestPairsResolveTheirPeer(t *testing.T) {
 	p := newPair(t)
 	hosts := p.startBoth(t, "IPv4")
@@ -152,7 +152,7 @@ func TestPairsResolveTheirPeer(t *testing.T) {
 	s.accounted(func() uint64 { return 0 })
 }
 
-// An underlay device that is made anew is taken up again, whatever number it has.
+// A recreated underlay device gets its program again, whatever its index.
 func TestPairsFollowTheDevice(t *testing.T) {
 	for name, same := range map[string]bool{"another index": false, "the same index": true} {
 		t.Run(name, func(t *testing.T) {

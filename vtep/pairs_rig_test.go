@@ -20,7 +20,7 @@ import (
 // fastPrograms are the programs of the fast path.
 var fastPrograms = []string{"overlayd_leave", "overlayd_arrive", "overlayd_uplink", "overlayd_down"}
 
-// hooked lists the programs of the fast path on the devices of the namespace that the test is in, as "device program".
+// hooked lists the programs of the fast path on the devices of the current namespace, as "device program".
 func hooked(t *testing.T) (all []string) {
 	t.Helper()
 	devices, err := net.Interfaces()
@@ -39,7 +39,7 @@ func hooked(t *testing.T) (all []string) {
 	return all
 }
 
-// wantHooks waits until just these programs are attached in the namespace that the test is in.
+// wantHooks waits until just these programs are attached in the current namespace.
 func wantHooks(t *testing.T, want ...string) {
 	t.Helper()
 	var got []string
@@ -54,10 +54,10 @@ func wantHooks(t *testing.T, want ...string) {
 	})
 }
 
-// inHand is how many frames may be between two counters of a VTEP that runs, in these tests, where traffic comes at leisure.
+// inHand bounds the frames in flight between two counters of a running VTEP, at the low rates of these tests.
 const inHand = 1000
 
-// lawful returns the status of the only network, in which the law of the counters holds.
+// lawful returns the status of the only network, and checks that its counters balance.
 func (h *host) lawful() NetworkStatus {
 	h.t.Helper()
 	n := h.network()
@@ -70,8 +70,7 @@ func (h *host) lawful() NetworkStatus {
 func fastOut(n NetworkStatus) uint64 { return n.FastOut.Frames }
 func fastIn(n NetworkStatus) uint64  { return n.FastIn.Frames }
 
-// gains waits until the kernel of a host has forwarded k frames more by itself, as count says. traffic makes some each
-// time; nil, when others do.
+// gains waits until a host's fast-path counter has grown by k frames. It calls traffic repeatedly, unless that is nil.
 func (h *host) gains(count func(NetworkStatus) uint64, k uint64, traffic func()) {
 	h.t.Helper()
 	want := count(h.lawful()) + k
@@ -92,7 +91,7 @@ func (h *host) gains(count func(NetworkStatus) uint64, k uint64, traffic func())
 	})
 }
 
-// bothFast waits until all that passes between two hosts is forwarded by their kernels, both ways.
+// bothFast waits until the traffic between two hosts uses the fast path in both directions.
 func bothFast(hosts [2]*host, traffic func()) {
 	hosts[0].t.Helper()
 	for _, h := range hosts {
@@ -104,7 +103,7 @@ func bothFast(hosts [2]*host, traffic func()) {
 	}
 }
 
-// numbered are datagrams that come at a leisurely pace, each with its number in its flow.
+// numbered is a slow stream of datagrams with per-flow sequence numbers.
 type numbered struct {
 	t    *testing.T
 	stop func() // sending; receiving goes on until the test ends
@@ -187,7 +186,7 @@ func (s *numbered) receive(c *net.UDPConn) {
 	}
 }
 
-// state returns how many have been sent, how many have come, and when the youngest of these was sent.
+// state returns the sent and received counts, and the send time of the newest received datagram.
 func (s *numbered) state() (sent, received int, newest time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -205,7 +204,7 @@ func (s *numbered) update(request func()) {
 	s.updating, s.news = false, time.Now()
 }
 
-// goesOn waits until more have come, all sent from now on.
+// goesOn waits until datagrams arrive that were sent after the call.
 func (s *numbered) goesOn() {
 	s.t.Helper()
 	now := time.Now()
@@ -216,7 +215,7 @@ func (s *numbered) goesOn() {
 	})
 }
 
-// accounted stops sending, waits until each datagram has come or is counted by drops, and looks at their order.
+// accounted stops sending, waits until every datagram is received or counted as dropped, and checks their order.
 func (s *numbered) accounted(drops func() uint64) {
 	s.t.Helper()
 	s.stop()

@@ -19,10 +19,10 @@ import (
 	"github.com/overlayd/overlayd/vtep/link/linktest"
 )
 
-// relay is the name of the relay of the network of these tests, on its host.
+// relay is the name of the test network's transit veth on the host.
 const relay = "ovl-42"
 
-// fastBoth waits until what passes between the containers of a cluster is forwarded by the kernels.
+// fastBoth waits until the traffic between the containers uses the fast path.
 func (c *cluster) fastBoth(t *testing.T) {
 	t.Helper()
 	bothFast(c.hosts, func() { reaches(t, c.containers[0], inside4(1), 56) })
@@ -34,7 +34,7 @@ func (c *cluster) missing() (frames [2]uint64) {
 	return [2]uint64{a.UnderlayOut.Frames - b.UnderlayIn.Frames, b.UnderlayOut.Frames - a.UnderlayIn.Frames}
 }
 
-// dropped returns how many frames both hosts have dropped, but for what their bridges say to all.
+// dropped returns the drops of both hosts, excluding frames that their bridges flood.
 func (c *cluster) dropped() (sum uint64) {
 	for _, h := range c.hosts {
 		for r, n := range h.lawful().Counters.Drops {
@@ -83,11 +83,9 @@ func TestPairsOfContainers(t *testing.T) {
 	}
 }
 
-// What is stated otherwise is in force at once though the kernel forwards, and every frame is accounted for. So is what is
-// stated again.
+// Configuration changes and their reversal affect the fast path at once, and every frame is accounted for.
 func TestPairsObeyWhatIsStated(t *testing.T) {
-	// What "at once" means on a machine that does other things, too, and may stand still in one attempt. Whoever is not told of a
-	// change finds it within a second.
+	// A busy machine may stall during one attempt. A missed notification would delay the change by up to a second.
 	const atOnce, attempts = 100 * time.Millisecond, 10
 	c := newCluster(t)
 	reaches(t, c.containers[0], inside4(1), 56)
@@ -110,7 +108,7 @@ func TestPairsObeyWhatIsStated(t *testing.T) {
 		{"VTEP no member", h, request{Op: "set peers", Name: "blue", Peers: []netip.Addr{third}}, request{Op: "set peers", Name: "blue", Peers: peers}, forward.VTEPUnknown},
 		{"destination removed", c.hosts[0], request{Op: "unmap", Name: "blue", Mapping: mapping(1, 1)}, request{Op: "map", Name: "blue", Mapping: mapping(1, 1)}, forward.DestinationUnknown},
 	} {
-		// A neighbour that nobody has is nothing that the container's kernel could find out.
+		// The container could not resolve an unmapped neighbour.
 		c.settleNeighbors(t)
 		flow := c.between(t, 0, every(leisure))
 		c.hosts[0].gains(fastOut, 50, nil)
@@ -134,7 +132,7 @@ func TestPairsObeyWhatIsStated(t *testing.T) {
 		if slices.Min(took) > atOnce {
 			t.Errorf("%s: in force after %v", s.name, took)
 		}
-		// While a statement is being changed, a frame may be dropped for what is half of it.
+		// A frame may be dropped while a change is only partly applied.
 		flow.accounted(func() uint64 { return c.dropped() - dropped })
 	}
 	for _, h := range c.hosts {
@@ -143,8 +141,8 @@ func TestPairsObeyWhatIsStated(t *testing.T) {
 	}
 }
 
-// settleNeighbors makes the containers know each other for good, as they cannot ask while nothing passes, and keeps their
-// kernels from saying anything of their own.
+// settleNeighbors gives the containers permanent neighbour entries for each other, and suppresses their kernels' own
+// traffic.
 func (c *cluster) settleNeighbors(t *testing.T) {
 	t.Helper()
 	for i := range c.hosts {
@@ -159,7 +157,7 @@ func (c *cluster) settleNeighbors(t *testing.T) {
 	}
 }
 
-// A network that is removed takes its pairs, its programs and its relay along. What comes for it is counted as of no network.
+// Removing a network removes its entries, programs and transit veth. Later datagrams count as unattributed drops.
 func TestPairsEndWithTheNetwork(t *testing.T) {
 	c := newCluster(t)
 	reaches(t, c.containers[0], inside4(1), 56)
@@ -197,7 +195,7 @@ func overlaid(frame []byte) []byte {
 	return append(b, frame...)
 }
 
-// Who poses as a station of a fast pair is found out as ever, be it a container, its host or a foreign host.
+// Spoofing a fast-path station is detected, whether it comes from a container, its host or another host.
 func TestPairsAreNoWayForLiars(t *testing.T) {
 	c := newCluster(t)
 	reaches(t, c.containers[0], inside4(1), 56)
@@ -265,7 +263,7 @@ func TestPairsAreNoWayForLiars(t *testing.T) {
 	}
 }
 
-// A relay that somebody takes away comes back, and a connection goes on.
+// A deleted transit veth is restored, and a connection survives.
 func TestRelaysHeal(t *testing.T) {
 	c := newCluster(t)
 	f := c.startFlow(t)
@@ -287,7 +285,7 @@ func TestRelaysHeal(t *testing.T) {
 			wantHooks(t, "eth0 overlayd_arrive", relay+" overlayd_uplink")
 			f.goesOn(t)
 			c.fastBoth(t)
-			if said := h.tell("log").Text; !strings.Contains(said, "relay to the sandbox") {
+			if said := h.tell("log").Text; !strings.Contains(said, "transit veth of the sandbox") {
 				t.Errorf("the log does not tell of it:\n%s", said)
 			}
 		}

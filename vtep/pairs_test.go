@@ -26,7 +26,7 @@ import (
 // leisure is a pace at which no queue fills.
 const leisure = 2 * time.Millisecond
 
-// echo sends an echo request from the namespace that the test is in, and waits for the answer.
+// echo sends an echo request from the current namespace, and waits for the answer.
 func echo(t *testing.T, to netip.Addr) {
 	t.Helper()
 	if !echoes(t, to, linktest.Patience) {
@@ -61,7 +61,7 @@ func echoes(t *testing.T, to netip.Addr, wait time.Duration) bool {
 	}
 }
 
-// The kernel takes over what passes between two stations, of every protocol that it may, and counts it as we do.
+// The fast path takes over every eligible protocol, and counts traffic like the slow path.
 func TestPairsBecomeFast(t *testing.T) {
 	for family := range underlays {
 		t.Run(family, func(t *testing.T) { pairsBecomeFast(t, family) })
@@ -164,7 +164,7 @@ func narrowRoute(t *testing.T, i, m int) {
 	}))
 }
 
-// A path that becomes narrow holds for what the kernel forwards, too, and a connection goes on.
+// A reduced path MTU also applies to the fast path, and a connection survives.
 func TestPairsFollowTheMTU(t *testing.T) {
 	for name, narrow := range map[string]func(t *testing.T, p *pair, m int){
 		"of the link": func(t *testing.T, p *pair, m int) {
@@ -204,8 +204,7 @@ func TestPairsFollowTheMTU(t *testing.T) {
 	}
 }
 
-// From the moment that a path is said to be narrower, nothing larger is sent there by the kernel either, where it would vanish
-// uncounted.
+// Once a smaller path MTU is reported, the fast path sends no larger packet, which would be lost uncounted.
 func TestPairsHeedANarrowerPath(t *testing.T) {
 	p := newPair(t)
 	var hosts [2]*host
@@ -236,7 +235,7 @@ func TestPairsHeedANarrowerPath(t *testing.T) {
 	}
 }
 
-// The SYNs of a pair that is known are looked at as any, and lowered where that is called for.
+// MSS clamping also applies to the SYNs of fast-path pairs.
 func TestPairsKeepTheMSS(t *testing.T) {
 	p := newPair(t)
 	var hosts [2]*host
@@ -264,7 +263,7 @@ func TestPairsKeepTheMSS(t *testing.T) {
 	}
 }
 
-// A TAP that is set down gets nothing from the kernel either, and what is for it is counted. Once it is up all goes on.
+// The fast path delivers nothing to a TAP that is down, and the drops are counted. Traffic resumes when it is up.
 func TestPairsOfADownTAP(t *testing.T) {
 	p := newPair(t)
 	hosts := p.startBoth(t, "IPv4")
@@ -294,7 +293,7 @@ func TestPairsOfADownTAP(t *testing.T) {
 	}
 }
 
-// What is learned stays as young as the last frame, when nothing of it passes userspace.
+// Fast-path traffic refreshes the age of learned stations.
 func TestPairsKeepStationsYoung(t *testing.T) {
 	p := newPair(t)
 	hosts := p.startBoth(t, "IPv4")

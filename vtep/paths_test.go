@@ -17,7 +17,7 @@ import (
 	"github.com/overlayd/overlayd/vtep/link/linktest"
 )
 
-// What a hop carries that says nothing of what it drops is known to the byte, and the TAP follows.
+// The exact MTU of a hop that sends no ICMP errors is discovered and applied to the TAP.
 func TestPathIsExact(t *testing.T) {
 	for family := range underlays {
 		for _, hop := range []int{1400, 1337, 1281} {
@@ -30,7 +30,7 @@ func TestPathIsExact(t *testing.T) {
 					r.exchange(t, overlay6, int(hosts[0].network().MTU)-48)
 				}
 				r.exchange(t, overlay, int(hosts[0].network().MTU)-28)
-				// A network that comes later begins with what is known.
+				// A network added later starts with the known path MTU.
 				n := Network{Name: "late", VNI: 77, Device: "late0", Peers: blue(1, family).Peers}
 				r.enter(t, 1)
 				hosts[1].must(request{Op: "add", Network: &n})
@@ -59,7 +59,7 @@ func (p *routedPair) settled(t *testing.T, hosts [2]*host, family string, carrie
 	}
 }
 
-// A VTEP of the kernel answers no probes: its path is that of the route, and the log says so.
+// A kernel VTEP answers no probes, so the route MTU is used and logged.
 func TestKernelPeerKeepsTheRoute(t *testing.T) {
 	p := newPair(t)
 	p.enter(t, 1)
@@ -83,7 +83,7 @@ func TestKernelPeerKeepsTheRoute(t *testing.T) {
 	if a.Probes.ProbesSent == 0 || a.Probes.ProbesAcked != 0 {
 		t.Errorf("counters %+v", a.Probes)
 	}
-	// The kernel took none of them for a frame of anybody's.
+	// The kernel did not mistake any probe for a frame.
 	p.enter(t, 1)
 	if s := linktest.Device(t, "blue0").Attrs().Statistics; s.RxErrors != 0 || s.RxFrameErrors != 0 {
 		t.Errorf("the kernel's device counts %+v", s)
@@ -93,7 +93,7 @@ func TestKernelPeerKeepsTheRoute(t *testing.T) {
 	linktest.Await(t, "MTU of 1350", func() bool { return h.network().MTU == 1350 && h.path().PathMTU == 1400 })
 }
 
-// Without path probes nobody asks, nobody answers, and all is as the route says.
+// With path probes off, no probes are sent or answered, and the route MTU applies.
 func TestWithoutProbes(t *testing.T) {
 	p := newPair(t)
 	hosts := [2]*host{
@@ -137,10 +137,10 @@ func TestSetNodeErrors(t *testing.T) {
 	}{
 		"no address":      {Node{}, "address", "missing"},
 		"own address":     {Node{Address: underlays["IPv4"][0]}, "address", "own"},
-		"multicast":       {Node{Address: netip.MustParseAddr("239.0.0.1")}, "address", "one host"},
+		"multicast":       {Node{Address: netip.MustParseAddr("239.0.0.1")}, "address", "not a unicast address"},
 		"not among them":  {Node{Address: peer, Candidates: []netip.Addr{directs[1]}}, "candidates", "add it"},
 		"twice":           {Node{Address: peer, Candidates: []netip.Addr{peer, directs[1], peer}}, "candidates[2]", "twice"},
-		"bad candidate":   {Node{Address: peer, Candidates: []netip.Addr{peer, netip.IPv6Unspecified()}}, "candidates[1]", "one host"},
+		"bad candidate":   {Node{Address: peer, Candidates: []netip.Addr{peer, netip.IPv6Unspecified()}}, "candidates[1]", "not a unicast address"},
 		"many candidates": {Node{Address: peer, Candidates: many}, "candidates", "at most 16"},
 	} {
 		a := h.ask(request{Op: "set node", Node: &c.node})
@@ -162,7 +162,7 @@ func TestSetNodeErrors(t *testing.T) {
 	linktest.Await(t, "end of that", func() bool { return len(h.tell("paths").Paths) == 1 })
 }
 
-// carry waits until everything on both hosts is of that MTU: network, TAP, and the container's interface.
+// carry waits until the network, the TAP and the container interface have this MTU on both hosts.
 func (c *cluster) carry(t *testing.T, m int) {
 	t.Helper()
 	for i, h := range c.hosts {
@@ -189,7 +189,7 @@ func newRoutedCluster(t *testing.T, hop int) (*cluster, *routedPair) {
 	return c, r
 }
 
-// A path that shrinks and grows under a running connection takes the containers with it, and not the connection.
+// Container MTUs follow a path that shrinks and grows, and a running connection survives.
 func TestPathShrinksAndGrowsUnderAFlow(t *testing.T) {
 	c, r := newRoutedCluster(t, 1500)
 	c.carry(t, 1450)
@@ -225,8 +225,7 @@ func TestPathShrinksAndGrowsUnderAFlow(t *testing.T) {
 	}
 }
 
-// A change of the underlay device's MTU takes the containers with it, and what their routes state of sizes, and not the
-// connections.
+// Container interfaces and route MTUs follow the underlay device's MTU, and connections survive.
 func TestContainersFollowTheUnderlayDevice(t *testing.T) {
 	c := newCluster(t)
 	c.carry(t, 1450)
@@ -269,7 +268,7 @@ func ipNet(s string) *net.IPNet {
 	return &net.IPNet{IP: p.Addr().AsSlice(), Mask: net.CIDRMask(p.Bits(), p.Addr().BitLen())}
 }
 
-// chosen waits until both hosts reach each other between these addresses, which carry so much.
+// chosen waits until both hosts use these addresses and this path MTU.
 func (r *routedPair) chosen(t *testing.T, hosts [2]*host, addresses [2]netip.Addr, carries int) {
 	t.Helper()
 	for i, h := range hosts {
@@ -289,8 +288,8 @@ func (r *routedPair) chosen(t *testing.T, hosts [2]*host, addresses [2]netip.Add
 	}
 }
 
-// Hosts with two addresses each reach each other as long as one pair of them can, and frames are taken from both. Which is
-// the better one, where both can be used, is not for this test: on a busy machine it may be either.
+// Hosts with two addresses each stay connected while either pair works, and accept frames from both. The test does not
+// check which pair is preferred, because that varies on a busy machine.
 func TestTrafficMovesBetweenCandidates(t *testing.T) {
 	r := newRouted(t, 1400)
 	ends := underlays["IPv4"]
@@ -329,7 +328,7 @@ func TestTrafficMovesBetweenCandidates(t *testing.T) {
 	}
 }
 
-// What routers once told the kernel of the path, or strangers, counts for nothing, whether the peer answers probes or not.
+// The kernel's cached path MTU is ignored, whether or not the peer answers probes.
 func TestBeliefOfTheKernelCountsForNothing(t *testing.T) {
 	for family, ends := range underlays {
 		t.Run(family, func(t *testing.T) {
@@ -365,7 +364,7 @@ func TestBeliefOfTheKernelCountsForNothing(t *testing.T) {
 	}
 }
 
-// Where the local addresses are ours to choose, the way to each address of a node has one, as long as the node is stated.
+// With derived underlay addresses, each address of a configured node gets a matching local address.
 func TestNodesBringLocalAddresses(t *testing.T) {
 	r := newRouted(t, 1500)
 	ends := underlays["IPv4"]

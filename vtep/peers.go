@@ -18,7 +18,7 @@ import (
 // maxCandidates is how many addresses a node may have: each is probed.
 const maxCandidates = 16
 
-// openPeers makes the table of remote VTEPs. The endpoints and the fast path are open.
+// openPeers creates the table of remote VTEPs. The endpoints and the fast path are open.
 func (v *VTEP) openPeers() (err error) {
 	cfg := peers.Config{
 		Tables: v.tables, Start: v.start, Port: v.cfg.Underlay.Port, TTL: v.cfg.Underlay.TTL, Checksum: v.cfg.Underlay.Checksum != ChecksumOff,
@@ -46,10 +46,9 @@ func (v *VTEP) setDestinations(locals []netip.Addr, dests []underlay.Destination
 	v.hooks.SetRoutes(locals, direct, devices)
 }
 
-// SetNode sets the addresses at which a remote host may be reached, in place of earlier ones. A peer without a node
-// is reached at the address that names it. Path probes choose among the addresses. Without them it is the one that
-// names the host, or else the first of a family that this host has. The error is a *ConfigError, and then nothing has
-// changed.
+// SetNode replaces the candidate addresses of a remote host. A peer without a node is reached at its identifying
+// address. Path probes choose among the candidates. Without probes, the VTEP uses the identifying address, or else the
+// first candidate of a family that this host has. The error is a *ConfigError. On error nothing changes.
 func (v *VTEP) SetNode(n Node) error {
 	n.Candidates = slices.Clone(n.Candidates)
 	if len(n.Candidates) == 0 {
@@ -72,7 +71,7 @@ func (v *VTEP) checkNode(n *Node) error {
 		return &ConfigError{"address", fmt.Errorf("%v is this host's own address: list remote hosts only", n.Address)}
 	}
 	if len(n.Candidates) > maxCandidates {
-		return &ConfigError{"candidates", fmt.Errorf("there are %d, but at most %d are tried: leave out those that nobody can use", len(n.Candidates), maxCandidates)}
+		return &ConfigError{"candidates", fmt.Errorf("%d addresses exceed the limit of %d: remove the unreachable ones", len(n.Candidates), maxCandidates)}
 	}
 	if err := validateAddresses("candidates", n.Candidates); err != nil {
 		return err
@@ -99,9 +98,9 @@ func (v *VTEP) setNode(n Node) {
 	}
 }
 
-// SetProbeKeys sets the keys, of 32 bytes each, that seal path probes: the first one seals, and all of them open.
-// self is the address by which other nodes know this one; the zero Addr = the local address of each path. A new VTEP
-// has no keys, and then anybody on the path can answer. The error is about a key, and then nothing has changed.
+// SetProbeKeys sets the 32-byte keys that authenticate path probes. The first is used for sending, and all are
+// accepted. self is the address that identifies this node; the zero Addr = the local address of each path. A new VTEP
+// has no keys, so any on-path host can forge replies. If a key is invalid, nothing changes.
 func (v *VTEP) SetProbeKeys(keys [][]byte, self netip.Addr) error {
 	k, err := probe.NewKeys(keys)
 	if err != nil {
@@ -113,15 +112,15 @@ func (v *VTEP) SetProbeKeys(keys [][]byte, self netip.Addr) error {
 	return nil
 }
 
-// TestPaths exchanges test packets with the VTEPs, of full size too, and confirms the paths to them. Paths has the results. It
-// returns when that is over, after at most 3 s, or when ctx ends.
+// TestPaths exchanges small and full-size test packets with the remote VTEPs and confirms their path MTUs. Paths
+// returns the results. TestPaths blocks for at most 3 s, or until ctx ends.
 func (v *VTEP) TestPaths(ctx context.Context) {
 	if v.prober != nil {
 		v.prober.Test(ctx)
 	}
 }
 
-// ProbeCounters returns what path probes have counted; zero where they are off.
+// ProbeCounters returns the path probe counters, which are zero if probes are off.
 func (v *VTEP) ProbeCounters() pathmtu.Counters {
 	if v.prober == nil {
 		return pathmtu.Counters{}

@@ -9,8 +9,8 @@ import (
 	"github.com/overlayd/overlayd/vtep/link/linktest"
 )
 
-// queued returns how many packets have passed the queues between container i and its host since the container's interface was made:
-// on the way out that of the relay, and on the way in that of the port.
+// queued returns the packets that have passed the veth queues of container i: the transit veth outbound, and the port
+// inbound.
 func (c *cluster) queued(t *testing.T, i int) (n [2]uint64) {
 	t.Helper()
 	c.inSandbox(t, i, func() {
@@ -48,7 +48,7 @@ func (c *cluster) straight(t *testing.T) {
 	})
 }
 
-// What the kernel forwards between containers passes by the bridges, also when a container has got another interface.
+// Fast-path traffic between containers bypasses the bridges, even after an interface is replaced.
 func TestPairsPassByTheBridge(t *testing.T) {
 	c := newCluster(t)
 	c.straight(t)

@@ -10,15 +10,14 @@ import (
 	"github.com/overlayd/overlayd/vtep/underlay"
 )
 
-// SetAddresses states the local underlay addresses in place of those of Config.Underlay.Addresses, while Run runs or not, as
-// when those of the host have changed. Sockets at addresses that stay are kept. Should one of the new ones not be usable yet,
-// the old ones stay, and they are tried again whenever something changes about the host's links, addresses or routes. The
-// error wraps a *ConfigError, and then nothing has changed, or is about what could not be taken into use.
+// SetAddresses replaces Config.Underlay.Addresses, before or during Run. Sockets on unchanged addresses stay open. If a
+// new address is not usable yet, SetAddresses returns an error and the old addresses stay in use. The VTEP then retries
+// whenever links, addresses or routes change. After a *ConfigError nothing has changed.
 func (v *VTEP) SetAddresses(addresses []netip.Addr) error {
 	v.change.Lock()
 	defer v.change.Unlock()
 	if len(addresses) == 0 {
-		return &ConfigError{"underlay.addresses", errors.New("there is none: give at least one")}
+		return &ConfigError{"underlay.addresses", errors.New("the list is empty: give at least one address")}
 	}
 	if err := validateAddresses("underlay.addresses", addresses); err != nil {
 		return err
@@ -55,12 +54,13 @@ func (v *VTEP) localAddresses(routesChanged bool) (locals []netip.Addr, err erro
 		locals, err = peers.Sources(all, v.cfg.Underlay.Port)
 	}
 	if err != nil {
-		return nil, &HostError{"underlay.addresses", fmt.Errorf("none is stated, and none can be derived: %w", err)}
+		return nil, &HostError{"underlay.addresses", fmt.Errorf("none is configured, and none can be derived: %w", err)}
 	}
 	return locals, nil
 }
 
-// moveEndpoints opens endpoints for new local addresses. It returns the new endpoints and those that nobody sends through any more.
+// moveEndpoints opens endpoints for new local addresses. It returns the new endpoints and those no longer used for
+// sending.
 func (v *VTEP) moveEndpoints(routesChanged bool) (opened, closed peers.Endpoints, err error) {
 	locals, err := v.localAddresses(routesChanged)
 	if errors.Is(err, peers.ErrNoPeers) {

@@ -11,14 +11,14 @@ import (
 	"github.com/overlayd/overlayd/vtep/link/linktest"
 )
 
-// A host whose underlay address changes goes on at the new one, once it and its peers are told.
+// A host continues on a new underlay address once it and its peers are reconfigured.
 func TestSetAddresses(t *testing.T) {
 	c := newCluster(t)
 	reaches(t, c.containers[0], inside4(1), 1000)
 	before, after := underlays["IPv4"][1], netip.MustParseAddr("192.0.2.77")
 	far, near := c.hosts[1], c.hosts[0]
 
-	// Not the host's: nothing changes, and it is refused for good reasons only.
+	// Unusable addresses are rejected and change nothing.
 	for name, bad := range map[string][]netip.Addr{
 		"underlay.addresses":    nil,
 		"underlay.addresses[0]": {netip.IPv4Unspecified()},
@@ -36,7 +36,7 @@ func TestSetAddresses(t *testing.T) {
 	}
 	reaches(t, c.containers[0], inside4(1), 1000)
 
-	// It comes, and is in force without being stated again.
+	// Once the address is assigned, it is used without another call.
 	c.enter(t, 1)
 	linktest.Setting(t, "net/ipv4/conf/eth0/promote_secondaries", "1")
 	linktest.Must(t, link.AddAddress("eth0", netip.PrefixFrom(after, 24)))

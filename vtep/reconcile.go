@@ -15,9 +15,8 @@ import (
 	"github.com/overlayd/overlayd/vtep/link"
 )
 
-// reconcile compares the tables with the configured state every reconcileEvery. If there is so much that this takes
-// long, it does so less often, to use at most a twentieth of a core, but at least every reconcileMost. Without
-// networks it does nothing.
+// reconcile compares the tables with the configured state every reconcileEvery. With large tables the interval grows up
+// to reconcileMost, to keep CPU use below 5 % of a core. Without networks it is idle.
 const (
 	reconcileEvery = 2 * time.Second
 	reconcileMost  = 4 * time.Second
@@ -63,8 +62,8 @@ func (v *VTEP) reconcile(ctx context.Context) {
 	}
 }
 
-// untilNext returns how long to wait after a comparison. Usually that is until the clock shows a whole multiple of
-// reconcileEvery, when this process does all of its periodic work, so that it wakes once.
+// untilNext returns the delay until the next comparison. It normally ends on a multiple of reconcileEvery, like all
+// periodic work of this process, so that the process wakes only once.
 func untilNext(begin, now time.Time) time.Duration {
 	if least := reconcileShare * now.Sub(begin); least > reconcileEvery {
 		return min(least, reconcileMost)
@@ -118,8 +117,8 @@ func (v *VTEP) reconcileOnce(ctx context.Context, now time.Time, force bool) (re
 	return repairs + v.egress.Reconcile(now, force), checked, err
 }
 
-// checkNetwork repairs what the kernel has of a network, if that is due. A full check is due after every. It returns a few
-// words for each repair. v.change is not held while the sandbox is checked, so Apply does not wait for all containers.
+// checkNetwork repairs the kernel state of a network if a check is due, and describes each repair. every is the
+// interval of full checks. v.change is released during the sandbox check, so Apply does not wait for all containers.
 func (v *VTEP) checkNetwork(ctx context.Context, n *network, now time.Time, every time.Duration) (repaired []string, checked bool, err error) {
 	due, full := every == 0, every == 0
 	if n.sandbox != nil && !full {
@@ -176,7 +175,7 @@ func (v *VTEP) checkTAP(n *network, now time.Time) (repaired []string, err error
 		repaired = append(repaired, "the TAP")
 	}
 	if n.fast.Repair(now) {
-		repaired = append(repaired, "relay to the sandbox")
+		repaired = append(repaired, "transit veth of the sandbox")
 	}
 	if n.sandbox != nil {
 		return repaired, nil
@@ -195,7 +194,7 @@ func (v *VTEP) checkTAP(n *network, now time.Time) (repaired []string, err error
 	return repaired, err
 }
 
-// station returns the desired state of a device by which the host takes part in the network.
+// station returns the desired state of a host interface on the network.
 func (n *network) station(device string, mac addr.MAC, addresses []netip.Prefix) link.Station {
 	m := n.fwd.MTU()
 	s := link.Station{Device: device, MAC: mac, MTU: int(m), TxQueueLen: queueLength}
@@ -227,7 +226,7 @@ func (v *VTEP) replaceTAP(n *network) error {
 		err = v.onWorkers(func(w *worker) error { return w.serve(n) })
 	}
 	if err != nil {
-		n.lost.Store(true) // nobody reads the new one
+		n.lost.Store(true) // no worker reads the new TAP
 	}
 	return err
 }

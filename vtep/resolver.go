@@ -17,9 +17,9 @@ func ResolverFor(addresses []netip.Prefix) netip.Addr { return sandbox.ResolverF
 // IsResolver reports whether an address is one that ResolverFor returns.
 func IsResolver(a netip.Addr) bool { return slices.Contains(sandbox.Resolvers(), a) }
 
-// ListenDNS opens the port of DNS at all addresses of the bridge of a network with a sandbox, for UDP and TCP. Only its
-// containers on this host get there. The sockets are the caller's to close, before the network is removed. The error wraps
-// ErrNoNetwork, or ErrNoDNS.
+// ListenDNS listens on UDP and TCP port 53 on all addresses of a sandbox's bridge. Only the network's local containers
+// can reach it. The caller must close the sockets before it removes the network. The error wraps ErrNoNetwork or
+// ErrNoDNS.
 func (v *VTEP) ListenDNS(network string) (net.PacketConn, net.Listener, error) {
 	v.change.Lock()
 	defer v.change.Unlock()

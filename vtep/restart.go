@@ -40,10 +40,10 @@ func (v *VTEP) drain(workers []*worker) {
 	}
 }
 
-// emptyQueues lets the workers forward what the fast path has passed to them before it became headless. Without a store, nothing
-// keeps their queues for the next process.
+// emptyQueues lets the workers forward the packets that the fast path queued before it became headless. Without a
+// descriptor store, the queues are lost at exit.
 func emptyQueues(workers []*worker) {
-	const limit = 100 * time.Millisecond // traffic without a fast path goes on
+	const limit = 100 * time.Millisecond // slow-path traffic may never stop
 	for end, idle := time.Now().Add(limit), 0; idle < 2 && time.Now().Before(end); {
 		var read atomic.Int64
 		_ = onEach(workers, func(w *worker) error { read.Add(int64(w.read)); return nil }) // a round follows

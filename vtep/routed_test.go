@@ -22,8 +22,7 @@ var routerOf = map[string]netip.Addr{"IPv4": netip.MustParseAddr("192.0.2.254"),
 // directs are the addresses of the hosts of a routed pair on the wire that joins them without the router.
 var directs = [2]netip.Addr{netip.MustParseAddr("198.51.100.1"), netip.MustParseAddr("198.51.100.2")}
 
-// routedPair is a pair whose hosts are joined by a router that says nothing of what it drops, and, from their eth1, by a wire
-// of their own.
+// routedPair is a pair of hosts connected through a router that sends no ICMP errors, and directly through eth1.
 type routedPair struct {
 	*pair
 	router netns.NsHandle
@@ -98,7 +97,7 @@ func up(t *testing.T, dev string) {
 	linktest.Must(t, link.SetUp(dev))
 }
 
-// route adds a route to one address, by way of a router unless that is the zero Addr.
+// route adds a route to one address, via a router unless that is the zero Addr.
 func route(t *testing.T, dev string, to, by netip.Addr) {
 	t.Helper()
 	r := &netlink.Route{
@@ -140,7 +139,7 @@ func (r *routedPair) narrow(t *testing.T, hop int) {
 	})
 }
 
-// hush makes the router keep ICMP "fragmentation needed" and ICMPv6 "packet too big" to itself.
+// hush drops the router's ICMP "fragmentation needed" and ICMPv6 "packet too big" errors.
 func (r *routedPair) hush(t *testing.T) {
 	t.Helper()
 	var rules [][]expr.Any
@@ -155,8 +154,7 @@ func (r *routedPair) hush(t *testing.T) {
 	r.inRouter(t, func() { r.speak = filter(t, nftables.ChainHookOutput, rules...) })
 }
 
-// filter drops what matches one of the rules, in the namespace that the test is in. The function that it returns takes
-// that back.
+// filter drops packets that match any of the rules in the current namespace. The returned function removes the rules.
 func filter(t *testing.T, hook *nftables.ChainHook, rules ...[]expr.Any) (open func()) {
 	t.Helper()
 	here, err := netns.Get()
@@ -178,8 +176,8 @@ func filter(t *testing.T, hook *nftables.ChainHook, rules ...[]expr.Any) (open f
 	}
 }
 
-// cut has both hosts lose, without a word, what comes in by one of their devices, and what comes from the addresses that
-// they have there, by whatever way. The function that it returns takes that back.
+// cut makes both hosts silently drop packets that arrive on dev or come from these addresses. The returned function
+// undoes that.
 func (r *routedPair) cut(t *testing.T, dev string, addresses [2]netip.Addr) (mend func()) {
 	t.Helper()
 	wide := make([]byte, unix.IFNAMSIZ)

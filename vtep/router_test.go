@@ -18,7 +18,7 @@ import (
 	"github.com/overlayd/overlayd/vtep/link/linktest"
 )
 
-// hostPort is the port of host i on the network of a cluster.
+// hostPort returns the gateway interface of host i.
 func hostPort(i int) Attachment {
 	return Attachment{
 		ID: fmt.Sprintf("%016x", 200+i), MAC: frametest.MAC(uint16(200 + i)), Router: true,
@@ -48,7 +48,7 @@ func newOpenCluster(t *testing.T) *cluster {
 	return c
 }
 
-// speaks fails the test unless a server at to answers, and was spoken to from there. in moves the test to who speaks.
+// speaks checks that the server at to replies and sees the expected source address. in enters the client's namespace.
 func speaks(t *testing.T, in func(func()), protocol string, to netip.Addr, port uint16, from netip.Addr) {
 	t.Helper()
 	got := ""
@@ -68,7 +68,7 @@ func (c *cluster) within(t *testing.T, i int) func(func()) {
 	return func(f func()) { linktest.In(t, c.containers[i], f) }
 }
 
-// Hosts and containers reach each other without translation, wherever they are, and containers reach the world by their host.
+// Hosts and containers reach each other without NAT, and containers have egress through their host.
 func TestWayOut(t *testing.T) {
 	c := newOpenCluster(t)
 	for i := range c.hosts {
@@ -105,8 +105,8 @@ func TestWayOut(t *testing.T) {
 	}
 }
 
-// Published ports are reached from outside and go on being so while the daemon is away. Ports that are taken are refused, with their
-// owner, and others as well that cannot be.
+// Published ports are reachable from outside, even while the daemon is down. Invalid ports are rejected, and a conflict
+// names the port's owner.
 func TestPublish(t *testing.T) {
 	c := newOpenCluster(t)
 	h := c.hosts[0]
@@ -195,7 +195,7 @@ func TestPublish(t *testing.T) {
 	})
 }
 
-// Rules that somebody flushed come back, as does the routing that somebody turned off, and the last port of the host takes them along.
+// Flushed rules and disabled forwarding are restored. Removing the last gateway interface removes the rules.
 func TestRulesOfHost(t *testing.T) {
 	c := newOpenCluster(t)
 	rules := func() (text string) {
@@ -234,7 +234,7 @@ func TestRulesOfHost(t *testing.T) {
 	})
 }
 
-// A container that claims what is not its own does not get by to the host, and this is counted.
+// Spoofed packets from a container to the host are dropped and counted.
 func TestForgedTowardsHost(t *testing.T) {
 	c := newOpenCluster(t)
 	reaches(t, c.containers[0], inside4(100), 56) // so that it need not ask for the MAC address

@@ -24,13 +24,13 @@ func (n *network) route(spec *RoutedSpec, log *slog.Logger, h *health.Tracker) e
 	}
 	host, err := routed.Open(n.cfg.Name, n.cfg.VNI, spec, log, h)
 	n.routed.Store(host)
-	n.newlySpoofed() // those are the drops of an earlier process
+	n.newlySpoofed() // skip drops from before the restart
 	return err
 }
 
 // newlySpoofed returns what the source check of a routed network has dropped since the last call.
 func (n *network) newlySpoofed() map[forward.DropReason]guard.Count {
-	fresh, _ := n.spoofed.since(func() (ruleCounters, error) { // after an error the next call has them
+	fresh, _ := n.spoofed.since(func() (ruleCounters, error) { // after an error, the next call catches up
 		c, err := n.routed.Load().Spoofed()
 		return ruleCounters{byReason: map[forward.DropReason]guard.Count{forward.SourceIPSpoofed: {Frames: c.Packets, Bytes: c.Bytes}}}, err
 	}, nil)

@@ -79,7 +79,7 @@ func (v *VTEP) Run(ctx context.Context) (err error) {
 	return g.Wait()
 }
 
-// startWorkers makes the workers, distributes the descriptors, and starts them. Of n workers, worker i modulo n gets
+// startWorkers creates the workers, distributes the descriptors, and starts them. Of n workers, worker i modulo n gets
 // queue i of every TAP and receiver i of every endpoint. On an error it returns the workers that it made and starts
 // none. It leaves the inherited TAPs of encrypted networks to awaitKeys, in paused.
 func (v *VTEP) startWorkers(g *errgroup.Group, paused map[*network]*openedTAP) ([]*worker, error) {
@@ -189,7 +189,7 @@ func (v *VTEP) follow() {
 }
 
 // followTAPs notes which TAPs of the host are up, because packets that the kernel redirects to others would be lost
-// silently. It marks networks whose TAP is not in the wanted state, or was not. v.change is held.
+// silently. It marks networks whose TAP is not in the desired state, or was not. v.change is held.
 func (v *VTEP) followTAPs() {
 	list := sync.OnceValues(link.ListDevices)
 	for _, n := range v.networks {
@@ -208,8 +208,8 @@ func (v *VTEP) followTAPs() {
 	}
 }
 
-// followGateways schedules a check of the gateway interfaces that are not in the desired state. It does not take v.change,
-// because there may be thousands of devices. An interface that changes meanwhile is only checked once too often.
+// followGateways schedules a check of the gateway interfaces that are not in the desired state. It does not take
+// v.change, because there may be thousands of devices. A concurrent change only causes a redundant check.
 func (v *VTEP) followGateways() {
 	if !v.hasGateways() {
 		return
@@ -240,7 +240,7 @@ func (v *VTEP) followAddresses(routesChanged bool) {
 		}
 		v.log.Info("changed the underlay address", "address", e.Local)
 	}
-	for _, e := range closed { // nobody sends through them
+	for _, e := range closed { // no longer used for sending
 		err := v.onWorkers(func(w *worker) error { return w.stopListening(e) })
 		v.retired.Add(e.Overflow())
 		if err := errors.Join(err, e.Close()); err != nil {

@@ -22,7 +22,7 @@ import (
 	"github.com/overlayd/overlayd/vtep/link/linktest"
 )
 
-// After Run and Close the host is as it was, and all can begin anew.
+// Run and Close leave the host unchanged, so a VTEP can start again.
 func TestNothingIsLeftBehind(t *testing.T) {
 	newPair(t)
 	h := startHost(t)
@@ -36,7 +36,7 @@ func TestNothingIsLeftBehind(t *testing.T) {
 		h.tell("goroutines")
 		h.tell("close")
 		h.tell("close")
-		// The first round makes what the Go runtime keeps.
+		// The first round opens descriptors that the Go runtime keeps.
 		if now := h.tell("descriptors").Text; before != "" && now != before {
 			t.Errorf("descriptors %s, %s before", now, before)
 		} else {
@@ -48,7 +48,7 @@ func TestNothingIsLeftBehind(t *testing.T) {
 	}
 }
 
-// Run ends when a TAP is deleted, says which, and takes its goroutines with it though its context goes on.
+// When a TAP is deleted, Run returns an error that names it, and stops its goroutines although its context is active.
 func TestRunEndsWithItsDevice(t *testing.T) {
 	for _, off := range [][]string{nil, {FeatureTAPVNet}} {
 		t.Run(fmt.Sprint(off), func(t *testing.T) {
@@ -123,7 +123,7 @@ func TestMTUFollowsTheUnderlay(t *testing.T) {
 			})
 		}
 	}
-	// The route is the way that a host says that a path is narrow.
+	// A route MTU is how an operator declares a narrow path.
 	linktest.Must(t, netlink.RouteAdd(&netlink.Route{
 		LinkIndex: linktest.Device(t, "eth0").Attrs().Index, MTU: 1350,
 		Dst: &net.IPNet{IP: underlays["IPv4"][1].AsSlice(), Mask: net.CIDRMask(32, 32)},
@@ -147,7 +147,7 @@ func TestRunSeesWhatChangedSinceNew(t *testing.T) {
 	linktest.Await(t, "MTU of 1350", func() bool { return h.network().MTU == 1350 })
 }
 
-// Where the underlay address is ours to choose, it follows the host's, and leaves no socket behind.
+// A derived underlay address follows the host's address without leaking sockets.
 func TestUnderlayAddressFollowsTheHost(t *testing.T) {
 	for _, queues := range []int{1, 3} {
 		t.Run(fmt.Sprintf("%d queues", queues), func(t *testing.T) {
@@ -195,7 +195,7 @@ func TestUnderlayAddressFollowsTheHost(t *testing.T) {
 	}
 }
 
-// A peer without a VTEP says so, and we with it.
+// An ICMP error from a peer without a VTEP appears in the status.
 func TestSilentPeerIsAProblem(t *testing.T) {
 	for family := range underlays {
 		t.Run(family, func(t *testing.T) {
@@ -213,7 +213,7 @@ func TestSilentPeerIsAProblem(t *testing.T) {
 	}
 }
 
-// Every datagram that is no good lands under its reason, with a sample.
+// Every invalid datagram is counted under its drop reason and sampled.
 func TestGarbageIsDroppedAndShown(t *testing.T) {
 	p := newPair(t)
 	ends := underlays["IPv4"]
@@ -293,7 +293,7 @@ func TestGarbageIsDroppedAndShown(t *testing.T) {
 	conserved(t, "blue", h.network().Counters)
 }
 
-// Stated endpoints are answered for, shown, and not learned over.
+// Static endpoints are listed, get ARP suppression, and are not overwritten by learning.
 func TestStatedEndpoints(t *testing.T) {
 	p := newPair(t)
 	ends := underlays["IPv4"]
@@ -324,7 +324,7 @@ func TestStatedEndpoints(t *testing.T) {
 	conserved(t, "blue", h.network().Counters)
 }
 
-// A TAP that somebody set down refuses frames, which is a drop and not an end.
+// Frames for a TAP that is down are dropped, and the VTEP keeps running.
 func TestADownTAPDropsAndComesBack(t *testing.T) {
 	p := newPair(t)
 	hosts := p.startBoth(t, "IPv4")
@@ -345,7 +345,7 @@ func TestADownTAPDropsAndComesBack(t *testing.T) {
 	}
 }
 
-// What the kernel refuses to send is counted for the network, and ends nothing.
+// Sends that the kernel rejects count as drops of the network, and are not fatal.
 func TestRefusedSendsAreDrops(t *testing.T) {
 	p := newPair(t)
 	hosts := p.startBoth(t, "IPv4")

@@ -45,7 +45,7 @@ func agree(t *testing.T, hosts [2]*host, family string, i int) seal.Key {
 	return k
 }
 
-// startSealed runs a VTEP with two workers on both hosts, with a sealed network between them.
+// startSealed runs a VTEP with two workers on both hosts, with an encrypted network between them.
 func (p *pair) startSealed(t *testing.T, family string, disable ...string) [2]*host {
 	t.Helper()
 	var hosts [2]*host
@@ -63,7 +63,7 @@ func (p *pair) startSealed(t *testing.T, family string, disable ...string) [2]*h
 	return hosts
 }
 
-// The MTU leaves room for what sealing adds, and everything up to it passes.
+// The MTU allows for the encryption overhead, and packets up to that size pass.
 func TestSealed(t *testing.T) {
 	for _, c := range []struct {
 		family         string
@@ -87,8 +87,8 @@ func TestSealed(t *testing.T) {
 
 const marker = "what stations say to each other"
 
-// eavesdrop reads everything that crosses eth0 of host 0 until the function that it returns is called, which says how many packets
-// were sealed and how many had the marker in them.
+// eavesdrop captures on eth0 of host 0. The returned function stops it, and counts the encrypted packets and those with
+// the plaintext marker.
 func (p *pair) eavesdrop(t *testing.T) (end func() (sealed, open int)) {
 	t.Helper()
 	p.enter(t, 0)
@@ -170,8 +170,8 @@ func (h *host) dropped(reason forward.DropReason) (n uint64) {
 	return n
 }
 
-// Nothing that stations say is ever on the wire, and nothing is taken that was not sealed: without keys, with them, after one side was
-// killed, and with each feature off in turn.
+// No plaintext is sent or accepted: without keys, with keys, after one side was killed, and with each feature off in
+// turn.
 func TestSealedOnTheWire(t *testing.T) {
 	for _, off := range append([]string{""}, FeatureNames()...) {
 		t.Run("without "+off, func(t *testing.T) {
@@ -217,7 +217,7 @@ func TestSealedOnTheWire(t *testing.T) {
 				}
 			}
 
-			// The other host starts anew and knows no key. This one is told, and asks for another.
+			// The other host restarts without keys. This host is notified and requests a new key.
 			hosts[1].kill()
 			p.enter(t, 1)
 			linktest.Await(t, "end of the host that was killed", func() bool {

@@ -25,7 +25,7 @@ func (v *VTEP) Status() Status {
 	v.mu.RLock()
 	s.DatagramsOut = v.sent
 	for _, n := range v.networks {
-		s.DatagramsOut += n.fwd.Counters.UnderlayOut.Frames.Load() // there is one frame in each
+		s.DatagramsOut += n.fwd.Counters.UnderlayOut.Frames.Load() // one frame per datagram
 	}
 	v.mu.RUnlock()
 	v.sendMu.RLock()
@@ -65,14 +65,14 @@ func (v *VTEP) Networks() []NetworkStatus {
 		v.mu.RUnlock()
 		s.Attachments, s.Problem = len(n.sandbox.All()), phrases(v.health.Text(cannotRepair, n.cfg.Name), n.sandbox.Troubles())
 		if n.sandbox.Gateway() != nil {
-			s.Attachments-- // it is no container
+			s.Attachments-- // the gateway interface is not a container
 		}
 		if n.sandbox != nil {
 			s.Sandbox = n.sandbox.Name()
 		} else {
 			s.Problem = phrases(append([]string{s.Problem}, v.bridgeObstacles(n)...)...)
 		}
-		// What a TAP calls dropped on transmit are frames that did not fit its queue to us.
+		// A TAP's TX drops are frames that overflowed its queue to userspace.
 		_ = n.in(func() error {
 			_, tx, err := link.Stats(n.cfg.Device)
 			s.TAPOverflow = tx
@@ -83,7 +83,7 @@ func (v *VTEP) Networks() []NetworkStatus {
 	return out
 }
 
-// noteDegraded tells the features what does not work at the moment.
+// noteDegraded records the destinations for which UDP GSO is currently unavailable.
 func (v *VTEP) noteDegraded() {
 	v.sendMu.RLock()
 	defer v.sendMu.RUnlock()
@@ -153,8 +153,8 @@ func (v *VTEP) here() netip.Addr {
 	return v.endpoints[0].Local
 }
 
-// Drops returns one row for every reason that has counted anything, networks in the order in which they were added
-// and what belongs to none last.
+// Drops returns one row for each non-zero drop counter. Networks appear in the order in which they were added, followed
+// by unattributed drops.
 func (v *VTEP) Drops() []DropCount {
 	v.fast.Count()
 	var out []DropCount
@@ -174,7 +174,7 @@ func (v *VTEP) Drops() []DropCount {
 	return out
 }
 
-// Samples returns the beginnings of recently dropped frames with a Seq above after, oldest first.
+// Samples returns the first bytes of recently dropped frames with a Seq above after, oldest first.
 func (v *VTEP) Samples(after uint64) []DropSample {
 	var out []DropSample
 	for _, s := range v.samples.After(after) {

@@ -18,11 +18,11 @@ type NetworkSpec struct {
 	Keep []string
 	// Check has the IDs of attachments that are compared with the kernel and repaired before Apply returns.
 	Check []string
-	// Routed is set if one of the attachments is the host's own, by which it routes for a block.
+	// Routed is set if the host routes for an address block through one of the attachments.
 	Routed *RoutedSpec
 }
 
-// NetworkResult is what Apply made of a NetworkSpec.
+// NetworkResult is the result of applying a NetworkSpec.
 type NetworkResult struct {
 	// Err is a failure of the network as a whole. The next spec must not be Partial.
 	Err error
@@ -30,7 +30,7 @@ type NetworkResult struct {
 	Attachments []AttachmentResult
 }
 
-// AttachmentResult is what Apply made of an Attachment.
+// AttachmentResult is the result of applying an Attachment.
 type AttachmentResult struct {
 	Attached
 	// Err is why the interface could not be created, updated or checked. It wraps link.ErrNotConnected if an interface

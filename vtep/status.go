@@ -9,11 +9,11 @@ import (
 	"github.com/overlayd/overlayd/dataplane/mtu"
 )
 
-// Feature is one thing that the kernel may or may not be able to do, as found at the start.
+// Feature is the state of an optional feature.
 type Feature struct {
 	Name   string // see FeatureNames
 	On     bool
-	Reason string // why it is off, or what keeps it from working everywhere although it is on; "" when all is well
+	Reason string // why it is off or degraded; "" if it works fully
 }
 
 // Traffic counts wire frames and their bytes: a superframe counts as the segments that it stands for.
@@ -23,19 +23,19 @@ type Traffic struct {
 	Bytes  uint64
 }
 
-// Counters are those of one network. Always
-// TAPIn + UnderlayIn + Created = TAPOut + UnderlayOut + the sum of Drops, in frames.
+// Counters holds the counters of one network. In frames, TAPIn + UnderlayIn + Created always equals TAPOut +
+// UnderlayOut + the sum of Drops.
 type Counters struct {
 	TAPIn, TAPOut           Traffic
 	UnderlayIn, UnderlayOut Traffic
 	Created                 uint64 // extra copies of replicated frames and extra segments
 	Suppressed              uint64 // ARP and ND requests answered from the table
 	MSSClamped              uint64 // SYNs whose MSS was lowered
-	ICMPSent                uint64 // errors that told a station what the path carries
-	ICMPLimited             uint64 // errors that were not sent, for the rate
-	Fragmented              uint64 // IPv4 packets that were cut into fragments
-	Resegmented             uint64 // TCP superframes that were cut smaller than asked
-	Split                   uint64 // single TCP segments that were cut
+	ICMPSent                uint64 // ICMP errors that reported the path MTU
+	ICMPLimited             uint64 // ICMP errors suppressed by the rate limit
+	Fragmented              uint64 // IPv4 packets that were fragmented
+	Resegmented             uint64 // TCP superframes whose segment size was reduced
+	Split                   uint64 // single TCP segments that were split
 	Drops                   [forward.NumReasons]uint64
 }
 
@@ -49,7 +49,7 @@ type NetworkStatus struct {
 	Queues      int
 	MTU         mtu.OverlayMTU
 	MTUDerived  bool    // false when the operator fixed it
-	MSS         mtu.MSS // fixed by the operator; 0 = as each path leaves
+	MSS         mtu.MSS // as configured; 0 = derived from each path MTU
 	Addresses   []netip.Prefix
 	Peers       []netip.Addr
 	Learning    bool
@@ -60,14 +60,14 @@ type NetworkStatus struct {
 	Gateways    []netip.Addr // of the bridge in the sandbox
 	Attachments int
 	FDBEntries  int
-	Healed      uint64 // entries and settings that were found other than stated, and put right
-	Problem     string // what in the kernel is not as stated, and could not be put right so far; "" when all is well
+	Healed      uint64 // entries and settings that reconcile has repaired
+	Problem     string // kernel state that reconcile could not repair yet; "" if none
 	Counters    Counters
-	// The fast path: how many pairs of a local and a remote station it has entries for, counted in each direction, and its share
-	// of Counters.
+	// Fast path statistics: the local/remote station pairs that it has entries for, counted per direction, and its
+	// share of Counters.
 	Pairs           int
 	FastOut, FastIn Traffic
-	TAPOverflow     uint64 // frames that the kernel dropped because the TAP's queue was full; never seen by us
+	TAPOverflow     uint64 // frames that the kernel dropped because the TAP's queue was full; not in Counters
 }
 
 // FDBEntry is one row of a network's forwarding database.
@@ -80,7 +80,7 @@ type FDBEntry struct {
 	IPs    []netip.Addr  // known addresses of a static entry
 }
 
-// DropCount is one reason's sum.
+// DropCount is the total for one drop reason.
 type DropCount struct {
 	Network string // "" for datagrams that belong to no network
 	Reason  forward.DropReason
@@ -90,16 +90,16 @@ type DropCount struct {
 
 // DropSample holds the first bytes of one dropped frame.
 type DropSample struct {
-	Seq     uint64 // rises by one a sample; gaps are samples that were overwritten
+	Seq     uint64 // sequence number; gaps are overwritten samples
 	Time    time.Time
 	Network string // "" as in DropCount
 	Reason  forward.DropReason
 	Egress  bool       // true: it came from the TAP
-	Peer    netip.Addr // the VTEP it came from or was to go to, if known
-	Length  int        // bytes of the whole
+	Peer    netip.Addr // source or destination VTEP, if known
+	Length  int        // original length in bytes
 	Data    []byte     // its first bytes
 	Outer   bool       // Data begins with the VXLAN header; otherwise with Ethernet
-	Sealed  bool       // Data may be clear text of a sealed network
+	Sealed  bool       // Data may be plaintext from an encrypted network
 }
 
 // Status is a snapshot of the VTEP as a whole.

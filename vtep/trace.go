@@ -39,8 +39,8 @@ func (v *VTEP) openTrace() {
 	v.flows = trace.NewFlows(v.trace)
 }
 
-// Flows returns what the containers of this host send to whom. The VTEP samples packets for 15 s after each call.
+// Flows returns the flows sent by this host's containers. The VTEP samples packets for 15 s after each call.
 func (v *VTEP) Flows() []Flow { return v.flows.List() }
 
-// Flow is what one address sends to another on a network.
+// Flow is the traffic from one address to another on a network.
 type Flow = trace.Flow

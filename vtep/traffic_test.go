@@ -108,7 +108,7 @@ func (p *pair) stream(t *testing.T) {
 	}
 }
 
-// inAndOut returns the two sides of the law of the counters.
+// inAndOut returns both sides of the counter invariant; see Counters.
 func inAndOut(c Counters) (in, out uint64) {
 	out = c.TAPOut.Frames + c.UnderlayOut.Frames
 	for _, n := range c.Drops {
@@ -117,8 +117,7 @@ func inAndOut(c Counters) (in, out uint64) {
 	return c.TAPIn.Frames + c.UnderlayIn.Frames + c.Created, out
 }
 
-// conserved checks the law of the counters of a VTEP that has been stopped: others have frames in hand, see
-// settled.
+// conserved checks that the counters of a stopped VTEP balance. A running one has frames in flight: see settled.
 func conserved(t *testing.T, who string, c Counters) {
 	t.Helper()
 	if in, out := inAndOut(c); in != out {
@@ -126,8 +125,8 @@ func conserved(t *testing.T, who string, c Counters) {
 	}
 }
 
-// settled awaits that the law of the counters holds at a VTEP that runs. The kernel sends frames of its own,
-// such as solicitations of routers, whenever it likes.
+// settled waits until the counters of a running VTEP balance. The kernel may send frames, such as router solicitations,
+// at any time.
 func (h *host) settled() {
 	h.t.Helper()
 	linktest.Await(h.t, "frames in = frames out + drops", func() bool {
@@ -136,7 +135,7 @@ func (h *host) settled() {
 	})
 }
 
-// Whatever is off, the overlay works, and says what is off.
+// The overlay works with each feature off, and the status reports it.
 func TestTrafficWithEachFeatureOff(t *testing.T) {
 	cases := map[string][]string{"all on": nil, "all off": FeatureNames()}
 	for _, f := range FeatureNames() {
@@ -196,7 +195,7 @@ func TestTrafficWithEachFeatureOff(t *testing.T) {
 					if s.Port != 4789 || !slices.Equal(s.Addresses, ends[i:i+1]) || s.ReceiveOverflow != 0 {
 						t.Errorf("status %+v", s)
 					}
-					// The kernel goes on with what it forwards by itself until the VTEP is closed, and may have a last packet.
+					// The fast path keeps forwarding until the VTEP is closed, and may count a last packet.
 					linktest.Await(t, "status that counts what the network does", func() bool {
 						return h.tell("status").Status.DatagramsOut == h.network().Counters.UnderlayOut.Frames
 					})

@@ -13,9 +13,9 @@ import (
 	"github.com/overlayd/overlayd/vtep/nat"
 )
 
-// Uninstall removes what VTEPs leave on this host when they end, so that containers can go on: the sandboxes of networks with
-// the interfaces of their containers, the BPF programs, IP forwarding that only they needed, and the nftables rules.
-// No VTEP may run on the host.
+// Uninstall removes the state that a stopped VTEP leaves for running containers: sandboxes, container interfaces, BPF
+// programs and nftables rules. It also turns off IP forwarding if only overlayd needed it. No VTEP may be running on
+// the host.
 func Uninstall() error {
 	host, err := link.NamespaceID()
 	if err != nil {
@@ -32,6 +32,6 @@ func Uninstall() error {
 	return errors.Join(errs...)
 }
 
-// RemoveFastPath removes the BPF programs and relays that a VTEP has left on this host, so the host forwards nothing until one
-// runs again. Containers keep their interfaces. Those of a VTEP that runs stay.
+// RemoveFastPath removes the BPF programs and transit veths of a stopped VTEP, so the host forwards nothing until a
+// VTEP starts. It does not affect container interfaces or a running VTEP.
 func RemoveFastPath() error { return hooks.RemoveLeftovers() }

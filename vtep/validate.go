@@ -15,7 +15,7 @@ import (
 	"github.com/overlayd/overlayd/vtep/tap"
 )
 
-// validate checks what can be checked without touching the host.
+// validate runs the checks that need no access to the host.
 func (c *Config) validate() error {
 	if c.Underlay.TTL < 1 || c.Underlay.TTL > 255 {
 		return &ConfigError{"underlay.ttl", fmt.Errorf("%d is out of range: choose 1 to 255", c.Underlay.TTL)}
@@ -61,14 +61,14 @@ func validateAddresses(list string, addresses []netip.Addr) error {
 // unique notes that network i has the value v for a field that no two networks may share.
 func unique[T comparable](field string, v T, i int, seen map[T]int) error {
 	if other, ok := seen[v]; ok {
-		return &ConfigError{field, fmt.Errorf("%v is that of networks[%d] too: choose another", v, other)}
+		return &ConfigError{field, fmt.Errorf("%v is already used by networks[%d]: choose another", v, other)}
 	}
 	seen[v] = i
 	return nil
 }
 
-// validate checks one network by itself. at is what the names of its fields begin with, local has the underlay
-// addresses, as far as they are stated, and nodes what is stated of other hosts.
+// validate checks one network in isolation. at is the prefix of its fields in errors. local holds the configured
+// underlay addresses, and nodes the configured remote hosts.
 func (n *Network) validate(at string, local []netip.Addr, nodes map[netip.Addr]Node) error {
 	if _, err := addr.NewVNI(uint64(n.VNI)); err != nil {
 		return &ConfigError{at + "vni", err}
@@ -94,13 +94,13 @@ func (n *Network) validate(at string, local []netip.Addr, nodes map[netip.Addr]N
 			return &ConfigError{field + ".vtep", fmt.Errorf("%v is not one of the network's peers: add it there", m.VTEP)}
 		}
 		if m.MAC.IsMulticast() || m.MAC.IsZero() {
-			return &ConfigError{field + ".mac", fmt.Errorf("%v is not the address of one station", m.MAC)}
+			return &ConfigError{field + ".mac", fmt.Errorf("%v is not a unicast MAC address", m.MAC)}
 		}
 	}
 	return nil
 }
 
-// validateSandbox checks what goes together with a sandbox and what does not.
+// validateSandbox checks the fields that depend on Sandbox.
 func (n *Network) validateSandbox(at string) error {
 	if !n.Sandbox {
 		if len(n.Gateways) > 0 {
@@ -114,7 +114,7 @@ func (n *Network) validateSandbox(at string) error {
 	return onePerFamily(at+"gateways", n.Gateways)
 }
 
-// onePerFamily checks addresses of which there may be one of IPv4 and one of IPv6.
+// onePerFamily checks a list that may hold one IPv4 and one IPv6 address.
 func onePerFamily(field string, addresses []netip.Addr) error {
 	seen := map[mtu.Family]netip.Addr{}
 	for i, a := range addresses {
@@ -123,7 +123,7 @@ func onePerFamily(field string, addresses []netip.Addr) error {
 			return &ConfigError{at, err}
 		}
 		if a.IsLoopback() || a.IsLinkLocalUnicast() {
-			return &ConfigError{at, fmt.Errorf("%v is not an address of a network: choose another", a)}
+			return &ConfigError{at, fmt.Errorf("%v is a loopback or link-local address: choose another", a)}
 		}
 		if other := seen[mtu.FamilyOf(a)]; other.IsValid() {
 			return &ConfigError{at, fmt.Errorf("%v is a second %v address besides %v: give one of each family", a, mtu.FamilyOf(a), other)}
@@ -133,7 +133,7 @@ func onePerFamily(field string, addresses []netip.Addr) error {
 	return nil
 }
 
-// setDefaults fills in what was left out.
+// setDefaults fills in unset fields.
 func (n *Network) setDefaults() {
 	if n.Sandbox {
 		n.Device, n.FloodRate = cmp.Or(n.Device, sandboxTAP), cmp.Or(n.FloodRate, floodRate)
@@ -171,7 +171,7 @@ func unicast(a netip.Addr) error {
 	case !a.IsValid():
 		return errors.New("the address is missing")
 	case a.IsUnspecified(), a.IsMulticast(), a == netip.AddrFrom4([4]byte{255, 255, 255, 255}):
-		return fmt.Errorf("%v is not the address of one host", a)
+		return fmt.Errorf("%v is not a unicast address", a)
 	case a.Is4In6():
 		return fmt.Errorf("%v is an IPv4 address in IPv6 form: write %v", a, a.Unmap())
 	case a.Zone() != "":
@@ -182,7 +182,7 @@ func unicast(a netip.Addr) error {
 
 const idLetters = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-_"
 
-// checkAttachment checks an attachment by itself, and against the others of its network.
+// checkAttachment validates an attachment and checks it for conflicts within its network.
 func (n *network) checkAttachment(a *sandbox.Spec) error {
 	if n.sandbox == nil {
 		return &ConfigError{"network", errors.New("containers cannot be attached to this network, because its TAP is on the host: create a network in the cluster")}
@@ -197,23 +197,23 @@ func (n *network) checkAttachment(a *sandbox.Spec) error {
 	}
 	switch {
 	case a.MAC.IsMulticast() || a.MAC.IsZero():
-		return &ConfigError{"mac", fmt.Errorf("%v is not the address of one station", a.MAC)}
+		return &ConfigError{"mac", fmt.Errorf("%v is not a unicast MAC address", a.MAC)}
 	case a.MAC == gatewayMAC(n.cfg.VNI) || a.MAC == n.fwd.LocalMAC:
-		return &ConfigError{"mac", fmt.Errorf("%v is that of the network's gateway or TAP: choose another", a.MAC)}
+		return &ConfigError{"mac", fmt.Errorf("%v is already used by the network's gateway or TAP: choose another", a.MAC)}
 	}
 	if err := checkAddresses(a.Addresses); err != nil {
 		return err
 	}
 	if o := n.sandbox.Find(func(o *sandbox.Interface) bool { return o.MAC == a.MAC && o.ID != a.ID }); o != nil {
-		return &ConfigError{"mac", fmt.Errorf("%v is that of endpoint %s: choose another", a.MAC, o.ID)}
+		return &ConfigError{"mac", fmt.Errorf("%v is already used by endpoint %s: choose another", a.MAC, o.ID)}
 	}
 	for i, p := range a.Addresses {
 		field, same := fmt.Sprintf("addresses[%d]", i), func(q netip.Prefix) bool { return q.Addr() == p.Addr() }
 		if slices.Contains(n.cfg.Gateways, p.Addr()) {
-			return &ConfigError{field, fmt.Errorf("%v is that of the network's gateway: choose another", p.Addr())}
+			return &ConfigError{field, fmt.Errorf("%v is already used by the network's gateway: choose another", p.Addr())}
 		}
 		if o := n.sandbox.Find(func(o *sandbox.Interface) bool { return slices.ContainsFunc(o.Addresses, same) && o.ID != a.ID }); o != nil {
-			return &ConfigError{field, fmt.Errorf("%v is that of endpoint %s: choose another", p.Addr(), o.ID)}
+			return &ConfigError{field, fmt.Errorf("%v is already used by endpoint %s: choose another", p.Addr(), o.ID)}
 		}
 	}
 	if g := n.sandbox.Gateway(); a.Router && g != nil && g.ID != a.ID {
@@ -221,12 +221,12 @@ func (n *network) checkAttachment(a *sandbox.Spec) error {
 	}
 	for i, m := range a.Permit.MACs {
 		if m.IsMulticast() || m.IsZero() || m == gatewayMAC(n.cfg.VNI) || m == n.fwd.LocalMAC || m == a.MAC {
-			return &ConfigError{fmt.Sprintf("permit.macs[%d]", i), fmt.Errorf("%v is not the address of a further station: choose another", m)}
+			return &ConfigError{fmt.Sprintf("permit.macs[%d]", i), fmt.Errorf("%v is not unicast, or belongs to the gateway, the TAP or this endpoint: choose another", m)}
 		}
 	}
 	for i, p := range a.Permit.Addresses {
 		if !p.IsValid() || p != p.Masked() {
-			return &ConfigError{fmt.Sprintf("permit.addresses[%d]", i), fmt.Errorf("%v is no prefix, or has host bits set: write it as in 10.42.0.200/32", p)}
+			return &ConfigError{fmt.Sprintf("permit.addresses[%d]", i), fmt.Errorf("%v is not a prefix, or has host bits set: write it like 10.42.0.200/32", p)}
 		}
 	}
 	if err := onePerFamily("gateways", a.Gateways); err != nil {
@@ -235,7 +235,7 @@ func (n *network) checkAttachment(a *sandbox.Spec) error {
 	for i, g := range a.Gateways {
 		field := fmt.Sprintf("gateways[%d]", i)
 		if !slices.ContainsFunc(a.Addresses, func(p netip.Prefix) bool { return p.Contains(g) }) {
-			return &ConfigError{field, fmt.Errorf("%v is in no subnet of the addresses, so it could not be reached", g)}
+			return &ConfigError{field, fmt.Errorf("%v is unreachable, because it is in no subnet of the endpoint's addresses", g)}
 		}
 		if slices.Contains(addressesOf(a.Addresses), g) {
 			return &ConfigError{field, fmt.Errorf("%v is an address of the endpoint itself", g)}
@@ -253,7 +253,7 @@ func checkAddresses(addresses []netip.Prefix) error {
 			err = errors.New("the address is missing, or its prefix length is out of range")
 		case err != nil:
 		case p.Addr().IsLoopback() || p.Addr().IsLinkLocalUnicast():
-			err = fmt.Errorf("%v is not an address of a network: choose another", p.Addr())
+			err = fmt.Errorf("%v is a loopback or link-local address: choose another", p.Addr())
 		case slices.Contains(addressesOf(addresses[:i]), p.Addr()):
 			err = fmt.Errorf("%v is listed twice: remove one", p.Addr())
 		}

@@ -33,11 +33,11 @@ import (
 
 const (
 	defaultTTL  = 64
-	sourcePorts = 16  // sockets a local address; each costs a file descriptor and no memory to speak of
+	sourcePorts = 16  // sockets per local address; each costs a descriptor and little memory
 	sampleCount = 256 // recent drops that are kept
 )
 
-// ConfigError says which field of a Config is at fault.
+// ConfigError reports an invalid field of a Config.
 type ConfigError struct {
 	Field string // such as networks[0].vni
 	Err   error
@@ -45,11 +45,11 @@ type ConfigError struct {
 
 func (e *ConfigError) Error() string { return e.Field + ": " + e.Err.Error() }
 
-// Unwrap returns what is wrong with the field.
+// Unwrap returns the underlying error.
 func (e *ConfigError) Unwrap() error { return e.Err }
 
-// HostError says which field of a Config names something that this host does not give: a port or a device
-// that is taken, an address that it does not have.
+// HostError reports a field of a Config that this host cannot satisfy, such as a port or device name in use, or an
+// address that is not assigned.
 type HostError struct {
 	Field string // such as networks[0].device
 	Err   error
@@ -57,14 +57,14 @@ type HostError struct {
 
 func (e *HostError) Error() string { return e.Field + ": " + e.Err.Error() }
 
-// Unwrap returns what is in the way.
+// Unwrap returns the underlying error.
 func (e *HostError) Unwrap() error { return e.Err }
 
-// ErrNoNetwork means that no network has the name that was asked for.
+// ErrNoNetwork means that the named network does not exist.
 var ErrNoNetwork = errors.New("no such network")
 
-// VTEP forwards between the TAPs of its networks and the underlay. Its methods may be called from any goroutine,
-// New, Run and Close apart.
+// VTEP forwards between the TAPs of its networks and the underlay. Its methods are safe for concurrent use, except Run
+// and Close.
 type VTEP struct {
 	cfg      Config
 	log      *slog.Logger
@@ -76,16 +76,16 @@ type VTEP struct {
 	drops    forward.Drops // of datagrams that belong to no network
 	received atomic.Uint64 // datagrams
 	trace    *trace.Host
-	host     uint64 // names the network namespace that New was called in
+	host     uint64 // ID of the network namespace that New was called in
 
 	countingNAT sync.Mutex // held by countRuleDrops
 
-	// change is held by whoever changes what there is: networks, attachments, endpoints, MTUs. What is guarded
-	// by mu or sendMu is written with change held, too, so that its holder reads it without.
+	// change serialises changes to networks, attachments, endpoints and MTUs. Writers of the fields under mu or sendMu
+	// also hold change, so holding change is enough to read them.
 	change  sync.Mutex
-	workers atomic.Pointer[[]*worker] // those that run, or nil; written with change held
+	workers atomic.Pointer[[]*worker] // running workers, or nil; written with change held
 	unknown atomic.Pointer[func()]    // see OnUnknown
-	memory  [][]byte                  // into which each worker reads TAPs
+	memory  [][]byte                  // TAP read buffer of each worker
 	// All of these are guarded by change, too.
 	pruned bool                // see Prune
 	failed map[string]addr.VNI // networks that Apply could not create, by name
@@ -104,7 +104,7 @@ type VTEP struct {
 	announcements announcements
 	dirty         loop.Signal // wakes reconcile
 
-	// sendMu is held for reading while a batch is being sent, and for writing to replace what is below.
+	// sendMu guards the fields below. Workers hold the read lock while they send a batch.
 	sendMu    sync.RWMutex
 	endpoints peers.Endpoints
 	dests     []underlay.Destination
@@ -116,9 +116,9 @@ type VTEP struct {
 	sent     uint64 // datagrams of networks that are gone
 }
 
-// New makes everything that cfg names: sockets, TAPs with their addresses and MTU. What it made is ready to
-// forward as soon as Run is called. On error nothing is left behind; the error is a *ConfigError if the
-// configuration is at fault. Without any network, the underlay's addresses must be stated.
+// New creates the sockets and TAPs of cfg, with their addresses and MTUs. Forwarding starts with Run. On error nothing
+// is left behind. An invalid configuration returns a *ConfigError. Underlay.Addresses is required if there are no
+// networks.
 func New(cfg Config) (*VTEP, error) {
 	cfg.Log = cmp.Or(cfg.Log, slog.Default())
 	cfg.Underlay.Port = cmp.Or(cfg.Underlay.Port, header.VXLANPort)
@@ -211,7 +211,7 @@ func (v *VTEP) open() error {
 	return nil
 }
 
-// abandon is Close for a VTEP that could not be made: sandboxes that were not there before go, too.
+// abandon closes a VTEP after New has failed. Unlike Close, it also removes the sandboxes that New created.
 func (v *VTEP) abandon() error {
 	var errs []error
 	for _, n := range v.networks {
@@ -222,11 +222,10 @@ func (v *VTEP) abandon() error {
 	return errors.Join(append(errs, v.Close())...)
 }
 
-// Close removes the interfaces of the host's own networks and closes all sockets. Of a network with a sandbox
-// only the TAP goes: the sandbox, its bridge and the interfaces of the containers stay for the next VTEP on
-// this host, which adopts them in Apply; RemoveNetwork and Prune remove them. Run must have
-// returned, or never been called. During a restart, what is in Config.Store stays. With FeaturePersistentForwarding the
-// kernel goes on forwarding for the sandboxes.
+// Close removes the TAPs and closes all sockets. Sandboxes, bridges and container interfaces stay for the next VTEP on
+// this host, which adopts them in Apply; RemoveNetwork and Prune remove them. Run must not be running. During a
+// restart, the descriptors in Config.Store stay open. With FeaturePersistentForwarding the kernel keeps forwarding for
+// the sandboxes.
 func (v *VTEP) Close() error {
 	v.change.Lock()
 	defer v.change.Unlock()

@@ -7,17 +7,17 @@ import (
 	"github.com/overlayd/overlayd/dataplane/forward"
 )
 
-// retryEvery is how often a worker retries waiting frames even if no news of their stations has come. It then drops
-// those that have waited too long, and asks the managers again for the others.
+// retryEvery is how often a worker retries queued frames when the tables have not changed. It drops expired frames, and
+// queries the managers again for the others.
 const retryEvery = time.Duration(forward.HoldTime / 8)
 
-// waits is the state that a worker shares with whoever changes the tables, about frames in its backlog.
+// waits is the backlog state that a worker shares with the goroutines that change the tables.
 type waits struct {
-	some   atomic.Bool // frames wait
-	due    atomic.Bool // and should be retried
-	timer  *time.Timer // makes them due; this field and those below belong to the worker
-	wanted bool        // the managers have been asked for news
-	asked  int64       // and when that was
+	some   atomic.Bool // the backlog is not empty
+	due    atomic.Bool // a retry is due
+	timer  *time.Timer // sets due; this field and those below belong to the worker
+	wanted bool        // the managers have been queried
+	asked  int64       // time of the last query
 }
 
 // OnUnknown sets a function that is called when frames wait for unknown stations, and repeatedly while they do. They
@@ -37,7 +37,7 @@ func (v *VTEP) tablesChanged() {
 	}
 }
 
-// remind makes the frames that wait due.
+// remind wakes the worker to retry its backlog.
 func (w *worker) remind() {
 	w.waits.due.Store(true)
 	w.mu.Lock()
@@ -49,7 +49,7 @@ func (w *worker) remind() {
 
 // retry retries the waiting frames if they are due.
 func (w *worker) retry() {
-	if !w.waits.due.Swap(false) || !w.waits.some.Load() { // whoever made them due may have come just after the last had gone
+	if !w.waits.due.Swap(false) || !w.waits.some.Load() { // the backlog may have emptied just before due was set
 		return
 	}
 	w.retryAll(false)
@@ -68,7 +68,7 @@ func (w *worker) retryAll(last bool) {
 	}
 }
 
-// await makes sure that frames which wait after a round are retried.
+// await schedules a retry if the backlog is not empty after a round.
 func (w *worker) await() {
 	s := &w.waits
 	if !s.some.Load() {
@@ -76,7 +76,7 @@ func (w *worker) await() {
 			return
 		}
 		s.some.Store(true)
-		w.retryAll(false) // no change of the tables before this moment has been reported
+		w.retryAll(false) // tablesChanged skipped this worker until now
 		if s.timer == nil {
 			s.timer = time.AfterFunc(retryEvery, w.remind)
 		} else {
@@ -98,7 +98,7 @@ func (w *worker) await() {
 	}
 }
 
-// end marks the worker as ended, so that nobody wakes it any more.
+// end marks the worker as ended, which stops further wake-ups.
 func (w *worker) end() {
 	if w.waits.timer != nil {
 		w.waits.timer.Stop()

@@ -8,8 +8,8 @@ import (
 	"github.com/overlayd/overlayd/vtep/link/linktest"
 )
 
-// TestFramesWaitForNews sends one datagram each way while host 1 does not know the container of host 0, and tells it then. The
-// datagram arrives, unless telling took longer than frames wait: then it is tried again.
+// TestFramesWaitForNews sends one datagram each way before host 1 has the mapping of host 0's container, and then adds
+// it. The datagram must arrive. The test retries if adding took longer than the hold time.
 func TestFramesWaitForNews(t *testing.T) {
 	c := newCluster(t)
 	reaches(t, c.containers[0], inside4(1), 56)

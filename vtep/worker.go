@@ -22,8 +22,8 @@ import (
 	"github.com/overlayd/overlayd/vtep/underlay"
 )
 
-// bulk is from how many bytes read in a round on a worker does not sleep before the next: less than one superframe of a fast
-// flow, and more than small frames come to.
+// bulk is the number of bytes per round from which a worker polls instead of sleeping. It is less than one superframe
+// of a fast flow, and more than a round of small frames.
 const bulk = 16 << 10
 
 // batchSize is how many frames or buffers a worker takes at once.
@@ -36,9 +36,8 @@ type source interface {
 	handle() error
 }
 
-// worker reads its part of all descriptors, one batch of each that is ready in turn, so that none starves
-// another, and writes and sends what comes of it. Why both directions share one worker:
-// docs/adr/0002-workers-wait-in-epoll.md.
+// worker forwards the traffic of its share of the descriptors. It reads one batch from each ready descriptor in turn,
+// so none starves. docs/adr/0002-workers-wait-in-epoll.md explains why both directions share one worker.
 type worker struct {
 	v        *VTEP
 	index    int
@@ -50,20 +49,20 @@ type worker struct {
 	buffers  []forward.Received
 	sender   *underlay.Sender
 	scratch  *forward.Scratch
-	arena    *gso.Arena      // for the headers of the batch in hand, and the payload of its trains
-	sealer   *forward.Sealer // nil until there is a sealed network
+	arena    *gso.Arena      // headers and train payloads of the current batch
+	sealer   *forward.Sealer // nil until there is an encrypted network
 	backlog  *forward.Backlog
 	waits    waits
 	moved    int // bytes read in this round
-	read     int // and frames, or buffers that several came in
-	bulk     int // from how many bytes on the next round is not slept for
+	read     int // frames or receive buffers read in this round
+	bulk     int // polling threshold; see the constant bulk
 	pace     sched.Pace
 	done     chan struct{} // closed when run returns
 
 	mu      sync.Mutex
-	pending []func() error // to be done by the worker between turns
+	pending []func() error // run by the worker between rounds
 	stop    bool
-	ended   bool // nobody is to wake it any more
+	ended   bool // the worker must not be woken
 }
 
 func newWorker(v *VTEP, index int) (*worker, error) {
@@ -99,7 +98,7 @@ func (w *worker) remove(fd int) error {
 	return w.set.Remove(fd)
 }
 
-// do has the worker call f between turns.
+// do queues f for the worker to call between rounds.
 func (w *worker) do(f func() error) {
 	w.mu.Lock()
 	w.pending = append(w.pending, f)
@@ -115,7 +114,7 @@ func (w *worker) halt() {
 	w.set.Wake()
 }
 
-// run works until halt, and then returns nil, or until something happens after which it cannot go on.
+// run is the worker loop. It returns nil after halt, or a fatal error.
 func (w *worker) run() error {
 	defer close(w.done)
 	defer w.end()
@@ -139,19 +138,19 @@ func (w *worker) run() error {
 				return nil
 			}
 		}
-		w.retry() // before what has come since
+		w.retry() // before newer frames, to keep their order
 		if err := w.round(ready); err != nil {
 			return err
 		}
 		w.await()
 		if preferred && w.pace.Note(w.v.now(), w.read, w.moved) {
-			_ = sched.SetPatient(w.pace.Patient()) // it could before, and does not depend on it
+			_ = sched.SetPatient(w.pace.Patient()) // best effort; it only affects performance
 		}
 	}
 }
 
-// prefer gives the worker precedence, if it is to have it, and reports whether it has. The thread is the worker's own then, and
-// ends with it.
+// prefer raises the worker's scheduling priority if the feature is on, and reports success. The worker is then locked
+// to its thread, which exits with it.
 func (w *worker) prefer() bool {
 	if !w.v.features.on(FeaturePrecedence) {
 		return false
@@ -165,20 +164,20 @@ func (w *worker) prefer() bool {
 	return true
 }
 
-// round gives all that is ready a turn, and then the networks of which fewer queues had frames than of another as many turns as
-// that one: what a network gets is not to depend on over how many queues its flows are spread.
+// round reads one batch from each ready descriptor. Networks with fewer busy queues then get extra turns, so a
+// network's share does not depend on how many queues its flows use.
 func (w *worker) round(ready []int) error {
 	w.shares, w.moved, w.read = w.shares[:0], 0, 0
 	most := 0
 	for _, fd := range ready {
 		s := w.sources[fd]
-		if s == nil { // what was pending has removed it
+		if s == nil { // removed by a pending function
 			continue
 		}
 		if err := s.handle(); err != nil {
 			return err
 		}
-		if o, ok := s.(*tapReader); ok && w.sources[fd] == s { // and not lost
+		if o, ok := s.(*tapReader); ok && w.sources[fd] == s { // the TAP still exists
 			most = max(most, w.note(o))
 		}
 	}
@@ -190,7 +189,7 @@ func (w *worker) round(ready []int) error {
 	return nil
 }
 
-// note takes o down as one that had frames, and returns how many queues of its network had.
+// note marks o as busy in this round, and returns the number of busy queues in its network.
 func (w *worker) note(o *tapReader) int {
 	s := o.share
 	if len(s.busy) == 0 {
@@ -200,12 +199,12 @@ func (w *worker) note(o *tapReader) int {
 	return len(s.busy)
 }
 
-// share is what a worker reads of one network. It belongs to the worker.
+// share tracks one network's turns in a round. It belongs to the worker.
 type share struct {
-	busy []*tapReader // those that had frames in this round
+	busy []*tapReader // queues that had frames in this round
 }
 
-// makeUp gives the network turns until it has had most in this round, or has no more frames.
+// makeUp gives the network extra turns, up to a total of most, while it has frames.
 func (s *share) makeUp(most int) error {
 	for owed := most - len(s.busy); owed > 0 && len(s.busy) > 0; {
 		i := owed % len(s.busy)
@@ -222,7 +221,7 @@ func (s *share) makeUp(most int) error {
 	return nil
 }
 
-// serve begins with n: to write to its TAP, and to read the worker's queues of it, if there are any.
+// serve registers n with the worker, which then writes to the TAP and reads its share of the queues.
 func (w *worker) serve(n *network) error {
 	w.networks[n.fwd] = n
 	p := n.tap.Load()
@@ -241,7 +240,7 @@ func (w *worker) serve(n *network) error {
 	return nil
 }
 
-// listen begins to receive at e.
+// listen starts receiving on e.
 func (w *worker) listen(e *underlay.Endpoint) error {
 	for i := w.index; i < len(e.Receivers); i += w.v.cfg.Queues {
 		if err := w.add(w.newSocketReader(e, i)); err != nil {
@@ -258,7 +257,7 @@ func (w *worker) listen(e *underlay.Endpoint) error {
 	return nil
 }
 
-// stopListening ends receiving at e.
+// stopListening stops receiving on e.
 func (w *worker) stopListening(e *underlay.Endpoint) error {
 	var errs []error
 	if w.index == 0 && w.v.fast != nil {
@@ -275,16 +274,15 @@ func (w *worker) stopListening(e *underlay.Endpoint) error {
 	return errors.Join(errs...)
 }
 
-// leave ends with n. What its TAP still holds is dealt with before: the interface is down, so that it comes to an
-// end.
+// leave drains the TAP of n and unregisters the network. The interface is down, so no new frames arrive.
 func (w *worker) leave(n *network) error {
 	defer delete(w.networks, n.fwd)
 	return w.unplug(n)
 }
 
-// unplug stops reading the TAP of n, after what it still holds.
+// unplug drains the TAP of n and stops reading it.
 func (w *worker) unplug(n *network) error {
-	clear(w.shares[:cap(w.shares)]) // which would keep the network in memory
+	clear(w.shares[:cap(w.shares)]) // stale pointers would keep the network in memory
 	var errs []error
 	for fd, s := range w.sources {
 		if o, ok := s.(*tapReader); ok && o.n == n {
@@ -302,7 +300,7 @@ type tapReader struct {
 	n      *network
 	queue  tap.Queue
 	egress *forward.Egress
-	share  *share // that of the network
+	share  *share // shared by the network's queues
 }
 
 func (w *worker) newTAPReader(n *network, q tap.Queue, s *share) *tapReader {
@@ -325,20 +323,20 @@ func (o *tapReader) handle() error {
 	if err == nil || o.n.sandbox == nil {
 		return err
 	}
-	// Nobody but us has any business in a sandbox. The TAP is made anew, by reconcile.
+	// overlayd owns every device in a sandbox, so reconcile recreates the TAP.
 	o.n.lost.Store(true)
 	o.w.v.log.Warn("lost a TAP; will create it again", "network", o.n.cfg.Name, "error", err)
 	return o.w.remove(o.FD())
 }
 
-// waiting reports whether the queue has a frame. Not every queue says so when it is read: see the water backend.
+// waiting reports whether the queue has a frame. It polls, because a read on the water backend would block.
 func (o *tapReader) waiting() bool {
 	ready := [1]unix.PollFd{{Fd: int32(o.FD()), Events: unix.POLLIN}}
 	n, err := unix.Poll(ready[:], 0)
 	return err == nil && n > 0 && ready[0].Revents&unix.POLLIN != 0
 }
 
-// drain handles what the queue holds, as far as nobody goes on filling it.
+// drain forwards the queued frames. It is bounded in case the queue keeps filling.
 func (o *tapReader) drain() {
 	for range 2 * queueLength / batchSize {
 		if !o.waiting() {
@@ -371,7 +369,7 @@ func (o *tapReader) batch() (int, error) {
 	return k, nil
 }
 
-// send has decide make sends and answers, and hands them to the kernel.
+// send calls decide, then passes the resulting datagrams and replies to the kernel.
 func (o *tapReader) send(decide func()) {
 	v, e := o.w.v, o.egress
 	v.sendMu.RLock()
@@ -388,7 +386,7 @@ func (o *tapReader) send(decide func()) {
 	}
 }
 
-// retry decides anew on all frames that wait, for the last time if so.
+// retry processes the backlogged frames again. If last is set, unresolved frames are dropped.
 func (o *tapReader) retry(last bool) {
 	for left := o.egress.Waiting(); left > 0; left -= batchSize {
 		o.send(func() { o.egress.Retry(min(left, batchSize), o.w.v.now(), last) })
@@ -401,7 +399,7 @@ type socketReader struct {
 	local    netip.Addr
 	receiver *underlay.Receiver
 	ingress  *forward.Ingress
-	told     [256]int64 // when hosts were last told of a problem with their key, by the last byte of their address; in seconds, from 1
+	told     [256]int64 // second of the last key notice, from 1; indexed by the last byte of the host's address
 }
 
 func (w *worker) newSocketReader(e *underlay.Endpoint, i int) *socketReader {
@@ -420,7 +418,7 @@ func (in *socketReader) handle() error {
 		return nil
 	}
 	if err != nil {
-		// An error that arrived for the socket, such as an ICMP message, is no reason to stop.
+		// Asynchronous socket errors, such as ICMP errors, are not fatal.
 		v.log.Debug("cannot receive from the underlay", "error", err)
 		return nil
 	}
@@ -433,7 +431,7 @@ func (in *socketReader) handle() error {
 	v.received.Add(uint64(in.ingress.Datagrams))
 	for _, s := range in.ingress.Moved {
 		if n := in.w.networks[s.Net]; n != nil {
-			n.fast.Tables.Moved(s.MAC) // before it is answered
+			n.fast.Tables.Moved(s.MAC) // before a reply is sent
 		}
 	}
 	for i := range in.ingress.Probes {
@@ -450,7 +448,7 @@ func (in *socketReader) handle() error {
 	return nil
 }
 
-// deliver writes what the last batch has for the TAPs.
+// deliver writes the last batch to the TAPs.
 func (in *socketReader) deliver() {
 	var readers sched.Yielder
 	for i := range in.ingress.Deliveries {
@@ -466,7 +464,7 @@ func (in *socketReader) deliver() {
 	}
 }
 
-// retry decides anew on all datagrams that wait, for the last time if so.
+// retry processes the backlogged datagrams again. If last is set, unresolved datagrams are dropped.
 func (in *socketReader) retry(last bool) {
 	for left := in.ingress.Waiting(); left > 0; left -= batchSize {
 		in.ingress.Retry(min(left, batchSize), in.w.v.now(), last)
@@ -474,7 +472,7 @@ func (in *socketReader) retry(last bool) {
 	}
 }
 
-// icmpErrors receives the ICMP errors for what the kernel has sent by itself from the port of a socket.
+// icmpErrors reads the ICMP errors for datagrams that the fast path sent from a socket's port.
 type icmpErrors struct{ underlay.Source }
 
 func (c icmpErrors) handle() error {
@@ -482,8 +480,7 @@ func (c icmpErrors) handle() error {
 	return nil
 }
 
-// write gives item to the TAP of n, to a queue that is always the same for a worker, so that a flow keeps its
-// order.
+// write writes item to the TAP of n. A worker always uses the same queue, so flows stay in order.
 func (v *VTEP) write(n *network, worker int, item *gro.Item) forward.DropReason {
 	p := n.tap.Load()
 	if p == nil {

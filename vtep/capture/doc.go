@@ -1,6 +1,5 @@
-// Package capture reads packets off interfaces by packet sockets with a ring: memory that the kernel fills and the reader
-// sees without a system call or a copy. Where the ring is full the kernel leaves packets out and counts them, so that
-// nobody who sends or receives waits for the reader.
+// Package capture captures packets with memory-mapped packet sockets (TPACKET_V3). Reading needs no system call or
+// copy. When the ring is full, the kernel skips packets and counts them, so a slow reader never delays traffic.
 //
 // A filter runs in the kernel; see package filter.
 //

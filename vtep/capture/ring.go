@@ -16,23 +16,23 @@ import (
 )
 
 const (
-	// blockSize is the part of a ring that changes hands at a time. It takes the largest packet.
+	// blockSize is the unit that the kernel passes to the reader. It holds the largest packet.
 	blockSize = 128 << 10
-	// MinSize is the least that a ring may have, in bytes: while one block is read, the other is filled.
+	// MinSize is the minimum ring size in bytes: one block is read while the other is filled.
 	MinSize = 2 * blockSize
-	// retire is how long packets wait for a block to be full, in milliseconds.
+	// retire is the timeout in milliseconds after which a partly filled block is delivered.
 	retire = 50
 
 	headerLen = (unsafe.Sizeof(unix.Tpacket3Hdr{}) + 15) &^ 15 // the address follows it
-	tagLen    = 4                                              // of a VLAN
-	tagAt     = 12                                             // its place in a frame
+	tagLen    = 4                                              // length of a VLAN tag
+	tagAt     = 12                                             // its offset in a frame
 )
 
-// Packet is a packet as the kernel has it: a superframe is one packet, and checksums may be for a device to complete.
+// Packet is a captured packet. A superframe is one packet, and offloaded checksums may be incomplete.
 type Packet struct {
 	Time   time.Time
-	Sent   bool   // this side of the interface sent it; otherwise it came in
-	Length int    // bytes of the whole, from the Ethernet header on
+	Sent   bool   // transmitted by the interface, not received
+	Length int    // original length, including the Ethernet header
 	Data   []byte // its first bytes
 }
 
@@ -45,10 +45,10 @@ type Ring struct {
 	missed  uint64
 }
 
-// Open begins to capture at an interface, by its index in the network namespace of the calling thread, and by a program of package
-// filter. The ring has size bytes, rounded down to what fits.
+// Open starts a capture on the interface with this index, in the calling thread's network namespace. code is a program
+// from package filter. The ring size in bytes is rounded down to whole blocks.
 func Open(index int, code []bpf.RawInstruction, size int) (*Ring, error) {
-	// Without a protocol nothing comes before all is set.
+	// With protocol 0 the socket receives nothing until it is configured and bound.
 	fd, err := unix.Socket(unix.AF_PACKET, unix.SOCK_RAW|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
 		return nil, fmt.Errorf("open a packet socket: %w", err)
@@ -84,7 +84,7 @@ func (r *Ring) open(index int, code []bpf.RawInstruction, blocks int) error {
 	return nil
 }
 
-// setFilter sets the program that says which packets are taken.
+// setFilter attaches the capture filter.
 func (r *Ring) setFilter(code []bpf.RawInstruction) error {
 	if len(code) == 0 {
 		return errors.New("set the filter of a packet socket: it is empty")
@@ -100,8 +100,8 @@ func (r *Ring) setFilter(code []bpf.RawInstruction) error {
 // FD is ready for reading when there are packets.
 func (r *Ring) FD() int { return r.fd }
 
-// Read hands over the packets of one block, in their order, if there is one. They are valid until f returns, whose error it
-// returns.
+// Read passes the packets of the next block, if one is ready, to f and returns its error. The packets are in order, and
+// valid until f returns.
 func (r *Ring) Read(f func([]Packet) error) error {
 	block := r.memory[r.next*blockSize:][:blockSize]
 	status := (*uint32)(unsafe.Pointer(&block[unsafe.Offsetof(unix.TpacketBlockDesc{}.Hdr)]))
@@ -135,7 +135,7 @@ func packetAt(b []byte, h *unix.Tpacket3Hdr) Packet {
 	return p
 }
 
-// tagged returns a frame with the VLAN tag that the kernel keeps beside it.
+// tagged reinserts the VLAN tag that the kernel stripped from a frame.
 func tagged(frame []byte, h unix.TpacketHdrVariant1) []byte {
 	out := make([]byte, 0, len(frame)+tagLen)
 	out = append(out, frame[:tagAt]...)
@@ -144,13 +144,13 @@ func tagged(frame []byte, h unix.TpacketHdrVariant1) []byte {
 	return append(out, frame[tagAt:]...)
 }
 
-// Missed returns how many packets were left out so far because the ring was full.
+// Missed returns the number of packets skipped so far because the ring was full.
 func (r *Ring) Missed() uint64 {
 	var s unix.TpacketStatsV3
 	size := uint32(unsafe.Sizeof(s))
 	_, _, errno := unix.Syscall6(unix.SYS_GETSOCKOPT, uintptr(r.fd), unix.SOL_PACKET, unix.PACKET_STATISTICS,
 		uintptr(unsafe.Pointer(&s)), uintptr(unsafe.Pointer(&size)), 0)
-	if errno == 0 { // it counts from zero again each time
+	if errno == 0 { // reading resets the kernel's counter
 		r.missed += uint64(s.Drops)
 	}
 	return r.missed

@@ -14,7 +14,7 @@ import (
 	"github.com/overlayd/overlayd/dataplane/header"
 )
 
-// odd returns frames that are unlike plain ones in some way, by what that is.
+// odd returns unusual frames, keyed by description.
 func odd() map[string][]byte {
 	ip4 := func(edit ...func(*layers.IPv4)) *frametest.Builder {
 		return frametest.Ethernet(frametest.MAC(2), frametest.MAC(1)).IPv4(frametest.IP4(1), frametest.IP4(2), edit...)
@@ -69,7 +69,7 @@ func odd() map[string][]byte {
 	return m
 }
 
-// synOptions are lists of options by what they are.
+// synOptions returns TCP option lists, keyed by description.
 func synOptions() map[string][]layers.TCPOption {
 	return map[string][]layers.TCPOption{
 		"no options":        nil,
@@ -121,8 +121,8 @@ func (r *rig) agreeLeaving(b []byte) error {
 	return got.untouched(b, want)
 }
 
-// runs reports whether the kernel runs a program on a frame that is on no device, which it does not if that lacks its IP
-// header. The programs leave those alone.
+// runs reports whether the kernel can test-run a program on a frame. That requires a complete IP header. The programs
+// ignore other frames.
 func runs(b []byte) bool {
 	least := header.EthernetLen + 1
 	if len(b) >= header.EthernetLen {
@@ -157,7 +157,7 @@ func (r *rig) agreeArriving(payload []byte, from uint16) error {
 	return nil
 }
 
-// agree is both, with the frame as the one that leaves and in what arrives.
+// agree runs agreeLeaving and agreeArriving on a frame.
 func (r *rig) agree(b []byte) error {
 	if err := r.agreeLeaving(b); err != nil {
 		return fmt.Errorf("leaving: %w", err)
@@ -168,8 +168,8 @@ func (r *rig) agree(b []byte) error {
 	return nil
 }
 
-// TestAgree runs the programs on frames of all kinds, whole and cut off at every place, and looks that they and this process
-// count the same ones at the same gates. A flow of which they do not waits at its gate.
+// TestAgree checks that BPF and Go count the same frames at the same gates, for all frame kinds and truncations. A
+// mismatch would stall a flow at its gate.
 func TestAgree(t *testing.T) {
 	r := newRig(t)
 	for name, b := range odd() {
@@ -184,7 +184,7 @@ func TestAgree(t *testing.T) {
 	}
 }
 
-// TestAgreeOnKind looks that nothing is left out of what may take the fast path, and nothing of what may not is in.
+// TestAgreeOnKind checks that exactly the expected frames are eligible for the fast path.
 func TestAgreeOnKind(t *testing.T) {
 	r := newRig(t)
 	for _, s := range plain(frametest.Opts{Payload: 5}) {
@@ -223,7 +223,7 @@ func TestAgreeOnKind(t *testing.T) {
 	}
 }
 
-// TestAgreeAnyhow is TestAgree for frames with other addresses and ports, and with what errors and attackers make of them.
+// TestAgreeAnyhow is TestAgree with varied addresses and ports, and with corrupted frames.
 func TestAgreeAnyhow(t *testing.T) {
 	r := newRig(t)
 	all := odd()
@@ -234,7 +234,7 @@ func TestAgreeAnyhow(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		b := append([]byte(nil), all[rapid.SampledFrom(names).Draw(t, "sample")]...)
 		if rapid.Bool().Draw(t, "other addresses and ports") {
-			// Behind Ethernet's header and what says how long and what it is; for IPv6 the ports too.
+			// Skip the Ethernet header and the length and protocol fields.
 			for i := header.EthernetLen + 12; i < min(len(b), header.EthernetLen+24); i++ {
 				b[i] = rapid.Byte().Draw(t, "byte")
 			}
@@ -258,7 +258,7 @@ func TestAgreeAnyhow(t *testing.T) {
 	})
 }
 
-// TestFindsEntry looks that the programs look up the entry that this process has named: the fast path is closed otherwise.
+// TestFindsEntry checks that the programs look up the entry that this process has named: the fast path is closed otherwise.
 func TestFindsEntry(t *testing.T) {
 	r := newRig(t)
 	rapid.Check(t, func(t *rapid.T) {

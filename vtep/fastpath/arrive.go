@@ -9,8 +9,8 @@ import (
 	"github.com/overlayd/overlayd/dataplane/header"
 )
 
-// arriving writes the program that sees what comes in from an underlay device. What it knows it unwraps and gives to the
-// TAP, as if that had sent it up, or to the relay of a sandbox.
+// arriving builds the ingress program for an underlay device. It decapsulates packets that have an entry, and redirects
+// them to the TAP's ingress or to a sandbox's transit veth.
 func (t *Table) arriving() *program {
 	p := new(program)
 	p.Add(
@@ -23,7 +23,7 @@ func (t *Table) arriving() *program {
 	return p
 }
 
-// unwrapping writes the half of that program for one outer family.
+// unwrapping builds the part of arriving for one outer address family.
 func (t *Table) unwrapping(f family) *program {
 	const ip, eth, from = outerIPAt, keyAt + keyEthernet, keyAt + keyFrom
 	udp := ip + f.ipLen
@@ -56,11 +56,11 @@ func (t *Table) unwrapping(f family) *program {
 	p.GetBE(asm.R0, udp, asm.Half)
 	p.mix(asm.R0)
 	p.gate(t.arriveGates.m, "pass")
-	// What is no frame, such as a probe of the path, and may be overtaken.
+	// Datagrams without a frame, such as path probes, need no ordering.
 	p.GetBE(asm.R1, vxlan, asm.Word)
 	p.Add(asm.JSet.Imm(asm.R1, int32(header.VXLANFlagVNI)<<24, "frame"), asm.Ja.Label("pass"))
 
-	// From here on, what goes the slow way is counted.
+	// From here on, the gate counts packets that take the slow path.
 	p.At("frame")
 	p.Add(asm.JNE.Imm(asm.R1, int32(header.VXLANFlagVNI)<<24, "slow"))
 	p.Get(asm.R1, vxlan+7, asm.Byte)
@@ -73,8 +73,8 @@ func (t *Table) unwrapping(f family) *program {
 	p.Set(eth+header.EthernetLen, 0, asm.Half)
 	p.inner(all, eth, from, false, "slow")
 
-	// One frame, all of which is there and nothing else. The outer length is that of each segment, or of none at all, in a
-	// superframe.
+	// The packet must hold exactly one complete frame. In a superframe the outer UDP length is per segment or
+	// meaningless.
 	p.Get(asm.R3, ipLenAt, asm.DWord)
 	if f.six {
 		p.GetBE(asm.R1, ip+4, asm.Half)
@@ -95,7 +95,7 @@ func (t *Table) unwrapping(f family) *program {
 	p.GetBE(asm.R1, udp+4, asm.Half)
 	p.Add(asm.JNE.Reg(asm.R1, asm.R3, "slow"))
 	p.At("whole")
-	// Where the outer ECN field changes nothing about the inner one (RFC 6040, figure 4).
+	// Continue only if the outer ECN field leaves the inner one unchanged (RFC 6040, figure 4).
 	p.Get(asm.R1, ip+1, asm.Byte)
 	if f.six {
 		p.Add(asm.RSh.Imm(asm.R1, 4))
@@ -138,7 +138,8 @@ func (t *Table) unwrapping(f family) *program {
 	return p
 }
 
-// deliver ends the program: it gives an unwrapped packet to the TAP or the relay of its entry. floods may be nil for TCP.
+// deliver ends the program by redirecting a decapsulated packet to the entry's TAP or transit veth. floods may be nil
+// for TCP.
 func (p *program) deliver(floods *ebpf.Map) {
 	if floods != nil {
 		p.flood(floods)
@@ -153,7 +154,7 @@ func (p *program) deliver(floods *ebpf.Map) {
 	)
 	p.At("relay")
 	p.Add(
-		asm.LoadMem(asm.R1, entry, valueTo, asm.Word), // which tells downlink
+		asm.LoadMem(asm.R1, entry, valueTo, asm.Word), // downlink reads the port from the mark
 		asm.StoreMem(ctx, skbMark, asm.R1, asm.Word),
 		asm.LoadMem(asm.R1, entry, valueDevice, asm.Word),
 		asm.Mov.Imm(asm.R2, 0),
@@ -162,7 +163,7 @@ func (p *program) deliver(floods *ebpf.Map) {
 	)
 }
 
-// plainIPv4 lets all pass but UDP in a whole IPv4 packet without options.
+// plainIPv4 jumps to "pass" unless the packet is unfragmented UDP over IPv4 without options.
 func (p *program) plainIPv4() {
 	const ip = outerIPAt
 	p.GetBE(asm.R1, outerAt+12, asm.Half)
@@ -173,7 +174,7 @@ func (p *program) plainIPv4() {
 	p.Add(asm.JSet.Imm(asm.R1, fragment4, "pass"))
 	p.Get(asm.R1, ip+9, asm.Byte)
 	p.Add(asm.JNE.Imm(asm.R1, int32(header.ProtoUDP), "pass"))
-	// What the kernel drops before anybody could read it.
+	// The kernel drops a packet with a bad header checksum, so the gate must not count it.
 	p.Get(asm.R1, ip, asm.Half)
 	for i := int16(2); i < header.IPv4MinLen; i += 2 {
 		p.Get(asm.R2, ip+i, asm.Half)
@@ -183,7 +184,7 @@ func (p *program) plainIPv4() {
 	p.Add(asm.JNE.Imm(asm.R1, 0xffff, "pass"))
 }
 
-// plainIPv6 lets all pass but UDP in an IPv6 packet without extension headers.
+// plainIPv6 jumps to "pass" unless the packet is UDP over IPv6 without extension headers.
 func (p *program) plainIPv6() {
 	const ip = outerIPAt
 	p.Get(asm.R1, ip, asm.Byte)
@@ -208,14 +209,13 @@ func (p *program) outerAddr(f family, front, last, from int16) {
 	}
 }
 
-// flood tells userspace of an unwrapped packet if it belongs to UDP that comes in quick succession, with the packet floodRun of a
-// run, and then with each floodEvery-th.
+// flood reports a UDP burst to userspace: at packet floodRun, and then every floodEvery packets.
 func (p *program) flood(floods *ebpf.Map) {
 	p.Get(asm.R1, protoAt, asm.DWord)
 	p.Add(asm.JNE.Imm(asm.R1, int32(header.ProtoUDP), "told"))
 	p.succession()
 	p.Add(asm.And.Imm(asm.R2, floodEvery-1), asm.JNE.Imm(asm.R2, floodRun, "told"))
-	// What was read of the packet's own headers is needed no more, and the key lies behind them.
+	// Reuse the stack space of the parsed headers. The key follows it, which completes the event.
 	p.Set(keyAt-4, 0, asm.Word)
 	p.Read(0, l4At, header.EthernetLen+header.IPv6Len+header.UDPLen, "short")
 	p.Add(asm.Ja.Label("tell"))
@@ -233,14 +233,14 @@ func (p *program) flood(floods *ebpf.Map) {
 	p.At("told")
 }
 
-// downlink writes the program at a relay's end in the sandbox. It gives every packet to the container behind the port that its mark
-// names, as if the port had sent it. A packet without a mark it gives to the TAP, as if that had sent it up.
+// downlink builds the program for the sandbox end of a transit veth. It redirects a packet to the container on the port
+// in its mark, or to the TAP's ingress if it has no mark.
 func downlink(tap int) *program {
 	p := new(program)
 	p.Add(
 		asm.LoadMem(asm.R3, asm.R1, skbMark, asm.Word),
 		asm.JEq.Imm(asm.R3, 0, "tap"),
-		asm.Mov.Imm(asm.R2, 0), // the mark is no business of the container's
+		asm.Mov.Imm(asm.R2, 0), // hide the mark from the container
 		asm.StoreMem(asm.R1, skbMark, asm.R2, asm.Word),
 		asm.Mov.Reg(asm.R1, asm.R3),
 		asm.FnRedirectPeer.Call(),

@@ -8,9 +8,9 @@ import (
 	"github.com/cilium/ebpf/link"
 )
 
-// Hook is a program that is attached to a device. It goes with the process, at the latest.
+// Hook is a program attached to a device. It is detached by Close or when the process exits.
 type Hook struct {
-	prog *ebpf.Program // nil: it is another's, who closes it
+	prog *ebpf.Program // nil if the program is shared; its owner closes it
 	link link.Link
 }
 
@@ -24,7 +24,7 @@ func (h *Hook) Close() (err error) {
 	return err
 }
 
-// Attached reports whether the device is still there. One with its index may be another.
+// Attached reports whether the original device still exists, even if its index has been reused.
 func (h *Hook) Attached() bool {
 	info, err := h.link.Info()
 	if err != nil || info.TCX() == nil {
@@ -33,12 +33,12 @@ func (h *Hook) Attached() bool {
 	return info.TCX().Ifindex != 0
 }
 
-// Ahead returns the names of the programs that see a packet before this one at its device. Each may keep it from this one, by
-// any answer but TCX_NEXT. The calling thread is in the network namespace of the device.
+// Ahead returns the names of the programs that run before this one on its device. Any verdict other than TCX_NEXT from
+// them hides the packet from this program. The calling thread must be in the device's network namespace.
 func (h *Hook) Ahead() ([]string, error) {
 	at, err := h.link.Info()
 	if err != nil || at.TCX() == nil {
-		return nil, fmt.Errorf("looking where a BPF program is attached: %w", err)
+		return nil, fmt.Errorf("reading the attach point of a BPF program: %w", err)
 	}
 	on := at.TCX()
 	all, err := link.QueryPrograms(link.QueryOptions{Target: int(on.Ifindex), Attach: ebpf.AttachType(on.AttachType)})
@@ -55,7 +55,7 @@ func (h *Hook) Ahead() ([]string, error) {
 	return names, nil
 }
 
-// nameOf returns the name of a program, or its number if it has none or nobody may know it.
+// nameOf returns the name of a program, or its ID if the name is empty or unreadable.
 func nameOf(id ebpf.ProgramID) string {
 	if p, err := ebpf.NewProgramFromID(id); err == nil {
 		defer p.Close()
@@ -66,21 +66,20 @@ func nameOf(id ebpf.ProgramID) string {
 	return fmt.Sprintf("number %d", id)
 }
 
-// NewOutlet returns a number for a TAP, which is in the keys of what leaves there. It is not 0, and no other is the same.
+// NewOutlet returns a unique, non-zero TAP ID for use in LeaveKey.
 func (t *Table) NewOutlet() uint32 { return t.lastTAPID.Add(1) }
 
-// AttachTAP lets what the kernel gives to the TAP with this index, known by the number tapID, leave by the fast path. relay
-// is the index of the device that leads out of the sandbox in which the TAP is, or 0. The calling thread is in the TAP's
-// network namespace.
+// AttachTAP attaches the encapsulation program to the egress of the TAP with this ID and index. relay is the index of
+// the transit veth in the TAP's sandbox, or 0. The calling thread must be in the TAP's network namespace.
 func (t *Table) AttachTAP(tapID uint32, index, relay int) (*Hook, error) {
 	return attach(t.leaving(tapID, relay), "overlayd_leave", index, ebpf.AttachTCXEgress)
 }
 
-// Ports is the program for the ports of a sandbox. It goes with the process, at the latest.
+// Ports is the program for the bridge ports of a sandbox. It does not outlive the process.
 type Ports struct{ prog *ebpf.Program }
 
-// LoadPorts returns the program for the ports of the sandbox in which the TAP is that is known by the number tapID, and whose relay
-// has its end there at the device with the index relay.
+// LoadPorts loads the port program for the sandbox of TAP tapID. relay is the index of the transit veth in that
+// sandbox.
 func (t *Table) LoadPorts(tapID uint32, relay int) (*Ports, error) {
 	prog, err := t.boarding(tapID, relay).Load(portName)
 	if err != nil {
@@ -91,28 +90,28 @@ func (t *Table) LoadPorts(tapID uint32, relay int) (*Ports, error) {
 
 const portName = "overlayd_port"
 
-// Attach lets what a container sends leave by the fast path from its port, the device with this index. The calling thread is in the
-// sandbox.
+// Attach attaches the program to the container port with this index. The calling thread must be in the sandbox.
 func (p *Ports) Attach(index int) (*Hook, error) {
 	return hook(p.prog, portName, index, ebpf.AttachTCXIngress)
 }
 
-// Close frees the program. It stays attached where it is.
+// Close releases the program. Existing attachments stay.
 func (p *Ports) Close() error { return p.prog.Close() }
 
-// AttachUnderlay lets what comes in by an underlay device arrive by the fast path. The calling thread is in the network
-// namespace of the host.
+// AttachUnderlay attaches the decapsulation program to an underlay device. The calling thread must be in the host's
+// network namespace.
 func (t *Table) AttachUnderlay(index int) (*Hook, error) {
 	return attach(t.arriving(), "overlayd_arrive", index, ebpf.AttachTCXIngress)
 }
 
-// AttachUplink sends on what comes by a relay to its end on the host, in whose network namespace the calling thread is.
+// AttachUplink attaches the program that forwards from the host end of a transit veth to the underlay. The calling
+// thread must be in the host's network namespace.
 func AttachUplink(index int) (*Hook, error) {
 	return attach(uplink(), "overlayd_uplink", index, ebpf.AttachTCXIngress)
 }
 
-// AttachDownlink gives what comes by a relay to its end in the sandbox to the TAP there. The calling thread is in the
-// sandbox.
+// AttachDownlink attaches the program that delivers packets from the sandbox end of a transit veth. The calling thread
+// must be in the sandbox.
 func AttachDownlink(index, tap int) (*Hook, error) {
 	return attach(downlink(tap), "overlayd_down", index, ebpf.AttachTCXIngress)
 }
@@ -130,7 +129,7 @@ func attach(p *program, name string, index int, at ebpf.AttachType) (*Hook, erro
 	return h, nil
 }
 
-// hook attaches a program that stays the caller's.
+// hook attaches a program without taking ownership of it.
 func hook(prog *ebpf.Program, name string, index int, at ebpf.AttachType) (*Hook, error) {
 	l, err := link.AttachTCX(link.TCXOptions{Interface: index, Program: prog, Attach: at})
 	if err != nil {

@@ -1,47 +1,45 @@
-// Package fastpath has the kernel forward, by BPF programs, what userspace has decided on.
+// Package fastpath caches userspace forwarding decisions in BPF maps, and forwards matching packets in the kernel.
 //
-// A packet that passes a TAP costs four copies and, where cores sleep, wake-ups that take longer than all else
-// (docs/performance.md). Nearly all packets need neither: they are plain packets of two stations about which nothing new is
-// to be said. So the packet path decides once on a pair of stations (forward.Tables.Leave and Arrive), and puts an entry into a
-// table, and from then on two programs wrap and unwrap the pair's packets where they are. The programs decide nothing. What
-// has no entry, or is in any way unlike what the entry was made for, they let pass, to userspace: other protocols than TCP, UDP
-// and ICMP echo; fragments, options and extension headers; what is longer than the path carries; a SYN whose MSS has to be
-// lowered; congestion marks that have to be brought inside; UDP in quick succession, of which userspace makes trains, if its
-// receiver has asked for them (Table.Watch at its host, Table.Invite at the sender's). They
-// never drop a packet but one that the kernel leaves neither as it was nor as it should be; these are counted.
+// A packet that crosses a TAP costs four copies and, on idle cores, wake-ups that dominate its latency
+// (docs/performance.md). So userspace decides once per pair of stations (forward.Tables.Leave and Arrive) and adds a
+// map entry. Two programs then encapsulate and decapsulate the pair's packets in place. They pass everything else to
+// userspace: packets without an entry; protocols other than TCP, UDP and ICMP echo; fragments, options and extension
+// headers; packets above the path MTU; SYNs that need MSS clamping; ECN marks that must be copied inward; and UDP
+// bursts whose receiver has requested trains (Table.Watch on its host, Table.Invite on the sender's). The programs drop
+// a packet only if a helper fails after modifying it, and count these drops.
 //
-//	                     TAP, in the host's namespace            TAP, in a sandbox
-//	leave (at the TAP)   wrap, and out by the underlay device    wrap, and to the relay; there, uplink: out by the device
-//	arrive (underlay)    unwrap, and up from the TAP             unwrap, and to the relay; there, downlink: up from the TAP
+//	                     TAP in the host's namespace         TAP in a sandbox
+//	leave (at the TAP)   encapsulate, send on the underlay   encapsulate, transit veth; uplink sends on the underlay
+//	arrive (underlay)    decapsulate, TAP ingress            decapsulate, transit veth; downlink: TAP ingress
 //
-// Packets pass between network namespaces by a relay, a veth pair of its own: see link.Relay. Those of containers do not come to the
-// TAP. A program at the container's port in the sandbox (Ports) does what that at the TAP would do, and downlink gives to the container
-// what arrives. Who is at which port the entries say: Way.Port and Target.Port.
+// Packets cross network namespaces through a transit veth pair: see link.Relay. Container traffic bypasses the TAP. A
+// program on the container's bridge port (Ports) encapsulates, and downlink delivers directly to the container.
+// Way.Port and Target.Port identify the ports.
 //
 // # Order
 //
-// A packet on the fast path would overtake those of its flow that are still on the slow one. Therefore flows go through
-// gates, thousands of them, by a hash. A gate counts what was left to userspace, but for what is no frame, such as probes
-// of the path, and userspace counts what of that it has dealt with; while the two differ the fast path is closed for the flows of that gate. As programs and userspace must agree on what is
-// counted, the little parsing that there is exists twice, in BPF (program.inner) and in Go (Table.inner). What the
-// kernel drops in between would close a gate for good: see Table.Settle. What opens a gate is that userspace has handed a packet to the
-// kernel. If another core than the sender's is still busy with that, the next packet may come first, as it may whenever the
-// kernel moves a sender from core to core.
+// A fast-path packet could overtake packets of its flow that are still on the slow path. To prevent that, flows are
+// hashed onto thousands of ordering gates. The programs count the frames passed to userspace, excluding path probes,
+// and userspace counts those it has handled. While the counts differ, the gate's flows take the slow path. Both sides
+// must count the same packets, so the parser exists in BPF (program.inner) and in Go (Table.inner). A packet that the
+// kernel drops in between would close a gate permanently: see Table.Settle. A gate opens when userspace has handed the
+// packet to the kernel. If another core is still processing it, the next packet may arrive first, as it may whenever a
+// sender migrates between cores.
 //
 // # The outer headers
 //
-// They are those of the slow path (RFC 7348, section 5), from the same source port, but without a UDP checksum, which
-// no program can have computed for segments that do not exist yet. Over IPv4 every VTEP accepts that. Over IPv6 the caller has to
-// find out first that the path and the peer do (RFC 6936).
+// The headers and source port match the slow path (RFC 7348, section 5). The UDP checksum is zero, because a program
+// cannot compute it for segments that do not exist yet. Every VTEP accepts that over IPv4. Over IPv6 the caller must
+// first verify that the path and the peer do (RFC 6936).
 //
 // # Concurrency
 //
-// Leaving, LeftDone, Arriving, ArrivedDone, Invite, Withdraw and Count may be called from any goroutine and take no lock. Watch
-// has a goroutine of its caller's to itself. All else is for one goroutine at a time. The package starts none.
+// Leaving, LeftDone, Arriving, ArrivedDone, Invite, Withdraw and Count are lock-free and safe for concurrent use. Watch
+// blocks its caller's goroutine. Other calls must be serialised. The package starts no goroutines.
 //
-// The programs are written down with cilium/ebpf's assembler, as nothing that has to be compiled beforehand is in the
-// repository. leave.go and arrive.go read from top to bottom; program.go has what they share. The package imports dataplane
-// for names and types, and vtep/internal/bpf.
+// The programs use cilium/ebpf's assembler, so the repository holds no precompiled objects. leave.go and arrive.go read
+// from top to bottom; program.go has the shared code. The package imports dataplane for names and types, and
+// vtep/internal/bpf.
 //
 // Deprecated: a vtep.VTEP has its own fast path, which does not use this package.
 package fastpath

@@ -8,15 +8,14 @@ import (
 	"github.com/overlayd/overlayd/dataplane/header"
 )
 
-// The DHCP ports that belong to clients, which packets never take the fast path to: a network may watch them.
+// Packets to the DHCP client ports never take the fast path, because a network may filter them.
 const (
 	dhcp4 = header.DHCPClientPort
 	dhcp6 = header.DHCPv6ClientPort
 )
 
-// Leaving looks at a frame from the TAP as the program there did. ok says that the packet is of a kind which may take the
-// fast path, and has been counted as one that did not; it has to be reported by LeftDone with hash when it is dealt
-// with. b is the frame from its Ethernet header on.
+// Leaving parses the Ethernet frame b from the TAP as the BPF program did. ok means that the packet is eligible for the
+// fast path, so its gate has counted it. The caller must then call LeftDone with hash after handling it.
 func (t *Table) Leaving(tapID uint32, b []byte) (k LeaveKey, hash uint32, ok bool) {
 	if len(b) < header.EthernetLen {
 		return k, 0, false
@@ -27,8 +26,8 @@ func (t *Table) Leaving(tapID uint32, b []byte) (k LeaveKey, hash uint32, ok boo
 	return k, uint32(h), ok
 }
 
-// Arriving names the pair of stations of the first frame in a datagram, or train of datagrams, from outer to local. ok
-// says that the packet is of a kind which may take the fast path.
+// Arriving returns the key for the first frame of a datagram or train from outer to local. ok means that the packet is
+// eligible for the fast path.
 func (t *Table) Arriving(outer, local netip.Addr, datagram []byte) (k ArriveKey, ok bool) {
 	from, fromOK := outerAddrOf(outer)
 	to, toOK := outerAddrOf(local)
@@ -91,11 +90,10 @@ func (t *Table) inner(b []byte, eth *[header.EthernetLen]byte, from *[16]byte) (
 	return frame.Mix(hash, uint64(binary.BigEndian.Uint32(upper))), true
 }
 
-// fragment4 are the bits of an IPv4 header's fragment field that a whole packet has not: more fragments, and the offset.
+// fragment4 masks the IPv4 More Fragments flag and fragment offset.
 const fragment4 = 0x3fff
 
-// outerHash tells apart what comes from different ports, or hosts: all frames of a flow have the same (RFC 7348,
-// section 5).
+// outerHash hashes the outer source address and port, which are constant for a flow (RFC 7348, section 5).
 func outerHash(from netip.Addr, port uint16) uint32 {
 	a, hash := from.As16(), uint64(1)
 	for at := len(a) - from.BitLen()/8; at < len(a); at += 4 {
@@ -104,5 +102,5 @@ func outerHash(from netip.Addr, port uint16) uint32 {
 	return uint32(frame.Mix(hash, uint64(port)))
 }
 
-// gateOf returns the number of a flow's gate. The four bits below choose its source port.
+// gateOf returns the index of a flow's gate. The low four bits of the hash select the source port.
 func gateOf(hash uint32) uint32 { return hash >> 4 & (gates - 1) }

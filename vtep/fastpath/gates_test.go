@@ -14,7 +14,7 @@ import (
 	"github.com/overlayd/overlayd/vtep/link/linktest"
 )
 
-// TestGateLeaving sends a frame of a flow the slow way, and looks that the others follow until that is dealt with.
+// TestGateLeaving checks that a flow stays on the slow path until userspace has handled its earlier frame.
 func TestGateLeaving(t *testing.T) {
 	r := newRig(t)
 	for _, s := range plain(frametest.Opts{}) {
@@ -47,7 +47,7 @@ func TestGateLeaving(t *testing.T) {
 	}
 }
 
-// TestGateArriving is the same for what arrives, where bytes count.
+// TestGateArriving does the same for ingress, where gates count bytes.
 func TestGateArriving(t *testing.T) {
 	r := newRig(t)
 	for _, s := range plain(frametest.Opts{Payload: 10}) {
@@ -81,7 +81,7 @@ func TestGateArriving(t *testing.T) {
 	}
 }
 
-// TestSettle loses packets between a program and userspace, and looks that their gate opens once nothing has moved there from one
+// TestSettle loses packets between a program and userspace, and checks that their gate opens once nothing has moved there from one
 // lookup to the next, and no sooner.
 func TestSettle(t *testing.T) {
 	r := newRig(t)
@@ -124,7 +124,7 @@ func TestSettle(t *testing.T) {
 			t.Errorf("%s: closed again", name)
 		}
 	}
-	// More was dealt with than the program has counted, which came some other way.
+	// Userspace has handled a packet that the program never counted.
 	r.LeftDone(hash)
 	if got := r.leaves(s.frame, 0); got.verdict != next {
 		t.Errorf("verdict %d", got.verdict)
@@ -138,7 +138,7 @@ func TestSettle(t *testing.T) {
 	}
 }
 
-// TestSettleWaitsForNone looks that what is dealt with in time leaves nothing to settle.
+// TestSettleWaitsForNone checks that promptly handled packets leave no gate closed.
 func TestSettleWaitsForNone(t *testing.T) {
 	r := newRig(t)
 	s := plain(frametest.Opts{})[0]
@@ -152,7 +152,7 @@ func TestSettleWaitsForNone(t *testing.T) {
 	}
 }
 
-// TestBurst looks that a run of datagrams goes the slow way when it is long enough and trains are asked for, and no longer after a
+// TestBurst checks that a run of datagrams goes the slow way when it is long enough and trains are asked for, and no longer after a
 // pause.
 func TestBurst(t *testing.T) {
 	r := newRig(t)
@@ -164,8 +164,8 @@ func TestBurst(t *testing.T) {
 		_, hash, _ := r.Leaving(tapID, s.frame)
 		g := &r.leaveGates.all[gateOf(hash)]
 		linktest.Must(t, r.Invite(hash))
-		// within runs the program so long after the last datagram, in a run of so many, and returns its verdict and how many
-		// it counts then. A machine that is busy is late: it tries again until that stays below limit.
+		// within runs the program with a given gap and burst length, and returns its verdict and the new length. On a
+		// busy machine it retries until the actual gap is below limit.
 		within := func(after, limit time.Duration, run uint64) (verdict int32, count uint64) {
 			t.Helper()
 			linktest.Await(t, "time without interruption", func() bool {
@@ -198,7 +198,7 @@ func TestBurst(t *testing.T) {
 			}
 		}
 
-		// A run as it comes, behind something that is on the slow way, which leaves the packet as it is.
+		// A real burst. The closed gate keeps the packet unmodified between runs.
 		linktest.Await(t, "burst", func() bool {
 			r.reopen()
 			r.again(append(s.frame[:len(s.frame):len(s.frame)], 0), 1)
@@ -226,7 +226,7 @@ func (r *rig) again(frame []byte, times uint32) int32 {
 	return int32(verdict)
 }
 
-// TestNoBurst looks that only datagrams are counted as such.
+// TestNoBurst checks that only datagrams are counted as such.
 func TestNoBurst(t *testing.T) {
 	r := newRig(t)
 	for _, s := range plain(frametest.Opts{}) {
@@ -243,7 +243,7 @@ func TestNoBurst(t *testing.T) {
 	}
 }
 
-// monotonic returns the time that programs have.
+// monotonic reads the clock of BPF programs.
 func monotonic(t *testing.T) uint64 {
 	t.Helper()
 	var now unix.Timespec

@@ -33,7 +33,7 @@ func act() {
 	time.Sleep(time.Minute)
 }
 
-// attachAll opens a table and attaches one of each program, and returns what the kernel calls all that there is now.
+// attachAll opens a table, attaches one of each program, and returns the IDs of the kernel objects.
 func attachAll() (t *Table, hooks []*Hook, ids []string, err error) {
 	t, err = Open(port)
 	if err != nil {
@@ -100,7 +100,7 @@ func exists(t *testing.T, id string) bool {
 	return true
 }
 
-// gone waits until none of the objects is there any more, which the kernel sees to when nobody uses them for certain.
+// gone waits until the kernel has freed all the objects, which happens asynchronously.
 func gone(t *testing.T, ids []string) {
 	t.Helper()
 	for _, id := range ids {
@@ -108,7 +108,7 @@ func gone(t *testing.T, ids []string) {
 	}
 }
 
-// TestGone looks that nothing is left behind, however the process ends.
+// TestGone checks that nothing is left behind, however the process ends.
 func TestGone(t *testing.T) {
 	newTable(t)
 	linktest.Enter(t)
@@ -150,7 +150,7 @@ func TestGone(t *testing.T) {
 	}
 }
 
-// TestAttachNowhere looks that an error names the device, and that TAPs get numbers of their own.
+// TestAttachNowhere checks that an error names the device, and that TAPs get numbers of their own.
 func TestAttachNowhere(t *testing.T) {
 	table := newTable(t)
 	linktest.Enter(t)

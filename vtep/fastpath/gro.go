@@ -19,7 +19,7 @@ import (
 // not the address of the pair, so the host discards a packet that no program takes there.
 
 const (
-	// A gate leads all its TCP through GRO after groAfter single segments of groSegment bytes or more.
+	// A gate sends all its TCP through GRO after groAfter single segments of groSegment bytes or more.
 	groAfter   = 64
 	groSegment = 1000
 	// groNever marks a gate that has seen a superframe. Its wire is virtual, and superframes would overtake the queue.
@@ -31,7 +31,8 @@ const (
 // Cores returns how many cores have their own counters. The GRO device needs as many queues.
 func (t *Table) Cores() int { return int(t.counters.m.MaxEntries() / maxSlots) }
 
-// SetGRO leads bulk TCP from an underlay device through the GRO device, or through none if gro is 0. Both are indices.
+// SetGRO redirects bulk TCP from an underlay device through the GRO device; gro 0 turns that off. Both are interface
+// indices.
 func (t *Table) SetGRO(underlay, gro int) error {
 	if gro == 0 {
 		return absent(t.gro.Delete(uint32(underlay)))

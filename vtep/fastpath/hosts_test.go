@@ -61,8 +61,8 @@ const (
 	there = 1
 )
 
-// newHosts makes two hosts that know each other, with entries for what tap0 of the one says to that of the other. What it makes
-// ends with the test, which it leaves in the namespace of the first one.
+// newHosts creates two hosts with entries for the traffic between their TAPs, and enters the first. Both are removed
+// with the test.
 func newHosts(t *testing.T, kinds ...kind) [2]*host {
 	t.Helper()
 	return newHostsAt(t, here4, there4, kinds...)
@@ -199,7 +199,7 @@ func (h *host) connect(t *testing.T, port string) (station netns.NsHandle, index
 	return station, index
 }
 
-// untilEnd has a program be attached as long as the test takes.
+// untilEnd keeps a program attached until the test ends.
 func untilEnd(t *testing.T, hook *Hook, err error) {
 	t.Helper()
 	linktest.Must(t, err)
@@ -284,7 +284,7 @@ func (h *host) counted() (frames, bytes, lost uint64) {
 	return frames, bytes, lost
 }
 
-// address gives a device of the namespace that the test is in its addresses, and brings it up.
+// address gives a device of the current namespace its addresses, and brings it up.
 func address(t *testing.T, name string, addresses ...netip.Addr) {
 	t.Helper()
 	l := linktest.Device(t, name)
@@ -305,7 +305,7 @@ func neighbor(t *testing.T, name string, a netip.Addr, mac net.HardwareAddr) {
 	}))
 }
 
-// offload turns features of a device of the namespace that the test is in on or off.
+// offload turns features of a device of the current namespace on or off.
 func offload(t *testing.T, name string, on bool, features ...string) {
 	t.Helper()
 	tool, err := ethtool.NewEthtool()

@@ -16,7 +16,7 @@ var here6, there6 = netip.MustParseAddr("2001:db8:1:2:3:4:5:1"), netip.MustParse
 // Places in a packet that is wrapped in IPv6.
 const udp6At, vxlan6At = udpAt + longer6, vxlanAt + longer6
 
-// carry6 wraps a frame in IPv6 without a UDP checksum, by an encoder that is not ours.
+// carry6 wraps a frame in IPv6 without a UDP checksum, by an independent encoder.
 func carry6(frame []byte, from, to netip.Addr, class uint8) []byte {
 	b := frametest.Ethernet(addr.MAC{}, addr.MAC{2, 0, 0, 0, 0, 1}).
 		IPv6(from, to, func(l *layers.IPv6) { l.TrafficClass, l.HopLimit, l.FlowLabel = class, ttl, 0 }).

@@ -10,19 +10,19 @@ import (
 	"github.com/overlayd/overlayd/dataplane/header"
 )
 
-// What both sides, the programs and this package, must agree on. Numbers are in host byte order but for what is taken
-// out of packets as it is.
+// This file defines the layouts shared by the BPF programs and Go. Numbers are in host byte order, except fields copied
+// from packets.
 const (
 	maxPairs = 16384 // in each direction
 	maxSlots = 2 * maxPairs
 	gates    = 4096 // a power of two, in each direction
-	maxCores = 64   // that have counters of their own; a power of two
+	maxCores = 64   // cores with their own counters; a power of two
 	maxPorts = 16   // outer source ports; a power of two
 
 	outerLen = header.IPv4MinLen + header.UDPLen + header.VXLANLen
-	// encapLen is what a frame grows by: the outer headers behind Ethernet's, and then Ethernet's own once more.
+	// encapLen is the encapsulation overhead: the outer IPv4, UDP and VXLAN headers, and a second Ethernet header.
 	encapLen = outerLen + header.EthernetLen
-	// Over IPv6 both are longer by this.
+	// longer6 is the additional overhead of IPv6.
 	longer6 = header.IPv6Len - header.IPv4MinLen
 )
 
@@ -30,8 +30,8 @@ const (
 type family struct {
 	six    bool
 	ipLen  int16 // of the outer IP header
-	encap  int32 // what a frame grows by
-	source int16 // place of the source address in the IP header; the destination follows
+	encap  int32 // encapsulation overhead
+	source int16 // offset of the source address in the IP header; the destination follows
 	size   int16 // of an address
 }
 
@@ -47,16 +47,16 @@ func familyOf(a netip.Addr) family {
 	return over6
 }
 
-// frontLen is how many bytes an IPv6 address has more than one of IPv4.
+// frontLen is the difference in length between IPv6 and IPv4 addresses.
 const frontLen = 12
 
-// outerAddr is an underlay address in a map: that of IPv6, or that of IPv4 behind zeros.
+// outerAddr is an underlay address in a map. IPv4 addresses are padded with leading zeros.
 type outerAddr struct {
 	Front [frontLen]byte
 	Last  [4]byte
 }
 
-// outerAddrOf converts a. ok is false for an IPv6 address in ::/96, which would look like one of IPv4.
+// outerAddrOf converts a. ok is false for an IPv6 address in ::/96, which would collide with an IPv4 address.
 func outerAddrOf(a netip.Addr) (o outerAddr, ok bool) {
 	if a.Is4() {
 		return outerAddr{Last: a.As4()}, true
@@ -73,7 +73,7 @@ func (o outerAddr) addr() netip.Addr {
 	return netip.AddrFrom16([16]byte(append(o.Front[:], o.Last[:]...)))
 }
 
-// LeaveKey names the packets of a pair of stations at a TAP. It is made by Table.Leaving.
+// LeaveKey identifies the outgoing packets of a pair of stations at a TAP. Table.Leaving builds it.
 type LeaveKey struct {
 	Outlet   uint32                   // number of the TAP
 	Ethernet [header.EthernetLen]byte // header of the frame
@@ -81,8 +81,8 @@ type LeaveKey struct {
 	From     [16]byte // source address; IPv4 in the first four bytes
 }
 
-// ArriveKey names the packets of a pair of stations in datagrams from one VTEP to one of ours. It is made by
-// Table.Arriving.
+// ArriveKey identifies the incoming packets of a pair of stations, from one VTEP to one local address. Table.Arriving
+// builds it.
 type ArriveKey struct {
 	VNI          [4]byte // as in the VXLAN header: 24 bits and a zero
 	Outer, Local [4]byte // outer source and destination; of IPv6, their last bytes
@@ -93,7 +93,7 @@ type ArriveKey struct {
 	OuterFront, LocalFront [frontLen]byte
 }
 
-// Places of the fields of ArriveKey.
+// Field offsets in ArriveKey.
 const keyOuter, keyLocal, keyEthernet, keyFrom, keyOuterFront, keyLocalFront = 4, 8, 12, 28, 44, 56
 
 // Addresses returns the outer source and destination.
@@ -101,7 +101,7 @@ func (k *ArriveKey) Addresses() (outer, local netip.Addr) {
 	return outerAddr{k.OuterFront, k.Outer}.addr(), outerAddr{k.LocalFront, k.Local}.addr()
 }
 
-// Pair returns the pair of stations, without addresses if it has none that make sense.
+// Pair returns the pair of stations.
 func (k *LeaveKey) Pair() forward.Pair { return pairOf(&k.Ethernet, &k.From) }
 
 // Pair returns the pair of stations.
@@ -124,35 +124,35 @@ func isIPv4(eth *[header.EthernetLen]byte) bool {
 // Network returns the VNI.
 func (k *ArriveKey) Network() addr.VNI { return addr.VNI(binary.BigEndian.Uint32(k.VNI[:]) >> 8) }
 
-// leaveValue says what becomes of the packets of a LeaveKey.
+// leaveValue is the forwarding decision for a LeaveKey.
 type leaveValue struct {
 	Slot     uint32 // of the counters
 	Device   uint32 // index of the underlay device
 	MaxIP    uint32 // longest packet, or segment of a superframe, in bytes from the IP header on
-	MSS      uint32 // that a SYN may state
+	MSS      uint32 // largest MSS allowed in a SYN
 	MaxSuper uint32 // longest superframe, in bytes with its Ethernet header; 0 = none
 	Sum      uint32 // of the outer IPv4 header's 16-bit words, where length, traffic class and checksum are 0
 	Ports    [maxPorts]uint16
-	Six      uint16                                        // 1: the outer header is that of IPv6
-	Header   [header.EthernetLen + outerLen + longer6]byte // its parts are where 4 divides their place, as the stack has it
-	Port     uint32                                        // index of the sender's port in the sandbox; 0 = they leave by the TAP alone
+	Six      uint16                                        // 1: the outer header is IPv6
+	Header   [header.EthernetLen + outerLen + longer6]byte // 4-byte aligned from the IP header on, as on the stack
+	Port     uint32                                        // index of the sender's port in the sandbox; 0 = TAP only
 }
 
-// arriveValue says what becomes of the packets of an ArriveKey.
+// arriveValue is the forwarding decision for an ArriveKey.
 type arriveValue struct {
 	Slot   uint32
-	Device uint32 // index of the TAP, or of the relay's end on the host
+	Device uint32 // index of the TAP, or of the host end of the transit veth
 	MaxIP  uint32
 	MSS    uint32
-	Relay  uint32 // 1: Device is that of a relay
-	Port   uint32 // index of the receiver's port behind the relay; 0 = they come by the TAP
+	Relay  uint32 // 1: Device is a transit veth
+	Port   uint32 // index of the receiver's port in the sandbox; 0 = deliver through the TAP
 	MACs   [macsLen]byte
 }
 
 // macsLen is the length of both addresses in an Ethernet header.
 const macsLen = 12
 
-// Places of the fields of leaveValue and arriveValue.
+// Field offsets in leaveValue and arriveValue.
 const (
 	valueSlot, valueDevice, valueMaxIP, valueMSS = 0, 4, 8, 12
 	valueMaxSuper, valueSum, valuePorts          = 16, 20, 24
@@ -165,19 +165,18 @@ const (
 // counter counts what was forwarded by one entry on one core.
 type counter struct {
 	Frames, Bytes uint64 // wire frames: a superframe counts as its segments
-	Lost          uint64 // frames that could not be wrapped or unwrapped
+	Lost          uint64 // frames whose encapsulation or decapsulation failed
 }
 
 const counterFrames, counterBytes, counterLost = 0, 8, 16
 
-// gate keeps the order of the flows that go through it: see the package comment. It fills a cache line, so that cores do not
-// wait for each other on account of different flows.
+// gate is an ordering gate: see the package comment. It fills a cache line to avoid false sharing.
 type gate struct {
-	slow uint64 // what was left to userspace, by the programs
-	done uint64 // and what of that userspace has dealt with
-	// When the last UDP packet came, in nanoseconds of the kernel's monotonic clock, and how many came in quick succession.
+	slow uint64 // passed to userspace by the programs
+	done uint64 // handled by userspace
+	// Time of the last UDP packet in CLOCK_MONOTONIC nanoseconds, and the length of the current burst.
 	last, run uint64
-	// Until when the receiver takes trains, by that clock. It is that of a gate for what leaves.
+	// Expiry of the receiver's train request, on the same clock. Only outgoing gates use it.
 	trains uint64
 	// How many large TCP segments have arrived singly, up to groAfter; or groNever.
 	singles uint64
@@ -190,8 +189,8 @@ const (
 	gateSingles = int16(unsafe.Offsetof(gate{}.singles))
 )
 
-// flood is what the program for arriving packets tells of UDP that comes in quick succession.
+// flood is the ring buffer event that reports an incoming UDP burst.
 type flood struct {
-	Head [l3At - l4At + keyAt - l3At]byte // of the frame, from its Ethernet header on; behind the UDP header there may be more, or zeros
+	Head [l3At - l4At + keyAt - l3At]byte // start of the frame; valid up to the end of the UDP header
 	Pair ArriveKey
 }

@@ -6,23 +6,23 @@ import (
 	"github.com/overlayd/overlayd/dataplane/header"
 )
 
-// UDP comes in quick succession when there is a run of so many packets, each within burstGap of the one before. It ends with a
-// pause of burstEnd, in which what was on the slow way arrives.
+// A UDP burst is burstRun packets, each within burstGap of the previous one. It ends after a pause of burstEnd, which
+// lets the slow path drain.
 const (
 	burstGap = 50_000  // nanoseconds
 	burstEnd = 500_000 // nanoseconds
 	burstRun = 32
 )
 
-// leaving writes the program that sees what the kernel gives to a TAP. What it knows it wraps and sends on: out by the
-// underlay device that its entry names, or, from a sandbox, to the device relay.
+// leaving builds the egress program for a TAP. It encapsulates packets that have an entry, and redirects them to the
+// entry's underlay device or, in a sandbox, to the transit veth with index relay.
 func (t *Table) leaving(tapID uint32, relay int) *program { return t.wrapping(tapID, relay, false) }
 
-// boarding writes the program that sees what containers send, at their ports in the sandbox of a TAP. It does with it what leaving
-// would do after the bridge, but counts nothing at the gates: what it lets pass comes to the TAP.
+// boarding builds the ingress program for container ports. It works like leaving, but does not count at the gates,
+// because the packets that it passes are counted at the TAP.
 func (t *Table) boarding(tapID uint32, relay int) *program { return t.wrapping(tapID, relay, true) }
 
-// wrapping is leaving, or boarding if port is set.
+// wrapping implements leaving and, if port is set, boarding.
 func (t *Table) wrapping(tapID uint32, relay int, port bool) *program {
 	const eth, from = keyAt + 4, keyAt + 20
 	slow := "slow"
@@ -41,7 +41,7 @@ func (t *Table) wrapping(tapID uint32, relay int, port bool) *program {
 	p.inner(header.EthernetLen, eth, from, true, "pass")
 	p.gate(t.leaveGates.m, "pass")
 
-	// From here on, what goes the slow way is counted.
+	// From here on, the gate counts packets that take the slow path.
 	p.Get(asm.R1, ipLenAt, asm.DWord)
 	p.Add(
 		asm.Add.Imm(asm.R1, header.EthernetLen),
@@ -55,7 +55,7 @@ func (t *Table) wrapping(tapID uint32, relay int, port bool) *program {
 	}
 	p.Lookup(t.leave, keyAt, slow)
 	p.Add(asm.Mov.Reg(entry, asm.R0))
-	if port { // who sends from another port than the sender's is not the sender
+	if port { // a packet from any other port is spoofed
 		p.Add(
 			asm.LoadMem(asm.R1, ctx, skbDevice, asm.Word),
 			asm.LoadMem(asm.R2, entry, valueFrom, asm.Word),
@@ -76,7 +76,7 @@ func (t *Table) wrapping(tapID uint32, relay int, port bool) *program {
 		p.sendOut()
 	} else {
 		redirect := asm.FnRedirect
-		if port { // only what comes in can cross a veth without a queue
+		if port { // bpf_redirect_peer works only at ingress
 			redirect = asm.FnRedirectPeer
 		}
 		p.Add(
@@ -97,8 +97,8 @@ func (t *Table) wrapping(tapID uint32, relay int, port bool) *program {
 	return p
 }
 
-// burst leaves UDP that comes in quick succession to userspace, where many small datagrams share one send, if its receiver has
-// asked for that.
+// burst passes UDP bursts to userspace if the receiver has requested trains. There, many small datagrams share one
+// send.
 func (p *program) burst() {
 	p.Get(asm.R1, protoAt, asm.DWord)
 	p.Add(asm.JNE.Imm(asm.R1, int32(header.ProtoUDP), "steady"))
@@ -111,7 +111,7 @@ func (p *program) burst() {
 	p.At("steady")
 }
 
-// invited jumps to fail with UDP whose receiver takes trains: burst decides on it, once.
+// invited jumps to fail for UDP whose receiver has requested trains, so that burst counts each packet once, at the TAP.
 func (p *program) invited(fail string) {
 	p.Get(asm.R1, protoAt, asm.DWord)
 	p.Add(
@@ -125,7 +125,7 @@ func (p *program) invited(fail string) {
 	p.At("uninvited")
 }
 
-// succession counts the packets of a run at the gate. R2 is how many there are, and R3 the time.
+// succession updates the gate's burst length. It leaves the length in R2 and the time in R3.
 func (p *program) succession() {
 	p.Add(
 		asm.FnKtimeGetNs.Call(),
@@ -146,7 +146,7 @@ func (p *program) succession() {
 	p.At("judge")
 }
 
-// room makes the packet longer or shorter behind its Ethernet header, or jumps to fail, the packet untouched.
+// room grows or shrinks the packet after its Ethernet header. On failure it jumps to fail with the packet unchanged.
 func (p *program) room(by int32, flags int64, fail string) {
 	p.Add(asm.LoadImm(asm.R4, flags, asm.DWord))
 	p.roomAs(by, fail)
@@ -177,8 +177,8 @@ func (p *program) store(from, n int32) {
 	)
 }
 
-// wrap gives the packet its outer headers: those of the entry, with what differs from packet to packet. Where the kernel
-// makes no room for them, it jumps to fail.
+// wrap adds the outer headers from the entry's template, and fills in the per-packet fields. It jumps to fail if the
+// packet cannot grow.
 func (p *program) wrap(f family, fail string) {
 	udp, flags := outerIPAt+f.ipLen, int64(encapIPv4)
 	if f.six {
@@ -204,7 +204,7 @@ func (p *program) wrap(f family, fail string) {
 		p.completeIPv4()
 	}
 	p.PutBE(udp+4, asm.R3, asm.Half)
-	// One of the ports, which are in network byte order.
+	// Select a source port. The ports are in network byte order.
 	p.Add(
 		asm.Mov.Reg(asm.R1, hash),
 		asm.And.Imm(asm.R1, maxPorts-1),
@@ -217,10 +217,10 @@ func (p *program) wrap(f family, fail string) {
 	p.store(outerAt, header.EthernetLen+f.encap)
 }
 
-// completeIPv4 completes the outer IPv4 header by the ECN field in R2 and the length of its payload in R3, which stays.
+// completeIPv4 fills in the outer IPv4 header from the ECN field in R2 and the payload length in R3. It preserves R3.
 func (p *program) completeIPv4() {
 	p.Put(outerIPAt+1, asm.R2, asm.Byte)
-	// RFC 1071, with what the entry has summed up before.
+	// Compute the checksum from the entry's partial sum (RFC 1071).
 	p.Add(
 		asm.Mov.Reg(asm.R4, asm.R3),
 		asm.Add.Imm(asm.R4, header.IPv4MinLen),
@@ -241,12 +241,12 @@ func (p *program) completeIPv6() {
 	p.PutBE(outerIPAt+4, asm.R1, asm.Half)
 }
 
-// sendOut ends the program by sending the packet out by the device whose index is in R1, to the next hop that the kernel's
-// routes name there. If we stated the next hop, the kernel would keep the route of the inner packet with the outer one, and
-// ask for the next hop's address inside the overlay where it is not known.
+// sendOut ends the program by redirecting the packet to the device whose index is in R1. The kernel looks up the next
+// hop. With an explicit next hop it would keep the inner packet's route, and try to resolve the next hop inside the
+// overlay.
 func (p *program) sendOut() {
 	p.Add(
-		// A mark of the inner packet would count in the lookup. Datagrams that sockets send have none.
+		// Clear the inner packet's mark, which would affect the route lookup. Slow-path datagrams have no mark.
 		asm.Mov.Imm(asm.R2, 0),
 		asm.StoreMem(ctx, skbMark, asm.R2, asm.Word),
 		asm.Mov.Imm(asm.R2, 0),
@@ -257,8 +257,8 @@ func (p *program) sendOut() {
 	)
 }
 
-// uplink writes the program at the host's end of a relay. It sends every packet out by the device that the packet names in
-// its source address.
+// uplink builds the program for the host end of a transit veth. It sends each packet out of the device encoded in its
+// source MAC.
 func uplink() *program {
 	p := new(program)
 	p.Add(asm.Mov.Reg(ctx, asm.R1))
@@ -270,6 +270,6 @@ func uplink() *program {
 	return p
 }
 
-// deviceAt is where the Ethernet header of a packet on a relay names the device to leave by: behind the first two bytes of
-// its source address, which say that it is a locally administered one.
+// deviceAt is the offset of the output device index in the Ethernet header on a transit veth. It follows the first two
+// bytes of the source MAC, which mark the address as locally administered.
 const deviceAt = 8

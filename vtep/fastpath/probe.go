@@ -15,17 +15,17 @@ import (
 	"github.com/overlayd/overlayd/dataplane/header"
 )
 
-// redirected is what programs return that have sent a packet on (TC_ACT_REDIRECT).
+// redirected is the verdict TC_ACT_REDIRECT.
 const redirected = 7
 
-// probe wraps a packet and unwraps it again, by running the programs without any device.
+// probe test-runs the programs without a device: it encapsulates a packet and decapsulates it again.
 func (t *Table) probe() error {
 	const vni, ttl, source = addr.VNI(42), 64, 50000
 	here, there := netip.AddrFrom4([4]byte{192, 0, 2, 1}), netip.AddrFrom4([4]byte{192, 0, 2, 2})
 	frame := echo()
 	k, _, ok := t.Leaving(0, frame)
 	if !ok {
-		return errors.New("the packet to try it with is none")
+		return errors.New("the test packet is not eligible for the fast path")
 	}
 	slot, err := t.NewSlot()
 	if err != nil {
@@ -39,11 +39,11 @@ func (t *Table) probe() error {
 	defer func() { _ = t.UnsetLeave(k) }()
 	wrapped, err := try(t.leaving(0, 0), "overlayd_leave", frame, encapLen)
 	if err != nil {
-		return fmt.Errorf("wrapping a packet: %w", err)
+		return fmt.Errorf("encapsulating a test packet: %w", err)
 	}
 	at := header.EthernetLen + outerLen
 	if !bytes.Equal(wrapped[at:], frame) || checksum.Checksum(wrapped[header.EthernetLen:header.EthernetLen+header.IPv4MinLen]) != 0 {
-		return fmt.Errorf("wrapping a packet came to %x", wrapped)
+		return fmt.Errorf("encapsulation produced a wrong packet: %x", wrapped)
 	}
 
 	if err := t.SetLocals([]netip.Addr{there}); err != nil {
@@ -52,7 +52,7 @@ func (t *Table) probe() error {
 	defer func() { _ = t.SetLocals(nil) }()
 	back, ok := t.Arriving(here, there, wrapped[header.EthernetLen+header.IPv4MinLen+header.UDPLen:])
 	if !ok {
-		return errors.New("the packet to try it with is none")
+		return errors.New("the test packet is not eligible for the fast path")
 	}
 	if err := t.SetArrive(back, slot, Target{Device: 1}, limit); err != nil {
 		return fmt.Errorf("adding an entry: %w", err)
@@ -60,10 +60,10 @@ func (t *Table) probe() error {
 	defer func() { _ = t.UnsetArrive(back) }()
 	unwrapped, err := try(t.arriving(), "overlayd_arrive", wrapped, -encapLen)
 	if err != nil {
-		return fmt.Errorf("unwrapping a packet: %w", err)
+		return fmt.Errorf("decapsulating a test packet: %w", err)
 	}
 	if !bytes.Equal(unwrapped, frame) {
-		return fmt.Errorf("unwrapping a packet came to %x", unwrapped)
+		return fmt.Errorf("decapsulation produced a wrong packet: %x", unwrapped)
 	}
 	if n, _, _ := t.Count(slot); n != 2 {
 		return fmt.Errorf("2 packets were counted as %d", n)
@@ -71,9 +71,9 @@ func (t *Table) probe() error {
 	return nil
 }
 
-// probeDecapUDP returns the flag decapUDP if the kernel has it, otherwise 0. Without it an unwrapped superframe stays marked as
-// one of a tunnel. If a station routes it on, a device without tunnel offload has the kernel segment it, and a TAP leaves it to
-// the slow path.
+// probeDecapUDP returns the flag decapUDP if the kernel supports it, otherwise 0. Without it a decapsulated superframe
+// keeps its tunnel GSO type. If a station forwards it, a device without tunnel offload needs software segmentation, and
+// a TAP passes it to the slow path.
 func probeDecapUDP() int32 {
 	p := new(program)
 	p.Add(asm.Mov.Reg(ctx, asm.R1))
@@ -87,7 +87,7 @@ func probeDecapUDP() int32 {
 	return decapUDP
 }
 
-// try runs a program on a packet that is to grow by so many bytes, and returns what became of it.
+// try test-runs a program, checks that the packet grew by grow bytes, and returns the result.
 func try(p *program, name string, packet []byte, grow int) ([]byte, error) {
 	prog, err := p.Load(name)
 	if err != nil {

@@ -9,12 +9,12 @@ import (
 	"github.com/overlayd/overlayd/vtep/internal/bpf"
 )
 
-// What the programs know of the kernel (include/uapi/linux/bpf.h): fields of struct __sk_buff, return codes, and flags of
-// bpf_skb_adjust_room and bpf_redirect.
+// Constants from include/uapi/linux/bpf.h: offsets in struct __sk_buff, return codes, and flags of bpf_skb_adjust_room
+// and bpf_redirect.
 const (
 	skbLen, skbPktType, skbMark, skbProtocol, skbVLAN, skbDevice, skbGSOSize = 0, 4, 8, 16, 20, 40, 176
 
-	next  = -1 // TCX_NEXT: whatever else is attached, and then the usual way
+	next  = -1 // TCX_NEXT: continue with the next program, then the stack
 	shoot = 2  // TCX_DROP
 
 	pktHost = 0 // PACKET_HOST: for this host
@@ -43,38 +43,38 @@ const (
 	entry = asm.R9 // value of the pair's entry
 )
 
-// The stack, in bytes below its top: what a program keeps. Everything lies where its alignment divides its place.
+// Stack offsets from the frame pointer. Every offset is naturally aligned.
 const (
 	keyAt    = -72  // LeaveKey or ArriveKey
 	l3At     = -112 // IPv4 or IPv6 header
 	l4At     = -136 // TCP or UDP header, and an option
 	indexAt  = -152 // index of a map, or an outerAddr
-	packetAt = -240 // up to 84 bytes of headers, and 2 in front, so that what is behind Ethernet's is aligned
+	packetAt = -240 // up to 84 bytes of headers, after 2 bytes that align the IP header
 	protoAt  = -248 // from here on 8 bytes each
 	ipLenAt  = -256 // length of the packet by its IP header
 	tosAt    = -264
-	l4OffAt  = -272 // where the transport header is in the packet
-	hdrLenAt = -280 // and how long it is
-	mssAt    = -288 // that a SYN states; 0 = it is none
+	l4OffAt  = -272 // offset of the transport header
+	hdrLenAt = -280 // length of the transport header
+	mssAt    = -288 // MSS of a SYN; 0 = not a SYN
 	framesAt = -296
 	bytesAt  = -304
-	flagsAt  = -312 // of bpf_skb_adjust_room when unwrapping
+	flagsAt  = -312 // bpf_skb_adjust_room flags for decapsulation
 	groAt    = -320 // index of the GRO device that the packet passes; 0 = none
 	outerAt  = packetAt + 2
 
 	outerIPAt = outerAt + header.EthernetLen
 )
 
-// noMSS is above any MSS that an entry admits: the SYN is for userspace.
+// noMSS exceeds every entry's MSS limit, so the SYN goes to userspace.
 const noMSS = 1 << 16
 
-// The option of a SYN that states its MSS (RFC 9293, section 3.2), where every common stack has it: first.
+// The TCP MSS option (RFC 9293, section 3.2). Every common stack puts it first.
 const (
 	mssOption    = 2
 	mssOptionLen = 4
 )
 
-// program is a BPF program as it is written down. Jumps go by the names of places.
+// program is a BPF program under construction. Jumps refer to labels.
 type program struct {
 	bpf.Program
 	port uint16 // of VXLAN
@@ -92,10 +92,10 @@ func (p *program) mix(w asm.Register) {
 	)
 }
 
-// factor is a variable, as a constant of its size is no int64.
+// factor is a variable, because the constant would overflow int64.
 var factor = frame.HashFactor
 
-// gate finds the gate of the hash. Where there is none, which cannot be, it jumps to fail.
+// gate looks up the gate for the hash. The lookup cannot fail, but the verifier requires the jump to fail.
 func (p *program) gate(m *ebpf.Map, fail string) {
 	p.Add(
 		asm.Mov.Reg32(asm.R1, hash),
@@ -107,7 +107,7 @@ func (p *program) gate(m *ebpf.Map, fail string) {
 	p.Add(asm.Mov.Reg(door, asm.R0))
 }
 
-// open jumps to fail if something of the flow is still on the slow way.
+// open jumps to fail while the gate has packets on the slow path.
 func (p *program) open(fail string) {
 	p.Add(
 		asm.LoadMem(asm.R1, door, gateSlow, asm.DWord),
@@ -116,8 +116,9 @@ func (p *program) open(fail string) {
 	)
 }
 
-// inner looks at the frame whose IP header is at off and whose Ethernet header is at eth on the stack. It notes what there is
-// to know, the source address at from, and jumps to other with what is not TCP, UDP or an echo in a plain packet.
+// inner parses the frame whose IP header is at packet offset off and whose Ethernet header is at stack offset eth. It
+// stores the results on the stack, with the source address at from. It jumps to other unless the packet is plain TCP,
+// UDP or ICMP echo.
 func (p *program) inner(off int32, eth, from int16, hashed bool, other string) {
 	mix := func(at int16, size asm.Size) {
 		if hashed {
@@ -141,7 +142,7 @@ func (p *program) inner(off int32, eth, from int16, hashed bool, other string) {
 	p.Add(asm.JSet.Imm(asm.R1, fragment4, other))
 	p.Get(asm.R1, l3At+9, asm.Byte)
 	seed()
-	if hashed { // both addresses at once, as they are not aligned for that
+	if hashed { // combine two loads, because the addresses are not 8-byte aligned
 		p.GetBE(asm.R0, l3At+12, asm.Word)
 		p.GetBE(asm.R1, l3At+16, asm.Word)
 		p.Add(asm.LSh.Imm(asm.R0, 32), asm.Or.Reg(asm.R0, asm.R1))
@@ -180,7 +181,7 @@ func (p *program) inner(off int32, eth, from int16, hashed bool, other string) {
 	p.At("transport")
 	p.Set(mssAt, 0, asm.DWord)
 	p.Get(asm.R1, protoAt, asm.DWord)
-	p.Get(asm.R2, l4OffAt, asm.DWord) // where readAt wants it
+	p.Get(asm.R2, l4OffAt, asm.DWord) // ReadAt takes the offset in R2
 	p.Add(
 		asm.JEq.Imm(asm.R1, int32(header.ProtoTCP), "tcp"),
 		asm.JEq.Imm(asm.R1, int32(header.ProtoUDP), "udp"),
@@ -224,7 +225,7 @@ func (p *program) inner(off int32, eth, from int16, hashed bool, other string) {
 	p.Put(hdrLenAt, asm.R1, asm.DWord)
 	p.Get(asm.R1, l4At+13, asm.Byte)
 	p.Add(asm.And.Imm(asm.R1, int32(header.TCPSyn)), asm.JEq.Imm(asm.R1, 0, "looked"))
-	// A SYN that states its MSS first may go if that is small enough. What is on the stack behind the header is not set yet.
+	// A SYN is eligible if its first option is a small enough MSS. The options are not on the stack yet.
 	p.Set(mssAt, noMSS, asm.DWord)
 	p.Get(asm.R1, hdrLenAt, asm.DWord)
 	p.Add(asm.JLT.Imm(asm.R1, header.TCPMinLen+mssOptionLen, "looked"))
@@ -238,8 +239,8 @@ func (p *program) inner(off int32, eth, from int16, hashed bool, other string) {
 	p.At("looked")
 }
 
-// fits jumps to fail with what is longer than the entry admits, superframes as a whole too if that is limited, or a SYN
-// that states too much. It works out how many frames there are, and their bytes. off is where the IP header is.
+// fits jumps to fail if a packet, segment or MSS exceeds the entry's limits. If limited is set, it also checks the
+// total length of a superframe. It computes the frame and byte counts. off is the offset of the IP header.
 func (p *program) fits(off int32, limited bool, fail string) {
 	p.Get(asm.R1, mssAt, asm.DWord)
 	p.Add(
@@ -293,7 +294,7 @@ func (p *program) fits(off int32, limited bool, fail string) {
 	p.At("fits")
 }
 
-// counter leaves this core's counter of the entry in R0. Cores share one where the machine has more than the map.
+// counter loads a pointer to the entry's counter for this core into R0. Cores beyond the map's size share counters.
 func (p *program) counter(m *ebpf.Map, fail string) {
 	p.Add(
 		asm.FnGetSmpProcessorId.Call(),
@@ -315,7 +316,7 @@ func (p *program) count(m *ebpf.Map) {
 	p.At("counted")
 }
 
-// spoilt writes down, at the place lost, the end of a packet that has been changed and cannot be sent on.
+// spoilt emits the label "lost", which counts and drops a packet that was modified but cannot be forwarded.
 func (p *program) spoilt(counters *ebpf.Map) {
 	p.At("lost")
 	p.counter(counters, "gone")

@@ -66,7 +66,7 @@ type rig struct {
 	left, arrived [gates]uint64 // what the gates had counted when news last looked
 }
 
-// failer is the test that uses a rig, or a run of a property of it.
+// failer is the test or property run that uses a rig.
 type failer interface {
 	Helper()
 	Fatalf(format string, args ...any)
@@ -116,7 +116,7 @@ func (r *rig) run(prog *ebpf.Program, packet []byte, gsoSize int, g *gateways, w
 	return outcome{verdict: int32(verdict), packet: run.DataOut, slow: news(g, was)}
 }
 
-// news returns what the gates have counted since it last looked.
+// news returns the increase of the gate counters since the last call.
 func news(g *gateways, was *[gates]uint64) map[uint32]uint64 {
 	m := map[uint32]uint64{}
 	for i := range g.all {
@@ -137,7 +137,7 @@ func closed(g *gateways) (int, bool) {
 	return 0, false
 }
 
-// reopen opens all gates, and forgets of bursts.
+// reopen opens all gates and resets their burst state.
 func (r *rig) reopen() {
 	for _, g := range []*gateways{&r.leaveGates, &r.arriveGates} {
 		for i := range g.all {
@@ -147,7 +147,7 @@ func (r *rig) reopen() {
 	}
 }
 
-// way is the way of all entries of tests that care for none.
+// way returns the default Way for tests.
 func way() *Way {
 	return &Way{Device: 1, Local: here4, Peer: there4, VNI: vni, TTL: ttl, Sources: []uint16{source}, MaxSuper: MaxSuper(65535)}
 }
@@ -192,7 +192,7 @@ func (r *rig) must(err error) {
 	}
 }
 
-// carry returns the packet in which a VTEP sends a frame from there4 to here4, by an encoder that is not ours.
+// carry returns the packet in which a VTEP sends a frame from there4 to here4, by an independent encoder.
 func carry(frame []byte, edit ...func(*layers.IPv4)) []byte {
 	return carryData(append([]byte{header.VXLANFlagVNI, 0, 0, 0, 0x12, 0x34, 0x56, 0}, frame...), source, edit...)
 }

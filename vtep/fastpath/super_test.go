@@ -16,11 +16,11 @@ import (
 	"github.com/overlayd/overlayd/vtep/link/linktest"
 )
 
-// nobody has these addresses, so that nobody answers.
+// nobody holds unassigned addresses, which never reply.
 var nobody = [2]netip.Addr{netip.MustParseAddr("10.42.0.9"), netip.MustParseAddr("fd42::9")}
 
-// superframe returns a frame from the first to the second host, with this payload in segments of so many bytes, or in one if that
-// is 0, and what goes in front of it.
+// superframe returns a virtio-net header and a frame from the first host to the second. A segment size of 0 gives a
+// single segment.
 func superframe(h [2]*host, build func(frametest.Opts) *frametest.Builder, v6 bool, payload, segment int) (header.VirtioNet, []byte) {
 	o := frametest.Opts{SrcMAC: addr.MAC(h[here].mac), DstMAC: addr.MAC(h[there].mac), Data: frametest.Pattern(payload)}
 	o.Src, o.Dst = h[here].inner[0], nobody[0]
@@ -30,7 +30,7 @@ func superframe(h [2]*host, build func(frametest.Opts) *frametest.Builder, v6 bo
 	return build(o).Offload(segment)
 }
 
-// send gives a superframe to a socket of packets.
+// send writes a superframe to a packet socket.
 func send(t *testing.T, fd int, v header.VirtioNet, frame []byte) {
 	t.Helper()
 	b := make([]byte, header.VirtioNetLen, header.VirtioNetLen+len(frame))
@@ -90,7 +90,7 @@ func TestSuperframes(t *testing.T) {
 	}
 }
 
-// TestSuperframesStay sends superframes that the entry was not made for, and looks that each is counted once at its gate.
+// TestSuperframesStay sends superframes that the entry was not made for, and checks that each is counted once at its gate.
 func TestSuperframesStay(t *testing.T) {
 	const size = 1000
 	h := newHosts(t, plainTAP, plainTAP)
@@ -148,8 +148,8 @@ func TestSuperframesStay(t *testing.T) {
 	}
 }
 
-// TestTagged has frames come with tags that the kernel keeps beside them, not in them: on the underlay device, as on all that
-// comes in, and at a TAP that is a bridge's port. They are not of the stations that have the same addresses without a tag.
+// TestTagged sends frames with VLAN tags in skb metadata, on the underlay device and on a bridged TAP. They must not
+// match the entries of untagged stations with the same addresses.
 func TestTagged(t *testing.T) {
 	h := newHosts(t, plainTAP, plainTAP)
 	var left, arrived [gates]uint64
@@ -179,7 +179,7 @@ func TestTagged(t *testing.T) {
 		t.Errorf("%d frames were unwrapped, want 1; or the gates counted some", frames)
 	}
 
-	// From a container, by way of a bridge.
+	// From a container, via a bridge.
 	linktest.Must(t,
 		netlink.LinkAdd(&netlink.Bridge{LinkAttrs: netlink.LinkAttrs{Name: "br0"}}), netlink.LinkSetUp(linktest.Device(t, "br0")),
 		netlink.LinkAdd(&netlink.Veth{LinkAttrs: netlink.LinkAttrs{Name: "port0"}, PeerName: "far0"}))

@@ -19,7 +19,7 @@ import (
 	"github.com/overlayd/overlayd/dataplane/mtu"
 )
 
-// ErrFull means that there are as many entries as there may be.
+// ErrFull means that the table has no free entry.
 var ErrFull = errors.New("the table of pairs is full")
 
 // Table holds the entries that all programs look up, and their gates and counters.
@@ -35,34 +35,34 @@ type Table struct {
 	floods      *ebpf.Map       // a ring buffer of flood
 	floodReader *ringbuf.Reader // of floods
 	counters    memory[counter] // maxSlots for the first core, then as many for the second, and so on
-	spare       []Slot          // counters that no entry has
+	spare       []Slot          // unused counter slots
 	lastTAPID   atomic.Uint32
 	decapUDP    int32 // that flag, or 0 if the kernel refuses it
 }
 
-// Slot is the place of an entry's counters.
+// Slot is the index of an entry's counters.
 type Slot uint32
 
-// Way is how the packets of a pair leave the host.
+// Way holds the encapsulation parameters and output device for a pair of stations.
 type Way struct {
 	Device      int        // index of the underlay device
 	Local, Peer netip.Addr // outer addresses, both of one family
 	VNI         addr.VNI
 	TTL         int
-	Sources     []uint16 // outer source ports, as many as a power of two that is at most 16; flows are dealt out by frame.FlowHash
-	MaxSuper    int      // longest superframe that goes out uncut, in bytes with its Ethernet header; 0 = none
-	Port        int      // index of the sender's port in the sandbox, from where they may leave at once; 0 = none
+	Sources     []uint16 // outer source ports, selected by frame.FlowHash; 1, 2, 4, 8 or 16 of them
+	MaxSuper    int      // longest superframe sent unsegmented, with its Ethernet header; 0 = none
+	Port        int      // index of the sender's port in the sandbox, to bypass the bridge; 0 = none
 }
 
-// Same reports whether w and o are the same, their source ports aside.
+// Same reports whether w and o are equal, ignoring their source ports.
 func (w *Way) Same(o *Way) bool {
 	return w.Device == o.Device && w.Local == o.Local && w.Peer == o.Peer && w.VNI == o.VNI && w.TTL == o.TTL && w.MaxSuper == o.MaxSuper && w.Port == o.Port
 }
 
-// MaxSuper returns the longest superframe that, wrapped, is a packet that a device takes which takes packets of so many bytes,
-// both with their Ethernet headers. The outer header is that of IPv4.
+// MaxSuper returns the longest superframe that fits in maxPacket bytes after IPv4 encapsulation. Both lengths include
+// the Ethernet header.
 func MaxSuper(maxPacket int) int {
-	const most = header.MaxIPPacket + header.EthernetLen // the length that an IPv4 header can state
+	const most = header.MaxIPPacket + header.EthernetLen // limit of the IPv4 total length field
 	return max(0, min(maxPacket, most)-encapLen)
 }
 
@@ -71,21 +71,21 @@ func MaxSuperTo(peer netip.Addr, maxPacket int) int {
 	return max(0, MaxSuper(maxPacket)+encapLen-int(familyOf(peer).encap))
 }
 
-// Limit is what the packets of a pair may be to need nothing done to them.
+// Limit holds the sizes up to which a pair's packets can be forwarded unmodified.
 type Limit struct {
 	MaxFrame int     // bytes with the Ethernet header, of a frame or of each segment of a superframe
-	MSS      mtu.MSS // that a SYN may state
+	MSS      mtu.MSS // largest MSS allowed in a SYN
 }
 
-// Target is where the packets of a pair go that arrive.
+// Target is the destination of a pair's incoming packets.
 type Target struct {
-	Device int  // index of the TAP, or of the host's end of the relay to its sandbox
-	Relay  bool // which of these
-	Port   int  // index of the receiver's port in the sandbox, to which they go at once; 0 = they pass the TAP
+	Device int  // index of the TAP, or of the host end of its sandbox's transit veth
+	Relay  bool // Device is a transit veth
+	Port   int  // index of the receiver's port in the sandbox; 0 = deliver through the TAP
 }
 
-// Open makes the maps and finds out whether the kernel runs the programs, by wrapping and unwrapping a packet. port is that of
-// VXLAN. The error says what the kernel cannot do, or this process may not do.
+// Open creates the maps and tests the programs by encapsulating and decapsulating a packet. port is the VXLAN port. An
+// error names the missing kernel feature or privilege.
 func Open(port uint16) (*Table, error) {
 	t := &Table{port: port}
 	err := t.open()
@@ -139,7 +139,7 @@ func (t *Table) open() error {
 	return nil
 }
 
-// Close frees everything. No program may be attached, and nobody else be using the table.
+// Close frees the table. It must not be in use, and no program may be attached.
 func (t *Table) Close() error {
 	errs := []error{t.leaveGates.close(), t.arriveGates.close(), t.counters.close()}
 	if t.floodReader != nil {
@@ -151,14 +151,14 @@ func (t *Table) Close() error {
 	return errors.Join(errs...)
 }
 
-// SetLocals states the underlay addresses of this host.
+// SetLocals sets the underlay addresses of this host.
 func (t *Table) SetLocals(locals []netip.Addr) error {
 	want := map[outerAddr]bool{}
 	for _, a := range locals {
 		if o, ok := outerAddrOf(a); ok {
 			want[o] = true
 			if err := t.locals.Put(o, uint32(1)); err != nil {
-				return fmt.Errorf("noting the underlay address %v: %w", a, err)
+				return fmt.Errorf("adding the underlay address %v: %w", a, err)
 			}
 		}
 	}
@@ -172,7 +172,7 @@ func (t *Table) SetLocals(locals []netip.Addr) error {
 	}
 	for _, k := range gone {
 		if err := t.locals.Delete(k); err != nil && !errors.Is(err, ebpf.ErrKeyNotExist) {
-			return fmt.Errorf("forgetting the underlay address %v: %w", k.addr(), err)
+			return fmt.Errorf("removing the underlay address %v: %w", k.addr(), err)
 		}
 	}
 	return nil
@@ -194,11 +194,10 @@ func (t *Table) NewSlot() (Slot, error) {
 	return s, nil
 }
 
-// FreeSlot gives counters back. The entry is gone, and for so long that no program is still using it.
+// FreeSlot releases a slot. Its entry must have been removed long enough ago that no program still uses it.
 func (t *Table) FreeSlot(s Slot) { t.spare = append(t.spare, s) }
 
-// Count returns how many wire frames an entry has forwarded, their bytes, and how many were lost since the kernel
-// could neither send them on nor leave them as they were.
+// Count returns the wire frames and bytes that an entry has forwarded, and the frames lost to a failed rewrite.
 func (t *Table) Count(s Slot) (frames, bytes, lost uint64) {
 	for i := int(s); i < len(t.counters.all); i += maxSlots {
 		c := &t.counters.all[i]
@@ -209,7 +208,7 @@ func (t *Table) Count(s Slot) (frames, bytes, lost uint64) {
 	return frames, bytes, lost
 }
 
-// SetLeave has the kernel wrap the packets of a pair from now on, or do so otherwise.
+// SetLeave adds or replaces the encapsulation entry of a pair.
 func (t *Table) SetLeave(k LeaveKey, s Slot, w *Way, l Limit) error {
 	v := leaveValue{
 		Slot: uint32(s), Device: uint32(w.Device),
@@ -220,7 +219,7 @@ func (t *Table) SetLeave(k LeaveKey, s Slot, w *Way, l Limit) error {
 		v.Ports[i] = swap16(w.Sources[i%len(w.Sources)])
 	}
 	eth := header.Ethernet(v.Header[:])
-	// Where the packet passes a relay, this tells its other end the device; else the kernel replaces it.
+	// The source MAC carries the output device across a transit veth. The kernel overwrites it on output.
 	v.Header[deviceAt-2] = 2
 	binary.BigEndian.PutUint32(v.Header[deviceAt:], v.Device)
 	ip := v.Header[header.EthernetLen:]
@@ -245,7 +244,7 @@ func (t *Table) SetLeave(k LeaveKey, s Slot, w *Way, l Limit) error {
 	return full(t.leave.Put(&k, &v))
 }
 
-// SetArrive has the kernel unwrap the packets of a pair from now on, or do so otherwise.
+// SetArrive adds or replaces the decapsulation entry of a pair.
 func (t *Table) SetArrive(k ArriveKey, s Slot, to Target, l Limit) error {
 	v := arriveValue{
 		Slot: uint32(s), Device: uint32(to.Device), MACs: [macsLen]byte(k.Ethernet[:]),
@@ -267,10 +266,10 @@ func full(err error) error {
 	return err
 }
 
-// UnsetLeave leaves the packets of a pair to userspace again.
+// UnsetLeave removes the encapsulation entry of a pair.
 func (t *Table) UnsetLeave(k LeaveKey) error { return absent(t.leave.Delete(&k)) }
 
-// UnsetArrive leaves the packets of a pair to userspace again.
+// UnsetArrive removes the decapsulation entry of a pair.
 func (t *Table) UnsetArrive(k ArriveKey) error { return absent(t.arrive.Delete(&k)) }
 
 func absent(err error) error {
@@ -280,23 +279,23 @@ func absent(err error) error {
 	return err
 }
 
-// LeftDone notes that a packet is dealt with for which Leaving said ok.
+// LeftDone records that userspace has handled a packet for which Leaving returned ok.
 func (t *Table) LeftDone(hash uint32) { atomic.AddUint64(&t.leaveGates.all[gateOf(hash)].done, 1) }
 
-// ArrivedDone notes that a message is dealt with, a datagram or a train of them, that came to the VXLAN port of a local
-// address. It returns a number that is the same for all messages from there.
+// ArrivedDone records that userspace has handled a datagram or train from the VXLAN port. It returns the hash of the
+// source address and port.
 func (t *Table) ArrivedDone(outer netip.Addr, port uint16, message []byte) uint32 {
 	hash := outerHash(outer, port)
-	// What is shorter the program does not look at, and what is no frame it does not count.
+	// The program does not count shorter messages, or messages without a frame.
 	if len(message) >= header.VXLANLen+header.EthernetLen && header.VXLAN(message).ValidVNI() {
 		atomic.AddUint64(&t.arriveGates.all[gateOf(hash)].done, uint64(len(message)))
 	}
 	return hash
 }
 
-// Settle opens the gates that have been waiting since the last call for what will not come any more: packets that the
-// kernel has dropped between a program and userspace. It reports whether gates are closed still. It is to be called a few
-// times a second, by one goroutine; what is on the slow way for longer than that may be overtaken.
+// Settle reopens gates that are stuck because the kernel dropped packets between a program and userspace. It reports
+// whether any gate is still closed. Call it a few times a second from one goroutine. Packets that stay on the slow path
+// for longer than that interval may be overtaken.
 func (t *Table) Settle() (closed bool) {
 	leave, arrive := t.leaveGates.settle(), t.arriveGates.settle()
 	return leave || arrive
@@ -332,13 +331,13 @@ func (m *memory[T]) close() (err error) {
 // gateways are the gates of one direction.
 type gateways struct {
 	memory[gate]
-	seen [gates]uint64 // what each had let by to userspace when settle last looked
-	lag  [gates]uint64 // what of that had not been dealt with
-	same [gates]uint8  // in how many looks in a row before that was as much
+	seen [gates]uint64 // gate.slow at the last check
+	lag  [gates]uint64 // unhandled part of seen
+	same [gates]uint8  // consecutive checks with the same lag
 }
 
-// steady is how often in a row settle finds the same lag at a gate through which traffic goes on, until that is what was lost:
-// what is really under way changes all the time.
+// steady is the number of checks after which a constant lag at a busy gate counts as loss. The lag of packets in flight
+// varies.
 const steady = 3
 
 func (g *gateways) settle() (closed bool) {
@@ -351,8 +350,8 @@ func (g *gateways) settle() (closed bool) {
 		switch {
 		case lag == 0:
 		case slow == g.seen[i] || int64(lag) < 0 || g.same[i] == steady:
-			// Lost on the way; or more was dealt with than the program saw: what passed before it was attached, and
-			// superframes that the kernel has cut. If something is dealt with meanwhile, it is added all the same.
+			// Packets were lost, or userspace handled more than the program saw: packets from before it was attached,
+			// and superframes that the kernel segmented. Adding the lag preserves concurrent updates.
 			atomic.AddUint64(&g.all[i].done, lag)
 		default:
 			g.same[i]++

@@ -11,7 +11,7 @@ import (
 	"github.com/overlayd/overlayd/dataplane/header"
 )
 
-// TestFull fills both tables, and looks that they say so, and take more once something is gone.
+// TestFull fills both tables, and checks that they say so, and take more once something is gone.
 func TestFull(t *testing.T) {
 	r := newRig(t)
 	s := r.slot()
@@ -27,7 +27,7 @@ func TestFull(t *testing.T) {
 	if err := r.SetArrive(arrive(maxPairs), s, Target{Device: 1}, roomy); !errors.Is(err, ErrFull) {
 		t.Errorf("arriving, one too many: %v", err)
 	}
-	// What is there may change still, and makes room.
+	// Existing entries can still be updated or removed.
 	r.must(r.SetLeave(leave(5), s, way(), Limit{}))
 	r.must(r.SetArrive(arrive(5), s, Target{Device: 2, Relay: true}, Limit{}))
 	r.must(r.UnsetLeave(leave(5)))
@@ -36,7 +36,7 @@ func TestFull(t *testing.T) {
 	r.must(r.SetArrive(arrive(maxPairs), s, Target{Device: 1}, roomy))
 }
 
-// TestUnset takes away what is there and what is not, and looks what the programs make of it.
+// TestUnset removes existing and missing entries, and checks the programs' verdicts.
 func TestUnset(t *testing.T) {
 	r := newRig(t)
 	s := plain(frametest.Opts{})[0]
@@ -64,7 +64,7 @@ func TestUnset(t *testing.T) {
 	r.must(r.UnsetArrive(a))
 }
 
-// TestChange looks that an entry that is there already follows what it is set to.
+// TestChange checks that an existing entry can be updated.
 func TestChange(t *testing.T) {
 	r := newRig(t)
 	s := plain(frametest.Opts{Payload: 10})[0]
@@ -87,7 +87,7 @@ func TestChange(t *testing.T) {
 	}
 }
 
-// TestSlots looks that counters begin at nothing, and that there are so many and no more.
+// TestSlots checks that counters start at zero and that their number is limited.
 func TestSlots(t *testing.T) {
 	r := newRig(t)
 	s := plain(frametest.Opts{})[0]
@@ -120,7 +120,7 @@ func TestSlots(t *testing.T) {
 	}
 }
 
-// TestOpenLeavesNothing looks that trying the programs leaves no entry, no address and no closed gate.
+// TestOpenLeavesNothing checks that trying the programs leaves no entry, no address and no closed gate.
 func TestOpenLeavesNothing(t *testing.T) {
 	table := newTable(t)
 	var leave LeaveKey
@@ -140,7 +140,7 @@ func TestOpenLeavesNothing(t *testing.T) {
 	}
 }
 
-// TestMaxSuper looks that a wrapped superframe is no longer than the device takes, and than IPv4 can state.
+// TestMaxSuper checks that a wrapped superframe is no longer than the device takes, and than IPv4 can state.
 func TestMaxSuper(t *testing.T) {
 	for packet, want := range map[int]int{0: 0, 40: 0, encapLen: 0, 1514: 1514 - encapLen, 65536: 65536 - encapLen, 1 << 20: 65535 + header.EthernetLen - encapLen} {
 		if got := MaxSuper(packet); got != want {
@@ -168,7 +168,7 @@ func TestSameWay(t *testing.T) {
 	}
 }
 
-// TestNoAllocations looks that what is done for each packet allocates nothing.
+// TestNoAllocations checks that what is done for each packet allocates nothing.
 func TestNoAllocations(t *testing.T) {
 	r := newRig(t)
 	for _, s := range plain(frametest.Opts{Payload: 22}) {

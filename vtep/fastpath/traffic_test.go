@@ -108,7 +108,7 @@ func ping(t *testing.T, from *host, to netip.Addr, size int, lossy bool) {
 	})
 }
 
-// transfer sends a stream of bytes by TCP, and looks that they arrive.
+// transfer sends a stream of bytes by TCP, and checks that they arrive.
 func transfer(t *testing.T, from, to func(*testing.T, func()), a netip.Addr) {
 	t.Helper()
 	data := make([]byte, stream)
@@ -164,7 +164,7 @@ func write(w io.Writer, s string) error {
 	return err
 }
 
-// packets opens a socket for whole packets of a device, with virtio-net headers in front, in the namespace that the test is in.
+// packets opens a socket for whole packets of a device, with virtio-net headers in front, in the current namespace.
 func packets(t *testing.T, name string) int {
 	t.Helper()
 	const everything = unix.ETH_P_ALL>>8 | unix.ETH_P_ALL<<8&0xff00
@@ -200,8 +200,8 @@ func nextPacket(t *testing.T, fd int, dst, src net.HardwareAddr) (header.VirtioN
 	}
 }
 
-// TestForwardedOn has the receiving host forward what has come to it to a third one, by a device that takes no superframes
-// and sums nothing, and then by one that takes those of plain TCP.
+// TestForwardedOn makes the receiver forward to a third host, first through a device without offloads and then through
+// one with TSO.
 func TestForwardedOn(t *testing.T) {
 	h := newHosts(t, plainTAP, plainTAP)
 	third := linktest.New(t)
@@ -265,8 +265,8 @@ func kernelHasDecapUDP() bool {
 	return err == nil && bytes.Contains(types, []byte("BPF_F_ADJ_ROOM_DECAP_L4_UDP"))
 }
 
-// TestInnerMark has the sender's packets marked, and a routing rule send what has that mark to a router that does not exist.
-// The datagrams that carry them have no mark.
+// TestInnerMark checks that outer datagrams do not inherit the inner packet's mark, which a rule routes to a missing
+// router.
 func TestInnerMark(t *testing.T) {
 	h := newHosts(t, plainTAP, plainTAP)
 	h[here].enter(t)
@@ -288,8 +288,8 @@ func subnet(a netip.Addr) *net.IPNet {
 	return &net.IPNet{IP: p.Addr().AsSlice(), Mask: net.CIDRMask(bits, a.BitLen())}
 }
 
-// settle opens the gates of a host again and again until the test ends. The kernel speaks of its own accord on its vxlan device,
-// to groups, and nobody here deals with that: what has the same gate waits, and a ping that comes meanwhile is lost.
+// settle keeps reopening a host's gates until the test ends. The kernel's vxlan device sends multicast that no worker
+// handles here, which would block pings at the same gate.
 func settle(t *testing.T, h *host) {
 	end, ended := make(chan struct{}), make(chan struct{})
 	t.Cleanup(func() { close(end); <-ended })
@@ -306,8 +306,7 @@ func settle(t *testing.T, h *host) {
 	}()
 }
 
-// TestKernelPeer has the kernel's vxlan device on the other side, with devices below that take wrapped superframes and such
-// that do not.
+// TestKernelPeer tests against the kernel's vxlan device, with and without tunnel segmentation offload.
 func TestKernelPeer(t *testing.T) {
 	for _, offloaded := range []bool{true, false} {
 		for name, k := range map[string]kind{"TAP": plainTAP, "sandbox": sandboxed, "container": contained} {

@@ -17,27 +17,27 @@ import (
 )
 
 const (
-	// floodRun and floodEvery are which packets of a run userspace is told of: this one, and then each so many later.
+	// A burst is reported to userspace at packet floodRun, and then every floodEvery packets.
 	floodRun   = 256
 	floodEvery = 16384 // a power of two
-	// floodBytes is for how many bytes of news there is room: a multiple of the size of a page, and a power of two.
+	// floodBytes is the size of the ring buffer: a power of two and a multiple of the page size.
 	floodBytes = 64 << 10
-	// TrainsLast is how long an invitation holds.
+	// TrainsLast is the lifetime of a train request.
 	TrainsLast = 10 * time.Second
 )
 
-// Flood is UDP that comes to a station of this host in quick succession, by the fast path.
+// Flood is a UDP burst that a local station receives over the fast path.
 type Flood struct {
-	VTEP, Local netip.Addr     // whose datagrams carry it, and to which address of this host
-	Flow        uint32         // by which Table.Invite at the VTEP knows it
-	From, To    netip.AddrPort // of its packets
+	VTEP, Local netip.Addr     // outer source and destination
+	Flow        uint32         // flow hash for Table.Invite on the sending VTEP
+	From, To    netip.AddrPort // inner source and destination
 	Network     addr.VNI
 	Receiver    addr.MAC
 }
 
-// Watch tells f of floods, and again while they last, until ctx ends.
+// Watch calls f for each UDP burst, and repeatedly during a long one, until ctx ends.
 func (t *Table) Watch(ctx context.Context, f func(*Flood)) error {
-	stop := context.AfterFunc(ctx, func() { _ = t.floodReader.Flush() }) // it fails only if nobody reads any more
+	stop := context.AfterFunc(ctx, func() { _ = t.floodReader.Flush() }) // fails only if the reader is closed
 	defer stop()
 	var r ringbuf.Record
 	for {
@@ -54,7 +54,7 @@ func (t *Table) Watch(ctx context.Context, f func(*Flood)) error {
 	}
 }
 
-// flood reads what the program for arriving packets has written.
+// flood decodes a ring buffer event.
 func (t *Table) flood(b []byte) (f Flood, ok bool) {
 	var told flood
 	if n, err := binary.Decode(b, binary.NativeEndian, &told); err != nil || n != len(b) {
@@ -78,8 +78,8 @@ func (t *Table) flood(b []byte) (f Flood, ok bool) {
 	}, true
 }
 
-// Invite has userspace make trains of a flow for the next seconds, while it leaves in quick succession. flow is Flood.Flow of its
-// receiver.
+// Invite passes the bursts of a flow to userspace for TrainsLast, to be sent as trains. flow is the receiver's
+// Flood.Flow.
 func (t *Table) Invite(flow uint32) error {
 	var now unix.Timespec
 	if err := unix.ClockGettime(unix.CLOCK_MONOTONIC, &now); err != nil {

@@ -14,7 +14,7 @@ import (
 	"github.com/overlayd/overlayd/vtep/link/linktest"
 )
 
-// TestWatch has datagrams arrive in quick succession, and looks that they are told of, by what the sender knows them by.
+// TestWatch checks that a UDP burst is reported with the sender's flow hash.
 func TestWatch(t *testing.T) {
 	r := newRig(t)
 	ctx, end := context.WithCancel(t.Context())
@@ -32,7 +32,7 @@ func TestWatch(t *testing.T) {
 		for _, s := range plain(frametest.Opts{Payload: payload}) {
 			r.await(s.frame, s.from, roomy)
 			packet := carry(s.frame)
-			// next has the packet with this number of a run come, and returns what is told of it.
+			// next delivers the packet with this number in a burst, and returns the resulting report.
 			next := func(number uint64) (f Flood, ok bool) {
 				linktest.Await(t, "time without interruption", func() bool {
 					r.reopen()

@@ -34,7 +34,7 @@ func sums(b []byte) []byte {
 	return b
 }
 
-// TestUnwrap looks that every kind of frame comes out as it was, from packets by an encoder that is not ours.
+// TestUnwrap checks that every kind of frame comes out as it was, from packets by an independent encoder.
 func TestUnwrap(t *testing.T) {
 	r := newRig(t)
 	for _, payload := range []int{0, 1, 1300} {
@@ -65,8 +65,7 @@ var figure4 = [4][4]int{
 	header.ECNCE:     {3, 3, 3, 3},
 }
 
-// TestUnwrapECN looks that only such frames are unwrapped whose ECN field stays as it is, and without which nobody hears of
-// congestion.
+// TestUnwrapECN checks that only frames which need no ECN update or drop are decapsulated.
 func TestUnwrapECN(t *testing.T) {
 	r := newRig(t)
 	for inner := range uint8(4) {
@@ -88,7 +87,7 @@ func TestUnwrapECN(t *testing.T) {
 	}
 }
 
-// TestArrivesOtherwise changes each thing in turn that a packet must have to be unwrapped.
+// TestArrivesOtherwise violates each condition for decapsulation in turn.
 func TestArrivesOtherwise(t *testing.T) {
 	r := newRig(t)
 	type row struct {
@@ -148,7 +147,7 @@ func TestArrivesOtherwise(t *testing.T) {
 	}
 	frame := frametest.TCP4(frametest.Opts{Payload: 50}).Bytes()
 	r.await(frame, frametest.IP4(1), roomy)
-	// Of what has something reserved set an entry is not made by hand, but by what userspace reads in it.
+	// For a packet with reserved bits set, the entry comes from the userspace parser.
 	reserved := carry(frame)
 	reserved[vxlanAt+7] = 1
 	k, _ := r.Arriving(there4, here4, reserved[vxlanAt:])
@@ -173,7 +172,7 @@ func TestArrivesOtherwise(t *testing.T) {
 	}
 }
 
-// TestArrivesCut cuts a packet off at every place behind its outer IP header.
+// TestArrivesCut truncates a packet at every offset after its outer IP header.
 func TestArrivesCut(t *testing.T) {
 	r := newRig(t)
 	for _, s := range plain(frametest.Opts{Payload: 20}) {
@@ -193,7 +192,7 @@ func TestArrivesCut(t *testing.T) {
 	}
 }
 
-// TestLocals looks that only packets to the addresses that were stated last are looked at.
+// TestLocals checks that only packets to the current local addresses are processed.
 func TestLocals(t *testing.T) {
 	r := newRig(t)
 	frame := frametest.TCP4(frametest.Opts{}).Bytes()

@@ -16,7 +16,7 @@ import (
 	"github.com/overlayd/overlayd/dataplane/mtu"
 )
 
-// TestWrap takes apart what the program makes of each kind of frame, with each ECN field.
+// TestWrap decodes the encapsulation of each kind of frame, with each ECN value.
 func TestWrap(t *testing.T) {
 	r := newRig(t)
 	for ecn := range uint8(4) {
@@ -48,7 +48,7 @@ func TestWrap(t *testing.T) {
 	}
 }
 
-// TestWrapChecksum looks that the checksum of the outer header is right whatever is in there.
+// TestWrapChecksum checks that the checksum of the outer header is right whatever is in there.
 func TestWrapChecksum(t *testing.T) {
 	r := newRig(t)
 	rapid.Check(t, func(t *rapid.T) {
@@ -105,7 +105,7 @@ func TestWrapCarries(t *testing.T) {
 	}
 }
 
-// TestSourcePort looks that a flow has the source port that it has on the slow path.
+// TestSourcePort checks that a flow has the source port that it has on the slow path.
 func TestSourcePort(t *testing.T) {
 	r := newRig(t)
 	for _, n := range []int{1, 2, 16} {
@@ -206,7 +206,7 @@ func (r *rig) keepAll(b []byte, l Limit) {
 	}
 }
 
-// TestStays looks that what the entry was not made for stays as it is, and is counted if it is of a kind that counts.
+// TestStays checks that ineligible packets stay unmodified, and are counted at their gate where applicable.
 func TestStays(t *testing.T) {
 	r := newRig(t)
 	for _, s := range stays() {
@@ -242,7 +242,7 @@ func TestStays(t *testing.T) {
 	}
 }
 
-// TestLongest looks that what just fits the limits is not left to userspace.
+// TestLongest checks that what just fits the limits is not left to userspace.
 func TestLongest(t *testing.T) {
 	r := newRig(t)
 	for name, options := range synOptions() {
@@ -277,7 +277,7 @@ func TestLongest(t *testing.T) {
 	}
 }
 
-// TestOtherOutlet looks that an entry is for one TAP alone.
+// TestOtherOutlet checks that an entry is for one TAP alone.
 func TestOtherOutlet(t *testing.T) {
 	r := newRig(t)
 	b := frametest.TCP4(frametest.Opts{}).Bytes()
@@ -289,7 +289,7 @@ func TestOtherOutlet(t *testing.T) {
 	}
 }
 
-// TestSuperframeCounts looks at which gate a superframe is counted that does not fit: once, as userspace reads it.
+// TestSuperframeCounts checks that an oversized superframe is counted once at its gate, as userspace reads it.
 func TestSuperframeCounts(t *testing.T) {
 	r := newRig(t)
 	w := way()

@@ -29,7 +29,7 @@ type Port struct {
 	Routes []netip.Prefix
 }
 
-// Count is what was dropped for one reason.
+// Count is the drop counter of one reason.
 type Count struct {
 	Frames uint64
 	Bytes  uint64 // without the Ethernet header
@@ -155,7 +155,7 @@ func (k *Keeper) findDevices(indexes map[string]int) error {
 }
 
 // Earlier releases mark the rules of a port with an empty chain, whose name holds their digest. Version 3 has today's
-// rules, so an upgrade leaves marked ports alone. Whoever changes rules.go must delete mark.
+// rules, so an upgrade leaves marked ports alone. Delete mark if you change rules.go.
 const markPrefix, markVersion = "rules_", 3
 
 func (p *Port) mark() string {

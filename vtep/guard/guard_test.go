@@ -41,7 +41,7 @@ var (
 	destinations = []byte{1, 4, 0, 0, 0, 0} // options: PadN
 )
 
-// station is a container's veth: what goes in at its end comes out at the host's, behind the guard.
+// station is a container's veth, with the guard rules on its host end.
 type station struct {
 	send, receive int
 }
@@ -89,7 +89,7 @@ func packetSocket(t *testing.T, dev string) int {
 	return fd
 }
 
-// passes reports whether frame comes out. A sound one that is sent behind it ends the wait.
+// passes reports whether frame passes the rules. A valid frame sent after it ends the wait.
 func (s *station) passes(t *testing.T, frame []byte) bool {
 	t.Helper()
 	end := frametest.Ethernet(broadcast, mac).IPv4(ip4, other4).UDP(7, 7).Data([]byte(time.Now().String())).Bytes()
@@ -216,7 +216,7 @@ func arpOfKind(kind byte) []byte {
 	return f
 }
 
-// TestNoAddresses takes a container without addresses of a family at its word: it has none.
+// TestNoAddresses checks that a container cannot use a family in which it has no address.
 func TestNoAddresses(t *testing.T) {
 	s := newStation(t)
 	_, err := Apply([]Port{{Device: "h0", MAC: mac, Addresses: []netip.Addr{ip4}}})
@@ -226,7 +226,7 @@ func TestNoAddresses(t *testing.T) {
 	}
 }
 
-// TestApply changes the rules: only what is otherwise is written, and what was counted stays.
+// TestApply checks that only changed rules are written, and that counters are preserved.
 func TestApply(t *testing.T) {
 	s := newStation(t)
 	apply := func(want bool, ports ...Port) {
@@ -254,14 +254,14 @@ func TestApply(t *testing.T) {
 	if counts, err := Counts(); err != nil || counts[forward.SourceIPSpoofed] == (Count{}) || counts[forward.SourceIPSpoofed].Frames != 1 {
 		t.Errorf("counted %v, %v", counts, err)
 	}
-	// What is not mentioned keeps its rules while it is there; what is not there needs none.
+	// An unlisted device keeps its rules while it exists. A missing device gets none.
 	apply(true, port(), Port{Device: "nosuch0", MAC: other})
 	apply(false)
 	if s.passes(t, spoofed) {
 		t.Error("a port that was not mentioned has lost its rules")
 	}
 
-	// Made anew under its name, a device has no rules with some kernels, and with others it has the old ones.
+	// Depending on the kernel, a recreated device has no rules or the old ones.
 	linktest.Must(t, netlink.LinkDel(linktest.Device(t, "h0")), netlink.LinkDel(linktest.Device(t, "br0")))
 	apply(false, more)
 	conn, err := nftables.New()
@@ -321,7 +321,7 @@ func TestManyPorts(t *testing.T) {
 	}
 }
 
-// Two that remove the rules at once, or one beside another that writes them, do not get into each other's way.
+// Concurrent removals and writes do not interfere with each other.
 func TestRemoveBesideOthers(t *testing.T) {
 	linktest.Enter(t)
 	linktest.Must(t, netlink.LinkAdd(&netlink.Bridge{LinkAttrs: netlink.LinkAttrs{Name: "h0"}}))
@@ -350,7 +350,7 @@ func TestRemoveBesideOthers(t *testing.T) {
 	all.Wait()
 }
 
-// TestNamespaces looks at whether the calling thread's namespace is meant.
+// TestNamespaces checks that the rules go to the calling thread's namespace.
 func TestNamespaces(t *testing.T) {
 	newStation(t)
 	_, err := Apply([]Port{port()})
@@ -368,7 +368,7 @@ func TestNamespaces(t *testing.T) {
 	}
 }
 
-// TestRouter has a port that brings packets of others bring none that claim to be of its network.
+// TestRouter checks that a router port cannot forward packets with a source in its own network.
 func TestRouter(t *testing.T) {
 	s := newStation(t)
 	outside4, outside6 := netip.MustParseAddr("198.51.100.7"), netip.MustParseAddr("2001:db8:7::7")
@@ -397,7 +397,7 @@ func TestRouter(t *testing.T) {
 	}
 }
 
-// Each rule takes its time, and most packets are of IPv4: those of other protocols come behind what lets them pass.
+// Each rule costs time and most packets are IPv4, so the rules for other protocols follow the IPv4 accept rule.
 func TestFewRulesForIPv4(t *testing.T) {
 	newStation(t)
 	_, err := Apply([]Port{port()})

@@ -13,7 +13,7 @@ type Bridge struct {
 	MTU       int
 	Uplink    string // device of the default route; "" if there is none
 	UplinkMTU int    // of that route
-	Clamped   bool   // the MSS of its connections is lowered to what their route carries
+	Clamped   bool   // its connections' MSS is clamped to the route MTU
 	Count     uint64 // SYNs that have passed the clamp
 }
 

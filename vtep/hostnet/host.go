@@ -29,7 +29,7 @@ var (
 // Config configures a Host.
 type Config struct {
 	Port      uint16              // UDP port of VXLAN
-	Addresses func() []netip.Addr // of the underlay, as they are now
+	Addresses func() []netip.Addr // returns the current underlay addresses
 	// CurrentPort replaces Port if it is set. The port may change whenever the addresses do.
 	CurrentPort func() uint16
 	// Clamp names other programs' bridges whose connections get their MSS clamped. A name that ends in * is a prefix.
@@ -65,7 +65,7 @@ type Status struct {
 	Problems []string // Findings as text
 }
 
-// New writes the rules. A kernel without nftables is no error, but Status reports it if Config.Clamp asks for rules.
+// New writes the rules. A kernel without nftables is not an error, but Status reports it if Config.Clamp asks for rules.
 func New(cfg Config) *Host {
 	h := newHost(cfg)
 	h.clamp()

@@ -32,8 +32,8 @@ func run(t *testing.T, script string) string {
 
 func none() []netip.Addr { return nil }
 
-// cloud makes this namespace a host whose way out carries 1450 bytes, with a container on the bridge docker0 of 1500 and a server
-// beyond a router. Nobody hears of packets that are too large.
+// cloud makes this namespace a host with an uplink MTU of 1450, a container on docker0 with an MTU of 1500, and a
+// server beyond a router. ICMP errors for oversized packets are dropped.
 func cloud(t *testing.T) (container, server string) {
 	t.Helper()
 	linktest.Lock(t)
@@ -120,7 +120,7 @@ func TestNarrowWayOut(t *testing.T) {
 	if b := h.Status().Bridges[0]; !b.Clamped || b.Count != 2 {
 		t.Errorf("the bridge is %+v", b)
 	}
-	// nft can read what it prints of the rules, as who saves them does.
+	// nft must be able to reload its own listing of the rules.
 	saved := filepath.Join(t.TempDir(), "rules")
 	run(t, "nft list ruleset > "+saved+"; nft flush ruleset; nft -f "+saved)
 	linktest.Must(t, h.Close())
@@ -132,7 +132,7 @@ func TestNarrowWayOut(t *testing.T) {
 	}
 }
 
-// VXLAN takes no entries of the conntrack table, in neither direction, and whatever else has its port does.
+// VXLAN creates no conntrack entries in either direction. Other traffic on the same port does.
 func TestUntracked(t *testing.T) {
 	if !linktest.Alone(t) {
 		return
@@ -214,7 +214,7 @@ func FuzzCounts(f *testing.F) {
 	f.Fuzz(func(_ *testing.T, text string) { parseCounts(text) })
 }
 
-// What is said of a table that fills or loses packets has the command that helps, and ends.
+// A finding about a full or lossy table includes the fix, and eventually clears.
 func TestProblems(t *testing.T) {
 	var log strings.Builder
 	h := newHost(Config{Log: slog.New(slog.NewTextHandler(&log, nil))})
@@ -238,7 +238,7 @@ func TestProblems(t *testing.T) {
 	}
 }
 
-// The kernel says how full its tables of neighbours are, from within any namespace. Others of the machine use them, too.
+// Neighbour table usage is readable from any namespace, and includes the entries of other namespaces.
 func TestNeighbors(t *testing.T) {
 	if !linktest.Alone(t) {
 		return
@@ -276,7 +276,7 @@ func TestNeighbors(t *testing.T) {
 	}
 }
 
-// A host that was given the address of another one is told of there, until it has its own.
+// A duplicate address is reported until the conflict ends.
 func TestTwins(t *testing.T) {
 	if !linktest.Alone(t) {
 		return
@@ -308,7 +308,7 @@ func TestTwins(t *testing.T) {
 	if f := told(); strings.Contains(f, mac) {
 		t.Errorf("it has another address now, and %q is told", f)
 	}
-	// It is no other machine whose answer comes from a second port of this one.
+	// A reply from this host's second interface is not a duplicate.
 	run(t, "ip -n "+other+" addr add 192.0.2.1/24 dev eth0; ip link set eth1 address "+mac)
 	if f := told(); strings.Contains(f, mac) {
 		t.Errorf("the MAC address is one of this host, and %q is told", f)

@@ -13,10 +13,10 @@ import (
 type Neighbors struct {
 	Name           string // arp_cache or ndisc_cache
 	Entries, Limit uint32
-	Overflows      uint64 // times that a new entry found no room
+	Overflows      uint64 // failed allocations of an entry
 }
 
-// Attributes of RTM_NEWNEIGHTBL (NDTA_NAME and others), and where their numbers are (include/uapi/linux/neighbour.h).
+// Attributes of RTM_NEWNEIGHTBL (NDTA_NAME and others), and field offsets in them (include/uapi/linux/neighbour.h).
 const (
 	attrName, attrThresh3, attrConfig, attrStats = 1, 4, 5, 7
 
@@ -31,7 +31,7 @@ func ReadNeighbors() ([]Neighbors, error) {
 	req.AddRawData(make([]byte, header)) // of all families
 	answers, err := req.Execute(unix.NETLINK_ROUTE, unix.RTM_NEWNEIGHTBL)
 	if err != nil {
-		return nil, fmt.Errorf("read the tables of neighbours: %w", err)
+		return nil, fmt.Errorf("read the neighbour tables: %w", err)
 	}
 	var out []Neighbors
 	for _, a := range answers {
@@ -40,7 +40,7 @@ func ReadNeighbors() ([]Neighbors, error) {
 		}
 		attrs, err := nl.ParseRouteAttr(a[header:])
 		if err != nil {
-			return nil, fmt.Errorf("read the tables of neighbours: %w", err)
+			return nil, fmt.Errorf("read the neighbour tables: %w", err)
 		}
 		var n Neighbors
 		whole := false // the dump also has an entry for each device, without ndt_config

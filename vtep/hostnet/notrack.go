@@ -24,8 +24,8 @@ import (
 //   - A peer that is still pending at its next check has lost all datagrams since. It changes its mode, and counts as
 //     blocked until a datagram passes.
 //
-// The state is kept by peer, so a stranger whom the firewall drops does not change the mode of the others. If a set is
-// full, further peers are untracked.
+// The state is per peer, so datagrams that the firewall drops from an unknown host do not change the mode of the
+// others. If a set is full, further peers are untracked.
 
 const (
 	checkEvery = 250 * time.Millisecond
@@ -51,7 +51,7 @@ type flows struct {
 	incoming bool
 }
 
-// direction begins the names of the base chains.
+// direction returns the name prefix of the base chains.
 func direction(incoming bool) string {
 	if incoming {
 		return "in"
@@ -59,7 +59,7 @@ func direction(incoming bool) string {
 	return "out"
 }
 
-// chain is the name of the chain that chooses the mode. It also begins the names of the sets.
+// chain returns the name of the chain that chooses the mode. It is also the name prefix of the sets.
 func (f flows) chain() string {
 	if f.own.Is4() {
 		return direction(f.incoming) + "4"
@@ -67,7 +67,7 @@ func (f flows) chain() string {
 	return direction(f.incoming) + "6"
 }
 
-// address returns the field with the address of the peer, or with that of this host.
+// address returns the header field that holds the peer's address, or this host's if peer is false.
 func (f flows) address(peer bool) nft.Field {
 	if peer == f.incoming {
 		return nft.Source(f.own)
@@ -91,7 +91,7 @@ const (
 
 func (f flows) setName(set string) string { return vxlanPart + "_" + f.chain() + set }
 
-// in matches if the peer is in a set, or without wanted if it is not.
+// in matches if the peer is in a set. If wanted is false, the match is inverted.
 func (f flows) in(set string, wanted bool) []expr.Any {
 	return []expr.Any{f.address(true).Load(), &expr.Lookup{SourceRegister: 1, SetName: f.setName(set), Invert: !wanted}}
 }
@@ -105,8 +105,8 @@ func (f flows) remove(set string) []expr.Any {
 	return []expr.Any{f.address(true).Load(), &expr.Dynset{SrcRegKey: 1, SetName: f.setName(set), Operation: dynsetDelete}}
 }
 
-// choose writes the rules before conntrack. A check puts the peer into checked first and into pending second, and the
-// rules read them in the opposite order. So no CPU takes a check that another has just begun for one that has failed.
+// choose writes the rules before conntrack. A check adds the peer to checked first and to pending second, and the rules
+// read the sets in the opposite order. So no CPU mistakes a check that another has just started for a failed one.
 func (f flows) choose(w *hostrules.Writer) {
 	failed, begin := slices.Concat(nft.OfFamily(f.own), f.in(pending, true), f.in(checked, false)), f.put(checked, checkEvery)
 	note := f.put(blocked, blockedTime)
@@ -157,8 +157,8 @@ func untracked(addresses []netip.Addr, port uint16) hostrules.Part {
 	return part
 }
 
-// BlockedPeers returns the addresses from which or to which this host's firewall drops all VXLAN datagrams. It knows of none
-// unless a Host runs in the network namespace.
+// BlockedPeers returns the peers whose VXLAN datagrams this host's firewall drops in either direction. The result is
+// empty unless a Host runs in the network namespace.
 func BlockedPeers() (map[netip.Addr]bool, error) {
 	return nft.With(nftables.TableFamilyINet, hostrules.TableName, func(t *nft.Table) (map[netip.Addr]bool, error) {
 		peers := map[netip.Addr]bool{}

@@ -87,7 +87,7 @@ func readText(file string) string {
 	return string(b)
 }
 
-// number returns 0 for text that is no number.
+// number parses a decimal number, and returns 0 on error.
 func number(text string) uint64 {
 	n, _ := strconv.ParseUint(strings.TrimSpace(text), 10, 64)
 	return n
@@ -138,8 +138,8 @@ func (h *Host) problems(now *counts) map[string]Finding {
 	for _, n := range now.neighbors {
 		if limit := uint64(n.Limit); n.nearlyFull() {
 			out[neighbors] = Finding{
-				Problem: fmt.Sprintf("the kernel's table of neighbours %s is %d %% full, with %d of %d entries", n.Name, uint64(n.Entries)*100/limit, n.Entries, n.Limit),
-				Effect:  "this host and its containers reach no further stations when it is full",
+				Problem: fmt.Sprintf("the kernel's neighbour table %s is %d %% full, with %d of %d entries", n.Name, uint64(n.Entries)*100/limit, n.Entries, n.Limit),
+				Effect:  "this host and its containers cannot reach new neighbours when it is full",
 				Remedy:  fmt.Sprintf("raise the limit: sysctl -w %s.gc_thresh3=%d", n.sysctl(), 4*limit),
 			}
 		}
@@ -154,9 +154,9 @@ func (h *Host) problems(now *counts) map[string]Finding {
 		f := Finding{Lost: true}
 		switch kind {
 		case dropped:
-			f.Problem, f.Remedy = fmt.Sprintf("the conntrack table was full, and %d packets of new ones were dropped", l.packets), more
+			f.Problem, f.Remedy = fmt.Sprintf("the conntrack table was full, and %d packets of new connections were dropped", l.packets), more
 		case evicted:
-			f.Problem, f.Remedy = fmt.Sprintf("the conntrack table was full, and %d that had no answer yet were forgotten", l.packets), more
+			f.Problem, f.Remedy = fmt.Sprintf("the conntrack table was full, and %d unreplied entries were evicted", l.packets), more
 		case collided:
 			f.Problem = fmt.Sprintf("%d packets were dropped because two connections got the same port at the same time", l.packets)
 			if rules := predictable(); len(rules) > 0 {
@@ -165,7 +165,7 @@ func (h *Host) problems(now *counts) map[string]Finding {
 				f.Remedy = "look for masquerade rules without --random-fully in `iptables-save -t nat`"
 			}
 		case overflowed:
-			f.Problem = fmt.Sprintf("the kernel's table of neighbours was full %d times, so packets to new stations were dropped", l.packets)
+			f.Problem = fmt.Sprintf("the kernel's neighbour table was full %d times, so packets to new neighbours were dropped", l.packets)
 			f.Remedy = "raise the limits: sysctl -w net.ipv4.neigh.default.gc_thresh3=16384 net.ipv6.neigh.default.gc_thresh3=16384"
 		case corrupted:
 			f.Problem = fmt.Sprintf("%d UDP datagrams came with a wrong checksum, and the kernel dropped them", l.packets)

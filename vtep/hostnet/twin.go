@@ -17,7 +17,7 @@ import (
 	"github.com/overlayd/overlayd/vtep/link"
 )
 
-// answerTime is how long another machine has to answer for an address of this host.
+// answerTime is the timeout for a reply to an ARP probe.
 const answerTime = 500 * time.Millisecond
 
 // twin is another machine that answers for an address of this host.
@@ -34,7 +34,7 @@ func (h *Host) FindDuplicates(ctx context.Context) {
 	for _, a := range h.cfg.Addresses() {
 		t, err := findTwin(ctx, a)
 		if err != nil {
-			h.cfg.Log.Debug("cannot ask whether another machine has an address of this host", "address", a, "error", err)
+			h.cfg.Log.Debug("cannot probe for a duplicate of this host's address", "address", a, "error", err)
 		} else if t != nil {
 			found = append(found, *t)
 		}
@@ -59,7 +59,8 @@ func findTwin(ctx context.Context, a netip.Addr) (*twin, error) {
 		return nil, nil
 	}
 	mac, err := ask(ctx, devices[i], a, func(mac net.HardwareAddr) bool {
-		// Another port of this host on the same network answers too, and some clouds have a router answer for everybody.
+		// Ignore this host's other interfaces on the same link, and routers: some clouds use proxy ARP for all
+		// addresses.
 		return slices.ContainsFunc(devices, func(d net.Interface) bool { return bytes.Equal(d.HardwareAddr, mac) }) || isRouter(devices[i], mac)
 	})
 	if mac == nil || err != nil {
@@ -71,8 +72,8 @@ func findTwin(ctx context.Context, a netip.Addr) (*twin, error) {
 // An ARP packet for Ethernet and IPv4 (RFC 826).
 const (
 	arpLen      = 28
-	arpSender   = 8  // its MAC address, and then
-	arpSenderIP = 14 // its IP address
+	arpSender   = 8  // offset of the sender's MAC address
+	arpSenderIP = 14 // offset of the sender's IP address
 )
 
 // ask probes for an address, and returns the first MAC address that claims it. It ignores those that pass selects.
@@ -89,7 +90,7 @@ func ask(ctx context.Context, d net.Interface, a netip.Addr, pass func(net.Hardw
 	}
 	q := []byte{0, unix.ARPHRD_ETHER, unix.ETH_P_IP >> 8, unix.ETH_P_IP & 0xff, 6, 4, 0, 1} // a request
 	q = append(q, d.HardwareAddr...)
-	q = append(q, make([]byte, 4+6)...) // from no address
+	q = append(q, make([]byte, 4+6)...) // zero sender IP and target MAC
 	q = append(q, a.AsSlice()...)
 	to := unix.SockaddrLinklayer{Protocol: arp, Ifindex: d.Index, Halen: 6, Addr: [8]byte{0xff, 0xff, 0xff, 0xff, 0xff, 0xff}}
 	if err := unix.Sendto(fd, q, 0, &to); err != nil {
@@ -115,9 +116,9 @@ func ask(ctx context.Context, d net.Interface, a netip.Addr, pass func(net.Hardw
 	}
 }
 
-// isRouter reports whether a MAC address is that of a router behind a device.
+// isRouter reports whether a MAC address belongs to a gateway on a device.
 func isRouter(d net.Interface, mac net.HardwareAddr) bool {
-	routes, _ := netlink.RouteListFiltered(netlink.FAMILY_V4, &netlink.Route{LinkIndex: d.Index}, netlink.RT_FILTER_OIF) // if there are none, there is no router
+	routes, _ := netlink.RouteListFiltered(netlink.FAMILY_V4, &netlink.Route{LinkIndex: d.Index}, netlink.RT_FILTER_OIF) // an error counts as no router
 	known, _ := netlink.NeighList(d.Index, netlink.FAMILY_V4)
 	return slices.ContainsFunc(known, func(n netlink.Neigh) bool {
 		return bytes.Equal(n.HardwareAddr, mac) && slices.ContainsFunc(routes, func(r netlink.Route) bool { return r.Gw.Equal(n.IP) })
@@ -127,7 +128,7 @@ func isRouter(d net.Interface, mac net.HardwareAddr) bool {
 func (t twin) finding() Finding {
 	return Finding{
 		Lost: true, Problem: fmt.Sprintf("another machine, with the MAC address %v on the network of %s, has the address %v of this host", t.mac, t.device, t.address),
-		Effect: "what others send to this host goes now to one and now to the other",
+		Effect: "traffic for this host alternates between the two machines",
 		Remedy: "give one of them another address",
 	}
 }

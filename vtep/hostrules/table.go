@@ -23,9 +23,9 @@ import (
 const TableName = "overlayd-host"
 
 // ErrNoNftables means that the kernel has no nftables, or lacks what a rule needs.
-var ErrNoNftables = errors.New("the kernel has no nftables, or not all of it: load the modules nf_tables and nft_ct")
+var ErrNoNftables = errors.New("the kernel's nftables support is missing or incomplete: load the modules nf_tables and nft_ct")
 
-// Part holds the rules for one subject, its owner.
+// Part holds the rules of one owner.
 type Part struct {
 	Chains []Chain
 	// Sets are sets that the rules fill. Their full names begin with the owner and an underscore. Elements have timeouts.
@@ -68,7 +68,7 @@ func explained(err error) error {
 	return err
 }
 
-// write makes the chains, sets and counters of an owner those of p, and reports whether they changed.
+// write replaces an owner's chains, sets and counters with p, and reports whether they changed.
 func write(owner string, p Part) (changed bool, err error) {
 	prefix := owner + "_"
 	want := &nft.Ruleset{Replace: true, Keep: func(name string) bool { return !strings.HasPrefix(name, prefix) }}
@@ -99,7 +99,7 @@ func (t *Table) Set(owner string, p Part) error {
 	return err
 }
 
-// Remove removes the part of an owner with its counters, if there is one. The table goes with the last part.
+// Remove removes an owner's part and its counters, if it exists. Removing the last part deletes the table.
 func (t *Table) Remove(owner string) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -114,10 +114,10 @@ func (t *Table) remove(owner string) error {
 	return err
 }
 
-// Delete removes the table, if it exists, with all its parts. That includes those that stay.
+// Delete removes the table if it exists, including the parts with Stays set.
 func Delete() error { return explained(nft.Delete(nftables.TableFamilyINet, TableName)) }
 
-// Close removes the parts that do not stay.
+// Close removes the parts that do not have Stays set.
 func (t *Table) Close() (err error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

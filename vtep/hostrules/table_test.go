@@ -42,7 +42,7 @@ func ping(t *testing.T) {
 	}
 }
 
-// Parts come, are replaced and go, and what an operator has in a table of the same name stays.
+// Adding, replacing and removing parts preserves an operator's rules in the same table.
 func TestTable(t *testing.T) {
 	if !linktest.Alone(t) {
 		return

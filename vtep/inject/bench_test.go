@@ -57,11 +57,10 @@ func benchAddress(b *testing.B, a netip.Addr) {
 	linktest.Must(b, netlink.AddrAdd(l, &netlink.Addr{IPNet: &net.IPNet{IP: a.AsSlice(), Mask: net.CIDRMask(24, 32)}}), netlink.LinkSetUp(l))
 }
 
-// BenchmarkWrite measures one Write of a superframe of 62 KB: the check of its headers, making the outer ones, the system
-// call, the copy of the payload, the BPF program, route and neighbour, the veth, and, since the kernel does that on the
-// sender's time, all of the peer's way in up to the queue of a UDP socket. Nothing is cut on the way. Taking it from there,
-// which the benchmark does beside the timer, is not in it, nor is waking a reader. The payload is hot. The figure is the
-// median; a mean would hold what else the machine does.
+// BenchmarkWrite measures one Write of a cache-hot 62 KB superframe, without segmentation. It covers validation, the
+// outer headers, the system call, the copy, the BPF program, routing, the veth, and the peer's receive path up to the
+// socket queue. It excludes reading the socket and waking a reader. It reports the median, which is robust against
+// other load.
 func BenchmarkWrite(b *testing.B) {
 	p, socket := benchHosts(b)
 	const payload = 46 * segment

@@ -17,7 +17,7 @@ import (
 
 const (
 	devTun = "/dev/net/tun"
-	// namePattern lets the kernel choose a number, so that several daemons get along on one host.
+	// namePattern lets the kernel choose a number, so that several daemons can share a host.
 	namePattern = "overlayd-gso%d"
 	// sendBuffer is how many bytes, the kernel's own structures included, may wait in the queues of the underlay's
 	// devices before a write is refused. That is as much as for a socket. It keeps a fast sender from overrunning
@@ -26,8 +26,8 @@ const (
 	// vnetHeader is the form of the virtio-net header that can describe a tunnel.
 	vnetHeader = header.VirtioNetTunnelLen
 
-	// Offload flags of TUNSETOFFLOAD since Linux 6.17 (include/uapi/linux/if_tun.h). A kernel without tunnels in
-	// its virtio-net header refuses them, whereas it takes any length of that header.
+	// TUNSETOFFLOAD flags added in Linux 6.17 (include/uapi/linux/if_tun.h). They detect tunnel support: an older
+	// kernel rejects them, but accepts any virtio-net header length.
 	offloadTunnel     = 0x080 // TUN_F_UDP_TUNNEL_GSO
 	offloadTunnelCsum = 0x100 // TUN_F_UDP_TUNNEL_GSO_CSUM
 
@@ -49,8 +49,8 @@ type Device struct {
 	failed func(error)
 }
 
-// Open makes the TAP, attaches the program and sends superframes through both, back to itself. Its error says what
-// the kernel cannot do or this process may not do, and then nothing remains.
+// Open creates the TAP, attaches the program, and runs a loopback test with superframes. An error names the missing
+// kernel feature or privilege. On error nothing is left behind.
 //
 // failed is called once if the device stops working later, by the goroutine whose write failed. Usable returns false
 // from then on.
@@ -99,7 +99,7 @@ func (d *Device) open() error {
 	return nil
 }
 
-// openTAP makes the TAP.
+// openTAP creates the TAP.
 func (d *Device) openTAP() error {
 	fd, err := unix.Open(devTun, unix.O_RDWR|unix.O_NONBLOCK|unix.O_CLOEXEC, 0)
 	if err != nil {
@@ -163,15 +163,14 @@ func (d *Device) fail(errno unix.Errno) {
 // Wait waits until there is room for a superframe after Write returned EAGAIN, but no longer than limit.
 func (d *Device) Wait(limit time.Duration) {
 	p := []unix.PollFd{{Fd: int32(d.fd), Events: unix.POLLOUT}}
-	// Whatever ends it, the caller tries again and sees.
+	// The caller retries the write whatever the result.
 	_, _ = unix.Poll(p, int(limit.Milliseconds()))
 }
 
 // writev writes the parts of iov as one packet.
 func (d *Device) writev(iov []unix.Iovec) unix.Errno {
 	for {
-		// The descriptor does not block, so that the scheduler need not know; what iov points to stays reachable
-		// through it.
+		// RawSyscall is safe because the descriptor is non-blocking. iov keeps the buffers reachable.
 		_, _, errno := unix.RawSyscall(unix.SYS_WRITEV, uintptr(d.fd), uintptr(unsafe.Pointer(&iov[0])), uintptr(len(iov)))
 		switch errno {
 		case unix.EINTR:

@@ -55,7 +55,7 @@ func change(t *testing.T, name string, features map[string]bool) {
 	must(t, tool.Change(name, features))
 }
 
-// TestGone looks that nothing is left behind, however the process ends.
+// TestGone checks that nothing is left behind, however the process ends.
 func TestGone(t *testing.T) {
 	newSpace(t)
 	d := open(t)
@@ -106,7 +106,7 @@ func gone(t *testing.T, name string, id ebpf.ProgramID) {
 	}
 }
 
-// TestLate looks that an interface whose packets other cores deal with is not used: they could overtake others.
+// TestLate checks that an interface with RPS is rejected, because it could reorder packets.
 func TestLate(t *testing.T) {
 	newSpace(t)
 	open(t)
@@ -122,7 +122,7 @@ func TestLate(t *testing.T) {
 	}
 }
 
-// TestTwo looks that two daemons in one namespace get along.
+// TestTwo checks that two daemons in one namespace get along.
 func TestTwo(t *testing.T) {
 	newSpace(t)
 	if a, b := open(t), open(t); a.Name == b.Name || a.Index == b.Index {
@@ -130,7 +130,7 @@ func TestTwo(t *testing.T) {
 	}
 }
 
-// TestQuiet looks that the kernel says nothing on the new device by itself.
+// TestQuiet checks that the kernel originates no packets on the new device.
 func TestQuiet(t *testing.T) {
 	newSpace(t)
 	d := open(t)
@@ -143,7 +143,7 @@ func TestQuiet(t *testing.T) {
 	}
 }
 
-// TestFails sets the device down and looks that this is said once.
+// TestFails sets the device down and checks that the failure is reported once.
 func TestFails(t *testing.T) {
 	newSpace(t)
 	var said []error
@@ -169,7 +169,7 @@ func TestFails(t *testing.T) {
 	}
 }
 
-// TestFull looks that a device that does not get rid of its packets slows the writer down.
+// TestFull checks that a congested device applies backpressure to the writer.
 func TestFull(t *testing.T) {
 	h := newHosts(t)
 	p := h.path(t, false, true)
@@ -203,7 +203,7 @@ func TestFull(t *testing.T) {
 	t.Error("1000 superframes are on their way at 800 kb/s")
 }
 
-// TestKernelPeer injects towards the kernel's vxlan device and looks what it makes of it, with tunnel offload on
+// TestKernelPeer injects towards the kernel's vxlan device and checks what it makes of it, with tunnel offload on
 // the way and without.
 func TestKernelPeer(t *testing.T) {
 	h := newHosts(t)
@@ -247,7 +247,7 @@ func TestKernelPeer(t *testing.T) {
 	}
 }
 
-// TestOutgoing looks by which routes and devices superframes may leave whole.
+// TestOutgoing checks by which routes and devices superframes may leave whole.
 func TestOutgoing(t *testing.T) {
 	newHosts(t)
 	l := device(t, "eth0")

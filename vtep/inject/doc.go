@@ -1,25 +1,23 @@
-// Package inject hands whole superframes to the kernel. The network card segments them, or nobody does, as with
-// packets of the kernel's own VXLAN device.
+// Package inject passes encapsulated superframes to the kernel without segmenting them. As with the kernel's VXLAN
+// device, the NIC segments them, or they cross a virtual link whole.
 //
 // The daemon uses only Survey, which tells the fast path how packets reach a peer. Device, Path and Writer are for other
 // programs (ADR 0030).
 //
-// Terms. An injection is one write to this package's own TAP. It has a virtio-net header in the 24-byte form that
-// describes a tunnelled superframe, then Ethernet, IP and UDP headers made here, then the uncut superframe behind its
-// VXLAN header. Its checksum is left to the hardware. A Path is the way to one peer: the headers, and the underlay
-// device.
+// An injection is one write to this package's own TAP. It consists of a 24-byte virtio-net header with tunnel fields,
+// the outer Ethernet, IP and UDP headers, the VXLAN header and the superframe. Checksums are offloaded. A Path holds
+// the outer headers and the underlay device for one peer.
 //
-// The TAP leads nowhere. A BPF program at its tc ingress gets each packet. It makes the kernel look up the route and
-// the neighbour on the underlay device and put the packet into that device's queue (bpf_redirect_neigh), all within
-// the write. Forwarding need not be on. The packet passes no rules for forwarded packets, and no output chains, which
-// only packets of sockets pass.
+// A BPF program on the TAP's tc ingress hook redirects each packet with bpf_redirect_neigh. The kernel looks up the
+// route and the neighbour, and queues the packet on the underlay device, all within the write. IP forwarding need not
+// be on. The packet bypasses netfilter's forward and output chains.
 //
 // The source address in the Ethernet header tells the program which device to use: bytes 2 to 5 hold its index. It
 // never leaves the host, because the kernel writes its own Ethernet header. If the index is that of the TAP, the
 // program sends the packet back to the reader of the TAP. Open uses that to find out whether the kernel can do all
 // this.
 //
-// The TAP and the program are held by descriptors and go with the process, however it ends.
+// Descriptors hold the TAP and the program, so both are removed when the process exits or crashes.
 //
 // Kernels before 6.16 could crash on a tunnelled superframe whose headers contradict each other. So Writer.Write
 // checks every header and refuses inconsistent ones.

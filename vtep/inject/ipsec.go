@@ -31,13 +31,13 @@ func (s *Survey) protected(local, peer netip.Addr) error {
 		s.policy[family] = all
 	}
 	if protects(all, netlink.XFRM_DIR_OUT, local, peer, s.port()) || protects(all, netlink.XFRM_DIR_IN, peer, local, s.port()) {
-		return fmt.Errorf("an IPsec policy covers what goes between %v and %v", local, peer)
+		return fmt.Errorf("an IPsec policy covers traffic between %v and %v", local, peer)
 	}
 	return nil
 }
 
-// protects reports whether the first of the policies for a direction that covers datagrams from one address to another does
-// more than let them pass. Of those that are equally important, the strictest counts.
+// protects reports whether the highest-priority matching policy for a direction transforms or blocks the datagrams.
+// Among policies of equal priority, the strictest wins.
 func protects(all []netlink.XfrmPolicy, dir netlink.Dir, from, to netip.Addr, port uint16) bool {
 	var first *netlink.XfrmPolicy
 	for i := range all {
@@ -57,15 +57,15 @@ func strict(p *netlink.XfrmPolicy) bool {
 	return p.Action == netlink.XFRM_POLICY_BLOCK || len(p.Tmpls) > 0
 }
 
-// covers reports whether a policy may cover datagrams of VXLAN from one address to another. A strict one that covers some
-// ports is taken to cover all, as the mask of the ports is not known.
+// covers reports whether a policy may match VXLAN datagrams between two addresses. A strict policy is assumed to match
+// all ports, because its port mask is unknown.
 func covers(p *netlink.XfrmPolicy, from, to netip.Addr, port uint16) bool {
 	switch {
 	case p.Src != nil && !p.Src.Contains(from.WithZone("").AsSlice()), p.Dst != nil && !p.Dst.Contains(to.WithZone("").AsSlice()):
 		return false
 	case p.Proto != 0 && uint8(p.Proto) != header.ProtoUDP:
 		return false
-	case p.Ifid != 0: // of an XFRM interface, which is the only way to it
+	case p.Ifid != 0: // applies only to an XFRM interface
 		return false
 	case p.Mark != nil && p.Mark.Value&p.Mark.Mask != 0: // datagrams have no mark
 		return false

@@ -7,7 +7,7 @@ import (
 	"github.com/vishvananda/netlink"
 )
 
-// TestPolicies looks which IPsec policies keep packets from being redirected.
+// TestPolicies checks which IPsec policies keep packets from being redirected.
 func TestPolicies(t *testing.T) {
 	newHosts(t)
 	whole := func(s string) *net.IPNet {

@@ -17,24 +17,24 @@ const (
 	attrNexthop = 30                                           // RTA_NH_ID (include/uapi/linux/rtnetlink.h)
 )
 
-// question describes a packet whose route is asked for.
+// question is a route lookup request.
 type question struct {
 	local, peer netip.Addr
 	// port is the destination port of a datagram. With 0 the kernel routes as for packets that a BPF program
 	// redirects: by addresses, protocol and device alone.
 	port   uint16
-	device int // by which it has to leave; 0 = any
+	device int // required output device; 0 = any
 	// entry requests the entry of the routing table instead of the result for one packet.
 	entry bool
 }
 
-// answer is what the kernel says of a route.
+// answer is the result of a route lookup.
 type answer struct {
 	kind    uint8  // unix.RTN_UNICAST and so on
-	device  int    // 0: it says none
-	gateway string // as it is in the message; "" = on the link
+	device  int    // 0 if not reported
+	gateway string // raw attribute; "" = on-link
 	encap   bool
-	several bool // it has several paths
+	several bool // multipath route
 	nexthop uint32
 }
 
@@ -80,7 +80,7 @@ func ask(q question) (answer, error) {
 		case unix.RTA_GATEWAY, unix.RTA_VIA:
 			a.gateway = string(at.Value)
 		case unix.RTA_MULTIPATH:
-			// struct rtnexthop begins with its length. Of a group of one, IPv6 has a list of one.
+			// struct rtnexthop starts with its length. IPv6 reports a nexthop group of one as a list of one.
 			a.several = len(at.Value) > int(binary.NativeEndian.Uint16(at.Value))
 		case unix.RTA_ENCAP_TYPE:
 			a.encap = true
@@ -91,8 +91,8 @@ func ask(q question) (answer, error) {
 	return a, nil
 }
 
-// isGroup reports whether the nexthop object with this ID is a group of several. The entry of a route by such an object
-// says nothing else of where it leads when net.ipv4.nexthop_compat_mode is 0.
+// isGroup reports whether a nexthop object is a group with several members. With net.ipv4.nexthop_compat_mode=0, a
+// route reports only the object's ID.
 func isGroup(id uint32) (bool, error) {
 	const (
 		headerLen = 8 // struct nhmsg
@@ -161,7 +161,7 @@ func route(local, peer netip.Addr, port uint16) (answer, error) {
 	case entry.encap || sent.encap:
 		return sent, fmt.Errorf("the route to %v encapsulates", peer)
 	case redirected.device != sent.device || redirected.gateway != sent.gateway:
-		return sent, fmt.Errorf("a routing rule tells datagrams to %v from other packets to it: see `ip rule`", peer)
+		return sent, fmt.Errorf("a routing rule treats VXLAN to %v differently from other packets: see `ip rule`", peer)
 	}
 	return sent, nil
 }

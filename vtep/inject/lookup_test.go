@@ -67,7 +67,7 @@ func second(t *testing.T) netlink.Link {
 	return device(t, "eth1")
 }
 
-// TestNexthopObjects looks where datagrams go by routes that name a nexthop object and nothing else.
+// TestNexthopObjects checks where datagrams go by routes that name a nexthop object and nothing else.
 func TestNexthopObjects(t *testing.T) {
 	newHosts(t)
 	must(t, netlink.LinkSetUp(device(t, "lo"))) // to which the kernel ties blackholes
@@ -111,8 +111,7 @@ func TestNexthopObjects(t *testing.T) {
 	}
 }
 
-// TestRules looks that a way by rules is taken where they tell all packets the same, and refused where they tell UDP datagrams
-// from others.
+// TestRules checks that policy routing is accepted unless it treats the UDP datagrams differently from other packets.
 func TestRules(t *testing.T) {
 	newHosts(t)
 	other := second(t)
@@ -148,7 +147,7 @@ func TestRules(t *testing.T) {
 	}
 }
 
-// TestSoftwareSegmentation looks that devices are not believed that have the kernel segment.
+// TestSoftwareSegmentation checks that offloads are ignored if the kernel emulates them.
 func TestSoftwareSegmentation(t *testing.T) {
 	newHosts(t)
 	s, err := NewSurvey()

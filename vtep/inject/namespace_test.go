@@ -101,7 +101,7 @@ func newHosts(t *testing.T) *hosts {
 	return h
 }
 
-// newSpace makes a network namespace without a name, moves the test there and takes it home at its end.
+// newSpace moves the test to a new anonymous network namespace until it ends.
 func newSpace(t *testing.T) netns.NsHandle {
 	t.Helper()
 	runtime.LockOSThread()
@@ -113,7 +113,7 @@ func newSpace(t *testing.T) netns.NsHandle {
 	}
 	must(t, err)
 	t.Cleanup(func() {
-		// A thread that cannot go home is not given back: it ends with the test.
+		// If the namespace cannot be restored, the thread stays locked and exits with the test.
 		if netns.Set(home) == nil {
 			runtime.UnlockOSThread()
 		}
@@ -176,8 +176,8 @@ func (h *hosts) listen(t *testing.T, v6 bool) int {
 	return fd
 }
 
-// sniff listens to every frame that comes in there by a device. It returns a function that takes the next one.
-// What the kernel says on its own account, which is ICMPv6, is passed over.
+// sniff captures incoming frames on a device of the other host, skipping the kernel's own ICMPv6. The returned function
+// reads the next frame.
 func (h *hosts) sniff(t *testing.T, name string) func() []byte {
 	t.Helper()
 	h.enter(t, there)

@@ -11,24 +11,23 @@ import (
 	"github.com/overlayd/overlayd/dataplane/header"
 )
 
-// The names under which devices offer to segment tunnelled packets, without and with an outer UDP checksum
-// (ethtool -k).
+// The ethtool feature names for tunnel segmentation, without and with an outer UDP checksum.
 const (
 	featureTunnel     = "tx-udp_tnl-segmentation"
 	featureTunnelCsum = "tx-udp_tnl-csum-segmentation"
 )
 
-// Survey finds out where datagrams leave the host. It caches what it has learned, so make a new one after a change.
-// It belongs to one goroutine.
+// Survey looks up the egress device for VXLAN datagrams. It caches results, so create a new one after a change. It
+// belongs to one goroutine.
 type Survey struct {
-	Port uint16 // of VXLAN at the peers; 0 = the usual one
+	Port uint16 // VXLAN port of the peers; 0 = 4789
 
 	tool    *ethtool.Ethtool
 	devices map[int]*surveyed
 	policy  map[int][]netlink.XfrmPolicy // of IPsec, by family
 }
 
-// Way is how datagrams to a peer leave the host.
+// Way describes the egress device for a peer.
 type Way struct {
 	Device    string // name of the underlay device, as far as it is known
 	Index     int    // of its interface
@@ -36,14 +35,14 @@ type Way struct {
 	Tunnels   bool   // it segments tunnelled packets that have no outer checksum
 }
 
-// surveyed is what is known of one device.
+// surveyed caches the properties of one device.
 type surveyed struct {
 	way      Way
 	features map[string]bool
-	err      error // why superframes cannot go out by it whole
+	err      error // why it cannot send unsegmented superframes
 }
 
-// NewSurvey makes a Survey, to be closed after use.
+// NewSurvey creates a Survey, to be closed after use.
 func NewSurvey() (*Survey, error) {
 	t, err := ethtool.NewEthtool()
 	if err != nil {
@@ -52,7 +51,7 @@ func NewSurvey() (*Survey, error) {
 	return &Survey{tool: t, devices: map[int]*surveyed{}, policy: map[int][]netlink.XfrmPolicy{}}, nil
 }
 
-// Close frees what the survey holds.
+// Close closes the ethtool socket.
 func (s *Survey) Close() { s.tool.Close() }
 
 // Segments returns an error unless the device of a result of Direct segments tunnelled packets, with outer checksums
@@ -84,7 +83,7 @@ func (s *Survey) Direct(local, peer netip.Addr) (Way, error) {
 
 func (s *Survey) port() uint16 { return cmp.Or(s.Port, header.VXLANPort) }
 
-// device asks for what there is to know of a device.
+// device returns the properties of a device, from the cache if possible.
 func (s *Survey) device(index int) *surveyed {
 	if d := s.devices[index]; d != nil {
 		return d
@@ -114,8 +113,9 @@ func (s *Survey) device(index int) *surveyed {
 	return d
 }
 
-// segmenting returns what the hardware of a device segments, given its features. A bridge, a bond and a team claim to
-// segment tunnelled packets whatever is behind them. The kernel then does it, which costs more than to cut them here.
+// segmenting returns the segmentation features that a device's hardware supports. Bridges, bonds and teams advertise
+// tunnel segmentation regardless of their ports. The kernel then segments in software, which is slower than in
+// overlayd.
 func segmenting(l netlink.Link, features map[string]bool, tool *ethtool.Ethtool) map[string]bool {
 	switch l.Type() {
 	default:

@@ -12,21 +12,21 @@ import (
 // maxOuter is the length of the longest headers in front of a datagram.
 const maxOuter = header.EthernetLen + header.IPv6Len + header.UDPLen
 
-// maxPacket is the longest packet, with its Ethernet header, that devices take in one piece unless they are set to
-// less: one byte below the kernel's usual gso_max_size. What outer IPv4 and UDP headers can state is more.
+// maxPacket is the default limit for a GSO packet with its Ethernet header: one byte below the kernel's default
+// gso_max_size. The outer IPv4 and UDP length fields would allow more.
 const maxPacket = header.MaxIPPacket
 
-// PathConfig says how datagrams to one peer are to look and where they leave.
+// PathConfig specifies the outer headers and the egress device for one peer.
 type PathConfig struct {
 	Local, Peer netip.Addr // of one family
 	Port        uint16     // of VXLAN at the peer
 	TTL         int        // TTL or hop limit, 1 to 255
-	Checksum    bool       // send outer UDP checksums; over IPv6 they always are
+	Checksum    bool       // send outer UDP checksums; always on for IPv6
 	Device      int        // interface index of the underlay device
-	MaxPacket   int        // longest packet, with its Ethernet header, that the device takes; 0: as usual
+	MaxPacket   int        // the device's GSO size limit, with the Ethernet header; 0 = default
 }
 
-// Path is the way to one peer. It does not change.
+// Path holds the precomputed outer headers for one peer. It is immutable.
 type Path struct {
 	dev    *Device
 	v6     bool
@@ -34,10 +34,10 @@ type Path struct {
 	flags  uint8 // of the virtio-net header
 	outer  int   // length of the headers
 	most   int   // length of the longest datagram
-	// header holds the outer headers but for lengths, traffic class, source port and checksums, which are zero.
+	// header is the template of the outer headers. Lengths, traffic class, source port and checksums are zero.
 	header [maxOuter]byte
 	ipSum  uint64 // sum of the IPv4 header in it
-	pseudo uint64 // sum of the pseudo-header of UDP, but for the length
+	pseudo uint64 // sum of the UDP pseudo-header without the length
 }
 
 // NewPath prepares injections to one peer.
@@ -58,7 +58,7 @@ func (d *Device) NewPath(c PathConfig) (*Path, error) {
 	local, peer := c.Local.AsSlice(), c.Peer.AsSlice()
 	if p.v6 {
 		binary.BigEndian.PutUint16(h[12:], header.EtherTypeIPv6)
-		// The flow label is 0, as in what the sockets send, or routers would take one flow for two.
+		// The flow label is 0, as on the sockets. Otherwise routers would hash one flow onto two paths.
 		ip[0], ip[6], ip[7] = 0x60, header.ProtoUDP, uint8(c.TTL)
 		copy(ip[8:], local)
 		copy(ip[24:], peer)
@@ -88,7 +88,7 @@ func (d *Device) NewPath(c PathConfig) (*Path, error) {
 	return p, nil
 }
 
-// Device returns what p leads through.
+// Device returns the Device that p injects through.
 func (p *Path) Device() *Device { return p.dev }
 
 // MaxDatagram is the largest UDP payload, VXLAN header included, that leaves for the peer in one piece, in bytes.
@@ -113,8 +113,7 @@ func (p *Path) encode(b []byte, source uint16, tos uint8, n int) {
 	binary.BigEndian.PutUint16(udp, source)
 	binary.BigEndian.PutUint16(udp[4:], uint16(length))
 	if p.flags&header.VirtioFlagTunnelCsum != 0 {
-		// Every segment will have a checksum of its own, so all that can be there now is the sum of the
-		// pseudo-header.
+		// Each segment gets its own checksum later, so the field holds only the pseudo-header sum.
 		binary.BigEndian.PutUint16(udp[header.UDPChecksumOffset:], checksum.Fold(p.pseudo+uint64(length)))
 	}
 }

@@ -22,26 +22,26 @@ const (
 	probeSource   = 49152
 	// probeWait is how long a packet may take to come back.
 	probeWait = 100 * time.Millisecond
-	// probeReads bounds how many packets of others are passed over: the kernel may say something on a new device.
+	// probeReads limits how many unrelated packets are skipped. The kernel may send some on a new device.
 	probeReads = 16
 )
 
-// defaultRPS says which cores deal with what enters by a new interface, instead of the one that wrote it, as a mask
-// in hexadecimal digits and commas. It is that of the reader's network namespace; Linux has it since 6.3.
+// defaultRPS holds the RPS CPU mask for new interfaces in the reader's network namespace, as comma-separated
+// hexadecimal. It exists since Linux 6.3.
 const defaultRPS = "/proc/sys/net/core/rps_default_mask"
 
-var errLate = errors.New("the kernel hands packets on to another core, so that they could overtake those of the sockets: " +
-	"RPS is on for new interfaces (net.core.rps_default_mask)")
+var errLate = errors.New("RPS is on for new interfaces (net.core.rps_default_mask), " +
+	"so injected packets and socket sends could be reordered")
 
-// synchronous checks that the kernel processes packets within the write. To observe some packets would not do,
-// because another core may be fast enough to look the same.
+// synchronous checks that the kernel processes packets within the write. A timing test would be unreliable, because
+// another core may be just as fast.
 func synchronous() error {
 	mask, err := os.ReadFile(defaultRPS)
 	if errors.Is(err, os.ErrNotExist) {
 		return nil
 	}
 	if err != nil {
-		return fmt.Errorf("looking whether RPS is on for new interfaces: %w", err)
+		return fmt.Errorf("checking whether RPS is on for new interfaces: %w", err)
 	}
 	if strings.Trim(string(mask), "0,\n") != "" {
 		return errLate
@@ -49,8 +49,8 @@ func synchronous() error {
 	return nil
 }
 
-// probe sends superframes of every kind through the TAP and the program back to the TAP, and looks whether they
-// are still whole.
+// probe loops superframes of each address family through the TAP and the program, and checks that they return
+// unsegmented.
 func (d *Device) probe() error {
 	outer := [][2]netip.Addr{
 		{netip.AddrFrom4([4]byte{192, 0, 2, 1}), netip.AddrFrom4([4]byte{192, 0, 2, 2})}, // RFC 5737
@@ -71,12 +71,12 @@ func (d *Device) probe() error {
 	return nil
 }
 
-// documentation returns an address that belongs to nobody (RFC 3849).
+// documentation returns an IPv6 documentation address (RFC 3849).
 func documentation(last byte) netip.Addr {
 	return netip.AddrFrom16([16]byte{0: 0x20, 1: 0x01, 2: 0x0d, 3: 0xb8, 15: last})
 }
 
-// probeDatagram returns a VXLAN header with a TCP superframe, over IPv4 or IPv6, that nobody waits for.
+// probeDatagram returns a VXLAN header followed by a dummy TCP superframe over IPv4 or IPv6.
 func probeDatagram(v6 bool) ([]byte, header.VirtioNet) {
 	l3len, ethertype := header.IPv4MinLen, header.EtherTypeIPv4
 	o := header.VirtioNet{
@@ -113,7 +113,7 @@ func probeDatagram(v6 bool) ([]byte, header.VirtioNet) {
 	return b, o
 }
 
-// probeOne injects datagram and takes it when it comes back.
+// probeOne injects datagram, reads it back and compares it.
 func (d *Device) probeOne(p *Path, datagram []byte, offload *header.VirtioNet) error {
 	w := new(Writer)
 	if errno := w.Write(p, probeSource, 0, offload, datagram); errno != 0 {
@@ -137,12 +137,12 @@ func (d *Device) probeOne(p *Path, datagram []byte, offload *header.VirtioNet) e
 		}
 		head := vnetHeader + p.outer
 		if n < head || !bytes.Equal(b[vnetHeader:vnetHeader+header.EthernetLen], p.header[:header.EthernetLen]) {
-			continue // somebody else's
+			continue // unrelated packet
 		}
 		var got header.VirtioNet
 		got.Decode(b[:vnetHeader])
 		if n != head+len(datagram) || got.GSOType != offload.GSOType|p.tunnel || got.GSOSize != offload.GSOSize {
-			return fmt.Errorf("the kernel cut it: it came back with %d bytes of %d and type %#02x", n-head, len(datagram), got.GSOType)
+			return fmt.Errorf("the kernel segmented it: it came back with %d bytes of %d and type %#02x", n-head, len(datagram), got.GSOType)
 		}
 		if !bytes.Equal(b[vnetHeader:head], w.head[vnetHeader:head]) || !bytes.Equal(b[head:n], datagram) {
 			return errors.New("the kernel changed it on its way")

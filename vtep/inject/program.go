@@ -9,28 +9,28 @@ import (
 )
 
 const (
-	// indexAt is where the Ethernet header names the device to leave by: behind the first two bytes of its source
-	// address, which say that it is a locally administered one.
+	// indexAt is the offset of the output device index in the Ethernet header. It follows the first two bytes of the
+	// source MAC, which mark the address as locally administered.
 	indexAt = 8
 	// skbIfindex is the offset of ifindex in struct __sk_buff (include/uapi/linux/bpf.h).
 	skbIfindex = 40
-	// skbQueue is that of queue_mapping.
+	// skbQueue is the offset of queue_mapping.
 	skbQueue = 12
 )
 
-// instructions are those of the program. It sends every packet out by the device that the packet names: the
-// TAP itself, as it is, or another, with headers of the neighbour that the kernel's routes name on that device.
+// instructions returns the program. It redirects each packet to the device encoded in its source MAC. Packets for the
+// TAP itself stay unchanged; others get the Ethernet header of their next hop.
 func instructions() asm.Instructions {
 	return asm.Instructions{
 		asm.Mov.Reg(asm.R6, asm.R1), // where LoadAbs expects the packet
 		asm.LoadMem(asm.R7, asm.R6, skbIfindex, asm.Word),
-		// The TAP notes its only queue in each packet, and the underlay device would send all by its first one.
+		// Clear the queue that the TAP recorded, or the underlay device would use only its first TX queue.
 		asm.Mov.Imm(asm.R1, 0),
 		asm.StoreMem(asm.R6, skbQueue, asm.R1, asm.Word),
-		asm.LoadAbs(indexAt, asm.Word), // a packet that ends before is dropped
+		asm.LoadAbs(indexAt, asm.Word), // a shorter packet is dropped
 		asm.JEq.Reg(asm.R0, asm.R7, "back"),
 		asm.Mov.Reg(asm.R1, asm.R0),
-		asm.Mov.Imm(asm.R2, 0), // no next hop stated: the kernel looks up the route
+		asm.Mov.Imm(asm.R2, 0), // no explicit next hop: the kernel looks up the route
 		asm.Mov.Imm(asm.R3, 0),
 		asm.Mov.Imm(asm.R4, 0),
 		asm.FnRedirectNeigh.Call(),
@@ -42,7 +42,7 @@ func instructions() asm.Instructions {
 	}
 }
 
-// load has the kernel verify the program and keep it.
+// load loads the program into the kernel.
 func load() (*ebpf.Program, error) {
 	p, err := ebpf.NewProgram(&ebpf.ProgramSpec{
 		Name: "overlayd_inject", Type: ebpf.SchedCLS, License: "Apache-2.0", Instructions: instructions(),

@@ -8,7 +8,7 @@ import (
 	"github.com/overlayd/overlayd/dataplane/header"
 )
 
-// innerL3 is where the inner IP header begins in a datagram: behind VXLAN and Ethernet without a tag.
+// innerL3 is the offset of the inner IP header in a datagram, after the VXLAN and untagged Ethernet headers.
 const innerL3 = header.VXLANLen + header.EthernetLen
 
 // Writer holds the memory for the headers of one injection. It belongs to one goroutine; the zero Writer is
@@ -18,14 +18,12 @@ type Writer struct {
 	iov  [2]unix.Iovec
 }
 
-// Write injects datagram, a VXLAN header and behind it a TCP superframe, towards the peer of p, from the
-// UDP port source and with the outer traffic class tos. offload describes the superframe; its offsets count
-// from the beginning of datagram, and the superframe's checksum field must hold the sum of its pseudo-header.
-// Neither is changed or kept.
+// Write injects datagram, a VXLAN header followed by a TCP superframe, towards the peer of p. source is the outer UDP
+// source port, and tos the outer traffic class. offload describes the superframe, with offsets from the start of
+// datagram. The TCP checksum field must hold the pseudo-header sum. Write neither modifies nor retains its arguments.
 //
-// Write does not block. What it returns is 0 or what the kernel has against the packet: EAGAIN when the queues
-// of the underlay device are full (see Device.Wait), EINVAL when the headers contradict each other, which is
-// found out before the kernel sees them, EMSGSIZE when datagram is larger than p.MaxDatagram.
+// Write does not block. It returns 0 or an errno: EAGAIN if the underlay device's queues are full (see Device.Wait),
+// EMSGSIZE if datagram exceeds p.MaxDatagram, and EINVAL for inconsistent headers, which never reach the kernel.
 func (w *Writer) Write(p *Path, source uint16, tos uint8, offload *header.VirtioNet, datagram []byte) unix.Errno {
 	if len(datagram) > p.MaxDatagram() {
 		return unix.EMSGSIZE
@@ -48,12 +46,12 @@ func (w *Writer) Write(p *Path, source uint16, tos uint8, offload *header.Virtio
 	w.iov[1].Base = &datagram[0]
 	w.iov[1].SetLen(len(datagram))
 	errno := p.dev.writev(w.iov[:])
-	w.iov[1].Base = nil // not to be kept
+	w.iov[1].Base = nil // do not retain the caller's buffer
 	return errno
 }
 
-// sound reports whether datagram is what offload says: a VXLAN header, an untagged Ethernet frame and in it a
-// TCP superframe of more than one segment, without IP options or extension headers, whose lengths all agree.
+// sound reports whether datagram matches o: a VXLAN header, an untagged Ethernet header, and a TCP superframe of
+// several segments, with consistent lengths and no IP options or extension headers.
 func sound(datagram []byte, o *header.VirtioNet) bool {
 	if o.Flags&header.VirtioFlagNeedsCsum == 0 || o.CsumOffset != header.TCPChecksumOffset || int(o.InnerNetwork) != innerL3 ||
 		len(datagram) < innerL3+header.IPv4MinLen+header.TCPMinLen {

@@ -45,8 +45,7 @@ func each(t *testing.T, f func(outer6, inner6 bool)) {
 	}
 }
 
-// reach waits until what is injected arrives. On a busy machine the kernel takes its time until it sends by a device that
-// has just come up, and drops what comes before.
+// reach waits until injected packets arrive. On a busy machine, a device drops packets for a while after it comes up.
 func reach(t *testing.T, p *Path, fd int, inner6 bool) {
 	t.Helper()
 	var w Writer
@@ -68,7 +67,7 @@ func reach(t *testing.T, p *Path, fd int, inner6 bool) {
 	}
 }
 
-// TestWhole looks that a superframe of any size reaches a socket of the peer in one piece.
+// TestWhole checks that a superframe of any size reaches a socket of the peer in one piece.
 func TestWhole(t *testing.T) {
 	h := newHosts(t)
 	each(t, func(outer6, inner6 bool) {
@@ -126,7 +125,7 @@ func looks(t *testing.T, b, d []byte, outer6, checksum bool) {
 	}
 }
 
-// TestCut looks what comes of a superframe on a device that leaves all to software.
+// TestCut checks the software segmentation of a superframe on a device without offloads.
 func TestCut(t *testing.T) {
 	h := newHosts(t)
 	change(t, "eth0", map[string]bool{featureTunnel: false, featureTunnelCsum: false, "tx-checksum-ip-generic": false})
@@ -154,7 +153,7 @@ func TestCut(t *testing.T) {
 	})
 }
 
-// TestUnsound looks that nothing that contradicts itself reaches the kernel.
+// TestUnsound checks that inconsistent headers never reach the kernel.
 func TestUnsound(t *testing.T) {
 	newSpace(t)
 	dev := open(t)
@@ -238,7 +237,7 @@ func TestUnsound(t *testing.T) {
 	}
 }
 
-// FuzzSound looks that nothing makes the check of headers read out of bounds, and that what it lets through is
+// FuzzSound checks that nothing makes the check of headers read out of bounds, and that what it lets through is
 // what an independent decoder takes for a TCP packet.
 func FuzzSound(f *testing.F) {
 	for _, v6 := range []bool{false, true} {

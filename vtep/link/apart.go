@@ -12,14 +12,14 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A container may have several interfaces on one network. By default the kernel sends everything for that subnet by
-// one of them, even packets from the address of another, and answers ARP for all addresses at each. The network would
-// take both for spoofing. So each such interface gets its own routing table for packets from its addresses.
+// A container may have several interfaces on one network. By default the kernel sends all traffic for the subnet
+// through one of them, regardless of the source address, and answers ARP for all addresses on each. The anti-spoofing
+// checks would drop both. So each such interface gets source-based routing with its own table.
 
 const (
-	// apartTables is the number of the first such table; that of the interface is added.
+	// apartTables is the base number of these tables; the interface index is added.
 	apartTables = 111000
-	// apartRule is the priority of the first rule that leads to these tables, before the one for the main table.
+	// apartRule is the priority of the first rule for these tables. It precedes the rule for the main table.
 	apartRule = 30111
 )
 
@@ -28,7 +28,7 @@ var apartSettings = []variable{
 	{"net/ipv4/conf/%s/arp_ignore", "1"}, {"net/ipv4/conf/%s/arp_announce", "2"}, {"net/ipv4/conf/%s/rp_filter", "2"},
 }
 
-// apart separates the interface from others of the container.
+// apart sets up source-based routing and per-interface ARP.
 func (r *repair) apart(l netlink.Link, v Veth) {
 	r.fail(settings(l.Attrs().Name, apartSettings...))
 	for _, p := range v.Addresses {
@@ -36,12 +36,12 @@ func (r *repair) apart(l netlink.Link, v Veth) {
 			continue
 		}
 		if err := r.ownTable(l, v, p); err != nil {
-			r.fail(fmt.Errorf("device %q: keep %v apart from others of the container: %w", l.Attrs().Name, p.Addr(), err))
+			r.fail(fmt.Errorf("device %q: set up source-based routing for %v: %w", l.Attrs().Name, p.Addr(), err))
 		}
 	}
 }
 
-// ownTable makes packets from the address p of the interface leave by it.
+// ownTable routes packets with the source address p through this interface.
 func (r *repair) ownTable(l netlink.Link, v Veth, p netip.Prefix) error {
 	family, table := familyOf(p.Addr()), apartTables+l.Attrs().Index
 	routes, err := listRoutes(p.Addr(), table)
@@ -75,8 +75,8 @@ func (r *repair) ownTable(l netlink.Link, v Veth, p netip.Prefix) error {
 	if i := slices.IndexFunc(routes, func(x netlink.Route) bool { return isDefault(&x) }); i >= 0 && len(wanted) == 1 {
 		r.do(false, what, func() error { return removeDefaultRoute(l, &routes[i]) })
 	}
-	// Packets to the subnet leave by this interface, those to other networks that the container knows as usual, and
-	// all others by this interface.
+	// Three rules: the subnet uses this interface, other specific routes come from the main table, and the default
+	// route uses this interface.
 	for i, to := range []struct {
 		table, suppress int
 		dst             netip.Prefix

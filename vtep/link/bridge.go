@@ -18,39 +18,39 @@ import (
 	"github.com/overlayd/overlayd/dataplane/addr"
 )
 
-// Bridge is the wanted state of the bridge in a sandbox.
+// Bridge is the desired state of the bridge in a sandbox.
 type Bridge struct {
 	MAC       addr.MAC
 	MTU       int
 	Addresses []netip.Addr // of the gateway; every other address is on-link
 }
 
-// Port is the wanted state of a port of the bridge.
+// Port is the desired state of a port of the bridge.
 type Port struct {
 	Device     string
 	MTU        int
-	TxQueueLen int      // frames; 0 = as it is
-	GSOMaxSize int      // as in SetGSOMaxSize, where that can be had; 0 = as it is
+	TxQueueLen int      // frames; 0 = unchanged
+	GSOMaxSize int      // see SetGSOMaxSize; best effort; 0 = unchanged
 	Learning   bool     // the bridge learns MAC addresses from frames of this port
-	Flood      bool     // frames for unknown stations go to this port
-	MAC        addr.MAC // of the station at the port, for the bridge's table; zero = none
+	Flood      bool     // unknown unicast is flooded to this port
+	MAC        addr.MAC // static FDB entry for the port; zero = none
 }
 
-// Layout is the wanted state of a sandbox.
+// Layout is the desired state of a sandbox.
 type Layout struct {
 	Bridge Bridge
 	Ports  []Port
-	// Further has, by device, the MAC addresses of further stations at a port.
+	// Further holds the additional MAC addresses of each port, by device.
 	Further map[string][]addr.MAC
 }
 
-// Missing is an error of Repair: devices that are missing and that only their owners can create.
+// Missing is the error of Repair that lists missing devices, which only their owners can create.
 type Missing []string
 
 func (m Missing) Error() string { return "there is no device " + strings.Join(m, ", ") }
 
-// Repair compares the sandbox with a layout and corrects the differences. It returns a few words for each of them.
-// The error is Missing if everything is right except for missing ports. Other ports are not read, and cost nothing.
+// Repair reconciles the sandbox with a layout, and describes each repair. The error is Missing if absent ports are the
+// only remaining difference. Ports outside the layout are not read.
 func (s *Sandbox) Repair(want Layout) (repaired []string, err error) {
 	err = s.Do(func() error {
 		var r repair
@@ -78,11 +78,11 @@ func (s *Sandbox) Repair(want Layout) (repaired []string, err error) {
 	return repaired, err
 }
 
-// maxInterrupted is how often an interrupted list is requested again.
+// maxInterrupted limits the attempts at an interrupted netlink dump.
 const maxInterrupted = 10
 
-// whole repeats a request for a list until nothing has changed meanwhile. An incomplete list would make existing
-// devices look missing.
+// whole retries a netlink dump until it is not interrupted. An incomplete dump would make existing devices look
+// missing.
 func whole[T any](list func() ([]T, error)) (out []T, err error) {
 	for range maxInterrupted {
 		if out, err = list(); !errors.Is(err, netlink.ErrDumpInterrupted) {
@@ -95,12 +95,12 @@ func whole[T any](list func() ([]T, error)) (out []T, err error) {
 // repair is a Repair in progress, in the namespace of the sandbox.
 type repair struct {
 	br   int  // index of the bridge
-	look bool // only compare: done then has what a repair would do
+	look bool // dry run: done lists the repairs that are needed
 	done []string
 	err  error // the first error; later steps are still tried
 }
 
-// do calls f and notes what it has done, unless everything is right already.
+// do calls f and records the repair, unless the state is already correct.
 func (r *repair) do(is bool, what string, f func() error) {
 	if is {
 		return
@@ -148,7 +148,7 @@ func (r *repair) bridge(want Bridge) {
 	r.addresses(l, want)
 }
 
-// addresses gives the bridge its addresses, and a route to all stations, since it need not know the subnet.
+// addresses assigns the bridge's addresses. It adds an on-link default route, so it need not know the subnet.
 func (r *repair) addresses(l netlink.Link, want Bridge) {
 	have, err := listAddresses(l)
 	if err != nil {
@@ -174,7 +174,7 @@ func (r *repair) addresses(l netlink.Link, want Bridge) {
 				return err
 			}
 			if err := netlink.RouteReplace(&netlink.Route{LinkIndex: l.Attrs().Index, Dst: everything(a), Scope: netlink.SCOPE_LINK}); err != nil {
-				return fmt.Errorf("device %q: add a route to everything: %w", SandboxBridge, err)
+				return fmt.Errorf("device %q: add an on-link default route: %w", SandboxBridge, err)
 			}
 			return nil
 		})
@@ -203,7 +203,7 @@ func isDefault(r *netlink.Route) bool {
 	return ones == 0 && r.Dst.IP.IsUnspecified()
 }
 
-// everything returns the prefix of all addresses of the family of a.
+// everything returns the default prefix for the family of a.
 func everything(a netip.Addr) *net.IPNet { return netOf(netip.PrefixFrom(a, 0).Masked()) }
 
 func (r *repair) port(l netlink.Link, want Port, further []addr.MAC) {
@@ -212,7 +212,7 @@ func (r *repair) port(l netlink.Link, want Port, further []addr.MAC) {
 	r.do(a.MTU == want.MTU, "MTU"+of, func() error { return SetMTU(want.Device, want.MTU) })
 	r.do(want.TxQueueLen == 0 || a.TxQLen == want.TxQueueLen, "queue length"+of, func() error { return SetTxQueueLen(want.Device, want.TxQueueLen) })
 	if want.GSOMaxSize != 0 && a.GSOMaxSize != uint32(want.GSOMaxSize) {
-		// Without it all works, only slower.
+		// The setting only affects performance.
 		if err := SetGSOMaxSize(want.Device, want.GSOMaxSize); !errors.Is(err, ErrNoGSOMaxSize) {
 			r.do(false, "gso_max_size"+of, func() error { return err })
 		}
@@ -231,8 +231,8 @@ func (r *repair) port(l netlink.Link, want Port, further []addr.MAC) {
 	}
 }
 
-// station adds a station to the bridge's FDB. The entry is sticky: a frame from another port does not move it. It is
-// read by itself, because the kernel walks the whole FDB for each port in a dump.
+// station adds a sticky FDB entry, which a frame from another port cannot move. It queries the single entry, because a
+// dump walks the whole FDB for each port.
 func (r *repair) station(l netlink.Link, mac addr.MAC) {
 	device, is := l.Attrs().Name, false
 	get := nl.NewNetlinkRequest(unix.RTM_GETNEIGH, 0)
@@ -242,39 +242,39 @@ func (r *repair) station(l netlink.Link, mac addr.MAC) {
 		e, err := netlink.NeighDeserialize(found[0])
 		is = err == nil && e.LinkIndex == l.Attrs().Index && e.State&netlink.NUD_NOARP != 0 && e.Flags&netlink.NTF_STICKY != 0
 	}
-	r.do(is, "station at "+device, func() error {
+	r.do(is, "FDB entry of "+device, func() error {
 		err := netlink.NeighSet(&netlink.Neigh{
 			LinkIndex: l.Attrs().Index, Family: unix.AF_BRIDGE, HardwareAddr: mac[:],
 			State: netlink.NUD_NOARP, Flags: netlink.NTF_MASTER | netlink.NTF_STICKY,
 		})
 		if err != nil {
-			return fmt.Errorf("device %q: tell the bridge that %v is there: %w", device, mac, err)
+			return fmt.Errorf("device %q: add a bridge FDB entry for %v: %w", device, mac, err)
 		}
 		return nil
 	})
 }
 
-// addBridge makes the bridge of the sandbox that the thread is in.
+// addBridge creates the bridge in the calling thread's network namespace.
 func addBridge() error {
-	snooping := false // nobody here sends queries, so snooping would cut off listeners
+	snooping := false // without a querier, snooping would cut off listeners
 	l := &netlink.Bridge{LinkAttrs: netlink.LinkAttrs{Name: SandboxBridge, TxQLen: -1}, MulticastSnooping: &snooping}
 	err := netlink.LinkAdd(l)
-	if errors.Is(err, unix.EOPNOTSUPP) { // a kernel that cannot, and so does not
+	if errors.Is(err, unix.EOPNOTSUPP) { // the kernel was built without snooping
 		l.MulticastSnooping = nil
 		err = netlink.LinkAdd(l)
 	}
 	if err != nil {
-		return fmt.Errorf("device %q: make it: %w%s", SandboxBridge, err, privilegeHint(err))
+		return fmt.Errorf("device %q: create it: %w%s", SandboxBridge, err, privilegeHint(err))
 	}
-	return nil // the spanning tree protocol is off unless asked for
+	return nil // STP is off by default
 }
 
-// RestoreSysctls gives the sandbox the sysctls that it was made with. A module that is loaded later, such as br_netfilter,
-// adds some with its own defaults. Repair leaves this out, because the kernel searches all network namespaces for each file.
+// RestoreSysctls reapplies the sandbox's sysctls. A module that is loaded later, such as br_netfilter, adds sysctls
+// with its own defaults. Repair skips this step, because the kernel searches all network namespaces for each file.
 func (s *Sandbox) RestoreSysctls() error { return s.Do(quieten) }
 
-// quieten makes the network namespace of the thread forward frames and do nothing else: no packet filter sees them,
-// nothing is routed, and no device sends packets of its own.
+// quieten restricts the thread's network namespace to bridging. It turns off bridge netfilter, IP forwarding and IPv6
+// autoconfiguration.
 func quieten() error {
 	return settings("", []variable{
 		{"net/bridge/bridge-nf-call-iptables", "0"},
@@ -299,8 +299,8 @@ type variable struct{ name, value string }
 // setting sets a sysctl of the thread's network namespace. It ignores one that does not exist.
 func setting(name, value string) error { return settings("", variable{name, value}) }
 
-// settings is setting for several. It opens a folder such as net/ipv6 once for those in a row, because the kernel compares
-// that name with its namesakes in all network namespaces.
+// settings sets several sysctls. Consecutive ones share an open directory such as net/ipv6, because the kernel resolves
+// that name against the entries of all network namespaces.
 func settings(device string, all ...variable) error {
 	var root *os.Root
 	for _, v := range all {
@@ -319,7 +319,7 @@ func settings(device string, all ...variable) error {
 			err = root.WriteFile(rest, []byte(v.value), 0)
 		}
 		if err != nil && !errors.Is(err, os.ErrNotExist) {
-			return fmt.Errorf("set the kernel variable %s to %s: %w: let this process write to /proc/sys", strings.ReplaceAll(name, "/", "."), v.value, err)
+			return fmt.Errorf("set the sysctl %s to %s: %w: let this process write to /proc/sys", strings.ReplaceAll(name, "/", "."), v.value, err)
 		}
 	}
 	return nil

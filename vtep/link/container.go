@@ -15,9 +15,9 @@ import (
 	"github.com/overlayd/overlayd/dataplane/addr"
 )
 
-// configure brings the container's interface with this index, in the namespace of the thread, into the wanted state,
-// and notes in out what was wrong. If nothing is wrong it changes nothing, so that a watch of the namespace comes to
-// rest. An interface that is down stays down unless up is set.
+// configure reconciles the container interface with this index in the thread's namespace, and records the repairs in
+// out. It writes nothing if the state is correct, so it does not retrigger a watch of the namespace. An interface that
+// is down stays down unless up is set.
 func configure(index int, v Veth, up bool, out *Connected) error {
 	l, err := netlink.LinkByIndex(index)
 	if err != nil {
@@ -28,7 +28,7 @@ func configure(index int, v Veth, up bool, out *Connected) error {
 	if v.Router && out.Interface != v.Interface { // rules of the host use this name
 		r.do(false, "name of "+v.Interface, func() error { return rename(l, v.Interface) })
 		if l, err = netlink.LinkByIndex(index); err != nil {
-			return fmt.Errorf("find the port of this host, index %d: %w", index, err)
+			return fmt.Errorf("find the gateway interface, index %d: %w", index, err)
 		}
 		out.Interface = l.Attrs().Name
 	}
@@ -56,15 +56,15 @@ func configure(index int, v Veth, up bool, out *Connected) error {
 	return r.err
 }
 
-// proxySettings have the host answer ARP on a network for the containers to which it routes by other interfaces.
+// proxySettings turn on proxy ARP for the containers that the host reaches through other interfaces.
 var proxySettings = []variable{
-	{"net/ipv4/conf/%s/forwarding", "1"}, // without it the host answers for none
+	{"net/ipv4/conf/%s/forwarding", "1"}, // proxy ARP requires forwarding
 	{"net/ipv4/conf/%s/proxy_arp", "1"},
 	{"net/ipv4/conf/%s/arp_announce", "2"}, // other hosts know only its address on the network
-	{"net/ipv4/neigh/%s/proxy_delay", "0"}, // up to 0.8 s otherwise, in case the owner answers itself
+	{"net/ipv4/neigh/%s/proxy_delay", "0"}, // the default delays replies by up to 0.8 s
 }
 
-// rename gives a device another name, for which it has to be down.
+// rename sets a device down and renames it.
 func rename(l netlink.Link, name string) error {
 	err := netlink.LinkSetDown(l)
 	if err == nil {
@@ -82,7 +82,7 @@ func (r *repair) setMTU(l netlink.Link, v Veth) {
 	r.do(a.MTU == v.MTU, "MTU of "+a.Name, func() error { return SetMTU(a.Name, v.MTU) })
 	r.do(v.TxQueueLen == 0 || a.TxQLen == v.TxQueueLen, "queue length of "+a.Name, func() error { return SetTxQueueLen(a.Name, v.TxQueueLen) })
 	if a.GSOMaxSize != uint32(v.GSOMaxSize) {
-		r.fail(setGSOMaxSize(a.Name, v.GSOMaxSize)) // which some kernels pass over each time
+		r.fail(setGSOMaxSize(a.Name, v.GSOMaxSize)) // not counted as a repair: some kernels ignore it
 	}
 }
 
@@ -117,7 +117,7 @@ func (r *repair) identify(l netlink.Link, v Veth, out *Connected) {
 	}
 }
 
-// ownAddresses gives the interface its addresses. Those of IPv6 wait for an MTU that carries it.
+// ownAddresses assigns the interface's addresses. It skips IPv6 addresses while the MTU is too small for IPv6.
 func (r *repair) ownAddresses(l netlink.Link, v Veth, made bool) {
 	name := l.Attrs().Name
 	conf := "net/ipv6/conf/" + name + "/"
@@ -138,19 +138,19 @@ func (r *repair) ownAddresses(l netlink.Link, v Veth, made bool) {
 		if p.Addr().Is6() { // a container that was started without IPv6 has it turned off
 			r.fail(setting(conf+"disable_ipv6", "0"))
 		}
-		// Another device may have it if the container has moved it there, as to a macvlan on top.
+		// The container may have moved the address to another device, such as a macvlan on top.
 		r.do(hasAddress(have, l, p) || !made && hasElsewhere(have, l, p.Addr()), addressOf(p, name), func() error { return AddAddress(name, p) })
 	}
 	isOwn := func(a netlink.Addr) bool {
 		return a.LinkIndex == l.Attrs().Index && a.IP.To4() == nil && a.IP.IsLinkLocalUnicast()
 	}
 	if !made && slices.ContainsFunc(v.Addresses, func(p netip.Prefix) bool { return p.Addr().Is6() && carries(v.MTU, p.Addr()) }) {
-		// The kernel makes it when the interface is set up, and not again.
+		// The kernel generates the link-local address only when the interface comes up.
 		r.do(slices.ContainsFunc(have, isOwn), addressOf(linkLocal(v.MAC), name), func() error { return AddAddress(name, linkLocal(v.MAC)) })
 	}
 }
 
-// linkLocal is the address that follows from the MAC (RFC 4291, appendix A).
+// linkLocal derives the link-local address from a MAC (RFC 4291, appendix A).
 func linkLocal(m addr.MAC) netip.Prefix {
 	const local, bits = 2, 64
 	return netip.PrefixFrom(netip.AddrFrom16([16]byte{0: 0xfe, 1: 0x80, 8: m[0] ^ local, 9: m[1], 10: m[2], 11: 0xff, 12: 0xfe, 13: m[3], 14: m[4], 15: m[5]}), bits)
@@ -171,8 +171,7 @@ func hasElsewhere(all []netlink.Addr, l netlink.Link, ip netip.Addr) bool {
 	})
 }
 
-// subnet restores the route to the subnet of an address, which the kernel made with it, if something has removed the
-// route.
+// subnet restores the connected route of an address if it was removed.
 func (r *repair) subnet(l netlink.Link, p netip.Prefix, size int, routes []netlink.Route) {
 	if p.IsSingleIP() || !carries(size, p.Addr()) {
 		return
@@ -183,7 +182,7 @@ func (r *repair) subnet(l netlink.Link, p netip.Prefix, size int, routes []netli
 		if p.Addr().Is4() {
 			route.Scope, route.Src = netlink.SCOPE_LINK, p.Addr().AsSlice()
 		} else {
-			const metric = 256 // that of the kernel
+			const metric = 256 // the kernel's metric for connected IPv6 routes
 			route.Priority = metric
 		}
 		// Another interface may have a route to the same subnet.
@@ -198,7 +197,7 @@ func netOf(p netip.Prefix) *net.IPNet {
 	return &net.IPNet{IP: p.Addr().AsSlice(), Mask: net.CIDRMask(p.Bits(), p.Addr().BitLen())}
 }
 
-// leadsTo reports whether one of the routes is to just p.
+// leadsTo reports whether one of the routes has exactly the destination p.
 func leadsTo(routes []netlink.Route, p netip.Prefix) bool {
 	return slices.ContainsFunc(routes, func(r netlink.Route) bool {
 		key, ok := keyOf(&r)
@@ -206,8 +205,8 @@ func leadsTo(routes []netlink.Route, p netip.Prefix) bool {
 	})
 }
 
-// onLink adds a route to one address by the interface. A container may have one by each of its interfaces. The metric
-// tells them apart, and the kernel uses the first one that is up.
+// onLink adds an on-link host route. A container may have one per interface, with different metrics. The kernel uses
+// the first whose interface is up.
 func (r *repair) onLink(l netlink.Link, to netip.Addr, metric, size int, routes []netlink.Route) {
 	if !carries(size, to) {
 		return

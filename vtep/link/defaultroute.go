@@ -12,19 +12,19 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// routeOrigin marks the default routes that overlayd makes. `ip route` shows it behind "proto". Any number will do
-// that no routing daemon uses.
+// routeOrigin is the route protocol number of overlayd's default routes, shown as "proto" by `ip route`. It only has to
+// differ from those of routing daemons.
 const routeOrigin = 111
 
 // The metrics of these routes are above those that `ip route add default` gets: 0 for IPv4 and 1024 for IPv6. So that
 // command works in a container, and its route wins.
 const (
-	preferredMetric = 2048 // by way of one of Veth.Preferred
+	preferredMetric = 2048 // via one of Veth.Preferred
 	defaultMetric   = 4096
-	deadEndMetric   = 8192 // by way of another gateway of the network: it answers, and routes nothing
+	deadEndMetric   = 8192 // via the network's anycast gateway, which answers but does not route
 )
 
-// defaultRoutes gives the interface its default routes. routes are those that it has.
+// defaultRoutes reconciles the default routes of an interface. routes holds its current routes.
 func (r *repair) defaultRoutes(l netlink.Link, v Veth, gateways []netip.Addr, routes []netlink.Route, out *Connected) {
 	r.fail(dropFormerRoutes(l, v, routes))
 	for _, g := range gateways {
@@ -44,7 +44,7 @@ func (r *repair) defaultRoutes(l netlink.Link, v Veth, gateways []netip.Addr, ro
 	}
 }
 
-// dropFormerRoutes removes default routes that overlayd made by this interface and that lead to an old gateway.
+// dropFormerRoutes removes overlayd's default routes via former gateways from an interface.
 func dropFormerRoutes(l netlink.Link, v Veth, routes []netlink.Route) error {
 	for i := range routes {
 		r := &routes[i]
@@ -68,8 +68,8 @@ func changeMetric(l netlink.Link, g netip.Addr, old *netlink.Route, metric int) 
 	return removeDefaultRoute(l, old)
 }
 
-// gateway adds a default route by way of g, unless the container already has one. A route of overlayd with a higher
-// metric does not count. added says that the route by way of g is there, whether or not it is in use.
+// gateway adds a default route via g, unless the container already has a default route. An overlayd route with a higher
+// metric does not count. added means that the route via g exists, whether or not it is in use.
 func (r *repair) gateway(l netlink.Link, g netip.Addr, metric int, added bool, out *Connected) {
 	d, err := defaultRoute(g)
 	if err != nil {
@@ -80,23 +80,23 @@ func (r *repair) gateway(l netlink.Link, g netip.Addr, metric int, added bool, o
 	if !missing && (d.LinkIndex != l.Attrs().Index || !d.Gw.Equal(g.AsSlice())) {
 		out.Elsewhere = append(out.Elsewhere, g)
 		if !added {
-			out.note("there is a default route already, so none was added by way of %v: see `ip route` in the container", g)
+			out.note("there is a default route already, so none was added via %v: see `ip route` in the container", g)
 		}
 	}
-	r.do(!missing, "default route by way of "+g.String(), func() error { return addDefaultRoute(l, g, metric) })
+	r.do(!missing, "default route via "+g.String(), func() error { return addDefaultRoute(l, g, metric) })
 }
 
 func addDefaultRoute(l netlink.Link, g netip.Addr, metric int) error {
 	err := netlink.RouteAdd(&netlink.Route{LinkIndex: l.Attrs().Index, Dst: everything(g), Gw: g.AsSlice(), Protocol: routeOrigin, Priority: metric})
 	if err != nil {
-		return fmt.Errorf("device %q: add a default route by way of %v: %w", l.Attrs().Name, g, err)
+		return fmt.Errorf("device %q: add a default route via %v: %w", l.Attrs().Name, g, err)
 	}
 	return nil
 }
 
 func removeDefaultRoute(l netlink.Link, r *netlink.Route) error {
 	if err := netlink.RouteDel(r); err != nil && !errors.Is(err, unix.ESRCH) {
-		return fmt.Errorf("device %q: remove the default route by way of %v: %w", l.Attrs().Name, r.Gw, err)
+		return fmt.Errorf("device %q: remove the default route via %v: %w", l.Attrs().Name, r.Gw, err)
 	}
 	return nil
 }

@@ -14,8 +14,8 @@ import (
 	"github.com/overlayd/overlayd/dataplane/addr"
 )
 
-// ErrNoGSOMaxSize is the error of SetGSOMaxSize where the kernel or the device has no such setting, or not the
-// size that was asked for. All else goes on without it.
+// ErrNoGSOMaxSize means that the kernel or the device does not support the requested gso_max_size. Only performance is
+// affected.
 var ErrNoGSOMaxSize = errors.New("the kernel does not let this device have that gso_max_size")
 
 // errNoDevice means that there is no device of that name or index.
@@ -31,7 +31,7 @@ func SetDown(dev string) error {
 	return change(dev, "bring it down", netlink.LinkSetDown)
 }
 
-// SetMTU sets the MTU of the device in bytes, its own header not counted.
+// SetMTU sets the MTU of the device in bytes, excluding the link-layer header.
 func SetMTU(dev string, bytes int) error {
 	return change(dev, fmt.Sprintf("set its MTU to %d", bytes), func(l netlink.Link) error {
 		return netlink.LinkSetMTU(l, bytes)
@@ -47,8 +47,8 @@ func MTU(dev string) (bytes int, err error) {
 	return l.Attrs().MTU, nil
 }
 
-// SetMAC gives an Ethernet device the address m, which must be that of one station. The device must be down
-// unless its driver can change the address live.
+// SetMAC sets the unicast MAC address of an Ethernet device. The device must be down unless its driver supports live
+// address changes.
 func SetMAC(dev string, m addr.MAC) error {
 	return change(dev, fmt.Sprintf("set its MAC to %v", m), func(l netlink.Link) error {
 		return netlink.LinkSetHardwareAddr(l, m[:])
@@ -66,26 +66,25 @@ func setAlias(dev, alias string) error {
 	return change(dev, "set its alias", func(l netlink.Link) error { return netlink.LinkSetAlias(l, alias) })
 }
 
-// SetNoQueue makes the kernel pass each frame to the device at once. The device must be down and must never have been
-// up. Otherwise the kernel has already made queues, and for a TAP with several queues that is one for each of the 256
-// that it might have, each with three bands of SetTxQueueLen frames. A TAP has its own queues.
+// SetNoQueue sets the noqueue qdisc, since a TAP has its own queues. Call it before the device is first set up.
+// Otherwise the kernel allocates a default qdisc for each of a multiqueue TAP's 256 possible queues, each with three
+// bands of SetTxQueueLen frames.
 func SetNoQueue(dev string) error {
-	return change(dev, "have no queue in front of it", func(l netlink.Link) error {
+	return change(dev, "set its qdisc to noqueue", func(l netlink.Link) error {
 		err := netlink.QdiscReplace(&netlink.GenericQdisc{
 			QdiscAttrs: netlink.QdiscAttrs{LinkIndex: l.Attrs().Index, Parent: netlink.HANDLE_ROOT}, QdiscType: "noqueue",
 		})
-		if errors.Is(err, unix.EOPNOTSUPP) || errors.Is(err, unix.ENOENT) { // a kernel without traffic control, or without this
+		if errors.Is(err, unix.EOPNOTSUPP) || errors.Is(err, unix.ENOENT) { // the kernel lacks tc or noqueue
 			return nil
 		}
 		return err
 	})
 }
 
-// AddAddress gives the device an address; p keeps its host bits. That the device has it already is no error.
+// AddAddress assigns an address to the device; p includes the host bits. It is idempotent.
 //
-// Duplicate address detection is left out (RFC 4862, section 5.4, leaves the choice to the administrator): addresses
-// are assigned centrally, and an overlay whose peers are not up yet would answer "no duplicate" after a second
-// in which the address cannot be used.
+// Duplicate address detection is off, as RFC 4862, section 5.4 permits. Addresses are assigned centrally. DAD would
+// block the address for a second, and would find nothing while the peers are not up yet.
 func AddAddress(dev string, p netip.Prefix) error {
 	if !p.IsValid() {
 		return fmt.Errorf("device %q: add an address: %v is not an address with a prefix length", dev, p)
@@ -97,22 +96,22 @@ func AddAddress(dev string, p netip.Prefix) error {
 	return change(dev, fmt.Sprintf("add the address %v", p), func(l netlink.Link) error {
 		err := netlink.AddrReplace(l, a)
 		if p.Addr().Is6() && (errors.Is(err, unix.EACCES) || errors.Is(err, unix.EINVAL)) {
-			// What the kernel answers where IPv6 is off, by sysctl or for an MTU below 1280.
+			// The kernel returns these if a sysctl or an MTU below 1280 has disabled IPv6.
 			return fmt.Errorf("%w: IPv6 is off on this device: raise its MTU to 1280 or set net.ipv6.conf.%s.disable_ipv6 to 0", err, dev)
 		}
 		return err
 	})
 }
 
-// SetGSOMaxSize limits the superframes that the device is handed, over IPv4 and IPv6 alike, to that many bytes,
-// their network and transport headers included. The error is ErrNoGSOMaxSize where this cannot be had.
+// SetGSOMaxSize limits the size of IPv4 and IPv6 superframes on the device, including their network and transport
+// headers. The error wraps ErrNoGSOMaxSize if the size is not supported.
 func SetGSOMaxSize(dev string, bytes int) error {
 	what := fmt.Sprintf("set its gso_max_size to %d", bytes)
 	err := change(dev, what, func(l netlink.Link) error {
 		if err := netlink.LinkSetGSOMaxSize(l, bytes); err != nil {
 			return err
 		}
-		// Since Linux 6.3 there is a limit of its own for IPv4. Older kernels pass over what they do not know.
+		// Linux 6.3 added a separate limit for IPv4. Older kernels ignore the attribute.
 		return netlink.LinkSetGSOIPv4MaxSize(l, bytes)
 	})
 	if errors.Is(err, unix.EINVAL) || errors.Is(err, unix.EOPNOTSUPP) || errors.Is(err, unix.ERANGE) {
@@ -121,10 +120,10 @@ func SetGSOMaxSize(dev string, bytes int) error {
 	if err != nil {
 		return err
 	}
-	// The kernel says nothing about attributes that it does not know, so what counts is what it has now.
+	// The kernel silently ignores unknown attributes, so read the values back.
 	l, err := linkByName(dev)
 	if err != nil {
-		return fmt.Errorf("device %q: %s: look whether it was: %w", dev, what, err)
+		return fmt.Errorf("device %q: %s: read it back: %w", dev, what, err)
 	}
 	v6, v4 := l.Attrs().GSOMaxSize, l.Attrs().GSOIPv4MaxSize
 	if v6 != uint32(bytes) || v4 != 0 && v4 != uint32(bytes) { // 0: there is one limit for both
@@ -133,9 +132,8 @@ func SetGSOMaxSize(dev string, bytes int) error {
 	return nil
 }
 
-// Stats returns how many frames the kernel has dropped on the device since it was made: rxDropped of those that
-// it took from the device, txDropped of those that it was to give to it. For a TAP the latter are those
-// that did not fit its queue and that nobody has read.
+// Stats returns the RX and TX drop counters of a device. On a TAP, TX drops are frames that overflowed the queue to its
+// reader.
 func Stats(dev string) (rxDropped, txDropped uint64, err error) {
 	l, err := linkByName(dev)
 	if err != nil {
@@ -148,7 +146,7 @@ func Stats(dev string) (rxDropped, txDropped uint64, err error) {
 	return s.RxDropped, s.TxDropped, nil
 }
 
-// change looks the device up and does something to it. what completes the error.
+// change looks up a device and applies do to it. what describes the operation in errors.
 func change(dev, what string, do func(netlink.Link) error) error {
 	l, err := linkByName(dev)
 	if err == nil {
@@ -181,7 +179,7 @@ func getLink(dev string) (netlink.Link, error) {
 	return netlink.LinkByName(dev)
 }
 
-// linkByName finds a device by its name proper. netlink.LinkByName would take an alternative name, too.
+// linkByName finds a device by its primary name. netlink.LinkByName also matches alternative names.
 func linkByName(dev string) (netlink.Link, error) {
 	l, err := getLink(dev)
 	var missing netlink.LinkNotFoundError

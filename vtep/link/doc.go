@@ -2,17 +2,17 @@
 // and the source address for a peer and reports changes, configures TAPs and containers' interfaces, and names the
 // owner of a device or port that is taken.
 //
-// A Sandbox is a network namespace with the bridge of one network. It keeps frames away from the host's packet
-// filters, and outlives the daemon by its name in /run/netns. A veth pair connects each container to it. A Layout is
-// the wanted state of a sandbox, which Repair restores. A Relay is a veth pair between a sandbox and the host, only
-// for packets that BPF programs redirect.
+// A Sandbox is a network namespace with the bridge of one network. It keeps frames away from the host's packet filters,
+// and outlives the daemon because it is mounted in /run/netns. A veth pair connects each container to it. A Layout is
+// the desired state of a sandbox, which Repair restores. A Relay is the transit veth pair between a sandbox and the
+// host, used only for packets that BPF programs redirect.
 //
 // Where to look:
 //
 //   - the host's side: device.go, route.go, watch.go, station.go (TAPs), owner.go, reserve.go (published ports),
 //     forwarding.go, router.go (gateway interfaces)
 //   - sandboxes: sandbox.go, bridge.go, relay.go, sandbox_watch.go
-//   - containers: veth.go and container.go (addresses, MTU, routes), handover.go (interfaces that a container tool
+//   - containers: veth.go and container.go (addresses, MTU, routes), handover.go (interfaces that a container runtime
 //     moves), defaultroute.go, apart.go, routesize.go, observer.go
 //   - for operators: inspect.go, filtered.go, overlap.go, uplink.go, overhear.go
 //

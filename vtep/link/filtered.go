@@ -9,8 +9,8 @@ import (
 	"strings"
 )
 
-// FilteredBySource returns how many packets the kernel has dropped in this process's network namespace because the
-// route back to their source uses another device (IPReversePathFilter); 0 if it does not say.
+// FilteredBySource returns the number of packets that rp_filter has dropped in this process's network namespace
+// (IPReversePathFilter), or 0 if the counter is unavailable.
 func FilteredBySource() uint64 {
 	b, err := os.ReadFile("/proc/net/netstat")
 	if err != nil {
@@ -34,7 +34,7 @@ func FilteredBySource() uint64 {
 	return 0
 }
 
-// FilterBySource returns the devices of this process's network namespace that drop such packets: those with strict rp_filter.
+// FilterBySource returns the devices with strict rp_filter in this process's network namespace.
 func FilterBySource() (devices []string) {
 	const conf, strict = "net/ipv4/conf/", "1"
 	all, _ := os.ReadDir("/proc/sys/" + conf)

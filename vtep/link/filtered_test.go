@@ -9,7 +9,7 @@ import (
 	"github.com/overlayd/overlayd/vtep/link/linktest"
 )
 
-// TestFilterBySource looks which devices are named, of which the larger of two values decides.
+// TestFilterBySource checks that the larger of the global and per-device rp_filter values applies.
 func TestFilterBySource(t *testing.T) {
 	linktest.Enter(t)
 	addVeth(t, "eth0", "far0")

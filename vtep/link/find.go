@@ -31,7 +31,7 @@ func (n *Namespace) Identity() (Identity, error) {
 	defer n.mu.RUnlock()
 	var st unix.Stat_t
 	if err := unix.Fstat(n.fd, &st); err != nil {
-		return Identity{}, fmt.Errorf("look at network namespace %s: %w", n.path, err)
+		return Identity{}, fmt.Errorf("stat network namespace %s: %w", n.path, err)
 	}
 	return Identity{Cookie: n.id, Inode: st.Ino}, nil
 }
@@ -81,7 +81,7 @@ func eachNamespace(f func(nameOrPath string, inode uint64) bool) {
 		path := filepath.Join("/proc", p.Name(), "ns/net")
 		to, err := os.Readlink(path)
 		if err != nil {
-			continue // it has ended
+			continue // the process has exited
 		}
 		inode, err := strconv.ParseUint(strings.TrimSuffix(strings.TrimPrefix(to, "net:["), "]"), 10, 64)
 		if err == nil && !visit(path, inode) {
@@ -90,15 +90,15 @@ func eachNamespace(f func(nameOrPath string, inode uint64) bool) {
 	}
 }
 
-// Survivor is an interface that a daemon which has ended gave to a container.
+// Survivor is a container interface left by an earlier daemon.
 type Survivor struct {
 	VNI   addr.VNI
 	ID    string // as in Veth
 	NetNS string // a name or a path of the container's network namespace
 }
 
-// Survivors returns the interfaces of containers that have an end in a sandbox of host. Containers without a name and a process
-// are left out. So are the known IDs, because the search for each container tries all namespaces.
+// Survivors returns the container interfaces in the sandboxes of host. It skips containers whose namespace has neither
+// a name nor a process. It also skips the known IDs, because locating a container scans all namespaces.
 func Survivors(host uint64, known map[string]bool) ([]Survivor, error) {
 	vnis, err := Sandboxes(host)
 	errs := []error{err}
@@ -119,7 +119,7 @@ func Survivors(host uint64, known map[string]bool) ([]Survivor, error) {
 }
 
 func (s *Sandbox) survivors(vni addr.VNI, known map[string]bool) (out []Survivor, err error) {
-	in := map[int][]string{} // by the number that the container's namespace has in the sandbox
+	in := map[int][]string{} // by the nsid of the container's namespace in the sandbox
 	err = s.Do(func() error {
 		links, err := whole(netlink.LinkList)
 		if err != nil {
@@ -147,8 +147,8 @@ func (s *Sandbox) survivors(vni addr.VNI, known map[string]bool) (out []Survivor
 	return out, err
 }
 
-// NamespacesByID returns a name or a path for each network namespace that has one of the IDs in that of the calling thread, as
-// `ip link` shows them for veths. It leaves out those without a name and a process.
+// NamespacesByID resolves nsids of the calling thread's namespace, which `ip link` shows as link-netnsid, to names or
+// paths. It omits namespaces that have neither a name nor a process.
 func NamespacesByID(ids ...int) map[int]string {
 	out := map[int]string{}
 	if len(ids) == 0 {
@@ -161,7 +161,7 @@ func NamespacesByID(ids ...int) map[int]string {
 		}
 		fd, err := unix.Open(path, unix.O_RDONLY|unix.O_NONBLOCK|unix.O_CLOEXEC, 0)
 		if err != nil {
-			return true // it has ended
+			return true // the namespace is gone
 		}
 		defer unix.Close(fd)
 		if id, err := netlink.GetNetNsIdByFd(fd); err == nil && slices.Contains(ids, id) {

@@ -9,11 +9,11 @@ import (
 	"github.com/vishvananda/netlink"
 )
 
-// ForeignUplinks lists the default routes of the namespace by devices that somebody else gave it: physical ones, and veths, macvlans
-// and the like whose other side is in the namespace of the calling thread. A container cannot create such a device. Interfaces of
-// overlayd do not count, since their other side is in a sandbox.
+// ForeignUplinks lists the namespace's default routes through devices that another program provided: physical devices,
+// and veths, macvlans and the like whose peer or parent is in the calling thread's namespace. A container cannot create
+// such a device. overlayd's interfaces do not count, because their peer is in a sandbox.
 //
-// For each route it returns the name of the other side, or of the bridge that this is a port of; "" for a physical device.
+// For each route it returns the name of the peer or parent, or of its bridge; "" for a physical device.
 func (n *Namespace) ForeignUplinks() (names []string, err error) {
 	host, err := OpenNamespace(threadNamespace)
 	if err != nil {
@@ -34,7 +34,7 @@ func (n *Namespace) ForeignUplinks() (names []string, err error) {
 			if index == 0 || !isDefault(&r) {
 				continue
 			}
-			l, err := netlink.LinkByIndex(index) // which makes the kernel number the other side's namespace
+			l, err := netlink.LinkByIndex(index) // makes the kernel assign an nsid to the peer's namespace
 			if err != nil {
 				return err
 			}

@@ -12,17 +12,17 @@ import (
 	"sync"
 )
 
-// borrowed is the value of a forwarding sysctl that is on for overlayd's containers only. The kernel forwards at any value but 0.
-// Docker, CNI plugins and operators write 1 when they need forwarding, so the value tells whose it is, also after a restart. Docker
-// sets the policy of FORWARD to DROP only if it finds another value than 1.
+// borrowed is the value of a forwarding sysctl that is on only for overlayd's containers. Any non-zero value enables
+// forwarding. Docker, CNI plugins and operators write 1, so the value identifies the owner, even after a restart.
+// Docker sets the FORWARD policy to DROP only if it finds a value other than 1.
 const borrowed = "2"
 
-// forwardingMu is held while a sysctl for all devices is read or written. The kernel does not order its writers: one that finds the
-// RTNL lock taken shows its value for a moment, takes it back and starts again. If a second one writes the same value just then,
-// both see no change. The sysctl is then on, no device forwards, and nothing that reads the sysctl can tell.
+// forwardingMu serialises access to the global forwarding sysctls, to avoid a kernel race. A writer that finds the RTNL
+// lock taken stores its value briefly, reverts it and restarts. If a second writer stores the same value just then,
+// both see no change. The sysctl then reads as on, but no device forwards.
 var forwardingMu sync.Mutex
 
-// forwardingOf returns the sysctl that turns forwarding on for all devices, and the folder with the settings of each.
+// forwardingOf returns the global forwarding sysctl of a family, and the directory of its per-device settings.
 func forwardingOf(six bool) (all, conf string) {
 	if six {
 		return "net/ipv6/conf/all/forwarding", "net/ipv6/conf"
@@ -30,16 +30,16 @@ func forwardingOf(six bool) (all, conf string) {
 	return "net/ipv4/ip_forward", "net/ipv4/conf"
 }
 
-// sysctl returns the value of a kernel variable, or "" if there is none.
+// sysctl returns the value of a sysctl, or "" if it does not exist.
 func sysctl(name string) string {
 	value, _ := os.ReadFile("/proc/sys/" + name) // such as in a kernel without IPv6
 	return strings.TrimSpace(string(value))
 }
 
-// BorrowForwarding turns on IP forwarding of one family on a host that is not meant to be a router, and reports whether it was
-// off. ForwardingBorrowed is true afterwards, until somebody else turns forwarding on. A host that already forwards, also on single
-// devices, keeps routing for everybody. The kernel ignores router advertisements on a host that forwards, so devices that use them
-// get accept_ra=2.
+// BorrowForwarding turns on IP forwarding for one family on a host that is not meant to be a router, and reports
+// whether it was off. ForwardingBorrowed is then true until another program turns forwarding on. A host that already
+// forwards, even on single devices, remains a general router. The kernel ignores router advertisements while it
+// forwards, so devices that use them get accept_ra=2.
 func BorrowForwarding(six bool) (changed bool, err error) { return startForwarding(six, true) }
 
 // ForwardingBorrowed reports whether only BorrowForwarding has turned forwarding on.

@@ -11,20 +11,20 @@ import (
 )
 
 const (
-	groPattern = "overlayd-gro%d" // the kernel chooses the number, so several daemons get along on one host
+	groPattern = "overlayd-gro%d" // the kernel chooses the number, so several daemons can share a host
 	groInside  = "gro0"
 	groAlias   = "overlayd joins TCP segments here"
 	featureGRO = "rx-gro"
 )
 
-// GRODevice is a veth pair whose end on the host joins the TCP segments that it receives (generic receive offload). The
-// other end is in a network namespace without a name, so the pair ends with the process.
+// GRODevice is a veth pair whose host end coalesces TCP segments by generic receive offload. The other end is in an
+// anonymous network namespace, so the pair is removed when the process exits.
 type GRODevice struct {
 	*Namespace          // of the other end; Close removes the pair
 	Inside, Outside int // indices of the ends, in that namespace and on the host
 }
 
-// OpenGRODevice makes the pair. The host is the network namespace of the calling thread.
+// OpenGRODevice creates the pair. The host is the network namespace of the calling thread.
 func OpenGRODevice(queues int) (*GRODevice, error) {
 	n, err := newNamespace()
 	if err != nil {
@@ -49,7 +49,7 @@ func (d *GRODevice) open(queues int) error {
 			return err
 		}
 		d.Inside, d.Outside = l.Attrs().Index, l.Attrs().ParentIndex
-		// A veth joins only what an end without TSO has sent (veth_skb_is_eligible_for_gro).
+		// A veth applies GRO only if its peer has TSO off (veth_skb_is_eligible_for_gro).
 		return prepareGROEnd(l, map[string]bool{
 			"tx-tcp-segmentation": false, "tx-tcp6-segmentation": false, "tx-tcp-ecn-segmentation": false, "tx-tcp-mangleid-segmentation": false,
 		})
@@ -77,7 +77,7 @@ func prepareGROEnd(l netlink.Link, features map[string]bool) error {
 	return err
 }
 
-// Works reports whether the end on the host is there, up, and takes packets of any size.
+// Works reports whether the host end exists, is up and has the maximum MTU.
 func (d *GRODevice) Works() bool {
 	l, err := netlink.LinkByIndex(d.Outside)
 	return err == nil && l.Attrs().MTU == relayMTU && Connects(d.Outside)

@@ -11,10 +11,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Offer makes a veth with one end in the sandbox and the other, called v.Interface, in the namespace of the calling
-// thread. A container tool then moves that end into a container, and sets its name and addresses. A veth of this ID
-// that exists already is kept, wherever its other end is. If v.Interface is "", Offer makes none, and returns
-// ErrNotConnected if there is none.
+// Offer creates a veth with one end in the sandbox and the other, called v.Interface, in the calling thread's
+// namespace. A container runtime then moves that end into a container and configures it. An existing veth with this ID
+// is kept, wherever its other end is. If none exists and v.Interface is "", Offer returns ErrNotConnected.
 func (s *Sandbox) Offer(v Veth) (out Connected, err error) {
 	out.Interface = v.Interface
 	if there, err := s.Has(v.ID); there || err != nil {
@@ -47,18 +46,17 @@ func IsHere(device, mac string) bool {
 	return err == nil && l.Attrs().HardwareAddr.String() == mac
 }
 
-// Given is what a container tool has set on an offered interface.
+// Given is the configuration that a container runtime has applied to an offered interface.
 type Given struct {
-	Addresses []netip.Prefix // of those that the endpoint has
-	Gateways  []netip.Addr   // of default routes by the interface
+	Addresses []netip.Prefix // the subset of the endpoint's addresses that it assigned
+	Gateways  []netip.Addr   // next hops of the interface's default routes
 }
 
-// Resize updates the MTU and the other sizes of an offered interface: in the network namespace with the path netns
-// or, while no tool has moved it there, in that of the calling thread. The error is ErrNotConnected if there is no
-// such veth.
+// Resize updates the MTU, queue length and GSO size of an offered interface. It looks in the network namespace at
+// netns, and then in the calling thread's. The error is ErrNotConnected if the veth does not exist.
 //
-// In netns it also compares the interface with v.Given. If something is missing, it sets Connected.Lacks, and with
-// v.Again it restores it. It adds the routes of v.OnLink that the tool has not added.
+// In netns it also compares the interface with v.Given. Missing configuration sets Connected.Lacks, or is restored if
+// v.Again is set. Resize adds any missing routes of v.OnLink.
 func (s *Sandbox) Resize(netns string, v Veth) (out Connected, err error) {
 	for _, path := range []string{netns, threadNamespace} {
 		c, err := OpenNamespace(path)
@@ -94,10 +92,10 @@ func (s *Sandbox) Resize(netns string, v Veth) (out Connected, err error) {
 	return out, fmt.Errorf("%w than %s: its container is about to start or to end", ErrMoved, netns)
 }
 
-// toolMetric is the highest metric that the kernel gives to a route for which a tool names none (IP6_RT_PRIO_USER).
+// toolMetric is the highest default metric of a route added by a container runtime (IP6_RT_PRIO_USER).
 const toolMetric = 1024
 
-// given compares the interface with what a tool has set on it. The first time it only notes the present state.
+// given compares the interface with the runtime's configuration. The first call only records the current state.
 func (r *repair) given(l netlink.Link, v Veth, out *Connected) {
 	a := l.Attrs()
 	if out.Given = v.Given; a.RawFlags&unix.IFF_UP == 0 {
@@ -121,7 +119,7 @@ func (r *repair) given(l netlink.Link, v Veth, out *Connected) {
 		r.fail(fmt.Errorf("device %q: list its routes: %w", a.Name, err))
 		return
 	}
-	// A tool adds these routes to one interface at most. Adding them to the others is no repair.
+	// A runtime adds these routes to at most one interface. Adding them to the others does not count as a repair.
 	extra := repair{}
 	for _, to := range v.OnLink {
 		extra.onLink(l, to, toolMetric+a.Index, v.MTU, routes)
@@ -134,7 +132,7 @@ func (r *repair) given(l netlink.Link, v Veth, out *Connected) {
 		}
 		is := hasAddress(have, l, p)
 		lacks.do(is, addressOf(p, a.Name), func() error { return AddAddress(a.Name, p) })
-		if is { // or else the kernel makes the route with it
+		if is { // otherwise adding the address creates the route
 			lacks.subnet(l, p, v.MTU, routes)
 		}
 	}
@@ -145,7 +143,7 @@ func (r *repair) given(l netlink.Link, v Veth, out *Connected) {
 			r.fail(err)
 			return
 		}
-		if d != nil { // by another interface, if the tool has chosen that
+		if d != nil { // the runtime may have chosen another interface
 			if g, ok := netip.AddrFromSlice(d.Gw); ok && d.LinkIndex == a.Index {
 				out.Given.Gateways = append(out.Given.Gateways, g.Unmap())
 			}
@@ -153,7 +151,7 @@ func (r *repair) given(l netlink.Link, v Veth, out *Connected) {
 		}
 		for _, g := range v.Given.Gateways {
 			if g.Is4() == family.Is4() {
-				lacks.gateway(l, g, 0, false, out) // with the metric that a tool gives it
+				lacks.gateway(l, g, 0, false, out) // with the default metric, like the runtime
 				out.Given.Gateways = append(out.Given.Gateways, g)
 			}
 		}
@@ -167,8 +165,8 @@ func (r *repair) given(l netlink.Link, v Veth, out *Connected) {
 // ErrMoved means that the container's end of a veth is in another namespace.
 var ErrMoved = errors.New("the interface is in another network namespace")
 
-// farEnd returns the index in c of the interface whose other end is in the sandbox. It is ErrNotConnected if there is no
-// such veth, and ErrMoved if it leads to another namespace.
+// farEnd returns the index in c of the container end of a veth. The error is ErrNotConnected if the veth does not
+// exist, and ErrMoved if that end is in another namespace.
 func (s *Sandbox) farEnd(c *Namespace, id string) (index int, err error) {
 	err = s.Do(func() error {
 		l, err := linkByName(HostEnd(id))
@@ -178,12 +176,12 @@ func (s *Sandbox) farEnd(c *Namespace, id string) (index int, err error) {
 		if err != nil {
 			return err
 		}
-		// Numbers of devices mean nothing in another namespace, so that it takes the number of that, too.
+		// An interface index is unique only within a namespace, so compare the nsid too.
 		c.mu.RLock()
 		defer c.mu.RUnlock()
 		number, err := netlink.GetNetNsIdByFd(c.fd)
 		if err != nil {
-			return fmt.Errorf("number network namespace %s: %w", c.path, err)
+			return fmt.Errorf("read the nsid of network namespace %s: %w", c.path, err)
 		}
 		if l.Attrs().NetNsID != number || number < 0 || l.Attrs().ParentIndex <= 0 {
 			return ErrMoved
@@ -194,7 +192,7 @@ func (s *Sandbox) farEnd(c *Namespace, id string) (index int, err error) {
 	return index, err
 }
 
-// setGSOMaxSize sets the size where it is known and can be set.
+// setGSOMaxSize is SetGSOMaxSize, but ignores a zero or unsupported size.
 func setGSOMaxSize(device string, size int) error {
 	if size == 0 {
 		return nil

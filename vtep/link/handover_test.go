@@ -15,7 +15,7 @@ import (
 	"github.com/overlayd/overlayd/vtep/link/netname"
 )
 
-// A container tool takes an interface, renames it, and gives it back, as the Docker engine does. Its MTU follows wherever it
+// A container runtime takes an interface, renames it, and gives it back, as the Docker engine does. Its MTU follows wherever it
 // is, and nothing else of it changes.
 func TestOfferedInterface(t *testing.T) {
 	linktest.Enter(t)

@@ -68,8 +68,7 @@ func (c *Namespace) Look(index int) (out Inside, err error) {
 	return out, err
 }
 
-// PortState returns why a device of the sandbox, which should be a port of its bridge, passes no frames; "" if it
-// does.
+// PortState returns why a bridge port of the sandbox cannot forward, or "" if it can.
 func (s *Sandbox) PortState(device string) (why string, err error) {
 	err = s.Do(func() error {
 		l, err := linkByName(device)
@@ -81,26 +80,26 @@ func (s *Sandbox) PortState(device string) (why string, err error) {
 		case l.Attrs().RawFlags&unix.IFF_UP == 0:
 			why = "it is down"
 		case l.Attrs().MasterIndex == 0:
-			why = "it is no port of the bridge"
+			why = "it is not a port of the bridge"
 		}
 		return nil
 	})
 	return why, err
 }
 
-// Way is how a network namespace sends packets to one address.
+// Way is the result of a route and neighbour lookup in a network namespace.
 type Way struct {
 	Device  string
 	Src     netip.Addr // the source address that the kernel chooses
-	NextHop netip.Addr // whose MAC address the frame gets
+	NextHop netip.Addr // the gateway, or the destination if it is on-link
 	MTU     int        // of the route, or else of the device
-	Here    bool       // the address is one of the namespace itself
-	MAC     addr.MAC   // of NextHop, as the kernel knows it; zero = it has to ask
-	Stated  bool       // somebody has set that MAC, and the kernel does not check it
+	Here    bool       // the destination is a local address
+	MAC     addr.MAC   // of NextHop, from the neighbour table; zero = unresolved
+	Stated  bool       // the neighbour entry is static
 }
 
-// WayTo asks the kernel how it would send to dst, from src unless that is the zero Addr. The error wraps the kernel's answer, such as
-// ENETUNREACH, or EINVAL for a route that throws packets away.
+// WayTo looks up the route to dst, from src unless that is the zero Addr. The error wraps the kernel's errno, such as
+// ENETUNREACH, or EINVAL for a blackhole route.
 func (c *Namespace) WayTo(src, dst netip.Addr) (Way, error) {
 	var w Way
 	err := c.Do(func() error {
@@ -129,11 +128,11 @@ func (c *Namespace) WayTo(src, dst netip.Addr) (Way, error) {
 	return w, nil
 }
 
-// neighbor notes which MAC address the kernel has for the next hop.
+// neighbor fills in the next hop's MAC address from the neighbour table.
 func (w *Way) neighbor(device int) error {
 	all, err := whole(func() ([]netlink.Neigh, error) { return netlink.NeighList(device, familyOf(w.NextHop)) })
 	if err != nil {
-		return fmt.Errorf("list whom it knows by their MAC address: %w", err)
+		return fmt.Errorf("list the neighbour table: %w", err)
 	}
 	const known = netlink.NUD_PERMANENT | netlink.NUD_NOARP | netlink.NUD_REACHABLE | netlink.NUD_STALE | netlink.NUD_DELAY | netlink.NUD_PROBE
 	for _, n := range all {
@@ -153,8 +152,8 @@ func (c *Namespace) Listens(udp bool, at netip.AddrPort) (is bool, err error) {
 	return is, err
 }
 
-// Filters reports whether rp_filter drops packets from src that arrive by a device, because the route back is another
-// one or missing.
+// Filters reports whether rp_filter drops packets from src that arrive on device, because the reverse route is missing
+// or uses another device.
 func (c *Namespace) Filters(device string, src netip.Addr, back Way, noWay error) (is bool, err error) {
 	if !src.Is4() {
 		return false, nil
@@ -164,7 +163,7 @@ func (c *Namespace) Filters(device string, src netip.Addr, back Way, noWay error
 		for _, name := range []string{"all", device} {
 			b, err := os.ReadFile(filepath.Join("/proc/sys/net/ipv4/conf", name, "rp_filter"))
 			if err != nil {
-				return fmt.Errorf("look whether it filters by source: %w", err)
+				return fmt.Errorf("read rp_filter: %w", err)
 			}
 			n, _ := strconv.Atoi(strings.TrimSpace(string(b)))
 			level = max(level, n)

@@ -227,13 +227,13 @@ func TestSetGSOMaxSize(t *testing.T) {
 	if a := l.Attrs(); a.GSOMaxSize != 62000 || a.GSOIPv4MaxSize != 62000 && a.GSOIPv4MaxSize != 0 {
 		t.Errorf("gso_max_size %d, for IPv4 %d", a.GSOMaxSize, a.GSOIPv4MaxSize)
 	}
-	// More than a TAP takes is the error that callers go on from.
+	// A size above the TAP's limit returns the non-fatal error.
 	if err := SetGSOMaxSize("tap0", 1<<24); !errors.Is(err, ErrNoGSOMaxSize) {
 		t.Errorf("16 MB: %v", err)
 	}
 }
 
-// A TAP that nobody reads fills up; what the kernel drops then is what Stats says.
+// Stats reports the overflow drops of an unread TAP.
 func TestStatsCountsOverflow(t *testing.T) {
 	linktest.Enter(t)
 	openTAP(t, "tap0")

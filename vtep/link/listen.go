@@ -19,7 +19,7 @@ func (s *Sandbox) Listen(port uint16) (net.PacketConn, net.Listener, error) {
 	)
 	at := ":" + strconv.Itoa(int(port))
 	err := s.Do(func() (err error) {
-		// Nobody else is in here, so a daemon without CAP_NET_BIND_SERVICE may use low ports, too.
+		// Allow low ports without CAP_NET_BIND_SERVICE. That is safe, because only overlayd uses the sandbox.
 		if err := setting("net/ipv4/ip_unprivileged_port_start", "0"); err != nil {
 			return err
 		}

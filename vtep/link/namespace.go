@@ -55,12 +55,12 @@ func OpenNamespace(nameOrPath string) (*Namespace, error) {
 	return n, nil
 }
 
-// openNamed opens the network namespace with this name: in this mount namespace, or in the one in which names
-// persist, if they do not reach this one.
+// openNamed opens a named network namespace. If its mount has not propagated here, openNamed tries the mount namespace
+// in which names persist.
 func openNamed(name string) (*Namespace, error) {
 	path := filepath.Join(netname.Dir, name)
 	n, err := openNamespace(path)
-	if errors.Is(err, ErrNoNamespace) && unix.Access(path, unix.F_OK) == nil { // both see the same files, but other mounts
+	if errors.Is(err, ErrNoNamespace) && unix.Access(path, unix.F_OK) == nil { // the file is visible, but not its mount
 		if root, ok := netname.Elsewhere(); ok {
 			if n, err := openNamespace(root + path); err == nil {
 				return n, nil
@@ -79,10 +79,10 @@ func openNamespace(path string) (*Namespace, error) {
 	case unix.ENOENT, unix.ENOTDIR, unix.ESRCH:
 		return nil, fmt.Errorf("%w: nothing is at %s", ErrNoNamespace, path)
 	default:
-		return nil, fmt.Errorf("look at %s: %w", path, err)
+		return nil, fmt.Errorf("stat %s: %w", path, err)
 	}
 	if fs.Type != unix.NSFS_MAGIC {
-		return nil, fmt.Errorf("%w: %s is no namespace", ErrNoNamespace, path)
+		return nil, fmt.Errorf("%w: %s is not a namespace", ErrNoNamespace, path)
 	}
 	fd, err := unix.Open(path, unix.O_RDONLY|unix.O_CLOEXEC, 0)
 	if err != nil {
@@ -98,7 +98,7 @@ func openNamespace(path string) (*Namespace, error) {
 	return n, nil
 }
 
-// newNamespace makes a network namespace without a name.
+// newNamespace creates a network namespace without a name.
 func newNamespace() (n *Namespace, err error) {
 	err = onThread(func() (err error) {
 		if err := unix.Unshare(unix.CLONE_NEWNET); err != nil {
@@ -117,17 +117,17 @@ func (n *Namespace) ID() uint64 { return n.id }
 func NamespaceID() (uint64, error) {
 	fd, err := unix.Socket(unix.AF_UNIX, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
-		return 0, fmt.Errorf("name the network namespace: make a socket: %w", err)
+		return 0, fmt.Errorf("identify the network namespace: create a socket: %w", err)
 	}
 	defer unix.Close(fd)
 	id, err := unix.GetsockoptUint64(fd, unix.SOL_SOCKET, unix.SO_NETNS_COOKIE)
 	if err == nil {
 		return id, nil
 	}
-	// Before Linux 5.14 the number of its inode has to do, which is given to another once this one is gone.
+	// Before Linux 5.14, fall back to the inode number, which a later namespace may reuse.
 	var st unix.Stat_t
 	if err := unix.Stat(threadNamespace, &st); err != nil {
-		return 0, fmt.Errorf("name the network namespace: %w", err)
+		return 0, fmt.Errorf("identify the network namespace: %w", err)
 	}
 	return st.Ino, nil
 }
@@ -154,7 +154,7 @@ func (n *Namespace) withFD(f func(fd int) error) error {
 	return f(n.fd)
 }
 
-// addVeth makes a veth pair with one end in the namespace of the calling thread and the other, called peer, in n. Both
+// addVeth creates a veth pair with one end in the namespace of the calling thread and the other, called peer, in n. Both
 // ends get the MTU and the queues of attrs.
 func (n *Namespace) addVeth(attrs netlink.LinkAttrs, peer string) error {
 	return n.withFD(func(fd int) error {
@@ -164,7 +164,7 @@ func (n *Namespace) addVeth(attrs netlink.LinkAttrs, peer string) error {
 	})
 }
 
-// Close lets go of the namespace. Further calls do nothing.
+// Close releases the namespace. Further calls do nothing.
 func (n *Namespace) Close() error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -204,7 +204,7 @@ func onThread(f func() error) error {
 	return <-result
 }
 
-// privilegeHint says what the operator can do about a refusal.
+// privilegeHint returns advice to append to a permission error, or "".
 func privilegeHint(err error) string {
 	if errors.Is(err, unix.EPERM) {
 		return ": run as root, or with CAP_SYS_ADMIN and CAP_NET_ADMIN"

@@ -15,7 +15,7 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// addVeth makes a pair of devices, gives the first addresses, and brings both up.
+// addVeth creates a pair of devices, gives the first addresses, and brings both up.
 func addVeth(t *testing.T, name, peer string, addresses ...string) {
 	t.Helper()
 	err := netlink.LinkAdd(&netlink.Veth{LinkAttrs: netlink.LinkAttrs{Name: name, MTU: 1500}, PeerName: peer})

@@ -15,15 +15,15 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Observer reports changes in the network namespaces of containers. It has its own namespace, which gives a number to
-// each observed one, so that the kernel passes their messages on to it. A socket in a container's namespace would
-// keep that namespace from ending.
+// Observer reports changes in the network namespaces of containers. It listens with NETLINK_LISTEN_ALL_NSID in its own
+// namespace, where each observed namespace has an nsid. A socket inside a container's namespace would keep that
+// namespace alive.
 type Observer struct {
 	*Watching
 	at *Namespace
 
 	mu      sync.Mutex
-	numbers map[int]uint64 // IDs of the namespaces
+	numbers map[int]uint64 // namespace IDs by nsid
 }
 
 // Observe starts an observer of the namespaces that Add names. It calls changed with the ID of a namespace soon after
@@ -67,15 +67,15 @@ func (o *Observer) Add(c *Namespace) error {
 		return err
 	})
 	if err != nil || number < 0 {
-		return fmt.Errorf("observe %s: number it: %w", c.path, errors.Join(err, os.ErrInvalid))
+		return fmt.Errorf("observe %s: assign an nsid: %w", c.path, errors.Join(err, os.ErrInvalid))
 	}
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	o.numbers[number] = c.id // the number may have been that of another one, which has ended
+	o.numbers[number] = c.id // the nsid may be reused from a deleted namespace
 	return nil
 }
 
-// Close ends what Observe began.
+// Close stops the observer.
 func (o *Observer) Close() error {
 	o.Watching.Close()
 	return o.at.Close()
@@ -84,11 +84,11 @@ func (o *Observer) Close() error {
 // passedOn reads netlink messages from other namespaces.
 type passedOn struct {
 	*os.File
-	from int // number of the namespace that the last message came from; -1 = its own
+	from int // nsid of the last message's origin; -1 = the socket's own namespace
 	rest []byte
 }
 
-// subscribePassedOn opens a socket that gets what all namespaces say that are numbered in that of the thread.
+// subscribePassedOn opens a socket for the notifications of all namespaces that have an nsid in the thread's namespace.
 func subscribePassedOn() (*passedOn, error) {
 	f, err := subscribe(unix.NETLINK_ROUTE, containerGroups)
 	if err != nil {

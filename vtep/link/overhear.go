@@ -12,14 +12,14 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Ear receives copies of the frames that pass a device, in both directions.
+// Ear is a packet socket that captures the frames of a device in both directions.
 type Ear struct{ f *os.File }
 
-// Overhear returns copies of the frames that pass a device of the namespace and that the filter takes.
+// Overhear opens a packet socket with a filter on a device of the namespace.
 func (c *Namespace) Overhear(device string, filter []bpf.Instruction) (*Ear, error) {
 	raw, err := bpf.Assemble(filter)
 	if err != nil {
-		return nil, fmt.Errorf("device %q: listen to its packets: %w", device, err)
+		return nil, fmt.Errorf("device %q: assemble the packet filter: %w", device, err)
 	}
 	var e *Ear
 	err = c.Do(func() error {
@@ -47,13 +47,13 @@ func (c *Namespace) Overhear(device string, filter []bpf.Instruction) (*Ear, err
 		if e != nil {
 			e.Close()
 		}
-		return nil, fmt.Errorf("device %q: listen to its packets: %w", device, err)
+		return nil, fmt.Errorf("device %q: open a packet socket: %w", device, err)
 	}
 	return e, nil
 }
 
-// Read returns the length of the next frame, the beginning of which it writes to b. Close ends it.
+// Read reads the next frame into b, truncating it if necessary. Close interrupts it.
 func (e *Ear) Read(b []byte) (int, error) { return e.f.Read(b) }
 
-// Close ends listening.
+// Close closes the socket.
 func (e *Ear) Close() error { return e.f.Close() }

@@ -8,9 +8,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// RouteOverlapping describes a route of this network namespace's main table that overlaps with p, such as
-// "10.42.0.0/16 dev eth1". It ignores the default route, and routes to networks on which this host has a port,
-// because the cluster checks those. It returns "" if there is none, or if the kernel does not answer.
+// RouteOverlapping describes a route in the main table that overlaps with p, such as "10.42.0.0/16 dev eth1". It
+// ignores the default route, and routes through gateway interfaces, which the cluster checks. It returns "" if there is
+// no such route or the lookup fails.
 func RouteOverlapping(p netip.Prefix) string {
 	return overlapping(p, func(r *netlink.Route, _ netip.Prefix) bool {
 		l, err := netlink.LinkByIndex(r.LinkIndex)
@@ -18,7 +18,7 @@ func RouteOverlapping(p netip.Prefix) string {
 	})
 }
 
-// overlapping is RouteOverlapping for those routes that matter.
+// overlapping is RouteOverlapping for the routes that matters selects.
 func overlapping(p netip.Prefix, matters func(*netlink.Route, netip.Prefix) bool) string {
 	routes, err := listRoutes(p.Addr(), unix.RT_TABLE_MAIN)
 	if err != nil {

@@ -17,9 +17,9 @@ import (
 	"github.com/overlayd/overlayd/internal/vxlans"
 )
 
-// DeviceOwner describes for an error message what the device is and, when it is a TAP, which processes have it
-// open, such as `a TAP that overlayd (process 4711) has open`. It is "" when there is no such device, and
-// leaves out what cannot be found out. It looks through all of /proc.
+// DeviceOwner describes a device for an error message. For a TAP it names the processes that hold it, as in `a TAP that
+// overlayd (process 4711) has open`, if they are visible. It returns "" if the device does not exist. It scans all of
+// /proc.
 func DeviceOwner(dev string) string {
 	l, err := linkByName(dev)
 	if err != nil {
@@ -44,8 +44,8 @@ func DeviceOwner(dev string) string {
 	switch {
 	case len(near) > 0:
 		return what + " that " + join(near) + " has open"
-	// The file has the name of the device but not its namespace. A device that does not persist is held open by
-	// somebody, so a process in another namespace may have it.
+	// fdinfo shows the device name but not its namespace. A non-persistent device always has an owner, which may be in
+	// another namespace.
 	case t.NonPersist && len(far) > 0:
 		return what + " that " + join(far) + " has open"
 	case t.NonPersist:
@@ -55,9 +55,8 @@ func DeviceOwner(dev string) string {
 	}
 }
 
-// UDPPortOwner describes for an error message who has a UDP port, such as `vxlan device vx0` or `coredns
-// (process 4711)`: the first one found whose local address is in the way of a. It is "" when nothing is, or it
-// cannot be found out. It looks through all of /proc.
+// UDPPortOwner names the first owner of a UDP socket that conflicts with a, such as `vxlan device vx0` or `coredns
+// (process 4711)`. It returns "" if it finds no such socket. It scans all of /proc.
 func UDPPortOwner(a netip.AddrPort) string {
 	names, found := holders.Port("udp", a)
 	if !found {
@@ -66,8 +65,8 @@ func UDPPortOwner(a netip.AddrPort) string {
 	if len(names) > 0 {
 		return join(names)
 	}
-	// No process has it open: a socket of the kernel's own. Its devices say which port is theirs.
-	devices, _ := vxlans.List() // the answer is only less exact without them
+	// No process owns the socket, so look for a kernel tunnel device on this port.
+	devices, _ := vxlans.List() // an error only makes the result less specific
 	devices = slices.DeleteFunc(devices, func(d vxlans.Device) bool {
 		return d.Port != a.Port() || !d.Up || !d.Serves(a.Addr()) && a.Addr() != netip.IPv6Unspecified()
 	})
@@ -83,7 +82,7 @@ func UDPPortOwner(a netip.AddrPort) string {
 	return "the kernel, or a process that cannot be seen from here"
 }
 
-// TCPPortOwner is UDPPortOwner for a port on which somebody listens.
+// TCPPortOwner is UDPPortOwner for a listening TCP socket.
 func TCPPortOwner(a netip.AddrPort) string {
 	names, found := holders.Port("tcp", a)
 	if !found {
@@ -92,7 +91,7 @@ func TCPPortOwner(a netip.AddrPort) string {
 	return cmp.Or(join(names), "a process that cannot be seen from here")
 }
 
-// fdinfoDevice takes the name of the device from what /proc/PID/fdinfo says of a TAP queue.
+// fdinfoDevice extracts the device name from the /proc/PID/fdinfo entry of a TAP queue.
 func fdinfoDevice(info []byte) string {
 	for line := range bytes.Lines(info) {
 		if name, ok := bytes.CutPrefix(line, []byte("iff:")); ok {

@@ -14,16 +14,16 @@ import (
 )
 
 const (
-	// relayInside is the name of a relay's end in the sandbox.
+	// relayInside is the name of the transit veth in the sandbox.
 	relayInside = "host0"
-	// relayPrefix is what the name of its end on the host begins with; the VNI follows, at most 8 digits.
+	// relayPrefix is the name prefix of its host end. The VNI follows, at most 8 digits.
 	relayPrefix = "ovl-"
-	// relayMTU is the largest MTU of a veth: which packets pass is for those to say that redirect them.
+	// relayMTU is the largest MTU of a veth. The BPF programs enforce the real size limit.
 	relayMTU = 65535
 )
 
-// relaySettings keep both ends of a relay from sending packets of their own, and from taking passing packets. Even if
-// somebody turns IPv6 on for all devices, they have no address and no route.
+// relaySettings keep both ends of a transit veth from originating or routing packets. They get no address or route even
+// if IPv6 is enabled for all devices.
 var relaySettings = []variable{
 	{"net/ipv4/conf/%s/forwarding", "0"},
 	{"net/ipv6/conf/%s/forwarding", "0"},
@@ -32,31 +32,32 @@ var relaySettings = []variable{
 	{"net/ipv6/conf/%s/disable_ipv6", "1"},
 }
 
-// Relay is a veth pair between a sandbox and the host's network namespace, for packets that BPF programs redirect. It
-// is not a port of the bridge, has no addresses, and the kernel sends nothing there by itself. It carries up to 65535
-// bytes behind the Ethernet header, superframes included, and outlives the process.
+// Relay is the transit veth pair between a sandbox and the host's network namespace, for packets that BPF programs
+// redirect. It is not a bridge port, has no addresses and originates no traffic. It carries packets and superframes of
+// up to 65535 bytes after the Ethernet header, and outlives the process.
 type Relay struct {
 	Inside, Outside int    // indices of its ends, in the sandbox and on the host
 	Name            string // of its end on the host
 }
 
-// OpenRelay makes the relay of the sandbox, in place of one that is there. The host is the network namespace of the
-// calling thread, and vni is that of the sandbox. On any error there is no relay.
+// OpenRelay creates or replaces the transit veth between the sandbox of vni and the calling thread's network namespace.
+// On error no transit veth remains.
 func (s *Sandbox) OpenRelay(vni addr.VNI) (*Relay, error) {
 	r := &Relay{Name: relayPrefix + vni.String()}
 	alias := relayAlias(vni)
-	// A sandbox that has lost its name may still have a relay, while a process or the kernel keeps it.
+	// An old sandbox that has lost its name keeps its transit veth while a process or the kernel holds the namespace.
 	err := errors.Join(s.CloseRelay(), removeVeth(r.Name, alias))
 	if err == nil {
 		err = s.newRelay(r, alias)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("open the relay of VNI %v: %w", vni, err)
+		return nil, fmt.Errorf("open the transit veth of VNI %v: %w", vni, err)
 	}
 	return r, nil
 }
 
-// AdoptRelay is OpenRelay, but keeps a relay that works. The programs of an earlier process may still be forwarding over it.
+// AdoptRelay is OpenRelay, but keeps a working transit veth. The programs of an earlier process may still be forwarding
+// over it.
 func (s *Sandbox) AdoptRelay(vni addr.VNI) (*Relay, error) {
 	r := &Relay{Name: relayPrefix + vni.String()}
 	outside, err := netlink.LinkByName(r.Name)
@@ -78,20 +79,19 @@ func (s *Sandbox) AdoptRelay(vni addr.VNI) (*Relay, error) {
 
 func relayAlias(vni addr.VNI) string { return "overlayd relay of VNI " + vni.String() }
 
-// CloseRelay removes the relay of the sandbox, both ends of it. That there is none is no error.
+// CloseRelay removes the sandbox's transit veth, if it exists.
 func (s *Sandbox) CloseRelay() error {
 	return s.Do(func() error { return removeVeth(relayInside, "") })
 }
 
-// Connects reports whether the end of a relay with this index is there and up, and the other one too: a veth has a carrier only
-// then.
+// Connects reports whether the veth with this index is up and has a carrier, which means that its peer is up too.
 func Connects(index int) bool {
 	const works = unix.IFF_UP | unix.IFF_LOWER_UP
 	l, err := netlink.LinkByIndex(index)
 	return err == nil && l.Attrs().RawFlags&works == works
 }
 
-// newRelay makes the pair, the far end straight in the sandbox, and notes the indices in r.
+// newRelay creates the pair with its peer directly in the sandbox, and stores the indices in r.
 func (s *Sandbox) newRelay(r *Relay, alias string) error {
 	if err := s.addRelay(r.Name); err != nil {
 		return err
@@ -100,8 +100,8 @@ func (s *Sandbox) newRelay(r *Relay, alias string) error {
 	if r.Outside, err = prepareRelayEnd(r.Name, alias); err == nil {
 		err = s.Do(func() (err error) { r.Inside, err = prepareRelayEnd(relayInside, alias); return err })
 	}
-	if err == nil { // so the kernel segments what a program sends out by this end
-		err = change(r.Name, "limit its superframes", func(l netlink.Link) error { return netlink.LinkSetGSOMaxSegs(l, 1) })
+	if err == nil { // makes the kernel segment superframes that a program sends from this end
+		err = change(r.Name, "set its gso_max_segs", func(l netlink.Link) error { return netlink.LinkSetGSOMaxSegs(l, 1) })
 	}
 	if err != nil {
 		return errors.Join(err, s.CloseRelay())
@@ -109,7 +109,7 @@ func (s *Sandbox) newRelay(r *Relay, alias string) error {
 	return nil
 }
 
-// addRelay makes the pair, neither end of which is up.
+// addRelay creates the pair with both ends down.
 func (s *Sandbox) addRelay(name string) error {
 	attrs := netlink.LinkAttrs{Name: name, MTU: relayMTU, TxQLen: -1, NumTxQueues: vethQueues, NumRxQueues: vethQueues}
 	switch err := s.addVeth(attrs, relayInside); {
@@ -125,8 +125,8 @@ func (s *Sandbox) addRelay(name string) error {
 	}
 }
 
-// nameOwner says which device has the name, be it as an alternative one, and what the operator can do about that. It is
-// "" if there is none.
+// nameOwner describes the device that has this primary or alternative name, and how to free the name. It returns "" if
+// the name is free.
 func nameOwner(name string) string {
 	l, err := netlink.LinkByName(name)
 	if err != nil {
@@ -142,7 +142,7 @@ func nameOwner(name string) string {
 	return fmt.Sprintf("%s%s has the name: rename that, or remove it: ip link delete %s", DeviceOwner(name), alias, printable.Shell(name))
 }
 
-// prepareRelayEnd applies relaySettings to an end of a relay, brings it up, and returns its index.
+// prepareRelayEnd applies relaySettings to one end of a veth, sets it up, and returns its index.
 func prepareRelayEnd(dev, alias string) (index int, err error) {
 	err = change(dev, "prepare it", func(l netlink.Link) error {
 		index = l.Attrs().Index

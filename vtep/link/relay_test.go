@@ -18,7 +18,7 @@ import (
 	"github.com/overlayd/overlayd/vtep/link/linktest"
 )
 
-// openRelay makes a relay that must not fail, and looks whether both ends are where it says.
+// openRelay makes a relay that must not fail, and checks whether both ends are where it says.
 func openRelay(t *testing.T, s *Sandbox, vni addr.VNI) *Relay {
 	t.Helper()
 	r, err := s.OpenRelay(vni)
@@ -37,7 +37,7 @@ func openRelay(t *testing.T, s *Sandbox, vni addr.VNI) *Relay {
 	return r
 }
 
-// has reports whether the namespace that the test is in has a device of that name.
+// has reports whether the current namespace has a device of that name.
 func has(t *testing.T, name string) bool {
 	t.Helper()
 	return slices.Contains(linktest.Devices(t), name)
@@ -72,7 +72,7 @@ func checkSilent(t *testing.T, name string, vni addr.VNI) {
 			t.Errorf("%s is %s, %v", f, b, err)
 		}
 	}
-	// Who is a member of a group has to say so, but for that of all nodes (RFC 3810, section 6).
+	// Every membership except the all-nodes group causes MLD reports (RFC 3810, section 6).
 	groups, err := os.ReadFile("/proc/thread-self/net/igmp6")
 	if err != nil && !errors.Is(err, os.ErrNotExist) {
 		t.Error(err)
@@ -84,7 +84,7 @@ func checkSilent(t *testing.T, name string, vni addr.VNI) {
 	}
 }
 
-// A relay is silent, whatever the host and an adopted sandbox give to new devices.
+// A transit veth sends nothing, whatever the default sysctls of the host and an adopted sandbox are.
 func TestRelayIsSilent(t *testing.T) {
 	linktest.Enter(t)
 	vni := newVNI()
@@ -149,8 +149,7 @@ func TestRelayCarriesLargePackets(t *testing.T) {
 	}
 }
 
-// What a process left that ended in whatever way is replaced, also if it did not get far, and CloseRelay leaves
-// nothing.
+// A leftover transit veth is replaced even if it is incomplete, and CloseRelay leaves nothing.
 func TestRelayIsMadeAnewAndRemoved(t *testing.T) {
 	linktest.Enter(t)
 	vni := newVNI()
@@ -193,7 +192,7 @@ func TestRelayOfALostSandboxIsReplaced(t *testing.T) {
 	openRelay(t, s, vni)
 }
 
-// A name that somebody else's device has is left to that, and the error says which and what to do.
+// A foreign device with the same name is left alone. The error names it and gives a fix.
 func TestRelayNameTaken(t *testing.T) {
 	linktest.Enter(t)
 	vni := newVNI()
@@ -239,7 +238,7 @@ func TestRelayNameTaken(t *testing.T) {
 	openRelay(t, s, vni)
 }
 
-// An end that cannot be made silent is not left half made.
+// If an end cannot be configured, the pair is removed.
 func TestRelayLeavesNothingAtAnError(t *testing.T) {
 	linktest.Enter(t)
 	vni := newVNI()
@@ -261,8 +260,7 @@ func TestRelayLeavesNothingAtAnError(t *testing.T) {
 	}
 }
 
-// Two networks of a host have a relay each. What is done to one sandbox leaves the relay of the other alone, and that
-// ends with its own.
+// Each sandbox has an independent transit veth, which is removed with it.
 func TestRelaysOfTwoSandboxes(t *testing.T) {
 	linktest.Enter(t)
 	vnis := [2]addr.VNI{newVNI(), newVNI()}
@@ -282,7 +280,7 @@ func TestRelaysOfTwoSandboxes(t *testing.T) {
 	}
 }
 
-// Repair takes a relay for nothing of its own, and the sandbox is found again with it.
+// Repair ignores the transit veth, and the sandbox can be reopened with it.
 func TestRepairLeavesTheRelayAlone(t *testing.T) {
 	linktest.Enter(t)
 	vni := newVNI()

@@ -13,15 +13,15 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// ReservePort reserves a TCP or UDP port of this host until it is closed. Nothing listens there: rules of the kernel
-// lead the packets elsewhere. A client that reaches the port itself is refused, or gets no answer over UDP. The error
-// names the owner of a port that is taken.
+// ReservePort binds a TCP or UDP port of this host until the result is closed. Nothing listens on it, because DNAT
+// redirects the traffic. A client that reaches the socket itself is refused, or gets no reply over UDP. If the port is
+// in use, the error names its owner.
 //
-// A process that may not bind to low ports does not reserve them, and only checks whether somebody listens.
+// A process that may not bind privileged ports only checks that they are free.
 func ReservePort(udp bool, a netip.AddrPort) (io.Closer, error) {
 	fd, err := bindTo(udp, a, false)
 	if errors.Is(err, unix.EADDRINUSE) && !udp && TCPPortOwner(a) == "" {
-		fd, err = bindTo(udp, a, true) // closed connections keep it for up to a minute
+		fd, err = bindTo(udp, a, true) // TIME_WAIT sockets hold the port for up to a minute
 	}
 	switch {
 	case err == nil:

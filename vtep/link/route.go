@@ -20,13 +20,13 @@ import (
 	"github.com/overlayd/overlayd/internal/route"
 )
 
-// Route is how the kernel sends packets to one address.
+// Route is the result of a route lookup.
 type Route struct {
 	Src    netip.Addr // the source address that the kernel would choose
 	Device string     // outgoing device
 	Index  int        // its interface index
-	// MTU is that of the device, or of the route where one is set there and is smaller.
-	// What the kernel has learned from ICMP messages is not in it: anybody may have sent those.
+	// MTU is the device MTU, or the configured route MTU if that is smaller. It ignores path MTUs learned from ICMP,
+	// which can be forged.
 	MTU mtu.UnderlayMTU
 }
 
@@ -53,14 +53,13 @@ func getRoute(dst netip.Addr, opts *netlink.RouteGetOptions) (*netlink.Route, ne
 	return &routes[0], l, nil
 }
 
-// IsNeighbor reports whether packets to dst pass no router.
+// IsNeighbor reports whether dst is on-link.
 func IsNeighbor(dst netip.Addr) bool {
 	routes, err := netlink.RouteGet(dst.AsSlice())
 	return err == nil && len(routes) > 0 && routes[0].Gw == nil && routes[0].Via == nil
 }
 
-// HasAddress reports whether a is an address of this host, and of which of its devices. When the kernel cannot
-// be asked, it says no.
+// HasAddress reports whether a is assigned to this host, and to which device. It returns false if the lookup fails.
 func HasAddress(a netip.Addr) (device string, ok bool) {
 	a = a.Unmap()
 	if !a.IsValid() {
@@ -72,14 +71,14 @@ func HasAddress(a netip.Addr) (device string, ok bool) {
 	}
 	for _, have := range addrs {
 		ip, _ := netip.AddrFromSlice(have.IP)
-		// All of 127.0.0.0/8 is this host, by the one address of the loopback device.
+		// The loopback device's address makes all of 127.0.0.0/8 local.
 		whole := a.Is4() && a.IsLoopback() && ip.Unmap().IsLoopback()
 		if ip.Unmap() != a.WithZone("") && !whole {
 			continue
 		}
 		l, err := netlink.LinkByIndex(have.LinkIndex)
 		if err != nil {
-			continue // gone, and the address with it
+			continue // the device was just removed
 		}
 		if zone := a.Zone(); zone != "" && zone != l.Attrs().Name {
 			continue // a link-local address of another device
@@ -89,8 +88,8 @@ func HasAddress(a netip.Addr) (device string, ok bool) {
 	return "", false
 }
 
-// StableSource returns the address from which this host should send to dst for a long time. That is the source of the
-// route, unless the kernel prefers a temporary IPv6 address (RFC 8981) and the host has a lasting one.
+// StableSource returns a long-lived source address for dst. That is the route's source, unless it is a temporary IPv6
+// address (RFC 8981) and the host has a stable one.
 func StableSource(dst netip.Addr) (netip.Addr, error) {
 	r, err := RouteTo(dst)
 	if err != nil || r.Src.Is4() || !r.Src.IsGlobalUnicast() {
@@ -105,13 +104,13 @@ func StableSource(dst netip.Addr) (netip.Addr, error) {
 	}}
 	c, err := d.Dial("udp6", netip.AddrPortFrom(dst, header.VXLANPort).String()) // sends nothing
 	if err != nil {
-		return netip.Addr{}, fmt.Errorf("find a lasting source address for %v: %w", dst, err)
+		return netip.Addr{}, fmt.Errorf("find a stable source address for %v: %w", dst, err)
 	}
 	defer c.Close()
 	return c.LocalAddr().(*net.UDPAddr).AddrPort().Addr(), nil
 }
 
-// familyOf returns the number of a's family in netlink.
+// familyOf returns the netlink address family of a.
 func familyOf(a netip.Addr) int {
 	if a.Is4() {
 		return netlink.FAMILY_V4
@@ -134,23 +133,23 @@ func listAddresses(l netlink.Link) ([]netlink.Addr, error) {
 	return whole(func() ([]netlink.Addr, error) { return netlink.AddrList(l, netlink.FAMILY_ALL) })
 }
 
-// routesOf returns the routes of a device in a table, or in all with RT_TABLE_UNSPEC. It has the kernel select them,
-// because a host may have thousands of others.
+// routesOf returns the routes of a device in one table, or in all with RT_TABLE_UNSPEC. The kernel filters the dump,
+// because a host may have thousands of other routes.
 func routesOf(l netlink.Link, table int) ([]netlink.Route, error) {
 	h, err := netlink.NewHandle(unix.NETLINK_ROUTE)
 	if err != nil {
 		return nil, err
 	}
 	defer h.Close()
-	_ = h.SetStrictCheck(true) // a kernel without it sends all routes, and the library selects
+	_ = h.SetStrictCheck(true) // older kernels send all routes, and the library filters them
 	all, err := whole(func() ([]netlink.Route, error) {
 		return h.RouteListFiltered(netlink.FAMILY_ALL, &netlink.Route{LinkIndex: l.Attrs().Index}, netlink.RT_FILTER_OIF|netlink.RT_FILTER_TABLE)
 	})
 	return slices.DeleteFunc(all, func(r netlink.Route) bool { return table != unix.RT_TABLE_UNSPEC && r.Table != table }), err
 }
 
-// addressesOf returns the addresses of a device, with only IPNet and LinkIndex set. It has the kernel select them, which
-// netlink.AddrList does not. A kernel before 4.20 sends those of all devices.
+// addressesOf returns the addresses of a device, with only IPNet and LinkIndex set. Unlike netlink.AddrList, it lets
+// the kernel filter the dump. Kernels before 4.20 return the addresses of all devices.
 func addressesOf(l netlink.Link) ([]netlink.Addr, error) {
 	s, err := nl.Subscribe(unix.NETLINK_ROUTE) // to no group
 	if err != nil {
@@ -172,7 +171,7 @@ func addressesOf(l netlink.Link) ([]netlink.Addr, error) {
 		if err != nil {
 			return nil, err
 		}
-		own, ok := attributes[unix.IFA_LOCAL] // with it, IFA_ADDRESS may be that of a peer
+		own, ok := attributes[unix.IFA_LOCAL] // if present, IFA_ADDRESS may be the peer's address
 		if !ok {
 			own = attributes[unix.IFA_ADDRESS]
 		}

@@ -14,7 +14,7 @@ import (
 	"github.com/overlayd/overlayd/vtep/link/linktest"
 )
 
-// A host that begins to route goes on taking IPv6 routes from routers, and its relays stay silent.
+// A host that starts forwarding still accepts router advertisements, and its transit veths stay silent.
 func TestStartForwarding(t *testing.T) {
 	linktest.Enter(t)
 	linktest.Must(t, netlink.LinkAdd(&netlink.Veth{LinkAttrs: netlink.LinkAttrs{Name: "eth0"}, PeerName: "ovl-42"}))
@@ -38,7 +38,7 @@ func TestStartForwarding(t *testing.T) {
 	}
 }
 
-// Only routes that one could not tell from that to the network are in its way.
+// Only routes that would be ambiguous with the network's route conflict with it.
 func TestShadowedRoute(t *testing.T) {
 	linktest.Enter(t)
 	linktest.Must(t, netlink.LinkAdd(&netlink.Veth{LinkAttrs: netlink.LinkAttrs{Name: "eth0"}, PeerName: "ovh-42"}))
@@ -63,7 +63,7 @@ func TestShadowedRoute(t *testing.T) {
 	}
 }
 
-// A reserved port is nobody else's, and one that is taken is refused with its owner.
+// A reserved port cannot be bound by others, and a conflict names the port's owner.
 func TestReservePort(t *testing.T) {
 	linktest.Enter(t)
 	all := netip.MustParseAddrPort("0.0.0.0:8080")
@@ -80,7 +80,7 @@ func TestReservePort(t *testing.T) {
 			linktest.Must(t, c.Close())
 		}
 	}
-	// A server that has ended leaves connections that are over, for a minute. They keep nobody from the port.
+	// TIME_WAIT sockets of a stopped server do not block the reservation.
 	l, err := net.Listen("tcp4", "127.0.0.1:8080")
 	linktest.Must(t, err)
 	client, err := net.Dial("tcp", "127.0.0.1:8080")

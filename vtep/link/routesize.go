@@ -18,21 +18,21 @@ type routeKey struct {
 	table, priority, tos int
 }
 
-// routeSizes are the sizes set on a route, in bytes; 0 = none.
+// routeSizes holds the mtu and advmss attributes of a route; 0 = unset.
 type routeSizes struct{ mtu, advMSS int }
 
-// Lowered remembers the original sizes of a device's routes that were above what its MTU carries. The zero Lowered
-// has none.
+// Lowered records the original mtu and advmss of routes that were lowered to fit their device's MTU. The zero value is
+// empty.
 type Lowered struct{ routes map[routeKey]lowered }
 
 type lowered struct {
-	was routeSizes // as somebody else set them
-	set routeSizes // by us
+	was routeSizes // original values
+	set routeSizes // values set by overlayd
 }
 
-// fitRoutes lowers the path MTU and MSS of the device's routes to what an MTU of limit bytes carries, because TCP
-// would use them as they are. Routes that were lowered before and that nobody has changed since grow back as far as
-// possible. Smaller sizes stay. It returns the routes that are lowered now.
+// fitRoutes lowers the mtu and advmss of the device's routes to fit an MTU of limit bytes, because TCP uses them
+// unchecked. It raises previously lowered routes towards their original values, unless they were modified since. It
+// returns the routes that are now lowered.
 func fitRoutes(l netlink.Link, limit int, before Lowered) (Lowered, error) {
 	now := Lowered{routes: map[routeKey]lowered{}}
 	routes, err := routesOf(l, unix.RT_TABLE_UNSPEC)
@@ -54,7 +54,7 @@ func fitRoutes(l netlink.Link, limit int, before Lowered) (Lowered, error) {
 		if set != have {
 			r.MTU, r.AdvMSS = set.mtu, set.advMSS
 			if err := netlink.RouteReplace(r); err != nil {
-				return now, fmt.Errorf("device %q: set the sizes of its route to %v to %d and %d: %w", l.Attrs().Name, key.dst, set.mtu, set.advMSS, err)
+				return now, fmt.Errorf("device %q: set mtu and advmss of its route to %v to %d and %d: %w", l.Attrs().Name, key.dst, set.mtu, set.advMSS, err)
 			}
 		}
 		if set != was {

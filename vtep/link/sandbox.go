@@ -20,8 +20,8 @@ import (
 // SandboxBridge is the name of the bridge in every sandbox.
 const SandboxBridge = "br0"
 
-// sandboxPrefix is what the names of sandboxes begin with; the VNI follows, and the ID of the host's namespace if
-// that is not the first on this machine that has a sandbox for this VNI.
+// sandboxPrefix is the name prefix of sandboxes. The VNI follows, and then the ID of the host's namespace if another
+// host on this machine has the short name.
 const sandboxPrefix = "overlayd-"
 
 // Sandbox is the network namespace of one network on one host, with a bridge in it. It is mounted in /run/netns, so
@@ -31,10 +31,10 @@ type Sandbox struct {
 	name string
 }
 
-// OpenSandbox opens the sandbox of a network, or makes it. host is the ID of the network namespace of the host: several
-// hosts may be namespaces of one machine, and share /run/netns. adopted says that the sandbox was there.
+// OpenSandbox opens or creates the sandbox of a network. host is the ID of the host's network namespace, because
+// several hosts may be namespaces on one machine and share /run/netns. adopted means that the sandbox already existed.
 //
-// A new one has its bridge, which is down. It is called overlayd-VNI, or overlayd-VNI-HOST if another host has that
+// A new sandbox has a bridge, which is down. Its name is overlayd-VNI, or overlayd-VNI-HOST if another host uses that
 // name.
 func OpenSandbox(vni addr.VNI, host uint64) (s *Sandbox, adopted bool, err error) {
 	defer func() {
@@ -63,7 +63,7 @@ func longName(vni addr.VNI, host uint64) string {
 	return fmt.Sprintf("%s%v-%d", sandboxPrefix, vni, host)
 }
 
-// taken reports whether an existing namespace has the name. A file without one is a leftover.
+// taken reports whether a namespace is mounted under the name. A leftover file does not count.
 func taken(name string) bool {
 	n, err := openNamed(name)
 	if err != nil {
@@ -78,7 +78,7 @@ func findSandbox(vni addr.VNI, host uint64) (*Sandbox, error) {
 	for _, name := range []string{longName(vni, host), sandboxPrefix + vni.String()} {
 		n, err := openNamed(name)
 		if err != nil {
-			continue // nothing, or nothing of use
+			continue // missing or unusable
 		}
 		var lo netlink.Link
 		err = n.Do(func() (err error) { lo, err = linkByName("lo"); return err })
@@ -87,17 +87,16 @@ func findSandbox(vni addr.VNI, host uint64) (*Sandbox, error) {
 		}
 		n.Close()
 		if err != nil {
-			return nil, fmt.Errorf("look at %s: %w", name, err)
+			return nil, fmt.Errorf("inspect %s: %w", name, err)
 		}
 	}
 	return nil, nil
 }
 
-// mark returns the alias of the loopback device in a sandbox, which shows whose sandbox it is. Nobody can delete that
-// device.
+// mark returns the alias that identifies a sandbox's owner. It is set on the loopback device, which cannot be deleted.
 func mark(vni addr.VNI, host uint64) string { return fmt.Sprintf("overlayd vni %v host %d", vni, host) }
 
-// newSandbox makes a network namespace with a mark and a bridge, and gives it a name once it is complete.
+// newSandbox creates a network namespace with a mark and a bridge, and gives it a name once it is complete.
 func newSandbox(name string, vni addr.VNI, host uint64) (*Sandbox, error) {
 	n, err := newNamespace()
 	if err != nil {
@@ -136,7 +135,7 @@ func (s *Sandbox) Named() bool {
 		there.Dev == here.Dev && there.Ino == here.Ino
 }
 
-// Rename restores the name of the sandbox if somebody has removed it, and reports whether it had to.
+// Rename restores the sandbox's name if it was removed, and reports whether it did.
 func (s *Sandbox) Rename() (bool, error) {
 	if s.Named() {
 		return false, nil
@@ -146,7 +145,7 @@ func (s *Sandbox) Rename() (bool, error) {
 		if n.ID() == s.ID() {
 			return false, nil
 		}
-		return false, fmt.Errorf("the name %s, that of a sandbox, was given to another network namespace: remove that: ip netns delete %s", s.name, s.name)
+		return false, fmt.Errorf("the sandbox name %s was given to another network namespace: remove that: ip netns delete %s", s.name, s.name)
 	}
 	unlock, err := netname.Lock()
 	if err != nil {
@@ -159,15 +158,15 @@ func (s *Sandbox) Rename() (bool, error) {
 	return true, nil
 }
 
-// Remove closes the sandbox and removes it, with the bridge and the interfaces of the containers. It ends with the
-// last process in it, if there is any.
+// Remove closes the sandbox and deletes its name, bridge and container interfaces. The namespace itself lasts until its
+// last process exits.
 func (s *Sandbox) Remove() error {
 	unlock, err := netname.Lock()
 	if err != nil {
 		return err
 	}
 	defer unlock()
-	// Remove the devices now: the namespace would take its time, or stay while somebody uses it.
+	// Delete the devices explicitly. Namespace cleanup is asynchronous, and waits for the last user.
 	err = s.Do(func() error {
 		links, err := whole(netlink.LinkList)
 		if err != nil {

@@ -71,7 +71,7 @@ func TestSandboxesOfTwoHosts(t *testing.T) {
 	}
 }
 
-// What is asked for is made, once, and nothing speaks of its own accord in there.
+// Repair creates the layout and is idempotent. The sandbox originates no traffic.
 func TestRepairMakesTheLayout(t *testing.T) {
 	linktest.Enter(t)
 	s, _ := open(t, newVNI(), 1<<41)
@@ -85,7 +85,7 @@ func TestRepairMakesTheLayout(t *testing.T) {
 	if n, err := s.Repair(want); err != nil || len(n) == 0 {
 		t.Fatalf("%q repaired, %v", n, err)
 	}
-	// What a module has turned on that was loaded later is turned off again.
+	// Sysctls that a later module load has turned on are turned off again.
 	linktest.In(t, s.Name(), func() { linktest.Setting(t, "net/ipv4/ip_forward", "1") })
 	linktest.Must(t, s.RestoreSysctls())
 	if n, err := s.Repair(want); err != nil || len(n) != 0 {
@@ -120,7 +120,7 @@ func TestRepairMakesTheLayout(t *testing.T) {
 			t.Errorf("addresses %v, %v; only the gateways should be there", addrs, err)
 		}
 	})
-	// A port that is not there is an error of its own, and the rest is done all the same.
+	// A missing port has its own error, and does not stop the other repairs.
 	want.Ports = append(want.Ports, Port{Device: "port9"})
 	want.Bridge.MTU = 1400
 	var missing Missing
@@ -129,7 +129,7 @@ func TestRepairMakesTheLayout(t *testing.T) {
 	}
 }
 
-// A namespace is entered on threads that are home again afterwards, whatever f says.
+// Threads return to their original namespace, whatever f returns.
 func TestDoLeavesNoThreadBehind(t *testing.T) {
 	linktest.Enter(t)
 	here, err := NamespaceID()
@@ -202,7 +202,7 @@ func TestSandboxOutlivesItsMountNamespace(t *testing.T) {
 	}))
 }
 
-// A list that was interrupted is asked for again, and one that never is whole is an error and no list.
+// An interrupted dump is retried, and returns an error if it never completes.
 func TestWholeLists(t *testing.T) {
 	asked := 0
 	list := func() ([]int, error) {

@@ -34,7 +34,7 @@ type Change struct {
 // of the sandbox (see Named) and the GSO size of a device, which the kernel does not report. Goroutines of the watch call
 // changed, which must not block. There is no call for the initial state.
 //
-// If listening fails for good, the watch logs this once and calls changed every five seconds.
+// If the subscription fails permanently, the watch logs this once and calls changed every five seconds.
 func (s *Sandbox) WatchChanges(log *slog.Logger, changed func(Change)) (*Watching, error) {
 	return s.watchChanges(log, changed, foreignRules)
 }
@@ -69,7 +69,7 @@ func (s *Sandbox) watchChanges(log *slog.Logger, changed func(Change), rules fun
 	return w, nil
 }
 
-// follow starts a goroutine that watches what f says.
+// follow starts a goroutine that reads notifications from f.
 func (w *Watching) follow(ctx context.Context, f io.ReadCloser, matters func([]byte) bool, changed func(), log *slog.Logger) {
 	stop := context.AfterFunc(ctx, func() { f.Close() }) // ends the read
 	w.readers.Go(func() {
@@ -85,8 +85,8 @@ func (w *Watching) Close() {
 	w.readers.Wait()
 }
 
-// bridgeStations ignores changes of neighbours other than the bridge's stations: the gateway's own neighbours change
-// with the traffic.
+// bridgeStations filters out neighbour messages other than bridge FDB changes, because ARP and ND entries change with
+// traffic.
 func bridgeStations(message []byte) bool {
 	const kind, family = 4, unix.SizeofNlMsghdr // offsets of nlmsg_type and ndm_family (rtnetlink(7))
 	if len(message) <= family {
@@ -124,8 +124,8 @@ func changeOf(message []byte) Change {
 	return Change{All: true}
 }
 
-// foreignRules reports whether a message of nftables may be due to another process. It has the port ID of the socket that
-// made the change. The kernel gives the process ID to the first socket of a process in a namespace; see subscribe.
+// foreignRules reports whether an nftables notification may come from another process. It carries the port ID of the
+// socket that made the change. The first socket of a process in a namespace gets the PID as its port ID; see subscribe.
 func foreignRules(message []byte) bool {
 	return len(message) < unix.SizeofNlMsghdr || binary.NativeEndian.Uint32(message[12:]) != uint32(os.Getpid())
 }

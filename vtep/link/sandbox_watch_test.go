@@ -44,7 +44,7 @@ func watched(t *testing.T) (s *Sandbox, container string, relay *Relay, wake cha
 	return s, container, relay, wake, w
 }
 
-// repaired makes the sandbox of watched what it is to be.
+// repaired restores the desired state of the sandbox from watched.
 func repaired(t *testing.T, s *Sandbox, id string) {
 	t.Helper()
 	_, err := s.Repair(Layout{
@@ -54,7 +54,7 @@ func repaired(t *testing.T, s *Sandbox, id string) {
 	linktest.Must(t, err)
 }
 
-// Whatever Repair puts right is told of, and so are a container that is gone, both ends of the relay, and rules.
+// The watch reports every change that Repair fixes, a removed container, and changes to the transit veth and the rules.
 func TestWatchOfASandbox(t *testing.T) {
 	linktest.Enter(t)
 	s, container, relay, wake, w := watched(t)
@@ -182,7 +182,7 @@ func TestWatchChanges(t *testing.T) {
 	})
 }
 
-// What does not matter wakes nobody, and what follows it does.
+// Irrelevant events cause no wake-up, but later relevant ones do.
 func TestWatchPassesOver(t *testing.T) {
 	r, w := io.Pipe()
 	ctx, cancel := context.WithCancel(t.Context())
@@ -205,7 +205,7 @@ func TestWatchPassesOver(t *testing.T) {
 	<-done
 }
 
-// A name is ours only as long as it leads to our sandbox.
+// Named is true only while the name refers to this sandbox.
 func TestNamed(t *testing.T) {
 	linktest.Enter(t)
 	s, _ := open(t, newVNI(), 1<<40)

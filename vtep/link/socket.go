@@ -46,7 +46,7 @@ type Buffer struct {
 // is no such socket in the calling thread's network namespace.
 func ReceiveBuffer(from, to netip.AddrPort) (Buffer, error) {
 	q := &socketQuery{Family: uint8(familyOf(to.Addr())), Protocol: unix.IPPROTO_UDP, Attributes: 1 << (netlink.INET_DIAG_SKMEMINFO - 1), States: ^uint32(0)}
-	q.Cookie = [2]uint32{^uint32(0), ^uint32(0)} // whatever it is
+	q.Cookie = [2]uint32{^uint32(0), ^uint32(0)} // INET_DIAG_NOCOOKIE
 	binary.BigEndian.PutUint16(q.FromPort[:], from.Port())
 	binary.BigEndian.PutUint16(q.ToPort[:], to.Port())
 	copy(q.From[:], from.Addr().AsSlice())
@@ -66,7 +66,7 @@ func ReceiveBuffer(from, to netip.AddrPort) (Buffer, error) {
 		}
 		attrs, err := nl.ParseRouteAttrAsMap(b[socketAnswerLen:])
 		if err != nil {
-			return Buffer{}, fmt.Errorf("reading what the kernel says of the UDP socket at %v: %w", to, err)
+			return Buffer{}, fmt.Errorf("parsing the sock_diag reply for the UDP socket at %v: %w", to, err)
 		}
 		if v := attrs[netlink.INET_DIAG_SKMEMINFO].Value; len(v) >= receiveBufferAt+4 {
 			return Buffer{Size: int(binary.NativeEndian.Uint32(v[receiveBufferAt:])), Queued: int(binary.NativeEndian.Uint32(v[queuedAt:]))}, nil

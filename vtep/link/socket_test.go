@@ -12,7 +12,7 @@ import (
 	"github.com/overlayd/overlayd/vtep/link/linktest"
 )
 
-// TestReceiveBuffer compares what the kernel says of a socket to others with what it says to its owner.
+// TestReceiveBuffer compares the sock_diag result with the socket's own view.
 func TestReceiveBuffer(t *testing.T) {
 	for _, at := range []string{"127.0.0.1:0", "[::1]:0"} {
 		for _, size := range []int{20_000, 100_000} {

@@ -14,7 +14,7 @@ import (
 	"github.com/overlayd/overlayd/internal/printable"
 )
 
-// Station is the wanted state of a device by which the host itself takes part in a network.
+// Station is the desired state of a host interface on a network.
 type Station struct {
 	Device     string
 	MAC        addr.MAC
@@ -29,7 +29,7 @@ type Devices struct {
 	addresses map[int][]netip.Prefix // by index of the device
 }
 
-// ListDevices looks at all devices of the namespace that the thread is in, and their addresses.
+// ListDevices returns the devices and addresses of the calling thread's namespace.
 func ListDevices() (*Devices, error) {
 	links, err := whole(netlink.LinkList)
 	if err != nil {
@@ -51,20 +51,20 @@ func ListDevices() (*Devices, error) {
 	return d, nil
 }
 
-// IsUp reports whether a device is there and set up.
+// IsUp reports whether a device exists and is administratively up.
 func (d *Devices) IsUp(device string) bool {
 	l := d.links[device]
 	return l != nil && l.Attrs().RawFlags&unix.IFF_UP != 0
 }
 
-// Fault is a difference between a device and its wanted state.
+// Fault is a difference between a device and its desired state.
 type Fault struct {
-	What string       // a few words
-	Mend func() error // its error says what the operator can do
+	What string       // short description
+	Mend func() error // repairs the fault, or returns advice for the operator
 }
 
-// Faults compares a device with its wanted state. It ignores a device that is down, which may be on purpose. The
-// addresses of a port of a bridge may be on the bridge.
+// Faults compares a device with its desired state. A device that is down is reported but not repaired, because that may
+// be intended. The addresses of a bridge port are not checked, because they may be on the bridge.
 func (d *Devices) Faults(want Station) (all []Fault) {
 	l := d.links[want.Device]
 	fault := func(what string, mend func() error) { all = append(all, Fault{what, mend}) }

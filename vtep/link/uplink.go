@@ -11,8 +11,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Uplink returns the device of the default route, of IPv4 or else of IPv6, and the MTU of that route in bytes. The
-// name is "" if there is none.
+// Uplink returns the device and MTU of the IPv4 default route, or else of the IPv6 one. The name is "" if there is
+// neither.
 func Uplink() (device string, size int) {
 	for _, a := range []netip.Addr{netip.IPv4Unspecified(), netip.IPv6Unspecified()} {
 		r, err := defaultRoute(a)
@@ -54,7 +54,7 @@ type Device struct {
 	MTU  int
 }
 
-// RoutedBridges lists the bridges with an address: this host routes for whatever is behind them.
+// RoutedBridges lists the bridges that have an address, and so are routed by this host.
 func RoutedBridges() ([]Device, error) {
 	bridges, err := whole(func() ([][]byte, error) { // the kernel filters them: there may be thousands of other devices
 		req, kind := nl.NewNetlinkRequest(unix.RTM_GETLINK, unix.NLM_F_DUMP), nl.NewRtAttr(unix.IFLA_LINKINFO, nil)

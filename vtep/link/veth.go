@@ -23,67 +23,67 @@ var ErrNotConnected = errors.New("the container's interface is gone")
 // maxInterfaces is how many names are tried for an interface.
 const maxInterfaces = 1000
 
-// awaitPause is how long Await waits between two looks.
+// awaitPause is the polling interval of Await.
 const awaitPause = time.Millisecond
 
-// endpointMark is what the alias of a veth begins with at its end in the sandbox; the ID follows.
+// endpointMark is the alias prefix of a veth's sandbox end. The ID follows.
 const endpointMark = "overlayd endpoint "
 
-// Veth says how the interface of a container ought to be.
+// Veth is the desired state of a container's interface.
 type Veth struct {
-	ID         string // names it across restarts
-	Interface  string // "" = the first of eth0, eth1 and so on that is free
+	ID         string // stable across restarts
+	Interface  string // "" = the first free ethN
 	MAC        addr.MAC
 	Addresses  []netip.Prefix
 	Gateways   []netip.Addr // of default routes
-	OnLink     []netip.Addr // outside of the subnets of Addresses, and yet reached by this interface
+	OnLink     []netip.Addr // on-link hosts outside the subnets of Addresses
 	MTU        int
 	TxQueueLen int // frames
-	GSOMaxSize int // as in SetGSOMaxSize, where that can be had; 0 = as it is
-	// Former are the network's configured gateways. A default route by way of one that is not among Gateways is removed.
+	GSOMaxSize int // see SetGSOMaxSize; best effort; 0 = unchanged
+	// Former lists the network's configured gateways. A default route via one that is not in Gateways is removed.
 	Former []netip.Addr
 	// Preferred are gateways whose default routes win over those that the container has from other networks.
 	Preferred []netip.Addr
 
 	Apart  bool // the container has other interfaces on the network
-	Router bool // it is the host's port on the network, by which it routes for the containers; Interface is stated
-	Proxy  bool // it is the host's, which routes to containers behind it that the network does not know
-	// Lowered is what the last Connect returned of the routes whose sizes it has lowered, so that they can grow back.
+	Router bool // this is the host's gateway interface; Interface is required
+	Proxy  bool // this is a host interface that does proxy ARP for routed containers
+	// Lowered is Connected.Lowered from the last Connect. It lets the route sizes be restored.
 	Lowered Lowered
-	Given   Given // of an interface that was offered: what Resize returned last
-	Again   bool  // something of that was missing at the last look already
+	Given   Given // for an offered interface: the result of the last Resize
+	Again   bool  // part of Given was already missing at the last check
 }
 
-// Connected is what came of Connect.
+// Connected is the result of Connect.
 type Connected struct {
 	Interface string       // name in the container
-	Made      bool         // it was not there before
-	Note      string       // what is otherwise than asked for, and left so; "" if nothing is
-	Elsewhere []netip.Addr // gateways by way of which there is no default route, because there is another
-	// Lowered holds the routes by way of the interface that stated sizes above its MTU, and now do not.
+	Made      bool         // the interface was created
+	Note      string       // deviations from the desired state that were left alone; "" if none
+	Elsewhere []netip.Addr // gateways that are unused because another default route wins
+	// Lowered holds the interface's routes whose mtu or advmss was lowered to fit its MTU.
 	Lowered  Lowered
-	Repaired []string // what was otherwise than asked for and is not any more, a few words each
-	Down     bool     // somebody has set the interface down; its addresses and routes wait until it is up
-	Aside    bool     // its addresses and routes were not looked at
+	Repaired []string // short description of each repair
+	Down     bool     // the interface was set down; addresses and routes are restored once it is up
+	Aside    bool     // addresses and routes were not checked
 	Given    Given
-	Lacks    bool // something of Veth.Given is missing; a tool may be about to change it
+	Lacks    bool // part of Veth.Given is missing; the runtime may be changing it
 }
 
-// HostEnd returns the name of the end in the sandbox of the veth with this ID.
+// HostEnd returns the name of the sandbox end of the veth with this ID.
 func HostEnd(id string) string {
 	sum := sha256.Sum256([]byte(id))
-	return "v" + hex.EncodeToString(sum[:7]) // 15 bytes, all that a name may have
+	return "v" + hex.EncodeToString(sum[:7]) // 15 bytes, the limit for an interface name
 }
 
-// Connect gives a container an interface whose other end is in the sandbox, or repairs the one that it has, and sets it up. That
-// end is for the caller to make a port, by Repair. With create false, the error is ErrNotConnected if there is none. On
-// any error a new interface is removed again.
+// Connect creates or repairs the veth between a container and the sandbox, and sets it up. The caller must add the
+// sandbox end to the bridge with Repair. If create is false, a missing veth returns ErrNotConnected. On error a newly
+// created veth is removed.
 func (s *Sandbox) Connect(c *Namespace, v Veth, create bool) (Connected, error) {
 	return s.connect(c, v, s.peer, create, true)
 }
 
-// Restore is Connect for an interface that the container has had. If somebody has set it down, it stays so. If somebody has moved
-// it to another namespace, it stays there, and the error is ErrMoved.
+// Restore is Connect for a previously attached container. An interface that was set down stays down. One that was moved
+// to another namespace stays there, and the error is ErrMoved.
 func (s *Sandbox) Restore(c *Namespace, v Veth) (Connected, error) {
 	return s.connect(c, v, s.farEnd, true, v.Router)
 }
@@ -110,9 +110,9 @@ func (s *Sandbox) connect(c *Namespace, v Veth, find func(*Namespace, string) (i
 	return out, nil
 }
 
-// Await waits until both ends of the veth with this ID pass packets, or until the time is over, and reports whether they do.
-// A device that has got its carrier drops what it is to send, and what comes from it does not pass the bridge, until the kernel has
-// taken note of that, which it does by the way: soon, or with many devices up to a second later.
+// Await waits up to most for both ends of a veth to become operational, and reports whether they did. The kernel
+// processes a carrier change asynchronously, up to a second later with many devices. Until then the device drops
+// outgoing frames, and the bridge does not forward from it.
 func (s *Sandbox) Await(c *Namespace, id string, most time.Duration) (bool, error) {
 	index, err := s.peer(c, id)
 	if err != nil {
@@ -155,7 +155,7 @@ func (s *Sandbox) peer(c *Namespace, id string) (index int, err error) {
 	return index, err
 }
 
-// mark is what the alias of the end in the sandbox begins with.
+// mark returns the alias prefix of the sandbox end.
 func (v *Veth) mark() string {
 	if v.Router {
 		return routerMark
@@ -163,14 +163,13 @@ func (v *Veth) mark() string {
 	return endpointMark
 }
 
-// vethQueues is how many queues a veth has in either direction. The kernel would make as many as there are CPUs, which takes 4 KB of its
-// memory for each at either end. They matter where one end has an XDP program or joins packets (GRO): otherwise each CPU has a
-// queue of its own for what comes by any veth.
+// vethQueues is the number of RX and TX queues of a veth. By default the kernel allocates one per CPU, at 4 KB each per
+// end. They help only with XDP or GRO; otherwise veths use the per-CPU backlog queues.
 const vethQueues = 1
 
-// newVeth makes a veth pair, the far end straight in the container.
+// newVeth creates a veth pair with its peer directly in the container.
 func (s *Sandbox) newVeth(c *Namespace, v Veth) (index int, err error) {
-	if v.Router { // a sandbox that has lost its name may still have one, while a process keeps it
+	if v.Router { // an old, unnamed sandbox may still hold the gateway interface
 		if err := c.Do(func() error { return removeVeth(v.Interface, routerMark) }); err != nil {
 			return 0, err
 		}
@@ -202,7 +201,7 @@ func (s *Sandbox) newVeth(c *Namespace, v Veth) (index int, err error) {
 		l, err := linkByName(HostEnd(v.ID))
 		if err == nil {
 			if index = l.Attrs().ParentIndex; index <= 0 {
-				err = errors.New("the kernel does not say where its other end is")
+				err = errors.New("the kernel did not report the index of its peer")
 			} else {
 				err = netlink.LinkSetAlias(l, v.mark()+v.ID)
 			}
@@ -234,12 +233,12 @@ func (s *Sandbox) Has(id string) (is bool, err error) {
 	return is, err
 }
 
-// Disconnect removes the interface with this ID, in the container and here. That there is none is no error.
+// Disconnect removes both ends of the veth with this ID, if it exists.
 func (s *Sandbox) Disconnect(id string) error {
 	return s.Do(func() error { return removeVeth(HostEnd(id), "") })
 }
 
-// removeVeth removes a veth whose alias begins with mark. That there is none, or another device with the name, is no error.
+// removeVeth removes the veth dev if its alias starts with mark. It ignores a missing or non-matching device.
 func removeVeth(dev, mark string) error {
 	l, err := linkByName(dev)
 	if err == nil && l.Type() == "veth" && strings.HasPrefix(l.Attrs().Alias, mark) {

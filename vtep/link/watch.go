@@ -17,15 +17,15 @@ import (
 	"github.com/overlayd/overlayd/internal/loop"
 )
 
-// pollInterval is how often Watch wakes its reader once it can no longer listen.
+// pollInterval is the fallback polling interval after a netlink subscription has failed.
 const pollInterval = 5 * time.Second
 
 // Watch sends on the channel when a device, an address, a route, a nexthop object, a routing rule or an IPsec policy
 // changes, and when it may have missed a change. Several changes may cause one wake-up. The reader reads everything
 // again. There is no wake-up for the initial state.
 //
-// The channel is closed after ctx ends. If listening fails for good, which is not known to happen, Watch logs this
-// once and wakes the reader every five seconds.
+// The channel is closed after ctx ends. If the subscription fails permanently, which is not known to happen, Watch logs
+// this once and wakes the reader every five seconds.
 func Watch(ctx context.Context, log *slog.Logger) (<-chan struct{}, error) {
 	route, err := subscribe(unix.NETLINK_ROUTE, groups)
 	if err != nil {
@@ -48,10 +48,10 @@ func Watch(ctx context.Context, log *slog.Logger) (<-chan struct{}, error) {
 	return wake, nil
 }
 
-// watch calls tell for each message of r that matters, and when it may have missed some, until ctx ends and r is
-// closed.
+// watch calls tell for each message that matters selects, and after possible message loss. It runs until ctx ends and r
+// is closed.
 func watch(ctx context.Context, r io.Reader, matters func(message []byte) bool, tell func(), poll time.Duration, log *slog.Logger) {
-	buf := make([]byte, 512) // the kernel cuts off what does not fit; of a message no more than its beginning is looked at
+	buf := make([]byte, 512) // only the start of a message is needed; the kernel truncates the rest
 	for ctx.Err() == nil {
 		n, err := r.Read(buf)
 		switch {
@@ -68,7 +68,7 @@ func watch(ctx context.Context, r io.Reader, matters func(message []byte) bool, 
 		case ctx.Err() != nil:
 			return
 		default:
-			log.Warn("no more notifications about devices, addresses, routes and policies; polling them instead",
+			log.Warn("netlink notifications about devices, addresses, routes and policies failed; polling them instead",
 				"every", poll, "error", err)
 			loop.Run(ctx, nil, func() time.Duration { tell(); return poll })
 		}
@@ -78,17 +78,17 @@ func watch(ctx context.Context, r io.Reader, matters func(message []byte) bool, 
 // The rtnetlink multicast groups to listen to, a bit for each (rtnetlink(7)).
 const (
 	containerGroups = unix.RTMGRP_LINK | unix.RTMGRP_IPV4_IFADDR | unix.RTMGRP_IPV6_IFADDR | unix.RTMGRP_IPV4_ROUTE | unix.RTMGRP_IPV6_ROUTE
-	// A sandbox has no routing rules, but a bridge.
+	// A sandbox needs bridge FDB events, but has no routing rules.
 	insideGroups = containerGroups | unix.RTMGRP_NEIGH
-	// On the host, routes by a nexthop object follow it, often without a message of their own.
+	// A change to a nexthop object affects the host's routes, often without a route message.
 	groups = containerGroups | unix.RTMGRP_IPV4_RULE | 1<<(unix.RTNLGRP_IPV6_RULE-1) | 1<<(unix.RTNLGRP_NEXTHOP-1)
 )
 
-// policies is the multicast group of NETLINK_XFRM that is told of policies (XFRMGRP_POLICY in include/uapi/linux/xfrm.h).
+// policies is the NETLINK_XFRM multicast group for policy changes (XFRMGRP_POLICY in include/uapi/linux/xfrm.h).
 const policies = 8
 
-// subscribe opens a netlink socket of a protocol that gets all messages of the groups, a bit for each. It is a file of the
-// runtime's poller, so that closing it ends a read.
+// subscribe opens a netlink socket that joins the multicast groups in a bit mask. It uses the runtime's poller, so
+// Close interrupts a read.
 func subscribe(protocol int, groups uint32) (*os.File, error) {
 	fd, err := unix.Socket(unix.AF_NETLINK, unix.SOCK_RAW|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, protocol)
 	if err != nil {

@@ -34,7 +34,7 @@ func awaitWake(t *testing.T, wake <-chan struct{}, why string) {
 	}
 }
 
-// quiet takes wake-ups until none has come for a while: the kernel speaks of one change in several messages.
+// quiet drains wake-ups until they pause, because one change causes several messages.
 func quiet(wake <-chan struct{}) {
 	for {
 		select {
@@ -189,12 +189,12 @@ func TestWatchOverrun(t *testing.T) {
 	cancel()
 	f.Close()
 	awaitEnd(t, wake)
-	if s := log.String(); !strings.Contains(s, "lost netlink messages") || strings.Contains(s, "no more notifications") {
+	if s := log.String(); !strings.Contains(s, "lost netlink messages") || strings.Contains(s, "polling them instead") {
 		t.Errorf("log: %s", s)
 	}
 }
 
-// failing is a socket that gives the errors, one a read, and then a last one for ever.
+// failing is a socket that returns one error per read, and repeats the last one.
 type failing struct {
 	errs []error
 	last error
@@ -223,7 +223,7 @@ func TestWatchFallsBackToPolling(t *testing.T) {
 	}
 	cancel()
 	awaitEnd(t, wake)
-	if n := strings.Count(log.String(), "no more notifications"); n != 1 {
+	if n := strings.Count(log.String(), "polling them instead"); n != 1 {
 		t.Errorf("logged %d times:\n%s", n, &log)
 	}
 }

@@ -51,7 +51,7 @@ func Forget(port uint16) error {
 	}
 	for _, family := range []netlink.InetFamily{unix.AF_INET, unix.AF_INET6} {
 		if _, err := netlink.ConntrackDeleteFilters(netlink.ConntrackTable, family, to); err != nil {
-			return fmt.Errorf("forgetting what is known of datagrams to port %d: %w", port, err)
+			return fmt.Errorf("deleting conntrack entries for UDP port %d: %w", port, err)
 		}
 	}
 	return nil

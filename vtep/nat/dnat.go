@@ -24,7 +24,7 @@ func (p *Published) Protocol() byte {
 	return unix.IPPROTO_TCP
 }
 
-// TracksSCTP reports whether the kernel can translate SCTP ports. It is true while conntrack is not loaded, since nothing is known then.
+// TracksSCTP reports whether the kernel supports NAT for SCTP. It assumes so while conntrack is not loaded.
 func TracksSCTP() bool {
 	_, tcp := os.Stat("/proc/sys/net/netfilter/nf_conntrack_tcp_timeout_established")
 	_, sctp := os.Stat("/proc/sys/net/netfilter/nf_conntrack_sctp_timeout_established")

@@ -6,8 +6,8 @@
 //   - A published port is a DNAT rule (dnat.go). The container sees the client's address.
 //   - Only registered sources may cross the underlay. So packets that the host routes to containers of other hosts
 //     are masqueraded too.
-//   - Networks are isolated from each other. Ports that are not published are closed, and so is the metadata service of
-//     a cloud, which takes a container for its host. Such drops are counted.
+//   - Networks are isolated from each other. Unpublished ports are blocked. So is the cloud metadata service, which
+//     would treat a container as its host. These drops are counted.
 //   - The MSS of routed TCP connections is clamped to their route.
 //   - A host that forwards only for containers does not route between its other interfaces.
 //

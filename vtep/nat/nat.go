@@ -13,7 +13,7 @@ import (
 	"github.com/overlayd/overlayd/internal/nft"
 )
 
-// DevicePrefix begins the name of each gateway interface. The VNI follows.
+// DevicePrefix is the name prefix of gateway interfaces. The VNI follows.
 const DevicePrefix = "ovh-"
 
 // Network is a network on which the host has a gateway interface.
@@ -22,7 +22,7 @@ type Network struct {
 	Subnets    []netip.Prefix
 	Host       []netip.Addr // addresses of the gateway interface
 	Containers []netip.Addr // addresses of the containers of this host
-	Aside      []netip.Addr // those of Containers whose default route does not lead through the gateway interface
+	Aside      []netip.Addr // subset of Containers whose default route bypasses the gateway interface
 	Metadata   bool         // containers may use the metadata service of a cloud
 	Published  []Published
 }
@@ -40,7 +40,7 @@ type Published struct {
 // Families selects address families.
 type Families struct{ IPv4, IPv6 bool }
 
-// Count is what was dropped for one reason.
+// Count is the drop counter of one reason.
 type Count struct {
 	Frames uint64
 	Bytes  uint64 // of IP packets

@@ -22,7 +22,7 @@ import (
 	"github.com/overlayd/overlayd/vtep/link/linktest"
 )
 
-// world is a host with a port on two networks, one container on each, and a server outside.
+// world is a host with gateway interfaces on two networks, one container on each, and an external server.
 type world struct {
 	host, outside string // names of network namespaces
 	containers    [2]string
@@ -109,7 +109,7 @@ func (w *world) apply(t *testing.T) (changed bool) {
 	return changed
 }
 
-// serve answers to a port, in a namespace, with the address that it is spoken to from.
+// serve listens on a port in a namespace, and replies with the client's address.
 func serve(t *testing.T, netns string, port uint16) {
 	t.Helper()
 	linktest.In(t, netns, func() { linktest.Serve(t, port) })
@@ -122,7 +122,7 @@ func ask(t *testing.T, netns, protocol string, to netip.Addr, port uint16) (answ
 	return answer
 }
 
-// answer is ask for a server that is reached, if not at once: the kernel takes a moment for new addresses of IPv6.
+// answer is ask with retries, because new IPv6 addresses take a moment to work.
 func answer(t *testing.T, netns, protocol string, to netip.Addr, port uint16) (got string) {
 	t.Helper()
 	for end := time.Now().Add(linktest.Patience); got == "" && time.Now().Before(end); {
@@ -131,7 +131,7 @@ func answer(t *testing.T, netns, protocol string, to netip.Addr, port uint16) (g
 	return got
 }
 
-// TestOut has containers speak to a server outside, which does not know the way back to them.
+// TestOut checks egress to an external server that has no route to the containers.
 func TestOut(t *testing.T) {
 	w := newWorld(t)
 	serve(t, w.outside, 80)
@@ -155,7 +155,7 @@ func TestOut(t *testing.T) {
 	w.counted(t, 0, forward.OtherNetwork)
 }
 
-// TestNarrowWay has both ends keep to what the way out carries, without being told of what does not fit.
+// TestNarrowWay checks that both ends respect the uplink MTU without ICMP errors.
 func TestNarrowWay(t *testing.T) {
 	w := newWorld(t)
 	linktest.In(t, w.outside, func() {
@@ -186,7 +186,7 @@ func TestNarrowWay(t *testing.T) {
 	}
 }
 
-// TestClosed has what is closed stay so: the metadata service, ports that are not published, and the host's loopback addresses.
+// TestClosed checks that the metadata service, unpublished ports and the host's loopback addresses are blocked.
 func TestClosed(t *testing.T) {
 	w := newWorld(t)
 	metadata := netip.MustParseAddr("169.254.169.254")
@@ -230,7 +230,7 @@ func TestClosed(t *testing.T) {
 			t.Error("a container reaches what listens at 127.0.0.1 of the host")
 		}
 	})
-	// Clouds ask from such an address whether what is published is well.
+	// Cloud health checks for published ports come from such addresses.
 	container := inside(0, 2)
 	w.networks[0].Published = []Published{{Port: 8080, To: container[:], ToPort: 80}}
 	w.apply(t)
@@ -296,7 +296,7 @@ func TestPublished(t *testing.T) {
 		t.Error("a port that is published at one address is reached at another")
 	}
 
-	// A container that answers by another way than this host is spoken to from the host's address.
+	// Traffic to a container whose replies bypass the gateway interface gets SNAT.
 	w.networks[0].Aside = container[:]
 	w.apply(t)
 	if got := answer(t, w.outside, "tcp", hostOutside[0], 8080); got != inside(0, 1)[0].String() {
@@ -304,7 +304,7 @@ func TestPublished(t *testing.T) {
 	}
 }
 
-// TestForeignSources has nobody who is not registered speak to containers of other hosts.
+// TestForeignSources checks that only registered source addresses reach containers of other hosts.
 func TestForeignSources(t *testing.T) {
 	w := newWorld(t)
 	container := inside(0, 2)
@@ -321,7 +321,7 @@ func TestForeignSources(t *testing.T) {
 	}
 }
 
-// TestManyNetworks writes only what a change concerns, however many networks there are, and nothing that belongs to others of them.
+// TestManyNetworks checks that a change rewrites only the rules of the affected network.
 func TestManyNetworks(t *testing.T) {
 	linktest.Lock(t)
 	var networks []Network
@@ -365,7 +365,7 @@ func TestManyNetworks(t *testing.T) {
 	})
 }
 
-// TestMeddling has the rules found otherwise than written, in every way that others get at them.
+// TestMeddling checks that each kind of external change to the rules is detected.
 func TestMeddling(t *testing.T) {
 	w := newWorld(t)
 	w.apply(t)
@@ -398,7 +398,7 @@ func TestMeddling(t *testing.T) {
 	})
 }
 
-// TestObstacles has the rules of others found that drop what the host routes, until the remedy that is named was applied.
+// TestObstacles checks that foreign rules which drop routed traffic are reported until the suggested fix is applied.
 func TestObstacles(t *testing.T) {
 	linktest.Need(t, "nft", "iptables", "iptables-legacy")
 	for name, rules := range map[string]string{
@@ -451,7 +451,7 @@ func TestObstacles(t *testing.T) {
 	}
 }
 
-// TestBridgeObstacles has the rules found that drop what passes a bridge once br_netfilter is on, until the remedy was applied.
+// TestBridgeObstacles does the same for bridged traffic with br_netfilter on.
 func TestBridgeObstacles(t *testing.T) {
 	linktest.Need(t, "ip", "nft", "iptables")
 	linktest.Enter(t)
@@ -503,7 +503,7 @@ func TestBridgeObstacles(t *testing.T) {
 	}
 }
 
-// firewalld is what there is of the rules of firewalld 1.3 for what is routed. INTERFACES stands for what it makes of zones with interfaces.
+// firewalld holds the forwarding rules of firewalld 1.3. INTERFACES is a placeholder for its zone dispatch rules.
 const firewalld = `table inet firewalld {
 	chain filter_FORWARD {
 		type filter hook forward priority filter + 10; policy accept;
@@ -531,7 +531,7 @@ const firewalld = `table inet firewalld {
 	chain filter_FWD_trusted_allow { oifname "ovh-*" accept; }
 }`
 
-// TestFirewalld has the rules of firewalld in the way until the interfaces of containers are in its zone "trusted".
+// TestFirewalld checks that firewalld is reported until the gateway interfaces are in the zone "trusted".
 func TestFirewalld(t *testing.T) {
 	w := newWorld(t)
 	container := inside(0, 2)
@@ -557,7 +557,8 @@ func TestFirewalld(t *testing.T) {
 	}
 }
 
-// TestKnownConnections has ways to let the answers pass recognised for what they are, and a published port that is left out.
+// TestKnownConnections checks that rules which accept replies are recognised, and that a blocked published port is
+// reported.
 func TestKnownConnections(t *testing.T) {
 	w := newWorld(t)
 	for _, known := range []string{"ct state established,related accept", "ct state { established, related } accept", "ct state vmap { established : accept, related : accept, invalid : drop }"} {

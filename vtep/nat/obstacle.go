@@ -15,11 +15,11 @@ import (
 // Obstacles lists the chains of other programs that drop packets which the host routes for containers, with remedies.
 // overlayd cannot overrule them, because a packet has to pass all tables. It reads nftables and both kinds of iptables.
 func Obstacles() ([]string, error) {
-	const egress = "what containers send to the rest of the world"
+	const egress = "egress traffic of containers"
 	return findObstacles(remedy{device: DevicePrefix, all: true}, []class{
 		{egress, firewall.Packet{In: DevicePrefix + "*", Out: "*"}},
 		{egress, firewall.Packet{In: "*", Out: DevicePrefix + "*", State: firewall.Established, Reply: true}},
-		{"what comes to published ports of containers", firewall.Packet{In: "*", Out: DevicePrefix + "*", DNAT: true}},
+		{"traffic to published ports of containers", firewall.Packet{In: "*", Out: DevicePrefix + "*", DNAT: true}},
 	})
 }
 
@@ -30,7 +30,7 @@ func RoutedObstacles(device string, blocks []netip.Prefix) ([]string, error) {
 	for _, block := range blocks {
 		// No container has this address, so a network policy does not count.
 		p := firewall.Packet{In: veth + "0", Out: device, Src: block.Addr(), Dst: block.Addr()}
-		what := fmt.Sprintf("what the containers in %v exchange with other hosts", block)
+		what := fmt.Sprintf("traffic between the containers in %v and other hosts", block)
 		classes = append(classes, class{what, p}, class{what, p.Answer()})
 	}
 	return findObstacles(remedy{device: veth, all: true}, classes)
@@ -42,7 +42,7 @@ func BridgeObstacles(bridge string) ([]string, error) {
 	if on, err := os.ReadFile("/proc/sys/net/bridge/bridge-nf-call-iptables"); err != nil || strings.TrimSpace(string(on)) == "0" {
 		return nil, nil
 	}
-	return findObstacles(remedy{device: bridge}, []class{{"what passes between the ports of bridge " + bridge, firewall.Packet{In: bridge, Out: bridge}}})
+	return findObstacles(remedy{device: bridge}, []class{{"traffic between the ports of bridge " + bridge, firewall.Packet{In: bridge, Out: bridge}}})
 }
 
 // class is a class of packets that must pass.

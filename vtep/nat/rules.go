@@ -20,8 +20,8 @@ const (
 	transitClosed = "transit_closed" // the counter of closeTransit
 	anyGateway    = DevicePrefix + "*"
 
-	// These verdict maps lead from a device to the chains of its network. So a packet passes as few rules with a thousand
-	// networks as with one.
+	// These verdict maps dispatch from a device to its network's chains, so the number of rules per packet does not
+	// grow with the number of networks.
 	fromNetwork, toNetwork, intoNetwork = "from_network", "to_network", "into_network"
 
 	loopbackClosed = "127.0.0.0/8 of this host is closed to containers"
@@ -203,7 +203,7 @@ func (n *Network) filterIngress(r *nft.Rules) {
 	r.Add("ports that are not published are closed", outside, nft.Not(established), nft.Not(afterDNAT), n.countAndDrop(forward.NotPublished))
 }
 
-// addressList stands for some addresses of one family in a rule.
+// addressList matches a list of addresses of one family in a rule.
 type addressList struct {
 	first netip.Addr // invalid = there are none
 	set   string     // the set that has them; "" = first is the only one

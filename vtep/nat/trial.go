@@ -19,7 +19,7 @@ type Packet struct {
 	ToHost     bool // Dst is an address of the host
 }
 
-// Fate is what the rules do with a packet.
+// Fate is the verdict of the rules for a packet.
 type Fate struct {
 	Dropped bool
 	Rule    string             // the comment of the rule that decides; "" if none does
@@ -40,13 +40,13 @@ func Read() (*Trial, error) {
 	return &Trial{r.Chains}, nil
 }
 
-// Arrives returns what happens before the kernel routes the packet.
+// Arrives evaluates the prerouting chains.
 func (t *Trial) Arrives(p *Packet) Fate { return t.through(p, "loopback", "from_outside") }
 
-// Starts returns what happens to a packet of the host itself.
+// Starts evaluates the output chain, for a locally generated packet.
 func (t *Trial) Starts(p *Packet) Fate { return t.through(p, "from_host") }
 
-// Passes returns what happens when the packet is forwarded from one device to another.
+// Passes evaluates the forward and postrouting chains.
 func (t *Trial) Passes(p *Packet) Fate { return t.through(p, "apart", "addresses") }
 
 func (t *Trial) through(p *Packet, chains ...string) (f Fate) {

@@ -14,7 +14,7 @@ import (
 	"github.com/overlayd/overlayd/vtep/link/linktest"
 )
 
-// TestTrial compares what is said of packets with what becomes of real ones.
+// TestTrial compares the predictions with real packets.
 func TestTrial(t *testing.T) {
 	w := newWorld(t)
 	container := inside(0, 2)

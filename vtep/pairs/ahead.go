@@ -10,11 +10,11 @@ import (
 	"github.com/overlayd/overlayd/vtep/fastpath"
 )
 
-// missedAfter is how old the entry of an arriving pair is at least when packets that come to userspace all the same say that the
-// programs do not see them.
+// missedAfter is the age from which an unused ingress entry, whose packets still reach userspace, shows that the
+// programs are bypassed.
 const missedAfter = sweepEvery / 2
 
-// noteMissed notes that packets of a pair came to userspace whose entry the programs have never used. p.mu is held.
+// noteMissed marks an entry that the programs have never used although its packets reach userspace. p.mu is held.
 func (p *Forwarder) noteMissed(k *fastpath.ArriveKey, now time.Time) {
 	e := p.arrive[*k]
 	if frames, _, _ := p.table.Count(e.slot); frames == 0 && now.Sub(e.used) >= missedAfter {
@@ -22,7 +22,7 @@ func (p *Forwarder) noteMissed(k *fastpath.ArriveKey, now time.Time) {
 	}
 }
 
-// missed reports whether there are pairs whose packets the programs do not see although they arrive.
+// missed reports whether the incoming packets of any pair bypass the programs.
 func (p *Forwarder) missed() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -34,7 +34,7 @@ func (p *Forwarder) missed() bool {
 	return false
 }
 
-// Ahead returns the underlay devices at which programs of others run before ours, each as "device (programs)".
+// Ahead lists the underlay devices on which other BPF programs run before overlayd's, each as "device (programs)".
 func (p *Forwarder) Ahead() []string {
 	var all []string
 	for index, h := range p.underlayHooks {

@@ -6,7 +6,7 @@ import (
 	"github.com/overlayd/overlayd/dataplane/forward"
 )
 
-// Count brings all counters up to date, before somebody looks at them.
+// Count adds the kernel's counts to the network counters. Call it before reading them.
 func (p *Forwarder) Count() {
 	if p == nil {
 		return
@@ -22,7 +22,7 @@ func (p *Forwarder) Count() {
 	}
 }
 
-// countNew returns what an entry has counted since it was last asked.
+// countNew returns the increase of an entry's counters since the last call.
 func (p *Forwarder) countNew(e *entry, now time.Time) (frames, bytes, lost int) {
 	f, b, l := p.table.Count(e.slot)
 	frames, bytes, lost = int(f-e.frames), int(b-e.bytes), int(l-e.lost)

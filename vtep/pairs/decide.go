@@ -11,21 +11,21 @@ import (
 	"github.com/overlayd/overlayd/vtep/fastpath"
 )
 
-// entry is one of either of the two tables.
+// entry is an egress or ingress entry of the fast path.
 type entry struct {
 	network             *Network
 	stations            forward.Pair
 	slot                fastpath.Slot
 	ruling              ruling
-	frames, bytes, lost uint64 // as far as they are counted
+	frames, bytes, lost uint64 // counter values at the last reading
 	used                time.Time
 	missed              bool // of an arriving pair: see noteMissed
 }
 
-// ruling is what has been decided on a pair.
+// ruling is the forwarding decision for a pair.
 type ruling struct {
 	fate   forward.Fate
-	way    *fastpath.Way // of a pair whose packets leave
+	way    *fastpath.Way // egress only
 	target fastpath.Target
 }
 
@@ -33,7 +33,7 @@ func (r *ruling) limit() fastpath.Limit {
 	return fastpath.Limit{MaxFrame: r.fate.MaxFrame, MSS: r.fate.MSS}
 }
 
-// admit has the kernel forward the packets of a nominee, if that may be. What is there already is decided on anew by sweep.
+// admit adds an entry for a nominated pair if it is eligible. sweep re-evaluates existing entries.
 func (p *Forwarder) admit(n *nominee, now time.Time) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -58,7 +58,7 @@ func admit[K comparable](p *Forwarder, into map[K]*entry, k K, decide func(K) (*
 	}
 	slot, err := p.table.NewSlot()
 	if err != nil {
-		return // there are as many as may be; others will go
+		return // the table is full until entries expire
 	}
 	e := &entry{network: n, slot: slot, ruling: r, used: now}
 	if err := put(k, e); err != nil {
@@ -74,8 +74,7 @@ func admit[K comparable](p *Forwarder, into map[K]*entry, k K, decide func(K) (*
 	p.macs[e.stations.Dst]++
 }
 
-// Moved leaves to userspace what has to do with a station that was heard elsewhere than before. When it returns, no packet to
-// it goes where it was.
+// Moved re-evaluates the entries of a station that has moved. When it returns, no packet goes to the old location.
 func (p *Forwarder) Moved(s forward.Station) {
 	if p == nil {
 		return
@@ -85,7 +84,7 @@ func (p *Forwarder) Moved(s forward.Station) {
 	if p.macs[s.MAC] == 0 {
 		return
 	}
-	// The other pairs stay as they are. A station that is heard at two places by turns moves with each frame.
+	// Skip the other pairs, because a flapping MAC address moves with every frame.
 	its := func(e *entry) bool { return e.stations.Src == s.MAC || e.stations.Dst == s.MAC }
 	now := time.Now()
 	sweep(p, p.leave, its, p.leaves, p.putLeave, p.table.UnsetLeave, p.countLeft, now)
@@ -121,7 +120,7 @@ func (p *Forwarder) leaves(k fastpath.LeaveKey) (*Network, ruling, bool) {
 	return n, ruling{fate: fate, way: &way}, true
 }
 
-// directTo returns how the kernel sends to a VTEP by itself, or nil.
+// directTo returns the fast-path route to a VTEP, or nil.
 func (p *Forwarder) directTo(id fdb.VTEPID) *fastpath.Way {
 	if routes := *p.routes.Load(); int(id) < len(routes) {
 		return routes[id]
@@ -134,11 +133,11 @@ func (p *Forwarder) arrives(k fastpath.ArriveKey) (*Network, ruling, bool) {
 	stations := k.Pair()
 	outer, _ := k.Addresses()
 	fate, ok := p.cfg.Tables.Arrive(k.Network(), outer, stations)
-	if !ok || p.directTo(fate.VTEP) == nil { // what must not be sent past the host's policies must not come in past them
+	if !ok || p.directTo(fate.VTEP) == nil { // ingress must not bypass host policies either
 		return nil, ruling{}, false
 	}
 	n := p.byTables[fate.Net]
-	// The host itself is the only station at a TAP of its own.
+	// The host is the only station on a host TAP.
 	if n == nil || n.Sandbox == nil && (stations.Dst != n.Tables.LocalMAC || n.Down.Load()) {
 		return nil, ruling{}, false
 	}
@@ -149,8 +148,7 @@ func (p *Forwarder) arrives(k fastpath.ArriveKey) (*Network, ruling, bool) {
 	return n, ruling{fate: fate, target: target}, true
 }
 
-// sweep counts what was forwarded, decides on every pair anew, and lets those go that are not to be forwarded any more or
-// have not been heard for long.
+// sweep collects the counters, re-evaluates every pair, and removes ineligible and idle entries.
 func (p *Forwarder) sweep(now time.Time) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -161,7 +159,7 @@ func (p *Forwarder) sweep(now time.Time) {
 	p.decide(now)
 }
 
-// decide is sweep without giving back counters. The mutex is held.
+// decide is sweep without freeing counter slots. The mutex is held.
 func (p *Forwarder) decide(now time.Time) {
 	p.stale.Store(false)
 	all := func(*entry) bool { return true }
@@ -169,7 +167,7 @@ func (p *Forwarder) decide(now time.Time) {
 	sweep(p, p.arrive, all, p.arrives, p.putArrive, p.table.UnsetArrive, p.countArrived, now)
 }
 
-// sweep is the part of Forwarder.sweep that both directions share, for those entries that are to be looked at.
+// sweep implements Forwarder.sweep for the selected entries of one direction.
 func sweep[K comparable](p *Forwarder, all map[K]*entry, look func(*entry) bool, decide func(K) (*Network, ruling, bool),
 	put func(K, *entry) error, unset func(K) error, count func(*entry, time.Time), now time.Time) {
 	for k, e := range all {
@@ -192,7 +190,7 @@ func sweep[K comparable](p *Forwarder, all map[K]*entry, look func(*entry) bool,
 			p.cfg.Log.Error("cannot remove a fast-path entry; restart overlayd", "network", e.network.Tables.Name, "error", err)
 			continue
 		}
-		// A program that found it a moment ago may still count.
+		// A running program may have counted since the last reading.
 		count(e, now)
 		delete(all, k)
 		e.network.pairs.Add(-1)

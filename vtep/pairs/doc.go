@@ -1,7 +1,6 @@
-// Package pairs decides which pairs of stations the kernel forwards by itself. Package fastpath has the programs that
-// do it.
+// Package pairs decides which pairs of stations use the BPF fast path. Package fastpath has the programs.
 //
-// A pair gets there in three steps:
+// A pair is offloaded in three steps:
 //
 //  1. A worker handles one of its packets and nominates it (nominate.go).
 //  2. The goroutine of Forwarder.Run (forwarder.go) looks it up in the tables that the workers use, and writes an entry

@@ -6,7 +6,7 @@ import (
 	"github.com/overlayd/overlayd/vtep/fastpath"
 )
 
-// WatchFloods calls f for UDP flows that arrive in quick succession, at most once a second for each, until ctx ends.
+// WatchFloods calls f for incoming UDP bursts, at most once per second and flow, until ctx ends.
 func (p *Forwarder) WatchFloods(ctx context.Context, f func(*fastpath.Flood)) error {
 	var reported nominations[uint32]
 	return p.table.Watch(ctx, func(flood *fastpath.Flood) {
@@ -16,7 +16,7 @@ func (p *Forwarder) WatchFloods(ctx context.Context, f func(*fastpath.Flood)) er
 	})
 }
 
-// Invite leaves a flow to the workers for some seconds, because its receiver has asked for trains.
+// Invite passes a flow to the workers for some seconds, because its receiver has requested trains.
 func (p *Forwarder) Invite(flow uint32) error { return p.table.Invite(flow) }
 
 // Withdraw ends Invite early.

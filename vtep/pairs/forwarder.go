@@ -15,16 +15,15 @@ import (
 )
 
 const (
-	// sweepEvery is how often what the kernel has forwarded is counted and every pair decided on anew; besides, after every
-	// change.
+	// sweepEvery is the interval for collecting counters and re-evaluating all pairs. Table changes also trigger that.
 	sweepEvery = time.Second
-	// settleEvery is how often gates are looked at while one is closed.
+	// settleEvery is how often the ordering gates are checked while one is closed.
 	settleEvery = 250 * time.Millisecond
-	// changePause is how long further changes are waited for, so that a thousand of them are one.
+	// changePause is the delay that coalesces a burst of changes.
 	changePause = 2 * time.Millisecond
 	// pairIdle is how long a pair without packets is kept.
 	pairIdle = 60 * time.Second
-	// nominees is how many pairs wait to be decided on. What finds no place is nominated again by its next packets.
+	// nominees is the length of the nomination queue. If it is full, later packets nominate the pair again.
 	nominees = 256
 )
 
@@ -34,7 +33,7 @@ type Config struct {
 	Tables   *forward.Tables
 	Now      func() int64   // the clock of the packet path, in nanoseconds
 	Received *atomic.Uint64 // counts the datagrams that arrive
-	GRO      bool           // join bulk TCP that arrives from devices with GRO
+	GRO      bool           // coalesce bulk TCP from devices with GRO
 	Log      *slog.Logger
 }
 
@@ -44,23 +43,23 @@ type Forwarder struct {
 	table     *fastpath.Table
 	nominated chan nominee
 	changed   loop.Signal // the tables have changed
-	stale     atomic.Bool // they have changed since pairs were last decided on
+	stale     atomic.Bool // they have changed since the last evaluation
 
 	underlayHooks map[int]*fastpath.Hook          // programs on underlay devices, by index
 	routes        atomic.Pointer[[]*fastpath.Way] // see SetRoutes
 	gro           gro
 
 	mu       sync.Mutex
-	taps     map[uint32]*Network           // those whose TAP has a program, by its number
+	taps     map[uint32]*Network           // attached networks, by TAP ID
 	byTables map[*forward.Network]*Network // the same
 	leave    map[fastpath.LeaveKey]*entry
 	arrive   map[fastpath.ArriveKey]*entry
-	freed    []fastpath.Slot  // of entries that are gone since the last count
-	macs     map[addr.MAC]int // of the stations of all entries: how many entries each has
+	freed    []fastpath.Slot  // slots of entries removed since the last sweep
+	macs     map[addr.MAC]int // number of entries per station
 	ports    map[portOf]*port
 
-	opening  sync.Mutex   // held by whoever opens and closes ports, before mu
-	watchers atomic.Int32 // who want to see at the ports what arrives
+	opening  sync.Mutex   // serialises opening and closing ports; taken before mu
+	watchers atomic.Int32 // active WatchPorts calls
 }
 
 // Open returns a Forwarder without entries. The error says why this kernel or process has no fast path.
@@ -96,14 +95,14 @@ func (p *Forwarder) Close() error {
 	return errors.Join(append(errs, p.gro.close(), p.table.Close())...)
 }
 
-// Changed says that the tables have changed. It never blocks.
+// Changed signals a change of the tables. It never blocks.
 func (p *Forwarder) Changed() {
 	p.stale.Store(true)
 	p.changed.Notify()
 }
 
-// CatchUp decides now, where changes must not wait for more of them: until then the kernel goes on as before, and a packet that
-// no longer fits its path would vanish uncounted.
+// CatchUp applies pending changes at once. Until then the kernel uses the old entries, and a packet that no longer fits
+// its path would be lost uncounted.
 func (p *Forwarder) CatchUp() {
 	if p == nil {
 		return
@@ -124,10 +123,10 @@ func (p *Forwarder) WatchTables(n *Network) {
 	n.Tables.FDB.QuietMoves = true // workers call Moved
 }
 
-// Run decides on pairs until ctx ends. While there are any, it tells report about once a second whether packets reach
-// userspace that the programs should have seen: see Ahead.
+// Run maintains the entries until ctx ends. While there are any, it calls report about once a second, with true if
+// packets bypass the programs: see Ahead.
 func (p *Forwarder) Run(ctx context.Context, report func(missed bool)) {
-	due := time.Now().Add(sweepEvery) // whatever else there is to do meanwhile
+	due := time.Now().Add(sweepEvery) // other events do not postpone the sweep
 	for {
 		var tick <-chan time.Time
 		if p.any() {

@@ -8,19 +8,19 @@ import (
 	"github.com/overlayd/overlayd/vtep/link"
 )
 
-// gro is the device that joins arriving TCP segments, with its programs.
+// gro holds the device that coalesces incoming TCP segments, and its programs.
 type gro struct {
 	mu        sync.Mutex
 	device    *link.GRODevice // nil until an underlay device has GRO
 	hooks     []*fastpath.Hook
 	underlays []int  // indices of the devices whose packets pass it
-	dropped   uint64 // by this device, when it was last asked
-	earlier   uint64 // by the devices before it
+	dropped   uint64 // drops of this device at the last reading
+	earlier   uint64 // drops of previous devices
 	failed    bool   // the last attempt to make it failed
 }
 
-// followGRO leads bulk TCP through the GRO device for the underlay devices that have GRO. It replaces a GRO device
-// that somebody has changed.
+// followGRO redirects bulk TCP through the GRO device for the underlay devices that have GRO. It replaces a GRO device
+// that was modified.
 func (p *Forwarder) followGRO() {
 	g := &p.gro
 	g.mu.Lock()
@@ -36,7 +36,7 @@ func (p *Forwarder) followGRO() {
 		p.cfg.Log.Warn("replacing the GRO device, which something else had changed")
 		err = errors.Join(g.lead(p.table, nil), g.close())
 	}
-	// A failed attempt may have made and removed a device, which calls this again. So there is no second one.
+	// Never retry: a failed attempt may create and remove a device, which triggers this function again.
 	if g.device == nil && len(want) > 0 && !g.failed {
 		err = errors.Join(err, g.open(p.table))
 		g.failed = g.device == nil
@@ -49,7 +49,7 @@ func (p *Forwarder) followGRO() {
 	}
 }
 
-// lead makes the packets of these underlay devices pass the GRO device, and those of no others.
+// lead redirects exactly these underlay devices through the GRO device.
 func (g *gro) lead(t *fastpath.Table, underlays []int) (err error) {
 	to := map[int]int{}
 	for _, index := range g.underlays {

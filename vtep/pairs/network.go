@@ -32,13 +32,13 @@ type Network struct {
 	// These are written with Forwarder.mu held.
 	tapID  uint32
 	target fastpath.Target
-	relay  int // index of the relay's end in the sandbox
+	relay  int // index of the transit veth in the sandbox
 }
 
-// Pairs returns how many pairs of n the kernel forwards, each direction by itself.
+// Pairs returns the number of fast-path entries of n, one per pair and direction.
 func (n *Network) Pairs() int { return int(n.pairs.Load()) }
 
-// RelayBroken reports whether somebody has removed the relay of an attached sandbox, or set it down.
+// RelayBroken reports whether the transit veth of an attached sandbox is missing or down.
 func (n *Network) RelayBroken() bool { return len(n.hooks) > 0 && !link.Connects(n.target.Device) }
 
 // NewTAPID returns a number for a new TAP. It is never 0.
@@ -57,7 +57,7 @@ func (p *Forwarder) Attach(n *Network, tapID uint32) error {
 	return nil
 }
 
-// hook attaches the programs and adds them to n.hooks. inside is the index of the relay's end in the sandbox, or 0.
+// hook attaches the programs and adds them to n.hooks. inside is the index of the transit veth in the sandbox, or 0.
 func (p *Forwarder) hook(n *Network, tapID uint32) (target fastpath.Target, inside int, err error) {
 	add := func(h *fastpath.Hook, failed error) error {
 		if failed == nil {

@@ -9,7 +9,7 @@ import (
 	"github.com/overlayd/overlayd/vtep/fastpath"
 )
 
-// nominations keeps a source of nominees from naming the same pair with each packet. It belongs to one goroutine.
+// nominations suppresses repeated nominations of the same pair. It belongs to one goroutine.
 type nominations[K comparable] struct {
 	recent [64]struct {
 		key K
@@ -17,7 +17,7 @@ type nominations[K comparable] struct {
 	}
 }
 
-// due reports whether k is to be nominated, at a second of the packet path's clock.
+// due reports whether k has not been nominated yet in this second of the packet path's clock.
 func (n *nominations[K]) due(k *K, place uint32, second int64) bool {
 	r := &n.recent[place%uint32(len(n.recent))]
 	if r.at == second+1 && r.key == *k {
@@ -27,7 +27,7 @@ func (n *nominations[K]) due(k *K, place uint32, second int64) bool {
 	return true
 }
 
-// nominee is a pair of stations that talk: one of the two.
+// nominee is a pair proposed for the fast path. in selects which key is valid.
 type nominee struct {
 	leave  fastpath.LeaveKey
 	arrive fastpath.ArriveKey
@@ -70,7 +70,7 @@ func (p *Forwarder) Arrived(recent *Received, local netip.Addr, buffers []forwar
 	for i := range buffers {
 		r := &buffers[i]
 		if seal.Is(r.Data) {
-			continue // the programs take no notice of it
+			continue // the programs ignore encrypted datagrams
 		}
 		place := p.table.ArrivedDone(r.From, r.Port, r.Data)
 		if key, ok := p.table.Arriving(r.From, local, r.Data); ok && recent.due(&key, place, second) {

@@ -9,21 +9,21 @@ import (
 	"github.com/overlayd/overlayd/vtep/link"
 )
 
-// Between a container and the relay are the bridge and the TAP, and each veth on the way has a queue. What the kernel forwards by
-// itself passes by them: it leaves from the container's port, and arrives straight in the container. A port is opened for that when the
-// first pair of its container is admitted, as that takes the kernel some milliseconds.
+// The fast path bypasses the bridge, the TAP and the veth queues: it redirects from the container's port, and delivers
+// directly into the container. Attaching the port program takes some milliseconds, so a port is opened only when the
+// first pair of its container is admitted.
 
-// portOf names the port of a container: by the network, and the MAC address of the container's interface.
+// portOf identifies a container's port by network and MAC address.
 type portOf struct {
 	n   *Network
 	mac addr.MAC
 }
 
-// port is one that is open, or ought to be.
+// port is the fast-path state of a container's bridge port.
 type port struct {
 	index int // in the sandbox; 0 = it is not open
 	hook  *fastpath.Hook
-	anew  bool // its container has got another interface, so that it is to be opened at once
+	anew  bool // the container's interface was replaced; reopen at once
 }
 
 // portTo returns the index of the open port of a station, or 0. p.mu is held.
@@ -34,7 +34,7 @@ func (p *Forwarder) portTo(n *Network, mac addr.MAC) int {
 	return 0
 }
 
-// portFor returns the port that is to be open before a nominee is admitted, and whether it is closed.
+// portFor returns the port that a nominee needs, and whether it still has to be opened.
 func (p *Forwarder) portFor(n *nominee) (at portOf, closed bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -50,7 +50,7 @@ func (p *Forwarder) portFor(n *nominee) (at portOf, closed bool) {
 	return at, ok && at.n.Sandbox != nil && p.ports[at] == nil
 }
 
-// openPort opens a port, if it is that of a container. Without it packets pass the bridge, and tendPorts tries again.
+// openPort attaches the program to a container's port. On failure packets use the bridge, and tendPorts retries.
 func (p *Forwarder) openPort(at portOf) {
 	p.opening.Lock()
 	defer p.opening.Unlock()
@@ -104,8 +104,8 @@ func (p *Forwarder) Reconnected(n *Network, mac addr.MAC) {
 	}
 }
 
-// tendPorts opens ports that ought to be open, and closes those whose containers have no pairs. Unless all is set, it looks at those
-// alone whose containers have got another interface.
+// tendPorts reopens broken ports and closes unused ones. Unless all is set, it checks only the ports of replaced
+// interfaces.
 func (p *Forwarder) tendPorts(all bool) {
 	p.mu.Lock()
 	ports := maps.Clone(p.ports)
@@ -117,7 +117,7 @@ func (p *Forwarder) tendPorts(all bool) {
 	}
 }
 
-// lapsed closes a port if it is one that tendPorts looks at and not as it ought to be, and reports whether it is to be opened again.
+// lapsed closes a stale or unused port for tendPorts, and reports whether to reopen it.
 func (p *Forwarder) lapsed(at portOf, was *port, all bool) bool {
 	p.opening.Lock()
 	defer p.opening.Unlock()
@@ -146,7 +146,7 @@ func (p *Forwarder) closePort(at portOf) error {
 	return was.hook.Close()
 }
 
-// closePorts closes those of a network whose TAP goes, and is not among p.taps any more.
+// closePorts closes the ports of a network that has been removed from p.taps.
 func (p *Forwarder) closePorts(n *Network) error {
 	p.opening.Lock()
 	defer p.opening.Unlock()
@@ -166,7 +166,8 @@ func (p *Forwarder) closePorts(n *Network) error {
 	return errors.Join(errs...)
 }
 
-// WatchPorts has all that arrives pass the ports of the bridge until end is called, so that it is seen there.
+// WatchPorts sends all incoming packets through the bridge ports until end is called, so that they can be captured
+// there.
 func (p *Forwarder) WatchPorts() (end func()) {
 	if p == nil {
 		return func() {}

@@ -15,11 +15,11 @@ type candidate struct {
 	origin Origin
 	search *Search // nil until there has been a route
 	route  Route   // the last known one
-	noWay  error   // why there is none now; nil = there is one
-	gone   bool    // it is no longer one of the peer
+	noWay  error   // error of the last route lookup
+	gone   bool    // removed from the peer
 
 	askRoute     bool // the route has to be looked up
-	routeChanged bool // because something has changed
+	routeChanged bool // a routing change triggered the lookup
 	asked        time.Time
 	raised       time.Time
 
@@ -29,9 +29,9 @@ type candidate struct {
 	mistaken   time.Time // when another node last answered at this address
 	hinted     time.Time
 	told       time.Time // when an ICMP error last reported that packets to it are too large
-	claimed    int       // path MTU in an ICMP error while nothing can be proven; 0 = none
+	claimed    int       // unverifiable path MTU from an ICMP error; 0 = none
 	seenAs     netip.Addr
-	blackHoles uint64 // of the present search that have been counted
+	blackHoles uint64 // black holes of the current search that are already counted
 	echoes     echoes
 	heard      time.Time    // when the last authentic message came from it
 	meter      meter        // of the present route, while the candidate is chosen
@@ -42,12 +42,12 @@ func newCandidate(p *peer, remote netip.Addr, origin Origin, start time.Time) *c
 	return &candidate{peer: p, remote: remote, origin: origin, askRoute: true, notBefore: start, added: start}
 }
 
-// routeDue reports whether the route is to be looked up.
+// routeDue reports whether a route lookup is due.
 func (c *candidate) routeDue(now time.Time) bool {
 	return c.askRoute || c.noWay != nil && now.Sub(c.asked) >= routeRetry/2
 }
 
-// setRoute takes the route, or why there is none.
+// setRoute applies the result of a route lookup.
 func (c *candidate) setRoute(now time.Time, r Route, err error) {
 	changed := c.routeChanged
 	c.askRoute, c.routeChanged, c.asked = false, false, now
@@ -59,7 +59,7 @@ func (c *candidate) setRoute(now time.Time, r Route, err error) {
 	if c.route = r; r.Local != was.Local || r.Device != was.Device {
 		c.zero = zeroChecksum{}
 	}
-	if r.Local != was.Local { // it has other ports
+	if r.Local != was.Local { // another local address has other source ports
 		c.meter = meter{}
 	}
 	if c.search != nil && (c.search.State() != StateReachable || r != was || !had) {
@@ -73,12 +73,12 @@ func (c *candidate) setRoute(now time.Time, r Route, err error) {
 	case r.Device != was.Device || !had:
 		c.search.Revalidate()
 	case changed && now.Sub(c.raised) >= idleRaise/2:
-		c.raised = now // the path may have changed behind the first router, which cannot be seen here
+		c.raised = now // the path may have changed beyond the first hop
 		c.search.Raise()
 	}
 }
 
-// state says what is known of the candidate.
+// state returns the reachability of the candidate.
 func (c *candidate) state() State {
 	if c.noWay != nil || c.search == nil {
 		return StateNoRoute
@@ -86,12 +86,12 @@ func (c *candidate) state() State {
 	return c.search.State()
 }
 
-// usable reports whether datagrams may go there. An observed address has to answer first, so that nobody can attract
-// the peer's traffic by repeating its probes from elsewhere.
+// usable reports whether the candidate answers probes. An observed address must answer first, so an attacker cannot
+// attract the peer's traffic by replaying its probes from elsewhere.
 func (c *candidate) usable() bool { return c.state() == StateReachable }
 
-// accepted reports whether datagrams from there count as the peer's. They do not if all that is known is that another
-// node answers there.
+// accepted reports whether datagrams from this address count as the peer's. They do not if only another node has
+// answered there.
 func (c *candidate) accepted() bool {
 	return c.origin == OriginStated && c.mistaken.IsZero() || !c.answered.IsZero()
 }
@@ -101,7 +101,7 @@ func onTrial(known []*candidate) bool {
 	return !slices.ContainsFunc(known, func(c *candidate) bool { return c.origin == OriginStated || !c.answered.IsZero() })
 }
 
-// path is what is to be used of the path there; 0 = there was no route so far.
+// path returns the current path MTU, or 0 if there has never been a route.
 func (c *candidate) path() mtu.PathMTU {
 	if c.search == nil {
 		return 0
@@ -109,9 +109,9 @@ func (c *candidate) path() mtu.PathMTU {
 	return c.search.Path()
 }
 
-// prompt takes a sign of life from the address: a probe of that size, or another one (0). The address is probed at
-// once if it does not answer, or if the probe is larger than the path. The sign is a reason to try, but no proof:
-// anybody may have sent it.
+// prompt handles a message from the address; size is the size of a probe, or 0 for other messages. It triggers probing
+// if the address is unreachable or the probe exceeds the path MTU. The message proves nothing, because it may be
+// spoofed.
 func (c *candidate) prompt(now time.Time, size int) {
 	switch {
 	case c.search == nil:
@@ -128,9 +128,8 @@ func (c *candidate) aged(now time.Time) bool {
 	return c.origin == OriginObserved && now.Sub(latest(c.added, c.answered)) >= observedLasts
 }
 
-// grade rates how trustworthy and useful a candidate is before anything is measured; lower is better. A configured
-// address that answers is preferred to any observed one, so that nobody can attract traffic by relaying probes from
-// nearby.
+// grade ranks a candidate by trust and usability; lower is better. A configured address that answers is preferred to
+// any observed one, so an attacker cannot attract traffic by relaying probes from nearby.
 func (c *candidate) grade() int {
 	grade := 0
 	if c.origin == OriginObserved {

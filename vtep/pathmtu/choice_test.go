@@ -50,7 +50,7 @@ func (h *host) uses(peer, remote addrOf) func() bool {
 	}
 }
 
-// The internal path is used, another one within five seconds when it is cut, and it again when it is back.
+// The internal path is preferred. Traffic fails over within five seconds, and returns after recovery.
 func TestMove(t *testing.T) {
 	var slowest time.Duration
 	for seed := range uint64(200) {
@@ -86,7 +86,7 @@ func TestMove(t *testing.T) {
 	t.Logf("the slowest move took %v", slowest)
 }
 
-// What decides: grade, round-trip time, size, order.
+// Candidates are ranked by grade, RTT, path MTU and order.
 func TestPreference(t *testing.T) {
 	for _, c := range []struct {
 		name            string
@@ -130,7 +130,7 @@ func TestPreference(t *testing.T) {
 	}
 }
 
-// Two paths whose times there and back vary by about as much as counts do not take turns.
+// RTT jitter near the threshold does not make the choice flap.
 func TestHysteresis(t *testing.T) {
 	w, x, _, _ := floating(t, 1, path{mtu: 1500, delay: 11 * ms, jitter: 6 * ms}, path{mtu: 1500, delay: 10 * ms, jitter: 2 * ms})
 	x.stream[addrB] = true
@@ -140,7 +140,7 @@ func TestHysteresis(t *testing.T) {
 	}
 }
 
-// A host that was busy when it first measured a path does not hold that against the path for long.
+// A slow first RTT sample does not penalise a path for long.
 func TestBusyAtFirst(t *testing.T) {
 	w, x, _, links := floating(t, 1, path{mtu: 1500, delay: 40 * ms}, path{mtu: 1500, delay: 5 * ms})
 	x.stream[addrB] = true
@@ -152,7 +152,7 @@ func TestBusyAtFirst(t *testing.T) {
 	if took, ok := w.runUntil(10*time.Second, x.uses(addrB, addrB)); !ok {
 		t.Errorf("after %v: %+v", took, x.prober.Status()[0])
 	}
-	// What only sometimes takes long is as good as it is the rest of the time.
+	// Occasional delays do not affect the minimum RTT.
 	links[0].jitter, links[1].jitter = 8*ms, 8*ms
 	w.run(10 * time.Minute)
 	if n := x.prober.Counters().Moves; n != 1 || !x.uses(addrB, addrB)() {
@@ -160,7 +160,7 @@ func TestBusyAtFirst(t *testing.T) {
 	}
 }
 
-// The peer is behind a NAT whose address nobody has stated: it is observed, tried and used.
+// A peer's unconfigured NAT address is observed, probed and used.
 func TestObserved(t *testing.T) {
 	w := newWorld(t, 1)
 	there, back := w.join(addrA, floatB, path{mtu: 1450, delay: 10 * ms})
@@ -234,7 +234,7 @@ func TestNoRoute(t *testing.T) {
 	if took, ok := w.runUntil(20*time.Second, x.uses(addrB, addrB)); !ok {
 		t.Errorf("after %v %+v", took, x.prober.Status()[0])
 	}
-	// When nobody answers any more, it is the route that decides.
+	// When no candidate answers, the routes decide.
 	for _, l := range links {
 		l.cut = true
 	}
@@ -296,7 +296,7 @@ func TestSetPeers(t *testing.T) {
 	}
 }
 
-// Many peers that are stated at once are not probed all at once.
+// Probes to many new peers are staggered.
 func TestManyPeers(t *testing.T) {
 	w := newWorld(t, 1)
 	x := w.host(1500, addrA)
@@ -322,7 +322,7 @@ func TestManyPeers(t *testing.T) {
 	}
 }
 
-// A better path that comes and goes is not used before it has stayed.
+// A better path that flaps is not used until it is stable.
 func TestFlapping(t *testing.T) {
 	for _, c := range []struct{ up, down time.Duration }{{2500 * ms, 10 * time.Second}, {1700 * ms, 1500 * ms}, {300 * ms, 700 * ms}} {
 		w, x, _, links := floating(t, 1, path{mtu: 1500, delay: ms}, path{mtu: 1400, delay: ms})

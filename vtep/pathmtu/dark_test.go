@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// While datagrams go to a peer that answers nowhere, it is asked every five seconds at each address that is stated of it,
-// whether it ever answered there or not, and is reached as soon as it does. That stays within what probes may cost.
+// A busy but unresponsive peer is probed every five seconds at each configured address, within the probe budget. It is
+// used as soon as it answers.
 func TestSilentPeerIsAskedEverywhere(t *testing.T) {
 	const every = 5 * time.Second
 	for name, c := range map[string]struct {
@@ -72,7 +72,7 @@ func TestSilentPeerIsAskedEverywhere(t *testing.T) {
 	}
 }
 
-// Who was never heard, and to whom nothing is sent, is left in peace.
+// An idle peer that has never answered is rarely probed.
 func TestSilentPeerIsLeftInPeace(t *testing.T) {
 	w := newWorld(t, 1)
 	w.join(addrA, addrB, path{cut: true})

@@ -1,41 +1,40 @@
-// Package pathmtu finds out how to reach remote VTEPs: at which of their addresses, from which of ours, and
-// with how large packets. It is Packetization Layer Path MTU Discovery for datagrams (RFC 8899) between VTEPs,
-// with probes that travel where the frames do (dataplane/probe).
+// Package pathmtu chooses the remote address, the local address and the path MTU for each remote VTEP. It implements
+// Datagram Packetization Layer Path MTU Discovery (RFC 8899), with probes that take the same path as VXLAN traffic
+// (dataplane/probe).
 //
 // # Terms
 //
-// Peer = a remote VTEP, named by one address. Candidate = an address at which it may be reached. Choice = the
-// candidate that is used now, with what belongs to it. Size = bytes of an outer IP packet with its IP header.
-// Round = probes sent together. Busy = datagrams went to the peer within the last seconds; idle = none did.
+// A peer is a remote VTEP, identified by one address. A candidate is an address at which it may be reachable. The
+// choice is the candidate in use, with its route and path MTU. A size is the length of an outer IP packet, including
+// the IP header. A round is a set of probes sent together. A peer is busy if datagrams were sent to it in the last few
+// seconds, and otherwise idle.
 //
 // # Parts
 //
-//   - Search (search.go, plan.go, sizes.go, rtt.go): one path from a local to a remote address. Which sizes
-//     to send when, and what it means that some came back. A state machine without a clock.
-//   - peer and candidate (peer.go, candidate.go): which of the addresses is used.
-//   - engine (engine.go, receive.go, status.go): all peers, what is outstanding, what is believed.
+//   - Search (search.go, plan.go, sizes.go, rtt.go): schedules and evaluates the probes of one path. It is a state
+//     machine without a clock.
+//   - peer and candidate (peer.go, candidate.go): address selection.
+//   - engine (engine.go, receive.go, status.go): all peers, outstanding probes and message validation.
 //   - zeroChecksum (zero.go): whether an IPv6 path carries datagrams without a UDP checksum.
-//   - meter (loss.go): how much a path loses, and which source ports lead into a dead path.
-//   - Prober (prober.go, queue.go): the goroutine, and the way to and from it.
+//   - meter (loss.go): packet loss, and source ports that hash onto a dead ECMP path.
+//   - Prober (prober.go, queue.go): the goroutine and its queues.
 //
-// # What is believed
+// # Trust
 //
-// That a size passes: only an acknowledgement sealed with a key that is known, of a probe that is outstanding,
-// of the size that was sent, from the address that was asked and, where there are keys, of the node that was
-// asked. That a size no longer passes: only the loss of three probes of it while smaller ones sent with them
-// are acknowledged. That a peer may be reached at an address that nobody has stated: only that it has
-// acknowledged a probe sent there. ICMP errors and probes of others make something be probed, and no more.
+// Only an acknowledgement confirms a size. It must be authenticated with a known key, and match an outstanding probe in
+// size, address and, if keys are set, node. A size is given up only after three of its probes are lost while smaller
+// probes of the same rounds are acknowledged. An address that is not configured is used only after it has acknowledged
+// a probe. ICMP errors and incoming probes only trigger probing.
 //
-// # Invitations
+// # Control messages
 //
-// A peer may ask for trains of a flow: see Prober.Invite. That has nothing to do with paths. It goes with the probes because these
-// are how VTEPs talk to each other, sealed. So does the request for a new key of a sealed network: Prober.Rekey.
+// Probes are the authenticated channel between VTEPs, so they also carry messages unrelated to paths: train requests
+// (Prober.Invite) and rekey requests for encrypted networks (Prober.Rekey).
 //
 // # Concurrency
 //
-// Prober is for any goroutine. There is one goroutine, that of Run, which its caller starts; it alone calls the
-// functions of Config, and holds no lock while it does. All else belongs to it. Status and Counters look at it
-// under a lock.
+// Prober is safe for concurrent use. The caller starts the only goroutine, Run, which owns all other state. Only Run
+// calls the functions of Config, and it holds no lock meanwhile. Status and Counters read the state under a lock.
 //
 // The package must not import anything of vtep: sockets, routes and interfaces come in through Config.
 package pathmtu

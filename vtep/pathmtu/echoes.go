@@ -7,10 +7,10 @@ const (
 	echoSlots = 6
 )
 
-// echoes counts, for the last minute, the probes of sizes that are known to pass, and those of them that were not acknowledged.
-// Larger ones get lost by their nature and tell nothing of a path's quality.
+// echoes counts the sent and lost probes of confirmed sizes over the last minute. Larger probes are expected to be
+// lost, and say nothing about path quality.
 type echoes [echoSlots]struct {
-	slot        int64 // which 10 s, since 1970
+	slot        int64 // Unix time divided by echoSlot
 	asked, lost int
 }
 
@@ -37,13 +37,13 @@ func (e *echoes) sum(now time.Time) (asked, lost int) {
 	return asked, lost
 }
 
-// passes reports whether packets of a size are known to reach the peer. It has to be asked when a probe is sent: a larger one is no
-// loss, nor is one that the peer cannot answer yet.
+// passes reports whether a size is known to reach the peer. Call it when sending a probe: only then can its loss be
+// attributed to the path.
 func (c *candidate) passes(size int) bool {
 	return !c.answered.IsZero() && size <= max(c.search.lo, c.search.small)
 }
 
-// heed takes note of what became of a probe, if it tells of the path's quality.
+// heed records the outcome of a probe that counts towards the loss statistics.
 func (f *flight) heed(now time.Time, lost bool) {
 	if f.telling && f.current() {
 		f.candidate.echoes.add(now, lost)

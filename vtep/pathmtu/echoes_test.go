@@ -23,7 +23,7 @@ func TestEchoes(t *testing.T) {
 	}
 }
 
-// The share that gets lost is that of the path, there and back. Probes of sizes that do not pass are no loss.
+// The loss ratio matches the round-trip loss of the path. Oversized probes do not count.
 func TestEchoesOfPath(t *testing.T) {
 	for _, c := range []struct{ loss, least, most float64 }{{0, 0, 0}, {0.1, 0.12, 0.26}} { // 0.1 each way makes 0.19
 		asked, lost := 0, 0

@@ -13,18 +13,17 @@ import (
 )
 
 const (
-	outstandingFor  = 4 * time.Second // later acknowledgements prove nothing any more
+	outstandingFor  = 4 * time.Second // later acknowledgements are ignored
 	trafficInterval = 500 * time.Millisecond
-	trafficLasts    = 3 * time.Second // a peer to which nothing was sent for so long is idle
+	trafficLasts    = 3 * time.Second // a peer is idle after this time without traffic
 	routeRetry      = 5 * time.Second
 	hintInterval    = time.Second
 )
 
-// The first burst to one peer is up to 24 kB. When many peers are added at once, as when a host starts, they begin
-// one after the other.
+// The first burst to a peer is up to 24 kB. Start times are staggered when many peers are added at once, as at boot.
 const (
 	startInterval = 2500 * time.Microsecond
-	startSlack    = 3 * startInterval // so many at once
+	startSlack    = 3 * startInterval // lets a few peers start together
 )
 
 // engine is the prober without its goroutine, its queue and its callbacks. Messages and the time go in, and messages
@@ -47,18 +46,18 @@ type engine struct {
 	oldest   []expiry // of flights, in the order in which they were sent
 	acks     bucket
 
-	starts      time.Time // when the next new peer may be probed first
+	starts      time.Time // earliest first probe for the next new peer
 	nextTraffic time.Time
-	askRoutes   bool // a candidate has a route to be looked up
+	askRoutes   bool // a candidate needs a route lookup
 	nextRoutes  time.Time
 	probes      []Probe         // scratch
 	out         []outgoing      // to be sent
-	changes     []Choice        // to be told
-	invited     []probe.Message // invitations and withdrawals, to be told
-	rekeyed     []uint64        // nonces of requests for keys, to be told
+	changes     []Choice        // pending calls of Config.Changed
+	invited     []probe.Message // pending calls of Config.Invited
+	rekeyed     []uint64        // nonces for Config.Rekeyed and Config.Replayed
 	counters    Counters
-	test        *test     // nil = there is none
-	retest      time.Time // when the next one begins by itself; zero = never
+	test        *test     // the running test, or nil
+	retest      time.Time // time of the next automatic test; zero = never
 }
 
 // flight is a probe that is not yet acknowledged.
@@ -66,7 +65,7 @@ type flight struct {
 	candidate *candidate
 	search    *Search
 	probe     Probe
-	telling   bool // of the path's quality, if it gets lost
+	telling   bool // counts towards the loss statistics
 	zero      bool // it has no checksum, and is not part of the search
 }
 
@@ -75,13 +74,13 @@ type expiry struct {
 	at    time.Time
 }
 
-// outgoing is a message that is to be sent.
+// outgoing is a queued message.
 type outgoing struct {
 	local, remote netip.Addr
 	message       probe.Message
 	length        int  // of the UDP payload
 	zero          bool // without a checksum
-	port          *int // number of its source port; nil = one that works
+	port          *int // index of its source port; nil = any working port
 }
 
 func newEngine(log *slog.Logger, random func() uint64) *engine {
@@ -120,7 +119,7 @@ func (e *engine) setPeers(now time.Time, stated []Peer) {
 	e.index()
 }
 
-// index finds candidates by their addresses, after any was added or taken away.
+// index rebuilds the address index after candidates have changed.
 func (e *engine) index() {
 	e.askRoutes = true
 	clear(e.byRemote)
@@ -138,7 +137,7 @@ func (e *engine) index() {
 	e.remotes.Store(&remotes)
 }
 
-// setKeys replaces the keys, or the name of this node. Peers that could not open its probes may do so now.
+// setKeys replaces the keys and this node's address. It reprobes unreachable peers, which may accept the new keys.
 func (e *engine) setKeys(now time.Time, keys probe.Keys, self netip.Addr) {
 	e.keys, e.self = keys, self
 	for _, p := range e.order {
@@ -148,7 +147,7 @@ func (e *engine) setKeys(now time.Time, keys probe.Keys, self netip.Addr) {
 	}
 }
 
-// routesChanged makes the routes of all candidates be looked up again.
+// routesChanged schedules a route lookup for every candidate.
 func (e *engine) routesChanged() {
 	for _, p := range e.order {
 		for _, c := range p.candidates {
@@ -159,7 +158,7 @@ func (e *engine) routesChanged() {
 	}
 }
 
-// setTraffic takes how many datagrams were sent to a peer so far.
+// setTraffic records the total number of datagrams sent to a peer.
 func (e *engine) setTraffic(now time.Time, p *peer, count uint64) {
 	if count == p.traffic {
 		return
@@ -194,7 +193,7 @@ func (e *engine) pollPeer(now time.Time, p *peer) {
 	if p.age(now) {
 		e.index()
 	}
-	// Again for what follows from it: another choice, or doubts about the present one.
+	// Repeat, because a new or doubtful choice makes further probes due.
 	for range 3 {
 		for _, c := range p.candidates {
 			if c.search != nil && !now.Before(c.notBefore) {
@@ -243,7 +242,7 @@ func (e *engine) pollCandidate(now time.Time, c *candidate) {
 func (e *engine) sendProbe(c *candidate, p Probe, zero bool) {
 	nonce := e.random()
 	if _, used := e.flights[nonce]; used {
-		return // one in 2^64: it counts as lost
+		return // a nonce collision counts as a lost probe
 	}
 	e.flights[nonce] = flight{candidate: c, search: c.search, probe: p, telling: !zero && c.passes(p.Size), zero: zero}
 	e.oldest = append(e.oldest, expiry{nonce, p.Sent.Add(outstandingFor)})
@@ -254,7 +253,7 @@ func (e *engine) sendProbe(c *candidate, p Probe, zero bool) {
 	})
 }
 
-// invite sends an invitation or a request for a key, to a peer.
+// invite sends a train request or rekey message, if its destination is a peer.
 func (e *engine) invite(o outgoing) {
 	if len(e.byRemote[o.remote]) > 0 {
 		e.emit(o)
@@ -278,7 +277,7 @@ func (e *engine) portOf(o *outgoing) int {
 	return 0
 }
 
-// expire forgets probes that have been out for too long.
+// expire counts timed-out probes as lost and removes them.
 func (e *engine) expire(now time.Time) {
 	n := 0
 	for n < len(e.oldest) && !now.Before(e.oldest[n].at) {
@@ -315,7 +314,7 @@ func (e *engine) failed(now time.Time, o *outgoing, err error) {
 	e.counters.SendErrors++
 }
 
-// current reports whether the candidate is still searched as when the probe was sent.
+// current reports whether the probe's candidate and search are still active.
 func (f *flight) current() bool { return f.candidate.search == f.search && !f.candidate.gone }
 
 func latest(a, b time.Time) time.Time {

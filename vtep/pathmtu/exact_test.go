@@ -10,8 +10,8 @@ import (
 
 const ms = time.Millisecond
 
-// exactly lets a world run until both hosts have settled, and checks that it was in time, on the truth and
-// never on less.
+// exactly runs a world until both hosts have settled. It checks that they found the true MTU in time, and never settled
+// on less.
 func exactly(t *testing.T, w *world, x, y *host, a, b addrOf, truth int, within time.Duration) time.Duration {
 	t.Helper()
 	took, ok := w.runUntil(within, func() bool { return x.settledAt(b, truth)() && y.settledAt(a, truth)() })
@@ -88,7 +88,7 @@ func TestPlain(t *testing.T) {
 	}
 }
 
-// Whoever starts first is done as soon as the other: what was sent before there was anybody is not waited for.
+// The host that starts first finishes with the other. It does not wait for probes sent before its peer started.
 func TestOneStartsFirst(t *testing.T) {
 	for _, keys := range []probe.Keys{{}, secretKeys(t, "k")} {
 		for _, earlier := range []time.Duration{0, 5 * ms, 50 * ms, 300 * ms, 999 * ms, 1500 * ms, 2500 * ms, 20 * time.Second} {
@@ -109,7 +109,7 @@ func TestOneStartsFirst(t *testing.T) {
 	}
 }
 
-// With the same keys at last, nodes that could not understand each other do so at once.
+// Nodes with mismatched keys recover as soon as the keys match.
 func TestKeysComeLater(t *testing.T) {
 	for _, last := range []string{"k", "jk"} {
 		w, x, y, _, _ := two(t, 1, 1500, addrA, addrB, path{mtu: 1400, delay: 10 * ms})

@@ -9,17 +9,17 @@ import (
 	"github.com/overlayd/overlayd/dataplane/probe"
 )
 
-// A test finds what probes of one size and kind do not: whether the underlay treats VXLAN differently from other
-// packets to its port, whether packets of full size also come back, and whether what is known of the path is still
-// right. Each peer returns what it gets. A test has two stages: first one small plain packet, because older releases
-// do not answer, and then the others.
+// A test checks what ordinary probes cannot: whether the underlay treats VXLAN differently from other packets to its
+// port, whether full-size packets also pass on the return path, and whether the path MTU still holds. The peer echoes
+// each packet. Small plain packets go first, because older releases do not answer. The other kinds follow in a second
+// stage.
 
 const (
-	// testCopies is how many packets of each kind a peer gets, so that chance rarely loses all of them.
+	// testCopies is the number of packets of each kind, so that random loss rarely takes all of them.
 	testCopies = 3
 	// testFor limits a test. An answer takes a round trip, and longer if the path has become narrower.
 	testFor = 2500 * time.Millisecond
-	// testWait is how long an answer is waited for.
+	// testWait is the timeout for an answer.
 	testWait = 500 * time.Millisecond
 	// testLook is how often to check whether a test is over.
 	testLook = 10 * time.Millisecond
@@ -31,10 +31,10 @@ const (
 	maxTested = 128
 )
 
-// TestResult is what became of the test packets of one kind.
+// TestResult is the outcome for one kind of test packet.
 type TestResult struct {
 	Shape      probe.Shape
-	Full       bool // they were as large as what is known to pass; otherwise small
+	Full       bool // the packets had the size of the path MTU; otherwise they were small
 	Size       int  // bytes of the outer IP packet
 	Sent, Back int
 }
@@ -43,8 +43,8 @@ type TestResult struct {
 type tested struct {
 	candidate *candidate
 	results   []TestResult
-	stage     int       // 1: asked whether it answers; 2: sent all; 3: over
-	until     time.Time // answers of this stage are waited for
+	stage     int       // 1: first packets sent; 2: all sent; 3: done
+	until     time.Time // deadline of this stage
 	overtaken bool      // a control packet, sent after all kinds, has come back
 }
 
@@ -55,17 +55,17 @@ func (t *tested) conclusive() []TestResult {
 	})...)
 }
 
-// control stands for the index of a result. Its packets are like those of the first.
+// control replaces the result index for control packets, which are small and plain.
 const control = -1
 
-// test is one of all peers.
+// test is a running test of several peers.
 type test struct {
 	end     time.Time
 	peers   []*tested
 	flights map[uint64]*testFlight
 	waiting []chan struct{} // closed when it is over
-	partial bool            // it is not of all peers
-	next    []chan struct{} // want one of all peers after it
+	partial bool            // covers only the peers that had losses
+	next    []chan struct{} // callers that wait for a full test after this one
 }
 
 type testFlight struct {
@@ -74,8 +74,8 @@ type testFlight struct {
 	size   int
 }
 
-// Test exchanges test packets with the peers and confirms what is known of their paths. It returns when Status has
-// the results, after some round trips or at most 3 s, or when ctx ends.
+// Test exchanges test packets with the peers and confirms their path MTUs. It returns when Status has the results,
+// after a few round trips or at most 3 s, or when ctx ends.
 func (p *Prober) Test(ctx context.Context) {
 	done := make(chan struct{})
 	p.ask(func(a *asked) { a.tests = append(a.tests, done) })
@@ -85,8 +85,8 @@ func (p *Prober) Test(ctx context.Context) {
 	}
 }
 
-// startTest starts a test, unless one is running, which serves the new callers as well. A test for which nobody waits
-// covers only the peers that had losses in the last one.
+// startTest starts a test, or adds the callers to the running one. An automatic test, without callers, covers only the
+// peers that had losses in the last one.
 func (e *engine) startTest(now time.Time, waiting []chan struct{}) {
 	switch {
 	case e.test == nil:
@@ -132,7 +132,7 @@ func (e *engine) sendTests(t *tested, shape probe.Shape, full bool) {
 	e.sendCopies(t, len(t.results)-1, testCopies)
 }
 
-// resend sends more copies of the kinds of which none came back, once, if the path may have lost them by chance.
+// resend retries each unanswered kind once with more copies, if the loss may have been random.
 func (e *engine) resend(t *tested) (sent bool) {
 	answers, _ := t.candidate.meter.valid()
 	for i, r := range t.results {
@@ -160,7 +160,7 @@ func (e *engine) sendCopies(t *tested, result, copies int) {
 	}
 }
 
-// receiveAnswer takes the answer to a test.
+// receiveAnswer handles the answer to a test packet.
 func (e *engine) receiveAnswer(now time.Time, remote netip.Addr, m *probe.Message, size int) {
 	for _, c := range e.byRemote[remote] {
 		if (e.keys.Public() || m.Sender == c.peer.address) && c.meter.answer(now, m.Nonce) {
@@ -241,12 +241,12 @@ func (e *engine) pollTest(now time.Time) time.Time {
 	return e.retest
 }
 
-// losing reports whether the peer answered the last test, but not all of it.
+// losing reports whether the peer answered some kinds of packet in the last test, but not all.
 func (p *peer) losing() bool {
 	return len(p.tests) > 1 && slices.ContainsFunc(p.tests, func(r TestResult) bool { return r.Back == 0 })
 }
 
-// calm reports whether no search of the path is under way.
+// calm reports whether no search or revalidation is in progress.
 func (s *Search) calm() bool {
 	switch s.phase {
 	case phaseNew:
@@ -259,7 +259,7 @@ func (s *Search) calm() bool {
 	return !s.round.open && s.silent == 0 && s.fullLosses == 0 && (s.lo == 0 || !s.lastFull.IsZero()) && (s.hi > s.ceil || !s.lastRaise.IsZero())
 }
 
-// untold reports whether the path is narrower than its route while no router reports it.
+// untold reports whether the path MTU is below the route MTU without any ICMP error reporting it.
 func (c *candidate) untold(now time.Time) bool {
 	s := c.search
 	if s == nil || s.phase != phaseSettled || s.hi > s.ceil {

@@ -44,7 +44,7 @@ func lost(s PeerStatus) (out []string) {
 	return out
 }
 
-// A test tells apart what a path does to VXLAN and to large packets, there and back, and ends soon.
+// A test quickly distinguishes the loss of VXLAN packets from the loss of large packets, in both directions.
 func TestExchange(t *testing.T) {
 	vxlan := func(payload []byte, _ int) bool { return probe.IsFrame(payload) }
 	for name, c := range map[string]struct {
@@ -92,7 +92,7 @@ func TestExchange(t *testing.T) {
 	}
 }
 
-// A path that has become narrower while nobody used it is found out by a test, and so is whether a router says it.
+// A test detects that an idle path has shrunk, and whether a router reports it.
 func TestExchangeNarrow(t *testing.T) {
 	for _, told := range []bool{false, true} {
 		w, x, _, there, back := two(t, 2, 1500, addrA, addrB, path{mtu: 1500, delay: time.Millisecond})

@@ -40,13 +40,13 @@ func (h *host) inject(local, remote netip.Addr, payload []byte, size int) {
 	h.wake()
 }
 
-// known is what a host uses and counts, to see that nothing has moved.
+// known summarises a host's state, to check that it has not changed.
 func (h *host) known(peer netip.Addr) string {
 	c := h.told[peer]
 	return fmt.Sprintf("%+v", c)
 }
 
-// Acknowledgements count only if they are genuine and answer what was asked, from where it was asked.
+// Acknowledgements count only if they are authentic and match the probe and its address.
 func TestForgedAcks(t *testing.T) {
 	keys, foreign := secretKeys(t, "k"), secretKeys(t, "f")
 	// The path carries 1400 and the peer stays silent on larger probes, so any acknowledgement of one is a forgery.
@@ -122,8 +122,7 @@ func ackOf(h heard) probe.Message {
 	return probe.Message{Type: probe.Ack, Size: h.size, Nonce: h.message.Nonce, Sender: addrB, Observed: h.from}
 }
 
-// Everything that was ever sent, sent again from where it came and from elsewhere, moves nothing, not even when
-// the path has become narrower since.
+// Replaying all messages from any address changes nothing, even after the path has shrunk.
 func TestReplay(t *testing.T) {
 	keys := secretKeys(t, "k")
 	w, x, y, links := floating(t, 1, path{mtu: 1500, delay: 10 * ms}, path{mtu: 1450, delay: 15 * ms})
@@ -167,8 +166,7 @@ func TestReplay(t *testing.T) {
 	}
 }
 
-// Someone who repeats probes of a peer makes this node send no more than he sends, and to addresses on trial
-// nothing but a few small probes.
+// Replayed probes are not amplified, and unverified addresses get only a few small probes.
 func TestNoAmplification(t *testing.T) {
 	keys := secretKeys(t, "k")
 	w, x, _, _ := floating(t, 1, path{mtu: 1500, delay: 10 * ms}, path{mtu: 1450, delay: 10 * ms})
@@ -198,7 +196,7 @@ func TestNoAmplification(t *testing.T) {
 	}
 }
 
-// Someone near who passes the probes on, in both directions, gets no traffic while a stated address answers.
+// A nearby attacker that relays probes gets no traffic while a configured address answers.
 func TestRelay(t *testing.T) {
 	keys := secretKeys(t, "k")
 	w, x, _, _ := floating(t, 1, path{mtu: 1400, delay: 30 * ms}, path{mtu: 1400, delay: 30 * ms})
@@ -219,7 +217,7 @@ func TestRelay(t *testing.T) {
 		}
 		return ways(remote)
 	}
-	// What goes to the stranger comes out at the peer, and the other way round, in no time.
+	// The attacker relays in both directions without delay.
 	w.paths[pair{addrA, stranger}], w.paths[pair{addrB, stranger}] = new(path), new(path)
 	w.tap = func(from, to netip.Addr, payload []byte, size int) {
 		if to == stranger {
@@ -253,7 +251,7 @@ func TestPublic(t *testing.T) {
 	}
 }
 
-// Acknowledgements are limited, and so is what waits to be looked at.
+// Acknowledgements are rate-limited, and the receive queue is bounded.
 func TestFlood(t *testing.T) {
 	w, x, y, _, _ := two(t, 1, 1500, addrA, addrB, path{mtu: 1400, delay: 10 * ms})
 	exactly(t, w, x, y, addrA, addrB, 1400, time.Second)
@@ -306,7 +304,7 @@ func TestHints(t *testing.T) {
 			t.Errorf("%s: %+v", c.name, x.prober.Counters())
 		}
 	}
-	// A lie that quotes a frame costs a few probes a second, and shrinks nothing.
+	// A forged error that quotes a frame costs a few probes per second, and lowers no MTU.
 	sent := x.prober.Counters().BytesSent
 	for range 100 {
 		x.prober.Hint(addrB, 1300, frame)
@@ -320,7 +318,7 @@ func TestHints(t *testing.T) {
 	if x.known(addrB) != before || len(x.history) == 0 || c.BlackHoles != 0 {
 		t.Errorf("it moved to %s", x.known(addrB))
 	}
-	// The truth takes a few times there and back, even while idle.
+	// A genuine error is confirmed within a few round trips, even while idle.
 	w.run(5 * time.Second)
 	there.mtu, back.mtu = 1333, 1333
 	x.prober.Hint(addrB, 1333, frame)
@@ -328,7 +326,7 @@ func TestHints(t *testing.T) {
 	if took, ok := w.runUntil(500*ms, x.settledAt(addrB, 1333)); !ok {
 		t.Errorf("after %v %+v", took, x.told[addrB])
 	}
-	// Of a peer that answers nothing, nothing can be proven.
+	// A hint cannot be verified if the peer answers no probes.
 	y.kernel = true
 	w.run(2 * time.Minute)
 	x.prober.Hint(addrB, 1290, frame)
@@ -410,7 +408,7 @@ func TestRepeatedAcks(t *testing.T) {
 	}
 }
 
-// The address of one peer does not become one of another because a probe is repeated from there.
+// A replayed probe cannot reassign one peer's address to another.
 func TestNotAnothersAddress(t *testing.T) {
 	keys := secretKeys(t, "k")
 	w, x, _, _ := floating(t, 1, path{mtu: 1500, delay: 10 * ms}, path{mtu: 1450, delay: 10 * ms})

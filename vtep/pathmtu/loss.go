@@ -8,12 +8,12 @@ import (
 	"github.com/overlayd/overlayd/dataplane/probe"
 )
 
-// A sweep is one small test packet from each source port. Routers choose among equal paths by that port, so a dead path shows
-// as ports that never get an answer. All other missing answers are loss. A run is a series of sweeps: it ends as soon as they
+// A sweep is one small test packet from each source port. ECMP routers hash on that port, so a dead path shows as ports
+// that never get an answer. All other missing answers are loss. A run is a series of sweeps. It ends as soon as they
 // agree, so a healthy path costs little.
 //
-// The nonce of a test says from which port the peer shall answer. A dead path on the way back then does not count against
-// the ports of this host.
+// The nonce of a test selects the peer's source port for the answer. A dead return path then does not count against the
+// ports of this host.
 
 const (
 	sweepSize = 32 // packets; with fewer ports they repeat
@@ -31,7 +31,7 @@ const (
 	sweepEvery = 8 * time.Second       // between runs while the peer is busy
 	sweepRest  = 30 * time.Second      // after a long or unanswered run
 
-	// The nonce has 32 random bits, sweepMark, the port of the answer, and that of the test.
+	// The nonce holds 32 random bits, sweepMark, the answer's port index and the test's port index.
 	sweepMark = 0x5357
 )
 
@@ -44,7 +44,7 @@ type Loss struct {
 // Ratio returns the lost share of the test packets.
 func (l Loss) Ratio() float64 { return float64(l.Lost) / float64(max(1, l.Sent)) }
 
-// Lossy reports whether the loss is worth a finding.
+// Lossy reports whether the loss is high enough to report.
 func (l Loss) Lossy() bool { return l.Ratio() >= lossReported }
 
 type sweep struct {
@@ -59,9 +59,9 @@ type meter struct {
 	dead   uint32 // a bit for each port
 	back   uint8  // the peer's port for answers
 
-	need    int // sweeps that the run has at least; 0 = none runs
+	need    int // minimum sweeps in this run; 0 = no run
 	sweeps  []sweep
-	last    time.Time // when the last sweep or answer was
+	last    time.Time // time of the last sweep or answer
 	next    time.Time // the earliest time for the next sweep, or for the next run
 	suspect bool      // a run is due even without traffic
 }
@@ -127,7 +127,8 @@ func (e *engine) sweeps(c *candidate) bool {
 	return e.ports > 0 && c.state() != StateNoRoute && !(e.keys.Public() && c.heard.IsZero())
 }
 
-// valid returns the answers of the sweeps that count, and how many of the last ones have none. Those are an outage, not loss.
+// valid returns the answer masks of the usable sweeps, and the number of trailing unanswered sweeps. Those indicate an
+// outage, not loss.
 func (m *meter) valid() (answers []uint32, silent int) {
 	for _, s := range m.sweeps {
 		if silent++; s.answered != 0 {
@@ -154,7 +155,7 @@ func (m *meter) send(e *engine, c *candidate, scouting bool) {
 	}
 }
 
-// answerPort returns the port from which a test asks for its answer, or nil.
+// answerPort returns the source port index that a sweep requested for its answer, or nil.
 func answerPort(m *probe.Message) *int {
 	if m.Type != probe.Answer || uint16(m.Nonce>>16) != sweepMark {
 		return nil
@@ -162,7 +163,7 @@ func answerPort(m *probe.Message) *int {
 	return new(int(uint8(m.Nonce >> 8)))
 }
 
-// answer takes the answer to a test, and reports whether it belongs to a sweep.
+// answer records the answer to a test, and reports whether it belongs to a sweep.
 func (m *meter) answer(now time.Time, nonce uint64) bool {
 	i := slices.IndexFunc(m.sweeps, func(s sweep) bool { return s.id == uint32(nonce>>32) })
 	if i >= 0 {
@@ -176,7 +177,7 @@ func (m *meter) answer(now time.Time, nonce uint64) bool {
 func (m *meter) conclude(ports int) {
 	valid, _ := m.valid()
 	if len(valid) > 0 && len(m.sweeps) < longRun && valid[len(valid)-1] != valid[0] {
-		valid = valid[:len(valid)-1] // its answers may be under way
+		valid = valid[:len(valid)-1] // its answers may still be in flight
 	}
 	var alive uint32
 	for _, answered := range valid[max(0, len(valid)-deadRun):] {

@@ -11,15 +11,14 @@ import (
 	"github.com/overlayd/overlayd/dataplane/mtu"
 )
 
-// ErrTooLarge is what Config.Send returns, wrapped or not, for a datagram that is larger than the device
-// takes. unix.EMSGSIZE counts as it.
-var ErrTooLarge = errors.New("datagram larger than the device takes")
+// ErrTooLarge is the error, possibly wrapped, that Config.Send returns for a datagram above the device MTU.
+// unix.EMSGSIZE is equivalent.
+var ErrTooLarge = errors.New("datagram exceeds the device MTU")
 
-// Config connects a Prober with its surroundings. Only the goroutine of Run calls the functions, one at a time and
-// without holding a lock.
+// Config holds the callbacks of a Prober. Only Run calls them, one at a time and without holding a lock.
 type Config struct {
-	// Send sends a UDP datagram from the VXLAN port of local to that of remote, with DF set and never cut by the
-	// host, whatever the host believes of the path. The payload is borrowed until Send returns. It must not block.
+	// Send sends a UDP datagram between the VXLAN ports of local and remote. It must set DF, ignore the kernel's cached
+	// path MTU, and never fragment. It must not block or retain the payload.
 	Send func(local, remote netip.Addr, payload []byte) error
 	// SendFrom replaces Send if it is set, and turns on the measurement of loss. source is the number of a source port, modulo
 	// SourcePorts, which is a power of two up to 32.
@@ -27,25 +26,24 @@ type Config struct {
 	SourcePorts int
 	// SendZeroChecksum is Send without a UDP checksum, for IPv6; nil = Choice.ZeroChecksum is never set.
 	SendZeroChecksum func(local, remote netip.Addr, payload []byte) error
-	// Route says how datagrams to remote leave the host. An error says that they cannot now.
+	// Route looks up the route to remote. An error means that remote is currently unreachable.
 	Route func(remote netip.Addr) (Route, error)
 	// Traffic returns how many datagrams were sent to the peer so far; probes do not count.
 	Traffic func(peer netip.Addr) uint64
-	// Changed gets each new choice for a peer, the first one included, but not the removal of a peer.
+	// Changed is called with every new choice for a peer, including the first. It is not called when a peer is removed.
 	Changed func(Choice)
-	// Invited is called when a peer asks for trains of a flow, with the number that Prober.Invite got there. trains is
-	// false after Prober.Withdraw. nil = ignore.
+	// Invited is called with the flow for which a peer has called Prober.Invite, or Prober.Withdraw if trains is false.
+	// It may be nil.
 	Invited func(flow uint64, trains bool)
-	// Rekeyed is called when a peer does not know a key with which datagrams to it are sealed, with the index that
-	// Prober.Rekey got there; nil = ignore.
+	// Rekeyed is called with the index of an encryption key that a peer does not know; see Prober.Rekey. It may be nil.
 	Rekeyed func(index uint32)
-	// Replayed is called with what Prober.Replayed got at a peer; nil = ignore.
+	// Replayed is called with the arguments of a peer's Prober.Replayed. It may be nil.
 	Replayed func(index, seen uint32)
 	Log      *slog.Logger     // nil = slog.Default
 	Now      func() time.Time // nil = time.Now
 }
 
-// validate checks a Config and fills in what may be left out.
+// validate checks a Config and fills in defaults.
 func (c *Config) validate() error {
 	for name, missing := range map[string]bool{
 		"Send": c.Send == nil && c.SendFrom == nil, "Route": c.Route == nil, "Traffic": c.Traffic == nil, "Changed": c.Changed == nil,
@@ -61,25 +59,25 @@ func (c *Config) validate() error {
 	return nil
 }
 
-// Route is the way on which the host sends to an address.
+// Route is the host's route to an address.
 type Route struct {
-	Local  netip.Addr // source address of what is sent
+	Local  netip.Addr // source address
 	Device string     // name of the interface
 	MTU    mtu.UnderlayMTU
 }
 
 // Peer is a remote VTEP.
 type Peer struct {
-	Address    netip.Addr   // its name
-	Candidates []netip.Addr // where it may be reached, the preferred first; Address is added last if it is not among them
+	Address    netip.Addr   // identifies the peer
+	Candidates []netip.Addr // addresses in order of preference; Address is appended if missing
 }
 
-// Learned says how a path MTU is known.
+// Learned is the source of a path MTU.
 type Learned uint8
 
-// Where a path MTU is known from.
+// The sources of a path MTU.
 const (
-	LearnedRoute Learned = iota // the MTU of the route: nobody has answered a probe
+	LearnedRoute Learned = iota // the route MTU; no probe was answered
 	LearnedProbe                // proven by acknowledged probes
 )
 
@@ -90,12 +88,12 @@ func (l Learned) String() string {
 	return "route"
 }
 
-// Origin says how an address of a peer is known.
+// Origin is the source of a candidate address.
 type Origin uint8
 
-// Where an address is known from.
+// The sources of a candidate address.
 const (
-	OriginStated   Origin = iota // it is among Peer.Candidates
+	OriginStated   Origin = iota // configured in Peer.Candidates
 	OriginObserved               // an authenticated probe of the peer came from it
 )
 
@@ -106,14 +104,14 @@ func (o Origin) String() string {
 	return "stated"
 }
 
-// State says whether a candidate answers.
+// State is the reachability of a candidate.
 type State uint8
 
 // The states of a candidate.
 const (
 	StateUnanswered State = iota // it has never acknowledged a probe
 	StateReachable
-	StateLost    // it did once, and no longer does
+	StateLost    // it has stopped acknowledging probes
 	StateNoRoute // the host has no route to it
 )
 
@@ -125,18 +123,18 @@ func (s State) String() string {
 	return fmt.Sprintf("State(%d)", uint8(s))
 }
 
-// Choice is how to reach a peer.
+// Choice is the selected path to a peer.
 type Choice struct {
-	Peer     netip.Addr // its name
-	Remote   netip.Addr // datagrams go there
-	Local    netip.Addr // and come from here; invalid without a route
+	Peer     netip.Addr // identifies the peer
+	Remote   netip.Addr // destination address
+	Local    netip.Addr // source address; invalid without a route
 	Device   string     // the interface
 	Underlay mtu.UnderlayMTU
 	Path     mtu.PathMTU // 0 if there was no route so far
-	Settled  bool        // Path is no longer searched for: it is exact, or nobody answers
+	Settled  bool        // the search has ended: Path is exact, or the peer does not answer
 	Learned  Learned
 	State    State        // of Remote
-	Accept   []netip.Addr // all sources from which datagrams of this peer are to be taken; not to be changed
+	Accept   []netip.Addr // source addresses to accept from this peer; read-only
 	// ZeroChecksum says that Remote is an IPv6 address which acknowledges probes without a UDP checksum.
 	ZeroChecksum bool
 	DeadPorts    uint32 // a bit for each source port whose packets do not arrive
@@ -146,8 +144,8 @@ type Choice struct {
 type PeerStatus struct {
 	Choice
 	Since      time.Time // when Remote was chosen
-	LearnedAt  time.Time // when Path was found out, or confirmed for the last time
-	BlackHoles uint64    // how often a path that had been proven was found to have become narrower
+	LearnedAt  time.Time // when Path was discovered or last confirmed
+	BlackHoles uint64    // how often a confirmed path MTU has shrunk
 	Moves      uint64    // how often another candidate was chosen after the first
 	Candidates []CandidateStatus
 	Tests      []TestResult // of the last Test; nil if there was none
@@ -163,14 +161,14 @@ type CandidateStatus struct {
 	Origin  Origin
 	State   State
 	Chosen  bool
-	RTT     time.Duration // the least of the last few measured; 0 = not known
+	RTT     time.Duration // minimum of the recent samples; 0 = unknown
 	Path    mtu.PathMTU
 	Settled bool
-	SeenAs  netip.Addr // the address from which the peer sees our probes come; invalid = not known
+	SeenAs  netip.Addr // source of this host's probes as the peer sees it; invalid = unknown
 	Untold  bool       // its path is narrower than the route, and no ICMP error says so
-	Why     string     // why it is not chosen, or, of the one that is, what is wrong with it; may be empty
-	Asked   int        // probes of the last minute, of sizes that are known to pass
-	Lost    int        // those of them that were not acknowledged
+	Why     string     // why it is not chosen, or its problem if it is; may be empty
+	Asked   int        // probes of confirmed sizes in the last minute
+	Lost    int        // unacknowledged probes among them
 }
 
 // Ignore is the reason why a message was ignored.
@@ -178,15 +176,15 @@ type Ignore uint8
 
 // Reasons to ignore probes and acknowledgements.
 const (
-	IgnoreMalformed   Ignore = iota // no whole message
-	IgnoreUnknownKey                // sealed with a key that is not known here
-	IgnoreBadTag                    // its seal is broken
-	IgnoreStranger                  // without keys, anything from an address of no peer
-	IgnoreStale                     // an acknowledgement of nothing that is outstanding: too late, repeated or made up
-	IgnoreWrongSource               // an acknowledgement from another address than was asked
-	IgnoreWrongSize                 // an acknowledgement of another size than was sent
-	IgnoreWrongNode                 // an acknowledgement of another node than was asked
-	IgnoreObserved                  // a probe from a new address of a peer of which enough are on trial, or that belongs to another
+	IgnoreMalformed   Ignore = iota // truncated or invalid
+	IgnoreUnknownKey                // authenticated with an unknown key
+	IgnoreBadTag                    // authentication failed
+	IgnoreStranger                  // from an address that belongs to no peer
+	IgnoreStale                     // acknowledges no outstanding probe: late, duplicate or forged
+	IgnoreWrongSource               // acknowledgement from an address that was not probed
+	IgnoreWrongSize                 // acknowledgement with the wrong size
+	IgnoreWrongNode                 // acknowledgement from the wrong node
+	IgnoreObserved                  // probe from a new address that exceeds the limit or belongs to another peer
 	NumIgnores
 )
 
@@ -207,11 +205,11 @@ type HintIgnore uint8
 
 // Reasons to ignore ICMP errors.
 const (
-	HintNoQuote    HintIgnore = iota // it quotes nothing that we have sent
-	HintAbsurd                       // the MTU is below any that is searched for, or not below the one that is used
-	HintUnknown                      // it is about an address of no peer
-	HintUnanswered                   // the peer answers no probes, so nothing can be proven
-	HintLimited                      // another one was heeded moments ago
+	HintNoQuote    HintIgnore = iota // it quotes no packet of this host
+	HintAbsurd                       // its MTU is below the search range, or not below the current one
+	HintUnknown                      // its destination is not a peer
+	HintUnanswered                   // the peer answers no probes, so the MTU cannot be verified
+	HintLimited                      // rate-limited
 	NumHintIgnores
 )
 
@@ -226,19 +224,19 @@ func (h HintIgnore) String() string {
 	return fmt.Sprintf("HintIgnore(%d)", uint8(h))
 }
 
-// Counters count since New.
+// Counters holds the totals since New.
 type Counters struct {
 	ProbesSent    uint64
 	ProbesAcked   uint64
 	ProbesLost    uint64 // not acknowledged in time
 	AcksSent      uint64
-	AcksLimited   uint64 // not sent because there were too many
+	AcksLimited   uint64 // suppressed by the rate limit
 	BytesSent     uint64 // of probes and acknowledgements, with their IP headers
-	SendErrors    uint64 // datagrams that the host did not send, for another reason than their size
+	SendErrors    uint64 // failed sends, except for oversized probes
 	BlackHoles    uint64
 	Moves         uint64
 	HintsAccepted uint64
-	QueueLosses   uint64 // datagrams and hints that came faster than they could be looked at
+	QueueLosses   uint64 // datagrams and hints dropped because the queue was full
 	Ignored       [NumIgnores]uint64
 	HintsIgnored  [NumHintIgnores]uint64
 }

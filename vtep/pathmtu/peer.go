@@ -7,24 +7,24 @@ import (
 )
 
 const (
-	decideWithin = 200 * time.Millisecond // the first choice waits so long for other candidates to answer too
-	winsNeeded   = 3                      // probes in a row that a better candidate has to answer,
-	winsApart    = 900 * time.Millisecond // each so long after the one before
+	decideWithin = 200 * time.Millisecond // how long the first choice waits for other candidates to answer
+	winsNeeded   = 3                      // consecutive probes that a better candidate must answer
+	winsApart    = 900 * time.Millisecond // minimum interval between those probes
 )
 
 // peer is a remote VTEP and the choice among its addresses.
 type peer struct {
 	address    netip.Addr
-	candidates []*candidate // those stated in their order, then those observed
+	candidates []*candidate // configured addresses in order, then observed ones
 
 	chosen   *candidate
 	since    time.Time
 	decided  bool      // the first choice among those that answer has been made
-	decideBy time.Time // when it is made at the latest; zero = none has answered
+	decideBy time.Time // deadline for that choice; zero = none has answered
 
 	challenger *candidate // better than the chosen one, but not yet for long enough
 	wins       int
-	seen       uint64 // the last round of the challenger that was looked at
+	seen       uint64 // the challenger's last evaluated round
 	wonAt      time.Time
 
 	traffic   uint64
@@ -78,7 +78,7 @@ func find(candidates []*candidate, remote netip.Addr) *candidate {
 	return nil
 }
 
-// leave forgets a candidate that is no longer among those of the peer.
+// leave drops the references to a removed candidate.
 func (p *peer) leave(c *candidate) {
 	c.gone = true
 	if p.chosen == c {
@@ -89,8 +89,8 @@ func (p *peer) leave(c *candidate) {
 	}
 }
 
-// observe adds an unknown address from which a probe of this peer came. It reports false if enough others are in use
-// or on trial.
+// observe adds the unknown source address of a peer's probe as a candidate. It returns false if the limit of observed
+// addresses is reached.
 func (p *peer) observe(now time.Time, remote netip.Addr) bool {
 	observed, old := 0, -1
 	for i, c := range p.candidates {
@@ -222,8 +222,7 @@ func (p *peer) allAnswered() bool {
 	})
 }
 
-// Differences of round-trip times that do not count. The chosen candidate has a larger allowance, so that two similar
-// ones do not alternate.
+// RTT differences up to these values are ignored. The chosen candidate has a larger margin, which prevents flapping.
 const (
 	equalRTT       = time.Millisecond
 	equalRTTChosen = 3 * time.Millisecond / 2
@@ -236,8 +235,8 @@ func near(rtt, least time.Duration, chosen bool) bool {
 	return rtt-least <= max(equalRTT, least/4)
 }
 
-// best returns the best of the candidates that answer, nil if none does: of those with the best grade and about
-// the shortest round-trip time the one with the largest path, and of these the first.
+// best returns the best reachable candidate, or nil. It compares the grade, then the approximate RTT, then the path
+// MTU, then the order.
 func (p *peer) best() *candidate {
 	grade, least := -1, time.Duration(0)
 	for _, c := range p.candidates {
@@ -260,12 +259,12 @@ func (p *peer) best() *candidate {
 	return best
 }
 
-// wider reports whether the path of c is known to be larger than that of another.
+// wider reports whether both path MTUs are settled and c has the larger one.
 func (c *candidate) wider(than *candidate) bool {
 	return c.search.Settled() && than.search.Settled() && c.path() > than.path()
 }
 
-// choice is what is to be used for the peer.
+// choice returns the peer's current Choice.
 func (p *peer) choice() Choice {
 	c := p.chosen
 	choice := Choice{
@@ -289,7 +288,7 @@ func (c *Choice) equal(o *Choice) bool {
 		c.State == o.State && c.ZeroChecksum == o.ZeroChecksum && c.DeadPorts == o.DeadPorts && slices.Equal(c.Accept, o.Accept)
 }
 
-// due is when the peer is to be polled again.
+// due returns when to poll the peer next.
 func (p *peer) due(now time.Time) time.Time {
 	next := now.Add(time.Hour)
 	if !p.decided && !p.decideBy.IsZero() {

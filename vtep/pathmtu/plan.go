@@ -5,19 +5,19 @@ import (
 	"time"
 )
 
-// Pace says how closely a path is to be watched.
+// Pace holds the conditions that determine how often a path is probed.
 type Pace struct {
-	Chosen  bool // it is what is used
+	Chosen  bool // the path is in use
 	Traffic bool // datagrams go to the peer
 	Known   bool // the peer has answered, here or at another of its addresses
 	Hurry   bool // it may be chosen soon
 	Dark    bool // datagrams go to the peer, and none of its addresses is known to answer
-	Others  int  // how many candidates the peer has beside the chosen one; they share what may be spent on them
+	Others  int  // number of unchosen candidates; they share one probe budget
 }
 
-// What watching a settled path may cost, in bytes/s, all that it makes both ends send included. Full-size probes
-// of large packets are rarer for it. The sum for a path, with the small probes to one other candidate, is below
-// 2000 with traffic and below 100 without. The sweeps of loss.go add 800 with traffic.
+// Probe budgets for a settled path in bytes/s, including replies. Paths with a large MTU therefore get fewer full-size
+// probes. With the small probes to one other candidate, a path costs less than 2000 when busy and less than 100 when
+// idle. The sweeps of loss.go add 800 when busy.
 const (
 	busyFullRate  = 1660
 	busyRaiseRate = 170
@@ -28,27 +28,27 @@ const (
 
 // The shortest intervals between probes of a settled path.
 const (
-	busyFull  = time.Second // RFC 8899, section 5.1.1, has 30 s and more: a black hole would last as long
+	busyFull  = time.Second // the 30 s or more of RFC 8899, section 5.1.1, would prolong black holes
 	busyRaise = 10 * time.Second
 	busyOther = 5 * time.Second
 	busyAsk   = time.Second
-	darkAsk   = 4 * time.Second        // with the second for which an answer is waited: every 5 s
-	hurryAsk  = 400 * time.Millisecond // so that one that comes and goes each second is not only met when it is there
+	darkAsk   = 4 * time.Second        // every 5 s, including the 1 s timeout
+	hurryAsk  = 400 * time.Millisecond // avoids aliasing with a path that flaps every second
 	idleFull  = time.Minute
 	idleRaise = time.Minute
 	idleSmall = 10 * time.Second
 	idleOther = 15 * time.Second
 )
 
-// costOf is what a probe costs with its acknowledgement, and with a small one that goes with it.
+// costOf returns the bytes of a probe, an accompanying small probe, and both acknowledgements.
 func (l *limits) costOf(size int) int { return size + 3*l.small }
 
-// every is how often something that costs so many bytes may be done at a rate in bytes/s.
+// every returns the interval at which a cost in bytes fits a rate in bytes/s, but not less than least.
 func every(bytes, rate int, least time.Duration) time.Duration {
 	return max(least, time.Duration(bytes)*time.Second/time.Duration(rate))
 }
 
-// The intervals at which a settled path is probed with each kind; 0 = never.
+// fullInterval, raiseInterval and smallInterval return the probe intervals of a settled path; 0 = never.
 
 func (s *Search) fullInterval() time.Duration {
 	switch {
@@ -76,7 +76,7 @@ func (s *Search) smallInterval() time.Duration {
 	others := time.Duration(max(1, s.pace.Others))
 	switch {
 	case s.pace.Chosen && s.lo > 0 && s.pace.Traffic:
-		return 0 // one goes with each of full size
+		return 0 // a small probe accompanies each full-size probe
 	case s.pace.Hurry:
 		return hurryAsk
 	case s.pace.Chosen:
@@ -88,22 +88,20 @@ func (s *Search) smallInterval() time.Duration {
 	}
 }
 
-// lostInterval is how long a peer that no longer answers, or does not at this of its addresses, is left alone between
-// two questions.
+// lostInterval returns the probe interval for an address that does not answer.
 func (s *Search) lostInterval() time.Duration {
 	switch stranger := s.phase == phaseNew && !s.pace.Known; {
 	case s.pace.Dark && (stranger || !s.pace.Chosen):
 		return darkAsk
 	case stranger:
-		return maxBackoff // it may be of the kind that never answers
+		return maxBackoff // the peer may not support probes
 	case s.pace.Chosen && s.pace.Traffic:
 		return busyAsk
 	}
 	return min(s.smallInterval(), idleOther)
 }
 
-// SetPace says how closely the path is to be watched from now on. What is looked at more closely than before
-// is probed at once.
+// SetPace sets the probe rate. A newly chosen path is probed at once.
 func (s *Search) SetPace(p Pace) {
 	if p.Chosen && !s.pace.Chosen {
 		s.Revalidate()
@@ -124,8 +122,8 @@ func earlier(a, b time.Time) time.Time {
 	return a
 }
 
-// dueAt is when something is due that was done last at a time, or never if the interval is 0. What was never
-// done is due at once.
+// dueAt returns when a periodic action is next due, and false if its interval is 0. An action that has never run is due
+// at once.
 func dueAt(last time.Time, interval time.Duration) (time.Time, bool) {
 	if last.IsZero() {
 		return last, true
@@ -133,7 +131,7 @@ func dueAt(last time.Time, interval time.Duration) (time.Time, bool) {
 	return last.Add(interval), interval > 0
 }
 
-// due is when the next round begins, while none is open.
+// due returns the start of the next round. No round may be open.
 func (s *Search) due() time.Time {
 	switch s.phase {
 	case phaseNew, phaseLost:
@@ -184,9 +182,9 @@ func (s *Search) plan(now time.Time, dst []int) []int {
 	return dst
 }
 
-// planSearch is a round that narrows the interval down. The smallest size in question is tried again with each
-// round, since only maxProbes losses count, but the sizes below it are searched at the same time: if it was
-// lost by chance, little is lost by that.
+// planSearch plans a round that narrows the search interval. It retries the smallest suspect size, because only
+// maxProbes losses rule a size out. It probes smaller sizes in the same round, which costs little if the loss was
+// random.
 func (s *Search) planSearch(dst []int) []int {
 	floor, bound := s.interval()
 	dst = append(dst, s.small)
@@ -205,7 +203,7 @@ func (s *Search) planSearch(dst []int) []int {
 
 func (s *Search) planInterval(dst []int, floor, bound int) []int {
 	if floor < s.base-1 && s.base < bound && s.losses[s.base] == 0 {
-		floor = s.base - 1 // nearly every path carries base: below is searched only if this one does not
+		floor = s.base - 1 // nearly every path carries base, so search below it only after a loss
 		dst = append(dst, s.base)
 	}
 	start := len(dst)
@@ -224,7 +222,7 @@ func (s *Search) planInterval(dst []int, floor, bound int) []int {
 	return dst
 }
 
-// planWatch is a round that looks whether a settled path is still what it was.
+// planWatch plans a round that revalidates a settled path.
 func (s *Search) planWatch(now time.Time, dst []int) []int {
 	dst = append(dst, s.small)
 	if s.silent > 0 {

@@ -14,24 +14,23 @@ import (
 	"github.com/overlayd/overlayd/internal/loop"
 )
 
-// granularity is how long the prober sleeps at least, so that with many peers it does not wake for each timer.
+// granularity is the prober's minimum sleep. It coalesces the timers of many peers.
 const granularity = 2 * time.Millisecond
 
-// Prober finds out the path to each of a set of peers and keeps watching it. All methods may be called by any
-// goroutine at any time.
+// Prober discovers and monitors the paths to a set of peers. It is safe for concurrent use.
 type Prober struct {
 	cfg   Config
 	queue queue
 	wake  loop.Signal // of Run
 
 	mu     sync.Mutex
-	engine *engine // changed by Run's goroutine alone, with mu held, so that it may read without
+	engine *engine // only Run writes it, with mu held, so Run may read it without mu
 	asked  asked
 
 	scratch []byte // of Run's goroutine
 }
 
-// asked is what was asked of the Prober since Run last looked.
+// asked holds the pending requests for Run.
 type asked struct {
 	peers         []Peer
 	setPeers      bool
@@ -40,7 +39,7 @@ type asked struct {
 	setKeys       bool
 	routesChanged bool
 	invitations   []outgoing
-	tests         []chan struct{} // each closed when a test that began later is over
+	tests         []chan struct{} // each is closed when its test has finished
 }
 
 // New returns a Prober that does nothing until it runs.
@@ -58,7 +57,7 @@ func newProber(cfg Config, random func() uint64) (*Prober, error) {
 	return &Prober{cfg: cfg, wake: loop.NewSignal(), engine: e}, nil
 }
 
-// random returns a nonce that nobody can guess.
+// random returns an unpredictable nonce.
 func random() uint64 {
 	var b [8]byte
 	rand.Read(b[:]) // never fails: it ends the program instead
@@ -129,7 +128,7 @@ func (p *Prober) step() (now, next time.Time) {
 	return now, next
 }
 
-// takeAsked hands over what the setters have left.
+// takeAsked applies the pending requests to the engine.
 func (p *Prober) takeAsked(now time.Time) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -152,7 +151,8 @@ func (p *Prober) takeAsked(now time.Time) {
 	}
 }
 
-// lookUp asks for traffic and routes, without holding the lock: Config's functions may have locks of their own.
+// lookUp polls traffic counters and routes. It calls Config's functions without the lock, because they may take their
+// own locks.
 func (p *Prober) lookUp(now time.Time) {
 	e := p.engine
 	if !now.Before(e.nextTraffic) {
@@ -222,8 +222,8 @@ func (p *Prober) send(now time.Time) (refused bool) {
 	return refused
 }
 
-// SetPeers replaces the set of peers. What is known of those that stay is kept. It does not wait. Peers and
-// candidates without a valid address, and repetitions, are left out.
+// SetPeers replaces the set of peers without blocking. Remaining peers keep their state. Invalid and duplicate
+// addresses are ignored.
 func (p *Prober) SetPeers(peers []Peer) {
 	copied := make([]Peer, len(peers))
 	for i, peer := range peers {
@@ -232,54 +232,54 @@ func (p *Prober) SetPeers(peers []Peer) {
 	p.ask(func(a *asked) { a.peers, a.setPeers = copied, true })
 }
 
-// SetKeys sets the keys with which messages are sealed and opened from now on, and the address by which the
-// peers know this node; invalid = the local address of each path.
+// SetKeys sets the keys that authenticate messages, and the address that identifies this node to its peers. If self is
+// invalid, the local address of each path is used.
 func (p *Prober) SetKeys(keys probe.Keys, self netip.Addr) {
 	p.ask(func(a *asked) { a.keys, a.self, a.setKeys = keys, self.Unmap(), true })
 }
 
-// stranger reports whether an address is none of a peer's.
+// stranger reports whether an address belongs to no peer.
 func (p *Prober) stranger(remote netip.Addr) bool {
 	known := p.engine.remotes.Load()
 	return known == nil || !(*known)[remote]
 }
 
-// Receive takes a UDP payload for which probe.Is or probe.IsFrame holds. It came from remote to local, and size is the length of
-// its outer IP packet in bytes with the IP header. The payload is copied. Receive never blocks.
+// Receive queues a UDP payload from remote to local for which probe.Is or probe.IsFrame is true. size is the length of
+// the outer IP packet, including its header. Receive copies the payload and never blocks.
 func (p *Prober) Receive(local, remote netip.Addr, payload []byte, size int) {
 	a := arrival{at: p.cfg.Now(), local: local.Unmap(), remote: remote.Unmap(), size: size}
 	p.queue.put(a, payload, p.stranger(a.remote))
 	p.wake.Notify()
 }
 
-// Hint handles an ICMP error from the underlay which says that packets to remote must not be larger than path bytes
-// (RFC 1191, section 4; RFC 8201, section 4). quoted is the start of the UDP payload that it quotes. The claim is not
-// believed, but if this node sent the quoted packet, the path is probed at once. quoted is copied. Hint never blocks.
+// Hint queues an ICMP error that reports a path MTU towards remote (RFC 1191, section 4; RFC 8201, section 4). quoted
+// is the start of the quoted UDP payload. The reported MTU is not trusted, but it triggers probing if this node sent
+// the quoted packet. Hint copies quoted and never blocks.
 func (p *Prober) Hint(remote netip.Addr, path int, quoted []byte) {
 	a := arrival{at: p.cfg.Now(), hint: true, remote: remote.Unmap(), size: path}
 	p.queue.put(a, quoted[:min(len(quoted), probe.Len)], p.stranger(a.remote))
 	p.wake.Notify()
 }
 
-// Invite asks the peer at remote, from which datagrams come to local, for trains of a flow. There is no confirmation.
+// Invite asks the peer at remote to send a flow to local in trains (UDP GSO batches). The request is not acknowledged.
 func (p *Prober) Invite(local, remote netip.Addr, flow uint64) {
 	p.enqueue(local, remote, probe.Message{Type: probe.Trains, Nonce: flow})
 }
 
-// Withdraw ends what Invite has asked for. There is no confirmation.
+// Withdraw cancels Invite. The request is not acknowledged.
 func (p *Prober) Withdraw(local, remote netip.Addr, flow uint64) {
 	p.enqueue(local, remote, probe.Message{Type: probe.Withdrawal, Nonce: flow})
 }
 
-// Rekey tells the peer at remote, from which sealed datagrams come to local, that this node does not know the key
-// with this index. There is no confirmation: repeat it while such datagrams come, but not for each of them.
+// Rekey tells the peer at remote that this node does not know the encryption key with this index. The message is not
+// acknowledged. Repeat it at a limited rate while such datagrams arrive at local.
 func (p *Prober) Rekey(local, remote netip.Addr, index uint32) {
 	p.enqueue(local, remote, probe.Message{Type: probe.Rekey, Nonce: uint64(index)})
 }
 
-// Replayed tells the peer at remote that datagrams under the key with this index came to local twice, and how many it
-// has sent at least, modulo 2^32. The message is that of Rekey with seen in the upper half of its nonce. A release
-// that ignores that half replaces the key.
+// Replayed tells the peer at remote that local received duplicates under the key with this index. seen is a lower bound
+// on the datagrams sent under it, modulo 2^32. The message is a Rekey with seen in the upper half of its nonce. A
+// release that ignores that half replaces the key.
 func (p *Prober) Replayed(local, remote netip.Addr, index, seen uint32) {
 	if seen == 0 { // would mean an unknown key; one less is still a lower bound
 		seen--
@@ -292,12 +292,12 @@ func (p *Prober) enqueue(local, remote netip.Addr, m probe.Message) {
 	p.ask(func(a *asked) { a.invitations = append(a.invitations, o) })
 }
 
-// RoutesChanged says that Config.Route may answer otherwise than before.
+// RoutesChanged makes the prober look up all routes again.
 func (p *Prober) RoutesChanged() {
 	p.ask(func(a *asked) { a.routesChanged = true })
 }
 
-// Status returns what is known of each peer, in the order of their addresses.
+// Status returns the status of each peer, sorted by address.
 func (p *Prober) Status() []PeerStatus {
 	now := p.cfg.Now()
 	p.mu.Lock()
@@ -309,7 +309,7 @@ func (p *Prober) Status() []PeerStatus {
 	return all
 }
 
-// Counters returns what was counted so far.
+// Counters returns a snapshot of the counters.
 func (p *Prober) Counters() Counters {
 	p.mu.Lock()
 	defer p.mu.Unlock()

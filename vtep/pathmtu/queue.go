@@ -6,8 +6,7 @@ import (
 	"time"
 )
 
-// Limits of what may wait for the prober's goroutine. Strangers have only a part of it, so that they cannot keep the
-// peers out.
+// Limits of the receive queue. Unknown sources may use only a fraction of it, so they cannot starve the peers.
 const (
 	maxQueued      = 8192
 	maxQueuedBytes = 8 << 20
@@ -19,17 +18,17 @@ type arrival struct {
 	local, remote netip.Addr
 	payload       []byte
 	at            time.Time
-	size          int // of the outer packet; of a hint the MTU that it claims
+	size          int // size of the outer packet, or the MTU that a hint reports
 	hint          bool
 }
 
-// queue takes what arrives from many goroutines to one.
+// queue passes arrivals from many producers to one consumer.
 type queue struct {
 	mu     sync.Mutex
 	items  []arrival
-	spare  []arrival // what was taken last
+	spare  []arrival // the previous result of take, for reuse
 	all    waiting
-	alien  waiting // of it, what is of strangers
+	alien  waiting // the share of unknown sources
 	losses uint64
 }
 
@@ -44,7 +43,7 @@ func (w *waiting) add(bytes int) {
 	w.bytes += bytes
 }
 
-// put copies the payload, or counts a loss if too much is waiting.
+// put queues a copy of the payload, or counts a loss if the queue is full.
 func (q *queue) put(a arrival, payload []byte, stranger bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -60,7 +59,7 @@ func (q *queue) put(a arrival, payload []byte, stranger bool) {
 	q.items = append(q.items, a)
 }
 
-// take returns what is waiting, and keeps the count of what was lost. What it returns is valid until the next call.
+// take empties the queue and updates the loss counter. The result is valid until the next call.
 func (q *queue) take(counters *Counters) []arrival {
 	q.mu.Lock()
 	defer q.mu.Unlock()

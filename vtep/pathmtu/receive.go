@@ -9,26 +9,25 @@ import (
 	"github.com/overlayd/overlayd/dataplane/probe"
 )
 
-// Limits of acknowledgements, per second and at once. A thousand nodes that start together need about as many. An
-// acknowledgement is never larger than its probe, so nobody can amplify traffic with it. Half of the burst is
-// reserved for the addresses of peers. A probe from an unknown address is answered, too, because its node may not be
-// known here yet.
+// Rate and burst limits for acknowledgements, sized for a thousand nodes that start together. An acknowledgement is
+// never larger than its probe, so it cannot amplify traffic. Half of the burst is reserved for known peers. Unknown
+// addresses are answered too, because their node may have just joined.
 const (
 	acksPerSecond = 4096
 	acksAtOnce    = 4096
 	acksForPeers  = acksAtOnce / 2
 )
 
-// maxObserved is how many addresses of a peer are used or tried that nobody has stated.
+// maxObserved limits the observed, unconfigured addresses per peer.
 const (
 	maxObserved    = 2
-	trialLasts     = 10 * time.Second // then another may take the place of one that has not answered
+	trialLasts     = 10 * time.Second // after this, an unanswered address may be replaced
 	observedLasts  = time.Minute
 	mistakenLasts  = time.Minute
 	minQuotedVXLAN = header.VXLANLen
 )
 
-// bucket limits a rate.
+// bucket is a token bucket.
 type bucket struct {
 	tokens float64
 	filled time.Time
@@ -51,10 +50,10 @@ func (b *bucket) take(now time.Time, rate, size, reserve float64) bool {
 
 func (e *engine) ignore(why Ignore) { e.counters.Ignored[why]++ }
 
-// receive takes a message from the underlay.
+// receive handles a message from the underlay.
 func (e *engine) receive(now time.Time, local, remote netip.Addr, payload []byte, size int) {
 	if e.keys.Public() && len(e.byRemote[remote]) == 0 {
-		e.ignore(IgnoreStranger) // finding out more would cost too much
+		e.ignore(IgnoreStranger) // not worth parsing
 		return
 	}
 	m, err := e.keys.Parse(payload)
@@ -79,7 +78,7 @@ func (e *engine) receive(now time.Time, local, remote netip.Addr, payload []byte
 	case m.Type == probe.Rekey:
 		e.rekeyed = append(e.rekeyed, m.Nonce)
 	case m.Type == probe.Test:
-		// One answer for each, and no larger.
+		// One answer of the same size, so there is no amplification.
 		e.reply(now, local, remote, probe.Message{Type: probe.Answer, Size: size, Nonce: m.Nonce, Shape: m.Shape}, size-headersLen(remote), acksForPeers)
 	case m.Type == probe.Answer:
 		e.receiveAnswer(now, remote, &m, size)
@@ -103,7 +102,7 @@ func (e *engine) receiveProbe(now time.Time, local, remote netip.Addr, m *probe.
 	}
 	p := e.peers[m.Sender]
 	if p == nil {
-		return // a node that is not a peer yet, or no longer: it may know this one, and has been answered
+		return // not a current peer; the reply is all it needs
 	}
 	for _, c := range known {
 		if c.peer == p {
@@ -164,7 +163,7 @@ func (e *engine) receiveAck(now time.Time, remote netip.Addr, m *probe.Message) 
 	c.peer.next = time.Time{}
 }
 
-// hint takes an ICMP error.
+// hint handles an ICMP error.
 func (e *engine) hint(now time.Time, remote netip.Addr, path int, quoted []byte) {
 	known := e.byRemote[remote]
 	if len(known) == 0 {
@@ -195,7 +194,7 @@ func (e *engine) hint(now time.Time, remote netip.Addr, path int, quoted []byte)
 	}
 }
 
-// noteClaim keeps what an ICMP error reports of a path on which nothing can be proven, for the operator.
+// noteClaim records and logs an ICMP-reported MTU that probes cannot verify.
 func (e *engine) noteClaim(c *candidate, path int) {
 	if c.search == nil || path < c.search.min || path >= int(c.search.Path()) {
 		return
@@ -207,8 +206,8 @@ func (e *engine) noteClaim(c *candidate, path int) {
 	c.claimed = path
 }
 
-// quotes reports whether what an ICMP error quotes was sent by this node to remote, as far as one can tell: a
-// probe that is outstanding, or a VXLAN datagram. The host has found our socket by the ports of the quote.
+// quotes reports whether the payload quoted in an ICMP error is an outstanding probe to remote, or looks like VXLAN.
+// The kernel has already matched the quoted ports to the socket.
 func (e *engine) quotes(remote netip.Addr, quoted []byte) bool {
 	if nonce, ok := probe.QuotedNonce(quoted); ok {
 		f, out := e.flights[nonce]

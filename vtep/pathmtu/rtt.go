@@ -8,13 +8,12 @@ import (
 // How long to wait for acknowledgements.
 const (
 	minTimeout = 200 * time.Millisecond
-	maxTimeout = time.Second // and what is waited while nothing is known of the peer
+	maxTimeout = time.Second // also the timeout before the first RTT sample
 	minGrace   = 25 * time.Millisecond
 	maxGrace   = 250 * time.Millisecond
 )
 
-// rtt estimates the time to a peer and back (RFC 6298, section 2). Each probe has a nonce of its own, so no
-// measurement is ambiguous.
+// rtt estimates the round-trip time (RFC 6298, section 2). Each probe has a unique nonce, so no sample is ambiguous.
 type rtt struct {
 	smoothed  time.Duration // 0 = nothing measured
 	variation time.Duration
@@ -34,8 +33,8 @@ func (r *rtt) sample(d time.Duration) {
 	r.smoothed += (d - r.smoothed) / 8
 }
 
-// least is the least of the last few measurements, 0 if there is none. A busy host or a full queue makes single ones
-// longer and none shorter, so that this is what the path itself takes, by which paths are compared.
+// least returns the minimum of the recent samples, or 0. Paths are compared by it, because load and queueing can only
+// lengthen a sample.
 func (r *rtt) least() time.Duration {
 	if r.count == 0 {
 		return 0
@@ -43,13 +42,13 @@ func (r *rtt) least() time.Duration {
 	return slices.Min(r.recent[:min(r.count, len(r.recent))])
 }
 
-// grace is how long after the last acknowledgement of a round the others are waited for. Larger probes take
-// longer over a slow link, each one by as much as the one before it.
+// grace returns how long to wait after an acknowledgement for the rest of its round. On a slow link, each large probe
+// adds serialisation delay.
 func (r *rtt) grace() time.Duration {
 	return min(max(minGrace, r.smoothed/4, r.variation), maxGrace)
 }
 
-// timeout is how long a round is waited for of which nothing has come back.
+// timeout returns how long to wait for the first acknowledgement of a round.
 func (r *rtt) timeout() time.Duration {
 	if r.smoothed == 0 {
 		return maxTimeout

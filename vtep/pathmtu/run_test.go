@@ -12,7 +12,7 @@ import (
 	"go.uber.org/goleak"
 )
 
-// Two probers that run, and others who use them all the while.
+// Two running probers are used concurrently by other goroutines.
 func TestRun(t *testing.T) {
 	defer goleak.VerifyNone(t)
 	ctx, cancel := context.WithCancel(t.Context())

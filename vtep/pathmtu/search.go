@@ -13,17 +13,17 @@ import (
 // as too large.
 const (
 	maxProbes = 3 // MAX_PROBES of RFC 8899, section 5.1.2: for a step of the search
-	confirm   = 5 // for its result, which lasts: at a loss of 1 % each way 1 search in 300 million is wrong
+	confirm   = 5 // for the final result: at 1 % loss each way, 1 search in 300 million is wrong
 )
 
-// maxSilent is how many rounds have to be lost altogether before a peer counts as lost.
+// maxSilent is the number of unanswered rounds after which a peer counts as lost.
 const maxSilent = 3
 
-// maxBackoff is how rarely a peer is asked that has never answered.
+// maxBackoff is the longest probe interval for a peer that has never answered.
 const maxBackoff = 30 * time.Second
 
-// maxRounds is how many rounds a search may take, one right after the other, before it is slowed down. It
-// needs about 5, and on a path that loses every fifth packet about 15.
+// maxRounds is the number of back-to-back rounds after which a search slows down. A search needs about 5, or about 15
+// at 20 % loss.
 const maxRounds = 40
 
 type phase uint8
@@ -32,13 +32,13 @@ const (
 	phaseNew     phase = iota // never acknowledged: RFC 8899, section 5.2, DISABLED and BASE
 	phaseSearch               // SEARCHING
 	phaseSettled              // SEARCH_COMPLETE
-	phaseLost                 // it once answered: ERROR, but for the size, which is kept
+	phaseLost                 // stopped answering: like ERROR, but the size is kept
 )
 
 // Probe is one probe of a Search: an outer IP packet to be sent.
 type Probe struct {
 	Size  int       // bytes, with the IP header
-	Sent  time.Time // when
+	Sent  time.Time // send time
 	round uint64
 	index int
 }
@@ -58,35 +58,35 @@ type Search struct {
 	phase    phase
 	rtt      rtt
 
-	proven   bool        // lo, or that not even base passes, was found out by probing
-	complete bool        // and nothing is left to be searched
+	proven   bool        // probes have established lo, or that base does not pass
+	complete bool        // the search has finished
 	lo       int         // the largest size acknowledged; 0 = none of at least min
 	hi       int         // the smallest size that counts as too large; ceil+1 = none
-	losses   map[int]int // by size, of those above lo
+	losses   map[int]int // losses by size, for sizes above lo
 
-	fullLosses int // of probes of lo in a row since the path is settled
+	fullLosses int // consecutive losses at size lo since the path settled
 	under      int // the largest size below lo acknowledged since the first of them
 	distrust   time.Time
 
 	round   round
-	sampled uint64 // the last round of which the time to its first acknowledgement was measured
-	silent  int    // rounds in a row of which nothing came back
+	sampled uint64 // the last round that gave an RTT sample
+	silent  int    // consecutive unanswered rounds
 	rounds  int    // since the search began
-	hint    int    // a size that a router claims to be the largest; 0 = none
-	heard   int    // the largest probe of the remote since the search began
+	hint    int    // MTU reported by ICMP; 0 = none
+	heard   int    // largest probe received from the remote since the search began
 
-	confirmed  time.Time // when the size was found out or confirmed last
+	confirmed  time.Time // when the size was discovered or last confirmed
 	lastSmall  time.Time // when each kind was sent last
 	lastFull   time.Time
 	lastRaise  time.Time
-	retry      time.Time // when a peer that does not answer is asked again
-	promptAt   time.Time // when it is asked out of turn; zero = it is not
-	prompted   time.Time // when that was done last
+	retry      time.Time // next probe to an unresponsive peer
+	promptAt   time.Time // time of a triggered probe; zero = none
+	prompted   time.Time // time of the last triggered probe
 	backoff    time.Duration
 	blackHoles uint64
 }
 
-// round is what was sent together.
+// round is a set of probes sent together.
 type round struct {
 	open    bool
 	number  uint64
@@ -95,19 +95,18 @@ type round struct {
 	sizes   []int
 	acked   []bool
 	acks    int
-	unsent  int // of those, how many the host refused as too large; their size is 0
+	unsent  int // probes that the host rejected as too large; their size is set to 0
 }
 
-// NewSearch returns the search of a path to remote on a route with that MTU. One that is cautious sends nothing
-// but a small probe now and then until one is acknowledged.
+// NewSearch returns a search for the path to remote, bounded by the route MTU. A cautious search sends only occasional
+// small probes until one is acknowledged.
 func NewSearch(remote netip.Addr, route mtu.UnderlayMTU, cautious bool) *Search {
 	s := &Search{cautious: cautious, limits: limitsOf(remote, route), losses: make(map[int]int)}
 	s.hi = s.ceil + 1
 	return s
 }
 
-// Path is the size that is to be used now, in bytes: what has been proven, or before that what the route
-// carries.
+// Path returns the path MTU to use: the probed size, or the route MTU until probes have a result.
 func (s *Search) Path() mtu.PathMTU {
 	switch {
 	case !s.proven:
@@ -121,7 +120,7 @@ func (s *Search) Path() mtu.PathMTU {
 	}
 }
 
-// Learned says what Path rests on.
+// Learned returns the source of Path.
 func (s *Search) Learned() Learned {
 	if s.proven {
 		return LearnedProbe
@@ -129,7 +128,7 @@ func (s *Search) Learned() Learned {
 	return LearnedRoute
 }
 
-// Settled reports whether Path is not being searched for: it is exact, or nobody answers.
+// Settled reports whether the search has ended, because Path is exact or the remote does not answer.
 func (s *Search) Settled() bool {
 	switch s.phase {
 	case phaseNew:
@@ -141,7 +140,7 @@ func (s *Search) Settled() bool {
 	}
 }
 
-// State says whether the remote answers.
+// State returns the reachability of the remote.
 func (s *Search) State() State {
 	switch s.phase {
 	case phaseNew:
@@ -153,23 +152,23 @@ func (s *Search) State() State {
 	}
 }
 
-// RTT is the time to the remote and back, the least of the last few measurements; 0 = not known.
+// RTT returns the minimum of the recent round-trip times; 0 = unknown.
 func (s *Search) RTT() time.Duration { return s.rtt.least() }
 
-// Doubtful reports whether the last round was lost altogether, of a remote that answered before.
+// Doubtful reports whether a reachable remote left the last round unanswered.
 func (s *Search) Doubtful() bool { return s.silent > 0 && s.State() == StateReachable }
 
-// TooNarrow reports whether not even the smallest size that is searched for gets through.
+// TooNarrow reports whether the path MTU is below the search range.
 func (s *Search) TooNarrow() bool { return s.phase == phaseSettled && s.lo == 0 }
 
-// Poll appends to dst the probes that are to be sent now.
+// Poll appends the probes that are due to dst.
 func (s *Search) Poll(now time.Time, dst []Probe) []Probe {
 	if s.round.open {
 		if now.Before(s.roundEnd()) {
 			return dst
 		}
 		if s.round.acks == 0 && now.Before(s.round.start.Add(s.rtt.timeout())) {
-			s.round.open = false // not waited for to its end, so that it says nothing
+			s.round.open = false // ended before its timeout, so it is inconclusive
 		} else {
 			s.finish(now)
 		}
@@ -188,7 +187,7 @@ func (s *Search) Poll(now time.Time, dst []Probe) []Probe {
 	return dst
 }
 
-// Next is when Poll is to be called again, at the latest.
+// Next returns the deadline for the next Poll.
 func (s *Search) Next() time.Time {
 	if s.round.open {
 		return s.roundEnd()
@@ -196,7 +195,7 @@ func (s *Search) Next() time.Time {
 	return s.due()
 }
 
-// roundEnd is when the present round is over if nothing more comes back.
+// roundEnd returns when the current round ends if no further acknowledgement arrives.
 func (s *Search) roundEnd() time.Time {
 	switch r := &s.round; {
 	case r.acks == 0:
@@ -204,7 +203,7 @@ func (s *Search) roundEnd() time.Time {
 		if s.promptAt.IsZero() || s.rtt.count > 0 {
 			return end
 		}
-		// It has been heard, and was perhaps not there yet when it was asked.
+		// The remote has just sent a message, and may have been down when the round began.
 		return earlier(end, latest(s.promptAt, r.start.Add(minTimeout)))
 	case r.acks+r.unsent == len(r.sizes):
 		return r.lastAck
@@ -213,12 +212,12 @@ func (s *Search) roundEnd() time.Time {
 	}
 }
 
-// Acked takes the acknowledgement of a probe. The caller has checked that it is genuine, and passes none twice.
+// Acked handles the acknowledgement of a probe. The caller must authenticate and deduplicate acknowledgements.
 func (s *Search) Acked(now time.Time, p Probe) {
 	r := &s.round
 	current := r.open && p.round == r.number
 	if p.round > s.sampled {
-		s.rtt.sample(now.Sub(p.Sent)) // of those sent together only the first has not waited for others
+		s.rtt.sample(now.Sub(p.Sent)) // only the first probe of a round has no queueing delay
 		s.sampled = p.round
 	}
 	s.silent = 0
@@ -227,15 +226,15 @@ func (s *Search) Acked(now time.Time, p Probe) {
 		r.acks++
 		r.lastAck = now
 	} else if s.phase == phaseNew || s.phase == phaseLost {
-		s.retry = now // too late for its round, but there is somebody
+		s.retry = now // too late for its round, but the remote is alive
 	}
 	s.prove(now, p)
 }
 
-// prove draws the conclusions from a packet having passed.
+// prove updates the search bounds after a probe has passed.
 func (s *Search) prove(now time.Time, p Probe) {
 	if p.Sent.Before(s.distrust) || p.Size < s.min || p.Size > s.ceil {
-		return // the path has become narrower since, or says nothing of what is searched for
+		return // sent before the path MTU fell, or outside the search range
 	}
 	if p.Size < s.lo {
 		return
@@ -255,20 +254,20 @@ func (s *Search) prove(now time.Time, p Probe) {
 	switch {
 	case s.lo == s.ceil:
 		s.settle(now)
-		s.round.open = false // whatever else of it comes back says nothing more
+		s.round.open = false // the remaining acknowledgements add nothing
 	case s.phase == phaseSettled:
 		s.search()
 	}
 }
 
-// TooLarge says that the host could not send a probe because it is larger than the device takes.
+// TooLarge records that the host rejected a probe because it exceeds the device MTU.
 func (s *Search) TooLarge(now time.Time, p Probe) {
 	if s.round.open && p.round == s.round.number {
-		s.round.sizes[p.index] = 0 // it was not sent, so it is not waited for
+		s.round.sizes[p.index] = 0 // not sent, so no acknowledgement is expected
 		s.round.unsent++
 	}
 	if p.Size <= s.min {
-		return // nothing smaller is searched for; the route will say so
+		return // below the search range; a route update will report it
 	}
 	s.losses[p.Size] = confirm
 	s.hi = min(s.hi, p.Size)
@@ -298,7 +297,7 @@ func (s *Search) finish(now time.Time) {
 			if size < s.lo {
 				s.under = max(s.under, size)
 			}
-		case size <= passed: // lost by chance, if it was sent at all
+		case size <= passed: // random loss, or never sent
 		case size == s.lo:
 			s.fullLosses++
 		case size > s.lo:
@@ -311,7 +310,7 @@ func (s *Search) finish(now time.Time) {
 	s.conclude(now)
 }
 
-// conclude looks at what is known after a round of which something came back.
+// conclude advances the state after a round with at least one acknowledgement.
 func (s *Search) conclude(now time.Time) {
 	searched := slices.Max(s.round.sizes) >= s.base
 	switch s.phase {
@@ -347,7 +346,7 @@ func (s *Search) conclude(now time.Time) {
 	}
 }
 
-// finishSilent ends a round of which nothing came back.
+// finishSilent ends an unanswered round.
 func (s *Search) finishSilent(now time.Time) {
 	s.silent++
 	if (s.phase == phaseSearch || s.phase == phaseSettled) && s.silent >= maxSilent {
@@ -367,7 +366,7 @@ func (s *Search) search() {
 	s.phase, s.complete, s.rounds, s.heard = phaseSearch, false, 0, 0
 }
 
-// fall begins a search below a size that is known no longer to pass.
+// fall restarts the search below a size that has stopped passing.
 func (s *Search) fall(now time.Time) {
 	s.lo = 0
 	if s.under >= s.min && s.under < s.hi {
@@ -390,8 +389,8 @@ func (s *Search) settle(now time.Time) {
 	}
 }
 
-// interval returns the sizes between which the answer is: the largest that is known to pass, or one below
-// the smallest in question, and the smallest of which anything says that it does not.
+// interval returns the search bounds. floor is the largest confirmed size, or min-1. bound is the smallest larger size
+// with a loss, or hi.
 func (s *Search) interval() (floor, bound int) {
 	floor, bound = max(s.lo, s.min-1), s.hi
 	for size := range s.losses {
@@ -402,7 +401,7 @@ func (s *Search) interval() (floor, bound int) {
 	return floor, bound
 }
 
-// SetRoute says what the route carries now.
+// SetRoute updates the route MTU.
 func (s *Search) SetRoute(remote netip.Addr, route mtu.UnderlayMTU) {
 	was := s.ceil
 	s.limits = limitsOf(remote, route)
@@ -410,7 +409,7 @@ func (s *Search) SetRoute(remote netip.Addr, route mtu.UnderlayMTU) {
 		return
 	}
 	s.heard = 0
-	// Larger sizes are not searched for, or were refused by the old route and not by the path.
+	// Larger sizes are now out of range, or were rejected by the old route and not by the path.
 	maps.DeleteFunc(s.losses, func(size, _ int) bool { return size > min(was, s.ceil) })
 	switch {
 	case s.ceil < was:
@@ -425,13 +424,13 @@ func (s *Search) SetRoute(remote netip.Addr, route mtu.UnderlayMTU) {
 	s.Revalidate()
 }
 
-// Revalidate makes everything that is known be probed again at once.
+// Revalidate schedules immediate probes at and above the current path MTU.
 func (s *Search) Revalidate() {
 	s.lastFull, s.lastRaise = time.Time{}, time.Time{}
 }
 
-// Prompt makes the remote be asked whether it answers: at once if it never did or no longer does, and otherwise soon.
-// However often this is called, that is not done more than once a second.
+// Prompt triggers a reachability probe: at once for an unresponsive remote, and otherwise soon. Such probes are limited
+// to one per second.
 func (s *Search) Prompt(now time.Time) {
 	switch s.phase {
 	case phaseNew, phaseLost:
@@ -444,8 +443,8 @@ func (s *Search) Prompt(now time.Time) {
 	}
 }
 
-// Hint takes the claim of a router that size is the largest that passes. It only makes the search look there
-// at once. It reports whether the claim makes sense.
+// Hint schedules an immediate probe at an MTU reported by ICMP, without changing Path. It reports whether the size is
+// plausible.
 func (s *Search) Hint(size int) bool {
 	if size < s.min || size >= int(s.Path()) {
 		return false
@@ -455,8 +454,8 @@ func (s *Search) Hint(size int) bool {
 	return true
 }
 
-// hear takes the size of a probe that has arrived from the remote. If the path back carries more than this one, both may have
-// become wider, so larger sizes are tried at once. A size counts once, because paths can differ for good.
+// hear handles the size of a probe received from the remote. If the reverse path carries more, both directions may have
+// grown, so larger sizes are probed at once. Each size triggers this only once, because paths can be asymmetric.
 func (s *Search) hear(size int) (news bool) {
 	if size <= max(s.lo, s.heard) {
 		return false
@@ -466,5 +465,5 @@ func (s *Search) hear(size int) (news bool) {
 	return true
 }
 
-// Raise makes larger sizes be tried again at once.
+// Raise schedules an immediate probe for a larger path MTU.
 func (s *Search) Raise() { s.lastRaise = time.Time{} }

@@ -43,7 +43,7 @@ func TestLateAcknowledgement(t *testing.T) {
 	}
 }
 
-// One acknowledgement too late for its round is enough to take back what was concluded from its loss.
+// One late acknowledgement overrides the conclusion drawn from its loss.
 func TestLateProof(t *testing.T) {
 	now := time.Unix(1_800_000_000, 0)
 	s := NewSearch(addrB, 1500, false)
@@ -67,7 +67,7 @@ func TestLateProof(t *testing.T) {
 	}
 }
 
-// The sizes of a round are within what is in question, rising and different, and not more than a round has.
+// The sizes of a round are in range, strictly ascending, and limited in number.
 func TestSpread(t *testing.T) {
 	for floor := 500; floor < 3000; floor += 7 {
 		for bound := floor + 1; bound < 9100; bound += 41 {
@@ -120,7 +120,7 @@ func TestNames(t *testing.T) {
 	}
 }
 
-// A probe of full size that is lost by chance makes others be sent, and one of them that passes ends the doubt.
+// A randomly lost full-size probe triggers retries, and one acknowledgement confirms the size.
 func TestDoubtEnds(t *testing.T) {
 	now := time.Unix(1_800_000_000, 0)
 	s := NewSearch(addrB, 1500, false)
@@ -145,7 +145,7 @@ func TestDoubtEnds(t *testing.T) {
 	}
 }
 
-// Of a peer of which only small probes come back so far, the base is expected to pass, and not the route's MTU.
+// While only small probes are acknowledged, the base size is assumed instead of the route MTU.
 func TestBaseIsAssumed(t *testing.T) {
 	now := time.Unix(1_800_000_000, 0)
 	s := NewSearch(addrB, 1500, false)

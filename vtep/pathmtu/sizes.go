@@ -9,18 +9,18 @@ import (
 	"github.com/overlayd/overlayd/dataplane/probe"
 )
 
-// Sizes of outer IP packets in bytes, between which a path is searched (RFC 8899, section 5.1.2).
+// Search bounds, in bytes of the outer IP packet (RFC 8899, section 5.1.2).
 const (
-	base    = 1280 // what nearly every path carries, BASE_PLPMTU
-	minIPv4 = 576  // nothing smaller is searched for: what every IPv4 host can receive (RFC 791, section 3.1)
+	base    = 1280 // BASE_PLPMTU, which nearly every path carries
+	minIPv4 = 576  // every IPv4 host can receive this (RFC 791, section 3.1)
 	minIPv6 = 1280 // every link carries this (RFC 8200, section 5)
 )
 
-// commonSizes are tried before others, in rising order, because networks have them: tunnels and providers of
-// access below 1500, and the kinds of jumbo frames that clouds use.
+// commonSizes are probed first, in ascending order. They are typical MTUs of tunnels, access networks and cloud jumbo
+// frames.
 var commonSizes = [...]int{1400, 1420, 1450, 1460, 1480, 1492, 1500, 8500, 8896, 9000}
 
-// The probes of one round. More of them find the size in fewer rounds, fewer are less of a burst.
+// Limits for one round. More probes need fewer rounds, but make a larger burst.
 const (
 	roundBytes = 24000
 	roundMax   = 16
@@ -31,9 +31,9 @@ const (
 // route carries less than that.
 type limits struct {
 	small int // an unpadded probe, and an acknowledgement
-	min   int // nothing smaller is searched for
+	min   int // lower search bound
 	base  int // tried first
-	ceil  int // what the route carries
+	ceil  int // upper search bound, from the route MTU
 }
 
 // headersLen is the length of the outer IP and UDP headers.
@@ -54,8 +54,8 @@ func limitsOf(remote netip.Addr, route mtu.UnderlayMTU) limits {
 	return l
 }
 
-// appendSpread appends sizes between floor and bound, neither included: all if they are few enough for a
-// round, otherwise the common ones and others that leave no large gap.
+// appendSpread appends sizes strictly between floor and bound. If they do not all fit in a round, it takes the common
+// sizes and then splits the widest gaps.
 func appendSpread(dst []int, floor, bound int) []int {
 	room := min(max(roundBytes/bound, roundMin), roundMax)
 	start := len(dst)
@@ -77,8 +77,8 @@ func appendSpread(dst []int, floor, bound int) []int {
 	return dst
 }
 
-// widestGap returns the middle of the widest gap that the rising sizes leave between floor and bound, and where
-// among them it belongs.
+// widestGap returns the insertion index and the midpoint of the widest gap between floor, the ascending sizes, and
+// bound.
 func widestGap(sizes []int, floor, bound int) (at, middle int) {
 	widest, low := 0, floor
 	for i := range len(sizes) + 1 {

@@ -6,10 +6,10 @@ import (
 	"time"
 )
 
-// status is what is known of the peer.
+// status returns a snapshot of the peer.
 func (p *peer) status(now time.Time) PeerStatus {
 	s := PeerStatus{Since: p.since, BlackHoles: p.blackHoles, Moves: p.moves}
-	if p.chosen == nil { // stated a moment ago
+	if p.chosen == nil { // just added
 		s.Peer, s.Remote, s.State, s.LearnedAt = p.address, p.candidates[0].remote, StateNoRoute, p.since
 	} else {
 		s.Choice, s.LearnedAt, s.Loss = p.choice(), p.chosen.learnedAt(), p.chosen.meter.result
@@ -22,7 +22,7 @@ func (p *peer) status(now time.Time) PeerStatus {
 	return s
 }
 
-// learnedAt is when the path MTU was found out, or confirmed last.
+// learnedAt returns when the path MTU was discovered or last confirmed.
 func (c *candidate) learnedAt() time.Time {
 	if c.search == nil || c.search.confirmed.IsZero() {
 		return c.asked
@@ -45,7 +45,7 @@ func (c *candidate) status(now time.Time) CandidateStatus {
 	return s
 }
 
-// why says in words why the candidate is not chosen, or what is wrong with it if it is.
+// why explains why the candidate is not chosen, or describes the problem of the chosen one.
 func (c *candidate) why(now time.Time) string {
 	chosen := c.peer.chosen
 	switch c.state() {
@@ -83,12 +83,12 @@ func (c *candidate) why(now time.Time) string {
 	return c.lost(chosen)
 }
 
-// isMistaken reports whether another node answered for it moments ago.
+// isMistaken reports whether another node recently answered at this address.
 func (c *candidate) isMistaken(now time.Time) bool {
 	return !c.mistaken.IsZero() && now.Sub(c.mistaken) < mistakenLasts
 }
 
-// lost says why c is worse than what is chosen, where both answer or only c does.
+// lost explains why the reachable candidate c was not preferred to chosen.
 func (c *candidate) lost(chosen *candidate) string {
 	switch {
 	case !chosen.usable():

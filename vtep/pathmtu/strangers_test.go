@@ -9,7 +9,7 @@ import (
 	"github.com/overlayd/overlayd/dataplane/probe"
 )
 
-// Whoever is no peer can neither fill the queue for peers nor use up the acknowledgements for them.
+// Unknown sources can neither fill the queue nor exhaust the acknowledgements for peers.
 func TestStrangersDoNotKeepPeersOut(t *testing.T) {
 	keys := secretKeys(t, "k")
 	w, x, _, _ := floating(t, 1, path{mtu: 1400, delay: 10 * ms}, path{mtu: 1400, delay: 10 * ms})
@@ -22,7 +22,7 @@ func TestStrangersDoNotKeepPeersOut(t *testing.T) {
 		}
 	}
 	w.tap = nil
-	// What waits: more than there is room for, of which the peer's comes last.
+	// Overfill the queue before the peer's probe arrives.
 	for range 2 * maxQueued {
 		x.prober.Receive(addrA, stranger, small.payload, 100)
 	}
@@ -35,7 +35,7 @@ func TestStrangersDoNotKeepPeersOut(t *testing.T) {
 	if n := c.QueueLosses - before.QueueLosses; n != 2*maxQueued-maxQueued/strangersPart {
 		t.Errorf("%d were lost", n)
 	}
-	// What is answered: again and again, and the peer's last.
+	// Exhaust the rate limit before the peer's probe arrives.
 	for range 10 {
 		for range maxQueued / strangersPart {
 			x.prober.Receive(addrA, stranger, small.payload, 100)
@@ -55,7 +55,7 @@ func TestStrangersDoNotKeepPeersOut(t *testing.T) {
 	}
 }
 
-// A node that states the address of another as one of its own is not taken for that one.
+// A node that advertises another node's address is not mistaken for it.
 func TestClaimedAddressIsNotAccepted(t *testing.T) {
 	w, x, _, _ := floating(t, 1, path{mtu: 1500, delay: 10 * ms}, path{mtu: 1500, delay: 30 * ms})
 	addrC := netip.MustParseAddr("192.0.2.3")
@@ -84,7 +84,7 @@ func TestClaimedAddressIsNotAccepted(t *testing.T) {
 	}
 }
 
-// A peer may ask for trains of a flow, and for another key, and nobody else.
+// Only peers may request trains or a new key.
 func TestInvite(t *testing.T) {
 	w, x, y, _ := floating(t, 1, path{mtu: 1500, delay: 10 * ms}, path{mtu: 1500, delay: 10 * ms})
 	w.run(time.Second)

@@ -6,8 +6,7 @@ import (
 	"time"
 )
 
-// A path that becomes narrower while datagrams flow is found and searched anew within two seconds, whenever
-// within the period of probing it happens.
+// The new MTU of a busy path that shrinks is found within two seconds, at any phase of the probe interval.
 func TestShrink(t *testing.T) {
 	var slowest time.Duration
 	for seed := range uint64(400) {
@@ -66,7 +65,7 @@ func TestShrinkWithLoss(t *testing.T) {
 	t.Logf("the slowest took %v", slowest)
 }
 
-// A path on which nothing changes stays settled on the truth, whatever it loses by chance.
+// Random loss does not change the MTU of a stable path.
 func TestSteady(t *testing.T) {
 	for seed := range uint64(20) {
 		w, x, y, _, _ := two(t, seed, 1500, addrA, addrB, path{mtu: 1437, delay: 10 * ms, loss: 0.01, jitter: 5 * ms, twice: 0.01})
@@ -152,8 +151,8 @@ func TestWakes(t *testing.T) {
 	}
 }
 
-// One that discards probes, as the VTEP of the kernel does, is reached with the MTU of the route, and asked
-// now and then. When it begins to answer, the path is searched.
+// A peer that discards probes, like a kernel VTEP, gets the route MTU and occasional probes. A search starts once it
+// answers.
 func TestUnanswered(t *testing.T) {
 	w := newWorld(t, 1)
 	w.join(addrA, addrB, path{mtu: 1400, delay: 10 * ms})
@@ -231,7 +230,7 @@ func TestBudgetOfOneNarrowDirection(t *testing.T) {
 	}
 }
 
-// A device that takes less than the route says is found out without three losses.
+// A device MTU below the route MTU is detected without three losses.
 func TestDeviceRefuses(t *testing.T) {
 	w := newWorld(t, 1)
 	w.join(addrA, addrB, path{mtu: 9000, delay: 10 * ms})
@@ -261,7 +260,7 @@ func TestSlowLink(t *testing.T) {
 	}
 }
 
-// A path on which not even the smallest size passes is said to be so, and found to have healed.
+// A path below the minimum size is reported, and its recovery is detected.
 func TestTooNarrow(t *testing.T) {
 	for _, v6 := range []bool{false, true} {
 		a, b, least := addrA, addrB, 576
@@ -293,7 +292,7 @@ func TestLongWay(t *testing.T) {
 	}
 }
 
-// Far more packets than usual are lost: nothing runs wild, and it is exact in the end.
+// Under heavy loss, probing stays bounded and still finds the exact MTU.
 func TestHeavyLoss(t *testing.T) {
 	for seed := range uint64(20) {
 		w, x, y, there, back := two(t, seed, 1500, addrA, addrB, path{mtu: 1345, delay: 10 * ms, loss: 0.3})
@@ -309,7 +308,7 @@ func TestHeavyLoss(t *testing.T) {
 	}
 }
 
-// One without peers does not wake, but for what is still under way to those that it had.
+// A prober without peers wakes only to expire outstanding probes.
 func TestSleepsWithoutPeers(t *testing.T) {
 	w, x, y, _, _ := two(t, 1, 1500, addrA, addrB, path{mtu: 1500, delay: 10 * ms})
 	alone := w.host(1500, floatA)

@@ -104,7 +104,7 @@ func (w *world) run(d time.Duration) {
 	w.runUntil(d, func() bool { return false })
 }
 
-// runUntil lets time pass until done, and returns how much did; it is false if that was as much as it may be.
+// runUntil advances time until done, and returns the elapsed time. It returns false after the limit d.
 func (w *world) runUntil(d time.Duration, done func() bool) (time.Duration, bool) {
 	start := w.now
 	end := start.Add(d)
@@ -124,7 +124,7 @@ func (w *world) runUntil(d time.Duration, done func() bool) (time.Duration, bool
 
 var discard = slog.New(slog.NewTextHandler(io.Discard, nil))
 
-// host adds a host with addresses, whose device carries so much.
+// host adds a host with this device MTU and these addresses.
 func (w *world) host(device int, addresses ...netip.Addr) *host {
 	h := &host{
 		w: w, traffic: make(map[netip.Addr]uint64), stream: make(map[netip.Addr]bool), told: make(map[netip.Addr]Choice),
@@ -232,7 +232,7 @@ func (w *world) carry(p *path, from, to netip.Addr, payload []byte, size int) {
 	}
 }
 
-// deliver hands a packet to whoever has the address.
+// deliver passes a packet to the host that has its destination address.
 func (w *world) deliver(from, to netip.Addr, payload []byte, size int) {
 	h := w.hosts[to]
 	if h == nil || h.kernel {

@@ -11,7 +11,8 @@ const (
 	zeroEvery = 2 * time.Second
 	// zeroWait is how long the acknowledgement of such a probe may take, beyond two round trips.
 	zeroWait = 200 * time.Millisecond
-	// zeroWarn is how many are lost in a row before that is logged. A peer that is down counts as lost by then.
+	// zeroWarn is the number of consecutive losses that triggers a warning. A peer that is down counts as lost before
+	// that.
 	zeroWarn = maxProbes + 4
 )
 
@@ -51,7 +52,7 @@ func (e *engine) pollZero(now time.Time, c *candidate) time.Time {
 	return now.Add(wait)
 }
 
-// zeroAcked takes the acknowledgement of a probe without a checksum.
+// zeroAcked handles the acknowledgement of a zero-checksum probe.
 func (e *engine) zeroAcked(c *candidate) {
 	if c.zero.unanswered >= zeroWarn {
 		e.log.Info("the path to a peer carries UDP without a checksum again", "peer", c.peer.address, "address", c.remote)

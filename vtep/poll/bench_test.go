@@ -11,13 +11,11 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// BenchmarkWake measures the way from Wake to the return of Wait in another thread, as half of a round trip between two
-// sets: the write to the eventfd, the change to the other thread, the return of epoll_wait and the read of the eventfd. On
-// the same core, the change is one of the scheduler alone; on another, that core is woken from however deep a sleep it
-// has reached within a round trip, which is less than after a long silence. With a busy time, Wait does not sleep between
-// round trips, and what is measured is how soon it looks again: between cores that is the way of a cache line, on the same
-// core that of sched_yield. The figure is the median; what else the machine does shows up in it only when it does so most
-// of the time. Frames are not in it: waking by a TAP or a socket costs what the kernel does on the way besides.
+// BenchmarkWake measures the latency from Wake to the return of Wait in another thread, as half a round trip between
+// two sets. It covers the eventfd write, the thread switch, epoll_wait and the eventfd read. Across cores it includes
+// leaving an idle state, though a shallower one than after a long pause. With busy polling it measures a cache line
+// transfer across cores, or sched_yield on one core. It reports the median, which is robust against other load. It
+// excludes the kernel's packet processing for a TAP or a socket.
 func BenchmarkWake(b *testing.B) {
 	cores := allowed(b)
 	// Both threads hold a processor of the runtime while they wait briefly.
@@ -101,7 +99,7 @@ func echo(from, to *Set, core int, stop *atomic.Bool) error {
 			to.Wake()
 		}
 	}
-	// Who waits for an answer that does not come has to find out.
+	// Unblock the side that waits for a reply.
 	stop.Store(true)
 	to.Wake()
 	return err

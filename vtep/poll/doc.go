@@ -1,10 +1,9 @@
-// Package poll lets a worker wait for many file descriptors at once, and others wake it.
+// Package poll wraps epoll, so that a worker can wait for many file descriptors and be woken by other goroutines.
 //
-// Why not the poller of the Go runtime: there, a packet that ends a wait wakes a thread that looks at all
-// descriptors, which makes a goroutine runnable, which wakes further threads to look for work, each at the
-// cost of system calls. A worker that waits in epoll_wait(2) itself is woken by the kernel and at once has
-// its packet. See docs/adr/0002-workers-wait-in-epoll.md.
+// It avoids the Go runtime's poller. There, a packet wakes a polling thread, which readies a goroutine and wakes
+// further threads, each at the cost of system calls. The kernel wakes a worker in epoll_wait(2) directly. See
+// docs/adr/0002-workers-wait-in-epoll.md.
 //
-// The package starts no goroutines. A Set belongs to one goroutine but for Wake, which any may call. It
-// imports nothing of this module. Linux only.
+// The package starts no goroutines. A Set belongs to one goroutine, but any may call Wake. The package imports nothing
+// of this module. Linux only.
 package poll

@@ -12,8 +12,8 @@ import (
 // maxReady is how many descriptors one Wait reports; the others are reported by the next.
 const maxReady = 64
 
-// bulkBusy is how long Wait looks again and again in the middle of bulk traffic. It is what a superframe takes from one to
-// the next at 10 Gbit/s, and twice what it costs to wake a core that sleeps in a virtual machine.
+// bulkBusy is the busy-poll time during bulk traffic. It equals the gap between superframes at 10 Gbit/s, and twice the
+// wake-up latency of an idle core in a virtual machine.
 const bulkBusy = 50 * time.Microsecond
 
 // Set is a set of file descriptors to wait for.
@@ -21,14 +21,14 @@ type Set struct {
 	epoll  int
 	wake   int // eventfd
 	busy   time.Duration
-	quick  bool // the last wait was so short that it would have been worth not to sleep
-	sparse bool // a brief wait was in vain, and none has been so short since that another one is worth it
+	quick  bool // the last wait was short enough for busy polling
+	sparse bool // a brief wait timed out, and all waits since were long
 	events [maxReady]unix.EpollEvent
 	ready  [maxReady]int
 }
 
-// NewSet makes an empty set. It costs two file descriptors. busy is how long Wait looks again and again before it
-// sleeps; 0 = it does so in the middle of bulk traffic only.
+// NewSet creates an empty set, which uses two file descriptors. busy is how long Wait polls before it sleeps; 0 = poll
+// only during bulk traffic.
 func NewSet(busy time.Duration) (*Set, error) {
 	epoll, err := unix.EpollCreate1(unix.EPOLL_CLOEXEC)
 	if err != nil {
@@ -49,7 +49,7 @@ func NewSet(busy time.Duration) (*Set, error) {
 func (s *Set) Add(fd int) error {
 	e := unix.EpollEvent{Events: unix.EPOLLIN, Fd: int32(fd)}
 	if err := unix.EpollCtl(s.epoll, unix.EPOLL_CTL_ADD, fd, &e); err != nil {
-		return fmt.Errorf("waiting for descriptor %d: %w", fd, err)
+		return fmt.Errorf("adding descriptor %d to epoll: %w", fd, err)
 	}
 	return nil
 }
@@ -57,14 +57,14 @@ func (s *Set) Add(fd int) error {
 // Remove takes fd out of the set.
 func (s *Set) Remove(fd int) error {
 	if err := unix.EpollCtl(s.epoll, unix.EPOLL_CTL_DEL, fd, nil); err != nil {
-		return fmt.Errorf("no longer waiting for descriptor %d: %w", fd, err)
+		return fmt.Errorf("removing descriptor %d from epoll: %w", fd, err)
 	}
 	return nil
 }
 
-// Wait blocks until a descriptor can be read from or has an error to report, or until Wake. It returns
-// the descriptors that are ready, which stay ready until they are read empty, and whether it was woken. The
-// slice is valid until the next Wait. bulk says that what came of the last one was so much that more is likely to follow at once.
+// Wait blocks until a descriptor is readable or has an error, or until Wake. It returns the ready descriptors
+// (level-triggered) and whether it was woken. The slice is valid until the next Wait. Set bulk if the last round was
+// large, so that more data is likely to follow at once.
 func (s *Set) Wait(bulk bool) (ready []int, woken bool, err error) {
 	busy := s.busy
 	if bulk {
@@ -94,14 +94,14 @@ func (s *Set) Wait(bulk bool) (ready []int, woken bool, err error) {
 		}
 		woken = true
 		var count [8]byte
-		// It can only fail when there is nothing to read, and then there is nothing to clear.
+		// The read fails only if the eventfd is already clear.
 		_, _ = unix.Read(s.wake, count[:])
 	}
 	return ready, woken, nil
 }
 
-// busily looks for up to busy without sleeping: to wake a core that sleeps takes longer than all that is done for a
-// frame. It does so only if the last wait was shorter than that, and lets others run in between.
+// busily polls for up to busy, because waking an idle core takes longer than forwarding a frame. It polls only if the
+// last wait was shorter than busy, and yields the CPU between polls.
 func (s *Set) busily(busy time.Duration) (n int, errno unix.Errno) {
 	if !s.quick || busy == 0 {
 		return 0, 0
@@ -115,10 +115,9 @@ func (s *Set) busily(busy time.Duration) (n int, errno unix.Errno) {
 	return 0, 0
 }
 
-// briefly waits no longer than a millisecond, which under load is long enough nearly always, and does so
-// without telling the Go scheduler. Told, its monitor would find the worker in a system call every few
-// milliseconds, take its processor away and itself keep waking up every 20 microseconds. Not told, the
-// scheduler can still stop the worker: its signal ends the wait.
+// briefly waits up to a millisecond, which is nearly always enough under load. It uses a raw system call. Otherwise the
+// runtime's sysmon would find the worker blocked every few milliseconds, take its P, and keep waking every 20
+// microseconds. The worker can still be preempted, because the signal interrupts the wait.
 func (s *Set) briefly(busy time.Duration) (int, unix.Errno) {
 	if busy == 0 {
 		return s.epollWait(1)
@@ -135,7 +134,7 @@ func (s *Set) epollWait(limit uintptr) (int, unix.Errno) {
 	return int(n), errno
 }
 
-// Wake ends the present Wait, or else the next one.
+// Wake interrupts the current Wait, or else the next one.
 func (s *Set) Wake() {
 	one := [8]byte{1, 0, 0, 0, 0, 0, 0, 1} // not 0 in either byte order
 	// It can only fail when the counter is about to overflow, and then it is readable already.

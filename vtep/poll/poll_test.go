@@ -62,7 +62,7 @@ func TestWakeEndsPresentAndNextWait(t *testing.T) {
 	}
 }
 
-// Who is to be busy looks on for a while after short waits, and sleeps after long ones, so that an idle one uses no CPU.
+// Busy polling follows only short waits, so an idle set uses no CPU.
 func TestBusyAfterShortWaitsOnly(t *testing.T) {
 	const busy = 300 * time.Millisecond
 	s, _, _ := setWithPipes(t, 1, busy)
@@ -139,7 +139,7 @@ func setWithPipes(t *testing.T, n int, busy time.Duration) (s *Set, r, w []int) 
 	return s, r, w
 }
 
-// In the middle of bulk traffic everybody is busy, and stays so if something else comes in between, but not for ever.
+// Bulk traffic always turns on busy polling, which survives a short interruption but eventually ends.
 func TestBusyBetweenBulk(t *testing.T) {
 	s, _, _ := setWithPipes(t, 1, 0)
 	wait := func(bulk bool) {

@@ -13,13 +13,12 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// precedence is the nice value of the threads that forward (setpriority(2)): beside programs that use up the CPUs, they get
-// nine times as much as each of these. The kernel's own devices forward in interrupts, before any process; a thread on the
-// level of the programs whose packets it carries would wait for them. It is the value that Open vSwitch gives its own
-// (ovs-ctl(8), --ovs-vswitchd-priority).
+// precedence is the nice value of the forwarding threads (setpriority(2)). It gives them nine times the CPU weight of a
+// normal thread. Kernel devices forward in interrupt context, but a thread at normal priority would wait behind the
+// applications that it serves. Open vSwitch uses the same value (ovs-ctl(8), --ovs-vswitchd-priority).
 const precedence = -10
 
-// PreferProcess prepares the process for PreferThread. The error says why its threads cannot have precedence.
+// PreferProcess prepares the process for PreferThread. The error explains why its threads cannot get a higher priority.
 func PreferProcess() error {
 	stated, err := tryPrecedence()
 	if err == nil && !stated {
@@ -31,14 +30,14 @@ func PreferProcess() error {
 	return err
 }
 
-// tryPrecedence gives the calling thread precedence and takes it away again. stated says that it has a nice value of somebody
-// else, which holds for the whole process then.
+// tryPrecedence raises the calling thread's priority and restores it. It reports whether the thread already had a
+// non-zero nice value, which then applies to the whole process.
 func tryPrecedence() (stated bool, err error) {
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
 	before, err := unix.SchedGetAttr(0, 0)
 	if err != nil {
-		return false, fmt.Errorf("reading how a thread is scheduled: %w", err)
+		return false, fmt.Errorf("reading a thread's scheduling attributes: %w", err)
 	}
 	if err = PreferThread(); err == nil {
 		err = SetPatient(false)
@@ -46,13 +45,13 @@ func tryPrecedence() (stated bool, err error) {
 	return before.Nice != 0, errors.Join(err, unix.Setpriority(unix.PRIO_PROCESS, unix.Gettid(), int(before.Nice)))
 }
 
-// PreferThread gives the calling thread precedence. What somebody else has set stays: with a nice value a thread can be patient
-// all the same, with a policy it is left alone, which is an error.
+// PreferThread raises the calling thread's priority. It keeps an existing non-zero nice value, with which SetPatient
+// still works. It fails without a change if the thread has a non-default scheduling policy.
 func PreferThread() error {
 	now, err := unix.SchedGetAttr(0, 0)
 	switch {
 	case err != nil:
-		return fmt.Errorf("reading how a thread is scheduled: %w", err)
+		return fmt.Errorf("reading a thread's scheduling attributes: %w", err)
 	case now.Policy != unix.SCHED_NORMAL:
 		return fmt.Errorf("this process already has another scheduling policy (%d; see chrt(1))", now.Policy)
 	case now.Nice != 0:
@@ -64,16 +63,16 @@ func PreferThread() error {
 	return nil
 }
 
-// SetPatient says whether the calling thread, when a packet wakes it, waits until the program that runs there has had its turn
-// (SCHED_BATCH in sched(7)), or runs at once.
+// SetPatient switches the calling thread to SCHED_BATCH, or back to SCHED_NORMAL. With SCHED_BATCH it does not preempt
+// the running task when a packet wakes it (sched(7)).
 func SetPatient(patient bool) error {
 	policy := unix.SCHED_NORMAL
 	if patient {
 		policy = unix.SCHED_BATCH
 	}
 	var param struct{ priority int32 } // struct sched_param
-	// Not sched_setattr(2), whose policy is in memory, where a filter of system calls such as systemd's RestrictRealtime= does
-	// not see that it is none of real time.
+	// sched_setattr(2) passes the policy in memory. A seccomp filter such as systemd's RestrictRealtime= cannot inspect
+	// that, and rejects the call.
 	_, _, errno := unix.RawSyscall(unix.SYS_SCHED_SETSCHEDULER, 0, uintptr(policy), uintptr(unsafe.Pointer(&param)))
 	if errno != 0 {
 		return fmt.Errorf("giving a thread the scheduling policy %d: %w", policy, errno)
@@ -81,9 +80,9 @@ func SetPatient(patient bool) error {
 	return nil
 }
 
-// preferGroup gives precedence to the group in which the kernel schedules this process against those of other sessions, if it
-// does that (sched(7), autogroup): the nice values of its threads count only within it. What somebody else has set stays, and
-// so does the group of a session that somebody else has begun, such as a shell: others are in it, too.
+// preferGroup raises the priority of this process's autogroup (sched(7)), because thread nice values count only within
+// the group. It keeps an existing nice value. It also skips a session that another process leads, such as a shell,
+// because other programs share that group.
 func preferGroup() error {
 	const file = "/proc/self/autogroup"
 	group, err := os.ReadFile(file) // such as "/autogroup-17 nice 0"
@@ -107,29 +106,29 @@ func preferGroup() error {
 }
 
 const (
-	// paceEvery is over how long a worker looks back at how much it had to do.
+	// paceEvery is the window over which a worker's load is measured.
 	paceEvery = time.Millisecond
-	// From paceMany units of work in that time on, a worker is patient, and until there are less than paceFew.
+	// A worker enters SCHED_BATCH at paceMany work units per window, and leaves it below paceFew.
 	paceMany, paceFew = 40, 10
-	// paceUnit is how many bytes are as much work as a frame.
+	// paceUnit is the number of bytes that count as one work unit, like a frame.
 	paceUnit = 2 << 10
 )
 
-// Pace decides when a worker with precedence is patient: where much passes. If each packet interrupted the program that sends
-// or receives it, each would be a batch of its own, and changing between the two would take more time than the packets.
-// Where little passes, nobody is made to wait.
+// Pace decides when a high-priority worker uses SCHED_BATCH. Under high load, preempting the application for each
+// packet would prevent batching, and context switches would dominate. Under low load the worker preempts, to keep
+// latency low.
 type Pace struct {
-	start   int64 // of the time that is looked back at
-	units   int   // of work in it
-	hurry   int64 // until when the worker is not patient
+	start   int64 // start of the window
+	units   int   // work units in the window
+	hurry   int64 // no SCHED_BATCH before this time
 	patient bool
 }
 
-// Hurry keeps the worker from being patient until a time of the packet path's clock.
+// Hurry suppresses SCHED_BATCH until a time on the packet path's clock.
 func (p *Pace) Hurry(until int64) { p.hurry = until }
 
-// Note adds what a round had to do, which ended at now, in nanoseconds of the packet path's clock. It reports whether the
-// worker is to become patient, or no longer to be.
+// Note records the work of a round that ended at now, in nanoseconds of the packet path's clock. It reports whether
+// Patient has changed.
 func (p *Pace) Note(now int64, frames, bytes int) (changed bool) {
 	p.units += frames + bytes/paceUnit
 	past := now - p.start
@@ -146,5 +145,5 @@ func (p *Pace) Note(now int64, frames, bytes int) (changed bool) {
 	return changed
 }
 
-// Patient reports whether the worker is to be patient.
+// Patient reports whether the worker should use SCHED_BATCH.
 func (p *Pace) Patient() bool { return p.patient }

@@ -7,20 +7,21 @@ import (
 )
 
 const (
-	// yieldEvery is after how many datagrams a worker yields. A socket's default buffer holds 256 small ones.
+	// yieldEvery is the number of datagrams between yields. A socket's default buffer holds 256 small ones.
 	yieldEvery = 16
-	// yieldLimit is for how long a worker yields in one batch. Busy programs on its core cannot delay other packets for longer.
+	// yieldLimit caps the time yielded per batch, and so the delay that busy programs can add to other packets.
 	yieldLimit = 6 * time.Millisecond
 )
 
-// Yielder lets the programs run to which a worker delivers one batch of UDP trains. The worker is many times faster than most
-// readers, and the kernel drops what their buffers do not hold. If no program waits for the core, the worker goes on at once.
+// Yielder yields the CPU to the receiving applications while a worker delivers a batch of UDP trains. The worker is
+// much faster than most readers and would overflow their socket buffers. A yield returns at once if no other task is
+// runnable.
 type Yielder struct {
 	datagrams int           // since the last yield
 	waited    time.Duration // in all yields
 }
 
-// Delivered notes a train of so many datagrams, and may yield the core.
+// Delivered records the datagrams of one train, and may yield the CPU.
 func (y *Yielder) Delivered(datagrams int) { y.delivered(datagrams, yield) }
 
 func (y *Yielder) delivered(datagrams int, yield func() time.Duration) {

@@ -13,17 +13,17 @@ import (
 // healChunk is how many stations are compared before the lock is released for a moment.
 const healChunk = 4096
 
-// Table is the wanted content of a network's tables: every configured station with its VTEP and addresses. It is
-// separate from the tables, so that the two can be compared, and small, because there may be a million stations: 16
-// bytes for each, and as much again for the index.
+// Table is the desired content of a network's forwarding tables: every configured station with its VTEP and addresses.
+// It is kept separately so that the two can be compared. It is compact, because there may be a million stations: 16
+// bytes each, and as much again for the index.
 //
 // An address belongs to at most one station, the last one that claimed it.
 type Table struct {
 	mu    sync.Mutex
 	list  []station
-	index map[addr.MAC]uint32       // place in list
-	more  map[addr.MAC][]netip.Addr // addresses of the stations that have others than one of IPv4
-	ips   int                       // addresses of all stations
+	index map[addr.MAC]uint32       // index into list
+	more  map[addr.MAC][]netip.Addr // addresses of stations that do not have exactly one IPv4 address
+	ips   int                       // total number of addresses
 }
 
 type station struct {
@@ -113,7 +113,7 @@ func (s *Table) Swap(n *forward.Network, mac addr.MAC, vtep fdb.VTEPID, ips []ne
 	}
 }
 
-// Canonical returns addresses in the form of the neighbour table, each once.
+// Canonical unmaps and deduplicates addresses and strips their zones, as the neighbour table requires.
 func Canonical(ips []netip.Addr) []netip.Addr {
 	out := make([]netip.Addr, 0, len(ips))
 	for _, ip := range ips {
@@ -124,7 +124,7 @@ func Canonical(ips []netip.Addr) []netip.Addr {
 	return out
 }
 
-// addresses returns those of the station at a place of the list. The mutex is held.
+// addresses returns the addresses of the station at an index. The mutex is held.
 func (s *Table) addresses(at uint32) []netip.Addr {
 	if st := &s.list[at]; st.one {
 		return []netip.Addr{netip.AddrFrom4(st.ip)}
@@ -132,7 +132,7 @@ func (s *Table) addresses(at uint32) []netip.Addr {
 	return s.more[s.list[at].mac]
 }
 
-// assign gives the station at a place of the list its addresses. The mutex is held.
+// assign sets the addresses of the station at an index. The mutex is held.
 func (s *Table) assign(at uint32, ips []netip.Addr) {
 	st := &s.list[at]
 	s.ips += len(ips) - len(s.addresses(at))
@@ -153,7 +153,7 @@ func (s *Table) take(mac addr.MAC, ip netip.Addr) {
 	}
 }
 
-// release removes ip from the neighbours if it is that of mac.
+// release removes ip from the neighbour table if it belongs to mac.
 func release(n *forward.Network, ip netip.Addr, mac addr.MAC) {
 	if owner, ok := n.Neighbors.Lookup(ip); ok && owner == mac {
 		n.Neighbors.Delete(ip)
@@ -224,7 +224,7 @@ func (s *Table) healOne(n *forward.Network, at uint32) int {
 		n.FDB.SetStatic(st.mac, st.vtep)
 		healed++
 	}
-	if st.one { // without making a list: there may be a million
+	if st.one { // avoids an allocation per station
 		return healed + healAddress(n, netip.AddrFrom4(st.ip), st.mac)
 	}
 	for _, ip := range s.more[st.mac] {

@@ -28,8 +28,7 @@ func tablesOf(n *forward.Network) (rows []string) {
 	return rows
 }
 
-// Whatever is stated in whatever order, the tables hold what a plain model says, and come back to it after anything
-// was done to them.
+// After any sequence of changes the tables match a simple model, and Heal restores them after corruption.
 func TestStationsFollowAModel(t *testing.T) {
 	type owner struct {
 		vtep fdb.VTEPID

@@ -31,8 +31,8 @@ func benchDevice(b *testing.B) *Device {
 	return d
 }
 
-// reportMedian prints the median of the times that equal runs of calls took, in place of ns/op: a mean would hold what else
-// the machine does. Each took that many calls and moved that many bytes; per says by what else to divide.
+// reportMedian reports the median time of equal runs instead of ns/op, because other load would skew a mean. per gives
+// the divisors for further metrics.
 func reportMedian(b *testing.B, took []time.Duration, bytes int, per map[string]int) {
 	b.Helper()
 	slices.Sort(took)
@@ -46,11 +46,10 @@ func reportMedian(b *testing.B, took []time.Duration, bytes int, per map[string]
 	}
 }
 
-// BenchmarkWrite measures one Write: the system call, the copy into memory that the kernel allocates, what it reads of
-// the headers, the way up to IP, and freeing all of it. The frame is addressed to another MAC, and IP drops it at once:
-// neither TCP or UDP, nor a bridge, nor the wake-up of a receiver are in it. "hot" writes one buffer again and again;
-// "cold" goes through 64 MB in an order that the hardware does not foresee, so that the payload comes from memory (from
-// a shared cache, where that is larger). "in pieces" are as many as a superframe has that was joined of segments.
+// BenchmarkWrite measures one Write: the system call, allocation, copy, header parsing, the path up to IP, and freeing.
+// The frame has a foreign MAC, so IP drops it before any transport, bridge or wake-up. "hot" reuses one buffer. "cold"
+// walks 64 MB in an order that defeats prefetching, so the payload comes from memory or a larger shared cache. "in
+// pieces" uses as many iovecs as a coalesced superframe.
 func BenchmarkWrite(b *testing.B) {
 	d := benchDevice(b)
 	headers := len(frametest.TCP4(frametest.Opts{}).Bytes())
@@ -99,8 +98,7 @@ func copies(f []byte, size, pieces int) [][][]byte {
 }
 
 func benchWrite(b *testing.B, q Queue, offload *header.VirtioNet, frames [][][]byte, calls int) {
-	// A step of about 0.6 of the whole comes by every copy once before it comes by the first one again, as long as
-	// both have no common divisor.
+	// A stride of about 0.6 of the length visits every copy once, if the two are coprime.
 	step := len(frames)*3/5 | 1
 	for ; gcd(step, len(frames)) != 1; step++ {
 	}
@@ -130,11 +128,9 @@ func gcd(a, b int) int {
 	return a
 }
 
-// BenchmarkRead measures one Read of as many frames as were queued before, beside the timer: a system call and a copy
-// for each of them, and a last call that finds nothing where the batch has room left. ns/read is all of that,
-// ns/syscall and ns/frame are that divided. What the sender of the frames costs is not in it, nor the wake-up of the reader. The memory
-// read into is hot, and so is what the kernel holds, since the same core has just put it there: with the sender on
-// another core, the payload has to come from there. "empty" is a call that finds nothing.
+// BenchmarkRead measures one Read of pre-queued frames: a system call and a copy per frame, and a final empty call if
+// the batch has room. ns/read is the total, which ns/syscall and ns/frame divide. It excludes the sender and the
+// reader's wake-up. All buffers are cache-hot, unlike with a sender on another core. "empty" reads an empty queue.
 func BenchmarkRead(b *testing.B) {
 	d := benchDevice(b)
 	q := d.Queues[0]

@@ -1,12 +1,9 @@
 // Package tap opens TAP interfaces and moves batches of frames in and out of their queues.
 //
-// Two implementations stand behind the Queue interface. vnet speaks the virtio-net header, so that whole
-// superframes of up to 64 KB cross the kernel boundary in one system call and checksums are left to whoever
-// can do them best; it has as many queues as asked for. water, on github.com/songgao/water, takes and gives
-// one plain frame a call and works with every kernel that has a TUN/TAP driver; it is the fallback and the
-// baseline.
+// Queue has two implementations. vnet uses the virtio-net header, and supports checksum offload, multiple queues, and
+// superframes (GSO packets) of up to 64 KB per system call. water, based on github.com/songgao/water, moves one plain
+// frame per call and works with any TUN/TAP driver. It is the fallback and the benchmark baseline.
 //
-// The package starts no goroutines and waits for nothing: that is for package poll. A Queue is read by one
-// goroutine and written by any number that take turns. It imports dataplane and internal/fdstore.
-// Linux only.
+// The package starts no goroutines, and leaves waiting to package poll. A Queue has one reader, and writes must be
+// serialised. The package imports dataplane and internal/fdstore. Linux only.
 package tap

@@ -90,7 +90,7 @@ func TestFramesSentAreRead(t *testing.T) {
 	})
 }
 
-// The frames of a batch must not lie over each other, and their headroom must be theirs to write to.
+// The frames of a batch must not overlap, including their headroom.
 func TestFramesOfABatchAreApart(t *testing.T) {
 	enterNamespace(t)
 	d := open(t, Config{Name: "tap0", Queues: 1, VNet: true})
@@ -222,7 +222,7 @@ func TestWriteToADownInterfaceIsEIO(t *testing.T) {
 	})
 }
 
-// What the kernel does not take is an error with its number, and the next frame goes through.
+// A rejected frame returns an errno, and the next frame succeeds.
 func TestWriteOfNonsenseIsAnError(t *testing.T) {
 	each(t, func(t *testing.T, c Config) {
 		d := open(t, c)
@@ -252,7 +252,7 @@ func TestWriteOfNonsenseIsAnError(t *testing.T) {
 	})
 }
 
-// Deleting the device ends the wait of a reader, who gets an error at once and each time.
+// Deleting the device wakes a waiting reader, and every read then fails at once.
 func TestReadFromADeletedDeviceIsAnError(t *testing.T) {
 	each(t, func(t *testing.T, c Config) {
 		d, err := Open(c)

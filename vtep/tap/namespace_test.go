@@ -20,8 +20,8 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// enterNamespace moves the test to a new network namespace without IPv6, so that the kernel has nothing of its
-// own to say on a TAP. The test keeps its thread; the namespace ends with what holds it.
+// enterNamespace locks the test to its thread in a new network namespace. IPv6 is off, so the kernel sends nothing on a
+// TAP.
 func enterNamespace(t *testing.T) {
 	t.Helper()
 	linktest.Enter(t)
@@ -165,8 +165,8 @@ func udpSocket(t *testing.T, port int) int {
 	return fd
 }
 
-// next waits for what comes next to a blocking socket, as long as that allows. The Go runtime interrupts threads by
-// signals, and the kernel does not begin anew a wait that has a limit (signal(7)).
+// next reads from a blocking socket and retries on EINTR. The Go runtime signals threads, and the kernel does not
+// restart a read with a timeout (signal(7)).
 func next(fd int, b []byte) (n int, err error) {
 	for err = unix.EINTR; err == unix.EINTR; {
 		n, err = unix.Read(fd, b)

@@ -21,8 +21,8 @@ import (
 	"github.com/overlayd/overlayd/vtep/link/linktest"
 )
 
-// cable is two TAPs in two namespaces, and a goroutine for each direction that carries what it reads from the
-// one to the other as it is. So the kernel's own TCP and UDP read what we write, and we read what they send.
+// cable connects two TAPs in two namespaces, with one goroutine per direction that copies frames unchanged. It tests
+// the queues against the kernel's TCP and UDP.
 type cable struct {
 	ns   [2]netns.NsHandle
 	devs [2]*Device

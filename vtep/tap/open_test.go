@@ -77,7 +77,7 @@ func TestDeviceLivesAsLongAsItIsOpen(t *testing.T) {
 	})
 }
 
-// Nobody's interface is taken over, whatever it is.
+// Open never takes over an existing interface of any type.
 func TestOpenRefusesATakenName(t *testing.T) {
 	persistent := func(mode netlink.TuntapMode, flags netlink.TuntapFlag) netlink.Link {
 		return &netlink.Tuntap{LinkAttrs: netlink.LinkAttrs{Name: "tap0"}, Mode: mode, Flags: flags, Queues: 1}

@@ -10,37 +10,36 @@ import (
 	"github.com/overlayd/overlayd/dataplane/header"
 )
 
-// Offsets into a frame without VLAN tags, which the kernel keeps beside it.
+// Offsets into an untagged frame. The kernel keeps VLAN tags in metadata.
 const (
 	typeAt   = header.EthernetLen - 2
 	ipAt     = header.EthernetLen
-	ports4At = ipAt // behind an IPv4 header as long as it says
+	ports4At = ipAt // plus the IPv4 header length
 	ports6At = ipAt + header.IPv6Len
 )
 
-// steer has the kernel choose the queue of a frame by its flow alone: its addresses and, of TCP and UDP, its ports.
-// Without, the kernel sends a flow by the queue to which the flow's other direction was last written, which is one
-// queue a worker. Then a frame waits behind those of all others. The program holds for all queues of the device.
+// steer attaches a program that selects the TAP queue by a hash of the addresses and the TCP or UDP ports. By default
+// the kernel uses the queue to which the reverse flow was last written. That is one queue per worker, so all its flows
+// would block each other. The program applies to the whole device.
 func steer(fd int) error {
 	p, err := ebpf.NewProgram(&ebpf.ProgramSpec{
 		Name: "overlayd_steer", Type: ebpf.SocketFilter, License: "Apache-2.0", Instructions: steering(),
 	})
 	if err != nil {
-		return fmt.Errorf("loading the BPF program that deals flows out to queues, which needs CAP_BPF: %w", err)
+		return fmt.Errorf("loading the BPF program that steers flows to queues, which needs CAP_BPF: %w", err)
 	}
 	defer p.Close() // the device keeps it
 	if err := unix.IoctlSetPointerInt(fd, unix.TUNSETSTEERINGEBPF, p.FD()); err != nil {
-		return fmt.Errorf("setting the BPF program that deals flows out to queues: %w", err)
+		return fmt.Errorf("attaching the BPF program that steers flows to queues: %w", err)
 	}
 	return nil
 }
 
-// steering returns the program, whose result the kernel takes modulo the number of queues. Fragments have no ports, as
-// only the first of them could, and other frames than IPv4 and IPv6 all go by one queue. A read beyond the end of a frame ends
-// the program with 0.
+// steering returns the program. The kernel takes its result modulo the number of queues. Fragments are hashed without
+// ports, because only the first has them. Non-IP and truncated frames use queue 0.
 func steering() asm.Instructions {
 	const sum, next, factor = asm.R7, asm.R8, asm.R9
-	// mix takes R0 up into the sum.
+	// mix folds R0 into the hash.
 	mix := asm.Instructions{asm.Xor.Reg32(sum, asm.R0), asm.Mul.Reg32(sum, factor)}
 	load := func(at int32) asm.Instructions {
 		return append(asm.Instructions{asm.LoadAbs(at, asm.Word)}, mix...)
@@ -71,7 +70,7 @@ func steering() asm.Instructions {
 		asm.LoadAbs(ipAt+16, asm.Word).WithSymbol("ipv6"),
 	)
 	p = append(p, mix...)
-	for _, at := range []int32{20, 32, 36} { // with 16, the halves of both addresses that tell hosts of a subnet apart
+	for _, at := range []int32{20, 32, 36} { // with offset 16, the interface IDs of both addresses
 		p = append(p, load(ipAt+at)...)
 	}
 	p = append(p,

@@ -96,7 +96,7 @@ func TestFlowsKeepTheirQueue(t *testing.T) {
 			}
 			s.Close()
 		}
-		// That three of 8 queues get none of 64 flows does not happen by chance.
+		// It is very unlikely that 64 flows leave three of 8 queues empty.
 		if c.one && len(used) != 1 || !c.one && len(used) < queues-2 {
 			t.Errorf("%s: %d flows went by %d queues of %d: %v", name, flows, len(used), queues, queueOf)
 		}

@@ -15,30 +15,29 @@ import (
 
 // Queue is one queue of a TAP.
 type Queue interface {
-	// FD returns the descriptor to wait on: it can be read from when there is a frame.
+	// FD returns a descriptor that is readable while a frame is queued.
 	FD() int
 
-	// Read fills frames with what the kernel has, and returns how many. It does not block when FD can be read
-	// from; where there is nothing the error is unix.EAGAIN. The memory of the frames belongs to the queue,
-	// may be written by the caller, and is valid until the next Read of any queue with the same Config.Memory.
+	// Read fills frames from the queue and returns their number. It does not block if FD is readable. An empty queue
+	// returns unix.EAGAIN. The caller may modify the frames. They are valid until the next Read of any queue with the
+	// same Config.Memory.
 	Read(frames []frame.Frame) (int, error)
 
-	// Write gives the kernel one frame, or superframe, made of the pieces in order. It does not block and
-	// does not keep the pieces. offload must ask for nothing that the device's Offload does not have. The
-	// error is a unix.Errno: EIO when the interface is down. Write must not be called by two goroutines at
-	// once.
+	// Write writes the concatenated pieces as one frame or superframe. It neither blocks nor retains the pieces.
+	// offload may use only the features in the device's Offload. The error is a unix.Errno: EIO if the interface is
+	// down. Write is not safe for concurrent use.
 	Write(offload *header.VirtioNet, pieces [][]byte) error
 }
 
-// Config says how to open a TAP.
+// Config configures a TAP.
 type Config struct {
 	Name   string // of the interface, at most 15 bytes
-	Queues int    // wanted; fewer are opened where the kernel cannot do so many
-	// Readers is how many goroutines read the queues: queue i belongs to reader i modulo Readers. The queues
-	// of one reader share the memory into which they read. 0 = each queue has a reader of its own.
+	Queues int    // requested number; the kernel may allow fewer
+	// Readers is the number of reading goroutines. Queue i belongs to reader i modulo Readers, and a reader's queues
+	// share one buffer. 0 = one reader per queue.
 	Readers int
-	// Memory is what the readers read into, one piece for each, from NewMemory. Queues of several devices may share it if one
-	// goroutine reads them. nil = the device has its own.
+	// Memory holds one buffer from NewMemory per reader. Devices may share a buffer if the same goroutine reads them.
+	// nil = allocate new buffers.
 	Memory [][]byte
 	VNet   bool // use the virtio-net header; otherwise the water backend, which has one queue
 	TSO    bool // ask for TCP superframes
@@ -47,7 +46,7 @@ type Config struct {
 	Slot fdstore.Slot
 }
 
-// Offload says what a device takes in Write, and gives in Read.
+// Offload lists the offloads that a device supports in Read and Write.
 type Offload struct {
 	Checksum bool
 	TSO      bool
@@ -60,21 +59,21 @@ type Device struct {
 	Backend string // "vnet" or "water"
 	Offload Offload
 	Queues  []Queue
-	// Missing tells why something that was asked for is not there, by the names "uso", "tso", "multiqueue" and
+	// Missing holds the reason for each requested feature that is unavailable: "uso", "tso", "multiqueue" or
 	// "steering".
 	Missing map[string]error
 
-	// Inherited says that the interface is that of the previous process, with its settings and waiting frames.
+	// Inherited means that the interface was taken over from the previous process, with its settings and queued frames.
 	Inherited bool
 
 	slot    fdstore.Slot
 	closers []func() error
 }
 
-// ErrNoDevice means that the TUN/TAP driver is not there.
+// ErrNoDevice means that the TUN/TAP driver is unavailable.
 var ErrNoDevice = errors.New("/dev/net/tun cannot be opened")
 
-// MaxQueues is how many queues the driver gives a device (MAX_TAP_QUEUES in its source).
+// MaxQueues is the driver's queue limit per device (MAX_TAP_QUEUES).
 const MaxQueues = 256
 
 const devTun = "/dev/net/tun"
@@ -82,8 +81,8 @@ const devTun = "/dev/net/tun"
 // maxFrame is the largest frame that a TAP delivers: the largest IP packet behind two VLAN tags, rounded up.
 const maxFrame = 65536 + 64
 
-// Open makes the TAP that c describes. It fails if an interface of that name exists, so that nobody's
-// interface is taken over.
+// Open creates the TAP that c describes. It fails if the name is in use, so it never takes over another program's
+// interface.
 func Open(c Config) (*Device, error) {
 	if err := ValidName(c.Name); err != nil {
 		return nil, fmt.Errorf("opening TAP %q: %w", c.Name, err)
@@ -92,7 +91,7 @@ func Open(c Config) (*Device, error) {
 	if !c.VNet {
 		open, queues = openWater, 1
 	}
-	inherited := c.Slot.Take(queues, func(fd int) bool { // somebody may have deleted or renamed the interface
+	inherited := c.Slot.Take(queues, func(fd int) bool { // the interface may have been deleted or renamed
 		var req unix.Ifreq
 		return unix.IoctlIfreq(fd, unix.TUNGETIFF, &req) == nil && req.Name() == c.Name && req.Uint16()&unix.IFF_VNET_HDR != 0 == c.VNet
 	})
@@ -114,8 +113,7 @@ func (d *Device) Store() {
 	d.slot.Put(fds...)
 }
 
-// ValidName refuses what the kernel would not call an interface (dev_valid_name), and what it would take for a
-// pattern and call the interface something else.
+// ValidName rejects invalid interface names (dev_valid_name), and names that the kernel would expand as a pattern.
 func ValidName(name string) error {
 	switch {
 	case len(name) == 0 || len(name) >= unix.IFNAMSIZ:
@@ -148,8 +146,8 @@ func openError(err error) error {
 	return fmt.Errorf("%w: %v", ErrNoDevice, err)
 }
 
-// createError explains why the interface could not be made. The owner of a taken name is for the caller to
-// find out; the error wraps the errno.
+// createError explains why the interface could not be created, and wraps the errno. The caller looks up the owner of a
+// name in use.
 func createError(name string, err error) error {
 	switch {
 	case errors.Is(err, unix.EBUSY), errors.Is(err, unix.EEXIST):
@@ -157,7 +155,7 @@ func createError(name string, err error) error {
 	case errors.Is(err, unix.EPERM):
 		return fmt.Errorf("creating TAP %s: CAP_NET_ADMIN is missing: run as root or grant it: %w", name, err)
 	case errors.Is(err, unix.EINVAL):
-		return fmt.Errorf("creating TAP %s: the name is not valid or belongs to an interface that is no TAP: %w", name, err)
+		return fmt.Errorf("creating TAP %s: the name is not valid or belongs to an interface that is not a TAP: %w", name, err)
 	}
 	return fmt.Errorf("creating TAP %s: %w", name, err)
 }

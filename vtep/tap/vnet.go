@@ -13,7 +13,7 @@ import (
 
 const (
 	vnetHeader = header.VirtioNetMrgLen
-	// readBudget ends a batch: what has been read is worth processing, while it is still in the cache.
+	// readBudget limits the bytes per batch, so that the batch is processed while it is in the CPU cache.
 	readBudget = 112 << 10
 	// readMemory holds a batch.
 	readMemory = readBudget + vnetHeader + maxFrame
@@ -23,13 +23,12 @@ const (
 
 // vnetQueue is one file of a TAP whose frames carry a virtio-net header.
 //
-// Frames of a batch lie behind each other in mem, each behind its virtio-net header, and so near to each
-// other that a batch stays in the cache.
+// The frames of a batch are packed into mem, each after its virtio-net header, so that the batch stays in the cache.
 type vnetQueue struct {
 	fd  int
 	mem []byte
 	hdr [vnetHeader]byte
-	iov []unix.Iovec // made by the first Write, as most queues are only read, and as long as was needed
+	iov []unix.Iovec // allocated on demand by Write, because most queues are only read
 }
 
 func openVNet(c Config, inherited []int) (*Device, error) {
@@ -46,7 +45,7 @@ func openVNet(c Config, inherited []int) (*Device, error) {
 	for i := range max(c.Queues, 1) {
 		f := flags
 		if i == 0 {
-			f |= unix.IFF_TUN_EXCL // the first must make it; the others attach to it
+			f |= unix.IFF_TUN_EXCL // the first queue creates the device; the others attach to it
 		}
 		q, err := &vnetQueue{mem: memory[i%len(memory)]}, error(nil)
 		if inherited != nil {
@@ -84,7 +83,7 @@ func openVNet(c Config, inherited []int) (*Device, error) {
 	return d, nil
 }
 
-// NewMemory returns what one reader needs: see Config.Memory.
+// NewMemory allocates the buffer for one reader: see Config.Memory.
 func NewMemory() []byte { return make([]byte, readMemory) }
 
 // readers returns how many goroutines read the queues.
@@ -118,7 +117,7 @@ func (d *Device) openQueue(flags uint16, mem []byte) (*vnetQueue, error) {
 	return &vnetQueue{fd: fd, mem: mem}, nil
 }
 
-// setOffload asks for all that c wants and takes what the kernel gives. Checksum offload is always there.
+// setOffload enables the requested offloads that the kernel supports. Checksum offload is required.
 func (d *Device) setOffload(c Config, fds []int) error {
 	want := uint(unix.TUN_F_CSUM)
 	d.Offload = Offload{Checksum: true}
@@ -146,12 +145,11 @@ func (d *Device) setOffload(c Config, fds []int) error {
 
 func (q *vnetQueue) FD() int { return q.fd }
 
-// Read reads until the batch is full or the queue is empty. An error behind frames shows again at the next
-// Read.
+// Read reads until the batch is full or the queue is empty. An error after the first frame is left for the next Read.
 func (q *vnetQueue) Read(frames []frame.Frame) (int, error) {
 	k, off := 0, 0
 	for k < len(frames) && off < readBudget {
-		// The descriptor does not block, so that the scheduler need not know: see package poll.
+		// RawSyscall is safe because the descriptor is non-blocking: see package poll.
 		r, _, errno := unix.RawSyscall(unix.SYS_READ, uintptr(q.fd), uintptr(unsafe.Pointer(&q.mem[off])), uintptr(len(q.mem)-off))
 		if errno == unix.EINTR {
 			continue

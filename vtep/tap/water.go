@@ -13,7 +13,7 @@ import (
 	"github.com/overlayd/overlayd/dataplane/header"
 )
 
-// waterQueue moves one plain frame a call.
+// waterQueue moves one plain frame per call.
 type waterQueue struct {
 	dev *water.Interface
 	fd  int
@@ -25,9 +25,8 @@ func newWater(c Config, inherited []int) (*water.Interface, error) {
 	if inherited != nil {
 		return &water.Interface{ReadWriteCloser: os.NewFile(uintptr(inherited[0]), devTun)}, nil
 	}
-	// The library attaches to an interface that exists, so look first. Whoever makes one in between has it
-	// opened twice, which the driver refuses as busy. /sys would show the namespace that it was mounted in,
-	// which need not be this one.
+	// The library would attach to an existing interface, so check first. If another process creates one in between, the
+	// driver returns EBUSY. /sys is not used, because it may show another network namespace.
 	if _, err := net.InterfaceByName(c.Name); err == nil {
 		return nil, createError(c.Name, unix.EEXIST)
 	}
@@ -36,7 +35,7 @@ func newWater(c Config, inherited []int) (*water.Interface, error) {
 		PlatformSpecificParams: water.PlatformSpecificParams{Name: c.Name},
 	})
 	if err != nil {
-		// The library wraps the errors of ioctl, and those of open it returns bare.
+		// The library wraps ioctl errors, but not open errors.
 		if ioctl, ok := errors.AsType[*os.SyscallError](err); ok {
 			return nil, createError(c.Name, ioctl.Err)
 		}
@@ -52,7 +51,7 @@ func openWater(c Config, inherited []int) (*Device, error) {
 	}
 	file, ok := dev.ReadWriteCloser.(*os.File)
 	if !ok {
-		return nil, errors.Join(fmt.Errorf("opening TAP %s: water gave a %T, which cannot be waited for", c.Name, dev.ReadWriteCloser), dev.Close())
+		return nil, errors.Join(fmt.Errorf("opening TAP %s: water returned a %T, which cannot be polled", c.Name, dev.ReadWriteCloser), dev.Close())
 	}
 	q := &waterQueue{
 		dev: dev,
@@ -98,7 +97,7 @@ func (q *waterQueue) Write(_ *header.VirtioNet, pieces [][]byte) error {
 	return nil
 }
 
-// errnoOf finds the number of an error. It is apart from Write, which would else allocate for it each time.
+// errnoOf extracts the errno from err. It is separate from Write, which would otherwise allocate on every call.
 func errnoOf(err error) error {
 	var errno unix.Errno
 	if errors.As(err, &errno) {

@@ -5,9 +5,9 @@ import (
 	"slices"
 )
 
-// The sources of an endpoint have numbers: first those of plain datagrams, then those of encrypted ones.
+// Source indices cover the sockets for plain datagrams first, and then those for encrypted datagrams.
 
-// SendFrom is Send from the source with a number, which wraps around.
+// SendFrom is Send from the source with this index, modulo the number of sources.
 func (e *Endpoint) SendFrom(source int, a netip.Addr, payload []byte) error {
 	if source %= len(e.sources) + len(e.sealed); source < len(e.sources) {
 		return e.sendFrom(e.sources[source], a, payload)

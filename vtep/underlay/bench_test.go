@@ -51,7 +51,7 @@ type wire struct {
 	told   tally
 }
 
-// newWire makes it. It ends with the benchmark. Without arrive, the peer is not whom the datagrams are addressed to.
+// newWire creates a wire for the benchmark. Unless arrive is set, the frames are not addressed to the peer.
 func newWire(b *testing.B, l load, arrive bool) *wire {
 	b.Helper()
 	linktest.Lock(b)
@@ -98,7 +98,7 @@ func benchEndpoint(b *testing.B, c Config) *Endpoint {
 	return e
 }
 
-// send sends all that often, and fails if anything was refused.
+// send sends the traffic repeatedly, and fails on any drop.
 func (w *wire) send(b *testing.B, times int) {
 	for range times {
 		w.sender.Send(w.sends, w.pieces, w.dest, &w.told)
@@ -108,7 +108,7 @@ func (w *wire) send(b *testing.B, times int) {
 	}
 }
 
-// receive takes n datagrams, and returns how many calls of Receive gave some, and whether none gave nothing.
+// receive reads n datagrams. It returns the number of successful Receive calls, and whether none was empty.
 func (w *wire) receive(b *testing.B, n int) (calls int, all bool) {
 	for all = true; n > 0; {
 		k, err := w.peer.Receive(w.batch)
@@ -136,8 +136,8 @@ func (w *wire) receive(b *testing.B, n int) (calls int, all bool) {
 	return calls, all
 }
 
-// reportMedian prints the median of the times that equal runs of calls took, in place of ns/op: a mean would hold what else
-// the machine does. Each took that many calls, for that many datagrams and bytes.
+// reportMedian reports the median time of equal runs instead of ns/op, because other load would skew a mean. The counts
+// are per run.
 func reportMedian(b *testing.B, took []time.Duration, call string, calls, datagrams, bytes int) {
 	b.Helper()
 	if len(took) == 0 {
@@ -161,11 +161,10 @@ func (x *traffic) bytes() (n int) {
 	return n
 }
 
-// BenchmarkSend measures one Send: filling in the messages, the system call, the copy of the pieces, UDP, IP, route and
-// neighbour, the veth pair, and what the kernel does for the peer, since it does that on the sender's time. "dropped" is
-// addressed to another MAC, so that the peer's IP drops it at once: nothing behind that is in it. "delivered" holds all of
-// the way in, up to the socket's queue. Receiving, which the benchmark does beside the timer, is in neither, nor is waking
-// a reader. A train is not cut on the way. The pieces are hot. A superframe takes the way of package inject.
+// BenchmarkSend measures one Send of cache-hot data: building the messages, the system call, the copy, UDP, IP,
+// routing, the veth, and the peer's receive path. "dropped" uses a foreign MAC, so the peer drops at IP. "delivered"
+// continues to the socket queue. Neither includes receiving or waking a reader. Trains are not segmented, and
+// superframes go through package inject.
 func BenchmarkSend(b *testing.B) {
 	for _, l := range loads {
 		for _, arrive := range []bool{false, true} {
@@ -190,10 +189,9 @@ func BenchmarkSend(b *testing.B) {
 	}
 }
 
-// BenchmarkReceive measures the Receives that take what was sent beside the timer: the system call, the copy, the
-// control messages and reading those. Of the kernel's way to the socket's queue nothing is in it: see BenchmarkSend. Nor is
-// the wake-up of the reader. A train comes in one buffer. "64B" is received one datagram a call, "32 times 64B" all in one
-// call. What is received is hot, since the same core has just sent it. "empty" is a call that finds nothing.
+// BenchmarkReceive measures Receive on pre-queued, cache-hot datagrams: the system call, the copy and the control
+// messages. It excludes the kernel's receive path (see BenchmarkSend) and the reader's wake-up. A train arrives in one
+// buffer. "64B" reads one datagram per call, "32 times 64B" all in one call, and "empty" an empty socket.
 func BenchmarkReceive(b *testing.B) {
 	for _, l := range loads {
 		b.Run(l.name, func(b *testing.B) {

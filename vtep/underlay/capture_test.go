@@ -39,7 +39,7 @@ func (h *hosts) listen(t *testing.T) func() []byte {
 	}
 }
 
-// capture is listen for UDP, checked from end to end. What the kernel says on its own account is passed over.
+// capture is listen for validated UDP packets. It skips the kernel's own traffic.
 func (h *hosts) capture(t *testing.T) func() *frametest.Packet {
 	t.Helper()
 	wire := h.listen(t)

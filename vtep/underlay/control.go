@@ -10,24 +10,24 @@ import (
 )
 
 const (
-	// maxPeerErrors bounds what strangers' errors can make us keep.
+	// maxPeerErrors bounds the memory that forged ICMP errors can use.
 	maxPeerErrors = 4096
-	// maxDrain is how many errors are taken off a socket at once, so that whoever causes them cannot keep a sender busy.
+	// maxDrain limits the errors read per call, so that an ICMP flood cannot stall a sender.
 	maxDrain = 64
-	// maxQuote is how much is looked at of the payload that an ICMP message quotes.
+	// maxQuote is the number of bytes read from the payload that an ICMP message quotes.
 	maxQuote = 128
 )
 
-// Send sends payload as one datagram to the VXLAN port of a, which is of the endpoint's family: with DF set and never
-// cut. Its source port is the first of the pool, as that of data may be, so that it meets what data meets of firewalls
-// and translators, and takes one and the same of several equal routes. Any goroutine may call it, and it does not wait.
-// The error is a unix.Errno: EMSGSIZE if the datagram is larger than what the device takes.
+// Send sends payload as one unfragmented datagram with DF set to the VXLAN port of a, which must have the endpoint's
+// family. It uses the first source port of the pool, so firewalls and NAT treat it like data, and it always takes the
+// same ECMP path. Send does not block and is safe for concurrent use. The error is a unix.Errno: EMSGSIZE if the
+// datagram exceeds the device MTU.
 func (e *Endpoint) Send(a netip.Addr, payload []byte) error {
 	return e.sendFrom(e.sources[0], a, payload)
 }
 
-// SendZeroChecksum is Send without a UDP checksum (RFC 6935), from another port. It fails unless the endpoint is one of
-// IPv6 with Config.Sources.
+// SendZeroChecksum is Send without a UDP checksum (RFC 6935), from a separate port. It requires an IPv6 endpoint with
+// Config.Sources.
 func (e *Endpoint) SendZeroChecksum(a netip.Addr, payload []byte) error {
 	return e.sendFrom(e.zero, a, payload)
 }
@@ -54,8 +54,8 @@ func socketAddress(a netip.Addr, port uint16) unix.Sockaddr {
 	return &unix.SockaddrInet6{Addr: a.As16(), Port: int(port)}
 }
 
-// drainErrors takes the ICMP errors off the socket's error queue, keeps the last one for each peer, and hands on what
-// they say of sizes.
+// drainErrors reads the socket's error queue. It keeps the last ICMP error per peer, and passes reported MTUs to
+// Config.Hint.
 func (e *Endpoint) drainErrors(fd int) {
 	var data [maxQuote]byte
 	var ctl [512]byte
@@ -86,8 +86,8 @@ func (e *Endpoint) drainErrors(fd int) {
 	}
 }
 
-// noteExtendedError notes a struct sock_extended_err, which is in the host's order: the errno, who says so, and what of
-// sizes. What this host says itself, of a datagram that is too big, is the answer to a send and no news of the peer.
+// noteExtendedError records a struct sock_extended_err, which is in host byte order. It ignores locally generated
+// errors, such as for an oversized send, because they say nothing about the peer.
 func (e *Endpoint) noteExtendedError(peer netip.Addr, b, quoted []byte) {
 	const origin, info, size = 4, 8, 12
 	if len(b) < size || b[origin] != unix.SO_EE_ORIGIN_ICMP && b[origin] != unix.SO_EE_ORIGIN_ICMP6 {
@@ -97,7 +97,7 @@ func (e *Endpoint) noteExtendedError(peer netip.Addr, b, quoted []byte) {
 	e.icmpErrors.Add(1)
 	e.notePeerError(peer, errno)
 	if errno == unix.EMSGSIZE && e.hint != nil {
-		// An absurd number is one that does not fit, and stays absurd.
+		// Clamp the value, so that it cannot overflow int and become plausible.
 		e.hint(peer, int(min(binary.NativeEndian.Uint32(b[info:]), 1<<16)), quoted)
 	}
 }

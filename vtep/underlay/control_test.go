@@ -53,8 +53,7 @@ func TestSendSendsOneWholeDatagram(t *testing.T) {
 	}
 }
 
-// tooBig sends, from the host that the test is on, what a router says of a datagram from one address and port to the VXLAN
-// port of another that is too big for a path of mtu bytes.
+// tooBig sends an ICMP error from the current host. It quotes a datagram to the VXLAN port and reports this MTU.
 func tooBig(t *testing.T, from netip.Addr, source uint16, to netip.Addr, mtu int, payload []byte) {
 	t.Helper()
 	udp := binary.BigEndian.AppendUint16(nil, source)
@@ -93,8 +92,8 @@ type hint struct {
 	quoted string
 }
 
-// What comes back by ICMP of sizes is handed up with what it quotes, and datagrams go on as they are. What quotes the
-// port that everybody knows is no hint.
+// ICMP MTU errors are passed on with their quote and do not affect sends. Errors that quote the well-known port as the
+// source are ignored.
 func TestHintsAreHandedUp(t *testing.T) {
 	for family, ends := range families {
 		t.Run(family, func(t *testing.T) {

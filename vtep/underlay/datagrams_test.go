@@ -192,7 +192,7 @@ func TestHeadersOnTheWire(t *testing.T) {
 	}
 }
 
-// Nobody but us has a use for the source ports, so that what arrives there is thrown away unread.
+// Datagrams sent to the source ports are discarded.
 func TestSourcesDiscardWhatStrangersSend(t *testing.T) {
 	h := newHosts(t)
 	for family, ends := range families {
@@ -300,7 +300,7 @@ func TestReceiversShareFlows(t *testing.T) {
 		}
 		total += n
 	}
-	// That all of 64 flows go to one of 4 does not happen by chance.
+	// It is very unlikely that all 64 flows hash to one of 4 receivers.
 	if total != 5*64 || busy < 2 {
 		t.Errorf("%d datagrams of %d arrived, at %d receivers", total, 5*64, busy)
 	}

@@ -2,7 +2,7 @@ package underlay
 
 import "golang.org/x/sys/unix"
 
-// maxEchoes limits the attempts for one datagram, so that whoever causes ICMP errors cannot keep a sender busy.
+// maxEchoes limits the attempts per datagram, so that an ICMP flood cannot stall a sender.
 const maxEchoes = 64
 
 // echoRetry decides whether a failed send is repeated. The kernel reports an ICMP error to the next send on the socket, whatever its

@@ -21,62 +21,61 @@ import (
 )
 
 const (
-	receiveBuffer = 4 << 20 // bytes of socket buffer: 50 ms of 1 Gb/s while the reader is elsewhere
+	receiveBuffer = 4 << 20 // socket buffer in bytes; absorbs traffic while the reader is busy
 	sendBuffer    = 4 << 20
-	// sendWait is how long a send may wait for room in the socket's buffer before the datagram counts as
-	// dropped; a socket that also receives does not wait. Waiting is what slows TCP down to the device's pace.
+	// sendWait is how long a send waits for socket buffer space before the datagram counts as dropped. This
+	// backpressure slows TCP to the device's rate. A socket that also receives does not wait.
 	sendWait = 10 * time.Millisecond
 	// FirstPort and LastPort bound the ports that an endpoint chooses. They are the end of the dynamic range (RFC 7348, section 5).
 	// The kernel's VXLAN devices send from ip_local_port_range, which ends lower by default, so a receiver can tell the two apart.
 	FirstPort, LastPort = 64512, 65535
-	// BoundKey begins the names under which Config.Store keeps sockets that are bound to the VXLAN port.
+	// BoundKey is the key prefix in Config.Store for sockets that are bound to the VXLAN port.
 	BoundKey = "bound"
 	// MaxSegments is how many datagrams may go into one send: the limit before Linux 6.9, which allows 128.
 	MaxSegments = 63
 )
 
-// Config says how to open an Endpoint.
+// Config configures an Endpoint.
 type Config struct {
 	Local     netip.Addr
 	Port      uint16 // of VXLAN, here and at the peers
 	TTL       int    // TTL or hop limit, 1 to 255
-	Checksum  bool   // send outer UDP checksums; without, over IPv4, GSO is off too
+	Checksum  bool   // send outer UDP checksums; over IPv4, GSO requires them
 	Receivers int    // receiving sockets, over which the kernel spreads flows
-	// Readers is how many goroutines read them: receiver i belongs to reader i modulo Readers. The receivers of one
-	// reader share the memory into which they receive. 0 = each has a reader of its own.
+	// Readers is the number of reading goroutines. Receiver i belongs to reader i modulo Readers, and a reader's
+	// receivers share their buffers. 0 = one reader per receiver.
 	Readers int
 	Sources int // sending sockets, a power of two; 0 = send from the VXLAN port itself
-	// SealedSources is how many further sending sockets there are for encrypted datagrams, a power of two. With 0 they use the
-	// same ones. The receiver chooses the kind of GRO by the source port.
+	// SealedSources is the number of additional sending sockets for encrypted datagrams, a power of two; 0 = use
+	// Sources. The receiver selects the kind of GRO by the source port.
 	SealedSources int
-	// Steer is called once with the receivers, and has the kernel give them what comes to the VXLAN port until its result is closed.
-	// They are bound to other ports and accept nothing there. One more receiver than asked for comes last, without UDP_GRO.
-	// Steer needs Sources. With nil, the receivers are bound to the VXLAN port.
+	// Steer is called once, and must steer the VXLAN port's traffic to the receivers until its result is closed. The
+	// receivers are bound to other ports and reject traffic to those. The last one is an extra receiver without
+	// UDP_GRO. Steer requires Sources. If it is nil, the receivers bind the VXLAN port.
 	Steer func(receivers []int) (io.Closer, error)
 
 	GSO   bool
 	GRO   bool
-	Batch bool // several datagrams a system call
+	Batch bool // several datagrams per system call
 	Log   *slog.Logger
 	Store *fdstore.Store // keeps the sockets across a restart; may be nil
-	// Hint is told of each ICMP or ICMPv6 message that says that a datagram was too big: to whom it was sent, what the
-	// path is said to carry, in bytes with the IP header, and the beginning of the UDP payload that the message quotes,
-	// as far as it quotes any, valid during the call. Anybody may have sent the message. Hint is called by whoever
-	// sends, so that it must not block. nil: nobody is told.
+	// Hint, if not nil, is called for each ICMP Fragmentation Needed or ICMPv6 Packet Too Big message. It gets the
+	// original destination, the reported path MTU, and the start of the quoted UDP payload, which may be empty and is
+	// valid only during the call. The message may be forged. Hint runs on a sending goroutine and must not block.
 	Hint func(remote netip.Addr, path int, quoted []byte)
 }
 
-// Endpoint is one local address of the underlay.
+// Endpoint holds the sockets of one local underlay address.
 type Endpoint struct {
 	Local     netip.Addr
 	Receivers []*Receiver
-	// Missing tells why something that was asked for is not there, by the names "gso" and "gro".
+	// Missing holds the reason for each requested feature that is unavailable: "gso" or "gro".
 	Missing map[string]error
 
 	log      *slog.Logger
 	port     uint16
 	hint     func(remote netip.Addr, path int, quoted []byte)
-	batch    int // messages a system call
+	batch    int // messages per system call
 	sources  []int
 	sealed   []int     // the sources of encrypted datagrams
 	ports    []uint16  // of the sources
@@ -85,9 +84,9 @@ type Endpoint struct {
 	owned    []int     // file descriptors to close
 	slot     fdstore.Slot
 	gso      bool
-	failed   sync.Once // the log has been told of an error without a drop reason of its own
+	failed   sync.Once // logs the first error that has no specific drop reason
 
-	icmpErrors atomic.Uint64 // how many were taken off the sockets
+	icmpErrors atomic.Uint64 // errors read from the sockets so far
 
 	mu       sync.Mutex
 	icmp     map[netip.Addr]PeerError
@@ -179,8 +178,8 @@ func (e *Endpoint) open(c Config) error {
 func (e *Endpoint) bindAll(c Config) error {
 	n := c.Receivers + c.Sources + c.SealedSources
 	e.owned = e.slot.Take(n, nil)
-	// With SO_REUSEPORT a second daemon of the same user could share the port unseen. A socket without it finds out.
-	// If the port is ours already, it only finds out whether the host still has the address.
+	// With SO_REUSEPORT, a second daemon of the same user could silently share the port. A test bind without it detects
+	// that. If this endpoint already has the port, the bind only checks that the address still exists.
 	port := c.Port
 	if e.owned != nil || c.Steer != nil {
 		port = 0
@@ -220,7 +219,7 @@ func (e *Endpoint) socket(c Config) (int, error) {
 	return fd, err
 }
 
-// receiver makes a socket receive what comes to the VXLAN port.
+// receiver configures a socket to receive VXLAN traffic.
 func (e *Endpoint) receiver(fd int, c Config, gro bool) (err error) {
 	if c.Steer != nil {
 		// Datagrams to the socket's own port would evade the firewall rules and IPsec policies for the VXLAN port.
@@ -232,9 +231,9 @@ func (e *Endpoint) receiver(fd int, c Config, gro bool) (err error) {
 			rejectAll)
 	}
 	err = errors.Join(err, setBuffer(fd, unix.SO_RCVBUFFORCE, unix.SO_RCVBUF, receiveBuffer))
-	// A stranger who quotes this port, which everybody knows, must not make the kernel believe in a smaller path: what
-	// only receives takes no ICMP messages about sizes. One that sends too is set otherwise afterwards.
-	// Linux 7.3 accepts them for any port. overlayd's own MTUs do not depend on that: see link.RouteTo.
+	// Receive-only sockets ignore ICMP MTU errors, so a forged error that quotes the well-known port cannot lower the
+	// kernel's path MTU. sending overrides this for a socket that also sends. Linux 7.3 accepts such errors for any
+	// port, but overlayd's MTUs do not depend on them: see link.RouteTo.
 	if c.Local.Is4() {
 		err = errors.Join(err,
 			unix.SetsockoptInt(fd, unix.IPPROTO_IP, unix.IP_RECVTOS, 1),
@@ -269,7 +268,7 @@ func attachFilter(fd int, filter ...unix.SockFilter) error {
 	return nil
 }
 
-// bindAnywhere binds a socket to a random port. What strangers send there is discarded before it takes memory.
+// bindAnywhere binds a socket to a random port. A filter drops incoming datagrams before they use buffer memory.
 func bindAnywhere(fd int, c Config) (err error) {
 	if err := attachFilter(fd, rejectAll); err != nil {
 		return err
@@ -288,7 +287,7 @@ func bindAnywhere(fd int, c Config) (err error) {
 	return fmt.Errorf("finding a free source port from %d to %d in %d tries: %v", FirstPort, LastPort, tries, err)
 }
 
-// sending sets what a socket that sends needs.
+// sending sets the options of a sending socket.
 func (e *Endpoint) sending(fd int, c Config) error {
 	wait := unix.NsecToTimeval(sendWait.Nanoseconds())
 	err := errors.Join(
@@ -306,8 +305,8 @@ func (e *Endpoint) sending(fd int, c Config) error {
 		err = errors.Join(err,
 			unix.SetsockoptInt(fd, unix.IPPROTO_IPV6, unix.IPV6_MTU_DISCOVER, unix.IPV6_PMTUDISC_PROBE),
 			unix.SetsockoptInt(fd, unix.IPPROTO_IPV6, unix.IPV6_UNICAST_HOPS, c.TTL),
-			// The entropy is in the source port. A flow label too would have to be the same for what does not
-			// pass a socket.
+			// The source port provides the entropy. Packets that bypass the socket could not reproduce an automatic
+			// flow label.
 			unix.SetsockoptInt(fd, unix.IPPROTO_IPV6, unix.IPV6_AUTOFLOWLABEL, 0),
 			unix.SetsockoptInt(fd, unix.IPPROTO_IPV6, unix.IPV6_RECVERR, 1))
 	}
@@ -324,7 +323,7 @@ func (e *Endpoint) sending(fd int, c Config) error {
 	return nil
 }
 
-// GSO reports whether sends carry several datagrams, but for those to Refused.
+// GSO reports whether UDP GSO is on. It is not used towards the peers that Refused returns.
 func (e *Endpoint) GSO() bool { return e.gso }
 
 // Buckets returns the number of sources.
@@ -333,7 +332,8 @@ func (e *Endpoint) Buckets() int { return len(e.sources) }
 // Ports returns the ports of the sources.
 func (e *Endpoint) Ports() []uint16 { return slices.Clone(e.ports) }
 
-// Source is a socket that only sends. To it come the ICMP errors for what leaves from its port, be it sent by it or not.
+// Source is a send-only socket. It gets the ICMP errors for all datagrams from its port, including those of the fast
+// path.
 type Source struct {
 	e  *Endpoint
 	fd int
@@ -350,17 +350,17 @@ func (e *Endpoint) SourceSockets() []Source {
 	return out
 }
 
-// FD returns the descriptor to wait on: it has an error to report when ICMP errors have come, and nothing to read ever.
+// FD returns the descriptor to poll. It signals an error when ICMP errors are queued, and is never readable.
 func (s Source) FD() int { return s.fd }
 
-// Hear takes note of the ICMP errors that have come. Sends do so too, so that it is of use where none is under way.
+// Hear processes the queued ICMP errors. Sends do that too, so it is needed only for an idle socket.
 func (s Source) Hear() {
 	s.e.drainErrors(s.fd)
-	// What has no place in the queue must not keep the socket ready.
+	// Clear an error that did not fit in the queue, or the socket would stay ready.
 	_, _ = unix.GetsockoptInt(s.fd, unix.SOL_SOCKET, unix.SO_ERROR)
 }
 
-// PeerErrors returns the last ICMP error for each peer that one came back for.
+// PeerErrors returns the last ICMP error of each peer that has had one.
 func (e *Endpoint) PeerErrors() map[netip.Addr]PeerError {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -420,7 +420,7 @@ func localPort(fd int) uint16 {
 
 func bind(fd int, a netip.Addr, port uint16) error { return unix.Bind(fd, socketAddress(a, port)) }
 
-// setBuffer asks for more than net.core.*mem_max first, which needs CAP_NET_ADMIN.
+// setBuffer sets a socket buffer size. It first tries to exceed net.core.*mem_max, which needs CAP_NET_ADMIN.
 func setBuffer(fd, force, plain, size int) error {
 	if unix.SetsockoptInt(fd, unix.SOL_SOCKET, force, size) == nil {
 		return nil

@@ -50,7 +50,7 @@ var refusals = map[string]struct {
 	},
 }
 
-// Each refusal is reported under its reason, for every frame that it hits and no other, and ends with its cause.
+// Each send error is reported under its drop reason, for exactly the affected frames, until its cause is removed.
 func TestRefusedSendsAreReportedAndOver(t *testing.T) {
 	for name, c := range refusals {
 		for family, ends := range families {
@@ -132,7 +132,7 @@ func TestOneRefusalDoesNotHitTheOthers(t *testing.T) {
 	}
 }
 
-// An error without a reason of its own is told to the log, once, since there only the operator learns of it.
+// An error without a specific drop reason is logged once, because only the log can show it.
 func TestOtherErrorsAreLoggedOnce(t *testing.T) {
 	h := newHosts(t)
 	var log bytes.Buffer
@@ -150,7 +150,7 @@ func TestOtherErrorsAreLoggedOnce(t *testing.T) {
 	}
 }
 
-// denyOutput puts up or takes down a firewall rule against datagrams to the VXLAN port.
+// denyOutput adds or removes a firewall rule that drops datagrams to the VXLAN port.
 func denyOutput(t *testing.T, on bool) {
 	t.Helper()
 	conn, err := nftables.New()
@@ -195,7 +195,7 @@ func unreachable(peer netip.Addr) *netlink.Route {
 	}
 }
 
-// A peer where nobody listens is known by its ICMP errors, and these cost no datagram to anybody.
+// Port unreachable errors are recorded for their peer, and cause no loss to other sends.
 func TestPortUnreachableIsNotedAndCostsNothing(t *testing.T) {
 	h := newHosts(t)
 	for family, ends := range families {
@@ -307,7 +307,7 @@ func shape(t *testing.T, rate uint64, limit uint32) {
 	}))
 }
 
-// A device that is slower than the traffic makes the kernel drop. That is told, not hidden.
+// Drops at a full device queue are reported.
 func TestAFullDeviceQueueIsReported(t *testing.T) {
 	for family, ends := range families {
 		t.Run(family, func(t *testing.T) {
@@ -338,7 +338,7 @@ func TestAFullDeviceQueueIsReported(t *testing.T) {
 	}
 }
 
-// A socket whose buffer is full waits for room for a while, and then the datagram is given up, not the sender.
+// A send to a full socket waits for a limited time, and then drops the datagram.
 func TestAFullSendBufferIsReported(t *testing.T) {
 	h := newHosts(t)
 	a := h.openAt(t, here, all(here4))
@@ -357,13 +357,13 @@ func TestAFullSendBufferIsReported(t *testing.T) {
 	if full == 0 || r.frames[forward.NotDropped] == 0 || full+r.frames[forward.NotDropped] != 40 {
 		t.Errorf("reported %v", r.frames)
 	}
-	// It waits once, not for each: those behind it in the worker's queue have waited long enough.
+	// It waits once per batch, so later frames are not delayed further.
 	if spent < sendWait || spent > time.Duration(full)*sendWait {
 		t.Errorf("%d of 40 given up after %v", full, spent)
 	}
 }
 
-// While a sender waits for room, whatever else the process does goes on, also where there is one CPU.
+// Other goroutines keep running while a sender waits for buffer space, even on one CPU.
 func TestWaitingForRoomHoldsNobodyUp(t *testing.T) {
 	h := newHosts(t)
 	a := h.openAt(t, here, all(here4))
@@ -397,7 +397,7 @@ func TestWaitingForRoomHoldsNobodyUp(t *testing.T) {
 	}
 	close(stop)
 	<-done
-	// Between two sends, or when the scheduler interrupts one, it has a turn or two. While one waits, thousands.
+	// The goroutine runs once or twice between sends, but thousands of times while a send blocks.
 	if n := turns.Load(); n < 50*calls {
 		t.Errorf("another goroutine had %d turns during %d sends that waited for %v", n, calls, sendWait)
 	}

@@ -19,7 +19,7 @@ import (
 
 const (
 	port = 4789
-	// patience is how long a test waits for what must come.
+	// patience is the timeout for an expected event.
 	patience = 30 * time.Second
 )
 
@@ -42,7 +42,7 @@ const (
 	there = 1
 )
 
-// newHosts makes the pair, with addresses of both families, and leaves the test here. The namespaces have no
+// newHosts creates the pair, with addresses of both families, and leaves the test here. The namespaces have no
 // names and end with the test.
 func newHosts(t *testing.T) *hosts {
 	t.Helper()
@@ -98,7 +98,7 @@ func newHosts(t *testing.T) *hosts {
 	return h
 }
 
-// lockThread gives the test its thread for itself, and takes that home to the namespace of the others at the end.
+// lockThread locks the test to its thread, and restores the thread's namespace on cleanup.
 func lockThread(t *testing.T) {
 	t.Helper()
 	runtime.LockOSThread()
@@ -106,7 +106,7 @@ func lockThread(t *testing.T) {
 	must(t, err)
 	t.Cleanup(func() {
 		defer home.Close()
-		// A thread that cannot go home is not given back: it ends with the test.
+		// If the namespace cannot be restored, the thread stays locked and exits with the test.
 		if err := netns.Set(home); err == nil {
 			runtime.UnlockOSThread()
 		}
@@ -132,7 +132,7 @@ func awaitRoute(t *testing.T, to netip.Addr) {
 	})
 }
 
-// usable reports whether the kernel has done with all that it does before an address can be used.
+// usable reports whether the kernel has finished setting up the addresses.
 func usable(t *testing.T) bool {
 	t.Helper()
 	addresses, err := netlink.AddrList(eth0(t), netlink.FAMILY_V6)
@@ -202,8 +202,8 @@ func plainSocket(t *testing.T, a netip.Addr, port uint16, reuse bool) int {
 	return fd
 }
 
-// next waits for what comes next to a blocking socket, as long as that allows. The Go runtime interrupts threads by
-// signals, and the kernel does not begin anew a wait that has a limit (signal(7)).
+// next reads from a blocking socket and retries on EINTR. The Go runtime signals threads, and the kernel does not
+// restart a read with a timeout (signal(7)).
 func next(fd int, b []byte) (n int, from unix.Sockaddr, err error) {
 	for err = unix.EINTR; err == unix.EINTR; {
 		n, from, err = unix.Recvfrom(fd, b, 0)

@@ -14,7 +14,7 @@ import (
 	"github.com/overlayd/overlayd/vtep/link/linktest"
 )
 
-// A port that somebody has is not shared, whatever he may be ready to share.
+// A port in use is never shared, even if its owner allows reuse.
 func TestOpenRefusesATakenPort(t *testing.T) {
 	any4, any6 := netip.IPv4Unspecified(), netip.IPv6Unspecified()
 	h := newHosts(t)
@@ -107,7 +107,7 @@ func TestCloseClosesAll(t *testing.T) {
 	}
 }
 
-// That no source port is free has nothing to do with the port of VXLAN, and must not be taken for that.
+// Source port exhaustion must not be reported as a conflict on the VXLAN port.
 func TestNoFreeSourcePort(t *testing.T) {
 	newHosts(t)
 	c := all(here4)

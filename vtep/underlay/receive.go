@@ -11,15 +11,15 @@ import (
 )
 
 const (
-	// maxBatch is how many buffers one receive fills, and messages one send takes.
+	// maxBatch is the maximum number of messages per recvmmsg or sendmmsg.
 	maxBatch = 32
 	// bufferLen holds the largest UDP payload.
 	bufferLen = 65536
-	// bufferStride keeps the beginnings of buffers, which are what small datagrams use, out of each other's
-	// cache sets: an odd number of cache lines.
+	// bufferStride is an odd number of cache lines, so that the buffer starts, which small datagrams use, map to
+	// different cache sets.
 	bufferStride = bufferLen + 576
 	controlLen   = 128
-	// cacheBudget is how much of one batch stays in the cache of the core until it is written on.
+	// cacheBudget is the batch size in bytes that stays in the core's cache until it is forwarded.
 	cacheBudget = 192 << 10
 	nameLen     = unix.SizeofSockaddrInet6
 )
@@ -29,13 +29,13 @@ type Receiver struct {
 	*buffers
 
 	fd    int
-	batch int // buffers a receive at most
+	batch int // maximum buffers per receive
 	next  int // buffers the next receive may fill: see adapt
 
 	drainErrors func() // of a socket that also sends; nil otherwise
 }
 
-// buffers is what one receive fills.
+// buffers holds the memory for one recvmmsg.
 type buffers struct {
 	mem  []byte
 	msgs []unix.Mmsghdr
@@ -64,7 +64,7 @@ func newBuffers(n int) *buffers {
 	return b
 }
 
-// newReceiver makes a Receiver that fills b, or buffers of its own if b is nil.
+// newReceiver creates a Receiver that fills b, or buffers of its own if b is nil.
 func newReceiver(fd int, c Config, b *buffers) *Receiver {
 	r := &Receiver{buffers: b, fd: fd, batch: 1, next: 1}
 	if c.Batch {
@@ -76,13 +76,12 @@ func newReceiver(fd int, c Config, b *buffers) *Receiver {
 	return r
 }
 
-// FD returns the descriptor to wait on: it can be read from when there is a datagram.
+// FD returns a descriptor that is readable while a datagram is queued.
 func (r *Receiver) FD() int { return r.fd }
 
-// Receive fills batch with what the kernel has and returns how many buffers it filled. It does not block;
-// where there is nothing the error is unix.EAGAIN. What is in the batch is valid until the next Receive of any
-// receiver of the same reader. Any other error is a unix.Errno too, and may be about a
-// single datagram, such as an ICMP message, so that receiving may go on.
+// Receive fills batch without blocking and returns the number of buffers filled. The data is valid until the next
+// Receive on any receiver of the same reader. Errors are of type unix.Errno, and EAGAIN means that nothing is queued.
+// Other errors may concern a single datagram, as ICMP errors do, so the caller may continue.
 func (r *Receiver) Receive(batch []forward.Received) (int, error) {
 	n := min(len(batch), r.batch, r.next)
 	for i := range n {
@@ -91,7 +90,7 @@ func (r *Receiver) Receive(batch []forward.Received) (int, error) {
 		h.SetControllen(controlLen)
 	}
 	for {
-		// The socket does not block, so that the scheduler need not know: see package poll.
+		// RawSyscall is safe because the socket is non-blocking: see package poll.
 		k, _, errno := unix.RawSyscall6(unix.SYS_RECVMMSG, uintptr(r.fd), uintptr(unsafe.Pointer(&r.msgs[0])), uintptr(n), unix.MSG_DONTWAIT, 0, 0)
 		switch errno {
 		case 0:
@@ -106,7 +105,7 @@ func (r *Receiver) Receive(batch []forward.Received) (int, error) {
 			continue
 		case unix.EAGAIN:
 			if r.drainErrors != nil {
-				// It is what made the socket ready, and would do so for ever.
+				// A queued error keeps the socket ready until it is read.
 				r.drainErrors()
 			}
 		}

@@ -8,15 +8,15 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// refusal says whether the kernel segments what goes to one peer. It does not (EIO) while IPsec covers the peer, nor, before
-// Linux 6.11, while checksum offload is off at the device towards it.
+// refusal records that the kernel rejects UDP GSO towards a peer with EIO. That happens while IPsec covers the peer
+// and, before Linux 6.11, while the egress device has checksum offload off.
 type refusal struct {
 	peer netip.Addr
 	now  atomic.Bool
-	told atomic.Bool // the log has been
+	told atomic.Bool // already logged
 }
 
-// refusalOf returns what is known of a peer.
+// refusalOf returns the GSO state of a peer, creating it if needed.
 func (e *Endpoint) refusalOf(peer netip.Addr) *refusal {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -37,7 +37,7 @@ func (e *Endpoint) refuse(r *refusal) {
 	}
 }
 
-// Refused returns the peers to which each datagram is sent by itself, because the kernel has refused to segment.
+// Refused returns the peers for which the kernel has rejected UDP GSO. Their datagrams are sent individually.
 func (e *Endpoint) Refused() (peers []netip.Addr) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -50,7 +50,7 @@ func (e *Endpoint) Refused() (peers []netip.Addr) {
 	return peers
 }
 
-// Retry has the kernel asked to segment again: devices or IPsec policies may have changed.
+// Retry turns UDP GSO back on for all peers. Call it when devices or IPsec policies may have changed.
 func (e *Endpoint) Retry() {
 	e.mu.Lock()
 	defer e.mu.Unlock()

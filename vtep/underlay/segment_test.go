@@ -16,7 +16,7 @@ import (
 	"github.com/overlayd/overlayd/dataplane/forward"
 )
 
-// A kernel that refuses to segment is asked once. Then all goes out in single datagrams, the refused ones too.
+// After one GSO rejection, all datagrams are sent individually, including the rejected ones.
 func TestSegmentationIsGivenUpOnce(t *testing.T) {
 	h := newHosts(t)
 	var log bytes.Buffer
@@ -61,8 +61,8 @@ func TestSegmentationIsGivenUpOnce(t *testing.T) {
 	}
 }
 
-// TestRefusalOfOnePeer has the kernel refuse to segment for one peer, as while an IPsec policy covers it. The other one is not to
-// suffer, and the first gets trains again when that has ended.
+// TestRefusalOfOnePeer makes GSO fail for one peer, as under IPsec. The other peer is unaffected, and the first gets
+// trains again afterwards.
 func TestRefusalOfOnePeer(t *testing.T) {
 	h := newHosts(t)
 	a, b := h.openAt(t, here, all(here4)), h.openAt(t, there, all(there4))
@@ -130,7 +130,7 @@ func refuseSegmentation(ns netns.NsHandle) error {
 	return nil
 }
 
-// TestGather looks at what the kernel has to read of parts, some of which lie behind one another.
+// TestGather checks the iovecs for parts of which some are contiguous.
 func TestGather(t *testing.T) {
 	mem := make([]byte, 100)
 	parts := [][]byte{mem[10:20], mem[20:50], nil, mem[50:51], mem[60:70], mem[55:60], mem[60:70:70], {1}, nil}

@@ -13,11 +13,11 @@ import (
 	"github.com/overlayd/overlayd/vtep/inject"
 )
 
-// Destination is a peer as the kernel wants it.
+// Destination is a peer's socket address and the endpoint that sends to it.
 type Destination struct {
-	Endpoint *Endpoint // from which it is reached; nil if it cannot be
-	// Whole is the way of superframes that are sent uncut, with the same addresses and ports; nil if there is
-	// none, and then there must be no such sends.
+	Endpoint *Endpoint // nil if the peer is unreachable
+	// Whole is the injection path for unsegmented superframes, with the same addresses and ports. If it is nil, no send
+	// may have Whole set.
 	Whole   *inject.Path
 	name    [nameLen]byte
 	nameLen uint32
@@ -46,13 +46,13 @@ func NewDestination(e *Endpoint, a netip.Addr, port uint16) Destination {
 	return d
 }
 
-// Reporter is told what became of each send; *forward.Egress is one. A send of several datagrams may be
+// Reporter receives the outcome of each send; *forward.Egress implements it. A send of several datagrams may be
 // reported in parts.
 type Reporter interface {
 	Report(s *forward.Send, frames, bytes int, outcome forward.DropReason)
 }
 
-// message is what stands behind one entry of Sender.msgs.
+// message is the metadata of one entry in Sender.msgs.
 type message struct {
 	send   *forward.Send
 	to     *Destination
@@ -76,12 +76,12 @@ type Sender struct {
 	from *Endpoint
 	fd   int
 	redo []*forward.Send // to be sent once more, without segmentation
-	wait bool            // whether a full socket is still waited for
-	// whole writes what is sent uncut
+	wait bool            // still wait for space in a full socket
+	// whole injects unsegmented superframes.
 	whole inject.Writer
 }
 
-// NewSender makes a Sender.
+// NewSender creates a Sender.
 func NewSender() *Sender {
 	return &Sender{
 		msgs: make([]unix.Mmsghdr, maxBatch),
@@ -91,16 +91,16 @@ func NewSender() *Sender {
 	}
 }
 
-// Send hands every send to the kernel, in order for each source, and reports each. pieces are those that
-// the sends refer to, and the caller keeps hold of them meanwhile, as Egress.Pieces does; dest is indexed by VTEPID. It
-// waits for room in a full socket, but once it has done so in vain it does not for the rest.
+// Send passes the sends to the kernel, in order for each source, and reports each outcome. The sends refer to pieces,
+// which the caller must keep alive, as Egress.Pieces does. dest is indexed by VTEPID. Send waits for space in a full
+// socket, but stops waiting after the first timeout.
 func (s *Sender) Send(sends []forward.Send, pieces [][]byte, dest []Destination, to Reporter) {
 	s.wait = true
 	for i := range sends {
 		s.add(&sends[i], pieces, dest, to)
 	}
 	s.flush(to)
-	// It is known by now that nothing can be segmented for their destinations, so that nothing is added here.
+	// GSO is now off for these destinations, so this loop cannot add to s.redo.
 	for _, snd := range s.redo {
 		s.add(snd, pieces, dest, to)
 	}
@@ -151,7 +151,7 @@ func (s *Sender) add(snd *forward.Send, pieces [][]byte, dest []Destination, to 
 	}
 }
 
-// inject sends a superframe uncut, after everything that was to go before it.
+// inject flushes the earlier messages and then sends an unsegmented superframe.
 func (s *Sender) inject(snd *forward.Send, d *Destination, datagram []byte, to Reporter) {
 	s.flush(to)
 	errno := unix.EINVAL
@@ -207,9 +207,9 @@ func (s *Sender) message(snd *forward.Send, d *Destination, parts [][]byte, fram
 	s.n++
 }
 
-// gather appends an iovec for each run of parts that lie behind one another in memory.
+// gather appends one iovec for each run of parts that are contiguous in memory.
 func (s *Sender) gather(parts [][]byte) {
-	run, end := -1, uintptr(0) // which iovec may go on, and where it ends
+	run, end := -1, uintptr(0) // the iovec that can be extended, and its end address
 	for _, p := range parts {
 		if len(p) == 0 {
 			continue
@@ -238,7 +238,7 @@ func appendControl(b []byte, level, typ int32, size int) []byte {
 	return b
 }
 
-// flush sends what is filled in.
+// flush sends the pending messages.
 func (s *Sender) flush(to Reporter) {
 	n := s.n
 	s.n, s.niov = 0, 0
@@ -277,20 +277,19 @@ func (s *Sender) flush(to Reporter) {
 
 // sendmmsg hands over messages i to n, and returns how many the kernel took.
 func (s *Sender) sendmmsg(i, n int) (int, unix.Errno) {
-	// Everything that the kernel reads stays reachable: msgs and iov hold typed pointers. Of parts that gather has joined, iov
-	// holds the first alone, and the caller's pieces the others. The call does not block, so that the scheduler need not know:
-	// see package poll.
+	// All buffers stay reachable: msgs and iov hold typed pointers, and the caller's pieces hold the parts that gather
+	// merged. RawSyscall is safe because the call does not block: see package poll.
 	r, _, errno := unix.RawSyscall6(unix.SYS_SENDMMSG, uintptr(s.fd), uintptr(unsafe.Pointer(&s.msgs[i])), uintptr(n-i), unix.MSG_DONTWAIT, 0, 0)
 	if errno != unix.EAGAIN || !s.wait {
 		return int(r), errno
 	}
-	// This one blocks, up to sendWait, and the others of this process go on meanwhile.
+	// This call blocks for up to sendWait, so it goes through the Go scheduler.
 	r, _, errno = unix.Syscall6(unix.SYS_SENDMMSG, uintptr(s.fd), uintptr(unsafe.Pointer(&s.msgs[i])), 1, 0, 0, 0)
 	s.wait = errno != unix.EAGAIN
 	return int(r), errno
 }
 
-// outcome names the reason for an error of a send.
+// outcome maps a send error to a drop reason.
 func outcome(errno unix.Errno) forward.DropReason {
 	switch errno {
 	case unix.ENOBUFS, unix.EAGAIN, unix.ENOMEM:
@@ -305,7 +304,7 @@ func outcome(errno unix.Errno) forward.DropReason {
 	return forward.SendFailed
 }
 
-// logFailure tells the log of an error that has no drop reason of its own, the first time.
+// logFailure logs the first error that has no specific drop reason.
 func (e *Endpoint) logFailure(errno unix.Errno) {
 	e.failed.Do(func() {
 		e.log.Warn("the kernel refused to send a datagram; counting further ones as "+forward.SendFailed.String(),

@@ -31,7 +31,7 @@ func (x *traffic) add(to fdb.VTEPID, bucket int, tos uint8, perDatagram int, siz
 		x.sent = append(x.sent, string(b))
 		s.Bytes += n - header.VXLANLen
 		for i := range perDatagram {
-			// Apart from the one before, as headers and payload are: what lies behind it is sent with it as one.
+			// Keep the pieces apart in memory, like headers and payload, or they would be merged.
 			x.pieces = append(x.pieces, append([]byte{0}, b[i*n/perDatagram:(i+1)*n/perDatagram]...)[1:])
 		}
 	}

@@ -32,7 +32,7 @@ func (h *hosts) injector(t *testing.T) *inject.Device {
 	return d
 }
 
-// whole gives a destination its way for superframes.
+// whole gives a destination an injection path for superframes.
 func whole(t *testing.T, d *Destination, dev *inject.Device, from, to netip.Addr) {
 	t.Helper()
 	var err error
@@ -58,12 +58,11 @@ func (x *traffic) whole(to fdb.VTEPID, bucket, n int) {
 	x.sent = append(x.sent, string(b))
 }
 
-// What goes whole arrives whole, from the port that everything of its flow comes from, and in order with what goes
-// by the sockets.
+// Injected superframes arrive unsegmented, from their flow's source port, and in order with socket sends.
 func TestWholeKeepsTheOrder(t *testing.T) {
 	h := newHosts(t)
 	dev := h.injector(t)
-	// What the veth makes of a sender that moves from core to core is no matter of ours.
+	// Pin the thread, because a veth may reorder packets when the sender changes cores.
 	var before, one unix.CPUSet
 	must(t, unix.SchedGetaffinity(0, &before))
 	for i := range len(before) * 64 {
@@ -129,7 +128,7 @@ func sourcePort(a unix.Sockaddr) uint16 {
 	return 0
 }
 
-// The outer headers of both ways differ in nothing that a router could tell flows apart by.
+// Injected packets and socket sends have the same outer fields for ECMP hashing.
 func TestWholeLooksLikeTheRest(t *testing.T) {
 	h := newHosts(t)
 	dev := h.injector(t)
@@ -166,7 +165,7 @@ func TestWholeLooksLikeTheRest(t *testing.T) {
 	}
 }
 
-// What cannot be sent whole is counted, and for the reason that the kernel gives.
+// Failed injections are counted under the drop reason for the kernel's error.
 func TestWholeSendsThatFail(t *testing.T) {
 	h := newHosts(t)
 	dev := h.injector(t)

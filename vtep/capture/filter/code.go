@@ -8,23 +8,23 @@ import (
 	"golang.org/x/net/bpf"
 )
 
-// maxCode is how many instructions the kernel takes (BPF_MAXINSNS).
+// maxCode is the kernel's instruction limit (BPF_MAXINSNS).
 const maxCode = 4096
 
-// code is a program that is written from its end to its beginning, as jumps lead forward only. A place in it is the
-// number of instructions that come after.
+// code is a program that is generated backwards, because jumps only go forward. The position of an instruction is the
+// number of instructions after it.
 type code struct{ reversed []bpf.Instruction }
 
-// add puts an instruction before all others, and returns its place.
+// add prepends an instruction and returns its position.
 func (c *code) add(i bpf.Instruction) int {
 	c.reversed = append(c.reversed, i)
 	return len(c.reversed) - 1
 }
 
-// skip is how far a jump from the instruction that is added next leads to a place.
+// skip returns the jump offset from the next instruction added to a position.
 func (c *code) skip(to int) int { return len(c.reversed) - 1 - to }
 
-// jump adds a comparison of the accumulator with a value, which goes on at one of two places.
+// jump adds a conditional jump that compares the accumulator with value.
 func (c *code) jump(test bpf.JumpTest, value uint32, yes, no int) int {
 	// A conditional jump reaches 255 instructions. Another one may be added below, so there is one to spare.
 	near := func(to int) int {
@@ -41,16 +41,16 @@ func (c *code) jump(test bpf.JumpTest, value uint32, yes, no int) int {
 // forward returns the program in the order in which it runs.
 func (c *code) forward() ([]bpf.Instruction, error) {
 	if len(c.reversed) > maxCode {
-		return nil, errors.New("the filter is too long for the kernel: leave out some of it")
+		return nil, errors.New("the filter is too long for the kernel: shorten it")
 	}
 	out := slices.Clone(c.reversed)
 	slices.Reverse(out)
 	return out, nil
 }
 
-// term is a part of a filter that is true or not.
+// term is a boolean subexpression of a filter.
 type term interface {
-	// emit adds the code of the term, which goes on at one of two places, and returns where it begins.
+	// emit adds code that jumps to yes or no, and returns its start position.
 	emit(c *code, yes, no int) int
 }
 

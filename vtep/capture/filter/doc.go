@@ -1,13 +1,12 @@
-// Package filter reads filters for captures, in the words of tcpdump, and makes programs of them for the kernel's
-// classic BPF. It knows the part of that language that captures inside of a network need:
+// Package filter compiles tcpdump filter expressions to classic BPF. It supports this subset:
 //
 //	[ip|ip6|arp|tcp|udp|sctp|ether] [src|dst|src or dst|src and dst] host|net|port|portrange|proto VALUE
 //	ip ip6 arp tcp udp sctp icmp icmp6 broadcast multicast
 //	and or not && || ! ( )
 //
-// What it knows means the same as there: and and or are of the same rank and are read from the left, and in "port 80 or
-// 443" the second value is a port, too. Frames begin with Ethernet. A VLAN tag has to be taken out before, as the
-// kernel does. Names of hosts are not known.
+// The semantics are tcpdump's: "and" and "or" have equal precedence and are left-associative, and in "port 80 or 443"
+// both values are ports. Frames start with an Ethernet header. VLAN tags must be stripped first, as the kernel does.
+// Host names are not resolved.
 //
 // The length of a filter, the number of its terms and their nesting are limited.
 //

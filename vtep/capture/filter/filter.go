@@ -6,17 +6,16 @@ import (
 	"golang.org/x/net/bpf"
 )
 
-// all is how much of a packet a program takes that has nothing to do but to match.
+// all is the snap length of a program that is used only for matching.
 const all = 1 << 18
 
-// Filter says which frames are wanted.
+// Filter is a compiled filter expression.
 type Filter struct {
-	root term // nil: all are
+	root term // nil matches every frame
 	vm   *bpf.VM
 }
 
-// Parse reads a filter. The empty one lets everything through. An error says which word is at fault, and what may
-// stand there.
+// Parse compiles a filter. The empty filter matches everything. An error names the invalid token and what was expected.
 func Parse(text string) (*Filter, error) {
 	root, err := parse(text)
 	if err != nil {
@@ -28,12 +27,12 @@ func Parse(text string) (*Filter, error) {
 		return nil, err
 	}
 	if f.vm, err = bpf.NewVM(code); err != nil {
-		return nil, fmt.Errorf("the filter makes no program: %w", err)
+		return nil, fmt.Errorf("compiling the filter: %w", err)
 	}
 	return f, nil
 }
 
-// Match reports whether a frame is wanted. One that ends before what the filter looks at is not.
+// Match reports whether a frame matches. A frame that is too short for a tested field does not match.
 func (f *Filter) Match(frame []byte) bool {
 	n, err := f.vm.Run(frame)
 	return err == nil && n > 0

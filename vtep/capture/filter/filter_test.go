@@ -29,7 +29,7 @@ func serialize(t testing.TB, parts ...gopacket.SerializableLayer) []byte {
 	return buf.Bytes()
 }
 
-// frames are of all kinds that a filter tells apart, each with a number of its own at its end.
+// frames returns numbered frames of every kind that a filter can distinguish.
 func frames(t testing.TB) [][]byte {
 	var out [][]byte
 	ip4 := []net.IP{{10, 42, 0, 1}, {10, 42, 0, 2}, {10, 43, 1, 2}}
@@ -189,14 +189,14 @@ func TestLikeTcpdump(t *testing.T) {
 func TestErrors(t *testing.T) {
 	for text, want := range map[string]string{
 		"blue":                              `"blue": use host, net`,
-		"host":                              "a value is missing behind host",
-		"host web":                          `"web": this is no IP address: names are not looked up`,
-		"80":                                "write ports as in port 80",
-		"port 70000":                        `"70000": this is no port`,
-		"portrange 9-1":                     `"9-1": this is no range`,
-		"portrange 9-":                      "no range",
+		"host":                              "a value is missing after host",
+		"host web":                          `"web": not an IP address: names are not looked up`,
+		"80":                                "write port 80",
+		"port 70000":                        `"70000": not a port`,
+		"portrange 9-1":                     `"9-1": not a port range`,
+		"portrange 9-":                      "not a port range",
 		"net 10.42.0.1/24":                  "write 10.42.0.0/24",
-		"net 10.42.0.0/33":                  "this is no network",
+		"net 10.42.0.0/33":                  "not a network",
 		"tcp host 10.42.0.1":                "write tcp and host 10.42.0.1",
 		"ip6 host 10.42.0.1":                "write ip6 and host 10.42.0.1",
 		"arp port 80":                       "arp has no ports",
@@ -205,13 +205,13 @@ func TestErrors(t *testing.T) {
 		"(tcp":                              "the end of the filter: a closing parenthesis is missing",
 		"tcp)":                              `")": put and`,
 		"()":                                `")": use`,
-		"host \x1b[31m":                     `"\x1b[31m": this is no IP address`,
-		"proto tcp":                         "write its number",
-		"ether host 10.42.0.1":              "this is no station",
-		strings.Repeat("(", 99) + "tcp":     "flatter",
+		"host \x1b[31m":                     `"\x1b[31m": not an IP address`,
+		"proto tcp":                         "not a protocol number",
+		"ether host 10.42.0.1":              "not a MAC address",
+		strings.Repeat("(", 99) + "tcp":     "simplify",
 		strings.Repeat("tcp or ", 99):       "more than 64 terms",
 		strings.Repeat("a", 5000):           "5000 bytes",
-		"host fe80::1%eth0":                 "this is no IP address",
+		"host fe80::1%eth0":                 "not an IP address",
 		"host " + strings.Repeat("a", 1000): strings.Repeat("a", 40) + `..."`,
 	} {
 		if _, err := Parse(text); err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "\n") {

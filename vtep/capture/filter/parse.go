@@ -19,13 +19,13 @@ const (
 	maxDepth = 32
 )
 
-// word is one of a filter: a sign, or anything without blanks and signs.
+// word matches one token: an operator, a parenthesis, or a run of other non-space characters.
 var word = regexp.MustCompile(`&&|\|\||[()!]|[^\s()!&|]+|\S`)
 
-// parser reads the words of one filter.
+// parser parses the tokens of one filter.
 type parser struct {
 	rest  []string
-	last  qualifiers // of the value before, which hold for one that has none
+	last  qualifiers // inherited by a value without qualifiers
 	depth int
 	terms int
 }
@@ -34,7 +34,7 @@ type parser struct {
 type qualifiers struct {
 	protocol string // "" = any
 	way      direction
-	kind     string // host, net, port, portrange or proto; "" = not stated
+	kind     string // host, net, port, portrange or proto; "" = omitted
 }
 
 func parse(text string) (term, error) {
@@ -52,7 +52,7 @@ func parse(text string) (term, error) {
 	return t, err
 }
 
-// next takes the next word, in lower case; "" behind the last one.
+// next consumes the next token and returns it in lower case, or "" at the end.
 func (p *parser) next() string {
 	w := p.peek()
 	if len(p.rest) > 0 {
@@ -68,7 +68,7 @@ func (p *parser) peek() string {
 	return strings.ToLower(p.rest[0])
 }
 
-// show names the next word in an error.
+// show formats the next token for an error message.
 func (p *parser) show() string {
 	const most = 40
 	if len(p.rest) == 0 {
@@ -81,7 +81,7 @@ func (p *parser) show() string {
 	return strconv.QuoteToASCII(w)
 }
 
-// take takes the next word if it is one of those given.
+// take consumes the next token if it is one of words.
 func (p *parser) take(words ...string) bool {
 	if !slices.Contains(words, p.peek()) {
 		return false
@@ -110,7 +110,7 @@ func (p *parser) expression() (term, error) {
 
 func (p *parser) unary() (term, error) {
 	if p.depth++; p.depth > maxDepth {
-		return nil, fmt.Errorf("more than %d parentheses or negations inside each other: write it flatter", maxDepth)
+		return nil, fmt.Errorf("more than %d nested parentheses or negations: simplify the filter", maxDepth)
 	}
 	defer func() { p.depth-- }()
 	switch {
@@ -130,7 +130,7 @@ func (p *parser) unary() (term, error) {
 	return p.primitive()
 }
 
-// primitive reads a lone word, or a value with its qualifiers.
+// primitive parses a standalone keyword, or a value with its qualifiers.
 func (p *parser) primitive() (term, error) {
 	var q qualifiers
 	begin := p.peek()
@@ -162,7 +162,7 @@ func (p *parser) primitive() (term, error) {
 	q.kind = cmp.Or(q.kind, "host")
 	p.last = q
 	if len(p.rest) == 0 {
-		return nil, fmt.Errorf("a value is missing behind %s", q.kind)
+		return nil, fmt.Errorf("a value is missing after %s", q.kind)
 	}
 	shown := p.show()
 	t, err := q.term(p.next())
@@ -193,12 +193,12 @@ func (p *parser) way() (direction, bool) {
 	return from, true
 }
 
-// isValue tells addresses and numbers from words.
+// isValue reports whether w looks like an address or a number.
 func isValue(w string) bool {
 	return w != "" && (w[0] >= '0' && w[0] <= '9' || strings.Contains(w, ":"))
 }
 
-// term makes one of a value.
+// term builds the term for a qualified value.
 func (q qualifiers) term(value string) (term, error) {
 	if q.protocol == "ether" {
 		return q.station(value)
@@ -213,15 +213,15 @@ func (q qualifiers) term(value string) (term, error) {
 	if q.kind == "net" && strings.Contains(value, "/") {
 		var err error
 		if p, err = netip.ParsePrefix(value); err != nil {
-			return nil, errors.New("this is no network: write one as in 10.42.0.0/24")
+			return nil, errors.New("not a network prefix: write it like 10.42.0.0/24")
 		}
 		if p != p.Masked() {
-			return nil, fmt.Errorf("it has bits set behind its prefix: write %v", p.Masked())
+			return nil, fmt.Errorf("the prefix has host bits set: write %v", p.Masked())
 		}
 	} else if a, err := netip.ParseAddr(value); err == nil && a.Zone() == "" {
 		p = netip.PrefixFrom(a.Unmap(), a.Unmap().BitLen())
 	} else {
-		return nil, errors.New("this is no IP address: names are not looked up; write ports as in port 80")
+		return nil, errors.New("not an IP address: names are not looked up; for a port, write port 80")
 	}
 	only := map[string]uint32{"ip": typeIPv4, "ip6": typeIPv6, "arp": typeARP}[q.protocol]
 	if q.protocol != "" && (only == 0 || (only == typeIPv6) != p.Addr().Is6()) {
@@ -233,7 +233,7 @@ func (q qualifiers) term(value string) (term, error) {
 func (q qualifiers) station(value string) (term, error) {
 	m, err := net.ParseMAC(value)
 	if err != nil || len(m) != 6 || q.kind != "host" {
-		return nil, errors.New("this is no station: write one as in ether host 02:42:0a:2a:00:02")
+		return nil, errors.New("not a MAC address: write it like ether host 02:42:0a:2a:00:02")
 	}
 	return q.way.fields(mac(atMACFrom, m), mac(atMACTo, m)), nil
 }
@@ -255,18 +255,18 @@ func (q qualifiers) ports(value string) (term, error) {
 	last, err2 := portOf(high)
 	if !isRange || err1 != nil || err2 != nil || first > last {
 		if q.kind == "portrange" {
-			return nil, errors.New("this is no range of ports: write one as in portrange 8000-8080")
+			return nil, errors.New("not a port range: write it like portrange 8000-8080")
 		}
-		return nil, errors.New("this is no port: write a number of 0 to 65535, or a name of /etc/services")
+		return nil, errors.New("not a port: write a number from 0 to 65535, or a name from /etc/services")
 	}
 	return ports(q.way, transports, first, last), nil
 }
 
 func portOf(s string) (uint32, error) {
 	if s == "" {
-		return 0, errors.New("there is none")
+		return 0, errors.New("the port is empty")
 	}
-	// Numbers, and names of a list in a file: nobody is asked.
+	// LookupPort accepts numbers and names from /etc/services. It sends no query.
 	n, err := net.DefaultResolver.LookupPort(context.Background(), "ip", s)
 	return uint32(n), err
 }
@@ -274,7 +274,7 @@ func portOf(s string) (uint32, error) {
 func (q qualifiers) number(value string) (term, error) {
 	n, err := strconv.ParseUint(value, 10, 8)
 	if err != nil || q.way != eitherWay {
-		return nil, errors.New("this is no protocol: write its number, as in proto 112")
+		return nil, errors.New("not a protocol number: write it like proto 112")
 	}
 	switch q.protocol {
 	case "":

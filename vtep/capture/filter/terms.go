@@ -8,7 +8,7 @@ import (
 	"golang.org/x/net/bpf"
 )
 
-// Numbers of protocols, and where fields are from the beginning of a frame.
+// Protocol numbers, and field offsets from the start of a frame.
 const (
 	typeIPv4, typeIPv6, typeARP                                         = 0x0800, 0x86dd, 0x0806
 	protoICMP, protoTCP, protoUDP, protoFragment, protoICMP6, protoSCTP = 1, 6, 17, 44, 58, 132
@@ -24,7 +24,7 @@ const (
 	offsetMask                              = 0x1fff
 )
 
-// direction says which of two fields has to be as stated.
+// direction selects whether the source, the destination, either or both must match.
 type direction int
 
 const (
@@ -34,7 +34,7 @@ const (
 	bothWays
 )
 
-// fields makes a term of a test of the sender's field and one of the receiver's.
+// fields combines the tests of the source and destination fields.
 func (d direction) fields(sender, receiver term) term {
 	switch d {
 	case from:
@@ -47,7 +47,7 @@ func (d direction) fields(sender, receiver term) term {
 	return either{sender, receiver}
 }
 
-// field tests bytes of the frame. Those that the mask leaves out do not count.
+// field compares a masked field of the frame with value.
 func field(at uint32, size int, mask, value uint32) test {
 	t := test{load: []bpf.Instruction{bpf.LoadAbsolute{Off: at, Size: size}}, value: value & mask}
 	if mask != 1<<(8*size)-1 {
@@ -63,7 +63,7 @@ func ipv6() term { return etherType(typeIPv6) }
 
 func proto4(p uint32) term { return both{ipv4(), field(atIPv4Proto, 1, 0xff, p)} }
 
-// proto6 looks behind a fragment header, too, and behind no other.
+// proto6 matches an IPv6 next header. It skips a fragment header, but no other extension header.
 func proto6(p uint32) term {
 	next := func(at, p uint32) term { return field(at, 1, 0xff, p) }
 	return both{ipv6(), either{next(atIPv6Next, p), both{next(atIPv6Next, protoFragment), next(atIPv6Behind, p)}}}
@@ -71,7 +71,7 @@ func proto6(p uint32) term {
 
 func proto(p uint32) term { return either{proto6(p), proto4(p)} }
 
-// prefix tests an address of p's family at a place of the frame.
+// prefix matches if the address at an offset is in p.
 func prefix(at uint32, p netip.Prefix) term {
 	a, mask := p.Addr().AsSlice(), net.CIDRMask(p.Bits(), p.Addr().BitLen())
 	var words []term
@@ -81,8 +81,7 @@ func prefix(at uint32, p netip.Prefix) term {
 	return every(words...)
 }
 
-// address is true of packets to or from a prefix, and of ARP about it. Only is a protocol to which that is
-// restricted, or 0.
+// address matches IP and ARP packets to or from a prefix. only restricts the EtherType unless it is 0.
 func address(d direction, only uint32, p netip.Prefix) term {
 	if p.Addr().Is6() {
 		return both{ipv6(), d.fields(prefix(atIPv6From, p), prefix(atIPv6To, p))}
@@ -102,8 +101,7 @@ func mac(at uint32, m net.HardwareAddr) term {
 	return both{field(at+2, 4, 0xffffffff, binary.BigEndian.Uint32(m[2:])), field(at, 2, 0xffff, uint32(binary.BigEndian.Uint16(m)))}
 }
 
-// ports is true of packets of some transport protocols to or from a range of ports. Of the fragments of a packet, the
-// first one has ports.
+// ports matches packets of the given transport protocols to or from a port range. Non-first fragments never match.
 func ports(d direction, transports []uint32, first, last uint32) term {
 	within := func(load ...bpf.Instruction) term {
 		if first == last {
@@ -127,7 +125,7 @@ func ports(d direction, transports []uint32, first, last uint32) term {
 	}
 }
 
-// lone are the words that say all by themselves.
+// lone returns the term for a keyword that takes no value, or nil.
 func lone(word string) term {
 	switch word {
 	case "ip":

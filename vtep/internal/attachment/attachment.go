@@ -8,11 +8,11 @@ import (
 	"github.com/overlayd/overlayd/vtep/internal/egress"
 )
 
-// Attached is an attachment as it is now.
+// Attached is the current state of an attachment.
 type Attached struct {
 	ID, Name  string
 	NetNS     string
-	Interface string // the name that it has got
+	Interface string // actual interface name
 	MAC       addr.MAC
 	Addresses []netip.Prefix
 	Gateways  []netip.Addr
@@ -20,6 +20,6 @@ type Attached struct {
 	Router    bool
 	Published []egress.Port  // those of Attachment.Published that were free
 	MTU       mtu.OverlayMTU // of the interface
-	Problem   string         // what is not as it was asked for; "" when nothing is known against it
-	Gone      bool           // the interface is gone, mostly with its container
+	Problem   string         // deviation from the desired state; "" if none is known
+	Gone      bool           // the interface is gone, usually with its container
 }

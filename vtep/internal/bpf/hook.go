@@ -11,10 +11,10 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Priorities of classic filters. tc numbers filters without a stated priority from 49152 down, and operators state small ones.
+// Priorities of classic filters. tc assigns default priorities from 49152 down, and operators choose small ones.
 const (
 	firstPriority = 4789
-	priorities    = 8 // that are tried: a priority holds filters of one kind only
+	priorities    = 8 // number to try: a priority holds filters of one kind only
 )
 
 // Hook is the tc ingress or egress hook of a device.
@@ -38,7 +38,8 @@ type Options struct {
 	Replace func(Attached) bool
 }
 
-// CheckTCX returns an error if the kernel lacks tcx, or if this process could not replace and remove what it attaches by that.
+// CheckTCX returns an error if the kernel lacks tcx, or if this process lacks the privilege to replace and detach tcx
+// programs.
 func CheckTCX() error {
 	const loopback = 1
 	if _, err := link.QueryPrograms(link.QueryOptions{Target: loopback, Attach: ebpf.AttachTCXIngress}); err != nil {
@@ -66,7 +67,7 @@ func (h Hook) parent() uint32 {
 
 // List returns the programs at the hook in the order in which they run. A device that is gone has none.
 func (h Hook) List() (all []Attached, err error) {
-	if found, err := link.QueryPrograms(link.QueryOptions{Target: h.Device, Attach: h.tcx()}); err == nil { // or there is no tcx
+	if found, err := link.QueryPrograms(link.QueryOptions{Target: h.Device, Attach: h.tcx()}); err == nil { // fails without tcx
 		for _, p := range found.Programs {
 			all = append(all, Attached{ID: p.ID, Name: nameOf(p.ID)})
 		}
@@ -93,8 +94,8 @@ func nameOf(id ebpf.ProgramID) string {
 	return ""
 }
 
-// Attach makes sure that prog runs at the hook, after the tcx programs that are there.
-// It takes the place of the programs that it replaces, so no packet misses both.
+// Attach ensures that prog runs at the hook, after the existing tcx programs. It replaces an older program atomically,
+// so no packet misses both.
 func (h Hook) Attach(prog *ebpf.Program, o Options) error {
 	info, err := prog.Info()
 	if err != nil {
@@ -147,7 +148,7 @@ func (h Hook) attachFilter(prog *ebpf.Program, name string, replaced *Attached) 
 		f.FilterAttrs = replaced.filter.FilterAttrs
 		return netlink.FilterReplace(f)
 	}
-	// An ingress qdisc of somebody else does as well for the ingress hook.
+	// An existing ingress qdisc also works for the ingress hook.
 	err := netlink.QdiscAdd(&netlink.Clsact{QdiscAttrs: netlink.QdiscAttrs{
 		LinkIndex: h.Device, Handle: netlink.MakeHandle(0xffff, 0), Parent: netlink.HANDLE_CLSACT,
 	}})
@@ -167,7 +168,7 @@ func (h Hook) attachFilter(prog *ebpf.Program, name string, replaced *Attached) 
 	return nil
 }
 
-// Detach removes a program that List has returned. That it is gone already is no error.
+// Detach removes a program that List has returned, if it is still attached.
 func (h Hook) Detach(a Attached) (err error) {
 	if a.filter != nil {
 		err = netlink.FilterDel(&netlink.GenericFilter{FilterAttrs: a.filter.FilterAttrs, FilterType: "bpf"})

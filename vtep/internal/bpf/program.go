@@ -163,7 +163,7 @@ func (p *Program) Expect(at int16, want []byte, fail string) {
 	}
 }
 
-// Address loads the address of a place on the stack.
+// Address loads the address of a stack offset.
 func (p *Program) Address(to asm.Register, at int16) {
 	p.Add(asm.Mov.Reg(to, asm.RFP), asm.Add.Imm(to, int32(at)))
 }
@@ -208,7 +208,7 @@ func (p *Program) Fold(sum, spare asm.Register) {
 	}
 }
 
-// Load has the kernel verify the program as one for a tc hook.
+// Load loads the program into the kernel as a tc classifier.
 func (p *Program) Load(name string) (*ebpf.Program, error) {
 	prog, err := ebpf.NewProgram(&ebpf.ProgramSpec{Name: name, Type: ebpf.SchedCLS, License: "Apache-2.0", Instructions: p.Instructions})
 	if err != nil {

@@ -26,7 +26,7 @@ type mapping struct {
 	to   netip.AddrPort
 }
 
-// keepsPorts reports whether clients of a protocol go on with the same tuple when they get no answer. TCP clients reconnect.
+// keepsPorts reports whether clients of a protocol keep their 5-tuple when they get no reply. TCP clients reconnect.
 func keepsPorts(protocol byte) bool {
 	return protocol == unix.IPPROTO_UDP || protocol == unix.IPPROTO_SCTP
 }
@@ -46,14 +46,14 @@ func mappingsOf(networks []nat.Network) map[mapping]bool {
 	return out
 }
 
-// changes is what has happened to the rules since the last sweep.
+// changes records the rule changes since the last sweep.
 type changes struct {
 	gap   bool                // rules were missing for some time, or may have been
 	ports map[port]bool       // published, unpublished or moved
 	gone  map[netip.Addr]bool // addresses of detached containers, which the next container may get
 }
 
-// judge finds the flows that the rules would translate otherwise today.
+// judge finds the conntrack entries whose NAT disagrees with the current rules.
 type judge struct {
 	changes
 	published      map[port][]mapping
@@ -86,7 +86,7 @@ func (j *judge) stale(f ctflow.Flow) bool {
 		enters && !leaves && !f.DNAT() // it came in while unpublished ports were open
 }
 
-// wrongDNAT reports whether a flow to a port of the host goes elsewhere than that port is published.
+// wrongDNAT reports whether a flow to a host port has a different target than the port's current DNAT rule.
 func (j *judge) wrongDNAT(f ctflow.Flow) bool {
 	dst := f.Original.Dst.Addr()
 	p := port{f.Original.Protocol, f.Original.Dst.Port()}
@@ -98,7 +98,7 @@ func (j *judge) wrongDNAT(f ctflow.Flow) bool {
 			return f.Reply.Src != m.to
 		}
 	}
-	return f.DNAT() && j.subnets.contain(f.Reply.Src.Addr()) // the DNAT of other programs, to other places, stays
+	return f.DNAT() && j.subnets.contain(f.Reply.Src.Addr()) // keep the DNAT entries of other programs
 }
 
 // prefixes is a set whose lookups cost one step for each prefix length in it. The zero value is empty.
@@ -123,7 +123,7 @@ func (s *prefixes) contain(a netip.Addr) bool {
 	})
 }
 
-// localPrefixes returns the destinations that the kernel takes for this host.
+// localPrefixes returns the destinations of the local routes.
 func localPrefixes() (local prefixes, err error) {
 	for range 3 { // a dump may skip a route while others change
 		filter := &netlink.Route{Table: unix.RT_TABLE_LOCAL, Type: unix.RTN_LOCAL}

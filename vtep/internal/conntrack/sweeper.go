@@ -44,8 +44,8 @@ func noChanges() changes { return changes{ports: map[port]bool{}, gone: map[neti
 
 func (c changes) none() bool { return !c.gap && len(c.ports) == 0 && len(c.gone) == 0 }
 
-// Update reports that the rules for networks are in force, and returns without waiting for the kernel. gap says that the rules may
-// have been missing before. The caller does not change networks afterwards.
+// Update records that the rules for networks are installed, and returns without waiting for the sweep. gap means that
+// the rules may have been missing before. The caller must not modify networks afterwards.
 func (s *Sweeper) Update(networks []nat.Network, gap bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

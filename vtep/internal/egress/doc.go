@@ -1,5 +1,5 @@
-// Package egress connects the containers of this host with the outside: masquerade on the way out, DNAT for published
-// ports on the way in.
+// Package egress connects the containers of this host to external networks: masquerade for egress, and DNAT for
+// published ports.
 //
 // An Egress owns the desired NAT state of all networks, the sockets that reserve published ports, and the host's IP
 // forwarding sysctl. ports.go decides which ports are published, egress.go turns them into nat.Published, and package

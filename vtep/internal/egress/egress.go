@@ -23,7 +23,7 @@ type Endpoint struct {
 	Addresses []netip.Prefix
 	Aside     []netip.Addr // see nat.Network.Aside
 	Ports     []Port
-	PortsHeld bool // the container tool reserves the ports
+	PortsHeld bool // the container runtime reserves the ports
 
 	Device   string // of a gateway interface; "" for a container
 	Metadata bool   // see nat.Network.Metadata
@@ -111,7 +111,7 @@ func (e *Egress) Set(vni addr.VNI, want Endpoint, partial bool) (undo func(), er
 	if changed {
 		before := next.Endpoint
 		before.Ports = old.Ports
-		undo = func() { _, _ = e.Set(vni, before, true) } // Published reports a port that is taken by now
+		undo = func() { _, _ = e.Set(vni, before, true) } // Published reports any port that was taken meanwhile
 	}
 	return undo, err
 }
@@ -147,7 +147,7 @@ func (e *Egress) Retain(vni addr.VNI, keep func(id string) bool) {
 	}
 }
 
-// Published returns the ports that an endpoint has got, and why it lacks the others.
+// Published returns an endpoint's published ports, and why any others are not published.
 func (e *Egress) Published(vni addr.VNI, id string) (ports []Port, missing error) {
 	e.mu.Lock()
 	defer e.mu.Unlock()

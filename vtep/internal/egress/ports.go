@@ -43,7 +43,7 @@ func (p Port) String() string {
 
 // PortError says why a list of ports was refused.
 type PortError struct {
-	Index int // in the list; -1 = all of it
+	Index int // index in the list; -1 = the whole list
 	Err   error
 }
 
@@ -124,10 +124,10 @@ func (ps *ports) claim(e *endpoint, p Port) error {
 		switch {
 		case !overlap(p.Address, other.Address):
 		case other.owner != e:
-			return fmt.Errorf("%v leads to endpoint %s of network %s: choose another port, or take that one away there",
+			return fmt.Errorf("%v is already published to endpoint %s of network %s: choose another port, or unpublish it there",
 				p, cmp.Or(other.owner.Name, other.owner.ID), other.owner.Network)
 		case p.ToPort != other.ToPort || p.Address == other.Address: // 8080:80 and [::]:8080:80 overlap, but agree
-			return fmt.Errorf("%v leads to port %d there already: unpublish %v first, or choose another port", p, other.ToPort, other.Port.Port)
+			return fmt.Errorf("%v is already published to port %d of this endpoint: unpublish %v first, or choose another port", p, other.ToPort, other.Port.Port)
 		}
 	}
 	c := claim{p, e}
@@ -140,7 +140,8 @@ func (ps *ports) claim(e *endpoint, p Port) error {
 	return nil
 }
 
-// unclaim drops the claims of an endpoint. Its sockets stay until release, so that no other program gets in between.
+// unclaim drops the claims of an endpoint. Its sockets stay open until release, so no other program can bind the ports
+// meanwhile.
 func (ps *ports) unclaim(e *endpoint) {
 	for _, p := range e.published {
 		store(ps.claims, p.key(), slices.DeleteFunc(ps.claims[p.key()], func(c claim) bool { return c.owner == e }))
@@ -153,8 +154,8 @@ func store[T any](m map[portKey][]T, key portKey, list []T) {
 	}
 }
 
-// reserved returns the addresses at which nobody else is to listen. SCTP ports are not reserved: a socket would load the
-// kernel's SCTP module, which aborts the associations of SCTP stacks in user space.
+// reserved returns the addresses to bind for a claim. SCTP ports are not reserved: a socket would load the kernel's
+// SCTP module, which aborts the associations of userspace SCTP stacks.
 func (c claim) reserved() (out []netip.Addr) {
 	if c.owner.PortsHeld || c.SCTP {
 		return nil
@@ -172,7 +173,8 @@ func (c claim) reserved() (out []netip.Addr) {
 	return out
 }
 
-// reserve binds a port. A socket for all addresses stands in for one address, and the other way round: the kernel would not bind both.
+// reserve binds a port, unless an overlapping address is already bound. The kernel would not bind both a wildcard and a
+// specific address.
 func (ps *ports) reserve(key portKey, a netip.Addr) error {
 	if slices.ContainsFunc(ps.bound[key], func(b boundPort) bool { return overlap(b.address, a) }) {
 		return nil
@@ -192,8 +194,8 @@ func (ps *ports) reserve(key portKey, a netip.Addr) error {
 	return nil
 }
 
-// release closes the sockets at these ports that no claim needs, and binds the addresses for which they stood in. It returns
-// the first error.
+// release closes the unclaimed sockets on these ports, and binds the overlapping addresses that are still claimed. It
+// returns the first error.
 func (ps *ports) release(list []Port) (err error) {
 	for _, p := range list {
 		var wanted []netip.Addr

@@ -87,7 +87,7 @@ func (e *Egress) write() (repaired int, err error) {
 		e.health.Set(cannotWrite, "", err)
 	}()
 	networks := e.desired()
-	if len(networks) == 0 { // before the rules go that keep others from using it
+	if len(networks) == 0 { // before removing the rules that block transit traffic
 		if err := link.ReturnForwarding(); err != nil {
 			return 0, err
 		}
@@ -97,13 +97,13 @@ func (e *Egress) write() (repaired int, err error) {
 		if !slices.ContainsFunc(networks, func(n nat.Network) bool { return slices.ContainsFunc(n.Host, family) }) {
 			continue
 		}
-		changed, serr := link.BorrowForwarding(six) // sysctl turns it off when it reads its files again
+		changed, serr := link.BorrowForwarding(six) // reloading sysctl.conf may have turned it off
 		if changed {
 			e.log.Warn("turned IP forwarding on again, which something had turned off; containers need it to reach the outside", "IPv6", six)
 			repaired++
 		}
 		if serr != nil {
-			err = serr // the rules are written all the same
+			err = serr // write the rules anyway
 		}
 	}
 	borrowed := borrowedForwarding()
@@ -123,7 +123,7 @@ func (e *Egress) write() (repaired int, err error) {
 		e.log.Warn("restored the NAT rules for containers, which something else had changed")
 		repaired++
 	}
-	if t.exists, t.due = len(networks) > 0, time.Now().Add(checkEvery); !t.exists { // nobody would read the notifications
+	if t.exists, t.due = len(networks) > 0, time.Now().Add(checkEvery); !t.exists { // stop watching the deleted table
 		return repaired, t.keeper.Close()
 	}
 	return repaired, err

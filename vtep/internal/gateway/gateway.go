@@ -15,7 +15,7 @@ import (
 	"github.com/overlayd/overlayd/internal/nft"
 )
 
-// Redirect describes where the packets for the gateway go.
+// Redirect describes the redirection from the anycast gateway to the gateway interface.
 type Redirect struct {
 	Gateway addr.MAC
 	Own     []netip.Addr // of the bridge
@@ -24,7 +24,7 @@ type Redirect struct {
 }
 
 // Apply writes the rules for r, and reports whether they were missing or different. Without r.Device it removes them
-// once the device that they lead to is gone, so a restarted daemon leaves no gap.
+// only when their target device is gone, so a restarted daemon leaves no gap.
 func Apply(r Redirect) (written bool, err error) {
 	return nft.With(nftables.TableFamilyBridge, "overlayd-gateway", func(t *nft.Table) (bool, error) {
 		want := new(nft.Ruleset)
@@ -39,7 +39,7 @@ func Apply(r Redirect) (written bool, err error) {
 	})
 }
 
-// hasDevice reports whether the device that a chain leads to may still exist.
+// hasDevice reports whether the target device of a chain may still exist.
 func hasDevice(chain string) bool {
 	device, _, _ := strings.Cut(chain, "_")
 	_, err := netlink.LinkByName(device)

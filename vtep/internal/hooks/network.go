@@ -20,7 +20,7 @@ import (
 	"github.com/overlayd/overlayd/vtep/link"
 )
 
-// relayPrefix and the VNI are the name of a relay on the host.
+// relayPrefix is the name prefix of a transit veth on the host. The VNI follows.
 const relayPrefix = "ovl-"
 
 var tapFailed = &health.Check{
@@ -45,7 +45,7 @@ type Network struct {
 	ports   ports
 	waiting atomic.Bool // for the first attempt
 	evicted sync.Once
-	outside atomic.Int32 // index of the relay on the host; 0 = there is none
+	outside atomic.Int32 // index of the transit veth on the host; 0 = none
 
 	mu      sync.Mutex // held while programs are attached
 	tap     TAP
@@ -66,8 +66,8 @@ func (n *Network) subject() string { return "fast path of " + n.name }
 
 func (n *Network) pending() bool { return n.waiting.Load() || n.ports.pending() }
 
-// SetTAP attaches the programs for a new TAP. With later set, Repair does that. Without a fast path it removes the relay of
-// an earlier process, so the programs of that process stop.
+// SetTAP attaches the programs for a new TAP, or leaves that to Repair if later is set. Without a fast path it removes
+// the transit veth of an earlier process, which stops the programs of that process.
 func (n *Network) SetTAP(tap TAP, later bool) {
 	s := n.set
 	defer func() {
@@ -106,7 +106,8 @@ func (n *Network) Due(now time.Time) bool {
 	return n.retry.Due(now)
 }
 
-// Repair tries a failed attachment again if that is due. It also replaces a relay that was deleted or set down, and reports that.
+// Repair retries a failed attachment if that is due. It also replaces a transit veth that was deleted or set down, and
+// reports that.
 func (n *Network) Repair(now time.Time) (replaced bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -210,7 +211,8 @@ func (n *Network) evict(device string, egress bool) {
 	})
 }
 
-// detach leaves all traffic to the workers. Without entries and without the relay, the programs at the ports pass everything on.
+// detach returns all traffic to the workers. Without entries and without the transit veth, the port programs pass every
+// packet.
 func (n *Network) detach() error {
 	err := errors.Join(n.Tables.Disable(), n.program.Close())
 	n.program = nil

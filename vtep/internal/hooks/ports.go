@@ -96,7 +96,7 @@ func (n *Network) attachNextPort() (more bool) {
 	return true
 }
 
-// setPort writes a port, unless that may have gone since the epoch. Then it is checked again.
+// setPort writes a port's entries. If any port was removed since epoch, it schedules another check instead.
 func (n *Network) setPort(id string, epoch uint64, port *tables.Port) {
 	p := &n.ports
 	p.mu.Lock()

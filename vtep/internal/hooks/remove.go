@@ -16,14 +16,14 @@ import (
 	"github.com/overlayd/overlayd/vtep/link"
 )
 
-// A killed daemon has a heartbeat for up to 1.5 s.
+// The heartbeat of a killed daemon stays valid for up to 1.5 s.
 const (
 	lapseWait = 2 * time.Second
 	lapsePoll = 100 * time.Millisecond
 )
 
-// RemoveLeftovers removes the relays and programs that a daemon has left on the host of the calling thread. Containers keep
-// their interfaces. Those of a daemon that runs stay.
+// RemoveLeftovers removes the transit veths and programs of a stopped daemon from the calling thread's host. It does
+// not affect container interfaces or a running daemon.
 func RemoveLeftovers() error {
 	host, err := link.NamespaceID()
 	if err != nil {
@@ -45,7 +45,7 @@ func RemoveLeftovers() error {
 	}
 }
 
-// served reports whether the relay of a network has a program with a heartbeat.
+// served reports whether a network's transit veth has a program with a live heartbeat.
 func served(vni addr.VNI) bool {
 	relay, err := netlink.LinkByName(relayPrefix + vni.String())
 	if err != nil {
@@ -55,7 +55,7 @@ func served(vni addr.VNI) bool {
 	return slices.ContainsFunc(all, func(a bpf.Attached) bool { return a.Name == tables.UplinkName && !tables.Headless(a.ID) })
 }
 
-// clearSandbox removes the relay of a sandbox, and the programs at its ports.
+// clearSandbox removes the transit veth and the port programs of a sandbox.
 func clearSandbox(vni addr.VNI, host uint64) error {
 	box, _, err := link.OpenSandbox(vni, host)
 	if err != nil {

@@ -17,7 +17,8 @@ import (
 	"github.com/overlayd/overlayd/vtep/internal/tables"
 )
 
-// takeoverWait is how long the programs of an earlier process stay after the last new network, if nobody calls Set.Complete.
+// takeoverWait is how long the programs of an earlier process stay after the last new network, unless Set.Complete is
+// called.
 const takeoverWait = 5 * time.Second
 
 var (
@@ -31,8 +32,8 @@ type Config struct {
 	Tables     *tables.Tables // nil: there is no fast path, and the Set only removes what an earlier process left
 	Classic    bool           // attach by classic tc filters, not by tcx
 	Persistent bool           // networks with a sandbox outlive the process
-	Disable    func(error)    // is called if the kernel can attach programs nowhere
-	Suspend    func(string)   // is told why arriving packets miss the fast path, or ""
+	Disable    func(error)    // called if the kernel cannot attach programs at all
+	Suspend    func(string)   // called with the reason why incoming packets miss the fast path, or ""
 	Shared     func() bool    // reports whether other VXLAN devices use the port; call RepairUnderlay after a change
 	Health     *health.Tracker
 	Log        *slog.Logger
@@ -60,10 +61,10 @@ func New(cfg Config) *Set {
 	return s
 }
 
-// Complete says that the VTEP has all its networks, so the programs of an earlier process may go.
+// Complete signals that the VTEP has all its networks, so the programs of an earlier process can be removed.
 func (s *Set) Complete() { s.complete.Store(true) }
 
-// ready reports whether the programs of this process forward all that those of an earlier one do.
+// ready reports whether this process's programs have taken over all traffic from an earlier process.
 func (s *Set) ready() bool {
 	s.mu.Lock()
 	all := len(s.opening) == 0 && (s.complete.Load() || !s.added.IsZero() && time.Since(s.added) >= takeoverWait)
@@ -96,7 +97,8 @@ func (s *Set) Run(ctx context.Context) {
 	})
 }
 
-// Close removes the programs from the underlay devices, unless a network goes on without this process. Each Network is closed.
+// Close removes the programs from the underlay devices, unless a network keeps forwarding without this process. Close
+// every Network first.
 func (s *Set) Close() error {
 	s.mu.Lock()
 	left := s.left

@@ -34,21 +34,23 @@ var (
 	}
 )
 
-// underlay keeps overlayd_arrive at the devices that lead to peers, while any network has a fast path or the port is shared.
+// underlay keeps overlayd_arrive attached to the devices that reach peers, while any network has a fast path or the
+// port is shared.
 type underlay struct {
 	set *Set
 
 	mu       sync.Mutex
 	routed   map[int]bool // devices with a route of the fast path, by index
-	others   []int        // Ethernet devices that lead to any peer
+	others   []int        // Ethernet devices on the route to any peer
 	wanted   int          // how many devices should have the program
 	attached map[int]bool
 	retry    loop.Backoff
 	swept    bool // no program of an earlier process is left
 }
 
-// SetRoutes is tables.Tables.SetRoutes. It also attaches the program to the devices of the routes. While the port is shared,
-// the program is also at the other devices, because it tells overlayd's datagrams from those of the kernel's VXLAN devices.
+// SetRoutes calls tables.Tables.SetRoutes and attaches the program to the devices of the routes. While the port is
+// shared it also attaches to the other devices, because the program separates overlayd's datagrams from those for
+// kernel VXLAN devices.
 func (s *Set) SetRoutes(locals []netip.Addr, routes []*tables.Route, others []int) {
 	if s.cfg.Tables == nil {
 		return
@@ -66,8 +68,8 @@ func (s *Set) SetRoutes(locals []netip.Addr, routes []*tables.Route, others []in
 	s.underlay.attach(time.Now())
 }
 
-// RepairUnderlay attaches the programs that underlay devices lack, unless an attempt has failed and the next is not due. changed
-// says that links or addresses have changed: a new device may have the index of an old one, and a relay may have an address.
+// RepairUnderlay attaches missing programs to underlay devices, with backoff after a failure. Set changed after a link
+// or address change: a new device may reuse an index, and a transit veth may have gained an address.
 func (s *Set) RepairUnderlay(now time.Time, changed bool) {
 	if s.cfg.Tables == nil {
 		return
@@ -84,7 +86,8 @@ func (s *Set) RepairUnderlay(now time.Time, changed bool) {
 	}
 }
 
-// clearRelays removes addresses from the relays, such as one that a DHCP client has chosen. Its route would lead nowhere.
+// clearRelays removes addresses from the transit veths, such as one that a DHCP client has assigned. Its route would be
+// a black hole.
 func (s *Set) clearRelays() {
 	relays := map[int]string{}
 	for _, n := range s.all() {
@@ -95,10 +98,10 @@ func (s *Set) clearRelays() {
 	if len(relays) == 0 {
 		return
 	}
-	addresses, _ := netlink.AddrList(nil, netlink.FAMILY_ALL) // a change during the dump leads here again
+	addresses, _ := netlink.AddrList(nil, netlink.FAMILY_ALL) // a change during the dump triggers another call
 	for _, a := range addresses {
 		if network, is := relays[a.LinkIndex]; is && netlink.AddrDel(nil, &a) == nil {
-			s.cfg.Log.Warn("removed an address from the relay of a network; tell the host's network manager to ignore devices named ovl-*",
+			s.cfg.Log.Warn("removed an address from the transit veth of a network; configure the host's network manager to ignore devices named ovl-*",
 				"network", network, "address", a.IPNet)
 		}
 	}
@@ -155,8 +158,8 @@ func (u *underlay) close() (err error) {
 	return err
 }
 
-// tend removes the programs of an earlier process when it is time, and reports whether that is done. It also tells of programs
-// that take packets before ours.
+// tend removes the programs of an earlier process after the takeover, and reports whether that is done. It also reports
+// foreign programs that consume packets first.
 func (u *underlay) tend() (swept bool) {
 	s := u.set
 	u.mu.Lock()
@@ -178,7 +181,7 @@ func (u *underlay) tend() (swept bool) {
 	return u.swept
 }
 
-// ahead names the programs of others that run before ours, or returns "".
+// ahead describes the foreign programs that run before overlayd's, or returns "".
 func (u *underlay) ahead() string {
 	own := bpf.Is(u.set.cfg.Tables.Arrive)
 	var devices []string
@@ -202,10 +205,11 @@ func (u *underlay) ahead() string {
 	slices.Sort(devices)
 	programs := strings.Join(devices, " and ")
 	u.set.cfg.Health.SetText(programAhead, "fast path", programs, "programs", programs)
-	return "not for what arrives: another BPF program (tcx) is ahead of overlayd's and takes it, at " + programs
+	return "not for incoming packets: another BPF program (tcx) is ahead of overlayd's and consumes them, at " + programs
 }
 
-// removeLeftovers reports whether a program stays that is not own.
+// removeLeftovers detaches the underlay programs of stopped daemons, and reports whether another daemon's program is
+// still alive.
 func removeLeftovers(own func(bpf.Attached) bool) (alive bool, err error) {
 	devices, err := net.Interfaces()
 	if err != nil {

@@ -110,11 +110,11 @@ func dropOldQueries(fd int, limit time.Time) (n int) {
 		if _, _, err := unix.Recvfrom(fd, nil, unix.MSG_PEEK|unix.MSG_DONTWAIT); err != nil || arrival(fd).After(limit) {
 			return n
 		}
-		_, _, _ = unix.Recvfrom(fd, nil, unix.MSG_DONTWAIT) // nobody else reads
+		_, _, _ = unix.Recvfrom(fd, nil, unix.MSG_DONTWAIT) // there is no other reader
 	}
 }
 
-// arrival returns when the datagram arrived that was read last. The first call turns the timestamps on (socket(7)).
+// arrival returns the receive timestamp of the last datagram read. The first call turns timestamps on (socket(7)).
 func arrival(fd int) time.Time {
 	var at unix.Timeval
 	if _, _, errno := unix.Syscall(unix.SYS_IOCTL, uintptr(fd), unix.SIOCGSTAMP, uintptr(unsafe.Pointer(&at))); errno != 0 {

@@ -27,15 +27,15 @@ const (
 	keySpare = 10 * time.Minute
 	// oldKeyFor is how long an old key is accepted after the first datagram under a newer one.
 	oldKeyFor = 30 * time.Second
-	// unknownKeyFor is how long a key is still used if its receiver does not know it and no other can be had. It does not end
-	// at once, because a datagram that somebody copies to a third host causes the same report.
+	// unknownKeyFor is how long a key stays in use, without a replacement, after its receiver reports it as unknown. It
+	// does not expire at once, because a datagram replayed to a third host causes the same report.
 	unknownKeyFor = 2 * time.Second
 	// MaxReceiving limits the receiving keys of one peer. New ones push out the oldest.
 	MaxReceiving = 16
 )
 
 // ErrIndex means that another key has the index already.
-var ErrIndex = errors.New("there is a key of this index: choose another at random")
+var ErrIndex = errors.New("the key index is in use: choose another at random")
 
 // Ring holds the keys that this host shares with its peers.
 type Ring struct {
@@ -55,8 +55,8 @@ type peerKeys struct {
 	vtep     fdb.VTEPID
 	sealing  *seal.Sealing // the sending key, or nil
 	since    time.Time     // when it was installed
-	bytes    uint64        // sealed with it until the last check
-	due      bool          // another is wanted
+	bytes    uint64        // bytes encrypted with it as of the last check
+	due      bool          // a new key is needed
 	replayed bool          // the receiver has reported replays
 	unknown  bool          // the receiver does not know the key
 	end      time.Time     // when the key expires
@@ -68,7 +68,7 @@ type openingKey struct {
 	*seal.Opening
 	key      seal.Key
 	since    time.Time
-	outdated time.Time // since when a newer one is in use; zero: none is
+	outdated time.Time // when a newer key came into use; zero = not yet
 }
 
 // New returns a Ring that installs its keys in t, for that many workers.
@@ -140,7 +140,7 @@ func (r *Ring) Seal(id fdb.VTEPID, peer netip.Addr, key seal.Key, now time.Time)
 	p := r.of(id, peer)
 	sum := sha256.Sum256(key.Secret[:])
 	if sum == p.last {
-		return errors.New("this key was given before: agree on a new one")
+		return errors.New("this key was used before: negotiate a new one")
 	}
 	*p = peerKeys{vtep: id, sealing: s, since: now, end: now.Add(keyLife), last: sum, opening: p.opening}
 	r.tables.SealWith(id, s)
@@ -267,7 +267,7 @@ func (r *Ring) expireOpening(p *peerKeys, now time.Time) {
 type Status struct {
 	Peer   netip.Addr
 	Sealed time.Time // when the sending key was installed; zero: there is none, and frames for the peer are dropped
-	Bytes  uint64    // sealed with it
+	Bytes  uint64    // bytes encrypted with it
 	Opens  int       // number of receiving keys
 }
 

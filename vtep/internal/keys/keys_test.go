@@ -98,8 +98,8 @@ func TestKeysWanted(t *testing.T) {
 	}
 }
 
-// jumped is the same moment after somebody has set the wall clock. time.Time keeps seconds of the wall clock in the bits from 30 on of
-// its first word while it has a reading of the other one, in its second.
+// jumped returns now after a step of the wall clock alone. A time.Time with a monotonic reading keeps the wall seconds
+// in its first word, from bit 30 on.
 func jumped(t *testing.T, now time.Time, seconds int64) time.Time {
 	t.Helper()
 	then := now
@@ -110,7 +110,7 @@ func jumped(t *testing.T, now time.Time, seconds int64) time.Time {
 	return then
 }
 
-// The age of a key does not follow the wall clock. What a jump means besides is for package revert to say.
+// Key age ignores the wall clock. Package revert handles clock jumps.
 func TestKeysWhenTheClockJumps(t *testing.T) {
 	for _, hours := range []int64{-2, 2} {
 		r := newRing()

@@ -18,8 +18,8 @@ import (
 	"github.com/overlayd/overlayd/internal/fdstore"
 )
 
-// Receiving keys pass to the next process with their replay windows, so that it can open what waited in the sockets.
-// Sending keys never do: a mistake there would repeat nonces.
+// Receiving keys pass to the next process with their replay windows, so that it can decrypt the datagrams queued in the
+// sockets. Sending keys never do, because a mistake there would repeat nonces.
 
 // maxPause is how long saved keys are valid. A longer pause may be a revert to a VM snapshot, with old replay windows.
 const maxPause = 10 * time.Second

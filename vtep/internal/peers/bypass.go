@@ -22,8 +22,8 @@ type bypass struct {
 	device int           // index of the Ethernet device towards the peer; 0 = none, or IPsec covers the peer
 }
 
-// between returns the route of the fast path if it is for this endpoint and address. After a change of either, and until the
-// routes are read again, the bypass is that of the old pair.
+// between returns the fast-path route if it matches this endpoint and address. After either changes, the bypass is
+// stale until the routes are read again.
 func (b *bypass) between(e *underlay.Endpoint, remote netip.Addr, ports []uint16) *tables.Route {
 	if e == nil || b.direct == nil || b.direct.Local != e.Local || b.direct.Peer != remote {
 		return nil
@@ -87,7 +87,7 @@ func (t *Table) findBypass(s *inject.Survey, p *peer) (b bypass) {
 		return b
 	}
 	b.direct = &tables.Route{Device: out.Index, Local: e.Local, Peer: remote, TTL: t.cfg.TTL}
-	// Without the offload the kernel would segment superframes, which costs more than a train of the workers.
+	// Without the offload the kernel would segment in software, which is slower than UDP GSO from the workers.
 	if err = s.Segments(out, false); err == nil {
 		b.direct.MaxPacket = out.MaxPacket
 	}

@@ -1,4 +1,4 @@
-// Package peers tracks the remote VTEPs: which address reaches each, by which route, and what the path carries.
+// Package peers tracks the address, route and path MTU of each remote VTEP.
 //
 // A Table owns the nodes, the members of each network, the prober and its results, and the file that keeps these results
 // across a restart. From them it derives the destinations of the workers, the routes of the fast path and the MTU of each

@@ -41,8 +41,8 @@ func (t *Table) provenTo(name netip.Addr) (provenPath, bool) {
 	return known, ok && current && t.host.endpoints.At(known.Local) != nil
 }
 
-// restored returns the path from before the restart, if it stands in for the prober's choice c. It does until the first search
-// has finished, unless the peer answers at another address or the route has another source.
+// restored returns the saved path if it overrides the prober's choice c. It does until the first search has finished,
+// unless the peer answers at another address or the route has another source.
 func (t *Table) restored(name netip.Addr, c *pathmtu.Choice) (provenPath, bool) {
 	known, ok := t.provenTo(name)
 	if !ok || !known.restored || c.State == pathmtu.StateReachable && c.Remote != known.Remote {
@@ -70,7 +70,7 @@ func (t *Table) load() {
 	}
 }
 
-// records returns the proven paths as the file has them.
+// records returns the proven paths in their stored form.
 func (t *Table) records() map[netip.Addr]provenPath {
 	t.mu.Lock()
 	defer t.mu.Unlock()

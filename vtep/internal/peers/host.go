@@ -86,8 +86,8 @@ func (h *host) route(remote netip.Addr) (link.Route, error) {
 	return r, nil
 }
 
-// sender returns a function that sends probes by a method of an endpoint. A probe for which the kernel or a device has no
-// room counts as lost on the way.
+// sender adapts a send method of Endpoint for the prober. A full buffer or device queue counts as packet loss, not as
+// an error.
 func (h *host) sender(send func(*underlay.Endpoint, netip.Addr, []byte) error) func(local, remote netip.Addr, payload []byte) error {
 	return func(local, remote netip.Addr, payload []byte) error {
 		h.mu.RLock()
@@ -103,7 +103,7 @@ func (h *host) sender(send func(*underlay.Endpoint, netip.Addr, []byte) error) f
 	}
 }
 
-// SetEndpoints replaces the endpoints. When it returns, nobody sends through the old ones.
+// SetEndpoints replaces the endpoints. When it returns, the old ones are no longer used for sending.
 func (t *Table) SetEndpoints(endpoints Endpoints) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -115,7 +115,7 @@ func (t *Table) SetEndpoints(endpoints Endpoints) {
 	t.feed()
 }
 
-// Sources returns the source address of the route to a UDP port of the first peer of each family that has a route.
+// Sources returns one local address per family: the source of the route to the first routable peer, at this UDP port.
 func Sources(peers []netip.Addr, port uint16) (found []netip.Addr, err error) {
 	err = ErrNoPeers
 	for _, p := range peers {

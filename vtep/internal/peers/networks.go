@@ -18,7 +18,7 @@ var fixedTooLarge = &health.Check{
 	Message: "the fixed MTU is larger than a path carries, so senders that ignore ICMP errors lose large packets; lower mtu or leave it out",
 }
 
-// Network is what a Table needs to know of a network. It does not change.
+// Network holds the immutable settings of a network that a Table needs.
 type Network struct {
 	Name    string
 	Device  string // name of the TAP
@@ -29,11 +29,11 @@ type Network struct {
 
 type network struct {
 	Network
-	order int // in which the networks were added
+	order int // creation order
 	peers []*peer
 }
 
-// size is what a path carries.
+// size is a path MTU with its outer address family.
 type size struct {
 	path   mtu.PathMTU
 	family mtu.Family
@@ -51,14 +51,14 @@ func (n *network) fitting(s size) (mtu.OverlayMTU, error) {
 	return mtu.OverlayOf(s.path, s.family)
 }
 
-// narrowest returns the peer whose path carries least. n has peers.
+// narrowest returns the peer with the smallest path payload. n must have peers.
 func (n *network) narrowest() *peer {
 	return slices.MinFunc(n.peers, func(a, b *peer) int { return a.size().payload() - b.size().payload() })
 }
 
 func (n *network) subject(p *peer) string { return n.Name + " to " + p.status.Address.String() }
 
-// SetMembers sets the peers of a network, which may be new, and returns their numbers.
+// SetMembers sets the peers of a new or existing network, and returns their IDs.
 func (t *Table) SetMembers(c Network, names []netip.Addr) (ids []fdb.VTEPID) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -124,8 +124,8 @@ func (t *Table) RemoveNetwork(name string) {
 	}
 }
 
-// MTU returns the MTU of a network: the fixed one, or the largest that fits the path to every peer. It warns of paths that
-// carry less than a fixed one.
+// MTU returns the configured MTU of a network, or the largest that fits the path to every peer. It warns if a
+// configured MTU exceeds a path.
 func (t *Table) MTU(name string) (mtu.OverlayMTU, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -20,8 +20,8 @@ const (
 	// maxIdleNodes is the largest number of known nodes at which all of them are probed, even without a common
 	// network. That lets a new network start with the right MTU. With more nodes it would cost too much traffic.
 	maxIdleNodes = 64
-	// searchGrace is how long an intermediate result of the prober is held back. Most searches are over by then. A sender
-	// that was told a smaller size keeps to it for ten minutes (RFC 1191, section 6.3; RFC 8201, section 4).
+	// searchGrace delays intermediate results of the prober; most searches finish within it. A sender caches a smaller
+	// MTU from ICMP for ten minutes (RFC 1191, section 6.3; RFC 8201, section 4).
 	searchGrace = 300 * time.Millisecond
 )
 
@@ -80,7 +80,7 @@ func (t *Table) openProber(cfg pathmtu.Config) (err error) {
 		}
 		return 0
 	}
-	// The prober must not wait for a result to be applied, or it would take its own delay for that of the path.
+	// The prober must not block here, or it would measure the delay as path RTT.
 	cfg.Changed = func(c pathmtu.Choice) {
 		t.results.Store(c.Peer, c)
 		t.wake.Notify()
@@ -106,7 +106,7 @@ func (t *Table) feed() {
 			t.probed[name] = new(probed)
 		}
 		delete(old, name)
-		// An address that this host has, too, would lead back here.
+		// Skip addresses that this host also has, because probes would loop back.
 		own := func(a netip.Addr) bool { return t.host.endpoints.At(a) != nil }
 		list = append(list, pathmtu.Peer{Address: name, Candidates: slices.DeleteFunc(slices.Clone(t.nodes[name].Candidates), own)})
 	}

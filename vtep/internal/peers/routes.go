@@ -12,7 +12,7 @@ import (
 	"github.com/overlayd/overlayd/vtep/pathmtu"
 )
 
-// fallbackPath is the path MTU of a peer without a route: that of Ethernet. Nothing can be sent there anyway.
+// fallbackPath is the path MTU assumed for a peer without a route: the Ethernet default.
 const fallbackPath mtu.PathMTU = 1500
 
 var narrowDevice = &health.Check{Level: slog.LevelWarn, Message: "the underlay carries less than the usual 1500 bytes; adjusted the overlay, nothing to do"}
@@ -37,7 +37,7 @@ func (t *Table) RefreshNode(name netip.Addr) {
 	t.update(t.find(name)...)
 }
 
-// update finds out how to reach some peers and what their paths carry, and publishes that.
+// update looks up and publishes the routes and path MTUs of some peers.
 func (t *Table) update(peers ...*peer) {
 	if len(peers) == 0 {
 		return
@@ -91,7 +91,7 @@ func (t *Table) readRoute(p *peer) {
 			p.fits = a.Path
 		}
 	case probed && !c.Settled && p.routed:
-		// The prober has started again, for example with another local address. Keep the size until the peer answers or not.
+		// The search has restarted, for example with another local address. Keep the size until it has a result.
 		a.Path, p.fits = route, min(p.fits, route)
 	default:
 		a.Path, p.fits = route, route

@@ -26,26 +26,26 @@ const (
 
 // Status is one remote VTEP.
 type Status struct {
-	Address     netip.Addr // names it
-	Remote      netip.Addr // datagrams go there
+	Address     netip.Addr // identifies the VTEP
+	Remote      netip.Addr // outer destination address
 	Local       netip.Addr // outer source towards it
 	Device      string     // underlay device towards it
 	UnderlayMTU mtu.UnderlayMTU
 	PathMTU     mtu.PathMTU
-	Learned     string         // how the path MTU was: LearnedRoute or LearnedProbe
+	Learned     string         // source of the path MTU: LearnedRoute or LearnedProbe
 	Overhead    int            // bytes of encapsulation towards it
-	OverlayMTU  mtu.OverlayMTU // what fits towards it
+	OverlayMTU  mtu.OverlayMTU // largest overlay MTU that fits the path
 	Networks    []string
 	Heard       time.Time // when the last datagram came from it; zero if none has
-	Problem     string    // why it cannot be reached now (no route); "" when nothing is known against it
-	Filtered    bool      // Problem is that this host drops what comes from it, by rp_filter
+	Problem     string    // why it is unreachable; "" if no problem is known
+	Filtered    bool      // Problem is an rp_filter drop on this host
 	Candidates  []CandidateStatus
 	Loss        pathmtu.Loss
 }
 
 // How a path MTU was learned.
 const (
-	LearnedRoute = "route" // it is that of the route
+	LearnedRoute = "route" // taken from the route
 	LearnedProbe = "probe" // the VTEP has acknowledged a datagram of this size
 )
 
@@ -54,25 +54,25 @@ const StateNotProbed = "not probed"
 
 // PathStatus is how one remote VTEP is reached.
 type PathStatus struct {
-	Peer        netip.Addr // names it: see Node
-	Remote      netip.Addr // datagrams go there
-	Local       netip.Addr // and have this outer source
+	Peer        netip.Addr // identifies the VTEP: see Node
+	Remote      netip.Addr // outer destination address
+	Local       netip.Addr // outer source address
 	Device      string     // underlay device towards it
 	UnderlayMTU mtu.UnderlayMTU
 	PathMTU     mtu.PathMTU
 	Learned     string     // LearnedRoute or LearnedProbe
-	LearnedAt   time.Time  // or confirmed for the last time; zero when that is not known
-	Settled     bool       // no other path MTU is being searched for
+	LearnedAt   time.Time  // when it was learned or last confirmed; zero = unknown
+	Settled     bool       // the path MTU search has ended
 	Since       time.Time  // when Remote was chosen; zero when that is not known
-	Overhead    []mtu.Term // from the outside inwards
+	Overhead    []mtu.Term // outermost header first
 	OverlayMTU  mtu.OverlayMTU
 	MSSv4       mtu.MSS // of TCP over IPv4 in the overlay
 	MSSv6       mtu.MSS // of TCP over IPv6 in the overlay
-	BlackHoles  uint64  // times that a proven path turned out to have become narrower, unannounced
+	BlackHoles  uint64  // times that a confirmed path MTU has shrunk without notice
 	Moves       uint64  // times that another candidate was chosen after the first
 	Candidates  []CandidateStatus
-	Networks    []string             // in which it takes part; none for a stated node that shares no network with this host
-	Problem     string               // why it cannot be reached now; "" when nothing is known against it
+	Networks    []string             // networks shared with this host; may be empty for a configured node
+	Problem     string               // why it is unreachable; "" if no problem is known
 	Tests       []pathmtu.TestResult // of the last TestPaths
 	Sent        uint64               // bytes of inner frames that were sent there
 	Loss        pathmtu.Loss
@@ -82,17 +82,17 @@ type PathStatus struct {
 // CandidateStatus is one underlay address of a remote VTEP.
 type CandidateStatus struct {
 	Remote  netip.Addr
-	Local   netip.Addr    // what goes there has this outer source; invalid without a route
+	Local   netip.Addr    // outer source address; invalid without a route
 	Origin  string        // "stated" (configured), or "observed": its probes came from there
 	State   string        // "reachable", "unanswered", "lost", "no route" or StateNotProbed
-	RTT     time.Duration // there and back, the least of the last few; 0 = not known
+	RTT     time.Duration // minimum of the recent samples; 0 = unknown
 	PathMTU mtu.PathMTU
-	SeenAs  netip.Addr // the address from which the peer sees our probes come; invalid = not known
+	SeenAs  netip.Addr // source of this host's probes as the peer sees it; invalid = unknown
 	Chosen  bool
 	Why     string // why it is not chosen, or what is wrong with it
 	Untold  bool   // its path is narrower than the route, and no ICMP error says so
-	Asked   int    // probes of the last minute, of sizes that are known to pass
-	Lost    int    // those of them that were not acknowledged
+	Asked   int    // probes of confirmed sizes in the last minute
+	Lost    int    // unacknowledged probes among them
 }
 
 // Peers returns the status of every peer that is in a network, sorted by name.
@@ -104,7 +104,7 @@ func (t *Table) statuses(probed map[netip.Addr]*pathmtu.PeerStatus) (out []Statu
 	defer t.mu.Unlock()
 	filtered, unprobed := t.filterProblem(), StateNotProbed
 	if t.Prober != nil {
-		unprobed = pathmtu.StateUnanswered.String() // the prober has not come to it
+		unprobed = pathmtu.StateUnanswered.String() // not probed yet
 	}
 	errs := map[netip.Addr]underlay.PeerError{}
 	for _, e := range t.host.endpoints {
@@ -172,7 +172,7 @@ func (t *Table) proberStatus() map[netip.Addr]*pathmtu.PeerStatus {
 	return all
 }
 
-// pathOf completes what is known of a peer.
+// pathOf derives a PathStatus from a Status.
 func pathOf(s *Status) PathStatus {
 	family := mtu.FamilyOf(s.Remote)
 	p := PathStatus{
@@ -201,7 +201,7 @@ func candidatesOf(s *pathmtu.PeerStatus) []CandidateStatus {
 	return out
 }
 
-// icmpProblem says what an ICMP error that came back for our datagrams means.
+// icmpProblem describes an ICMP error received for VXLAN datagrams.
 func icmpProblem(err unix.Errno) string {
 	switch err {
 	case unix.ECONNREFUSED:
@@ -241,6 +241,7 @@ func (t *Table) filterProblem() string {
 	if len(devices) == 0 {
 		return ""
 	}
-	return fmt.Sprintf("nothing comes from it, and this host drops packets by rp_filter, as the way back to their source is another than they came by: "+
-		"run `sysctl net.ipv4.conf.DEVICE.rp_filter=2` for the device where they arrive (%s), or make both ways the same", strings.Join(devices, ", "))
+	return fmt.Sprintf("nothing comes from it, and this host drops packets by rp_filter, because the route back to "+
+		"their source uses another device: run `sysctl net.ipv4.conf.DEVICE.rp_filter=2` for the device where they "+
+		"arrive (%s), or make the routes symmetric", strings.Join(devices, ", "))
 }

@@ -73,7 +73,7 @@ type Table struct {
 	filter   rpFilter
 }
 
-// peer is a VTEP that has a number in the forwarding tables.
+// peer is a VTEP that has an ID in the forwarding tables.
 type peer struct {
 	id       fdb.VTEPID
 	status   Status // as of the last route lookup
@@ -81,7 +81,7 @@ type peer struct {
 	// fits is the size for the interfaces of its networks: the result of the last search, or the MTU of the route.
 	fits         mtu.PathMTU
 	routed       bool   // there has been a route, so fits is not a guess
-	zeroChecksum bool   // datagrams without a UDP checksum arrive there, as the fast path sends them
+	zeroChecksum bool   // the path carries the fast path's zero-checksum datagrams
 	firewalled   bool   // this host's firewall drops its datagrams
 	deadPorts    uint32 // as in pathmtu.Choice
 	bypass       bypass
@@ -134,13 +134,13 @@ func (t *Table) Nodes() map[netip.Addr]Node {
 	return t.nodes
 }
 
-// ID returns the number of the VTEP with this name. It takes no lock.
+// ID returns the ID of the VTEP with this name. It takes no lock.
 func (t *Table) ID(name netip.Addr) (fdb.VTEPID, bool) {
 	id, ok := t.cfg.Tables.Lookup(name)
 	return id, ok && t.cfg.Tables.VTEP(id).Name == name
 }
 
-// Add returns the number of a VTEP. A new one gets a number and a route.
+// Add returns the ID of a VTEP. For a new one it assigns an ID and looks up the route.
 func (t *Table) Add(name netip.Addr) fdb.VTEPID {
 	if id, ok := t.ID(name); ok {
 		return id
@@ -167,7 +167,7 @@ func (t *Table) add(names ...netip.Addr) (all []*peer) {
 	return all
 }
 
-// find returns the peers with these names, as far as they have a number.
+// find returns the known peers with these names.
 func (t *Table) find(names ...netip.Addr) (found []*peer) {
 	for _, name := range names {
 		if id, ok := t.ID(name); ok {

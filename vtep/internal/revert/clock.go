@@ -6,11 +6,11 @@ import (
 )
 
 const (
-	// maxStep is the largest step of the wall clock that is no sign. A leap second stays below it. NTP's slewing moves
+	// maxStep is the largest wall clock step that is tolerated. A leap second stays below it, and NTP slewing moves
 	// both clocks alike.
 	maxStep = 2 * time.Second
-	// maxGap is the longest time between two checks that is no sign. Some hypervisors advance both clocks when they
-	// resume a machine.
+	// maxGap is the longest tolerated time between two checks. Some hypervisors advance both clocks when they resume a
+	// machine.
 	maxGap = 10 * time.Second
 )
 

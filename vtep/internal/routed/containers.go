@@ -48,7 +48,7 @@ func vethAt(index int) *netlink.LinkAttrs {
 	return nil
 }
 
-// sizes are those of the network's device. The host would have to segment a superframe above its GSO size.
+// sizes holds the MTU and GSO size of the network's device. The host would have to segment a larger superframe.
 type sizes struct{ mtu, gso int }
 
 // fitted is a veth, and the sizes that were last applied to it.
@@ -80,8 +80,8 @@ func (h *Host) fit(containers map[int][]netip.Addr, device *netlink.LinkAttrs) (
 	return err
 }
 
-// limitMark begins the alias of a veth, followed by the largest MTU that its container may get. A container that starts with the
-// network's MTU has no limit. Any other MTU may be the operator's choice, and becomes the limit.
+// limitMark is the alias prefix of a veth, followed by the largest MTU that its container may get. A container that
+// starts with the network's MTU has no limit. Any other MTU may be the operator's choice, and becomes the limit.
 const limitMark, noLimit = "overlayd max-mtu ", 65535
 
 func resize(veth *netlink.LinkAttrs, netns string, want sizes, ipv6 bool) error {
@@ -96,7 +96,7 @@ func resize(veth *netlink.LinkAttrs, netns string, want sizes, ipv6 bool) error 
 			return err
 		}
 	}
-	if ipv6 { // below that the kernel would remove its addresses for good
+	if ipv6 { // a smaller MTU would permanently remove its IPv6 addresses
 		want.mtu = max(want.mtu, int(mtu.MinIPv6))
 	}
 	size := min(want.mtu, limit)
@@ -111,7 +111,7 @@ func resize(veth *netlink.LinkAttrs, netns string, want sizes, ipv6 bool) error 
 			return err
 		}
 		_ = netlink.LinkSetGSOMaxSize(inner, want.gso) // only speed depends on it
-		// A smaller MTU on the container's end alone is its own choice, as by the plugin tuning.
+		// Keep a smaller MTU that is set only on the container's end, for example by the tuning plugin.
 		if have := inner.Attrs().MTU; have < min(veth.MTU, size) {
 			return nil
 		}

@@ -26,7 +26,7 @@ import (
 const (
 	checkEvery = 30 * time.Second
 	retryAfter = time.Second
-	// A pause follows each pass, so that constant changes of routes take at most this part of a core.
+	// The pause after a pass is share times its duration, which bounds CPU use under route churn.
 	share        = 5
 	longestPause = time.Second
 )

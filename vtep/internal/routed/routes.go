@@ -15,11 +15,12 @@ import (
 	"github.com/overlayd/overlayd/internal/route"
 )
 
-// The protocol marks the routes. Their metric is firstMetric plus the VNI, which tells the network of a route without a device.
+// The protocol number marks the routes. Their metric is firstMetric plus the VNI, which identifies the network of a
+// route without a device.
 const protocol, firstMetric = 112, 10000
 
-// setRoutes gives each remote block a route by its host. The unused addresses of the own blocks are unreachable, so that nobody
-// is asked for them.
+// setRoutes routes each remote block via its host. Local blocks get an unreachable route, so unused addresses cause no
+// ARP or ND requests.
 func setRoutes(vni addr.VNI, spec *Spec, device *netlink.LinkAttrs, have []netlink.Route) (err error) {
 	wanted, metric := map[netip.Prefix]*netlink.Route{}, firstMetric+int(vni)
 	for block, via := range spec.Remote {

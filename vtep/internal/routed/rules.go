@@ -43,7 +43,7 @@ func (h *Host) writeRules(spec *Spec) error {
 	return unlessLegacy(spec, err)
 }
 
-// unlessLegacy ignores that the kernel lacks nftables on a host that has always worked without.
+// unlessLegacy ignores missing nftables support on a legacy host, which never needed it.
 func unlessLegacy(spec *Spec, err error) error {
 	if spec.Legacy && nft.Unsupported(err) {
 		return nil
@@ -103,7 +103,7 @@ func checkSources(r *nft.Rules) {
 	r.Add("the source is not behind this veth", nft.Device(expr.MetaKeyIIFNAME, anyVeth), noRouteBack, nft.Jump(spoofed))
 }
 
-// dropSpoofed protects the subnets also from a container that has started while no daemon ran.
+// dropSpoofed drops spoofed sources. Its subnet rules also cover containers that started while no daemon ran.
 func (s *Spec) dropSpoofed(r *nft.Rules) {
 	drop := slices.Concat(nft.Counter(spoofed), nft.Verdict(expr.VerdictDrop))
 	for _, p := range []string{"ff02::/16", "fe80::/10"} {
@@ -115,7 +115,7 @@ func (s *Spec) dropSpoofed(r *nft.Rules) {
 	r.Add("a container has only its own addresses", []expr.Any{&expr.Meta{Key: expr.MetaKeyIIFNAME, Register: 1}, &expr.Lookup{SourceRegister: 1, SetName: vethSet}}, drop)
 }
 
-// masquerades reports whether a conflist leaves SNAT for egress on. One that cannot be read does.
+// masquerades reports whether a conflist leaves egress SNAT on. It returns true if the file is unreadable.
 func masquerades(conflist string) bool {
 	f, err := os.OpenFile(conflist, os.O_RDONLY|unix.O_NONBLOCK, 0)
 	if err != nil {

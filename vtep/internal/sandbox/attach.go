@@ -37,7 +37,7 @@ type Interface struct {
 	Spec
 	Device  string // its name in the container
 	MTU     mtu.OverlayMTU
-	Problem string       // what is not as in the Spec
+	Problem string       // deviation from the Spec
 	Aside   []netip.Addr // its addresses whose replies do not pass the gateway interface, so that they need SNAT
 
 	port    string // its end in the sandbox
@@ -46,7 +46,7 @@ type Interface struct {
 	adopted bool   // it is not checked yet
 	trouble string // the part of Problem that needs an operator
 	lowered link.Lowered
-	given   link.Given // by a container tool
+	given   link.Given // set by the container runtime
 	lacks   bool       // some of that was missing at the last check
 	stale   bool       // the container's end needs an update that has failed
 }
@@ -57,7 +57,7 @@ type Mode int
 const (
 	Trust  Mode = iota // one that an earlier process left is only registered, and checked in the background
 	Verify             // it is compared with the kernel and repaired
-	Follow             // it also moves to the namespace that its path leads to now
+	Follow             // it also moves to the namespace that its path now refers to
 )
 
 // NamespaceError says why the namespace of a container cannot be opened.
@@ -68,8 +68,8 @@ func (e *NamespaceError) Error() string { return e.Err.Error() }
 // Unwrap returns the cause.
 func (e *NamespaceError) Unwrap() error { return e.Err }
 
-// Current reports whether an interface is attached with this spec. routed says whether the network has a gateway interface,
-// on which the metrics of default routes by way of configured gateways depend.
+// Current reports whether an interface is attached with this spec. routed says whether the network has a gateway
+// interface, which determines the metrics of default routes via configured gateways.
 func (s *Sandbox) Current(spec *Spec, routed bool) bool {
 	i := s.Get(spec.ID)
 	return i != nil && i.equal(spec) && (i.routed == routed || i.Router || len(s.cfg.Gateways) == 0)
@@ -100,7 +100,7 @@ func (s *Sandbox) Attach(spec Spec, mode Mode) (created bool, err error) {
 			next.took(got)
 		}
 		if err == nil && mode == Verify && !got.Made {
-			_, _ = s.refresh(next) // Problem has the error: the tool may be moving the interface
+			_, _ = s.refresh(next) // Problem has the error: the runtime may be moving the interface
 		}
 	case old != nil && mode != Follow:
 		got, err = s.refresh(next)
@@ -208,7 +208,7 @@ func (s *Sandbox) forgetLeft(id string) {
 	delete(s.left, id)
 }
 
-// took records what the kernel has of the container's end.
+// took records the observed state of the container's end.
 func (i *Interface) took(got link.Connected) {
 	i.Device, i.Problem, i.trouble = cmp.Or(got.Interface, i.Device), got.Note, ""
 	if !i.Handover {
@@ -219,7 +219,7 @@ func (i *Interface) took(got link.Connected) {
 	}
 	i.Aside = nil
 	for _, p := range i.Addresses {
-		// The default route that a tool sets is not known.
+		// A default route set by the runtime is unknown, so use SNAT.
 		if i.Handover || slices.ContainsFunc(got.Elsewhere, func(g netip.Addr) bool { return g.Is4() == p.Addr().Is4() }) {
 			i.Aside = append(i.Aside, p.Addr())
 		}
@@ -247,7 +247,7 @@ func (s *Sandbox) veth(i *Interface) link.Veth {
 	return v
 }
 
-// Detach removes an interface, attached or left by an earlier process. That there is none is no error.
+// Detach removes an interface, whether attached or left by an earlier process. A missing interface is not an error.
 func (s *Sandbox) Detach(id string) error {
 	old, err := s.detach(id)
 	if err != nil {

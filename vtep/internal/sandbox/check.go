@@ -48,7 +48,7 @@ func (s *Sandbox) schedule(add func(*pending)) {
 // Recheck schedules a check of the container's end of an interface.
 func (s *Sandbox) Recheck(id string) { s.schedule(func(p *pending) { p.containers[id] = true }) }
 
-// watch subscribes to the changes in the sandbox. It schedules a full check for those before, or if full is set.
+// watch subscribes to changes in the sandbox. It schedules a full check after a new subscription, or if full is set.
 func (s *Sandbox) watch(full bool) {
 	s.work.Lock()
 	defer s.work.Unlock()
@@ -82,7 +82,7 @@ func (s *Sandbox) unwatch() {
 	}
 }
 
-// Due reports whether Check has work, and whether the last full check is at least every ago.
+// Due reports whether Check has work, and whether the full-check interval every has elapsed.
 func (s *Sandbox) Due(now time.Time, every time.Duration) (due, full bool) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
@@ -91,7 +91,7 @@ func (s *Sandbox) Due(now time.Time, every time.Duration) (due, full bool) {
 	return full || p.all || len(p.changes)+len(p.containers) > 0 || s.watching == nil || s.retry.Due(now) || s.named && !s.Named(), full
 }
 
-// Check repairs what may have changed, or everything if full is set. It returns a few words for each repair, and whether the
+// Check repairs what may have changed, or everything if full is set. It describes each repair, and reports whether the
 // TAP is missing.
 func (s *Sandbox) Check(ctx context.Context, now time.Time, full bool) (repaired []string, noTAP bool, err error) {
 	var p pending
@@ -199,7 +199,7 @@ func (s *Sandbox) refresh(i *Interface) (got link.Connected, err error) {
 		got, err = s.restore(i)
 	}
 	if !i.stale && (errors.Is(err, link.ErrNoNamespace) || i.Handover && errors.Is(err, link.ErrMoved)) {
-		return got, err // it is somewhere else, which does it no harm
+		return got, err // the interface is elsewhere, but needs no update
 	}
 	stale := i.stale
 	i.stale, i.adopted, i.Problem, i.trouble = false, false, "", ""
@@ -255,7 +255,7 @@ func (s *Sandbox) restore(i *Interface) (got link.Connected, err error) {
 	return got, err
 }
 
-// Enter returns the beginning of a command that runs another one in a network namespace.
+// Enter returns the shell prefix that runs a command in a network namespace.
 func Enter(nameOrPath string) string {
 	if strings.Contains(nameOrPath, "/") {
 		return "nsenter --net=" + printable.Shell(nameOrPath)

@@ -18,13 +18,13 @@ var (
 	unobserved = &health.Check{Level: slog.LevelInfo, Message: "no change notifications from containers; checking them periodically"}
 )
 
-// Host is what the sandboxes of one host share. Set the exported fields before the first call.
+// Host holds the state shared by the sandboxes of one host. Set the exported fields before the first call.
 type Host struct {
 	Namespace uint64      // ID of the host's network namespace
 	DNS       bool        // containers get a route to the resolver address
 	Guard     func() bool // reports whether isolated networks get guard rules
-	NoGuard   func(error) // is told that the kernel cannot have them
-	Wake      func()      // is told that a sandbox is due; it must not block
+	NoGuard   func(error) // called if the kernel does not support them
+	Wake      func()      // called when a sandbox needs a check; must not block
 	Log       *slog.Logger
 	Health    *health.Tracker
 
@@ -114,11 +114,11 @@ func (h *Host) observe(i *Interface, o *observed) bool {
 	}
 	ns, err := link.OpenNamespace(i.NetNS)
 	if err != nil {
-		return false // it has ended, or a tool has not created it yet
+		return false // the namespace is gone, or the runtime has not created it yet
 	}
 	defer ns.Close()
 	if *o == (observed{i.NetNS, ns.ID()}) {
-		return false // the path still leads to another container
+		return false // the path still refers to another container
 	}
 	if err := h.observer.Add(ns); err != nil {
 		h.Log.Debug("no change notifications from a container; checking it periodically", "endpoint", i.ID, "error", err)
@@ -142,8 +142,8 @@ func (h *Host) Unwatch() {
 	}
 }
 
-// restoreResolverRoutes updates the remaining interfaces of a tool's container. A detached one may have had the only route
-// to the resolver, and the next check is a second or more away.
+// restoreResolverRoutes updates the remaining interfaces of a runtime-managed container. A detached one may have had
+// the only route to the resolver, and the next check is a second or more away.
 func (h *Host) restoreResolverRoutes(netns string) {
 	for _, s := range h.all() {
 		for _, i := range s.All() {

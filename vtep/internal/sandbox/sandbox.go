@@ -20,8 +20,8 @@ import (
 	"github.com/overlayd/overlayd/vtep/link"
 )
 
-// The bridge of every sandbox has one of these addresses, the same on every host, and a container has a route there by its
-// interface. So containers reach DNS on networks with and without a gateway. The IPv4 one serves all that have IPv4.
+// The resolver addresses are on the bridge of every sandbox, and are the same on every host. Containers have an on-link
+// route to one, so DNS works with or without a gateway. Only IPv6-only containers use the IPv6 address.
 var (
 	resolver4 = netip.MustParseAddr("169.254.53.53")        // link-local (RFC 3927)
 	resolver6 = netip.MustParseAddr("fd2b:7c19:e4a6::5353") // unique local (RFC 4193)
@@ -40,7 +40,7 @@ func ResolverFor(addresses []netip.Prefix) netip.Addr {
 
 var noRedirect = &health.Check{
 	Level:   slog.LevelWarn,
-	Message: "cannot route by way of the network's gateway; containers do not reach the outside until the kernel has the nftables family bridge",
+	Message: "cannot route via the network's gateway; containers do not reach the outside until the kernel has the nftables family bridge",
 	Name:    "gateway_rules", Loss: true,
 	Effect: "containers of this network do not reach the outside",
 	Remedy: "use a kernel with CONFIG_NF_TABLES_BRIDGE, or create the network without --gateway",
@@ -55,7 +55,8 @@ type Config struct {
 	Isolate    bool
 	GatewayMAC addr.MAC
 	Gateways   []netip.Addr
-	// Changed is told of each interface that was attached, checked or detached. gone says that its former port is gone.
+	// Changed is called for each interface that was attached, checked or detached. gone means that its previous port no
+	// longer exists.
 	Changed func(id string, gone bool)
 }
 
@@ -227,8 +228,8 @@ func (s *Sandbox) SetMTU(m mtu.OverlayMTU, gso int) error {
 	return err
 }
 
-// portGSO returns the gso_max_size of an interface that leads to containers of this host. Packets from outside arrive
-// joined to up to 64 KiB, and with a lower limit the kernel would cut them into single packets.
+// portGSO returns the gso_max_size for devices towards local containers. GRO coalesces incoming packets up to 64 KiB,
+// and a lower limit would make the kernel segment them again.
 func (s *Sandbox) portGSO() int {
 	if s.gso == 0 {
 		return 0
@@ -236,8 +237,9 @@ func (s *Sandbox) portGSO() int {
 	return 65536
 }
 
-// repairPorts brings the bridge, the TAP and these ports to their desired state. An isolated bridge is told of all stations and
-// learns nothing. So an unknown station is behind the TAP, and no container can draw the frames of another. s.work is held.
+// repairPorts reconciles the bridge, the TAP and these ports. An isolated bridge has static FDB entries and no
+// learning. Unknown unicast therefore goes only to the TAP, and no container can attract another's frames. s.work is
+// held.
 func (s *Sandbox) repairPorts(ports []*Interface) (repaired []string, missing link.Missing, err error) {
 	c, m := &s.cfg, int(s.mtu)
 	l := link.Layout{
@@ -295,7 +297,7 @@ func (s *Sandbox) guard(of []*Interface) (written bool, err error) {
 		return false, nil
 	}
 	if err != nil {
-		err = fmt.Errorf("keeping the containers of this host from posing as each other, which --disable port-guard does without: %w", err)
+		err = fmt.Errorf("writing the anti-spoofing rules for containers (--disable port-guard turns them off): %w", err)
 	}
 	return written, err
 }

@@ -9,9 +9,9 @@ import (
 	"github.com/overlayd/overlayd/vtep/internal/bpf"
 )
 
-// Bulk assembles code that notes a large plain TCP segment from a source, so that the card's GRO joins the following ones.
-// On the stack, source has the outer source address as 16 bytes and port the source port. key is 32 spare bytes at a
-// multiple of 8. The code changes R0 to R5. The same program must end in Assign.
+// Bulk emits code that records a large unencrypted TCP segment from a source, so that GRO coalesces the following ones.
+// source and port are the stack offsets of the 16-byte outer source address and the source port. key is 32 scratch
+// bytes, 8-byte aligned. The code changes R0 to R5. The same program must end in Assign.
 func (p *Port) Bulk(b *bpf.Program, source, port, key int16) {
 	if p == nil {
 		return
@@ -61,7 +61,7 @@ func (p *Port) findSource(b *bpf.Program, key int16, fail string) {
 	})
 }
 
-// Further places on the stack of Divert and Assign.
+// Further stack offsets for Divert and Assign.
 const (
 	ipAt      = -88
 	udpAt     = -96
@@ -83,9 +83,9 @@ const (
 	probeType  = 0x88b5     // the EtherType of a path probe that is shaped as a frame, with VNI 0
 )
 
-// The program of a new process runs beside that of the old one for a while. It must not unwrap a packet to which the old one has
-// assigned a socket, because the receiver's TCP would take that socket for its own. So a packet with a socket gets this value in
-// its field tc_index. Releases must agree on it.
+// The programs of an old and a new process run side by side for a while. The new one must not decapsulate a packet to
+// which the old one has assigned a socket, because the receiver's TCP stack would use that socket. So such a packet
+// gets this value in tc_index. All releases must agree on it.
 const (
 	skbTCIndex = 44 // in struct __sk_buff
 	assigned   = 0x6f76
@@ -233,7 +233,8 @@ func readAfterIP(b *bpf.Program, offset int32, to, n int16, fail string) {
 	b.ReadAt(to, n, fail)
 }
 
-// checkForeign jumps to ours unless the datagram is a frame of another device. So overlayd gets what is malformed, and counts it.
+// checkForeign jumps to ours unless the datagram is a frame for another device. Malformed datagrams therefore reach
+// overlayd, which counts them.
 func (p *Port) checkForeign(b *bpf.Program, stations *ebpf.Map, ours string) {
 	readAfterIP(b, header.UDPLen, vxlanAt, header.VXLANLen, ours)
 	b.Get(asm.R1, vxlanAt, asm.Byte)

@@ -1,6 +1,6 @@
 // Package steer holds the VXLAN port with a socket of the kernel's VXLAN driver, and steers overlayd's datagrams to
-// overlayd's own sockets. A network card's GRO joins tunnelled TCP only for such a socket, and other kernel VXLAN devices can
-// share it. See docs/adr/0031-a-kernel-socket-holds-the-port.md.
+// overlayd's own sockets. GRO coalesces tunnelled TCP only for such a socket, and other kernel VXLAN devices can share
+// it. See docs/adr/0031-a-kernel-socket-holds-the-port.md.
 //
 //	port.go     Port, its maps, and the opening of an endpoint
 //	holder.go   the kernel's devices, and the claim to an address

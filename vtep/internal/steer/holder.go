@@ -27,7 +27,7 @@ const (
 	holderKey     = "holder" // in the descriptor store
 	holderName    = vxlans.OwnPrefix + "-port"
 	secondName    = vxlans.OwnPrefix + "-gpe"
-	// Holders have a random VNI from here on, because two devices on a port cannot have the same one.
+	// Holders use a random VNI from this value up, because devices on one port need distinct VNIs.
 	firstHolderVNI = 0xff0000
 	tries          = 32
 )
@@ -71,10 +71,11 @@ func (h *holder) inherit(fds []int) (err error) {
 	return err
 }
 
-// claimBacklog is how many refused daemons can find out the owner of a claim. Nobody accepts their connections.
+// claimBacklog limits how many rejected daemons can identify the owner of a claim. Their connections are never
+// accepted.
 const claimBacklog = 16
 
-// claimAddress does what binding the port would do: it keeps a second daemon from the same address.
+// claimAddress binds an abstract Unix socket, which keeps a second daemon off the address as binding the port would.
 func (h *holder) claimAddress(at netip.AddrPort) (err error) {
 	name := &unix.SockaddrUnix{Name: "@overlayd/udp/" + at.String()}
 	if h.claim, err = unix.Socket(unix.AF_UNIX, unix.SOCK_STREAM|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, 0); err == nil {
@@ -145,7 +146,7 @@ func (h *holder) makeNamespace() error {
 		return err
 	}
 	defer here.Close()
-	return here.Do(func() (err error) { // Do takes the thread back
+	return here.Do(func() (err error) { // Do restores the thread's namespace
 		if err = unix.Unshare(unix.CLONE_NEWNET); err == nil {
 			h.namespace, err = unix.Open(thisNamespace, unix.O_RDONLY|unix.O_CLOEXEC, 0)
 		}
@@ -274,7 +275,7 @@ func (h *holder) Close() (err error) {
 	return err
 }
 
-// setDown frees the ports at once. The end of the namespace would do it some time later.
+// setDown frees the ports at once, because namespace cleanup is asynchronous.
 func (h *holder) setDown() error {
 	c, err := netlink.Dial(unix.NETLINK_ROUTE, &netlink.Config{NetNS: h.namespace})
 	if err != nil {

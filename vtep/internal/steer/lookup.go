@@ -39,13 +39,14 @@ const (
 	// recent is how long a time in Port.sources counts. It is short, because the kernel's socket drops the datagrams that tc
 	// does not see, as when IPsec begins to cover the source.
 	recent = time.Second
-	// warm is how long a source stays without UDP_GRO after bulk TCP, so that its next burst is joined from the start.
+	// warm is how long a source stays without UDP_GRO after bulk TCP, so that its next burst is coalesced from the
+	// start.
 	warm = time.Minute
 
-	// GRO looks the socket up when it joins a packet, and again when it completes it. If it joins whole datagrams for a socket
-	// with UDP_GRO and completes them for the kernel's, they become one TCP segment with headers in its payload, which counts
-	// as verified. So a source passes through a socket without UDP_GRO until it has sent in this many ticks. A NAPI poll flushes
-	// what is older than a tick. A change in the other direction loses at most the packet that GRO holds.
+	// GRO looks up the socket when it coalesces a packet, and again when it completes it. Datagrams that are coalesced
+	// for a UDP_GRO socket but completed for the kernel's become one TCP segment with headers in its payload, marked as
+	// verified. So a source uses a socket without UDP_GRO until it has sent in this many ticks. A NAPI poll flushes
+	// packets older than a tick. A switch in the other direction loses at most the packet that GRO holds.
 	drainTicks = 5
 )
 
@@ -68,7 +69,7 @@ const (
 	lookupLocalPort  = 60
 )
 
-// Places on the stack of the sk_lookup program, and of Divert and Assign.
+// Stack offsets for the sk_lookup program, Divert and Assign.
 const (
 	sourceAt = -24 // a key of Port.sources
 	socketAt = -48 // a socketKey

@@ -64,7 +64,7 @@ func socketOf(t *testing.T, p *Port, e *underlay.Endpoint, from netip.AddrPort) 
 	}
 }
 
-// A source reaches the kernel's socket only by way of the receiver without UDP_GRO. After a pause it need not wait again.
+// A source reaches the kernel's socket only via the receiver without UDP_GRO. After a pause it need not wait again.
 func TestBulkSourceChangesSockets(t *testing.T) {
 	enter(t)
 	p, from := newPort(t), netip.AddrPortFrom(other4, 50000)

@@ -33,7 +33,8 @@ const (
 	lingerPoll = 10 * time.Millisecond
 )
 
-// Port steers what arrives at the VXLAN port. Any goroutine may call its methods. A nil Port may be used too, but not for Open and InUse.
+// Port steers the traffic of the VXLAN port. It is safe for concurrent use. All methods except Open and InUse accept a
+// nil Port.
 type Port struct {
 	number    uint16
 	receivers uint32 // of each endpoint, without the one that lacks UDP_GRO
@@ -57,7 +58,7 @@ type socketKey struct {
 	Index uint32
 }
 
-// New makes the maps for a port whose endpoints have this many receivers each.
+// New creates the maps for a port whose endpoints have this many receivers each.
 func New(number uint16, receivers int, h *health.Tracker) (*Port, error) {
 	p := &Port{number: number, receivers: uint32(receivers), health: h, networks: map[addr.VNI]string{}}
 	for m, spec := range map[**ebpf.Map]ebpf.MapSpec{
@@ -106,7 +107,8 @@ type closer func() error
 
 func (c closer) Close() error { return c() }
 
-// steer makes the receivers get what arrives for the local address. The kernel removes a socket from the map when it is closed.
+// steer directs the traffic for a local address to the receivers. The kernel removes a socket from the map when it is
+// closed.
 func (p *Port) steer(h *holder, local netip.Addr, receivers []int) error {
 	for i, fd := range receivers {
 		if err := p.sockets.Put(socketKey{addressKey(local), uint32(i)}, uint64(fd)); err != nil {
@@ -138,7 +140,7 @@ func (p *Port) setLocal(a netip.Addr, used bool) {
 	}
 }
 
-// TakenError says that somebody else has the port. It wraps unix.EADDRINUSE.
+// TakenError means that the port is in use. It wraps unix.EADDRINUSE.
 type TakenError struct {
 	Address netip.AddrPort
 	Owner   string
@@ -186,11 +188,11 @@ func Bind(c underlay.Config, unshared string) (*underlay.Endpoint, error) {
 
 // devicesAt returns the kernel's VXLAN devices that have a socket at the address.
 func devicesAt(at netip.AddrPort) []vxlans.Device {
-	devices, _ := vxlans.List() // only a message is less exact without them
+	devices, _ := vxlans.List() // an error only makes a message less specific
 	return slices.DeleteFunc(devices, func(d vxlans.Device) bool { return !d.Up || d.Port != at.Port() || !d.Serves(at.Addr()) })
 }
 
-// addressKey returns an address as the programs have it: an IPv4 address follows 12 zero bytes.
+// addressKey returns an address in the form of the BPF maps: an IPv4 address follows 12 zero bytes.
 func addressKey(a netip.Addr) (key [addressLen]byte) {
 	copy(key[addressLen-a.BitLen()/8:], a.AsSlice())
 	return key

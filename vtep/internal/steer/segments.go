@@ -10,12 +10,12 @@ import (
 	"github.com/overlayd/overlayd/vtep/internal/bpf"
 )
 
-// A socket does not tell the size of the TCP segments that GRO has joined. Cutting the packet at the network's MTU instead would
-// undo what the sender knows about a narrower path behind a router. So the program writes a mark and the size into the three
-// reserved bytes behind the VXLAN flags. The kernel does not verify the checksum of a joined packet again.
+// A socket does not report the size of the TCP segments that GRO has coalesced. Resegmenting at the network's MTU would
+// override the sender's path MTU, which may be smaller beyond a router. So the program writes a mark and the size into
+// the three reserved bytes after the VXLAN flags. The kernel does not verify the checksum of a coalesced packet again.
 const sizeMark = uint16(header.VXLANFlagVNI)<<8 | 'o'
 
-// noteSegmentSize writes the size into a joined packet whose reserved bytes are zero.
+// noteSegmentSize writes the size into a coalesced packet whose reserved bytes are zero.
 func noteSegmentSize(b *bpf.Program) {
 	b.Block(func(end string) {
 		b.Field(asm.R1, bpf.SkbGSOSize)
@@ -30,7 +30,8 @@ func noteSegmentSize(b *bpf.Program) {
 	})
 }
 
-// TakeSegmentSizes moves the sizes that Assign has noted from the datagrams to their field Segment. Call it for each batch first.
+// TakeSegmentSizes moves the sizes that Assign has recorded from the VXLAN headers to the Segment fields. Call it
+// before processing a batch.
 func (p *Port) TakeSegmentSizes(batch []forward.Received) {
 	if p == nil {
 		return

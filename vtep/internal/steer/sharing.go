@@ -29,7 +29,7 @@ var (
 	}
 )
 
-// AddNetwork makes a VNI overlayd's.
+// AddNetwork registers a VNI as overlayd's.
 func (p *Port) AddNetwork(vni addr.VNI, name string) {
 	if p == nil {
 		return
@@ -54,8 +54,8 @@ func (p *Port) RemoveNetwork(vni addr.VNI) {
 	_ = p.vnis.Delete(uint32(vni)) // it fails only if the key is missing
 }
 
-// FindOthers finds the other devices on the port. Call it when a device of the host has come or gone. Devices in other
-// namespaces go unannounced, so it reports whether to call it again after a while.
+// FindOthers lists the other VXLAN devices on the port. Call it when a host device is added or removed. Other
+// namespaces send no notifications, so it reports whether to poll again.
 func (p *Port) FindOthers() (again bool) {
 	if p == nil {
 		return false

@@ -35,7 +35,7 @@ func (p *program) checkOwner(fail string) {
 			p.Equal(srcAt, asm.R0, 0, 6, fail)
 			p.Jump(owns)
 		})
-		p.unlessFlag(complete, fail) // the address may be that of another station
+		p.unlessFlag(complete, fail) // the address may belong to a station without an entry
 		p.Block(func(other string) {
 			p.checkEUI64(other, fail)
 			p.Jump(owns)
@@ -55,8 +55,8 @@ func (p *program) checkOwner(fail string) {
 	})
 }
 
-// checkEUI64 jumps to other unless the address at ipAt is a link-local one that is made of a MAC address (RFC 4291, appendix A).
-// It jumps to fail if that is not the source MAC address.
+// checkEUI64 jumps to other unless the address at ipAt is an EUI-64 link-local address (RFC 4291, appendix A). It jumps
+// to fail if the embedded MAC address is not the frame's source.
 func (p *program) checkEUI64(other, fail string) {
 	p.Expect(ipAt, []byte{0xfe, 0x80, 0, 0, 0, 0, 0, 0}, other)
 	p.Get(asm.R1, ipAt+11, asm.Byte)
@@ -100,8 +100,7 @@ func (p *program) checkSize(offset int16, fail string) {
 	p.put(bytesAt, asm.R3)
 }
 
-// checkMSS jumps to fail with a SYN that states more than a path for IP packets of R4 bytes carries. A headless program clamps
-// it instead.
+// checkMSS jumps to fail if a SYN's MSS is too large for IP packets of R4 bytes. A headless program clamps it instead.
 func (p *program) checkMSS(fail string) {
 	least := func(field int16) {
 		p.Block(func(end string) {

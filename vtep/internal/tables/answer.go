@@ -97,8 +97,8 @@ func (p *program) answerND(fail string) {
 	p.Write(ethAt, header.EthernetLen+header.IPv6Len+length, "lost")
 }
 
-// checkAsker jumps to fail unless the sender may use the address at ipAt, and the target of size bytes is another address, of a
-// station on another host. Then the target is at ipAt, and the Ethernet header is that of the reply.
+// checkAsker jumps to fail unless the sender may use the address at ipAt, and the target of size bytes is a different
+// address of a remote station. On success ipAt holds the target, and the Ethernet header is rewritten for the reply.
 func (p *program) checkAsker(target, size int16, fail string) {
 	p.checkUnicast(fail)
 	p.checkOwner(fail)

@@ -10,8 +10,8 @@ import (
 // bulkFrom is the length from which a datagram with TCP inside counts as bulk traffic; see steer.Port.Bulk.
 const bulkFrom = 1000
 
-// arriveProgram unwraps datagrams. split says that they come back from the relay, which has cut a train into them: then they
-// cannot go to the workers any more.
+// arriveProgram decapsulates datagrams. split selects the variant for a train that the transit veth has segmented. Such
+// datagrams can no longer go to the workers.
 func (t *Tables) arriveProgram(split bool) *program {
 	p := t.newProgram()
 	if !split {
@@ -37,7 +37,7 @@ func (t *Tables) arriveOver(f family, split bool) *program {
 	p.parse(inner, "next")
 	p.hashOuter(f)
 	p.findGate(t.arriveGates.m, "next")
-	if split { // a daemon may have started since a headless program sent the train to the relay
+	if split { // a daemon may have started since a headless program sent the train to the transit veth
 		p.Add(asm.LoadMapPtr(asm.R1, t.anchors.FD())) // only so that Evict finds the map by this program
 		p.set(headlessAt, 1)
 		p.Lookup(t.networks.m, vniAt, "slow")
@@ -69,7 +69,7 @@ func (t *Tables) arriveOver(f family, split bool) *program {
 	p.checkMSS("slow")
 	p.unwrap(f, "slow")
 	p.countForwarded(countIn)
-	if split { // the relay has taken the outer MAC address for that of another host
+	if split { // the transit veth has marked the packet PACKET_OTHERHOST
 		p.Add(asm.Mov.Reg(asm.R1, ctx), asm.Mov.Imm(asm.R2, packetHost), asm.FnSkbChangeType.Call())
 	}
 	p.deliver()
@@ -85,7 +85,7 @@ func (t *Tables) arriveOver(f family, split bool) *program {
 	}
 	p.dropLost(countLostIn)
 	p.At("slow")
-	p.Field(asm.R3, bpf.SkbLen) // gates count bytes here, which stay the same if the kernel cuts a train
+	p.Field(asm.R3, bpf.SkbLen) // gates count bytes here, which segmentation does not change
 	p.Add(asm.Sub.Imm(asm.R3, int32(vxlan-outerAt)))
 	p.countSlow()
 	p.At("next")
@@ -170,7 +170,8 @@ func (p *program) noteBulk(f family) {
 	})
 }
 
-// splitTrain ends a headless program by sending a train of datagrams over the relay, which segments it. No program can do that.
+// splitTrain ends a headless program by sending a train of datagrams over the transit veth, which segments it. BPF
+// cannot segment packets itself.
 func (p *program) splitTrain(inner int16) {
 	p.Block(func(end string) {
 		p.ifAlive(end)
@@ -197,7 +198,7 @@ func (p *program) checkOuter(f family, fail string) {
 		p.Add(asm.Sub.Imm(asm.R1, header.IPv4MinLen))
 	}
 	p.Add(asm.JNE.Reg(asm.R1, asm.R2, fail))
-	p.Block(func(end string) { // a superframe may state the length of each segment
+	p.Block(func(end string) { // a superframe's UDP length may be per segment
 		p.Field(asm.R1, bpf.SkbGSOSize)
 		p.Add(asm.JNE.Imm(asm.R1, 0, end))
 		p.GetBE(asm.R1, outerIPAt+f.ipLen+4, asm.Half)
@@ -278,8 +279,8 @@ func (p *program) findReceiver(fail string) {
 	})
 }
 
-// ifStaysTunnelled jumps with a superframe that would keep the offload marks of a tunnel, unless the program is headless. If a
-// station routed it on, a network card could look for headers that are gone. The workers deliver it without these marks.
+// ifStaysTunnelled jumps for a superframe that would keep its tunnel GSO type, unless the program is headless. If a
+// station forwarded it, a NIC could look for headers that are gone. The workers deliver it without that type.
 func (p *program) ifStaysTunnelled(label string) {
 	if p.t.decapUDP != 0 {
 		return

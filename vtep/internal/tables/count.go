@@ -18,7 +18,7 @@ func addCounts(m *ebpf.Map, key uint32) error {
 	return nil
 }
 
-// addPeerCounts gives a peer its counters, which stay as long as its number. t.mu is held.
+// addPeerCounts creates a peer's counters, which last as long as its ID. t.mu is held.
 func (t *Tables) addPeerCounts(key uint32) error {
 	if t.peerCounted[key] != nil {
 		return nil
@@ -34,7 +34,7 @@ func (c *counts) fields() [5]*traffic {
 	return [...]*traffic{&c.Out, &c.In, &c.Answered, &c.LostOut, &c.LostIn}
 }
 
-// advance returns what the entry of m has counted beyond c, and brings c up to date.
+// advance returns the increase of a map entry's counters over c, and updates c.
 func (c *counts) advance(m *ebpf.Map, key uint32) (fresh counts) {
 	var cores []counts
 	if m.Lookup(key, &cores) != nil {

@@ -8,7 +8,7 @@ import (
 	"github.com/overlayd/overlayd/dataplane/addr"
 )
 
-// These functions write what the forwarding tables say now, so their order does not matter. Tables.mu is held.
+// These functions copy the current state of the forwarding tables, so their order does not matter. Tables.mu is held.
 
 // notRouted are sources that no router may forward, beside those that the programs never accept.
 var notRouted = []netip.Prefix{netip.MustParsePrefix("169.254.0.0/16"), netip.MustParsePrefix("fe80::/10")}

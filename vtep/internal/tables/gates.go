@@ -16,13 +16,13 @@ import (
 
 const (
 	gateCount = 4096 // in each direction; a power of two
-	gateShift = 4    // the bits below choose the source port
+	gateShift = 4    // the low bits select the source port
 )
 
-// gate keeps the order of its flows; see the package comment. It fills a cache line.
+// gate is an ordering gate; see the package comment. It fills a cache line.
 type gate struct {
-	slow atomic.Uint64 // what the programs have left to the workers
-	done atomic.Uint64 // what the workers have handled
+	slow atomic.Uint64 // passed to the workers by the programs
+	done atomic.Uint64 // handled by the workers
 	_    [6]uint64
 }
 
@@ -31,17 +31,17 @@ const (
 	gateDone = int16(unsafe.Offsetof(gate{}.done))
 )
 
-// gates are those of one direction. Only settle uses the arrays.
+// gates holds the ordering gates of one direction. Only settle uses the arrays.
 type gates struct {
 	shared[gate]
-	seen [gateCount]uint64 // slow at the last look
+	seen [gateCount]uint64 // slow at the last check
 	lag  [gateCount]uint64 // slow minus done then
-	same [gateCount]uint8  // how many looks in a row have found that lag
+	same [gateCount]uint8  // consecutive checks with the same lag
 }
 
 func (g *gates) handled(hash uint32, n int) { g.all[hash>>gateShift&(gateCount-1)].done.Add(uint64(n)) }
 
-// steady is after how many looks an unchanged lag at a busy gate counts as loss. A real backlog changes all the time.
+// steady is the number of checks after which a constant lag at a busy gate counts as loss. A real backlog varies.
 const steady = 3
 
 // settle opens gates that wait for packets which the kernel has dropped between a program and the workers. It reports whether
@@ -57,7 +57,7 @@ func (g *gates) settle() (unseen bool) {
 		case lag == 0:
 		case slow == g.seen[i] || int64(lag) < 0 || g.same[i] == steady:
 			unseen = unseen || int64(lag) < 0 && slow == g.seen[i]
-			g.all[i].done.Add(lag) // what the workers handle meanwhile still counts
+			g.all[i].done.Add(lag) // adding preserves concurrent updates by the workers
 		default:
 			g.same[i]++
 		}
@@ -73,7 +73,8 @@ func (t *Tables) settleGates() {
 	}
 }
 
-// Missed reports whether the workers have received plain packets that no program saw, and the programs have unwrapped none since.
+// Missed reports whether the workers have received plain packets that no program saw, and the programs have
+// decapsulated none since.
 func (t *Tables) Missed() bool { return t.missed.Load() }
 
 // Left reports a batch of frames as handled. They come from a TAP that has a program.

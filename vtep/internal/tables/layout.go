@@ -28,7 +28,7 @@ const (
 // network is the value for a VNI.
 type network struct {
 	Flags  uint32
-	Device uint32 // index of the relay on the host, or of the TAP if that is on the host
+	Device uint32 // index of the transit veth on the host, or of a host TAP
 	TAP    uint32 // its index
 	MTU    uint32
 	MSS    uint32 // limit that the operator has set, or noLimit
@@ -42,10 +42,10 @@ const noLimit = 1<<16 - 1
 const (
 	isolated = 1 << iota
 	learning
-	nested   // VXLAN may be inside
+	nested   // nested VXLAN is allowed
 	onHost   // the TAP is an interface of the host
 	tapDown  // and it is not up
-	complete // the maps lack none of its stations and addresses
+	complete // the maps hold all its stations and addresses
 )
 
 const (
@@ -65,7 +65,7 @@ type stationKey struct {
 
 type station struct {
 	Peer  uint32 // its fdb.VTEPID plus 1, or local
-	Port  uint32 // index of the port of a local station; 0 = it is reached by way of the TAP
+	Port  uint32 // index of a local station's port; 0 = deliver through the TAP
 	Flags uint32
 	Seen  uint32 // when it last sent, in ticks (see tickShift); the programs write it on learning networks
 }
@@ -75,7 +75,7 @@ const local = 0
 // Flags of a station.
 const (
 	sharedGateway = 1 << iota // every host has this MAC address, so it must not send to other hosts
-	router                    // it routes even what is sent to its own IP address, after NAT
+	router                    // after NAT, it may forward packets addressed to its own IP address
 )
 
 const (
@@ -96,7 +96,7 @@ type owner struct {
 	_   [2]byte
 }
 
-// permitKey is a key of a prefix trie. With a zero MAC it names sources for which routers must not send.
+// permitKey is an LPM trie key. With a zero MAC it holds sources that routers must not forward.
 type permitKey struct {
 	Bits uint32 // length of the prefix, from VNI on
 	VNI  uint32
@@ -117,14 +117,14 @@ const (
 
 type memberKey struct{ VNI, Peer uint32 }
 
-// peer says how packets are wrapped for a VTEP. Its key is station.Peer.
+// peer holds the encapsulation parameters for a VTEP. Its key is station.Peer.
 type peer struct {
 	Device   uint32 // index of the underlay device
 	MaxIP    uint32 // longest inner IP packet that the path carries
 	MaxSuper uint32 // longest superframe with its Ethernet header that the device segments; 0 = none
 	Sum      uint32 // of the 16-bit words of the outer IPv4 header below
 	Ports    [sourcePorts]uint16
-	Six      uint16 // 1: the outer header is that of IPv6
+	Six      uint16 // 1: the outer header is IPv6
 	// Header lacks lengths, traffic class, checksum, source port and VNI.
 	Header [header.EthernetLen + header.IPv6Len + header.UDPLen + header.VXLANLen]byte
 }
@@ -144,10 +144,10 @@ type source struct{ Peer, MaxIP uint32 }
 
 const sourcePeer, sourceMaxIP = 0, 4
 
-// outerAddr is an underlay address: one of IPv6, or one of IPv4 behind zeros.
+// outerAddr is an underlay address. IPv4 addresses are padded with leading zeros.
 type outerAddr [16]byte
 
-// outerAddrOf converts a. ok is false for an IPv6 address in ::/96, which would look like one of IPv4.
+// outerAddrOf converts a. ok is false for an IPv6 address in ::/96, which would collide with an IPv4 address.
 func outerAddrOf(a netip.Addr) (o outerAddr, ok bool) {
 	copy(o[len(o)-a.BitLen()/8:], a.AsSlice())
 	return o, a.Is4() || a.Is6() && [12]byte(o[:]) != [12]byte{}
@@ -156,7 +156,7 @@ func outerAddrOf(a netip.Addr) (o outerAddr, ok bool) {
 // traffic counts wire frames: a superframe counts as its segments.
 type traffic struct{ Frames, Bytes uint64 }
 
-// counts are those of a network or a peer on one core. A peer has only Out and In.
+// counts holds the per-CPU counters of a network or a peer. A peer has only Out and In.
 type counts struct{ Out, In, Answered, LostOut, LostIn traffic }
 
 const (
@@ -180,7 +180,7 @@ var (
 	over6 = family{six: true, ipLen: header.IPv6Len, source: 8, size: 16}
 )
 
-// encap returns by how many bytes wrapping makes a frame longer.
+// encap returns the encapsulation overhead in bytes.
 func (f family) encap() int16 { return header.EthernetLen + f.ipLen + header.UDPLen + header.VXLANLen }
 
 func familyOf(a netip.Addr) family {

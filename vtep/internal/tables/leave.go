@@ -9,10 +9,10 @@ import (
 	"github.com/overlayd/overlayd/vtep/internal/bpf"
 )
 
-// Outlet says for which network and place a program wraps packets.
+// Outlet holds the per-network parameters of the encapsulation programs.
 type Outlet struct {
 	VNI   addr.VNI
-	Relay int  // index of the relay in the sandbox; 0 = the TAP is on the host
+	Relay int  // index of the transit veth in the sandbox; 0 = the TAP is on the host
 	NoUSO bool // the kernel segments UDP superframes before the TAP
 }
 
@@ -60,8 +60,8 @@ func (t *Tables) leaveProgram(o Outlet) *program {
 	return p
 }
 
-// portProgram counts nothing at the gates, because what it leaves passes leaveProgram next. It runs before the guard rules of
-// the port, so it checks the sender itself.
+// portProgram does not count at the gates, because the packets that it passes reach leaveProgram next. It runs before
+// the port's guard rules, so it checks the sender itself.
 func (t *Tables) portProgram(o Outlet) *program {
 	p := t.newProgram()
 	p.readEthernet(o.VNI, "next")
@@ -119,7 +119,8 @@ func (p *program) checkPort(fail string) {
 	p.Add(asm.JNE.Reg(asm.R1, asm.R2, fail))
 }
 
-// admitAndWrap does the remaining checks, and wraps and counts the packet. heldReg is the entry of the peer then.
+// admitAndWrap runs the remaining checks, then encapsulates and counts the packet. It leaves the peer's entry in
+// heldReg.
 func (p *program) admitAndWrap(vni addr.VNI, fail string) {
 	p.checkKind(fail)
 	p.checkGate(fail)
@@ -151,7 +152,7 @@ func (p *program) admitAndWrap(vni addr.VNI, fail string) {
 	p.countForwarded(countOut)
 }
 
-// wrap adds the outer headers. It jumps to fail if the kernel makes no room for them.
+// wrap adds the outer headers. It jumps to fail if the packet cannot grow.
 func (p *program) wrap(f family, vni addr.VNI, fail string) {
 	udp, flags := outerIPAt+f.ipLen, int64(encapIPv4)
 	if f.six {
@@ -189,10 +190,10 @@ func (p *program) wrap(f family, vni addr.VNI, fail string) {
 	p.Write(outerAt, f.encap()+header.EthernetLen, "lost")
 }
 
-// sendOut ends the program by sending the packet out by the device whose index is in R1. The kernel looks up the next hop. If
-// the program stated it, the kernel would keep the route of the inner packet, and resolve the next hop inside the overlay.
+// sendOut ends the program by redirecting the packet to the device whose index is in R1. The kernel looks up the next
+// hop. With an explicit next hop it would keep the inner packet's route, and resolve the next hop inside the overlay.
 func (p *program) sendOut() {
-	p.mark(0) // it would count in the lookup
+	p.mark(0) // a mark would affect the route lookup
 	p.Add(asm.Mov.Imm(asm.R3, 0), asm.Mov.Imm(asm.R4, 0))
 	p.redirect(asm.FnRedirectNeigh, 0)
 }

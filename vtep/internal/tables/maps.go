@@ -96,7 +96,7 @@ func (p part[K, V]) replace(want map[K]V) (first error) {
 	return first
 }
 
-// shared is an array that the programs and this process both have in memory.
+// shared is a BPF array that is mapped into this process's memory.
 type shared[T any] struct {
 	m   *ebpf.Map
 	mem []byte

@@ -16,7 +16,7 @@ import (
 // Target says where the packets of a network are delivered. The numbers are indices of devices.
 type Target struct {
 	TAP   int
-	Relay int // on the host; 0 = the TAP is on the host
+	Relay int // transit veth on the host; 0 = the TAP is on the host
 }
 
 // Port is the port of a container, or of the host's gateway interface.
@@ -112,8 +112,8 @@ func (n *Network) Disable() (err error) {
 
 func (n *Network) subject() string { return "fast path entries of " + n.fwd.Name }
 
-// locked calls f under the lock if the network is enabled. An error of f means that an entry is missing. The programs then stop
-// concluding anything from a lookup that finds nothing.
+// locked calls f under the lock if the network is enabled. An error from f means that an entry is missing. The programs
+// then no longer treat a lookup miss as proof of absence.
 func (n *Network) locked(f func() error) {
 	n.t.mu.Lock()
 	defer n.t.mu.Unlock()
@@ -134,7 +134,7 @@ func (n *Network) SetDown(down bool) {
 	}
 }
 
-// SetPort sets the port of an endpoint; nil removes it. The programs follow that when SetPort returns.
+// SetPort sets the port of an endpoint; nil removes it. The change is in effect when SetPort returns.
 func (n *Network) SetPort(id string, port *Port) {
 	n.t.mu.Lock()
 	var macs []addr.MAC
@@ -158,7 +158,7 @@ func (n *Network) SetPort(id string, port *Port) {
 	}
 }
 
-// Moved writes the entry of a station at once, so that the answer to the frame which showed a move takes the new path.
+// Moved writes the entry of a station at once, so that replies already go to its new location.
 func (n *Network) Moved(mac addr.MAC) {
 	if n != nil {
 		n.locked(func() error { return n.writeStation(mac) })

@@ -20,7 +20,7 @@ const (
 	fragmentBits4 = 0x3fff // more fragments, and the offset
 	offsetBits4   = 0x1fff
 
-	unknownMSS   = 1 << 16 // of a SYN that does not state it first, where every common stack has it
+	unknownMSS   = 1 << 16 // the SYN's first option is not the MSS, unlike in all common stacks
 	mssOption    = 2<<8 | mssOptionLen
 	mssOptionLen = 4
 )
@@ -40,8 +40,8 @@ func (p *program) mix() {
 	)
 }
 
-// parse reads the IP packet at offset, whose Ethernet header is at ethAt, and sets the variables that describe it. It jumps to
-// fail with what no program ever forwards. plainHash must take the same packets for plain.
+// parse reads the IP packet at offset, whose Ethernet header is at ethAt, and sets the variables that describe it. It
+// jumps to fail for packets that the fast path never forwards. plainHash must classify the same packets as plain.
 func (p *program) parse(offset int16, fail string) {
 	for _, at := range []int16{kindAt, l4LenAt, mssAt} {
 		p.set(at, 0)
@@ -164,7 +164,7 @@ func (p *program) parseTransport(done, fail string) {
 	only(header.ProtoICMP, func() { echo(header.ICMPEcho, header.ICMPEchoReply) })
 	only(header.ProtoICMPv6, func() {
 		echo(header.ICMPv6Echo, header.ICMPv6EchoReply)
-		p.Add(asm.JGT.Imm(asm.R1, int32(header.ICMPv6Echo), fail)) // no error, so perhaps neighbour discovery
+		p.Add(asm.JGT.Imm(asm.R1, int32(header.ICMPv6Echo), fail)) // informational, perhaps neighbour discovery
 	})
 	p.set(kindAt, kindOther)
 }
@@ -236,7 +236,7 @@ func (p *program) checkSound(offset int16, fail string) {
 	})
 }
 
-// checkUnicast jumps to fail unless the source MAC address and the address at ipAt can be those of a station.
+// checkUnicast jumps to fail unless the source MAC address and the address at ipAt are valid unicast sources.
 func (p *program) checkUnicast(fail string) {
 	p.Get(asm.R1, srcAt, asm.Byte)
 	p.Add(asm.JSet.Imm(asm.R1, 1, fail))

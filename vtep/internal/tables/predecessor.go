@@ -40,8 +40,8 @@ func withMap(id ebpf.ProgramID, name string, f func(*ebpf.Map) error) error {
 	return nil
 }
 
-// Headless reports whether the program with this ID has a heartbeat that has expired. Without CAP_SYS_ADMIN it says so of every
-// program. A daemon that runs attaches its own again.
+// Headless reports whether the heartbeat of the program with this ID has expired. Without CAP_SYS_ADMIN it always
+// returns true. A running daemon reattaches a program that is removed by mistake.
 func Headless(id ebpf.ProgramID) (expired bool) {
 	err := withMap(id, stateName, func(m *ebpf.Map) error {
 		value := make([]time.Duration, m.ValueSize()/8)
@@ -52,8 +52,8 @@ func Headless(id ebpf.ProgramID) (expired bool) {
 	return expired || errors.Is(err, unix.EPERM)
 }
 
-// Evict stops all programs of an earlier process from serving a network. id is that of one of them. It also ends their
-// heartbeat, which a process that was killed has left running.
+// Evict stops all programs of an earlier process from serving a network. id identifies any one of them. Evict also
+// expires their heartbeat, which is still valid just after the process was killed.
 func Evict(id ebpf.ProgramID, vni addr.VNI) error {
 	err := errors.Join(
 		withMap(id, anchorsName, func(m *ebpf.Map) error {

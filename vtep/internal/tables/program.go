@@ -71,7 +71,7 @@ const (
 	ecnAt
 	l4OffAt // offset of the transport header in the packet
 	l4LenAt // length of that header
-	mssAt   // that a SYN states; 0 = it is no SYN
+	mssAt   // MSS of a SYN; 0 = not a SYN
 	hashAt
 	tickAt // of the monotonic clock
 	peerAt
@@ -101,7 +101,7 @@ func (p *program) load(to, value asm.Register, field int16) {
 	p.Add(asm.LoadMem(to, value, field, asm.Word))
 }
 
-// jumpIf jumps if a variable compares so with a value. It changes only R1.
+// jumpIf compares a variable with a value, and jumps if op holds. It changes only R1.
 func (p *program) jumpIf(at int16, op asm.JumpOp, value int32, label string) {
 	p.get(asm.R1, at)
 	p.Add(op.Imm(asm.R1, value, label))
@@ -154,7 +154,7 @@ func (p *program) countForwarded(counter int16) {
 	p.count(p.t.peerCounts, peerAt, counter)
 }
 
-// dropLost assembles the label "lost": the end of a packet that was changed and cannot be sent on.
+// dropLost emits the label "lost", which counts and drops a packet that was modified but cannot be forwarded.
 func (p *program) dropLost(counter int16) {
 	p.At("lost")
 	p.count(p.t.networkCounts, vniAt, counter)

@@ -28,7 +28,7 @@ var shapes = map[string]func(*forward.Network){
 // unchecked are the faults that only the workers find. The receiving station finds them too.
 var unchecked = []forward.DropReason{forward.BadChecksum, forward.TCPBadOption, forward.IPBadFragment}
 
-// judge holds the programs against the halves of a worker, which use the same forwarding tables.
+// judge compares the programs with the userspace egress and ingress on the same forwarding tables.
 type judge struct {
 	*world
 	leave, port *ebpf.Program
@@ -96,7 +96,7 @@ func (j *judge) note(s *sample, forwarded, changed bool) {
 	}
 }
 
-// send has the workers handle a frame from the TAP, and returns the datagram if that is all that they make of it.
+// send passes a frame from the TAP through the slow path, and returns the result if it is a single datagram.
 func (j *judge) send(b []byte) (s *forward.Send, datagram []byte) {
 	j.egress.Process([]frame.Frame{{Buf: append(make([]byte, frame.Headroom), b...)}}, 1)
 	if len(j.egress.Sends) != 1 || j.egress.Sends[0].Frames != 1 {

@@ -6,20 +6,21 @@ import (
 	"github.com/overlayd/overlayd/vtep/internal/bpf"
 )
 
-// Packets cross between a sandbox and the host on the relay, a veth pair. During a restart the programs of two releases meet
-// there, so what follows must not change.
+// Packets cross between a sandbox and the host on the transit veth (link.Relay). During a restart the programs of two
+// releases meet there, so these conventions must not change.
 //
 //   - An encapsulated packet has the index of the underlay device in its source MAC address, at deviceAt.
 //   - A decapsulated packet has the index of the receiver's port as its mark, or that of the TAP with markTAP.
-//   - What the relay itself transmits to the sandbox has no mark, because a veth clears that. It comes back with markSplit and
-//     is dropped unless it is a valid datagram. So the host's own packets, such as DHCP requests, reach no container.
+//   - A packet that the host end transmits normally has no mark, because a veth clears it. It comes back with markSplit
+//     and is dropped unless it is a valid datagram. So the host's own packets, such as DHCP requests, reach no
+//     container.
 const (
 	deviceAt  = 8
 	markTAP   = 1 << 30
 	markSplit = 1 << 29
 )
 
-// deliver ends the program by sending an unwrapped packet to its receiver.
+// deliver ends the program by sending a decapsulated packet to its receiver.
 func (p *program) deliver() {
 	p.Block(func(sandbox string) {
 		p.unlessFlag(onHost, sandbox)
@@ -41,7 +42,7 @@ func (p *program) deliver() {
 	p.redirect(asm.FnRedirectPeer, 0)
 }
 
-// downProgram runs at the relay in a sandbox.
+// downProgram runs on the sandbox end of the transit veth.
 func (t *Tables) downProgram() *program {
 	p := t.newProgram()
 	p.Field(asm.R1, bpf.SkbMark)
@@ -58,7 +59,7 @@ func (t *Tables) downProgram() *program {
 	return p
 }
 
-// uplinkProgram runs at the relay on the host.
+// uplinkProgram runs on the host end of the transit veth.
 func (t *Tables) uplinkProgram() *program {
 	p := t.newProgram()
 	p.Field(asm.R2, bpf.SkbMark)

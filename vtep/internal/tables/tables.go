@@ -73,7 +73,7 @@ type Tables struct {
 	underlay
 }
 
-// Open makes the maps and loads the shared programs. The error says what the kernel cannot do, or this process may not do.
+// Open creates the maps and loads the shared programs. An error names the missing kernel feature or privilege.
 func Open(cfg Config) (*Tables, error) {
 	t := &Tables{cfg: cfg, changed: loop.NewSignal(), enabled: map[addr.VNI]*Network{}}
 	if err := t.open(); err != nil {
@@ -113,7 +113,7 @@ func (t *Tables) open() (err error) {
 	if !t.accepts(func(p *program) {
 		p.adjustRoom(over4.encap(), encapIPv4|encapUDP|encapEther|header.EthernetLen<<encapL2Shift, "refused")
 	}) {
-		return errors.New("BPF programs of this kernel cannot wrap Ethernet frames, which needs Linux 5.15")
+		return errors.New("BPF programs of this kernel cannot encapsulate Ethernet frames, which needs Linux 5.15")
 	}
 	if t.Uplink, err = t.uplinkProgram().Load(UplinkName); err != nil {
 		return err
@@ -139,7 +139,7 @@ func (t *Tables) accepts(test func(*program)) bool {
 	return err == nil && verdict == bpf.Redirected
 }
 
-// Close releases the maps and programs. Those that are attached go on. Run and Beat have returned, and no worker runs.
+// Close releases the maps and programs. Attached programs keep running. Run, Beat and all workers must have returned.
 func (t *Tables) Close() error {
 	if t == nil {
 		return nil

@@ -132,7 +132,7 @@ func TestAnchor(t *testing.T) {
 	w.expect("evicted", false)
 }
 
-// The relay drops what it cannot deliver of a train. So a train for the workers must stay in their socket.
+// Undeliverable parts of a split train are dropped, so a train for the workers must stay in their socket.
 func TestOnlyDeliverableTrainsAreSplit(t *testing.T) {
 	w := newTalking(t)
 	w.alive(false)
@@ -198,7 +198,7 @@ func TestEncryptedNetworksHaveNoEntries(t *testing.T) {
 	}
 }
 
-// Without room for an address, a permit must not make it that of another station. Traffic with entries goes on.
+// If an address does not fit in the map, a permit must not give it to another station. Traffic with entries continues.
 func TestFullMap(t *testing.T) {
 	w := newTalking(t)
 	thief := frametest.Ethernet(frametest.MAC(2), frametest.MAC(3)).IPv4(ip("10.42.0.200"), registrable[1]).UDP(7, 9).Payload(9).Bytes()

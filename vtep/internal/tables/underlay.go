@@ -14,7 +14,7 @@ import (
 	"github.com/overlayd/overlayd/vtep/internal/bpf"
 )
 
-// maxWrapped is the longest packet whose length an IPv4 header can state, with its Ethernet header.
+// maxWrapped is the length of the largest IPv4 packet with its Ethernet header.
 const maxWrapped = header.MaxIPPacket + header.EthernetLen
 
 // Route says how the programs reach a peer.
@@ -26,7 +26,7 @@ type Route struct {
 	Sources     []uint16 // outer source ports: a power of two of them, at most 16
 }
 
-// Same reports whether both are equal but for their source ports.
+// Same reports whether r and o are equal, ignoring their source ports.
 func (r *Route) Same(o *Route) bool {
 	return r.Device == o.Device && r.Local == o.Local && r.Peer == o.Peer && r.TTL == o.TTL && r.MaxPacket == o.MaxPacket
 }

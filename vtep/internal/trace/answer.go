@@ -10,7 +10,7 @@ import (
 	"github.com/overlayd/overlayd/internal/loop"
 )
 
-// Answer waits for the end of the TCP handshake, or for the reply to a ping. The error is the kernel's, or that of ctx.
+// Answer waits for the TCP handshake to finish, or for the reply to a ping. It returns the socket's error or ctx.Err().
 func (s *TestPacket) Answer(ctx context.Context) (err error) {
 	ended := func() bool {
 		if errno, _ := unix.GetsockoptInt(s.fd, unix.SOL_SOCKET, unix.SO_ERROR); errno != 0 {

@@ -24,8 +24,8 @@ import (
 	"github.com/overlayd/overlayd/vtep/link"
 )
 
-// Packets are captured at the containers' ports, where both ways through the host begin and end: that of the kernel and that of
-// the workers. Neither knows of it. What was dropped comes from the samples that are taken anyway.
+// Packets are captured at the containers' ports, which both the fast path and the slow path pass. Neither needs capture
+// code. Dropped packets come from the existing drop samples.
 
 const (
 	maxCaptures = 4        // at a time
@@ -35,38 +35,38 @@ const (
 	captureCheck = 100 * time.Millisecond
 )
 
-// ErrCaptures means that as many captures run as may.
+// ErrCaptures means that the limit of concurrent captures is reached.
 var ErrCaptures = errors.New("too many captures run on this host already")
 
-// CaptureConfig says which packets are to be captured.
+// CaptureConfig selects the packets to capture.
 type CaptureConfig struct {
 	VNI    addr.VNI // of the network; 0 = all
 	MAC    addr.MAC // of the container's interface; zero = all
 	Filter *packetfilter.Filter
-	Snap   int // bytes of each packet that are wanted
-	// SkipSealed leaves out the packets and drops of sealed networks.
+	Snap   int // snap length in bytes
+	// SkipSealed excludes the packets and drops of encrypted networks.
 	SkipSealed bool
 	// Pod, if valid, is the address of a container in a block of this host, which is captured in place of the host's interface.
 	Pod     netip.Addr
 	PodName string
 }
 
-// Captured is a packet that a station of this host has sent or got, or that was dropped here.
+// Captured is a packet that a local station has sent or received, or that was dropped here.
 type Captured struct {
 	Time     time.Time
 	Network  string // "" for a datagram that belongs to none
 	Endpoint string // the container, or the TAP of the host; "" for a packet that was dropped
-	Sent     bool   // by that station; one that was dropped: to another host
+	Sent     bool   // sent by that station; for a drop, it was outbound
 	Dropped  forward.DropReason
-	Length   int    // bytes of the whole
+	Length   int    // original length in bytes
 	Data     []byte // its first bytes, from Ethernet on
 }
 
-// Captures is what has been captured since the last time.
+// Captures is one batch of captured packets.
 type Captures struct {
-	Packets []Captured // valid until the function returns that is given them
-	Missed  uint64     // packets since the beginning that came faster than they were taken
-	Unseen  uint64     // drops since the beginning, of any network, that came faster than they were read
+	Packets []Captured // valid until the callback returns
+	Missed  uint64     // total packets lost to a full ring
+	Unseen  uint64     // total drop samples, of any network, that were overwritten before they were read
 }
 
 // session is a running capture.
@@ -91,7 +91,7 @@ type device struct {
 type ring struct {
 	*capture.Ring
 	endpoint string // name of the container, or of the TAP
-	missed   uint64 // as far as the session has counted it
+	missed   uint64 // Ring.Missed at the last reading
 }
 
 // Capture passes packets to each until ctx ends or each fails.
@@ -152,7 +152,7 @@ func (s *session) flush() error {
 	return err
 }
 
-// wait returns when packets are there, or when the time is over.
+// wait blocks until packets are ready or limit has elapsed.
 func (s *session) wait(limit time.Duration) error {
 	fds := make([]unix.PollFd, 0, len(s.rings))
 	for _, r := range s.rings {
@@ -176,7 +176,7 @@ func (s *session) read(d device, r *ring) error {
 	return r.Read(func(packets []capture.Packet) error {
 		for _, p := range packets {
 			s.current.Packets = append(s.current.Packets, Captured{
-				// What the sandbox sends by the port is for the container.
+				// A packet that the port transmits is received by the container.
 				Time: p.Time, Network: d.network.Name, Endpoint: r.endpoint, Sent: p.Sent == (d.sandbox == nil && !s.cfg.Pod.IsValid()), Length: p.Length, Data: p.Data,
 			})
 		}
@@ -225,7 +225,7 @@ func (s *session) follow() error {
 		default:
 			err = d.sandbox.Do(open)
 		}
-		if err != nil && !errors.Is(err, os.ErrClosed) { // which means that the network has just gone
+		if err != nil && !errors.Is(err, os.ErrClosed) { // ErrClosed: the network was just removed
 			return fmt.Errorf("capture on network %s: %w", d.network.Name, err)
 		}
 	}
@@ -242,7 +242,7 @@ func (r *ring) bound() bool {
 func (s *session) open(d device, endpoint string, size int) error {
 	i, err := net.InterfaceByName(d.name)
 	if err != nil {
-		return nil // it is about to come, or to go
+		return nil // the device is being created or removed
 	}
 	r, err := capture.Open(i.Index, s.code, size)
 	if err == nil {

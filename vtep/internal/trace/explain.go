@@ -16,11 +16,11 @@ import (
 	"github.com/overlayd/overlayd/vtep/link"
 )
 
-// Container is a container's end of an attachment as it is now.
+// Container is the current state of the container's end of an attachment.
 type Container struct {
 	attachment.Attached
 	link.Inside
-	Lost error  // why it cannot be inspected: it wraps link.ErrNoNamespace, link.ErrNotConnected or link.ErrMoved if that is why
+	Lost error  // why it cannot be inspected; may wrap link.ErrNoNamespace, link.ErrNotConnected or link.ErrMoved
 	Port string // why its port of the bridge passes no frames; "" if it does
 	Veth string // of a pod: its device on the host
 }
@@ -28,37 +28,39 @@ type Container struct {
 // Command returns the command line that runs a command in the container's network namespace.
 func (c *Container) Command(line string) string { return sandbox.Enter(c.NetNS) + " " + line }
 
-// Departure is what would become of a packet now, from a container to the underlay. Fields after the first obstacle are empty.
+// Departure is the predicted path of a packet from a container to the underlay. Fields after the first obstacle are
+// empty.
 type Departure struct {
 	Container Container
 	Way       link.Way
-	NoWay     error // why the container does not send it; wraps the answer of its kernel
+	NoWay     error // why the container cannot send it; wraps the route lookup's errno
 	Stack     Stack
-	// If the route leads by another interface, that is the container's attachment with the ID Sibling, or leads to the device
-	// HostDevice of this host, or neither.
+	// If the route uses another interface, Sibling is its attachment ID, or HostDevice is its peer device on this host.
+	// Both may be empty.
 	Sibling, HostDevice string
 
-	// MAC is that to which the frame goes. If the container does not know it, it asks for it; Unanswered is why it gets no answer.
+	// MAC is the frame's destination. Asks means that the container must resolve it first, and Unanswered is why that
+	// fails.
 	MAC        addr.MAC
 	Asks       bool
 	Unanswered forward.DropReason
-	Owner      addr.MAC // which the next hop has by the tables; zero = none
+	Owner      addr.MAC // the next hop's MAC address in overlayd's tables; zero = none
 
 	Packet   []byte             // as it leaves the container
 	Reason   forward.DropReason // why overlayd drops it. DestinationLocal means that the bridge delivers it on this host
 	Here     string             // with DestinationLocal: ID of the endpoint that gets it, or "" for the bridge itself
-	HostPort string             // the device of this host by which it gets it, if Here is the gateway interface
-	Uplink   string             // why nothing gets from the bridge to overlayd; "" if it does
-	Peers    []netip.Addr       // to which it is sent, by name; several if it is for all
-	Source   netip.Addr         // outer source address of what is sent to the first of them
-	Outgoing []byte             // what is sent there, in the clear
-	Sealed   bool               // it is encrypted before
+	HostPort string             // name of the gateway interface, if Here refers to it
+	Uplink   string             // why the TAP's bridge port cannot forward; "" if it can
+	Peers    []netip.Addr       // destination VTEPs; several if it is flooded
+	Source   netip.Addr         // outer source address towards the first peer
+	Outgoing []byte             // the datagram for that peer, in plaintext
+	Sealed   bool               // it would be encrypted
 
-	Largest     int                // bytes of the largest packet that the container sends on this way
-	LargeReason forward.DropReason // what becomes of one that may not be fragmented
+	Largest     int                // size of the largest packet that the container sends on this route
+	LargeReason forward.DropReason // outcome for such a packet with DF set
 }
 
-// Depart predicts what becomes of a packet that the container of an endpoint sends.
+// Depart predicts the path of a packet sent by an endpoint's container.
 func (h *Host) Depart(network, id string, p Packet) (*Departure, error) {
 	n, ns, c, err := h.container(network, id)
 	if err != nil {
@@ -139,26 +141,26 @@ func (h *Host) resolve(n Network, asker addr.MAC, sender, target netip.Addr) (ad
 		return header.Ethernet(t.Answer).Src(), forward.NotDropped
 	case t.Reason == forward.DestinationLocal && known: // the owner gets the request from the bridge
 		return owner, forward.NotDropped
-	case t.Reason == forward.NotDropped: // nobody knows who has it now
+	case t.Reason == forward.NotDropped: // the owner is unknown
 		return addr.Broadcast, forward.NotDropped
 	}
 	return addr.MAC{}, t.Reason
 }
 
-// Arrival is what would become of a datagram now on the host that receives it. Fields after the first obstacle are empty.
+// Arrival is the predicted path of a datagram on the receiving host. Fields after the first obstacle are empty.
 type Arrival struct {
 	Reason    forward.DropReason // why overlayd drops it
-	Uplink    string             // why nothing gets from overlayd to the bridge; "" if it does
-	Container Container          // that it is for
-	Packet    Packet             // what came
+	Uplink    string             // why the TAP's bridge port cannot forward; "" if it can
+	Container Container          // the destination
+	Packet    Packet             // the inner packet
 	Filtered  bool               // the container's kernel drops it by rp_filter
-	Listens   bool               // a socket takes it, or the kernel answers pings
-	Back      link.Way           // how the container would answer
+	Listens   bool               // a socket accepts it, or the kernel answers pings
+	Back      link.Way           // the container's route for the reply
 	NoWayBack error
 	Stack     Stack
 }
 
-// Arrive predicts what becomes of a datagram for the container of an endpoint.
+// Arrive predicts the path of a datagram to an endpoint's container.
 func (h *Host) Arrive(network, id string, from netip.Addr, datagram []byte, sealed bool) (*Arrival, error) {
 	n, err := h.Network(network)
 	switch {
@@ -167,7 +169,7 @@ func (h *Host) Arrive(network, id string, from netip.Addr, datagram []byte, seal
 	case n.Sandbox == nil:
 		return nil, fmt.Errorf("network %s has no containers", network)
 	case len(datagram) <= header.VXLANLen+header.EthernetLen || !header.VXLAN(datagram).ValidVNI():
-		return nil, errors.New("the datagram holds no frame of VXLAN")
+		return nil, errors.New("the datagram holds no VXLAN frame")
 	}
 	a := &Arrival{Reason: h.Tables.TryArrive(from, datagram, sealed, h.Port).Reason}
 	if a.Reason != forward.NotDropped {
@@ -179,7 +181,7 @@ func (h *Host) Arrive(network, id string, from netip.Addr, datagram []byte, seal
 	return a, h.Deliver(a, network, id, datagram[header.VXLANLen+header.EthernetLen:])
 }
 
-// Deliver adds to a what becomes of an IP packet that the bridge has for the container of an endpoint.
+// Deliver extends a with the predicted path of an IP packet from the bridge to an endpoint's container.
 func (h *Host) Deliver(a *Arrival, network, id string, packet []byte) error {
 	p, err := ParsePacket(packet)
 	if err != nil {

@@ -17,14 +17,14 @@ import (
 )
 
 const (
-	flowLease  = 15 * time.Second // sampling goes on after the last request
+	flowLease  = 15 * time.Second // how long sampling continues after the last request
 	flowTick   = 50 * time.Millisecond
-	flowWindow = 4 * time.Second // over which a rate is averaged
-	flowIdle   = time.Minute     // then a flow is forgotten
+	flowWindow = 4 * time.Second // averaging window for rates
+	flowIdle   = time.Minute     // idle timeout of a flow
 	maxFlows   = 8192            // further ones are left out
 )
 
-// Flow is what one address sends to another on a network.
+// Flow is the traffic from one address to another on a network.
 type Flow struct {
 	flowKey
 	Sealed bool
@@ -44,7 +44,7 @@ type flowKey struct {
 	Reply          bool
 }
 
-// Flows samples what the containers of this host send, while somebody asks for it. The packet path does not know of it.
+// Flows samples the traffic of local containers on demand, without involving the packet path.
 type Flows struct {
 	host *Host
 	wake loop.Signal
@@ -56,7 +56,7 @@ type Flows struct {
 	drop   uint64    // sequence number of the last drop that was read
 }
 
-// NewFlows returns a Flows that does nothing until it runs and is asked.
+// NewFlows returns a Flows that is idle until Run and List are called.
 func NewFlows(h *Host) *Flows { return &Flows{host: h, wake: loop.NewSignal()} }
 
 // List returns the flows, those with drops and the largest first. The first call returns none.
@@ -96,7 +96,7 @@ func (f *Flows) Run(ctx context.Context) {
 	})
 }
 
-// begin reports whether somebody is asking, and ends a window if that is due.
+// begin reports whether sampling is requested, and closes the window if it has elapsed.
 func (f *Flows) begin(now time.Time) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -164,9 +164,9 @@ func (f *Flows) count(network string, sealed bool, frame []byte, add func(*Flow)
 	}
 }
 
-// flowOf reads the beginning of a unicast frame. It takes the lower port for the server's.
+// flowOf extracts the flow key of a unicast frame. It assumes that the server has the lower port.
 func flowOf(frame []byte) (k flowKey, ok bool) {
-	var b [sampleLen]byte // zeros stand in for what a frame lacks
+	var b [sampleLen]byte // zero-pads a short frame
 	copy(b[:], frame)
 	var upper []byte
 	switch packet := b[header.EthernetLen:]; header.Ethernet(b[:]).EtherType() {

@@ -29,7 +29,7 @@ type Host struct {
 	Attachments func(network string) []attachment.Attached
 	Source      func(fdb.VTEPID) netip.Addr // returns the outer source address of datagrams to a peer
 
-	captures atomic.Int32 // that run
+	captures atomic.Int32 // running captures
 }
 
 // Network is a read-only view of a network.

@@ -10,18 +10,18 @@ import (
 	"github.com/overlayd/overlayd/dataplane/header"
 )
 
-// Packet describes an IP packet by what decisions depend on.
+// Packet describes an IP packet by the fields that forwarding depends on.
 type Packet struct {
 	Src, Dst         netip.Addr // of one family
 	Protocol         uint8      // header.ProtoTCP, ProtoUDP or, for a ping of either family, ProtoICMP
 	SrcPort, DstPort uint16     // with ICMP, SrcPort is the identifier
 }
 
-// testTTL is the TTL or hop limit of a packet that is made here.
+// testTTL is the TTL or hop limit of generated packets.
 const testTTL = 64
 
-// Bytes returns such a packet: the SYN of a connection, a datagram or an echo request. It may not be fragmented, and is size bytes long,
-// or as short as it can be if that is more.
+// Bytes builds the packet as a TCP SYN, a UDP datagram or an echo request. It sets DF for IPv4, and pads the packet to
+// size bytes.
 func (p *Packet) Bytes(size int) []byte {
 	ipLen, least, protocol := header.IPv4MinLen, header.ICMPLen, p.Protocol
 	if p.Dst.Is6() {
@@ -84,7 +84,7 @@ func (p *Packet) Bytes(size int) []byte {
 	case header.ProtoICMPv6:
 		i := header.ICMPv6(body)
 		i.SetType(header.ICMPv6Echo)
-		header.ICMP(body).SetID(p.SrcPort) // which is at the same place
+		header.ICMP(body).SetID(p.SrcPort) // same offset as in ICMPv4
 		i.SetChecksum(^checksum.Fold(checksum.Sum(body, pseudo)))
 	}
 	return b
@@ -98,7 +98,7 @@ func ParsePacket(b []byte) (Packet, error) {
 	)
 	framed := inFrame(addr.MAC{2}, addr.MAC{2}, b)
 	if f.Parse(framed) != frame.Sound || f.L4Off == 0 {
-		return p, errors.New("this is no ping, and no packet of TCP or UDP")
+		return p, errors.New("not a ping, TCP or UDP packet")
 	}
 	if p.Protocol = f.Proto; f.L3 == frame.IPv4 {
 		ip := header.IPv4(framed[f.L3Off:])
@@ -113,7 +113,7 @@ func ParsePacket(b []byte) (Packet, error) {
 	case header.ProtoICMP, header.ProtoICMPv6:
 		p.Protocol, p.SrcPort = header.ProtoICMP, header.ICMP(body).ID()
 	default:
-		return p, errors.New("this is no ping, and no packet of TCP or UDP")
+		return p, errors.New("not a ping, TCP or UDP packet")
 	}
 	return p, nil
 }

@@ -19,23 +19,24 @@ import (
 // hostNetNS is the network namespace of this process.
 const hostNetNS = "/proc/thread-self/ns/net"
 
-// Passage is what this host would do now with a packet that it receives or routes. Fields after the first obstacle are empty.
+// Passage is the predicted handling of a packet that this host receives or routes. Fields after the first obstacle are
+// empty.
 type Passage struct {
 	Dropped   bool               // by a rule of overlayd
 	Rule      string             // the purpose of that rule
 	Reason    forward.DropReason // under which it is counted; NotDropped if it is not
 	Led       netip.AddrPort     // its destination after DNAT; invalid without
-	Way       link.Way           // how the host sends it on; Way.Here: it is for the host itself
+	Way       link.Way           // its route; Way.Here means local delivery
 	NoWay     error
 	Own       bool     // it is masqueraded as Way.Src
-	Listens   bool     // with Way.Here: a program takes it
-	Obstacles []string // firewall rules of others that drop such packets, each with the remedy
+	Listens   bool     // with Way.Here: a socket accepts it
+	Obstacles []string // foreign firewall rules that drop such packets, each with a fix
 	Stack     Stack
 	Endpoint  string // ID of an attachment whose container has the address Led on another program's bridge
 }
 
-// Pass returns what becomes of a packet that arrives at a device of this host. "" stands for the device of the route back, or for
-// none if the host sends the packet itself.
+// Pass predicts how this host handles a packet that arrives on device. "" means the device of the reverse route, or no
+// device for a locally generated packet.
 func (h *Host) Pass(device string, p Packet) (*Passage, error) {
 	ns, err := link.OpenNamespace(hostNetNS)
 	if err != nil {
@@ -83,7 +84,8 @@ func (h *Host) Pass(device string, p Packet) (*Passage, error) {
 	return out, out.blame(strings.HasPrefix(q.In, nat.DevicePrefix) || strings.HasPrefix(q.Out, nat.DevicePrefix))
 }
 
-// blame tells overlayd's own drops from those of other firewalls. gateway says that the packet passes a gateway interface.
+// blame attributes a drop to overlayd or to another firewall. gateway means that the packet crosses a gateway
+// interface.
 func (p *Passage) blame(gateway bool) (err error) {
 	switch r := p.Stack.Request.Or(p.Stack.Reply); {
 	case !r.Dropped:

@@ -9,16 +9,16 @@ import (
 )
 
 const (
-	sampleLen    = 96      // bytes: the ports behind an IPv4 header with all options
+	sampleLen    = 96      // bytes; includes the ports after the longest IPv4 header
 	sampleTarget = 50      // frames in one read
 	sampleBuffer = 2 << 20 // bytes
 )
 
-// sampler gets a random share of the frames that enter the devices of a namespace. Under light traffic that is all of them. A
-// classic socket filter draws them, so it needs no eBPF. A nil sampler gets none.
+// sampler receives a random sample of the incoming frames of a namespace, or all of them under light traffic. A classic
+// socket filter selects them, so it needs no eBPF. A nil sampler returns nothing.
 type sampler struct {
 	fd    int
-	every uint32 // one frame of so many
+	every uint32 // sampling interval in frames
 }
 
 type sample struct {
@@ -39,7 +39,7 @@ func openSampler() (*sampler, error) {
 	return &sampler{fd, 1}, nil
 }
 
-// read returns the waiting frames and how many each stands for, and adapts the share to the traffic.
+// read returns the queued samples and their weight, and adapts the sampling rate to the traffic.
 func (s *sampler) read() (out []sample, weight float64) {
 	if s == nil {
 		return nil, 0

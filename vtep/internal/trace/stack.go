@@ -20,10 +20,10 @@ import (
 	"github.com/overlayd/overlayd/vtep/link"
 )
 
-// Stack is what the kernel of a container or a host does with a connection, apart from routing it.
+// Stack describes how the firewall and sockets of a container or host handle a connection.
 type Stack struct {
 	firewall.Handshake
-	Opaque    []string           // what may stop it and cannot be read
+	Opaque    []string           // features that may block it but cannot be evaluated
 	Listeners []holders.Listener // at the server, of the packet's protocol
 }
 
@@ -117,7 +117,7 @@ func (s *Stack) listens() bool {
 	return slices.ContainsFunc(s.Listeners, func(l holders.Listener) bool { return l.Takes(at, p.In) && !l.Full })
 }
 
-// hostEnd returns the device by which the host gets what a container sends by a veth, such as docker_gwbridge, or "".
+// hostEnd returns the host device that receives the traffic of a container's veth, such as docker_gwbridge, or "".
 func hostEnd(ns *link.Namespace, name string) string {
 	var inner netlink.Link
 	if ns.Do(func() (err error) { inner, err = netlink.LinkByName(name); return err }) != nil || inner.Type() != "veth" || inner.Attrs().NetNsID < 0 {

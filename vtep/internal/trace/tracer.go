@@ -62,14 +62,14 @@ func (h *Host) Trace(network, id string, p Packet) (*Tracer, error) {
 	return t, nil
 }
 
-// Seen reports whether the packet has passed the port of the bridge, and whether the container's interface.
+// Seen reports whether the packet has passed the bridge port and the container's interface.
 func (t *Tracer) Seen() (port, container bool) { return t.seen[0].Load(), t.seen[1].Load() }
 
 // Dropped returns why overlayd has dropped the packet here, or NotDropped.
 func (t *Tracer) Dropped() forward.DropReason {
 	for _, s := range t.host.Samples.After(t.since) {
 		b, _ := frameOf(&s)
-		if len(b) <= header.EthernetLen || s.Sealed && s.Network != t.network { // the caller may have no right to know
+		if len(b) <= header.EthernetLen || s.Sealed && s.Network != t.network { // do not leak another encrypted network
 			continue
 		}
 		if p, err := ParsePacket(b[header.EthernetLen:]); err == nil && p == t.packet {
@@ -156,12 +156,12 @@ func (h *Host) Prepare(network, id string, p Packet) (*TestPacket, error) {
 		s.Packet.Src = w.Src
 	}
 	if err := ns.Do(s.open); err != nil {
-		return nil, errors.Join(fmt.Errorf("have the container send a packet to %v: %w", p.Dst, err), s.Close())
+		return nil, errors.Join(fmt.Errorf("open a socket in the container for a test packet to %v: %w", p.Dst, err), s.Close())
 	}
 	return s, nil
 }
 
-// open makes the socket. Its port, or else a number of our choice, identifies the packet.
+// open creates the socket. Its port, or a chosen ICMP identifier, identifies the packet.
 func (s *TestPacket) open() (err error) {
 	p := &s.Packet
 	family, kind, protocol := unix.AF_INET, unix.SOCK_DGRAM, 0
@@ -203,7 +203,7 @@ func sockaddr(a netip.Addr, port uint16) unix.Sockaddr {
 	return &unix.SockaddrInet6{Port: int(port), Addr: a.As16()}
 }
 
-// Fire sends the packet. An error is the answer of the container's kernel.
+// Fire sends the packet, and returns any socket error.
 func (s *TestPacket) Fire() error {
 	p := &s.Packet
 	switch p.Protocol {
@@ -223,7 +223,7 @@ func (s *TestPacket) Fire() error {
 	return unix.Sendto(s.fd, whole[skip:], 0, sockaddr(p.Dst, 0))
 }
 
-// Close ends the connection, if it is one.
+// Close closes the socket and releases the namespace.
 func (s *TestPacket) Close() error {
 	var err error
 	if s.fd >= 0 {

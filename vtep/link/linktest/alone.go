@@ -16,8 +16,8 @@ import (
 
 const aloneVariable = "OVERLAYD_TEST_ALONE"
 
-// Alone runs the test again in a process of its own, whose network namespace is new and for all of its goroutines, with the
-// loopback device up. It is true there. Where it is false that process has ended, and the test has nothing left to do:
+// Alone reruns the test in a child process with a new network namespace and the loopback device up. It returns true in
+// the child. In the parent it returns false after the child has exited:
 //
 //	if !linktest.Alone(t) {
 //		return
@@ -37,7 +37,7 @@ func Alone(t *testing.T) bool {
 	}
 	if err == nil && strings.Contains(string(out), "--- SKIP: "+t.Name()) {
 		before, _, _ := strings.Cut(string(out), "\n--- SKIP: "+t.Name())
-		_, reason, _ := strings.Cut(before[strings.LastIndex(before, "\n")+1:], ": ") // behind file and line
+		_, reason, _ := strings.Cut(before[strings.LastIndex(before, "\n")+1:], ": ") // after the file and line
 		t.Skip(reason)
 	}
 	if err != nil || !strings.Contains(string(out), "--- PASS: "+t.Name()) {

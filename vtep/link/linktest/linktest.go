@@ -22,16 +22,16 @@ import (
 	"github.com/overlayd/overlayd/vtep/link/netname"
 )
 
-// Patience is how long a test waits for what must come.
+// Patience is the timeout for an expected event.
 const Patience = 30 * time.Second
 
-// Await rests that long between two looks: at first the shorter time, then twice as long each time, up to the longer.
+// Await polls with exponential backoff between these intervals.
 const (
 	shortRest = time.Millisecond
 	longRest  = 20 * time.Millisecond
 )
 
-// Must ends the test at an error.
+// Must fails the test if any error is not nil.
 func Must(t testing.TB, errs ...error) {
 	t.Helper()
 	if err := errors.Join(errs...); err != nil {
@@ -39,7 +39,7 @@ func Must(t testing.TB, errs ...error) {
 	}
 }
 
-// Await waits until what is there.
+// Await polls a condition, and fails the test after Patience.
 func Await(t testing.TB, what string, is func() bool) {
 	t.Helper()
 	end := time.Now().Add(Patience)
@@ -51,7 +51,7 @@ func Await(t testing.TB, what string, is func() bool) {
 	}
 }
 
-// Lock gives the test its thread for itself, and takes that home at the end.
+// Lock locks the test to its thread, and restores the thread's network namespace on cleanup.
 func Lock(t testing.TB) {
 	t.Helper()
 	runtime.LockOSThread()
@@ -59,22 +59,23 @@ func Lock(t testing.TB) {
 	Must(t, err)
 	t.Cleanup(func() {
 		defer home.Close()
-		// A thread that cannot go home is not given back: it ends with the test.
+		// If that fails, the thread stays locked and exits with the test.
 		if err := netns.Set(home); err == nil {
 			runtime.UnlockOSThread()
 		}
 	})
 }
 
-// Enter moves the test to a new network namespace with its loopback device up. Threads that the runtime starts
-// meanwhile inherit nothing: they are cloned from one that never leaves home.
+// Enter moves the test to a new network namespace with its loopback device up. New runtime threads do not inherit it,
+// because they are cloned from a thread in the original namespace.
 func Enter(t testing.TB) {
 	t.Helper()
 	Lock(t)
 	New(t)
 }
 
-// New is Enter for a test that has its thread already. The namespace has no name and lasts until the test ends.
+// New is Enter for a test that is already locked to its thread. The namespace is anonymous and lasts until the test
+// ends.
 func New(t testing.TB) netns.NsHandle {
 	t.Helper()
 	ns, err := netns.New()
@@ -87,8 +88,8 @@ func New(t testing.TB) netns.NsHandle {
 	return ns
 }
 
-// Named makes a network namespace with a name in /run/netns that no other test has, and returns the name. The test,
-// which must have its thread for itself, stays where it is.
+// Named creates a network namespace with a unique name in /run/netns, and returns the name. The test must be locked to
+// its thread, and stays in its current namespace.
 func Named(t testing.TB, hint string) string {
 	t.Helper()
 	name := fmt.Sprintf("test-%08x-%s", rand.Uint32(), hint)
@@ -105,7 +106,7 @@ func Named(t testing.TB, hint string) string {
 	return name
 }
 
-// Delete takes the name away from a namespace, if it has one.
+// Delete removes a namespace's name, if it exists.
 func Delete(t testing.TB, name string) {
 	t.Helper()
 	unlock, err := netname.Lock()
@@ -114,7 +115,7 @@ func Delete(t testing.TB, name string) {
 	Must(t, netname.Clear(name))
 }
 
-// In calls f with the test in the namespace of that name, and takes it back where it was.
+// In calls f in the named namespace, and then restores the previous one.
 func In(t testing.TB, name string, f func()) {
 	t.Helper()
 	Return(t, func() {
@@ -126,10 +127,10 @@ func In(t testing.TB, name string, f func()) {
 	})
 }
 
-// Return calls f, which may move the test to other namespaces, and takes it back where it was.
+// Return calls f, which may switch namespaces, and then restores the previous one.
 func Return(t testing.TB, f func()) {
 	t.Helper()
-	runtime.LockOSThread() // a subtest has a goroutine of its own, which Lock of the test does not keep to its thread
+	runtime.LockOSThread() // a subtest runs on its own goroutine, which the parent's Lock does not cover
 	here, err := netns.Get()
 	Must(t, err)
 	defer func() {
@@ -137,14 +138,14 @@ func Return(t testing.TB, f func()) {
 		here.Close()
 		if err != nil {
 			t.Errorf("go back to the network namespace: %v", err)
-			return // and the thread ends with the test
+			return // the locked thread exits with the test
 		}
 		runtime.UnlockOSThread()
 	}()
 	f()
 }
 
-// Device finds a device of the namespace that the test is in.
+// Device looks up a device in the current namespace.
 func Device(t testing.TB, name string) netlink.Link {
 	t.Helper()
 	l, err := netlink.LinkByName(name)
@@ -161,11 +162,11 @@ func Carrier(t testing.TB, names ...string) {
 	}
 }
 
-// Devices returns the names of all devices of the namespace that the test is in.
+// Devices returns the device names of the current namespace.
 func Devices(t testing.TB) (names []string) {
 	t.Helper()
 	links, err := netlink.LinkList()
-	for errors.Is(err, netlink.ErrDumpInterrupted) { // something came or went meanwhile
+	for errors.Is(err, netlink.ErrDumpInterrupted) { // devices changed during the dump
 		links, err = netlink.LinkList()
 	}
 	Must(t, err)
@@ -175,13 +176,13 @@ func Devices(t testing.TB) (names []string) {
 	return names
 }
 
-// Setting sets a kernel variable of the namespace that the test is in, such as net/ipv4/ip_forward.
+// Setting sets a sysctl, such as net/ipv4/ip_forward, in the current namespace.
 func Setting(t testing.TB, name, value string) {
 	t.Helper()
 	Must(t, os.WriteFile("/proc/sys/"+name, []byte(value), 0))
 }
 
-// NFT has nft run a script in the namespace that the test is in, and returns what it prints.
+// NFT runs an nft script in the current namespace and returns its output.
 func NFT(t testing.TB, script string) string {
 	t.Helper()
 	Need(t, "nft")
@@ -194,7 +195,7 @@ func NFT(t testing.TB, script string) string {
 	return string(out)
 }
 
-// Believed returns the MTU that the kernel goes by towards an address, with what it was told by ICMP messages.
+// Believed returns the kernel's path MTU towards an address, including what it learned from ICMP.
 func Believed(t testing.TB, to netip.Addr) int {
 	t.Helper()
 	routes, err := netlink.RouteGet(to.AsSlice())
@@ -210,7 +211,7 @@ func Believed(t testing.TB, to netip.Addr) int {
 	return l.Attrs().MTU
 }
 
-// UDP opens a UDP socket in the namespace that the test is in.
+// UDP opens a UDP socket in the current namespace.
 func UDP(t testing.TB, a netip.AddrPort) *net.UDPConn {
 	t.Helper()
 	c, err := net.ListenUDP("udp", net.UDPAddrFromAddrPort(a))

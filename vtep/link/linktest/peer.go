@@ -13,8 +13,8 @@ import (
 // answerTime is how long Ask waits for a connection, and for an answer.
 const answerTime = time.Second
 
-// Serve answers TCP connections and datagrams to a port of the namespace that the test is in, whatever the address, until the test
-// ends: with the address that they come from.
+// Serve listens on a TCP and UDP port on all addresses of the current namespace until the test ends. It replies with
+// the client's address.
 func Serve(t testing.TB, port uint16) {
 	t.Helper()
 	l, err := net.ListenTCP("tcp", &net.TCPAddr{Port: int(port)})
@@ -26,7 +26,7 @@ func Serve(t testing.TB, port uint16) {
 			if err != nil {
 				return
 			}
-			_, _ = io.WriteString(c, plain(c.RemoteAddr())) // who asks says so if nothing arrives
+			_, _ = io.WriteString(c, plain(c.RemoteAddr())) // the client detects a failed write
 			c.Close()
 		}
 	}()
@@ -44,8 +44,8 @@ func Serve(t testing.TB, port uint16) {
 
 func plain(a net.Addr) string { return netip.MustParseAddrPort(a.String()).Addr().Unmap().String() }
 
-// Ask returns what a server like that of Serve answers to the namespace that the test is in by "tcp" or "udp", or "" if nothing comes
-// within a second.
+// Ask queries a Serve server over "tcp" or "udp" from the current namespace. It returns the reply, or "" after a
+// timeout of one second.
 func Ask(t testing.TB, protocol string, to netip.AddrPort) string {
 	t.Helper()
 	c, err := net.DialTimeout(protocol, to.String(), answerTime)

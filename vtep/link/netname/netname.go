@@ -17,13 +17,13 @@ import (
 	"github.com/overlayd/overlayd/internal/osthread"
 )
 
-// Dir is where the names are.
+// Dir is the directory of named network namespaces.
 const Dir = "/run/netns"
 
-// Lock keeps other processes from looking for names and making some until the returned function is called.
+// Lock takes an inter-process lock on Dir, for looking up and creating names.
 func Lock() (unlock func(), err error) {
 	if err := os.MkdirAll(Dir, 0o755); err != nil {
-		return nil, fmt.Errorf("make the folder of named network namespaces: %w", err)
+		return nil, fmt.Errorf("create the directory of named network namespaces: %w", err)
 	}
 	fd, err := unix.Open(Dir, unix.O_RDONLY|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
 	if err != nil {
@@ -39,8 +39,8 @@ func Lock() (unlock func(), err error) {
 	return func() { unix.Close(fd) }, nil
 }
 
-// Make makes a network namespace with a name, which must be new. The calling thread stays where it is. The devices of the
-// namespace, which are loopback and what some drivers add, are down.
+// Make creates a network namespace under an unused name, without entering it. Its loopback device, and any devices that
+// drivers add, are down.
 func Make(name string) error {
 	err := osthread.Disposable(func() error {
 		if err := unix.Unshare(unix.CLONE_NEWNET); err != nil {
@@ -67,7 +67,7 @@ func Make(name string) error {
 	return nil
 }
 
-// Set gives the network namespace that fd is open on a name. What is left under the name goes.
+// Set mounts the network namespace fd under a name, replacing any previous mount.
 func Set(fd int, name string) error {
 	target := filepath.Join(Dir, name)
 	return whereNamesLast(func() error {
@@ -89,7 +89,7 @@ func Set(fd int, name string) error {
 	})
 }
 
-// Clear takes a name away. It is no error if there is none. The namespace ends when nothing uses it any more.
+// Clear removes a name if it exists. The kernel frees the namespace when its last user is gone.
 func Clear(name string) error {
 	return whereNamesLast(func() error { return unmount(filepath.Join(Dir, name)) })
 }
@@ -105,10 +105,10 @@ func unmount(target string) error {
 	return nil
 }
 
-// shareNames makes mounts in /run/netns show in all mount namespaces, as `ip netns` does.
+// shareNames makes /run/netns a shared mount, as `ip netns` does.
 func shareNames() error {
 	err := unix.Mount("", Dir, "none", unix.MS_SHARED|unix.MS_REC, "")
-	if errors.Is(err, unix.EINVAL) { // it is no mount yet
+	if errors.Is(err, unix.EINVAL) { // not a mount point yet
 		if err = unix.Mount(Dir, Dir, "none", unix.MS_BIND|unix.MS_REC, ""); err == nil {
 			err = unix.Mount("", Dir, "none", unix.MS_SHARED|unix.MS_REC, "")
 		}
@@ -119,7 +119,7 @@ func shareNames() error {
 	return nil
 }
 
-// whereNamesLast calls f in the mount namespace in which names last.
+// whereNamesLast calls f in the mount namespace in which names persist.
 func whereNamesLast(f func() error) error {
 	_, ns, ok := lasting()
 	if !ok {
@@ -132,7 +132,7 @@ func whereNamesLast(f func() error) error {
 	defer unix.Close(fd)
 	moved := false
 	err = osthread.Disposable(func() error {
-		// A thread shares its root and working directory with all others, until it is told not to.
+		// setns requires a thread that does not share its root and working directory.
 		if unix.Unshare(unix.CLONE_FS) != nil || unix.Setns(fd, unix.CLONE_NEWNS) != nil {
 			return nil
 		}
@@ -145,18 +145,17 @@ func whereNamesLast(f func() error) error {
 	return err
 }
 
-// Elsewhere returns the root folder of a process that sees names which last, if those that this process sees might not be among
-// them.
+// Elsewhere returns the root directory of a process that sees the persistent names, if this process might not see them.
 func Elsewhere() (root string, ok bool) {
 	root, _, ok = lasting()
 	return root, ok
 }
 
-// lasting finds a process in a mount namespace that outlives this process, and other than ours. It returns paths
-// to its root and to that namespace; ok is false if there is none, or ours will do.
+// lasting finds another mount namespace that outlives this process, and returns paths to its root and to the namespace.
+// ok is false if there is none, or if the current one is sufficient.
 func lasting() (root, ns string, ok bool) {
 	if shared, _ := propagation("self"); shared {
-		return "", "", false // mounts reach the others from here
+		return "", "", false // mounts propagate from here
 	}
 	for pid := range processes() {
 		proc := "/proc/" + pid
@@ -172,7 +171,7 @@ func lasting() (root, ns string, ok bool) {
 	return "", "", false
 }
 
-// processes yields process 1, those that we descend from, from the first on, and then all others.
+// processes yields PID 1, then this process's ancestors from the oldest, then all other processes.
 func processes() iter.Seq[string] {
 	return func(yield func(pid string) bool) {
 		if !yield("1") {
@@ -199,7 +198,7 @@ func processes() iter.Seq[string] {
 	}
 }
 
-// parent returns the number of the parent of a process, or "".
+// parent returns the parent PID of a process, or "".
 func parent(pid string) string {
 	b, err := os.ReadFile("/proc/" + pid + "/status")
 	if err != nil {
@@ -213,8 +212,8 @@ func parent(pid string) string {
 	return ""
 }
 
-// propagation says of the mount that has /run/netns, as a process sees it, whether what is mounted there shows
-// elsewhere, and whether it shows what is mounted elsewhere (proc_pid_mountinfo(5)).
+// propagation reports whether the mount that contains /run/netns in a process is shared, and whether it is a slave
+// (proc_pid_mountinfo(5)).
 func propagation(pid string) (shared, follows bool) {
 	const pointField, optionalField = 4, 6
 	b, err := os.ReadFile("/proc/" + pid + "/mountinfo")
@@ -246,7 +245,7 @@ func propagation(pid string) (shared, follows bool) {
 	return shared, follows
 }
 
-// sameFile reports whether both paths lead to one file.
+// sameFile reports whether both paths refer to the same file.
 func sameFile(a, b string) bool {
 	var x, y unix.Stat_t
 	return unix.Stat(a, &x) == nil && unix.Stat(b, &y) == nil && x.Dev == y.Dev && x.Ino == y.Ino

@@ -16,7 +16,7 @@ import (
 
 const childVariable = "OVERLAYD_NETNAME_TEST"
 
-// On a host that has had no names yet, those that are made can be taken away, and nothing of them is left.
+// The first names on a host can be created and removed without leftovers.
 func TestFirstNames(t *testing.T) {
 	if os.Getenv(childVariable) == "" {
 		cmd := exec.Command("/proc/self/exe", "-test.run=^"+t.Name()+"$", "-test.v")
