@@ -304,13 +304,13 @@ func (v *VTEP) status(n *network, i *sandbox.Interface) Attached {
 	}
 	var missing error
 	if a.Published, missing = v.egress.Published(n.cfg.VNI, i.ID); missing != nil && !a.Gone {
-		a.Problem = phrases(a.Problem, missing.Error())
+		a.Problem = joinProblems(a.Problem, missing.Error())
 	}
 	return a
 }
 
-// phrases joins the non-empty strings with semicolons.
-func phrases(all ...string) string {
+// joinProblems joins the non-empty strings with semicolons.
+func joinProblems(all ...string) string {
 	return strings.Join(slices.DeleteFunc(all, func(s string) bool { return s == "" }), "; ")
 }
 

@@ -31,7 +31,7 @@ var ErrKeyIndex = keys.ErrIndex
 type KeyStatus = keys.Status
 
 // Keys returns the state of the keys for all peers of encrypted networks, sorted by address.
-func (v *VTEP) Keys() []KeyStatus { return v.keys.Status(v.sealedPartners()) }
+func (v *VTEP) Keys() []KeyStatus { return v.keys.Status(v.encryptedPeers()) }
 
 // OnKeysWanted makes the VTEP call f with the peers of encrypted networks that need a sending key: there is none, it is
 // due (after 120 seconds with traffic, or 256 GiB), or the peer does not know it. f is called at once for a new peer,
@@ -42,7 +42,7 @@ func (v *VTEP) OnKeysWanted(f func(peers []netip.Addr)) { v.keys.OnWanted(f) }
 // k. k must be fresh, or replays would be accepted. Older keys of the peer are accepted until 30 seconds after the
 // first datagram under a newer one. The error wraps ErrKeyIndex if the index is taken.
 func (v *VTEP) OpenWith(peer netip.Addr, k seal.Key) error {
-	id, err := v.keyPartner(peer)
+	id, err := v.keyPeerID(peer)
 	if err == nil {
 		err = v.keys.Open(id, peer, k, time.Now())
 	}
@@ -54,7 +54,7 @@ func (v *VTEP) OpenWith(peer netip.Addr, k seal.Key) error {
 
 // SealWith replaces the sending key for peer. k must be fresh: the previous key is refused, because its nonces would repeat.
 func (v *VTEP) SealWith(peer netip.Addr, k seal.Key) error {
-	id, err := v.keyPartner(peer)
+	id, err := v.keyPeerID(peer)
 	if err == nil {
 		err = v.keys.Seal(id, peer, k, time.Now())
 	}
@@ -72,16 +72,16 @@ func (v *VTEP) ForgetKeys(peer netip.Addr) {
 	v.syncWorkers()
 }
 
-// keyPartner returns the ID of a remote VTEP, which need not be a member of any network yet.
-func (v *VTEP) keyPartner(peer netip.Addr) (fdb.VTEPID, error) {
+// keyPeerID returns the ID of a remote VTEP, which need not be a member of any network yet.
+func (v *VTEP) keyPeerID(peer netip.Addr) (fdb.VTEPID, error) {
 	if err := unicast(peer); err != nil {
 		return 0, err
 	}
 	return v.peers.Add(peer), nil
 }
 
-// sealedPartners returns the peers of all encrypted networks.
-func (v *VTEP) sealedPartners() []netip.Addr {
+// encryptedPeers returns the peers of all encrypted networks.
+func (v *VTEP) encryptedPeers() []netip.Addr {
 	v.mu.RLock()
 	defer v.mu.RUnlock()
 	var all []netip.Addr
@@ -97,24 +97,24 @@ func (v *VTEP) sealedPartners() []netip.Addr {
 // unknownKey notifies a sender that this host lacks the key for its datagrams. The notice needs path probes. Without
 // them the sender rekeys when its key is 120 seconds old.
 func (in *socketReader) unknownKey(k *forward.UnknownKey) {
-	if in.mayTell(k.From) {
+	if in.mayNotify(k.From) {
 		in.w.v.prober.Rekey(in.local, k.From, k.Index)
 	}
 }
 
 // replayedKey notifies a sender that some of its encrypted datagrams were replayed.
 func (in *socketReader) replayedKey(k *forward.ReplayedKey) {
-	if in.mayTell(k.From) {
+	if in.mayNotify(k.From) {
 		in.w.v.prober.Replayed(in.local, k.From, k.Key.Index(), uint32(k.Key.Seen()))
 	}
 }
 
-// mayTell limits key notices to one per second and address, because the source address can be spoofed.
-func (in *socketReader) mayTell(to netip.Addr) bool {
+// mayNotify limits key notices to one per second and address, because the source address can be spoofed.
+func (in *socketReader) mayNotify(to netip.Addr) bool {
 	at, second := to.As16()[15], in.w.v.now()/1e9+1
-	if in.w.v.prober == nil || in.told[at] == second {
+	if in.w.v.prober == nil || in.notified[at] == second {
 		return false
 	}
-	in.told[at] = second
+	in.notified[at] = second
 	return true
 }

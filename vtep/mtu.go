@@ -32,7 +32,7 @@ func (v *VTEP) applyMTU(n *network) error {
 	}
 	if old != 0 && !old.CarriesIPv6() && m.CarriesIPv6() {
 		// The kernel disabled IPv6 on the device at the low MTU. It enables it again, but without the addresses.
-		if err := n.giveAddresses("", m); err != nil {
+		if err := n.assignAddresses("", m); err != nil {
 			return err
 		}
 	}

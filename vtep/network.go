@@ -64,7 +64,7 @@ type network struct {
 	lost     atomic.Bool               // another program deleted the TAP
 	refused  sync.Once                 // logs the first frame that the TAP rejects
 	stations stations.Table
-	healed   atomic.Uint64
+	repairs  atomic.Uint64
 	fast     *hooks.Network
 
 	sandbox  *sandbox.Sandbox // nil: the TAP is an interface of the host
@@ -301,7 +301,7 @@ func (v *VTEP) up(n *network, at string) error {
 	if err := link.SetTxQueueLen(n.cfg.Device, queueLength); err != nil {
 		return &HostError{at + "device", err}
 	}
-	if err := n.giveAddresses(at, n.fwd.MTU()); err != nil {
+	if err := n.assignAddresses(at, n.fwd.MTU()); err != nil {
 		return err
 	}
 	if err := link.SetUp(n.cfg.Device); err != nil {
@@ -310,9 +310,9 @@ func (v *VTEP) up(n *network, at string) error {
 	return nil
 }
 
-// giveAddresses assigns the TAP's addresses. It skips IPv6 addresses if the MTU m is too small for IPv6, because the
+// assignAddresses assigns the TAP's addresses. It skips IPv6 addresses if the MTU m is too small for IPv6, because the
 // kernel would reject them. applyMTU adds them when the MTU grows.
-func (n *network) giveAddresses(at string, m mtu.OverlayMTU) error {
+func (n *network) assignAddresses(at string, m mtu.OverlayMTU) error {
 	for i, p := range n.cfg.Addresses {
 		if p.Addr().Is6() && !m.CarriesIPv6() {
 			continue

@@ -106,7 +106,7 @@ func (v *VTEP) reconcileOnce(ctx context.Context, now time.Time, force bool) (re
 			err = errors.Join(err, fmt.Errorf("network %s: %w", n.cfg.Name, failed))
 		}
 		if k := entries + len(settings); k > 0 {
-			n.healed.Add(uint64(k))
+			n.repairs.Add(uint64(k))
 			repairs += k
 			v.log.Warn("repaired settings that something else had changed", "network", n.cfg.Name, "entries", entries, "settings", strings.Join(settings, ", "))
 		}

@@ -35,7 +35,7 @@ func (v *VTEP) Run(ctx context.Context) (err error) {
 		for range changes { // until the goroutine of Watch has ended
 		}
 	}()
-	v.keys.Restore(v.sealedPartners(), v.peers.ID)
+	v.keys.Restore(v.encryptedPeers(), v.peers.ID)
 	paused := map[*network]*openedTAP{}
 	workers, err := v.startWorkers(g, paused)
 	defer func() { err = errors.Join(err, v.endWorkers(workers)) }()
@@ -66,7 +66,7 @@ func (v *VTEP) Run(ctx context.Context) (err error) {
 	}
 	g.Go(func() error { v.reconcile(ctx); return nil })
 	g.Go(func() error { v.announcer(ctx); return nil })
-	g.Go(func() error { v.keys.Run(ctx, v.sealedPartners); return nil })
+	g.Go(func() error { v.keys.Run(ctx, v.encryptedPeers); return nil })
 	g.Go(func() error {
 		if v.hooks.Run(ctx); !v.cfg.Store.Restarting() {
 			emptyQueues(workers)

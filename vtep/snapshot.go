@@ -53,7 +53,7 @@ func (v *VTEP) Networks() []NetworkStatus {
 			MTU: n.fwd.MTU(), MTUDerived: n.cfg.MTU == 0, MSS: n.cfg.MSS,
 			Addresses: slices.Clone(n.cfg.Addresses), Gateways: slices.Clone(n.cfg.Gateways),
 			Learning: n.cfg.Learning, AllowNested: n.cfg.AllowNested, Isolate: n.cfg.Isolate, Sealed: n.cfg.Sealed,
-			FDBEntries: n.fwd.FDB.Len(), Healed: n.healed.Load(),
+			FDBEntries: n.fwd.FDB.Len(), Healed: n.repairs.Load(),
 			Counters: countersOf(n.fwd.Counters),
 			Pairs:    n.fast.Tables.Pairs(), FastOut: trafficOf(fastOut), FastIn: trafficOf(fastIn),
 		}
@@ -63,14 +63,14 @@ func (v *VTEP) Networks() []NetworkStatus {
 		v.mu.RLock()
 		s.Peers = slices.Clone(n.peers)
 		v.mu.RUnlock()
-		s.Attachments, s.Problem = len(n.sandbox.All()), phrases(v.health.Text(cannotRepair, n.cfg.Name), n.sandbox.Troubles())
+		s.Attachments, s.Problem = len(n.sandbox.All()), joinProblems(v.health.Text(cannotRepair, n.cfg.Name), n.sandbox.Troubles())
 		if n.sandbox.Gateway() != nil {
 			s.Attachments-- // the gateway interface is not a container
 		}
 		if n.sandbox != nil {
 			s.Sandbox = n.sandbox.Name()
 		} else {
-			s.Problem = phrases(append([]string{s.Problem}, v.bridgeObstacles(n)...)...)
+			s.Problem = joinProblems(append([]string{s.Problem}, v.bridgeObstacles(n)...)...)
 		}
 		// A TAP's TX drops are frames that overflowed its queue to userspace.
 		_ = n.in(func() error {

@@ -118,7 +118,7 @@ func (w *worker) halt() {
 func (w *worker) run() error {
 	defer close(w.done)
 	defer w.end()
-	preferred := w.prefer()
+	preferred := w.raisePriority()
 	for {
 		ready, woken, err := w.set.Wait(w.moved >= w.bulk)
 		if err != nil {
@@ -149,9 +149,9 @@ func (w *worker) run() error {
 	}
 }
 
-// prefer raises the worker's scheduling priority if the feature is on, and reports success. The worker is then locked
+// raisePriority raises the worker's scheduling priority if the feature is on, and reports success. The worker is then locked
 // to its thread, which exits with it.
-func (w *worker) prefer() bool {
+func (w *worker) raisePriority() bool {
 	if !w.v.features.on(FeaturePrecedence) {
 		return false
 	}
@@ -399,7 +399,7 @@ type socketReader struct {
 	local    netip.Addr
 	receiver *underlay.Receiver
 	ingress  *forward.Ingress
-	told     [256]int64 // second of the last key notice, from 1; indexed by the last byte of the host's address
+	notified [256]int64 // second of the last key notice, from 1; indexed by the last byte of the host's address
 }
 
 func (w *worker) newSocketReader(e *underlay.Endpoint, i int) *socketReader {

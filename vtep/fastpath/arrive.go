@@ -124,25 +124,25 @@ func (t *Table) unwrapping(f family) *program {
 	p.store(eth, header.EthernetLen)
 	p.count(t.counters.m)
 	p.toGRO()
-	p.deliver(t.floods)
-	p.spoilt(t.counters.m)
+	p.deliver(t.bursts)
+	p.dropLost(t.counters.m)
 
 	p.At("slow")
 	p.Add(
 		asm.LoadMem(asm.R1, ctx, skbLen, asm.Word),
 		asm.Sub.Imm(asm.R1, int32(vxlan-outerAt)),
-		asm.AddAtomic.Mem(door, asm.R1, asm.DWord, gateSlow),
+		asm.AddAtomic.Mem(gateReg, asm.R1, asm.DWord, gateSlow),
 	)
 	p.At("pass")
-	p.Add(asm.Mov.Imm(asm.R0, next), asm.Return())
+	p.Add(asm.Mov.Imm(asm.R0, tcxNext), asm.Return())
 	return p
 }
 
-// deliver ends the program by redirecting a decapsulated packet to the entry's TAP or transit veth. floods may be nil
+// deliver ends the program by redirecting a decapsulated packet to the entry's TAP or transit veth. bursts may be nil
 // for TCP.
-func (p *program) deliver(floods *ebpf.Map) {
-	if floods != nil {
-		p.flood(floods)
+func (p *program) deliver(bursts *ebpf.Map) {
+	if bursts != nil {
+		p.reportBurst(bursts)
 	}
 	p.Add(
 		asm.LoadMem(asm.R1, entry, valueRelay, asm.Word),
@@ -209,12 +209,12 @@ func (p *program) outerAddr(f family, front, last, from int16) {
 	}
 }
 
-// flood reports a UDP burst to userspace: at packet floodRun, and then every floodEvery packets.
-func (p *program) flood(floods *ebpf.Map) {
+// reportBurst reports a UDP burst to userspace: at packet reportFirst, and then every reportEvery packets.
+func (p *program) reportBurst(bursts *ebpf.Map) {
 	p.Get(asm.R1, protoAt, asm.DWord)
 	p.Add(asm.JNE.Imm(asm.R1, int32(header.ProtoUDP), "told"))
-	p.succession()
-	p.Add(asm.And.Imm(asm.R2, floodEvery-1), asm.JNE.Imm(asm.R2, floodRun, "told"))
+	p.countBurst()
+	p.Add(asm.And.Imm(asm.R2, reportEvery-1), asm.JNE.Imm(asm.R2, reportFirst, "told"))
 	// Reuse the stack space of the parsed headers. The key follows it, which completes the event.
 	p.Set(keyAt-4, 0, asm.Word)
 	p.Read(0, l4At, header.EthernetLen+header.IPv6Len+header.UDPLen, "short")
@@ -223,10 +223,10 @@ func (p *program) flood(floods *ebpf.Map) {
 	p.Read(0, l4At, header.EthernetLen+header.IPv4MinLen+header.UDPLen, "told")
 	p.At("tell")
 	p.Add(
-		asm.LoadMapPtr(asm.R1, floods.FD()),
+		asm.LoadMapPtr(asm.R1, bursts.FD()),
 		asm.Mov.Reg(asm.R2, asm.RFP),
 		asm.Add.Imm(asm.R2, l4At),
-		asm.Mov.Imm(asm.R3, int32(unsafe.Sizeof(flood{}))),
+		asm.Mov.Imm(asm.R3, int32(unsafe.Sizeof(burstEvent{}))),
 		asm.Mov.Imm(asm.R4, 0),
 		asm.FnRingbufOutput.Call(),
 	)

@@ -81,7 +81,7 @@ type Ports struct{ prog *ebpf.Program }
 // LoadPorts loads the port program for the sandbox of TAP tapID. relay is the index of the transit veth in that
 // sandbox.
 func (t *Table) LoadPorts(tapID uint32, relay int) (*Ports, error) {
-	prog, err := t.boarding(tapID, relay).Load(portName)
+	prog, err := t.portProgram(tapID, relay).Load(portName)
 	if err != nil {
 		return nil, err
 	}

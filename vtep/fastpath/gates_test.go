@@ -108,7 +108,7 @@ func TestSettle(t *testing.T) {
 		if !r.Settle() {
 			t.Errorf("%s: open although there was news", name)
 		}
-		if got := way.run(way.packet, 0); got.verdict != next {
+		if got := way.run(way.packet, 0); got.verdict != tcxNext {
 			t.Errorf("%s: verdict %d before the gate is open", name, got.verdict)
 		}
 		if !r.Settle() {
@@ -126,7 +126,7 @@ func TestSettle(t *testing.T) {
 	}
 	// Userspace has handled a packet that the program never counted.
 	r.LeftDone(hash)
-	if got := r.leaves(s.frame, 0); got.verdict != next {
+	if got := r.leaves(s.frame, 0); got.verdict != tcxNext {
 		t.Errorf("verdict %d", got.verdict)
 	}
 	r.LeftDone(hash)
@@ -187,9 +187,9 @@ func TestBurst(t *testing.T) {
 			count        uint64
 		}{
 			{"the run is short", 0, burstGap, burstRun - 2, redirected, burstRun - 1},
-			{"the run is long enough", 0, burstGap, burstRun - 1, next, burstRun},
-			{"the run goes on", 0, burstGap, burstRun + 5, next, burstRun + 6},
-			{"a gap in a long run", burstGap, burstEnd, burstRun, next, burstRun},
+			{"the run is long enough", 0, burstGap, burstRun - 1, tcxNext, burstRun},
+			{"the run goes on", 0, burstGap, burstRun + 5, tcxNext, burstRun + 6},
+			{"a gap in a long run", burstGap, burstEnd, burstRun, tcxNext, burstRun},
 			{"a gap in a short run", burstGap, burstEnd, burstRun - 1, redirected, burstRun - 1},
 			{"a pause", burstEnd, time.Hour, burstRun + 5, redirected, 0},
 		} {
@@ -204,7 +204,7 @@ func TestBurst(t *testing.T) {
 			r.again(append(s.frame[:len(s.frame):len(s.frame)], 0), 1)
 			r.again(s.frame, 2*burstRun)
 			atomic.StoreUint64(&g.done, atomic.LoadUint64(&g.slow))
-			return r.again(s.frame, 1) == next
+			return r.again(s.frame, 1) == tcxNext
 		})
 		atomic.StoreUint64(&g.done, atomic.LoadUint64(&g.slow))
 		time.Sleep(burstEnd) // at least

@@ -71,7 +71,7 @@ func (t *Table) AttachJoined(index int) (*Hook, error) {
 	p.store(keyAt, macsLen)
 	p.Add(asm.Mov.Reg(asm.R1, ctx), asm.Mov.Imm(asm.R2, pktHost), asm.FnSkbChangeType.Call())
 	p.deliver(nil)
-	p.spoilt(t.counters.m)
+	p.dropLost(t.counters.m)
 	return attach(p, "overlayd_joined", index, ebpf.AttachTCXIngress)
 }
 
@@ -87,12 +87,12 @@ func (p *program) chooseGRO(devices *ebpf.Map, eth int16) {
 	p.Put(indexAt, asm.R1, asm.Word)
 	p.Lookup(devices, indexAt, "chosen")
 	p.Add(
-		asm.LoadMem(asm.R2, door, gateSingles, asm.DWord),
+		asm.LoadMem(asm.R2, gateReg, gateSingles, asm.DWord),
 		asm.JEq.Imm(asm.R2, groNever, "chosen"),
 		asm.LoadMem(asm.R1, ctx, skbGSOSize, asm.Word),
 		asm.JEq.Imm(asm.R1, 0, "single"),
 		asm.Mov.Imm(asm.R1, groNever),
-		asm.StoreMem(door, gateSingles, asm.R1, asm.DWord),
+		asm.StoreMem(gateReg, gateSingles, asm.R1, asm.DWord),
 		asm.JEq.Imm(asm.R2, groAfter, "slow"), // the queue empties meanwhile
 		asm.Ja.Label("chosen"),
 	)
@@ -102,7 +102,7 @@ func (p *program) chooseGRO(devices *ebpf.Map, eth int16) {
 	p.Add(
 		asm.JLT.Imm(asm.R1, groSegment, "chosen"),
 		asm.Add.Imm(asm.R2, 1),
-		asm.StoreMem(door, gateSingles, asm.R2, asm.DWord),
+		asm.StoreMem(gateReg, gateSingles, asm.R2, asm.DWord),
 		asm.Ja.Label("chosen"),
 	)
 	p.At("bulk")

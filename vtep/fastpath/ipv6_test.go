@@ -69,7 +69,7 @@ func TestArrivesOtherwiseOverIPv6(t *testing.T) {
 		b := carry6(frame, there6, here6, 0)
 		b[at] ^= 0x10
 		got := r.arrives(b, 0)
-		if got.verdict != next || same(got.packet, b) != nil || (len(got.slow) == 1) != counted {
+		if got.verdict != tcxNext || same(got.packet, b) != nil || (len(got.slow) == 1) != counted {
 			t.Errorf("byte %d: verdict %d, counted %v", at, got.verdict, got.slow)
 		}
 		if counted {

@@ -189,8 +189,8 @@ const (
 	gateSingles = int16(unsafe.Offsetof(gate{}.singles))
 )
 
-// flood is the ring buffer event that reports an incoming UDP burst.
-type flood struct {
+// burstEvent is the ring buffer event that reports an incoming UDP burst.
+type burstEvent struct {
 	Head [l3At - l4At + keyAt - l3At]byte // start of the frame; valid up to the end of the UDP header
 	Pair ArriveKey
 }

@@ -18,11 +18,11 @@ const (
 // entry's underlay device or, in a sandbox, to the transit veth with index relay.
 func (t *Table) leaving(tapID uint32, relay int) *program { return t.wrapping(tapID, relay, false) }
 
-// boarding builds the ingress program for container ports. It works like leaving, but does not count at the gates,
+// portProgram builds the ingress program for container ports. It works like leaving, but does not count at the gates,
 // because the packets that it passes are counted at the TAP.
-func (t *Table) boarding(tapID uint32, relay int) *program { return t.wrapping(tapID, relay, true) }
+func (t *Table) portProgram(tapID uint32, relay int) *program { return t.wrapping(tapID, relay, true) }
 
-// wrapping implements leaving and, if port is set, boarding.
+// wrapping implements leaving and, if port is set, portProgram.
 func (t *Table) wrapping(tapID uint32, relay int, port bool) *program {
 	const eth, from = keyAt + 4, keyAt + 20
 	slow := "slow"
@@ -49,7 +49,7 @@ func (t *Table) wrapping(tapID uint32, relay int, port bool) *program {
 		asm.JNE.Reg(asm.R1, asm.R2, slow),
 	)
 	if port {
-		p.invited(slow)
+		p.ifTrainsRequested(slow)
 	} else {
 		p.burst()
 	}
@@ -86,14 +86,14 @@ func (t *Table) wrapping(tapID uint32, relay int, port bool) *program {
 			asm.Return(),
 		)
 	}
-	p.spoilt(t.counters.m)
+	p.dropLost(t.counters.m)
 
 	if !port {
 		p.At("slow")
-		p.Add(asm.Mov.Imm(asm.R1, 1), asm.AddAtomic.Mem(door, asm.R1, asm.DWord, gateSlow))
+		p.Add(asm.Mov.Imm(asm.R1, 1), asm.AddAtomic.Mem(gateReg, asm.R1, asm.DWord, gateSlow))
 	}
 	p.At("pass")
-	p.Add(asm.Mov.Imm(asm.R0, next), asm.Return())
+	p.Add(asm.Mov.Imm(asm.R0, tcxNext), asm.Return())
 	return p
 }
 
@@ -102,38 +102,38 @@ func (t *Table) wrapping(tapID uint32, relay int, port bool) *program {
 func (p *program) burst() {
 	p.Get(asm.R1, protoAt, asm.DWord)
 	p.Add(asm.JNE.Imm(asm.R1, int32(header.ProtoUDP), "steady"))
-	p.succession()
+	p.countBurst()
 	p.Add(
 		asm.JLT.Imm(asm.R2, burstRun, "steady"),
-		asm.LoadMem(asm.R1, door, gateTrains, asm.DWord),
+		asm.LoadMem(asm.R1, gateReg, gateTrains, asm.DWord),
 		asm.JGT.Reg(asm.R1, asm.R3, "slow"),
 	)
 	p.At("steady")
 }
 
-// invited jumps to fail for UDP whose receiver has requested trains, so that burst counts each packet once, at the TAP.
-func (p *program) invited(fail string) {
+// ifTrainsRequested jumps to fail for UDP whose receiver has requested trains, so that burst counts each packet once, at the TAP.
+func (p *program) ifTrainsRequested(fail string) {
 	p.Get(asm.R1, protoAt, asm.DWord)
 	p.Add(
 		asm.JNE.Imm(asm.R1, int32(header.ProtoUDP), "uninvited"),
-		asm.LoadMem(asm.R1, door, gateTrains, asm.DWord),
+		asm.LoadMem(asm.R1, gateReg, gateTrains, asm.DWord),
 		asm.JEq.Imm(asm.R1, 0, "uninvited"),
 		asm.FnKtimeGetNs.Call(),
-		asm.LoadMem(asm.R1, door, gateTrains, asm.DWord),
+		asm.LoadMem(asm.R1, gateReg, gateTrains, asm.DWord),
 		asm.JGT.Reg(asm.R1, asm.R0, fail),
 	)
 	p.At("uninvited")
 }
 
-// succession updates the gate's burst length. It leaves the length in R2 and the time in R3.
-func (p *program) succession() {
+// countBurst updates the gate's burst length. It leaves the length in R2 and the time in R3.
+func (p *program) countBurst() {
 	p.Add(
 		asm.FnKtimeGetNs.Call(),
 		asm.Mov.Reg(asm.R3, asm.R0),
-		asm.LoadMem(asm.R1, door, gateLast, asm.DWord),
-		asm.StoreMem(door, gateLast, asm.R0, asm.DWord),
+		asm.LoadMem(asm.R1, gateReg, gateLast, asm.DWord),
+		asm.StoreMem(gateReg, gateLast, asm.R0, asm.DWord),
 		asm.Sub.Reg(asm.R0, asm.R1),
-		asm.LoadMem(asm.R2, door, gateRun, asm.DWord),
+		asm.LoadMem(asm.R2, gateReg, gateRun, asm.DWord),
 		asm.JLT.Imm(asm.R0, burstGap, "quick"),
 		asm.JLT.Imm(asm.R0, burstEnd, "judge"),
 		asm.Mov.Imm(asm.R2, -1),
@@ -141,7 +141,7 @@ func (p *program) succession() {
 	p.At("quick")
 	p.Add(
 		asm.Add.Imm(asm.R2, 1),
-		asm.StoreMem(door, gateRun, asm.R2, asm.DWord),
+		asm.StoreMem(gateReg, gateRun, asm.R2, asm.DWord),
 	)
 	p.At("judge")
 }
@@ -266,7 +266,7 @@ func uplink() *program {
 	p.GetBE(asm.R1, indexAt, asm.Word)
 	p.sendOut()
 	p.At("gone")
-	p.Add(asm.Mov.Imm(asm.R0, shoot), asm.Return())
+	p.Add(asm.Mov.Imm(asm.R0, tcxDrop), asm.Return())
 	return p
 }
 

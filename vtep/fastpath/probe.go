@@ -80,7 +80,7 @@ func probeDecapUDP() int32 {
 	p.room(-encapLen, fixedGSO|decapUDP, "refused")
 	p.Add(asm.Mov.Imm(asm.R0, redirected), asm.Return())
 	p.At("refused")
-	p.Add(asm.Mov.Imm(asm.R0, next), asm.Return())
+	p.Add(asm.Mov.Imm(asm.R0, tcxNext), asm.Return())
 	if _, err := try(p, "overlayd_probe", append(echo(), make([]byte, encapLen)...), -encapLen); err != nil {
 		return 0
 	}

@@ -14,8 +14,8 @@ import (
 const (
 	skbLen, skbPktType, skbMark, skbProtocol, skbVLAN, skbDevice, skbGSOSize = 0, 4, 8, 16, 20, 40, 176
 
-	next  = -1 // TCX_NEXT: continue with the next program, then the stack
-	shoot = 2  // TCX_DROP
+	tcxNext = -1 // TCX_NEXT: continue with the next program, then the stack
+	tcxDrop = 2  // TCX_DROP
 
 	pktHost = 0 // PACKET_HOST: for this host
 
@@ -37,10 +37,10 @@ const (
 
 // Registers that keep their values across calls.
 const (
-	ctx   = asm.R6
-	hash  = asm.R7
-	door  = asm.R8 // the flow's gate
-	entry = asm.R9 // value of the pair's entry
+	ctx     = asm.R6
+	hash    = asm.R7
+	gateReg = asm.R8 // the flow's gate
+	entry   = asm.R9 // value of the pair's entry
 )
 
 // Stack offsets from the frame pointer. Every offset is naturally aligned.
@@ -104,14 +104,14 @@ func (p *program) gate(m *ebpf.Map, fail string) {
 	)
 	p.Put(indexAt, asm.R1, asm.Word)
 	p.Lookup(m, indexAt, fail)
-	p.Add(asm.Mov.Reg(door, asm.R0))
+	p.Add(asm.Mov.Reg(gateReg, asm.R0))
 }
 
 // open jumps to fail while the gate has packets on the slow path.
 func (p *program) open(fail string) {
 	p.Add(
-		asm.LoadMem(asm.R1, door, gateSlow, asm.DWord),
-		asm.LoadMem(asm.R2, door, gateDone, asm.DWord),
+		asm.LoadMem(asm.R1, gateReg, gateSlow, asm.DWord),
+		asm.LoadMem(asm.R2, gateReg, gateDone, asm.DWord),
 		asm.JNE.Reg(asm.R1, asm.R2, fail),
 	)
 }
@@ -316,12 +316,12 @@ func (p *program) count(m *ebpf.Map) {
 	p.At("counted")
 }
 
-// spoilt emits the label "lost", which counts and drops a packet that was modified but cannot be forwarded.
-func (p *program) spoilt(counters *ebpf.Map) {
+// dropLost emits the label "lost", which counts and drops a packet that was modified but cannot be forwarded.
+func (p *program) dropLost(counters *ebpf.Map) {
 	p.At("lost")
 	p.counter(counters, "gone")
 	p.Get(asm.R1, framesAt, asm.DWord)
 	p.Add(asm.AddAtomic.Mem(asm.R0, asm.R1, asm.DWord, counterLost))
 	p.At("gone")
-	p.Add(asm.Mov.Imm(asm.R0, shoot), asm.Return())
+	p.Add(asm.Mov.Imm(asm.R0, tcxDrop), asm.Return())
 }

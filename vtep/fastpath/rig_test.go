@@ -104,7 +104,7 @@ func (r *rig) arrives(packet []byte, gsoSize int) outcome {
 	return r.run(r.unwrap, packet, gsoSize, &r.arriveGates, &r.arrived)
 }
 
-func (r *rig) run(prog *ebpf.Program, packet []byte, gsoSize int, g *gateways, was *[gates]uint64) outcome {
+func (r *rig) run(prog *ebpf.Program, packet []byte, gsoSize int, g *gateArray, was *[gates]uint64) outcome {
 	r.t.Helper()
 	skb := make([]byte, 192) // struct __sk_buff
 	binary.NativeEndian.PutUint32(skb[skbGSOSize:], uint32(gsoSize))
@@ -117,7 +117,7 @@ func (r *rig) run(prog *ebpf.Program, packet []byte, gsoSize int, g *gateways, w
 }
 
 // news returns the increase of the gate counters since the last call.
-func news(g *gateways, was *[gates]uint64) map[uint32]uint64 {
+func news(g *gateArray, was *[gates]uint64) map[uint32]uint64 {
 	m := map[uint32]uint64{}
 	for i := range g.all {
 		if n := atomic.LoadUint64(&g.all[i].slow); n != was[i] {
@@ -128,7 +128,7 @@ func news(g *gateways, was *[gates]uint64) map[uint32]uint64 {
 }
 
 // closed returns the number of a gate that is closed, if there is one.
-func closed(g *gateways) (int, bool) {
+func closed(g *gateArray) (int, bool) {
 	for i := range g.all {
 		if atomic.LoadUint64(&g.all[i].slow) != atomic.LoadUint64(&g.all[i].done) {
 			return i, true
@@ -139,7 +139,7 @@ func closed(g *gateways) (int, bool) {
 
 // reopen opens all gates and resets their burst state.
 func (r *rig) reopen() {
-	for _, g := range []*gateways{&r.leaveGates, &r.arriveGates} {
+	for _, g := range []*gateArray{&r.leaveGates, &r.arriveGates} {
 		for i := range g.all {
 			atomic.StoreUint64(&g.all[i].done, atomic.LoadUint64(&g.all[i].slow))
 			atomic.StoreUint64(&g.all[i].run, 0)
@@ -247,8 +247,8 @@ func same(got, want []byte) error {
 
 // untouched fails the test unless the packet was left to userspace as it was, and counted there as count says.
 func (o *outcome) untouched(packet []byte, slow map[uint32]uint64) error {
-	if o.verdict != next {
-		return fmt.Errorf("verdict %d, want %d", o.verdict, next)
+	if o.verdict != tcxNext {
+		return fmt.Errorf("verdict %d, want %d", o.verdict, tcxNext)
 	}
 	if err := same(o.packet, packet); err != nil {
 		return fmt.Errorf("changed: %w", err)

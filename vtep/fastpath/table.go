@@ -30,10 +30,10 @@ type Table struct {
 	bySlot      *ebpf.Map // Slot -> arriveValue; a value stays until its slot is used again
 	gro         *ebpf.Map // index of an underlay device -> index of the GRO device
 	locals      *ebpf.Map // our underlay addresses
-	leaveGates  gateways
-	arriveGates gateways
-	floods      *ebpf.Map       // a ring buffer of flood
-	floodReader *ringbuf.Reader // of floods
+	leaveGates  gateArray
+	arriveGates gateArray
+	bursts      *ebpf.Map       // a ring buffer of burstEvent
+	burstReader *ringbuf.Reader // of bursts
 	counters    memory[counter] // maxSlots for the first core, then as many for the second, and so on
 	spare       []Slot          // unused counter slots
 	lastTAPID   atomic.Uint32
@@ -123,11 +123,11 @@ func (t *Table) open() error {
 	t.arriveGates.m = shared("overlayd_agates", unsafe.Sizeof(gate{}), gates)
 	counters := maxSlots << bits.Len(uint(min(runtime.NumCPU(), maxCores)-1))
 	t.counters.m = shared("overlayd_counts", unsafe.Sizeof(counter{}), uint32(counters))
-	t.floods = newMap("overlayd_floods", ebpf.RingBuf, 0, 0, floodBytes, 0)
+	t.bursts = newMap("overlayd_floods", ebpf.RingBuf, 0, 0, ringBytes, 0)
 	if err != nil {
 		return fmt.Errorf("making a BPF map, which needs CAP_BPF: %w", err)
 	}
-	if t.floodReader, err = ringbuf.NewReader(t.floods); err != nil {
+	if t.burstReader, err = ringbuf.NewReader(t.bursts); err != nil {
 		return fmt.Errorf("mapping the memory of a BPF ring buffer: %w", err)
 	}
 	if err := errors.Join(t.leaveGates.open(gates), t.arriveGates.open(gates), t.counters.open(counters)); err != nil {
@@ -142,10 +142,10 @@ func (t *Table) open() error {
 // Close frees the table. It must not be in use, and no program may be attached.
 func (t *Table) Close() error {
 	errs := []error{t.leaveGates.close(), t.arriveGates.close(), t.counters.close()}
-	if t.floodReader != nil {
-		errs = append(errs, t.floodReader.Close())
+	if t.burstReader != nil {
+		errs = append(errs, t.burstReader.Close())
 	}
-	for _, m := range []*ebpf.Map{t.leave, t.arrive, t.bySlot, t.gro, t.locals, t.floods} {
+	for _, m := range []*ebpf.Map{t.leave, t.arrive, t.bySlot, t.gro, t.locals, t.bursts} {
 		errs = append(errs, m.Close())
 	}
 	return errors.Join(errs...)
@@ -328,8 +328,8 @@ func (m *memory[T]) close() (err error) {
 	return err
 }
 
-// gateways are the gates of one direction.
-type gateways struct {
+// gateArray are the gates of one direction.
+type gateArray struct {
 	memory[gate]
 	seen [gates]uint64 // gate.slow at the last check
 	lag  [gates]uint64 // unhandled part of seen
@@ -340,7 +340,7 @@ type gateways struct {
 // varies.
 const steady = 3
 
-func (g *gateways) settle() (closed bool) {
+func (g *gateArray) settle() (closed bool) {
 	for i := range g.all {
 		done, slow := atomic.LoadUint64(&g.all[i].done), atomic.LoadUint64(&g.all[i].slow)
 		lag := slow - done

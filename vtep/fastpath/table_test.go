@@ -69,7 +69,7 @@ func TestChange(t *testing.T) {
 	r := newRig(t)
 	s := plain(frametest.Opts{Payload: 10})[0]
 	slot := r.keep(s.frame, s.from, way(), Limit{})
-	if got := r.leaves(s.frame, 0); got.verdict != next {
+	if got := r.leaves(s.frame, 0); got.verdict != tcxNext {
 		t.Errorf("verdict %d", got.verdict)
 	}
 	r.reopen()
@@ -130,7 +130,7 @@ func TestOpenLeavesNothing(t *testing.T) {
 	if table.leave.Iterate().Next(&leave, &value) || table.arrive.Iterate().Next(&arrive, &value) || table.locals.Iterate().Next(&local, &value) {
 		t.Error("there are entries or addresses")
 	}
-	for name, g := range map[string]*gateways{"leaving": &table.leaveGates, "arriving": &table.arriveGates} {
+	for name, g := range map[string]*gateArray{"leaving": &table.leaveGates, "arriving": &table.arriveGates} {
 		if n, is := closed(g); is {
 			t.Errorf("%s: gate %d is closed", name, n)
 		}

@@ -17,11 +17,11 @@ import (
 )
 
 const (
-	// A burst is reported to userspace at packet floodRun, and then every floodEvery packets.
-	floodRun   = 256
-	floodEvery = 16384 // a power of two
-	// floodBytes is the size of the ring buffer: a power of two and a multiple of the page size.
-	floodBytes = 64 << 10
+	// A burst is reported to userspace at packet reportFirst, and then every reportEvery packets.
+	reportFirst = 256
+	reportEvery = 16384 // a power of two
+	// ringBytes is the size of the ring buffer: a power of two and a multiple of the page size.
+	ringBytes = 64 << 10
 	// TrainsLast is the lifetime of a train request.
 	TrainsLast = 10 * time.Second
 )
@@ -37,35 +37,35 @@ type Flood struct {
 
 // Watch calls f for each UDP burst, and repeatedly during a long one, until ctx ends.
 func (t *Table) Watch(ctx context.Context, f func(*Flood)) error {
-	stop := context.AfterFunc(ctx, func() { _ = t.floodReader.Flush() }) // fails only if the reader is closed
+	stop := context.AfterFunc(ctx, func() { _ = t.burstReader.Flush() }) // fails only if the reader is closed
 	defer stop()
 	var r ringbuf.Record
 	for {
-		err := t.floodReader.ReadInto(&r)
+		err := t.burstReader.ReadInto(&r)
 		switch {
 		case errors.Is(err, ringbuf.ErrFlushed):
 			return nil
 		case err != nil:
 			return fmt.Errorf("reading a BPF ring buffer: %w", err)
 		}
-		if one, ok := t.flood(r.RawSample); ok {
+		if one, ok := t.decodeBurst(r.RawSample); ok {
 			f(&one)
 		}
 	}
 }
 
-// flood decodes a ring buffer event.
-func (t *Table) flood(b []byte) (f Flood, ok bool) {
-	var told flood
-	if n, err := binary.Decode(b, binary.NativeEndian, &told); err != nil || n != len(b) {
+// decodeBurst decodes a ring buffer event.
+func (t *Table) decodeBurst(b []byte) (f Flood, ok bool) {
+	var event burstEvent
+	if n, err := binary.Decode(b, binary.NativeEndian, &event); err != nil || n != len(b) {
 		return f, false
 	}
-	key := &told.Pair
-	hash, ok := t.inner(told.Head[:], &key.Ethernet, &key.From)
+	key := &event.Pair
+	hash, ok := t.inner(event.Head[:], &key.Ethernet, &key.From)
 	if !ok {
 		return f, false
 	}
-	ip := told.Head[header.EthernetLen:]
+	ip := event.Head[header.EthernetLen:]
 	to, ports := netip.AddrFrom16([16]byte(ip[24:40])), header.UDP(ip[header.IPv6Len:])
 	if isIPv4(&key.Ethernet) {
 		to, ports = netip.AddrFrom4([4]byte(ip[16:20])), header.UDP(ip[header.IPv4MinLen:])

@@ -18,11 +18,11 @@ import (
 func TestWatch(t *testing.T) {
 	r := newRig(t)
 	ctx, end := context.WithCancel(t.Context())
-	told, ended := make(chan Flood, 1), make(chan error)
+	event, ended := make(chan Flood, 1), make(chan error)
 	go func() {
 		ended <- r.Watch(ctx, func(f *Flood) {
 			select {
-			case told <- *f:
+			case event <- *f:
 			default: // one is enough
 			}
 		})
@@ -45,17 +45,17 @@ func TestWatch(t *testing.T) {
 					return atomic.LoadUint64(&g.last)-last < burstGap
 				})
 				select {
-				case f = <-told:
+				case f = <-event:
 					return f, true
 				case <-time.After(20 * time.Millisecond):
 					return f, false
 				}
 			}
-			if f, ok := next(floodRun - 1); ok {
+			if f, ok := next(reportFirst - 1); ok {
 				t.Errorf("%s: told too early: %+v", s.name, f)
 			}
 			isUDP := s.name == "UDP, IPv4" || s.name == "UDP, IPv6"
-			f, ok := next(floodRun)
+			f, ok := next(reportFirst)
 			if ok != isUDP {
 				t.Errorf("%s with %d bytes: told: %v", s.name, payload, ok)
 			}

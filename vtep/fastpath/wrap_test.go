@@ -305,7 +305,7 @@ func TestSuperframeCounts(t *testing.T) {
 		b := carry(s.frame)
 		got = r.arrives(b, 1000)
 		bytes := uint64(len(b) - header.EthernetLen - header.IPv4MinLen - header.UDPLen)
-		if slow := slices.Collect(maps.Values(got.slow)); got.verdict != next || !slices.Equal(slow, []uint64{bytes}) {
+		if slow := slices.Collect(maps.Values(got.slow)); got.verdict != tcxNext || !slices.Equal(slow, []uint64{bytes}) {
 			t.Errorf("%s: arriving: verdict %d, counted %v, want %d", s.name, got.verdict, slow, bytes)
 		}
 	}

@@ -43,13 +43,13 @@ type Host struct {
 	table  *hostrules.Table
 	health *health.Tracker
 
-	mu        sync.Mutex
-	untracked []netip.Addr      // the addresses that the rules for VXLAN name
-	port      uint16            // and their port
-	last      map[string]uint64 // loss counters at the last check, by kind; nil before the first
-	lost      map[string]loss   // the latest loss of each kind
-	docker    string            // the bridge of ClampDocker
-	twins     []twin            // as of the last check
+	mu         sync.Mutex
+	untracked  []netip.Addr      // the addresses that the rules for VXLAN name
+	port       uint16            // and their port
+	last       map[string]uint64 // loss counters at the last check, by kind; nil before the first
+	lost       map[string]loss   // the latest loss of each kind
+	docker     string            // the bridge of ClampDocker
+	duplicates []duplicate       // as of the last check
 }
 
 type loss struct {

@@ -144,8 +144,8 @@ func (h *Host) problems(now *counts) map[string]Finding {
 			}
 		}
 	}
-	if len(h.twins) > 0 {
-		out[shared] = h.twins[0].finding()
+	if len(h.duplicates) > 0 {
+		out[shared] = h.duplicates[0].finding()
 	}
 	for kind, l := range h.lost {
 		if time.Since(l.at) > recent {

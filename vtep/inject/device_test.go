@@ -117,8 +117,8 @@ func TestLate(t *testing.T) {
 	if err == nil {
 		must(t, d.Close())
 	}
-	if !errors.Is(err, errLate) {
-		t.Errorf("error %v, want %v", err, errLate)
+	if !errors.Is(err, errRPS) {
+		t.Errorf("error %v, want %v", err, errRPS)
 	}
 }
 

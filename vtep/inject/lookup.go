@@ -17,8 +17,8 @@ const (
 	attrNexthop = 30                                           // RTA_NH_ID (include/uapi/linux/rtnetlink.h)
 )
 
-// question is a route lookup request.
-type question struct {
+// routeQuery is a route lookup request.
+type routeQuery struct {
 	local, peer netip.Addr
 	// port is the destination port of a datagram. With 0 the kernel routes as for packets that a BPF program
 	// redirects: by addresses, protocol and device alone.
@@ -28,8 +28,8 @@ type question struct {
 	entry bool
 }
 
-// answer is the result of a route lookup.
-type answer struct {
+// routeReply is the result of a route lookup.
+type routeReply struct {
 	kind    uint8  // unix.RTN_UNICAST and so on
 	device  int    // 0 if not reported
 	gateway string // raw attribute; "" = on-link
@@ -38,8 +38,8 @@ type answer struct {
 	nexthop uint32
 }
 
-// ask asks the kernel for a route.
-func ask(q question) (answer, error) {
+// queryRoute asks the kernel for a route.
+func queryRoute(q routeQuery) (routeReply, error) {
 	family, bits := uint8(unix.AF_INET6), uint8(128)
 	if q.peer.Is4() {
 		family, bits = unix.AF_INET, 32
@@ -66,13 +66,13 @@ func ask(q question) (answer, error) {
 		err = unix.ENETUNREACH
 	}
 	if err != nil {
-		return answer{}, err
+		return routeReply{}, err
 	}
 	attrs, err := nl.ParseRouteAttr(replies[0][unix.SizeofRtMsg:])
 	if err != nil {
-		return answer{}, err
+		return routeReply{}, err
 	}
-	a := answer{kind: nl.DeserializeRtMsg(replies[0]).Type}
+	a := routeReply{kind: nl.DeserializeRtMsg(replies[0]).Type}
 	for _, at := range attrs {
 		switch at.Attr.Type &^ attrFlags {
 		case unix.RTA_OIF:
@@ -118,19 +118,19 @@ func isGroup(id uint32) (bool, error) {
 
 // route returns how datagrams from local to peer leave the host. The error says why they need a socket: the route has
 // no single next hop, or depends on something that the kernel does not know of a redirected packet.
-func route(local, peer netip.Addr, port uint16) (answer, error) {
-	q := question{local: local, peer: peer, port: port, entry: true}
+func route(local, peer netip.Addr, port uint16) (routeReply, error) {
+	q := routeQuery{local: local, peer: peer, port: port, entry: true}
 	if zone := peer.Zone(); zone != "" {
 		i, err := net.InterfaceByName(zone)
 		if err != nil {
-			return answer{}, fmt.Errorf("finding the route to %v: %w", peer, err)
+			return routeReply{}, fmt.Errorf("finding the route to %v: %w", peer, err)
 		}
 		q.device = i.Index
 	}
-	fail := func(err error) (answer, error) {
-		return answer{}, fmt.Errorf("finding the route from %v to %v: %w", local, peer, err)
+	fail := func(err error) (routeReply, error) {
+		return routeReply{}, fmt.Errorf("finding the route from %v to %v: %w", local, peer, err)
 	}
-	entry, err := ask(q)
+	entry, err := queryRoute(q)
 	if err != nil {
 		return fail(err)
 	}
@@ -141,20 +141,20 @@ func route(local, peer netip.Addr, port uint16) (answer, error) {
 	}
 	switch {
 	case entry.several:
-		return answer{}, fmt.Errorf("the route to %v has several paths, but a flow must keep to one", peer)
+		return routeReply{}, fmt.Errorf("the route to %v has several paths, but a flow must keep to one", peer)
 	case entry.kind != unix.RTN_UNICAST:
-		return answer{}, fmt.Errorf("the route to %v does not lead to another host", peer)
+		return routeReply{}, fmt.Errorf("the route to %v does not lead to another host", peer)
 	}
 	q.entry = false
-	sent, err := ask(q)
+	sent, err := queryRoute(q)
 	if err != nil {
 		return fail(err)
 	}
 	if sent.device == 0 {
-		return answer{}, fmt.Errorf("the kernel does not report the device for packets to %v", peer)
+		return routeReply{}, fmt.Errorf("the kernel does not report the device for packets to %v", peer)
 	}
 	q.port, q.device = 0, sent.device
-	redirected, err := ask(q)
+	redirected, err := queryRoute(q)
 	switch {
 	case err != nil:
 		return fail(err)

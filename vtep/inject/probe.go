@@ -30,7 +30,7 @@ const (
 // hexadecimal. It exists since Linux 6.3.
 const defaultRPS = "/proc/sys/net/core/rps_default_mask"
 
-var errLate = errors.New("RPS is on for new interfaces (net.core.rps_default_mask), " +
+var errRPS = errors.New("RPS is on for new interfaces (net.core.rps_default_mask), " +
 	"so injected packets and socket sends could be reordered")
 
 // synchronous checks that the kernel processes packets within the write. A timing test would be unreliable, because
@@ -44,7 +44,7 @@ func synchronous() error {
 		return fmt.Errorf("checking whether RPS is on for new interfaces: %w", err)
 	}
 	if strings.Trim(string(mask), "0,\n") != "" {
-		return errLate
+		return errRPS
 	}
 	return nil
 }

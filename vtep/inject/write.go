@@ -28,7 +28,7 @@ func (w *Writer) Write(p *Path, source uint16, tos uint8, offload *header.Virtio
 	if len(datagram) > p.MaxDatagram() {
 		return unix.EMSGSIZE
 	}
-	if !sound(datagram, offload) {
+	if !validSuperframe(datagram, offload) {
 		return unix.EINVAL
 	}
 	o := *offload
@@ -50,9 +50,9 @@ func (w *Writer) Write(p *Path, source uint16, tos uint8, offload *header.Virtio
 	return errno
 }
 
-// sound reports whether datagram matches o: a VXLAN header, an untagged Ethernet header, and a TCP superframe of
+// validSuperframe reports whether datagram matches o: a VXLAN header, an untagged Ethernet header, and a TCP superframe of
 // several segments, with consistent lengths and no IP options or extension headers.
-func sound(datagram []byte, o *header.VirtioNet) bool {
+func validSuperframe(datagram []byte, o *header.VirtioNet) bool {
 	if o.Flags&header.VirtioFlagNeedsCsum == 0 || o.CsumOffset != header.TCPChecksumOffset || int(o.InnerNetwork) != innerL3 ||
 		len(datagram) < innerL3+header.IPv4MinLen+header.TCPMinLen {
 		return false

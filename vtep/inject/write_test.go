@@ -247,7 +247,7 @@ func FuzzSound(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, d []byte, flags, typ uint8, hlen, size, start, offset, network uint16) {
 		o := header.VirtioNet{Flags: flags, GSOType: typ, HdrLen: hlen, GSOSize: size, CsumStart: start, CsumOffset: offset, InnerNetwork: network}
-		if !sound(d, &o) {
+		if !validSuperframe(d, &o) {
 			return
 		}
 		if int(start)+int(offset)+2 > len(d) || int(hlen) >= len(d) || int(hlen)+int(size) >= len(d) {

@@ -81,9 +81,9 @@ func (s *Sandbox) Repair(want Layout) (repaired []string, err error) {
 // maxInterrupted limits the attempts at an interrupted netlink dump.
 const maxInterrupted = 10
 
-// whole retries a netlink dump until it is not interrupted. An incomplete dump would make existing devices look
+// retryDump retries a netlink dump until it is not interrupted. An incomplete dump would make existing devices look
 // missing.
-func whole[T any](list func() ([]T, error)) (out []T, err error) {
+func retryDump[T any](list func() ([]T, error)) (out []T, err error) {
 	for range maxInterrupted {
 		if out, err = list(); !errors.Is(err, netlink.ErrDumpInterrupted) {
 			break
@@ -94,10 +94,10 @@ func whole[T any](list func() ([]T, error)) (out []T, err error) {
 
 // repair is a Repair in progress, in the namespace of the sandbox.
 type repair struct {
-	br   int  // index of the bridge
-	look bool // dry run: done lists the repairs that are needed
-	done []string
-	err  error // the first error; later steps are still tried
+	br     int  // index of the bridge
+	dryRun bool // dry run: done lists the repairs that are needed
+	done   []string
+	err    error // the first error; later steps are still tried
 }
 
 // do calls f and records the repair, unless the state is already correct.
@@ -105,7 +105,7 @@ func (r *repair) do(is bool, what string, f func() error) {
 	if is {
 		return
 	}
-	if !r.look {
+	if !r.dryRun {
 		if err := f(); err != nil {
 			r.fail(err)
 			return
@@ -160,7 +160,7 @@ func (r *repair) addresses(l netlink.Link, want Bridge) {
 			continue
 		}
 		if a.Is6() {
-			if err := setting("net/ipv6/conf/"+SandboxBridge+"/disable_ipv6", "0"); err != nil {
+			if err := setSysctl("net/ipv6/conf/"+SandboxBridge+"/disable_ipv6", "0"); err != nil {
 				r.fail(err)
 				continue
 			}
@@ -173,7 +173,7 @@ func (r *repair) addresses(l netlink.Link, want Bridge) {
 			if err != nil {
 				return err
 			}
-			if err := netlink.RouteReplace(&netlink.Route{LinkIndex: l.Attrs().Index, Dst: everything(a), Scope: netlink.SCOPE_LINK}); err != nil {
+			if err := netlink.RouteReplace(&netlink.Route{LinkIndex: l.Attrs().Index, Dst: defaultPrefix(a), Scope: netlink.SCOPE_LINK}); err != nil {
 				return fmt.Errorf("device %q: add an on-link default route: %w", SandboxBridge, err)
 			}
 			return nil
@@ -203,8 +203,8 @@ func isDefault(r *netlink.Route) bool {
 	return ones == 0 && r.Dst.IP.IsUnspecified()
 }
 
-// everything returns the default prefix for the family of a.
-func everything(a netip.Addr) *net.IPNet { return netOf(netip.PrefixFrom(a, 0).Masked()) }
+// defaultPrefix returns the default prefix for the family of a.
+func defaultPrefix(a netip.Addr) *net.IPNet { return netOf(netip.PrefixFrom(a, 0).Masked()) }
 
 func (r *repair) port(l netlink.Link, want Port, further []addr.MAC) {
 	a := l.Attrs()
@@ -226,14 +226,14 @@ func (r *repair) port(l netlink.Link, want Port, further []addr.MAC) {
 	r.do(a.RawFlags&unix.IFF_UP != 0, want.Device+" being up", func() error { return SetUp(want.Device) })
 	if !want.MAC.IsZero() {
 		for _, mac := range append([]addr.MAC{want.MAC}, further...) {
-			r.station(l, mac)
+			r.fdbEntry(l, mac)
 		}
 	}
 }
 
-// station adds a sticky FDB entry, which a frame from another port cannot move. It queries the single entry, because a
+// fdbEntry adds a sticky FDB entry, which a frame from another port cannot move. It queries the single entry, because a
 // dump walks the whole FDB for each port.
-func (r *repair) station(l netlink.Link, mac addr.MAC) {
+func (r *repair) fdbEntry(l netlink.Link, mac addr.MAC) {
 	device, is := l.Attrs().Name, false
 	get := nl.NewNetlinkRequest(unix.RTM_GETNEIGH, 0)
 	get.AddData(&netlink.Ndmsg{Family: unix.AF_BRIDGE, Index: uint32(l.Attrs().Index), Flags: netlink.NTF_MASTER})
@@ -271,12 +271,12 @@ func addBridge() error {
 
 // RestoreSysctls reapplies the sandbox's sysctls. A module that is loaded later, such as br_netfilter, adds sysctls
 // with its own defaults. Repair skips this step, because the kernel searches all network namespaces for each file.
-func (s *Sandbox) RestoreSysctls() error { return s.Do(quieten) }
+func (s *Sandbox) RestoreSysctls() error { return s.Do(setSandboxSysctls) }
 
-// quieten restricts the thread's network namespace to bridging. It turns off bridge netfilter, IP forwarding and IPv6
+// setSandboxSysctls restricts the thread's network namespace to bridging. It turns off bridge netfilter, IP forwarding and IPv6
 // autoconfiguration.
-func quieten() error {
-	return settings("", []variable{
+func setSandboxSysctls() error {
+	return setSysctls("", []sysctlValue{
 		{"net/bridge/bridge-nf-call-iptables", "0"},
 		{"net/bridge/bridge-nf-call-ip6tables", "0"},
 		{"net/bridge/bridge-nf-call-arptables", "0"},
@@ -293,15 +293,15 @@ func quieten() error {
 	}...)
 }
 
-// variable is a sysctl below net/, with its desired value. %s in the name stands for a device.
-type variable struct{ name, value string }
+// sysctlValue is a sysctl below net/, with its desired value. %s in the name stands for a device.
+type sysctlValue struct{ name, value string }
 
-// setting sets a sysctl of the thread's network namespace. It ignores one that does not exist.
-func setting(name, value string) error { return settings("", variable{name, value}) }
+// setSysctl sets a sysctl of the thread's network namespace. It ignores one that does not exist.
+func setSysctl(name, value string) error { return setSysctls("", sysctlValue{name, value}) }
 
-// settings sets several sysctls. Consecutive ones share an open directory such as net/ipv6, because the kernel resolves
+// setSysctls sets several sysctls. Consecutive ones share an open directory such as net/ipv6, because the kernel resolves
 // that name against the entries of all network namespaces.
-func settings(device string, all ...variable) error {
+func setSysctls(device string, all ...sysctlValue) error {
 	var root *os.Root
 	for _, v := range all {
 		name := strings.Replace(v.name, "%s", device, 1)

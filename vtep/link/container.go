@@ -37,10 +37,10 @@ func configure(index int, v Veth, up bool, out *Connected) error {
 	}
 	r.setMTU(l, v)
 	if v.Router {
-		r.fail(prepareRouter(l, v.ID))
+		r.fail(prepareGateway(l, v.ID))
 	}
 	if v.Proxy {
-		r.fail(settings(out.Interface, proxySettings...))
+		r.fail(setSysctls(out.Interface, proxySettings...))
 	}
 	switch {
 	case l.Attrs().MasterIndex != 0 && !out.Made:
@@ -57,7 +57,7 @@ func configure(index int, v Veth, up bool, out *Connected) error {
 }
 
 // proxySettings turn on proxy ARP for the containers that the host reaches through other interfaces.
-var proxySettings = []variable{
+var proxySettings = []sysctlValue{
 	{"net/ipv4/conf/%s/forwarding", "1"}, // proxy ARP requires forwarding
 	{"net/ipv4/conf/%s/proxy_arp", "1"},
 	{"net/ipv4/conf/%s/arp_announce", "2"}, // other hosts know only its address on the network
@@ -110,7 +110,7 @@ func (r *repair) identify(l netlink.Link, v Veth, out *Connected) {
 		r.onLink(l, to, l.Attrs().Index, v.MTU, routes)
 	}
 	if v.Apart {
-		r.apart(l, v)
+		r.routeBySource(l, v)
 	}
 	if r.err == nil {
 		out.Lowered, r.err = fitRoutes(l, v.MTU, v.Lowered)
@@ -122,8 +122,8 @@ func (r *repair) ownAddresses(l netlink.Link, v Veth, made bool) {
 	name := l.Attrs().Name
 	conf := "net/ipv6/conf/" + name + "/"
 	// overlayd sets the routes. The link-local address follows from the MAC, as other hosts expect.
-	r.fail(settings("", variable{conf + "accept_ra", "0"}, variable{conf + "addr_gen_mode", "0"}))
-	have, err := whole(func() ([]netlink.Addr, error) { return addressesOf(l) })
+	r.fail(setSysctls("", sysctlValue{conf + "accept_ra", "0"}, sysctlValue{conf + "addr_gen_mode", "0"}))
+	have, err := retryDump(func() ([]netlink.Addr, error) { return addressesOf(l) })
 	if err == nil && !made && slices.ContainsFunc(v.Addresses, func(p netip.Prefix) bool { return !hasAddress(have, l, p) }) {
 		have, err = listAddresses(nil)
 	}
@@ -136,7 +136,7 @@ func (r *repair) ownAddresses(l netlink.Link, v Veth, made bool) {
 			continue
 		}
 		if p.Addr().Is6() { // a container that was started without IPv6 has it turned off
-			r.fail(setting(conf+"disable_ipv6", "0"))
+			r.fail(setSysctl(conf+"disable_ipv6", "0"))
 		}
 		// The container may have moved the address to another device, such as a macvlan on top.
 		r.do(hasAddress(have, l, p) || !made && hasElsewhere(have, l, p.Addr()), addressOf(p, name), func() error { return AddAddress(name, p) })
@@ -177,7 +177,7 @@ func (r *repair) subnet(l netlink.Link, p netip.Prefix, size int, routes []netli
 		return
 	}
 	name := l.Attrs().Name
-	r.do(leadsTo(routes, p.Masked()), fmt.Sprintf("route to %v by %s", p.Masked(), name), func() error {
+	r.do(hasRouteTo(routes, p.Masked()), fmt.Sprintf("route to %v by %s", p.Masked(), name), func() error {
 		route := &netlink.Route{LinkIndex: l.Attrs().Index, Dst: netOf(p.Masked()), Protocol: unix.RTPROT_KERNEL}
 		if p.Addr().Is4() {
 			route.Scope, route.Src = netlink.SCOPE_LINK, p.Addr().AsSlice()
@@ -197,8 +197,8 @@ func netOf(p netip.Prefix) *net.IPNet {
 	return &net.IPNet{IP: p.Addr().AsSlice(), Mask: net.CIDRMask(p.Bits(), p.Addr().BitLen())}
 }
 
-// leadsTo reports whether one of the routes has exactly the destination p.
-func leadsTo(routes []netlink.Route, p netip.Prefix) bool {
+// hasRouteTo reports whether one of the routes has exactly the destination p.
+func hasRouteTo(routes []netlink.Route, p netip.Prefix) bool {
 	return slices.ContainsFunc(routes, func(r netlink.Route) bool {
 		key, ok := keyOf(&r)
 		return ok && key.dst == p
@@ -212,7 +212,7 @@ func (r *repair) onLink(l netlink.Link, to netip.Addr, metric, size int, routes 
 		return
 	}
 	p := netip.PrefixFrom(to, to.BitLen())
-	r.do(leadsTo(routes, p), fmt.Sprintf("route to %v by %s", to, l.Attrs().Name), func() error {
+	r.do(hasRouteTo(routes, p), fmt.Sprintf("route to %v by %s", to, l.Attrs().Name), func() error {
 		err := netlink.RouteReplace(&netlink.Route{
 			LinkIndex: l.Attrs().Index, Scope: netlink.SCOPE_LINK, Priority: metric, Dst: netOf(p),
 		})

@@ -12,9 +12,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// routeOrigin is the route protocol number of overlayd's default routes, shown as "proto" by `ip route`. It only has to
+// routeProtocol is the route protocol number of overlayd's default routes, shown as "proto" by `ip route`. It only has to
 // differ from those of routing daemons.
-const routeOrigin = 111
+const routeProtocol = 111
 
 // The metrics of these routes are above those that `ip route add default` gets: 0 for IPv4 and 1024 for IPv6. So that
 // command works in a container, and its route wins.
@@ -35,7 +35,7 @@ func (r *repair) defaultRoutes(l netlink.Link, v Veth, gateways []netip.Addr, ro
 			metric = deadEndMetric
 		}
 		i := slices.IndexFunc(routes, func(x netlink.Route) bool {
-			return isDefault(&x) && x.Protocol == routeOrigin && x.Gw.Equal(g.AsSlice())
+			return isDefault(&x) && x.Protocol == routeProtocol && x.Gw.Equal(g.AsSlice())
 		})
 		if i >= 0 && routes[i].Priority != metric {
 			r.fail(changeMetric(l, g, &routes[i], metric))
@@ -50,7 +50,7 @@ func dropFormerRoutes(l netlink.Link, v Veth, routes []netlink.Route) error {
 		r := &routes[i]
 		g, ok := netip.AddrFromSlice(r.Gw)
 		g = g.Unmap()
-		if !ok || !isDefault(r) || slices.Contains(v.Gateways, g) || r.Protocol != routeOrigin && !slices.Contains(v.Former, g) {
+		if !ok || !isDefault(r) || slices.Contains(v.Gateways, g) || r.Protocol != routeProtocol && !slices.Contains(v.Former, g) {
 			continue
 		}
 		if err := removeDefaultRoute(l, r); err != nil {
@@ -76,7 +76,7 @@ func (r *repair) gateway(l netlink.Link, g netip.Addr, metric int, added bool, o
 		r.fail(err)
 		return
 	}
-	missing := d == nil || d.Protocol == routeOrigin && d.Priority > metric
+	missing := d == nil || d.Protocol == routeProtocol && d.Priority > metric
 	if !missing && (d.LinkIndex != l.Attrs().Index || !d.Gw.Equal(g.AsSlice())) {
 		out.Elsewhere = append(out.Elsewhere, g)
 		if !added {
@@ -87,7 +87,7 @@ func (r *repair) gateway(l netlink.Link, g netip.Addr, metric int, added bool, o
 }
 
 func addDefaultRoute(l netlink.Link, g netip.Addr, metric int) error {
-	err := netlink.RouteAdd(&netlink.Route{LinkIndex: l.Attrs().Index, Dst: everything(g), Gw: g.AsSlice(), Protocol: routeOrigin, Priority: metric})
+	err := netlink.RouteAdd(&netlink.Route{LinkIndex: l.Attrs().Index, Dst: defaultPrefix(g), Gw: g.AsSlice(), Protocol: routeProtocol, Priority: metric})
 	if err != nil {
 		return fmt.Errorf("device %q: add a default route via %v: %w", l.Attrs().Name, g, err)
 	}

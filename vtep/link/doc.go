@@ -10,11 +10,11 @@
 // Where to look:
 //
 //   - the host's side: device.go, route.go, watch.go, station.go (TAPs), owner.go, reserve.go (published ports),
-//     forwarding.go, router.go (gateway interfaces)
+//     forwarding.go, gateway.go (gateway interfaces)
 //   - sandboxes: sandbox.go, bridge.go, relay.go, sandbox_watch.go
 //   - containers: veth.go and container.go (addresses, MTU, routes), handover.go (interfaces that a container runtime
-//     moves), defaultroute.go, apart.go, routesize.go, observer.go
-//   - for operators: inspect.go, filtered.go, overlap.go, uplink.go, overhear.go
+//     moves), defaultroute.go, sourcerouting.go, routesize.go, observer.go
+//   - for operators: inspect.go, filtered.go, overlap.go, uplink.go, packetsocket.go
 //
 // The package uses rtnetlink and /proc, on Linux. A function acts in the network namespace of the calling thread. The
 // methods of Namespace and Sandbox act in theirs, OpenRelay in both, and Watch stays in the one in which it was

@@ -121,7 +121,7 @@ func Survivors(host uint64, known map[string]bool) ([]Survivor, error) {
 func (s *Sandbox) survivors(vni addr.VNI, known map[string]bool) (out []Survivor, err error) {
 	in := map[int][]string{} // by the nsid of the container's namespace in the sandbox
 	err = s.Do(func() error {
-		links, err := whole(netlink.LinkList)
+		links, err := retryDump(netlink.LinkList)
 		if err != nil {
 			return fmt.Errorf("list the devices of sandbox %s: %w", s.name, err)
 		}

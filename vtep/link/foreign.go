@@ -22,7 +22,7 @@ func (n *Namespace) ForeignUplinks() (names []string, err error) {
 	defer host.Close()
 	var parents []int
 	err = n.Do(func() error {
-		routes, err := whole(func() ([]netlink.Route, error) { return netlink.RouteList(nil, netlink.FAMILY_ALL) })
+		routes, err := retryDump(func() ([]netlink.Route, error) { return netlink.RouteList(nil, netlink.FAMILY_ALL) })
 		if err != nil {
 			return err
 		}

@@ -61,7 +61,7 @@ func ReturnForwarding() (err error) {
 		}
 		const redirects = "net/ipv4/conf/all/accept_redirects" // ip_forward=0 turns it on, also on a host that had it off
 		before := sysctl(redirects)
-		err = errors.Join(err, setting(all, "0"), setting(redirects, before))
+		err = errors.Join(err, setSysctl(all, "0"), setSysctl(redirects, before))
 	}
 	return err
 }
@@ -79,21 +79,21 @@ func startForwarding(six, borrow bool) (changed bool, err error) {
 	}
 	for _, d := range devices {
 		if name := conf + "/" + d.Name() + "/accept_ra"; six && d.Name() != "all" && sysctl(name) == "1" {
-			if err := setting(name, "2"); err != nil {
+			if err := setSysctl(name, "2"); err != nil {
 				return false, err
 			}
 		}
 	}
 	// In IPv4 the setting of one device is enough to forward what arrives there.
 	routes := !six && slices.ContainsFunc(devices, func(d os.DirEntry) bool { return sysctl(conf+"/"+d.Name()+"/forwarding") == "1" })
-	if !borrow || routes || setting(all, borrowed) != nil { // a kernel may accept only 0 and 1
-		if err := setting(all, "1"); err != nil {
+	if !borrow || routes || setSysctl(all, borrowed) != nil { // a kernel may accept only 0 and 1
+		if err := setSysctl(all, "1"); err != nil {
 			return false, err
 		}
 	}
 	relays, err := filepath.Glob("/proc/sys/" + conf + "/" + relayPrefix + "*")
 	for _, r := range relays {
-		err = errors.Join(err, setting(conf+"/"+filepath.Base(r)+"/forwarding", "0"))
+		err = errors.Join(err, setSysctl(conf+"/"+filepath.Base(r)+"/forwarding", "0"))
 	}
 	return true, err
 }

@@ -125,7 +125,7 @@ func (r *repair) given(l netlink.Link, v Veth, out *Connected) {
 		extra.onLink(l, to, toolMetric+a.Index, v.MTU, routes)
 	}
 	r.fail(extra.err)
-	lacks := repair{look: !v.Again}
+	lacks := repair{dryRun: !v.Again}
 	for _, p := range v.Given.Addresses {
 		if !carries(v.MTU, p.Addr()) || hasElsewhere(have, l, p.Addr()) {
 			continue
@@ -157,7 +157,7 @@ func (r *repair) given(l netlink.Link, v Veth, out *Connected) {
 		}
 	}
 	r.fail(lacks.err)
-	if out.Lacks = lacks.look && len(lacks.done) > 0; !out.Lacks {
+	if out.Lacks = lacks.dryRun && len(lacks.done) > 0; !out.Lacks {
 		r.done = append(r.done, lacks.done...)
 	}
 }

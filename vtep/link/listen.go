@@ -20,7 +20,7 @@ func (s *Sandbox) Listen(port uint16) (net.PacketConn, net.Listener, error) {
 	at := ":" + strconv.Itoa(int(port))
 	err := s.Do(func() (err error) {
 		// Allow low ports without CAP_NET_BIND_SERVICE. That is safe, because only overlayd uses the sandbox.
-		if err := setting("net/ipv4/ip_unprivileged_port_start", "0"); err != nil {
+		if err := setSysctl("net/ipv4/ip_unprivileged_port_start", "0"); err != nil {
 			return err
 		}
 		if udp, err = all.ListenPacket(context.Background(), "udp", at); err != nil {

@@ -34,19 +34,19 @@ func Observe(log *slog.Logger, changed func(ns uint64)) (*Observer, error) {
 	if err != nil {
 		return nil, fmt.Errorf("observe containers: %w", err)
 	}
-	var all *passedOn
-	if err := at.Do(func() (err error) { all, err = subscribePassedOn(); return err }); err != nil {
+	var all *nsidSocket
+	if err := at.Do(func() (err error) { all, err = subscribeAllNSIDs(); return err }); err != nil {
 		return nil, fmt.Errorf("observe containers: %w", errors.Join(err, at.Close()))
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	o := &Observer{Watching: &Watching{end: cancel}, at: at, numbers: map[int]uint64{}}
-	tell := func() {
+	notify := func() {
 		o.mu.Lock()
 		id := o.numbers[all.from]
 		o.mu.Unlock()
 		changed(id)
 	}
-	o.follow(ctx, all, func([]byte) bool { return all.from >= 0 }, tell, log)
+	o.follow(ctx, all, func([]byte) bool { return all.from >= 0 }, notify, log)
 	return o, nil
 }
 
@@ -81,15 +81,15 @@ func (o *Observer) Close() error {
 	return o.at.Close()
 }
 
-// passedOn reads netlink messages from other namespaces.
-type passedOn struct {
+// nsidSocket reads netlink messages from other namespaces.
+type nsidSocket struct {
 	*os.File
 	from int // nsid of the last message's origin; -1 = the socket's own namespace
 	rest []byte
 }
 
-// subscribePassedOn opens a socket for the notifications of all namespaces that have an nsid in the thread's namespace.
-func subscribePassedOn() (*passedOn, error) {
+// subscribeAllNSIDs opens a socket for the notifications of all namespaces that have an nsid in the thread's namespace.
+func subscribeAllNSIDs() (*nsidSocket, error) {
 	f, err := subscribe(unix.NETLINK_ROUTE, containerGroups)
 	if err != nil {
 		return nil, err
@@ -104,11 +104,11 @@ func subscribePassedOn() (*passedOn, error) {
 	if err != nil {
 		return nil, errors.Join(err, f.Close())
 	}
-	return &passedOn{File: f, rest: make([]byte, unix.CmsgSpace(4))}, nil
+	return &nsidSocket{File: f, rest: make([]byte, unix.CmsgSpace(4))}, nil
 }
 
 // Read reads one message.
-func (p *passedOn) Read(b []byte) (n int, err error) {
+func (p *nsidSocket) Read(b []byte) (n int, err error) {
 	p.from = -1
 	raw, err := p.SyscallConn()
 	if err != nil {

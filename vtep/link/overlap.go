@@ -14,7 +14,7 @@ import (
 func RouteOverlapping(p netip.Prefix) string {
 	return overlapping(p, func(r *netlink.Route, _ netip.Prefix) bool {
 		l, err := netlink.LinkByIndex(r.LinkIndex)
-		return err != nil || !strings.HasPrefix(l.Attrs().Alias, routerMark)
+		return err != nil || !strings.HasPrefix(l.Attrs().Alias, gatewayMark)
 	})
 }
 

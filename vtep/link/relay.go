@@ -24,7 +24,7 @@ const (
 
 // relaySettings keep both ends of a transit veth from originating or routing packets. They get no address or route even
 // if IPv6 is enabled for all devices.
-var relaySettings = []variable{
+var relaySettings = []sysctlValue{
 	{"net/ipv4/conf/%s/forwarding", "0"},
 	{"net/ipv6/conf/%s/forwarding", "0"},
 	{"net/ipv6/conf/%s/accept_ra", "0"},
@@ -146,7 +146,7 @@ func nameOwner(name string) string {
 func prepareRelayEnd(dev, alias string) (index int, err error) {
 	err = change(dev, "prepare it", func(l netlink.Link) error {
 		index = l.Attrs().Index
-		if err := errors.Join(settings(dev, relaySettings...), netlink.LinkSetAlias(l, alias), netlink.LinkSetARPOff(l)); err != nil {
+		if err := errors.Join(setSysctls(dev, relaySettings...), netlink.LinkSetAlias(l, alias), netlink.LinkSetARPOff(l)); err != nil {
 			return err
 		}
 		return netlink.LinkSetUp(l)

@@ -104,7 +104,7 @@ func newSandbox(name string, vni addr.VNI, host uint64) (*Sandbox, error) {
 	}
 	defer n.Close()
 	err = n.Do(func() error {
-		if err := quieten(); err != nil {
+		if err := setSandboxSysctls(); err != nil {
 			return err
 		}
 		return errors.Join(setAlias("lo", mark(vni, host)), addBridge())
@@ -168,7 +168,7 @@ func (s *Sandbox) Remove() error {
 	defer unlock()
 	// Delete the devices explicitly. Namespace cleanup is asynchronous, and waits for the last user.
 	err = s.Do(func() error {
-		links, err := whole(netlink.LinkList)
+		links, err := retryDump(netlink.LinkList)
 		if err != nil {
 			return fmt.Errorf("list devices: %w", err)
 		}

@@ -211,11 +211,11 @@ func TestWholeLists(t *testing.T) {
 		}
 		return []int{1, 2}, nil
 	}
-	if got, err := whole(list); err != nil || len(got) != 2 || asked != 3 {
+	if got, err := retryDump(list); err != nil || len(got) != 2 || asked != 3 {
 		t.Errorf("%v, %v after %d", got, err, asked)
 	}
 	asked = -1000
-	if _, err := whole(list); !errors.Is(err, netlink.ErrDumpInterrupted) || asked != -1000+maxInterrupted {
+	if _, err := retryDump(list); !errors.Is(err, netlink.ErrDumpInterrupted) || asked != -1000+maxInterrupted {
 		t.Errorf("%v after %d", err, asked+1000)
 	}
 }

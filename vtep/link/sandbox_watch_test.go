@@ -88,7 +88,7 @@ func TestWatchOfASandbox(t *testing.T) {
 		quiet bool // it is none of ours
 	}{
 		{"route", with(SandboxBridge, func(l netlink.Link) error {
-			return netlink.RouteDel(&netlink.Route{LinkIndex: l.Attrs().Index, Dst: everything(netip.IPv4Unspecified()), Scope: netlink.SCOPE_LINK})
+			return netlink.RouteDel(&netlink.Route{LinkIndex: l.Attrs().Index, Dst: defaultPrefix(netip.IPv4Unspecified()), Scope: netlink.SCOPE_LINK})
 		}), false},
 		{"address", with(SandboxBridge, func(l netlink.Link) error {
 			return netlink.AddrDel(l, &netlink.Addr{IPNet: netlink.NewIPNet(net.IPv4(10, 42, 0, 1))})

@@ -31,7 +31,7 @@ type Devices struct {
 
 // ListDevices returns the devices and addresses of the calling thread's namespace.
 func ListDevices() (*Devices, error) {
-	links, err := whole(netlink.LinkList)
+	links, err := retryDump(netlink.LinkList)
 	if err != nil {
 		return nil, fmt.Errorf("list the host's devices: %w", err)
 	}
@@ -67,7 +67,7 @@ type Fault struct {
 // be intended. The addresses of a bridge port are not checked, because they may be on the bridge.
 func (d *Devices) Faults(want Station) (all []Fault) {
 	l := d.links[want.Device]
-	fault := func(what string, mend func() error) { all = append(all, Fault{what, mend}) }
+	fault := func(what string, fix func() error) { all = append(all, Fault{what, fix}) }
 	if l == nil {
 		fault("the device", func() error {
 			return fmt.Errorf("device %s is gone: somebody has removed it, renamed it or moved it to another network namespace; undo that, or restart overlayd", want.Device)

@@ -56,7 +56,7 @@ type Device struct {
 
 // RoutedBridges lists the bridges that have an address, and so are routed by this host.
 func RoutedBridges() ([]Device, error) {
-	bridges, err := whole(func() ([][]byte, error) { // the kernel filters them: there may be thousands of other devices
+	bridges, err := retryDump(func() ([][]byte, error) { // the kernel filters them: there may be thousands of other devices
 		req, kind := nl.NewNetlinkRequest(unix.RTM_GETLINK, unix.NLM_F_DUMP), nl.NewRtAttr(unix.IFLA_LINKINFO, nil)
 		kind.AddRtAttr(nl.IFLA_INFO_KIND, nl.ZeroTerminated("bridge"))
 		req.AddData(nl.NewIfInfomsg(unix.AF_UNSPEC))

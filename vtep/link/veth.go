@@ -158,7 +158,7 @@ func (s *Sandbox) peer(c *Namespace, id string) (index int, err error) {
 // mark returns the alias prefix of the sandbox end.
 func (v *Veth) mark() string {
 	if v.Router {
-		return routerMark
+		return gatewayMark
 	}
 	return endpointMark
 }
@@ -170,7 +170,7 @@ const vethQueues = 1
 // newVeth creates a veth pair with its peer directly in the container.
 func (s *Sandbox) newVeth(c *Namespace, v Veth) (index int, err error) {
 	if v.Router { // an old, unnamed sandbox may still hold the gateway interface
-		if err := c.Do(func() error { return removeVeth(v.Interface, routerMark) }); err != nil {
+		if err := c.Do(func() error { return removeVeth(v.Interface, gatewayMark) }); err != nil {
 			return 0, err
 		}
 	}
@@ -254,7 +254,7 @@ func removeVeth(dev, mark string) error {
 func (s *Sandbox) Inventory() (tags map[string]uint32, mtu int, err error) {
 	tags = map[string]uint32{}
 	err = s.Do(func() error {
-		links, err := whole(netlink.LinkList)
+		links, err := retryDump(netlink.LinkList)
 		if err != nil {
 			return fmt.Errorf("list the devices of sandbox %s: %w", s.name, err)
 		}
@@ -263,7 +263,7 @@ func (s *Sandbox) Inventory() (tags map[string]uint32, mtu int, err error) {
 			if a.Name == SandboxBridge {
 				mtu = a.MTU
 			}
-			for _, mark := range []string{endpointMark, routerMark} {
+			for _, mark := range []string{endpointMark, gatewayMark} {
 				if id, ok := strings.CutPrefix(a.Alias, mark); ok && a.Name == HostEnd(id) {
 					tags[id] = a.Group
 				}

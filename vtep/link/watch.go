@@ -48,29 +48,29 @@ func Watch(ctx context.Context, log *slog.Logger) (<-chan struct{}, error) {
 	return wake, nil
 }
 
-// watch calls tell for each message that matters selects, and after possible message loss. It runs until ctx ends and r
+// watch calls notify for each message that matters selects, and after possible message loss. It runs until ctx ends and r
 // is closed.
-func watch(ctx context.Context, r io.Reader, matters func(message []byte) bool, tell func(), poll time.Duration, log *slog.Logger) {
+func watch(ctx context.Context, r io.Reader, matters func(message []byte) bool, notify func(), poll time.Duration, log *slog.Logger) {
 	buf := make([]byte, 512) // only the start of a message is needed; the kernel truncates the rest
 	for ctx.Err() == nil {
 		n, err := r.Read(buf)
 		switch {
 		case err == nil:
 			if matters(buf[:n]) {
-				tell()
+				notify()
 			}
 		case errors.Is(err, unix.ENOBUFS):
 			// The subscription survives the overrun: only messages until now are lost.
 			log.Debug("lost netlink messages about links; reading everything again")
-			tell()
+			notify()
 		case errors.Is(err, unix.EINTR), errors.Is(err, unix.ENOMEM):
-			tell()
+			notify()
 		case ctx.Err() != nil:
 			return
 		default:
 			log.Warn("netlink notifications about devices, addresses, routes and policies failed; polling them instead",
 				"every", poll, "error", err)
-			loop.Run(ctx, nil, func() time.Duration { tell(); return poll })
+			loop.Run(ctx, nil, func() time.Duration { notify(); return poll })
 		}
 	}
 }

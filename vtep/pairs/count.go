@@ -36,7 +36,7 @@ func (p *Forwarder) countNew(e *entry, now time.Time) (frames, bytes, lost int) 
 func (p *Forwarder) countLeft(e *entry, now time.Time) {
 	frames, bytes, lost := p.countNew(e, now)
 	if frames > 0 {
-		p.cfg.Tables.CountLeft(&e.ruling.fate, frames, bytes)
+		p.cfg.Tables.CountLeft(&e.decision.fate, frames, bytes)
 		e.network.Out.Add(frames, bytes)
 	}
 	if c := e.network.Tables.Counters; lost > 0 {
@@ -48,7 +48,7 @@ func (p *Forwarder) countLeft(e *entry, now time.Time) {
 func (p *Forwarder) countArrived(e *entry, now time.Time) {
 	frames, bytes, lost := p.countNew(e, now)
 	if frames > 0 {
-		p.cfg.Tables.CountArrived(&e.ruling.fate, e.stations, frames, bytes, p.cfg.Now())
+		p.cfg.Tables.CountArrived(&e.decision.fate, e.stations, frames, bytes, p.cfg.Now())
 		p.cfg.Received.Add(uint64(frames))
 		e.network.In.Add(frames, bytes)
 	}

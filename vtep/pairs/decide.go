@@ -16,20 +16,20 @@ type entry struct {
 	network             *Network
 	stations            forward.Pair
 	slot                fastpath.Slot
-	ruling              ruling
+	decision            decision
 	frames, bytes, lost uint64 // counter values at the last reading
 	used                time.Time
 	missed              bool // of an arriving pair: see noteMissed
 }
 
-// ruling is the forwarding decision for a pair.
-type ruling struct {
+// decision is the forwarding decision for a pair.
+type decision struct {
 	fate   forward.Fate
 	way    *fastpath.Way // egress only
 	target fastpath.Target
 }
 
-func (r *ruling) limit() fastpath.Limit {
+func (r *decision) limit() fastpath.Limit {
 	return fastpath.Limit{MaxFrame: r.fate.MaxFrame, MSS: r.fate.MSS}
 }
 
@@ -51,7 +51,7 @@ func (p *Forwarder) admit(n *nominee, now time.Time) {
 }
 
 // admit is the part of Forwarder.admit that both directions share.
-func admit[K comparable](p *Forwarder, into map[K]*entry, k K, decide func(K) (*Network, ruling, bool), put func(K, *entry) error, now time.Time) {
+func admit[K comparable](p *Forwarder, into map[K]*entry, k K, decide func(K) (*Network, decision, bool), put func(K, *entry) error, now time.Time) {
 	n, r, ok := decide(k)
 	if !ok {
 		return
@@ -60,7 +60,7 @@ func admit[K comparable](p *Forwarder, into map[K]*entry, k K, decide func(K) (*
 	if err != nil {
 		return // the table is full until entries expire
 	}
-	e := &entry{network: n, slot: slot, ruling: r, used: now}
+	e := &entry{network: n, slot: slot, decision: r, used: now}
 	if err := put(k, e); err != nil {
 		p.table.FreeSlot(slot)
 		if !errors.Is(err, fastpath.ErrFull) {
@@ -93,31 +93,31 @@ func (p *Forwarder) Moved(s forward.Station) {
 
 func (p *Forwarder) putLeave(k fastpath.LeaveKey, e *entry) error {
 	e.stations = k.Pair()
-	return p.table.SetLeave(k, e.slot, e.ruling.way, e.ruling.limit())
+	return p.table.SetLeave(k, e.slot, e.decision.way, e.decision.limit())
 }
 
 func (p *Forwarder) putArrive(k fastpath.ArriveKey, e *entry) error {
 	e.stations = k.Pair()
-	return p.table.SetArrive(k, e.slot, e.ruling.target, e.ruling.limit())
+	return p.table.SetArrive(k, e.slot, e.decision.target, e.decision.limit())
 }
 
 // leaves decides on packets from a TAP.
-func (p *Forwarder) leaves(k fastpath.LeaveKey) (*Network, ruling, bool) {
+func (p *Forwarder) leaves(k fastpath.LeaveKey) (*Network, decision, bool) {
 	n := p.taps[k.Outlet]
 	if n == nil {
-		return nil, ruling{}, false
+		return nil, decision{}, false
 	}
 	fate, ok := p.cfg.Tables.Leave(n.Tables, k.Pair())
 	if !ok {
-		return nil, ruling{}, false
+		return nil, decision{}, false
 	}
 	direct := p.directTo(fate.VTEP)
 	if direct == nil {
-		return nil, ruling{}, false
+		return nil, decision{}, false
 	}
 	way := *direct
 	way.VNI, way.Port = n.Tables.VNI, p.portTo(n, k.Pair().Src)
-	return n, ruling{fate: fate, way: &way}, true
+	return n, decision{fate: fate, way: &way}, true
 }
 
 // directTo returns the fast-path route to a VTEP, or nil.
@@ -129,23 +129,23 @@ func (p *Forwarder) directTo(id fdb.VTEPID) *fastpath.Way {
 }
 
 // arrives decides on packets from the underlay.
-func (p *Forwarder) arrives(k fastpath.ArriveKey) (*Network, ruling, bool) {
+func (p *Forwarder) arrives(k fastpath.ArriveKey) (*Network, decision, bool) {
 	stations := k.Pair()
 	outer, _ := k.Addresses()
 	fate, ok := p.cfg.Tables.Arrive(k.Network(), outer, stations)
 	if !ok || p.directTo(fate.VTEP) == nil { // ingress must not bypass host policies either
-		return nil, ruling{}, false
+		return nil, decision{}, false
 	}
 	n := p.byTables[fate.Net]
 	// The host is the only station on a host TAP.
 	if n == nil || n.Sandbox == nil && (stations.Dst != n.Tables.LocalMAC || n.Down.Load()) {
-		return nil, ruling{}, false
+		return nil, decision{}, false
 	}
 	target := n.target
 	if p.watchers.Load() == 0 {
 		target.Port = p.portTo(n, stations.Dst)
 	}
-	return n, ruling{fate: fate, target: target}, true
+	return n, decision{fate: fate, target: target}, true
 }
 
 // sweep collects the counters, re-evaluates every pair, and removes ineligible and idle entries.
@@ -168,7 +168,7 @@ func (p *Forwarder) decide(now time.Time) {
 }
 
 // sweep implements Forwarder.sweep for the selected entries of one direction.
-func sweep[K comparable](p *Forwarder, all map[K]*entry, look func(*entry) bool, decide func(K) (*Network, ruling, bool),
+func sweep[K comparable](p *Forwarder, all map[K]*entry, look func(*entry) bool, decide func(K) (*Network, decision, bool),
 	put func(K, *entry) error, unset func(K) error, count func(*entry, time.Time), now time.Time) {
 	for k, e := range all {
 		if !look(e) {
@@ -177,14 +177,14 @@ func sweep[K comparable](p *Forwarder, all map[K]*entry, look func(*entry) bool,
 		count(e, now)
 		n, r, ok := decide(k)
 		if ok && n == e.network && now.Sub(e.used) < pairIdle {
-			if r.same(&e.ruling) {
+			if r.same(&e.decision) {
 				continue
 			}
-			old := e.ruling
-			if e.ruling = r; put(k, e) == nil {
+			old := e.decision
+			if e.decision = r; put(k, e) == nil {
 				continue
 			}
-			e.ruling = old
+			e.decision = old
 		}
 		if err := unset(k); err != nil {
 			p.cfg.Log.Error("cannot remove a fast-path entry; restart overlayd", "network", e.network.Tables.Name, "error", err)
@@ -204,7 +204,7 @@ func sweep[K comparable](p *Forwarder, all map[K]*entry, look func(*entry) bool,
 }
 
 // same reports whether both make the same entry in the kernel.
-func (r *ruling) same(o *ruling) bool {
+func (r *decision) same(o *decision) bool {
 	if r.fate != o.fate || r.target != o.target || (r.way == nil) != (o.way == nil) {
 		return false
 	}

@@ -142,7 +142,7 @@ func (p *Forwarder) Run(ctx context.Context, report func(missed bool)) {
 			p.admit(&n, time.Now())
 		case <-p.changed:
 			if p.any() && loop.Sleep(ctx, changePause) {
-				p.tendPorts(false)
+				p.reconcilePorts(false)
 				p.CatchUp()
 			}
 		case <-tick:
@@ -151,7 +151,7 @@ func (p *Forwarder) Run(ctx context.Context, report func(missed bool)) {
 				due = time.Now().Add(settleEvery)
 			}
 			report(p.missed())
-			p.tendPorts(true)
+			p.reconcilePorts(true)
 			p.sweep(time.Now())
 		}
 	}

@@ -206,8 +206,8 @@ func TestMovedStation(t *testing.T) {
 	r.Moved(forward.Station{MAC: far})
 	r.wantPairs(1)
 	for _, e := range r.leave {
-		if e.ruling.way.Peer != third {
-			t.Errorf("packets go to %v", e.ruling.way.Peer)
+		if e.decision.way.Peer != third {
+			t.Errorf("packets go to %v", e.decision.way.Peer)
 		}
 	}
 }

@@ -34,7 +34,7 @@ func (p *Forwarder) followGRO() {
 	var err error
 	if g.device != nil && !g.device.Works() {
 		p.cfg.Log.Warn("replacing the GRO device, which something else had changed")
-		err = errors.Join(g.lead(p.table, nil), g.close())
+		err = errors.Join(g.redirect(p.table, nil), g.close())
 	}
 	// Never retry: a failed attempt may create and remove a device, which triggers this function again.
 	if g.device == nil && len(want) > 0 && !g.failed {
@@ -42,15 +42,15 @@ func (p *Forwarder) followGRO() {
 		g.failed = g.device == nil
 	}
 	if g.device != nil {
-		err = errors.Join(err, g.lead(p.table, want))
+		err = errors.Join(err, g.redirect(p.table, want))
 	}
 	if err != nil {
 		p.cfg.Log.Warn("cannot join arriving TCP segments; bulk TCP will be slower", "error", err)
 	}
 }
 
-// lead redirects exactly these underlay devices through the GRO device.
-func (g *gro) lead(t *fastpath.Table, underlays []int) (err error) {
+// redirect redirects exactly these underlay devices through the GRO device.
+func (g *gro) redirect(t *fastpath.Table, underlays []int) (err error) {
 	to := map[int]int{}
 	for _, index := range g.underlays {
 		to[index] = 0

@@ -21,9 +21,9 @@ type portOf struct {
 
 // port is the fast-path state of a container's bridge port.
 type port struct {
-	index int // in the sandbox; 0 = it is not open
-	hook  *fastpath.Hook
-	anew  bool // the container's interface was replaced; reopen at once
+	index    int // in the sandbox; 0 = it is not open
+	hook     *fastpath.Hook
+	replaced bool // the container's interface was replaced; reopen at once
 }
 
 // portTo returns the index of the open port of a station, or 0. p.mu is held.
@@ -50,7 +50,7 @@ func (p *Forwarder) portFor(n *nominee) (at portOf, closed bool) {
 	return at, ok && at.n.Sandbox != nil && p.ports[at] == nil
 }
 
-// openPort attaches the program to a container's port. On failure packets use the bridge, and tendPorts retries.
+// openPort attaches the program to a container's port. On failure packets use the bridge, and reconcilePorts retries.
 func (p *Forwarder) openPort(at portOf) {
 	p.opening.Lock()
 	defer p.opening.Unlock()
@@ -95,7 +95,7 @@ func (p *Forwarder) Reconnected(n *Network, mac addr.MAC) {
 	p.mu.Lock()
 	at := p.ports[portOf{n, mac}]
 	if at != nil {
-		at.index, at.anew = 0, true
+		at.index, at.replaced = 0, true
 	}
 	p.mu.Unlock()
 	if at != nil {
@@ -104,9 +104,9 @@ func (p *Forwarder) Reconnected(n *Network, mac addr.MAC) {
 	}
 }
 
-// tendPorts reopens broken ports and closes unused ones. Unless all is set, it checks only the ports of replaced
+// reconcilePorts reopens broken ports and closes unused ones. Unless all is set, it checks only the ports of replaced
 // interfaces.
-func (p *Forwarder) tendPorts(all bool) {
+func (p *Forwarder) reconcilePorts(all bool) {
 	p.mu.Lock()
 	ports := maps.Clone(p.ports)
 	p.mu.Unlock()
@@ -117,12 +117,12 @@ func (p *Forwarder) tendPorts(all bool) {
 	}
 }
 
-// lapsed closes a stale or unused port for tendPorts, and reports whether to reopen it.
+// lapsed closes a stale or unused port for reconcilePorts, and reports whether to reopen it.
 func (p *Forwarder) lapsed(at portOf, was *port, all bool) bool {
 	p.opening.Lock()
 	defer p.opening.Unlock()
 	p.mu.Lock()
-	there, used, open, anew := p.ports[at] == was, p.macs[at.mac] > 0, was.index != 0, was.anew
+	there, used, open, anew := p.ports[at] == was, p.macs[at.mac] > 0, was.index != 0, was.replaced
 	p.mu.Unlock()
 	if !there || !anew && (!all || used && open && was.hook.Attached()) {
 		return false

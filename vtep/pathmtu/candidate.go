@@ -10,13 +10,13 @@ import (
 
 // candidate is one address of a peer.
 type candidate struct {
-	peer   *peer
-	remote netip.Addr
-	origin Origin
-	search *Search // nil until there has been a route
-	route  Route   // the last known one
-	noWay  error   // error of the last route lookup
-	gone   bool    // removed from the peer
+	peer     *peer
+	remote   netip.Addr
+	origin   Origin
+	search   *Search // nil until there has been a route
+	route    Route   // the last known one
+	routeErr error   // error of the last route lookup
+	gone     bool    // removed from the peer
 
 	askRoute     bool // the route has to be looked up
 	routeChanged bool // a routing change triggered the lookup
@@ -28,7 +28,7 @@ type candidate struct {
 	answered   time.Time // when it last acknowledged a probe
 	mistaken   time.Time // when another node last answered at this address
 	hinted     time.Time
-	told       time.Time // when an ICMP error last reported that packets to it are too large
+	icmpAt     time.Time // when an ICMP error last reported that packets to it are too large
 	claimed    int       // unverifiable path MTU from an ICMP error; 0 = none
 	seenAs     netip.Addr
 	blackHoles uint64 // black holes of the current search that are already counted
@@ -44,7 +44,7 @@ func newCandidate(p *peer, remote netip.Addr, origin Origin, start time.Time) *c
 
 // routeDue reports whether a route lookup is due.
 func (c *candidate) routeDue(now time.Time) bool {
-	return c.askRoute || c.noWay != nil && now.Sub(c.asked) >= routeRetry/2
+	return c.askRoute || c.routeErr != nil && now.Sub(c.asked) >= routeRetry/2
 }
 
 // setRoute applies the result of a route lookup.
@@ -52,8 +52,8 @@ func (c *candidate) setRoute(now time.Time, r Route, err error) {
 	changed := c.routeChanged
 	c.askRoute, c.routeChanged, c.asked = false, false, now
 	c.peer.next = time.Time{}
-	was, had := c.route, c.noWay == nil
-	if c.noWay = err; err != nil {
+	was, had := c.route, c.routeErr == nil
+	if c.routeErr = err; err != nil {
 		return
 	}
 	if c.route = r; r.Local != was.Local || r.Device != was.Device {
@@ -80,7 +80,7 @@ func (c *candidate) setRoute(now time.Time, r Route, err error) {
 
 // state returns the reachability of the candidate.
 func (c *candidate) state() State {
-	if c.noWay != nil || c.search == nil {
+	if c.routeErr != nil || c.search == nil {
 		return StateNoRoute
 	}
 	return c.search.State()

@@ -43,9 +43,9 @@ func (c *candidate) passes(size int) bool {
 	return !c.answered.IsZero() && size <= max(c.search.lo, c.search.small)
 }
 
-// heed records the outcome of a probe that counts towards the loss statistics.
-func (f *flight) heed(now time.Time, lost bool) {
-	if f.telling && f.current() {
+// recordOutcome records the outcome of a probe that counts towards the loss statistics.
+func (f *flight) recordOutcome(now time.Time, lost bool) {
+	if f.countsAsLoss && f.current() {
 		f.candidate.echoes.add(now, lost)
 		if c := f.candidate; lost {
 			c.meter.suspect, c.peer.next = true, time.Time{}

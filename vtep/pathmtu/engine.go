@@ -46,27 +46,27 @@ type engine struct {
 	oldest   []expiry // of flights, in the order in which they were sent
 	acks     bucket
 
-	starts      time.Time // earliest first probe for the next new peer
-	nextTraffic time.Time
-	askRoutes   bool // a candidate needs a route lookup
-	nextRoutes  time.Time
-	probes      []Probe         // scratch
-	out         []outgoing      // to be sent
-	changes     []Choice        // pending calls of Config.Changed
-	invited     []probe.Message // pending calls of Config.Invited
-	rekeyed     []uint64        // nonces for Config.Rekeyed and Config.Replayed
-	counters    Counters
-	test        *test     // the running test, or nil
-	retest      time.Time // time of the next automatic test; zero = never
+	starts        time.Time // earliest first probe for the next new peer
+	nextTraffic   time.Time
+	askRoutes     bool // a candidate needs a route lookup
+	nextRoutes    time.Time
+	probes        []Probe         // scratch
+	out           []outgoing      // to be sent
+	changes       []Choice        // pending calls of Config.Changed
+	trainRequests []probe.Message // pending calls of Config.Invited
+	rekeyed       []uint64        // nonces for Config.Rekeyed and Config.Replayed
+	counters      Counters
+	test          *test     // the running test, or nil
+	retest        time.Time // time of the next automatic test; zero = never
 }
 
 // flight is a probe that is not yet acknowledged.
 type flight struct {
-	candidate *candidate
-	search    *Search
-	probe     Probe
-	telling   bool // counts towards the loss statistics
-	zero      bool // it has no checksum, and is not part of the search
+	candidate    *candidate
+	search       *Search
+	probe        Probe
+	countsAsLoss bool // counts towards the loss statistics
+	zero         bool // it has no checksum, and is not part of the search
 }
 
 type expiry struct {
@@ -91,10 +91,10 @@ func newEngine(log *slog.Logger, random func() uint64) *engine {
 }
 
 // setPeers replaces the peers.
-func (e *engine) setPeers(now time.Time, stated []Peer) {
+func (e *engine) setPeers(now time.Time, configured []Peer) {
 	had := e.peers
-	e.peers, e.order = make(map[netip.Addr]*peer, len(stated)), e.order[:0]
-	for _, s := range stated {
+	e.peers, e.order = make(map[netip.Addr]*peer, len(configured)), e.order[:0]
+	for _, s := range configured {
 		address := s.Address.Unmap()
 		if !address.IsValid() || e.peers[address] != nil {
 			continue
@@ -103,7 +103,7 @@ func (e *engine) setPeers(now time.Time, stated []Peer) {
 		if p == nil {
 			p = &peer{address: address, since: now}
 		}
-		if p.state(s.Candidates, latest(now, e.starts.Add(-startSlack))) {
+		if p.setCandidates(s.Candidates, latest(now, e.starts.Add(-startSlack))) {
 			e.starts = latest(now, e.starts).Add(startInterval)
 		}
 		delete(had, address)
@@ -210,8 +210,8 @@ func (e *engine) pollPeer(now time.Time, p *peer) {
 		}
 	}
 	again := earlier(e.pollZero(now, p.chosen), p.chosen.meter.poll(e, now, p.chosen))
-	if choice := p.choice(); !choice.equal(&p.told) {
-		p.told = choice
+	if choice := p.choice(); !choice.equal(&p.reported) {
+		p.reported = choice
 		e.changes = append(e.changes, choice)
 	}
 	p.next = earlier(p.due(now), again)
@@ -244,7 +244,7 @@ func (e *engine) sendProbe(c *candidate, p Probe, zero bool) {
 	if _, used := e.flights[nonce]; used {
 		return // a nonce collision counts as a lost probe
 	}
-	e.flights[nonce] = flight{candidate: c, search: c.search, probe: p, telling: !zero && c.passes(p.Size), zero: zero}
+	e.flights[nonce] = flight{candidate: c, search: c.search, probe: p, countsAsLoss: !zero && c.passes(p.Size), zero: zero}
 	e.oldest = append(e.oldest, expiry{nonce, p.Sent.Add(outstandingFor)})
 	e.counters.ProbesSent++
 	e.emit(outgoing{
@@ -253,8 +253,8 @@ func (e *engine) sendProbe(c *candidate, p Probe, zero bool) {
 	})
 }
 
-// invite sends a train request or rekey message, if its destination is a peer.
-func (e *engine) invite(o outgoing) {
+// sendControl sends a train request or rekey message, if its destination is a peer.
+func (e *engine) sendControl(o outgoing) {
 	if len(e.byRemote[o.remote]) > 0 {
 		e.emit(o)
 	}
@@ -282,7 +282,7 @@ func (e *engine) expire(now time.Time) {
 	n := 0
 	for n < len(e.oldest) && !now.Before(e.oldest[n].at) {
 		if f, out := e.flights[e.oldest[n].nonce]; out {
-			f.heed(now, true)
+			f.recordOutcome(now, true)
 			delete(e.flights, e.oldest[n].nonce)
 			e.counters.ProbesLost++
 		}

@@ -21,8 +21,8 @@ const (
 	testFor = 2500 * time.Millisecond
 	// testWait is the timeout for an answer.
 	testWait = 500 * time.Millisecond
-	// testLook is how often to check whether a test is over.
-	testLook = 10 * time.Millisecond
+	// testPoll is how often to check whether a test is over.
+	testPoll = 10 * time.Millisecond
 	// testAgain is when peers with losses are tested again, to notice when the problem is gone.
 	testAgain = 15 * time.Second
 	// testSweeps is how many sweeps the healthy paths share. All hosts of a cluster test at once.
@@ -78,7 +78,7 @@ type testFlight struct {
 // after a few round trips or at most 3 s, or when ctx ends.
 func (p *Prober) Test(ctx context.Context) {
 	done := make(chan struct{})
-	p.ask(func(a *asked) { a.tests = append(a.tests, done) })
+	p.request(func(a *requests) { a.tests = append(a.tests, done) })
 	select {
 	case <-done:
 	case <-ctx.Done():
@@ -104,11 +104,11 @@ func (e *engine) startTest(now time.Time, waiting []chan struct{}) {
 			continue
 		}
 		c := p.chosen
-		if c == nil || c.search == nil || c.noWay != nil || len(e.test.peers) == maxTested {
+		if c == nil || c.search == nil || c.routeErr != nil || len(e.test.peers) == maxTested {
 			p.tests = nil
 			continue
 		}
-		c.told = time.Time{}
+		c.icmpAt = time.Time{}
 		c.search.Revalidate()
 		c.prompt(now, 0)
 		if waiting != nil && e.sweeps(c) {
@@ -219,7 +219,7 @@ func (e *engine) pollTest(now time.Time) time.Time {
 		over = over && t.stage == 3 && t.candidate.meter.need == 0
 	}
 	if !over && now.Before(e.test.end) {
-		return now.Add(testLook)
+		return now.Add(testPoll)
 	}
 	for _, t := range e.test.peers {
 		t.candidate.peer.tests = t.conclusive()
@@ -236,7 +236,7 @@ func (e *engine) pollTest(now time.Time) time.Time {
 	next := e.test.next
 	if e.test = nil; len(next) > 0 {
 		e.startTest(now, next)
-		return now.Add(testLook)
+		return now.Add(testPoll)
 	}
 	return e.retest
 }
@@ -259,11 +259,11 @@ func (s *Search) calm() bool {
 	return !s.round.open && s.silent == 0 && s.fullLosses == 0 && (s.lo == 0 || !s.lastFull.IsZero()) && (s.hi > s.ceil || !s.lastRaise.IsZero())
 }
 
-// untold reports whether the path MTU is below the route MTU without any ICMP error reporting it.
-func (c *candidate) untold(now time.Time) bool {
+// lacksICMP reports whether the path MTU is below the route MTU without any ICMP error reporting it.
+func (c *candidate) lacksICMP(now time.Time) bool {
 	s := c.search
 	if s == nil || s.phase != phaseSettled || s.hi > s.ceil {
 		return false
 	}
-	return now.Sub(c.told) > 2*s.raiseInterval()+testFor
+	return now.Sub(c.icmpAt) > 2*s.raiseInterval()+testFor
 }

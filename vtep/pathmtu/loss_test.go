@@ -56,8 +56,8 @@ func (w *lossPair) run(d time.Duration) PeerStatus {
 }
 
 func (w *lossPair) test() PeerStatus {
-	w.probers[0].ask(func(a *asked) { a.tests = append(a.tests, make(chan struct{})) })
-	return w.run(testFor + testLook)
+	w.probers[0].request(func(a *requests) { a.tests = append(a.tests, make(chan struct{})) })
+	return w.run(testFor + testPoll)
 }
 
 func TestLossIsMeasured(t *testing.T) {

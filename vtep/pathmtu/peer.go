@@ -32,12 +32,12 @@ type peer struct {
 
 	moves, blackHoles uint64
 	tests             []TestResult // of the last test; nil if it did not answer
-	told              Choice
+	reported          Choice
 	next              time.Time
 }
 
-// state replaces the configured addresses of a peer, and reports whether any is new.
-func (p *peer) state(stated []netip.Addr, start time.Time) (fresh bool) {
+// setCandidates replaces the configured addresses of a peer, and reports whether any is new.
+func (p *peer) setCandidates(configured []netip.Addr, start time.Time) (fresh bool) {
 	had := p.candidates
 	p.candidates = nil
 	add := func(remote netip.Addr) {
@@ -52,7 +52,7 @@ func (p *peer) state(stated []netip.Addr, start time.Time) (fresh bool) {
 		c.origin = OriginStated
 		p.candidates = append(p.candidates, c)
 	}
-	for _, remote := range stated {
+	for _, remote := range configured {
 		add(remote)
 	}
 	add(p.address)
@@ -301,7 +301,7 @@ func (p *peer) due(now time.Time) time.Time {
 		if c.origin == OriginObserved {
 			next = earlier(next, now.Add(observedLasts/4))
 		}
-		if c.search != nil && c.noWay == nil {
+		if c.search != nil && c.routeErr == nil {
 			next = earlier(next, latest(c.search.Next(), c.notBefore))
 		}
 	}

@@ -23,22 +23,22 @@ type Prober struct {
 	queue queue
 	wake  loop.Signal // of Run
 
-	mu     sync.Mutex
-	engine *engine // only Run writes it, with mu held, so Run may read it without mu
-	asked  asked
+	mu      sync.Mutex
+	engine  *engine // only Run writes it, with mu held, so Run may read it without mu
+	pending requests
 
 	scratch []byte // of Run's goroutine
 }
 
-// asked holds the pending requests for Run.
-type asked struct {
+// requests holds the pending requests for Run.
+type requests struct {
 	peers         []Peer
 	setPeers      bool
 	keys          probe.Keys
 	self          netip.Addr
 	setKeys       bool
 	routesChanged bool
-	invitations   []outgoing
+	control       []outgoing
 	tests         []chan struct{} // each is closed when its test has finished
 }
 
@@ -73,10 +73,10 @@ func (p *Prober) Run(ctx context.Context) error {
 	return nil
 }
 
-// ask records a request for Run, and wakes it.
-func (p *Prober) ask(record func(*asked)) {
+// request records a request for Run, and wakes it.
+func (p *Prober) request(record func(*requests)) {
 	p.mu.Lock()
-	record(&p.asked)
+	record(&p.pending)
 	p.mu.Unlock()
 	p.wake.Notify()
 }
@@ -84,7 +84,7 @@ func (p *Prober) ask(record func(*asked)) {
 // step does everything that is due, and returns when there will be more.
 func (p *Prober) step() (now, next time.Time) {
 	now = p.cfg.Now()
-	p.takeAsked(now)
+	p.applyRequests(now)
 	p.lookUp(now)
 
 	p.mu.Lock()
@@ -96,12 +96,12 @@ func (p *Prober) step() (now, next time.Time) {
 		}
 	}
 	p.mu.Unlock()
-	for _, m := range p.engine.invited {
+	for _, m := range p.engine.trainRequests {
 		if p.cfg.Invited != nil {
 			p.cfg.Invited(m.Nonce, m.Type == probe.Trains)
 		}
 	}
-	p.engine.invited = p.engine.invited[:0]
+	p.engine.trainRequests = p.engine.trainRequests[:0]
 	for _, nonce := range p.engine.rekeyed {
 		switch index, seen := uint32(nonce), uint32(nonce>>32); {
 		case seen == 0 && p.cfg.Rekeyed != nil:
@@ -128,12 +128,12 @@ func (p *Prober) step() (now, next time.Time) {
 	return now, next
 }
 
-// takeAsked applies the pending requests to the engine.
-func (p *Prober) takeAsked(now time.Time) {
+// applyRequests applies the pending requests to the engine.
+func (p *Prober) applyRequests(now time.Time) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	a := p.asked
-	p.asked = asked{}
+	a := p.pending
+	p.pending = requests{}
 	if a.setKeys {
 		p.engine.setKeys(now, a.keys, a.self)
 	}
@@ -143,8 +143,8 @@ func (p *Prober) takeAsked(now time.Time) {
 	if a.routesChanged {
 		p.engine.routesChanged()
 	}
-	for _, o := range a.invitations {
-		p.engine.invite(o)
+	for _, o := range a.control {
+		p.engine.sendControl(o)
 	}
 	if len(a.tests) > 0 {
 		p.engine.startTest(now, a.tests)
@@ -229,13 +229,13 @@ func (p *Prober) SetPeers(peers []Peer) {
 	for i, peer := range peers {
 		copied[i] = Peer{Address: peer.Address, Candidates: append([]netip.Addr(nil), peer.Candidates...)}
 	}
-	p.ask(func(a *asked) { a.peers, a.setPeers = copied, true })
+	p.request(func(a *requests) { a.peers, a.setPeers = copied, true })
 }
 
 // SetKeys sets the keys that authenticate messages, and the address that identifies this node to its peers. If self is
 // invalid, the local address of each path is used.
 func (p *Prober) SetKeys(keys probe.Keys, self netip.Addr) {
-	p.ask(func(a *asked) { a.keys, a.self, a.setKeys = keys, self.Unmap(), true })
+	p.request(func(a *requests) { a.keys, a.self, a.setKeys = keys, self.Unmap(), true })
 }
 
 // stranger reports whether an address belongs to no peer.
@@ -289,12 +289,12 @@ func (p *Prober) Replayed(local, remote netip.Addr, index, seen uint32) {
 
 func (p *Prober) enqueue(local, remote netip.Addr, m probe.Message) {
 	o := outgoing{local: local, remote: remote, length: probe.Len, message: m}
-	p.ask(func(a *asked) { a.invitations = append(a.invitations, o) })
+	p.request(func(a *requests) { a.control = append(a.control, o) })
 }
 
 // RoutesChanged makes the prober look up all routes again.
 func (p *Prober) RoutesChanged() {
-	p.ask(func(a *asked) { a.routesChanged = true })
+	p.request(func(a *requests) { a.routesChanged = true })
 }
 
 // Status returns the status of each peer, sorted by address.

@@ -24,12 +24,12 @@ type arrival struct {
 
 // queue passes arrivals from many producers to one consumer.
 type queue struct {
-	mu     sync.Mutex
-	items  []arrival
-	spare  []arrival // the previous result of take, for reuse
-	all    waiting
-	alien  waiting // the share of unknown sources
-	losses uint64
+	mu      sync.Mutex
+	items   []arrival
+	spare   []arrival // the previous result of take, for reuse
+	all     waiting
+	unknown waiting // the share of unknown sources
+	losses  uint64
 }
 
 type waiting struct{ items, bytes int }
@@ -47,13 +47,13 @@ func (w *waiting) add(bytes int) {
 func (q *queue) put(a arrival, payload []byte, stranger bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if q.all.full(len(payload), 1) || stranger && q.alien.full(len(payload), strangersPart) {
+	if q.all.full(len(payload), 1) || stranger && q.unknown.full(len(payload), strangersPart) {
 		q.losses++
 		return
 	}
 	q.all.add(len(payload))
 	if stranger {
-		q.alien.add(len(payload))
+		q.unknown.add(len(payload))
 	}
 	a.payload = append([]byte(nil), payload...)
 	q.items = append(q.items, a)
@@ -65,7 +65,7 @@ func (q *queue) take(counters *Counters) []arrival {
 	defer q.mu.Unlock()
 	taken := q.items
 	clear(q.spare)
-	q.items, q.spare, q.all, q.alien = q.spare[:0], taken, waiting{}, waiting{}
+	q.items, q.spare, q.all, q.unknown = q.spare[:0], taken, waiting{}, waiting{}
 	counters.QueueLosses = q.losses
 	return taken
 }

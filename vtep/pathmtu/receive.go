@@ -74,7 +74,7 @@ func (e *engine) receive(now time.Time, local, remote netip.Addr, payload []byte
 	case (m.Type == probe.Trains || m.Type == probe.Withdrawal || m.Type == probe.Rekey) && len(e.byRemote[remote]) == 0:
 		e.ignore(IgnoreStranger)
 	case m.Type == probe.Trains, m.Type == probe.Withdrawal:
-		e.invited = append(e.invited, m)
+		e.trainRequests = append(e.trainRequests, m)
 	case m.Type == probe.Rekey:
 		e.rekeyed = append(e.rekeyed, m.Nonce)
 	case m.Type == probe.Test:
@@ -159,7 +159,7 @@ func (e *engine) receiveAck(now time.Time, remote netip.Addr, m *probe.Message) 
 		e.index()
 	}
 	c.search.Acked(now, f.probe)
-	f.heed(now, false)
+	f.recordOutcome(now, false)
 	c.peer.next = time.Time{}
 }
 
@@ -171,7 +171,7 @@ func (e *engine) hint(now time.Time, remote netip.Addr, path int, quoted []byte)
 		return
 	}
 	for _, c := range known {
-		c.told = now
+		c.icmpAt = now
 	}
 	if !e.quotes(remote, quoted) {
 		e.counters.HintsIgnored[HintNoQuote]++

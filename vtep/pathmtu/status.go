@@ -34,13 +34,13 @@ func (c *candidate) status(now time.Time) CandidateStatus {
 	s := CandidateStatus{
 		Remote: c.remote, Origin: c.origin, State: c.state(), Chosen: c == c.peer.chosen, SeenAs: c.seenAs, Path: c.path(),
 	}
-	if c.noWay == nil {
+	if c.routeErr == nil {
 		s.Local, s.Device = c.route.Local, c.route.Device
 	}
 	if c.search != nil {
 		s.RTT, s.Settled = c.search.RTT(), c.search.Settled()
 	}
-	s.Why, s.Untold = c.why(now), c.untold(now)
+	s.Why, s.Untold = c.why(now), c.lacksICMP(now)
 	s.Asked, s.Lost = c.echoes.sum(now)
 	return s
 }
@@ -50,10 +50,10 @@ func (c *candidate) why(now time.Time) string {
 	chosen := c.peer.chosen
 	switch c.state() {
 	case StateNoRoute:
-		if c.noWay == nil {
+		if c.routeErr == nil {
 			return "its route is being looked up"
 		}
-		return c.noWay.Error()
+		return c.routeErr.Error()
 	case StateUnanswered:
 		switch {
 		case c.isMistaken(now):

@@ -70,9 +70,9 @@ func (s *Set) Wait(bulk bool) (ready []int, woken bool, err error) {
 	if bulk {
 		busy = max(busy, bulkBusy)
 	}
-	n, errno := s.busily(busy)
+	n, errno := s.busyPoll(busy)
 	if n == 0 && errno == 0 && (busy > 0 || !s.sparse) {
-		n, errno = s.briefly(busy)
+		n, errno = s.waitBriefly(busy)
 		s.sparse = n == 0 && errno == 0
 	}
 	if n == 0 || errno == unix.EINTR {
@@ -100,9 +100,9 @@ func (s *Set) Wait(bulk bool) (ready []int, woken bool, err error) {
 	return ready, woken, nil
 }
 
-// busily polls for up to busy, because waking an idle core takes longer than forwarding a frame. It polls only if the
+// busyPoll polls for up to busy, because waking an idle core takes longer than forwarding a frame. It polls only if the
 // last wait was shorter than busy, and yields the CPU between polls.
-func (s *Set) busily(busy time.Duration) (n int, errno unix.Errno) {
+func (s *Set) busyPoll(busy time.Duration) (n int, errno unix.Errno) {
 	if !s.quick || busy == 0 {
 		return 0, 0
 	}
@@ -115,10 +115,10 @@ func (s *Set) busily(busy time.Duration) (n int, errno unix.Errno) {
 	return 0, 0
 }
 
-// briefly waits up to a millisecond, which is nearly always enough under load. It uses a raw system call. Otherwise the
+// waitBriefly waits up to a millisecond, which is nearly always enough under load. It uses a raw system call. Otherwise the
 // runtime's sysmon would find the worker blocked every few milliseconds, take its P, and keep waking every 20
 // microseconds. The worker can still be preempted, because the signal interrupts the wait.
-func (s *Set) briefly(busy time.Duration) (int, unix.Errno) {
+func (s *Set) waitBriefly(busy time.Duration) (int, unix.Errno) {
 	if busy == 0 {
 		return s.epollWait(1)
 	}

@@ -71,7 +71,7 @@ func TestBusyAfterShortWaitsOnly(t *testing.T) {
 		quick bool          // whether the next wait is to be busy
 	}{{0, true}, {0, true}, {2 * busy, false}, {busy / 10, false}, {0, true}} {
 		was, start := s.quick, time.Now()
-		if n, errno := s.busily(busy); n != 0 || errno != 0 || s.quick {
+		if n, errno := s.busyPoll(busy); n != 0 || errno != 0 || s.quick {
 			t.Fatalf("wait %d: busily, with nothing to see: %d, %v, next %v", i, n, errno, s.quick)
 		}
 		if d := time.Since(start); was && d < busy {

@@ -13,16 +13,16 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// precedence is the nice value of the forwarding threads (setpriority(2)). It gives them nine times the CPU weight of a
+// niceValue is the nice value of the forwarding threads (setpriority(2)). It gives them nine times the CPU weight of a
 // normal thread. Kernel devices forward in interrupt context, but a thread at normal priority would wait behind the
 // applications that it serves. Open vSwitch uses the same value (ovs-ctl(8), --ovs-vswitchd-priority).
-const precedence = -10
+const niceValue = -10
 
 // PreferProcess prepares the process for PreferThread. The error explains why its threads cannot get a higher priority.
 func PreferProcess() error {
-	stated, err := tryPrecedence()
-	if err == nil && !stated {
-		err = preferGroup()
+	configured, err := tryPriority()
+	if err == nil && !configured {
+		err = raiseAutogroup()
 	}
 	if errors.Is(err, os.ErrPermission) {
 		err = fmt.Errorf("%w; this needs CAP_SYS_NICE", err)
@@ -30,9 +30,9 @@ func PreferProcess() error {
 	return err
 }
 
-// tryPrecedence raises the calling thread's priority and restores it. It reports whether the thread already had a
+// tryPriority raises the calling thread's priority and restores it. It reports whether the thread already had a
 // non-zero nice value, which then applies to the whole process.
-func tryPrecedence() (stated bool, err error) {
+func tryPriority() (configured bool, err error) {
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
 	before, err := unix.SchedGetAttr(0, 0)
@@ -57,17 +57,17 @@ func PreferThread() error {
 	case now.Nice != 0:
 		return nil
 	}
-	if err := unix.Setpriority(unix.PRIO_PROCESS, unix.Gettid(), precedence); err != nil {
-		return fmt.Errorf("giving a thread the nice value %d: %w", precedence, err)
+	if err := unix.Setpriority(unix.PRIO_PROCESS, unix.Gettid(), niceValue); err != nil {
+		return fmt.Errorf("giving a thread the nice value %d: %w", niceValue, err)
 	}
 	return nil
 }
 
 // SetPatient switches the calling thread to SCHED_BATCH, or back to SCHED_NORMAL. With SCHED_BATCH it does not preempt
 // the running task when a packet wakes it (sched(7)).
-func SetPatient(patient bool) error {
+func SetPatient(batch bool) error {
 	policy := unix.SCHED_NORMAL
-	if patient {
+	if batch {
 		policy = unix.SCHED_BATCH
 	}
 	var param struct{ priority int32 } // struct sched_param
@@ -80,10 +80,10 @@ func SetPatient(patient bool) error {
 	return nil
 }
 
-// preferGroup raises the priority of this process's autogroup (sched(7)), because thread nice values count only within
+// raiseAutogroup raises the priority of this process's autogroup (sched(7)), because thread nice values count only within
 // the group. It keeps an existing nice value. It also skips a session that another process leads, such as a shell,
 // because other programs share that group.
-func preferGroup() error {
+func raiseAutogroup() error {
 	const file = "/proc/self/autogroup"
 	group, err := os.ReadFile(file) // such as "/autogroup-17 nice 0"
 	if errors.Is(err, os.ErrNotExist) {
@@ -99,8 +99,8 @@ func preferGroup() error {
 	if session != os.Getpid() || !bytes.HasSuffix(bytes.TrimSpace(group), []byte(" nice 0")) {
 		return nil
 	}
-	if err := os.WriteFile(file, []byte(strconv.Itoa(precedence)), 0); err != nil {
-		return fmt.Errorf("giving the scheduling group of this process the nice value %d: %w", precedence, err)
+	if err := os.WriteFile(file, []byte(strconv.Itoa(niceValue)), 0); err != nil {
+		return fmt.Errorf("giving the scheduling group of this process the nice value %d: %w", niceValue, err)
 	}
 	return nil
 }
@@ -118,10 +118,10 @@ const (
 // packet would prevent batching, and context switches would dominate. Under low load the worker preempts, to keep
 // latency low.
 type Pace struct {
-	start   int64 // start of the window
-	units   int   // work units in the window
-	hurry   int64 // no SCHED_BATCH before this time
-	patient bool
+	start int64 // start of the window
+	units int   // work units in the window
+	hurry int64 // no SCHED_BATCH before this time
+	batch bool
 }
 
 // Hurry suppresses SCHED_BATCH until a time on the packet path's clock.
@@ -136,14 +136,14 @@ func (p *Pace) Note(now int64, frames, bytes int) (changed bool) {
 		return false
 	}
 	enough := int64(paceMany)
-	if p.patient {
+	if p.batch {
 		enough = paceFew
 	}
 	busy := now >= p.hurry && int64(p.units)*int64(paceEvery) >= enough*past
-	changed = busy != p.patient
-	p.start, p.units, p.patient = now, 0, busy
+	changed = busy != p.batch
+	p.start, p.units, p.batch = now, 0, busy
 	return changed
 }
 
 // Patient reports whether the worker should use SCHED_BATCH.
-func (p *Pace) Patient() bool { return p.patient }
+func (p *Pace) Patient() bool { return p.batch }

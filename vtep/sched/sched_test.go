@@ -57,8 +57,8 @@ func TestPace(t *testing.T) {
 		segments   = traffic{2 * time.Millisecond, 1, 1500}
 	)
 	for name, steps := range map[string][]struct {
-		of      traffic
-		patient bool
+		of    traffic
+		batch bool
 	}{
 		"small frames":              {{flood, true}},
 		"superframes":               {{superframe, true}},
@@ -69,16 +69,16 @@ func TestPace(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			var p Pace
 			var now int64
-			patient := false
+			batch := false
 			for i, s := range steps {
 				for end := now + int64(10*time.Millisecond); now < end; {
 					now += int64(s.of.every)
 					if p.Note(now, s.of.frames, s.of.bytes) {
-						patient = !patient
+						batch = !batch
 					}
 				}
-				if patient != s.patient || p.patient != s.patient {
-					t.Errorf("step %d: patient %v, or %v, want %v", i, patient, p.patient, s.patient)
+				if batch != s.batch || p.batch != s.batch {
+					t.Errorf("step %d: patient %v, or %v, want %v", i, batch, p.batch, s.batch)
 				}
 			}
 		})
@@ -87,7 +87,7 @@ func TestPace(t *testing.T) {
 	for now := time.Duration(0); now < 5*time.Millisecond; now += flood.every {
 		p.Note(int64(now), flood.frames, flood.bytes)
 	}
-	if !p.patient || !p.Note(int64(20*time.Millisecond), 1, 106) || p.patient {
+	if !p.batch || !p.Note(int64(20*time.Millisecond), 1, 106) || p.batch {
 		t.Error("a worker is still patient after the first packet after a pause")
 	}
 }

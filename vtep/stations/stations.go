@@ -10,8 +10,8 @@ import (
 	"github.com/overlayd/overlayd/dataplane/forward"
 )
 
-// healChunk is how many stations are compared before the lock is released for a moment.
-const healChunk = 4096
+// reconcileChunk is how many stations are compared before the lock is released for a moment.
+const reconcileChunk = 4096
 
 // Table is the desired content of a network's forwarding tables: every configured station with its VTEP and addresses.
 // It is kept separately so that the two can be compared. It is compact, because there may be a million stations: 16
@@ -81,13 +81,13 @@ func (s *Table) put(n *forward.Network, mac addr.MAC, vtep fdb.VTEPID, ips []net
 // Swap is Set, and returns a function that restores the former state of mac and of the stations that lost addresses
 // to it.
 func (s *Table) Swap(n *forward.Network, mac addr.MAC, vtep fdb.VTEPID, ips []netip.Addr, permit addr.Permit) (undo func()) {
-	type statement struct {
+	type saved struct {
 		mac    addr.MAC
 		vtep   fdb.VTEPID
 		ips    []netip.Addr
 		permit addr.Permit
 	}
-	var before []statement
+	var before []saved
 	s.mu.Lock()
 	_, known := s.index[mac]
 	owners := []addr.MAC{mac}
@@ -98,7 +98,7 @@ func (s *Table) Swap(n *forward.Network, mac addr.MAC, vtep fdb.VTEPID, ips []ne
 	}
 	for _, m := range owners {
 		if at, ok := s.index[m]; ok {
-			before = append(before, statement{m, s.list[at].vtep, slices.Clone(s.addresses(at)), n.PermitOf(m)})
+			before = append(before, saved{m, s.list[at].vtep, slices.Clone(s.addresses(at)), n.PermitOf(m)})
 		}
 	}
 	s.mu.Unlock()
@@ -205,35 +205,35 @@ func (s *Table) Addresses(mac addr.MAC) []netip.Addr {
 
 // Heal corrects the tables of n, and returns how many entries were missing, wrong or superfluous.
 func (s *Table) Heal(n *forward.Network) int {
-	healed := 0
+	repaired := 0
 	for at, more := 0, true; more; {
 		s.mu.Lock()
-		for end := min(at+healChunk, len(s.list)); at < end; at++ {
-			healed += s.healOne(n, uint32(at))
+		for end := min(at+reconcileChunk, len(s.list)); at < end; at++ {
+			repaired += s.reconcileStation(n, uint32(at))
 		}
 		more = at < len(s.list)
 		s.mu.Unlock()
 	}
-	return healed + s.sweep(n)
+	return repaired + s.sweep(n)
 }
 
-// healOne is Heal for one station. The mutex is held.
-func (s *Table) healOne(n *forward.Network, at uint32) int {
-	st, healed := &s.list[at], 0
+// reconcileStation is Heal for one station. The mutex is held.
+func (s *Table) reconcileStation(n *forward.Network, at uint32) int {
+	st, repaired := &s.list[at], 0
 	if id, ok := n.FDB.LookupStatic(st.mac); !ok || id != st.vtep {
 		n.FDB.SetStatic(st.mac, st.vtep)
-		healed++
+		repaired++
 	}
 	if st.one { // avoids an allocation per station
-		return healed + healAddress(n, netip.AddrFrom4(st.ip), st.mac)
+		return repaired + reconcileAddress(n, netip.AddrFrom4(st.ip), st.mac)
 	}
 	for _, ip := range s.more[st.mac] {
-		healed += healAddress(n, ip, st.mac)
+		repaired += reconcileAddress(n, ip, st.mac)
 	}
-	return healed
+	return repaired
 }
 
-func healAddress(n *forward.Network, ip netip.Addr, mac addr.MAC) int {
+func reconcileAddress(n *forward.Network, ip netip.Addr, mac addr.MAC) int {
 	if owner, ok := n.Neighbors.Lookup(ip); ok && owner == mac {
 		return 0
 	}
@@ -245,22 +245,22 @@ func healAddress(n *forward.Network, ip netip.Addr, mac addr.MAC) int {
 func (s *Table) sweep(n *forward.Network) int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	healed := 0
+	repaired := 0
 	if n.FDB.Len() > len(s.list) {
 		for e := range n.FDB.All() {
-			if _, stated := s.index[e.MAC]; e.Static && !stated {
+			if _, configured := s.index[e.MAC]; e.Static && !configured {
 				n.FDB.Delete(e.MAC)
-				healed++
+				repaired++
 			}
 		}
 	}
 	if n.Neighbors.Len() > s.ips {
 		for ip, mac := range n.Neighbors.All() {
-			if at, stated := s.index[mac]; !stated || !slices.Contains(s.addresses(at), ip) {
+			if at, configured := s.index[mac]; !configured || !slices.Contains(s.addresses(at), ip) {
 				n.Neighbors.Delete(ip)
-				healed++
+				repaired++
 			}
 		}
 	}
-	return healed
+	return repaired
 }

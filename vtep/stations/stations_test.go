@@ -88,8 +88,8 @@ func TestStationsFollowAModel(t *testing.T) {
 					n.FDB.Learn(m, 1, 1)
 				}
 				changed := !slices.Equal(before, tablesOf(n))
-				if healed := s.Heal(n); (healed > 0) != changed {
-					t.Fatalf("%d healed, changed: %v", healed, changed)
+				if repaired := s.Heal(n); (repaired > 0) != changed {
+					t.Fatalf("%d healed, changed: %v", repaired, changed)
 				}
 			},
 			"": func(t *rapid.T) {
@@ -108,8 +108,8 @@ func TestStationsFollowAModel(t *testing.T) {
 				if got := tablesOf(n); !slices.Equal(got, want) {
 					t.Fatalf("tables\n%v\nwant\n%v", got, want)
 				}
-				if healed := s.Heal(n); healed != 0 {
-					t.Fatalf("%d healed that were well", healed)
+				if repaired := s.Heal(n); repaired != 0 {
+					t.Fatalf("%d healed that were well", repaired)
 				}
 			},
 		})

@@ -21,7 +21,7 @@ import (
 )
 
 const (
-	receiveBuffer = 4 << 20 // socket buffer in bytes; absorbs traffic while the reader is busy
+	receiveBuffer = 4 << 20 // socket buffer in bytes: 50 ms at 1 Gb/s while the reader is busy
 	sendBuffer    = 4 << 20
 	// sendWait is how long a send waits for socket buffer space before the datagram counts as dropped. This
 	// backpressure slows TCP to the device's rate. A socket that also receives does not wait.

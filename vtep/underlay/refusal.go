@@ -11,9 +11,9 @@ import (
 // refusal records that the kernel rejects UDP GSO towards a peer with EIO. That happens while IPsec covers the peer
 // and, before Linux 6.11, while the egress device has checksum offload off.
 type refusal struct {
-	peer netip.Addr
-	now  atomic.Bool
-	told atomic.Bool // already logged
+	peer   netip.Addr
+	now    atomic.Bool
+	logged atomic.Bool // already logged
 }
 
 // refusalOf returns the GSO state of a peer, creating it if needed.
@@ -31,7 +31,7 @@ func (e *Endpoint) refusalOf(peer netip.Addr) *refusal {
 // refuse notes that the kernel has refused to segment.
 func (e *Endpoint) refuse(r *refusal) {
 	r.now.Store(true)
-	if r.told.CompareAndSwap(false, true) {
+	if r.logged.CompareAndSwap(false, true) {
 		e.log.Warn("no UDP segmentation offload towards this peer, so throughput is lower: IPsec covers it, or checksum offload is off at the device",
 			"peer", r.peer, "address", e.Local, "error", unix.EIO)
 	}

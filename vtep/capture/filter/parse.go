@@ -137,15 +137,15 @@ func (p *parser) primitive() (term, error) {
 	if slices.Contains([]string{"ip", "ip6", "arp", "tcp", "udp", "sctp", "ether"}, begin) {
 		q.protocol = p.next()
 	}
-	way, stated := p.way()
+	way, explicit := p.way()
 	q.way = way
 	if slices.Contains([]string{"host", "net", "port", "portrange", "proto"}, p.peek()) {
 		q.kind = p.next()
-		stated = true
+		explicit = true
 	}
-	if !stated {
+	if !explicit {
 		if q.protocol == "" {
-			if t := lone(begin); t != nil {
+			if t := keyword(begin); t != nil {
 				p.next()
 				return t, nil
 			}
@@ -154,8 +154,8 @@ func (p *parser) primitive() (term, error) {
 			}
 			q = p.last
 		} else if q.protocol == "ether" && (p.peek() == "broadcast" || p.peek() == "multicast") {
-			return lone(p.next()), nil
-		} else if t := lone(q.protocol); t != nil && !isValue(p.peek()) {
+			return keyword(p.next()), nil
+		} else if t := keyword(q.protocol); t != nil && !isValue(p.peek()) {
 			return t, nil
 		}
 	}

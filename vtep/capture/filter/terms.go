@@ -125,8 +125,8 @@ func ports(d direction, transports []uint32, first, last uint32) term {
 	}
 }
 
-// lone returns the term for a keyword that takes no value, or nil.
-func lone(word string) term {
+// keyword returns the term for a keyword that takes no value, or nil.
+func keyword(word string) term {
 	switch word {
 	case "ip":
 		return ipv4()

@@ -90,7 +90,7 @@ func (s *Set) Run(ctx context.Context) {
 		for _, n := range s.all() {
 			n.attachPorts(ctx)
 		}
-		if s.underlay.tend() {
+		if s.underlay.reconcile() {
 			return loop.Idle
 		}
 		return time.Second

@@ -158,9 +158,9 @@ func (u *underlay) close() (err error) {
 	return err
 }
 
-// tend removes the programs of an earlier process after the takeover, and reports whether that is done. It also reports
+// reconcile removes the programs of an earlier process after the takeover, and reports whether that is done. It also reports
 // foreign programs that consume packets first.
-func (u *underlay) tend() (swept bool) {
+func (u *underlay) reconcile() (swept bool) {
 	s := u.set
 	u.mu.Lock()
 	defer u.mu.Unlock()

@@ -62,7 +62,7 @@ func ruleset(spec *Spec, containers map[int]fitted) *nft.Ruleset {
 	w := &nft.Ruleset{Chains: []nft.Chain{{
 		Chain:  nft.BaseChain(snatChain, nftables.ChainTypeNAT, nftables.ChainHookPostrouting, priority),
 		Inputs: []any{spec.Device, spec.Addresses, spec.Blocks, spec.Permit, egress},
-		Rules:  func(r *nft.Rules) { spec.translate(r, egress) },
+		Rules:  func(r *nft.Rules) { spec.addSNATRules(r, egress) },
 	}}}
 	if spec.Legacy {
 		return w
@@ -79,8 +79,8 @@ func ruleset(spec *Spec, containers map[int]fitted) *nft.Ruleset {
 	return w
 }
 
-// translate masquerades with random ports. Otherwise two connections can get one port at the same time, and one loses its SYN.
-func (s *Spec) translate(r *nft.Rules, egress bool) {
+// addSNATRules masquerades with random ports. Otherwise two connections can get one port at the same time, and one loses its SYN.
+func (s *Spec) addSNATRules(r *nft.Rules, egress bool) {
 	into, accept, masquerade := nft.Device(expr.MetaKeyOIFNAME, s.Device), nft.Verdict(expr.VerdictAccept), []expr.Any{&expr.Masq{FullyRandom: true}}
 	for _, p := range s.Permit.Addresses {
 		r.Add("containers keep their addresses on the network", into, within(nft.Source, p), accept)

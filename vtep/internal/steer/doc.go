@@ -7,7 +7,7 @@
 //	lookup.go   the sk_lookup program, which chooses a socket by the source address and port
 //	cache.go    its shortcut for bulk sources
 //	arrive.go   the parts of the tc program overlayd_arrive that choose a socket by the payload
-//	segments.go the segment size of a joined packet, on its way to the workers
+//	segments.go the segment size of a coalesced packet, on its way to the workers
 //	sharing.go  the VNIs of overlayd and of other devices
 //
 // Functions act on the network namespace of the calling thread. The package starts no goroutines. It must not import vtep.

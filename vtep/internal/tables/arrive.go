@@ -62,7 +62,7 @@ func (t *Tables) arriveOver(f family, split bool) *program {
 	if !split { // only if its first frame can be delivered: the socket may keep other trains for the next daemon
 		p.splitTrain(inner)
 	}
-	p.checkSound(inner, "slow")
+	p.checkWellFormed(inner, "slow")
 	p.load(asm.R4, netReg, networkMTU)
 	p.checkSize(inner, "slow")
 	p.load(asm.R4, heldReg, sourceMaxIP)

@@ -124,7 +124,7 @@ func (p *program) checkPort(fail string) {
 func (p *program) admitAndWrap(vni addr.VNI, fail string) {
 	p.checkKind(fail)
 	p.checkGate(fail)
-	p.checkSound(header.EthernetLen, fail)
+	p.checkWellFormed(header.EthernetLen, fail)
 	p.checkUnicast(fail)
 	p.checkOwner(fail)
 	p.Lookup(p.t.peers.m, peerAt, fail)

@@ -216,8 +216,8 @@ func (p *program) hashFlow() {
 	p.put(hashAt, heldReg)
 }
 
-// checkSound jumps to fail if the parsed packet at offset has a wrong length or header checksum.
-func (p *program) checkSound(offset int16, fail string) {
+// checkWellFormed jumps to fail if the parsed packet at offset has a wrong length or header checksum.
+func (p *program) checkWellFormed(offset int16, fail string) {
 	p.Field(asm.R2, bpf.SkbLen)
 	p.get(asm.R1, ipLenAt)
 	p.Add(asm.Add.Imm(asm.R1, int32(offset)), asm.JNE.Reg(asm.R1, asm.R2, fail))

@@ -13,8 +13,8 @@ import (
 // The gateway interface is a veth into the sandbox, like a container's. The host routes through it, so it needs its own
 // sysctls.
 
-// routerSettings are the sysctls of the host end.
-var routerSettings = []variable{
+// gatewaySysctls are the sysctls of the host end.
+var gatewaySysctls = []sysctlValue{
 	// Send ARP requests from the gateway interface's address, because the source of a forwarded packet is unknown on
 	// the network. Answer ARP for that address only.
 	{"net/ipv4/conf/%s/arp_announce", "2"},
@@ -26,27 +26,27 @@ var routerSettings = []variable{
 	{"net/ipv4/conf/all/send_redirects", "0"}, // other devices still follow their own setting
 }
 
-// routerMark is the alias prefix of both ends. The ID follows.
-const routerMark = "overlayd port "
+// gatewayMark is the alias prefix of both ends. The ID follows.
+const gatewayMark = "overlayd port "
 
-// prepareRouter sets the sysctls and the alias of a gateway interface in the thread's namespace.
-func prepareRouter(l netlink.Link, id string) error {
+// prepareGateway sets the sysctls and the alias of a gateway interface in the thread's namespace.
+func prepareGateway(l netlink.Link, id string) error {
 	name := l.Attrs().Name
-	if err := settings(name, routerSettings...); err != nil || l.Attrs().Alias == routerMark+id {
+	if err := setSysctls(name, gatewaySysctls...); err != nil || l.Attrs().Alias == gatewayMark+id {
 		return err
 	}
-	return setAlias(name, routerMark+id)
+	return setAlias(name, gatewayMark+id)
 }
 
 // Routers returns the names of the gateway interfaces in the calling thread's namespace.
 func Routers() ([]string, error) {
-	links, err := whole(netlink.LinkList)
+	links, err := retryDump(netlink.LinkList)
 	if err != nil {
 		return nil, fmt.Errorf("list devices: %w", err)
 	}
 	var names []string
 	for _, l := range links {
-		if strings.HasPrefix(l.Attrs().Alias, routerMark) {
+		if strings.HasPrefix(l.Attrs().Alias, gatewayMark) {
 			names = append(names, l.Attrs().Name)
 		}
 	}

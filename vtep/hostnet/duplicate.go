@@ -20,8 +20,8 @@ import (
 // answerTime is the timeout for a reply to an ARP probe.
 const answerTime = 500 * time.Millisecond
 
-// twin is another machine that answers for an address of this host.
-type twin struct {
+// duplicate is another machine that answers for an address of this host.
+type duplicate struct {
 	address netip.Addr
 	mac     net.HardwareAddr
 	device  string // of this host
@@ -30,9 +30,9 @@ type twin struct {
 // FindDuplicates sends an ARP probe for each underlay address of this host (RFC 5227, 2.1.1). A probe changes no neighbour
 // tables. For IPv6 the kernel detects duplicate addresses itself.
 func (h *Host) FindDuplicates(ctx context.Context) {
-	var found []twin
+	var found []duplicate
 	for _, a := range h.cfg.Addresses() {
-		t, err := findTwin(ctx, a)
+		t, err := findDuplicate(ctx, a)
 		if err != nil {
 			h.cfg.Log.Debug("cannot probe for a duplicate of this host's address", "address", a, "error", err)
 		} else if t != nil {
@@ -40,12 +40,12 @@ func (h *Host) FindDuplicates(ctx context.Context) {
 		}
 	}
 	h.mu.Lock()
-	h.twins = found
+	h.duplicates = found
 	h.mu.Unlock()
 }
 
-// findTwin returns nil if no other machine answers, or if the device of the address has no ARP.
-func findTwin(ctx context.Context, a netip.Addr) (*twin, error) {
+// findDuplicate returns nil if no other machine answers, or if the device of the address has no ARP.
+func findDuplicate(ctx context.Context, a netip.Addr) (*duplicate, error) {
 	if !a.Is4() {
 		return nil, nil
 	}
@@ -58,7 +58,7 @@ func findTwin(ctx context.Context, a netip.Addr) (*twin, error) {
 	if i < 0 || len(devices[i].HardwareAddr) != 6 || devices[i].Flags&net.FlagBroadcast == 0 {
 		return nil, nil
 	}
-	mac, err := ask(ctx, devices[i], a, func(mac net.HardwareAddr) bool {
+	mac, err := probeARP(ctx, devices[i], a, func(mac net.HardwareAddr) bool {
 		// Ignore this host's other interfaces on the same link, and routers: some clouds use proxy ARP for all
 		// addresses.
 		return slices.ContainsFunc(devices, func(d net.Interface) bool { return bytes.Equal(d.HardwareAddr, mac) }) || isRouter(devices[i], mac)
@@ -66,7 +66,7 @@ func findTwin(ctx context.Context, a netip.Addr) (*twin, error) {
 	if mac == nil || err != nil {
 		return nil, err
 	}
-	return &twin{a, mac, devices[i].Name}, nil
+	return &duplicate{a, mac, devices[i].Name}, nil
 }
 
 // An ARP packet for Ethernet and IPv4 (RFC 826).
@@ -76,8 +76,8 @@ const (
 	arpSenderIP = 14 // offset of the sender's IP address
 )
 
-// ask probes for an address, and returns the first MAC address that claims it. It ignores those that pass selects.
-func ask(ctx context.Context, d net.Interface, a netip.Addr, pass func(net.HardwareAddr) bool) (net.HardwareAddr, error) {
+// probeARP probes for an address, and returns the first MAC address that claims it. It ignores those that pass selects.
+func probeARP(ctx context.Context, d net.Interface, a netip.Addr, pass func(net.HardwareAddr) bool) (net.HardwareAddr, error) {
 	arp := binary.NativeEndian.Uint16(binary.BigEndian.AppendUint16(nil, unix.ETH_P_ARP))
 	fd, err := unix.Socket(unix.AF_PACKET, unix.SOCK_DGRAM|unix.SOCK_NONBLOCK|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
@@ -125,7 +125,7 @@ func isRouter(d net.Interface, mac net.HardwareAddr) bool {
 	})
 }
 
-func (t twin) finding() Finding {
+func (t duplicate) finding() Finding {
 	return Finding{
 		Lost: true, Problem: fmt.Sprintf("another machine, with the MAC address %v on the network of %s, has the address %v of this host", t.mac, t.device, t.address),
 		Effect: "traffic for this host alternates between the two machines",

@@ -17,20 +17,20 @@ import (
 // checks would drop both. So each such interface gets source-based routing with its own table.
 
 const (
-	// apartTables is the base number of these tables; the interface index is added.
-	apartTables = 111000
-	// apartRule is the priority of the first rule for these tables. It precedes the rule for the main table.
-	apartRule = 30111
+	// sourceTables is the base number of these tables; the interface index is added.
+	sourceTables = 111000
+	// sourceRule is the priority of the first rule for these tables. It precedes the rule for the main table.
+	sourceRule = 30111
 )
 
-// apartSettings are the sysctls of such an interface.
-var apartSettings = []variable{
+// sourceSysctls are the sysctls of such an interface.
+var sourceSysctls = []sysctlValue{
 	{"net/ipv4/conf/%s/arp_ignore", "1"}, {"net/ipv4/conf/%s/arp_announce", "2"}, {"net/ipv4/conf/%s/rp_filter", "2"},
 }
 
-// apart sets up source-based routing and per-interface ARP.
-func (r *repair) apart(l netlink.Link, v Veth) {
-	r.fail(settings(l.Attrs().Name, apartSettings...))
+// routeBySource sets up source-based routing and per-interface ARP.
+func (r *repair) routeBySource(l netlink.Link, v Veth) {
+	r.fail(setSysctls(l.Attrs().Name, sourceSysctls...))
 	for _, p := range v.Addresses {
 		if !carries(v.MTU, p.Addr()) {
 			continue
@@ -43,12 +43,12 @@ func (r *repair) apart(l netlink.Link, v Veth) {
 
 // ownTable routes packets with the source address p through this interface.
 func (r *repair) ownTable(l netlink.Link, v Veth, p netip.Prefix) error {
-	family, table := familyOf(p.Addr()), apartTables+l.Attrs().Index
+	family, table := familyOf(p.Addr()), sourceTables+l.Attrs().Index
 	routes, err := listRoutes(p.Addr(), table)
 	if err != nil {
 		return err
 	}
-	rules, err := whole(func() ([]netlink.Rule, error) { return netlink.RuleList(family) })
+	rules, err := retryDump(func() ([]netlink.Rule, error) { return netlink.RuleList(family) })
 	if err != nil {
 		return err
 	}
@@ -57,20 +57,20 @@ func (r *repair) ownTable(l netlink.Link, v Veth, p netip.Prefix) error {
 	gateways := v.Gateways
 	if d, err := defaultRoute(p.Addr()); err != nil {
 		return err
-	} else if d != nil && d.Protocol != routeOrigin {
+	} else if d != nil && d.Protocol != routeProtocol {
 		if g, ok := netip.AddrFromSlice(d.Gw); ok && p.Contains(g.Unmap()) {
 			gateways = []netip.Addr{g.Unmap()} // the container has chosen a router on this network
 		}
 	}
 	for _, g := range gateways {
 		if g.Is4() == p.Addr().Is4() {
-			wanted = append(wanted, netlink.Route{LinkIndex: l.Attrs().Index, Table: table, Dst: everything(g), Gw: g.AsSlice()})
+			wanted = append(wanted, netlink.Route{LinkIndex: l.Attrs().Index, Table: table, Dst: defaultPrefix(g), Gw: g.AsSlice()})
 		}
 	}
 	for _, w := range wanted {
 		key, _ := keyOf(&w)
 		alike := slices.DeleteFunc(slices.Clone(routes), func(x netlink.Route) bool { return !x.Gw.Equal(w.Gw) })
-		r.do(leadsTo(alike, key.dst), what, func() error { return netlink.RouteReplace(&w) })
+		r.do(hasRouteTo(alike, key.dst), what, func() error { return netlink.RouteReplace(&w) })
 	}
 	if i := slices.IndexFunc(routes, func(x netlink.Route) bool { return isDefault(&x) }); i >= 0 && len(wanted) == 1 {
 		r.do(false, what, func() error { return removeDefaultRoute(l, &routes[i]) })
@@ -82,7 +82,7 @@ func (r *repair) ownTable(l netlink.Link, v Veth, p netip.Prefix) error {
 		dst             netip.Prefix
 	}{{table, -1, p.Masked()}, {unix.RT_TABLE_MAIN, 0, netip.Prefix{}}, {table, -1, netip.Prefix{}}} {
 		own := netlink.NewRule()
-		own.Family, own.Table, own.Priority, own.SuppressPrefixlen = family, to.table, apartRule+i, to.suppress
+		own.Family, own.Table, own.Priority, own.SuppressPrefixlen = family, to.table, sourceRule+i, to.suppress
 		own.Src = netOf(netip.PrefixFrom(p.Addr(), p.Addr().BitLen()))
 		if to.dst.IsValid() {
 			own.Dst = netOf(to.dst)
