@@ -16,7 +16,7 @@ var here6, there6 = netip.MustParseAddr("2001:db8:1:2:3:4:5:1"), netip.MustParse
 // Places in a packet that is wrapped in IPv6.
 const udp6At, vxlan6At = udpAt + longer6, vxlanAt + longer6
 
-// carry6 wraps a frame in IPv6 without a UDP checksum, by an encoder that is not ours.
+// carry6 wraps a frame in IPv6 without a UDP checksum, by an independent encoder.
 func carry6(frame []byte, from, to netip.Addr, class uint8) []byte {
 	b := frametest.Ethernet(addr.MAC{}, addr.MAC{2, 0, 0, 0, 0, 1}).
 		IPv6(from, to, func(l *layers.IPv6) { l.TrafficClass, l.HopLimit, l.FlowLabel = class, ttl, 0 }).
@@ -69,7 +69,7 @@ func TestArrivesOtherwiseOverIPv6(t *testing.T) {
 		b := carry6(frame, there6, here6, 0)
 		b[at] ^= 0x10
 		got := r.arrives(b, 0)
-		if got.verdict != next || same(got.packet, b) != nil || (len(got.slow) == 1) != counted {
+		if got.verdict != tcxNext || same(got.packet, b) != nil || (len(got.slow) == 1) != counted {
 			t.Errorf("byte %d: verdict %d, counted %v", at, got.verdict, got.slow)
 		}
 		if counted {

@@ -66,7 +66,7 @@ type rig struct {
 	left, arrived [gates]uint64 // what the gates had counted when news last looked
 }
 
-// failer is the test that uses a rig, or a run of a property of it.
+// failer is the test or property run that uses a rig.
 type failer interface {
 	Helper()
 	Fatalf(format string, args ...any)
@@ -104,7 +104,7 @@ func (r *rig) arrives(packet []byte, gsoSize int) outcome {
 	return r.run(r.unwrap, packet, gsoSize, &r.arriveGates, &r.arrived)
 }
 
-func (r *rig) run(prog *ebpf.Program, packet []byte, gsoSize int, g *gateways, was *[gates]uint64) outcome {
+func (r *rig) run(prog *ebpf.Program, packet []byte, gsoSize int, g *gateArray, was *[gates]uint64) outcome {
 	r.t.Helper()
 	skb := make([]byte, 192) // struct __sk_buff
 	binary.NativeEndian.PutUint32(skb[skbGSOSize:], uint32(gsoSize))
@@ -116,8 +116,8 @@ func (r *rig) run(prog *ebpf.Program, packet []byte, gsoSize int, g *gateways, w
 	return outcome{verdict: int32(verdict), packet: run.DataOut, slow: news(g, was)}
 }
 
-// news returns what the gates have counted since it last looked.
-func news(g *gateways, was *[gates]uint64) map[uint32]uint64 {
+// news returns the increase of the gate counters since the last call.
+func news(g *gateArray, was *[gates]uint64) map[uint32]uint64 {
 	m := map[uint32]uint64{}
 	for i := range g.all {
 		if n := atomic.LoadUint64(&g.all[i].slow); n != was[i] {
@@ -128,7 +128,7 @@ func news(g *gateways, was *[gates]uint64) map[uint32]uint64 {
 }
 
 // closed returns the number of a gate that is closed, if there is one.
-func closed(g *gateways) (int, bool) {
+func closed(g *gateArray) (int, bool) {
 	for i := range g.all {
 		if atomic.LoadUint64(&g.all[i].slow) != atomic.LoadUint64(&g.all[i].done) {
 			return i, true
@@ -137,9 +137,9 @@ func closed(g *gateways) (int, bool) {
 	return 0, false
 }
 
-// reopen opens all gates, and forgets of bursts.
+// reopen opens all gates and resets their burst state.
 func (r *rig) reopen() {
-	for _, g := range []*gateways{&r.leaveGates, &r.arriveGates} {
+	for _, g := range []*gateArray{&r.leaveGates, &r.arriveGates} {
 		for i := range g.all {
 			atomic.StoreUint64(&g.all[i].done, atomic.LoadUint64(&g.all[i].slow))
 			atomic.StoreUint64(&g.all[i].run, 0)
@@ -147,7 +147,7 @@ func (r *rig) reopen() {
 	}
 }
 
-// way is the way of all entries of tests that care for none.
+// way returns the default Way for tests.
 func way() *Way {
 	return &Way{Device: 1, Local: here4, Peer: there4, VNI: vni, TTL: ttl, Sources: []uint16{source}, MaxSuper: MaxSuper(65535)}
 }
@@ -192,7 +192,7 @@ func (r *rig) must(err error) {
 	}
 }
 
-// carry returns the packet in which a VTEP sends a frame from there4 to here4, by an encoder that is not ours.
+// carry returns the packet in which a VTEP sends a frame from there4 to here4, by an independent encoder.
 func carry(frame []byte, edit ...func(*layers.IPv4)) []byte {
 	return carryData(append([]byte{header.VXLANFlagVNI, 0, 0, 0, 0x12, 0x34, 0x56, 0}, frame...), source, edit...)
 }
@@ -247,8 +247,8 @@ func same(got, want []byte) error {
 
 // untouched fails the test unless the packet was left to userspace as it was, and counted there as count says.
 func (o *outcome) untouched(packet []byte, slow map[uint32]uint64) error {
-	if o.verdict != next {
-		return fmt.Errorf("verdict %d, want %d", o.verdict, next)
+	if o.verdict != tcxNext {
+		return fmt.Errorf("verdict %d, want %d", o.verdict, tcxNext)
 	}
 	if err := same(o.packet, packet); err != nil {
 		return fmt.Errorf("changed: %w", err)

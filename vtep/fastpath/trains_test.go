@@ -14,15 +14,15 @@ import (
 	"github.com/overlayd/overlayd/vtep/link/linktest"
 )
 
-// TestWatch has datagrams arrive in quick succession, and looks that they are told of, by what the sender knows them by.
+// TestWatch checks that a UDP burst is reported with the sender's flow hash.
 func TestWatch(t *testing.T) {
 	r := newRig(t)
 	ctx, end := context.WithCancel(t.Context())
-	told, ended := make(chan Flood, 1), make(chan error)
+	event, ended := make(chan Flood, 1), make(chan error)
 	go func() {
 		ended <- r.Watch(ctx, func(f *Flood) {
 			select {
-			case told <- *f:
+			case event <- *f:
 			default: // one is enough
 			}
 		})
@@ -32,7 +32,7 @@ func TestWatch(t *testing.T) {
 		for _, s := range plain(frametest.Opts{Payload: payload}) {
 			r.await(s.frame, s.from, roomy)
 			packet := carry(s.frame)
-			// next has the packet with this number of a run come, and returns what is told of it.
+			// next delivers the packet with this number in a burst, and returns the resulting report.
 			next := func(number uint64) (f Flood, ok bool) {
 				linktest.Await(t, "time without interruption", func() bool {
 					r.reopen()
@@ -45,17 +45,17 @@ func TestWatch(t *testing.T) {
 					return atomic.LoadUint64(&g.last)-last < burstGap
 				})
 				select {
-				case f = <-told:
+				case f = <-event:
 					return f, true
 				case <-time.After(20 * time.Millisecond):
 					return f, false
 				}
 			}
-			if f, ok := next(floodRun - 1); ok {
+			if f, ok := next(reportFirst - 1); ok {
 				t.Errorf("%s: told too early: %+v", s.name, f)
 			}
 			isUDP := s.name == "UDP, IPv4" || s.name == "UDP, IPv6"
-			f, ok := next(floodRun)
+			f, ok := next(reportFirst)
 			if ok != isUDP {
 				t.Errorf("%s with %d bytes: told: %v", s.name, payload, ok)
 			}

@@ -29,7 +29,7 @@ var (
 // Config configures a Host.
 type Config struct {
 	Port      uint16              // UDP port of VXLAN
-	Addresses func() []netip.Addr // of the underlay, as they are now
+	Addresses func() []netip.Addr // returns the current underlay addresses
 	// CurrentPort replaces Port if it is set. The port may change whenever the addresses do.
 	CurrentPort func() uint16
 	// Clamp names other programs' bridges whose connections get their MSS clamped. A name that ends in * is a prefix.
@@ -43,13 +43,13 @@ type Host struct {
 	table  *hostrules.Table
 	health *health.Tracker
 
-	mu        sync.Mutex
-	untracked []netip.Addr      // the addresses that the rules for VXLAN name
-	port      uint16            // and their port
-	last      map[string]uint64 // loss counters at the last check, by kind; nil before the first
-	lost      map[string]loss   // the latest loss of each kind
-	docker    string            // the bridge of ClampDocker
-	twins     []twin            // as of the last check
+	mu         sync.Mutex
+	untracked  []netip.Addr      // the addresses that the rules for VXLAN name
+	port       uint16            // and their port
+	last       map[string]uint64 // loss counters at the last check, by kind; nil before the first
+	lost       map[string]loss   // the latest loss of each kind
+	docker     string            // the bridge of ClampDocker
+	duplicates []duplicate       // as of the last check
 }
 
 type loss struct {
@@ -65,7 +65,7 @@ type Status struct {
 	Problems []string // Findings as text
 }
 
-// New writes the rules. A kernel without nftables is no error, but Status reports it if Config.Clamp asks for rules.
+// New writes the rules. A kernel without nftables is not an error, but Status reports it if Config.Clamp asks for rules.
 func New(cfg Config) *Host {
 	h := newHost(cfg)
 	h.clamp()

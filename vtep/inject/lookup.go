@@ -17,29 +17,29 @@ const (
 	attrNexthop = 30                                           // RTA_NH_ID (include/uapi/linux/rtnetlink.h)
 )
 
-// question describes a packet whose route is asked for.
-type question struct {
+// routeQuery is a route lookup request.
+type routeQuery struct {
 	local, peer netip.Addr
 	// port is the destination port of a datagram. With 0 the kernel routes as for packets that a BPF program
 	// redirects: by addresses, protocol and device alone.
 	port   uint16
-	device int // by which it has to leave; 0 = any
+	device int // required output device; 0 = any
 	// entry requests the entry of the routing table instead of the result for one packet.
 	entry bool
 }
 
-// answer is what the kernel says of a route.
-type answer struct {
+// routeReply is the result of a route lookup.
+type routeReply struct {
 	kind    uint8  // unix.RTN_UNICAST and so on
-	device  int    // 0: it says none
-	gateway string // as it is in the message; "" = on the link
+	device  int    // 0 if not reported
+	gateway string // raw attribute; "" = on-link
 	encap   bool
-	several bool // it has several paths
+	several bool // multipath route
 	nexthop uint32
 }
 
-// ask asks the kernel for a route.
-func ask(q question) (answer, error) {
+// queryRoute asks the kernel for a route.
+func queryRoute(q routeQuery) (routeReply, error) {
 	family, bits := uint8(unix.AF_INET6), uint8(128)
 	if q.peer.Is4() {
 		family, bits = unix.AF_INET, 32
@@ -66,13 +66,13 @@ func ask(q question) (answer, error) {
 		err = unix.ENETUNREACH
 	}
 	if err != nil {
-		return answer{}, err
+		return routeReply{}, err
 	}
 	attrs, err := nl.ParseRouteAttr(replies[0][unix.SizeofRtMsg:])
 	if err != nil {
-		return answer{}, err
+		return routeReply{}, err
 	}
-	a := answer{kind: nl.DeserializeRtMsg(replies[0]).Type}
+	a := routeReply{kind: nl.DeserializeRtMsg(replies[0]).Type}
 	for _, at := range attrs {
 		switch at.Attr.Type &^ attrFlags {
 		case unix.RTA_OIF:
@@ -80,7 +80,7 @@ func ask(q question) (answer, error) {
 		case unix.RTA_GATEWAY, unix.RTA_VIA:
 			a.gateway = string(at.Value)
 		case unix.RTA_MULTIPATH:
-			// struct rtnexthop begins with its length. Of a group of one, IPv6 has a list of one.
+			// struct rtnexthop starts with its length. IPv6 reports a nexthop group of one as a list of one.
 			a.several = len(at.Value) > int(binary.NativeEndian.Uint16(at.Value))
 		case unix.RTA_ENCAP_TYPE:
 			a.encap = true
@@ -91,8 +91,8 @@ func ask(q question) (answer, error) {
 	return a, nil
 }
 
-// isGroup reports whether the nexthop object with this ID is a group of several. The entry of a route by such an object
-// says nothing else of where it leads when net.ipv4.nexthop_compat_mode is 0.
+// isGroup reports whether a nexthop object is a group with several members. With net.ipv4.nexthop_compat_mode=0, a
+// route reports only the object's ID.
 func isGroup(id uint32) (bool, error) {
 	const (
 		headerLen = 8 // struct nhmsg
@@ -118,19 +118,19 @@ func isGroup(id uint32) (bool, error) {
 
 // route returns how datagrams from local to peer leave the host. The error says why they need a socket: the route has
 // no single next hop, or depends on something that the kernel does not know of a redirected packet.
-func route(local, peer netip.Addr, port uint16) (answer, error) {
-	q := question{local: local, peer: peer, port: port, entry: true}
+func route(local, peer netip.Addr, port uint16) (routeReply, error) {
+	q := routeQuery{local: local, peer: peer, port: port, entry: true}
 	if zone := peer.Zone(); zone != "" {
 		i, err := net.InterfaceByName(zone)
 		if err != nil {
-			return answer{}, fmt.Errorf("finding the route to %v: %w", peer, err)
+			return routeReply{}, fmt.Errorf("finding the route to %v: %w", peer, err)
 		}
 		q.device = i.Index
 	}
-	fail := func(err error) (answer, error) {
-		return answer{}, fmt.Errorf("finding the route from %v to %v: %w", local, peer, err)
+	fail := func(err error) (routeReply, error) {
+		return routeReply{}, fmt.Errorf("finding the route from %v to %v: %w", local, peer, err)
 	}
-	entry, err := ask(q)
+	entry, err := queryRoute(q)
 	if err != nil {
 		return fail(err)
 	}
@@ -141,27 +141,27 @@ func route(local, peer netip.Addr, port uint16) (answer, error) {
 	}
 	switch {
 	case entry.several:
-		return answer{}, fmt.Errorf("the route to %v has several paths, but a flow must keep to one", peer)
+		return routeReply{}, fmt.Errorf("the route to %v has several paths, but a flow must keep to one", peer)
 	case entry.kind != unix.RTN_UNICAST:
-		return answer{}, fmt.Errorf("the route to %v does not lead to another host", peer)
+		return routeReply{}, fmt.Errorf("the route to %v does not lead to another host", peer)
 	}
 	q.entry = false
-	sent, err := ask(q)
+	sent, err := queryRoute(q)
 	if err != nil {
 		return fail(err)
 	}
 	if sent.device == 0 {
-		return answer{}, fmt.Errorf("the kernel does not report the device for packets to %v", peer)
+		return routeReply{}, fmt.Errorf("the kernel does not report the device for packets to %v", peer)
 	}
 	q.port, q.device = 0, sent.device
-	redirected, err := ask(q)
+	redirected, err := queryRoute(q)
 	switch {
 	case err != nil:
 		return fail(err)
 	case entry.encap || sent.encap:
 		return sent, fmt.Errorf("the route to %v encapsulates", peer)
 	case redirected.device != sent.device || redirected.gateway != sent.gateway:
-		return sent, fmt.Errorf("a routing rule tells datagrams to %v from other packets to it: see `ip rule`", peer)
+		return sent, fmt.Errorf("a routing rule treats VXLAN to %v differently from other packets: see `ip rule`", peer)
 	}
 	return sent, nil
 }

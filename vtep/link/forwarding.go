@@ -12,17 +12,17 @@ import (
 	"sync"
 )
 
-// borrowed is the value of a forwarding sysctl that is on for overlayd's containers only. The kernel forwards at any value but 0.
-// Docker, CNI plugins and operators write 1 when they need forwarding, so the value tells whose it is, also after a restart. Docker
-// sets the policy of FORWARD to DROP only if it finds another value than 1.
+// borrowed is the value of a forwarding sysctl that is on only for overlayd's containers. Any non-zero value enables
+// forwarding. Docker, CNI plugins and operators write 1, so the value identifies the owner, even after a restart.
+// Docker sets the FORWARD policy to DROP only if it finds a value other than 1.
 const borrowed = "2"
 
-// forwardingMu is held while a sysctl for all devices is read or written. The kernel does not order its writers: one that finds the
-// RTNL lock taken shows its value for a moment, takes it back and starts again. If a second one writes the same value just then,
-// both see no change. The sysctl is then on, no device forwards, and nothing that reads the sysctl can tell.
+// forwardingMu serialises access to the global forwarding sysctls, to avoid a kernel race. A writer that finds the RTNL
+// lock taken stores its value briefly, reverts it and restarts. If a second writer stores the same value just then,
+// both see no change. The sysctl then reads as on, but no device forwards.
 var forwardingMu sync.Mutex
 
-// forwardingOf returns the sysctl that turns forwarding on for all devices, and the folder with the settings of each.
+// forwardingOf returns the global forwarding sysctl of a family, and the directory of its per-device settings.
 func forwardingOf(six bool) (all, conf string) {
 	if six {
 		return "net/ipv6/conf/all/forwarding", "net/ipv6/conf"
@@ -30,16 +30,16 @@ func forwardingOf(six bool) (all, conf string) {
 	return "net/ipv4/ip_forward", "net/ipv4/conf"
 }
 
-// sysctl returns the value of a kernel variable, or "" if there is none.
+// sysctl returns the value of a sysctl, or "" if it does not exist.
 func sysctl(name string) string {
 	value, _ := os.ReadFile("/proc/sys/" + name) // such as in a kernel without IPv6
 	return strings.TrimSpace(string(value))
 }
 
-// BorrowForwarding turns on IP forwarding of one family on a host that is not meant to be a router, and reports whether it was
-// off. ForwardingBorrowed is true afterwards, until somebody else turns forwarding on. A host that already forwards, also on single
-// devices, keeps routing for everybody. The kernel ignores router advertisements on a host that forwards, so devices that use them
-// get accept_ra=2.
+// BorrowForwarding turns on IP forwarding for one family on a host that is not meant to be a router, and reports
+// whether it was off. ForwardingBorrowed is then true until another program turns forwarding on. A host that already
+// forwards, even on single devices, remains a general router. The kernel ignores router advertisements while it
+// forwards, so devices that use them get accept_ra=2.
 func BorrowForwarding(six bool) (changed bool, err error) { return startForwarding(six, true) }
 
 // ForwardingBorrowed reports whether only BorrowForwarding has turned forwarding on.
@@ -61,7 +61,7 @@ func ReturnForwarding() (err error) {
 		}
 		const redirects = "net/ipv4/conf/all/accept_redirects" // ip_forward=0 turns it on, also on a host that had it off
 		before := sysctl(redirects)
-		err = errors.Join(err, setting(all, "0"), setting(redirects, before))
+		err = errors.Join(err, setSysctl(all, "0"), setSysctl(redirects, before))
 	}
 	return err
 }
@@ -79,21 +79,21 @@ func startForwarding(six, borrow bool) (changed bool, err error) {
 	}
 	for _, d := range devices {
 		if name := conf + "/" + d.Name() + "/accept_ra"; six && d.Name() != "all" && sysctl(name) == "1" {
-			if err := setting(name, "2"); err != nil {
+			if err := setSysctl(name, "2"); err != nil {
 				return false, err
 			}
 		}
 	}
 	// In IPv4 the setting of one device is enough to forward what arrives there.
 	routes := !six && slices.ContainsFunc(devices, func(d os.DirEntry) bool { return sysctl(conf+"/"+d.Name()+"/forwarding") == "1" })
-	if !borrow || routes || setting(all, borrowed) != nil { // a kernel may accept only 0 and 1
-		if err := setting(all, "1"); err != nil {
+	if !borrow || routes || setSysctl(all, borrowed) != nil { // a kernel may accept only 0 and 1
+		if err := setSysctl(all, "1"); err != nil {
 			return false, err
 		}
 	}
 	relays, err := filepath.Glob("/proc/sys/" + conf + "/" + relayPrefix + "*")
 	for _, r := range relays {
-		err = errors.Join(err, setting(conf+"/"+filepath.Base(r)+"/forwarding", "0"))
+		err = errors.Join(err, setSysctl(conf+"/"+filepath.Base(r)+"/forwarding", "0"))
 	}
 	return true, err
 }

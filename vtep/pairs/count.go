@@ -6,7 +6,7 @@ import (
 	"github.com/overlayd/overlayd/dataplane/forward"
 )
 
-// Count brings all counters up to date, before somebody looks at them.
+// Count adds the kernel's counts to the network counters. Call it before reading them.
 func (p *Forwarder) Count() {
 	if p == nil {
 		return
@@ -22,7 +22,7 @@ func (p *Forwarder) Count() {
 	}
 }
 
-// countNew returns what an entry has counted since it was last asked.
+// countNew returns the increase of an entry's counters since the last call.
 func (p *Forwarder) countNew(e *entry, now time.Time) (frames, bytes, lost int) {
 	f, b, l := p.table.Count(e.slot)
 	frames, bytes, lost = int(f-e.frames), int(b-e.bytes), int(l-e.lost)
@@ -36,7 +36,7 @@ func (p *Forwarder) countNew(e *entry, now time.Time) (frames, bytes, lost int) 
 func (p *Forwarder) countLeft(e *entry, now time.Time) {
 	frames, bytes, lost := p.countNew(e, now)
 	if frames > 0 {
-		p.cfg.Tables.CountLeft(&e.ruling.fate, frames, bytes)
+		p.cfg.Tables.CountLeft(&e.decision.fate, frames, bytes)
 		e.network.Out.Add(frames, bytes)
 	}
 	if c := e.network.Tables.Counters; lost > 0 {
@@ -48,7 +48,7 @@ func (p *Forwarder) countLeft(e *entry, now time.Time) {
 func (p *Forwarder) countArrived(e *entry, now time.Time) {
 	frames, bytes, lost := p.countNew(e, now)
 	if frames > 0 {
-		p.cfg.Tables.CountArrived(&e.ruling.fate, e.stations, frames, bytes, p.cfg.Now())
+		p.cfg.Tables.CountArrived(&e.decision.fate, e.stations, frames, bytes, p.cfg.Now())
 		p.cfg.Received.Add(uint64(frames))
 		e.network.In.Add(frames, bytes)
 	}

@@ -11,29 +11,29 @@ import (
 	"github.com/overlayd/overlayd/vtep/fastpath"
 )
 
-// entry is one of either of the two tables.
+// entry is an egress or ingress entry of the fast path.
 type entry struct {
 	network             *Network
 	stations            forward.Pair
 	slot                fastpath.Slot
-	ruling              ruling
-	frames, bytes, lost uint64 // as far as they are counted
+	decision            decision
+	frames, bytes, lost uint64 // counter values at the last reading
 	used                time.Time
 	missed              bool // of an arriving pair: see noteMissed
 }
 
-// ruling is what has been decided on a pair.
-type ruling struct {
+// decision is the forwarding decision for a pair.
+type decision struct {
 	fate   forward.Fate
-	way    *fastpath.Way // of a pair whose packets leave
+	way    *fastpath.Way // egress only
 	target fastpath.Target
 }
 
-func (r *ruling) limit() fastpath.Limit {
+func (r *decision) limit() fastpath.Limit {
 	return fastpath.Limit{MaxFrame: r.fate.MaxFrame, MSS: r.fate.MSS}
 }
 
-// admit has the kernel forward the packets of a nominee, if that may be. What is there already is decided on anew by sweep.
+// admit adds an entry for a nominated pair if it is eligible. sweep re-evaluates existing entries.
 func (p *Forwarder) admit(n *nominee, now time.Time) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -51,16 +51,16 @@ func (p *Forwarder) admit(n *nominee, now time.Time) {
 }
 
 // admit is the part of Forwarder.admit that both directions share.
-func admit[K comparable](p *Forwarder, into map[K]*entry, k K, decide func(K) (*Network, ruling, bool), put func(K, *entry) error, now time.Time) {
+func admit[K comparable](p *Forwarder, into map[K]*entry, k K, decide func(K) (*Network, decision, bool), put func(K, *entry) error, now time.Time) {
 	n, r, ok := decide(k)
 	if !ok {
 		return
 	}
 	slot, err := p.table.NewSlot()
 	if err != nil {
-		return // there are as many as may be; others will go
+		return // the table is full until entries expire
 	}
-	e := &entry{network: n, slot: slot, ruling: r, used: now}
+	e := &entry{network: n, slot: slot, decision: r, used: now}
 	if err := put(k, e); err != nil {
 		p.table.FreeSlot(slot)
 		if !errors.Is(err, fastpath.ErrFull) {
@@ -74,8 +74,7 @@ func admit[K comparable](p *Forwarder, into map[K]*entry, k K, decide func(K) (*
 	p.macs[e.stations.Dst]++
 }
 
-// Moved leaves to userspace what has to do with a station that was heard elsewhere than before. When it returns, no packet to
-// it goes where it was.
+// Moved re-evaluates the entries of a station that has moved. When it returns, no packet goes to the old location.
 func (p *Forwarder) Moved(s forward.Station) {
 	if p == nil {
 		return
@@ -85,7 +84,7 @@ func (p *Forwarder) Moved(s forward.Station) {
 	if p.macs[s.MAC] == 0 {
 		return
 	}
-	// The other pairs stay as they are. A station that is heard at two places by turns moves with each frame.
+	// Skip the other pairs, because a flapping MAC address moves with every frame.
 	its := func(e *entry) bool { return e.stations.Src == s.MAC || e.stations.Dst == s.MAC }
 	now := time.Now()
 	sweep(p, p.leave, its, p.leaves, p.putLeave, p.table.UnsetLeave, p.countLeft, now)
@@ -94,34 +93,34 @@ func (p *Forwarder) Moved(s forward.Station) {
 
 func (p *Forwarder) putLeave(k fastpath.LeaveKey, e *entry) error {
 	e.stations = k.Pair()
-	return p.table.SetLeave(k, e.slot, e.ruling.way, e.ruling.limit())
+	return p.table.SetLeave(k, e.slot, e.decision.way, e.decision.limit())
 }
 
 func (p *Forwarder) putArrive(k fastpath.ArriveKey, e *entry) error {
 	e.stations = k.Pair()
-	return p.table.SetArrive(k, e.slot, e.ruling.target, e.ruling.limit())
+	return p.table.SetArrive(k, e.slot, e.decision.target, e.decision.limit())
 }
 
 // leaves decides on packets from a TAP.
-func (p *Forwarder) leaves(k fastpath.LeaveKey) (*Network, ruling, bool) {
+func (p *Forwarder) leaves(k fastpath.LeaveKey) (*Network, decision, bool) {
 	n := p.taps[k.Outlet]
 	if n == nil {
-		return nil, ruling{}, false
+		return nil, decision{}, false
 	}
 	fate, ok := p.cfg.Tables.Leave(n.Tables, k.Pair())
 	if !ok {
-		return nil, ruling{}, false
+		return nil, decision{}, false
 	}
 	direct := p.directTo(fate.VTEP)
 	if direct == nil {
-		return nil, ruling{}, false
+		return nil, decision{}, false
 	}
 	way := *direct
 	way.VNI, way.Port = n.Tables.VNI, p.portTo(n, k.Pair().Src)
-	return n, ruling{fate: fate, way: &way}, true
+	return n, decision{fate: fate, way: &way}, true
 }
 
-// directTo returns how the kernel sends to a VTEP by itself, or nil.
+// directTo returns the fast-path route to a VTEP, or nil.
 func (p *Forwarder) directTo(id fdb.VTEPID) *fastpath.Way {
 	if routes := *p.routes.Load(); int(id) < len(routes) {
 		return routes[id]
@@ -130,27 +129,26 @@ func (p *Forwarder) directTo(id fdb.VTEPID) *fastpath.Way {
 }
 
 // arrives decides on packets from the underlay.
-func (p *Forwarder) arrives(k fastpath.ArriveKey) (*Network, ruling, bool) {
+func (p *Forwarder) arrives(k fastpath.ArriveKey) (*Network, decision, bool) {
 	stations := k.Pair()
 	outer, _ := k.Addresses()
 	fate, ok := p.cfg.Tables.Arrive(k.Network(), outer, stations)
-	if !ok || p.directTo(fate.VTEP) == nil { // what must not be sent past the host's policies must not come in past them
-		return nil, ruling{}, false
+	if !ok || p.directTo(fate.VTEP) == nil { // ingress must not bypass host policies either
+		return nil, decision{}, false
 	}
 	n := p.byTables[fate.Net]
-	// The host itself is the only station at a TAP of its own.
+	// The host is the only station on a host TAP.
 	if n == nil || n.Sandbox == nil && (stations.Dst != n.Tables.LocalMAC || n.Down.Load()) {
-		return nil, ruling{}, false
+		return nil, decision{}, false
 	}
 	target := n.target
 	if p.watchers.Load() == 0 {
 		target.Port = p.portTo(n, stations.Dst)
 	}
-	return n, ruling{fate: fate, target: target}, true
+	return n, decision{fate: fate, target: target}, true
 }
 
-// sweep counts what was forwarded, decides on every pair anew, and lets those go that are not to be forwarded any more or
-// have not been heard for long.
+// sweep collects the counters, re-evaluates every pair, and removes ineligible and idle entries.
 func (p *Forwarder) sweep(now time.Time) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -161,7 +159,7 @@ func (p *Forwarder) sweep(now time.Time) {
 	p.decide(now)
 }
 
-// decide is sweep without giving back counters. The mutex is held.
+// decide is sweep without freeing counter slots. The mutex is held.
 func (p *Forwarder) decide(now time.Time) {
 	p.stale.Store(false)
 	all := func(*entry) bool { return true }
@@ -169,8 +167,8 @@ func (p *Forwarder) decide(now time.Time) {
 	sweep(p, p.arrive, all, p.arrives, p.putArrive, p.table.UnsetArrive, p.countArrived, now)
 }
 
-// sweep is the part of Forwarder.sweep that both directions share, for those entries that are to be looked at.
-func sweep[K comparable](p *Forwarder, all map[K]*entry, look func(*entry) bool, decide func(K) (*Network, ruling, bool),
+// sweep implements Forwarder.sweep for the selected entries of one direction.
+func sweep[K comparable](p *Forwarder, all map[K]*entry, look func(*entry) bool, decide func(K) (*Network, decision, bool),
 	put func(K, *entry) error, unset func(K) error, count func(*entry, time.Time), now time.Time) {
 	for k, e := range all {
 		if !look(e) {
@@ -179,20 +177,20 @@ func sweep[K comparable](p *Forwarder, all map[K]*entry, look func(*entry) bool,
 		count(e, now)
 		n, r, ok := decide(k)
 		if ok && n == e.network && now.Sub(e.used) < pairIdle {
-			if r.same(&e.ruling) {
+			if r.same(&e.decision) {
 				continue
 			}
-			old := e.ruling
-			if e.ruling = r; put(k, e) == nil {
+			old := e.decision
+			if e.decision = r; put(k, e) == nil {
 				continue
 			}
-			e.ruling = old
+			e.decision = old
 		}
 		if err := unset(k); err != nil {
 			p.cfg.Log.Error("cannot remove a fast-path entry; restart overlayd", "network", e.network.Tables.Name, "error", err)
 			continue
 		}
-		// A program that found it a moment ago may still count.
+		// A running program may have counted since the last reading.
 		count(e, now)
 		delete(all, k)
 		e.network.pairs.Add(-1)
@@ -206,7 +204,7 @@ func sweep[K comparable](p *Forwarder, all map[K]*entry, look func(*entry) bool,
 }
 
 // same reports whether both make the same entry in the kernel.
-func (r *ruling) same(o *ruling) bool {
+func (r *decision) same(o *decision) bool {
 	if r.fate != o.fate || r.target != o.target || (r.way == nil) != (o.way == nil) {
 		return false
 	}

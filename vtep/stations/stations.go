@@ -10,20 +10,20 @@ import (
 	"github.com/overlayd/overlayd/dataplane/forward"
 )
 
-// healChunk is how many stations are compared before the lock is released for a moment.
-const healChunk = 4096
+// reconcileChunk is how many stations are compared before the lock is released for a moment.
+const reconcileChunk = 4096
 
-// Table is the wanted content of a network's tables: every configured station with its VTEP and addresses. It is
-// separate from the tables, so that the two can be compared, and small, because there may be a million stations: 16
-// bytes for each, and as much again for the index.
+// Table is the desired content of a network's forwarding tables: every configured station with its VTEP and addresses.
+// It is kept separately so that the two can be compared. It is compact, because there may be a million stations: 16
+// bytes each, and as much again for the index.
 //
 // An address belongs to at most one station, the last one that claimed it.
 type Table struct {
 	mu    sync.Mutex
 	list  []station
-	index map[addr.MAC]uint32       // place in list
-	more  map[addr.MAC][]netip.Addr // addresses of the stations that have others than one of IPv4
-	ips   int                       // addresses of all stations
+	index map[addr.MAC]uint32       // index into list
+	more  map[addr.MAC][]netip.Addr // addresses of stations that do not have exactly one IPv4 address
+	ips   int                       // total number of addresses
 }
 
 type station struct {
@@ -81,13 +81,13 @@ func (s *Table) put(n *forward.Network, mac addr.MAC, vtep fdb.VTEPID, ips []net
 // Swap is Set, and returns a function that restores the former state of mac and of the stations that lost addresses
 // to it.
 func (s *Table) Swap(n *forward.Network, mac addr.MAC, vtep fdb.VTEPID, ips []netip.Addr, permit addr.Permit) (undo func()) {
-	type statement struct {
+	type saved struct {
 		mac    addr.MAC
 		vtep   fdb.VTEPID
 		ips    []netip.Addr
 		permit addr.Permit
 	}
-	var before []statement
+	var before []saved
 	s.mu.Lock()
 	_, known := s.index[mac]
 	owners := []addr.MAC{mac}
@@ -98,7 +98,7 @@ func (s *Table) Swap(n *forward.Network, mac addr.MAC, vtep fdb.VTEPID, ips []ne
 	}
 	for _, m := range owners {
 		if at, ok := s.index[m]; ok {
-			before = append(before, statement{m, s.list[at].vtep, slices.Clone(s.addresses(at)), n.PermitOf(m)})
+			before = append(before, saved{m, s.list[at].vtep, slices.Clone(s.addresses(at)), n.PermitOf(m)})
 		}
 	}
 	s.mu.Unlock()
@@ -113,7 +113,7 @@ func (s *Table) Swap(n *forward.Network, mac addr.MAC, vtep fdb.VTEPID, ips []ne
 	}
 }
 
-// Canonical returns addresses in the form of the neighbour table, each once.
+// Canonical unmaps and deduplicates addresses and strips their zones, as the neighbour table requires.
 func Canonical(ips []netip.Addr) []netip.Addr {
 	out := make([]netip.Addr, 0, len(ips))
 	for _, ip := range ips {
@@ -124,7 +124,7 @@ func Canonical(ips []netip.Addr) []netip.Addr {
 	return out
 }
 
-// addresses returns those of the station at a place of the list. The mutex is held.
+// addresses returns the addresses of the station at an index. The mutex is held.
 func (s *Table) addresses(at uint32) []netip.Addr {
 	if st := &s.list[at]; st.one {
 		return []netip.Addr{netip.AddrFrom4(st.ip)}
@@ -132,7 +132,7 @@ func (s *Table) addresses(at uint32) []netip.Addr {
 	return s.more[s.list[at].mac]
 }
 
-// assign gives the station at a place of the list its addresses. The mutex is held.
+// assign sets the addresses of the station at an index. The mutex is held.
 func (s *Table) assign(at uint32, ips []netip.Addr) {
 	st := &s.list[at]
 	s.ips += len(ips) - len(s.addresses(at))
@@ -153,7 +153,7 @@ func (s *Table) take(mac addr.MAC, ip netip.Addr) {
 	}
 }
 
-// release removes ip from the neighbours if it is that of mac.
+// release removes ip from the neighbour table if it belongs to mac.
 func release(n *forward.Network, ip netip.Addr, mac addr.MAC) {
 	if owner, ok := n.Neighbors.Lookup(ip); ok && owner == mac {
 		n.Neighbors.Delete(ip)
@@ -205,35 +205,35 @@ func (s *Table) Addresses(mac addr.MAC) []netip.Addr {
 
 // Heal corrects the tables of n, and returns how many entries were missing, wrong or superfluous.
 func (s *Table) Heal(n *forward.Network) int {
-	healed := 0
+	repaired := 0
 	for at, more := 0, true; more; {
 		s.mu.Lock()
-		for end := min(at+healChunk, len(s.list)); at < end; at++ {
-			healed += s.healOne(n, uint32(at))
+		for end := min(at+reconcileChunk, len(s.list)); at < end; at++ {
+			repaired += s.reconcileStation(n, uint32(at))
 		}
 		more = at < len(s.list)
 		s.mu.Unlock()
 	}
-	return healed + s.sweep(n)
+	return repaired + s.sweep(n)
 }
 
-// healOne is Heal for one station. The mutex is held.
-func (s *Table) healOne(n *forward.Network, at uint32) int {
-	st, healed := &s.list[at], 0
+// reconcileStation is Heal for one station. The mutex is held.
+func (s *Table) reconcileStation(n *forward.Network, at uint32) int {
+	st, repaired := &s.list[at], 0
 	if id, ok := n.FDB.LookupStatic(st.mac); !ok || id != st.vtep {
 		n.FDB.SetStatic(st.mac, st.vtep)
-		healed++
+		repaired++
 	}
-	if st.one { // without making a list: there may be a million
-		return healed + healAddress(n, netip.AddrFrom4(st.ip), st.mac)
+	if st.one { // avoids an allocation per station
+		return repaired + reconcileAddress(n, netip.AddrFrom4(st.ip), st.mac)
 	}
 	for _, ip := range s.more[st.mac] {
-		healed += healAddress(n, ip, st.mac)
+		repaired += reconcileAddress(n, ip, st.mac)
 	}
-	return healed
+	return repaired
 }
 
-func healAddress(n *forward.Network, ip netip.Addr, mac addr.MAC) int {
+func reconcileAddress(n *forward.Network, ip netip.Addr, mac addr.MAC) int {
 	if owner, ok := n.Neighbors.Lookup(ip); ok && owner == mac {
 		return 0
 	}
@@ -245,22 +245,22 @@ func healAddress(n *forward.Network, ip netip.Addr, mac addr.MAC) int {
 func (s *Table) sweep(n *forward.Network) int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	healed := 0
+	repaired := 0
 	if n.FDB.Len() > len(s.list) {
 		for e := range n.FDB.All() {
-			if _, stated := s.index[e.MAC]; e.Static && !stated {
+			if _, configured := s.index[e.MAC]; e.Static && !configured {
 				n.FDB.Delete(e.MAC)
-				healed++
+				repaired++
 			}
 		}
 	}
 	if n.Neighbors.Len() > s.ips {
 		for ip, mac := range n.Neighbors.All() {
-			if at, stated := s.index[mac]; !stated || !slices.Contains(s.addresses(at), ip) {
+			if at, configured := s.index[mac]; !configured || !slices.Contains(s.addresses(at), ip) {
 				n.Neighbors.Delete(ip)
-				healed++
+				repaired++
 			}
 		}
 	}
-	return healed
+	return repaired
 }

@@ -28,8 +28,7 @@ func tablesOf(n *forward.Network) (rows []string) {
 	return rows
 }
 
-// Whatever is stated in whatever order, the tables hold what a plain model says, and come back to it after anything
-// was done to them.
+// After any sequence of changes the tables match a simple model, and Heal restores them after corruption.
 func TestStationsFollowAModel(t *testing.T) {
 	type owner struct {
 		vtep fdb.VTEPID
@@ -89,8 +88,8 @@ func TestStationsFollowAModel(t *testing.T) {
 					n.FDB.Learn(m, 1, 1)
 				}
 				changed := !slices.Equal(before, tablesOf(n))
-				if healed := s.Heal(n); (healed > 0) != changed {
-					t.Fatalf("%d healed, changed: %v", healed, changed)
+				if repaired := s.Heal(n); (repaired > 0) != changed {
+					t.Fatalf("%d healed, changed: %v", repaired, changed)
 				}
 			},
 			"": func(t *rapid.T) {
@@ -109,8 +108,8 @@ func TestStationsFollowAModel(t *testing.T) {
 				if got := tablesOf(n); !slices.Equal(got, want) {
 					t.Fatalf("tables\n%v\nwant\n%v", got, want)
 				}
-				if healed := s.Heal(n); healed != 0 {
-					t.Fatalf("%d healed that were well", healed)
+				if repaired := s.Heal(n); repaired != 0 {
+					t.Fatalf("%d healed that were well", repaired)
 				}
 			},
 		})
