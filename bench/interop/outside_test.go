@@ -41,9 +41,9 @@ func TestOutside(t *testing.T) {
 	web := all[1]
 	web.ctl("endpoint", "update", network, "web2", "--publish", "8080:80")
 	all[0].refuses([]string{"it is on node n2", "run this there"}, "endpoint", "update", network, "web2", "--publish", "8081:80")
-	web.refuses([]string{"publish[0]", "8080/tcp leads to port 80 there already", "unpublish 8080 first"}, "endpoint", "update", network, "web2", "--publish", "8080:81")
+	web.refuses([]string{"publish[0]", "8080/tcp is already published to port 80", "unpublish 8080 first"}, "endpoint", "update", network, "web2", "--publish", "8080:81")
 	netns := linktest.Named(t, "late")
-	web.refuses([]string{"publish[0]", "8080/tcp leads to endpoint web2"}, "endpoint", "add", network, "--netns", netns, "--name", "late", "--publish", "8080:80")
+	web.refuses([]string{"publish[0]", "8080/tcp is already published to endpoint web2"}, "endpoint", "add", network, "--netns", netns, "--name", "late", "--publish", "8080:80")
 	if text := web.ctl("endpoint", "ls", network); strings.Contains(text, "late") || strings.Count(text, "(host)") != 2 || !strings.Contains(text, "8080:80") {
 		t.Errorf("the endpoints are\n%s", text)
 	}

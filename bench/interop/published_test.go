@@ -46,7 +46,7 @@ func TestPublishForms(t *testing.T) {
 	linktest.In(t, one, func() { linktest.Serve(t, 80); linktest.Serve(t, 29999) })
 	linktest.In(t, two, func() { linktest.Serve(t, 81) })
 	linktest.In(t, lan, func() { linktest.Serve(t, 80) })
-	h.refuses([]string{"publish[1]", "19998/udp leads to endpoint one"}, "endpoint", "update", network, "two", "--publish", "1-9:1-9", "--publish", "19998-20001:1-4/udp")
+	h.refuses([]string{"publish[1]", "19998/udp is already published to endpoint one"}, "endpoint", "update", network, "two", "--publish", "1-9:1-9", "--publish", "19998-20001:1-4/udp")
 	h.refuses([]string{"at most 32768"}, "endpoint", "update", network, "one", "--publish", "30000-59999:30000-59999")
 
 	check := func() {
