@@ -11,7 +11,7 @@ import (
 	"github.com/overlayd/overlayd/internal/benchhost"
 )
 
-// bulkMetrics are what measureBulk returns.
+// bulkMetrics describes the values that measureBulk returns.
 func bulkMetrics() []report.Metric {
 	return []report.Metric{
 		{Name: throughput, Title: "Gb/s", Unit: "Gb/s", Better: report.More, Compared: true, Digits: 2},
@@ -20,7 +20,7 @@ func bulkMetrics() []report.Metric {
 	}
 }
 
-// bulk is TCP as fast as it goes, in one direction.
+// bulk returns a workload of unlimited TCP in one direction.
 func bulk(name string, flows int, direction load.Direction) workload {
 	plural, way := "s", "in one direction"
 	if flows == 1 {
@@ -35,17 +35,17 @@ func bulk(name string, flows int, direction load.Direction) workload {
 			About:   fmt.Sprintf("TCP, %d flow%s %s: payload received, and the CPU time of the whole machine for it", flows, plural, way),
 			Metrics: bulkMetrics(),
 		},
-		run: func(ctx context.Context, s *stand, t timing) ([]float64, error) {
+		run: func(ctx context.Context, s *contenderLab, t timing) ([]float64, error) {
 			p := s.path
 			return measureBulk(ctx, load.TCPConfig{From: p.from, To: p.to, Address: p.address, Direction: direction, Flows: flows, Translated: s.inside != nil}, t, nil)
 		},
 	}
 }
 
-// measureBulk moves data. If onWindow is set, it is called when what is measured begins and when it ends.
+// measureBulk runs a TCP transfer. It calls onWindow, if set, at the start and end of the measurement window.
 func measureBulk(ctx context.Context, c load.TCPConfig, t timing, onWindow func() error) ([]float64, error) {
-	var looks [2]benchhost.CPUTimes
-	var lookErr error
+	var cpu [2]benchhost.CPUTimes
+	var windowErr error
 	c.Warmup, c.Duration = t.warmup, t.duration
 	c.OnWindow = func(begins bool) {
 		which := 1
@@ -53,11 +53,11 @@ func measureBulk(ctx context.Context, c load.TCPConfig, t timing, onWindow func(
 			which = 0
 		}
 		var err error
-		looks[which], err = benchhost.ReadCPU()
+		cpu[which], err = benchhost.ReadCPU()
 		if err == nil && onWindow != nil {
 			err = onWindow()
 		}
-		lookErr = errors.Join(lookErr, err)
+		windowErr = errors.Join(windowErr, err)
 	}
 	r, err := load.TCP(ctx, c)
 	moved := r.Forward
@@ -67,12 +67,12 @@ func measureBulk(ctx context.Context, c load.TCPConfig, t timing, onWindow func(
 	switch {
 	case err != nil:
 		return nil, err
-	case lookErr != nil:
-		return nil, lookErr
+	case windowErr != nil:
+		return nil, windowErr
 	case moved.Bytes == 0:
 		return nil, errNothing
 	}
-	busy := looks[1].Busy - looks[0].Busy
+	busy := cpu[1].Busy - cpu[0].Busy
 	return []float64{
 		moved.BitsPerSecond() / 1e9,
 		busy.Seconds() / (float64(moved.Bytes) / 1e9),
@@ -80,20 +80,20 @@ func measureBulk(ctx context.Context, c load.TCPConfig, t timing, onWindow func(
 	}, nil
 }
 
-// peers is TCP from one host to many at the same time, one flow to each.
-func peers(name string, many int) workload {
+// peers returns a workload of concurrent TCP flows from one host, one to each peer.
+func peers(name string, count int) workload {
 	return workload{
 		Workload: report.Workload{
 			Name:    name,
-			About:   fmt.Sprintf("TCP from one host to %d others at the same time, 1 flow to each, over one bridge: the sum of the payload received", many),
+			About:   fmt.Sprintf("TCP from one host to %d others at the same time, 1 flow to each, over one bridge: the sum of the payload received", count),
 			Metrics: bulkMetrics(),
 		},
-		scene: func(c *contender) testbed.Scenario {
-			sc := c.hosts("peers-"+c.name, many+1, testbed.Bridged)
+		scenario: func(c *contender) testbed.Scenario {
+			sc := c.hosts("peers-"+c.name, count+1, testbed.Bridged)
 			sc.Networks = []testbed.NetworkSpec{c.network(network, networkVNI, sc.Hosts...)}
 			return sc
 		},
-		run: func(ctx context.Context, s *stand, t timing) ([]float64, error) {
+		run: func(ctx context.Context, s *contenderLab, t timing) ([]float64, error) {
 			c := load.TCPConfig{From: s.path.from, To: s.path.to, Address: s.path.address}
 			for _, h := range s.lab.Hosts()[2:] {
 				c.Others = append(c.Others, load.Receiver{To: h, Address: h.Overlay(network)})

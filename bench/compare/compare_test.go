@@ -60,10 +60,10 @@ func TestContenders(t *testing.T) {
 	}
 }
 
-// TestScenes looks at the labs that workloads make of contenders, without making them.
+// TestScenes checks the workloads' scenarios without starting them.
 func TestScenes(t *testing.T) {
 	for _, w := range workloads() {
-		if w.scene == nil {
+		if w.scenario == nil {
 			continue
 		}
 		suited := 0
@@ -72,7 +72,7 @@ func TestScenes(t *testing.T) {
 				continue
 			}
 			suited++
-			sc := w.scene(&c)
+			sc := w.scenario(&c)
 			if w.outside {
 				if len(sc.Name) > 40 || len(sc.Hosts) != 2 || len(sc.Networks) > 0 != (c.kind == testbed.Overlayd) {
 					t.Errorf("%s of %s: %+v", w.Name, c.name, sc)

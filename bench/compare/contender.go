@@ -14,12 +14,12 @@ import (
 // wire is a kind of link between the two hosts.
 type wire struct {
 	name, about string
-	offloads    map[string]bool // what differs from a veth as the kernel makes it; see testbed.HostSpec
-	ipv6        bool            // the hosts have IPv6 addresses, and none of IPv4
+	offloads    map[string]bool // differences from a default veth; see testbed.HostSpec
+	ipv6        bool            // the underlay is IPv6 only
 	card        bool            // a bridge joins the hosts, which receive as from a network card; see testbed.HostSpec
 }
 
-// address returns that of the host with the number n.
+// address returns the underlay address of host n.
 func (w *wire) address(n byte) netip.Prefix {
 	if w.ipv6 {
 		return netip.PrefixFrom(netip.AddrFrom16([16]byte{0x20, 0x01, 0x0d, 0xb8, 15: n}), 64)
@@ -39,12 +39,12 @@ var (
 type contender struct {
 	name, about string
 	wire        wire
-	kind        testbed.Kind // what speaks VXLAN; "" = nothing, the traffic goes over the wire itself
-	containers  bool         // the traffic is between containers behind a bridge, and not between the hosts themselves
-	encrypted   bool         // of a cluster of overlayd
-	disable     []string     // features of overlayd
-	busyPoll    int          // of overlayd, in microseconds
-	baseline    string       // what it is compared with: the kernel's VXLAN on the same wire, attached in the same way
+	kind        testbed.Kind // the VXLAN implementation; "" = no encapsulation
+	containers  bool         // traffic runs between bridged containers instead of hosts
+	encrypted   bool         // use an encrypted overlayd network
+	disable     []string     // overlayd features to turn off
+	busyPoll    int          // overlayd's busy_poll, in microseconds
+	baseline    string       // the kernel contender with the same wire and attachment
 	byDefault   bool
 }
 
@@ -60,7 +60,7 @@ const (
 	overlaydBare       = "overlayd-bare"
 )
 
-// contenders are all that there are, in the order of the tables: wire by wire.
+// contenders returns the contenders of the full matrix in table order, grouped by wire.
 func contenders() []contender {
 	out := []contender{
 		{name: "veth", about: "no overlay, the wire itself", wire: wireOffload, baseline: kernelName, byDefault: true},
@@ -72,7 +72,7 @@ func contenders() []contender {
 			kind: testbed.Overlayd, busyPoll: 100, baseline: kernelName, byDefault: true},
 	}
 	for _, feature := range vtep.FeatureNames() {
-		if feature == vtep.FeatureTAPVNet { // without it, it is overlayd-water
+		if feature == vtep.FeatureTAPVNet { // overlayd-water covers this case
 			continue
 		}
 		out = append(out, contender{name: "overlayd-no-" + feature, about: "overlayd without " + feature, wire: wireOffload,
@@ -93,14 +93,13 @@ func contenders() []contender {
 		contender{name: "overlayd-card", about: "overlayd with all that this kernel can do, receiving as from a network card", wire: wireCard, kind: testbed.Overlayd, baseline: kernelCard})
 }
 
-// Words that stand for several contenders.
+// Keywords that select several contenders.
 const (
 	wordDefault = "default"
 	wordAll     = "all"
 )
 
-// chooseContenders returns those that are named, and those that they are compared with, in the order of the
-// tables.
+// chooseContenders returns the named contenders and their baselines, in table order.
 func chooseContenders(names []string) ([]contender, error) { return chooseFrom(contenders(), names) }
 
 func chooseFrom(all []contender, names []string) ([]contender, error) {
@@ -130,21 +129,21 @@ func contenderNames(all []contender) string {
 	return strings.Join(names, ", ")
 }
 
-// The one network of a contender, and the device that carries the underlay on each host.
+// Names of a contender's network and of each host's underlay device.
 const (
 	network        = "blue"
 	underlayDevice = "eth0"
 )
 
-// networkVNI is that of the network.
+// networkVNI is the VNI of a contender's network.
 const networkVNI = 42
 
-// subnetOf is the subnet of the network with this VNI, of 255 at most.
+// subnetOf returns the subnet for a VNI, which must be at most 255.
 func subnetOf(vni uint32) netip.Prefix {
 	return netip.PrefixFrom(netip.AddrFrom4([4]byte{10, byte(vni), 0, 0}), 24)
 }
 
-// hosts is a lab of so many hosts, without a network.
+// hosts returns a scenario with n hosts and no network.
 func (c *contender) hosts(name string, n int, t testbed.Topology) testbed.Scenario {
 	sc := testbed.Scenario{Name: name, About: c.about, Topology: t}
 	for i := range n {
@@ -159,7 +158,7 @@ func (c *contender) hosts(name string, n int, t testbed.Topology) testbed.Scenar
 	return sc
 }
 
-// network is one of which these hosts are members, all of the contender's kind.
+// network returns a network whose members all use the contender's VXLAN implementation.
 func (c *contender) network(name string, vni uint32, members ...testbed.HostSpec) testbed.NetworkSpec {
 	n := testbed.NetworkSpec{Name: name, VNI: vni, Subnets: []netip.Prefix{subnetOf(vni)}, Members: make(map[string]testbed.Kind)}
 	for _, h := range members {
@@ -168,14 +167,14 @@ func (c *contender) network(name string, vni uint32, members ...testbed.HostSpec
 	return n
 }
 
-// scenario is the lab of a contender: two hosts.
+// scenario returns the contender's default lab, which has two hosts.
 func (c *contender) scenario() testbed.Scenario {
 	sc := c.hosts("bench-"+c.name, 2, testbed.Direct)
 	if c.wire.card {
 		sc.Topology = testbed.Bridged
 	}
 	switch {
-	case c.kind == "", c.containers && c.kind == testbed.Kernel: // what there is in the way of networks is made of cabins
+	case c.kind == "", c.containers && c.kind == testbed.Kernel: // no network, or setUpPath creates it
 	case c.containers:
 		n := testbed.NetworkSpec{Name: network, VNI: networkVNI, Subnets: []netip.Prefix{subnetOf(networkVNI)}, Encrypted: c.encrypted}
 		for i, role := range []testbed.Role{testbed.Manager, testbed.Worker} {
@@ -190,7 +189,7 @@ func (c *contender) scenario() testbed.Scenario {
 	return sc
 }
 
-// entry is how the contender stands in the report.
+// entry returns the contender's entry in the report.
 func (c *contender) entry() report.Contender {
 	return report.Contender{Name: c.name, About: c.about, Wire: c.wire.name, Baseline: c.baseline}
 }

@@ -18,17 +18,17 @@ import (
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 )
 
-// notes are what is known of the daemons of a contender beside what they say at the end.
-type notes struct {
+// usage holds statistics of a contender's daemons that are collected during the run.
+type usage struct {
 	idle *float64          // percent of a core
-	peak map[string]uint64 // bytes, by workload: of the daemon that needed most, in the round in which it did
-	lost *report.Daemon    // what those of labs that were up for one workload only have lost
+	peak map[string]uint64 // bytes, by workload: the maximum over all daemons and rounds
+	lost *report.Daemon    // drops in temporary labs
 }
 
-// watchPeaks has the kernel forget how much memory the daemons have needed at most.
-func (s *stand) watchPeaks() error {
+// resetPeaks resets the peak RSS of the daemons.
+func (s *contenderLab) resetPeaks() error {
 	for _, pid := range s.pids() {
-		// 5: the peak is what is resident now (proc_pid_clear_refs(5)).
+		// Writing 5 resets the peak to the current RSS; see proc_pid_clear_refs(5).
 		err := os.WriteFile(fmt.Sprintf("/proc/%d/clear_refs", pid), []byte("5"), 0)
 		if err != nil && !gone(err) {
 			return fmt.Errorf("watch the memory of process %d: %w", pid, err)
@@ -37,9 +37,9 @@ func (s *stand) watchPeaks() error {
 	return nil
 }
 
-// notePeaks keeps what the daemons of the stand in turn have needed at most since then.
-func (n *notes) notePeaks(workload string, inTurn *stand) error {
-	for _, pid := range inTurn.pids() {
+// notePeaks records the peak RSS of the active lab's daemons since resetPeaks.
+func (n *usage) notePeaks(workload string, active *contenderLab) error {
+	for _, pid := range active.pids() {
 		peak, err := peakMemory(pid)
 		if gone(err) {
 			continue
@@ -55,10 +55,10 @@ func (n *notes) notePeaks(workload string, inTurn *stand) error {
 	return nil
 }
 
-// gone reports whether the process has ended meanwhile, of which alive tells.
+// gone reports whether err means that the process has exited.
 func gone(err error) bool { return errors.Is(err, os.ErrNotExist) || errors.Is(err, unix.ESRCH) }
 
-// peakMemory is the most that was resident of a process, in bytes.
+// peakMemory returns the peak RSS of a process, in bytes.
 func peakMemory(pid int) (uint64, error) {
 	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
 	if err != nil {
@@ -88,18 +88,18 @@ func parsePeak(text []byte) (uint64, error) {
 	return 0, fmt.Errorf("/proc/PID/status has no VmHWM: %w", os.ErrNotExist)
 }
 
-// settle measures what there is while nothing is measured: how many cores are busy, and how much of one each daemon
-// uses. Daemons have as long before to find out about their paths, and their cluster to calm down.
-func (a *arena) settle(ctx context.Context, d time.Duration) (busy float64, err error) {
-	if slices.ContainsFunc(a.stands, func(s *stand) bool { return len(s.pids()) > 0 }) {
+// measureIdle measures the number of busy cores and each daemon's CPU use for d, without traffic. If there are daemons,
+// it first waits for d so that they can probe their paths and converge.
+func (a *labSet) measureIdle(ctx context.Context, d time.Duration) (busy float64, err error) {
+	if slices.ContainsFunc(a.labs, func(s *contenderLab) bool { return len(s.pids()) > 0 }) {
 		if _, err := busyNow(ctx, d); err != nil {
 			return 0, err
 		}
 	}
 	before := make(map[int]time.Duration)
-	for _, s := range a.stands {
+	for _, s := range a.labs {
 		for _, pid := range s.pids() {
-			before[pid], _ = processCPU(pid) // it may just have ended, which alive tells
+			before[pid], _ = processCPU(pid) // alive reports a daemon that has exited
 		}
 	}
 	start := time.Now()
@@ -108,24 +108,24 @@ func (a *arena) settle(ctx context.Context, d time.Duration) (busy float64, err 
 		return 0, err
 	}
 	elapsed := time.Since(start)
-	for _, s := range a.stands {
+	for _, s := range a.labs {
 		for _, pid := range s.pids() {
 			used, err := processCPU(pid)
 			if err != nil {
 				continue
 			}
 			percent := 100 * (used - before[pid]).Seconds() / elapsed.Seconds()
-			if s.notes.idle == nil || percent > *s.notes.idle {
-				s.notes.idle = &percent
+			if s.usage.idle == nil || percent > *s.usage.idle {
+				s.usage.idle = &percent
 			}
 		}
 	}
 	return busy, nil
 }
 
-// ask is what the daemons say about themselves; nil when the contender has none. Features, backend and MTU
-// are those of the sender, losses those of all.
-func (s *stand) ask(ctx context.Context) (*report.Daemon, error) {
+// ask returns the status of the daemons, or nil if the contender has none. Features, backend and MTU come from the
+// sender. Drops are summed over all daemons.
+func (s *contenderLab) ask(ctx context.Context) (*report.Daemon, error) {
 	var d *report.Daemon
 	for _, h := range s.lab.Hosts() {
 		if !h.RunsOverlayd() {
@@ -172,8 +172,8 @@ func askHost(ctx context.Context, h *testbed.Host, d **report.Daemon) error {
 	return nil
 }
 
-// noteLosses adds what the daemons of a lab have lost that is about to be taken down.
-func (n *notes) noteLosses(ctx context.Context, s *stand) error {
+// noteLosses adds the drop counters of a temporary lab before it is removed.
+func (n *usage) noteLosses(ctx context.Context, s *contenderLab) error {
 	d, err := s.ask(ctx)
 	if err != nil || d == nil {
 		return err
@@ -185,17 +185,17 @@ func (n *notes) noteLosses(ctx context.Context, s *stand) error {
 	return nil
 }
 
-// entry is how the contender stands in the report, after the run.
-func (s *stand) entry(ctx context.Context) (report.Contender, error) {
+// entry returns the contender's entry in the report, with the final daemon statistics.
+func (s *contenderLab) entry(ctx context.Context) (report.Contender, error) {
 	out := s.contender.entry()
 	d, err := s.ask(ctx)
 	if d == nil || err != nil {
 		return out, err
 	}
-	if s.notes.lost != nil {
-		d.AddLosses(s.notes.lost)
+	if s.usage.lost != nil {
+		d.AddLosses(s.usage.lost)
 	}
-	d.IdlePercent, d.PeakBytes = s.notes.idle, s.notes.peak
+	d.IdlePercent, d.PeakBytes = s.usage.idle, s.usage.peak
 	out.Daemon = d
 	return out, nil
 }

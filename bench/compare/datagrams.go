@@ -9,11 +9,11 @@ import (
 	"github.com/overlayd/overlayd/bench/report"
 )
 
-// fullDatagram is the payload that fills a packet of any contender here, in bytes: the overlay's MTU of 1450 less the
-// headers of IPv4 and UDP.
+// fullDatagram is the largest UDP payload that fits every contender: the overlay MTU of 1450 minus the IPv4 and UDP
+// headers.
 const fullDatagram = 1450 - 20 - 8
 
-// packets is datagrams, as many as the sender can, between programs that move many in one call.
+// packets returns a workload of unlimited UDP with sendmmsg and recvmmsg.
 func packets(name string, size, flows int) workload {
 	from := "1 flow"
 	if flows > 1 {
@@ -23,8 +23,8 @@ func packets(name string, size, flows int) workload {
 		load.UDPConfig{Size: size, Flows: flows})
 }
 
-// plain is datagrams between programs that move one in each call and have the usual buffers; rate is how many a second, 0 = as
-// many as the sender can.
+// plain returns a UDP workload with one datagram per system call and default socket buffers. rate is in datagrams per
+// second; 0 = unlimited.
 func plain(name string, size int, rate float64) workload {
 	pace := "as fast as the sender can"
 	if rate > 0 {
@@ -34,7 +34,7 @@ func plain(name string, size int, rate float64) workload {
 		load.UDPConfig{Size: size, Rate: rate, Plain: true})
 }
 
-// stream is datagrams as c has them, which says all but from where to where, and for how long.
+// stream returns a UDP workload. Each run fills in the endpoints and duration of c.
 func stream(name, about string, c load.UDPConfig) workload {
 	return workload{
 		Workload: report.Workload{
@@ -48,7 +48,7 @@ func stream(name, about string, c load.UDPConfig) workload {
 				{Name: "reordered", Title: "REORDERED", Unit: "datagrams", Better: report.Less},
 			},
 		},
-		run: func(ctx context.Context, s *stand, t timing) ([]float64, error) {
+		run: func(ctx context.Context, s *contenderLab, t timing) ([]float64, error) {
 			r, err := afterWarmup(t, func(d time.Duration) (load.UDPResult, error) {
 				c := c
 				c.From, c.To, c.Address, c.Duration = s.path.from, s.path.to, s.path.address, d
@@ -60,7 +60,7 @@ func stream(name, about string, c load.UDPConfig) workload {
 			case r.Received == 0:
 				return nil, errNothing
 			case r.Corrupt > 0:
-				return nil, fmt.Errorf("%d datagrams came damaged", r.Corrupt)
+				return nil, fmt.Errorf("%d datagrams arrived corrupted", r.Corrupt)
 			}
 			return []float64{
 				r.Rate() / 1e3,

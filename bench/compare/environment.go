@@ -16,16 +16,16 @@ import (
 	"github.com/overlayd/overlayd/internal/benchhost"
 )
 
-// recordedSettings are the kernel's settings on which they depend, of the hosts' namespaces.
+// recordedSettings returns the sysctls that affect the results. They are read in a lab host's namespace.
 func recordedSettings() []string {
 	return []string{"net.core.default_qdisc", "net.ipv4.tcp_congestion_control", "net.ipv4.tcp_rmem", "net.ipv4.tcp_wmem"}
 }
 
-// congestionPath is the setting of a network namespace that connections begin with.
+// congestionPath is the sysctl for a network namespace's default congestion control.
 const congestionPath = "/proc/sys/net/ipv4/tcp_congestion_control"
 
-// checkCongestion reports whether the kernel has the congestion control, and lets other network namespaces have it. An empty
-// name is that of the machine.
+// checkCongestion returns an error unless the congestion control is available and allowed outside the initial network
+// namespace. An empty name means the machine's default.
 func checkCongestion(name string) error {
 	if name == "" {
 		return nil
@@ -34,7 +34,7 @@ func checkCongestion(name string) error {
 	for _, which := range []string{"available", "allowed"} {
 		text, err := os.ReadFile("/proc/sys/net/ipv4/tcp_" + which + "_congestion_control")
 		if err != nil {
-			return fmt.Errorf("look whether the kernel has the congestion control %q: %w", name, err)
+			return fmt.Errorf("check whether the kernel has the congestion control %q: %w", name, err)
 		}
 		lists[which] = strings.Fields(string(text))
 	}
@@ -67,12 +67,12 @@ func thisMachine() report.Environment {
 }
 
 // describe records the machine and the wires of the contenders.
-func (a *arena) describe() (report.Environment, error) {
+func (a *labSet) describe() (report.Environment, error) {
 	e := thisMachine()
-	host := a.stands[0].lab.Hosts()[0]
+	host := a.labs[0].lab.Hosts()[0]
 	if err := host.Do(func() error {
 		for _, name := range recordedSettings() {
-			// Some are there only once, for the whole machine, and not to be seen from a host.
+			// Global sysctls are not visible in a lab host's namespace.
 			if v := readWord(filepath.Join("/proc/sys", strings.ReplaceAll(name, ".", "/"))); v != "" {
 				e.Settings[name] = v
 			}
@@ -81,7 +81,7 @@ func (a *arena) describe() (report.Environment, error) {
 	}); err != nil {
 		return e, err
 	}
-	for _, s := range a.stands {
+	for _, s := range a.labs {
 		if slices.ContainsFunc(e.Wires, func(w report.Wire) bool { return w.Name == s.wire.name }) {
 			continue
 		}
@@ -94,7 +94,7 @@ func (a *arena) describe() (report.Environment, error) {
 	return e, nil
 }
 
-// describeWire looks at one end of the wire; the other is made alike.
+// describeWire inspects one end of the wire. Both ends have the same settings.
 func describeWire(w wire, h *testbed.Host) (report.Wire, error) {
 	out := report.Wire{Name: w.name, About: w.about}
 	var err error
@@ -111,7 +111,7 @@ func describeWire(w wire, h *testbed.Host) (report.Wire, error) {
 	return out, nil
 }
 
-// readWord returns what a small file of the kernel says, "" when it is not there.
+// readWord returns the content of a small procfs or sysfs file, or "" if it cannot be read.
 func readWord(path string) string {
 	text, err := os.ReadFile(path)
 	if err != nil {

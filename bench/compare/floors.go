@@ -2,7 +2,7 @@ package compare
 
 import "github.com/overlayd/overlayd/bench/report"
 
-// floors are what is asked for as multiples of the kernel, and what is aimed at.
+// floors returns the required and target results, as ratios to the kernel's.
 func floors() []report.Floor {
 	of := func(contender, workload, metric string, must, goal float64) report.Floor {
 		return report.Floor{Contender: contender, Workload: workload, Metric: metric, Limit: must, Goal: goal}
@@ -22,19 +22,19 @@ func floors() []report.Floor {
 	}
 }
 
-// What a daemon may need.
+// Resource limits of one daemon.
 const (
-	mostIdle  = 0.5  // percent of a core
-	mostBytes = 80e6 // resident
+	maxIdle = 0.5  // percent of a core
+	maxRSS  = 80e6 // resident
 )
 
-// limits are what is asked of the daemons by themselves.
+// limits returns the absolute limits on the daemons' resource use.
 func limits() []report.Limit {
 	var out []report.Limit
 	for _, name := range []string{overlaydName, overlaydContainers} {
 		out = append(out,
-			report.Limit{Contender: name, Quantity: report.Memory, Most: mostBytes},
-			report.Limit{Contender: name, Quantity: report.Idle, Most: mostIdle})
+			report.Limit{Contender: name, Quantity: report.Memory, Most: maxRSS},
+			report.Limit{Contender: name, Quantity: report.Idle, Most: maxIdle})
 	}
 	return out
 }

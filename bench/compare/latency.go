@@ -8,8 +8,8 @@ import (
 	"github.com/overlayd/overlayd/bench/report"
 )
 
-// roundTrips is a byte there and a byte back over TCP, one at a time; busy: beside a bulk flow in the same direction,
-// which fills whatever queue there is.
+// roundTrips returns a workload of sequential one-byte TCP round trips. If busy is set, a bulk flow in the same
+// direction fills the queues.
 func roundTrips(name string, busy bool) workload {
 	quantile := func(name, title string) report.Metric {
 		return report.Metric{Name: name, Title: title, Unit: "us", Better: report.Less, Compared: true, Digits: 1}
@@ -20,13 +20,15 @@ func roundTrips(name string, busy bool) workload {
 			About:   "Round trip of 1 byte over TCP, there and back, one at a time on an idle path",
 			Metrics: []report.Metric{quantile("p50", "p50 us"), quantile("p99", "p99 us"), quantile("p999", "p99.9 us")},
 		},
-		run: func(ctx context.Context, s *stand, t timing) ([]float64, error) {
+		run: func(ctx context.Context, s *contenderLab, t timing) ([]float64, error) {
 			return measureRoundTrips(ctx, s.path, t)
 		},
 	}
 	if busy {
 		w.About = "Round trip of 1 byte over TCP, there and back, one at a time beside 1 flow of TCP as fast as it goes"
-		w.run = func(ctx context.Context, s *stand, t timing) ([]float64, error) { return besideBulk(ctx, s.path, t) }
+		w.run = func(ctx context.Context, s *contenderLab, t timing) ([]float64, error) {
+			return besideBulk(ctx, s.path, t)
+		}
 	}
 	return w
 }
@@ -45,7 +47,7 @@ func measureRoundTrips(ctx context.Context, p path, t timing) ([]float64, error)
 	return []float64{us(l.P50), us(l.P99), us(l.P999)}, nil
 }
 
-// besideBulk measures while a flow runs, which begins before and ends after.
+// besideBulk measures round trips while a bulk flow runs.
 func besideBulk(ctx context.Context, p path, t timing) ([]float64, error) {
 	flow := func(ctx context.Context) error {
 		_, err := load.TCP(ctx, load.TCPConfig{From: p.from, To: p.to, Address: p.address, Duration: time.Hour})
@@ -54,7 +56,7 @@ func besideBulk(ctx context.Context, p path, t timing) ([]float64, error) {
 	return alongside(ctx, flow, func(ctx context.Context) ([]float64, error) { return measureRoundTrips(ctx, p, t) })
 }
 
-// connections is TCP connections, opened one after the other.
+// connections returns a workload that opens TCP connections sequentially.
 func connections() workload {
 	return workload{
 		Workload: report.Workload{
@@ -62,7 +64,7 @@ func connections() workload {
 			About:   "TCP connections opened one after the other: thousands a second",
 			Metrics: []report.Metric{{Name: "connections", Title: "OPENED k/s", Unit: "k/s", Better: report.More, Compared: true, Digits: 2}},
 		},
-		run: func(ctx context.Context, s *stand, t timing) ([]float64, error) {
+		run: func(ctx context.Context, s *contenderLab, t timing) ([]float64, error) {
 			p := s.path
 			r, err := afterWarmup(t, func(d time.Duration) (load.ConnectResult, error) {
 				return load.Connect(ctx, load.ConnectConfig{From: p.from, To: p.to, Address: p.address, Duration: d})

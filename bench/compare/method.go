@@ -9,7 +9,7 @@ import (
 	"github.com/overlayd/overlayd/bench/report"
 )
 
-// method says what is done, for those who read the numbers.
+// method describes the measurement method for the report.
 func (p *plan) method() report.Method {
 	m := report.Method{
 		Rounds:   p.Rounds,
@@ -32,8 +32,8 @@ func (p *plan) method() report.Method {
 				"the kernel, and of whatever else runs. The kernel counts them in ticks of 10 ms, and what the hypervisor gave to others is not in them.",
 		},
 	}
-	if slices.ContainsFunc(p.workloads, func(w workload) bool { return w.scene != nil }) {
-		m.Notes = append(m.Notes, "For "+sceneNames(p.workloads)+" hosts of their own are made for each measurement and removed after it. The first is the one that is measured.")
+	if slices.ContainsFunc(p.workloads, func(w workload) bool { return w.scenario != nil }) {
+		m.Notes = append(m.Notes, "For "+scenarioNames(p.workloads)+" hosts of their own are made for each measurement and removed after it. The first is the one that is measured.")
 	}
 	if slices.ContainsFunc(p.workloads, func(w workload) bool { return w.outside }) {
 		m.Notes = append(m.Notes, "Where containers speak to a host outside of their network, "+kernelContainers+" has them on a bridge of their host, with a rule that masquerades, as Docker makes them.")
@@ -41,11 +41,11 @@ func (p *plan) method() report.Method {
 	return m
 }
 
-// sceneNames are the workloads that have labs of their own.
-func sceneNames(all []workload) string {
+// scenarioNames lists the workloads that use temporary labs.
+func scenarioNames(all []workload) string {
 	var names []string
 	for _, w := range all {
-		if w.scene != nil {
+		if w.scenario != nil {
 			names = append(names, w.Name)
 		}
 	}
@@ -55,7 +55,7 @@ func sceneNames(all []workload) string {
 	return strings.Join(names, "")
 }
 
-// What is worth a warning.
+// Thresholds for warnings.
 const (
 	noisyShare      = 0.05 // of all cores, used by others before the start
 	stolenShare     = 0.02 // of all cores
@@ -65,7 +65,7 @@ const (
 	floorCores      = 2
 )
 
-// warnings are reasons to not believe the numbers.
+// warnings returns the conditions that make the results unreliable.
 func (p *plan) warnings(e *report.Environment) []string {
 	var out []string
 	warn := func(format string, args ...any) { out = append(out, fmt.Sprintf(format, args...)) }

@@ -21,8 +21,8 @@ import (
 // labPair is a hostPair on this machine. Each contender has hosts of its own, so overlayd's BPF programs cost the kernel's
 // device nothing.
 type labPair struct {
-	plan  plan
-	arena *arena
+	plan   plan
+	labSet *labSet
 }
 
 func newLabPair(v *overview) *labPair {
@@ -32,14 +32,14 @@ func newLabPair(v *overview) *labPair {
 }
 
 func (p *labPair) open(ctx context.Context, r *report.Report) (mtus map[string]int, err error) {
-	if p.arena, err = p.plan.bringUp(ctx); err != nil {
+	if p.labSet, err = p.plan.bringUp(ctx); err != nil {
 		return nil, err
 	}
 	e := &r.Environment
-	if *e, err = p.arena.describe(); err != nil {
+	if *e, err = p.labSet.describe(); err != nil {
 		return nil, err
 	}
-	if e.BusyBefore, err = p.arena.settle(ctx, p.plan.quiet()/2); err != nil {
+	if e.BusyBefore, err = p.labSet.measureIdle(ctx, p.plan.quiet()/2); err != nil {
 		return nil, err
 	}
 	r.Warnings = busyWarning(e)
@@ -47,7 +47,7 @@ func (p *labPair) open(ctx context.Context, r *report.Report) (mtus map[string]i
 	o.Title, o.Overhead = "Containers on two lab hosts, on a wire that carries single frames", vxlanOverhead
 	o.Hosts = []string{fmt.Sprintf("Linux %s, %d cores of %s, overlayd %s", e.Kernel, e.Cores, e.CPU, api.BuildVersion().Version)}
 	mtus = map[string]int{}
-	for _, s := range p.arena.stands {
+	for _, s := range p.labSet.labs {
 		err = errors.Join(err, s.path.from.Do(func() (err error) {
 			mtus[s.name], err = link.MTU(benchhost.Device)
 			return err
@@ -57,7 +57,7 @@ func (p *labPair) open(ctx context.Context, r *report.Report) (mtus map[string]i
 }
 
 func (p *labPair) measure(ctx context.Context, contender string, l *overlaydv1.BenchLoad) (*overlaydv1.MeasureResponse, error) {
-	s := p.arena.stands[slices.IndexFunc(p.arena.stands, func(s *stand) bool { return s.name == contender })]
+	s := p.labSet.labs[slices.IndexFunc(p.labSet.labs, func(s *contenderLab) bool { return s.name == contender })]
 	client := load.Client{From: s.path.from, To: netip.AddrPortFrom(s.path.address, defaultPort)}
 	server, err := load.Listen(s.path.to, client.To, client.Token)
 	if err != nil {
@@ -82,8 +82,8 @@ func (p *labPair) measure(ctx context.Context, contender string, l *overlaydv1.B
 func (p *labPair) conclude(*report.Report) {}
 
 func (p *labPair) close() error {
-	if p.arena == nil {
+	if p.labSet == nil {
 		return nil
 	}
-	return p.arena.closeAll()
+	return p.labSet.closeAll()
 }

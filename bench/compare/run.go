@@ -16,26 +16,26 @@ import (
 	"github.com/overlayd/overlayd/internal/loop"
 )
 
-// Options say what to measure and how.
+// Options configures a run.
 type Options struct {
-	Contenders []string      // names, "default" or "all"; what they are compared with comes along
+	Contenders []string      // names, "default" or "all"; their baselines are added
 	Workloads  []string      // names; empty = all
 	Rounds     int           // at least 1
 	Duration   time.Duration // of each measurement
-	Warmup     time.Duration // of traffic before each that is not measured; may be 0
-	Congestion string        // congestion control of TCP, as the kernel names it; empty = what the machine has as its default
+	Warmup     time.Duration // unmeasured traffic before each measurement; may be 0
+	Congestion string        // TCP congestion control; empty = the machine's default
 	Overlayd   string        // path of the daemon's binary; needed when a contender runs it
-	Overlayctl string        // path of the operator's command line; needed when a contender has a cluster
-	Progress   io.Writer     // a line for each step; nil = nobody watches
+	Overlayctl string        // path of overlayctl; needed when a contender has a cluster
+	Progress   io.Writer     // receives a line for each step; may be nil
 }
 
-// The shortest measurement that the clocks of the kernel, of 10 ms, have something to say about.
-const leastDuration = 100 * time.Millisecond
+// minDuration is the shortest useful measurement, because the kernel counts CPU time in ticks of 10 ms.
+const minDuration = 100 * time.Millisecond
 
-// quietDuration is long enough for a daemon's own timers, of which the slowest go every few seconds.
+// quietDuration covers the daemon's slowest timers, which fire every few seconds.
 const quietDuration = 5 * time.Second
 
-// plan is what Options ask for.
+// plan holds validated Options with the selected contenders and workloads.
 type plan struct {
 	Options
 	timing
@@ -46,9 +46,9 @@ type plan struct {
 func (o Options) check() error {
 	switch {
 	case o.Rounds < 1:
-		return fmt.Errorf("%d rounds are not enough for anything: give at least 1", o.Rounds)
-	case o.Duration < leastDuration:
-		return fmt.Errorf("a duration of %v is too short to measure: give at least %v", o.Duration, leastDuration)
+		return fmt.Errorf("%d rounds are not enough: give at least 1", o.Rounds)
+	case o.Duration < minDuration:
+		return fmt.Errorf("a duration of %v is too short to measure: give at least %v", o.Duration, minDuration)
 	case o.Warmup < 0:
 		return fmt.Errorf("the warm-up of %v is negative", o.Warmup)
 	}
@@ -73,7 +73,7 @@ func (o Options) plan() (*plan, error) {
 	return p, p.fit()
 }
 
-// fit leaves out the workloads that no contender can be measured with. It is an error if one of them was named.
+// fit drops the workloads that suit no selected contender. It returns an error if the user named one of them.
 func (p *plan) fit() error {
 	var fitting []workload
 	for _, w := range p.workloads {
@@ -82,23 +82,22 @@ func (p *plan) fit() error {
 			fitting = append(fitting, w)
 		case slices.Contains(p.Workloads, w.Name):
 			if w.outside {
-				return fmt.Errorf("the workload %s is of containers, and no contender that is named has them: add %s", w.Name, overlaydContainers)
+				return fmt.Errorf("the workload %s needs containers, and no selected contender has them: add %s", w.Name, overlaydContainers)
 			}
-			return fmt.Errorf("the workload %s is of hosts on the wire with tunnel offload, and no contender that is named has them: add %s", w.Name, overlaydName)
+			return fmt.Errorf("the workload %s needs hosts on the wire with tunnel offload, and no selected contender has them: add %s", w.Name, overlaydName)
 		}
 	}
 	p.workloads = fitting
 	return nil
 }
 
-// programs are the binaries that labs need.
+// programs returns the binaries that labs need.
 func (p *plan) programs() testbed.Options {
 	return testbed.Options{Overlayd: p.Overlayd, Overlayctl: p.Overlayctl}
 }
 
-// Run measures. A measurement that fails is told in the report and the others go on; what makes it pointless
-// to go on is the error. Nothing is left behind. The report may come together with an error: that not
-// everything could be removed.
+// Run runs the full matrix and removes its labs. A failed measurement is recorded in the report, and the run continues.
+// Only fatal errors are returned. If just the cleanup fails, Run returns both the report and an error.
 func Run(ctx context.Context, o Options) (*report.Report, error) {
 	p, err := o.plan()
 	if err != nil {
@@ -123,7 +122,7 @@ func Run(ctx context.Context, o Options) (*report.Report, error) {
 	return r, cerr
 }
 
-// interrupted puts the end of the context into words.
+// interrupted replaces a cancellation error with a message for the user.
 func interrupted(ctx context.Context, err error) error {
 	if ctx.Err() != nil && errors.Is(err, context.Canceled) {
 		return errors.New("interrupted; everything is removed again")
@@ -132,13 +131,13 @@ func interrupted(ctx context.Context, err error) error {
 }
 
 // measure goes through all rounds and fills the report.
-func (p *plan) measure(ctx context.Context, a *arena, r *report.Report) error {
+func (p *plan) measure(ctx context.Context, a *labSet, r *report.Report) error {
 	var err error
 	if r.Environment, err = a.describe(); err != nil {
 		return err
 	}
 	e := &r.Environment
-	if e.BusyBefore, err = a.settle(ctx, p.quiet()); err != nil {
+	if e.BusyBefore, err = a.measureIdle(ctx, p.quiet()); err != nil {
 		return err
 	}
 	start := time.Now()
@@ -146,10 +145,10 @@ func (p *plan) measure(ctx context.Context, a *arena, r *report.Report) error {
 	if err != nil {
 		return err
 	}
-	b := bystanders{arena: a}
+	b := idleLabs{labSet: a}
 	for round := 1; round <= p.Rounds; round++ {
 		for _, w := range p.workloads {
-			for _, s := range a.stands {
+			for _, s := range a.labs {
 				if !w.suits(&s.contender) {
 					continue
 				}
@@ -166,9 +165,9 @@ func (p *plan) measure(ctx context.Context, a *arena, r *report.Report) error {
 	e.Steal = (after.Steal - before.Steal).Seconds() / time.Since(start).Seconds()
 	e.Bystanders = b.cores()
 	r.Warnings = p.warnings(e)
-	for _, s := range a.stands {
+	for _, s := range a.labs {
 		entry, err := s.entry(ctx)
-		if err != nil { // the numbers stand without it
+		if err != nil { // the results are still valid
 			r.Warnings = append(r.Warnings, err.Error())
 		}
 		if entry.Daemon != nil {
@@ -179,10 +178,10 @@ func (p *plan) measure(ctx context.Context, a *arena, r *report.Report) error {
 	return ctx.Err()
 }
 
-// turn is one measurement. Its error is one of the whole run.
-func (p *plan) turn(ctx context.Context, b *bystanders, r *report.Report, round int, w *workload, s *stand) error {
+// turn takes and records one measurement. An error aborts the run.
+func (p *plan) turn(ctx context.Context, b *idleLabs, r *report.Report, round int, w *workload, s *contenderLab) error {
 	say := fmt.Sprintf("round %d of %d  %-*s  %-*s ", round, p.Rounds, workloadWidth(p.workloads), w.Name, contenderWidth(p.contenders), s.name)
-	values, err := p.take(ctx, b, w, s)
+	values, err := p.measureOnce(ctx, b, w, s)
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}
@@ -194,37 +193,37 @@ func (p *plan) turn(ctx context.Context, b *bystanders, r *report.Report, round 
 		say += fmt.Sprintf("%8.*f %s", w.Metrics[0].Digits, values[0], w.Metrics[0].Unit)
 	}
 	if _, err := fmt.Fprintln(p.Progress, say); err != nil {
-		return fmt.Errorf("say what was measured: %w", err)
+		return fmt.Errorf("print the progress: %w", err)
 	}
 	return nil
 }
 
-// take measures once with a contender: in its lab, or in the scene of the workload.
-func (p *plan) take(ctx context.Context, b *bystanders, w *workload, s *stand) (values []float64, err error) {
+// measureOnce runs a workload in the contender's lab, or in a temporary lab if the workload has a scenario.
+func (p *plan) measureOnce(ctx context.Context, b *idleLabs, w *workload, s *contenderLab) (values []float64, err error) {
 	at := s
-	if w.scene != nil {
-		furnish := (*stand).furnish
-		if w.settle != nil {
-			furnish = w.settle
+	if w.scenario != nil {
+		setUpPath := (*contenderLab).setUpPath
+		if w.setUpPath != nil {
+			setUpPath = w.setUpPath
 		}
-		if at, err = p.raise(ctx, s.contender, w.scene(&s.contender), furnish); err != nil {
+		if at, err = p.startLab(ctx, s.contender, w.scenario(&s.contender), setUpPath); err != nil {
 			return nil, err
 		}
 		defer func() {
 			if err == nil {
-				err = s.notes.noteLosses(ctx, at)
+				err = s.usage.noteLosses(ctx, at)
 			}
 			err = errors.Join(err, at.close())
 		}()
-		// Daemons that have just started probe all their paths, all on the same cores.
+		// Wait while the new daemons probe their paths, which takes CPU time.
 		if _, err := busyNow(ctx, p.quiet()); err != nil {
 			return nil, err
 		}
 	}
-	if err := errors.Join(at.alive(), at.watchPeaks()); err != nil {
+	if err := errors.Join(at.alive(), at.resetPeaks()); err != nil {
 		return nil, err
 	}
-	// What the turn before left behind is not to be collected at the cost of this one.
+	// Collect the previous measurement's garbage now, so that it does not slow this one.
 	runtime.GC()
 	b.begin(s)
 	values, err = w.run(ctx, at, p.timing)
@@ -235,7 +234,7 @@ func (p *plan) take(ctx context.Context, b *bystanders, w *workload, s *stand) (
 		}
 		return nil, err
 	}
-	return values, s.notes.notePeaks(w.Name, at)
+	return values, s.usage.notePeaks(w.Name, at)
 }
 
 func workloadWidth(all []workload) (width int) {
@@ -252,10 +251,10 @@ func contenderWidth(all []contender) (width int) {
 	return width
 }
 
-// quiet is how long is looked at what there is while nothing is measured.
+// quiet returns the length of the idle measurement.
 func (p *plan) quiet() time.Duration { return min(quietDuration, 5*p.duration) }
 
-// busyNow is how many cores are busy while nothing is measured.
+// busyNow waits for d and returns the average number of busy cores.
 func busyNow(ctx context.Context, d time.Duration) (float64, error) {
 	start := time.Now()
 	before, err := benchhost.ReadCPU()
@@ -269,36 +268,36 @@ func busyNow(ctx context.Context, d time.Duration) (float64, error) {
 	return (after.Busy - before.Busy).Seconds() / time.Since(start).Seconds(), err
 }
 
-// bystanders adds up what the contenders cost that are not in turn.
-type bystanders struct {
-	arena *arena
-	used  time.Duration
-	time  time.Duration
-	start time.Time
-	then  time.Duration
+// idleLabs sums the CPU time of the contenders that are not being measured.
+type idleLabs struct {
+	labSet *labSet
+	used   time.Duration
+	time   time.Duration
+	start  time.Time
+	then   time.Duration
 }
 
-func (b *bystanders) sum(inTurn *stand) time.Duration {
+func (b *idleLabs) sum(active *contenderLab) time.Duration {
 	var d time.Duration
-	for _, s := range b.arena.stands {
-		if s != inTurn {
+	for _, s := range b.labSet.labs {
+		if s != active {
 			d += s.used()
 		}
 	}
 	return d
 }
 
-func (b *bystanders) begin(inTurn *stand) {
-	b.then = b.sum(inTurn)
+func (b *idleLabs) begin(active *contenderLab) {
+	b.then = b.sum(active)
 	b.start = time.Now()
 }
 
-func (b *bystanders) end(inTurn *stand) {
+func (b *idleLabs) end(active *contenderLab) {
 	b.time += time.Since(b.start)
-	b.used += max(0, b.sum(inTurn)-b.then) // less, when one of them has died
+	b.used += max(0, b.sum(active)-b.then) // negative if a daemon has exited
 }
 
-func (b *bystanders) cores() float64 {
+func (b *idleLabs) cores() float64 {
 	if b.time <= 0 {
 		return 0
 	}

@@ -352,9 +352,9 @@ func TestDeadDaemon(t *testing.T) {
 	runs := 0
 	p.workloads = []workload{{
 		Workload: report.Workload{Name: "kill", Metrics: []report.Metric{{Name: "m"}}},
-		run: func(_ context.Context, s *stand, _ timing) ([]float64, error) {
+		run: func(_ context.Context, s *contenderLab, _ timing) ([]float64, error) {
 			runs++
-			if s != a.stands[1] {
+			if s != a.labs[1] {
 				return []float64{1}, nil
 			}
 			h := s.lab.Hosts()[1]
@@ -386,13 +386,13 @@ func TestDeadDaemon(t *testing.T) {
 	}
 }
 
-// TestWorkloads measures with all workloads that have no scene, shortly; between hosts and between containers. In one round nothing
+// TestWorkloads measures with all workloads that have no scenario, briefly; between hosts and between containers. In one round nothing
 // may move, as it may be over before a busy machine comes back: so there are two.
 func TestWorkloads(t *testing.T) {
 	root(t)
 	o := Options{Contenders: []string{overlaydName, overlaydContainers}, Rounds: 2, Duration: 100 * time.Millisecond, Overlayd: binary, Overlayctl: tool}
 	for _, w := range workloads() {
-		if w.scene == nil {
+		if w.scenario == nil {
 			o.Workloads = append(o.Workloads, w.Name)
 		}
 	}

@@ -20,20 +20,20 @@ import (
 )
 
 const (
-	// stationsEach is how many stations a network has. overlayd learns 65,536 in each at most.
+	// stationsEach is the number of stations per network. overlayd learns at most 65,536.
 	stationsEach = 62_500
-	// fillPasses is how often that is tried: announcements get lost.
+	// fillPasses limits the attempts to fill the FDB. Announcements can be lost.
 	fillPasses = 10
 )
 
-// bigTable is traffic beside a forwarding database with many stations, which move.
+// bigTable measures traffic while the stations of a large FDB move.
 type bigTable struct {
 	stations int     // in all networks together
 	rate     float64 // moves a second
 }
 
-// table is 1 flow of TCP out of a host that has learned many stations on several networks, while they move between two
-// other hosts: each announces itself by a gratuitous ARP request (RFC 5227, section 3), as one does that has moved.
+// table returns a workload of one TCP flow from a host that has learned many stations on several networks. The stations
+// move between two other hosts, and announce each move with a gratuitous ARP request (RFC 5227, section 3).
 func table(name string, stations int, rate float64) workload {
 	b := &bigTable{stations: stations, rate: rate}
 	return workload{
@@ -49,12 +49,12 @@ func table(name string, stations int, rate float64) workload {
 				{Name: "stations", Title: "STATIONS", Unit: "entries", Better: report.More},
 			},
 		},
-		scene: b.scene,
-		run:   b.run,
+		scenario: b.scenario,
+		run:      b.run,
 	}
 }
 
-// networks is how many there have to be. The flow is in the first; in the others, moves can be told from it.
+// networks returns the number of networks. The first carries the flow. Moves are counted on the others.
 func (b *bigTable) networks() int { return max(2, (b.stations+stationsEach-1)/stationsEach) }
 
 func networkName(i int) string {
@@ -64,9 +64,9 @@ func networkName(i int) string {
 	return fmt.Sprintf("%s%d", network, i)
 }
 
-// scene is the host that learns, the one that it sends to, and the two that the stations are behind. These two are
-// never asked to do anything, and so have the kernel's devices.
-func (b *bigTable) scene(c *contender) testbed.Scenario {
+// scenario has four hosts: the learning sender, the receiver, and two hosts for the stations. The last two are not
+// measured, so they use the kernel's device.
+func (b *bigTable) scenario(c *contender) testbed.Scenario {
 	sc := c.hosts("table-"+c.name, 4, testbed.Bridged)
 	for i := range b.networks() {
 		members := sc.Hosts[:1]
@@ -82,7 +82,7 @@ func (b *bigTable) scene(c *contender) testbed.Scenario {
 	return sc
 }
 
-func (b *bigTable) run(ctx context.Context, s *stand, t timing) ([]float64, error) {
+func (b *bigTable) run(ctx context.Context, s *contenderLab, t timing) ([]float64, error) {
 	hosts := s.lab.Hosts()
 	c := load.StationsConfig{
 		Behind: []load.Namespace{hosts[2], hosts[3]},
@@ -104,14 +104,15 @@ func (b *bigTable) run(ctx context.Context, s *stand, t timing) ([]float64, erro
 		return nil, err
 	}
 	c.Limit = 0
-	with, err := b.beside(ctx, hosts[0], flow, c, t)
+	with, err := b.measureMoving(ctx, hosts[0], flow, c, t)
 	if err != nil {
 		return nil, err
 	}
 	return []float64{with.throughput, alone[0], with.announced / 1e3, with.moves / 1e3, float64(known)}, nil
 }
 
-// fill has the host learn all stations, and returns how many it knows. The next announcement is that of a move.
+// fill announces all stations until the host has learned them, and returns its FDB size. It advances c so that the next
+// announcement is a move.
 func (b *bigTable) fill(ctx context.Context, h *testbed.Host, c *load.StationsConfig) (known int, err error) {
 	for range fillPasses {
 		if _, err := load.Stations(ctx, *c); err != nil {
@@ -125,7 +126,7 @@ func (b *bigTable) fill(ctx context.Context, h *testbed.Host, c *load.StationsCo
 	return 0, fmt.Errorf("%s knows only %d of %d stations that were announced %d times", h.Name(), known, b.stations, fillPasses)
 }
 
-// known is how many entries the forwarding databases of a host have together.
+// known returns the total number of FDB entries on a host.
 func (b *bigTable) known(ctx context.Context, h *testbed.Host) (int, error) {
 	if !h.RunsOverlayd() {
 		n := 0
@@ -148,12 +149,12 @@ func (b *bigTable) known(ctx context.Context, h *testbed.Host) (int, error) {
 	return n, nil
 }
 
-// countFDB counts what the vxlan devices in the namespace of the calling thread know.
+// countFDB counts the kernel's FDB entries in the namespace of the calling thread.
 func countFDB() (int, error) {
 	req := nl.NewNetlinkRequest(unix.RTM_GETNEIGH, unix.NLM_F_DUMP)
 	req.AddData(&netlink.Ndmsg{Family: unix.AF_BRIDGE})
 	n := 0
-	// One by one, since a million of them decoded would take a gigabyte.
+	// Iterate, because a million decoded entries would take a gigabyte.
 	err := req.ExecuteIter(unix.NETLINK_ROUTE, unix.RTM_NEWNEIGH, func([]byte) bool {
 		n++
 		return true
@@ -164,20 +165,20 @@ func countFDB() (int, error) {
 	return n, nil
 }
 
-// beside is what was measured while stations moved.
-type beside struct {
+// moveResult holds the results measured while stations move.
+type moveResult struct {
 	throughput       float64 // Gb/s
-	announced, moves float64 // a second: sent, and arrived at the network's device
+	announced, moves float64 // per second: sent, and received on the network's device
 }
 
-// beside moves data while the stations move.
-func (b *bigTable) beside(ctx context.Context, h *testbed.Host, flow load.TCPConfig, c load.StationsConfig, t timing) (out beside, err error) {
+// measureMoving runs the flow while the stations move.
+func (b *bigTable) measureMoving(ctx context.Context, h *testbed.Host, flow load.TCPConfig, c load.StationsConfig, t timing) (out moveResult, err error) {
 	var sent load.StationsResult
 	move := func(ctx context.Context) (err error) {
 		sent, err = load.Stations(ctx, c)
 		return err
 	}
-	var seen []uint64 // at the begin and at the end
+	var seen []uint64 // at the start and end of the window
 	var when []time.Time
 	count := func() error {
 		n, err := b.arrived(h)
@@ -190,13 +191,13 @@ func (b *bigTable) beside(ctx context.Context, h *testbed.Host, flow load.TCPCon
 	}
 	out.throughput = values[0]
 	out.announced = float64(sent.Sent) / sent.Elapsed.Seconds()
-	// The networks without the flow stand for all: stations take turns by network.
+	// Stations are spread evenly over the networks, so extrapolate from the networks without the flow.
 	share := float64(b.networks()-1) / float64(b.networks())
 	out.moves = float64(seen[1]-seen[0]) / when[1].Sub(when[0]).Seconds() / share
 	return out, nil
 }
 
-// arrived is how many frames have come in on the networks without the flow.
+// arrived returns the number of frames received on the networks without the flow.
 func (b *bigTable) arrived(h *testbed.Host) (uint64, error) {
 	var sum uint64
 	err := h.Do(func() error {

@@ -14,13 +14,13 @@ import (
 	"github.com/overlayd/overlayd/bench/testbed"
 )
 
-// path is where the traffic of a contender goes.
+// path holds the endpoints of a contender's traffic.
 type path struct {
 	from, to load.Namespace
 	address  netip.Addr // of to
 }
 
-// timing is how long things take.
+// timing holds the durations of one measurement.
 type timing struct {
 	warmup, duration time.Duration
 }
@@ -28,20 +28,20 @@ type timing struct {
 // workload is one kind of traffic. run returns a value for each metric, in their order.
 type workload struct {
 	report.Workload
-	run func(ctx context.Context, s *stand, t timing) ([]float64, error)
-	// scene, if set, is a lab of its own that the workload needs of a contender. It is up for one measurement only.
-	scene func(c *contender) testbed.Scenario
-	// settle, if set, finds the path in that lab in place of furnish.
-	settle  func(*stand) error
-	outside bool // the scene is of containers, whose traffic leaves their network
+	run func(ctx context.Context, s *contenderLab, t timing) ([]float64, error)
+	// scenario, if set, describes a temporary lab that is created for each measurement.
+	scenario func(c *contender) testbed.Scenario
+	// setUpPath, if set, replaces contenderLab.setUpPath in that lab.
+	setUpPath func(*contenderLab) error
+	outside   bool // the workload measures containers' traffic to an external host
 }
 
-// suits reports whether the workload can be measured with a contender. Scenes are of hosts, or else of containers.
+// suits reports whether the workload can run with a contender. A scenario needs either hosts or containers.
 func (w *workload) suits(c *contender) bool {
 	if w.outside {
-		return c.containers && !c.encrypted // nothing is encrypted there
+		return c.containers && !c.encrypted // egress traffic is never encrypted
 	}
-	return w.scene == nil || c.kind != "" && !c.containers && c.wire.name == wireOffload.name
+	return w.scenario == nil || c.kind != "" && !c.containers && c.wire.name == wireOffload.name
 }
 
 // Names that floors refer to.
@@ -51,7 +51,7 @@ const (
 	cpuPerGB   = "cpu_per_gb"
 )
 
-// workloads are all that there are, in the order in which they are run and shown.
+// workloads returns the workloads of the full matrix, in the order in which they run.
 func workloads() []workload {
 	return []workload{
 		bulk(oneFlow, 1, load.Forward), bulk("tcp-4", 4, load.Forward), bulk("tcp-16", 16, load.Forward),
@@ -60,14 +60,14 @@ func workloads() []workload {
 		plain("plain-64", 64, 0), plain("plain-64-50k", 64, 50_000), plain("plain-mtu", fullDatagram, 0),
 		roundTrips("rtt-tcp", false), roundTrips("rtt-tcp-busy", true),
 		connections(),
-		rush("connects", 10_000, 20),
-		bulkBeyond("tcp-out", load.Forward), bulkBeyond("tcp-in", load.Reverse),
+		connectBurst("connects", 10_000, 20),
+		egressBulk("tcp-out", load.Forward), egressBulk("tcp-in", load.Reverse),
 		peers("peers-16", 16),
 		table("table-1m", 1_000_000, 100_000),
 	}
 }
 
-// chooseWorkloads returns those that are named, all when none is.
+// chooseWorkloads returns the named workloads, or all of them if names is empty.
 func chooseWorkloads(names []string) ([]workload, error) {
 	return chooseNamed(workloads(), names, func(w workload) string { return w.Name })
 }
@@ -88,7 +88,7 @@ func chooseNamed[W any](all []W, names []string, nameOf func(W) string) ([]W, er
 	return slices.DeleteFunc(all, func(w W) bool { return !slices.Contains(names, nameOf(w)) }), nil
 }
 
-// errNothing says that a path is dead though nobody complained.
+// errNothing means that no traffic arrived although no call failed.
 var errNothing = errors.New("nothing arrived")
 
 // afterWarmup runs a load generator for the warm-up, if there is one, and then for the measurement.
@@ -101,7 +101,7 @@ func afterWarmup[R any](t timing, generate func(time.Duration) (R, error)) (R, e
 	return generate(t.duration)
 }
 
-// alongside measures while background runs, which begins before and ends after. If background fails, the measurement is void.
+// alongside calls measure while background runs. If background fails, the measurement is discarded.
 func alongside(ctx context.Context, background func(context.Context) error, measure func(context.Context) ([]float64, error)) ([]float64, error) {
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()

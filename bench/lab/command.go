@@ -125,7 +125,7 @@ func runCommand() *cobra.Command {
 	}
 	addOverlayd(cmd, &overlayd)
 	cmd.Flags().IntVar(&slack, "slack", 1, "multiply all deadlines by this `factor`, for a slow machine")
-	cmd.Flags().IntVar(&transfer, "transfer", defaultTransfer>>20, "how `many` MB narrow-hop sends each way")
+	cmd.Flags().IntVar(&transfer, "transfer", defaultTransfer>>20, "`number` of MB that narrow-hop sends each way")
 	return cmd
 }
 

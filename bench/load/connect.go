@@ -10,7 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// ConnectConfig says what to open.
+// ConnectConfig configures Connect.
 type ConnectConfig struct {
 	From, To Namespace
 	Address  netip.Addr    // of To
@@ -23,12 +23,11 @@ type ConnectResult struct {
 	Elapsed time.Duration
 }
 
-// Rate is connections a second.
+// Rate returns connections per second.
 func (r ConnectResult) Rate() float64 { return perSecond(float64(r.Count), r.Elapsed) }
 
-// Connect opens TCP connections one after the other and resets each as soon as it is accepted, so that none lingers
-// in TIME_WAIT and the ports last. One that takes longer than a retransmission shows in the rate; one that fails is
-// an error.
+// Connect opens TCP connections sequentially. It resets each once it is accepted, so that TIME_WAIT does not exhaust
+// the ports. A retransmission lowers the rate. A failed connection is an error.
 func Connect(ctx context.Context, c ConnectConfig) (ConnectResult, error) {
 	c.Duration = cmp.Or(c.Duration, time.Second)
 	ln, at, err := openListener(c.To, c.Address, 16)
@@ -37,7 +36,7 @@ func Connect(ctx context.Context, c ConnectConfig) (ConnectResult, error) {
 	}
 	defer unix.Close(ln)
 	var r ConnectResult
-	// All of it on one thread in the namespace: to enter it for each would cost more than a connection does.
+	// Enter the namespace only once, because that costs more than a connection.
 	err = c.From.Do(func() error {
 		for start := time.Now(); r.Elapsed < c.Duration; r.Elapsed = time.Since(start) {
 			if err := connectOnce(ctx, ln, at); err != nil {
@@ -79,7 +78,7 @@ type here struct{}
 
 func (here) Do(f func() error) error { return f() }
 
-// reset closes a connection without a farewell.
+// reset closes a connection with a RST.
 func reset(fd int) {
 	_ = unix.SetsockoptLinger(fd, unix.SOL_SOCKET, unix.SO_LINGER, &unix.Linger{Onoff: 1}) // cannot fail on a TCP socket
 	_ = unix.Close(fd)

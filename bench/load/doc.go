@@ -1,20 +1,19 @@
-// Package load makes traffic between network namespaces and checks what arrives: ICMP and ICMPv6 echo, TCP
-// in bulk with throughput and SHA-256, UDP streams with loss, reorder, duplicates and corruption counted,
-// UDP of every size echoed, broadcast and multicast, request-response round trips, connections one by one or in a rush, and stations
-// that announce themselves to a VTEP. It needs no external tool. A Client and a Server may run on two hosts.
-// Both ends of every other measurement live in this
-// process: each opens its socket inside its namespace, and works on it from anywhere afterwards.
+// Package load generates traffic between network namespaces and checks what arrives, without external tools. It offers
+// ICMP and ICMPv6 echo, bulk TCP with SHA-256 verification, UDP streams and size sweeps, broadcast and multicast, round
+// trips, sequential and concurrent connections, and gratuitous ARP to a VTEP. A Client and a Server may run on two
+// hosts. For all other measurements, both ends run in this process. Each opens its socket inside its namespace, and can
+// then use it from any thread.
 //
-// What is measured includes the cost of the generators, which share the CPUs with the overlay. They are
-// kept small: TCP moves 256 KB a call, UDP 64 datagrams a call, round trips use blocking system calls
-// rather than the scheduler's poller, and nothing is allocated for each read or datagram.
+// The results include the cost of the generators, which share the CPUs with the overlay. To keep it low, TCP moves 256
+// KB per call and UDP 64 datagrams. Round trips use blocking system calls instead of Go's poller. Reads and datagrams
+// cause no allocations.
 //
 // # Concurrency
 //
-// Each function runs one measurement and has ended all its goroutines when it returns; several may run at
-// once. Goroutines: for TCP a sender and a receiver for each flow and direction, and one watchdog that ends
-// transfers that stall or are cancelled; for UDP one sender, the receiver being the caller's; for Sweep and
-// RoundTrip one echoer; for Rush one for each namespace and one for the server. Blocking calls wake up every 50 ms to see whether the context has ended.
+// Each function runs one measurement and waits for its goroutines before it returns. Measurements may run concurrently.
+// TCP starts a sender and a receiver per flow and direction, and a watchdog for stalled transfers. UDP starts a sender
+// and receives on the caller's goroutine. Sweep and RoundTrip start an echo server. Rush starts a server and a client
+// per namespace. Blocking calls wake every 50 ms to check the context.
 //
-// Linux only. The daemon imports this package, so it must not import the rest of bench. A namespace is whatever runs a function inside it.
+// Linux only. The daemon imports this package, so it must not import the rest of bench.
 package load

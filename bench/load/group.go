@@ -15,20 +15,20 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// GroupConfig says whom to address all at once.
+// GroupConfig configures Group.
 type GroupConfig struct {
 	From   Namespace
 	To     []Namespace
 	Group  netip.Addr    // 255.255.255.255, the broadcast address of a subnet, or a multicast group
-	Device string        // the interface, of this name in every namespace
+	Device string        // interface name, the same in every namespace
 	Count  int           // datagrams; 0 = 10
-	Drain  time.Duration // how long the last one is waited for; 0 = 2 s
+	Drain  time.Duration // how long to wait for the last datagram; 0 = 2 s
 }
 
-// portTries is how often a port is looked for that is free at all receivers.
+// portTries limits the attempts to find a port that is free on all receivers.
 const portTries = 20
 
-// Group sends datagrams to a broadcast or multicast address and returns how many different ones each
+// Group sends datagrams to a broadcast or multicast address, and returns the number of distinct datagrams that each
 // receiver got.
 func Group(ctx context.Context, c GroupConfig) ([]int, error) {
 	c.Count, c.Drain = cmp.Or(c.Count, 10), cmp.Or(c.Drain, 2*time.Second)
@@ -72,8 +72,8 @@ func Group(ctx context.Context, c GroupConfig) ([]int, error) {
 	return heard, nil
 }
 
-// listeners opens a socket for each receiver, all on one port. The first is given a free one; in the namespace of
-// another somebody may have taken it: EADDRINUSE.
+// listeners opens a socket for each receiver, all on the ephemeral port of the first. It returns EADDRINUSE if that
+// port is taken in another namespace.
 func (c GroupConfig) listeners() (fds []int, port uint16, err error) {
 	for _, ns := range c.To {
 		fd, err := openSocket(ns, c.Group, unix.SOCK_DGRAM, 0, func(fd int) error {
@@ -97,7 +97,7 @@ func closeAll(fds []int) {
 	}
 }
 
-// listen binds to the port on any address and joins the group if it is one. Runs in the namespace.
+// listen binds to the wildcard address and joins the group if it is multicast. It must run in the namespace.
 func (c GroupConfig) listen(fd int, port uint16) (netip.AddrPort, error) {
 	dev, err := net.InterfaceByName(c.Device)
 	if err != nil {
@@ -124,17 +124,17 @@ func (c GroupConfig) listen(fd int, port uint16) (netip.AddrPort, error) {
 	return boundTo(fd)
 }
 
-// sockaddr is where to send to; the device is chosen by the socket.
+// sockaddr returns the destination. The socket is already bound to the device.
 func (c GroupConfig) sockaddr(port uint16) unix.Sockaddr {
 	return sockaddr(netip.AddrPortFrom(c.Group, port))
 }
 
-// collect reads until it has all or the time is over, and counts those of this run, each once.
+// collect counts the distinct datagrams of this run until all have arrived or the deadline passes.
 func collect(ctx context.Context, fd int, token uint64, want int, deadline time.Time) (int, error) {
 	var seen []uint64
 	buf := make([]byte, 64)
 	for len(seen) < want && ctx.Err() == nil {
-		over := time.Now().After(deadline) // before the look: see stream.receive
+		over := time.Now().After(deadline) // before the read: see stream.receive
 		n, _, err := unix.Recvfrom(fd, buf, 0)
 		switch {
 		case again(err):

@@ -438,7 +438,7 @@ func TestSweepLooksBeforeItGivesUp(t *testing.T) {
 func TestRoundTrip(t *testing.T) {
 	ns := loopback(t)
 	const count = 2000
-	late := map[Transport]int{OverUDP: count / 100} // which count as lost: on a busy machine some take longer than udpPatience
+	late := map[Transport]int{OverUDP: count / 100} // which count as lost: on a busy machine some take longer than udpTimeout
 	for _, over := range []Transport{OverTCP, OverUDP} {
 		for _, to := range []netip.Addr{local4, local6} {
 			l, err := RoundTrip(within(t), RoundTripConfig{From: ns, To: ns, Address: to, Transport: over, Count: count})

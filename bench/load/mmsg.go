@@ -16,7 +16,7 @@ type mmsghdr struct {
 	_   [4]byte
 }
 
-// batch is room for several datagrams of one size, and the vectors that point at them.
+// batch holds buffers of one size and their I/O vectors.
 type batch struct {
 	bufs [][]byte
 	iovs []unix.Iovec
@@ -36,7 +36,7 @@ func newBatch(size int) *batch {
 	return b
 }
 
-// send sends the first n datagrams and returns how many the kernel took; the error is about the next one.
+// send sends the first n datagrams and returns how many the kernel accepted. An error applies to the first unsent one.
 func (b *batch) send(fd, n int) (int, error) {
 	got, _, errno := unix.Syscall6(unix.SYS_SENDMMSG, uintptr(fd), uintptr(unsafe.Pointer(&b.msgs[0])), uintptr(n), 0, 0, 0)
 	if errno != 0 {
@@ -53,14 +53,14 @@ func (b *batch) sendEach(fd, n int) (int, error) {
 		case errno != 0 && i == 0:
 			return 0, errno
 		case errno != 0:
-			return i, nil // the next call tells of it, if it lasts
+			return i, nil // the next call reports a persistent error
 		}
 	}
 	return n, nil
 }
 
-// receive waits for a datagram and takes those that are there with it, as many as fit. Datagram i is then
-// b.bufs[i][:b.msgs[i].len], with MSG_TRUNC in its flags when it was longer.
+// receive waits for a datagram and reads up to a full batch. Datagram i is then b.bufs[i][:b.msgs[i].len]. Its flags
+// contain MSG_TRUNC if it was truncated.
 func (b *batch) receive(fd int) (int, error) {
 	got, _, errno := unix.Syscall6(unix.SYS_RECVMMSG, uintptr(fd), uintptr(unsafe.Pointer(&b.msgs[0])), batchLen, unix.MSG_WAITFORONE, 0, 0)
 	if errno != 0 {

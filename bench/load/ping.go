@@ -22,31 +22,30 @@ const (
 	echoRequest6, echoReply6 = 128, 129
 )
 
-// pingTokenLen is the length of the random bytes by which a run knows its own replies: a raw socket sees
-// those of all.
+// pingTokenLen is the length of the random token that identifies a run. A raw socket also receives other runs' replies.
 const pingTokenLen = 8
 
-// PingConfig says what to ask for.
+// PingConfig configures Ping.
 type PingConfig struct {
 	From         Namespace
 	To           netip.Addr
 	Count        int           // requests; 0 = 1
-	Interval     time.Duration // least time between two requests; 0 = as soon as the reply is there
+	Interval     time.Duration // minimum time between requests; 0 = send right after the reply
 	Timeout      time.Duration // for one reply; 0 = 5 s
 	Size         int           // bytes after the ICMP header, at least 8; 0 = 56
 	DontFragment bool          // requests are never fragmented: one that does not fit the device is an error
 }
 
-// PingResult is what came back.
+// PingResult holds the statistics of a Ping.
 type PingResult struct {
 	Sent, Received int
-	Corrupt        int           // replies whose bytes are not those of the request
+	Corrupt        int           // replies whose payload differs from the request
 	Duplicate      int           // further replies to a request
 	Min, Avg, Max  time.Duration // of the replies; the first may include address resolution
 }
 
-// Ping sends echo requests one after the other and waits for the reply to each. A request that stays without
-// a reply is no error; what the kernel refuses to send is.
+// Ping sends echo requests sequentially and waits for each reply. A missing reply is not an error, but a failed send
+// is.
 func Ping(ctx context.Context, c PingConfig) (PingResult, error) {
 	c.Count, c.Timeout = cmp.Or(c.Count, 1), cmp.Or(c.Timeout, 5*time.Second)
 	c.Size = max(cmp.Or(c.Size, 56), pingTokenLen)
@@ -107,7 +106,7 @@ func (p *pinger) send(ctx context.Context, seq uint16) error {
 	b := p.out
 	b[0], b[1], b[2], b[3] = echoRequest6, 0, 0, 0
 	binary.BigEndian.PutUint16(b[6:], seq)
-	if p.v4 { // for ICMPv6 the kernel does it (RFC 3542, section 3.1)
+	if p.v4 { // the kernel computes the ICMPv6 checksum (RFC 3542, section 3.1)
 		b[0] = echoRequest4
 		binary.BigEndian.PutUint16(b[2:], internetChecksum(b))
 	}
@@ -121,20 +120,20 @@ func (p *pinger) send(ctx context.Context, seq uint16) error {
 		case again(err):
 			return ctx.Err()
 		case unreachable(err) && first:
-			first = false // it may be about an earlier request, and is told only once
+			first = false // may be a pending error from an earlier request, which is reported once
 		default:
 			return err
 		}
 	}
 }
 
-// await reads until the reply to seq is there or its time is over.
+// await reads until the reply to seq arrives or the timeout expires.
 func (p *pinger) await(ctx context.Context, seq uint16, start time.Time, timeout time.Duration) error {
 	for {
 		if err := ctx.Err(); err != nil {
 			return err
 		}
-		over := time.Since(start) >= timeout // before the look: see stream.receive
+		over := time.Since(start) >= timeout // before the read: see stream.receive
 		n, _, err := unix.Recvfrom(p.fd, p.in, 0)
 		took := time.Since(start)
 		switch {
@@ -166,7 +165,7 @@ func (p *pinger) await(ctx context.Context, seq uint16, start time.Time, timeout
 	}
 }
 
-// ours cuts the ICMP message out of what a raw socket received, if it is a reply to this run.
+// ours returns the ICMP message in a raw packet, and reports whether it is a reply to this run.
 func (p *pinger) ours(b []byte) ([]byte, bool) {
 	kind := byte(echoReply6)
 	if p.v4 { // a raw IPv4 socket delivers the IP header, an IPv6 one does not
@@ -191,7 +190,7 @@ func unreachable(err error) bool {
 	return false
 }
 
-// internetChecksum is that of RFC 1071, plain: it stands apart from the code that the traffic tests.
+// internetChecksum implements RFC 1071 independently of the code under test.
 func internetChecksum(b []byte) uint16 {
 	var sum uint32
 	for i := 0; i+1 < len(b); i += 2 {

@@ -11,7 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Transport is what a round trip goes over.
+// Transport is the protocol of a round trip.
 type Transport uint8
 
 // The transports.
@@ -20,7 +20,7 @@ const (
 	OverUDP
 )
 
-// RoundTripConfig says what to measure.
+// RoundTripConfig configures RoundTrip.
 type RoundTripConfig struct {
 	From, To  Namespace
 	Address   netip.Addr // of To
@@ -31,26 +31,25 @@ type RoundTripConfig struct {
 	Duration  time.Duration
 }
 
-// Latency describes the times of whole round trips: request there, response back.
+// Latency summarises round-trip times.
 type Latency struct {
 	Count          int
-	Lost           int // requests over UDP that were never answered; they are in none of the times
+	Lost           int // unanswered UDP requests, which the times exclude
 	Min, Mean, Max time.Duration
 	P50, P99, P999 time.Duration
 }
 
-// roundTripPatience is how long a response may take: over TCP the connection is given up then, over UDP the
-// request counts as lost.
+// roundTripPatience is the timeout for a TCP handshake or response.
 const roundTripPatience = 5 * time.Second
 
-// udpPatience is shorter: a lost datagram must not take long to be noticed.
-const udpPatience = 500 * time.Millisecond
+// udpTimeout is the time after which a UDP request counts as lost.
+const udpTimeout = 500 * time.Millisecond
 
-// RoundTrip sends a request, waits for the response, and so on, one at a time.
+// RoundTrip measures request-response latency with one request in flight.
 func RoundTrip(ctx context.Context, c RoundTripConfig) (Latency, error) {
 	c.Size, c.Warmup = cmp.Or(c.Size, 64), cmp.Or(c.Warmup, 100)
 	if c.Transport == OverUDP {
-		c.Size = max(c.Size, 8) // a late answer must not pass for that of the next request
+		c.Size = max(c.Size, 8) // room for a sequence number, which identifies late responses
 	}
 	c.Duration = cmp.Or(c.Duration, time.Second)
 	open := openTCPPair
@@ -83,7 +82,7 @@ func RoundTrip(ctx context.Context, c RoundTripConfig) (Latency, error) {
 }
 
 func measure(ctx context.Context, c RoundTripConfig, fd int) (times []time.Duration, lost int, _ error) {
-	expected := cmp.Or(c.Count, int(c.Duration/(10*time.Microsecond))) // more than any path here can do
+	expected := cmp.Or(c.Count, int(c.Duration/(10*time.Microsecond))) // assumes that no round trip is faster
 	times = make([]time.Duration, 0, expected)
 	out, in := make([]byte, c.Size), make([]byte, c.Size)
 	var begin time.Time
@@ -115,7 +114,7 @@ func measure(ctx context.Context, c RoundTripConfig, fd int) (times []time.Durat
 	return times, lost, nil
 }
 
-// exchange does one round trip; not ok when it was lost, over UDP.
+// exchange does one round trip. It returns false if a UDP datagram was lost.
 func exchange(ctx context.Context, over Transport, fd int, out, in []byte) (bool, error) {
 	if over == OverTCP {
 		if err := writeAll(ctx, fd, out); err != nil {
@@ -132,11 +131,11 @@ func exchange(ctx context.Context, over Transport, fd int, out, in []byte) (bool
 	if err := unix.Send(fd, out, 0); err != nil && !again(err) && !unreachable(err) {
 		return false, fmt.Errorf("send: %w", err)
 	}
-	for deadline := time.Now().Add(udpPatience); ; {
+	for deadline := time.Now().Add(udpTimeout); ; {
 		if err := ctx.Err(); err != nil {
 			return false, err
 		}
-		over := time.Now().After(deadline) // before the look: see stream.receive
+		over := time.Now().After(deadline) // before the read: see stream.receive
 		n, _, err := unix.Recvfrom(fd, in, 0)
 		switch {
 		case again(err), unreachable(err):
@@ -145,17 +144,17 @@ func exchange(ctx context.Context, over Transport, fd int, out, in []byte) (bool
 			}
 		case err != nil:
 			return false, fmt.Errorf("receive: %w", err)
-		case string(in[:n]) == string(out): // anything else answers a request that was given up
+		case string(in[:n]) == string(out): // anything else is a late response
 			return true, nil
 		}
 	}
 }
 
-// answer returns every message of size bytes on a TCP connection.
+// answer echoes messages of size bytes on a TCP connection.
 func answer(ctx context.Context, fd, size int) error {
 	buf := make([]byte, size)
 	for ctx.Err() == nil {
-		// Idle is no error here: it is for the side that asks to say when it has waited too long.
+		// Only the client has a timeout.
 		if err := readAll(ctx, fd, buf, 0); err != nil {
 			if ctx.Err() != nil {
 				return nil
@@ -169,8 +168,8 @@ func answer(ctx context.Context, fd, size int) error {
 	return nil
 }
 
-// readAll fills b; patience 0 waits for as long as ctx lives.
-func readAll(ctx context.Context, fd int, b []byte, patience time.Duration) error {
+// readAll fills b. With a timeout of 0, it waits until ctx ends.
+func readAll(ctx context.Context, fd int, b []byte, timeout time.Duration) error {
 	var deadline time.Time
 	for len(b) > 0 {
 		n, err := unix.Read(fd, b)
@@ -183,10 +182,10 @@ func readAll(ctx context.Context, fd int, b []byte, patience time.Duration) erro
 			return fmt.Errorf("receive: %w", err)
 		case ctx.Err() != nil:
 			return ctx.Err()
-		case patience > 0 && deadline.IsZero():
-			deadline = time.Now().Add(patience)
-		case patience > 0 && time.Now().After(deadline):
-			return fmt.Errorf("%w for %v", ErrStalled, patience)
+		case timeout > 0 && deadline.IsZero():
+			deadline = time.Now().Add(timeout)
+		case timeout > 0 && time.Now().After(deadline):
+			return fmt.Errorf("%w for %v", ErrStalled, timeout)
 		}
 	}
 	return nil
@@ -234,19 +233,19 @@ func openTCPPair(ctx context.Context, c RoundTripConfig) (client, server int, er
 		}
 	}
 	tv := unix.NsecToTimeval(int64(wake))
-	_ = unix.SetsockoptTimeval(server, unix.SOL_SOCKET, unix.SO_RCVTIMEO, &tv) // inherited from the listener, as Linux does it
+	_ = unix.SetsockoptTimeval(server, unix.SOL_SOCKET, unix.SO_RCVTIMEO, &tv) // Linux also inherits this from the listener
 	_ = unix.SetsockoptInt(server, unix.IPPROTO_TCP, unix.TCP_NODELAY, 1)      // cannot fail on a TCP socket
 	return client, server, nil
 }
 
 // connect waits for a TCP connection.
-func connect(ctx context.Context, fd int, at netip.AddrPort, patience time.Duration) error {
-	deadline := time.Now().Add(patience)
+func connect(ctx context.Context, fd int, at netip.AddrPort, timeout time.Duration) error {
+	deadline := time.Now().Add(timeout)
 	for {
 		switch err := unix.Connect(fd, sockaddr(at)); err {
 		case nil, unix.EISCONN:
 			return nil
-		case unix.EINPROGRESS, unix.EALREADY, unix.EINTR, unix.EAGAIN: // SO_SNDTIMEO is over, the handshake goes on
+		case unix.EINPROGRESS, unix.EALREADY, unix.EINTR, unix.EAGAIN: // SO_SNDTIMEO expired; the handshake continues
 			if ctx.Err() != nil {
 				return ctx.Err()
 			}
@@ -278,7 +277,7 @@ func openUDPPair(_ context.Context, c RoundTripConfig) (client, server int, err 
 	return client, server, nil
 }
 
-// summarise sorts the times and reads the quantiles off.
+// summarise sorts the times and computes the quantiles.
 func (l *Latency) summarise(times []time.Duration) {
 	if l.Count = len(times); l.Count == 0 {
 		return

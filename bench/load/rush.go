@@ -13,51 +13,51 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// The ports that connections of a rush come from. All namespaces use the same one at the same time, as they do by chance when there are
-// many connections: whoever translates their addresses has to find another one for all but the first.
+// The source ports of Rush. All namespaces use the same port at the same time, which under load also happens by chance.
+// SNAT must then choose another port for all but the first.
 const (
 	rushFirstPort = 10_000
-	rushPorts     = 20_000 // below those that the kernel chooses by itself
+	rushPorts     = 20_000 // stays below the ephemeral range
 )
 
-// A lost SYN is sent again after a second, and once more two seconds later (RFC 6298, sections 2 and 5). Kernels since 6.5 take a second
-// each time at first.
+// A lost SYN is retransmitted after one second, and again two seconds later (RFC 6298, sections 2 and 5). Since Linux
+// 6.5, the first few retransmissions are one second apart.
 const (
 	oneLost = time.Second
 	twoLost = 3 * time.Second
 )
 
-// RushConfig says who opens connections, and where to.
+// RushConfig configures Rush.
 type RushConfig struct {
 	From     []Namespace
 	To       Namespace
-	Address  netip.Addr    // of To, as those in From reach it
-	Count    int           // connections of all together; 0 = 10,000
-	Patience time.Duration // how long one may take; 0 = 10 s
+	Address  netip.Addr    // address of To, as seen from From
+	Count    int           // total connections; 0 = 10,000
+	Patience time.Duration // timeout per connection; 0 = 10 s
 }
 
-// RushResult is what became of the connections.
+// RushResult counts connections by outcome.
 type RushResult struct {
 	Opened  int
 	Failed  int
-	Took1s  int // of those opened: took from 1 to 3 s, as when a SYN is lost
-	Took3s  int // took longer
-	Resent  int // of those opened: a SYN was sent again, whatever the time
+	Took1s  int // opened after 1 to 3 s, as when a SYN is lost
+	Took3s  int // opened after 3 s or more
+	Resent  int // opened after a SYN retransmission
 	Elapsed time.Duration
 }
 
-// Rate is connections a second.
+// Rate returns connections per second.
 func (r RushResult) Rate() float64 { return perSecond(float64(r.Opened), r.Elapsed) }
 
-// Rush opens TCP connections from several namespaces to one address and port as fast as they go. Each namespace opens one after the other, and
-// the server resets it at once.
+// Rush opens a burst of TCP connections from several namespaces to one address and port. Each namespace connects
+// sequentially, and the server resets each connection immediately.
 func Rush(ctx context.Context, c RushConfig) (RushResult, error) {
 	c.Count, c.Patience = cmp.Or(c.Count, 10_000), cmp.Or(c.Patience, 10*time.Second)
 	fail := func(err error) (RushResult, error) {
-		return RushResult{}, fmt.Errorf("a rush of connections to %v: %w", c.Address, err)
+		return RushResult{}, fmt.Errorf("a burst of connections to %v: %w", c.Address, err)
 	}
 	if len(c.From) == 0 {
-		return fail(errors.New("there is nobody to open any"))
+		return fail(errors.New("no source namespace is configured"))
 	}
 	ln, at, err := openListener(c.To, c.Address, len(c.From))
 	if err != nil {
@@ -72,7 +72,7 @@ func Rush(ctx context.Context, c RushConfig) (RushResult, error) {
 	var begun atomic.Int64
 	start := time.Now()
 	for i, ns := range c.From {
-		share := (c.Count + i) / len(c.From) // which add up to the count
+		share := (c.Count + i) / len(c.From) // the shares add up to Count
 		clients.Go(func() {
 			errs[i] = ns.Do(func() error { return c.open(ctx, at, share, &begun, &results[i]) })
 		})
@@ -95,7 +95,7 @@ func Rush(ctx context.Context, c RushConfig) (RushResult, error) {
 	return sum, nil
 }
 
-// refuse resets whatever connects.
+// refuse accepts and resets every connection.
 func refuse(ctx context.Context, ln int) error {
 	for ctx.Err() == nil {
 		fd, _, err := unix.Accept4(ln, unix.SOCK_CLOEXEC)
@@ -109,7 +109,7 @@ func refuse(ctx context.Context, ln int) error {
 	return nil
 }
 
-// open opens connections from the namespace of the calling thread. begun counts those of all namespaces.
+// open opens connections from the namespace of the calling thread. begun counts the attempts of all namespaces.
 func (c *RushConfig) open(ctx context.Context, at netip.AddrPort, count int, begun *atomic.Int64, r *RushResult) error {
 	anywhere := netip.IPv6Unspecified()
 	if at.Addr().Is4() {
@@ -121,7 +121,7 @@ func (c *RushConfig) open(ctx context.Context, at netip.AddrPort, count int, beg
 			return errors.Join(unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_REUSEADDR, 1), unix.Bind(fd, sockaddr(netip.AddrPortFrom(anywhere, port))))
 		})
 		if errors.Is(err, unix.EADDRINUSE) && taken < rushPorts {
-			taken++ // somebody else's
+			taken++ // another socket has the port
 			continue
 		}
 		if err != nil {
@@ -137,7 +137,7 @@ func (c *RushConfig) open(ctx context.Context, at netip.AddrPort, count int, beg
 	return nil
 }
 
-// one connects and waits until the server is done with it. Its error is one that ends everything.
+// one connects and waits for the server's reset. It returns an error only if ctx ends.
 func (c *RushConfig) one(ctx context.Context, fd int, at netip.AddrPort, r *RushResult) error {
 	start := time.Now()
 	err := connect(ctx, fd, at, c.Patience)
@@ -145,7 +145,7 @@ func (c *RushConfig) one(ctx context.Context, fd int, at netip.AddrPort, r *Rush
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}
-	// The server may have reset the connection before the kernel says that it is open. One that it refuses gives ECONNREFUSED.
+	// The server's reset may arrive before connect returns. A refused connection gives ECONNREFUSED instead.
 	if err != nil && !errors.Is(err, unix.ECONNRESET) {
 		r.Failed++
 		return nil
@@ -160,7 +160,7 @@ func (c *RushConfig) one(ctx context.Context, fd int, at netip.AddrPort, r *Rush
 	if info, err := unix.GetsockoptTCPInfo(fd, unix.IPPROTO_TCP, unix.TCP_INFO); err == nil && info.Total_retrans > 0 {
 		r.Resent++
 	}
-	// What the server has not taken yet would pile up in its queue, and there SYNs are lost as well.
+	// Wait for the server, or its accept queue would overflow and drop SYNs too.
 	for deadline, b := start.Add(took+c.Patience), make([]byte, 1); ctx.Err() == nil && time.Now().Before(deadline); {
 		if _, err := unix.Read(fd, b); !again(err) {
 			return nil

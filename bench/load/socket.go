@@ -19,10 +19,10 @@ type Namespace interface {
 	Do(func() error) error
 }
 
-// wake is how often a blocked call returns to see whether it is still wanted.
+// wake is the interval at which a blocked call returns to check for cancellation.
 const wake = 50 * time.Millisecond
 
-// socketBuffer is asked for where bursts must not be lost at the generator itself.
+// socketBuffer is the buffer size that keeps the generator's own sockets from dropping bursts.
 const socketBuffer = 8 << 20
 
 // Offsets into the array that SO_MEMINFO fills (include/uapi/linux/sock_diag.h).
@@ -62,7 +62,7 @@ func openSocket(ns Namespace, like netip.Addr, kind, proto int, prepare func(fd 
 	return fd, nil
 }
 
-// bindTo binds a socket to a free port of an address, and returns where it is then.
+// bindTo binds a socket to a free port and returns the bound address.
 func bindTo(fd int, a netip.Addr) (netip.AddrPort, error) {
 	if err := unix.Bind(fd, sockaddr(netip.AddrPortFrom(a, 0))); err != nil {
 		return netip.AddrPort{}, fmt.Errorf("bind to %v: %w", a, err)
@@ -89,7 +89,7 @@ func boundTo(fd int) (netip.AddrPort, error) {
 	return addrPort(sa), nil
 }
 
-// bigBuffers makes room for bursts, past the system's limit where this process may.
+// bigBuffers enlarges the socket buffers, beyond the system limit if the process is privileged.
 func bigBuffers(fd int) {
 	for force, plain := range map[int]int{unix.SO_RCVBUFFORCE: unix.SO_RCVBUF, unix.SO_SNDBUFFORCE: unix.SO_SNDBUF} {
 		if unix.SetsockoptInt(fd, unix.SOL_SOCKET, force, socketBuffer) != nil {
@@ -98,8 +98,7 @@ func bigBuffers(fd int) {
 	}
 }
 
-// dontFragment makes the kernel refuse (EMSGSIZE) what does not fit the MTU of the device, without regard to
-// what it believes about the path.
+// dontFragment makes sends above the device MTU fail with EMSGSIZE. The cached path MTU is ignored.
 func dontFragment(fd int, v4 bool) error {
 	if v4 {
 		return unix.SetsockoptInt(fd, unix.IPPROTO_IP, unix.IP_MTU_DISCOVER, unix.IP_PMTUDISC_PROBE)
@@ -139,7 +138,7 @@ func addrPort(sa unix.Sockaddr) netip.AddrPort {
 	}
 }
 
-// again reports whether a call came back only to see whether it is still wanted.
+// again reports whether a call timed out or was interrupted, and can be retried.
 func again(err error) bool {
 	return errors.Is(err, unix.EAGAIN) || errors.Is(err, unix.EINTR)
 }

@@ -20,39 +20,38 @@ const (
 	announceType    = 20
 	announceARP     = 22 // hardware type, protocol type, lengths, operation
 	announceSender  = 30 // MAC, then address
-	announceTarget  = 46 // address; its MAC before is zero
+	announceTarget  = 46 // address; the target MAC is zero
 	announceLen     = 50
-	announceVXLANOn = 0x08 // in the first byte: there is a VNI
+	announceVXLANOn = 0x08 // the I flag: the VNI is valid
 )
 
-// The stations. Their MACs are of the local kind; their addresses lie in 100.64.0.0/10 (RFC 6598).
+// Stations have locally administered MACs and addresses in 100.64.0.0/10 (RFC 6598).
 const (
 	stationMAC   = 0x024f << 32
 	stationIP    = 100<<24 | 64<<16
 	maxStations  = 1 << 22
-	announceStep = 2000 // steps a second in which a rate is kept
+	announceStep = 2000 // pacing steps per second
 )
 
-// StationsConfig says which stations announce themselves, and where.
+// StationsConfig configures Stations.
 type StationsConfig struct {
-	Behind []Namespace    // VTEPs: all stations are behind the first, then move one after the other to the next, and so on
-	To     netip.AddrPort // of the VTEP that hears it
-	VNIs   []uint32       // station number N is in the network VNIs[N mod their number]
+	Behind []Namespace    // sending VTEPs; each pass over the stations moves them to the next
+	To     netip.AddrPort // the receiving VTEP
+	VNIs   []uint32       // station N is in network VNIs[N mod len(VNIs)]
 	Count  int            // stations, at most 2^22
-	First  uint64         // number of the first announcement; number N is that of station N mod Count
+	First  uint64         // number of the first announcement; announcement N is for station N mod Count
 	Limit  int            // announcements; 0 = until ctx ends, which is then an error
-	Rate   float64        // announcements a second; 0 = as many as the sender can
+	Rate   float64        // announcements per second; 0 = unlimited
 }
 
-// StationsResult is what was sent. Nothing tells what arrived.
+// StationsResult counts the announcements sent. Delivery is not checked.
 type StationsResult struct {
 	Sent    uint64
-	Refused uint64 // not taken by the kernel: no buffer, or a firewall
+	Refused uint64 // rejected by the kernel: no buffer, or a firewall
 	Elapsed time.Duration
 }
 
-// Stations sends VXLAN datagrams in which stations announce themselves by gratuitous ARP (RFC 5227, section 3), as they
-// do after they have moved.
+// Stations sends gratuitous ARP requests (RFC 5227, section 3) in VXLAN datagrams, as stations do after a move.
 func Stations(ctx context.Context, c StationsConfig) (StationsResult, error) {
 	fail := func(r StationsResult, err error) (StationsResult, error) {
 		return r, fmt.Errorf("announce stations to %v: %w", c.To, err)
@@ -88,7 +87,7 @@ func (c *StationsConfig) announce(ctx context.Context, fds []int) (r StationsRes
 		binary.BigEndian.PutUint16(buf[announceType:], unix.ETH_P_ARP)
 		binary.BigEndian.PutUint64(buf[announceARP:], 1<<48|unix.ETH_P_IP<<32|6<<24|4<<16|1)
 	}
-	// Paced, a batch is what half a millisecond asks for.
+	// With a rate limit, a batch covers half a millisecond.
 	step := batchLen
 	if c.Rate > 0 {
 		step = int(max(1, min(batchLen, c.Rate/announceStep)))
@@ -106,7 +105,7 @@ func (c *StationsConfig) announce(ctx context.Context, fds []int) (r StationsRes
 		}
 		seq := c.First + done
 		pass, station := seq/uint64(c.Count), seq%uint64(c.Count)
-		n := min(uint64(step), uint64(c.Count)-station) // of one VTEP
+		n := min(uint64(step), uint64(c.Count)-station) // a batch comes from one VTEP
 		if c.Limit > 0 {
 			n = min(n, uint64(c.Limit)-done)
 		}
@@ -123,7 +122,7 @@ func (c *StationsConfig) announce(ctx context.Context, fds []int) (r StationsRes
 			done++
 			r.Refused++
 		case errors.Is(err, unix.ECONNREFUSED), errors.Is(err, unix.EHOSTUNREACH), errors.Is(err, unix.ENETUNREACH):
-			// An ICMP error about an earlier one, told once.
+			// A pending ICMP error for an earlier datagram. It is reported only once.
 		default:
 			return r, fmt.Errorf("send: %w", err)
 		}
@@ -131,7 +130,7 @@ func (c *StationsConfig) announce(ctx context.Context, fds []int) (r StationsRes
 	return r, nil
 }
 
-// fill makes the announcement of a station of one that was there.
+// fill writes a station's VNI and addresses into a prepared announcement.
 func (c *StationsConfig) fill(buf []byte, station uint64) {
 	vni := c.VNIs[station%uint64(len(c.VNIs))]
 	binary.BigEndian.PutUint32(buf[announceVNI:], vni<<8)

@@ -15,29 +15,29 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// SweepConfig says which sizes to try.
+// SweepConfig configures Sweep.
 type SweepConfig struct {
 	From, To     Namespace
 	Address      netip.Addr // of To
 	First, Last  int        // payload in bytes, from 0 to 65507
-	Window       int        // datagrams that may be on their way at once; 0 = 16
+	Window       int        // maximum datagrams in flight; 0 = 16
 	Attempts     int        // for each size; 0 = 3
 	DontFragment bool       // sizes that do not fit the device are refused rather than fragmented
 }
 
-// SweepResult is what became of the sizes.
+// SweepResult groups the sizes by outcome.
 type SweepResult struct {
 	Sizes   int   // how many came back intact
 	Missing []int // did not come back in any attempt
-	Corrupt []int // came back with other bytes
+	Corrupt []int // came back with a different payload
 	Refused []int // the kernel did not send them: too big
 	Retried int   // attempts beyond the first
 }
 
-// echoPatience is how long an echo may take before the rest of the window counts as lost.
-const echoPatience = 500 * time.Millisecond
+// echoTimeout is how long an echo may take before the rest of the window counts as lost.
+const echoTimeout = 500 * time.Millisecond
 
-// Sweep sends a datagram of every size from First to Last to an echoer in To and compares what comes back.
+// Sweep sends a datagram of every size from First to Last to an echo server in To, and verifies the replies.
 func Sweep(ctx context.Context, c SweepConfig) (SweepResult, error) {
 	c.Window, c.Attempts = cmp.Or(c.Window, 16), cmp.Or(c.Attempts, 3)
 	if c.First < 0 || c.Last > 65507 || c.First > c.Last {
@@ -93,7 +93,7 @@ func echo(ctx context.Context, fd int) error {
 		if err != nil {
 			return fmt.Errorf("echo: %w", err)
 		}
-		// What cannot be sent is missing at the other end, where it is counted.
+		// The client counts a failed send as missing.
 		_ = unix.Sendto(fd, buf[:n], 0, from)
 	}
 	return nil
@@ -154,11 +154,11 @@ func (s *sweeper) round(ctx context.Context, sizes []int) (missing []int, err er
 		if len(waiting) == 0 {
 			continue
 		}
-		size, ok, err := s.reply(ctx, body, waiting, time.Now().Add(echoPatience))
+		size, ok, err := s.reply(ctx, body, waiting, time.Now().Add(echoTimeout))
 		switch {
 		case err != nil:
 			return nil, err
-		case !ok: // the whole window has had its time
+		case !ok: // the whole window has timed out
 			missing = slices.AppendSeq(missing, maps.Keys(waiting))
 			clear(waiting)
 		default:
@@ -169,11 +169,10 @@ func (s *sweeper) round(ctx context.Context, sizes []int) (missing []int, err er
 	return missing, nil
 }
 
-// reply waits for the echo of one of the sizes. An echo that comes too late, for an attempt that was given
-// up, is passed over.
+// reply waits for the echo of a size in flight. It ignores late echoes of other sizes.
 func (s *sweeper) reply(ctx context.Context, body []byte, waiting map[int]bool, deadline time.Time) (size int, ok bool, err error) {
 	for ctx.Err() == nil {
-		over := time.Now().After(deadline) // before the look: see stream.receive
+		over := time.Now().After(deadline) // before the read: see stream.receive
 		n, _, err := unix.Recvfrom(s.fd, s.buf, 0)
 		switch {
 		case again(err) && over:

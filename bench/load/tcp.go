@@ -27,48 +27,48 @@ import (
 // chunk is how much TCP writes and reads at a time.
 const chunk = 256 << 10
 
-// stampEvery is the distance at which verified data carry their position, so that no two parts are alike.
+// stampEvery is the interval at which verified data contains its stream offset, so that no two blocks are equal.
 const stampEvery = 4 << 10
 
 // Direction of a transfer, as seen from the side that connects.
 type Direction uint8
 
-// The directions; Both is at the same time, on the same connections.
+// The directions. Both sends in both directions at once, on the same connections.
 const (
 	Forward Direction = iota // From sends
 	Reverse                  // To sends
 	Both
 )
 
-// TCPConfig says what to move.
+// TCPConfig configures TCP.
 type TCPConfig struct {
 	From, To  Namespace
 	Address   netip.Addr // of To
-	Others    []Receiver // further hosts that as many connections go to
+	Others    []Receiver // additional receivers, each with Flows connections
 	Direction Direction
-	// Translated says that To sees other addresses than those of From.
+	// Translated means that the path applies SNAT, so the source address is not checked.
 	Translated bool
 	Flows      int             // connections to each host; 0 = 1
 	Bytes      int64           // for each flow and direction; 0 = as many as Duration allows
 	Duration   time.Duration   // of sending, when Bytes is 0; 0 = 1 s
-	Warmup     time.Duration   // of sending before Duration, outside of the result; only when Bytes is 0
-	OnWindow   func(open bool) // if set, called when what is measured begins and when it ends; only when Bytes is 0
+	Warmup     time.Duration   // unmeasured sending time before Duration; only when Bytes is 0
+	OnWindow   func(open bool) // if set, called at the start and end of the measurement; only when Bytes is 0
 	Verify     bool            // send data that never repeat and compare SHA-256 of what was sent and received
-	Stall      time.Duration   // give up when no byte arrives for so long; 0 = 10 s
+	Stall      time.Duration   // timeout without progress; 0 = 10 s
 }
 
-// Receiver is a host that is connected to.
+// Receiver is a host that accepts connections.
 type Receiver struct {
 	To      Namespace
 	Address netip.Addr // of To
 }
 
-// Transfer is what one direction moved, over all flows. With Warmup or OnWindow it is what was moved between
-// two looks at the running flows, Duration apart.
+// Transfer holds the totals of all flows in one direction. With Warmup or OnWindow, it is the difference between two
+// snapshots taken Duration apart.
 type Transfer struct {
 	Bytes       int64         // received
 	Elapsed     time.Duration // from the start of sending to the last byte
-	Retransmits uint64        // segments that the senders sent again
+	Retransmits uint64        // retransmitted segments
 	MSS         int           // largest segment that a sender used, without options
 }
 
@@ -83,18 +83,18 @@ func perSecond(n float64, d time.Duration) float64 {
 	return n / d.Seconds()
 }
 
-// TCPResult holds a zero Transfer for a direction that was not asked for.
+// TCPResult holds a Transfer for each direction. An unused direction is zero.
 type TCPResult struct {
 	Forward, Reverse Transfer
 }
 
-// ErrMismatch says that what was received is not what was sent.
-var ErrMismatch = errors.New("the received data are not those that were sent")
+// ErrMismatch means that the received data differs from the sent data.
+var ErrMismatch = errors.New("the received data differs from the sent data")
 
-// ErrStalled says that a transfer stood still.
+// ErrStalled means that a transfer stopped making progress.
 var ErrStalled = errors.New("no byte arrived any more")
 
-// TCP opens the connections, moves the data and closes them. On an error the result holds what had arrived.
+// TCP opens the connections, transfers the data and closes them. On error, the result counts the data received so far.
 func TCP(ctx context.Context, c TCPConfig) (TCPResult, error) {
 	c.Flows, c.Stall = cmp.Or(c.Flows, 1), cmp.Or(c.Stall, 10*time.Second)
 	c.Duration = cmp.Or(c.Duration, time.Second)
@@ -157,7 +157,7 @@ type bulk struct {
 	cancel           context.CancelCauseFunc // with the first error
 	clients, servers []*net.TCPConn          // clients[i] is connected to servers[i]
 	forward, reverse tally
-	enough           atomic.Bool // the meter has seen what it wanted: senders stop
+	enough           atomic.Bool // the measurement window has ended, so senders stop
 	done             atomic.Bool
 }
 
@@ -182,7 +182,7 @@ func (b *bulk) all() []*net.TCPConn { return slices.Concat(b.clients, b.servers)
 
 func (b *bulk) close() {
 	for _, conn := range b.all() {
-		_ = conn.Close() // the transfer is over, or its error is told already
+		_ = conn.Close() // the transfer has finished or already failed
 	}
 }
 
@@ -196,8 +196,8 @@ func (b *bulk) connect(ctx context.Context) error {
 	return nil
 }
 
-// connectTo opens the flows to one host. The net package makes the socket of a literal address on the calling goroutine,
-// which is what puts it into the namespace.
+// connectTo opens the flows to one host. For a literal address, package net creates the socket on the calling
+// goroutine, and therefore in the namespace.
 func (b *bulk) connectTo(ctx context.Context, r Receiver) error {
 	var lc net.ListenConfig
 	lc.SetMultipathTCP(false)
@@ -311,7 +311,7 @@ func receive(start time.Time, conn *net.TCPConn, h hash.Hash, t *tally) error {
 	}
 }
 
-// watch ends the run when nothing arrives any more.
+// watch cancels a stalled transfer.
 func (b *bulk) watch(ctx context.Context) {
 	var last int64
 	moved := time.Now()
@@ -328,7 +328,7 @@ func (b *bulk) watch(ctx context.Context) {
 	}
 }
 
-// tcpInfo asks the kernel about a connection.
+// tcpInfo reads a connection's TCP_INFO.
 func tcpInfo(conn syscall.Conn) (retransmits uint64, mss int64, err error) {
 	raw, err := conn.SyscallConn()
 	if err != nil {

@@ -16,8 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A datagram of a stream: the token of the run, the sequence number, the CRC-32C of everything but itself,
-// then filling. Big endian.
+// Datagram layout, big endian: the run's token, the sequence number, a CRC-32C of all other bytes, and padding.
 const (
 	udpTokenOff = 0
 	udpSeqOff   = 8
@@ -30,46 +29,46 @@ const (
 	maxGap = 1 << 29
 )
 
-// UDPConfig says what to send.
+// UDPConfig configures UDP.
 type UDPConfig struct {
 	From, To Namespace
 	Address  netip.Addr    // of To
 	Size     int           // payload of each datagram in bytes, at least MinUDP
-	Flows    int           // source ports, which take turns; 0 = 1
-	Rate     float64       // datagrams a second; 0 = as many as the sender can
+	Flows    int           // source ports, used round-robin; 0 = 1
+	Rate     float64       // datagrams per second; 0 = unlimited
 	Count    int           // datagrams; 0 = as many as fit in Duration
 	Duration time.Duration // of sending, when Count is 0; 0 = 1 s
-	Drain    time.Duration // how long after the last one sent or received late ones are waited for; 0 = 300 ms
-	// Plain moves one datagram a call, with the buffers that the system gives to every socket, and asks before each read
-	// whether there is one: as iperf3 does, and most programs. Otherwise both ends move many at once and have large buffers.
+	Drain    time.Duration // how long to wait for late datagrams after the last activity; 0 = 300 ms
+	// Plain moves one datagram per call, keeps the default socket buffers and polls before each read, like iperf3 and
+	// most programs. Otherwise both ends use batches and large buffers.
 	Plain bool
 }
 
-// UDPResult is what became of the datagrams. Sent = Received + Lost.
+// UDPResult counts datagrams by outcome. Sent = Received + Lost.
 type UDPResult struct {
-	Sent      uint64 // taken by the kernel
-	Refused   uint64 // not taken: no buffer, or a firewall
+	Sent      uint64 // accepted by the kernel
+	Refused   uint64 // rejected by the kernel: no buffer, or a firewall
 	Received  uint64 // intact, each counted once
 	Lost      uint64
 	Duplicate uint64        // further copies of one that was received
 	Reordered uint64        // received after one of the same flow that was sent later
 	Corrupt   uint64        // wrong length, checksum or token
-	Overflow  uint64        // of the lost: dropped at the receiver's own socket, behind the overlay
-	SendTime  time.Duration // of sending all
+	Overflow  uint64        // the part of Lost that the receiver's socket dropped
+	SendTime  time.Duration // total sending time
 	Elapsed   time.Duration // from the first received to the last
 	BytesEach int           // the payload size
 }
 
-// Rate is datagrams received a second.
+// Rate returns the datagrams received per second.
 func (r UDPResult) Rate() float64 { return perSecond(float64(r.Received), r.Elapsed) }
 
-// SendRate is datagrams sent a second.
+// SendRate returns the datagrams sent per second.
 func (r UDPResult) SendRate() float64 { return perSecond(float64(r.Sent), r.SendTime) }
 
-// BitsPerSecond is the payload received a second.
+// BitsPerSecond returns the goodput.
 func (r UDPResult) BitsPerSecond() float64 { return r.Rate() * float64(r.BytesEach) * 8 }
 
-// Loss is the part of the sent datagrams that was lost, from 0 to 1.
+// Loss returns the fraction of sent datagrams that were lost.
 func (r UDPResult) Loss() float64 {
 	if r.Sent == 0 {
 		return 0
@@ -157,11 +156,11 @@ type stream struct {
 	config UDPConfig
 	token  uint64
 	table  *crc32.Table
-	sent   atomic.Int64 // how many in all, once the sender has ended; -1 before
+	sent   atomic.Int64 // total sent; -1 until the sender finishes
 	result UDPResult
 	seen   []uint64 // a bit for each sequence number received
 
-	highest []uint64 // sequence number received, of each flow
+	highest []uint64 // highest sequence number received, per flow
 }
 
 func newStream(c UDPConfig, token uint64) *stream {
@@ -170,7 +169,7 @@ func newStream(c UDPConfig, token uint64) *stream {
 	return s
 }
 
-// flow is which flow the datagram with this sequence number belongs to.
+// flow returns the flow of a sequence number.
 func (s *stream) flow(seq uint64) int { return int(seq / turn % uint64(s.config.Flows)) }
 
 func (s *stream) crc(b []byte) uint32 {
@@ -190,7 +189,7 @@ func (s *stream) send(ctx context.Context, fds []int) error {
 	if c.Plain {
 		give = b.sendEach
 	}
-	// Paced, a batch is what half a millisecond asks for.
+	// With a rate limit, a batch covers half a millisecond.
 	step := batchLen
 	if c.Rate > 0 {
 		step = int(max(1, min(batchLen, c.Rate/2000)))
@@ -234,23 +233,23 @@ func (s *stream) send(ctx context.Context, fds []int) error {
 			s.result.Sent += uint64(took)
 		case again(err):
 		case errors.Is(err, unix.ENOBUFS), errors.Is(err, unix.EPERM):
-			seq++ // its number is not seen at the other end either, and is not counted as sent
+			seq++ // skip this number; it does not count as sent
 			s.result.Refused++
 		case errors.Is(err, unix.ECONNREFUSED), errors.Is(err, unix.EHOSTUNREACH), errors.Is(err, unix.ENETUNREACH):
-			// An ICMP error about an earlier one, told once; that one is lost, as the count will show.
+			// A pending ICMP error for an earlier datagram, which will count as lost. It is reported only once.
 		default:
 			return fmt.Errorf("send %d bytes: %w", c.Size, err)
 		}
 	}
 }
 
-// receive counts what take puts into the batch, until all is there or no more comes.
+// receive counts the datagrams that take reads into b, until all have arrived or the drain time expires.
 func (s *stream) receive(ctx context.Context, b *batch, take func() (int, error)) error {
 	var first, last time.Time
-	quiet := time.Now() // since when nothing happened
+	quiet := time.Now() // time of the last activity
 	for {
-		// Only a look that began when the time was over says that nothing came: on a busy machine this thread may
-		// stand still after one, while the last datagrams are sent and wait in the socket.
+		// Time out only after an empty read that began past the deadline. On a busy machine, this thread may be
+		// descheduled after a read while the last datagrams arrive in the socket.
 		began, sending := time.Now(), s.sent.Load() < 0
 		n, err := take()
 		now := time.Now()
@@ -311,7 +310,7 @@ func (s *stream) check(b []byte, flags int32) (uint64, bool) {
 	return seq, seq < s.result.Received+maxGap
 }
 
-// mark notes a sequence number and reports whether it was noted before.
+// mark records a sequence number and reports whether it is a duplicate.
 func (s *stream) mark(seq uint64) bool {
 	word, bit := int(seq/bits.UintSize), uint64(1)<<(seq%bits.UintSize)
 	for word >= len(s.seen) {

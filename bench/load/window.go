@@ -6,11 +6,10 @@ import (
 	"time"
 )
 
-// metered reports whether the result is that of a window.
+// metered reports whether the result covers only a measurement window.
 func (c TCPConfig) metered() bool { return c.Bytes == 0 && (c.Warmup > 0 || c.OnWindow != nil) }
 
-// sentEnough reports whether a sender may stop. With a meter it is for that to say, so that the flows run at
-// full speed until its last look.
+// sentEnough reports whether a sender may stop. Metered flows run at full speed until the last snapshot.
 func (b *bulk) sentEnough(start time.Time) bool {
 	if b.config.metered() {
 		return b.enough.Load()
@@ -18,19 +17,19 @@ func (b *bulk) sentEnough(start time.Time) bool {
 	return time.Since(start) >= b.config.Duration
 }
 
-// meter lets the flows warm up and then measures what they move in the time that was asked for. When ctx ends
-// it comes back early, and the result is of no use.
+// meter waits for the warm-up and then measures the flows for Duration. If ctx ends, it returns early with an invalid
+// result.
 func (b *bulk) meter(ctx context.Context) TCPResult {
 	if pause(ctx, b.config.Warmup) != nil {
 		return TCPResult{}
 	}
-	// The calls lie outside of what they frame, so that what they do does not slow it down.
+	// OnWindow runs outside the window, so that it does not affect the result.
 	if b.config.OnWindow != nil {
 		b.config.OnWindow(true)
 	}
-	start, before := time.Now(), b.look()
-	_ = pause(ctx, b.config.Duration) // its error is that of ctx, which the caller looks at
-	elapsed, after := time.Since(start), b.look()
+	start, before := time.Now(), b.snapshot()
+	_ = pause(ctx, b.config.Duration) // the caller checks ctx
+	elapsed, after := time.Since(start), b.snapshot()
 	if b.config.OnWindow != nil {
 		b.config.OnWindow(false)
 	}
@@ -40,20 +39,20 @@ func (b *bulk) meter(ctx context.Context) TCPResult {
 	}
 }
 
-// look reads the state of the flows while they run.
-func (b *bulk) look() TCPResult {
+// snapshot reads the counters of the running flows.
+func (b *bulk) snapshot() TCPResult {
 	res := TCPResult{Forward: Transfer{Bytes: b.forward.bytes.Load()}, Reverse: Transfer{Bytes: b.reverse.bytes.Load()}}
 	if b.config.Direction != Reverse {
-		res.Forward.ask(b.clients)
+		res.Forward.addTCPInfo(b.clients)
 	}
 	if b.config.Direction != Forward {
-		res.Reverse.ask(b.servers)
+		res.Reverse.addTCPInfo(b.servers)
 	}
 	return res
 }
 
-// ask adds what the kernel says about the sending ends.
-func (t *Transfer) ask(senders []*net.TCPConn) {
+// addTCPInfo adds the senders' retransmissions and MSS.
+func (t *Transfer) addTCPInfo(senders []*net.TCPConn) {
 	for _, conn := range senders {
 		if retransmits, mss, err := tcpInfo(conn); err == nil {
 			t.Retransmits += retransmits
@@ -62,7 +61,7 @@ func (t *Transfer) ask(senders []*net.TCPConn) {
 	}
 }
 
-// since is what was moved after an earlier look.
+// since returns the difference from an earlier snapshot.
 func (t Transfer) since(before Transfer, elapsed time.Duration) Transfer {
 	t.Bytes -= before.Bytes
 	t.Retransmits -= min(t.Retransmits, before.Retransmits)

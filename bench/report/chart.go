@@ -7,16 +7,16 @@ import (
 	"io"
 )
 
-// The measures of a chart, in pixels.
+// Chart dimensions, in pixels.
 const (
 	chartWidth   = 860
-	chartNames   = 210 // of the column with the contenders
-	chartValues  = 130 // of the one with the numbers
+	chartNames   = 210 // width of the name column
+	chartValues  = 130 // width of the value column
 	chartRow     = 16
 	chartGap     = 30 // above each workload, with its title
 	chartHead    = 54
 	chartFoot    = 34
-	chartMost    = 2.5 // times the kernel: longer bars are cut
+	chartMost    = 2.5 // largest ratio to the kernel; longer bars are cut
 	chartScale   = float64(chartWidth-chartNames-chartValues) / chartMost
 	chartNoColor = "#9aa0a6"
 )
@@ -27,13 +27,13 @@ const (
 	chartWorse  = "#c0703a"
 )
 
-// Chart draws the report as an SVG image: for each workload the median of its first metric as a multiple of the
-// kernel's, which is the line at 1. Contenders that are compared with nothing but themselves are left out.
+// Chart draws the report as an SVG image. For the full matrix, it shows the median of each workload's first metric as a
+// ratio to the kernel's, and omits the baselines. For an overview, it shows the plots.
 func (r *Report) Chart(w io.Writer) error {
 	if r.Overview != nil {
 		return r.overviewChart(w)
 	}
-	// The height is only known when all has been drawn.
+	// The body is drawn first, because it determines the height.
 	body := chart{y: chartHead}
 	for i := range r.Workloads {
 		body.workload(r, &r.Workloads[i])
@@ -55,7 +55,7 @@ func (r *Report) Chart(w io.Writer) error {
 	return nil
 }
 
-// chart goes down the page.
+// chart builds an SVG image from top to bottom.
 type chart struct {
 	out bytes.Buffer
 	y   int
@@ -98,7 +98,7 @@ func (c *chart) bar(e *Contender, m *Metric, res *Result) {
 	if (m.Better == Less) != (ratio < 1) {
 		colour = chartWorse
 	}
-	if e.Daemon == nil { // the bare wire is no rival
+	if e.Daemon == nil { // the bare wire is only a reference
 		colour = chartNoColor
 	}
 	cut := ""

@@ -1,13 +1,11 @@
-// Package report is the result of a benchmark: what was measured, on what, how, and how each contender stands
-// to the kernel's VXLAN of the same run, what its daemons used, and which floors and limits were kept. It
-// computes medians and ratios from the samples, prints them as tables for people and reads and writes them as
-// JSON.
+// Package report holds the results of a benchmark: the samples, environment and method, each contender's ratio to the
+// kernel's VXLAN, the daemons' resource use, and the floors and limits. It computes medians and ratios, renders tables,
+// SVG and HTML, and reads and writes JSON.
 //
-// A Report knows nothing of networks: contenders, workloads and metrics are names with explanations, so that
-// new ones need no change here. In the JSON every quantity has its unit in its name or in the metric that it
-// belongs to. Names of contenders, workloads and metrics keep their meaning; the schema number rises when a
-// field changes its own. Fields may be added without that.
+// Contenders, workloads and metrics are only names with descriptions, so new ones need no change here. In the JSON, the
+// unit of a value is in its key or in its metric. Names of contenders, workloads and metrics keep their meaning. Schema
+// is incremented when a field changes its meaning, but not when a field is added.
 //
-// The package starts no goroutines, and a Report must not be used by two at once. It must import nothing of
-// this module.
+// The package starts no goroutines, and a Report is not safe for concurrent use. The package must not import other
+// packages of this module.
 package report

@@ -24,14 +24,14 @@ const (
 func (r *Report) Encode(w io.Writer) error {
 	e := json.NewEncoder(w)
 	e.SetIndent("", "  ")
-	e.SetEscapeHTML(false) // it is read by people, too
+	e.SetEscapeHTML(false) // keep the file readable
 	if err := e.Encode(r); err != nil {
 		return fmt.Errorf("write the report as JSON: %w", err)
 	}
 	return nil
 }
 
-// Decode reads what Encode wrote, and checks that it makes sense.
+// Decode reads and validates a report that Encode wrote.
 func Decode(rd io.Reader) (*Report, error) {
 	r := new(Report)
 	limited := &io.LimitedReader{R: rd, N: maxFile}
@@ -48,7 +48,7 @@ func Decode(rd io.Reader) (*Report, error) {
 	return r, nil
 }
 
-// check finds what the tables could not be made from.
+// check rejects a report that cannot be rendered.
 func (r *Report) check() error {
 	if r.Schema != Schema {
 		return fmt.Errorf("its schema is number %d, and this program knows %d: use the program that wrote it", r.Schema, Schema)

@@ -87,7 +87,7 @@ func (o *Overview) theory() string {
 		short(o.LinkRate), o.Headers, o.Overhead)
 }
 
-// sweepRows has a row for each size. Contenders differ in their largest one, so it names that of the subject.
+// sweepRows returns a row for each size. The largest size differs between contenders, so its row shows the subject's.
 func (r *Report) sweepRows() []row {
 	o, title := r.Overview, row{"BYTES"}
 	for _, c := range r.Contenders {

@@ -2,7 +2,7 @@ package report
 
 import "time"
 
-// Schema is the number of the form of the JSON that this package writes and reads.
+// Schema is the version of the JSON format.
 const Schema = 1
 
 // Report is one run of a benchmark.
@@ -23,23 +23,23 @@ type Report struct {
 	Overview    *Overview   `json:"overview,omitempty"`
 }
 
-// Environment is what the numbers depend on and a reader cannot see.
+// Environment describes the machine and settings that affect the results.
 type Environment struct {
 	Kernel       string            `json:"kernel"`
 	Architecture string            `json:"architecture"`
 	CPU          string            `json:"cpu"`
 	Cores        int               `json:"cores"`
 	MemoryBytes  uint64            `json:"memory_bytes"`
-	Governor     string            `json:"cpu_governor,omitempty"` // of frequency scaling, where there is one
+	Governor     string            `json:"cpu_governor,omitempty"` // cpufreq governor, if any
 	Go           string            `json:"go"`
 	Overlayctl   string            `json:"overlayctl"` // version of the program that measures
 	Overlayd     string            `json:"overlayd,omitempty"`
-	Settings     map[string]string `json:"settings"` // of the kernel, by their names under /proc/sys
+	Settings     map[string]string `json:"settings"` // sysctls, by name
 	Wires        []Wire            `json:"wires"`
 
-	BusyBefore float64 `json:"busy_before_cores"` // cores that others kept busy just before the start
-	Steal      float64 `json:"steal_cores"`       // cores that the hypervisor gave to others during the run
-	Bystanders float64 `json:"bystanders_cores"`  // cores that the contenders used that were not in turn
+	BusyBefore float64 `json:"busy_before_cores"` // busy cores just before the start
+	Steal      float64 `json:"steal_cores"`       // steal time during the run, in cores
+	Bystanders float64 `json:"bystanders_cores"`  // cores used by the idle contenders
 }
 
 // Wire is a kind of underlay link that contenders run on.
@@ -50,13 +50,13 @@ type Wire struct {
 	Offloads map[string]bool `json:"offloads"` // by the names that ethtool -k shows
 }
 
-// Method says how it was measured.
+// Method describes how the results were measured.
 type Method struct {
 	Rounds   int      `json:"rounds"`
 	Duration float64  `json:"duration_seconds"` // of each measurement
-	Warmup   float64  `json:"warmup_seconds"`   // of traffic before each, not measured
-	Quiet    float64  `json:"quiet_seconds"`    // without any traffic, before the first
-	Notes    []string `json:"notes"`            // what was done, and what is in the numbers and what is not
+	Warmup   float64  `json:"warmup_seconds"`   // unmeasured traffic before each measurement
+	Quiet    float64  `json:"quiet_seconds"`    // idle time before the first measurement
+	Notes    []string `json:"notes"`            // the procedure, and what the results include
 }
 
 // Contender is one way to join two hosts.
@@ -64,36 +64,35 @@ type Contender struct {
 	Name     string  `json:"name"`
 	About    string  `json:"about"`
 	Wire     string  `json:"wire"`
-	Baseline string  `json:"baseline"` // the contender that its ratios are to
+	Baseline string  `json:"baseline"` // the contender that it is compared with
 	Daemon   *Daemon `json:"daemon,omitempty"`
 }
 
-// Daemon is what the overlayds of a contender say about themselves after the run.
+// Daemon holds the status of a contender's daemons after the run.
 type Daemon struct {
 	Version  string    `json:"version"`
 	Backend  string    `json:"backend"`
 	Queues   int       `json:"queues"`
 	MTU      int       `json:"mtu"`
 	Features []Feature `json:"features"`
-	// Of the daemon that used most: percent of a core while there was no traffic at all, and the most memory that was
-	// resident during each workload.
+	// Idle CPU use in percent of a core, and peak RSS by workload. Each is the maximum over the daemons.
 	IdlePercent *float64          `json:"idle_cpu_percent,omitempty"`
 	PeakBytes   map[string]uint64 `json:"peak_resident_bytes,omitempty"`
-	// What all of them lost in the whole run, by reason. Below those: frames and datagrams that the kernel dropped
-	// in front of them.
+	// Drops counts the drops of all daemons in the whole run, by reason. The overflows count packets that the kernel
+	// dropped before a daemon could read them.
 	Drops           map[string]uint64 `json:"drops,omitempty"`
 	TAPOverflow     uint64            `json:"tap_overflow"`
 	ReceiveOverflow uint64            `json:"receive_overflow"`
 }
 
-// Feature is one thing that overlayd found the kernel to be able to do, or not.
+// Feature is the state of an optional kernel feature that overlayd uses.
 type Feature struct {
 	Name   string `json:"name"`
 	On     bool   `json:"on"`
 	Reason string `json:"reason,omitempty"` // why it is off
 }
 
-// Workload is one kind of traffic and what is measured of it.
+// Workload is one kind of traffic with its metrics.
 type Workload struct {
 	Name    string   `json:"name"`
 	About   string   `json:"about"`
@@ -103,19 +102,19 @@ type Workload struct {
 // Metric is one quantity of a workload.
 type Metric struct {
 	Name     string `json:"name"`
-	Title    string `json:"title"` // of its column, with the unit
+	Title    string `json:"title"` // column title, with the unit
 	Unit     string `json:"unit"`
 	Better   Better `json:"better"`
-	Compared bool   `json:"compared"` // its ratio to the baseline says something
-	Digits   int    `json:"digits"`   // behind the point, in tables
-	// Headline is its title in the summary of an Overview; "" = it is not there.
+	Compared bool   `json:"compared"` // the ratio to the baseline is meaningful
+	Digits   int    `json:"digits"`   // decimal places in tables
+	// Headline is the title in the summary of an Overview; "" = omitted there.
 	Headline string `json:"headline,omitempty"`
 }
 
-// Better says which way a metric is good.
+// Better says whether higher or lower values of a metric are better.
 type Better string
 
-// The two ways.
+// Values of Better.
 const (
 	More Better = "more"
 	Less Better = "less"
@@ -129,17 +128,17 @@ type Result struct {
 	Median    float64  `json:"median"`
 	Min       float64  `json:"min"`
 	Max       float64  `json:"max"`
-	Ratio     *Ratio   `json:"ratio,omitempty"` // none without a baseline, or when that is zero
+	Ratio     *Ratio   `json:"ratio,omitempty"` // nil if the baseline is missing or zero
 	Samples   []Sample `json:"samples"`         // in the order of the rounds
 }
 
-// Sample is what one round measured. A round that failed has none.
+// Sample is the value from one round. A failed round has no sample.
 type Sample struct {
 	Round int     `json:"round"` // from 1
 	Value float64 `json:"value"`
 }
 
-// Ratio is that of the medians. Min and Max are those of the ratios of single rounds.
+// Ratio is a median divided by the baseline's median. Min and Max are the extremes of the per-round ratios.
 type Ratio struct {
 	Value float64 `json:"value"`
 	Min   float64 `json:"min"`
@@ -154,28 +153,28 @@ type Failure struct {
 	Error     string `json:"error"`
 }
 
-// Floor is a ratio to the baseline that is asked for: at least Limit where more is better, at most where less is.
+// Floor is a required ratio to the baseline. Limit is a minimum if more is better, and a maximum otherwise.
 type Floor struct {
 	Contender string   `json:"contender"`
 	Workload  string   `json:"workload"`
 	Metric    string   `json:"metric"`
 	Limit     float64  `json:"limit"`
-	Goal      float64  `json:"goal,omitempty"` // what is aimed at beyond that; 0 = nothing
+	Goal      float64  `json:"goal,omitempty"` // target ratio; 0 = none
 	Ratio     *float64 `json:"ratio"`          // null: not measured
 	Met       bool     `json:"met"`
 }
 
-// Limit is the most that each daemon of a contender may use.
+// Limit is an upper bound on the resource use of each daemon of a contender.
 type Limit struct {
 	Contender string   `json:"contender"`
 	Quantity  Quantity `json:"quantity"`
 	Most      float64  `json:"most"`
 	Value     *float64 `json:"value"`              // null: not measured
-	Workload  string   `json:"workload,omitempty"` // in which it was, if it was in one
+	Workload  string   `json:"workload,omitempty"` // the workload that reached Value, if any
 	Met       bool     `json:"met"`
 }
 
-// Quantity is something that a daemon uses. The words are those of the fields of Daemon.
+// Quantity is a resource that a daemon uses. Its values match the JSON keys of Daemon.
 type Quantity string
 
 // The quantities.

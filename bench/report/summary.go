@@ -6,12 +6,12 @@ import (
 	"slices"
 )
 
-// Add keeps what one round measured: a value for each metric of the workload, in their order. Rounds are
-// counted from 1 and come in their order. Values that are no numbers make it a failure.
+// Add records one round: a value for each metric of the workload, in order. Rounds start at 1 and must be added in
+// order. A NaN or infinite value is recorded as a failure.
 func (r *Report) Add(contender, workload string, round int, values []float64) {
 	w := r.workload(workload)
 	if w == nil || len(values) != len(w.Metrics) {
-		r.Fail(contender, workload, round, fmt.Errorf("%d values for a workload that has others", len(values)))
+		r.Fail(contender, workload, round, fmt.Errorf("%d values do not match the workload's metrics", len(values)))
 		return
 	}
 	for i, v := range values {
@@ -30,7 +30,7 @@ func (r *Report) Add(contender, workload string, round int, values []float64) {
 	}
 }
 
-// Fail keeps that a round could not be measured.
+// Fail records a failed measurement.
 func (r *Report) Fail(contender, workload string, round int, err error) {
 	r.Failures = append(r.Failures, Failure{Contender: contender, Workload: workload, Round: round, Error: err.Error()})
 }
@@ -71,7 +71,7 @@ func (r *Report) Summarise() {
 	}
 }
 
-// used is what a limit is of, nil when it was not measured; and in which workload that was.
+// used returns the measured value for a limit, or nil, and the workload that reached it.
 func (r *Report) used(l *Limit) (value *float64, workload string) {
 	c := r.contender(l.Contender)
 	switch {
@@ -89,7 +89,7 @@ func (r *Report) used(l *Limit) (value *float64, workload string) {
 	return value, workload
 }
 
-// AddLosses adds what other daemons of the same contender have lost.
+// AddLosses adds the drop counters of o to d.
 func (d *Daemon) AddLosses(o *Daemon) {
 	for reason, n := range o.Drops {
 		d.Drops[reason] += n
@@ -106,7 +106,7 @@ func (res *Result) summarise() {
 	res.Median, res.Min, res.Max = median(values), slices.Min(values), slices.Max(values)
 }
 
-// median is the middle one, or the mean of the two in the middle. There must be at least one value.
+// median returns the median of values, which must not be empty.
 func median(values []float64) float64 {
 	sorted := slices.Sorted(slices.Values(values))
 	n := len(sorted)
@@ -116,13 +116,13 @@ func median(values []float64) float64 {
 	return (sorted[n/2-1] + sorted[n/2]) / 2
 }
 
-// ratio compares with the baseline; nil where that is zero.
+// ratio compares res with the baseline. It returns nil if the baseline is zero.
 func ratio(res, base *Result) *Ratio {
 	if base.Median == 0 {
 		return nil
 	}
 	r := &Ratio{Value: res.Median / base.Median}
-	r.Min, r.Max = r.Value, r.Value // until the rounds say more
+	r.Min, r.Max = r.Value, r.Value // in case no round has both samples
 	first := true
 	for _, s := range res.Samples {
 		i := slices.IndexFunc(base.Samples, func(b Sample) bool { return b.Round == s.Round })
@@ -138,7 +138,7 @@ func ratio(res, base *Result) *Ratio {
 	return r
 }
 
-// Result returns what was measured of one metric; nil when nothing was.
+// Result returns the result for one metric, or nil if it was not measured.
 func (r *Report) Result(contender, workload, metric string) *Result {
 	return find(r.Results, func(x Result) bool { return x.Contender == contender && x.Workload == workload && x.Metric == metric })
 }
@@ -151,7 +151,7 @@ func find[T any](all []T, matches func(T) bool) *T {
 	return nil
 }
 
-// Missed counts the floors and limits that were not kept or not measured, and all that there are.
+// Missed returns the number of floors and limits that were missed or not measured, and their total number.
 func (r *Report) Missed() (missed, all int) {
 	for _, f := range r.Floors {
 		if !f.Met {

@@ -11,10 +11,10 @@ import (
 	"unicode/utf8"
 )
 
-// lineWidth is where running text is broken.
+// lineWidth is the column at which text wraps.
 const lineWidth = 110
 
-// Print writes the report as tables for people.
+// Print writes the report as text tables.
 func (r *Report) Print(w io.Writer) error {
 	p := &printer{w: w, width: lineWidth}
 	if r.Overview != nil {
@@ -23,7 +23,7 @@ func (r *Report) Print(w io.Writer) error {
 		return p.err
 	}
 	p.head(r)
-	// What is read once comes first, so that what is looked for stands at the end, where a terminal stops.
+	// The results come last, so that they stay visible in a terminal.
 	p.contenders(r)
 	p.wires(r)
 	p.method(r)
@@ -40,7 +40,7 @@ func (r *Report) Print(w io.Writer) error {
 	return nil
 }
 
-// printer keeps the first error of its writer, which ends all further writing.
+// printer stops writing after the first error, and keeps that error.
 type printer struct {
 	w     io.Writer
 	width int
@@ -53,7 +53,7 @@ func (p *printer) printf(format string, args ...any) {
 	}
 }
 
-// text prints a paragraph: first before its first line, and as much space before the others.
+// text prints a wrapped paragraph with the prefix first and a hanging indent.
 func (p *printer) text(first, text string) {
 	indent := strings.Repeat(" ", utf8.RuneCountInString(first))
 	line := first
@@ -71,7 +71,7 @@ func (p *printer) text(first, text string) {
 	p.printf("%s\n", line)
 }
 
-// row is a line of a table; a row with one cell stands by itself and widens no column.
+// row is a line of a table. A row with one cell does not affect column widths.
 type row []string
 
 // table aligns the first column to the left and the others to the right.
@@ -165,13 +165,13 @@ func (p *printer) workload(r *Report, w *Workload) {
 	p.table(rows)
 }
 
-// tried reports whether the contender had a turn in the workload.
+// tried reports whether the workload ran with the contender.
 func (r *Report) tried(contender, workload string) bool {
 	return slices.ContainsFunc(r.Results, func(x Result) bool { return x.Contender == contender && x.Workload == workload }) ||
 		slices.ContainsFunc(r.Failures, func(x Failure) bool { return x.Contender == contender && x.Workload == workload })
 }
 
-// cells are the line of one contender.
+// cells returns the row of one contender.
 func (r *Report) cells(c *Contender, w *Workload, spread bool) row {
 	cells := row{c.Name}
 	for _, m := range w.Metrics {
@@ -229,7 +229,7 @@ func (p *printer) contenders(r *Report) {
 	}
 }
 
-// describe is what a daemon ran with and what it lost.
+// describe summarises a daemon's settings and drops.
 func (d *Daemon) describe() string {
 	parts := []string{fmt.Sprintf("%s backend, MTU %d, queues: %d", d.Backend, d.MTU, d.Queues)}
 	for _, f := range d.Features {

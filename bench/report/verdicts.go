@@ -6,7 +6,7 @@ import (
 	"strings"
 )
 
-// daemons is a table of what the daemons of each contender used.
+// daemons prints the resource use of each contender's daemons.
 func (p *printer) daemons(r *Report) {
 	var of []*Contender
 	title := row{""}
@@ -41,7 +41,7 @@ func (p *printer) daemons(r *Report) {
 	p.table(rows)
 }
 
-// optional is a number that may not be there, in another unit.
+// optional formats v divided by unit, or "-" if v is nil.
 func optional(v *float64, unit float64, digits int) string {
 	if v == nil {
 		return "-"
@@ -49,7 +49,7 @@ func optional(v *float64, unit float64, digits int) string {
 	return number(*v/unit, digits)
 }
 
-// floors is a table of the floors and limits that something can be said about, and a line with the others.
+// floors prints a table of the measured floors and limits, and lists the unmeasured ones.
 func (p *printer) floors(r *Report) {
 	if len(r.Floors)+len(r.Limits) == 0 {
 		return
@@ -66,7 +66,7 @@ func (p *printer) floors(r *Report) {
 	}
 	for _, l := range r.Limits {
 		if l.Value == nil {
-			others.add(l.Contender, l.words().short)
+			others.add(l.Contender, l.format().short)
 			continue
 		}
 		rows = append(rows, l.row())
@@ -79,7 +79,7 @@ func (p *printer) floors(r *Report) {
 	}
 }
 
-// unmeasured is what there are floors and limits for and no numbers, by contender.
+// unmeasured lists the floors and limits without results, by contender.
 type unmeasured struct {
 	contenders []string
 	of         map[string][]string
@@ -105,7 +105,7 @@ func (u *unmeasured) String() string {
 	return strings.Join(parts, "; ")
 }
 
-// floor is the line of one floor, with the numbers that it was decided by.
+// floor returns the row of one floor, with the medians behind its ratio.
 func (r *Report) floor(f *Floor) row {
 	m, c := r.metric(f.Workload, f.Metric), r.contender(f.Contender)
 	title, here, there, asked := f.Metric, "-", "-", "at least "
@@ -128,22 +128,22 @@ func (r *Report) floor(f *Floor) row {
 	return row{fmt.Sprintf("%s, %s, %s", f.Contender, f.Workload, title), here, there, optional(f.Ratio, 1, 3), asked + number(f.Limit, 2), goal, verdict(f.Met)}
 }
 
-// words say what a quantity is.
-type words struct {
+// quantityFormat holds the labels and number format of a Quantity.
+type quantityFormat struct {
 	long, short string
 	unit        float64
 	digits      int
 }
 
-func (l *Limit) words() words {
+func (l *Limit) format() quantityFormat {
 	if l.Quantity == Memory {
-		return words{long: "memory of a daemon, MB", short: "memory", unit: 1e6, digits: 1}
+		return quantityFormat{long: "memory of a daemon, MB", short: "memory", unit: 1e6, digits: 1}
 	}
-	return words{long: "daemon without traffic, % of a core", short: "idling", unit: 1, digits: 2}
+	return quantityFormat{long: "daemon without traffic, % of a core", short: "idling", unit: 1, digits: 2}
 }
 
 func (l *Limit) row() row {
-	w := l.words()
+	w := l.format()
 	of := l.Contender + ", " + w.long
 	if l.Workload != "" {
 		of += " (" + l.Workload + ")"

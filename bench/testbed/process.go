@@ -86,8 +86,8 @@ func stop(processes []process, signals ...unix.Signal) error {
 }
 
 // awaitEnd waits until the processes have ended and returns those that have not.
-func awaitEnd(pidfds []int, patience time.Duration) []int {
-	deadline := time.Now().Add(patience)
+func awaitEnd(pidfds []int, timeout time.Duration) []int {
+	deadline := time.Now().Add(timeout)
 	for len(pidfds) > 0 {
 		left := time.Until(deadline)
 		if left <= 0 {

@@ -62,19 +62,19 @@ func TestSmallScenes(t *testing.T) {
 func TestOutsideScenes(t *testing.T) {
 	root(t)
 	o := Options{Contenders: []string{overlaydContainers}, Rounds: 1, Duration: time.Second, Overlayd: binary, Overlayctl: tool}
-	r, err := scenes(t, o, rush("connects-300", 300, 3), bulkBeyond("tcp-out", load.Forward))
+	r, err := scenes(t, o, connectBurst("connects-300", 300, 3), egressBulk("tcp-out", load.Forward))
 	if err != nil {
 		t.Fatal(err)
 	}
 	checkAll(t, r, o.Rounds)
 }
 
-// TestSceneEnds looks at whether a scene is taken down when its measurement fails.
+// TestSceneEnds checks that a temporary lab is removed when its measurement fails.
 func TestSceneEnds(t *testing.T) {
 	root(t)
-	var seen *stand
+	var seen *contenderLab
 	w := peers("peers-2", 2)
-	w.run = func(_ context.Context, s *stand, _ timing) ([]float64, error) {
+	w.run = func(_ context.Context, s *contenderLab, _ timing) ([]float64, error) {
 		seen = s
 		return nil, errors.New("it is as it is")
 	}
@@ -87,12 +87,12 @@ func TestSceneEnds(t *testing.T) {
 	}
 }
 
-// TestCongestionControl looks at what both ends of every kind of path begin their connections with.
+// TestCongestionControl checks the default congestion control at both ends of every kind of path.
 func TestCongestionControl(t *testing.T) {
 	root(t)
 	w := peers("peers-2", 2)
 	checked := 0
-	look := func(_ context.Context, s *stand, _ timing) ([]float64, error) {
+	inspect := func(_ context.Context, s *contenderLab, _ timing) ([]float64, error) {
 		ends := []load.Namespace{s.path.from, s.path.to}
 		for _, h := range s.lab.Hosts()[2:] {
 			ends = append(ends, h)
@@ -110,8 +110,8 @@ func TestCongestionControl(t *testing.T) {
 		}
 		return []float64{1, 1, 1}, nil
 	}
-	w.run = look
-	inside := workload{Workload: report.Workload{Name: "look", Metrics: bulkMetrics()}, run: look}
+	w.run = inspect
+	inside := workload{Workload: report.Workload{Name: "look", Metrics: bulkMetrics()}, run: inspect}
 	for contender, ends := range map[string]int{kernelName: 3 + 2, kernelContainers: 2} {
 		o := Options{Contenders: []string{contender}, Rounds: 1, Duration: 100 * time.Millisecond, Congestion: "reno"}
 		checked = 0
@@ -125,14 +125,14 @@ func TestCongestionControl(t *testing.T) {
 	}
 }
 
-// TestCabins looks at how the containers of kernel-containers are attached.
+// TestCabins checks how the containers of kernel-containers are attached.
 func TestCabins(t *testing.T) {
 	root(t)
 	cs, err := chooseContenders([]string{kernelContainers})
 	if err != nil {
 		t.Fatal(err)
 	}
-	s, err := new(plan).raise(t.Context(), cs[0], cs[0].scenario(), (*stand).furnish)
+	s, err := new(plan).startLab(t.Context(), cs[0], cs[0].scenario(), (*contenderLab).setUpPath)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -141,7 +141,7 @@ func TestCabins(t *testing.T) {
 			t.Error(err)
 		}
 	}()
-	for i, c := range s.cabins {
+	for i, c := range s.added {
 		h := s.lab.Hosts()[i]
 		if got := devices(t, h); strings.Contains(got, "vxlan") || strings.Contains(got, "bridge") {
 			t.Errorf("%s has %s", h.Name(), got)
@@ -156,7 +156,7 @@ func TestCabins(t *testing.T) {
 			t.Errorf("%s: the socket of the vxlan device is not on the host", h.Name())
 		}
 	}
-	if s.path.from != load.Namespace(s.cabins[0]) || s.path.to != load.Namespace(s.cabins[1]) {
+	if s.path.from != load.Namespace(s.added[0]) || s.path.to != load.Namespace(s.added[1]) {
 		t.Error("the traffic is not between the containers")
 	}
 }

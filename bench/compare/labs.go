@@ -14,67 +14,67 @@ import (
 	"github.com/overlayd/overlayd/internal/benchhost"
 )
 
-// stand is a contender whose lab is up.
-type stand struct {
+// contenderLab is a contender with its running lab.
+type contenderLab struct {
 	contender
 	lab    *testbed.Lab
-	cabins []*benchhost.Container // the containers that are not the lab's
-	inside []load.Namespace       // containers whose traffic goes outside
+	added  []*benchhost.Container // containers that this package created, not the testbed
+	inside []load.Namespace       // containers that send egress traffic
 	path   path
-	notes  notes
+	usage  usage
 }
 
-// close takes the lab down, and what was put into it before.
-func (s *stand) close() error {
+// close removes the added containers and then the lab.
+func (s *contenderLab) close() error {
 	var errs []error
-	for _, c := range s.cabins {
+	for _, c := range s.added {
 		errs = append(errs, c.Close())
 	}
-	s.cabins = nil
+	s.added = nil
 	return errors.Join(append(errs, s.lab.Close())...)
 }
 
-// arena is all of them.
-type arena struct {
-	stands []*stand
+// labSet holds the labs of all contenders.
+type labSet struct {
+	labs []*contenderLab
 }
 
 // closeAll takes all labs down.
-func (a *arena) closeAll() error {
+func (a *labSet) closeAll() error {
 	var errs []error
-	for _, s := range a.stands {
+	for _, s := range a.labs {
 		errs = append(errs, s.close())
 	}
-	a.stands = nil
+	a.labs = nil
 	return errors.Join(errs...)
 }
 
-// bringUp makes the labs of all contenders and sends a first packet through each. On an error nothing is left.
-func (p *plan) bringUp(ctx context.Context) (*arena, error) {
-	a := new(arena)
+// bringUp starts the labs of all contenders and pings through each. On error it removes them.
+func (p *plan) bringUp(ctx context.Context) (*labSet, error) {
+	a := new(labSet)
 	for _, c := range p.contenders {
 		if _, err := fmt.Fprintf(p.Progress, "bring up %s\n", c.name); err != nil {
-			return nil, errors.Join(fmt.Errorf("say what is being done: %w", err), a.closeAll())
+			return nil, errors.Join(fmt.Errorf("print the progress: %w", err), a.closeAll())
 		}
-		s, err := p.raise(ctx, c, c.scenario(), (*stand).furnish)
+		s, err := p.startLab(ctx, c, c.scenario(), (*contenderLab).setUpPath)
 		if err != nil {
 			return nil, errors.Join(err, a.closeAll())
 		}
-		a.stands = append(a.stands, s)
+		a.labs = append(a.labs, s)
 	}
 	return a, nil
 }
 
-// raise makes a lab for a contender, has furnish find the path, and opens it. On an error nothing is left.
-func (p *plan) raise(ctx context.Context, c contender, sc testbed.Scenario, furnish func(*stand) error) (*stand, error) {
+// startLab starts a lab for a contender, calls setUpPath, and checks the path. On error it removes the lab.
+func (p *plan) startLab(ctx context.Context, c contender, sc testbed.Scenario, setUpPath func(*contenderLab) error) (*contenderLab, error) {
 	l, err := testbed.Up(ctx, sc, p.programs())
 	if err != nil {
 		return nil, err
 	}
-	s := &stand{contender: c, lab: l}
-	err = furnish(s)
+	s := &contenderLab{contender: c, lab: l}
+	err = setUpPath(s)
 	if err == nil {
-		err = s.congest(p.Congestion)
+		err = s.setCongestion(p.Congestion)
 	}
 	if err == nil {
 		err = s.open(ctx)
@@ -85,8 +85,8 @@ func (p *plan) raise(ctx context.Context, c contender, sc testbed.Scenario, furn
 	return s, nil
 }
 
-// furnish finds the path, and makes the containers that the lab has not.
-func (s *stand) furnish() error {
+// setUpPath sets s.path, and creates the containers that the testbed does not provide.
+func (s *contenderLab) setUpPath() error {
 	hosts := s.lab.Hosts()
 	from, to := hosts[0], hosts[1]
 	switch {
@@ -103,13 +103,13 @@ func (s *stand) furnish() error {
 				return fmt.Errorf("bring up %s on %s: %w", s.name, h.Name(), err)
 			}
 		}
-		s.path = path{from: s.cabins[0], to: s.cabins[1], address: addressOf(2).Addr()}
+		s.path = path{from: s.added[0], to: s.added[1], address: addressOf(2).Addr()}
 	}
 	return nil
 }
 
 // addKernelContainer puts a container behind the kernel's VXLAN device on a host.
-func (s *stand) addKernelContainer(host, peer *testbed.Host, number int) error {
+func (s *contenderLab) addKernelContainer(host, peer *testbed.Host, number int) error {
 	wire, err := host.MTU(underlayDevice)
 	if err != nil {
 		return err
@@ -122,20 +122,20 @@ func (s *stand) addKernelContainer(host, peer *testbed.Host, number int) error {
 	return host.Do(func() error {
 		c, err := benchhost.NewContainer(t, addressOf(number))
 		if err == nil {
-			s.cabins = append(s.cabins, c)
+			s.added = append(s.added, c)
 		}
 		return err
 	})
 }
 
-// congest sets the congestion control of all connections between the ends of the paths. It is a setting of each network
-// namespace. Empty, it stays that of the machine.
-func (s *stand) congest(name string) error {
+// setCongestion sets the TCP congestion control in every namespace that sends or receives traffic. An empty name keeps
+// the machine's default.
+func (s *contenderLab) setCongestion(name string) error {
 	if name == "" {
 		return nil
 	}
 	ends := append([]load.Namespace{s.path.from, s.path.to}, s.inside...)
-	for _, h := range s.lab.Hosts() { // who may be ends too; and their settings are those that are recorded
+	for _, h := range s.lab.Hosts() { // hosts may be endpoints too, and the report records their settings
 		ends = append(ends, h)
 	}
 	for _, n := range ends {
@@ -146,15 +146,15 @@ func (s *stand) congest(name string) error {
 	return nil
 }
 
-// How the first packet of a path is waited for: it may be lost while addresses are resolved.
+// The first pings on a path may be lost during address resolution.
 const (
 	openTries   = 5
 	openTimeout = 500 * time.Millisecond
 )
 
-// open makes sure that the path works, with addresses resolved and learned in both directions; and so do those to all
-// other hosts that are on the network.
-func (s *stand) open(ctx context.Context) error {
+// open pings along the path and to all other hosts on the network, so that addresses are resolved and learned in both
+// directions.
+func (s *contenderLab) open(ctx context.Context) error {
 	paths := []path{s.path}
 	for _, h := range s.lab.Hosts()[2:] {
 		paths = append(paths, path{from: s.path.from, to: h, address: h.Overlay(network)})
@@ -171,8 +171,8 @@ func (s *stand) open(ctx context.Context) error {
 	return nil
 }
 
-// logs quotes what the daemons have said last.
-func (s *stand) logs() string {
+// logs returns the last log lines of each daemon.
+func (s *contenderLab) logs() string {
 	var text string
 	for _, h := range s.lab.Hosts() {
 		if h.RunsOverlayd() {
@@ -182,8 +182,8 @@ func (s *stand) logs() string {
 	return text
 }
 
-// alive is an error when a daemon that should run does not.
-func (s *stand) alive() error {
+// alive returns an error if a daemon has exited.
+func (s *contenderLab) alive() error {
 	for _, h := range s.lab.Hosts() {
 		if h.RunsOverlayd() && h.PID() == 0 {
 			return fmt.Errorf("the overlayd of %s has ended%s", h.Name(), h.LogTail())
@@ -192,8 +192,8 @@ func (s *stand) alive() error {
 	return nil
 }
 
-// pids are the processes of the daemons that run.
-func (s *stand) pids() []int {
+// pids returns the PIDs of the running daemons.
+func (s *contenderLab) pids() []int {
 	var out []int
 	for _, h := range s.lab.Hosts() {
 		if pid := h.PID(); pid != 0 {
@@ -203,11 +203,11 @@ func (s *stand) pids() []int {
 	return out
 }
 
-// used is the CPU time of the daemons since their start.
-func (s *stand) used() time.Duration {
+// used returns the total CPU time of the daemons.
+func (s *contenderLab) used() time.Duration {
 	var sum time.Duration
 	for _, pid := range s.pids() {
-		d, _ := processCPU(pid) // it may just have ended, which alive tells
+		d, _ := processCPU(pid) // alive reports a daemon that has exited
 		sum += d
 	}
 	return sum

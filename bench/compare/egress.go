@@ -19,9 +19,9 @@ import (
 	"github.com/overlayd/overlayd/vtep/hostnet"
 )
 
-// beyond is a lab in which containers of one host speak to another that knows nothing of their network. With overlayd the host is a
-// cluster of its own. Against it stands what Docker makes by itself: a bridge on the host, and a masquerade rule.
-func beyond(containers int) func(*contender) testbed.Scenario {
+// egressScenario returns a lab in which containers on one host connect to a host outside their network. With overlayd,
+// their host is a single-node cluster. The baseline is Docker's default setup: a bridge and a masquerade rule.
+func egressScenario(containers int) func(*contender) testbed.Scenario {
 	return func(c *contender) testbed.Scenario {
 		sc := c.hosts("out-"+c.name, 2, testbed.Direct)
 		if c.kind != testbed.Overlayd {
@@ -39,9 +39,9 @@ func beyond(containers int) func(*contender) testbed.Scenario {
 	}
 }
 
-// settleBeyond makes the containers that the lab has not, and finds the path.
-func settleBeyond(containers int) func(*stand) error {
-	return func(s *stand) error {
+// setUpEgress returns a function that creates the baseline's containers and sets the path.
+func setUpEgress(containers int) func(*contenderLab) error {
+	return func(s *contenderLab) error {
 		host, out := s.lab.Hosts()[0], s.lab.Hosts()[1]
 		for _, c := range s.lab.Containers() {
 			s.inside = append(s.inside, c)
@@ -52,7 +52,7 @@ func settleBeyond(containers int) func(*stand) error {
 			}
 			for i := range containers {
 				c := new(benchhost.Container)
-				s.cabins = append(s.cabins, c)
+				s.added = append(s.added, c)
 				if err := attachToBridge(c, host, i+1); err != nil {
 					return fmt.Errorf("put a container on the bridge of %s: %w", host.Name(), err)
 				}
@@ -64,7 +64,7 @@ func settleBeyond(containers int) func(*stand) error {
 	}
 }
 
-// addressOf is the address with this number in the subnet of the network.
+// addressOf returns the address with this host number in the network's subnet.
 func addressOf(number int) netip.Prefix {
 	return netip.PrefixFrom(netip.AddrFrom4([4]byte{10, networkVNI, 0, byte(number)}), subnetOf(networkVNI).Bits())
 }
@@ -74,7 +74,7 @@ func gateway() netip.Addr { return addressOf(254).Addr() }
 
 const hostBridge = "br0"
 
-// makeBridge runs on the host.
+// makeBridge creates the bridge and the masquerade rule. It must run in the host's namespace.
 func makeBridge() error {
 	b := &netlink.Bridge{LinkAttrs: netlink.LinkAttrs{Name: hostBridge}}
 	if err := netlink.LinkAdd(b); err != nil {
@@ -122,20 +122,20 @@ func attachToBridge(c *benchhost.Container, host *testbed.Host, number int) (err
 	})
 }
 
-// bulkBeyond is TCP between a container and a host outside.
-func bulkBeyond(name string, direction load.Direction) workload {
+// egressBulk returns a workload of bulk TCP between a container and an external host.
+func egressBulk(name string, direction load.Direction) workload {
 	w := bulk(name, 1, direction)
 	w.About = "TCP, 1 flow from a container to a host outside of its network, by way of its own host"
 	if direction == load.Reverse {
 		w.About = "TCP, 1 flow to a container from a host outside of its network, by way of its own host"
 	}
-	w.outside, w.scene, w.settle = true, beyond(1), settleBeyond(1)
+	w.outside, w.scenario, w.setUpPath = true, egressScenario(1), setUpEgress(1)
 	return w
 }
 
-// rush is many connections to one address and port outside. Two that get the same port from whoever translates them lose a packet, and take a
-// second.
-func rush(name string, count, containers int) workload {
+// connectBurst returns a workload of many connections to one external address and port. If SNAT gives two of them the
+// same source port, one loses its SYN and takes a second.
+func connectBurst(name string, count, containers int) workload {
 	return workload{
 		Workload: report.Workload{
 			Name: name,
@@ -149,23 +149,23 @@ func rush(name string, count, containers int) workload {
 				{Name: "collided", Title: "COLLIDED", Unit: "packets", Better: report.Less},
 			},
 		},
-		outside: true, scene: beyond(containers), settle: settleBeyond(containers),
-		run: func(ctx context.Context, s *stand, _ timing) ([]float64, error) {
-			var looks [2]uint64
-			look := func(i int) error {
-				return s.lab.Hosts()[0].Do(func() error { looks[i] = hostnet.ReadTracking().Collided; return nil })
+		outside: true, scenario: egressScenario(containers), setUpPath: setUpEgress(containers),
+		run: func(ctx context.Context, s *contenderLab, _ timing) ([]float64, error) {
+			var collided [2]uint64
+			read := func(i int) error {
+				return s.lab.Hosts()[0].Do(func() error { collided[i] = hostnet.ReadTracking().Collided; return nil })
 			}
-			if err := look(0); err != nil {
+			if err := read(0); err != nil {
 				return nil, err
 			}
 			r, err := load.Rush(ctx, load.RushConfig{From: s.inside, To: s.path.to, Address: s.path.address, Count: count})
-			if err = errors.Join(err, look(1)); err != nil {
+			if err = errors.Join(err, read(1)); err != nil {
 				return nil, err
 			}
 			if r.Opened == 0 {
 				return nil, errNothing
 			}
-			return []float64{r.Rate() / 1e3, float64(r.Took1s), float64(r.Took3s), float64(r.Failed), float64(looks[1] - looks[0])}, nil
+			return []float64{r.Rate() / 1e3, float64(r.Took1s), float64(r.Took3s), float64(r.Failed), float64(collided[1] - collided[0])}, nil
 		},
 	}
 }
