@@ -45,7 +45,7 @@ func (n *Node) freshSecrets(ctx context.Context) (s *manager.Server, secrets *st
 // RotateAuthority starts a CA rotation and returns immediately. Authority reports the progress. With skipUnreachable
 // the rotation does not wait for unreachable nodes. That option can also be set on a rotation in progress.
 func (n *Node) RotateAuthority(ctx context.Context, skipUnreachable bool) error {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, leaderTimeout)
 	defer cancel()
 	s, secrets, err := n.freshSecrets(ctx)
 	if err != nil {
@@ -93,7 +93,7 @@ func (n *Node) Authority(ctx context.Context) (Authority, error) {
 
 // Tokens returns the join tokens. It works only on a manager.
 func (n *Node) Tokens(ctx context.Context) (Tokens, error) {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, leaderTimeout)
 	defer cancel()
 	_, secrets, err := n.freshSecrets(ctx)
 	if err != nil {
@@ -105,7 +105,7 @@ func (n *Node) Tokens(ctx context.Context) (Tokens, error) {
 // RotateToken replaces the join token for a role. The old token stops working. Nodes that joined with it remain
 // members.
 func (n *Node) RotateToken(ctx context.Context, role statev1.Role) (Tokens, error) {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, leaderTimeout)
 	defer cancel()
 	s, err := peer.Retry(ctx, n.server)
 	if err != nil {

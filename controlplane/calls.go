@@ -20,12 +20,12 @@ import (
 	"github.com/overlayd/overlayd/controlplane/internal/peer"
 )
 
-// Limits of a request to one node.
+// Timeouts of requests to one node.
 const (
 	captureTime  = 10 * time.Second // until the capture starts
 	diagnoseTime = 8 * time.Second  // the node may exchange test packets with all others first
-	explainTime  = 15 * time.Second // the node may exchange test packets with others, and ask them, first
-	yieldTime    = 10 * time.Second // the node has to ask the managers in turn
+	explainTime  = 15 * time.Second // the node may first probe and query other nodes
+	releaseTime  = 10 * time.Second // the node has to ask the managers in turn
 )
 
 // silent is the error for a node that cannot be reached.
@@ -52,11 +52,11 @@ func (n *Node) Capture(ctx context.Context, id string, req *peerv1.CaptureReques
 		stream, err := c.Capture(ctx, req)
 		if err == nil {
 			defer stream.Close()
-			defer cancel(nil) // first: the stream has no end of its own
+			defer cancel(nil) // before Close, because the stream never ends by itself
 			for stream.Receive() {
 				late.Stop()
 				if res := stream.Msg().Captured; res != nil {
-					res.Node = x.Name // whatever it says
+					res.Node = x.Name // do not trust the reported name
 					if err := send(res); err != nil {
 						return err
 					}
@@ -79,8 +79,7 @@ func (n *Node) Capture(ctx context.Context, id string, req *peerv1.CaptureReques
 	})
 }
 
-// AskExplainer asks the Explainer of another node, given by its ID. The error says, for people, why there is no
-// answer.
+// AskExplainer calls the Explainer of another node, given by its ID. The error is worded for operators.
 func (n *Node) AskExplainer(ctx context.Context, node string, ask func(context.Context, peerv1connect.ExplainServiceClient) error) error {
 	m, err := n.current()
 	if err != nil {
@@ -99,11 +98,11 @@ func (n *Node) AskExplainer(ctx context.Context, node string, ask func(context.C
 	case connect.IsWireError(err):
 		return errors.New(e.Message())
 	}
-	m.log.Debug("cannot ask a node what becomes of a packet", "peer", x.Name, "error", err)
+	m.log.Debug("cannot trace a packet on another node", "peer", x.Name, "error", err)
 	return silent(x.Name, x)
 }
 
-// Diagnose asks the other nodes what is wrong there. It also returns the names of those that answered.
+// Diagnose collects the findings of the other nodes. It also returns the names of the nodes that answered.
 func (n *Node) Diagnose(ctx context.Context, test bool) (findings []*overlaydv1.Finding, answered []string, err error) {
 	reports, answered, err := n.reports(ctx, test, false)
 	for _, r := range reports {
@@ -112,7 +111,8 @@ func (n *Node) Diagnose(ctx context.Context, test bool) (findings []*overlaydv1.
 	return findings, answered, err
 }
 
-// Reports is Diagnose with the symptoms between nodes left to the caller. A node that does not answer has a report that says so.
+// Reports is like Diagnose, but the caller interprets the symptoms between nodes. An unreachable node gets a report
+// with a finding.
 func (n *Node) Reports(ctx context.Context, test bool) (reports []*peerv1.Report, answered []string, err error) {
 	return n.reports(ctx, test, true)
 }
@@ -123,7 +123,8 @@ func (n *Node) Answers(ctx context.Context, node *statev1.Node) bool {
 	return err == nil && m.peers.Versions(ctx, []*statev1.Node{node})[0].Err == nil
 }
 
-// diagnose asks the nodes. In a test, it asks a silent one again through a node that has no symptom with it.
+// diagnose queries the nodes. If test is set, it retries a failed request through a node that reports no symptom for
+// the target.
 func diagnose(ctx context.Context, peers *peer.Client, nodes []*statev1.Node, test bool) []peer.Answer[*statev1.Node, *peerv1.DiagnoseResponse] {
 	ask := func(x *statev1.Node, relayTo string) (*peerv1.DiagnoseResponse, error) {
 		return peer.Ask(ctx, peers.Node(x, diagnoseTime), peer.Conn.Diagnose, &peerv1.DiagnoseRequest{Test: test, RelayTo: relayTo})
@@ -156,7 +157,7 @@ func (n *Node) reports(ctx context.Context, test, symptoms bool) (reports []*pee
 				r = cmp.Or(a.Value.Report, r)
 			}
 			for _, f := range r.Findings {
-				f.Node = x.Name // whatever it says
+				f.Node = x.Name // do not trust the reported name
 			}
 		case connect.CodeOf(a.Err) == connect.CodeUnimplemented:
 			r.Findings = append(r.Findings, &overlaydv1.Finding{
@@ -166,10 +167,10 @@ func (n *Node) reports(ctx context.Context, test, symptoms bool) (reports []*pee
 		default:
 			r.Findings = append(r.Findings, &overlaydv1.Finding{
 				Weight: api.WeightRisk, Check: "node_silent", Node: x.Name,
-				Problem: fmt.Sprintf("this node does not answer on its control port, TCP %d", x.ControlPort), Effect: "nothing is known of what is wrong there",
+				Problem: fmt.Sprintf("this node does not answer on its control port, TCP %d", x.ControlPort), Effect: "problems on this node are not reported",
 				Remedy: "start overlayd there, or open that port in the firewalls",
 			})
-			m.log.Debug("cannot ask a node what is wrong there", "peer", x.Name, "error", a.Err)
+			m.log.Debug("cannot diagnose another node", "peer", x.Name, "error", a.Err)
 		}
 		r.Node, reports = a.From.Name, append(reports, r)
 	}
@@ -182,7 +183,7 @@ func (n *Node) Figures(ctx context.Context) ([]*overlaydv1.Figures, error) {
 	return n.FiguresWithFlows(ctx, false)
 }
 
-// FiguresWithFlows is Figures, and has the nodes sample their flows if flows is set.
+// FiguresWithFlows is like Figures. If flows is set, the nodes also sample their flows.
 func (n *Node) FiguresWithFlows(ctx context.Context, flows bool) (out []*overlaydv1.Figures, _ error) {
 	m, err := n.current()
 	if err != nil {
@@ -194,7 +195,7 @@ func (n *Node) FiguresWithFlows(ctx context.Context, flows bool) (out []*overlay
 		return peer.Ask(ctx, m.peers.Node(x, peer.QuickTimeout), peer.Conn.GetFigures, &peerv1.GetFiguresRequest{Flows: flows})
 	}) {
 		if f := a.Value.GetFigures(); f != nil {
-			f.NodeId = a.From.Id // whatever it says
+			f.NodeId = a.From.Id // do not trust the reported ID
 			out = append(out, f)
 		} else {
 			m.log.Debug("a node sent no statistics", "peer", a.From.Name, "error", a.Err)
@@ -214,18 +215,19 @@ func (n *Node) Yield(ctx context.Context, node *statev1.Node, network string, pr
 	for _, p := range prefixes {
 		req.Prefixes = append(req.Prefixes, p.String())
 	}
-	_, err = peer.Ask(ctx, m.peers.Node(node, yieldTime), peer.Conn.Yield, req)
+	_, err = peer.Ask(ctx, m.peers.Node(node, releaseTime), peer.Conn.Yield, req)
 	return peer.FromWire(err)
 }
 
-// Knows is the newest cluster version that a node knows.
+// Knows holds the newest cluster version that a node supports.
 type Knows struct {
 	Node  *statev1.Node
-	Rules uint32 // 0 = not known, because of Err
+	Rules uint32 // the version; 0 if Err is set
 	Err   error
 }
 
-// Rules asks the nodes for the newest cluster version that they know, except those that gossip reports dead.
+// Rules returns the newest cluster version that each node supports. Nodes that gossip reports dead are not queried and
+// get an error.
 func (n *Node) Rules(ctx context.Context) ([]Knows, error) {
 	m, err := n.current()
 	if err != nil {

@@ -19,19 +19,18 @@ import (
 	"github.com/overlayd/overlayd/internal/printable"
 )
 
-// maxYielded is how many prefixes one request may name: an endpoint has two addresses of its own and at most 32 allowed
-// ones.
-const maxYielded = 64
+// maxReleased limits the prefixes in one request. An endpoint has two addresses and at most 32 allowed prefixes.
+const maxReleased = 64
 
 // Capturer sends packets of this host until ctx ends or send fails.
 type Capturer func(ctx context.Context, req *peerv1.CaptureRequest, send func(*overlaydv1.CaptureResponse) error) error
 
-// Examiner returns what is wrong on this host. If test is set, it first exchanges test packets with the peers.
+// Examiner returns this host's findings. If test is set, it first exchanges test packets with the peers.
 type Examiner func(ctx context.Context, test bool) []*overlaydv1.Finding
 
 type reporter func(ctx context.Context, test bool) *peerv1.DiagnoseResponse
 
-// Explainer answers other nodes that follow a packet.
+// Explainer answers packet trace requests from other nodes.
 type Explainer interface {
 	Leaves(context.Context, *peerv1.ExplainRequest) (*peerv1.ExplainResponse, error)
 	Arrives(context.Context, *peerv1.ArriveRequest) (*peerv1.ArriveResponse, error)
@@ -126,7 +125,7 @@ type services struct {
 
 func (s services) Follow(ctx context.Context, _ *peerv1.FollowRequest) (*peerv1.FollowResponse, error) {
 	if peer.CallerOf(ctx).Role != statev1.Role_ROLE_MANAGER {
-		return nil, peer.Errorf(connect.CodePermissionDenied, "only managers ask for this")
+		return nil, peer.Errorf(connect.CodePermissionDenied, "only managers may send this request")
 	}
 	res, err := s.creds.follow(ctx)
 	return res, peer.Unavailable(err)
@@ -141,7 +140,7 @@ func (s services) GetManagers(context.Context, *peerv1.GetManagersRequest) (*pee
 }
 
 func (s services) Capture(ctx context.Context, req *peerv1.CaptureRequest, stream *connect.ServerStream[peerv1.CaptureResponse]) error {
-	capture, err := handler[Capturer](s.handlers, connect.CodeUnimplemented, "nobody captures packets on this node")
+	capture, err := handler[Capturer](s.handlers, connect.CodeUnimplemented, "this node does not support packet capture")
 	if err != nil {
 		return err
 	}
@@ -155,11 +154,11 @@ func (s services) Diagnose(ctx context.Context, req *peerv1.DiagnoseRequest) (*p
 	if req.RelayTo != "" {
 		x := s.peers.Newest().Node(req.RelayTo)
 		if x == nil {
-			return nil, connect.NewError(connect.CodeNotFound, errors.New("this node does not know that one"))
+			return nil, connect.NewError(connect.CodeNotFound, errors.New("this node does not know the target node"))
 		}
 		return peer.Ask(ctx, s.peers.Node(x, diagnoseTime), peer.Conn.Diagnose, &peerv1.DiagnoseRequest{Test: req.Test})
 	}
-	examine, err := handler[reporter](s.handlers, connect.CodeUnimplemented, "nobody examines this node")
+	examine, err := handler[reporter](s.handlers, connect.CodeUnimplemented, "this node does not support diagnosis")
 	if err != nil {
 		return nil, err
 	}
@@ -167,7 +166,7 @@ func (s services) Diagnose(ctx context.Context, req *peerv1.DiagnoseRequest) (*p
 }
 
 func (s services) GetFigures(ctx context.Context, req *peerv1.GetFiguresRequest) (*peerv1.GetFiguresResponse, error) {
-	statistics, err := handler[func() *overlaydv1.Figures](s.handlers, connect.CodeUnimplemented, "nobody counts on this node")
+	statistics, err := handler[func() *overlaydv1.Figures](s.handlers, connect.CodeUnimplemented, "this node does not provide statistics")
 	if err != nil {
 		return nil, err
 	}
@@ -179,7 +178,7 @@ func (s services) GetFigures(ctx context.Context, req *peerv1.GetFiguresRequest)
 }
 
 func (s services) explainer() (Explainer, error) {
-	return handler[Explainer](s.handlers, connect.CodeUnimplemented, "nobody explains on this node")
+	return handler[Explainer](s.handlers, connect.CodeUnimplemented, "this node does not support packet tracing")
 }
 
 func (s services) Explain(ctx context.Context, req *peerv1.ExplainRequest) (*peerv1.ExplainResponse, error) {
@@ -215,7 +214,7 @@ func (s services) Yield(ctx context.Context, req *peerv1.YieldRequest) (*peerv1.
 	if err != nil {
 		return nil, err
 	}
-	if len(req.Prefixes) > maxYielded {
+	if len(req.Prefixes) > maxReleased {
 		return nil, peer.Errorf(connect.CodeInvalidArgument, "prefixes: there are too many")
 	}
 	prefixes := make([]netip.Prefix, len(req.Prefixes))

@@ -233,7 +233,7 @@ func (m *member) rejoin(ctx context.Context, t identity.Token, remotes []string,
 	}
 	m.health.Set(otherAuthority, "", nil)
 	m.log.Info("this node is back in its cluster, with a certificate of its new authority", "expires", creds.NotAfter())
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, leaderTimeout)
 	defer cancel()
 	if !m.await(ctx, res.Node.GetIndex()) {
 		return nil, fmt.Errorf("this node is back in the cluster, but has not received its state yet: %w; see `overlayctl cluster status`", cmp.Or(ctx.Err(), errGone))
@@ -248,7 +248,7 @@ func (m *member) rejoin(ctx context.Context, t identity.Token, remotes []string,
 // joinAny tries each manager in turn. It retries while a manager returns a transient error, for example during an
 // election. It verifies the CA in the response against the token.
 func joinAny(ctx context.Context, network *wire.Network, t identity.Token, remotes []string, req *peerv1.JoinRequest) (*peerv1.JoinResponse, error) {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, leaderTimeout)
 	defer cancel()
 	var final error
 	res, err := peer.Retry(ctx, func() (*peerv1.JoinResponse, error) {
@@ -270,7 +270,7 @@ func joinOnce(ctx context.Context, network *wire.Network, t identity.Token, remo
 		if _, _, err := net.SplitHostPort(remote); err != nil {
 			remote = net.JoinHostPort(strings.Trim(remote, "[]"), strconv.Itoa(DefaultControlPort))
 		}
-		res, err := peer.Ask(ctx, peer.Dialed(remote, peer.Share(ctx, patience, len(remotes)-i), func(ctx context.Context) (*tls.Conn, error) {
+		res, err := peer.Ask(ctx, peer.Dialed(remote, peer.Share(ctx, leaderTimeout, len(remotes)-i), func(ctx context.Context) (*tls.Conn, error) {
 			return network.Connect(ctx, remote, identity.JoinTLS(t), peer.ProtocolAPI)
 		}), peer.Conn.Join, req)
 		if err == nil {

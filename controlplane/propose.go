@@ -14,8 +14,8 @@ import (
 	"github.com/overlayd/overlayd/internal/loop"
 )
 
-// patience is how long an operator's request waits for a leader.
-const patience = 15 * time.Second
+// leaderTimeout is how long an operator's request waits for a leader.
+const leaderTimeout = 15 * time.Second
 
 // Propose applies a command and waits until this node's replica shows the result. It finds the leader, and waits for
 // one if there is none, up to a limit. After that limit the command may still be applied. The error is a Refusal if the
@@ -29,7 +29,7 @@ func (n *Node) Propose(ctx context.Context, c *statev1.Command) (*statev1.Result
 }
 
 func (m *member) propose(ctx context.Context, c *statev1.Command) (*statev1.Result, error) {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, leaderTimeout)
 	defer cancel()
 	// A clone must not change the state. In particular, it must not overwrite the node's addresses with its own.
 	loop.Wait(ctx, m.checked, loop.Idle)
@@ -74,7 +74,7 @@ func (n *Node) Fresh(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, leaderTimeout)
 	defer cancel()
 	index, err := peer.Retry(ctx, func() (uint64, error) { return m.manager.ReadIndex(ctx, false) })
 	if err == nil && !m.await(ctx, index) {

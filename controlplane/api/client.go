@@ -21,11 +21,10 @@ import (
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1/overlaydv1connect"
 )
 
-// maxAnswer bounds one message from the daemon, in bytes. A full page of a forwarding database has about a
-// tenth of it.
+// maxAnswer limits one message from the daemon, in bytes. A full FDB page is about a tenth of this size.
 const maxAnswer = 64 << 20
 
-// Client speaks to the daemon behind one unix socket.
+// Client calls the daemon's API over a unix socket.
 type Client struct {
 	overlaydv1connect.NodeServiceClient
 	overlaydv1connect.ClusterServiceClient
@@ -41,8 +40,8 @@ type Client struct {
 	http                                        *http.Client
 }
 
-// NewClient returns a client for the daemon that listens on the unix socket. It connects with the first
-// call; if that fails, the error of the call holds a *DialError.
+// NewClient returns a client for a unix socket. It connects on the first call. If that fails, the call's error wraps a
+// *DialError.
 func NewClient(socket string) *Client {
 	hc := &http.Client{Transport: &http.Transport{
 		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
@@ -53,7 +52,7 @@ func NewClient(socket string) *Client {
 			}
 			return conn, err
 		},
-		DisableCompression: true, // nothing to win on a unix socket
+		DisableCompression: true, // no benefit on a unix socket
 	}}
 	opts := []connect.ClientOption{connect.WithReadMaxBytes(maxAnswer), connect.WithAcceptCompression("gzip", nil, nil)}
 	return &Client{
@@ -73,10 +72,10 @@ func NewClient(socket string) *Client {
 	}
 }
 
-// Close ends the connections that are not in use.
+// Close closes idle connections.
 func (c *Client) Close() { c.http.CloseIdleConnections() }
 
-// FDB walks the whole forwarding database of a network, page by page. It ends with the first error.
+// FDB iterates over all pages of a network's forwarding database. It stops at the first error.
 func (c *Client) FDB(ctx context.Context, network string) iter.Seq2[*overlaydv1.FDBEntry, error] {
 	return pages(func(token string) ([]*overlaydv1.FDBEntry, string, error) {
 		res, err := c.ListFDB(ctx, &overlaydv1.ListFDBRequest{Network: network, PageToken: token})
@@ -84,8 +83,8 @@ func (c *Client) FDB(ctx context.Context, network string) iter.Seq2[*overlaydv1.
 	})
 }
 
-// Endpoints walks the endpoints of a network and a node, page by page; an empty one of these is all of them. It
-// ends with the first error.
+// Endpoints iterates over the endpoints, filtered by network and node. An empty filter matches all. It stops at the
+// first error.
 func (c *Client) Endpoints(ctx context.Context, network, node string) iter.Seq2[*overlaydv1.Endpoint, error] {
 	return pages(func(token string) ([]*overlaydv1.Endpoint, string, error) {
 		res, err := c.ListEndpoints(ctx, &overlaydv1.ListEndpointsRequest{Network: network, Node: node, PageToken: token})
@@ -114,7 +113,7 @@ func pages[T any](list func(token string) ([]*T, string, error)) iter.Seq2[*T, e
 	}
 }
 
-// BackupTo copies a backup of the cluster into w. What w has after an error is of no use.
+// BackupTo writes a backup of the cluster to w. Discard the output on error.
 func (c *Client) BackupTo(ctx context.Context, w io.Writer) error {
 	stream, err := c.Backup(ctx, &overlaydv1.BackupRequest{})
 	if err != nil {
@@ -129,7 +128,7 @@ func (c *Client) BackupTo(ctx context.Context, w io.Writer) error {
 	return stream.Err()
 }
 
-// RestoreFrom hands the daemon a backup that r holds.
+// RestoreFrom restores the cluster from the backup in r.
 func (c *Client) RestoreFrom(ctx context.Context, r io.Reader) (*overlaydv1.RestoreResponse, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -143,11 +142,11 @@ func (c *Client) RestoreFrom(ctx context.Context, r io.Reader) (*overlaydv1.Rest
 		last = errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF)
 		if err != nil && !last {
 			cancel()
-			_, _ = stream.CloseAndReceive() // frees what belongs to the stream; the error is that of cancel
+			_, _ = stream.CloseAndReceive() // releases the stream; the error is the cancellation
 			return nil, fmt.Errorf("read the backup: %w", err)
 		}
 		if stream.Send(&overlaydv1.RestoreRequest{Chunk: buf[:n], Last: last}) != nil {
-			break // with io.EOF; the answer has the cause
+			break // Send returns io.EOF; the response has the cause
 		}
 	}
 	return stream.CloseAndReceive()
@@ -171,17 +170,17 @@ func (e *DialError) Error() string {
 	case errors.Is(e.Err, fs.ErrNotExist):
 		return fmt.Sprintf("overlayd is not running: there is no socket %s; start it, or give the right socket", e.Socket)
 	case errors.Is(e.Err, unix.ECONNREFUSED) && !isSocket(e.Socket):
-		return fmt.Sprintf("%s is not a socket; give that of overlayd, which its log names when it starts", e.Socket)
+		return fmt.Sprintf("%s is not a socket; give the socket that overlayd logs at startup", e.Socket)
 	case errors.Is(e.Err, unix.ECONNREFUSED):
 		return fmt.Sprintf("overlayd is not running: nothing listens on %s; start it, or give the right socket", e.Socket)
 	case errors.Is(e.Err, fs.ErrPermission):
-		return fmt.Sprintf("not allowed to use the socket %s%s", e.Socket, whoMay(e.Socket))
+		return fmt.Sprintf("not allowed to use the socket %s%s", e.Socket, permissionHint(e.Socket))
 	}
 	return fmt.Sprintf("connect to overlayd on %s: %v", e.Socket, e.Err)
 }
 
-// whoMay says who may use a socket, as far as the caller can see that.
-func whoMay(socket string) string {
+// permissionHint says how to get access to a socket. It names the socket's group if it can.
+func permissionHint(socket string) string {
 	const root = ": become root"
 	fi, err := os.Stat(socket)
 	if err != nil {
@@ -198,13 +197,12 @@ func whoMay(socket string) string {
 	return root + ", or a member of the group " + group
 }
 
-// Message returns the part of an error of a Client's call that an operator should read, without the
-// wrapping of the transport.
+// Message returns the text of a Client error for operators, without the transport's prefix.
 func Message(err error) string {
 	if dial, ok := errors.AsType[*DialError](err); ok {
 		return dial.Error()
 	}
-	if brokeOff(err) {
+	if connectionLost(err) {
 		return "overlayd stopped before it answered: check whether your request took effect, for instance with `overlayctl endpoint ls`, before you try again"
 	}
 	if ce, ok := errors.AsType[*connect.Error](err); ok {
@@ -213,10 +211,10 @@ func Message(err error) string {
 	return err.Error()
 }
 
-// brokeOff reports whether the connection ended before the answer did.
-func brokeOff(err error) bool {
+// connectionLost reports whether the connection closed before the response was complete.
+func connectionLost(err error) bool {
 	if connect.IsWireError(err) {
-		return false // that is the answer
+		return false // the server sent this error
 	}
 	for _, x := range []error{io.EOF, io.ErrUnexpectedEOF, net.ErrClosed, unix.ECONNRESET, unix.EPIPE} {
 		if errors.Is(err, x) {

@@ -19,12 +19,12 @@ import (
 
 // Server answers the API for one node.
 type Server struct {
-	node    Node
-	cluster Cluster
-	bench   overlaydv1connect.BenchServiceHandler
-	log     *slog.Logger
-	stop    chan struct{} // closed when Serve ends, so that streams do
-	apart   error         // why there is no cluster although the node is in one
+	node       Node
+	cluster    Cluster
+	bench      overlaydv1connect.BenchServiceHandler
+	log        *slog.Logger
+	stop       chan struct{} // closed when Serve stops, to end the streams
+	clusterErr error         // why this member runs without its cluster
 }
 
 // NewServer returns a server for the node, and for the cluster unless that is nil. A nil log is slog.Default().
@@ -36,9 +36,9 @@ func NewServer(node Node, cluster Cluster, log *slog.Logger) (*Server, error) {
 	return &Server{node: node, cluster: cluster, log: cmp.Or(log, slog.Default()), stop: make(chan struct{})}, nil
 }
 
-// WithoutCluster has all that is asked of the cluster refused with a reason. It is for a server without a Cluster, and to be
-// called before Serve.
-func (s *Server) WithoutCluster(why error) { s.apart = why }
+// WithoutCluster makes a server without a Cluster refuse all cluster requests with the given reason. Call it before
+// Serve.
+func (s *Server) WithoutCluster(why error) { s.clusterErr = why }
 
 // WithBench adds overlayd.v1.BenchService to a server with a Cluster. Call it before Serve.
 func (s *Server) WithBench(h overlaydv1connect.BenchServiceHandler) { s.bench = h }
@@ -62,7 +62,7 @@ func (r refusing) WrapStreamingHandler(connect.StreamingHandlerFunc) connect.Str
 func (s *Server) handler() http.Handler {
 	common := []connect.HandlerOption{
 		connect.WithReadMaxBytes(maxRequest),
-		connect.WithCompression("gzip", nil, nil), // nothing to win on a unix socket
+		connect.WithCompression("gzip", nil, nil), // no benefit on a unix socket
 		connect.WithRecover(recovered(s.log)),
 		connect.WithInterceptors(connect.UnaryInterceptorFunc(encodable)),
 	}
@@ -81,7 +81,7 @@ func (s *Server) handler() http.Handler {
 	if c, ok := s.node.(Capturer); ok {
 		mux.Handle(overlaydv1connect.NewCaptureServiceHandler(captureService{c, s.stop}, slices.Concat(common, jsonCodecs(true))...))
 	}
-	// What changes something must not pass over what it does not know.
+	// Services that change state reject unknown JSON fields.
 	strict := slices.Concat(common, jsonCodecs(true))
 	if s.cluster != nil {
 		service := clusterService{cluster: s.cluster, log: s.log}
@@ -101,8 +101,8 @@ func (s *Server) handler() http.Handler {
 	} else {
 		var err error = connect.NewError(connect.CodeUnimplemented, errors.New("overlayd has no data directory, which a cluster needs: "+
 			"add `data_dir: /var/lib/overlayd` to its configuration file, or pass --data-dir, and restart it"))
-		if s.apart != nil {
-			err = Errorf(Refused, "", "this host takes no part in its cluster: %w; then restart overlayd", s.apart)
+		if s.clusterErr != nil {
+			err = Errorf(Refused, "", "this host takes no part in its cluster: %w; then restart overlayd", s.clusterErr)
 		}
 		strict = append(strict, connect.WithInterceptors(refusing{err}))
 		mux.Handle(overlaydv1connect.NewClusterServiceHandler(overlaydv1connect.UnimplementedClusterServiceHandler{}, strict...))
@@ -112,7 +112,7 @@ func (s *Server) handler() http.Handler {
 	return newLimiter(mux)
 }
 
-// httpServer is the server below one call of Serve.
+// httpServer returns the HTTP server for Serve.
 func (s *Server) httpServer() *http.Server {
 	srv := &http.Server{
 		Handler:           s.handler(),
@@ -127,9 +127,8 @@ func (s *Server) httpServer() *http.Server {
 	return srv
 }
 
-// Serve answers on the socket until ctx ends, and closes the socket. Requests under way then have two
-// seconds to end by themselves. What they wait for is then given up, and the callers are told so; streams end at once.
-// A Server serves once.
+// Serve serves the API until ctx ends, and closes the socket. Streams then end immediately. Requests in flight get two
+// seconds to finish, after which they are cancelled and return an error. Call Serve only once.
 func (s *Server) Serve(ctx context.Context, sock *Socket) error {
 	defer sock.Close()
 	srv := s.httpServer()
@@ -169,10 +168,10 @@ func (s *Server) Serve(ctx context.Context, sock *Socket) error {
 	return fmt.Errorf("serve the API on %s: %w", sock.path, err)
 }
 
-// finish takes no more requests, and reports whether those under way ended in time.
+// finish stops accepting requests, and reports whether the requests in flight finished in time.
 func finish(srv *http.Server, limit time.Duration) bool {
 	for end := time.Now().Add(limit); time.Now().Before(end); {
-		// Shutdown looks less and less often whether it is done: it is to look often.
+		// Shutdown polls with exponential backoff. Restarting it keeps the interval short.
 		soon, cancel := context.WithTimeout(context.Background(), 20*time.Millisecond)
 		err := srv.Shutdown(soon)
 		cancel()
