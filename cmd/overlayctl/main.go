@@ -29,10 +29,10 @@ func main() {
 	}))
 }
 
-// sandbox is the name of a namespace that overlayd keeps a network of the cluster in. No container lives there.
+// sandbox matches the names of overlayd's bridge namespaces, which hold no containers.
 var sandbox = regexp.MustCompile(`^overlayd-\d+(-|$)`)
 
-// namespaces are those that `ip netns` lists, but for overlayd's own.
+// namespaces returns the names that `ip netns` lists, except overlayd's own.
 func namespaces() []string {
 	entries, err := os.ReadDir("/run/netns")
 	if err != nil {

@@ -88,8 +88,8 @@ func (all contacts) reach(ctx context.Context, paths []vtep.PathStatus, isSilent
 
 // confirm contacts the nodes that failed a test, waits briefly for late probe replies, and returns the paths.
 func (all contacts) confirm(ctx context.Context, paths func() []vtep.PathStatus) []vtep.PathStatus {
-	const patience, every = time.Second, 100 * time.Millisecond
-	end := time.Now().Add(patience)
+	const timeout, every = time.Second, 100 * time.Millisecond
+	end := time.Now().Add(timeout)
 	all.reach(ctx, paths(), func(p vtep.PathStatus) bool { return unanswered(p) || len(p.Tests) > 0 && p.Tests[0].Back == 0 }, false)
 	for {
 		now := paths()

@@ -45,7 +45,7 @@ func (n *node) GetLive(ctx context.Context, req *overlaydv1.GetLiveRequest) (*ov
 		others = <-asked
 	}
 	out.Node = n.member.name(n.name)
-	out.Figures = append([]*overlaydv1.Figures{n.figures()}, others...)
+	out.Figures = append([]*overlaydv1.Figures{n.statistics()}, others...)
 	if req.GetFlows() && n.member != nil {
 		out.Figures[0].Flows = n.flows(ctx)
 	}
@@ -76,8 +76,8 @@ func (n *node) flows(ctx context.Context) (out []*overlaydv1.Flow) {
 	return out
 }
 
-// figures returns this host's statistics.
-func (n *node) figures() *overlaydv1.Figures {
+// statistics returns this host's statistics.
+func (n *node) statistics() *overlaydv1.Figures {
 	st := n.tun.Status()
 	out := &overlaydv1.Figures{NodeId: n.member.id(), Uptime: durationpb.New(time.Since(n.start))}
 	out.DropsByReason, _ = dropsOf(&st.Unattributed)

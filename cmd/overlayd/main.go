@@ -17,9 +17,9 @@ import (
 	"github.com/overlayd/overlayd/vtep/link"
 )
 
-// gcPercent is how much garbage may lie on the heap, in percent of what is in use there. A forwarding database that fills
-// leaves behind three times what it takes: with Go's 100, so much of that stays that a million stations need twice their
-// memory. Collecting more often costs little here: tables and packet memory have no pointers, and frames make no garbage.
+// gcPercent is the default for GOGC. A growing FDB produces three times its size in garbage, so Go's default of 100
+// doubles the memory for a million stations. Frequent collection is cheap here: tables and packet buffers contain no
+// pointers, and forwarding does not allocate.
 const gcPercent = 25
 
 func main() {
@@ -46,14 +46,14 @@ func main() {
 	}))
 }
 
-// limitGarbage sets gcPercent, unless the operator has stated another in GOGC, the variable of the Go runtime.
+// limitGarbage applies gcPercent unless GOGC is set.
 func limitGarbage() {
 	if os.Getenv("GOGC") == "" {
 		debug.SetGCPercent(gcPercent)
 	}
 }
 
-// hostFacts asks the host for what the checks of the configuration need.
+// hostFacts returns the host properties needed to validate the configuration.
 func hostFacts() (config.Facts, error) {
 	name, err := os.Hostname()
 	if err != nil {

@@ -36,7 +36,7 @@ type tunnel interface {
 	Close() error
 }
 
-// view is what a VTEP shows.
+// view is the diagnostic interface of a VTEP.
 type view interface {
 	metrics.Source
 	HasNetwork(name string) bool
@@ -48,10 +48,10 @@ type view interface {
 	Capture(context.Context, vtep.CaptureConfig, func(vtep.Captures) error) error
 }
 
-// scraped is where the metrics come from.
+// scraped is the source of the metrics.
 type scraped struct {
 	*late
-	member *member // nil: the node takes part in no cluster
+	member *member // nil without a control plane
 }
 
 // Health implements metrics.Member.
@@ -70,14 +70,13 @@ func (s scraped) DNSRefusals() map[string]uint64 {
 	return s.member.agent.DNS.Refusals()
 }
 
-// failure is an error of this host rather than of the configuration, although it says where in the file the
-// thing that failed stands.
+// failure marks an error as caused by the host, not the configuration, even though it cites a position in the file.
 type failure struct{ err error }
 
 func (e failure) Error() string { return e.err.Error() }
 func (e failure) Unwrap() error { return e.err }
 
-// serve brings everything up, forwards until a signal or an error, and takes everything down again.
+// serve starts the daemon, forwards until a signal or an error, and shuts down.
 func serve(ctx context.Context, cfg *config.Config, sys system, log *slog.Logger) (err error) {
 	store, err := fdstore.Open(log)
 	if err != nil {
@@ -89,12 +88,11 @@ func serve(ctx context.Context, cfg *config.Config, sys system, log *slog.Logger
 		return err
 	}
 	dog := watchdog.New(interval, log)
-	// From here on a signal leads to an orderly end, also one that comes while starting.
+	// From here on, a signal causes a graceful shutdown, even during startup.
 	ctx, stop := untilSignal(ctx, store)
 	defer stop()
 
-	// What can only be taken once comes first: a second daemon on this host ends here, before it touches
-	// a device.
+	// Acquire exclusive resources first, so that a second daemon on this host exits before it touches a device.
 	sock, err := api.ListenStored(cfg.Socket, store)
 	if err != nil {
 		return failure{cfg.At("socket", err)}
@@ -130,10 +128,10 @@ func serve(ctx context.Context, cfg *config.Config, sys system, log *slog.Logger
 	}
 	defer func() { err = errors.Join(err, tun.shut()) }()
 	member, err := newMember(cfg, tun, log)
-	apart, isApart := errors.AsType[*controlplane.DataError](err)
+	dataErr, badData := errors.AsType[*controlplane.DataError](err)
 	switch {
-	case isApart: // the networks of the configuration do not need the cluster, and the operator needs the API
-		log.Error("this host stays out of its cluster until you repair that and restart overlayd; containers keep their interfaces", "error", apart)
+	case badData: // static networks do not need the cluster, and the operator needs the API
+		log.Error("this host stays out of its cluster until you repair that and restart overlayd; containers keep their interfaces", "error", dataErr)
 	case err != nil:
 		return failure{cfg.At("data_dir", err)}
 	}
@@ -152,7 +150,7 @@ func serve(ctx context.Context, cfg *config.Config, sys system, log *slog.Logger
 	shown := newNode(cfg.Node, version, tun, member)
 	if member != nil {
 		member.cp.SetReporter(shown.reportForPeer)
-		member.cp.SetFigures(shown.figures)
+		member.cp.SetFigures(shown.statistics)
 		member.cp.SetFlows(shown.flows)
 		member.cp.SetCapturer(shown.captureForPeer)
 	}
@@ -170,8 +168,8 @@ func serve(ctx context.Context, cfg *config.Config, sys system, log *slog.Logger
 	if err != nil {
 		return err
 	}
-	if isApart {
-		server.WithoutCluster(apart)
+	if badData {
+		server.WithoutCluster(dataErr)
 	}
 	if member != nil {
 		bench := hostbench.New(member.cp, func() hostbench.VTEP { return tun.now() }, log)
@@ -187,7 +185,8 @@ func serve(ctx context.Context, cfg *config.Config, sys system, log *slog.Logger
 	}
 
 	group, ctx := errgroup.WithContext(ctx)
-	// The API ends first: a change that is under way needs all the rest. Forwarding ends last, to keep the pause short.
+	// The API stops first, because requests in flight need the other parts. Forwarding stops last, to keep the pause
+	// short.
 	rest, end := context.WithCancel(context.WithoutCancel(ctx))
 	defer end()
 	forwarding, endForwarding := context.WithCancel(context.WithoutCancel(ctx))
@@ -231,7 +230,7 @@ func serve(ctx context.Context, cfg *config.Config, sys system, log *slog.Logger
 		}
 		networks := tun.Networks()
 		log.Info("ready", readyAttrs(cfg, tun.Status(), networks, scrape, version.Version)...)
-		tell(sys, log, daemon.SdNotifyReady+"\nSTATUS="+strconv.Itoa(len(networks))+" networks")
+		notifySystemd(sys, log, daemon.SdNotifyReady+"\nSTATUS="+strconv.Itoa(len(networks))+" networks")
 		if member != nil && member.agent.DNS.Fronts != nil {
 			member.agent.DNS.Fronts.Wait(ctx, "") // they take their sockets from the store
 		}
@@ -249,22 +248,22 @@ func serve(ctx context.Context, cfg *config.Config, sys system, log *slog.Logger
 		<-ctx.Done()
 		return nil
 	})
-	group.Go(func() error { dog.Run(ctx, func() { tell(sys, log, daemon.SdNotifyWatchdog) }); return nil })
+	group.Go(func() error { dog.Run(ctx, func() { notifySystemd(sys, log, daemon.SdNotifyWatchdog) }); return nil })
 	<-ctx.Done()
 	stop()
 	log.Info("stopping", "cause", context.Cause(ctx))
-	tell(sys, log, daemon.SdNotifyStopping)
+	notifySystemd(sys, log, daemon.SdNotifyStopping)
 	return group.Wait()
 }
 
-// tell informs the service manager, which need not be there. That it cannot be told is no reason to end.
-func tell(sys system, log *slog.Logger, state string) {
+// notifySystemd sends a state to the service manager, if there is one. A failure is only logged.
+func notifySystemd(sys system, log *slog.Logger, state string) {
 	if err := sys.notify(state); err != nil {
 		log.Warn("cannot notify the service manager", "error", err)
 	}
 }
 
-// readyAttrs is the one line that says what this daemon does.
+// readyAttrs returns the attributes of the "ready" log message.
 func readyAttrs(cfg *config.Config, st vtep.Status, all []vtep.NetworkStatus, scrape *metrics.Server, version string) []any {
 	var locals, networks, off []string
 	for _, a := range st.Addresses {

@@ -27,7 +27,7 @@ const (
 
 // Reach contacts a node. answers asks its daemon. The other probes start only if that fails or takes a while.
 func Reach(ctx context.Context, control netip.AddrPort, answers func() bool) Contact {
-	const patience, tries = 300 * time.Millisecond, 3
+	const probeDelay, tries = 300 * time.Millisecond, 3
 	weak := make(chan Contact, 2*tries)
 	probe := sync.OnceFunc(func() {
 		for range tries { // a lossy path rarely loses all
@@ -35,7 +35,7 @@ func Reach(ctx context.Context, control netip.AddrPort, answers func() bool) Con
 			go func() { weak <- map[bool]Contact{true: Pings, false: Silent}[echo(control.Addr(), smallest) == nil] }()
 		}
 	})
-	defer time.AfterFunc(patience, probe).Stop()
+	defer time.AfterFunc(probeDelay, probe).Stop()
 	if answers() {
 		return Answers
 	}

@@ -30,7 +30,7 @@ type examFlags struct {
 
 func (f *examFlags) add(cmd *cobra.Command) {
 	cmd.Flags().StringVar(&f.seed, "seed", "", "`text` from which the exams are drawn (required)")
-	cmd.Flags().IntVar(&f.faults, "faults", 2, "how `many` faults each exam has")
+	cmd.Flags().IntVar(&f.faults, "faults", 2, "`number` of faults in each exam")
 }
 
 // class returns the class's exams. Teacher commands reveal the faults, so they need the seed and reject a ticket.

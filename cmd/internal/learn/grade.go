@@ -61,7 +61,7 @@ The exit code is 1 if a submission could not be graded.`,
 	}
 	flags.add(cmd)
 	cmd.Flags().StringVar(&name, "results", "grades", "write `NAME`.csv and NAME.json")
-	cmd.Flags().IntVar(&jobs, "jobs", 2*runtime.NumCPU(), "how `many` labs run at once")
+	cmd.Flags().IntVar(&jobs, "jobs", 2*runtime.NumCPU(), "`number` of labs to run at once")
 	return cmd
 }
 

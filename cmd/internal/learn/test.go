@@ -58,7 +58,7 @@ lab. Your progress stays as it is. The exit code is 1 if a trial failed.`,
 		},
 	}
 	cmd.Flags().StringVar(&seed, "seed", "", "`text` from which the values are drawn (default: random)")
-	cmd.Flags().IntVar(&jobs, "jobs", 2*runtime.NumCPU(), "how `many` labs run at once")
+	cmd.Flags().IntVar(&jobs, "jobs", 2*runtime.NumCPU(), "`number` of labs to run at once")
 	return cmd
 }
 

@@ -15,23 +15,23 @@ import (
 )
 
 const (
-	// relayPatience is how long a call waits for overlayd, which may be restarting.
-	relayPatience = 5 * time.Second
-	relayAgain    = 100 * time.Millisecond
+	// relayTimeout is how long a call waits for overlayd, which may be restarting.
+	relayTimeout = 5 * time.Second
+	relayAgain   = 100 * time.Millisecond
 )
 
 // Relay proxies the engine's calls to the Plugin at socket. It answers calls with fixed replies itself, so the engine
 // and overlayd can start in either order.
-func Relay(socket string, log *slog.Logger) http.Handler { return relay(socket, relayPatience, log) }
+func Relay(socket string, log *slog.Logger) http.Handler { return relay(socket, relayTimeout, log) }
 
-func relay(socket string, patience time.Duration, log *slog.Logger) http.Handler {
+func relay(socket string, timeout time.Duration, log *slog.Logger) http.Handler {
 	mux := http.NewServeMux()
 	constants(mux)
 	constant(mux, "/NetworkDriver.DeleteNetwork", struct{}{}) // a Swarm sends it whenever a node's last task ends
 	mux.Handle("/", &httputil.ReverseProxy{
 		Rewrite: func(r *httputil.ProxyRequest) { r.Out.URL.Scheme, r.Out.URL.Host = "http", "overlayd" },
 		Transport: &http.Transport{
-			DialContext:       func(ctx context.Context, _, _ string) (net.Conn, error) { return dial(ctx, socket, patience) },
+			DialContext:       func(ctx context.Context, _, _ string) (net.Conn, error) { return dial(ctx, socket, timeout) },
 			DisableKeepAlives: true, // a connection that a restart of overlayd has closed would fail a call
 		},
 		ErrorHandler: func(w http.ResponseWriter, r *http.Request, err error) {
@@ -46,8 +46,8 @@ func relay(socket string, patience time.Duration, log *slog.Logger) http.Handler
 }
 
 // dial connects to socket, and retries until the timeout expires.
-func dial(ctx context.Context, socket string, patience time.Duration) (c net.Conn, err error) {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+func dial(ctx context.Context, socket string, timeout time.Duration) (c net.Conn, err error) {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	loop.Until(ctx, relayAgain, func() bool {
 		c, err = new(net.Dialer).DialContext(ctx, "unix", socket)

@@ -25,8 +25,8 @@ const (
 	inspectTime = 2 * time.Second
 	// partners is how many other containers of its network each container is checked against, and how many of its ports.
 	partners = 8
-	// settle is how long a fault has to last. The interface of a container that starts or stops is incomplete for a moment.
-	settle = 700 * time.Millisecond
+	// gracePeriod is how long a fault has to last. The interface of a container that starts or stops is incomplete for a moment.
+	gracePeriod = 700 * time.Millisecond
 )
 
 // Inspect returns the faults inside the containers of this host, for doctor. It checks as many as it can in two seconds. The faults
@@ -55,7 +55,7 @@ func (x *Explainer) Inspect(ctx context.Context) (out []*overlaydv1.Finding) {
 			suspects = append(suspects, e)
 		}
 	}
-	if slices.SortFunc(suspects, byTitle); len(suspects) == 0 || !loop.Sleep(ctx, settle) {
+	if slices.SortFunc(suspects, byTitle); len(suspects) == 0 || !loop.Sleep(ctx, gracePeriod) {
 		return nil
 	}
 	for _, e := range suspects {

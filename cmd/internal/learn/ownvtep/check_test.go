@@ -147,7 +147,7 @@ func (f fixture) interrupt(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	l := defaultLimits()
-	l.start = patience{time.Hour, time.Hour}
+	l.start = waitLimit{time.Hour, time.Hour}
 	done := make(chan error, 1)
 	go func() {
 		_, err := check(ctx, f.lab, "move", Program{Args: []string{"sh", "-c", "sleep 3600 & sleep 3600 & wait"}}, l)

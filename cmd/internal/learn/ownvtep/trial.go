@@ -138,7 +138,7 @@ func (t *trial) play(stages []stage) error {
 }
 
 // await polls a condition until it holds or fails, the program exits, or the wait times out.
-func (t *trial) await(p patience, done func() (bool, error)) error {
+func (t *trial) await(p waitLimit, done func() (bool, error)) error {
 	began, idle := time.Now(), t.program.idle.Load()
 	for {
 		// Check the timeout before the condition, because this process may be descheduled between the two.

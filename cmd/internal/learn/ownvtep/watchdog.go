@@ -13,13 +13,13 @@ import (
 // sampleInterval is the pause between two samples of the watchdog.
 const sampleInterval = 50 * time.Millisecond
 
-// patience says how long to wait for a program. One that sleeps has nothing left to do, and gets little time. One that
+// waitLimit says how long to wait for a program. One that sleeps has nothing left to do, and gets little time. One that
 // runs may be compiling, or may be waiting for a core on a loaded machine.
-type patience struct{ asleep, total time.Duration }
+type waitLimit struct{ asleep, total time.Duration }
 
 // limits are what a program may use. docs/labs.md lists them.
 type limits struct {
-	start, frame patience
+	start, frame waitLimit
 	processes    int
 	memory       int    // resident bytes of all processes
 	output       int    // bytes
@@ -28,8 +28,8 @@ type limits struct {
 
 func defaultLimits() limits {
 	return limits{
-		start:     patience{5 * time.Second, 2 * time.Minute},
-		frame:     patience{3 * time.Second, 20 * time.Second},
+		start:     waitLimit{5 * time.Second, 2 * time.Minute},
+		frame:     waitLimit{3 * time.Second, 20 * time.Second},
 		processes: 128,
 		memory:    1 << 30,
 		output:    32 << 20,

@@ -62,9 +62,9 @@ func Connect() *cobra.Command {
 			return c.run(cmd.Context(), cmd.OutOrStdout())
 		},
 	}
-	cmd.Flags().IntVarP(&c.count, "count", "n", 1, fmt.Sprintf("how `many` connections, up to %d", maxConnections))
+	cmd.Flags().IntVarP(&c.count, "count", "n", 1, fmt.Sprintf("`number` of connections, up to %d", maxConnections))
 	cmd.Flags().Uint16Var(&c.firstPort, "source-port", 0, "source `port` of the first connection; the others count up (default: the kernel chooses)")
-	cmd.Flags().DurationVar(&c.timeout, "timeout", 3*time.Second, "how `long` a connection may take to open")
+	cmd.Flags().DurationVar(&c.timeout, "timeout", 3*time.Second, "time limit for opening a connection")
 	cmd.Flags().BoolVar(&c.hold, "hold", false, "keep the connections alive until interrupted, and replace those that fail")
 	return cmd
 }

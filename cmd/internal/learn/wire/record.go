@@ -21,8 +21,8 @@ const (
 	round = 500 * time.Millisecond
 	// slowRound is that time while queues overflow: the recorder keeps only samples then, and fewer cost less.
 	slowRound = 2 * time.Second
-	// patience is how long the recorder and its clients wait for each other.
-	patience = 30 * time.Second
+	// ioTimeout is how long the recorder and its clients wait for each other.
+	ioTimeout = 30 * time.Second
 )
 
 // Record records the VXLAN datagrams on all underlay links of a lab until ctx ends. It keeps the latest in memory, and serves
@@ -132,7 +132,7 @@ func (r *recorder) answer(client net.Conn) error {
 	if err := r.read(); err != nil {
 		return err
 	}
-	_ = client.SetDeadline(time.Now().Add(patience))
+	_ = client.SetDeadline(time.Now().Add(ioTimeout))
 	_ = json.NewEncoder(client).Encode(r.journal.datagrams) // a client that fails harms only itself
 	return nil
 }
@@ -145,7 +145,7 @@ func Recorded(ctx context.Context, dir string) ([]*Datagram, error) {
 	}
 	defer conn.Close()
 	defer context.AfterFunc(ctx, func() { conn.Close() })()
-	_ = conn.SetDeadline(time.Now().Add(patience)) // if it is closed, Decode says so
+	_ = conn.SetDeadline(time.Now().Add(ioTimeout)) // if it is closed, Decode says so
 	var all []*Datagram
 	if err := json.NewDecoder(conn).Decode(&all); err != nil {
 		return nil, fmt.Errorf("read the recording: %w", err)

@@ -156,7 +156,7 @@ func routeMTU(to netip.Addr) int {
 
 // overlaydPathMTU returns overlayd's path MTU to an address, or 0 if it is not available.
 func overlaydPathMTU(ctx context.Context, h *testbed.Host, to netip.Addr) int {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, ioTimeout)
 	defer cancel()
 	client := api.NewClient(h.Socket())
 	defer client.Close()
