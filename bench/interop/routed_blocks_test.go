@@ -89,6 +89,11 @@ func TestRoutedBlocks(t *testing.T) {
 
 // A host that the second release has set up talks to a new one, before and after its upgrade.
 func TestRoutedHostOfSecondRelease(t *testing.T) {
+	t.Run("address outside the block", func(t *testing.T) { upgradeRoutedHost(t, "10.42.3.0/24") })
+	t.Run("first address of the block", func(t *testing.T) { upgradeRoutedHost(t, "10.42.0.0/24") })
+}
+
+func upgradeRoutedHost(t *testing.T, block string) {
 	linktest.Need(t, "ip", "nft", "/usr/lib/cni/ptp")
 	root(t)
 	second, err := buildSecond()
@@ -101,8 +106,8 @@ func TestRoutedHostOfSecondRelease(t *testing.T) {
 	join(t, all, 1)
 	linktest.Lock(t)
 	all[0].sh("network create %s --internal --subnet 10.42.0.0/16", network)
-	old := route(t, all[0], "--block", "10.42.3.0/24")
-	all[1].refuses([]string{"taken", "10.42.3.0/24"}, "cni", "install", network, "--routed", "--block", "10.42.2.0/23")
+	old := route(t, all[0], "--block", block)
+	all[1].refuses([]string{"taken", block}, "cni", "install", network, "--routed", "--block", "10.42.0.0/22")
 	a, b := old.pod(t, "a"), route(t, all[1], "--block", "10.42.4.0/24").pod(t, "b")
 	on(t, all[1].host, func() error { linktest.Serve(t, 80); return nil })
 	for _, r := range []release{second, {}} {
@@ -116,5 +121,6 @@ func TestRoutedHostOfSecondRelease(t *testing.T) {
 		sees(t, b, a.ip.String()+":80", b.ip.String())
 		sees(t, a, all[1].address()+":80", all[0].address())
 	}
+	shell(t, all[0].host, "! nft list ruleset | grep 'chain sources'")
 	shell(t, all[0].host, "cmp "+old.conflist+" "+route(t, all[0]).conflist)
 }

@@ -72,7 +72,7 @@ func planRouted(v *view, n *network, r *endpoint.Record, subnets []netip.Prefix)
 	own := &statev1.Endpoint{Name: r.Name, Ips: r.IPs, AllowAddresses: r.AllowAddresses}
 	spec := &vtep.RoutedSpec{
 		Device: r.Interface, Addresses: inSubnets(r.IPs, subnets), Blocks: convert.HostBlocks(own, subnets), Legacy: len(convert.Blocks(own)) == 0,
-		Permit: convert.Permit(r.Router, r.AllowAddresses, nil), Remote: map[netip.Prefix]netip.Addr{},
+		Permit: convert.Permit(r.Router, r.AllowAddresses, nil), Remote: map[netip.Prefix]netip.Addr{}, NoSourceCheck: r.CNIConfig == "",
 		CNIConfig: cmp.Or(r.CNIConfig, cniconf.File(cniconf.Dir, n.Name)), // release e12dd05 did not store it
 	}
 	for _, e := range n.endpoints {

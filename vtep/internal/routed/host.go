@@ -48,6 +48,8 @@ type Spec struct {
 	Remote map[netip.Prefix]netip.Addr
 	// Legacy marks a host that release e12dd05 has set up. It gets no source check, and the plugin ptp masquerades its egress.
 	Legacy bool
+	// NoSourceCheck is set for every host of e12dd05, also for one that looks new because it has the first address of its block.
+	NoSourceCheck bool
 	// CNIConfig is the path of the conflist, where "ipMasq": false turns SNAT for egress off.
 	CNIConfig string
 }

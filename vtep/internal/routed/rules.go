@@ -64,7 +64,7 @@ func ruleset(spec *Spec, containers map[int]fitted) *nft.Ruleset {
 		Inputs: []any{spec.Device, spec.Addresses, spec.Blocks, spec.Permit, egress},
 		Rules:  func(r *nft.Rules) { spec.addSNATRules(r, egress) },
 	}}}
-	if spec.Legacy {
+	if spec.Legacy || spec.NoSourceCheck {
 		return w
 	}
 	veths := nft.Set{Set: nftables.Set{Name: vethSet, KeyType: nftables.TypeIFName, KeyByteOrder: binaryutil.NativeEndian}, Elements: map[string]string{}}
