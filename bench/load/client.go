@@ -70,8 +70,8 @@ func (c Client) dial(ctx context.Context, l *overlaydv1.BenchLoad, stream uint64
 	if err != nil {
 		return -1, err
 	}
-	if err = connect(ctx, fd, c.To, roundTripPatience); err == nil {
-		err = cmp.Or(writeValue(ctx, fd, hello{c.Token, l.Kind, l.Size, stream}), readValue(ctx, fd, new(bool), roundTripPatience))
+	if err = connect(ctx, fd, c.To, responseTimeout); err == nil {
+		err = cmp.Or(writeValue(ctx, fd, hello{c.Token, l.Kind, l.Size, stream}), readValue(ctx, fd, new(bool), responseTimeout))
 	}
 	if err != nil {
 		reset(fd)
@@ -157,7 +157,7 @@ func (c Client) datagrams(ctx context.Context, l *overlaydv1.BenchLoad, res *ove
 		return err
 	}
 	var got arrived
-	if err := cmp.Or(writeValue(ctx, control, s.result.Sent), readValue(ctx, control, &got, roundTripPatience)); err != nil {
+	if err := cmp.Or(writeValue(ctx, control, s.result.Sent), readValue(ctx, control, &got, responseTimeout)); err != nil {
 		return err
 	}
 	res.Rate = perSecond(float64(got.Received), max(got.Elapsed, s.result.SendTime))

@@ -54,7 +54,7 @@ func Connect(ctx context.Context, c ConnectConfig) (ConnectResult, error) {
 
 // connectOnce opens one connection from the namespace of the calling thread.
 func connectOnce(ctx context.Context, ln int, at netip.AddrPort) error {
-	client, err := openSocket(here{}, at.Addr(), unix.SOCK_STREAM, 0, func(fd int) error { return connect(ctx, fd, at, roundTripPatience) })
+	client, err := openSocket(here{}, at.Addr(), unix.SOCK_STREAM, 0, func(fd int) error { return connect(ctx, fd, at, responseTimeout) })
 	if err != nil {
 		return err
 	}

@@ -39,8 +39,8 @@ type Latency struct {
 	P50, P99, P999 time.Duration
 }
 
-// roundTripPatience is the timeout for a TCP handshake or response.
-const roundTripPatience = 5 * time.Second
+// responseTimeout is the timeout for a TCP handshake or response.
+const responseTimeout = 5 * time.Second
 
 // udpTimeout is the time after which a UDP request counts as lost.
 const udpTimeout = 500 * time.Millisecond
@@ -120,7 +120,7 @@ func exchange(ctx context.Context, over Transport, fd int, out, in []byte) (bool
 		if err := writeAll(ctx, fd, out); err != nil {
 			return false, err
 		}
-		if err := readAll(ctx, fd, in, roundTripPatience); err != nil {
+		if err := readAll(ctx, fd, in, responseTimeout); err != nil {
 			return false, err
 		}
 		if string(in) != string(out) {
@@ -217,7 +217,7 @@ func openTCPPair(ctx context.Context, c RoundTripConfig) (client, server int, er
 		if err := unix.SetsockoptInt(fd, unix.IPPROTO_TCP, unix.TCP_NODELAY, 1); err != nil {
 			return err
 		}
-		return connect(ctx, fd, at, roundTripPatience)
+		return connect(ctx, fd, at, responseTimeout)
 	})
 	if err != nil {
 		return -1, -1, err

@@ -71,6 +71,8 @@ func Listen(ns Namespace, at netip.AddrPort, token uint64) (_ *Server, err error
 			case again(err), errors.Is(err, unix.ECONNABORTED):
 			case err != nil:
 				return fmt.Errorf("accept: %w", err)
+			case isBrief(fd):
+				s.serve(ctx, fd) // waking another thread would take longer than the connection
 			case !s.running.TryGo(func() error { s.serve(ctx, fd); return nil }):
 				reset(fd)
 			}
@@ -78,6 +80,15 @@ func Listen(ns Namespace, at netip.AddrPort, token uint64) (_ *Server, err error
 		return nil
 	})
 	return s, nil
+}
+
+// isBrief reports whether the hello of a connection comes at once and asks for nothing but the confirmation.
+func isBrief(fd int) bool {
+	var h hello
+	b := make([]byte, binary.Size(h))
+	n, _, _ := unix.Recvfrom(fd, b, unix.MSG_PEEK)
+	_, err := binary.Decode(b[:max(0, n)], binary.BigEndian, &h)
+	return err == nil && h.Kind == overlaydv1.BenchLoad_KIND_CONNECT
 }
 
 // Close stops the Server and waits for its goroutines.
@@ -90,7 +101,7 @@ func (s *Server) Close() error {
 func (s *Server) serve(ctx context.Context, fd int) {
 	defer unix.Close(fd)
 	var h hello
-	if readValue(ctx, fd, &h, roundTripPatience) != nil || h.Token != s.token {
+	if readValue(ctx, fd, &h, responseTimeout) != nil || h.Token != s.token {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, 2*maxLoadTime) // the reset may get lost
