@@ -153,6 +153,7 @@ func (c Client) datagrams(ctx context.Context, l *overlaydv1.BenchLoad, res *ove
 		return err
 	}
 	defer unix.Close(fd)
+	defer stayOnHalf(0)()
 	if err := s.send(ctx, []int{fd}); err != nil {
 		return err
 	}
@@ -171,6 +172,7 @@ func (c Client) roundTrips(ctx context.Context, l *overlaydv1.BenchLoad, res *ov
 		return err
 	}
 	defer reset(fd)
+	defer stayOnHalf(0)()
 	times, _, err := measure(ctx, RoundTripConfig{Size: roundTripSize, Warmup: 2, Duration: l.Duration.AsDuration()}, fd)
 	slices.Sort(times)
 	for i := 0; i < 1000 && len(times) > 0; i++ {

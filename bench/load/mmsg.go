@@ -48,7 +48,8 @@ func (b *batch) send(fd, n int) (int, error) {
 // sendEach is send with a call for each datagram.
 func (b *batch) sendEach(fd, n int) (int, error) {
 	for i := range n {
-		_, _, errno := unix.Syscall(unix.SYS_SENDMSG, uintptr(fd), uintptr(unsafe.Pointer(&b.msgs[i].hdr)), 0)
+		// Otherwise the Go runtime takes the slow calls for blocked ones, and its monitor interrupts the sender all the time.
+		_, _, errno := unix.RawSyscall(unix.SYS_SENDMSG, uintptr(fd), uintptr(unsafe.Pointer(&b.msgs[i].hdr)), 0)
 		switch {
 		case errno != 0 && i == 0:
 			return 0, errno

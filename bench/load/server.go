@@ -118,6 +118,7 @@ func (s *Server) serve(ctx context.Context, fd int) {
 		for buf := make([]byte, chunk); ctx.Err() == nil && readAll(ctx, fd, buf, 0) == nil; {
 		}
 	case overlaydv1.BenchLoad_KIND_ROUND_TRIP:
+		defer stayOnHalf(1)()
 		_ = answer(ctx, fd, roundTripSize)
 	case overlaydv1.BenchLoad_KIND_UDP:
 		s.count(ctx, fd, h)
@@ -135,6 +136,7 @@ func (s *Server) count(ctx context.Context, fd int, h hello) {
 		_ = readValue(ctx, fd, &sent, 0) // without the number, the stream ends at once
 		st.sent.Store(max(0, sent))
 	})
+	defer stayOnHalf(1)()
 	if st.receive(ctx, b, func() (int, error) { return b.receiveOne(s.udp) }) == nil {
 		_ = writeValue(ctx, fd, arrived{st.result.Received, socketDrops(s.udp) - dropped, st.result.Elapsed})
 	}

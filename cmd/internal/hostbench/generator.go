@@ -38,6 +38,7 @@ func Main() {
 	if os.Args[0] != generatorName {
 		return
 	}
+	_ = os.WriteFile("/proc/self/comm", []byte(generatorName), 0) // top would show "exe"
 	var t task
 	if err := json.NewDecoder(os.Stdin).Decode(&t); err != nil {
 		os.Exit(1)
