@@ -89,11 +89,17 @@ func TestRoutedBlocks(t *testing.T) {
 
 // A host that the second release has set up talks to a new one, before and after its upgrade.
 func TestRoutedHostOfSecondRelease(t *testing.T) {
-	t.Run("address outside the block", func(t *testing.T) { upgradeRoutedHost(t, "10.42.3.0/24") })
-	t.Run("first address of the block", func(t *testing.T) { upgradeRoutedHost(t, "10.42.0.0/24") })
+	t.Run("address outside the block", func(t *testing.T) {
+		old := upgradeRoutedHost(t, "10.42.3.0/24")
+		shell(t, old.host.host, "cmp "+old.conflist+" "+route(t, old.host).conflist)
+	})
+	t.Run("first address of the block", func(t *testing.T) {
+		// A new conflist for this host has no ipMasq, so the daemon must masquerade.
+		shell(t, upgradeRoutedHost(t, "10.42.0.0/24").host.host, "nft list ruleset | grep 'masquerade egress'")
+	})
 }
 
-func upgradeRoutedHost(t *testing.T, block string) {
+func upgradeRoutedHost(t *testing.T, block string) *routedHost {
 	linktest.Need(t, "ip", "nft", "/usr/lib/cni/ptp")
 	root(t)
 	second, err := buildSecond()
@@ -122,5 +128,5 @@ func upgradeRoutedHost(t *testing.T, block string) {
 		sees(t, a, all[1].address()+":80", all[0].address())
 	}
 	shell(t, all[0].host, "! nft list ruleset | grep 'chain sources'")
-	shell(t, all[0].host, "cmp "+old.conflist+" "+route(t, all[0]).conflist)
+	return old
 }

@@ -36,6 +36,10 @@ func TestSystemd(t *testing.T) {
 	}
 	linktest.Lock(t)
 	s := startService(t)
+	// The unit's restrictions must allow the namespaces and generators of a benchmark.
+	if out := s.sh("overlayctl bench --to peer --quick --workloads rtt-tcp"); strings.Contains(out, "WARNING") {
+		t.Error(out)
+	}
 	s.replay()
 	s.restarts()
 	s.failures()
@@ -93,7 +97,7 @@ systemctl daemon-reload
 systemctl start overlayd
 systemd-run -p Type=notify -p StandardError=append:/out/peer.log nsenter --net=/run/netns/peer overlayd --socket /run/peer.sock --data-dir /run/peer
 overlayctl init --advertise 192.0.2.1
-overlayctl token show worker --quiet | overlayctl --socket /run/peer.sock join --token-file - --advertise 192.0.2.2 192.0.2.1:7789
+overlayctl token show worker --quiet | overlayctl --socket /run/peer.sock join --name peer --token-file - --advertise 192.0.2.2 192.0.2.1:7789
 overlayctl network create plain --subnet 10.42.0.0/24
 overlayctl network create secret --subnet 10.43.0.0/24 --encrypted
 overlayctl endpoint add plain --netns plain1 --name plain1 --ip 10.42.0.11 --publish 8080:80

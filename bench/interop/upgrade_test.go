@@ -167,6 +167,8 @@ func TestUpgrade(t *testing.T) {
 	mixed := *rest[1] // its daemon, and this code's overlayctl
 	mixed.release = now
 	mixed.refuses([]string{"older release"}, "cluster", "finish-upgrade")
+	mixed.refuses([]string{"older than overlayctl"}, "bench", "--to", "n4")
+	leader.refuses([]string{"older release"}, "bench", "--to", "n"+rest[1].host.Name()[1:])
 	if got := mixed.knows(); !slices.Contains(got, network) {
 		t.Errorf("asked of the older release: %q", got)
 	}

@@ -52,6 +52,7 @@ func (s *story) install(t *testing.T) {
 	s.settled(t)
 	s.web = s.pods(t, "web", "readinessProbe: {tcpSocket: {port: 80}, periodSeconds: 1, failureThreshold: 100}", n1, n2, n3, n1)
 	awaitOutput(t, n1.ctl()+"doctor --cluster", "^Nothing is wrong")
+	awaitOutput(t, n1.ctl()+"bench --quick --workloads rtt-tcp --to "+n2.name, "overlayd/kernel")
 }
 
 // onWire counts the packets that the nodes send and that match, until the test ends.
