@@ -39,7 +39,7 @@ func (p *Plugin) createNetwork(ctx context.Context, in *networkRequest) (any, er
 	}
 	for _, d := range pools {
 		if d.AddressSpace != addressSpace {
-			return nil, errors.New("Docker would assign the same addresses on every host: add --ipam-driver overlayd (in Compose: ipam: {driver: overlayd}); services of a Swarm use the networks NAME_swarm, which overlayd makes")
+			return nil, errors.New("the Docker engine would assign the same addresses on every host: add --ipam-driver overlayd (in Compose: ipam: {driver: overlayd}); services of a Swarm use the networks NAME_swarm, which overlayd makes")
 		}
 		s, err := netip.ParsePrefix(d.Pool)
 		if err != nil {
