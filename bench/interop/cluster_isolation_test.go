@@ -178,7 +178,7 @@ func spoofsOf(me, other, victim addr.MAC, mine, theirs, to, mine6, theirs6, to6 
 		IPv6(linkLocal(me), all, hopLimit).ICMPv6(header.ICMPv6RouterAdv, 0).Data(make([]byte, 12)).Bytes()
 	return []spoof{
 		{"another's IP", "source_ip_spoofed", udp(me, theirs)},
-		{"nobody's IP", "source_ip_spoofed", udp(me, netip.MustParseAddr("10.42.0.200"))},
+		{"nobody's IP", "source_ip_spoofed", udp(me, netip.MustParseAddr("10.42.0.120"))},
 		{"another's IPv6", "source_ip_spoofed", frametest.UDP6(frametest.Opts{SrcMAC: me, DstMAC: victim, Src: theirs6, Dst: to6, Payload: 40}).Bytes()},
 		{"another's ARP reply", "arp_spoofed", frametest.ARPReply(me, theirs, victim, to).Bytes()},
 		{"another's ARP announcement", "arp_spoofed", frametest.ARPRequest(me, theirs, theirs).Bytes()},

@@ -449,7 +449,7 @@ func TestCNIWithoutLeader(t *testing.T) {
 		t.Errorf("ADD with an address that is taken: %v", err)
 	}
 	if os.Getenv(soakEnv) != "" { // the daemon waits 15 s for a leader
-		taken.CapabilityArgs = map[string]any{"ips": []string{"10.42.0.200"}}
+		taken.CapabilityArgs = map[string]any{"ips": []string{"10.42.0.120"}}
 		_, err := rt[2].AddNetworkList(within(t), rt[2].list, taken)
 		if e, ok := errors.AsType[*types.Error](err); !ok || e.Code != types.ErrTryAgainLater {
 			t.Errorf("ADD with an address that is not in stock: %v", err)

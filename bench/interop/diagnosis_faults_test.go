@@ -8,6 +8,7 @@ import (
 
 // drawn is a kind of fault. In its texts, HOST and GATEWAY are addresses of the victim's underlay, OTHER is that of another host,
 // and CLIENT and SERVER are those of two containers. The server runs on the victim, unless the fault is in the client.
+// Unused addresses are in the lower half of the subnet, because hosts choose their own from the upper half.
 type drawn struct {
 	name   string
 	at     string                      // router, host, server or client
@@ -68,14 +69,14 @@ var drawnFaults = []drawn{
 	{"the server has another MAC", "server", "fault mac eth0 02:00:00:00:00:77", nil, "container_address", "02:00:00:00:00:77", inDocker},
 	{"the server's ARP entry", "server", "fault static-arp eth0 CLIENT 02:00:00:00:00:99", nil, "container_neighbor", "static", 0},
 	{"the server has the client's address", "server", "ip link add br9 up type bridge; ip addr add CLIENT dev br9; echo ip link del br9", nil, "container_address", "CLIENT", 0},
-	{"the client's gateway", "client", "fault route SERVER via 10.42.0.199", nil, "container_route", "10.42.0.199", 0},
+	{"the client's gateway", "client", "fault route SERVER via 10.42.0.99", nil, "container_route", "10.42.0.99", 0},
 	{"the client's blackhole route", "client", "fault route blackhole SERVER", nil, "container_route", "blackhole", 0},
 
 	// These look like intent to doctor, so only explain is judged.
 	{"the client's firewall", "client", "fault reject output tcp dport 5432", nil, "", "chain output", 0},
 	{"the client's firewall drops replies", "client", "fault drop input ct state established ip saddr SERVER", nil, "", "the reply", 0},
 	{"the client's routing rule", "client", "ip rule add dport 5432 prohibit; echo ip rule del dport 5432 prohibit", nil, "", "ip rule", undecided},
-	{"the client's SNAT", "client", "fault iptables POSTROUTING -t nat -d SERVER -j SNAT --to 10.42.0.177", nil, "", "SNAT", undecided},
+	{"the client's SNAT", "client", "fault iptables POSTROUTING -t nat -d SERVER -j SNAT --to 10.42.0.77", nil, "", "SNAT", undecided},
 	{"the client drops ARP", "client", "nft 'table arp x { chain i { type filter hook input priority 0; drop; }; }'; ip neigh flush all; echo nft delete table arp x", nil, "", "for ARP", undecided},
 	{"the server listens on 127.0.0.1", "", "", func(d *draw) func() { return d.server.relisten(d.t, "tcp4", "127.0.0.1:5432") }, "", "only on 127.0.0.1:5432", 0},
 	{"the server has another port", "", "", func(d *draw) func() { return d.server.relisten(d.t, "tcp4", ":5433") }, "", "open ports are 5433", 0},
