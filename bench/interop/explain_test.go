@@ -8,6 +8,7 @@ import (
 	"net"
 	"net/netip"
 	"os"
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -265,5 +266,37 @@ func explainsBeyond(t *testing.T, hosts []*member, ears []*ear) {
 	explain(1, "not_published", "203.0.113.99", "web2", fmt.Sprintf("udp/%d", earPort))
 	for _, to := range []string{"web2", "web3"} { // on the other host, and on the same
 		explain(0, "container "+to+": seen", "web1", to, fmt.Sprintf("udp/%d", earPort), "--send")
+	}
+}
+
+// TestExplainHairpin routes from one container to another of its network through the gateway interface of a host.
+func TestExplainHairpin(t *testing.T) {
+	linktest.Need(t, "ip")
+	hosts, _ := members(t, lab.IPv4, 2, nil)
+	join(t, hosts, 1)
+	hosts[0].ctl("network", "create", network, "--subnet", "10.42.0.0/24", "--gateway", "10.42.0.1", "--internal=false")
+	containers := attach(t, append(hosts, hosts[0]))
+	meet(t, containers)
+	gateways := []string{"10.42.0.1"}
+	for _, m := range regexp.MustCompile(`\(host\) +(\S+)`).FindAllStringSubmatch(hosts[0].ctl("endpoint", "ls"), -1) {
+		gateways = append(gateways, m[1])
+	}
+	if len(gateways) != 1+len(hosts) {
+		t.Fatalf("the gateways are %v", gateways)
+	}
+	client := containers[0]
+	shell(t, client, "sysctl -qw net.ipv4.conf.all.accept_redirects=0 net.ipv4.conf.eth0.accept_redirects=0")
+	for _, server := range containers[1:] { // on the other host, and on the same
+		answerWith(t, server, "server")
+		to := server.ip.String() + ":80"
+		for _, gateway := range gateways {
+			repair := injectFault(t, client, fmt.Sprintf("fault route %v via %s", server.ip, gateway))
+			if hosts[0].prints(`(?s)LOST.*source_ip_spoofed.*gateway `+gateway, "explain", "web1", to); dials(client, to, 500*time.Millisecond) {
+				t.Errorf("a connection to %s opens through %s", to, gateway)
+			}
+			repair()
+		}
+		settled(t, "a direct connection", func() (bool, string) { return dials(client, to, time.Second), to })
+		hosts[0].prints(`It arrives`, "explain", "web1", to)
 	}
 }

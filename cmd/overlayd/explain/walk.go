@@ -219,6 +219,11 @@ func (w *walk) bridged(ctx context.Context, host Host, network string, d *vtep.D
 		step(unknown("forward", "it goes to the gateway "+w.title(e), "explain does not follow what a container forwards"))
 		return
 	}
+	if s := w.hairpin(d, e); s != nil {
+		if step(s); w.over() {
+			return
+		}
+	}
 	if d.Reason == forward.DestinationLocal {
 		switch {
 		case pods.Is(w.to):
@@ -256,6 +261,19 @@ func (w *walk) bridged(ctx context.Context, host Host, network string, d *vtep.D
 			Reason: "small packets pass, and large transfers may hang", Remedy: "see `overlayctl mtu`; overlayd lowers the MTU of the container within seconds, unless the network has a fixed one",
 		})
 	}
+}
+
+// hairpin returns the step for a packet that is routed through a host to an endpoint of its own network, or nil. The host
+// masquerades it, but the source check does not let a gateway interface send the reply with that endpoint's address.
+func (w *walk) hairpin(d *vtep.Departure, nextHop *statev1.Endpoint) *overlaydv1.Step {
+	p := d.Stack.Request.Packet
+	to := w.Cluster.Tables().EndpointByIP(w.from.Network, p.Dst)
+	if to == nil || to.Host || !nextHop.GetHost() && d.HostPort == "" {
+		return nil
+	}
+	return ofReply(drops("route", "overlayd drops the reply as "+forward.SourceIPSpoofed.String(),
+		fmt.Sprintf("the gateway %v is a host, and hosts do not route between containers of one network", d.Way.NextHop),
+		fmt.Sprintf("remove the gateway from the route: see `%s`", d.Container.Command("ip route get "+p.Dst.String()))), p.Protocol)
 }
 
 // peerName returns a VTEP's node name, or else its address.
