@@ -72,10 +72,11 @@ func (r *report) add(res result) {
 	}
 }
 
-// read notes the verdicts in the output of a job. It returns the output without progress lines, and whether the job's own test has
-// a verdict.
+// read notes the verdicts in the output of a job. It returns the output without progress lines and without the messages of subtests
+// that passed, and whether the job's own test has a verdict.
 func (r *report) read(res result) (text string, ended bool) {
-	var b strings.Builder
+	type output struct{ test, line string }
+	var lines []output
 	var current string
 	said := map[string]string{} // the last message of each test
 	for line := range strings.Lines(strings.ReplaceAll(res.output, marker, "\n"+marker)) {
@@ -92,13 +93,20 @@ func (r *report) read(res result) (text string, ended bool) {
 			} else {
 				r.ran[key] = true
 			}
+			if m[1] == "PASS" && m[2] != res.test {
+				lines = slices.DeleteFunc(lines, func(o output) bool { return o.test == m[2] && strings.HasPrefix(o.line, "    ") })
+			}
 			ended = ended || m[2] == res.test
 		} else if position.MatchString(message) {
 			said[current] = position.ReplaceAllString(message, "")
 		}
 		if message != "" {
-			b.WriteString(strings.TrimSuffix(line, "\n") + "\n")
+			lines = append(lines, output{current, strings.TrimSuffix(line, "\n") + "\n"})
 		}
+	}
+	var b strings.Builder
+	for _, o := range lines {
+		b.WriteString(o.line)
 	}
 	return b.String(), ended
 }

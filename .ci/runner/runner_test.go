@@ -42,7 +42,7 @@ func TestRun(t *testing.T) {
 		"skips": `func TestA(t *testing.T) { t.Skip("needs nft") }
 			func TestB(t *testing.T) { t.Run("part", func(t *testing.T) { t.Log("first"); t.Skip("needs dig") }); t.Log("last") }`,
 		"once": `func TestA(t *testing.T) { if os.Mkdir("ran", 0o755) == nil { t.Skip("not yet") } }`,
-		"fails": `func TestA(t *testing.T) { t.Run("part", func(t *testing.T) { t.Error("wrong") }) }
+		"fails": `func TestA(t *testing.T) { t.Run("part", func(t *testing.T) { t.Error("wrong") }); t.Run("good", func(t *testing.T) { t.Log("chatter") }) }
 			func TestPanic(t *testing.T) { panic("deep in it") }
 			func FuzzSeed(f *testing.F) { f.Add(1); f.Fuzz(func(t *testing.T, _ int) { t.Error("bad seed") }) }`,
 		"long":   `func TestA(t *testing.T) { t.Error("after 1s:\nthe cause"); t.Log("log:\n1\n2\n3\n4\n5"); t.Log("last:\n1\n2\n3\n4\n5") }`,
@@ -59,6 +59,7 @@ func TestRun(t *testing.T) {
 		{"all well", "-strict,./good", 0, []string{"ok\tgood"}, "chatter"},
 		{"packages of one name", "./good ./other/good", 1, []string{"ok\tgood", "of the same name", "failed: other/good TestOther\n    x_test.go:9: of the same name\n"}, ""},
 		{"failures show why", "./fails", 1, []string{"wrong", "--- FAIL: TestA/part", "panic: deep in it", "bad seed"}, "ok\tfails"},
+		{"subtests that pass are quiet", "--,-run TestA ./fails", 1, []string{"failed: fails TestA\n    x_test.go:9: wrong\n"}, "chatter"},
 		{"the summary has further lines", "./long", 1, []string{"failed: long TestA\n    x_test.go:9: after 1s:\n        the cause\n",
 			"3\n        and 2 more lines\n    x_test.go:9: last:\n        1\n        2\n        3\n        4\n        5\n"}, ""},
 		{"a test that does not run", "./exits", 1, []string{"has not reported a result"}, ""},
