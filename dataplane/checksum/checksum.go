@@ -28,11 +28,9 @@ func Sum(b []byte, initial uint64) uint64 {
 // Fold reduces a partial sum to 16 bits by end-around carry. It does not complement the result, because checksum
 // offload expects the uncomplemented sum in the checksum field. A packet with a valid checksum folds to 0xffff.
 func Fold(sum uint64) uint16 {
-	sum = sum>>32 + sum&0xffffffff
-	sum = sum>>16 + sum&0xffff // at most 18 bits now: the next two steps absorb all carries
-	sum = sum>>16 + sum&0xffff
-	sum = sum>>16 + sum&0xffff
-	return uint16(sum)
+	// Adding a value to its rotation leaves the sum of both halves, with their carry, in the upper half.
+	half := uint32((sum + bits.RotateLeft64(sum, 32)) >> 32)
+	return uint16((half + bits.RotateLeft32(half, 16)) >> 16)
 }
 
 // Checksum returns the Internet checksum of b. If the checksum field in b is zero, the result is the value to store
@@ -73,9 +71,5 @@ func Update(old, from, to uint16) uint16 {
 // Update32 is Update for a field of 32 bits that is aligned to 16 bits, such as an IPv4 address or a TCP
 // sequence number.
 func Update32(old uint16, from, to uint32) uint16 {
-	sum := uint64(^old) + uint64(^from) + uint64(to)
-	sum = sum>>32 + sum&0xffffffff
-	sum = sum>>16 + sum&0xffff
-	sum = sum>>16 + sum&0xffff
-	return ^uint16(sum>>16 + sum)
+	return ^Fold(uint64(^old) + uint64(^from) + uint64(to))
 }

@@ -101,11 +101,11 @@ func split(pieces [][]byte, a *Arena, prefix, b []byte, p *frame.Parsed, size in
 
 // cutter holds the state that the segments of one superframe share.
 type cutter struct {
-	p      *frame.Parsed
-	seq    uint32
-	id     uint16
-	pseudo uint64 // pseudo-header sum without the length
-	ipSum  uint64 // IPv4 header sum without total length, ID and checksum
+	p     *frame.Parsed
+	seq   uint32
+	id    uint16
+	l4Sum uint64 // sum of the fields of the pseudo-header and the transport header that all segments share
+	ipSum uint64 // IPv4 header sum without total length, ID and checksum
 }
 
 func (c *cutter) init(b []byte, p *frame.Parsed) {
@@ -118,9 +118,13 @@ func (c *cutter) init(b []byte, p *frame.Parsed) {
 		c.ipSum = checksum.Sum(ip[6:10], c.ipSum)
 		c.ipSum = checksum.Sum(ip[12:hlen], c.ipSum)
 	}
-	c.pseudo = pseudo(b, p, 0)
+	l4 := b[p.L4Off:p.PayloadOff]
+	c.l4Sum = pseudo(b, p, 0) + uint64(binary.BigEndian.Uint32(l4)) // the ports
 	if p.Proto == header.ProtoTCP {
-		c.seq = binary.BigEndian.Uint32(b[p.L4Off+4:])
+		c.seq = binary.BigEndian.Uint32(l4[4:])
+		c.l4Sum = checksum.Sum(l4[8:13], c.l4Sum) // without the flags
+		c.l4Sum = checksum.Sum(l4[14:16], c.l4Sum)
+		c.l4Sum = checksum.Sum(l4[18:], c.l4Sum)
 	}
 }
 
@@ -139,23 +143,21 @@ func (c *cutter) write(f, payload []byte, i int, last bool) {
 	}
 	l4 := f[p.L4Off:]
 	l4len := len(l4) + len(payload)
-	sum := c.pseudo + uint64(l4len)
+	sum := checksum.Sum(payload, c.l4Sum+uint64(l4len))
 	if p.Proto == header.ProtoTCP {
 		binary.BigEndian.PutUint32(l4[4:], c.seq)
-		c.seq += uint32(len(payload))
 		if !last {
 			l4[13] &^= header.TCPFin | header.TCPPsh
 		}
 		if i > 0 {
 			l4[13] &^= header.TCPCwr
 		}
-		binary.BigEndian.PutUint16(l4[16:], 0)
-		binary.BigEndian.PutUint16(l4[16:], ^checksum.Fold(checksum.Sum(payload, checksum.Sum(l4, sum))))
+		binary.BigEndian.PutUint16(l4[16:], ^checksum.Fold(sum+uint64(c.seq)+uint64(l4[13])))
+		c.seq += uint32(len(payload))
 		return
 	}
 	binary.BigEndian.PutUint16(l4[4:], uint16(l4len))
-	binary.BigEndian.PutUint16(l4[6:], 0)
-	v := ^checksum.Fold(checksum.Sum(payload, checksum.Sum(l4, sum)))
+	v := ^checksum.Fold(sum + uint64(l4len))
 	if v == 0 { // 0 on the wire means "no checksum" (RFC 768)
 		v = 0xffff
 	}
