@@ -14,7 +14,7 @@ import (
 
 var mtuFailed = &health.Check{Level: slog.LevelWarn, Message: "cannot adjust the MTU of a network to its underlay; large frames may be dropped"}
 
-// applyMTU derives a network's MTU from the current path MTUs, and sets it on the TAP, the bridge and the containers.
+// applyMTU derives a network's MTU and GSO size from the current paths, and sets them on the TAP, the bridge and the containers.
 func (v *VTEP) applyMTU(n *network) error {
 	m, err := v.peers.MTU(n.cfg.Name)
 	if err != nil {
@@ -23,8 +23,8 @@ func (v *VTEP) applyMTU(n *network) error {
 	if n.mtuCap != 0 {
 		m = min(m, n.mtuCap)
 	}
-	old := n.fwd.MTU()
-	if m == old {
+	old, gso := n.fwd.MTU(), v.gsoMaxSize(n, m)
+	if m == old && gso == n.gso {
 		return nil
 	}
 	if err := n.in(func() error { return link.SetMTU(n.cfg.Device, int(m)) }); err != nil {
@@ -37,15 +37,19 @@ func (v *VTEP) applyMTU(n *network) error {
 		}
 	}
 	n.fwd.SetMTU(m)
-	if size := v.gsoMaxSize(n); size != 0 {
-		if err := n.in(func() error { return link.SetGSOMaxSize(n.cfg.Device, size) }); err != nil {
+	if n.gso = gso; gso != 0 {
+		if err := n.in(func() error { return link.SetGSOMaxSize(n.cfg.Device, gso) }); err != nil {
 			v.features.missing(FeatureGSOMaxSize, err)
+			n.gso = 0
 		}
 	}
 	if n.sandbox != nil && old != 0 {
-		if err := n.sandbox.SetMTU(m, v.gsoMaxSize(n)); err != nil {
+		if err := n.sandbox.SetMTU(m, n.gso); err != nil {
 			v.log.Warn("cannot set the MTU in a sandbox; will retry", "network", n.cfg.Name, "error", err)
 		}
+	}
+	if m == old {
+		return nil
 	}
 	if !m.CarriesIPv6() && slices.ContainsFunc(n.cfg.Addresses, func(p netip.Prefix) bool { return p.Addr().Is6() }) {
 		v.log.Warn("the MTU is too small for IPv6, which will not work on this network; raise the MTU of the underlay",
@@ -74,12 +78,16 @@ func (v *VTEP) resize() {
 	v.peers.Resize(v.followMTU)
 }
 
-// gsoMaxSize returns the gso_max_size for the interfaces of n, or 0 to leave it unchanged.
-func (v *VTEP) gsoMaxSize(n *network) int {
+// gsoMaxSize returns the gso_max_size for the interfaces of n at the MTU m, or 0 if it is not to be set.
+func (v *VTEP) gsoMaxSize(n *network, m mtu.OverlayMTU) int {
 	if p := n.tap.Load(); p == nil || !p.Offload.TSO || !v.features.on(FeatureGSOMaxSize) {
-		return 0
+		return n.gso
 	}
-	return gsoMaxSize(n.fwd.MTU(), n.cfg.Sealed)
+	size := gsoMaxSize(m, n.cfg.Sealed)
+	if n.fast.Tables != nil { // the fast path is not limited to one send
+		size = max(size, v.peers.OffloadSize())
+	}
+	return size
 }
 
 // gsoMaxSize returns the largest TCP superframe size that fits in one send after segmentation and encapsulation.

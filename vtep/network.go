@@ -78,6 +78,7 @@ type network struct {
 	floodRate int             // as in the last spec
 	wanted    map[string]bool // IDs of the interfaces that the last spec has named
 	checked   time.Time       // time of the last check
+	gso       int             // gso_max_size of its interfaces; 0 = not set
 	mtuCap    mtu.OverlayMTU  // MTU of an adopted sandbox, the limit until capEnds; 0 = none
 	capEnds   time.Time
 	retry     loop.Backoff // backoff after a failed TAP repair
@@ -297,7 +298,7 @@ var machineID = sync.OnceValue(func() []byte {
 // network's fields in errors.
 func (v *VTEP) up(n *network, at string) error {
 	if n.sandbox != nil {
-		if err := n.sandbox.Start(n.fwd.MTU(), v.gsoMaxSize(n)); err != nil {
+		if err := n.sandbox.Start(n.fwd.MTU(), n.gso); err != nil {
 			return &HostError{at + "sandbox", err}
 		}
 		return nil

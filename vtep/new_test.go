@@ -172,7 +172,7 @@ func TestNewMakesAndCloseRemoves(t *testing.T) {
 		if err != nil || len(queues) != 1 || queues[0].Type() != "noqueue" {
 			t.Errorf("%s: queueing disciplines %v, %v", name, queues, err)
 		}
-		if a.GSOMaxSize != uint32(gsoMaxSize(v.networks[0].fwd.MTU(), false)) && name == "blue0" {
+		if int(a.GSOMaxSize) < gsoMaxSize(1450, false) && name == "blue0" || a.GSOMaxSize >= 1<<16 {
 			t.Errorf("%s: gso_max_size %d", name, a.GSOMaxSize)
 		}
 	}

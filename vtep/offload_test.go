@@ -19,7 +19,7 @@ func (p *pair) leavesByFastPath(t *testing.T, h *host) bool {
 	return after.FastOut.Bytes-before.FastOut.Bytes > (after.Counters.UnderlayOut.Bytes-before.Counters.UnderlayOut.Bytes)/2
 }
 
-// The fast path takes superframes only while the device segments tunnelled packets.
+// The fast path takes superframes only while the device segments tunnelled packets. Otherwise they have to fit one send.
 func TestTunnelGSOFollowsTheDevice(t *testing.T) {
 	p := newPair(t)
 	hosts := p.startBoth(t, "IPv4")
@@ -31,12 +31,14 @@ func TestTunnelGSOFollowsTheDevice(t *testing.T) {
 		offload bool
 		logged  string
 		times   int
+		gso     uint32
 	}{
-		{true, "segmentation is offloaded to the device", 1},
-		{false, "segmenting superframes in userspace for this device", 1},
-		{true, "segmentation is offloaded to the device", 2},
+		{true, "segmentation is offloaded to the device", 1, 65471},
+		{false, "segmenting superframes in userspace for this device", 1, 62024},
+		{true, "segmentation is offloaded to the device", 2, 65471},
 	} {
 		linktest.Must(t, tool.Change("eth0", map[string]bool{"tx-udp_tnl-segmentation": step.offload, "tx-udp_tnl-csum-segmentation": step.offload}))
+		linktest.Await(t, "the TAP's gso_max_size", func() bool { return linktest.Device(t, "blue0").Attrs().GSOMaxSize == step.gso })
 		linktest.Await(t, step.logged, func() bool {
 			return strings.Count(hosts[0].tell("log").Text, step.logged) == step.times && p.leavesByFastPath(t, hosts[0]) == step.offload
 		})

@@ -5,6 +5,8 @@ import (
 	"net/netip"
 	"slices"
 
+	"github.com/overlayd/overlayd/dataplane/header"
+	"github.com/overlayd/overlayd/dataplane/mtu"
 	"github.com/overlayd/overlayd/internal/health"
 	"github.com/overlayd/overlayd/vtep/inject"
 	"github.com/overlayd/overlayd/vtep/internal/tables"
@@ -50,6 +52,32 @@ func (t *Table) publish() {
 		direct[id] = p.bypass.between(e, p.status.Remote, dests[id].Avoid(p.deadPorts))
 	}
 	t.cfg.Publish(t.host.endpoints.addresses(), dests, direct, devices)
+	if size := offloadSize(direct); size != t.offload {
+		t.offload = size
+		for name := range t.networks {
+			t.resized[name] = true
+		}
+		t.wake.Notify()
+	}
+}
+
+// OffloadSize returns the largest inner GSO packet that the fast path sends to most peers, or 0 if it sends them none.
+func (t *Table) OffloadSize() int {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.offload
+}
+
+// offloadSize takes the median, so that one peer that comes or fails does not reconfigure all containers.
+func offloadSize(routes []*tables.Route) int {
+	sizes := make([]int, max(1, len(routes)))
+	for i, r := range routes {
+		if r != nil {
+			sizes[i] = max(0, r.MaxPacket-header.EthernetLen-mtu.Overhead(mtu.FamilyOf(r.Peer), 0))
+		}
+	}
+	slices.Sort(sizes)
+	return sizes[(len(sizes)-1)/2]
 }
 
 // updateBypasses updates the bypasses of some peers, and reports whether any has changed.

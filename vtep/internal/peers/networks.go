@@ -151,7 +151,7 @@ func (t *Table) MTU(name string) (mtu.OverlayMTU, error) {
 	}
 }
 
-// Resize calls apply for each network whose MTU may have changed. The next call repeats those for which apply returns false.
+// Resize calls apply for each network whose MTU or GSO size may have changed. The next call repeats those for which apply returns false.
 func (t *Table) Resize(apply func(network string) bool) {
 	t.mu.Lock()
 	names := slices.Sorted(maps.Keys(t.resized))

@@ -67,7 +67,8 @@ type Table struct {
 	networks map[string]*network
 	added    int             // networks so far
 	alone    map[string]bool // networks without peers
-	resized  map[string]bool // networks whose MTU may have changed
+	resized  map[string]bool // networks whose MTU or GSO size may have changed
+	offload  int             // see OffloadSize
 	device   mtu.PathMTU     // of the device with the first local address; 0 = not looked up
 	expected size            // for networks without peers
 	filter   rpFilter
