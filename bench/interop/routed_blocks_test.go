@@ -59,6 +59,19 @@ func TestRoutedBlocks(t *testing.T) {
 			here.host.start()
 		}
 	})
+	t.Run("SNAT and the source check survive the loss of attachments.json", func(t *testing.T) {
+		here.host.kill()
+		here.host.edit(func(string) string { return "" })
+		for range 2 { // the second daemon reads the rebuilt file
+			shell(t, here.host.host, "nft flush ruleset")
+			here.host.start()
+			awaitShell(t, here.host.host, "nft list ruleset", "chain sources")
+			sees(t, a, third.address()+":80", here.host.address())
+			awaitShell(t, here.host.host, "cat "+here.host.dir+"/attachments.json", "cni_config")
+			here.host.kill()
+		}
+		here.host.start()
+	})
 	t.Run("doctor's remedy opens FORWARD", func(t *testing.T) {
 		shell(t, there.host.host, "iptables -P FORWARD DROP")
 		remedy := regexp.MustCompile("`(iptables -I FORWARD.*?)`")

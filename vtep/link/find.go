@@ -92,9 +92,10 @@ func eachNamespace(f func(nameOrPath string, inode uint64) bool) {
 
 // Survivor is a container interface left by an earlier daemon.
 type Survivor struct {
-	VNI   addr.VNI
-	ID    string // as in Veth
-	NetNS string // a name or a path of the container's network namespace
+	VNI       addr.VNI
+	ID        string // as in Veth
+	NetNS     string // a name or a path of the container's network namespace
+	Interface string // its name there; "" if it cannot be read
 }
 
 // Survivors returns the container interfaces in the sandboxes of host. It skips containers whose namespace has neither
@@ -119,7 +120,8 @@ func Survivors(host uint64, known map[string]bool) ([]Survivor, error) {
 }
 
 func (s *Sandbox) survivors(vni addr.VNI, known map[string]bool) (out []Survivor, err error) {
-	in := map[int][]string{} // by the nsid of the container's namespace in the sandbox
+	peers := map[string]int{} // the index of the container's end, by ID
+	in := map[int][]string{}  // by the nsid of the container's namespace in the sandbox
 	err = s.Do(func() error {
 		links, err := retryDump(netlink.LinkList)
 		if err != nil {
@@ -128,6 +130,7 @@ func (s *Sandbox) survivors(vni addr.VNI, known map[string]bool) (out []Survivor
 		for _, l := range links {
 			if id, ok := strings.CutPrefix(l.Attrs().Alias, endpointMark); ok && !known[id] && l.Attrs().Name == HostEnd(id) && l.Attrs().NetNsID >= 0 {
 				in[l.Attrs().NetNsID] = append(in[l.Attrs().NetNsID], id)
+				peers[id] = l.Attrs().ParentIndex
 			}
 		}
 		return nil
@@ -144,7 +147,24 @@ func (s *Sandbox) survivors(vni addr.VNI, known map[string]bool) (out []Survivor
 		}
 		return nil
 	})
+	for i, s := range out {
+		out[i].Interface = nameIn(s.NetNS, peers[s.ID])
+	}
 	return out, err
+}
+
+// nameIn returns the name of a device in a namespace, or "" if either is gone.
+func nameIn(netns string, index int) string {
+	ns, err := OpenNamespace(netns)
+	if err != nil {
+		return ""
+	}
+	defer ns.Close()
+	var l netlink.Link
+	if ns.Do(func() (err error) { l, err = netlink.LinkByIndex(index); return err }) != nil {
+		return ""
+	}
+	return l.Attrs().Name
 }
 
 // NamespacesByID resolves nsids of the calling thread's namespace, which `ip link` shows as link-netnsid, to names or

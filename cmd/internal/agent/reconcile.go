@@ -8,7 +8,9 @@ import (
 	"maps"
 	"net"
 	"slices"
+	"strings"
 
+	"github.com/overlayd/overlayd/cmd/internal/cniconf"
 	"github.com/overlayd/overlayd/cmd/internal/convert"
 	"github.com/overlayd/overlayd/cmd/internal/endpoint"
 	"github.com/overlayd/overlayd/controlplane"
@@ -47,7 +49,11 @@ func (a *Agent) observe(u controlplane.Update) {
 		if r.Network == "" { // it was found by its interface
 			for id, n := range v.networks {
 				if n.GetVni() == r.VNI {
-					r = cmp.Or(a.Table.Update(r.ID, endpoint.NoEvent, func(r *endpoint.Record) { r.Network = id }), r)
+					r = cmp.Or(a.Table.Update(r.ID, endpoint.NoEvent, func(r *endpoint.Record) {
+						if r.Network = id; strings.HasPrefix(r.Interface, convert.RoutedDevice) {
+							r.CNIConfig = cniconf.File(cniconf.Dir, n.Name) // without one, the host would lose its source check
+						}
+					}), r)
 				}
 			}
 		}

@@ -15,6 +15,7 @@ import (
 	"strings"
 	"syscall"
 
+	"github.com/overlayd/overlayd/cmd/internal/convert"
 	"github.com/overlayd/overlayd/controlplane/durable"
 	"github.com/overlayd/overlayd/internal/health"
 )
@@ -245,6 +246,9 @@ func (t *Table) Load(member bool, index uint64, log *slog.Logger) {
 		r := t.records[s.ID]
 		if r == nil {
 			r = &Record{Data: Data{ID: s.ID, NetNS: s.NetNS, VNI: uint32(s.VNI)}, State: State{Confirmed, Unknown}}
+			if strings.HasPrefix(s.Interface, convert.RoutedDevice) { // only the name tells that the host routes for a block
+				r.Interface = s.Interface
+			}
 			if fileErr == nil { // the replica on disk may be as old as the file
 				log.Info("found the interface of an endpoint that was not in the list of attached ones", "endpoint", s.ID, "netns", s.NetNS)
 				r.Registration, r.Index = Unlisted, index+1
