@@ -165,8 +165,8 @@ func TestSendErrors(t *testing.T) {
 	}
 }
 
-// tooBig routes only VXLAN datagrams over a device with a smaller MTU. The normal route to the peer does not show it,
-// so the daemon must learn it from the error.
+// tooBig routes only VXLAN datagrams over a device with a smaller MTU. The rule needs a source port, which the daemon's
+// route lookups lack. Otherwise the daemon could lower the network's MTU before the frames are sent.
 func tooBig(t *testing.T, l *lab.Lab, outer lab.Family) {
 	t.Helper()
 	const table, small = 100, 1300
@@ -195,6 +195,7 @@ func tooBig(t *testing.T, l *lab.Lab, outer lab.Family) {
 	rule := netlink.NewRule()
 	rule.Family, rule.Table, rule.Priority, rule.IPProto = family, table, 100, unix.IPPROTO_UDP
 	rule.Dport = netlink.NewRulePortRange(header.VXLANPort, header.VXLANPort)
+	rule.Sport = netlink.NewRulePortRange(1, 65534)
 	size := mtuOf(t, h1) + header.EthernetLen
 	broken(t, l, "send_too_big", size, func() error {
 		eth, err := netlink.LinkByName("eth0")
