@@ -67,7 +67,7 @@ func (p *labPair) measure(ctx context.Context, contender string, l *overlaydv1.B
 	cpu := new(overlaydv1.BenchCPU)
 	if l.Kind == overlaydv1.BenchLoad_KIND_TCP {
 		watching.Go(func() (err error) {
-			cpu.Cores, err = benchhost.WatchCores(ctx, l.Warmup.AsDuration(), l.Duration.AsDuration())
+			cpu.Cores, cpu.Busiest, err = benchhost.WatchCores(ctx, l.Warmup.AsDuration(), l.Duration.AsDuration())
 			return err
 		})
 	}

@@ -2,7 +2,6 @@ package compare
 
 import (
 	"fmt"
-	"slices"
 	"strings"
 
 	"github.com/overlayd/overlayd/bench/report"
@@ -43,8 +42,8 @@ type sample struct {
 func (s sample) lostPercent() float64 { return 100 * float64(s.Lost) / float64(max(1, s.Sent)) }
 func (s sample) thousands() float64   { return s.Rate / 1e3 }
 
-func (s sample) cores(side int) []float64 {
-	return []*overlaydv1.BenchCPU{s.Sender, s.Receiver}[side].GetCores()
+func (s sample) cpu(side int) *overlaydv1.BenchCPU {
+	return []*overlaydv1.BenchCPU{s.Sender, s.Receiver}[side]
 }
 
 func (l *loadSpec) add(m report.Metric, value func(sample) float64) {
@@ -80,13 +79,13 @@ func bulkLoad(flows int, separate bool) loadSpec {
 			cpu.Headline = m.headline
 		}
 		l.add(cpu, func(s sample) (seconds float64) {
-			for _, share := range s.cores(side) {
+			for _, share := range s.cpu(side).GetCores() {
 				seconds += share / (s.Rate / 8e9)
 			}
 			return seconds
 		})
 		l.add(report.Metric{Name: busiestCore + m.suffix, Title: "BUSIEST CORE %", Unit: "%", Better: report.Less},
-			func(s sample) float64 { return 100 * slices.Max(append([]float64{0}, s.cores(side)...)) })
+			func(s sample) float64 { return 100 * s.cpu(side).GetBusiest() })
 	}
 	return l
 }

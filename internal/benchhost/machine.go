@@ -39,21 +39,32 @@ func ReadCPU() (CPUTimes, error) {
 	return CPUTimes{time.Duration(busy(stat.CPUTotal) * 1e9), time.Duration(stat.CPUTotal.Steal * 1e9), stat.CPU}, nil
 }
 
-// WatchCores waits for the warm-up, and then returns the busy share of each core during d.
-func WatchCores(ctx context.Context, warmup, d time.Duration) (shares []float64, err error) {
+// WatchCores waits for the warm-up, and then measures the cores during d. See usage for the results.
+func WatchCores(ctx context.Context, warmup, d time.Duration) (shares []float64, busiest float64, err error) {
 	loop.Sleep(ctx, warmup)
 	start := time.Now()
 	before, err := ReadCPU()
 	if err != nil {
-		return nil, err
+		return nil, 0, err
 	}
 	loop.Sleep(ctx, d)
 	elapsed := time.Since(start).Seconds()
 	after, err := ReadCPU()
+	shares, busiest = usage(before, after, elapsed)
+	return shares, busiest, cmp.Or(err, ctx.Err())
+}
+
+// usage returns the busy share of each core. busiest is the highest share without steal time: a core that is never idle
+// is saturated, however little time the hypervisor gives it.
+func usage(before, after CPUTimes, seconds float64) (shares []float64, busiest float64) {
+	const tick = 0.01
 	for _, id := range slices.Sorted(maps.Keys(before.cores)) {
-		shares = append(shares, max(0, min(1, (busy(after.cores[id])-busy(before.cores[id]))/elapsed)))
+		a, b := before.cores[id], after.cores[id]
+		used := max(0, busy(b)-busy(a))
+		shares = append(shares, min(1, used/seconds))
+		busiest = max(busiest, used/max(seconds-(b.Steal-a.Steal), used, tick))
 	}
-	return shares, cmp.Or(err, ctx.Err())
+	return shares, busiest
 }
 
 // CPUModel returns the model name of the first CPU.

@@ -151,6 +151,6 @@ func messages[T any](ctx context.Context, receive func() (*T, error)) (context.C
 }
 
 func watchCPU(ctx context.Context, l *overlaydv1.BenchLoad) (*overlaydv1.BenchCPU, error) {
-	cores, err := benchhost.WatchCores(ctx, l.Warmup.AsDuration(), l.Duration.AsDuration())
-	return &overlaydv1.BenchCPU{Cores: cores}, err
+	cores, busiest, err := benchhost.WatchCores(ctx, l.Warmup.AsDuration(), l.Duration.AsDuration())
+	return &overlaydv1.BenchCPU{Cores: cores, Busiest: busiest}, err
 }

@@ -595,6 +595,7 @@ func (x *MeasureResponse) GetReceiver() *BenchCPU {
 type BenchCPU struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Cores         []float64              `protobuf:"fixed64,1,rep,packed,name=cores,proto3" json:"cores,omitempty"` // the busy share of each, from 0 to 1
+	Busiest       float64                `protobuf:"fixed64,2,opt,name=busiest,proto3" json:"busiest,omitempty"`    // the highest busy share of a core, of the time that the hypervisor did not take from it
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -634,6 +635,13 @@ func (x *BenchCPU) GetCores() []float64 {
 		return x.Cores
 	}
 	return nil
+}
+
+func (x *BenchCPU) GetBusiest() float64 {
+	if x != nil {
+		return x.Busiest
+	}
+	return 0
 }
 
 var File_overlayd_v1_bench_proto protoreflect.FileDescriptor
@@ -705,9 +713,10 @@ const file_overlayd_v1_bench_proto_rawDesc = "" +
 	"\vround_trips\x18\x04 \x03(\x01R\n" +
 	"roundTrips\x12-\n" +
 	"\x06sender\x18\x05 \x01(\v2\x15.overlayd.v1.BenchCPUR\x06sender\x121\n" +
-	"\breceiver\x18\x06 \x01(\v2\x15.overlayd.v1.BenchCPUR\breceiver\" \n" +
+	"\breceiver\x18\x06 \x01(\v2\x15.overlayd.v1.BenchCPUR\breceiver\":\n" +
 	"\bBenchCPU\x12\x14\n" +
-	"\x05cores\x18\x01 \x03(\x01R\x05cores2\xa2\x01\n" +
+	"\x05cores\x18\x01 \x03(\x01R\x05cores\x12\x18\n" +
+	"\abusiest\x18\x02 \x01(\x01R\abusiest2\xa2\x01\n" +
 	"\fBenchService\x12L\n" +
 	"\tOpenBench\x12\x1d.overlayd.v1.OpenBenchRequest\x1a\x1e.overlayd.v1.OpenBenchResponse0\x01\x12D\n" +
 	"\aMeasure\x12\x1b.overlayd.v1.MeasureRequest\x1a\x1c.overlayd.v1.MeasureResponseBFZDgithub.com/overlayd/overlayd/controlplane/api/overlayd/v1;overlaydv1b\x06proto3"
