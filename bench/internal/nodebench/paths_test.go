@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/overlayd/overlayd/bench/report"
 	"github.com/overlayd/overlayd/bench/testbed"
 )
 
@@ -61,7 +62,8 @@ func TestFirewall(t *testing.T) {
 	l.awaitClean("h1", "h2")
 }
 
-// TestBenchLimits sets up one limit at a time. With OVERLAYD_SOAK, each run has the default length and all contenders.
+// TestBenchLimits sets up one limit at a time. A run of the default length must name it. To save time, the right answer
+// from a single short round is enough, unless OVERLAYD_SOAK is set.
 func TestBenchLimits(t *testing.T) {
 	for _, c := range []struct {
 		name           string
@@ -84,12 +86,16 @@ func TestBenchLimits(t *testing.T) {
 			if c.command != "" {
 				l.run(c.place, c.command)
 			}
-			if os.Getenv("OVERLAYD_SOAK") == "" {
-				c.flags += " --rounds 1 --duration 500ms --contenders overlayd --workloads tcp-4"
+			var r *report.Report
+			var found []report.Bottleneck
+			names := func(flags string) bool {
+				r = l.bench(c.flags + flags)
+				found = r.Overview.Bottlenecks
+				t.Log(found)
+				return len(found) > 0 && found[0].Kind == c.kind && strings.Contains(found[0].Fix, c.fix)
 			}
-			r := l.bench(c.flags)
-			found := r.Overview.Bottlenecks
-			if t.Log(found); len(found) == 0 || found[0].Kind != c.kind || !strings.Contains(found[0].Fix, c.fix) {
+			quick := os.Getenv("OVERLAYD_SOAK") == "" && names(" --rounds 1 --duration 500ms --contenders overlayd --workloads tcp-4")
+			if !quick && !names("") {
 				t.Fatalf("want %s with %q; results: %v", c.kind, c.fix, r.Results)
 			}
 			if _, fix, ok := strings.Cut(found[0].Fix, ": ethtool"); ok {
