@@ -105,6 +105,38 @@ func TestHeadlessHostsClampTheMSS(t *testing.T) {
 	}))
 }
 
+// Containers follow a new gateway on the same device, with and without the daemon. Their packets wait for its ARP reply.
+func TestContainersFollowTheGateway(t *testing.T) {
+	c := newCluster(t)
+	c.straight(t)
+	peer := underlays["IPv4"][1]
+	hop := peer
+	for _, headless := range []bool{false, true} {
+		if headless {
+			c.hosts[0].end()
+		}
+		old := hop
+		hop = hop.Next()
+		c.enter(t, 1)
+		linktest.Must(t, link.AddAddress("eth0", netip.PrefixFrom(hop, 32)))
+		c.enter(t, 0)
+		eth0 := linktest.Device(t, "eth0").Attrs().Index
+		linktest.Must(t,
+			netlink.RouteReplace(&netlink.Route{LinkIndex: eth0, Dst: netlink.NewIPNet(peer.AsSlice()), Gw: hop.AsSlice()}),
+			netlink.NeighSet(&netlink.Neigh{LinkIndex: eth0, IP: old.AsSlice(), HardwareAddr: net.HardwareAddr{2, 0, 0, 0, 0, 9}, State: netlink.NUD_PERMANENT}))
+		if reaches(t, c.containers[0], inside4(1), 56); !headless {
+			c.straight(t)
+		}
+		for range 5 {
+			c.enter(t, 0)
+			linktest.Must(t, netlink.NeighDel(&netlink.Neigh{LinkIndex: eth0, IP: hop.AsSlice()}))
+			if !ping(t, c.containers[0], inside4(1), 56, linktest.Patience) {
+				t.Fatalf("a ping was lost while %v was unresolved", hop)
+			}
+		}
+	}
+}
+
 // The tables of a daemon that was killed must not outlast the changes of the next one, whatever features that has.
 func TestOldTablesGiveWay(t *testing.T) {
 	for name, disable := range map[string][]string{"tcx": nil, "classic filters": {FeatureTCX}, "no fast path": {FeatureFastPath}} {

@@ -36,6 +36,7 @@ type routeReply struct {
 	encap   bool
 	several bool // multipath route
 	nexthop uint32
+	stable  bool // the gateway is that of the FIB entry, and not from an ICMP redirect
 }
 
 // queryRoute asks the kernel for a route.
@@ -163,5 +164,18 @@ func route(local, peer netip.Addr, port uint16) (routeReply, error) {
 	case redirected.device != sent.device || redirected.gateway != sent.gateway:
 		return sent, fmt.Errorf("a routing rule treats VXLAN to %v differently from other packets: see `ip rule`", peer)
 	}
+	sent.stable = sent.gateway == entry.gateway
 	return sent, nil
+}
+
+// neighbor returns the next hop to peer. It returns the zero Addr if that can change without a route event, or is of the
+// other address family (RTA_VIA).
+func (r routeReply) neighbor(peer netip.Addr) (a netip.Addr) {
+	switch {
+	case r.stable && r.gateway == "":
+		a = peer
+	case r.stable:
+		a, _ = netip.AddrFromSlice([]byte(r.gateway))
+	}
+	return a
 }

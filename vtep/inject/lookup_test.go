@@ -111,6 +111,24 @@ func TestNexthopObjects(t *testing.T) {
 	}
 }
 
+func TestNextHop(t *testing.T) {
+	newHosts(t)
+	s, err := NewSurvey()
+	must(t, err)
+	defer s.Close()
+	for want, r := range map[netip.Addr]netlink.Route{
+		there4:         {Scope: netlink.SCOPE_LINK},
+		documentation4: {Gw: documentation4.AsSlice(), Flags: int(netlink.FLAG_ONLINK)},
+		{}:             {Via: &netlink.Via{AddrFamily: unix.AF_INET6, Addr: there6.AsSlice()}},
+	} {
+		r.LinkIndex, r.Dst = device(t, "eth0").Attrs().Index, netlink.NewIPNet(there4.AsSlice())
+		must(t, netlink.RouteReplace(&r))
+		if _, got, err := s.NextHop(here4, there4); got != want || err != nil {
+			t.Errorf("%v: got %v, %v; want %v", r, got, err, want)
+		}
+	}
+}
+
 // TestRules checks that policy routing is accepted unless it treats the UDP datagrams differently from other packets.
 func TestRules(t *testing.T) {
 	newHosts(t)

@@ -70,15 +70,22 @@ func (s *Survey) Segments(way Way, checksum bool) error {
 // Direct returns how datagrams from local to peer leave. The error says why only a socket can send them: the device
 // is not Ethernet, or the route depends on more than the addresses.
 func (s *Survey) Direct(local, peer netip.Addr) (Way, error) {
+	way, _, err := s.NextHop(local, peer)
+	return way, err
+}
+
+// NextHop is Direct, and also returns the gateway, or the peer if that is on-link. The zero Addr means that each packet
+// needs a route lookup.
+func (s *Survey) NextHop(local, peer netip.Addr) (Way, netip.Addr, error) {
 	r, routeErr := route(local, peer, s.port())
 	if r.device == 0 {
-		return Way{}, routeErr
+		return Way{}, netip.Addr{}, routeErr
 	}
 	d := s.device(r.device)
 	if err := cmp.Or(routeErr, d.err); err != nil {
-		return d.way, err
+		return d.way, netip.Addr{}, err
 	}
-	return d.way, s.protected(local, peer)
+	return d.way, r.neighbor(peer), s.protected(local, peer)
 }
 
 func (s *Survey) port() uint16 { return cmp.Or(s.Port, header.VXLANPort) }

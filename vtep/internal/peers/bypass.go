@@ -106,7 +106,7 @@ func (t *Table) findBypass(s *inject.Survey, p *peer) (b bypass) {
 	if e == nil {
 		return b
 	}
-	out, err := s.Direct(e.Local, remote)
+	out, hop, err := s.NextHop(e.Local, remote)
 	if err != nil {
 		return b
 	}
@@ -114,7 +114,7 @@ func (t *Table) findBypass(s *inject.Survey, p *peer) (b bypass) {
 	if !t.cfg.FastPath() || !p.zeroChecksum || p.firewalled {
 		return b
 	}
-	b.direct = &tables.Route{Device: out.Index, Local: e.Local, Peer: remote, TTL: t.cfg.TTL}
+	b.direct = &tables.Route{Device: out.Index, Local: e.Local, Peer: remote, NextHop: hop, TTL: t.cfg.TTL}
 	// Without the offload the kernel would segment in software, which is slower than UDP GSO from the workers.
 	if err = s.Segments(out, false); err == nil {
 		b.direct.MaxPacket = out.MaxPacket

@@ -160,6 +160,10 @@ func (p *program) wrap(f family, vni addr.VNI, fail string) {
 	}
 	p.adjustRoom(f.encap(), flags|fixedGSO|encapUDP|encapEther|header.EthernetLen<<encapL2Shift, fail)
 	p.Copy(outerAt, heldReg, peerHeader, f.encap())
+	p.Block(func(end string) { // without the daemon, only the kernel follows route changes
+		p.ifAlive(end)
+		p.Zero(outerAt+nextHopAt, 4)
+	})
 	p.Move(outerAt+f.encap(), ethAt, header.EthernetLen)
 	p.Add(asm.Mov.Imm(asm.R1, int32(vni<<8)))
 	p.PutBE(udp+header.UDPLen+4, asm.R1, asm.Word)
@@ -190,8 +194,7 @@ func (p *program) wrap(f family, vni addr.VNI, fail string) {
 	p.Write(outerAt, f.encap()+header.EthernetLen, "lost")
 }
 
-// sendOut ends the program by redirecting the packet to the device whose index is in R1. The kernel looks up the next
-// hop. With an explicit next hop it would keep the inner packet's route, and resolve the next hop inside the overlay.
+// sendOut ends the program by redirecting the packet to the device whose index is in R1. The kernel looks up the route.
 func (p *program) sendOut() {
 	p.mark(0) // a mark would affect the route lookup
 	p.Add(asm.Mov.Imm(asm.R3, 0), asm.Mov.Imm(asm.R4, 0))

@@ -2,6 +2,7 @@ package tables
 
 import (
 	"github.com/cilium/ebpf/asm"
+	"golang.org/x/sys/unix"
 
 	"github.com/overlayd/overlayd/vtep/internal/bpf"
 )
@@ -9,12 +10,14 @@ import (
 // Packets cross between a sandbox and the host on the transit veth (link.Relay). During a restart the programs of two
 // releases meet there, so these conventions must not change.
 //
-//   - An encapsulated packet has the index of the underlay device in its source MAC address, at deviceAt.
+//   - An encapsulated packet has the index of the underlay device in its source MAC address, at deviceAt. Its destination
+//     MAC address has the IPv4 next hop at nextHopAt, or zeros.
 //   - A decapsulated packet has the index of the receiver's port as its mark, or that of the TAP with markTAP.
 //   - A packet that the host end transmits normally has no mark, because a veth clears it. It comes back with markSplit
 //     and is dropped unless it is a valid datagram. So the host's own packets, such as DHCP requests, reach no
 //     container.
 const (
+	nextHopAt = 2
 	deviceAt  = 8
 	markTAP   = 1 << 30
 	markSplit = 1 << 29
@@ -59,13 +62,29 @@ func (t *Tables) downProgram() *program {
 	return p
 }
 
+// sendToNextHop is sendOut without the route lookup. The next hop is at scratchAt+4; if it is zero, the program jumps to none.
+// The packet must have crossed a veth. Otherwise it still has its inner route, and the ARP request would follow that.
+func (p *program) sendToNextHop(none string) {
+	const size = 4 + 16 // struct bpf_redir_neigh: family and address
+	p.get(asm.R2, scratchAt+4)
+	p.Add(asm.JEq.Imm(asm.R2, 0, none))
+	p.set(scratchAt, unix.AF_INET)
+	p.Zero(scratchAt+8, size-8)
+	p.mark(0)
+	p.Address(asm.R2, scratchAt)
+	p.Add(asm.Mov.Imm(asm.R3, size), asm.Mov.Imm(asm.R4, 0), asm.FnRedirectNeigh.Call(), asm.Return())
+}
+
 // uplinkProgram runs on the host end of the transit veth.
 func (t *Tables) uplinkProgram() *program {
 	p := t.newProgram()
 	p.Field(asm.R2, bpf.SkbMark)
 	p.Add(asm.JEq.Imm(asm.R2, markSplit, "split"))
-	p.Read(deviceAt, keyAt, 4, "drop")
-	p.GetBE(asm.R1, keyAt, asm.Word)
+	p.Read(0, keyAt, deviceAt+4, "drop")
+	p.Move(scratchAt+4, keyAt+nextHopAt, 4)
+	p.GetBE(asm.R1, keyAt+deviceAt, asm.Word)
+	p.sendToNextHop("route")
+	p.At("route")
 	p.sendOut()
 	p.At("drop")
 	p.Return(bpf.Drop)

@@ -45,6 +45,19 @@ func (w *talking) expect(when string, want bool) {
 	}
 }
 
+func TestNextHopNeedsTheDaemon(t *testing.T) {
+	w := newTalking(t)
+	gateway := ip("192.0.2.254")
+	w.routes[0].NextHop = gateway
+	w.setRoutes()
+	for alive, want := range map[bool]netip.Addr{true: gateway, false: netip.IPv4Unspecified()} {
+		w.alive(alive)
+		if got := netip.AddrFrom4([4]byte(w.run(w.port, w.leaving)[nextHopAt:])); got != want {
+			t.Errorf("with heartbeat %v, the next hop is %v", alive, got)
+		}
+	}
+}
+
 func TestCounters(t *testing.T) {
 	w := newTalking(t)
 	for range 3 {

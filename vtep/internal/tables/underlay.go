@@ -21,6 +21,7 @@ const maxWrapped = header.MaxIPPacket + header.EthernetLen
 type Route struct {
 	Device      int        // index of the underlay device
 	Local, Peer netip.Addr // outer addresses, of one family
+	NextHop     netip.Addr // optional; over IPv4 it saves a route lookup for each packet
 	TTL         int
 	MaxPacket   int      // longest tunnelled superframe that the device segments, with all headers; 0 = it segments none
 	Sources     []uint16 // outer source ports: a power of two of them, at most 16
@@ -28,7 +29,7 @@ type Route struct {
 
 // Same reports whether r and o are equal, ignoring their source ports.
 func (r *Route) Same(o *Route) bool {
-	return r.Device == o.Device && r.Local == o.Local && r.Peer == o.Peer && r.TTL == o.TTL && r.MaxPacket == o.MaxPacket
+	return r.Device == o.Device && r.Local == o.Local && r.Peer == o.Peer && r.NextHop == o.NextHop && r.TTL == o.TTL && r.MaxPacket == o.MaxPacket
 }
 
 // underlay holds the entries that all networks share.
@@ -121,6 +122,9 @@ func (r *Route) entry(port uint16, maxIP uint32) peer {
 	// The kernel replaces the MAC addresses. Until then the source is a locally administered one that names the device.
 	v.Header[deviceAt-2] = 2
 	binary.BigEndian.PutUint32(v.Header[deviceAt:], v.Device)
+	if r.NextHop.Is4() {
+		copy(v.Header[nextHopAt:], r.NextHop.AsSlice())
+	}
 	eth, ip := header.Ethernet(v.Header[:]), v.Header[header.EthernetLen:]
 	copy(ip[f.source:], r.Local.AsSlice())
 	copy(ip[f.source+f.size:], r.Peer.AsSlice())
