@@ -118,8 +118,8 @@ func TestSendErrors(t *testing.T) {
 	for _, outer := range []lab.Family{lab.IPv4, lab.IPv6} {
 		t.Run("over "+string(outer), func(t *testing.T) {
 			sc := scenario(outer, lab.Overlayd, lab.Overlayd)
-			// The fast path would bypass the send errors.
-			sc.Hosts[0].Overlayd = lab.OverlaydSettings{Disable: []string{vtep.FeatureFastPath}}
+			// The fast path would bypass the send errors, and path probes would find the narrow device.
+			sc.Hosts[0].Overlayd = lab.OverlaydSettings{Disable: []string{vtep.FeatureFastPath, vtep.FeaturePathProbes}}
 			l := up(t, sc)
 			h1 := l.Host("h1")
 			family := netlink.FAMILY_V4
@@ -209,7 +209,7 @@ func tooBig(t *testing.T, l *lab.Lab, outer lab.Family) {
 		if err := netlink.LinkSetUp(dev); err != nil {
 			return err
 		}
-		// A path probe is small enough to leave by this device. ARP for it would give the router the wrong MAC address for h1.
+		// Small frames can leave by this device. ARP for them would give the router the wrong MAC address for h1.
 		if err := netlink.NeighAdd(&netlink.Neigh{LinkIndex: dev.Index, IP: gateway, HardwareAddr: gatewayMAC, State: netlink.NUD_PERMANENT}); err != nil {
 			return fmt.Errorf("neighbour %v: %w", gateway, err)
 		}
