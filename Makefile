@@ -47,9 +47,9 @@ PURE   := ./dataplane/... ./controlplane/... ./internal/...
 # Packages whose tests create network namespaces. Those with the longest tests come first, so that they start first.
 NETNS  := ./bench/... ./vtep/... ./cmd/...
 # Tests that need idle cores: they count lost packets or compare delays.
-ALONE  := ^(TestBenchLimits|TestBusyBetweenBulk|TestDiagnosis|TestDismissedUnheard|TestFirstPackets|TestKubernetes|TestPairsObeyWhatIsStated|TestSwarmMove|TestSystemd)$$
+ALONE  := ^(TestBenchLimits|TestBusyBetweenBulk|TestDiagnosis|TestDismissedUnheard|TestFirstPackets|TestKubernetes|TestPairsObeyWhatIsStated|TestSystemd)$$
 # Tests that take 30 s or more and cover code that rarely changes: make soak runs them, make test does not.
-LONG   := ^(TestBesideDockersOverlay|TestBulkFromSilentPeer|TestCaptureCost|TestDebianKernel|TestFeaturesOff|TestKubernetesFaults|TestMakeRelease|TestManyNetworks|TestMemory|TestMTUStories|TestOutsideScenes|TestProbingCost|TestWorkloads)$$
+LONG   := ^(TestBesideDockersOverlay|TestBulkFromSilentPeer|TestCaptureCost|TestClass|TestDebianKernel|TestFeaturesOff|TestKubernetesFaults|TestMakeRelease|TestManyNetworks|TestMemory|TestMTUStories|TestOutsideScenes|TestProbingCost|TestSwarmMove|TestWorkloads)$$
 # Control plane tests that wait in real time. They run once, under the race detector if it is available.
 WAITING := ^(TestDismissedUnheard|TestMovedDisk|TestRotateAuthority|TestSecondAddresses)$$
 # Programs that check this repository. The leading dot keeps them out of ./... (see .ci/layout/doc.go).
@@ -199,6 +199,7 @@ lint-format:
 # With the settings of the tests, the linters find the compiled packages in the build cache.
 lint-vet lint-staticcheck lint-api lint-generated: export CGO_ENABLED := 0
 lint-vet lint-staticcheck lint-api lint-generated: export GOFLAGS += -trimpath
+lint-vet lint-staticcheck lint-api lint-generated: export GOGC := 400
 
 lint-vet:
 	$(GO) vet ./... $(CHECKS)

@@ -149,6 +149,6 @@ func (p pass) goCommand(ctx context.Context, out io.Writer, verb string, args []
 		flags, cgo = append(flags, "-race", uninstrumented), "CGO_ENABLED=1"
 	}
 	cmd := exec.CommandContext(ctx, "go", append(flags, args...)...)
-	cmd.Env, cmd.Stderr = append(os.Environ(), cgo), out
+	cmd.Env, cmd.Stderr = append(os.Environ(), cgo, "GOGC=400"), out // the compiler is faster with fewer collections
 	return cmd
 }

@@ -26,9 +26,6 @@ const (
 // megabyte is 2^20 bytes.
 const megabyte = 1 << 20
 
-// buildDir is a folder for this process.
-var buildDir string
-
 func build() (string, error)    { return programtest.Path("overlayd") }
 func buildCtl() (string, error) { return programtest.Path("overlayctl") }
 
@@ -40,12 +37,6 @@ func TestMain(m *testing.M) {
 }
 
 func runTests(m *testing.M) int {
-	var err error
-	if buildDir, err = os.MkdirTemp("", "overlayd-interop-"); err != nil {
-		fmt.Fprintln(os.Stderr, err)
-		return 1
-	}
-	defer os.RemoveAll(buildDir)
 	defer programtest.Remove()
 	code := m.Run()
 	if code == 0 {

@@ -20,9 +20,8 @@ func TestPackage(t *testing.T) {
 			t.Skipf("needs Debian with systemd and rpm: %v", err)
 		}
 	}
-	source, err := checkOut(secondRelease)
-	linktest.Must(t, err)
-	folder := t.TempDir()
+	source, folder := t.TempDir(), t.TempDir()
+	linktest.Must(t, checkOut(secondRelease, source))
 	out := filepath.Join(folder, "out")
 	linktest.Must(t, os.Mkdir(out, 0o755))
 	const build = "make package DIST=%[1]s && cp %[1]s/*.deb %[2]s.deb && cp %[1]s/*.rpm %[2]s.rpm"

@@ -8,9 +8,9 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-	"sync"
 	"testing"
 
+	"github.com/overlayd/overlayd/bench/internal/programtest"
 	lab "github.com/overlayd/overlayd/bench/testbed"
 )
 
@@ -23,40 +23,35 @@ const (
 // release holds a release's binary paths. Empty paths select the current code.
 type release struct{ overlayd, overlayctl string }
 
-// These make the programs of a release, once.
-var (
-	buildFirst  = sync.OnceValues(func() (release, error) { return buildRelease(firstRelease) })
-	buildSecond = sync.OnceValues(func() (release, error) { return buildRelease(secondRelease) })
-)
+func buildFirst() (release, error)  { return buildRelease(firstRelease) }
+func buildSecond() (release, error) { return buildRelease(secondRelease) }
 
-// runIn runs a command line of bash in a folder.
+// runIn runs a command line of bash in a folder. Go commands in it share the build cache of the tests.
 func runIn(dir, line string) error {
 	cmd := exec.Command("bash", "-o", "pipefail", "-c", line)
-	cmd.Dir, cmd.Env = dir, append(os.Environ(), "CGO_ENABLED=0")
+	cmd.Dir, cmd.Env = dir, programtest.Env()
 	if out, err := cmd.CombinedOutput(); err != nil {
 		return fmt.Errorf("%s: %w\n%s", line, err, out)
 	}
 	return nil
 }
 
-// checkOut returns a new folder with the files of a commit.
-func checkOut(commit string) (string, error) {
-	dir, err := os.MkdirTemp(buildDir, commit)
-	if err != nil {
-		return "", err
+// checkOut writes the files of a commit to dir.
+func checkOut(commit, dir string) error {
+	if err := runIn("../..", fmt.Sprintf("mkdir -p %[2]s && git archive %[1]s | tar -x -C %[2]s", commit, dir)); err != nil {
+		return fmt.Errorf("%w: a clone without the history lacks it, run `git fetch --unshallow`", err)
 	}
-	if err := runIn("../..", "git archive "+commit+" | tar -x -C "+dir); err != nil {
-		return "", fmt.Errorf("%w: a clone without the history lacks it, run `git fetch --unshallow`", err)
-	}
-	return dir, nil
+	return nil
 }
 
-// buildRelease makes the programs of a commit from the history. With -trimpath, Go's cache serves repeats.
+// buildRelease builds the programs of a commit, once for all tests.
 func buildRelease(commit string) (release, error) {
-	dir, err := checkOut(commit)
-	if err == nil {
-		err = runIn(dir, "go build -trimpath -ldflags=-s -o bin/ ./cmd/overlayd ./cmd/overlayctl")
-	}
+	dir, err := programtest.Once(commit, func(dir string) error {
+		if err := checkOut(commit, dir); err != nil {
+			return err
+		}
+		return programtest.Build(dir, "bin/", "./cmd/overlayd", "./cmd/overlayctl")
+	})
 	return release{filepath.Join(dir, "bin", "overlayd"), filepath.Join(dir, "bin", "overlayctl")}, err
 }
 

@@ -20,10 +20,16 @@ func Path(name string) (string, error) {
 	return Once(name, func(path string) error { return Build("", path, "github.com/overlayd/overlayd/cmd/"+name) })
 }
 
-// Build runs go build in dir as `make build` does, so that both use the same entries of the build cache.
+// Env returns the environment for Go commands. It has the settings of `make build`, so that both use the same entries of
+// the build cache. GOGC makes the compiler faster.
+func Env() []string {
+	return append(os.Environ(), "CGO_ENABLED=0", "GOFLAGS=-trimpath "+os.Getenv("GOFLAGS"), "GOGC=400")
+}
+
+// Build runs go build in dir.
 func Build(dir, to string, args ...string) error {
-	cmd := exec.Command("go", append([]string{"build", "-trimpath", "-ldflags=-s", "-o", to}, args...)...)
-	cmd.Dir, cmd.Env = dir, append(os.Environ(), "CGO_ENABLED=0")
+	cmd := exec.Command("go", append([]string{"build", "-ldflags=-s", "-o", to}, args...)...)
+	cmd.Dir, cmd.Env = dir, Env()
 	if out, err := cmd.CombinedOutput(); err != nil {
 		return fmt.Errorf("%v: %w\n%s", cmd.Args, err, out)
 	}
