@@ -20,6 +20,7 @@ const (
 const delegateVersion = 1
 
 // delegate implements memberlist's callbacks. Some run with memberlist's lock held, so none may call memberlist.
+// memberlist's Shutdown does not wait for them, so those that act on the owner's state register with Gossip.enter.
 type delegate struct {
 	g *Gossip
 }
@@ -36,7 +37,8 @@ func (d delegate) NodeMeta(int) []byte { return nil }
 
 // NotifyMsg implements memberlist.Delegate.
 func (d delegate) NotifyMsg(b []byte) {
-	if !d.g.closed.Load() {
+	if d.g.enter() {
+		defer d.g.calls.Done()
 		d.g.receive(b)
 	}
 }
@@ -114,7 +116,8 @@ func (d delegate) NotifyUpdate(*memberlist.Node) {}
 
 // NotifyConflict implements memberlist.ConflictDelegate.
 func (d delegate) NotifyConflict(known, other *memberlist.Node) {
-	if d.g.cfg.Conflict != nil {
+	if d.g.cfg.Conflict != nil && d.g.enter() {
+		defer d.g.calls.Done()
 		d.g.cfg.Conflict(known.Name, addressOf(known).Addr(), addressOf(other).Addr())
 	}
 }
@@ -181,7 +184,11 @@ func (g *Gossip) handleDigest(b []byte) bool {
 		g.count.rejectedMalformed.Add(1)
 		return false
 	}
-	if g.closed.Load() || c.node == g.id || !c.digest.aheadOf(g.cfg.State()) {
+	if !g.enter() {
+		return false
+	}
+	defer g.calls.Done()
+	if c.node == g.id || !c.digest.aheadOf(g.cfg.State()) {
 		return false
 	}
 	g.cfg.Behind(c.nodeID(), c.digest)

@@ -49,7 +49,8 @@
 //
 // Close waits for all of these. It cannot wait for memberlist's goroutines: Shutdown only signals them, and a running
 // probe continues until its deadline (1 s, or up to 4 s after recent probe losses). They have no further effect,
-// because the transport is closed and the callbacks are disabled.
+// because the transport is closed, and Close disables Deliver, Behind and Conflict and waits for their running calls.
+// The callbacks that only read, State, PacketSize and Addresses, may still be called.
 //
 // In an idle cluster, memberlist's gossip loop is parked in GetBroadcasts, and its probes are aligned to multiples of
 // Timing.Probe: see calm.go.

@@ -52,7 +52,7 @@ type Gossip struct {
 	joins       sync.WaitGroup // joins started by rejoin
 
 	entry sync.Mutex     // orders enter against Close
-	calls sync.WaitGroup // running calls that must finish before memberlist shuts down
+	calls sync.WaitGroup // running calls and callbacks that must finish before memberlist shuts down
 }
 
 // enter registers a call that must finish before memberlist shuts down. End it with calls.Done. enter returns false
@@ -258,7 +258,8 @@ func (g *Gossip) reportEvents(ctx context.Context) {
 }
 
 // Close stops all communication without announcing a leave. It waits for this package's goroutines, except those of Run
-// and Join, which end soon. It may be called more than once.
+// and Join, which end soon. When it returns, Config.Deliver, Behind and Conflict are not running and are not called
+// again. It may be called more than once.
 func (g *Gossip) Close() error {
 	g.entry.Lock()
 	before := g.closed.Swap(true)
