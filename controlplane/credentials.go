@@ -55,6 +55,15 @@ type credentials struct {
 	relayedIndex uint64              // index of the last relayed secrets; guarded by fetching
 }
 
+// wait waits for running fetches and renewals. They write files that must not reappear after the node has deleted them.
+// Call it after the callers' contexts have ended, so that no new one starts.
+func (c *credentials) wait() {
+	for _, s := range []*semaphore.Weighted{c.fetching, c.renewing} {
+		_ = s.Acquire(context.Background(), 1) // fails only if the context ends
+		s.Release(1)
+	}
+}
+
 // keysLoop keeps the gossip keys and the addresses of the managers up to date.
 func (c *credentials) keysLoop(ctx context.Context) {
 	loop.Run(ctx, c.keysDue, func() time.Duration {

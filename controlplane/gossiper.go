@@ -2,6 +2,7 @@ package controlplane
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net"
 	"net/netip"
@@ -55,10 +56,19 @@ func (g *gossiper) open() (err error) {
 		return err
 	}
 	opened, err := gossip.New(cfg)
-	if err == nil {
-		g.peers.SwapGossip(opened)
+	if err != nil {
+		return err
 	}
-	return err
+	// Keys that were fetched meanwhile found no instance to go to. The file's lock keeps further ones out.
+	g.file.set(func(l *local) {
+		if err = opened.SetKeys(l.GossipKeys); err == nil {
+			g.peers.SwapGossip(opened)
+		}
+	})
+	if err != nil {
+		return errors.Join(err, opened.Close())
+	}
+	return nil
 }
 
 // close closes the gossip instance, if any.

@@ -131,7 +131,7 @@ func (m *member) run(ctx context.Context, started chan<- error) (err error) {
 		err = m.begin(ctx)
 	}
 	if failed := err; failed != nil {
-		group.Go(func() error { return failed })
+		group.Go(func() error { m.manager.Stop(); return failed })
 	} else {
 		m.node.member.Store(m)
 		m.gossip.joinManagers(ctx)
@@ -150,13 +150,11 @@ func (m *member) run(ctx context.Context, started chan<- error) (err error) {
 		m.sync.Request()
 	}
 
-	<-ctx.Done()
-	m.manager.Stop()
 	err = cmp.Or(err, group.Wait())
-	m.manager.Stop() // the role loop may have started Raft meanwhile
 	err = errors.Join(err, m.gossip.close())
 	m.gossip.joining.Wait()
 	m.clones.Wait()
+	m.creds.wait() // the HTTP server does not wait for its handlers
 	return err
 }
 
@@ -188,8 +186,10 @@ func (m *member) startRaft(ctx context.Context) {
 	}
 }
 
-// roleLoop applies changes of this node's role and closes connections from removed or demoted nodes.
+// roleLoop applies changes of this node's role and closes connections from removed or demoted nodes. After begin it
+// alone starts and stops Raft, and it stops Raft when ctx ends.
 func (m *member) roleLoop(ctx context.Context, listener *wire.Listener) {
+	defer m.manager.Stop()
 	var recheck <-chan time.Time
 	for {
 		select {

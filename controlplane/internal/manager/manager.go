@@ -51,7 +51,7 @@ func (m *Manager) newServer() *Server {
 	return &Server{m: m, peers: m.Peers, log: m.Peers.Log, Store: state.NewStore(), stream: newStreamLayer(m.Peers), wake: loop.NewSignal()}
 }
 
-// Start opens Raft with the data on this node's disk, unless it runs already.
+// Start opens Raft with the data on this node's disk, unless it runs already. Calls of Start and Stop must not overlap.
 func (m *Manager) Start(ctx context.Context) (err error) {
 	if m.Server() != nil {
 		return nil
