@@ -3,13 +3,16 @@ package tap
 import (
 	"net"
 	"net/netip"
+	"slices"
 	"testing"
 	"time"
 
+	"github.com/cilium/ebpf"
 	"golang.org/x/sys/unix"
 
 	"github.com/overlayd/overlayd/dataplane/frame"
 	"github.com/overlayd/overlayd/dataplane/frametest"
+	"github.com/overlayd/overlayd/dataplane/header"
 	"github.com/overlayd/overlayd/vtep/link/linktest"
 )
 
@@ -117,6 +120,53 @@ func TestShortFramesAreRead(t *testing.T) {
 		}
 		if f, q := readAny(t, d); string(f.Bytes()) != string(b) || q != 0 {
 			t.Errorf("% x came as % x by queue %d", b, f.Bytes(), q)
+		}
+	}
+}
+
+// The hash depends on the addresses, and on the ports only if all packets of the flow have them.
+func TestSteeringChecks(t *testing.T) {
+	enterNamespace(t)
+	prog, err := ebpf.NewProgram(&ebpf.ProgramSpec{Type: ebpf.SocketFilter, License: "Apache-2.0", Instructions: steering()})
+	linktest.Must(t, err)
+	defer prog.Close()
+	hash := func(frame []byte) uint32 { // a test run removes an Ethernet header, and a TAP does not
+		sum, err := prog.Run(&ebpf.RunOptions{Data: append(make([]byte, header.EthernetLen), frame...)})
+		linktest.Must(t, err)
+		return sum
+	}
+	patch := func(frame []byte, at int, with ...byte) []byte {
+		frame = slices.Clone(frame)
+		copy(frame[at:], with)
+		return frame
+	}
+	o := frametest.Opts{Payload: 40}
+	tcp4, udp4, tcp6, udp6 := frametest.TCP4(o).Bytes(), frametest.UDP4(o).Bytes(), frametest.TCP6(o).Bytes(), frametest.UDP6(o).Bytes()
+	const ports4 = ipAt + header.IPv4MinLen
+	for _, c := range []struct {
+		name   string
+		frame  []byte
+		at     int
+		hashed bool
+	}{
+		{"IPv4 source", tcp4, ipAt + 15, true},
+		{"IPv4 destination", tcp4, ipAt + 19, true},
+		{"TCP port", tcp4, ports4, true},
+		{"UDP port", udp4, ports4 + 2, true},
+		{"IPv4 option", patch(udp4, ipAt, 0x46), ports4, false},
+		{"port behind an IPv4 option", patch(udp4, ipAt, 0x46), ports4 + 4, true},
+		{"port in a first fragment", patch(udp4, ipAt+6, 0x20, 0), ports4, false},
+		{"data of a last fragment", patch(udp4, ipAt+6, 0, 1), ports4, false},
+		{"ICMP header", frametest.Ping4(o).Bytes(), ports4, false},
+		{"IPv6 source", tcp6, ipAt + 23, true},
+		{"IPv6 destination", tcp6, ipAt + 39, true},
+		{"TCP port over IPv6", tcp6, ports6At, true},
+		{"UDP port over IPv6", udp6, ports6At + 2, true},
+		{"IPv6 fragment header", patch(udp6, ipAt+6, header.ProtoFragment), ports6At, false},
+		{"another EtherType", patch(tcp4, typeAt, 0x88, 0xb5), ipAt + 15, false},
+	} {
+		if hashed := hash(c.frame) != hash(patch(c.frame, c.at, ^c.frame[c.at])); hashed != c.hashed {
+			t.Errorf("%s: part of the hash: %v, want %v", c.name, hashed, c.hashed)
 		}
 	}
 }

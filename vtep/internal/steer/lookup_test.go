@@ -38,20 +38,34 @@ func bulkFrom(t *testing.T, p *Port, from netip.AddrPort) func() {
 
 const withoutGRO, kernelSocket = testReceivers, -1
 
-// socketOf returns a function that asks the sk_lookup program for the receiver of an IPv4 source.
+// socketOf returns a function that asks the sk_lookup program for the receiver of a source.
 func socketOf(t *testing.T, p *Port, e *underlay.Endpoint, from netip.AddrPort) func() int {
+	t.Helper()
+	ask := lookup(t, p, e)
+	return func() int { return ask(from, nil) }
+}
+
+// lookup is socketOf for any source. edit may change the program's context.
+func lookup(t *testing.T, p *Port, e *underlay.Endpoint) func(from netip.AddrPort, edit func([]byte)) int {
 	t.Helper()
 	prog, err := p.loadLookup(e.Local)
 	linktest.Must(t, err)
 	t.Cleanup(func() { prog.Close() })
-	in := make([]byte, lookupLocalPort+4)
-	binary.NativeEndian.PutUint32(in[lookupFamily:], unix.AF_INET)
-	binary.NativeEndian.PutUint32(in[lookupProtocol:], unix.IPPROTO_UDP)
-	binary.NativeEndian.PutUint32(in[lookupLocalPort:], uint32(header.VXLANPort))
-	binary.BigEndian.PutUint16(in[lookupRemotePort:], from.Port())
-	copy(in[lookupRemote4:], from.Addr().AsSlice())
-	copy(in[lookupLocal4:], e.Local.AsSlice())
-	return func() int {
+	family, remote, local := uint32(unix.AF_INET), lookupRemote4, lookupLocal4
+	if e.Local.Is6() {
+		family, remote, local = unix.AF_INET6, lookupRemote6, lookupLocal6
+	}
+	return func(from netip.AddrPort, edit func([]byte)) int {
+		in := make([]byte, lookupLocalPort+4)
+		binary.NativeEndian.PutUint32(in[lookupFamily:], family)
+		binary.NativeEndian.PutUint32(in[lookupProtocol:], unix.IPPROTO_UDP)
+		binary.NativeEndian.PutUint32(in[lookupLocalPort:], uint32(header.VXLANPort))
+		binary.BigEndian.PutUint16(in[lookupRemotePort:], from.Port())
+		copy(in[remote:], from.Addr().AsSlice())
+		copy(in[local:], e.Local.AsSlice())
+		if edit != nil {
+			edit(in)
+		}
 		out := make([]byte, 2*len(in)) // it begins with the cookie of the chosen socket
 		_, err := prog.Run(&ebpf.RunOptions{Context: in, ContextOut: out})
 		linktest.Must(t, err)

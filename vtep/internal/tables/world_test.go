@@ -27,6 +27,7 @@ const (
 	vni addr.VNI = 42
 	// A test run of a program has its packet come from the loopback device.
 	ownPort, otherPort = 1, 2
+	tapDevice          = 5
 )
 
 var (
@@ -57,6 +58,7 @@ type world struct {
 	health   *health.Tracker
 	received atomic.Uint64
 	stations stations.Table
+	members  []fdb.VTEPID
 	routes   []*Route
 	ports    map[addr.MAC]int
 	onHost   bool
@@ -64,17 +66,36 @@ type world struct {
 
 func newWorld(t testing.TB, onHost bool, shape func(*forward.Network)) *world {
 	t.Helper()
-	w := &world{
-		Rand: rand.New(rand.NewPCG(1, 0)), t: t, fwd: forward.NewTables(), health: health.New(slog.New(slog.DiscardHandler)),
-		ports: map[addr.MAC]int{}, onHost: onHost,
-	}
-	var err error
+	w := openWorld(t, Config{})
+	w.setNetwork(onHost, shape)
+	return w
+}
+
+// openWorld returns a world without a network. It completes cfg.
+func openWorld(t testing.TB, cfg Config) *world {
+	t.Helper()
+	w := &world{Rand: rand.New(rand.NewPCG(1, 0)), t: t, fwd: forward.NewTables(), health: health.New(slog.New(slog.DiscardHandler))}
 	start := time.Now()
-	w.tables, err = Open(Config{
-		Port: header.VXLANPort, Tables: w.fwd, Received: &w.received, Health: w.health, Now: func() int64 { return int64(time.Since(start) + time.Hour) },
-	})
+	cfg.Port, cfg.Tables, cfg.Received, cfg.Health = header.VXLANPort, w.fwd, &w.received, w.health
+	cfg.Now = func() int64 { return int64(time.Since(start) + time.Hour) }
+	var err error
+	w.tables, err = Open(cfg)
 	linktest.Must(t, err)
 	t.Cleanup(func() { linktest.Must(t, w.tables.Close()) })
+	for _, a := range vteps {
+		w.members = append(w.members, w.fwd.AddVTEP(a, 1500))
+	}
+	return w
+}
+
+// setNetwork replaces the network with one without stations, and resets the routes.
+func (w *world) setNetwork(onHost bool, shape func(*forward.Network)) {
+	w.t.Helper()
+	if w.net != nil {
+		linktest.Must(w.t, w.mirror.Disable())
+		w.fwd.RemoveNetwork(vni)
+	}
+	w.onHost, w.ports, w.stations, w.routes = onHost, map[addr.MAC]int{}, stations.Table{}, nil
 	w.net = &forward.Network{
 		Name: "blue", VNI: vni, LocalMAC: tapMAC, Subnets: subnets, FDB: fdb.NewTable(100), Neighbors: fdb.NewNeighbors(), Counters: new(forward.Counters),
 	}
@@ -82,20 +103,18 @@ func newWorld(t testing.TB, onHost bool, shape func(*forward.Network)) *world {
 		w.net.GatewayMAC = gatewayMAC
 	}
 	w.mirror = w.tables.NewNetwork(w.net, nil)
-	var members []fdb.VTEPID
 	for _, a := range vteps {
-		members, w.routes = append(members, w.fwd.AddVTEP(a, 1500)), append(w.routes, routeTo(a))
+		w.routes = append(w.routes, routeTo(a))
 	}
-	w.net.SetMembers(members)
+	w.net.SetMembers(w.members)
 	w.net.SetMTU(1430)
 	w.setRoutes()
-	target := Target{TAP: 5, Relay: 6}
+	target := Target{TAP: tapDevice, Relay: 6}
 	if onHost {
 		target.Relay = 0
 	}
-	linktest.Must(t, w.fwd.AddNetwork(w.net), w.mirror.Anchor(ownPort), w.mirror.Enable(target))
+	linktest.Must(w.t, w.fwd.AddNetwork(w.net), w.mirror.Anchor(ownPort), w.mirror.Enable(target))
 	w.alive(true)
-	return w
 }
 
 func routeTo(a netip.Addr) *Route {
