@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"math"
 	"net/netip"
 	"slices"
 	"strings"
@@ -29,6 +30,8 @@ const (
 	answerTime = 2 * time.Second
 	// answerAgain is the time between two attempts.
 	answerAgain = 200 * time.Millisecond
+	// allClaims is the size of Server.claims.
+	allClaims = math.MaxInt64
 	// Unasked is a substring of the state's refusal of a duplicate address. It identifies a leader that did not probe
 	// the holder, such as one that runs the first release.
 	Unasked = "remove that node if it is gone"
@@ -133,13 +136,17 @@ func (s *Server) grant(ctx context.Context, k claim, c *statev1.Command) (*state
 		return nil, err
 	}
 	if len(silent) == 0 {
-		s.claims.RLock()
-		defer s.claims.RUnlock()
+		if err := s.claims.Acquire(ctx, 1); err != nil {
+			return nil, err
+		}
+		defer s.claims.Release(1)
 		return s.Propose(ctx, c)
 	}
 	// A node must not change its addresses between this check and the command that takes some of them away.
-	s.claims.Lock()
-	defer s.claims.Unlock()
+	if err := s.claims.Acquire(ctx, allClaims); err != nil {
+		return nil, err
+	}
+	defer s.claims.Release(allClaims)
 	for id, list := range s.taken(k) {
 		if _, asked := silent[id]; !asked {
 			continue // the node got the address after the probe; the state rejects the claim

@@ -10,6 +10,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"golang.org/x/sync/semaphore"
+
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
 	"github.com/overlayd/overlayd/controlplane/consensus"
@@ -48,7 +50,10 @@ type Manager struct {
 }
 
 func (m *Manager) newServer() *Server {
-	return &Server{m: m, peers: m.Peers, log: m.Peers.Log, Store: state.NewStore(), stream: newStreamLayer(m.Peers), wake: loop.NewSignal()}
+	return &Server{
+		m: m, peers: m.Peers, log: m.Peers.Log, Store: state.NewStore(), stream: newStreamLayer(m.Peers), wake: loop.NewSignal(),
+		claims: semaphore.NewWeighted(allClaims),
+	}
 }
 
 // Start opens Raft with the data on this node's disk, unless it runs already. Calls of Start and Stop must not overlap.

@@ -10,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	"golang.org/x/sync/semaphore"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
@@ -46,7 +47,7 @@ type Server struct {
 	cancel  context.CancelFunc
 	running sync.WaitGroup
 
-	claims sync.RWMutex // held for writing while addresses move from one node to another: see grant
+	claims *semaphore.Weighted // a claim holds 1, or allClaims while addresses move from one node to another: see grant
 
 	since    time.Time // when this manager became the leader; this field and those below belong to lead
 	rotation rotation
