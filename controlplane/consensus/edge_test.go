@@ -366,9 +366,6 @@ func TestLogRepeatsNothing(t *testing.T) {
 		if !strings.Contains(out.String(), "level=WARN") || !strings.Contains(out.String(), "peer=1-2") {
 			t.Errorf("it says %s", &out)
 		}
-		if !virtualTime {
-			return
-		}
 		time.Sleep(quietFor)
 		l.Error("failed to contact")
 		if !strings.Contains(out.String(), "unsaid=99") {

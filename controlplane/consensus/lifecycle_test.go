@@ -14,14 +14,6 @@ func encode(k, v string) []byte {
 	return b
 }
 
-// skipInRealTime skips slow tests that add no coverage under the race detector.
-func skipInRealTime(t *testing.T) {
-	t.Helper()
-	if !virtualTime {
-		t.Skip("takes too long in real time; it runs without the race detector")
-	}
-}
-
 // single starts a cluster of one.
 func single(t *testing.T, tune func(*Config)) (*cluster, *node) {
 	t.Helper()
@@ -60,7 +52,7 @@ func TestConfigIsChecked(t *testing.T) {
 }
 
 func TestSecondProcessIsRefused(t *testing.T) {
-	skipInRealTime(t)
+	skipUnderRace(t)
 	inTime(t, func(t *testing.T) {
 		c, n := single(t, nil)
 		_, err := Open(c.config(&node{id: n.id, address: "192.0.2.9:7789", dir: n.dir}, &registers{}))
@@ -113,7 +105,7 @@ func TestStopHandsLeadershipOver(t *testing.T) {
 		}
 		begin := time.Now()
 		c.await("other leader", func() bool { l := c.leader(); return l != nil && l != old })
-		if took := time.Since(begin); virtualTime && took >= tempo.Heartbeat/2 {
+		if took := time.Since(begin); took >= tempo.Heartbeat/2 {
 			t.Errorf("the others had to miss the leader first: that took %v", took)
 		}
 		if _, _, err := r.Propose(c.ctx(), encode("k", "v")); !errors.Is(err, ErrStopped) {
@@ -185,7 +177,7 @@ func TestProposalWithoutQuorumIsUnknown(t *testing.T) {
 }
 
 func TestWatch(t *testing.T) {
-	skipInRealTime(t)
+	skipUnderRace(t)
 	inTime(t, func(t *testing.T) {
 		c := newCluster(t, 3, nil)
 		c.start()

@@ -15,6 +15,8 @@ import (
 	"time"
 
 	"github.com/anishathalye/porcupine"
+
+	"github.com/overlayd/overlayd/controlplane/internal/virtualtest"
 )
 
 // swap is an operation on a register: a write that returns what was there before, or a read if it writes nothing.
@@ -140,8 +142,7 @@ func (l *clients) operate(n *node, id int, in swap) {
 func (l *clients) check(t *testing.T) {
 	t.Helper()
 	enough := 50
-	if !virtualTime {
-		// A busy machine may have left the shorter test nearly none.
+	if virtualtest.Race { // the test is shorter
 		enough = 10
 		l.c.await("operations enough", func() bool {
 			l.mu.Lock()
@@ -180,9 +181,12 @@ func kills(t *testing.T, normal int) int {
 	return n
 }
 
+// The race detector gets a shorter history.
+//
+//test:plain
 func TestLinearizableUnderLeaderKills(t *testing.T) {
 	count := kills(t, 30)
-	if !virtualTime && os.Getenv("OVERLAYD_SOAK") == "" {
+	if virtualtest.Race && os.Getenv("OVERLAYD_SOAK") == "" {
 		count = 3
 	}
 	inTime(t, func(t *testing.T) {
@@ -208,9 +212,12 @@ func TestLinearizableUnderLeaderKills(t *testing.T) {
 	})
 }
 
+// The race detector gets a shorter history.
+//
+//test:plain
 func TestLinearizableUnderPartitions(t *testing.T) {
 	rounds := 12
-	if !virtualTime {
+	if virtualtest.Race {
 		rounds = 3
 	}
 	inTime(t, func(t *testing.T) {
@@ -256,9 +263,12 @@ func TestLinearizableUnderPartitions(t *testing.T) {
 	})
 }
 
+// The race detector gets a shorter history.
+//
+//test:plain
 func TestLinearizableUnderRestartOfAll(t *testing.T) {
 	rounds := 6
-	if !virtualTime {
+	if virtualtest.Race {
 		rounds = 2
 	}
 	inTime(t, func(t *testing.T) {
@@ -372,7 +382,7 @@ func TestReadNeedsVoters(t *testing.T) {
 }
 
 func TestReadByNewLeaderSeesWhatTheOldOneCommitted(t *testing.T) {
-	skipInRealTime(t)
+	skipUnderRace(t)
 	inTime(t, func(t *testing.T) {
 		c := newCluster(t, 3, nil)
 		c.start()

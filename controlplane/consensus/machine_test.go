@@ -22,9 +22,7 @@ func TestHalt(t *testing.T) {
 			if !strings.Contains(failure.Error(), "apply entry") {
 				t.Errorf("reported: %v", failure)
 			}
-			if virtualTime {
-				time.Sleep(time.Minute)
-			}
+			time.Sleep(time.Minute)
 			if n.raft.State() != Stopped || n.fsm.get("k") != "v" {
 				t.Errorf("state %v", n.raft.State())
 			}

@@ -11,7 +11,7 @@ import (
 )
 
 func TestRecoverKeepsWhatCanBeRead(t *testing.T) {
-	skipInRealTime(t)
+	skipUnderRace(t)
 	inTime(t, func(t *testing.T) {
 		c, n, acked := written(t, 60, Retention{})
 		c.kill(n)
@@ -56,7 +56,7 @@ func TestRecoverKeepsWhatCanBeRead(t *testing.T) {
 }
 
 func TestRecoverLostQuorum(t *testing.T) {
-	skipInRealTime(t)
+	skipUnderRace(t)
 	inTime(t, func(t *testing.T) {
 		c := newCluster(t, 3, func(cfg *Config) {
 			cfg.Retention = Retention{Threshold: 20, Trailing: 5, Interval: 100 * time.Millisecond}

@@ -8,7 +8,7 @@ import (
 )
 
 func TestAutopilot(t *testing.T) {
-	skipInRealTime(t)
+	skipUnderRace(t)
 	inTime(t, func(t *testing.T) {
 		var wanted atomic.Bool
 		c := newCluster(t, 3, func(cfg *Config) {
@@ -87,7 +87,7 @@ func TestAutopilot(t *testing.T) {
 }
 
 func TestCanLose(t *testing.T) {
-	skipInRealTime(t)
+	skipUnderRace(t)
 	inTime(t, func(t *testing.T) {
 		c, n := single(t, nil)
 		if err := n.raft.CanLose(n.id); err == nil || !strings.Contains(err.Error(), "only manager") {
@@ -127,7 +127,7 @@ func TestCanLose(t *testing.T) {
 
 // A wrongly demoted server is promoted again, even after a long idle period.
 func TestDemotedByMistake(t *testing.T) {
-	skipInRealTime(t)
+	skipUnderRace(t)
 	inTime(t, func(t *testing.T) {
 		c := newCluster(t, 3, nil)
 		c.start()

@@ -1,22 +1,26 @@
-//go:build !race
-
 package consensus
 
 import (
 	"testing"
-	"testing/synctest"
 	"time"
+
+	"github.com/overlayd/overlayd/controlplane/internal/virtualtest"
 )
-
-// Clusters are tested in virtual time. Before Go 1.27, testing/synctest does not work with the race detector, so
-// shorter versions of the tests then run in real time.
-
-const virtualTime = true
 
 // tempo is the Raft timing for tests. In virtual time a slow machine cannot miss it.
 var tempo = Timing{Heartbeat: 200 * time.Millisecond, Election: 200 * time.Millisecond}
 
+// inTime runs the test of a cluster in virtual time.
 func inTime(t *testing.T, f func(t *testing.T)) {
 	t.Helper()
-	synctest.Test(t, f)
+	virtualtest.Run(t, f)
+}
+
+// skipUnderRace leaves a test that simulates a long time to the build without the race detector, which is several times
+// faster.
+func skipUnderRace(t *testing.T) {
+	t.Helper()
+	if virtualtest.Race {
+		t.Skip("takes too long under the race detector; it runs without it")
+	}
 }
