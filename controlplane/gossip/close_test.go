@@ -2,9 +2,12 @@ package gossip_test
 
 import (
 	"net/netip"
+	"strings"
 	"sync"
 	"testing"
 	"time"
+
+	"github.com/hashicorp/memberlist"
 
 	"github.com/overlayd/overlayd/controlplane/gossip"
 )
@@ -68,4 +71,38 @@ func TestCloseWaitsForCallbacks(t *testing.T) {
 			}
 		})
 	}
+}
+
+// Closing an idle node does not release its delayed probe. That probe would fail and make a live member suspect.
+func TestCloseWhileItRests(t *testing.T) {
+	virtual(t, func(t *testing.T) {
+		const probe = time.Second // the default
+		var log logBuffer
+		time.Sleep(probe / 2) // so that memberlist's ticks fall between the aligned probes
+		c := newCluster(t, 3, func(i int, cfg *gossip.Config) {
+			if i == 0 {
+				cfg.Log, cfg.Transport = log.logger(), slowToClose{cfg.Transport}
+			}
+		})
+		c.join()
+		within(t, 20*time.Second, "all know each other", func() bool { return full(c.nodes) })
+		time.Sleep(12 * probe) // it is idle after 9 intervals
+		// Wait until memberlist's next tick is pending, but the next probe has not started.
+		time.Sleep(time.Until(time.Now().Truncate(probe).Add(probe + 9*probe/10)))
+		closing := c.nodes[0]
+		before, sent := log.String(), closing.Stats().PacketsSent
+		closing.stop()
+		time.Sleep(2 * probe)
+		if n := closing.Stats().PacketsSent - sent; n != 0 || log.String() != before {
+			t.Errorf("%d packets were sent, and it said\n%s", n, strings.TrimPrefix(log.String(), before))
+		}
+	})
+}
+
+// slowToClose is a transport that takes a moment to shut down, as sockets do.
+type slowToClose struct{ memberlist.Transport }
+
+func (s slowToClose) Shutdown() error {
+	time.Sleep(time.Millisecond)
+	return s.Transport.Shutdown()
 }

@@ -13,6 +13,7 @@ import (
 
 	"github.com/overlayd/overlayd/controlplane/gossip"
 	"github.com/overlayd/overlayd/controlplane/gossip/gossiptest"
+	"github.com/overlayd/overlayd/controlplane/internal/virtualtest"
 )
 
 const (
@@ -26,6 +27,19 @@ func idOf(i int) string { return fmt.Sprintf("%016x", i+1) }
 
 func addrOf(i int) netip.AddrPort {
 	return netip.AddrPortFrom(netip.AddrFrom4([4]byte{192, 0, 2, byte(i + 1)}), 7790)
+}
+
+// leftover is how long goroutines of memberlist may outlive Close, see doc.go. synctest stops the time when f
+// has ended, and fails on goroutines that are still there.
+const leftover = 4*time.Second + 100*time.Millisecond
+
+// virtual runs f in virtual time.
+func virtual(t *testing.T, f func(t *testing.T)) {
+	t.Helper()
+	virtualtest.Run(t, func(t *testing.T) {
+		t.Cleanup(func() { time.Sleep(leftover) }) // runs after all that f registers
+		f(t)
+	})
 }
 
 // cluster is several nodes on a network in memory.

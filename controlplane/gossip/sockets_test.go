@@ -3,7 +3,9 @@ package gossip_test
 import (
 	"bytes"
 	"errors"
+	"fmt"
 	"log/slog"
+	"math/rand/v2"
 	"net"
 	"net/netip"
 	"strings"
@@ -39,15 +41,36 @@ func (l *logBuffer) logger() *slog.Logger {
 	return slog.New(slog.NewTextHandler(l, &slog.HandlerOptions{Level: slog.LevelDebug}))
 }
 
-// freePort returns an address that had no socket a moment ago.
+// freePort returns an address that is free for TCP and UDP. The port is below the range that the kernel gives to other
+// sockets, and an abstract socket holds it against other test processes until the test ends.
 func freePort(t *testing.T, ip string) netip.AddrPort {
 	t.Helper()
-	l, err := net.Listen("tcp", net.JoinHostPort(ip, "0"))
-	if err != nil {
-		t.Skipf("no sockets on %s: %v", ip, err)
+	for {
+		at := netip.AddrPortFrom(netip.MustParseAddr(ip), uint16(20000+rand.N(10000)))
+		lock, err := net.Listen("unix", fmt.Sprint("@overlayd-test-port-", at.Port()))
+		if err == nil {
+			t.Cleanup(func() { _ = lock.Close() })
+			err = checkFree(at)
+		}
+		if err == nil {
+			return at
+		}
+		if !errors.Is(err, syscall.EADDRINUSE) {
+			t.Skipf("no sockets on %s: %v", ip, err)
+		}
 	}
-	defer func() { _ = l.Close() }()
-	return l.Addr().(*net.TCPAddr).AddrPort()
+}
+
+func checkFree(at netip.AddrPort) error {
+	tcp, err := net.Listen("tcp", at.String())
+	if err != nil {
+		return err
+	}
+	udp, err := net.ListenPacket("udp", at.String())
+	if err != nil {
+		return errors.Join(err, tcp.Close())
+	}
+	return errors.Join(tcp.Close(), udp.Close())
 }
 
 var fast = gossip.Timing{
@@ -129,48 +152,6 @@ func TestSockets(t *testing.T) {
 			}
 		})
 	}
-}
-
-// Closing an idle node does not release its delayed probe. That probe would fail and make a live member suspect.
-func TestCloseWhileItRests(t *testing.T) {
-	const probe = time.Second // the default
-	var logs [3]logBuffer
-	c := &cluster{t: t}
-	t.Cleanup(c.close)
-	for i := range logs {
-		addr := freePort(t, "127.0.0.1")
-		nd := &node{id: idOf(i), addr: addr, got: map[string]int{}, behind: map[string]gossip.Digest{}}
-		cfg := nd.config()
-		cfg.Bind = []netip.AddrPort{addr}
-		cfg.Log = logs[i].logger()
-		nd.open(t, cfg)
-		c.nodes = append(c.nodes, nd)
-	}
-	c.join()
-	within(t, 20*time.Second, "all know each other", func() bool { return full(c.nodes) })
-	time.Sleep(10 * probe) // it is idle after 9 intervals, so this is its first rest
-	for i, closing := range c.nodes {
-		log := &logs[i]
-		// Wait until memberlist's next tick is pending, but the next probe has not started.
-		within(t, 20*time.Second, "it is the time between two probes", func() bool {
-			now := time.Now()
-			into := now.Sub(now.Truncate(probe))
-			return into > 85*probe/100 && into < 95*probe/100
-		})
-		next := time.Now().Truncate(probe).Add(probe)
-		before, sent := log.String(), closing.Stats().PacketsSent
-		closing.stop()
-		if time.Now().After(next) {
-			time.Sleep(20 * probe) // the machine stalled and the probe was sent; try the next node
-			continue
-		}
-		time.Sleep(2 * probe)
-		if n := closing.Stats().PacketsSent - sent; n != 0 || log.String() != before {
-			t.Errorf("%d packets were sent, and it said\n%s", n, strings.TrimPrefix(log.String(), before))
-		}
-		return
-	}
-	t.Error("the machine stood still whenever one was closed")
 }
 
 func TestPortIsTaken(t *testing.T) {

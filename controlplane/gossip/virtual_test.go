@@ -1,6 +1,6 @@
 //go:build !race
 
-// Under the race detector testing/synctest crashes before Go 1.27. sockets_test.go runs the same code there.
+// These tests take too long under the race detector. sockets_test.go runs the same code there.
 
 package gossip_test
 
@@ -10,25 +10,11 @@ import (
 	"slices"
 	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/overlayd/overlayd/controlplane/gossip"
 	"github.com/overlayd/overlayd/controlplane/gossip/gossiptest"
 )
-
-// leftover is how long goroutines of memberlist may outlive Close, see doc.go. synctest stops the time when f
-// has ended, and fails on goroutines that are still there.
-const leftover = 4*time.Second + 100*time.Millisecond
-
-// virtual runs f in virtual time.
-func virtual(t *testing.T, f func(t *testing.T)) {
-	t.Helper()
-	synctest.Test(t, func(t *testing.T) {
-		t.Cleanup(func() { time.Sleep(leftover) }) // runs after all that f registers
-		f(t)
-	})
-}
 
 func TestConverge(t *testing.T) {
 	virtual(t, func(t *testing.T) {
