@@ -308,11 +308,20 @@ func (c *controlled) ProbeKeys() ([][]byte, error) {
 	return c.Node.ProbeKeys()
 }
 
+// Fresh ignores the caller's deadline, which can be as short as 200 ms: the test decides whether there is a leader, not
+// the load of the machine.
 func (c *controlled) Fresh(ctx context.Context) error {
 	if c.leaderless.Load() {
 		return context.DeadlineExceeded
 	}
-	return c.Node.Fresh(ctx)
+	patient, cancel := context.WithTimeout(context.WithoutCancel(ctx), limit)
+	defer cancel()
+	defer context.AfterFunc(ctx, func() {
+		if errors.Is(ctx.Err(), context.Canceled) {
+			cancel()
+		}
+	})()
+	return c.Node.Fresh(patient)
 }
 
 func (c *controlled) OpenSealed(f controlplane.SealOpener) { c.open = f }

@@ -50,6 +50,7 @@ func TestClaim(t *testing.T) {
 		return e
 	}
 	collect := func(e *statev1.Endpoint) {
+		time.Sleep(time.Until(e.LeaseEnd.AsTime()))
 		for cp.Tables().Endpoint(e.Id) != nil {
 			propose(&statev1.Command{Kind: &statev1.Command_CollectLeases{CollectLeases: &statev1.CollectLeases{}}})
 		}

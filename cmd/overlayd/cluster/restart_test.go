@@ -104,7 +104,7 @@ func TestAddressesWaitForASuccessor(t *testing.T) {
 	f.tidy(ctx)
 	soon, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
-	if !loop.Until(soon, time.Millisecond, func() bool { return cp.Tables().Endpoint(res.Endpoint.Id) == nil }) || time.Since(ended) < 2*time.Second {
+	if !loop.Until(soon, 10*time.Millisecond, func() bool { return cp.Tables().Endpoint(res.Endpoint.Id) == nil }) || time.Since(ended) < 2*time.Second {
 		t.Errorf("the endpoint is %v after %v", cp.Tables().Endpoint(res.Endpoint.Id), time.Since(ended))
 	}
 }

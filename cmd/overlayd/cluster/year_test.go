@@ -1,6 +1,6 @@
 //go:build !race
 
-// Under the race detector testing/synctest crashes before Go 1.27.
+// The simulation takes too long under the race detector, with which testing/synctest also needs GOMAXPROCS=1 in Go 1.26.
 
 package cluster
 
