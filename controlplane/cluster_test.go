@@ -14,11 +14,15 @@ import (
 	"testing"
 	"time"
 
+	"github.com/hashicorp/memberlist"
 	"go.uber.org/goleak"
 
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
 	"github.com/overlayd/overlayd/controlplane/consensus"
+	"github.com/overlayd/overlayd/controlplane/gossip/gossiptest"
 	"github.com/overlayd/overlayd/controlplane/internal/manager"
+	"github.com/overlayd/overlayd/controlplane/internal/virtualtest"
+	"github.com/overlayd/overlayd/controlplane/wire"
 )
 
 func TestMain(m *testing.M) {
@@ -34,14 +38,39 @@ const (
 	limit = 60 * time.Second
 )
 
+// alone is the Raft timing for a cluster with one manager, which has nobody to miss its heartbeats.
+var alone = consensus.Timing{Heartbeat: 200 * time.Millisecond, Election: 200 * time.Millisecond}
+
 // site is a dedicated loopback subnet with one address per host.
 type site struct {
-	t    *testing.T
-	base [4]byte
-	next byte
+	t      *testing.T
+	base   [4]byte
+	next   byte
+	timing consensus.Timing // zero = the defaults
+
+	// The networks in memory; nil = real sockets.
+	streams *virtualtest.Network
+	control *wire.Network // uses streams
+	gossip  *gossiptest.Network
 }
 
-// newSite reserves a loopback subnet. An abstract socket holds it against other test processes until the test ends.
+// virtual runs f on a site in memory and in virtual time. No timeout can be missed there, however busy the machine is,
+// and waiting costs nothing. The nodes are real from TLS down to the disk.
+func virtual(t *testing.T, f func(t *testing.T, s *site)) {
+	t.Helper()
+	virtualtest.Run(t, func(t *testing.T) {
+		// The clock stops when the test ends, so first let the timeouts of calls and probes under way expire.
+		t.Cleanup(func() { time.Sleep(limit) })
+		streams := &virtualtest.Network{Reachable: netip.MustParsePrefix("127.0.0.0/8")}
+		f(t, &site{
+			t: t, base: [4]byte{127, 1, 0, 0}, streams: streams,
+			control: &wire.Network{Listen: streams.Listen, Dial: streams.Dial}, gossip: gossiptest.NewNetwork(1),
+		})
+	})
+}
+
+// newSite reserves a loopback subnet for a test with real sockets. An abstract socket holds it against other test
+// processes until the test ends.
 func newSite(t *testing.T) *site {
 	t.Parallel()
 	for {
@@ -54,7 +83,7 @@ func newSite(t *testing.T) *site {
 			t.Fatal(err)
 		}
 		t.Cleanup(func() { lock.Close() })
-		return &site{t: t, base: [4]byte{127, byte(1 + n/250), byte(n % 250), 0}}
+		return &site{t: t, base: [4]byte{127, byte(1 + n/250), byte(n % 250), 0}, timing: alone}
 	}
 }
 
@@ -62,6 +91,7 @@ func newSite(t *testing.T) *site {
 type host struct {
 	*Node
 	t    *testing.T
+	site *site
 	dir  string
 	addr netip.Addr
 	halt func()
@@ -77,7 +107,7 @@ func (s *site) host() *host { return s.hostOf(0) }
 func (s *site) hostOf(rules uint32) *host {
 	s.next++
 	s.base[3] = s.next
-	h := &host{t: s.t, dir: filepath.Join(s.t.TempDir(), "data"), addr: netip.AddrFrom4(s.base), rules: rules}
+	h := &host{t: s.t, site: s, dir: filepath.Join(s.t.TempDir(), "data"), addr: netip.AddrFrom4(s.base), rules: rules}
 	h.open()
 	h.run()
 	return h
@@ -90,10 +120,15 @@ func (h *host) open() {
 	if h.log != nil {
 		log = slog.NewTextHandler(h.log, &slog.HandlerOptions{Level: slog.LevelDebug})
 	}
+	var simulation *Simulation
+	if s, addr := h.site, h.addr; s.control != nil {
+		simulation = &Simulation{Control: *s.control, Gossip: func(advertised netip.AddrPort) (memberlist.Transport, error) {
+			return s.gossip.Transport(netip.AddrPortFrom(addr, advertised.Port()))
+		}}
+	}
 	n, err := New(Config{
-		Dir: h.dir, Listen: h.addr, Log: slog.New(log),
-		Timing: consensus.Timing{Heartbeat: 500 * time.Millisecond, Election: 500 * time.Millisecond},
-		rules:  h.rules, rest: 100 * time.Millisecond,
+		Dir: h.dir, Listen: h.addr, Log: slog.New(log), Simulation: simulation,
+		Timing: h.site.timing, rules: h.rules, rest: 2 * time.Second,
 	})
 	if err != nil {
 		h.t.Fatal(err)
@@ -164,7 +199,7 @@ func (h *host) propose(c *statev1.Command) *statev1.Result {
 func (h *host) until(what string, f func() error) {
 	h.t.Helper()
 	end := time.Now().Add(limit)
-	for {
+	for pause := 5 * time.Millisecond; ; pause = min(2*pause, 100*time.Millisecond) {
 		err := f()
 		if err == nil {
 			return
@@ -172,7 +207,7 @@ func (h *host) until(what string, f func() error) {
 		if time.Now().After(end) {
 			h.t.Fatalf("%s: %v", what, err)
 		}
-		time.Sleep(5 * time.Millisecond)
+		time.Sleep(pause)
 	}
 }
 

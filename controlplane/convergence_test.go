@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
+	"github.com/overlayd/overlayd/controlplane/consensus"
 )
 
 // move is one move of an endpoint to another node.
@@ -88,6 +89,7 @@ func TestConvergence(t *testing.T) {
 		endpoints, moves = 1000, 1200
 	}
 	s := newSite(t)
+	s.timing = consensus.Timing{} // a busy machine would miss shorter timeouts
 	h := s.host()
 	tokens := h.init("n0")
 	hosts := []*host{h}

@@ -2,6 +2,7 @@ package controlplane
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"io"
 	"net"
@@ -17,7 +18,7 @@ import (
 // detour is a proxy for a host's control port that can block Raft.
 type detour struct {
 	ln   net.Listener
-	to   string
+	to   *host
 	work sync.WaitGroup
 
 	mu     sync.Mutex
@@ -29,11 +30,11 @@ type detour struct {
 
 func newDetour(t *testing.T, at netip.Addr, h *host) *detour {
 	t.Helper()
-	ln, err := net.Listen("tcp", netip.AddrPortFrom(at, DefaultControlPort).String())
+	ln, err := h.site.control.Listen(netip.AddrPortFrom(at, DefaultControlPort))
 	if err != nil {
 		t.Fatal(err)
 	}
-	d := &detour{ln: ln, to: h.control()}
+	d := &detour{ln: ln, to: h}
 	d.work.Go(func() {
 		for {
 			c, err := ln.Accept()
@@ -64,7 +65,7 @@ func (d *detour) pass(c net.Conn) {
 	if err != nil {
 		return
 	}
-	on, err := net.Dial("tcp", d.to)
+	on, err := d.to.site.control.Dial(context.Background(), d.to.control())
 	if err != nil {
 		return
 	}
@@ -103,69 +104,70 @@ func (d *detour) cutRaft() {
 // A manager that is demoted while Raft cannot reach it detects the demotion and continues as a worker. When it leaves,
 // it does not wait for the Raft message.
 func TestDismissedUnheard(t *testing.T) {
-	s := newSite(t)
-	a, b := s.host(), s.host()
-	tokens := a.init("a")
-	b.join("b", tokens.Manager, a)
-	a.voters(a, b)
-	// Three more hosts are reached through proxies.
-	var hosts [3]*host
-	var to [3]*detour
-	for i := range hosts {
-		h := s.host()
-		s.next++
-		s.base[3] = s.next
-		at := netip.AddrFrom4(s.base)
-		hosts[i], to[i] = h, newDetour(t, at, h)
-		if _, err := h.Join(h.ctx(), tokens.Manager, []string{a.control()}, Options{Name: string('c' + rune(i)), Addresses: []netip.Addr{at}}); err != nil {
+	virtual(t, func(t *testing.T, s *site) {
+		a, b := s.host(), s.host()
+		tokens := a.init("a")
+		b.join("b", tokens.Manager, a)
+		a.voters(a, b)
+		// Three more hosts are reached through proxies.
+		var hosts [3]*host
+		var to [3]*detour
+		for i := range hosts {
+			h := s.host()
+			s.next++
+			s.base[3] = s.next
+			at := netip.AddrFrom4(s.base)
+			hosts[i], to[i] = h, newDetour(t, at, h)
+			if _, err := h.Join(h.ctx(), tokens.Manager, []string{a.control()}, Options{Name: string('c' + rune(i)), Addresses: []netip.Addr{at}}); err != nil {
+				t.Fatal(err)
+			}
+		}
+		a.voters(append(hosts[:], a, b)...)
+		one := a.propose(network("one", 1)).Network
+		demote := func(i int) *host {
+			to[i].cutRaft()
+			a.propose(update(&statev1.UpdateNode{Id: hosts[i].id(), Role: worker}))
+			return hosts[i]
+		}
+
+		began := time.Now()
+		c := demote(0)
+		c.until("the Raft server to stop", func() error {
+			if c.raft() != nil {
+				c.member.Load().sync.Request() // otherwise it learns by gossip, which bypasses the proxy, or much later
+				return errors.New("it is not")
+			}
+			return nil
+		})
+		if took := time.Since(began); took >= dismissTime {
+			t.Errorf("the former manager found out after %v that the others go on without it", took)
+		}
+
+		d := demote(1)
+		if _, err := d.Propose(d.ctx(), endpoint(one.Id, d.id(), "web")); err != nil {
+			t.Errorf("an endpoint on the former manager: %v", err)
+		}
+		if err := d.Fresh(d.ctx()); err != nil {
+			t.Errorf("what is new on the former manager: %v", err)
+		}
+		d.until("the Raft server to stop", func() error {
+			if m := d.member.Load(); m.manager.Server() != nil || m.creds.Load().Role() != worker {
+				return errors.New("it is not")
+			}
+			return nil
+		})
+		if _, err := d.Tokens(d.ctx()); !isKind(err, statev1.Error_KIND_REFUSED) {
+			t.Errorf("the tokens on the former manager: %v", err)
+		}
+
+		to[2].cutRaft()
+		began = time.Now()
+		if err := hosts[2].Leave(hosts[2].ctx(), false); err != nil {
 			t.Fatal(err)
 		}
-	}
-	a.voters(append(hosts[:], a, b)...)
-	one := a.propose(network("one", 1)).Network
-	demote := func(i int) *host {
-		to[i].cutRaft()
-		a.propose(update(&statev1.UpdateNode{Id: hosts[i].id(), Role: worker}))
-		return hosts[i]
-	}
-
-	began := time.Now()
-	c := demote(0)
-	c.until("the Raft server to stop", func() error {
-		if c.raft() != nil {
-			c.member.Load().sync.Request() // otherwise it learns by gossip, which bypasses the proxy, or much later
-			return errors.New("it is not")
+		if took := time.Since(began); took >= dismissTime {
+			t.Errorf("it left after %v, when it had waited long enough to hear of its removal", took)
 		}
-		return nil
+		a.voters(a, b)
 	})
-	if took := time.Since(began); took >= dismissTime {
-		t.Errorf("the former manager found out after %v that the others go on without it", took)
-	}
-
-	d := demote(1)
-	if _, err := d.Propose(d.ctx(), endpoint(one.Id, d.id(), "web")); err != nil {
-		t.Errorf("an endpoint on the former manager: %v", err)
-	}
-	if err := d.Fresh(d.ctx()); err != nil {
-		t.Errorf("what is new on the former manager: %v", err)
-	}
-	d.until("the Raft server to stop", func() error {
-		if m := d.member.Load(); m.manager.Server() != nil || m.creds.Load().Role() != worker {
-			return errors.New("it is not")
-		}
-		return nil
-	})
-	if _, err := d.Tokens(d.ctx()); !isKind(err, statev1.Error_KIND_REFUSED) {
-		t.Errorf("the tokens on the former manager: %v", err)
-	}
-
-	to[2].cutRaft()
-	began = time.Now()
-	if err := hosts[2].Leave(hosts[2].ctx(), false); err != nil {
-		t.Fatal(err)
-	}
-	if took := time.Since(began); took >= dismissTime {
-		t.Errorf("it left after %v, when it had waited long enough to hear of its removal", took)
-	}
-	a.voters(a, b)
 }

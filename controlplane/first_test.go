@@ -1,12 +1,14 @@
 package controlplane
 
 import (
+	"archive/tar"
 	"bytes"
+	"compress/gzip"
 	"fmt"
 	"io"
+	"net"
 	"net/netip"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -27,15 +29,53 @@ const first = "testdata/first"
 // unpack creates a host from a data directory of the first release. It keeps its address, which no other test uses.
 func unpack(t *testing.T, name string, last byte) *host {
 	t.Helper()
-	h := &host{t: t, dir: filepath.Join(t.TempDir(), "data"), addr: netip.AddrFrom4([4]byte{127, 251, 251, last})}
+	h := &host{t: t, site: &site{timing: alone}, dir: filepath.Join(t.TempDir(), "data"), addr: netip.AddrFrom4([4]byte{127, 251, 251, last})}
 	if err := os.Mkdir(h.dir, 0o700); err != nil {
 		t.Fatal(err)
 	}
-	if out, err := exec.Command("tar", "-C", h.dir, "-xpzf", filepath.Join(first, name+".tar.gz")).CombinedOutput(); err != nil {
-		t.Fatalf("%v: %s", err, out)
+	if err := extract(h.dir, filepath.Join(first, name+".tar.gz")); err != nil {
+		t.Fatal(err)
 	}
+	h.until("another run of this test to release the address", func() error {
+		lock, err := net.Listen("unix", fmt.Sprint("@overlayd-test-host-", h.addr))
+		if err == nil {
+			t.Cleanup(func() { lock.Close() })
+		}
+		return err
+	})
 	h.open()
 	return h
+}
+
+// extract unpacks the files and directories of a compressed archive, with their modes.
+func extract(dir, archive string) error {
+	f, err := os.Open(archive)
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	plain, err := gzip.NewReader(f)
+	if err != nil {
+		return err
+	}
+	for r := tar.NewReader(plain); ; {
+		h, err := r.Next()
+		if err == io.EOF {
+			return nil
+		}
+		if err != nil {
+			return err
+		}
+		var b []byte
+		if path, mode := filepath.Join(dir, h.Name), h.FileInfo().Mode(); mode.IsDir() {
+			err = os.MkdirAll(path, mode.Perm())
+		} else if b, err = io.ReadAll(r); err == nil {
+			err = os.WriteFile(path, b, mode.Perm())
+		}
+		if err != nil {
+			return err
+		}
+	}
 }
 
 // content returns the host's state as text, for comparison.

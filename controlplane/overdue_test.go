@@ -13,7 +13,6 @@ import (
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
 	"github.com/overlayd/overlayd/controlplane/identity"
 	"github.com/overlayd/overlayd/controlplane/internal/peer"
-	"github.com/overlayd/overlayd/controlplane/wire"
 )
 
 // overdue gives a stopped host a certificate that becomes valid in two months, as if the manager's clock were ahead.
@@ -60,84 +59,86 @@ func (h *host) renewed() {
 func TestOverdueCertificates(t *testing.T) {
 	for name, managers := range map[string]int{"one manager": 1, "three managers": 3} {
 		t.Run(name, func(t *testing.T) {
-			s := newSite(t)
-			a := s.host()
-			tokens := a.init("a")
-			all := []*host{a}
-			for i := range 3 {
-				h, token := s.host(), tokens.Worker
-				if len(all) < managers {
-					token = tokens.Manager
+			virtual(t, func(t *testing.T, s *site) {
+				a := s.host()
+				tokens := a.init("a")
+				all := []*host{a}
+				for i := range 3 {
+					h, token := s.host(), tokens.Worker
+					if len(all) < managers {
+						token = tokens.Manager
+					}
+					if len(all) <= managers {
+						h.join(string(rune('b'+i)), token, a)
+						all = append(all, h)
+					}
 				}
-				if len(all) <= managers {
-					h.join(string(rune('b'+i)), token, a)
-					all = append(all, h)
+				a.voters(all[:managers]...)
+				secrets := a.raft().Store.Secrets()
+				for _, h := range all {
+					h.until("the copy of the state", func() error { return h.Fresh(h.ctx()) })
 				}
-			}
-			a.voters(all[:managers]...)
-			secrets := a.raft().Store.Secrets()
-			for _, h := range all {
-				h.until("the copy of the state", func() error { return h.Fresh(h.ctx()) })
-			}
-			for _, h := range all {
-				h.halt()
-			}
-			for _, h := range all {
-				h.overdue(secrets)
-				h.open()
-				if len(h.Problems()) == 0 {
-					t.Error("nobody is told of an overdue certificate")
+				for _, h := range all {
+					h.halt()
 				}
-				h.run()
-			}
-			for _, h := range all {
-				h.renewed()
-			}
-			index := a.propose(network("blue", 1)).Index
-			for _, h := range all {
-				if err := h.follow().until(h.ctx(), index); err != nil {
-					t.Error(err)
+				for _, h := range all {
+					h.overdue(secrets)
+					h.open()
+					if len(h.Problems()) == 0 {
+						t.Error("nobody is told of an overdue certificate")
+					}
+					h.run()
 				}
-			}
+				for _, h := range all {
+					h.renewed()
+				}
+				index := a.propose(network("blue", 1)).Index
+				for _, h := range all {
+					if err := h.follow().until(h.ctx(), index); err != nil {
+						t.Error(err)
+					}
+				}
+			})
 		})
 	}
 }
 
 // An overdue certificate permits only its renewal, and nothing after its node is removed.
 func TestOverdueIsNoMembership(t *testing.T) {
-	s := newSite(t)
-	a, b := s.host(), s.host()
-	tokens := a.init("a")
-	b.join("b", tokens.Worker, a)
-	id := b.id()
-	b.halt()
-	creds := b.overdue(a.raft().Store.Secrets())
-	csr, err := creds.CSR()
-	if err != nil {
-		t.Fatal(err)
-	}
-	caller := identity.NewCurrent(creds)
-	ask := func(f peer.Func) error {
-		return peer.Dialed(a.control(), 0, func(ctx context.Context) (*tls.Conn, error) {
-			return wire.Dial(ctx, a.control(), caller.ClientTLS(identity.Expect{}), peer.ProtocolAPI)
-		})(a.ctx(), f)
-	}
-	keys := func(ctx context.Context, p peer.Conn) error {
-		_, err := p.GetKeys(ctx, &peerv1.GetKeysRequest{})
-		return err
-	}
-	renew := func(ctx context.Context, p peer.Conn) error {
-		_, err := p.Renew(ctx, &peerv1.RenewRequest{CertificateRequest: csr})
-		return err
-	}
-	if err := ask(keys); connect.CodeOf(err) != connect.CodePermissionDenied {
-		t.Errorf("the keys of the gossip: %v", err)
-	}
-	if err := ask(renew); err != nil {
-		t.Errorf("a new certificate: %v", err)
-	}
-	a.propose(remove(id, true))
-	if err := ask(renew); err == nil {
-		t.Error("a node that was removed gets a certificate")
-	}
+	virtual(t, func(t *testing.T, s *site) {
+		a, b := s.host(), s.host()
+		tokens := a.init("a")
+		b.join("b", tokens.Worker, a)
+		id := b.id()
+		b.halt()
+		creds := b.overdue(a.raft().Store.Secrets())
+		csr, err := creds.CSR()
+		if err != nil {
+			t.Fatal(err)
+		}
+		caller := identity.NewCurrent(creds)
+		ask := func(f peer.Func) error {
+			return peer.Dialed(a.control(), 0, func(ctx context.Context) (*tls.Conn, error) {
+				return s.control.Connect(ctx, a.control(), caller.ClientTLS(identity.Expect{}), peer.ProtocolAPI)
+			})(a.ctx(), f)
+		}
+		keys := func(ctx context.Context, p peer.Conn) error {
+			_, err := p.GetKeys(ctx, &peerv1.GetKeysRequest{})
+			return err
+		}
+		renew := func(ctx context.Context, p peer.Conn) error {
+			_, err := p.Renew(ctx, &peerv1.RenewRequest{CertificateRequest: csr})
+			return err
+		}
+		if err := ask(keys); connect.CodeOf(err) != connect.CodePermissionDenied {
+			t.Errorf("the keys of the gossip: %v", err)
+		}
+		if err := ask(renew); err != nil {
+			t.Errorf("a new certificate: %v", err)
+		}
+		a.propose(remove(id, true))
+		if err := ask(renew); err == nil {
+			t.Error("a node that was removed gets a certificate")
+		}
+	})
 }

@@ -21,43 +21,44 @@ func (h *host) networks() []string {
 // A manager returns after the others lost its changes in a disk rollback and continued. It adopts their state,
 // including in its replica.
 func TestCopyAheadOfTheManagers(t *testing.T) {
-	s := newSite(t)
-	a, b, c := s.host(), s.host(), s.host()
-	tokens := a.init("a")
-	b.join("b", tokens.Manager, a)
-	c.join("c", tokens.Manager, a)
-	a.voters(a, b, c)
-	b.until("the copy of the state", func() error { return b.Fresh(b.ctx()) })
-	b.halt()
-	old := filepath.Join(t.TempDir(), "old")
-	copyDisk(t, old, b.dir)
-	b.open()
-	b.run()
-	b.until("the copy of the state", func() error { return b.Fresh(b.ctx()) })
-	c.halt()
-	var last *statev1.Result
-	for i := range 5 {
-		last = a.propose(network(fmt.Sprintf("lost%d", i), byte(i)))
-	}
-	if err := a.follow().until(a.ctx(), last.Index); err != nil {
-		t.Fatal(err)
-	}
-	a.halt()
-	b.halt()
-	b.dir = old
-	for _, h := range []*host{b, c} {
-		h.open()
-		h.run()
-	}
-	b.propose(network("other", 80))
-	a.open()
-	a.run()
-	for _, h := range []*host{a, b, c} {
-		h.until("the networks that were agreed on", func() error {
-			if got := h.networks(); !slices.Equal(got, []string{"other"}) {
-				return fmt.Errorf("%s has %v", h.addr, got)
-			}
-			return nil
-		})
-	}
+	virtual(t, func(t *testing.T, s *site) {
+		a, b, c := s.host(), s.host(), s.host()
+		tokens := a.init("a")
+		b.join("b", tokens.Manager, a)
+		c.join("c", tokens.Manager, a)
+		a.voters(a, b, c)
+		b.until("the copy of the state", func() error { return b.Fresh(b.ctx()) })
+		b.halt()
+		old := filepath.Join(t.TempDir(), "old")
+		copyDisk(t, old, b.dir)
+		b.open()
+		b.run()
+		b.until("the copy of the state", func() error { return b.Fresh(b.ctx()) })
+		c.halt()
+		var last *statev1.Result
+		for i := range 5 {
+			last = a.propose(network(fmt.Sprintf("lost%d", i), byte(i)))
+		}
+		if err := a.follow().until(a.ctx(), last.Index); err != nil {
+			t.Fatal(err)
+		}
+		a.halt()
+		b.halt()
+		b.dir = old
+		for _, h := range []*host{b, c} {
+			h.open()
+			h.run()
+		}
+		b.propose(network("other", 80))
+		a.open()
+		a.run()
+		for _, h := range []*host{a, b, c} {
+			h.until("the networks that were agreed on", func() error {
+				if got := h.networks(); !slices.Equal(got, []string{"other"}) {
+					return fmt.Errorf("%s has %v", h.addr, got)
+				}
+				return nil
+			})
+		}
+	})
 }

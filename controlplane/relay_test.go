@@ -27,59 +27,60 @@ func (h *host) signedBy(signer string, b *statev1.Batch) []byte {
 }
 
 func TestRelay(t *testing.T) {
-	s := newSite(t)
-	a, b, c := s.host(), s.host(), s.host()
-	token := a.init("a").Worker
-	b.join("b", token, a)
-	c.join("c", token, a)
-	created := a.propose(network("blue", 1)).Network
-	for _, h := range []*host{b, c} {
-		h.until("the network", func() error {
-			if h.Tables().NetworkByName("blue") == nil {
-				return errors.New("it is not there")
-			}
-			return nil
-		})
-	}
-	m, via := c.member.Load(), c.Tables().Node(b.id())
-	index := c.Tables().Index()
+	virtual(t, func(t *testing.T, s *site) {
+		a, b, c := s.host(), s.host(), s.host()
+		token := a.init("a").Worker
+		b.join("b", token, a)
+		c.join("c", token, a)
+		created := a.propose(network("blue", 1)).Network
+		for _, h := range []*host{b, c} {
+			h.until("the network", func() error {
+				if h.Tables().NetworkByName("blue") == nil {
+					return errors.New("it is not there")
+				}
+				return nil
+			})
+		}
+		m, via := c.member.Load(), c.Tables().Node(b.id())
+		index := c.Tables().Index()
 
-	// A batch that the replica already fetched from a manager is still forwarded, once.
-	if err := m.sync.Fetch(c.ctx(), m.peers.Relayed(via, limit), true); err != nil {
-		t.Fatalf("a snapshot through another worker: %v", err)
-	}
-	old := a.signedBy(a.id(), &statev1.Batch{ClusterId: m.self.ClusterID, Previous: 0, Index: 1, Deltas: []*statev1.Delta{{Index: 1, Rules: 2}}})
-	if first, second := m.sync.Deliver(old), m.sync.Deliver(old); !first || second {
-		t.Errorf("a known batch is passed on: %v, and again: %v", first, second)
-	}
+		// A batch that the replica already fetched from a manager is still forwarded, once.
+		if err := m.sync.Fetch(c.ctx(), m.peers.Relayed(via, limit), true); err != nil {
+			t.Fatalf("a snapshot through another worker: %v", err)
+		}
+		old := a.signedBy(a.id(), &statev1.Batch{ClusterId: m.self.ClusterID, Previous: 0, Index: 1, Deltas: []*statev1.Delta{{Index: 1, Rules: 2}}})
+		if first, second := m.sync.Deliver(old), m.sync.Deliver(old); !first || second {
+			t.Errorf("a known batch is passed on: %v, and again: %v", first, second)
+		}
 
-	// Gossip keys come through the relay.
-	if err := m.creds.fetching.Acquire(c.ctx(), 1); err != nil {
-		t.Fatal(err)
-	}
-	stale := manager.NewGossipKey()
-	err := errors.Join(m.creds.useKeys([][]byte{stale}, nil), m.creds.fetchRelayedKeys(c.ctx()))
-	if err != nil || slices.Equal(m.file.get().GossipKeys[0], stale) {
-		t.Errorf("the gossip keys were not replaced: %v", err)
-	}
-	m.creds.fetching.Release(1)
-
-	// A journal counts only with a manager's signature.
-	a.halt()
-	err = m.peers.Relayed(via, limit)(c.ctx(), func(context.Context, peer.Conn) error { return nil })
-	if err == nil || !strings.Contains(err.Error(), "does not relay") {
-		t.Errorf("a relay without a manager: %v", err)
-	}
-	removal := &statev1.Batch{ClusterId: m.self.ClusterID, Previous: index, Index: index + 1, Deltas: []*statev1.Delta{{Index: index + 1, RemovedNetwork: created.Id}}}
-	for i, message := range [][]byte{b.signedBy(b.id(), removal), b.signedBy(a.id(), removal), a.signedBy(a.id(), removal)} {
-		j := &b.member.Load().sync.Journal
-		j.Clear()
-		j.Add(index, index+1, message)
-		if err := m.sync.ReadJournal(c.ctx(), via); err != nil {
+		// Gossip keys come through the relay.
+		if err := m.creds.fetching.Acquire(c.ctx(), 1); err != nil {
 			t.Fatal(err)
 		}
-		if applied := c.Tables().Index() > index; applied != (i == 2) {
-			t.Errorf("message %d: applied is %v", i, applied)
+		stale := manager.NewGossipKey()
+		err := errors.Join(m.creds.useKeys([][]byte{stale}, nil), m.creds.fetchRelayedKeys(c.ctx()))
+		if err != nil || slices.Equal(m.file.get().GossipKeys[0], stale) {
+			t.Errorf("the gossip keys were not replaced: %v", err)
 		}
-	}
+		m.creds.fetching.Release(1)
+
+		// A journal counts only with a manager's signature.
+		a.halt()
+		err = m.peers.Relayed(via, limit)(c.ctx(), func(context.Context, peer.Conn) error { return nil })
+		if err == nil || !strings.Contains(err.Error(), "does not relay") {
+			t.Errorf("a relay without a manager: %v", err)
+		}
+		removal := &statev1.Batch{ClusterId: m.self.ClusterID, Previous: index, Index: index + 1, Deltas: []*statev1.Delta{{Index: index + 1, RemovedNetwork: created.Id}}}
+		for i, message := range [][]byte{b.signedBy(b.id(), removal), b.signedBy(a.id(), removal), a.signedBy(a.id(), removal)} {
+			j := &b.member.Load().sync.Journal
+			j.Clear()
+			j.Add(index, index+1, message)
+			if err := m.sync.ReadJournal(c.ctx(), via); err != nil {
+				t.Fatal(err)
+			}
+			if applied := c.Tables().Index() > index; applied != (i == 2) {
+				t.Errorf("message %d: applied is %v", i, applied)
+			}
+		}
+	})
 }

@@ -91,85 +91,85 @@ func TestMissing(t *testing.T) {
 
 // Nodes that are removed while they are away leave when they come back, a manager too, and can join again.
 func TestRemovedWhileAway(t *testing.T) {
-	s := newSite(t)
-	a, b, c, w := s.host(), s.host(), s.host(), s.host()
-	tokens := a.init("a")
-	b.join("b", tokens.Manager, a)
-	c.join("c", tokens.Manager, a)
-	w.join("w", tokens.Worker, a)
-	a.voters(a, b, c)
-	for _, h := range []*host{c, w} {
-		id := h.id()
-		h.halt()
-		a.propose(remove(id, true))
-		a.voters(a, b)
-		h.open()
-		h.run()
-		h.until("it to leave", func() error {
-			if h.member.Load() != nil {
-				return fmt.Errorf("it is node %s still", h.id())
-			}
-			return nil
-		})
-		h.join("again-"+id, tokens.Worker, b)
-	}
+	virtual(t, func(t *testing.T, s *site) {
+		a, b, c, w := s.host(), s.host(), s.host(), s.host()
+		tokens := a.init("a")
+		b.join("b", tokens.Manager, a)
+		c.join("c", tokens.Manager, a)
+		w.join("w", tokens.Worker, a)
+		a.voters(a, b, c)
+		for _, h := range []*host{c, w} {
+			id := h.id()
+			h.halt()
+			a.propose(remove(id, true))
+			a.voters(a, b)
+			h.open()
+			h.run()
+			h.until("it to leave", func() error {
+				if h.member.Load() != nil {
+					return fmt.Errorf("it is node %s still", h.id())
+				}
+				return nil
+			})
+			h.join("again-"+id, tokens.Worker, b)
+		}
+	})
 }
 
 // Every manager rejects the old token as soon as the rotation is acknowledged.
 func TestRotatedToken(t *testing.T) {
-	s := newSite(t)
-	a, b, c, w := s.host(), s.host(), s.host(), s.host()
-	tokens := a.init("a")
-	b.join("b", tokens.Manager, a)
-	c.join("c", tokens.Manager, a)
-	a.voters(a, b, c)
-	old := tokens.Worker
-	managers := []*host{a, b, c}
-	for i := range 30 {
-		now, err := managers[i%3].RotateToken(a.ctx(), worker)
-		if err != nil {
-			t.Fatal(err)
+	virtual(t, func(t *testing.T, s *site) {
+		a, b, c, w := s.host(), s.host(), s.host(), s.host()
+		tokens := a.init("a")
+		b.join("b", tokens.Manager, a)
+		c.join("c", tokens.Manager, a)
+		a.voters(a, b, c)
+		old := tokens.Worker
+		managers := []*host{a, b, c}
+		for i := range 30 {
+			now, err := managers[i%3].RotateToken(a.ctx(), worker)
+			if err != nil {
+				t.Fatal(err)
+			}
+			asked := managers[(i+1)%3]
+			if got, err := asked.Tokens(a.ctx()); err != nil || got != now {
+				t.Errorf("rotation %d: an old token is shown, %v", i, err)
+			}
+			if _, err := w.Join(a.ctx(), old, []string{asked.control()}, w.options("w")); err == nil {
+				t.Fatalf("rotation %d: the old token lets a node in", i)
+			}
+			old = now.Worker
 		}
-		asked := managers[(i+1)%3]
-		if got, err := asked.Tokens(a.ctx()); err != nil || got != now {
-			t.Errorf("rotation %d: an old token is shown, %v", i, err)
-		}
-		if _, err := w.Join(a.ctx(), old, []string{asked.control()}, w.options("w")); err == nil {
-			t.Fatalf("rotation %d: the old token lets a node in", i)
-		}
-		old = now.Worker
-	}
-	w.join("w", old, c)
+		w.join("w", old, c)
+	})
 }
 
 // A node stops promptly even if its managers do not answer.
 func TestStopWhileMeeting(t *testing.T) {
-	s := newSite(t)
-	a, w := s.host(), s.host()
-	w.join("w", a.init("a").Worker, a)
-	w.halt()
-	a.halt()
-	ln, err := net.Listen("tcp", netip.AddrPortFrom(a.addr, DefaultGossipPort).String())
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer ln.Close() // accepts connections and stays silent
-	w.open()
-	w.run()
-	w.until("the first exchange", func() error {
-		if m := w.member.Load(); m == nil || m.peers.Gossip() == nil {
-			return errors.New("it has no gossip yet")
+	virtual(t, func(t *testing.T, s *site) {
+		a, w := s.host(), s.host()
+		w.join("w", a.init("a").Worker, a)
+		w.halt()
+		a.halt()
+		silent, err := s.gossip.Transport(netip.AddrPortFrom(a.addr, DefaultGossipPort))
+		if err != nil {
+			t.Fatal(err)
 		}
-		return nil
+		defer silent.Shutdown()
+		w.open()
+		w.run()
+		w.until("the first exchange", func() error {
+			if m := w.member.Load(); m == nil || m.peers.Gossip() == nil {
+				return errors.New("it has no gossip yet")
+			}
+			return nil
+		})
+		conn := <-silent.StreamCh()
+		defer conn.Close()
+		began := time.Now()
+		w.halt()
+		if took := time.Since(began); took > 4500*time.Millisecond { // the exchange itself gives up after 5 s
+			t.Errorf("it took %v to end", took)
+		}
 	})
-	conn, err := ln.Accept()
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer conn.Close()
-	began := time.Now()
-	w.halt()
-	if took := time.Since(began); took > 4500*time.Millisecond { // the exchange itself gives up after 5 s
-		t.Errorf("it took %v to end", took)
-	}
 }

@@ -1,6 +1,6 @@
 //go:build !race
 
-// Under the race detector testing/synctest crashes before Go 1.27. The other tests of this package run the same code there.
+// The simulation takes too long under the race detector. The other tests of this package run the same code there.
 
 package controlplane
 

@@ -16,15 +16,16 @@ import (
 
 // A certificate that has not been renewed is reported before it expires.
 func TestCertificateNearItsEnd(t *testing.T) {
-	s := newSite(t)
-	a, b := s.host(), s.host()
-	b.join("b", a.init("a").Worker, a)
-	for days, want := range map[int]string{0: "", 70: "", 85: api.WeightRisk, 95: api.WeightLoss} {
-		got := b.findings(time.Now().AddDate(0, 0, days))
-		if want == "" && len(got) > 0 || want != "" && (len(got) != 1 || got[0].Check != "certificate" || got[0].Weight != want) {
-			t.Errorf("after %d days it says %v", days, got)
+	virtual(t, func(t *testing.T, s *site) {
+		a, b := s.host(), s.host()
+		b.join("b", a.init("a").Worker, a)
+		for days, want := range map[int]string{0: "", 70: "", 85: api.WeightRisk, 95: api.WeightLoss} {
+			got := b.findings(time.Now().AddDate(0, 0, days))
+			if want == "" && len(got) > 0 || want != "" && (len(got) != 1 || got[0].Check != "certificate" || got[0].Weight != want) {
+				t.Errorf("after %d days it says %v", days, got)
+			}
 		}
-	}
+	})
 }
 
 // Clock skew is measured from the managers' responses and reported when it is large.
@@ -71,37 +72,38 @@ func TestClocks(t *testing.T) {
 
 // A node returns its findings under its own name. A node that does not answer is reported.
 func TestDiagnose(t *testing.T) {
-	s := newSite(t)
-	a, b := s.host(), s.host()
-	b.join("b", a.init("a").Worker, a)
-	ask := func() ([]*overlaydv1.Finding, []string) {
-		t.Helper()
-		findings, nodes, err := a.Diagnose(a.ctx(), true)
-		if err != nil {
-			t.Fatal(err)
+	virtual(t, func(t *testing.T, s *site) {
+		a, b := s.host(), s.host()
+		b.join("b", a.init("a").Worker, a)
+		ask := func() ([]*overlaydv1.Finding, []string) {
+			t.Helper()
+			findings, nodes, err := a.Diagnose(a.ctx(), true)
+			if err != nil {
+				t.Fatal(err)
+			}
+			return findings, nodes
 		}
-		return findings, nodes
-	}
-	a.until("the other node", func() error {
-		if len(a.Tables().Nodes()) < 2 {
-			return errors.New("it is not known yet")
+		a.until("the other node", func() error {
+			if len(a.Tables().Nodes()) < 2 {
+				return errors.New("it is not known yet")
+			}
+			return nil
+		})
+		if got, nodes := ask(); len(got) != 1 || got[0].Check != "release_old" || len(nodes) > 0 {
+			t.Errorf("nobody examines it, and it says %v, %q", got, nodes)
 		}
-		return nil
+		b.SetExaminer(func(_ context.Context, test bool) []*overlaydv1.Finding {
+			if !test {
+				t.Error("it is not asked to test")
+			}
+			return []*overlaydv1.Finding{{Check: "x", Node: "a"}}
+		})
+		if got, nodes := ask(); len(got) != 1 || got[0].Check != "x" || got[0].Node != "b" || len(nodes) != 1 {
+			t.Errorf("it says %v, %q", got, nodes)
+		}
+		b.halt()
+		if got, nodes := ask(); len(got) != 1 || got[0].Check != "node_silent" || len(nodes) > 0 {
+			t.Errorf("it is gone, and it says %v, %q", got, nodes)
+		}
 	})
-	if got, nodes := ask(); len(got) != 1 || got[0].Check != "release_old" || len(nodes) > 0 {
-		t.Errorf("nobody examines it, and it says %v, %q", got, nodes)
-	}
-	b.SetExaminer(func(_ context.Context, test bool) []*overlaydv1.Finding {
-		if !test {
-			t.Error("it is not asked to test")
-		}
-		return []*overlaydv1.Finding{{Check: "x", Node: "a"}}
-	})
-	if got, nodes := ask(); len(got) != 1 || got[0].Check != "x" || got[0].Node != "b" || len(nodes) != 1 {
-		t.Errorf("it says %v, %q", got, nodes)
-	}
-	b.halt()
-	if got, nodes := ask(); len(got) != 1 || got[0].Check != "node_silent" || len(nodes) > 0 {
-		t.Errorf("it is gone, and it says %v, %q", got, nodes)
-	}
 }

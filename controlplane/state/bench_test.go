@@ -47,6 +47,8 @@ func million(t testing.TB, n int) (s *Store, network *statev1.Network, perEndpoi
 }
 
 // TestMemoryPerEndpoint logs and bounds the memory per endpoint, so that a million take a few hundred MB.
+//
+//test:plain
 func TestMemoryPerEndpoint(t *testing.T) {
 	s, _, built := million(t, 5_000)
 	t.Logf("%.0f bytes an endpoint, as built", built)
