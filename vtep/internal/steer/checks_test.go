@@ -110,12 +110,13 @@ func (r *rig) cached() (n int) {
 // editSlots changes a field of the slots that give a source the kernel's socket.
 func (r *rig) editSlots(field int, value int64) {
 	settings, err := r.settings.LookupBytes(uint32(0))
+	linktest.Must(r.t, err)
 	for slot := range slices.Chunk(settings[settingCache:], 1<<slotBits) {
 		if binary.NativeEndian.Uint64(slot[slotUntil:]) != 0 {
 			binary.NativeEndian.PutUint64(slot[field:], uint64(value))
 		}
 	}
-	linktest.Must(r.t, err, r.settings.Put(uint32(0), settings))
+	linktest.Must(r.t, r.settings.Put(uint32(0), settings))
 }
 
 var second, minute, longAgo = int64(jiffies(recent)), int64(jiffies(warm)), 2 * int64(jiffies(warm))
@@ -138,13 +139,11 @@ func TestBulkChecks(t *testing.T) {
 		{"just after an encrypted datagram", history{second - 1, 1, 9}, history{second - 1, 0, 1}, 0},
 		{"later after an encrypted datagram", history{second, 1, 9}, history{second, 0, 10}, 1},
 	} {
-		var after history
-		var cached int
 		r.inOneTick(false, func() {
 			r.setAges(from, c.before)
 			bulk()
-			after, cached = r.ages(from), r.cached()
 		})
+		after, cached := r.ages(from), r.cached()
 		if c.before == (history{}) {
 			c.after.Own = r.now // that time is still zero
 		}
@@ -205,8 +204,6 @@ func TestLookupChecks(t *testing.T) {
 			{"shared, no longer encrypted", true, foreign, history{2 * second, longAgo, 0}, nil, kernelSocket},
 
 			{"cached", false, ours, busy, onlyCached, kernelSocket},
-			{"expired slot", false, ours, busy, func([]byte) { onlyCached(nil); r.editSlots(slotUntil, r.now) }, withGRO},
-			{"slot of another source", false, ours, busy, func([]byte) { onlyCached(nil); r.editSlots(slotTag, 1) }, withGRO},
 		}
 		// The other addresses have a socket in the map, as those of other endpoints do.
 		for at := range local.BitLen() / 8 {
@@ -226,6 +223,13 @@ func TestLookupChecks(t *testing.T) {
 			})
 			if got != c.want && (c.want != withGRO || got == withoutGRO || got == kernelSocket) {
 				t.Errorf("%s, to %v: socket %d, want %d", c.name, local, got, c.want)
+			}
+		}
+		for name, field := range map[string]int{"expired slot": slotUntil, "slot of another source": slotTag} {
+			from := netip.AddrPortFrom(peer, ours)
+			r.inOneTick(false, func() { r.setAges(from, busy); onlyCached(nil) })
+			if r.editSlots(field, 1); ask(from, nil) == kernelSocket {
+				t.Errorf("%s, to %v: the source has the kernel's socket", name, local)
 			}
 		}
 	}
@@ -291,7 +295,7 @@ func TestDivertAndAssignChecks(t *testing.T) {
 	sealed := binary.BigEndian.AppendUint64(nil, sealedMark<<32)
 	for _, pair := range pairs {
 		local, peer := pair[0], pair[1]
-		open(t, r.Port, config(local))
+		e := open(t, r.Port, config(local))
 		from := netip.AddrPortFrom(peer, 50000)
 		bulk := bulkFrom(t, r.Port, from)
 		datagram := func(to netip.Addr, payload []byte) []byte {
@@ -323,18 +327,18 @@ func TestDivertAndAssignChecks(t *testing.T) {
 		rows := []row{
 			{"own frame", false, p{Data: packet(own)}, receiver, false, nil},
 			{"assigned by an older program", false, p{Data: packet(sealed), TCIndex: assigned}, toKernel, false, nil},
-			{"for another MAC address", false, p{Data: patch(packet(own), 5, 1)}, untouched, false, nil},
-			{"VLAN tag", false, p{Data: packet(own), Tagged: true}, untouched, false, nil},
-			{"another EtherType", false, p{Data: patch(packet(own), 12, 0x88, 0xb5)}, untouched, false, nil},
-			{"TCP", false, p{Data: patch(packet(own), protoAt, header.ProtoTCP)}, untouched, false, nil},
-			{"another port", false, p{Data: patch(packet(own), udp+2, 0, 53)}, untouched, false, nil},
-			{"another address", false, p{Data: datagram(local.Next(), own)}, untouched, false, nil},
-			{"truncated UDP header", false, p{Data: packet(nil)[:udp+7]}, untouched, false, nil},
+			{"for another MAC address", true, p{Data: patch(packet(foreign), 5, 1)}, untouched, false, nil},
+			{"VLAN tag", true, p{Data: packet(foreign), Tagged: true}, untouched, false, nil},
+			{"another EtherType", true, p{Data: patch(packet(foreign), 12, 0x88, 0xb5)}, untouched, false, nil},
+			{"TCP", true, p{Data: patch(packet(foreign), protoAt, header.ProtoTCP)}, untouched, false, nil},
+			{"another port", true, p{Data: patch(packet(foreign), udp+2, 0, 53)}, untouched, false, nil},
+			{"another address", true, p{Data: datagram(local.Next(), own)}, untouched, false, nil},
+			{"truncated UDP header", true, p{Data: packet(nil)[:udp+7]}, untouched, false, nil},
 			{"no payload", false, p{Data: packet(nil)}, receiver, false, nil},
 			{"encrypted", false, p{Data: packet(sealed)}, receiver, true, nil},
 			{"first fragment", false, p{Data: fragment(packet(own), 0)}, untouched, true, nil},
-			{"later fragment", false, p{Data: fragment(packet(own), 1)}, untouched, false, nil},
-			{"fragment of TCP", false, p{Data: fragment(patch(packet(own), protoAt, header.ProtoTCP), 0)}, untouched, false, nil},
+			{"later fragment", true, p{Data: fragment(packet(foreign), 1)}, untouched, false, nil},
+			{"fragment of TCP", true, p{Data: fragment(patch(packet(foreign), protoAt, header.ProtoTCP), 0)}, untouched, false, nil},
 			{"coalesced", false, p{Data: packet(own), GSOSize: 0x0102}, receiver, false, patch(packet(own), udp+header.UDPLen+1, 'o', 1, 2)},
 			{"coalesced without the VNI flag", false, p{Data: packet(patch(own, 0, 0)), GSOSize: 9}, receiver, false, nil},
 			{"coalesced with a reserved bit", false, p{Data: packet(patch(own, 3, 1)), GSOSize: 9}, receiver, false, nil},
@@ -342,7 +346,6 @@ func TestDivertAndAssignChecks(t *testing.T) {
 			{"foreign frame on an unshared port", false, p{Data: packet(foreign)}, receiver, false, nil},
 			{"foreign frame", true, p{Data: packet(foreign)}, toKernel, false, nil},
 			{"foreign frame for another address", true, p{Data: datagram(local.Next(), foreign)}, diverted, false, nil},
-			{"foreign frame for another port", true, p{Data: patch(packet(foreign), udp+2, 0, 53)}, untouched, false, nil},
 			{"fragment of a foreign frame", true, p{Data: fragment(packet(foreign), 0)}, diverted, false, nil},
 			{"foreign frame without the VNI flag", true, p{Data: packet(patch(foreign, 0, 0))}, receiver, false, nil},
 			{"truncated foreign frame", true, p{Data: packet(foreign[:len(foreign)-1])}, receiver, false, nil},
@@ -356,21 +359,22 @@ func TestDivertAndAssignChecks(t *testing.T) {
 		}
 		if local.Is6() {
 			key := addressKey(here4)
+			for i, socket := range e.Receivers { // as if the IPv4 endpoint were still open
+				linktest.Must(t, r.sockets.Put(socketKey{key, uint32(i)}, uint64(socket.FD())))
+			}
 			rows = append(rows,
-				row{"for an IPv4 address", false, p{Data: datagram(netip.AddrFrom16(key), own)}, untouched, false, nil},
-				row{"extension header like a fragment header", false, p{Data: patch(fragment(packet(own), 0), l3+6, header.ProtoDestOpts)}, untouched, false, nil},
+				row{"for an IPv4 address", true, p{Data: datagram(netip.AddrFrom16(key), foreign)}, untouched, false, nil},
+				row{"extension header like a fragment header", true, p{Data: patch(fragment(packet(foreign), 0), l3+6, header.ProtoDestOpts)}, untouched, false, nil},
 			)
 		}
 		for _, c := range rows {
 			var got bpftest.Result
-			var ages history
-			var cached int
 			r.inOneTick(c.shared, func() {
 				r.setAges(from, history{longAgo, 1, drainTicks})
 				bulk()
 				got = runner.Run(prog, c.packet)
-				ages, cached = r.ages(from), r.cached()
 			})
+			ages, cached := r.ages(from), r.cached()
 			wantAges, wantCached := history{longAgo, 0, drainTicks + 1}, 1
 			if c.noted {
 				wantAges, wantCached = history{}, 0
@@ -389,16 +393,14 @@ func TestDivertAndAssignChecks(t *testing.T) {
 		}
 
 		// An encrypted datagram leaves the slot alone if another source has it.
-		var cached int
 		r.inOneTick(false, func() {
 			r.setAges(from, history{longAgo, 1, drainTicks})
 			bulk()
-			r.editSlots(slotTag, 1)
-			runner.Run(prog, p{Data: packet(sealed)})
-			cached = r.cached()
 		})
-		if cached != 1 {
+		r.editSlots(slotTag, 1)
+		if runner.Run(prog, p{Data: packet(sealed)}); r.cached() != 1 {
 			t.Errorf("to %v: the slot of another source is cleared", local)
 		}
+		linktest.Must(t, e.Close()) // so that only the next family has a socket of the kernel
 	}
 }

@@ -93,6 +93,7 @@ func TestParserChecks(t *testing.T) {
 		{"ICMPv6 echo reply", ip6(header.ProtoICMPv6, message(header.ICMPv6EchoReply)...), fast, nil},
 
 		{"another EtherType", patch(tcp, 12, 0x88, 0xb5), ignored, nil},
+		{"another EtherType, sent as IPv4", patch(tcp, 12, 0x88, 0xb5), ignored, sentAs(header.EtherTypeIPv4)},
 		{"IPv4 options", patch(tcp, l3, 0x46), ignored, nil},
 		{"version 6 as IPv4", patch(tcp, l3, 0x65), ignored, nil},
 		{"version 4 as IPv6", patch(tcp6(opts{}), l3, 0x40), ignored, nil},
@@ -174,7 +175,7 @@ func TestSizeChecks(t *testing.T) {
 		{"SYN without options", tcp4(syn()), workersFirst, nil},
 		{"SYN whose data looks like an MSS", tcp4(opts{Flags: header.TCPSyn, Data: []byte{2, 4, 0, 100}}), workersFirst, nil},
 		{"SYN with another option first", tcp4(syn(frametest.Nop(), frametest.Nop(), frametest.Timestamps(1, 0))), workersFirst, nil},
-		{"SYN when the MTU leaves no payload", tcp4(synMSS(1)), refused, networkMTUIs(40)},
+		{"SYN when the MTU leaves no payload", tcp4(syn()), refused, networkMTUIs(40)},
 		{"UDP with that MTU", udp4(opts{}), fast, networkMTUIs(40)},
 	}, everyWay...)
 }
@@ -263,16 +264,17 @@ func TestLeaveChecks(t *testing.T) {
 	s.check([]check{
 		{"unknown sender without isolation", tcp4(opts{SrcMAC: stranger}), refused, static},
 		{"sender at another port", frame, refused, portOf(sender, otherPort)},
-	}, fromPort)
+		{"over IPv4", frame, fast, nil},
+	}, way{PortName, 0})
 
 	// All fragments of a packet take one path through the underlay.
-	port := func(frame []byte) uint16 {
-		return header.UDP(s.run(s.programs[LeaveName], frame)[l4over6:]).SrcPort()
-	}
-	for from := range uint16(16) {
-		whole := udp4(opts{SrcPort: 1000 + from})
-		if first, last := port(fragment4(whole, 0, true)), port(fragment4(whole, 1, false)); first != last {
-			t.Errorf("the fragments of a packet have the source ports %d and %d", first, last)
+	for _, name := range []string{LeaveName, PortName} {
+		port := func(frame []byte) uint16 { return header.UDP(s.run(s.programs[name], frame)[l4over4:]).SrcPort() }
+		for from := range uint16(16) {
+			whole := udp4(opts{SrcPort: 1000 + from})
+			if first, last := port(fragment4(whole, 0, true)), port(fragment4(whole, 1, false)); first != last {
+				t.Errorf("%s gives the fragments of a packet the source ports %d and %d", name, first, last)
+			}
 		}
 	}
 
@@ -368,7 +370,7 @@ func TestOuterHeaderChecks(t *testing.T) {
 	s.check([]check{
 		{"no entry of the network", frame, refused, networkMTUIs(0)},
 		{"no anchor", frame, fast, unanchored},
-	}, splitOff)
+	}, splitOff, way{UplinkName, 2})
 }
 
 func TestArriveChecks(t *testing.T) {
@@ -451,6 +453,7 @@ func TestAnswerChecks(t *testing.T) {
 		{"truncated ARP request", arp[:l3+header.ARPLen-1], ignored, nil},
 		{"truncated solicitation", nd[:len(nd)-1], ignored, nil},
 		{"wrong checksum", flipped(nd, l4over6+2), ignored, nil},
+		{"zero source MAC", frametest.ARPRequest(addr.MAC{}, own4, far4).Bytes(), ignored, both(static, stationAt(fdb.Local, addr.MAC{}))},
 		{"unknown target", ask(own4, frametest.IP4(9)), ignored, nil},
 		{"target on this host", arp, ignored, stationAt(fdb.Local, receiver, far4)},
 		{"ARP announcement", ask(far4, far4), ignored, static},

@@ -3,10 +3,12 @@ package tables
 import (
 	"bytes"
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"net/netip"
 	"slices"
 	"testing"
+	"unsafe"
 
 	"github.com/cilium/ebpf"
 
@@ -140,7 +142,7 @@ func (s *scene) places() (from, to fdb.VTEPID) {
 func (s *scene) populate(onHost bool, shape func(*forward.Network)) {
 	s.setNetwork(onHost, shape)
 	s.tables.state.all[0].watchers.Store(0)
-	s.routes[0].NextHop, s.routes[s.peer].MaxPacket = nextHop, 1<<20
+	s.routes[s.peer].NextHop, s.routes[s.peer].MaxPacket = nextHop, 1<<20
 	s.setRoutes()
 	pathCarries(1430)(s)
 	senderMay(addr.Permit{})(s)
@@ -148,6 +150,8 @@ func (s *scene) populate(onHost bool, shape func(*forward.Network)) {
 	s.set(receiver, to, addr.Permit{}, frametest.IP4(2), frametest.IP6(2))
 	s.tables.Sync()
 }
+
+var noCounts [gateCount * unsafe.Sizeof(gate{})]byte
 
 // try passes the frame of a row to the program once, and returns what is wrong with the result.
 func (s *scene) try(c check, alive bool) error {
@@ -167,11 +171,11 @@ func (s *scene) try(c check, alive bool) error {
 		gates, hash, weight = &s.tables.arriveGates, outerHash(from, sources[0]), uint64(header.VXLANLen+len(p.Data)-int(s.family().encap()))
 	}
 	switch {
-	case s.way == fromPort && want == queued: // the program of the TAP counts it
+	case s.program == PortName && want == queued: // the program of the TAP counts it
 		want = passed
-	case s.way == splitOff && (alive || s.real):
+	case s.program == UplinkName && (alive || s.real):
 		return nil
-	case s.way == splitOff:
+	case s.program == UplinkName:
 		if p.Mark = markSplit; want != forwarded {
 			want = dropped
 		}
@@ -180,7 +184,6 @@ func (s *scene) try(c check, alive bool) error {
 	s.alive(alive)
 	gate := &gates.all[hash>>gateShift&(gateCount-1)]
 	gate.slow.Store(s.behind)
-	defer gate.slow.Store(0)
 	got, r := passed, bpftest.Result{Verdict: bpf.Next, Data: p.Data}
 	if s.real {
 		s.runner.Send(s.programs[s.program], p)
@@ -188,6 +191,11 @@ func (s *scene) try(c check, alive bool) error {
 		r = s.runner.Run(s.programs[s.program], p)
 	}
 	counted := s.mirror.counted.advance(s.tables.networkCounts, uint32(vni))
+	atGate := gate.slow.Swap(0) - s.behind
+	if !bytes.Equal(gates.mem, noCounts[:]) {
+		clear(gates.mem)
+		return errors.New("counted at another gate")
+	}
 	moved := counted.In
 	if s.leaves() {
 		moved = counted.Out
@@ -205,14 +213,14 @@ func (s *scene) try(c check, alive bool) error {
 		got = split
 	case r.Verdict != bpf.Next:
 		return fmt.Errorf("verdict %d", r.Verdict)
-	case gate.slow.Load() != s.behind:
+	case atGate != 0:
 		got = queued
 	}
 	switch {
 	case got != want:
 		return fmt.Errorf("%s, want %s", got, want)
-	case got == queued && gate.slow.Load()-s.behind != weight:
-		return fmt.Errorf("the gate counts %d, want %d", gate.slow.Load()-s.behind, weight)
+	case got == queued && atGate != weight:
+		return fmt.Errorf("the gate counts %d, want %d", atGate, weight)
 	case got == answered && s.result != nil && !bytes.Equal(r.Data, s.result):
 		return fmt.Errorf("the reply is %x, want %x", r.Data, s.result)
 	case got != forwarded:
@@ -235,7 +243,7 @@ func (s *scene) checkForwarded(frame []byte, r bpftest.Result, alive bool) error
 	}
 	if s.leaves() {
 		hop := netip.AddrFrom4([4]byte(r.Data[nextHopAt:]))
-		if (hop == nextHop) != (alive && !s.family().six) {
+		if (hop == nextHop) != alive {
 			return fmt.Errorf("the next hop is %v", hop)
 		}
 		port := header.UDP(r.Data[header.EthernetLen+s.family().ipLen:]).SrcPort()
@@ -332,8 +340,12 @@ func portOf(mac addr.MAC, device int) given { return func(s *scene) { s.setPort(
 func tagged(s *scene)     { s.packet.Tagged = true }
 func realPacket(s *scene) { s.real = true }
 
-// notIP gives a packet an EtherType in its metadata for which the kernel refuses to add or remove headers.
-func notIP(s *scene) { s.real, s.packet.Protocol = true, 0x88b5 }
+// sentAs sets the EtherType in a packet's metadata. The kernel adds and removes headers only if that is IP.
+func sentAs(etherType uint16) given {
+	return func(s *scene) { s.real, s.packet.Protocol = true, etherType }
+}
+
+var notIP = sentAs(0x88b5)
 
 func gso(size int) given { return func(s *scene) { s.real, s.packet.GSOSize = true, size } }
 
