@@ -111,6 +111,7 @@ func founding() []byte {
 
 // TestStoreProperties applies random logs and checks the invariants after every command.
 func TestStoreProperties(t *testing.T) {
+	sequential(t)
 	rapid.Check(t, func(t *rapid.T) {
 		s, twin, follower, late := NewStore(), NewStore(), NewReplica(), NewReplica()
 		step := uint64(rapid.IntRange(1, 3).Draw(t, "step")) // Raft has entries of its own in between
@@ -338,6 +339,7 @@ func invariants(t *rapid.T, s *Store) {
 
 // TestLoadDeltas checks that Load's deltas transform any content into any other, with removals first.
 func TestLoadDeltas(t *testing.T) {
+	sequential(t)
 	rapid.Check(t, func(t *rapid.T) {
 		// Two histories that diverge, as after a recovery.
 		s, other := NewStore(), NewStore()

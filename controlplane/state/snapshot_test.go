@@ -60,6 +60,7 @@ func TestSnapshotParts(t *testing.T) {
 
 // TestDamagedSnapshots changes, cuts and extends snapshots at every offset. The reader refuses all of them.
 func TestDamagedSnapshots(t *testing.T) {
+	sequential(t)
 	w := smallWorld(t)
 	kept := smallWorld(t)
 	kept.network("kept")

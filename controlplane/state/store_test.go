@@ -262,6 +262,7 @@ func TestCollectIsBounded(t *testing.T) {
 
 // TestRequestsAreAppliedOnce repeats requests, those that were refused too.
 func TestRequestsAreAppliedOnce(t *testing.T) {
+	sequential(t)
 	w := newWorld(t)
 	blue := w.network("blue", "10.42.0.0/24")
 	request := func(rid string, kind proto.Message) *statev1.Result {

@@ -13,6 +13,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
+	"github.com/overlayd/overlayd/controlplane/internal/virtualtest"
 )
 
 const cluster = "00000000000000c1"
@@ -196,4 +197,12 @@ func joined(parts ...*statev1.Snapshot) []byte {
 	sum.Write(b)
 	b, _ = appendPart(b, trailer(uint64(len(parts)-1), sum))
 	return b
+}
+
+// sequential leaves a long test that starts no goroutine to the build without the race detector.
+func sequential(t *testing.T) {
+	t.Helper()
+	if virtualtest.Race {
+		t.Skip("has nothing for the race detector to find; it runs without it")
+	}
 }
