@@ -237,7 +237,8 @@ func TestUDP(t *testing.T) {
 		{Address: local6, Size: 1400, Count: 2000},
 		{Address: local4, Size: MinUDP, Count: 1},
 		{Address: local4, Size: 9000, Rate: 1000, Duration: 100 * time.Millisecond},
-		{Address: local4, Size: 64, Count: 200, Rate: 5000, Plain: true}, // all of which fit into a usual buffer
+		{Address: local4, Size: 64, Rate: 1000, Duration: time.Nanosecond}, // over before it begins, as on a busy machine
+		{Address: local4, Size: 64, Count: 200, Rate: 5000, Plain: true},   // all of which fit into a usual buffer
 	} {
 		c.From, c.To = ns, ns
 		r, err := UDP(within(t), c)

@@ -199,7 +199,7 @@ func (s *stream) send(ctx context.Context, fds []int) error {
 		s.result.SendTime = time.Since(start)
 		s.sent.Store(int64(s.result.Sent))
 	}()
-	for seq := uint64(0); ; {
+	for seq, first := uint64(0), true; ; first = false {
 		if err := ctx.Err(); err != nil {
 			return err
 		}
@@ -212,7 +212,7 @@ func (s *stream) send(ctx context.Context, fds []int) error {
 		n := step
 		if c.Count > 0 {
 			n = int(min(uint64(n), uint64(c.Count)-seq))
-		} else if time.Since(start) >= c.Duration {
+		} else if !first && time.Since(start) >= c.Duration { // a stream that sent nothing would show no loss
 			n = 0
 		}
 		if n == 0 {
