@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
-	"os/exec"
 	"slices"
 	"strings"
 	"testing"
@@ -43,16 +42,26 @@ func shape(t *testing.T, device string) (out []string) {
 	return out
 }
 
-// flush removes all addresses of a device, or all its routes.
-func flush(what string) func(netlink.Link) error {
-	return func(l netlink.Link) error {
-		out, err := exec.Command("ip", what, "flush", "dev", l.Attrs().Name).CombinedOutput()
-		out6, err6 := exec.Command("ip", "-6", what, "flush", "dev", l.Attrs().Name).CombinedOutput()
-		if err := errors.Join(err, err6); err != nil {
-			return fmt.Errorf("%w: %s%s", err, out, out6)
+// flushAddresses is `ip address flush`.
+func flushAddresses(l netlink.Link) error {
+	addresses, err := netlink.AddrList(l, netlink.FAMILY_ALL)
+	for _, a := range addresses {
+		if e := netlink.AddrDel(l, &a); !errors.Is(e, unix.EADDRNOTAVAIL) { // a secondary address goes with the primary one
+			err = errors.Join(err, e)
 		}
-		return nil
 	}
+	return err
+}
+
+// flushRoutes is `ip route flush` for both families.
+func flushRoutes(l netlink.Link) error {
+	routes, err := netlink.RouteList(l, netlink.FAMILY_ALL)
+	for _, r := range routes {
+		if e := netlink.RouteDel(&r); !errors.Is(e, unix.ESRCH) {
+			err = errors.Join(err, e)
+		}
+	}
+	return err
 }
 
 func downAndUp(l netlink.Link) error {
@@ -75,8 +84,8 @@ func TestChangedContainersHeal(t *testing.T) {
 		name  string
 		spoil func(netlink.Link) error
 	}{
-		{"addresses flushed", flush("address")},
-		{"routes flushed", flush("route")},
+		{"addresses flushed", flushAddresses},
+		{"routes flushed", flushRoutes},
 		{"down and up", downAndUp},
 		{"MTU", func(l netlink.Link) error { return netlink.LinkSetMTU(l, 1000) }},
 		{"MAC", func(l netlink.Link) error { return netlink.LinkSetHardwareAddr(l, []byte{2, 9, 9, 9, 9, 9}) }},
@@ -133,7 +142,7 @@ func TestBridgesInContainersStay(t *testing.T) {
 		bridge := &netlink.Bridge{LinkAttrs: netlink.LinkAttrs{Name: "br0", HardwareAddr: mac[:]}}
 		linktest.Must(t, netlink.LinkAdd(bridge), netlink.LinkSetUp(bridge))
 		l := linktest.Device(t, "eth0")
-		linktest.Must(t, netlink.LinkSetMaster(l, bridge), flush("address")(l), link.AddAddress("br0", netip.PrefixFrom(inside4(0), 24)))
+		linktest.Must(t, netlink.LinkSetMaster(l, bridge), flushAddresses(l), link.AddAddress("br0", netip.PrefixFrom(inside4(0), 24)))
 	})
 	reaches(t, c.containers[0], inside4(1), 56)
 	h.must(request{Op: "reconcile"})
@@ -163,7 +172,7 @@ func TestHostPortHeals(t *testing.T) {
 		name  string
 		spoil func(netlink.Link) error
 	}{
-		{"addresses flushed", flush("address")},
+		{"addresses flushed", flushAddresses},
 		{"down", netlink.LinkSetDown},
 		{"down and up", downAndUp},
 		{"MTU", func(l netlink.Link) error { return netlink.LinkSetMTU(l, 1000) }},
@@ -208,7 +217,7 @@ func TestChangedHandoversHeal(t *testing.T) {
 	})
 	reaches(t, container, inside4(1), 56)
 	h.must(request{Op: "reconcile"}) // which sees what the tool has done
-	for name, spoil := range map[string]func(netlink.Link) error{"addresses flushed": flush("address"), "routes flushed": flush("route"), "down and up": downAndUp} {
+	for name, spoil := range map[string]func(netlink.Link) error{"addresses flushed": flushAddresses, "routes flushed": flushRoutes, "down and up": downAndUp} {
 		linktest.In(t, container, func() { linktest.Must(t, spoil(linktest.Device(t, "eth0"))) })
 		linktest.Await(t, "healing: "+name, func() bool {
 			healed := false
@@ -236,7 +245,7 @@ func TestTwoInterfacesOfAContainer(t *testing.T) {
 		reaches(t, c.containers[1], inside6(i), 56)
 	}
 	for _, device := range []string{"eth1", "eth0"} {
-		c.within(t, 0)(func() { linktest.Must(t, flush("address")(linktest.Device(t, device))) })
+		c.within(t, 0)(func() { linktest.Must(t, flushAddresses(linktest.Device(t, device))) })
 	}
 	for _, i := range []int{0, 7} {
 		reaches(t, c.containers[1], inside4(i), 56)

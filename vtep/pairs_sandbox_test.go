@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/google/nftables"
 	"github.com/vishvananda/netlink"
 
 	"github.com/overlayd/overlayd/dataplane/addr"
@@ -83,10 +84,9 @@ func TestPairsOfContainers(t *testing.T) {
 	}
 }
 
-// Configuration changes and their reversal affect the fast path at once, and every frame is accounted for.
+// Configuration changes and their reversal affect the fast path, and every frame is accounted for. TestChangesWakeRun in
+// package tables shows that they do so at once.
 func TestPairsObeyWhatIsStated(t *testing.T) {
-	// A busy machine may stall during one attempt. A missed notification would delay the change by up to a second.
-	const atOnce, attempts = 100 * time.Millisecond, 10
 	c := newCluster(t)
 	reaches(t, c.containers[0], inside4(1), 56)
 	peers := []netip.Addr{underlays["IPv4"][0]}
@@ -114,24 +114,13 @@ func TestPairsObeyWhatIsStated(t *testing.T) {
 		c.hosts[0].gains(fastOut, 50, nil)
 		h.gains(fastIn, 50, nil)
 		dropped := c.dropped()
-		var took []time.Duration
-		for range attempts {
-			before, began := s.at.dropsOf(s.reason), time.Now()
-			s.at.must(s.do)
-			linktest.Await(t, s.name+": drops", func() bool { return s.at.dropsOf(s.reason) >= before+100 })
-			_, _, newest := flow.state()
-			took = append(took, newest.Sub(began))
-			flow.update(func() { s.at.must(s.undo) })
-			flow.goesOn()
-			c.hosts[0].gains(fastOut, 50, nil)
-			h.gains(fastIn, 50, nil)
-			if slices.Min(took) <= atOnce {
-				break
-			}
-		}
-		if slices.Min(took) > atOnce {
-			t.Errorf("%s: in force after %v", s.name, took)
-		}
+		before := s.at.dropsOf(s.reason)
+		s.at.must(s.do)
+		linktest.Await(t, s.name+": drops", func() bool { return s.at.dropsOf(s.reason) >= before+100 })
+		flow.update(func() { s.at.must(s.undo) })
+		flow.goesOn()
+		c.hosts[0].gains(fastOut, 50, nil)
+		h.gains(fastIn, 50, nil)
 		// A frame may be dropped while a change is only partly applied.
 		flow.accounted(func() uint64 { return c.dropped() - dropped })
 	}
@@ -149,7 +138,13 @@ func (c *cluster) settleNeighbors(t *testing.T) {
 		mac := endpoint(1-i, "").MAC
 		linktest.In(t, c.containers[i], func() {
 			// The VTEP would turn IPv6 on again, were it off.
-			linktest.NFT(t, "table ip6 quiet { chain output { type filter hook output priority 0; policy drop; }; }")
+			var rules nftables.Conn
+			rules.AddChain(&nftables.Chain{
+				Table: rules.AddTable(&nftables.Table{Family: nftables.TableFamilyIPv6, Name: "quiet"}), Name: "output",
+				Type: nftables.ChainTypeFilter, Hooknum: nftables.ChainHookOutput, Priority: nftables.ChainPriorityFilter,
+				Policy: new(nftables.ChainPolicyDrop),
+			})
+			linktest.Must(t, rules.Flush())
 			linktest.Must(t, netlink.NeighSet(&netlink.Neigh{
 				LinkIndex: linktest.Device(t, "eth0").Attrs().Index, State: netlink.NUD_PERMANENT, IP: inside4(1 - i).AsSlice(), HardwareAddr: mac[:],
 			}))

@@ -159,8 +159,12 @@ func TestBusyBetweenBulk(t *testing.T) {
 	if wait(false); !s.quick {
 		t.Error("no longer busy because of a wait that was not for bulk")
 	}
-	time.AfterFunc(100*bulkBusy, s.Wake)
-	if wait(true); s.quick {
+	// Nothing is ready, so both kinds of wait take their full time, however busy the machine is.
+	if s.busyPoll(bulkBusy); s.quick {
+		t.Error("still busy after polling in vain")
+	}
+	s.quick = true
+	if s.waitBriefly(bulkBusy); s.quick {
 		t.Error("still busy after a long wait")
 	}
 }
