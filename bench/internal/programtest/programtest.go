@@ -10,6 +10,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
+const programs = "github.com/overlayd/overlayd/cmd/"
+
 var (
 	mu  sync.Mutex
 	own string // the folder of this process, if it has made one
@@ -17,7 +19,15 @@ var (
 
 // Path returns the path of a program in cmd, such as overlayd. All these programs are in one folder.
 func Path(name string) (string, error) {
-	return Once(name, func(path string) error { return Build("", path, "github.com/overlayd/overlayd/cmd/"+name) })
+	return Once(name, func(path string) error { return Build("", path, programs+name) })
+}
+
+// Racy returns the path of a program in cmd that is built with the race detector. The flags are those of .ci/runner, which has
+// the reason for them.
+func Racy(name string) (string, error) {
+	return Once(name+"-race", func(path string) error {
+		return build(append(Env(), "CGO_ENABLED=1"), "", path, "-race", "-gcflags=github.com/hashicorp/raft=-race=false", programs+name)
+	})
 }
 
 // Env returns the environment for Go commands. It has the settings of `make build`, so that both use the same entries of
@@ -27,9 +37,11 @@ func Env() []string {
 }
 
 // Build runs go build in dir.
-func Build(dir, to string, args ...string) error {
+func Build(dir, to string, args ...string) error { return build(Env(), dir, to, args...) }
+
+func build(env []string, dir, to string, args ...string) error {
 	cmd := exec.Command("go", append([]string{"build", "-ldflags=-s", "-o", to}, args...)...)
-	cmd.Dir, cmd.Env = dir, Env()
+	cmd.Dir, cmd.Env = dir, env
 	if out, err := cmd.CombinedOutput(); err != nil {
 		return fmt.Errorf("%v: %w\n%s", cmd.Args, err, out)
 	}
