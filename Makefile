@@ -3,7 +3,9 @@
 # Settings and their defaults, as in `make fuzz FUZZTIME=5m`:
 #   ARCH       architecture of the packages, the archive and the image: amd64 or arm64 (this machine's)
 #   IMAGE      image name (localhost/overlayd:latest)
-#   SEED       seed of the property tests in make test; 0 picks a random one (1)
+#   PKG        packages that make test, race and e2e run, as in PKG=./vtep/... (all)
+#   RUN        pattern that selects their top-level tests (all)
+#   SEED       seed of the property tests; 0 picks a random one (1)
 #   BENCH      pattern that selects Go benchmarks (.)
 #   BENCHTIME  duration of each micro-benchmark (1s)
 #   COSTTIME   duration of each of the six rounds of a benchmark in bench-costs (300ms)
@@ -29,6 +31,7 @@ BENCH     ?= .
 COSTTIME  ?= 300ms
 FUZZTIME  ?= 20s
 SEED      ?= 1
+RUN       ?= .
 FUZZ      ?= .
 SOAKTIME  ?= 600
 CHURN     ?= 300
@@ -42,18 +45,18 @@ PACKAGE   := docs/deploy/package
 NFPM      := CGO_ENABLED=0 GOFLAGS=-trimpath $(GO) tool -modfile=$(PACKAGE)/nfpm.mod nfpm
 
 MODULE := github.com/overlayd/overlayd
-# Packages that need neither root nor Linux, tested under the race detector too.
+# Packages that need neither root nor Linux.
 PURE   := ./dataplane/... ./controlplane/... ./internal/...
-# Packages whose tests create network namespaces. Those with the longest tests come first, so that they start first.
-NETNS  := ./bench/... ./vtep/... ./cmd/...
-# Tests that need idle cores: they count lost packets or compare delays.
-ALONE  := ^(TestBenchLimits|TestBusyBetweenBulk|TestDiagnosis|TestDismissedUnheard|TestFirstPackets|TestKubernetes|TestPairsObeyWhatIsStated|TestSystemd)$$
-# Tests that take 30 s or more and cover code that rarely changes: make soak runs them, make test does not.
-LONG   := ^(TestBesideDockersOverlay|TestBulkFromSilentPeer|TestCaptureCost|TestClass|TestDebianKernel|TestFeaturesOff|TestKubernetesFaults|TestMakeRelease|TestManyNetworks|TestMemory|TestMTUStories|TestOutsideScenes|TestProbingCost|TestSwarmMove|TestWorkloads)$$
-# Control plane tests that wait in real time. They run once, under the race detector if it is available.
-WAITING := ^(TestDismissedUnheard|TestMovedDisk|TestRotateAuthority|TestSecondAddresses)$$
 # Programs that check this repository. The leading dot keeps them out of ./... (see .ci/layout/doc.go).
 CHECKS := ./.ci/api ./.ci/image ./.ci/layout ./.ci/runner
+# Those with the longest tests come first, so that they start first.
+PKG    ?= ./bench/... ./vtep/... ./controlplane/... ./cmd/... ./internal/... ./dataplane/... $(CHECKS)
+# The packages that the race detector covers: all that the shipped programs are made of, except the benchmarks.
+RACE   := ^(cmd|controlplane|dataplane|internal|vtep)
+# Each test declares its tier and its needs in its own file: see .ci/runner/doc.go. With CI=true a skipped test is a failure.
+RUNNER  = RAPID_SEED=$(SEED) CGO_ENABLED=0 $(GO) run -trimpath ./.ci/runner $(if $(filter true,$(CI)),-strict) -race '$(RACE)' -run '$(value RUN)'
+# The build tags of all tiers.
+TAGS   := -tags=e2e,soak
 # The import root of the .proto files.
 PROTO  := controlplane/api
 UNITS  := overlayd.service overlayd-routes.service
@@ -62,6 +65,8 @@ UNITS  := overlayd.service overlayd-routes.service
 staged-version = $$($(GO) version -m $(STAGE)/bin/overlayd | awk '$$1 == "mod" { print $$3 == "(devel)" ? "0.0.0" : substr($$3, 2) }')
 commit-time = $$(git log -1 --format=%ct 2>/dev/null || echo 0)
 need-root = if [ "$$(id -u)" != 0 ]; then echo 'make $@ creates network namespaces and devices, which needs root; run: sudo make $@' >&2; exit 1; fi
+# has PROGRAM WHAT says that a check is left out if the program is missing. With CI=true that is a failure.
+has = has() { command -v "$$1" >/dev/null && return; echo "left out: $$2, which needs $$1; run: sudo make deps"; [ '$(CI)' != true ] || exit 1; return 1; }
 
 # $(call protoc,DIR) generates the Go code of all .proto files below DIR, with the plugins of go.mod.
 protoc = protoc -I $(PROTO) \
@@ -72,7 +77,7 @@ protoc = protoc -I $(PROTO) \
 .PHONY: help
 help: ## list the targets
 	@echo 'overlayd: userspace VXLAN overlay. Targets:'
-	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  %-17s %s\n", $$1, $$2 }' $(firstword $(MAKEFILE_LIST))
+	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { printf "  %-17s %s\n", $$1, $$2 }' $(firstword $(MAKEFILE_LIST))
 
 .PHONY: build
 build: ## build overlayd, overlayctl, overlayd-cni and overlayd-swarm into bin
@@ -133,21 +138,22 @@ lab: build ## run a five-host cluster in network namespaces, send traffic and ki
 	@exec bin/overlayctl lab run cluster
 
 .PHONY: deps
-deps: ## install the programs that tests and linters need (root); without apt, list them
+deps: ## install the programs that make e2e and make lint need (root); without apt, list them
 	@.ci/deps
 
-# Allocations are counted and assembly is timed only without the race detector, so the pure packages run both ways. A test skips
-# itself if it lacks root or a program, and the runner says so in its last lines; with CI=true that is a failure.
 .PHONY: test
-test: ## run all tests except the long ones of make soak (namespace tests need root)
-	@passes=('-skip $(LONG) $(NETNS) $(CHECKS)'); \
-	if [ '$(CI)' = true ] || command -v "$$($(GO) env CC)" >/dev/null; then \
-		passes+=('-race $(PURE)' '-skip $(WAITING) $(PURE)'); \
-	else \
-		passes+=('$(PURE)'); \
-		trap 'echo "left out: needs a C compiler: the race detector"' EXIT; \
-	fi; \
-	RAPID_SEED=$(SEED) CGO_ENABLED=0 $(GO) run -trimpath ./.ci/runner $(if $(filter true,$(CI)),-strict) -alone '$(ALONE)' -- "$${passes[@]}"
+test: ## run the tests of each package, and a cluster behind a narrow hop; needs only Go
+	@$(RUNNER) $(PKG)
+
+.PHONY: race
+race: ## run the tests of make test under the race detector, and a cluster of daemons built with it; needs a C compiler
+	@$(RUNNER) -tiers race $(PKG)
+
+.PHONY: e2e
+e2e: ## install Docker, Kubernetes and other programs, and run the end-to-end tests and make race (root)
+	@$(need-root)
+	@.ci/deps
+	@$(RUNNER) -tiers race,e2e $(PKG)
 
 .PHONY: bench
 bench: build ## compare containers on overlayd and on the kernel's VXLAN in three minutes; write bench.json and bench.html (root)
@@ -162,35 +168,35 @@ bench-all: build ## run the full matrix of contenders and workloads, in half an 
 .PHONY: bench-tools
 bench-tools: ## compare the figures of overlayctl bench --to with those of iperf3 and sockperf (root)
 	@$(need-root)
-	$(GO) test -run '^$$' -bench '^BenchmarkAgreement$$/$(BENCH)' -benchtime 1x -timeout 30m ./bench/internal/nodebench
+	$(GO) test $(TAGS) -run '^$$' -bench '^BenchmarkAgreement$$/$(BENCH)' -benchtime 1x -timeout 30m ./bench/internal/nodebench
 
 .PHONY: bench-micro
 bench-micro: ## run the Go benchmarks of the packet path and the control plane: time and allocations
-	$(GO) test -run '^$$' -bench '$(BENCH)' -benchtime $(BENCHTIME) -benchmem -p 1 $(PURE)
+	$(GO) test $(TAGS) -run '^$$' -bench '$(BENCH)' -benchtime $(BENCHTIME) -benchmem -p 1 $(PURE)
 
 # Packages run one at a time so that they do not disturb each other's measurements.
 .PHONY: bench-costs
 bench-costs: ## measure what each system call of the packet path costs, in about two minutes (root)
 	@$(need-root)
-	$(GO) test -run '^$$' -bench '$(BENCH)' -benchtime $(COSTTIME) -count 6 -timeout 30m -p 1 ./vtep/tap ./vtep/underlay ./vtep/inject ./vtep/poll ./vtep/internal/tables
+	$(GO) test $(TAGS) -run '^$$' -bench '$(BENCH)' -benchtime $(COSTTIME) -count 6 -timeout 30m -p 1 ./vtep/tap ./vtep/underlay ./vtep/inject ./vtep/poll ./vtep/internal/tables
 
 .PHONY: bench-restart
 bench-restart: ## measure the daemon's CPU time for a start and for requests on large hosts; BENCH=networks/status narrows it (root)
 	@$(need-root)
-	$(GO) test -run '^$$' -bench '^BenchmarkRestart$$/$(BENCH)' -benchtime 1x -timeout 60m ./bench/interop
+	$(GO) test $(TAGS) -run '^$$' -bench '^BenchmarkRestart$$/$(BENCH)' -benchtime 1x -timeout 60m ./bench/interop
 
 .PHONY: bench-services
 bench-services: ## measure requests through a service address, and how fast a change spreads among 500 services (root)
 	@$(need-root)
-	$(GO) test -run '^$$' -bench '^BenchmarkServices$$' -benchtime 1x -timeout 30m ./bench/interop
+	$(GO) test $(TAGS) -run '^$$' -bench '^BenchmarkServices$$' -benchtime 1x -timeout 30m ./bench/interop
 
 .PHONY: bench-kubernetes
 bench-kubernetes: ## compare pods with containers under Flannel's devices, and count lost SYNs under SNAT (root)
 	@$(need-root)
-	$(GO) test -run '^$$' -bench '^BenchmarkKubernetes$$' -benchtime 1x -timeout 30m ./bench/internal/kubernetes
+	$(GO) test $(TAGS) -run '^$$' -bench '^BenchmarkKubernetes$$' -benchtime 1x -timeout 30m ./bench/internal/kubernetes
 
-.PHONY: lint lint-format lint-vet lint-staticcheck lint-layout lint-api lint-generated lint-page lint-vteps lint-lessons
-lint: lint-format lint-vet lint-staticcheck lint-layout lint-api lint-generated lint-page lint-vteps lint-lessons ## run gofmt, vet and staticcheck; check the layout, exported names, generated code, JavaScript and lessons
+.PHONY: lint lint-format lint-vet lint-staticcheck lint-layout lint-api lint-generated lint-page lint-vteps lint-lessons lint-workflows
+lint: lint-format lint-vet lint-staticcheck lint-layout lint-api lint-generated lint-page lint-vteps lint-lessons lint-workflows ## run gofmt, vet and staticcheck; check the layout, exported names, generated code, JavaScript, lessons and workflows
 
 lint-format:
 	@bad=$$(find . \( -path ./.git -o -path ./vendor \) -prune -o -name '*.go' -type f -print0 | xargs -0r gofmt -l); \
@@ -202,12 +208,12 @@ lint-vet lint-staticcheck lint-api lint-generated: export GOFLAGS += -trimpath
 lint-vet lint-staticcheck lint-api lint-generated: export GOGC := 400
 
 lint-vet:
-	$(GO) vet ./... $(CHECKS)
+	$(GO) vet $(TAGS) ./... $(CHECKS)
 	GOOS=darwin $(GO) vet ./dataplane/...
 	GOARCH=arm64 $(GO) vet ./dataplane/...
 
 lint-staticcheck:
-	$(GO) tool staticcheck ./... $(CHECKS)
+	$(GO) tool staticcheck $(TAGS) ./... $(CHECKS)
 
 lint-layout:
 	$(GO) run ./.ci/layout
@@ -218,9 +224,7 @@ lint-api:
 
 # Generated files record the protoc version. Only that line may differ.
 lint-generated:
-	@if ! command -v protoc >/dev/null; then \
-		echo 'left out: whether generated code is up to date, which needs protoc; install protobuf-compiler and libprotobuf-dev'; exit 0; \
-	fi; \
+	@$(has); has protoc 'the check of generated code' || exit 0; \
 	fresh=$$(mktemp -d); trap 'rm -rf "$$fresh"' EXIT; \
 	$(call protoc,"$$fresh"); \
 	list() { (cd "$$1" && find $(PROTO) -name '*.pb.go' -o -name '*.connect.go') | sort; }; \
@@ -232,12 +236,12 @@ lint-generated:
 
 # The JavaScript of the live page and of `wire --html` has its types in comments, so that it needs no build.
 lint-page:
-	@if ! command -v tsc >/dev/null; then echo 'left out: the types of the live page, which need tsc; install node-typescript'; exit 0; fi; \
+	@$(has); has tsc 'the type check of the live page' || exit 0; \
 	tsc --project cmd/overlayctl/ui/page/jsconfig.json && tsc --project cmd/internal/learn/wire/page/jsconfig.json
 
 # The skeletons and solutions of lesson 4. lint-format covers their Go files.
 lint-vteps:
-	@has() { command -v "$$1" >/dev/null || { echo "left out: $$2, which needs $$1; run: sudo make deps"; return 1; }; }; \
+	@$(has); \
 	for dir in cmd/internal/learn/ownvtep/_programs/*; do \
 		$(GO) vet "$$dir/vtep.go"; \
 		if has mypy "$$dir/vtep.py"; then mypy --strict --cache-dir /dev/null --no-error-summary "$$dir/vtep.py"; fi; \
@@ -246,8 +250,13 @@ lint-vteps:
 
 # Tests run the scripts inside steps.yaml. All scripts get a lesson's random values from the environment.
 lint-lessons:
-	@if ! command -v shellcheck >/dev/null; then echo 'left out: the scripts of the lessons, which need shellcheck'; exit 0; fi; \
-	shellcheck --shell=bash --severity=warning cmd/internal/learn/bashrc internal/faults/fault.sh bench/internal/kubernetes/testdata/node.sh bench/internal/manual/testdata/init.sh bench/interop/testdata/nomad.sh $$(grep -rlE '^#!/(usr/bin/env |bin/)(ba)?sh' --exclude='*.go' cmd/internal/learn)
+	@$(has); has shellcheck 'the check of the scripts' || exit 0; \
+	shellcheck --shell=bash --severity=warning .ci/run .ci/deps cmd/internal/learn/bashrc internal/faults/fault.sh bench/internal/kubernetes/testdata/node.sh bench/internal/manual/testdata/init.sh bench/interop/testdata/nomad.sh $$(grep -rlE '^#!/(usr/bin/env |bin/)(ba)?sh' --exclude='*.go' cmd/internal/learn)
+
+# .ci/deps installs actionlint into this folder.
+lint-workflows:
+	@$(has); PATH=$$PATH:/usr/local/lib/overlayd-test/bin; has actionlint 'the check of the workflows' || exit 0; \
+	actionlint .github/workflows/*.yml
 
 .PHONY: generate
 generate: ## generate Go code from the .proto files (needs protoc)
@@ -265,7 +274,7 @@ fuzz: ## run each fuzz target for FUZZTIME=20s in turn
 		echo "no fuzz target matches '$(FUZZ)'" >&2; exit 1; }; \
 	for t in $$targets; do \
 		echo "# $${t##*:} in $$(dirname "$$t")"; \
-		$(GO) test -run '^$$' -fuzz "^$${t##*:}\$$" -fuzztime $(FUZZTIME) -fuzzminimizetime 2s "./$$(dirname "$$t")"; \
+		$(GO) test $(TAGS) -run '^$$' -fuzz "^$${t##*:}\$$" -fuzztime $(FUZZTIME) -fuzzminimizetime 2s "./$$(dirname "$$t")"; \
 	done
 
 # A year of virtual time. A patch to Go's time package gives each host its own wall clock, and adds a monotonic clock as on
@@ -279,17 +288,16 @@ year: ## simulate a year of a cluster with faults; OVERLAYD_SEED chooses them (r
 	OVERLAYD_SOAK=1 TMPDIR=/dev/shm GODEBUG=tlsmlkem=0 $(GO) test -tags clocks -overlay "$$dir/overlay.json" -count=1 -v -timeout 150m -run Year ./cmd/overlayd/cluster
 
 .PHONY: soak
-soak: build ## run the long tests and make year, then the namespace tests under the race detector for SOAKTIME=600 seconds (root)
+soak: build ## run the long tests and make year, then all others under the race detector for SOAKTIME=600 seconds (root)
 	@$(need-root)
-	OVERLAYD_SOAK=200 GOMEMLIMIT=17GiB $(GO) test -count=1 -p 1 -v -timeout 150m -run 'Linearizable|Convergence|Simulation' ./controlplane/...
+	@.ci/deps
+	OVERLAYD_SOAK=200 OVERLAYD_CHURN=$(CHURN) GOMEMLIMIT=17GiB $(RUNNER) -tiers soak -jobs 1 -timeout 150m $(PKG)
 	@$(MAKE) year
-	OVERLAYD_SOAK=1 OVERLAYD_CHURN=$(CHURN) $(GO) test -count=1 -v -timeout 90m -run 'CaptureCost|Cluster|CNI|DebianKernel|Swarm|Diagnosis|Docker|Doctor|Explain|MakeRelease|ManyNetworks|MTU|NarrowHops|ProbingCost|Sealed|Systemd|WithoutDaemon' ./bench/interop
-	OVERLAYD_SOAK=1 $(GO) test -count=1 -v -timeout 30m -run Limits ./bench/internal/nodebench
-	for mode in iptables nftables; do OVERLAYD_PROXY=$$mode $(GO) test -count=1 -v -timeout 30m ./bench/internal/kubernetes; done
+	for mode in iptables nftables; do OVERLAYD_PROXY=$$mode $(RUNNER) -tiers e2e,soak -jobs 1 -timeout 30m ./bench/internal/kubernetes; done
 	bin/overlayctl lab run swarm
 	@round=0; while [ $$round = 0 ] || [ $$SECONDS -lt $(SOAKTIME) ]; do \
 		round=$$((round + 1)); echo "# round $$round, $$SECONDS s of $(SOAKTIME) s"; \
-		$(GO) test -race -count=1 -p 1 -timeout 30m $(NETNS); \
+		$(RUNNER) -tiers race,e2e -race . -timeout 30m $(PKG); \
 	done
 
 .PHONY: clean

@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
+	statev1 "github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
 	"github.com/overlayd/overlayd/controlplane/consensus"
 )
 
@@ -83,6 +83,8 @@ func (a *arrivals) inForce(nodes int) []time.Duration {
 
 // TestConvergence moves 20 endpoints per second between five nodes, with real sockets and disks, and measures the
 // convergence time. With OVERLAYD_SOAK it runs 1,000 endpoints for a minute and enforces a limit.
+//
+//test:soak
 func TestConvergence(t *testing.T) {
 	endpoints, moves, full := 50, 60, os.Getenv("OVERLAYD_SOAK") != ""
 	if full {

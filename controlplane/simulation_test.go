@@ -22,7 +22,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
+	statev1 "github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
 	"github.com/overlayd/overlayd/controlplane/gossip"
 	"github.com/overlayd/overlayd/controlplane/gossip/gossiptest"
 	"github.com/overlayd/overlayd/controlplane/identity"
@@ -81,6 +81,8 @@ type simNode struct {
 //
 // A packet takes 0.5 to 1 ms whatever its size, and one that does not fit an MTU of 1500 bytes is lost. Work takes no virtual
 // time. So a real cluster is slower by what Raft, TLS, disks and processors need.
+//
+//test:soak
 func TestSimulation(t *testing.T) {
 	nodes, endpoints := 30, 1000
 	if os.Getenv("OVERLAYD_SOAK") != "" {

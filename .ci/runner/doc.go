@@ -1,26 +1,30 @@
-// Command runner runs the tests of the module in parallel, and reports those that did not run.
+// Command runner runs one or more tiers of the module's tests in parallel, and reports those that did not run.
 //
-//	go run ./.ci/runner [-strict] [-alone REGEXP] [-jobs N] [-timeout D] -- 'PASS' ['PASS' ...]
+//	go run ./.ci/runner [-tiers LIST] [-run REGEXP] [-race REGEXP] [-strict] [-jobs N] [-timeout D] [-slow D] PACKAGE ...
 //
-// Each argument is one pass, split at spaces:
+// The build constraint of a file gives the tier of its tests: none for `make test`, e2e for `make e2e`, and soak for `make soak`.
+// Tests without one find only Go and a few basic programs on their PATH. A directive in the comment of a test says how it
+// runs. Above the package clause of a test file, it applies to all tests of the package:
 //
-//	[-race] [-run REGEXP] [-skip REGEXP] PACKAGE ...
+//	//test:alone   The test needs idle cores. It runs at the end, while no other does.
+//	//test:norace  The test computes for long on one goroutine, so the race detector would only slow it down.
+//	//test:soak    The tier soak runs the test too, where OVERLAYD_SOAK makes it larger.
 //
-// -run and -skip select top-level tests by name. Most tests wait for timers and packets, so each runs in a process of its own,
-// and another one starts whenever a core is idle, up to -jobs at once. They start in the order of passes and packages. The tests
-// that -alone matches need idle cores: they run at the end, one at a time.
+// The race detector covers the packages that -race matches. The tier race repeats their tests of the first tier under it, and their
+// other tests run only under it. A file with the constraint race or !race is in one build only.
+//
+// Most tests wait for timers and packets, so each runs in a process of its own. One for each core may always run, and another
+// starts while cores are idle, up to -jobs at once. They start in the order of the packages. No test is ever repeated.
 //
 // As root, each test gets PID and mount namespaces with an empty /run and /etc/netns. Tests cannot see each other's processes and
 // named network namespaces, and leave none behind. OVERLAYD_TEST_SHARED names a folder for the programs that tests build.
 //
-// The runner prints one line per package, the output of failed tests, and the times of slow ones. A test is left out if it skipped
-// itself in every pass: a test of allocations that skips only under the race detector has run. The last lines say what was left
-// out and why, and repeat the messages of failed tests. With -strict a test that is left out is a failure, and so is a pass without
-// tests.
+// The runner prints one line per package, the output of failed tests, and the times of slow ones. The last lines repeat the messages
+// of failed tests, say what was skipped and why, and name the tiers that did not run.
 //
-// The exit code is 0 if all is well, 1 if a test failed or (with -strict) was left out, 2 if the arguments are wrong. On SIGINT or
-// SIGTERM the running tests are interrupted, and no more start.
+// The exit code is 0 if all is well, 1 if a test failed or (with -strict) was skipped, 2 if the arguments are wrong. On SIGINT,
+// SIGTERM or SIGHUP the running tests are interrupted, and no more start.
 //
-// Goroutines: one for each running test. The command must import nothing but the standard library. It lives under .ci for the
-// reason given in .ci/layout.
+// Goroutines: one for each running test, and one that shows progress. The command must import nothing but the standard library. It
+// lives under .ci for the reason given in .ci/layout.
 package main

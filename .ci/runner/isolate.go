@@ -21,7 +21,7 @@ const (
 func isolate(cmd *exec.Cmd) *exec.Cmd {
 	cmd.Args = append([]string{initName, cmd.Path}, cmd.Args[1:]...)
 	cmd.Path = "/proc/self/exe"
-	cmd.SysProcAttr = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWPID | syscall.CLONE_NEWNS}
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Cloneflags: syscall.CLONE_NEWPID | syscall.CLONE_NEWNS}
 	return cmd
 }
 

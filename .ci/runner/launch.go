@@ -4,12 +4,17 @@ import (
 	"context"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"syscall"
 	"time"
 )
 
 // grace is how long an interrupted test may take to end.
 const grace = 30 * time.Second
+
+// basePrograms are all that a test of `make test` finds on its PATH: Go, the C toolchain of the race detector, and a few programs
+// that every Linux system has. A test that needs another one then fails on its author's machine too.
+var basePrograms = []string{"go", "gcc", "as", "ld", "sh", "bash", "cat", "sleep"}
 
 // result is the outcome of a job.
 type result struct {
@@ -21,30 +26,63 @@ type result struct {
 
 // launcher runs each test in a process of its own.
 type launcher struct {
-	dir       string
+	dir       string // for test binaries, and for what tests share
 	timeout   time.Duration
 	isolated  bool
 	madeNetns bool // /etc/netns was made as a mount point
 }
 
-func newLauncher(dir string, timeout time.Duration) *launcher {
+func newLauncher(timeout time.Duration) (*launcher, error) {
+	dir, err := os.MkdirTemp("", "overlayd-test-")
+	if err != nil {
+		return nil, err
+	}
 	l := &launcher{dir: dir, timeout: timeout}
+	if err := linkPrograms(l.basePath()); err != nil {
+		l.close()
+		return nil, err
+	}
 	l.madeNetns = os.Mkdir(etcNetns, 0o755) == nil
 	// Without root this fails. The tests that need isolation then skip themselves.
-	l.isolated = isolate(exec.Command("true")).Run() == nil
-	return l
+	l.isolated = isolate(exec.Command("sh", "-c", "")).Run() == nil
+	return l, nil
+}
+
+func (l *launcher) basePath() string { return filepath.Join(l.dir, "path") }
+
+// linkPrograms fills a folder with links to those of basePrograms that the machine has.
+func linkPrograms(dir string) error {
+	if err := os.Mkdir(dir, 0o755); err != nil {
+		return err
+	}
+	for _, name := range basePrograms {
+		if path, err := exec.LookPath(name); err == nil {
+			if err := os.Symlink(path, filepath.Join(dir, name)); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
 }
 
 func (l *launcher) close() {
+	os.RemoveAll(l.dir)
 	if l.madeNetns {
 		os.Remove(etcNetns)
 	}
 }
 
 func (l *launcher) run(ctx context.Context, j job) result {
-	cmd := exec.CommandContext(ctx, j.binary, "-test.v=test2json", "-test.paniconexit0", "-test.timeout="+l.timeout.String(), "-test.run=^"+j.test+"$")
-	cmd.Dir, cmd.Env = j.dir, testEnv(l.dir)
-	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGINT) }
+	cmd := exec.CommandContext(ctx, j.suite.binary, "-test.v=test2json", "-test.paniconexit0", "-test.timeout="+l.timeout.String(), "-test.run=^"+j.name+"$")
+	// By default the race detector sleeps for a second at each exit.
+	cmd.Dir, cmd.Env = j.suite.dir, append(os.Environ(), "OVERLAYD_TEST_SHARED="+l.dir, "GORACE=atexit_sleep_ms=0 "+os.Getenv("GORACE"))
+	if j.tier == fast {
+		cmd.Env = append(cmd.Env, "PATH="+l.basePath())
+	}
+	// The kernel divides the cores between sessions first (sched_autogroup). With one each, a test that compiles or floods
+	// cannot starve the others.
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
+	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGINT) }
 	cmd.WaitDelay = grace
 	if l.isolated {
 		isolate(cmd)
@@ -56,9 +94,4 @@ func (l *launcher) run(ctx context.Context, j job) result {
 		r.cpu = s.UserTime() + s.SystemTime()
 	}
 	return r
-}
-
-// testEnv is the environment of a test binary. By default the race detector sleeps for a second at each exit.
-func testEnv(shared string) []string {
-	return append(os.Environ(), "OVERLAYD_TEST_SHARED="+shared, "GORACE=atexit_sleep_ms=0 "+os.Getenv("GORACE"))
 }

@@ -1,12 +1,12 @@
 package main
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
 	"maps"
 	"os"
-	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -14,162 +14,160 @@ import (
 )
 
 const (
-	// slow is the duration above which a test is listed even if it passes.
-	slow = 10 * time.Second
-	// marker begins the lines that package testing adds to the output with -test.v=test2json.
-	marker = "\x16"
 	// named is how many tests the summary names for one reason.
 	named = 4
-	// recalled is how many messages of a failed test the summary repeats, and width how many characters of each line.
-	recalled, width = 12, 300
-	// recalledLines is how many lines of each message it repeats, and lastLines how many of the last one.
-	recalledLines, lastLines = 4, 30
+	// pulse is the interval of the line that says what is running.
+	pulse = 30 * time.Second
 )
 
-var (
-	progress = regexp.MustCompile(`^=== (?:RUN|PAUSE|CONT|NAME|ATTR) +(\S*)`)
-	verdict  = regexp.MustCompile(`^\s*--- (PASS|FAIL|SKIP): (\S+)`)
-	position = regexp.MustCompile(`^\S+\.go:\d+: `)
-)
-
-// report prints results as they come, and remembers which tests ran. It is safe for concurrent use.
-type report struct {
-	mu      sync.Mutex
-	out     io.Writer
-	pending map[string]int    // jobs without a result, by suite
-	bad     map[string]bool   // suites with a failure
-	failed  []string          // suite and test, with its last messages
-	ran     map[string]bool   // by package and test, subtests too
-	skipped map[string]string // reasons, by the same key
-	cpu     time.Duration
+// rest says how to run a tier.
+var rest = map[tier]string{
+	fast: "`make test` runs %d more: the tests of single packages",
+	race: "`make race` runs %d under the race detector, which needs a C compiler",
+	e2e:  "`sudo make e2e` includes make race, and runs %d more with Docker, Kubernetes, systemd and other programs, which it installs",
+	soak: "`sudo make soak` runs %d, which take hours",
 }
 
-func newReport(out io.Writer, lists ...[]job) *report {
-	r := &report{out: out, pending: map[string]int{}, bad: map[string]bool{}, ran: map[string]bool{}, skipped: map[string]string{}}
-	for _, j := range slices.Concat(lists...) {
-		r.pending[j.name]++
+// report prints results as they come. It is safe for concurrent use.
+type report struct {
+	began time.Time
+	slow  time.Duration // a test that takes this long is listed even if it passes
+
+	mu          sync.Mutex
+	out         io.Writer
+	done, total int
+	running     []job
+	pending     map[*suite]int  // jobs without a result
+	bad         map[*suite]bool // suites with a failure
+	failed      []string        // suite and test, with its last messages
+	passed      int             // jobs
+	packages    map[*pkg]bool
+	skipped     map[string][]string // tests and subtests, by reason
+	cpu         time.Duration
+}
+
+func newReport(out io.Writer, began time.Time, slow time.Duration) *report {
+	return &report{
+		out: out, began: began, slow: slow,
+		packages: map[*pkg]bool{}, pending: map[*suite]int{}, bad: map[*suite]bool{}, skipped: map[string][]string{},
 	}
-	return r
+}
+
+func (r *report) printf(format string, args ...any) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	fmt.Fprintf(r.out, format, args...)
+}
+
+func (r *report) elapsed() time.Duration { return time.Since(r.began).Round(time.Second) }
+
+// showProgress prints a line at each pulse, until stop is called.
+func (r *report) showProgress() (stop func()) {
+	var wg sync.WaitGroup
+	stopped := make(chan struct{})
+	wg.Go(func() {
+		for tick := time.Tick(pulse); ; {
+			select {
+			case <-tick:
+				r.printf("# %v: %s\n", r.elapsed(), r.state())
+			case <-stopped:
+				return
+			}
+		}
+	})
+	return func() { close(stopped); wg.Wait() }
+}
+
+func (r *report) state() string {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.total == 0 {
+		return "building"
+	}
+	var names []string
+	for _, j := range r.running {
+		names = append(names, j.name)
+	}
+	return fmt.Sprintf("%d of %d done, %d failed; running %s", r.done, r.total, len(r.failed), strings.Join(names, ", "))
+}
+
+func (r *report) expect(jobs []job) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.total = len(jobs)
+	for _, j := range jobs {
+		r.pending[j.suite]++
+		r.packages[j.suite.pkg] = true
+	}
+}
+
+func (r *report) start(j job) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.running = append(r.running, j)
 }
 
 func (r *report) add(res result) {
+	t := readOutput(res.name, res.output)
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	r.running = slices.DeleteFunc(r.running, func(j job) bool { return j == res.job })
+	r.done++
 	r.cpu += res.cpu
-	text, ended := r.read(res)
-	if res.err == nil && !ended {
+	for name, reason := range t.skipped {
+		r.skipped[reason] = append(r.skipped[reason], res.suite.name+" "+name)
+	}
+	if res.err == nil && !t.ended {
 		res.err = errors.New("the test has not reported a result")
 	}
 	if res.err != nil {
-		r.bad[res.name] = true
-		r.failed = append(r.failed, res.name+" "+res.test+recall(text))
-		fmt.Fprintf(r.out, "%sFAIL\t%s %s: %v\n", text, res.name, res.test, res.err)
-	} else if res.wall >= slow {
-		fmt.Fprintf(r.out, "    %s %s took %.0f s, with %.0f s of CPU time\n", res.name, res.test, res.wall.Seconds(), res.cpu.Seconds())
+		r.bad[res.suite] = true
+		r.failed = append(r.failed, fmt.Sprint(res.suite, " ", res.name, recall(t.text)))
+		fmt.Fprintf(r.out, "%sFAIL\t%v %s: %v\n", t.text, res.suite, res.name, res.err)
+	} else if _, skipped := t.skipped[res.name]; !skipped {
+		r.passed++
 	}
-	if r.pending[res.name]--; r.pending[res.name] == 0 && !r.bad[res.name] {
-		fmt.Fprintf(r.out, "ok\t%s\n", res.name)
+	if res.wall >= r.slow {
+		fmt.Fprintf(r.out, "    %v %s took %.1f s, with %.1f s of CPU time\n", res.suite, res.name, res.wall.Seconds(), res.cpu.Seconds())
 	}
-}
-
-// read notes the verdicts in the output of a job. It returns the output without progress lines and without the messages of subtests
-// that passed, and whether the job's own test has a verdict.
-func (r *report) read(res result) (text string, ended bool) {
-	type output struct{ test, line string }
-	var lines []output
-	var current string
-	said := map[string]string{} // the last message of each test
-	for line := range strings.Lines(strings.ReplaceAll(res.output, marker, "\n"+marker)) {
-		line, framing := strings.CutPrefix(line, marker)
-		message := strings.TrimSpace(line)
-		if m := progress.FindStringSubmatch(line); framing && m != nil {
-			current = m[1]
-			continue
-		}
-		if m := verdict.FindStringSubmatch(line); framing && m != nil {
-			key := strings.TrimSuffix(res.name, " (race)") + " " + m[2]
-			if m[1] == "SKIP" {
-				r.skipped[key] = said[m[2]]
-			} else {
-				r.ran[key] = true
-			}
-			if m[1] == "PASS" && m[2] != res.test {
-				lines = slices.DeleteFunc(lines, func(o output) bool { return o.test == m[2] && strings.HasPrefix(o.line, "    ") })
-			}
-			ended = ended || m[2] == res.test
-		} else if position.MatchString(message) {
-			said[current] = position.ReplaceAllString(message, "")
-		}
-		if message != "" {
-			lines = append(lines, output{current, strings.TrimSuffix(line, "\n") + "\n"})
-		}
+	if r.pending[res.suite]--; r.pending[res.suite] == 0 && !r.bad[res.suite] {
+		fmt.Fprintf(r.out, "ok  %3d%%  %v\n", 100*r.done/r.total, res.suite)
 	}
-	var b strings.Builder
-	for _, o := range lines {
-		b.WriteString(o.line)
-	}
-	return b.String(), ended
-}
-
-// recall returns the beginning of each of the last messages in a test's output. Logs of daemons can bury them, and CI keeps only
-// the end of a long output. Package testing does not tell errors from logs, and an error may begin with a line that says little.
-func recall(text string) string {
-	var messages [][]string
-	indent := "" // of the further lines of the current message; "" = there is no such message
-	for line := range strings.Lines(text) {
-		short := strings.TrimSpace(line)
-		switch {
-		case indent != "" && strings.HasPrefix(line, indent):
-			messages[len(messages)-1] = append(messages[len(messages)-1], fmt.Sprintf("\n        %.*s", width, short))
-		case position.MatchString(short):
-			indent = line[:strings.Index(line, short)] + "    "
-			messages = append(messages, []string{fmt.Sprintf("\n    %.*s", width, short)})
-		default:
-			indent = ""
-		}
-	}
-	var kept []string
-	for i, lines := range messages {
-		most := recalledLines
-		if i == len(messages)-1 {
-			most = lastLines
-		}
-		if more := len(lines) - most; more > 0 {
-			lines = append(lines[:most], fmt.Sprintf("\n        and %d more lines", more))
-		}
-		if m := strings.Join(lines, ""); !slices.Contains(kept, m) {
-			kept = append(kept, m)
-		}
-	}
-	return strings.Join(kept[max(0, len(kept)-recalled):], "")
 }
 
 // finish prints the summary, and reports whether all is well.
-func (r *report) finish(took time.Duration, strict bool) bool {
-	fmt.Fprintf(r.out, "# took %.0f s; the tests used %.0f s of CPU time\n", took.Seconds(), r.cpu.Seconds())
-	byReason := map[string][]string{}
-	for _, key := range slices.Sorted(maps.Keys(r.skipped)) {
-		if !r.ran[key] {
-			byReason[r.skipped[key]] = append(byReason[r.skipped[key]], key)
-		}
-	}
-	for _, reason := range slices.Sorted(maps.Keys(byReason)) {
-		tests := byReason[reason]
-		if len(tests) > named && !strict {
-			tests = append(tests[:named-1], fmt.Sprintf("and %d more", len(tests)-named+1))
-		}
-		if reason == "" {
-			reason = "no reason given"
-		}
-		fmt.Fprintf(r.out, "left out: %s: %s\n", reason, strings.Join(tests, ", "))
-	}
-	if len(byReason) > 0 && os.Geteuid() != 0 {
-		fmt.Fprintln(r.out, "`sudo make deps test` runs all tests.")
-	} else if len(byReason) > 0 {
-		fmt.Fprintln(r.out, "`make deps` installs the programs that tests need.")
-	}
+func (r *report) finish(others map[tier]int, strict bool) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	fmt.Fprintln(r.out)
 	for _, name := range r.failed {
 		fmt.Fprintln(r.out, "failed:", name)
 	}
-	return len(r.failed) == 0 && (!strict || len(byReason) == 0)
+	skipped := r.listSkipped(strict)
+	fmt.Fprintf(r.out, "%d passed, %d failed, %d skipped\n", r.passed, len(r.failed), skipped)
+	fmt.Fprintf(r.out, "That took %v. The tests of %d packages used %.0f s of CPU time.\n", r.elapsed(), len(r.packages), r.cpu.Seconds())
+	if skipped > 0 && os.Geteuid() != 0 {
+		fmt.Fprintln(r.out, "`sudo make test` also runs the tests that need root.")
+	}
+	for _, t := range slices.Sorted(maps.Keys(others)) {
+		fmt.Fprintf(r.out, rest[t]+".\n", others[t])
+	}
+	if strict && skipped > 0 {
+		fmt.Fprintln(r.out, "FAIL: with CI=true nothing may be skipped.")
+		return false
+	}
+	return len(r.failed) == 0
+}
+
+// listSkipped prints the tests and subtests that were skipped, by reason, and returns their number.
+func (r *report) listSkipped(all bool) (n int) {
+	for _, reason := range slices.Sorted(maps.Keys(r.skipped)) {
+		tests := slices.Sorted(slices.Values(r.skipped[reason]))
+		n += len(tests)
+		if len(tests) > named && !all {
+			tests = append(tests[:named-1], fmt.Sprintf("and %d more", len(tests)-named+1))
+		}
+		fmt.Fprintf(r.out, "skipped: %s: %s\n", cmp.Or(reason, "no reason given"), strings.Join(tests, ", "))
+	}
+	return n
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"os"
 	"runtime"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -15,17 +16,29 @@ const (
 	window = 250 * time.Millisecond
 	// spare is how many cores have to be idle for that.
 	spare = 0.5
+	// jobsPerCore limits the tests that run at once. A test that waits now may compute soon, together with its daemons.
+	jobsPerCore = 3
 )
 
-// schedule calls test for each job, with limited concurrency. One job per core may always run. More start while cores are idle:
-// tests that wait then overlap, and tests that compute do not starve the others.
+// schedule calls test for each job. Those that need the cores for themselves come last, one at a time.
 func schedule(ctx context.Context, jobs []job, most int, idle func() float64, test func(job)) {
+	overlap(ctx, slices.DeleteFunc(slices.Clone(jobs), func(j job) bool { return j.alone }), most, idle, test)
+	for _, j := range jobs {
+		if j.alone && ctx.Err() == nil {
+			test(j)
+		}
+	}
+}
+
+// overlap calls test for each job, with limited concurrency. One job per core may always run. More start while cores are idle:
+// tests that wait then overlap, and tests that compute do not starve the others.
+func overlap(ctx context.Context, jobs []job, most int, idle func() float64, test func(job)) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	ended := make(chan struct{}, len(jobs))
 	tick := time.NewTicker(window)
 	defer tick.Stop()
-	least := min(runtime.NumCPU(), most)
+	least := min(runtime.GOMAXPROCS(0), most)
 	running, limit := 0, least
 	for len(jobs) > 0 && ctx.Err() == nil {
 		if running < limit {

@@ -1,3 +1,5 @@
+//go:build e2e
+
 package compare
 
 import (
@@ -56,17 +58,6 @@ func TestSmallScenes(t *testing.T) {
 	if d == nil || d.PeakBytes["peers-3"] == 0 || d.PeakBytes["table-2k"] == 0 {
 		t.Errorf("the daemons are noted as %+v", d)
 	}
-}
-
-// TestOutsideScenes has containers speak to a host outside.
-func TestOutsideScenes(t *testing.T) {
-	root(t)
-	o := Options{Contenders: []string{overlaydContainers}, Rounds: 1, Duration: time.Second, Overlayd: binary, Overlayctl: tool}
-	r, err := scenes(t, o, connectBurst("connects-300", 300, 3), egressBulk("tcp-out", load.Forward))
-	if err != nil {
-		t.Fatal(err)
-	}
-	checkAll(t, r, o.Rounds)
 }
 
 // TestSceneEnds checks that a temporary lab is removed when its measurement fails.

@@ -1,3 +1,5 @@
+//go:build e2e
+
 package interop
 
 import (
@@ -9,7 +11,7 @@ import (
 
 	lab "github.com/overlayd/overlayd/bench/testbed"
 	"github.com/overlayd/overlayd/controlplane/api"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	overlaydv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 )
 
 // ask calls the daemon behind a socket.

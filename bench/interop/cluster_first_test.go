@@ -1,3 +1,5 @@
+//go:build e2e
+
 package interop
 
 import (
@@ -34,6 +36,8 @@ const (
 // TestFirstPackets runs one container on one host and starts 49 on two others at once. Right after `endpoint add`, each
 // exchanges traffic with the first container and with its predecessor. No packet may be lost. Gossip is off, so only
 // incoming packets make the first host learn of the others.
+//
+//test:alone
 func TestFirstPackets(t *testing.T) {
 	const count = 50
 	all, _ := members(t, lab.IPv4, 3, nil)

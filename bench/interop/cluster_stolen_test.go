@@ -1,3 +1,5 @@
+//go:build e2e
+
 package interop
 
 import (
@@ -17,7 +19,7 @@ import (
 
 	"github.com/overlayd/overlayd/bench/capture"
 	lab "github.com/overlayd/overlayd/bench/testbed"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1"
+	peerv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1/peerv1connect"
 	"github.com/overlayd/overlayd/controlplane/identity"
 	"github.com/overlayd/overlayd/dataplane/addr"

@@ -1,3 +1,5 @@
+//go:build e2e
+
 package interop
 
 import (
@@ -220,6 +222,8 @@ func (d *draw) compare() {
 
 // TestDiagnosis measures doctor and explain. It deals the faults at random to clusters with and without Docker, and doctor has one
 // try for each. The soak deals each fault four times, with a new seed.
+//
+//test:alone
 func TestDiagnosis(t *testing.T) {
 	root(t)
 	const wards, healthyRuns = 5, 50

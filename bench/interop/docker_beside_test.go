@@ -1,18 +1,14 @@
+//go:build soak
+
 package interop
 
 import (
 	"encoding/json"
 	"fmt"
-	"os"
 	"os/exec"
 	"slices"
 	"strings"
 	"testing"
-	"time"
-
-	"golang.org/x/sync/errgroup"
-
-	"github.com/overlayd/overlayd/bench/engine"
 )
 
 // Limits relative to Docker's overlay. They are looser than the results in performance.md, because the machine may be
@@ -22,17 +18,11 @@ const (
 	leastThroughput = 0.8
 )
 
-const (
-	besideRounds     = 3
-	besideContainers = 20
-)
+const besideRounds = 3
 
 // TestBesideDockersOverlay alternates between overlayd and Docker's overlay driver on the same engines. It compares the
 // time to start 20 containers at once, and the throughput between two.
 func TestBesideDockersOverlay(t *testing.T) {
-	if os.Getenv(soakEnv) == "" {
-		t.Skip("make soak measures it")
-	}
 	hosts := dockers(t, 2, nil)
 	join(t, []*member{hosts[0].member, hosts[1].member}, 1)
 	hosts[0].ctl("network", "create", network, "--subnet", "10.42.0.0/24")
@@ -79,32 +69,6 @@ func TestBesideDockersOverlay(t *testing.T) {
 		h.docker("rm", "--force", "peer-"+network, "peer-"+plain)
 		h.docker("swarm", "leave", "--force")
 	}
-}
-
-// startMany starts containers on all engines at once and returns the time until all run. It then calls look and removes
-// them.
-func startMany(t *testing.T, hosts []*dockerHost, network string, look func()) time.Duration {
-	t.Helper()
-	names := make([][]string, len(hosts))
-	began := time.Now()
-	var group errgroup.Group
-	for i := range besideContainers {
-		at, name := i%len(hosts), fmt.Sprint("many", i)
-		names[at] = append(names[at], name)
-		group.Go(func() error {
-			_, err := hosts[at].run("run", "--detach", "--name", name, "--network", network, engine.Image, "busybox", "sleep", "1000")
-			return err
-		})
-	}
-	if err := group.Wait(); err != nil {
-		t.Fatal(err)
-	}
-	took := time.Since(began)
-	look()
-	for i, h := range hosts {
-		h.docker(append([]string{"rm", "--force"}, names[i]...)...)
-	}
-	return took
 }
 
 // throughput returns what iperf3 moves from one engine's container to that of the other, in Gb/s.

@@ -1,7 +1,8 @@
+//go:build e2e
+
 package interop
 
 import (
-	"bytes"
 	"cmp"
 	"fmt"
 	"os/exec"
@@ -15,8 +16,6 @@ import (
 
 	"github.com/overlayd/overlayd/bench/engine"
 	"github.com/overlayd/overlayd/bench/internal/programtest"
-	"github.com/overlayd/overlayd/bench/lab"
-	"github.com/overlayd/overlayd/bench/testbed"
 	"github.com/overlayd/overlayd/vtep/link"
 	"github.com/overlayd/overlayd/vtep/link/linktest"
 )
@@ -209,18 +208,5 @@ func TestStackNetworks(t *testing.T) {
 			on(t, h.host, func() error { rules = linktest.NFT(t, "list ruleset"); return nil })
 			return !strings.Contains(rules, "ovh-"), rules
 		})
-	}
-}
-
-// TestSwarmMove plays the lab swarm-move.
-func TestSwarmMove(t *testing.T) {
-	root(t)
-	linktest.Need(t, "dockerd", "docker", "busybox", "nginx", "iptables")
-	ctl, err := buildCtl()
-	_, plugin := programtest.Path("overlayd-swarm")
-	linktest.Must(t, err, plugin)
-	var out bytes.Buffer
-	if err := lab.Demo(t.Context(), told(t, "swarm-move"), testbed.Options{Overlayd: program(t), Overlayctl: ctl}, &out); err != nil {
-		t.Errorf("%v\n%s", err, out.String())
 	}
 }

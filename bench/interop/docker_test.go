@@ -1,3 +1,5 @@
+//go:build e2e
+
 package interop
 
 import (
@@ -15,6 +17,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"golang.org/x/sync/errgroup"
 
 	"github.com/overlayd/overlayd/bench/engine"
 	"github.com/overlayd/overlayd/vtep/link"
@@ -369,4 +373,33 @@ func killSomething(t *testing.T, h *dockerHost, overlayd bool) {
 		t.Fatal(err)
 	}
 	h.startEngine()
+}
+
+// besideContainers is how many containers startMany starts.
+const besideContainers = 20
+
+// startMany starts containers on all engines at once and returns the time until all run. It then calls look and removes
+// them.
+func startMany(t *testing.T, hosts []*dockerHost, network string, look func()) time.Duration {
+	t.Helper()
+	names := make([][]string, len(hosts))
+	began := time.Now()
+	var group errgroup.Group
+	for i := range besideContainers {
+		at, name := i%len(hosts), fmt.Sprint("many", i)
+		names[at] = append(names[at], name)
+		group.Go(func() error {
+			_, err := hosts[at].run("run", "--detach", "--name", name, "--network", network, engine.Image, "busybox", "sleep", "1000")
+			return err
+		})
+	}
+	if err := group.Wait(); err != nil {
+		t.Fatal(err)
+	}
+	took := time.Since(began)
+	look()
+	for i, h := range hosts {
+		h.docker(append([]string{"rm", "--force"}, names[i]...)...)
+	}
+	return took
 }

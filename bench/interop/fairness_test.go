@@ -1,3 +1,5 @@
+//go:build e2e
+
 package interop
 
 import (
@@ -37,11 +39,10 @@ const (
 	window = time.Second
 )
 
-// windows is the maximum number of attempts per contest.
-const windows = 3
-
 // TestFairness makes networks, and flows within a network, compete for two daemons' capacity. Capacity depends on the
 // machine, so it checks only the shares and the loss of light traffic.
+//
+//test:alone
 func TestFairness(t *testing.T) {
 	for name, disable := range map[string][]string{"fast path": nil, "slow path": {vtep.FeatureFastPath}} {
 		t.Run(name, func(t *testing.T) {
@@ -135,18 +136,12 @@ func (c contest) flood(network string, sent *int64) competitor {
 	}
 }
 
-// hold retries a contest until it passes. A CPU stall can skew one window, but an unfair overlay skews them all.
-func (c contest) hold(t *testing.T, once func() (wrong string)) {
+// hold runs a contest, which returns what is wrong with its result.
+func (c contest) hold(t *testing.T, run func() (wrong string)) {
 	t.Helper()
-	var wrong []string
-	for range windows {
-		w := once()
-		if w == "" {
-			return
-		}
-		wrong = append(wrong, w)
+	if wrong := run(); wrong != "" {
+		t.Errorf("%s, with %s", wrong, c.losses(t))
 	}
-	t.Errorf("in each of %d windows, with %s:\n%s", windows, c.losses(t), strings.Join(wrong, "\n"))
 }
 
 func (c contest) bothTCP(t *testing.T) {

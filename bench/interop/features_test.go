@@ -1,3 +1,5 @@
+//go:build soak
+
 package interop
 
 import (
@@ -5,7 +7,7 @@ import (
 	"testing"
 
 	lab "github.com/overlayd/overlayd/bench/testbed"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	overlaydv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 	"github.com/overlayd/overlayd/vtep"
 )
 

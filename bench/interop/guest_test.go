@@ -1,3 +1,5 @@
+//go:build soak
+
 package interop
 
 import (
@@ -12,9 +14,6 @@ import (
 
 	"github.com/overlayd/overlayd/vtep/link/linktest"
 )
-
-// guestEnv is set in the guest of TestDebianKernel.
-const guestEnv = "OVERLAYD_TEST_GUEST"
 
 // TestDebianKernel runs TestKernelForwarding and TestDoctorAloneConntrack on Debian 12's Linux 6.1 under qemu, without KVM. OVERLAYD_KERNEL names the file
 // of another linux-image package.
@@ -40,7 +39,7 @@ func TestDebianKernel(t *testing.T) {
 		return bytes.ReplaceAll(out, []byte("\r"), nil)
 	}
 	// This test binary may be linked dynamically. The lock files tell package programtest that the programs are built.
-	run("go", "test", "-c", "-trimpath", "-vet=off", "-ldflags=-s", "-o", files+"/interop")
+	run("go", "test", "-c", "-tags=e2e", "-trimpath", "-vet=off", "-ldflags=-s", "-o", files+"/interop")
 	run("cp", daemon, daemon+".lock", ctl, ctl+".lock", files)
 	script := fmt.Sprintf("CI=true %s=1 OVERLAYD_TEST_SHARED=/test exec /test/interop -test.v -test.timeout 20m -test.run '^TestKernelForwarding$/default|^TestDoctorAloneConntrack$'\n", guestEnv)
 	linktest.Must(t, os.WriteFile(files+"/run.sh", []byte(script), 0o644))

@@ -1,3 +1,7 @@
+//go:build e2e
+
+//test:soak
+
 package interop
 
 import (
@@ -22,6 +26,9 @@ const (
 	network = "blue"
 	vni     = 42
 )
+
+// guestEnv is set in the guest of TestDebianKernel.
+const guestEnv = "OVERLAYD_TEST_GUEST"
 
 // megabyte is 2^20 bytes.
 const megabyte = 1 << 20

@@ -1,3 +1,5 @@
+//go:build e2e
+
 package interop
 
 import (
@@ -166,21 +168,11 @@ func sizes(t *testing.T, a, b *lab.Host, to netip.Addr) {
 // when the sender changes CPU.
 func bursts(t *testing.T, a, b *lab.Host, to netip.Addr) {
 	t.Helper()
-	const count, attempts = 400, 3
+	const count = 400
 	for _, size := range []int{64, 500, mtuOf(t, a) - headersOf(to)} {
-		var r load.UDPResult
-		for range attempts { // tolerate only queue overflows from a CPU stall
-			var err error
-			r, err = load.UDP(within(t), load.UDPConfig{From: a, To: b, Address: to, Size: size, Count: count})
-			if err != nil || r.Corrupt+r.Duplicate > 0 {
-				t.Fatalf("burst of %d bytes: %+v, %v", size, r, err)
-			}
-			if r.Received == count {
-				break
-			}
-		}
-		if r.Received != count {
-			t.Errorf("bursts of %d times %d bytes: each of %d lost some: %+v", count, size, attempts, r)
+		r, err := load.UDP(within(t), load.UDPConfig{From: a, To: b, Address: to, Size: size, Count: count})
+		if err != nil || r.Corrupt+r.Duplicate > 0 || r.Received != count {
+			t.Errorf("burst of %d times %d bytes: %+v, %v", count, size, r, err)
 		}
 	}
 }
@@ -195,10 +187,10 @@ func transfer(t *testing.T, a, b *lab.Host, to netip.Addr, bytes int64) {
 	t.Logf("TCP, %d MB each way: %.1f and %.1f Gb/s", bytes/megabyte, r.Forward.BitsPerSecond()/1e9, r.Reverse.BitsPerSecond()/1e9)
 }
 
-// groups sends broadcast and multicast from each host. It retries to tolerate loss on a busy machine.
+// groups sends broadcast and multicast from each host.
 func groups(t *testing.T, w *wire, l *lab.Lab) {
 	t.Helper()
-	const count, attempts = 10, 3
+	const count = 10
 	broadcasts, multicasts := w.soFar("broadcast"), w.soFar("multicast6")
 	for _, from := range l.Hosts() {
 		var to []load.Namespace
@@ -208,20 +200,11 @@ func groups(t *testing.T, w *wire, l *lab.Lab) {
 			}
 		}
 		for _, group := range []string{"255.255.255.255", "10.42.0.255", "239.42.0.1", "ff02::4242", "ff15::4242"} {
-			var tried [][]int
-			for range attempts {
-				heard, err := load.Group(within(t), load.GroupConfig{
-					From: from, To: to, Group: netip.MustParseAddr(group), Device: from.Device(network), Count: count,
-				})
-				if err != nil {
-					t.Fatalf("%s to %s: the others heard %v of %d, %v", from.Name(), group, heard, count, err)
-				}
-				if tried = append(tried, heard); slices.Min(heard) == count {
-					break
-				}
-			}
-			if slices.Min(tried[len(tried)-1]) != count {
-				t.Errorf("%s to %s: in each of %d attempts the others heard too little of %d: %v", from.Name(), group, attempts, count, tried)
+			heard, err := load.Group(within(t), load.GroupConfig{
+				From: from, To: to, Group: netip.MustParseAddr(group), Device: from.Device(network), Count: count,
+			})
+			if err != nil || slices.Min(heard) != count {
+				t.Errorf("%s to %s: the others heard %v of %d, %v", from.Name(), group, heard, count, err)
 			}
 		}
 	}

@@ -1,3 +1,5 @@
+//go:build e2e
+
 package interop
 
 import (
@@ -7,7 +9,7 @@ import (
 
 	"github.com/overlayd/overlayd/bench/testbed"
 	"github.com/overlayd/overlayd/controlplane/api"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	overlaydv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 	"github.com/overlayd/overlayd/vtep/link"
 )
 

@@ -1,3 +1,5 @@
+//go:build e2e
+
 package interop
 
 import (
@@ -21,8 +23,7 @@ const soakEnv = "OVERLAYD_SOAK"
 // slack extends deadlines for busy machines. The measured times appear on failure and with -v.
 const slack = 5
 
-// tell runs a story like "overlayctl lab run" and prints its output on failure. It retries if the kernel's backlog
-// overflowed. A bug in overlayd would fail again.
+// tell runs a story like "overlayctl lab run" and prints its output on failure.
 func tell(t *testing.T, sc testbed.Scenario) {
 	t.Helper()
 	ctl, err := buildCtl()
@@ -36,13 +37,8 @@ func tell(t *testing.T, sc testbed.Scenario) {
 	var out bytes.Buffer
 	before := backlogDrops(t)
 	err = lab.Demo(within(t), sc, o, &out)
-	if full := backlogDrops(t) - before; err != nil && full > 0 {
-		t.Logf("told once more: the kernel dropped %d frames of whatever namespace meanwhile, the backlog of a CPU being full; %v\n%s", full, err, out.String())
-		out.Reset()
-		err = lab.Demo(within(t), sc, o, &out)
-	}
 	if err != nil {
-		t.Errorf("%v\n%s", err, out.String())
+		t.Errorf("%v; meanwhile the machine's backlogs dropped %d frames\n%s", err, backlogDrops(t)-before, out.String())
 	}
 	for part := range strings.SplitSeq(out.String(), "expected ") {
 		if what, seen, ok := strings.Cut(part, "\n          saw "); ok && strings.Contains(what, "within") {
@@ -84,14 +80,6 @@ func told(t *testing.T, name string) testbed.Scenario {
 	}
 	sc.Name = unique(name + "-")
 	return sc
-}
-
-// TestMTUStories goes through what "overlayctl lab run" shows.
-func TestMTUStories(t *testing.T) {
-	root(t)
-	for _, name := range []string{"narrow-hop", "shrink", "mtu-live", "floating", "kernel-narrow"} {
-		t.Run(name, func(t *testing.T) { tell(t, told(t, name)) })
-	}
 }
 
 // TestMTUOfContainers checks container MTUs without any MTU configuration.

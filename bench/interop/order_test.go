@@ -1,11 +1,11 @@
+//go:build e2e
+
 package interop
 
 import (
 	"bytes"
-	"fmt"
 	"os"
 	"os/exec"
-	"strings"
 	"sync"
 	"testing"
 
@@ -14,6 +14,8 @@ import (
 )
 
 // TestOrder sends eight UDP flows through four workers and checks that each arrives complete and in order.
+//
+//test:alone
 func TestOrder(t *testing.T) {
 	sc := scenario(lab.IPv4, lab.Overlayd, lab.Overlayd, lab.Kernel)
 	for i := range sc.Hosts {
@@ -85,30 +87,10 @@ func become(t *testing.T, n *lab.Namespace, part string) {
 	}
 }
 
-// parallel runs the flows of one direction. It retries after a backlog overflow, which occurs when the one receiving
-// CPU stalls.
+// parallel runs the flows of one direction.
 func parallel(t *testing.T, from, to *lab.Host) {
 	t.Helper()
-	const attempts = 3
-	for attempt := 1; ; attempt++ {
-		before := backlogDrops(t)
-		missing, short := flowsAtOnce(t, from, to)
-		full := backlogDrops(t) - before
-		if len(short) == 0 {
-			return
-		}
-		const train = 8 // one backlog drop can lose this many datagrams
-		if attempt == attempts || missing > train*uint64(full) {
-			t.Errorf("attempt %d, while the kernel dropped %d frames of whatever namespace: %s", attempt, full, strings.Join(short, "; "))
-			return
-		}
-		t.Logf("once more: the kernel dropped %d frames of whatever namespace: %s", full, strings.Join(short, "; "))
-	}
-}
-
-// flowsAtOnce returns how many datagrams did not arrive, and which flows lost more than they may.
-func flowsAtOnce(t *testing.T, from, to *lab.Host) (missing uint64, short []string) {
-	t.Helper()
+	before := backlogDrops(t)
 	const flows, count, rate = 8, 4000, 4000
 	var wg sync.WaitGroup
 	var results [flows]load.UDPResult
@@ -127,10 +109,8 @@ func flowsAtOnce(t *testing.T, from, to *lab.Host) (missing uint64, short []stri
 		if errs[i] != nil || r.Reordered+r.Duplicate+r.Corrupt > 0 {
 			t.Errorf("flow %d: %+v, %v", i, r, errs[i])
 		}
-		missing += r.Lost
-		if r.Received < count*99/100 { // allow for a busy machine
-			short = append(short, fmt.Sprintf("flow %d: %d of %d arrived: %+v", i, r.Received, count, r))
+		if r.Received < count*99/100 {
+			t.Errorf("flow %d: %d of %d arrived, while the machine's backlogs dropped %d frames: %+v", i, r.Received, count, backlogDrops(t)-before, r)
 		}
 	}
-	return missing, short
 }

@@ -1,3 +1,5 @@
+//go:build e2e
+
 package interop
 
 import (
@@ -11,7 +13,6 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/overlayd/overlayd/bench/load"
 	lab "github.com/overlayd/overlayd/bench/testbed"
 	"github.com/overlayd/overlayd/vtep/link/linktest"
 )
@@ -53,25 +54,6 @@ func TestForwardingWithoutDaemon(t *testing.T) {
 				meet(t, d.vault[:])
 			}
 		})
-	}
-}
-
-// Over IPv6 a peer that stops answering probes loses its fast path. Its bulk traffic must not be left to the kernel's VXLAN
-// socket then, which drops it for the missing checksum.
-func TestBulkFromSilentPeer(t *testing.T) {
-	d := newDuo(t, lab.IPv6, nil)
-	d.awaitFastPath(t)
-	d.worker.daemon.terminate(t)
-	for fast, deadline := true, within(t); fast; {
-		linktest.Must(t, deadline.Err())
-		_, before := d.manager.fastBytes(t, network)
-		_, err := load.TCP(deadline, load.TCPConfig{From: d.plain[1], To: d.plain[0], Address: d.plain[0].ip, Bytes: 200 * megabyte})
-		linktest.Must(t, err)
-		_, after := d.manager.fastBytes(t, network)
-		fast = after > before
-	}
-	if dropped := strings.Fields(shellIn(t, d.manager.host, "grep Udp6InCsumErrors /proc/net/snmp6"))[1]; dropped != "0" {
-		t.Errorf("the kernel has dropped %s datagrams", dropped)
 	}
 }
 

@@ -1,3 +1,5 @@
+//go:build e2e
+
 package interop
 
 import (
@@ -36,16 +38,4 @@ func TestPackage(t *testing.T) {
 		log, _ := os.ReadFile(filepath.Join(out, "log"))
 		t.Fatalf("%v\n%s\n%s", err, boot, log)
 	}
-}
-
-// TestMakeRelease unpacks every file of a release, and checks its contents, architecture and checksum.
-func TestMakeRelease(t *testing.T) {
-	for _, program := range []string{"dpkg-deb", "rpm2archive"} {
-		if _, err := exec.LookPath(program); err != nil {
-			t.Skipf("needs Debian with rpm: %v", err)
-		}
-	}
-	dist := t.TempDir()
-	linktest.Must(t, runIn("../..", "make release DIST="+dist))
-	linktest.Must(t, runIn("testdata/package", "./release.sh "+dist))
 }

@@ -1,3 +1,5 @@
+//go:build e2e
+
 package interop
 
 import (
@@ -22,7 +24,7 @@ import (
 	"github.com/overlayd/overlayd/bench/load"
 	lab "github.com/overlayd/overlayd/bench/testbed"
 	"github.com/overlayd/overlayd/controlplane/api"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	overlaydv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 	"github.com/overlayd/overlayd/vtep/link"
 	"github.com/overlayd/overlayd/vtep/link/linktest"
 )

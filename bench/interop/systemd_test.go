@@ -1,3 +1,5 @@
+//go:build e2e
+
 package interop
 
 import (
@@ -29,6 +31,8 @@ import (
 
 // TestSystemd runs the unit of docs/deploy under a systemd of its own. Restarts lose no datagram and no DNS query, and
 // let no replay in. The daemon recovers from a crash and a hang, and a stop leaves nothing open.
+//
+//test:alone
 func TestSystemd(t *testing.T) {
 	if os.Getenv("OVERLAYD_TEST_BOOTED") == "" {
 		bootSystemd(t)

@@ -95,6 +95,7 @@ func deadLinks(t *testing.T, tree fs.FS) (dead []string) {
 	return dead
 }
 
+//test:norace
 func TestDocsLinks(t *testing.T) {
 	for _, link := range deadLinks(t, os.DirFS(root)) {
 		t.Errorf("%s does not exist", link)

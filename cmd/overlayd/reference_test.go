@@ -80,6 +80,7 @@ func TestReferenceMetrics(t *testing.T) {
 	ref.Check(t, referenceDir+"metrics.md", "metrics", table)
 }
 
+//test:norace
 func TestReferenceLog(t *testing.T) {
 	const notesFile = "docs/reference/log-messages.yaml"
 	var notes []struct {

@@ -36,7 +36,6 @@ func TestCommitsAreTold(t *testing.T) {
 
 // A restarted follower gets the commit index again, despite stale pooled connections.
 func TestCommitsAreToldAgain(t *testing.T) {
-	skipUnderRace(t)
 	inTime(t, func(t *testing.T) {
 		c := newCluster(t, 3, patient)
 		c.start()
@@ -66,7 +65,6 @@ func TestCommitsAreToldAgain(t *testing.T) {
 
 // Stale connections do not delay a change.
 func TestDeadConnections(t *testing.T) {
-	skipUnderRace(t)
 	inTime(t, func(t *testing.T) {
 		c := newCluster(t, 3, patient)
 		c.start()
@@ -98,7 +96,6 @@ func TestDeadConnections(t *testing.T) {
 
 // A leadership transfer to an unresponsive server times out according to Timing.
 func TestPaceOfAHandover(t *testing.T) {
-	skipUnderRace(t)
 	inTime(t, func(t *testing.T) {
 		c := newCluster(t, 3, nil)
 		c.start()
@@ -133,7 +130,6 @@ func (c *cluster) others() (out []*node) {
 
 // Missed entries are resent as soon as a manager answers, without waiting for Timing.Commit.
 func TestMissedEntriesAreSentAgain(t *testing.T) {
-	skipUnderRace(t)
 	inTime(t, func(t *testing.T) {
 		c := newCluster(t, 3, func(cfg *Config) { cfg.Timing = Timing{Heartbeat: 2 * time.Second, Commit: time.Hour} })
 		c.start()
@@ -159,7 +155,6 @@ func TestMissedEntriesAreSentAgain(t *testing.T) {
 
 // A manager that is added before it starts gets the state as soon as it runs.
 func TestJoiningTakesNoWait(t *testing.T) {
-	skipUnderRace(t)
 	inTime(t, func(t *testing.T) {
 		c := newCluster(t, 2, patient)
 		first, second := c.nodes[0], c.nodes[1]
@@ -184,7 +179,6 @@ func TestJoiningTakesNoWait(t *testing.T) {
 
 // A follower that lost its log receives it again. Until then its match index is 0.
 func TestLostLog(t *testing.T) {
-	skipUnderRace(t)
 	inTime(t, func(t *testing.T) {
 		c := newCluster(t, 3, patient)
 		c.start()
@@ -218,7 +212,6 @@ func TestLostLog(t *testing.T) {
 
 // Timed-out entries are not retried on every pooled connection, because each attempt is slow.
 func TestTimeoutsAreNotTriedAgain(t *testing.T) {
-	skipUnderRace(t)
 	inTime(t, func(t *testing.T) {
 		c := newCluster(t, 3, nil)
 		c.start()
@@ -243,7 +236,6 @@ func TestTimeoutsAreNotTriedAgain(t *testing.T) {
 
 // A leader that is the only voter still sends a non-voter enough heartbeats.
 func TestBeatsOfOneVoter(t *testing.T) {
-	skipUnderRace(t)
 	inTime(t, func(t *testing.T) {
 		var vote atomic.Bool
 		c := newCluster(t, 2, func(cfg *Config) { cfg.WantVoter = func(string) bool { return vote.Load() } })
@@ -284,7 +276,6 @@ func TestBeatsOfOneVoter(t *testing.T) {
 
 // Heartbeats are aligned to multiples of their interval.
 func TestBeatsAreWhole(t *testing.T) {
-	skipUnderRace(t)
 	inTime(t, func(t *testing.T) {
 		c := newCluster(t, 3, nil)
 		c.start()
@@ -367,7 +358,6 @@ func TestCommitIsCapped(t *testing.T) {
 
 // A dead manager stops counting as failing once it is removed.
 func TestPaceAfterARemoval(t *testing.T) {
-	skipUnderRace(t)
 	inTime(t, func(t *testing.T) {
 		c := newCluster(t, 4, nil)
 		c.start()
@@ -384,7 +374,6 @@ func TestPaceAfterARemoval(t *testing.T) {
 
 // An idle cluster has no false failure detections. Its log does not grow, even with one manager down.
 func TestIdleClusterKeepsItsLeader(t *testing.T) {
-	skipUnderRace(t)
 	inTime(t, func(t *testing.T) {
 		c := newCluster(t, 3, nil)
 		c.start()

@@ -85,7 +85,6 @@ func judge(t *testing.T, what, file string, acked, got []string, err error) (ref
 // Each case corrupts one location in one file. Corruption of live data is rejected, and corruption of a free page has
 // no effect. The cases cover all parts of raft.db, where bbolt checksums only the two meta pages.
 func TestDamagedLog(t *testing.T) {
-	skipUnderRace(t)
 	inTime(t, func(t *testing.T) {
 		c, n, acked := written(t, 120, Retention{})
 		c.kill(n)
@@ -140,7 +139,6 @@ func TestDamagedLog(t *testing.T) {
 }
 
 func TestDamagedSnapshot(t *testing.T) {
-	skipUnderRace(t)
 	inTime(t, func(t *testing.T) {
 		// In one directory the log reaches back to the older snapshot, in the other it does not.
 		for _, trailing := range []uint64{1 << 20, 1} {
@@ -198,7 +196,6 @@ func TestDamagedSnapshot(t *testing.T) {
 
 // A snapshot from a newer release is rejected. Raft does not fall back to an older one that the log does not continue.
 func TestSnapshotThatTheFSMRefuses(t *testing.T) {
-	skipUnderRace(t)
 	inTime(t, func(t *testing.T) {
 		for _, behind := range []int{0, 5} { // entries after the snapshot
 			c, n, _ := written(t, 50, Retention{Threshold: 20, Trailing: 1, Interval: 20 * time.Millisecond})

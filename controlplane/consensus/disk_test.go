@@ -17,7 +17,6 @@ import (
 // A full disk ends the session with an error that names the file. The others continue, and the node recovers once there
 // is space.
 func TestFullDisk(t *testing.T) {
-	skipUnderRace(t)
 	for _, leads := range []bool{true, false} {
 		t.Run(fmt.Sprintf("leads=%v", leads), func(t *testing.T) {
 			inTime(t, func(t *testing.T) {
@@ -94,7 +93,6 @@ func TestReopenNoticesAnotherHistory(t *testing.T) {
 
 // The term cannot be written: hashicorp/raft would panic.
 func TestTermCannotBeWritten(t *testing.T) {
-	skipUnderRace(t)
 	inTime(t, func(t *testing.T) {
 		c := newCluster(t, 3, nil)
 		c.start()
@@ -174,7 +172,6 @@ func TestHungDisk(t *testing.T) {
 
 // A disk that is slow, but works, makes the leader hand over.
 func TestSlowDisk(t *testing.T) {
-	skipUnderRace(t)
 	inTime(t, func(t *testing.T) {
 		c := newCluster(t, 3, func(cfg *Config) { cfg.Disk = Disk{Limit: 50 * time.Millisecond, Window: time.Second} })
 		c.start()

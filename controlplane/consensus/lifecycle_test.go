@@ -52,7 +52,6 @@ func TestConfigIsChecked(t *testing.T) {
 }
 
 func TestSecondProcessIsRefused(t *testing.T) {
-	skipUnderRace(t)
 	inTime(t, func(t *testing.T) {
 		c, n := single(t, nil)
 		_, err := Open(c.config(&node{id: n.id, address: "192.0.2.9:7789", dir: n.dir}, &registers{}))
@@ -177,7 +176,6 @@ func TestProposalWithoutQuorumIsUnknown(t *testing.T) {
 }
 
 func TestWatch(t *testing.T) {
-	skipUnderRace(t)
 	inTime(t, func(t *testing.T) {
 		c := newCluster(t, 3, nil)
 		c.start()

@@ -183,7 +183,7 @@ func kills(t *testing.T, normal int) int {
 
 // The race detector gets a shorter history.
 //
-//test:plain
+//test:soak
 func TestLinearizableUnderLeaderKills(t *testing.T) {
 	count := kills(t, 30)
 	if virtualtest.Race && os.Getenv("OVERLAYD_SOAK") == "" {
@@ -214,7 +214,7 @@ func TestLinearizableUnderLeaderKills(t *testing.T) {
 
 // The race detector gets a shorter history.
 //
-//test:plain
+//test:soak
 func TestLinearizableUnderPartitions(t *testing.T) {
 	rounds := 12
 	if virtualtest.Race {
@@ -265,7 +265,7 @@ func TestLinearizableUnderPartitions(t *testing.T) {
 
 // The race detector gets a shorter history.
 //
-//test:plain
+//test:soak
 func TestLinearizableUnderRestartOfAll(t *testing.T) {
 	rounds := 6
 	if virtualtest.Race {
@@ -382,7 +382,6 @@ func TestReadNeedsVoters(t *testing.T) {
 }
 
 func TestReadByNewLeaderSeesWhatTheOldOneCommitted(t *testing.T) {
-	skipUnderRace(t)
 	inTime(t, func(t *testing.T) {
 		c := newCluster(t, 3, nil)
 		c.start()

@@ -17,7 +17,6 @@ func (r *registers) Begin(*OvertakenError) {
 // One manager's disk is rolled back while the only other up-to-date manager is partitioned. The commits in between are
 // lost, but all managers converge, with or without snapshots of the lost entries.
 func TestOldDisk(t *testing.T) {
-	skipUnderRace(t)
 	for name, retention := range map[string]Retention{
 		"log": {}, "snapshots": {Threshold: 4, Trailing: 1000, Interval: 50 * time.Millisecond},
 	} {

@@ -11,7 +11,6 @@ import (
 )
 
 func TestRecoverKeepsWhatCanBeRead(t *testing.T) {
-	skipUnderRace(t)
 	inTime(t, func(t *testing.T) {
 		c, n, acked := written(t, 60, Retention{})
 		c.kill(n)
@@ -56,7 +55,6 @@ func TestRecoverKeepsWhatCanBeRead(t *testing.T) {
 }
 
 func TestRecoverLostQuorum(t *testing.T) {
-	skipUnderRace(t)
 	inTime(t, func(t *testing.T) {
 		c := newCluster(t, 3, func(cfg *Config) {
 			cfg.Retention = Retention{Threshold: 20, Trailing: 5, Interval: 100 * time.Millisecond}

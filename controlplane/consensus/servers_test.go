@@ -8,7 +8,6 @@ import (
 )
 
 func TestAutopilot(t *testing.T) {
-	skipUnderRace(t)
 	inTime(t, func(t *testing.T) {
 		var wanted atomic.Bool
 		c := newCluster(t, 3, func(cfg *Config) {
@@ -87,7 +86,6 @@ func TestAutopilot(t *testing.T) {
 }
 
 func TestCanLose(t *testing.T) {
-	skipUnderRace(t)
 	inTime(t, func(t *testing.T) {
 		c, n := single(t, nil)
 		if err := n.raft.CanLose(n.id); err == nil || !strings.Contains(err.Error(), "only manager") {
@@ -127,7 +125,6 @@ func TestCanLose(t *testing.T) {
 
 // A wrongly demoted server is promoted again, even after a long idle period.
 func TestDemotedByMistake(t *testing.T) {
-	skipUnderRace(t)
 	inTime(t, func(t *testing.T) {
 		c := newCluster(t, 3, nil)
 		c.start()

@@ -15,12 +15,3 @@ func inTime(t *testing.T, f func(t *testing.T)) {
 	t.Helper()
 	virtualtest.Run(t, f)
 }
-
-// skipUnderRace leaves a test that simulates a long time to the build without the race detector, which is several times
-// faster.
-func skipUnderRace(t *testing.T) {
-	t.Helper()
-	if virtualtest.Race {
-		t.Skip("takes too long under the race detector; it runs without it")
-	}
-}

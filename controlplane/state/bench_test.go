@@ -7,7 +7,7 @@ import (
 	"runtime"
 	"testing"
 
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
+	statev1 "github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
 )
 
 // heap is how much memory is in use.
@@ -47,8 +47,6 @@ func million(t testing.TB, n int) (s *Store, network *statev1.Network, perEndpoi
 }
 
 // TestMemoryPerEndpoint logs and bounds the memory per endpoint, so that a million take a few hundred MB.
-//
-//test:plain
 func TestMemoryPerEndpoint(t *testing.T) {
 	s, _, built := million(t, 5_000)
 	t.Logf("%.0f bytes an endpoint, as built", built)

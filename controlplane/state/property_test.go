@@ -10,7 +10,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"pgregory.net/rapid"
 
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
+	statev1 "github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
 )
 
 // drawn generates a command that s is likely to accept. It uses few names and addresses, so that commands collide.
@@ -110,8 +110,9 @@ func founding() []byte {
 }
 
 // TestStoreProperties applies random logs and checks the invariants after every command.
+//
+//test:norace
 func TestStoreProperties(t *testing.T) {
-	sequential(t)
 	rapid.Check(t, func(t *rapid.T) {
 		s, twin, follower, late := NewStore(), NewStore(), NewReplica(), NewReplica()
 		step := uint64(rapid.IntRange(1, 3).Draw(t, "step")) // Raft has entries of its own in between
@@ -338,8 +339,9 @@ func invariants(t *rapid.T, s *Store) {
 }
 
 // TestLoadDeltas checks that Load's deltas transform any content into any other, with removals first.
+//
+//test:norace
 func TestLoadDeltas(t *testing.T) {
-	sequential(t)
 	rapid.Check(t, func(t *rapid.T) {
 		// Two histories that diverge, as after a recovery.
 		s, other := NewStore(), NewStore()

@@ -12,7 +12,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
+	statev1 "github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
 )
 
 // smallWorld has at least one part of each kind in its snapshots, and little more.
@@ -59,8 +59,9 @@ func TestSnapshotParts(t *testing.T) {
 }
 
 // TestDamagedSnapshots changes, cuts and extends snapshots at every offset. The reader refuses all of them.
+//
+//test:norace
 func TestDamagedSnapshots(t *testing.T) {
-	sequential(t)
 	w := smallWorld(t)
 	kept := smallWorld(t)
 	kept.network("kept")

@@ -7,7 +7,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
+	statev1 "github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
 )
 
 func TestBootstrap(t *testing.T) {
@@ -261,8 +261,9 @@ func TestCollectIsBounded(t *testing.T) {
 }
 
 // TestRequestsAreAppliedOnce repeats requests, those that were refused too.
+//
+//test:norace
 func TestRequestsAreAppliedOnce(t *testing.T) {
-	sequential(t)
 	w := newWorld(t)
 	blue := w.network("blue", "10.42.0.0/24")
 	request := func(rid string, kind proto.Message) *statev1.Result {

@@ -12,8 +12,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
-	"github.com/overlayd/overlayd/controlplane/internal/virtualtest"
+	statev1 "github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
 )
 
 const cluster = "00000000000000c1"
@@ -197,12 +196,4 @@ func joined(parts ...*statev1.Snapshot) []byte {
 	sum.Write(b)
 	b, _ = appendPart(b, trailer(uint64(len(parts)-1), sum))
 	return b
-}
-
-// sequential leaves a long test that starts no goroutine to the build without the race detector.
-func sequential(t *testing.T) {
-	t.Helper()
-	if virtualtest.Race {
-		t.Skip("has nothing for the race detector to find; it runs without it")
-	}
 }

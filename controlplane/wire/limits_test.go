@@ -119,8 +119,6 @@ func TestBytesOfAHandshakeAreBounded(t *testing.T) {
 }
 
 // Memory is bounded for any number of unauthenticated clients that send maximum-size handshakes.
-//
-//test:plain
 func TestMemoryIsBounded(t *testing.T) {
 	p := open(t, Config{TLS: newCluster().node(manager).ServerTLS()}, func(l *limits) { l.perSource = 1 << 20 })
 	var before, after runtime.MemStats

@@ -265,20 +265,6 @@ func kernelHasDecapUDP() bool {
 	return err == nil && bytes.Contains(types, []byte("BPF_F_ADJ_ROOM_DECAP_L4_UDP"))
 }
 
-// TestInnerMark checks that outer datagrams do not inherit the inner packet's mark, which a rule routes to a missing
-// router.
-func TestInnerMark(t *testing.T) {
-	h := newHosts(t, plainTAP, plainTAP)
-	h[here].enter(t)
-	linktest.NFT(t, "table ip marks { chain out { type filter hook output priority 0; oifname tap0 meta mark set 7; }; }")
-	rule := netlink.NewRule()
-	rule.Mark, rule.Table = 7, 100
-	linktest.Must(t, netlink.RuleAdd(rule), netlink.RouteAdd(&netlink.Route{
-		Table: rule.Table, LinkIndex: h[here].eth0, Dst: netlink.NewIPNet(h[there].outer.AsSlice()), Gw: net.IPv4(192, 0, 2, 99),
-	}))
-	ping(t, h[here], h[there].inner[0], 100, false)
-}
-
 func subnet(a netip.Addr) *net.IPNet {
 	bits := 24
 	if a.Is6() {

@@ -51,6 +51,8 @@ func (h *host) uses(peer, remote addrOf) func() bool {
 }
 
 // The internal path is preferred. Traffic fails over within five seconds, and returns after recovery.
+//
+//test:norace
 func TestMove(t *testing.T) {
 	var slowest time.Duration
 	for seed := range uint64(200) {

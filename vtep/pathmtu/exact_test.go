@@ -28,6 +28,7 @@ func exactly(t *testing.T, w *world, x, y *host, a, b addrOf, truth int, within 
 	return took
 }
 
+//test:norace
 func TestExact(t *testing.T) {
 	sizes := []int{}
 	step := 1
@@ -60,6 +61,7 @@ func TestExact(t *testing.T) {
 	t.Logf("the slowest took %v", slowest)
 }
 
+//test:norace
 func TestNeverBelow(t *testing.T) {
 	seeds := 3000
 	if testing.Short() {

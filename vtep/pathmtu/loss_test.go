@@ -60,6 +60,7 @@ func (w *lossPair) test() PeerStatus {
 	return w.run(testFor + testPoll)
 }
 
+//test:norace
 func TestLossIsMeasured(t *testing.T) {
 	const runs = 40
 	for rate, want := range map[float64][2]int{0: {0, 0}, 0.005: {0, 0}, 0.02: {37, runs}, 0.2: {runs, runs}, 0.5: {runs, runs}} {

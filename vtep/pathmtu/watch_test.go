@@ -7,6 +7,8 @@ import (
 )
 
 // The new MTU of a busy path that shrinks is found within two seconds, at any phase of the probe interval.
+//
+//test:norace
 func TestShrink(t *testing.T) {
 	var slowest time.Duration
 	for seed := range uint64(400) {
@@ -50,6 +52,8 @@ func TestShrink(t *testing.T) {
 }
 
 // With losses it takes a little longer, and is as exact.
+//
+//test:norace
 func TestShrinkWithLoss(t *testing.T) {
 	var slowest time.Duration
 	for seed := range uint64(400) {
@@ -66,6 +70,8 @@ func TestShrinkWithLoss(t *testing.T) {
 }
 
 // Random loss does not change the MTU of a stable path.
+//
+//test:norace
 func TestSteady(t *testing.T) {
 	for seed := range uint64(20) {
 		w, x, y, _, _ := two(t, seed, 1500, addrA, addrB, path{mtu: 1437, delay: 10 * ms, loss: 0.01, jitter: 5 * ms, twice: 0.01})
@@ -88,6 +94,8 @@ func TestSteady(t *testing.T) {
 
 // What it costs to watch a settled path, in bytes/s that one host sends, acknowledgements and IP headers
 // included, with two candidates.
+//
+//test:norace
 func TestBudget(t *testing.T) {
 	for _, c := range []struct {
 		v6            bool

@@ -1,3 +1,5 @@
+//go:build soak
+
 package kubernetes
 
 import (
@@ -5,7 +7,7 @@ import (
 	"fmt"
 	"testing"
 
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	overlaydv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 	"github.com/overlayd/overlayd/vtep/link/linktest"
 )
 

@@ -1,3 +1,5 @@
+//go:build e2e
+
 package kubernetes
 
 import (
@@ -18,7 +20,7 @@ import (
 
 	"github.com/overlayd/overlayd/bench/capture"
 	"github.com/overlayd/overlayd/bench/load"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	overlaydv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 	"github.com/overlayd/overlayd/vtep/link/linktest"
 )
 
@@ -30,6 +32,8 @@ type story struct {
 
 // TestKubernetes installs, uses and upgrades the pod network, and replaces nodes. Some nodes have kube-proxy in the mode iptables
 // and some in the mode nftables, unless OVERLAYD_PROXY names one.
+//
+//test:alone
 func TestKubernetes(t *testing.T) {
 	s := &story{cluster: newCluster(t, strings.Fields(cmp.Or(os.Getenv("OVERLAYD_PROXY"), "nftables iptables"))...)}
 	s.step("install", s.install)

@@ -1,3 +1,5 @@
+//go:build e2e
+
 package manual
 
 import (
@@ -29,7 +31,8 @@ var runElsewhere = map[string]struct{ files, test, call string }{
 	"overlayctl docker setup":    {"bench/interop/*_test.go", "func TestComposeCreatesNetwork(", `"docker setup"`},
 	"overlayctl bench --to NODE": {"bench/internal/nodebench/*_test.go", "func TestBenchTo(", "bench --to"},
 	"sudo make bench":            {"bench/compare/*_test.go", "func TestOverview(", `"--overview"`},
-	"sudo make deps test":        {".ci/run", "", "\nmake deps test\n"},
+	"make test":                  {".ci/run", "", "\nmake test "},
+	"sudo make e2e":              {".ci/run", "", "\nmake e2e\n"},
 }
 
 var inlineCommand = regexp.MustCompile("`((?:sudo|make|go|docker|kubectl|(?:bin/)?overlay(?:ctl|d))\\s[^`]+)`")

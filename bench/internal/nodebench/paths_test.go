@@ -1,3 +1,5 @@
+//go:build e2e
+
 package nodebench
 
 import (
@@ -64,6 +66,9 @@ func TestFirewall(t *testing.T) {
 
 // TestBenchLimits sets up one limit at a time. A run of the default length must name it. To save time, the right answer
 // from a single short round is enough, unless OVERLAYD_SOAK is set.
+//
+//test:soak
+//test:alone
 func TestBenchLimits(t *testing.T) {
 	for _, c := range []struct {
 		name           string

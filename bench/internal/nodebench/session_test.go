@@ -1,3 +1,5 @@
+//go:build e2e
+
 package nodebench
 
 import (
@@ -19,7 +21,7 @@ import (
 	"github.com/overlayd/overlayd/bench/load"
 	"github.com/overlayd/overlayd/controlplane/api"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1/peerv1connect"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	overlaydv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 )
 
 // begin starts a long benchmark and waits until its traffic flows.

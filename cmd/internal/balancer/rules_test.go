@@ -1,3 +1,5 @@
+//go:build e2e
+
 package balancer
 
 import (
@@ -9,7 +11,7 @@ import (
 	"github.com/google/nftables"
 
 	"github.com/overlayd/overlayd/cmd/internal/catalog"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
+	statev1 "github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
 	"github.com/overlayd/overlayd/internal/nft"
 	"github.com/overlayd/overlayd/vtep/link/linktest"
 )

@@ -1,3 +1,5 @@
+//go:build e2e
+
 package ui
 
 import (
@@ -13,7 +15,7 @@ import (
 	"github.com/overlayd/overlayd/bench/browsertest"
 	"github.com/overlayd/overlayd/controlplane/api"
 	"github.com/overlayd/overlayd/controlplane/api/apitest"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	overlaydv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 )
 
 // few returns a small cluster with the given uptime.

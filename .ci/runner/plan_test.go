@@ -1,0 +1,88 @@
+package main
+
+import (
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+)
+
+// declared reads a package whose files have the given texts.
+func declared(t *testing.T, files map[string]string) (*pkg, error) {
+	t.Helper()
+	dir := t.TempDir()
+	for name, text := range files {
+		write(t, filepath.Join(dir, name+"_test.go"), text)
+	}
+	tests, err := readTests(dir)
+	return &pkg{name: "p", tests: tests}, err
+}
+
+// describe lists the jobs. A test has + after its name under the race detector, and ! if it runs alone.
+func describe(p plan) string {
+	var names []string
+	for _, j := range p.jobs {
+		names = append(names, j.name+map[bool]string{true: "+"}[j.suite.race]+map[bool]string{true: "!"}[j.alone])
+	}
+	return strings.Join(names, " ")
+}
+
+func TestPlan(t *testing.T) {
+	p, err := declared(t, map[string]string{
+		"a": `package p
+			func TestMain(m *testing.M) {}
+			func Testify() {}
+			func BenchmarkA(b *testing.B) {}
+			func (x) TestMethod() {}
+			func ExampleSilent() {}
+			func ExampleA() {
+				// Output: a
+			}
+			// FuzzBoth has a comment.
+			//
+			//test:soak
+			func FuzzBoth(f *testing.F) {}
+			//test:norace
+			func TestLong(t *testing.T) {}`,
+		"b":         "//go:build !race\n\npackage p\nfunc TestPlain(t *testing.T) {}",
+		"c":         "//go:build race\n\npackage p\nfunc TestRace(t *testing.T) {}",
+		"d":         "//go:build e2e\n\npackage p\n//test:alone\nfunc TestE2E(t *testing.T) {}",
+		"e":         "//go:build soak && !race\n\npackage p\nfunc TestSoak(t *testing.T) {}",
+		"f":         "//go:build other\n\npackage p\nfunc TestOtherTag(t *testing.T) {}",
+		"g_windows": "package p\nfunc TestOtherSystem(t *testing.T) {}",
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	all := regexp.MustCompile(".")
+	for _, tt := range []struct {
+		name string
+		selection
+		want string
+	}{
+		{"test", selection{tiers: []tier{fast}, race: all}, "ExampleA FuzzBoth TestLong TestPlain"},
+		{"race", selection{tiers: []tier{race}, race: all}, "ExampleA+ FuzzBoth+ TestRace+"},
+		{"race in a package that is not covered", selection{tiers: []tier{race}, race: regexp.MustCompile("q")}, "TestRace+"},
+		{"e2e", selection{tiers: []tier{e2e}, race: all}, "TestE2E+!"},
+		{"soak", selection{tiers: []tier{soak}, race: all}, "FuzzBoth TestSoak"},
+		{"two tiers, by name", selection{tiers: []tier{fast, e2e}, run: regexp.MustCompile("^Test[EP]")}, "TestPlain TestE2E!"},
+	} {
+		if got := describe(newPlan([]*pkg{p}, tt.selection)); got != tt.want {
+			t.Errorf("%s: %s, want %s", tt.name, got, tt.want)
+		}
+	}
+}
+
+func TestDirectiveOfPackage(t *testing.T) {
+	p, err := declared(t, map[string]string{"a": "package p\nfunc TestA(t *testing.T) {}", "b": "//test:alone\n\npackage p"})
+	if got := describe(newPlan([]*pkg{p}, selection{tiers: []tier{fast}})); err != nil || got != "TestA!" {
+		t.Errorf("%s, %v", got, err)
+	}
+}
+
+func TestUnknownDirective(t *testing.T) {
+	_, err := declared(t, map[string]string{"a": "package p\n//test:alon\nfunc TestA(t *testing.T) {}"})
+	if err == nil || !strings.Contains(err.Error(), "a_test.go:2:1: unknown directive //test:alon") {
+		t.Error(err)
+	}
+}

@@ -1,0 +1,48 @@
+package main
+
+import (
+	"runtime"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+// TestSchedule runs jobs of a minute in virtual time, and notes how many run at once.
+func TestSchedule(t *testing.T) {
+	cores := runtime.GOMAXPROCS(0)
+	for _, tt := range []struct {
+		name       string
+		idle       float64
+		most, want int
+	}{
+		{"idle cores", 1, cores + 2, cores + 2},
+		{"busy cores", 0, cores + 2, cores},
+		{"one job", 1, 1, 1},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				jobs := make([]job, tt.most+5)
+				jobs[0].alone, jobs[2].alone = true, true
+				var mu sync.Mutex
+				var running, peak, started int
+				schedule(t.Context(), jobs, tt.most, func() float64 { return tt.idle }, func(j job) {
+					mu.Lock()
+					running, started = running+1, started+1
+					peak = max(peak, running)
+					mu.Unlock()
+					time.Sleep(time.Minute)
+					mu.Lock()
+					defer mu.Unlock()
+					if j.alone && running > 1 {
+						t.Errorf("%d jobs run beside one that needs idle cores", running-1)
+					}
+					running--
+				})
+				if peak != tt.want || started != len(jobs) {
+					t.Errorf("%d of %d jobs have run, %d at once; want %d at once", started, len(jobs), peak, tt.want)
+				}
+			})
+		})
+	}
+}

@@ -1,0 +1,122 @@
+package main
+
+import (
+	"fmt"
+	"go/ast"
+	"go/build"
+	"go/doc"
+	"go/parser"
+	"go/token"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+)
+
+var testName = regexp.MustCompile(`^(Test|Fuzz)(\P{Ll}|$)`)
+
+// test is a top-level test, fuzz target or example, with what its file declares about it.
+type test struct {
+	name            string
+	tier            tier // of its file
+	inPlain, inRace bool // the builds that contain it
+	directives
+}
+
+// directives are the comment lines that begin with //test:. See doc.go.
+type directives struct {
+	alone, norace, soak bool
+}
+
+func (d *directives) read(fset *token.FileSet, group *ast.CommentGroup) error {
+	if group == nil {
+		return nil
+	}
+	for _, c := range group.List {
+		word, ok := strings.CutPrefix(c.Text, "//test:")
+		if !ok {
+			continue
+		}
+		flag := map[string]*bool{"alone": &d.alone, "norace": &d.norace, "soak": &d.soak}[word]
+		if flag == nil {
+			return fmt.Errorf("%v: unknown directive %s; use //test:alone, //test:norace or //test:soak", fset.Position(c.Pos()), c.Text)
+		}
+		*flag = true
+	}
+	return nil
+}
+
+// readTests returns the tests of all tiers in a package's folder.
+func readTests(dir string) ([]test, error) {
+	entries, err := os.ReadDir(dir)
+	if err != nil {
+		return nil, err
+	}
+	fset := token.NewFileSet()
+	var shared directives
+	var files []*ast.File
+	for _, e := range entries {
+		if !strings.HasSuffix(e.Name(), "_test.go") {
+			continue
+		}
+		f, err := parser.ParseFile(fset, filepath.Join(dir, e.Name()), nil, parser.ParseComments|parser.SkipObjectResolution)
+		if err != nil {
+			return nil, err
+		}
+		files = append(files, f)
+		for _, group := range f.Comments {
+			if group.Pos() < f.Package {
+				if err := shared.read(fset, group); err != nil {
+					return nil, err
+				}
+			}
+		}
+	}
+	var tests []test
+	for _, f := range files {
+		model, built := placeOf(fset.File(f.Package).Name())
+		if !built {
+			continue
+		}
+		for _, decl := range f.Decls {
+			fn, ok := decl.(*ast.FuncDecl)
+			if !ok || !runnable(f, fn) {
+				continue
+			}
+			t := model
+			t.name, t.directives = fn.Name.Name, shared
+			if err := t.read(fset, fn.Doc); err != nil {
+				return nil, err
+			}
+			tests = append(tests, t)
+		}
+	}
+	return tests, nil
+}
+
+// placeOf returns the first tier that builds a file on this machine, and in which builds.
+func placeOf(path string) (t test, built bool) {
+	matches := func(tags ...string) bool {
+		c := build.Default
+		c.BuildTags = tags
+		ok, err := c.MatchFile(filepath.Split(path))
+		return ok || err != nil // the compiler reports a bad constraint
+	}
+	for _, t.tier = range []tier{fast, e2e, soak} {
+		t.inPlain, t.inRace = matches(t.tier.tags()...), matches(append(t.tier.tags(), "race")...)
+		if t.inPlain || t.inRace {
+			return t, true
+		}
+	}
+	return t, false
+}
+
+// runnable reports whether go test runs a function. It only compiles an example that has no output comment.
+func runnable(f *ast.File, fn *ast.FuncDecl) bool {
+	name := fn.Name.Name
+	if suffix, ok := strings.CutPrefix(name, "Example"); ok && fn.Recv == nil {
+		return slices.ContainsFunc(doc.Examples(f), func(e *doc.Example) bool { return e.Name == suffix && (e.Output != "" || e.EmptyOutput) })
+	}
+	return fn.Recv == nil && name != "TestMain" && testName.MatchString(name)
+}
