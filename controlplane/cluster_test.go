@@ -17,12 +17,12 @@ import (
 	"github.com/hashicorp/memberlist"
 	"go.uber.org/goleak"
 
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
+	statev1 "github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
 	"github.com/overlayd/overlayd/controlplane/consensus"
 	"github.com/overlayd/overlayd/controlplane/gossip/gossiptest"
 	"github.com/overlayd/overlayd/controlplane/internal/manager"
-	"github.com/overlayd/overlayd/controlplane/internal/virtualtest"
 	"github.com/overlayd/overlayd/controlplane/wire"
+	"github.com/overlayd/overlayd/internal/virtualtest"
 )
 
 func TestMain(m *testing.M) {

@@ -1,24 +1,20 @@
-//go:build !race
-
-// Before Go 1.27, testing/synctest does not work with the race detector.
-
 package vtep
 
 import (
 	"context"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/overlayd/overlayd/dataplane/fdb"
 	"github.com/overlayd/overlayd/dataplane/forward"
 	"github.com/overlayd/overlayd/dataplane/frametest"
+	"github.com/overlayd/overlayd/internal/virtualtest"
 	"github.com/overlayd/overlayd/vtep/internal/hooks"
 )
 
 // Stations that are silent for five minutes are forgotten, and no other.
 func TestSilentStationsAreForgotten(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	virtualtest.Run(t, func(t *testing.T) {
 		table := fdb.NewTable(10)
 		v := &VTEP{start: time.Now(), networks: []*network{{fwd: &forward.Network{FDB: table}, fast: new(hooks.Network)}}}
 		ctx, cancel := context.WithCancel(t.Context())

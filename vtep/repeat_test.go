@@ -3,8 +3,9 @@ package vtep
 import (
 	"context"
 	"testing"
-	"testing/synctest"
 	"time"
+
+	"github.com/overlayd/overlayd/internal/virtualtest"
 )
 
 // A host whose routes change all the time is read ten times a second, and less often if a read takes long.
@@ -18,7 +19,7 @@ func TestRepeatPauses(t *testing.T) {
 		{250 * time.Millisecond, time.Second, 8},
 		{250 * time.Millisecond, 4 * time.Second, 3},
 	} {
-		synctest.Test(t, func(t *testing.T) {
+		virtualtest.Run(t, func(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second-time.Millisecond)
 			defer cancel()
 			wake, reads := make(chan struct{}, 1), 0

@@ -16,7 +16,7 @@ import (
 
 	"github.com/anishathalye/porcupine"
 
-	"github.com/overlayd/overlayd/controlplane/internal/virtualtest"
+	"github.com/overlayd/overlayd/internal/virtualtest"
 )
 
 // swap is an operation on a register: a write that returns what was there before, or a read if it writes nothing.

@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/overlayd/overlayd/controlplane/internal/virtualtest"
+	"github.com/overlayd/overlayd/internal/virtualtest"
 )
 
 // tempo is the Raft timing for tests. In virtual time a slow machine cannot miss it.

@@ -13,7 +13,7 @@ import (
 
 	"github.com/overlayd/overlayd/controlplane/gossip"
 	"github.com/overlayd/overlayd/controlplane/gossip/gossiptest"
-	"github.com/overlayd/overlayd/controlplane/internal/virtualtest"
+	"github.com/overlayd/overlayd/internal/virtualtest"
 )
 
 const (

@@ -4,12 +4,13 @@ import (
 	"context"
 	"slices"
 	"testing"
-	"testing/synctest"
 	"time"
+
+	"github.com/overlayd/overlayd/internal/virtualtest"
 )
 
 func TestRun(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	virtualtest.Run(t, func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
 		defer cancel()
 		wake, begin := NewSignal(), time.Now()
@@ -56,7 +57,7 @@ func TestBackoff(t *testing.T) {
 }
 
 func TestUntil(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	virtualtest.Run(t, func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
 		begin, calls := time.Now(), 0

@@ -4,12 +4,13 @@ import (
 	"log/slog"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
+
+	"github.com/overlayd/overlayd/internal/virtualtest"
 )
 
 func TestWatchdog(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	virtualtest.Run(t, func(t *testing.T) {
 		const interval = 10 * time.Second
 		w := New(interval, slog.New(slog.DiscardHandler))
 		var alive atomic.Int32

@@ -13,9 +13,10 @@ import (
 	"time"
 
 	"github.com/overlayd/overlayd/controlplane"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
+	statev1 "github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
 	"github.com/overlayd/overlayd/controlplane/state"
 	"github.com/overlayd/overlayd/internal/loop"
+	"github.com/overlayd/overlayd/internal/virtualtest"
 )
 
 // fakeMember is a Membership that records proposals.
@@ -279,52 +280,79 @@ func (m *telling) Propose(_ context.Context, c *statev1.Command) (*statev1.Resul
 
 // A kernel notification or a change of the node's record triggers checks until both agree.
 func TestAddressesAreLookedAtAfterChanges(t *testing.T) {
+	virtualtest.Run(t, func(t *testing.T) {
+		r := newReaddressed(t, "192.0.2.10", "", true)
+		h, m := &slowHost{routed: r.h}, &telling{told: make(chan []string)}
+		m.choice = r.m.choice
+		a := New(m, r, r.changed, h, slog.New(slog.DiscardHandler))
+		changes, ended := make(chan struct{}), make(chan struct{})
+		go func() { defer close(ended); a.run(t.Context(), changes) }()
+		proposes := func(want string) {
+			t.Helper()
+			select {
+			case got := <-m.told:
+				if !slices.Equal(got, []string{want}) {
+					t.Errorf("proposed %v, want %s", got, want)
+				}
+			case <-time.After(time.Minute):
+				t.Fatalf("%s was not proposed", want)
+			}
+		}
+		changes <- struct{}{}
+		h.now("192.0.2.77")
+		changes <- struct{}{}
+		proposes("192.0.2.77")
+		proposes("192.0.2.77") // the managers do not know it yet
+		r.tell("192.0.2.77")
+		end := time.Now().Add(time.Minute)
+		for agreed := false; !agreed; time.Sleep(10 * time.Millisecond) {
+			if time.Now().After(end) {
+				t.Fatal("what the managers know is not taken for what there is")
+			}
+			select {
+			case <-m.told: // that was under way
+			default:
+			}
+			r.mu.Lock()
+			agreed = r.here == nil
+			r.mu.Unlock()
+		}
+		r.tell("192.0.2.10") // somebody else changed it
+		proposes("192.0.2.77")
+		close(changes)
+		for {
+			select {
+			case <-m.told: // that was under way
+			case <-ended:
+				return
+			}
+		}
+	})
+}
+
+// A change without a notification is still detected.
+func TestAddressesAreLookedAtAnyway(t *testing.T) {
 	r := newReaddressed(t, "192.0.2.10", "", true)
-	h, m := &slowHost{routed: r.h}, &telling{told: make(chan []string)}
-	m.choice = r.m.choice
-	a := New(m, r, r.changed, h, slog.New(slog.DiscardHandler))
-	changes, ended := make(chan struct{}), make(chan struct{})
-	go func() { defer close(ended); a.run(t.Context(), changes) }()
-	proposes := func(want string) {
-		t.Helper()
+	virtualtest.Run(t, func(t *testing.T) {
+		r.changed = loop.NewSignal()
+		h, m := &slowHost{routed: r.h}, &telling{told: make(chan []string)}
+		m.choice = r.m.choice
+		a := New(m, r, r.changed, h, slog.New(slog.DiscardHandler))
+		changes, ended := make(chan struct{}), make(chan struct{})
+		go func() { defer close(ended); a.run(t.Context(), changes) }()
+		time.Sleep(10 * resyncEvery)
+		h.now("192.0.2.77")
 		select {
 		case got := <-m.told:
-			if !slices.Equal(got, []string{want}) {
-				t.Errorf("proposed %v, want %s", got, want)
+			if !slices.Equal(got, []string{"192.0.2.77"}) {
+				t.Errorf("proposed %v", got)
 			}
-		case <-time.After(time.Minute):
-			t.Fatalf("%s was not proposed", want)
+		case <-time.After(resyncEvery + 2*checkEvery):
+			t.Error("the address that came without a word was not proposed")
 		}
-	}
-	changes <- struct{}{}
-	h.now("192.0.2.77")
-	changes <- struct{}{}
-	proposes("192.0.2.77")
-	proposes("192.0.2.77") // the managers do not know it yet
-	r.tell("192.0.2.77")
-	end := time.Now().Add(time.Minute)
-	for agreed := false; !agreed; time.Sleep(10 * time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatal("what the managers know is not taken for what there is")
-		}
-		select {
-		case <-m.told: // that was under way
-		default:
-		}
-		r.mu.Lock()
-		agreed = r.here == nil
-		r.mu.Unlock()
-	}
-	r.tell("192.0.2.10") // somebody else changed it
-	proposes("192.0.2.77")
-	close(changes)
-	for {
-		select {
-		case <-m.told: // that was under way
-		case <-ended:
-			return
-		}
-	}
+		close(changes)
+		<-ended
+	})
 }
 
 // A configured address that the managers reassigned while this host was down is claimed again, but only if the host has

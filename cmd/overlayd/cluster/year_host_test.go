@@ -106,7 +106,7 @@ func (m *machine) start() {
 	m.cp, err = controlplane.New(controlplane.Config{
 		Dir: filepath.Join(m.dir, "cluster"), Listen: m.addr, Log: m.y.log.With("host", m.name), Timing: m.y.raft,
 		Simulation: &controlplane.Simulation{
-			Control: wire.Network{Listen: m.y.streams.listen, Dial: m.dial}, Timing: m.y.gossip, Rules: m.rules,
+			Control: wire.Network{Listen: m.y.streams.Listen, Dial: m.dial}, Timing: m.y.gossip, Rules: m.rules,
 			Gossip: func(at netip.AddrPort) (memberlist.Transport, error) { return m.y.net.Transport(at) },
 		},
 	})
@@ -199,7 +199,7 @@ func copyTree(to, from string) error {
 }
 
 func (m *machine) dial(ctx context.Context, address string) (net.Conn, error) {
-	return m.y.streams.dial(ctx, m.addr, address)
+	return m.y.streams.DialFrom(ctx, m.addr, address)
 }
 
 func (m *machine) id() string { id, _ := m.cp.Self(); return id }

@@ -26,11 +26,12 @@ import (
 
 	"github.com/overlayd/overlayd/cmd/internal/endpoint"
 	"github.com/overlayd/overlayd/controlplane"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	statev1 "github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
+	overlaydv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 	"github.com/overlayd/overlayd/controlplane/consensus"
 	"github.com/overlayd/overlayd/controlplane/gossip"
 	"github.com/overlayd/overlayd/controlplane/gossip/gossiptest"
+	"github.com/overlayd/overlayd/internal/virtualtest"
 	"github.com/overlayd/overlayd/vtep/link"
 )
 
@@ -47,7 +48,7 @@ type year struct {
 	t       *testing.T
 	log     *slog.Logger
 	net     *gossiptest.Network // for the gossip
-	streams streams
+	streams virtualtest.Network
 	dir     string
 	raft    consensus.Timing
 	gossip  gossip.Timing
@@ -101,7 +102,7 @@ func TestYear(t *testing.T) {
 	dir, began := t.TempDir(), time.Now()
 	synctest.Test(t, func(t *testing.T) {
 		y := &year{
-			t: t, log: log, net: gossiptest.NewNetwork(seed), streams: streams{ports: map[netip.AddrPort]*port{}}, dir: dir, raft: calmRaft, gossip: calmGossip,
+			t: t, log: log, net: gossiptest.NewNetwork(seed), dir: dir, raft: calmRaft, gossip: calmGossip,
 			random: rand.New(rand.NewPCG(seed, 1)), away: map[*machine]int{}, events: map[string]int{}, live: map[string]*container{},
 		}
 		defer func() {
@@ -395,11 +396,11 @@ func (y *year) partition() bool {
 		gossips[side[m.addr]] = append(gossips[side[m.addr]], netip.AddrPortFrom(m.addr, controlplane.DefaultGossipPort))
 	}
 	y.net.Partition(gossips[0], gossips[1])
-	y.streams.partition(side)
+	y.streams.Partition(side)
 	time.Sleep(time.Duration(y.random.Int64N(int64(time.Hour))))
 	y.churn()
 	y.net.Heal()
-	y.streams.partition(nil)
+	y.streams.Partition(nil)
 	return true
 }
 

@@ -13,6 +13,8 @@ import (
 	"strings"
 	"testing"
 	"testing/synctest"
+
+	"github.com/overlayd/overlayd/internal/virtualtest"
 )
 
 // hosts is a cluster in memory: addresses are given out in order, and none twice.
@@ -161,7 +163,7 @@ func TestContainerWithBothFamilies(t *testing.T) {
 
 // Two Docker networks may be one network of the cluster, and the engine asks for containers on both at once. Each container gets both
 // addresses of one endpoint.
-func TestContainersAtOnce(t *testing.T) { synctest.Test(t, containersAtOnce) }
+func TestContainersAtOnce(t *testing.T) { virtualtest.Run(t, containersAtOnce) }
 
 func containersAtOnce(t *testing.T) {
 	h := newHosts()

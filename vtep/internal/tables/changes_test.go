@@ -6,13 +6,14 @@ import (
 	"testing/synctest"
 
 	"github.com/overlayd/overlayd/dataplane/forward"
+	"github.com/overlayd/overlayd/internal/virtualtest"
 	"github.com/overlayd/overlayd/vtep/link/linktest"
 )
 
 // TestChangesWakeRun makes changes while virtual time stands still. Run must write each of them without waiting for its timer.
 func TestChangesWakeRun(t *testing.T) {
 	linktest.Root(t)
-	synctest.Test(t, func(t *testing.T) {
+	virtualtest.Run(t, func(t *testing.T) {
 		w := newWorld(t, false, func(n *forward.Network) { n.Isolate = true })
 		ctx, stop := context.WithCancel(t.Context())
 		defer synctest.Wait()

@@ -14,13 +14,36 @@ import (
 // Network connects listeners and dialers in memory. Writes never block, because blocking with a lock held would stop
 // virtual time.
 type Network struct {
-	// Reachable holds the addresses that answer. A dial to any other waits until its context ends.
+	// Reachable holds the addresses that answer. A dial to any other waits until its context ends. The zero value means all.
 	Reachable netip.Prefix
 	// Latency delays each read that returns data. Without it, an exchange takes no virtual time.
 	Latency time.Duration
 
 	mu        sync.Mutex
 	listeners map[netip.AddrPort]*listener
+	side      map[netip.Addr]int // of a partition
+	healed    chan struct{}      // closed when that partition ends
+}
+
+// Partition separates the addresses of different sides, until the next call. Addresses without an entry are on side 0. Data that
+// a partition holds back arrives when it ends.
+func (n *Network) Partition(side map[netip.Addr]int) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if n.healed != nil {
+		close(n.healed)
+	}
+	n.side, n.healed = side, make(chan struct{})
+}
+
+// cut returns nil unless a partition separates two addresses. The channel is closed when the partition ends.
+func (n *Network) cut(a, b netip.Addr) <-chan struct{} {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if n.side[a] == n.side[b] {
+		return nil
+	}
+	return n.healed
 }
 
 // backlog is how many connections wait for Accept. Further ones are refused.
@@ -43,12 +66,16 @@ func (n *Network) Listen(at netip.AddrPort) (net.Listener, error) {
 
 // Dial connects to an IP address and port. As on loopback, the source is 127.0.0.1.
 func (n *Network) Dial(ctx context.Context, address string) (net.Conn, error) {
+	return n.DialFrom(ctx, netip.AddrFrom4([4]byte{127, 0, 0, 1}), address)
+}
+
+// DialFrom is Dial with a source address.
+func (n *Network) DialFrom(ctx context.Context, from netip.Addr, address string) (net.Conn, error) {
 	to, err := netip.ParseAddrPort(address)
 	if err != nil {
 		return nil, err
 	}
-	remote := net.TCPAddrFromAddrPort(to)
-	if !n.Reachable.Contains(to.Addr()) {
+	if n.Reachable.IsValid() && !n.Reachable.Contains(to.Addr()) || n.cut(from, to.Addr()) != nil {
 		<-ctx.Done()
 	}
 	if err = ctx.Err(); err == nil {
@@ -56,12 +83,12 @@ func (n *Network) Dial(ctx context.Context, address string) (net.Conn, error) {
 		defer n.mu.Unlock()
 		err = syscall.ECONNREFUSED
 		if l := n.listeners[to]; l != nil && len(l.conns) < backlog {
-			a, b, local := newHalf(), newHalf(), &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1), Port: 1}
-			l.conns <- &conn{latency: n.Latency, in: b, out: a, local: remote, remote: local}
-			return &conn{latency: n.Latency, in: a, out: b, local: local, remote: remote}, nil
+			a, b, local := newHalf(), newHalf(), netip.AddrPortFrom(from, 1)
+			l.conns <- &conn{network: n, in: b, out: a, local: to, remote: local}
+			return &conn{network: n, in: a, out: b, local: local, remote: to}, nil
 		}
 	}
-	return nil, &net.OpError{Op: "dial", Net: "tcp", Addr: remote, Err: err}
+	return nil, &net.OpError{Op: "dial", Net: "tcp", Addr: net.TCPAddrFromAddrPort(to), Err: err}
 }
 
 type listener struct {
@@ -122,35 +149,40 @@ func (h *half) change(f func()) {
 }
 
 type conn struct {
-	latency       time.Duration
+	network       *Network
 	in, out       *half
-	local, remote net.Addr
+	local, remote netip.AddrPort
 }
 
 func (c *conn) Read(b []byte) (int, error) {
 	for h := c.in; ; {
+		healed, n := c.network.cut(c.local.Addr(), c.remote.Addr()), 0
 		h.mu.Lock()
-		n := copy(b, h.buf)
-		h.buf = h.buf[n:]
+		if healed == nil {
+			n = copy(b, h.buf)
+			h.buf = h.buf[n:]
+		}
 		ended, closed, deadline, changed := h.ended, h.closed, h.deadline, h.changed
 		h.mu.Unlock()
+		var timeout <-chan time.Time
 		switch {
 		case closed:
 			return 0, net.ErrClosed
 		case n > 0 || len(b) == 0:
-			time.Sleep(c.latency)
+			time.Sleep(c.network.Latency)
 			return n, nil
-		case ended:
+		case ended && healed == nil:
 			return 0, io.EOF
 		case deadline.IsZero():
-			<-changed
 		case !time.Now().Before(deadline):
 			return 0, os.ErrDeadlineExceeded
 		default:
-			select {
-			case <-changed:
-			case <-time.After(time.Until(deadline)):
-			}
+			timeout = time.After(time.Until(deadline))
+		}
+		select {
+		case <-changed:
+		case <-healed:
+		case <-timeout:
 		}
 	}
 }
@@ -161,7 +193,7 @@ func (c *conn) Write(b []byte) (n int, err error) {
 		case c.out.ended:
 			err = net.ErrClosed
 		case c.out.closed:
-			err = &net.OpError{Op: "write", Net: "tcp", Addr: c.remote, Err: syscall.EPIPE}
+			err = &net.OpError{Op: "write", Net: "tcp", Addr: c.RemoteAddr(), Err: syscall.EPIPE}
 		default:
 			c.out.buf, n = append(c.out.buf, b...), len(b)
 		}
@@ -182,5 +214,5 @@ func (c *conn) SetReadDeadline(t time.Time) error {
 
 func (c *conn) SetDeadline(t time.Time) error    { return c.SetReadDeadline(t) }
 func (c *conn) SetWriteDeadline(time.Time) error { return nil }
-func (c *conn) LocalAddr() net.Addr              { return c.local }
-func (c *conn) RemoteAddr() net.Addr             { return c.remote }
+func (c *conn) LocalAddr() net.Addr              { return net.TCPAddrFromAddrPort(c.local) }
+func (c *conn) RemoteAddr() net.Addr             { return net.TCPAddrFromAddrPort(c.remote) }
