@@ -54,6 +54,8 @@ steps:
     setup: |
       # h4 reserves its spare addresses a few seconds after its first container.
       until daemon log h4 | grep -q 'reserved spare addresses'; do sleep 0.2; done
+      # A listing updates the replica of h4. If that lacked a spare address, h4 would find the leader gone before a container did.
+      on h4 overlayctl endpoint ls blue > /dev/null
     ask: |
       It will all be over in seconds, so a small script does the typing. `measure` pings from c4 to the other containers, starts a
       container and creates a network, all at once. Run it by itself, to see a healthy cluster:
