@@ -9,7 +9,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/overlayd/overlayd/bench/report"
 	"github.com/overlayd/overlayd/bench/testbed"
 )
 
@@ -64,8 +63,8 @@ func TestFirewall(t *testing.T) {
 	l.awaitClean("h1", "h2")
 }
 
-// TestBenchLimits sets up one limit at a time. A run of the default length must name it. To save time, the right answer
-// from a single short round is enough, unless OVERLAYD_SOAK is set.
+// TestBenchLimits sets up one limit at a time, which a run must name. The run has three short rounds, or with OVERLAYD_SOAK the
+// default length.
 //
 //test:soak
 //test:alone
@@ -91,17 +90,13 @@ func TestBenchLimits(t *testing.T) {
 			if c.command != "" {
 				l.run(c.place, c.command)
 			}
-			var r *report.Report
-			var found []report.Bottleneck
-			names := func(flags string) bool {
-				r = l.bench(c.flags + flags)
-				found = r.Overview.Bottlenecks
-				t.Log(found)
-				return len(found) > 0 && found[0].Kind == c.kind && strings.Contains(found[0].Fix, c.fix)
+			if os.Getenv("OVERLAYD_SOAK") == "" {
+				c.flags += " --rounds 3 --duration 500ms --contenders overlayd --workloads tcp-4"
 			}
-			quick := os.Getenv("OVERLAYD_SOAK") == "" && names(" --rounds 1 --duration 500ms --contenders overlayd --workloads tcp-4")
-			if !quick && !names("") {
-				t.Fatalf("want %s with %q; results: %v", c.kind, c.fix, r.Results)
+			r := l.bench(c.flags)
+			found := r.Overview.Bottlenecks
+			if len(found) == 0 || found[0].Kind != c.kind || !strings.Contains(found[0].Fix, c.fix) {
+				t.Fatalf("found %v, want %s with %q; results: %v", found, c.kind, c.fix, r.Results)
 			}
 			if _, fix, ok := strings.Cut(found[0].Fix, ": ethtool"); ok {
 				l.run(c.place, "ethtool"+fix)
