@@ -43,7 +43,7 @@ func parseOptions(argv []string, out io.Writer) (options, error) {
 	flags.Func("run", "`regexp` of the top-level tests to run", pattern(&o.run))
 	flags.Func("race", "`regexp` of the packages that the race detector covers", pattern(&o.race))
 	flags.BoolVar(&o.strict, "strict", false, "fail if a test was skipped")
-	flags.IntVar(&o.jobs, "jobs", min(jobsPerCore*runtime.GOMAXPROCS(0), 32), "how many tests may run at once")
+	flags.IntVar(&o.jobs, "jobs", min(jobsPerCore*runtime.GOMAXPROCS(0), 32), "how many tests may run at once; an end-to-end test counts twice")
 	flags.DurationVar(&o.timeout, "timeout", 10*time.Minute, "time limit of each test")
 	flags.DurationVar(&o.slow, "slow", 10*time.Second, "list the tests that take this long")
 	if err := flags.Parse(argv); err != nil {
@@ -100,7 +100,7 @@ func runTests(ctx context.Context, o options, out io.Writer) (passed bool, err e
 	err = b.build(ctx, p.suites, l.dir)
 	p.jobs = slices.DeleteFunc(p.jobs, func(j job) bool { return j.suite.binary == "" })
 	r.expect(p.jobs)
-	r.printf("# built in %.0f s; running %d tests, up to %d at once\n", time.Since(began).Seconds(), len(p.jobs), o.jobs)
+	r.printf("# built in %.0f s; running %d tests\n", time.Since(began).Seconds(), len(p.jobs))
 	schedule(ctx, p.jobs, o.jobs, idleMeter(), func(j job) {
 		r.start(j)
 		r.add(l.run(ctx, j))

@@ -16,9 +16,17 @@ const (
 	window = 250 * time.Millisecond
 	// spare is how many cores have to be idle for that.
 	spare = 0.5
-	// jobsPerCore limits the tests that run at once. A test that waits now may compute soon, together with its daemons.
-	jobsPerCore = 3
+	// jobsPerCore limits the tests that run at once, because a test that waits now may compute soon.
+	jobsPerCore = 4
 )
+
+// weight is how many jobs a test counts for. An end-to-end test brings several daemons or container engines with it.
+func (j job) weight() int {
+	if j.tier == fast {
+		return 1
+	}
+	return 2
+}
 
 // schedule calls test for each job. Those that need the cores for themselves come last, one at a time.
 func schedule(ctx context.Context, jobs []job, most int, idle func() float64, test func(job)) {
@@ -30,30 +38,29 @@ func schedule(ctx context.Context, jobs []job, most int, idle func() float64, te
 	}
 }
 
-// overlap calls test for each job, with limited concurrency. One job per core may always run. More start while cores are idle:
+// overlap calls test for each job, up to a total weight of most. One job per core starts at once. More start while cores are idle:
 // tests that wait then overlap, and tests that compute do not starve the others.
 func overlap(ctx context.Context, jobs []job, most int, idle func() float64, test func(job)) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
-	ended := make(chan struct{}, len(jobs))
+	ended := make(chan job, len(jobs))
 	tick := time.NewTicker(window)
 	defer tick.Stop()
-	least := min(runtime.GOMAXPROCS(0), most)
-	running, limit := 0, least
+	least := runtime.GOMAXPROCS(0)
+	running, weight, limit := 0, 0, least
 	for len(jobs) > 0 && ctx.Err() == nil {
-		if running < limit {
-			j := jobs[0]
+		if j := jobs[0]; running == 0 || running < limit && weight+j.weight() <= most {
 			jobs = jobs[1:]
-			running++
-			wg.Go(func() { test(j); ended <- struct{}{} })
+			running, weight = running+1, weight+j.weight()
+			wg.Go(func() { test(j); ended <- j })
 			continue
 		}
 		select {
-		case <-ended:
-			running--
+		case j := <-ended:
+			running, weight = running-1, weight-j.weight()
 		case <-tick.C:
 			if idle() >= spare {
-				limit = min(running+1, most)
+				limit = max(running+1, least)
 			} else {
 				limit = max(running-1, least)
 			}

@@ -14,15 +14,20 @@ func TestSchedule(t *testing.T) {
 	for _, tt := range []struct {
 		name       string
 		idle       float64
+		tier       tier
 		most, want int
 	}{
-		{"idle cores", 1, cores + 2, cores + 2},
-		{"busy cores", 0, cores + 2, cores},
-		{"one job", 1, 1, 1},
+		{"idle cores", 1, fast, cores + 2, cores + 2},
+		{"busy cores", 0, fast, cores + 2, cores},
+		{"end-to-end tests count twice", 1, e2e, 2*cores + 2, cores + 1},
+		{"one job", 1, e2e, 1, 1},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				jobs := make([]job, tt.most+5)
+				for i := range jobs {
+					jobs[i].tier = tt.tier
+				}
 				jobs[0].alone, jobs[2].alone = true, true
 				var mu sync.Mutex
 				var running, peak, started int

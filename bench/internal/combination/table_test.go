@@ -3,19 +3,13 @@
 package combination
 
 import (
-	"cmp"
 	"fmt"
 	"net/netip"
-	"os"
 	"reflect"
 	"slices"
 	"testing"
-	"time"
-
-	"golang.org/x/sys/unix"
 
 	"github.com/overlayd/overlayd/bench/internal/programtest"
-	"github.com/overlayd/overlayd/vtep/link/linktest"
 )
 
 // scenario is one container with networks of its own. Each field is a feature that TestPairwise combines with each other one.
@@ -52,25 +46,8 @@ func TestDockerCreates(t *testing.T) { play(t, &docker{creates: true}) }
 func TestSwarmCreates(t *testing.T)  { play(t, &swarm{docker{creates: true}}) }
 func TestDockerBridge(t *testing.T)  { play(t, &docker{bridge: true}) }
 
-// takeSlot waits until at most three other processes play. The runner starts all of them while they wait for their daemons, and
-// they then compete for the cores and for the kernel's RTNL lock.
-func takeSlot(t *testing.T) {
-	dir := cmp.Or(os.Getenv("OVERLAYD_TEST_SHARED"), t.TempDir())
-	for i := 0; ; i++ {
-		slot, err := os.Create(fmt.Sprint(dir, "/combination-", i%4))
-		linktest.Must(t, err)
-		if unix.Flock(int(slot.Fd()), unix.LOCK_EX|unix.LOCK_NB) == nil {
-			t.Cleanup(func() { slot.Close() })
-			return
-		}
-		slot.Close()
-		time.Sleep(50 * time.Millisecond)
-	}
-}
-
 // play starts a container for each scenario. It probes them all after the start, and after each kind of restart.
 func play(t *testing.T, r runtime) {
-	takeSlot(t)
 	v := newVerdict(t)
 	w := newWorld(v, r)
 	for _, step := range []struct {
