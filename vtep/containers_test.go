@@ -71,6 +71,7 @@ func downAndUp(l netlink.Link) error {
 // Changes to a container's interface are reverted. An interface that was set down stays down, and the status gives the
 // fix.
 func TestChangedContainersHeal(t *testing.T) {
+	t.Parallel() // it mostly waits
 	c := newCluster(t)
 	h, container := c.hosts[0], c.containers[0]
 	var whole []string
@@ -159,6 +160,7 @@ func TestBridgesInContainersStay(t *testing.T) {
 
 // The gateway interface is restored after any change.
 func TestHostPortHeals(t *testing.T) {
+	t.Parallel() // it mostly waits
 	c := newOpenCluster(t)
 	const port = "ovh-42"
 	var whole []string
@@ -198,6 +200,7 @@ func TestHostPortHeals(t *testing.T) {
 
 // An interface that a container runtime has configured gets back what the tool gave it.
 func TestChangedHandoversHeal(t *testing.T) {
+	t.Parallel() // it mostly waits
 	c := newCluster(t)
 	h, container := c.hosts[0], linktest.Named(t, "tool")
 	a := endpoint(5, "/run/netns/"+container)

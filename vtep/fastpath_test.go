@@ -24,6 +24,7 @@ func (h *host) said(text string) int {
 // A failed attachment is retried with backoff; here another device has the transit veth's name. The failure and the
 // recovery are each logged once.
 func TestHooksAreTriedAgain(t *testing.T) {
+	t.Parallel() // it mostly waits
 	c := newCluster(t)
 	reaches(t, c.containers[0], inside4(1), 56)
 	c.hosts[0].tell("stop")
@@ -57,6 +58,7 @@ func TestHooksAreTriedAgain(t *testing.T) {
 
 // The same holds for an underlay device on which other programs use all slots.
 func TestUnderlayHooksAreTriedAgain(t *testing.T) {
+	t.Parallel() // it mostly waits
 	c := newCluster(t)
 	c.hosts[0].tell("stop")
 	c.hosts[0].tell("close")

@@ -139,6 +139,7 @@ func TestContainersFollowTheGateway(t *testing.T) {
 
 // The tables of a daemon that was killed must not outlast the changes of the next one, whatever features that has.
 func TestOldTablesGiveWay(t *testing.T) {
+	t.Parallel() // it mostly waits
 	for name, disable := range map[string][]string{"tcx": nil, "classic filters": {FeatureTCX}, "no fast path": {FeatureFastPath}} {
 		t.Run(name, func(t *testing.T) {
 			c := newCluster(t)

@@ -27,6 +27,7 @@ func (c *cluster) inSandbox(t *testing.T, i int, f func()) {
 
 // Every removed or modified part of a network is repaired within a few seconds, and the repair is counted.
 func TestNetworksHeal(t *testing.T) {
+	t.Parallel() // it mostly waits
 	c := newCluster(t)
 	h := c.hosts[0]
 	remote, own := mapping(1, 1), mapping(0, 0)
@@ -139,6 +140,7 @@ func TestVanishedContainers(t *testing.T) {
 
 // An unchanged sandbox is not checked, but the tables are still compared.
 func TestIdleSandboxesAreLeftAlone(t *testing.T) {
+	t.Parallel() // it mostly waits
 	c := newCluster(t)
 	h := c.hosts[0]
 	reaches(t, c.containers[0], inside4(1), 56)
@@ -232,6 +234,7 @@ func TestBadMappings(t *testing.T) {
 
 // Changes to a host TAP are reverted. A TAP that was set down stays down, and the status gives the fix.
 func TestChangedTAPHeals(t *testing.T) {
+	t.Parallel() // it mostly waits
 	p := newPair(t)
 	hosts := p.startBoth(t, "IPv4")
 	p.exchange(t, overlay, 1000)

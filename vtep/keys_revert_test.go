@@ -37,6 +37,7 @@ func TestRevertedSender(t *testing.T) {
 
 // A host that was paused for long, as between a snapshot and its use, drops the keys of both directions.
 func TestPausedHost(t *testing.T) {
+	t.Parallel() // it mostly waits
 	p := newPair(t)
 	h := p.startSealed(t, "IPv4")[0]
 	linktest.Must(t, h.signal(unix.SIGSTOP))

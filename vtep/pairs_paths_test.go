@@ -16,6 +16,7 @@ import (
 
 // Replies follow a moved station from its first packet, although the fast path had its old location.
 func TestPairsFollowStations(t *testing.T) {
+	t.Parallel() // it mostly waits
 	p := newPair(t)
 	ends, away := underlays["IPv4"], netip.MustParseAddr("192.0.2.66")
 	p.enter(t, 1)

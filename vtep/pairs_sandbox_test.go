@@ -87,6 +87,7 @@ func TestPairsOfContainers(t *testing.T) {
 // Configuration changes and their reversal affect the fast path, and every frame is accounted for. TestChangesWakeRun in
 // package tables shows that they do so at once.
 func TestPairsObeyWhatIsStated(t *testing.T) {
+	t.Parallel() // it mostly waits
 	c := newCluster(t)
 	reaches(t, c.containers[0], inside4(1), 56)
 	peers := []netip.Addr{underlays["IPv4"][0]}
@@ -192,6 +193,7 @@ func overlaid(frame []byte) []byte {
 
 // Spoofing a fast-path station is detected, whether it comes from a container, its host or another host.
 func TestPairsAreNoWayForLiars(t *testing.T) {
+	t.Parallel() // it mostly waits
 	c := newCluster(t)
 	reaches(t, c.containers[0], inside4(1), 56)
 	c.settleNeighbors(t)

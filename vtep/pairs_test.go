@@ -62,6 +62,7 @@ func echoes(t *testing.T, to netip.Addr, wait time.Duration) bool {
 
 // The fast path takes over every eligible protocol, and counts traffic like the slow path.
 func TestPairsBecomeFast(t *testing.T) {
+	t.Parallel() // it mostly waits
 	for family := range underlays {
 		t.Run(family, func(t *testing.T) { pairsBecomeFast(t, family) })
 	}
@@ -181,6 +182,7 @@ func TestPairsFollowTheMTU(t *testing.T) {
 
 // Once a smaller path MTU is reported, the fast path sends no larger packet, which would be lost uncounted.
 func TestPairsHeedANarrowerPath(t *testing.T) {
+	t.Parallel() // it mostly waits
 	p := newPair(t)
 	var hosts [2]*host
 	for i := range hosts {

@@ -149,6 +149,7 @@ func TestRunSeesWhatChangedSinceNew(t *testing.T) {
 
 // A derived underlay address follows the host's address without leaking sockets.
 func TestUnderlayAddressFollowsTheHost(t *testing.T) {
+	t.Parallel() // it mostly waits
 	for _, queues := range []int{1, 3} {
 		t.Run(fmt.Sprintf("%d queues", queues), func(t *testing.T) {
 			p := newPair(t)

@@ -173,6 +173,7 @@ func (h *host) dropped(reason forward.DropReason) (n uint64) {
 // No plaintext is sent or accepted: without keys, with keys, after one side was killed, and with each feature off in
 // turn.
 func TestSealedOnTheWire(t *testing.T) {
+	t.Parallel() // it mostly waits
 	for _, off := range append([]string{""}, FeatureNames()...) {
 		t.Run("without "+off, func(t *testing.T) {
 			var disable []string

@@ -101,6 +101,7 @@ func TestPortIsShared(t *testing.T) {
 
 // Nothing announces a device that is created in another namespace. Its first frames make overlayd look for it.
 func TestDeviceCreatedElsewhere(t *testing.T) {
+	t.Parallel() // it mostly waits
 	p := newPair(t)
 	p.addForeign(t, 0, "IPv4", 7, 0)
 	hosts := p.startBoth(t, "IPv4")
