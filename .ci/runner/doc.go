@@ -3,7 +3,7 @@
 //	go run ./.ci/runner [-tiers LIST] [-run REGEXP] [-race REGEXP] [-strict] [-jobs N] [-timeout D] [-slow D] PACKAGE ...
 //
 // The build constraint of a file gives the tier of its tests: none for `make test`, e2e for `make e2e`, and soak for `make soak`.
-// Tests without one find only Go and a few basic programs on their PATH. A directive in the comment of a test says how it
+// In the first tier, tests find only Go and a few basic programs on their PATH. A directive in the comment of a test says how it
 // runs. Above the package clause of a test file, it applies to all tests of the package:
 //
 //	//test:alone   The test needs idle cores. It runs at the end, while no other does.

@@ -12,9 +12,9 @@ import (
 // grace is how long an interrupted test may take to end.
 const grace = 30 * time.Second
 
-// basePrograms are all that a test of `make test` finds on its PATH: Go, the C toolchain of the race detector, and a few programs
-// that every Linux system has. A test that needs another one then fails on its author's machine too.
-var basePrograms = []string{"go", "gcc", "as", "ld", "sh", "bash", "cat", "sleep"}
+// basePrograms are all that a test of `make test` finds on its PATH: Go, and a few programs that every Linux system has. A test
+// that needs another one then fails on its author's machine too.
+var basePrograms = []string{"go", "sh", "bash", "cat", "sleep"}
 
 // result is the outcome of a job.
 type result struct {
@@ -76,7 +76,7 @@ func (l *launcher) run(ctx context.Context, j job) result {
 	cmd := exec.CommandContext(ctx, j.suite.binary, "-test.v=test2json", "-test.paniconexit0", "-test.timeout="+l.timeout.String(), "-test.run=^"+j.name+"$")
 	// By default the race detector sleeps for a second at each exit.
 	cmd.Dir, cmd.Env = j.suite.dir, append(os.Environ(), "OVERLAYD_TEST_SHARED="+l.dir, "GORACE=atexit_sleep_ms=0 "+os.Getenv("GORACE"))
-	if j.tier == fast {
+	if j.tier == fast && !j.suite.race {
 		cmd.Env = append(cmd.Env, "PATH="+l.basePath())
 	}
 	// The kernel divides the cores between sessions first (sched_autogroup). With one each, a test that compiles or floods
