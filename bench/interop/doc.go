@@ -6,8 +6,8 @@
 // found. Packets on the wire are captured, decoded independently by gopacket and checked against the standards field by
 // field (see wire in wire_test.go).
 //
-// Labs come from bench/testbed and traffic from bench/load. Tests run sequentially, because parallel ones would compete
-// for CPU. They need root. Without it they are skipped, or fail if CI=true.
+// Labs come from bench/testbed and traffic from bench/load. The tests have the build tag e2e or soak, and do not call
+// t.Parallel. They need root. Without it they are skipped, or fail if CI=true.
 //
 // Goroutines: a reader per capture (see bench/capture), and a waiter that reaps each daemon started by a test. TestMain
 // fails if any leaks.
