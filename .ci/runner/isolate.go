@@ -17,6 +17,25 @@ const (
 	etcNetns = "/etc/netns"
 )
 
+// holdMountPoint creates a folder if it is missing. The last runner that releases it removes it again, because that also
+// unmounts it for all tests. Each runner has a shared lock on the parent, and the sticky bit shows that a runner made the folder.
+func holdMountPoint(dir string) (release func()) {
+	parent, err := os.Open(filepath.Dir(dir))
+	if err != nil {
+		return func() {}
+	}
+	// After an error the tests run without isolation.
+	_ = syscall.Flock(int(parent.Fd()), syscall.LOCK_SH)
+	_ = os.Mkdir(dir, 0o755|os.ModeSticky)
+	return func() {
+		defer parent.Close()
+		info, err := os.Stat(dir)
+		if err == nil && info.Mode()&os.ModeSticky != 0 && syscall.Flock(int(parent.Fd()), syscall.LOCK_EX|syscall.LOCK_NB) == nil {
+			os.Remove(dir)
+		}
+	}
+}
+
 // isolate makes a command run in PID and mount namespaces of its own. All its processes end with it.
 func isolate(cmd *exec.Cmd) *exec.Cmd {
 	cmd.Args = append([]string{initName, cmd.Path}, cmd.Args[1:]...)

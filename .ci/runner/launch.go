@@ -26,10 +26,10 @@ type result struct {
 
 // launcher runs each test in a process of its own.
 type launcher struct {
-	dir       string // for test binaries, and for what tests share
-	timeout   time.Duration
-	isolated  bool
-	madeNetns bool // /etc/netns was made as a mount point
+	dir      string // for test binaries, and for what tests share
+	timeout  time.Duration
+	isolated bool
+	release  func() // of the mount point /etc/netns
 }
 
 func newLauncher(timeout time.Duration) (*launcher, error) {
@@ -37,12 +37,11 @@ func newLauncher(timeout time.Duration) (*launcher, error) {
 	if err != nil {
 		return nil, err
 	}
-	l := &launcher{dir: dir, timeout: timeout}
+	l := &launcher{dir: dir, timeout: timeout, release: holdMountPoint(etcNetns)}
 	if err := linkPrograms(l.basePath()); err != nil {
 		l.close()
 		return nil, err
 	}
-	l.madeNetns = os.Mkdir(etcNetns, 0o755) == nil
 	// Without root this fails. The tests that need isolation then skip themselves.
 	l.isolated = isolate(exec.Command("sh", "-c", "")).Run() == nil
 	return l, nil
@@ -67,9 +66,7 @@ func linkPrograms(dir string) error {
 
 func (l *launcher) close() {
 	os.RemoveAll(l.dir)
-	if l.madeNetns {
-		os.Remove(etcNetns)
-	}
+	l.release()
 }
 
 func (l *launcher) run(ctx context.Context, j job) result {

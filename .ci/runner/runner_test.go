@@ -110,3 +110,22 @@ func TestIsolation(t *testing.T) {
 		}
 	}
 }
+
+// TestMountPoint has two runs overlap. The folder stays until both have ended, and for good if it was there before.
+func TestMountPoint(t *testing.T) {
+	dir := filepath.Join(t.TempDir(), "netns")
+	exists := func() bool { _, err := os.Stat(dir); return err == nil }
+	first, second := holdMountPoint(dir), holdMountPoint(dir)
+	if first(); !exists() {
+		t.Error("the first run has removed it under the second")
+	}
+	if second(); exists() {
+		t.Error("the last run has left it")
+	}
+	if err := os.Mkdir(dir, 0o755); err != nil {
+		t.Fatal(err)
+	}
+	if holdMountPoint(dir)(); !exists() {
+		t.Error("a folder of the machine was removed")
+	}
+}
