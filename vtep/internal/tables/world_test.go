@@ -74,6 +74,7 @@ func newWorld(t testing.TB, onHost bool, shape func(*forward.Network)) *world {
 // openWorld returns a world without a network. It completes cfg.
 func openWorld(t testing.TB, cfg Config) *world {
 	t.Helper()
+	linktest.Root(t)
 	w := &world{Rand: rand.New(rand.NewPCG(1, 0)), t: t, fwd: forward.NewTables(), health: health.New(slog.New(slog.DiscardHandler))}
 	start := time.Now()
 	cfg.Port, cfg.Tables, cfg.Received, cfg.Health = header.VXLANPort, w.fwd, &w.received, w.health
