@@ -237,6 +237,9 @@ func (s *served) do(q *request, a *response) (err error) {
 		err = s.spoil(q)
 	case "churn":
 		err = s.churn(q)
+	case "stacks":
+		stacks := make([]byte, 1<<20)
+		a.Text = string(stacks[:runtime.Stack(stacks, true)])
 	case "count goroutines":
 		a.Number = runtime.NumGoroutine()
 	case "log":

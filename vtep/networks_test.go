@@ -152,7 +152,7 @@ func TestNetworksLeaveNothing(t *testing.T) {
 	h.must(request{Op: "add", Network: &first})
 	h.must(request{Op: "attach", Name: first.Name, Attach: &c})
 	// The container observer stays open once the first container is watched.
-	linktest.Await(t, "watch of containers", func() bool { return strings.Contains(h.tell("descriptors").Text, "net:") })
+	linktest.Await(t, "watch of containers", func() bool { return strings.Contains(h.tell("stacks").Text, "link.(*nsidSocket)") })
 	h.must(request{Op: "remove", Name: first.Name})
 	var before, goroutines = "", 0
 	for i := range 50 {
