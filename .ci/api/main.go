@@ -10,7 +10,7 @@ import (
 )
 
 // releases are the commits whose exported names are promised, oldest first.
-var releases = []string{"0dd08cc", "e12dd05"}
+var releases = []string{"0dd08cc", "e12dd05", "be8732c"}
 
 func main() {
 	findings, err := check(".")
