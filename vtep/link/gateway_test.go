@@ -54,6 +54,12 @@ func TestShadowedRoute(t *testing.T) {
 	route("10.43.0.128/25", "192.0.2.2")
 	route("10.44.0.0/24", "192.0.2.2")
 	route("10.45.0.0/16", "")
+	for _, fullTunnel := range []string{"0.0.0.0/1", "128.0.0.0/1", "8.0.0.0/6"} {
+		route(fullTunnel, "")
+	}
+	if got := RouteOverlapping(netip.MustParsePrefix("172.16.0.0/24")); got != "" {
+		t.Errorf("%q counts as a route to the subnet", got)
+	}
 	for subnet, want := range map[string]string{
 		"10.42.0.0/24": "", "10.46.0.0/24": "", "10.43.0.0/24": "10.43.0.128/25", "10.44.0.0/24": "10.44.0.0/24", "10.45.3.0/24": "10.45.0.0/16",
 	} {

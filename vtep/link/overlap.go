@@ -6,11 +6,13 @@ import (
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
+
+	"github.com/overlayd/overlayd/internal/route"
 )
 
 // RouteOverlapping describes a route in the main table that overlaps with p, such as "10.42.0.0/16 dev eth1". It
-// ignores the default route, and routes through gateway interfaces, which the cluster checks. It returns "" if there is
-// no such route or the lookup fails.
+// ignores default routes, including those of a full-tunnel VPN, and routes through gateway interfaces, which the cluster
+// checks. It returns "" if there is no such route or the lookup fails.
 func RouteOverlapping(p netip.Prefix) string {
 	return overlapping(p, func(r *netlink.Route, _ netip.Prefix) bool {
 		l, err := netlink.LinkByIndex(r.LinkIndex)
@@ -27,7 +29,7 @@ func overlapping(p netip.Prefix, matters func(*netlink.Route, netip.Prefix) bool
 	for i := range routes {
 		r := &routes[i]
 		key, ok := keyOf(r)
-		if !ok || key.dst.Bits() == 0 || !key.dst.Overlaps(p) || !matters(r, key.dst) {
+		if !ok || route.IsDefault(key.dst) || !key.dst.Overlaps(p) || !matters(r, key.dst) {
 			continue
 		}
 		words := []string{key.dst.String()}

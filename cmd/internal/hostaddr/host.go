@@ -9,6 +9,7 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
+	"github.com/overlayd/overlayd/internal/route"
 	"github.com/overlayd/overlayd/vtep/nat"
 )
 
@@ -50,10 +51,6 @@ func (l Local) Servers() []Server { return l.survey(false).Servers }
 // Survey returns the host's DNS servers, gateways and routes.
 func (l Local) Survey() Host { return l.survey(true) }
 
-// widest is the shortest prefix length of a route that counts. Shorter ones stand for the default route, as the
-// 0.0.0.0/1 and 128.0.0.0/1 of a VPN do.
-const widest = 8
-
 func (l Local) survey(allRoutes bool) (h Host) {
 	seen := map[netip.Addr]bool{}
 	add := func(a netip.Addr, role string) {
@@ -71,8 +68,8 @@ func (l Local) survey(allRoutes bool) (h Host) {
 	own := gatewayInterfaces(allRoutes)
 	for _, family := range []int{netlink.FAMILY_V4, netlink.FAMILY_V6} {
 		_ = netlink.RouteListFilteredIter(family, &netlink.Route{Table: unix.RT_TABLE_UNSPEC}, netlink.RT_FILTER_TABLE, func(r netlink.Route) bool {
-			to := destination(&r)
-			specific := to.Bits() >= widest
+			to := route.Destination(&r)
+			specific := !route.IsDefault(to)
 			if specific && !allRoutes || own(r.LinkIndex) {
 				return true
 			}
@@ -106,16 +103,6 @@ func gatewayInterfaces(many bool) func(index int) bool {
 		all[l.Attrs().Index] = own(l)
 	}
 	return func(index int) bool { return all[index] }
-}
-
-// destination returns where a route leads. It is invalid for some default routes.
-func destination(r *netlink.Route) netip.Prefix {
-	if r.Dst == nil {
-		return netip.Prefix{}
-	}
-	a, _ := netip.AddrFromSlice(r.Dst.IP)
-	bits, _ := r.Dst.Mask.Size()
-	return netip.PrefixFrom(a.Unmap(), bits)
 }
 
 // nameservers returns the addresses in the nameserver lines of a resolv.conf(5). Unlike the C library it reads all of
