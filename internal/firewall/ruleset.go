@@ -139,6 +139,19 @@ func (c *Chain) Follow(p Packet) Result {
 	return w.Result
 }
 
+// Jump is a rule that sends a packet to another chain.
+type Jump struct {
+	Rule
+	To string
+}
+
+// Jumps returns the jumps that a packet takes for certain from a base chain, in their order.
+func (c *Chain) Jumps(p Packet) []Jump {
+	w := newWalk(p)
+	w.enter(c)
+	return w.jumps
+}
+
 // Or returns the worse of two results, or r if they are equally bad.
 func (r Result) Or(o Result) Result {
 	if !r.Dropped && (o.Dropped || o.Unsure && !r.Unsure) {
@@ -176,6 +189,7 @@ type walk struct {
 	base       *Chain
 	translated bool // at this hook
 	rules      int
+	jumps      []Jump
 }
 
 func newWalk(p Packet) *walk {
@@ -308,6 +322,9 @@ func (e *evaluation) take(v verdict, depth int) (o outcomes, continues bool) {
 	case unix.NFT_RETURN:
 		o.returns = true
 	case unix.NFT_JUMP, unix.NFT_GOTO:
+		if e.certain() {
+			e.jumps = append(e.jumps, Jump{e.rule, v.chain})
+		}
 		if o = e.chain(v.chain, min(e.holds, e.reached), depth+1); v.code == unix.NFT_JUMP {
 			continues, o.returns = o.returns, false
 		}

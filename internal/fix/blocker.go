@@ -1,0 +1,61 @@
+package fix
+
+import (
+	"io/fs"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"github.com/overlayd/overlayd/internal/firewall"
+	"github.com/overlayd/overlayd/internal/nft"
+)
+
+// Blocker is a rule or a policy that drops packets.
+type Blocker struct {
+	Iptables      string // the program that manages the table; "" = nft
+	Family, Table string // as nft writes them
+	Hook          firewall.Hook
+	Chain         string
+	Number        int      // of the rule in Chain, from 1; 0 = its policy
+	Chains        []string // all of the table
+
+	// Zone returns the zone of firewalld for packets from a device and an address, which may be invalid. bound is false if
+	// they get it only because it is the default zone.
+	Zone func(device string, src netip.Addr) (name string, bound bool)
+}
+
+// At describes a rule that package firewall has found.
+func At(r firewall.Rule) Blocker {
+	t := r.Base.Table
+	return Blocker{
+		Iptables: r.Base.Iptables(), Family: nft.FamilyName(t.Family), Table: t.Name, Hook: r.Base.Hook, Chain: r.Chain, Number: r.Number, Chains: t.Chains(),
+		Zone: func(device string, src netip.Addr) (string, bool) { return zoneOf(r.Base, device, src) },
+	}
+}
+
+// Allow returns the fix that accepts the traffic directly ahead of the blocker, so that the rules before it still apply.
+func (b Blocker) Allow(root fs.FS, rules ...Rule) Fix {
+	switch b.Family {
+	case "ip", "ip6":
+		rules = Family(rules, b.Family == "ip6")
+	default: // a rule has addresses of one family
+		var split []Rule
+		for _, r := range rules {
+			if split = append(split, Family([]Rule{r}, false)...); len(r.Src)+len(r.Dst) > 0 {
+				split = append(split, Family([]Rule{r}, true)...)
+			}
+		}
+		rules = split
+	}
+	switch {
+	case b.Table == "firewalld":
+		return b.firewalld(rules)
+	case b.Iptables == "":
+		return b.nftables(root, rules)
+	case UfwActive(b.Chains) && (b.Number == 0 || strings.HasPrefix(b.Chain, "ufw") && !strings.Contains(b.Chain, "-before-")):
+		return b.ufw(rules)
+	}
+	return b.iptables(root, rules)
+}
+
+func (b Blocker) has(chain string) bool { return slices.Contains(b.Chains, chain) }

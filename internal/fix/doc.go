@@ -1,0 +1,15 @@
+// Package fix writes the commands that doctor, status and explain print. It changes nothing.
+//
+// A fix opens no more than its rules say, and has the commands that keep it after a reboot and a firewall reload. Where the
+// host has no known file for that, it says what to add by hand.
+//
+//   - fix.go: the text of a fix
+//   - rule.go: traffic to accept, independent of a firewall
+//   - blocker.go: which firewall a dropping rule belongs to
+//   - iptables.go, nftables.go, ufw.go, firewalld.go: the commands of each
+//   - kernel.go: sysctls and modules
+//   - link.go: MTUs, routes and offloads under systemd-networkd and NetworkManager
+//
+// Functions that read the host's configuration take its root directory as an fs.FS. There are no goroutines. The package imports
+// only internal/firewall, internal/nft and internal/printable of this module.
+package fix
