@@ -8,6 +8,7 @@ import (
 
 	"github.com/overlayd/overlayd/dataplane/addr"
 	"github.com/overlayd/overlayd/dataplane/forward"
+	firewalls "github.com/overlayd/overlayd/internal/netfilter/forward"
 	"github.com/overlayd/overlayd/internal/nft"
 	"github.com/overlayd/overlayd/vtep/guard"
 	"github.com/overlayd/overlayd/vtep/link"
@@ -95,15 +96,20 @@ func (v *VTEP) countRuleDrops(networks []*network) {
 
 // Obstacles lists the foreign firewall rules that block container egress, each with a fix.
 func (v *VTEP) Obstacles() (out []string) {
+	var gateways []firewalls.Gateway
 	var err error
-	if v.hasGateways() {
-		out, err = nat.Obstacles()
-	}
 	for _, n := range v.all() {
+		if g := n.sandbox.Gateway(); g != nil {
+			gateways = append(gateways, firewalls.Gateway{Device: g.Device, Subnets: g.Addresses})
+		}
 		if spec := n.routed.Load().Spec(); len(spec.Blocks) > 0 {
-			more, failed := nat.RoutedObstacles(spec.Device, spec.Blocks)
+			more, failed := firewalls.RoutedObstacles(firewalls.Routed{Device: spec.Device, Blocks: spec.Blocks, Subnets: spec.Addresses})
 			out, err = append(out, more...), errors.Join(err, failed)
 		}
+	}
+	if len(gateways) > 0 {
+		first, failed := firewalls.GatewayObstacles(gateways...)
+		out, err = append(first, out...), errors.Join(err, failed)
 	}
 	if err != nil {
 		v.log.Debug("cannot look for firewall rules that block containers", "error", err)
@@ -118,7 +124,7 @@ func (v *VTEP) bridgeObstacles(n *network) []string {
 	if bridge == "" {
 		return nil
 	}
-	out, err := nat.BridgeObstacles(bridge)
+	out, err := firewalls.BridgeObstacles(bridge)
 	if err != nil {
 		v.log.Debug("cannot look for firewall rules that block a bridge", "bridge", bridge, "error", err)
 	}

@@ -69,7 +69,7 @@ func TestOutside(t *testing.T) {
 	on(t, web.host, func() error { return exec.Command("iptables", "-P", "FORWARD", "DROP").Run() })
 	settled(t, "the rule that is in the way to be named", func() (bool, string) {
 		text := web.ctl("cluster", "status")
-		return strings.Contains(text, "chain FORWARD") && strings.Contains(text, "iptables -I FORWARD -i ovh-+ -j ACCEPT"), text
+		return strings.Contains(text, "chain FORWARD") && strings.Contains(text, "iptables -A FORWARD -i ovh-+ -o eth0 -j ACCEPT"), text
 	})
 	on(t, web.host, func() error { return exec.Command("iptables", "-P", "FORWARD", "ACCEPT").Run() })
 	open()

@@ -195,18 +195,9 @@ func TestDockerBehindNarrowUplink(t *testing.T) {
 	join(t, all[:1], 1)
 	h.ctl("network", "create", network, "--subnet", "10.42.0.0/24")
 	c := attach(t, all[:1])[0]
-	remedy := ""
-	settled(t, "the rules of Docker to be named", func() (bool, string) {
-		text := h.ctl("cluster", "status")
-		if _, after, found := strings.Cut(text, "run `iptables -I DOCKER-USER"); found {
-			remedy, _, _ = strings.Cut("iptables -I DOCKER-USER"+after, "`")
-		}
-		return remedy != "", text
-	})
-	on(t, h.host, func() error { return exec.Command("sh", "-ec", remedy).Run() })
-	visit(t, c, outsider.address()+":80").fetch("after " + remedy)
-	if text := h.ctl("cluster", "status"); strings.Contains(text, "DOCKER-USER") {
-		t.Errorf("after the remedy it says\n%s", text)
+	visit(t, c, outsider.address()+":80").fetch("under Docker's FORWARD policy")
+	if text := h.ctl("cluster", "status"); strings.Contains(text, "FORWARD") {
+		t.Errorf("egress works, and it says\n%s", text)
 	}
 	dockerOutside(t, h, outsider)
 }

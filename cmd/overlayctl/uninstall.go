@@ -15,6 +15,7 @@ import (
 	"github.com/overlayd/overlayd/cmd/internal/cniconf"
 	"github.com/overlayd/overlayd/cmd/internal/unreachable"
 	"github.com/overlayd/overlayd/cmd/overlayd/names"
+	"github.com/overlayd/overlayd/internal/netfilter/forward"
 	"github.com/overlayd/overlayd/vtep"
 )
 
@@ -49,7 +50,7 @@ cluster, run overlayctl leave before you stop overlayd.`,
 				}
 				return nil
 			}
-			if err := errors.Join(vtep.Uninstall(), balancer.Uninstall(), unreachable.Set(nil, nil), unreachable.Reserve(nil), removeResolvConfs(), removeCNI(cniconf.Dir, cniPrograms)); err != nil {
+			if err := errors.Join(vtep.Uninstall(), balancer.Uninstall(), forward.Remove(cmd.Context(), ""), unreachable.Set(nil, nil), unreachable.Reserve(nil), removeResolvConfs(), removeCNI(cniconf.Dir, cniPrograms)); err != nil {
 				return fmt.Errorf("remove what overlayd has left on this host: %w", err)
 			}
 			return nil

@@ -39,6 +39,7 @@ type member struct {
 	docker   *dockerEngine
 	routes   *encryptedRoutes   // nil: the daemon leaves the host's network alone
 	balancer *balancer.Balancer // nil if routes is nil
+	forward  *forwardChain      // nil if routes is nil
 
 	explains *explain.Explainer
 	pods     *pods.Directory
@@ -124,6 +125,7 @@ func (m *member) Run(ctx context.Context, dog *watchdog.Watchdog, ready func()) 
 	if m.balancer != nil {
 		m.balancer.Restore()
 		group.Go(func() error { m.balancer.Run(ctx); return nil })
+		group.Go(func() error { m.forward.Run(ctx); return nil })
 	}
 	group.Go(func() error { return m.agent.Run(ctx) })
 	group.Go(func() error { dog.Watch(ctx, "node agent", watchdog.Lock, m.agent.Ping); return nil })

@@ -139,6 +139,7 @@ func serve(ctx context.Context, cfg *config.Config, sys system, log *slog.Logger
 		if sys.host != nil {
 			member.routes = newEncryptedRoutes(member.cp, log)
 			member.balancer = balancer.New(member.cp, member.agent, log)
+			member.forward = newForwardChain(member.cp, member.agent, cfg.DataDir, log)
 		}
 		if member.docker, err = newDockerEngine(cfg, member, store, log); err != nil {
 			return failure{cfg.At("docker.plugin", err)}

@@ -104,3 +104,7 @@
   former:
     - cannot remove a fast-path entry; restart overlayd
     - the kernel goes on forwarding packets of a pair of stations that it should not; restart overlayd
+- message: updated the chain OVERLAYD-FORWARD of iptables
+  meaning: overlayd added, repaired, moved or removed [its chain](../firewalls.md#the-chain-overlayd-forward), for example after a firewall reload.
+- message: cannot update the chain OVERLAYD-FORWARD
+  meaning: "`iptables` failed. A FORWARD policy of DROP may then block egress, published ports and the routing mesh."

@@ -13,9 +13,9 @@
 //
 // All rules are in the table "inet overlayd-nat" (rules.go), each with a comment. A change is one transaction with only
 // the rules and set elements that differ. The counters of a network last as long as its rules. Package firewall follows a
-// packet through these rules for Trial, and through those of other firewalls for Obstacles.
+// packet through these rules for Trial.
 //
 // Functions act on the network namespace of the calling thread, which the caller has locked or which is that of the
 // process. Any goroutine may call them, one at a time for each namespace. A Keeper with Changed has the goroutine
-// "nftables watch". The package imports dataplane, internal/firewall, internal/printable and internal/nft of this module. Linux only.
+// "nftables watch". The package imports dataplane, internal/firewall, internal/netfilter/forward and internal/nft of this module. Linux only.
 package nat

@@ -100,7 +100,7 @@ func TestObstacles(t *testing.T) {
 			"iptables -A FORWARD -o docker0 -m conntrack --ctstate RELATED,ESTABLISHED -j ACCEPT; iptables -A FORWARD -i docker0 ! -o docker0 -j ACCEPT; iptables -P FORWARD DROP",
 		"a policy": "iptables -P FORWARD DROP; iptables -A FORWARD -m conntrack --ctstate ESTABLISHED -j ACCEPT",
 		"the older iptables": "iptables-legacy -N DOCKER-USER; iptables-legacy -A DOCKER-USER -j RETURN; iptables-legacy -A FORWARD -j DOCKER-USER; " +
-			"iptables-legacy -A FORWARD -i docker0 -j ACCEPT; iptables-legacy -A FORWARD -p icmp -j ACCEPT; iptables-legacy -A FORWARD -s 10.42.0.0/16 -j REJECT; " +
+			"iptables-legacy -A FORWARD -i docker0 -j ACCEPT; iptables-legacy -A FORWARD -p icmp -j ACCEPT; iptables-legacy -A FORWARD -s 10.99.0.0/16 -j REJECT; " +
 			"iptables-legacy -A FORWARD -j REJECT",
 		"a last rule": "nft 'add table inet fw; add chain inet fw fwd1 { type filter hook forward priority 10; }; add rule inet fw fwd1 ct state established accept; add rule inet fw fwd1 reject'",
 	} {
@@ -238,7 +238,7 @@ func TestFirewalld(t *testing.T) {
 			linktest.NFT(t, "table inet firewalld { }; delete table inet firewalld;\n"+strings.ReplaceAll(firewalld, "INTERFACES", zones))
 			got, err := Obstacles()
 			linktest.Must(t, err)
-			if open != (len(got) == 0) || !open && !strings.Contains(got[0], "firewall-cmd --permanent --zone=trusted --add-interface=ovh-+ ") {
+			if open != (len(got) == 0) || !open && !strings.Contains(got[0], "firewall-cmd --permanent --zone=overlayd --add-interface=ovh-+;") {
 				t.Errorf("with %q found %q", zones, got)
 			}
 		})

@@ -5,7 +5,7 @@
 // rules in the host's namespace, keyed by port. All rules outlive the daemon.
 //
 // balancer.go decides which namespace gets which table. rules.go and mesh.go build the tables, table.go writes them and deletes
-// stale conntrack entries, and iptables.go opens Docker's FORWARD chain. expire.go deletes unused services, and absent.go
+// stale conntrack entries. expire.go deletes unused services, and absent.go
 // takes replicas out after a reboot.
 //
 // Run starts a goroutine for package liveness, one each for these two files, and those of package sidecar.

@@ -16,7 +16,6 @@ import (
 	"github.com/overlayd/overlayd/internal/ctflow"
 	"github.com/overlayd/overlayd/internal/nft"
 	"github.com/overlayd/overlayd/vtep/link"
-	"github.com/overlayd/overlayd/vtep/nat"
 )
 
 // tablePrefix begins the name of each table, which is of the family inet. The VNI of the network follows.
@@ -27,7 +26,6 @@ type table struct {
 	ns      *link.Namespace
 	nft     *nft.Table
 	applied *spec // nil before the first Apply
-	forward forwardRules
 }
 
 func openTable(key sidecar.Key, ns *link.Namespace) (sidecar.Worker[*spec], error) {
@@ -39,7 +37,6 @@ func openTable(key sidecar.Key, ns *link.Namespace) (sidecar.Worker[*spec], erro
 }
 
 func (t *table) Apply(s *spec) error {
-	opened := t.forward.ensure(s.device)
 	change, err := t.nft.Apply(&s.rules)
 	if err != nil {
 		return err
@@ -51,7 +48,7 @@ func (t *table) Apply(s *spec) error {
 		}
 	}
 	t.applied = s
-	return opened
+	return nil
 }
 
 func (t *table) Close(remove bool) {
@@ -121,10 +118,7 @@ func prune(keep func(name string) bool) error {
 	}
 	defer conn.Close()
 	for _, c := range chains {
-		if vni, ours := strings.CutPrefix(c.Table.Name, tablePrefix); ours && !keep(c.Table.Name) {
-			if c.Name == "ports" {
-				err = errors.Join(err, (&forwardRules{device: nat.DevicePrefix + vni}).ensure(""))
-			}
+		if strings.HasPrefix(c.Table.Name, tablePrefix) && !keep(c.Table.Name) {
 			err = errors.Join(err, nft.Delete(c.Table.Family, c.Table.Name))
 		}
 	}

@@ -11,7 +11,7 @@
 //	managers.go   chooses the managers
 //	network.go    gives this node its podCIDRs as blocks
 //	cni.go        the plugins, and the configuration of other pod networks
-//	forward.go    opens the FORWARD chain of iptables
+//	forward.go    asks package forward to accept the pods
 //	problems.go   log lines and Events
 //	doctor.go     doctor's findings as Events, and the check for NetworkPolicies
 //	workloads.go  answers the daemon's questions about pods and Services

@@ -41,7 +41,7 @@ type podNetwork struct {
 
 	host     cniconf.Routed
 	prepared bool // the plugins are installed, and the subnets closed
-	forward  forwardChain
+	forward  podForwarding
 }
 
 func conflist() string { return cniconf.File(confDir, networkName) }
@@ -77,7 +77,7 @@ func (p *podNetwork) reconcile(ctx context.Context, self *corev1.Node) error {
 		}
 		p.prepared = true
 	}
-	opened := p.forward.open(ctx, subnets, p.log)
+	opened := p.forward.reconcile(ctx, subnets, p.log)
 	if err := p.configure(); err != nil { // last, because it makes the node Ready
 		return err
 	}

@@ -9,6 +9,8 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+
+	"github.com/overlayd/overlayd/internal/netfilter/forward"
 )
 
 const dataDir = "/var/lib/overlayd"
@@ -26,7 +28,7 @@ func Uninstall(ctx context.Context, log *slog.Logger) error {
 	for _, e := range entries { // the folder is a mount
 		err = errors.Join(err, os.RemoveAll(filepath.Join(dataDir, e.Name())))
 	}
-	if err := errors.Join(err, removePlugins(pluginDir), closeForward(ctx), closeSubnets(nil)); err != nil {
+	if err := errors.Join(err, removePlugins(pluginDir), forward.Remove(ctx, nodeRoot), closeSubnets(nil)); err != nil {
 		return err
 	}
 	log.Info("removed overlayd from this node")

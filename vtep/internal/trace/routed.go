@@ -11,6 +11,7 @@ import (
 
 	"github.com/overlayd/overlayd/dataplane/forward"
 	"github.com/overlayd/overlayd/internal/firewall"
+	firewalls "github.com/overlayd/overlayd/internal/netfilter/forward"
 	"github.com/overlayd/overlayd/vtep/internal/attachment"
 	"github.com/overlayd/overlayd/vtep/link"
 	"github.com/overlayd/overlayd/vtep/nat"
@@ -81,12 +82,15 @@ func (h *Host) Pass(device string, p Packet) (*Passage, error) {
 			return deviceWith(inside, out.Led.Addr()) != ""
 		})
 	}
-	return out, out.blame(strings.HasPrefix(q.In, nat.DevicePrefix) || strings.HasPrefix(q.Out, nat.DevicePrefix))
+	return out, out.blame(q)
 }
 
-// blame attributes a drop to overlayd or to another firewall. gateway means that the packet crosses a gateway
-// interface.
-func (p *Passage) blame(gateway bool) (err error) {
+// blame attributes a drop to overlayd or to another firewall. q is the request.
+func (p *Passage) blame(q firewall.Packet) (err error) {
+	gateway, container := q.In, q.Src
+	if !strings.HasPrefix(gateway, nat.DevicePrefix) {
+		gateway, container = q.Out, cmp.Or(p.Led.Addr(), q.Dst)
+	}
 	switch r := p.Stack.Request.Or(p.Stack.Reply); {
 	case !r.Dropped:
 	case strings.HasPrefix(r.Rule.Base.Table.Name, "overlayd-"):
@@ -96,8 +100,8 @@ func (p *Passage) blame(gateway bool) (err error) {
 				p.Reason = reason
 			}
 		}
-	case gateway && r.Rule.Base.Hook == firewall.Forward:
-		p.Obstacles, err = nat.Obstacles()
+	case strings.HasPrefix(gateway, nat.DevicePrefix) && r.Rule.Base.Hook == firewall.Forward:
+		p.Obstacles, err = firewalls.GatewayObstacles(firewalls.Gateway{Device: gateway, Subnets: []netip.Prefix{netip.PrefixFrom(container, container.BitLen())}})
 	}
 	return err
 }

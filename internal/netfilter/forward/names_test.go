@@ -1,6 +1,6 @@
 //go:build e2e
 
-package nat
+package forward
 
 import (
 	"os/exec"
@@ -15,8 +15,9 @@ import (
 
 // TestRemedyWithOddNames pastes the remedy for a chain into a shell. It has to open that chain, whatever the names are.
 func TestRemedyWithOddNames(t *testing.T) {
-	linktest.Need(t, "nft", "bash")
+	linktest.Need(t, "nft", "bash", "ip")
 	linktest.Enter(t)
+	linktest.Must(t, exec.Command("bash", "-ec", "ip link add eth0 up type veth peer name eth1; ip addr add 192.0.2.1/24 dev eth0").Run())
 	for _, name := range []string{"plain", "it's $HOME; `a` \"b\"", "a\x1b[2J\n\u202e"} {
 		conn, err := nftables.New()
 		linktest.Must(t, err)
@@ -26,7 +27,7 @@ func TestRemedyWithOddNames(t *testing.T) {
 			Policy: new(nftables.ChainPolicyDrop),
 		})
 		linktest.Must(t, conn.Flush())
-		found, err := Obstacles()
+		found, err := GatewayObstacles(Gateway{Device: AnyGateway})
 		if err != nil || len(found) != 1 {
 			t.Fatalf("%q: found %q, %v", name, found, err)
 		}
@@ -35,7 +36,7 @@ func TestRemedyWithOddNames(t *testing.T) {
 		if out, err := exec.Command("bash", "-c", command).CombinedOutput(); err != nil {
 			t.Fatalf("%s: %v: %q", command, err, out)
 		}
-		if left, err := Obstacles(); err != nil || len(left) != 0 {
+		if left, err := GatewayObstacles(Gateway{Device: AnyGateway}); err != nil || len(left) != 0 {
 			t.Fatalf("after %s: %q, %v", command, left, err)
 		}
 	}

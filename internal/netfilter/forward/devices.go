@@ -1,0 +1,100 @@
+package forward
+
+import (
+	"errors"
+	"fmt"
+	"net/netip"
+	"regexp"
+	"slices"
+
+	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
+
+	"github.com/overlayd/overlayd/internal/route"
+)
+
+var (
+	dockerBridge = regexp.MustCompile(`^(docker\d+|docker_gwbridge|br-[0-9a-f]{12})$`)
+	// innerDevice matches the devices of overlayd, and the host ends of containers' interfaces.
+	innerDevice = regexp.MustCompile(`^(ov[hlr]-|overlayd-|veth|lo$)`)
+	// plainDevice matches the names that mean themselves in a file for iptables-restore.
+	plainDevice = regexp.MustCompile(`^[\w.@][\w.@-]*$`)
+)
+
+// device is a network interface of the host.
+type device struct {
+	name      string
+	addressed bool // it has a global address
+	uplink    bool // a default route leaves by it
+	enclosed  bool // it is a bridge whose ports all lead to containers and VMs
+}
+
+// leadsOut reports whether the device leads to other machines.
+func (d device) leadsOut() bool {
+	return d.uplink || d.addressed && !d.enclosed && !innerDevice.MatchString(d.name) && !dockerBridge.MatchString(d.name)
+}
+
+func names(all []device, want func(device) bool) (out []string) {
+	for _, d := range all {
+		if want(d) {
+			out = append(out, d.name)
+		}
+	}
+	slices.Sort(out)
+	return out
+}
+
+// uplinks returns the devices that a printed fix opens: those of the default routes, or else all that lead out.
+func uplinks(all []device) []string {
+	if out := names(all, func(d device) bool { return d.uplink }); len(out) > 0 {
+		return out
+	}
+	return names(all, device.leadsOut)
+}
+
+func readDevices() ([]device, error) {
+	links, err := complete(netlink.LinkList)
+	addresses, aerr := complete(func() ([]netlink.Addr, error) { return netlink.AddrList(nil, netlink.FAMILY_ALL) })
+	routes, rerr := route.Main()
+	if err := errors.Join(err, aerr, rerr); err != nil {
+		return nil, fmt.Errorf("list the devices that lead out of this host: %w", err)
+	}
+	addressed, uplink, open := map[int]bool{}, map[int]bool{}, map[int]bool{}
+	for _, a := range addresses {
+		addressed[a.LinkIndex] = addressed[a.LinkIndex] || a.Scope == unix.RT_SCOPE_UNIVERSE
+	}
+	for _, r := range routes {
+		if route.IsDefault(route.Destination(&r)) && r.Type == unix.RTN_UNICAST {
+			uplink[r.LinkIndex] = true
+			for _, hop := range r.MultiPath {
+				uplink[hop.LinkIndex] = true
+			}
+		}
+	}
+	for _, far := range []netip.Addr{far4, far6} { // a full tunnel may have its own table
+		if r, err := route.Lookup(route.Flow{Dst: far}); err == nil {
+			uplink[r.Index] = true
+		}
+	}
+	for _, l := range links {
+		if kind := l.Type(); kind != "veth" && kind != "tuntap" {
+			open[l.Attrs().MasterIndex] = true
+		}
+	}
+	out := make([]device, len(links))
+	for i, l := range links {
+		a := l.Attrs()
+		out[i] = device{a.Name, addressed[a.Index], uplink[a.Index], l.Type() == "bridge" && !open[a.Index]}
+	}
+	return out, nil
+}
+
+// complete repeats a listing that a change has interrupted.
+func complete[T any](list func() ([]T, error)) (all []T, err error) {
+	for range 5 {
+		if all, err = list(); !errors.Is(err, netlink.ErrDumpInterrupted) {
+			break
+		}
+	}
+	return all, err
+}

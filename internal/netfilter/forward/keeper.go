@@ -1,0 +1,166 @@
+package forward
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"github.com/google/nftables"
+
+	"github.com/overlayd/overlayd/internal/firewall"
+	"github.com/overlayd/overlayd/internal/fix"
+)
+
+// Keeper maintains the chain in each filter table of iptables. The chain outlives the process.
+type Keeper struct {
+	Owner Owner
+	Root  string // the host's root directory, for a process in a container; "" = that of the process
+	// Dir gets an empty file for each table whose policy was DROP before Docker started, so that the next process knows that too.
+	// Traffic other than Mesh and Pods needs it.
+	Dir string
+
+	dockers map[string]bool // the tables whose policy of DROP this process has seen beside Docker's chains
+}
+
+// Result is what Reconcile has done.
+type Result struct {
+	Changed []string // the tables, by their programs
+	// Lapsing is set while the chain accepts traffic that it will not accept after a reboot or a firewall reload.
+	Lapsing *Lapse
+}
+
+// Lapse says why the Keeper will leave a policy of DROP to the operator.
+type Lapse struct {
+	Reason string
+	Fix    fix.Fix // accepts the traffic without the Keeper
+}
+
+// Reconcile brings the chains in line with the traffic. Without traffic it removes them.
+func (k *Keeper) Reconcile(ctx context.Context, t Traffic) (res Result, err error) {
+	rules, err := firewall.Read(func(c *firewall.Chain) bool {
+		return c.Name == "FORWARD" && c.Table.Name == "filter" && c.Iptables() != ""
+	})
+	if err != nil {
+		return res, fmt.Errorf("read the FORWARD chains of iptables: %w", err)
+	}
+	first := k.dockers == nil // an earlier process may have left rules
+	if first {
+		k.dockers = map[string]bool{}
+	}
+	var dropping []string
+	for _, c := range rules.Chains {
+		name, chains := tableName(c.Table), c.Table.Chains()
+		if c.DropsByPolicy() {
+			dropping = append(dropping, name)
+			err = errors.Join(err, k.notePolicy(name, slices.Contains(chains, "DOCKER")))
+		}
+		t := t.family(c.Table.Family == nftables.TableFamilyIPv6)
+		if needed := len(t.Mesh) > 0 || !t.None() && c.DropsByPolicy(); !needed && !first && !slices.Contains(chains, chain) {
+			continue
+		}
+		failed := k.reconcile(ctx, c, t, &res)
+		if errors.Is(failed, ErrNoIptables) && (!c.DropsByPolicy() || t.None()) {
+			continue
+		}
+		err = errors.Join(err, failed)
+	}
+	if err != nil && first {
+		k.dockers = nil
+	}
+	return res, errors.Join(err, k.forgetPolicies(dropping))
+}
+
+func (k *Keeper) reconcile(ctx context.Context, c *firewall.Chain, t Traffic, res *Result) error {
+	program, err := findIptables(ctx, k.Root, c.Table)
+	if err != nil {
+		return err
+	}
+	s := snapshot{six: c.Table.Family == nftables.TableFamilyIPv6}
+	if s.listing, err = program.list(ctx); err != nil {
+		return err
+	}
+	root := os.DirFS(cmp.Or(k.Root, "/"))
+	if c.DropsByPolicy() && (t.containers() && s.has("DOCKER") || len(t.Pods) > 0) {
+		if s.configured = configured(root, s.six); k.noted(tableName(c.Table)) {
+			s.configured = "the policy was DROP before Docker started"
+		}
+		if t.Egress || len(t.Routed)+len(t.Pods) > 0 {
+			if s.devices, err = readDevices(); err != nil {
+				return err
+			}
+		}
+	}
+	p := makePlan(s, t, k.Owner)
+	if p.lapsing != "" {
+		policy := firewall.Rule{Base: c, Chain: c.Name}
+		res.Lapsing = cmp.Or(res.Lapsing, &Lapse{Reason: p.lapsing})
+		res.Lapsing.Fix = res.Lapsing.Fix.And(fix.At(policy).Allow(root, t.containerRules(uplinks(s.devices))...))
+	}
+	if len(p.commands) == 0 {
+		return nil
+	}
+	if err := program.commit(ctx, p.commands); err != nil {
+		return err
+	}
+	res.Changed = append(res.Changed, tableName(c.Table))
+	return nil
+}
+
+// Remove deletes the chains and the rules of release be8732c, of both owners. root is as in Keeper.
+func Remove(ctx context.Context, root string) (err error) {
+	for _, owner := range []Owner{Daemon, Agent} {
+		_, failed := (&Keeper{Owner: owner, Root: root}).Reconcile(ctx, Traffic{})
+		err = errors.Join(err, failed)
+	}
+	return err
+}
+
+func tableName(t *firewall.Table) string {
+	return map[bool]string{false: "iptables", true: "ip6tables"}[t.Family == nftables.TableFamilyIPv6] + map[bool]string{false: "-nft", true: "-legacy"}[t.Legacy]
+}
+
+const notePrefix = "forward-policy-"
+
+// notePolicy records a policy of DROP that Docker cannot have set, because it creates its chains first. A firewall reload that
+// deletes Docker's chains leaves Docker's policy, which does not become the operator's by that.
+func (k *Keeper) notePolicy(table string, docker bool) error {
+	if k.dockers[table] = k.dockers[table] || docker; k.dockers[table] || k.Dir == "" || k.noted(table) {
+		return nil
+	}
+	return os.WriteFile(filepath.Join(k.Dir, notePrefix+table), nil, 0o600)
+}
+
+func (k *Keeper) noted(table string) bool {
+	_, err := os.Stat(filepath.Join(k.Dir, notePrefix+table))
+	return k.Dir != "" && err == nil
+}
+
+// forgetPolicies forgets all tables but those whose policy is still DROP.
+func (k *Keeper) forgetPolicies(dropping []string) (err error) {
+	for _, table := range []string{"iptables-nft", "iptables-legacy", "ip6tables-nft", "ip6tables-legacy"} {
+		if slices.Contains(dropping, table) {
+			continue
+		}
+		if delete(k.dockers, table); k.noted(table) {
+			err = errors.Join(err, os.Remove(filepath.Join(k.Dir, notePrefix+table)))
+		}
+	}
+	return err
+}
+
+// configured returns how the host's files show that a policy of DROP is the operator's, or "".
+func configured(root fs.FS, six bool) string {
+	if saved := fix.ReadSaved(root, "filter", six); saved.Has(":FORWARD DROP") && !saved.Has(":DOCKER ") { // a dump has Docker's policy
+		return saved.Path + " sets the policy"
+	}
+	key := map[bool]string{false: "net.ipv4.ip_forward", true: "net.ipv6.conf.all.forwarding"}[six]
+	if path, value := fix.ConfiguredSysctl(root, key); value == "1" {
+		return path + " turns forwarding on, and Docker then sets no policy"
+	}
+	return ""
+}

@@ -1,0 +1,174 @@
+package forward
+
+import (
+	"fmt"
+	"net/netip"
+	"os"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/overlayd/overlayd/internal/firewall"
+	"github.com/overlayd/overlayd/internal/fix"
+	"github.com/overlayd/overlayd/internal/nft"
+)
+
+// ownTable has the NAT and the isolation of overlayd. Its chains that end in portsSuffix publish ports.
+const ownTable, portsSuffix = "overlayd-nat", "_ports"
+
+// These addresses stand for the Internet. No network uses them (RFC 7600, RFC 6666), and no packet is sent there.
+var far4, far6 = netip.MustParseAddr("192.0.0.8"), netip.MustParseAddr("100::1")
+
+// Gateway is the host's interface on a bridged network.
+type Gateway struct {
+	Device  string         // may be AnyGateway
+	Subnets []netip.Prefix // nil = unknown
+}
+
+// flow is traffic that has to pass.
+type flow struct {
+	description string
+	packet      firewall.Packet // without addresses it stands for both families
+	published   bool            // it exists only while ports are published
+	rules       func() []fix.Rule
+}
+
+// host is what all flows of one search share. It lists the devices only if a chain drops something.
+type host struct{ uplinks func() []string }
+
+func newHost() host {
+	return host{sync.OnceValue(func() []string {
+		all, _ := readDevices() // without them egress is not examined
+		return uplinks(all)
+	})}
+}
+
+// GatewayObstacles describes each forward chain of another program that drops the egress or the published ports of bridged networks,
+// with a fix. It reads nftables and both backends of iptables.
+func GatewayObstacles(gateways ...Gateway) ([]string, error) {
+	const egress = "egress traffic of containers"
+	h := newHost()
+	var flows []flow
+	for _, g := range gateways {
+		subnets := g.Subnets
+		if len(subnets) == 0 {
+			subnets = []netip.Prefix{{}}
+		}
+		for _, subnet := range subnets {
+			request := firewall.Packet{In: g.Device, Out: "*", Src: subnet.Addr(), Dst: farFrom(subnet.Addr()), Class: true}
+			incoming := firewall.Packet{In: "*", Out: g.Device, Src: request.Dst, Dst: request.Src, DNAT: true, Class: true}
+			reply := incoming
+			reply.State, reply.Reply, reply.DNAT = firewall.Established, true, false
+			out, in := func() []fix.Rule { return egressRules(h.uplinks()) }, func() []fix.Rule { return publishedRules(AnyGateway) }
+			flows = append(flows, flow{egress, request, false, out}, flow{egress, reply, false, out},
+				flow{"traffic to published ports of containers", incoming, true, in})
+		}
+	}
+	return h.obstacles(flows)
+}
+
+// RoutedObstacles is GatewayObstacles for the traffic between the containers of a routed network and other hosts.
+func RoutedObstacles(r Routed) ([]string, error) {
+	h := newHost()
+	var flows []flow
+	for _, block := range r.Blocks {
+		// No container has this address, so a network policy does not count.
+		p := firewall.Packet{In: strings.TrimSuffix(anyVeth, "*") + "0", Out: r.Device, Src: block.Addr(), Dst: block.Addr()}
+		for _, p := range []firewall.Packet{p, p.Answer()} {
+			flows = append(flows, flow{
+				description: fmt.Sprintf("traffic between the containers in %v and other hosts", block), packet: p,
+				rules: func() []fix.Rule { return r.rules(h.uplinks()) },
+			})
+		}
+	}
+	return h.obstacles(flows)
+}
+
+// BridgeObstacles is GatewayObstacles for the traffic between the ports of a bridge. There are none unless br_netfilter passes
+// that to the packet filter.
+func BridgeObstacles(bridge string) ([]string, error) {
+	if on, err := os.ReadFile("/proc/sys/net/bridge/bridge-nf-call-iptables"); err != nil || strings.TrimSpace(string(on)) == "0" {
+		return nil, nil
+	}
+	return newHost().obstacles([]flow{{
+		description: "traffic between the ports of bridge " + bridge, packet: firewall.Packet{In: bridge, Out: bridge, Class: true},
+		rules: func() []fix.Rule { return []fix.Rule{{In: bridge, Out: bridge}} },
+	}})
+}
+
+func farFrom(a netip.Addr) netip.Addr {
+	return map[int]netip.Addr{32: far4, 128: far6}[a.BitLen()]
+}
+
+// blocker returns the rule that drops a flow in a chain. An operator who accepts a part of the flow has decided about the rest:
+// such a rule may name the gateway interface and any address, or the subnet and an uplink.
+func (h host) blocker(c *firewall.Chain, f flow) (_ firewall.Rule, blocked bool) {
+	p := f.packet
+	r := c.Follow(p)
+	if !r.Dropped || p.In != "*" && p.Out != "*" {
+		return r.Rule, r.Dropped
+	}
+	unaddressed := p
+	unaddressed.Src, unaddressed.Dst = netip.Addr{}, netip.Addr{}
+	if !c.Follow(unaddressed).Dropped {
+		return r.Rule, false
+	}
+	if len(h.uplinks()) == 0 && !f.published { // there is no egress to block
+		return r.Rule, false
+	}
+	for _, uplink := range h.uplinks() {
+		if f.packet.In == "*" {
+			p.In = uplink
+		} else {
+			p.Out = uplink
+		}
+		if r = c.Follow(p); !r.Dropped {
+			break
+		}
+	}
+	return r.Rule, r.Dropped
+}
+
+func (h host) obstacles(flows []flow) (out []string, err error) {
+	var own firewall.Table
+	rules, err := firewall.Read(func(c *firewall.Chain) bool {
+		if c.Table.Name == ownTable {
+			own = *c.Table
+			return false
+		}
+		return c.Hook == firewall.Forward && !c.NAT
+	})
+	if err != nil {
+		return nil, err
+	}
+	published := slices.ContainsFunc(own.Chains(), func(name string) bool { return strings.HasSuffix(name, portsSuffix) })
+	for _, c := range rules.Chains {
+		var (
+			description string
+			at          firewall.Rule
+			accept      []fix.Rule
+			done        = map[bool]bool{} // by flow.published
+		)
+		for _, f := range flows {
+			if done[f.published] || f.published && !published || !c.Sees(f.packet.Dst) {
+				continue
+			}
+			// One fix has one place. Another rule that drops is reported next.
+			if r, blocked := h.blocker(c, f); blocked && (description == "" || r.Chain == at.Chain && r.Number == at.Number) {
+				if description == "" {
+					description, at = f.description, r
+				}
+				accept, done[f.published] = append(accept, f.rules()...), true
+			}
+		}
+		if description == "" {
+			continue
+		}
+		table := "the nftables table " + nft.FamilyName(c.Table.Family) + " " + c.Table.Name
+		if c.Table.Legacy {
+			table = c.Iptables()
+		}
+		out = append(out, fmt.Sprintf("chain %s of %s drops %s: %v", c.Name, table, description, fix.At(at).Allow(fix.Host(), accept...)))
+	}
+	return out, nil
+}
