@@ -12,7 +12,6 @@ import (
 
 	"github.com/overlayd/overlayd/dataplane/addr"
 	"github.com/overlayd/overlayd/internal/health"
-	"github.com/overlayd/overlayd/vtep/internal/routed"
 	"github.com/overlayd/overlayd/vtep/link"
 )
 
@@ -67,7 +66,7 @@ func (v *VTEP) Apply(specs ...NetworkSpec) []NetworkResult {
 	results := make([]NetworkResult, len(jobs))
 	for i, j := range jobs {
 		if j.n != nil {
-			if err := j.n.route(j.spec.Routed, v.log, v.health); err != nil {
+			if err := v.route(j.n, j.spec.Routed); err != nil {
 				j.Err = errors.Join(j.Err, err)
 			}
 		}
@@ -93,7 +92,11 @@ func (v *VTEP) Prune(keep []addr.VNI) error {
 	}
 	_, err := v.sandboxes.RemoveOrphans(keep)
 	v.egress.Release()
-	return errors.Join(append(errs, err, routed.RemoveOrphans(keep), v.egress.Write())...)
+	routed := make([]uint32, len(keep))
+	for i, vni := range keep {
+		routed[i] = uint32(vni)
+	}
+	return errors.Join(append(errs, err, v.egress.Write(), v.rules.PruneRouted(routed))...)
 }
 
 // Problems returns the current failures that cost traffic, or put it at risk.

@@ -10,10 +10,10 @@ import (
 
 	"github.com/overlayd/overlayd/dataplane/addr"
 	"github.com/overlayd/overlayd/dataplane/fdb"
+	"github.com/overlayd/overlayd/internal/netfilter/ruleset"
 	"github.com/overlayd/overlayd/vtep/internal/egress"
 	"github.com/overlayd/overlayd/vtep/internal/sandbox"
 	"github.com/overlayd/overlayd/vtep/link"
-	"github.com/overlayd/overlayd/vtep/nat"
 )
 
 // An attachment has three parts: a station in the forwarding tables, an interface in package sandbox, and the masquerade
@@ -22,7 +22,7 @@ import (
 // hostNetNS is the network namespace of this process, unless the thread has entered another.
 const hostNetNS = "/proc/thread-self/ns/net"
 
-func gatewayDevice(vni addr.VNI) string { return nat.DevicePrefix + vni.String() }
+func gatewayDevice(vni addr.VNI) string { return ruleset.DevicePrefix + vni.String() }
 
 // applyAttachments detaches, then attaches gateway interfaces, and then containers. v.change is held.
 func (v *VTEP) applyAttachments(jobs []*job) {

@@ -8,6 +8,7 @@ import (
 	"github.com/overlayd/overlayd/dataplane/addr"
 	"github.com/overlayd/overlayd/dataplane/mtu"
 	"github.com/overlayd/overlayd/internal/fdstore"
+	"github.com/overlayd/overlayd/internal/netfilter/ruleset"
 	"github.com/overlayd/overlayd/internal/watchdog"
 	"github.com/overlayd/overlayd/vtep/internal/attachment"
 	"github.com/overlayd/overlayd/vtep/internal/egress"
@@ -29,7 +30,9 @@ type Config struct {
 	// Store keeps descriptors and receiving keys across a restart, and Watchdog probes the workers and the lock. Only the daemon sets them.
 	Store    *fdstore.Store
 	Watchdog *watchdog.Watchdog
-	Log      *slog.Logger // nil = slog.Default()
+	// Rules writes the host's rules and routes. Only the daemon sets it, and then runs and closes it. nil = the VTEP has its own.
+	Rules *ruleset.Applier
+	Log   *slog.Logger // nil = slog.Default()
 }
 
 // Underlay configures the transport between hosts.

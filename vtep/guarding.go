@@ -3,16 +3,15 @@ package vtep
 import (
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
 
 	"github.com/overlayd/overlayd/dataplane/addr"
 	"github.com/overlayd/overlayd/dataplane/forward"
 	firewalls "github.com/overlayd/overlayd/internal/netfilter/forward"
+	"github.com/overlayd/overlayd/internal/netfilter/ruleset"
 	"github.com/overlayd/overlayd/internal/nft"
 	"github.com/overlayd/overlayd/vtep/guard"
 	"github.com/overlayd/overlayd/vtep/link"
-	"github.com/overlayd/overlayd/vtep/nat"
 )
 
 // ignoreOldDrops takes the baseline of the guard counters, which may include drops under an earlier process. It also
@@ -66,31 +65,24 @@ func (v *VTEP) newlyGuarded(n *network) (map[forward.DropReason]guard.Count, err
 func (v *VTEP) countRuleDrops(networks []*network) {
 	v.countingNAT.Lock() // an older reading that came second would look like a reset of the counters
 	defer v.countingNAT.Unlock()
-	routed := map[string]*network{} // by gateway interface
 	for _, n := range networks {
 		v.countGuarded(n)
-		if n.routed.Load() != nil {
-			v.addDrops(n, n.newlySpoofed())
-		}
-		if g := n.sandbox.Gateway(); g != nil {
-			routed[g.Device] = n
-		}
 	}
-	if len(routed) == 0 {
-		return
-	}
-	all, err := nat.CountsOf(slices.Collect(maps.Keys(routed))...)
+	all, err := ruleset.ReadDrops()
 	if err != nil {
 		v.log.Debug("cannot read the drop counters of the host's rules", "error", err)
 		return
 	}
-	for device, n := range routed {
-		now := ruleCounters{byReason: map[forward.DropReason]guard.Count{}}
-		for reason, c := range all[device] {
-			now.byReason[reason] = guard.Count(c)
+	for _, n := range networks {
+		if n.routed.Load() != nil {
+			v.addDrops(n, n.routedDrops.sinceRules(all.OfRouted(uint32(n.cfg.VNI))))
 		}
-		fresh, _ := n.unrouted.since(func() (ruleCounters, error) { return now, nil }, nil)
-		v.addDrops(n, fresh)
+		if g := n.sandbox.Gateway(); g != nil {
+			v.addDrops(n, n.bridgedDrops.sinceRules(all.OfBridged(g.Device)))
+		}
+	}
+	for reason, c := range v.hostDrops.sinceRules(all.OfHost()) {
+		v.drops.Add(reason, int(c.Frames), v.now())
 	}
 }
 

@@ -67,12 +67,12 @@ type network struct {
 	repairs  atomic.Uint64
 	fast     *hooks.Network
 
-	sandbox  *sandbox.Sandbox // nil: the TAP is an interface of the host
-	guarded  ruleDrops        // drops by the port guard rules
-	spoofed  ruleDrops        // drops by the source check of a routed network
-	routed   atomic.Pointer[routed.Host]
-	unrouted ruleDrops   // drops by the host's NAT table
-	dirty    atomic.Bool // the TAP or its programs need a check
+	sandbox      *sandbox.Sandbox // nil: the TAP is an interface of the host
+	guarded      ruleDrops        // drops by the port guard rules
+	routedDrops  ruleDrops        // drops by the host's rules for a routed network
+	routed       atomic.Pointer[routed.Host]
+	bridgedDrops ruleDrops   // the same for the gateway interface
+	dirty        atomic.Bool // the TAP or its programs need a check
 
 	// Guarded by VTEP.change.
 	floodRate int             // as in the last spec

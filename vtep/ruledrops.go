@@ -5,6 +5,7 @@ import (
 
 	"github.com/overlayd/overlayd/dataplane/addr"
 	"github.com/overlayd/overlayd/dataplane/forward"
+	"github.com/overlayd/overlayd/internal/nft"
 	"github.com/overlayd/overlayd/vtep/guard"
 )
 
@@ -50,6 +51,18 @@ func (d *ruleDrops) since(read func() (ruleCounters, error), registered func(add
 		d.pending = increase(unknown, d.pending)
 	}
 	return fresh, nil
+}
+
+// sinceRules is since for the counters of package ruleset, which has them by the name of the reason.
+func (d *ruleDrops) sinceRules(counts map[string]nft.Count) map[forward.DropReason]guard.Count {
+	now := ruleCounters{byReason: map[forward.DropReason]guard.Count{}}
+	for reason := range forward.NumReasons {
+		if c, ok := counts[reason.String()]; ok {
+			now.byReason[reason] = guard.Count{Frames: c.Packets, Bytes: c.Bytes}
+		}
+	}
+	fresh, _ := d.since(func() (ruleCounters, error) { return now, nil }, nil) // that read cannot fail
+	return fresh
 }
 
 // increase returns how much a counter has grown. One that has fallen was reset: its table or set element was removed.

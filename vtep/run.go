@@ -65,6 +65,9 @@ func (v *VTEP) Run(ctx context.Context) (err error) {
 		g.Go(func() error { v.peers.Run(ctx, v.resize); return nil })
 	}
 	g.Go(func() error { v.reconcile(ctx); return nil })
+	if v.cfg.Rules == nil {
+		g.Go(func() error { v.rules.Run(ctx); return nil })
+	}
 	g.Go(func() error { v.announcer(ctx); return nil })
 	g.Go(func() error { v.keys.Run(ctx, v.encryptedPeers); return nil })
 	g.Go(func() error {

@@ -5,16 +5,16 @@ package vtep
 import (
 	"errors"
 
+	"github.com/overlayd/overlayd/internal/netfilter/ruleset"
+	"github.com/overlayd/overlayd/internal/nft"
 	"github.com/overlayd/overlayd/vtep/hostrules"
 	"github.com/overlayd/overlayd/vtep/internal/hooks"
-	"github.com/overlayd/overlayd/vtep/internal/routed"
 	"github.com/overlayd/overlayd/vtep/internal/sandbox"
 	"github.com/overlayd/overlayd/vtep/link"
-	"github.com/overlayd/overlayd/vtep/nat"
 )
 
 // Uninstall removes the state that a stopped VTEP leaves for running containers: sandboxes, container interfaces, BPF
-// programs and nftables rules. It also turns off IP forwarding if only overlayd needed it. No VTEP may be running on
+// programs, nftables rules and routes. It also turns off IP forwarding if only overlayd needed it. No VTEP may be running on
 // the host.
 func Uninstall() error {
 	host, err := link.NamespaceID()
@@ -22,10 +22,10 @@ func Uninstall() error {
 		return err
 	}
 	_, err = (&sandbox.Host{Namespace: host}).RemoveOrphans(nil)
-	errs := []error{err, routed.RemoveOrphans(nil)}
-	for _, remove := range []func() error{hooks.RemoveLeftovers, link.ReturnForwarding, nat.Remove, hostrules.Delete} {
+	errs := []error{err}
+	for _, remove := range []func() error{hooks.RemoveLeftovers, link.ReturnForwarding, ruleset.Remove, hostrules.Delete} {
 		// A kernel without nftables holds no rules.
-		if err := remove(); err != nil && !nat.Unsupported(err) {
+		if err := remove(); err != nil && !nft.Unsupported(err) {
 			errs = append(errs, err)
 		}
 	}

@@ -16,6 +16,7 @@ import (
 	"github.com/overlayd/overlayd/dataplane/header"
 	"github.com/overlayd/overlayd/internal/health"
 	"github.com/overlayd/overlayd/internal/loop"
+	"github.com/overlayd/overlayd/internal/netfilter/ruleset"
 	"github.com/overlayd/overlayd/vtep/internal/egress"
 	"github.com/overlayd/overlayd/vtep/internal/hooks"
 	"github.com/overlayd/overlayd/vtep/internal/keys"
@@ -79,6 +80,7 @@ type VTEP struct {
 	host     uint64 // ID of the network namespace that New was called in
 
 	countingNAT sync.Mutex // held by countRuleDrops
+	hostDrops   ruleDrops  // by the host's rules, of no network
 
 	// change serialises changes to networks, attachments, endpoints and MTUs. Writers of the fields under mu or sendMu
 	// also hold change, so holding change is enough to read them.
@@ -92,6 +94,7 @@ type VTEP struct {
 	claim  *time.Timer         // see guessEndOfRestart
 
 	sandboxes *sandbox.Host
+	rules     *ruleset.Applier // Config.Rules, or the VTEP's own
 	egress    *egress.Egress
 	keys      *keys.Ring
 	flows     *trace.Flows
@@ -146,7 +149,10 @@ func New(cfg Config) (*VTEP, error) {
 		v.memory = append(v.memory, tap.NewMemory())
 	}
 	v.keys = keys.New(v.tables, cfg.Queues, v.log)
-	v.egress = egress.New(cfg.Store, v.log, v.health, v.dirty.Notify)
+	if v.rules = cfg.Rules; v.rules == nil {
+		v.rules = ruleset.New(v.log)
+	}
+	v.egress = egress.New(v.rules, cfg.Store, v.log, v.health)
 	if err := v.keys.Load(cfg.Store, time.Now()); err != nil {
 		v.log.Warn("cannot use the keys of the previous process; encrypted networks lose the packets that waited", "error", err)
 	}
@@ -247,6 +253,9 @@ func (v *VTEP) Close() error {
 	}
 	note(v.port.Close(), "ending %s", FeatureTunnelGRO)
 	note(v.egress.Close(), "releasing published ports")
+	if v.cfg.Rules == nil {
+		note(v.rules.Close(), "closing the host's rules")
+	}
 	if v.hooks != nil {
 		note(errors.Join(v.hooks.Close(), v.fast.Close()), "ending the %s", FeatureFastPath)
 	}

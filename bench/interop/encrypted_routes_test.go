@@ -84,7 +84,7 @@ func TestEncryptedSubnetRoutes(t *testing.T) {
 	gone := func(when string) {
 		t.Helper()
 		settled(t, "nothing to be left "+when, func() (bool, string) {
-			left := ip("route show table all proto 111") + ip("-6 route show table all proto 111")
+			left := ip("route show table all type unreachable") + ip("-6 route show table all type unreachable")
 			return left == "" && rules() == before, left + rules()
 		})
 	}

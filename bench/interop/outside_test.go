@@ -91,6 +91,6 @@ func TestOutside(t *testing.T) {
 			text = string(out)
 			return err
 		})
-		return !strings.Contains(text, "overlayd-nat") && !strings.Contains(text, "ovh-"), text
+		return !strings.Contains(text, "masquerade") && !strings.Contains(text, "ovh-"), text
 	})
 }

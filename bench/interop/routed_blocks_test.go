@@ -46,7 +46,7 @@ func TestRoutedBlocks(t *testing.T) {
 		shell(t, here.host.host, "ip route del 10.42.1.0/24; nft flush ruleset")
 		awaitShell(t, here.host.host, "ip route", "10.42.1.0/24 via 10.42.1.1")
 		sees(t, a, third.address()+":80", here.host.address())
-		shell(t, here.host.host, "nft list table inet overlayd-routed-"+here.host.vniOf(network).String()+" | unshare --net nft -f -")
+		shell(t, here.host.host, "nft list table inet overlayd-nat | unshare --net nft -f -")
 	})
 	t.Run("the MTU follows, up to an operator's", func(t *testing.T) {
 		ptp := here.list.Plugins[0]
@@ -67,7 +67,7 @@ func TestRoutedBlocks(t *testing.T) {
 		for range 2 { // the second daemon reads the rebuilt file
 			shell(t, here.host.host, "nft flush ruleset")
 			here.host.start()
-			awaitShell(t, here.host.host, "nft list ruleset", "chain sources")
+			awaitShell(t, here.host.host, "nft list ruleset", "chain routed_.*_sources")
 			sees(t, a, third.address()+":80", here.host.address())
 			awaitShell(t, here.host.host, "cat "+here.host.dir+"/attachments.json", "cni_config")
 			here.host.kill()
@@ -95,7 +95,7 @@ func TestRoutedBlocks(t *testing.T) {
 	})
 	t.Run("a host leaves", func(t *testing.T) {
 		there.host.sh("leave --force")
-		awaitShell(t, there.host.host, "{ ip route show table all; nft list tables; } | grep -c 'proto 112\\|routed'", "^0")
+		awaitShell(t, there.host.host, "{ ip route show table all; nft list ruleset; } | grep -c 'proto 112\\|routed'", "^0")
 		awaitShell(t, here.host.host, "ip route show table all | grep -c 'via.*proto 112'", "^0")
 		c := route(t, third, "--block", "10.42.1.0/24").pod(t, "c")
 		sees(t, a, c.ip.String()+":80", a.ip.String())
@@ -142,6 +142,6 @@ func upgradeRoutedHost(t *testing.T, block string) *routedHost {
 		sees(t, b, a.ip.String()+":80", b.ip.String())
 		sees(t, a, all[1].address()+":80", all[0].address())
 	}
-	shell(t, all[0].host, "! nft list ruleset | grep 'chain sources'")
+	shell(t, all[0].host, "! nft list ruleset | grep 'chain routed_.*_sources'")
 	return old
 }

@@ -13,9 +13,9 @@ import (
 
 	"github.com/overlayd/overlayd/cmd/internal/balancer"
 	"github.com/overlayd/overlayd/cmd/internal/cniconf"
-	"github.com/overlayd/overlayd/cmd/internal/unreachable"
 	"github.com/overlayd/overlayd/cmd/overlayd/names"
 	"github.com/overlayd/overlayd/internal/netfilter/forward"
+	"github.com/overlayd/overlayd/internal/netfilter/ruleset"
 	"github.com/overlayd/overlayd/vtep"
 )
 
@@ -31,7 +31,8 @@ overlayd first.
 
 With --fast-path-only, containers keep their interfaces but cannot reach other
 hosts until overlayd starts again. Use it before a downgrade that does not go
-through the package manager.
+through the package manager. It also removes the routes that an older release
+would leave behind. A firewall rule guards encrypted subnets in their place.
 
 uninstall keeps /var/lib/overlayd and /etc/overlayd. To remove the host from its
 cluster, run overlayctl leave before you stop overlayd.`,
@@ -45,12 +46,12 @@ cluster, run overlayctl leave before you stop overlayd.`,
 				return errors.New("overlayd is running on this host: stop it first, for example with systemctl stop overlayd")
 			}
 			if fastPathOnly {
-				if err := vtep.RemoveFastPath(); err != nil {
+				if err := errors.Join(vtep.RemoveFastPath(), ruleset.RemoveRoutes()); err != nil {
 					return fmt.Errorf("remove the fast path from this host: %w", err)
 				}
 				return nil
 			}
-			if err := errors.Join(vtep.Uninstall(), balancer.Uninstall(), forward.Remove(cmd.Context(), ""), unreachable.Set(nil, nil), unreachable.Reserve(nil), removeResolvConfs(), removeCNI(cniconf.Dir, cniPrograms)); err != nil {
+			if err := errors.Join(vtep.Uninstall(), balancer.Uninstall(), forward.Remove(cmd.Context(), ""), removeResolvConfs(), removeCNI(cniconf.Dir, cniPrograms)); err != nil {
 				return fmt.Errorf("remove what overlayd has left on this host: %w", err)
 			}
 			return nil

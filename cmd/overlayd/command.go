@@ -106,7 +106,7 @@ or the configuration file is wrong.`,
 	flags.StringVar(&dataDir, "data-dir", "", "`directory` for cluster state; overrides the key data_dir")
 	flags.StringVar(&logLevel, "log", "info", "log level: debug, info, warn or error; overrides the key log")
 	flags.StringVar(&metrics, "metrics", config.DefaultMetrics, "listen `address` for Prometheus metrics, empty to disable; overrides the key metrics")
-	flags.BoolVar(&routesOnly, "routes-only", false, "install unreachable routes that keep encrypted subnets off the default route, and exit")
+	flags.BoolVar(&routesOnly, "routes-only", false, "install the routes and rules that guard encrypted subnets and the VXLAN port, and exit")
 	flags.StringVar(&socket, "socket", config.DefaultSocket, "`path` of the local API's socket; overrides the key socket")
 	cmd.SetVersionTemplate("overlayd {{.Version}}\n")
 	cmd.SetFlagErrorFunc(func(_ *cobra.Command, err error) error { return usageError{err} })
@@ -145,7 +145,7 @@ or the configuration file is wrong.`,
 			return err
 		}
 		if routesOnly {
-			return installRoutes(cfg.DataDir)
+			return installRoutes(cfg, newLogger(cmd.ErrOrStderr(), cfg.Log))
 		}
 		return serve(cmd.Context(), cfg, sys, newLogger(cmd.ErrOrStderr(), cfg.Log))
 	}

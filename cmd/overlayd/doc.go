@@ -14,8 +14,7 @@
 //
 //   - startup and shutdown: command.go (flags), serve.go, late.go (opens the VTEP when the host joins a cluster),
 //     member.go (cluster components), port.go (other users of the VXLAN port), forward.go (the chain in iptables' FORWARD),
-//     routes.go (unreachable routes for
-//     encrypted subnets)
+//     routes.go (what the host's rules protect without containers)
 //   - the local API: node.go, paths.go, live.go; diagnose.go, explain.go and capture.go also query other hosts
 //   - the cluster: packages agent and service in cmd/internal; agent/restore.go has the startup sequence
 //

@@ -37,7 +37,7 @@ type member struct {
 	serves   *service.Service
 	at       *advertise.Addresses
 	docker   *dockerEngine
-	routes   *encryptedRoutes   // nil: the daemon leaves the host's network alone
+	routes   *clusterRules      // nil: the daemon leaves the host's network alone
 	balancer *balancer.Balancer // nil if routes is nil
 	forward  *forwardChain      // nil if routes is nil
 

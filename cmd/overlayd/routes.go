@@ -1,7 +1,9 @@
 package main
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"net/netip"
@@ -10,22 +12,21 @@ import (
 	"time"
 
 	"github.com/overlayd/overlayd/cmd/internal/convert"
-	"github.com/overlayd/overlayd/cmd/internal/unreachable"
+	"github.com/overlayd/overlayd/cmd/overlayd/config"
 	"github.com/overlayd/overlayd/cmd/overlayd/names"
 	"github.com/overlayd/overlayd/controlplane"
 	"github.com/overlayd/overlayd/controlplane/api"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	statev1 "github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
+	overlaydv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	"github.com/overlayd/overlayd/controlplane/state"
 	"github.com/overlayd/overlayd/internal/health"
 	"github.com/overlayd/overlayd/internal/loop"
+	"github.com/overlayd/overlayd/internal/netfilter/ruleset"
+	"github.com/overlayd/overlayd/internal/nft"
 )
 
-const (
-	// routesEvery is the interval for changes that cause no event, such as a new resolver.
-	routesEvery = 30 * time.Second
-	// routesPause is the minimum time between reconciliations, in case another program keeps changing the routes.
-	routesPause = 20 * time.Millisecond
-)
+// resolversEvery is the interval for changes that cause no event, such as a new resolver.
+const resolversEvery = 30 * time.Second
 
 var routesCheck = &health.Check{
 	Name: "encrypted_routes", Level: slog.LevelError, Once: true, Message: "cannot update the routes of encrypted subnets; will retry",
@@ -33,47 +34,40 @@ var routesCheck = &health.Check{
 	Remedy: "run overlayd with CAP_NET_ADMIN, on a kernel with policy routing",
 }
 
-// encryptedRoutes keeps the host's unreachable routes in line with the encrypted networks of the cluster.
-type encryptedRoutes struct {
-	cp      *controlplane.Node
-	log     *slog.Logger
-	wake    loop.Signal
-	health  *health.Tracker
-	active  bool // there are routes to maintain
-	cleaned bool // the routes of an earlier daemon have been reconciled
+var portCheck = &health.Check{
+	Name: "vxlan_port_rules", Level: slog.LevelWarn, Once: true, Message: "cannot close the VXLAN port to containers; will retry",
+	Effect: "a container with egress can send frames into any unencrypted network",
+	Remedy: "load the kernel modules nf_tables and nft_fib_inet",
 }
 
-// newEncryptedRoutes installs the routes from the local replica. This must precede the readiness notification, after
+// clusterRules passes to the host's ruleset what it must protect even without containers: the VXLAN port and the encrypted subnets.
+type clusterRules struct {
+	rules  *ruleset.Applier
+	cfg    *config.Config
+	cp     *controlplane.Node // nil: there are only static networks
+	wake   loop.Signal
+	health *health.Tracker
+}
+
+// newClusterRules installs the rules from the local replica. This must precede the readiness notification, after
 // which Docker starts containers.
-func newEncryptedRoutes(cp *controlplane.Node, log *slog.Logger) *encryptedRoutes {
-	r := &encryptedRoutes{cp: cp, log: log, wake: loop.NewSignal(), health: health.New(log)}
+func newClusterRules(rules *ruleset.Applier, cfg *config.Config, cp *controlplane.Node, log *slog.Logger) *clusterRules {
+	r := &clusterRules{rules: rules, cfg: cfg, cp: cp, wake: loop.NewSignal(), health: health.New(log)}
 	r.reconcile()
 	return r
 }
 
-// Run maintains the routes until ctx ends, and leaves them in place.
-func (r *encryptedRoutes) Run(ctx context.Context) error {
+// Run follows the cluster until ctx ends, and leaves the rules in place.
+func (r *clusterRules) Run(ctx context.Context) error {
 	var watching sync.WaitGroup
 	defer watching.Wait()
 	watching.Go(func() { r.watchState(ctx) })
-	watching.Go(func() {
-		if err := unreachable.Watch(ctx, r.wake.Notify); err != nil {
-			r.log.Warn("cannot watch the routes of encrypted subnets; checking them periodically", "error", err, "interval", routesEvery)
-		}
-	})
-	for ctx.Err() == nil {
-		wait := loop.Idle
-		if r.active {
-			wait = routesEvery
-		}
-		loop.Wait(ctx, r.wake, wait) // after ctx has ended it reconciles once more: the node may have left just now
-		r.reconcile()
-		time.Sleep(routesPause)
-	}
+	loop.Run(ctx, r.wake, r.reconcile)
+	r.reconcile() // the node may have left just now
 	return nil
 }
 
-func (r *encryptedRoutes) watchState(ctx context.Context) {
+func (r *clusterRules) watchState(ctx context.Context) {
 	w := r.cp.Watch()
 	defer w.Close()
 	for {
@@ -82,56 +76,81 @@ func (r *encryptedRoutes) watchState(ctx context.Context) {
 			return // ctx has ended
 		}
 		if u.Replaced || slices.ContainsFunc(u.Deltas, func(d *statev1.Delta) bool {
-			return d.Network.GetEncrypted() || d.RemovedNetwork != "" || d.Node != nil
+			return d.Network.GetEncrypted() || d.RemovedNetwork != "" || d.Node != nil || d.RemovedNode != ""
 		}) {
 			r.wake.Notify()
 		}
 	}
 }
 
-func (r *encryptedRoutes) reconcile() {
-	t := r.cp.Tables()
-	if self, _ := r.cp.Self(); self != "" && t.Index() == 0 {
-		return // a member that lost its replica keeps its routes until it has fetched the state
+// reconcile returns when it is due again.
+func (r *clusterRules) reconcile() time.Duration {
+	var t *state.Replica
+	if r.cp != nil {
+		t = r.cp.Tables()
+		if self, _ := r.cp.Self(); self != "" && t.Index() == 0 {
+			return loop.Idle // a member that lost its replica keeps its rules until it has fetched the state
+		}
 	}
-	subnets := encryptedSubnets(t.Networks())
-	if len(subnets) == 0 && !r.active && r.cleaned {
-		return
+	c := clusterOf(r.cfg, t)
+	rules, routes := r.rules.SetCluster(c)
+	if routes != nil {
+		routes = fmt.Errorf("cannot update the routes of encrypted subnets: %w", routes)
 	}
-	err := unreachable.Set(subnets, names.HostResolvers())
-	r.active, r.cleaned = len(subnets) > 0 || err != nil, true
-	if err != nil {
-		err = fmt.Errorf("cannot update the routes of encrypted subnets: %w", err)
+	r.health.Set(routesCheck, "", routes)
+	r.health.Set(portCheck, "", rules)
+	if len(c.Encrypted) == 0 && rules == nil && routes == nil {
+		return loop.Idle
 	}
-	r.health.Set(routesCheck, "", err, "retry", routesEvery)
+	return loop.UntilWhole(time.Now(), resolversEvery)
 }
 
 // findings reports a failure to doctor. r may be nil.
-func (r *encryptedRoutes) findings() []*overlaydv1.Finding {
+func (r *clusterRules) findings() []*overlaydv1.Finding {
 	if r == nil {
 		return nil
 	}
 	return api.FindingsOf(r.health.Problems())
 }
 
-func encryptedSubnets(networks []*statev1.Network) []netip.Prefix {
-	var out []netip.Prefix
-	for _, n := range networks {
-		if n.Encrypted && n.Docker == nil { // hosts are not on the networks that Docker creates
-			out = append(out, convert.Prefixes(n.Subnets)...)
+// clusterOf returns what the host protects, given its replica, which may be nil.
+func clusterOf(cfg *config.Config, t *state.Replica) ruleset.Cluster {
+	c := ruleset.Cluster{VXLANPort: uint16(cfg.Underlay.Port)}
+	for _, n := range cfg.VTEP(nil).Networks {
+		c.Nodes = append(c.Nodes, n.Peers...)
+	}
+	if t != nil && t.Index() > 0 {
+		for _, n := range t.Nodes() {
+			c.Nodes = append(c.Nodes, convert.Addrs(n.Addresses)...)
+			c.VXLANPort = cmp.Or(uint16(n.VxlanPort), c.VXLANPort) // all nodes have the same
+		}
+		for _, n := range t.Networks() {
+			if n.Encrypted && n.Docker == nil { // hosts are not on the networks that Docker creates
+				c.Encrypted = append(c.Encrypted, convert.Prefixes(n.Subnets)...)
+			}
 		}
 	}
-	return out
+	if len(c.Encrypted) > 0 {
+		c.Except = names.HostResolvers()
+	}
+	slices.SortFunc(c.Nodes, netip.Addr.Compare)
+	c.Nodes = slices.Compact(c.Nodes)
+	return c
 }
 
-// installRoutes implements --routes-only. It installs the routes from the replica in dataDir.
-func installRoutes(dataDir string) error {
-	if dataDir == "" {
+// installRoutes implements --routes-only. It installs the rules and routes from the replica in the data directory.
+func installRoutes(cfg *config.Config, log *slog.Logger) error {
+	if cfg.DataDir == "" {
 		return nil
 	}
-	t, err := controlplane.ReadCopy(dataDir)
+	t, err := controlplane.ReadCopy(cfg.DataDir)
 	if err != nil || t.Index() == 0 {
 		return err
 	}
-	return unreachable.Set(encryptedSubnets(t.Networks()), names.HostResolvers())
+	applier := ruleset.New(log)
+	rules, routes := applier.SetCluster(clusterOf(cfg, t))
+	if nft.Unsupported(rules) { // the daemon reports that
+		rules = nil
+	}
+	return errors.Join(rules, routes, applier.Close())
 }

@@ -22,6 +22,7 @@ import (
 	"github.com/overlayd/overlayd/controlplane"
 	"github.com/overlayd/overlayd/controlplane/api"
 	"github.com/overlayd/overlayd/internal/fdstore"
+	"github.com/overlayd/overlayd/internal/netfilter/ruleset"
 	"github.com/overlayd/overlayd/internal/watchdog"
 	"github.com/overlayd/overlayd/vtep"
 	"github.com/overlayd/overlayd/vtep/hostnet"
@@ -111,6 +112,10 @@ func serve(ctx context.Context, cfg *config.Config, sys system, log *slog.Logger
 	}
 	tunCfg := vtepConfig(cfg, log)
 	tunCfg.Store, tunCfg.Watchdog = store, dog
+	if sys.host != nil {
+		tunCfg.Rules = ruleset.New(log)
+		defer func() { err = errors.Join(err, tunCfg.Rules.Close()) }()
+	}
 	defer func() {
 		if cfg.DataDir == "" && !store.Restarting() {
 			_ = os.Remove(tunCfg.PathsFile) // there may be none
@@ -137,7 +142,7 @@ func serve(ctx context.Context, cfg *config.Config, sys system, log *slog.Logger
 	}
 	if member != nil {
 		if sys.host != nil {
-			member.routes = newEncryptedRoutes(member.cp, log)
+			member.routes = newClusterRules(tunCfg.Rules, cfg, member.cp, log)
 			member.balancer = balancer.New(member.cp, member.agent, log)
 			member.forward = newForwardChain(member.cp, member.agent, cfg.DataDir, log)
 		}
@@ -145,6 +150,8 @@ func serve(ctx context.Context, cfg *config.Config, sys system, log *slog.Logger
 			return failure{cfg.At("docker.plugin", err)}
 		}
 		defer member.docker.close()
+	} else if sys.host != nil && !badData {
+		newClusterRules(tunCfg.Rules, cfg, nil, log) // the peers of static networks never change
 	}
 
 	version := api.BuildVersion()
@@ -217,6 +224,7 @@ func serve(ctx context.Context, cfg *config.Config, sys system, log *slog.Logger
 		}
 		start(forwarding, "vtep", tun.Run)
 		if shown.host != nil {
+			start(rest, "rules", func(ctx context.Context) error { tunCfg.Rules.Run(ctx); return nil })
 			start(rest, "host", func(ctx context.Context) error { return shown.host.Run(ctx, tun.moved) })
 		}
 		start(ctx, "api", func(ctx context.Context) error {

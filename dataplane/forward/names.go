@@ -53,6 +53,7 @@ var reasons = [NumReasons]struct{ name, help string }{
 	TAPRejected:        {"tap_rejected", "The kernel refused the frame at the TAP; the log has the error."},
 	LoopbackClosed:     {"loopback_closed", "A container sent a packet to or from 127.0.0.0/8: containers may not use the host's loopback addresses."},
 	ConntrackInvalid:   {"conntrack_invalid", "Egress packet that is invalid or untracked in conntrack, so it cannot be masqueraded: usually a late FIN or RST, which is harmless."},
+	VXLANPortClosed:    {"vxlan_port_closed", "A container sent a datagram to the VXLAN port of a node, which would take it for this host's. A tunnel of containers needs another port, or the addresses of a network."},
 }
 
 // String returns the stable snake_case name that metrics and listings use.

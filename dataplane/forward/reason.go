@@ -71,6 +71,7 @@ const (
 	// Routed by the host, continued.
 	LoopbackClosed   // from a container, to or from 127.0.0.0/8
 	ConntrackInvalid // from a container, without a conntrack entry, so it cannot be masqueraded
+	VXLANPortClosed  // from a container, to the VXLAN port of a node
 
 	NumReasons // number of reasons; not a reason itself
 )

@@ -86,11 +86,14 @@ func plan(t *Table, want *Ruleset, replace bool) *transaction {
 	for name := range tx.have.counters {
 		prune(name, counters, tx.deleteCounter)
 	}
-	if empty && tx.have.exists {
+	if empty && (tx.have.exists || len(want.Supersedes) > 0) { // every transaction begins by adding the table
 		tx.steps = [phases][]func(){}
 		tx.at(deleteObjects, func() { tx.conn.DelTable(tx.table); t.known = nil })
 	} else if tx.change == Written {
 		tx.have.exists = true
+	}
+	for _, name := range want.Supersedes { // each is added first, because it may be gone
+		tx.at(deleteObjects, func() { tx.conn.DelTable(tx.conn.AddTable(&nftables.Table{Family: tx.table.Family, Name: name})) })
 	}
 	return tx
 }

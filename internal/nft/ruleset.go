@@ -21,6 +21,8 @@ type Ruleset struct {
 	Keep func(name string) bool
 	// Replace makes any difference recreate all chains and sets. That empties the sets that rules fill.
 	Replace bool
+	// Supersedes names other tables of the same family, which the transaction deletes.
+	Supersedes []string
 }
 
 // Chain is a chain and a recipe for its rules.

@@ -14,6 +14,7 @@ import (
 
 // Thousands of ports take a few rules, which explain can follow and nft can read back.
 func TestManyPorts(t *testing.T) {
+	const portsPerMap = 2000 // as in package ruleset
 	linktest.Need(t, "nft")
 	w := newWorld(t)
 	container := inside(0, 2)

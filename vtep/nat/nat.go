@@ -1,20 +1,17 @@
 package nat
 
 import (
-	"errors"
-	"fmt"
 	"net/netip"
-	"strings"
 
 	"github.com/google/nftables"
-	"golang.org/x/sys/unix"
 
 	"github.com/overlayd/overlayd/dataplane/forward"
+	"github.com/overlayd/overlayd/internal/netfilter/ruleset"
 	"github.com/overlayd/overlayd/internal/nft"
 )
 
 // DevicePrefix is the name prefix of gateway interfaces. The VNI follows.
-const DevicePrefix = "ovh-"
+const DevicePrefix = ruleset.DevicePrefix
 
 // Network is a network on which the host has a gateway interface.
 type Network struct {
@@ -28,17 +25,10 @@ type Network struct {
 }
 
 // Published is a port of the host with a DNAT rule to a container.
-type Published struct {
-	UDP     bool
-	Address netip.Addr // of the host; 0.0.0.0 and :: = all of that family; invalid = all of both
-	Port    uint16
-	To      []netip.Addr // of the container, at most one of each family
-	ToPort  uint16
-	SCTP    bool // in place of TCP
-}
+type Published = ruleset.Published
 
 // Families selects address families.
-type Families struct{ IPv4, IPv6 bool }
+type Families = ruleset.Families
 
 // Count is the drop counter of one reason.
 type Count struct {
@@ -46,13 +36,10 @@ type Count struct {
 	Bytes  uint64 // of IP packets
 }
 
-const family, tableName = nftables.TableFamilyINet, "overlayd-nat"
+const tableName = ruleset.TableName
 
 // reasons are the drop reasons of these rules. Each network has a counter for each.
 var reasons = [...]forward.DropReason{forward.OtherNetwork, forward.MetadataClosed, forward.NotPublished, forward.LoopbackClosed, forward.ConntrackInvalid}
-
-// named returns the name of a network's chain, set or counter. It has no hyphens, which nft could not parse again.
-func named(device, name string) string { return strings.ReplaceAll(device, "-", "_") + "_" + name }
 
 // Keeper maintains the table of one network namespace. It remembers what it wrote, and reads the table only after another
 // program has changed it. The zero Keeper is ready for use. Close it afterwards.
@@ -62,66 +49,56 @@ type Keeper struct {
 	// Changed, if set before Apply, is called until Close when another program may have changed the table. It must not block.
 	Changed func()
 
-	table *nft.Table // nil until the first Apply
+	table ruleset.Table
 }
 
 // Close leaves the table in place.
-func (k *Keeper) Close() (err error) {
-	if k.table != nil {
-		err = k.table.Close()
-	}
-	*k = Keeper{Changed: k.Changed}
-	return err
+func (k *Keeper) Close() error {
+	k.NoTransit = Families{}
+	return k.table.Close()
 }
 
 // Interrupted reports whether rules may have been missing since its last call. That is so if the table was new to the
 // Keeper, or if another program has changed it.
-func (k *Keeper) Interrupted() bool { return k.table != nil && k.table.Reread() }
+func (k *Keeper) Interrupted() bool { return k.table.Interrupted() }
 
-// Apply writes the rules for networks and reports whether they changed. Without networks it deletes the table. On an
+// Apply writes the rules for networks and reports whether they changed. Without networks it deletes them. On an
 // error nothing has changed.
 func (k *Keeper) Apply(networks []Network) (changed bool, err error) {
-	if k.table == nil {
-		t, err := nft.Open(family, tableName)
-		if err != nil {
-			return false, err
-		}
-		if err := t.Watch(k.Changed); err != nil {
-			return false, errors.Join(err, t.Close())
-		}
-		k.table = t
+	s := &ruleset.Spec{NoTransit: k.NoTransit}
+	for _, n := range networks {
+		s.Networks = append(s.Networks, ruleset.Network{
+			Device: n.Device, Subnets: n.Subnets, Host: n.Host, Containers: n.Containers, Aside: n.Aside, Metadata: n.Metadata, Published: n.Published,
+		})
 	}
-	change, err := k.table.Apply(ruleset(networks, k.NoTransit))
-	if errors.Is(err, unix.ENOENT) {
-		err = fmt.Errorf("the kernel lacks something that the rules need: load the modules nft_ct, nft_nat, nft_masq and nft_fib_inet: %w", err)
-	}
-	return change != nft.Unchanged, err
+	k.table.Changed = k.Changed
+	return k.table.WriteBridged(s)
 }
 
 // CountsOf returns the drops so far on the networks with these gateway interfaces, with one request. It leaves out those
 // that have no rules. Without a table it returns nil.
 func CountsOf(devices ...string) (map[string]map[forward.DropReason]Count, error) {
-	all, err := nft.With(family, tableName, (*nft.Table).Counters)
+	all, err := ruleset.ReadDrops()
 	if len(all) == 0 || err != nil {
 		return nil, err
 	}
 	out := map[string]map[forward.DropReason]Count{}
 	for _, device := range devices {
-		counts := map[forward.DropReason]Count{}
-		for _, r := range reasons {
-			if c, ok := all[named(device, r.String())]; ok {
-				counts[r] = Count{c.Packets, c.Bytes}
+		if counts := all.OfBridged(device); len(counts) == len(reasons) {
+			out[device] = map[forward.DropReason]Count{}
+			for _, r := range reasons {
+				out[device][r] = Count{counts[r.String()].Packets, counts[r.String()].Bytes}
 			}
-		}
-		if len(counts) == len(reasons) {
-			out[device] = counts
 		}
 	}
 	return out, nil
 }
 
 // Remove deletes the table with its counters, if it exists.
-func Remove() error { return nft.Delete(family, tableName) }
+func Remove() error { return nft.Delete(nftables.TableFamilyINet, tableName) }
+
+// TracksSCTP reports whether the kernel supports NAT for SCTP. It assumes so while conntrack is not loaded.
+func TracksSCTP() bool { return ruleset.TracksSCTP() }
 
 // Unsupported reports whether an error of Apply means that the kernel has no nftables, or no NAT in it.
 func Unsupported(err error) bool { return nft.Unsupported(err) }

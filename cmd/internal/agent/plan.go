@@ -8,7 +8,7 @@ import (
 	"github.com/overlayd/overlayd/cmd/internal/cniconf"
 	"github.com/overlayd/overlayd/cmd/internal/convert"
 	"github.com/overlayd/overlayd/cmd/internal/endpoint"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
+	statev1 "github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
 	"github.com/overlayd/overlayd/dataplane/addr"
 	"github.com/overlayd/overlayd/dataplane/mtu"
 	"github.com/overlayd/overlayd/vtep"
@@ -73,6 +73,7 @@ func planRouted(v *view, n *network, r *endpoint.Record, subnets []netip.Prefix)
 	spec := &vtep.RoutedSpec{
 		Device: r.Interface, Addresses: inSubnets(r.IPs, subnets), Blocks: convert.HostBlocks(own, subnets), Legacy: len(convert.Blocks(own)) == 0,
 		Permit: convert.Permit(r.Router, r.AllowAddresses, nil), Remote: map[netip.Prefix]netip.Addr{}, NoSourceCheck: r.CNIConfig == "",
+		Metadata:  n.Metadata,
 		CNIConfig: cmp.Or(r.CNIConfig, cniconf.File(cniconf.Dir, n.Name)), // release e12dd05 did not store it
 	}
 	for _, e := range n.endpoints {

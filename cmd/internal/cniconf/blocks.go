@@ -12,7 +12,7 @@ import (
 
 	"github.com/overlayd/overlayd/cmd/internal/convert"
 	"github.com/overlayd/overlayd/controlplane/api"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	overlaydv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 )
 
 const (
@@ -27,6 +27,8 @@ type Routed struct {
 	Network *overlaydv1.ClusterNetwork
 	NetNS   string // of the host
 	File    string // absolute path of the conflist
+	// OpenMetadata leaves the metadata service of a cloud open in a new conflist, whatever the network says.
+	OpenMetadata bool
 
 	Host   *overlaydv1.Endpoint // nil until Find or Take has set it
 	Blocks []netip.Prefix       // of Host, IPv4 first

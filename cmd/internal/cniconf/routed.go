@@ -43,6 +43,8 @@ func (r *Routed) Configure(list *List, versions []string) {
 	if fresh {
 		if len(convert.Blocks(r.Host)) == 0 { // see vtep.RoutedSpec.Legacy
 			ptp["ipMasq"] = true
+		} else if !r.OpenMetadata {
+			ptp["overlaydBlockMetadata"] = true // the daemon reads it
 		}
 		if resolver := r.Host.GetResolver(); resolver != "" {
 			ptp["dns"] = map[string]any{"nameservers": []string{resolver}}

@@ -15,10 +15,10 @@ import (
 	"github.com/overlayd/overlayd/cmd/internal/convert"
 	"github.com/overlayd/overlayd/cmd/internal/dockerapi"
 	"github.com/overlayd/overlayd/cmd/internal/endpoint"
-	"github.com/overlayd/overlayd/cmd/internal/unreachable"
 	"github.com/overlayd/overlayd/cmd/overlayd/docker"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
+	statev1 "github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
 	"github.com/overlayd/overlayd/internal/health"
+	"github.com/overlayd/overlayd/internal/netfilter/ruleset"
 )
 
 var networksCheck = &health.Check{Level: slog.LevelWarn, Message: "cannot reconcile a network that Docker has created", Name: "docker_network", Loss: true}
@@ -85,7 +85,7 @@ func (p *networks) reconcile(ctx context.Context) error {
 			reserved = append(reserved, convert.IPv4Subnet(n))
 		}
 	}
-	errs = append(errs, unreachable.Reserve(reserved))
+	errs = append(errs, ruleset.Reserve(reserved))
 	for _, n := range known {
 		if n.Docker != nil && n.Docker.Swarm == "" {
 			fail(n.Docker.Name, p.ensureCopy(ctx, n, there))

@@ -15,11 +15,11 @@ import (
 	"github.com/overlayd/overlayd/cmd/internal/dockerapi"
 	"github.com/overlayd/overlayd/cmd/internal/inventory"
 	"github.com/overlayd/overlayd/cmd/internal/service"
-	"github.com/overlayd/overlayd/cmd/internal/unreachable"
 	"github.com/overlayd/overlayd/controlplane"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
+	statev1 "github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
 	"github.com/overlayd/overlayd/internal/health"
 	"github.com/overlayd/overlayd/internal/loop"
+	"github.com/overlayd/overlayd/internal/netfilter/ruleset"
 )
 
 const (
@@ -88,7 +88,7 @@ func (s *Sync) Run(ctx context.Context, published loop.Signal) {
 		}
 		self, _ := s.cfg.Cluster.Self()
 		if u.Index == 0 {
-			_ = unreachable.Reserve(nil) // this host is in no cluster; a leftover only makes Docker skip a subnet
+			_ = ruleset.Reserve(nil) // this host is in no cluster; a leftover only makes Docker skip a subnet
 		}
 		if u.Reset || slices.ContainsFunc(u.Deltas, func(d *statev1.Delta) bool { return d.Network != nil || d.RemovedNetwork != "" }) {
 			published.Notify()

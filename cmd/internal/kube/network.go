@@ -18,7 +18,7 @@ import (
 	"github.com/overlayd/overlayd/cmd/internal/cniconf"
 	"github.com/overlayd/overlayd/cmd/internal/convert"
 	"github.com/overlayd/overlayd/controlplane/api"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	overlaydv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 	"github.com/overlayd/overlayd/internal/route"
 )
 
@@ -96,7 +96,8 @@ func (p *podNetwork) find(ctx context.Context) error {
 	if kind, _ := api.Info(err); kind == api.NotFound {
 		return errWaiting // the leader creates it
 	} else if err == nil {
-		p.host, p.prepared = cniconf.Routed{Network: res.Network, NetNS: cniconf.HostNamespace, File: conflist()}, false
+		// Cloud controllers and storage drivers run in pods, and get their credentials from the metadata service.
+		p.host, p.prepared = cniconf.Routed{Network: res.Network, NetNS: cniconf.HostNamespace, File: conflist(), OpenMetadata: true}, false
 		err = p.host.Find(ctx, p.daemon)
 	}
 	return daemonProblem("find the pod network", err)

@@ -12,7 +12,7 @@ import (
 	"github.com/overlayd/overlayd/dataplane/addr"
 	"github.com/overlayd/overlayd/internal/fdstore"
 	"github.com/overlayd/overlayd/internal/health"
-	"github.com/overlayd/overlayd/vtep/nat"
+	"github.com/overlayd/overlayd/internal/netfilter/ruleset"
 )
 
 // Endpoint is a container's interface, or the host's gateway interface, on one network. The Egress keeps its slices.
@@ -21,12 +21,12 @@ type Endpoint struct {
 	Name      string // for messages
 	Network   string // for messages
 	Addresses []netip.Prefix
-	Aside     []netip.Addr // see nat.Network.Aside
+	Aside     []netip.Addr // see ruleset.Network.Aside
 	Ports     []Port
 	PortsHeld bool // the container runtime reserves the ports
 
 	Device   string // of a gateway interface; "" for a container
-	Metadata bool   // see nat.Network.Metadata
+	Metadata bool   // see ruleset.Network.Metadata
 }
 
 func (p *Endpoint) equal(o *Endpoint) bool {
@@ -42,11 +42,12 @@ type endpoint struct {
 
 type network struct {
 	endpoints map[string]*endpoint
-	rules     *nat.Network // nil: an endpoint has changed
+	rules     *ruleset.Network // nil: an endpoint has changed
 }
 
-// Egress holds the NAT rules and reserved ports of a host.
+// Egress holds the desired NAT state and reserved ports of a host.
 type Egress struct {
+	rules  *ruleset.Applier
 	log    *slog.Logger
 	health *health.Tracker
 
@@ -58,11 +59,10 @@ type Egress struct {
 	ports    ports
 }
 
-// New returns an Egress without networks. It calls wake, which must not block, when Reconcile has work.
-func New(store *fdstore.Store, log *slog.Logger, h *health.Tracker, wake func()) *Egress {
-	e := &Egress{log: log, health: h, networks: map[addr.VNI]*network{}}
+// New returns an Egress without networks.
+func New(rules *ruleset.Applier, store *fdstore.Store, log *slog.Logger, h *health.Tracker) *Egress {
+	e := &Egress{rules: rules, log: log, health: h, networks: map[addr.VNI]*network{}}
 	e.ports = ports{store: store, claims: map[portKey][]claim{}, bound: map[portKey][]boundPort{}}
-	e.table.keeper.Changed = func() { e.table.touched.Store(true); wake() }
 	e.dirty.Store(true) // an earlier process may have left rules
 	return e
 }
@@ -176,7 +176,7 @@ func (e *Egress) release(ports []Port) {
 }
 
 // desired returns the networks that have a gateway interface, sorted, so that a restart finds the same table.
-func (e *Egress) desired() (all []nat.Network) {
+func (e *Egress) desired() (all []ruleset.Network) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	for _, n := range e.networks {
@@ -187,7 +187,7 @@ func (e *Egress) desired() (all []nat.Network) {
 			all = append(all, *n.rules)
 		}
 	}
-	slices.SortFunc(all, func(a, b nat.Network) int { return cmp.Compare(a.Device, b.Device) })
+	slices.SortFunc(all, func(a, b ruleset.Network) int { return cmp.Compare(a.Device, b.Device) })
 	return all
 }
 
@@ -200,9 +200,9 @@ func (n *network) gateway() *endpoint {
 	return nil
 }
 
-// describe returns the input of package nat, which makes a DNAT rule of each nat.Published.
-func (n *network) describe() *nat.Network {
-	out := new(nat.Network)
+// describe returns the input of package ruleset, which makes a DNAT rule of each ruleset.Published.
+func (n *network) describe() *ruleset.Network {
+	out := new(ruleset.Network)
 	for _, p := range n.endpoints {
 		own := make([]netip.Addr, len(p.Addresses))
 		for i, a := range p.Addresses {
@@ -217,12 +217,12 @@ func (n *network) describe() *nat.Network {
 		}
 		out.Containers, out.Aside = append(out.Containers, own...), append(out.Aside, p.Aside...)
 		for _, q := range p.published {
-			out.Published = append(out.Published, nat.Published{UDP: q.UDP, SCTP: q.SCTP, Address: q.Address, Port: q.Port, To: own, ToPort: q.ToPort})
+			out.Published = append(out.Published, ruleset.Published{UDP: q.UDP, SCTP: q.SCTP, Address: q.Address, Port: q.Port, To: own, ToPort: q.ToPort})
 		}
 	}
 	slices.SortFunc(out.Containers, netip.Addr.Compare)
 	slices.SortFunc(out.Aside, netip.Addr.Compare)
-	slices.SortFunc(out.Published, func(a, b nat.Published) int {
+	slices.SortFunc(out.Published, func(a, b ruleset.Published) int {
 		return cmp.Or(cmp.Compare(a.Port, b.Port), a.Address.Compare(b.Address), slices.CompareFunc(a.To, b.To, netip.Addr.Compare), cmp.Compare(a.Protocol(), b.Protocol()))
 	})
 	return out
@@ -230,14 +230,8 @@ func (n *network) describe() *nat.Network {
 
 // Close releases the reserved ports. The rules stay for the next process.
 func (e *Egress) Close() error {
-	t := &e.table
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if t.flows != nil {
-		t.flows.Close()
-	}
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	clear(e.networks)
-	return errors.Join(e.ports.close(), t.keeper.Close())
+	return e.ports.close()
 }

@@ -12,8 +12,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/overlayd/overlayd/internal/fdstore"
+	"github.com/overlayd/overlayd/internal/netfilter/ruleset"
 	"github.com/overlayd/overlayd/vtep/internal/inherit"
-	"github.com/overlayd/overlayd/vtep/nat"
 )
 
 // Port is a port of this host that DNAT forwards to a container.
@@ -117,7 +117,7 @@ func (ps *ports) claim(e *endpoint, p Port) error {
 		return errors.New("0 is not a port: choose one from 1 to 65535")
 	case p.SCTP && p.UDP:
 		return errors.New("a port has one protocol: set UDP or SCTP")
-	case p.SCTP && !nat.TracksSCTP():
+	case p.SCTP && !ruleset.TracksSCTP():
 		return errors.New("this kernel cannot forward SCTP ports: use one with CONFIG_NF_CT_PROTO_SCTP")
 	}
 	for _, other := range ps.claims[p.key()] {

@@ -1,6 +1,7 @@
 package egress
 
 import (
+	"cmp"
 	"fmt"
 	"log/slog"
 	"net/netip"
@@ -11,12 +12,11 @@ import (
 
 	"github.com/overlayd/overlayd/dataplane/mtu"
 	"github.com/overlayd/overlayd/internal/health"
-	"github.com/overlayd/overlayd/vtep/internal/conntrack"
+	"github.com/overlayd/overlayd/internal/netfilter/ruleset"
 	"github.com/overlayd/overlayd/vtep/link"
-	"github.com/overlayd/overlayd/vtep/nat"
 )
 
-// checkEvery is how often the rules and the forwarding sysctl are checked without a notification.
+// checkEvery is how often the forwarding sysctl is checked.
 const checkEvery = 30 * time.Second
 
 var cannotWrite = &health.Check{
@@ -29,15 +29,13 @@ var cannotWrite = &health.Check{
 // table is the state of the NAT rules in the kernel.
 type table struct {
 	released atomic.Bool // see Release
-	touched  atomic.Bool // another program has changed the table
 
-	mu     sync.Mutex
-	keeper nat.Keeper
-	flows  *conntrack.Sweeper // nil before the first rules
-	left   []string           // see leftovers
-	listed bool               // left is known
-	exists bool               // the last write had networks
-	due    time.Time
+	mu       sync.Mutex
+	borrowed ruleset.Families // as in the last write
+	left     []string         // see leftovers
+	listed   bool             // left is known
+	exists   bool             // the last write had networks
+	due      time.Time
 }
 
 // leftovers returns the gateway interfaces of an earlier process while its rules are in force. Until Release, nothing is
@@ -48,8 +46,8 @@ func (t *table) leftovers() (_ []string, err error) {
 	}
 	if !t.listed { // once, because there may be thousands of devices
 		if t.left, err = link.Routers(); len(t.left) > 0 {
-			if counts, err := nat.CountsOf(); counts == nil && err == nil {
-				t.left = nil // there is no table
+			if has, err := ruleset.HasBridged(); !has && err == nil {
+				t.left = nil
 			}
 		}
 		t.listed = err == nil
@@ -71,14 +69,14 @@ func (e *Egress) Write() error {
 	return err
 }
 
-// write brings the forwarding sysctl and the rules to the desired state. It returns how many of them something else had
+// write brings the forwarding sysctl and the rules to the desired state. It returns how many sysctls something else had
 // changed. table.mu is held.
 func (e *Egress) write() (repaired int, err error) {
 	t := &e.table
 	if left, err := t.leftovers(); len(left) > 0 || err != nil {
 		return 0, err
 	}
-	inSync := !e.dirty.Swap(false)
+	e.dirty.Store(false)
 	defer func() {
 		if err != nil {
 			err = fmt.Errorf("writing the NAT rules for containers: %w", err)
@@ -94,7 +92,7 @@ func (e *Egress) write() (repaired int, err error) {
 	}
 	for _, six := range []bool{false, true} {
 		family := func(a netip.Addr) bool { return a.Is6() == six }
-		if !slices.ContainsFunc(networks, func(n nat.Network) bool { return slices.ContainsFunc(n.Host, family) }) {
+		if !slices.ContainsFunc(networks, func(n ruleset.Network) bool { return slices.ContainsFunc(n.Host, family) }) {
 			continue
 		}
 		changed, serr := link.BorrowForwarding(six) // reloading sysctl.conf may have turned it off
@@ -106,44 +104,28 @@ func (e *Egress) write() (repaired int, err error) {
 			err = serr // write the rules anyway
 		}
 	}
-	borrowed := borrowedForwarding()
-	inSync = inSync && t.keeper.NoTransit == borrowed
-	t.keeper.NoTransit = borrowed
-	changed, werr := t.keeper.Apply(networks)
-	if werr != nil && (len(networks) > 0 || !nat.Unsupported(werr)) { // a kernel without nftables has no rules either
-		return repaired, werr
-	}
-	if gap := t.keeper.Interrupted(); changed || gap {
-		if t.flows == nil {
-			t.flows = conntrack.NewSweeper(e.log)
-		}
-		t.flows.Update(networks, gap)
-	}
-	if changed && inSync {
-		e.log.Warn("restored the NAT rules for containers, which something else had changed")
-		repaired++
-	}
-	if t.exists, t.due = len(networks) > 0, time.Now().Add(checkEvery); !t.exists { // stop watching the deleted table
-		return repaired, t.keeper.Close()
-	}
-	return repaired, err
+	t.borrowed, t.exists, t.due = borrowedForwarding(), len(networks) > 0, time.Now().Add(checkEvery)
+	return repaired, cmp.Or(e.rules.SetBridged(networks, t.borrowed), err)
 }
 
-func borrowedForwarding() nat.Families {
-	return nat.Families{IPv4: link.ForwardingBorrowed(false), IPv6: link.ForwardingBorrowed(true)}
+func borrowedForwarding() ruleset.Families {
+	return ruleset.Families{IPv4: link.ForwardingBorrowed(false), IPv6: link.ForwardingBorrowed(true)}
 }
 
-// Reconcile retries a failed Write, and restores the rules and the forwarding sysctl if they may have changed or if force
-// is set. It returns the number of repairs.
+// Reconcile retries a failed Write, and restores the forwarding sysctl. With force it checks the rules too, which the Applier otherwise
+// does by itself. It returns the number of repairs.
 func (e *Egress) Reconcile(now time.Time, force bool) (repaired int) {
 	t := &e.table
 	t.mu.Lock()
 	defer t.mu.Unlock()
+	if force {
+		e.rules.Check()
+	}
 	// The kernel does not announce a change of the sysctl from one nonzero value to another.
-	if e.dirty.Load() || t.exists && (t.touched.Swap(false) || force || !now.Before(t.due) || t.keeper.NoTransit != borrowedForwarding()) {
+	if e.dirty.Load() || t.exists && (force || !now.Before(t.due) || t.borrowed != borrowedForwarding() || e.rules.BridgedFailed()) {
 		repaired, _ = e.write() // the health tracker has the error
 	}
-	return repaired
+	return repaired + e.rules.TakeRepairs()
 }
 
 // Route turns on IP forwarding for a new gateway interface. If none follows, the next Write turns it off again.

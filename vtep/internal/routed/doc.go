@@ -1,11 +1,10 @@
-// Package routed maintains a host's part of a routed network: the routes to the blocks of other hosts, SNAT, and the MTU and
-// source check of the containers that CNI plugins connect. See docs/adr/0024-routed-networks-by-stock-plugins.md.
+// Package routed maintains a host's part of a routed network. It finds the containers that CNI plugins connect, sets their MTU, and
+// describes the network to package ruleset, which writes the rules and routes. See docs/adr/0024-routed-networks-by-stock-plugins.md.
 //
 //	host.go       the desired state, and the loop that reconciles it
-//	routes.go     the routes to blocks
-//	rules.go      the nftables table of a network
 //	containers.go finds containers by their routes, and sets their MTU
+//	conflist.go   reads the operator's settings
+//	network.go    turns all that into the input of package ruleset
 //
-// Routes and rules stay when the process ends. Each Host has a goroutine, and those of its two watches. The package acts on the
-// network namespace of the process. It must not import vtep.
+// Each Host has a goroutine, and that of its watch. The package acts on the network namespace of the process. It must not import vtep.
 package routed

@@ -7,8 +7,6 @@ import (
 	"log/slog"
 	"net/netip"
 	"reflect"
-	"slices"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -18,6 +16,7 @@ import (
 	"github.com/overlayd/overlayd/dataplane/addr"
 	"github.com/overlayd/overlayd/internal/health"
 	"github.com/overlayd/overlayd/internal/loop"
+	"github.com/overlayd/overlayd/internal/netfilter/ruleset"
 	"github.com/overlayd/overlayd/internal/nft"
 	"github.com/overlayd/overlayd/internal/route"
 	"github.com/overlayd/overlayd/vtep/link"
@@ -52,33 +51,35 @@ type Spec struct {
 	NoSourceCheck bool
 	// CNIConfig is the path of the conflist, where "ipMasq": false turns SNAT for egress off.
 	CNIConfig string
+	// Metadata lets the containers use the metadata service of a cloud, even if the conflist has "overlaydBlockMetadata": true.
+	Metadata bool
 }
 
 // Host reconciles one routed network. Any goroutine may call its methods, and all but Set work on a nil Host.
 type Host struct {
 	network string
 	vni     addr.VNI
+	rules   *ruleset.Applier
 	health  *health.Tracker
 	spec    atomic.Pointer[Spec]
 	wake    loop.Signal
 	stop    context.CancelFunc
 	running sync.WaitGroup
 
-	mu     sync.Mutex // held during a pass
-	table  *nft.Table
+	mu     sync.Mutex     // held during a pass
 	veths  map[int]fitted // of the containers, by index
 	failed bool           // in the last pass
 }
 
 // Open applies a spec, and keeps it applied until Close.
-func Open(network string, vni addr.VNI, spec *Spec, log *slog.Logger, tracker *health.Tracker) (*Host, error) {
+func Open(network string, vni addr.VNI, spec *Spec, rules *ruleset.Applier, log *slog.Logger, tracker *health.Tracker) (*Host, error) {
 	ctx, stop := context.WithCancel(context.Background())
 	changes, err := link.Watch(ctx, log)
 	if err != nil {
 		stop()
 		return nil, err
 	}
-	h := &Host{network: network, vni: vni, health: tracker, wake: loop.NewSignal(), stop: stop}
+	h := &Host{network: network, vni: vni, rules: rules, health: tracker, wake: loop.NewSignal(), stop: stop}
 	h.spec.Store(spec)
 	next := h.reconcile()
 	h.running.Go(func() {
@@ -131,7 +132,7 @@ func (h *Host) reconcile() time.Duration {
 func (h *Host) apply(spec *Spec) error {
 	device, err := netlink.LinkByName(spec.Device)
 	if _, missing := errors.AsType[netlink.LinkNotFoundError](err); missing {
-		return nil // its attachment reports that
+		return setRules(h.rules, h.vni, spec, &snapshot{veths: h.veths}) // its attachment reports that; the containers stay isolated
 	} else if err != nil {
 		return fmt.Errorf("find the device %s: %w", spec.Device, err)
 	}
@@ -140,7 +141,17 @@ func (h *Host) apply(spec *Spec) error {
 		return err
 	}
 	containers := containersOf(routes, spec.Blocks)
-	return errors.Join(h.fit(containers, device.Attrs()), h.writeRules(spec), setRoutes(h.vni, spec, device.Attrs(), routes), forward(spec))
+	err = h.fit(containers, device.Attrs())
+	return errors.Join(err, setRules(h.rules, h.vni, spec, &snapshot{device: *device.Attrs(), containers: containers, veths: h.veths}), forward(spec))
+}
+
+func setRules(rules *ruleset.Applier, vni addr.VNI, spec *Spec, found *snapshot) error {
+	found.settings = readSettings(spec.CNIConfig)
+	err := rules.SetRouted(uint32(vni), spec.network(vni, found))
+	if spec.Legacy && nft.Unsupported(err) { // such a host never needed nftables
+		return nil
+	}
+	return err
 }
 
 // forward turns IP forwarding on before the plugin ptp does, which would make the host ignore router advertisements.
@@ -161,42 +172,8 @@ func (h *Host) Close(remove bool) (err error) {
 	h.stop()
 	h.running.Wait()
 	h.health.Set(cannotRoute, h.network, nil)
-	if h.table != nil {
-		err = h.table.Close()
-	}
 	if remove {
-		err = errors.Join(err, removeNetwork(h.vni))
-	}
-	return err
-}
-
-func removeNetwork(vni addr.VNI) error {
-	routes, err := route.Main()
-	if err == nil {
-		err = setRoutes(vni, new(Spec), new(netlink.LinkAttrs), routes)
-	}
-	if failed := nft.Delete(family, tablePrefix+vni.String()); failed != nil && !nft.Unsupported(failed) {
-		err = errors.Join(err, failed)
-	}
-	return err
-}
-
-// RemoveOrphans removes the routes and rules of all networks but those in keep.
-func RemoveOrphans(keep []addr.VNI) error {
-	conn, chains, err := nft.ListChains()
-	if nft.Unsupported(err) {
-		return nil
-	} else if err != nil {
-		return err
-	}
-	defer conn.Close()
-	for _, c := range chains {
-		var vni addr.VNI
-		if text, ours := strings.CutPrefix(c.Table.Name, tablePrefix); ours && c.Name == snatChain {
-			if _, bad := fmt.Sscan(text, &vni); bad == nil && !slices.Contains(keep, vni) {
-				err = errors.Join(err, removeNetwork(vni))
-			}
-		}
+		err = h.rules.SetRouted(uint32(h.vni), nil)
 	}
 	return err
 }

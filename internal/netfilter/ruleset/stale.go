@@ -1,4 +1,4 @@
-package conntrack
+package ruleset
 
 import (
 	"errors"
@@ -10,8 +10,10 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/overlayd/overlayd/internal/ctflow"
-	"github.com/overlayd/overlayd/vtep/nat"
 )
+
+// The kernel consults NAT rules only for the first packet of a flow, and each further packet renews the conntrack entry. So a UDP flow
+// that keeps its ports would never notice new rules.
 
 // port is a port of the host.
 type port struct {
@@ -22,7 +24,7 @@ type port struct {
 // mapping is a published port for one address of its container.
 type mapping struct {
 	port
-	host netip.Addr // as nat.Published.Address
+	host netip.Addr // as Published.Address
 	to   netip.AddrPort
 }
 
@@ -32,7 +34,7 @@ func keepsPorts(protocol byte) bool {
 }
 
 // mappingsOf returns the published ports of networks, except those of TCP.
-func mappingsOf(networks []nat.Network) map[mapping]bool {
+func mappingsOf(networks []Network) map[mapping]bool {
 	out := map[mapping]bool{}
 	for _, n := range networks {
 		for _, p := range n.Published {
@@ -56,18 +58,33 @@ type changes struct {
 // judge finds the conntrack entries whose NAT disagrees with the current rules.
 type judge struct {
 	changes
-	published      map[port][]mapping
-	subnets, local prefixes
+	published map[port][]mapping
+	local     prefixes
+	subnets   prefixes // of all networks
+	bridged   prefixes // the subnets to which only these rules have DNAT
+	egress    prefixes // the sources that are masqueraded
+	closed    prefixes // the subnets that outsiders reach only through DNAT
 }
 
-func newJudge(c changes, networks []nat.Network, local prefixes) *judge {
+func newJudge(c changes, networks []Network, local prefixes) *judge {
 	j := &judge{changes: c, published: map[port][]mapping{}, local: local}
 	for m := range mappingsOf(networks) {
 		j.published[m.port] = append(j.published[m.port], m)
 	}
 	for _, n := range networks {
 		for _, s := range n.Subnets {
-			j.subnets.add(s)
+			if j.subnets.add(s); n.Routed == nil {
+				j.bridged.add(s)
+				j.egress.add(s)
+			}
+			if !n.isOpen() && len(n.allowed()) == 0 {
+				j.closed.add(s)
+			}
+		}
+		if n.Routed != nil && n.masquerades() {
+			for _, block := range n.Routed.Blocks {
+				j.egress.add(block)
+			}
 		}
 	}
 	return j
@@ -81,9 +98,10 @@ func (j *judge) stale(f ctflow.Flow) bool {
 	if !j.gap || j.local.contain(from) || j.local.contain(to) {
 		return false
 	}
-	leaves, enters := j.subnets.contain(from), j.subnets.contain(to)
-	return leaves && !enters && f.Reply.Dst.Addr() == from || // it is not masqueraded
-		enters && !leaves && !f.DNAT() // it came in while unpublished ports were open
+	if j.egress.contain(from) && !j.subnets.contain(to) {
+		return f.Reply.Dst.Addr() == from // it is not masqueraded
+	}
+	return j.closed.contain(to) && j.subnets.find(from) != j.subnets.find(to) && !f.DNAT() // it came in while the network was open
 }
 
 // wrongDNAT reports whether a flow to a host port has a different target than the port's current DNAT rule.
@@ -98,7 +116,7 @@ func (j *judge) wrongDNAT(f ctflow.Flow) bool {
 			return f.Reply.Src != m.to
 		}
 	}
-	return f.DNAT() && j.subnets.contain(f.Reply.Src.Addr()) // keep the DNAT entries of other programs
+	return f.DNAT() && j.bridged.contain(f.Reply.Src.Addr()) // keep the DNAT entries of other programs
 }
 
 // prefixes is a set whose lookups cost one step for each prefix length in it. The zero value is empty.
@@ -117,11 +135,17 @@ func (s *prefixes) add(p netip.Prefix) {
 	}
 }
 
-func (s *prefixes) contain(a netip.Addr) bool {
-	return slices.ContainsFunc(s.lengths, func(bits int) bool {
-		return bits <= a.BitLen() && s.all[netip.PrefixFrom(a, bits).Masked()]
-	})
+// find returns a prefix that contains the address, or the zero Prefix.
+func (s *prefixes) find(a netip.Addr) netip.Prefix {
+	for _, bits := range s.lengths {
+		if p, _ := a.Prefix(bits); s.all[p] {
+			return p
+		}
+	}
+	return netip.Prefix{}
 }
+
+func (s *prefixes) contain(a netip.Addr) bool { return s.find(a).IsValid() }
 
 // localPrefixes returns the destinations of the local routes.
 func localPrefixes() (local prefixes, err error) {

@@ -1,6 +1,6 @@
 //go:build linux
 
-package conntrack
+package ruleset
 
 import (
 	"log/slog"
@@ -14,7 +14,6 @@ import (
 
 	"github.com/overlayd/overlayd/internal/ctflow"
 	"github.com/overlayd/overlayd/vtep/link/linktest"
-	"github.com/overlayd/overlayd/vtep/nat"
 )
 
 // track puts an entry into the kernel's table: from, to, and both as the receiver sees them.
@@ -49,21 +48,21 @@ func TestSweep(t *testing.T) {
 		return err == nil && local.contain(netip.MustParseAddr("2001:db8::1"))
 	})
 	container := []netip.Addr{netip.MustParseAddr("10.42.0.2"), netip.MustParseAddr("fd42::2")}
-	n := nat.Network{Subnets: []netip.Prefix{netip.MustParsePrefix("10.42.0.0/24"), netip.MustParsePrefix("fd42::/64")}, Containers: container}
+	n := Network{Subnets: []netip.Prefix{netip.MustParsePrefix("10.42.0.0/24"), netip.MustParsePrefix("fd42::/64")}, Containers: container}
 	for p := range uint16(1000) {
-		n.Published = append(n.Published, nat.Published{UDP: true, Port: 5000 + p, To: container, ToPort: 5000 + p})
+		n.Published = append(n.Published, Published{UDP: true, Port: 5000 + p, To: container, ToPort: 5000 + p})
 	}
-	n.Published = append(n.Published, nat.Published{UDP: true, Address: netip.MustParseAddr("192.0.2.1"), Port: 53, To: container, ToPort: 53})
+	n.Published = append(n.Published, Published{UDP: true, Address: netip.MustParseAddr("192.0.2.1"), Port: 53, To: container, ToPort: 53})
 
 	const udp, tcp = unix.IPPROTO_UDP, unix.IPPROTO_TCP
 	plain := func(protocol byte, from, to string) ctflow.Flow { return track(t, protocol, from, to, from, to) }
 	var kept []ctflow.Flow
-	s := NewSweeper(slog.New(slog.DiscardHandler))
-	defer s.Close()
+	s := newSweeper(slog.New(slog.DiscardHandler))
+	defer s.close()
 	update := func(what string, gap bool, sweeps int, stale ...ctflow.Flow) {
 		t.Helper()
 		before := s.sweeps
-		s.Update([]nat.Network{n}, gap)
+		s.update([]Network{n}, gap)
 		s.workers.Wait()
 		var left []ctflow.Flow
 		_, err := ctflow.Delete(func(f ctflow.Flow) bool { left = append(left, f); return false })
@@ -102,7 +101,7 @@ func TestSweep(t *testing.T) {
 	update("no change", false, 0)
 	n.Published = n.Published[1:]
 	update("unpublish", false, 1, inbound)
-	n.Published = append(slices.Clone(n.Published), nat.Published{UDP: true, Port: 9000, To: container, ToPort: 9})
+	n.Published = append(slices.Clone(n.Published), Published{UDP: true, Port: 9000, To: container, ToPort: 9})
 	update("publish", false, 1, plain(udp, "192.0.2.9:3", "192.0.2.1:9000"))
 	n.Containers, n.Published = nil, nil
 	update("detach", false, 1, outbound)

@@ -1,4 +1,4 @@
-package conntrack
+package ruleset
 
 import (
 	"context"
@@ -10,33 +10,32 @@ import (
 	"github.com/overlayd/overlayd/internal/ctflow"
 	"github.com/overlayd/overlayd/internal/health"
 	"github.com/overlayd/overlayd/internal/loop"
-	"github.com/overlayd/overlayd/vtep/nat"
 )
 
-// retryAfter is the pause after a sweep that has failed.
-const retryAfter = 5 * time.Second
+// sweepAgain is the pause after a sweep that has failed.
+const sweepAgain = 5 * time.Second
 
 var cannotSweep = &health.Check{Level: slog.LevelWarn, Once: true, Message: "cannot delete stale conntrack entries; UDP flows may miss their container; will retry"}
 
-// Sweeper deletes stale entries in the background. One dump of the table serves all updates since the last one.
-type Sweeper struct {
+// sweeper deletes stale entries in the background. One dump of the table serves all updates since the last one.
+type sweeper struct {
 	log     *slog.Logger
 	health  *health.Tracker
-	open    context.Context // ends with Close
-	close   context.CancelFunc
+	open    context.Context // ends with close
+	cancel  context.CancelFunc
 	workers sync.WaitGroup
 
 	mu       sync.Mutex
-	networks []nat.Network // as in the rules
+	networks []Network // as in the rules
 	pending  changes
 	running  bool
 	sweeps   int
 }
 
-// NewSweeper returns a Sweeper that knows no rules yet. Close it after use.
-func NewSweeper(log *slog.Logger) *Sweeper {
-	s := &Sweeper{log: log, health: health.New(log), pending: noChanges()}
-	s.open, s.close = context.WithCancel(context.Background())
+// newSweeper returns a sweeper that knows no rules yet. Close it after use.
+func newSweeper(log *slog.Logger) *sweeper {
+	s := &sweeper{log: log, health: health.New(log), pending: noChanges()}
+	s.open, s.cancel = context.WithCancel(context.Background())
 	return s
 }
 
@@ -44,9 +43,9 @@ func noChanges() changes { return changes{ports: map[port]bool{}, gone: map[neti
 
 func (c changes) none() bool { return !c.gap && len(c.ports) == 0 && len(c.gone) == 0 }
 
-// Update records that the rules for networks are installed, and returns without waiting for the sweep. gap means that
+// update records that the rules for networks are installed, and returns without waiting for the sweep. gap means that
 // the rules may have been missing before. The caller must not modify networks afterwards.
-func (s *Sweeper) Update(networks []nat.Network, gap bool) {
+func (s *sweeper) update(networks []Network, gap bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.pending.note(s.networks, networks)
@@ -59,7 +58,7 @@ func (s *Sweeper) Update(networks []nat.Network, gap bool) {
 }
 
 // note adds the differences between two versions of the rules.
-func (c *changes) note(before, after []nat.Network) {
+func (c *changes) note(before, after []Network) {
 	was, is := mappingsOf(before), mappingsOf(after)
 	for _, all := range []map[mapping]bool{was, is} {
 		for m := range all {
@@ -91,7 +90,7 @@ func (c *changes) note(before, after []nat.Network) {
 	}
 }
 
-func (s *Sweeper) run() {
+func (s *sweeper) run() {
 	for {
 		s.mu.Lock()
 		c, networks := s.pending, s.networks
@@ -113,13 +112,13 @@ func (s *Sweeper) run() {
 			s.pending.gone[a] = true
 		}
 		s.mu.Unlock()
-		if !loop.Sleep(s.open, retryAfter) {
+		if !loop.Sleep(s.open, sweepAgain) {
 			return
 		}
 	}
 }
 
-func (s *Sweeper) sweep(c changes, networks []nat.Network) error {
+func (s *sweeper) sweep(c changes, networks []Network) error {
 	local, err := localPrefixes()
 	if err != nil {
 		return err
@@ -131,8 +130,8 @@ func (s *Sweeper) sweep(c changes, networks []nat.Network) error {
 	return err
 }
 
-// Close waits for the sweeps that are due, but does not retry one that fails.
-func (s *Sweeper) Close() {
-	s.close()
+// close waits for the sweeps that are due, but does not retry one that fails.
+func (s *sweeper) close() {
+	s.cancel()
 	s.workers.Wait()
 }

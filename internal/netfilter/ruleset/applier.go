@@ -1,0 +1,260 @@
+package ruleset
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"maps"
+	"reflect"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/overlayd/overlayd/internal/health"
+	"github.com/overlayd/overlayd/internal/loop"
+	"github.com/overlayd/overlayd/internal/nft"
+)
+
+const (
+	// checkEvery is the interval for changes that cause no notification.
+	checkEvery = 30 * time.Second
+	retryAfter = 2 * time.Second
+	// The pause after a repair is share times its duration, and at least minPause. That bounds the CPU use against a program that keeps
+	// deleting the rules.
+	share, minPause, maxPause = 5, 20 * time.Millisecond, time.Second
+)
+
+var cannotRouteReplies = &health.Check{Level: slog.LevelWarn, Once: true, Message: "cannot route the replies of published ports by the host's routing rules; will retry"}
+
+// Applier keeps the host's rules and routes in line with a Spec. Each Set method replaces one part of the Spec, and returns when the
+// kernel has it. After an error the kernel has that part's old rules, and Run retries. The Applier keeps the arguments.
+type Applier struct {
+	log    *slog.Logger
+	health *health.Tracker
+	wake   loop.Signal
+	flows  *sweeper
+
+	mu      sync.Mutex // held during a pass
+	spec    Spec       // without Networks
+	bridged []Network
+	routed  map[uint32]*Network
+	// known has the parts that were set. With pruned, all routed parts are known except those that it lists as false.
+	known  map[part]bool
+	pruned bool
+
+	table       Table
+	wrote       bool           // the last transaction has succeeded
+	ruleErrors  map[part]error // of the last attempt
+	routeErrors map[part]error
+	repairs     int
+	checking    bool // Run has a timer
+}
+
+// New returns an Applier that knows no part yet. Call Run, and Close afterwards.
+func New(log *slog.Logger) *Applier {
+	a := &Applier{log: log, health: health.New(log), wake: loop.NewSignal(), flows: newSweeper(log), routed: map[uint32]*Network{}, known: map[part]bool{}, ruleErrors: map[part]error{}}
+	a.table.Changed = a.wake.Notify
+	return a
+}
+
+// SetBridged sets all bridged networks.
+func (a *Applier) SetBridged(networks []Network, noTransit Families) error {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	routes := !a.known[bridgedPart] || (len(networks) == 0) != (len(a.bridged) == 0) // only Uplinks depend on them
+	a.bridged, a.spec.NoTransit = networks, noTransit
+	return a.set(bridgedPart, routes)
+}
+
+// SetRouted sets one routed network. nil removes it.
+func (a *Applier) SetRouted(vni uint32, n *Network) error {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.routed[vni] = n; n == nil {
+		delete(a.routed, vni)
+	}
+	return a.set(routedPart(vni), true)
+}
+
+// PruneRouted removes the routed networks of an earlier process that were not set and are not in keep.
+func (a *Applier) PruneRouted(keep []uint32) error {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	for _, vni := range keep {
+		if p := routedPart(vni); !a.known[p] {
+			a.known[p] = false
+		}
+	}
+	a.pruned = true
+	return a.set(routedPrefix, true)
+}
+
+// SetCluster sets what the host protects whether or not it has containers. The routes do not need nftables, so they
+// have their own error.
+func (a *Applier) SetCluster(c Cluster) (rules, routes error) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	update(a, clusterPart, &a.spec.Cluster, c)
+	return a.ruleErrors[clusterPart], a.routeErrors[clusterPart]
+}
+
+// SetUnderlay sets the interfaces by which traffic for other nodes may leave. Other packets are dropped and counted, so a sender gets
+// EPERM. The rule does not see the fast path.
+func (a *Applier) SetUnderlay(u Underlay) error {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	update(a, underlayPart, &a.spec.Underlay, u)
+	return a.err(underlayPart)
+}
+
+// update sets a field of the Spec, unless it has that value.
+func update[T any](a *Applier, p part, field *T, value T) {
+	if !a.known[p] || !reflect.DeepEqual(*field, value) {
+		*field = value
+		_ = a.set(p, p == clusterPart) // the caller reads the errors
+	}
+}
+
+func (a *Applier) set(p part, routes bool) error {
+	a.known[p] = true
+	delete(a.ruleErrors, p)
+	if active := a.pass(routes); active && !a.checking || a.err(p) != nil {
+		a.wake.Notify()
+	}
+	return a.err(p)
+}
+
+func (a *Applier) err(p part) error { return errors.Join(a.ruleErrors[p], a.routeErrors[p]) }
+
+// BridgedFailed reports whether the rules of the bridged networks are out of date. SetBridged says why.
+func (a *Applier) BridgedFailed() bool {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return a.err(bridgedPart) != nil
+}
+
+// TakeRepairs returns how often rules or routes were restored since its last call.
+func (a *Applier) TakeRepairs() (n int) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	n, a.repairs = a.repairs, 0
+	return n
+}
+
+func (a *Applier) isKnown(p part) bool {
+	known, listed := a.known[p]
+	return known || !listed && a.pruned && p.isRouted()
+}
+
+// pass makes the kernel match the known parts. Reading the routes takes long on a router, so that needs routes set. It reports whether
+// there is anything to maintain.
+func (a *Applier) pass(routes bool) (active bool) {
+	s := a.spec
+	s.Networks = slices.Clip(a.bridged)
+	for _, vni := range slices.Sorted(maps.Keys(a.routed)) {
+		s.Networks = append(s.Networks, *a.routed[vni])
+	}
+	if len(s.Networks) > 0 || a.pruned {
+		a.known[uplinksPart] = true
+	}
+	if routes {
+		a.writeRoutes(&s)
+	}
+	active = a.writeRules(&s) || len(s.Cluster.Encrypted) > 0
+	a.health.Set(cannotRouteReplies, "", a.err(uplinksPart)) // no caller sets that part
+	return active
+}
+
+func (a *Applier) writeRoutes(s *Spec) {
+	have, uplinks, err := readRouting()
+	if err != nil {
+		a.routeErrors = map[part]error{}
+		for p := range a.known {
+			a.routeErrors[p] = err
+		}
+		delete(a.routeErrors, bridgedPart) // it has no routes
+		return
+	}
+	s.Uplinks, a.spec.Uplinks = uplinks, uplinks
+	want := s.routes()
+	if !hasIPv6() {
+		want = want.withoutIPv6()
+	}
+	change := diffRouting(have, want, a.isKnown)
+	a.routeErrors = change.apply()
+}
+
+// writeRules writes all parts in one transaction. If that fails it writes them one by one, because a kernel may lack what one of them
+// needs. A part that has failed is left out until it is set again or retried.
+func (a *Applier) writeRules(s *Spec) (active bool) {
+	include := func(p part) bool { return a.isKnown(p) && a.ruleErrors[p] == nil }
+	want, wrote := s.rules(include), a.wrote
+	changed, err := a.table.write(want, include)
+	if a.wrote = err == nil; err != nil {
+		for p := range a.known {
+			only := func(q part) bool { return q == p && include(p) }
+			rules := s.rules(only)
+			// A kernel without nftables has no rules to remove.
+			if _, err := a.table.write(rules, only); err != nil && include(p) && (len(rules.Chains) > 0 || !nft.Unsupported(err)) {
+				a.ruleErrors[p] = err
+			}
+		}
+	}
+	gap := a.table.Interrupted()
+	if changed && gap && wrote {
+		a.log.Warn("restored the NAT rules for containers, which something else had changed")
+		a.repairs++
+	}
+	if (changed || gap) && a.ruleErrors[bridgedPart] == nil {
+		a.flows.update(s.Networks, gap)
+	}
+	if active = len(want.Chains) > 0; !active { // stop watching
+		_, a.wrote = a.table.Close(), false // nothing is pending
+	}
+	return active
+}
+
+// Check restores what other programs have changed, and retries what has failed. It returns when the next check is due.
+func (a *Applier) Check() time.Duration {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if len(a.known) == 0 {
+		return loop.Idle
+	}
+	clear(a.ruleErrors)
+	a.checking = a.pass(true)
+	for p := range a.known {
+		if err := a.err(p); err != nil && !nft.Unsupported(err) {
+			return retryAfter
+		}
+	}
+	if !a.checking {
+		return loop.Idle
+	}
+	return loop.UntilWhole(time.Now(), checkEvery)
+}
+
+// Run calls Check when the rules or routes may have changed, until ctx ends.
+func (a *Applier) Run(ctx context.Context) {
+	var watching sync.WaitGroup
+	defer watching.Wait()
+	watching.Go(func() {
+		if err := watchRouting(ctx, a.wake.Notify); err != nil {
+			a.log.Warn("cannot watch the routes of this host; checking them periodically", "error", err, "interval", checkEvery)
+		}
+	})
+	loop.Run(ctx, a.wake, func() time.Duration {
+		begin := time.Now()
+		next := a.Check()
+		loop.Sleep(ctx, min(max(share*time.Since(begin), minPause), maxPause))
+		return next
+	})
+}
+
+// Close leaves the rules and routes in place. It waits for the sweeps that are due.
+func (a *Applier) Close() error {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.flows.close()
+	return a.table.Close()
+}

@@ -1,0 +1,138 @@
+package ruleset
+
+import (
+	"net/netip"
+
+	"github.com/google/nftables"
+	"github.com/google/nftables/binaryutil"
+	"github.com/google/nftables/expr"
+
+	"github.com/overlayd/overlayd/internal/nft"
+)
+
+const (
+	forwardChain   = "apart"
+	publishedChain = "published" // jumps to the DNAT rules of each network
+
+	// These verdict maps dispatch from a device to its network's chains, so the number of rules per packet does not
+	// grow with the number of networks.
+	fromNetwork, toNetwork, intoNetwork = "from_network", "to_network", "into_network"
+)
+
+// dispatch jumps to the chain that a verdict map has for a device.
+func dispatch(key expr.MetaKey, name string) []expr.Any {
+	return []expr.Any{&expr.Meta{Key: key, Register: 1}, &expr.Lookup{SourceRegister: 1, SetName: name, IsDestRegSet: true}}
+}
+
+// bridged adds the rules of all bridged networks. They share their base chains.
+func (b *builder) bridged(networks []*Network, noTransit Families) {
+	var subnets []netip.Prefix
+	var publishing []string // chains
+	for _, n := range networks {
+		if subnets = append(subnets, n.Subnets...); len(n.Published) > 0 {
+			publishing = append(publishing, n.name("ports"))
+		}
+	}
+	findPort := func(r *nft.Rules) { r.Add("to this host: look for a published port", toHost, nft.Jump(publishedChain)) }
+	b.nat("from_outside", nftables.ChainHookPrerouting, nftables.ChainPriorityNATDest, nil, func(r *nft.Rules) {
+		// DNAT precedes the kernel's check for martian addresses. Connections of the host itself got their DNAT in from_host.
+		r.Add("ports on 127.0.0.0/8 are for this host only", within(nft.Destination, localnet), accept)
+		findPort(r)
+	})
+	b.nat("from_host", nftables.ChainHookOutput, nftables.ChainPriorityNATDest, nil, findPort)
+	b.filter("loopback", nftables.ChainHookPrerouting, nftables.ChainPriorityRaw, nil, closeLoopback)
+	b.filter(forwardChain, nftables.ChainHookForward, nftables.ChainPriorityFilter, nil, func(r *nft.Rules) {
+		clampMSS(r, "from", from(anyGateway))
+		clampMSS(r, "to", to(anyGateway))
+		allowCloudDNS(r, from(anyGateway))
+		r.Add("from a network", dispatch(expr.MetaKeyIIFNAME, fromNetwork))
+		r.Add("to a network", dispatch(expr.MetaKeyOIFNAME, toNetwork))
+	})
+	b.nat("addresses", nftables.ChainHookPostrouting, nftables.ChainPriorityNATSource, subnets, func(r *nft.Rules) {
+		r.Add("to a network", dispatch(expr.MetaKeyOIFNAME, intoNetwork))
+		for _, s := range subnets {
+			masqueradeEgress(r, s)
+		}
+	})
+	b.keepQuiet(bridgedPart)
+	b.closeTransit(noTransit)
+	b.chain(publishedChain, publishing, func(r *nft.Rules) {
+		for _, chain := range publishing {
+			r.Add("published ports of a network", nft.Jump(chain))
+		}
+	})
+	for _, m := range [][2]string{{fromNetwork, "from"}, {toNetwork, "to"}, {intoNetwork, "into"}} {
+		chains := make(map[string]string, len(networks))
+		for _, n := range networks {
+			chains[string(nft.DeviceName(n.Device))] = n.name(m[1])
+		}
+		set := nftables.Set{Name: m[0], IsMap: true, KeyType: nftables.TypeIFName, DataType: nftables.TypeVerdict, KeyByteOrder: binaryutil.NativeEndian}
+		b.Sets = append(b.Sets, nft.Set{Set: set, Elements: chains})
+	}
+	for _, n := range networks {
+		b.network(n)
+		lists := networkLists{host: b.list(n.name("host"), n.Host), aside: b.list(n.name("aside"), n.Aside), containers: b.list(n.name("containers"), n.Containers)}
+		b.chain(n.name("into"), []any{&lists, n.Subnets}, func(r *nft.Rules) { n.masqueradeIngress(r, &lists) })
+		if len(n.Published) > 0 {
+			b.chain(n.name("ports"), n.Published, n.addDNATRules)
+		}
+	}
+}
+
+// closeLoopback replaces the kernel's check for 127.0.0.0/8, which route_localnet turns off on the gateway interfaces. It runs
+// before conntrack, so it does not see the 127.0.0.1 that a reply gets back.
+func closeLoopback(r *nft.Rules) {
+	for _, f := range []address{nft.Destination, nft.Source} {
+		r.Add("count under the network", from(anyGateway), within(f, localnet), dispatch(expr.MetaKeyIIFNAME, fromNetwork))
+		r.Add(loopbackComment, from(anyGateway), within(f, localnet), drop)
+	}
+}
+
+// closeTransit keeps a host that forwards only for its containers from routing between its other interfaces.
+func (b *builder) closeTransit(f Families) {
+	if f == (Families{}) {
+		return
+	}
+	const iifKind, oifKind expr.MetaKey = 26, 27 // NFT_META_IIFKIND and NFT_META_OIFKIND, of Linux 5.1
+	countAndDrop := b.counter("transit_closed")
+	b.filter("transit", nftables.ChainHookForward, nftables.ChainPriorityFilter, f, func(r *nft.Rules) {
+		r.Add("from containers", from(anyGateway), accept)
+		r.Add("to containers", to(anyGateway), accept)
+		r.Add("br_netfilter shows bridged packets here", nft.Device(iifKind, "bridge"), nft.Device(oifKind, "bridge"), accept)
+		// Docker may start while no overlayd runs to remove this chain.
+		r.Add("from Docker's containers", from("docker*"), accept)
+		r.Add("from Docker's containers", from("br-*"), accept)
+		r.Add("replies", established, accept)
+		r.Add("ports that other programs publish", afterDNAT, accept)
+		if f.IPv4 {
+			r.Add("this host is no router: set net.ipv4.ip_forward=1 to make it one", nft.OfFamily(netip.IPv4Unspecified()), countAndDrop)
+		}
+		if f.IPv6 {
+			r.Add("this host is no router: set net.ipv6.conf.all.forwarding=1 to make it one", nft.OfFamily(netip.IPv6Unspecified()), countAndDrop)
+		}
+	})
+}
+
+// networkLists has the lists of a network, for IPv4 and for IPv6.
+type networkLists struct{ host, aside, containers [2]addressList }
+
+// masqueradeIngress masquerades the packets that enter the network and may not keep their source.
+func (n *Network) masqueradeIngress(r *nft.Rules, lists *networkLists) {
+	for i, host := range lists.host {
+		if !host.first.IsValid() {
+			continue
+		}
+		host.add(r, "from the gateway interface itself", nft.Source, accept)
+		for _, s := range n.Subnets {
+			if s.Addr().Is4() == host.first.Is4() {
+				r.Add("hairpin: the reply has to pass this host", within(nft.Source, s), masquerade)
+			}
+		}
+		if host.first.Is4() {
+			r.Add("containers cannot reply to 127.0.0.1", within(nft.Source, localnet), masquerade)
+		}
+		lists.aside[i].add(r, "to a container whose default route is elsewhere", nft.Destination, masquerade)
+		lists.containers[i].add(r, "a container of this host sees the client's address", nft.Destination, accept)
+		r.Add("other hosts accept only addresses of the network", nft.OfFamily(host.first), masquerade)
+	}
+}

@@ -1,0 +1,142 @@
+package ruleset
+
+import (
+	"net/netip"
+
+	"github.com/google/nftables"
+	"github.com/google/nftables/expr"
+	"golang.org/x/sys/unix"
+
+	"github.com/overlayd/overlayd/internal/nft"
+)
+
+// The drop reasons of these rules, by their names in `overlayctl drops`. Each is the suffix of a counter.
+const (
+	otherNetwork     = "other_network"
+	metadataClosed   = "metadata_closed"
+	notPublished     = "not_published"
+	loopbackClosed   = "loopback_closed"
+	conntrackInvalid = "conntrack_invalid"
+	sourceIPSpoofed  = "source_ip_spoofed"
+	vxlanPortClosed  = "vxlan_port_closed"
+)
+
+// networkReasons are counted for each network.
+var networkReasons = []string{otherNetwork, metadataClosed, notPublished, loopbackClosed, conntrackInvalid}
+
+const (
+	anyGateway      = DevicePrefix + "*"
+	loopbackComment = "127.0.0.0/8 of this host is closed to containers"
+	dnsPort         = 53
+)
+
+var (
+	localnet = netip.MustParsePrefix("127.0.0.0/8")
+	// metadata are the addresses of the clouds' metadata services, which hand out the host's credentials. Azure has two, and
+	// Alibaba one of its own.
+	metadata = []netip.Prefix{
+		netip.MustParsePrefix("169.254.0.0/16"), netip.MustParsePrefix("168.63.129.16/32"), netip.MustParsePrefix("100.100.100.200/32"),
+		netip.MustParsePrefix("fd00:ec2::/32"), netip.MustParsePrefix("fd20:ce::/32"),
+	}
+)
+
+// network adds the chains "from" and "to" of a network of any kind, and its counters. The caller sends forwarded packets there,
+// to "from" first, except those that stay within the network.
+func (b *builder) network(n *Network) {
+	for _, reason := range networkReasons {
+		b.counter(n.name(reason))
+	}
+	b.chain(n.name("from"), []bool{n.Metadata, n.masquerades()}, n.filterEgress)
+	b.chain(n.name("to"), []any{n.isOpen(), n.allowed()}, n.filterIngress)
+}
+
+func (n *Network) countAndDrop(reason string) []expr.Any {
+	return append(nft.Counter(n.name(reason)), drop...)
+}
+
+// allowed returns the sources outside the subnets that the operator has let this host bring into the network.
+func (n *Network) allowed() (out []netip.Prefix) {
+	if n.Routed == nil {
+		return nil
+	}
+next:
+	for _, p := range n.Routed.Allowed {
+		for _, s := range n.Subnets {
+			if s.Overlaps(p) {
+				continue next
+			}
+		}
+		out = append(out, p)
+	}
+	return out
+}
+
+// filterEgress drops what the host must not route for containers.
+func (n *Network) filterEgress(r *nft.Rules) {
+	for _, f := range []address{nft.Destination, nft.Source} {
+		r.Add(loopbackComment, within(f, localnet), n.countAndDrop(loopbackClosed))
+	}
+	// Such packets skip NAT. They would also pass the rules below: a test of ct status or ct direction never matches them.
+	if n.masquerades() {
+		r.Add("drop untracked egress packets, which cannot be masqueraded", untracked, nft.Not(to(n.Device)), n.countAndDrop(conntrackInvalid))
+	} else {
+		r.Add("drop untracked packets for other networks", untracked, to(anyGateway), n.countAndDrop(conntrackInvalid))
+	}
+	r.Add(isolatedComment, to(anyGateway), nft.Not(to(n.Device)), nft.Not(afterDNAT), n.countAndDrop(otherNetwork))
+	if !n.Metadata {
+		for _, p := range metadata {
+			// Replies may go there: the load balancers of a cloud send their health checks from such addresses.
+			r.Add("the metadata service of a cloud is closed", within(nft.Destination, p), nft.Not(isReply), n.countAndDrop(metadataClosed))
+		}
+	}
+}
+
+const isolatedComment = "networks are isolated from each other"
+
+// filterIngress drops what the host must not route to containers.
+func (n *Network) filterIngress(r *nft.Rules) {
+	outside := nft.Not(from(anyGateway))
+	if n.Routed != nil { // the chain "from" of a bridged network knows only its own kind
+		r.Add(isolatedComment, from(anyGateway), nft.Not(afterDNAT), n.countAndDrop(otherNetwork))
+	}
+	if n.isOpen() {
+		return
+	}
+	for _, p := range n.allowed() {
+		r.Add("an allowed address of this host's endpoint", within(nft.Source, p), accept)
+	}
+	r.Add("drop untracked packets from outside", outside, untracked, n.countAndDrop(notPublished))
+	r.Add("ports that are not published are closed", outside, nft.Not(established), nft.Not(afterDNAT), n.countAndDrop(notPublished))
+}
+
+// clampMSS lowers the MSS of the connections that match to what their route carries.
+func clampMSS(r *nft.Rules, direction string, match []expr.Any) {
+	r.Add("clamp the MSS "+direction+" containers to the route", match, nft.SYN(), nft.ClampMSS())
+}
+
+// allowCloudDNS precedes the chain "from", because the resolver of a cloud shares its address with the metadata service.
+func allowCloudDNS(r *nft.Rules, match []expr.Any) {
+	for _, p := range metadata {
+		for _, protocol := range []byte{unix.IPPROTO_UDP, unix.IPPROTO_TCP} {
+			r.Add("allow DNS to the cloud resolver", match, within(nft.Destination, p), toPort(protocol, dnsPort), nft.Not(untracked), accept)
+		}
+	}
+}
+
+// masqueradeEgress gives packets from a prefix the host's address, unless they stay on the host or enter a network.
+func masqueradeEgress(r *nft.Rules, p netip.Prefix) {
+	r.Add("masquerade egress", within(nft.Source, p), nft.Not(to(anyGateway)), nft.Not(to("lo")), masquerade)
+}
+
+// keepQuiet stops the host from resetting the connections that it translates. A segment that conntrack calls invalid, such as one
+// outside the window, gets no NAT. It reaches the host's TCP, which has no socket for it and answers with a bare RST. The container
+// would have ignored the segment. The host's own sockets reset with RST and ACK, and new connections get valid resets.
+func (b *builder) keepQuiet(p part) {
+	const flagsAt, rst, ack = 13, 0x04, 0x10
+	flags := nft.Field{Base: expr.PayloadBaseTransportHeader, Offset: flagsAt, Size: 1}
+	countAndDrop := b.counter(p.name("stray_resets"))
+	b.filter(p.name("resets"), nftables.ChainHookOutput, nftables.ChainPriorityFilter, nil, func(r *nft.Rules) {
+		r.Add("do not reset a translated connection for a stray segment", nft.Protocol(unix.IPPROTO_TCP), nft.Masked(flags.Load(), []byte{rst | ack}, []byte{rst}),
+			nft.ConntrackBits(expr.CtKeySTATE, expr.CtStateBitINVALID), nft.Not(to("lo")), countAndDrop)
+	})
+}

@@ -1,0 +1,57 @@
+package ruleset
+
+import (
+	"errors"
+	"net/netip"
+	"slices"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/overlayd/overlayd/internal/nft"
+	lookup "github.com/overlayd/overlayd/internal/route"
+)
+
+func allParts(part) bool { return true }
+
+// Remove removes all rules and routes, also those of earlier releases.
+func Remove() error {
+	var t Table
+	_, err := t.write(new(nft.Ruleset), allParts)
+	if nft.Unsupported(err) { // a kernel without nftables has no rules
+		err = nil
+	}
+	return errors.Join(err, t.Close(), setRouting(routing{}, allParts))
+}
+
+// RemoveRoutes prepares a host for an earlier release, which would never remove the routes. Packets for encrypted subnets still must not
+// leave in clear text while no daemon runs. So a rule in the table replaces those routes first, and the next daemon removes that.
+func RemoveRoutes() error {
+	have, _, err := readRouting()
+	if err != nil {
+		return err
+	}
+	main, err := lookup.Main()
+	if err != nil {
+		return err
+	}
+	var subnets, except []netip.Prefix
+	for _, r := range have.routes {
+		if r.table == encryptedTable && r.kind == unix.RTN_THROW {
+			except = append(except, r.dst)
+		} else if r.table == encryptedTable {
+			subnets = append(subnets, r.dst)
+		}
+	}
+	for _, r := range main {
+		if dst := lookup.Destination(&r); dst.Bits() > 1 && r.Protocol != blockProtocol && slices.ContainsFunc(subnets, dst.Overlaps) {
+			except = append(except, dst)
+		}
+	}
+	b := new(builder)
+	b.blockEncrypted(subnets, except)
+	b.Keep = func(string) bool { return true }
+	if _, err := nft.With(family, TableName, func(t *nft.Table) (nft.Change, error) { return t.Apply(&b.Ruleset) }); err != nil && !nft.Unsupported(err) {
+		return err
+	}
+	return setRouting(routing{}, allParts)
+}

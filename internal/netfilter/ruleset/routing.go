@@ -1,0 +1,158 @@
+package ruleset
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"slices"
+
+	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
+
+	lookup "github.com/overlayd/overlayd/internal/route"
+)
+
+const (
+	// maxDumps limits the attempts to list a table that changes meanwhile.
+	maxDumps = 5
+	// defaultMetric6 is the metric of an IPv6 route that was added without one.
+	defaultMetric6 = 1024
+)
+
+func dump(list func() error) (err error) {
+	for range maxDumps {
+		if err = list(); !errors.Is(err, netlink.ErrDumpInterrupted) {
+			break
+		}
+	}
+	return err
+}
+
+func prefixOf(n *net.IPNet) netip.Prefix { return lookup.Destination(&netlink.Route{Dst: n}) }
+
+// readRouting returns the routes and rules that may be this package's, and the operator's Uplinks.
+func readRouting() (have routing, uplinks []Uplink, err error) {
+	err = dump(func() error {
+		have.routes = nil
+		return netlink.RouteListFilteredIter(netlink.FAMILY_ALL, &netlink.Route{Table: unix.RT_TABLE_UNSPEC}, netlink.RT_FILTER_TABLE, func(r netlink.Route) bool {
+			found := route{routeKey: routeKey{r.Table, prefixOf(r.Dst), r.Priority}, kind: r.Type, protocol: int(r.Protocol)}
+			if found.dst.Addr().Is6() && found.metric == defaultMetric6 {
+				found.metric = 0
+			}
+			if via, ok := netip.AddrFromSlice(r.Gw); ok {
+				found.via, found.device = via.Unmap(), r.LinkIndex
+			}
+			if _, ours := found.part(); ours {
+				have.routes = append(have.routes, found)
+			}
+			return true
+		})
+	})
+	if err != nil {
+		return have, nil, fmt.Errorf("list the routes: %w", err)
+	}
+	for _, family := range []int{unix.AF_INET, unix.AF_INET6} {
+		var rules []netlink.Rule
+		err := dump(func() (err error) { rules, err = netlink.RuleList(family); return err })
+		if err != nil && !errors.Is(err, unix.EOPNOTSUPP) && !errors.Is(err, unix.EAFNOSUPPORT) { // a kernel may lack policy routing or IPv6
+			return have, nil, fmt.Errorf("list the routing rules: %w", err)
+		}
+		for _, r := range rules {
+			plain := r.Dst == nil && r.IifName == "" && r.OifName == "" && r.Tos == 0 && !r.Invert && r.IPProto == 0 && r.Dport == nil && r.Sport == nil && r.UIDRange == nil
+			switch {
+			case !plain:
+			case r.Src == nil && (r.Table == unix.RT_TABLE_MAIN) == (r.SuppressPrefixlen == 1):
+				have.rules = append(have.rules, rule{family, max(r.Priority, 0), int(r.Protocol), r.Mark, r.Table})
+			case r.Src != nil && r.Mark == 0 && r.SuppressPrefixlen < 0 && r.Priority > 0 && r.Priority <= encryptedPriority &&
+				!slices.Contains([]int{unix.RT_TABLE_UNSPEC, unix.RT_TABLE_MAIN, unix.RT_TABLE_LOCAL}, r.Table):
+				uplinks = append(uplinks, Uplink{prefixOf(r.Src), r.Table, r.Priority})
+			}
+		}
+	}
+	return have, uplinks, nil
+}
+
+func (r *route) netlink() *netlink.Route {
+	out := &netlink.Route{
+		Table: r.table, Dst: lookup.Network(r.dst), Priority: r.metric, Type: r.kind, Protocol: netlink.RouteProtocol(r.protocol), Gw: r.via.AsSlice(), LinkIndex: r.device,
+	}
+	if p, _ := r.part(); p == reservedPart {
+		out.Scope = netlink.SCOPE_LINK
+	}
+	return out
+}
+
+func (r *rule) netlink() *netlink.Rule {
+	out := netlink.NewRule()
+	out.Family, out.Priority, out.Protocol, out.Mark, out.Table = r.family, r.priority, uint8(r.protocol), r.mark, r.table
+	if r.table == unix.RT_TABLE_MAIN {
+		out.SuppressPrefixlen = 1
+	}
+	return out
+}
+
+// apply takes all steps, and returns the first error of each part.
+func (c *routingChange) apply() map[part]error {
+	errs := map[part]error{}
+	note := func(owner func() (part, bool), err error, doing string, args ...any) {
+		// The route or rule may be gone by now.
+		if p, _ := owner(); err != nil && !errors.Is(err, unix.ESRCH) && !errors.Is(err, unix.ENOENT) {
+			errs[p] = cmp.Or(errs[p], fmt.Errorf("%s: %w", fmt.Sprintf(doing, args...), err))
+		}
+	}
+	for _, r := range c.replaceRoutes {
+		note(r.part, netlink.RouteReplace(r.netlink()), "add a route to %v to table %d", r.dst, r.table)
+	}
+	for _, r := range c.deleteRoutes {
+		note(r.part, netlink.RouteDel(r.netlink()), "delete the route to %v from table %d", r.dst, r.table)
+	}
+	remove := func(rules []rule) {
+		for _, r := range rules {
+			note(r.part, netlink.RuleDel(r.netlink()), "delete the routing rule for table %d", r.table)
+		}
+	}
+	remove(c.misplacedRules)
+	for _, r := range c.addRules {
+		note(r.part, netlink.RuleAdd(r.netlink()), "add the routing rule for table %d", r.table)
+	}
+	remove(c.deleteRules)
+	return errs
+}
+
+// setRouting makes the parts for which include is true match want.
+func setRouting(want routing, include func(part) bool) error {
+	have, _, err := readRouting()
+	if err != nil {
+		return err
+	}
+	change := diffRouting(have, want, include)
+	for _, failed := range change.apply() {
+		err = errors.Join(err, failed)
+	}
+	return err
+}
+
+// Reserve sets the IPv4 subnets that Docker must not choose for new networks. Docker skips a subnet that overlaps a
+// link-scope route in the main table. The route covers only the subnet's last address, so it hides no host. An earlier
+// address would not work, because Docker 28 resumes its search right after the route.
+func Reserve(subnets []netip.Prefix) error {
+	return setRouting(reserved(subnets), func(p part) bool { return p == reservedPart })
+}
+
+// withoutIPv6 removes what a kernel without IPv6 would refuse.
+func (o routing) withoutIPv6() routing {
+	return routing{
+		slices.DeleteFunc(o.routes, func(r route) bool { return r.dst.Addr().Is6() }),
+		slices.DeleteFunc(o.rules, func(r rule) bool { return r.family == unix.AF_INET6 }),
+	}
+}
+
+func hasIPv6() bool {
+	fd, err := unix.Socket(unix.AF_INET6, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0)
+	if err == nil {
+		unix.Close(fd)
+	}
+	return !errors.Is(err, unix.EAFNOSUPPORT)
+}

@@ -1,0 +1,119 @@
+package ruleset
+
+import (
+	"encoding/binary"
+	"net/netip"
+	"slices"
+
+	"github.com/google/nftables"
+	"github.com/google/nftables/expr"
+	"golang.org/x/sys/unix"
+
+	"github.com/overlayd/overlayd/internal/nft"
+)
+
+// No rule in this file uses conntrack, because that would turn it on for a host that has no NAT.
+
+// containerDevices are the interfaces behind which overlayd and the usual runtimes have containers.
+var containerDevices = []string{anyGateway, "docker*", "br-*", "podman*", "cni*", "nerdctl*", "lxcbr*", "lxdbr*"}
+
+// forwardedTag is the class 6f76:1. A packet has it as its priority only while it passes SNAT. Unlike the bits of the mark, no other
+// program depends on that field.
+const forwardedTag = 0x6f76_0001
+
+// guardVXLANPort keeps containers from sending VXLAN in the name of a node. Peers trust the outer source address, and any program's
+// masquerade rule would give a container's datagram that of its host. Datagrams that keep their source pass, because the host may
+// be the router or the bridge between other VTEPs.
+func (b *builder) guardVXLANPort(c *Cluster, uplinks []string) {
+	if c.VXLANPort == 0 || len(c.Nodes) == 0 {
+		return
+	}
+	vxlan, nodes := toPort(unix.IPPROTO_UDP, c.VXLANPort), b.list(clusterPart.name("nodes"), c.Nodes)
+	fromHost := nft.Equal(&expr.Fib{Register: 1, ResultADDRTYPE: true, FlagSADDR: true}, binary.NativeEndian.AppendUint32(nil, unix.RTN_LOCAL))
+	countAndDrop, tag := b.counter(clusterPart.name(vxlanPortClosed)), binary.NativeEndian.AppendUint32(nil, forwardedTag)
+	setPriority := func(value []byte) []expr.Any {
+		return []expr.Any{&expr.Immediate{Register: 1, Data: value}, &expr.Meta{Key: expr.MetaKeyPRIORITY, SourceRegister: true, Register: 1}}
+	}
+	inputs := []any{c.VXLANPort, nodes, uplinks}
+
+	b.filter(clusterPart.name("prerouting"), nftables.ChainHookPrerouting, nftables.ChainPriorityRaw, inputs, func(r *nft.Rules) {
+		for _, l := range nodes {
+			l.add(r, "VXLAN from the address of a node", nft.Source, slices.Concat(vxlan, nft.Jump(clusterPart.name("spoofed"))))
+		}
+	})
+	b.chain(clusterPart.name("spoofed"), inputs, func(r *nft.Rules) {
+		for _, device := range uplinks {
+			r.Add("from the underlay", from(device), accept)
+		}
+		for _, device := range containerDevices {
+			r.Add("a container may not send VXLAN from the address of a node", from(device), noRouteBack, countAndDrop)
+		}
+	})
+	b.filter(clusterPart.name("before_snat"), nftables.ChainHookPostrouting, behind(nftables.ChainPriorityNATSource, -1), inputs, func(r *nft.Rules) {
+		r.Add("VXLAN that this host forwards", vxlan, nft.Not(fromHost), nft.Jump(clusterPart.name("forwarded")))
+	})
+	b.chain(clusterPart.name("forwarded"), inputs, func(r *nft.Rules) {
+		for _, l := range nodes {
+			l.add(r, "a node may be behind this host's NAT", nft.Source, accept)
+			l.add(r, "tag it if it is for a node", nft.Destination, setPriority(tag))
+		}
+	})
+	b.filter(clusterPart.name("after_snat"), nftables.ChainHookPostrouting, behind(nftables.ChainPriorityNATSource, 1), inputs, func(r *nft.Rules) {
+		tagged := slices.Concat(vxlan, nft.Meta(expr.MetaKeyPRIORITY, tag...))
+		r.Add("the VXLAN port of the nodes is closed to containers", tagged, fromHost, countAndDrop)
+		r.Add("remove the tag", tagged, setPriority(make([]byte, len(tag))))
+	})
+}
+
+// confine drops this node's traffic to other nodes when its route leaves the underlay, as it does while a VPN is down.
+func (b *builder) confine(u *Underlay) {
+	if len(u.Interfaces) == 0 {
+		return
+	}
+	check, countAndDrop := underlayPart.name("check"), b.counter(underlayPart.name("left"))
+	sourcePort := nft.Field{Base: expr.PayloadBaseTransportHeader, Size: 2}
+	// It runs before SNAT, and after the chains that may route a packet again.
+	b.filter(underlayPart.name("postrouting"), nftables.ChainHookPostrouting, nftables.ChainPriorityFilter, u, func(r *nft.Rules) {
+		for _, device := range append(slices.Clip(u.Interfaces), "lo") {
+			r.Add("by the underlay", to(device), accept)
+		}
+		for _, a := range u.Addresses {
+			r.Add("from this node", is(nft.Source, a), nft.Jump(check))
+		}
+	})
+	b.chain(check, u, func(r *nft.Rules) {
+		const why = " may leave only by the interfaces of the underlay"
+		if u.VXLANPort != 0 {
+			r.Add("VXLAN"+why, toPort(unix.IPPROTO_UDP, u.VXLANPort), countAndDrop)
+		}
+		for _, p := range []struct {
+			name     string
+			protocol byte
+			port     uint16
+		}{{"gossip", unix.IPPROTO_UDP, u.GossipPort}, {"gossip", unix.IPPROTO_TCP, u.GossipPort}, {"control traffic", unix.IPPROTO_TCP, u.ControlPort}} {
+			if p.port != 0 {
+				r.Add(p.name+why, toPort(p.protocol, p.port), countAndDrop)
+				r.Add(p.name+why, nft.Protocol(p.protocol), sourcePort.Is(nft.U16(p.port)...), countAndDrop)
+			}
+		}
+	})
+}
+
+// blockEncrypted stands in for the routes of encrypted subnets: see RemoveRoutes. Destinations in except have routes of their own.
+func (b *builder) blockEncrypted(subnets, except []netip.Prefix) {
+	if len(subnets) == 0 {
+		return
+	}
+	countAndDrop := b.counter(clusterPart.name("clear_text"))
+	b.filter(clusterPart.name("encrypted"), nftables.ChainHookPostrouting, nftables.ChainPriorityFilter, nil, func(r *nft.Rules) {
+		for _, device := range []string{"lo", anyGateway} {
+			r.Add("it stays on the host", to(device), accept)
+		}
+		for _, p := range except {
+			r.Add("the host has another route there", within(nft.Destination, p), accept)
+		}
+		for _, p := range subnets {
+			r.Add("packets for an encrypted subnet may not leave by the default route", within(nft.Destination, p), countAndDrop)
+		}
+	})
+}
