@@ -8,7 +8,8 @@
 //   - packet.go: the packet, as bits that may be unknown
 //   - statement.go: what rules do to it
 //   - nftables.go, expr.go, set.go: reading and evaluating nftables
-//   - legacy.go, xtables.go: reading iptables-legacy; the matches and targets of both kinds of iptables
+//   - legacy.go, xtables.go, u32.go: reading iptables-legacy; the matches and targets of both kinds of iptables
+//   - depends.go: why a result is unsure
 //   - rule.go: how messages name a rule, and the command that overrides it
 //
 // Read acts in the network namespace of the calling thread. A Ruleset is immutable. There are no goroutines.

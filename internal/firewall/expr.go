@@ -79,12 +79,15 @@ func (r *Ruleset) compile(t *Table, name string, a nft.Attrs) step {
 			return opaque()
 		}
 		return load(unix.NFTA_PAYLOAD_DREG, func(e *evaluation) (header value) {
+			e.depends |= payloadDepends(a, &e.Packet)
 			switch number(unix.NFTA_PAYLOAD_BASE) {
 			case unix.NFT_PAYLOAD_NETWORK_HEADER:
 				lengthAt := map[bool]int{true: 2, false: 4}[e.Packet.Dst.Is4()]
-				header, e.rule.Sized = e.Packet.network(), e.rule.Sized || number(unix.NFTA_PAYLOAD_OFFSET) == lengthAt
+				header, e.rule.Sized = e.Packet.whole(), e.rule.Sized || number(unix.NFTA_PAYLOAD_OFFSET) == lengthAt
 			case unix.NFT_PAYLOAD_TRANSPORT_HEADER:
 				header = e.Packet.transport()
+			case baseInner:
+				header = exact([]byte(e.Packet.Payload)...)
 			}
 			return header.slice(number(unix.NFTA_PAYLOAD_OFFSET), number(unix.NFTA_PAYLOAD_LEN))
 		})
@@ -146,7 +149,8 @@ func (r *Ruleset) compile(t *Table, name string, a nft.Attrs) step {
 			}
 		}
 	}
-	return func(e *evaluation) truth { return min(unknown, forget(e)) }
+	depends := expressionDepends(name, a)
+	return func(e *evaluation) truth { e.depends |= depends; return min(unknown, forget(e)) }
 }
 
 func (e *evaluation) compare(v value, op int, with []byte) truth {
@@ -175,6 +179,9 @@ func (r *Ruleset) meta(a nft.Attrs) step {
 		e.store(to, r.metaValue(&e.Packet, key))
 		e.device = key == unix.NFT_META_IIFNAME || key == unix.NFT_META_OIFNAME
 		e.rule.Random = e.rule.Random || key == unix.NFT_META_PRANDOM
+		if metaTime <= key && key <= metaHour {
+			e.depends |= OnState
+		}
 		return yes
 	}
 }

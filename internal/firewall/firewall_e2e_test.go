@@ -45,7 +45,8 @@ func predict(t *testing.T, p Packet) Result {
 	return h.Request.Or(h.Reply)
 }
 
-// Each match or verdict is in the syntax of nft and of iptables. NET stands for the addresses without their last digit.
+// Each match or verdict is in the syntax of nft and of iptables. NET stands for the addresses without their last digit, and
+// L4 for the first word behind the IP header.
 var (
 	matches = [][2]string{
 		{"tcp dport 80", "-p tcp --dport 80"}, {"tcp dport != 70-90", "-p tcp ! --dport 70:90"}, {"tcp sport > 1023", "-p tcp --sport 1024:"},
@@ -57,6 +58,7 @@ var (
 		{"IP saddr NET2", "-s NET2"}, {"IP daddr != NET0/23", "! -d NET0/23"}, {"IP saddr NET2-NET9", "-m iprange --src-range NET2-NET9"},
 		{"IP saddr . tcp dport { NET2 . 443 }", "-m iprange ! --dst-range NET2-NET9"},
 		{"fib daddr type local", "-m addrtype --dst-type LOCAL"}, {"meta mark & 4 == 4", "-m mark --mark 4/4"},
+		{"@th,16,16 80", "-m u32 --u32 L4&0xffff=70:90"}, {"@th,16,8 != 0", "-m u32 ! --u32 L4<<16>>24=0,7"},
 	}
 	verdicts = [][2]string{
 		{"accept", "-j ACCEPT"}, {"drop", "-j DROP"}, {"reject", "-j REJECT"}, {"return", "-j RETURN"}, {"meta mark set mark | 4", "-j MARK --or-mark 4"},
@@ -87,7 +89,7 @@ func TestAgreesWithKernel(t *testing.T) {
 		t.Run(tool, func(t *testing.T) {
 			client, random, prefix := server(t), rand.New(rand.NewPCG(1, uint64(i))), []string{"192.0.2.", "2001:db8::"}[i%2]
 			for round := range 60 {
-				script := strings.NewReplacer("NET", prefix, "IP ", []string{"ip ", "ip6 "}[i%2]).Replace(randomRules(random, tool))
+				script := strings.NewReplacer("L4", []string{"0>>22&0x3c@0", "40"}[i%2], "NET", prefix, "IP ", []string{"ip ", "ip6 "}[i%2]).Replace(randomRules(random, tool))
 				sh(t, script)
 				p := syn(prefix, []uint16{80, 443}[round%2])
 				got, wait := predict(t, p), 10*time.Second

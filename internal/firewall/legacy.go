@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"hash/fnv"
 	"net/netip"
 	"os"
 	"strings"
@@ -29,12 +30,13 @@ type layout struct {
 	protocol int
 	flags    int // one byte; the inversion flags follow
 	target   int // target_offset; next_offset follows
+	counters int
 	size     int // of the entry without matches
 }
 
 var (
-	layout4 = layout{level: unix.SOL_IP, family: unix.AF_INET, loaded: "ip_tables_names", address: 4, gotoFlag: 2, fragFlag: 1, devices: [2]int{16, 32}, protocol: 80, flags: 82, target: 88, size: 112}
-	layout6 = layout{level: unix.SOL_IPV6, family: unix.AF_INET6, loaded: "ip6_tables_names", address: 16, gotoFlag: 4, devices: [2]int{64, 80}, protocol: 128, flags: 131, target: 140, size: 168}
+	layout4 = layout{level: unix.SOL_IP, family: unix.AF_INET, loaded: "ip_tables_names", address: 4, gotoFlag: 2, fragFlag: 1, devices: [2]int{16, 32}, protocol: 80, flags: 82, target: 88, counters: 96, size: 112}
+	layout6 = layout{level: unix.SOL_IPV6, family: unix.AF_INET6, loaded: "ip6_tables_names", address: 16, gotoFlag: 4, devices: [2]int{64, 80}, protocol: 128, flags: 131, target: 140, counters: 152, size: 168}
 )
 
 const (
@@ -47,6 +49,7 @@ const (
 	infoHooks     = 36 // offsets of the chains' first entries, by hook
 	infoSize      = 80 // of all entries
 	entriesHeader = 40
+	countersLen   = 16
 
 	targetData = 32 // behind its size, name and revision
 )
@@ -56,10 +59,37 @@ var (
 	priorities = map[string]int32{"raw": -300, "mangle": -150, "nat": -100, "filter": 0, "security": 50}
 )
 
+// tables lists the existing tables. To ask for a missing table would create it.
+func (l *layout) tables() []string {
+	names, _ := os.ReadFile("/proc/thread-self/net/" + l.loaded)
+	return strings.Fields(string(names))
+}
+
+// LegacyDigest returns a hash of the tables of iptables-legacy that want selects by name, without their counters.
+// iptables-legacy sends no notifications, so a caller compares digests to find a change.
+func LegacyDigest(want func(table string) bool) (uint64, error) {
+	digest := fnv.New64a()
+	for _, l := range []*layout{&layout4, &layout6} {
+		for _, name := range l.tables() {
+			if !want(name) {
+				continue
+			}
+			block, _, err := l.entries(name)
+			if err != nil {
+				return 0, fmt.Errorf("reading the table %s of iptables-legacy: %w", name, err)
+			}
+			for b := info(block); len(b) >= l.size; b = b[min(len(b), max(l.size, int(b.u16(l.target+2)))):] {
+				clear(b[l.counters:][:countersLen])
+			}
+			digest.Write(block)
+		}
+	}
+	return digest.Sum64(), nil
+}
+
 // read adds the tables of one family to r.
 func (l *layout) read(r *Ruleset, want func(*Chain) bool) error {
-	names, _ := os.ReadFile("/proc/thread-self/net/" + l.loaded) // to ask for a missing table would create it
-	for name := range strings.FieldsSeq(string(names)) {
+	for _, name := range l.tables() {
 		t := &Table{Family: nftables.TableFamily(l.family), Name: name, Legacy: true}
 		var wanted []*Chain
 		for hook, chain := range builtin {

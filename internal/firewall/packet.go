@@ -23,12 +23,13 @@ const (
 	Untracked   State = 64
 )
 
-// Packet is a packet without payload. Addresses, ports and the protocol are unknown if they are zero.
+// Packet is a packet whose payload is unknown. Addresses, ports and the protocol are unknown if they are zero.
 type Packet struct {
 	In, Out            string // devices; a trailing * stands for any rest
 	Src, Dst           netip.Addr
 	Protocol           byte // unix.IPPROTO_ICMP is a ping of either family
 	SrcPort, DstPort   uint16
+	Payload            string     // the known beginning of a UDP payload
 	State              State      // zero = New
 	Reply              bool       // it goes from the server to the client
 	FromLocal, ToLocal bool       // the address belongs to this namespace
@@ -38,6 +39,9 @@ type Packet struct {
 	// Class makes the packet stand for all traffic between its devices. A rule with unknown matches then counts only if it
 	// accepts, and names one of the devices or established connections.
 	Class bool
+	// Lasting asks for a result that holds until the rules change. The content of a set with timeouts or dynamic elements is
+	// then unknown.
+	Lasting bool
 
 	mark value
 	to   netip.AddrPort // the DNAT that conntrack applies
@@ -189,6 +193,16 @@ func (p *Packet) network() value {
 // tcpFlagsAt is an offset in the TCP header.
 const tcpFlagsAt = 13
 
+const udpHeaderLen = 8
+
+// whole returns the packet from its IP header on.
+func (p *Packet) whole() value {
+	if !p.Dst.IsValid() {
+		return nil
+	}
+	return append(p.network(), p.transport()...)
+}
+
 // transport returns the header of a ping, a datagram, or a segment of the TCP handshake.
 func (p *Packet) transport() value {
 	ports := slices.Concat(portValue(p.SrcPort), portValue(p.DstPort))
@@ -206,7 +220,7 @@ func (p *Packet) transport() value {
 		}
 		return append(ports.slice(0, tcpFlagsAt), exact(flags)...)
 	}
-	return ports
+	return append(ports.slice(0, udpHeaderLen), exact([]byte(p.Payload)...)...)
 }
 
 // addressType returns RTN_LOCAL or RTN_UNICAST.

@@ -111,6 +111,9 @@ type Result struct {
 	Unsure  bool // it may be dropped
 	Rule    Rule // the rule that drops or may drop the packet; otherwise the last one that accepted it
 
+	Depends   Depends // of the rules that may decide
+	PerPacket *Rule   // the first of them that has OnPacket
+
 	Packet      Packet           // after DNAT to the first target
 	Targets     []netip.AddrPort // the possible destinations after DNAT
 	SNAT        *Rule            // nil = none
@@ -252,7 +255,11 @@ func (w *walk) chain(name string, reached truth, depth int) (out outcomes) {
 		if w.rules++; w.rules > maxRules || depth > maxJumps {
 			return outcomes{accept: &e.rule, drop: &e.rule}
 		}
-		if !e.run(r) || w.Packet.Class && e.holds == unknown && !e.meant {
+		hasVerdict := e.run(r)
+		if e.holds == unknown { // it may set a mark that a later rule reads
+			w.Depends |= e.depends &^ OnPacket
+		}
+		if !hasVerdict || w.Packet.Class && e.holds == unknown && !e.meant {
 			continue
 		}
 		goesOn := e.holds == unknown
@@ -266,6 +273,7 @@ func (w *walk) chain(name string, reached truth, depth int) (out outcomes) {
 			}
 			if e.holds == unknown && (o.accept != nil || o.drop != nil || o.returns) {
 				o.doubt = &e.rule
+				e.decides()
 			}
 			if o.doubt != nil && (out.doubt == nil || o.drop != nil && out.drop == nil) {
 				out.doubt = o.doubt
@@ -298,6 +306,7 @@ type evaluation struct {
 	registers      [80]octet
 	device         bool // the last load was a device's name
 	meant          bool // see Packet.Class
+	depends        Depends
 }
 
 // run reports whether the rule may match and has a verdict.

@@ -12,7 +12,8 @@ import (
 
 // set is a set or a map of nftables.
 type set struct {
-	keyLen   int // 0 = the content is unknown
+	keyLen   int  // 0 = the content is unknown
+	volatile bool // elements come or go without a transaction
 	elements []element
 }
 
@@ -23,12 +24,13 @@ type element struct {
 
 func newSet(a nft.Attrs, messages []nft.Attrs) *set {
 	s := &set{keyLen: int(a.Get(unix.NFTA_SET_KEY_LEN).Number())}
+	s.volatile = a.Get(unix.NFTA_SET_FLAGS).Number()&(unix.NFT_SET_TIMEOUT|unix.NFT_SET_EVAL) != 0
 	var ends [][]byte
 	for _, m := range messages {
 		for _, e := range m.Get(unix.NFTA_SET_ELEM_LIST_ELEMENTS).All() {
 			switch key := e.Get(unix.NFTA_SET_ELEM_KEY).Get(unix.NFTA_DATA_VALUE); {
 			case key == nil, e.Get(attrKeyEnd) != nil: // a catch-all, or concatenated ranges
-				return new(set)
+				return &set{volatile: s.volatile}
 			case e.Get(unix.NFTA_SET_ELEM_FLAGS).Number()&unix.NFT_SET_ELEM_INTERVAL_END != 0:
 				ends = append(ends, key)
 			default:
@@ -78,7 +80,11 @@ func lookup(t *Table, a nft.Attrs) step {
 	t.sets[name] = new(set)
 	return func(e *evaluation) truth {
 		key := e.register(a.Get(unix.NFTA_LOOKUP_SREG))
-		is, data := t.sets[name].find(key)
+		s := t.sets[name]
+		if s.volatile && e.Packet.Lasting {
+			s, e.depends = new(set), e.depends|OnState
+		}
+		is, data := s.find(key)
 		e.meant = e.meant || e.device && is != no && key[0].known != 0
 		switch {
 		case to == nil, is == no:

@@ -38,6 +38,7 @@ func notrack(e *evaluation) truth {
 func (e *evaluation) setMark(v value) truth {
 	v = v.slice(0, 4)
 	if !e.certain() { // the bits that differ become unknown
+		e.decides()
 		for i, old := range e.Packet.mark.slice(0, 4) {
 			known := v[i].known & old.known &^ (v[i].bits ^ old.bits)
 			v[i] = octet{old.bits & known, known}

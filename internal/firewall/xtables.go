@@ -44,6 +44,8 @@ func match(name string, revision int, i info) step {
 			e.rule.Sized = true
 		case name == "rt", name == "frag": // extension headers of IPv6
 			return no
+		case name == "u32":
+			return i.u32Match(e)
 		case name == "udp":
 			return i.hasPorts(p, i.u8(8))
 		case name == "tcp" && i.u8(8) == 0: // without --tcp-option
@@ -67,6 +69,7 @@ func match(name string, revision int, i info) step {
 		case name == "addrtype", name == "iprange":
 			return min(i.address(name, p, 0), i.address(name, p, 1))
 		}
+		e.depends |= matchDepends(name)
 		return unknown
 	}
 }

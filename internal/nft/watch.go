@@ -15,10 +15,10 @@ import (
 // watchBuffer is how many bytes of notifications may wait in the kernel. An overflow counts as a change.
 const watchBuffer = 4 << 20
 
-// Watcher notices changes of one table. The kernel queues the notifications of a transaction before it answers the
+// Watcher notices changes of some tables. The kernel queues the notifications of a transaction before it answers the
 // program that made it, so a Watcher is never behind.
 type Watcher struct {
-	table   string
+	watched func(table string) bool
 	changed func()
 	file    *os.File
 	raw     syscall.RawConn
@@ -29,7 +29,14 @@ type Watcher struct {
 }
 
 // Watch calls changed soon after a table of that name has changed, or may have. changed must not block.
-func Watch(table string, changed func()) (*Watcher, error) { return watch(table, changed, 0) }
+func Watch(table string, changed func()) (*Watcher, error) { return watch(named(table), changed, 0) }
+
+// WatchTables is Watch for all tables that watched selects by name.
+func WatchTables(watched func(table string) bool, changed func()) (*Watcher, error) {
+	return watch(watched, changed, 0)
+}
+
+func named(name string) func(string) bool { return func(table string) bool { return table == name } }
 
 // Watch makes t ignore transactions on other tables, which a busy host has all the time. changed, which may be nil, is
 // called when another socket has changed the table. It must not block or use t. Call Watch first, and only once.
@@ -38,12 +45,12 @@ func (t *Table) Watch(changed func()) (err error) {
 	if closed := t.conn.raw.Control(func(fd uintptr) { own, err = unix.Getsockname(int(fd)) }); closed != nil || err != nil {
 		return errors.Join(closed, err)
 	}
-	t.watcher, err = watch(t.id.Name, changed, own.(*unix.SockaddrNetlink).Pid)
+	t.watcher, err = watch(named(t.id.Name), changed, own.(*unix.SockaddrNetlink).Pid)
 	return err
 }
 
 // watch subscribes to all transactions but those of the socket with the netlink port own.
-func watch(table string, changed func(), own uint32) (*Watcher, error) {
+func watch(watched func(string) bool, changed func(), own uint32) (*Watcher, error) {
 	fd, err := unix.Socket(unix.AF_NETLINK, unix.SOCK_RAW|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, unix.NETLINK_NETFILTER)
 	if err != nil {
 		return nil, fmt.Errorf("watching nftables: %w", err)
@@ -57,7 +64,7 @@ func watch(table string, changed func(), own uint32) (*Watcher, error) {
 		{Code: unix.BPF_RET | unix.BPF_K},
 		{Code: unix.BPF_RET | unix.BPF_K, K: math.MaxUint32},
 	}
-	w := &Watcher{table: table, changed: changed, file: os.NewFile(uintptr(fd), "nftables watch")}
+	w := &Watcher{watched: watched, changed: changed, file: os.NewFile(uintptr(fd), "nftables watch")}
 	w.raw, err = w.file.SyscallConn()
 	if err = errors.Join(err,
 		unix.SetsockoptSockFprog(fd, unix.SOL_SOCKET, unix.SO_ATTACH_FILTER, &unix.SockFprog{Len: uint16(len(filter)), Filter: &filter[0]}),
@@ -81,11 +88,11 @@ func (w *Watcher) Close() {
 func (w *Watcher) drain(fd uintptr) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	named := false
+	touched := false
 	lost := receive(fd, func(h syscall.NlMsghdr, a Attrs) {
-		named = named || h.Type != unix.NFNL_SUBSYS_NFTABLES<<8|unix.NFT_MSG_NEWGEN && a.Get(tableAttribute).Text() == w.table
+		touched = touched || h.Type != unix.NFNL_SUBSYS_NFTABLES<<8|unix.NFT_MSG_NEWGEN && w.watched(a.Get(tableAttribute).Text())
 	})
-	if named || lost != nil {
+	if touched || lost != nil {
 		if w.dirty = true; w.changed != nil {
 			w.changed()
 		}

@@ -1,0 +1,103 @@
+package firewall
+
+import (
+	"golang.org/x/sys/unix"
+
+	"github.com/overlayd/overlayd/internal/nft"
+)
+
+// Depends says what unknown matches have read in a UDP datagram that may be VXLAN. Unknown addresses, ports and devices have no bit.
+type Depends uint8
+
+// The bits of Depends.
+const (
+	OnState  Depends = 1 << iota // something that changes while the rules stay, such as an ipset or the time
+	OnVNI                        // the VXLAN header
+	OnPacket                     // the inner frame, the length, a rate or a quota
+)
+
+// Of include/uapi/linux/netfilter/nf_tables.h.
+const (
+	baseInner          = 3 // NFT_PAYLOAD_INNER_HEADER: behind the UDP header
+	baseTunnel         = 4 // NFT_PAYLOAD_TUN_HEADER
+	attrInnerExpr      = 5
+	metaTime, metaHour = 30, 32
+)
+
+// Offsets from the UDP header.
+const udpLengthAt, vxlanAt, frameAt = 4, udpHeaderLen, 16
+
+// decides records that the rule may decide the packet's fate.
+func (e *evaluation) decides() {
+	if e.PerPacket == nil && (e.depends&OnPacket != 0 || e.rule.Random || e.rule.Sized) {
+		e.PerPacket, e.Depends = &e.rule, e.Depends|OnPacket
+	}
+}
+
+// readsUpTo classifies a load by its end, counted from the UDP header.
+func readsUpTo(end int) Depends {
+	switch {
+	case end > frameAt:
+		return OnPacket
+	case end > vxlanAt:
+		return OnVNI
+	}
+	return 0
+}
+
+func (p *Packet) ipHeaderLen() int {
+	if p.Dst.Is6() {
+		return 40
+	}
+	return 20
+}
+
+// payloadDepends classifies a payload expression.
+func payloadDepends(a nft.Attrs, p *Packet) Depends {
+	at := int(a.Get(unix.NFTA_PAYLOAD_OFFSET).Number())
+	end := at + int(a.Get(unix.NFTA_PAYLOAD_LEN).Number())
+	switch a.Get(unix.NFTA_PAYLOAD_BASE).Number() {
+	case unix.NFT_PAYLOAD_NETWORK_HEADER:
+		return readsUpTo(end - p.ipHeaderLen())
+	case unix.NFT_PAYLOAD_TRANSPORT_HEADER:
+		if at == udpLengthAt {
+			return OnPacket
+		}
+		return readsUpTo(end)
+	case baseInner:
+		return readsUpTo(vxlanAt + end)
+	}
+	return 0
+}
+
+// expressionDepends classifies an expression that the interpreter does not know.
+func expressionDepends(name string, a nft.Attrs) Depends {
+	switch name {
+	case "inner": // as in "vxlan vni 42" and "vxlan ip saddr 10.0.0.1"
+		x := a.Get(attrInnerExpr)
+		if x.Get(unix.NFTA_EXPR_NAME).Text() == "payload" && x.Get(unix.NFTA_EXPR_DATA).Get(unix.NFTA_PAYLOAD_BASE).Number() == baseTunnel {
+			return OnVNI
+		}
+		return OnPacket
+	case "quota":
+		return OnPacket
+	case "dynset":
+		if a.Get(unix.NFTA_DYNSET_EXPR).Get(unix.NFTA_EXPR_NAME).Text() == "limit" {
+			return OnPacket
+		}
+	}
+	return OnState
+}
+
+// matchDepends classifies a match of iptables that the interpreter does not know.
+func matchDepends(name string) Depends {
+	switch name {
+	case "bpf": // Docker's overlay driver selects VNIs with it
+		return OnVNI
+	case "string", "quota":
+		return OnPacket
+	case "length", "mac", "owner", "physdev", "policy", "ttl", "hl":
+		return 0
+	}
+	return OnState
+}
