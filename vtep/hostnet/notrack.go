@@ -24,6 +24,9 @@ import (
 //   - A peer that is still pending at its next check has lost all datagrams since. It changes its mode, and counts as
 //     blocked until a datagram passes.
 //
+// On a bridge, br_netfilter runs the prerouting chains before the fast path takes its datagrams, which never reach the end of
+// the firewall. So a check of a bridged datagram starts only at the beginning of the input hook.
+//
 // The state is per peer, so datagrams that the firewall drops from an unknown host do not change the mode of the
 // others. If a set is full, further peers are untracked.
 
@@ -41,6 +44,8 @@ const (
 	beforeFirewall = -399
 	// afterFirewall is the last priority before conntrack confirms a connection (NF_IP_PRI_CONNTRACK_CONFIRM).
 	afterFirewall = math.MaxInt32 - 1
+	// metaInputKind is NFT_META_IIFKIND of include/uapi/linux/netfilter/nf_tables.h.
+	metaInputKind = 26
 	// dynsetDelete is NFT_DYNSET_OP_DELETE of include/uapi/linux/netfilter/nf_tables.h.
 	dynsetDelete = 2
 )
@@ -105,6 +110,9 @@ func (f flows) remove(set string) []expr.Any {
 	return []expr.Any{f.address(true).Load(), &expr.Dynset{SrcRegKey: 1, SetName: f.setName(set), Operation: dynsetDelete}}
 }
 
+// fromBridge matches if the input device is a bridge.
+func fromBridge() []expr.Any { return nft.Meta(metaInputKind, nft.DeviceName("bridge")...) }
+
 // choose writes the rules before conntrack. A check adds the peer to checked first and to pending second, and the rules
 // read the sets in the opposite order. So no CPU mistakes a check that another has just started for a failed one.
 func (f flows) choose(w *hostrules.Writer) {
@@ -112,6 +120,15 @@ func (f flows) choose(w *hostrules.Writer) {
 	note := f.put(blocked, blockedTime)
 	w.Rule("VXLAN is not tracked, and no check is due", nft.OfFamily(f.own), f.in(checked, true), f.in(tracked, false),
 		[]expr.Any{&expr.Notrack{}, &expr.Verdict{Kind: expr.VerdictAccept}})
+	if f.incoming {
+		untrack := slices.Concat(f.in(tracked, false), []expr.Any{&expr.Notrack{}})
+		w.Rule("tracked VXLAN of this peer was dropped behind a bridge: try untracked",
+			fromBridge(), failed, f.in(tracked, true), begin, note, f.remove(pending), f.remove(tracked))
+		w.Rule("untracked VXLAN of this peer was dropped behind a bridge: try tracked",
+			fromBridge(), failed, begin, note, f.remove(pending), f.put(tracked, trackedTime))
+		w.Rule("VXLAN from a bridge is not tracked", fromBridge(), nft.OfFamily(f.own), untrack)
+		w.Rule("VXLAN from a bridge is checked in the input hook", fromBridge(), nft.Verdict(expr.VerdictAccept))
+	}
 	w.Rule("tracked VXLAN of this peer was dropped: try untracked", failed, f.in(tracked, true), begin, note, f.remove(tracked))
 	w.Rule("untracked VXLAN of this peer was dropped: try tracked", failed, begin, note, f.put(tracked, trackedTime))
 	w.Rule("check whether VXLAN of this peer passes the firewall", nft.OfFamily(f.own), f.in(checked, false), begin, f.put(pending, pendingTime))
@@ -120,7 +137,16 @@ func (f flows) choose(w *hostrules.Writer) {
 
 // untracked returns the rules that exempt the VTEP's datagrams from conntrack where the firewall allows it.
 func untracked(addresses []netip.Addr, port uint16) hostrules.Part {
-	part := hostrules.Part{Sets: map[string]nftables.SetDatatype{}}
+	part := hostrules.Part{Sets: map[string]nftables.SetDatatype{}, Chains: []hostrules.Chain{{
+		Name: "in_bridged", Type: nftables.ChainTypeFilter, Hook: nftables.ChainHookInput, Priority: nftables.ChainPriorityRef(beforeFirewall),
+		Rules: func(w *hostrules.Writer) {
+			for _, a := range addresses {
+				f := flows{a, true}
+				w.Rule("check whether VXLAN of this peer passes the firewall behind a bridge",
+					f.isVXLAN(port), fromBridge(), f.in(checked, false), f.put(checked, checkEvery), f.put(pending, pendingTime))
+			}
+		},
+	}}}
 	for _, d := range []struct {
 		incoming      bool
 		before, after *nftables.ChainHook
