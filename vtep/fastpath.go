@@ -17,6 +17,7 @@ func (v *VTEP) openFastPath() {
 		var err error
 		v.fast, err = tables.Open(tables.Config{
 			Port: v.cfg.Underlay.Port, Tables: v.tables, Now: v.now, Received: &v.received, Health: v.health, Steer: v.port,
+			Revoked: func() { noteEpoch(v.workers.Load()) },
 		})
 		v.features.missing(FeatureFastPath, err)
 	}

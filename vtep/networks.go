@@ -189,7 +189,9 @@ func (v *VTEP) followPeers(networks ...string) {
 
 // setPeers assigns IDs to the peers and publishes them. v.change is held.
 func (v *VTEP) setPeers(n *network, names []netip.Addr) {
-	members := v.peers.SetMembers(peers.Network{Name: n.cfg.Name, Device: n.cfg.Device, Sandbox: n.cfg.Sandbox, Sealed: n.cfg.Sealed, MTU: n.cfg.MTU}, names)
+	members := v.peers.SetMembers(peers.Network{
+		Name: n.cfg.Name, VNI: n.cfg.VNI, Device: n.cfg.Device, Sandbox: n.cfg.Sandbox, Sealed: n.cfg.Sealed, MTU: n.cfg.MTU,
+	}, names)
 	n.fwd.SetMembers(members)
 	v.mu.Lock()
 	n.peers, n.members = slices.Clone(names), members

@@ -64,6 +64,7 @@ func (v *VTEP) Run(ctx context.Context) (err error) {
 		g.Go(func() error { return v.prober.Run(ctx) })
 		g.Go(func() error { v.peers.Run(ctx, v.resize); return nil })
 	}
+	g.Go(func() error { v.peers.FollowFirewall(ctx); return nil })
 	g.Go(func() error { v.reconcile(ctx); return nil })
 	if v.cfg.Rules == nil {
 		g.Go(func() error { v.rules.Run(ctx); return nil })

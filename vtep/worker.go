@@ -16,6 +16,7 @@ import (
 	"github.com/overlayd/overlayd/dataplane/gro"
 	"github.com/overlayd/overlayd/dataplane/gso"
 	"github.com/overlayd/overlayd/dataplane/header"
+	"github.com/overlayd/overlayd/vtep/internal/tables"
 	"github.com/overlayd/overlayd/vtep/poll"
 	"github.com/overlayd/overlayd/vtep/sched"
 	"github.com/overlayd/overlayd/vtep/tap"
@@ -101,9 +102,11 @@ func (w *worker) remove(fd int) error {
 // do queues f for the worker to call between rounds.
 func (w *worker) do(f func() error) {
 	w.mu.Lock()
-	w.pending = append(w.pending, f)
-	w.mu.Unlock()
-	w.set.Wake()
+	defer w.mu.Unlock()
+	if !w.ended {
+		w.pending = append(w.pending, f)
+		w.set.Wake()
+	}
 }
 
 // halt makes run return.
@@ -300,7 +303,8 @@ type tapReader struct {
 	n      *network
 	queue  tap.Queue
 	egress *forward.Egress
-	share  *share // shared by the network's queues
+	share  *share       // shared by the network's queues
+	epoch  tables.Epoch // at the start of the current send
 }
 
 func (w *worker) newTAPReader(n *network, q tap.Queue, s *share) *tapReader {
@@ -330,8 +334,10 @@ func (o *tapReader) handle() error {
 }
 
 // waiting reports whether the queue has a frame. It polls, because a read on the water backend would block.
-func (o *tapReader) waiting() bool {
-	ready := [1]unix.PollFd{{Fd: int32(o.FD()), Events: unix.POLLIN}}
+func (o *tapReader) waiting() bool { return readable(o.FD()) }
+
+func readable(fd int) bool {
+	ready := [1]unix.PollFd{{Fd: int32(fd), Events: unix.POLLIN}}
 	n, err := unix.Poll(ready[:], 0)
 	return err == nil && n > 0 && ready[0].Revents&unix.POLLIN != 0
 }
@@ -374,15 +380,23 @@ func (o *tapReader) send(decide func()) {
 	v, e := o.w.v, o.egress
 	v.sendMu.RLock()
 	decide()
+	o.epoch = v.fast.Epoch()
 	for more := true; more; more = e.Seal() {
 		if len(e.Sends) > 0 {
-			o.w.sender.Send(e.Sends, e.Pieces, v.dests, e)
+			o.w.sender.Send(e.Sends, e.Pieces, v.dests, o)
 		}
 	}
 	v.sendMu.RUnlock()
 	for i := range e.Answers {
 		outcome := v.write(o.n, o.w.index, &gro.Item{Pieces: e.Answers[i : i+1]})
 		e.ReportAnswer(e.Answers[i], outcome)
+	}
+}
+
+// Report implements underlay.Reporter.
+func (o *tapReader) Report(s *forward.Send, frames, bytes int, outcome forward.DropReason) {
+	if o.egress.Report(s, frames, bytes, outcome); outcome == forward.NotDropped {
+		o.n.fast.Tables.Sent(s.VTEP, o.epoch)
 	}
 }
 
@@ -399,13 +413,40 @@ type socketReader struct {
 	local    netip.Addr
 	receiver *underlay.Receiver
 	ingress  *forward.Ingress
-	notified [256]int64 // second of the last key notice, from 1; indexed by the last byte of the host's address
+	epoch    tables.Epoch // when the socket was last seen empty
+	notified [256]int64   // second of the last key notice, from 1; indexed by the last byte of the host's address
 }
 
 func (w *worker) newSocketReader(e *underlay.Endpoint, i int) *socketReader {
-	return &socketReader{
+	in := &socketReader{
 		w: w, local: e.Local, receiver: e.Receivers[i],
 		ingress: forward.NewIngress(w.v.tables, &w.v.drops, w.v.samples, forward.Options{Port: w.v.cfg.Underlay.Port, Arena: w.arena, Backlog: w.backlog}),
+	}
+	in.noteEpoch()
+	return in
+}
+
+// noteEpoch enters the current epoch if the socket is empty. A waiting datagram may have passed older firewall rules.
+func (in *socketReader) noteEpoch() {
+	if now := in.w.v.fast.Epoch(); now != in.epoch && !readable(in.FD()) {
+		in.epoch = now
+	}
+}
+
+// noteEpoch makes the workers check their sockets, so that the next datagram can earn a lease. workers may be nil.
+func noteEpoch(workers *[]*worker) {
+	if workers == nil {
+		return
+	}
+	for _, w := range *workers {
+		w.do(func() error {
+			for _, s := range w.sources {
+				if in, ok := s.(*socketReader); ok {
+					in.noteEpoch()
+				}
+			}
+			return nil
+		})
 	}
 }
 
@@ -444,7 +485,8 @@ func (in *socketReader) handle() error {
 		in.replayedKey(&in.ingress.ReplayedKeys[i])
 	}
 	in.deliver()
-	v.fast.Arrived(in.w.buffers[:k])
+	v.fast.Arrived(in.w.buffers[:k], in.epoch)
+	in.noteEpoch()
 	return nil
 }
 

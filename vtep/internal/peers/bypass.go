@@ -111,10 +111,14 @@ func (t *Table) findBypass(s *inject.Survey, p *peer) (b bypass) {
 		return b
 	}
 	b.device = out.Index
-	if !t.cfg.FastPath() || !p.zeroChecksum || p.firewalled {
+	if !t.cfg.FastPath() || !p.zeroChecksum {
 		return b
 	}
-	b.direct = &tables.Route{Device: out.Index, Local: e.Local, Peer: remote, NextHop: hop, TTL: t.cfg.TTL}
+	direct := &tables.Route{Device: out.Index, Local: e.Local, Peer: remote, NextHop: hop, TTL: t.cfg.TTL}
+	if !t.setFilter(direct, p, out.Device) {
+		return b
+	}
+	b.direct = direct
 	// Without the offload the kernel would segment in software, which is slower than UDP GSO from the workers.
 	if err = s.Segments(out, false); err == nil {
 		b.direct.MaxPacket = out.MaxPacket

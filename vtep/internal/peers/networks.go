@@ -7,6 +7,7 @@ import (
 	"net/netip"
 	"slices"
 
+	"github.com/overlayd/overlayd/dataplane/addr"
 	"github.com/overlayd/overlayd/dataplane/fdb"
 	"github.com/overlayd/overlayd/dataplane/mtu"
 	"github.com/overlayd/overlayd/internal/health"
@@ -21,6 +22,7 @@ var fixedTooLarge = &health.Check{
 // Network holds the immutable settings of a network that a Table needs.
 type Network struct {
 	Name    string
+	VNI     addr.VNI
 	Device  string // name of the TAP
 	Sandbox bool   // the TAP is not an interface of the host
 	Sealed  bool
@@ -108,6 +110,7 @@ func (t *Table) setMembers(n *network, peers []*peer) {
 	if changed {
 		t.feed()
 	}
+	t.update(slices.DeleteFunc(slices.Clone(peers), func(p *peer) bool { return !p.lacksExemption(n) })...)
 }
 
 // RemoveNetwork forgets a network, if there is one of this name.

@@ -186,7 +186,7 @@ func (t *Table) Check(now time.Time) {
 	if now.Sub(t.filter.read) >= filterEvery {
 		t.filter.drops(now)
 	}
-	t.followFirewall()
+	t.findBlocked()
 	for name, p := range t.probed {
 		id, ok := t.ID(name)
 		switch c := &p.choice; {

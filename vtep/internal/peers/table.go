@@ -13,6 +13,7 @@ import (
 	"github.com/overlayd/overlayd/dataplane/mtu"
 	"github.com/overlayd/overlayd/internal/health"
 	"github.com/overlayd/overlayd/internal/loop"
+	"github.com/overlayd/overlayd/vtep/hostnet"
 	"github.com/overlayd/overlayd/vtep/internal/tables"
 	"github.com/overlayd/overlayd/vtep/pathmtu"
 	"github.com/overlayd/overlayd/vtep/underlay"
@@ -65,13 +66,15 @@ type Table struct {
 	probed   map[netip.Addr]*probed      // by name
 	proven   map[netip.Addr]provenPath   // by name
 	networks map[string]*network
-	added    int             // networks so far
-	alone    map[string]bool // networks without peers
-	resized  map[string]bool // networks whose MTU or GSO size may have changed
-	offload  int             // see OffloadSize
-	device   mtu.PathMTU     // of the device with the first local address; 0 = not looked up
-	expected size            // for networks without peers
+	added    int                 // networks so far
+	alone    map[string]bool     // networks without peers
+	resized  map[string]bool     // networks whose MTU or GSO size may have changed
+	offload  int                 // see OffloadSize
+	device   mtu.PathMTU         // of the device with the first local address; 0 = not looked up
+	blocked  map[netip.Addr]bool // underlay addresses whose datagrams this host's firewall drops
+	expected size                // for networks without peers
 	filter   rpFilter
+	firewall *hostFirewall // nil = there is no fast path
 }
 
 // peer is a VTEP that has an ID in the forwarding tables.
@@ -83,7 +86,6 @@ type peer struct {
 	fits         mtu.PathMTU
 	routed       bool   // there has been a route, so fits is not a guess
 	zeroChecksum bool   // the path carries the fast path's zero-checksum datagrams
-	firewalled   bool   // this host's firewall drops its datagrams
 	deadPorts    uint32 // as in pathmtu.Choice
 	bypass       bypass
 }
@@ -95,6 +97,10 @@ func New(cfg Config, endpoints Endpoints) (*Table, error) {
 		nodes: map[netip.Addr]Node{}, sources: map[netip.Addr][]netip.Addr{},
 		probed: map[netip.Addr]*probed{}, proven: map[netip.Addr]provenPath{},
 		networks: map[string]*network{}, alone: map[string]bool{}, resized: map[string]bool{},
+	}
+	if cfg.Fast != nil {
+		t.firewall = readFirewall(cfg.Port, cfg.Health)
+		t.blocked, _ = hostnet.BlockedPeers() // as an earlier process has left them
 	}
 	if cfg.Probes == nil {
 		return t, nil

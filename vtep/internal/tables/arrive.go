@@ -52,6 +52,10 @@ func (t *Tables) arriveOver(f family, split bool) *program {
 	}
 	p.checkKind("slow")
 	p.checkGate("slow")
+	p.checkLease(sourceFilter, func() {
+		p.takeOuter(f, f.source)
+		p.Move(leaseSourceAt, keyAt, 16)
+	}, "slow")
 	if split {
 		p.readHeartbeat()
 	}
@@ -142,6 +146,8 @@ func (p *program) hashOuter(f family) {
 		p.mix()
 	}
 	p.GetBE(asm.R0, outerIPAt+f.ipLen, asm.Half)
+	p.get(asm.R1, vniAt)
+	p.Add(asm.LSh.Imm(asm.R1, 16), asm.Or.Reg(asm.R0, asm.R1))
 	p.mix()
 	p.put(hashAt, heldReg)
 }

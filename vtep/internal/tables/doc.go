@@ -26,6 +26,13 @@
 // A process never forwards with the maps of another, so their layout may change between releases. Only relay.go and
 // predecessor.go have parts that must stay compatible.
 //
+// # The host's firewall
+//
+// The programs bypass netfilter. If its rules may drop the datagrams of a peer, the peer's route has a Filter, and the programs
+// forward only with a lease (leases.go). Packets without one take the sockets, where the kernel applies the rules. A worker
+// that sends or receives such a datagram grants the lease for its network, peer and direction. Networks that the rules
+// certainly accept are exempt.
+//
 // # Order
 //
 // A fast-path packet could overtake packets of its flow that are still queued for the workers. So each flow hashes to
@@ -40,6 +47,6 @@
 //
 // # Concurrency
 //
-// The methods are safe for concurrent use. Left and Arrived take no lock. A nil *Tables means that the fast path is
+// The methods are safe for concurrent use. Left takes no lock; Sent and Arrived do only if a route has a Filter. A nil *Tables means that the fast path is
 // off. The package starts no goroutines; Tables.Run uses its caller's. It must not import vtep.
 package tables

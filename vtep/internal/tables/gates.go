@@ -86,8 +86,9 @@ func (t *Tables) Left(frames []frame.Frame) {
 	}
 }
 
-// Arrived reports a batch of datagrams and trains as handled. A train counts by its first frame.
-func (t *Tables) Arrived(buffers []forward.Received) {
+// Arrived reports a batch of datagrams and trains as handled. A train counts by its first frame. They have passed the firewall
+// after Epoch returned since.
+func (t *Tables) Arrived(buffers []forward.Received, since Epoch) {
 	if t == nil {
 		return
 	}
@@ -96,8 +97,10 @@ func (t *Tables) Arrived(buffers []forward.Received) {
 		if len(r.Data) < header.VXLANLen || binary.BigEndian.Uint32(r.Data) != uint32(header.VXLANFlagVNI)<<24 || r.Data[7] != 0 {
 			continue
 		}
+		vni := binary.BigEndian.Uint32(r.Data[4:]) >> 8
+		t.received(vni, r.From, since)
 		if _, plain := t.plainHash(r.Data[header.VXLANLen:]); plain {
-			t.arriveGates.handled(outerHash(r.From, r.Port), len(r.Data))
+			t.arriveGates.handled(outerHash(r.From, r.Port, vni), len(r.Data))
 		}
 	}
 }
@@ -137,13 +140,14 @@ func (t *Tables) plainHash(b []byte) (_ uint32, plain bool) {
 	return uint32(frame.Mix(hash, uint64(binary.BigEndian.Uint32(upper)))), plain
 }
 
-// outerHash is the same for all datagrams of an inner flow (RFC 7348, section 5).
-func outerHash(from netip.Addr, port uint16) uint32 {
+// outerHash is the same for all datagrams of an inner flow (RFC 7348, section 5). It includes the VNI, so that a
+// network which the firewall drops does not close the gates of the others.
+func outerHash(from netip.Addr, port uint16, vni uint32) uint32 {
 	a, hash := from.As16(), uint64(1)
 	for at := len(a) - from.BitLen()/8; at < len(a); at += 4 {
 		hash = frame.Mix(hash, uint64(binary.BigEndian.Uint32(a[at:])))
 	}
-	return uint32(frame.Mix(hash, uint64(port)))
+	return uint32(frame.Mix(hash, uint64(vni)<<16|uint64(port)))
 }
 
 // findGate leaves the gate of hashAt in gateReg. It never jumps to fail, but the verifier does not know that.

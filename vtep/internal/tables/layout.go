@@ -21,6 +21,7 @@ const (
 	maxPeers     = 1 << 13
 	maxSources   = 1 << 15
 	maxLocals    = 1 << 10
+	maxLeases    = 2 * maxMembers
 
 	sourcePorts = 16 // a power of two
 )
@@ -122,6 +123,7 @@ type peer struct {
 	Device   uint32 // index of the underlay device
 	MaxIP    uint32 // longest inner IP packet that the path carries
 	MaxSuper uint32 // longest superframe with its Ethernet header that the device segments; 0 = none
+	Filter   Filter
 	Sum      uint32 // of the 16-bit words of the outer IPv4 header below
 	Ports    [sourcePorts]uint16
 	Six      uint16 // 1: the outer header is IPv6
@@ -133,6 +135,7 @@ const (
 	peerDevice   = int16(unsafe.Offsetof(peer{}.Device))
 	peerMaxIP    = int16(unsafe.Offsetof(peer{}.MaxIP))
 	peerMaxSuper = int16(unsafe.Offsetof(peer{}.MaxSuper))
+	peerFilter   = int16(unsafe.Offsetof(peer{}.Filter))
 	peerSum      = int16(unsafe.Offsetof(peer{}.Sum))
 	peerPorts    = int16(unsafe.Offsetof(peer{}.Ports))
 	peerSix      = int16(unsafe.Offsetof(peer{}.Six))
@@ -140,9 +143,23 @@ const (
 )
 
 // source is the value for an outer source address.
-type source struct{ Peer, MaxIP uint32 }
+type source struct {
+	Peer, MaxIP uint32
+	Filter      Filter
+}
 
-const sourcePeer, sourceMaxIP = 0, 4
+const sourcePeer, sourceMaxIP, sourceFilter = 0, 4, 8
+
+// leaseKey names the datagrams of one network, peer and direction. Its value is leaseValid or leaseDue.
+type leaseKey struct {
+	VNI, Peer uint32
+	Source    outerAddr // of incoming datagrams; zero for outgoing ones
+}
+
+const (
+	leaseValid uint32 = iota
+	leaseDue          // it holds only while the programs are headless
+)
 
 // outerAddr is an underlay address. IPv4 addresses are padded with leading zeros.
 type outerAddr [16]byte

@@ -129,6 +129,7 @@ func (p *program) admitAndWrap(vni addr.VNI, fail string) {
 	p.checkOwner(fail)
 	p.Lookup(p.t.peers.m, peerAt, fail)
 	p.Add(asm.Mov.Reg(heldReg, asm.R0))
+	p.checkLease(peerFilter, func() { p.Zero(leaseSourceAt, 16) }, fail)
 	p.Block(func(end string) {
 		p.Field(asm.R1, bpf.SkbGSOSize)
 		p.Field(asm.R2, bpf.SkbLen)

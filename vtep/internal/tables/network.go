@@ -102,6 +102,7 @@ func (n *Network) Disable() (err error) {
 		n.count()
 		_, _ = t.anchors.Delete(n.vni), t.networkCounts.Delete(n.vni) // the kernel may have removed the anchor
 		err = errors.Join(err, n.stations.replace(nil), n.addresses.replace(nil), n.permits.replace(nil), n.members.replace(nil))
+		err = errors.Join(err, t.leases.remove(func(k leaseKey) bool { return k.VNI == n.vni }))
 		clear(n.behind)
 		delete(t.enabled, n.fwd.VNI)
 		t.cfg.Health.Set(incomplete, n.subject(), nil)

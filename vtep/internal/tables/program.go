@@ -58,7 +58,7 @@ const (
 	ipAt         = addressKeyAt + 4 // the inner source address, unless a check has put another one there
 	permitKeyAt  = -272
 	keyAt        = -288 // any other key
-	scratchAt    = -320 // 32 bytes for steer.Port.Bulk, or the argument of a helper
+	scratchAt    = -320 // 32 bytes for steer.Port.Bulk, a leaseKey, or the argument of a helper
 )
 
 // Variables of 32 bits. The verifier does not track values at these offsets, so it merges paths, and loading takes less time.

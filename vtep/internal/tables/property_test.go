@@ -178,8 +178,8 @@ func TestArriveAdmitsWhatTheWorkersDeliver(t *testing.T) {
 
 		batch := []forward.Received{{From: from, Port: port, TOS: ecn, Data: slices.Clone(packet[familyOf(from).encap()-header.VXLANLen:])}}
 		if out == nil {
-			j.tables.Arrived(batch)
-			j.balanced(&j.tables.arriveGates, outerHash(from, port), packet)
+			j.tables.Arrived(batch, 0)
+			j.balanced(&j.tables.arriveGates, outerHash(from, port, uint32(vni)), packet)
 		}
 		j.ingress.Process(batch, 1)
 		for _, m := range j.ingress.Moved {

@@ -168,7 +168,7 @@ func (s *scene) try(c check, alive bool) error {
 			p.Data = s.outer(p.Data)
 		}
 		from, _ = netip.AddrFromSlice(p.Data[header.EthernetLen+s.family().source:][:s.family().size])
-		gates, hash, weight = &s.tables.arriveGates, outerHash(from, sources[0]), uint64(header.VXLANLen+len(p.Data)-int(s.family().encap()))
+		gates, hash, weight = &s.tables.arriveGates, outerHash(from, sources[0], vniOf(p.Data, s.family())), uint64(header.VXLANLen+len(p.Data)-int(s.family().encap()))
 	}
 	switch {
 	case s.program == PortName && want == queued: // the program of the TAP counts it
@@ -260,6 +260,11 @@ func (s *scene) checkForwarded(frame []byte, r bpftest.Result, alive bool) error
 		return fmt.Errorf("the sender was last seen at tick %d", entry.Seen)
 	}
 	return nil
+}
+
+// vniOf returns the VNI of an encapsulated packet, which may be truncated.
+func vniOf(packet []byte, f family) uint32 {
+	return binary.BigEndian.Uint32(slices.Concat(packet, make([]byte, f.encap()))[f.encap()-4:]) >> 8
 }
 
 // onTheWire counts the segments of a frame.

@@ -43,6 +43,7 @@ type Config struct {
 	Received *atomic.Uint64 // counts the datagrams that arrive
 	Health   *health.Tracker
 	Steer    *steer.Port // adds its parts to overlayd_arrive; may be nil
+	Revoked  func()      // called after each change of the Epoch; must not block or use the Tables; may be nil
 
 	keepsTunnelMarks bool // for tests: as on a kernel without decapUDP
 }
@@ -70,6 +71,7 @@ type Tables struct {
 	addresses table[addressKey, owner]
 	permits   table[permitKey, uint32]
 	members   table[memberKey, uint32]
+	leases    leases
 	underlay
 }
 
@@ -97,6 +99,7 @@ func (t *Tables) open() (err error) {
 	t.addresses.open(k, "overlayd_ips", ebpf.Hash, maxAddresses)
 	t.permits.open(k, "overlayd_permit", ebpf.LPMTrie, maxPermits)
 	t.members.open(k, "overlayd_member", ebpf.Hash, maxMembers)
+	t.leases.entries = newPart[leaseKey, uint32](k, "overlayd_leases", maxLeases)
 	t.underlay.open(k)
 	t.anchors = k.make(anchorsName, ebpf.DevMapHash, 4, 4, maxNetworks, 0)
 	t.networkCounts = k.make("overlayd_ncount", ebpf.PerCPUHash, 4, unsafe.Sizeof(counts{}), maxNetworks, unix.BPF_F_NO_PREALLOC)
@@ -160,12 +163,16 @@ func (t *Tables) Close() error {
 
 // Run writes changes of the forwarding tables to the maps, and reads the counters, until ctx ends.
 func (t *Tables) Run(ctx context.Context) {
-	var counted, retried time.Time
+	var counted, retried, aged time.Time
 	loop.Run(ctx, t.changed, func() time.Duration {
 		now := time.Now()
 		if now.Sub(retried) >= retryEvery {
 			retried = now
 			t.retry()
+		}
+		if now.Sub(aged) >= renewEvery {
+			aged = now
+			t.ageLeases()
 		}
 		t.Sync()
 		if second := now.Truncate(countEvery); second != counted {

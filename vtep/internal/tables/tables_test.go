@@ -101,7 +101,7 @@ func TestGates(t *testing.T) {
 	closeGates()
 	for range 2 {
 		w.tables.Left([]frame.Frame{{Buf: append(make([]byte, frame.Headroom), w.leaving...)}})
-		w.tables.Arrived([]forward.Received{{From: vteps[0], Port: sources[0], Data: w.arriving[over4.encap()-header.VXLANLen:]}})
+		w.tables.Arrived([]forward.Received{{From: vteps[0], Port: sources[0], Data: w.arriving[over4.encap()-header.VXLANLen:]}}, 0)
 	}
 	w.expect("after the workers have handled them", true)
 

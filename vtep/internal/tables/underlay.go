@@ -9,6 +9,7 @@ import (
 
 	"github.com/cilium/ebpf"
 
+	"github.com/overlayd/overlayd/dataplane/addr"
 	"github.com/overlayd/overlayd/dataplane/fdb"
 	"github.com/overlayd/overlayd/dataplane/header"
 	"github.com/overlayd/overlayd/vtep/internal/bpf"
@@ -23,13 +24,16 @@ type Route struct {
 	Local, Peer netip.Addr // outer addresses, of one family
 	NextHop     netip.Addr // optional; over IPv4 it saves a route lookup for each packet
 	TTL         int
-	MaxPacket   int      // longest tunnelled superframe that the device segments, with all headers; 0 = it segments none
-	Sources     []uint16 // outer source ports: a power of two of them, at most 16
+	MaxPacket   int // longest tunnelled superframe that the device segments, with all headers; 0 = it segments none
+	Filter      Filter
+	Exempt      []addr.VNI // networks that need no lease, because the firewall certainly accepts them
+	Sources     []uint16   // outer source ports: a power of two of them, at most 16
 }
 
 // Same reports whether r and o are equal, ignoring their source ports.
 func (r *Route) Same(o *Route) bool {
-	return r.Device == o.Device && r.Local == o.Local && r.Peer == o.Peer && r.NextHop == o.NextHop && r.TTL == o.TTL && r.MaxPacket == o.MaxPacket
+	return r.Device == o.Device && r.Local == o.Local && r.Peer == o.Peer && r.NextHop == o.NextHop && r.TTL == o.TTL && r.MaxPacket == o.MaxPacket &&
+		r.Filter == o.Filter && slices.Equal(r.Exempt, o.Exempt)
 }
 
 // underlay holds the entries that all networks share.
@@ -40,6 +44,7 @@ type underlay struct {
 	locals       part[outerAddr, uint32]
 	peers        part[uint32, peer]
 	sources      part[outerAddr, source]
+	exempt       part[memberKey, uint32]
 	peersBusy    bool               // a network has had traffic since the counters of the peers were read
 	peerCounted  map[uint32]*counts // for each entry of peerCounts
 }
@@ -54,6 +59,7 @@ func (u *underlay) open(k *maker) {
 	u.locals = newPart[outerAddr, uint32](k, "overlayd_locals", maxLocals)
 	u.peers = newPart[uint32, peer](k, "overlayd_peers", maxPeers)
 	u.sources = newPart[outerAddr, source](k, "overlayd_source", maxSources)
+	u.exempt = newPart[memberKey, uint32](k, "overlayd_exempt", maxMembers)
 	u.peerCounted = map[uint32]*counts{}
 }
 
@@ -68,7 +74,12 @@ func peerOf(id fdb.VTEPID) uint32 {
 // VTEP without a route nor receive from it, so that an IPsec policy holds in both directions.
 func (t *Tables) SetRoutes(locals []netip.Addr, routes []*Route) {
 	t.mu.Lock()
+	changed := changedPeers(t.routes, routes)
 	t.addressed, t.routes = locals, routes
+	t.leases.needed.Store(slices.ContainsFunc(routes, func(r *Route) bool { return r != nil && r.Filter != 0 }))
+	if len(changed) > 0 {
+		t.revoke(func(k leaseKey) bool { return changed[k.Peer] })
+	}
 	t.peersChanged.Store(true)
 	t.mu.Unlock()
 	t.SyncPeers()
@@ -90,6 +101,7 @@ func (t *Tables) SyncPeers() {
 			locals[key] = 0
 		}
 	}
+	exempt := map[memberKey]uint32{}
 	var err error
 	for i, r := range t.routes {
 		id := fdb.VTEPID(i)
@@ -103,19 +115,23 @@ func (t *Tables) SyncPeers() {
 			continue
 		}
 		peers[key] = r.entry(t.cfg.Port, maxIP)
+		for _, vni := range r.Exempt {
+			exempt[memberKey{uint32(vni), key}] = 0
+		}
 		for _, a := range slices.Concat(v.Accept, []netip.Addr{v.Name, v.Addr}) {
 			outer, ok := outerAddrOf(a)
 			if owner, known := t.cfg.Tables.Lookup(a); ok && known && owner == id {
-				sources[outer] = source{key, maxIP}
+				sources[outer] = source{key, maxIP, r.Filter}
 			}
 		}
 	}
-	t.cfg.Health.Set(incomplete, "fast path of the peers", cmp.Or(t.locals.replace(locals), t.peers.replace(peers), t.sources.replace(sources), err))
+	t.cfg.Health.Set(incomplete, "fast path of the peers",
+		cmp.Or(t.exempt.replace(exempt), t.locals.replace(locals), t.peers.replace(peers), t.sources.replace(sources), err))
 }
 
 func (r *Route) entry(port uint16, maxIP uint32) peer {
 	f := familyOf(r.Peer)
-	v := peer{Device: uint32(r.Device), MaxIP: maxIP, MaxSuper: uint32(max(0, min(r.MaxPacket, maxWrapped)-int(f.encap())))}
+	v := peer{Device: uint32(r.Device), MaxIP: maxIP, Filter: r.Filter, MaxSuper: uint32(max(0, min(r.MaxPacket, maxWrapped)-int(f.encap())))}
 	for i := range v.Ports {
 		v.Ports[i] = bpf.Swap16(r.Sources[i%len(r.Sources)])
 	}

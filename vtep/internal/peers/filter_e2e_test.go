@@ -1,0 +1,148 @@
+//go:build e2e
+
+package peers
+
+import (
+	"log/slog"
+	"net/netip"
+	"os/exec"
+	"strings"
+	"testing"
+
+	"github.com/overlayd/overlayd/dataplane/addr"
+	"github.com/overlayd/overlayd/dataplane/header"
+	"github.com/overlayd/overlayd/internal/firewall"
+	"github.com/overlayd/overlayd/internal/health"
+	"github.com/overlayd/overlayd/vtep/internal/tables"
+	"github.com/overlayd/overlayd/vtep/link/linktest"
+)
+
+func sh(t *testing.T, script string) {
+	t.Helper()
+	if out, err := exec.Command("sh", "-ec", script).CombinedOutput(); err != nil {
+		t.Fatalf("%s: %v: %s", script, err, out)
+	}
+}
+
+// TestRulings loads real rules, and checks what they demand of the fast path.
+func TestRulings(t *testing.T) {
+	linktest.Need(t, "nft", "iptables-nft", "iptables-legacy", "ip6tables-nft", "ip6tables-legacy")
+	const (
+		open, leased = "", "leased"
+		strict       = "leased strict"
+		renewed      = "leased renewed"
+		sockets      = "sockets"
+	)
+	chain := func(hook, rules string) string {
+		return "nft 'table inet fw { set banned { type ipv4_addr; flags timeout; }; chain log_it { limit rate 1/minute log; }; " +
+			"chain c { type filter hook " + hook + " priority 0; " + rules + "; }; }'"
+	}
+	input := func(rules string) string { return chain("input", rules) }
+	rows := map[string]string{
+		"true":                          open,
+		chain("forward", "policy drop"): open,
+		input("policy drop; ct state established accept; iif lo accept; tcp dport 22 accept; udp dport 4789 accept"): open,
+		input("policy drop; ct state new udp dport 4789 accept"):                                                     open,
+		input("policy drop; iifname eth0 ip saddr 192.0.2.0/24 accept"):                                              open,
+		input("ip saddr 192.0.2.3 drop"):                                                                             open,
+		input("tcp dport 22 ip saddr @banned drop"):                                                                  open,
+		input("udp dport 53 @th,160,8 1 drop"):                                                                       open,
+		input("policy drop; udp dport 4789 accept; limit rate 1/second accept"):                                      open,
+
+		input("policy drop"):                                                                      strict,
+		input("ip saddr 192.0.2.2 drop"):                                                          strict,
+		chain("output", "ip daddr 192.0.2.2 reject"):                                              strict,
+		chain("prerouting", "udp dport 4789 drop"):                                                strict,
+		chain("postrouting", "udp dport 4789 drop"):                                               strict,
+		chain("ingress device eth0", "udp dport 4789 drop"):                                       strict,
+		strings.Replace(chain("ingress device eth0", "udp dport 4789 drop"), "inet", "netdev", 1): strict,
+		strings.Replace(input("policy drop"), "fw", "overlayd-mine", 1):                           strict,
+
+		input("udp dport 4789 @th,96,24 5043 drop"):                             strict,
+		input("policy drop; udp dport 4789 @ih,32,24 { 5042, 50430 } accept"):   strict,
+		input("udp dport 4789 @nh,256,24 5043 drop"):                            strict,
+		input("udp dport 4789 @th,96,24 5043 meta mark set 1; mark 1 drop"):     strict,
+		input("udp sport < 1024 drop"):                                          leased,
+		input("limit rate 1/second jump log_it; udp sport < 1024 drop"):         leased,
+		input("ip saddr @banned drop"):                                          renewed,
+		input(`meta hour "01:00"-"02:00" drop`):                                 renewed,
+		input("udp dport 4789 @th,96,24 7 drop; @th,368,32 0x0a2a000b drop"):    sockets,
+		input("udp dport 4789 limit rate over 10/second drop"):                  sockets,
+		input("udp dport 4789 udp length > 1000 drop"):                          sockets,
+		input("udp dport 4789 meta length > 1000 meta mark set 1; mark 1 drop"): sockets,
+	}
+	for _, kind := range []string{"nft", "legacy"} {
+		for rule, want := range map[string]string{
+			"-t nat -A POSTROUTING -j MASQUERADE":                                  open,
+			"-A INPUT -p tcp -m recent --rcheck -j DROP":                           open,
+			"-t raw -A PREROUTING -p udp --dport 4789 -j DROP":                     strict,
+			"-A OUTPUT -p udp -m u32 --u32 '0>>22&0x3C@12>>8=5043' -j DROP":        strict,
+			"-A INPUT -p udp -m u32 --u32 '32>>8=5043' -j DROP":                    strict,
+			"-A INPUT -m recent --rcheck -j DROP":                                  renewed,
+			"-A INPUT -p udp -m u32 --u32 '0>>22&0x3C@42=0x0a2a000b' -j DROP":      sockets,
+			"-A INPUT -p udp -m string --algo bm --string secret -j DROP":          sockets,
+			"-A INPUT -p udp -m statistic --mode nth --every 2 --packet 0 -j DROP": sockets,
+		} {
+			rows["iptables-"+kind+" "+rule] = want
+		}
+		rows["ip6tables-"+kind+" -A INPUT -s 2001:db8::2 -j DROP"] = strict
+		rows["ip6tables-"+kind+" -A INPUT -s 2001:db8::/32 -m u32 --u32 '52>>8=5043' -j DROP"] = strict
+	}
+	for script, want := range rows {
+		t.Run("", func(t *testing.T) {
+			enterHost(t)
+			sh(t, script)
+			p := path{"eth0", here, there, anyVNI}
+			if strings.HasPrefix(script, "ip6") {
+				p.local, p.remote = netip.MustParseAddr("2001:db8::1"), netip.MustParseAddr("2001:db8::2")
+			}
+			f := readFirewall(header.VXLANPort, health.New(slog.New(slog.DiscardHandler)))
+			r := f.on(p)
+			var words []string
+			for i, word := range []string{"leased", "strict", "renewed"} {
+				if r.filter&(tables.Leased<<i) != 0 {
+					words = append(words, word)
+				}
+			}
+			if r.perPacket != nil {
+				words = []string{sockets}
+			}
+			if got := strings.Join(words, " "); got != want {
+				t.Errorf("%s: got %q, want %q", script, got, want)
+			}
+			if !strings.Contains(script, "5043") {
+				return
+			}
+			for vni, accepted := range map[addr.VNI]bool{5042: true, 5043: false} {
+				if p.vni = vni; !r.byVNI || (f.on(p).filter == 0) != accepted {
+					t.Errorf("%s: %+v, and for VNI %v %+v", script, r, vni, f.on(p))
+				}
+			}
+		})
+	}
+}
+
+// The digest must change with the rules, and not with their counters: each change revokes the leases.
+func TestLegacyDigest(t *testing.T) {
+	linktest.Need(t, "iptables-legacy", "ip6tables-legacy")
+	enterHost(t)
+	digest := func() uint64 {
+		d, err := firewall.LegacyDigest(isFirewall)
+		linktest.Must(t, err)
+		return d
+	}
+	for _, tool := range []string{"iptables-legacy", "ip6tables-legacy"} {
+		before := digest()
+		sh(t, tool+" -A OUTPUT -p udp -m limit --limit 1/s")
+		added := digest()
+		sh(t, tool+" -t nat -A POSTROUTING -j MASQUERADE")
+		for _, a := range []string{"127.0.0.1:0", "[::1]:0"} {
+			c := linktest.UDP(t, netip.MustParseAddrPort(a))
+			_, err := c.WriteTo(nil, c.LocalAddr())
+			linktest.Must(t, err)
+		}
+		if added == before || digest() != added {
+			t.Errorf("%s: the digest was %x, %x with a rule, and %x after NAT and traffic", tool, before, added, digest())
+		}
+	}
+}
