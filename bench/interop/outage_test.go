@@ -4,6 +4,7 @@ package interop
 
 import (
 	"fmt"
+	"net/netip"
 	"os"
 	"os/exec"
 	"slices"
@@ -202,6 +203,25 @@ func TestOutageBesideSecondRelease(t *testing.T) {
 			works()
 			if now := d.plain[1].card(t); now != was {
 				t.Errorf("the container's interface was %s and is %s", was, now)
+			}
+		})
+	}
+}
+
+// TestTunnelWithoutDaemon runs TCP through a VXLAN tunnel between two containers, while the daemon of one is stopped. The tunnel
+// has the underlay's address family, and then the other one.
+func TestTunnelWithoutDaemon(t *testing.T) {
+	for _, outer := range outerFamilies {
+		t.Run(string(outer), func(t *testing.T) {
+			d := newDuo(t, outer, nil)
+			d.awaitFastPath(t)
+			d.worker.daemon.terminate(t)
+			for family := range 2 {
+				for i, c := range d.plain {
+					shellIn(t, c, fmt.Sprintf(`ip link add vx%[1]d type vxlan id 7%[1]d dstport 847%[1]d local %[2]v remote %[3]v dev eth0
+						ip addr add 10.9.%[1]d.%[4]d/24 dev vx%[1]d; ip link set vx%[1]d up`, family, c.addresses(t)[family], d.plain[1-i].addresses(t)[family], i+1))
+				}
+				bulk(t, d.plain[0], d.plain[1], netip.AddrFrom4([4]byte{10, 9, byte(family), 2}))
 			}
 		})
 	}

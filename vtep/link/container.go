@@ -36,6 +36,9 @@ func configure(index int, v Veth, up bool, out *Connected) error {
 		out.note("the interface is called %s", out.Interface)
 	}
 	r.setMTU(l, v)
+	if out.Made {
+		segmentTunnels(out.Interface)
+	}
 	if v.Router {
 		r.fail(prepareGateway(l, v.ID))
 	}

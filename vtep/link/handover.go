@@ -36,6 +36,7 @@ func (s *Sandbox) Offer(v Veth) (out Connected, err error) {
 	if err != nil {
 		return out, errors.Join(err, s.Disconnect(v.ID))
 	}
+	segmentTunnels(v.Interface)
 	out.Made = true
 	return out, nil
 }

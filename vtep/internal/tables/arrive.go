@@ -331,11 +331,7 @@ func (p *program) unwrap(f family, fail string) {
 			p.adjustRoom(-f.encap(), flags, fail)
 			p.Jump(end)
 		})
-		// Before Linux 6.3 only bpf_skb_change_proto sets the packet's protocol. It also resizes the outer IP header.
-		p.Add(
-			asm.Mov.Reg(asm.R1, ctx), asm.Mov.Imm(asm.R2, int32(bpf.Swap16(otherType))), asm.Mov.Imm(asm.R3, 0),
-			asm.FnSkbChangeProto.Call(), asm.JNE.Imm(asm.R0, 0, fail),
-		)
+		p.changeProtocol(otherType, fail) // before Linux 6.3, adjustRoom cannot
 		p.adjustRoom(-other.encap(), flags, "lost")
 	})
 	// The outer checksum does not count for the inner one. If the card has verified both, the receiver need not.

@@ -248,6 +248,10 @@ func TestLeaveChecks(t *testing.T) {
 		{"workers are behind", frame, workersFirst, workersBehind(1)},
 		{"workers are ahead", frame, fast, workersBehind(-1)},
 		{"the kernel cannot add headers", frame, refused, notIP},
+		{"the kernel cannot add headers to IPv6", tcp6(opts{}), refused, notIP},
+		{"from a tunnel of the container", frame, workersFirst, tunnelled},
+		{"IPv6 from a tunnel of the container", tcp6(opts{}), workersFirst, tunnelled},
+		{"GSO packet from a tunnel of the container", ofLength(5000), refused, both(gso(1000), tunnelled)},
 		{"longer than the path, within the MTU", tcp4(opts{Payload: 1291}), refused, pathCarries(1330)},
 
 		{"longest GSO packet of the device", ofLength(5000), fast, both(gso(1000), deviceSegments(5000))},

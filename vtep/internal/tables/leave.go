@@ -153,13 +153,37 @@ func (p *program) admitAndWrap(vni addr.VNI, fail string) {
 	p.countForwarded(countOut)
 }
 
+// makeRoom makes room for the outer headers, or jumps to fail with the packet unchanged.
+//
+// The kernel marks a packet as encapsulated only once, so it refuses those of a container's own tunnel. The workers take them.
+// A headless program adds plain bytes instead, which is enough for a packet that needs no segmentation.
+func (p *program) makeRoom(f family, fail string) {
+	flags, other, etherType := int64(encapIPv4), over6, header.EtherTypeIPv4
+	if f.six {
+		flags, other, etherType = encapIPv6, over4, header.EtherTypeIPv6
+	}
+	p.Block(func(end string) {
+		p.Block(func(refused string) {
+			p.adjustRoom(f.encap(), flags|fixedGSO|encapUDP|encapEther|header.EthernetLen<<encapL2Shift, refused)
+			p.Jump(end)
+		})
+		p.ifAlive(fail)
+		p.Field(asm.R1, bpf.SkbGSOSize)
+		p.Add(asm.JNE.Imm(asm.R1, 0, fail))
+		p.Block(func(mixed string) {
+			p.jumpIf(sixAt, asm.JNE, int32(flagIf(f.six, 1)), mixed)
+			p.adjustRoom(f.encap(), 0, fail)
+			p.Jump(end)
+		})
+		p.adjustRoom(other.encap(), 0, fail)
+		p.changeProtocol(etherType, "lost")
+	})
+}
+
 // wrap adds the outer headers. It jumps to fail if the packet cannot grow.
 func (p *program) wrap(f family, vni addr.VNI, fail string) {
-	udp, flags := outerIPAt+f.ipLen, int64(encapIPv4)
-	if f.six {
-		flags = encapIPv6
-	}
-	p.adjustRoom(f.encap(), flags|fixedGSO|encapUDP|encapEther|header.EthernetLen<<encapL2Shift, fail)
+	udp := outerIPAt + f.ipLen
+	p.makeRoom(f, fail)
 	p.Copy(outerAt, heldReg, peerHeader, f.encap())
 	p.Block(func(end string) { // without the daemon, only the kernel follows route changes
 		p.ifAlive(end)

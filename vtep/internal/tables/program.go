@@ -169,6 +169,15 @@ func (p *program) adjustRoom(by int16, flags int64, fail string) {
 	)
 }
 
+// changeProtocol sets the packet's protocol to the other IP version, or jumps to fail with the packet unchanged. The bytes behind
+// the Ethernet header grow or shrink by the difference of the IP headers.
+func (p *program) changeProtocol(etherType uint16, fail string) {
+	p.Add(
+		asm.Mov.Reg(asm.R1, ctx), asm.Mov.Imm(asm.R2, int32(bpf.Swap16(etherType))), asm.Mov.Imm(asm.R3, 0),
+		asm.FnSkbChangeProto.Call(), asm.JNE.Imm(asm.R0, 0, fail),
+	)
+}
+
 // redirect ends the program with a helper that sends the packet to the device whose index is in R1.
 func (p *program) redirect(helper asm.BuiltinFunc, flags int32) {
 	p.Add(asm.Mov.Imm(asm.R2, flags), helper.Call(), asm.Return())

@@ -343,6 +343,7 @@ func portOf(mac addr.MAC, device int) given { return func(s *scene) { s.setPort(
 // Packets.
 
 func tagged(s *scene)     { s.packet.Tagged = true }
+func tunnelled(s *scene)  { s.packet.Tunnelled = true }
 func realPacket(s *scene) { s.real = true }
 
 // sentAs sets the EtherType in a packet's metadata. The kernel adds and removes headers only if that is IP.

@@ -28,13 +28,15 @@ const (
 	skbPriority = 32 // addTag, or the length of the carrier headers to remove: see Send
 	skbIndex    = 36 // ingress_ifindex, which is copied to tc_index
 
-	addTag = 1
+	addTag    = 1
+	tunnelled = 1 << 16 // a further bit of the priority
 )
 
 // Packet is a frame and its metadata.
 type Packet struct {
-	Data    []byte
-	GSOSize int // bytes of payload in a segment; 0 = no GSO packet
+	Data      []byte
+	GSOSize   int  // bytes of payload in a segment; 0 = no GSO packet
+	Tunnelled bool // the kernel has marked it as encapsulated, as a tunnel device does
 
 	// Only for Run.
 	Mark        uint32
@@ -44,6 +46,17 @@ type Packet struct {
 
 	// Only for Send.
 	Protocol uint16 // the EtherType in its metadata; 0 = that of the frame
+}
+
+// priority encodes what the first program has to do.
+func (p *Packet) priority(carrier int) int {
+	if p.Tagged {
+		carrier = addTag
+	}
+	if p.Tunnelled {
+		carrier |= tunnelled
+	}
+	return carrier
 }
 
 // Result is what a program has made of a packet.
@@ -72,10 +85,21 @@ func New(t testing.TB) *Runner {
 	p.Add(asm.Mov.Reg(bpf.Ctx, asm.R1))
 	p.Field(asm.R1, skbIndex)
 	p.Add(asm.StoreMem(bpf.Ctx, SkbTCIndex, asm.R1, asm.Word))
+	const roomMAC, fixedGSO, encapIPv4, encapIPv6 = 1, 1, 2, 4 // arguments of bpf_skb_adjust_room
+	p.Block(func(end string) {                                 // adding a header sets the mark, and removing it does not clear that
+		p.Field(asm.R1, skbPriority)
+		p.Add(asm.And.Imm(asm.R1, tunnelled), asm.JEq.Imm(asm.R1, 0, end), asm.Mov.Imm(asm.R4, fixedGSO|encapIPv4))
+		p.Block(func(four string) {
+			p.Field(asm.R1, bpf.SkbProtocol)
+			p.Add(asm.JEq.Imm(asm.R1, int32(bpf.Swap16(header.EtherTypeIPv4)), four), asm.Mov.Imm(asm.R4, fixedGSO|encapIPv6))
+		})
+		for _, by := range []int32{header.IPv6Len, -header.IPv6Len} {
+			p.Add(asm.Mov.Reg(asm.R1, bpf.Ctx), asm.Mov.Imm(asm.R2, by), asm.Mov.Imm(asm.R3, roomMAC), asm.FnSkbAdjustRoom.Call(), asm.Mov.Imm(asm.R4, fixedGSO))
+		}
+	})
 	p.Block(func(end string) {
-		const roomMAC, fixedGSO = 1, 1 // arguments of bpf_skb_adjust_room
 		p.Field(asm.R2, skbPriority)
-		p.Add(asm.JEq.Imm(asm.R2, 0, end), asm.Mov.Reg(asm.R1, bpf.Ctx))
+		p.Add(asm.And.Imm(asm.R2, tunnelled-1), asm.JEq.Imm(asm.R2, 0, end), asm.Mov.Reg(asm.R1, bpf.Ctx))
 		p.Block(func(remove string) {
 			p.Add(
 				asm.JNE.Imm(asm.R2, addTag, remove),
@@ -117,9 +141,7 @@ func (r *Runner) Run(prog *ebpf.Program, p Packet) Result {
 	put(bpf.SkbGSOSize, uint32(p.GSOSize))
 	put(bpf.SkbGSOSegs, uint32(p.GSOSegments))
 	put(skbIndex, uint32(p.TCIndex))
-	if p.Tagged {
-		put(skbPriority, addTag)
-	}
+	put(skbPriority, uint32(p.priority(0)))
 	o := ebpf.RunOptions{Data: p.Data, DataOut: make([]byte, len(p.Data)+256), Context: in, ContextOut: out}
 	verdict, err := r.first.Run(&o)
 	if err != nil {
@@ -156,7 +178,7 @@ func (r *Runner) Send(prog *ebpf.Program, p Packet) {
 		binary.NativeEndian.PutUint16(vnet[4:], uint16(p.GSOSize))
 	}
 	to := &unix.SockaddrLinklayer{Ifindex: Loopback, Protocol: bpf.Swap16(cmp.Or(p.Protocol, etherType))}
-	linktest.Must(r.t, unix.SetsockoptInt(r.socket, unix.SOL_SOCKET, unix.SO_PRIORITY, len(frame)-len(p.Data)))
+	linktest.Must(r.t, unix.SetsockoptInt(r.socket, unix.SOL_SOCKET, unix.SO_PRIORITY, p.priority(len(frame)-len(p.Data))))
 	if err := unix.Sendto(r.socket, append(vnet, frame...), 0, to); err != nil && !errors.Is(err, unix.ENOBUFS) { // that is a drop
 		r.t.Fatalf("sending %d bytes: %v", len(p.Data), err)
 	}
