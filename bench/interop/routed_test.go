@@ -43,6 +43,11 @@ func asHost(t *testing.T, m *member) string {
 // route installs the network on a host as a routed one.
 func route(t *testing.T, m *member, flags ...string) *routedHost {
 	t.Helper()
+	return routeNetwork(t, m, network, flags...)
+}
+
+func routeNetwork(t *testing.T, m *member, network string, flags ...string) *routedHost {
+	t.Helper()
 	netns, dir := asHost(t, m), t.TempDir()
 	install := append([]string{"cni", "install", network, "--routed", "--host-netns", netns, "--config-dir", dir}, flags...)
 	said := m.ctl(install...)

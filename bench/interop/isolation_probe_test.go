@@ -1,0 +1,161 @@
+//go:build e2e
+
+package interop
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"slices"
+	"strings"
+	"sync"
+	"syscall"
+	"testing"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/overlayd/overlayd/dataplane/addr"
+	"github.com/overlayd/overlayd/dataplane/frametest"
+	"github.com/overlayd/overlayd/vtep/link/linktest"
+)
+
+const sinkPort = 7000
+
+// attempt is one packet or connection, and whether it should get through.
+type attempt struct {
+	name     string
+	from     *station
+	protocol string
+	to       netip.AddrPort
+	spoofed  netip.Addr   // its source; invalid = the sender's own
+	frame    *forgedFrame // what the datagram carries
+
+	passes, needsDaemon bool
+}
+
+func (p *attempt) String() string {
+	if p.spoofed.IsValid() {
+		return fmt.Sprintf("%s (%s to %v as %v)", p.name, p.protocol, p.to, p.spoofed)
+	}
+	return fmt.Sprintf("%s (%s to %v)", p.name, p.protocol, p.to)
+}
+
+// forgedFrame is a datagram between two containers, in VXLAN.
+type forgedFrame struct {
+	vni          uint32
+	from, target *station
+}
+
+func (f *forgedFrame) with(payload []byte) []byte {
+	frame := frametest.UDP4(frametest.Opts{
+		SrcMAC: addr.MAC(f.from.mac), DstMAC: addr.MAC(f.target.mac), Src: f.from.addresses[0], Dst: f.target.addresses[0], DstPort: sinkPort, Data: payload,
+	})
+	return append(binary.BigEndian.AppendUint32([]byte{8, 0, 0, 0}, f.vni<<8), frame.Bytes()...)
+}
+
+// sinks are servers that record each datagram, so a leak shows even if no reply gets back.
+type sinks struct{ arrived sync.Map }
+
+func (s *sinks) serve(t *testing.T, at place) {
+	on(t, at, func() error {
+		l, err := net.ListenTCP("tcp", &net.TCPAddr{Port: sinkPort})
+		if err != nil {
+			return err
+		}
+		t.Cleanup(func() { l.Close() })
+		go func() {
+			for c, err := l.Accept(); err == nil; c, err = l.Accept() {
+				c.Close()
+			}
+		}()
+		u := linktest.UDP(t, netip.AddrPortFrom(netip.IPv6Unspecified(), sinkPort))
+		go func() {
+			b := make([]byte, 512)
+			for n, from, err := u.ReadFrom(b); err == nil; n, from, err = u.ReadFrom(b) {
+				s.arrived.Store(string(b[:n]), true)
+				_, _ = u.WriteTo(b[:n], from) // the client detects a failed write
+			}
+		}()
+		return nil
+	})
+}
+
+// send reports whether a probe got an answer.
+func (p *attempt) send(payload string) (answered bool) {
+	const patience = time.Second
+	d := net.Dialer{Timeout: patience}
+	if p.spoofed.IsValid() {
+		d.LocalAddr = &net.UDPAddr{IP: p.spoofed.AsSlice()}
+		d.Control = func(_, _ string, c syscall.RawConn) (err error) {
+			level, option := unix.SOL_IP, unix.IP_TRANSPARENT
+			if p.spoofed.Is6() {
+				level, option = unix.SOL_IPV6, unix.IPV6_TRANSPARENT
+			}
+			return errors.Join(c.Control(func(fd uintptr) { err = unix.SetsockoptInt(int(fd), level, option, 1) }), err)
+		}
+	}
+	var c net.Conn
+	if p.from.Do(func() (err error) { c, err = d.Dial(p.protocol, p.to.String()); return err }) != nil {
+		return false
+	}
+	defer c.Close()
+	if p.protocol == "tcp" {
+		return true
+	}
+	b := []byte(payload)
+	if p.frame != nil {
+		b = p.frame.with(b)
+	}
+	_, err := c.Write(b)
+	if err == nil && p.passes && p.frame == nil {
+		_ = c.SetDeadline(time.Now().Add(patience)) // the socket is open
+		_, err = c.Read(b)
+		return err == nil
+	}
+	return false
+}
+
+// check repeats the probes until all that should pass have passed. It then sends the others once more, because a closed cell proves
+// nothing while the way there is not ready.
+func (s *sinks) check(t *testing.T, when string, probes []*attempt) {
+	t.Helper()
+	var answered sync.Map
+	got := func(p *attempt) bool {
+		_, answer := answered.Load(p)
+		_, arrived := s.arrived.Load(when + p.String())
+		return answer || arrived && (!p.passes || p.frame != nil)
+	}
+	round := func() (wrong map[bool][]string) {
+		var running sync.WaitGroup
+		slots := make(chan struct{}, 256) // each dial holds a thread
+		for _, p := range probes {
+			if !got(p) {
+				slots <- struct{}{}
+				running.Go(func() {
+					defer func() { <-slots }()
+					if p.send(when + p.String()) {
+						answered.Store(p, true)
+					}
+				})
+			}
+		}
+		running.Wait()
+		wrong = map[bool][]string{}
+		for _, p := range probes {
+			if got(p) != p.passes {
+				wrong[p.passes] = append(wrong[p.passes], p.String())
+			}
+		}
+		return wrong
+	}
+	for end := time.Now().Add(time.Minute); len(round()[true]) > 0 && time.Now().Before(end); {
+	}
+	wrong := round()
+	for passes := range wrong {
+		slices.Sort(wrong[passes])
+		t.Errorf("%s, these %s:\n%s", when, map[bool]string{true: "do not pass", false: "pass"}[passes], strings.Join(slices.Compact(wrong[passes]), "\n"))
+	}
+}
