@@ -45,8 +45,10 @@ func (b *builder) guardVXLANPort(c *Cluster, uplinks []string) {
 		for _, device := range uplinks {
 			r.Add("from the underlay", from(device), accept)
 		}
+		const why = "a container may not send VXLAN from the address of a node"
+		r.Add(why, nft.Not(from("lo")), fromHost, countAndDrop) // IPv6 has no check for martian sources
 		for _, device := range containerDevices {
-			r.Add("a container may not send VXLAN from the address of a node", from(device), noRouteBack, countAndDrop)
+			r.Add(why, from(device), noRouteBack, countAndDrop)
 		}
 	})
 	b.filter(clusterPart.name("before_snat"), nftables.ChainHookPostrouting, behind(nftables.ChainPriorityNATSource, -1), inputs, func(r *nft.Rules) {
