@@ -89,8 +89,19 @@ func (c *Conn) request(t *nftables.Table, kind, flags uint16, each func(Attrs), 
 	if err != nil {
 		return false, err
 	}
+	switch interrupted, err = c.exchange(message(unix.NFNL_SUBSYS_NFTABLES<<8|kind, flags, t.Family, data), each); {
+	case err == nil, errors.Is(err, unix.ENOENT):
+		return interrupted, nil
+	case errors.Is(err, unix.EINVAL): // nfnetlink has no such subsystem
+		err = fmt.Errorf("%w: %w", unix.EOPNOTSUPP, err)
+	}
+	return false, fmt.Errorf("reading the table %s %s of nftables: %w", FamilyName(t.Family), t.Name, err)
+}
+
+// exchange sends a message, and calls each for every answer.
+func (c *Conn) exchange(m []byte, each func(Attrs)) (interrupted bool, err error) {
 	closed := c.raw.Control(func(fd uintptr) {
-		if _, err = unix.Write(int(fd), message(unix.NFNL_SUBSYS_NFTABLES<<8|kind, flags, t.Family, data)); err != nil {
+		if _, err = unix.Write(int(fd), m); err != nil {
 			return
 		}
 		err = receive(fd, func(h syscall.NlMsghdr, a Attrs) {
@@ -98,13 +109,7 @@ func (c *Conn) request(t *nftables.Table, kind, flags uint16, each func(Attrs), 
 			each(a)
 		})
 	})
-	switch err = cmp.Or(closed, err); {
-	case err == nil, errors.Is(err, unix.ENOENT):
-		return interrupted, nil
-	case errors.Is(err, unix.EINVAL): // nfnetlink has no such subsystem
-		err = fmt.Errorf("%w: %w", unix.EOPNOTSUPP, err)
-	}
-	return false, fmt.Errorf("reading the table %s %s of nftables: %w", FamilyName(t.Family), t.Name, err)
+	return interrupted, cmp.Or(closed, err)
 }
 
 // message encodes a request. Only the messages around a batch use the subsystem in the netfilter header.

@@ -16,7 +16,7 @@ import (
 const (
 	deleteReferences = iota // rules and elements
 	deleteSets
-	deleteObjects // chains and counters
+	deleteObjects // chains, counters and timeouts
 	addObjects
 	addReferences
 	phases
@@ -31,6 +31,8 @@ type transaction struct {
 	table   *nftables.Table
 	have    *state
 	replace bool
+	// noTimeouts removes the statement "ct timeout set" from rules.
+	noTimeouts bool
 
 	steps  [phases][]func()
 	change Change
@@ -50,7 +52,9 @@ func (tx *transaction) at(phase int, step func()) {
 
 // plan compares t.known with want. With replace, it recreates all chains and sets.
 func plan(t *Table, want *Ruleset, replace bool) *transaction {
-	tx := &transaction{conn: t.conn, table: t.id, have: t.known, replace: replace}
+	policies, err := t.policies(want.Timeouts)
+	tx := &transaction{conn: t.conn, table: t.id, have: t.known, replace: replace, noTimeouts: t.noTimeouts, err: err}
+	tx.timeouts(want.Timeouts, policies, want.Keep)
 	chains, sets, counters := make(map[string]bool, len(want.Chains)), map[string]bool{}, make(map[string]bool, len(want.Counters))
 	for _, name := range want.Counters {
 		if _, ok := tx.have.counters[name]; !ok {
@@ -69,7 +73,7 @@ func plan(t *Table, want *Ruleset, replace bool) *transaction {
 		tx.set(s)
 		sets[s.Name] = true
 	}
-	empty := len(chains)+len(sets)+len(counters) == 0
+	empty := len(chains)+len(sets)+len(counters)+len(policies) == 0
 	prune := func(name string, wanted map[string]bool, remove func(string)) {
 		if wanted[name] || want.Keep != nil && want.Keep(name) {
 			empty = false
@@ -199,6 +203,9 @@ func (tx *transaction) addRule(c *nftables.Chain, r rule, digest, before uint64)
 			lookup.SetName, lookup.SetID = set.Name, set.ID
 			out.Exprs[i] = &lookup
 		}
+	}
+	if tx.noTimeouts {
+		out.Exprs = slices.DeleteFunc(out.Exprs, setsTimeouts)
 	}
 	if before == 0 {
 		tx.conn.AddRule(out)

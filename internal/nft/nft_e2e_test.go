@@ -3,11 +3,13 @@
 package nft
 
 import (
+	"maps"
 	"strings"
 	"sync/atomic"
 	"testing"
 
 	"github.com/google/nftables"
+	"github.com/google/nftables/expr"
 	"golang.org/x/sys/unix"
 
 	"github.com/overlayd/overlayd/vtep/link/linktest"
@@ -72,4 +74,32 @@ func TestWatch(t *testing.T) {
 	linktest.NFT(t, strings.Repeat("add rule inet other c counter\n", 200)+"flush chain inet ours c")
 	table.watcher.mu.Unlock()
 	apply("lost notifications", true, Written)
+}
+
+// A policy only lengthens the namespace's timeouts. It follows the sysctls, and otherwise stays, because its flows need it.
+func TestTimeouts(t *testing.T) {
+	linktest.Enter(t)
+	udp := Timeouts{Name: "flows", Protocol: unix.IPPROTO_UDP, AtLeast: policy{expr.CtStateUDPUNREPLIED: 41, expr.CtStateUDPREPLIED: 42}}
+	want := &Ruleset{Timeouts: []Timeouts{udp}, Chains: []Chain{{Chain: nftables.Chain{Name: "c"}, Rules: func(r *Rules) { r.Add("", udp.Set()) }}}}
+	apply := func(table *Table, want *Ruleset, change Change, p policy) {
+		t.Helper()
+		got, err := table.Apply(want)
+		_, have, readErr := table.conn.objects(table.id)
+		if linktest.Must(t, err, readErr); got != change || !maps.Equal(have["flows"], p) {
+			t.Errorf("change %v, policy %v; want %v, %v", got, have, change, p)
+		}
+	}
+	table := open(t)
+	_, err := table.policies(want.Timeouts) // which loads conntrack and its sysctls
+	linktest.Must(t, err)
+	linktest.Setting(t, "net/netfilter/nf_conntrack_udp_timeout_stream", "50")
+	apply(table, want, Written, policy{0: 41, 1: 50})
+	apply(open(t), want, Unchanged, policy{0: 41, 1: 50})
+	linktest.Setting(t, "net/netfilter/nf_conntrack_udp_timeout", "55")
+	apply(table, want, Written, policy{0: 55, 1: 50})
+	apply(table, commented("a"), Written, nil)
+
+	table.noTimeouts = true
+	apply(table, want, Written, nil)
+	apply(table, want, Unchanged, nil)
 }

@@ -2,6 +2,7 @@ package nft
 
 import (
 	"github.com/google/nftables"
+	"github.com/google/nftables/expr"
 	"github.com/mdlayher/netlink"
 	"golang.org/x/sys/unix"
 )
@@ -19,6 +20,7 @@ type state struct {
 	chains   map[string]chainState
 	sets     map[string]map[string]string // as Set.Elements
 	counters map[string]Count
+	timeouts map[string]policy
 }
 
 type chainState struct {
@@ -43,7 +45,7 @@ func (c *Conn) generation(t *nftables.Table) (n uint64, err error) {
 }
 
 func (c *Conn) read(t *nftables.Table) (s *state, err error) {
-	s = &state{chains: map[string]chainState{}, sets: map[string]map[string]string{}, counters: map[string]Count{}}
+	s = &state{chains: map[string]chainState{}, sets: map[string]map[string]string{}, counters: map[string]Count{}, timeouts: map[string]policy{}}
 	if s.exists, err = c.exists(t); !s.exists {
 		return s, err
 	}
@@ -53,7 +55,7 @@ func (c *Conn) read(t *nftables.Table) (s *state, err error) {
 	if s.sets, err = c.sets(t); err != nil {
 		return nil, err
 	}
-	if s.counters, err = c.counters(t); err != nil {
+	if s.counters, s.timeouts, err = c.objects(t); err != nil {
 		return nil, err
 	}
 	return s, c.dump(t, unix.NFT_MSG_GETCHAIN, func(a Attrs) { // which adds the empty chains
@@ -102,11 +104,15 @@ func (c *Conn) elements(t *nftables.Table, set string, each func(key string, ele
 	}, stringAttribute(unix.NFTA_SET_ELEM_LIST_SET, set))
 }
 
-func (c *Conn) counters(t *nftables.Table) (map[string]Count, error) {
-	out := map[string]Count{}
-	return out, c.dump(t, unix.NFT_MSG_GETOBJ, func(a Attrs) {
-		if a.Get(unix.NFTA_OBJ_TYPE).Number() == unix.NFT_OBJECT_COUNTER {
-			out[a.Get(unix.NFTA_OBJ_NAME).Text()] = countOf(a.Get(unix.NFTA_OBJ_DATA))
+// objects returns the counters and the timeout policies by name.
+func (c *Conn) objects(t *nftables.Table) (map[string]Count, map[string]policy, error) {
+	counters, timeouts := map[string]Count{}, map[string]policy{}
+	return counters, timeouts, c.dump(t, unix.NFT_MSG_GETOBJ, func(a Attrs) {
+		switch name, data := a.Get(unix.NFTA_OBJ_NAME).Text(), a.Get(unix.NFTA_OBJ_DATA); a.Get(unix.NFTA_OBJ_TYPE).Number() {
+		case unix.NFT_OBJECT_COUNTER:
+			counters[name] = countOf(data)
+		case unix.NFT_OBJECT_CT_TIMEOUT:
+			timeouts[name] = policyOf(data.Get(expr.NFTA_CT_TIMEOUT_DATA))
 		}
 	})
 }
@@ -115,7 +121,8 @@ func (c *Conn) counters(t *nftables.Table) (map[string]Count, error) {
 func (t *Table) Counters() (map[string]Count, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.conn.counters(t.id)
+	counters, _, err := t.conn.objects(t.id)
+	return counters, err
 }
 
 // ElementCounters returns the counters of a set's elements by key. A missing set has none.

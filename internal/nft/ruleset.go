@@ -17,7 +17,8 @@ type Ruleset struct {
 	Chains   []Chain
 	Sets     []Set
 	Counters []string // they keep their values for as long as they are listed
-	// Keep selects chains, sets and counters that are not listed and must stay as they are. nil = none.
+	Timeouts []Timeouts
+	// Keep selects chains, sets, counters and timeouts that are not listed and must stay as they are. nil = none.
 	Keep func(name string) bool
 	// Replace makes any difference recreate all chains and sets. That empties the sets that rules fill.
 	Replace bool

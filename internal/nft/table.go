@@ -24,6 +24,7 @@ type Table struct {
 	generation uint64   // the namespace's generation when known was valid; unused with a watcher
 	reread     bool
 	owned      bool // see Own
+	noTimeouts bool // the kernel has no timeout policies
 }
 
 // Open connects to a table, which need not exist.
