@@ -46,9 +46,14 @@ func (r *Ruleset) compile(t *Table, name string, a nft.Attrs) step {
 	switch name {
 	case "counter", "log", "last", "flow_offload", "dup":
 		return always(yes)
-	case "rt", "byteorder", "hash":
+	case "rt", "byteorder":
 		return forget
+	case "hash": // of ports, as a rule, which the client has yet to choose
+		return load(unix.NFTA_HASH_DREG, func(e *evaluation) value { e.rule.Random = true; return nil })
 	case "objref":
+		if number(unix.NFTA_OBJREF_IMM_TYPE) == unix.NFT_OBJECT_CT_TIMEOUT {
+			return always(yes)
+		}
 		return func(e *evaluation) truth {
 			e.rule.Counter = a.Get(unix.NFTA_OBJREF_IMM_NAME).Text()
 			return max(unknown, truthOf(number(unix.NFTA_OBJREF_IMM_TYPE) == unix.NFT_OBJECT_COUNTER))

@@ -6,7 +6,7 @@
 //
 // balancer.go decides which namespace gets which table. rules.go and mesh.go build the tables, table.go writes them and deletes
 // stale conntrack entries. expire.go deletes unused services, and absent.go
-// takes replicas out after a reboot.
+// takes replicas out after a reboot. flows.go keeps translated flows alive.
 //
 // Run starts a goroutine for package liveness, one each for these two files, and those of package sidecar.
 // Any goroutine may call the other methods. The package must not import service.

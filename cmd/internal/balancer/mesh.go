@@ -65,6 +65,7 @@ func taskSpec(address netip.Addr, ports []*statev1.ServicePort) *spec {
 	filter.Add("", nft.Not(ingress), nft.Verdict(expr.VerdictAccept))
 	filter.Add("", nft.ConntrackBits(expr.CtKeySTATE, expr.CtStateBitESTABLISHED|expr.CtStateBitRELATED), nft.Verdict(expr.VerdictAccept))
 	filter.Add("a reset would end the connection", nft.ConntrackBits(expr.CtKeySTATE, expr.CtStateBitINVALID), []expr.Any{&expr.Counter{}}, nft.Verdict(expr.VerdictDrop))
+	s.setTimeouts(&translate, taskHalfClosed, ingress)
 	for _, p := range ports {
 		match := slices.Concat(nft.OfFamily(address), nft.Protocol(byte(p.Protocol)), nft.DestinationPort().Is(nft.U16(uint16(p.Published))...))
 		filter.Add("", match, nft.Verdict(expr.VerdictAccept))

@@ -17,11 +17,13 @@ import (
 // A table finds the replicas in maps, so its cost does not depend on the number of services. Map n has the nth replica of each
 // service, and a service with fewer falls through to the next rule:
 //
-//	numgen random mod 3 0 dnat to ip daddr map @ip4_replica_3
-//	numgen random mod 2 0 dnat to ip daddr map @ip4_replica_2
-//	numgen random mod 1 0 dnat to ip daddr map @ip4_replica_1
+//	jhash th sport . ip saddr mod 3 seed 0x3 0 dnat to ip daddr map @ip4_replica_3
+//	jhash th sport . ip saddr mod 2 seed 0x2 0 dnat to ip daddr map @ip4_replica_2
+//	dnat to ip daddr map @ip4_replica_1
 //
-// One map with the random number in its key would need a `typeof` declaration, which the library cannot write. Without it,
+// Unlike a random number, the hash leads a flow that has lost its conntrack entry back to its replica.
+//
+// One map with the hash in its key would need a `typeof` declaration, which the library cannot write. Without it,
 // `nft -f` refuses the host's whole saved ruleset.
 
 // beforeDocker precedes the DNAT rules of Docker's own routing mesh. The first DNAT of a connection wins.
@@ -98,10 +100,7 @@ func (s *spec) balance(entry *nft.Rules, by selector) {
 
 	var pick nft.Rules
 	for i, set := range slices.Backward(replicas) {
-		pick.Add("", []expr.Any{
-			&expr.Numgen{Register: 1, Type: unix.NFT_NG_RANDOM, Modulus: uint32(i + 1)},
-			&expr.Cmp{Register: 1, Data: make([]byte, 4)},
-		}, by.match, []expr.Any{
+		pick.Add("", by.match, oneFlowIn(uint32(i+1), by.family), []expr.Any{
 			by.field.Load(),
 			&expr.Lookup{SourceRegister: 1, SetName: set.Name, DestRegister: 1, IsDestRegSet: true},
 			&expr.NAT{Type: expr.NATTypeDestNAT, Family: uint32(family), RegAddrMin: 1},
@@ -113,6 +112,21 @@ func (s *spec) balance(entry *nft.Rules, by selector) {
 	// NAT chains run only while some rule needs conntrack, and there is no DNAT rule while no service has a replica.
 	entry.Add("", nft.ConntrackBits(expr.CtKeySTATE, expr.CtStateBitNEW), by.match,
 		[]expr.Any{by.field.Load(), &expr.Lookup{SourceRegister: 1, SetName: targets.Name}}, nft.Jump(chain))
+}
+
+// oneFlowIn matches one of n flows, by their source address and port.
+func oneFlowIn(n uint32, family netip.Addr) []expr.Any {
+	if n == 1 {
+		return nil
+	}
+	const portSize = 4 // as padded in its register
+	source := nft.Source(family)
+	return []expr.Any{
+		&expr.Payload{DestRegister: unix.NFT_REG32_00, Base: expr.PayloadBaseTransportHeader, Len: 2},
+		&expr.Payload{DestRegister: unix.NFT_REG32_01, Base: source.Base, Offset: source.Offset, Len: source.Size},
+		&expr.Hash{SourceRegister: unix.NFT_REG32_00, Length: portSize + source.Size, Modulus: n, Seed: n, DestRegister: 1},
+		&expr.Cmp{Register: 1, Data: make([]byte, 4)},
+	}
 }
 
 // reject refuses packets, so that the client fails at once.
@@ -140,5 +154,6 @@ func clientSpec(services []catalog.Service) *spec {
 		}})
 	}
 	s.chain(nft.BaseChain("output", nftables.ChainTypeNAT, nftables.ChainHookOutput, beforeDocker), output)
+	s.protectFlows()
 	return s
 }

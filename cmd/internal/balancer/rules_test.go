@@ -8,11 +8,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/google/nftables"
-
 	"github.com/overlayd/overlayd/cmd/internal/catalog"
 	statev1 "github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
-	"github.com/overlayd/overlayd/internal/nft"
 	"github.com/overlayd/overlayd/vtep/link/linktest"
 )
 
@@ -48,9 +45,7 @@ func TestShares(t *testing.T) {
 		return out
 	}
 	for _, large := range []int{1000, 10} {
-		spec := clientSpec([]catalog.Service{onLoopback(1, 3), onLoopback(2, large)})
-		_, err = nft.With(nftables.TableFamilyINet, tablePrefix+"test", func(table *nft.Table) (nft.Change, error) { return table.Apply(&spec.rules) })
-		linktest.Must(t, err)
+		install(t, clientSpec([]catalog.Service{onLoopback(1, 3), onLoopback(2, large)}))
 		linktest.NFT(t, "flush ruleset\n"+linktest.NFT(t, "list ruleset"))
 		got := shares("127.1.0.0:80")
 		// The standard deviation of a share is 18.
