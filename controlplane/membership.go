@@ -26,6 +26,11 @@ import (
 	"github.com/overlayd/overlayd/internal/loop"
 )
 
+// initialVersion is the version of a new cluster. It stays when a release adds a version, so that a host with an earlier release
+// can join until the cluster uses something that the host lacks. It cannot be lower: at version 3, a new cluster would lack
+// Docker's networks and names until its upgrade was finished.
+const initialVersion = 4
+
 // nameField is the field of a refusal that concerns the name of a joining node.
 const nameField = "add_node.node.name"
 
@@ -83,7 +88,7 @@ func (n *Node) Init(ctx context.Context, o Options) (Tokens, error) {
 	}
 	boot := &statev1.Bootstrap{ClusterId: l.ClusterID, Node: l.wire(m.self.VXLANPort, m.creds.Load(), statev1.Role_ROLE_MANAGER), Secrets: secrets}
 	m.create = func(ctx context.Context, s *manager.Server) (*statev1.Result, error) {
-		return s.Propose(ctx, &statev1.Command{Version: n.cfg.rules, Kind: &statev1.Command_Bootstrap{Bootstrap: boot}})
+		return s.Propose(ctx, &statev1.Command{Version: min(n.cfg.rules, initialVersion), Kind: &statev1.Command_Bootstrap{Bootstrap: boot}})
 	}
 	if err := n.start(ctx, m); err != nil {
 		return Tokens{}, fmt.Errorf("create a cluster: %w", err)

@@ -102,6 +102,28 @@ func TestNewClusterRules(t *testing.T) {
 	})
 }
 
+// A cluster that a later release creates admits nodes of be8732c, which know version 4. Do not raise that number with a new version.
+func TestNewClusterAdmitsEarlierRelease(t *testing.T) {
+	const released = 4
+	virtual(t, func(t *testing.T, s *site) {
+		a, m, w := s.hostOf(state.RulesVersion+1), s.hostOf(released), s.hostOf(released)
+		tokens := a.init("a")
+		a.propose(network("red", 1))
+		m.join("m", tokens.Manager, a)
+		w.join("w", tokens.Worker, m)
+		a.voters(a, m)
+		m.propose(network("green", 2))
+		for _, h := range []*host{a, m, w} {
+			if v := h.Tables().Rules(); v != released {
+				t.Errorf("the cluster has version %d, want %d", v, released)
+			}
+		}
+		if err := a.FinishUpgrade(a.ctx()); !strings.Contains(fmt.Sprint(err), "upgrade overlayd on m, w") {
+			t.Errorf("finishing the upgrade: %v", err)
+		}
+	})
+}
+
 // TestUnknownChange sends a worker a change from a later release. The worker reports it and keeps syncing.
 func TestUnknownChange(t *testing.T) {
 	virtual(t, func(t *testing.T, s *site) {

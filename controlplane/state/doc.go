@@ -47,5 +47,8 @@
 //     same in checks that replicas run, such as networkConflict. Existing records are not migrated and must remain
 //     readable: a new rule applies only to later changes.
 //
+// A new cluster starts at version 4 in every release, so version N must not be needed for what worked before, nor by a command
+// that a daemon sends unasked.
+//
 // Never change the meaning of a released version. Later changes get version N+1.
 package state

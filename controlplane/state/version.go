@@ -12,7 +12,7 @@ import (
 // RulesVersion is the highest cluster version that this code supports. Tables.Rules returns the active one.
 const RulesVersion = 4
 
-// firstVersion is the version of a new cluster, and of nodes that report none.
+// firstVersion is the version of the first release, and of nodes that report none.
 const firstVersion = 1
 
 // VersionError means that data needs a higher cluster version than this node supports.
