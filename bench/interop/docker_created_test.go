@@ -175,6 +175,24 @@ func TestStackNetworks(t *testing.T) {
 	address := resolved(t, client, dockerDNS, "shop", dns.TypeA, 1)[0] + ":80"
 	spreads(t, client, address, "shop")
 	b.prints(`container shop\.1\.`, "explain", "client", "shop.1")
+
+	t.Log("copies of a task are no replicas, whatever their labels and names")
+	task := a.docker("ps", "--format", "{{.Names}}", "--filter", "name=shop.1")
+	a.docker("commit", "--pause=false", task, "copy")
+	a.docker("run", "--detach", "--name", "bridged", "copy")
+	a.docker("run", "--detach", "--name", "attached", "--network", "shop_net", "copy")
+	b.sleeper(task, "--network", "shop_net", "--label", "com.docker.swarm.service.name=shop", "--label", "com.docker.swarm.task.name="+task,
+		"--label", "com.docker.swarm.task.id="+strings.TrimPrefix(task, "shop.1."))
+	a.prints(`attached`, "endpoint", "ls", "-o", "json")
+	b.prints(task, "endpoint", "ls", "--node", b.host.Name(), "-o", "json")
+	if text := a.ctl("service", "ps", "shop"); strings.Contains(text, "bridged") || strings.Contains(text, "attached") || strings.Contains(text, " "+b.host.Name()+" ") {
+		t.Errorf("the replicas are\n%s", text)
+	}
+	spreads(t, client, address, "shop")
+	spreads(t, a.host, b.address()+":8001", "shop")
+	a.docker("rm", "--force", "bridged", "attached")
+	b.docker("rm", "--force", task)
+
 	backup := t.TempDir() + "/backup"
 	a.ctl("backup", backup)
 	a.docker("service", "scale", "--detach", "shop=0")

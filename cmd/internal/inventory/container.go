@@ -41,8 +41,8 @@ type Attachment struct {
 
 // details is what `docker inspect` shows.
 type details struct {
-	ID, Name string
-	State    struct {
+	ID, Name, Image string
+	State           struct {
 		Running, Paused bool
 		Health          struct{ Status string }
 	}
@@ -59,11 +59,11 @@ type details struct {
 	}
 }
 
-func (d *details) container() *Container {
-	labels, health := d.Config.Labels, d.State.Health.Status
+func (d *details) container(o origin) *Container {
+	health := d.State.Health.Status
 	c := &Container{
 		Name: strings.TrimPrefix(d.Name, "/"), Sandbox: d.NetworkSettings.SandboxKey, stopSignal: d.Config.StopSignal,
-		Task: labels["com.docker.swarm.task.id"], Service: strings.ToLower(labels["com.docker.swarm.service.name"]),
+		Task: o.task, Service: o.service,
 		Unready: d.State.Paused || health == "starting" || health == "unhealthy",
 	}
 	for network, n := range d.NetworkSettings.Networks {
@@ -82,7 +82,7 @@ func (d *details) container() *Container {
 			default:
 				at.Aliases = append(at.Aliases, name)
 				own := given == c.Name || given == d.Config.Hostname
-				if !own || given == labels["com.docker.compose.service"] && slices.Contains(n.Aliases, given) {
+				if !own || given == o.compose && slices.Contains(n.Aliases, given) {
 					at.Services = append(at.Services, name)
 				}
 			}

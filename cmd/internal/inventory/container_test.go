@@ -14,15 +14,16 @@ func TestNames(t *testing.T) {
 		{"a name that begins the ID", `"Name": "/db"`, `"Aliases": ["db0123456789"]`, "[db] [] []"},
 		{"Docker 20.10 lists the host name as an alias", `"Name": "/p_web_1", "Config": {"Hostname": "box"}`, `"Aliases": ["Web", "box"]`, "[box p_web_1 web] [web] []"},
 		{"Docker 28 and 29", `"Name": "/p-web-1", "Config": {"Hostname": "db0123456789"}`, `"Aliases": ["p-web-1", "web"], "DNSNames": ["p-web-1", "web", "db0123456789"]`, "[p-web-1 web] [web] []"},
-		{"container_name is the service", `"Name": "/web", "Config": {"Labels": {"com.docker.compose.service": "web"}}`, `"Aliases": ["web"]`, "[web] [web] []"},
-		{"a task", `"Name": "/Web.1.x", "Config": {"Labels": {"com.docker.swarm.task.id": "x", "com.docker.swarm.service.name": "Web"}}`, ``, "[] [web] []"},
+		{"container_name is the service", `"Name": "/web"`, `"Aliases": ["web"]`, "[web] [web] []"},
+		{"a task", `"Name": "/Web.1.x"`, ``, "[] [web] []"},
 		{"unusable", `"Name": "/a..b"`, `"Aliases": ["db.example.org."], "DNSNames": ["a..b"]`, "[db.example.org] [db.example.org] [a..b]"},
 	} {
 		var d details
 		if err := json.Unmarshal([]byte("{"+id+c.container+`, "NetworkSettings": {"Networks": {"blue": {`+c.network+"}}}}"), &d); err != nil {
 			t.Fatal(err)
 		}
-		at := d.container().Networks[0]
+		origins := map[string]origin{"container_name is the service": {compose: "web"}, "a task": {task: "x", service: "web"}}
+		at := d.container(origins[c.what]).Networks[0]
 		if got := fmt.Sprint(at.Aliases, at.Services, at.Unusable); got != c.want {
 			t.Errorf("%s: aliases, services and unusable names are %s, want %s", c.what, got, c.want)
 		}

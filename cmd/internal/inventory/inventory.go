@@ -130,8 +130,13 @@ func (v *Inventory) read(ctx context.Context, id string) error {
 	if err := v.engine.Get(ctx, "/containers/"+url.PathEscape(id)+"/json", &d); err != nil && !dockerapi.IsNotFound(err) {
 		return err
 	}
-	c := d.container()
+	var c *Container
 	if d.State.Running {
+		o, err := v.origin(ctx, &d)
+		if err != nil {
+			return err
+		}
+		c = d.container(o)
 		if err := v.readScopes(ctx, c); err != nil {
 			return err
 		}
@@ -143,6 +148,17 @@ func (v *Inventory) read(ctx context.Context, id string) error {
 	}
 	v.changed()
 	return nil
+}
+
+// origin asks the engine once for each run of a task, and each time for the others: they can be renamed.
+func (v *Inventory) origin(ctx context.Context, d *details) (origin, error) {
+	v.mu.Lock()
+	known := v.running[d.ID]
+	v.mu.Unlock()
+	if known != nil && known.Task != "" {
+		return origin{task: known.Task, service: known.Service}, nil
+	}
+	return readOrigin(ctx, v.engine, d)
 }
 
 // readScopes lists the networks if a container is on an unknown one.
