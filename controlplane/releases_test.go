@@ -3,6 +3,7 @@ package controlplane
 import (
 	"archive/tar"
 	"bytes"
+	"cmp"
 	"compress/gzip"
 	"fmt"
 	"io"
@@ -21,19 +22,48 @@ import (
 	"github.com/overlayd/overlayd/controlplane/state"
 )
 
-// testdata/first holds data from the first release (0dd08cc): the data directories of a manager and a worker, a backup,
-// and the tokens. Its keys are used nowhere else. The node certificates have expired, as on a host that was off for a
-// long time. The manager's Raft has a snapshot and later entries.
-const first = "testdata/first"
+// stored describes a folder of testdata that a release has written: the data directories of a manager and a worker, a backup,
+// and the tokens. Its keys are used nowhere else. The node certificates expire, as on a host that was off for a long time.
+type stored struct {
+	folder  string
+	manager byte // last byte of its address; the worker has the next one
+	version uint32
+	index   uint64 // of the worker's replica
+	digest  uint64
+	content string
+	backup  []string // parts of its content
+}
 
-// unpack creates a host from a data directory of the first release. It keeps its address, which no other test uses.
-func unpack(t *testing.T, name string, last byte) *host {
+var releases = map[string]stored{
+	// The manager's Raft has a snapshot and later entries.
+	"0dd08cc": {"testdata/first", 1, 1, 16, 0x626f78f88ba9ec5a, `a manager AVAILABILITY_ACTIVE
+blue 42 [10.42.0.0/24 2001:db8:42::/64] ["10.42.0.1" ""] mtu 1400 mss 1300
+blue/db 10.42.0.3 on w
+blue/web 10.42.0.2 on a
+red 4096 [10.42.43.0/24] [""] mtu 0 mss 0
+red/ 10.42.43.1 on w
+w worker AVAILABILITY_DRAIN`, []string{"blue/web 10.42.0.2 on a", "red 4096 [10.42.43.0/24]"}},
+	// The digest also covers an alias with its service, a network of Docker, an encrypted ingress network, a task and its port.
+	"be8732c": {"testdata/third", 3, 4, 13, 0x8d63d5e90c5d9436, `a manager AVAILABILITY_ACTIVE
+blue 42 [10.42.0.0/24 2001:db8:42::/64] ["" ""] mtu 0 mss 0
+blue/ 10.42.0.213 on pool
+blue/db 10.42.0.2 on w
+blue/web 10.42.0.1 on a
+mesh 45 [10.44.0.0/24] [""] mtu 0 mss 0
+mesh/ 10.44.0.143 on shop
+mesh/task 10.44.0.1 on w
+shop 43 [10.43.0.0/24] [""] mtu 0 mss 0
+w worker AVAILABILITY_ACTIVE`, []string{"blue/ 10.42.0.213 on pool", "mesh/task 10.44.0.1 on w"}},
+}
+
+// unpack creates a host from a data directory of a release. It keeps its address, which no other test uses.
+func (r stored) unpack(t *testing.T, name string, last byte) *host {
 	t.Helper()
 	h := &host{t: t, site: &site{timing: alone}, dir: filepath.Join(t.TempDir(), "data"), addr: netip.AddrFrom4([4]byte{127, 251, 251, last})}
 	if err := os.Mkdir(h.dir, 0o700); err != nil {
 		t.Fatal(err)
 	}
-	if err := extract(h.dir, filepath.Join(first, name+".tar.gz")); err != nil {
+	if err := extract(h.dir, filepath.Join(r.folder, name+".tar.gz")); err != nil {
 		t.Fatal(err)
 	}
 	h.until("another run of this test to release the address", func() error {
@@ -85,7 +115,7 @@ func (h *host) content() string {
 	for _, n := range t.Networks() {
 		out = append(out, fmt.Sprintf("%s %d %v %q mtu %d mss %d", n.Name, n.Vni, n.Subnets, n.Gateways, n.Mtu, n.Mss))
 		for _, e := range t.Endpoints(n.Id, "") {
-			out = append(out, fmt.Sprintf("%s/%s %v on %s", n.Name, e.Name, e.Ips[0], t.Node(e.Node).GetName()))
+			out = append(out, fmt.Sprintf("%s/%s %v on %s", n.Name, e.Name, e.Ips[0], cmp.Or(t.Node(e.Node).GetName(), e.Service.GetName())))
 		}
 	}
 	for _, n := range t.Nodes() {
@@ -95,19 +125,19 @@ func (h *host) content() string {
 	return strings.Join(out, "\n")
 }
 
-func TestFirstReleaseDirectories(t *testing.T) {
-	const want = `a manager AVAILABILITY_ACTIVE
-blue 42 [10.42.0.0/24 2001:db8:42::/64] ["10.42.0.1" ""] mtu 1400 mss 1300
-blue/db 10.42.0.3 on w
-blue/web 10.42.0.2 on a
-red 4096 [10.42.43.0/24] [""] mtu 0 mss 0
-red/ 10.42.43.1 on w
-w worker AVAILABILITY_DRAIN`
-	w := unpack(t, "worker", 2) // it forwards with this replica before it contacts another node
+func TestDirectoriesOfReleases(t *testing.T) {
+	for commit, r := range releases {
+		t.Run(commit, r.opensDirectories)
+	}
+}
+
+func (r stored) opensDirectories(t *testing.T) {
+	want := r.content
+	w := r.unpack(t, "worker", r.manager+1) // it forwards with this replica before it contacts another node
 	if got := w.content(); got != want {
 		t.Errorf("the worker has\n%s\nwant\n%s", got, want)
 	}
-	// The bytes and the digest must match the first release's, or mixed nodes would keep resyncing.
+	// The bytes and the digest must match the release's, or mixed nodes would keep resyncing.
 	var b bytes.Buffer
 	if _, err := w.Tables().WriteTo(&b); err != nil {
 		t.Fatal(err)
@@ -115,11 +145,11 @@ w worker AVAILABILITY_DRAIN`
 	if was, err := os.ReadFile(w.cfg.replicaFile()); err != nil || !bytes.Equal(was, b.Bytes()) {
 		t.Errorf("the copy is written as\n%x\nand was\n%x, %v", b.Bytes(), was, err)
 	}
-	if index, sum := w.Tables().Position(); index != 16 || sum != 0x626f78f88ba9ec5a {
+	if index, sum := w.Tables().Position(); index != r.index || sum != r.digest {
 		t.Errorf("the digest is %#x at index %d", sum, index)
 	}
 
-	a := unpack(t, "manager", 1)
+	a := r.unpack(t, "manager", r.manager)
 	for _, when := range []string{"as it was", "after a restart"} {
 		a.run()
 		a.until("the manager to lead", func() error {
@@ -131,11 +161,11 @@ w worker AVAILABILITY_DRAIN`
 		if got := a.content(); got != want {
 			t.Errorf("%s: the manager has\n%s\nwant\n%s", when, got, want)
 		}
-		if v := a.Tables().Rules(); v != 1 {
+		if v := a.Tables().Rules(); v != r.version {
 			t.Errorf("%s: the cluster works by version %d of the rules", when, v)
 		}
 		tokens, err := a.Tokens(a.ctx())
-		b, rerr := os.ReadFile(filepath.Join(first, "tokens"))
+		b, rerr := os.ReadFile(filepath.Join(r.folder, "tokens"))
 		if got := tokens.Worker + "\n" + tokens.Manager + "\n"; err != nil || rerr != nil || got != string(b) {
 			t.Errorf("%s: the tokens are %q, want %q; %v, %v", when, got, b, err, rerr)
 		}
@@ -152,8 +182,14 @@ w worker AVAILABILITY_DRAIN`
 	}
 }
 
-func TestFirstReleaseBackup(t *testing.T) {
-	f, err := os.Open(filepath.Join(first, "backup"))
+func TestBackupsOfReleases(t *testing.T) {
+	for commit, r := range releases {
+		t.Run(commit, r.restoresBackup)
+	}
+}
+
+func (r stored) restoresBackup(t *testing.T) {
+	f, err := os.Open(filepath.Join(r.folder, "backup"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -177,13 +213,13 @@ func TestFirstReleaseBackup(t *testing.T) {
 	if _, err := h.Restore(h.ctx(), f, h.options("new")); err != nil {
 		t.Fatal(err)
 	}
-	for _, want := range []string{"blue/web 10.42.0.2 on a", "red 4096 [10.42.43.0/24]", "new manager"} {
+	for _, want := range append([]string{"new manager"}, r.backup...) {
 		if got := h.content(); !strings.Contains(got, want) {
 			t.Errorf("%q is not in\n%s", want, got)
 		}
 	}
 	tokens, err := h.Tokens(h.ctx())
-	if b, rerr := os.ReadFile(filepath.Join(first, "tokens")); err != nil || rerr != nil || !strings.Contains(string(b), tokens.Worker) {
+	if b, rerr := os.ReadFile(filepath.Join(r.folder, "tokens")); err != nil || rerr != nil || !strings.Contains(string(b), tokens.Worker) {
 		t.Errorf("the token is %q, want one of %q; %v, %v", tokens.Worker, b, err, rerr)
 	}
 }
