@@ -22,14 +22,14 @@
 //   - internal/manager: the Raft server, command routing, and the leader's periodic tasks
 //   - internal/clone: detection of two hosts with one identity
 //   - credentials.go: this node's certificate and gossip keys; gossiper.go: the gossip instance; local.go: node.json
-//   - vxlanport.go: how a new member gets the cluster's VXLAN port
+//   - vxlanport.go: how a new member gets the cluster's VXLAN port; early.go: which networks predate version 4
 //
 // calls.go sends requests to other nodes, and handlers.go serves their requests. Nodes exchange the keys of encrypted
 // networks directly, without a manager (sealkeys.go).
 //
 // The goroutine of Node.Run owns a membership. It starts the control port listener, its HTTP server, Manager.Accept,
-// gossiper.run, Syncer.Run, Detector.Run, and the role, keys and renew loops. The gossiper starts more goroutines to
-// join. All of them end with Run.
+// gossiper.run, Syncer.Run, Detector.Run, and the role, keys, renew and early-networks loops. The gossiper starts more
+// goroutines to join. All of them end with Run.
 //
 // The package must not import vtep, which receives changes through Node.Watch.
 package controlplane

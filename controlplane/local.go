@@ -48,6 +48,8 @@ type local struct {
 	Machine     string         `json:"machine"`     // see machineID; "" = unknown
 	// VXLANPort is the cluster's port; 0 = the default, or the configuration set the port at join time.
 	VXLANPort uint16 `json:"vxlan_port,omitempty"`
+	// EarlyNetworks has the IDs of the networks that existed before cluster version 4.
+	EarlyNetworks []string `json:"early_networks,omitempty"`
 
 	others map[string]json.RawMessage // unknown keys in the file, preserved unchanged
 }

@@ -57,6 +57,7 @@ type member struct {
 	// create bootstraps the cluster on its first manager; nil = the cluster exists.
 	create      func(context.Context, *manager.Server) (*statev1.Result, error)
 	roleDue     loop.Signal   // check the role
+	earlyDue    loop.Signal   // note the networks
 	raftDue     loop.Signal   // try again to open Raft
 	gone        chan struct{} // closed by leave, when the node is no longer a member
 	checked     chan struct{} // closed by markChecked, after the first check whether this host is a clone
@@ -79,11 +80,11 @@ func newMember(n *Node, l *local, creds *identity.Credentials) *member {
 	m.sync = replica.NewSyncer(n.replica, m.peers, m.health)
 	m.manager = &manager.Manager{
 		Peers: m.peers, Replica: m.sync, Health: m.health, Dir: n.cfg.raftDir(), Timing: n.cfg.Timing, KeyRest: n.cfg.rest,
-		Propose: m.propose, ForeignVNIs: n.cfg.ForeignVNIs,
+		Propose: m.propose, ForeignVNIs: n.cfg.ForeignVNIs, EarlyNetworks: func() []string { return m.file.get().EarlyNetworks },
 	}
 	m.peers.Directory = peer.Directory{Self: m.self, Replica: n.Tables(), Store: m.manager.Store, Saved: func() []peer.Manager { return m.file.get().Managers }}
 	m.peers.Creds.Vouch(m.peers.Vouch)
-	m.roleDue, m.clones = m.sync.Changes(), clone.New(m.peers, m.sync.Changes())
+	m.roleDue, m.earlyDue, m.clones = m.sync.Changes(), m.sync.Changes(), clone.New(m.peers, m.sync.Changes())
 	m.creds = &credentials{
 		Current: m.peers.Creds, peers: m.peers, manager: m.manager, sync: m.sync, health: m.health, file: m.file, dir: n.cfg.identityDir(),
 		recheck: m.roleDue, keysDue: loop.NewSignal(), renewing: semaphore.NewWeighted(1), fetching: semaphore.NewWeighted(1),
@@ -139,6 +140,7 @@ func (m *member) run(ctx context.Context, started chan<- error) (err error) {
 		group.Go(func() error { return m.clones.Run(ctx) })
 		group.Go(func() error { m.creds.keysLoop(ctx); return nil })
 		group.Go(func() error { m.creds.renewLoop(ctx); return nil })
+		group.Go(func() error { m.noteEarlyNetworks(ctx, m.earlyDue); return nil })
 		group.Go(func() error { m.roleLoop(ctx, listener); return nil })
 		group.Go(func() error {
 			if loop.Wait(ctx, m.gone, loop.Idle); ctx.Err() == nil {

@@ -183,7 +183,7 @@ func (n *Node) Join(ctx context.Context, token string, remotes []string, o Optio
 		return nil, fmt.Errorf("the manager issued a certificate for node %s to node %s", creds.NodeID(), l.NodeID)
 	}
 	l.ClusterID, l.GossipKeys, l.Managers = creds.ClusterID(), res.GossipKeys, peer.ManagersFromWire(res.Managers)
-	l.Joined = res.Node.GetIndex()
+	l.Joined, l.EarlyNetworks = res.Node.GetIndex(), res.EarlyNetworks
 	m, err := n.saveIdentity(l, creds)
 	if err != nil {
 		return nil, err

@@ -124,6 +124,29 @@ func TestNewClusterAdmitsEarlierRelease(t *testing.T) {
 	})
 }
 
+// Every node knows which networks predate version 4: also after a restart, and also one that joins later.
+func TestEarlyNetworks(t *testing.T) {
+	virtual(t, func(t *testing.T, s *site) {
+		a, w, late := s.hostOf(3), s.hostOf(3), s.host()
+		tokens := a.init("a")
+		w.join("w", tokens.Worker, a)
+		early := a.propose(network("dev", 1)).Network.Id
+		w.until("the network", func() error { return w.Fresh(w.ctx()) })
+		for _, h := range []*host{a, w} {
+			h.upgrade()
+		}
+		a.until("version 4", func() error { return a.FinishUpgrade(a.ctx()) })
+		later := a.propose(network("app", 2)).Network.Id
+		late.join("late", tokens.Worker, a)
+		for i, h := range []*host{a, w, late} {
+			h.until("the second network", func() error { return h.Fresh(h.ctx()) })
+			if h.upgrade(); !h.IsEarlyNetwork(early) || h.IsEarlyNetwork(later) {
+				t.Errorf("node %d: dev is early: %v, app is early: %v", i+1, h.IsEarlyNetwork(early), h.IsEarlyNetwork(later))
+			}
+		}
+	})
+}
+
 // TestUnknownChange sends a worker a change from a later release. The worker reports it and keeps syncing.
 func TestUnknownChange(t *testing.T) {
 	virtual(t, func(t *testing.T, s *site) {

@@ -36,6 +36,7 @@ type Cluster interface {
 	SetPathMTU(int)
 	ProbeKeys() ([][]byte, error)
 	Ask()
+	IsEarlyNetwork(id string) bool
 }
 
 // VTEP is what an Agent needs of a VTEP. *vtep.VTEP implements it.
@@ -113,7 +114,7 @@ func New(cfg Config) *Agent {
 	a.Table = endpoint.NewTable(cfg.File, cfg.Host, a.Health)
 	a.IPAM = ipam.New(a.cp, a.Table, a.Health, a.log)
 	a.Catalog = catalog.New(&liveness.Monitor{Gossip: func() map[string]bool { return a.cp.Alive() }})
-	a.DNS = directory.New(a.cp.Tables(), a.Catalog, cfg.Host.Home, a.log)
+	a.DNS = directory.New(a.cp.Tables(), a.cp.IsEarlyNetwork, a.Catalog, cfg.Host.Home, a.log)
 	a.Keys = keyexchange.New(a.cp, a.log)
 	a.Registrar = &Registrar{cp: a.cp, table: a.Table, ipam: a.IPAM, log: a.log, sync: a.sync, retry: a.retry}
 	a.view, a.Balance = newView(), func(context.Context, string) {}

@@ -201,6 +201,7 @@ func (c cluster) Alive() map[string]bool             { return nil }
 func (c cluster) OpenSealed(controlplane.SealOpener) {}
 func (c cluster) ProbeKeys() ([][]byte, error)       { return nil, nil }
 func (c cluster) SetPathMTU(int)                     {}
+func (c cluster) IsEarlyNetwork(string) bool         { return false }
 func (c cluster) Ask()                               {}
 func (c cluster) SaveReplica() error                 { c.m.tick(); c.m.saveReplica(); return nil }
 

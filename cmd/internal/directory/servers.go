@@ -32,12 +32,14 @@ type Servers struct {
 	// Start.
 	Bridges *docker.Bridges
 
-	replica *state.Replica
-	catalog *catalog.Catalog
-	home    uint64 // ID of the host's network namespace
-	log     *slog.Logger
-	clients atomic.Pointer[clients]
-	uplinks singleflight.Group // by the path of a container's namespace
+	replica  *state.Replica
+	early    func(network string) bool
+	answered answered // on those networks
+	catalog  *catalog.Catalog
+	home     uint64 // ID of the host's network namespace
+	log      *slog.Logger
+	clients  atomic.Pointer[clients]
+	uplinks  singleflight.Group // by the path of a container's namespace
 
 	mu        sync.Mutex
 	forwarder *names.Forwarder // nil before Enable
@@ -58,9 +60,9 @@ type client struct {
 	docker    bool
 }
 
-// New returns Servers that answer from a replica.
-func New(replica *state.Replica, c *catalog.Catalog, home uint64, log *slog.Logger) *Servers {
-	s := &Servers{catalog: c, replica: replica, home: home, log: log, servers: map[string]*names.Server{}}
+// New returns Servers that answer from a replica. early reports whether a network existed before cluster version 4.
+func New(replica *state.Replica, early func(network string) bool, c *catalog.Catalog, home uint64, log *slog.Logger) *Servers {
+	s := &Servers{catalog: c, replica: replica, early: early, home: home, log: log, servers: map[string]*names.Server{}}
 	s.clients.Store(&clients{})
 	return s
 }

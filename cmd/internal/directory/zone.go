@@ -52,12 +52,17 @@ func (z zone) Addresses(from netip.Addr, name string) ([]netip.Addr, bool) {
 func (z zone) lookup(from netip.Addr, name string) (out []netip.Addr, service bool) {
 	for _, n := range z.networks(from) {
 		for _, short := range slices.Compact([]string{withoutNetwork(name, n), name}) {
-			if out = z.service(from, n, short); len(out) > 0 {
-				return out, true
+			out = z.service(from, n, short)
+			if service = len(out) > 0; !service {
+				out = z.containers(n, short)
 			}
-			if out = z.containers(n, short); len(out) > 0 {
-				return out, false
+			if len(out) == 0 {
+				continue
 			}
+			if z.early(n.Id) {
+				z.answered.add(n.Id, short)
+			}
+			return out, service
 		}
 	}
 	return nil, false
@@ -116,13 +121,16 @@ var privateDomains = []string{"internal", "local", "lan", "home", "corp"}
 
 // Owns reports whether a name has the form NAME.NETWORK. Such names stay on this host, because blue, dev and app are top-level
 // domains too. Longer names, such as pkg.go.dev, are forwarded.
+//
+// Before cluster version 4 all unknown names were forwarded, so containers on a network of that time may depend on shop.dev.
+// Such a network owns only the names that it has had.
 func (z zone) Owns(from netip.Addr, name string) bool {
 	if slices.Contains(privateDomains, name[strings.LastIndexByte(name, '.')+1:]) {
 		return false
 	}
 	return slices.ContainsFunc(z.networks(from), func(n *statev1.Network) bool {
 		short := withoutNetwork(name, n)
-		return short != name && !strings.Contains(strings.TrimPrefix(short, tasks), ".")
+		return short != name && !strings.Contains(strings.TrimPrefix(short, tasks), ".") && (!z.early(n.Id) || z.answered.has(n.Id, short))
 	})
 }
 

@@ -43,6 +43,8 @@ type Manager struct {
 	Propose func(context.Context, *statev1.Command) (*statev1.Result, error)
 	// ForeignVNIs returns the VNIs that other programs use on a UDP port of this host. It may be nil.
 	ForeignVNIs func(port uint16) []uint32
+	// EarlyNetworks returns the IDs of the networks that existed before cluster version 4, for hosts that join.
+	EarlyNetworks func() []string
 
 	server atomic.Pointer[Server]
 	stream atomic.Pointer[streamLayer] // takes incoming Raft connections; set before server, and cleared after it

@@ -148,7 +148,7 @@ func (m *Manager) Join(ctx context.Context, req *peerv1.JoinRequest) (*peerv1.Jo
 	keys := s.Keys(secrets)
 	return &peerv1.JoinResponse{
 		Certificate: cert, CaCertificate: secrets.CaCertificate, Node: res.Result.Node,
-		GossipKeys: keys.GossipKeys, Managers: keys.Managers, Authorities: keys.Authorities,
+		GossipKeys: keys.GossipKeys, Managers: keys.Managers, Authorities: keys.Authorities, EarlyNetworks: m.EarlyNetworks(),
 	}, nil
 }
 

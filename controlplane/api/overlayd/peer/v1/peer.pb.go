@@ -108,7 +108,8 @@ type JoinResponse struct {
 	Managers      []*Manager             `protobuf:"bytes,5,rep,name=managers,proto3" json:"managers,omitempty"`
 	Authorities   [][]byte               `protobuf:"bytes,6,rep,name=authorities,proto3" json:"authorities,omitempty"` // as in GetKeysResponse
 	// Set only in answer to any_vxlan_port, with ca_certificate alone: the host has not joined, and has to ask again with this port.
-	VxlanPort     uint32 `protobuf:"varint,7,opt,name=vxlan_port,json=vxlanPort,proto3" json:"vxlan_port,omitempty"`
+	VxlanPort     uint32   `protobuf:"varint,7,opt,name=vxlan_port,json=vxlanPort,proto3" json:"vxlan_port,omitempty"`
+	EarlyNetworks []string `protobuf:"bytes,8,rep,name=early_networks,json=earlyNetworks,proto3" json:"early_networks,omitempty"` // IDs of the networks that existed before cluster version 4
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -190,6 +191,13 @@ func (x *JoinResponse) GetVxlanPort() uint32 {
 		return x.VxlanPort
 	}
 	return 0
+}
+
+func (x *JoinResponse) GetEarlyNetworks() []string {
+	if x != nil {
+		return x.EarlyNetworks
+	}
+	return nil
 }
 
 // Manager is the address of a manager.
@@ -1439,7 +1447,7 @@ const file_overlayd_peer_v1_peer_proto_rawDesc = "" +
 	"\x13certificate_request\x18\x02 \x01(\fR\x12certificateRequest\x12+\n" +
 	"\x04node\x18\x03 \x01(\v2\x17.overlayd.state.v1.NodeR\x04node\x12\x14\n" +
 	"\x05rules\x18\x04 \x01(\rR\x05rules\x12$\n" +
-	"\x0eany_vxlan_port\x18\x05 \x01(\bR\fanyVxlanPort\"\x9d\x02\n" +
+	"\x0eany_vxlan_port\x18\x05 \x01(\bR\fanyVxlanPort\"\xc4\x02\n" +
 	"\fJoinResponse\x12 \n" +
 	"\vcertificate\x18\x01 \x01(\fR\vcertificate\x12%\n" +
 	"\x0eca_certificate\x18\x02 \x01(\fR\rcaCertificate\x12+\n" +
@@ -1449,7 +1457,8 @@ const file_overlayd_peer_v1_peer_proto_rawDesc = "" +
 	"\bmanagers\x18\x05 \x03(\v2\x19.overlayd.peer.v1.ManagerR\bmanagers\x12 \n" +
 	"\vauthorities\x18\x06 \x03(\fR\vauthorities\x12\x1d\n" +
 	"\n" +
-	"vxlan_port\x18\a \x01(\rR\tvxlanPort\"3\n" +
+	"vxlan_port\x18\a \x01(\rR\tvxlanPort\x12%\n" +
+	"\x0eearly_networks\x18\b \x03(\tR\rearlyNetworks\"3\n" +
 	"\aManager\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\"D\n" +
