@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"os/exec"
 	"regexp"
+	"strings"
 	"testing"
 
 	lab "github.com/overlayd/overlayd/bench/testbed"
@@ -25,7 +26,7 @@ func awaitShell(t *testing.T, at place, script, pattern string) {
 
 func TestRoutedBlocks(t *testing.T) {
 	linktest.Need(t, "ip", "nft", "iptables", "/usr/lib/cni/ptp")
-	all, _ := members(t, lab.IPv4, 3, nil)
+	all, _ := members(t, lab.IPv4, 4, nil)
 	join(t, all, 1)
 	linktest.Lock(t)
 	all[0].sh("network create %s --internal --subnet 10.42.0.0/16,fd00:42::/56", network)
@@ -99,6 +100,16 @@ func TestRoutedBlocks(t *testing.T) {
 		awaitShell(t, here.host.host, "ip route show table all | grep -c 'via.*proto 112'", "^0")
 		c := route(t, third, "--block", "10.42.1.0/24").pod(t, "c")
 		sees(t, a, c.ip.String()+":80", a.ip.String())
+	})
+	t.Run("a host may do without IPv6", func(t *testing.T) {
+		all[3].refuses([]string{"is an IPv6 block"}, "cni", "install", network, "--routed", "--ipv6=false", "--block", "fd00:42:0:5::/64")
+		here.host.refuses([]string{"endpoint rm"}, "cni", "install", network, "--routed", "--ipv6=false")
+		fourth := route(t, all[3], "--block", "10.42.5.0/24", "--ipv6=false")
+		c := fourth.pod(t, "c")
+		sees(t, c, a.ip.String()+":80", "10.42.5.2")
+		if text := shellIn(t, c, "ip -6 address show scope global"); strings.TrimSpace(text) != "" {
+			t.Errorf("the container has\n%s", text)
+		}
 	})
 }
 

@@ -56,6 +56,9 @@ the containernetworking-plugins package.`,
 			if r.block != "" && !r.on {
 				return errors.New("--block is for routed networks: add --routed")
 			}
+			if !r.ipv6 && !r.on {
+				return errors.New("--ipv6=false is for routed networks: add --routed")
+			}
 			return exactly("the name of a network")(cmd, args)
 		},
 		ValidArgsFunction: positions(a.completeClusterNetwork()),
@@ -113,6 +116,7 @@ the containernetworking-plugins package.`,
 	f.StringVar(&program, "plugin", "", "`path` of overlayd-cni (default: beside overlayctl)")
 	f.BoolVar(&r.on, "routed", false, "allocate an address block to this host and route its containers' traffic")
 	f.StringVar(&r.block, "block", "", "`prefix` of the block, such as 10.42.7.0/24, optionally followed by a comma and an IPv6 prefix (default: a free block)")
+	f.BoolVar(&r.ipv6, "ipv6", true, "with --routed, also allocate an IPv6 block if the network has an IPv6 subnet")
 	f.StringVar(&r.netns, "host-netns", cniconf.HostNamespace, "the host's network `namespace`, to which runtimes attach containers with --routed")
 	completeFlag(cmd, "block", completeNothing())
 	completeFlag(cmd, "host-netns", a.completeNetNS())
@@ -123,6 +127,7 @@ the containernetworking-plugins package.`,
 // routed has the flags for a routed network.
 type routed struct {
 	on    bool
+	ipv6  bool
 	block string // "" = choose a free block
 	netns string
 }
@@ -134,7 +139,7 @@ func (r routed) install(ctx context.Context, c *api.Client, n *overlaydv1.Cluste
 	if err := cmp.Or(err, absErr, list.ToRouted()); err != nil {
 		return nil, err
 	}
-	host := &cniconf.Routed{Network: n, NetNS: r.netns, File: file}
+	host := &cniconf.Routed{Network: n, NetNS: r.netns, File: file, NoIPv6: !r.ipv6}
 	if err := host.Choose(ctx, c, r.block); err != nil {
 		return nil, err
 	}

@@ -29,6 +29,8 @@ type Routed struct {
 	File    string // absolute path of the conflist
 	// OpenMetadata leaves the metadata service of a cloud open in a new conflist, whatever the network says.
 	OpenMetadata bool
+	// NoIPv6 keeps Choose from adding an IPv6 block.
+	NoIPv6 bool
 
 	Host   *overlaydv1.Endpoint // nil until Find or Take has set it
 	Blocks []netip.Prefix       // of Host, IPv4 first
@@ -94,8 +96,12 @@ func (r *Routed) Choose(ctx context.Context, c *api.Client, list string) error {
 		err = r.Find(ctx, c)
 	}
 	switch {
-	case err != nil, len(r.Blocks) > 0 && convert.Subset(convert.Texts(want), convert.Texts(r.Blocks)):
+	case err != nil:
 		return err
+	case r.NoIPv6 && ofFamily(want, false).IsValid():
+		return fmt.Errorf("%v is an IPv6 block: leave out either it or --ipv6=false", ofFamily(want, false))
+	case len(r.Blocks) > 0 && convert.Subset(convert.Texts(want), convert.Texts(r.Blocks)) && !(r.NoIPv6 && ofFamily(r.Blocks, false).IsValid()):
+		return nil
 	case r.Host != nil:
 		return fmt.Errorf("this host has the block %s of network %s: to change it, end its containers there and run: overlayctl endpoint rm %s %s",
 			strings.Join(convert.Texts(r.Blocks), " and "), name, name, r.Host.GetId())
@@ -156,11 +162,11 @@ func (r *Routed) parseBlocks(list string, bits int) (blocks []netip.Prefix, err 
 	return blocks, nil
 }
 
-// withIPv6 adds the IPv6 block that is the same part of its subnet as the IPv4 block, unless there is one.
+// withIPv6 adds the IPv6 block that is the same part of its subnet as the IPv4 block, unless there is one or none is wanted.
 func (r *Routed) withIPv6(blocks []netip.Prefix) []netip.Prefix {
 	subnet4, subnet6, block := ofFamily(r.subnets(), true), ofFamily(r.subnets(), false), ofFamily(blocks, true)
 	bits := subnet6.Bits() + block.Bits() - subnet4.Bits()
-	if !subnet6.IsValid() || ofFamily(blocks, false).IsValid() || bits > 128-leastHostBits {
+	if r.NoIPv6 || !subnet6.IsValid() || ofFamily(blocks, false).IsValid() || bits > 128-leastHostBits {
 		return blocks
 	}
 	offset := number(block.Addr()).Int64() - number(subnet4.Addr()).Int64()
