@@ -159,6 +159,43 @@ func (s script) second() {
 	s.clear("tiny", true)
 }
 
+// third runs the command lines that the third release added.
+func (s script) third() {
+	t, h1, h2, outsider := s.t, s.h1, s.h2, s.outsider
+	s.shows(h1, "cluster status", "rules version 4")
+	h1.sh("network create blue --subnet 10.42.0.0/24 --service-addresses")
+	web := s.add(h2, "blue", "web", "--alias pool --publish 0.0.0.0:8080:80 --publish 127.0.0.1:8081:80 --publish 9000-9001:80-81/tcp")
+	client := s.add(h1, "blue", "client", "")
+	pool := resolved(t, client, resolver, "pool.blue", dns.TypeA, 1)[0]
+	sees(t, client, pool+":80", client.ip.String())
+	if got := resolved(t, client, resolver, "tasks.pool", dns.TypeA, 1)[0]; got != web.ip.String() || got == pool {
+		t.Errorf("the service has the address %s, and its replica %s", pool, got)
+	}
+	resolved(t, client, resolver, "missing.blue", dns.TypeA, 0)
+	sees(t, outsider.host, h2.address()+":8080", outsider.address())
+	sees(t, outsider.host, h2.address()+":9000", outsider.address())
+	sees(t, h2.host, "127.0.0.1:8081", hostAddress(t, h1, "blue", "n2"))
+	s.shows(h1, "service ls", "pool blue "+pool, "1/1")
+	s.shows(h1, "service ps pool", "web", "Ready")
+	s.shows(h1, "explain client pool:80", "translates the service address "+pool, "It arrives")
+	s.shows(h1, "network inspect blue -o json", `"serviceAddresses": true`, `"dockerName": ""`, `"ingress": false`)
+	s.shows(h1, "endpoint inspect blue web -o json", `"aliases": [ "pool" ]`, `"container": ""`, `"services":`)
+	s.shows(h1, "cluster status -o json", `"term":`)
+	h1.sh("network update blue --service-addresses=false")
+	s.clear("blue", false)
+
+	h1.sh("network create mesh --ingress --encrypted --subnet 10.77.0.0/22 --vni 042")
+	s.shows(h1, "network ls", "mesh 42 cluster 10.77.0.0/22")
+	h1.sh("network rm mesh")
+
+	h1.sh("network create pods --internal --subnet 10.42.0.0/16,fd00:42::/56")
+	install := "cni install pods --routed --host-netns " + asHost(t, h1) + " --config-dir " + t.TempDir()
+	s.shows(h1, install+" --block 10.42.7.0/24", "10.42.7.0/24 and fd00:42:0:7::/64")
+}
+
+// resolver is the address of the DNS server on each network.
+const resolver = "169.254.53.53"
+
 // hostAddress returns the address of a node on a network.
 func hostAddress(t *testing.T, m *member, network, node string) string {
 	t.Helper()
@@ -171,16 +208,20 @@ func hostAddress(t *testing.T, m *member, network, node string) string {
 }
 
 // TestCommandLinesOfReleases runs what users of each release have typed against this code's daemon: with that release's
-// overlayctl, and with this code's. The hosts' firewalls open the VXLAN port as users of either release have.
+// overlayctl, and with this code's. The hosts' firewalls open the VXLAN port as users of that release have.
 func TestCommandLinesOfReleases(t *testing.T) {
 	root(t)
-	linktest.Need(t, "ip", "nft")
+	linktest.Need(t, "ip", "nft", "/usr/lib/cni/ptp")
 	for _, x := range []struct {
 		commit string
 		build  func() (release, error)
 		state  string
 		run    func(script)
-	}{{firstRelease, buildFirst, "new", script.first}, {secondRelease, buildSecond, "untracked", script.second}} {
+	}{
+		{firstRelease, buildFirst, "new", script.first},
+		{secondRelease, buildSecond, "untracked", script.second},
+		{thirdRelease, buildThird, "new,untracked", script.third},
+	} {
 		for _, client := range []string{"its overlayctl", "this overlayctl"} {
 			t.Run(x.commit+"/"+client, func(t *testing.T) {
 				old, err := x.build()
@@ -277,7 +318,7 @@ func TestUpgradeOfSecondRelease(t *testing.T) {
 	// The state moves from version 3 to 4. An alias that the second release stored becomes a service.
 	h2.sh("network update blue --service-addresses")
 	h1.replace(now)
-	pool := resolved(t, blue[0], "169.254.53.53", "pool", dns.TypeA, 1)[0]
+	pool := resolved(t, blue[0], resolver, "pool", dns.TypeA, 1)[0]
 	h1.prints("pool +blue +"+pool+".* 1/1", "service", "ls")
 	sees(t, blue[0], pool+":80", blue[0].ip.String())
 
