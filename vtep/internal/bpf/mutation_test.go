@@ -36,7 +36,6 @@ var unobservable = []string{
 	// These calls change bytes that have been read before, and fail only if the kernel is out of memory.
 	`: p\.Write(At)?\(.*"lost"\).*, never$`,
 	`unwrap: p\.adjustRoom\(.*"lost"\).*, never$`,
-	`makeRoom > changeProtocol: .*, never$`,
 	`checkMSS: asm.JNE.Imm\(asm.R0, 0, fail\).*, never$`,
 	// The target is the next instruction.
 	`noteSegmentSize: b\.WriteAt\(`,

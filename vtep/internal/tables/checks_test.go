@@ -269,6 +269,7 @@ func TestLeaveChecks(t *testing.T) {
 		{"unknown sender without isolation", tcp4(opts{SrcMAC: stranger}), refused, static},
 		{"sender at another port", frame, refused, portOf(sender, otherPort)},
 		{"over IPv4", frame, fast, nil},
+		{"the kernel cannot change the protocol", tcp6(opts{}), fates{queued, dropped}, both(tunnelled, sentAs(header.EtherTypeIPv4))},
 	}, way{PortName, 0})
 
 	// All fragments of a packet take one path through the underlay.
