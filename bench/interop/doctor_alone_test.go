@@ -50,12 +50,14 @@ func examine(t *testing.T, at place, docker string, uid uint32, args ...string) 
 
 const noFault = "found no fault"
 
-// fixIn returns the commands of the paragraph that has all the words.
+// fixIn returns the commands of the paragraph that has all the words. It leaves out those that would change this machine's
+// files. Package firewalls tests these.
 func fixIn(t *testing.T, text string, words ...string) string {
 	t.Helper()
 	for paragraph := range strings.SplitSeq(text, "\n\n") {
 		if !slices.ContainsFunc(words, func(w string) bool { return !strings.Contains(strings.Join(strings.Fields(paragraph), " "), w) }) {
-			return strings.Join(regexp.MustCompile(`(?m)^ {6}.*`).FindAllString(paragraph, -1), "\n")
+			commands := regexp.MustCompile(`(?m)^ {6}.*`).FindAllString(paragraph, -1)
+			return strings.Join(slices.DeleteFunc(commands, regexp.MustCompile(`/etc/|nmcli`).MatchString), "\n")
 		}
 	}
 	t.Fatalf("doctor does not say %q", words)

@@ -77,7 +77,7 @@ func TestRoutedBlocks(t *testing.T) {
 	})
 	t.Run("doctor's remedy opens FORWARD", func(t *testing.T) {
 		shell(t, there.host.host, "iptables -P FORWARD DROP")
-		remedy := regexp.MustCompile("`(iptables -A FORWARD.*?)`")
+		remedy := regexp.MustCompile("`(iptables -A FORWARD.*?)(`|; sed )") // sed would change this machine's saved rules
 		found := remedy.FindStringSubmatch(there.host.sh("cluster status -o json"))
 		if found == nil {
 			t.Fatal("the firewall is not named")

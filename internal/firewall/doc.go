@@ -10,7 +10,7 @@
 //   - nftables.go, expr.go, set.go: reading and evaluating nftables
 //   - legacy.go, xtables.go, u32.go: reading iptables-legacy; the matches and targets of both kinds of iptables
 //   - depends.go: why a result is unsure
-//   - rule.go: how messages name a rule, and the command that overrides it
+//   - rule.go: how messages name a rule, and the command that lists it
 //
 // Read acts in the network namespace of the calling thread. A Ruleset is immutable. There are no goroutines.
 package firewall

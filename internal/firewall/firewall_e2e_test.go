@@ -136,10 +136,10 @@ func TestResult(t *testing.T) {
 				got = "unsure " + r.Rule.String()
 			} else if r.Dropped {
 				got = "dropped " + r.Rule.String()
-				sh(t, r.Rule.List()+"; "+r.Rule.Base.Open("tcp", 80))
+				sh(t, r.Rule.List())
 			}
-			if after := predict(t, syn("192.0.2.", 80)); got != want || after.Dropped {
-				t.Errorf("%s: got %s, and after the fix %+v", script, got, after)
+			if got != want {
+				t.Errorf("%s: got %s", script, got)
 			}
 		})
 	}

@@ -71,19 +71,3 @@ func (r Rule) List() string {
 	}
 	return "nft -a list ruleset"
 }
-
-// Open returns the command that accepts packets to a port of "tcp" or "udp" ahead of all rules of the chain, or "".
-func (c *Chain) Open(protocol string, port uint16) string {
-	switch tool := c.Iptables(); {
-	case c.Table.Name == "firewalld":
-		return fmt.Sprintf("firewall-cmd --permanent --add-port=%d/%s && firewall-cmd --reload", port, protocol)
-	case tool != "":
-		if c.Table.Name != "filter" {
-			tool += " -t " + c.Table.Name
-		}
-		return fmt.Sprintf("%s -I %s -p %s --dport %d -j ACCEPT", tool, c.Name, protocol, port)
-	case c.Nft() != "":
-		return fmt.Sprintf("nft insert rule %s %s dport %d accept", c.Nft(), protocol, port)
-	}
-	return ""
-}

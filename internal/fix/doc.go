@@ -7,8 +7,9 @@
 //   - rule.go: traffic to accept, independent of a firewall
 //   - blocker.go: which firewall a dropping rule belongs to
 //   - iptables.go, nftables.go, ufw.go, firewalld.go: the commands of each
-//   - kernel.go: sysctls and modules
-//   - link.go: MTUs, routes and offloads under systemd-networkd and NetworkManager
+//   - extra.go: iptables rules that accept nothing, such as MSS clamps
+//   - kernel.go: sysctls
+//   - link.go: MTUs and routes under systemd-networkd and NetworkManager
 //
 // Functions that read the host's configuration take its root directory as an fs.FS. There are no goroutines. The package imports
 // only internal/firewall, internal/nft and internal/printable of this module.

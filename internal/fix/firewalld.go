@@ -96,7 +96,7 @@ func (b Blocker) firewalldPorts(rules []Rule) (f Fix) {
 	var zones []string
 	options := map[string][]string{}
 	for _, r := range rules {
-		name, _ := b.Zone(r.In, r.Src[0].Addr())
+		name, _ := b.Zone(r.Via, r.Src[0].Addr())
 		zones, options[name] = unique(zones, []string{name}), append(options[name], r.rich(priority, "accept"))
 	}
 	for _, name := range zones {

@@ -16,7 +16,7 @@ func Sysctl(root fs.FS, key string, value any) Fix {
 	file := "/etc/sysctl.d/99-zz-overlayd-" + strings.ReplaceAll(key, "/", ".") + ".conf"
 	f := Fix{Commands: []string{command("sysctl", "-w", setting), write(file, setting)}}
 	if strings.HasPrefix(key, "net.netfilter.nf_conntrack") { // the key exists only once the module is loaded
-		f.Commands = append(f.Commands, atBoot("nf_conntrack"))
+		f.Commands = append(f.Commands, write("/etc/modules-load.d/overlayd-conntrack.conf", "nf_conntrack"))
 	}
 	if other, _ := ConfiguredSysctl(root, key); other != "" && other != file && (other == sysctlConf || path.Base(other) > path.Base(file)) {
 		f.Notes = []string{"remove " + key + " from " + other + ", which overrides that"}
@@ -47,13 +47,6 @@ func ConfiguredSysctl(root fs.FS, key string) (file, value string) {
 		}
 	}
 	return file, value
-}
-
-// Module returns the fix that loads a kernel module now and at boot.
-func Module(name string) Fix { return Fix{Commands: []string{command("modprobe", name), atBoot(name)}} }
-
-func atBoot(module string) string {
-	return write("/etc/modules-load.d/overlayd-"+module+".conf", module)
 }
 
 // write returns the command that replaces a file by some lines. Unlike a redirection, tee also works behind sudo.

@@ -24,6 +24,7 @@ type Rule struct {
 	Protocol string // "tcp" or "udp"; required with Port
 	Port     uint16 // the destination port
 	State    State
+	Via      string // the device on which the packets are expected. It selects a zone of firewalld, and no rule matches it.
 }
 
 // Family returns the rules that can match packets of one family, with only the addresses of that family.

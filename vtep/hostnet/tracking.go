@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/overlayd/overlayd/internal/ctflow"
+	"github.com/overlayd/overlayd/internal/fix"
 )
 
 // Tracking is the state of the conntrack table in the host's namespace.
@@ -124,11 +125,19 @@ func parseCounts(text string) map[string]uint64 {
 	return sums
 }
 
+// raise returns the fix that gives the table four times its size.
+func (n Neighbors) raise() fix.Fix {
+	return fix.Sysctl(fix.Host(), n.sysctl()+".gc_thresh3", 4*uint64(n.Limit))
+}
+
 // problems returns the problems of the host, by kind. h.mu is held.
 func (h *Host) problems(now *counts) map[string]Finding {
 	out := map[string]Finding{}
 	t := now.tracking
-	more := fmt.Sprintf("raise the limit: sysctl -w net.netfilter.nf_conntrack_max=%d", 2*t.Limit)
+	more := ""
+	if t.Entries*100 >= t.Limit*fullPercent || len(h.lost) > 0 { // the fix reads files
+		more = "raise the limit: " + fix.Sysctl(fix.Host(), "net.netfilter.nf_conntrack_max", 2*t.Limit).String()
+	}
 	if t.Limit > 0 && t.Entries*100 >= t.Limit*fullPercent {
 		out[full] = Finding{
 			Problem: fmt.Sprintf("the conntrack table is %d %% full, with %d of %d entries", t.Entries*100/t.Limit, t.Entries, t.Limit),
@@ -140,7 +149,7 @@ func (h *Host) problems(now *counts) map[string]Finding {
 			out[neighbors] = Finding{
 				Problem: fmt.Sprintf("the kernel's neighbour table %s is %d %% full, with %d of %d entries", n.Name, uint64(n.Entries)*100/limit, n.Entries, n.Limit),
 				Effect:  "this host and its containers cannot reach new neighbours when it is full",
-				Remedy:  fmt.Sprintf("raise the limit: sysctl -w %s.gc_thresh3=%d", n.sysctl(), 4*limit),
+				Remedy:  "raise the limit: " + n.raise().String(),
 			}
 		}
 	}
@@ -166,11 +175,15 @@ func (h *Host) problems(now *counts) map[string]Finding {
 			}
 		case overflowed:
 			f.Problem = fmt.Sprintf("the kernel's neighbour table was full %d times, so packets to new neighbours were dropped", l.packets)
-			f.Remedy = "raise the limits: sysctl -w net.ipv4.neigh.default.gc_thresh3=16384 net.ipv6.neigh.default.gc_thresh3=16384"
+			var all fix.Fix
+			for _, n := range now.neighbors {
+				all = all.And(n.raise())
+			}
+			f.Remedy = "raise the limits: " + all.String()
 		case corrupted:
 			f.Problem = fmt.Sprintf("%d UDP datagrams came with a wrong checksum, and the kernel dropped them", l.packets)
 			f.Effect = "if they are VXLAN, large transfers from that host stall"
-			f.Remedy = "turn off the checksum offload of the card that sends them: `ethtool -K DEVICE tx off` there, or `rx off` here"
+			f.Remedy = "turn off the checksum offload of the card that sends them: `ethtool -K DEVICE tx off` there, or `rx off` here; to keep that, set TransmitChecksumOffload=no in a .link file of systemd, or ethtool.feature-tx in NetworkManager"
 		}
 		out[kind] = f
 	}

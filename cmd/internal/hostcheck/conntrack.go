@@ -13,6 +13,8 @@ import (
 
 	"github.com/overlayd/overlayd/controlplane/api"
 	"github.com/overlayd/overlayd/internal/ctflow"
+	"github.com/overlayd/overlayd/internal/firewall"
+	"github.com/overlayd/overlayd/internal/fix"
 	"github.com/overlayd/overlayd/vtep/hostnet"
 )
 
@@ -22,7 +24,7 @@ func (r *run) conntrack(ctx context.Context, before, now hostnet.Tracking) {
 		return
 	}
 	const nearlyFull, full = 80, 99 // percent
-	raise := fmt.Sprintf("run `sysctl -w net.netfilter.nf_conntrack_max=%d`, and add that to /etc/sysctl.d", 2*now.Limit)
+	raise := fix.Sysctl(fix.Host(), "net.netfilter.nf_conntrack_max", 2*now.Limit).String()
 	if lost, percent := now.Dropped+now.Evicted, 100*now.Entries/now.Limit; percent >= nearlyFull {
 		weight := api.WeightRisk
 		if percent >= full || lost > before.Dropped+before.Evicted {
@@ -30,7 +32,7 @@ func (r *run) conntrack(ctx context.Context, before, now hostnet.Tracking) {
 		}
 		ctx, cancel := context.WithTimeout(ctx, dockerTime)
 		defer cancel()
-		who, remedy, err := fillers(r.docker.ContainerAddresses(ctx))
+		who, remedy, err := fillers(r.docker.ContainerAddresses(ctx), r.rules)
 		if err != nil && r.privileged {
 			r.note("Left out: who fills the conntrack table: %v.", err)
 		}
@@ -62,7 +64,7 @@ func (r *run) conntrack(ctx context.Context, before, now hostnet.Tracking) {
 
 // fillers describes the largest users of the conntrack table, as suffixes for a finding's problem and remedy. names
 // maps addresses to container names.
-func fillers(names map[netip.Addr]string) (who, remedy string, err error) {
+func fillers(names map[netip.Addr]string, rules *firewall.Ruleset) (who, remedy string, err error) {
 	const sample = 10_000
 	flows, err := ctflow.Sample(sample)
 	if len(flows) == 0 {
@@ -89,8 +91,12 @@ func fillers(names map[netip.Addr]string) (who, remedy string, err error) {
 	who = ": " + strings.Join(append(facts, fmt.Sprintf("%d %% have had no reply", 100*unanswered/len(flows))), ", ")
 	for _, port := range []int{4789, 8472} { // Flannel has the second
 		if 3*ports[fmt.Sprint("UDP port ", port)] > len(flows) {
-			remedy = fmt.Sprintf(". VXLAN needs no entries unless the host translates it or accepts it by state: "+
-				"`iptables -t raw -I PREROUTING -p udp --dport %[1]d -j NOTRACK; iptables -t raw -I OUTPUT -p udp --dport %[1]d -j NOTRACK`", port)
+			var now, later fix.Fix
+			for _, chain := range []string{"PREROUTING", "OUTPUT"} {
+				rule := fix.Extra{Table: "raw", Chain: chain, Args: []string{"-p", "udp", "--dport", fmt.Sprint(port), "-j", "NOTRACK"}}
+				now.Commands, later = append(now.Commands, rule.Command()), later.And(rule.Keep(fix.Host(), fix.ManagerOf(rules)))
+			}
+			remedy = ". VXLAN needs no entries unless the host translates it or accepts it by state. To exempt it, " + now.And(later).String()
 		}
 	}
 	return who, remedy, nil

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -15,6 +16,7 @@ import (
 
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 	"github.com/overlayd/overlayd/internal/firewall"
+	"github.com/overlayd/overlayd/internal/fix"
 	"github.com/overlayd/overlayd/internal/printable"
 	"github.com/overlayd/overlayd/internal/route"
 	"github.com/overlayd/overlayd/vtep/link"
@@ -26,11 +28,22 @@ import (
 type Local struct {
 	rules  func() (*firewall.Ruleset, error)
 	pinged map[netip.Addr]bool
+	fixes  map[string]fix.Fix // by the ports that they open
+
+	// Peers are the paths to all peers. A fix opens ports for these and for nobody else.
+	Peers []Peer
+}
+
+// Peer is a path to a node or to another VTEP.
+type Peer struct {
+	Ends
+	Node bool // it uses the ports of the control plane
 }
 
 // NewLocal returns a Local for one examination.
 func NewLocal() *Local {
-	return &Local{sync.OnceValues(func() (*firewall.Ruleset, error) { return firewall.Read(firewall.Filtering) }), map[netip.Addr]bool{}}
+	rules := sync.OnceValues(func() (*firewall.Ruleset, error) { return firewall.Read(firewall.Filtering) })
+	return &Local{rules: rules, pinged: map[netip.Addr]bool{}, fixes: map[string]fix.Fix{}}
 }
 
 // Cause is a local cause and its fix. It is empty if none was found. Its texts may contain the placeholders of package
@@ -47,7 +60,7 @@ type Ends struct {
 type Port struct {
 	Protocol  string // "tcp" or "udp"
 	Number    uint16
-	Untracked bool // its packets bypass conntrack if the firewall wants that
+	Untracked bool // it is the VXLAN port, whose packets bypass conntrack if the firewall wants that
 }
 
 // filter returns what the firewall does with packets to the port on this host, and to that of the peer.
@@ -71,29 +84,76 @@ func (l *Local) filter(e Ends, port Port) (both [2]firewall.Result) {
 	return both
 }
 
-// Closed names the first rule that drops packets to one of the ports for certain. The remedy opens all of them.
-func (l *Local) Closed(e Ends, ports ...Port) (c Cause) {
-	var commands []string
+// Closed names the first rule that drops packets to one of the ports for certain. The fix opens all of them.
+func (l *Local) Closed(e Ends, ports ...Port) Cause {
 	for _, port := range ports {
 		for i, r := range l.filter(e, port) {
-			if !r.Dropped {
-				continue
+			if r.Dropped {
+				return Cause{
+					fmt.Sprintf("its own firewall drops %s packets to %s port %d: %v", []string{"incoming", "outgoing"}[i], strings.ToUpper(port.Protocol), port.Number, r.Rule),
+					l.open("dropped", func(r firewall.Result) bool { return r.Dropped }, ports...).String() + "; a new peer needs the same rules for its address",
+				}
 			}
-			if c.Problem == "" {
-				c.Problem = fmt.Sprintf("its own firewall drops %s packets to %s port %d: %v", []string{"incoming", "outgoing"}[i], strings.ToUpper(port.Protocol), port.Number, r.Rule)
-			}
-			commands = append(commands, cmp.Or(r.Rule.Base.Open(port.Protocol, port.Number), r.Rule.List()))
 		}
 	}
-	c.Remedy = "run `" + strings.Join(commands, "; ") + "`, and add that to the saved rules; on an untrusted network, limit it to the addresses of the nodes"
-	return c
+	return Cause{}
 }
+
+// open returns the fix that accepts the ports for each peer whose packets are blocked. kind names the function blocked.
+func (l *Local) open(kind string, blocked func(firewall.Result) bool, ports ...Port) fix.Fix {
+	key := fmt.Sprint(kind, ports)
+	if f, known := l.fixes[key]; known { // every link asks
+		return f
+	}
+	type opening struct {
+		port     Port
+		outgoing bool
+		device   string
+	}
+	var blockers []firewall.Rule
+	openings, peers := map[firewall.Rule][]opening{}, map[firewall.Rule]map[opening][]netip.Addr{}
+	for _, port := range ports {
+		for _, p := range l.Peers {
+			for i, r := range l.filter(p.Ends, port) {
+				if !blocked(r) || !p.Node && !port.Untracked {
+					continue
+				}
+				at, o := firewall.Rule{Base: r.Rule.Base, Chain: r.Rule.Chain, Number: r.Rule.Number}, opening{port, i == 1, p.Device}
+				if peers[at] == nil {
+					blockers, peers[at] = append(blockers, at), map[opening][]netip.Addr{}
+				}
+				if peers[at][o] == nil {
+					openings[at] = append(openings[at], o)
+				}
+				peers[at][o] = append(peers[at][o], p.Remote)
+			}
+		}
+	}
+	slices.SortStableFunc(blockers, func(a, b firewall.Rule) int { return b.Number - a.Number }) // an insertion renumbers the rules behind it
+	var f fix.Fix
+	for _, at := range blockers {
+		var rules []fix.Rule
+		for _, o := range openings[at] {
+			r := fix.Rule{Src: fix.Hosts(peers[at][o]), Protocol: o.port.Protocol, Port: o.port.Number, Via: o.device}
+			if o.outgoing {
+				r.Src, r.Dst = nil, r.Src
+			}
+			rules = append(rules, r)
+		}
+		f = f.And(fix.At(at).Allow(fix.Host(), rules...))
+	}
+	l.fixes[key] = f
+	return f
+}
+
+func lossy(r firewall.Result) bool { return r.Unsure && r.Rule.Random }
+func sized(r firewall.Result) bool { return r.Unsure && r.Rule.Sized }
 
 // Lossy names a rule or a qdisc that drops some VXLAN datagrams.
 func (l *Local) Lossy(e Ends, port uint16) Cause {
 	for _, r := range l.filter(e, Port{"udp", port, true}) {
-		if r.Unsure && r.Rule.Random {
-			return Cause{fmt.Sprintf("its own firewall drops by rate or by chance, at %v", r.Rule), exempt(r.Rule, port)}
+		if lossy(r) {
+			return Cause{fmt.Sprintf("its own firewall drops by rate or by chance, at %v", r.Rule), l.exempt("lossy", lossy, port)}
 		}
 	}
 	if device, err := netlink.LinkByName(e.Device); l != nil && err == nil {
@@ -110,16 +170,35 @@ func (l *Local) Lossy(e Ends, port uint16) Cause {
 // Sized names a rule that drops VXLAN datagrams by their length.
 func (l *Local) Sized(e Ends, port uint16) Cause {
 	for _, r := range l.filter(e, Port{"udp", port, true}) {
-		if r.Unsure && r.Rule.Sized {
-			return Cause{fmt.Sprintf("its own firewall drops packets by their length, at %v", r.Rule), exempt(r.Rule, port)}
+		if sized(r) {
+			return Cause{fmt.Sprintf("its own firewall drops packets by their length, at %v", r.Rule), l.exempt("sized", sized, port)}
 		}
 	}
 	return Cause{}
 }
 
-func exempt(r firewall.Rule, port uint16) string {
-	return fmt.Sprintf("exempt VXLAN: `%s`", cmp.Or(r.Base.Open("udp", port), r.List()))
+func (l *Local) exempt(kind string, blocked func(firewall.Result) bool, port uint16) string {
+	return "exempt VXLAN: " + l.open(kind, blocked, Port{"udp", port, true}).String()
 }
+
+// ReversePath returns the fix for strict rp_filter, if only one device besides that of the route has it. Otherwise it returns "".
+func (l *Local) ReversePath(e Ends) string {
+	if l == nil {
+		return ""
+	}
+	devices := slices.DeleteFunc(link.FilterBySource(), func(d string) bool { return d == e.Device || ownDevice.MatchString(d) })
+	if len(devices) != 1 {
+		return ""
+	}
+	key := "net.ipv4.conf." + devices[0] + ".rp_filter"
+	if strings.Contains(devices[0], ".") {
+		key = "net/ipv4/conf/" + devices[0] + "/rp_filter"
+	}
+	return "make the routes symmetric, or " + fix.Sysctl(fix.Host(), key, 2).String()
+}
+
+// ownDevice matches the devices of overlayd and of containers, on which no VXLAN arrives.
+var ownDevice = regexp.MustCompile(`^(ov[hlr]-|overlayd-|veth|docker)`)
 
 // IPsec names a policy that blocks VXLAN or demands its encryption. Those of Docker's encrypted overlays need a mark.
 func (l *Local) IPsec(e Ends, port uint16) Cause {
@@ -201,7 +280,8 @@ func (l *Local) Detail(f *overlaydv1.Finding) {
 	switch {
 	case l == nil:
 	case f.Check == "conntrack_full":
-		who, remedy, _ := fillers(nil)
+		rules, _ := l.rules()
+		who, remedy, _ := fillers(nil, cmp.Or(rules, new(firewall.Ruleset)))
 		f.Problem, f.Remedy = f.Problem+who, f.Remedy+remedy
 	case f.Check == "conntrack_collided":
 		if rules, err := l.rules(); err == nil {

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"net"
+	"net/netip"
 	"os"
 	"slices"
 	"strings"
@@ -17,6 +18,7 @@ import (
 	"github.com/overlayd/overlayd/controlplane/api"
 	"github.com/overlayd/overlayd/dataplane/header"
 	"github.com/overlayd/overlayd/internal/firewall"
+	"github.com/overlayd/overlayd/internal/fix"
 	"github.com/overlayd/overlayd/internal/printable"
 	"github.com/overlayd/overlayd/internal/vxlans"
 	"github.com/overlayd/overlayd/vtep/link"
@@ -33,17 +35,15 @@ const (
 type oversize struct {
 	check             string
 	devices, commands []string
-	settings          []string // settings that make the fix persistent
+	lasting           fix.Fix // what keeps the fix after a reboot
 }
 
-func (o *oversize) add(check, device, setting string, commands ...string) {
+func (o *oversize) add(check, device string, lasting fix.Fix, commands ...string) {
 	o.check, o.commands = cmp.Or(o.check, check), append(o.commands, commands...)
 	if !slices.Contains(o.devices, device) {
 		o.devices = append(o.devices, device)
 	}
-	if !slices.Contains(o.settings, setting) {
-		o.settings = append(o.settings, setting)
-	}
+	o.lasting = o.lasting.And(lasting)
 }
 
 // limit is the MTU of a device, or of a path through it.
@@ -94,39 +94,47 @@ func (s *sizes) report(l limit, o *oversize) {
 		check, problem = "path_narrow", fmt.Sprintf("the path to %s carries packets of %d bytes, of the %d that %s sends", p.Name, p.size, p.MTU, p.Device)
 		if !p.reported {
 			weight, check, problem = api.WeightLoss, "icmp_filtered", problem+", and no router says so"
-			o.commands = append(o.commands, routeCommand(p))
-			o.settings = append(o.settings, "add the route to the host's network configuration")
+			o.lasting = RouteMTU(p.At.Addr(), p.Device, p.size).And(o.lasting)
 		} else if len(o.devices) == 0 {
 			s.add(api.WeightNotice, check, problem, "a router reports larger packets, so senders adapt", "")
 		}
 	}
-	if len(o.commands) == 0 {
+	if len(o.commands)+len(o.lasting.Commands) == 0 {
 		return
 	}
 	if len(o.devices) > 0 {
 		problem += "; that is too little for " + diagnosis.List(o.devices)
 	}
-	s.add(weight, check, problem, "small requests work, and large transfers hang wherever ICMP or fragments are filtered",
-		fmt.Sprintf("run `%s`. That cures new TCP connections, and interrupts nothing. Run doctor on the other hosts too. To make it last, %s",
-			strings.Join(o.commands, "; "), strings.Join(o.settings, "; ")))
+	all := fix.Fix{Commands: o.commands}.And(fix.Fix{Commands: o.lasting.Commands})
+	remedy := all.String() + ". That cures new TCP connections, and interrupts nothing. Run doctor on the other hosts too"
+	if len(o.lasting.Notes) > 0 {
+		remedy += ". To make it last, " + strings.Join(o.lasting.Notes, "; ")
+	}
+	s.add(weight, check, problem, "small requests work, and large transfers hang wherever ICMP or fragments are filtered", remedy)
 }
 
-// routeCommand sets the MTU for the host's own connections.
-func routeCommand(p *path) string {
-	via := ""
-	if routes, _ := netlink.RouteGet(p.At.Addr().AsSlice()); len(routes) > 0 && routes[0].Gw != nil {
-		via = " via " + routes[0].Gw.String()
+// RouteMTU returns the fix that limits the host's own packets to an address behind a device.
+func RouteMTU(to netip.Addr, device string, size int) fix.Fix {
+	l, gateway := fix.Link{Name: device}, netip.Addr{}
+	if routes, _ := netlink.RouteGet(to.AsSlice()); len(routes) > 0 {
+		l.Index = routes[0].LinkIndex
+		gateway, _ = netip.AddrFromSlice(routes[0].Gw)
 	}
-	return fmt.Sprintf("ip route replace %v%s dev %s mtu %d", p.At.Addr(), via, printable.Shell(p.Device), p.size)
+	return l.RouteMTU(fix.Host(), to, gateway.Unmap(), size)
 }
 
-// clampCommand lowers the MSS of forwarded connections, so that their packets have at most size bytes.
-func clampCommand(match string, six bool, size int) string {
-	tool, headers := "iptables", tcpIPv4
-	if six {
-		tool, headers = "ip6tables", tcpIPv6
-	}
-	return fmt.Sprintf("%s -t mangle -I FORWARD %s-p tcp --tcp-flags SYN,RST SYN -j TCPMSS --set-mss %d", tool, match, size-headers)
+// clamp lowers the MSS of connections that are forwarded from (-i) or to (-o) a device, so that their packets have at most size bytes.
+func clamp(direction, device string, six bool, size int) fix.Extra {
+	mss := size - map[bool]int{false: tcpIPv4, true: tcpIPv6}[six]
+	return fix.Extra{Six: six, Table: "mangle", Chain: "FORWARD", Args: []string{
+		direction, device, "-p", "tcp", "--tcp-flags", "SYN,RST", "SYN", "-j", "TCPMSS", "--set-mss", fmt.Sprint(mss),
+	}}
+}
+
+func (s *sizes) keep(rule fix.Extra) fix.Fix { return rule.Keep(fix.Host(), fix.ManagerOf(s.rules)) }
+
+func note(format string, args ...any) fix.Fix {
+	return fix.Fix{Notes: []string{fmt.Sprintf(format, args...)}}
 }
 
 // clamped reports whether rules limit a connection to packets of size bytes. route is the MTU of its route.
@@ -141,22 +149,23 @@ func (s *sizes) bridges() {
 		if size == 0 || b.mtu <= size || clamped(s.rules, b.egress(s.uplink.device), size, s.uplink.size) {
 			continue
 		}
-		name, six := printable.Shell(b.device), b.subnet.Addr().Is6()
-		o.add("bridge_wide", fmt.Sprintf("%s (MTU %d)", b.device, b.mtu), setting(b.device, size), clampCommand("-i "+name+" ", six, size), clampCommand("-o "+name+" ", six, size))
+		six := b.subnet.Addr().Is6()
+		in, out := clamp("-i", b.device, six, size), clamp("-o", b.device, six, size)
+		o.add("bridge_wide", fmt.Sprintf("%s (MTU %d)", b.device, b.mtu), setting(b.device, size, s.keep(in).And(s.keep(out))), in.Command(), out.Command())
 	}
 }
 
-// setting returns advice on how to set a device's MTU persistently.
-func setting(device string, size int) string {
+// setting returns the setting for the MTU of a device that a known program creates, or else other.
+func setting(device string, size int, other fix.Fix) fix.Fix {
 	switch {
 	case device == "docker0":
-		return fmt.Sprintf(`set "mtu": %d in /etc/docker/daemon.json`, size)
+		return note(`set "mtu": %d in /etc/docker/daemon.json`, size)
 	case strings.HasPrefix(device, "flannel"):
-		return fmt.Sprintf(`set "MTU": %d in the Backend of Flannel's net-conf.json`, size+vxlanIPv4)
+		return note(`set "MTU": %d in the Backend of Flannel's net-conf.json`, size+vxlanIPv4)
 	case strings.HasSuffix(device, ".calico"), device == "tunl0":
-		return fmt.Sprintf("set Calico's MTU to %d", size)
+		return note("set Calico's MTU to %d", size)
 	}
-	return "run the commands at each boot"
+	return other
 }
 
 // tunnels checks the VXLAN and IPIP devices of the host's namespace, as Flannel and Calico have them.
@@ -180,14 +189,16 @@ func (s *sizes) tunnels() {
 		}
 		// The MTU limits what this host sends, and the clamp what the others send to it. A bridge would drop larger frames.
 		name, inner := printable.Shell(a.Name), size-overhead
-		commands := []string{fmt.Sprintf("ip link set %s mtu %d", name, inner), clampCommand("-o "+name+" ", false, inner)}
+		rule := clamp("-o", a.Name, false, inner)
+		commands := []string{fmt.Sprintf("ip link set %s mtu %d", name, inner), rule.Command()}
+		lasting := fix.Link{Name: a.Name, Index: a.Index}.KeepMTU(fix.Host(), inner).And(s.keep(rule))
 		if bridge := link.BridgeOf(a.Name); bridge != "" {
 			if clamped(s.rules, bridged(bridge), inner, a.MTU) {
 				continue
 			}
-			commands = bridgeCommands("", bridge, inner)
+			commands, lasting = bridgeCommands("", bridge, inner), note("run the commands at each boot and after each firewall reload")
 		}
-		o.add("tunnel_wide", fmt.Sprintf("%s (MTU %d plus %d of headers)", a.Name, a.MTU, overhead), setting(a.Name, inner), commands...)
+		o.add("tunnel_wide", fmt.Sprintf("%s (MTU %d plus %d of headers)", a.Name, a.MTU, overhead), setting(a.Name, inner, lasting), commands...)
 	}
 }
 
@@ -196,8 +207,7 @@ func bridgeCommands(enter, bridge string, size int) (out []string) {
 	if _, err := os.Stat("/proc/sys/net/bridge"); err != nil {
 		out = append(out, "modprobe br_netfilter")
 	}
-	name := printable.Shell(bridge)
-	return append(out, enter+"ip link set "+name+" type bridge nf_call_iptables 1", enter+clampCommand("-i "+name+" ", false, size))
+	return append(out, enter+"ip link set "+printable.Shell(bridge)+" type bridge nf_call_iptables 1", enter+clamp("-i", bridge, false, size).Command())
 }
 
 // overlays checks the VXLAN devices of a Swarm. Each is a port of the bridge br0 in a namespace of its own.
@@ -223,7 +233,7 @@ func (s *sizes) overlays() {
 			s.note("Left out: the Swarm's overlay with VNI %d, whose MTU of %d is too large. Its namespace is not visible from here.", d.VNI, d.MTU)
 		} else if !fixed {
 			o.add("tunnel_wide", fmt.Sprintf("the Swarm's overlay with VNI %d (MTU %d plus %d of headers)", d.VNI, d.MTU, vxlanIPv4),
-				fmt.Sprintf("recreate the overlay networks with --opt com.docker.network.driver.mtu=%d", size),
+				note("recreate the overlay networks with --opt com.docker.network.driver.mtu=%d", size),
 				bridgeCommands("nsenter --net="+printable.Shell(file)+" ", bridge, inner)...)
 		}
 	}

@@ -35,7 +35,7 @@ func randomPorts(rules *firewall.Ruleset) string {
 	}
 	if len(commands) > 0 {
 		advice = slices.Insert(advice, 0, "run `"+strings.Join(commands, "; ")+"`. Existing connections keep their ports. "+
-			"Run doctor again after Docker or the CNI plugin restarts, because it may put its own rule first")
+			"Run doctor again after a reboot, a firewall reload, or a restart of Docker or the CNI plugin, which then write their own rules again")
 	}
 	return strings.Join(advice, "; ")
 }

@@ -68,6 +68,11 @@ func Observe(h *Host) *peerv1.Report {
 	h.features(&f)
 	r := &peerv1.Report{Node: h.Name, Findings: f, Tested: !h.Tested.IsZero()}
 	links := h.links()
+	if h.Local != nil {
+		for _, l := range links {
+			h.Local.Peers = append(h.Local.Peers, l.paths()...)
+		}
+	}
 	// Workers need not reach each other's control ports. But if a needed one is closed, the others tell which host is at fault.
 	controlFails := slices.ContainsFunc(links, func(l *link) bool { return l.node.Needed && l.controlClosed() })
 	for _, l := range links {

@@ -2,10 +2,10 @@ package doctor
 
 import (
 	"fmt"
-	"net/netip"
 	"slices"
 
 	"github.com/overlayd/overlayd/cmd/internal/diagnosis"
+	"github.com/overlayd/overlayd/cmd/internal/hostcheck"
 	"github.com/overlayd/overlayd/controlplane/api"
 	"github.com/overlayd/overlayd/dataplane/probe"
 	"github.com/overlayd/overlayd/vtep"
@@ -103,7 +103,8 @@ func (l *link) size() {
 		l.sized()
 		l.add(diagnosis.BlackHole, api.WeightRisk, "icmp_filtered", problem+", and no router says so: ICMP is filtered",
 			"overlayd sends smaller packets, but large transfers of other programs between these hosts hang",
-			fmt.Sprintf("compare the MTUs of the hosts and their switch ports; let ICMP type 3 (ICMPv6 type 2) pass on the way, or set the size in the sender's route: `ip route replace %v ... mtu %d`", netip.PrefixFrom(to, to.BitLen()), p.PathMTU))
+			"compare the MTUs of the hosts and their switch ports; let ICMP type 3 (ICMPv6 type 2) pass on the way, or set the size in the sender's route: "+
+				fmt.Sprintf("on %s, %v", l.host.Name, hostcheck.RouteMTU(to, p.Device, int(p.PathMTU))))
 		return
 	}
 	l.add(diagnosis.Narrow, api.WeightNotice, "path_narrow", problem, "overlayd sends smaller packets, and networks have a smaller MTU",

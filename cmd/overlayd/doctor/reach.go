@@ -80,6 +80,17 @@ func (l *link) ends() hostcheck.Ends {
 	return hostcheck.Ends{Local: l.path.Local, Remote: cmp.Or(l.path.Remote, l.address), Device: l.path.Device}
 }
 
+// paths returns the current path first. The peer may send from any of its other addresses too.
+func (l *link) paths() []hostcheck.Peer {
+	out := []hostcheck.Peer{{Ends: l.ends(), Node: l.node.Name != ""}}
+	for _, c := range l.path.Candidates {
+		if c.Remote != out[0].Remote {
+			out = append(out, hostcheck.Peer{Ends: hostcheck.Ends{Local: c.Local, Remote: c.Remote, Device: l.path.Device}, Node: out[0].Node})
+		}
+	}
+	return out
+}
+
 const cutOff = "its containers and those of {peers} do not reach each other"
 
 // reach finds out why a peer does not answer.
@@ -101,7 +112,7 @@ func (l *link) reach() {
 			daemonDown, "read its log and check the load of the host, then run `systemctl restart overlayd` there")
 	case dark && n.Contact == hostcheck.Pings:
 		l.add(diagnosis.Filtered, api.WeightLoss, "node_down", "ping works between it and {peers}, but a firewall closes overlayd's ports", cutOff,
-			fmt.Sprintf("open UDP port %d, TCP port %d, and port %d for both; `overlayctl doctor` on a host names the rule if it is there", port, n.ControlPort, n.GossipPort))
+			fmt.Sprintf("open UDP port %d, TCP port %d, and port %d for both, between the nodes only; `overlayctl doctor` on a host names the rule if it is there", port, n.ControlPort, n.GossipPort))
 	case dark && n.Contact == hostcheck.Silent:
 		l.add(diagnosis.Unreachable, api.WeightLoss, "node_down", "{down}: neither ping nor overlayd's ports get an answer", cutOff,
 			"check that the host is up and connected, and run `overlayctl doctor` on it; `overlayctl node rm` removes a node that is gone")
@@ -110,7 +121,7 @@ func (l *link) reach() {
 			"set underlay.port to the cluster's port on the host that differs, and restart overlayd there")
 	case l.silent() && alive:
 		l.add(diagnosis.Closed, api.WeightLoss, "vxlan_port", fmt.Sprintf("UDP port %d is closed {direction} {peers}, though the hosts reach each other on other ports", port), cutOff,
-			fmt.Sprintf("open UDP port %d for any source port, in the security group or the firewall in front of the host{unexamined}; if the network reserves that port, set another underlay.port on all hosts", port))
+			fmt.Sprintf("open UDP port %d for any source port of the other nodes, in the security group or the firewall in front of the host{unexamined}; if the network reserves that port, set another underlay.port on all hosts", port))
 	case n.Down && !alive:
 	case problem != "" && (n.Name == "" || !l.has(pathmtu.StateReachable)):
 		l.add(diagnosis.Other, api.WeightLoss, "peer", "{peers}: "+problem, cutOff, "see `overlayctl peers`")
@@ -140,7 +151,7 @@ func (l *link) local(dark, alive bool) bool {
 	}
 	if l.peer.Filtered && cause.Problem == "" {
 		problem, remedy, _ := strings.Cut(l.peer.Problem, ": ")
-		check, cause = "rp_filter", hostcheck.Cause{Problem: "{peers}: " + problem, Remedy: remedy}
+		check, cause = "rp_filter", hostcheck.Cause{Problem: "{peers}: " + problem, Remedy: cmp.Or(l.host.Local.ReversePath(l.ends()), remedy+"; put the sysctl into a file in /etc/sysctl.d too")}
 	}
 	if cause.Problem != "" {
 		l.add(diagnosis.Local, api.WeightLoss, check, cause.Problem, cutOff, cause.Remedy)
@@ -169,7 +180,7 @@ func (l *link) control() {
 	}
 	if closed {
 		l.add(diagnosis.Control, api.WeightRisk, "control_port", fmt.Sprintf("TCP port %d is closed between it and {peers}, though VXLAN works", n.ControlPort), changes,
-			fmt.Sprintf("open TCP port %d in the firewalls; `overlayctl doctor` on a host names the rule if it is there", n.ControlPort))
+			fmt.Sprintf("open TCP port %d for the other nodes in the firewalls; `overlayctl doctor` on a host names the rule if it is there", n.ControlPort))
 	}
 	if !n.Down || n.Contact != hostcheck.Answers {
 		return

@@ -1,0 +1,52 @@
+package fix
+
+import (
+	"fmt"
+	"io/fs"
+	"net/netip"
+	"path"
+	"regexp"
+	"strconv"
+)
+
+// Link is a network interface.
+type Link struct {
+	Name  string
+	Index int
+}
+
+var (
+	networkFile    = regexp.MustCompile(`(?m)^NETWORK_FILE="?(/[^"\n]+)`)
+	connectionUUID = regexp.MustCompile(`(?m)^connection-uuid=([0-9a-f-]+)$`)
+)
+
+// keep returns the commands that store a setting with the program that manages the link, or else the note. They reconfigure
+// nothing, because that could interrupt traffic. name is that of the drop-in.
+func (l Link) keep(root fs.FS, name string, networkd, networkManager []string, note string) Fix {
+	index := strconv.Itoa(l.Index)
+	if m := networkFile.FindStringSubmatch(read(root, "/run/systemd/netif/links/"+index)); m != nil {
+		dir := "/etc/systemd/network/" + path.Base(m[1]) + ".d" // it also applies to a file in /run, as netplan generates it
+		return Fix{Commands: []string{command("mkdir", "-p", dir), write(dir+"/overlayd-"+name+".conf", networkd...)}}
+	}
+	if m := connectionUUID.FindStringSubmatch(read(root, "/run/NetworkManager/devices/"+index)); m != nil && networkManager != nil {
+		return Fix{Commands: []string{command(append([]string{"nmcli", "connection", "modify", m[1]}, networkManager...)...)}}
+	}
+	return Fix{Notes: []string{note}}
+}
+
+// RouteMTU returns the fix that limits the packets to one address. gateway is invalid for a neighbour.
+func (l Link) RouteMTU(root fs.FS, to, gateway netip.Addr, size int) Fix {
+	host, mtu := netip.PrefixFrom(to.WithZone(""), to.BitLen()).String(), strconv.Itoa(size)
+	now, section, entry := []string{"ip", "route", "replace", to.WithZone("").String()}, []string{"[Route]", "Destination=" + host, "MTUBytes=" + mtu}, host
+	if gateway.IsValid() {
+		now, section, entry = append(now, "via", gateway.String()), append(section, "Gateway="+gateway.String()), host+" "+gateway.String()
+	}
+	property := map[bool]string{true: "+ipv4.routes", false: "+ipv6.routes"}[to.Is4()]
+	return Fix{Commands: []string{command(append(now, "dev", l.Name, "mtu", mtu)...)}}.
+		And(l.keep(root, fmt.Sprint("route-", to.WithZone("")), section, []string{property, entry + " mtu=" + mtu}, "add the route to the host's network configuration"))
+}
+
+// KeepMTU returns the fix that gives a tunnel device its MTU at boot. NetworkManager has no setting for that of VXLAN.
+func (l Link) KeepMTU(root fs.FS, size int) Fix {
+	return l.keep(root, "mtu", []string{"[Link]", fmt.Sprint("MTUBytes=", size)}, nil, fmt.Sprintf("give %s the MTU %d wherever it is created", l.Name, size))
+}
