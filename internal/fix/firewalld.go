@@ -121,6 +121,19 @@ func (b Blocker) policy(name, from string, to []string, settings ...[]string) (o
 	return out
 }
 
+// exceptions returns the rich rules that keep the excepted subnets closed to a source, which may be nil. The zone docker does not
+// suffice: a reload takes Docker's bridges out of it for a while. Rules that reject come before those that accept.
+func exceptions(rules []Rule, src []netip.Prefix) (out []string) {
+	for _, r := range rules {
+		for _, subnet := range r.Except {
+			if len(src) == 0 || src[0].Addr().Is4() == subnet.Addr().Is4() {
+				out = unique(out, []string{Rule{Src: src, Dst: []netip.Prefix{subnet}}.rich(0, "reject")})
+			}
+		}
+	}
+	return out
+}
+
 // firewalldEgress gives the gateway interfaces a zone, which closes the host to them, and a policy towards the zones of the uplinks.
 // A policy cannot name an uplink that is in no zone. Binding it would let all other interfaces forward to it.
 func (b Blocker) firewalldEgress(rules []Rule) Fix {
@@ -137,7 +150,11 @@ func (b Blocker) firewalldEgress(rules []Rule) Fix {
 		out = append(out, permanent("--new-zone="+zone))
 	}
 	out = append(out, permanent("--zone="+zone, "--add-interface="+plus(rules[0].In)))
-	out = append(out, b.policy(egressPolicy, zone, to, []string{"--set-target=ACCEPT"})...)
+	settings := [][]string{{"--set-target=ACCEPT"}}
+	if except := exceptions(rules, nil); to[0] == anyZone && len(except) > 0 {
+		settings = append(settings, except)
+	}
+	out = append(out, b.policy(egressPolicy, zone, to, settings...)...)
 	if to[0] == anyZone && b.has("filter_FWD_"+dockerZone) {
 		out = append(out, b.policy(egressGuard, zone, []string{dockerZone}, []string{"--set-priority=-2"}, []string{"--set-target=REJECT"})...)
 	}
@@ -149,6 +166,7 @@ func (b Blocker) firewalldRouted(rules []Rule) Fix {
 	var accept, reject []string
 	for _, r := range rules {
 		if accept = unique(accept, []string{r.rich(0, "accept")}); len(r.Dst) == 0 {
+			accept = unique(accept, exceptions(rules, r.Src))
 			reject = unique(reject, []string{r.rich(0, "reject")})
 		}
 	}

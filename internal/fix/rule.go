@@ -25,6 +25,8 @@ type Rule struct {
 	Port     uint16 // the destination port
 	State    State
 	Via      string // the device on which the packets are expected. It selects a zone of firewalld, and no rule matches it.
+	// Except are subnets behind other devices than Out. They stay closed under firewalld, which cannot always match Out.
+	Except []netip.Prefix
 }
 
 // Family returns the rules that can match packets of one family, with only the addresses of that family.

@@ -23,15 +23,29 @@ var (
 
 // device is a network interface of the host.
 type device struct {
-	name      string
-	addressed bool // it has a global address
-	uplink    bool // a default route leaves by it
-	enclosed  bool // it is a bridge whose ports all lead to containers and VMs
+	name     string
+	subnets  []netip.Prefix // of its global addresses
+	uplink   bool           // a default route leaves by it
+	enclosed bool           // it is a bridge whose ports all lead to containers and VMs
 }
 
 // leadsOut reports whether the device leads to other machines.
 func (d device) leadsOut() bool {
-	return d.uplink || d.addressed && !d.enclosed && !innerDevice.MatchString(d.name) && !dockerBridge.MatchString(d.name)
+	return d.uplink || len(d.subnets) > 0 && !d.hostsGuests() && !innerDevice.MatchString(d.name)
+}
+
+// hostsGuests reports whether the device is a bridge for the containers or VMs of another program.
+func (d device) hostsGuests() bool {
+	return !d.uplink && (d.enclosed || dockerBridge.MatchString(d.name))
+}
+
+func guestSubnets(all []device) (out []netip.Prefix) {
+	for _, d := range all {
+		if d.hostsGuests() {
+			out = append(out, d.subnets...)
+		}
+	}
+	return out
 }
 
 func names(all []device, want func(device) bool) (out []string) {
@@ -59,9 +73,11 @@ func readDevices() ([]device, error) {
 	if err := errors.Join(err, aerr, rerr); err != nil {
 		return nil, fmt.Errorf("list the devices that lead out of this host: %w", err)
 	}
-	addressed, uplink, open := map[int]bool{}, map[int]bool{}, map[int]bool{}
+	subnets, uplink, open := map[int][]netip.Prefix{}, map[int]bool{}, map[int]bool{}
 	for _, a := range addresses {
-		addressed[a.LinkIndex] = addressed[a.LinkIndex] || a.Scope == unix.RT_SCOPE_UNIVERSE
+		if a.Scope == unix.RT_SCOPE_UNIVERSE {
+			subnets[a.LinkIndex] = append(subnets[a.LinkIndex], route.Destination(&netlink.Route{Dst: a.IPNet}).Masked())
+		}
 	}
 	for _, r := range routes {
 		if route.IsDefault(route.Destination(&r)) && r.Type == unix.RTN_UNICAST {
@@ -84,7 +100,7 @@ func readDevices() ([]device, error) {
 	out := make([]device, len(links))
 	for i, l := range links {
 		a := l.Attrs()
-		out[i] = device{a.Name, addressed[a.Index], uplink[a.Index], l.Type() == "bridge" && !open[a.Index]}
+		out[i] = device{a.Name, subnets[a.Index], uplink[a.Index], l.Type() == "bridge" && !open[a.Index]}
 	}
 	return out, nil
 }

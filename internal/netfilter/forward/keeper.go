@@ -84,7 +84,7 @@ func (k *Keeper) reconcile(ctx context.Context, c *firewall.Chain, t Traffic, re
 	if s.listing, err = program.list(ctx); err != nil {
 		return err
 	}
-	root := os.DirFS(cmp.Or(k.Root, "/"))
+	root := hostRoot(k.Root)
 	if c.DropsByPolicy() && (t.containers() && s.has("DOCKER") || len(t.Pods) > 0) {
 		if s.configured = configured(root, s.six); k.noted(tableName(c.Table)) {
 			s.configured = "the policy was DROP before Docker started"
@@ -119,6 +119,8 @@ func Remove(ctx context.Context, root string) (err error) {
 	}
 	return err
 }
+
+func hostRoot(root string) fs.FS { return os.DirFS(cmp.Or(root, "/")) }
 
 func tableName(t *firewall.Table) string {
 	return map[bool]string{false: "iptables", true: "ip6tables"}[t.Family == nftables.TableFamilyIPv6] + map[bool]string{false: "-nft", true: "-legacy"}[t.Legacy]

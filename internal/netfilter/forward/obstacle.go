@@ -8,6 +8,8 @@ import (
 	"strings"
 	"sync"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/overlayd/overlayd/internal/firewall"
 	"github.com/overlayd/overlayd/internal/fix"
 	"github.com/overlayd/overlayd/internal/nft"
@@ -34,14 +36,16 @@ type flow struct {
 }
 
 // host is what all flows of one search share. It lists the devices only if a chain drops something.
-type host struct{ uplinks func() []string }
+type host struct{ devices func() []device }
 
 func newHost() host {
-	return host{sync.OnceValue(func() []string {
+	return host{sync.OnceValue(func() []device {
 		all, _ := readDevices() // without them egress is not examined
-		return uplinks(all)
+		return all
 	})}
 }
+
+func (h host) uplinks() []string { return uplinks(h.devices()) }
 
 // GatewayObstacles describes each forward chain of another program that drops the egress or the published ports of bridged networks,
 // with a fix. It reads nftables and both backends of iptables.
@@ -72,8 +76,8 @@ func RoutedObstacles(r Routed) ([]string, error) {
 	h := newHost()
 	var flows []flow
 	for _, block := range r.Blocks {
-		// No container has this address, so a network policy does not count.
-		p := firewall.Packet{In: strings.TrimSuffix(anyVeth, "*") + "0", Out: r.Device, Src: block.Addr(), Dst: block.Addr()}
+		// No container has this address, so a network policy does not count. Nor does a rule for ping, as ufw has one.
+		p := firewall.Packet{In: strings.TrimSuffix(anyVeth, "*") + "0", Out: r.Device, Src: block.Addr(), Dst: block.Addr(), Protocol: unix.IPPROTO_TCP}
 		for _, p := range []firewall.Packet{p, p.Answer()} {
 			flows = append(flows, flow{
 				description: fmt.Sprintf("traffic between the containers in %v and other hosts", block), packet: p,
@@ -163,6 +167,9 @@ func (h host) obstacles(flows []flow) (out []string, err error) {
 		}
 		if description == "" {
 			continue
+		}
+		for i := range accept {
+			accept[i].Except = guestSubnets(h.devices())
 		}
 		table := "the nftables table " + nft.FamilyName(c.Table.Family) + " " + c.Table.Name
 		if c.Table.Legacy {
