@@ -1,0 +1,351 @@
+//go:build e2e
+
+package combination
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/overlayd/overlayd/vtep/link"
+	"github.com/overlayd/overlayd/vtep/link/linktest"
+)
+
+// These tests run a real firewall on a host with Docker, apply what doctor prints, and reload and reboot.
+
+// hostFirewall closes incoming and forwarded packets. Its fields are shell scripts.
+type hostFirewall struct {
+	programs      []string
+	configure     string // once
+	start, reload string
+	service       []string // runs in the background after start
+	ready         string
+}
+
+func TestUfw(t *testing.T) {
+	followDoctor(t, hostFirewall{
+		programs: []string{"ufw"}, configure: "ufw route deny to 192.0.2.254 port 5432; sed -i s/^ENABLED=.*/ENABLED=yes/ /etc/ufw/ufw.conf",
+		start: "/lib/ufw/ufw-init start", reload: "ufw reload",
+	})
+}
+
+func firewalld(configure string) hostFirewall {
+	return hostFirewall{
+		programs: []string{"firewalld", "dbus-daemon"},
+		// The operator's policy has a higher priority than the default one.
+		configure: configure + `
+			echo '<policy priority="-100" target="CONTINUE"><ingress-zone name="ANY"/><egress-zone name="ANY"/>
+				<rule family="ipv4"><destination address="192.0.2.254"/><port port="5432" protocol="tcp"/><reject/></rule></policy>' >/etc/firewalld/policies/site.xml`,
+		start:   "mount -t tmpfs none /var/log; mkdir /run/dbus; dbus-daemon --session --address unix:path=/run/dbus/system_bus_socket --fork >/dev/null 2>&1",
+		service: []string{"firewalld", "--nofork", "--nopid"}, ready: "firewall-cmd --state", reload: "firewall-cmd --reload",
+	}
+}
+
+func TestFirewalld(t *testing.T) { followDoctor(t, firewalld("")) }
+
+func TestFirewalldWithZones(t *testing.T) {
+	followDoctor(t, firewalld(`echo '<zone><interface name="eth0"/></zone>' >/etc/firewalld/zones/external.xml`))
+}
+
+func TestSavedIptables(t *testing.T) {
+	const load = "iptables-restore /etc/iptables/rules.v4; ip6tables-restore /etc/iptables/rules.v6"
+	followDoctor(t, hostFirewall{
+		configure: `mkdir -p /etc/iptables
+			rules() { printf '%s\n' '*filter' ':INPUT DROP [0:0]' ":FORWARD $1 [0:0]" '-A INPUT -i lo -j ACCEPT' '-A INPUT -m conntrack --ctstate ESTABLISHED -j ACCEPT' "${@:2}" COMMIT; }
+			rules ACCEPT '-A FORWARD -d 192.0.2.254 -p tcp --dport 5432 -j DROP' '-A FORWARD -j REJECT' >/etc/iptables/rules.v4
+			rules DROP '-A INPUT -p icmpv6 -j ACCEPT' >/etc/iptables/rules.v6`,
+		start: load, reload: load,
+	})
+}
+
+func TestNftablesConf(t *testing.T) {
+	followDoctor(t, hostFirewall{
+		programs: []string{"nft"},
+		configure: `printf '%s\n' 'flush ruleset' 'table inet filter {' \
+			' chain input { type filter hook input priority 0; iif lo accept; ct state established accept; meta l4proto icmpv6 accept; reject; }' \
+			' chain forward { type filter hook forward priority 0; policy drop; ip daddr 192.0.2.254 tcp dport 5432 drop; }' '}' >/etc/nftables.conf`,
+		start: "nft -f /etc/nftables.conf", reload: "nft -f /etc/nftables.conf",
+	})
+}
+
+// site is a cluster of two hosts with a bridged and a routed network. Each host has one container on each.
+type site struct {
+	*world
+	pods [2]string // the addresses of the routed containers of the host and of the manager
+}
+
+func newSite(t *testing.T, programs ...string) *site {
+	linktest.Root(t)
+	linktest.Need(t, append(programs, "ip", "nsenter", "iptables", "dockerd", "docker", "conntrack", "/usr/lib/cni/ptp")...)
+	s := &site{world: &world{t: t}}
+	s.overlayd, s.overlayctl = s.program("overlayd"), s.program("overlayctl")
+	s.lan, s.manager, s.host = newMachine(t, 254), newMachine(t, 2), newMachine(t, 1)
+	s.lan.sh("ip link add br0 up type bridge; ip address add %v/24 dev br0; ip address add %v/64 dev br0; ip route add 10.0.0.0/8 via %[3]v; ip route add 172.17.0.0/16 via %[3]v",
+		s.lan.ip4(), s.lan.ip6(), s.host.ip4())
+	s.listen(s.lan.netns(), 80, 5432)
+	for _, m := range []*machine{s.manager, s.host} {
+		m.plug(s.lan)
+		s.startDaemon(m)
+	}
+	s.ctl(s.manager, "init", "--name", "manager", "--advertise", s.manager.ip4().String())
+	token := filepath.Join(s.host.disk, "token")
+	linktest.Must(t, os.WriteFile(token, []byte(s.ctl(s.manager, "token", "show", "worker", "--quiet")), 0o600))
+	s.ctl(s.host, "join", "--name", "host", "--advertise", s.host.ip4().String(), "--token-file", token, s.manager.ip4().String()+":7789")
+	s.ctl(s.manager, "network", "create", "blue", "--subnet", "10.42.0.0/24", "--subnet", "fd00:42::/64")
+	s.ctl(s.manager, "network", "create", "pods", "--internal", "--subnet", "10.244.0.0/16")
+	for _, m := range []*machine{s.manager, s.host} {
+		m.await(s.overlayctl, "network", "inspect", "pods")
+		s.ctl(m, "cni", "install", "pods", "--routed", "--block", fmt.Sprintf("10.244.%d.0/24", m.number), "--config-dir", "/var/lib/net.d")
+		s.startContainers(m)
+	}
+	return s
+}
+
+// startContainers starts web on the bridged network, with a published port, and pod on the routed one.
+func (s *site) startContainers(m *machine) {
+	m.sh("ip netns add web; ip netns add pod; %s endpoint add blue --netns web --name web%d --ip 10.42.0.1%[2]d --publish 8080:80", s.overlayctl, m.number)
+	var list struct {
+		Name, CNIVersion string
+		Plugins          []map[string]any
+	}
+	linktest.Must(s.t, json.Unmarshal([]byte(m.sh("cat /var/lib/net.d/*.conflist")), &list))
+	list.Plugins[0]["name"], list.Plugins[0]["cniVersion"] = list.Name, list.CNIVersion
+	config, err := json.Marshal(list.Plugins[0])
+	linktest.Must(s.t, err)
+	added := m.run("bash", "-ec", `CNI_COMMAND=ADD CNI_CONTAINERID=pod$RANDOM CNI_NETNS=/run/netns/pod CNI_IFNAME=eth0 CNI_PATH=/usr/lib/cni /usr/lib/cni/ptp <<<"$0"`, string(config))
+	s.pods[m.number-1] = regexp.MustCompile(`"address": *"([\d.]+)`).FindStringSubmatch(added)[1]
+	s.listen(m.path("/run/netns/web"), 80, 81)
+	s.listen(m.path("/run/netns/pod"), 80)
+}
+
+// startDocker starts the engine, and puts a server with an unpublished port on its bridge.
+func (s *site) startDocker() {
+	s.host.sh("rm -f /etc/docker/daemon.json")
+	s.host.startService("dockerd", "dockerd", "--log-level", "warn", "--storage-driver", "vfs")
+	s.host.await("docker", "info")
+	if _, err := os.Stat(s.host.path("/run/netns/private")); err == nil {
+		return
+	}
+	s.host.sh(`ip netns add private; ip link add private master docker0 up type veth peer name eth0 netns private
+		ip -n private address add 172.17.0.9/16 dev eth0; ip -n private link set eth0 up; ip -n private route add default via 172.17.0.1`)
+	s.listen(s.host.path("/run/netns/private"), 80)
+	s.listen(s.host.netns(), 9000)
+}
+
+func (s *site) in(netns string, f func() error) error {
+	ns, err := link.OpenNamespace(netns)
+	if err != nil {
+		return err
+	}
+	defer ns.Close()
+	return ns.Do(f)
+}
+
+func (s *site) listen(netns string, ports ...int) {
+	for _, port := range ports {
+		linktest.Must(s.t, s.in(netns, func() error {
+			l, err := net.Listen("tcp", fmt.Sprint(":", port)) // the kernel completes handshakes without an accept
+			if err == nil {
+				s.t.Cleanup(func() { l.Close() })
+			}
+			return err
+		}))
+	}
+}
+
+// path is a TCP connection from a network namespace.
+type path struct{ what, from, to string }
+
+// try returns an error for each path that is not as wanted.
+func (s *site) try(open bool, paths ...path) error {
+	errs := make([]error, len(paths))
+	var dialing sync.WaitGroup
+	for i, p := range paths {
+		dialing.Go(func() {
+			errs[i] = s.in(p.from, func() error {
+				c, err := net.DialTimeout("tcp", p.to, time.Second)
+				if err == nil {
+					c.Close()
+				}
+				if open != (err == nil) {
+					return fmt.Errorf("%s: open is %v (%v)", p.what, !open, err)
+				}
+				return nil
+			})
+		})
+	}
+	dialing.Wait()
+	return errors.Join(errs...)
+}
+
+// forwarded returns what the host has to forward, and what it must not.
+func (s *site) forwarded() (needed, closed []path) {
+	web, pod, lan := s.host.path("/run/netns/web"), s.host.path("/run/netns/pod"), s.lan.netns()
+	return []path{
+			{"egress", web, "192.0.2.254:80"},
+			{"egress by IPv6", web, "[2001:db8::254]:80"},
+			{"a published port", lan, "192.0.2.1:8080"},
+			{"egress of a routed network", pod, "192.0.2.254:80"},
+			{"to a routed container of another host", pod, s.pods[1] + ":80"},
+			{"from a routed container of another host", s.manager.path("/run/netns/pod"), s.pods[0] + ":80"},
+		}, []path{
+			{"a server that the operator closed", web, "192.0.2.254:5432"},
+			{"a server that the operator closed, from a routed network", pod, "192.0.2.254:5432"},
+			{"an unpublished port on Docker's bridge", web, "172.17.0.9:80"},
+			{"an unpublished port on Docker's bridge, from a routed network", pod, "172.17.0.9:80"},
+			{"an unpublished port on Docker's bridge, from the LAN", lan, "172.17.0.9:80"},
+			{"an unpublished port of a container, from the LAN", lan, "10.42.0.11:81"},
+		}
+}
+
+func (s *site) check(when string, needed, closed []path) {
+	s.t.Helper()
+	await(s.t, func() error {
+		if err := s.try(true, needed...); err != nil {
+			return fmt.Errorf("%s: %w", when, err)
+		}
+		return nil
+	})
+	if err := s.try(false, closed...); err != nil {
+		s.t.Fatalf("%s: %v", when, err)
+	}
+}
+
+var printedCommands = regexp.MustCompile("run `([^`]+)`")
+
+// fixes returns the commands of each finding that blames a firewall of the host.
+func (s *site) fixes() (out []string) {
+	var report struct {
+		Findings []struct{ Check, Problem, Remedy string }
+	}
+	linktest.Must(s.t, json.Unmarshal([]byte(s.host.sh("%s doctor -o json || true", s.overlayctl)), &report))
+	for _, f := range report.Findings {
+		if f.Check == "firewall_forward" || strings.Contains(f.Problem, "its own firewall") {
+			m := printedCommands.FindStringSubmatch(f.Problem + f.Remedy)
+			if m == nil {
+				s.t.Fatalf("there is no command in %+v", f)
+			}
+			if !slices.Contains(out, m[1]) { // one command of ufw is for both families
+				out = append(out, m[1])
+			}
+		}
+	}
+	return out
+}
+
+func followDoctor(t *testing.T, fw hostFirewall) {
+	s := newSite(t, fw.programs...)
+	start := func() {
+		s.host.sh("echo 1 >/proc/sys/net/ipv4/ip_forward; %s", fw.start) // Docker then sets no policy that could hide a hole
+		if fw.service != nil {
+			s.host.startService("firewall", fw.service...)
+			s.host.await("bash", "-c", fw.ready)
+		}
+	}
+	paths := func() (needed, closed []path) {
+		needed, closed = s.forwarded()
+		web := s.host.path("/run/netns/web")
+		return append(needed, path{"VXLAN", web, "10.42.0.12:80"}, path{"the control port", s.manager.netns(), "192.0.2.1:7789"}),
+			append(closed, path{"a port of the host", web, "192.0.2.1:9000"}, path{"the control port, for a stranger", s.lan.netns(), "192.0.2.1:7789"})
+	}
+	s.host.sh("%s", fw.configure)
+	start()
+	s.startDocker()
+	s.host.sh("conntrack -F")
+	needed, closed := paths()
+	linktest.Must(t, s.try(false, needed[0], needed[4]))
+
+	applied := map[string]bool{}
+	await(t, func() error {
+		fixes := s.fixes()
+		for _, commands := range fixes {
+			if applied[commands] {
+				t.Fatalf("doctor repeats %s", commands)
+			}
+			applied[commands] = true
+			t.Log(strings.ReplaceAll(commands, "; ", "\n"))
+			s.host.sh("%s", commands)
+		}
+		if len(fixes) > 0 {
+			return errors.New("doctor still prints fixes")
+		}
+		return s.try(true, needed...)
+	})
+	s.check("after the fixes", needed, closed)
+	s.checkVXLANClosed()
+
+	s.host.sh("%s; conntrack -F", fw.reload)
+	s.check("after a reload", needed, closed)
+
+	s.host.cutPower()
+	s.host.boot()
+	s.host.plug(s.lan)
+	start()
+	s.startDaemon(s.host)
+	s.startDocker()
+	s.startContainers(s.host)
+	needed, closed = paths()
+	s.check("after a reboot", needed, closed)
+}
+
+// checkVXLANClosed checks that a datagram of the LAN does not get past the input chains.
+func (s *site) checkVXLANClosed() {
+	s.host.sh(`nft 'table inet witness { chain input { type filter hook input priority 1000; ip saddr %v udp dport 4789 counter; }; }'`, s.lan.ip4())
+	linktest.Must(s.t, s.in(s.lan.netns(), func() error {
+		c, err := net.DialUDP("udp", nil, net.UDPAddrFromAddrPort(netip.AddrPortFrom(s.host.ip4(), 4789)))
+		if err == nil {
+			_, err = c.Write(make([]byte, 64))
+			c.Close()
+		}
+		return err
+	}))
+	linktest.Must(s.t, s.try(true, path{"a later packet", s.lan.netns(), "192.0.2.1:8080"}))
+	if counted := s.host.sh("nft list table inet witness; nft delete table inet witness"); !strings.Contains(counted, "packets 0 ") {
+		s.t.Errorf("the VXLAN port is open to a stranger:\n%s", counted)
+	}
+}
+
+// TestDockerPolicy checks that the daemon passes the policy that Docker sets, and no policy of the operator.
+func TestDockerPolicy(t *testing.T) {
+	s := newSite(t, "ufw")
+	const operator = "iptables -I DOCKER-USER -d 192.0.2.254 -p tcp --dport 5432 -j DROP"
+	s.host.sh("echo 0 >/proc/sys/net/ipv4/ip_forward") // ptp has set it to 1
+	s.startDocker()
+	s.host.sh("iptables -S FORWARD | grep -x -- '-P FORWARD DROP'; %s", operator)
+	needed, closed := s.forwarded()
+	s.check("under Docker's policy", needed, closed)
+	if fixes := s.fixes(); len(fixes) > 0 {
+		t.Errorf("all works, and doctor prints %q", fixes)
+	}
+
+	s.host.stopService("dockerd")
+	s.host.sh("iptables -F; iptables -X")
+	s.startDocker()
+	s.host.sh("%s", operator)
+	s.check("after a flush and a restart of Docker", needed, closed)
+
+	s.host.stopService("overlayd")
+	s.check("without the daemon", []path{needed[0], needed[2]}, closed)
+	s.startDaemon(s.host)
+
+	s.host.sh("ufw logging off; ufw --force enable")
+	await(t, func() error { return s.try(false, needed[0], needed[2], needed[3]) })
+	s.host.sh("ufw disable; iptables -P FORWARD DROP")
+	s.check("after ufw", needed[:1], closed)
+
+	s.host.stopService("overlayd")
+	s.ctl(s.host, "uninstall")
+	if rules := s.host.run("iptables", "-S"); strings.Contains(rules, "OVERLAYD") {
+		t.Errorf("uninstall leaves\n%s", rules)
+	}
+}
