@@ -92,6 +92,12 @@ func TestMeddling(t *testing.T) {
 	})
 }
 
+// untilSaved returns the commands of an obstacle's fix, without those that would change this machine's saved rules.
+func untilSaved(obstacle string) string {
+	commands, _, _ := strings.Cut(strings.Split(obstacle, "`")[1], "; sed ")
+	return commands
+}
+
 // TestObstacles checks that foreign rules which drop routed traffic are reported until the suggested fix is applied.
 func TestObstacles(t *testing.T) {
 	linktest.Need(t, "nft", "iptables", "iptables-legacy")
@@ -134,7 +140,7 @@ func TestObstacles(t *testing.T) {
 			if len(got) != 1 || strings.Count(got[0], "`") != 2 {
 				t.Fatalf("found %q", got)
 			}
-			shell(strings.Split(got[0], "`")[1])
+			shell(untilSaved(got[0]))
 			if left := obstacles(); len(left) != 0 {
 				t.Errorf("after the remedy there is %q", left)
 			}
@@ -190,7 +196,7 @@ func TestBridgeObstacles(t *testing.T) {
 		if len(got) != 1 || asked() != "" {
 			t.Fatalf("%s: found %q", rules, got)
 		}
-		shell(strings.Split(got[0], "`")[1])
+		shell(untilSaved(got[0]))
 		if left := obstacles(); len(left) != 0 || asked() == "" {
 			t.Errorf("%s does not help: %q", got[0], left)
 		}

@@ -6,5 +6,7 @@
 //
 // Hosts are sets of PID, mount and network namespaces (machine_test.go). All programs use their default paths there.
 //
+// firewalls_test.go and networkd_test.go use the same hosts to apply doctor's fixes under real firewalls and systemd-networkd.
+//
 // To add a feature, give scenario a field and add rows until TestPairwise passes. To add a promise, add a probe.
 package combination

@@ -2,7 +2,7 @@
 // own table cannot overrule them. That table isolates the networks and closes unpublished ports.
 //
 // A Keeper owns the chain OVERLAYD-FORWARD at the end of iptables' FORWARD, in both families and both backends. ADR 0041 says what
-// it accepts there. For every other chain that drops the traffic of containers, Obstacles returns a fix.
+// it accepts there. For every other chain that drops the traffic of containers, the package returns a fix.
 //
 //   - traffic.go: the traffic that has to pass, as rules
 //   - devices.go: the devices that lead out of the host

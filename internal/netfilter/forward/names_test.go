@@ -33,6 +33,7 @@ func TestRemedyWithOddNames(t *testing.T) {
 		}
 		_, command, _ := strings.Cut(printable.Line(found[0]), "run `")
 		command, _, _ = strings.Cut(command, "`")
+		command, _, _ = strings.Cut(command, "; sed ") // that would change this machine's saved rules
 		if out, err := exec.Command("bash", "-c", command).CombinedOutput(); err != nil {
 			t.Fatalf("%s: %v: %q", command, err, out)
 		}
