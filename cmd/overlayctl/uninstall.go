@@ -46,7 +46,7 @@ cluster, run overlayctl leave before you stop overlayd.`,
 				return errors.New("overlayd is running on this host: stop it first, for example with systemctl stop overlayd")
 			}
 			if fastPathOnly {
-				if err := errors.Join(vtep.RemoveFastPath(), ruleset.RemoveRoutes()); err != nil {
+				if err := errors.Join(vtep.RemoveFastPath(), ruleset.RemoveRoutes(), forward.Remove(cmd.Context(), "")); err != nil {
 					return fmt.Errorf("remove the fast path from this host: %w", err)
 				}
 				return nil

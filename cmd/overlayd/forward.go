@@ -88,7 +88,7 @@ func (f *forwardChain) Run(ctx context.Context) {
 		}
 	}
 	defer watch(false)
-	for due := time.Now(); loop.Sleep(ctx, forwardPause); {
+	for due := time.Now(); loop.Sleep(ctx, min(forwardPause, max(0, time.Until(due)))); {
 		again := f.touched.Swap(false) || !time.Now().Before(due)
 		f.reconcile(ctx, again)
 		f.mu.Lock()
@@ -98,7 +98,7 @@ func (f *forwardChain) Run(ctx context.Context) {
 		if watch(active && !idle); again {
 			due = time.Now().Add(loop.UntilWhole(time.Now(), map[bool]time.Duration{false: forwardEvery, true: forwardIdle}[idle]))
 		}
-		loop.Wait(ctx, f.wake, map[bool]time.Duration{true: time.Until(due), false: loop.Idle}[active])
+		loop.Wait(ctx, f.wake, map[bool]time.Duration{true: max(0, time.Until(due)), false: loop.Idle}[active])
 	}
 	last, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second) // the node may have left just now
 	defer cancel()

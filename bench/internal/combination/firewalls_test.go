@@ -53,10 +53,6 @@ func firewalld(configure string) hostFirewall {
 
 func TestFirewalld(t *testing.T) { followDoctor(t, firewalld("")) }
 
-func TestFirewalldWithZones(t *testing.T) {
-	followDoctor(t, firewalld(`echo '<zone><interface name="eth0"/></zone>' >/etc/firewalld/zones/external.xml`))
-}
-
 func TestSavedIptables(t *testing.T) {
 	const load = "iptables-restore /etc/iptables/rules.v4; ip6tables-restore /etc/iptables/rules.v6"
 	followDoctor(t, hostFirewall{

@@ -48,7 +48,7 @@ func (k *Keeper) Reconcile(ctx context.Context, t Traffic) (res Result, err erro
 	if err != nil {
 		return res, fmt.Errorf("read the FORWARD chains of iptables: %w", err)
 	}
-	first := k.dockers == nil // an earlier process may have left rules
+	first := k.dockers == nil // release be8732c may have left rules
 	if first {
 		k.dockers = map[string]bool{}
 	}
@@ -60,17 +60,15 @@ func (k *Keeper) Reconcile(ctx context.Context, t Traffic) (res Result, err erro
 			err = errors.Join(err, k.notePolicy(name, slices.Contains(chains, "DOCKER")))
 		}
 		t := t.family(c.Table.Family == nftables.TableFamilyIPv6)
-		if needed := len(t.Mesh) > 0 || !t.None() && c.DropsByPolicy(); !needed && !first && !slices.Contains(chains, chain) {
-			continue
+		needed := len(t.Mesh) > 0 || c.DropsByPolicy() && (len(t.Pods) > 0 || t.containers() && slices.Contains(chains, "DOCKER"))
+		switch {
+		case needed || slices.Contains(chains, chain):
+			if failed := k.reconcile(ctx, c, t, &res); needed || !errors.Is(failed, ErrNoIptables) {
+				err = errors.Join(err, failed)
+			}
+		case first:
+			_ = k.reconcile(ctx, c, t, &res) // be8732c wrote no rules into a table that iptables cannot list
 		}
-		failed := k.reconcile(ctx, c, t, &res)
-		if errors.Is(failed, ErrNoIptables) && (!c.DropsByPolicy() || t.None()) {
-			continue
-		}
-		err = errors.Join(err, failed)
-	}
-	if err != nil && first {
-		k.dockers = nil
 	}
 	return res, errors.Join(err, k.forgetPolicies(dropping))
 }

@@ -73,6 +73,14 @@ func TestKeeper(t *testing.T) {
 	}
 }
 
+// TestNativeTable checks that a table which has the names of iptables, but which only nft can read, is no error.
+func TestNativeTable(t *testing.T) {
+	enter(t)
+	sh(t, `nft 'table ip filter { chain FORWARD { type filter hook forward priority 0; policy drop; ct state vmap { established : accept }; }; }'`)
+	_, err := (&Keeper{Owner: Daemon}).Reconcile(t.Context(), egress)
+	linktest.Must(t, err, Remove(t.Context(), ""))
+}
+
 // TestPolicyBeforeDocker checks that a policy stays the operator's when Docker starts later, also for the next process.
 func TestPolicyBeforeDocker(t *testing.T) {
 	enter(t)

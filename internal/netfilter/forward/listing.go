@@ -95,19 +95,29 @@ func (l listing) dockerBridges() (out []string) {
 // programChain matches the chains of programs that accept only the traffic of their own containers, VMs and tunnels.
 var programChain = regexp.MustCompile(`^(DOCKER($|-)|KUBE-|CNI-|NETAVARK|LIBVIRT_|FLANNEL-|cali-|CILIUM_|ts-|f2b-|` + chain + `$)`)
 
-// allowlist returns a rule with which the operator accepts forwarded packets, and so relies on the policy for the others.
-func (l listing) allowlist() (found string) {
-	bridges, seen := l.dockerBridges(), map[string]bool{}
+// allowlist returns the rules with which the operator accepts forwarded packets, and so relies on the policy for the others.
+func (l listing) allowlist() (found []rule) {
+	bridges, seen := l.dockerBridges(), map[string]bool{"DOCKER-USER": true}
 	docker := func(name string) bool { return dockerBridge.MatchString(name) || slices.Contains(bridges, name) }
 	for queue := []string{"FORWARD", "DOCKER-USER"}; len(queue) > 0; queue = queue[1:] {
 		for _, r := range l.chains[queue[0]] {
+			in, out := r.value("-i"), r.value("-o")
+			// Before release 28, Docker has its rules in FORWARD. An internal network has only the one within its bridge.
+			written := queue[0] == "FORWARD" && (docker(in) || docker(out) || in != "" && in == out || oldMesh.MatchString(r.spec))
 			switch {
-			case r.target == "ACCEPT" && (queue[0] != "FORWARD" || !docker(r.value("-i")) && !docker(r.value("-o")) && !oldMesh.MatchString(r.spec)):
-				return "-A " + queue[0] + " " + r.spec
+			case r.target == "ACCEPT" && !written:
+				found = append(found, r)
 			case l.has(r.target) && !seen[r.target] && !programChain.MatchString(r.target):
 				seen[r.target], queue = true, append(queue, r.target)
 			}
 		}
 	}
-	return ""
+	return found
+}
+
+// forContainers reports whether a rule names a device of overlayd's networks.
+func (r rule) forContainers() bool {
+	return slices.ContainsFunc([]string{r.value("-i"), r.value("-o")}, func(device string) bool {
+		return strings.HasPrefix(device, gatewayPrefix) || strings.HasPrefix(device, routedPrefix)
+	})
 }

@@ -56,8 +56,8 @@ func (s snapshot) operators() string {
 	if s.policies["INPUT"] == "DROP" {
 		return "the policy of INPUT is DROP too"
 	}
-	if rule := s.allowlist(); rule != "" {
-		return "the firewall accepts chosen traffic, with " + rule
+	if rules := s.allowlist(); len(rules) > 0 {
+		return "the firewall accepts chosen traffic, with the rule " + rules[0].spec
 	}
 	return s.configured
 }
@@ -77,7 +77,7 @@ func (s snapshot) wanted(t Traffic, closed bool) (specs []string, lapsing string
 		return specs, ""
 	}
 	bridges := slices.Concat(s.dockerBridges(), names(s.devices, func(d device) bool { return dockerBridge.MatchString(d.name) }))
-	if t.containers() && s.has("DOCKER") && !fix.UfwActive(slices.Collect(maps.Keys(s.chains))) {
+	if t.containers() && s.has("DOCKER") && !fix.UfwActive(slices.Collect(maps.Keys(s.chains))) && !slices.ContainsFunc(s.allowlist(), rule.forContainers) {
 		// A rule that the operator adds for another purpose must not cut off the containers that run.
 		open := slices.ContainsFunc(s.chains["FORWARD"], func(r rule) bool { return r.target == chain }) &&
 			slices.ContainsFunc(s.chains[chain], func(r rule) bool { return !oldMesh.MatchString(r.spec) })

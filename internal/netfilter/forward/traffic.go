@@ -12,6 +12,7 @@ const (
 	AnyGateway = gatewayPrefix + "*"
 
 	gatewayPrefix = "ovh-"
+	routedPrefix  = "ovr-"
 	anyVeth       = "veth*" // as the plugin ptp names them
 )
 
