@@ -1,5 +1,6 @@
 // Package route looks up the kernel's routes for tunnel datagrams. Policy rules can match on source address, protocol
-// and port, so a lookup without them may return the wrong route.
+// and port, so a lookup without them may return the wrong route. It also defines what a default route is, and the Scope
+// of interfaces that such datagrams must not leave.
 //
 // The functions act in the network namespace of the calling thread, and are safe for concurrent use. There is no state, and
 // there are no goroutines. The package imports nothing of this module. Linux only.

@@ -109,9 +109,8 @@ func lookup(f Flow) (Route, error) {
 	return r, nil
 }
 
-// ask sends one route query. The result has no Device, and an MTU only if the route has one. Package netlink cannot
-// query by protocol and port.
-func ask(f Flow, device int, flags uint32) (r Route, err error) {
+// query sends one route query and returns the reply. Package netlink cannot query by protocol and port.
+func query(f Flow, device int, flags uint32) ([]byte, error) {
 	msg := &nl.RtMsg{RtMsg: unix.RtMsg{Family: unix.AF_INET6, Dst_len: uint8(f.Dst.BitLen()), Src_len: uint8(f.Src.BitLen()), Flags: flags}}
 	if f.Dst.Is4() {
 		msg.Family = unix.AF_INET
@@ -131,9 +130,18 @@ func ask(f Flow, device int, flags uint32) (r Route, err error) {
 	}
 	replies, err := req.Execute(unix.NETLINK_ROUTE, unix.RTM_NEWROUTE)
 	if err != nil || len(replies) == 0 {
-		return r, cmp.Or[error](err, unix.ENETUNREACH)
+		return nil, cmp.Or[error](err, unix.ENETUNREACH)
 	}
-	attrs, err := nl.ParseRouteAttr(replies[0][unix.SizeofRtMsg:])
+	return replies[0], nil
+}
+
+// ask parses the reply to a query. The result has no Device, and an MTU only if the route has one.
+func ask(f Flow, device int, flags uint32) (r Route, err error) {
+	reply, err := query(f, device, flags)
+	if err != nil {
+		return r, err
+	}
+	attrs, err := nl.ParseRouteAttr(reply[unix.SizeofRtMsg:])
 	for _, a := range attrs {
 		switch a.Attr.Type &^ unix.NLA_F_NESTED {
 		case unix.RTA_OIF:
