@@ -9,6 +9,7 @@ import (
 	"github.com/overlayd/overlayd/dataplane/mtu"
 	"github.com/overlayd/overlayd/internal/fdstore"
 	"github.com/overlayd/overlayd/internal/netfilter/ruleset"
+	"github.com/overlayd/overlayd/internal/route"
 	"github.com/overlayd/overlayd/internal/watchdog"
 	"github.com/overlayd/overlayd/vtep/internal/attachment"
 	"github.com/overlayd/overlayd/vtep/internal/egress"
@@ -32,6 +33,8 @@ type Config struct {
 	Watchdog *watchdog.Watchdog
 	// Rules writes the host's rules and routes. Only the daemon sets it, and then runs and closes it. nil = the VTEP has its own.
 	Rules *ruleset.Applier
+	// Scope limits the interfaces by which datagrams leave; nil = any. Only the daemon sets it. See SetScope.
+	Scope *route.Scope
 	Log   *slog.Logger // nil = slog.Default()
 }
 

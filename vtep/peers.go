@@ -34,6 +34,7 @@ func (v *VTEP) openPeers() (err error) {
 	}
 	if v.peers, err = peers.New(cfg, v.endpoints); err == nil {
 		v.prober = v.peers.Prober
+		v.peers.SetScope(v.cfg.Scope)
 	}
 	return err
 }

@@ -6,6 +6,7 @@ import (
 	"net/netip"
 	"slices"
 
+	"github.com/overlayd/overlayd/internal/route"
 	"github.com/overlayd/overlayd/vtep/internal/peers"
 	"github.com/overlayd/overlayd/vtep/underlay"
 )
@@ -30,6 +31,15 @@ func (v *VTEP) SetAddresses(addresses []netip.Addr) error {
 		}
 	}
 	return nil
+}
+
+// SetScope replaces Config.Scope, before or during Run. Frames for a peer whose route leaves it are dropped.
+func (v *VTEP) SetScope(s *route.Scope) {
+	v.change.Lock()
+	defer v.change.Unlock()
+	v.cfg.Scope = s
+	v.peers.SetScope(s)
+	v.followRoutes()
 }
 
 // followRoutes applies a change of the host's addresses or routes. v.change is held.

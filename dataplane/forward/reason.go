@@ -73,5 +73,8 @@ const (
 	ConntrackInvalid // from a container, without a conntrack entry, so it cannot be masqueraded
 	VXLANPortClosed  // from a container, to the VXLAN port of a node
 
+	// Not handed to the kernel.
+	SendOutsideUnderlay // the route leaves the allowed underlay
+
 	NumReasons // number of reasons; not a reason itself
 )

@@ -16,6 +16,8 @@ import (
 // Destination is a peer's socket address and the endpoint that sends to it.
 type Destination struct {
 	Endpoint *Endpoint // nil if the peer is unreachable
+	// Outside means that Endpoint is nil because the route to the peer leaves the allowed underlay.
+	Outside bool
 	// Whole is the injection path for unsegmented superframes, with the same addresses and ports. If it is nil, no send
 	// may have Whole set.
 	Whole   *inject.Path
@@ -111,7 +113,11 @@ func (s *Sender) Send(sends []forward.Send, pieces [][]byte, dest []Destination,
 // add fills in the messages of one send.
 func (s *Sender) add(snd *forward.Send, pieces [][]byte, dest []Destination, to Reporter) {
 	if int(snd.VTEP) >= len(dest) || dest[snd.VTEP].Endpoint == nil {
-		to.Report(snd, snd.Frames, snd.Bytes, forward.SendUnreachable)
+		reason := forward.SendUnreachable
+		if int(snd.VTEP) < len(dest) && dest[snd.VTEP].Outside {
+			reason = forward.SendOutsideUnderlay
+		}
+		to.Report(snd, snd.Frames, snd.Bytes, reason)
 		return
 	}
 	d := &dest[snd.VTEP]

@@ -47,6 +47,10 @@ func (t *Table) publish() {
 		if d := p.bypass.device; d != 0 && !slices.Contains(devices, d) {
 			devices = append(devices, d)
 		}
+		if p.outside {
+			dests[id].Outside = true
+			continue
+		}
 		e := t.host.endpoints.from(p.status.Local, p.status.Remote)
 		dests[id] = underlay.NewDestination(e, p.status.Remote, t.cfg.Port)
 		direct[id] = p.bypass.between(e, p.status.Remote, dests[id].Avoid(p.deadPorts))
@@ -107,7 +111,7 @@ func (t *Table) findBypass(s *inject.Survey, p *peer) (b bypass) {
 		return b
 	}
 	out, hop, err := s.NextHop(e.Local, remote)
-	if err != nil {
+	if err != nil || !t.host.scope.Load().Allows(out.Device, remote) { // the programs send by this device only
 		return b
 	}
 	b.device = out.Index

@@ -7,6 +7,7 @@ import (
 	"net/netip"
 	"slices"
 	"sync"
+	"sync/atomic"
 
 	"golang.org/x/sys/unix"
 
@@ -60,7 +61,8 @@ type host struct {
 	port      uint16 // of VXLAN at the peers
 	mu        sync.RWMutex
 	endpoints Endpoints // written with Table.mu held, too
-	taps      sync.Map  // names of the TAPs that are interfaces of the host
+	scope     atomic.Pointer[route.Scope]
+	taps      sync.Map // names of the TAPs that are interfaces of the host
 }
 
 func (h *host) isTAP(device string) bool {
@@ -83,8 +85,11 @@ func (h *host) route(remote netip.Addr) (link.Route, error) {
 	case h.isTAP(r.Device):
 		return r, fmt.Errorf("the route to %v leads into the overlay itself (%s): use overlay addresses that no peer has", remote, r.Device)
 	}
-	return r, nil
+	return r, h.scope.Load().Check(r.Device, remote)
 }
+
+// SetScope limits the interfaces that lead to peers. The caller then calls Refresh.
+func (t *Table) SetScope(s *route.Scope) { t.host.scope.Store(s) }
 
 // sender adapts a send method of Endpoint for the prober. A full buffer or device queue counts as packet loss, not as
 // an error.
@@ -111,6 +116,9 @@ func (t *Table) SetEndpoints(endpoints Endpoints) {
 	t.host.endpoints = endpoints
 	t.host.mu.Unlock()
 	t.device = 0
+	if t.host.scope.Load() != nil { // the route from a new address may leave it
+		t.update(t.peers...)
+	}
 	t.publish()
 	t.feed()
 }

@@ -2,13 +2,16 @@ package peers
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"log/slog"
 	"net/netip"
+	"slices"
 
 	"github.com/overlayd/overlayd/dataplane/forward"
 	"github.com/overlayd/overlayd/dataplane/mtu"
 	"github.com/overlayd/overlayd/internal/health"
+	"github.com/overlayd/overlayd/internal/route"
 	"github.com/overlayd/overlayd/vtep/pathmtu"
 )
 
@@ -44,9 +47,9 @@ func (t *Table) update(peers ...*peer) {
 	}
 	moved := false
 	for _, p := range peers {
-		was, size, dead := p.status, p.size(), p.deadPorts
+		was, size, dead, outside := p.status, p.size(), p.deadPorts, p.outside
 		t.readRoute(p)
-		moved = moved || p.status.Remote != was.Remote || p.status.Local != was.Local || p.deadPorts != dead
+		moved = moved || p.status.Remote != was.Remote || p.status.Local != was.Local || p.deadPorts != dead || p.outside != outside
 		if p.size() != size {
 			for n := range p.networks {
 				t.resized[n.Name] = true
@@ -72,6 +75,7 @@ func (t *Table) readRoute(p *peer) {
 		a.Addr = restored.Remote
 	}
 	r, err := t.host.route(a.Addr)
+	p.outside = isOutside(err)
 	route := mtu.PathMTU(r.MTU)
 	s := Status{Address: name, Remote: a.Addr, Local: r.Src, Device: r.Device, UnderlayMTU: r.MTU, Learned: LearnedRoute}
 	p.zeroChecksum = a.Addr.Is4() || c.ZeroChecksum && c.Local == r.Src && c.Remote == a.Addr
@@ -111,15 +115,23 @@ func (t *Table) readRoute(p *peer) {
 
 // assumed returns the address to use for a peer before path probes have a result, or without them.
 func (t *Table) assumed(name netip.Addr) netip.Addr {
-	if local := t.host.endpoints; local.from(netip.Addr{}, name) == nil {
-		for _, a := range t.nodes[name].Candidates {
-			if local.from(netip.Addr{}, a) != nil && local.At(a) == nil {
-				return a
-			}
+	local, candidates := t.host.endpoints, t.nodes[name].Candidates
+	usable := func(a netip.Addr) bool {
+		if local.from(netip.Addr{}, a) == nil || local.At(a) != nil {
+			return false
+		}
+		_, err := t.host.route(a)
+		return !isOutside(err)
+	}
+	if len(candidates) > 1 && !usable(name) {
+		if i := slices.IndexFunc(candidates, usable); i >= 0 {
+			return candidates[i]
 		}
 	}
 	return name
 }
+
+func isOutside(err error) bool { return errors.As(err, new(*route.OutsideError)) }
 
 // textIf returns the text of a problem for the health tracker, or "" if there is no problem.
 func textIf(problem bool, details ...any) string {

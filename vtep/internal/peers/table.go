@@ -86,6 +86,7 @@ type peer struct {
 	fits         mtu.PathMTU
 	routed       bool   // there has been a route, so fits is not a guess
 	zeroChecksum bool   // the path carries the fast path's zero-checksum datagrams
+	outside      bool   // its route leaves the scope
 	deadPorts    uint32 // as in pathmtu.Choice
 	bypass       bypass
 }
