@@ -128,13 +128,16 @@ func (s *dockerSetup) enterCluster(ctx context.Context, status *overlaydv1.Clust
 	}
 	switch {
 	case status.GetClusterId() != "":
+		if len(s.place.underlay) > 0 {
+			s.say("--underlay applies only when a host enters a cluster; overlayctl node update --underlay changes it.")
+		}
 		s.say("%s is already a %s of the cluster %s.", status.Node.GetName(), status.Node.GetRole(), status.ClusterId)
 		if s.token != "" {
 			s.say("The token was not used. To join another cluster, run `overlayctl leave` first.")
 		}
 		return status.Node, nil
 	case s.token != "":
-		res, err := s.api.Join(ctx, &overlaydv1.JoinRequest{Token: s.token, Remotes: s.remotes, Advertise: advertise, Name: s.place.name})
+		res, err := s.place.join(s.api, ctx, &overlaydv1.JoinRequest{Token: s.token, Remotes: s.remotes, Advertise: advertise, Underlay: s.place.underlay, Name: s.place.name})
 		if err == nil {
 			s.say("%s has joined the cluster %s as a %s.", res.Node.GetName(), res.ClusterId, res.Node.GetRole())
 		}
@@ -145,7 +148,7 @@ func (s *dockerSetup) enterCluster(ctx context.Context, status *overlaydv1.Clust
 	if other := s.nodeWithPlugin(ctx); other != "" {
 		return nil, fmt.Errorf("the Swarm node %q is set up already, and a second cluster would not reach it: run `overlayctl docker setup` on a manager of its cluster for the command to join; to start anew, run `overlayctl init` first", other)
 	}
-	res, err := s.api.Init(ctx, &overlaydv1.InitRequest{Advertise: advertise, Name: s.place.name})
+	res, err := s.place.init(s.api, ctx, &overlaydv1.InitRequest{Advertise: advertise, Underlay: s.place.underlay, Name: s.place.name})
 	if err == nil {
 		s.say("Created the cluster %s, with %s as its first manager.", res.ClusterId, res.Node.GetName())
 	}

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -15,14 +16,43 @@ import (
 // place holds the name and addresses that this node advertises to a cluster.
 type place struct {
 	advertise []string
+	underlay  []string
 	name      string
 }
 
 func (p *place) flags(cmd *cobra.Command) {
 	cmd.Flags().StringSliceVar(&p.advertise, "advertise", nil, "`address` at which other hosts reach this one; give several in order of preference (default: the daemon chooses)")
 	cmd.Flags().StringVar(&p.name, "name", "", "`name` of this node (default: the daemon's node name)")
+	cmd.Flags().StringSliceVar(&p.underlay, "underlay", nil, "`interface` or prefix that traffic to other hosts must not leave, or any; may be repeated (default: the interfaces of this node's addresses)")
+	completeFlag(cmd, "underlay", completeNothing())
 	completeFlag(cmd, "advertise", completeNothing())
 	completeFlag(cmd, "name", completeNothing())
+}
+
+// supported returns an error if --underlay is given and the daemon would ignore it.
+func (p *place) supported(ctx context.Context, c *api.Client) error {
+	if len(p.underlay) == 0 {
+		return nil
+	}
+	res, err := c.GetStatus(ctx, &overlaydv1.GetStatusRequest{})
+	if err == nil && res.GetStatus().GetUnderlay().GetAllowed() == nil {
+		return errors.New("the daemon runs an older release that ignores --underlay: upgrade overlayd and restart it")
+	}
+	return err
+}
+
+func (p *place) init(c *api.Client, ctx context.Context, req *overlaydv1.InitRequest) (*overlaydv1.InitResponse, error) {
+	if err := p.supported(ctx, c); err != nil {
+		return nil, err
+	}
+	return c.Init(ctx, req)
+}
+
+func (p *place) join(c *api.Client, ctx context.Context, req *overlaydv1.JoinRequest) (*overlaydv1.JoinResponse, error) {
+	if err := p.supported(ctx, c); err != nil {
+		return nil, err
+	}
+	return c.Join(ctx, req)
 }
 
 // note returns an extra output line if none of the advertised addresses is local. The daemon then prepends a local one.
@@ -52,7 +82,7 @@ they join. init fails if this host can neither bind nor share that port.`,
 		Args:              exactly(),
 		ValidArgsFunction: completeNothing(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return request(cmd, a, changeTimeout, (*api.Client).Init, &overlaydv1.InitRequest{Advertise: p.advertise, Name: p.name, VxlanPort: port}, func(res *overlaydv1.InitResponse) error {
+			return request(cmd, a, changeTimeout, p.init, &overlaydv1.InitRequest{Advertise: p.advertise, Underlay: p.underlay, Name: p.name, VxlanPort: port}, func(res *overlaydv1.InitResponse) error {
 				if got := res.GetNode().GetVxlanPort(); port != 0 && got != port {
 					return fmt.Errorf("the daemon runs an older release that ignores --vxlan-port, and has created the cluster on port %d: run `overlayctl leave --destroy-cluster`, upgrade overlayd and run init again", got)
 				}
@@ -111,7 +141,7 @@ with a file, or with - for standard input.`,
 			if err != nil {
 				return err
 			}
-			return request(cmd, a, changeTimeout, (*api.Client).Join, &overlaydv1.JoinRequest{Token: token, Remotes: args, Advertise: p.advertise, Name: p.name}, func(res *overlaydv1.JoinResponse) error {
+			return request(cmd, a, changeTimeout, p.join, &overlaydv1.JoinRequest{Token: token, Remotes: args, Advertise: p.advertise, Underlay: p.underlay, Name: p.name}, func(res *overlaydv1.JoinResponse) error {
 				return a.answer(res, "%s is now a %s of the cluster %s. Its networks are in `overlayctl network ls`.%s", res.GetNode().GetName(), res.GetNode().GetRole(), res.ClusterId, p.note(res.Node))
 			})
 		},

@@ -203,15 +203,19 @@ func (a *app) nodeChangeCommand() *cobra.Command {
 	var p place
 	cmd := &cobra.Command{
 		Use:   "update [NODE]",
-		Short: "Change the name or advertised addresses of a node (default: this node)",
+		Short: "Change the name, addresses or allowed underlay of a node (default: this node)",
 		Long: `update changes a node's name or advertised addresses. Containers keep their
 interfaces. Change the name on a manager. Change the addresses on the node
 itself, after configuring them on the host. With --advertise auto, overlayd uses
-the source addresses of the host's routes and tracks changes.`,
-		Example: "  overlayctl node update --advertise 192.0.2.12",
+the source addresses of the host's routes and tracks changes.
+
+--underlay replaces the interfaces and prefixes that this node's traffic must not
+leave. It needs no manager. With --underlay auto, overlayd records the interfaces
+of the node's addresses again, as init and join do.`,
+		Example: "  overlayctl node update --advertise 192.0.2.12\n  overlayctl node update --underlay wg0",
 		Args: func(cmd *cobra.Command, args []string) error {
-			if p.name == "" && len(p.advertise) == 0 {
-				return errors.New("node update needs --name or --advertise")
+			if p.name == "" && len(p.advertise)+len(p.underlay) == 0 {
+				return errors.New("node update needs --name, --advertise or --underlay")
 			}
 			return atMost("the name or ID of a node")(cmd, args)
 		},
@@ -222,9 +226,19 @@ the source addresses of the host's routes and tracks changes.`,
 				if err != nil {
 					return err
 				}
-				res, err := c.UpdateNode(ctx, &overlaydv1.UpdateNodeRequest{Node: node, Name: p.name, Advertise: p.advertise})
+				if err := p.supported(ctx, c); err != nil {
+					return err
+				}
+				res, err := c.UpdateNode(ctx, &overlaydv1.UpdateNodeRequest{Node: node, Name: p.name, Advertise: p.advertise, Underlay: p.underlay})
 				if err != nil {
 					return err
+				}
+				if len(p.underlay) > 0 {
+					status, err := c.GetStatus(ctx, &overlaydv1.GetStatusRequest{})
+					if err != nil {
+						return err
+					}
+					return a.answer(res, "The allowed underlay of %s is %s.", res.GetNode().GetName(), allowedText(status.GetStatus().GetUnderlay().GetAllowed()))
 				}
 				return a.answer(res, "%s is reached at %s.", res.GetNode().GetName(), strings.Join(res.GetNode().GetAddresses(), ", "))
 			})
@@ -232,6 +246,8 @@ the source addresses of the host's routes and tracks changes.`,
 	}
 	cmd.Flags().StringSliceVar(&p.advertise, "advertise", nil, "`address` at which other hosts reach it, or auto; give several in order of preference")
 	cmd.Flags().StringVar(&p.name, "name", "", "new `name`")
+	cmd.Flags().StringSliceVar(&p.underlay, "underlay", nil, "`interface` or prefix that its traffic must not leave, or any, or auto; may be repeated")
+	completeFlag(cmd, "underlay", completeNothing())
 	completeFlag(cmd, "advertise", completeNothing())
 	completeFlag(cmd, "name", completeNothing())
 	a.addOutput(cmd)

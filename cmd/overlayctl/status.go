@@ -72,6 +72,9 @@ func (a *app) status(ctx context.Context, c *api.Client) error {
 	}
 	describeCluster(p, cluster.GetStatus())
 	p.add("underlay", "%s, UDP port %d", cmp.Or(strings.Join(u.GetAddresses(), ", "), "no address yet"), u.GetPort())
+	if allowed := u.GetAllowed(); allowed.GetOrigin() != "" {
+		p.add("allowed", "%s", allowedText(allowed))
+	}
 	p.add("datagrams", "%s received, %s sent", count(u.GetDatagramsIn()), count(u.GetDatagramsOut()))
 	// Received datagrams include probes and probe replies, but sent datagrams do not. Only the frame counts are
 	// comparable.
@@ -293,4 +296,14 @@ func (a *app) versionJSON(own, daemon *overlaydv1.Version) error {
 		}
 	}
 	return a.printValue(parts)
+}
+
+// allowedText describes the allowed underlay, as in "wg0, 198.51.100.0/24 (recorded)".
+func allowedText(u *overlaydv1.AllowedUnderlay) string {
+	list := cmp.Or(strings.Join(slices.Concat(u.GetInterfaces(), u.GetPrefixes()), ", "), "no interface")
+	if u.GetAny() {
+		list = "any interface"
+	}
+	origins := map[string]string{"command": "set with --underlay", "configuration": "set in underlay.allow"}
+	return list + " (" + cmp.Or(origins[u.GetOrigin()], u.GetOrigin()) + ")"
 }

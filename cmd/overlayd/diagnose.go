@@ -92,6 +92,12 @@ func (n *node) report(ctx context.Context, test bool) *peerv1.Report {
 		r, err := route.Among(h.VTEP.Addresses, a, h.VTEP.Port)
 		return err == nil && !r.Gateway
 	}
+	if n.uplinks != nil {
+		h.Outside = func(peer []netip.Addr) (problem, remedy string) { return n.uplinks.Outside(h.VTEP.Addresses, peer) }
+		if n.member == nil {
+			h.Cluster = n.uplinks.Findings()
+		}
+	}
 	if n.host != nil {
 		h.Net, h.Local = n.host.Status(), hostcheck.NewLocal()
 	}

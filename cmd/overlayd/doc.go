@@ -16,6 +16,7 @@
 //     member.go (cluster components), port.go (other users of the VXLAN port), forward.go (the chain in iptables' FORWARD),
 //     routes.go (what the host's rules protect without containers)
 //   - the local API: node.go, paths.go, live.go; diagnose.go, explain.go and capture.go also query other hosts
+//   - the allowed underlay: uplinks.go, and package uplink in cmd/internal
 //   - the cluster: packages agent and service in cmd/internal; agent/restore.go has the startup sequence
 //
 // Concurrency: package main starts one goroutine each for "vtep" (VTEP.Run), "api" (the local API) and "metrics" (if

@@ -9,8 +9,10 @@ import (
 	"sync"
 
 	"github.com/overlayd/overlayd/cmd/internal/agent"
+	"github.com/overlayd/overlayd/cmd/internal/uplink"
 	"github.com/overlayd/overlayd/controlplane/api"
 	"github.com/overlayd/overlayd/internal/loop"
+	"github.com/overlayd/overlayd/internal/route"
 	"github.com/overlayd/overlayd/vtep"
 	"github.com/overlayd/overlayd/vtep/hostnet"
 	"github.com/overlayd/overlayd/vtep/pathmtu"
@@ -23,15 +25,17 @@ type late struct {
 	open       func(vtep.Config) (tunnel, error)
 	hasAddress func(netip.Addr) (string, bool)
 	cfg        vtep.Config
-	closing    func()        // called before the cluster releases the tunnel; may be nil
-	port       func() uint16 // returns the cluster's VXLAN port; nil = use the port in cfg
+	closing    func()          // called before the cluster releases the tunnel; may be nil
+	port       func() uint16   // returns the cluster's VXLAN port; nil = use the port in cfg
+	uplinks    *uplink.Tracker // calls setScope; may be nil
 
-	mu   sync.RWMutex
-	cur  tunnel          // nil while closed
-	run  context.Context // context of cur.Run
-	end  func()          // cancels run
-	done chan struct{}   // closed when cur.Run returns
-	came chan struct{}   // capacity 1: there is a tunnel to run
+	mu    sync.RWMutex
+	cur   tunnel          // nil while closed
+	scope *route.Scope    // of the present and the next tunnel
+	run   context.Context // context of cur.Run
+	end   func()          // cancels run
+	done  chan struct{}   // closed when cur.Run returns
+	came  chan struct{}   // capacity 1: there is a tunnel to run
 
 	moved loop.Signal // the underlay addresses may have changed
 }
@@ -46,6 +50,7 @@ func newLate(cfg vtep.Config, sys system, hasAddress func(netip.Addr) (string, b
 }
 
 func (l *late) start(cfg vtep.Config) error {
+	cfg.Scope = l.scope
 	t, err := l.open(cfg)
 	if err != nil {
 		return err
@@ -60,6 +65,11 @@ func (l *late) start(cfg vtep.Config) error {
 // Open returns the tunnel, opening it on the local ones among addresses if necessary. The other addresses, such as
 // floating IPs, are only forwarded to this host.
 func (l *late) Open(addresses []netip.Addr) (agent.VTEP, error) {
+	if l.uplinks != nil { // the node may have joined just now
+		if err := l.uplinks.Refresh(); err != nil {
+			return nil, err
+		}
+	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.cur != nil {
@@ -114,6 +124,15 @@ func (l *late) Move(addresses []netip.Addr) error {
 	}
 	defer l.moved.Notify()
 	return l.cur.SetAddresses(l.own(addresses))
+}
+
+// setScope limits the interfaces by which the tunnel sends.
+func (l *late) setScope(s *route.Scope) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.scope = s; l.cur != nil {
+		l.cur.SetScope(s)
+	}
 }
 
 // Close closes the tunnel unless it serves static networks.

@@ -26,6 +26,7 @@ import (
 	"github.com/overlayd/overlayd/dataplane/addr"
 	"github.com/overlayd/overlayd/dataplane/forward"
 	"github.com/overlayd/overlayd/dataplane/mtu"
+	"github.com/overlayd/overlayd/internal/route"
 	"github.com/overlayd/overlayd/vtep"
 	"github.com/overlayd/overlayd/vtep/pathmtu"
 )
@@ -44,6 +45,8 @@ func (f *fakeTunnel) SetAddresses(addresses []netip.Addr) error {
 	f.at = addresses
 	return nil
 }
+
+func (f *fakeTunnel) SetScope(*route.Scope) {}
 
 func (f *fakeTunnel) Run(ctx context.Context) error {
 	select {

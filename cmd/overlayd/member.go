@@ -18,6 +18,7 @@ import (
 	"github.com/overlayd/overlayd/cmd/internal/hostaddr"
 	"github.com/overlayd/overlayd/cmd/internal/pods"
 	"github.com/overlayd/overlayd/cmd/internal/service"
+	"github.com/overlayd/overlayd/cmd/internal/uplink"
 	"github.com/overlayd/overlayd/cmd/overlayd/config"
 	"github.com/overlayd/overlayd/cmd/overlayd/explain"
 	"github.com/overlayd/overlayd/cmd/overlayd/names"
@@ -85,7 +86,8 @@ func newMember(cfg *config.Config, tun *late, log *slog.Logger) (*member, error)
 		name = cfg.Node
 	}
 	here := clusterHost{tun: tun, log: log}
-	m := &member{cp: cp, agent: a, serves: service.New(cp, a, here, name, log), at: advertise.New(cp, a, a.SelfChanged, here, log)}
+	confined := newUplinks(cfg, cp, tun, log).Confine(here)
+	m := &member{cp: cp, agent: a, serves: service.New(cp, a, here, name, log), at: advertise.New(cp, a, a.SelfChanged, confined, log)}
 	m.pods = &pods.Directory{Tables: cp.Tables, Agent: api.NewClient(pods.Socket(cfg.Socket))}
 	m.explains = &explain.Explainer{Cluster: cp, Directory: m.serves, Host: tun.followed, Pods: m.pods}
 	cp.SetExplainer(m.explains)
@@ -146,7 +148,12 @@ type clusterHost struct {
 	log *slog.Logger
 }
 
-var _ service.PortHost = clusterHost{}
+var (
+	_ service.PortHost   = clusterHost{}
+	_ service.UplinkHost = clusterHost{}
+)
+
+func (h clusterHost) Uplinks() *uplink.Tracker { return h.tun.uplinks }
 
 func (h clusterHost) CheckPort(addresses []netip.Addr, port uint16) error {
 	return h.tun.checkPort(addresses, port)

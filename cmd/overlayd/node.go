@@ -12,6 +12,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/overlayd/overlayd/cmd/internal/convert"
+	"github.com/overlayd/overlayd/cmd/internal/uplink"
 	"github.com/overlayd/overlayd/cmd/overlayd/doctor"
 	"github.com/overlayd/overlayd/controlplane/api"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
@@ -27,8 +28,9 @@ type node struct {
 	name    string
 	version *overlaydv1.Version
 	start   time.Time
-	host    *hostnet.Host // nil: the host's network is not monitored
-	member  *member       // nil: clustering is disabled
+	host    *hostnet.Host   // nil: the host's network is not monitored
+	member  *member         // nil: clustering is disabled
+	uplinks *uplink.Tracker // nil: the underlay is not tracked
 }
 
 var _ api.Node = (*node)(nil)
@@ -53,6 +55,9 @@ func (n *node) Status() *overlaydv1.NodeStatus {
 			ReceiveOverflow: st.ReceiveOverflow,
 			DropsByReason:   byReason,
 		},
+	}
+	if n.uplinks != nil {
+		out.Underlay.Allowed = n.uplinks.Status()
 	}
 	for _, f := range st.Features {
 		out.Features = append(out.Features, &overlaydv1.Feature{Name: f.Name, On: f.On, Reason: f.Reason})

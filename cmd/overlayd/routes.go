@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/overlayd/overlayd/cmd/internal/convert"
+	"github.com/overlayd/overlayd/cmd/internal/uplink"
 	"github.com/overlayd/overlayd/cmd/overlayd/config"
 	"github.com/overlayd/overlayd/cmd/overlayd/names"
 	"github.com/overlayd/overlayd/controlplane"
@@ -148,9 +149,11 @@ func installRoutes(cfg *config.Config, log *slog.Logger) error {
 		return err
 	}
 	applier := ruleset.New(log)
-	rules, routes := applier.SetCluster(clusterOf(cfg, t))
+	cluster := clusterOf(cfg, t)
+	underlay := uplink.Restore(uplinkConfig(cfg, applier, func() uint16 { return cluster.VXLANPort }), t)
+	rules, routes := applier.SetCluster(cluster)
 	if nft.Unsupported(rules) { // the daemon reports that
 		rules = nil
 	}
-	return errors.Join(rules, routes, applier.Close())
+	return errors.Join(underlay, rules, routes, applier.Close())
 }

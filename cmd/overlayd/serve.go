@@ -23,6 +23,7 @@ import (
 	"github.com/overlayd/overlayd/controlplane/api"
 	"github.com/overlayd/overlayd/internal/fdstore"
 	"github.com/overlayd/overlayd/internal/netfilter/ruleset"
+	"github.com/overlayd/overlayd/internal/route"
 	"github.com/overlayd/overlayd/internal/watchdog"
 	"github.com/overlayd/overlayd/vtep"
 	"github.com/overlayd/overlayd/vtep/hostnet"
@@ -33,6 +34,7 @@ type tunnel interface {
 	view
 	agent.VTEP
 	SetAddresses([]netip.Addr) error
+	SetScope(*route.Scope)
 	Run(context.Context) error
 	Close() error
 }
@@ -140,6 +142,12 @@ func serve(ctx context.Context, cfg *config.Config, sys system, log *slog.Logger
 	case err != nil:
 		return failure{cfg.At("data_dir", err)}
 	}
+	if member == nil {
+		newUplinks(cfg, nil, tun, log)
+	}
+	if err := tun.uplinks.Refresh(); err != nil {
+		return err
+	}
 	if member != nil {
 		if sys.host != nil {
 			member.routes = newClusterRules(tunCfg.Rules, cfg, member.cp, log)
@@ -156,6 +164,7 @@ func serve(ctx context.Context, cfg *config.Config, sys system, log *slog.Logger
 
 	version := api.BuildVersion()
 	shown := newNode(cfg.Node, version, tun, member)
+	shown.uplinks = tun.uplinks
 	if member != nil {
 		member.cp.SetReporter(shown.reportForPeer)
 		member.cp.SetFigures(shown.statistics)
@@ -248,6 +257,7 @@ func serve(ctx context.Context, cfg *config.Config, sys system, log *slog.Logger
 			log.Info("cannot relax the timer of the Go runtime; the daemon uses more CPU time when idle", "error", err)
 		}
 	}
+	start(rest, "underlay", tun.uplinks.Run)
 	start(rest, "control plane", func(ctx context.Context) error {
 		defer endForwarding()
 		if member != nil {

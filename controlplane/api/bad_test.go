@@ -23,14 +23,14 @@ const anID = "00000000000000aa"
 
 // goodRequests has, for each method, a request whose every field is set and right.
 var goodRequests = map[string]map[string]any{
-	"Init":                {"advertise": []any{"192.0.2.1", "2001:db8::1"}, "name": "h1", "vxlan_port": 4790},
-	"Join":                {"token": "OVLTKN-1-abc-def", "remotes": []any{"192.0.2.1:7789", "[2001:db8::1]:7789", "h2.example.net:7789"}, "advertise": []any{"192.0.2.2"}, "name": "h2"},
+	"Init":                {"advertise": []any{"192.0.2.1", "2001:db8::1"}, "name": "h1", "vxlan_port": 4790, "underlay": []any{"wg0", "198.51.100.0/24"}},
+	"Join":                {"token": "OVLTKN-1-abc-def", "remotes": []any{"192.0.2.1:7789", "[2001:db8::1]:7789", "h2.example.net:7789"}, "advertise": []any{"192.0.2.2"}, "name": "h2", "underlay": []any{"wg0", "198.51.100.0/24"}},
 	"Leave":               {"force": true, "destroy_cluster": true},
 	"GetTokens":           {"role": "worker"},
 	"RotateToken":         {"role": "manager"},
 	"ListNodes":           {},
 	"GetNode":             {"node": "h2"},
-	"UpdateNode":          {"node": "h1", "role": "manager", "availability": "drain", "name": "h5", "advertise": []any{"192.0.2.5"}},
+	"UpdateNode":          {"node": "h1", "role": "manager", "availability": "drain", "name": "h5", "advertise": []any{"192.0.2.5"}, "underlay": []any{"wg0", "198.51.100.0/24"}},
 	"RemoveNode":          {"node": "h2", "force": true},
 	"CreateNetwork":       {"name": "red", "vni": 77, "subnets": []any{"10.43.0.0/24", "2001:db8:43::/64"}, "gateways": []any{"10.43.0.1", "2001:db8:43::1"}, "mtu": 1400, "mss": 1300, "service_addresses": true, "ingress": false, "ignore_routes": true, "internal": false, "metadata": true, "flood_rate": 5000, "encrypted": true},
 	"ListClusterNetworks": {},

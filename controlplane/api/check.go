@@ -10,6 +10,7 @@ import (
 
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 	"github.com/overlayd/overlayd/internal/portspec"
+	"github.com/overlayd/overlayd/internal/route"
 )
 
 // Each check in this file returns an Invalid error that names the first invalid field. On success it leaves the request
@@ -28,7 +29,7 @@ func checkInit(req *overlaydv1.InitRequest) error {
 	if req.VxlanPort > 65535 {
 		return Errorf(Invalid, "vxlan_port", "%d is out of range; choose from 1 to 65535", req.VxlanPort)
 	}
-	return cmp.Or(checkAdvertise(req.Advertise), checkName("name", req.Name))
+	return cmp.Or(checkAdvertise(req.Advertise), checkUnderlay(req.Underlay), checkName("name", req.Name))
 }
 
 func checkJoin(req *overlaydv1.JoinRequest) error {
@@ -36,8 +37,16 @@ func checkJoin(req *overlaydv1.JoinRequest) error {
 		checkToken("token", req.Token),
 		checkRemotes("remotes", req.Remotes),
 		checkAdvertise(req.Advertise),
+		checkUnderlay(req.Underlay),
 		checkName("name", req.Name),
 	)
+}
+
+func checkUnderlay(list []string) error {
+	if _, err := route.ParseAllowed(list); err != nil {
+		return invalid("underlay", "%v", err)
+	}
+	return nil
 }
 
 func checkAdvertise(list []string) error {
@@ -78,10 +87,10 @@ func checkUpdateNode(req *overlaydv1.UpdateNodeRequest) error {
 	if err := checkRef("node", req.Node); err != nil {
 		return err
 	}
-	if req.Role == "" && req.Availability == "" && req.Name == "" && len(req.Advertise) == 0 {
+	if req.Role == "" && req.Availability == "" && req.Name == "" && len(req.Advertise)+len(req.Underlay) == 0 {
 		return invalid("role", "neither role nor availability is set, nor name or advertise, so nothing would change; set one of them")
 	}
-	if err := checkName("name", req.Name); err != nil {
+	if err := cmp.Or(checkName("name", req.Name), checkUnderlay(req.Underlay)); err != nil {
 		return err
 	}
 	if !FollowsHost(req.Advertise) {

@@ -22,6 +22,24 @@ type Host interface {
 	RouteWithin(netip.Prefix) string
 }
 
+// Confined is a Host that hides the addresses outside the allowed underlay.
+type Confined interface {
+	// Uplinks returns the addresses on the allowed underlay, or nil if any interface is allowed.
+	Uplinks() []netip.Addr
+}
+
+// onUplink returns an address on the allowed underlay, for a host whose routes lead to none.
+func onUplink(host Host) []netip.Addr {
+	if c, ok := host.(Confined); ok {
+		for _, a := range c.Uplinks() {
+			if _, has := host.HasAddress(a); has && usable(a) {
+				return []netip.Addr{a}
+			}
+		}
+	}
+	return nil
+}
+
 // Documentation addresses (RFC 5737, RFC 3849), used to look up the default routes.
 var (
 	defaultRoute4 = netip.MustParseAddr("192.0.2.1")
@@ -51,6 +69,9 @@ func Candidates(host Host, advertise, remotes []string) ([]netip.Addr, controlpl
 		choice.Derived = true
 		var err error
 		if local, err = sources(host, choice.Toward); err != nil {
+			local = onUplink(host)
+		}
+		if len(local) == 0 {
 			if len(advertise) > 0 {
 				return nil, choice, api.Errorf(api.Invalid, "advertise", "none of %s is on an interface of this host, and its own address cannot be derived: %w: add it to --advertise", strings.Join(advertise, ", "), err)
 			}
@@ -62,7 +83,8 @@ func Candidates(host Host, advertise, remotes []string) ([]netip.Addr, controlpl
 
 // renewed recomputes a node's derived addresses. Addresses that the host still has stay in front, because the first one
 // identifies the node. Route source addresses are added, and lost addresses are removed. If the join address is
-// unroutable, as on a renumbered host without a default route, it uses the routes to the managers.
+// unroutable, as on a renumbered host without a default route, it uses the routes to the managers, and then any
+// address on the allowed underlay.
 func renewed(host Host, c controlplane.Choice, now, managers []netip.Addr) ([]netip.Addr, error) {
 	own, err := sources(host, c.Toward)
 	for _, m := range append([]netip.Addr{{}}, managers...) { // try the default route first
@@ -72,9 +94,6 @@ func renewed(host Host, c controlplane.Choice, now, managers []netip.Addr) ([]ne
 		if found, e := sources(host, m); e == nil {
 			own, err = found, nil
 		}
-	}
-	if err != nil {
-		return nil, err
 	}
 	var out []netip.Addr
 	add := func(list []netip.Addr, is func(netip.Addr) bool) {
@@ -88,6 +107,14 @@ func renewed(host Host, c controlplane.Choice, now, managers []netip.Addr) ([]ne
 		_, has := host.HasAddress(a)
 		return has && !slices.Contains(c.Stated, a)
 	})
+	if err != nil {
+		if own = onUplink(host); own == nil {
+			return nil, err
+		}
+		if len(out) > 0 {
+			own = nil
+		}
+	}
 	add(own, func(a netip.Addr) bool { return usable(a) || a.IsLoopback() })
 	if len(out) == 0 {
 		return nil, fmt.Errorf("the routes of this host use the source address %v, which other hosts cannot reach", own)

@@ -82,7 +82,7 @@ func rank(name string) int {
 // Checks of findings about one node, by their relation to symptoms.
 var (
 	// roots explain all symptoms of their node.
-	roots = []string{"node_copied", "not_forwarding", "address_shared", "authority"}
+	roots = []string{"node_copied", "underlay_down", "not_forwarding", "address_shared", "authority"}
 	// likely may explain them, and come before the symptoms that have no local evidence.
 	likely = []string{"certificate", "checksum", "conntrack_dropped", "neighbors_dropped"}
 	// ofData follow from symptoms that cut a node off. Older releases report the last three in place of symptoms.

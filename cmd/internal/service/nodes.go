@@ -9,9 +9,9 @@ import (
 	"strings"
 	"time"
 
-	"github.com/overlayd/overlayd/cmd/internal/advertise"
 	"github.com/overlayd/overlayd/cmd/internal/agent"
 	"github.com/overlayd/overlayd/cmd/internal/convert"
+	"github.com/overlayd/overlayd/cmd/internal/uplink"
 	"github.com/overlayd/overlayd/controlplane"
 	"github.com/overlayd/overlayd/controlplane/api"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
@@ -156,12 +156,24 @@ func (s *Service) GetNode(ctx context.Context, req *overlaydv1.GetNodeRequest) (
 
 // UpdateNode changes a member.
 func (s *Service) UpdateNode(ctx context.Context, req *overlaydv1.UpdateNodeRequest) (*overlaydv1.UpdateNodeResponse, error) {
-	if err := s.agreed(ctx); err != nil {
-		return nil, err
+	// The managers may be out of reach until this node uses its new underlay.
+	local := len(req.Underlay) > 0 || len(req.Advertise) > 0
+	if self, _ := s.cp.Self(); !local || self == "" {
+		if err := s.agreed(ctx); err != nil {
+			return nil, err
+		}
 	}
 	n, err := FindNode(s.cp.Tables(), "node", req.Node)
 	if err != nil {
 		return nil, err
+	}
+	if len(req.Underlay) > 0 && len(req.Advertise) == 0 {
+		if err := s.setUnderlay(n, req.Underlay); err != nil {
+			return nil, err
+		}
+		if req.Role == "" && req.Availability == "" && req.Name == "" {
+			return &overlaydv1.UpdateNodeResponse{Node: s.show(n, s.raft(ctx, raftTime))}, nil
+		}
 	}
 	u := &statev1.UpdateNode{Id: n.Id, Role: roleOf(req.Role), Name: req.Name}
 	switch req.Availability {
@@ -173,54 +185,57 @@ func (s *Service) UpdateNode(ctx context.Context, req *overlaydv1.UpdateNodeRequ
 	if self, _ := s.cp.Self(); req.Name != "" && s.cp.Tables().Node(self).GetRole() == statev1.Role_ROLE_WORKER {
 		return nil, api.Errorf(api.Refused, "name", "only managers change names: run `overlayctl node update %s --name %s` on one of them", n.Name, req.Name)
 	}
-	back := func() {}
+	end := func(bool) {}
 	if len(req.Advertise) > 0 {
-		if back, err = s.readdress(u, n.Name, req.Advertise); err != nil {
+		if end, err = s.readdress(u, n.Name, req); err != nil {
 			return nil, err
 		}
 	}
 	res, err := s.cp.Propose(ctx, &statev1.Command{Kind: &statev1.Command_UpdateNode{UpdateNode: u}})
-	if err != nil {
-		back()
+	if end(err == nil); err != nil {
 		return nil, convert.APIError(err)
 	}
 	return &overlaydv1.UpdateNodeResponse{Node: s.show(res.Node, s.raft(ctx, raftTime))}, nil
 }
 
-// readdress switches this host to new addresses and adds them to the command u. back reverts the local change.
-func (s *Service) readdress(u *statev1.UpdateNode, name string, configured []string) (back func(), err error) {
+// readdress switches this host to new addresses and adds them to the command u. end must be called, and reverts the local change
+// unless keep is set.
+func (s *Service) readdress(u *statev1.UpdateNode, name string, req *overlaydv1.UpdateNodeRequest) (end func(keep bool), err error) {
 	if self, _ := s.cp.Self(); u.Id != self {
 		return nil, api.Errorf(api.Refused, "advertise", "%s is another host, and only it knows its addresses: run this there", name)
 	}
+	configured := req.Advertise
 	if api.FollowsHost(configured) {
 		configured = nil
 	}
-	was := s.cp.Choice()
-	var remotes []string
-	if was.Toward.IsValid() {
-		remotes = []string{was.Toward.String()}
-	}
-	addresses, choice, err := advertise.Candidates(s.host, configured, remotes)
+	p, err := s.place(uplink.Request{Advertise: configured, Remotes: s.joinedThrough(), Underlay: req.Underlay})
 	if err != nil {
 		return nil, err
 	}
-	// Store this before the managers know, or Addresses would revert it.
-	if err := s.cp.SetChoice(choice); err != nil {
-		return nil, err
-	}
-	back = func() {
-		if err := s.cp.SetChoice(was); err != nil {
-			s.log.Warn("cannot save that this node keeps its addresses", "error", err)
+	was := s.cp.Choice()
+	end = func(keep bool) {
+		if !keep {
+			if err := s.cp.SetChoice(was); err != nil {
+				s.log.Warn("cannot save that this node keeps its addresses", "error", err)
+			}
 		}
+		p.end(keep)
 		s.agent.SelfChanged.Notify()
 	}
-	if err := s.agent.Move(addresses); err != nil {
-		back()
+	// Store this before the managers know, or Addresses would revert it.
+	if err = p.begin(); err == nil {
+		err = s.cp.SetChoice(p.choice)
+	}
+	if err == nil {
+		err = s.agent.Move(p.addresses)
+	}
+	if err != nil {
+		end(false)
 		return nil, err
 	}
-	s.cp.Readdressed(addresses)
-	u.Addresses = convert.Texts(addresses)
-	return back, nil
+	s.cp.Readdressed(p.addresses)
+	u.Addresses = convert.Texts(p.addresses)
+	return end, nil
 }
 
 // RemoveNode takes a member out of the cluster.
@@ -278,6 +293,9 @@ func (s *Service) examine(ctx context.Context) (*overlaydv1.ClusterStatus, []*ov
 	t := s.cp.Tables()
 	for _, text := range s.cp.Doubles() {
 		add(api.WeightLoss, "node_copied", "%s", text)
+	}
+	if host, able := s.host.(UplinkHost); able {
+		findings = append(host.Uplinks().Findings(), findings...)
 	}
 	findings = slices.Concat(findings, s.cp.Findings(), s.agent.Findings(), s.hiddenServers(t.Networks()...))
 	for _, problems := range s.others {

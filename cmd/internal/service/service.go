@@ -12,6 +12,7 @@ import (
 	"github.com/overlayd/overlayd/cmd/internal/agent"
 	"github.com/overlayd/overlayd/cmd/internal/convert"
 	"github.com/overlayd/overlayd/cmd/internal/endpoint"
+	"github.com/overlayd/overlayd/cmd/internal/uplink"
 	"github.com/overlayd/overlayd/controlplane"
 	"github.com/overlayd/overlayd/controlplane/api"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
@@ -43,10 +44,11 @@ func New(cp *controlplane.Node, a *agent.Agent, h advertise.Host, name string, l
 
 // Init creates a cluster.
 func (s *Service) Init(ctx context.Context, req *overlaydv1.InitRequest) (*overlaydv1.InitResponse, error) {
-	o, err := s.options(req.Advertise, req.Name, nil)
+	o, end, err := s.options(req.Name, uplink.Request{Advertise: req.Advertise, Underlay: req.Underlay})
 	if err != nil {
 		return nil, err
 	}
+	defer end()
 	o.VXLANPort = uint16(req.VxlanPort)
 	tokens, err := s.cp.Init(ctx, o)
 	if err != nil {
@@ -61,10 +63,11 @@ func (s *Service) Init(ctx context.Context, req *overlaydv1.InitRequest) (*overl
 
 // Join joins a cluster.
 func (s *Service) Join(ctx context.Context, req *overlaydv1.JoinRequest) (*overlaydv1.JoinResponse, error) {
-	o, err := s.options(req.Advertise, req.Name, req.Remotes)
+	o, end, err := s.options(req.Name, uplink.Request{Advertise: req.Advertise, Remotes: s.resolved(ctx, req.Remotes), Underlay: req.Underlay})
 	if err != nil {
 		return nil, err
 	}
+	defer end()
 	if _, err := s.cp.Join(ctx, req.Token, req.Remotes, o); err != nil {
 		return nil, convert.APIError(err)
 	}
@@ -85,14 +88,28 @@ func (s *Service) joined(ctx context.Context) (cluster string, self *overlaydv1.
 	return cluster, s.show(n, controlplane.RaftStatus{}), convert.APIError(s.agent.CatchUp(ctx))
 }
 
-// options determines the name and addresses that this node advertises.
-func (s *Service) options(configured []string, name string, remotes []string) (controlplane.Options, error) {
-	addresses, choice, err := advertise.Candidates(s.host, configured, remotes)
-	o := controlplane.Options{Name: cmp.Or(name, s.name), Addresses: addresses, Choice: choice}
-	if host, able := s.host.(PortHost); able {
-		o.CheckVXLANPort = func(port uint16) error { return host.CheckPort(addresses, port) }
+// options determines the name and addresses that this node advertises, and saves the allowed underlay. Call end when the node has
+// entered the cluster, or has failed to.
+func (s *Service) options(name string, req uplink.Request) (o controlplane.Options, end func(), err error) {
+	self, _ := s.cp.Self()
+	if self != "" && len(req.Underlay) > 0 {
+		return o, nil, api.Errorf(api.Refused, "underlay", "this host is in a cluster already: use `overlayctl node update --underlay`")
 	}
-	return o, err
+	p, err := s.place(req)
+	if err != nil {
+		return o, nil, err
+	}
+	if self, _ = s.cp.Self(); self == "" { // a member keeps its underlay when it is readmitted
+		if err := p.begin(); err != nil {
+			p.end(false)
+			return o, nil, err
+		}
+	}
+	o = controlplane.Options{Name: cmp.Or(name, s.name), Addresses: p.addresses, Choice: p.choice}
+	if host, able := s.host.(PortHost); able {
+		o.CheckVXLANPort = func(port uint16) error { return host.CheckPort(p.addresses, port) }
+	}
+	return o, func() { p.end(true) }, nil
 }
 
 // Leave takes this host out of its cluster.
@@ -251,10 +268,12 @@ func (s *Service) Backup(ctx context.Context, w io.Writer) error {
 func (s *Service) Restore(ctx context.Context, r io.Reader) (*overlaydv1.RestoreResponse, error) {
 	var o controlplane.Options
 	if self, _ := s.cp.Self(); self == "" {
-		var err error
-		if o, err = s.options(nil, "", nil); err != nil {
+		chosen, end, err := s.options("", uplink.Request{})
+		if err != nil {
 			return nil, err
 		}
+		defer end()
+		o = chosen
 	}
 	index, err := s.cp.Restore(ctx, r, o)
 	if err != nil {

@@ -14,6 +14,7 @@ import (
 	"strings"
 
 	"github.com/overlayd/overlayd/dataplane/mtu"
+	"github.com/overlayd/overlayd/internal/route"
 	"github.com/overlayd/overlayd/internal/yamlfile"
 )
 
@@ -91,6 +92,9 @@ func (c *Config) checkUnderlay() error {
 	}
 	if policies := []string{"auto", "on", "off"}; !slices.Contains(policies, u.Checksum) {
 		return c.failf("underlay.checksum", "%q is not a policy: choose from %s", u.Checksum, strings.Join(policies, ", "))
+	}
+	if _, err := route.ParseAllowed(u.Allow); err != nil {
+		return c.at("underlay.allow", err)
 	}
 	// Whether the host has these addresses is checked at startup. They may be assigned later, so a missing one is not a
 	// configuration error.

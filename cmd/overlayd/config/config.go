@@ -58,6 +58,7 @@ type Config struct {
 type Underlay struct {
 	Port      int          `yaml:"port"`
 	Addresses []netip.Addr `yaml:"addresses"` // in order of preference; default: the sources of the routes to the peers
+	Allow     []string     `yaml:"allow"`     // interfaces and prefixes that traffic must not leave, or "any"; default: recorded at init or join
 	TTL       int          `yaml:"ttl"`
 	Checksum  string       `yaml:"checksum"` // auto, on or off
 }

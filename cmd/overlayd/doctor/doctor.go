@@ -26,9 +26,11 @@ type Host struct {
 	Cluster  []*overlaydv1.Finding // of the control plane
 	// Neighbor reports whether an address is reached without a router.
 	Neighbor func(netip.Addr) bool
-	Now      time.Time
-	Name     string    // of this host
-	Tested   time.Time // when the test of the paths began; zero = there was none
+	// Outside returns a problem and its fix if the routes to all addresses of a peer leave the allowed underlay. It may be nil.
+	Outside func(peer []netip.Addr) (problem, remedy string)
+	Now     time.Time
+	Name    string    // of this host
+	Tested  time.Time // when the test of the paths began; zero = there was none
 	// Local searches the host's own network configuration for causes; nil disables that.
 	Local *hostcheck.Local
 }

@@ -100,7 +100,7 @@ func (l *link) reach() {
 	failedTest := !l.host.Tested.IsZero() && len(l.path.Tests) > 0 && l.path.Tests[0].Back == 0 // probes may take longer to give up
 	dark := l.silent() || noRoute || failedTest && n.Contact > hostcheck.Answers || n.Down && !l.has(pathmtu.StateReachable)
 	alive := n.Contact == hostcheck.Answers || n.Contact == hostcheck.NotContacted && n.Alive
-	if l.local(dark, alive) {
+	if l.outside() || l.local(dark, alive) {
 		return
 	}
 	switch problem := cmp.Or(l.peer.Problem, Silence(l.path.Candidates)); {
@@ -133,6 +133,22 @@ func (l *link) reach() {
 }
 
 const daemonDown = "its containers have no DNS and no encrypted networks, and it learns of no changes"
+
+// outside reports whether the peer is reachable only outside the allowed underlay.
+func (l *link) outside() bool {
+	if l.host.Outside == nil || l.has(pathmtu.StateReachable) || len(l.path.Candidates) == 0 {
+		return false
+	}
+	var addresses []netip.Addr
+	for _, c := range l.path.Candidates {
+		addresses = append(addresses, c.Remote)
+	}
+	problem, remedy := l.host.Outside(addresses)
+	if problem != "" {
+		l.add(diagnosis.Local, api.WeightLoss, "outside_underlay", problem, cutOff, remedy)
+	}
+	return problem != ""
+}
 
 // local reports whether this host itself keeps the peer from answering.
 func (l *link) local(dark, alive bool) bool {

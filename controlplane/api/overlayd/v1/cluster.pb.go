@@ -146,10 +146,13 @@ func (x *ErrorInfo) GetField() string {
 }
 
 type InitRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Advertise     []string               `protobuf:"bytes,1,rep,name=advertise,proto3" json:"advertise,omitempty"`                   // underlay IP addresses of this host, the preferred one first; empty = automatic
-	Name          string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`                             // node name; empty = automatic
-	VxlanPort     uint32                 `protobuf:"varint,3,opt,name=vxlan_port,json=vxlanPort,proto3" json:"vxlan_port,omitempty"` // UDP port for all nodes; 0 = the daemon's underlay.port, or 4789
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	Advertise []string               `protobuf:"bytes,1,rep,name=advertise,proto3" json:"advertise,omitempty"`                   // underlay IP addresses of this host, the preferred one first; empty = automatic
+	Name      string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`                             // node name; empty = automatic
+	VxlanPort uint32                 `protobuf:"varint,3,opt,name=vxlan_port,json=vxlanPort,proto3" json:"vxlan_port,omitempty"` // UDP port for all nodes; 0 = the daemon's underlay.port, or 4789
+	// Interface names and prefixes that the node's traffic must not leave, at most 32, or only "any". Empty or "auto" = the
+	// interfaces of the node's addresses.
+	Underlay      []string `protobuf:"bytes,4,rep,name=underlay,proto3" json:"underlay,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -203,6 +206,13 @@ func (x *InitRequest) GetVxlanPort() uint32 {
 		return x.VxlanPort
 	}
 	return 0
+}
+
+func (x *InitRequest) GetUnderlay() []string {
+	if x != nil {
+		return x.Underlay
+	}
+	return nil
 }
 
 type InitResponse struct {
@@ -332,6 +342,7 @@ type JoinRequest struct {
 	Remotes       []string               `protobuf:"bytes,2,rep,name=remotes,proto3" json:"remotes,omitempty"`     // managers to join through, as host:port, tried in this order
 	Advertise     []string               `protobuf:"bytes,3,rep,name=advertise,proto3" json:"advertise,omitempty"` // as in InitRequest
 	Name          string                 `protobuf:"bytes,4,opt,name=name,proto3" json:"name,omitempty"`           // as in InitRequest
+	Underlay      []string               `protobuf:"bytes,5,rep,name=underlay,proto3" json:"underlay,omitempty"`   // as in InitRequest
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -392,6 +403,13 @@ func (x *JoinRequest) GetName() string {
 		return x.Name
 	}
 	return ""
+}
+
+func (x *JoinRequest) GetUnderlay() []string {
+	if x != nil {
+		return x.Underlay
+	}
+	return nil
 }
 
 type JoinResponse struct {
@@ -1035,7 +1053,9 @@ type UpdateNodeRequest struct {
 	Name         string                 `protobuf:"bytes,4,opt,name=name,proto3" json:"name,omitempty"`                 // new name; empty = unchanged
 	// Underlay addresses, the preferred one first, or only "auto" to derive them from the routes; empty = unchanged. This
 	// works only for the local node.
-	Advertise     []string `protobuf:"bytes,5,rep,name=advertise,proto3" json:"advertise,omitempty"`
+	Advertise []string `protobuf:"bytes,5,rep,name=advertise,proto3" json:"advertise,omitempty"`
+	// As in InitRequest, but empty = unchanged. This works only for the local node, and needs no manager.
+	Underlay      []string `protobuf:"bytes,6,rep,name=underlay,proto3" json:"underlay,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1101,6 +1121,13 @@ func (x *UpdateNodeRequest) GetName() string {
 func (x *UpdateNodeRequest) GetAdvertise() []string {
 	if x != nil {
 		return x.Advertise
+	}
+	return nil
+}
+
+func (x *UpdateNodeRequest) GetUnderlay() []string {
+	if x != nil {
+		return x.Underlay
 	}
 	return nil
 }
@@ -3474,12 +3501,13 @@ const file_overlayd_v1_cluster_proto_rawDesc = "" +
 	"\vKIND_IN_USE\x10\x06\x12\x10\n" +
 	"\fKIND_REFUSED\x10\a\x12\x14\n" +
 	"\x10KIND_UNAVAILABLE\x10\b\x12\x13\n" +
-	"\x0fKIND_NOT_MEMBER\x10\t\"^\n" +
+	"\x0fKIND_NOT_MEMBER\x10\t\"z\n" +
 	"\vInitRequest\x12\x1c\n" +
 	"\tadvertise\x18\x01 \x03(\tR\tadvertise\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x1d\n" +
 	"\n" +
-	"vxlan_port\x18\x03 \x01(\rR\tvxlanPort\"\x85\x01\n" +
+	"vxlan_port\x18\x03 \x01(\rR\tvxlanPort\x12\x1a\n" +
+	"\bunderlay\x18\x04 \x03(\tR\bunderlay\"\x85\x01\n" +
 	"\fInitResponse\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12%\n" +
@@ -3489,12 +3517,13 @@ const file_overlayd_v1_cluster_proto_rawDesc = "" +
 	"JoinTokens\x12\x16\n" +
 	"\x06worker\x18\x01 \x01(\tR\x06worker\x12\x18\n" +
 	"\amanager\x18\x02 \x01(\tR\amanager\x12\x18\n" +
-	"\aremotes\x18\x03 \x03(\tR\aremotes\"o\n" +
+	"\aremotes\x18\x03 \x03(\tR\aremotes\"\x8b\x01\n" +
 	"\vJoinRequest\x12\x14\n" +
 	"\x05token\x18\x01 \x01(\tR\x05token\x12\x18\n" +
 	"\aremotes\x18\x02 \x03(\tR\aremotes\x12\x1c\n" +
 	"\tadvertise\x18\x03 \x03(\tR\tadvertise\x12\x12\n" +
-	"\x04name\x18\x04 \x01(\tR\x04name\"T\n" +
+	"\x04name\x18\x04 \x01(\tR\x04name\x12\x1a\n" +
+	"\bunderlay\x18\x05 \x03(\tR\bunderlay\"T\n" +
 	"\fJoinResponse\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12%\n" +
@@ -3535,13 +3564,14 @@ const file_overlayd_v1_cluster_proto_rawDesc = "" +
 	"\x0eGetNodeRequest\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\"8\n" +
 	"\x0fGetNodeResponse\x12%\n" +
-	"\x04node\x18\x01 \x01(\v2\x11.overlayd.v1.NodeR\x04node\"\x91\x01\n" +
+	"\x04node\x18\x01 \x01(\v2\x11.overlayd.v1.NodeR\x04node\"\xad\x01\n" +
 	"\x11UpdateNodeRequest\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x12\n" +
 	"\x04role\x18\x02 \x01(\tR\x04role\x12\"\n" +
 	"\favailability\x18\x03 \x01(\tR\favailability\x12\x12\n" +
 	"\x04name\x18\x04 \x01(\tR\x04name\x12\x1c\n" +
-	"\tadvertise\x18\x05 \x03(\tR\tadvertise\";\n" +
+	"\tadvertise\x18\x05 \x03(\tR\tadvertise\x12\x1a\n" +
+	"\bunderlay\x18\x06 \x03(\tR\bunderlay\";\n" +
 	"\x12UpdateNodeResponse\x12%\n" +
 	"\x04node\x18\x01 \x01(\v2\x11.overlayd.v1.NodeR\x04node\"=\n" +
 	"\x11RemoveNodeRequest\x12\x12\n" +

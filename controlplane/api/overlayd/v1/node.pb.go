@@ -532,6 +532,7 @@ type Underlay struct {
 	DatagramsOut    uint64                 `protobuf:"varint,4,opt,name=datagrams_out,json=datagramsOut,proto3" json:"datagrams_out,omitempty"`                                                                                // sent
 	ReceiveOverflow uint64                 `protobuf:"varint,5,opt,name=receive_overflow,json=receiveOverflow,proto3" json:"receive_overflow,omitempty"`                                                                       // dropped by the kernel because the receive buffer was full
 	DropsByReason   map[string]uint64      `protobuf:"bytes,6,rep,name=drops_by_reason,json=dropsByReason,proto3" json:"drops_by_reason,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"` // datagrams that match no network; nonzero counts only
+	Allowed         *AllowedUnderlay       `protobuf:"bytes,7,opt,name=allowed,proto3" json:"allowed,omitempty"`                                                                                                               // unset: the daemon is of an earlier release, and uses any interface
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -608,6 +609,82 @@ func (x *Underlay) GetDropsByReason() map[string]uint64 {
 	return nil
 }
 
+func (x *Underlay) GetAllowed() *AllowedUnderlay {
+	if x != nil {
+		return x.Allowed
+	}
+	return nil
+}
+
+// AllowedUnderlay lists what the node's traffic to other hosts must not leave.
+type AllowedUnderlay struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Any           bool                   `protobuf:"varint,1,opt,name=any,proto3" json:"any,omitempty"` // there is no restriction
+	Interfaces    []string               `protobuf:"bytes,2,rep,name=interfaces,proto3" json:"interfaces,omitempty"`
+	Prefixes      []string               `protobuf:"bytes,3,rep,name=prefixes,proto3" json:"prefixes,omitempty"` // those of the operator, or the subnets of the recorded interfaces
+	Origin        string                 `protobuf:"bytes,4,opt,name=origin,proto3" json:"origin,omitempty"`     // "recorded", "command" or "configuration"; empty = nothing is set or recorded
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AllowedUnderlay) Reset() {
+	*x = AllowedUnderlay{}
+	mi := &file_overlayd_v1_node_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AllowedUnderlay) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AllowedUnderlay) ProtoMessage() {}
+
+func (x *AllowedUnderlay) ProtoReflect() protoreflect.Message {
+	mi := &file_overlayd_v1_node_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AllowedUnderlay.ProtoReflect.Descriptor instead.
+func (*AllowedUnderlay) Descriptor() ([]byte, []int) {
+	return file_overlayd_v1_node_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *AllowedUnderlay) GetAny() bool {
+	if x != nil {
+		return x.Any
+	}
+	return false
+}
+
+func (x *AllowedUnderlay) GetInterfaces() []string {
+	if x != nil {
+		return x.Interfaces
+	}
+	return nil
+}
+
+func (x *AllowedUnderlay) GetPrefixes() []string {
+	if x != nil {
+		return x.Prefixes
+	}
+	return nil
+}
+
+func (x *AllowedUnderlay) GetOrigin() string {
+	if x != nil {
+		return x.Origin
+	}
+	return ""
+}
+
 // Feature is an optional kernel capability, detected at daemon startup.
 type Feature struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -620,7 +697,7 @@ type Feature struct {
 
 func (x *Feature) Reset() {
 	*x = Feature{}
-	mi := &file_overlayd_v1_node_proto_msgTypes[9]
+	mi := &file_overlayd_v1_node_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -632,7 +709,7 @@ func (x *Feature) String() string {
 func (*Feature) ProtoMessage() {}
 
 func (x *Feature) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_v1_node_proto_msgTypes[9]
+	mi := &file_overlayd_v1_node_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -645,7 +722,7 @@ func (x *Feature) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Feature.ProtoReflect.Descriptor instead.
 func (*Feature) Descriptor() ([]byte, []int) {
-	return file_overlayd_v1_node_proto_rawDescGZIP(), []int{9}
+	return file_overlayd_v1_node_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *Feature) GetName() string {
@@ -677,7 +754,7 @@ type ListNetworksRequest struct {
 
 func (x *ListNetworksRequest) Reset() {
 	*x = ListNetworksRequest{}
-	mi := &file_overlayd_v1_node_proto_msgTypes[10]
+	mi := &file_overlayd_v1_node_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -689,7 +766,7 @@ func (x *ListNetworksRequest) String() string {
 func (*ListNetworksRequest) ProtoMessage() {}
 
 func (x *ListNetworksRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_v1_node_proto_msgTypes[10]
+	mi := &file_overlayd_v1_node_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -702,7 +779,7 @@ func (x *ListNetworksRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListNetworksRequest.ProtoReflect.Descriptor instead.
 func (*ListNetworksRequest) Descriptor() ([]byte, []int) {
-	return file_overlayd_v1_node_proto_rawDescGZIP(), []int{10}
+	return file_overlayd_v1_node_proto_rawDescGZIP(), []int{11}
 }
 
 type ListNetworksResponse struct {
@@ -714,7 +791,7 @@ type ListNetworksResponse struct {
 
 func (x *ListNetworksResponse) Reset() {
 	*x = ListNetworksResponse{}
-	mi := &file_overlayd_v1_node_proto_msgTypes[11]
+	mi := &file_overlayd_v1_node_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -726,7 +803,7 @@ func (x *ListNetworksResponse) String() string {
 func (*ListNetworksResponse) ProtoMessage() {}
 
 func (x *ListNetworksResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_v1_node_proto_msgTypes[11]
+	mi := &file_overlayd_v1_node_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -739,7 +816,7 @@ func (x *ListNetworksResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListNetworksResponse.ProtoReflect.Descriptor instead.
 func (*ListNetworksResponse) Descriptor() ([]byte, []int) {
-	return file_overlayd_v1_node_proto_rawDescGZIP(), []int{11}
+	return file_overlayd_v1_node_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *ListNetworksResponse) GetNetworks() []*Network {
@@ -782,7 +859,7 @@ type Network struct {
 
 func (x *Network) Reset() {
 	*x = Network{}
-	mi := &file_overlayd_v1_node_proto_msgTypes[12]
+	mi := &file_overlayd_v1_node_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -794,7 +871,7 @@ func (x *Network) String() string {
 func (*Network) ProtoMessage() {}
 
 func (x *Network) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_v1_node_proto_msgTypes[12]
+	mi := &file_overlayd_v1_node_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -807,7 +884,7 @@ func (x *Network) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Network.ProtoReflect.Descriptor instead.
 func (*Network) Descriptor() ([]byte, []int) {
-	return file_overlayd_v1_node_proto_rawDescGZIP(), []int{12}
+	return file_overlayd_v1_node_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *Network) GetName() string {
@@ -990,7 +1067,7 @@ type Traffic struct {
 
 func (x *Traffic) Reset() {
 	*x = Traffic{}
-	mi := &file_overlayd_v1_node_proto_msgTypes[13]
+	mi := &file_overlayd_v1_node_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1002,7 +1079,7 @@ func (x *Traffic) String() string {
 func (*Traffic) ProtoMessage() {}
 
 func (x *Traffic) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_v1_node_proto_msgTypes[13]
+	mi := &file_overlayd_v1_node_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1015,7 +1092,7 @@ func (x *Traffic) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Traffic.ProtoReflect.Descriptor instead.
 func (*Traffic) Descriptor() ([]byte, []int) {
-	return file_overlayd_v1_node_proto_rawDescGZIP(), []int{13}
+	return file_overlayd_v1_node_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *Traffic) GetFrames() uint64 {
@@ -1056,7 +1133,7 @@ type Counters struct {
 
 func (x *Counters) Reset() {
 	*x = Counters{}
-	mi := &file_overlayd_v1_node_proto_msgTypes[14]
+	mi := &file_overlayd_v1_node_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1068,7 +1145,7 @@ func (x *Counters) String() string {
 func (*Counters) ProtoMessage() {}
 
 func (x *Counters) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_v1_node_proto_msgTypes[14]
+	mi := &file_overlayd_v1_node_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1081,7 +1158,7 @@ func (x *Counters) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Counters.ProtoReflect.Descriptor instead.
 func (*Counters) Descriptor() ([]byte, []int) {
-	return file_overlayd_v1_node_proto_rawDescGZIP(), []int{14}
+	return file_overlayd_v1_node_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *Counters) GetTapIn() *Traffic {
@@ -1193,7 +1270,7 @@ type ListFDBRequest struct {
 
 func (x *ListFDBRequest) Reset() {
 	*x = ListFDBRequest{}
-	mi := &file_overlayd_v1_node_proto_msgTypes[15]
+	mi := &file_overlayd_v1_node_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1205,7 +1282,7 @@ func (x *ListFDBRequest) String() string {
 func (*ListFDBRequest) ProtoMessage() {}
 
 func (x *ListFDBRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_v1_node_proto_msgTypes[15]
+	mi := &file_overlayd_v1_node_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1218,7 +1295,7 @@ func (x *ListFDBRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListFDBRequest.ProtoReflect.Descriptor instead.
 func (*ListFDBRequest) Descriptor() ([]byte, []int) {
-	return file_overlayd_v1_node_proto_rawDescGZIP(), []int{15}
+	return file_overlayd_v1_node_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *ListFDBRequest) GetNetwork() string {
@@ -1252,7 +1329,7 @@ type ListFDBResponse struct {
 
 func (x *ListFDBResponse) Reset() {
 	*x = ListFDBResponse{}
-	mi := &file_overlayd_v1_node_proto_msgTypes[16]
+	mi := &file_overlayd_v1_node_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1264,7 +1341,7 @@ func (x *ListFDBResponse) String() string {
 func (*ListFDBResponse) ProtoMessage() {}
 
 func (x *ListFDBResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_v1_node_proto_msgTypes[16]
+	mi := &file_overlayd_v1_node_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1277,7 +1354,7 @@ func (x *ListFDBResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListFDBResponse.ProtoReflect.Descriptor instead.
 func (*ListFDBResponse) Descriptor() ([]byte, []int) {
-	return file_overlayd_v1_node_proto_rawDescGZIP(), []int{16}
+	return file_overlayd_v1_node_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *ListFDBResponse) GetEntries() []*FDBEntry {
@@ -1308,7 +1385,7 @@ type FDBEntry struct {
 
 func (x *FDBEntry) Reset() {
 	*x = FDBEntry{}
-	mi := &file_overlayd_v1_node_proto_msgTypes[17]
+	mi := &file_overlayd_v1_node_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1320,7 +1397,7 @@ func (x *FDBEntry) String() string {
 func (*FDBEntry) ProtoMessage() {}
 
 func (x *FDBEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_v1_node_proto_msgTypes[17]
+	mi := &file_overlayd_v1_node_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1333,7 +1410,7 @@ func (x *FDBEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FDBEntry.ProtoReflect.Descriptor instead.
 func (*FDBEntry) Descriptor() ([]byte, []int) {
-	return file_overlayd_v1_node_proto_rawDescGZIP(), []int{17}
+	return file_overlayd_v1_node_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *FDBEntry) GetMac() string {
@@ -1379,7 +1456,7 @@ type ListPeersRequest struct {
 
 func (x *ListPeersRequest) Reset() {
 	*x = ListPeersRequest{}
-	mi := &file_overlayd_v1_node_proto_msgTypes[18]
+	mi := &file_overlayd_v1_node_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1391,7 +1468,7 @@ func (x *ListPeersRequest) String() string {
 func (*ListPeersRequest) ProtoMessage() {}
 
 func (x *ListPeersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_v1_node_proto_msgTypes[18]
+	mi := &file_overlayd_v1_node_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1404,7 +1481,7 @@ func (x *ListPeersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListPeersRequest.ProtoReflect.Descriptor instead.
 func (*ListPeersRequest) Descriptor() ([]byte, []int) {
-	return file_overlayd_v1_node_proto_rawDescGZIP(), []int{18}
+	return file_overlayd_v1_node_proto_rawDescGZIP(), []int{19}
 }
 
 type ListPeersResponse struct {
@@ -1416,7 +1493,7 @@ type ListPeersResponse struct {
 
 func (x *ListPeersResponse) Reset() {
 	*x = ListPeersResponse{}
-	mi := &file_overlayd_v1_node_proto_msgTypes[19]
+	mi := &file_overlayd_v1_node_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1428,7 +1505,7 @@ func (x *ListPeersResponse) String() string {
 func (*ListPeersResponse) ProtoMessage() {}
 
 func (x *ListPeersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_v1_node_proto_msgTypes[19]
+	mi := &file_overlayd_v1_node_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1441,7 +1518,7 @@ func (x *ListPeersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListPeersResponse.ProtoReflect.Descriptor instead.
 func (*ListPeersResponse) Descriptor() ([]byte, []int) {
-	return file_overlayd_v1_node_proto_rawDescGZIP(), []int{19}
+	return file_overlayd_v1_node_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *ListPeersResponse) GetPeers() []*Peer {
@@ -1473,7 +1550,7 @@ type Peer struct {
 
 func (x *Peer) Reset() {
 	*x = Peer{}
-	mi := &file_overlayd_v1_node_proto_msgTypes[20]
+	mi := &file_overlayd_v1_node_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1485,7 +1562,7 @@ func (x *Peer) String() string {
 func (*Peer) ProtoMessage() {}
 
 func (x *Peer) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_v1_node_proto_msgTypes[20]
+	mi := &file_overlayd_v1_node_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1498,7 +1575,7 @@ func (x *Peer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Peer.ProtoReflect.Descriptor instead.
 func (*Peer) Descriptor() ([]byte, []int) {
-	return file_overlayd_v1_node_proto_rawDescGZIP(), []int{20}
+	return file_overlayd_v1_node_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *Peer) GetAddress() string {
@@ -1605,7 +1682,7 @@ type PathLoss struct {
 
 func (x *PathLoss) Reset() {
 	*x = PathLoss{}
-	mi := &file_overlayd_v1_node_proto_msgTypes[21]
+	mi := &file_overlayd_v1_node_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1617,7 +1694,7 @@ func (x *PathLoss) String() string {
 func (*PathLoss) ProtoMessage() {}
 
 func (x *PathLoss) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_v1_node_proto_msgTypes[21]
+	mi := &file_overlayd_v1_node_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1630,7 +1707,7 @@ func (x *PathLoss) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PathLoss.ProtoReflect.Descriptor instead.
 func (*PathLoss) Descriptor() ([]byte, []int) {
-	return file_overlayd_v1_node_proto_rawDescGZIP(), []int{21}
+	return file_overlayd_v1_node_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *PathLoss) GetRatio() float64 {
@@ -1679,7 +1756,7 @@ type Candidate struct {
 
 func (x *Candidate) Reset() {
 	*x = Candidate{}
-	mi := &file_overlayd_v1_node_proto_msgTypes[22]
+	mi := &file_overlayd_v1_node_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1691,7 +1768,7 @@ func (x *Candidate) String() string {
 func (*Candidate) ProtoMessage() {}
 
 func (x *Candidate) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_v1_node_proto_msgTypes[22]
+	mi := &file_overlayd_v1_node_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1704,7 +1781,7 @@ func (x *Candidate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Candidate.ProtoReflect.Descriptor instead.
 func (*Candidate) Descriptor() ([]byte, []int) {
-	return file_overlayd_v1_node_proto_rawDescGZIP(), []int{22}
+	return file_overlayd_v1_node_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *Candidate) GetRemote() string {
@@ -1779,7 +1856,7 @@ type ListPathsRequest struct {
 
 func (x *ListPathsRequest) Reset() {
 	*x = ListPathsRequest{}
-	mi := &file_overlayd_v1_node_proto_msgTypes[23]
+	mi := &file_overlayd_v1_node_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1791,7 +1868,7 @@ func (x *ListPathsRequest) String() string {
 func (*ListPathsRequest) ProtoMessage() {}
 
 func (x *ListPathsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_v1_node_proto_msgTypes[23]
+	mi := &file_overlayd_v1_node_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1804,7 +1881,7 @@ func (x *ListPathsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListPathsRequest.ProtoReflect.Descriptor instead.
 func (*ListPathsRequest) Descriptor() ([]byte, []int) {
-	return file_overlayd_v1_node_proto_rawDescGZIP(), []int{23}
+	return file_overlayd_v1_node_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *ListPathsRequest) GetNetwork() string {
@@ -1826,7 +1903,7 @@ type ListPathsResponse struct {
 
 func (x *ListPathsResponse) Reset() {
 	*x = ListPathsResponse{}
-	mi := &file_overlayd_v1_node_proto_msgTypes[24]
+	mi := &file_overlayd_v1_node_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1838,7 +1915,7 @@ func (x *ListPathsResponse) String() string {
 func (*ListPathsResponse) ProtoMessage() {}
 
 func (x *ListPathsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_v1_node_proto_msgTypes[24]
+	mi := &file_overlayd_v1_node_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1851,7 +1928,7 @@ func (x *ListPathsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListPathsResponse.ProtoReflect.Descriptor instead.
 func (*ListPathsResponse) Descriptor() ([]byte, []int) {
-	return file_overlayd_v1_node_proto_rawDescGZIP(), []int{24}
+	return file_overlayd_v1_node_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *ListPathsResponse) GetNetworks() []*Network {
@@ -1910,7 +1987,7 @@ type Path struct {
 
 func (x *Path) Reset() {
 	*x = Path{}
-	mi := &file_overlayd_v1_node_proto_msgTypes[25]
+	mi := &file_overlayd_v1_node_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1922,7 +1999,7 @@ func (x *Path) String() string {
 func (*Path) ProtoMessage() {}
 
 func (x *Path) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_v1_node_proto_msgTypes[25]
+	mi := &file_overlayd_v1_node_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1935,7 +2012,7 @@ func (x *Path) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Path.ProtoReflect.Descriptor instead.
 func (*Path) Descriptor() ([]byte, []int) {
-	return file_overlayd_v1_node_proto_rawDescGZIP(), []int{25}
+	return file_overlayd_v1_node_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *Path) GetPeer() string {
@@ -2082,7 +2159,7 @@ type OverheadTerm struct {
 
 func (x *OverheadTerm) Reset() {
 	*x = OverheadTerm{}
-	mi := &file_overlayd_v1_node_proto_msgTypes[26]
+	mi := &file_overlayd_v1_node_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2094,7 +2171,7 @@ func (x *OverheadTerm) String() string {
 func (*OverheadTerm) ProtoMessage() {}
 
 func (x *OverheadTerm) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_v1_node_proto_msgTypes[26]
+	mi := &file_overlayd_v1_node_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2107,7 +2184,7 @@ func (x *OverheadTerm) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OverheadTerm.ProtoReflect.Descriptor instead.
 func (*OverheadTerm) Descriptor() ([]byte, []int) {
-	return file_overlayd_v1_node_proto_rawDescGZIP(), []int{26}
+	return file_overlayd_v1_node_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *OverheadTerm) GetName() string {
@@ -2146,7 +2223,7 @@ type Probes struct {
 
 func (x *Probes) Reset() {
 	*x = Probes{}
-	mi := &file_overlayd_v1_node_proto_msgTypes[27]
+	mi := &file_overlayd_v1_node_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2158,7 +2235,7 @@ func (x *Probes) String() string {
 func (*Probes) ProtoMessage() {}
 
 func (x *Probes) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_v1_node_proto_msgTypes[27]
+	mi := &file_overlayd_v1_node_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2171,7 +2248,7 @@ func (x *Probes) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Probes.ProtoReflect.Descriptor instead.
 func (*Probes) Descriptor() ([]byte, []int) {
-	return file_overlayd_v1_node_proto_rawDescGZIP(), []int{27}
+	return file_overlayd_v1_node_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *Probes) GetSent() uint64 {
@@ -2274,7 +2351,7 @@ type ListDropsRequest struct {
 
 func (x *ListDropsRequest) Reset() {
 	*x = ListDropsRequest{}
-	mi := &file_overlayd_v1_node_proto_msgTypes[28]
+	mi := &file_overlayd_v1_node_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2286,7 +2363,7 @@ func (x *ListDropsRequest) String() string {
 func (*ListDropsRequest) ProtoMessage() {}
 
 func (x *ListDropsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_v1_node_proto_msgTypes[28]
+	mi := &file_overlayd_v1_node_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2299,7 +2376,7 @@ func (x *ListDropsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListDropsRequest.ProtoReflect.Descriptor instead.
 func (*ListDropsRequest) Descriptor() ([]byte, []int) {
-	return file_overlayd_v1_node_proto_rawDescGZIP(), []int{28}
+	return file_overlayd_v1_node_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *ListDropsRequest) GetNetwork() string {
@@ -2318,7 +2395,7 @@ type ListDropsResponse struct {
 
 func (x *ListDropsResponse) Reset() {
 	*x = ListDropsResponse{}
-	mi := &file_overlayd_v1_node_proto_msgTypes[29]
+	mi := &file_overlayd_v1_node_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2330,7 +2407,7 @@ func (x *ListDropsResponse) String() string {
 func (*ListDropsResponse) ProtoMessage() {}
 
 func (x *ListDropsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_v1_node_proto_msgTypes[29]
+	mi := &file_overlayd_v1_node_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2343,7 +2420,7 @@ func (x *ListDropsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListDropsResponse.ProtoReflect.Descriptor instead.
 func (*ListDropsResponse) Descriptor() ([]byte, []int) {
-	return file_overlayd_v1_node_proto_rawDescGZIP(), []int{29}
+	return file_overlayd_v1_node_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *ListDropsResponse) GetDrops() []*Drop {
@@ -2368,7 +2445,7 @@ type Drop struct {
 
 func (x *Drop) Reset() {
 	*x = Drop{}
-	mi := &file_overlayd_v1_node_proto_msgTypes[30]
+	mi := &file_overlayd_v1_node_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2380,7 +2457,7 @@ func (x *Drop) String() string {
 func (*Drop) ProtoMessage() {}
 
 func (x *Drop) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_v1_node_proto_msgTypes[30]
+	mi := &file_overlayd_v1_node_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2393,7 +2470,7 @@ func (x *Drop) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Drop.ProtoReflect.Descriptor instead.
 func (*Drop) Descriptor() ([]byte, []int) {
-	return file_overlayd_v1_node_proto_rawDescGZIP(), []int{30}
+	return file_overlayd_v1_node_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *Drop) GetNetwork() string {
@@ -2456,7 +2533,7 @@ type DropSample struct {
 
 func (x *DropSample) Reset() {
 	*x = DropSample{}
-	mi := &file_overlayd_v1_node_proto_msgTypes[31]
+	mi := &file_overlayd_v1_node_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2468,7 +2545,7 @@ func (x *DropSample) String() string {
 func (*DropSample) ProtoMessage() {}
 
 func (x *DropSample) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_v1_node_proto_msgTypes[31]
+	mi := &file_overlayd_v1_node_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2481,7 +2558,7 @@ func (x *DropSample) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DropSample.ProtoReflect.Descriptor instead.
 func (*DropSample) Descriptor() ([]byte, []int) {
-	return file_overlayd_v1_node_proto_rawDescGZIP(), []int{31}
+	return file_overlayd_v1_node_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *DropSample) GetSeq() uint64 {
@@ -2557,7 +2634,7 @@ type WatchDropsRequest struct {
 
 func (x *WatchDropsRequest) Reset() {
 	*x = WatchDropsRequest{}
-	mi := &file_overlayd_v1_node_proto_msgTypes[32]
+	mi := &file_overlayd_v1_node_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2569,7 +2646,7 @@ func (x *WatchDropsRequest) String() string {
 func (*WatchDropsRequest) ProtoMessage() {}
 
 func (x *WatchDropsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_v1_node_proto_msgTypes[32]
+	mi := &file_overlayd_v1_node_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2582,7 +2659,7 @@ func (x *WatchDropsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchDropsRequest.ProtoReflect.Descriptor instead.
 func (*WatchDropsRequest) Descriptor() ([]byte, []int) {
-	return file_overlayd_v1_node_proto_rawDescGZIP(), []int{32}
+	return file_overlayd_v1_node_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *WatchDropsRequest) GetNetwork() string {
@@ -2609,7 +2686,7 @@ type WatchDropsResponse struct {
 
 func (x *WatchDropsResponse) Reset() {
 	*x = WatchDropsResponse{}
-	mi := &file_overlayd_v1_node_proto_msgTypes[33]
+	mi := &file_overlayd_v1_node_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2621,7 +2698,7 @@ func (x *WatchDropsResponse) String() string {
 func (*WatchDropsResponse) ProtoMessage() {}
 
 func (x *WatchDropsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_v1_node_proto_msgTypes[33]
+	mi := &file_overlayd_v1_node_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2634,7 +2711,7 @@ func (x *WatchDropsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchDropsResponse.ProtoReflect.Descriptor instead.
 func (*WatchDropsResponse) Descriptor() ([]byte, []int) {
-	return file_overlayd_v1_node_proto_rawDescGZIP(), []int{33}
+	return file_overlayd_v1_node_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *WatchDropsResponse) GetSamples() []*DropSample {
@@ -2693,17 +2770,25 @@ const file_overlayd_v1_node_proto_rawDesc = "" +
 	"\n" +
 	"uplink_mtu\x18\x04 \x01(\rR\tuplinkMtu\x12\x18\n" +
 	"\aclamped\x18\x05 \x01(\bR\aclamped\x12\x12\n" +
-	"\x04syns\x18\x06 \x01(\x04R\x04syns\"\xc3\x02\n" +
+	"\x04syns\x18\x06 \x01(\x04R\x04syns\"\xfb\x02\n" +
 	"\bUnderlay\x12\x12\n" +
 	"\x04port\x18\x01 \x01(\rR\x04port\x12\x1c\n" +
 	"\taddresses\x18\x02 \x03(\tR\taddresses\x12!\n" +
 	"\fdatagrams_in\x18\x03 \x01(\x04R\vdatagramsIn\x12#\n" +
 	"\rdatagrams_out\x18\x04 \x01(\x04R\fdatagramsOut\x12)\n" +
 	"\x10receive_overflow\x18\x05 \x01(\x04R\x0freceiveOverflow\x12P\n" +
-	"\x0fdrops_by_reason\x18\x06 \x03(\v2(.overlayd.v1.Underlay.DropsByReasonEntryR\rdropsByReason\x1a@\n" +
+	"\x0fdrops_by_reason\x18\x06 \x03(\v2(.overlayd.v1.Underlay.DropsByReasonEntryR\rdropsByReason\x126\n" +
+	"\aallowed\x18\a \x01(\v2\x1c.overlayd.v1.AllowedUnderlayR\aallowed\x1a@\n" +
 	"\x12DropsByReasonEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\"E\n" +
+	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\"w\n" +
+	"\x0fAllowedUnderlay\x12\x10\n" +
+	"\x03any\x18\x01 \x01(\bR\x03any\x12\x1e\n" +
+	"\n" +
+	"interfaces\x18\x02 \x03(\tR\n" +
+	"interfaces\x12\x1a\n" +
+	"\bprefixes\x18\x03 \x03(\tR\bprefixes\x12\x16\n" +
+	"\x06origin\x18\x04 \x01(\tR\x06origin\"E\n" +
 	"\aFeature\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x0e\n" +
 	"\x02on\x18\x02 \x01(\bR\x02on\x12\x16\n" +
@@ -2930,7 +3015,7 @@ func file_overlayd_v1_node_proto_rawDescGZIP() []byte {
 	return file_overlayd_v1_node_proto_rawDescData
 }
 
-var file_overlayd_v1_node_proto_msgTypes = make([]protoimpl.MessageInfo, 38)
+var file_overlayd_v1_node_proto_msgTypes = make([]protoimpl.MessageInfo, 39)
 var file_overlayd_v1_node_proto_goTypes = []any{
 	(*GetVersionRequest)(nil),     // 0: overlayd.v1.GetVersionRequest
 	(*GetVersionResponse)(nil),    // 1: overlayd.v1.GetVersionResponse
@@ -2941,100 +3026,102 @@ var file_overlayd_v1_node_proto_goTypes = []any{
 	(*ConnectionTracking)(nil),    // 6: overlayd.v1.ConnectionTracking
 	(*Bridge)(nil),                // 7: overlayd.v1.Bridge
 	(*Underlay)(nil),              // 8: overlayd.v1.Underlay
-	(*Feature)(nil),               // 9: overlayd.v1.Feature
-	(*ListNetworksRequest)(nil),   // 10: overlayd.v1.ListNetworksRequest
-	(*ListNetworksResponse)(nil),  // 11: overlayd.v1.ListNetworksResponse
-	(*Network)(nil),               // 12: overlayd.v1.Network
-	(*Traffic)(nil),               // 13: overlayd.v1.Traffic
-	(*Counters)(nil),              // 14: overlayd.v1.Counters
-	(*ListFDBRequest)(nil),        // 15: overlayd.v1.ListFDBRequest
-	(*ListFDBResponse)(nil),       // 16: overlayd.v1.ListFDBResponse
-	(*FDBEntry)(nil),              // 17: overlayd.v1.FDBEntry
-	(*ListPeersRequest)(nil),      // 18: overlayd.v1.ListPeersRequest
-	(*ListPeersResponse)(nil),     // 19: overlayd.v1.ListPeersResponse
-	(*Peer)(nil),                  // 20: overlayd.v1.Peer
-	(*PathLoss)(nil),              // 21: overlayd.v1.PathLoss
-	(*Candidate)(nil),             // 22: overlayd.v1.Candidate
-	(*ListPathsRequest)(nil),      // 23: overlayd.v1.ListPathsRequest
-	(*ListPathsResponse)(nil),     // 24: overlayd.v1.ListPathsResponse
-	(*Path)(nil),                  // 25: overlayd.v1.Path
-	(*OverheadTerm)(nil),          // 26: overlayd.v1.OverheadTerm
-	(*Probes)(nil),                // 27: overlayd.v1.Probes
-	(*ListDropsRequest)(nil),      // 28: overlayd.v1.ListDropsRequest
-	(*ListDropsResponse)(nil),     // 29: overlayd.v1.ListDropsResponse
-	(*Drop)(nil),                  // 30: overlayd.v1.Drop
-	(*DropSample)(nil),            // 31: overlayd.v1.DropSample
-	(*WatchDropsRequest)(nil),     // 32: overlayd.v1.WatchDropsRequest
-	(*WatchDropsResponse)(nil),    // 33: overlayd.v1.WatchDropsResponse
-	nil,                           // 34: overlayd.v1.Underlay.DropsByReasonEntry
-	nil,                           // 35: overlayd.v1.Counters.DropsByReasonEntry
-	nil,                           // 36: overlayd.v1.Probes.IgnoredByReasonEntry
-	nil,                           // 37: overlayd.v1.Probes.HintsIgnoredByReasonEntry
-	(*timestamppb.Timestamp)(nil), // 38: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),   // 39: google.protobuf.Duration
+	(*AllowedUnderlay)(nil),       // 9: overlayd.v1.AllowedUnderlay
+	(*Feature)(nil),               // 10: overlayd.v1.Feature
+	(*ListNetworksRequest)(nil),   // 11: overlayd.v1.ListNetworksRequest
+	(*ListNetworksResponse)(nil),  // 12: overlayd.v1.ListNetworksResponse
+	(*Network)(nil),               // 13: overlayd.v1.Network
+	(*Traffic)(nil),               // 14: overlayd.v1.Traffic
+	(*Counters)(nil),              // 15: overlayd.v1.Counters
+	(*ListFDBRequest)(nil),        // 16: overlayd.v1.ListFDBRequest
+	(*ListFDBResponse)(nil),       // 17: overlayd.v1.ListFDBResponse
+	(*FDBEntry)(nil),              // 18: overlayd.v1.FDBEntry
+	(*ListPeersRequest)(nil),      // 19: overlayd.v1.ListPeersRequest
+	(*ListPeersResponse)(nil),     // 20: overlayd.v1.ListPeersResponse
+	(*Peer)(nil),                  // 21: overlayd.v1.Peer
+	(*PathLoss)(nil),              // 22: overlayd.v1.PathLoss
+	(*Candidate)(nil),             // 23: overlayd.v1.Candidate
+	(*ListPathsRequest)(nil),      // 24: overlayd.v1.ListPathsRequest
+	(*ListPathsResponse)(nil),     // 25: overlayd.v1.ListPathsResponse
+	(*Path)(nil),                  // 26: overlayd.v1.Path
+	(*OverheadTerm)(nil),          // 27: overlayd.v1.OverheadTerm
+	(*Probes)(nil),                // 28: overlayd.v1.Probes
+	(*ListDropsRequest)(nil),      // 29: overlayd.v1.ListDropsRequest
+	(*ListDropsResponse)(nil),     // 30: overlayd.v1.ListDropsResponse
+	(*Drop)(nil),                  // 31: overlayd.v1.Drop
+	(*DropSample)(nil),            // 32: overlayd.v1.DropSample
+	(*WatchDropsRequest)(nil),     // 33: overlayd.v1.WatchDropsRequest
+	(*WatchDropsResponse)(nil),    // 34: overlayd.v1.WatchDropsResponse
+	nil,                           // 35: overlayd.v1.Underlay.DropsByReasonEntry
+	nil,                           // 36: overlayd.v1.Counters.DropsByReasonEntry
+	nil,                           // 37: overlayd.v1.Probes.IgnoredByReasonEntry
+	nil,                           // 38: overlayd.v1.Probes.HintsIgnoredByReasonEntry
+	(*timestamppb.Timestamp)(nil), // 39: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),   // 40: google.protobuf.Duration
 }
 var file_overlayd_v1_node_proto_depIdxs = []int32{
 	2,  // 0: overlayd.v1.GetVersionResponse.version:type_name -> overlayd.v1.Version
 	5,  // 1: overlayd.v1.GetStatusResponse.status:type_name -> overlayd.v1.NodeStatus
 	2,  // 2: overlayd.v1.NodeStatus.version:type_name -> overlayd.v1.Version
-	38, // 3: overlayd.v1.NodeStatus.start_time:type_name -> google.protobuf.Timestamp
+	39, // 3: overlayd.v1.NodeStatus.start_time:type_name -> google.protobuf.Timestamp
 	8,  // 4: overlayd.v1.NodeStatus.underlay:type_name -> overlayd.v1.Underlay
-	9,  // 5: overlayd.v1.NodeStatus.features:type_name -> overlayd.v1.Feature
+	10, // 5: overlayd.v1.NodeStatus.features:type_name -> overlayd.v1.Feature
 	6,  // 6: overlayd.v1.NodeStatus.connection_tracking:type_name -> overlayd.v1.ConnectionTracking
 	7,  // 7: overlayd.v1.NodeStatus.bridges:type_name -> overlayd.v1.Bridge
-	34, // 8: overlayd.v1.Underlay.drops_by_reason:type_name -> overlayd.v1.Underlay.DropsByReasonEntry
-	12, // 9: overlayd.v1.ListNetworksResponse.networks:type_name -> overlayd.v1.Network
-	14, // 10: overlayd.v1.Network.counters:type_name -> overlayd.v1.Counters
-	13, // 11: overlayd.v1.Network.fast_path_out:type_name -> overlayd.v1.Traffic
-	13, // 12: overlayd.v1.Network.fast_path_in:type_name -> overlayd.v1.Traffic
-	13, // 13: overlayd.v1.Counters.tap_in:type_name -> overlayd.v1.Traffic
-	13, // 14: overlayd.v1.Counters.tap_out:type_name -> overlayd.v1.Traffic
-	13, // 15: overlayd.v1.Counters.underlay_in:type_name -> overlayd.v1.Traffic
-	13, // 16: overlayd.v1.Counters.underlay_out:type_name -> overlayd.v1.Traffic
-	35, // 17: overlayd.v1.Counters.drops_by_reason:type_name -> overlayd.v1.Counters.DropsByReasonEntry
-	17, // 18: overlayd.v1.ListFDBResponse.entries:type_name -> overlayd.v1.FDBEntry
-	39, // 19: overlayd.v1.FDBEntry.age:type_name -> google.protobuf.Duration
-	20, // 20: overlayd.v1.ListPeersResponse.peers:type_name -> overlayd.v1.Peer
-	38, // 21: overlayd.v1.Peer.last_heard:type_name -> google.protobuf.Timestamp
-	22, // 22: overlayd.v1.Peer.candidates:type_name -> overlayd.v1.Candidate
-	21, // 23: overlayd.v1.Peer.loss:type_name -> overlayd.v1.PathLoss
-	39, // 24: overlayd.v1.Candidate.rtt:type_name -> google.protobuf.Duration
-	12, // 25: overlayd.v1.ListPathsResponse.networks:type_name -> overlayd.v1.Network
-	25, // 26: overlayd.v1.ListPathsResponse.paths:type_name -> overlayd.v1.Path
-	27, // 27: overlayd.v1.ListPathsResponse.probes:type_name -> overlayd.v1.Probes
-	7,  // 28: overlayd.v1.ListPathsResponse.bridges:type_name -> overlayd.v1.Bridge
-	38, // 29: overlayd.v1.Path.learned_time:type_name -> google.protobuf.Timestamp
-	26, // 30: overlayd.v1.Path.overhead:type_name -> overlayd.v1.OverheadTerm
-	22, // 31: overlayd.v1.Path.candidates:type_name -> overlayd.v1.Candidate
-	38, // 32: overlayd.v1.Path.chosen_time:type_name -> google.protobuf.Timestamp
-	36, // 33: overlayd.v1.Probes.ignored_by_reason:type_name -> overlayd.v1.Probes.IgnoredByReasonEntry
-	37, // 34: overlayd.v1.Probes.hints_ignored_by_reason:type_name -> overlayd.v1.Probes.HintsIgnoredByReasonEntry
-	30, // 35: overlayd.v1.ListDropsResponse.drops:type_name -> overlayd.v1.Drop
-	38, // 36: overlayd.v1.Drop.last_time:type_name -> google.protobuf.Timestamp
-	31, // 37: overlayd.v1.Drop.last_sample:type_name -> overlayd.v1.DropSample
-	38, // 38: overlayd.v1.DropSample.time:type_name -> google.protobuf.Timestamp
-	31, // 39: overlayd.v1.WatchDropsResponse.samples:type_name -> overlayd.v1.DropSample
-	0,  // 40: overlayd.v1.NodeService.GetVersion:input_type -> overlayd.v1.GetVersionRequest
-	3,  // 41: overlayd.v1.NodeService.GetStatus:input_type -> overlayd.v1.GetStatusRequest
-	10, // 42: overlayd.v1.NodeService.ListNetworks:input_type -> overlayd.v1.ListNetworksRequest
-	15, // 43: overlayd.v1.NodeService.ListFDB:input_type -> overlayd.v1.ListFDBRequest
-	18, // 44: overlayd.v1.NodeService.ListPeers:input_type -> overlayd.v1.ListPeersRequest
-	23, // 45: overlayd.v1.NodeService.ListPaths:input_type -> overlayd.v1.ListPathsRequest
-	28, // 46: overlayd.v1.NodeService.ListDrops:input_type -> overlayd.v1.ListDropsRequest
-	32, // 47: overlayd.v1.NodeService.WatchDrops:input_type -> overlayd.v1.WatchDropsRequest
-	1,  // 48: overlayd.v1.NodeService.GetVersion:output_type -> overlayd.v1.GetVersionResponse
-	4,  // 49: overlayd.v1.NodeService.GetStatus:output_type -> overlayd.v1.GetStatusResponse
-	11, // 50: overlayd.v1.NodeService.ListNetworks:output_type -> overlayd.v1.ListNetworksResponse
-	16, // 51: overlayd.v1.NodeService.ListFDB:output_type -> overlayd.v1.ListFDBResponse
-	19, // 52: overlayd.v1.NodeService.ListPeers:output_type -> overlayd.v1.ListPeersResponse
-	24, // 53: overlayd.v1.NodeService.ListPaths:output_type -> overlayd.v1.ListPathsResponse
-	29, // 54: overlayd.v1.NodeService.ListDrops:output_type -> overlayd.v1.ListDropsResponse
-	33, // 55: overlayd.v1.NodeService.WatchDrops:output_type -> overlayd.v1.WatchDropsResponse
-	48, // [48:56] is the sub-list for method output_type
-	40, // [40:48] is the sub-list for method input_type
-	40, // [40:40] is the sub-list for extension type_name
-	40, // [40:40] is the sub-list for extension extendee
-	0,  // [0:40] is the sub-list for field type_name
+	35, // 8: overlayd.v1.Underlay.drops_by_reason:type_name -> overlayd.v1.Underlay.DropsByReasonEntry
+	9,  // 9: overlayd.v1.Underlay.allowed:type_name -> overlayd.v1.AllowedUnderlay
+	13, // 10: overlayd.v1.ListNetworksResponse.networks:type_name -> overlayd.v1.Network
+	15, // 11: overlayd.v1.Network.counters:type_name -> overlayd.v1.Counters
+	14, // 12: overlayd.v1.Network.fast_path_out:type_name -> overlayd.v1.Traffic
+	14, // 13: overlayd.v1.Network.fast_path_in:type_name -> overlayd.v1.Traffic
+	14, // 14: overlayd.v1.Counters.tap_in:type_name -> overlayd.v1.Traffic
+	14, // 15: overlayd.v1.Counters.tap_out:type_name -> overlayd.v1.Traffic
+	14, // 16: overlayd.v1.Counters.underlay_in:type_name -> overlayd.v1.Traffic
+	14, // 17: overlayd.v1.Counters.underlay_out:type_name -> overlayd.v1.Traffic
+	36, // 18: overlayd.v1.Counters.drops_by_reason:type_name -> overlayd.v1.Counters.DropsByReasonEntry
+	18, // 19: overlayd.v1.ListFDBResponse.entries:type_name -> overlayd.v1.FDBEntry
+	40, // 20: overlayd.v1.FDBEntry.age:type_name -> google.protobuf.Duration
+	21, // 21: overlayd.v1.ListPeersResponse.peers:type_name -> overlayd.v1.Peer
+	39, // 22: overlayd.v1.Peer.last_heard:type_name -> google.protobuf.Timestamp
+	23, // 23: overlayd.v1.Peer.candidates:type_name -> overlayd.v1.Candidate
+	22, // 24: overlayd.v1.Peer.loss:type_name -> overlayd.v1.PathLoss
+	40, // 25: overlayd.v1.Candidate.rtt:type_name -> google.protobuf.Duration
+	13, // 26: overlayd.v1.ListPathsResponse.networks:type_name -> overlayd.v1.Network
+	26, // 27: overlayd.v1.ListPathsResponse.paths:type_name -> overlayd.v1.Path
+	28, // 28: overlayd.v1.ListPathsResponse.probes:type_name -> overlayd.v1.Probes
+	7,  // 29: overlayd.v1.ListPathsResponse.bridges:type_name -> overlayd.v1.Bridge
+	39, // 30: overlayd.v1.Path.learned_time:type_name -> google.protobuf.Timestamp
+	27, // 31: overlayd.v1.Path.overhead:type_name -> overlayd.v1.OverheadTerm
+	23, // 32: overlayd.v1.Path.candidates:type_name -> overlayd.v1.Candidate
+	39, // 33: overlayd.v1.Path.chosen_time:type_name -> google.protobuf.Timestamp
+	37, // 34: overlayd.v1.Probes.ignored_by_reason:type_name -> overlayd.v1.Probes.IgnoredByReasonEntry
+	38, // 35: overlayd.v1.Probes.hints_ignored_by_reason:type_name -> overlayd.v1.Probes.HintsIgnoredByReasonEntry
+	31, // 36: overlayd.v1.ListDropsResponse.drops:type_name -> overlayd.v1.Drop
+	39, // 37: overlayd.v1.Drop.last_time:type_name -> google.protobuf.Timestamp
+	32, // 38: overlayd.v1.Drop.last_sample:type_name -> overlayd.v1.DropSample
+	39, // 39: overlayd.v1.DropSample.time:type_name -> google.protobuf.Timestamp
+	32, // 40: overlayd.v1.WatchDropsResponse.samples:type_name -> overlayd.v1.DropSample
+	0,  // 41: overlayd.v1.NodeService.GetVersion:input_type -> overlayd.v1.GetVersionRequest
+	3,  // 42: overlayd.v1.NodeService.GetStatus:input_type -> overlayd.v1.GetStatusRequest
+	11, // 43: overlayd.v1.NodeService.ListNetworks:input_type -> overlayd.v1.ListNetworksRequest
+	16, // 44: overlayd.v1.NodeService.ListFDB:input_type -> overlayd.v1.ListFDBRequest
+	19, // 45: overlayd.v1.NodeService.ListPeers:input_type -> overlayd.v1.ListPeersRequest
+	24, // 46: overlayd.v1.NodeService.ListPaths:input_type -> overlayd.v1.ListPathsRequest
+	29, // 47: overlayd.v1.NodeService.ListDrops:input_type -> overlayd.v1.ListDropsRequest
+	33, // 48: overlayd.v1.NodeService.WatchDrops:input_type -> overlayd.v1.WatchDropsRequest
+	1,  // 49: overlayd.v1.NodeService.GetVersion:output_type -> overlayd.v1.GetVersionResponse
+	4,  // 50: overlayd.v1.NodeService.GetStatus:output_type -> overlayd.v1.GetStatusResponse
+	12, // 51: overlayd.v1.NodeService.ListNetworks:output_type -> overlayd.v1.ListNetworksResponse
+	17, // 52: overlayd.v1.NodeService.ListFDB:output_type -> overlayd.v1.ListFDBResponse
+	20, // 53: overlayd.v1.NodeService.ListPeers:output_type -> overlayd.v1.ListPeersResponse
+	25, // 54: overlayd.v1.NodeService.ListPaths:output_type -> overlayd.v1.ListPathsResponse
+	30, // 55: overlayd.v1.NodeService.ListDrops:output_type -> overlayd.v1.ListDropsResponse
+	34, // 56: overlayd.v1.NodeService.WatchDrops:output_type -> overlayd.v1.WatchDropsResponse
+	49, // [49:57] is the sub-list for method output_type
+	41, // [41:49] is the sub-list for method input_type
+	41, // [41:41] is the sub-list for extension type_name
+	41, // [41:41] is the sub-list for extension extendee
+	0,  // [0:41] is the sub-list for field type_name
 }
 
 func init() { file_overlayd_v1_node_proto_init() }
@@ -3048,7 +3135,7 @@ func file_overlayd_v1_node_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_overlayd_v1_node_proto_rawDesc), len(file_overlayd_v1_node_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   38,
+			NumMessages:   39,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -1,0 +1,17 @@
+// Package uplink decides which interfaces of the host may carry the overlay's traffic: the allowed underlay (ADR 0039).
+//
+// A node records its uplinks when it creates or joins a cluster, and keeps the record in underlay.json. The operator can
+// replace the record with a list of interfaces and prefixes.
+//
+//	host.go     the snapshot of the host's interfaces and routes
+//	record.go   the record, and how a node gets its first one
+//	follow.go   pure functions that follow renamed interfaces, learn routes to new nodes and derive the route.Scope
+//	static.go   the same for the peers of static networks
+//	guard.go    the input of the nftables rule
+//	tracker.go  Tracker, which stores the record and applies the scope
+//	choose.go   init, join and `node update`; the view of the host for package advertise
+//	report.go   status and doctor
+//
+// A Tracker is safe for concurrent use. Its Run uses the caller's goroutine. The package must not import agent or service.
+// Linux only.
+package uplink

@@ -1,0 +1,224 @@
+package uplink
+
+import (
+	"net/netip"
+	"slices"
+	"sync"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/overlayd/overlayd/internal/route"
+)
+
+// follow returns the record after a change of the host or the nodes, and its scope. nodes has the first address of each other
+// node, and joined is the address that this node joined through.
+func follow(h *host, r record, nodes []netip.Addr, joined netip.Addr) (record, *route.Scope) {
+	if !r.Allowed.IsZero() {
+		return r, listed(h, r.Allowed)
+	}
+	links := r.Links
+	r.Links = nil
+	for _, l := range links {
+		d := identify(h, &l)
+		if d == nil {
+			d = &device{link: l}
+		} else if len(d.Addresses) == 0 {
+			d = &device{link: d.link}
+			d.Addresses = l.Addresses
+		}
+		r.add(d, l.Learned)
+	}
+	r.Missing = slices.DeleteFunc(slices.Clone(r.Missing), func(a netip.Addr) bool {
+		r.add(h.holding(a), false)
+		return h.holding(a) != nil
+	})
+	r.Routes = slices.DeleteFunc(slices.Clone(r.Routes), func(p path) bool { return len(nodes) > 0 && !slices.ContainsFunc(nodes, p.Dst.Contains) })
+	scope := recorded(h, &r)
+	for len(r.Links) > 0 && learn(h, &r, scope, nodes, joined) {
+		scope = recorded(h, &r)
+	}
+	return r, scope
+}
+
+// identify returns the interface that a link has become, or nil. An interface that merely gets an address in the same subnet is
+// not that link.
+func identify(h *host, l *link) *device {
+	named := h.named(l.Name)
+	if (named == nil || named.MAC != l.MAC) && l.MAC != "" && (l.Kind == "device" || l.Kind == "veth") { // NICs can swap names at boot
+		if d := h.find(func(d *device) bool { return d.MAC == l.MAC && d.Kind == l.Kind && d.master == 0 }); d != nil {
+			return d
+		}
+	}
+	if named != nil && slices.ContainsFunc(named.Addresses, func(p netip.Prefix) bool { return l.onLink(p.Addr()) }) {
+		return named
+	}
+	successor := h.find(func(d *device) bool {
+		kept := slices.ContainsFunc(d.Addresses, func(p netip.Prefix) bool { return l.has(p.Addr()) })
+		foreign := slices.ContainsFunc(d.Addresses, func(p netip.Prefix) bool { return !l.onLink(p.Addr()) })
+		return kept && !foreign && d.tunnelKind() == l.tunnelKind() && d.carries() == l.carries()
+	})
+	if successor != nil {
+		return successor
+	}
+	if named != nil && len(named.Addresses) == 0 && !l.Tunnel { // it may have become a port of a bridge or a bond
+		if master := h.at(named.master); master != nil && len(master.Addresses) > 0 {
+			return master
+		}
+	}
+	return named
+}
+
+// recorded returns the scope of a record: its links, and the interfaces that back them up on a recorded route.
+func recorded(h *host, r *record) *route.Scope {
+	s := new(route.Scope)
+	for _, l := range r.carriers() {
+		s.Interfaces = append(s.Interfaces, l.Name)
+	}
+	paths := map[netip.Prefix][]path{}
+	for _, p := range r.Routes {
+		paths[p.Dst] = append(paths[p.Dst], p)
+	}
+	if len(paths) > 0 {
+		for _, e := range h.routes(func(to netip.Prefix) bool { return paths[to] != nil }) {
+			for _, d := range forwarders(h, e) {
+				if slices.ContainsFunc(paths[e.Dst], func(p path) bool { return p.backedBy(d, e.Table) }) {
+					s.Interfaces = append(s.Interfaces, d.Name)
+				}
+			}
+		}
+	}
+	return withVRFs(h, s)
+}
+
+// backedBy reports whether an interface with a route to the same destination may stand in for p. Only a tunnel of the same kind
+// stands in for a tunnel. The main table stands in for no other, because policy routing falls back to it.
+func (p path) backedBy(d *device, table int) bool {
+	return (p.Tunnel == "" || p.Tunnel == d.tunnelKind()) && (p.Table == table || p.Table == unix.RT_TABLE_MAIN)
+}
+
+// forwarders returns the interfaces of a route. An on-link route has none: it may lead to another network with the same prefix.
+func forwarders(h *host, e route.Entry) (devices []*device) {
+	for _, hop := range e.Hops {
+		if d := h.at(hop.Index); d != nil && d.carries() && (hop.Gateway || len(e.Hops) > 1 || route.IsDefault(e.Dst)) {
+			devices = append(devices, d)
+		}
+	}
+	return devices
+}
+
+// learn records the routes to nodes, and reports whether it has added any. It never accepts a route that is less specific than a
+// recorded one, because the kernel falls back to those when an interface goes down.
+func learn(h *host, r *record, s *route.Scope, nodes []netip.Addr, joined netip.Addr) (added bool) {
+	defaults := sync.OnceValue(h.defaults)
+	known := map[route.Key][]route.Entry{}
+	for _, node := range nodes {
+		src := r.source(h, node)
+		if !src.IsValid() {
+			continue
+		}
+		d, to := h.towards(src, node)
+		if d == nil || !d.carries() || to.Dst.Bits() <= r.covers(node) {
+			continue
+		}
+		allowed := func(d *device) bool { return s.Allows(d.Name, node) }
+		if !allowed(d) {
+			if known[to] == nil {
+				known[to] = slices.DeleteFunc(h.routes(func(p netip.Prefix) bool { return p == to.Dst }), func(e route.Entry) bool { return e.Key != to })
+			}
+			unbound, _ := h.towards(netip.Addr{}, node)
+			bySource := unbound != d // a routing rule for this node's address selects d
+			var alternatives []*device
+			for _, e := range known[to] {
+				equal := forwarders(h, e)
+				alternatives = append(alternatives, equal...)
+				bySource = bySource && !(slices.Contains(equal, d) && slices.Contains(equal, unbound))
+			}
+			switch i := slices.IndexFunc(alternatives, allowed); {
+			case i >= 0:
+				d = alternatives[i]
+			case r.admits(d) && (node == joined || bySource || len(r.carriers()) == 0 || len(defaults()[d]) == 0):
+				r.add(d, true)
+			default:
+				continue
+			}
+		}
+		r.Routes, added = append(r.Routes, path{to, d.tunnelKind()}), true
+	}
+	return added
+}
+
+// carriers returns the links that packets can leave by. There is none at first if the node's address is on a loopback interface.
+func (r *record) carriers() []link {
+	return slices.DeleteFunc(slices.Clone(r.Links), func(l link) bool { return !l.carries() })
+}
+
+// source returns an address of this node from which to reach dst, or the zero Addr.
+func (r *record) source(h *host, dst netip.Addr) netip.Addr {
+	candidates := slices.Clone(r.Stated)
+	for _, l := range r.Links {
+		for _, p := range l.Addresses {
+			candidates = append(candidates, p.Addr())
+		}
+	}
+	for _, a := range candidates {
+		if a.Is4() == dst.Is4() && !a.IsLoopback() && h.holding(a) != nil {
+			return a
+		}
+	}
+	return netip.Addr{}
+}
+
+// covers returns the length of the longest recorded prefix that contains an address, or -1.
+func (r *record) covers(a netip.Addr) int {
+	bits := -1
+	note := func(p netip.Prefix) {
+		if p.Contains(a) {
+			bits = max(bits, p.Bits())
+		}
+	}
+	for _, l := range r.Links {
+		for _, p := range l.Addresses {
+			if l.carries() {
+				note(p)
+			}
+		}
+	}
+	for _, p := range r.Routes {
+		note(p.Dst)
+	}
+	return bits
+}
+
+// admits reports whether an interface may be learned. A node that has only tunnels learns only tunnels of the same kind.
+func (r *record) admits(d *device) bool {
+	carriers := r.carriers()
+	return len(carriers) == 0 || slices.ContainsFunc(carriers, func(l link) bool { return !l.Tunnel || l.Kind == d.tunnelKind() })
+}
+
+// listed returns the scope of the operator's list.
+func listed(h *host, a route.Allowed) *route.Scope {
+	if a.Any {
+		return nil
+	}
+	s := &route.Scope{Interfaces: slices.Clone(a.Interfaces), Prefixes: a.Prefixes}
+	for _, d := range h.devices {
+		if d.carries() && slices.ContainsFunc(d.Addresses, func(p netip.Prefix) bool { return a.Contains(p.Addr()) }) {
+			s.Limited = append(s.Limited, d.Name)
+		}
+	}
+	return withVRFs(h, s)
+}
+
+// withVRFs adds the VRF of each interface, because netfilter sees a packet leave by both. It also sorts the interfaces.
+func withVRFs(h *host, s *route.Scope) *route.Scope {
+	for _, name := range s.Devices() {
+		if d := h.named(name); d != nil {
+			if master := h.at(d.master); master != nil && master.Kind == "vrf" {
+				s.Interfaces = append(s.Interfaces, master.Name)
+			}
+		}
+	}
+	slices.Sort(s.Interfaces)
+	s.Interfaces = slices.Compact(s.Interfaces)
+	return s
+}

@@ -1,0 +1,53 @@
+package uplink
+
+import (
+	"log/slog"
+	"net/netip"
+	"slices"
+
+	"github.com/overlayd/overlayd/internal/health"
+	"github.com/overlayd/overlayd/internal/netfilter/ruleset"
+	"github.com/overlayd/overlayd/internal/route"
+)
+
+var guardCheck = &health.Check{
+	Name: "underlay_rules", Level: slog.LevelWarn, Once: true, Message: "cannot install the rule that keeps traffic on the allowed underlay; will retry",
+	Effect: "packets may leave by another interface for a moment when a route changes", Remedy: "load the kernel module nf_tables",
+}
+
+// guard returns the input of the nftables rule that enforces a scope. r may be nil.
+func (t *Tracker) guard(devices []*device, r *record, s *route.Scope, m membership) ruleset.Underlay {
+	if s == nil {
+		return ruleset.Underlay{}
+	}
+	u := ruleset.Underlay{
+		Interfaces: s.Devices(), Addresses: slices.Concat(m.addresses, t.cfg.Configured),
+		VXLANPort: t.cfg.Port(), GossipPort: m.gossipPort, ControlPort: m.controlPort,
+	}
+	if len(u.Interfaces) == 0 {
+		u.Interfaces = []string{"lo"} // an empty list allows all
+	}
+	links := []link{}
+	for _, d := range devices {
+		if slices.Contains(s.Devices(), d.Name) {
+			links = append(links, d.link)
+		}
+	}
+	if r != nil && r.Allowed.IsZero() && t.cfg.Allowed.IsZero() {
+		links = append(links, r.Links...)
+		if carriers := r.carriers(); len(carriers) == 0 || slices.ContainsFunc(carriers, func(l link) bool { return !l.Tunnel }) {
+			u.ControlPort = 0 // a node must be able to join by an interface that is not learned yet
+		}
+	}
+	if len(s.Exempt) > 0 && slices.ContainsFunc(links, func(l link) bool { return !l.Tunnel }) {
+		u.VXLANPort = 0 // static networks send from the same addresses
+	}
+	for _, l := range links {
+		for _, p := range l.Addresses {
+			u.Addresses = append(u.Addresses, p.Addr())
+		}
+	}
+	slices.SortFunc(u.Addresses, netip.Addr.Compare)
+	u.Addresses = slices.Compact(u.Addresses)
+	return u
+}

@@ -1,0 +1,161 @@
+package uplink
+
+import (
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"github.com/vishvananda/netlink"
+
+	"github.com/overlayd/overlayd/internal/route"
+	"github.com/overlayd/overlayd/vtep/nat"
+)
+
+// link identifies an interface across renames and reboots.
+type link struct {
+	Name      string         `json:"name"`
+	Kind      string         `json:"kind"` // as in `ip -d link`; "device" = a NIC
+	Tunnel    bool           `json:"tunnel,omitempty"`
+	MAC       string         `json:"mac,omitempty"`
+	Addresses []netip.Prefix `json:"addresses"`
+	Learned   bool           `json:"learned,omitempty"` // it leads to a node, but had no address of this node
+}
+
+const kindLoopback = "loopback"
+
+// carries reports whether packets can leave by the interface. The others only hold addresses.
+func (l *link) carries() bool { return l.Kind != kindLoopback && l.Kind != "dummy" }
+
+func (l *link) has(a netip.Addr) bool {
+	return slices.ContainsFunc(l.Addresses, func(p netip.Prefix) bool { return p.Addr() == a })
+}
+
+// onLink reports whether an address is in one of the interface's subnets.
+func (l *link) onLink(a netip.Addr) bool {
+	return slices.ContainsFunc(l.Addresses, func(p netip.Prefix) bool { return p.Contains(a) })
+}
+
+// tunnelKind returns the kind of a tunnel, and "" for other interfaces.
+func (l *link) tunnelKind() string {
+	if l.Tunnel {
+		return l.Kind
+	}
+	return ""
+}
+
+// device is an interface that exists now.
+type device struct {
+	link
+	index, master int
+}
+
+// host is a snapshot of the interfaces, with access to the routes.
+type host struct {
+	devices []*device
+	// match returns the interface and the route by which a datagram leaves. The index is 0 if there is no route.
+	match func(src, dst netip.Addr) (index int, to route.Key)
+	// routes lists routes by destination. A router has a million, so the callers avoid it.
+	routes func(wanted func(netip.Prefix) bool) []route.Entry
+}
+
+func (h *host) find(is func(*device) bool) *device {
+	if i := slices.IndexFunc(h.devices, is); i >= 0 {
+		return h.devices[i]
+	}
+	return nil
+}
+
+func (h *host) named(name string) *device {
+	return h.find(func(d *device) bool { return d.Name == name })
+}
+
+func (h *host) at(index int) *device { return h.find(func(d *device) bool { return d.index == index }) }
+
+// holding returns the interface that has an address, or nil.
+func (h *host) holding(a netip.Addr) *device {
+	return h.find(func(d *device) bool { return d.has(a) || a.IsLoopback() && d.Kind == kindLoopback })
+}
+
+// towards returns the interface and the route by which a datagram leaves, or nil. src may be the zero Addr.
+func (h *host) towards(src, dst netip.Addr) (*device, route.Key) {
+	index, to := h.match(src, dst)
+	return h.at(index), to
+}
+
+// defaults returns the interfaces that have a default route, with the destination of each such route.
+func (h *host) defaults() map[*device][]netip.Prefix {
+	all := map[*device][]netip.Prefix{}
+	for _, e := range h.routes(route.IsDefault) {
+		for _, hop := range e.Hops {
+			if d := h.at(hop.Index); d != nil {
+				all[d] = append(all[d], e.Dst)
+			}
+		}
+	}
+	return all
+}
+
+// inspect calls use with a snapshot of this host. port is the VXLAN port, which routing rules may match. After an error the
+// caller must discard what use has computed.
+func inspect(port uint16, use func(*host)) (failed error) {
+	links, err := dump(netlink.LinkList)
+	if err != nil {
+		return fmt.Errorf("list the interfaces: %w", err)
+	}
+	addresses, err := dump(func() ([]netlink.Addr, error) { return netlink.AddrList(nil, netlink.FAMILY_ALL) })
+	if err != nil {
+		return fmt.Errorf("list the addresses: %w", err)
+	}
+	assigned := map[int][]netip.Prefix{}
+	for _, a := range addresses {
+		ip, _ := netip.AddrFromSlice(a.IP)
+		bits, _ := a.Mask.Size()
+		if ip = ip.Unmap(); ip.Is4() || !ip.IsLinkLocalUnicast() {
+			assigned[a.LinkIndex] = append(assigned[a.LinkIndex], netip.PrefixFrom(ip, bits))
+		}
+	}
+	h := &host{
+		match: func(src, dst netip.Addr) (int, route.Key) {
+			index, to, err := route.Match(route.Flow{Src: src, Dst: dst, Port: port})
+			if err != nil {
+				return 0, route.Key{}
+			}
+			return index, to
+		},
+		routes: func(wanted func(netip.Prefix) bool) []route.Entry {
+			entries, err := route.Entries(wanted)
+			failed = errors.Join(failed, err)
+			return entries
+		},
+	}
+	for _, l := range links {
+		if a := l.Attrs(); !strings.HasPrefix(a.Name, nat.DevicePrefix) { // gateway interfaces lead into the overlay
+			d := &device{link: link{Name: a.Name, Kind: l.Type(), Tunnel: isTunnel(l), MAC: a.HardwareAddr.String(), Addresses: assigned[a.Index]}, index: a.Index, master: a.MasterIndex}
+			if a.Flags&net.FlagLoopback != 0 {
+				d.Kind = kindLoopback
+			}
+			h.devices = append(h.devices, d)
+		}
+	}
+	use(h)
+	return failed
+}
+
+// isTunnel reports whether an interface may be a VPN's.
+func isTunnel(l netlink.Link) bool {
+	return !slices.Contains([]string{"ether", "infiniband", "loopback"}, l.Attrs().EncapType) ||
+		slices.Contains([]string{"tuntap", "tun", "gretap", "ip6gretap", "vxlan", "geneve", "macsec"}, l.Type())
+}
+
+func dump[T any](list func() ([]T, error)) (all []T, err error) {
+	const attempts = 5 // the list may change meanwhile
+	for range attempts {
+		if all, err = list(); !errors.Is(err, netlink.ErrDumpInterrupted) {
+			break
+		}
+	}
+	return all, err
+}

@@ -1,0 +1,154 @@
+package uplink
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"github.com/overlayd/overlayd/controlplane"
+	"github.com/overlayd/overlayd/controlplane/durable"
+	"github.com/overlayd/overlayd/internal/route"
+)
+
+// record is the content of underlay.json. Earlier releases ignore the file.
+type record struct {
+	Node string `json:"node"` // ID; "" = the node is still joining
+	// Stated is controlplane.Choice.Stated. If the two differ, an earlier release has changed the node's addresses.
+	Stated  []netip.Addr  `json:"stated,omitempty"`
+	Allowed route.Allowed `json:"allowed,omitzero"` // replaces the fields below
+	Links   []link        `json:"links,omitempty"`
+	Routes  []path        `json:"routes,omitempty"`
+	Missing []netip.Addr  `json:"missing,omitempty"` // addresses that the operator named and no interface has had yet
+}
+
+// path is a route that led to a node by an allowed interface.
+type path struct {
+	route.Key
+	Tunnel string `json:"tunnel,omitempty"` // see link.tunnelKind
+}
+
+// add records an interface, unless it is nil or recorded already.
+func (r *record) add(d *device, learned bool) {
+	if d != nil && !slices.ContainsFunc(r.Links, func(l link) bool { return l.Name == d.Name }) {
+		l := d.link
+		l.Learned = learned
+		r.Links = append(r.Links, l)
+	}
+}
+
+// first returns the record of a node with these addresses. configured are those of underlay.addresses. The record has no links
+// if the host lacks the addresses.
+func first(h *host, c controlplane.Choice, addresses, configured []netip.Addr) record {
+	r := record{Stated: c.Stated}
+	if len(addresses) == 0 {
+		return r
+	}
+	named := slices.Concat(c.Stated, configured)
+	own := h.holding(addresses[0])
+	switch {
+	case own == nil || own.Tunnel || len(c.Stated) > 0 || c.Toward.IsValid():
+	case !c.Derived: // the first release did not store the choice
+		named = append(named, addresses...)
+	case slices.ContainsFunc(h.defaults()[own], func(p netip.Prefix) bool { return p.Bits() == 0 }):
+		named = append(named, addresses...) // the operator named nothing, so the default routes of both families are the underlay
+	}
+	if own == nil && len(c.Stated) == 0 || own == nil && c.Derived {
+		return r
+	}
+	for _, a := range slices.Concat(addresses[:1], named) {
+		holder := h.holding(a)
+		if holder == nil && !slices.Contains(r.Missing, a) {
+			r.Missing = append(r.Missing, a)
+		}
+		r.add(holder, false)
+		for _, d := range h.devices { // the kernel sends by any interface in the subnet
+			if holder != nil && holder.carries() && d.tunnelKind() == holder.tunnelKind() && d.onLink(a) && holder.onLink(addressNear(d, a)) {
+				r.add(d, false)
+			}
+		}
+	}
+	if own == nil || own.Tunnel {
+		return r
+	}
+	for _, floating := range r.Missing { // the provider forwards it to the interface that leads to it
+		if d, _ := h.towards(netip.Addr{}, floating); d != nil && slices.Contains(c.Stated, floating) {
+			r.add(d, true)
+		}
+	}
+	return r
+}
+
+// addressNear returns the address of d whose subnet contains a.
+func addressNear(d *device, a netip.Addr) netip.Addr {
+	return d.Addresses[slices.IndexFunc(d.Addresses, func(p netip.Prefix) bool { return p.Contains(a) })].Addr()
+}
+
+// inherited returns the record of a node that joined with an earlier release. Such a release followed the default route when a VPN
+// went down, so the first of the derived addresses is not always the one that the operator chose.
+func inherited(h *host, c controlplane.Choice, addresses, configured []netip.Addr) record {
+	if !c.Derived || len(addresses) == 0 {
+		return first(h, c, addresses, configured)
+	}
+	var joinedBy *device
+	if c.Toward.IsValid() {
+		if d, to := h.towards(netip.Addr{}, c.Toward); d != nil && !route.IsDefault(to.Dst) {
+			joinedBy = d
+		}
+	}
+	own := h.holding(addresses[0])
+	switch {
+	case own == nil: // renumbered on the same network, or the interface is down
+		own = h.find(func(d *device) bool { return d.onLink(addresses[0]) || d.onLink(c.Toward) })
+	case joinedBy != nil && joinedBy != own && !own.Tunnel && len(h.defaults()[own]) > 0:
+		own = joinedBy
+	default:
+		return first(h, c, addresses, configured)
+	}
+	if own == nil || len(own.Addresses) == 0 {
+		return record{Stated: c.Stated}
+	}
+	return first(h, c, []netip.Addr{own.Addresses[0].Addr()}, configured)
+}
+
+func fileIn(dataDir string) string { return filepath.Join(dataDir, "underlay.json") }
+
+// load returns nil if there is no record.
+func load(dataDir string) (*record, error) {
+	b, err := os.ReadFile(fileIn(dataDir))
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, nil
+	}
+	if err != nil {
+		return nil, err
+	}
+	r := new(record)
+	if err = json.Unmarshal(b, r); err == nil {
+		_, err = route.ParseAllowed(r.Allowed.Words())
+	}
+	if err != nil {
+		return nil, fmt.Errorf("%s is damaged: %w", fileIn(dataDir), err)
+	}
+	return r, nil
+}
+
+// encode returns the content of the file, or nil for a nil record.
+func (r *record) encode() []byte {
+	if r == nil {
+		return nil
+	}
+	b, _ := json.MarshalIndent(r, "", "  ") // all its types can be encoded
+	return append(b, '\n')
+}
+
+// store replaces the file, or removes it if content is nil.
+func store(dataDir string, content []byte) error {
+	if content == nil {
+		return os.RemoveAll(fileIn(dataDir))
+	}
+	return durable.Write(fileIn(dataDir), durable.Bytes(content))
+}

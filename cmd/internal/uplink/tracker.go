@@ -1,0 +1,271 @@
+package uplink
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"log/slog"
+	"net/netip"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/overlayd/overlayd/controlplane"
+	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
+	"github.com/overlayd/overlayd/controlplane/state"
+	"github.com/overlayd/overlayd/internal/health"
+	"github.com/overlayd/overlayd/internal/loop"
+	"github.com/overlayd/overlayd/internal/netfilter/ruleset"
+	"github.com/overlayd/overlayd/internal/nft"
+	"github.com/overlayd/overlayd/internal/route"
+	hostlink "github.com/overlayd/overlayd/vtep/link"
+)
+
+const (
+	// pause is the least time between two snapshots of the host. The scope in force stays safe meanwhile.
+	pause = 500 * time.Millisecond
+	// pauseShare lengthens the pause to this multiple of the time that a snapshot takes.
+	pauseShare = 20
+	// resyncEvery is the time between two snapshots without a notification, because routes can change without one.
+	resyncEvery = 30 * time.Second
+	retryEvery  = 2 * time.Second
+)
+
+var (
+	inspectCheck = &health.Check{Level: slog.LevelWarn, Message: "cannot read the interfaces and routes of this host; keeping the allowed underlay as it is"}
+	storeCheck   = &health.Check{
+		Name: "underlay_record", Level: slog.LevelWarn, Once: true, Message: "cannot save the allowed underlay; will retry",
+		Effect: "after a restart the node may use outdated interfaces", Remedy: "make the data directory writable, and free some space",
+	}
+	loadCheck = &health.Check{
+		Name: "underlay_record", Level: slog.LevelWarn, Message: "cannot read the allowed underlay; recording it again from the addresses of this node",
+		Effect: "a list that was given with --underlay is lost", Remedy: "check `overlayctl status`, and run `overlayctl node update --underlay` with that list, or with auto",
+	}
+)
+
+// Config configures a Tracker.
+type Config struct {
+	DataDir    string
+	Cluster    *controlplane.Node // nil = clustering is disabled
+	Allowed    route.Allowed      // underlay.allow; it overrides the record
+	Configured []netip.Addr       // underlay.addresses
+	Static     []netip.Addr       // the peers of static networks
+	Port       func() uint16      // of VXLAN
+	Rules      *ruleset.Applier   // nil = the daemon leaves the host's network alone
+	// Apply gets each new scope. It must not call the Tracker.
+	Apply func(*route.Scope)
+	Log   *slog.Logger
+}
+
+// Tracker keeps the allowed underlay up to date.
+type Tracker struct {
+	cfg    Config
+	health *health.Tracker
+
+	changing sync.Mutex // held from Choose until the Change ends
+
+	mu      sync.Mutex
+	record  *record // nil outside a cluster
+	joining *record // becomes the record of the next membership
+	stored  []byte  // the file's content
+	pins    pins
+	scope   *route.Scope
+	devices []*device // of the last snapshot
+}
+
+// New loads the record. Call Refresh before any traffic is sent, and then Run.
+func New(cfg Config) *Tracker {
+	t := &Tracker{cfg: cfg, health: health.New(cfg.Log), pins: pins{}}
+	if cfg.Cluster != nil {
+		var err error
+		t.record, err = load(cfg.DataDir)
+		t.stored = t.record.encode()
+		t.health.Set(loadCheck, "", err)
+	}
+	return t
+}
+
+// Restore installs the rule of a node whose daemon does not run yet, from its replica. It does not modify the data directory, and
+// uses neither cfg.Cluster nor cfg.Apply.
+func Restore(cfg Config, replica *state.Replica) error {
+	r, err := load(cfg.DataDir)
+	if r == nil || replica.Node(r.Node) == nil { // an earlier release may have left that cluster
+		return err
+	}
+	t, m := &Tracker{cfg: cfg, pins: pins{}}, membershipOf(replica, r.Node)
+	var u ruleset.Underlay
+	if err := inspect(cfg.Port(), func(h *host) {
+		r, scope := t.derive(h, r, m)
+		u = t.guard(h.devices, r, scope, m)
+	}); err != nil {
+		return err
+	}
+	if err := cfg.Rules.SetUnderlay(u); !nft.Unsupported(err) { // the daemon reports that
+		return err
+	}
+	return nil
+}
+
+// Run follows the host and the cluster until ctx ends.
+func (t *Tracker) Run(ctx context.Context) error {
+	changes, err := hostlink.Watch(ctx, t.cfg.Log)
+	if err != nil {
+		return fmt.Errorf("follow the interfaces of this host: %w", err)
+	}
+	wake := loop.NewSignal()
+	var watching sync.WaitGroup
+	defer watching.Wait()
+	watching.Go(func() {
+		for range changes {
+			wake.Notify()
+		}
+	})
+	if t.cfg.Cluster != nil {
+		watching.Go(func() { watchNodes(ctx, t.cfg.Cluster, wake) })
+	}
+	loop.Run(ctx, wake, func() time.Duration {
+		begin := time.Now()
+		failed := t.Refresh() != nil
+		loop.Sleep(ctx, max(pause, pauseShare*time.Since(begin)))
+		if failed {
+			return retryEvery
+		}
+		return resyncEvery
+	})
+	return nil
+}
+
+func watchNodes(ctx context.Context, cp *controlplane.Node, wake loop.Signal) {
+	w := cp.Watch()
+	defer w.Close()
+	for {
+		u, err := w.Next(ctx)
+		if err != nil {
+			return // ctx has ended
+		}
+		if u.Replaced || slices.ContainsFunc(u.Deltas, func(d *statev1.Delta) bool { return d.Node != nil || d.RemovedNode != "" }) {
+			wake.Notify()
+		}
+	}
+}
+
+// Refresh takes a snapshot of the host, and applies the scope. After an error the previous scope stays in force.
+func (t *Tracker) Refresh() error {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.refresh()
+}
+
+// membership is what the control plane knows of this node. id is "" outside a cluster.
+type membership struct {
+	id        string
+	choice    controlplane.Choice
+	addresses []netip.Addr
+	others    []netip.Addr // the first address of each other node
+
+	gossipPort, controlPort uint16
+}
+
+func membershipOf(replica *state.Replica, id string) membership {
+	m := membership{id: id}
+	for _, n := range replica.Nodes() {
+		if addresses := state.Addresses(n); n.Id == id {
+			m.addresses, m.gossipPort, m.controlPort = addresses, uint16(n.GossipPort), uint16(n.ControlPort)
+		} else if len(addresses) > 0 {
+			m.others = append(m.others, addresses[0])
+		}
+	}
+	return m
+}
+
+func (t *Tracker) refresh() error {
+	var (
+		next    *record
+		scope   *route.Scope
+		devices []*device
+		m       membership
+	)
+	if cp := t.cfg.Cluster; cp != nil {
+		id, _ := cp.Self()
+		m = membershipOf(cp.Tables(), id)
+		m.choice = cp.Choice()
+	}
+	if m.id != "" || len(t.cfg.Static) > 0 || !t.cfg.Allowed.IsZero() {
+		err := inspect(t.cfg.Port(), func(h *host) {
+			next, scope = t.derive(h, t.recordOf(h, m), m)
+			devices = h.devices
+		})
+		if t.health.Set(inspectCheck, "", err); err != nil {
+			return err
+		}
+	}
+	t.record, t.devices = next, devices
+	if t.cfg.Rules != nil {
+		t.health.Set(guardCheck, "", t.cfg.Rules.SetUnderlay(t.guard(devices, next, scope, m)))
+	}
+	if !scope.Equal(t.scope) {
+		t.scope = scope
+		t.cfg.Log.Info("the allowed underlay has changed", "allowed", describe(scope))
+		t.cfg.Apply(scope)
+	}
+	t.health.Set(storeCheck, "", t.save())
+	t.health.SetText(downCheck, "", t.outage())
+	return nil
+}
+
+// recordOf returns the record of a membership, or nil outside a cluster.
+func (t *Tracker) recordOf(h *host, m membership) *record {
+	if m.id == "" {
+		return nil
+	}
+	var r record
+	switch {
+	case t.joining != nil:
+		r = *t.joining
+	case t.record != nil && (t.record.Node == m.id || t.record.Node == ""):
+		r = *t.record
+	}
+	if r.Allowed.IsZero() && (len(r.Links) == 0 || t.joining == nil && !slices.Equal(r.Stated, m.choice.Stated)) {
+		r = inherited(h, m.choice, m.addresses, t.cfg.Configured)
+	}
+	r.Node = m.id
+	return &r
+}
+
+// derive returns the updated record and the scope. r is nil outside a cluster.
+func (t *Tracker) derive(h *host, r *record, m membership) (*record, *route.Scope) {
+	var scope *route.Scope
+	if r != nil {
+		var next record
+		next, scope = follow(h, *r, m.others, m.choice.Toward)
+		r = &next
+	}
+	static := slices.DeleteFunc(slices.Clone(t.cfg.Static), func(a netip.Addr) bool { return slices.Contains(m.others, a) })
+	switch {
+	case !t.cfg.Allowed.IsZero():
+		scope = listed(h, t.cfg.Allowed)
+	case r == nil || r.Allowed.IsZero():
+		t.pins.follow(h, static)
+		scope = t.pins.extend(scope, static)
+	case scope != nil:
+		scope.Exempt = static // --underlay is about the cluster
+	}
+	return r, scope
+}
+
+// save writes the record if it has changed.
+func (t *Tracker) save() error {
+	r := t.record
+	if r == nil {
+		r = t.joining // a crash must not lose the operator's list
+	}
+	content := r.encode()
+	if t.cfg.Cluster == nil || bytes.Equal(content, t.stored) {
+		return nil
+	}
+	if err := store(t.cfg.DataDir, content); err != nil {
+		return fmt.Errorf("cannot save the allowed underlay: %w", err)
+	}
+	t.stored = content
+	return nil
+}
