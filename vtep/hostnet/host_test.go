@@ -29,7 +29,7 @@ func TestProblems(t *testing.T) {
 	for range 2 {
 		h.take(&counts{tracking: Tracking{Entries: 800, Limit: 1000, Collided: 7, Dropped: 5}})
 	}
-	for _, want := range []string{"80 % full, with 800 of 1000", "nf_conntrack_max=2000", "2 packets were dropped because two connections got the same port", "--random-fully"} {
+	for _, want := range []string{"80 % full, with 800 of 1000", "sysctl -w net.netfilter.nf_conntrack_max=2000", "2 packets were dropped because two connections got the same port", "--random-fully"} {
 		if strings.Count(log.String(), want) != 1 {
 			t.Errorf("the log has %q not once:\n%s", want, log.String())
 		}
