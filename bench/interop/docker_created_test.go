@@ -155,7 +155,7 @@ func TestStackNetworks(t *testing.T) {
 		spreads(t, h.host, "127.0.0.1:8002", "blog")
 	}
 	on(t, b.host, func() error { // nft can load what it saves
-		table := regexp.MustCompile(`table inet overlayd-services-.*\n`).FindString(linktest.NFT(t, "list tables"))
+		const table = "table inet overlayd-nat\n"
 		linktest.NFT(t, "delete "+table+linktest.NFT(t, "list "+table))
 		return nil
 	})

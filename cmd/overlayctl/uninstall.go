@@ -11,7 +11,6 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/overlayd/overlayd/cmd/internal/balancer"
 	"github.com/overlayd/overlayd/cmd/internal/cniconf"
 	"github.com/overlayd/overlayd/cmd/overlayd/names"
 	"github.com/overlayd/overlayd/internal/netfilter/forward"
@@ -51,7 +50,7 @@ cluster, run overlayctl leave before you stop overlayd.`,
 				}
 				return nil
 			}
-			if err := errors.Join(vtep.Uninstall(), balancer.Uninstall(), forward.Remove(cmd.Context(), ""), removeResolvConfs(), removeCNI(cniconf.Dir, cniPrograms)); err != nil {
+			if err := errors.Join(vtep.Uninstall(), forward.Remove(cmd.Context(), ""), removeResolvConfs(), removeCNI(cniconf.Dir, cniPrograms)); err != nil {
 				return fmt.Errorf("remove what overlayd has left on this host: %w", err)
 			}
 			return nil

@@ -151,7 +151,7 @@ func serve(ctx context.Context, cfg *config.Config, sys system, log *slog.Logger
 	if member != nil {
 		if sys.host != nil {
 			member.routes = newClusterRules(tunCfg.Rules, cfg, member.cp, log)
-			member.balancer = balancer.New(member.cp, member.agent, log)
+			member.balancer = balancer.New(member.cp, member.agent, tunCfg.Rules, log)
 			member.forward = newForwardChain(member.cp, member.agent, cfg.DataDir, log)
 		}
 		if member.docker, err = newDockerEngine(cfg, member, store, log); err != nil {

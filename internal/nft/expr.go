@@ -148,6 +148,13 @@ func SYN() []expr.Any {
 	return append(Protocol(unix.IPPROTO_TCP), Masked(Field{expr.PayloadBaseTransportHeader, flags, 1}.Load(), []byte{syn | rst}, []byte{syn})...)
 }
 
+// StrayReset matches the reset with which TCP answers a segment that conntrack calls invalid and that has no socket. A socket that
+// aborts its connection also sets ACK.
+func StrayReset() []expr.Any {
+	const flags, rst = 13, 4
+	return slices.Concat(Protocol(unix.IPPROTO_TCP), Field{expr.PayloadBaseTransportHeader, flags, 1}.Is(rst), ConntrackBits(expr.CtKeySTATE, expr.CtStateBitINVALID))
+}
+
 // ClampMSS is "tcp option maxseg size set rt mtu". The kernel takes the smaller of the routes to both ends, and never raises an MSS.
 func ClampMSS() []expr.Any {
 	const kind, offset, size = 2, 2, 2 // of the option (RFC 9293, section 3.2)

@@ -33,7 +33,12 @@ type policy = expr.CtStatePolicyTimeout
 
 // Set is "meta l4proto PROTOCOL ct timeout set NAME". It affects only the first packet of a flow.
 func (t Timeouts) Set() []expr.Any {
-	return append(Protocol(t.Protocol), &expr.Objref{Type: unix.NFT_OBJECT_CT_TIMEOUT, Name: t.Name})
+	return append(Protocol(t.Protocol), t.Statement()...)
+}
+
+// Statement is Set for a rule that has matched the protocol.
+func (t Timeouts) Statement() []expr.Any {
+	return []expr.Any{&expr.Objref{Type: unix.NFT_OBJECT_CT_TIMEOUT, Name: t.Name}}
 }
 
 func setsTimeouts(e expr.Any) bool {

@@ -16,25 +16,28 @@ import (
 	"github.com/overlayd/overlayd/cmd/internal/ipam"
 	"github.com/overlayd/overlayd/cmd/internal/liveness"
 	"github.com/overlayd/overlayd/cmd/internal/sidecar"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
+	statev1 "github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
 	"github.com/overlayd/overlayd/controlplane/state"
 	"github.com/overlayd/overlayd/internal/health"
 	"github.com/overlayd/overlayd/internal/loop"
+	"github.com/overlayd/overlayd/internal/netfilter/balance"
+	"github.com/overlayd/overlayd/internal/netfilter/ruleset"
 )
 
-// hostNamespace is the network namespace of this process.
-const hostNamespace = "/proc/thread-self/ns/net"
+// retryAfter is when the host's rules are checked again after a failure.
+const retryAfter = 5 * time.Second
 
 var rulesCheck = &health.Check{
 	Level: slog.LevelWarn, Message: "cannot write the rules for services; will retry", Name: "service_rules", Loss: true,
 	Effect: "connections to service addresses or published ports fail",
-	Remedy: "load the kernel modules nft_nat, nft_numgen, nft_reject_inet and nf_conntrack_netlink",
+	Remedy: "load the kernel modules nft_nat, nft_hash, nft_reject_inet and nf_conntrack_netlink",
 }
 
 // Balancer maintains the rules for services on one host.
 type Balancer struct {
 	cp     ipam.Cluster
 	agent  *agent.Agent
+	host   *ruleset.Applier
 	log    *slog.Logger
 	tables sidecar.Set[*spec]
 
@@ -44,8 +47,8 @@ type Balancer struct {
 }
 
 // New returns the Balancer of an agent's host.
-func New(cp ipam.Cluster, a *agent.Agent, log *slog.Logger) *Balancer {
-	b := &Balancer{cp: cp, agent: a, log: log}
+func New(cp ipam.Cluster, a *agent.Agent, host *ruleset.Applier, log *slog.Logger) *Balancer {
+	b := &Balancer{cp: cp, agent: a, host: host, log: log}
 	b.tables.Open, a.Balance = openTable, b.sync
 	b.tables.Report = func(k sidecar.Key, err error) {
 		if err != nil {
@@ -70,22 +73,28 @@ func (b *Balancer) Run(ctx context.Context) {
 			c.Changed.Notify()
 		})
 	})
-	loop.Run(ctx, c.Changed, func() time.Duration { b.update(); return loop.Idle })
+	loop.Run(ctx, c.Changed, func() time.Duration {
+		if b.update() != nil {
+			return retryAfter
+		}
+		return loop.Idle
+	})
 }
 
 // sync returns when a container that was just attached has its rules.
 func (b *Balancer) sync(ctx context.Context, netns string) {
-	b.update()
+	_ = b.update() // doctor reports it
 	b.tables.Wait(ctx, netns)
 }
 
-// update gives each namespace its tables, and returns them.
-func (b *Balancer) update() map[sidecar.Key]*spec {
+// update gives each namespace its rules. It waits only for those of the host, and returns their error.
+func (b *Balancer) update() error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	t, c := b.cp.Tables(), b.agent.Catalog
 	self, _ := b.cp.Self()
 	want, before := map[sidecar.Key]*spec{}, b.specs
+	onHost := map[uint32]*balance.Services{}
 	b.specs, b.watched = map[string]*spec{}, map[string]bool{}
 	for _, id := range c.Networks() {
 		n, records := t.Network(id), b.agent.Table.On(id)
@@ -105,11 +114,11 @@ func (b *Balancer) update() map[sidecar.Key]*spec {
 		} else {
 			s = clientSpec(services)
 		}
-		if old := before[id]; old != nil && reflect.DeepEqual(old.pools, s.pools) {
+		if old := before[id]; old != nil && reflect.DeepEqual(old.Services, s.Services) {
 			s = old // an unchanged pointer does not wake the sidecars
 		}
 		if b.specs[id] = s; gateway {
-			want[sidecar.Key{Path: hostNamespace, Name: fmt.Sprint(tablePrefix, n.Vni)}] = s
+			onHost[n.Vni] = &s.Services
 		}
 		for _, r := range records {
 			if r.Link == endpoint.Up && !n.Ingress {
@@ -120,7 +129,12 @@ func (b *Balancer) update() map[sidecar.Key]*spec {
 	b.addTasks(want)
 	delete(b.watched, self)
 	b.tables.Update(want)
-	return want
+	err := b.host.SetServices(onHost)
+	if err != nil {
+		err = fmt.Errorf("the rules for services on this host are out of date: %w", err)
+	}
+	b.agent.Health.Set(rulesCheck, "", err)
+	return err
 }
 
 // addTasks adds the tables of the tasks on the ingress network. A task whose service is unknown has all ports closed there.
@@ -146,12 +160,7 @@ func keyOf(r *endpoint.Record) sidecar.Key {
 
 // Restore takes over the tables of the previous process. Call it between the agent's Restore and Run: the replica from disk
 // tells which containers have a table.
-func (b *Balancer) Restore() {
-	want := b.update()
-	if err := prune(func(name string) bool { return want[sidecar.Key{Path: hostNamespace, Name: name}] != nil }); err != nil {
-		b.log.Debug("cannot delete the rules for services of the previous process", "error", err)
-	}
-}
+func (b *Balancer) Restore() { _ = b.update() } // Run retries
 
 // controlPorts returns where to probe the watched nodes: at the address that VXLAN uses.
 func (b *Balancer) controlPorts() map[string]netip.AddrPort {

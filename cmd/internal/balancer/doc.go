@@ -4,9 +4,8 @@
 // address of a replica, and gets the same fast path, source checks and encryption as any other. The routing mesh has the same
 // rules in the host's namespace, keyed by port. All rules outlive the daemon.
 //
-// balancer.go decides which namespace gets which table. rules.go and mesh.go build the tables, table.go writes them and deletes
-// stale conntrack entries. expire.go deletes unused services, and absent.go
-// takes replicas out after a reboot. flows.go keeps translated flows alive.
+// balancer.go decides which namespace gets which rules, and spec.go describes them to package balance. table.go writes those of
+// containers, and package ruleset those of the host. expire.go deletes unused services, and absent.go takes replicas out after a reboot.
 //
 // Run starts a goroutine for package liveness, one each for these two files, and those of package sidecar.
 // Any goroutine may call the other methods. The package must not import service.

@@ -12,6 +12,7 @@ import (
 
 	"github.com/overlayd/overlayd/internal/health"
 	"github.com/overlayd/overlayd/internal/loop"
+	"github.com/overlayd/overlayd/internal/netfilter/balance"
 	"github.com/overlayd/overlayd/internal/nft"
 )
 
@@ -87,6 +88,14 @@ func (a *Applier) PruneRouted(keep []uint32) error {
 	}
 	a.pruned = true
 	return a.set(routedPrefix, true)
+}
+
+// SetServices sets Spec.Services.
+func (a *Applier) SetServices(services map[uint32]*balance.Services) error {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	update(a, servicesPart, &a.spec.Services, services)
+	return a.err(servicesPart)
 }
 
 // SetCluster sets what the host protects whether or not it has containers. The routes do not need nftables, so they
@@ -205,8 +214,11 @@ func (a *Applier) writeRules(s *Spec) (active bool) {
 		a.log.Warn("restored the NAT rules for containers, which something else had changed")
 		a.repairs++
 	}
-	if (changed || gap) && a.ruleErrors[bridgedPart] == nil {
+	if (changed || gap || err != nil) && a.ruleErrors[bridgedPart] == nil {
 		a.flows.update(s.Networks, gap)
+	}
+	if a.ruleErrors[servicesPart] == nil {
+		a.flows.updateServices(s.Services, gap)
 	}
 	if active = len(want.Chains) > 0; !active { // stop watching
 		_, a.wrote = a.table.Close(), false // nothing is pending

@@ -42,8 +42,8 @@ func (b *builder) bridged(networks []*Network, noTransit Families) {
 	b.nat("from_host", nftables.ChainHookOutput, nftables.ChainPriorityNATDest, nil, findPort)
 	b.filter("loopback", nftables.ChainHookPrerouting, nftables.ChainPriorityRaw, nil, closeLoopback)
 	b.filter(forwardChain, nftables.ChainHookForward, nftables.ChainPriorityFilter, nil, func(r *nft.Rules) {
-		clampMSS(r, "from", from(anyGateway))
-		clampMSS(r, "to", to(anyGateway))
+		admitSYN(r, bridgedPart, "from", from(anyGateway))
+		admitSYN(r, bridgedPart, "to", to(anyGateway))
 		allowCloudDNS(r, from(anyGateway))
 		r.Add("from a network", dispatch(expr.MetaKeyIIFNAME, fromNetwork))
 		r.Add("to a network", dispatch(expr.MetaKeyOIFNAME, toNetwork))
@@ -54,7 +54,7 @@ func (b *builder) bridged(networks []*Network, noTransit Families) {
 			masqueradeEgress(r, s)
 		}
 	})
-	b.keepQuiet(bridgedPart)
+	b.protectFlows(bridgedPart)
 	b.closeTransit(noTransit)
 	b.chain(publishedChain, publishing, func(r *nft.Rules) {
 		for _, chain := range publishing {

@@ -109,9 +109,9 @@ func (n *Network) filterIngress(r *nft.Rules) {
 	r.Add("ports that are not published are closed", outside, nft.Not(established), nft.Not(afterDNAT), n.countAndDrop(notPublished))
 }
 
-// clampMSS lowers the MSS of the connections that match to what their route carries.
-func clampMSS(r *nft.Rules, direction string, match []expr.Any) {
-	r.Add("clamp the MSS "+direction+" containers to the route", match, nft.SYN(), nft.ClampMSS())
+// admitSYN prepares the TCP connections that match. It lowers their MSS to what their route carries.
+func admitSYN(r *nft.Rules, p part, direction string, match []expr.Any) {
+	r.Add("clamp the MSS "+direction+" containers to the route", match, nft.SYN(), halfClosed(p).Statement(), nft.ClampMSS())
 }
 
 // allowCloudDNS precedes the chain "from", because the resolver of a cloud shares its address with the metadata service.
@@ -128,15 +128,22 @@ func masqueradeEgress(r *nft.Rules, p netip.Prefix) {
 	r.Add("masquerade egress", within(nft.Source, p), nft.Not(to(anyGateway)), nft.Not(to("lo")), masquerade)
 }
 
-// keepQuiet stops the host from resetting the connections that it translates. A segment that conntrack calls invalid, such as one
-// outside the window, gets no NAT. It reaches the host's TCP, which has no socket for it and answers with a bare RST. The container
-// would have ignored the segment. The host's own sockets reset with RST and ACK, and new connections get valid resets.
-func (b *builder) keepQuiet(p part) {
-	const flagsAt, rst, ack = 13, 0x04, 0x10
-	flags := nft.Field{Base: expr.PayloadBaseTransportHeader, Offset: flagsAt, Size: 1}
+// halfClosed keeps the NAT of a connection whose client has closed its side while the server works on the answer. The kernel's default
+// is 60 s, and kube-proxy sets this value too. The other timeouts stay, because every flow of every container has an entry here.
+func halfClosed(p part) nft.Timeouts {
+	return nft.Timeouts{Name: p.name("tcp_flows"), Protocol: unix.IPPROTO_TCP, AtLeast: map[uint16]uint32{expr.CtStateTCPCLOSEWAIT: 3600}}
+}
+
+// protectFlows keeps NAT from breaking connections that would work without it.
+//
+// A segment that conntrack calls invalid, such as one outside the window, gets no NAT. It reaches the host's TCP, which has no socket for
+// it and answers with a reset. The container would have ignored the segment. Dropping invalid input instead would also hit the
+// host's own connections.
+func (b *builder) protectFlows(p part) {
+	b.Timeouts = append(b.Timeouts, halfClosed(p))
 	countAndDrop := b.counter(p.name("stray_resets"))
-	b.filter(p.name("resets"), nftables.ChainHookOutput, nftables.ChainPriorityFilter, nil, func(r *nft.Rules) {
-		r.Add("do not reset a translated connection for a stray segment", nft.Protocol(unix.IPPROTO_TCP), nft.Masked(flags.Load(), []byte{rst | ack}, []byte{rst}),
-			nft.ConntrackBits(expr.CtKeySTATE, expr.CtStateBitINVALID), nft.Not(to("lo")), countAndDrop)
+	b.filter(p.name("output"), nftables.ChainHookOutput, nftables.ChainPriorityFilter, nil, func(r *nft.Rules) {
+		r.Add("from this host to a published port", nft.SYN(), afterDNAT, halfClosed(p).Statement())
+		r.Add("do not reset a translated connection for a stray segment", nft.StrayReset(), nft.Not(to("lo")), countAndDrop)
 	})
 }

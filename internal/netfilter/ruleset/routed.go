@@ -25,12 +25,12 @@ func (b *builder) routed(n *Network) {
 			r.Add("from the network", match, nft.Jump(n.name("leave")))
 		}
 		for _, match := range goes {
-			clampMSS(r, "to", match)
+			admitSYN(r, n.part(), "to", match)
 			r.Add("to the network", match, nft.Jump(n.name("to")))
 		}
 	})
 	b.chain(n.name("leave"), where, func(r *nft.Rules) {
-		clampMSS(r, "from", nil)
+		admitSYN(r, n.part(), "from", nil)
 		for _, match := range goes {
 			r.Add("within the network", match, accept)
 		}
@@ -40,7 +40,7 @@ func (b *builder) routed(n *Network) {
 	// The rules of kube-proxy and of the operator come first.
 	inputs := []any{where, n.Host, n.Routed.Blocks, n.Routed.Allowed, n.Routed.Router, n.Routed.Egress}
 	b.nat(n.name("source_nat"), nftables.ChainHookPostrouting, behind(nftables.ChainPriorityNATSource, 1), inputs, n.masqueradeRouted)
-	b.keepQuiet(n.part())
+	b.protectFlows(n.part())
 	if n.Routed.CheckSources {
 		b.checkSources(n)
 	}

@@ -1,7 +1,10 @@
 package ruleset
 
 import (
+	"fmt"
+	"maps"
 	"net/netip"
+	"slices"
 
 	"github.com/google/nftables"
 	"github.com/google/nftables/expr"
@@ -25,6 +28,11 @@ func (s *Spec) rules(include func(part) bool) *nft.Ruleset {
 	}
 	if len(bridged) > 0 {
 		b.bridged(bridged, s.NoTransit)
+	}
+	if include(servicesPart) {
+		for _, vni := range slices.Sorted(maps.Keys(s.Services)) {
+			s.Services[vni].AddTo(&b.Ruleset, servicesPart.name(fmt.Sprint(vni, "_")))
+		}
 	}
 	if include(clusterPart) {
 		b.guardVXLANPort(&s.Cluster, s.Underlay.Interfaces)

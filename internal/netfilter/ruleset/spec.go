@@ -5,6 +5,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/overlayd/overlayd/internal/netfilter/balance"
 )
 
 // DevicePrefix is the name prefix of gateway interfaces. The VNI follows.
@@ -15,8 +17,10 @@ type Spec struct {
 	Networks []Network
 	// NoTransit selects the families in which the host forwards for containers only.
 	NoTransit Families
-	Cluster   Cluster
-	Underlay  Underlay
+	// Services has, by VNI, the service addresses for which the host is a client, and the routing mesh.
+	Services map[uint32]*balance.Services
+	Cluster  Cluster
+	Underlay Underlay
 	// Uplinks are the operator's routing rules that choose a table by source address.
 	Uplinks []Uplink
 }
@@ -103,6 +107,7 @@ type part string
 
 const (
 	bridgedPart  part = "" // its names are released, so it has no prefix
+	servicesPart part = "services_"
 	clusterPart  part = "cluster_"
 	underlayPart part = "underlay_"
 	uplinksPart  part = "uplinks_"
@@ -121,7 +126,7 @@ func partOf(name string) part {
 	if rest, ok := strings.CutPrefix(name, routedPrefix); ok {
 		return part(name[:len(routedPrefix)+strings.Index(rest, "_")+1])
 	}
-	for _, p := range []part{clusterPart, underlayPart, uplinksPart} {
+	for _, p := range []part{servicesPart, clusterPart, underlayPart, uplinksPart} {
 		if strings.HasPrefix(name, string(p)) {
 			return p
 		}

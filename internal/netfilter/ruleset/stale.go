@@ -10,6 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/overlayd/overlayd/internal/ctflow"
+	"github.com/overlayd/overlayd/internal/netfilter/balance"
 )
 
 // The kernel consults NAT rules only for the first packet of a flow, and each further packet renews the conntrack entry. So a UDP flow
@@ -50,15 +51,23 @@ func mappingsOf(networks []Network) map[mapping]bool {
 
 // changes records the rule changes since the last sweep.
 type changes struct {
-	gap   bool                // rules were missing for some time, or may have been
-	ports map[port]bool       // published, unpublished or moved
-	gone  map[netip.Addr]bool // addresses of detached containers, which the next container may get
+	gap      bool                // rules were missing for some time, or may have been
+	ports    map[port]bool       // published, unpublished or moved
+	gone     map[netip.Addr]bool // addresses of detached containers, which the next container may get
+	services map[uint32]*serviceChange
+}
+
+// serviceChange has the services of a network, and the versions under which flows may have begun.
+type serviceChange struct {
+	now    *balance.Services
+	before []*balance.Services
 }
 
 // judge finds the conntrack entries whose NAT disagrees with the current rules.
 type judge struct {
 	changes
 	published map[port][]mapping
+	balanced  []func(ctflow.Flow) bool // whether a flow to a service is stale
 	local     prefixes
 	subnets   prefixes // of all networks
 	bridged   prefixes // the subnets to which only these rules have DNAT
@@ -68,6 +77,11 @@ type judge struct {
 
 func newJudge(c changes, networks []Network, local prefixes) *judge {
 	j := &judge{changes: c, published: map[port][]mapping{}, local: local}
+	for _, change := range c.services {
+		for _, old := range change.before {
+			j.balanced = append(j.balanced, change.now.Stale(old, local.contain))
+		}
+	}
 	for m := range mappingsOf(networks) {
 		j.published[m.port] = append(j.published[m.port], m)
 	}
@@ -91,6 +105,9 @@ func newJudge(c changes, networks []Network, local prefixes) *judge {
 }
 
 func (j *judge) stale(f ctflow.Flow) bool {
+	if slices.ContainsFunc(j.balanced, func(stale func(ctflow.Flow) bool) bool { return stale(f) }) {
+		return true
+	}
 	from, to := f.Original.Src.Addr(), f.Reply.Src.Addr()
 	if keepsPorts(f.Original.Protocol) && (j.gone[from] || j.gone[to] || j.wrongDNAT(f)) {
 		return true

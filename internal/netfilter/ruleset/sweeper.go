@@ -1,15 +1,18 @@
 package ruleset
 
 import (
+	"cmp"
 	"context"
 	"log/slog"
 	"net/netip"
+	"slices"
 	"sync"
 	"time"
 
 	"github.com/overlayd/overlayd/internal/ctflow"
 	"github.com/overlayd/overlayd/internal/health"
 	"github.com/overlayd/overlayd/internal/loop"
+	"github.com/overlayd/overlayd/internal/netfilter/balance"
 )
 
 // sweepAgain is the pause after a sweep that has failed.
@@ -27,6 +30,7 @@ type sweeper struct {
 
 	mu       sync.Mutex
 	networks []Network // as in the rules
+	services map[uint32]*balance.Services
 	pending  changes
 	running  bool
 	sweeps   int
@@ -39,9 +43,13 @@ func newSweeper(log *slog.Logger) *sweeper {
 	return s
 }
 
-func noChanges() changes { return changes{ports: map[port]bool{}, gone: map[netip.Addr]bool{}} }
+func noChanges() changes {
+	return changes{ports: map[port]bool{}, gone: map[netip.Addr]bool{}, services: map[uint32]*serviceChange{}}
+}
 
-func (c changes) none() bool { return !c.gap && len(c.ports) == 0 && len(c.gone) == 0 }
+func (c changes) none() bool {
+	return !c.gap && len(c.ports) == 0 && len(c.gone) == 0 && len(c.services) == 0
+}
 
 // update records that the rules for networks are installed, and returns without waiting for the sweep. gap means that
 // the rules may have been missing before. The caller must not modify networks afterwards.
@@ -51,6 +59,40 @@ func (s *sweeper) update(networks []Network, gap bool) {
 	s.pending.note(s.networks, networks)
 	s.pending.gap = s.pending.gap || gap && len(networks) > 0
 	s.networks = networks
+	s.start()
+}
+
+// updateServices is update for Spec.Services.
+func (s *sweeper) updateServices(services map[uint32]*balance.Services, gap bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for vni, old := range s.services {
+		if services[vni] == nil {
+			s.pending.noteServices(vni, old, new(balance.Services))
+		}
+	}
+	for vni, now := range services {
+		if old := s.services[vni]; now.Strands(old) || gap && len(now.Pools) > 0 {
+			s.pending.noteServices(vni, old, now)
+		} else if later := s.pending.services[vni]; later != nil {
+			later.now = now
+		}
+	}
+	s.services = services
+	s.start()
+}
+
+func (c *changes) noteServices(vni uint32, old, now *balance.Services) {
+	if c.services[vni] == nil {
+		c.services[vni] = new(serviceChange)
+	}
+	change := c.services[vni]
+	if change.now = now; !slices.Contains(change.before, old) {
+		change.before = append(change.before, old)
+	}
+}
+
+func (s *sweeper) start() {
 	if !s.running && !s.pending.none() {
 		s.running = true
 		s.workers.Go(s.run)
@@ -110,6 +152,11 @@ func (s *sweeper) run() {
 		s.pending.gap = true // which covers all ports
 		for a := range c.gone {
 			s.pending.gone[a] = true
+		}
+		for vni, change := range c.services {
+			for _, old := range change.before {
+				s.pending.noteServices(vni, old, cmp.Or(s.services[vni], new(balance.Services)))
+			}
 		}
 		s.mu.Unlock()
 		if !loop.Sleep(s.open, sweepAgain) {

@@ -21,6 +21,9 @@ const family = nftables.TableFamilyINet
 
 // formerPart returns the part that replaces a table of be8732c.
 func formerPart(table string) (_ part, ok bool) {
+	if strings.HasPrefix(table, "overlayd-services-") {
+		return servicesPart, true
+	}
 	text, ok := strings.CutPrefix(table, "overlayd-routed-")
 	vni, err := strconv.ParseUint(text, 10, 24)
 	return routedPart(uint32(vni)), ok && err == nil

@@ -1,8 +1,7 @@
-package balancer
+package balance
 
 import (
 	"net/netip"
-	"slices"
 
 	"github.com/google/nftables"
 	"github.com/google/nftables/expr"
@@ -28,15 +27,16 @@ const (
 )
 
 // setTimeouts adds the rules that lengthen the timeouts of the new flows that match.
-func (s *spec) setTimeouts(r *nft.Rules, halfClosed uint32, match []expr.Any) {
-	s.rules.Timeouts = []nft.Timeouts{
-		{Name: "tcp_flows", Protocol: unix.IPPROTO_TCP, AtLeast: map[uint16]uint32{
+func (s *builder) setTimeouts(r *nft.Rules, halfClosed uint32, match []expr.Any) {
+	policies := []nft.Timeouts{
+		{Name: s.prefix + "tcp_flows", Protocol: unix.IPPROTO_TCP, AtLeast: map[uint16]uint32{
 			expr.CtStateTCPESTABLISHED: halfClosed, expr.CtStateTCPCLOSEWAIT: halfClosed,
 			expr.CtStateTCPFINWAIT: closing, expr.CtStateTCPLASTACK: closing,
 		}},
-		{Name: "udp_flows", Protocol: unix.IPPROTO_UDP, AtLeast: map[uint16]uint32{expr.CtStateUDPUNREPLIED: udpIdle, expr.CtStateUDPREPLIED: udpIdle}},
+		{Name: s.prefix + "udp_flows", Protocol: unix.IPPROTO_UDP, AtLeast: map[uint16]uint32{expr.CtStateUDPUNREPLIED: udpIdle, expr.CtStateUDPREPLIED: udpIdle}},
 	}
-	for _, t := range s.rules.Timeouts {
+	s.Timeouts = append(s.Timeouts, policies...)
+	for _, t := range policies {
 		r.Add("", match, t.Set())
 	}
 }
@@ -45,31 +45,29 @@ func (s *spec) setTimeouts(r *nft.Rules, halfClosed uint32, match []expr.Any) {
 //
 // An invalid segment from a replica keeps its source address, so it matches no socket, and TCP answers it with a reset that the
 // replica accepts. The rule drops that reset. Dropping the segment instead would also hit direct connections to the replica.
-func (s *spec) protectFlows() {
+func (s *builder) protectFlows() {
 	var output nft.Rules
 	for i, family := range []netip.Addr{netip.IPv4Unspecified(), netip.IPv6Unspecified()} {
 		_, kind := nft.Family(family)
-		members := nft.Set{Elements: map[string]string{}, Set: nftables.Set{Name: []string{"ip4_members", "ip6_members"}[i], KeyType: kind}}
-		for _, p := range s.pools {
-			for _, a := range p.members {
+		members := nft.Set{Elements: map[string]string{}, Set: nftables.Set{Name: s.prefix + []string{"ip4_members", "ip6_members"}[i], KeyType: kind}}
+		for _, p := range s.Pools {
+			for _, a := range p.Members {
 				if a.Is4() == family.Is4() {
 					members.Elements[string(a.AsSlice())] = ""
 				}
 			}
 		}
 		if len(members.Elements) > 0 {
-			s.rules.Sets = append(s.rules.Sets, members)
+			s.Sets = append(s.Sets, members)
 			output.Add("", nft.ConntrackBits(expr.CtKeySTATE, expr.CtStateBitNEW|expr.CtStateBitINVALID), nft.OfFamily(family),
-				[]expr.Any{nft.Destination(family).Load(), &expr.Lookup{SourceRegister: 1, SetName: members.Name}}, nft.Jump("to_replica"))
+				[]expr.Any{nft.Destination(family).Load(), &expr.Lookup{SourceRegister: 1, SetName: members.Name}}, nft.Jump(s.prefix+"to_replica"))
 		}
 	}
 	if len(output) == 0 {
 		return
 	}
-	const flags, rst = 13, 4 // a socket that aborts its connection also sets ACK
-	bareReset := slices.Concat(nft.Protocol(unix.IPPROTO_TCP), nft.Field{Base: expr.PayloadBaseTransportHeader, Offset: flags, Size: 1}.Is(rst))
 	var toReplica nft.Rules
-	toReplica.Add("it answers a stray segment", nft.ConntrackBits(expr.CtKeySTATE, expr.CtStateBitINVALID), bareReset, []expr.Any{&expr.Counter{}}, nft.Verdict(expr.VerdictDrop))
+	toReplica.Add("it answers a stray segment", nft.StrayReset(), []expr.Any{&expr.Counter{}}, nft.Verdict(expr.VerdictDrop))
 	s.setTimeouts(&toReplica, clientHalfClosed, nft.AfterDNAT())
 	s.chain(nftables.Chain{Name: "to_replica"}, toReplica)
 	s.chain(nft.BaseChain("translated", nftables.ChainTypeFilter, nftables.ChainHookOutput, nftables.ChainPriorityFilter), output)

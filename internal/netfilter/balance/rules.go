@@ -1,4 +1,4 @@
-package balancer
+package balance
 
 import (
 	"fmt"
@@ -9,8 +9,6 @@ import (
 	"github.com/google/nftables/expr"
 	"golang.org/x/sys/unix"
 
-	"github.com/overlayd/overlayd/cmd/internal/catalog"
-	"github.com/overlayd/overlayd/cmd/internal/convert"
 	"github.com/overlayd/overlayd/internal/nft"
 )
 
@@ -29,39 +27,47 @@ import (
 // beforeDocker precedes the DNAT rules of Docker's own routing mesh. The first DNAT of a connection wins.
 var beforeDocker = nftables.ChainPriorityRef(*nftables.ChainPriorityNATDest - 1)
 
-// target is what a client connects to: a service address, or a protocol and a port of the host.
-type target struct {
-	address  netip.Addr
-	protocol byte
-	port     uint16
+// Target is what a client connects to: a service address, or a protocol and a port of the host.
+type Target struct {
+	Address  netip.Addr
+	Protocol byte
+	Port     uint16
 }
 
-// pool has the replicas of a target.
-type pool struct {
-	backends []netip.Addr // get new connections
-	members  []netip.Addr // keep their TCP connections
+// Pool has the replicas of a Target.
+type Pool struct {
+	Backends []netip.Addr // get new connections
+	Members  []netip.Addr // keep their TCP connections
 }
 
-func poolOf(s *catalog.Service, v4 bool) (p pool) {
-	p.backends = slices.DeleteFunc(s.Backends(), func(a netip.Addr) bool { return a.Is4() != v4 })
-	for _, r := range s.Replicas {
-		p.members = append(p.members, convert.Addrs(r.Ips)...)
+// Services are the services of one network.
+type Services struct {
+	Pools map[Target]Pool
+	// Device and Subnet are those of the host's gateway interface on the ingress network, whose targets are ports. Other networks have neither.
+	Device string
+	Subnet netip.Prefix
+}
+
+// AddTo adds the rules to a table. Their names begin with prefix.
+func (s *Services) AddTo(w *nft.Ruleset, prefix string) {
+	if b := (&builder{w, s, prefix}); s.Device != "" {
+		b.mesh()
+	} else {
+		b.client()
 	}
-	return p
 }
 
-// spec is the desired state of one table. It is immutable, so all containers of a network share it.
-type spec struct {
-	rules nft.Ruleset
-	pools map[target]pool
-
-	// The routing mesh has the gateway interface and the subnet of the ingress network.
-	device string
-	subnet netip.Prefix
+type builder struct {
+	*nft.Ruleset
+	*Services
+	prefix string
 }
 
-func (s *spec) chain(c nftables.Chain, rules nft.Rules) {
-	s.rules.Chains = append(s.rules.Chains, nft.Chain{Chain: c, Inputs: rules, Rules: func(r *nft.Rules) { *r = rules }})
+// chain adds a chain, and returns the statement that jumps there.
+func (s *builder) chain(c nftables.Chain, rules nft.Rules) (jump []expr.Any) {
+	c.Name = s.prefix + c.Name
+	s.Chains = append(s.Chains, nft.Chain{Chain: c, Inputs: rules, Rules: func(r *nft.Rules) { *r = rules }})
+	return nft.Jump(c.Name)
 }
 
 // selector describes the targets of one kind.
@@ -71,23 +77,23 @@ type selector struct {
 	match  []expr.Any
 	field  nft.Field
 	kind   nftables.SetDatatype
-	key    func(target) []byte // the value of field; nil for a target of another kind
+	key    func(Target) []byte // the value of field; nil for a target of another kind
 }
 
 // balance adds the maps and the chain for the targets of a selector, and to entry the rule that leads there.
-func (s *spec) balance(entry *nft.Rules, by selector) {
+func (s *builder) balance(entry *nft.Rules, by selector) {
 	family, address := nft.Family(by.family)
-	targets := nft.Set{Elements: map[string]string{}, Set: nftables.Set{Name: by.name + "_targets", KeyType: by.kind}}
+	targets := nft.Set{Elements: map[string]string{}, Set: nftables.Set{Name: s.prefix + by.name + "_targets", KeyType: by.kind}}
 	var replicas []nft.Set
-	for t, p := range s.pools {
+	for t, p := range s.Pools {
 		key := string(by.key(t))
 		if key == "" {
 			continue
 		}
 		targets.Elements[key] = ""
-		for i, a := range p.backends {
+		for i, a := range p.Backends {
 			if i == len(replicas) {
-				set := nftables.Set{Name: fmt.Sprintf("%s_replica_%d", by.name, i+1), IsMap: true, KeyType: by.kind, DataType: address}
+				set := nftables.Set{Name: fmt.Sprintf("%s_replica_%d", s.prefix+by.name, i+1), IsMap: true, KeyType: by.kind, DataType: address}
 				replicas = append(replicas, nft.Set{Set: set, Elements: map[string]string{}})
 			}
 			replicas[i].Elements[key] = string(a.AsSlice())
@@ -96,7 +102,7 @@ func (s *spec) balance(entry *nft.Rules, by selector) {
 	if len(targets.Elements) == 0 {
 		return
 	}
-	s.rules.Sets = append(append(s.rules.Sets, targets), replicas...)
+	s.Sets = append(append(s.Sets, targets), replicas...)
 
 	var pick nft.Rules
 	for i, set := range slices.Backward(replicas) {
@@ -107,11 +113,10 @@ func (s *spec) balance(entry *nft.Rules, by selector) {
 		})
 	}
 	reject(&pick, "the service has no replica")
-	chain := by.name + "_pick"
-	s.chain(nftables.Chain{Name: chain}, pick)
+	jump := s.chain(nftables.Chain{Name: by.name + "_pick"}, pick)
 	// NAT chains run only while some rule needs conntrack, and there is no DNAT rule while no service has a replica.
 	entry.Add("", nft.ConntrackBits(expr.CtKeySTATE, expr.CtStateBitNEW), by.match,
-		[]expr.Any{by.field.Load(), &expr.Lookup{SourceRegister: 1, SetName: targets.Name}}, nft.Jump(chain))
+		[]expr.Any{by.field.Load(), &expr.Lookup{SourceRegister: 1, SetName: targets.Name}}, jump)
 }
 
 // oneFlowIn matches one of n flows, by their source address and port.
@@ -135,25 +140,18 @@ func reject(r *nft.Rules, why string) {
 	r.Add(why, []expr.Any{&expr.Counter{}, &expr.Reject{Type: unix.NFT_REJECT_ICMPX_UNREACH, Code: unix.NFT_REJECT_ICMPX_PORT_UNREACH}})
 }
 
-// clientSpec returns the table for the clients on a network.
-func clientSpec(services []catalog.Service) *spec {
-	s := &spec{pools: map[target]pool{}}
-	for i := range services {
-		for _, ip := range services[i].IPs {
-			s.pools[target{address: ip}] = poolOf(&services[i], ip.Is4())
-		}
-	}
+// client adds the rules for the clients on a network.
+func (s *builder) client() {
 	var output nft.Rules
 	for i, family := range []netip.Addr{netip.IPv4Unspecified(), netip.IPv6Unspecified()} {
 		_, kind := nft.Family(family)
-		s.balance(&output, selector{[]string{"ip4", "ip6"}[i], family, nft.OfFamily(family), nft.Destination(family), kind, func(t target) []byte {
-			if t.address.Is4() != family.Is4() {
+		s.balance(&output, selector{[]string{"ip4", "ip6"}[i], family, nft.OfFamily(family), nft.Destination(family), kind, func(t Target) []byte {
+			if t.Address.Is4() != family.Is4() {
 				return nil
 			}
-			return t.address.AsSlice()
+			return t.Address.AsSlice()
 		}})
 	}
 	s.chain(nft.BaseChain("output", nftables.ChainTypeNAT, nftables.ChainHookOutput, beforeDocker), output)
 	s.protectFlows()
-	return s
 }
