@@ -2,6 +2,7 @@ package ruleset
 
 import (
 	"net/netip"
+	"slices"
 
 	"github.com/google/nftables"
 	"github.com/google/nftables/expr"
@@ -55,20 +56,12 @@ func (n *Network) countAndDrop(reason string) []expr.Any {
 }
 
 // allowed returns the sources outside the subnets that the operator has let this host bring into the network.
-func (n *Network) allowed() (out []netip.Prefix) {
+func (n *Network) allowed() []netip.Prefix {
 	if n.Routed == nil {
 		return nil
 	}
-next:
-	for _, p := range n.Routed.Allowed {
-		for _, s := range n.Subnets {
-			if s.Overlaps(p) {
-				continue next
-			}
-		}
-		out = append(out, p)
-	}
-	return out
+	inside := func(p netip.Prefix) bool { return slices.ContainsFunc(n.Subnets, p.Overlaps) }
+	return append(slices.DeleteFunc(slices.Clone(n.Routed.Allowed), inside), n.Routed.AllowFrom...)
 }
 
 // filterEgress drops what the host must not route for containers.
@@ -103,7 +96,7 @@ func (n *Network) filterIngress(r *nft.Rules) {
 		return
 	}
 	for _, p := range n.allowed() {
-		r.Add("an allowed address of this host's endpoint", within(nft.Source, p), accept)
+		r.Add("an allowed source", within(nft.Source, p), accept)
 	}
 	r.Add("drop untracked packets from outside", outside, untracked, n.countAndDrop(notPublished))
 	r.Add("ports that are not published are closed", outside, nft.Not(established), nft.Not(afterDNAT), n.countAndDrop(notPublished))

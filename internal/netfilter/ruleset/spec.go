@@ -47,7 +47,9 @@ type Routed struct {
 	// Allowed are the sources that other hosts accept from this one. With Router they accept any outside the subnets.
 	Allowed []netip.Prefix
 	Router  bool
-	Egress  Egress
+	// AllowFrom are other sources that may enter the network through this host, such as the clients of a VPN.
+	AllowFrom []netip.Prefix
+	Egress    Egress
 	// CheckSources drops a container's packets unless the host routes their source to it.
 	CheckSources bool
 

@@ -2,38 +2,63 @@ package routed
 
 import (
 	"encoding/json"
+	"fmt"
 	"io"
+	"net/netip"
 	"os"
+	"slices"
 
 	"golang.org/x/sys/unix"
 )
 
-const maxConflist = 1 << 20
+const (
+	maxConflist  = 1 << 20
+	maxAllowFrom = 256 // each is a rule
+)
 
 // settings are the keys of the plugin ptp that the host's rules depend on.
 type settings struct {
-	noMasquerade   bool // "ipMasq": false
-	ptpMasquerades bool // "ipMasq": true
-	blockMetadata  bool // "overlaydBlockMetadata": true, which Kubernetes and the hosts of earlier releases lack
+	noMasquerade   bool           // "ipMasq": false
+	ptpMasquerades bool           // "ipMasq": true
+	blockMetadata  bool           // "overlaydBlockMetadata": true, which Kubernetes and the hosts of earlier releases lack
+	allowFrom      []netip.Prefix // "overlaydAllowFrom"
 }
 
-// readSettings reads a conflist. If that fails, it returns the strictest settings.
-func readSettings(conflist string) (s settings) {
-	var list struct {
-		Plugins []struct{ Type, IPMasq, OverlaydBlockMetadata any }
+// readSettings reads a conflist. An unreadable one, which the runtime reports, gives the strictest settings. So does an invalid value.
+func readSettings(conflist string) (settings, error) {
+	var text []byte
+	if f, err := os.OpenFile(conflist, os.O_RDONLY|unix.O_NONBLOCK, 0); err == nil {
+		text, _ = io.ReadAll(io.LimitReader(f, maxConflist))
+		f.Close()
 	}
-	f, err := os.OpenFile(conflist, os.O_RDONLY|unix.O_NONBLOCK, 0)
-	if err == nil {
-		defer f.Close()
-		err = json.NewDecoder(io.LimitReader(f, maxConflist)).Decode(&list)
-	}
+	s, err := parseSettings(text)
 	if err != nil {
-		return settings{ptpMasquerades: true, blockMetadata: true}
+		err = fmt.Errorf("%s: %w", conflist, err)
 	}
-	for _, p := range list.Plugins {
-		if p.Type == "ptp" {
-			s = settings{noMasquerade: p.IPMasq == false, ptpMasquerades: p.IPMasq == true, blockMetadata: p.OverlaydBlockMetadata == true}
+	return s, err
+}
+
+func parseSettings(text []byte) (s settings, err error) {
+	var list struct {
+		Plugins []struct {
+			Type, IPMasq, OverlaydBlockMetadata any
+			OverlaydAllowFrom                   json.RawMessage
 		}
 	}
-	return s
+	if json.Unmarshal(text, &list) != nil {
+		return settings{ptpMasquerades: true, blockMetadata: true}, nil
+	}
+	for _, p := range list.Plugins {
+		if p.Type != "ptp" {
+			continue
+		}
+		s = settings{noMasquerade: p.IPMasq == false, ptpMasquerades: p.IPMasq == true, blockMetadata: p.OverlaydBlockMetadata != nil && p.OverlaydBlockMetadata != false}
+		invalid := func(p netip.Prefix) bool { return !p.IsValid() || p.Addr().Is4In6() }
+		if p.OverlaydAllowFrom != nil && json.Unmarshal(p.OverlaydAllowFrom, &s.allowFrom) != nil || len(s.allowFrom) > maxAllowFrom || slices.ContainsFunc(s.allowFrom, invalid) {
+			s.allowFrom = nil
+			err = fmt.Errorf(`"overlaydAllowFrom" is ignored, because it is not a list of at most %d prefixes: write it like ["192.0.2.0/24"]`, maxAllowFrom)
+		}
+		break
+	}
+	return s, err
 }

@@ -146,12 +146,13 @@ func (h *Host) apply(spec *Spec) error {
 }
 
 func setRules(rules *ruleset.Applier, vni addr.VNI, spec *Spec, found *snapshot) error {
-	found.settings = readSettings(spec.CNIConfig)
+	var invalid error
+	found.settings, invalid = readSettings(spec.CNIConfig)
 	err := rules.SetRouted(uint32(vni), spec.network(vni, found))
 	if spec.Legacy && nft.Unsupported(err) { // such a host never needed nftables
-		return nil
+		err = nil
 	}
-	return err
+	return errors.Join(invalid, err)
 }
 
 // forward turns IP forwarding on before the plugin ptp does, which would make the host ignore router advertisements.
