@@ -26,7 +26,7 @@ func awaitShell(t *testing.T, at place, script, pattern string) {
 
 func TestRoutedBlocks(t *testing.T) {
 	linktest.Need(t, "ip", "nft", "iptables", "/usr/lib/cni/ptp")
-	all, _ := members(t, lab.IPv4, 4, nil)
+	all, l := members(t, lab.IPv4, 4, nil)
 	join(t, all, 1)
 	linktest.Lock(t)
 	all[0].sh("network create %s --internal --subnet 10.42.0.0/16,fd00:42::/56", network)
@@ -88,6 +88,13 @@ func TestRoutedBlocks(t *testing.T) {
 		if status := there.host.sh("cluster status -o json"); remedy.MatchString(status) {
 			t.Error(status)
 		}
+	})
+	t.Run("overlaydAllowFrom", func(t *testing.T) {
+		shell(t, l.Router(), "ip route add 10.42.0.0/24 via "+here.host.address())
+		sees(t, third.host, a.ip.String()+":80", "")
+		shell(t, here.host.host, `sed -i 's|"type": "ptp"|"overlaydAllowFrom": ["`+third.address()+`/32"], &|' `+here.conflist)
+		here.pod(t, "allowed") // the daemon reads the file when a container starts, and every 30 s
+		sees(t, third.host, a.ip.String()+":80", third.address())
 	})
 	t.Run("ipMasq false", func(t *testing.T) {
 		shell(t, there.host.host, `sed -i 's/"type": "ptp"/"ipMasq": false, &/' `+there.conflist)
