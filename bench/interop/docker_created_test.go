@@ -85,6 +85,16 @@ networks:
 	}
 	up(a, "a")
 	a.prints("web ", "service", "ls")
+
+	// Compose's label makes a container's own name a service, unless it comes from the image.
+	a.docker("commit", "--pause=false", "shop_web_1", "copy")
+	a.docker("run", "--detach", "--name", "web", "--network", "shop_default", "--network-alias", "web", "copy")
+	a.sleeper("db", "--network", "shop_default", "--network-alias", "db", "--label", "com.docker.compose.service=db")
+	a.prints(`"container": *"web"`, "endpoint", "ls", "-o", "json")
+	a.prints(`db .* 1/1`, "service", "ls")
+	a.prints(`web .* 1/1`, "service", "ls")
+	a.docker("rm", "--force", "web", "db")
+
 	if got := resolved(t, a.enter("shop_web"), dockerDNS, "web", dns.TypeA, 1)[0]; got != a.addressOf("shop_web_1", "shop_default") {
 		t.Errorf("the only replica resolves its service to %s, which it cannot bind", got)
 	}
