@@ -122,9 +122,11 @@ func (a *Addresses) check(ctx context.Context) (again bool) {
 	}
 	twice := slices.Equal(next, a.found)
 	if a.found = next; slices.Equal(next, now) {
-		_ = a.agent.Move(nil) // cannot fail
-		a.health.Forget("")
-		return false
+		a.moved = nil
+		a.health.Set(announceCheck, "", nil)
+		err := a.agent.Move(nil)
+		a.health.Set(moveCheck, "", err, "addresses", next, "retry", checkEvery)
+		return err != nil
 	}
 	if !twice {
 		return true

@@ -64,13 +64,19 @@ func (a *Agent) close() {
 	a.vtep, a.pruned = nil, false
 }
 
-// Move makes this host use other addresses before the managers know them. nil means that the managers know its addresses.
+// Move makes this host use other addresses before the managers know them. nil selects the addresses that they know.
 func (a *Agent) Move(to []netip.Addr) error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	switch a.moved = to; {
-	case to == nil:
-		return nil
+	if a.moved = to; to == nil { // the host may be back at these before the managers heard of any others
+		if self := a.view.nodes[a.view.self]; self != nil && a.vtep != nil {
+			to = state.Addresses(self)
+		}
+		if len(to) == 0 || slices.Equal(a.view.local, to) {
+			return nil
+		}
+	}
+	switch {
 	case a.vtep == nil:
 		a.open(true)
 	default:

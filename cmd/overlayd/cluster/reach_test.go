@@ -139,6 +139,12 @@ func TestMove(t *testing.T) {
 		t.Errorf("the nodes are %q: %v", places(w.v), err)
 	}
 	w.calls("move [192.0.2.77]")
+	if err := w.agent.Move(nil); err != nil { // back before the managers have heard of it
+		t.Error(err)
+	}
+	if calls := w.v.took(); !slices.Contains(calls, "move [192.0.2.10]") {
+		t.Errorf("the VTEP did not move back: %q", calls)
+	}
 }
 
 // A VTEP that stays when the node leaves its cluster knows nothing of the cluster any more.
