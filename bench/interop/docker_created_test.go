@@ -234,7 +234,7 @@ func TestStackNetworks(t *testing.T) {
 	for _, h := range hosts {
 		settled(t, "the rules to go", func() (ok bool, rules string) {
 			on(t, h.host, func() error { rules = linktest.NFT(t, "list ruleset"); return nil })
-			return !strings.Contains(rules, "ovh-"), rules
+			return !regexp.MustCompile(`ovh-\d`).MatchString(rules), rules // a rule for all gateway interfaces stays
 		})
 	}
 }
