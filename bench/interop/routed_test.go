@@ -36,7 +36,10 @@ func asHost(t *testing.T, m *member) string {
 	if out, err := exec.Command("ip", "netns", "attach", name, strconv.Itoa(m.daemon.cmd.Process.Pid)).CombinedOutput(); err != nil {
 		t.Fatalf("name the namespace of %s: %v: %s", m.host.Name(), err, out)
 	}
-	t.Cleanup(func() { linktest.Delete(t, name) })
+	t.Cleanup(func() {
+		linktest.Delete(t, name)
+		linktest.Must(t, os.RemoveAll("/etc/netns/"+name)) // the daemon writes a resolv.conf there
+	})
 	return name
 }
 
