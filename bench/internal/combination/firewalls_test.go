@@ -23,19 +23,20 @@ import (
 
 // These tests run a real firewall on a host with Docker, apply what doctor prints, and reload and reboot.
 
-// hostFirewall closes incoming and forwarded packets. Its fields are shell scripts.
+// hostFirewall closes incoming and forwarded packets. Its strings are shell scripts.
 type hostFirewall struct {
 	programs      []string
 	configure     string // once
 	start, reload string
 	service       []string // runs in the background after start
+	keepsClamps   bool     // doctor knows where to store an MSS clamp
 	ready         string
 }
 
 func TestUfw(t *testing.T) {
 	followDoctor(t, hostFirewall{
 		programs: []string{"ufw"}, configure: "ufw route deny to 192.0.2.254 port 5432; sed -i s/^ENABLED=.*/ENABLED=yes/ /etc/ufw/ufw.conf",
-		start: "/lib/ufw/ufw-init start", reload: "ufw reload",
+		start: "/lib/ufw/ufw-init start", reload: "ufw reload", keepsClamps: true,
 	})
 }
 
@@ -47,7 +48,7 @@ func firewalld(configure string) hostFirewall {
 			echo '<policy priority="-100" target="CONTINUE"><ingress-zone name="ANY"/><egress-zone name="ANY"/>
 				<rule family="ipv4"><destination address="192.0.2.254"/><port port="5432" protocol="tcp"/><reject/></rule></policy>' >/etc/firewalld/policies/site.xml`,
 		start:   "mount -t tmpfs none /var/log; mkdir /run/dbus; dbus-daemon --session --address unix:path=/run/dbus/system_bus_socket --fork >/dev/null 2>&1",
-		service: []string{"firewalld", "--nofork", "--nopid"}, ready: "firewall-cmd --state", reload: "firewall-cmd --reload",
+		service: []string{"firewalld", "--nofork", "--nopid"}, ready: "firewall-cmd --state", reload: "firewall-cmd --reload", keepsClamps: true,
 	}
 }
 
@@ -57,10 +58,10 @@ func TestSavedIptables(t *testing.T) {
 	const load = "iptables-restore /etc/iptables/rules.v4; ip6tables-restore /etc/iptables/rules.v6"
 	followDoctor(t, hostFirewall{
 		configure: `mkdir -p /etc/iptables
-			rules() { printf '%s\n' '*filter' ':INPUT DROP [0:0]' ":FORWARD $1 [0:0]" '-A INPUT -i lo -j ACCEPT' '-A INPUT -m conntrack --ctstate ESTABLISHED -j ACCEPT' "${@:2}" COMMIT; }
+			rules() { printf '%s\n' '*mangle' COMMIT '*filter' ':INPUT DROP [0:0]' ":FORWARD $1 [0:0]" '-A INPUT -i lo -j ACCEPT' '-A INPUT -m conntrack --ctstate ESTABLISHED -j ACCEPT' "${@:2}" COMMIT; }
 			rules ACCEPT '-A FORWARD -d 192.0.2.254 -p tcp --dport 5432 -j DROP' '-A FORWARD -j REJECT' >/etc/iptables/rules.v4
 			rules DROP '-A INPUT -p icmpv6 -j ACCEPT' >/etc/iptables/rules.v6`,
-		start: load, reload: load,
+		start: load, reload: load, keepsClamps: true,
 	})
 }
 
@@ -219,6 +220,17 @@ func (s *site) check(when string, needed, closed []path) {
 
 var printedCommands = regexp.MustCompile("run `([^`]+)`")
 
+// standaloneFix returns the commands of the first finding of doctor --standalone.
+func standaloneFix(w *world, m *machine, hosts ...string) string {
+	w.t.Helper()
+	var report struct{ Findings []struct{ Remedy string } }
+	text := m.sh("%s doctor --standalone -o json %s || true", w.overlayctl, strings.Join(hosts, " "))
+	if err := json.Unmarshal([]byte(text), &report); err != nil || len(report.Findings) == 0 || !printedCommands.MatchString(report.Findings[0].Remedy) {
+		w.t.Fatalf("doctor prints no fix: %v\n%s", err, text)
+	}
+	return printedCommands.FindStringSubmatch(report.Findings[0].Remedy)[1]
+}
+
 // fixes returns the commands of each finding that blames a firewall of the host.
 func (s *site) fixes() (out []string) {
 	var report struct {
@@ -280,8 +292,16 @@ func followDoctor(t *testing.T, fw hostFirewall) {
 	s.check("after the fixes", needed, closed)
 	s.checkVXLANClosed()
 
-	s.host.sh("%s; conntrack -F", fw.reload)
+	clampKept := func() {}
+	if fw.keepsClamps {
+		s.host.sh("ip link add br-wide mtu 9000 up type bridge; ip address add 172.20.0.1/16 dev br-wide")
+		s.host.sh("%s", standaloneFix(s.world, s.host))
+		clampKept = func() { s.host.await("sh", "-c", "iptables -t mangle -S FORWARD | grep 'br-wide .*TCPMSS'") }
+	}
+
+	s.host.sh("iptables -t mangle -F; %s; conntrack -F", fw.reload)
 	s.check("after a reload", needed, closed)
+	clampKept()
 
 	s.host.cutPower()
 	s.host.boot()
@@ -292,6 +312,7 @@ func followDoctor(t *testing.T, fw hostFirewall) {
 	s.startContainers(s.host)
 	needed, closed = paths()
 	s.check("after a reboot", needed, closed)
+	clampKept()
 }
 
 // checkVXLANClosed checks that a datagram of the LAN does not get past the input chains.

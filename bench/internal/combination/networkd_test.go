@@ -40,12 +40,7 @@ func TestNetworkd(t *testing.T) {
 	w.startDaemon(host)
 	w.ctl(host, "init", "--advertise", host.ip4().String())
 	w.ctl(host, "network", "create", "vault", "--encrypted", "--subnet", "10.46.0.0/24")
-	report := host.sh("%s doctor --standalone 192.0.2.254 -o json || true", w.overlayctl)
-	fix := printedCommands.FindStringSubmatch(report)
-	if fix == nil {
-		t.Fatalf("doctor prints no fix for the narrow path:\n%s", report)
-	}
-	host.sh("%s", strings.ReplaceAll(fix[1], `\\`, `\`))
+	host.sh("%s", standaloneFix(w, host, "192.0.2.254"))
 	host.stopService("overlayd")
 
 	host.cutPower()
