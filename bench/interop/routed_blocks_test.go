@@ -68,7 +68,7 @@ func TestRoutedBlocks(t *testing.T) {
 		for range 2 { // the second daemon reads the rebuilt file
 			shell(t, here.host.host, "nft flush ruleset")
 			here.host.start()
-			awaitShell(t, here.host.host, "nft list ruleset", "chain routed_.*_sources")
+			awaitShell(t, here.host.host, "nft list ruleset 2>/dev/null", "chain routed_.*_sources")
 			sees(t, a, third.address()+":80", here.host.address())
 			awaitShell(t, here.host.host, "cat "+here.host.dir+"/attachments.json", "cni_config")
 			here.host.kill()
@@ -99,11 +99,11 @@ func TestRoutedBlocks(t *testing.T) {
 	t.Run("ipMasq false", func(t *testing.T) {
 		shell(t, there.host.host, `sed -i 's/"type": "ptp"/"ipMasq": false, &/' `+there.conflist)
 		there.pod(t, "unmasked")
-		awaitShell(t, there.host.host, "nft list ruleset | grep -c 'masquerade egress'", "^0")
+		awaitShell(t, there.host.host, "nft list ruleset 2>/dev/null | grep -c 'masquerade egress'", "^0")
 	})
 	t.Run("a host leaves", func(t *testing.T) {
 		there.host.sh("leave --force")
-		awaitShell(t, there.host.host, "{ ip route show table all; nft list ruleset; } | grep -c 'proto 112\\|routed'", "^0")
+		awaitShell(t, there.host.host, "{ ip route show table all; nft list ruleset 2>/dev/null; } | grep -c 'proto 112\\|routed'", "^0")
 		awaitShell(t, here.host.host, "ip route show table all | grep -c 'via.*proto 112'", "^0")
 		c := route(t, third, "--block", "10.42.1.0/24").pod(t, "c")
 		sees(t, a, c.ip.String()+":80", a.ip.String())
