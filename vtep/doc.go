@@ -47,7 +47,7 @@
 //   - "nftables watch" of package nft, one while there are NAT rules: tells reconcile that another program has changed them.
 //   - "link watch" of package link, up to three: wake watch.
 //
-// A change of the NAT rules may start a sweep of the conntrack table; see package internal/conntrack. The VTEP waits for it when it
+// A change of the NAT rules may start a sweep of the conntrack table; see package ruleset. The VTEP waits for it when it
 // ends.
 //
 // Apply and Close work on up to 16 networks at a time, and wait for these goroutines.

@@ -15,12 +15,12 @@ import (
 	"github.com/overlayd/overlayd/cmd/internal/agent"
 	"github.com/overlayd/overlayd/cmd/internal/convert"
 	"github.com/overlayd/overlayd/controlplane"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
+	statev1 "github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
 	"github.com/overlayd/overlayd/internal/health"
 	"github.com/overlayd/overlayd/internal/loop"
 	"github.com/overlayd/overlayd/internal/netfilter/forward"
+	"github.com/overlayd/overlayd/internal/netfilter/ruleset"
 	"github.com/overlayd/overlayd/internal/nft"
-	"github.com/overlayd/overlayd/vtep/nat"
 )
 
 const (
@@ -145,7 +145,7 @@ func (f *forwardChain) traffic() (t forward.Traffic) {
 	for _, n := range tables.Networks() {
 		networks[n.Id] = n
 		if n.Ingress && n.WayOut && slices.ContainsFunc(tables.Endpoints(n.Id, self), (*statev1.Endpoint).GetHost) {
-			t.Mesh = append(t.Mesh, fmt.Sprint(nat.DevicePrefix, n.Vni))
+			t.Mesh = append(t.Mesh, fmt.Sprint(ruleset.DevicePrefix, n.Vni))
 		}
 	}
 	for _, r := range f.agent.Table.All() {

@@ -8,11 +8,9 @@ import (
 	"github.com/google/nftables/expr"
 	"github.com/google/nftables/xt"
 
+	"github.com/overlayd/overlayd/internal/netfilter/ruleset"
 	"github.com/overlayd/overlayd/internal/nft"
 )
-
-// ownNAT is the table of package nat. It chooses all ports at random, and may have thousands of chains.
-const ownNAT = "overlayd-nat"
 
 // predictable lists the chains, as "ip nat POSTROUTING", with rules that masquerade without choosing ports at random. Two connections
 // to one server at the same time may then get the same port, and one of them loses its first packet. It does not see the rules of
@@ -25,7 +23,7 @@ func predictable() []string {
 	defer conn.Close()
 	var out []string
 	for _, c := range chains {
-		if c.Type != nftables.ChainTypeNAT && c.Hooknum != nil || c.Table.Name == ownNAT {
+		if c.Type != nftables.ChainTypeNAT && c.Hooknum != nil || c.Table.Name == ruleset.TableName { // which chooses all ports at random, and may have thousands of chains
 			continue
 		}
 		rules, _ := conn.GetRules(c.Table, c) // a chain that is gone has none

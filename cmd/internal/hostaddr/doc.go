@@ -3,6 +3,6 @@
 // A host with containers on a network has a route to its subnet, which is more specific than the default route. A DNS
 // server or a gateway with an address in that subnet is then out of the host's reach.
 //
-// Local acts in the network namespace of the calling thread. There are no goroutines. The package imports vtep/nat
+// Local acts in the network namespace of the calling thread. There are no goroutines. The package imports internal/netfilter/ruleset
 // and internal/route of this module, and nothing else. Linux only.
 package hostaddr

@@ -9,8 +9,8 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
+	"github.com/overlayd/overlayd/internal/netfilter/ruleset"
 	"github.com/overlayd/overlayd/internal/route"
-	"github.com/overlayd/overlayd/vtep/nat"
 )
 
 // Server is an address that a host has to reach.
@@ -90,7 +90,7 @@ func (l Local) survey(allRoutes bool) (h Host) {
 // gatewayInterfaces returns a predicate that matches the indexes of the host's gateway interfaces. If many is set, it lists all
 // devices once instead of looking up each one.
 func gatewayInterfaces(many bool) func(index int) bool {
-	own := func(l netlink.Link) bool { return strings.HasPrefix(l.Attrs().Name, nat.DevicePrefix) }
+	own := func(l netlink.Link) bool { return strings.HasPrefix(l.Attrs().Name, ruleset.DevicePrefix) }
 	if !many {
 		return func(index int) bool {
 			l, err := netlink.LinkByIndex(index)

@@ -10,8 +10,8 @@ import (
 
 	"github.com/vishvananda/netlink"
 
+	"github.com/overlayd/overlayd/internal/netfilter/ruleset"
 	"github.com/overlayd/overlayd/internal/route"
-	"github.com/overlayd/overlayd/vtep/nat"
 )
 
 // link identifies an interface across renames and reboots.
@@ -132,7 +132,7 @@ func inspect(port uint16, use func(*host)) (failed error) {
 		},
 	}
 	for _, l := range links {
-		if a := l.Attrs(); !strings.HasPrefix(a.Name, nat.DevicePrefix) { // gateway interfaces lead into the overlay
+		if a := l.Attrs(); !strings.HasPrefix(a.Name, ruleset.DevicePrefix) { // gateway interfaces lead into the overlay
 			d := &device{link: link{Name: a.Name, Kind: l.Type(), Tunnel: isTunnel(l), MAC: a.HardwareAddr.String(), Addresses: assigned[a.Index]}, index: a.Index, master: a.MasterIndex}
 			if a.Flags&net.FlagLoopback != 0 {
 				d.Kind = kindLoopback

@@ -11,14 +11,14 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/overlayd/overlayd/cmd/internal/convert"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	peerv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1"
+	statev1 "github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
+	overlaydv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 	"github.com/overlayd/overlayd/dataplane/forward"
 	"github.com/overlayd/overlayd/dataplane/header"
 	"github.com/overlayd/overlayd/internal/holders"
+	"github.com/overlayd/overlayd/internal/netfilter/ruleset"
 	"github.com/overlayd/overlayd/vtep"
-	"github.com/overlayd/overlayd/vtep/nat"
 )
 
 // pass traces a packet through the host's IP stack, to be routed or delivered locally. It arrives on device, or from
@@ -71,7 +71,7 @@ func (w *walk) pass(ctx context.Context, host Host, device string, p vtep.Packet
 		step(unknown("pass", "this host asks the network who has "+p.Dst.String(), "it has no route to a block with that address"))
 		return
 	}
-	if to := w.inside(p); to != nil && (r.Led.IsValid() || strings.HasPrefix(r.Way.Device, nat.DevicePrefix)) {
+	if to := w.inside(p); to != nil && (r.Led.IsValid() || strings.HasPrefix(r.Way.Device, ruleset.DevicePrefix)) {
 		w.route(ctx, host, to, p)
 		return
 	}

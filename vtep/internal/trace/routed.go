@@ -12,9 +12,9 @@ import (
 	"github.com/overlayd/overlayd/dataplane/forward"
 	"github.com/overlayd/overlayd/internal/firewall"
 	firewalls "github.com/overlayd/overlayd/internal/netfilter/forward"
+	"github.com/overlayd/overlayd/internal/netfilter/ruleset"
 	"github.com/overlayd/overlayd/vtep/internal/attachment"
 	"github.com/overlayd/overlayd/vtep/link"
-	"github.com/overlayd/overlayd/vtep/nat"
 )
 
 // hostNetNS is the network namespace of this process.
@@ -72,7 +72,7 @@ func (h *Host) Pass(device string, p Packet) (*Passage, error) {
 	}
 	out.Stack.Handshake = rules.Connect(q, there, back)
 	out.Own, out.Listens = out.Stack.Request.SNAT != nil, out.Way.Here && out.Stack.listens()
-	if out.Led.IsValid() && !out.Way.Here && !strings.HasPrefix(out.Way.Device, nat.DevicePrefix) {
+	if out.Led.IsValid() && !out.Way.Here && !strings.HasPrefix(out.Way.Device, ruleset.DevicePrefix) {
 		out.Endpoint = h.find(func(a attachment.Attached) bool {
 			inside, err := link.OpenNamespace(a.NetNS)
 			if err != nil {
@@ -88,7 +88,7 @@ func (h *Host) Pass(device string, p Packet) (*Passage, error) {
 // blame attributes a drop to overlayd or to another firewall. q is the request.
 func (p *Passage) blame(q firewall.Packet) (err error) {
 	gateway, container := q.In, q.Src
-	if !strings.HasPrefix(gateway, nat.DevicePrefix) {
+	if !strings.HasPrefix(gateway, ruleset.DevicePrefix) {
 		gateway, container = q.Out, cmp.Or(p.Led.Addr(), q.Dst)
 	}
 	switch r := p.Stack.Request.Or(p.Stack.Reply); {
@@ -100,7 +100,7 @@ func (p *Passage) blame(q firewall.Packet) (err error) {
 				p.Reason = reason
 			}
 		}
-	case strings.HasPrefix(gateway, nat.DevicePrefix) && r.Rule.Base.Hook == firewall.Forward:
+	case strings.HasPrefix(gateway, ruleset.DevicePrefix) && r.Rule.Base.Hook == firewall.Forward:
 		p.Obstacles, err = firewalls.GatewayObstacles(firewalls.Gateway{Device: gateway, Subnets: []netip.Prefix{netip.PrefixFrom(container, container.BitLen())}})
 	}
 	return err
