@@ -49,6 +49,13 @@ func TestRoutedBlocks(t *testing.T) {
 		sees(t, a, third.address()+":80", here.host.address())
 		shell(t, here.host.host, "nft list table inet overlayd-nat | unshare --net nft -f -")
 	})
+	t.Run("overlaydAllowFrom", func(t *testing.T) {
+		shell(t, l.Router(), "ip route add 10.42.0.0/24 via "+here.host.address())
+		sees(t, third.host, a.ip.String()+":80", "")
+		shell(t, here.host.host, `sed -i 's|"type": "ptp"|"overlaydAllowFrom": ["`+third.address()+`/32"], &|' `+here.conflist)
+		here.pod(t, "allowed") // the daemon reads the file when a container starts, and every 30 s
+		sees(t, third.host, a.ip.String()+":80", third.address())
+	})
 	t.Run("the MTU follows, up to an operator's", func(t *testing.T) {
 		ptp := here.list.Plugins[0]
 		ptp.Bytes = bytes.Replace(ptp.Bytes, []byte("1450"), []byte("1400"), 1)
@@ -88,13 +95,6 @@ func TestRoutedBlocks(t *testing.T) {
 		if status := there.host.sh("cluster status -o json"); remedy.MatchString(status) {
 			t.Error(status)
 		}
-	})
-	t.Run("overlaydAllowFrom", func(t *testing.T) {
-		shell(t, l.Router(), "ip route add 10.42.0.0/24 via "+here.host.address())
-		sees(t, third.host, a.ip.String()+":80", "")
-		shell(t, here.host.host, `sed -i 's|"type": "ptp"|"overlaydAllowFrom": ["`+third.address()+`/32"], &|' `+here.conflist)
-		here.pod(t, "allowed") // the daemon reads the file when a container starts, and every 30 s
-		sees(t, third.host, a.ip.String()+":80", third.address())
 	})
 	t.Run("ipMasq false", func(t *testing.T) {
 		shell(t, there.host.host, `sed -i 's/"type": "ptp"/"ipMasq": false, &/' `+there.conflist)
