@@ -99,7 +99,7 @@ func TestFirewallForOneNetwork(t *testing.T) {
 	run(inner[0])
 	other.awaitSilence(t, "after "+inner[0])
 	meet(t, red[:])
-	other.wantSilence(t, "after other packets of the network have passed")
+	couple{other[0], red[1]}.wantSilence(t, "after other packets of the network have passed")
 	run(inner[1])
 
 	run(nft("input", "@th,96,24 VNI")[0])
