@@ -68,8 +68,10 @@ func TestVPN(t *testing.T) {
 		}
 	})
 	manager, worker, vpn := all[0], all[1], &tunVPN{t: t}
-	shell(t, l.Router(), `nft 'table inet public { counter leaked {}; chain in { type filter hook prerouting priority -400;
-		udp dport 4789 counter name leaked; }; }'`)
+	shell(t, l.Router(), `nft 'table inet public { counter leaked {};
+		set flows { typeof ip saddr . ip daddr . ip protocol . th dport; flags dynamic; }; chain in { type filter hook prerouting priority -400;
+		meta l4proto { tcp, udp } th dport { 4789, 7789, 7790 } counter name leaked;
+		meta l4proto { tcp, udp } th dport { 4789, 7789, 7790 } add @flows { ip saddr . ip daddr . ip protocol . th dport }; }; }'`)
 	leaked := func() bool {
 		return !strings.Contains(shellIn(t, l.Router(), "nft list counter inet public leaked"), "packets 0 ")
 	}
@@ -93,7 +95,7 @@ func TestVPN(t *testing.T) {
 	works := func(after string) {
 		t.Helper()
 		if meet(t, containers); leaked() {
-			t.Fatalf("traffic has left the VPN after %s", after)
+			t.Fatalf("traffic has left the VPN after %s: %s", after, shellIn(t, l.Router(), "nft list set inet public flows"))
 		}
 	}
 	says("vpn0, "+vpnPrefix+" (recorded)", "status")

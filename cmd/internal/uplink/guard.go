@@ -21,7 +21,7 @@ func (t *Tracker) guard(devices []*device, r *record, s *route.Scope, m membersh
 		return ruleset.Underlay{}
 	}
 	u := ruleset.Underlay{
-		Interfaces: s.Devices(), Addresses: slices.Concat(m.addresses, t.cfg.Configured),
+		Interfaces: s.Devices(), Addresses: slices.Concat(m.addresses, t.cfg.Configured), Peers: slices.Concat(m.peers, m.addresses), // the check for clones calls this node's own
 		VXLANPort: t.cfg.Port(), GossipPort: m.gossipPort, ControlPort: m.controlPort,
 	}
 	if len(u.Interfaces) == 0 {
@@ -35,9 +35,6 @@ func (t *Tracker) guard(devices []*device, r *record, s *route.Scope, m membersh
 	}
 	if r != nil && r.Allowed.IsZero() && t.cfg.Allowed.IsZero() {
 		links = append(links, r.Links...)
-		if carriers := r.carriers(); len(carriers) == 0 || slices.ContainsFunc(carriers, func(l link) bool { return !l.Tunnel }) {
-			u.ControlPort = 0 // a node must be able to join by an interface that is not learned yet
-		}
 	}
 	if len(s.Exempt) > 0 && slices.ContainsFunc(links, func(l link) bool { return !l.Tunnel }) {
 		u.VXLANPort = 0 // static networks send from the same addresses

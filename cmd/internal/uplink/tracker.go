@@ -162,6 +162,7 @@ type membership struct {
 	choice    controlplane.Choice
 	addresses []netip.Addr
 	others    []netip.Addr // the first address of each other node
+	peers     []netip.Addr // all their addresses
 
 	gossipPort, controlPort uint16
 }
@@ -172,7 +173,7 @@ func membershipOf(replica *state.Replica, id string) membership {
 		if addresses := state.Addresses(n); n.Id == id {
 			m.addresses, m.gossipPort, m.controlPort = addresses, uint16(n.GossipPort), uint16(n.ControlPort)
 		} else if len(addresses) > 0 {
-			m.others = append(m.others, addresses[0])
+			m.others, m.peers = append(m.others, addresses[0]), append(m.peers, addresses...)
 		}
 	}
 	return m

@@ -93,7 +93,9 @@ type Cluster struct {
 type Underlay struct {
 	Interfaces []string     // a name that ends in * is a prefix
 	Addresses  []netip.Addr // of this node; other programs may use the same ports from other addresses
-	// VXLAN is matched as a destination port, the others in both directions. 0 = none.
+	Peers      []netip.Addr // of all nodes
+	// VXLAN from Addresses is matched by its destination port, all gossip by either port, and control traffic to Peers
+	// by either port. 0 = none.
 	VXLANPort, GossipPort, ControlPort uint16
 }
 

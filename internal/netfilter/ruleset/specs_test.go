@@ -72,7 +72,7 @@ func examples() map[string]*Spec {
 		}},
 		"cluster": {
 			Cluster:  Cluster{VXLANPort: 4789, Nodes: addrs("198.51.100.1", "198.51.100.2"), Encrypted: nets("10.46.0.0/24"), Except: addrs("10.46.0.53", "192.0.2.53")},
-			Underlay: Underlay{Interfaces: []string{"wg0"}, Addresses: addrs("198.51.100.1"), VXLANPort: 4789, GossipPort: 7790, ControlPort: 7789},
+			Underlay: Underlay{Interfaces: []string{"wg0"}, Addresses: addrs("198.51.100.1"), Peers: addrs("198.51.100.2"), VXLANPort: 4789, GossipPort: 7790, ControlPort: 7789},
 		},
 	}
 }

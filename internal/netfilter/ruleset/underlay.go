@@ -73,30 +73,36 @@ func (b *builder) confine(u *Underlay) {
 		return
 	}
 	check, countAndDrop := underlayPart.name("check"), b.counter(underlayPart.name("left"))
+	peers := b.list(underlayPart.name("peers"), u.Peers)
+	inputs := []any{u.Interfaces, u.Addresses, peers, u.VXLANPort, u.GossipPort}
+	fromHost := nft.Equal(&expr.Fib{Register: 1, ResultADDRTYPE: true, FlagSADDR: true}, binary.NativeEndian.AppendUint32(nil, unix.RTN_LOCAL))
+	const why = " may leave only by the interfaces of the underlay"
 	sourcePort := nft.Field{Base: expr.PayloadBaseTransportHeader, Size: 2}
 	// It runs before SNAT, and after the chains that may route a packet again.
-	b.filter(underlayPart.name("postrouting"), nftables.ChainHookPostrouting, nftables.ChainPriorityFilter, u, func(r *nft.Rules) {
+	b.filter(underlayPart.name("postrouting"), nftables.ChainHookPostrouting, nftables.ChainPriorityFilter, inputs, func(r *nft.Rules) {
 		for _, device := range append(slices.Clip(u.Interfaces), "lo") {
 			r.Add("by the underlay", to(device), accept)
 		}
 		for _, a := range u.Addresses {
-			r.Add("from this node", is(nft.Source, a), nft.Jump(check))
+			if u.VXLANPort != 0 {
+				r.Add("VXLAN"+why, is(nft.Source, a), toPort(unix.IPPROTO_UDP, u.VXLANPort), countAndDrop)
+			}
+		}
+		if u.GossipPort != 0 { // gossip also answers at addresses that it has only observed
+			for _, protocol := range []byte{unix.IPPROTO_UDP, unix.IPPROTO_TCP} {
+				r.Add("gossip"+why, toPort(protocol, u.GossipPort), fromHost, countAndDrop)
+				r.Add("gossip"+why, nft.Protocol(protocol), sourcePort.Is(nft.U16(u.GossipPort)...), fromHost, countAndDrop)
+			}
+		}
+		// Connections take the default route's source while the underlay is down. A host that is about to join is no peer yet.
+		for _, l := range peers {
+			l.add(r, "from this host to a node", nft.Destination, slices.Concat(fromHost, nft.Jump(check)))
 		}
 	})
-	b.chain(check, u, func(r *nft.Rules) {
-		const why = " may leave only by the interfaces of the underlay"
-		if u.VXLANPort != 0 {
-			r.Add("VXLAN"+why, toPort(unix.IPPROTO_UDP, u.VXLANPort), countAndDrop)
-		}
-		for _, p := range []struct {
-			name     string
-			protocol byte
-			port     uint16
-		}{{"gossip", unix.IPPROTO_UDP, u.GossipPort}, {"gossip", unix.IPPROTO_TCP, u.GossipPort}, {"control traffic", unix.IPPROTO_TCP, u.ControlPort}} {
-			if p.port != 0 {
-				r.Add(p.name+why, toPort(p.protocol, p.port), countAndDrop)
-				r.Add(p.name+why, nft.Protocol(p.protocol), sourcePort.Is(nft.U16(p.port)...), countAndDrop)
-			}
+	b.chain(check, u.ControlPort, func(r *nft.Rules) {
+		if u.ControlPort != 0 {
+			r.Add("control traffic"+why, toPort(unix.IPPROTO_TCP, u.ControlPort), countAndDrop)
+			r.Add("control traffic"+why, nft.Protocol(unix.IPPROTO_TCP), sourcePort.Is(nft.U16(u.ControlPort)...), countAndDrop)
 		}
 	})
 }
