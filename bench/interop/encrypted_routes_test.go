@@ -112,7 +112,7 @@ func TestEncryptedSubnetRoutes(t *testing.T) {
 		await("after ip "+line, true)
 		settled(t, "the order of the rules", func() (bool, string) { return rules() == installed, rules() })
 	}
-	for route, want := range map[string]bool{"10.0.0.0/8 dev gw0": false, "10.42.0.0/24 via 172.18.0.9": false, "0.0.0.0/1 dev gw0": true} {
+	for route, want := range map[string]bool{"10.0.0.0/8 dev gw0": false, "10.42.0.0/24 via 172.18.0.9": false, "0.0.0.0/1 dev gw0": true, "10.0.0.0/7 dev gw0": true} {
 		ip("route add " + route)
 		if got := blocked("10.42.0.50"); got != want {
 			t.Errorf("with the route %s: blocked is %v", route, got)

@@ -43,7 +43,7 @@ func RemoveRoutes() error {
 		}
 	}
 	for _, r := range main {
-		if dst := lookup.Destination(&r); dst.Bits() > 1 && r.Protocol != blockProtocol && slices.ContainsFunc(subnets, dst.Overlaps) {
+		if dst := lookup.Destination(&r); dst.Bits() > lookup.MaxDefaultBits && r.Protocol != blockProtocol && slices.ContainsFunc(subnets, dst.Overlaps) {
 			except = append(except, dst)
 		}
 	}

@@ -7,6 +7,8 @@ import (
 	"slices"
 
 	"golang.org/x/sys/unix"
+
+	lookup "github.com/overlayd/overlayd/internal/route"
 )
 
 const (
@@ -57,9 +59,8 @@ func (r *route) part() (_ part, ok bool) {
 type rule struct {
 	family, priority, protocol int
 	mark                       uint32 // 0 = all packets
-	// table is the table to look up. The main table is looked up without default routes, and without the two halves of one that VPN
-	// clients install.
-	table int
+	table                      int
+	suppress                   int // routes with a prefix up to this length do not count; 0 = all count
 }
 
 // part is as route.part.
@@ -68,7 +69,7 @@ func (r *rule) part() (_ part, ok bool) {
 		return uplinksPart, r.protocol == lastingProtocol && r.mark-firstUplinkMark < maxUplinks
 	}
 	return clusterPart, r.priority == encryptedPriority && (r.protocol == lastingProtocol || r.protocol == reservedProtocol) &&
-		(r.table == unix.RT_TABLE_MAIN || r.table == encryptedTable)
+		(r.table == unix.RT_TABLE_MAIN && r.suppress > 0 || r.table == encryptedTable)
 }
 
 // routing is a set of routes, and routing rules in the order of their evaluation.
@@ -99,11 +100,11 @@ func (s *Spec) routes() (out routing) {
 	return out
 }
 
-// instead adds a rule that applies in place of the main table's default route.
+// instead adds a rule that applies in place of the main table's default routes, which include those of a full-tunnel VPN.
 func (o *routing) instead(r rule) {
 	r.protocol = lastingProtocol
 	main := r
-	if main.table = unix.RT_TABLE_MAIN; !slices.Contains(o.rules, r) {
+	if main.table, main.suppress = unix.RT_TABLE_MAIN, lookup.MaxDefaultBits; !slices.Contains(o.rules, r) {
 		o.rules = append(o.rules, main, r)
 	}
 }

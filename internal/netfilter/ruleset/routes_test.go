@@ -33,7 +33,10 @@ func TestGoldenRoutes(t *testing.T) {
 			if r.mark != 0 {
 				fmt.Fprintf(&b, "fwmark %#x ", r.mark)
 			}
-			fmt.Fprintf(&b, "lookup %s proto %d\n", strings.Replace(tableName(r.table), "main", "main suppress_prefixlength 1", 1), r.protocol)
+			if r.suppress != 0 {
+				fmt.Fprintf(&b, "suppress_prefixlength %d ", r.suppress)
+			}
+			fmt.Fprintf(&b, "lookup %s proto %d\n", tableName(r.table), r.protocol)
 		}
 	}
 	if want := golden(t, "routes.txt", b.String()); b.String() != want {
@@ -46,6 +49,7 @@ func TestDiffRouting(t *testing.T) {
 	closed, main, table := want.routes[0], want.rules[0], want.rules[1]
 	oldRoute, oldMain, oldTable := closed, main, table
 	oldRoute.protocol, oldMain.protocol, oldTable.protocol = reservedProtocol, reservedProtocol, reservedProtocol
+	oldMain.suppress = 1
 	gone := closed
 	gone.dst = nets("10.47.0.0/24")[0]
 	foreign := rule{family: unix.AF_INET, priority: encryptedPriority, protocol: unix.RTPROT_BOOT, table: 101}

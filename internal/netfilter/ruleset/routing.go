@@ -63,9 +63,9 @@ func readRouting() (have routing, uplinks []Uplink, err error) {
 			plain := r.Dst == nil && r.IifName == "" && r.OifName == "" && r.Tos == 0 && !r.Invert && r.IPProto == 0 && r.Dport == nil && r.Sport == nil && r.UIDRange == nil
 			switch {
 			case !plain:
-			case r.Src == nil && (r.Table == unix.RT_TABLE_MAIN) == (r.SuppressPrefixlen == 1):
-				have.rules = append(have.rules, rule{family, max(r.Priority, 0), int(r.Protocol), r.Mark, r.Table})
-			case r.Src != nil && r.Mark == 0 && r.SuppressPrefixlen < 0 && r.Priority > 0 && r.Priority <= encryptedPriority &&
+			case r.Src == nil:
+				have.rules = append(have.rules, rule{family, max(r.Priority, 0), int(r.Protocol), r.Mark, r.Table, max(r.SuppressPrefixlen, 0)})
+			case r.Mark == 0 && r.SuppressPrefixlen < 0 && r.Priority > 0 && r.Priority <= encryptedPriority &&
 				!slices.Contains([]int{unix.RT_TABLE_UNSPEC, unix.RT_TABLE_MAIN, unix.RT_TABLE_LOCAL}, r.Table):
 				uplinks = append(uplinks, Uplink{prefixOf(r.Src), r.Table, r.Priority})
 			}
@@ -87,8 +87,8 @@ func (r *route) netlink() *netlink.Route {
 func (r *rule) netlink() *netlink.Rule {
 	out := netlink.NewRule()
 	out.Family, out.Priority, out.Protocol, out.Mark, out.Table = r.family, r.priority, uint8(r.protocol), r.mark, r.table
-	if r.table == unix.RT_TABLE_MAIN {
-		out.SuppressPrefixlen = 1
+	if r.suppress > 0 {
+		out.SuppressPrefixlen = r.suppress
 	}
 	return out
 }

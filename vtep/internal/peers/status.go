@@ -243,5 +243,5 @@ func (t *Table) filterProblem() string {
 	}
 	return fmt.Sprintf("nothing comes from it, and this host drops packets by rp_filter, because the route back to "+
 		"their source uses another device: run `sysctl net.ipv4.conf.DEVICE.rp_filter=2` for the device where they "+
-		"arrive (%s), or make the routes symmetric", strings.Join(devices, ", "))
+		"arrive (%s) and put that in /etc/sysctl.d, or make the routes symmetric", strings.Join(devices, ", "))
 }
