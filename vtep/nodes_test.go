@@ -104,9 +104,9 @@ func TestInterfacesFollowOnlyWhatIsSettled(t *testing.T) {
 	ends, second := underlays["IPv4"], netip.MustParseAddr("192.0.2.11")
 	r.enter(t, 0)
 	linktest.Must(t, link.AddAddress("eth0", netip.PrefixFrom(second, 32)))
-	r.inRouter(t, func() { route(t, wireTo(0), second, netip.Addr{}) })
+	r.inRouter(t, func() { addRoute(t, wireTo(0), second, netip.Addr{}) })
 	r.enter(t, 1)
-	route(t, "eth0", second, routerOf["IPv4"])
+	addRoute(t, "eth0", second, routerOf["IPv4"])
 	hosts[1].must(request{Op: "set node", Node: &Node{Address: ends[0], Candidates: []netip.Addr{ends[0], second}}})
 	r.enter(t, 0)
 	linktest.Must(t, netlink.RouteReplace(&netlink.Route{

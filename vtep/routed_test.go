@@ -60,7 +60,7 @@ func newRouted(t *testing.T, hop int) *routedPair {
 			up(t, wireTo(i))
 			for family, ends := range underlays {
 				linktest.Must(t, link.AddAddress(wireTo(i), netip.PrefixFrom(routerOf[family], routerOf[family].BitLen())))
-				route(t, wireTo(i), ends[i], netip.Addr{})
+				addRoute(t, wireTo(i), ends[i], netip.Addr{})
 			}
 		}
 	})
@@ -70,7 +70,7 @@ func newRouted(t *testing.T, hop int) *routedPair {
 		up(t, "eth1")
 		for family, ends := range underlays {
 			linktest.Must(t, link.AddAddress("eth0", netip.PrefixFrom(ends[i], ends[i].BitLen())))
-			route(t, "eth0", ends[1-i], routerOf[family])
+			addRoute(t, "eth0", ends[1-i], routerOf[family])
 		}
 		linktest.Must(t, link.AddAddress("eth1", netip.PrefixFrom(directs[i], 24)))
 	}
@@ -97,8 +97,8 @@ func up(t *testing.T, dev string) {
 	linktest.Must(t, link.SetUp(dev))
 }
 
-// route adds a route to one address, via a router unless that is the zero Addr.
-func route(t *testing.T, dev string, to, by netip.Addr) {
+// addRoute adds a route to one address, via a router unless that is the zero Addr.
+func addRoute(t *testing.T, dev string, to, by netip.Addr) {
 	t.Helper()
 	r := &netlink.Route{
 		LinkIndex: linktest.Device(t, dev).Attrs().Index,
@@ -133,7 +133,7 @@ func (r *routedPair) narrow(t *testing.T, hop int) {
 		for i, a := range underlays["IPv6"] {
 			linktest.Must(t, link.AddAddress(wireTo(i), netip.PrefixFrom(routerOf["IPv6"], 128)))
 			if to, err := link.RouteTo(a); err != nil || to.Device != wireTo(i) {
-				route(t, wireTo(i), a, netip.Addr{})
+				addRoute(t, wireTo(i), a, netip.Addr{})
 			}
 		}
 	})
