@@ -5,6 +5,8 @@ package interop
 import (
 	"fmt"
 	"net"
+	"os"
+	"regexp"
 	"slices"
 	"testing"
 	"time"
@@ -18,6 +20,12 @@ import (
 // goBack installs an older release as the package does.
 func (m *member) goBack(r release) {
 	m.t.Helper()
+	script, err := os.ReadFile("../../docs/deploy/package/postremove.sh")
+	linktest.Must(m.t, err)
+	isCurrent := regexp.MustCompile(`/usr/bin/overlayctl (.*) \|\| downgrade`).FindSubmatch(script)
+	if isCurrent == nil || runIn(".", r.overlayctl+" "+string(isCurrent[1])) == nil {
+		m.t.Errorf("the package does not take %s for an older release", r.overlayctl)
+	}
 	if code := m.daemon.terminate(m.t); code != 0 {
 		m.t.Errorf("%s: exit code %d", m.host.Name(), code)
 	}

@@ -2,11 +2,11 @@
 # dpkg passes "purge" to delete the state and the configuration too. rpm always keeps them.
 # When another version has replaced this one, dpkg passes "upgrade" and rpm a number above 0.
 set -e
-kept=/usr/libexec/overlayd/overlayctl # see postinstall.sh
+kept=/usr/libexec/overlayd/last-overlayctl # see postinstall.sh
 
 systemd() { [ -d /run/systemd/system ]; }
 
-# Older versions cannot remove this version's fast path, which outlives the daemon. The stop also empties the descriptor store.
+# Older versions cannot remove this version's fast path, routes and FORWARD chain. The stop also empties the descriptor store.
 downgrade() {
 	state=
 	if systemd; then
@@ -25,6 +25,7 @@ if systemd; then
 	systemctl daemon-reload
 fi
 case "$1" in upgrade | [1-9]*)
-	[ ! -x $kept ] || /usr/bin/overlayctl uninstall --help | grep -q -e --fast-path-only || downgrade
+	# No older version has this flag.
+	[ ! -x $kept ] || /usr/bin/overlayctl init --help | grep -q -e --underlay || downgrade
 	;;
 esac

@@ -13,4 +13,4 @@ if [ -d /run/systemd/system ]; then
 fi
 overlayctl uninstall
 /usr/libexec/overlayd/forwarding restore
-rm -f /usr/libexec/overlayd/overlayctl
+rm -f /usr/libexec/overlayd/last-overlayctl

@@ -51,7 +51,7 @@ downgrade() {
 		tc filter show dev eth0 ingress | grep overlayd_
 		$2
 		service_is $state
-		[ -z "$(tc filter show dev eth0 ingress; ls /usr/libexec/overlayd/overlayctl 2>/dev/null)" ]
+		[ -z "$(tc filter show dev eth0 ingress; ls /usr/libexec/overlayd/last-overlayctl 2>/dev/null)" ]
 		if [ $state = active ]; then
 			ss -Hulpn 'sport = 4789' | grep "pid=$(systemctl show -P MainPID overlayd),"
 			[ "$(systemctl show -P NFileDescriptorStore overlayd)" = 0 ]
