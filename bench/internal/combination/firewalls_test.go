@@ -336,8 +336,10 @@ func (s *site) checkVXLANClosed() {
 func TestDockerPolicy(t *testing.T) {
 	s := newSite(t, "ufw")
 	const operator = "iptables -I DOCKER-USER -d 192.0.2.254 -p tcp --dport 5432 -j DROP"
-	s.host.sh("echo 0 >/proc/sys/net/ipv4/ip_forward") // ptp has set it to 1
+	s.host.stopService("overlayd") // which would turn forwarding on again, so that Docker sets no policy
+	s.host.sh("echo 0 >/proc/sys/net/ipv4/ip_forward")
 	s.startDocker()
+	s.startDaemon(s.host)
 	s.host.sh("iptables -S FORWARD | grep -x -- '-P FORWARD DROP'; %s", operator)
 	needed, closed := s.forwarded()
 	s.check("under Docker's policy", needed, closed)
