@@ -6,10 +6,12 @@ import (
 	"slices"
 	"strings"
 
+	"golang.org/x/net/publicsuffix"
+
 	"github.com/overlayd/overlayd/cmd/internal/convert"
 	"github.com/overlayd/overlayd/cmd/internal/liveness"
 	"github.com/overlayd/overlayd/cmd/overlayd/names"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
+	statev1 "github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
 	"github.com/overlayd/overlayd/vtep/link"
 )
 
@@ -123,15 +125,20 @@ var privateDomains = []string{"internal", "local", "lan", "home", "corp"}
 // domains too. Longer names, such as pkg.go.dev, are forwarded.
 //
 // Before cluster version 4 all unknown names were forwarded, so containers on a network of that time may depend on shop.dev.
-// Such a network owns only the names that it has had.
+// If its name is a top-level domain, such a network owns only the names that it has had.
 func (z zone) Owns(from netip.Addr, name string) bool {
 	if slices.Contains(privateDomains, name[strings.LastIndexByte(name, '.')+1:]) {
 		return false
 	}
 	return slices.ContainsFunc(z.networks(from), func(n *statev1.Network) bool {
 		short := withoutNetwork(name, n)
-		return short != name && !strings.Contains(strings.TrimPrefix(short, tasks), ".") && (!z.early(n.Id) || z.answered.has(n.Id, short))
+		return short != name && !strings.Contains(strings.TrimPrefix(short, tasks), ".") && (!z.early(n.Id) || !isTopLevel(n.Name) || z.answered.has(n.Id, short))
 	})
+}
+
+func isTopLevel(name string) bool {
+	_, icann := publicsuffix.PublicSuffix("x." + strings.ToLower(name))
+	return icann
 }
 
 func (z zone) Name(from, address netip.Addr) (name string, inside bool) {

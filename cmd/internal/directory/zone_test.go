@@ -9,7 +9,7 @@ import (
 
 	"github.com/overlayd/overlayd/cmd/internal/catalog"
 	"github.com/overlayd/overlayd/cmd/internal/liveness"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
+	statev1 "github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
 	"github.com/overlayd/overlayd/controlplane/state"
 )
 
@@ -36,6 +36,14 @@ func TestOwns(t *testing.T) {
 			if got := z.Owns(client, name); got != want {
 				t.Errorf("early is %v: it owns %s: %v, want %v", early, name, got, want)
 			}
+		}
+	}
+}
+
+func TestIsTopLevel(t *testing.T) {
+	for name, want := range map[string]bool{"dev": true, "App": true, "backend": false, "shop_default": false} {
+		if isTopLevel(name) != want {
+			t.Errorf("%s: want %v", name, want)
 		}
 	}
 }
