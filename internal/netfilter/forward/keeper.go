@@ -25,6 +25,7 @@ type Keeper struct {
 	Dir string
 
 	dockers map[string]bool // the tables whose policy of DROP this process has seen beside Docker's chains
+	parked  map[string]bool // see snapshot.parked
 }
 
 // Result is what Reconcile has done.
@@ -50,11 +51,13 @@ func (k *Keeper) Reconcile(ctx context.Context, t Traffic) (res Result, err erro
 	}
 	first := k.dockers == nil // release be8732c may have left rules
 	if first {
-		k.dockers = map[string]bool{}
+		k.dockers, k.parked = map[string]bool{}, map[string]bool{}
 	}
 	var dropping []string
+	var missing error // it must not hide another error
 	for _, c := range rules.Chains {
 		name, chains := tableName(c.Table), c.Table.Chains()
+		k.parked[name] = k.parked[name] && c.DropsByPolicy() && slices.Contains(chains, "DOCKER")
 		if c.DropsByPolicy() {
 			dropping = append(dropping, name)
 			err = errors.Join(err, k.notePolicy(name, slices.Contains(chains, "DOCKER")))
@@ -63,14 +66,16 @@ func (k *Keeper) Reconcile(ctx context.Context, t Traffic) (res Result, err erro
 		needed := len(t.Mesh) > 0 || c.DropsByPolicy() && (len(t.Pods) > 0 || t.containers() && slices.Contains(chains, "DOCKER"))
 		switch {
 		case needed || slices.Contains(chains, chain):
-			if failed := k.reconcile(ctx, c, t, &res); needed || !errors.Is(failed, ErrNoIptables) {
+			if failed := k.reconcile(ctx, c, t, &res); !errors.Is(failed, ErrNoIptables) {
 				err = errors.Join(err, failed)
+			} else if needed {
+				missing = failed
 			}
 		case first:
 			_ = k.reconcile(ctx, c, t, &res) // be8732c wrote no rules into a table that iptables cannot list
 		}
 	}
-	return res, errors.Join(err, k.forgetPolicies(dropping))
+	return res, cmp.Or(errors.Join(err, k.forgetPolicies(dropping)), missing)
 }
 
 func (k *Keeper) reconcile(ctx context.Context, c *firewall.Chain, t Traffic, res *Result) error {
@@ -78,7 +83,7 @@ func (k *Keeper) reconcile(ctx context.Context, c *firewall.Chain, t Traffic, re
 	if err != nil {
 		return err
 	}
-	s := snapshot{six: c.Table.Family == nftables.TableFamilyIPv6}
+	s := snapshot{six: c.Table.Family == nftables.TableFamilyIPv6, parked: k.parked[tableName(c.Table)]}
 	if s.listing, err = program.list(ctx); err != nil {
 		return err
 	}
@@ -94,6 +99,7 @@ func (k *Keeper) reconcile(ctx context.Context, c *firewall.Chain, t Traffic, re
 		}
 	}
 	p := makePlan(s, t, k.Owner)
+	k.parked[tableName(c.Table)] = !t.containers() && s.open()
 	if p.lapsing != "" {
 		policy := firewall.Rule{Base: c, Chain: c.Name}
 		res.Lapsing = cmp.Or(res.Lapsing, &Lapse{Reason: p.lapsing})

@@ -123,3 +123,17 @@ func TestAcceptedEgress(t *testing.T) {
 		})
 	}
 }
+
+// A chain that is open despite a weak sign of the operator's firewall opens again when the only container is replaced.
+func TestLastContainerIsReplaced(t *testing.T) {
+	enter(t)
+	sh(t, `iptables-nft -N DOCKER; iptables-nft -P FORWARD DROP; iptables-nft -A FORWARD -i wg0 -j ACCEPT; iptables-nft -N `+chain+`
+		iptables-nft -A `+chain+` -i ovh-+ -j ACCEPT; iptables-nft -A FORWARD -m comment --comment overlayd -j `+chain)
+	k := &Keeper{Owner: Daemon, Dir: t.TempDir()}
+	for i, traffic := range []Traffic{egress, {}, {}, egress} {
+		_, err := k.Reconcile(t.Context(), traffic)
+		if rules := sh(t, "iptables-nft -S"); err != nil || strings.Contains(rules, "-i ovh-+ -o eth0 -j ACCEPT") != traffic.Egress {
+			t.Errorf("step %d: %v, with\n%s", i, err, rules)
+		}
+	}
+}

@@ -31,6 +31,7 @@ type snapshot struct {
 	devices []device
 	// configured is a reason outside the table to take a policy of DROP for the operator's; "" = there is none.
 	configured string
+	parked     bool // the chain was open until the last container went
 }
 
 // plan is the change to one filter table.
@@ -62,6 +63,12 @@ func (s snapshot) operators() string {
 	return s.configured
 }
 
+// open reports whether the chain accepts the traffic of containers, or would if there were any.
+func (s snapshot) open() bool {
+	return s.parked || slices.ContainsFunc(s.chains["FORWARD"], func(r rule) bool { return r.target == chain }) &&
+		slices.ContainsFunc(s.chains[chain], func(r rule) bool { return !oldMesh.MatchString(r.spec) })
+}
+
 // wanted returns the rules of the chain. closed says that a rule of FORWARD drops all that reaches it.
 func (s snapshot) wanted(t Traffic, closed bool) (specs []string, lapsing string) {
 	add := func(target string, rules ...fix.Rule) {
@@ -79,9 +86,7 @@ func (s snapshot) wanted(t Traffic, closed bool) (specs []string, lapsing string
 	bridges := slices.Concat(s.dockerBridges(), names(s.devices, func(d device) bool { return dockerBridge.MatchString(d.name) }))
 	if t.containers() && s.has("DOCKER") && !fix.UfwActive(slices.Collect(maps.Keys(s.chains))) && !slices.ContainsFunc(s.allowlist(), rule.forContainers) {
 		// A rule that the operator adds for another purpose must not cut off the containers that run.
-		open := slices.ContainsFunc(s.chains["FORWARD"], func(r rule) bool { return r.target == chain }) &&
-			slices.ContainsFunc(s.chains[chain], func(r rule) bool { return !oldMesh.MatchString(r.spec) })
-		if why := s.operators(); why == "" || open {
+		if why := s.operators(); why == "" || s.open() {
 			lapsing = why
 			add("ACCEPT", t.containerRules(names(s.devices, func(d device) bool {
 				return d.leadsOut() && !slices.Contains(bridges, d.name) && plainDevice.MatchString(d.name)
