@@ -2,6 +2,7 @@ package routed
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"net/netip"
@@ -24,7 +25,16 @@ type settings struct {
 	allowFrom      []netip.Prefix // "overlaydAllowFrom"
 }
 
-// readSettings reads a conflist. An unreadable one, which the runtime reports, gives the strictest settings. So does an invalid value.
+// unread returns the settings of a host whose conflist was never read. Without containers it is about to be written. With them it
+// may have been renamed, and they keep what earlier releases gave them.
+func unread(containers bool) settings {
+	return settings{ptpMasquerades: true, blockMetadata: !containers}
+}
+
+// errUnreadable means that the conflist is missing or no JSON. The runtime reports that.
+var errUnreadable = errors.New("the conflist is unreadable")
+
+// readSettings reads a conflist. It leaves out an invalid value, and returns an error for it.
 func readSettings(conflist string) (settings, error) {
 	var text []byte
 	if f, err := os.OpenFile(conflist, os.O_RDONLY|unix.O_NONBLOCK, 0); err == nil {
@@ -46,7 +56,7 @@ func parseSettings(text []byte) (s settings, err error) {
 		}
 	}
 	if json.Unmarshal(text, &list) != nil {
-		return settings{ptpMasquerades: true, blockMetadata: true}, nil
+		return s, errUnreadable
 	}
 	for _, p := range list.Plugins {
 		if p.Type != "ptp" {

@@ -1,6 +1,7 @@
 package routed
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -66,9 +67,10 @@ type Host struct {
 	stop    context.CancelFunc
 	running sync.WaitGroup
 
-	mu     sync.Mutex     // held during a pass
-	veths  map[int]fitted // of the containers, by index
-	failed bool           // in the last pass
+	mu       sync.Mutex     // held during a pass
+	veths    map[int]fitted // of the containers, by index
+	settings *settings      // as last read; nil = never
+	failed   bool           // in the last pass
 }
 
 // Open applies a spec, and keeps it applied until Close.
@@ -132,7 +134,7 @@ func (h *Host) reconcile() time.Duration {
 func (h *Host) apply(spec *Spec) error {
 	device, err := netlink.LinkByName(spec.Device)
 	if _, missing := errors.AsType[netlink.LinkNotFoundError](err); missing {
-		return setRules(h.rules, h.vni, spec, &snapshot{veths: h.veths}) // its attachment reports that; the containers stay isolated
+		return h.setRules(spec, &snapshot{veths: h.veths}) // its attachment reports that; the containers stay isolated
 	} else if err != nil {
 		return fmt.Errorf("find the device %s: %w", spec.Device, err)
 	}
@@ -142,13 +144,18 @@ func (h *Host) apply(spec *Spec) error {
 	}
 	containers := containersOf(routes, spec.Blocks)
 	err = h.fit(containers, device.Attrs())
-	return errors.Join(err, setRules(h.rules, h.vni, spec, &snapshot{device: *device.Attrs(), containers: containers, veths: h.veths}), forward(spec))
+	return errors.Join(err, h.setRules(spec, &snapshot{device: *device.Attrs(), containers: containers, veths: h.veths}), forward(spec))
 }
 
-func setRules(rules *ruleset.Applier, vni addr.VNI, spec *Spec, found *snapshot) error {
-	var invalid error
-	found.settings, invalid = readSettings(spec.CNIConfig)
-	err := rules.SetRouted(uint32(vni), spec.network(vni, found))
+func (h *Host) setRules(spec *Spec, found *snapshot) error {
+	read, invalid := readSettings(spec.CNIConfig)
+	if errors.Is(invalid, errUnreadable) { // an editor may be writing it
+		invalid = nil
+	} else {
+		h.settings = &read
+	}
+	found.settings = *cmp.Or(h.settings, new(unread(len(found.containers) > 0 || found.device.Index == 0)))
+	err := h.rules.SetRouted(uint32(h.vni), spec.network(h.vni, found))
 	if spec.Legacy && nft.Unsupported(err) { // such a host never needed nftables
 		err = nil
 	}

@@ -45,5 +45,7 @@ func (s *Spec) network(vni addr.VNI, found *snapshot) *ruleset.Network {
 		n.Subnets, n.Host = append(n.Subnets, p.Masked()), append(n.Host, p.Addr())
 	}
 	n.Containers = slices.Concat(slices.Collect(maps.Values(found.containers))...)
+	slices.SortFunc(n.Containers, netip.Addr.Compare)
+	slices.Sort(r.Veths)
 	return n
 }

@@ -1,6 +1,7 @@
 package routed
 
 import (
+	"errors"
 	"net"
 	"net/netip"
 	"slices"
@@ -26,7 +27,7 @@ func TestSettings(t *testing.T) {
 		{keys: `"overlaydBlockMetadata": true`, spec: Spec{Metadata: true}, metadata: true},
 		{keys: `"mtu": 1450`, metadata: true}, // Kubernetes, and be8732c
 		{keys: `"ipMasq": false`, egress: ruleset.RoutedByOperator, metadata: true},
-		{keys: broken},
+		{keys: broken, metadata: true},
 		{keys: broken, spec: Spec{Legacy: true}, egress: ruleset.MasqueradedByCNI, metadata: true},
 		{keys: `"ipMasq": true`, spec: Spec{Legacy: true}, egress: ruleset.MasqueradedByCNI, metadata: true},
 		{keys: `"mtu": 1450`, spec: Spec{Legacy: true}, egress: ruleset.RoutedByOperator, metadata: true},
@@ -35,6 +36,9 @@ func TestSettings(t *testing.T) {
 		{keys: `"overlaydAllowFrom": "192.0.2.0/24"`, metadata: true, invalid: true},
 	} {
 		s, err := parseSettings([]byte(`{"plugins": [{"type": "ptp", ` + c.keys + `}, {"type": "portmap", "ipMasq": false}]}`))
+		if errors.Is(err, errUnreadable) {
+			s, err = unread(true), nil
+		}
 		n := c.spec.network(1, &snapshot{settings: s})
 		if (err != nil) != c.invalid || n.Routed.Egress != c.egress || n.Metadata != c.metadata || len(n.Routed.AllowFrom) != c.allowed {
 			t.Errorf("%s, %+v: metadata is %v, with %+v, %v", c.keys, c.spec, n.Metadata, n.Routed, err)
