@@ -41,6 +41,10 @@ func TestIsolation(t *testing.T) {
 	w.here.prints(`(?s)vxlan_port_closed`, "drops")
 
 	w.here.kill()
+	// The rules do not know the veth of a container that starts now.
+	late := *w.networks[2]
+	late.name, late.client = "a late container", stationIn(t, late.pods.pod(t, "late"))
+	probes = append(probes, w.probes(t, &late, "the network", "a node's VXLAN port", false)...)
 	w.sinks.check(t, "with the daemon dead", slices.DeleteFunc(probes, func(p *attempt) bool { return p.passes && p.needsDaemon }))
 }
 
@@ -108,6 +112,7 @@ type isolatedNetwork struct {
 	vni               uint32
 	service           [2]netip.Addr // leads to far
 	published         uint16        // on the first host; leads to near
+	pods              *routedHost   // the first host
 }
 
 type isolationLab struct {
@@ -208,6 +213,7 @@ func (w *isolationLab) addEndpoints(t *testing.T, n *isolatedNetwork) {
 
 func (w *isolationLab) addPods(t *testing.T, n *isolatedNetwork) {
 	here, there := routeNetwork(t, w.here, n.name), routeNetwork(t, w.there, n.name)
+	n.pods = here
 	port := func(protocol string) map[string]any {
 		return map[string]any{"hostPort": n.published, "containerPort": sinkPort, "protocol": protocol}
 	}

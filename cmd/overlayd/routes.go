@@ -139,18 +139,24 @@ func clusterOf(cfg *config.Config, t *state.Replica) ruleset.Cluster {
 	return c
 }
 
-// installRoutes implements --routes-only. It installs the rules and routes from the replica in the data directory.
+// installRoutes implements --routes-only. It installs the rules and routes from the configuration and the replica in the data directory.
 func installRoutes(cfg *config.Config, log *slog.Logger) error {
-	if cfg.DataDir == "" {
+	t := state.NewReplica()
+	if cfg.DataDir != "" {
+		var err error
+		if t, err = controlplane.ReadCopy(cfg.DataDir); err != nil {
+			return err
+		}
+	}
+	cluster := clusterOf(cfg, t)
+	if len(cluster.Nodes) == 0 {
 		return nil
 	}
-	t, err := controlplane.ReadCopy(cfg.DataDir)
-	if err != nil || t.Index() == 0 {
-		return err
-	}
 	applier := ruleset.New(log)
-	cluster := clusterOf(cfg, t)
-	underlay := uplink.Restore(uplinkConfig(cfg, applier, func() uint16 { return cluster.VXLANPort }), t)
+	var underlay error
+	if t.Index() > 0 {
+		underlay = uplink.Restore(uplinkConfig(cfg, applier, func() uint16 { return cluster.VXLANPort }), t)
+	}
 	rules, routes := applier.SetCluster(cluster)
 	if nft.Unsupported(rules) { // the daemon reports that
 		rules = nil

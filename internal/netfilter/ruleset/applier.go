@@ -19,7 +19,7 @@ import (
 const (
 	// checkEvery is the interval for changes that cause no notification.
 	checkEvery = 30 * time.Second
-	retryAfter = 2 * time.Second
+	retryAfter = 2 * time.Second // and twice as long after each further failure
 	// The pause after a repair is share times its duration, and at least minPause. That bounds the CPU use against a program that keeps
 	// deleting the rules.
 	share, minPause, maxPause = 5, 20 * time.Millisecond, time.Second
@@ -47,6 +47,8 @@ type Applier struct {
 	wrote       bool           // the last transaction has succeeded
 	ruleErrors  map[part]error // of the last attempt
 	routeErrors map[part]error
+	noRoutes    bool // the last dump found none of this package, and none were added since
+	retry       loop.Backoff
 	repairs     int
 	checking    bool // Run has a timer
 }
@@ -54,6 +56,7 @@ type Applier struct {
 // New returns an Applier that knows no part yet. Call Run, and Close afterwards.
 func New(log *slog.Logger) *Applier {
 	a := &Applier{log: log, health: health.New(log), wake: loop.NewSignal(), flows: newSweeper(log), routed: map[uint32]*Network{}, known: map[part]bool{}, ruleErrors: map[part]error{}}
+	a.retry = loop.Backoff{Min: retryAfter, Max: checkEvery}
 	a.table.Changed = a.wake.Notify
 	return a
 }
@@ -71,6 +74,10 @@ func (a *Applier) SetBridged(networks []Network, noTransit Families) error {
 func (a *Applier) SetRouted(vni uint32, n *Network) error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
+	if p := routedPart(vni); a.known[p] && a.err(p) == nil && reflect.DeepEqual(a.routed[vni], n) {
+		a.writeRoutes(a.whole()) // the kernel silently deletes the routes of a device that goes down
+		return a.err(p)
+	}
 	if a.routed[vni] = n; n == nil {
 		delete(a.routed, vni)
 	}
@@ -155,42 +162,50 @@ func (a *Applier) isKnown(p part) bool {
 	return known || !listed && a.pruned && p.isRouted()
 }
 
-// pass makes the kernel match the known parts. Reading the routes takes long on a router, so that needs routes set. It reports whether
-// there is anything to maintain.
-func (a *Applier) pass(routes bool) (active bool) {
+func (a *Applier) whole() *Spec {
 	s := a.spec
 	s.Networks = slices.Clip(a.bridged)
 	for _, vni := range slices.Sorted(maps.Keys(a.routed)) {
 		s.Networks = append(s.Networks, *a.routed[vni])
 	}
+	return &s
+}
+
+// pass makes the kernel match the known parts, and their routes only if routes is set. It reports whether there is anything to maintain.
+func (a *Applier) pass(routes bool) (active bool) {
+	s := a.whole()
 	if len(s.Networks) > 0 || a.pruned {
 		a.known[uplinksPart] = true
 	}
 	if routes {
-		a.writeRoutes(&s)
+		a.writeRoutes(s)
+		a.spec.Uplinks = s.Uplinks
 	}
-	active = a.writeRules(&s) || len(s.Cluster.Encrypted) > 0
+	active = a.writeRules(s) || len(s.Cluster.Encrypted) > 0
 	a.health.Set(cannotRouteReplies, "", a.err(uplinksPart)) // no caller sets that part
 	return active
 }
 
+// writeRoutes reads the Uplinks into s, and writes its routes. A dump takes long on a router, so a host without routes skips it.
 func (a *Applier) writeRoutes(s *Spec) {
-	have, uplinks, err := readRouting()
+	have, uplinks, err := readRouting(!a.noRoutes || len(s.routes().routes) > 0)
 	if err != nil {
 		a.routeErrors = map[part]error{}
 		for p := range a.known {
 			a.routeErrors[p] = err
 		}
-		delete(a.routeErrors, bridgedPart) // it has no routes
+		delete(a.routeErrors, bridgedPart) // these have no routes
+		delete(a.routeErrors, servicesPart)
 		return
 	}
-	s.Uplinks, a.spec.Uplinks = uplinks, uplinks
+	s.Uplinks = uplinks
 	want := s.routes()
 	if !hasIPv6() {
 		want = want.withoutIPv6()
 	}
 	change := diffRouting(have, want, a.isKnown)
 	a.routeErrors = change.apply()
+	a.noRoutes = len(want.routes) == 0 && !slices.ContainsFunc(have.routes, func(r route) bool { p, _ := r.part(); return p != reservedPart })
 }
 
 // writeRules writes all parts in one transaction. If that fails it writes them one by one, because a kernel may lack what one of them
@@ -204,17 +219,18 @@ func (a *Applier) writeRules(s *Spec) (active bool) {
 			only := func(q part) bool { return q == p && include(p) }
 			rules := s.rules(only)
 			// A kernel without nftables has no rules to remove.
-			if _, err := a.table.write(rules, only); err != nil && include(p) && (len(rules.Chains) > 0 || !nft.Unsupported(err)) {
+			did, err := a.table.write(rules, only)
+			if changed = changed || did; err != nil && include(p) && (len(rules.Chains) > 0 || !nft.Unsupported(err)) {
 				a.ruleErrors[p] = err
 			}
 		}
 	}
-	gap := a.table.Interrupted()
-	if changed && gap && wrote {
+	gap := a.table.Interrupted() && (changed || wrote && a.wrote) // a failed transaction makes it read the table too
+	if changed && gap && wrote && a.wrote {
 		a.log.Warn("restored the NAT rules for containers, which something else had changed")
 		a.repairs++
 	}
-	if (changed || gap || err != nil) && a.ruleErrors[bridgedPart] == nil {
+	if (changed || gap || !wrote) && a.ruleErrors[bridgedPart] == nil {
 		a.flows.update(s.Networks, gap)
 	}
 	if a.ruleErrors[servicesPart] == nil {
@@ -237,9 +253,10 @@ func (a *Applier) Check() time.Duration {
 	a.checking = a.pass(true)
 	for p := range a.known {
 		if err := a.err(p); err != nil && !nft.Unsupported(err) {
-			return retryAfter
+			return a.retry.Fail(time.Now())
 		}
 	}
+	a.retry.Reset()
 	if !a.checking {
 		return loop.Idle
 	}

@@ -96,6 +96,7 @@ func TestRepair(t *testing.T) {
 	for _, command := range []string{
 		"nft flush ruleset", "nft flush chain inet overlayd-nat routed_4097_to", "nft flush set inet overlayd-nat cluster_nodes4",
 		"nft flush map inet overlayd-nat services_4098_tcp_replica_1", "nft add rule inet overlayd-nat underlay_check accept",
+		"nft 'flush ruleset; table inet overlayd-services-1 { chain saved {}; }'",
 		"ip route flush table 110999", "ip route flush proto 112", "ip rule del priority 32765 table main",
 	} {
 		shell(t, "%s", command)

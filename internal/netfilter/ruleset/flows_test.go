@@ -251,3 +251,33 @@ func TestEgress(t *testing.T) {
 		linktest.Await(t, "the drop of an untracked packet", func() bool { return dropped() > before })
 	})
 }
+
+// A network that the operator routes is open to the outside, and still closed to other routed networks.
+func TestOpenNetworkIsIsolated(t *testing.T) {
+	onEachKind(t, func(s *site, f int) {
+		if s.network.Routed == nil {
+			return
+		}
+		t, other := s.t, routedExample()
+		other.Device, other.Subnets, other.Routed = "ovr-5", nets("10.5.0.0/16", "fd00:5::/56"), &Routed{VNI: 5, Egress: RoutedByOperator}
+		to := other.Subnets[f].Addr().Next()
+		shell(t, "ip link add ovr-5 up type veth peer name spare; ip link set spare up; ip route add %v dev ovr-5", other.Subnets[f])
+		defer shell(t, "ip link del ovr-5")
+		linktest.Must(t, newApplier(t).SetRouted(5, &other))
+		dropped := func() uint64 {
+			drops, err := ReadDrops()
+			linktest.Must(t, err)
+			return drops.OfRouted(5)[otherNetwork].Packets
+		}
+		before := dropped()
+		linktest.Await(t, "a drop", func() bool {
+			linktest.In(t, s.container, func() {
+				u, err := net.Dial("udp", netip.AddrPortFrom(to, 9).String())
+				linktest.Must(t, err)
+				_, err = u.Write(nil)
+				linktest.Must(t, err, u.Close())
+			})
+			return dropped() > before
+		})
+	})
+}

@@ -89,8 +89,11 @@ const isolatedComment = "networks are isolated from each other"
 // filterIngress drops what the host must not route to containers.
 func (n *Network) filterIngress(r *nft.Rules) {
 	outside := nft.Not(from(anyGateway))
-	if n.Routed != nil { // the chain "from" of a bridged network knows only its own kind
-		r.Add(isolatedComment, from(anyGateway), nft.Not(afterDNAT), n.countAndDrop(otherNetwork))
+	if n.Routed != nil { // the chains "from" know only bridged destinations
+		for _, device := range []string{anyGateway, anyRouted, anyVeth} {
+			r.Add(isolatedComment, from(device), untracked, n.countAndDrop(otherNetwork))
+			r.Add(isolatedComment, from(device), nft.Not(established), nft.Not(afterDNAT), n.countAndDrop(otherNetwork))
+		}
 	}
 	if n.isOpen() {
 		return

@@ -26,7 +26,7 @@ func Remove() error {
 // RemoveRoutes prepares a host for an earlier release, which would never remove the routes. Packets for encrypted subnets still must not
 // leave in clear text while no daemon runs. So a rule in the table replaces those routes first, and the next daemon removes that.
 func RemoveRoutes() error {
-	have, _, err := readRouting()
+	have, _, err := readRouting(true)
 	if err != nil {
 		return err
 	}

@@ -12,7 +12,10 @@ import (
 	"github.com/overlayd/overlayd/internal/nft"
 )
 
-const anyVeth = "veth*" // as the plugin ptp names them
+const (
+	anyRouted = "ovr-*" // the host's interface on a routed network
+	anyVeth   = "veth*" // as the plugin ptp names them
+)
 
 // routed adds the rules of a routed network. They match containers by subnet, so they also cover those that start while no
 // daemon runs. A host has few such networks, so each has its own base chains.

@@ -32,10 +32,12 @@ func dump(list func() error) (err error) {
 
 func prefixOf(n *net.IPNet) netip.Prefix { return lookup.Destination(&netlink.Route{Dst: n}) }
 
-// readRouting returns the routes and rules that may be this package's, and the operator's Uplinks.
-func readRouting() (have routing, uplinks []Uplink, err error) {
+// readRouting returns the rules that may be this package's, its routes if routes is set, and the operator's Uplinks.
+func readRouting(routes bool) (have routing, uplinks []Uplink, err error) {
 	err = dump(func() error {
-		have.routes = nil
+		if have.routes = nil; !routes {
+			return nil
+		}
 		return netlink.RouteListFilteredIter(netlink.FAMILY_ALL, &netlink.Route{Table: unix.RT_TABLE_UNSPEC}, netlink.RT_FILTER_TABLE, func(r netlink.Route) bool {
 			found := route{routeKey: routeKey{r.Table, prefixOf(r.Dst), r.Priority}, kind: r.Type, protocol: int(r.Protocol)}
 			if found.dst.Addr().Is6() && found.metric == defaultMetric6 {
@@ -123,7 +125,7 @@ func (c *routingChange) apply() map[part]error {
 
 // setRouting makes the parts for which include is true match want.
 func setRouting(want routing, include func(part) bool) error {
-	have, _, err := readRouting()
+	have, _, err := readRouting(true)
 	if err != nil {
 		return err
 	}

@@ -9,6 +9,7 @@ import (
 	"github.com/google/nftables"
 	"github.com/google/nftables/expr"
 
+	"github.com/overlayd/overlayd/internal/netfilter/balance"
 	"github.com/overlayd/overlayd/internal/nft"
 )
 
@@ -30,9 +31,7 @@ func (s *Spec) rules(include func(part) bool) *nft.Ruleset {
 		b.bridged(bridged, s.NoTransit)
 	}
 	if include(servicesPart) {
-		for _, vni := range slices.Sorted(maps.Keys(s.Services)) {
-			s.Services[vni].AddTo(&b.Ruleset, servicesPart.name(fmt.Sprint(vni, "_")))
-		}
+		b.services(s.Services)
 	}
 	if include(clusterPart) {
 		b.guardVXLANPort(&s.Cluster, s.Underlay.Interfaces)
@@ -44,6 +43,22 @@ func (s *Spec) rules(include func(part) bool) *nft.Ruleset {
 		b.markReplies(s)
 	}
 	return &b.Ruleset
+}
+
+// services adds the routing mesh, and one set of chains for the service addresses of all other networks. Each base chain costs every
+// packet that the host sends.
+func (b *builder) services(all map[uint32]*balance.Services) {
+	addresses := balance.Services{Pools: map[balance.Target]balance.Pool{}}
+	for _, vni := range slices.Sorted(maps.Keys(all)) {
+		if s := all[vni]; s.Device != "" {
+			s.AddTo(&b.Ruleset, servicesPart.name(fmt.Sprint(vni, "_")))
+		} else {
+			maps.Copy(addresses.Pools, s.Pools)
+		}
+	}
+	if len(addresses.Pools) > 0 {
+		addresses.AddTo(&b.Ruleset, string(servicesPart))
+	}
 }
 
 // builder collects the objects of the table. The inputs of a chain hold all that its rules depend on: see nft.Chain.

@@ -68,6 +68,7 @@ func examples() map[string]*Spec {
 		"routed":  {Networks: []Network{routed}},
 		"services": {Services: map[uint32]*balance.Services{
 			4096: {Pools: map[balance.Target]balance.Pool{{Address: addrs("10.42.0.100")[0]}: pool}},
+			4097: {Pools: map[balance.Target]balance.Pool{{Address: addrs("10.43.0.100")[0]}: {}}},
 			4098: {Pools: map[balance.Target]balance.Pool{{Protocol: unix.IPPROTO_TCP, Port: 443}: tasks}, Device: "ovh-4098", Subnet: nets("10.254.240.0/20")[0]},
 		}},
 		"cluster": {

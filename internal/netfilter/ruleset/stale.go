@@ -118,7 +118,9 @@ func (j *judge) stale(f ctflow.Flow) bool {
 	if j.egress.contain(from) && !j.subnets.contain(to) {
 		return f.Reply.Dst.Addr() == from // it is not masqueraded
 	}
-	return j.closed.contain(to) && j.subnets.find(from) != j.subnets.find(to) && !f.DNAT() // it came in while the network was open
+	source, target := j.subnets.find(from), j.subnets.find(to)
+	// It came in while the network was open.
+	return source != target && !f.DNAT() && (j.closed.contain(to) || source.IsValid() && target.IsValid())
 }
 
 // wrongDNAT reports whether a flow to a host port has a different target than the port's current DNAT rule.

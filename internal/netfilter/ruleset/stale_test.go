@@ -27,7 +27,7 @@ func TestStaleOnRoutedNetworks(t *testing.T) {
 		"to another host's container":   {flow: flow("10.244.1.2", "10.244.2.2")},
 		"to the host":                   {flow: flow("10.244.1.2", "192.0.2.1")},
 		"from the LAN":                  {flow: flow("192.0.2.9", "10.244.1.2"), stale: true},
-		"from a bridged network":        {flow: flow("10.42.0.2", "10.244.1.2"), stale: true},
+		"from a bridged network":        {flow: flow("10.42.0.2", "10.244.1.2"), stale: true, ifOperators: true},
 		"to a bridged network":          {flow: flow("10.244.1.2", "10.42.0.2"), stale: true, ifOperators: true},
 		"a node port of kube-proxy":     {flow: flow("192.0.2.9", "192.0.2.1", "192.0.2.9", "10.244.1.2")},
 		"a cluster IP of kube-proxy":    {flow: flow("10.244.1.2", "10.96.0.10", "10.244.1.2", "10.244.2.2")},

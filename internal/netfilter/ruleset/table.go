@@ -85,7 +85,18 @@ func (t *Table) Close() (err error) {
 
 // Interrupted reports whether rules may have been missing since its last call. That is so if the table was new to t, or if another
 // program has changed it.
-func (t *Table) Interrupted() bool { return t.nft != nil && t.nft.Reread() }
+func (t *Table) Interrupted() bool {
+	if t.nft == nil || !t.nft.Reread() {
+		return false
+	}
+	// A saved ruleset may have brought them back.
+	if former, err := formerTables(); err == nil && len(former) > len(t.former) {
+		if t.former = former; t.Changed != nil {
+			t.Changed()
+		}
+	}
+	return true
+}
 
 // WriteBridged writes the rules of the bridged networks, and leaves all others as they are.
 func (t *Table) WriteBridged(s *Spec) (changed bool, err error) {
@@ -103,7 +114,7 @@ func (t *Table) write(want *nft.Ruleset, include func(part) bool) (changed bool,
 	want.Supersedes = slices.DeleteFunc(slices.Clone(t.former), func(table string) bool { return !replaced(table) })
 	change, err := t.nft.Apply(want)
 	if errors.Is(err, unix.ENOENT) {
-		err = fmt.Errorf("the kernel lacks something that the rules need: load the modules nft_ct, nft_nat, nft_masq and nft_fib_inet: %w", err)
+		err = fmt.Errorf("the kernel lacks something that the rules need: load the modules nft_ct, nft_nat, nft_masq, nft_hash and nft_fib_inet: %w", err)
 	} else if err == nil {
 		t.former = slices.DeleteFunc(t.former, replaced)
 	}

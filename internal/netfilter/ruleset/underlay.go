@@ -15,7 +15,7 @@ import (
 // No rule in this file uses conntrack, because that would turn it on for a host that has no NAT.
 
 // containerDevices are the interfaces behind which overlayd and the usual runtimes have containers.
-var containerDevices = []string{anyGateway, "docker*", "br-*", "podman*", "cni*", "nerdctl*", "lxcbr*", "lxdbr*"}
+var containerDevices = []string{anyGateway, anyVeth, "cali*", "virbr*", "docker*", "br-*", "podman*", "cni*", "nerdctl*", "lxcbr*", "lxdbr*"}
 
 // forwardedTag is the class 6f76:1. A packet has it as its priority only while it passes SNAT. Unlike the bits of the mark, no other
 // program depends on that field.

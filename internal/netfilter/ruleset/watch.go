@@ -2,11 +2,14 @@ package ruleset
 
 import (
 	"context"
+	"encoding/binary"
 	"errors"
 	"fmt"
 
 	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
+
+	"github.com/overlayd/overlayd/internal/nft"
 )
 
 // watchRouting calls changed whenever a route of this package may have been deleted or a routing rule has changed, and once when it
@@ -33,11 +36,18 @@ func watchRouting(ctx context.Context, changed func()) error {
 			if m.Header.Type == unix.RTM_DELRULE || m.Header.Type == unix.RTM_NEWRULE {
 				changed()
 			} else if m.Header.Type == unix.RTM_DELROUTE && len(m.Data) >= unix.SizeofRtMsg {
-				// The header has no room for the number of encryptedTable.
-				if r := nl.DeserializeRtMsg(m.Data); r.Protocol == blockProtocol || r.Table == unix.RT_TABLE_COMPAT {
+				if nl.DeserializeRtMsg(m.Data).Protocol == blockProtocol || tableOf(m.Data[unix.SizeofRtMsg:]) == encryptedTable {
 					changed()
 				}
 			}
 		}
 	}
+}
+
+// tableOf returns the table in the attributes of a route, or 0.
+func tableOf(attributes nft.Attrs) uint32 {
+	if table := attributes.Get(unix.RTA_TABLE); len(table) == 4 {
+		return binary.NativeEndian.Uint32(table)
+	}
+	return 0
 }
