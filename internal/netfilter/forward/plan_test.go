@@ -135,7 +135,7 @@ func TestPlan(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			owner := map[bool]Owner{false: Daemon, true: Agent}[c.traffic.Pods != nil]
-			p := makePlan(snapshot{parseListing(c.table), c.six, someDevices, c.configured}, c.traffic, owner)
+			p := makePlan(snapshot{listing: parseListing(c.table), six: c.six, devices: someDevices, configured: c.configured}, c.traffic, owner)
 			if got, want := strings.Join(p.commands, "\n"), strings.TrimSpace(strings.ReplaceAll(c.want, "\t", "")); got != want || c.lapsing != (p.lapsing != "") {
 				t.Errorf("lapsing %q, with\n%s\nwant\n%s", p.lapsing, got, want)
 			}
