@@ -21,9 +21,11 @@ func (t *Tracker) guard(devices []*device, r *record, s *route.Scope, m membersh
 		return ruleset.Underlay{}
 	}
 	u := ruleset.Underlay{
-		Interfaces: s.Devices(), Addresses: slices.Concat(m.addresses, t.cfg.Configured), Peers: slices.Concat(m.peers, m.addresses), // the check for clones calls this node's own
+		Interfaces: s.Devices(), Prefixes: s.Prefixes, Exempt: s.Exempt,
+		Addresses: slices.Concat(m.addresses, t.cfg.Configured), Peers: slices.Concat(m.peers, m.addresses), // the check for clones calls this node's own
 		VXLANPort: t.cfg.Port(), GossipPort: m.gossipPort, ControlPort: m.controlPort,
 	}
+	u.Limited = slices.DeleteFunc(slices.Clone(s.Limited), func(name string) bool { return slices.Contains(s.Interfaces, name) })
 	if len(u.Interfaces) == 0 {
 		u.Interfaces = []string{"lo"} // an empty list allows all
 	}
@@ -35,9 +37,6 @@ func (t *Tracker) guard(devices []*device, r *record, s *route.Scope, m membersh
 	}
 	if r != nil && r.Allowed.IsZero() && t.cfg.Allowed.IsZero() {
 		links = append(links, r.Links...)
-	}
-	if len(s.Exempt) > 0 && slices.ContainsFunc(links, func(l link) bool { return !l.Tunnel }) {
-		u.VXLANPort = 0 // static networks send from the same addresses
 	}
 	for _, l := range links {
 		for _, p := range l.Addresses {

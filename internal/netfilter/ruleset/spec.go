@@ -91,7 +91,10 @@ type Cluster struct {
 
 // Underlay confines the traffic between nodes. Without Interfaces it may leave by any.
 type Underlay struct {
-	Interfaces []string     // a name that ends in * is a prefix
+	Interfaces []string // a name that ends in * is a prefix
+	Limited    []string // those of Interfaces that lead to Prefixes only
+	Prefixes   []netip.Prefix
+	Exempt     []netip.Addr // VXLAN to these may leave by any interface
 	Addresses  []netip.Addr // of this node; other programs may use the same ports from other addresses
 	Peers      []netip.Addr // of all nodes
 	// VXLAN from Addresses is matched by its destination port, all gossip by either port, and control traffic to Peers

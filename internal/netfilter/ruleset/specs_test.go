@@ -72,8 +72,11 @@ func examples() map[string]*Spec {
 			4098: {Pools: map[balance.Target]balance.Pool{{Protocol: unix.IPPROTO_TCP, Port: 443}: tasks}, Device: "ovh-4098", Subnet: nets("10.254.240.0/20")[0]},
 		}},
 		"cluster": {
-			Cluster:  Cluster{VXLANPort: 4789, Nodes: addrs("198.51.100.1", "198.51.100.2"), Encrypted: nets("10.46.0.0/24"), Except: addrs("10.46.0.53", "192.0.2.53")},
-			Underlay: Underlay{Interfaces: []string{"wg0"}, Addresses: addrs("198.51.100.1"), Peers: addrs("198.51.100.2"), VXLANPort: 4789, GossipPort: 7790, ControlPort: 7789},
+			Cluster: Cluster{VXLANPort: 4789, Nodes: addrs("198.51.100.1", "198.51.100.2"), Encrypted: nets("10.46.0.0/24"), Except: addrs("10.46.0.53", "192.0.2.53")},
+			Underlay: Underlay{
+				Interfaces: []string{"wg0", "eth1"}, Limited: []string{"eth1"}, Prefixes: []netip.Prefix{netip.MustParsePrefix("203.0.113.0/24")}, Exempt: addrs("192.0.2.8", "192.0.2.9"),
+				Addresses: addrs("198.51.100.1"), Peers: addrs("198.51.100.2"), VXLANPort: 4789, GossipPort: 7790, ControlPort: 7789,
+			},
 		},
 	}
 }

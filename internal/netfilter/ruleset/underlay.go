@@ -74,14 +74,24 @@ func (b *builder) confine(u *Underlay) {
 	}
 	check, countAndDrop := underlayPart.name("check"), b.counter(underlayPart.name("left"))
 	peers := b.list(underlayPart.name("peers"), u.Peers)
-	inputs := []any{u.Interfaces, u.Addresses, peers, u.VXLANPort, u.GossipPort}
+	exempt := b.list(underlayPart.name("exempt"), u.Exempt)
+	inputs := []any{u.Interfaces, u.Limited, u.Prefixes, exempt, u.Addresses, peers, u.VXLANPort, u.GossipPort}
 	fromHost := nft.Equal(&expr.Fib{Register: 1, ResultADDRTYPE: true, FlagSADDR: true}, binary.NativeEndian.AppendUint32(nil, unix.RTN_LOCAL))
 	const why = " may leave only by the interfaces of the underlay"
 	sourcePort := nft.Field{Base: expr.PayloadBaseTransportHeader, Size: 2}
 	// It runs before SNAT, and after the chains that may route a packet again.
 	b.filter(underlayPart.name("postrouting"), nftables.ChainHookPostrouting, nftables.ChainPriorityFilter, inputs, func(r *nft.Rules) {
 		for _, device := range append(slices.Clip(u.Interfaces), "lo") {
-			r.Add("by the underlay", to(device), accept)
+			if !slices.Contains(u.Limited, device) {
+				r.Add("by the underlay", to(device), accept)
+				continue
+			}
+			for _, p := range u.Prefixes {
+				r.Add("by the underlay", to(device), within(nft.Destination, p.Masked()), accept)
+			}
+		}
+		for _, l := range exempt {
+			l.add(r, "VXLAN to a peer of a static network", nft.Destination, slices.Concat(toPort(unix.IPPROTO_UDP, u.VXLANPort), accept))
 		}
 		for _, a := range u.Addresses {
 			if u.VXLANPort != 0 {
