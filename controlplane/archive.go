@@ -117,6 +117,25 @@ func InspectBackup(in io.Reader) (BackupSummary, error) {
 	return s, nil
 }
 
+// BackupAddresses verifies a backup and returns the first address of each node in it, the managers' first.
+func BackupAddresses(in io.Reader) ([]netip.Addr, error) {
+	store, err := readState(in)
+	if err != nil {
+		return nil, err
+	}
+	var managers, workers []netip.Addr
+	for _, n := range store.Nodes() {
+		switch a := state.Addresses(n); {
+		case len(a) == 0:
+		case n.Role == statev1.Role_ROLE_MANAGER:
+			managers = append(managers, a[0])
+		default:
+			workers = append(workers, a[0])
+		}
+	}
+	return append(managers, workers...), nil
+}
+
 // readState returns the state of a backup.
 func readState(in io.Reader) (*state.Store, error) {
 	r, w := io.Pipe()

@@ -37,6 +37,9 @@ type Config struct {
 	// their VNI from a range far from the default one. nil = there are none.
 	ForeignVNIs func(port uint16) []uint32
 
+	// Admit returns an error if this manager must refuse a host that asks to join with these addresses. nil = it refuses none.
+	Admit func(addresses []netip.Addr) error
+
 	// Simulation is for tests in virtual time; nil = use the host's network.
 	Simulation *Simulation
 

@@ -80,7 +80,7 @@ func newMember(n *Node, l *local, creds *identity.Credentials) *member {
 	m.sync = replica.NewSyncer(n.replica, m.peers, m.health)
 	m.manager = &manager.Manager{
 		Peers: m.peers, Replica: m.sync, Health: m.health, Dir: n.cfg.raftDir(), Timing: n.cfg.Timing, KeyRest: n.cfg.rest,
-		Propose: m.propose, ForeignVNIs: n.cfg.ForeignVNIs, EarlyNetworks: func() []string { return m.file.get().EarlyNetworks },
+		Propose: m.propose, Admit: n.cfg.Admit, ForeignVNIs: n.cfg.ForeignVNIs, EarlyNetworks: func() []string { return m.file.get().EarlyNetworks },
 	}
 	m.peers.Directory = peer.Directory{Self: m.self, Replica: n.Tables(), Store: m.manager.Store, Saved: func() []peer.Manager { return m.file.get().Managers }}
 	m.peers.Creds.Vouch(m.peers.Vouch)

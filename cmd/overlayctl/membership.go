@@ -64,6 +64,14 @@ func (p *place) note(n *overlaydv1.Node) string {
 		alternatives(p.advertise), n.Addresses[0])
 }
 
+// warning returns an extra output line if a new node has a problem.
+func warning(n *overlaydv1.Node) string {
+	if n.GetProblem() == "" {
+		return ""
+	}
+	return "\nWarning: " + n.Problem + "."
+}
+
 func (a *app) initCommand() *cobra.Command {
 	var (
 		p    place
@@ -142,7 +150,7 @@ with a file, or with - for standard input.`,
 				return err
 			}
 			return request(cmd, a, changeTimeout, p.join, &overlaydv1.JoinRequest{Token: token, Remotes: args, Advertise: p.advertise, Underlay: p.underlay, Name: p.name}, func(res *overlaydv1.JoinResponse) error {
-				return a.answer(res, "%s is now a %s of the cluster %s. Its networks are in `overlayctl network ls`.%s", res.GetNode().GetName(), res.GetNode().GetRole(), res.ClusterId, p.note(res.Node))
+				return a.answer(res, "%s is now a %s of the cluster %s. Its networks are in `overlayctl network ls`.%s", res.GetNode().GetName(), res.GetNode().GetRole(), res.ClusterId, p.note(res.Node)+warning(res.Node))
 			})
 		},
 	}

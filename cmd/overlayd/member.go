@@ -66,6 +66,7 @@ func newMember(cfg *config.Config, tun *late, log *slog.Logger) (*member, error)
 		GossipPort:  uint16(cfg.Cluster.GossipPort),
 		VXLANPort:   port,
 		ForeignVNIs: func(port uint16) []uint32 { return foreignVNIs(port, log) },
+		Admit:       func(addresses []netip.Addr) error { return tun.uplinks.Admit(addresses) },
 		Timing:      timing(cfg.Cluster.RaftMultiplier),
 		Log:         log,
 	})
@@ -86,7 +87,7 @@ func newMember(cfg *config.Config, tun *late, log *slog.Logger) (*member, error)
 		name = cfg.Node
 	}
 	here := clusterHost{tun: tun, log: log}
-	confined := newUplinks(cfg, cp, tun, log).Confine(here)
+	confined := newUplinks(cfg, cp, tun, a.SelfChanged.Notify, log).Confine(here)
 	m := &member{cp: cp, agent: a, serves: service.New(cp, a, here, name, log), at: advertise.New(cp, a, a.SelfChanged, confined, log)}
 	m.pods = &pods.Directory{Tables: cp.Tables, Agent: api.NewClient(pods.Socket(cfg.Socket))}
 	m.explains = &explain.Explainer{Cluster: cp, Directory: m.serves, Host: tun.followed, Pods: m.pods}

@@ -143,7 +143,7 @@ func serve(ctx context.Context, cfg *config.Config, sys system, log *slog.Logger
 		return failure{cfg.At("data_dir", err)}
 	}
 	if member == nil {
-		newUplinks(cfg, nil, tun, log)
+		newUplinks(cfg, nil, tun, nil, log)
 	}
 	if err := tun.uplinks.Refresh(); err != nil {
 		return err

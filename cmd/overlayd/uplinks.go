@@ -13,9 +13,9 @@ import (
 )
 
 // newUplinks returns the tracker of the allowed underlay, which it applies to tun. cp is nil without a control plane.
-func newUplinks(cfg *config.Config, cp *controlplane.Node, tun *late, log *slog.Logger) *uplink.Tracker {
+func newUplinks(cfg *config.Config, cp *controlplane.Node, tun *late, changed func(), log *slog.Logger) *uplink.Tracker {
 	c := uplinkConfig(cfg, tun.cfg.Rules, tun.clusterPort)
-	c.Cluster, c.Apply, c.Log = cp, tun.setScope, log
+	c.Cluster, c.Apply, c.Changed, c.Log = cp, tun.setScope, changed, log
 	tun.uplinks = uplink.New(c)
 	return tun.uplinks
 }

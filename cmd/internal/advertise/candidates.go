@@ -11,6 +11,9 @@ import (
 	"github.com/overlayd/overlayd/controlplane/api"
 )
 
+// maxAddresses is the most that the managers accept for a node.
+const maxAddresses = 16
+
 // Host looks up the addresses and routes of this host.
 type Host interface {
 	// HasAddress returns the interface that has the address.
@@ -26,6 +29,8 @@ type Host interface {
 type Confined interface {
 	// Uplinks returns the addresses on the allowed underlay, or nil if any interface is allowed.
 	Uplinks() []netip.Addr
+	// Learned returns the addresses on further networks by which other nodes reach this one.
+	Learned() []netip.Addr
 }
 
 // onUplink returns an address on the allowed underlay, for a host whose routes lead to none.
@@ -118,6 +123,11 @@ func renewed(host Host, c controlplane.Choice, now, managers []netip.Addr) ([]ne
 	add(own, func(a netip.Addr) bool { return usable(a) || a.IsLoopback() })
 	if len(out) == 0 {
 		return nil, fmt.Errorf("the routes of this host use the source address %v, which other hosts cannot reach", own)
+	}
+	if confined, ok := host.(Confined); ok {
+		add(confined.Learned(), func(a netip.Addr) bool {
+			return usable(a) && !slices.Contains(c.Stated, a) && len(out)+len(c.Stated) < maxAddresses
+		})
 	}
 	add(c.Stated, netip.Addr.IsValid)
 	return out, nil

@@ -1,6 +1,7 @@
 package service
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"fmt"
@@ -63,7 +64,21 @@ func (s *Service) Init(ctx context.Context, req *overlaydv1.InitRequest) (*overl
 
 // Join joins a cluster.
 func (s *Service) Join(ctx context.Context, req *overlaydv1.JoinRequest) (*overlaydv1.JoinResponse, error) {
-	o, end, err := s.options(req.Name, uplink.Request{Advertise: req.Advertise, Remotes: s.resolved(ctx, req.Remotes), Underlay: req.Underlay})
+	where := uplink.Request{Advertise: req.Advertise, Remotes: s.resolved(ctx, req.Remotes), Underlay: req.Underlay}
+	before := s.candidates(where)
+	res, err := s.join(ctx, req, where)
+	if self, _ := s.cp.Self(); err != nil && self == "" && ctx.Err() == nil && !slices.Equal(before, s.candidates(where)) {
+		res, err = s.join(ctx, req, where) // a VPN has come up meanwhile
+	}
+	if err == nil {
+		res.Node.Problem = cmp.Or(s.unreached(ctx), res.Node.Problem)
+	}
+	return res, err
+}
+
+// join makes one attempt, with the addresses that the host has now.
+func (s *Service) join(ctx context.Context, req *overlaydv1.JoinRequest, where uplink.Request) (*overlaydv1.JoinResponse, error) {
+	o, end, err := s.options(req.Name, where)
 	if err != nil {
 		return nil, err
 	}
@@ -268,7 +283,13 @@ func (s *Service) Backup(ctx context.Context, w io.Writer) error {
 func (s *Service) Restore(ctx context.Context, r io.Reader) (*overlaydv1.RestoreResponse, error) {
 	var o controlplane.Options
 	if self, _ := s.cp.Self(); self == "" {
-		chosen, end, err := s.options("", uplink.Request{})
+		var backup bytes.Buffer
+		nodes, err := controlplane.BackupAddresses(io.TeeReader(r, &backup))
+		if err != nil {
+			return nil, convert.APIError(err)
+		}
+		r = &backup
+		chosen, end, err := s.options("", uplink.Request{Nodes: nodes})
 		if err != nil {
 			return nil, err
 		}

@@ -14,10 +14,14 @@ import (
 	"github.com/overlayd/overlayd/controlplane"
 	"github.com/overlayd/overlayd/controlplane/api"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
+	"github.com/overlayd/overlayd/internal/loop"
 )
 
 // resolveTime limits the lookup of the managers' names.
 const resolveTime = 5 * time.Second
+
+// announceTime is how long a new node waits for a manager to advertise an address on its underlay.
+const announceTime = 8 * time.Second
 
 // UplinkHost is a host that keeps traffic on the allowed underlay.
 type UplinkHost interface {
@@ -49,6 +53,26 @@ func (s *Service) place(req uplink.Request) (p placement, err error) {
 		return p, err
 	}
 	return placement{c.Addresses, c.Choice, c.Begin, c.End}, nil
+}
+
+// candidates returns the addresses that the host's routes suggest for a request, or nil.
+func (s *Service) candidates(req uplink.Request) []netip.Addr {
+	addresses, _, _ := advertise.Candidates(s.host, req.Advertise, req.Remotes) // place reports the error
+	return addresses
+}
+
+// unreached returns a problem if the allowed underlay of a new node leads to no manager. It waits, because a manager with derived
+// addresses adds one on the new node's network.
+func (s *Service) unreached(ctx context.Context) (problem string) {
+	if host, able := s.host.(UplinkHost); able {
+		ctx, cancel := context.WithTimeout(ctx, announceTime)
+		defer cancel()
+		loop.Until(ctx, announceTime/20, func() bool {
+			problem = host.Uplinks().Unreached()
+			return problem == ""
+		})
+	}
+	return problem
 }
 
 // joinedThrough returns the address that this node joined through, in the form of uplink.Request.Remotes.

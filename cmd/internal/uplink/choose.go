@@ -18,6 +18,8 @@ type Request struct {
 	Advertise []string // empty = derive the addresses
 	Remotes   []string // as for advertise.Candidates
 	Underlay  []string // as for route.ParseAllowed; empty = keep the node's list
+	// Nodes are the addresses in a backup, the managers' first. They stand in for Remotes.
+	Nodes []netip.Addr
 }
 
 // Change is a node's new addresses, with the allowed underlay that follows from them.
@@ -28,6 +30,7 @@ type Change struct {
 	t      *Tracker
 	record record
 	before *record
+	joins  bool // a host outside a cluster joins one
 }
 
 // Choose returns the addresses and the underlay for a request. A node in a cluster keeps its record if the request names neither
@@ -79,6 +82,13 @@ func (c *Change) choose(h *host, on advertise.Host, req Request, allowed route.A
 	case keep:
 		within = view{scope: recorded(h, c.before), record: c.before, devices: h.devices}
 	}
+	c.joins = c.before == nil && len(req.Remotes) > 0
+	if a := nearest(h, req.Nodes); a.IsValid() {
+		usual, _ := on.SourceTo(netip.Addr{})
+		if src, err := on.SourceTo(a); err == nil && src != usual {
+			req.Remotes = []string{a.String()}
+		}
+	}
 	if c.Addresses, c.Choice, err = advertise.Candidates(confined{on, func() view { return within }}, req.Advertise, req.Remotes); err != nil {
 		return err
 	}
@@ -88,6 +98,11 @@ func (c *Change) choose(h *host, on advertise.Host, req Request, allowed route.A
 		return nil
 	}
 	c.record = first(h, c.Choice, c.Addresses, c.t.cfg.Configured)
+	if c.joins {
+		c.record.await(h, c.Choice.Toward)
+	} else if len(req.Nodes) > 0 && !nearest(h, req.Nodes).IsValid() {
+		c.record.await(h, req.Nodes[0])
+	}
 	if c.record.Allowed = allowed; list.IsZero() {
 		within = view{scope: recorded(h, &c.record), devices: h.devices}
 		c.Addresses = slices.DeleteFunc(c.Addresses, func(a netip.Addr) bool {
@@ -121,7 +136,13 @@ func (c *Change) End(keep bool) {
 		c.t.record = c.before
 	}
 	c.t.joining = nil
-	_ = c.t.refresh() // it logs the error, and Run tries again
+	_ = c.t.refresh()                 // it logs the error, and Run tries again
+	if c.joins && c.t.record != nil { // the join has used the present route
+		r := *c.t.record
+		r.Awaited = netip.Addr{}
+		c.t.record = &r
+		c.t.health.Set(storeCheck, "", c.t.save())
+	}
 }
 
 // view decides which addresses of the host a node may use.
@@ -129,6 +150,7 @@ type view struct {
 	scope   *route.Scope
 	record  *record // may be nil
 	devices []*device
+	nodes   []netip.Addr // the first address of each other node
 }
 
 // allows reports whether the node may use an address of an interface. A loopback interface may hold the address of any uplink.
@@ -147,7 +169,7 @@ func (t *Tracker) Confine(h advertise.Host) advertise.Host {
 	return confined{h, func() view {
 		t.mu.Lock()
 		defer t.mu.Unlock()
-		return view{t.scope, t.record, t.devices}
+		return view{t.scope, t.record, t.devices, t.nodes}
 	}}
 }
 
@@ -178,4 +200,16 @@ func (c confined) Uplinks() (addresses []netip.Addr) {
 		}
 	}
 	return addresses
+}
+
+// Learned implements advertise.Confined.
+func (c confined) Learned() []netip.Addr {
+	v := c.view()
+	if v.record == nil {
+		return nil
+	}
+	return slices.DeleteFunc(v.record.facing(v.nodes), func(a netip.Addr) bool {
+		_, has := c.HasAddress(a)
+		return !has
+	})
 }

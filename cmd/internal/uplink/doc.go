@@ -6,6 +6,8 @@
 //	host.go     the snapshot of the host's interfaces and routes
 //	record.go   the record, and how a node gets its first one
 //	follow.go   pure functions that follow renamed interfaces, learn routes to new nodes and derive the route.Scope
+//	late.go     corrections of a record that was made while its network was down, or by an upgrade
+//	admit.go    the checks of a join, on the manager and on the new node
 //	static.go   the same for the peers of static networks
 //	guard.go    the input of the nftables rule
 //	tracker.go  Tracker, which stores the record and applies the scope

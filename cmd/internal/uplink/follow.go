@@ -152,6 +152,23 @@ func (r *record) carriers() []link {
 	return slices.DeleteFunc(slices.Clone(r.Links), func(l link) bool { return !l.carries() })
 }
 
+// facing returns an address of each learned link that is a tunnel to a node, or shares a subnet with one. That node may allow no other
+// network.
+func (r *record) facing(nodes []netip.Addr) (addresses []netip.Addr) {
+	for _, l := range r.Links {
+		i := slices.IndexFunc(l.Addresses, func(p netip.Prefix) bool { return slices.ContainsFunc(nodes, p.Contains) })
+		if i < 0 && l.Tunnel {
+			i = slices.IndexFunc(l.Addresses, func(p netip.Prefix) bool {
+				return slices.ContainsFunc(r.Routes, func(to path) bool { return to.Tunnel == l.Kind && to.Dst.Addr().Is4() == p.Addr().Is4() })
+			})
+		}
+		if l.Learned && i >= 0 {
+			addresses = append(addresses, l.Addresses[i].Addr())
+		}
+	}
+	return addresses
+}
+
 // source returns an address of this node from which to reach dst, or the zero Addr.
 func (r *record) source(h *host, dst netip.Addr) netip.Addr {
 	candidates := slices.Clone(r.Stated)

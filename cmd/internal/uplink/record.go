@@ -24,6 +24,8 @@ type record struct {
 	Links   []link        `json:"links,omitempty"`
 	Routes  []path        `json:"routes,omitempty"`
 	Missing []netip.Addr  `json:"missing,omitempty"` // addresses that the operator named and no interface has had yet
+	// Awaited is the address of a node that only the default route led to when the links were recorded. See corrected.
+	Awaited netip.Addr `json:"awaited,omitzero"`
 }
 
 // path is a route that led to a node by an allowed interface.
@@ -94,20 +96,16 @@ func inherited(h *host, c controlplane.Choice, addresses, configured []netip.Add
 	if !c.Derived || len(addresses) == 0 {
 		return first(h, c, addresses, configured)
 	}
-	var joinedBy *device
-	if c.Toward.IsValid() {
-		if d, to := h.towards(netip.Addr{}, c.Toward); d != nil && !route.IsDefault(to.Dst) {
-			joinedBy = d
-		}
-	}
-	own := h.holding(addresses[0])
+	joinedBy, own := specific(h, c.Toward), h.holding(addresses[0])
 	switch {
 	case own == nil: // renumbered on the same network, or the interface is down
 		own = h.find(func(d *device) bool { return d.onLink(addresses[0]) || d.onLink(c.Toward) })
 	case joinedBy != nil && joinedBy != own && !own.Tunnel && len(h.defaults()[own]) > 0:
 		own = joinedBy
 	default:
-		return first(h, c, addresses, configured)
+		r := first(h, c, addresses, configured)
+		r.await(h, c.Toward)
+		return r
 	}
 	if own == nil || len(own.Addresses) == 0 {
 		return record{Stated: c.Stated}

@@ -52,11 +52,14 @@ func (t *Tracker) hasLoopbackAddress() bool {
 }
 
 // fix says how to change the allowed underlay to a list. t.mu is held.
-func (t *Tracker) fix(list string) string {
+func (t *Tracker) fix(list string) string { return t.fixOn("this host", list) }
+
+// fixOn is fix for a reader who knows this host by another name.
+func (t *Tracker) fixOn(host, list string) string {
 	if t.record == nil || !t.cfg.Allowed.IsZero() {
-		return fmt.Sprintf("set underlay.allow to [%s] in the configuration file and restart overlayd", list)
+		return fmt.Sprintf("set underlay.allow to [%s] in the configuration file of %s and restart overlayd", list, host)
 	}
-	return fmt.Sprintf("run `overlayctl node update --underlay %s` on this host", list)
+	return fmt.Sprintf("run `overlayctl node update --underlay %s` on %s", list, host)
 }
 
 // Findings returns the problems of the allowed underlay.
@@ -88,10 +91,9 @@ func (t *Tracker) Outside(locals, peer []netip.Addr) (problem, remedy string) {
 			return "", ""
 		}
 		if problem == "" {
-			list := route.Allowed{Interfaces: append(slices.Clone(t.scope.Interfaces), r.Device), Prefixes: t.scope.Prefixes}
 			problem = fmt.Sprintf("the route to {peers} by %s is outside the allowed underlay (%s), so overlayd sends nothing there", r.Device, describe(t.scope))
 			remedy = fmt.Sprintf("restore the route by the allowed underlay, or give the peer an address there; if %s may carry the containers' traffic in clear text, %s",
-				r.Device, t.fix(strings.Join(list.Words(), ",")))
+				r.Device, t.fix(widened(t.scope, r.Device)))
 		}
 	}
 	return problem, remedy

@@ -54,7 +54,9 @@ type Config struct {
 	Rules      *ruleset.Applier   // nil = the daemon leaves the host's network alone
 	// Apply gets each new scope. It must not call the Tracker.
 	Apply func(*route.Scope)
-	Log   *slog.Logger
+	// Changed is called when the addresses that the node should advertise may have changed. It may be nil, and must not block.
+	Changed func()
+	Log     *slog.Logger
 }
 
 // Tracker keeps the allowed underlay up to date.
@@ -70,7 +72,8 @@ type Tracker struct {
 	stored  []byte  // the file's content
 	pins    pins
 	scope   *route.Scope
-	devices []*device // of the last snapshot
+	devices []*device    // of the last snapshot
+	nodes   []netip.Addr // membership.others at that time
 }
 
 // New loads the record. Call Refresh before any traffic is sent, and then Run.
@@ -163,6 +166,7 @@ type membership struct {
 	addresses []netip.Addr
 	others    []netip.Addr // the first address of each other node
 	peers     []netip.Addr // all their addresses
+	managers  []netip.Addr // all addresses of the other managers
 
 	gossipPort, controlPort uint16
 }
@@ -174,7 +178,19 @@ func membershipOf(replica *state.Replica, id string) membership {
 			m.addresses, m.gossipPort, m.controlPort = addresses, uint16(n.GossipPort), uint16(n.ControlPort)
 		} else if len(addresses) > 0 {
 			m.others, m.peers = append(m.others, addresses[0]), append(m.peers, addresses...)
+			if n.Role == statev1.Role_ROLE_MANAGER {
+				m.managers = append(m.managers, addresses...)
+			}
 		}
+	}
+	return m
+}
+
+func (t *Tracker) membership() (m membership) {
+	if cp := t.cfg.Cluster; cp != nil {
+		id, _ := cp.Self()
+		m = membershipOf(cp.Tables(), id)
+		m.choice = cp.Choice()
 	}
 	return m
 }
@@ -184,13 +200,8 @@ func (t *Tracker) refresh() error {
 		next    *record
 		scope   *route.Scope
 		devices []*device
-		m       membership
 	)
-	if cp := t.cfg.Cluster; cp != nil {
-		id, _ := cp.Self()
-		m = membershipOf(cp.Tables(), id)
-		m.choice = cp.Choice()
-	}
+	m := t.membership()
 	if m.id != "" || len(t.cfg.Static) > 0 || !t.cfg.Allowed.IsZero() {
 		err := inspect(t.cfg.Port(), func(h *host) {
 			next, scope = t.derive(h, t.recordOf(h, m), m)
@@ -200,7 +211,10 @@ func (t *Tracker) refresh() error {
 			return err
 		}
 	}
-	t.record, t.devices = next, devices
+	if next != nil && t.record != nil && t.cfg.Changed != nil && (!scope.Equal(t.scope) || !slices.Equal(next.facing(m.others), t.record.facing(t.nodes))) {
+		t.cfg.Changed()
+	}
+	t.record, t.devices, t.nodes = next, devices, m.others
 	if t.cfg.Rules != nil {
 		t.health.Set(guardCheck, "", t.cfg.Rules.SetUnderlay(t.guard(devices, next, scope, m)))
 	}
@@ -228,7 +242,9 @@ func (t *Tracker) recordOf(h *host, m membership) *record {
 	}
 	if r.Allowed.IsZero() && (len(r.Links) == 0 || t.joining == nil && !slices.Equal(r.Stated, m.choice.Stated)) {
 		r = inherited(h, m.choice, m.addresses, t.cfg.Configured)
+		r.keepManagers(h, m.choice.Toward, m.managers)
 	}
+	r = corrected(h, r, m.choice, t.cfg.Configured)
 	r.Node = m.id
 	return &r
 }

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"net/netip"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -43,6 +44,8 @@ type Manager struct {
 	Propose func(context.Context, *statev1.Command) (*statev1.Result, error)
 	// ForeignVNIs returns the VNIs that other programs use on a UDP port of this host. It may be nil.
 	ForeignVNIs func(port uint16) []uint32
+	// Admit returns an error if a new node with these addresses must be refused. It may be nil.
+	Admit func([]netip.Addr) error
 	// EarlyNetworks returns the IDs of the networks that existed before cluster version 4, for hosts that join.
 	EarlyNetworks func() []string
 

@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"net/netip"
 	"slices"
 	"strings"
 
@@ -132,6 +133,10 @@ func (m *Manager) Join(ctx context.Context, req *peerv1.JoinRequest) (*peerv1.Jo
 			return &peerv1.JoinResponse{CaCertificate: secrets.CaCertificate, VxlanPort: port}, nil
 		}
 		return nil, peer.ToWire(peer.Refusef("the cluster uses UDP port %d for VXLAN, and overlayd on the host that joins uses %d: set underlay.port to %[1]d in its configuration, and restart it", port, node.VxlanPort))
+	} else if m.Admit != nil {
+		if err := m.Admit(askedAddresses(node)); err != nil {
+			return nil, peer.ToWire(peer.Refusef("%v", err))
+		}
 	}
 	res, err := m.Route(ctx, &peerv1.ProposeRequest{Command: addNode(node)})
 	if err != nil {
@@ -150,6 +155,20 @@ func (m *Manager) Join(ctx context.Context, req *peerv1.JoinRequest) (*peerv1.Jo
 		Certificate: cert, CaCertificate: secrets.CaCertificate, Node: res.Result.Node,
 		GossipKeys: keys.GossipKeys, Managers: keys.Managers, Authorities: keys.Authorities, EarlyNetworks: m.EarlyNetworks(),
 	}, nil
+}
+
+// askedAddresses returns the addresses of a node that the state has not checked yet, or nil if one is invalid.
+func askedAddresses(n *statev1.Node) []netip.Addr {
+	const most = 16 // the state refuses more
+	var all []netip.Addr
+	for _, text := range n.Addresses {
+		a, err := netip.ParseAddr(text)
+		if err != nil || len(all) == most {
+			return nil
+		}
+		all = append(all, a)
+	}
+	return all
 }
 
 // peerService implements overlayd.peer.v1.PeerService.
