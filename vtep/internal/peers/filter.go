@@ -31,6 +31,7 @@ type path struct {
 	device        string
 	local, remote netip.Addr // a zero remote stands for all peers
 	vni           addr.VNI
+	incoming      bool // only that direction counts
 }
 
 // anyVNI stands for all networks.
@@ -46,6 +47,9 @@ type ruling struct {
 func (r ruling) and(o ruling) ruling {
 	return ruling{r.filter | o.filter, r.byVNI || o.byVNI, cmp.Or(r.perPacket, o.perPacket)}
 }
+
+// dropsAll reports whether the rules certainly drop all datagrams.
+func (r ruling) dropsAll() bool { return r.filter&tables.Strict != 0 && !r.byVNI }
 
 // hostFirewall is the host's rules at one time. They only tell where the kernel has to be asked: a prediction drops nothing.
 type hostFirewall struct {
@@ -69,14 +73,16 @@ func (f *hostFirewall) on(p path) ruling {
 	if cached {
 		return r
 	}
-	if !p.remote.IsValid() || f.on(path{device: p.device, local: p.local, vni: p.vni}).filter != 0 {
+	if !p.remote.IsValid() || f.on(path{device: p.device, local: p.local, vni: p.vni, incoming: p.incoming}).filter != 0 {
 		in := firewall.Packet{In: p.device, Src: p.remote, Dst: p.local, ToLocal: true}
 		out := firewall.Packet{Out: p.device, Src: p.local, Dst: p.remote, FromLocal: true}
 		if p.vni != anyVNI {
 			in.Payload = string(binary.BigEndian.AppendUint32([]byte{header.VXLANFlagVNI, 0, 0, 0}, uint32(p.vni)<<8))
 			out.Payload = in.Payload
 		}
-		r = f.through(in, firewall.Prerouting, firewall.Input).and(f.through(out, firewall.Output, firewall.Postrouting))
+		if r = f.through(in, firewall.Prerouting, firewall.Input); !p.incoming {
+			r = r.and(f.through(out, firewall.Output, firewall.Postrouting))
+		}
 	}
 	f.rulings[p] = r
 	return r

@@ -3,6 +3,7 @@
 package peers
 
 import (
+	"fmt"
 	"log/slog"
 	"net/netip"
 	"os/exec"
@@ -10,11 +11,13 @@ import (
 	"testing"
 
 	"github.com/overlayd/overlayd/dataplane/addr"
+	"github.com/overlayd/overlayd/dataplane/forward"
 	"github.com/overlayd/overlayd/dataplane/header"
 	"github.com/overlayd/overlayd/internal/firewall"
 	"github.com/overlayd/overlayd/internal/health"
 	"github.com/overlayd/overlayd/vtep/internal/tables"
 	"github.com/overlayd/overlayd/vtep/link/linktest"
+	"github.com/overlayd/overlayd/vtep/underlay"
 )
 
 func sh(t *testing.T, script string) {
@@ -92,7 +95,7 @@ func TestRulings(t *testing.T) {
 		t.Run("", func(t *testing.T) {
 			enterHost(t)
 			sh(t, script)
-			p := path{"eth0", here, there, anyVNI}
+			p := path{"eth0", here, there, anyVNI, false}
 			if strings.HasPrefix(script, "ip6") {
 				p.local, p.remote = netip.MustParseAddr("2001:db8::1"), netip.MustParseAddr("2001:db8::2")
 			}
@@ -117,6 +120,56 @@ func TestRulings(t *testing.T) {
 				if p.vni = vni; !r.byVNI || (f.on(p).filter == 0) != accepted {
 					t.Errorf("%s: %+v, and for VNI %v %+v", script, r, vni, f.on(p))
 				}
+			}
+		})
+	}
+}
+
+// TestFilterOfEachAddress gives a peer three addresses, and this host two of IPv4 and one of IPv6. It sends over IPv4.
+func TestFilterOfEachAddress(t *testing.T) {
+	linktest.Need(t, "nft", "ip")
+	spare, here6, there6 := netip.MustParseAddr("192.0.2.9"), netip.MustParseAddr("2001:db8::1"), netip.MustParseAddr("2001:db8::2")
+	const open, strict, banned = "0", "3", "7" // values of tables.Filter
+	const sockets, closed = "sockets", " except to [192.0.2.9]"
+	for _, tt := range []struct {
+		rules   string
+		blocked netip.Addr
+		want    [4]string // to the peer; from there, second and there6
+	}{
+		{rules: "accept", want: [4]string{open, open, open, open}},
+		{rules: "meta nfproto ipv6 udp dport 4789 drop", want: [4]string{open, open, open, strict}},
+		{rules: "policy drop; ip saddr 192.0.2.2 udp dport 4789 accept", want: [4]string{open, open, strict, strict}},
+		{rules: "iifname eth1 drop", want: [4]string{open, open, open, strict}},
+		{rules: "ip daddr 192.0.2.9 drop", want: [4]string{open, open + closed, open + closed, open}},
+		{rules: "ip daddr 192.0.2.1 drop", want: [4]string{strict, sockets, sockets, open}},
+		{rules: "meta nfproto ipv6 udp length > 1000 drop", want: [4]string{open, open, open, sockets}},
+		{rules: "udp dport 4789 @th,96,24 7 drop", want: [4]string{strict, strict, strict, strict}},
+		{rules: "meta nfproto ipv6 drop; udp dport 4789 @th,96,24 7 drop", want: [4]string{strict, strict, strict, sockets}},
+		{rules: "accept", blocked: there6, want: [4]string{open, open, open, banned}},
+	} {
+		t.Run("", func(t *testing.T) {
+			enterHost(t)
+			sh(t, `ip addr add 192.0.2.9/24 dev eth0; ip link add eth1 up type veth peer wire1; ip link set wire1 up
+				ip addr add 2001:db8::1/64 dev eth1 nodad; nft 'table inet fw { chain c { type filter hook input priority 0; `+tt.rules+`; }; }'`)
+			linktest.Carrier(t, "eth1")
+			h := health.New(slog.New(slog.DiscardHandler))
+			table := &Table{
+				cfg: Config{Tables: forward.NewTables(), Health: h}, firewall: readFirewall(header.VXLANPort, h), blocked: map[netip.Addr]bool{tt.blocked: true},
+				host: host{port: header.VXLANPort, endpoints: Endpoints{&underlay.Endpoint{Local: here}, {Local: spare}, {Local: here6}}},
+			}
+			p := &peer{id: table.cfg.Tables.AddVTEP(there, 1500), status: Status{Address: there, Remote: there}}
+			p.networks = map[*network]bool{{Network: Network{VNI: 42}}: true}
+			table.cfg.Tables.SetVTEP(p.id, forward.VTEPAddress{Addr: there, Path: 1500, Accept: []netip.Addr{second, there6}})
+			route := &tables.Route{Local: here, Peer: there}
+			table.setFilter(route, p, "eth0")
+			got := [4]string{fmt.Sprint(route.Filter), sockets, sockets, sockets}
+			for i, a := range []netip.Addr{there, second, there6} {
+				if f, ok := route.From[a]; ok {
+					got[i+1] = fmt.Sprint(f) + textIf(route.Closed[a] != nil, " except to ", route.Closed[a])
+				}
+			}
+			if got != tt.want {
+				t.Errorf("%s: got %q, want %q", tt.rules, got, tt.want)
 			}
 		})
 	}

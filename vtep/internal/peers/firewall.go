@@ -41,35 +41,92 @@ var (
 
 // setFilter completes the route to a peer. It returns false if the peer must not use the fast path.
 func (t *Table) setFilter(route *tables.Route, p *peer, device string) bool {
-	remotes := slices.Concat([]netip.Addr{route.Peer, p.status.Address}, t.cfg.Tables.VTEP(p.id).Accept)
-	rule := func(vni addr.VNI) (r ruling) {
-		for _, remote := range remotes {
-			if remote.Is4() == route.Local.Is4() {
-				r = r.and(t.firewall.on(path{device, route.Local.WithZone(""), remote.WithZone(""), vni}))
-			}
-		}
-		return r
-	}
-	r := rule(anyVNI)
+	used := path{device: device, local: route.Local.WithZone(""), remote: route.Peer.WithZone(""), vni: anyVNI}
+	r := t.firewall.on(used)
 	for n := range p.networks {
-		if r.byVNI && rule(n.VNI).filter == 0 {
+		if used.vni = n.VNI; r.byVNI && t.firewall.on(used).filter == 0 {
 			route.Exempt = append(route.Exempt, n.VNI)
 		}
 	}
 	slices.Sort(route.Exempt)
-	// The kernel's drops count for more than a prediction. They also keep a peer in an ipset blocked without the daemon.
-	if route.Filter = r.filter; t.blocked[route.Peer.WithZone("")] && r.filter&tables.Strict == 0 {
-		route.Filter |= tables.Leased | tables.Strict | tables.Renewed
+	route.Filter, p.byVNI = t.withDrops(r.filter, used.remote), r.byVNI
+	route.From, route.Closed = map[netip.Addr]tables.Filter{}, map[netip.Addr][]netip.Addr{}
+	for _, source := range t.sourcesOf(p) {
+		in := path{device: device, local: used.local, remote: source.WithZone(""), vni: anyVNI, incoming: true}
+		if source != route.Peer {
+			back, _ := t.host.route(source) // the sockets also accept a source whose route leaves the scope
+			e := t.host.endpoints.from(back.Src, source)
+			if e == nil || back.Device == "" {
+				continue
+			}
+			in.device, in.local = back.Device, e.Local.WithZone("")
+		}
+		t.admitSource(route, p, in)
 	}
 	text := textIf(r.perPacket != nil, r.perPacket)
 	t.cfg.Health.SetText(perPacket, "firewall to "+p.status.Address.String(), text, "peer", p.status.Address, "rule", text)
 	return r.perPacket == nil
 }
 
-// lacksExemption reports whether the route to the peer may have to exempt a network.
+// sourcesOf returns the addresses from which a peer's datagrams are accepted.
+func (t *Table) sourcesOf(p *peer) []netip.Addr {
+	all := slices.Concat([]netip.Addr{p.status.Remote, p.status.Address}, t.cfg.Tables.VTEP(p.id).Accept)
+	slices.SortFunc(all, netip.Addr.Compare)
+	return slices.Compact(all)
+}
+
+// withDrops tightens a filter if the kernel drops the datagrams of an address. Its drops count for more than a prediction. They also
+// keep a peer in an ipset blocked without the daemon.
+func (t *Table) withDrops(f tables.Filter, remote netip.Addr) tables.Filter {
+	if t.blocked[remote] && f&tables.Strict == 0 {
+		f |= tables.Leased | tables.Strict | tables.Renewed
+	}
+	return f
+}
+
+// admitSource adds the source of an incoming path to the route, unless its datagrams have to take the sockets. An exemption holds
+// for all sources of a peer, and a lease for all addresses of this host, so the rules must agree with that.
+func (t *Table) admitSource(route *tables.Route, p *peer, in path) {
+	on := func(local netip.Addr, vni addr.VNI) ruling {
+		r := t.firewall.on(path{in.device, local, in.remote, vni, true})
+		p.byVNI = p.byVNI || r.byVNI
+		return r
+	}
+	r := on(in.local, anyVNI)
+	filter := t.withDrops(r.filter, in.remote)
+	if in.remote == route.Peer.WithZone("") {
+		filter = route.Filter
+	} else if r.perPacket != nil || slices.ContainsFunc(route.Exempt, func(v addr.VNI) bool { return filter != r.filter || on(in.local, v).filter != 0 }) {
+		return
+	}
+	var closed []netip.Addr
+	for _, e := range t.host.endpoints {
+		local := e.Local.WithZone("")
+		if local == in.local || local.Is4() != in.remote.Is4() {
+			continue
+		}
+		o := on(local, anyVNI)
+		same := o.filter == r.filter && o.byVNI == r.byVNI && (o.perPacket == nil) == (r.perPacket == nil)
+		for n := range p.networks {
+			same = same && (!o.byVNI || on(local, n.VNI).filter == on(in.local, n.VNI).filter)
+		}
+		switch {
+		case same:
+		case filter == 0 || o.dropsAll():
+			closed = append(closed, e.Local)
+		default: // a datagram to one address would earn a lease for the other
+			return
+		}
+	}
+	if route.From[in.remote] = filter; closed != nil {
+		route.Closed[in.remote] = closed
+	}
+}
+
+// lacksExemption reports whether the route to the peer may have to change for a new network.
 func (p *peer) lacksExemption(n *network) bool {
 	r := p.bypass.direct
-	return r != nil && r.Filter&tables.Strict != 0 && !slices.Contains(r.Exempt, n.VNI)
+	return r != nil && p.byVNI && !slices.Contains(r.Exempt, n.VNI)
 }
 
 // FollowFirewall applies each change of the host's firewall to the fast path, until ctx ends.
@@ -134,7 +191,7 @@ func (t *Table) findBlocked() {
 	var changed []*peer
 	for _, p := range t.peers {
 		remote := p.status.Remote.WithZone("")
-		if blocked[remote] != t.blocked[remote] {
+		if slices.ContainsFunc(t.sourcesOf(p), func(a netip.Addr) bool { return blocked[a.WithZone("")] != t.blocked[a.WithZone("")] }) {
 			changed = append(changed, p)
 		}
 		t.cfg.Health.SetText(firewalled, "firewall to "+p.status.Address.String(), textIf(blocked[remote], "dropped"),

@@ -118,6 +118,8 @@ func (t *Table) SetEndpoints(endpoints Endpoints) {
 	t.device = 0
 	if t.host.scope.Load() != nil { // the route from a new address may leave it
 		t.update(t.peers...)
+	} else {
+		t.updateBypasses(t.peers) // the firewall may close a new address
 	}
 	t.publish()
 	t.feed()

@@ -87,6 +87,7 @@ type peer struct {
 	routed       bool   // there has been a route, so fits is not a guess
 	zeroChecksum bool   // the path carries the fast path's zero-checksum datagrams
 	outside      bool   // its route leaves the scope
+	byVNI        bool   // the firewall tells its networks apart
 	deadPorts    uint32 // as in pathmtu.Choice
 	bypass       bypass
 }

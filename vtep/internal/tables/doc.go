@@ -31,7 +31,7 @@
 // The programs bypass netfilter. If its rules may drop the datagrams of a peer, the peer's route has a Filter, and the programs
 // forward only with a lease (leases.go). Packets without one take the sockets, where the kernel applies the rules. A worker
 // that sends or receives such a datagram grants the lease for its network, peer and direction. Networks that the rules
-// certainly accept are exempt.
+// certainly accept are exempt. Each source address of a peer has its own Filter.
 //
 // # Order
 //

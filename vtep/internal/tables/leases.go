@@ -129,7 +129,7 @@ func (t *Tables) revoke(selected func(leaseKey) bool) {
 func changedPeers(old, next []*Route) map[uint32]bool {
 	changed := map[uint32]bool{}
 	for i, r := range next {
-		if r != nil && r.Filter != 0 && (i >= len(old) || old[i] == nil || !r.Same(old[i])) {
+		if r.filtered() && (i >= len(old) || old[i] == nil || !r.Same(old[i])) {
 			changed[peerOf(fdb.VTEPID(i))] = true
 		}
 	}
@@ -145,8 +145,12 @@ func (t *Tables) ageLeases() {
 	defer l.mu.Unlock()
 	var err error
 	for k, state := range l.entries.has {
+		filter := t.peers.has[k.Peer].Filter
+		if k.Source != (outerAddr{}) {
+			filter = t.sources.has[k.Source].Filter
+		}
 		switch {
-		case t.peers.has[k.Peer].Filter&Renewed == 0:
+		case filter&Renewed == 0:
 		case state == leaseValid:
 			err = errors.Join(err, l.entries.set(k, leaseDue))
 		default:

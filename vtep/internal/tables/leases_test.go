@@ -93,6 +93,45 @@ func TestLeaseIsForOneSource(t *testing.T) {
 	}
 }
 
+func TestFilterBySource(t *testing.T) {
+	first, second, own, spare := vteps[0], ip("192.0.2.11"), locals[false], ip("192.0.2.12")
+	type from = map[netip.Addr]Filter
+	leased := func(w *talking) { w.tables.Arrived(datagramFrom(second, vni), w.tables.Epoch()) }
+	for name, tt := range map[string]struct {
+		from                        from
+		closed                      []netip.Addr // for the first source
+		then                        func(*talking)
+		first, second, firstToSpare bool // forwarded
+	}{
+		"both are open":               {from{first: 0, second: 0}, nil, nil, true, true, true},
+		"the second is strict":        {from{first: 0, second: Leased | Strict}, nil, nil, true, false, true},
+		"it has a lease":              {from{first: 0, second: Leased | Strict}, nil, leased, true, true, true},
+		"its lease is due":            {from{first: 0, second: Leased | Renewed}, nil, func(w *talking) { leased(w); w.tables.ageLeases() }, true, false, true},
+		"it is not listed":            {from{first: 0}, nil, leased, true, false, true},
+		"a spare address is closed":   {from{first: 0, second: 0}, []netip.Addr{spare}, nil, true, true, false},
+		"an address in use is closed": {from{first: 0, second: 0}, []netip.Addr{own}, nil, false, true, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			w := newTalking(t)
+			w.fwd.SetVTEP(0, forward.VTEPAddress{Addr: first, Path: 1500, Accept: []netip.Addr{first, second}})
+			r := *w.routes[0]
+			r.From, r.Closed = tt.from, map[netip.Addr][]netip.Addr{first: tt.closed}
+			w.tables.SetRoutes([]netip.Addr{own, spare}, append([]*Route{&r}, w.routes[1:]...))
+			if tt.then != nil {
+				tt.then(w)
+			}
+			for pair, want := range map[[2]netip.Addr]bool{{first, own}: tt.first, {second, own}: tt.second, {first, spare}: tt.firstToSpare} {
+				w.tables.settleGates()
+				w.tables.settleGates()
+				packet := wrapped(pair[0], pair[1], sources[0], 0, w.arriving[over4.encap():])
+				if got := w.run(w.tables.Arrive, packet) != nil; got != want {
+					t.Errorf("from %v to %v: forwarded is %v", pair[0], pair[1], got)
+				}
+			}
+		})
+	}
+}
+
 func TestOnlyMembersGetLeases(t *testing.T) {
 	w := newTalking(t)
 	w.filter(0, Leased)

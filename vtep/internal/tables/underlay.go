@@ -3,6 +3,7 @@ package tables
 import (
 	"cmp"
 	"encoding/binary"
+	"maps"
 	"net/netip"
 	"slices"
 	"sync/atomic"
@@ -28,12 +29,39 @@ type Route struct {
 	Filter      Filter
 	Exempt      []addr.VNI // networks that need no lease, because the firewall certainly accepts them
 	Sources     []uint16   // outer source ports: a power of two of them, at most 16
+
+	// From has the Filter for incoming datagrams by source address. Other addresses of the peer take the sockets. nil = Filter
+	// applies to all.
+	From map[netip.Addr]Filter
+	// Closed lists, by source address, the addresses of this host at which the firewall is stricter than From says.
+	Closed map[netip.Addr][]netip.Addr
+}
+
+// filterFrom returns the Filter for datagrams from an address. ok is false if they take the sockets.
+func (r *Route) filterFrom(a netip.Addr) (f Filter, ok bool) {
+	if r.From == nil {
+		return r.Filter, true
+	}
+	f, ok = r.From[a.WithZone("")]
+	return f, ok
+}
+
+// filtered reports whether r, which may be nil, has any Filter.
+func (r *Route) filtered() bool {
+	if r == nil {
+		return false
+	}
+	all := r.Filter
+	for _, f := range r.From {
+		all |= f
+	}
+	return all != 0
 }
 
 // Same reports whether r and o are equal, ignoring their source ports.
 func (r *Route) Same(o *Route) bool {
 	return r.Device == o.Device && r.Local == o.Local && r.Peer == o.Peer && r.NextHop == o.NextHop && r.TTL == o.TTL && r.MaxPacket == o.MaxPacket &&
-		r.Filter == o.Filter && slices.Equal(r.Exempt, o.Exempt)
+		r.Filter == o.Filter && slices.Equal(r.Exempt, o.Exempt) && maps.Equal(r.From, o.From) && maps.EqualFunc(r.Closed, o.Closed, slices.Equal)
 }
 
 // underlay holds the entries that all networks share.
@@ -76,7 +104,7 @@ func (t *Tables) SetRoutes(locals []netip.Addr, routes []*Route) {
 	t.mu.Lock()
 	changed := changedPeers(t.routes, routes)
 	t.addressed, t.routes = locals, routes
-	t.leases.needed.Store(slices.ContainsFunc(routes, func(r *Route) bool { return r != nil && r.Filter != 0 }))
+	t.leases.needed.Store(slices.ContainsFunc(routes, (*Route).filtered))
 	if len(changed) > 0 {
 		t.revoke(func(k leaseKey) bool { return changed[k.Peer] })
 	}
@@ -101,7 +129,12 @@ func (t *Tables) SyncPeers() {
 			locals[key] = 0
 		}
 	}
-	exempt := map[memberKey]uint32{}
+	exempt, inUse := map[memberKey]uint32{}, map[netip.Addr]bool{}
+	for _, r := range t.routes {
+		if r != nil {
+			inUse[r.Local] = true
+		}
+	}
 	var err error
 	for i, r := range t.routes {
 		id := fdb.VTEPID(i)
@@ -120,9 +153,20 @@ func (t *Tables) SyncPeers() {
 		}
 		for _, a := range slices.Concat(v.Accept, []netip.Addr{v.Name, v.Addr}) {
 			outer, ok := outerAddrOf(a)
-			if owner, known := t.cfg.Tables.Lookup(a); ok && known && owner == id {
-				sources[outer] = source{key, maxIP, r.Filter}
+			filter, judged := r.filterFrom(a)
+			if owner, known := t.cfg.Tables.Lookup(a); !ok || !judged || !known || owner != id {
+				continue
 			}
+			// The programs do not look up pairs of addresses. So either the source or the closed addresses take the sockets.
+			closed := r.Closed[a.WithZone("")]
+			if slices.ContainsFunc(closed, func(l netip.Addr) bool { return inUse[l] }) {
+				continue
+			}
+			for _, l := range closed {
+				own, _ := outerAddrOf(l)
+				delete(locals, own)
+			}
+			sources[outer] = source{key, maxIP, filter}
 		}
 	}
 	t.cfg.Health.Set(incomplete, "fast path of the peers",
