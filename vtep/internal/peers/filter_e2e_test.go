@@ -47,6 +47,8 @@ func TestRulings(t *testing.T) {
 		input("policy drop; ct state established accept; iif lo accept; tcp dport 22 accept; udp dport 4789 accept"): open,
 		input("policy drop; ct state new udp dport 4789 accept"):                                                     open,
 		input("policy drop; iifname eth0 ip saddr 192.0.2.0/24 accept"):                                              open,
+		input("ct state new udp dport 4789 drop"):                                                                    open, // the datagrams are untracked
+		input("ct state { new, invalid } drop"):                                                                      open,
 		input("ip saddr 192.0.2.3 drop"):                                                                             open,
 		input("tcp dport 22 ip saddr @banned drop"):                                                                  open,
 		input("udp dport 53 @th,160,8 1 drop"):                                                                       open,
