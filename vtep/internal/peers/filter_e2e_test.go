@@ -3,18 +3,21 @@
 package peers
 
 import (
+	"context"
 	"fmt"
 	"log/slog"
 	"net/netip"
 	"os/exec"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/overlayd/overlayd/dataplane/addr"
 	"github.com/overlayd/overlayd/dataplane/forward"
 	"github.com/overlayd/overlayd/dataplane/header"
 	"github.com/overlayd/overlayd/internal/firewall"
 	"github.com/overlayd/overlayd/internal/health"
+	"github.com/overlayd/overlayd/internal/loop"
 	"github.com/overlayd/overlayd/vtep/internal/tables"
 	"github.com/overlayd/overlayd/vtep/link/linktest"
 	"github.com/overlayd/overlayd/vtep/underlay"
@@ -175,6 +178,40 @@ func TestFilterOfEachAddress(t *testing.T) {
 			}
 		})
 	}
+}
+
+// A change ends the leases while FollowFirewall is still busy with the previous one.
+func TestRevokesWhileBusy(t *testing.T) {
+	linktest.Need(t, "nft")
+	enterHost(t)
+	cfg := Config{Tables: forward.NewTables(), Port: header.VXLANPort, Health: health.New(slog.New(slog.DiscardHandler))}
+	fast, err := tables.Open(tables.Config{Port: cfg.Port, Tables: cfg.Tables, Health: cfg.Health})
+	linktest.Must(t, err)
+	defer fast.Close()
+	cfg.Fast = fast
+	table, err := New(cfg, nil)
+	linktest.Must(t, err)
+	// Only this goroutine is in the namespace, and it has to run FollowFirewall.
+	shell := exec.Command("sh", "-e")
+	commands, err := shell.StdinPipe()
+	linktest.Must(t, err, shell.Start())
+	ctx, cancel := context.WithTimeout(t.Context(), linktest.Patience)
+	table.mu.Lock() // the first reading of the rules cannot finish
+	go func() {
+		defer table.mu.Unlock()
+		defer cancel()
+		for i := range tables.Epoch(3) {
+			if !loop.Until(ctx, time.Millisecond, func() bool { return fast.Epoch() > i }) {
+				t.Errorf("change %d has not ended the leases", i)
+				return
+			}
+			fmt.Fprintf(commands, "nft add table inet fw%d\n", i)
+		}
+	}()
+	table.FollowFirewall(ctx)
+	table.mu.Lock() // waits for the goroutine
+	defer table.mu.Unlock()
+	linktest.Must(t, commands.Close(), shell.Wait())
 }
 
 // The digest must change with the rules, and not with their counters: each change revokes the leases.

@@ -6,6 +6,7 @@ import (
 	"maps"
 	"net/netip"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -135,23 +136,32 @@ func (t *Table) FollowFirewall(ctx context.Context) {
 		return
 	}
 	var changed atomic.Bool
-	wake := loop.NewSignal()
-	watcher, err := nft.WatchTables(isFirewall, func() { changed.Store(true); wake.Notify() })
+	wake, revoke := loop.NewSignal(), loop.NewSignal()
+	var revoker sync.WaitGroup
+	defer revoker.Wait()
+	revoker.Go(func() { // it must not wait for a reading of the rules, or for the pause after one
+		for loop.Wait(ctx, revoke, loop.Idle) {
+			t.cfg.Fast.Revoke()
+			changed.Store(true)
+			wake.Notify()
+		}
+	})
+	watcher, err := nft.WatchTables(isFirewall, revoke.Notify)
 	if err == nil {
 		defer watcher.Close()
 	}
 	unwatched := err != nil && !nft.Unsupported(err)
-	changed.Store(true) // perhaps since New
+	revoke.Notify() // the rules may have changed since New
 	var legacy uint64
 	var failed bool
 	loop.Run(ctx, wake, func() time.Duration {
 		begin := time.Now()
 		digest, _ := firewall.LegacyDigest(isFirewall) // readFirewall reports the error
-		edited := changed.Swap(false) || digest != legacy || unwatched
-		if edited { // first, because reading takes time
+		polled := digest != legacy || unwatched
+		if polled { // first, because reading takes time
 			t.cfg.Fast.Revoke()
 		}
-		if edited || failed {
+		if changed.Swap(false) || polled || failed {
 			legacy, failed = digest, !t.rereadFirewall()
 		}
 		loop.Sleep(ctx, min(readShare*time.Since(begin), longestPause))
