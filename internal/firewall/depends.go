@@ -13,8 +13,12 @@ type Depends uint8
 const (
 	OnState  Depends = 1 << iota // something that changes while the rules stay, such as an ipset or the time
 	OnVNI                        // the VXLAN header
-	OnPacket                     // the inner frame, the length, a rate or a quota
+	OnPacket                     // the inner frame or the length
+	OnRate                       // a rate, a quota or chance
 )
+
+// perPacket are the bits that can differ between the datagrams of one flow.
+const perPacket = OnPacket | OnRate
 
 // Of include/uapi/linux/netfilter/nf_tables.h.
 const (
@@ -29,9 +33,17 @@ const udpLengthAt, vxlanAt, frameAt = 4, udpHeaderLen, 16
 
 // decides records that the rule may decide the packet's fate.
 func (e *evaluation) decides() {
-	if e.PerPacket == nil && (e.depends&OnPacket != 0 || e.rule.Random || e.rule.Sized) {
-		e.PerPacket, e.Depends = &e.rule, e.Depends|OnPacket
+	on := e.depends & perPacket
+	if e.rule.Sized {
+		on |= OnPacket
 	}
+	if e.rule.Random {
+		on |= OnRate
+	}
+	if on&^e.Depends&OnPacket != 0 || on != 0 && e.PerPacket == nil {
+		e.PerPacket = &e.rule
+	}
+	e.Depends |= on
 }
 
 // readsUpTo classifies a load by its end, counted from the UDP header.
@@ -80,10 +92,10 @@ func expressionDepends(name string, a nft.Attrs) Depends {
 		}
 		return OnPacket
 	case "quota":
-		return OnPacket
+		return OnRate
 	case "dynset":
 		if a.Get(unix.NFTA_DYNSET_EXPR).Get(unix.NFTA_EXPR_NAME).Text() == "limit" {
-			return OnPacket
+			return OnRate
 		}
 	}
 	return OnState
@@ -94,8 +106,10 @@ func matchDepends(name string) Depends {
 	switch name {
 	case "bpf": // Docker's overlay driver selects VNIs with it
 		return OnVNI
-	case "string", "quota":
+	case "string":
 		return OnPacket
+	case "quota":
+		return OnRate
 	case "length", "mac", "owner", "physdev", "policy", "ttl", "hl":
 		return 0
 	}

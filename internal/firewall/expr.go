@@ -55,6 +55,9 @@ func (r *Ruleset) compile(t *Table, name string, a nft.Attrs) step {
 			return always(yes)
 		}
 		return func(e *evaluation) truth {
+			if kind := number(unix.NFTA_OBJREF_IMM_TYPE); kind == unix.NFT_OBJECT_LIMIT || kind == unix.NFT_OBJECT_QUOTA {
+				e.depends |= OnRate
+			}
 			e.rule.Counter = a.Get(unix.NFTA_OBJREF_IMM_NAME).Text()
 			return max(unknown, truthOf(number(unix.NFTA_OBJREF_IMM_TYPE) == unix.NFT_OBJECT_COUNTER))
 		}

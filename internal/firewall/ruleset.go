@@ -112,7 +112,7 @@ type Result struct {
 	Rule    Rule // the rule that drops or may drop the packet; otherwise the last one that accepted it
 
 	Depends   Depends // of the rules that may decide
-	PerPacket *Rule   // the first of them that has OnPacket
+	PerPacket *Rule   // the first of them that has OnPacket, or else OnRate
 
 	Packet      Packet           // after DNAT to the first target
 	Targets     []netip.AddrPort // the possible destinations after DNAT
@@ -257,7 +257,7 @@ func (w *walk) chain(name string, reached truth, depth int) (out outcomes) {
 		}
 		hasVerdict := e.run(r)
 		if e.holds == unknown { // it may set a mark that a later rule reads
-			w.Depends |= e.depends &^ OnPacket
+			w.Depends |= e.depends &^ perPacket
 		}
 		if !hasVerdict || w.Packet.Class && e.holds == unknown && !e.meant {
 			continue

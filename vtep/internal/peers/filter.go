@@ -41,11 +41,15 @@ const anyVNI addr.VNI = 1 << 24
 type ruling struct {
 	filter    tables.Filter
 	byVNI     bool           // some networks may have another ruling
-	perPacket *firewall.Rule // decides on each datagram, so all take the sockets; nil = none
+	perPacket *firewall.Rule // decides on each datagram, so all take the sockets while the daemon runs; nil = none
+	byContent bool           // such a rule reads the frame or its length, so they do without the daemon too
 }
 
 func (r ruling) and(o ruling) ruling {
-	return ruling{r.filter | o.filter, r.byVNI || o.byVNI, cmp.Or(r.perPacket, o.perPacket)}
+	if o.byContent && !r.byContent {
+		r.perPacket = o.perPacket
+	}
+	return ruling{r.filter | o.filter, r.byVNI || o.byVNI, cmp.Or(r.perPacket, o.perPacket), r.byContent || o.byContent}
 }
 
 // dropsAll reports whether the rules certainly drop all datagrams.
@@ -107,12 +111,15 @@ func rulingOf(results []firewall.Result) ruling {
 		case !r.Unsure:
 			return ruling{}
 		default:
-			one := ruling{filter: tables.Leased, byVNI: r.Depends&firewall.OnVNI != 0, perPacket: r.PerPacket}
+			one := ruling{filter: tables.Leased, byVNI: r.Depends&firewall.OnVNI != 0, perPacket: r.PerPacket, byContent: r.Depends&firewall.OnPacket != 0}
 			if one.byVNI { // without the daemon, nothing can try a network
 				one.filter |= tables.Strict
 			}
 			if r.Depends&firewall.OnState != 0 {
 				one.filter |= tables.Renewed
+			}
+			if r.Depends&firewall.OnRate != 0 {
+				one.filter |= tables.Metered
 			}
 			unsure = unsure.and(one)
 		}

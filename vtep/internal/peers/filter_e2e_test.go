@@ -37,10 +37,12 @@ func TestRulings(t *testing.T) {
 		open, leased = "", "leased"
 		strict       = "leased strict"
 		renewed      = "leased renewed"
+		metered      = "leased metered"
 		sockets      = "sockets"
 	)
 	chain := func(hook, rules string) string {
-		return "nft 'table inet fw { set banned { type ipv4_addr; flags timeout; }; chain log_it { limit rate 1/minute log; }; " +
+		return "nft 'table inet fw { set banned { type ipv4_addr; flags timeout; }; limit flood { rate over 9/second; }; " +
+			"chain log_it { limit rate 1/minute log; }; " +
 			"chain c { type filter hook " + hook + " priority 0; " + rules + "; }; }'"
 	}
 	input := func(rules string) string { return chain("input", rules) }
@@ -75,7 +77,13 @@ func TestRulings(t *testing.T) {
 		input("ip saddr @banned drop"):                                          renewed,
 		input(`meta hour "01:00"-"02:00" drop`):                                 renewed,
 		input("udp dport 4789 @th,96,24 7 drop; @th,368,32 0x0a2a000b drop"):    sockets,
-		input("udp dport 4789 limit rate over 10/second drop"):                  sockets,
+		input("udp dport 4789 limit rate over 10/second drop"):                  metered,
+		input("meta l4proto udp limit rate over 100000/second drop"):            metered,
+		input("limit name flood drop"):                                          metered,
+		input("quota over 1 mbytes drop"):                                       metered,
+		input("meter m { ip saddr limit rate over 9/second } drop"):             metered,
+		input("limit rate over 9/second drop; udp length > 1000 drop"):          sockets,
+		input("udp length > 1000 limit rate over 9/second drop"):                sockets,
 		input("udp dport 4789 udp length > 1000 drop"):                          sockets,
 		input("udp dport 4789 meta length > 1000 meta mark set 1; mark 1 drop"): sockets,
 	}
@@ -89,7 +97,7 @@ func TestRulings(t *testing.T) {
 			"-A INPUT -m recent --rcheck -j DROP":                                  renewed,
 			"-A INPUT -p udp -m u32 --u32 '0>>22&0x3C@42=0x0a2a000b' -j DROP":      sockets,
 			"-A INPUT -p udp -m string --algo bm --string secret -j DROP":          sockets,
-			"-A INPUT -p udp -m statistic --mode nth --every 2 --packet 0 -j DROP": sockets,
+			"-A INPUT -p udp -m statistic --mode nth --every 2 --packet 0 -j DROP": metered,
 		} {
 			rows["iptables-"+kind+" "+rule] = want
 		}
@@ -107,12 +115,12 @@ func TestRulings(t *testing.T) {
 			f := readFirewall(header.VXLANPort, health.New(slog.New(slog.DiscardHandler)))
 			r := f.on(p)
 			var words []string
-			for i, word := range []string{"leased", "strict", "renewed"} {
+			for i, word := range []string{"leased", "strict", "renewed", "metered"} {
 				if r.filter&(tables.Leased<<i) != 0 {
 					words = append(words, word)
 				}
 			}
-			if r.perPacket != nil {
+			if r.byContent {
 				words = []string{sockets}
 			}
 			if got := strings.Join(words, " "); got != want {

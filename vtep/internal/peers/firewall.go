@@ -34,7 +34,7 @@ var (
 	}
 	perPacket = &health.Check{
 		Level: slog.LevelWarn,
-		Message: "a firewall rule decides on each VXLAN datagram of a peer, so its traffic is forwarded in userspace, and only while overlayd runs; " +
+		Message: "a firewall rule decides on each VXLAN datagram of a peer, so its traffic is forwarded in userspace; " +
 			"accept the UDP port before that rule to use the fast path",
 		Resolved: "no firewall rule decides on each VXLAN datagram of a peer any more",
 	}
@@ -65,8 +65,9 @@ func (t *Table) setFilter(route *tables.Route, p *peer, device string) bool {
 		t.admitSource(route, p, in)
 	}
 	text := textIf(r.perPacket != nil, r.perPacket)
-	t.cfg.Health.SetText(perPacket, "firewall to "+p.status.Address.String(), text, "peer", p.status.Address, "rule", text)
-	return r.perPacket == nil
+	t.cfg.Health.SetText(perPacket, "firewall to "+p.status.Address.String(), text, "peer", p.status.Address, "rule", text,
+		"stops_with_daemon", r.byContent)
+	return !r.byContent
 }
 
 // sourcesOf returns the addresses from which a peer's datagrams are accepted.
@@ -97,7 +98,7 @@ func (t *Table) admitSource(route *tables.Route, p *peer, in path) {
 	filter := t.withDrops(r.filter, in.remote)
 	if in.remote == route.Peer.WithZone("") {
 		filter = route.Filter
-	} else if r.perPacket != nil || slices.ContainsFunc(route.Exempt, func(v addr.VNI) bool { return filter != r.filter || on(in.local, v).filter != 0 }) {
+	} else if r.byContent || slices.ContainsFunc(route.Exempt, func(v addr.VNI) bool { return filter != r.filter || on(in.local, v).filter != 0 }) {
 		return
 	}
 	var closed []netip.Addr
@@ -107,7 +108,7 @@ func (t *Table) admitSource(route *tables.Route, p *peer, in path) {
 			continue
 		}
 		o := on(local, anyVNI)
-		same := o.filter == r.filter && o.byVNI == r.byVNI && (o.perPacket == nil) == (r.perPacket == nil)
+		same := o.filter == r.filter && o.byVNI == r.byVNI && o.byContent == r.byContent
 		for n := range p.networks {
 			same = same && (!o.byVNI || on(local, n.VNI).filter == on(in.local, n.VNI).filter)
 		}

@@ -150,15 +150,16 @@ type source struct {
 
 const sourcePeer, sourceMaxIP, sourceFilter = 0, 4, 8
 
-// leaseKey names the datagrams of one network, peer and direction. Its value is leaseValid or leaseDue.
+// leaseKey names the datagrams of one network, peer and direction. Its value is one of the states below.
 type leaseKey struct {
 	VNI, Peer uint32
 	Source    outerAddr // of incoming datagrams; zero for outgoing ones
 }
 
 const (
-	leaseValid uint32 = iota
-	leaseDue          // it holds only while the programs are headless
+	leaseValid   uint32 = iota
+	leaseDue            // it holds only while the programs are headless
+	leaseMetered        // the same, and datagrams do not make it valid
 )
 
 // outerAddr is an underlay address. IPv4 addresses are padded with leading zeros.

@@ -24,6 +24,7 @@ const (
 	Leased  Filter = 1 << iota // while the daemon runs, packets need a lease
 	Strict                     // they also need one without the daemon
 	Renewed                    // leases expire, because the verdict can change while the rules stay
+	Metered                    // leases hold only without the daemon, because a rule has to count each packet
 )
 
 // renewEvery is how long a lease of a Renewed peer is valid.
@@ -47,7 +48,7 @@ func (l *leases) valid(k leaseKey) bool {
 	l.mu.RLock()
 	defer l.mu.RUnlock()
 	state, has := l.entries.has[k]
-	return has && state == leaseValid
+	return has && state != leaseDue
 }
 
 func (l *leases) remove(selected func(leaseKey) bool) (err error) {
@@ -72,7 +73,7 @@ func (t *Tables) Epoch() Epoch {
 // Sent reports that the kernel has accepted a datagram for a peer, after Epoch returned since.
 func (n *Network) Sent(to fdb.VTEPID, since Epoch) {
 	if n != nil && n.t.leases.needed.Load() {
-		n.t.grant(leaseKey{VNI: n.vni, Peer: peerOf(to)}, since)
+		n.t.grant(leaseKey{VNI: n.vni, Peer: peerOf(to)}, to, netip.Addr{}, since)
 	}
 }
 
@@ -83,13 +84,13 @@ func (t *Tables) received(vni uint32, from netip.Addr, since Epoch) {
 	}
 	id, known := t.cfg.Tables.Lookup(from)
 	if source, ok := outerAddrOf(from); ok && known {
-		t.grant(leaseKey{VNI: vni, Peer: peerOf(id), Source: source}, since)
+		t.grant(leaseKey{VNI: vni, Peer: peerOf(id), Source: source}, id, from, since)
 	}
 }
 
 // grant writes a lease if the peer is a member of the network. A peer without a Filter gets one too, because the next datagram
-// then takes only the read lock.
-func (t *Tables) grant(k leaseKey, since Epoch) {
+// then takes only the read lock. from is the source of an incoming datagram.
+func (t *Tables) grant(k leaseKey, id fdb.VTEPID, from netip.Addr, since Epoch) {
 	if since != t.Epoch() || t.leases.valid(k) {
 		return
 	}
@@ -100,9 +101,13 @@ func (t *Tables) grant(k leaseKey, since Epoch) {
 		return
 	}
 	if _, member := n.members.has[memberKey{k.VNI, k.Peer}]; member {
+		state := leaseValid
+		if int(id) < len(t.routes) && t.routes[id].metered(from) { // not by the maps, which SyncPeers may have yet to write
+			state = leaseMetered
+		}
 		t.leases.mu.Lock()
 		defer t.leases.mu.Unlock()
-		t.cfg.Health.Set(incomplete, "leases of the fast path", t.leases.entries.set(k, leaseValid))
+		t.cfg.Health.Set(incomplete, "leases of the fast path", t.leases.entries.set(k, state))
 	}
 }
 
@@ -151,7 +156,7 @@ func (t *Tables) ageLeases() {
 		}
 		switch {
 		case filter&Renewed == 0:
-		case state == leaseValid:
+		case state != leaseDue:
 			err = errors.Join(err, l.entries.set(k, leaseDue))
 		default:
 			err = errors.Join(err, l.entries.delete(k))
@@ -169,7 +174,7 @@ const leaseSourceAt = scratchAt + 8
 //	if the peer has no Filter, or the program is headless and the Filter is not Strict: go on
 //	if the network is exempt: go on
 //	if there is no lease: fail
-//	if the lease is due and the daemon runs: fail
+//	if the lease is due or metered, and the daemon runs: fail
 func (p *program) checkLease(filter int16, source func(), fail string) {
 	p.Block(func(end string) {
 		p.load(asm.R2, heldReg, filter)

@@ -70,6 +70,11 @@ func TestLeaseChecks(t *testing.T) {
 		{"old lease that needs no renewal", frame, fast, both(strict, passes, ages, ages)},
 		{"lease is due", frame, workersFirst, both(renewed, passes, ages)},
 		{"renewed lease", frame, fast, both(renewed, passes, ages, passes)},
+		{"metered", frame, workersFirst, filtered(Leased | Metered)},
+		{"metered after a datagram", frame, workersFirst, both(filtered(Leased|Metered), passes, passes)},
+		{"metered and strict", frame, refused, filtered(Leased | Strict | Metered)},
+		{"metered and strict after a datagram", frame, workersFirst, both(filtered(Leased|Strict|Metered), passes)},
+		{"metered and renewed", frame, workersFirst, both(filtered(Leased|Strict|Renewed|Metered), passes, ages, passes)},
 		{"expired lease", frame, refused, both(renewed, passes, ages, ages)},
 	}, everyWay...)
 }

@@ -46,6 +46,18 @@ func (r *Route) filterFrom(a netip.Addr) (f Filter, ok bool) {
 	return f, ok
 }
 
+// metered reports whether r, which may be nil, is Metered for datagrams from an address, or for outgoing ones if that is zero.
+func (r *Route) metered(from netip.Addr) bool {
+	if r == nil {
+		return false
+	}
+	f := r.Filter
+	if from.IsValid() {
+		f, _ = r.filterFrom(from)
+	}
+	return f&Metered != 0
+}
+
 // filtered reports whether r, which may be nil, has any Filter.
 func (r *Route) filtered() bool {
 	if r == nil {
