@@ -1,7 +1,9 @@
 package tables
 
 import (
+	"context"
 	"net/netip"
+	"sync"
 	"testing"
 
 	"github.com/overlayd/overlayd/dataplane/addr"
@@ -135,6 +137,27 @@ func TestFilterBySource(t *testing.T) {
 			}
 		})
 	}
+}
+
+// The lease is granted before Run, so it takes two rounds of aging to remove it.
+func TestRunExpiresLeases(t *testing.T) {
+	w := newTalking(t)
+	w.filter(0, Leased|Renewed)
+	w.pass(0, w.tables.Epoch())
+	l := &w.tables.leases
+	if len(l.entries.has) == 0 {
+		t.Fatal("there is no lease")
+	}
+	var running sync.WaitGroup
+	defer running.Wait()
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	running.Go(func() { w.tables.Run(ctx) })
+	linktest.Await(t, "expiry of the leases", func() bool {
+		l.mu.RLock()
+		defer l.mu.RUnlock()
+		return len(l.entries.has) == 0
+	})
 }
 
 func TestOnlyMembersGetLeases(t *testing.T) {
