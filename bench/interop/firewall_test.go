@@ -114,6 +114,7 @@ func TestFirewallForOneNetwork(t *testing.T) {
 }
 
 // A set with timeouts changes without a transaction, so leases have to expire. A banned peer stays banned without the daemon.
+// The peer's dropped slow-path datagrams end its leases too, so TestRunExpiresLeases checks the expiry alone.
 func TestFirewallWithDynamicSet(t *testing.T) {
 	root(t)
 	linktest.Need(t, "nft")
@@ -130,6 +131,23 @@ func TestFirewallWithDynamicSet(t *testing.T) {
 	})
 	d.worker.daemon.terminate(t)
 	d.plain.wantSilence(t, "without the daemon")
+}
+
+// A rate limit sees each datagram while the daemon runs, and does not stop the traffic without it.
+func TestFirewallWithRateLimit(t *testing.T) {
+	root(t)
+	linktest.Need(t, "nft")
+	d := newDuo(t, lab.IPv4, nil)
+	d.awaitFastPath(t)
+	shellIn(t, d.worker.host, "nft 'table inet fw { chain c { type filter hook input priority 0; meta l4proto udp limit rate over 100000/second drop; }; }'")
+	settled(t, "pings to take the slow path", func() (bool, string) {
+		_, before := d.worker.fastBytes(t, network)
+		r, err := load.Ping(within(t), load.PingConfig{From: d.plain[0], To: d.plain[1].ip, Size: 1000, Count: 10, Timeout: time.Second})
+		_, after := d.worker.fastBytes(t, network)
+		return r.Received == 10 && after < before+1000, fmt.Sprintf("%d bytes on the fast path; %+v, %v", after-before, r, err)
+	})
+	d.worker.daemon.terminate(t)
+	awaitPing(t, d.plain[0], d.plain[1].ip, 1000)
 }
 
 // br_netfilter runs the prerouting chains before the fast path takes a datagram. That is no drop.
