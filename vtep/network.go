@@ -105,6 +105,9 @@ func (v *VTEP) newNetwork(c Network, others int) *network {
 		Counters:  new(forward.Counters),
 		Limit:     forward.NewLimiter(c.FloodRate, c.FloodBurst),
 	}
+	if len(c.Gateways) > 0 || c.Sandbox && v.features.on(FeatureDNS) { // before the fast path's goroutine can read it
+		n.fwd.GatewayMAC = gatewayMAC(c.VNI)
+	}
 	fast := v.fast
 	if c.Userspace {
 		fast = nil
@@ -262,7 +265,6 @@ func (v *VTEP) fillTables(n *network, mappings []addr.Mapping) error {
 		own = append(own, sandbox.Resolvers()...)
 	}
 	if len(own) > 0 {
-		n.fwd.GatewayMAC = gatewayMAC(n.cfg.VNI)
 		n.stations.Set(n.fwd, n.fwd.GatewayMAC, fdb.Local, own, addr.Permit{})
 	}
 	return nil
