@@ -90,16 +90,20 @@ func TestMTUUnderLoad(t *testing.T) {
 	const size = 600 * megabyte
 	done := make(chan outcome, 1)
 	ctx := within(t)
-	go func() {
+	transfer := func() {
 		r, err := load.TCP(ctx, load.TCPConfig{From: h1, To: h2, Address: h2.Overlay(network), Bytes: size, Verify: true})
 		done <- outcome{r, err}
-	}()
+	}
+	go transfer()
 	changes := 0
 	var o outcome
 	for running := true; running; {
 		select {
 		case o = <-done:
-			running = false
+			// One transfer may end while the host still searches for a larger path MTU.
+			if running = changes < 4 && o.err == nil && o.r.Forward.Bytes == size; running {
+				go transfer()
+			}
 		default:
 			sizes := []int{1400, 1500, 1300, 1500}
 			next := sizes[changes%len(sizes)]
@@ -117,9 +121,6 @@ func TestMTUUnderLoad(t *testing.T) {
 	}
 	if o.err != nil || o.r.Forward.Bytes != size {
 		t.Errorf("%+v, %v", o.r, o.err)
-	}
-	if changes < 4 {
-		t.Errorf("the MTU changed only %d times", changes)
 	}
 	alive(t, h1, pid)
 	conserved(t, h1.Socket())
