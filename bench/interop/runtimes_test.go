@@ -120,7 +120,7 @@ func withContainerd(t *testing.T, hosts []*toolHost) {
 	ctr(hosts[0], "run", "-d", "--cni", "--rootfs", hosts[0].root, "web", "/bin/busybox", "sleep", "1000")
 	web := hosts[0].only()
 	if out := ctr(hosts[1], "run", "--rm", "--cni", "--rootfs", hosts[1].root, "client", "/bin/busybox", "ping", "-c", "3", "-W", "5", web); !strings.Contains(out, " 0% packet loss") {
-		t.Errorf("ping between the hosts:\n%s", out)
+		t.Errorf("ping between the hosts:\n%s\n%s\n%s", out, hosts[0].ctl("drops"), hosts[1].ctl("drops"))
 	}
 	hosts[0].only() // the client's endpoint is gone
 
@@ -162,7 +162,7 @@ func withPodman(t *testing.T, hosts []*toolHost) {
 		t.Errorf("the container has %s", got)
 	}
 	if out := second("run", "--rm", "--network", network, "--rootfs", hosts[1].root, "/bin/busybox", "ping", "-c", "3", "-W", "5", "web"); !strings.Contains(out, " 0% packet loss") {
-		t.Errorf("ping between the hosts:\n%s", out)
+		t.Errorf("ping between the hosts:\n%s\n%s\n%s", out, hosts[0].ctl("drops"), hosts[1].ctl("drops"))
 	}
 	if out := hosts[1].get(t, net.JoinHostPort(hosts[0].address(), "8080"), "/hello"); !strings.HasSuffix(out, "hello") {
 		t.Errorf("the published port answers %q", out)
