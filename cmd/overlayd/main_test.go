@@ -198,7 +198,9 @@ func (d *instance) run(ctx context.Context, open func(vtep.Config) (tunnel, erro
 			return config.Facts{Hostname: "h0", Features: []string{"udp-gso"}, HasAddress: func(netip.Addr) (string, bool) { return "", false }}, nil
 		},
 		notify: func(state string) error {
+			d.mu.Lock() // a failure at the start makes two goroutines notify
 			d.told = append(d.told, state)
+			d.mu.Unlock()
 			if strings.HasPrefix(state, "READY=1") {
 				close(d.ready)
 			}
