@@ -36,7 +36,8 @@ func (b *builder) guardVXLANPort(c *Cluster, uplinks []string) {
 	}
 	inputs := []any{c.VXLANPort, nodes, uplinks}
 
-	b.filter(clusterPart.name("prerouting"), nftables.ChainHookPrerouting, nftables.ChainPriorityRaw, inputs, func(r *nft.Rules) {
+	// It precedes the conntrack trial of package hostnet, which would blame the drop on the node whose address was forged.
+	b.filter(clusterPart.name("prerouting"), nftables.ChainHookPrerouting, behind(nftables.ChainPriorityConntrackDefrag, -1), inputs, func(r *nft.Rules) {
 		for _, l := range nodes {
 			l.add(r, "VXLAN from the address of a node", nft.Source, slices.Concat(vxlan, nft.Jump(clusterPart.name("spoofed"))))
 		}
