@@ -40,6 +40,7 @@ func TestIsolation(t *testing.T) {
 	w.sinks.check(t, "after a firewall reload", probes)
 	w.here.prints(`(?s)vxlan_port_closed`, "drops")
 
+	w.there.kill() // a running peer would go on probing, and might move to the other address family
 	w.here.kill()
 	// The rules do not know the veth of a container that starts now.
 	late := *w.networks[2]
@@ -264,7 +265,7 @@ func (w *isolationLab) probes(t *testing.T, n *isolatedNetwork, from, to string,
 			case "cloud metadata":
 				add(metadataMock()[f], sinkPort, "tcp", "udp")
 			case "a node's control port":
-				add(w.peer.addresses[f], 7789, "tcp")
+				add(w.peer.addresses[f], 7789, "tcp").needsDaemon = true
 			case "a node's VXLAN port":
 				// A frame of the plain internal network, as the other host's VTEP would send it.
 				v := w.networks[0]
