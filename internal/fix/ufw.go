@@ -16,7 +16,7 @@ func UfwActive(chains []string) bool {
 // ufw stores each rule as it adds it. A rule without addresses is for both families.
 func (b Blocker) ufw(rules []Rule) (f Fix) {
 	for _, r := range Each(rules) {
-		// ufw accepts replies, and cannot match DNAT. A rule for the way in to the containers stands for the published ports.
+		// ufw accepts replies, and cannot match DNAT. A rule for traffic to the containers opens the published ports.
 		if r.State != "" && (r.State == Replies || r.Out == "" || len(r.Dst) > 0) {
 			continue
 		}
