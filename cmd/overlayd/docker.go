@@ -12,8 +12,8 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/overlayd/overlayd/cmd/internal/directory"
+	"github.com/overlayd/overlayd/cmd/internal/docker/reconcile"
 	"github.com/overlayd/overlayd/cmd/internal/dockerapi"
-	"github.com/overlayd/overlayd/cmd/internal/dockersync"
 	"github.com/overlayd/overlayd/cmd/internal/service"
 	"github.com/overlayd/overlayd/cmd/overlayd/config"
 	"github.com/overlayd/overlayd/cmd/overlayd/docker"
@@ -32,7 +32,7 @@ type dockerEngine struct {
 	listener  net.Listener      // nil until Docker is installed
 	engine    string            // engine socket path
 	publisher *docker.Publisher // nil, like sync, if no engine is configured
-	sync      *dockersync.Sync
+	sync      *reconcile.Sync
 	host      *hostnet.Host // nil: the daemon leaves the host's network alone
 	log       *slog.Logger
 }
@@ -59,7 +59,7 @@ func newDockerEngine(cfg *config.Config, m *member, store *fdstore.Store, log *s
 	if cfg.Docker.Engine != "" {
 		d.publisher = docker.NewPublisher(c, cfg.Docker.Engine, docker.Driver(socket), int(port()), log)
 		d.publisher.ExclusivePort = func() uint16 { return exclusive(port()) }
-		d.sync = dockersync.New(dockersync.Config{
+		d.sync = reconcile.New(reconcile.Config{
 			Cluster: m.cp, Agent: m.agent, Service: m.serves, Engine: dockerapi.New(cfg.Docker.Engine), Driver: docker.Driver(socket), Clamp: d.clamp, Log: log,
 		})
 		d.plugin = docker.NewPlugin(d.sync.Driver(), log)

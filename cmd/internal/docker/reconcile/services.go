@@ -1,4 +1,4 @@
-package dockersync
+package reconcile
 
 import (
 	"cmp"
@@ -16,6 +16,7 @@ import (
 
 	"github.com/overlayd/overlayd/cmd/internal/catalog"
 	"github.com/overlayd/overlayd/cmd/internal/convert"
+	"github.com/overlayd/overlayd/cmd/internal/docker/driver"
 	"github.com/overlayd/overlayd/cmd/internal/dockerapi"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
 	"github.com/overlayd/overlayd/internal/health"
@@ -145,7 +146,7 @@ func (p *services) records(ctx context.Context) map[record]catalog.Service {
 }
 
 func (p *services) set(ctx context.Context, set *statev1.SetService) error {
-	return p.explain(set.Service.Name, p.propose(ctx, &statev1.Command{Kind: &statev1.Command_SetService{SetService: set}}))
+	return p.explain(set.Service.Name, driver.Propose(ctx, p.Cluster, &statev1.Command{Kind: &statev1.Command_SetService{SetService: set}}))
 }
 
 func (p *services) explain(name string, err error) error {

@@ -1,4 +1,4 @@
-package dockersync
+package driver
 
 import (
 	"regexp"

@@ -1,4 +1,4 @@
-package dockersync
+package reconcile
 
 import (
 	"net/netip"

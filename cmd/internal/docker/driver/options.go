@@ -1,4 +1,4 @@
-package dockersync
+package driver
 
 import (
 	"cmp"
@@ -20,8 +20,8 @@ import (
 
 const (
 	optionMTU = "com.docker.network.driver.mtu"
-	// labelOrigin marks the copy of a Docker network on another engine. Its value is the ID of the original.
-	labelOrigin = "overlayd.origin"
+	// LabelOrigin marks the copy of a Docker network on another engine. Its value is the ID of the original.
+	LabelOrigin = "overlayd.origin"
 )
 
 // settingsOf converts the subnets and options of a Docker network. The options mean what they mean for Docker's overlay.
@@ -69,12 +69,12 @@ func overlayMTU(text string, encrypted bool) (mtu.OverlayMTU, error) {
 	return mtu.OverlayOf(path, mtu.IPv4)
 }
 
-// originID returns the ID under which the cluster has a Docker network.
-func originID(n *dockerapi.Network) string { return cmp.Or(n.Labels[labelOrigin], n.ID) }
+// OriginID returns the ID under which the cluster has a Docker network.
+func OriginID(n *dockerapi.Network) string { return cmp.Or(n.Labels[LabelOrigin], n.ID) }
 
 // originOf returns what other engines need to copy a network.
 func originOf(n *dockerapi.Network, swarm string) (*statev1.DockerNetwork, error) {
-	o := &statev1.DockerNetwork{Id: originID(n), Name: n.Name, Swarm: swarm}
+	o := &statev1.DockerNetwork{Id: OriginID(n), Name: n.Name, Swarm: swarm}
 	if swarm != "" {
 		return o, nil
 	}
@@ -90,10 +90,10 @@ func originOf(n *dockerapi.Network, swarm string) (*statev1.DockerNetwork, error
 	return o, nil
 }
 
-// copyOf returns the Docker network for the other engines. Its addresses come from the cluster.
-func copyOf(n *statev1.Network, driver string) dockerapi.Network {
+// CopyOf returns the Docker network for the other engines. Its addresses come from the cluster.
+func CopyOf(n *statev1.Network, driver string) dockerapi.Network {
 	out := dockerapi.Network{Name: n.Docker.Name, Driver: driver, Internal: !n.WayOut, Attachable: true, Labels: unpair(n.Docker.Labels), Options: unpair(n.Docker.Options)}
-	out.Labels[labelOrigin] = n.Docker.Id
+	out.Labels[LabelOrigin] = n.Docker.Id
 	out.SetSubnets(driver, convert.Prefixes(n.Subnets))
 	for _, g := range convert.Addrs(n.Docker.Gateways) {
 		if i := slices.IndexFunc(out.Subnets(), func(s netip.Prefix) bool { return s.Contains(g) }); i >= 0 {
@@ -131,8 +131,8 @@ func nameFor(o *statev1.DockerNetwork, taken func(string) bool) string {
 	return name
 }
 
-// conflict says why the cluster cannot have these subnets.
-func conflict(t *state.Replica, subnets []netip.Prefix) error {
+// Conflict says why the cluster cannot have these subnets.
+func Conflict(t *state.Replica, subnets []netip.Prefix) error {
 	const remedy = "choose another one with --subnet (in a Compose or stack file: ipam.config)"
 	for _, s := range subnets {
 		for _, n := range t.Networks() {

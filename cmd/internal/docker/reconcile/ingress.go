@@ -1,4 +1,4 @@
-package dockersync
+package reconcile
 
 import (
 	"context"
@@ -12,6 +12,7 @@ import (
 
 	"github.com/overlayd/overlayd/cmd/internal/balancer"
 	"github.com/overlayd/overlayd/cmd/internal/convert"
+	"github.com/overlayd/overlayd/cmd/internal/docker/driver"
 	"github.com/overlayd/overlayd/cmd/internal/inventory"
 	"github.com/overlayd/overlayd/cmd/internal/service"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
@@ -46,9 +47,9 @@ func ensureIngress(ctx context.Context, c *Config) (string, error) {
 	err := errors.New("no subnet in 10.0.0.0/8 is free")
 	for second := byte(254); second >= 240 && ingressNetwork(t) == nil; second-- {
 		subnet := netip.PrefixFrom(netip.AddrFrom4([4]byte{10, second, 240}), 20)
-		if link.ShadowedRoute(subnet, "") == "" && conflict(t, []netip.Prefix{subnet}) == nil {
+		if link.ShadowedRoute(subnet, "") == "" && driver.Conflict(t, []netip.Prefix{subnet}) == nil {
 			create := &statev1.CreateNetwork{Name: "swarm-ingress", Subnets: []string{subnet.String()}, WayOut: true, Ingress: true}
-			err = c.propose(ctx, &statev1.Command{Kind: &statev1.Command_CreateNetwork{CreateNetwork: create}})
+			err = driver.Propose(ctx, c.Cluster, &statev1.Command{Kind: &statev1.Command_CreateNetwork{CreateNetwork: create}})
 			break
 		}
 	}

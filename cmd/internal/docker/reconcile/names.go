@@ -1,4 +1,4 @@
-package dockersync
+package reconcile
 
 import (
 	"context"
@@ -12,6 +12,7 @@ import (
 
 	"github.com/overlayd/overlayd/cmd/internal/agent"
 	"github.com/overlayd/overlayd/cmd/internal/convert"
+	"github.com/overlayd/overlayd/cmd/internal/docker/driver"
 	"github.com/overlayd/overlayd/cmd/internal/endpoint"
 	"github.com/overlayd/overlayd/cmd/internal/inventory"
 	"github.com/overlayd/overlayd/cmd/internal/service"
@@ -102,5 +103,5 @@ func (c *Config) report(ctx context.Context, e *statev1.Endpoint, aliases []stri
 		return nil
 	}
 	update := &statev1.UpdateEndpoint{Id: e.Id, Aliases: &statev1.Aliases{Names: aliases}, Container: container}
-	return c.propose(ctx, &statev1.Command{Kind: &statev1.Command_UpdateEndpoint{UpdateEndpoint: update}})
+	return driver.Propose(ctx, c.Cluster, &statev1.Command{Kind: &statev1.Command_UpdateEndpoint{UpdateEndpoint: update}})
 }

@@ -1,4 +1,4 @@
-package dockersync
+package reconcile
 
 import (
 	"cmp"
@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/overlayd/overlayd/cmd/internal/agent"
+	"github.com/overlayd/overlayd/cmd/internal/docker/driver"
 	"github.com/overlayd/overlayd/cmd/internal/dockerapi"
 	"github.com/overlayd/overlayd/cmd/internal/inventory"
 	"github.com/overlayd/overlayd/cmd/internal/service"
@@ -57,10 +58,16 @@ func New(cfg Config) *Sync {
 	s := &Sync{cfg: &cfg, reconnect: loop.NewSignal(), role: &role{engine: cfg.Engine}}
 	s.Inventory = inventory.New(cfg.Engine, func() { s.names.wake.Notify(); s.ingress.wake.Notify() })
 	s.names = &names{newPart(s.cfg, namesCheck), s.Inventory}
-	s.networks = &networks{part: newPart(s.cfg, networksCheck), role: s.role, assigned: map[string]adoption{}}
+	s.networks = &networks{part: newPart(s.cfg, networksCheck), role: s.role}
+	s.networks.adopted = driver.NewNetworks(driver.Config{Cluster: cfg.Cluster, Agent: cfg.Agent, ClampBridge: cfg.Clamp, Wake: s.networks.wake.Notify, Log: cfg.Log})
 	s.services = &services{part: newPart(s.cfg, servicesCheck), role: s.role, watched: map[string]time.Time{}}
 	s.ingress = &ingress{newPart(s.cfg, ingressCheck), s.Inventory, s.role}
 	return s
+}
+
+// Driver returns the docker.Cluster for the plugin.
+func (s *Sync) Driver() driver.Driver {
+	return driver.New(s.cfg.Service, s.networks.adopted, s.reconnect)
 }
 
 // Run reconciles until ctx ends. published is notified when the engine may lack a network of the cluster.
@@ -156,15 +163,6 @@ func (p *part) run(ctx context.Context, pass func(context.Context) error) {
 
 // summary puts the first few of some joined errors on one line.
 func summary(err error) string { return agent.FirstOf(strings.Split(err.Error(), "\n"), 3) }
-
-// propose returns a refusal without the name of its field, which means nothing to a user of Docker.
-func (c *Config) propose(ctx context.Context, command *statev1.Command) error {
-	_, err := c.Cluster.Propose(ctx, command)
-	if r, refused := errors.AsType[controlplane.Refusal](err); refused {
-		return errors.New(r.Message)
-	}
-	return err
-}
 
 // role caches the engine's Swarm membership.
 type role struct {

@@ -1,4 +1,4 @@
-package dockersync
+package driver
 
 import (
 	"cmp"
@@ -22,13 +22,13 @@ const adoptTime = 10 * time.Second
 // Driver is the network driver's view of the cluster. It lets Docker create networks.
 type Driver struct {
 	service.Containers
-	networks  *networks
+	networks  *Networks
 	reconnect loop.Signal
 }
 
-// Driver returns the docker.Cluster for the plugin.
-func (s *Sync) Driver() Driver {
-	return Driver{service.Containers{Service: s.cfg.Service}, s.networks, s.reconnect}
+// New returns the docker.Cluster for the plugin. It notifies reconnect when a call shows that the engine runs.
+func New(s *service.Service, networks *Networks, reconnect loop.Signal) Driver {
+	return Driver{service.Containers{Service: s}, networks, reconnect}
 }
 
 func (d Driver) tables() *state.Replica { return d.networks.Cluster.Tables() }
@@ -36,7 +36,7 @@ func (d Driver) tables() *state.Replica { return d.networks.Cluster.Tables() }
 // Connect also prepares the container's first connection: the MSS clamp, and from Docker 28 on its services and DNS.
 func (d Driver) Connect(ctx context.Context, id, device, netns string) (netip.Addr, error) {
 	if d.reconnect.Notify(); d.tables().Network(d.tables().Endpoint(id).GetNetwork()).GetWayOut() {
-		d.networks.clamp()
+		d.networks.Clamp()
 	}
 	resolver, err := d.Containers.Connect(ctx, id, device, netns)
 	if a := d.networks.Agent; err == nil {
@@ -58,16 +58,16 @@ func (d Driver) AcceptNetwork(ctx context.Context, n *dockerapi.Network) error {
 		if id, _ := d.await(ctx, n.ID); id != "" {
 			return nil
 		}
-		return cmp.Or(conflict(d.tables(), n.Subnets()),
+		return cmp.Or(Conflict(d.tables(), n.Subnets()),
 			errors.New("no Swarm manager has added this network to the cluster: run `overlayctl docker setup` and `overlayctl doctor` on a manager"))
 	}
 	if err := d.networks.Cluster.Fresh(ctx); err != nil {
 		return fmt.Errorf("a new network needs the managers of the cluster: %s", convert.ErrorText(convert.APIError(err)))
 	}
-	if err := conflict(d.tables(), n.Subnets()); err != nil {
+	if err := Conflict(d.tables(), n.Subnets()); err != nil {
 		return fmt.Errorf("%w; for a second name of an existing network, add --ipam-driver overlayd", err)
 	}
-	return d.networks.note(n.ID, nil)
+	return d.networks.Note(n.ID, nil)
 }
 
 // await returns the ID of the cluster's network for a Docker network, or why there is none.
@@ -75,11 +75,11 @@ func (d Driver) await(ctx context.Context, id string) (network string, err error
 	ctx, cancel := context.WithTimeout(ctx, adoptTime)
 	defer cancel()
 	p, start := d.networks, time.Now()
-	p.wake.Notify()
+	p.Wake()
 	loop.Until(ctx, 20*time.Millisecond, func() bool {
 		p.mu.Lock()
 		defer p.mu.Unlock()
-		if network = createdFrom(d.tables().Networks(), id).GetId(); network == "" && p.assigned[id].at.After(start) {
+		if network = CreatedFrom(d.tables().Networks(), id).GetId(); network == "" && p.assigned[id].at.After(start) {
 			err = p.assigned[id].err
 		}
 		return network != "" || err != nil
@@ -95,7 +95,7 @@ func (d Driver) AssignedNetwork(ctx context.Context, id string) (string, error) 
 	d.networks.mu.Lock()
 	_, waiting := d.networks.assigned[id]
 	d.networks.mu.Unlock()
-	if n := createdFrom(d.tables().Networks(), id); n != nil || !waiting {
+	if n := CreatedFrom(d.tables().Networks(), id); n != nil || !waiting {
 		return n.GetId(), nil
 	}
 	return d.await(ctx, id)
@@ -103,7 +103,7 @@ func (d Driver) AssignedNetwork(ctx context.Context, id string) (string, error) 
 
 // AssignedEndpoint returns the ID of an endpoint whose addresses Docker has assigned, and otherwise "".
 func (d Driver) AssignedEndpoint(network, id, device string) string {
-	n := createdFrom(d.tables().Networks(), network)
+	n := CreatedFrom(d.tables().Networks(), network)
 	if n == nil {
 		return ""
 	}
@@ -121,9 +121,9 @@ func (d Driver) NetworkDeleted(ctx context.Context, id string) {
 	p.mu.Lock()
 	id = cmp.Or(p.copies[id], id)
 	p.mu.Unlock()
-	if n := createdFrom(d.tables().Networks(), id); n != nil && n.Docker.Swarm == "" {
+	if n := CreatedFrom(d.tables().Networks(), id); n != nil && n.Docker.Swarm == "" {
 		_ = p.Cluster.Fresh(ctx) // another host may just have removed its containers; remove reports a failure
-		if err := p.remove(ctx, n); err != nil {
+		if err := p.Remove(ctx, n); err != nil {
 			p.Log.Debug("a network stays in the cluster", "network", n.Name, "reason", err)
 		}
 	}

@@ -1,0 +1,151 @@
+package driver
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"log/slog"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/overlayd/overlayd/cmd/internal/agent"
+	"github.com/overlayd/overlayd/cmd/internal/convert"
+	"github.com/overlayd/overlayd/cmd/internal/dockerapi"
+	"github.com/overlayd/overlayd/cmd/internal/endpoint"
+	"github.com/overlayd/overlayd/controlplane"
+	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
+)
+
+// ResyncEvery is the longest time between two passes of the reconciler.
+const ResyncEvery = 30 * time.Second
+
+// Config holds the dependencies of Networks.
+type Config struct {
+	Cluster *controlplane.Node
+	Agent   *agent.Agent
+	// ClampBridge lowers the MSS of the connections through a bridge.
+	ClampBridge func(device string)
+	// Wake makes the reconciler list the engine's networks.
+	Wake func()
+	Log  *slog.Logger
+}
+
+// Networks adds the networks that Docker has created to the cluster. The reconciler calls it, because Docker does not pass a
+// network's name to the driver. The driver waits for the result.
+type Networks struct {
+	Config
+
+	mu       sync.Mutex
+	assigned map[string]adoption // by Docker's ID: networks that wait for the cluster
+	copies   map[string]string   // original network ID by the ID of its copy
+	bridge   string              // device of Docker's gateway bridge; "" = not known
+}
+
+// NewNetworks returns a Networks that knows no network yet.
+func NewNetworks(cfg Config) *Networks {
+	return &Networks{Config: cfg, assigned: map[string]adoption{}}
+}
+
+var errUpgrade = errors.New("networks that Docker creates need a finished upgrade: run `overlayctl cluster finish-upgrade` when all nodes run this release")
+
+// adoption is the last attempt to create a cluster network.
+type adoption struct {
+	at  time.Time
+	err error
+}
+
+// CreatedFrom returns the cluster's network for the ID of a Docker network, or nil.
+func CreatedFrom(all []*statev1.Network, id string) *statev1.Network {
+	if i := slices.IndexFunc(all, func(n *statev1.Network) bool { return n.Docker != nil && n.Docker.Id == id }); i >= 0 {
+		return all[i]
+	}
+	return nil
+}
+
+// Remember caches data for the driver, which must not call the engine.
+func (p *Networks) Remember(known []*statev1.Network, there []dockerapi.Network) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	maps.DeleteFunc(p.assigned, func(_ string, a adoption) bool { return time.Since(a.at) > 2*ResyncEvery })
+	p.copies = map[string]string{}
+	for _, n := range there {
+		if origin := n.Labels[LabelOrigin]; CreatedFrom(known, origin) != nil {
+			p.copies[n.ID] = origin
+		}
+		if n.Name == dockerapi.GatewayBridge {
+			p.bridge = cmp.Or(n.Options[dockerapi.BridgeOption], "br-"+n.ID[:min(12, len(n.ID))])
+		}
+	}
+}
+
+// Clamp lowers the MSS on the bridge by which Docker's containers leave the host. Its MTU is 1500 whatever the uplink has.
+func (p *Networks) Clamp() {
+	p.mu.Lock()
+	device := cmp.Or(p.bridge, dockerapi.GatewayBridge)
+	p.mu.Unlock()
+	p.ClampBridge(device)
+}
+
+// Note records the result of an adoption for the driver, and returns it.
+func (p *Networks) Note(id string, err error) error {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.assigned[id] = adoption{time.Now(), err}
+	return err
+}
+
+// Adopt creates the cluster's network. swarm is the ID of the Swarm that has the Docker network, or "".
+func (p *Networks) Adopt(ctx context.Context, n *dockerapi.Network, swarm string) error {
+	create, err := settingsOf(n)
+	if err != nil {
+		return err
+	}
+	if create.Docker, err = originOf(n, swarm); err != nil {
+		return err
+	}
+	t := p.Cluster.Tables()
+	if err := p.Cluster.Fresh(ctx); err != nil || CreatedFrom(t.Networks(), OriginID(n)) != nil {
+		return err
+	}
+	if t.Rules() < convert.ServiceRules {
+		return errUpgrade
+	}
+	if swarm == "" && slices.ContainsFunc(t.Networks(), func(o *statev1.Network) bool {
+		return o.Docker.GetSwarm() == "" && cmp.Or(o.Docker.GetName(), o.Name) == n.Name
+	}) {
+		return errors.New("another host has created a network of this name first: remove this one (docker compose down, or docker network rm), and the other appears here; to change its settings, remove it on all hosts first")
+	}
+	for _, o := range t.Networks() { // a new Swarm assigns the subnets of its predecessor again
+		if former := o.Docker.GetSwarm(); swarm != "" && former != "" && former != swarm && slices.ContainsFunc(n.Subnets(), convert.IPv4Subnet(o).Overlaps) && time.Since(o.Created.AsTime()) > ResyncEvery {
+			_ = p.Remove(ctx, o) // one with containers stays, and is a conflict
+		}
+	}
+	if err := Conflict(t, n.Subnets()); err != nil {
+		return err
+	}
+	create.Name = nameFor(create.Docker, func(name string) bool { return t.NetworkByName(name) != nil })
+	if err := Propose(ctx, p.Cluster, &statev1.Command{Kind: &statev1.Command_CreateNetwork{CreateNetwork: create}}); err != nil {
+		return err
+	}
+	p.Log.Info("created a network for Docker", "network", create.Name, "docker", n.Name, "subnets", create.Subnets)
+	return nil
+}
+
+// Remove fails while a container is on the network.
+func (p *Networks) Remove(ctx context.Context, n *statev1.Network) error {
+	if slices.ContainsFunc(p.Cluster.Tables().Endpoints(n.Id, ""), func(e *statev1.Endpoint) bool { return !endpoint.Idle(e) }) {
+		return errors.New("it has containers") // a refusal would grow the Raft log
+	}
+	return Propose(ctx, p.Cluster, &statev1.Command{Kind: &statev1.Command_RemoveNetwork{RemoveNetwork: &statev1.RemoveNetwork{Id: n.Id}}})
+}
+
+// Propose returns a refusal without the name of its field, which means nothing to a user of Docker.
+func Propose(ctx context.Context, cluster *controlplane.Node, command *statev1.Command) error {
+	_, err := cluster.Propose(ctx, command)
+	if r, refused := errors.AsType[controlplane.Refusal](err); refused {
+		return errors.New(r.Message)
+	}
+	return err
+}
