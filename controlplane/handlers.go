@@ -111,6 +111,7 @@ func (m *member) mux() http.Handler {
 	mux.Handle(forMembers(peerv1connect.NewFiguresServiceHandler(s, limit)))
 	mux.Handle(forMembers(peerv1connect.NewRulesServiceHandler(s, limit)))
 	mux.Handle(forMembers(peerv1connect.NewSealServiceHandler(s, limit)))
+	mux.Handle(forMembers(peerv1connect.NewSwarmNodeServiceHandler(swarmService{m.node}, limit)))
 	mux.Handle(forMembers(m.peers.RelayHandler()))
 	mux.Handle(forMembers("GET "+replica.JournalPath, &m.sync.Journal))
 	return mux

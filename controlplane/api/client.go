@@ -30,6 +30,7 @@ type Client struct {
 	overlaydv1connect.ClusterServiceClient
 	overlaydv1connect.UpgradeServiceClient
 	overlaydv1connect.DoctorServiceClient
+	overlaydv1connect.SwarmServiceClient
 	overlaydv1connect.ExplainServiceClient
 	overlaydv1connect.LiveServiceClient
 	overlaydv1connect.CaptureServiceClient
@@ -59,6 +60,7 @@ func NewClient(socket string) *Client {
 		NodeServiceClient:    overlaydv1connect.NewNodeServiceClient(hc, "http://overlayd", opts...),
 		ClusterServiceClient: overlaydv1connect.NewClusterServiceClient(hc, "http://overlayd", opts...),
 		UpgradeServiceClient: overlaydv1connect.NewUpgradeServiceClient(hc, "http://overlayd", opts...),
+		SwarmServiceClient:   overlaydv1connect.NewSwarmServiceClient(hc, "http://overlayd", opts...),
 		DoctorServiceClient:  overlaydv1connect.NewDoctorServiceClient(hc, "http://overlayd", opts...),
 		ExplainServiceClient: overlaydv1connect.NewExplainServiceClient(hc, "http://overlayd", opts...),
 		LiveServiceClient:    overlaydv1connect.NewLiveServiceClient(hc, "http://overlayd", opts...),

@@ -11,6 +11,7 @@
 // Each service is backed by an interface. The optional ones are offered if the Node implements them:
 //
 //   - NodeService (Node): status of the local node
+//   - SwarmService (Server.WithSwarm): whether the nodes follow a Docker Swarm
 //   - DoctorService (Doctor): problems and their fixes
 //   - ExplainService (Explainer): packet traces
 //   - LiveService (Live, LocalViewer): cluster statistics, and the node's own view of Raft and gossip

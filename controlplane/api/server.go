@@ -22,6 +22,7 @@ type Server struct {
 	node       Node
 	cluster    Cluster
 	bench      overlaydv1connect.BenchServiceHandler
+	swarm      overlaydv1connect.SwarmServiceHandler
 	log        *slog.Logger
 	stop       chan struct{} // closed when Serve stops, to end the streams
 	clusterErr error         // why this member runs without its cluster
@@ -42,6 +43,9 @@ func (s *Server) WithoutCluster(why error) { s.clusterErr = why }
 
 // WithBench adds overlayd.v1.BenchService to a server with a Cluster. Call it before Serve.
 func (s *Server) WithBench(h overlaydv1connect.BenchServiceHandler) { s.bench = h }
+
+// WithSwarm adds overlayd.v1.SwarmService to a server with a Cluster. Call it before Serve.
+func (s *Server) WithSwarm(h overlaydv1connect.SwarmServiceHandler) { s.swarm = h }
 
 // refusing answers every call with one error.
 type refusing struct{ err error }
@@ -94,6 +98,9 @@ func (s *Server) handler() http.Handler {
 		}
 		if s.bench != nil {
 			mux.Handle(overlaydv1connect.NewBenchServiceHandler(s.bench, strict...))
+		}
+		if s.swarm != nil {
+			mux.Handle(overlaydv1connect.NewSwarmServiceHandler(s.swarm, strict...))
 		}
 		if a, ok := s.cluster.(Authorities); ok {
 			mux.Handle(overlaydv1connect.NewAuthorityServiceHandler(authorityService{service, a}, strict...))

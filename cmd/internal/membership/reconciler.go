@@ -64,6 +64,7 @@ func (r *Reconciler) Reconcile(ctx context.Context, raft *overlaydv1.RaftView) (
 		return res, err
 	}
 	list, err := r.list(ctx, res.Members, false)
+	// A cached list is enough to renumber, because the member checks the step itself.
 	if err == nil && list.Cached && slices.ContainsFunc(Plan(list, res.Members), func(s Step) bool { return s.Action != Renumber }) {
 		list, err = r.list(ctx, res.Members, true)
 	}
@@ -71,9 +72,7 @@ func (r *Reconciler) Reconcile(ctx context.Context, raft *overlaydv1.RaftView) (
 		r.unlisted = nil // hosts cannot register again while the orchestrator is down
 		return res, err
 	}
-	if res.Steps = Plan(list, res.Members); list.Cached {
-		res.Steps = nil
-	}
+	res.Steps = Plan(list, res.Members)
 	return res, r.apply(ctx, res.Steps, r.time().Add(maxAge-list.Age))
 }
 

@@ -53,6 +53,7 @@ type Conn struct {
 	peerv1connect.RulesServiceClient
 	peerv1connect.SealServiceClient
 	peerv1connect.BenchServiceClient
+	peerv1connect.SwarmNodeServiceClient
 	client *http.Client
 	url    string
 }
@@ -64,7 +65,8 @@ func newConn(t http.RoundTripper, host string) Conn {
 		peerv1connect.NewExplainServiceClient(c, url, limit), peerv1connect.NewFiguresServiceClient(c, url, limit),
 		peerv1connect.NewJoinServiceClient(c, url, limit), peerv1connect.NewPeerServiceClient(c, url, limit),
 		peerv1connect.NewRulesServiceClient(c, url, limit), peerv1connect.NewSealServiceClient(c, url, connect.WithReadMaxBytes(MaxRequest)),
-		peerv1connect.NewBenchServiceClient(c, url, connect.WithReadMaxBytes(MaxRequest)), c, url,
+		peerv1connect.NewBenchServiceClient(c, url, connect.WithReadMaxBytes(MaxRequest)),
+		peerv1connect.NewSwarmNodeServiceClient(c, url, connect.WithReadMaxBytes(MaxAnswer)), c, url,
 	}
 }
 
