@@ -23,6 +23,7 @@
 //   - internal/clone: detection of two hosts with one identity
 //   - credentials.go: this node's certificate and gossip keys; gossiper.go: the gossip instance; local.go: node.json
 //   - vxlanport.go: how a new member gets the cluster's VXLAN port; early.go: which networks predate version 4
+//   - hints.go: addresses of other nodes that an orchestrator supplies
 //
 // calls.go sends requests to other nodes, and handlers.go serves their requests. Nodes exchange the keys of encrypted
 // networks directly, without a manager (sealkeys.go).

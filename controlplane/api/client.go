@@ -36,6 +36,7 @@ type Client struct {
 	overlaydv1connect.CaptureServiceClient
 	overlaydv1connect.AuthorityServiceClient
 	overlaydv1connect.CatalogServiceClient
+	overlaydv1connect.HintServiceClient
 	overlaydv1connect.BenchServiceClient
 	overlaydv1connect.OrchestratorServiceClient // on the socket of overlayd-kube
 	http                                        *http.Client
@@ -69,6 +70,7 @@ func NewClient(socket string) *Client {
 		CaptureServiceClient: overlaydv1connect.NewCaptureServiceClient(hc, "http://overlayd", opts...),
 
 		AuthorityServiceClient:    overlaydv1connect.NewAuthorityServiceClient(hc, "http://overlayd", opts...),
+		HintServiceClient:         overlaydv1connect.NewHintServiceClient(hc, "http://overlayd", opts...),
 		OrchestratorServiceClient: overlaydv1connect.NewOrchestratorServiceClient(hc, "http://overlayd", opts...),
 		http:                      hc,
 	}

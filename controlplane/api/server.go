@@ -96,6 +96,9 @@ func (s *Server) handler() http.Handler {
 		if c, ok := s.cluster.(overlaydv1connect.CatalogServiceHandler); ok {
 			mux.Handle(overlaydv1connect.NewCatalogServiceHandler(c, strict...))
 		}
+		if h, ok := s.cluster.(overlaydv1connect.HintServiceHandler); ok {
+			mux.Handle(overlaydv1connect.NewHintServiceHandler(h, strict...))
+		}
 		if s.bench != nil {
 			mux.Handle(overlaydv1connect.NewBenchServiceHandler(s.bench, strict...))
 		}

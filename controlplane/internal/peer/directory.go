@@ -18,7 +18,7 @@ import (
 // determine which of them work.
 //
 // A node may also have moved. If two hosts swap addresses, or all managers change theirs, no node can update the
-// addresses in the state. This node therefore also tries the addresses at which peers have authenticated.
+// addresses in the state. This node therefore also tries the addresses at which peers have authenticated, and hints.
 
 const (
 	// warmUp is how long this node's gossip has to run before a node that it has not heard from counts as dead. Other
@@ -110,8 +110,9 @@ type Directory struct {
 	gossip      atomic.Pointer[gossip.Gossip]
 	gossipSince atomic.Pointer[time.Time]
 
-	mu   sync.Mutex
-	seen map[string]netip.Addr // addresses that the state does not have, by node ID
+	mu    sync.Mutex
+	seen  map[string]netip.Addr // addresses that the state does not have, by node ID
+	hints map[string]Hint       // replaced, never changed
 }
 
 // Newest returns the newest state on this host. Even on a manager that may be the replica: after downtime it must sync
@@ -201,13 +202,13 @@ func (d *Directory) Seen(id string, a netip.Addr) {
 	}
 }
 
-// Ports is HostPorts, followed by the address at which the node was seen last.
+// Ports is HostPorts, followed by the address at which the node was seen last, and by its hint.
 func (d *Directory) Ports(n *statev1.Node, port uint32) []string {
 	out := HostPorts(n, port)
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if a, seen := d.seen[n.GetId()]; seen {
-		if s := netip.AddrPortFrom(a, uint16(port)).String(); !slices.Contains(out, s) {
+	for _, a := range []netip.Addr{d.seen[n.GetId()], d.hints[n.GetId()].Address} {
+		if s := netip.AddrPortFrom(a, uint16(port)).String(); a.IsValid() && !slices.Contains(out, s) {
 			out = append(out, s)
 		}
 	}
@@ -218,7 +219,7 @@ func (d *Directory) Ports(n *statev1.Node, port uint32) []string {
 func (d *Directory) Controls(n *statev1.Node) []string { return d.Ports(n, n.GetControlPort()) }
 
 // Managers returns the other managers in random order, the dead ones last. Before there is a replica, it returns the
-// saved ones.
+// saved ones. While none is known to be alive, it adds those of the hints.
 func (d *Directory) Managers() []Manager {
 	var out []Manager
 	for _, n := range d.Others(d.Replica.Nodes()) {
@@ -238,6 +239,9 @@ func (d *Directory) Managers() []Manager {
 		}
 	}
 	alive := d.Alive()
+	if !slices.ContainsFunc(out, func(m Manager) bool { return alive[m.ID] }) {
+		out = append(out, d.hintedManagers(out)...)
+	}
 	return Rank(out, func(m Manager) int {
 		if alive.Dead(m.ID) {
 			return 1
