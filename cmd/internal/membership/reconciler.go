@@ -16,7 +16,8 @@ import (
 
 // Source is an orchestrator.
 type Source interface {
-	// List returns all nodes, or an error: never a part of them. It may answer from a cache unless fresh is set.
+	// List returns all nodes, or an error: never a part of them. It may answer from a cache unless fresh is set. A source
+	// that assigns subnets sets Subnets of the members.
 	List(ctx context.Context, members []Member, fresh bool) (List, error)
 	// Admit stores that these members belong to the orchestrator, for List.Admitted.
 	Admit(ctx context.Context, steps []Step) error
@@ -95,7 +96,7 @@ func (r *Reconciler) members(ctx context.Context, raft *overlaydv1.RaftView) ([]
 	return members, nil
 }
 
-// list asks the source, and sets Unlisted of the members.
+// list asks the source, and sets Unlisted and Foreign of the members.
 func (r *Reconciler) list(ctx context.Context, members []Member, fresh bool) (List, error) {
 	asked := r.time()
 	list, err := r.Source.List(ctx, members, fresh)
@@ -104,6 +105,7 @@ func (r *Reconciler) list(ctx context.Context, members []Member, fresh bool) (Li
 	}
 	unlisted, now := timers{}, r.time()
 	for i, h := range match(list, members) {
+		members[i].Foreign = h.foreign
 		if members[i].Unlisted = 0; !h.listed {
 			members[i].Unlisted = unlisted.keep(r.unlisted, h.ID, now)
 		}

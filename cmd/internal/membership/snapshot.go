@@ -56,6 +56,7 @@ type Member struct {
 	Voter   bool // a new manager gets its vote when it has caught up
 	Leader  bool
 	Self    bool // the Reconciler runs there
+	Foreign bool // it never belonged to the orchestrator; Reconcile sets it, and Plan does not read it
 
 	Age      time.Duration // since it joined
 	Down     time.Duration // how long it has not answered; 0 = it is up
