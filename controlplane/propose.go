@@ -39,6 +39,7 @@ func (m *member) propose(ctx context.Context, c *statev1.Command) (*statev1.Resu
 	if err := m.clones.Refusal(); err != nil {
 		return nil, err
 	}
+	c.Version = m.peers.Replica.VersionFor(c)
 	manager.Complete(c)
 	if c.Version > m.peers.Replica.Rules() {
 		// A leader that runs an older release may not check this.

@@ -88,13 +88,15 @@ func TestNewClusterRules(t *testing.T) {
 		a := s.host()
 		a.init("a")
 		a.until("the copy", func() error {
-			if v := a.Tables().Rules(); v != state.RulesVersion {
+			if v := a.Tables().Rules(); v != initialVersion {
 				return fmt.Errorf("it works by version %d", v)
 			}
 			return nil
 		})
-		if err := a.FinishUpgrade(a.ctx()); err != nil {
-			t.Errorf("to finish what is finished: %v", err)
+		for range 2 { // the second finishes what is finished
+			if err := a.FinishUpgrade(a.ctx()); err != nil {
+				t.Errorf("to finish the upgrade: %v", err)
+			}
 		}
 		if got := a.propose(&statev1.Command{Kind: &statev1.Command_RaiseRules{RaiseRules: &statev1.RaiseRules{Version: 1}}}); got.Error != nil {
 			t.Error(got.Error)

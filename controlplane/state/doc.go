@@ -45,7 +45,7 @@
 //     form.later, which leaves the digest unchanged while the field is empty.
 //   - If an existing command behaves differently from version N on, test content.clusterVersion, as in `if c.clusterVersion >= N`. Do the
 //     same in checks that replicas run, such as networkConflict. Existing records are not migrated and must remain
-//     readable: a new rule applies only to later changes.
+//     readable: a new rule applies only to later changes. If version N accepts what earlier ones refuse, extend Tables.VersionFor.
 //
 // A new cluster starts at version 4 in every release, so version N must not be needed for what worked before, nor by a command
 // that a daemon sends unasked.

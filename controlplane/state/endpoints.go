@@ -70,7 +70,7 @@ func (c *command) addEndpoint(k *statev1.AddEndpoint) *refusal {
 		if e.hasFamily(p.subnet.prefix.Addr()) {
 			continue
 		}
-		if seg.net.msg.Docker.GetSwarm() != "" {
+		if seg.net.ofSwarm() {
 			return assignedBySwarm(seg.net)
 		}
 		a, ok := p.find(c.content, e.network, p.next, func(attempt int) uint64 { return c.derive("address", attempt) })

@@ -197,7 +197,7 @@ func (al *allocator) noteSubnet(c *content, p netip.Prefix) {
 	first := uint64(of4(p.Addr()) >> 8 & 0xffff)
 	count := uint64(1) << max(blockBits-p.Bits(), 0)
 	for n := first; n < first+count; n++ {
-		_, subnet := c.subnetOver(block(n))
+		_, subnet := c.anySubnetOver(block(n))
 		_, node := c.nodeWithin(block(n))
 		if subnet || node {
 			al.blocks.add(n)

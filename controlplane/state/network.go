@@ -217,7 +217,7 @@ func lastOf(p netip.Prefix) netip.Addr {
 	return number4(of4(p.Addr()) | uint32(1<<hostBits(p)-1))
 }
 
-// subnetOver returns an existing subnet that overlaps p. Existing subnets are disjoint, so only the two neighbours of p
+// subnetOver returns a subnet outside Swarms that overlaps p. These are disjoint, so only the two neighbours of p
 // in sort order need checking.
 func (c *content) subnetOver(p netip.Prefix) (found netSubnet, ok bool) {
 	look := func(s netSubnet) bool {
@@ -247,14 +247,8 @@ func (c *content) networkConflict(n *network) *refusal {
 	if other := c.vnis[n.msg.Vni]; other != nil && other.id != n.id {
 		return refuse(statev1.Error_KIND_EXISTS, "vni", "VNI %d belongs to network %s: choose another one, or 0 to have one allocated", n.msg.Vni, other.msg.Name)
 	}
-	for i, s := range n.subnets {
-		if other, ok := c.subnetOver(s.prefix); ok && other.net.id != n.id {
-			return refuse(statev1.Error_KIND_EXISTS, element("subnets", i), "%v overlaps %v of network %s: choose another one", s.prefix, other.prefix, other.net.msg.Name)
-		}
-		if a, ok := c.nodeWithin(s.prefix); ok {
-			return refuse(statev1.Error_KIND_EXISTS, element("subnets", i), "%v contains the underlay address %v of node %s, which containers could not reach then: choose another subnet",
-				s.prefix, a.addr, a.node.msg.Name)
-		}
+	if bad := c.subnetConflict(n, c.exclusiveOver); bad != nil {
+		return bad
 	}
 	if seg := c.segments[n.id]; seg != nil && !sameShape(seg.net, n) {
 		return refuse(statev1.Error_KIND_CONFLICT, "id", "a network keeps its VNI, subnets, gateways and encryption: make another network")
@@ -263,7 +257,7 @@ func (c *content) networkConflict(n *network) *refusal {
 }
 
 func sameShape(a, b *network) bool {
-	return a.msg.Vni == b.msg.Vni && a.msg.Encrypted == b.msg.Encrypted && slices.Equal(a.subnets, b.subnets)
+	return a.msg.Vni == b.msg.Vni && a.msg.Encrypted == b.msg.Encrypted && a.ofSwarm() == b.ofSwarm() && slices.Equal(a.subnets, b.subnets)
 }
 
 // putNetwork stores a validated network and returns the record that it replaces, if any.
@@ -284,7 +278,7 @@ func (c *content) putNetwork(n *network) (old *network) {
 	c.netNames[n.msg.Name] = n
 	c.vnis[n.msg.Vni] = n
 	for _, s := range n.subnets {
-		c.subnets.ReplaceOrInsert(netSubnet{s.prefix, n})
+		c.subnetsOf(n).ReplaceOrInsert(netSubnet{s.prefix, n})
 		c.alloc.noteSubnet(c, s.prefix)
 	}
 	return old
@@ -297,7 +291,7 @@ func (c *content) dropNetwork(n *network) {
 	delete(c.netNames, n.msg.Name)
 	delete(c.vnis, n.msg.Vni)
 	for _, s := range n.subnets {
-		c.subnets.Delete(netSubnet{prefix: s.prefix})
+		c.subnetsOf(n).Delete(netSubnet{s.prefix, n})
 		c.alloc.noteSubnet(c, s.prefix)
 	}
 	c.alloc.dropNetwork(n)

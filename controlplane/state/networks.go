@@ -45,7 +45,8 @@ func (c *command) createNetwork(k *statev1.CreateNetwork) *refusal {
 	if bad != nil {
 		return bad
 	}
-	if bad := cmp.Or(c.networkConflict(n), c.onlyIngress(n)); bad != nil {
+	// A Swarm's subnet may come to overlap an existing network, but whoever can choose must avoid it.
+	if bad := cmp.Or(c.networkConflict(n), c.subnetConflict(n, c.anySubnetOver), c.onlyCopy(n), c.onlyIngress(n)); bad != nil {
 		return bad
 	}
 	c.alloc.nextVNI, c.alloc.nextSubnet = nextVNI, nextSubnet

@@ -113,7 +113,7 @@ func (c *content) nodeConflict(n *node) *refusal {
 			return refuse(statev1.Error_KIND_EXISTS, element("addresses", i), "%v belongs to node %s (%s): give this node another address, or remove that node if it is gone",
 				a, taken.node.msg.Name, taken.node.msg.Id)
 		}
-		if in, ok := c.subnetOver(netip.PrefixFrom(a, a.BitLen())); ok {
+		if in, ok := c.exclusiveOver(netip.PrefixFrom(a, a.BitLen())); ok {
 			return refuse(statev1.Error_KIND_EXISTS, element("addresses", i), "%v is in the subnet %v of network %s, whose containers could not reach it then: use another address, or remove that network",
 				a, in.prefix, in.net.msg.Name)
 		}

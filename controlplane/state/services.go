@@ -99,7 +99,7 @@ func (c *command) allocateService(n *network, e *endpoint) *refusal {
 		if e.hasFamily(p.subnet.prefix.Addr()) {
 			continue
 		}
-		if n.msg.Docker.GetSwarm() != "" {
+		if n.ofSwarm() {
 			return assignedBySwarm(n)
 		}
 		a, ok := p.find(c.content, n.id, p.middle()+byName(0)%p.middle(), byName)

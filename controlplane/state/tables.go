@@ -40,7 +40,9 @@ type content struct {
 	segments map[uint64]*segment
 	netNames map[string]*network
 	vnis     map[uint32]*network
-	subnets  *btree.BTreeG[netSubnet]
+	subnets  *btree.BTreeG[netSubnet] // except those of Swarms
+
+	swarmSubnets *btree.BTreeG[netSubnet] // these may overlap
 
 	byID, byNode, byNetwork endpointTree // all endpoints; ties are ordered by ID
 	byLease                 endpointTree // leased endpoints, by expiry
@@ -87,6 +89,9 @@ func newContent(alloc *allocator) *content {
 		netNames: map[string]*network{},
 		vnis:     map[uint32]*network{},
 		subnets:  btree.NewG(degree, func(a, b netSubnet) bool { return a.prefix.Addr().Less(b.prefix.Addr()) }),
+		swarmSubnets: btree.NewG(degree, func(a, b netSubnet) bool {
+			return cmp.Or(a.prefix.Addr().Compare(b.prefix.Addr()), cmp.Compare(a.prefix.Bits(), b.prefix.Bits()), cmp.Compare(a.net.id, b.net.id)) < 0
+		}),
 
 		byID:      newEndpointTree(byID),
 		byNode:    newEndpointTree(func(a, b *endpoint) int { return cmp.Or(cmp.Compare(a.node, b.node), byID(a, b)) }),
@@ -109,7 +114,7 @@ func (c *content) share() *content {
 	out.alloc = nil
 	out.nodes, out.nodeAddrs = c.nodes.Clone(), c.nodeAddrs.Clone()
 	out.nodeNames, out.nodeKeys = maps.Clone(c.nodeNames), maps.Clone(c.nodeKeys)
-	out.networks, out.subnets = c.networks.Clone(), c.subnets.Clone()
+	out.networks, out.subnets, out.swarmSubnets = c.networks.Clone(), c.subnets.Clone(), c.swarmSubnets.Clone()
 	out.netNames, out.vnis = maps.Clone(c.netNames), maps.Clone(c.vnis)
 	out.segments = make(map[uint64]*segment, len(c.segments))
 	for id, seg := range c.segments {

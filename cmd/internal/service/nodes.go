@@ -398,7 +398,8 @@ func (s *Service) down(alive map[string]bool, raft controlplane.RaftStatus) []st
 // rules returns the cluster version and the upgrade's progress. It queries other nodes only during an upgrade.
 func (s *Service) rules(ctx context.Context) *overlaydv1.Rules {
 	out := &overlaydv1.Rules{Version: s.cp.Tables().Rules(), Newest: s.cp.NewestRules()}
-	if out.Version >= out.Newest {
+	if out.Version >= min(out.Newest, convert.ServiceRules) {
+		out.Newest = out.Version // version 5 waits for its first use, so no upgrade is pending
 		return out
 	}
 	all, err := s.cp.Rules(ctx)

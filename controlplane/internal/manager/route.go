@@ -139,7 +139,7 @@ func (s *Server) decide(ctx context.Context, c *statev1.Command) (*statev1.Resul
 	if k := claimOf(c); len(k.addresses) > 0 && s.Raft.IsLeader() {
 		return s.grant(ctx, k, c)
 	}
-	return s.Propose(ctx, c)
+	return s.proposeDisplacing(ctx, c)
 }
 
 // raiseVersion raises the cluster version if all nodes support it. The leader does so only when a command needs the

@@ -138,7 +138,14 @@ func (m *Manager) Join(ctx context.Context, req *peerv1.JoinRequest) (*peerv1.Jo
 			return nil, peer.ToWire(peer.Refusef("%v", err))
 		}
 	}
-	res, err := m.Route(ctx, &peerv1.ProposeRequest{Command: addNode(node)})
+	add := addNode(node)
+	if v := s.Store.VersionFor(add); v > s.Store.Rules() && v <= min(req.Rules, m.Peers.Self.Version) { // the state refuses an older host
+		if err := m.Peers.RequireVersion(ctx, s.Store.Nodes(), v); err != nil {
+			return nil, peer.ToWire(peer.Refusef("an address of the joining host is in the subnet of a Swarm's network: %v", err))
+		}
+		add.Version = v
+	}
+	res, err := m.Route(ctx, &peerv1.ProposeRequest{Command: add})
 	if err != nil {
 		return nil, err
 	}
