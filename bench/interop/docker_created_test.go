@@ -115,6 +115,14 @@ networks:
 	up(a, "c")
 	spreads(t, client, web, "b", "c")
 
+	t.Log("a container on the worker takes the address of the service")
+	taken := strings.TrimSuffix(web, ":80")
+	b.sleeper("fixed", "--network", "shop_default", "--ip", taken)
+	answerWith(t, b.enter("fixed"), "fixed")
+	spreads(t, client, web, "fixed")
+	spreads(t, client, resolved(t, client, dockerDNS, "web", dns.TypeA, 1)[0]+":80", "b", "c")
+	b.docker("rm", "--force", "fixed")
+
 	t.Log("the second engine chooses a subnet that is free in the cluster")
 	create := []string{"network", "create", "--driver", b.Driver()}
 	b.docker(append(create, "--opt", "encrypted", "--internal", "Vault_1")...)
@@ -156,7 +164,7 @@ func TestStackNetworks(t *testing.T) {
 	stack("shop", []string{"--attachable"}, "--publish", "8001:80", "--publish", "8001:80/udp")
 	stack("blog", []string{"--internal"}, "--publish", "8002:80", "--publish", "8002:80/udp")
 	stack("typo", []string{"--opt", "encrypt"})
-	stack("clash", []string{"--subnet", "10.77.0.0/25"})
+	stack("clash", []string{"--subnet", "10.77.0.0/25"}, "--publish", "8003:80")
 	shop, blog := a.enter("shop"), a.enter("blog")
 	answerWith(t, shop, "shop")
 	answerWith(t, blog, "blog")
@@ -176,7 +184,8 @@ func TestStackNetworks(t *testing.T) {
 		t.Errorf("a task reaches another stack at %s, on the ingress network", ingress)
 	}
 	a.shows(`option .*encrypt.* is unknown`, "service", "ps", "--no-trunc", "typo")
-	a.shows(`overlaps with network mesh`, "service", "ps", "--no-trunc", "clash")
+	a.enter("clash")
+	a.prints(`clash_net\s+overlaps\s+with\s+network\s+mesh`, "doctor")
 	a.prints(`typo_net`, "doctor")
 	a.denies("already in use by service 'shop'", "service", "update", "--detach", "--publish-add", "8001:80", "blog")
 

@@ -59,6 +59,9 @@ func (s *Service) AddEndpoint(ctx context.Context, req *overlaydv1.AddEndpointRe
 	case s.agent.Table.Host.IsMistake(req.Netns, ns):
 		return nil, api.Errorf(api.Invalid, "netns", "%s is the network namespace of the host itself: give that of the container, or /proc/1/ns/net if you mean the host", req.Netns)
 	}
+	if err := s.checkDisjoint(n, req.Netns); err != nil {
+		return nil, err
+	}
 	if len(req.Publish) > 0 && n.Docker != nil {
 		return nil, dockerPublishes(n)
 	}

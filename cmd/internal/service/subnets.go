@@ -1,6 +1,7 @@
 package service
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net/netip"
@@ -9,6 +10,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/overlayd/overlayd/cmd/internal/convert"
+	"github.com/overlayd/overlayd/cmd/internal/endpoint"
 	"github.com/overlayd/overlayd/cmd/internal/hostaddr"
 	"github.com/overlayd/overlayd/cmd/internal/ipam"
 	"github.com/overlayd/overlayd/controlplane/api"
@@ -120,4 +122,19 @@ func servesOnNetwork(t *state.Replica, n *statev1.Network, a netip.Addr) bool {
 		return convert.Contains(convert.Prefixes(e.AllowAddresses), a) ||
 			slices.Contains(e.Ips, a.String()) && slices.ContainsFunc(e.Ips, func(ip string) bool { return slices.Equal(ipam.MACFor(n.Id, ip), e.Mac) })
 	})
+}
+
+// checkDisjoint refuses a network for a container that is on another one with an overlapping subnet, which a Swarm may have picked.
+// The container would send packets for one network into the other.
+func (s *Service) checkDisjoint(n *statev1.Network, netns string) error {
+	for _, r := range s.agent.Table.All() {
+		if r.NetNS != netns || r.Network == n.GetId() || r.Vacated() || r.Link == endpoint.Absent {
+			continue
+		}
+		if o := s.cp.Tables().Network(r.Network); n != nil && o != nil && convert.IPv4Subnet(o).Overlaps(convert.IPv4Subnet(n)) {
+			return api.Errorf(api.Refused, "network", "the subnet %v of network %s overlaps with network %s, so a container cannot be on both: create one of them again with another --subnet (in a stack file: ipam.config)",
+				convert.IPv4Subnet(o), cmp.Or(o.Docker.GetName(), o.Name), cmp.Or(n.Docker.GetName(), n.Name))
+		}
+	}
+	return nil
 }

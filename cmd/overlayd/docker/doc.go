@@ -8,7 +8,8 @@
 // inside it and proxies calls to Plugin.
 //
 // A network is identified by its subnet, because the engine passes neither names nor labels to a driver, and subnets in
-// a cluster do not overlap. The cluster allocates the addresses, so two engines never assign the same one. The engine
+// a cluster do not overlap. Only those of a Swarm may, whose networks are identified by Docker's ID.
+// The cluster allocates the addresses, so two engines never assign the same one. The engine
 // also attaches containers to its own bridge, for egress and published ports.
 //
 // A container is attached in these steps:

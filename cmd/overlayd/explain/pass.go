@@ -130,14 +130,14 @@ func (w *walk) enter(ctx context.Context, n *statev1.Node, p vtep.Packet) {
 	w.steps, w.unchecked = append(w.steps, res.GetSteps()...), append(w.unchecked, res.GetUnchecked()...)
 }
 
-// inside returns the endpoint that has the destination of a packet, or nil.
-func (w *walk) inside(p vtep.Packet) *statev1.Endpoint {
+// inside returns the endpoint that has the destination of a packet, or nil. A Swarm's subnet may overlap the one that the host routes to.
+func (w *walk) inside(p vtep.Packet) (found *statev1.Endpoint) {
 	for _, n := range w.Cluster.Tables().Networks() {
-		if e := w.Cluster.Tables().EndpointByIP(n.Id, p.Dst); e != nil {
-			return e
+		if e := w.Cluster.Tables().EndpointByIP(n.Id, p.Dst); e != nil && (found == nil || n.Docker.GetSwarm() == "") {
+			found = e
 		}
 	}
-	return nil
+	return found
 }
 
 // route follows a packet that this host routes into a network. It reaches other hosts from the gateway interface.

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
 	"maps"
 	"slices"
@@ -20,6 +21,10 @@ import (
 
 // ResyncEvery is the longest time between two passes of the reconciler.
 const ResyncEvery = 30 * time.Second
+
+// predecessorTime is how long a Swarm's network waits for a removed one with its subnet. Having both raises the cluster version,
+// which a stack that is deployed again should not do.
+const predecessorTime = 30 * time.Second
 
 // Config holds the dependencies of Networks.
 type Config struct {
@@ -38,14 +43,15 @@ type Networks struct {
 	Config
 
 	mu       sync.Mutex
-	assigned map[string]adoption // by Docker's ID: networks that wait for the cluster
-	copies   map[string]string   // original network ID by the ID of its copy
-	bridge   string              // device of Docker's gateway bridge; "" = not known
+	assigned map[string]adoption  // by Docker's ID: networks that wait for the cluster
+	waiting  map[string]time.Time // by Docker's ID: since when a network waits for its predecessor
+	copies   map[string]string    // original network ID by the ID of its copy
+	bridge   string               // device of Docker's gateway bridge; "" = not known
 }
 
 // NewNetworks returns a Networks that knows no network yet.
 func NewNetworks(cfg Config) *Networks {
-	return &Networks{Config: cfg, assigned: map[string]adoption{}}
+	return &Networks{Config: cfg, assigned: map[string]adoption{}, waiting: map[string]time.Time{}}
 }
 
 var errUpgrade = errors.New("networks that Docker creates need a finished upgrade: run `overlayctl cluster finish-upgrade` when all nodes run this release")
@@ -117,20 +123,47 @@ func (p *Networks) Adopt(ctx context.Context, n *dockerapi.Network, swarm string
 	}) {
 		return errors.New("another host has created a network of this name first: remove this one (docker compose down, or docker network rm), and the other appears here; to change its settings, remove it on all hosts first")
 	}
-	for _, o := range t.Networks() { // a new Swarm assigns the subnets of its predecessor again
-		if former := o.Docker.GetSwarm(); swarm != "" && former != "" && former != swarm && slices.ContainsFunc(n.Subnets(), convert.IPv4Subnet(o).Overlaps) && time.Since(o.Created.AsTime()) > ResyncEvery {
-			_ = p.Remove(ctx, o) // one with containers stays, and is a conflict
-		}
-	}
-	if err := Conflict(t, n.Subnets()); err != nil {
-		return err
+	command := &statev1.Command{Kind: &statev1.Command_CreateNetwork{CreateNetwork: create}}
+	stopping := swarm != "" && !p.removePredecessors(ctx, n, swarm)
+	overlap := Conflict(t, n.Subnets())
+	switch {
+	case overlap != nil && swarm == "":
+		return overlap
+	case stopping && t.VersionFor(command) > t.Rules() && p.waited(n.ID) < predecessorTime:
+		return errors.New("the previous network with its subnet is still in use: wait for its tasks to stop")
 	}
 	create.Name = nameFor(create.Docker, func(name string) bool { return t.NetworkByName(name) != nil })
-	if err := Propose(ctx, p.Cluster, &statev1.Command{Kind: &statev1.Command_CreateNetwork{CreateNetwork: create}}); err != nil {
+	if err := Propose(ctx, p.Cluster, command); err != nil && overlap != nil {
+		return fmt.Errorf("%w; to keep the subnet, %w", overlap, err)
+	} else if err != nil {
 		return err
+	}
+	if overlap != nil {
+		p.Log.Info("the tasks of a network cannot reach other users of its subnet", "network", create.Name, "reason", overlap)
 	}
 	p.Log.Info("created a network for Docker", "network", create.Name, "docker", n.Name, "subnets", create.Subnets)
 	return nil
+}
+
+// removePredecessors removes the unused networks of former Swarms that overlap n, because a new Swarm assigns their subnets again. It
+// reports whether n now overlaps no network of any Swarm.
+func (p *Networks) removePredecessors(ctx context.Context, n *dockerapi.Network, swarm string) (free bool) {
+	free = true
+	for _, o := range p.Cluster.Tables().Networks() {
+		if owner := o.Docker.GetSwarm(); owner != "" && slices.ContainsFunc(n.Subnets(), convert.IPv4Subnet(o).Overlaps) {
+			free = owner != swarm && time.Since(o.Created.AsTime()) > ResyncEvery && p.Remove(ctx, o) == nil && free
+		}
+	}
+	return free
+}
+
+// waited returns the time since its first call for a Docker network.
+func (p *Networks) waited(id string) time.Duration {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	maps.DeleteFunc(p.waiting, func(_ string, since time.Time) bool { return time.Since(since) > time.Hour })
+	p.waiting[id] = cmp.Or(p.waiting[id], time.Now())
+	return time.Since(p.waiting[id])
 }
 
 // Remove fails while a container is on the network.
