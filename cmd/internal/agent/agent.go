@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/overlayd/overlayd/cmd/internal/announce"
 	"github.com/overlayd/overlayd/cmd/internal/catalog"
 	"github.com/overlayd/overlayd/cmd/internal/directory"
 	"github.com/overlayd/overlayd/cmd/internal/endpoint"
@@ -28,6 +29,7 @@ const retryEvery = 5 * time.Second
 
 // Cluster is what an Agent needs of the control plane. *controlplane.Node implements it.
 type Cluster interface {
+	announce.Cluster
 	ipam.Cluster
 	keyexchange.Cluster
 	Watch() *controlplane.Watcher
@@ -87,6 +89,8 @@ type Agent struct {
 	Health    *health.Tracker // its problems appear in Findings
 	Keys      *keyexchange.Exchange
 	Registrar *Registrar
+	// Provisional has the endpoints that the managers have not granted yet.
+	Provisional *Provisional
 	// SelfChanged is notified when the managers' record of this node may have changed.
 	SelfChanged loop.Signal
 	// Balance returns when a container's rules for services are up to date. Package balancer sets it.
@@ -116,7 +120,8 @@ func New(cfg Config) *Agent {
 	a.Catalog = catalog.New(&liveness.Monitor{Gossip: func() map[string]bool { return a.cp.Alive() }})
 	a.DNS = directory.New(a.cp.Tables(), a.cp.IsEarlyNetwork, a.Catalog, cfg.Host.Home, a.log)
 	a.Keys = keyexchange.New(a.cp, a.log)
-	a.Registrar = &Registrar{cp: a.cp, table: a.Table, ipam: a.IPAM, log: a.log, sync: a.sync, retry: a.retry}
+	a.Provisional = newProvisional(a)
+	a.Registrar = &Registrar{cp: a.cp, table: a.Table, ipam: a.IPAM, log: a.log, sync: a.sync, retry: a.retry, accepted: a.Provisional.accepted}
 	a.view, a.Balance = newView(), func(context.Context, string) {}
 	return a
 }
@@ -132,6 +137,7 @@ func (a *Agent) Run(ctx context.Context) error {
 	var running sync.WaitGroup
 	defer running.Wait()
 	running.Go(func() { a.Keys.Run(ctx) })
+	running.Go(func() { a.Provisional.exchange.Run(ctx) })
 	running.Go(func() {
 		for next := time.Now().Add(retryEvery); loop.Wait(ctx, a.retry, time.Until(next)); {
 			due := !time.Now().Before(next)

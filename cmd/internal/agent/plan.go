@@ -132,7 +132,7 @@ func (n *network) gateway(node string) *statev1.Endpoint {
 func (n *network) conflicts(r *endpoint.Record) bool {
 	mac := convert.MACs([]string{r.MAC})[0]
 	for _, e := range n.endpoints {
-		if slices.Equal(e.Mac, mac) || convert.Overlap(e.Ips, r.IPs) {
+		if e.Id != r.ID && (slices.Equal(e.Mac, mac) || convert.Overlap(e.Ips, r.IPs)) {
 			return true
 		}
 	}

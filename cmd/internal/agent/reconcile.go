@@ -32,8 +32,7 @@ func (a *Agent) observe(u controlplane.Update) {
 	v := &a.view
 	v.self, _ = a.cp.Self()
 	v.apply(u)
-	a.Catalog.Apply(v.changes...)
-	v.changes = nil
+	a.Provisional.update()
 	if v.durable && a.vtep != nil { // the first update comes from the disk
 		a.Health.Set(replicaCheck, "", a.cp.SaveReplica())
 	}
@@ -115,6 +114,7 @@ func (a *Agent) apply(check ...string) (got results, changed bool) {
 		}
 	}
 	changed = a.markChanged() || changed // this pass covers what Locate has found
+	a.Provisional.update()
 	var ids []string
 	var specs []vtep.NetworkSpec
 	var records [][]*endpoint.Record
@@ -125,7 +125,7 @@ func (a *Agent) apply(check ...string) (got results, changed bool) {
 			a.removeNetwork(id, n)
 			continue
 		}
-		spec := plan(v, n, on)
+		spec := plan(v, v.patched(n), on)
 		for _, r := range on {
 			if slices.Contains(check, r.ID) {
 				spec.Check = append(spec.Check, r.VTEPID())

@@ -41,6 +41,8 @@ type Registrar struct {
 	log   *slog.Logger
 	sync  func() error // runs a pass and saves the table
 	retry loop.Signal  // causes a flush
+	// accepted reports whether the hosts accept the announcement of an endpoint.
+	accepted func(id string) bool
 
 	mu   sync.Mutex
 	lost []loss
@@ -116,6 +118,9 @@ func (g *Registrar) report(ctx context.Context, r *endpoint.Record) error {
 	if len(r.Aliases) > 0 {
 		update.Aliases = &statev1.Aliases{Names: r.Aliases}
 	}
+	if c := r.Workload.Container(); c != nil && g.cp.Tables().Rules() >= convert.ServiceRules {
+		update.Aliases, update.Container = &statev1.Aliases{Names: r.Workload.Aliases}, c
+	}
 	res, err := g.cp.Propose(ctx, &statev1.Command{Kind: &statev1.Command_UpdateEndpoint{UpdateEndpoint: update}})
 	if convert.Refused(err, statev1.Error_KIND_EXISTS, "") && r.Name != "" {
 		if other := g.cp.Tables().EndpointByName(r.Network, r.Name); other.GetLeaseEnd() != nil {
@@ -182,13 +187,17 @@ func (g *Registrar) register(ctx context.Context, r *endpoint.Record) error {
 		LeaseEnd: timestamppb.New(time.Now().Add(endpoint.LeaseTime)),
 	}
 	for e == nil {
-		res, err := g.cp.Propose(ctx, &statev1.Command{Kind: &statev1.Command_AddEndpoint{AddEndpoint: add}})
+		res, err := g.add(ctx, r, add)
 		refusal, refused := errors.AsType[controlplane.Refusal](err)
 		switch {
 		case err == nil:
 			e = res.Endpoint
 		case !refused || refusal.Kind == statev1.Error_KIND_REFUSED: // as on a drained node
 			return err
+		case refusal.Kind == statev1.Error_KIND_EXISTS && r.Provisional && g.accepted(r.ID):
+			return nil // the holder has ended, and its host is about to delete it
+		case refusal.Kind == statev1.Error_KIND_EXISTS && r.Provisional && g.cp.Tables().Network(r.Network).GetDocker().GetSwarm() != "":
+			return err // a Swarm assigns an address again only after it has given up one of the two tasks
 		case convert.Refused(err, statev1.Error_KIND_EXISTS, ".name") && add.Name != "":
 			g.log.Warn("registered an endpoint again without its name, which another endpoint has now", "name", add.Name, "netns", r.NetNS)
 			add.Name = ""
@@ -204,6 +213,13 @@ func (g *Registrar) register(ctx context.Context, r *endpoint.Record) error {
 			return g.giveUp(r, err)
 		}
 	}
+	if c := r.Workload.Container(); c != nil { // before the announcement ends, so that a replica stays in its service
+		update := &statev1.UpdateEndpoint{Id: e.Id, Aliases: &statev1.Aliases{Names: r.Workload.Aliases}, Container: c}
+		_, err := g.cp.Propose(ctx, &statev1.Command{Kind: &statev1.Command_UpdateEndpoint{UpdateEndpoint: update}})
+		if _, refused := errors.AsType[controlplane.Refusal](err); err != nil && !refused { // the Docker reconciler reports unusable names
+			return err
+		}
+	}
 	r = g.table.Update(r.ID, endpoint.Registered, func(r *endpoint.Record) {
 		r.Key, r.ID, r.LeasedAt = r.VTEPID(), e.Id, time.Now()
 		r.Adopt(e)
@@ -211,8 +227,21 @@ func (g *Registrar) register(ctx context.Context, r *endpoint.Record) error {
 	if err := g.sync(); err != nil || r == nil {
 		return err
 	}
-	g.log.Info("registered an endpoint again", "endpoint", r.Title(), "netns", r.NetNS, "ips", r.IPs)
+	if r.Provisional {
+		g.log.Info("registered a container that started without a leader", "endpoint", r.ID, "container", r.Workload.Name, "ips", r.IPs)
+	} else {
+		g.log.Info("registered an endpoint again", "endpoint", r.Title(), "netns", r.NetNS, "ips", r.IPs)
+	}
 	return g.Confirm(ctx, r.ID)
+}
+
+// add proposes a lost endpoint. A provisional one is a new container, for which hosts release their spare addresses.
+func (g *Registrar) add(ctx context.Context, r *endpoint.Record, add *statev1.AddEndpoint) (*statev1.Result, error) {
+	c := &statev1.Command{Kind: &statev1.Command_AddEndpoint{AddEndpoint: add}}
+	if r.Provisional {
+		return g.ipam.Propose(ctx, r.Network, c)
+	}
+	return g.cp.Propose(ctx, c)
 }
 
 // isSpare reports whether a spare endpoint of any node has an address of a record.

@@ -32,13 +32,18 @@ func (a *Agent) Attach(ctx context.Context, e *statev1.Endpoint, d endpoint.Data
 	if a.vtep == nil {
 		return vtep.Attached{}, errors.New("this host does not forward for the cluster yet: see the log of overlayd for the reason")
 	}
-	if a.view.endpoint(e.Id) == nil {
+	n, _ := a.view.Network(e.Network)
+	_, d.Provisional = a.Provisional.offers[e.Id]
+	if n == nil || a.view.Endpoint(e.Id) == nil && !d.Provisional {
 		return vtep.Attached{}, errRemoved
 	}
-	d.ID, d.Network, d.VNI, d.LeasedAt, d.Boot = e.Id, e.Network, a.view.of[e.Id].Vni, time.Now(), a.Table.Host.Boot
+	d.ID, d.Network, d.VNI, d.LeasedAt, d.Boot = e.Id, e.Network, n.Vni, time.Now(), a.Table.Host.Boot
 	r := &endpoint.Record{Data: d, State: endpoint.State{Registration: endpoint.Leased, Link: endpoint.Wanted}}
 	if r.Adopt(e); d.Handover {
 		r.Link = endpoint.Offered
+	}
+	if d.Provisional {
+		r.Registration = endpoint.Lost
 	}
 	if a.Table.Update(e.Id, endpoint.Ended, nil) != nil {
 		a.reconcile() // detaches the container that had the endpoint
@@ -57,6 +62,7 @@ func (a *Agent) Attach(ctx context.Context, e *statev1.Endpoint, d endpoint.Data
 		return vtep.Attached{}, err
 	}
 	a.Table.Unreserve(e.Id)
+	delete(a.Provisional.offers, e.Id)
 	return got, nil
 }
 
@@ -75,7 +81,7 @@ func (a *Agent) Check(ctx context.Context, id, iface string) (vtep.Attached, err
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	r := a.Table.Locate(id)
-	if r == nil || a.view.endpoint(id) == nil {
+	if r == nil || a.view.Endpoint(id) == nil {
 		return vtep.Attached{}, errRemoved
 	}
 	if iface != "" && r.Interface != "" && iface != r.Interface {
@@ -116,16 +122,17 @@ func (a *Agent) ForgetAll() error {
 func (a *Agent) Remove(ctx context.Context, id string) error {
 	a.Table.Unreserve(id)
 	if a.Table.Get(id) == nil {
-		if a.cp.Tables().Endpoint(id).GetSpare() {
-			return nil // the spare endpoint was never used
+		if a.cp.Tables().Endpoint(id).GetSpare() || a.Provisional.cancel(id) {
+			return nil // the endpoint was never used
 		}
 		return a.IPAM.Delete(ctx, id)
 	}
-	a.Table.Update(id, endpoint.Remove, nil)
-	if err := a.sync(); err != nil {
+	left := a.Table.Update(id, endpoint.Remove, nil)
+	if err := a.sync(); err != nil || left == nil { // the managers do not have a lost endpoint
 		return err
 	}
 	if leaderless, _ := a.IPAM.Leaderless(ctx); leaderless {
+		_ = a.sync()       // announces the end; the table is saved already
 		return ErrDeferred // until then another container can take it
 	}
 	if err := a.Registrar.delete(ctx, id); err != nil {

@@ -6,6 +6,9 @@ import (
 	"net/netip"
 	"slices"
 
+	"google.golang.org/protobuf/proto"
+
+	"github.com/overlayd/overlayd/cmd/internal/announce"
 	"github.com/overlayd/overlayd/cmd/internal/catalog"
 	"github.com/overlayd/overlayd/cmd/internal/endpoint"
 	"github.com/overlayd/overlayd/cmd/internal/ipam"
@@ -23,6 +26,7 @@ type view struct {
 	networks map[string]*network
 	of       map[string]*network // by the ID of an endpoint
 	changes  []catalog.Change    // of the last update
+	patch    announce.Patch      // what the hosts have announced; the other fields do not include it
 
 	dirty      map[string]bool // IDs of the networks that need a pass
 	dirtyNodes map[string]bool
@@ -111,7 +115,7 @@ func (v *view) setNode(id string, node *statev1.Node) {
 		return
 	}
 	for network, n := range v.networks {
-		if n.on[id] != nil {
+		if v.patched(n).on[id] != nil {
 			v.network(network).before = nil
 		}
 	}
@@ -155,17 +159,28 @@ func (v *view) setEndpoint(id string, e *statev1.Endpoint) (old *statev1.Endpoin
 	return old
 }
 
-// endpoint returns an endpoint of a network that exists, or nil.
-func (v *view) endpoint(id string) *statev1.Endpoint {
+// Endpoint returns an endpoint of a network that exists, or nil.
+func (v *view) Endpoint(id string) *statev1.Endpoint {
 	if n := v.of[id]; n != nil && n.Network != nil {
 		return n.endpoints[id]
 	}
 	return nil
 }
 
+// Network returns a network that exists with its endpoints, or nil.
+func (v *view) Network(id string) (*statev1.Network, map[string]*statev1.Endpoint) {
+	if n := v.networks[id]; n != nil {
+		return n.Network, n.endpoints
+	}
+	return nil, nil
+}
+
+// HasNode reports whether a node is a member.
+func (v *view) HasNode(id string) bool { return v.nodes[id] != nil }
+
 // event returns what the view says about a record, and the record's endpoint if that is on this node.
 func (v *view) event(r *endpoint.Record) (endpoint.Event, *statev1.Endpoint) {
-	e := v.endpoint(r.ID)
+	e := v.Endpoint(r.ID)
 	own := e != nil && e.Node == v.self
 	switch n := v.networks[r.Network]; {
 	case own && e.LeaseEnd != nil:
@@ -205,6 +220,38 @@ func (v *view) own() (out []ipam.Network) {
 		if own := n.on[v.self]; n.Network != nil && own != nil {
 			out = append(out, ipam.Network{Network: n.Network, Endpoints: len(n.endpoints), Own: slices.Collect(maps.Values(own))})
 		}
+	}
+	return out
+}
+
+// setPatch replaces the patch, marks the networks in which it differs, and reports whether there are any.
+func (v *view) setPatch(p announce.Patch) (changed bool) {
+	mark := func(these, others map[string]*statev1.Endpoint) {
+		for id, e := range these {
+			if !proto.Equal(e, others[id]) {
+				v.network(e.Network).before, changed = nil, true
+			}
+		}
+	}
+	mark(p.Added, v.patch.Added)
+	mark(v.patch.Added, p.Added)
+	mark(p.Hidden, v.patch.Hidden)
+	mark(v.patch.Hidden, p.Hidden)
+	v.patch = p
+	return changed
+}
+
+// patched returns a network as it is after the patch. The result is only for planning.
+func (v *view) patched(n *network) *network {
+	if len(v.patch.Added)+len(v.patch.Hidden) == 0 || !announce.Covers(n.Network) {
+		return n
+	}
+	out := &network{Network: n.Network, endpoints: v.patch.Apply(n.Id, n.endpoints), on: map[string]map[string]*statev1.Endpoint{}}
+	for id, e := range out.endpoints {
+		if out.on[e.Node] == nil {
+			out.on[e.Node] = map[string]*statev1.Endpoint{}
+		}
+		out.on[e.Node][id] = e
 	}
 	return out
 }

@@ -145,7 +145,7 @@ func (b *Balancer) addTasks(want map[sidecar.Key]*spec) {
 			continue
 		}
 		var ports []*statev1.ServicePort
-		for _, name := range state.ServicesOf(t.Endpoint(r.ID)) {
+		for _, name := range state.ServicesOf(b.agent.Provisional.Endpoint(r.ID)) {
 			for _, s := range b.agent.Catalog.Named(t.Network(r.Network), name) {
 				ports = append(ports, s.Ports...)
 			}

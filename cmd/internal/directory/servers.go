@@ -49,8 +49,9 @@ type Servers struct {
 
 // clients are the containers of this host.
 type clients struct {
-	byEndpoint map[string]*client  // by the ID of any of its endpoints
-	permitted  map[string][]string // IDs of the endpoints that may use further addresses, by the ID of the network
+	byEndpoint  map[string]*client    // by the ID of any of its endpoints
+	provisional map[[2]string]*client // by the ID of the network and an address; the replica lacks these
+	permitted   map[string][]string   // IDs of the endpoints that may use further addresses, by the ID of the network
 }
 
 type client struct {
@@ -144,7 +145,7 @@ func (s *Servers) SetClients(records []*endpoint.Record) {
 	if s.forwarder == nil {
 		return
 	}
-	all := &clients{byEndpoint: make(map[string]*client, len(records)), permitted: map[string][]string{}}
+	all := &clients{byEndpoint: make(map[string]*client, len(records)), provisional: map[[2]string]*client{}, permitted: map[string][]string{}}
 	containers := make(map[endpoint.Container]*client, len(records))
 	resolvers := make(map[string][]netip.Addr, len(records))
 	fronts := map[sidecar.Key]frontSpec{}
@@ -158,6 +159,11 @@ func (s *Servers) SetClients(records []*endpoint.Record) {
 			containers[r.Container()] = c
 		}
 		c.networks, all.byEndpoint[r.ID] = append(c.networks, r.Network), c
+		if r.Provisional {
+			for _, ip := range r.IPs {
+				all.provisional[[2]string{r.Network, ip}] = c
+			}
+		}
 		// Docker's own server knows all names on the networks that a Swarm has created.
 		if r.Handover && r.Link == endpoint.Up && len(r.IPs) > 0 && s.servers[r.Network] != nil && s.replica.Network(r.Network).GetDocker().GetSwarm() == "" {
 			fronts[sidecar.Key{Path: r.NetNS}] = frontSpec{r.Network, convert.Addrs(r.IPs)[0]}

@@ -28,7 +28,11 @@ var (
 
 // client returns the container that asks from an address, or nil.
 func (z zone) client(from netip.Addr) *client {
-	return z.clients.Load().byEndpoint[z.replica.EndpointByIP(z.network, from).GetId()]
+	all := z.clients.Load()
+	if c := all.byEndpoint[z.replica.EndpointByIP(z.network, from).GetId()]; c != nil {
+		return c
+	}
+	return all.provisional[[2]string{z.network, from.String()}]
 }
 
 // networks returns a container's networks, starting with the one on which the query arrived.
@@ -165,8 +169,8 @@ func (z zone) MayForward(from netip.Addr) bool {
 		return true
 	}
 	clients := z.clients.Load()
-	if e := z.replica.EndpointByIP(z.network, from); e != nil {
-		return z.hasEgress(clients.byEndpoint[e.Id])
+	if c := z.client(from); c != nil || z.replica.EndpointByIP(z.network, from) != nil {
+		return z.hasEgress(c)
 	}
 	// A floating address, or a container of a routed network. Any endpoint that is allowed the address may be the sender.
 	may := false

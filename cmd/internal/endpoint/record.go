@@ -3,6 +3,7 @@ package endpoint
 import (
 	"cmp"
 	"encoding/json"
+	"slices"
 	"strings"
 	"time"
 
@@ -55,6 +56,38 @@ type Data struct {
 	PortsHeld bool             `json:"ports_held,omitempty"` // the container runtime reserves the ports
 
 	CNIConfig string `json:"cni_config,omitempty"` // see vtep.RoutedSpec
+
+	// Provisional means that Docker assigned the addresses while there was no leader, and that the endpoint is not confirmed yet.
+	Provisional bool     `json:"provisional,omitempty"`
+	Workload    Workload `json:"workload,omitzero"` // only while the record is Announced
+}
+
+// Workload is what Docker says of a container that the managers do not know yet.
+type Workload struct {
+	Aliases  []string `json:"aliases,omitempty"`
+	Name     string   `json:"name"`
+	Task     string   `json:"task,omitempty"`
+	Services []string `json:"services,omitempty"`
+	Unready  bool     `json:"unready,omitempty"`
+}
+
+// Container returns nil if Docker has said nothing.
+func (w *Workload) Container() *statev1.Container {
+	if w.Name == "" {
+		return nil
+	}
+	return &statev1.Container{Name: w.Name, Task: w.Task, Services: w.Services, Unready: w.Unready}
+}
+
+// Announced reports whether the container started without a leader, so that only this host can tell others of it.
+func (r *Record) Announced() bool { return r.Provisional || r.Registration == Unreported }
+
+// Endpoint returns what this host announces.
+func (r *Record) Endpoint(node string) *statev1.Endpoint {
+	return &statev1.Endpoint{
+		Id: r.ID, Network: r.Network, Node: node, Mac: slices.Concat(convert.MACs([]string{r.MAC})...), Ips: r.IPs,
+		Aliases: r.Workload.Aliases, Container: r.Workload.Container(),
+	}
 }
 
 // Routes reports whether the endpoint is the host's own on a routed network.

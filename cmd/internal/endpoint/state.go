@@ -10,7 +10,7 @@ const (
 	Unreported                     // a container took it while the managers had no leader, and they do not know the container
 	Unlisted                       // its interface was found after a restart, but the file did not list it
 	Confirmed
-	Lost      // the managers lack it although nobody removed it: its lease expired, or they restored a backup
+	Lost      // the managers lack it although nobody removed it: its lease expired, they restored a backup, or it is provisional
 	Releasing // the managers may have been asked to delete it, so no container may get it
 )
 

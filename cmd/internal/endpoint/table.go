@@ -51,6 +51,9 @@ func (t *Table) set(id string, r *Record) {
 	if r == nil || r.Registration == Forgotten {
 		return
 	}
+	if r.Registration == Confirmed && (r.Provisional || r.Workload.Name != "") {
+		r.Provisional, r.Workload = false, Workload{}
+	}
 	if r.ID != id {
 		t.set(r.ID, nil)
 	}

@@ -91,6 +91,9 @@ func (a *Allocator) Leaderless(ctx context.Context) (bool, error) {
 // LeaderIsBack makes Leaderless wait for its full time again.
 func (a *Allocator) LeaderIsBack() { a.silence.Store(nil) }
 
+// Unanswered reports whether the last call of Leaderless found no leader.
+func (a *Allocator) Unanswered() bool { return a.silence.Load() != nil }
+
 // Request asks for a container's endpoint.
 type Request struct {
 	// AddEndpoint has the network's ID and what the user configured. Lease fills in the rest.
@@ -99,6 +102,8 @@ type Request struct {
 	Leaderless bool
 	// FailFast, with Leaderless, refuses a name or address that the replica shows as taken, without waiting for a leader.
 	FailFast bool
+	// Provisional, with Leaderless, supplies the endpoint if no spare one fits. It may be nil.
+	Provisional func(*statev1.AddEndpoint) (*statev1.Endpoint, error)
 }
 
 // Lease returns an endpoint that has endpoint.LeaseTime to be attached, and warnings for the user. It also leases the
@@ -117,6 +122,10 @@ func (a *Allocator) Lease(ctx context.Context, req Request) (e *statev1.Endpoint
 		if e != nil {
 			e.Name, e.Aliases, e.Spare = req.Name, req.Aliases, false
 			return e, []string{"the managers have no leader; others find the endpoint by its address, and by its name when there is a leader again"}, nil
+		}
+		if req.Provisional != nil {
+			e, err = req.Provisional(req.AddEndpoint)
+			return e, nil, err
 		}
 	}
 	req.Mac, req.LeaseEnd = MACOf(req.AddEndpoint), timestamppb.New(time.Now().Add(endpoint.LeaseTime))

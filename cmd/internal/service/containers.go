@@ -1,6 +1,7 @@
 package service
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"net/netip"
@@ -30,7 +31,8 @@ type Containers struct{ *Service }
 
 var _ docker.Cluster = Containers{}
 
-// Networks returns the networks that this node knows of.
+// Networks returns the networks that this node knows of. The plugin takes the first one with a subnet, so those of Swarms,
+// which may overlap others, come last.
 func (c Containers) Networks() ([]docker.Network, error) {
 	if self, _ := c.cp.Self(); self == "" {
 		return nil, plain(api.ErrNotMember())
@@ -39,7 +41,7 @@ func (c Containers) Networks() ([]docker.Network, error) {
 	if t.Index() == 0 {
 		return nil, errors.New("this host has not received the cluster's networks yet: try again")
 	}
-	var out []docker.Network
+	var out, ofSwarms []docker.Network
 	for _, n := range t.Networks() {
 		x := docker.Network{
 			ID: n.Id, Name: n.Name, Subnets: convert.Prefixes(n.Subnets), Gateways: make([]netip.Addr, len(n.Subnets)), Encrypted: n.Encrypted, Internal: !n.WayOut,
@@ -53,9 +55,13 @@ func (c Containers) Networks() ([]docker.Network, error) {
 				x.Gateways[i] = g
 			}
 		}
-		out = append(out, x)
+		if n.Docker.GetSwarm() != "" {
+			ofSwarms = append(ofSwarms, x)
+		} else {
+			out = append(out, x)
+		}
 	}
-	return out, nil
+	return append(out, ofSwarms...), nil
 }
 
 func endpointFor(e *statev1.Endpoint) docker.Endpoint {
@@ -64,17 +70,29 @@ func endpointFor(e *statev1.Endpoint) docker.Endpoint {
 
 // Lease adds an endpoint that must be connected within a minute.
 func (c Containers) Lease(ctx context.Context, network string, ips []netip.Addr, mac string) (docker.Endpoint, error) {
+	return c.leaseBy(ctx, ipam.Request{}, network, ips, mac)
+}
+
+// LeaseAssigned is Lease for addresses that Docker's own IPAM has assigned. It needs no leader.
+func (c Containers) LeaseAssigned(ctx context.Context, network string, ips []netip.Addr, mac string) (docker.Endpoint, error) {
+	if err := c.agent.Provisional.Vacate(network, ips); err != nil {
+		return docker.Endpoint{}, err
+	}
+	return c.leaseBy(ctx, ipam.Request{Provisional: c.agent.Provisional.Lease}, network, ips, mac)
+}
+
+func (c Containers) leaseBy(ctx context.Context, req ipam.Request, network string, ips []netip.Addr, mac string) (docker.Endpoint, error) {
 	leaderless, err := c.agent.IPAM.Leaderless(ctx)
 	if err != nil {
 		return docker.Endpoint{}, plain(err)
 	}
-	e, err := c.lease(ctx, network, ips, mac, leaderless)
+	e, err := c.lease(ctx, req, network, ips, mac, leaderless)
 	if kind, _ := api.Info(err); kind == overlaydv1.ErrorInfo_KIND_EXISTS && leaderless {
 		// The managers have just come back. The address may belong to an exited container that the local replica did
 		// not show. Retry here, because Docker does not.
 		c.agent.IPAM.LeaderIsBack()
 		if leaderless, err = c.agent.IPAM.Leaderless(ctx); err == nil { // also refreshes the replica
-			e, err = c.lease(ctx, network, ips, mac, leaderless)
+			e, err = c.lease(ctx, req, network, ips, mac, leaderless)
 		}
 	}
 	if err != nil {
@@ -84,7 +102,7 @@ func (c Containers) Lease(ctx context.Context, network string, ips []netip.Addr,
 }
 
 // lease is one attempt of Lease. leaderless says that the managers do not answer.
-func (c Containers) lease(ctx context.Context, network string, ips []netip.Addr, mac string, leaderless bool) (docker.Endpoint, error) {
+func (c Containers) lease(ctx context.Context, req ipam.Request, network string, ips []netip.Addr, mac string, leaderless bool) (docker.Endpoint, error) {
 	add := &statev1.AddEndpoint{Network: network, Ips: convert.Texts(ips)}
 	if mac != "" {
 		m, err := addr.ParseMAC(mac)
@@ -100,7 +118,8 @@ func (c Containers) lease(ctx context.Context, network string, ips []netip.Addr,
 			return docker.Endpoint{}, convert.APIError(err)
 		}
 	}
-	e, _, err := c.agent.IPAM.Lease(ctx, ipam.Request{AddEndpoint: add, Leaderless: leaderless}) // Docker shows no warnings
+	req.AddEndpoint, req.Leaderless = add, leaderless
+	e, _, err := c.agent.IPAM.Lease(ctx, req) // Docker shows no warnings
 	if err != nil {
 		return docker.Endpoint{}, err
 	}
@@ -151,9 +170,12 @@ func (c Containers) Endpoint(network string, ip netip.Addr) (docker.Endpoint, bo
 
 // Connect creates an endpoint's interface for the engine to move into the container.
 func (c Containers) Connect(ctx context.Context, id, device, netns string) (resolver netip.Addr, err error) {
-	e := c.cp.Tables().Endpoint(id)
+	e := cmp.Or(c.cp.Tables().Endpoint(id), c.agent.Provisional.Endpoint(id))
 	if e == nil {
 		return resolver, errors.New("the container took more than a minute to start, and its address was given back: start it again")
+	}
+	if err := c.checkDisjoint(c.cp.Tables().Network(e.Network), netns); err != nil {
+		return resolver, plain(err)
 	}
 	got, err := c.agent.Attach(ctx, e, endpoint.Data{NetNS: netns, Interface: device, Handover: true})
 	if err == nil {

@@ -17,6 +17,8 @@ type creator interface {
 	NetworkDeleted(ctx context.Context, id string)
 	// AssignedNetwork returns the ID of the cluster's network if Docker assigns the addresses, and otherwise "".
 	AssignedNetwork(ctx context.Context, id string) (string, error)
+	// LeaseAssigned is Lease for addresses that Docker has assigned. It takes the result of AssignedNetwork.
+	LeaseAssigned(ctx context.Context, network string, ips []netip.Addr, mac string) (Endpoint, error)
 	// AssignedEndpoint returns the ID of an endpoint if Docker has assigned its addresses, and otherwise "". If endpoint is "", as
 	// after a restart, the device in the host's namespace identifies it.
 	AssignedEndpoint(network, endpoint, device string) string
@@ -57,5 +59,5 @@ func (p *Plugin) leaseAssigned(ctx context.Context, in *endpointRequest) (Endpoi
 	if network == "" {
 		return Endpoint{}, err
 	}
-	return p.cluster.Lease(ctx, network, ips, in.Interface.MacAddress)
+	return c.LeaseAssigned(ctx, network, ips, in.Interface.MacAddress)
 }

@@ -12,8 +12,10 @@ import (
 
 	"connectrpc.com/connect"
 	"golang.org/x/sync/errgroup"
+	"google.golang.org/protobuf/types/known/emptypb"
 
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1/peerv1connect"
+	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
 )
 
 // Protocols on the control port, as TLS application protocols (RFC 7301).
@@ -76,6 +78,14 @@ func (c Conn) do(ctx context.Context, method, path string, body io.Reader) (*htt
 		return nil, err
 	}
 	return c.client.Do(req)
+}
+
+// AnnounceProcedure receives the changes to the caller's endpoints that the managers do not know yet.
+const AnnounceProcedure = "/overlayd/announce"
+
+// Announce calls AnnounceProcedure.
+func (c Conn) Announce(ctx context.Context, b *statev1.Batch) (*connect.Response[emptypb.Empty], error) {
+	return connect.NewClient[statev1.Batch, emptypb.Empty](c.client, c.url+AnnounceProcedure, connect.WithReadMaxBytes(MaxAnswer)).CallUnary(ctx, connect.NewRequest(b))
 }
 
 // StatusError is an HTTP status other than OK.

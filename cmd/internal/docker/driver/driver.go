@@ -35,7 +35,7 @@ func (d Driver) tables() *state.Replica { return d.networks.Cluster.Tables() }
 
 // Connect also prepares the container's first connection: the MSS clamp, and from Docker 28 on its services and DNS.
 func (d Driver) Connect(ctx context.Context, id, device, netns string) (netip.Addr, error) {
-	if d.reconnect.Notify(); d.tables().Network(d.tables().Endpoint(id).GetNetwork()).GetWayOut() {
+	if d.reconnect.Notify(); d.tables().Network(d.networks.Agent.Provisional.Endpoint(id).GetNetwork()).GetWayOut() {
 		d.networks.Clamp()
 	}
 	resolver, err := d.Containers.Connect(ctx, id, device, netns)
@@ -58,8 +58,11 @@ func (d Driver) AcceptNetwork(ctx context.Context, n *dockerapi.Network) error {
 		if id, _ := d.await(ctx, n.ID); id != "" {
 			return nil
 		}
-		return cmp.Or(Conflict(d.tables(), n.Subnets()),
-			errors.New("no Swarm manager has added this network to the cluster: run `overlayctl docker setup` and `overlayctl doctor` on a manager"))
+		err := errors.New("no Swarm manager has added this network to the cluster: run `overlayctl docker setup` and `overlayctl doctor` on a manager")
+		if overlap := Conflict(d.tables(), n.Subnets()); overlap != nil {
+			return fmt.Errorf("%w; also, %w", err, overlap)
+		}
+		return err
 	}
 	if err := d.networks.Cluster.Fresh(ctx); err != nil {
 		return fmt.Errorf("a new network needs the managers of the cluster: %s", convert.ErrorText(convert.APIError(err)))
@@ -108,7 +111,7 @@ func (d Driver) AssignedEndpoint(network, id, device string) string {
 		return ""
 	}
 	for _, r := range d.networks.Agent.Table.On(n.Id) {
-		if id == "" && r.Handover && link.IsHere(device, r.MAC) {
+		if id == "" && r.Handover && link.IsHere(device, r.MAC) || id != "" && r.Key == id { // it got another ID at its registration
 			return r.ID
 		}
 	}

@@ -91,7 +91,7 @@ func (p *ingress) reconcile(ctx context.Context) (err error) {
 
 // attach updates the endpoint of a task, which it adds if id is "". The task is unready until its ports are open.
 func (p *ingress) attach(ctx context.Context, n *statev1.Network, id, netns string, c *statev1.Container) error {
-	t := p.Cluster.Tables()
+	t := p.Agent.Provisional
 	if id == "" {
 		res, err := p.Service.AddEndpoint(ctx, &overlaydv1.AddEndpointRequest{Network: n.Id, Netns: netns, Interface: balancer.IngressInterface})
 		if err != nil {

@@ -13,7 +13,6 @@ import (
 	"github.com/overlayd/overlayd/cmd/internal/agent"
 	"github.com/overlayd/overlayd/cmd/internal/convert"
 	"github.com/overlayd/overlayd/cmd/internal/docker/driver"
-	"github.com/overlayd/overlayd/cmd/internal/endpoint"
 	"github.com/overlayd/overlayd/cmd/internal/inventory"
 	"github.com/overlayd/overlayd/cmd/internal/service"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
@@ -44,8 +43,8 @@ func (n *names) reconcile(ctx context.Context) (err error) {
 	}
 	var unusable []string
 	for _, r := range n.Agent.Table.All() {
-		e := n.Cluster.Tables().Endpoint(r.ID)
-		if !r.Handover || r.Vacated() || r.Registration == endpoint.Unreported || e == nil {
+		e := n.Agent.Provisional.Endpoint(r.ID)
+		if !r.Handover || r.Vacated() || e == nil {
 			continue
 		}
 		var at inventory.Attachment
@@ -93,6 +92,9 @@ func describe(c *inventory.Container, services ...string) *statev1.Container {
 
 // report updates an endpoint as far as the cluster's version allows. Starting a container must not finish an upgrade.
 func (c *Config) report(ctx context.Context, e *statev1.Endpoint, aliases []string, container *statev1.Container) error {
+	if c.Agent.Provisional.Describe(e.Id, aliases, container) { // there was no leader when it started
+		return nil
+	}
 	if c.Cluster.Tables().Rules() < convert.ServiceRules {
 		if aliases = slices.DeleteFunc(slices.Clone(aliases), func(s string) bool { return strings.Contains(s, ".") }); slices.Equal(aliases, e.Aliases) {
 			return nil

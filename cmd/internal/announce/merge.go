@@ -1,0 +1,174 @@
+package announce
+
+import (
+	"maps"
+	"net/netip"
+	"slices"
+
+	"github.com/overlayd/overlayd/cmd/internal/convert"
+	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
+	"github.com/overlayd/overlayd/controlplane/state"
+	"github.com/overlayd/overlayd/dataplane/addr"
+)
+
+// Replica is a snapshot of what the managers have registered.
+type Replica interface {
+	HasNode(id string) bool
+	// Endpoint returns nil for an unknown ID.
+	Endpoint(id string) *statev1.Endpoint
+	// Network returns a network with its endpoints by ID, or nil.
+	Network(id string) (*statev1.Network, map[string]*statev1.Endpoint)
+}
+
+// Patch is what the accepted announcements change in a replica. Both maps are by the ID of the endpoint.
+type Patch struct {
+	Hidden map[string]*statev1.Endpoint // registered, but ended or replaced
+	Added  map[string]*statev1.Endpoint
+}
+
+// Covers reports whether hosts announce their containers on a network.
+func Covers(n *statev1.Network) bool { return n.GetDocker() != nil || n.GetIngress() }
+
+// Merge returns the patch for the announcements of some nodes, given by their IDs.
+//
+// A node gets only what the managers would grant it: it can end or replace its own endpoints, and take free addresses. If two nodes
+// announce one address, the endpoint that was accepted before keeps it.
+func Merge(r Replica, announced map[string]*statev1.Batch, before Patch) Patch {
+	if len(announced) == 0 {
+		return Patch{}
+	}
+	p := Patch{Hidden: map[string]*statev1.Endpoint{}, Added: map[string]*statev1.Endpoint{}}
+	var accepted, fresh []*statev1.Endpoint
+	for _, node := range slices.Sorted(maps.Keys(announced)) {
+		if !r.HasNode(node) {
+			continue
+		}
+		for _, d := range announced[node].Deltas {
+			ended := r.Endpoint(d.GetRemovedEndpoint())
+			if n, _ := r.Network(ended.GetNetwork()); Covers(n) && ended.Node == node && !ended.Host {
+				p.Hidden[ended.Id] = ended
+			}
+			n, _ := r.Network(d.GetEndpoint().GetNetwork())
+			switch e := parse(n, node, d.GetEndpoint()); {
+			case e == nil:
+			case sameAddresses(e, before.Added[e.Id]):
+				accepted = append(accepted, e)
+			default:
+				fresh = append(fresh, e)
+			}
+		}
+	}
+	networks := map[string]*holders{}
+	for _, e := range slices.Concat(accepted, fresh) {
+		if networks[e.Network] == nil {
+			networks[e.Network] = p.holders(r, e.Network)
+		}
+		h := networks[e.Network]
+		if old := r.Endpoint(e.Id); p.Added[e.Id] != nil || old != nil && !sameAddresses(e, old) {
+			continue
+		}
+		if other := h.of(e); other != nil {
+			if !sameAddresses(e, other) || other.Host || p.Added[other.Id] == other {
+				continue
+			}
+			p.Hidden[other.Id] = other // its predecessor, or its own registration that is under way
+		}
+		p.Added[e.Id] = e
+		h.add(e)
+	}
+	return p
+}
+
+// Holder returns the endpoint that has an address of e in the patched replica, or nil.
+func (p Patch) Holder(r Replica, e *statev1.Endpoint) *statev1.Endpoint {
+	return p.holders(r, e.Network).of(e)
+}
+
+// Apply returns the endpoints of a network after the patch. It does not modify registered.
+func (p Patch) Apply(network string, registered map[string]*statev1.Endpoint) map[string]*statev1.Endpoint {
+	out := make(map[string]*statev1.Endpoint, len(registered))
+	for id, e := range registered {
+		if p.Hidden[id] == nil {
+			out[id] = e
+		}
+	}
+	for id, e := range p.Added {
+		if e.Network == network {
+			out[id] = e
+		}
+	}
+	return out
+}
+
+func sameAddresses(a, b *statev1.Endpoint) bool {
+	return b != nil && a.Node == b.Node && a.Network == b.Network && slices.Equal(a.Mac, b.Mac) && slices.Equal(a.Ips, b.Ips)
+}
+
+// Valid reports whether a container could have the addresses of e on a network.
+func Valid(n *statev1.Network, e *statev1.Endpoint) bool {
+	ips := convert.Addrs(e.Ips)
+	if len(e.Mac) != len(addr.MAC{}) || addr.MAC(e.Mac).IsZero() || addr.MAC(e.Mac).IsMulticast() || len(e.Ips) != len(n.Subnets) {
+		return false
+	}
+	for _, s := range convert.Prefixes(n.Subnets) {
+		i := slices.IndexFunc(ips, s.Contains)
+		if i < 0 || ips[i] == s.Addr() || ips[i].Is4() && !s.Contains(ips[i].Next()) || slices.Contains(n.Gateways, ips[i].String()) {
+			return false
+		}
+	}
+	return true
+}
+
+// parse returns the part of an endpoint that a node may announce, or nil if it is invalid.
+func parse(n *statev1.Network, node string, e *statev1.Endpoint) *statev1.Endpoint {
+	if !Covers(n) || e.Id == "" || !Valid(n, e) ||
+		slices.ContainsFunc(slices.Concat(e.Aliases, e.Container.GetServices()), func(s string) bool { return !state.IsAlias(s) }) {
+		return nil
+	}
+	ips := slices.SortedFunc(slices.Values(convert.Addrs(e.Ips)), netip.Addr.Compare)
+	return &statev1.Endpoint{Id: e.Id, Network: n.Id, Node: node, Mac: e.Mac, Ips: convert.Texts(ips), Aliases: e.Aliases, Container: e.Container}
+}
+
+// holders finds the endpoint that has an address on one network.
+type holders struct {
+	byAddress map[string]*statev1.Endpoint // by the text of an IP or MAC address
+	allowed   []*statev1.Endpoint          // those with further prefixes
+}
+
+func (p Patch) holders(r Replica, network string) *holders {
+	h := &holders{byAddress: map[string]*statev1.Endpoint{}}
+	_, registered := r.Network(network)
+	for _, e := range p.Apply(network, registered) {
+		h.add(e)
+	}
+	return h
+}
+
+func addressesOf(e *statev1.Endpoint) []string {
+	return slices.Concat(e.Ips, convert.MACTexts(e.AllowMacs), []string{convert.MACText(e.Mac)})
+}
+
+func (h *holders) add(e *statev1.Endpoint) {
+	for _, a := range addressesOf(e) {
+		h.byAddress[a] = e
+	}
+	if len(e.AllowAddresses) > 0 {
+		h.allowed = append(h.allowed, e)
+	}
+}
+
+func (h *holders) of(e *statev1.Endpoint) *statev1.Endpoint {
+	for _, a := range addressesOf(e) {
+		if other := h.byAddress[a]; other != nil {
+			return other
+		}
+	}
+	for _, other := range h.allowed {
+		for _, ip := range convert.Addrs(e.Ips) {
+			if convert.Contains(convert.Prefixes(other.AllowAddresses), ip) {
+				return other
+			}
+		}
+	}
+	return nil
+}
