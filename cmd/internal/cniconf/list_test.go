@@ -143,3 +143,18 @@ func FuzzConflist(f *testing.F) {
 		}
 	})
 }
+
+func TestSetBandwidth(t *testing.T) {
+	const own, edited = `,{"capabilities":{"bandwidth":true},"type":"bandwidth"}`, `,{"type":"bandwidth"}`
+	for before, want := range map[string]map[bool]string{"": {true: own, false: ""}, own: {true: own, false: ""}, edited: {true: edited, false: edited}} {
+		for on, after := range want {
+			list := new(List)
+			if err := list.parse([]byte(`{"plugins":[{"type":"ptp"}` + before + `]}`)); err != nil {
+				t.Fatal(err)
+			}
+			if list.SetBandwidth(on); asJSON(list.plugins) != `[{"type":"ptp"}`+after+`]` {
+				t.Errorf("%q, %v: got %s", before, on, asJSON(list.plugins))
+			}
+		}
+	}
+}

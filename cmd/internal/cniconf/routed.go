@@ -105,6 +105,16 @@ func portmapPlugin() map[string]any {
 	return map[string]any{"type": "portmap", "snat": true, "capabilities": map[string]bool{"portMappings": true}}
 }
 
+// SetBandwidth adds the plugin bandwidth to the chain, or removes it. An entry that an operator has changed stays as it is.
+func (c *List) SetBandwidth(on bool) {
+	plugin := map[string]any{"type": "bandwidth", "capabilities": map[string]bool{"bandwidth": true}}
+	if !on {
+		c.plugins = slices.DeleteFunc(c.plugins, func(p map[string]any) bool { return asJSON(p) == asJSON(plugin) })
+	} else if c.plugin("bandwidth") == nil {
+		c.plugins = append(c.plugins, plugin)
+	}
+}
+
 // RoutedVersions looks for the plugins of the CNI project, and returns the versions of CNI that all of them know, oldest first. At
 // least one is not newer than routedVersion.
 func RoutedVersions(ctx context.Context, folders []string) ([]string, error) {
