@@ -19,7 +19,7 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata: {name: overlayd}
 rules:
-  # Addresses and podCIDRs; two annotations and the condition NetworkUnavailable.
+  # Addresses and podCIDRs; three annotations and the condition NetworkUnavailable.
   - {apiGroups: [""], resources: [nodes], verbs: [list, watch]}
   - {apiGroups: [""], resources: [nodes/status], verbs: [patch]}
   # Names for explain, capture and the live page.
@@ -113,7 +113,7 @@ spec:
           command: [overlayd-kube]
           env:
             # These two have no value here, so that `kubectl apply` keeps what `kubectl set env` has set.
-            # value: "true" encrypts all traffic between the pods of different nodes.
+            # value: "true" encrypts all traffic between the pods of different nodes. Only "false" turns that off again.
             - {name: OVERLAYD_ENCRYPT}
             # The --cluster-cidr of kube-controller-manager. Default: kubeadm's value, or else the /16 and /56 around a podCIDR.
             - {name: OVERLAYD_SUBNETS}

@@ -63,19 +63,20 @@ func Run(ctx context.Context, log *slog.Logger) error {
 	g.Go(func() error { return serveProbe(ctx, ready.Load) })
 	g.Go(func() error { return serveDaemon(ctx, &workloads{kube: c}, p) })
 	start("events", time.Second, func(ctx context.Context) error { return p.post(ctx, c) })
-	s, err := readSettings(os.Getenv)
+	v, err := readVariables(os.Getenv)
 	if err != nil { // the pod does not become ready, so a rollout stops at this node
 		p.set("settings", &problem{reason: "InvalidSetting", text: err.Error()})
 	} else if cache.WaitForCacheSync(ctx.Done(), c.nodes.HasSynced, c.secrets.HasSynced) {
-		m, network := &membership{kube: c, daemon: daemon, settings: s, log: log}, &podNetwork{kube: c, daemon: daemon, log: log}
+		j, network := &joiner{kube: c, daemon: daemon, variables: v, log: log}, &podNetwork{kube: c, daemon: daemon, log: log}
 		start("node", time.Second, func(ctx context.Context) error {
-			err := reconcileNode(ctx, m, network)
+			err := reconcileNode(ctx, j, network)
 			known, _ := errors.AsType[*problem](err)
 			// The remedy for a podCIDR outside the subnet is a rollout, which an unready pod would block.
-			ready.Store((err == nil || known != nil && known.reason == outsideSubnet) && caughtUp(ctx, daemon))
+			ready.Store((err == nil || known != nil && (known.reason == outsideSubnet || known.reason == strayPods)) && caughtUp(ctx, daemon))
 			return err
 		})
-		start("leader", time.Second, (&leader{kube: c, daemon: daemon, settings: s, log: log}).reconcile)
+		start("hints", time.Second, func(ctx context.Context) error { return sendHints(ctx, c, daemon) })
+		start("leader", time.Second, (&leader{kube: c, daemon: daemon, variables: v, log: log}).reconcile)
 		start("doctor", 10*time.Second, (&doctor{kube: c, daemon: daemon, problems: p}).reconcile)
 		start("policies", 3*time.Second, (&policyCheck{kube: c}).reconcile)
 	}
@@ -102,13 +103,13 @@ func repeat(ctx context.Context, every time.Duration, step func(context.Context)
 }
 
 // reconcileNode maintains the pod network also while the membership has a problem, such as a missing permission.
-func reconcileNode(ctx context.Context, m *membership, network *podNetwork) error {
-	self := m.kube.self()
+func reconcileNode(ctx context.Context, j *joiner, network *podNetwork) error {
+	self := j.kube.self()
 	if self == nil {
 		return &problem{"NodeDeleted", "the Node of this host is deleted", "restart the kubelet to register it again"}
 	}
-	err := m.reconcile(ctx, self)
-	if errors.Is(err, errWaiting) || err != nil && (m.status == nil || network.host.Host == nil) {
+	err := j.reconcile(ctx, self)
+	if errors.Is(err, errWaiting) || err != nil && (j.status == nil || network.host.Host == nil) {
 		return err
 	}
 	return cmp.Or(err, network.reconcile(ctx, self))

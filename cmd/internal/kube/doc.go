@@ -2,14 +2,16 @@
 // local API. Raft holds nothing that cannot be rebuilt from Kubernetes: see docs/adr/0035-kubernetes-has-the-last-word.md.
 //
 //	agent.go      starts the parts, and serves the readiness probe
-//	settings.go   the environment
+//	settings.go   the environment, and the settings that it leaves as they are
 //	client.go     the Kubernetes API, and the watched objects
 //	nodes.go      the annotations and the condition of a Node
 //	record.go     the Secret by which nodes find the cluster
-//	membership.go creates, joins and rebuilds the cluster
+//	join.go       creates, joins and rebuilds the cluster
 //	leader.go     the duties of the agent on the Raft leader
-//	managers.go   chooses the managers
+//	source.go     the Nodes as input for package membership, and as hints for the daemon
 //	network.go    gives this node its podCIDRs as blocks
+//	leases.go     restarts pods that have addresses of a former podCIDR
+//	bandwidth.go  the kernel's part of the plugin bandwidth
 //	cni.go        the plugins, and the configuration of other pod networks
 //	forward.go    asks package forward to accept the pods
 //	problems.go   log lines and Events

@@ -14,71 +14,10 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"pgregory.net/rapid"
 
 	"github.com/overlayd/overlayd/cmd/internal/convert"
-	"github.com/overlayd/overlayd/controlplane/api"
-	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 	"github.com/overlayd/overlayd/vtep/link/linktest"
 )
-
-// converge applies nextRole until it rests, and returns the changes.
-func converge(t interface{ Fatalf(string, ...any) }, all []member) (changes []string) {
-	for who, role := nextRole(all); role != ""; who, role = nextRole(all) {
-		all[slices.Index(all, who)].manager = role == api.RoleManager
-		if changes = append(changes, who.name+"="+role); len(changes) > 3*len(all) || !slices.ContainsFunc(all, func(m member) bool { return m.manager }) {
-			t.Fatalf("%v leads to %+v", changes, all)
-		}
-	}
-	return changes
-}
-
-func TestManagers(t *testing.T) {
-	// Each word is a node: Manager or worker, leader, control plane, cordoned (x), rebooting, dead, foreign, other zone.
-	for nodes, want := range map[string]string{
-		"Ml w":         "",
-		"Ml w w":       "1=manager 2=manager",
-		"Ml w wr":      "",
-		"M Ml":         "0=worker",
-		"Ml w w wz wc": "4=manager 3=manager",
-		"Ml M Mr w":    "",
-		"Ml Md M w":    "3=manager 1=worker",
-		"Mlx M M w":    "3=manager 0=worker",
-		"Mlx M M":      "",
-		"Mlx w":        "1=manager 0=worker",
-		"Ml M M wc":    "3=manager 2=worker",
-		"Ml Mf wf w":   "3=manager",
-	} {
-		var all []member
-		for i, word := range strings.Fields(nodes) {
-			is := func(letter string) bool { return strings.Contains(word, letter) }
-			all = append(all, member{
-				name: fmt.Sprint(i), manager: is("M"), leader: is("l"), controlPlane: is("c"), leaving: is("x"), foreign: is("f"), zone: fmt.Sprint(is("z")),
-				down: map[byte]time.Duration{'r': time.Minute, 'd': time.Hour}[word[len(word)-1]],
-			})
-		}
-		if got := strings.Join(converge(t, all), " "); got != want {
-			t.Errorf("%s: got %q, want %q", nodes, got, want)
-		}
-	}
-}
-
-func TestManagersComeToRest(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
-		all := make([]member, rapid.IntRange(1, 7).Draw(t, "nodes"))
-		for i := range all {
-			draw := func(what string) bool { return rapid.Bool().Draw(t, what) }
-			all[i] = member{name: fmt.Sprint(i), leader: i == 0, manager: i == 0 || draw("manager"), controlPlane: draw("control plane"), leaving: draw("leaving"), zone: fmt.Sprint(draw("zone"))}
-			if i > 0 {
-				all[i].down = rapid.SampledFrom([]time.Duration{0, time.Minute, time.Hour}).Draw(t, "down")
-			}
-		}
-		converge(t, all)
-		if good := count(all, func(m member) bool { return m.fit() && m.down == 0 }); good >= 3 && count(all, func(m member) bool { return m.manager && m.fit() }) != 3 {
-			t.Fatalf("it rests at %+v", all)
-		}
-	})
-}
 
 func nodeOf(name, member string, silent time.Duration) *corev1.Node {
 	n := &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: name, Annotations: map[string]string{memberAnnotation: member}}}
@@ -97,16 +36,6 @@ func TestMajorityLost(t *testing.T) {
 		if got := r.majorityLost(nodes, time.Now()); got != want {
 			t.Errorf("%s: got %v", managers, got)
 		}
-	}
-}
-
-func TestGone(t *testing.T) {
-	listed := []*overlaydv1.Node{
-		{Id: "down", Name: "a"}, {Id: "joining", Name: "b", Status: api.NodeReady}, {Id: "wiped", Name: "c"}, {Id: "deleted", Name: "d"}, {Id: "foreign", Name: "e"},
-	}
-	got := gone(listed, []*corev1.Node{nodeOf("a", "down", time.Hour), nodeOf("b", "", 0), nodeOf("c", "", 0)}, &record{Members: []string{"down", "joining", "wiped", "deleted"}})
-	if !slices.Equal(got, listed[2:4]) {
-		t.Error(got)
 	}
 }
 

@@ -17,16 +17,16 @@ import (
 
 	"github.com/overlayd/overlayd/cmd/internal/cniconf"
 	"github.com/overlayd/overlayd/cmd/internal/convert"
+	"github.com/overlayd/overlayd/cmd/internal/membership"
 	"github.com/overlayd/overlayd/controlplane/api"
 	overlaydv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 	"github.com/overlayd/overlayd/internal/route"
 )
 
 const (
-	networkName   = "pods"
-	outsideSubnet = "PodCIDROutsideSubnet" // the reason of a problem
-	// leaseDir is where host-local keeps its leases. It is empty after a reboot, which has ended all pods.
-	leaseDir = "/run/overlayd/leases"
+	networkName = "pods"
+	// The reasons of two problems that leave the agent ready.
+	outsideSubnet, strayPods = "PodCIDROutsideSubnet", "PodOutsidePodCIDR"
 	// cniVersion is known to all plugins that a node may have already.
 	cniVersion = "0.3.1"
 	// These mark the routes of closeSubnets.
@@ -41,6 +41,7 @@ type podNetwork struct {
 
 	host     cniconf.Routed
 	prepared bool // the plugins are installed, and the subnets closed
+	shapes   bool // the kernel has what the plugin bandwidth needs
 	forward  podForwarding
 }
 
@@ -68,14 +69,17 @@ func (p *podNetwork) reconcile(ctx context.Context, self *corev1.Node) error {
 	case err != nil:
 		return errors.Join(err, p.kube.setNetwork(ctx, self, reasonNoBlock))
 	}
-	if err := p.take(ctx, blocks); err != nil {
+	if err := p.take(ctx, describe(self)); err != nil {
 		return err
 	}
 	if !p.prepared {
 		if err := cmp.Or(installPlugins(imagePlugins, pluginDir), closeSubnets(subnets)); err != nil {
 			return err
 		}
-		p.prepared = true
+		lacking := probeShaping()
+		if p.prepared, p.shapes = true, lacking == nil; !p.shapes {
+			p.log.Warn("bandwidth annotations have no effect on this node: install the kernel module, and restart this pod", "error", lacking)
+		}
 	}
 	opened := p.forward.reconcile(ctx, subnets, p.log)
 	if err := p.configure(); err != nil { // last, because it makes the node Ready
@@ -84,7 +88,7 @@ func (p *podNetwork) reconcile(ctx context.Context, self *corev1.Node) error {
 	if condition(self, corev1.NodeNetworkUnavailable).Reason != reasonUnreachable {
 		err = p.kube.setNetwork(ctx, self, reasonReady)
 	}
-	return errors.Join(other, opened, err)
+	return errors.Join(other, opened, err, restartStrays(leaseDir, subnets, blocks, p.log))
 }
 
 // find reads the network and this node's endpoint. While they stay the same, it asks no manager.
@@ -103,13 +107,23 @@ func (p *podNetwork) find(ctx context.Context) error {
 	return daemonProblem("find the pod network", err)
 }
 
-func (p *podNetwork) take(ctx context.Context, blocks []netip.Prefix) error {
-	if slices.Equal(p.host.Blocks, blocks) {
+// release frees the podCIDRs of a host's endpoint. The leader and the host may both do that.
+func release(ctx context.Context, daemon *api.Client, host *overlaydv1.Endpoint) error {
+	_, err := daemon.RemoveEndpoint(ctx, &overlaydv1.RemoveEndpointRequest{Network: host.NetworkId, Endpoint: host.Id})
+	if kind, _ := api.Info(err); kind == api.NotFound {
 		return nil
 	}
-	if old := p.host.Host; old != nil { // the Node has registered again
-		if _, err := p.daemon.RemoveEndpoint(ctx, &overlaydv1.RemoveEndpointRequest{Network: old.NetworkId, Endpoint: old.Id}); err != nil {
-			return daemonProblem("release the former podCIDRs", err)
+	return daemonProblem("release the former podCIDRs", err)
+}
+
+func (p *podNetwork) take(ctx context.Context, node membership.Node) error {
+	blocks := node.Subnets
+	if p.host.Host != nil {
+		if _, renumbered := membership.Differs(node, membership.Member{Subnets: p.host.Blocks}); !renumbered && len(p.host.Blocks) > 0 {
+			return nil
+		}
+		if err := release(ctx, p.daemon, p.host.Host); err != nil {
+			return err
 		}
 	}
 	err := p.host.Take(ctx, p.daemon, blocks)
@@ -135,6 +149,7 @@ func (p *podNetwork) configure() error {
 		versions = append(versions, "0.4.0", "1.0.0", "1.1.0") // an operator may have chosen one
 	}
 	p.host.Configure(list, versions)
+	list.SetBandwidth(p.shapes)
 	ptp := list.PTP()
 	if ptp["mtu"] = p.host.Host.Mtu; fresh {
 		delete(ptp, "dns")

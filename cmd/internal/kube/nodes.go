@@ -17,8 +17,12 @@ import (
 	"github.com/overlayd/overlayd/cmd/internal/convert"
 )
 
-// Each agent annotates its Node with the ID of its daemon in the cluster, and with its settings.
-const memberAnnotation, settingsAnnotation = "overlayd/member", "overlayd/settings"
+// Each agent annotates its own Node.
+const (
+	memberAnnotation   = "overlayd/member"   // the ID of its daemon in the cluster
+	settingsAnnotation = "overlayd/settings" // what it wants the pod network to have
+	membersAnnotation  = "overlayd/members"  // on a manager, a copy of record.Members, with spaces
+)
 
 // The reasons of the condition NetworkUnavailable. The leader sets reasonUnreachable, and only the leader clears it.
 const reasonReady, reasonNoBlock, reasonUnreachable = "OverlaydReady", "OverlaydNoBlock", "OverlaydUnreachable"
@@ -114,11 +118,30 @@ func (c *client) patch(ctx context.Context, n *corev1.Node, change object) error
 	return apiProblem(c.core.Patch(types.StrategicMergePatchType).Resource("nodes").Name(n.Name).SubResource("status").Body(asJSON(change)).Do(ctx).Error())
 }
 
-func (c *client) annotate(ctx context.Context, n *corev1.Node, member string, s settings) error {
-	if n.Annotations[memberAnnotation] == member && n.Annotations[settingsAnnotation] == string(asJSON(s)) {
+// annotations returns what the Node of a member should have. An empty record leaves the copy of the members as it is.
+func annotations(member, settings string, r *record) map[string]string {
+	want := map[string]string{memberAnnotation: member, settingsAnnotation: settings}
+	if r != nil && len(r.Members) > 0 {
+		if want[membersAnnotation] = ""; slices.Contains(r.Managers, member) {
+			want[membersAnnotation] = strings.Join(r.Members, " ")
+		}
+	}
+	return want
+}
+
+// annotate sets annotations. An empty value removes one.
+func (c *client) annotate(ctx context.Context, n *corev1.Node, want map[string]string) error {
+	change, differs := object{}, false
+	for key, value := range want {
+		differs = differs || n.Annotations[key] != value
+		if change[key] = value; value == "" {
+			change[key] = nil
+		}
+	}
+	if !differs {
 		return nil
 	}
-	return c.patch(ctx, n, object{"metadata": object{"annotations": object{memberAnnotation: member, settingsAnnotation: string(asJSON(s))}}})
+	return c.patch(ctx, n, object{"metadata": object{"annotations": change}})
 }
 
 // setNetwork sets the condition NetworkUnavailable.

@@ -32,6 +32,8 @@ type record struct {
 	secret *corev1.Secret // from which it was read
 }
 
+func (r *record) hasSettings() bool { return r != nil && r.settings != settings{} }
+
 func (c *client) decode(secret *corev1.Secret) (*record, error) {
 	if secret == nil {
 		return nil, &problem{"MissingSecret", fmt.Sprintf("the Secret %s/%s is missing, so no node can join", c.namespace, secretName), "apply the manifest again"}

@@ -2,30 +2,44 @@ package kube
 
 import (
 	"cmp"
+	"encoding/json"
 	"fmt"
 	"net/netip"
 	"slices"
 	"strconv"
 	"strings"
 
+	corev1 "k8s.io/api/core/v1"
+
 	"github.com/overlayd/overlayd/cmd/internal/convert"
+	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 )
 
-// settings are the variables of the manifest that all nodes must agree on.
+// settings are the properties of the pod network that only a rebuild changes. The JSON keys are a stored format.
 type settings struct {
 	Subnets   string `json:"subnets,omitempty"` // with commas, IPv4 first
 	Encrypted bool   `json:"encrypted,omitempty"`
 }
 
-func readSettings(getenv func(string) string) (s settings, err error) {
+// variables are the settings that the DaemonSet asks for. One without a value leaves the pod network as it is.
+type variables struct {
+	subnets string
+	encrypt *bool
+}
+
+func readVariables(getenv func(string) string) (v variables, err error) {
 	const encrypt, subnets = "OVERLAYD_ENCRYPT", "OVERLAYD_SUBNETS"
-	if s.Encrypted, err = strconv.ParseBool(cmp.Or(strings.TrimSpace(getenv(encrypt)), "false")); err != nil {
-		return s, fmt.Errorf("%s is %.40q: set it to true or false in the DaemonSet", encrypt, getenv(encrypt))
+	if text := strings.TrimSpace(getenv(encrypt)); text != "" {
+		on, err := strconv.ParseBool(text)
+		if err != nil {
+			return v, fmt.Errorf("%s is %.40q: set it to true or false in the DaemonSet", encrypt, getenv(encrypt))
+		}
+		v.encrypt = &on
 	}
-	if s.Subnets, err = parseSubnets(getenv(subnets)); err != nil {
-		return s, fmt.Errorf("%s: %w: set it in the DaemonSet as in 10.244.0.0/16,fd00:244::/56", subnets, err)
+	if v.subnets, err = parseSubnets(getenv(subnets)); err != nil {
+		return v, fmt.Errorf("%s: %w: set it in the DaemonSet as in 10.244.0.0/16,fd00:244::/56", subnets, err)
 	}
-	return s, nil
+	return v, nil
 }
 
 // parseSubnets returns a list in the form of settings.Subnets.
@@ -47,8 +61,31 @@ func parseSubnets(list string) (string, error) {
 
 func (s settings) prefixes() []netip.Prefix { return convert.Prefixes(strings.Split(s.Subnets, ",")) }
 
-// over returns s with the subnets of an existing network, unless s has its own.
-func (s settings) over(existing settings) settings {
-	s.Subnets = cmp.Or(s.Subnets, existing.Subnets)
-	return s
+func settingsOf(n *overlaydv1.ClusterNetwork) (settings, error) {
+	subnets, err := parseSubnets(strings.Join(n.Subnets, ","))
+	return settings{subnets, n.Encrypted}, err
+}
+
+// over returns the settings of an existing network, changed by the variables.
+func (v variables) over(existing settings) settings {
+	return settings{cmp.Or(v.subnets, existing.Subnets), *cmp.Or(v.encrypt, &existing.Encrypted)}
+}
+
+// annotation returns the value of settingsAnnotation. It includes inherited encryption, which thus outlasts the Secret. It also
+// keeps a leader of release be8732c from turning that off.
+func (v variables) annotation(existing settings) string {
+	return string(asJSON(v.over(settings{Encrypted: existing.Encrypted})))
+}
+
+// existingSettings returns those of the record. While that is nil or empty, it returns those on this node's disk, with encryption if
+// any Node has it.
+func existingSettings(r *record, nodes []*corev1.Node, disk settings) settings {
+	if r.hasSettings() {
+		return r.settings
+	}
+	disk.Encrypted = disk.Encrypted || slices.ContainsFunc(nodes, func(n *corev1.Node) bool {
+		var s settings
+		return json.Unmarshal([]byte(n.Annotations[settingsAnnotation]), &s) == nil && s.Encrypted
+	})
+	return disk
 }

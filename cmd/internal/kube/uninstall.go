@@ -21,6 +21,7 @@ func Uninstall(ctx context.Context, log *slog.Logger) error {
 	if os.Getenv("KUBERNETES_SERVICE_HOST") == "" {
 		return errors.New("not running in a pod: apply docs/deploy/kubernetes-uninstall.yaml, or run `overlayctl uninstall` on a host")
 	}
+	devices := shapers()
 	if out, err := exec.CommandContext(ctx, "overlayctl", "uninstall").CombinedOutput(); err != nil {
 		return fmt.Errorf("%w: %s; in Kubernetes, run `kubectl delete -f kubernetes.yaml` first", err, bytes.TrimSpace(out))
 	}
@@ -28,7 +29,7 @@ func Uninstall(ctx context.Context, log *slog.Logger) error {
 	for _, e := range entries { // the folder is a mount
 		err = errors.Join(err, os.RemoveAll(filepath.Join(dataDir, e.Name())))
 	}
-	if err := errors.Join(err, removePlugins(pluginDir), forward.Remove(ctx, nodeRoot), closeSubnets(nil)); err != nil {
+	if err := errors.Join(err, removePlugins(pluginDir), forward.Remove(ctx, nodeRoot), closeSubnets(nil), removeShapers(devices)); err != nil {
 		return err
 	}
 	log.Info("removed overlayd from this node")
