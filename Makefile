@@ -293,7 +293,7 @@ soak: build ## run the long tests and make year, then all others under the race 
 	@.ci/deps
 	OVERLAYD_SOAK=200 OVERLAYD_CHURN=$(CHURN) GOMEMLIMIT=17GiB $(RUNNER) -tiers soak -jobs 1 -timeout 150m $(PKG)
 	@$(MAKE) year
-	for mode in iptables nftables; do OVERLAYD_PROXY=$$mode $(RUNNER) -tiers e2e,soak -jobs 1 -timeout 30m ./bench/internal/kubernetes; done
+	for mode in iptables nftables; do OVERLAYD_PROXY=$$mode $(RUNNER) -tiers e2e,soak -run '^TestKubernetes(Faults)?$$' -jobs 1 -timeout 30m ./bench/internal/kubernetes; done
 	bin/overlayctl lab run swarm
 	@round=0; while [ $$round = 0 ] || [ $$SECONDS -lt $(SOAKTIME) ]; do \
 		round=$$((round + 1)); echo "# round $$round, $$SECONDS s of $(SOAKTIME) s"; \

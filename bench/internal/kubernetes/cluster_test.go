@@ -39,10 +39,12 @@ type cluster struct {
 	apiServer func() // kills it
 }
 
-// node is nN at 192.0.2.N and 2001:db8::N.
+// node is nNUMBER at 192.0.2.HOST and 2001:db8::HOST.
 type node struct {
 	*link.Namespace
 	number int
+	host   int
+	block  int // as given to boot
 	name   string
 	pid    int
 	kill   func()
@@ -109,7 +111,11 @@ func openNamespace(t testing.TB, pid int) *link.Namespace {
 
 // boot starts a node, with its disk if it had one. block numbers its podCIDRs; a negative one leaves them as they are.
 func (c *cluster) boot(t testing.TB, number, block int) *node {
-	n := &node{number: number, name: fmt.Sprint("n", number)}
+	return c.bootAt(t, number, number, block)
+}
+
+func (c *cluster) bootAt(t testing.TB, number, host, block int) *node {
+	n := &node{number: number, host: host, block: block, name: fmt.Sprint("n", number)}
 	var commands io.Writer
 	pid, kill := c.start(n.name, fmt.Sprintf(`for parent in %s; do
 			own=$parent/$%s-%d; mkdir $own
@@ -122,21 +128,21 @@ func (c *cluster) boot(t testing.TB, number, block int) *node {
 	})
 	n.pid, n.Namespace, c.nodes[number] = pid, openNamespace(c.t, pid), n
 	n.kill = sync.OnceFunc(func() { sh(c.t, "ip link del %s", n.name); kill(); delete(c.nodes, number) })
-	sh(t, "ip link add %s up master switch type veth peer name eth0 address 02:00:00:00:00:%02d netns %d", n.name, number, pid)
+	sh(t, "ip link add %s up master switch type veth peer name eth0 address 02:00:00:00:00:%02x netns %d", n.name, number, pid)
 	c.t.Cleanup(n.kill)
 	awaitOutput(t, fmt.Sprintf("ls /proc/%d/root/run; cat %s/%s.log", pid, c.dir, n.name), "booted")
 	n.sh(t, `ip link set lo up; ip link set eth0 up
 		ip address add 192.0.2.%[1]d/24 dev eth0; ip route add default via 192.0.2.254
-		ip address add 2001:db8::%[1]d/64 dev eth0 nodad; ip route add default via 2001:db8::254`, number)
+		ip address add 2001:db8::%[1]d/64 dev eth0 nodad; ip route add default via 2001:db8::254`, host)
 	sh(t, `kubectl get node %[1]s || echo '{"apiVersion": "v1", "kind": "Node", "metadata": {"name": "%[1]s"}}' | kubectl create -f -`, n.name)
 	if block >= 0 {
 		n.assign(t, fmt.Sprintf("10.244.%d.0/24", block), netip.MustParsePrefix(fmt.Sprintf("fd00:244:0:%x::/64", block)).String())
 	}
 	// kube-proxy would set the size of the conntrack table for the whole machine.
 	_, err := fmt.Fprintf(commands, `containerd -c containerd.toml
-		for image in $%[1]s/*.tar; do until ctr -n k8s.io images import $image; do sleep 0.2; done; done; kubelet --config kubelet.yaml --kubeconfig admin.conf --node-ip 192.0.2.%[2]d,2001:db8::%[2]d
-		until kubectl get node n%[2]d -o wide | grep 192.0.2; do sleep 1; done; kube-proxy --kubeconfig admin.conf --proxy-mode %[3]s --cluster-cidr %[4]s --conntrack-max-per-core 0 --oom-score-adj 0
-`, imagesVariable, number, c.modes[number%len(c.modes)], podSubnets)
+		for image in $%[1]s/*.tar; do until [ -e /var/lib/imported -a -e /run/containerd/containerd.sock ] || ctr -n k8s.io images import $image; do sleep 0.2; done; done; touch /var/lib/imported; kubelet --config kubelet.yaml --kubeconfig admin.conf --node-ip 192.0.2.%[2]d,2001:db8::%[2]d
+		until kubectl get node %[5]s -o wide | grep -w 192.0.2.%[2]d; do sleep 1; done; kube-proxy --kubeconfig admin.conf --proxy-mode %[3]s --cluster-cidr %[4]s --conntrack-max-per-core 0 --oom-score-adj 0
+`, imagesVariable, host, c.modes[number%len(c.modes)], podSubnets, n.name)
 	linktest.Must(t, err)
 	return n
 }
@@ -167,7 +173,7 @@ func (n *node) daemon(t testing.TB) *api.Client {
 }
 
 func (n *node) address(family int) netip.Addr {
-	return netip.MustParseAddr(fmt.Sprint([]string{"192.0.2.", "2001:db8::"}[family], n.number))
+	return netip.MustParseAddr(fmt.Sprint([]string{"192.0.2.", "2001:db8::"}[family], n.host))
 }
 
 func (c *cluster) sorted() []*node {

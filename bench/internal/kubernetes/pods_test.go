@@ -4,7 +4,6 @@ package kubernetes
 
 import (
 	"bytes"
-	"errors"
 	"fmt"
 	"net/netip"
 	"os"
@@ -26,16 +25,21 @@ type pod struct {
 }
 
 // pods starts one pod on each of the nodes, called NAME0, NAME1 and so on. Each answers on port 80 with the client's address.
-func (c *cluster) pods(t testing.TB, name, containerFields string, nodes ...*node) (out []*pod) {
+func (c *cluster) pods(t testing.TB, name, containerFields string, nodes ...*node) []*pod {
+	t.Helper()
+	return c.annotatedPods(t, name, "", containerFields, nodes...)
+}
+
+func (c *cluster) annotatedPods(t testing.TB, name, annotations, containerFields string, nodes ...*node) (out []*pod) {
 	t.Helper()
 	awaitOutput(t, "kubectl get serviceaccounts -o name", "/default")
 	var list strings.Builder
 	for i, n := range nodes {
 		out = append(out, &pod{name: fmt.Sprint(name, i)})
 		fmt.Fprintf(&list, `---
-{apiVersion: v1, kind: Pod, metadata: {name: %[1]s, labels: {pod: %[1]s, app: %[2]s}},
+{apiVersion: v1, kind: Pod, metadata: {name: %[1]s, labels: {pod: %[1]s, app: %[2]s}, annotations: {%[5]s}},
  spec: {nodeName: %[3]s, terminationGracePeriodSeconds: 0, containers: [{name: c, image: "localhost/sleep:1", %[4]s}]}}
-`, out[i].name, name, n.name, containerFields)
+`, out[i].name, name, n.name, containerFields, annotations)
 	}
 	sh(t, "echo '%s' | kubectl create -f -", &list)
 	for _, p := range out {
@@ -50,19 +54,25 @@ func (c *cluster) serve(at load.Namespace) {
 	linktest.Must(c.t, at.Do(func() error { linktest.Serve(c.t, 80); return nil }))
 }
 
-func (p *pod) find() error {
+func (p *pod) find() (err error) {
+	if p.pid, err = processOf(p.name); err != nil {
+		return err
+	}
+	out, err := try("kubectl get pod " + p.name + " -o jsonpath='{.status.podIPs[*].ip}' | grep .")
+	if err == nil {
+		p.ips = addresses(out)
+	}
+	return err
+}
+
+func processOf(pod string) (pid int, err error) {
 	processes, _ := os.ReadDir("/proc")
 	for _, e := range processes {
-		if env, _ := os.ReadFile("/proc/" + e.Name() + "/environ"); bytes.Contains(env, []byte("HOSTNAME="+p.name+"\x00")) {
-			p.pid, _ = strconv.Atoi(e.Name())
-			out, err := try("kubectl get pod " + p.name + " -o jsonpath='{.status.podIPs[*].ip}' | grep .")
-			if err == nil {
-				p.ips = addresses(out)
-			}
-			return err
+		if env, _ := os.ReadFile("/proc/" + e.Name() + "/environ"); bytes.Contains(env, []byte("HOSTNAME="+pod+"\x00")) {
+			return strconv.Atoi(e.Name())
 		}
 	}
-	return errors.New("it does not run")
+	return 0, fmt.Errorf("the pod %s does not run", pod)
 }
 
 func addresses(list string) (out []netip.Addr) {

@@ -10,7 +10,6 @@ import (
 	"net"
 	"net/netip"
 	"os"
-	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -41,9 +40,11 @@ func TestKubernetes(t *testing.T) {
 	s.step("forged sources", s.forgedSources)
 	s.step("explain", s.explain)
 	s.step("capture and live page", s.captureAndLive)
+	s.step("bandwidth", s.bandwidth)
 	s.step("rollout", s.rollout)
 	s.step("narrow path", s.narrowPath)
-	s.step("leader replaced", s.leaderReplaced)
+	sh(t, "kubectl delete pods --all --wait=false")
+	runChurn(s.cluster, len(firstRound))
 	s.step("majority lost", s.majorityLost)
 	s.step("encryption", s.encryption)
 	s.step("uninstall", s.uninstall)
@@ -176,6 +177,26 @@ func (s *story) captureAndLive(t *testing.T) {
 	sh(t, "kubectl delete networkpolicy deny")
 }
 
+// bandwidth checks that all bytes of a pod pass its qdiscs. It measures no rate, because containerd allows a burst of hundreds of megabytes.
+func (s *story) bandwidth(t *testing.T) {
+	const size = 4 << 20
+	n := s.nodes[2]
+	limited := s.annotatedPods(t, "limited", bandwidthLimits, "", n)[0]
+	for family := range 2 {
+		for _, pair := range [][2]*pod{{s.web[0], limited}, {limited, s.web[0]}} {
+			_, err := load.TCP(t.Context(), load.TCPConfig{From: pair[0], To: pair[1], Address: pair[1].ips[family], Bytes: size, Verify: true, Stall: time.Minute})
+			linktest.Must(t, err)
+		}
+	}
+	for _, qdisc := range []string{"tbf .* dev veth.* rate 200Mbit", "tbf .* dev bwp.* rate 300Mbit"} {
+		if sent, _ := strconv.Atoi(n.sh(t, "tc -s qdisc | awk '/%s/ { getline; print $2 }'", qdisc)); sent < 2*size {
+			t.Errorf("%d of %d bytes have passed %s:\n%s", sent, 2*size, qdisc, n.sh(t, "tc -s qdisc"))
+		}
+	}
+}
+
+const bandwidthLimits = "kubernetes.io/ingress-bandwidth: 200M, kubernetes.io/egress-bandwidth: 300M"
+
 // during runs traffic again and again until change returns.
 func during(t *testing.T, change func(), traffic ...func() error) {
 	var done atomic.Bool
@@ -262,27 +283,15 @@ func (s *story) narrowPath(t *testing.T) {
 	sh(t, "nft delete table bridge narrow")
 }
 
-func (s *story) leaderReplaced(t *testing.T) {
-	before := s.settled(t)
-	number, _ := strconv.Atoi(before.Leader[1:])
-	block := int(s.web[number-1].ips[0].As4()[2])
-	remove(t, s.nodes[number])
-	successor := s.boot(t, 4, block)
-	if s.settled(t).ClusterId != before.ClusterId {
-		t.Error("the loss of one manager has rebuilt the cluster")
-	}
-	s.web = append(slices.Delete(s.web[:3], number-1, number), s.pods(t, "successor", "", successor)...)
-	talk(t, s.web...)
-}
-
 func (s *story) majorityLost(t *testing.T) {
 	before := s.settled(t).ClusterId
+	s.web = s.pods(t, "survivor", "", s.sorted()[0])
 	remove(t, s.sorted()[1:]...)
-	fresh := s.boot(t, 5, 5)
+	fresh := s.boot(t, 99, 99)
 	if s.settled(t).ClusterId == before {
 		t.Error("the cluster is the same")
 	}
-	s.web = append(s.web[:1], s.pods(t, "fresh", "", fresh)...)
+	s.web = append(s.web, s.annotatedPods(t, "fresh", bandwidthLimits, "", fresh)...)
 	talk(t, s.web...)
 }
 
@@ -304,11 +313,11 @@ func (s *story) encryption(t *testing.T) {
 }
 
 func (s *story) uninstall(t *testing.T) {
-	n := s.nodes[5]
+	n := s.nodes[99]
 	n.sh(t, "iptables -P FORWARD DROP")
 	talk(t, s.web...)
 	sh(t, `kubectl delete pods --all; kubectl delete -f %s; kubectl apply -f %s/docs/deploy/kubernetes-uninstall.yaml
 		kubectl -n kube-system rollout status daemonset overlayd-uninstall --timeout 2m`, manifest, repository)
 	awaitOutput(t, n.enter()+`sh -c 'find /var/lib/overlayd /opt/cni/bin /etc/cni/net.d /run/netns -mindepth 1
-		{ ip link; nft list tables; iptables -S; ip route show table all; ip rule; } | grep -E "ov[rl]-|overlayd|10\.244|fd00:244|110999"'`, "^$")
+		{ ip link; nft list tables; iptables -S; ip route show table all; ip rule; } | grep -E "ov[rl]-|bwp|overlayd|10\.244|fd00:244|110999"'`, "^$")
 }
