@@ -44,7 +44,8 @@ func (a *app) dockerSetupCommand() *cobra.Command {
 restart the engine or any container, and you can run it again.
 
 Run it without arguments on the first host; in a Swarm, on a manager. It prints
-the command for the other hosts, which also works in cloud-init.`,
+the command for the other hosts, which also works in cloud-init. A cluster that
+setup creates follows the nodes of the Swarm: see overlayctl docker follow.`,
 		Example:           "  overlayctl docker setup\n  overlayctl docker setup --token-file token 192.0.2.1:7789",
 		ValidArgsFunction: completeNothing(),
 		Args: func(_ *cobra.Command, args []string) error {
@@ -137,7 +138,7 @@ func (s *dockerSetup) enterCluster(ctx context.Context, status *overlaydv1.Clust
 		}
 		return status.Node, nil
 	case s.token != "":
-		res, err := s.place.join(s.api, ctx, &overlaydv1.JoinRequest{Token: s.token, Remotes: s.remotes, Advertise: advertise, Underlay: s.place.underlay, Name: s.place.name})
+		res, err := s.place.join(s.api, ctx, &overlaydv1.JoinRequest{Token: s.token, Remotes: withSwarmManagers(s.remotes, s.swarm), Advertise: advertise, Underlay: s.place.underlay, Name: s.place.name})
 		if err == nil {
 			s.say("%s has joined the cluster %s as a %s.", res.Node.GetName(), res.ClusterId, res.Node.GetRole())
 		}
@@ -151,25 +152,45 @@ func (s *dockerSetup) enterCluster(ctx context.Context, status *overlaydv1.Clust
 	res, err := s.place.init(s.api, ctx, &overlaydv1.InitRequest{Advertise: advertise, Underlay: s.place.underlay, Name: s.place.name})
 	if err == nil {
 		s.say("Created the cluster %s, with %s as its first manager.", res.ClusterId, res.Node.GetName())
+		s.follow(ctx)
 	}
 	return res.GetNode(), err
 }
 
-// nodeWithPlugin returns the name of another Swarm node that has the plugin, or "".
-func (s *dockerSetup) nodeWithPlugin(ctx context.Context) string {
-	type plugin struct{ Name string }
-	var nodes []struct {
-		ID          string
-		Description struct {
-			Hostname string
-			Engine   struct{ Plugins []plugin }
+// follow makes a new cluster follow the Swarm. The cluster works without that, so a failure does not end the setup.
+func (s *dockerSetup) follow(ctx context.Context) {
+	if _, err := s.api.FollowSwarm(ctx, &overlaydv1.FollowSwarmRequest{}); err != nil && s.swarm.Member() {
+		s.say("Warning: the cluster does not follow the Swarm (%s). Run `overlayctl docker follow`.", api.Message(err))
+	} else if s.swarm.Member() {
+		s.say("The cluster follows the Swarm: docker node promote, demote and rm apply to both.")
+	}
+}
+
+// withSwarmManagers appends the Swarm's managers to remotes, so that a command in cloud-init outlasts the hosts that it names. The
+// token names the cluster's CA, so a host outside the cluster never sees its secret.
+func withSwarmManagers(remotes []string, swarm dockerapi.Swarm) []string {
+	const most = 16 // the daemon refuses more
+	_, port, err := net.SplitHostPort(remotes[0])
+	for _, m := range swarm.RemoteManagers {
+		remote, _, _ := net.SplitHostPort(m.Addr)
+		if a, _ := netip.ParseAddr(remote); !a.IsGlobalUnicast() || m.NodeID == swarm.NodeID {
+			continue
+		}
+		if err == nil {
+			remote = net.JoinHostPort(remote, port)
+		}
+		if len(remotes) < most && !slices.Contains(remotes, remote) {
+			remotes = append(remotes, remote)
 		}
 	}
-	if !s.swarm.ControlAvailable || s.docker.Get(ctx, "/nodes", &nodes) != nil {
-		return ""
-	}
+	return remotes
+}
+
+// nodeWithPlugin returns the name of another Swarm node that has the plugin, or "".
+func (s *dockerSetup) nodeWithPlugin(ctx context.Context) string {
+	nodes, _ := s.docker.Nodes(ctx) // it fails outside a Swarm
 	for _, n := range nodes {
-		if n.ID != s.swarm.NodeID && slices.Contains(n.Description.Engine.Plugins, plugin{dockerapi.StackDriver}) {
+		if n.ID != s.swarm.NodeID && n.HasPlugin(dockerapi.StackDriver) {
 			return n.Description.Hostname
 		}
 	}
@@ -194,7 +215,11 @@ func (s *dockerSetup) createBridge(ctx context.Context) error {
 
 // advise prints the next steps.
 func (s *dockerSetup) advise(ctx context.Context, self *overlaydv1.Node) error {
-	if self.GetRole() != api.RoleManager && s.swarm.ControlAvailable {
+	switch {
+	case self.GetRole() == api.RoleManager || !s.swarm.ControlAvailable:
+	case followedSwarm(ctx, s.api).GetFollowing():
+		s.say("This host is a Swarm manager, so the cluster promotes it within seconds.")
+	default:
 		s.say("\nThis host is a Swarm manager. So that it can update services, run this on a manager of overlayd:\n\n    overlayctl node promote %s", self.GetName())
 	}
 	if self.GetRole() != api.RoleManager || s.token != "" {

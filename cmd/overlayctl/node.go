@@ -169,6 +169,9 @@ func (a *app) nodeUpdateCommand(verb, short, long, sentence string, change *over
 				if err != nil {
 					return err
 				}
+				if change.Role != "" {
+					defer a.warnOfSwarm(ctx, c, verb, res.GetNode())
+				}
 				if err := a.answer(res, sentence, res.GetNode().GetName()); err != nil || change.Role != api.RoleWorker || a.output.data() {
 					return err
 				}

@@ -70,7 +70,7 @@ func (n *node) report(ctx context.Context, test bool) *peerv1.Report {
 		work.Go(func() { containers = n.member.explains.Inspect(ctx) })
 	}
 	askCluster := func() {
-		h.Cluster = slices.Concat(n.member.serves.Findings(ctx), n.member.routes.findings(), n.member.pods.Findings(ctx))
+		h.Cluster = slices.Concat(n.member.serves.Findings(ctx), n.member.routes.findings(), n.member.pods.Findings(ctx), n.member.swarm.Findings())
 	}
 	if h.Paths = n.tun.Paths(); n.member != nil {
 		work.Go(askCluster)

@@ -14,8 +14,10 @@ import (
 	"github.com/overlayd/overlayd/cmd/internal/advertise"
 	"github.com/overlayd/overlayd/cmd/internal/agent"
 	"github.com/overlayd/overlayd/cmd/internal/balancer"
+	"github.com/overlayd/overlayd/cmd/internal/dockerapi"
 	"github.com/overlayd/overlayd/cmd/internal/endpoint"
 	"github.com/overlayd/overlayd/cmd/internal/hostaddr"
+	"github.com/overlayd/overlayd/cmd/internal/membership/swarm"
 	"github.com/overlayd/overlayd/cmd/internal/pods"
 	"github.com/overlayd/overlayd/cmd/internal/service"
 	"github.com/overlayd/overlayd/cmd/internal/uplink"
@@ -37,7 +39,9 @@ type member struct {
 	agent    *agent.Agent
 	serves   *service.Service
 	at       *advertise.Addresses
+	underlay advertise.Host // it hides the addresses outside the allowed underlay
 	docker   *dockerEngine
+	swarm    *swarm.Follower    // nil without a Docker engine
 	routes   *clusterRules      // nil: the daemon leaves the host's network alone
 	balancer *balancer.Balancer // nil if routes is nil
 	forward  *forwardChain      // nil if routes is nil
@@ -88,11 +92,21 @@ func newMember(cfg *config.Config, tun *late, log *slog.Logger) (*member, error)
 	}
 	here := clusterHost{tun: tun, log: log}
 	confined := newUplinks(cfg, cp, tun, a.SelfChanged.Notify, log).Confine(here)
-	m := &member{cp: cp, agent: a, serves: service.New(cp, a, here, name, log), at: advertise.New(cp, a, a.SelfChanged, confined, log)}
+	m := &member{cp: cp, agent: a, underlay: confined, serves: service.New(cp, a, here, name, log), at: advertise.New(cp, a, a.SelfChanged, confined, log)}
 	m.pods = &pods.Directory{Tables: cp.Tables, Agent: api.NewClient(pods.Socket(cfg.Socket))}
 	m.explains = &explain.Explainer{Cluster: cp, Directory: m.serves, Host: tun.followed, Pods: m.pods}
 	cp.SetExplainer(m.explains)
 	return m, nil
+}
+
+// followSwarm lets the cluster follow the Swarm of the engine, if there is an engine.
+func (m *member) followSwarm(cfg *config.Config, log *slog.Logger) {
+	if m.docker != nil && cfg.Docker.Engine != "" {
+		m.swarm = swarm.New(swarm.Config{
+			Cluster: m.cp, Daemon: m.serves, Engine: dockerapi.New(cfg.Docker.Engine), Host: m.underlay,
+			File: filepath.Join(cfg.DataDir, "swarm.json"), Health: m.agent.Health, Log: log,
+		})
+	}
 }
 
 // timing scales the Raft timeouts by multiplier.
@@ -138,6 +152,9 @@ func (m *member) Run(ctx context.Context, dog *watchdog.Watchdog, ready func()) 
 	}
 	if m.docker != nil {
 		group.Go(func() error { return m.docker.run(ctx) })
+	}
+	if m.swarm != nil {
+		group.Go(func() error { m.swarm.Run(ctx); return nil })
 	}
 	return cmp.Or(group.Wait(), ctx.Err())
 }

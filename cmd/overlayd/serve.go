@@ -17,6 +17,7 @@ import (
 	"github.com/overlayd/overlayd/cmd/internal/agent"
 	"github.com/overlayd/overlayd/cmd/internal/balancer"
 	"github.com/overlayd/overlayd/cmd/internal/hostbench"
+	"github.com/overlayd/overlayd/cmd/internal/membership/swarm"
 	"github.com/overlayd/overlayd/cmd/overlayd/config"
 	"github.com/overlayd/overlayd/cmd/overlayd/metrics"
 	"github.com/overlayd/overlayd/controlplane"
@@ -158,6 +159,7 @@ func serve(ctx context.Context, cfg *config.Config, sys system, log *slog.Logger
 			return failure{cfg.At("docker.plugin", err)}
 		}
 		defer member.docker.close()
+		member.followSwarm(cfg, log)
 	} else if sys.host != nil && !badData {
 		newClusterRules(tunCfg.Rules, cfg, nil, log) // the peers of static networks never change
 	}
@@ -191,6 +193,7 @@ func serve(ctx context.Context, cfg *config.Config, sys system, log *slog.Logger
 	if member != nil {
 		bench := hostbench.New(member.cp, func() hostbench.VTEP { return tun.now() }, log)
 		server.WithBench(bench)
+		server.WithSwarm(swarm.Service{Follower: member.swarm})
 		member.cp.SetBenchReceiver(bench.Receive)
 		tun.closing = bench.End
 		context.AfterFunc(ctx, bench.End) // its stream would delay the stop

@@ -16,6 +16,7 @@ const (
 type Swarm struct {
 	LocalNodeState   string // "inactive" outside a Swarm
 	NodeID, NodeAddr string
+	RemoteManagers   []struct{ NodeID, Addr string }
 	ControlAvailable bool // it is a manager; only managers know the fields below
 	Managers         int
 	Cluster          struct {

@@ -61,7 +61,7 @@ func (r *Reconciler) time() time.Time {
 // Reconcile makes one pass. raft is this manager's current view. The errors of Source and Daemon are wrapped.
 func (r *Reconciler) Reconcile(ctx context.Context, raft *overlaydv1.RaftView) (res Result, err error) {
 	// The members are read first. A member that is newer than the list would seem to have no node.
-	if res.Members, err = r.members(ctx, raft); err != nil {
+	if res.Members, err = r.Members(ctx, raft); err != nil {
 		return res, err
 	}
 	list, err := r.list(ctx, res.Members, false)
@@ -77,7 +77,8 @@ func (r *Reconciler) Reconcile(ctx context.Context, raft *overlaydv1.RaftView) (
 	return res, r.apply(ctx, res.Steps, r.time().Add(maxAge-list.Age))
 }
 
-func (r *Reconciler) members(ctx context.Context, raft *overlaydv1.RaftView) ([]Member, error) {
+// Members returns the nodes of the cluster. Unlisted is not set.
+func (r *Reconciler) Members(ctx context.Context, raft *overlaydv1.RaftView) ([]Member, error) {
 	listed, err := r.Daemon.ListNodes(ctx, &overlaydv1.ListNodesRequest{})
 	if err != nil {
 		return nil, failure{"list the nodes", err}

@@ -1,0 +1,193 @@
+package swarm
+
+import (
+	"fmt"
+	"maps"
+	"net/netip"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/overlayd/overlayd/cmd/internal/membership"
+)
+
+// rejoinTime is how long a running member outlasts its Swarm node. `docker swarm leave` and `join` give a host a new node.
+const rejoinTime = 15 * time.Second
+
+// node is a node of the Swarm.
+type node struct {
+	id, hostname string
+	address      netip.Addr
+	manager      bool
+	ready        bool
+	plugin       bool // it has overlayd's plugin for stacks
+}
+
+// answer is a member's reply to the question for its Swarm node.
+type answer struct {
+	node     string // ID; "" = it is in no Swarm
+	outdated bool   // its release does not know the question
+}
+
+// snapshot is the Swarm and the cluster at one time.
+type snapshot struct {
+	nodes   map[string]node // by ID
+	members []membership.Member
+	matches map[string]match // by member ID
+}
+
+// doubtful reports whether a member's answer could change its match.
+func (s snapshot) doubtful(m membership.Member) bool {
+	old := s.matches[m.ID]
+	return m.Down == 0 && (old.Proof == guessed || !s.nodes[old.Node].ready || s.unproven(m))
+}
+
+// unproven reports whether a member has yet to prove that it runs on a Swarm manager.
+func (s snapshot) unproven(m membership.Member) bool {
+	old := s.matches[m.ID]
+	return s.nodes[old.Node].manager && old.Proof != proven
+}
+
+// rematch returns the matches after these answers, which are by member ID.
+func (s snapshot) rematch(answers map[string]answer) map[string]match {
+	next, holders, at := map[string]match{}, map[string]membership.Member{}, map[any][]node{}
+	for _, m := range s.members {
+		if old, ok := s.matches[m.ID]; ok {
+			next[m.ID], holders[old.Node] = old, m
+		}
+	}
+	for _, n := range s.nodes {
+		name, _, _ := strings.Cut(strings.ToLower(n.hostname), ".")
+		at[n.address], at[name] = append(at[n.address], n), append(at[name], n)
+	}
+	for _, m := range s.members {
+		old, matched := next[m.ID]
+		var candidates []node
+		evidence := guessed
+		switch a, answered := answers[m.ID]; {
+		case answered && !a.outdated:
+			if n, ok := s.nodes[a.node]; ok {
+				if candidates = []node{n}; !n.manager {
+					evidence = claimed
+				}
+			}
+		case answered && !s.nodes[old.Node].ready:
+			for _, address := range m.Addresses {
+				candidates = append(candidates, at[address]...)
+			}
+			candidates = slices.DeleteFunc(candidates, func(n node) bool { return !n.ready })
+		case m.Down > 0 && !matched: // another host may have its address by now, so the name has to agree too
+			candidates = slices.DeleteFunc(slices.Clone(at[m.Name]), func(n node) bool {
+				return n.ready || len(m.Addresses) > 0 && !slices.Contains(m.Addresses, n.address)
+			})
+		}
+		if len(candidates) != 1 {
+			continue
+		}
+		n := candidates[0]
+		switch holder, held := holders[n.id]; {
+		case holder.ID == m.ID:
+			old.Proof = max(old.Proof, evidence)
+			next[m.ID] = old
+			continue
+		case !held:
+		case holder.Down > 0 && !holder.Manager && m.Down == 0 && len(holder.Addresses) == 0: // the host has lost its data directory
+			next[holder.ID] = match{}
+		default:
+			continue
+		}
+		delete(holders, old.Node)
+		next[m.ID], holders[n.id] = match{Node: n.id, Proof: evidence, Address: old.Address}, m
+	}
+	for _, m := range s.members {
+		if x := next[m.ID]; slices.Contains(m.Addresses, s.nodes[x.Node].address) {
+			x.Address = s.nodes[x.Node].address
+			next[m.ID] = x
+		}
+	}
+	return next
+}
+
+// prove records that a member runs on a Swarm manager. Only that member may call it.
+func prove(matches map[string]match, member, node string) {
+	for id, m := range matches {
+		if m.Node == node && id != member {
+			matches[id] = match{}
+		}
+	}
+	matches[member] = match{Node: node, Proof: proven, Address: matches[member].Address}
+}
+
+// list returns the nodes that have a member. A manager gets the key of the CA, so a promotion needs proof.
+func (s snapshot) list() membership.List {
+	list := membership.List{Grace: rejoinTime, Admitted: slices.Sorted(maps.Keys(s.matches))}
+	for _, m := range s.members {
+		x := s.matches[m.ID]
+		n, exists := s.nodes[x.Node]
+		if !exists {
+			continue
+		}
+		listed := membership.Node{ID: n.id, Member: m.ID}
+		if !n.manager {
+			listed.Role = membership.Worker
+		} else if x.Proof == proven {
+			listed.Role = membership.Manager
+		}
+		if n.ready && x.Address.IsValid() && (len(m.Addresses) == 0 || slices.Contains(m.Addresses, x.Address)) {
+			listed.Address = n.address
+		}
+		list.Nodes = append(list.Nodes, listed)
+	}
+	return list
+}
+
+// successors returns a list that can only lead to promotions. It is for the last manager of overlayd after the Swarm has demoted its
+// host, which then knows only the IDs of the Swarm's managers.
+func successors(matches map[string]match, managers []string) (list membership.List) {
+	for _, id := range slices.Sorted(maps.Keys(matches)) {
+		if m := matches[id]; m.Proof >= claimed && slices.Contains(managers, m.Node) {
+			list.Nodes, list.Admitted = append(list.Nodes, membership.Node{ID: m.Node, Member: id, Role: membership.Manager}), append(list.Admitted, id)
+		}
+	}
+	return list
+}
+
+// differences describes the changes that following will make, and returns the names of the members that it leaves alone.
+func (s snapshot) differences() (changes, others []string) {
+	for _, m := range s.members {
+		x, matched := s.matches[m.ID]
+		change := membership.Step{Member: m}
+		switch n, exists := s.nodes[x.Node]; {
+		case !matched:
+			others = append(others, m.Name)
+		case !exists:
+			change.Action = membership.Remove
+		case n.manager && !m.Manager:
+			change.Action = membership.Promote
+		case !n.manager && m.Manager:
+			change.Action = membership.Demote
+		}
+		if change.Action != "" {
+			changes = append(changes, change.String())
+		}
+	}
+	return changes, others
+}
+
+// obstacles describes the differences that need an operator.
+func (s snapshot) obstacles() (problems []string) {
+	unmatched := maps.Clone(s.nodes)
+	for _, m := range s.members {
+		n := s.nodes[s.matches[m.ID].Node]
+		if delete(unmatched, n.id); s.unproven(m) && n.ready && !m.Manager && m.Down == 0 {
+			problems = append(problems, fmt.Sprintf("%s has not confirmed that it is a Swarm manager: upgrade overlayd there, or run `overlayctl node promote %[1]s`", m.Name))
+		}
+	}
+	for _, n := range unmatched {
+		if n.ready && n.plugin {
+			problems = append(problems, fmt.Sprintf("the Swarm node %q has overlayd's plugin but is not in the cluster, so its tasks fail: start overlayd there, and run the command that `overlayctl docker setup` prints", n.hostname))
+		}
+	}
+	slices.Sort(problems)
+	return problems
+}
