@@ -1,0 +1,41 @@
+package hosttest
+
+import (
+	"fmt"
+	"os/exec"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/overlayd/overlayd/vtep/link/linktest"
+)
+
+// Try runs a script, and returns all that it prints.
+func Try(script string, prefix ...string) (string, error) {
+	args := append(prefix, "bash", "-eo", "pipefail", "-c", script)
+	out, err := exec.Command(args[0], args[1:]...).CombinedOutput()
+	if err != nil {
+		err = fmt.Errorf("%s: %w\n%s", script, err, out)
+	}
+	return strings.TrimSpace(string(out)), err
+}
+
+// Sh is Try for a script that must succeed.
+func Sh(t testing.TB, format string, args ...any) string {
+	t.Helper()
+	out, err := Try(fmt.Sprintf(format, args...))
+	linktest.Must(t, err)
+	return out
+}
+
+// Await waits until check succeeds.
+func Await(t testing.TB, what string, check func() error) {
+	t.Helper()
+	for end := time.Now().Add(2 * time.Minute); ; time.Sleep(500 * time.Millisecond) {
+		if err := check(); err == nil {
+			return
+		} else if time.Now().After(end) {
+			t.Fatalf("waited in vain for %s: %v", what, err)
+		}
+	}
+}

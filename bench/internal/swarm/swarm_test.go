@@ -1,0 +1,155 @@
+//go:build e2e
+
+package swarm
+
+import (
+	"fmt"
+	"os"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/overlayd/overlayd/bench/internal/hosttest"
+	"github.com/overlayd/overlayd/vtep/link/linktest"
+)
+
+// swarm is a Docker Swarm on the subnet 192.0.2.0/24.
+type swarm struct {
+	t      *testing.T
+	dir    string
+	hosts  []*host // those that run, the oldest first
+	booted int     // numbers the hosts
+	setup  string  // the command that the first host has printed for the others
+}
+
+type host struct {
+	*hosttest.Host
+	t       *testing.T
+	name    string
+	number  int // the last byte of its address
+	manager bool
+	drained bool
+}
+
+func (h *host) address() string { return fmt.Sprint("192.0.2.", h.number) }
+
+func (h *host) try(format string, args ...any) (string, error) {
+	return hosttest.Try(fmt.Sprintf(format, args...), strings.Fields(h.Prefix()+"timeout 100")...)
+}
+
+func (h *host) sh(format string, args ...any) string {
+	h.t.Helper()
+	out, err := h.try(format, args...)
+	linktest.Must(h.t, err)
+	return out
+}
+
+// until repeats a command, as an operator does while an engine starts or the Swarm elects a leader.
+func (h *host) until(format string, args ...any) (out string) {
+	h.t.Helper()
+	hosttest.Await(h.t, h.name, func() (err error) { out, err = h.try(format, args...); return err })
+	return out
+}
+
+// newSwarm returns a Swarm of one manager, whose overlayd is in no cluster yet.
+func newSwarm(t *testing.T) *swarm {
+	linktest.Root(t)
+	linktest.Need(t, "dockerd", "docker", "busybox", "iptables", "nsenter")
+	s := &swarm{t: t, dir: t.TempDir()}
+	linktest.Must(t, unix.Mount("none", s.dir, "tmpfs", 0, ""))
+	t.Cleanup(func() {
+		for _, h := range s.hosts {
+			if t.Failed() {
+				t.Log(hosttest.Try(fmt.Sprintf("cd %s; tail -n 40 %s.overlayd %[2]s.log | cut -c -320", s.dir, h.name)))
+			}
+		}
+		linktest.Must(t, unix.Unmount(s.dir, unix.MNT_DETACH))
+		hosttest.Sh(t, "ip link del switch")
+	})
+	hosttest.Sh(t, `cd %s
+		ip link set lo up
+		ip link add switch up address 02:00:00:00:00:fe type bridge
+		ip address add 192.0.2.254/24 dev switch
+		install -D "$(command -v busybox)" image/bin/busybox
+		tar -C image -cf image.tar .`, s.dir)
+	first := s.create(1)
+	first.manager = true
+	first.sh("docker swarm init --advertise-addr eth0 --task-history-limit 1")
+	return s
+}
+
+// setUp runs the setup on the first host, and keeps the command for workers.
+func (s *swarm) setUp() {
+	s.setup = regexp.MustCompile(`overlayctl docker setup --token .*`).FindString(s.hosts[0].sh("overlayctl docker setup"))
+}
+
+// boot starts a host with its disk. As in a cloud, the MAC address follows from the IP address.
+func (s *swarm) boot(h *host) {
+	h.Host = hosttest.Boot(s.t, s.dir, h.name, fmt.Sprintf("02:00:00:00:00:%02x", h.number))
+	h.sh("rm -rf /etc/docker/daemon.json /etc/overlayd; ip address add %s/24 dev eth0; ip route add default via 192.0.2.254", h.address())
+	_, err := fmt.Fprintf(h.Commands, "overlayd --metrics '' 2>>%s.overlayd\nuntil [ -S /run/docker/plugins/overlayd.sock ]; do sleep 0.1; done; dockerd --log-level warn\n", h.name)
+	linktest.Must(s.t, err)
+	h.until("docker version")
+}
+
+// create boots a new host.
+func (s *swarm) create(number int) *host {
+	s.booted++
+	h := &host{t: s.t, name: fmt.Sprint("h", s.booted), number: number}
+	s.hosts = append(s.hosts, h)
+	s.boot(h)
+	h.sh("docker import %s/image.tar box", s.dir)
+	return h
+}
+
+// join makes a host a worker of the Swarm.
+func (s *swarm) join(h *host) {
+	m := s.managers()[0]
+	h.sh("docker swarm join --token %s %s", m.until("docker swarm join-token -q worker"), m.address())
+}
+
+// add does what cloud-init does on a new host.
+func (s *swarm) add(number int) *host {
+	h := s.create(number)
+	s.join(h)
+	h.sh("%s", s.setup)
+	return h
+}
+
+// destroy ends a host without notice.
+func (s *swarm) destroy(h *host) {
+	h.PowerOff()
+	s.hosts = slices.DeleteFunc(s.hosts, func(x *host) bool { return x == h })
+	linktest.Must(s.t, os.RemoveAll(s.dir+"/"+h.name))
+}
+
+func (s *swarm) withRole(manager bool) []*host {
+	return slices.DeleteFunc(slices.Clone(s.hosts), func(h *host) bool { return h.manager != manager })
+}
+
+func (s *swarm) managers() []*host { return s.withRole(true) }
+func (s *swarm) workers() []*host  { return s.withRole(false) }
+
+// docker runs a command on a manager.
+func (s *swarm) docker(format string, args ...any) string {
+	s.t.Helper()
+	return s.managers()[0].until("docker "+format, args...)
+}
+
+func (s *swarm) promote(h *host) {
+	s.docker("node promote %s", h.name)
+	h.until("docker node inspect -f '{{.ManagerStatus.Reachability}}' self | grep -x reachable")
+	h.manager = true
+	for _, x := range s.hosts { // Docker loses a node that knows only former managers
+		x.until("docker info -f '{{.Swarm.RemoteManagers}}' | grep -F %s:", h.address())
+	}
+}
+
+func (s *swarm) demote(h *host) {
+	h.manager = false
+	s.docker("node demote %s", h.name)
+	s.docker("node inspect -f '{{.ManagerStatus}}' %s | grep nil", h.name)
+}
