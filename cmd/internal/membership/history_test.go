@@ -59,7 +59,7 @@ type world struct {
 func (w *world) check(ok bool, what string) {
 	if !ok {
 		for _, m := range w.machines {
-			w.story = append(w.story, fmt.Sprintf("%+v %+v", *m, m.node))
+			w.story = append(w.story, fmt.Sprintf("%s: up %v, foreign %v, manager %v, voter %v, node %+v", m.id, m.up, m.foreign, m.manager, m.voter, m.node))
 		}
 		w.t.Fatalf("%s:\n%s", what, strings.Join(w.story, "\n"))
 	}
@@ -175,7 +175,7 @@ func (w *world) event() {
 		m.up = false
 		m.up = !w.quorum()
 	}
-	if (kind == "delete" || kind == "replace") && dispensable && m.admitted && (w.chooses || m != w.leader) {
+	if (kind == "delete" || kind == "replace") && dispensable && m.admitted {
 		m.node = nil
 	}
 	switch {
@@ -216,8 +216,7 @@ func (w *world) pass(r *Reconciler) bool {
 			able = append(able, m)
 		}
 	}
-	// Under Swarm, a host that the orchestrator has removed cannot read the list.
-	if !slices.Contains(able, w.leader) || !w.chooses && w.leader.node == nil && !w.leader.foreign {
+	if !slices.Contains(able, w.leader) {
 		w.leader = able[w.IntN(len(able))]
 		r.Reset()
 	}
@@ -236,7 +235,7 @@ func (w *world) settle(r *Reconciler) {
 	}
 	for passes, quiet := 0, 0; quiet < 4; passes++ {
 		w.check(passes < 100, "the steps do not end")
-		if quiet++; w.pass(r) || !w.chooses && w.leader.node == nil && !w.leader.foreign {
+		if quiet++; w.pass(r) {
 			quiet = 0
 		}
 	}

@@ -59,7 +59,7 @@ func Plan(list List, members []Member) (steps []Step) {
 		if !h.foreign && !admitted[h.ID] {
 			steps = append(steps, h.step(Admit))
 		}
-		if h.gone && !h.Manager && !h.Voter {
+		if h.gone && !h.Manager && !h.Voter && !h.Self {
 			steps = append(steps, h.step(Remove))
 		}
 		if address, subnets := Differs(h.node, h.Member); address || subnets {
@@ -97,15 +97,20 @@ func match(list List, members []Member) []host {
 		h.node, h.listed = nodes[m.ID]
 		h.foreign = !h.listed && !names[m.Name] && !admitted[m.ID]
 		expected := names[m.Name] && (m.Down == 0 || m.Age < identifyTime) || m.Down == 0 && m.Unlisted < list.Grace
-		h.gone = admitted[m.ID] && !h.listed && !expected && !m.Self
+		h.gone = admitted[m.ID] && !h.listed && !expected
 		hosts[i] = h
 	}
 	return hosts
 }
 
+// removals returns the steps for those managers that are gone.
 func removals(hosts []host, which func(host) bool) (steps []Step) {
 	for _, h := range hosts {
-		if h.gone && h.Manager && which(h) {
+		switch {
+		case !h.gone || !h.Manager || !which(h):
+		case h.Self: // its successor removes it
+			steps = append(steps, h.step(Demote))
+		default:
 			steps = append(steps, h.step(Remove))
 		}
 	}

@@ -100,6 +100,7 @@ func TestPlan(t *testing.T) {
 		"Mln wn wnN wf":        "admit 0, admit 1, admit 2",
 		"Ml wa ws wfa":         "renumber 1, renumber 2",
 		"Mlg w":                "",
+		"Mlg M+":               "demote 0",
 		"Mlg wdg wg":           "", // an empty list
 		"Mlg wdg wN":           "", // a list that names no member
 		"Ml+ Mud- Mudg Mr+ M+": "remove 2, demote 1",
