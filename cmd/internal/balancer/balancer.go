@@ -110,7 +110,7 @@ func (b *Balancer) update() error {
 		}
 		var s *spec
 		if n.Ingress {
-			s = meshSpec(n, services)
+			s = meshSpec(n, services, before[id])
 		} else {
 			s = clientSpec(services)
 		}

@@ -3,10 +3,10 @@ package catalog
 import (
 	"cmp"
 	"maps"
+	"net/netip"
 	"slices"
 	"sync"
 
-	"github.com/overlayd/overlayd/cmd/internal/convert"
 	"github.com/overlayd/overlayd/cmd/internal/liveness"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
 	"github.com/overlayd/overlayd/controlplane/state"
@@ -22,6 +22,7 @@ type Catalog struct {
 	mu       sync.RWMutex
 	aliases  index // containers by alias
 	replicas index // containers by the name of their service
+	tasks    index // tasks of a Swarm by address
 	services index // service records by name and alias
 	networks index // service records, under the name ""
 }
@@ -51,7 +52,7 @@ func (x index) get(network, name string) []*statev1.Endpoint {
 
 // New returns an empty Catalog.
 func New(nodes *liveness.Monitor) *Catalog {
-	return &Catalog{Changed: loop.NewSignal(), Nodes: nodes, aliases: index{}, replicas: index{}, services: index{}, networks: index{}}
+	return &Catalog{Changed: loop.NewSignal(), Nodes: nodes, aliases: index{}, replicas: index{}, tasks: index{}, services: index{}, networks: index{}}
 }
 
 // Change is a new version of an endpoint. Either may be nil.
@@ -74,6 +75,9 @@ func (c *Catalog) set(e *statev1.Endpoint, add bool) {
 	services := state.ServicesOf(e)
 	c.aliases.set(e, add, e.Aliases...)
 	c.replicas.set(e, add, services...)
+	if e.Container.GetTask() != "" {
+		c.tasks.set(e, add, e.Ips...)
+	}
 	if s := e.Service; s != nil {
 		c.services.set(e, add, append([]string{s.Name}, s.Aliases...)...)
 		c.networks.set(e, add, "")
@@ -122,15 +126,14 @@ func (c *Catalog) Named(n *statev1.Network, name string) []Service {
 	return c.resolve(c.services, n, name)
 }
 
-func (c *Catalog) resolve(x index, n *statev1.Network, name string) (out []Service) {
+// TaskAt reports whether a task of a Swarm has an address on a network, and whether the Swarm still wants that task.
+func (c *Catalog) TaskAt(network string, a netip.Addr) (found, wanted bool) {
 	c.mu.RLock()
 	defer c.mu.RUnlock()
-	for _, record := range x.get(n.GetId(), name) {
-		s := Service{Service: record.Service, ID: record.Id, IPs: convert.Addrs(record.Ips)}
-		for _, e := range c.replicas.get(n.Id, s.Name) {
-			s.Replicas = append(s.Replicas, Replica{e, status(e, s.Service, c.Nodes.State(e.Node), n.Encrypted)})
-		}
-		out = append(out, s)
+	for _, e := range c.tasks[key{network, a.String()}] {
+		drains := func(record *statev1.Endpoint) bool { return slices.Contains(record.Service.Draining, e.Container.Task) }
+		found = true
+		wanted = wanted || !Withdrawn(e.Container) && !slices.ContainsFunc(c.services.get(network, cmp.Or(e.Container.Services...)), drains)
 	}
-	return out
+	return found, wanted
 }

@@ -8,6 +8,7 @@ import (
 	"github.com/overlayd/overlayd/cmd/internal/liveness"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
 	"github.com/overlayd/overlayd/controlplane/state"
+	"github.com/overlayd/overlayd/internal/netfilter/balance"
 )
 
 // Service is a service with its replicas, as this host sees them.
@@ -31,13 +32,32 @@ type Status int
 const (
 	Ready      Status = iota
 	DaemonDown        // the fast path of its host still forwards, but nobody reports its health
-	Draining
+	Draining          // its Swarm no longer wants it
 	Unready
 	NodeDown
 )
 
 func (s Status) String() string {
 	return [...]string{"ready", "daemon-down", "draining", "unready", "node-down"}[s]
+}
+
+// resolve joins the records that an index has under a name with the endpoints that name their services.
+func (c *Catalog) resolve(x index, n *statev1.Network, name string) (out []Service) {
+	c.mu.RLock()
+	defer c.mu.RUnlock()
+	for _, record := range x.get(n.GetId(), name) {
+		s := Service{Service: record.Service, ID: record.Id, IPs: convert.Addrs(record.Ips)}
+		for _, e := range c.replicas.get(n.Id, s.Name) {
+			s.Replicas = append(s.Replicas, Replica{e, status(e, s.Service, c.Nodes.State(e.Node), n.Encrypted)})
+		}
+		out = append(out, s)
+	}
+	return out
+}
+
+// Withdrawn reports whether a manager has taken a task out of a service that has no record to list it as draining.
+func Withdrawn(c *statev1.Container) bool {
+	return c.GetTask() != "" && c.Unready && len(c.Services) == 0
 }
 
 func status(e *statev1.Endpoint, s *statev1.Service, node liveness.State, encrypted bool) Status {
@@ -56,12 +76,12 @@ func status(e *statev1.Endpoint, s *statev1.Service, node liveness.State, encryp
 
 // Backends returns the addresses of the replicas that get new connections: those with the best status.
 //
-// Outside a Swarm, unready replicas are the last resort. Compose connects to them too, and the members of a clustered
-// database need each other to become healthy.
+// A draining task never gets any. Outside a Swarm, unready replicas are the last resort. Compose connects to them too, and the
+// members of a clustered database need each other to become healthy.
 func (s *Service) Backends() (out []netip.Addr) {
 	best := Unready
 	if s.Swarm != "" {
-		best = Draining
+		best = DaemonDown
 	}
 	for _, r := range s.Replicas {
 		if r.Status < best {
@@ -69,6 +89,42 @@ func (s *Service) Backends() (out []netip.Addr) {
 		}
 		if r.Status == best {
 			out = append(out, convert.Addrs(r.Ips)...)
+		}
+	}
+	return out
+}
+
+func (s *Service) pool(v4 bool) (p balance.Pool) {
+	p.Backends = slices.DeleteFunc(s.Backends(), func(a netip.Addr) bool { return a.Is4() != v4 })
+	for _, r := range s.Replicas {
+		p.Members = append(p.Members, convert.Addrs(r.Ips)...)
+	}
+	return p
+}
+
+// Addresses returns the backends of each service address.
+func Addresses(services []Service) map[balance.Target]balance.Pool {
+	out := map[balance.Target]balance.Pool{}
+	for _, s := range services {
+		for _, ip := range s.IPs {
+			out[balance.Target{Address: ip}] = s.pool(ip.Is4())
+		}
+	}
+	return out
+}
+
+// Ports returns the backends of each published port of the ingress network. before is the previous result.
+//
+// Docker's own mesh serves a port until its first task here is ready, and again when it has none. With encryption it never does.
+func Ports(services []Service, encrypted bool, before map[balance.Target]balance.Pool) map[balance.Target]balance.Pool {
+	out := map[balance.Target]balance.Pool{}
+	for _, s := range services {
+		p, started := s.pool(true), slices.ContainsFunc(s.Replicas, func(r Replica) bool { return r.Status < Unready })
+		for _, port := range s.Ports {
+			t := balance.Target{Protocol: byte(port.Protocol), Port: uint16(port.Published)}
+			if _, taken := before[t]; encrypted || started || taken && len(p.Members) > 0 {
+				out[t] = p
+			}
 		}
 	}
 	return out
