@@ -65,6 +65,8 @@ type Fronts struct {
 type frontSpec struct {
 	network string
 	address netip.Addr
+	// filterOnly is set if a Swarm has created all its networks. Docker's server then knows all names.
+	filterOnly bool
 }
 
 // NewFronts returns Fronts that answer as s does. local knows the names that Docker's server has.

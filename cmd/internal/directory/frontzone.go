@@ -31,6 +31,9 @@ func (f *front) dockerKnows(name string) (knows bool) {
 }
 
 func (f *front) Addresses(_ netip.Addr, name string) ([]netip.Addr, bool) {
+	if f.spec.Load().filterOnly {
+		return nil, false
+	}
 	z, client := f.zone()
 	out, service := z.lookup(client, name)
 	return out, len(out) > 0 && (service || !f.dockerKnows(name))
@@ -38,13 +41,18 @@ func (f *front) Addresses(_ netip.Addr, name string) ([]netip.Addr, bool) {
 
 func (f *front) Owns(_ netip.Addr, name string) bool {
 	z, client := f.zone()
-	return z.Owns(client, name) && !f.dockerKnows(name)
+	return !f.spec.Load().filterOnly && z.Owns(client, name) && !f.dockerKnows(name)
 }
 
 func (f *front) Name(_, address netip.Addr) (string, bool) {
 	z, client := f.zone()
 	name, _ := z.Name(client, address)
-	return name, name != "" && !f.dockerKnows(name)
+	return name, name != "" && !f.spec.Load().filterOnly && !f.dockerKnows(name)
+}
+
+func (f *front) Stale(name string, answer []netip.Addr) []netip.Addr {
+	z, client := f.zone()
+	return z.staleTasks(client, name, answer)
 }
 
 // Client is the address under which the container's queries count against its share.

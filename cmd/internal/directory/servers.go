@@ -164,9 +164,11 @@ func (s *Servers) SetClients(records []*endpoint.Record) {
 				all.provisional[[2]string{r.Network, ip}] = c
 			}
 		}
-		// Docker's own server knows all names on the networks that a Swarm has created.
-		if r.Handover && r.Link == endpoint.Up && len(r.IPs) > 0 && s.servers[r.Network] != nil && s.replica.Network(r.Network).GetDocker().GetSwarm() == "" {
-			fronts[sidecar.Key{Path: r.NetNS}] = frontSpec{r.Network, convert.Addrs(r.IPs)[0]}
+		if r.Handover && r.Link == endpoint.Up && len(r.IPs) > 0 && s.servers[r.Network] != nil {
+			key, swarm := sidecar.Key{Path: r.NetNS}, s.replica.Network(r.Network).GetDocker().GetSwarm() != ""
+			if _, has := fronts[key]; !has || !swarm {
+				fronts[key] = frontSpec{r.Network, convert.Addrs(r.IPs)[0], swarm}
+			}
 		}
 		if len(r.AllowAddresses) > 0 {
 			all.permitted[r.Network] = append(all.permitted[r.Network], r.ID)

@@ -101,6 +101,30 @@ func (z zone) service(from netip.Addr, n *statev1.Network, name string) (out []n
 	return out
 }
 
+// staleTasks returns the unwanted tasks in an answer of Docker's server, which keeps a task for as long as its node gossips.
+// An address without an endpoint counts only in a list of tasks, because it may otherwise be a new service's.
+func (z zone) staleTasks(from netip.Addr, name string, answer []netip.Addr) (out []netip.Addr) {
+	for _, n := range z.networks(from) {
+		var unknown []netip.Addr
+		subnets, ofTasks := convert.Prefixes(n.Subnets), strings.HasPrefix(name, tasks) && n.Docker.GetSwarm() != ""
+		for _, a := range answer {
+			if !convert.Contains(subnets, a) {
+				continue
+			}
+			found, wanted := z.catalog.TaskAt(n.Id, a)
+			if ofTasks = ofTasks || found; found && !wanted {
+				out = append(out, a)
+			} else if !found && z.replica.EndpointByIP(n.Id, a) == nil {
+				unknown = append(unknown, a)
+			}
+		}
+		if ofTasks {
+			out = append(out, unknown...)
+		}
+	}
+	return out
+}
+
 // containers resolves a container name or alias. It omits containers on dead hosts unless there are no others, because
 // gossip also reports a host as dead when only its daemon is down.
 func (z zone) containers(n *statev1.Network, name string) []netip.Addr {

@@ -7,6 +7,7 @@ import (
 	"net"
 	"net/netip"
 	"reflect"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -57,6 +58,12 @@ type authority interface {
 type proxy interface {
 	Client() netip.Addr
 	DialUpstream(protocol string) (net.Conn, error)
+}
+
+// filter is implemented by a proxy whose server may answer with addresses that are out of date.
+type filter interface {
+	// Stale returns the addresses to remove from the answer for a name.
+	Stale(name string, answer []netip.Addr) []netip.Addr
 }
 
 // Server answers the containers of one network on this host.
@@ -184,6 +191,9 @@ func (s *Server) answer(client netip.Addr, q *dns.Msg, protocol string) *dns.Msg
 	if err != nil {
 		return explained(reply(q, dns.RcodeServerFailure), dns.ExtendedErrorCodeNetworkError, err.Error())
 	}
+	if f, ok := s.directory.(filter); ok {
+		removeStale(r, name, f)
+	}
 	if strings.Count(name, ".") <= 1 && len(r.Answer) == 0 {
 		// An endpoint with this name may appear at any moment, so limit negative caching.
 		for _, rr := range r.Ns {
@@ -194,6 +204,30 @@ func (s *Server) answer(client netip.Addr, q *dns.Msg, protocol string) *dns.Msg
 		}
 	}
 	return r
+}
+
+func removeStale(r *dns.Msg, name string, f filter) {
+	var all []netip.Addr
+	for _, rr := range r.Answer {
+		if a := addressIn(rr); a.IsValid() {
+			all = append(all, a)
+		}
+	}
+	if len(all) > 0 {
+		stale := f.Stale(name, all)
+		r.Answer = slices.DeleteFunc(r.Answer, func(rr dns.RR) bool { return slices.Contains(stale, addressIn(rr)) })
+	}
+}
+
+// addressIn returns the address of an A or AAAA record.
+func addressIn(rr dns.RR) (a netip.Addr) {
+	switch rr := rr.(type) {
+	case *dns.A:
+		a, _ = netip.AddrFromSlice(rr.A)
+	case *dns.AAAA:
+		a, _ = netip.AddrFromSlice(rr.AAAA)
+	}
+	return a.Unmap()
 }
 
 // own answers queries about endpoints. It returns nil for all others.
