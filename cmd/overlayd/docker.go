@@ -27,14 +27,13 @@ const installedEvery = 15 * time.Second
 
 // dockerEngine integrates the daemon with the local Docker engine.
 type dockerEngine struct {
-	plugin    *docker.Plugin
-	socket    string            // plugin socket path
-	listener  net.Listener      // nil until Docker is installed
-	engine    string            // engine socket path
-	publisher *docker.Publisher // nil, like sync, if no engine is configured
-	sync      *reconcile.Sync
-	host      *hostnet.Host // nil: the daemon leaves the host's network alone
-	log       *slog.Logger
+	plugin     *docker.Plugin
+	socket     string                // plugin socket path
+	listener   net.Listener          // nil until Docker is installed
+	engine     string                // engine socket path
+	reconciler *reconcile.Reconciler // nil if no engine is configured
+	host       *hostnet.Host         // nil: the daemon leaves the host's network alone
+	log        *slog.Logger
 }
 
 // newDockerEngine returns nil for a secondary daemon, as in a lab, unless docker.plugin is configured. If Docker is
@@ -57,14 +56,12 @@ func newDockerEngine(cfg *config.Config, m *member, store *fdstore.Store, log *s
 		}
 	}
 	if cfg.Docker.Engine != "" {
-		d.publisher = docker.NewPublisher(c, cfg.Docker.Engine, docker.Driver(socket), int(port()), log)
-		d.publisher.ExclusivePort = func() uint16 { return exclusive(port()) }
-		d.sync = reconcile.New(reconcile.Config{
-			Cluster: m.cp, Agent: m.agent, Service: m.serves, Engine: dockerapi.New(cfg.Docker.Engine), Driver: docker.Driver(socket), Clamp: d.clamp, Log: log,
+		d.reconciler = reconcile.New(reconcile.Config{
+			Cluster: m.cp, Agent: m.agent, Service: m.serves, Engine: dockerapi.New(cfg.Docker.Engine), Plugin: docker.Driver(socket),
+			ExclusivePort: func() uint16 { return exclusive(port()) }, Clamp: d.clamp, Log: log,
 		})
-		d.plugin = docker.NewPlugin(d.sync.Driver(), log)
-		m.agent.DNS.Fronts = directory.NewFronts(m.agent.DNS, d.sync.Inventory, store, m.agent.Health)
-		c.Report(d.publisher.Problems)
+		d.plugin = docker.NewPlugin(d.reconciler.Driver(), log)
+		m.agent.DNS.Fronts = directory.NewFronts(m.agent.DNS, d.reconciler.Inventory, store, m.agent.Health)
 		c.UseBridges(docker.NewBridges(cfg.Docker.Engine))
 	}
 	return d, nil
@@ -110,10 +107,8 @@ func (d *dockerEngine) run(ctx context.Context) error {
 	}
 	group, ctx := errgroup.WithContext(ctx)
 	group.Go(func() error { return d.plugin.Serve(ctx, d.listener) })
-	if d.publisher != nil {
-		changed := loop.NewSignal()
-		group.Go(func() error { return d.publisher.Run(ctx, changed) })
-		group.Go(func() error { d.sync.Run(ctx, changed); return nil })
+	if d.reconciler != nil {
+		group.Go(func() error { d.reconciler.Run(ctx); return nil })
 	}
 	return group.Wait()
 }

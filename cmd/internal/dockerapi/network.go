@@ -34,6 +34,9 @@ type Network struct {
 // ConfigFrom names the network that has the settings of another.
 type ConfigFrom struct{ Network string }
 
+// Settings returns the name of the config-only network of n, or "".
+func (n *Network) Settings() string { return cmp.Or(n.ConfigFrom, new(ConfigFrom)).Network }
+
 // IPAM is a network's IPAM driver and address pools.
 type IPAM struct {
 	Driver string

@@ -30,13 +30,14 @@ type Container struct {
 
 // Attachment is a container's endpoint on one Docker network.
 type Attachment struct {
-	IP       netip.Addr // its first address
-	Aliases  []string   // sorted; none for a task, because the Swarm resolves its names
-	Services []string   // sorted
-	Unusable []string   // names that DNS cannot carry, or beyond MostNames
+	NetworkID string
+	IP        netip.Addr // its first address
+	Aliases   []string   // sorted; none for a task, because the Swarm resolves its names
+	Services  []string   // the aliases that replicas may share; sorted
+	Unusable  []string   // names that DNS cannot carry, or beyond MostNames
 
-	id, network string
-	local       []string // all names under which Docker's DNS server has it
+	network string
+	local   []string // all names under which Docker's DNS server has it
 }
 
 // details is what `docker inspect` shows.
@@ -67,7 +68,7 @@ func (d *details) container(o origin) *Container {
 		Unready: d.State.Paused || health == "starting" || health == "unhealthy",
 	}
 	for network, n := range d.NetworkSettings.Networks {
-		at := Attachment{id: n.NetworkID, network: strings.ToLower(network)}
+		at := Attachment{NetworkID: n.NetworkID, network: strings.ToLower(network)}
 		at.IP, _ = netip.ParseAddr(cmp.Or(n.IPAddress, n.GlobalIPv6Address)) // the network "none" has no address
 		for _, l := range n.Links {
 			c.links = append(c.links, strings.ToLower(l[strings.LastIndexByte(l, ':')+1:]))
@@ -86,9 +87,6 @@ func (d *details) container(o origin) *Container {
 					at.Services = append(at.Services, name)
 				}
 			}
-		}
-		if c.Task != "" && state.IsAlias(c.Service) {
-			at.Services = []string{c.Service}
 		}
 		slices.Sort(at.Aliases)
 		slices.Sort(at.Services)

@@ -15,7 +15,7 @@ func TestNames(t *testing.T) {
 		{"Docker 20.10 lists the host name as an alias", `"Name": "/p_web_1", "Config": {"Hostname": "box"}`, `"Aliases": ["Web", "box"]`, "[box p_web_1 web] [web] []"},
 		{"Docker 28 and 29", `"Name": "/p-web-1", "Config": {"Hostname": "db0123456789"}`, `"Aliases": ["p-web-1", "web"], "DNSNames": ["p-web-1", "web", "db0123456789"]`, "[p-web-1 web] [web] []"},
 		{"container_name is the service", `"Name": "/web"`, `"Aliases": ["web"]`, "[web] [web] []"},
-		{"a task", `"Name": "/Web.1.x"`, ``, "[] [web] []"},
+		{"a task", `"Name": "/Web.1.x"`, ``, "[] [] []"},
 		{"unusable", `"Name": "/a..b"`, `"Aliases": ["db.example.org."], "DNSNames": ["a..b"]`, "[db.example.org] [db.example.org] [a..b]"},
 	} {
 		var d details

@@ -94,9 +94,14 @@ func (v *Inventory) refresh(ctx context.Context) error {
 	v.dirty = map[string]bool{}
 	if delete(ids, ""); all {
 		maps.DeleteFunc(v.stopping, func(_ string, since time.Time) bool { return start.Sub(since) > stopTime })
-		for id := range v.running {
+		used := map[string]bool{}
+		for id, c := range v.running {
 			ids[id] = true
+			for _, at := range c.Networks {
+				used[at.NetworkID] = true
+			}
 		}
+		maps.DeleteFunc(v.swarm, func(id string, _ bool) bool { return !used[id] })
 	}
 	v.mu.Unlock()
 	if all {
@@ -161,23 +166,22 @@ func (v *Inventory) origin(ctx context.Context, d *details) (origin, error) {
 	return readOrigin(ctx, v.engine, d)
 }
 
-// readScopes lists the networks if a container is on an unknown one.
+// readScopes inspects the unknown networks of a container. A list of all networks would wait for the Swarm's leader.
 func (v *Inventory) readScopes(ctx context.Context, c *Container) error {
-	v.mu.Lock()
-	unknown := slices.ContainsFunc(c.Networks, func(at Attachment) bool { _, ok := v.swarm[at.id]; return !ok })
-	v.mu.Unlock()
-	if !unknown || c.Task != "" {
-		return nil
-	}
-	networks, err := v.engine.Networks(ctx)
-	if err != nil {
-		return err
-	}
-	v.mu.Lock()
-	defer v.mu.Unlock()
-	clear(v.swarm)
-	for _, n := range networks {
-		v.swarm[n.ID] = n.Scope == dockerapi.ScopeSwarm
+	for _, at := range c.Networks {
+		v.mu.Lock()
+		_, known := v.swarm[at.NetworkID]
+		v.mu.Unlock()
+		if known || c.Task != "" || at.NetworkID == "" {
+			continue
+		}
+		var n dockerapi.Network
+		if err := v.engine.Get(ctx, "/networks/"+url.PathEscape(at.NetworkID), &n); err != nil && !dockerapi.IsNotFound(err) {
+			return err
+		}
+		v.mu.Lock()
+		v.swarm[at.NetworkID] = n.Scope == dockerapi.ScopeSwarm
+		v.mu.Unlock()
 	}
 	return nil
 }
@@ -203,15 +207,15 @@ func (v *Inventory) Resolves(sandbox, name string) (resolves, listed bool) {
 			continue
 		}
 		for _, at := range c.Networks {
-			shared[at.id] = true
+			shared[at.NetworkID] = true
 			// A Swarm has names on other engines, which a worker cannot list.
-			swarm := (c.Task != "" || v.swarm[at.id]) && !strings.Contains(strings.TrimSuffix(name, "."+at.network), ".")
+			swarm := (c.Task != "" || v.swarm[at.NetworkID]) && !strings.Contains(strings.TrimSuffix(name, "."+at.network), ".")
 			resolves = resolves || swarm || slices.Contains(c.links, name)
 		}
 	}
 	for _, c := range v.running {
 		for _, at := range c.Networks {
-			resolves = resolves || shared[at.id] && (slices.Contains(at.local, name) || slices.Contains(at.local, strings.TrimSuffix(name, "."+at.network)))
+			resolves = resolves || shared[at.NetworkID] && (slices.Contains(at.local, name) || slices.Contains(at.local, strings.TrimSuffix(name, "."+at.network)))
 		}
 	}
 	return resolves, len(shared) > 0

@@ -68,12 +68,12 @@ func TestLabelsAreVerified(t *testing.T) {
 			v := New(engineWith(t, map[string]string{
 				"/containers/" + id + "/json": fmt.Sprintf(`{"Id": %q, "Name": "/%s", "Image": "i", "State": {"Running": true}, "Config": {"Hostname": %q, "Labels": {%s}},
 					"NetworkSettings": {"Networks": {"blue": {"Aliases": %s}}}}`, id, c.name, c.hostname, c.labels, aliases),
-				"/images/i/json": `{"Config": {"Labels": {` + c.image + `}}}`, "/containers/json": c.tasks, "/networks": "[]",
+				"/images/i/json": `{"Config": {"Labels": {` + c.image + `}}}`, "/containers/json": c.tasks,
 			}), func() {})
 			for range 2 { // the second time it is known
 				got := fmt.Sprint(v.read(t.Context(), id))
 				if all, _ := v.Containers(); len(all) > 0 {
-					got = fmt.Sprint(all[0].Task, " ", all[0].Networks[0].Services)
+					got = fmt.Sprint(all[0].Task, " ", append(strings.Fields(all[0].Service), all[0].Networks[0].Services...))
 				}
 				if got != c.want {
 					t.Errorf("the task and the services are %q, want %q", got, c.want)

@@ -214,32 +214,6 @@ func (c Containers) Remove(ctx context.Context, id string) error {
 	return nil
 }
 
-// EngineUp releases the engine's endpoints of earlier boots. The engine answers only after its own cleanup, which misses the tasks of
-// a Swarm.
-func (c Containers) EngineUp() { c.agent.RuntimeRestarted() }
-
-// Report adds the problems that f returns to the cluster status.
-func (c Containers) Report(f func() []string) { c.others = append(c.others, f) }
-
 // UseBridges makes the DNS servers use b to detect default routes through internal Docker networks. Call it before the
 // agent runs.
 func (c Containers) UseBridges(b *docker.Bridges) { c.agent.DNS.Bridges = b }
-
-// Changed returns a channel that signals possible changes to the cluster's networks, until ctx is done.
-func (c Containers) Changed(ctx context.Context) <-chan struct{} {
-	out := loop.NewSignal()
-	go func() { // watch networks
-		w := c.cp.Watch()
-		defer w.Close()
-		for {
-			u, err := w.Next(ctx)
-			if err != nil {
-				return
-			}
-			if u.Reset || slices.ContainsFunc(u.Deltas, func(d *statev1.Delta) bool { return d.Network != nil || d.RemovedNetwork != "" }) {
-				out.Notify()
-			}
-		}
-	}()
-	return out
-}

@@ -9,10 +9,80 @@ import (
 	"sync"
 	"time"
 
+	"github.com/overlayd/overlayd/cmd/internal/docker/published"
 	"github.com/overlayd/overlayd/cmd/internal/dockerapi"
 	"github.com/overlayd/overlayd/cmd/internal/inventory"
+	"github.com/overlayd/overlayd/internal/health"
 	"github.com/overlayd/overlayd/internal/loop"
 )
+
+// publishEvery is the resync interval. The engine may have started or lost a network without any change in the cluster.
+const publishEvery = 15 * time.Second
+
+// Publisher creates a Docker network for each cluster network, and removes it with the cluster network.
+//
+// Deprecated: the daemon does this together with the networks that Docker creates.
+type Publisher struct {
+	// ExclusivePort, if set before Run, overrides the port passed to NewPublisher. It returns the UDP port that
+	// overlayd currently holds exclusively, or 0 if Docker's overlay driver can share it.
+	ExclusivePort func() uint16
+
+	cluster Cluster
+	engine  dockerapi.Client
+	driver  string
+	port    int
+	log     *slog.Logger
+	health  *health.Tracker
+}
+
+// NewPublisher returns a publisher for the engine at the given socket. driver is the plugin's name in Docker, and port
+// is overlayd's VXLAN port.
+//
+// Deprecated: see Publisher.
+func NewPublisher(c Cluster, engine, driver string, port int, log *slog.Logger) *Publisher {
+	return &Publisher{cluster: c, engine: dockerapi.New(engine), driver: driver, port: port, log: log, health: health.New(log)}
+}
+
+// Run reconciles at startup, on each signal from changed, and periodically, until ctx is done.
+func (p *Publisher) Run(ctx context.Context, changed <-chan struct{}) error {
+	loop.Run(ctx, changed, func() time.Duration {
+		p.publish(ctx)
+		return publishEvery
+	})
+	return nil
+}
+
+func (p *Publisher) publish(ctx context.Context) {
+	networks, err := p.cluster.Networks()
+	if err != nil {
+		return
+	}
+	s := &published.Snapshot{Driver: p.driver, Port: p.port, Plugin: p.engine.HasPlugin(ctx, SwarmDriver)}
+	if s.Engine, err = p.engine.Networks(ctx); err != nil {
+		return
+	}
+	if c, ok := p.cluster.(interface{ EngineUp() }); ok {
+		c.EngineUp()
+	}
+	for _, n := range networks {
+		if !n.Unpublished {
+			s.Cluster = append(s.Cluster, published.Network{ID: n.ID, Name: n.Name, Subnets: n.Subnets, Internal: n.Internal})
+		}
+	}
+	if p.ExclusivePort != nil {
+		s.Port = int(p.ExclusivePort())
+	}
+	s.Role, _ = p.engine.Swarm(ctx) // without an answer, it is no manager
+	published.Plan(s).Apply(ctx, p.engine, p.health, p.log)
+}
+
+// Problems describes which networks could not be reconciled, and why.
+func (p *Publisher) Problems() (out []string) {
+	for _, problem := range p.health.Problems() {
+		out = append(out, problem.Text)
+	}
+	return out
+}
 
 // Namer gives the endpoints of this engine's containers their names and aliases.
 //

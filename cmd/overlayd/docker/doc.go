@@ -1,8 +1,7 @@
 // Package docker makes the networks of the cluster usable by a Docker engine on the same host.
 //
-// Plugin serves Docker's plugin protocol on a Unix socket, as both network driver and IPAM driver. Publisher uses the
-// engine's API to create and remove a Docker network for each cluster network. Bridges tells the DNS servers which of
-// the engine's own networks are internal.
+// Plugin serves Docker's plugin protocol on a Unix socket, as both network driver and IPAM driver. Bridges tells the DNS
+// servers which of the engine's own networks are internal. cmd/internal/docker/reconcile creates the engine's networks.
 //
 // Swarm services need a managed plugin, which the engine runs in a container. InstallSwarm installs it. Relay runs
 // inside it and proxies calls to Plugin.
@@ -27,5 +26,5 @@
 // The engine retries calls, aborts sequences and loses state in a crash, so handlers must be idempotent and accept any
 // order. A handler must not call the engine, which holds locks during the call and would deadlock.
 //
-// Plugin.Serve runs a goroutine for each connection. Publisher.Run is one goroutine. Neither depends on the other.
+// Plugin.Serve runs a goroutine for each connection.
 package docker

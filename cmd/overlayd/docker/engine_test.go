@@ -34,7 +34,7 @@ func TestEngineVersion(t *testing.T) {
 		})}}
 		server.Start()
 		var n dockerapi.Network
-		take(&n, Network{Subnets: []netip.Prefix{netip.MustParsePrefix(c.subnet)}}, "overlayd")
+		n.SetSubnets("overlayd", []netip.Prefix{netip.MustParsePrefix(c.subnet)})
 		err = dockerapi.New(socket).CreateNetwork(t.Context(), n)
 		server.Close()
 		if path != c.path || (err != nil) != (c.refusal != "") || err != nil && !strings.Contains(err.Error(), c.refusal) {

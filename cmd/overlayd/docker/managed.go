@@ -14,7 +14,7 @@ import (
 
 // SwarmDriver is the name of the managed plugin and its driver. Swarm does not accept plain socket drivers. The name
 // must differ from the socket driver's, or the engine finds neither.
-const SwarmDriver = "overlayd/net:1"
+const SwarmDriver = dockerapi.NetDriver
 
 // Paths inside the managed plugin. The engine expects the plugin's socket in managedFolder.
 const (

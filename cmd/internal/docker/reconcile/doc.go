@@ -1,12 +1,15 @@
-// Package reconcile reconciles the cluster with the Docker engine of this host.
+// Package reconcile keeps the cluster and the Docker engine of this host in step (ADR 0043).
 //
-// Each part owns its state and runs one goroutine. Events of the engine and changes of the cluster only wake them.
+// A pass reads a snapshot, calls the pure function plan, and applies the changes. Events only start a pass.
 //
-//	names.go     reports the names and the health of containers
-//	networks.go  creates cluster networks from Docker's, and copies them to this engine
-//	services.go  on a Swarm manager: stores the addresses, ports and draining tasks of services
-//	ingress.go   attaches this host and its tasks to the ingress network
+//	reconciler.go  runs the passes
+//	read.go        reads this host's part of a snapshot, and swarm.go a Swarm's lists
+//	plan.go        has the snapshot, the changes and plan, whose rules are in:
+//	  services.go    addresses, ports and replicas of a Swarm's services
+//	  containers.go  names, health and ingress interfaces of this host's containers
+//	  networks.go    networks, in both directions
+//	apply.go       writes the changes
 //
-// Run also starts goroutines for the engine's events, the cluster's
-// changes and package inventory. Package service must not import this one.
+// Run starts a goroutine for each scope, one for the engine's events, and one for package inventory. Packages service and driver
+// must not import this one.
 package reconcile

@@ -1,138 +1,81 @@
 package reconcile
 
 import (
-	"context"
-	"errors"
 	"fmt"
-	"log/slog"
-	"net/netip"
 	"slices"
 
 	"github.com/overlayd/overlayd/cmd/internal/convert"
 	"github.com/overlayd/overlayd/cmd/internal/docker/driver"
+	"github.com/overlayd/overlayd/cmd/internal/docker/published"
 	"github.com/overlayd/overlayd/cmd/internal/dockerapi"
 	"github.com/overlayd/overlayd/cmd/internal/endpoint"
-	"github.com/overlayd/overlayd/cmd/overlayd/docker"
-	statev1 "github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
-	"github.com/overlayd/overlayd/internal/health"
-	"github.com/overlayd/overlayd/internal/netfilter/ruleset"
+	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
 )
 
-var networksCheck = &health.Check{Level: slog.LevelWarn, Message: "cannot reconcile a network that Docker has created", Name: "docker_network", Loss: true}
-
-// networks creates a cluster network for each Docker network whose addresses Docker assigns. The driver call cannot do
-// this, because Docker does not pass it the network's name.
-//
-// A Swarm brings its networks to the other nodes. The network of a single engine is copied to all others. It stays in the
-// cluster until it is removed on an engine while neither the original nor any container needs it.
-type networks struct {
-	part
-	role    *role
-	adopted *driver.Networks
-}
-
-func (p *networks) reconcile(ctx context.Context) error {
-	known := p.Cluster.Tables().Networks() // before the engine's list, so that each of them is older than that
-	there, err := p.Engine.Networks(ctx)
-	if err != nil {
-		return errNoEngine
-	}
-	p.adopted.Remember(known, there)
-	errs := []error{p.reconcileSwarm(ctx, known, there)}
-	fail := func(name string, err error) {
-		if err != nil {
-			errs = append(errs, fmt.Errorf("the Docker network %s: %w", name, err))
-		}
-	}
-	for i := range there {
-		n := &there[i]
+// planEngineNetworks publishes the cluster's own networks, adopts those that this engine has created, and copies those of the
+// other engines. An adopted network stays until it is removed on an engine while neither the original nor any container needs it.
+func planEngineNetworks(s *snapshot, c *changes) {
+	c.engine = new(engineChanges)
+	own := &published.Snapshot{Engine: s.engine.networks, Role: s.role, Driver: s.driver, Plugin: s.engine.plugin, Port: s.engine.port}
+	for _, n := range s.networks {
 		switch {
-		case driver.CreatedFrom(known, driver.OriginID(n)) != nil, len(n.Subnets()) == 0:
-		case n.Driver == p.Driver && n.Labels[driver.LabelOrigin] != "":
-			fail(n.Name, p.retireCopy(ctx, n))
-		case n.Driver == p.Driver && n.IPAM.Driver != p.Driver && n.IPAM.Driver != docker.SwarmDriver:
-			fail(n.Name, p.adopted.Note(n.ID, p.adopted.Adopt(ctx, n, "")))
-		case n.Driver == docker.SwarmDriver && n.IPAM.Driver != n.Driver && n.IPAM.Driver != p.Driver:
-			fail(n.Name, p.adopted.Note(n.ID, fmt.Errorf("the driver %s creates no networks: use the driver %s", n.Driver, dockerapi.StackDriver)))
+		case n.Ingress, n.Docker.GetSwarm() != "": // a Swarm brings its networks to the other nodes
+		case n.Docker == nil:
+			own.Cluster = append(own.Cluster, published.Network{ID: n.Id, Name: n.Name, Subnets: convert.Prefixes(n.Subnets), Internal: !n.WayOut})
+		default:
+			c.engine.reserve = append(c.engine.reserve, convert.IPv4Subnet(n))
+			needed, err := needsCopy(s, n)
+			if c.conflicts.add(networksCheck, "the Docker network "+n.Docker.Name, err); needed {
+				c.engine.copy = append(c.engine.copy, n)
+			}
 		}
 	}
-	var reserved []netip.Prefix
-	for _, n := range known {
-		if n.Docker != nil && n.Docker.Swarm == "" {
-			reserved = append(reserved, convert.IPv4Subnet(n))
+	c.engine.published = published.Plan(own)
+	for _, n := range s.engine.networks {
+		switch {
+		case len(n.Subnets()) == 0, driver.CreatedFrom(s.networks, driver.OriginID(&n)) != nil:
+		case n.Driver == s.driver && n.Labels[driver.LabelOrigin] != "":
+			c.engine.retire = append(c.engine.retire, n)
+		case n.IPAM.Driver == s.driver, n.IPAM.Driver == dockerapi.NetDriver: // another name for a network of the cluster
+		case n.Driver == s.driver:
+			c.adopt = append(c.adopt, adoption{network: n})
+		case n.Driver == dockerapi.NetDriver:
+			c.engine.refuse = append(c.engine.refuse, n)
 		}
 	}
-	errs = append(errs, ruleset.Reserve(reserved))
-	for _, n := range known {
-		if n.Docker != nil && n.Docker.Swarm == "" {
-			fail(n.Docker.Name, p.ensureCopy(ctx, n, there))
-		}
-	}
-	if slices.ContainsFunc(p.Agent.Table.All(), func(r *endpoint.Record) bool { return r.Handover && p.Cluster.Tables().Network(r.Network).GetWayOut() }) {
-		p.adopted.Clamp()
-	}
-	return errors.Join(errs...)
 }
 
-// retireCopy removes the copy of a network that has left the cluster. If stopped containers need it, the network comes back.
-func (p *networks) retireCopy(ctx context.Context, n *dockerapi.Network) error {
-	users, err := p.Engine.Users(ctx, n)
-	if err != nil {
-		return err
-	}
-	if len(users) > 0 {
-		return p.adopted.Adopt(ctx, n, "")
-	}
-	return p.Engine.RemoveNetwork(ctx, n.ID)
-}
-
-func (p *networks) ensureCopy(ctx context.Context, n *statev1.Network, there []dockerapi.Network) error {
-	present := false
-	for i := range there {
-		switch o := &there[i]; {
+// needsCopy reports whether this engine lacks the network of another, or why it cannot have it.
+func needsCopy(s *snapshot, n *statev1.Network) (bool, error) {
+	needed := true
+	for _, o := range s.engine.networks {
+		switch {
 		case o.Name == dockerapi.GatewayBridge && n.WayOut && slices.ContainsFunc(o.Subnets(), convert.IPv4Subnet(n).Overlaps):
-			return fmt.Errorf("its subnet %v overlaps with %s on this host: create it again with another --subnet", convert.IPv4Subnet(n), o.Name)
-		case o.Name == n.Docker.Name && o.Driver != p.Driver:
-			return fmt.Errorf("this engine has another network of that name, with the driver %s: remove that one (docker compose down, or docker network rm)", o.Driver)
+			return false, fmt.Errorf("its subnet %v overlaps with %s on this host: create it again with another --subnet", convert.IPv4Subnet(n), o.Name)
+		case o.Name == n.Docker.Name && o.Driver != s.driver:
+			return false, fmt.Errorf("this engine has another network of that name, with the driver %s: remove that one (docker compose down, or docker network rm)", o.Driver)
 		case o.Name == n.Docker.Name:
-			present = true
+			needed = false
 		}
 	}
-	if present || p.Cluster.Tables().Network(n.Id) == nil {
-		return nil
-	}
-	return p.Engine.CreateNetwork(ctx, driver.CopyOf(n, p.Driver))
+	return needed, nil
 }
 
-// reconcileSwarm follows the networks of a Swarm. Only its managers list all of them.
-func (p *networks) reconcileSwarm(ctx context.Context, known []*statev1.Network, there []dockerapi.Network) (err error) {
-	ours := slices.DeleteFunc(slices.Clone(there), func(n dockerapi.Network) bool { return n.Driver != dockerapi.StackDriver || len(n.Subnets()) == 0 })
-	if len(ours) == 0 && !slices.ContainsFunc(known, func(n *statev1.Network) bool { return n.Docker.GetSwarm() != "" }) {
-		return nil
+// planSwarmNetworks adopts the networks of a Swarm, and removes those that it has lost once their tasks have stopped.
+func planSwarmNetworks(s *snapshot, c *changes) {
+	w, listed := s.swarm, map[string]bool{}
+	if w.networks == nil {
+		return
 	}
-	swarm, err := p.role.get(ctx)
-	if err != nil || !swarm.ControlAvailable {
-		return err
-	}
-	for _, n := range known {
-		if n.Docker.GetSwarm() != swarm.Cluster.ID || slices.ContainsFunc(ours, func(o dockerapi.Network) bool { return o.ID == n.Docker.Id }) {
-			continue
-		}
-		// The list lacks the Swarm's networks while it has no leader. This request fails then.
-		if p.Engine.Get(ctx, "/swarm", nil) != nil || !dockerapi.IsNotFound(p.Engine.Get(ctx, "/networks/"+n.Docker.Id, nil)) {
-			return errNoEngine
-		}
-		if p.adopted.Remove(ctx, n) != nil { // its tasks are still stopping
-			p.again = 2 * retryAfter
+	for _, n := range w.networks {
+		if listed[n.ID] = true; n.Driver == dockerapi.StackDriver && len(n.Subnets()) > 0 && driver.CreatedFrom(s.networks, n.ID) == nil {
+			c.adopt = append(c.adopt, adoption{n, w.id})
 		}
 	}
-	for i := range ours {
-		if driver.CreatedFrom(known, ours[i].ID) != nil {
-			continue
-		}
-		if failed := p.adopted.Adopt(ctx, &ours[i], swarm.Cluster.ID); failed != nil {
-			err = errors.Join(err, fmt.Errorf("the Docker network %s: %w", ours[i].Name, failed))
+	for _, n := range s.networks {
+		uses := func(e *statev1.Endpoint) bool { return e.Network == n.Id && !endpoint.Idle(e) }
+		if n.Docker.GetSwarm() == w.id && !listed[n.Docker.Id] && !slices.ContainsFunc(w.endpoints, uses) {
+			c.removeNetworks = append(c.removeNetworks, n)
 		}
 	}
-	return err
 }

@@ -2,208 +2,308 @@ package reconcile
 
 import (
 	"cmp"
-	"context"
 	"errors"
-	"fmt"
-	"log/slog"
-	"maps"
+	"net/netip"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
+	"golang.org/x/sys/unix"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/overlayd/overlayd/cmd/internal/catalog"
 	"github.com/overlayd/overlayd/cmd/internal/convert"
-	"github.com/overlayd/overlayd/cmd/internal/docker/driver"
+	"github.com/overlayd/overlayd/cmd/internal/docker/published"
 	"github.com/overlayd/overlayd/cmd/internal/dockerapi"
+	"github.com/overlayd/overlayd/cmd/internal/endpoint"
+	"github.com/overlayd/overlayd/cmd/internal/inventory"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
-	"github.com/overlayd/overlayd/internal/health"
+	"github.com/overlayd/overlayd/controlplane/state"
 )
 
-// A Swarm gives a task 2 s between its decision to stop it and the stop signal, and sends no event for that. So the tasks of a
-// service are polled while it is being updated, and for watchTime after any other change.
-const pollEvery, watchTime = 250 * time.Millisecond, 5 * time.Second
+// A Swarm service gets its address and its backends in three steps:
+//
+//  1. This file. A Swarm manager stores a record with the service's address and ports (recordsOf). Each host reports its tasks as
+//     replicas (describe). The manager marks those that the Swarm no longer wants (planServices).
+//  2. cmd/internal/catalog/service.go picks the backends among the replicas, on every host.
+//  3. internal/netfilter/balance/rules.go writes the DNAT rules.
 
-var servicesCheck = &health.Check{Level: slog.LevelWarn, Message: "cannot update the services of the Docker Swarm", Name: "swarm_services", Loss: true}
+const (
+	// handoverTime is how long the last backends of a service wait for the host of a running successor to report it.
+	handoverTime = 5 * time.Second
+	// unknownTime is how long a task that was never listed keeps its endpoint. A Swarm leader that is cut off answers with old
+	// lists until it steps down.
+	unknownTime = time.Minute
+	// mostDraining is how many draining tasks a record holds.
+	mostDraining = 1024
+)
 
-// services stores the services of a Swarm in the cluster. Every manager of the Swarm does that, and writes only differences.
-type services struct {
-	part
-	role *role
+// key identifies the record of a service.
+type key struct{ network, name string }
 
-	mu      sync.Mutex
-	watched map[string]time.Time // since when, by the ID of the service; "" = all
-	listed  time.Time            // zero after a change
-
-	swarm   string              // its ID; only reconcile uses these fields
-	current []dockerapi.Service // those on networks with service addresses
-	failure error               // of the last store
+// recordsOf returns a record for each balanced network of a service, and one without a network for its published ports.
+//
+// On its own networks the Swarm assigns the address. On others the record has none, and the managers derive one from the name.
+func recordsOf(s *dockerapi.Service, swarm string, balanced map[string]*statev1.Network) (out []*statev1.SetService) {
+	name := strings.ToLower(s.Spec.Name)
+	for _, at := range s.Networks() {
+		n := balanced[at.Target]
+		if n == nil || s.Endpoint.Spec.Mode == "dnsrr" {
+			continue
+		}
+		set := &statev1.SetService{Network: n.Id, Service: &statev1.Service{Name: name, Swarm: swarm, Aliases: aliasesOf(at.Aliases)}}
+		for _, vip := range s.Endpoint.VirtualIPs {
+			if a, err := netip.ParsePrefix(vip.Addr); err == nil && vip.NetworkID == at.Target {
+				set.Ips = []string{a.Addr().String()}
+			}
+		}
+		if n.Docker == nil || set.Ips != nil { // the Swarm assigns it a moment after the creation
+			out = append(out, set)
+		}
+	}
+	mesh := &statev1.Service{Name: name, Swarm: swarm}
+	for _, p := range s.Endpoint.Ports {
+		if protocol := map[string]uint32{"tcp": unix.IPPROTO_TCP, "udp": unix.IPPROTO_UDP}[p.Protocol]; protocol != 0 && p.PublishMode == "ingress" && p.PublishedPort != 0 {
+			mesh.Ports = append(mesh.Ports, &statev1.ServicePort{Protocol: protocol, Published: p.PublishedPort, Target: p.TargetPort})
+		}
+	}
+	if len(out) > 0 && len(mesh.Ports) > 0 {
+		out = append(out, &statev1.SetService{Service: mesh})
+	}
+	return out
 }
 
-func (p *services) observe(e dockerapi.Event) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	switch p.listed = (time.Time{}); e.Type {
-	case "service":
-		p.watched[e.Actor.ID] = time.Now()
-	case "node", "": // it may be drained
-		p.watched[""] = time.Now()
+// describe returns what a host reports of a container. A task is a replica of its Swarm service, unless a manager has withdrawn
+// it. Any other container is a replica of the given services.
+func describe(x *inventory.Container, services []string, stored *statev1.Container) *statev1.Container {
+	const maxName = 255
+	if x.Task != "" && state.IsAlias(x.Service) {
+		if stored.GetTask() == x.Task && catalog.Withdrawn(stored) {
+			return stored
+		}
+		services = []string{x.Service}
 	}
-	p.wake.Notify()
+	return &statev1.Container{Name: x.Name[:min(len(x.Name), maxName)], Task: x.Task, Services: services, Unready: x.Unready}
 }
 
-func (p *services) reconcile(ctx context.Context) error {
-	p.mu.Lock()
-	due := time.Since(p.listed) >= resyncEvery || p.failure != nil && time.Since(p.listed) >= 3*retryAfter
-	if due {
-		p.listed = time.Now()
-	}
-	watched := maps.Clone(p.watched)
-	maps.DeleteFunc(p.watched, func(_ string, since time.Time) bool { return time.Since(since) > watchTime })
-	p.mu.Unlock()
-	if due {
-		p.failure = p.store(ctx)
-	}
-	changing := map[string]string{} // names by ID
-	for _, s := range p.current {
-		if s.Updating() || !cmp.Or(watched[s.ID], watched[""]).IsZero() {
-			changing[s.ID] = strings.ToLower(s.Spec.Name)
+// planServices compares the cluster's records and replicas with a Swarm's services and tasks.
+func planServices(s *snapshot, c *changes) {
+	w := s.swarm
+	have, replicas := map[key]*statev1.Endpoint{}, map[key][]*statev1.Endpoint{}
+	for _, e := range w.endpoints {
+		if e.Service != nil {
+			have[key{e.Network, e.Service.Name}] = e
+		}
+		for _, name := range e.Container.GetServices() {
+			replicas[key{e.Network, name}] = append(replicas[key{e.Network, name}], e)
 		}
 	}
-	if len(changing) == 0 {
-		return p.failure
+	// A record without running tasks may be from this Swarm's predecessor.
+	foreign := func(k key) bool {
+		owner := have[k].GetService().GetSwarm()
+		return owner != "" && owner != w.id && slices.ContainsFunc(replicas[k], func(e *statev1.Endpoint) bool {
+			return e.Container.Task != "" && w.tasks[e.Container.Task].ID == "" && !w.dead[e.Node]
+		})
 	}
-	p.again = pollEvery
-	return errors.Join(p.failure, p.drain(ctx, changing))
+	want, covered := wantedRecords(s, c), map[string]bool{}
+	for _, set := range want {
+		k := key{set.Network, set.Service.Name}
+		old, taken := have[k], foreign(k)
+		if delete(have, k); taken {
+			c.conflicts.add(servicesCheck, "service "+k.name, errors.New("another Swarm runs a service of this name on the same network: rename one"))
+			continue
+		}
+		draining := w.draining(old.GetService().GetDraining(), replicas[k])
+		set.Service.Draining = draining[:min(len(draining), mostDraining)]
+		for _, e := range replicas[k] {
+			covered[e.Id] = !slices.Contains(draining[len(set.Service.Draining):], e.Container.Task)
+		}
+		if !proto.Equal(set.Service, old.GetService()) || !convert.Subset(set.Ips, old.GetIps()) {
+			c.services = append(c.services, set)
+		}
+	}
+	for _, e := range w.endpoints {
+		k, owner := key{e.Network, e.Service.GetName()}, e.Service.GetSwarm()
+		if have[k] != nil && (owner == w.id || owner != "" && !foreign(k) && takesPort(want, e.Service.Ports)) {
+			c.evict = append(c.evict, e)
+		}
+	}
+	if w.allTasks {
+		planLeftovers(s, c, covered)
+	}
 }
 
-// store reconciles the cluster's records with the Swarm's services.
-func (p *services) store(ctx context.Context) error {
-	known := p.Cluster.Tables().Networks()
-	if p.current = nil; len(p.Agent.Catalog.Networks()) == 0 && !slices.ContainsFunc(known, (*statev1.Network).GetServiceAddresses) {
-		return nil
-	}
-	swarm, err := p.role.get(ctx)
-	if err != nil || !swarm.ControlAvailable {
-		return err
-	}
-	p.swarm = swarm.Cluster.ID
-	have := p.records(ctx)                // before the engine's list, so that a record of another manager is older than that
-	known = p.Cluster.Tables().Networks() // again, so that it has the network of each record
-	var all []dockerapi.Service
-	there, err := p.Engine.Networks(ctx)
-	if err != nil || p.Engine.Get(ctx, "/services", &all) != nil {
-		return errNoEngine
-	}
-	balanced, want := balancedNetworks(known, there), map[record]*statev1.SetService{}
-	var errs []error
-	ingress := sync.OnceValue(func() string {
-		id, err := ensureIngress(ctx, p.Config)
-		errs = append(errs, err)
-		return id
-	})
-	for i := range all {
-		sets := recordsOf(&all[i], p.swarm, balanced, ingress)
-		for _, set := range sets {
-			want[record{set.Network, set.Service.Name}] = set
+// wantedRecords returns the records of all services, without their draining tasks. Without a list, they stay as they are.
+func wantedRecords(s *snapshot, c *changes) (out []*statev1.SetService) {
+	w := s.swarm
+	if w.services == nil {
+		for _, e := range w.endpoints {
+			if e.Service.GetSwarm() == w.id {
+				out = append(out, &statev1.SetService{Network: e.Network, Service: proto.CloneOf(e.Service), Ips: e.Ips})
+			}
 		}
-		if len(sets) > 0 {
-			p.current = append(p.current, all[i])
-		}
+		return out
 	}
-	for r, s := range have { // first, because another service may get its address or port
-		if want[r] == nil && (s.Swarm == p.swarm || takesPort(want, s.Ports)) { // the other Swarm may be this one's predecessor
-			errs = append(errs, p.explain(r.name, p.Agent.IPAM.Delete(ctx, s.ID)))
-		}
-	}
-	errs = append(errs, p.evict(ctx, known))
-	for r, set := range want {
-		old := have[r]
-		if set.Service.Draining = old.GetDraining(); !proto.Equal(set.Service, old.Service) || !convert.Subset(set.Ips, convert.Texts(old.IPs)) {
-			errs = append(errs, p.set(ctx, set))
-		}
-	}
-	return errors.Join(errs...)
-}
-
-// record identifies a service in the cluster.
-type record struct{ network, name string }
-
-// records returns the services of this Swarm that the cluster has, and those of other Swarms without replicas.
-func (p *services) records(ctx context.Context) map[record]catalog.Service {
-	_ = p.Agent.CatchUp(ctx) // it fails only when ctx has ended
-	out := map[record]catalog.Service{}
-	for _, id := range p.Agent.Catalog.Networks() {
-		for _, s := range p.Agent.Catalog.Services(p.Cluster.Tables().Network(id)) {
-			if s.Swarm == p.swarm || s.Swarm != "" && len(s.Replicas) == 0 {
-				out[record{id, s.Name}] = s
+	balanced, ingress := balancedNetworks(s.networks, w.networks), ingressOf(s.networks)
+	for i := range w.services {
+		for _, set := range recordsOf(&w.services[i], w.id, balanced) {
+			if set.Network = cmp.Or(set.Network, ingress.GetId()); set.Network == "" {
+				c.createIngress = true
+			} else {
+				out = append(out, set)
 			}
 		}
 	}
 	return out
 }
 
-func (p *services) set(ctx context.Context, set *statev1.SetService) error {
-	return p.explain(set.Service.Name, driver.Propose(ctx, p.Cluster, &statev1.Command{Kind: &statev1.Command_SetService{SetService: set}}))
-}
-
-func (p *services) explain(name string, err error) error {
-	if err == nil {
-		return nil
-	}
-	self, _ := p.Cluster.Self()
-	if n := p.Cluster.Tables().Node(self); n.GetRole() == statev1.Role_ROLE_WORKER {
-		err = fmt.Errorf("this Swarm manager is only a worker of overlayd: run `overlayctl node promote %s` on a manager of overlayd", n.Name)
-	}
-	return fmt.Errorf("service %s: %w", name, err)
-}
-
-// drain records the tasks that the Swarm is about to stop, for services whose names are given by ID. A task never comes back, so
-// a list is replaced only for a new one.
-func (p *services) drain(ctx context.Context, changing map[string]string) (err error) {
-	filter := map[string][]string{"desired-state": {"shutdown", "remove"}}
-	if few := 8; len(changing) <= few { // the engine looks each one up
-		filter["service"] = slices.Collect(maps.Keys(changing))
-	}
-	var tasks []dockerapi.Task
-	if p.Engine.Get(ctx, "/tasks?"+dockerapi.Filters(filter), &tasks) != nil {
-		return errNoEngine
-	}
-	draining := map[string][]string{}
-	for _, t := range tasks {
-		if name := changing[t.ServiceID]; name != "" && t.Status.State == "running" {
-			draining[name] = append(draining[name], t.ID)
+// draining returns the tasks among some replicas that get no new connections, sorted. old is the stored list. It stays while it
+// is right about all replicas, so the end of a task costs no write.
+func (w *swarmState) draining(old []string, replicas []*statev1.Endpoint) (out []string) {
+	served := slices.ContainsFunc(replicas, func(e *statev1.Endpoint) bool { return !e.Container.Unready && w.tasks[e.Container.Task].Wanted() })
+	changed := false
+	for _, e := range replicas {
+		id := e.Container.Task
+		t, listed := w.tasks[id]
+		_, was := slices.BinarySearch(old, id)
+		drains := was
+		switch {
+		case id == "", !listed && !w.allTasks:
+		case t.Wanted():
+			drains = false
+		case was, e.Container.Unready && t.Ended(): // its host knows
+		default:
+			drains = served || !w.handsOver(t)
+		}
+		if changed = changed || drains != was; drains {
+			out = append(out, id)
 		}
 	}
-	if len(draining) == 0 {
-		return nil
+	if !changed {
+		return old
 	}
-	for r, s := range p.records(ctx) {
-		if s.Swarm == p.swarm && !convert.Subset(draining[r.name], s.Draining) {
-			next := proto.CloneOf(s.Service)
-			next.Draining = draining[r.name]
-			err = errors.Join(err, p.set(ctx, &statev1.SetService{Network: r.network, Service: next}))
-		}
-	}
-	return err
+	slices.Sort(out)
+	return slices.Compact(out)
 }
 
-// evict deletes the endpoints of ended tasks on dead hosts, which cannot do that. The Swarm assigns their addresses again.
-func (p *services) evict(ctx context.Context, known []*statev1.Network) (err error) {
-	for node, alive := range p.Cluster.Alive() {
-		for _, n := range known {
-			if alive || n.Docker.GetSwarm() != p.swarm {
-				continue
+// handsOver reports whether the Swarm has just replaced a task that still runs, as in a start-first update.
+func (w *swarmState) handsOver(t dockerapi.Task) bool {
+	if !t.Running() || w.now.Sub(w.history[t.ID].unwanted) >= handoverTime {
+		return false
+	}
+	for _, next := range w.tasks {
+		if next.ServiceID == t.ServiceID && next.Wanted() && next.Running() {
+			return true
+		}
+	}
+	return false
+}
+
+// planLeftovers deletes the endpoints that no host will delete, because the Swarm assigns their addresses again. It withdraws
+// the unwanted tasks that no record covers, as with endpoint mode dnsrr. covered is by the ID of the endpoint.
+func planLeftovers(s *snapshot, c *changes, covered map[string]bool) {
+	w, holders := s.swarm, s.swarm.holders()
+	assigned := map[string]string{} // Docker's IDs of the networks on which this Swarm assigns addresses
+	for _, n := range s.networks {
+		if n.Docker.GetSwarm() == w.id {
+			assigned[n.Id] = n.Docker.Id
+		}
+	}
+	for _, e := range w.endpoints {
+		id, network := e.Container.GetTask(), assigned[e.Network]
+		t, listed := w.tasks[id]
+		past := w.history[id]
+		if endpoint.Idle(e) || e.LeaseEnd != nil || t.Wanted() || network == "" && (id == "" || !past.listed && !covered[e.Id]) {
+			continue // on a network of the cluster, the task may be another Swarm's
+		}
+		holder := holders[[2]string{network, cmp.Or(e.Ips...)}]
+		gone := t.Status.State == "orphaned" || !listed && (past.listed || holder == heldByService || w.now.Sub(past.unwanted) >= unknownTime)
+		switch {
+		case id == "": // of `docker run`, or not reported yet
+			if holder == heldByNone && w.dead[e.Node] || holder == heldByService && e.Container.GetName() != "" {
+				c.evict = append(c.evict, e)
 			}
-			for _, e := range p.Cluster.Tables().Endpoints(n.Id, node) {
-				var task dockerapi.Task
-				if id := e.Container.GetTask(); id != "" && (dockerapi.IsNotFound(p.Engine.Get(ctx, "/tasks/"+id, &task)) || task.Ended()) {
-					err = errors.Join(err, p.explain(convert.Title(e), p.Agent.IPAM.Delete(ctx, e.Id)))
-				}
+		case w.dead[e.Node] && (gone || t.Ended()),
+			gone && network != "" && holder != heldByContainer: // older releases report a copy of a task as that task
+			c.evict = append(c.evict, e)
+		case (listed || gone) && !covered[e.Id] && !e.Container.Unready:
+			c.reports = append(c.reports, report{e.Id, e.Aliases, &statev1.Container{Name: e.Container.Name, Task: id, Unready: true}})
+		}
+	}
+}
+
+// holder says to what a Swarm has assigned an address.
+type holder int
+
+const (
+	heldByNone      holder = iota
+	heldByService          // or by one of its tasks
+	heldByContainer        // of `docker run`
+)
+
+// holders is keyed by Docker's ID of the network, and the address.
+func (w *swarmState) holders() map[[2]string]holder {
+	out := map[[2]string]holder{}
+	hold := func(network, prefix string, h holder) {
+		address, _, _ := strings.Cut(prefix, "/")
+		out[[2]string{network, address}] = h
+	}
+	for _, s := range w.services {
+		for _, vip := range s.Endpoint.VirtualIPs {
+			hold(vip.NetworkID, vip.Addr, heldByService)
+		}
+	}
+	for _, t := range w.tasks {
+		h := heldByService
+		if t.ServiceID == "" {
+			h = heldByContainer
+		}
+		for _, at := range t.NetworksAttachments {
+			if !t.Ended() {
+				hold(at.Network.ID, cmp.Or(at.Addresses...), h)
 			}
 		}
 	}
-	return err
+	return out
+}
+
+// balancedNetworks returns the cluster's networks with service addresses, by the ID that a Swarm has for them.
+func balancedNetworks(known []*statev1.Network, there []dockerapi.Network) map[string]*statev1.Network {
+	out, bySettings := map[string]*statev1.Network{}, map[string]*statev1.Network{}
+	for _, n := range known {
+		if n.Docker != nil {
+			out[n.Docker.Id] = n
+		} else if n.ServiceAddresses {
+			bySettings[n.Name+published.SettingsSuffix] = n
+		}
+	}
+	for _, n := range there {
+		if bySettings[n.Settings()] != nil {
+			out[n.ID] = bySettings[n.Settings()]
+		}
+	}
+	return out
+}
+
+// aliasesOf returns the aliases that the cluster can store, as it stores them. Docker's DNS server answers for the others.
+func aliasesOf(given []string) (out []string) {
+	for _, name := range given {
+		if name = strings.ToLower(name); state.IsAlias(name) && !slices.Contains(out, name) && len(out) < inventory.MostNames {
+			out = append(out, name)
+		}
+	}
+	slices.Sort(out)
+	return out
+}
+
+// takesPort reports whether a wanted service publishes one of some ports.
+func takesPort(want []*statev1.SetService, ports []*statev1.ServicePort) bool {
+	for _, set := range want {
+		for _, p := range set.Service.Ports {
+			if slices.ContainsFunc(ports, func(q *statev1.ServicePort) bool { return p.Protocol == q.Protocol && p.Published == q.Published }) {
+				return true
+			}
+		}
+	}
+	return false
 }

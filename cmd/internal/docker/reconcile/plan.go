@@ -1,0 +1,164 @@
+package reconcile
+
+import (
+	"errors"
+	"fmt"
+	"net/netip"
+	"slices"
+	"time"
+
+	"github.com/overlayd/overlayd/cmd/internal/docker/published"
+	"github.com/overlayd/overlayd/cmd/internal/dockerapi"
+	"github.com/overlayd/overlayd/cmd/internal/endpoint"
+	"github.com/overlayd/overlayd/cmd/internal/inventory"
+	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
+	"github.com/overlayd/overlayd/internal/health"
+)
+
+// snapshot is the input of plan. The cluster's state in it is older than Docker's. So an object that only the cluster has was
+// removed from Docker, and is not just new.
+type snapshot struct {
+	driver   string // the name of the daemon's own plugin
+	rules    uint32 // the cluster version
+	networks []*statev1.Network
+	role     dockerapi.Swarm // as last read; zero = unknown
+
+	// A part that was not read is nil, and causes no change.
+	host   *hostState
+	mesh   *meshState
+	engine *engineState
+	swarm  *swarmState
+}
+
+// hostState has the containers and the endpoints of this host.
+type hostState struct {
+	running   []inventory.Container
+	listed    bool // running is complete
+	endpoints []localEndpoint
+	detached  []*statev1.Endpoint // the cluster has them on this node, but the host has no record
+}
+
+// localEndpoint is an endpoint that has a container.
+type localEndpoint struct {
+	*endpoint.Record
+	stored *statev1.Endpoint // nil while the cluster lacks it
+}
+
+// meshState is this host's part of the ingress network.
+type meshState struct {
+	*hostState
+	network  *statev1.Network
+	services map[string]bool     // names of those that publish ports
+	own      []*statev1.Endpoint // of this node
+}
+
+// engineState has the networks of this engine.
+type engineState struct {
+	networks []dockerapi.Network
+	plugin   bool // dockerapi.NetDriver is enabled
+	port     int  // see Config.ExclusivePort
+	egress   bool // a container is on a network with egress
+}
+
+// swarmState is what a manager of a Swarm knows.
+type swarmState struct {
+	id        string
+	endpoints []*statev1.Endpoint // of all nodes, with the records of services
+	dead      map[string]bool     // IDs of the nodes that gossip has lost
+
+	networks []dockerapi.Network       // nil = not listed
+	services []dockerapi.Service       // nil = not listed
+	tasks    map[string]dockerapi.Task // by ID
+	allTasks bool                      // otherwise a missing task means nothing
+	history  history
+	now      time.Time
+}
+
+// changes is the output of plan, in the order of application.
+type changes struct {
+	engine *engineChanges
+
+	evict          []*statev1.Endpoint // also records of services; first, because others may get their addresses or ports
+	removeNetworks []*statev1.Network
+	adopt          []adoption
+	createIngress  bool
+	services       []*statev1.SetService
+
+	reports  []report
+	unusable []string // names that DNS cannot carry
+	forget   []string // IDs of this node's endpoints without a container
+
+	detach       []string // IDs of endpoints on the ingress network
+	attach       []attachment
+	leaseGateway bool
+
+	conflicts failures // what no change can fix
+}
+
+// engineChanges need no leader, except that retiring may adopt.
+type engineChanges struct {
+	published *published.Changes
+	reserve   []netip.Prefix // all subnets that Docker's IPAM must skip
+	copy      []*statev1.Network
+	retire    []dockerapi.Network // copies of networks that have left the cluster
+	refuse    []dockerapi.Network // with a driver that creates no networks
+}
+
+// adoption adds a Docker network to the cluster.
+type adoption struct {
+	network dockerapi.Network
+	swarm   string // ID, or "" for a network of this engine
+}
+
+// report sets the names and the health of an endpoint.
+type report struct {
+	id        string
+	aliases   []string
+	container *statev1.Container
+}
+
+// attachment puts a task on the ingress network.
+type attachment struct {
+	id, netns string // id is "" if it has no endpoint yet
+	container *statev1.Container
+}
+
+// failures are errors by the finding that shows them.
+type failures map[*health.Check]error
+
+func (f failures) add(c *health.Check, subject string, err error) {
+	if err == nil {
+		return
+	}
+	if subject != "" {
+		err = fmt.Errorf("%s: %w", subject, err)
+	}
+	f[c] = errors.Join(f[c], err)
+}
+
+// plan returns the differences between a snapshot and the desired state. It does no I/O, and does not modify s.
+func plan(s *snapshot) *changes {
+	c := &changes{conflicts: failures{}}
+	if s.engine != nil {
+		planEngineNetworks(s, c)
+	}
+	if s.swarm != nil {
+		planServices(s, c)
+		planSwarmNetworks(s, c)
+	}
+	if s.host != nil {
+		planNames(s, c)
+	}
+	if s.mesh != nil {
+		planMesh(s, c)
+	}
+	return c
+}
+
+// ingressOf returns the ingress network, or nil.
+func ingressOf(all []*statev1.Network) *statev1.Network {
+	if i := slices.IndexFunc(all, (*statev1.Network).GetIngress); i >= 0 {
+		return all[i]
+	}
+	return nil
+}

@@ -1,0 +1,118 @@
+package reconcile
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/overlayd/overlayd/cmd/internal/balancer"
+	"github.com/overlayd/overlayd/cmd/internal/dockerapi"
+	"github.com/overlayd/overlayd/cmd/internal/endpoint"
+	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
+)
+
+// errNoEngine ends a pass without a change and without a finding, because a stopped engine is not a fault.
+var errNoEngine = errors.New("the Docker engine does not answer")
+
+// hostState sends no request.
+func (r *Reconciler) hostState() *hostState {
+	h := new(hostState)
+	running, listed := r.Inventory.Containers() // first, so that the table has the endpoints of each
+	h.running, h.listed = running, !listed.IsZero()
+	for _, record := range r.Agent.Table.All() {
+		if !record.Vacated() && (record.Handover || record.Interface == balancer.IngressInterface) {
+			h.endpoints = append(h.endpoints, localEndpoint{record, r.Agent.Provisional.Endpoint(record.ID)})
+		}
+	}
+	return h
+}
+
+func (r *Reconciler) readHost(_ context.Context, p *pass) error {
+	p.host = r.hostState()
+	for id, e := range r.Agent.Detached() {
+		if r.Agent.Table.Get(id) == nil {
+			p.host.detached = append(p.host.detached, e)
+		}
+	}
+	return nil
+}
+
+func (r *Reconciler) readMesh(_ context.Context, p *pass) error {
+	if n := ingressOf(p.networks); n != nil {
+		self, _ := r.Cluster.Self()
+		p.mesh = &meshState{r.hostState(), n, map[string]bool{}, r.Cluster.Tables().Endpoints(n.Id, self)}
+		for _, s := range r.Agent.Catalog.Services(n) {
+			p.mesh.services[s.Name] = true
+		}
+	}
+	return nil
+}
+
+func (r *Reconciler) readEngine(ctx context.Context, p *pass) error {
+	there, err := r.Engine.Networks(ctx)
+	if err != nil {
+		return errNoEngine
+	}
+	p.engine = &engineState{networks: there, plugin: r.Engine.HasPlugin(ctx, dockerapi.NetDriver), port: int(r.ExclusivePort())}
+	p.engine.egress = slices.ContainsFunc(r.Agent.Table.All(), func(x *endpoint.Record) bool { return x.Handover && r.Cluster.Tables().Network(x.Network).GetWayOut() })
+	return nil
+}
+
+// readSwarm reads the engine's role, and on a manager the Swarm's lists.
+func (r *Reconciler) readSwarm(ctx context.Context, p *pass) (err error) {
+	if p.role, err = r.readRole(ctx); err != nil || !p.role.ControlAvailable {
+		return err
+	}
+	t, lists := r.Cluster.Tables(), &r.lists
+	w := &swarmState{id: p.role.Cluster.ID, dead: map[string]bool{}, now: time.Now()}
+	changing := lists.changing()
+	if p.due || len(changing) > mostPolled {
+		lists.dirty.Store(true)
+	}
+	if p.partial = w.now.Before(lists.rested) || !lists.dirty.Swap(false); !p.partial {
+		for node, alive := range r.Cluster.Alive() {
+			w.dead[node] = !alive
+		}
+		w.endpoints = t.Endpoints("", "")
+		p.networks = t.Networks() // again, so that it has the network of each endpoint
+		p.swarm, err = w, lists.list(ctx, w, slices.ContainsFunc(p.networks, (*statev1.Network).GetServiceAddresses))
+	} else if len(changing) > 0 && len(changing) <= mostPolled {
+		for _, id := range r.Agent.Catalog.Networks() {
+			w.endpoints = append(w.endpoints, t.Endpoints(id, "")...)
+		}
+		p.swarm, err = w, lists.poll(ctx, w, changing)
+	}
+	if err != nil {
+		r.roleStale.Store(true) // it may have been demoted
+	}
+	p.poll = lists.dirty.Load() || len(lists.changing()) > 0
+	return err
+}
+
+// readRole returns the engine's Swarm membership, and passes it to the other scopes. They must not ask, because a manager
+// without a quorum answers slowly.
+func (r *Reconciler) readRole(ctx context.Context) (dockerapi.Swarm, error) {
+	old := *r.role.Load()
+	if !r.roleStale.Swap(false) && time.Since(r.roleRead) < resyncEvery {
+		return old, nil
+	}
+	r.roleRead = time.Time{}
+	now, err := r.Engine.Swarm(ctx)
+	if err != nil {
+		return now, errNoEngine
+	}
+	if r.role.Store(&now); now.LocalNodeState != old.LocalNodeState || now.ControlAvailable != old.ControlAvailable || now.Cluster.ID != old.Cluster.ID {
+		r.lists.history = nil
+		r.lists.dirty.Store(true)
+		r.engine.Notify()
+		r.mesh.Notify()
+	}
+	// A manager without a quorum does not know the ID. A node that is being promoted is listed before it can answer.
+	listed := slices.ContainsFunc(now.RemoteManagers, func(m struct{ NodeID, Addr string }) bool { return m.NodeID == now.NodeID })
+	if now.LocalNodeState == "pending" || (now.ControlAvailable || listed) && now.Cluster.ID == "" {
+		return now, errNoEngine
+	}
+	r.roleRead = time.Now()
+	return now, nil
+}
