@@ -24,3 +24,6 @@ func TestSwarmMove(t *testing.T) {
 		t.Errorf("%v\n%s", err, out.String())
 	}
 }
+
+// TestReplacedWorkerStaysListed is TestUnwantedTasks with `docker node rm` only at the end.
+func TestReplacedWorkerStaysListed(t *testing.T) { unwantedTasks(t, false) }
