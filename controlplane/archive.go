@@ -65,7 +65,7 @@ func (n *Node) recreate(ctx context.Context, in io.Reader, o Options) (index uin
 	if err := n.cfg.backupPort(l, o, store.Nodes()); err != nil {
 		return 0, err
 	}
-	l.ClusterID = store.ClusterID()
+	l.ClusterID, l.Recovery = store.ClusterID(), manager.NewRecovery(store)
 	l.Joined = math.MaxUint64 // this node is missing from the backup, which must not count as a removal
 	for store.NodeByName(l.Name) != nil {
 		if o.Name != "" {
@@ -185,5 +185,9 @@ func Recover(dir string) (string, error) {
 	if l == nil {
 		return "", ErrNotMember
 	}
-	return l.NodeID, manager.Recover(cfg.raftDir(), consensus.Server{ID: l.NodeID, Address: netip.AddrPortFrom(l.Addresses[0], l.ControlPort).String(), Voter: true})
+	l.Recovery, err = manager.Recover(cfg.raftDir(), consensus.Server{ID: l.NodeID, Address: netip.AddrPortFrom(l.Addresses[0], l.ControlPort).String(), Voter: true})
+	if err != nil {
+		return l.NodeID, err
+	}
+	return l.NodeID, l.save(cfg.localFile())
 }

@@ -52,6 +52,7 @@ type site struct {
 	streams *virtualtest.Network
 	control *wire.Network // uses streams
 	gossip  *gossiptest.Network
+	sources bool // hosts dial from their own addresses, which partitions need
 }
 
 // virtual runs f on a site in memory and in virtual time. No timeout can be missed there, however busy the machine is,
@@ -125,6 +126,9 @@ func (h *host) open() {
 		simulation = &Simulation{Control: *s.control, Gossip: func(advertised netip.AddrPort) (memberlist.Transport, error) {
 			return s.gossip.Transport(netip.AddrPortFrom(addr, advertised.Port()))
 		}}
+		if s.sources {
+			simulation.Control.Dial = func(ctx context.Context, to string) (net.Conn, error) { return s.streams.DialFrom(ctx, addr, to) }
+		}
 	}
 	n, err := New(Config{
 		Dir: h.dir, Listen: h.addr, Log: slog.New(log), Simulation: simulation,

@@ -21,6 +21,7 @@
 //   - internal/replica: the replica, its watchers and its file; sync, gossip batches and relaying
 //   - internal/manager: the Raft server, command routing, and the leader's periodic tasks
 //   - internal/clone: detection of two hosts with one identity
+//   - internal/split: detection of two leaders
 //   - credentials.go: this node's certificate and gossip keys; gossiper.go: the gossip instance; local.go: node.json
 //   - vxlanport.go: how a new member gets the cluster's VXLAN port; early.go: which networks predate version 4
 //   - hints.go: addresses of other nodes that an orchestrator supplies
@@ -29,7 +30,7 @@
 // networks directly, without a manager (sealkeys.go).
 //
 // The goroutine of Node.Run owns a membership. It starts the control port listener, its HTTP server, Manager.Accept,
-// gossiper.run, Syncer.Run, Detector.Run, and the role, keys, renew and early-networks loops. The gossiper starts more
+// gossiper.run, Syncer.Run, both Detector.Run, and the role, keys, renew and early-networks loops. The gossiper starts more
 // goroutines to join. All of them end with Run.
 //
 // The package must not import vtep, which receives changes through Node.Watch.

@@ -103,6 +103,7 @@ func (m *member) mux() http.Handler {
 	s, limit := services{m.peers, m.creds, &m.node.handlers}, connect.WithReadMaxBytes(peer.MaxRequest)
 	mux, forMembers := http.NewServeMux(), m.peers.ForMembers
 	m.manager.Register(mux)
+	m.split.Register(mux)
 	mux.Handle("GET "+clone.Path, m.clones)
 	mux.Handle(forMembers(peerv1connect.NewAuthorityServiceHandler(s, limit)))
 	mux.Handle(forMembers(peerv1connect.NewBenchServiceHandler(s, limit)))

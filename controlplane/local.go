@@ -12,6 +12,7 @@ import (
 	"sync"
 
 	"github.com/overlayd/overlayd/controlplane/durable"
+	"github.com/overlayd/overlayd/controlplane/internal/manager"
 	"github.com/overlayd/overlayd/controlplane/internal/peer"
 )
 
@@ -50,6 +51,8 @@ type local struct {
 	VXLANPort uint16 `json:"vxlan_port,omitempty"`
 	// EarlyNetworks has the IDs of the networks that existed before cluster version 4.
 	EarlyNetworks []string `json:"early_networks,omitempty"`
+	// Recovery is the last recovery or restore that made this node the only manager.
+	Recovery *manager.Recovery `json:"recovery,omitempty"`
 
 	others map[string]json.RawMessage // unknown keys in the file, preserved unchanged
 }

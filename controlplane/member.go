@@ -23,6 +23,7 @@ import (
 	"github.com/overlayd/overlayd/controlplane/internal/manager"
 	"github.com/overlayd/overlayd/controlplane/internal/peer"
 	"github.com/overlayd/overlayd/controlplane/internal/replica"
+	"github.com/overlayd/overlayd/controlplane/internal/split"
 	"github.com/overlayd/overlayd/controlplane/wire"
 	"github.com/overlayd/overlayd/internal/health"
 	"github.com/overlayd/overlayd/internal/loop"
@@ -51,6 +52,7 @@ type member struct {
 	sync    *replica.Syncer
 	manager *manager.Manager
 	clones  *clone.Detector
+	split   *split.Detector
 	creds   *credentials
 	gossip  *gossiper
 
@@ -79,12 +81,13 @@ func newMember(n *Node, l *local, creds *identity.Credentials) *member {
 	m.peers = &peer.Client{Creds: identity.NewCurrent(creds), Network: n.cfg.Simulation.network(), Log: m.log}
 	m.sync = replica.NewSyncer(n.replica, m.peers, m.health)
 	m.manager = &manager.Manager{
-		Peers: m.peers, Replica: m.sync, Health: m.health, Dir: n.cfg.raftDir(), Timing: n.cfg.Timing, KeyRest: n.cfg.rest,
+		Peers: m.peers, Replica: m.sync, Health: m.health, Dir: n.cfg.raftDir(), Timing: n.cfg.Timing, KeyRest: n.cfg.rest, Recovery: l.Recovery,
 		Propose: m.propose, Admit: n.cfg.Admit, ForeignVNIs: n.cfg.ForeignVNIs, EarlyNetworks: func() []string { return m.file.get().EarlyNetworks },
 	}
 	m.peers.Directory = peer.Directory{Self: m.self, Replica: n.Tables(), Store: m.manager.Store, Saved: func() []peer.Manager { return m.file.get().Managers }}
 	m.peers.Creds.Vouch(m.peers.Vouch)
 	m.roleDue, m.earlyDue, m.clones = m.sync.Changes(), m.sync.Changes(), clone.New(m.peers, m.sync.Changes())
+	m.split = split.New(m.manager)
 	m.creds = &credentials{
 		Current: m.peers.Creds, peers: m.peers, manager: m.manager, sync: m.sync, health: m.health, file: m.file, dir: n.cfg.identityDir(),
 		recheck: m.roleDue, keysDue: loop.NewSignal(), renewing: semaphore.NewWeighted(1), fetching: semaphore.NewWeighted(1),
@@ -138,6 +141,7 @@ func (m *member) run(ctx context.Context, started chan<- error) (err error) {
 		m.gossip.joinManagers(ctx)
 		group.Go(func() error { return m.sync.Run(ctx, m.synced) })
 		group.Go(func() error { return m.clones.Run(ctx) })
+		group.Go(func() error { m.split.Run(ctx); return nil })
 		group.Go(func() error { m.creds.keysLoop(ctx); return nil })
 		group.Go(func() error { m.creds.renewLoop(ctx); return nil })
 		group.Go(func() error { m.noteEarlyNetworks(ctx, m.earlyDue); return nil })

@@ -90,8 +90,7 @@ func (m *member) awaitDismissal(ctx context.Context) {
 // askMembership queries the managers in turn until one answers. ok reports whether that manager's state is at least as
 // new as this node's.
 func (m *member) askMembership(ctx context.Context) (a manager.Membership, ok bool) {
-	cfg := m.creds.ClientTLS(identity.Expect{Role: statev1.Role_ROLE_MANAGER})
-	cfg.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return new(tls.Certificate), nil } // none
+	cfg := m.peers.AnonymousTLS(identity.Expect{Role: statev1.Role_ROLE_MANAGER})
 	all := m.peers.Managers()
 	for i, x := range all {
 		to := peer.Dialed(x.Address, peer.Share(ctx, peer.CallTimeout, len(all)-i), func(ctx context.Context) (*tls.Conn, error) {

@@ -25,6 +25,7 @@ type Health struct {
 	Nodes       int       // number of nodes in the cluster
 	Heard       int       // number of nodes that gossip reports alive
 	Problems    int       // see Problems
+	Split       bool      // the cluster has two leaders, each with its own quorum
 }
 
 // Health returns the node's status, or false outside a cluster.
@@ -35,7 +36,7 @@ func (n *Node) Health() (Health, bool) {
 	}
 	h := Health{
 		Index: n.Tables().Index(), Confirmed: m.sync.Confirmed(), Certificate: m.creds.Load().NotAfter(),
-		Nodes: len(n.Tables().Nodes()), Problems: len(n.Findings()),
+		Nodes: len(n.Tables().Nodes()), Problems: len(n.Findings()), Split: m.split.Split(),
 	}
 	if s := m.manager.Server(); s != nil {
 		leader, _ := s.Raft.Leader()

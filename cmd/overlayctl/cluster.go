@@ -164,7 +164,8 @@ again. Then remove the lost managers with overlayctl node rm --force, and add
 new ones.
 
 Do not run it while other managers are alive: they would become a second
-cluster with the same name.`,
+cluster with the same name. overlayctl cluster status reports that when the two
+meet, with the way back.`,
 		Example: "  overlayctl cluster recover --data-dir /var/lib/overlayd",
 		Args: func(cmd *cobra.Command, args []string) error {
 			if dir == "" {

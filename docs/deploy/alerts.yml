@@ -16,6 +16,12 @@ groups:
         annotations:
           summary: "The cluster has no leader"
           description: "Changes fail: containers may not start. Running containers are not affected. See overlayctl cluster status."
+      - alert: OverlaydTwoLeaders
+        expr: overlayd_cluster_split == 1
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }}: the cluster has two leaders"
+          description: "The two sides may give one address to two containers. Keep one side, and let the other's managers leave and join again. overlayctl cluster status names the sides and the commands."
       - alert: OverlaydClusterProblem
         expr: overlayd_cluster_problems > 0
         for: 5m

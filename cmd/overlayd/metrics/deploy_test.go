@@ -29,7 +29,7 @@ type member struct{ source }
 
 func (member) Tracking() hostnet.Tracking { return hostnet.Tracking{Entries: 9, Limit: 10} }
 func (member) Health() (controlplane.Health, bool) {
-	return controlplane.Health{Manager: true, Nodes: 3, Heard: 2, Problems: 1, Certificate: time.Now().Add(time.Hour)}, true
+	return controlplane.Health{Manager: true, Nodes: 3, Heard: 2, Problems: 1, Split: true, Certificate: time.Now().Add(time.Hour)}, true
 }
 
 // TestPrometheus has Prometheus scrape a node and evaluate the alert rules and all queries of the dashboard.
@@ -80,7 +80,7 @@ func TestPrometheus(t *testing.T) {
 	}
 	want := []string{
 		"OverlaydNoLeader", "OverlaydClusterProblem", "OverlaydStateOld", "OverlaydNodesUnheard", "OverlaydCertificateEnds", "OverlaydPeerUnreachable",
-		"OverlaydConnectionsFull",
+		"OverlaydConnectionsFull", "OverlaydTwoLeaders",
 	}
 	eventually(t, func() error {
 		if err := ask(web, "alerts", nil, &firing); err != nil {

@@ -77,6 +77,8 @@ var table = []metric{
 		func(h *controlplane.Health) float64 { return float64(h.Nodes) }),
 	ofCluster("cluster_nodes_heard", "Nodes reachable by gossip, including this one.",
 		func(h *controlplane.Health) float64 { return float64(h.Heard) }),
+	ofCluster("cluster_split", "Whether the cluster has split into two sides, each with its own leader.",
+		func(h *controlplane.Health) float64 { return flag(h.Split) }),
 	ofCluster("cluster_problems", "Cluster problems on this node, as listed by `overlayctl cluster status`.",
 		func(h *controlplane.Health) float64 { return float64(h.Problems) }),
 	perDirection("frames_total", "Inner frames. A GSO packet counts as one frame per segment.",

@@ -9,6 +9,7 @@ import (
 	"io"
 	"net/netip"
 	"slices"
+	"time"
 
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
 	"github.com/overlayd/overlayd/controlplane/consensus"
@@ -127,9 +128,25 @@ func (s *Server) Recreate(ctx context.Context, backup io.Reader, self *statev1.N
 	return result, err
 }
 
+// Recovery records that a node became the only manager without the consent of the others.
+type Recovery struct {
+	Time     time.Time      `json:"time"`
+	Managers []peer.Manager `json:"managers"` // at that time, once for each address
+}
+
+// NewRecovery returns the record of a recovery from a state.
+func NewRecovery(from *state.Store) *Recovery {
+	managers := peer.ManagersToWire(from.Nodes(), func(n *statev1.Node) []string { return peer.HostPorts(n, n.ControlPort) })
+	return &Recovery{Time: time.Now(), Managers: peer.ManagersFromWire(managers)}
+}
+
 // Recover makes self the only server of the Raft store in dir, which must not be open.
-func Recover(dir string, self consensus.Server) error {
-	return consensus.Recover(dir, self, recovering{state.NewStore()})
+func Recover(dir string, self consensus.Server) (*Recovery, error) {
+	store := state.NewStore()
+	if err := consensus.Recover(dir, self, recovering{store}); err != nil {
+		return nil, err
+	}
+	return NewRecovery(store), nil
 }
 
 // recovering is the FSM during Recover. It has no watchers.

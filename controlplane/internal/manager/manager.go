@@ -32,12 +32,13 @@ var errNoManager = errors.New("this node is not a manager")
 
 // Manager is a member's access to Raft. On a worker it has no Server. Set the exported fields before first use.
 type Manager struct {
-	Peers   *peer.Client
-	Replica *replica.Syncer
-	Health  *health.Tracker
-	Dir     string // Raft directory
-	Timing  consensus.Timing
-	KeyRest time.Duration // minimum time between two steps of a key or CA rotation
+	Peers    *peer.Client
+	Replica  *replica.Syncer
+	Health   *health.Tracker
+	Dir      string // Raft directory
+	Timing   consensus.Timing
+	KeyRest  time.Duration // minimum time between two steps of a key or CA rotation
+	Recovery *Recovery     // nil unless the cluster was recovered or recreated on this node
 	// Follow answers AuthorityService.Follow for this node.
 	Follow func(context.Context) (*peerv1.FollowResponse, error)
 	// Propose applies a command through the current leader.
@@ -55,10 +56,13 @@ type Manager struct {
 }
 
 func (m *Manager) newServer() *Server {
-	return &Server{
-		m: m, peers: m.Peers, log: m.Peers.Log, Store: state.NewStore(), stream: newStreamLayer(m.Peers), wake: loop.NewSignal(),
+	s := &Server{
+		m: m, peers: m.Peers, log: m.Peers.Log, Store: state.NewStore(), wake: loop.NewSignal(),
 		claims: semaphore.NewWeighted(allClaims),
 	}
+	s.Fence = &Fence{s: s}
+	s.stream = newStreamLayer(m.Peers, s.Fence)
+	return s
 }
 
 // Start opens Raft with the data on this node's disk, unless it runs already. Calls of Start and Stop must not overlap.
@@ -80,6 +84,7 @@ func (m *Manager) Start(ctx context.Context) (err error) {
 		m.stream.Store(nil)
 		return fmt.Errorf("open the Raft store of this manager: %w", err)
 	}
+	s.Fence.open.Store(true)
 	ctx, s.cancel = context.WithCancel(ctx)
 	m.server.Store(s)
 	s.running.Go(func() { s.lead(ctx) })
@@ -147,13 +152,13 @@ func (m *Manager) Working() *Server {
 }
 
 // Agreed implements replica.Raft.
-func (m *Manager) Agreed() (store *state.Store, led bool) {
+func (m *Manager) Agreed() (store *state.Store, leader string) {
 	s := m.Working()
 	if s == nil {
-		return nil, false
+		return nil, ""
 	}
-	leader, _ := s.Raft.Leader()
-	return s.Store, leader != ""
+	leader, _ = s.Raft.Leader()
+	return s.Store, leader
 }
 
 // CatchUp implements replica.Raft.

@@ -38,6 +38,7 @@ const LostChangesText = "changes were lost: this manager's log conflicts with th
 type Server struct {
 	Store *state.Store
 	Raft  *consensus.Raft
+	Fence *Fence
 
 	m       *Manager
 	peers   *peer.Client

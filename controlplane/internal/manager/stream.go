@@ -19,14 +19,15 @@ import (
 // streamLayer carries Raft over the control port.
 type streamLayer struct {
 	peers *peer.Client
+	fence *Fence
 	conns chan net.Conn
 	open  context.Context // ends with Close
 	close context.CancelFunc
 }
 
-func newStreamLayer(peers *peer.Client) *streamLayer {
+func newStreamLayer(peers *peer.Client, fence *Fence) *streamLayer {
 	open, cancel := context.WithCancel(context.Background())
-	return &streamLayer{peers, make(chan net.Conn), open, cancel}
+	return &streamLayer{peers, fence, make(chan net.Conn), open, cancel}
 }
 
 // Accept waits for a connection of another manager.
@@ -51,6 +52,9 @@ func (l *streamLayer) Dial(to raft.ServerAddress, timeout time.Duration) (net.Co
 func (l *streamLayer) DialServer(id, at string, timeout time.Duration) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
+	if err := l.fence.dial(ctx, id, at); err != nil {
+		return nil, err
+	}
 	return peer.NetConn(l.peers.DialManager(ctx, peer.Manager{ID: id, Address: at}, peer.ProtocolRaft))
 }
 
@@ -76,7 +80,9 @@ func (m *Manager) Accept(ctx context.Context, l net.Listener) error {
 			return fmt.Errorf("accept Raft connections: %w", err)
 		}
 		if err := m.hand(ctx, c); err != nil {
-			m.Peers.Log.Warn("refused a Raft connection", "from", c.RemoteAddr(), "error", err)
+			if !errors.Is(err, errFenced) { // the caller retries without end, and package split reports it
+				m.Peers.Log.Warn("refused a Raft connection", "from", c.RemoteAddr(), "error", err)
+			}
 			_ = c.Close()
 		}
 	}
@@ -99,6 +105,9 @@ func (m *Manager) hand(ctx context.Context, c net.Conn) error {
 		return errNoManager
 	}
 	m.Peers.CalledFrom(caller.NodeID, c.RemoteAddr().String())
+	if err := to.fence.accept(caller.NodeID); err != nil {
+		return err
+	}
 	select {
 	case to.conns <- c:
 		return nil

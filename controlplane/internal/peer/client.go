@@ -47,6 +47,13 @@ func (c *Client) Connect(ctx context.Context, expect identity.Expect, addresses 
 	return c.Network.ConnectAny(ctx, addresses, c.Creds.ClientTLS(expect), ProtocolAPI)
 }
 
+// AnonymousTLS verifies the other node, but presents no certificate. Nodes refuse the certificate of a removed node.
+func (c *Client) AnonymousTLS(expect identity.Expect) *tls.Config {
+	cfg := c.Creds.ClientTLS(expect)
+	cfg.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return new(tls.Certificate), nil }
+	return cfg
+}
+
 // Dial connects to one address and accepts only the expected node. If another node answers, Dial records the address
 // for that node.
 func (c *Client) Dial(ctx context.Context, expect identity.Expect, address, protocol string) (*tls.Conn, error) {

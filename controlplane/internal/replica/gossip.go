@@ -52,6 +52,10 @@ func (s *Syncer) verify(message []byte) (*statev1.Batch, error) {
 	if !peer.IsManager(signer) {
 		return nil, fmt.Errorf("%w: %q", errSigner, signed.Signer)
 	}
+	// The other side of a split cluster may remove this manager. Raft delivers the batches of former leaders.
+	if _, leader := s.Raft.Agreed(); leader != "" && leader != signed.Signer {
+		return nil, fmt.Errorf("%w, or not the leader: %s", errSigner, signer.Name)
+	}
 	if err := identity.VerifySignature(signer.PublicKey, signed.Batch, signed.Signature); err != nil {
 		return nil, fmt.Errorf("%w, or has another key: the signature in the name of %s: %w", errSigner, signer.Name, err)
 	}

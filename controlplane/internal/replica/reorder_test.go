@@ -29,7 +29,7 @@ func TestEarlyIsBounded(t *testing.T) {
 
 type noRaft struct{ Raft }
 
-func (noRaft) Agreed() (*state.Store, bool) { return nil, false }
+func (noRaft) Agreed() (*state.Store, string) { return nil, "" }
 
 // Loading a snapshot drops buffered and journalled batches, which may belong to another history.
 func TestMirrorDropsBatches(t *testing.T) {

@@ -64,7 +64,7 @@ func (s *Syncer) Confirmed() time.Time { return *s.confirmed.Load() }
 // synced. A manager asks only while it knows no leader, and otherwise relies on Raft.
 func (s *Syncer) Follow(ctx context.Context, synced func(context.Context, error)) {
 	for ctx.Err() == nil && loop.Wait(ctx, s.behind, loop.Jitter(syncEvery)) {
-		if store, led := s.Raft.Agreed(); led {
+		if store, leader := s.Raft.Agreed(); leader != "" {
 			s.align(ctx, store)
 			s.confirmed.Store(new(time.Now()))
 			continue

@@ -38,8 +38,8 @@ var (
 
 // Raft is this node's Raft server.
 type Raft interface {
-	// Agreed returns the server's store, or nil unless it takes part in Raft. led reports whether it knows a leader.
-	Agreed() (store *state.Store, led bool)
+	// Agreed returns the server's store, or nil unless it takes part in Raft. leader is the ID of its leader, or "".
+	Agreed() (store *state.Store, leader string)
 	// CatchUp waits until that store has every change that was acknowledged before the call.
 	CatchUp(context.Context, *state.Store) error
 }
