@@ -181,7 +181,7 @@ bench-costs: ## measure what each system call of the packet path costs, in about
 	$(GO) test $(TAGS) -run '^$$' -bench '$(BENCH)' -benchtime $(COSTTIME) -count 6 -timeout 30m -p 1 ./vtep/tap ./vtep/underlay ./vtep/inject ./vtep/poll ./vtep/internal/tables
 
 .PHONY: bench-restart
-bench-restart: ## measure the daemon's CPU time for a start and for requests on large hosts; BENCH=networks/status narrows it (root)
+bench-restart: ## measure the daemon's CPU time for starts and requests on large hosts, and a stop; BENCH=stop narrows it (root)
 	@$(need-root)
 	$(GO) test $(TAGS) -run '^$$' -bench '^BenchmarkRestart$$/$(BENCH)' -benchtime 1x -timeout 60m ./bench/interop
 

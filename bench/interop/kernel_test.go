@@ -57,7 +57,8 @@ func TestKernelForwarding(t *testing.T) {
 				fresh := d.add(t, network)
 				d.awaitFastPath(t)
 				before := d.worker.programs(t)
-				if slices.ContainsFunc(before, func(h hooked) bool { return strings.HasPrefix(h.hook, "tcx") != tcx }) {
+				// A tcx program at the TAP of a sandbox would slow down a stop.
+				if slices.ContainsFunc(before, func(h hooked) bool { return strings.HasPrefix(h.hook, "tcx") != (tcx && h.device != "tap0") }) {
 					t.Errorf("tcx is on: %v; the programs are at %v", tcx, before)
 				}
 				d.worker.kill()

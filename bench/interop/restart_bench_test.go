@@ -15,6 +15,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strconv"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -79,6 +80,28 @@ func BenchmarkRestart(b *testing.B) {
 			})
 		}
 		b.Run("start", d.reportStart)
+	})
+
+	// The wall time from SIGTERM until the process is reaped, with 8 workers. The early stop comes right after the next
+	// start, while the daemon takes over the fast path.
+	b.Run("stop", func(b *testing.B) {
+		d := costCluster(b, 1, "queues: 8")[0]
+		for i := range sizeOf(b, "OVERLAYD_NETWORKS", 1000) {
+			name := fmt.Sprint("net", i)
+			d.createNetwork(name, subnetAddr(i, 0)+"/24")
+			d.addEndpoint(name, d.container(), "")
+		}
+		stop := func(unit string) {
+			begin := time.Now()
+			if d.stop(); d.code() != 0 {
+				b.Errorf("overlayd ended with code %d", d.code())
+			}
+			report(b, time.Since(begin).Seconds(), unit)
+		}
+		stop("s/stop")
+		d.launch()
+		d.awaitReady()
+		stop("s/early-stop")
 	})
 
 	// The wall time from the start of the process until a container of each network has had a reply from another host.
@@ -151,12 +174,13 @@ type measured struct {
 	b      *testing.B
 	host   *lab.Host
 	client *api.Client
+	flags  []string
 }
 
 const measuredMetrics = "127.0.0.1:9789" // in the host's own namespace
 
-// costCluster starts a cluster of one manager and n-1 workers.
-func costCluster(b *testing.B, n int) []*measured {
+// costCluster starts a cluster of one manager and n-1 workers. config has the lines of their configuration file.
+func costCluster(b *testing.B, n int, config ...string) []*measured {
 	linktest.Root(b)
 	linktest.Lock(b)
 	l, err := lab.Up(b.Context(), scenario(lab.IPv4, make([]lab.Kind, n)...), lab.Options{})
@@ -169,6 +193,11 @@ func costCluster(b *testing.B, n int) []*measured {
 		linktest.Must(b, err)
 		d := &measured{b: b, host: h, running: &running{dir: dir, socket: filepath.Join(dir, "api.sock")}}
 		d.client = api.NewClient(d.socket)
+		if config != nil {
+			file := filepath.Join(dir, "overlayd.yaml")
+			linktest.Must(b, os.WriteFile(file, []byte(strings.Join(config, "\n")), 0o600))
+			d.flags = []string{"--config", file}
+		}
 		d.launch()
 		b.Cleanup(func() {
 			d.stop()
@@ -213,6 +242,7 @@ func (d *measured) launch() {
 	notify, err := net.ListenUnixgram("unixgram", &net.UnixAddr{Net: "unixgram", Name: manager})
 	linktest.Must(d.b, err)
 	r.cmd = exec.Command(overlayd, "--data-dir", filepath.Join(r.dir, "data"), "--socket", r.socket, "--metrics", measuredMetrics)
+	r.cmd.Args = append(r.cmd.Args, d.flags...)
 	r.cmd.Env, r.cmd.Stderr = append(os.Environ(), "NOTIFY_SOCKET="+manager), r
 	linktest.Must(d.b, d.host.Start(r.cmd))
 	go r.listen(notify) // ends with the socket

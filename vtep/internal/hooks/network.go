@@ -178,7 +178,7 @@ func (n *Network) attach() error {
 		err = bpf.Hook{Device: relay.Outside}.Attach(t.Uplink, options)
 	}
 	if err == nil {
-		err = in(func() error { return bpf.Hook{Device: tap, Egress: true}.Attach(leave, options) })
+		err = in(func() error { return n.attachTAP(tap, leave) })
 	}
 	if err != nil || box == nil {
 		return err
@@ -191,6 +191,17 @@ func (n *Network) attach() error {
 		}
 	}
 	return err
+}
+
+// attachTAP attaches the program for outgoing frames. The TAP of a sandbox gets a classic filter if the kernel has the
+// modules. To delete a device with a tcx program, the kernel waits for an RCU grace period while it holds the RTNL lock.
+// A stop deletes every TAP, and these waits cannot overlap.
+func (n *Network) attachTAP(device int, leave *ebpf.Program) error {
+	hook, classic := bpf.Hook{Device: device, Egress: true}, n.set.cfg.Classic
+	if !classic && n.tap.Sandbox != nil && hook.Attach(leave, bpf.Options{Classic: true}) == nil {
+		return nil
+	}
+	return hook.Attach(leave, bpf.Options{Classic: classic})
 }
 
 // evict stops the programs of an earlier process, whose tables are outdated from the first change on. Only this network has
@@ -243,7 +254,7 @@ func (n *Network) Close(why Ending) error {
 	}
 	stays := why == Restarting || why == Stopping && s.cfg.Persistent && n.tap.Sandbox != nil
 	if stays { // with the newest tables
-		if n.waiting.Load() {
+		if n.waiting.Load() && time.Since(s.closing()) < lastTakeovers {
 			n.Repair(time.Now())
 		}
 		s.cfg.Tables.SyncPeers()

@@ -21,6 +21,10 @@ import (
 // called.
 const takeoverWait = 5 * time.Second
 
+// lastTakeovers is how long a process that ends soon after its start goes on taking over networks. Each takes tens of
+// milliseconds. The remaining ones keep the programs of the earlier process, as they do after a crash.
+const lastTakeovers = time.Second
+
 var (
 	retry = loop.Backoff{Min: 2 * time.Second, Max: 30 * time.Second}
 
@@ -43,6 +47,7 @@ type Config struct {
 type Set struct {
 	cfg      Config
 	opened   time.Time
+	closing  func() time.Time // when the first of the lastTakeovers began
 	complete atomic.Bool
 	wake     loop.Signal // of Run
 	underlay underlay
@@ -57,7 +62,7 @@ type Set struct {
 // New returns a Set without attachments.
 func New(cfg Config) *Set {
 	s := &Set{cfg: cfg, opened: time.Now(), wake: loop.NewSignal(), networks: map[*Network]bool{}, opening: map[*Network]bool{}}
-	s.underlay = underlay{set: s, retry: retry}
+	s.underlay, s.closing = underlay{set: s, retry: retry}, sync.OnceValue(time.Now)
 	return s
 }
 
