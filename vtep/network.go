@@ -151,6 +151,7 @@ func (v *VTEP) closeNetwork(n *network, remove bool) error {
 	if p := n.tap.Swap(nil); p != nil { // no worker uses it
 		err = errors.Join(err, p.Close())
 	}
+	v.queues.release(n.tapKey())
 	switch {
 	case n.sandbox == nil:
 		return err
@@ -175,10 +176,15 @@ func (v *VTEP) createTAP(n *network) error {
 		if queues := slot.Len(); queues > 0 { // the networks may come in another order than before the restart
 			n.single = queues == 1
 		}
-		if n.single {
+		all := v.cfg.Queues * v.lanes()
+		queues := all
+		if n.single || !v.features.on(FeatureTAPMultiqueue) {
+			queues = 1
+		}
+		if queues = v.queues.take(n.tapKey(), slot.Len(), queues); queues < all {
 			first = int(n.cfg.VNI) % v.cfg.Queues // spreads the networks over the workers
 		}
-		dev, err := v.openTAP(n, first, slot)
+		dev, err := v.openTAP(n, queues, first, slot)
 		if err != nil {
 			return err
 		}
@@ -198,20 +204,17 @@ func (n *network) hookTAP(later bool) {
 	n.fast.SetTAP(hooks.TAP{Device: n.cfg.Device, Sandbox: n.sandbox, USO: n.tap.Load().Offload.USO}, later)
 }
 
-func (v *VTEP) openTAP(n *network, first int, slot fdstore.Slot) (*tap.Device, error) {
+func (v *VTEP) openTAP(n *network, queues, first int, slot fdstore.Slot) (*tap.Device, error) {
 	name := n.cfg.Device
 	t := tap.Config{
 		Name:    name,
 		Slot:    slot,
-		Queues:  v.cfg.Queues * v.lanes(),
+		Queues:  queues,
 		Readers: v.cfg.Queues,
-		Memory:  v.memory,
+		Memory:  slices.Concat(v.memory[first:], v.memory[:first]),
 		VNet:    v.features.on(FeatureTAPVNet),
 		TSO:     v.features.on(FeatureTAPTSO),
 		USO:     v.features.on(FeatureTAPUSO),
-	}
-	if n.single || !v.features.on(FeatureTAPMultiqueue) {
-		t.Queues, t.Readers, t.Memory = 1, 1, v.memory[first:first+1]
 	}
 	dev, err := tap.Open(t)
 	if err != nil && t.VNet && !isTaken(err) && !errors.Is(err, tap.ErrNoDevice) && !errors.Is(err, unix.EPERM) {

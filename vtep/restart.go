@@ -22,14 +22,20 @@ const (
 	restartPoll = 2 * time.Millisecond
 )
 
+// Prefixes of the keys of TAPs in the store.
+const sandboxTAPKey, hostTAPKey = "tap", "dev"
+
+func (n *network) tapKey() string {
+	if n.cfg.Sandbox {
+		return sandboxTAPKey + n.cfg.VNI.String()
+	}
+	return hostTAPKey + n.cfg.Device
+}
+
 // tapSlot returns the place of a network's TAP in the store. The calling thread is in the namespace of the TAP.
 func (v *VTEP) tapSlot(n *network) fdstore.Slot {
-	key := "dev" + n.cfg.Device
-	if n.sandbox != nil {
-		key = "tap" + n.cfg.VNI.String()
-	}
 	c := &n.cfg
-	return v.cfg.Store.Slot(key, c.Name, c.VNI, c.Sealed, c.Addresses, n.fwd.LocalMAC, v.cfg.Queues, v.cfg.Disable)
+	return v.cfg.Store.Slot(n.tapKey(), c.Name, c.VNI, c.Sealed, c.Addresses, n.fwd.LocalMAC, v.cfg.Queues, v.cfg.Disable)
 }
 
 // drain waits for the frames in the backlogs of the workers.

@@ -93,6 +93,7 @@ type VTEP struct {
 	failed map[string]addr.VNI // networks that Apply could not create, by name
 	claim  *time.Timer         // see guessEndOfRestart
 
+	queues    *queueBudget
 	sandboxes *sandbox.Host
 	rules     *ruleset.Applier // Config.Rules, or the VTEP's own
 	egress    *egress.Egress
@@ -137,6 +138,7 @@ func New(cfg Config) (*VTEP, error) {
 	v := &VTEP{
 		cfg: cfg, log: cfg.Log, health: health.New(cfg.Log), start: time.Now(),
 		features: f,
+		queues:   newQueueBudget(cfg.Store),
 		tables:   forward.NewTables(),
 		samples:  forward.NewSamples(sampleCount),
 		names:    map[string]*network{},

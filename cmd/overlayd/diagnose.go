@@ -98,6 +98,7 @@ func (n *node) report(ctx context.Context, test bool) *peerv1.Report {
 			h.Cluster = n.uplinks.Findings()
 		}
 	}
+	h.Cluster = append(h.Cluster, api.FindingsOf(n.store.Problems())...)
 	if n.host != nil {
 		h.Net, h.Local = n.host.Status(), hostcheck.NewLocal()
 	}

@@ -18,6 +18,7 @@ import (
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 	"github.com/overlayd/overlayd/dataplane/addr"
 	"github.com/overlayd/overlayd/dataplane/forward"
+	"github.com/overlayd/overlayd/internal/fdstore"
 	"github.com/overlayd/overlayd/vtep"
 	"github.com/overlayd/overlayd/vtep/hostnet"
 )
@@ -31,6 +32,7 @@ type node struct {
 	host    *hostnet.Host   // nil: the host's network is not monitored
 	member  *member         // nil: clustering is disabled
 	uplinks *uplink.Tracker // nil: the underlay is not tracked
+	store   *fdstore.Store  // nil: the service has none
 }
 
 var _ api.Node = (*node)(nil)

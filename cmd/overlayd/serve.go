@@ -166,7 +166,7 @@ func serve(ctx context.Context, cfg *config.Config, sys system, log *slog.Logger
 
 	version := api.BuildVersion()
 	shown := newNode(cfg.Node, version, tun, member)
-	shown.uplinks = tun.uplinks
+	shown.uplinks, shown.store = tun.uplinks, store
 	if member != nil {
 		member.cp.SetReporter(shown.reportForPeer)
 		member.cp.SetFigures(shown.statistics)

@@ -30,7 +30,11 @@ const (
 )
 
 var (
-	full   = &health.Check{Level: slog.LevelWarn, Message: "systemd's descriptor store is full; a restart will lose some packets"}
+	full = &health.Check{
+		Level: slog.LevelWarn, Once: true, Message: "systemd's descriptor store is full; a restart will lose some packets",
+		Name: "descriptor_store", Effect: "the next restart of overlayd loses packets or DNS queries of some networks",
+		Remedy: "run `systemctl edit overlayd`, raise both FileDescriptorStoreMax and Environment=FDSTORE, to at most 7000, and restart overlayd",
+	}
 	failed = &health.Check{Level: slog.LevelWarn, Message: "cannot update systemd's descriptor store"}
 )
 
@@ -45,6 +49,7 @@ type Store struct {
 
 	mu         sync.Mutex
 	groups     map[string]*group // by key
+	refused    map[string]int    // how many descriptors found no room, by key
 	fds, names int               // totals; names is in bytes
 }
 
@@ -68,12 +73,15 @@ func Open(log *slog.Logger) (*Store, error) {
 	if systemd := os.Getenv("NOTIFY_SOCKET"); systemd != "" && (capacity > 0 || len(inherited) > 0) {
 		return New(systemd, capacity, inherited, log)
 	}
+	if os.Getenv("FDSTORE") == "" && os.Getenv("SYSTEMD_EXEC_PID") == strconv.Itoa(os.Getpid()) {
+		log.Warn("the unit has no descriptor store; a restart will lose packets until you install the overlayd.service of this release")
+	}
 	return nil, nil
 }
 
 // New returns the store behind a notification socket. inherited has the names of the descriptors that it has passed.
 func New(systemd string, capacity int, inherited map[int]string, log *slog.Logger) (*Store, error) {
-	s := &Store{systemd: systemd, max: capacity, health: health.New(log), groups: map[string]*group{}}
+	s := &Store{systemd: systemd, max: capacity, health: health.New(log), groups: map[string]*group{}, refused: map[string]int{}}
 	for fd, name := range inherited {
 		unix.CloseOnExec(fd)
 		key, _, _ := strings.Cut(name, ",")
@@ -108,6 +116,58 @@ func (s *Store) Restart() {
 
 // Restarting reports whether Restart was called.
 func (s *Store) Restarting() bool { return s != nil && s.restarting.Load() }
+
+// Usage returns how many descriptors the store holds, and how many it can hold.
+func (s *Store) Usage() (used, capacity int) {
+	if s == nil {
+		return 0, 0
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.fds, s.max
+}
+
+// Unclaimed returns how many descriptors of the previous process wait under each key. The map is never nil.
+func (s *Store) Unclaimed() map[string]int {
+	out := map[string]int{}
+	if s == nil {
+		return out
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for escaped, g := range s.groups {
+		if key, err := url.QueryUnescape(escaped); err == nil && g.unclaimed != nil {
+			out[key] = len(g.unclaimed)
+		}
+	}
+	return out
+}
+
+// Problems reports open descriptors that found no room in the store.
+func (s *Store) Problems() []health.Problem {
+	if s == nil {
+		return nil
+	}
+	return s.health.Problems()
+}
+
+// setRefused records how many descriptors of a key found no room. s.mu is held.
+func (s *Store) setRefused(key string, n int) {
+	if s.refused[key] == n {
+		return
+	}
+	if s.refused[key] = n; n == 0 {
+		delete(s.refused, key)
+	}
+	missing, text := 0, ""
+	for _, n := range s.refused {
+		missing += n
+	}
+	if missing > 0 {
+		text = fmt.Sprintf("systemd's descriptor store is too small: its size is %d, and %d more descriptors did not fit", s.max, missing)
+	}
+	s.health.SetText(full, "", text, "descriptors", s.fds)
+}
 
 // Prune removes the unclaimed descriptors whose key has the prefix, unless another process follows.
 func (s *Store) Prune(prefix string) {
@@ -201,12 +261,13 @@ func (s Slot) put(share int, fds []int) {
 	case st.groups[s.key] != nil:
 	case share == 0, st.fds+len(fds) < st.max/share && st.names+len(fds)*(len(s.name)+1) <= maxNames/share:
 		st.add(s.key, s.name, len(fds))
+		st.setRefused(s.key, 0)
 		for part := range slices.Chunk(fds, perMessage) {
 			// Without FDPOLL=0, systemd drops a socket at its first ICMP error.
 			st.health.Set(failed, "", st.send("FDSTORE=1\nFDPOLL=0\nFDNAME="+s.name, part...))
 		}
 	case share == 1:
-		st.health.SetText(full, "", "full", "descriptors", st.fds)
+		st.setRefused(s.key, len(fds))
 	}
 }
 
@@ -250,6 +311,7 @@ func (s *Store) remove(keys ...string) {
 	var removed []*group
 	s.mu.Lock()
 	for _, key := range keys {
+		s.setRefused(key, 0)
 		if g := s.groups[key]; g != nil {
 			s.add(key, g.name, -g.count)
 			delete(s.groups, key)

@@ -63,6 +63,9 @@ func TestFull(t *testing.T) {
 	if names := m.Names(); len(names) != 3 {
 		t.Errorf("a group is stored in part, or over the limit: %v", names)
 	}
+	if p := s.Problems(); len(p) != 1 || !strings.Contains(p[0].Text, "size is 6, and 3 more") {
+		t.Errorf("the problems of a full store are %v", p)
+	}
 	s.Slot("a").Release()
 	s.Slot("b").Put(some(t, 5)...)
 	if names := m.Names(); len(names) != 5 {
@@ -72,6 +75,9 @@ func TestFull(t *testing.T) {
 	s.Slot("last").PutLast(some(t, 1)[0])
 	if names := m.Names(); len(names) != 6 || !strings.HasPrefix(names[5], "last,") {
 		t.Errorf("the last place was not kept: %v", names)
+	}
+	if s.Slot("c").Release(); s.Problems() != nil {
+		t.Errorf("all that is open is stored, but the problems are %v", s.Problems())
 	}
 }
 

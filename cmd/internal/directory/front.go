@@ -44,8 +44,6 @@ const (
 	// frontMark is the fwmark of the front's own queries.
 	frontMark   = 0x6f000000
 	frontBuffer = 4 << 20 // bytes: a burst of some thousand queries
-	// frontShare limits the fronts' share of the descriptor store, to leave room for TAPs.
-	frontShare = 2
 	// inventoryTime is how long the first queries of a container wait for the engine to list it.
 	inventoryTime = 2 * time.Second
 )
@@ -148,7 +146,7 @@ func (f *front) open() (err error) {
 	if _, err := table.Apply(redirect(f.udp.LocalAddr().(*net.UDPAddr).Port, f.tcp.Addr().(*net.TCPAddr).Port)); err != nil {
 		return err
 	}
-	f.slot.PutFiles(frontShare, f.udp.(syscall.Conn), f.tcp.(syscall.Conn), table)
+	f.slot.PutFiles(1, f.udp.(syscall.Conn), f.tcp.(syscall.Conn), table)
 	return nil
 }
 
