@@ -106,7 +106,7 @@ func TestManyNetworks(t *testing.T) {
 	t.Logf("the stop takes %v", time.Since(begin).Round(time.Second))
 	begin = time.Now()
 	m.start()
-	defer stop() // which removes the containers' resolv.conf
+	defer stop()
 	for tick := time.Tick(time.Second); len(networksOf(t, m.socket)) < count; <-tick {
 		if time.Since(begin) > 10*time.Minute {
 			t.Fatalf("only %d networks forward again", len(networksOf(t, m.socket)))

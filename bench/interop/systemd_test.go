@@ -35,7 +35,7 @@ import (
 //test:alone
 func TestSystemd(t *testing.T) {
 	if os.Getenv("OVERLAYD_TEST_BOOTED") == "" {
-		bootSystemd(t)
+		bootSystemd(t, "")
 		return
 	}
 	linktest.Lock(t)
@@ -45,14 +45,18 @@ func TestSystemd(t *testing.T) {
 		t.Error(out)
 	}
 	s.replay()
-	s.restarts()
+	if os.Getenv("OVERLAYD_SOAK") != "" {
+		s.restarts(100, false)
+	} else {
+		s.restarts(3, true)
+	}
 	s.failures()
 	s.changes()
 	s.stop()
 }
 
-// bootSystemd runs the test again inside the new system.
-func bootSystemd(t *testing.T) {
+// bootSystemd runs the test again inside the new system. The program older, if given, is /out/older there.
+func bootSystemd(t *testing.T, older string) {
 	daemon := program(t)
 	linktest.Need(t, "/lib/systemd/systemd", "unshare", "nsenter")
 	ctl, err := buildCtl()
@@ -61,7 +65,10 @@ func bootSystemd(t *testing.T) {
 	folder := t.TempDir()
 	out := filepath.Join(folder, "out")
 	linktest.Must(t, err, os.Mkdir(out, 0o755), exec.Command("cp", daemon, ctl, "../../docs/deploy/overlayd.service", out).Run(), exec.Command("cp", self, out+"/test").Run())
-	inside := fmt.Sprintf("OVERLAYD_TEST_BOOTED=1 OVERLAYD_SOAK=%q exec /out/test -test.v -test.timeout 30m -test.run '^TestSystemd$'\n", os.Getenv("OVERLAYD_SOAK"))
+	if older != "" {
+		linktest.Must(t, exec.Command("cp", older, out+"/older").Run())
+	}
+	inside := fmt.Sprintf("OVERLAYD_TEST_BOOTED=1 OVERLAYD_SOAK=%q exec /out/test -test.v -test.timeout 30m -test.run '^%s$'\n", os.Getenv("OVERLAYD_SOAK"), t.Name())
 	linktest.Must(t, os.WriteFile(out+"/inside.sh", []byte(inside), 0o644))
 	cmd := exec.CommandContext(t.Context(), "unshare", "--net", "--mount", "--pid", "--cgroup", "--fork", "--kill-child", "testdata/package/boot.sh", folder)
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
@@ -283,11 +290,8 @@ func (s *service) queries(name string) *numbered {
 	return n
 }
 
-func (s *service) restarts() {
-	t, count, soak := s.t, 3, os.Getenv("OVERLAYD_SOAK") != ""
-	if soak {
-		count = 100
-	}
+func (s *service) restarts(count int, paced bool, more ...*numbered) {
+	t := s.t
 	const kept = "stat -c %i /etc/netns/plain1/resolv.conf /run/overlayd/*.sock; ss -Huan src 192.0.2.1 and sport ge 49152 | awk '{ print $4 }' | sort"
 	before, stored := s.sh(kept), s.show("NFileDescriptorStore")
 	streams := []*numbered{
@@ -295,12 +299,13 @@ func (s *service) restarts() {
 		s.datagrams("secret1", "secret2", 7001), s.datagrams("secret2", "secret1", 7002),
 		s.queries("plain2."), s.queries("example.com."),
 	}
+	streams = append(streams, more...)
 	ctx, cancel := context.WithCancel(t.Context())
 	var sending sync.WaitGroup
 	defer sending.Wait()
 	defer cancel()
 	for _, n := range streams {
-		sending.Go(func() { n.run(ctx, t, !soak) })
+		sending.Go(func() { n.run(ctx, t, paced) })
 	}
 	sending.Go(func() {
 		for ; ctx.Err() == nil; time.Sleep(5 * time.Millisecond) {
@@ -420,9 +425,16 @@ systemctl restart overlayd`)
 
 // stop ends the service, also by a restart under the unit of a release without a store.
 func (s *service) stop() {
-	const clean = `[ -z "$(ss -Huan src 192.0.2.1)" ]; [ ! -e /etc/netns/plain1 ]; [ ! -e /run/overlayd/overlayd.sock ]`
-	s.sh("systemctl stop overlayd; " + clean + "; [ ! -e /run/overlayd ]; systemctl start overlayd")
+	const clean = `[ -z "$(ss -Huan src 192.0.2.1)" ]; [ ! -e /run/overlayd/overlayd.sock ]`
+	s.sh("ip netns add gone; overlayctl endpoint add plain --netns gone; systemctl stop overlayd; " + clean + "; [ ! -e /run/overlayd ]")
+	// While the daemon is down, a program starts, a namespace ends, the search domains change and the store shrinks.
+	s.sh(`ip netns delete gone; [ -e /etc/netns/gone ]; echo 'search example.com' >>/etc/resolv.conf
+printf '[Service]\nEnvironment=FDSTORE=10\n' >/etc/systemd/system/overlayd.service.d/small.conf; systemctl daemon-reload
+ip netns exec plain1 sh -ec 'systemctl start overlayd; grep example.com /etc/resolv.conf; getent ahostsv4 plain2'`)
+	s.await("[ ! -e /etc/netns/gone ]")
 	s.awaitTraffic()
+	const tooSmall = "overlayctl status | grep 'store is too small'"
+	s.sh(tooSmall + "; rm /etc/systemd/system/overlayd.service.d/small.conf; systemctl daemon-reload; systemctl restart overlayd; ! " + tooSmall)
 	// A daemon that cannot start is not started ten times a second.
 	began := time.Now()
 	s.sh("ln -sf /bin/false /usr/local/bin/overlayd; systemctl restart --no-block overlayd")
@@ -433,6 +445,8 @@ func (s *service) stop() {
 	s.sh("ln -sf /out/overlayd /usr/local/bin/overlayd")
 	s.awaitTraffic()
 	s.await("systemctl is-active overlayd")
+	s.sh("overlayctl --socket /run/peer.sock leave --force")
+	s.await("[ ! -e /etc/netns/plain2 ]")
 
 	unit, err := os.ReadFile("/out/overlayd.service")
 	linktest.Must(s.t, err)
@@ -440,4 +454,5 @@ func (s *service) stop() {
 	unit = bytes.Replace(unit, []byte("/usr/local/bin/overlayd"), []byte("/bin/sleep infinity"), 1)
 	linktest.Must(s.t, os.WriteFile("/etc/systemd/system/overlayd.service", unit, 0o644))
 	s.sh("systemctl daemon-reload; systemctl restart overlayd; " + clean)
+	s.sh("[ -e /etc/netns/plain1 ]; overlayctl uninstall; [ ! -e /etc/netns/plain1 ]")
 }

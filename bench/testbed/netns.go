@@ -70,15 +70,15 @@ func namespaceInode(full string) (uint64, error) {
 	return st.Ino, nil
 }
 
-// deleteNamespace removes a namespace's name, if it exists. The kernel destroys the namespace when its last user is
-// gone.
+// deleteNamespace removes a namespace's name, if it exists, and the resolv.conf that a daemon has left for it. The kernel
+// destroys the namespace when its last user is gone.
 func deleteNamespace(full string) error {
 	unlock, err := netname.Lock()
 	if err != nil {
 		return err
 	}
 	defer unlock()
-	return netname.Clear(full)
+	return errors.Join(netname.Clear(full), os.RemoveAll(filepath.Join("/etc/netns", full)))
 }
 
 func (n *Namespace) close() {

@@ -84,7 +84,7 @@ func newMember(cfg *config.Config, tun *late, log *slog.Logger) (*member, error)
 	}
 	a := agent.New(agent.Config{
 		Cluster: cp, Underlay: tun, Host: host, File: filepath.Join(dir, "attachments.json"),
-		ResolvConf: names.ResolvConf, NetNSDir: names.NetNSDir, Store: tun.cfg.Store, Log: log,
+		ResolvConf: names.ResolvConf, NetNSDir: names.NetNSDir, Log: log,
 	})
 	name := ""
 	if cfg.NodeStated() {

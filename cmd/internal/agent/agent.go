@@ -18,7 +18,6 @@ import (
 	"github.com/overlayd/overlayd/cmd/internal/liveness"
 	"github.com/overlayd/overlayd/controlplane"
 	"github.com/overlayd/overlayd/dataplane/addr"
-	"github.com/overlayd/overlayd/internal/fdstore"
 	"github.com/overlayd/overlayd/internal/health"
 	"github.com/overlayd/overlayd/internal/loop"
 	"github.com/overlayd/overlayd/vtep"
@@ -76,7 +75,6 @@ type Config struct {
 	File     string // of the endpoint table
 	// ResolvConf has the host's resolvers, and NetNSDir gets a resolv.conf for each container. "" = no DNS servers.
 	ResolvConf, NetNSDir string
-	Store                *fdstore.Store // distinguishes a restart from a stop; may be nil
 	Log                  *slog.Logger
 }
 
@@ -133,7 +131,7 @@ func (a *Agent) Run(ctx context.Context) error {
 	}
 	defer a.watcher.Close()
 	a.cp.SetYielder(a.IPAM.Release)
-	defer func() { a.DNS.Close(a.cfg.Store.Restarting()) }()
+	defer a.DNS.Close()
 	var running sync.WaitGroup
 	defer running.Wait()
 	running.Go(func() { a.Keys.Run(ctx) })

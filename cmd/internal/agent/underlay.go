@@ -45,6 +45,7 @@ func (a *Agent) open(retry bool) {
 // close removes the cluster's networks from this host, and closes the VTEP.
 func (a *Agent) close() {
 	a.Health.Set(openCheck, "", nil)
+	a.DNS.RemoveFiles()
 	if a.moved = nil; a.vtep == nil {
 		return
 	}

@@ -44,6 +44,7 @@ type Servers struct {
 	mu        sync.Mutex
 	forwarder *names.Forwarder // nil before Enable
 	files     *names.Files
+	stopped   bool                     // by Close
 	servers   map[string]*names.Server // by the ID of the network
 }
 
@@ -123,9 +124,9 @@ func (s *Servers) closed(err error) {
 	}
 }
 
-// Close drains and stops all servers. It also removes the resolv.conf files, which would point at a dead address,
-// unless the sockets stay open for a restart.
-func (s *Servers) Close(restart bool) {
+// Close drains and stops all servers. The resolv.conf files stay, like the containers' interfaces: a program that
+// `ip netns exec` starts without one keeps the host's resolvers for life.
+func (s *Servers) Close() {
 	if s.Fronts != nil {
 		defer s.Fronts.set.Close()
 	}
@@ -133,7 +134,14 @@ func (s *Servers) Close(restart bool) {
 	defer s.mu.Unlock()
 	s.closed(names.Drain(slices.Collect(maps.Values(s.servers))...))
 	clear(s.servers)
-	if s.files != nil && !restart {
+	s.stopped = true
+}
+
+// RemoveFiles removes the resolv.conf files, including those of the previous process.
+func (s *Servers) RemoveFiles() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.files != nil {
 		s.files.Set(nil, nil)
 	}
 }
@@ -142,7 +150,7 @@ func (s *Servers) Close(restart bool) {
 func (s *Servers) SetClients(records []*endpoint.Record) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.forwarder == nil {
+	if s.forwarder == nil || s.stopped {
 		return
 	}
 	all := &clients{byEndpoint: make(map[string]*client, len(records)), provisional: map[[2]string]*client{}, permitted: map[string][]string{}}

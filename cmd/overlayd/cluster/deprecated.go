@@ -62,8 +62,11 @@ func follow(cp agent.Cluster, u Underlay, host *endpoint.Host, file string, log 
 	return &Follower{a, cp}
 }
 
-// Run follows the control plane until ctx ends.
-func (f *Follower) Run(ctx context.Context) error { return f.agent.Run(ctx) }
+// Run follows the control plane until ctx ends. It then removes the files of ServeNames.
+func (f *Follower) Run(ctx context.Context) error {
+	defer f.agent.DNS.RemoveFiles()
+	return f.agent.Run(ctx)
+}
 
 // CatchUp waits until everything that the replica has at the time of the call has reached the VTEP.
 func (f *Follower) CatchUp(ctx context.Context) error { return f.agent.CatchUp(ctx) }

@@ -123,12 +123,14 @@ func (f *Files) path(name string) string {
 	return filepath.Join(f.dir, name, filepath.Base(ResolvConf))
 }
 
-// write updates a namespace's file unless overlayd does not manage it. It also skips an up-to-date file, because
-// replacing it would remove the bind mount of processes under `ip netns exec`.
+// write updates a namespace's file unless overlayd does not manage it.
 func (f *Files) write(name, text string) error {
 	old, err := os.ReadFile(f.path(name))
 	if !errors.Is(err, fs.ErrNotExist) && (err != nil || !bytes.HasPrefix(old, []byte(mark)) || string(old) == text) {
 		return err
+	}
+	if err == nil {
+		return overwrite(f.path(name), text, len(old))
 	}
 	const folder, file = 0o755, 0o644
 	if err := os.MkdirAll(filepath.Dir(f.path(name)), folder); err != nil {
@@ -147,6 +149,19 @@ func (f *Files) write(name, text string) error {
 		return errors.Join(err, os.Remove(t.Name()))
 	}
 	return nil
+}
+
+// overwrite changes a file of the given size in place. Replacing it would remove the bind mount of processes under
+// `ip netns exec`. Blank lines cover the old end until it is cut off, so the file is valid after each step.
+func overwrite(path, text string, size int) error {
+	file, err := os.OpenFile(path, os.O_WRONLY, 0)
+	if err != nil {
+		return err
+	}
+	if _, err = file.WriteString(text + strings.Repeat("\n", max(0, size-len(text)))); err == nil {
+		err = file.Truncate(int64(len(text)))
+	}
+	return errors.Join(err, file.Close())
 }
 
 // remove deletes the file if overlayd manages it, and then its directory if that is empty.

@@ -36,7 +36,15 @@ func TestFiles(t *testing.T) {
 			t.Errorf("%s has %q", name, got)
 		}
 	}
+	mounted, err := os.Open(f.path("a")) // holds the inode, like the bind mount of a running program
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer mounted.Close()
 	f.Set(map[string][]netip.Addr{"a": at, "b": at}, nil)
+	if got, err := io.ReadAll(mounted); err != nil || string(got) != content(at, nil) {
+		t.Errorf("a running program reads %q, %v", got, err)
+	}
 	if got := read("a"); strings.Contains(got, "search") || read("c") != "" {
 		t.Errorf("a has %q, and c, which is gone, %q", got, read("c"))
 	}
