@@ -82,6 +82,8 @@
   meaning: Another program has flushed all tables. No action is needed.
 - message: systemd's descriptor store is full
   meaning: Some networks lose packets or DNS queries at a [restart](../operations.md#restarts).
+- message: the cluster has split in two
+  meaning: Keep one side, and let the other's managers [leave and join again](../cluster.md#two-leaders).
 - message: dropped DNS queries that waited too long for the restart
   meaning: They were over 5 s old, so their clients had given up.
 - message: cannot use the keys of the previous process
