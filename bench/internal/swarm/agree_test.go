@@ -37,7 +37,11 @@ func (s *swarm) agree(others ...string) {
 	s.t.Helper()
 	hosttest.Await(s.t, "both lists of nodes to agree", func() error {
 		out, err := s.managers()[0].try("docker node ls --format '{{.Hostname}} {{if .ManagerStatus}}manager{{else}}worker{{end}}'")
+		states, _ := s.managers()[0].try("docker node ls --format '{{.Hostname}} {{.Status}}'")
 		for _, h := range s.hosts {
+			if !strings.Contains(states, h.name+" Ready") {
+				return fmt.Errorf("%s runs, and the Swarm has\n%s", h.name, states)
+			}
 			if err == nil {
 				err = s.hasNodes(h, slices.Sorted(slices.Values(append(strings.Split(out, "\n"), others...))))
 			}

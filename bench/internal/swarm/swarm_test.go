@@ -63,7 +63,7 @@ func newSwarm(t *testing.T) *swarm {
 	t.Cleanup(func() {
 		for _, h := range s.hosts {
 			if t.Failed() {
-				t.Log(hosttest.Try(fmt.Sprintf("cd %s; tail -n 40 %s.overlayd %[2]s.log | cut -c -320", s.dir, h.name)))
+				t.Log(hosttest.Try(fmt.Sprintf("cd %s; echo %s; (grep -v gossip %[2]s.overlayd | tail -n 25; grep module=node %[2]s.log | tail -n 25) | cut -c -400", s.dir, h.name)))
 			}
 		}
 		linktest.Must(t, unix.Unmount(s.dir, unix.MNT_DETACH))
@@ -90,7 +90,7 @@ func (s *swarm) setUp() {
 func (s *swarm) boot(h *host) {
 	h.Host = hosttest.Boot(s.t, s.dir, h.name, fmt.Sprintf("02:00:00:00:00:%02x", h.number))
 	h.sh("rm -rf /etc/docker/daemon.json /etc/overlayd; ip address add %s/24 dev eth0; ip route add default via 192.0.2.254", h.address())
-	_, err := fmt.Fprintf(h.Commands, "overlayd --metrics '' 2>>%s.overlayd\nuntil [ -S /run/docker/plugins/overlayd.sock ]; do sleep 0.1; done; dockerd --log-level warn\n", h.name)
+	_, err := fmt.Fprintf(h.Commands, "overlayd --metrics '' 2>>%s.overlayd\nuntil [ -S /run/docker/plugins/overlayd.sock ]; do sleep 0.1; done; dockerd\n", h.name)
 	linktest.Must(s.t, err)
 	h.until("docker version")
 }
