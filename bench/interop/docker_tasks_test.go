@@ -14,10 +14,12 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/miekg/dns"
 
 	"github.com/overlayd/overlayd/bench/engine"
+	"github.com/overlayd/overlayd/internal/loop"
 	"github.com/overlayd/overlayd/vtep/link/linktest"
 )
 
@@ -39,6 +41,12 @@ func unwantedTasks(t *testing.T, removeAtOnce bool) {
 	cut := func(operation string) {
 		on(t, b.host, exec.Command("iptables", operation, "OUTPUT", "-p", "tcp", "--dport", "2377", "-j", "REJECT", "--reject-with", "tcp-reset").Run)
 	}
+	await := func(h *dockerHost, count int, text string, args ...string) { // slowly, because the docker command is expensive
+		t.Helper()
+		if !loop.Until(within(t), time.Second, func() bool { return strings.Count(h.docker(args...), text) >= count }) {
+			t.Fatalf("docker %v does not print %q %d times", args, text, count)
+		}
+	}
 	first := enterSwarm()
 	a.ctl("network", "create", network, "--subnet", "10.42.0.0/24")
 	a.docker("network", "create", "--driver", "overlayd:swarm", "--attachable", "shop")
@@ -50,6 +58,7 @@ func unwantedTasks(t *testing.T, removeAtOnce bool) {
 		a.docker(slices.Concat([]string{"service", "create", "--detach", "--no-resolve-image", "--mode", "global", "--dns", "127.0.0.1"}, options,
 			[]string{engine.Image, "busybox", "sh", "-c", idle})...)
 	}
+	await(a, 2, "2/2", "service", "ls")
 	client := a.enter("web")
 	answerWith(t, client, "manager")
 	answerWith(t, b.enter("web"), "first")
@@ -82,6 +91,7 @@ func unwantedTasks(t *testing.T, removeAtOnce bool) {
 	cut("-D")
 	b.ctl("join", "--token", strings.TrimSpace(a.ctl("token", "show", "worker", "--quiet")), "--name", "n3", "--advertise", b.address(), a.address())
 	second := enterSwarm()
+	await(b, 2, second, "ps")
 	fresh := b.enter("web." + second)
 	answerWith(t, fresh, "second")
 	serve(fresh, "manager", "second")
@@ -90,6 +100,7 @@ func unwantedTasks(t *testing.T, removeAtOnce bool) {
 	t.Log("the Swarm gives up on a worker that overlayd and Docker's gossip still reach")
 	open := pinned(t, client, "tcp", web, "second")
 	cut("-I")
+	await(a, 1, "Down", "node", "ls", "--filter", "id="+second)
 	serve(client, "manager")
 	a.record("down", false)
 	if got := whoIsAt(open, nil); got != "second" {
@@ -109,7 +120,7 @@ func unwantedTasks(t *testing.T, removeAtOnce bool) {
 }
 
 // record saves a manager's answers for the table tests of cmd/internal/docker/reconcile, if OVERLAYD_RECORD names a folder. Each
-// line has a path and its response. all adds the plugins and the containers.
+// line has a path and its response. all adds the containers.
 func (h *dockerHost) record(name string, all bool) {
 	h.t.Helper()
 	dir := os.Getenv("OVERLAYD_RECORD")
@@ -118,7 +129,7 @@ func (h *dockerHost) record(name string, all bool) {
 	}
 	paths := []string{"/networks", "/services", `/tasks?filters={"runtime":["container","attachment",""]}`}
 	if all {
-		paths = append(paths, "/plugins", "/containers/json")
+		paths = append(paths, "/containers/json")
 		for _, id := range lines(h.docker("ps", "--quiet", "--no-trunc")) {
 			paths = append(paths, "/containers/"+id+"/json")
 		}

@@ -3,13 +3,15 @@ package directory
 import (
 	"log/slog"
 	"net/netip"
+	"slices"
 	"testing"
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/overlayd/overlayd/cmd/internal/catalog"
+	"github.com/overlayd/overlayd/cmd/internal/convert"
 	"github.com/overlayd/overlayd/cmd/internal/liveness"
-	statev1 "github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
+	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
 	"github.com/overlayd/overlayd/controlplane/state"
 )
 
@@ -44,6 +46,34 @@ func TestIsTopLevel(t *testing.T) {
 	for name, want := range map[string]bool{"dev": true, "App": true, "backend": false, "shop_default": false} {
 		if isTopLevel(name) != want {
 			t.Errorf("%s: want %v", name, want)
+		}
+	}
+}
+
+func TestStaleTasks(t *testing.T) {
+	const id = "00000000000000a1"
+	replica, names := state.NewReplica(), catalog.New(nil)
+	shop := &statev1.Network{
+		Id: id, Name: "shop", Vni: 42, Subnets: []string{"10.42.0.0/24"}, Gateways: []string{""}, Index: 1, Created: timestamppb.Now(),
+		Docker: &statev1.DockerNetwork{Id: "n", Name: "shop", Swarm: "s"},
+	}
+	if _, err := replica.Apply(&statev1.Batch{ClusterId: id, Index: 1, Deltas: []*statev1.Delta{{Index: 1, Rules: convert.ServiceRules}, {Index: 1, Network: shop}}}); err != nil {
+		t.Fatal(err)
+	}
+	const wanted, draining, withdrawn, unknown, outside = "10.42.0.2", "10.42.0.3", "10.42.0.4", "10.42.0.5", "192.0.2.1"
+	names.Apply(catalog.Change{To: &statev1.Endpoint{Id: "web", Network: id, Service: &statev1.Service{Name: "web", Draining: []string{draining}}}})
+	for ip, services := range map[string][]string{wanted: {"web"}, draining: {"web"}, withdrawn: nil} {
+		names.Apply(catalog.Change{To: &statev1.Endpoint{Id: ip, Network: id, Ips: []string{ip}, Container: &statev1.Container{Name: ip, Task: ip, Services: services, Unready: true}}})
+	}
+	z := zone{New(replica, nil, names, 0, slog.New(slog.DiscardHandler)), id}
+	for name, c := range map[string]struct{ answer, stale []string }{
+		"db":                {[]string{wanted, draining, withdrawn, unknown, outside}, []string{draining, withdrawn, unknown}},
+		"tasks.web":         {[]string{unknown}, []string{unknown}},
+		"new":               {[]string{unknown}, nil},
+		"tasks.example.org": {[]string{outside}, nil},
+	} {
+		if got := convert.Texts(z.staleTasks(netip.MustParseAddr(wanted), name, convert.Addrs(c.answer))); !slices.Equal(got, c.stale) {
+			t.Errorf("%s loses %v, want %v", name, got, c.stale)
 		}
 	}
 }

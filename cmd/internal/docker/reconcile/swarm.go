@@ -18,7 +18,7 @@ import (
 const (
 	// A Swarm gives a task 2 s between its decision to stop it and the stop signal, and sends no event for that. So the tasks of a
 	// service are polled while it is being updated, and for watchTime after any other change.
-	pollEvery, watchTime = 250 * time.Millisecond, 5 * time.Second
+	pollEvery, watchTime = 250 * time.Millisecond, handoverTime + time.Second
 	// mostPolled is how many services a poll names. The engine looks each one up, so the full list is better for more.
 	mostPolled = 8
 	// The pause between two full lists is restFactor times what the first took, and at most longestRest.
