@@ -1,6 +1,7 @@
 package controlplane
 
 import (
+	"bytes"
 	"fmt"
 	"net/netip"
 	"slices"
@@ -106,9 +107,17 @@ func TestOverlapRaisesVersion(t *testing.T) {
 				if err := join(old); !isKind(err, statev1.Error_KIND_EXISTS) || a.Tables().Rules() != 4 {
 					t.Fatalf("a host of version 4 joins from inside: %v; the version is %d", err, a.Tables().Rules())
 				}
+				var backup bytes.Buffer
+				if err := a.Backup(a.ctx(), &backup); err != nil {
+					t.Fatal(err)
+				}
 				a.until("the overlap", overlap)
 				if err := w.Fresh(w.ctx()); err != nil || w.Tables().Rules() != 5 {
 					t.Errorf("the worker has version %d: %v", w.Tables().Rules(), err)
+				}
+				nodes := len(w.Tables().Nodes())
+				if _, err := a.Restore(a.ctx(), &backup, Options{}); err != nil || len(a.Tables().Nodes()) != nodes {
+					t.Errorf("a backup of version 4 leaves %d of %d nodes: %v", len(a.Tables().Nodes()), nodes, err)
 				}
 			})
 		})

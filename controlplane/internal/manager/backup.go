@@ -19,14 +19,14 @@ import (
 
 // Restore replaces the state of a running cluster with a backup, and returns its index. Only the leader can do that.
 func (s *Server) Restore(ctx context.Context, backup io.Reader) (uint64, error) {
-	present := s.Store.Nodes()
+	present, version := s.Store.Nodes(), s.Store.Rules()
 	if err := s.Raft.Restore(ctx, backup); err != nil {
 		return 0, err
 	}
 	if err := s.m.Replica.Mirror(s.Store); err != nil {
 		return 0, err
 	}
-	if err := s.keepNodes(ctx, present); err != nil {
+	if err := s.keepNodes(ctx, present, version); err != nil {
 		return 0, fmt.Errorf("restored the backup, but some nodes may not have it yet: %w; see `overlayctl node ls`", err)
 	}
 	return s.Store.Index(), nil
@@ -59,8 +59,8 @@ func (s *Server) checkBackup(r io.Reader) (io.WriterTo, error) {
 
 // keepNodes adds the current nodes to a restored state. Otherwise managers that joined after the backup, perhaps this
 // one, would leave. It also commits a change that reaches every node. Replicas have a higher index than the backup, so
-// they would not otherwise notice the rollback.
-func (s *Server) keepNodes(ctx context.Context, present []*statev1.Node) error {
+// they would not otherwise notice the rollback. All current nodes support version.
+func (s *Server) keepNodes(ctx context.Context, present []*statev1.Node, version uint32) error {
 	var errs []error
 	for _, n := range present {
 		now := s.Store.Node(n.Id)
@@ -71,6 +71,10 @@ func (s *Server) keepNodes(ctx context.Context, present []*statev1.Node) error {
 		}
 		if now != nil && now.Role == n.Role {
 			continue
+		}
+		if v := s.Store.VersionFor(addNode(n)); v > s.Store.Rules() && v <= version { // it joined from inside a Swarm's subnet
+			_, err := s.Propose(ctx, &statev1.Command{Kind: &statev1.Command_RaiseRules{RaiseRules: &statev1.RaiseRules{Version: v, Nodes: s.Store.Index()}}})
+			errs = append(errs, err)
 		}
 		if _, err := s.Propose(ctx, addNode(n)); err != nil {
 			errs = append(errs, fmt.Errorf("keep node %s: %w", n.Name, err))
