@@ -31,6 +31,8 @@ func TestSwarmAddresses(t *testing.T) {
 
 	t.Log("a second manager joins from inside a subnet of the Swarm")
 	stack("vault", "203.0.113.0/24", "0", "--opt", "encrypted")
+	a.docker("service", "update", "--detach", "--no-resolve-image", "--publish-add", "8001:80", "--publish-add", "8001:80/udp", "vault")
+	a.prints(`vault .*8001`, "service", "ls")
 	a.prints(`version 4\n`, "cluster", "status")
 	c.ctl("join", "--token", strings.TrimSpace(a.ctl("token", "show", "manager", "--quiet")), "--name", "h3", "--advertise", c.address(), a.address())
 	a.prints(`version 5\n`, "cluster", "status")
@@ -76,6 +78,7 @@ func TestSwarmAddresses(t *testing.T) {
 		t.Helper()
 		spreads(t, client, shop, "second")
 		spreads(t, guest, address(guest, "vault"), "vault")
+		spreads(t, c.host, a.address()+":8001", "vault")
 		spreads(t, old, address(old, "new"), "new")
 	}
 	works()
@@ -101,4 +104,8 @@ func TestSwarmAddresses(t *testing.T) {
 	}
 	a.docker("service", "scale", "--detach", "vault=0")
 	c.prints(`vault .* 0/0`, "service", "ls")
+	a.docker("rm", "--force", "client", "guest", "new") // an engine that stops waits for the plugin to detach them
+	b.docker("rm", "--force", "old")
+	a.docker("service", "rm", "shop", "vault")
+	b.shows("^$", "ps", "--all", "--quiet")
 }

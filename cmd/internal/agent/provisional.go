@@ -44,14 +44,19 @@ func newProvisional(a *Agent) *Provisional {
 }
 
 // Lease returns an endpoint for addresses that Docker has assigned, without asking the managers. It has endpoint.LeaseTime to be attached.
+// On the ingress network, whose addresses no client sees, Lease chooses one.
 func (p *Provisional) Lease(add *statev1.AddEndpoint) (*statev1.Endpoint, error) {
 	p.a.mu.Lock()
 	defer p.a.mu.Unlock()
 	p.a.reconcile() // the patch must hide the containers that have ended
 	v := &p.a.view
+	n, _ := v.Network(add.Network)
+	if n.GetIngress() && len(add.Ips) == 0 {
+		add.Ips = v.patch.Free(v, n)
+	}
 	e := &statev1.Endpoint{Id: identity.NewID(), Network: add.Network, Node: v.self, Ips: add.Ips, Mac: ipam.MACOf(add)}
-	if n, _ := v.Network(e.Network); n.GetDocker() == nil || !announce.Valid(n, e) {
-		return nil, errors.New("the addresses do not fit the cluster's network: remove the Docker network, and create it again")
+	if !announce.Covers(n) || !announce.Valid(n, e) {
+		return nil, errors.New("the container has no usable address on this network, and the managers have no leader to assign one: start the managers")
 	}
 	if node := v.nodes[v.self]; node.GetAvailability() == statev1.Availability_AVAILABILITY_DRAIN {
 		return nil, fmt.Errorf("node %s is drained and takes no new endpoints: choose another node", node.Name)
@@ -62,6 +67,9 @@ func (p *Provisional) Lease(add *statev1.AddEndpoint) (*statev1.Endpoint, error)
 			holder = "service " + other.Service.Name
 		}
 		return nil, fmt.Errorf("%s has an address of this container (%s), and the managers have no leader to release it: start the managers, or choose another address", holder, FirstOf(slices.Clone(e.Ips), 2))
+	}
+	if len(p.a.Table.On(n.Id)) == 0 { // after a crash, the record needs its network
+		p.a.Health.Set(replicaCheck, "", p.a.cp.SaveReplica())
 	}
 	maps.DeleteFunc(p.offers, func(_ string, o offer) bool { return time.Now().After(o.until) })
 	p.offers[e.Id] = offer{e, time.Now().Add(endpoint.LeaseTime)}

@@ -256,8 +256,12 @@ func (g *Registrar) giveUp(r *endpoint.Record, why error) error {
 	err := g.sync()
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	g.lost = append(g.lost, loss{fmt.Sprintf("%s lost its interface in %s with %s: %v: run `overlayctl endpoint add` for it again",
-		cmp.Or(r.Name, "endpoint "+r.ID), r.NetNS, strings.Join(r.IPs, ", "), why), r.NetNS, time.Now()})
+	fix := "run `overlayctl endpoint add` for it again"
+	if r.Provisional {
+		fix = "create the container again"
+	}
+	g.lost = append(g.lost, loss{fmt.Sprintf("%s lost its interface in %s with %s: %v: %s",
+		cmp.Or(r.Name, r.Workload.Name, "endpoint "+r.ID), r.NetNS, strings.Join(r.IPs, ", "), why, fix), r.NetNS, time.Now()})
 	return err
 }
 

@@ -1,7 +1,9 @@
 package announce
 
 import (
+	"encoding/binary"
 	"maps"
+	"math/rand/v2"
 	"net/netip"
 	"slices"
 
@@ -82,6 +84,20 @@ func Merge(r Replica, announced map[string]*statev1.Batch, before Patch) Patch {
 // Holder returns the endpoint that has an address of e in the patched replica, or nil.
 func (p Patch) Holder(r Replica, e *statev1.Endpoint) *statev1.Endpoint {
 	return p.holders(r, e.Network).of(e)
+}
+
+// Free returns an IPv4 address that nobody has in the patched replica, or nothing. It is random, because other hosts choose too.
+func (p Patch) Free(r Replica, n *statev1.Network) []string {
+	h, subnet := p.holders(r, n.Id), convert.IPv4Subnet(n)
+	first, hosts := binary.BigEndian.Uint32(subnet.Addr().AsSlice())+1, uint32(1)<<(32-subnet.Bits())-2
+	start := rand.N(hosts)
+	for i := range hosts {
+		ip, _ := netip.AddrFromSlice(binary.BigEndian.AppendUint32(nil, first+(start+i)%hosts))
+		if e := (&statev1.Endpoint{Ips: []string{ip.String()}}); h.of(e) == nil {
+			return e.Ips
+		}
+	}
+	return nil
 }
 
 // Apply returns the endpoints of a network after the patch. It does not modify registered.

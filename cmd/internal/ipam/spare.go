@@ -169,7 +169,7 @@ func (a *Allocator) refill(ctx context.Context, self string, missing []*statev1.
 
 // roomFor reports whether a network has room for the spare endpoints of its hosts, and for more of them.
 func roomFor(n Network) (keep, more bool) {
-	if n.Ingress || n.Docker.GetSwarm() != "" { // a Swarm assigns the addresses, and its own mesh serves a port without backends
+	if n.Ingress || n.Docker.GetSwarm() != "" { // tasks get provisional endpoints instead
 		return false, false
 	}
 	subnet := convert.IPv4Subnet(n.Network)

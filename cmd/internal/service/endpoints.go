@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/overlayd/overlayd/cmd/internal/agent"
+	"github.com/overlayd/overlayd/cmd/internal/balancer"
 	"github.com/overlayd/overlayd/cmd/internal/convert"
 	"github.com/overlayd/overlayd/cmd/internal/directory"
 	"github.com/overlayd/overlayd/cmd/internal/endpoint"
@@ -103,7 +104,11 @@ func (s *Service) AddEndpoint(ctx context.Context, req *overlaydv1.AddEndpointRe
 	if e, err := s.makeRoom(ctx, req, add, ns, leaderless); e != nil || err != nil {
 		return e, err
 	}
-	e, warnings, err := s.agent.IPAM.Lease(ctx, ipam.Request{AddEndpoint: add, Leaderless: leaderless, FailFast: true})
+	lease := ipam.Request{AddEndpoint: add, Leaderless: leaderless, FailFast: true}
+	if n.Ingress && req.Interface == balancer.IngressInterface && req.Name == "" && len(req.Ips)+len(req.Aliases) == 0 { // a task
+		lease.Provisional = s.agent.Provisional.Lease
+	}
+	e, warnings, err := s.agent.IPAM.Lease(ctx, lease)
 	if err != nil {
 		return nil, err
 	}
