@@ -123,6 +123,23 @@ networks:
 	spreads(t, client, resolved(t, client, dockerDNS, "web", dns.TypeA, 1)[0]+":80", "b", "c")
 	b.docker("rm", "--force", "fixed")
 
+	t.Log("a new service leaves the address of a container that has not started")
+	a.ctl("network", "create", network, "--subnet", "10.42.0.0/24", "--service-addresses")
+	newReplica(t, a.member, "cache-1", "--alias", "cache")
+	usual := regexp.MustCompile(`10\.42\.0\.\d+`).FindString(a.ctl("service", "ls"))
+	a.ctl("network", "update", network, "--service-addresses=false")
+	b.has(network)
+	b.docker("create", "--name", "fixed", "--network", network, "--ip", usual, engine.Image, "busybox", "true")
+	a.ctl("network", "update", network, "--service-addresses")
+	settled(t, "the service to leave "+usual, func() (bool, string) {
+		text := a.ctl("service", "ls")
+		return strings.Contains(text, "10.42.0.") && !strings.Contains(text, usual), text
+	})
+	b.docker("start", "--attach", "fixed")
+	b.docker("rm", "--force", "fixed")
+	a.ctl("endpoint", "rm", network, "cache-1")
+	a.ctl("network", "rm", network)
+
 	t.Log("the second engine chooses a subnet that is free in the cluster")
 	create := []string{"network", "create", "--driver", b.Driver()}
 	b.docker(append(create, "--opt", "encrypted", "--internal", "Vault_1")...)

@@ -9,6 +9,8 @@ import (
 	"strings"
 	"time"
 
+	"google.golang.org/protobuf/types/known/timestamppb"
+
 	"github.com/overlayd/overlayd/cmd/internal/agent"
 	"github.com/overlayd/overlayd/cmd/internal/convert"
 	"github.com/overlayd/overlayd/cmd/internal/directory"
@@ -81,7 +83,41 @@ func (c Containers) LeaseAssigned(ctx context.Context, network string, ips []net
 	return c.leaseBy(ctx, ipam.Request{Provisional: c.agent.Provisional.Lease}, network, ips, mac)
 }
 
+// Displace makes a service leave the fixed address of a container that is not running. It leases the address for a moment, because a
+// worker cannot change services.
+func (c Containers) Displace(ctx context.Context, network string, ip netip.Addr) error {
+	end, err := c.takeTurn(ctx, network, ip)
+	if err != nil {
+		return err
+	}
+	defer end()
+	if c.cp.Tables().EndpointByIP(network, ip).GetService() == nil {
+		return nil // the container has started
+	}
+	self, _ := c.cp.Self()
+	add := &statev1.AddEndpoint{Network: network, Node: self, Ips: []string{ip.String()}, LeaseEnd: timestamppb.New(time.Now().Add(endpoint.LeaseTime))}
+	res, err := c.cp.Propose(ctx, &statev1.Command{Kind: &statev1.Command_AddEndpoint{AddEndpoint: add}})
+	if err != nil {
+		return err
+	}
+	return c.agent.IPAM.Delete(ctx, res.Endpoint.Id)
+}
+
+// takeTurn keeps a starting container from meeting the lease of Displace.
+func (c Containers) takeTurn(ctx context.Context, network string, ips ...netip.Addr) (end func(), err error) {
+	var names []string
+	for _, ip := range ips {
+		names = append(names, network+" "+ip.String())
+	}
+	return c.turns.take(ctx, names...)
+}
+
 func (c Containers) leaseBy(ctx context.Context, req ipam.Request, network string, ips []netip.Addr, mac string) (docker.Endpoint, error) {
+	end, err := c.takeTurn(ctx, network, ips...)
+	if err != nil {
+		return docker.Endpoint{}, err
+	}
+	defer end()
 	leaderless, err := c.agent.IPAM.Leaderless(ctx)
 	if err != nil {
 		return docker.Endpoint{}, plain(err)

@@ -103,6 +103,9 @@ func (a *applier) apply(ctx context.Context, s *snapshot, c *changes) {
 	if c.leaseGateway {
 		a.fail("", a.Agent.IPAM.LeaseGateway(ctx, s.mesh.network))
 	}
+	for _, x := range c.displace {
+		a.fail(x.ip.String(), service.Containers{Service: a.Service}.Displace(ctx, x.network, x.ip))
+	}
 }
 
 func (a *applier) applyEngine(ctx context.Context, s *snapshot, c *engineChanges) {

@@ -8,6 +8,7 @@
 //	  services.go    addresses, ports and replicas of a Swarm's services
 //	  containers.go  names, health and ingress interfaces of this host's containers
 //	  networks.go    networks, in both directions
+//	  fixed.go       fixed addresses of stopped containers
 //	apply.go       writes the changes
 //
 // Run starts a goroutine for each scope, one for the engine's events, and one for package inventory. Packages service and driver

@@ -28,6 +28,7 @@ type snapshot struct {
 	mesh   *meshState
 	engine *engineState
 	swarm  *swarmState
+	fixed  *fixedState
 }
 
 // hostState has the containers and the endpoints of this host.
@@ -92,6 +93,8 @@ type changes struct {
 	attach       []attachment
 	leaseGateway bool
 
+	displace []fixedAddress
+
 	conflicts failures // what no change can fix
 }
 
@@ -151,6 +154,9 @@ func plan(s *snapshot) *changes {
 	}
 	if s.mesh != nil {
 		planMesh(s, c)
+	}
+	if s.fixed != nil {
+		planFixed(s, c)
 	}
 	return c
 }

@@ -32,6 +32,7 @@ var (
 	servicesCheck = &health.Check{Level: slog.LevelWarn, Message: "cannot update the services of the Docker Swarm", Name: "swarm_services", Loss: true}
 	ingressCheck  = &health.Check{Level: slog.LevelWarn, Message: "cannot attach to the ingress network", Name: "swarm_ingress", Loss: true}
 	namesCheck    = &health.Check{Level: slog.LevelWarn, Message: "containers of other hosts do not find those of Docker by name"}
+	fixedCheck    = &health.Check{Level: slog.LevelWarn, Message: "a service keeps the fixed address of a stopped container"}
 	unusableCheck = &health.Check{
 		Level: slog.LevelWarn, Message: "other hosts cannot resolve some names of Docker containers", Name: "docker_names",
 		Remedy: "give a container at most 32 names on a network, of letters, digits, hyphens and underscores, with at most 63 between two dots",
@@ -57,11 +58,12 @@ type Reconciler struct {
 	Config
 	Inventory *inventory.Inventory
 
-	host, mesh, engine, swarm scope
+	host, mesh, engine, swarm, fixed scope
 
 	reconnect loop.Signal
 	adopted   *driver.Networks
 	lists     swarmReader
+	recent    newServices
 
 	role      atomic.Pointer[dockerapi.Swarm]
 	roleStale atomic.Bool
@@ -93,6 +95,7 @@ func New(cfg Config) *Reconciler {
 	r.mesh = scope{loop.NewSignal(), r.readMesh, ingressCheck}
 	r.engine = scope{loop.NewSignal(), r.readEngine, networksCheck}
 	r.swarm = scope{loop.NewSignal(), r.readSwarm, servicesCheck}
+	r.fixed = scope{loop.NewSignal(), r.readFixed, fixedCheck}
 	r.Inventory = inventory.New(cfg.Engine, r.wakeContainers)
 	r.adopted = driver.NewNetworks(driver.Config{Cluster: cfg.Cluster, Agent: cfg.Agent, ClampBridge: cfg.Clamp, Wake: r.wakeNetworks, Log: cfg.Log})
 	return r
@@ -109,7 +112,7 @@ func (r *Reconciler) Run(ctx context.Context) {
 	defer w.Close()
 	running.Go(func() { r.Inventory.Run(ctx) })
 	running.Go(func() { r.Engine.Follow(ctx, r.reconnect, r.engineChanged) })
-	for _, s := range []scope{r.host, r.mesh, r.engine, r.swarm} {
+	for _, s := range []scope{r.host, r.mesh, r.engine, r.swarm, r.fixed} {
 		running.Go(func() { r.repeat(ctx, s) })
 	}
 	for {
@@ -126,6 +129,10 @@ func (r *Reconciler) Run(ctx context.Context) {
 		}
 		for _, d := range u.Deltas {
 			r.clusterChanged(d)
+			if s := d.Endpoint.GetService(); s != nil && s.Swarm == "" && !u.Reset { // the record of an alias changes only with its address
+				r.recent.add(d.Endpoint)
+				r.fixed.Notify()
+			}
 		}
 	}
 }
