@@ -29,6 +29,17 @@ func TestSwarmAddresses(t *testing.T) {
 		return resolved(t, from, dockerDNS, name, dns.TypeA, 1)[0] + ":80"
 	}
 
+	t.Log("a network gets the subnet of a removed one whose last container is still there")
+	create := []string{"network", "create", "--driver", "overlayd:swarm", "--subnet", "10.42.0.0/24"}
+	a.docker(append(create, network)...)
+	a.prints(network, "network", "ls")
+	newReplica(t, a.member, "slow", "--ip", "10.42.0.9")
+	a.docker("network", "rm", network)
+	a.docker(append(create, "successor")...)
+	a.prints(`still\s+in\s+use`, "cluster", "status", "-o", "json")
+	a.ctl("endpoint", "rm", network, "slow")
+	a.prints("^successor\n$", "network", "ls", "--quiet")
+
 	t.Log("a second manager joins from inside a subnet of the Swarm")
 	stack("vault", "203.0.113.0/24", "0", "--opt", "encrypted")
 	a.docker("service", "update", "--detach", "--no-resolve-image", "--publish-add", "8001:80", "--publish-add", "8001:80/udp", "vault")
