@@ -6,7 +6,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/overlayd/overlayd/cmd/internal/balancer"
 	"github.com/overlayd/overlayd/cmd/internal/dockerapi"
 	"github.com/overlayd/overlayd/cmd/internal/endpoint"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
@@ -21,7 +20,7 @@ func (r *Reconciler) hostState() *hostState {
 	running, listed := r.Inventory.Containers() // first, so that the table has the endpoints of each
 	h.running, h.listed = running, !listed.IsZero()
 	for _, record := range r.Agent.Table.All() {
-		if !record.Vacated() && (record.Handover || record.Interface == balancer.IngressInterface) {
+		if !record.Vacated() {
 			h.endpoints = append(h.endpoints, localEndpoint{record, r.Agent.Provisional.Endpoint(record.ID)})
 		}
 	}

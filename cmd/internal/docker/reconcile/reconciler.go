@@ -220,7 +220,7 @@ func (r *Reconciler) reconcile(ctx context.Context, s scope, p *pass) (_ failure
 	}
 	c := plan(&p.snapshot)
 	a := applier{&r.Config, r.adopted, &r.lists, s.check, c.conflicts}
-	a.fail("", err)
+	a.failed.add(s.check, "", err)
 	a.apply(ctx, &p.snapshot, c)
 	return a.failed, true
 }
