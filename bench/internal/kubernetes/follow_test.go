@@ -46,12 +46,22 @@ func TestKubernetesNewPodCIDRs(t *testing.T) {
 		c.boot(t, 3, 7)
 		c.agree(t)
 	})
-	c.step("swapped under running pods", func(t *testing.T) {
-		a, b := c.nodes[2], c.nodes[3]
+	a, b := c.nodes[2], c.nodes[3]
+	swap := func(t *testing.T) {
 		a.block, b.block = b.block, a.block
 		for _, n := range []*node{a, b} { // the annotations stay, as when a Node is restored from a file
 			sh(t, `kubectl get node %s -o yaml | sed -E 's|10.244.[0-9]+.0/|10.244.%d.0/|; s|244:0:[0-9]+::/|244:0:%[2]d::/|' | kubectl replace --force -f -`, n.name, n.block)
 		}
+	}
+	c.step("swapped under running pods", func(t *testing.T) {
+		swap(t)
+		c.agree(t)
+	})
+	c.step("swapped with a node that is down", func(t *testing.T) {
+		b.kill()
+		swap(t)
+		awaitOutput(t, a.enter()+"grep -r gateway /etc/cni/net.d", fmt.Sprintf(`"10.244.%d.1"`, a.block))
+		c.boot(t, b.number, b.block)
 		c.agree(t)
 	})
 }

@@ -88,7 +88,8 @@ func (j *joiner) identify(ctx context.Context, self *corev1.Node) error {
 		if kind, _ := api.Info(err); err != nil && kind != api.NotMember {
 			return daemonProblem("ask the daemon", err)
 		}
-		if j.status, j.disk = res.GetStatus(), (settings{}); j.status != nil && view == nil {
+		j.status, j.disk = res.GetStatus(), settings{}
+		if j.status != nil && view == nil {
 			return errWaiting // it has just started
 		}
 	}

@@ -51,38 +51,45 @@ func (l lease) sandbox() string {
 	return string(sandboxID.Find(data))
 }
 
+// abandoned reports whether a lease is old, and its address has no route to a pod.
+func (l lease) abandoned() bool {
+	if info, err := os.Stat(l.file); err != nil || time.Since(info.ModTime()) < sandboxTime {
+		return false
+	}
+	routes, err := route.Main()
+	own := netip.PrefixFrom(l.address, l.address.BitLen())
+	return err == nil && !slices.ContainsFunc(routes, func(r netlink.Route) bool { return route.Destination(&r) == own })
+}
+
 // restartStrays restarts the pods that have addresses of a former podCIDR. After a reboot they start by the old conflist, before
 // the agent runs. No other node reaches them, and they hide the pods that have these addresses now.
 //
 // The kubelet replaces a sandbox whose pause process has ended, so the agent needs no permission to delete pods.
 func restartStrays(dir string, subnets, blocks []netip.Prefix, log *slog.Logger) error {
-	var left []netip.Addr
+	var example netip.Addr
+	strays := map[string]bool{}
 	for _, l := range leases(dir) {
 		if !convert.Contains(subnets, l.address) || convert.Contains(blocks, l.address) {
 			continue
 		}
-		if killSandbox(l.sandbox()) {
-			log.Warn("restarting a pod that has an address of a former podCIDR", "address", l.address)
-		} else if info, err := os.Stat(l.file); err == nil && time.Since(info.ModTime()) > sandboxTime && !routedToVeth(l.address) {
-			if err := os.Remove(l.file); err != nil && !errors.Is(err, fs.ErrNotExist) {
-				return fmt.Errorf("cannot remove the lease of a pod that has ended: %w", err)
-			}
-			continue
+		if !l.abandoned() {
+			strays[l.sandbox()], example = true, l.address
+		} else if err := os.Remove(l.file); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return fmt.Errorf("cannot remove the lease of a pod that has ended: %w", err)
 		}
-		left = append(left, l.address)
 	}
-	if len(left) > 0 {
-		return &problem{strayPods, fmt.Sprintf("pods have addresses of a former podCIDR, such as %v, so other nodes do not reach them", left[0]),
-			"delete these pods if the kubelet does not restart them"}
+	if len(strays) == 0 {
+		return nil
 	}
-	return nil
+	if killed := killSandboxes(strays); killed > 0 {
+		log.Warn("restarting pods that have addresses of a former podCIDR", "pods", killed)
+	}
+	return &problem{strayPods, fmt.Sprintf("pods have addresses of a former podCIDR, such as %v, so other nodes do not reach them", example),
+		"delete these pods if the kubelet does not restart them"}
 }
 
-// killSandbox ends the pause process, whose cgroup is named after the sandbox. It reports whether there was one.
-func killSandbox(id string) (killed bool) {
-	if id == "" {
-		return false
-	}
+// killSandboxes ends the pause processes of sandboxes, and returns their number.
+func killSandboxes(ids map[string]bool) (killed int) {
 	entries, _ := os.ReadDir("/proc") // the node's, by hostPID
 	for _, e := range entries {
 		pid, err := strconv.Atoi(e.Name())
@@ -93,21 +100,21 @@ func killSandbox(id string) (killed bool) {
 		if err != nil {
 			continue
 		}
-		if groups, _ := os.ReadFile(filepath.Join("/proc", e.Name(), "cgroup")); inSandbox(groups, id) && p.Kill() == nil {
-			killed = true
+		groups, _ := os.ReadFile(filepath.Join("/proc", e.Name(), "cgroup"))
+		if id := containerOf(groups); id != "" && ids[id] && p.Kill() == nil {
+			killed++
 		}
 		_ = p.Release() // it fails only on Windows
 	}
 	return killed
 }
 
-// inSandbox reads /proc/PID/cgroup. The cgroup of CRI-O's monitor has the ID too.
-func inSandbox(groups []byte, id string) bool {
-	return bytes.Contains(groups, []byte(id)) && !bytes.Contains(groups, []byte("conmon"))
-}
+var cgroupID = regexp.MustCompile(`(?m)\b([0-9a-f]{64})(\.scope)?(/container)?$`)
 
-// routedToVeth reports whether a pod of this node has an address. In doubt it reports true.
-func routedToVeth(a netip.Addr) bool {
-	routes, err := route.Main()
-	return err != nil || slices.ContainsFunc(routes, func(r netlink.Route) bool { return route.Destination(&r) == netip.PrefixFrom(a, a.BitLen()) })
+// containerOf returns the ID of the container or sandbox in a /proc/PID/cgroup, or "". CRI-O's monitor is not a part of either.
+func containerOf(groups []byte) string {
+	if match := cgroupID.FindSubmatch(groups); match != nil && !bytes.Contains(groups, []byte("conmon")) {
+		return string(match[1])
+	}
+	return ""
 }

@@ -37,7 +37,6 @@ func TestLeasesWithoutProcesses(t *testing.T) {
 	}
 }
 
-// A short ID would match the cgroups of other processes.
 func TestSandboxIDs(t *testing.T) {
 	id, l := strings.Repeat("0a", 32), lease{file: t.TempDir() + "/lease"}
 	for content, want := range map[string]string{id + "\r\neth0": id, id: id, "": "", "0a\r\neth0": "", id + "0": "", "kubepods": ""} {
@@ -45,8 +44,8 @@ func TestSandboxIDs(t *testing.T) {
 			t.Errorf("%q gives %q", content, l.sandbox())
 		}
 	}
-	for group, want := range map[string]bool{"pod1/" + id: true, "cri-containerd-" + id + ".scope": true, "crio-conmon-" + id + ".scope": false, "pod1": false} {
-		if inSandbox([]byte("0::/kubepods/"+group+"\n"), id) != want {
+	for group, want := range map[string]bool{"pod1/" + id: true, "cri-containerd-" + id + ".scope": true, "crio-conmon-" + id + ".scope": false, id + "/pod1": false} {
+		if got := containerOf([]byte("0::/kubepods/" + group + "\n")); (got == id) != want {
 			t.Errorf("%s: want %v", group, want)
 		}
 	}
