@@ -5,12 +5,14 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
+	"slices"
 	"strings"
 	"testing"
 
 	"google.golang.org/protobuf/proto"
 
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
+	"github.com/overlayd/overlayd/controlplane/consensus"
 	"github.com/overlayd/overlayd/controlplane/internal/manager"
 	"github.com/overlayd/overlayd/controlplane/state"
 )
@@ -45,6 +47,26 @@ func TestAddressOfADeadNodePasses(t *testing.T) {
 		if id := b.id(); id != dead {
 			t.Errorf("it is %s now, and was %s", id, dead)
 		}
+	})
+}
+
+// Raft's configuration still has the dead manager at that address.
+func TestAddressOfADeadManagerPasses(t *testing.T) {
+	virtual(t, func(t *testing.T, s *site) {
+		a, b, dead, next := s.host(), s.host(), s.host(), s.host()
+		tokens := a.init("a")
+		b.join("b", tokens.Manager, a)
+		dead.join("dead", tokens.Manager, a)
+		a.voters(a, b, dead)
+		dead.halt()
+		next.moveTo(dead.addr)
+		next.join("next", tokens.Manager, a)
+		a.until("the new manager to vote", func() error {
+			if servers := a.raft().Raft.Servers(); !slices.Contains(servers, consensus.Server{ID: next.id(), Address: next.control(), Voter: true}) {
+				return fmt.Errorf("the servers are %v", servers)
+			}
+			return nil
+		})
 	})
 }
 
@@ -139,6 +161,15 @@ func testExchanges(t *testing.T, cases map[string]exchange) {
 					all[0].at(all...)
 				}
 				all[0].voters(all[:c.managers]...)
+				all[0].until("Raft to have the new addresses", func() error {
+					servers := all[0].raft().Raft.Servers()
+					for _, h := range all[:c.managers] {
+						if !slices.Contains(servers, consensus.Server{ID: h.id(), Address: h.control(), Voter: true}) {
+							return fmt.Errorf("it has %v", servers)
+						}
+					}
+					return nil
+				})
 				n := all[len(all)-1].propose(network("blue", 1)).Network
 				for i, h := range all {
 					h.until("a change to arrive", func() error {

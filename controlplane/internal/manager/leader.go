@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"net"
 	"slices"
 	"time"
 
@@ -97,9 +98,23 @@ func (s *Server) reconcileServers(ctx context.Context) error {
 		if !peer.IsManager(n) || at == "" || servers[n.Id] == at {
 			continue
 		}
+		if err := s.vacate(ctx, at); err != nil {
+			return fmt.Errorf("free the address of %s: %w", n.Name, err)
+		}
 		// A server that exists already gets the new address and keeps its vote.
 		if err := s.Raft.AddNonvoter(ctx, n.Id, at); err != nil {
 			return fmt.Errorf("add %s: %w", n.Name, err)
+		}
+	}
+	return nil
+}
+
+// vacate gives a placeholder to the Raft server that still has an address. Raft refuses duplicates, so managers could not swap
+// theirs otherwise. The server stays reachable, because it is dialled by its ID.
+func (s *Server) vacate(ctx context.Context, address string) error {
+	for _, x := range s.Raft.Servers() {
+		if n := s.Store.Node(x.ID); n != nil && x.Address == address {
+			return s.Raft.AddNonvoter(ctx, x.ID, net.JoinHostPort(state.Without(n, n.Addresses)[0], fmt.Sprint(n.ControlPort)))
 		}
 	}
 	return nil
