@@ -76,7 +76,7 @@ func (c Containers) Lease(ctx context.Context, network string, ips []netip.Addr,
 }
 
 // LeaseAssigned is Lease for addresses that Docker's own IPAM has assigned. It needs no leader.
-func (c Containers) LeaseAssigned(ctx context.Context, network string, ips []netip.Addr, mac string) (docker.Endpoint, error) {
+func LeaseAssigned(ctx context.Context, c Containers, network string, ips []netip.Addr, mac string) (docker.Endpoint, error) {
 	if err := c.agent.Provisional.Vacate(network, ips); err != nil {
 		return docker.Endpoint{}, err
 	}
@@ -85,7 +85,7 @@ func (c Containers) LeaseAssigned(ctx context.Context, network string, ips []net
 
 // Displace makes a service leave the fixed address of a container that is not running. It leases the address for a moment, because a
 // worker cannot change services.
-func (c Containers) Displace(ctx context.Context, network string, ip netip.Addr) error {
+func Displace(ctx context.Context, c Containers, network string, ip netip.Addr) error {
 	end, err := c.takeTurn(ctx, network, ip)
 	if err != nil {
 		return err

@@ -11,6 +11,7 @@ import (
 	"github.com/overlayd/overlayd/cmd/internal/convert"
 	"github.com/overlayd/overlayd/cmd/internal/dockerapi"
 	"github.com/overlayd/overlayd/cmd/internal/service"
+	"github.com/overlayd/overlayd/cmd/overlayd/docker"
 	"github.com/overlayd/overlayd/controlplane/state"
 	"github.com/overlayd/overlayd/internal/loop"
 	"github.com/overlayd/overlayd/vtep/link"
@@ -102,6 +103,11 @@ func (d Driver) AssignedNetwork(ctx context.Context, id string) (string, error) 
 		return n.GetId(), nil
 	}
 	return d.await(ctx, id)
+}
+
+// LeaseAssigned adds an endpoint whose addresses Docker has assigned.
+func (d Driver) LeaseAssigned(ctx context.Context, network string, ips []netip.Addr, mac string) (docker.Endpoint, error) {
+	return service.LeaseAssigned(ctx, d.Containers, network, ips, mac)
 }
 
 // AssignedEndpoint returns the ID of an endpoint whose addresses Docker has assigned, and otherwise "".

@@ -104,7 +104,7 @@ func (a *applier) apply(ctx context.Context, s *snapshot, c *changes) {
 		a.fail("", a.Agent.IPAM.LeaseGateway(ctx, s.mesh.network))
 	}
 	for _, x := range c.displace {
-		a.fail(x.ip.String(), service.Containers{Service: a.Service}.Displace(ctx, x.network, x.ip))
+		a.fail(x.ip.String(), service.Displace(ctx, service.Containers{Service: a.Service}, x.network, x.ip))
 	}
 }
 
