@@ -57,6 +57,9 @@ func (n *Node) Raft(ctx context.Context) (RaftStatus, error) {
 	if best == nil {
 		return RaftStatus{}, cmp.Or(errors.Join(errs...), errors.New("no other manager is known"))
 	}
+	if own := answers[m.self.ID].Value; own != nil && m.split.Split() {
+		best = own // the other side's leader and index say nothing about this one
+	}
 	out := RaftStatus{Leader: best.Leader, Index: best.Index, Term: best.Term}
 	for _, x := range best.Servers {
 		out.Servers = append(out.Servers, RaftServer{ID: x.Id, Address: x.Address, Voter: x.Voter, Trouble: troubleOf(x, answers, best.Leader)})

@@ -149,6 +149,9 @@ func TestTwoLeaders(t *testing.T) {
 					if got := h.networks(); !slices.Equal(got, []string{want}) {
 						t.Errorf("%v has the networks %v, want %s", h.addr, got, want)
 					}
+					if view, err := h.Raft(h.ctx()); err != nil || (view.Leader == lone.id()) != (h == lone) {
+						t.Errorf("%v shows the other side's leader: %+v, %v", h.addr, view, err)
+					}
 					if p := h.splitFinding().Problem; !strings.Contains(p, lone.control()) || !strings.Contains(p, b.control()) {
 						t.Errorf("%v does not name both sides: %s", h.addr, p)
 					}

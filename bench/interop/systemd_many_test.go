@@ -40,9 +40,12 @@ func TestRestartWithManyNetworks(t *testing.T) {
 overlayctl endpoint add net%[1]d --netns near%[1]d --ip 10.64.%[1]d.200
 overlayctl --socket /run/peer.sock endpoint add net%[1]d --netns far%[1]d --ip 10.64.%[1]d.201`, i, i%2 == 0))
 	}
+	await := func(i int) {
+		s.await(fmt.Sprintf("nsenter --net=/run/netns/near%d ping -c 1 -W 1 10.64.%[1]d.201", i))
+	}
 	awaitAll := func() {
 		for i := range networks {
-			s.await(fmt.Sprintf("nsenter --net=/run/netns/near%d ping -c 1 -W 1 10.64.%[1]d.201", i))
+			await(i)
 		}
 	}
 	install("/out/overlayd")
@@ -63,6 +66,10 @@ overlayctl --socket /run/peer.sock endpoint add net%[1]d --netns far%[1]d --ip 1
 	begin := time.Now()
 	s.sh("systemctl stop overlayd")
 	t.Logf("the stop takes %v", time.Since(begin).Round(time.Millisecond))
+	// That stop came before the daemon had taken over all networks. The plain ones forward without it.
+	for i := 1; i < networks; i += 2 {
+		await(i)
+	}
 }
 
 // inTurn returns a stream that uses one pair of sockets after the other.

@@ -152,6 +152,7 @@ func (d *Detector) describe(s *manager.Server) *report {
 	slices.Sort(ours)
 	slices.Sort(theirs)
 	r.Problem = fmt.Sprintf("the cluster has two leaders, as after `overlayctl cluster recover` or `overlayctl restore` while other managers "+
-		"were alive: one side is managed by %s; the other by %s", strings.Join(ours, ", "), strings.Join(theirs, ", "))
+		"were alive: one side is managed by %s; the other by %s; the managers of one side must run `overlayctl leave --force` and join the other",
+		strings.Join(ours, ", "), strings.Join(theirs, ", "))
 	return r
 }
