@@ -183,7 +183,7 @@ func followRemedy(t *testing.T, kept *host, others []*host) {
 		for _, h := range others {
 			switch {
 			case i%2 == 0: // the text between commands
-			case command == "overlayctl leave --force":
+			case command == "overlayctl leave --destroy-cluster":
 				ids[h] = h.id()
 				if err := h.Leave(h.ctx(), true); err != nil {
 					t.Fatal(err)

@@ -38,14 +38,14 @@ func TestRecoverBesideLiveManagers(t *testing.T) {
 					time.Sleep(time.Second) // the daemons check every 30 s
 					out, _, _ := m.try(strings.Fields(command)...)
 					out = strings.Join(strings.Fields(out), " ")
-					return (strings.Contains(out, "two leaders") && strings.Contains(out, "leave --force")) == want, out
+					return (strings.Contains(out, "two leaders") && strings.Contains(out, "leave --destroy-cluster")) == want, out
 				})
 			}
 		}
 	}
 	reported(true)
 	t.Log(lone.ctl("status"))
-	lone.ctl("leave", "--force")
+	lone.ctl("leave", "--destroy-cluster")
 	old.ctl("node", "rm", "--force", "n3")
 	lone.ctl(lone.joining(old)...)
 	reported(false)
