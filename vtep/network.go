@@ -192,6 +192,9 @@ func (v *VTEP) createTAP(n *network) error {
 			if err := errors.Join(link.SetMAC(n.cfg.Device, n.fwd.LocalMAC), link.SetNoQueue(n.cfg.Device)); err != nil {
 				return errors.Join(err, dev.Close())
 			}
+			if n.sandbox != nil {
+				n.fast.PrepareTAP(n.cfg.Device)
+			}
 			dev.Store()
 		}
 		n.tap.Store(&openedTAP{Device: dev, writing: make([]sync.Mutex, len(dev.Queues)), first: first})

@@ -149,9 +149,7 @@ func (h Hook) attachFilter(prog *ebpf.Program, name string, replaced *Attached) 
 		return netlink.FilterReplace(f)
 	}
 	// An existing ingress qdisc also works for the ingress hook.
-	err := netlink.QdiscAdd(&netlink.Clsact{QdiscAttrs: netlink.QdiscAttrs{
-		LinkIndex: h.Device, Handle: netlink.MakeHandle(0xffff, 0), Parent: netlink.HANDLE_CLSACT,
-	}})
+	err := h.AddQdisc()
 	if err != nil && !errors.Is(err, unix.EEXIST) {
 		return fmt.Errorf("adding the qdisc clsact, which needs the kernel module sch_ingress: %w", err)
 	}
@@ -166,6 +164,19 @@ func (h Hook) attachFilter(prog *ebpf.Program, name string, replaced *Attached) 
 		return fmt.Errorf("adding a tc filter, which needs the kernel module cls_bpf: %w", err)
 	}
 	return nil
+}
+
+// AddQdisc adds the qdisc for classic filters. A device that is up drops outgoing packets meanwhile.
+func (h Hook) AddQdisc() error {
+	return netlink.QdiscAdd(&netlink.Clsact{QdiscAttrs: netlink.QdiscAttrs{
+		LinkIndex: h.Device, Handle: netlink.MakeHandle(0xffff, 0), Parent: netlink.HANDLE_CLSACT,
+	}})
+}
+
+// HasQdisc reports whether the device has that qdisc.
+func (h Hook) HasQdisc() bool {
+	all, _ := netlink.QdiscList(&netlink.Device{LinkAttrs: netlink.LinkAttrs{Index: h.Device}})
+	return slices.ContainsFunc(all, func(q netlink.Qdisc) bool { return q.Type() == "clsact" })
 }
 
 // Detach removes a program that List has returned, if it is still attached.

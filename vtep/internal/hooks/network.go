@@ -193,12 +193,19 @@ func (n *Network) attach() error {
 	return err
 }
 
-// attachTAP attaches the program for outgoing frames. The TAP of a sandbox gets a classic filter if the kernel has the
-// modules. To delete a device with a tcx program, the kernel waits for an RCU grace period while it holds the RTNL lock.
+// PrepareTAP readies a sandbox's new TAP for a classic filter. Call it in the sandbox, before the TAP is up.
+func (n *Network) PrepareTAP(device string) {
+	if l, err := netlink.LinkByName(device); err == nil && n.Tables != nil {
+		_ = bpf.Hook{Device: l.Attrs().Index}.AddQdisc() // without it, attachTAP uses tcx
+	}
+}
+
+// attachTAP attaches the program for outgoing frames. The TAP of a sandbox gets a classic filter if it was
+// prepared. To delete a device with a tcx program, the kernel waits for an RCU grace period while it holds the RTNL lock.
 // A stop deletes every TAP, and these waits cannot overlap.
 func (n *Network) attachTAP(device int, leave *ebpf.Program) error {
 	hook, classic := bpf.Hook{Device: device, Egress: true}, n.set.cfg.Classic
-	if !classic && n.tap.Sandbox != nil && hook.Attach(leave, bpf.Options{Classic: true}) == nil {
+	if !classic && n.tap.Sandbox != nil && hook.HasQdisc() && hook.Attach(leave, bpf.Options{Classic: true}) == nil {
 		return nil
 	}
 	return hook.Attach(leave, bpf.Options{Classic: classic})
