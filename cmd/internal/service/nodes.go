@@ -298,6 +298,11 @@ func (s *Service) examine(ctx context.Context) (*overlaydv1.ClusterStatus, []*ov
 		findings = append(host.Uplinks().Findings(), findings...)
 	}
 	findings = slices.Concat(findings, s.cp.Findings(), s.agent.Findings(), s.hiddenServers(t.Networks()...))
+	for _, problems := range s.others {
+		for _, text := range problems() {
+			add(api.WeightRisk, "docker", "%s", text)
+		}
+	}
 	soon, cancel := context.WithTimeout(ctx, freshTime)
 	defer cancel()
 	raft, raftErr := s.cp.Raft(soon)

@@ -30,6 +30,7 @@ type Service struct {
 	log      *slog.Logger
 	turns    turns
 	gateways gatewayRemovals
+	others   []func() []string // further problems of this host, for its status
 }
 
 var (
