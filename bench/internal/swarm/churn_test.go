@@ -154,6 +154,10 @@ func (c *churn) changeRole() string {
 
 func (c *churn) reboot() string {
 	h := c.pick(c.hosts)
+	if h.manager && len(c.managers()) == 1 { // Docker 20.10 may not finish a promotion after its only manager has rebooted
+		c.changeRole()
+		c.agree()
+	}
 	h.PowerOff()
 	c.boot(h)
 	return "reboot " + h.name
