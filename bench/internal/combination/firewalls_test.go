@@ -269,6 +269,10 @@ func followDoctor(t *testing.T, fw hostFirewall) {
 	s.host.sh("%s", fw.configure)
 	start()
 	s.startDocker()
+	// Docker moves its jump to DOCKER-USER for each new network, which changes the rule numbers in a fix.
+	for _, network := range []string{"blue", "pods"} {
+		s.host.await("grep", "has a new network.* network="+network, s.host.disk+"/overlayd.log")
+	}
 	s.host.sh("conntrack -F")
 	needed, closed := paths()
 	linktest.Must(t, s.try(false, needed[0], needed[4]))
