@@ -11,6 +11,8 @@ import (
 	"maps"
 	"net"
 	"net/netip"
+	"os"
+	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
@@ -231,10 +233,52 @@ func TestServiceAddresses(t *testing.T) {
 	h2.kill()
 	h1.ctl("network", "update", network, "--service-addresses=false")
 	h2.start()
-	for _, p := range []place{client, late, h1.host, h2.host} {
+	losesServices(t, client, late, h1.host, h2.host)
+}
+
+// losesServices waits until namespaces have no rules for services.
+func losesServices(t *testing.T, all ...place) {
+	t.Helper()
+	for _, p := range all {
 		settled(t, "the rules to go", func() (ok bool, tables string) {
 			on(t, p, func() error { tables = linktest.NFT(t, "list tables"); return nil })
 			return !strings.Contains(tables, "services"), tables
 		})
 	}
+}
+
+// TestServicesAfterOldReplica starts a daemon whose replica on disk is older than the rules in its containers, as after a crash.
+func TestServicesAfterOldReplica(t *testing.T) {
+	root(t)
+	hosts, _ := members(t, testbed.IPv4, 2, nil)
+	join(t, hosts, 1)
+	h1, h2 := hosts[0], hosts[1]
+	clients := map[string]place{}
+	for i, name := range []string{"stays", "ends"} {
+		h1.sh("network create %s --subnet 10.%d.0.0/24", name, 42+i)
+		script{t: t}.add(h1, name, "server", "--alias web")
+		clients[name] = script{t: t}.add(h2, name, "client", "")
+	}
+	h2.daemon.terminate(t)
+	file := filepath.Join(h2.dir, "copy.pb")
+	old, err := os.ReadFile(file)
+	linktest.Must(t, err)
+	h2.start()
+	hasRules := func(p place) {
+		t.Helper()
+		settled(t, "the rules for web", func() (ok bool, rules string) {
+			on(t, p, func() error { rules = linktest.NFT(t, "list ruleset"); return nil })
+			return strings.Contains(rules, "dnat"), rules
+		})
+	}
+	for name, client := range clients {
+		h1.sh("network update %s --service-addresses", name)
+		hasRules(client)
+	}
+	h2.kill()
+	linktest.Must(t, os.WriteFile(file, old, 0o600))
+	h1.sh("network update ends --service-addresses=false")
+	h2.start()
+	losesServices(t, clients["ends"])
+	hasRules(clients["stays"])
 }

@@ -40,6 +40,8 @@ type Balancer struct {
 	host   *ruleset.Applier
 	log    *slog.Logger
 	tables sidecar.Set[*spec]
+	// inherited are the tables that the previous process may have written.
+	inherited []sidecar.Key
 
 	mu      sync.Mutex
 	specs   map[string]*spec // for clients, by the ID of the network
@@ -66,6 +68,7 @@ func (b *Balancer) Run(ctx context.Context) {
 	defer running.Wait()
 	defer b.tables.Close()
 	running.Go(func() { reportAbsent(ctx, b.cp, b.agent.Table, b.log) })
+	running.Go(func() { b.prune(ctx) })
 	running.Go(func() { expire(ctx, b.cp, c, b.log) })
 	running.Go(func() {
 		c.Nodes.Run(ctx, b.controlPorts, func(node string, now liveness.State) {
@@ -158,9 +161,32 @@ func keyOf(r *endpoint.Record) sidecar.Key {
 	return sidecar.Key{Path: r.Path(), Cookie: r.Namespace.Cookie, Name: fmt.Sprint(tablePrefix, r.VNI)}
 }
 
-// Restore takes over the tables of the previous process. Call it between the agent's Restore and Run: the replica from disk
-// tells which containers have a table.
-func (b *Balancer) Restore() { _ = b.update() } // Run retries
+// Restore takes over the tables of the previous process. Call it between the agent's Restore and Run.
+func (b *Balancer) Restore() {
+	for _, r := range b.agent.Table.All() {
+		if r.Link == endpoint.Up {
+			b.inherited = append(b.inherited, keyOf(r))
+		}
+	}
+	_ = b.update() // Run retries
+}
+
+// prune removes the inherited tables that are not wanted. The replica on disk may be older than a table, so it cannot tell which
+// containers have one, nor that a table is obsolete. prune waits for the leader's state.
+func (b *Balancer) prune(ctx context.Context) {
+	if len(b.inherited) == 0 {
+		return
+	}
+	loop.Until(ctx, retryAfter, func() bool { return b.cp.Fresh(ctx) == nil && b.agent.CatchUp(ctx) == nil })
+	_ = b.update() // Run retries
+	for _, key := range b.inherited {
+		if ctx.Err() != nil {
+			return
+		}
+		b.tables.Prune(key)
+		b.tables.Wait(ctx, key.Path) // one at a time, because each needs a thread
+	}
+}
 
 // controlPorts returns where to probe the watched nodes: at the address that VXLAN uses.
 func (b *Balancer) controlPorts() map[string]netip.AddrPort {

@@ -7,6 +7,7 @@
 // balancer.go decides which namespace gets which rules, and spec.go describes them to package balance. table.go writes those of
 // containers, and package ruleset those of the host. expire.go deletes unused services, and absent.go takes replicas out after a reboot.
 //
-// Run starts a goroutine for package liveness, one each for these two files, and those of package sidecar.
+// Run starts a goroutine for package liveness, one each for these two files, one that prunes inherited tables, and those of
+// package sidecar.
 // Any goroutine may call the other methods. The package must not import service.
 package balancer

@@ -61,9 +61,6 @@ type sidecar[T any] struct {
 func (s *Set[T]) Update(want map[Key]T) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.all == nil {
-		s.all = map[Key]*sidecar[T]{}
-	}
 	for key, c := range s.all {
 		if v, ok := want[key]; v != c.want || ok == c.unwanted {
 			c.want, c.unwanted, c.attempted = v, !ok, false
@@ -71,12 +68,29 @@ func (s *Set[T]) Update(want map[Key]T) {
 		}
 	}
 	for key, v := range want {
-		if s.all[key] == nil && !s.closed {
-			c := &sidecar[T]{wake: loop.NewSignal(), want: v}
-			s.all[key] = c
-			s.running.Go(func() { s.run(key, c) })
-		}
+		s.start(key, v, false)
 	}
+}
+
+// Prune removes what an earlier process has left under a key, unless the last Update has that key. It does not wait.
+func (s *Set[T]) Prune(key Key) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	var nothing T
+	s.start(key, nothing, true)
+}
+
+// start runs a sidecar unless the key has one. s.mu is held.
+func (s *Set[T]) start(key Key, want T, unwanted bool) {
+	if s.all[key] != nil || s.closed {
+		return
+	}
+	if s.all == nil {
+		s.all = map[Key]*sidecar[T]{}
+	}
+	c := &sidecar[T]{wake: loop.NewSignal(), want: want, unwanted: unwanted}
+	s.all[key] = c
+	s.running.Go(func() { s.run(key, c) })
 }
 
 // Wait returns when the sidecars at a path have tried the last Update, or when ctx ends. "" = at all paths.
