@@ -68,17 +68,7 @@ func TestKernelForwarding(t *testing.T) {
 				})
 				d.worker.start()
 				d.awaitFastPath(t)
-				count := func(all []hooked) map[hooked]int {
-					n := map[hooked]int{}
-					for _, h := range all {
-						n[h]++
-					}
-					return n
-				}
-				settled(t, fmt.Sprint("the same programs as before the restart: ", before), func() (bool, string) {
-					now := d.worker.programs(t)
-					return maps.Equal(count(now), count(before)), fmt.Sprint(now)
-				})
+				d.worker.awaitPrograms(t, "the restart", before)
 			})
 		}
 	}
@@ -178,6 +168,7 @@ func sendsSegments(t *testing.T, from, to place, address netip.Addr) {
 // routesOn has the worker's container route what GRO has joined: to a device that needs it segmented again, and back into the
 // overlay.
 func (d *duo) routesOn(t *testing.T) {
+	before := d.worker.programs(t)
 	client, behind, target := d.plain[0], emptyContainer(t, "behind"), emptyContainer(t, "target")
 	router := d.add(t, network)[1]
 	d.manager.sh("endpoint update %s c%d-1 --router", network, d.couples)
@@ -187,8 +178,8 @@ func (d *duo) routesOn(t *testing.T) {
 	shell(t, behind, `ip address add 10.99.0.2/24 dev eth0; ip address add fd00:99::2/64 dev eth0 nodad; ip link set eth0 up
 		ip route add default via 10.99.0.1; ip route add default via fd00:99::1`)
 	d.manager.sh("network create red --subnet 10.98.0.0/24,fd00:98::/64 --internal")
-	d.manager.sh("endpoint add red --netns %s --ip 10.98.0.2 --ip fd00:98::2", target.name)
-	d.worker.sh("endpoint add red --netns %s --interface eth1 --ip 10.98.0.1 --ip fd00:98::1 --router", router.name)
+	d.manager.sh("endpoint add red --name target --netns %s --ip 10.98.0.2 --ip fd00:98::2", target.name)
+	d.worker.sh("endpoint add red --name router --netns %s --interface eth1 --ip 10.98.0.1 --ip fd00:98::1 --router", router.name)
 	shell(t, target, "ip route add 10.42.0.0/24 via 10.98.0.1; ip route add fd00:42::/64 via fd00:98::1")
 	for name, x := range map[string]struct {
 		to        *container
@@ -203,4 +194,24 @@ func (d *duo) routesOn(t *testing.T) {
 			})
 		}
 	}
+	// The daemons would remove these some time after their namespaces, while later steps count programs.
+	d.manager.sh("endpoint rm red target router")
+	d.manager.sh("endpoint rm %s c%d-0 c%[2]d-1", network, d.couples)
+	d.worker.awaitPrograms(t, "the router", before)
+}
+
+// awaitPrograms waits until a host has the BPF programs that it had before an event.
+func (m *member) awaitPrograms(t *testing.T, event string, before []hooked) {
+	t.Helper()
+	count := func(all []hooked) map[hooked]int {
+		n := map[hooked]int{}
+		for _, h := range all {
+			n[h]++
+		}
+		return n
+	}
+	settled(t, fmt.Sprint("the same programs as before ", event, ": ", before), func() (bool, string) {
+		now := m.programs(t)
+		return maps.Equal(count(now), count(before)), fmt.Sprint(now)
+	})
 }
