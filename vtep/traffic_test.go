@@ -181,6 +181,7 @@ func TestTrafficWithEachFeatureOff(t *testing.T) {
 						t.Errorf("heard %v ago", heard)
 					}
 					peers[0].Heard, peers[0].Learned, peers[0].Candidates = time.Time{}, "", nil
+					peers[0].Loss.Sent, peers[0].Loss.Ports = 0, 0 // the first measurement may have ended
 					if want := (PeerStatus{
 						Address: ends[1-i], Remote: ends[1-i], Local: ends[i], Device: "eth0", UnderlayMTU: 1500, PathMTU: 1500,
 						Overhead: overhead, OverlayMTU: mtu.OverlayMTU(m), Networks: []string{"blue"},
