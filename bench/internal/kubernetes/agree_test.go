@@ -128,7 +128,7 @@ func (c *cluster) proxiesHave(all map[string]*pod) error {
 		want[p.ips[0]] = true
 	}
 	for _, n := range c.nodes {
-		rules, err := try("nft list table ip kube-proxy | grep 'goto endpoint' || iptables -t nat -S | grep KUBE-SVC", strings.Fields(n.enter())...)
+		rules, err := try("nft list table ip kube-proxy | grep 'goto endpoint' || iptables -t nat -S | grep KUBE-SVC", strings.Fields(n.Prefix())...)
 		have := map[netip.Addr]bool{}
 		for _, match := range backendRule.FindAllStringSubmatch(rules, -1) {
 			have[netip.MustParseAddr(match[1])] = true

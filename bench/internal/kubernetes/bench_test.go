@@ -25,7 +25,7 @@ func BenchmarkKubernetes(b *testing.B) {
 	c := newCluster(b, cmp.Or(os.Getenv("OVERLAYD_PROXY"), "iptables"))
 	n1, n2 := c.boot(b, 1, 1), c.boot(b, 2, 2)
 	for _, n := range c.nodes {
-		sh(b, "ethtool -K %s tso off tx-udp-segmentation off tx-udp_tnl-segmentation off tx-udp_tnl-csum-segmentation off; %s ethtool -K eth0 gro on", n.name, n.enter())
+		sh(b, "ethtool -K %s tso off tx-udp-segmentation off tx-udp_tnl-segmentation off tx-udp_tnl-csum-segmentation off; %s ethtool -K eth0 gro on", n.name, n.Prefix())
 	}
 	sh(b, "kubectl apply -f %s; kubectl -n overlayd set env daemonset/overlayd -c agent OVERLAYD_SUBNETS=10.244.0.0/17,fd00:244::/56; %s", manifest, rolledOut)
 	c.settled(b)
@@ -86,7 +86,7 @@ func (c *cluster) flannel(n *node, peer int) *pod {
 	p := &pod{name: "flannel-" + n.name, ips: addresses(fmt.Sprintf("10.244.20%d.2", n.number))}
 	p.pid, _ = c.start(p.name, "exec sleep 86400", func(cmd *exec.Cmd) { cmd.SysProcAttr = &syscall.SysProcAttr{Cloneflags: unix.CLONE_NEWNET} })
 	sh(c.t, `ip link add veth-flannel mtu 1450 netns %d type veth peer name eth0 mtu 1450 netns %d
-		%s sh -ec 'ip link set eth0 up; ip address add %v/24 dev eth0; ip route add default via %v'`, n.pid, p.pid, p.enter(), p.ips[0], p.ips[0].Prev())
+		%s sh -ec 'ip link set eth0 up; ip address add %v/24 dev eth0; ip route add default via %v'`, n.PID, p.pid, p.enter(), p.ips[0], p.ips[0].Prev())
 	n.sh(c.t, `ip link add cni0 up type bridge; ip address add 10.244.20%[1]d.1/24 dev cni0; ip link set veth-flannel up master cni0
 		ip link add flannel.1 up address 02:00:00:00:01:0%[1]d type vxlan id 1 local 192.0.2.%[1]d dev eth0 dstport 8472 nolearning
 		ip address add 10.244.20%[1]d.0/32 dev flannel.1

@@ -5,7 +5,6 @@ package kubernetes
 import (
 	"cmp"
 	"fmt"
-	"io"
 	"maps"
 	"net/netip"
 	"os"
@@ -15,12 +14,11 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"syscall"
 	"testing"
-	"time"
 
 	"golang.org/x/sys/unix"
 
+	"github.com/overlayd/overlayd/bench/internal/hosttest"
 	"github.com/overlayd/overlayd/controlplane/api"
 	overlaydv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 	"github.com/overlayd/overlayd/vtep/link"
@@ -41,12 +39,12 @@ type cluster struct {
 
 // node is nNUMBER at 192.0.2.HOST and 2001:db8::HOST.
 type node struct {
+	*hosttest.Host
 	*link.Namespace
 	number int
 	host   int
 	block  int // as given to boot
 	name   string
-	pid    int
 	kill   func()
 }
 
@@ -116,30 +114,17 @@ func (c *cluster) boot(t testing.TB, number, block int) *node {
 
 func (c *cluster) bootAt(t testing.TB, number, host, block int) *node {
 	n := &node{number: number, host: host, block: block, name: fmt.Sprint("n", number)}
-	var commands io.Writer
-	pid, kill := c.start(n.name, fmt.Sprintf(`for parent in %s; do
-			own=$parent/$%s-%d; mkdir $own
-			[ ! -e $parent/cpuset.cpus ] || cp $parent/cpuset.{cpus,mems} $own
-			echo 0 >$own/cgroup.procs
-		done
-		exec unshare --cgroup bash node.sh %[4]s $PWD/%[4]s`, strings.Join(cgroupParents(), " "), cgroupVariable, time.Now().UnixNano(), n.name), func(cmd *exec.Cmd) {
-		commands, _ = cmd.StdinPipe()
-		cmd.SysProcAttr = &syscall.SysProcAttr{Cloneflags: unix.CLONE_NEWPID | unix.CLONE_NEWNS | unix.CLONE_NEWNET | unix.CLONE_NEWUTS | unix.CLONE_NEWIPC}
-	})
-	n.pid, n.Namespace, c.nodes[number] = pid, openNamespace(c.t, pid), n
-	n.kill = sync.OnceFunc(func() { sh(c.t, "ip link del %s", n.name); kill(); delete(c.nodes, number) })
-	sh(t, "ip link add %s up master switch type veth peer name eth0 address 02:00:00:00:00:%02x netns %d", n.name, number, pid)
-	c.t.Cleanup(n.kill)
-	awaitOutput(t, fmt.Sprintf("ls /proc/%d/root/run; cat %s/%s.log", pid, c.dir, n.name), "booted")
-	n.sh(t, `ip link set lo up; ip link set eth0 up
-		ip address add 192.0.2.%[1]d/24 dev eth0; ip route add default via 192.0.2.254
+	n.Host = hosttest.Boot(c.t, c.dir, n.name, fmt.Sprintf("02:00:00:00:00:%02x", number))
+	n.Namespace, c.nodes[number] = openNamespace(c.t, n.PID), n
+	n.kill = sync.OnceFunc(func() { n.PowerOff(); delete(c.nodes, number) })
+	n.sh(t, `ip address add 192.0.2.%[1]d/24 dev eth0; ip route add default via 192.0.2.254
 		ip address add 2001:db8::%[1]d/64 dev eth0 nodad; ip route add default via 2001:db8::254`, host)
 	sh(t, `kubectl get node %[1]s || echo '{"apiVersion": "v1", "kind": "Node", "metadata": {"name": "%[1]s"}}' | kubectl create -f -`, n.name)
 	if block >= 0 {
 		n.assign(t, fmt.Sprintf("10.244.%d.0/24", block), netip.MustParsePrefix(fmt.Sprintf("fd00:244:0:%x::/64", block)).String())
 	}
 	// kube-proxy would set the size of the conntrack table for the whole machine.
-	_, err := fmt.Fprintf(commands, `containerd -c containerd.toml
+	_, err := fmt.Fprintf(n.Commands, `containerd -c containerd.toml
 		for image in $%[1]s/*.tar; do until [ -e /var/lib/imported -a -e /run/containerd/containerd.sock ] || ctr -n k8s.io images import $image; do sleep 0.2; done; done; touch /var/lib/imported; kubelet --config kubelet.yaml --kubeconfig admin.conf --node-ip 192.0.2.%[2]d,2001:db8::%[2]d
 		until kubectl get node %[5]s -o wide | grep -w 192.0.2.%[2]d; do sleep 1; done; kube-proxy --kubeconfig admin.conf --proxy-mode %[3]s --cluster-cidr %[4]s --conntrack-max-per-core 0 --oom-score-adj 0
 `, imagesVariable, host, c.modes[number%len(c.modes)], podSubnets, n.name)
@@ -151,12 +136,9 @@ func (n *node) assign(t testing.TB, cidrs ...string) {
 	sh(t, `kubectl patch node %s -p '{"spec": {"podCIDR": "%s", "podCIDRs": ["%s"]}}'`, n.name, cidrs[0], strings.Join(cidrs, `", "`))
 }
 
-// enter is the prefix of a command that runs on the node.
-func (n *node) enter() string { return fmt.Sprintf("nsenter -t %d -n -m -p -u ", n.pid) }
-
 func (n *node) sh(t testing.TB, format string, args ...any) string {
 	t.Helper()
-	out, err := try(fmt.Sprintf(format, args...), strings.Fields(n.enter())...)
+	out, err := try(fmt.Sprintf(format, args...), strings.Fields(n.Prefix())...)
 	linktest.Must(t, err)
 	return out
 }
@@ -167,7 +149,7 @@ func (n *node) ctl() string {
 }
 
 func (n *node) daemon(t testing.TB) *api.Client {
-	c := api.NewClient(fmt.Sprintf("/proc/%d/root/run/overlayd/overlayd.sock", n.pid))
+	c := api.NewClient(n.Host.Path("/run/overlayd/overlayd.sock"))
 	t.Cleanup(c.Close)
 	return c
 }

@@ -60,7 +60,7 @@ func TestKubernetesNewPodCIDRs(t *testing.T) {
 	c.step("swapped with a node that is down", func(t *testing.T) {
 		b.kill()
 		swap(t)
-		awaitOutput(t, a.enter()+"grep -r gateway /etc/cni/net.d", fmt.Sprintf(`"10.244.%d.1"`, a.block))
+		awaitOutput(t, a.Prefix()+"grep -r gateway /etc/cni/net.d", fmt.Sprintf(`"10.244.%d.1"`, a.block))
 		c.boot(t, b.number, b.block)
 		c.agree(t)
 	})

@@ -318,6 +318,6 @@ func (s *story) uninstall(t *testing.T) {
 	talk(t, s.web...)
 	sh(t, `kubectl delete pods --all; kubectl delete -f %s; kubectl apply -f %s/docs/deploy/kubernetes-uninstall.yaml
 		kubectl -n kube-system rollout status daemonset overlayd-uninstall --timeout 2m`, manifest, repository)
-	awaitOutput(t, n.enter()+`sh -c 'find /var/lib/overlayd /opt/cni/bin /etc/cni/net.d /run/netns -mindepth 1
+	awaitOutput(t, n.Prefix()+`sh -c 'find /var/lib/overlayd /opt/cni/bin /etc/cni/net.d /run/netns -mindepth 1
 		{ ip link; nft list tables; iptables -S; ip route show table all; ip rule; } | grep -E "ov[rl]-|bwp|overlayd|10\.244|fd00:244|110999"'`, "^$")
 }
