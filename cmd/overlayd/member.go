@@ -106,6 +106,7 @@ func (m *member) followSwarm(cfg *config.Config, log *slog.Logger) {
 			Cluster: m.cp, Daemon: m.serves, Engine: dockerapi.New(cfg.Docker.Engine), Host: m.underlay,
 			File: filepath.Join(cfg.DataDir, "swarm.json"), Health: m.agent.Health, Log: log,
 		})
+		m.docker.reconciler.Observe = m.swarm.Observe
 	}
 }
 

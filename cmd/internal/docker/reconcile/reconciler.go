@@ -57,6 +57,8 @@ type Config struct {
 type Reconciler struct {
 	Config
 	Inventory *inventory.Inventory
+	// Observe gets the engine's events too, and must not block. Set it before Run, or leave it nil.
+	Observe func(dockerapi.Event)
 
 	host, mesh, engine, swarm, fixed scope
 
@@ -159,6 +161,9 @@ func (r *Reconciler) clusterChanged(d *statev1.Delta) {
 
 func (r *Reconciler) engineChanged(e dockerapi.Event) {
 	r.Inventory.Observe(e)
+	if r.Observe != nil {
+		r.Observe(e)
+	}
 	switch {
 	case e.Type == "plugin":
 		r.engine.Notify()

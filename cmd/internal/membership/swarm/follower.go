@@ -72,7 +72,7 @@ type view struct {
 	waiting   bool // a removal waits for time to pass
 }
 
-// New returns a Follower, and lets it answer the managers. Call Run next.
+// New returns a Follower, and lets it answer the managers. Pass the engine's events to Observe, and call Run.
 func New(cfg Config) *Follower {
 	f := &Follower{
 		cfg: cfg, store: store{cfg.Engine, cfg.File}, wake: loop.NewSignal(),
@@ -113,7 +113,6 @@ func (f *Follower) Run(ctx context.Context) {
 	var watching sync.WaitGroup
 	defer watching.Wait()
 	watching.Go(func() { f.watchCluster(ctx) })
-	watching.Go(func() { f.cfg.Engine.Follow(ctx, nil, f.Observe) })
 	pause, failing := loop.Backoff{Min: shortestPause, Max: longestPause}, time.Time{}
 	loop.Run(ctx, f.wake, func() time.Duration {
 		if f.woken.Swap(false) {
