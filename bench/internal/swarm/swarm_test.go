@@ -32,6 +32,7 @@ type host struct {
 	number  int // the last byte of its address
 	manager bool
 	drained bool
+	joined  string // the address that `docker swarm join` has got since the last boot
 }
 
 func (h *host) address() string { return fmt.Sprint("192.0.2.", h.number) }
@@ -88,7 +89,7 @@ func (s *swarm) setUp() {
 
 // boot starts a host with its disk. As in a cloud, the MAC address follows from the IP address.
 func (s *swarm) boot(h *host) {
-	h.Host = hosttest.Boot(s.t, s.dir, h.name, fmt.Sprintf("02:00:00:00:00:%02x", h.number))
+	h.Host, h.joined = hosttest.Boot(s.t, s.dir, h.name, fmt.Sprintf("02:00:00:00:00:%02x", h.number)), ""
 	h.sh("rm -rf /etc/docker/daemon.json /etc/overlayd; ip address add %s/24 dev eth0; ip route add default via 192.0.2.254", h.address())
 	_, err := fmt.Fprintf(h.Commands, "overlayd --metrics '' 2>>%s.overlayd\nuntil [ -S /run/docker/plugins/overlayd.sock ]; do sleep 0.1; done; dockerd\n", h.name)
 	linktest.Must(s.t, err)
@@ -109,6 +110,7 @@ func (s *swarm) create(number int) *host {
 func (s *swarm) join(h *host) {
 	m := s.managers()[0]
 	h.sh("docker swarm join --token %s %s", m.until("docker swarm join-token -q worker"), m.address())
+	h.joined = m.address()
 }
 
 // add does what cloud-init does on a new host.
@@ -139,7 +141,14 @@ func (s *swarm) docker(format string, args ...any) string {
 	return s.managers()[0].until("docker "+format, args...)
 }
 
+// promote reboots a worker first if it has joined through a former manager. Until its engine restarts, Docker tries only that
+// address to enter Raft.
 func (s *swarm) promote(h *host) {
+	if h.joined != "" && !slices.ContainsFunc(s.managers(), func(m *host) bool { return m.address() == h.joined }) {
+		h.PowerOff()
+		s.boot(h)
+		h.until("docker info -f '{{.Swarm.LocalNodeState}}' | grep -x active")
+	}
 	s.docker("node promote %s", h.name)
 	h.until("docker node inspect -f '{{.ManagerStatus.Reachability}}' self | grep -x reachable")
 	h.manager = true
