@@ -14,8 +14,8 @@
 // other tests run only under it. A file with the constraint race or !race is in one build only.
 //
 // Most tests wait for timers and packets, so each runs in a process of its own. One for each core may always run, and another
-// starts while cores are idle, up to -jobs at once. An end-to-end test counts as two. They start in the order of the packages.
-// No test is ever repeated.
+// starts while cores are idle, up to -jobs at once. At most half of them are end-to-end tests. They start in the order of the
+// packages, but the others may pass an end-to-end test that has to wait. No test is ever repeated.
 //
 // As root, each test gets PID and mount namespaces with an empty /run and /etc/netns. Tests cannot see each other's processes and
 // named network namespaces, and leave none behind. OVERLAYD_TEST_SHARED names a folder for the programs that tests build.

@@ -43,7 +43,7 @@ func parseOptions(argv []string, out io.Writer) (options, error) {
 	flags.Func("run", "`regexp` of the top-level tests to run", pattern(&o.run))
 	flags.Func("race", "`regexp` of the packages that the race detector covers", pattern(&o.race))
 	flags.BoolVar(&o.strict, "strict", false, "fail if a test was skipped")
-	flags.IntVar(&o.jobs, "jobs", min(jobsPerCore*runtime.GOMAXPROCS(0), 32), "how many tests may run at once; an end-to-end test counts twice")
+	flags.IntVar(&o.jobs, "jobs", min(jobsPerCore*runtime.GOMAXPROCS(0), 32), "how many tests may run at once; half of them may be end-to-end tests")
 	flags.DurationVar(&o.timeout, "timeout", 10*time.Minute, "time limit of each test")
 	flags.DurationVar(&o.slow, "slow", 10*time.Second, "list the tests that take this long")
 	if err := flags.Parse(argv); err != nil {

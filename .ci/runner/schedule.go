@@ -20,14 +20,6 @@ const (
 	jobsPerCore = 4
 )
 
-// weight is how many jobs a test counts for. An end-to-end test brings several daemons or container engines with it.
-func (j job) weight() int {
-	if j.tier == fast {
-		return 1
-	}
-	return 2
-}
-
 // schedule calls test for each job. Those that need the cores for themselves come last, one at a time.
 func schedule(ctx context.Context, jobs []job, most int, idle func() float64, test func(job)) {
 	overlap(ctx, slices.DeleteFunc(slices.Clone(jobs), func(j job) bool { return j.alone }), most, idle, test)
@@ -38,8 +30,11 @@ func schedule(ctx context.Context, jobs []job, most int, idle func() float64, te
 	}
 }
 
-// overlap calls test for each job, up to a total weight of most. One job per core starts at once. More start while cores are idle:
+// overlap calls test for each job, up to most at once. One job per core starts at once. More start while cores are idle:
 // tests that wait then overlap, and tests that compute do not starve the others.
+//
+// An end-to-end test brings several daemons or container engines with it, so at most half of the jobs are such tests. The short
+// tests of single packages fill the time that they spend waiting.
 func overlap(ctx context.Context, jobs []job, most int, idle func() float64, test func(job)) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
@@ -47,17 +42,21 @@ func overlap(ctx context.Context, jobs []job, most int, idle func() float64, tes
 	tick := time.NewTicker(window)
 	defer tick.Stop()
 	least := runtime.GOMAXPROCS(0)
-	running, weight, limit := 0, 0, least
+	running, limit, byTier := 0, least, map[tier]int{}
 	for len(jobs) > 0 && ctx.Err() == nil {
-		if j := jobs[0]; running == 0 || running < limit && weight+j.weight() <= most {
-			jobs = jobs[1:]
-			running, weight = running+1, weight+j.weight()
+		full := running-byTier[fast] >= max(1, most/2)
+		if i := slices.IndexFunc(jobs, func(j job) bool { return j.tier == fast || !full }); i >= 0 && running < min(limit, most) {
+			j := jobs[i]
+			jobs = slices.Delete(jobs, i, i+1)
+			running++
+			byTier[j.tier]++
 			wg.Go(func() { test(j); ended <- j })
 			continue
 		}
 		select {
 		case j := <-ended:
-			running, weight = running-1, weight-j.weight()
+			running--
+			byTier[j.tier]--
 		case <-tick.C:
 			if idle() >= spare {
 				limit = max(running+1, least)

@@ -19,7 +19,7 @@ func TestSchedule(t *testing.T) {
 	}{
 		{"idle cores", 1, fast, cores + 2, cores + 2},
 		{"busy cores", 0, fast, cores + 2, cores},
-		{"end-to-end tests count twice", 1, e2e, 2*cores + 2, cores + 1},
+		{"half may be end-to-end tests", 1, e2e, 2*cores + 2, cores + 1},
 		{"one job", 1, e2e, 1, 1},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
@@ -50,4 +50,21 @@ func TestSchedule(t *testing.T) {
 			})
 		})
 	}
+}
+
+// Short tests run while the end-to-end tests ahead of them wait, and do not delay those.
+func TestShortTestsFillIdleCores(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		jobs := make([]job, 24)
+		for i := range 4 {
+			jobs[i].tier = e2e
+		}
+		began := time.Now()
+		schedule(t.Context(), jobs, 4, func() float64 { return 1 }, func(j job) {
+			time.Sleep(map[tier]time.Duration{fast: 10 * time.Second, e2e: time.Minute}[j.tier])
+		})
+		if took := time.Since(began); took > 2*time.Minute+5*time.Second {
+			t.Errorf("two rounds of end-to-end tests of a minute took %v", took)
+		}
+	})
 }
