@@ -53,7 +53,7 @@ var (
 	)
 )
 
-// runChurn changes a cluster of the nodes 1 to 3. OVERLAYD_SEED selects another history.
+// runChurn changes a cluster that installed has returned. OVERLAYD_SEED selects another history.
 func runChurn(of *cluster, steps int) {
 	seed, err := strconv.ParseUint(cmp.Or(os.Getenv("OVERLAYD_SEED"), "1"), 10, 64)
 	linktest.Must(of.t, err)
@@ -63,10 +63,7 @@ func runChurn(of *cluster, steps int) {
 	for len(history) < steps {
 		history = append(history, c.shuffled(laterRound)...)
 	}
-	c.step("workload", func(t *testing.T) {
-		sh(t, "kubectl apply -f %s", workload)
-		c.status = c.agree(t)
-	})
+	c.status = c.settled(c.t)
 	for i, next := range history[:steps] {
 		c.step(fmt.Sprint("churn ", i+1, " ", next.name), func(t *testing.T) {
 			before := c.status.ClusterId

@@ -80,6 +80,24 @@ func newCluster(t testing.TB, modes ...string) *cluster {
 	return c
 }
 
+// proxyModes gives some nodes kube-proxy in the mode iptables and some in the mode nftables, unless OVERLAYD_PROXY names one.
+func proxyModes() []string {
+	return strings.Fields(cmp.Or(os.Getenv("OVERLAYD_PROXY"), "nftables iptables"))
+}
+
+// installed returns a cluster of the nodes 1 to 3 that runs the workload.
+func installed(t *testing.T) *cluster {
+	c := newCluster(t, proxyModes()...)
+	c.step("install", func(t *testing.T) {
+		for i := 1; i <= firstNodes; i++ {
+			c.boot(t, i, i)
+		}
+		sh(t, "kubectl apply -f %s -f %s", manifest, workload)
+		c.agree(t)
+	})
+	return c
+}
+
 func (c *cluster) startAPIServer() {
 	_, c.apiServer = c.start("apiserver", `exec kube-apiserver --etcd-servers http://127.0.0.1:2379 --advertise-address 192.0.2.254 \
 		--service-cluster-ip-range 10.96.0.0/16,fd00:96::/112 --tls-cert-file crt --tls-private-key-file key --token-auth-file tokens \

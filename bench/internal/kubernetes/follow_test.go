@@ -3,30 +3,12 @@
 package kubernetes
 
 import (
-	"cmp"
 	"fmt"
-	"os"
-	"strings"
 	"testing"
 
 	overlaydv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 	"github.com/overlayd/overlayd/vtep/link/linktest"
 )
-
-// installed returns a cluster of the nodes 1 to 3 that runs the workload.
-func installed(t *testing.T) *cluster {
-	c := newCluster(t, strings.Fields(cmp.Or(os.Getenv("OVERLAYD_PROXY"), "nftables iptables"))...)
-	c.step("install", func(t *testing.T) {
-		for i := 1; i <= firstNodes; i++ {
-			c.boot(t, i, i)
-		}
-		sh(t, "kubectl apply -f %s -f %s", manifest, workload)
-		c.agree(t)
-	})
-	return c
-}
-
-func TestKubernetesChurn(t *testing.T) { runChurn(installed(t), 100) }
 
 // A cluster with an operator's network is never rebuilt, so its managers have to find each other.
 func TestKubernetesNewAddresses(t *testing.T) {

@@ -29,12 +29,11 @@ type story struct {
 	web []*pod // one on each of n1 to n3, and another on n1
 }
 
-// TestKubernetes installs, uses and upgrades the pod network, and replaces nodes. Some nodes have kube-proxy in the mode iptables
-// and some in the mode nftables, unless OVERLAYD_PROXY names one.
+// TestKubernetes installs, uses and upgrades the pod network.
 //
 //test:alone
 func TestKubernetes(t *testing.T) {
-	s := &story{cluster: newCluster(t, strings.Fields(cmp.Or(os.Getenv("OVERLAYD_PROXY"), "nftables iptables"))...)}
+	s := &story{cluster: newCluster(t, proxyModes()...)}
 	s.step("install", s.install)
 	s.step("connections", s.connections)
 	s.step("forged sources", s.forgedSources)
@@ -43,8 +42,18 @@ func TestKubernetes(t *testing.T) {
 	s.step("bandwidth", s.bandwidth)
 	s.step("rollout", s.rollout)
 	s.step("narrow path", s.narrowPath)
-	sh(t, "kubectl delete pods --all --wait=false")
-	runChurn(s.cluster, len(firstRound))
+}
+
+// TestKubernetesChurn takes each kind of step once, or 100 steps with OVERLAYD_SOAK. Then it loses most nodes, turns encryption on
+// and uninstalls.
+//
+//test:soak
+func TestKubernetesChurn(t *testing.T) {
+	s, steps := &story{cluster: installed(t)}, len(firstRound)
+	if os.Getenv("OVERLAYD_SOAK") != "" {
+		steps = 100
+	}
+	runChurn(s.cluster, steps)
 	s.step("majority lost", s.majorityLost)
 	s.step("encryption", s.encryption)
 	s.step("uninstall", s.uninstall)
