@@ -14,7 +14,10 @@ type Node struct {
 		Engine   struct{ Plugins []struct{ Name string } }
 	}
 	Status        struct{ State, Addr string }
-	ManagerStatus struct{ Addr string } // host:port
+	ManagerStatus struct {
+		Addr   string // host:port
+		Leader bool
+	}
 }
 
 // HasPlugin reports whether the node has told the Swarm of a plugin.
@@ -26,4 +29,11 @@ func (n *Node) HasPlugin(name string) bool {
 func (e Client) Nodes(ctx context.Context) (all []Node, err error) {
 	err = e.Get(ctx, "/nodes", &all)
 	return all, err
+}
+
+// HasLeader reports whether the manager that answers for the Swarm knows a leader. An engine sends its requests to the last leader
+// that it has heard from. If that one has restarted, it answers from its own store, which may still be empty or old.
+func (e Client) HasLeader(ctx context.Context) bool {
+	var managers []Node
+	return e.Get(ctx, "/nodes?"+filter("role", "manager"), &managers) == nil && slices.ContainsFunc(managers, func(n Node) bool { return n.ManagerStatus.Leader })
 }

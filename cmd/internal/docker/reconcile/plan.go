@@ -72,6 +72,7 @@ type swarmState struct {
 	tasks    map[string]dockerapi.Task // by ID
 	allTasks bool                      // otherwise a missing task means nothing
 	history  history
+	doubts   doubts // of the previous full list
 	now      time.Time
 }
 
@@ -94,6 +95,9 @@ type changes struct {
 	leaseGateway bool
 
 	displace []fixedAddress
+
+	doubts  doubts // for the next snapshot
+	recheck bool   // a change waits for another full list
 
 	conflicts failures // what no change can fix
 }
@@ -141,7 +145,7 @@ func (f failures) add(c *health.Check, subject string, err error) {
 
 // plan returns the differences between a snapshot and the desired state. It does no I/O, and does not modify s.
 func plan(s *snapshot) *changes {
-	c := &changes{conflicts: failures{}}
+	c := &changes{doubts: doubts{}, conflicts: failures{}}
 	if s.engine != nil {
 		planEngineNetworks(s, c)
 	}

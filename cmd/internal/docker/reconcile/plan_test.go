@@ -98,9 +98,42 @@ func TestSwarm(t *testing.T) {
 				c.edit(s)
 			}
 			wait(s, 0)
+			s.swarm.doubts = plan(&s.snapshot).doubts
+			for id := range s.swarm.doubts {
+				s.swarm.doubts[id] = s.swarm.now.Add(-confirmTime)
+			}
 			s.expect(t, c.want)
 		})
 	}
+}
+
+// A manager that replays its log answers with a list that lacks running tasks. Draining them is the only harm, and is undone.
+func TestOldListEvictsNothing(t *testing.T) {
+	const drain, evict = "set mesh/web [worker]; set shop/web [worker]", "evict shop/store@worker; evict shop/web@worker; "
+	eachEngine(t, "replay", func(t *testing.T, load func(string) recording) {
+		s := newScene(t, load, "running")
+		for _, pass := range []struct {
+			after       time.Duration
+			tasks, want string
+			recheck     bool
+		}{
+			{0, "removed", drain, true},
+			{confirmTime - time.Second, "removed", drain, true},
+			{0, "running", "", false},
+			{time.Hour, "removed", drain, true},
+			{confirmTime, "removed", evict + drain, false},
+			{time.Second, "removed", evict + drain, false}, // the eviction has failed
+		} {
+			w := s.swarm
+			w.tasks, w.now = load(pass.tasks).lists(t).tasks, w.now.Add(pass.after)
+			w.history = w.history.next(w)
+			s.expect(t, pass.want)
+			c := plan(&s.snapshot)
+			if w.doubts = c.doubts; c.recheck != pass.recheck {
+				t.Errorf("after %+v, another list is needed: %v", pass, c.recheck)
+			}
+		}
+	})
 }
 
 // The lists below lack the worker's tasks, and one answer is unusable.
@@ -108,6 +141,7 @@ func TestFailedListChangesNothing(t *testing.T) {
 	for _, c := range [][2]string{
 		{"/services", failure}, {"/tasks", failure}, {"/networks", failure}, {"/swarm", failure},
 		{"/services", `[{"ID": "x"}, {`}, {"/tasks", ""}, {"/tasks", "null"}, {"/networks", "[]"}, {"/swarm", `{"ID": "other"}`},
+		{"/nodes", failure}, {"/nodes", "[]"}, {"/nodes", `[{"ManagerStatus": {"Reachability": "reachable"}}]`},
 	} {
 		eachEngine(t, c[0], func(t *testing.T, load func(string) recording) {
 			s, answers := newScene(t, load, "running"), load("removed")

@@ -224,6 +224,12 @@ func (r *Reconciler) reconcile(ctx context.Context, s scope, p *pass) (_ failure
 		return nil, false
 	}
 	c := plan(&p.snapshot)
+	if p.swarm != nil && p.swarm.allTasks {
+		if r.lists.doubts = c.doubts; c.recheck {
+			r.lists.dirty.Store(true)
+			p.poll = true
+		}
+	}
 	a := applier{&r.Config, r.adopted, &r.lists, s.check, c.conflicts}
 	a.failed.add(s.check, "", err)
 	a.apply(ctx, &p.snapshot, c)

@@ -52,7 +52,7 @@ func eachEngine(t *testing.T, name string, test func(t *testing.T, load func(sta
 			test(t, func(stage string) recording {
 				text, err := os.ReadFile(filepath.Join(dir, stage+".txt"))
 				must(t, err)
-				r := recording{}
+				r := recording{"/nodes": `[{"ManagerStatus": {"Leader": true}}]`}
 				for line := range strings.Lines(string(text)) {
 					path, answer, _ := strings.Cut(line, " ")
 					r[path] = answer

@@ -34,6 +34,9 @@ const (
 	// unknownTime is how long a task that was never listed keeps its endpoint. A Swarm leader that is cut off answers with old
 	// lists until it steps down.
 	unknownTime = time.Minute
+	// confirmTime is how long the lists must lack a container before it loses its endpoint. A restarted manager answers while it
+	// replays its log, and the only manager of a Swarm may even be its leader by then.
+	confirmTime = 5 * time.Second
 	// mostDraining is how many draining tasks a record holds.
 	mostDraining = 1024
 )
@@ -218,19 +221,31 @@ func planLeftovers(s *snapshot, c *changes, covered map[string]bool) {
 		}
 		holder := holders[[2]string{network, cmp.Or(e.Ips...)}]
 		gone := t.Status.State == "orphaned" || !listed && (past.listed || holder == heldByService || w.now.Sub(past.unwanted) >= unknownTime)
-		switch {
-		case id == "": // of `docker run`, or not reported yet
-			if holder == heldByNone && w.dead[e.Node] || holder == heldByService && e.Container.GetName() != "" {
-				c.evict = append(c.evict, e)
+		var evict, withdraw bool
+		if id == "" { // of `docker run`, or not reported yet
+			evict = holder == heldByNone && w.dead[e.Node] || holder == heldByService && e.Container.GetName() != ""
+		} else {
+			// Older releases report a copy of a task as that task.
+			evict = w.dead[e.Node] && (gone || t.Ended()) || gone && network != "" && holder != heldByContainer
+			withdraw = (listed || gone) && !covered[e.Id] && !e.Container.Unready
+		}
+		// Neither can be undone. An old list may lack a wanted task, but never has it as unwanted.
+		if (evict || withdraw) && !listed {
+			if c.doubts[e.Id] = cmp.Or(w.doubts[e.Id], w.now); w.now.Sub(c.doubts[e.Id]) < confirmTime {
+				c.recheck = true
+				continue
 			}
-		case w.dead[e.Node] && (gone || t.Ended()),
-			gone && network != "" && holder != heldByContainer: // older releases report a copy of a task as that task
+		}
+		if evict {
 			c.evict = append(c.evict, e)
-		case (listed || gone) && !covered[e.Id] && !e.Container.Unready:
+		} else if withdraw {
 			c.reports = append(c.reports, report{e.Id, e.Aliases, &statev1.Container{Name: e.Container.Name, Task: id, Unready: true}})
 		}
 	}
 }
+
+// doubts holds since when each full list has lacked the container of an endpoint, by the ID of the endpoint.
+type doubts map[string]time.Time
 
 // holder says to what a Swarm has assigned an address.
 type holder int

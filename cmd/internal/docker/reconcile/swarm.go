@@ -37,6 +37,7 @@ type swarmReader struct {
 	services []dockerapi.Service // of the last list
 	rested   time.Time
 	history  history
+	doubts   doubts
 }
 
 // watch polls the tasks of a service for a while. "" = all services.
@@ -63,7 +64,7 @@ func (r *swarmReader) changing() (ids []string) {
 // lists that were read.
 func (r *swarmReader) list(ctx context.Context, w *swarmState, balanced bool) (err error) {
 	defer func() { r.rested = time.Now().Add(min(max(pollEvery, restFactor*time.Since(w.now)), longestRest)) }()
-	r.services = nil
+	r.services, w.doubts, r.doubts = nil, r.doubts, nil // a failed list confirms nothing
 	if balanced || slices.ContainsFunc(w.endpoints, func(e *statev1.Endpoint) bool { return e.Service != nil || e.Container.GetTask() != "" }) {
 		if err = r.engine.Get(ctx, "/services", &w.services); err != nil {
 			w.services = nil
@@ -72,9 +73,9 @@ func (r *swarmReader) list(ctx context.Context, w *swarmState, balanced bool) (e
 			w.allTasks = err == nil
 		}
 	}
-	// The last request fails while the Swarm has no leader. It also shows that the engine is still in the same Swarm.
+	// The last two requests show that a leader has given the lists, and that the engine is still in the same Swarm.
 	var now struct{ ID string }
-	if r.engine.Get(ctx, "/networks", &w.networks) != nil || r.engine.Get(ctx, "/swarm", &now) != nil || now.ID != w.id {
+	if r.engine.Get(ctx, "/networks", &w.networks) != nil || !r.engine.HasLeader(ctx) || r.engine.Get(ctx, "/swarm", &now) != nil || now.ID != w.id {
 		return errNoEngine
 	}
 	// An engine that cannot read the Swarm's networks lists only its own, and reports no error.
