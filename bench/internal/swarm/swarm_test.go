@@ -58,7 +58,7 @@ func (h *host) until(format string, args ...any) (out string) {
 // newSwarm returns a Swarm of one manager, whose overlayd is in no cluster yet.
 func newSwarm(t *testing.T) *swarm {
 	linktest.Root(t)
-	linktest.Need(t, "dockerd", "docker", "busybox", "iptables", "nsenter")
+	linktest.Need(t, "dockerd", "docker", "busybox", "iptables", "nsenter", "openssl")
 	s := &swarm{t: t, dir: t.TempDir()}
 	linktest.Must(t, unix.Mount("none", s.dir, "tmpfs", 0, ""))
 	t.Cleanup(func() {
@@ -161,4 +161,7 @@ func (s *swarm) demote(h *host) {
 	h.manager = false
 	s.docker("node demote %s", h.name)
 	s.docker("node inspect -f '{{.ManagerStatus}}' %s | grep nil", h.name)
+	if slices.Contains(s.hosts, h) { // if it reboots with a manager's certificate, it enters Raft again
+		h.until("openssl x509 -noout -subject -in /var/lib/docker/swarm/certificates/swarm-node.crt | grep swarm-worker")
+	}
 }
