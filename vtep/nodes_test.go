@@ -60,7 +60,8 @@ func TestNodeNamedInAnotherFamily(t *testing.T) {
 				}
 			}
 			r.exchange(t, overlay, 1300)
-			// A removed node is reported as unreachable.
+			// A removed node is reported as unreachable. It stops first, because its next probe would reveal its address again.
+			hosts[1].tell("stop")
 			hosts[0].must(request{Op: "remove node", Node: &Node{Address: six[1]}})
 			linktest.Await(t, "problem", func() bool { return strings.Contains(hosts[0].path().Problem, "no IPv6 address") })
 		})
