@@ -44,8 +44,7 @@ steps:
       - Do not trust what the rules seem to say. List them twice, a few seconds apart, and compare the numbers after `packets`.
       - One counter rises by about one a second, as the monitor sends. The number of its rule is at the end of that line.
     solution: |
-      on h1 ping -c 1 -W 1 h2.blue || true
-      on h2 nft list table ip firewall
+      until on h2 nft list table ip firewall | grep 'packets [1-9].* drop'; do sleep 0.1; done
       answer "$(on h2 nft list table ip firewall | grep 'packets [1-9].* drop' | cut -d '"' -f 2)"
     explain: |
       That is the last rule, which drops whatever no other rule wanted. So the datagrams went straight past rule $((RULE + 7)), which is there to
@@ -87,7 +86,7 @@ steps:
       for s in new established related invalid untracked; do
         on h2 nft insert rule ip firewall input udp dport 4789 ct state $s counter
       done
-      on h1 ping -c 1 -W 1 h2.blue || true
+      until on h2 nft list table ip firewall | grep '4789 ct state [a-z]* counter packets [1-9]'; do sleep 0.1; done
       answer "$(on h2 nft list table ip firewall | sed -n 's/.*4789 ct state \([a-z]*\) counter packets [1-9].*/\1/p' | head -n 1)"
     explain: |
       Conntrack was told to leave these packets alone. `on h2 nft list table ip tuning` shows who told it: your
