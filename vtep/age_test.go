@@ -9,7 +9,7 @@ import (
 	"github.com/overlayd/overlayd/dataplane/forward"
 	"github.com/overlayd/overlayd/dataplane/frametest"
 	"github.com/overlayd/overlayd/internal/virtualtest"
-	"github.com/overlayd/overlayd/vtep/internal/hooks"
+	"github.com/overlayd/overlayd/vtep/internal/datapath/hooks"
 )
 
 // Stations that are silent for five minutes are forgotten, and no other.

@@ -3,7 +3,7 @@
 //
 // Where to look:
 //
-//   - userspace forwarding: worker.go; the fast path: packages internal/tables and internal/hooks; frames that wait for
+//   - userspace forwarding: worker.go; the fast path: packages internal/datapath/tables and internal/datapath/hooks; frames that wait for
 //     a mapping: waits.go
 //   - desired state: spec.go, apply.go (Apply and Prune)
 //   - networks: networks.go (add, remove, peers, mappings), network.go (the TAP), package stations (MAC to VTEP),
@@ -12,7 +12,7 @@
 //     (masquerade, DNAT for published ports); resolver.go (DNS)
 //   - MTUs: mtu.go (of a network's interfaces), package internal/peers (what the paths carry)
 //   - remote hosts: peers.go and package internal/peers (addresses, routes, probes), keys.go (encryption);
-//     this host's addresses: readdress.go; its sockets: endpoint.go and package internal/steer
+//     this host's addresses: readdress.go; its sockets: endpoint.go and package internal/datapath/steer
 //   - repairs: reconcile.go. Start and end: vtep.go, run.go, restart.go, features.go, validate.go
 //   - for operators: snapshot.go, status.go; package internal/trace follows and captures packets
 //
@@ -24,12 +24,12 @@
 //   - watch, one: when links, addresses or routes change, it derives the MTUs again, moves to another underlay
 //     address if necessary, and wakes the prober.
 //   - ports, one: runs after watch, and tells reconcile which gateway interfaces were modified.
-//   - sharing, two: after watch or unknown VNIs, list the other VXLAN devices on the port; see package internal/steer.
+//   - sharing, two: after watch or unknown VNIs, list the other VXLAN devices on the port; see package internal/datapath/steer.
 //   - age, one: removes learned MAC addresses that have been silent.
 //   - announcer, one: tells containers of this host when an IP address has moved to another station.
 //   - keys, one: requests keys for encrypted networks and drops expired ones; see package internal/keys.
 //   - generation, one from the first encrypted network on: reads the kernel log for the same package.
-//   - hooks, tables and heartbeat, one each: keep the fast path up to date; see package internal/hooks.
+//   - hooks, tables and heartbeat, one each: keep the fast path up to date; see package internal/datapath/hooks.
 //   - reconcile, one: compares the tables with the configured state every two to four seconds while there are
 //     networks, and repairs them. It checks a sandbox when the kernel reports a change there, or after some minutes.
 //     It retries failed repairs less and less often.

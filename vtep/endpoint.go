@@ -11,8 +11,8 @@ import (
 
 	"github.com/overlayd/overlayd/dataplane/forward"
 	"github.com/overlayd/overlayd/internal/loop"
-	"github.com/overlayd/overlayd/vtep/internal/hooks"
-	"github.com/overlayd/overlayd/vtep/internal/steer"
+	"github.com/overlayd/overlayd/vtep/internal/datapath/hooks"
+	"github.com/overlayd/overlayd/vtep/internal/datapath/steer"
 	"github.com/overlayd/overlayd/vtep/underlay"
 )
 

@@ -20,7 +20,7 @@ import (
 	"github.com/overlayd/overlayd/dataplane/frametest"
 	"github.com/overlayd/overlayd/dataplane/header"
 	"github.com/overlayd/overlayd/dataplane/seal"
-	"github.com/overlayd/overlayd/vtep/internal/bpf"
+	"github.com/overlayd/overlayd/vtep/internal/datapath/bpf"
 	"github.com/overlayd/overlayd/vtep/link"
 	"github.com/overlayd/overlayd/vtep/link/linktest"
 )

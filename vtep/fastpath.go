@@ -3,9 +3,9 @@ package vtep
 import (
 	"errors"
 
-	"github.com/overlayd/overlayd/vtep/internal/bpf"
-	"github.com/overlayd/overlayd/vtep/internal/hooks"
-	"github.com/overlayd/overlayd/vtep/internal/tables"
+	"github.com/overlayd/overlayd/vtep/internal/datapath/bpf"
+	"github.com/overlayd/overlayd/vtep/internal/datapath/hooks"
+	"github.com/overlayd/overlayd/vtep/internal/datapath/tables"
 )
 
 // openFastPath sets up the BPF fast path if it is enabled and the kernel supports it.

@@ -21,7 +21,7 @@ import (
 	"github.com/overlayd/overlayd/dataplane/mtu"
 	"github.com/overlayd/overlayd/internal/fdstore"
 	"github.com/overlayd/overlayd/internal/loop"
-	"github.com/overlayd/overlayd/vtep/internal/hooks"
+	"github.com/overlayd/overlayd/vtep/internal/datapath/hooks"
 	"github.com/overlayd/overlayd/vtep/internal/routed"
 	"github.com/overlayd/overlayd/vtep/internal/sandbox"
 	"github.com/overlayd/overlayd/vtep/link"

@@ -13,7 +13,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/overlayd/overlayd/vtep/internal/bpf"
+	"github.com/overlayd/overlayd/vtep/internal/datapath/bpf"
 	"github.com/overlayd/overlayd/vtep/link/linktest"
 )
 

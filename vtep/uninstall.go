@@ -8,7 +8,7 @@ import (
 	"github.com/overlayd/overlayd/internal/netfilter/ruleset"
 	"github.com/overlayd/overlayd/internal/nft"
 	"github.com/overlayd/overlayd/vtep/hostrules"
-	"github.com/overlayd/overlayd/vtep/internal/hooks"
+	"github.com/overlayd/overlayd/vtep/internal/datapath/hooks"
 	"github.com/overlayd/overlayd/vtep/internal/sandbox"
 	"github.com/overlayd/overlayd/vtep/link"
 )

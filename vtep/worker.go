@@ -16,7 +16,7 @@ import (
 	"github.com/overlayd/overlayd/dataplane/gro"
 	"github.com/overlayd/overlayd/dataplane/gso"
 	"github.com/overlayd/overlayd/dataplane/header"
-	"github.com/overlayd/overlayd/vtep/internal/tables"
+	"github.com/overlayd/overlayd/vtep/internal/datapath/tables"
 	"github.com/overlayd/overlayd/vtep/poll"
 	"github.com/overlayd/overlayd/vtep/sched"
 	"github.com/overlayd/overlayd/vtep/tap"

@@ -39,7 +39,7 @@
 //
 // The programs use cilium/ebpf's assembler, so the repository holds no precompiled objects. leave.go and arrive.go read
 // from top to bottom; program.go has the shared code. The package imports dataplane for names and types, and
-// vtep/internal/bpf.
+// vtep/internal/datapath/bpf.
 //
 // Deprecated: a vtep.VTEP has its own fast path, which does not use this package.
 package fastpath

@@ -6,7 +6,7 @@ import (
 
 	"github.com/overlayd/overlayd/dataplane/frame"
 	"github.com/overlayd/overlayd/dataplane/header"
-	"github.com/overlayd/overlayd/vtep/internal/bpf"
+	"github.com/overlayd/overlayd/vtep/internal/datapath/bpf"
 )
 
 // Constants from include/uapi/linux/bpf.h: offsets in struct __sk_buff, return codes, and flags of bpf_skb_adjust_room

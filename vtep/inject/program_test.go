@@ -10,8 +10,8 @@ import (
 
 	"github.com/overlayd/overlayd/dataplane/frametest"
 	"github.com/overlayd/overlayd/dataplane/header"
-	"github.com/overlayd/overlayd/vtep/internal/bpf"
-	"github.com/overlayd/overlayd/vtep/internal/bpf/bpftest"
+	"github.com/overlayd/overlayd/vtep/internal/datapath/bpf"
+	"github.com/overlayd/overlayd/vtep/internal/datapath/bpf/bpftest"
 	"github.com/overlayd/overlayd/vtep/link/linktest"
 )
 

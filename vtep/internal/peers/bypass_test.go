@@ -4,7 +4,7 @@ import (
 	"net/netip"
 	"testing"
 
-	"github.com/overlayd/overlayd/vtep/internal/tables"
+	"github.com/overlayd/overlayd/vtep/internal/datapath/tables"
 )
 
 func TestOffloadSizeFollowsMostPeers(t *testing.T) {

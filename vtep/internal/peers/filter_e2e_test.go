@@ -18,7 +18,7 @@ import (
 	"github.com/overlayd/overlayd/internal/firewall"
 	"github.com/overlayd/overlayd/internal/health"
 	"github.com/overlayd/overlayd/internal/loop"
-	"github.com/overlayd/overlayd/vtep/internal/tables"
+	"github.com/overlayd/overlayd/vtep/internal/datapath/tables"
 	"github.com/overlayd/overlayd/vtep/link/linktest"
 	"github.com/overlayd/overlayd/vtep/underlay"
 )

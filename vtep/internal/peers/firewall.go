@@ -16,7 +16,7 @@ import (
 	"github.com/overlayd/overlayd/internal/loop"
 	"github.com/overlayd/overlayd/internal/nft"
 	"github.com/overlayd/overlayd/vtep/hostnet"
-	"github.com/overlayd/overlayd/vtep/internal/tables"
+	"github.com/overlayd/overlayd/vtep/internal/datapath/tables"
 )
 
 const (

@@ -14,7 +14,7 @@ import (
 	"github.com/overlayd/overlayd/internal/health"
 	"github.com/overlayd/overlayd/internal/loop"
 	"github.com/overlayd/overlayd/vtep/hostnet"
-	"github.com/overlayd/overlayd/vtep/internal/tables"
+	"github.com/overlayd/overlayd/vtep/internal/datapath/tables"
 	"github.com/overlayd/overlayd/vtep/pathmtu"
 	"github.com/overlayd/overlayd/vtep/underlay"
 )

@@ -10,9 +10,9 @@ import (
 	"github.com/overlayd/overlayd/dataplane/forward"
 	"github.com/overlayd/overlayd/dataplane/header"
 	"github.com/overlayd/overlayd/vtep/internal/attachment"
+	"github.com/overlayd/overlayd/vtep/internal/datapath/tables"
 	"github.com/overlayd/overlayd/vtep/internal/routed"
 	"github.com/overlayd/overlayd/vtep/internal/sandbox"
-	"github.com/overlayd/overlayd/vtep/internal/tables"
 )
 
 // Host is a read-only view of a VTEP. Its owner sets the fields once.

@@ -1,0 +1,288 @@
+package hooks
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/cilium/ebpf"
+	"github.com/vishvananda/netlink"
+
+	"github.com/overlayd/overlayd/dataplane/addr"
+	"github.com/overlayd/overlayd/internal/health"
+	"github.com/overlayd/overlayd/internal/loop"
+	"github.com/overlayd/overlayd/vtep/internal/datapath/bpf"
+	"github.com/overlayd/overlayd/vtep/internal/datapath/tables"
+	"github.com/overlayd/overlayd/vtep/internal/sandbox"
+	"github.com/overlayd/overlayd/vtep/link"
+)
+
+// relayPrefix is the name prefix of a transit veth on the host. The VNI follows.
+const relayPrefix = "ovl-"
+
+var tapFailed = &health.Check{
+	Level: slog.LevelWarn, Once: true, Message: "fast path unavailable for this network; forwarding in userspace, will retry",
+	Resolved: "fast path available for this network",
+}
+
+// TAP describes the TAP of a network.
+type TAP struct {
+	Device  string
+	Sandbox *sandbox.Sandbox // nil: it is on the host
+	USO     bool             // it takes UDP superframes
+}
+
+// Network holds the attachments of one network.
+type Network struct {
+	Tables *tables.Network // nil: the network has no fast path
+
+	set     *Set
+	name    string
+	vni     addr.VNI
+	ports   ports
+	waiting atomic.Bool // for the first attempt
+	evicted sync.Once
+	outside atomic.Int32 // index of the transit veth on the host; 0 = none
+
+	mu      sync.Mutex // held while programs are attached
+	tap     TAP
+	program *ebpf.Program // for the ports; nil unless the programs of a sandbox are attached
+	retry   loop.Backoff
+}
+
+// NewNetwork returns a Network without attachments. t is nil if it has no fast path.
+func (s *Set) NewNetwork(name string, vni addr.VNI, t *tables.Network) *Network {
+	n := &Network{Tables: t, set: s, name: name, vni: vni, retry: retry}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.opening[n] = true
+	return n
+}
+
+func (n *Network) subject() string { return "fast path of " + n.name }
+
+func (n *Network) pending() bool { return n.waiting.Load() || n.ports.pending() }
+
+// SetTAP attaches the programs for a new TAP, or leaves that to Repair if later is set. Without a fast path it removes
+// the transit veth of an earlier process, which stops the programs of that process.
+func (n *Network) SetTAP(tap TAP, later bool) {
+	s := n.set
+	defer func() {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		delete(s.opening, n)
+		s.added = time.Now()
+	}()
+	if n.Tables == nil {
+		if tap.Sandbox != nil && tap.Sandbox.Adopted {
+			s.cfg.Health.Set(cannotRemove, n.name, tap.Sandbox.CloseRelay(), "network", n.name)
+		}
+		return
+	}
+	s.mu.Lock()
+	first := len(s.networks) == 0
+	s.networks[n] = true
+	s.mu.Unlock()
+	if first {
+		s.underlay.attach(time.Now())
+	}
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if n.tap = tap; later {
+		n.waiting.Store(true)
+		n.retry.Fail(time.Time{})
+	} else {
+		n.attempt(time.Now())
+	}
+}
+
+// Due reports whether it is time to try a failed attachment again.
+func (n *Network) Due(now time.Time) bool {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.retry.Due(now)
+}
+
+// Repair retries a failed attachment if that is due. It also replaces a transit veth that was deleted or set down, and
+// reports that.
+func (n *Network) Repair(now time.Time) (replaced bool) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if n.retry.Due(now) {
+		n.attempt(now)
+		return false
+	}
+	return n.program != nil && !link.Connects(int(n.outside.Load())) && n.attempt(now)
+}
+
+func (n *Network) attempt(now time.Time) (ok bool) {
+	defer n.waiting.Store(false)
+	err := n.attach()
+	if err != nil {
+		err = errors.Join(err, n.detach())
+	}
+	if n.set.report(tapFailed, n.subject(), err, "network", n.name) {
+		n.retry.Fail(now)
+	} else {
+		n.retry.Reset()
+	}
+	return err == nil
+}
+
+// attach fills the maps first, so a program that replaces one of an earlier process forwards at once.
+func (n *Network) attach() error {
+	t, box, options := n.set.cfg.Tables, n.tap.Sandbox, bpf.Options{Classic: n.set.cfg.Classic}
+	relay, in := new(link.Relay), func(f func() error) error { return f() }
+	if box != nil {
+		var err error
+		if relay, err = box.AdoptRelay(n.vni); err != nil {
+			return err
+		}
+		in = box.Do
+	}
+	outlet, persistent := tables.Outlet{VNI: n.vni, Relay: relay.Inside, NoUSO: !n.tap.USO}, box != nil && n.set.cfg.Persistent
+	leave, err := t.LoadLeave(outlet)
+	if err != nil {
+		return err
+	}
+	defer leave.Close()
+	var tap int
+	err = in(func() error {
+		l, err := netlink.LinkByName(n.tap.Device)
+		if err != nil {
+			return err
+		}
+		if tap = l.Attrs().Index; box != nil {
+			err = bpf.Hook{Device: relay.Inside}.Attach(t.Down, options)
+		}
+		if err == nil && !persistent {
+			err = n.Tables.Anchor(tap)
+		}
+		return err
+	})
+	if err == nil && persistent {
+		err = n.Tables.Anchor(relay.Outside)
+	}
+	if err == nil {
+		err = n.Tables.Enable(tables.Target{TAP: tap, Relay: relay.Outside})
+	}
+	if box == nil {
+		n.evict(n.tap.Device, true)
+	} else {
+		n.evict(relay.Name, false)
+	}
+	if err == nil && box != nil {
+		err = bpf.Hook{Device: relay.Outside}.Attach(t.Uplink, options)
+	}
+	if err == nil {
+		err = in(func() error { return n.attachTAP(tap, leave) })
+	}
+	if err != nil || box == nil {
+		return err
+	}
+	_ = n.program.Close() // the ports keep it until they get the new one
+	if n.program, err = t.LoadPort(outlet); err == nil {
+		n.outside.Store(int32(relay.Outside))
+		for _, i := range box.All() {
+			n.PortChanged(i.ID, false)
+		}
+	}
+	return err
+}
+
+// PrepareTAP readies a sandbox's new TAP for a classic filter. Call it in the sandbox, before the TAP is up.
+func (n *Network) PrepareTAP(device string) {
+	if l, err := netlink.LinkByName(device); err == nil && n.Tables != nil {
+		_ = bpf.Hook{Device: l.Attrs().Index}.AddQdisc() // without it, attachTAP uses tcx
+	}
+}
+
+// attachTAP attaches the program for outgoing frames. The TAP of a sandbox gets a classic filter if it was
+// prepared. To delete a device with a tcx program, the kernel waits for an RCU grace period while it holds the RTNL lock.
+// A stop deletes every TAP, and these waits cannot overlap.
+func (n *Network) attachTAP(device int, leave *ebpf.Program) error {
+	hook, classic := bpf.Hook{Device: device, Egress: true}, n.set.cfg.Classic
+	if !classic && n.tap.Sandbox != nil && hook.HasQdisc() && hook.Attach(leave, bpf.Options{Classic: true}) == nil {
+		return nil
+	}
+	return hook.Attach(leave, bpf.Options{Classic: classic})
+}
+
+// evict stops the programs of an earlier process, whose tables are outdated from the first change on. Only this network has
+// programs at the device.
+func (n *Network) evict(device string, egress bool) {
+	n.evicted.Do(func() {
+		l, err := netlink.LinkByName(device)
+		if err != nil {
+			return
+		}
+		all, err := bpf.Hook{Device: l.Attrs().Index, Egress: egress}.List()
+		for _, a := range all {
+			if a.Name == tables.UplinkName || a.Name == tables.LeaveName {
+				err = errors.Join(err, tables.Evict(a.ID, n.vni))
+			}
+		}
+		n.set.cfg.Health.Set(cannotRemove, n.name, err, "network", n.name)
+	})
+}
+
+// detach returns all traffic to the workers. Without entries and without the transit veth, the port programs pass every
+// packet.
+func (n *Network) detach() error {
+	err := errors.Join(n.Tables.Disable(), n.program.Close())
+	n.program = nil
+	if n.outside.Store(0); n.tap.Sandbox != nil {
+		err = errors.Join(err, n.tap.Sandbox.CloseRelay())
+	}
+	return err
+}
+
+// Ending says why a Network is closed.
+type Ending int
+
+const (
+	Removed    Ending = iota // the network is removed
+	Stopping                 // the process ends
+	Restarting               // the process ends, and its TAPs stay for the next one
+)
+
+// Close ends the fast path of the network, or leaves it to the programs if it outlives the process.
+func (n *Network) Close(why Ending) error {
+	s := n.set
+	s.mu.Lock()
+	had := s.networks[n]
+	delete(s.opening, n)
+	s.mu.Unlock()
+	if !had {
+		return nil
+	}
+	stays := why == Restarting || why == Stopping && s.cfg.Persistent && n.tap.Sandbox != nil
+	if stays { // with the newest tables
+		if n.waiting.Load() && time.Since(s.closing()) < lastTakeovers {
+			n.Repair(time.Now())
+		}
+		s.cfg.Tables.SyncPeers()
+		n.Tables.Sync()
+		n.attachPorts(context.Background())
+	}
+	s.mu.Lock()
+	delete(s.networks, n)
+	s.left = s.left || stays
+	last := len(s.networks) == 0
+	s.mu.Unlock()
+	s.cfg.Health.Forget(n.subject())
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if n.retry.Reset(); stays {
+		defer func() { n.program = nil }()
+		return n.program.Close()
+	}
+	err := n.detach()
+	if last && why == Removed {
+		s.underlay.attach(time.Now())
+	}
+	return err
+}

@@ -1,0 +1,109 @@
+package hooks
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"slices"
+	"sync"
+
+	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
+
+	"github.com/overlayd/overlayd/dataplane/addr"
+	"github.com/overlayd/overlayd/internal/health"
+	"github.com/overlayd/overlayd/vtep/internal/datapath/bpf"
+	"github.com/overlayd/overlayd/vtep/internal/datapath/tables"
+	"github.com/overlayd/overlayd/vtep/link"
+)
+
+var portFailed = &health.Check{
+	Level: slog.LevelWarn, Once: true,
+	Message: "cannot attach the fast path to a container's port; its traffic to other hosts is slower, and stops with overlayd",
+}
+
+// ports are the endpoints whose ports have to be checked. An attachment takes the kernel some milliseconds, so Set.Run does that.
+type ports struct {
+	mu    sync.Mutex
+	ids   map[string]bool
+	epoch uint64 // counts the ports that were removed or replaced
+}
+
+func (p *ports) pending() bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return len(p.ids) > 0
+}
+
+func (p *ports) next() (id string, epoch uint64, ok bool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for id := range p.ids {
+		delete(p.ids, id)
+		return id, p.epoch, true
+	}
+	return "", 0, false
+}
+
+// PortChanged is sandbox.Config.Changed. If the endpoint's port is gone, no packet goes there any more when it returns.
+func (n *Network) PortChanged(id string, gone bool) {
+	if n.Tables == nil {
+		return
+	}
+	if gone {
+		n.evict(relayPrefix+n.vni.String(), false)
+	}
+	p := &n.ports
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if gone {
+		p.epoch++
+		n.Tables.SetPort(id, nil)
+	}
+	if p.ids == nil {
+		p.ids = map[string]bool{}
+	}
+	p.ids[id] = true
+	n.set.wake.Notify()
+}
+
+func (n *Network) attachPorts(ctx context.Context) {
+	for ctx.Err() == nil && n.attachNextPort() {
+	}
+}
+
+func (n *Network) attachNextPort() (more bool) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	id, epoch, ok := n.ports.next()
+	i := n.tap.Sandbox.Get(id)
+	if !ok || i == nil || n.program == nil { // attach checks all ports
+		return ok
+	}
+	err := n.tap.Sandbox.Do(func() error {
+		l, err := netlink.LinkByName(link.HostEnd(id))
+		if err != nil {
+			return err
+		}
+		n.setPort(id, epoch, &tables.Port{Device: l.Attrs().Index, MACs: slices.Concat([]addr.MAC{i.MAC}, i.Permit.MACs), Router: i.Router})
+		return bpf.Hook{Device: l.Attrs().Index}.Attach(n.program, bpf.Options{Classic: n.set.cfg.Classic})
+	})
+	if _, absent := errors.AsType[netlink.LinkNotFoundError](err); absent || errors.Is(err, unix.ENODEV) {
+		n.Tables.SetPort(id, nil)
+		err = nil // the sandbox reports a missing interface
+	}
+	n.set.cfg.Health.Set(portFailed, n.subject(), err, "network", n.name, "endpoint", id)
+	return true
+}
+
+// setPort writes a port's entries. If any port was removed since epoch, it schedules another check instead.
+func (n *Network) setPort(id string, epoch uint64, port *tables.Port) {
+	p := &n.ports
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.epoch == epoch {
+		n.Tables.SetPort(id, port)
+	} else {
+		p.ids[id] = true
+	}
+}

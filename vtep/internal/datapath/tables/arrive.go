@@ -1,0 +1,340 @@
+package tables
+
+import (
+	"github.com/cilium/ebpf/asm"
+
+	"github.com/overlayd/overlayd/dataplane/header"
+	"github.com/overlayd/overlayd/vtep/internal/datapath/bpf"
+)
+
+// bulkFrom is the length from which a datagram with TCP inside counts as bulk traffic; see steer.Port.Bulk.
+const bulkFrom = 1000
+
+// arriveProgram decapsulates datagrams. split selects the variant for a train that the transit veth has segmented. Such
+// datagrams can no longer go to the workers.
+func (t *Tables) arriveProgram(split bool) *program {
+	p := t.newProgram()
+	if !split {
+		t.cfg.Steer.Divert(&p.Program, t.stations.m)
+	}
+	p.Field(asm.R1, bpf.SkbProtocol)
+	p.Add(asm.JEq.Imm(asm.R1, int32(bpf.Swap16(header.EtherTypeIPv6)), "ipv6"))
+	p.Include(&t.arriveOver(over4, split).Program, " over IPv4")
+	p.At("ipv6")
+	p.Include(&t.arriveOver(over6, split).Program, " over IPv6")
+	return p
+}
+
+func (t *Tables) arriveOver(f family, split bool) *program {
+	p := &program{t: t}
+	inner, vxlan := f.encap()+header.EthernetLen, outerIPAt+f.ipLen+header.UDPLen
+	if !split {
+		p.Field(asm.R1, bpf.SkbPktType)
+		p.Field(asm.R2, bpf.SkbVLAN)
+		p.Add(asm.JNE.Imm(asm.R1, packetHost, "next"), asm.JNE.Imm(asm.R2, 0, "next"))
+	}
+	p.parseOuter(f, "next")
+	p.parse(inner, "next")
+	p.hashOuter(f)
+	p.findGate(t.arriveGates.m, "next")
+	if split { // a daemon may have started since a headless program sent the train to the transit veth
+		p.Add(asm.LoadMapPtr(asm.R1, t.anchors.FD())) // only so that Evict finds the map by this program
+		p.set(headlessAt, 1)
+		p.Lookup(t.networks.m, vniAt, "slow")
+		p.Add(asm.Mov.Reg(netReg, asm.R0))
+	} else {
+		p.readHeartbeat()
+		p.findNetwork("slow")
+	}
+	p.findSource(f, "slow")
+	if !split {
+		p.noteBulk(f)
+	}
+	p.checkKind("slow")
+	p.checkGate("slow")
+	p.checkLease(sourceFilter, func() {
+		p.takeOuter(f, f.source)
+		p.Move(leaseSourceAt, keyAt, 16)
+	}, "slow")
+	if split {
+		p.readHeartbeat()
+	}
+	p.checkOuter(f, "slow")
+	p.checkUnicast("slow")
+	p.checkRemoteSender("slow")
+	p.findReceiver("slow")
+	if !split { // only if its first frame can be delivered: the socket may keep other trains for the next daemon
+		p.splitTrain(inner)
+	}
+	p.checkWellFormed(inner, "slow")
+	p.load(asm.R4, netReg, networkMTU)
+	p.checkSize(inner, "slow")
+	p.load(asm.R4, heldReg, sourceMaxIP)
+	p.checkMSS("slow")
+	p.unwrap(f, "slow")
+	p.countForwarded(countIn)
+	if split { // the transit veth has marked the packet PACKET_OTHERHOST
+		p.Add(asm.Mov.Reg(asm.R1, ctx), asm.Mov.Imm(asm.R2, packetHost), asm.FnSkbChangeType.Call())
+	}
+	p.deliver()
+
+	if split {
+		p.At("slow")
+		p.set(framesAt, 1)
+		p.set(bytesAt, 0)
+		p.dropLost(countLostIn)
+		p.At("next")
+		p.Return(bpf.Drop)
+		return p
+	}
+	p.dropLost(countLostIn)
+	p.At("slow")
+	p.Field(asm.R3, bpf.SkbLen) // gates count bytes here, which segmentation does not change
+	p.Add(asm.Sub.Imm(asm.R3, int32(vxlan-outerAt)))
+	p.countSlow()
+	p.At("next")
+	t.cfg.Steer.Assign(&p.Program)
+	p.Return(bpf.Next)
+	return p
+}
+
+// parseOuter reads the outer headers and the inner Ethernet header. It jumps to fail unless the packet is VXLAN for this host,
+// without fragments, options or extension headers.
+func (p *program) parseOuter(f family, fail string) {
+	const ip = outerIPAt
+	udp := ip + f.ipLen
+	vxlan := udp + header.UDPLen
+	p.Read(0, outerAt, f.encap()+header.EthernetLen, fail)
+	p.GetBE(asm.R1, udp+2, asm.Half)
+	p.Add(asm.JNE.Imm(asm.R1, int32(p.t.cfg.Port), fail))
+	p.Get(asm.R1, ip, asm.Byte)
+	if f.six {
+		p.Get(asm.R2, ip+6, asm.Byte)
+		p.Add(asm.RSh.Imm(asm.R1, 4), asm.JNE.Imm(asm.R1, 6, fail), asm.JNE.Imm(asm.R2, int32(header.ProtoUDP), fail))
+		for _, at := range []int16{ip + 8, ip + 24} { // an address in ::/96 would find the entry of an IPv4 address
+			p.Get(asm.R1, at, asm.DWord)
+			p.Get(asm.R2, at+8, asm.Word)
+			p.Add(asm.Or.Reg(asm.R1, asm.R2), asm.JEq.Imm(asm.R1, 0, fail))
+		}
+	} else {
+		p.Get(asm.R2, ip+9, asm.Byte)
+		p.GetBE(asm.R3, ip+6, asm.Half)
+		p.Add(asm.JNE.Imm(asm.R1, 0x45, fail), asm.JNE.Imm(asm.R2, int32(header.ProtoUDP), fail), asm.JSet.Imm(asm.R3, fragmentBits4, fail))
+		p.Expect(outerAt+12, []byte{8, 0}, fail)
+		p.checkIPv4Sum(ip, fail)
+	}
+	p.Expect(vxlan, []byte{header.VXLANFlagVNI, 0, 0, 0}, fail)
+	p.GetBE(asm.R1, vxlan+4, asm.Word)
+	p.Add(asm.JSet.Imm(asm.R1, 0xff, fail), asm.RSh.Imm(asm.R1, 8))
+	p.put(vniAt, asm.R1)
+	p.takeOuter(f, f.source+f.size)
+	p.Lookup(p.t.locals.m, keyAt, fail)
+	p.Move(ethAt, vxlan+header.VXLANLen, header.EthernetLen)
+}
+
+// takeOuter copies the address at an offset of the outer IP header to keyAt, as an outerAddr.
+func (p *program) takeOuter(f family, offset int16) {
+	p.Zero(keyAt, 16-f.size)
+	p.Move(keyAt+16-f.size, outerIPAt+offset, f.size)
+}
+
+// hashOuter leaves outerHash at hashAt.
+func (p *program) hashOuter(f family) {
+	p.Add(asm.Mov.Imm(heldReg, 1))
+	for i := int16(0); i < f.size; i += 4 {
+		p.GetBE(asm.R0, outerIPAt+f.source+i, asm.Word)
+		p.mix()
+	}
+	p.GetBE(asm.R0, outerIPAt+f.ipLen, asm.Half)
+	p.get(asm.R1, vniAt)
+	p.Add(asm.LSh.Imm(asm.R1, 16), asm.Or.Reg(asm.R0, asm.R1))
+	p.mix()
+	p.put(hashAt, heldReg)
+}
+
+// findSource leaves the entry of the outer source in heldReg, and sets peerAt. It jumps to fail unless that is a member of the network.
+func (p *program) findSource(f family, fail string) {
+	p.takeOuter(f, f.source)
+	p.Lookup(p.t.sources.m, keyAt, fail)
+	p.Add(asm.Mov.Reg(heldReg, asm.R0))
+	p.load(asm.R1, heldReg, sourcePeer)
+	p.put(peerAt, asm.R1)
+	p.put(keyAt+4, asm.R1)
+	p.Move(keyAt, vniAt, 4)
+	p.Lookup(p.t.members.m, keyAt, fail)
+}
+
+func (p *program) noteBulk(f family) {
+	if p.t.cfg.Steer == nil {
+		return
+	}
+	p.Block(func(end string) {
+		p.jumpIf(protoAt, asm.JNE, int32(header.ProtoTCP), end)
+		p.jumpIf(ipLenAt, asm.JLT, bulkFrom, end)
+		p.takeOuter(f, f.source)
+		p.t.cfg.Steer.Bulk(&p.Program, keyAt, outerIPAt+f.ipLen, scratchAt)
+	})
+}
+
+// splitTrain ends a headless program by sending a train of datagrams over the transit veth, which segments it. BPF
+// cannot segment packets itself.
+func (p *program) splitTrain(inner int16) {
+	p.Block(func(end string) {
+		p.ifAlive(end)
+		p.ifFlag(onHost, end)
+		p.Field(asm.R1, bpf.SkbGSOSize)
+		p.get(asm.R2, ipLenAt)
+		p.Field(asm.R3, bpf.SkbLen)
+		// The pieces are datagrams only if the first one has room for its frame: see forward.VXLANBadTrain.
+		p.Add(asm.Sub.Imm(asm.R1, header.VXLANLen+header.EthernetLen), asm.JSLT.Reg(asm.R1, asm.R2, end))
+		p.Add(asm.Add.Imm(asm.R2, int32(inner)), asm.JGE.Reg(asm.R2, asm.R3, end))
+		p.load(asm.R1, netReg, networkDevice)
+		p.redirect(asm.FnRedirect, 0)
+	})
+}
+
+// checkOuter jumps to fail if an outer length is wrong, or if the outer ECN field changes the inner one (RFC 6040, figure 4).
+func (p *program) checkOuter(f family, fail string) {
+	p.Field(asm.R2, bpf.SkbLen)
+	p.Add(asm.Sub.Imm(asm.R2, int32(header.EthernetLen+f.ipLen)))
+	if f.six {
+		p.GetBE(asm.R1, outerIPAt+4, asm.Half)
+	} else {
+		p.GetBE(asm.R1, outerIPAt+2, asm.Half)
+		p.Add(asm.Sub.Imm(asm.R1, header.IPv4MinLen))
+	}
+	p.Add(asm.JNE.Reg(asm.R1, asm.R2, fail))
+	p.Block(func(end string) { // a superframe's UDP length may be per segment
+		p.Field(asm.R1, bpf.SkbGSOSize)
+		p.Add(asm.JNE.Imm(asm.R1, 0, end))
+		p.GetBE(asm.R1, outerIPAt+f.ipLen+4, asm.Half)
+		p.Add(asm.JNE.Reg(asm.R1, asm.R2, fail))
+	})
+	p.Get(asm.R2, outerIPAt+1, asm.Byte)
+	if f.six {
+		p.Add(asm.RSh.Imm(asm.R2, 4))
+	}
+	p.Add(asm.And.Imm(asm.R2, int32(header.ECNMask)))
+	p.Block(func(end string) {
+		p.jumpIf(ecnAt, asm.JEq, int32(header.ECNCE), end)
+		p.Add(asm.JEq.Imm(asm.R2, int32(header.ECNCE), fail), asm.JNE.Imm(asm.R2, int32(header.ECNECT1), end))
+		p.Add(asm.JEq.Imm(asm.R1, int32(header.ECNECT0), fail))
+	})
+}
+
+// checkRemoteSender jumps to fail unless the inner source may come from behind the peer.
+func (p *program) checkRemoteSender(fail string) {
+	p.Block(func(differs string) {
+		p.Equal(srcAt, netReg, networkMAC, 6, differs)
+		p.Jump(fail)
+	})
+	p.Block(func(end string) {
+		p.Block(func(unknown string) {
+			p.findStation(srcAt, unknown)
+			p.load(asm.R1, asm.R0, stationPeer)
+			p.get(asm.R2, peerAt)
+			p.Add(asm.JNE.Reg(asm.R1, asm.R2, fail))
+			p.unlessFlag(learning, end)
+			p.noteSeen()
+			p.Jump(end)
+		})
+		p.ifFlag(isolated|learning, fail)
+		p.unlessFlag(complete, fail)
+	})
+	p.checkOwner(fail)
+}
+
+// noteSeen sets Seen of the station in R0. It writes once a tick, so that cores do not contend for the entry.
+func (p *program) noteSeen() {
+	p.Block(func(end string) {
+		p.get(asm.R1, tickAt)
+		p.load(asm.R2, asm.R0, stationSeen)
+		p.Add(asm.JEq.Reg(asm.R1, asm.R2, end), asm.StoreMem(asm.R0, stationSeen, asm.R1, asm.Word))
+	})
+}
+
+// findReceiver sets portAt, or jumps to fail unless the destination can take the packet.
+func (p *program) findReceiver(fail string) {
+	p.Get(asm.R1, dstAt, asm.Byte)
+	p.Add(asm.JSet.Imm(asm.R1, 1, fail))
+	p.Block(func(end string) {
+		p.unlessFlag(onHost, end)
+		p.ifFlag(tapDown, fail)
+		p.Equal(dstAt, netReg, networkMAC, 6, fail)
+	})
+	p.set(portAt, 0)
+	p.Block(func(end string) {
+		p.Block(func(elsewhere string) {
+			p.findStation(dstAt, elsewhere)
+			p.load(asm.R1, asm.R0, stationPeer)
+			p.Add(asm.JNE.Imm(asm.R1, local, elsewhere))
+			p.load(asm.R1, asm.R0, stationPort)
+			p.put(portAt, asm.R1)
+			p.load(asm.R1, asm.R0, stationFlags)
+			p.Add(asm.And.Imm(asm.R1, router), asm.JEq.Imm(asm.R1, 0, end))
+			p.ifStaysTunnelled(fail)
+			p.Jump(end)
+		})
+		p.ifFlag(isolated, fail)
+	})
+	p.checkFinal(fail)
+	p.Block(func(end string) { // the TAP may be gone, and a socket may keep the datagram for the next daemon
+		p.ifAlive(end)
+		p.ifFlag(onHost, end)
+		p.jumpIf(portAt, asm.JEq, 0, fail)
+	})
+}
+
+// ifStaysTunnelled jumps for a superframe that would keep its tunnel GSO type, unless the program is headless. If a
+// station forwarded it, a NIC could look for headers that are gone. The workers deliver it without that type.
+func (p *program) ifStaysTunnelled(label string) {
+	if p.t.decapUDP != 0 {
+		return
+	}
+	p.Block(func(end string) {
+		p.ifHeadless(end)
+		p.Field(asm.R1, bpf.SkbGSOSize)
+		p.Add(asm.JNE.Imm(asm.R1, 0, label))
+	})
+}
+
+// checkFinal is ifStaysTunnelled for a packet whose IP destination is not the receiver's own.
+func (p *program) checkFinal(fail string) {
+	if p.t.decapUDP != 0 {
+		return
+	}
+	p.Block(func(end string) {
+		p.Block(func(check string) {
+			p.ifStaysTunnelled(check)
+			p.Jump(end)
+		})
+		p.Move(ipAt, l3At+24, 16)
+		p.Block(func(end string) {
+			p.jumpIf(sixAt, asm.JNE, 0, end)
+			p.takeIPv4(l3At + 16)
+		})
+		p.findOwner(fail)
+		p.Equal(dstAt, asm.R0, 0, 6, fail)
+	})
+}
+
+// unwrap removes the outer headers. It jumps to fail with the packet unchanged if the kernel refuses.
+func (p *program) unwrap(f family, fail string) {
+	flags := fixedGSO | keepChecksum | p.t.decapUDP
+	other, otherType, six := over6, header.EtherTypeIPv6, int32(0)
+	if f.six {
+		other, otherType, six = over4, header.EtherTypeIPv4, 1
+	}
+	p.Block(func(end string) {
+		p.Block(func(mixed string) {
+			p.jumpIf(sixAt, asm.JNE, six, mixed)
+			p.adjustRoom(-f.encap(), flags, fail)
+			p.Jump(end)
+		})
+		p.changeProtocol(otherType, fail) // before Linux 6.3, adjustRoom cannot
+		p.adjustRoom(-other.encap(), flags, "lost")
+	})
+	// The outer checksum does not count for the inner one. If the card has verified both, the receiver need not.
+	p.Add(asm.Mov.Reg(asm.R1, ctx), asm.Mov.Imm(asm.R2, checksumDown), asm.FnCsumLevel.Call())
+	p.Write(ethAt, header.EthernetLen, "lost")
+}

@@ -1,0 +1,219 @@
+package tables
+
+import (
+	"cmp"
+	"encoding/binary"
+	"maps"
+	"net/netip"
+	"slices"
+	"sync/atomic"
+
+	"github.com/cilium/ebpf"
+
+	"github.com/overlayd/overlayd/dataplane/addr"
+	"github.com/overlayd/overlayd/dataplane/fdb"
+	"github.com/overlayd/overlayd/dataplane/header"
+	"github.com/overlayd/overlayd/vtep/internal/datapath/bpf"
+)
+
+// maxWrapped is the length of the largest IPv4 packet with its Ethernet header.
+const maxWrapped = header.MaxIPPacket + header.EthernetLen
+
+// Route says how the programs reach a peer.
+type Route struct {
+	Device      int        // index of the underlay device
+	Local, Peer netip.Addr // outer addresses, of one family
+	NextHop     netip.Addr // optional; over IPv4 it saves a route lookup for each packet
+	TTL         int
+	MaxPacket   int // longest tunnelled superframe that the device segments, with all headers; 0 = it segments none
+	Filter      Filter
+	Exempt      []addr.VNI // networks that need no lease, because the firewall certainly accepts them
+	Sources     []uint16   // outer source ports: a power of two of them, at most 16
+
+	// From has the Filter for incoming datagrams by source address. Other addresses of the peer take the sockets. nil = Filter
+	// applies to all.
+	From map[netip.Addr]Filter
+	// Closed lists, by source address, the addresses of this host at which the firewall is stricter than From says.
+	Closed map[netip.Addr][]netip.Addr
+}
+
+// filterFrom returns the Filter for datagrams from an address. ok is false if they take the sockets.
+func (r *Route) filterFrom(a netip.Addr) (f Filter, ok bool) {
+	if r.From == nil {
+		return r.Filter, true
+	}
+	f, ok = r.From[a.WithZone("")]
+	return f, ok
+}
+
+// metered reports whether r, which may be nil, is Metered for datagrams from an address, or for outgoing ones if that is zero.
+func (r *Route) metered(from netip.Addr) bool {
+	if r == nil {
+		return false
+	}
+	f := r.Filter
+	if from.IsValid() {
+		f, _ = r.filterFrom(from)
+	}
+	return f&Metered != 0
+}
+
+// filtered reports whether r, which may be nil, has any Filter.
+func (r *Route) filtered() bool {
+	if r == nil {
+		return false
+	}
+	all := r.Filter
+	for _, f := range r.From {
+		all |= f
+	}
+	return all != 0
+}
+
+// Same reports whether r and o are equal, ignoring their source ports.
+func (r *Route) Same(o *Route) bool {
+	return r.Device == o.Device && r.Local == o.Local && r.Peer == o.Peer && r.NextHop == o.NextHop && r.TTL == o.TTL && r.MaxPacket == o.MaxPacket &&
+		r.Filter == o.Filter && slices.Equal(r.Exempt, o.Exempt) && maps.Equal(r.From, o.From) && maps.EqualFunc(r.Closed, o.Closed, slices.Equal)
+}
+
+// underlay holds the entries that all networks share.
+type underlay struct {
+	peersChanged atomic.Bool
+	routes       []*Route // by fdb.VTEPID
+	addressed    []netip.Addr
+	locals       part[outerAddr, uint32]
+	peers        part[uint32, peer]
+	sources      part[outerAddr, source]
+	exempt       part[memberKey, uint32]
+	peersBusy    bool               // a network has had traffic since the counters of the peers were read
+	peerCounted  map[uint32]*counts // for each entry of peerCounts
+}
+
+func newPart[K, V comparable](k *maker, name string, entries uint32) part[K, V] {
+	t := new(table[K, V])
+	t.open(k, name, ebpf.Hash, entries)
+	return t.part()
+}
+
+func (u *underlay) open(k *maker) {
+	u.locals = newPart[outerAddr, uint32](k, "overlayd_locals", maxLocals)
+	u.peers = newPart[uint32, peer](k, "overlayd_peers", maxPeers)
+	u.sources = newPart[outerAddr, source](k, "overlayd_source", maxSources)
+	u.exempt = newPart[memberKey, uint32](k, "overlayd_exempt", maxMembers)
+	u.peerCounted = map[uint32]*counts{}
+}
+
+func peerOf(id fdb.VTEPID) uint32 {
+	if id == fdb.Local {
+		return local
+	}
+	return uint32(id) + 1
+}
+
+// SetRoutes sets the underlay addresses of this host, and the route to each VTEP by its fdb.VTEPID. The programs neither send to a
+// VTEP without a route nor receive from it, so that an IPsec policy holds in both directions.
+func (t *Tables) SetRoutes(locals []netip.Addr, routes []*Route) {
+	t.mu.Lock()
+	changed := changedPeers(t.routes, routes)
+	t.addressed, t.routes = locals, routes
+	t.leases.needed.Store(slices.ContainsFunc(routes, (*Route).filtered))
+	if len(changed) > 0 {
+		t.revoke(func(k leaseKey) bool { return changed[k.Peer] })
+	}
+	t.peersChanged.Store(true)
+	t.mu.Unlock()
+	t.SyncPeers()
+}
+
+// SyncPeers writes changes of the VTEPs at once. A packet that no longer fits its path would vanish uncounted until then.
+func (t *Tables) SyncPeers() {
+	if t == nil {
+		return
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.closed || !t.peersChanged.Swap(false) {
+		return
+	}
+	locals, peers, sources := map[outerAddr]uint32{}, map[uint32]peer{}, map[outerAddr]source{}
+	for _, a := range t.addressed {
+		if key, ok := outerAddrOf(a); ok {
+			locals[key] = 0
+		}
+	}
+	exempt, inUse := map[memberKey]uint32{}, map[netip.Addr]bool{}
+	for _, r := range t.routes {
+		if r != nil {
+			inUse[r.Local] = true
+		}
+	}
+	var err error
+	for i, r := range t.routes {
+		id := fdb.VTEPID(i)
+		v := t.cfg.Tables.VTEP(id)
+		if r == nil || v.MaxFrame <= header.EthernetLen {
+			continue
+		}
+		key, maxIP := peerOf(id), uint32(v.MaxFrame-header.EthernetLen)
+		if failed := t.addPeerCounts(key); failed != nil {
+			err = failed
+			continue
+		}
+		peers[key] = r.entry(t.cfg.Port, maxIP)
+		for _, vni := range r.Exempt {
+			exempt[memberKey{uint32(vni), key}] = 0
+		}
+		for _, a := range slices.Concat(v.Accept, []netip.Addr{v.Name, v.Addr}) {
+			outer, ok := outerAddrOf(a)
+			filter, judged := r.filterFrom(a)
+			if owner, known := t.cfg.Tables.Lookup(a); !ok || !judged || !known || owner != id {
+				continue
+			}
+			// The programs do not look up pairs of addresses. So either the source or the closed addresses take the sockets.
+			closed := r.Closed[a.WithZone("")]
+			if slices.ContainsFunc(closed, func(l netip.Addr) bool { return inUse[l] }) {
+				continue
+			}
+			for _, l := range closed {
+				own, _ := outerAddrOf(l)
+				delete(locals, own)
+			}
+			sources[outer] = source{key, maxIP, filter}
+		}
+	}
+	t.cfg.Health.Set(incomplete, "fast path of the peers",
+		cmp.Or(t.exempt.replace(exempt), t.locals.replace(locals), t.peers.replace(peers), t.sources.replace(sources), err))
+}
+
+func (r *Route) entry(port uint16, maxIP uint32) peer {
+	f := familyOf(r.Peer)
+	v := peer{Device: uint32(r.Device), MaxIP: maxIP, Filter: r.Filter, MaxSuper: uint32(max(0, min(r.MaxPacket, maxWrapped)-int(f.encap())))}
+	for i := range v.Ports {
+		v.Ports[i] = bpf.Swap16(r.Sources[i%len(r.Sources)])
+	}
+	// The kernel replaces the MAC addresses. Until then the source is a locally administered one that names the device.
+	v.Header[deviceAt-2] = 2
+	binary.BigEndian.PutUint32(v.Header[deviceAt:], v.Device)
+	if r.NextHop.Is4() {
+		copy(v.Header[nextHopAt:], r.NextHop.AsSlice())
+	}
+	eth, ip := header.Ethernet(v.Header[:]), v.Header[header.EthernetLen:]
+	copy(ip[f.source:], r.Local.AsSlice())
+	copy(ip[f.source+f.size:], r.Peer.AsSlice())
+	if f.six {
+		v.Six = 1
+		eth.SetEtherType(header.EtherTypeIPv6)
+		ip[0], ip[6], ip[7] = 6<<4, header.ProtoUDP, uint8(r.TTL)
+	} else {
+		const dontFragment = 0x40
+		eth.SetEtherType(header.EtherTypeIPv4)
+		ip[0], ip[6], ip[8], ip[9] = 0x45, dontFragment, uint8(r.TTL), header.ProtoUDP
+		for i := 0; i < header.IPv4MinLen; i += 2 {
+			v.Sum += uint32(binary.BigEndian.Uint16(ip[i:]))
+		}
+	}
+	udp := ip[f.ipLen:]
+	binary.BigEndian.PutUint16(udp[2:], port)
+	udp[header.UDPLen] = header.VXLANFlagVNI
+	return v
+}
