@@ -1,5 +1,39 @@
 package steer
 
+// The tc program overlayd_arrive of package tables begins with Divert, has Bulk in its middle and ends with Assign. Unlike the
+// sk_lookup program, they see the payload.
+//
+//	// Divert: keep the frames of other VXLAN devices away from overlayd.
+//	if (skb->tc_index == assigned)                       // by the program of an older process
+//		return NEXT;
+//	if (shared && udp_to_port(skb) && is_frame(skb) && !is_probe(skb) &&
+//	    (!vnis[vni] || (vnis[vni].clash && !stations[vni, inner_source_mac]))) {
+//		if (!first_fragment && is_local(daddr))
+//			assign(kernel_socket);
+//		return NEXT;
+//	}
+//
+//	// Bulk, for a large TCP segment from a peer: tell the sk_lookup program.
+//	s = sources[saddr, sport];                           // added if it is missing
+//	if (s.bulk < now) {
+//		s.ticks = now - s.bulk >= warm || now - s.own < recent ? 1 : s.ticks + 1;
+//		s.bulk = now;
+//		cache[saddr, sport].until = s.ticks >= drainTicks ? now + recent : 0;
+//	}
+//
+//	// Assign, for what the fast path has not delivered: give it to a worker.
+//	if (udp_to_port(skb) && is_local(daddr)) {
+//		if (first_fragment || is_encrypted(skb)) {
+//			s = sources[saddr, sport];
+//			s.own = now, s.ticks = 0, cache[saddr, sport].until = 0;
+//		}
+//		if (!first_fragment) {                       // sk_lookup sees fragments after reassembly
+//			if (skb->gso_size && !vxlan->reserved)
+//				vxlan->reserved = 'o' << 16 | skb->gso_size;
+//			assign(receivers[hash(saddr, sport)]);
+//		}
+//	}
+
 import (
 	"github.com/cilium/ebpf"
 	"github.com/cilium/ebpf/asm"
@@ -8,58 +42,6 @@ import (
 	"github.com/overlayd/overlayd/dataplane/header"
 	"github.com/overlayd/overlayd/vtep/internal/datapath/bpf"
 )
-
-// Bulk emits code that records a large unencrypted TCP segment from a source, so that GRO coalesces the following ones.
-// source and port are the stack offsets of the 16-byte outer source address and the source port. key is 32 scratch
-// bytes, 8-byte aligned. The code changes R0 to R5. The same program must end in Assign.
-func (p *Port) Bulk(b *bpf.Program, source, port, key int16) {
-	if p == nil {
-		return
-	}
-	const entry, now, age = asm.R0, asm.R1, asm.R2
-	nowAt := key + 24
-	b.Add(asm.FnJiffies64.Call())
-	b.Put(nowAt, asm.R0, asm.DWord)
-	b.Move(key, source, addressLen)
-	b.Move(key+addressLen, port, 2)
-	b.Zero(key+addressLen+2, 2)
-	b.Block(func(end string) {
-		p.findSource(b, key, end)
-		b.Get(now, nowAt, asm.DWord)
-		ageOf := func(field int16) {
-			b.Add(asm.LoadMem(asm.R3, entry, field, asm.DWord), asm.Mov.Reg(age, now), asm.Sub.Reg(age, asm.R3))
-		}
-		ageOf(sourceBulk)
-		b.Add(asm.JSLE.Imm(age, 0, end), asm.Mov.Imm(asm.R4, 0))
-		// The count starts again after a time in which the source had the receiver with UDP_GRO.
-		b.Block(func(again string) {
-			b.Add(asm.JSGE.Imm(age, jiffies(warm), again))
-			ageOf(sourceOwn)
-			b.Add(asm.JSLT.Imm(age, jiffies(recent), again), asm.LoadMem(asm.R4, entry, sourceTicks, asm.DWord))
-		})
-		b.Add(asm.Add.Imm(asm.R4, 1), asm.StoreMem(entry, sourceTicks, asm.R4, asm.DWord), asm.StoreMem(entry, sourceBulk, now, asm.DWord))
-		b.Block(func(drained string) {
-			b.Add(asm.Add.Imm(now, jiffies(recent)), asm.JGE.Imm(asm.R4, drainTicks, drained), asm.Mov.Imm(now, 0))
-		})
-		p.cache(b, key)
-	})
-}
-
-// findSource makes R0 point to the value of a key in Port.sources, which it adds if needed.
-func (p *Port) findSource(b *bpf.Program, key int16, fail string) {
-	b.Block(func(found string) {
-		b.Block(func(missing string) {
-			b.Lookup(p.sources, key, missing)
-			b.Jump(found)
-		})
-		b.Address(asm.R2, key)
-		b.Add(
-			asm.LoadMapPtr(asm.R1, p.sources.FD()), asm.LoadMapValue(asm.R3, p.settings.FD(), settingZeros),
-			asm.Mov.Imm(asm.R4, unix.BPF_NOEXIST), asm.FnMapUpdateElem.Call(),
-		)
-		b.Lookup(p.sources, key, fail)
-	})
-}
 
 // Further stack offsets for Divert and Assign.
 const (
@@ -94,12 +76,6 @@ const (
 // Divert assembles the beginning of a tc program at the ingress of an Ethernet device. It ends the program for the frames of
 // other VXLAN devices, and gives them to the kernel's socket. It changes the stack and all registers but bpf.Ctx. stations has
 // the registered stations, by the VNI in host byte order, the MAC address and two zero bytes.
-//
-//	if it has a socket from an earlier program: next
-//	if the port is not shared, or the packet is no frame for the port, or a probe: go on
-//	if the VNI is overlayd's alone, or overlayd's too and the sender is a station: go on
-//	if the destination is a local address, and the packet is no fragment: assign the kernel's socket
-//	next
 func (p *Port) Divert(b *bpf.Program, stations *ebpf.Map) {
 	b.Block(func(free string) { // also for a nil Port: the old process may have had one
 		b.Field(asm.R1, skbTCIndex)
@@ -122,53 +98,6 @@ func (p *Port) Divert(b *bpf.Program, stations *ebpf.Map) {
 		})
 		b.Return(bpf.Next)
 	})
-}
-
-// Assign assembles the end of the program that Divert begins. It gives what is left to a receiver, whatever the sk_lookup program
-// would choose. It changes the stack and all registers but bpf.Ctx. The packet must not be redirected afterwards.
-//
-//	if not UDP to a local address and the port: go on
-//	if it is encrypted or a first fragment: set the source's own time, and clear its ticks
-//	if it is no fragment: note its segment size, and assign a receiver
-//
-// Fragments get their socket from the sk_lookup program, after reassembly.
-func (p *Port) Assign(b *bpf.Program) {
-	if p == nil {
-		return
-	}
-	const now = udpOffset
-	b.Block(func(end string) {
-		p.parse(b, end)
-		p.chooseReceiver(b)
-		b.Lookup(p.sockets, socketAt, end)
-		b.Add(asm.Mov.Reg(socket, asm.R0))
-		b.Block(func(noted string) {
-			b.Block(func(own string) {
-				b.Add(asm.JNE.Imm(fragment, 0, own))
-				readAfterIP(b, header.UDPLen, vxlanAt, 4, noted)
-				b.GetBE(asm.R1, vxlanAt, asm.Word)
-				b.Add(asm.JNE.Imm(asm.R1, sealedMark, noted))
-			})
-			b.Add(asm.FnJiffies64.Call(), asm.Mov.Reg(now, asm.R0))
-			p.findSource(b, sourceAt, noted)
-			b.Add(asm.StoreMem(asm.R0, sourceOwn, now, asm.DWord), asm.Mov.Imm(asm.R1, 0), asm.StoreMem(asm.R0, sourceTicks, asm.R1, asm.DWord))
-			p.findSlot(b, asm.RFP, sourceAt, addressLen, sourceAt+addressLen)
-			b.Add(asm.LoadMem(asm.R1, slot, slotTag, asm.DWord), asm.JNE.Reg(asm.R1, tag, noted))
-			b.Add(asm.Mov.Imm(asm.R1, 0), asm.StoreMem(slot, slotUntil, asm.R1, asm.DWord))
-		})
-		b.Block(func(whole string) {
-			b.Add(asm.JEq.Imm(fragment, 0, whole), asm.Mov.Reg(asm.R1, socket), asm.FnSkRelease.Call())
-			b.Jump(end)
-		})
-		noteSegmentSize(b)
-		b.Add(asm.Mov.Reg(asm.R0, socket))
-		assignAndMark(b)
-	})
-}
-
-func assignAndMark(b *bpf.Program) {
-	assign(b)
-	b.Add(asm.Mov.Imm(asm.R1, assigned), asm.StoreMem(bpf.Ctx, skbTCIndex, asm.R1, asm.Word))
 }
 
 // parse jumps to other unless the packet is UDP for the port. It sets udpOffset, fragment, the key at sourceAt, and the address of
@@ -280,4 +209,121 @@ func (p *Port) findKernelSocket(b *bpf.Program, fail string) {
 		asm.Mov.Reg(asm.R1, bpf.Ctx), asm.Mov.Imm(asm.R4, currentNamespace), asm.Mov.Imm(asm.R5, 0),
 		asm.FnSkLookupUdp.Call(), asm.JEq.Imm(asm.R0, 0, fail),
 	)
+}
+
+func assignAndMark(b *bpf.Program) {
+	assign(b)
+	b.Add(asm.Mov.Imm(asm.R1, assigned), asm.StoreMem(bpf.Ctx, skbTCIndex, asm.R1, asm.Word))
+}
+
+// Bulk emits code that records a large unencrypted TCP segment from a source, so that GRO coalesces the following ones.
+// source and port are the stack offsets of the 16-byte outer source address and the source port. key is 32 scratch
+// bytes, 8-byte aligned. The code changes R0 to R5. The same program must end in Assign.
+func (p *Port) Bulk(b *bpf.Program, source, port, key int16) {
+	if p == nil {
+		return
+	}
+	const entry, now, age = asm.R0, asm.R1, asm.R2
+	nowAt := key + 24
+	b.Add(asm.FnJiffies64.Call())
+	b.Put(nowAt, asm.R0, asm.DWord)
+	b.Move(key, source, addressLen)
+	b.Move(key+addressLen, port, 2)
+	b.Zero(key+addressLen+2, 2)
+	b.Block(func(end string) {
+		p.findSource(b, key, end)
+		b.Get(now, nowAt, asm.DWord)
+		ageOf := func(field int16) {
+			b.Add(asm.LoadMem(asm.R3, entry, field, asm.DWord), asm.Mov.Reg(age, now), asm.Sub.Reg(age, asm.R3))
+		}
+		ageOf(sourceBulk)
+		b.Add(asm.JSLE.Imm(age, 0, end), asm.Mov.Imm(asm.R4, 0))
+		// The count starts again after a time in which the source had the receiver with UDP_GRO.
+		b.Block(func(again string) {
+			b.Add(asm.JSGE.Imm(age, jiffies(warm), again))
+			ageOf(sourceOwn)
+			b.Add(asm.JSLT.Imm(age, jiffies(recent), again), asm.LoadMem(asm.R4, entry, sourceTicks, asm.DWord))
+		})
+		b.Add(asm.Add.Imm(asm.R4, 1), asm.StoreMem(entry, sourceTicks, asm.R4, asm.DWord), asm.StoreMem(entry, sourceBulk, now, asm.DWord))
+		b.Block(func(drained string) {
+			b.Add(asm.Add.Imm(now, jiffies(recent)), asm.JGE.Imm(asm.R4, drainTicks, drained), asm.Mov.Imm(now, 0))
+		})
+		p.cache(b, key)
+	})
+}
+
+// findSource makes R0 point to the value of a key in Port.sources, which it adds if needed.
+func (p *Port) findSource(b *bpf.Program, key int16, fail string) {
+	b.Block(func(found string) {
+		b.Block(func(missing string) {
+			b.Lookup(p.sources, key, missing)
+			b.Jump(found)
+		})
+		b.Address(asm.R2, key)
+		b.Add(
+			asm.LoadMapPtr(asm.R1, p.sources.FD()), asm.LoadMapValue(asm.R3, p.settings.FD(), settingZeros),
+			asm.Mov.Imm(asm.R4, unix.BPF_NOEXIST), asm.FnMapUpdateElem.Call(),
+		)
+		b.Lookup(p.sources, key, fail)
+	})
+}
+
+// cache writes the slot of the key on the stack, with the time in R1. It changes R2, R3 and R5.
+func (p *Port) cache(b *bpf.Program, key int16) {
+	p.findSlot(b, asm.RFP, key, addressLen, key+addressLen)
+	b.Add( // a reader never sees the tag with the time of another source
+		asm.Mov.Imm(asm.R5, 0), asm.StoreMem(slot, slotUntil, asm.R5, asm.DWord),
+		asm.StoreMem(slot, slotTag, tag, asm.DWord), asm.StoreMem(slot, slotUntil, asm.R1, asm.DWord),
+	)
+}
+
+// Assign assembles the end of the program that Divert begins. It gives what is left to a receiver, whatever the sk_lookup program
+// would choose. It changes the stack and all registers but bpf.Ctx. The packet must not be redirected afterwards.
+func (p *Port) Assign(b *bpf.Program) {
+	if p == nil {
+		return
+	}
+	const now = udpOffset
+	b.Block(func(end string) {
+		p.parse(b, end)
+		p.chooseReceiver(b)
+		b.Lookup(p.sockets, socketAt, end)
+		b.Add(asm.Mov.Reg(socket, asm.R0))
+		b.Block(func(noted string) {
+			b.Block(func(own string) {
+				b.Add(asm.JNE.Imm(fragment, 0, own))
+				readAfterIP(b, header.UDPLen, vxlanAt, 4, noted)
+				b.GetBE(asm.R1, vxlanAt, asm.Word)
+				b.Add(asm.JNE.Imm(asm.R1, sealedMark, noted))
+			})
+			b.Add(asm.FnJiffies64.Call(), asm.Mov.Reg(now, asm.R0))
+			p.findSource(b, sourceAt, noted)
+			b.Add(asm.StoreMem(asm.R0, sourceOwn, now, asm.DWord), asm.Mov.Imm(asm.R1, 0), asm.StoreMem(asm.R0, sourceTicks, asm.R1, asm.DWord))
+			p.findSlot(b, asm.RFP, sourceAt, addressLen, sourceAt+addressLen)
+			b.Add(asm.LoadMem(asm.R1, slot, slotTag, asm.DWord), asm.JNE.Reg(asm.R1, tag, noted))
+			b.Add(asm.Mov.Imm(asm.R1, 0), asm.StoreMem(slot, slotUntil, asm.R1, asm.DWord))
+		})
+		b.Block(func(whole string) {
+			b.Add(asm.JEq.Imm(fragment, 0, whole), asm.Mov.Reg(asm.R1, socket), asm.FnSkRelease.Call())
+			b.Jump(end)
+		})
+		noteSegmentSize(b)
+		b.Add(asm.Mov.Reg(asm.R0, socket))
+		assignAndMark(b)
+	})
+}
+
+// noteSegmentSize writes the size into a coalesced packet whose reserved bytes are zero. See sizeMark.
+func noteSegmentSize(b *bpf.Program) {
+	b.Block(func(end string) {
+		b.Field(asm.R1, bpf.SkbGSOSize)
+		b.Add(asm.JEq.Imm(asm.R1, 0, end))
+		readAfterIP(b, header.UDPLen, vxlanAt, 4, end)
+		b.Expect(vxlanAt, []byte{header.VXLANFlagVNI, 0, 0, 0}, end)
+		b.Field(asm.R1, bpf.SkbGSOSize)
+		b.PutBE(vxlanAt+2, asm.R1, asm.Half)
+		b.Set(vxlanAt, int32(bpf.Swap16(sizeMark)), asm.Half)
+		b.Add(asm.Mov.Reg(asm.R2, udpOffset), asm.Add.Imm(asm.R2, header.UDPLen))
+		b.WriteAt(vxlanAt, 4, end)
+	})
 }

@@ -1,9 +1,29 @@
 package steer
 
+// The sk_lookup program overlayd_lookup chooses a socket by the source address and port. There is one for each local address. GRO runs
+// it for every frame, and UDP for every datagram to which tc has not assigned a socket. KERNEL is SK_PASS without a socket.
+//
+//	if (local_port != port || protocol != UDP || family != local.family)
+//		return KERNEL;
+//	if (now < cache[source].until)                       // a bulk source
+//		return KERNEL;
+//	if (local_ip != local || remote_ip == ANY)
+//		return KERNEL;
+//
+//	s = sources[source];                                 // written by arrive.go; both times are old if it is missing
+//	if (now - s.own < recent)                            // encrypted or fragmented
+//		return assign(receivers[hash(source)]);
+//	if (shared && remote_port < underlay.FirstPort)      // not from overlayd
+//		return now - s.own < 2 * recent ? assign(without_gro) : KERNEL;
+//	if (now - s.bulk >= warm)
+//		return assign(receivers[hash(source)]);
+//	if (now - s.bulk >= recent || s.ticks < drainTicks)
+//		return assign(without_gro);
+//	return KERNEL;                                       // so GRO coalesces the TCP inside
+
 import (
 	"fmt"
 	"net/netip"
-	"time"
 
 	"github.com/cilium/ebpf"
 	"github.com/cilium/ebpf/asm"
@@ -12,50 +32,6 @@ import (
 	"github.com/overlayd/overlayd/vtep/internal/datapath/bpf"
 	"github.com/overlayd/overlayd/vtep/underlay"
 )
-
-// A key of Port.sources is a source address, the source port in network byte order, and two zero bytes. It has the size of a socketKey.
-const (
-	addressLen = 16
-	keyLen     = addressLen + 4
-)
-
-// Offsets in a value of Port.sources. All fields have 8 bytes. Times are jiffies, which a program reads without a call.
-const (
-	sourceOwn   = 0  // when the source sent an encrypted datagram or a first fragment for overlayd
-	sourceBulk  = 8  // when it sent a large plain TCP segment
-	sourceTicks = 16 // in how many clock ticks it has done so since it last had a receiver with UDP_GRO
-	sourceLen   = 24
-)
-
-// Offsets in the value of Port.settings.
-const (
-	settingShared = 0 // 1 while other devices use the port
-	settingZeros  = 8 // a new value of Port.sources
-	settingCache  = settingZeros + sourceLen
-	settingsLen   = settingCache + cacheLen
-)
-
-const (
-	// recent is how long a time in Port.sources counts. It is short, because the kernel's socket drops the datagrams that tc
-	// does not see, as when IPsec begins to cover the source.
-	recent = time.Second
-	// warm is how long a source stays without UDP_GRO after bulk TCP, so that its next burst is coalesced from the
-	// start.
-	warm = time.Minute
-
-	// GRO looks up the socket when it coalesces a packet, and again when it completes it. Datagrams that are coalesced
-	// for a UDP_GRO socket but completed for the kernel's become one TCP segment with headers in its payload, marked as
-	// verified. So a source uses a socket without UDP_GRO until it has sent in this many ticks. A NAPI poll flushes
-	// packets older than a tick. A switch in the other direction loses at most the packet that GRO holds.
-	drainTicks = 5
-)
-
-// jiffies converts a duration. The resolution of the coarse clock is one jiffy.
-func jiffies(d time.Duration) int32 {
-	tick := unix.NsecToTimespec(int64(time.Millisecond))
-	_ = unix.ClockGetres(unix.CLOCK_MONOTONIC_COARSE, &tick) // every kernel with BPF has this clock
-	return int32(int64(d) / tick.Nano())
-}
 
 // Offsets in struct bpf_sk_lookup.
 const (
@@ -78,17 +54,7 @@ const (
 // lookupPass is SK_PASS. Unless the program has chosen a socket, the lookup goes on and finds the kernel's.
 const lookupPass = 1
 
-// loadLookup loads the sk_lookup program of one local address. GRO runs it for every frame, and UDP for every datagram to which
-// tc has not assigned a socket.
-//
-//	if not UDP to the address and the port, or from the unspecified address: kernel
-//	if the source's own time is recent: receiver
-//	if the port is shared and the source port is none of overlayd's:
-//		if its own time was recent until a moment ago: receiver without UDP_GRO
-//		kernel
-//	if its bulk time is not warm: receiver
-//	if its bulk time is not recent, or it has too few ticks: receiver without UDP_GRO
-//	kernel
+// loadLookup assembles and loads the program of one local address.
 func (p *Port) loadLookup(local netip.Addr) (*ebpf.Program, error) {
 	const ownAge, bulkAge, ticks = asm.R7, asm.R8, asm.R9
 	family, size, remoteField, localField := int32(unix.AF_INET6), int16(addressLen), int16(lookupRemote6), int16(lookupLocal6)
@@ -153,6 +119,41 @@ func (p *Port) loadLookup(local netip.Addr) (*ebpf.Program, error) {
 		return nil, fmt.Errorf("loading the sk_lookup program: %w", err)
 	}
 	return prog, nil
+}
+
+// ifCached jumps to label if the cache gives the source in the context the kernel's socket. It also changes R7.
+func (p *Port) ifCached(b *bpf.Program, address, size, port int16, label string) {
+	const until = asm.R7
+	p.findSlot(b, bpf.Ctx, address, size, port)
+	b.Block(func(miss string) {
+		b.Add(
+			asm.LoadMem(until, slot, slotUntil, asm.DWord), asm.LoadMem(asm.R1, slot, slotTag, asm.DWord), asm.JNE.Reg(asm.R1, tag, miss),
+			asm.FnJiffies64.Call(), asm.JLT.Reg(asm.R0, until, label),
+		)
+	})
+}
+
+// The code in arrive.go uses the rest of this file too.
+
+// Results of findSlot.
+const (
+	tag  = asm.R2
+	slot = asm.R3
+)
+
+// findSlot sets tag and slot for the source whose address and port are at offsets from base. Leading zeros of the address do not
+// count. It also changes R5.
+func (p *Port) findSlot(b *bpf.Program, base asm.Register, address, size, port int16) {
+	const golden = -0x61c8864680b583eb // 2^64 divided by the golden ratio, as a signed number
+	b.Add(asm.LoadImm(asm.R5, golden, asm.DWord), asm.Mov.Imm(tag, 0))
+	for i := int16(0); i < size; i += 4 {
+		b.Add(asm.LoadMem(slot, base, address+i, asm.Word), asm.Add.Reg(tag, slot), asm.Mul.Reg(tag, asm.R5))
+	}
+	b.Add(
+		asm.LoadMem(slot, base, port, asm.Half), asm.Add.Reg(tag, slot), asm.Mul.Reg(tag, asm.R5),
+		asm.Mov.Reg(asm.R5, tag), asm.RSh.Imm(asm.R5, 64-cacheBits), asm.LSh.Imm(asm.R5, slotBits),
+		asm.LoadMapValue(slot, p.settings.FD(), settingCache), asm.Add.Reg(slot, asm.R5),
+	)
 }
 
 // unlessShared jumps to label unless other devices use the port.

@@ -42,7 +42,7 @@ type Port struct {
 	shared    atomic.Bool
 
 	sockets  *ebpf.Map // socketKey to socket
-	sources  *ebpf.Map // what a source address and port has carried: see lookup.go
+	sources  *ebpf.Map // what a source address and port has carried: see layout.go
 	vnis     *ebpf.Map // overlayd's VNIs, with the value 1 if another device has the VNI too
 	settings *ebpf.Map // one value: see settingShared
 
