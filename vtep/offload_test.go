@@ -2,10 +2,10 @@ package vtep
 
 import (
 	"slices"
-	"strings"
 	"testing"
 
 	"github.com/safchain/ethtool"
+	"github.com/vishvananda/netlink"
 
 	"github.com/overlayd/overlayd/vtep/link/linktest"
 )
@@ -19,29 +19,19 @@ func (p *pair) leavesByFastPath(t *testing.T, h *host) bool {
 	return after.FastOut.Bytes-before.FastOut.Bytes > (after.Counters.UnderlayOut.Bytes-before.Counters.UnderlayOut.Bytes)/2
 }
 
-// The fast path takes superframes only while the device segments tunnelled packets. Otherwise they have to fit one send.
-func TestTunnelGSOFollowsTheDevice(t *testing.T) {
+// Bulk TCP stays on the fast path whatever the device offloads. The TAP's GSO packets follow the size that the device takes.
+func TestBulkTCPStaysInTheKernel(t *testing.T) {
 	p := newPair(t)
 	hosts := p.startBoth(t, "IPv4")
 	p.enter(t, 0)
 	tool, err := ethtool.NewEthtool()
 	linktest.Must(t, err)
 	defer tool.Close()
-	for _, step := range []struct {
-		offload bool
-		logged  string
-		times   int
-		gso     uint32
-	}{
-		{true, "segmentation is offloaded to the device", 1, 65471},
-		{false, "segmenting superframes in userspace for this device", 1, 62024},
-		{true, "segmentation is offloaded to the device", 2, 65471},
-	} {
-		linktest.Must(t, tool.Change("eth0", map[string]bool{"tx-udp_tnl-segmentation": step.offload, "tx-udp_tnl-csum-segmentation": step.offload}))
-		linktest.Await(t, "the TAP's gso_max_size", func() bool { return linktest.Device(t, "blue0").Attrs().GSOMaxSize == step.gso })
-		linktest.Await(t, step.logged, func() bool {
-			return strings.Count(hosts[0].tell("log").Text, step.logged) == step.times && p.leavesByFastPath(t, hosts[0]) == step.offload
-		})
+	for i, size := range []int{64000, 65536} {
+		linktest.Must(t, netlink.LinkSetGSOMaxSize(linktest.Device(t, "eth0"), size)) // causes no event, unlike the next change
+		linktest.Must(t, tool.Change("eth0", map[string]bool{"tx-udp_tnl-segmentation": i == 1, "tx-udp_tnl-csum-segmentation": i == 1}))
+		linktest.Await(t, "the TAP's gso_max_size", func() bool { return int(linktest.Device(t, "blue0").Attrs().GSOMaxSize) == size-65 })
+		linktest.Await(t, "GSO packets on the fast path", func() bool { return p.leavesByFastPath(t, hosts[0]) })
 	}
 }
 

@@ -10,9 +10,9 @@ import (
 	"github.com/overlayd/overlayd/vtep/link/linktest"
 )
 
-// TestContainersFollowTunnelOffload checks the gso_max_size of running containers. It is larger while the fast path takes their GSO
+// TestContainersFollowTheUplink checks the gso_max_size of running containers. It is larger while the fast path takes their GSO
 // packets, and never on an encrypted network.
-func TestContainersFollowTunnelOffload(t *testing.T) {
+func TestContainersFollowTheUplink(t *testing.T) {
 	linktest.Need(t, "ip", "ethtool")
 	hosts, _ := members(t, lab.IPv6, 2, nil)
 	join(t, hosts, 1)
@@ -21,9 +21,10 @@ func TestContainersFollowTunnelOffload(t *testing.T) {
 	m.sh("network create vault --subnet 10.43.0.0/24 --encrypted")
 	c := attach(t, hosts)[0]
 	m.sh("endpoint add vault --netns %s --interface eth1", c.name)
-	for _, offload := range []string{"on", "off", "on"} {
-		shell(t, m.host, fmt.Sprintf("ethtool -K eth0 tx-udp_tnl-segmentation %s tx-udp_tnl-csum-segmentation %[1]s", offload))
-		awaitShell(t, c, "ip -d link show eth0", "gso_max_size "+map[string]string{"on": "65451", "off": "62522"}[offload])
+	for i, size := range []int{64000, 65536} { // only the change of the offload causes an event
+		shell(t, m.host, fmt.Sprint("ip link set eth0 gso_max_size ", size))
+		shell(t, m.host, "ethtool -K eth0 tx-udp_tnl-segmentation "+[]string{"off", "on"}[i])
+		awaitShell(t, c, "ip -d link show eth0", fmt.Sprint("gso_max_size ", size-85))
 		awaitShell(t, c, "ip -d link show eth1", "gso_max_size 61082")
 	}
 }

@@ -52,14 +52,6 @@
   meaning: An IPsec policy covers the peer, or, before Linux 6.11, checksum offload is off at the device (`ethtool -K`). overlayd sends it single datagrams, and tries again when links, routes or policies change.
   former:
     - UDP segmentation offload is off from now on
-- message: segmentation is offloaded to the device
-  meaning: The device segments TCP superframes for its peers (`tunnel-gso`).
-  former:
-    - superframes go out whole
-- message: segmenting superframes in userspace for this device
-  meaning: The device cannot segment them, for the reason in the line. Throughput is lower, and nothing is wrong.
-  former:
-    - superframes are cut here before they go out
 - message: the path to a peer drops UDP without a checksum
   meaning: The fast path sends such datagrams, and a firewall or router drops them over IPv6. Packets for this peer are forwarded in userspace, which is slower. Allow them for the VXLAN port.
 - message: fast path unavailable for this network
@@ -94,6 +86,12 @@
   meaning: Its replicas [get no connections](../services.md#which-replicas-get-connections), or get them again.
 - message: stopping
   meaning: overlayd is shutting down. The line has the cause.
+- meaning: No longer logged. It said whether bulk TCP took the fast path on a device. It now does on all.
+  former:
+    - segmentation is offloaded to the device
+    - superframes go out whole
+    - segmenting superframes in userspace for this device
+    - superframes are cut here before they go out
 - meaning: No longer logged. It meant that `overlayd-gso0` was down or deleted, which a restart fixed.
   former:
     - segmenting superframes in userspace; throughput will be lower

@@ -1,21 +1,14 @@
 package peers
 
 import (
-	"log/slog"
 	"net/netip"
 	"slices"
 
 	"github.com/overlayd/overlayd/dataplane/header"
 	"github.com/overlayd/overlayd/dataplane/mtu"
-	"github.com/overlayd/overlayd/internal/health"
 	"github.com/overlayd/overlayd/vtep/inject"
 	"github.com/overlayd/overlayd/vtep/internal/datapath/tables"
 	"github.com/overlayd/overlayd/vtep/underlay"
-)
-
-var (
-	offloaded    = &health.Check{Message: "segmentation is offloaded to the device", Level: slog.LevelInfo}
-	notOffloaded = &health.Check{Message: "segmenting superframes in userspace for this device", Level: slog.LevelInfo}
 )
 
 // bypass is how the fast path reaches a peer.
@@ -118,16 +111,10 @@ func (t *Table) findBypass(s *inject.Survey, p *peer) (b bypass) {
 	if !t.cfg.FastPath() || !p.zeroChecksum {
 		return b
 	}
-	direct := &tables.Route{Device: out.Index, Local: e.Local, Peer: remote, NextHop: hop, TTL: t.cfg.TTL}
+	direct := &tables.Route{Device: out.Index, Local: e.Local, Peer: remote, NextHop: hop, TTL: t.cfg.TTL, MaxPacket: out.MaxPacket}
 	if !t.setFilter(direct, p, out.Device) {
 		return b
 	}
 	b.direct = direct
-	// Without the offload the kernel would segment in software, which is slower than UDP GSO from the workers.
-	if err = s.Segments(out, false); err == nil {
-		b.direct.MaxPacket = out.MaxPacket
-	}
-	t.cfg.Health.SetText(offloaded, "device "+out.Device, textIf(err == nil, "yes"), "device", out.Device)
-	t.cfg.Health.SetText(notOffloaded, "device "+out.Device, textIf(err != nil, err), "device", out.Device, "reason", err)
 	return b
 }

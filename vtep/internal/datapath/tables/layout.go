@@ -122,7 +122,7 @@ type memberKey struct{ VNI, Peer uint32 }
 type peer struct {
 	Device   uint32 // index of the underlay device
 	MaxIP    uint32 // longest inner IP packet that the path carries
-	MaxSuper uint32 // longest superframe with its Ethernet header that the device segments; 0 = none
+	MaxSuper uint32 // longest inner GSO packet, with its Ethernet header, that the device takes
 	Filter   Filter
 	Sum      uint32 // of the 16-bit words of the outer IPv4 header below
 	Ports    [sourcePorts]uint16

@@ -25,7 +25,7 @@ type Route struct {
 	Local, Peer netip.Addr // outer addresses, of one family
 	NextHop     netip.Addr // optional; over IPv4 it saves a route lookup for each packet
 	TTL         int
-	MaxPacket   int // longest tunnelled superframe that the device segments, with all headers; 0 = it segments none
+	MaxPacket   int // longest GSO packet that the device takes, with all headers
 	Filter      Filter
 	Exempt      []addr.VNI // networks that need no lease, because the firewall certainly accepts them
 	Sources     []uint16   // outer source ports: a power of two of them, at most 16
