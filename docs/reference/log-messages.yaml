@@ -92,6 +92,9 @@
     - superframes go out whole
     - segmenting superframes in userspace for this device
     - superframes are cut here before they go out
+- meaning: No longer logged. It meant that the fast path kept its routes after a change.
+  former:
+    - cannot find out which devices segment superframes; keeping the present setting
 - meaning: No longer logged. It meant that `overlayd-gso0` was down or deleted, which a restart fixed.
   former:
     - segmenting superframes in userspace; throughput will be lower

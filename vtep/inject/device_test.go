@@ -310,11 +310,48 @@ func TestOutgoing(t *testing.T) {
 	if _, err := s.Outgoing(here4, here4, true); err == nil || !strings.Contains(err.Error(), "another host") {
 		t.Errorf("to itself: %v", err)
 	}
-	if d := s.device(device(t, "lo").Attrs().Index); d.err == nil || !strings.Contains(d.err.Error(), "not Ethernet") {
-		t.Errorf("the loopback: %+v", d)
+	if way, hop, err := s.NextHop(here4, there4); way.Device != "eth0" || hop != there4 || err != nil {
+		t.Errorf("the next hop: %+v, %v, %v", way, hop, err)
+	}
+	tun := &netlink.Tuntap{LinkAttrs: netlink.LinkAttrs{Name: "tun0"}, Mode: netlink.TUNTAP_MODE_TUN}
+	must(t, netlink.LinkAdd(tun), netlink.LinkSetUp(tun), netlink.RouteAdd(&netlink.Route{LinkIndex: tun.Index, Dst: netlink.NewIPNet(there4.AsSlice())}))
+	if way, err := s.Direct(here4, there4); way.Device != "tun0" || err == nil || !strings.Contains(err.Error(), "not Ethernet") {
+		t.Errorf("a tun device: %+v, %v", way, err)
 	}
 	if _, err := s.Outgoing(here4, documentation4, true); err == nil || !errors.Is(err, unix.ENETUNREACH) {
 		t.Errorf("no route: %v", err)
+	}
+}
+
+// TestSoftwareSegmentation checks that offloads are ignored if the kernel emulates them.
+func TestSoftwareSegmentation(t *testing.T) {
+	newHosts(t)
+	s, err := NewSurvey()
+	must(t, err)
+	defer s.Close()
+	must(t, netlink.LinkAdd(&netlink.Bridge{LinkAttrs: netlink.LinkAttrs{Name: "br9"}}))
+	if d, err := s.offloads(device(t, "br9")); err != nil || d[featureTunnel] {
+		t.Errorf("a bridge: %+v", d)
+	}
+	if d, err := s.offloads(device(t, "eth0")); err != nil || !d[featureTunnel] {
+		t.Errorf("a veth, which hands superframes over: %+v", d)
+	}
+	bond := netlink.NewLinkBond(netlink.LinkAttrs{Name: "bond9"})
+	if err := netlink.LinkAdd(bond); err != nil {
+		t.Logf("no bonds here: %v", err)
+		return
+	}
+	for _, on := range []bool{true, false} {
+		port := &netlink.Veth{LinkAttrs: netlink.LinkAttrs{Name: "eth1"}, PeerName: "far1"}
+		must(t, netlink.LinkAdd(port), netlink.LinkSetMaster(port, bond))
+		change(t, "eth1", map[string]bool{featureTunnel: on, featureTunnelCsum: on})
+		s, err := NewSurvey()
+		must(t, err)
+		if d, err := s.offloads(device(t, "bond9")); err != nil || d[featureTunnel] != on {
+			t.Errorf("a bond whose port segments (%v): %+v", on, d)
+		}
+		s.Close()
+		must(t, netlink.LinkDel(port))
 	}
 }
 

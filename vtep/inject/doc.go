@@ -1,8 +1,7 @@
 // Package inject passes encapsulated superframes to the kernel without segmenting them. As with the kernel's VXLAN
 // device, the NIC segments them, or they cross a virtual link whole.
 //
-// The daemon uses only Survey, which tells the fast path how packets reach a peer. Device, Path and Writer are for other
-// programs (ADR 0030).
+// The daemon does not use the package. It stays for other programs (ADR 0030).
 //
 // An injection is one write to this package's own TAP. It consists of a 24-byte virtio-net header with tunnel fields,
 // the outer Ethernet, IP and UDP headers, the VXLAN header and the superframe. Checksums are offloaded. A Path holds
@@ -23,5 +22,5 @@
 // checks every header and refuses inconsistent ones.
 //
 // The package starts no goroutines. A Writer belongs to one goroutine; any may use a Device or a Path. The package
-// imports dataplane and nothing else of this module. Linux only.
+// imports dataplane, vtep/internal/nexthop and nothing else of this module. Linux only.
 package inject

@@ -6,8 +6,8 @@ import (
 
 	"github.com/overlayd/overlayd/dataplane/header"
 	"github.com/overlayd/overlayd/dataplane/mtu"
-	"github.com/overlayd/overlayd/vtep/inject"
 	"github.com/overlayd/overlayd/vtep/internal/datapath/tables"
+	"github.com/overlayd/overlayd/vtep/internal/nexthop"
 	"github.com/overlayd/overlayd/vtep/underlay"
 )
 
@@ -82,13 +82,7 @@ func (t *Table) updateBypasses(peers []*peer) (changed bool) {
 	if t.cfg.Fast == nil {
 		return false
 	}
-	s, err := inject.NewSurvey()
-	if err != nil {
-		t.cfg.Log.Warn("cannot find out which devices segment superframes; keeping the present setting", "error", err)
-		return false
-	}
-	defer s.Close()
-	s.Port = t.cfg.Port
+	s := &nexthop.Survey{Port: t.cfg.Port}
 	for _, p := range peers {
 		if next := t.findBypass(s, p); !next.equal(&p.bypass) {
 			p.bypass, changed = next, true
@@ -97,24 +91,27 @@ func (t *Table) updateBypasses(peers []*peer) (changed bool) {
 	return changed
 }
 
-func (t *Table) findBypass(s *inject.Survey, p *peer) (b bypass) {
+func (t *Table) findBypass(s *nexthop.Survey, p *peer) (b bypass) {
 	remote := p.status.Remote
 	e := t.host.endpoints.from(p.status.Local, remote)
 	if e == nil {
 		return b
 	}
-	out, hop, err := s.NextHop(e.Local, remote)
-	if err != nil || !t.host.scope.Load().Allows(out.Device, remote) { // the programs send by this device only
+	hop, err := s.Find(e.Local, remote)
+	if err != nil {
+		return b
+	}
+	out := hop.Link.Attrs()
+	if out.EncapType != "ether" || !t.host.scope.Load().Allows(out.Name, remote) { // the programs send by this device only
 		return b
 	}
 	b.device = out.Index
 	if !t.cfg.FastPath() || !p.zeroChecksum {
 		return b
 	}
-	direct := &tables.Route{Device: out.Index, Local: e.Local, Peer: remote, NextHop: hop, TTL: t.cfg.TTL, MaxPacket: out.MaxPacket}
-	if !t.setFilter(direct, p, out.Device) {
-		return b
+	direct := &tables.Route{Device: out.Index, Local: e.Local, Peer: remote, NextHop: hop.Neighbor, TTL: t.cfg.TTL, MaxPacket: hop.MaxPacket()}
+	if t.setFilter(direct, p, out.Name) {
+		b.direct = direct
 	}
-	b.direct = direct
 	return b
 }

@@ -1,4 +1,4 @@
-package inject
+package nexthop
 
 import (
 	"encoding/binary"
@@ -38,7 +38,7 @@ func nexthop(t *testing.T, family byte, id uint32, device int, group ...uint32) 
 	}
 	req.AddRawData(msg)
 	_, err := req.Execute(unix.NETLINK_ROUTE, 0)
-	must(t, err)
+	linktest.Must(t, err)
 }
 
 // byNexthop makes or replaces the route to an address by one that leads where a nexthop object does.
@@ -55,56 +55,77 @@ func byNexthop(t *testing.T, to netip.Addr, id uint32) {
 	req.AddData(nl.NewRtAttr(unix.RTA_DST, to.AsSlice()))
 	req.AddData(nl.NewRtAttr(attrNexthop, nl.Uint32Attr(id)))
 	_, err := req.Execute(unix.NETLINK_ROUTE, 0)
-	must(t, err)
+	linktest.Must(t, err)
 }
 
-// second makes another device, with a carrier.
-func second(t *testing.T) netlink.Link {
+var (
+	here4, there4  = netip.MustParseAddr("192.0.2.1"), netip.MustParseAddr("192.0.2.2")
+	here6, there6  = netip.MustParseAddr("2001:db8::1"), netip.MustParseAddr("2001:db8::2")
+	documentation4 = netip.MustParseAddr("203.0.113.1")
+)
+
+const port = 4789
+
+// addDevice makes a device with a carrier.
+func addDevice(t *testing.T, name string) netlink.Link {
 	t.Helper()
-	must(t, netlink.LinkAdd(&netlink.Veth{LinkAttrs: netlink.LinkAttrs{Name: "eth1"}, PeerName: "far1"}))
-	must(t, netlink.LinkSetUp(device(t, "eth1")), netlink.LinkSetUp(device(t, "far1")))
-	linktest.Carrier(t, "eth1")
-	return device(t, "eth1")
+	linktest.Must(t, netlink.LinkAdd(&netlink.Veth{LinkAttrs: netlink.LinkAttrs{Name: name}, PeerName: name + "far"}))
+	linktest.Must(t, netlink.LinkSetUp(linktest.Device(t, name)), netlink.LinkSetUp(linktest.Device(t, name+"far")))
+	linktest.Carrier(t, name)
+	return linktest.Device(t, name)
+}
+
+// newHost moves the test to a namespace whose eth0 has the local addresses.
+func newHost(t *testing.T) {
+	t.Helper()
+	linktest.Enter(t)
+	l := addDevice(t, "eth0")
+	for a, bits := range map[netip.Addr]int{here4: 24, here6: 64} {
+		linktest.Must(t, netlink.AddrAdd(l, &netlink.Addr{IPNet: &net.IPNet{IP: a.AsSlice(), Mask: net.CIDRMask(bits, a.BitLen())}, Flags: unix.IFA_F_NODAD}))
+	}
+}
+
+// uplink returns the index of the device that a new Survey finds, or 0.
+func uplink(local, peer netip.Addr) (int, error) {
+	hop, err := new(Survey).Find(local, peer)
+	if hop.Link == nil {
+		return 0, err
+	}
+	return hop.Link.Attrs().Index, err
 }
 
 // TestNexthopObjects checks where datagrams go by routes that name a nexthop object and nothing else.
 func TestNexthopObjects(t *testing.T) {
-	newHosts(t)
-	must(t, netlink.LinkSetUp(device(t, "lo"))) // to which the kernel ties blackholes
-	index := device(t, "eth0").Attrs().Index
-	other := second(t)
-	way := func(local, peer netip.Addr) (Way, error) {
-		s, err := NewSurvey()
-		must(t, err)
-		defer s.Close()
-		return s.Direct(local, peer)
-	}
+	newHost(t)
+	linktest.Must(t, netlink.LinkSetUp(linktest.Device(t, "lo"))) // to which the kernel ties blackholes
+	index := linktest.Device(t, "eth0").Attrs().Index
+	other := addDevice(t, "eth1")
 	for _, compat := range []string{"1", "0"} {
 		linktest.Setting(t, "net/ipv4/nexthop_compat_mode", compat)
 		for i, a := range [][2]netip.Addr{{here4, there4}, {here6, there6}} {
 			family, id := byte([]int{unix.AF_INET, unix.AF_INET6}[i]), uint32(10*i+1)
 			nexthop(t, family, id, index)
 			byNexthop(t, a[1], id)
-			if w, err := way(a[0], a[1]); err != nil || w.Index != index {
+			if w, err := uplink(a[0], a[1]); err != nil || w != index {
 				t.Errorf("mode %s, to %v: %+v, %v, want device %d", compat, a[1], w, err, index)
 			}
 			nexthop(t, family, id, other.Attrs().Index)
-			if w, err := way(a[0], a[1]); err != nil || w.Index != other.Attrs().Index {
+			if w, err := uplink(a[0], a[1]); err != nil || w != other.Attrs().Index {
 				t.Errorf("mode %s, to %v, replaced: %+v, %v, want device %d", compat, a[1], w, err, other.Attrs().Index)
 			}
 			nexthop(t, family, id+1, index)
 			nexthop(t, 0, id+2, 0, id+1)
 			byNexthop(t, a[1], id+2)
-			if w, err := way(a[0], a[1]); err != nil || w.Index != index {
+			if w, err := uplink(a[0], a[1]); err != nil || w != index {
 				t.Errorf("mode %s, to %v by a group of one: %+v, %v, want device %d", compat, a[1], w, err, index)
 			}
 			nexthop(t, 0, id+2, 0, id, id+1)
-			if w, err := way(a[0], a[1]); err == nil || !strings.Contains(err.Error(), "several paths") {
+			if w, err := uplink(a[0], a[1]); err == nil || !strings.Contains(err.Error(), "several paths") {
 				t.Errorf("mode %s, to %v by a group: %+v, %v", compat, a[1], w, err)
 			}
 			nexthop(t, family, id+3, 0)
 			byNexthop(t, a[1], id+3)
-			if w, err := way(a[0], a[1]); err == nil || w.Index != 0 {
+			if w, err := uplink(a[0], a[1]); err == nil || w != 0 {
 				t.Errorf("mode %s, to %v by a blackhole: %+v, %v", compat, a[1], w, err)
 			}
 		}
@@ -112,27 +133,24 @@ func TestNexthopObjects(t *testing.T) {
 }
 
 func TestNextHop(t *testing.T) {
-	newHosts(t)
-	s, err := NewSurvey()
-	must(t, err)
-	defer s.Close()
+	newHost(t)
 	for want, r := range map[netip.Addr]netlink.Route{
 		there4:         {Scope: netlink.SCOPE_LINK},
 		documentation4: {Gw: documentation4.AsSlice(), Flags: int(netlink.FLAG_ONLINK)},
 		{}:             {Via: &netlink.Via{AddrFamily: unix.AF_INET6, Addr: there6.AsSlice()}},
 	} {
-		r.LinkIndex, r.Dst = device(t, "eth0").Attrs().Index, netlink.NewIPNet(there4.AsSlice())
-		must(t, netlink.RouteReplace(&r))
-		if _, got, err := s.NextHop(here4, there4); got != want || err != nil {
-			t.Errorf("%v: got %v, %v; want %v", r, got, err, want)
+		r.LinkIndex, r.Dst = linktest.Device(t, "eth0").Attrs().Index, netlink.NewIPNet(there4.AsSlice())
+		linktest.Must(t, netlink.RouteReplace(&r))
+		if got, err := new(Survey).Find(here4, there4); got.Neighbor != want || err != nil {
+			t.Errorf("%v: got %v, %v; want %v", r, got.Neighbor, err, want)
 		}
 	}
 }
 
 // TestRules checks that policy routing is accepted unless it treats the UDP datagrams differently from other packets.
 func TestRules(t *testing.T) {
-	newHosts(t)
-	other := second(t)
+	newHost(t)
+	other := addDevice(t, "eth1")
 	const table = 100
 	for _, a := range [][2]netip.Addr{{here4, there4}, {here6, there6}} {
 		to := &net.IPNet{IP: a[1].AsSlice(), Mask: net.CIDRMask(a[1].BitLen(), a[1].BitLen())}
@@ -140,7 +158,7 @@ func TestRules(t *testing.T) {
 		if a[1].Is6() {
 			gateway = netip.MustParseAddr("2001:db8:9::1")
 		}
-		must(t, netlink.RouteAdd(&netlink.Route{
+		linktest.Must(t, netlink.RouteAdd(&netlink.Route{
 			LinkIndex: other.Attrs().Index, Dst: to, Table: table, Gw: gateway.AsSlice(), Flags: int(netlink.FLAG_ONLINK),
 		}))
 		for _, ports := range []*netlink.RulePortRange{nil, netlink.NewRulePortRange(port, port)} {
@@ -152,47 +170,12 @@ func TestRules(t *testing.T) {
 			if ports != nil {
 				r.IPProto = unix.IPPROTO_UDP
 			}
-			must(t, netlink.RuleAdd(r))
-			s, err := NewSurvey()
-			must(t, err)
-			w, err := s.Direct(a[0], a[1])
-			s.Close()
-			if w.Index != other.Attrs().Index || (err != nil) != (ports != nil) {
+			linktest.Must(t, netlink.RuleAdd(r))
+			w, err := uplink(a[0], a[1])
+			if w != other.Attrs().Index || (err != nil) != (ports != nil) {
 				t.Errorf("to %v by a rule for ports %v: %+v, %v, want device %d", a[1], ports, w, err, other.Attrs().Index)
 			}
-			must(t, netlink.RuleDel(r))
+			linktest.Must(t, netlink.RuleDel(r))
 		}
-	}
-}
-
-// TestSoftwareSegmentation checks that offloads are ignored if the kernel emulates them.
-func TestSoftwareSegmentation(t *testing.T) {
-	newHosts(t)
-	s, err := NewSurvey()
-	must(t, err)
-	defer s.Close()
-	must(t, netlink.LinkAdd(&netlink.Bridge{LinkAttrs: netlink.LinkAttrs{Name: "br9"}}))
-	if d := s.device(device(t, "br9").Attrs().Index); d.err != nil || d.way.Tunnels {
-		t.Errorf("a bridge: %+v", d)
-	}
-	if d := s.device(device(t, "eth0").Attrs().Index); d.err != nil || !d.way.Tunnels {
-		t.Errorf("a veth, which hands superframes over: %+v", d)
-	}
-	bond := netlink.NewLinkBond(netlink.LinkAttrs{Name: "bond9"})
-	if err := netlink.LinkAdd(bond); err != nil {
-		t.Logf("no bonds here: %v", err)
-		return
-	}
-	for _, on := range []bool{true, false} {
-		port := second(t)
-		must(t, netlink.LinkSetDown(port), netlink.LinkSetMaster(port, bond))
-		change(t, "eth1", map[string]bool{featureTunnel: on, featureTunnelCsum: on})
-		s, err := NewSurvey()
-		must(t, err)
-		if d := s.device(bond.Attrs().Index); d.err != nil || d.way.Tunnels != on {
-			t.Errorf("a bond whose port segments (%v): %+v", on, d)
-		}
-		s.Close()
-		must(t, netlink.LinkDel(port))
 	}
 }

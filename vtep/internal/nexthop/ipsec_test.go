@@ -1,18 +1,20 @@
-package inject
+package nexthop
 
 import (
 	"net"
 	"testing"
 
 	"github.com/vishvananda/netlink"
+
+	"github.com/overlayd/overlayd/vtep/link/linktest"
 )
 
 // TestPolicies checks which IPsec policies keep packets from being redirected.
 func TestPolicies(t *testing.T) {
-	newHosts(t)
+	newHost(t)
 	whole := func(s string) *net.IPNet {
 		_, n, err := net.ParseCIDR(s)
-		must(t, err)
+		linktest.Must(t, err)
 		return n
 	}
 	mine, yours, all := whole(here4.String()+"/32"), whole(there4.String()+"/32"), whole("0.0.0.0/0")
@@ -41,16 +43,13 @@ func TestPolicies(t *testing.T) {
 		}, false},
 	} {
 		for i := range c.policies {
-			must(t, netlink.XfrmPolicyAdd(&c.policies[i]))
+			linktest.Must(t, netlink.XfrmPolicyAdd(&c.policies[i]))
 		}
-		s, err := NewSurvey()
-		must(t, err)
-		if _, err := s.Direct(here4, there4); (err == nil) != c.direct {
+		if _, err := uplink(here4, there4); (err == nil) != c.direct {
 			t.Errorf("a policy %s: %v", c.name, err)
 		}
-		s.Close()
 		for i := range c.policies {
-			must(t, netlink.XfrmPolicyDel(&c.policies[i]))
+			linktest.Must(t, netlink.XfrmPolicyDel(&c.policies[i]))
 		}
 	}
 }

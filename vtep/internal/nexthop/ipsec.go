@@ -1,4 +1,4 @@
-package inject
+package nexthop
 
 import (
 	"errors"

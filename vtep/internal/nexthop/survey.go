@@ -1,0 +1,68 @@
+package nexthop
+
+import (
+	"cmp"
+	"fmt"
+	"net/netip"
+
+	"github.com/vishvananda/netlink"
+
+	"github.com/overlayd/overlayd/dataplane/header"
+)
+
+// Survey looks up how datagrams leave the host. It caches devices and policies, so use a new one after a change. The zero
+// value is ready to use.
+type Survey struct {
+	Port uint16 // VXLAN port of the peers; 0 = 4789
+
+	links  map[int]netlink.Link
+	policy map[int][]netlink.XfrmPolicy // of IPsec, by family
+}
+
+// Hop is the first hop to a peer.
+type Hop struct {
+	Link     netlink.Link // the uplink; nil if it is unknown
+	Neighbor netip.Addr   // the gateway, or the peer if that is on-link; zero = each packet needs a route lookup
+}
+
+// MaxPacket returns the length of the longest GSO packet, with its Ethernet header, that the uplink takes in one piece.
+func (h Hop) MaxPacket() int {
+	longest := header.MaxIPPacket
+	for _, size := range []uint32{h.Link.Attrs().GSOMaxSize, h.Link.Attrs().GSOIPv4MaxSize} {
+		if size > 0 { // older kernels have one for both families, or none
+			longest = min(longest, int(size)-1)
+		}
+	}
+	return longest
+}
+
+// Find returns the first hop from local to peer. The error says why only a socket can send the datagrams: IPsec covers them, or
+// the route depends on more than the addresses. The Hop then has what is known.
+func (s *Survey) Find(local, peer netip.Addr) (Hop, error) {
+	if s.links == nil {
+		s.links, s.policy = map[int]netlink.Link{}, map[int][]netlink.XfrmPolicy{}
+	}
+	r, routeErr := route(local, peer, s.port())
+	if r.device == 0 {
+		return Hop{}, routeErr
+	}
+	l, err := s.link(r.device)
+	if err = cmp.Or(routeErr, err); err != nil {
+		return Hop{Link: l}, err
+	}
+	return Hop{l, r.neighbor(peer)}, s.protected(local, peer)
+}
+
+func (s *Survey) port() uint16 { return cmp.Or(s.Port, header.VXLANPort) }
+
+func (s *Survey) link(index int) (netlink.Link, error) {
+	if l := s.links[index]; l != nil {
+		return l, nil
+	}
+	l, err := netlink.LinkByIndex(index)
+	if err != nil {
+		return nil, fmt.Errorf("looking up the device with index %d: %w", index, err)
+	}
+	s.links[index] = l
+	return l, nil
+}
