@@ -23,6 +23,7 @@ func Check(fsys fs.FS) ([]Finding, error) {
 	}
 	for _, s := range t.sources {
 		t.checkLayers(s)
+		t.checkFrozen(s)
 		t.checkTestKits(s)
 		t.checkDecoder(s)
 		t.checkGlobals(s)
@@ -108,6 +109,18 @@ func layerAdvice(from, to string) string {
 		return "move what it needs from cmd to the layer that owns it"
 	}
 	return "join the two in cmd, by an interface declared here or by the stream of deltas"
+}
+
+// checkFrozen finds imports of frozen packages by live code.
+func (t *tree) checkFrozen(s *source) {
+	if frozen[s.dir] != "" {
+		return
+	}
+	for _, i := range s.imports {
+		if to, ok := t.local(i.path); ok && frozen[to] != "" {
+			t.report(s, i.line, "%s is frozen, and stays only for programs outside this module; use %s", to, frozen[to])
+		}
+	}
 }
 
 // checkTestKits finds product code that uses builders and fakes for tests.

@@ -31,6 +31,9 @@ var sound = map[string]string{
 	"vtep/vtep.go":      "package vtep\n\nimport (\n\t\"os\"\n\t\"time\"\n\n\t\"example.org/m/dataplane/forward\"\n)\n\nfunc f() { go f(); time.Sleep(1); _ = os.Args }\n",
 	"vtep/vtep_test.go": "package vtep\n\nimport \"github.com/google/gopacket/pcapgo\"\n",
 
+	"vtep/pairs/doc.go":   "// Package pairs is here.\npackage pairs\n",
+	"vtep/pairs/pairs.go": "package pairs\n\nimport \"example.org/m/vtep/fastpath\"\n",
+
 	"controlplane/doc.go":         "// Package controlplane is here.\npackage controlplane\n",
 	"controlplane/node.go":        "package controlplane\n\nimport \"example.org/m/dataplane/addr\"\n",
 	"controlplane/api/doc.go":     "// Package api is here.\npackage api\n",
@@ -136,6 +139,10 @@ func TestEachRuleFails(t *testing.T) {
 			"vtep/x_test.go:3: vtep must not import bench"},
 		{"vtep to cmd", "vtep/x.go", src("vtep", "example.org/m/cmd/config"),
 			"vtep/x.go:3: vtep must not import cmd"},
+		{"vtep to a frozen package", "vtep/x.go", src("vtep", "example.org/m/vtep/fastpath"),
+			"vtep/x.go:3: vtep/fastpath is frozen, and stays only for programs outside this module; use vtep/internal/datapath"},
+		{"a test to a frozen package", "bench/lab/x_test.go", src("lab", "example.org/m/vtep/pairs"),
+			"bench/lab/x_test.go:3: vtep/pairs is frozen"},
 		{"controlplane to vtep", "controlplane/x.go", src("controlplane", "example.org/m/vtep"),
 			"controlplane/x.go:3: controlplane must not import vtep"},
 		{"controlplane to bench", "controlplane/api/x.go", src("api", "example.org/m/bench/lab"),

@@ -22,6 +22,13 @@ var buildOutput = []string{"bin", "dist", "vendor"}
 // namespaceTests creates network namespaces for tests. The tests in internal need it too, and its released path cannot change.
 const namespaceTests = "vtep/link/linktest"
 
+// frozen lists the released packages that the programs do not use, each with its successor. Only frozen packages may import
+// them, even in tests. See docs/adr/0048-the-older-fast-path-is-frozen.md.
+var frozen = map[string]string{
+	"vtep/fastpath": "vtep/internal/datapath",
+	"vtep/pairs":    "vtep/internal/datapath",
+}
+
 // dataplaneOrder is the order of packages inside dataplane: a package imports only those on a
 // lower step. Packages on the same step do not import each other.
 var dataplaneOrder = map[string]int{

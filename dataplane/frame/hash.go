@@ -3,8 +3,8 @@ package frame
 import "encoding/binary"
 
 // HashFactor is the multiplier of FlowHash: 2^64 divided by the golden ratio, an odd number. The BPF programs in
-// vtep/fastpath compute the same hash, so that a flow has the same source port on both paths. BPF has no 128-bit
-// product, so the hash uses one 64-bit multiplication per word.
+// vtep/internal/datapath/tables compute the same hash, so that a flow has the same source port on both paths. BPF has no
+// 128-bit product, so the hash uses one 64-bit multiplication per word.
 const HashFactor uint64 = 0x9e3779b97f4a7c15
 
 // FlowHash returns a per-flow hash of the parsed frame b for the outer source port (RFC 7348, section 5). It covers the

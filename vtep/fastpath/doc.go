@@ -1,7 +1,9 @@
-// Package fastpath caches userspace forwarding decisions in BPF maps, and forwards matching packets in the kernel.
+// Package fastpath is a frozen BPF fast path that overlayd does not use.
 //
-// A packet that crosses a TAP costs four copies and, on idle cores, wake-ups that dominate its latency
-// (docs/performance.md). So userspace decides once per pair of stations (forward.Tables.Leave and Arrive) and adds a
+// Deprecated: use vtep.VTEP, whose fast path is in vtep/internal/datapath. This package keeps its released behaviour and gets
+// no new features (ADR 0048).
+//
+// It caches forwarding decisions. Userspace decides once per pair of stations (forward.Tables.Leave and Arrive) and adds a
 // map entry. Two programs then encapsulate and decapsulate the pair's packets in place. They pass everything else to
 // userspace: packets without an entry; protocols other than TCP, UDP and ICMP echo; fragments, options and extension
 // headers; packets above the path MTU; SYNs that need MSS clamping; ECN marks that must be copied inward; and UDP
@@ -40,6 +42,4 @@
 // The programs use cilium/ebpf's assembler, so the repository holds no precompiled objects. leave.go and arrive.go read
 // from top to bottom; program.go has the shared code. The package imports dataplane for names and types, and
 // vtep/internal/datapath/bpf.
-//
-// Deprecated: a vtep.VTEP has its own fast path, which does not use this package.
 package fastpath

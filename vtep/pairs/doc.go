@@ -1,6 +1,9 @@
-// Package pairs decides which pairs of stations use the BPF fast path. Package fastpath has the programs.
+// Package pairs drives the frozen package fastpath, which overlayd does not use.
 //
-// A pair is offloaded in three steps:
+// Deprecated: use vtep.VTEP, whose fast path is in vtep/internal/datapath. This package keeps its released behaviour and gets
+// no new features (ADR 0048).
+//
+// A pair of stations is offloaded in three steps:
 //
 //  1. A worker handles one of its packets and nominates it (nominate.go).
 //  2. The goroutine of Forwarder.Run (forwarder.go) looks it up in the tables that the workers use, and writes an entry
@@ -19,6 +22,4 @@
 // WatchPorts, Detach and Close then do nothing.
 //
 // The package must not import vtep itself.
-//
-// Deprecated: a vtep.VTEP has its own fast path, which does not use this package.
 package pairs
