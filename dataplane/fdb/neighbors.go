@@ -17,10 +17,12 @@ type Neighbors struct {
 	v6    store[[2]uint64] // IPv6 address, high and low half -> known | MAC
 	seeds seeds
 
-	// Changed, if not nil, is called after an address changes its owner. A Set that changes nothing does not call it.
-	// The rules for Table.Changed apply.
+	// Changed is like ChangedIP, without the address.
+	//
+	// Deprecated: use ChangedIP.
 	Changed func()
-	// ChangedIP is like Changed, but receives the address.
+	// ChangedIP, if not nil, is called after an address changes its owner. A Set that changes nothing does not call it.
+	// The rules for Table.ChangedMAC apply.
 	ChangedIP func(netip.Addr)
 }
 

@@ -59,12 +59,14 @@ type Table struct {
 	max     int64
 	learned atomic.Int64 // learned entries; written under the store's mutex
 
-	// Changed, if not nil, is called once after each call that adds, moves, pins, deletes or expires entries. A refresh
-	// or a redundant SetStatic does not trigger it. It runs after the change is visible, without the table's lock. It
-	// may run concurrently and on the packet path, so it must not block or modify the table. Set it before using the
-	// table.
+	// Changed is like ChangedMAC, without the MAC.
+	//
+	// Deprecated: use ChangedMAC.
 	Changed func()
-	// ChangedMAC is like Changed, but receives the MAC. The zero MAC means that several entries may have been removed.
+	// ChangedMAC, if not nil, is called once after each call that adds, moves, pins, deletes or expires entries. The zero
+	// MAC means that several entries may have been removed. A refresh or a redundant SetStatic does not trigger it. It runs
+	// after the change is visible, without the table's lock. It may run concurrently and on the packet path, so it must not
+	// block or modify the table. Set it before using the table.
 	ChangedMAC func(addr.MAC)
 	// QuietMoves skips both callbacks when Learn returns Moved, so the caller of Learn must handle the move. Set it
 	// before using the table.

@@ -20,8 +20,8 @@
 // Isolation. On an isolated network every station is registered, and both the sending and the receiving host drop
 // spoofed frames (isolate.go). A Limiter caps a network's flood rate.
 //
-// Pairs. Leave and Arrive return one verdict for all plain packets between two stations, so that the fast path can
-// forward them. Tables also counts that traffic (pair.go).
+// Pairs. Leave and Arrive return one verdict for all plain packets between two stations. They state in Go what the BPF
+// programs of the fast path check. Tables also counts that traffic (pair.go).
 //
 // Concurrency. An Egress or Ingress belongs to one goroutine. Tables, Networks, Limiters and Counters are shared
 // between workers and with the code that updates them. All reads on the packet path are lock-free.

@@ -11,8 +11,8 @@ import (
 )
 
 // Most packets are plain: well-formed, unicast, untagged, unfragmented TCP, UDP or ICMP echo, without IPv4 options or
-// IPv6 extension headers. Their verdict depends on little more than source and destination. Leave and Arrive compute it
-// once per pair, so that the fast path can forward them. The verdict always matches what Egress and Ingress would do.
+// IPv6 extension headers. Their verdict depends on little more than source and destination. Leave and Arrive compute it,
+// and the BPF programs of the fast path make the same checks. The verdict always matches what Egress and Ingress would do.
 // All other packets must go through Egress or Ingress.
 
 // Pair identifies the plain packets from one station to another by the fields that determine their verdict.
@@ -22,7 +22,7 @@ type Pair struct {
 }
 
 // Fate is the verdict for the plain packets of a Pair. It is valid until the network, its tables or the VTEPs change.
-// See Tables.OnChange, Network.Changed, fdb.Table.Changed and fdb.Neighbors.Changed.
+// See Tables.OnChange, Network.Changed, fdb.Table.ChangedMAC and fdb.Neighbors.ChangedIP.
 type Fate struct {
 	Net      *Network
 	VTEP     fdb.VTEPID // the remote station's VTEP: Dst's on egress, Src's on ingress

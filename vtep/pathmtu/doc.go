@@ -28,8 +28,8 @@
 //
 // # Control messages
 //
-// Probes are the authenticated channel between VTEPs, so they also carry messages unrelated to paths: train requests
-// (Prober.Invite) and rekey requests for encrypted networks (Prober.Rekey).
+// Probes are the authenticated channel between VTEPs, so they also carry messages unrelated to paths: rekey requests
+// for encrypted networks (Prober.Rekey), and train requests, which overlayd ignores (deprecated.go).
 //
 // # Concurrency
 //

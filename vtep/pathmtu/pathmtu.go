@@ -34,6 +34,8 @@ type Config struct {
 	Changed func(Choice)
 	// Invited is called with the flow for which a peer has called Prober.Invite, or Prober.Withdraw if trains is false.
 	// It may be nil.
+	//
+	// Deprecated: see Prober.Invite.
 	Invited func(flow uint64, trains bool)
 	// Rekeyed is called with the index of an encryption key that a peer does not know; see Prober.Rekey. It may be nil.
 	Rekeyed func(index uint32)

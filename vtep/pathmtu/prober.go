@@ -261,16 +261,6 @@ func (p *Prober) Hint(remote netip.Addr, path int, quoted []byte) {
 	p.wake.Notify()
 }
 
-// Invite asks the peer at remote to send a flow to local in trains (UDP GSO batches). The request is not acknowledged.
-func (p *Prober) Invite(local, remote netip.Addr, flow uint64) {
-	p.enqueue(local, remote, probe.Message{Type: probe.Trains, Nonce: flow})
-}
-
-// Withdraw cancels Invite. The request is not acknowledged.
-func (p *Prober) Withdraw(local, remote netip.Addr, flow uint64) {
-	p.enqueue(local, remote, probe.Message{Type: probe.Withdrawal, Nonce: flow})
-}
-
 // Rekey tells the peer at remote that this node does not know the encryption key with this index. The message is not
 // acknowledged. Repeat it at a limited rate while such datagrams arrive at local.
 func (p *Prober) Rekey(local, remote netip.Addr, index uint32) {

@@ -19,12 +19,16 @@ const (
 
 // GRODevice is a veth pair whose host end coalesces TCP segments by generic receive offload. The other end is in an
 // anonymous network namespace, so the pair is removed when the process exits.
+//
+// Deprecated: only the frozen package vtep/pairs uses a GRO device.
 type GRODevice struct {
 	*Namespace          // of the other end; Close removes the pair
 	Inside, Outside int // indices of the ends, in that namespace and on the host
 }
 
 // OpenGRODevice creates the pair. The host is the network namespace of the calling thread.
+//
+// Deprecated: only the frozen package vtep/pairs uses a GRO device.
 func OpenGRODevice(queues int) (*GRODevice, error) {
 	n, err := newNamespace()
 	if err != nil {
@@ -96,6 +100,8 @@ func (d *GRODevice) Dropped() (n uint64, err error) {
 }
 
 // HasGRO reports whether the device with this index has generic receive offload turned on.
+//
+// Deprecated: only the frozen package vtep/pairs uses a GRO device.
 func HasGRO(index int) bool {
 	l, err := netlink.LinkByIndex(index)
 	if err != nil {
