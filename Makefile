@@ -178,7 +178,7 @@ bench-micro: ## run the Go benchmarks of the packet path and the control plane: 
 .PHONY: bench-costs
 bench-costs: ## measure what each system call of the packet path costs, in about two minutes (root)
 	@$(need-root)
-	$(GO) test $(TAGS) -run '^$$' -bench '$(BENCH)' -benchtime $(COSTTIME) -count 6 -timeout 30m -p 1 ./vtep/tap ./vtep/underlay ./vtep/inject ./vtep/poll ./vtep/internal/datapath/tables
+	$(GO) test $(TAGS) -run '^$$' -bench '$(BENCH)' -benchtime $(COSTTIME) -count 6 -timeout 30m -p 1 ./vtep/tap ./vtep/underlay ./vtep/poll ./vtep/internal/datapath/tables
 
 .PHONY: bench-restart
 bench-restart: ## measure the daemon's CPU time for starts and requests on large hosts, and a stop; BENCH=stop narrows it (root)

@@ -117,7 +117,7 @@ func (t *tree) checkFrozen(s *source) {
 		return
 	}
 	for _, i := range s.imports {
-		if to, ok := t.local(i.path); ok && frozen[to] != "" {
+		if to, ok := t.local(i.path); ok && frozen[to] != "" && frozenAllow[s.dir] != to {
 			t.report(s, i.line, "%s is frozen, and stays only for programs outside this module; use %s", to, frozen[to])
 		}
 	}

@@ -34,6 +34,9 @@ var sound = map[string]string{
 	"vtep/pairs/doc.go":   "// Package pairs is here.\npackage pairs\n",
 	"vtep/pairs/pairs.go": "package pairs\n\nimport \"example.org/m/vtep/fastpath\"\n",
 
+	"vtep/underlay/doc.go":  "// Package underlay is here.\npackage underlay\n",
+	"vtep/underlay/send.go": "package underlay\n\nimport \"example.org/m/vtep/inject\"\n",
+
 	"controlplane/doc.go":         "// Package controlplane is here.\npackage controlplane\n",
 	"controlplane/node.go":        "package controlplane\n\nimport \"example.org/m/dataplane/addr\"\n",
 	"controlplane/api/doc.go":     "// Package api is here.\npackage api\n",
@@ -143,6 +146,10 @@ func TestEachRuleFails(t *testing.T) {
 			"vtep/x.go:3: vtep/fastpath is frozen, and stays only for programs outside this module; use vtep/internal/datapath"},
 		{"a test to a frozen package", "bench/lab/x_test.go", src("lab", "example.org/m/vtep/pairs"),
 			"bench/lab/x_test.go:3: vtep/pairs is frozen"},
+		{"vtep to the frozen package of underlay", "vtep/x.go", src("vtep", "example.org/m/vtep/inject"),
+			"vtep/x.go:3: vtep/inject is frozen"},
+		{"underlay to another frozen package", "vtep/underlay/x.go", src("underlay", "example.org/m/vtep/pairs"),
+			"vtep/underlay/x.go:3: vtep/pairs is frozen"},
 		{"controlplane to vtep", "controlplane/x.go", src("controlplane", "example.org/m/vtep"),
 			"controlplane/x.go:3: controlplane must not import vtep"},
 		{"controlplane to bench", "controlplane/api/x.go", src("api", "example.org/m/bench/lab"),

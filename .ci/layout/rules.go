@@ -26,7 +26,13 @@ const namespaceTests = "vtep/link/linktest"
 // them, even in tests. See docs/adr/0048-the-older-fast-path-is-frozen.md.
 var frozen = map[string]string{
 	"vtep/fastpath": "vtep/internal/datapath",
+	"vtep/inject":   "vtep/internal/datapath or vtep/internal/nexthop",
 	"vtep/pairs":    "vtep/internal/datapath",
+}
+
+// frozenAllow names the frozen package that a live one has to import, because its released names have a type from there.
+var frozenAllow = map[string]string{
+	"vtep/underlay": "vtep/inject", // Destination.Whole
 }
 
 // dataplaneOrder is the order of packages inside dataplane: a package imports only those on a

@@ -1,7 +1,10 @@
-// Package inject passes encapsulated superframes to the kernel without segmenting them. As with the kernel's VXLAN
-// device, the NIC segments them, or they cross a virtual link whole.
+// Package inject is a frozen way to send superframes, which overlayd does not use.
 //
-// The daemon does not use the package. It stays for other programs (ADR 0030).
+// Use vtep.VTEP, whose fast path is in vtep/internal/datapath. This package keeps its released behaviour and gets
+// no new features (ADR 0048).
+//
+// It passes encapsulated superframes to the kernel without segmenting them. As with the kernel's VXLAN device, the NIC
+// segments them, or they cross a virtual link whole.
 //
 // An injection is one write to this package's own TAP. It consists of a 24-byte virtio-net header with tunnel fields,
 // the outer Ethernet, IP and UDP headers, the VXLAN header and the superframe. Checksums are offloaded. A Path holds
