@@ -1,11 +1,12 @@
 package vtep
 
 import (
+	"fmt"
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/safchain/ethtool"
-	"github.com/vishvananda/netlink"
 
 	"github.com/overlayd/overlayd/vtep/link/linktest"
 )
@@ -19,19 +20,30 @@ func (p *pair) leavesByFastPath(t *testing.T, h *host) bool {
 	return after.FastOut.Bytes-before.FastOut.Bytes > (after.Counters.UnderlayOut.Bytes-before.Counters.UnderlayOut.Bytes)/2
 }
 
-// Bulk TCP stays on the fast path whatever the device offloads. The TAP's GSO packets follow the size that the device takes.
-func TestBulkTCPStaysInTheKernel(t *testing.T) {
+// Bulk TCP stays on the fast path unless the device offloads only UDP segmentation. Then its GSO packets have to fit one send.
+func TestBulkTCPFollowsTheDevice(t *testing.T) {
 	p := newPair(t)
 	hosts := p.startBoth(t, "IPv4")
 	p.enter(t, 0)
 	tool, err := ethtool.NewEthtool()
 	linktest.Must(t, err)
 	defer tool.Close()
-	for i, size := range []int{64000, 65536} {
-		linktest.Must(t, netlink.LinkSetGSOMaxSize(linktest.Device(t, "eth0"), size)) // causes no event, unlike the next change
-		linktest.Must(t, tool.Change("eth0", map[string]bool{"tx-udp_tnl-segmentation": i == 1, "tx-udp_tnl-csum-segmentation": i == 1}))
-		linktest.Await(t, "the TAP's gso_max_size", func() bool { return int(linktest.Device(t, "blue0").Attrs().GSOMaxSize) == size-65 })
-		linktest.Await(t, "GSO packets on the fast path", func() bool { return p.leavesByFastPath(t, hosts[0]) })
+	for _, step := range []struct {
+		tunnel, udp, fast bool
+		gso               uint32
+	}{
+		{true, true, true, 65471},
+		{false, true, false, 62024},
+		{false, false, true, 65471},
+	} {
+		linktest.Must(t, tool.Change("eth0", map[string]bool{
+			"tx-udp_tnl-segmentation": step.tunnel, "tx-udp_tnl-csum-segmentation": step.tunnel, "tx-udp-segmentation": step.udp,
+		}))
+		linktest.Await(t, "the TAP's gso_max_size", func() bool { return linktest.Device(t, "blue0").Attrs().GSOMaxSize == step.gso })
+		linktest.Await(t, fmt.Sprintf("traffic as in %+v", step), func() bool { return p.leavesByFastPath(t, hosts[0]) == step.fast })
+	}
+	if log := hosts[0].tell("log").Text; strings.Count(log, "segmenting superframes in userspace for this device") != 1 {
+		t.Errorf("the log does not report the detour once:\n%s", log)
 	}
 }
 

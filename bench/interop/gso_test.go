@@ -21,10 +21,9 @@ func TestContainersFollowTheUplink(t *testing.T) {
 	m.sh("network create vault --subnet 10.43.0.0/24 --encrypted")
 	c := attach(t, hosts)[0]
 	m.sh("endpoint add vault --netns %s --interface eth1", c.name)
-	for i, size := range []int{64000, 65536} { // only the change of the offload causes an event
-		shell(t, m.host, fmt.Sprint("ip link set eth0 gso_max_size ", size))
-		shell(t, m.host, "ethtool -K eth0 tx-udp_tnl-segmentation "+[]string{"off", "on"}[i])
-		awaitShell(t, c, "ip -d link show eth0", fmt.Sprint("gso_max_size ", size-85))
+	for _, step := range []struct{ tunnel, udp, size string }{{"on", "on", "65451"}, {"off", "on", "62522"}, {"off", "off", "65451"}} {
+		shell(t, m.host, fmt.Sprintf("ethtool -K eth0 tx-udp_tnl-segmentation %s tx-udp-segmentation %s", step.tunnel, step.udp))
+		awaitShell(t, c, "ip -d link show eth0", "gso_max_size "+step.size)
 		awaitShell(t, c, "ip -d link show eth1", "gso_max_size 61082")
 	}
 }

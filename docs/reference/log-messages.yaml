@@ -52,6 +52,10 @@
   meaning: An IPsec policy covers the peer, or, before Linux 6.11, checksum offload is off at the device (`ethtool -K`). overlayd sends it single datagrams, and tries again when links, routes or policies change.
   former:
     - UDP segmentation offload is off from now on
+- message: segmenting superframes in userspace for this device
+  meaning: The device offloads UDP segmentation but not tunnel segmentation, so bulk TCP is faster through userspace. For the lowest latency under load instead, turn off `tx-udp-segmentation` with `ethtool -K`.
+  former:
+    - superframes are cut here before they go out
 - message: the path to a peer drops UDP without a checksum
   meaning: The fast path sends such datagrams, and a firewall or router drops them over IPv6. Packets for this peer are forwarded in userspace, which is slower. Allow them for the VXLAN port.
 - message: fast path unavailable for this network
@@ -86,12 +90,10 @@
   meaning: Its replicas [get no connections](../services.md#which-replicas-get-connections), or get them again.
 - message: stopping
   meaning: overlayd is shutting down. The line has the cause.
-- meaning: No longer logged. It said whether bulk TCP took the fast path on a device. It now does on all.
+- meaning: No longer logged. It said that bulk TCP took the fast path on a device, which is now the rule.
   former:
     - segmentation is offloaded to the device
     - superframes go out whole
-    - segmenting superframes in userspace for this device
-    - superframes are cut here before they go out
 - meaning: No longer logged. It meant that the fast path kept its routes after a change.
   former:
     - cannot find out which devices segment superframes; keeping the present setting

@@ -4,7 +4,9 @@ import (
 	"cmp"
 	"fmt"
 	"net/netip"
+	"slices"
 
+	"github.com/safchain/ethtool"
 	"github.com/vishvananda/netlink"
 
 	"github.com/overlayd/overlayd/dataplane/header"
@@ -15,8 +17,9 @@ import (
 type Survey struct {
 	Port uint16 // VXLAN port of the peers; 0 = 4789
 
-	links  map[int]netlink.Link
-	policy map[int][]netlink.XfrmPolicy // of IPsec, by family
+	links   map[int]netlink.Link
+	policy  map[int][]netlink.XfrmPolicy // of IPsec, by family
+	onlyUDP map[int]bool
 }
 
 // Hop is the first hop to a peer.
@@ -40,7 +43,7 @@ func (h Hop) MaxPacket() int {
 // the route depends on more than the addresses. The Hop then has what is known.
 func (s *Survey) Find(local, peer netip.Addr) (Hop, error) {
 	if s.links == nil {
-		s.links, s.policy = map[int]netlink.Link{}, map[int][]netlink.XfrmPolicy{}
+		s.links, s.policy, s.onlyUDP = map[int]netlink.Link{}, map[int][]netlink.XfrmPolicy{}, map[int]bool{}
 	}
 	r, routeErr := route(local, peer, s.port())
 	if r.device == 0 {
@@ -51,6 +54,23 @@ func (s *Survey) Find(local, peer netip.Addr) (Hop, error) {
 		return Hop{Link: l}, err
 	}
 	return Hop{l, r.neighbor(peer)}, s.protected(local, peer)
+}
+
+// SegmentsOnlyUDP reports whether the uplink of a result of Find takes UDP GSO batches whole, but no tunnelled GSO packets. Devices
+// such as bridges and WireGuard do not count. They advertise offloads that the kernel then does in software.
+func (s *Survey) SegmentsOnlyUDP(h Hop) bool {
+	a := h.Link.Attrs()
+	only, known := s.onlyUDP[a.Index]
+	if known || !slices.Contains([]string{"device", "tuntap", "veth"}, h.Link.Type()) {
+		return only
+	}
+	if tool, err := ethtool.NewEthtool(); err == nil {
+		defer tool.Close()
+		features, _ := tool.Features(a.Name) // after an error it has none
+		only = features["tx-udp-segmentation"] && !features["tx-udp_tnl-segmentation"]
+	}
+	s.onlyUDP[a.Index] = only
+	return only
 }
 
 func (s *Survey) port() uint16 { return cmp.Or(s.Port, header.VXLANPort) }

@@ -1,15 +1,19 @@
 package peers
 
 import (
+	"log/slog"
 	"net/netip"
 	"slices"
 
 	"github.com/overlayd/overlayd/dataplane/header"
 	"github.com/overlayd/overlayd/dataplane/mtu"
+	"github.com/overlayd/overlayd/internal/health"
 	"github.com/overlayd/overlayd/vtep/internal/datapath/tables"
 	"github.com/overlayd/overlayd/vtep/internal/nexthop"
 	"github.com/overlayd/overlayd/vtep/underlay"
 )
+
+var segmenting = &health.Check{Message: "segmenting superframes in userspace for this device", Level: slog.LevelInfo}
 
 // bypass is how the fast path reaches a peer.
 type bypass struct {
@@ -110,8 +114,15 @@ func (t *Table) findBypass(s *nexthop.Survey, p *peer) (b bypass) {
 		return b
 	}
 	direct := &tables.Route{Device: out.Index, Local: e.Local, Peer: remote, NextHop: hop.Neighbor, TTL: t.cfg.TTL, MaxPacket: hop.MaxPacket()}
-	if t.setFilter(direct, p, out.Name) {
-		b.direct = direct
+	if !t.setFilter(direct, p, out.Name) {
+		return b
 	}
+	b.direct = direct
+	// Such a device takes the workers' batches whole, but the fast path's GSO packets only frame by frame (ADR 0046).
+	const reason = "it offloads UDP segmentation, but not tunnel segmentation"
+	if s.SegmentsOnlyUDP(hop) {
+		direct.MaxPacket = 0
+	}
+	t.cfg.Health.SetText(segmenting, "device "+out.Name, textIf(direct.MaxPacket == 0, reason), "device", out.Name, "reason", reason)
 	return b
 }

@@ -254,10 +254,9 @@ func TestLeaveChecks(t *testing.T) {
 		{"GSO packet from a tunnel of the container", ofLength(5000), refused, both(gso(1000), tunnelled)},
 		{"longer than the path, within the MTU", tcp4(opts{Payload: 1291}), refused, pathCarries(1330)},
 
-		{"longest GSO packet of the device", ofLength(5000), fast, both(gso(1000), deviceSegments(5000))},
-		{"longer GSO packet", ofLength(5001), workersFirst, both(gso(1000), deviceSegments(5000))},
-		{"GSO packet for a device without GSO", ofLength(5000), workersFirst, both(gso(1000), deviceSegments(0))},
-		{"single packet for that device", frame, fast, deviceSegments(0)},
+		{"GSO packet that the device does not take whole", ofLength(5000), fast, both(gso(1000), deviceTakes(2000))},
+		{"GSO packet that the workers are to segment", ofLength(5000), workersFirst, both(gso(1000), deviceTakes(0))},
+		{"single packet for that peer", frame, fast, deviceTakes(0)},
 		{"longest GSO packet that fits an outer header", ofLength(longest), fast, gso(1390)},
 		{"GSO packet that overflows the outer length", ofLength(longest + 1), refused, gso(1390)},
 	}, fromTAP, fromPort)

@@ -120,26 +120,26 @@ type memberKey struct{ VNI, Peer uint32 }
 
 // peer holds the encapsulation parameters for a VTEP. Its key is station.Peer.
 type peer struct {
-	Device   uint32 // index of the underlay device
-	MaxIP    uint32 // longest inner IP packet that the path carries
-	MaxSuper uint32 // longest inner GSO packet, with its Ethernet header, that the device takes
-	Filter   Filter
-	Sum      uint32 // of the 16-bit words of the outer IPv4 header below
-	Ports    [sourcePorts]uint16
-	Six      uint16 // 1: the outer header is IPv6
+	Device uint32 // index of the underlay device
+	MaxIP  uint32 // longest inner IP packet that the path carries
+	NoGSO  uint32 // 1: the workers segment GSO packets
+	Filter Filter
+	Sum    uint32 // of the 16-bit words of the outer IPv4 header below
+	Ports  [sourcePorts]uint16
+	Six    uint16 // 1: the outer header is IPv6
 	// Header lacks lengths, traffic class, checksum, source port and VNI.
 	Header [header.EthernetLen + header.IPv6Len + header.UDPLen + header.VXLANLen]byte
 }
 
 const (
-	peerDevice   = int16(unsafe.Offsetof(peer{}.Device))
-	peerMaxIP    = int16(unsafe.Offsetof(peer{}.MaxIP))
-	peerMaxSuper = int16(unsafe.Offsetof(peer{}.MaxSuper))
-	peerFilter   = int16(unsafe.Offsetof(peer{}.Filter))
-	peerSum      = int16(unsafe.Offsetof(peer{}.Sum))
-	peerPorts    = int16(unsafe.Offsetof(peer{}.Ports))
-	peerSix      = int16(unsafe.Offsetof(peer{}.Six))
-	peerHeader   = int16(unsafe.Offsetof(peer{}.Header))
+	peerDevice = int16(unsafe.Offsetof(peer{}.Device))
+	peerMaxIP  = int16(unsafe.Offsetof(peer{}.MaxIP))
+	peerNoGSO  = int16(unsafe.Offsetof(peer{}.NoGSO))
+	peerFilter = int16(unsafe.Offsetof(peer{}.Filter))
+	peerSum    = int16(unsafe.Offsetof(peer{}.Sum))
+	peerPorts  = int16(unsafe.Offsetof(peer{}.Ports))
+	peerSix    = int16(unsafe.Offsetof(peer{}.Six))
+	peerHeader = int16(unsafe.Offsetof(peer{}.Header))
 )
 
 // source is the value for an outer source address.

@@ -134,9 +134,9 @@ func (p *program) admitAndWrap(vni addr.VNI, fail string) {
 		p.Field(asm.R1, bpf.SkbGSOSize)
 		p.Field(asm.R2, bpf.SkbLen)
 		p.Add(asm.JEq.Imm(asm.R1, 0, end), asm.JGT.Imm(asm.R2, maxWrapped-int32(over6.encap()), fail))
-		p.ifHeadless(end) // the kernel segments it, which costs more than in the workers
-		p.load(asm.R1, heldReg, peerMaxSuper)
-		p.Add(asm.JGT.Reg(asm.R2, asm.R1, fail))
+		p.ifHeadless(end)
+		p.load(asm.R1, heldReg, peerNoGSO)
+		p.Add(asm.JNE.Imm(asm.R1, 0, fail))
 	})
 	p.load(asm.R4, heldReg, peerMaxIP)
 	p.checkSize(header.EthernetLen, fail)

@@ -314,10 +314,10 @@ func pathCarries(n int) given {
 	return func(s *scene) { s.fwd.SetPath(s.peer, mtu.PathMTU(n+int(s.family().encap()))) }
 }
 
-// deviceSegments sets the length of the longest inner GSO packet that the underlay device segments.
-func deviceSegments(n int) given {
+// deviceTakes sets Route.MaxPacket.
+func deviceTakes(n int) given {
 	return func(s *scene) {
-		s.routes[s.peer].MaxPacket = n + int(s.family().encap())
+		s.routes[s.peer].MaxPacket = n
 		s.setRoutes()
 	}
 }

@@ -25,7 +25,7 @@ type Route struct {
 	Local, Peer netip.Addr // outer addresses, of one family
 	NextHop     netip.Addr // optional; over IPv4 it saves a route lookup for each packet
 	TTL         int
-	MaxPacket   int // longest GSO packet that the device takes, with all headers
+	MaxPacket   int // longest GSO packet that the device takes whole, with all headers; 0 = the workers segment them all
 	Filter      Filter
 	Exempt      []addr.VNI // networks that need no lease, because the firewall certainly accepts them
 	Sources     []uint16   // outer source ports: a power of two of them, at most 16
@@ -187,7 +187,7 @@ func (t *Tables) SyncPeers() {
 
 func (r *Route) entry(port uint16, maxIP uint32) peer {
 	f := familyOf(r.Peer)
-	v := peer{Device: uint32(r.Device), MaxIP: maxIP, Filter: r.Filter, MaxSuper: uint32(max(0, min(r.MaxPacket, maxWrapped)-int(f.encap())))}
+	v := peer{Device: uint32(r.Device), MaxIP: maxIP, Filter: r.Filter, NoGSO: flagIf(r.MaxPacket == 0, 1)}
 	for i := range v.Ports {
 		v.Ports[i] = bpf.Swap16(r.Sources[i%len(r.Sources)])
 	}
