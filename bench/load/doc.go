@@ -5,8 +5,8 @@
 // then use it from any thread.
 //
 // The results include the cost of the generators, which share the CPUs with the overlay. To keep it low, TCP moves 256
-// KB per call and UDP 64 datagrams. Round trips use blocking system calls instead of Go's poller. Reads and datagrams
-// cause no allocations.
+// KB per call and UDP 64 datagrams. Round trips use blocking system calls that bypass Go's poller and scheduler, and each
+// end raises GOMAXPROCS by one meanwhile. Reads and datagrams cause no allocations.
 //
 // # Concurrency
 //

@@ -82,6 +82,7 @@ func RoundTrip(ctx context.Context, c RoundTripConfig) (Latency, error) {
 }
 
 func measure(ctx context.Context, c RoundTripConfig, fd int) (times []time.Duration, lost int, _ error) {
+	defer addProcessor()()
 	expected := cmp.Or(c.Count, int(c.Duration/(10*time.Microsecond))) // assumes that no round trip is faster
 	times = make([]time.Duration, 0, expected)
 	out, in := make([]byte, c.Size), make([]byte, c.Size)
@@ -117,10 +118,10 @@ func measure(ctx context.Context, c RoundTripConfig, fd int) (times []time.Durat
 // exchange does one round trip. It returns false if a UDP datagram was lost.
 func exchange(ctx context.Context, over Transport, fd int, out, in []byte) (bool, error) {
 	if over == OverTCP {
-		if err := writeAll(ctx, fd, out); err != nil {
+		if err := writeAll(ctx, directWrite, fd, out); err != nil {
 			return false, err
 		}
-		if err := readAll(ctx, fd, in, responseTimeout); err != nil {
+		if err := readAll(ctx, directRead, fd, in, responseTimeout); err != nil {
 			return false, err
 		}
 		if string(in) != string(out) {
@@ -152,16 +153,17 @@ func exchange(ctx context.Context, over Transport, fd int, out, in []byte) (bool
 
 // answer echoes messages of size bytes on a TCP connection.
 func answer(ctx context.Context, fd, size int) error {
+	defer addProcessor()()
 	buf := make([]byte, size)
 	for ctx.Err() == nil {
 		// Only the client has a timeout.
-		if err := readAll(ctx, fd, buf, 0); err != nil {
+		if err := readAll(ctx, directRead, fd, buf, 0); err != nil {
 			if ctx.Err() != nil {
 				return nil
 			}
 			return err
 		}
-		if err := writeAll(ctx, fd, buf); err != nil {
+		if err := writeAll(ctx, directWrite, fd, buf); err != nil {
 			return err
 		}
 	}
@@ -169,10 +171,10 @@ func answer(ctx context.Context, fd, size int) error {
 }
 
 // readAll fills b. With a timeout of 0, it waits until ctx ends.
-func readAll(ctx context.Context, fd int, b []byte, timeout time.Duration) error {
+func readAll(ctx context.Context, read transfer, fd int, b []byte, timeout time.Duration) error {
 	var deadline time.Time
 	for len(b) > 0 {
-		n, err := unix.Read(fd, b)
+		n, err := read(fd, b)
 		switch {
 		case err == nil && n == 0:
 			return fmt.Errorf("receive: the connection was closed")
@@ -191,9 +193,9 @@ func readAll(ctx context.Context, fd int, b []byte, timeout time.Duration) error
 	return nil
 }
 
-func writeAll(ctx context.Context, fd int, b []byte) error {
+func writeAll(ctx context.Context, write transfer, fd int, b []byte) error {
 	for len(b) > 0 {
-		n, err := unix.Write(fd, b)
+		n, err := write(fd, b)
 		switch {
 		case err == nil:
 			b = b[n:]

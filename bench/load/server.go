@@ -115,7 +115,7 @@ func (s *Server) serve(ctx context.Context, fd int) {
 	}
 	switch h.Kind {
 	case overlaydv1.BenchLoad_KIND_TCP:
-		for buf := make([]byte, chunk); ctx.Err() == nil && readAll(ctx, fd, buf, 0) == nil; {
+		for buf := make([]byte, chunk); ctx.Err() == nil && readAll(ctx, unix.Read, fd, buf, 0) == nil; {
 		}
 	case overlaydv1.BenchLoad_KIND_ROUND_TRIP:
 		defer stayOnHalf(1)()
@@ -144,12 +144,12 @@ func (s *Server) count(ctx context.Context, fd int, h hello) {
 
 func writeValue(ctx context.Context, fd int, v any) error {
 	b, _ := binary.Append(nil, binary.BigEndian, v) // all callers pass fixed sizes
-	return writeAll(ctx, fd, b)
+	return writeAll(ctx, unix.Write, fd, b)
 }
 
 func readValue(ctx context.Context, fd int, v any, timeout time.Duration) error {
 	b := make([]byte, binary.Size(v))
-	err := readAll(ctx, fd, b, timeout)
+	err := readAll(ctx, unix.Read, fd, b, timeout)
 	if err == nil {
 		_, err = binary.Decode(b, binary.BigEndian, v)
 	}
