@@ -7,6 +7,7 @@
 #   RUN        pattern that selects their top-level tests (all)
 #   SEED       seed of the property tests; 0 picks a random one (1)
 #   BENCH      pattern that selects Go benchmarks (.)
+#   BENCHFLAGS more flags for overlayctl bench in make bench, such as --rounds 3
 #   BENCHTIME  duration of each micro-benchmark (1s)
 #   COSTTIME   duration of each of the six rounds of a benchmark in bench-costs (300ms)
 #   FUZZ       pattern that selects fuzz targets (.)
@@ -156,9 +157,9 @@ e2e: ## install Docker, Kubernetes and other programs, and run the end-to-end te
 	@$(RUNNER) -tiers race,e2e $(PKG)
 
 .PHONY: bench
-bench: build ## compare containers on overlayd and on the kernel's VXLAN in three minutes; write bench.json and bench.html (root)
+bench: build ## compare containers on overlayd and on the kernel's VXLAN on two wires, in six minutes; write bench.json and bench.html (root)
 	@$(need-root)
-	@exec ./bin/overlayctl bench --overview --json bench.json --html bench.html
+	@exec ./bin/overlayctl bench --overview --wires card,vm --loaded --json bench.json --html bench.html $(BENCHFLAGS)
 
 .PHONY: bench-all
 bench-all: build ## run the full matrix of contenders and workloads, in half an hour (root)

@@ -42,6 +42,8 @@ type settings struct {
 	Options
 	json, html, to         string
 	quick, check, overview bool
+	loaded                 bool
+	wires                  []string
 	rate                   bitRate
 	port, kernelPort       uint16
 }
@@ -59,7 +61,7 @@ func Command() *cobra.Command {
 			"three minutes. Without either flag, the full matrix runs in a lab for half an hour. A lab needs root\n" +
 			"and an idle machine.\n\n" + describeChoice(),
 		Example: "  overlayctl bench --to host2 --html bench.html\n  overlayctl bench --to host2 --rate 200M\n" +
-			"  overlayctl bench --overview\n  overlayctl bench --json bench.json",
+			"  overlayctl bench --to host2 --loaded\n  overlayctl bench --overview --wires card,vm --loaded\n  overlayctl bench --json bench.json",
 		Args: cobra.NoArgs,
 		PreRunE: func(cmd *cobra.Command, _ []string) (err error) {
 			measure, err = s.prepare(cmd)
@@ -77,6 +79,8 @@ func Command() *cobra.Command {
 	f.Uint16Var(&s.port, "port", defaultPort, "with --to: TCP and UDP `port` of the other node for the bare underlay")
 	f.Uint16Var(&s.kernelPort, "kernel-port", defaultKernelPort, "with --to: UDP `port` of both nodes for the kernel's VXLAN device")
 	f.BoolVar(&s.overview, "overview", false, "measure containers in a lab whose wire carries single frames, and print a summary")
+	f.StringSliceVar(&s.wires, "wires", []string{wireCard.name}, "with --overview: `names` of the wires: card, and vm, whose uplinks lack tunnel and UDP segmentation offload")
+	f.BoolVar(&s.loaded, "loaded", false, "with --to and --overview: also measure round trips beside a bulk flow, which uses "+loadedCongestion+" unless you give --congestion-control")
 	f.StringSliceVar(&s.Contenders, "contenders", []string{wordDefault}, "`names` of the contenders, separated by commas; their baselines are added")
 	f.StringSliceVar(&s.Workloads, "workloads", nil, "`names` of the workloads, separated by commas (default all)")
 	f.IntVar(&s.Rounds, "rounds", matrixPace.rounds, fmt.Sprintf("how often to measure everything; %d with --overview", overviewPace.rounds))
@@ -98,10 +102,13 @@ func describeChoice() string {
 	var out strings.Builder
 	width := contenderWidth(contenders())
 	var loads []string
-	for _, l := range overviewLoads(true) {
-		loads = append(loads, l.Name)
+	for _, l := range overviewLoads(true, "") {
+		if l.Name != loadedWorkload {
+			loads = append(loads, l.Name)
+		}
 	}
-	fmt.Fprintf(&out, "With --to and --overview, the contenders are %s.\nTheir workloads are %s.\n\n", contenderNames(overviewContenders()), strings.Join(loads, ", "))
+	fmt.Fprintf(&out, "With --to and --overview, the contenders are %s.\nTheir workloads are %s.\n--loaded adds %s.\n\n",
+		contenderNames(overviewContenders()), strings.Join(loads, ", "), loadedWorkload)
 	out.WriteString("Contenders of the full matrix; those with a star are the default:\n")
 	for _, c := range contenders() {
 		star := " "
@@ -135,7 +142,7 @@ func (s *settings) prepare(cmd *cobra.Command) (_ func(context.Context) (*report
 		_, err := s.plan()
 		return func(ctx context.Context) (*report.Report, error) { return Run(ctx, s.Options) }, err
 	}
-	v, err := newOverview(s.Options, s.rate, !s.overview)
+	v, err := newOverview(s)
 	switch {
 	case err != nil:
 		return nil, err
@@ -163,9 +170,11 @@ func (s *settings) prepare(cmd *cobra.Command) (_ func(context.Context) (*report
 func (s *settings) applyMode(f *pflag.FlagSet) error {
 	p, ignored, mode := matrixPace, []string{"rate", "port", "kernel-port"}, "without --to"
 	if f.Changed("to") {
-		p, ignored, mode = nodePace, []string{"overview", "check", "overlayd", "overlayctl"}, "with --to"
+		p, ignored, mode = nodePace, []string{"overview", "check", "overlayd", "overlayctl", "wires"}, "with --to"
 	} else if s.overview {
 		p, ignored, mode = overviewPace, append(ignored, "check"), "with --overview"
+	} else if f.Changed("wires") || f.Changed("loaded") {
+		return errors.New("--wires and --loaded have no effect in the full matrix: add --overview, or leave them out")
 	}
 	if i := slices.IndexFunc(ignored, f.Changed); i >= 0 {
 		return fmt.Errorf("--%s has no effect %s: leave it out", ignored[i], mode)

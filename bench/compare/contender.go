@@ -33,6 +33,8 @@ var (
 	wireBare    = wire{name: "bare", about: "wire without tunnel offload", offloads: map[string]bool{"tunnel": false}}
 	wireIPv6    = wire{name: "ipv6", about: "wire with tunnel offload and IPv6 between the hosts", ipv6: true}
 	wireCard    = wire{name: "card", about: "bridge that delivers single frames to devices with GRO, as network cards do", card: true}
+	wireVM      = wire{name: "vm", about: "wire that carries single frames, from uplinks without tunnel or UDP segmentation offload, as on many cloud VMs",
+		card: true, offloads: map[string]bool{"tunnel": false, "uso": false, "tx-gso-list": false}}
 )
 
 // contender is one way to join two hosts.

@@ -39,6 +39,30 @@ func overviewContenders() []contender {
 	return all
 }
 
+// overviewWires returns the wires that --wires can name.
+func overviewWires() []wire { return []wire{wireCard, wireVM} }
+
+// nameOn returns the name of a contender of an overview on a wire.
+func nameOn(w wire, contender string) string {
+	if w.name == wireCard.name {
+		return contender
+	}
+	return contender + "-" + w.name
+}
+
+// onWires returns the contenders for each wire. Only the first has the underlay, because the wires differ only for tunnels.
+func onWires(chosen []contender, wires []wire) (all []contender) {
+	for i, w := range wires {
+		for _, c := range chosen {
+			if i == 0 || c.kind != "" {
+				c.name, c.baseline, c.wire = nameOn(w, c.name), nameOn(w, c.baseline), w
+				all = append(all, c)
+			}
+		}
+	}
+	return all
+}
+
 // hostPair is the two hosts of an overview: a lab, or two nodes of a cluster.
 type hostPair interface {
 	// open sets up the contenders, describes the hosts in r, and returns the MTU of each contender that can be measured.
@@ -49,25 +73,45 @@ type hostPair interface {
 	close() error
 }
 
-// overview is a short run of five contenders between two hosts.
+// overview is a short run of five contenders between two hosts, on one wire or several.
 type overview struct {
 	Options
 	rate       bitRate
-	contenders []contender
+	wires      []wire
+	contenders []contender // of all wires
 	loads      []loadSpec
 }
 
-// newOverview checks the options. separate says that the hosts are separate machines.
-func newOverview(o Options, rate bitRate, separate bool) (_ *overview, err error) {
-	v := &overview{Options: o, rate: rate}
-	if err := cmp.Or(o.check(), load.Check(v.request(overlaydv1.BenchLoad_KIND_CONNECT, 1))); err != nil {
+// newOverview checks the flags.
+func newOverview(s *settings) (_ *overview, err error) {
+	v := &overview{Options: s.Options, rate: s.rate}
+	if err := cmp.Or(v.check(), load.Check(v.request(overlaydv1.BenchLoad_KIND_CONNECT, 1))); err != nil {
 		return nil, err
 	}
-	if v.contenders, err = chooseFrom(overviewContenders(), o.Contenders); err != nil {
+	if len(s.wires) == 0 {
+		return nil, fmt.Errorf("--wires is empty: give %s, %s or both", wireCard.name, wireVM.name)
+	}
+	if v.wires, err = chooseNamed("wire", overviewWires(), s.wires, func(w wire) string { return w.name }); err != nil {
 		return nil, err
 	}
-	v.loads, err = chooseNamed(overviewLoads(separate), o.Workloads, func(l loadSpec) string { return l.Name })
+	chosen, err := chooseFrom(overviewContenders(), v.Contenders)
+	if err != nil {
+		return nil, err
+	}
+	v.contenders = onWires(chosen, v.wires)
+	names := v.Workloads
+	if s.loaded && len(names) > 0 {
+		names = append(slices.Clip(names), loadedWorkload)
+	}
+	v.loads, err = chooseNamed("workload", overviewLoads(!s.overview, v.Congestion), names, func(l loadSpec) string { return l.Name })
+	if !s.loaded && len(names) == 0 {
+		v.leaveOut(loadedWorkload)
+	}
 	return v, err
+}
+
+func (v *overview) leaveOut(workload string) {
+	v.loads = slices.DeleteFunc(v.loads, func(l loadSpec) bool { return l.Name == workload })
 }
 
 // request returns a load that takes a share of the duration.
@@ -80,7 +124,7 @@ func (v *overview) request(kind overlaydv1.BenchLoad_Kind, share float64) *overl
 // seconds estimates the time of the run.
 func (v *overview) seconds() (sum float64) {
 	for _, l := range v.loads {
-		if sum += l.share*v.Duration.Seconds() + 0.02; l.kind == overlaydv1.BenchLoad_KIND_TCP {
+		if sum += l.share*v.Duration.Seconds() + 0.02; l.flows > 0 {
 			sum += v.Warmup.Seconds()
 		}
 	}
@@ -92,7 +136,7 @@ func (v *overview) run(ctx context.Context, hosts hostPair) (*report.Report, err
 	start := time.Now()
 	r := &report.Report{
 		Schema: report.Schema, Start: start.UTC().Truncate(time.Second),
-		Overview: &report.Overview{Subject: overlaydName, Headers: header.EthernetLen + udpHeaders},
+		Overview: &report.Overview{Subject: nameOn(v.wires[0], overlaydName), Headers: header.EthernetLen + udpHeaders},
 	}
 	mtus, err := hosts.open(ctx, r)
 	if err == nil {
@@ -107,6 +151,9 @@ func (v *overview) run(ctx context.Context, hosts hostPair) (*report.Report, err
 		fmt.Sprintf("Rounds: %d. Each runs every workload with all contenders in turn. Figures are medians.", v.Rounds),
 		fmt.Sprintf("Bulk TCP is measured for %v after a warm-up of %v. The other workloads are shorter.", v.Duration, v.Warmup),
 		"CPU time is that of the whole machine, including the traffic generator and all other programs.",
+		"Bulk TCP writes 256 KB at a time, as iperf3 -l 256K does. With its default of 128 KB, iperf3 is slower where the CPU is the limit.",
+		"The two ends of UDP and of idle round trips stay on different cores, as with iperf3 -A or taskset. The UDP receiver has an 8 MB " +
+			"buffer, so it may lose less than iperf3. Round trips are whole ones, as with sockperf --full-rtt, which otherwise prints half.",
 	}}
 	r.Summarise()
 	hosts.conclude(r)
@@ -127,27 +174,40 @@ func (v *overview) measure(ctx context.Context, hosts hostPair, r *report.Report
 	}
 	for round := 1; round <= v.Rounds; round++ {
 		for _, l := range loads {
-			line := fmt.Sprintf("round %d of %d  %-9s %-4s", round, v.Rounds, l.Name, l.Metrics[0].Unit)
-			for _, c := range v.contenders {
-				if mtus[c.name] == 0 || l.only != "" && l.only != c.name {
+			for i, w := range v.wires {
+				if i > 0 && !l.headline() { // the size sweep runs once
 					continue
 				}
-				values, err := v.once(ctx, hosts, r.Overview, c.name, mtus, &l)
-				switch {
-				case ctx.Err() != nil:
-					return ctx.Err()
-				case err != nil:
-					r.Fail(c.name, l.Name, round, err)
-					line += fmt.Sprintf("  %s failed", c.name)
-				default:
-					r.Add(c.name, l.Name, round, values)
-					line += fmt.Sprintf("  %s %.*f", c.name, l.Metrics[0].Digits, values[0])
+				if err := v.turn(ctx, hosts, r, mtus, round, &l, w); err != nil {
+					return err
 				}
 			}
-			if _, err := fmt.Fprintln(v.Progress, line); err != nil {
-				return fmt.Errorf("print the progress: %w", err)
-			}
 		}
+	}
+	return nil
+}
+
+// turn measures a workload with the contenders of one wire, and prints a line of progress.
+func (v *overview) turn(ctx context.Context, hosts hostPair, r *report.Report, mtus map[string]int, round int, l *loadSpec, w wire) error {
+	line := fmt.Sprintf("round %d of %d  %-9s %-4s", round, v.Rounds, l.Name, l.Metrics[0].Unit)
+	for _, c := range v.contenders {
+		if c.wire.name != w.name || mtus[c.name] == 0 || l.only != "" && l.only != c.name {
+			continue
+		}
+		values, err := v.once(ctx, hosts, r.Overview, &c, mtus[c.name], l)
+		switch {
+		case ctx.Err() != nil:
+			return ctx.Err()
+		case err != nil:
+			r.Fail(c.name, l.Name, round, err)
+			line += fmt.Sprintf("  %s failed", c.name)
+		default:
+			r.Add(c.name, l.Name, round, values)
+			line += fmt.Sprintf("  %s %.*f", c.name, l.Metrics[0].Digits, values[0])
+		}
+	}
+	if _, err := fmt.Fprintln(v.Progress, line); err != nil {
+		return fmt.Errorf("print the progress: %w", err)
 	}
 	return nil
 }
@@ -160,17 +220,19 @@ const (
 	vxlanOverhead = 50
 )
 
-// once takes one measurement. TCP raises o.LinkRate, which limits the UDP that follows: UDP has no congestion control.
-func (v *overview) once(ctx context.Context, hosts hostPair, o *report.Overview, contender string, mtus map[string]int, l *loadSpec) ([]float64, error) {
-	size, outer := mtus[contender], o.Overhead
-	if contender == underlayName { // on an IPv6 underlay, its own IP header is longer
+// once takes one measurement. TCP on the first wire raises o.LinkRate, which limits the UDP that follows: UDP has no
+// congestion control.
+func (v *overview) once(ctx context.Context, hosts hostPair, o *report.Overview, c *contender, size int, l *loadSpec) ([]float64, error) {
+	outer := o.Overhead
+	if c.kind == "" { // on an IPv6 underlay, its own IP header is longer
 		outer -= vxlanOverhead
 		size -= outer
 	}
 	req, limit := v.request(l.kind, l.share), cmp.Or(float64(v.rate), math.Inf(1))
 	payload, packet := size-tcpHeaders-tcpTimestamps, size
 	switch l.kind {
-	case overlaydv1.BenchLoad_KIND_TCP:
+	case overlaydv1.BenchLoad_KIND_TCP, overlaydv1.BenchLoad_KIND_LOADED_ROUND_TRIP:
+		req.CongestionControl = cmp.Or(l.congestion, v.Congestion)
 		req.Flows, req.Size = uint32(l.flows), uint32(size-tcpHeaders) // the MSS gets the underlay past a hop that drops ICMP
 	case overlaydv1.BenchLoad_KIND_UDP:
 		payload = cmp.Or(l.size, size-udpHeaders)
@@ -183,14 +245,14 @@ func (v *overview) once(ctx context.Context, hosts hostPair, o *report.Overview,
 	if !math.IsInf(limit, 1) {
 		req.Rate = limit * efficiency
 	}
-	res, err := hosts.measure(ctx, contender, req)
+	res, err := hosts.measure(ctx, c.name, req)
 	if err != nil {
 		return nil, err
 	}
 	if res.Rate == 0 && len(res.RoundTrips) == 0 {
 		return nil, errNothing
 	}
-	if l.kind == overlaydv1.BenchLoad_KIND_TCP {
+	if l.kind == overlaydv1.BenchLoad_KIND_TCP && c.wire.name == v.wires[0].name {
 		o.LinkRate = max(o.LinkRate, res.Rate/efficiency/1e9)
 	}
 	var values []float64

@@ -11,7 +11,28 @@ import (
 	"testing"
 )
 
-// TestOverview runs the command of make bench briefly, and shows its results again.
+// TestWires has the flags of make bench, with fewer contenders and workloads.
+func TestWires(t *testing.T) {
+	root(t)
+	data := filepath.Join(t.TempDir(), "bench.json")
+	out, progress, err := bench(t, "--overview", "--wires", "card,vm", "--loaded", "--contenders", "kernel", "--workloads", "rtt-tcp", "--json", data,
+		"--rounds", "1", "--duration", "200ms", "--warmup", "50ms")
+	if err != nil || !regexp.MustCompile(`(?s)LOADED p99.*kernel( +[\d.]+){3}\n.*cloud VMs.*kernel-vm( +[\d.]+){3}\n.*with cubic`).MatchString(out) {
+		t.Fatalf("%v\n%s%s", err, progress, out)
+	}
+	r, err := readReport(data)
+	if err != nil || len(r.Environment.Wires) != 2 {
+		t.Fatalf("%v: %+v", err, r)
+	}
+	for _, w := range r.Environment.Wires {
+		on, card := w.Offloads, w.Name == "card"
+		if on["tx-udp_tnl-segmentation"] != card || on["tx-udp-segmentation"] != card || !on["tx-tcp-segmentation"] || !on["rx-gro"] {
+			t.Errorf("the wire %s has %v", w.Name, on)
+		}
+	}
+}
+
+// TestOverview runs the default overview briefly, and shows its results again.
 func TestOverview(t *testing.T) {
 	root(t)
 	data, page := filepath.Join(t.TempDir(), "bench.json"), filepath.Join(t.TempDir(), "bench.html")

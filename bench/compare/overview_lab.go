@@ -45,6 +45,9 @@ func (p *labPair) open(ctx context.Context, r *report.Report) (mtus map[string]i
 	r.Warnings = busyWarning(e)
 	o := r.Overview
 	o.Title, o.Overhead = "Containers on two lab hosts, on a wire that carries single frames", vxlanOverhead
+	if w := p.plan.contenders[0].wire; w.name != wireCard.name {
+		o.Title = "Containers on two lab hosts, on a " + w.about
+	}
 	o.Hosts = []string{fmt.Sprintf("Linux %s, %d cores of %s, overlayd %s", e.Kernel, e.Cores, e.CPU, api.BuildVersion().Version)}
 	mtus = map[string]int{}
 	for _, s := range p.labSet.labs {

@@ -1,7 +1,9 @@
 package compare
 
 import (
+	"cmp"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/overlayd/overlayd/bench/report"
@@ -16,6 +18,13 @@ const (
 	busiestCore  = "busiest_core"
 )
 
+// loadedWorkload measures latency under load. An overview runs it only on request.
+const loadedWorkload = "rtt-tcp-busy"
+
+// loadedCongestion is the default congestion control of its bulk flow. CUBIC fills any queue on the path, while BBR avoids that
+// and would hide it.
+const loadedCongestion = "cubic"
+
 // sides are the suffixes of the metrics that each of two machines has.
 var sides = [2]string{"_sender", "_receiver"}
 
@@ -24,11 +33,12 @@ type loadSpec struct {
 	report.Workload
 	values []func(sample) float64 // one for each metric
 
-	kind  overlaydv1.BenchLoad_Kind
-	share float64 // of --duration
-	only  string  // the only contender; "" = all
-	flows int
-	size  int // UDP payload; 0 = what fills the MTU
+	kind       overlaydv1.BenchLoad_Kind
+	share      float64 // of --duration
+	only       string  // the only contender; "" = all
+	flows      int
+	congestion string // of the TCP flows, if it is not that of the run
+	size       int    // UDP payload; 0 = what fills the MTU
 	// UDP is limited to a multiple of what TCP has reached, and to maxRate bits a second unless that is 0.
 	linkShare, maxRate float64
 }
@@ -41,6 +51,7 @@ type sample struct {
 
 func (s sample) lostPercent() float64 { return 100 * float64(s.Lost) / float64(max(1, s.Sent)) }
 func (s sample) thousands() float64   { return s.Rate / 1e3 }
+func (s sample) gigabits() float64    { return s.Rate / 1e9 }
 
 func (s sample) cpu(side int) *overlaydv1.BenchCPU {
 	return []*overlaydv1.BenchCPU{s.Sender, s.Receiver}[side]
@@ -51,8 +62,14 @@ func (l *loadSpec) add(m report.Metric, value func(sample) float64) {
 	l.Metrics, l.values = append(l.Metrics, m), append(l.values, value)
 }
 
+// headline reports whether the summary shows a metric of the workload.
+func (l *loadSpec) headline() bool {
+	return slices.ContainsFunc(l.Metrics, func(m report.Metric) bool { return m.Headline != "" })
+}
+
 // overviewLoads returns the workloads in the order in which they run. separate says that the hosts are separate machines.
-func overviewLoads(separate bool) []loadSpec {
+// congestion is what the user has chosen, or "".
+func overviewLoads(separate bool, congestion string) []loadSpec {
 	all := []loadSpec{bulkLoad(1, separate), bulkLoad(4, separate), roundTripLoad(), connectLoad()}
 	if separate {
 		all = append(all, lossLoad())
@@ -60,14 +77,14 @@ func overviewLoads(separate bool) []loadSpec {
 	for _, size := range []int{64, 256, 512, 1024, 4096, 0} {
 		all = append(all, sizeLoad(size))
 	}
-	return all
+	return append(all, loadedLoad(cmp.Or(congestion, loadedCongestion)))
 }
 
 func bulkLoad(flows int, separate bool) loadSpec {
 	l := loadSpec{kind: overlaydv1.BenchLoad_KIND_TCP, share: 1, flows: flows}
 	l.Name, l.About = fmt.Sprintf("tcp-%d", flows), fmt.Sprintf("TCP payload that the receiver acknowledges; flows: %d", flows)
 	headline := map[int]string{1: "TCP Gb/s", 4: "4 FLOWS"}[flows]
-	l.add(report.Metric{Name: throughput, Title: "Gb/s", Unit: "Gb/s", Better: report.More, Digits: 2, Headline: headline}, func(s sample) float64 { return s.Rate / 1e9 })
+	l.add(report.Metric{Name: throughput, Title: "Gb/s", Unit: "Gb/s", Better: report.More, Digits: 2, Headline: headline}, sample.gigabits)
 	l.add(report.Metric{Name: "retransmitted", Title: "RETRANSMITTED %", Unit: "%", Better: report.Less, Digits: 2}, sample.lostPercent)
 	machines := []struct{ suffix, title, headline string }{{"", "CPU s/GB", "CPU s/GB"}}
 	if separate {
@@ -93,13 +110,27 @@ func bulkLoad(flows int, separate bool) loadSpec {
 func roundTripLoad() loadSpec {
 	l := loadSpec{kind: overlaydv1.BenchLoad_KIND_ROUND_TRIP, share: 0.3}
 	l.Name, l.About = "rtt-tcp", "round trips of 64 bytes over TCP, one at a time"
-	for _, mille := range []int{500, 10, 100, 250, 750, 900, 950, 990, 999} { // the progress shows the first
+	l.addPercentiles(map[int]string{500: "RTT us", 990: "p99 us"}, 500, 10, 100, 250, 750, 900, 950, 990, 999)
+	return l
+}
+
+// loadedLoad takes the whole duration, because a standing queue leaves time for few round trips.
+func loadedLoad(congestion string) loadSpec {
+	l := loadSpec{kind: overlaydv1.BenchLoad_KIND_LOADED_ROUND_TRIP, share: 1, flows: 1, congestion: congestion}
+	l.Name, l.About = loadedWorkload, "round trips of 64 bytes over TCP, in us, beside one bulk flow with "+congestion
+	l.addPercentiles(map[int]string{990: "LOADED p99"}, 990, 10, 100, 250, 500, 750, 900, 950)
+	l.add(report.Metric{Name: throughput, Title: "bulk Gb/s", Unit: "Gb/s", Better: report.More, Compared: true, Digits: 2}, sample.gigabits)
+	return l
+}
+
+// addPercentiles adds quantiles of the round trips, in thousandths. The progress shows the first.
+func (l *loadSpec) addPercentiles(headlines map[int]string, milles ...int) {
+	for _, mille := range milles {
 		l.add(report.Metric{
 			Name: "p" + strings.TrimSuffix(fmt.Sprintf("%03d", mille), "0"), Title: fmt.Sprintf("p%g us", float64(mille)/10), Unit: "us", Better: report.Less,
-			Headline: map[int]string{500: "RTT us", 990: "p99 us"}[mille],
+			Headline: headlines[mille],
 		}, func(s sample) float64 { return s.RoundTrips[mille*len(s.RoundTrips)/1000] })
 	}
-	return l
 }
 
 func connectLoad() loadSpec {

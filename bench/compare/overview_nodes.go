@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -42,6 +43,9 @@ func (p *nodePair) open(ctx context.Context, r *report.Report) (map[string]int, 
 	for _, c := range p.view.contenders {
 		p.request.Contenders = append(p.request.Contenders, c.name)
 	}
+	if err := p.checkLoaded(ctx, r); err != nil {
+		return nil, err
+	}
 	if err := p.openSession(ctx); err != nil {
 		return nil, err
 	}
@@ -72,8 +76,45 @@ func (p *nodePair) open(ctx context.Context, r *report.Report) (map[string]int, 
 	if len(mtus) == 0 {
 		return nil, errors.New(strings.Join(r.Warnings, " "))
 	}
-	_, err := fmt.Fprintf(p.view.Progress, "measuring from %s to %s for about %.0f s; Ctrl-C stops it\n", from.Node, to.Node, p.view.seconds())
+	start := fmt.Sprintf("measuring from %s to %s for about %.0f s; Ctrl-C stops it", from.Node, to.Node, p.view.seconds())
+	_, err := fmt.Fprintln(p.view.Progress, strings.Join(append(p.missingOffloads(), start), "\n"))
 	return mtus, err
+}
+
+// checkLoaded leaves out latency under load if the daemon of this host predates it. The other node's version does not matter.
+// A daemon checks a load before it looks for the session, so a request without one sends no traffic.
+func (p *nodePair) checkLoaded(ctx context.Context, r *report.Report) error {
+	v := p.view
+	if !slices.ContainsFunc(v.loads, func(l loadSpec) bool { return l.Name == loadedWorkload }) {
+		return nil
+	}
+	l := v.request(overlaydv1.BenchLoad_KIND_LOADED_ROUND_TRIP, 1)
+	l.Flows = 1
+	if _, err := p.client.Measure(ctx, &overlaydv1.MeasureRequest{Load: l}); connect.CodeOf(err) != connect.CodeInvalidArgument {
+		return nil // openSession explains any other failure
+	}
+	const tooOld = "latency under load was not measured: the overlayd of this host is too old for it. Upgrade and restart it, or run the benchmark on an upgraded node"
+	if v.leaveOut(loadedWorkload); len(v.loads) == 0 {
+		return errors.New(tooOld)
+	}
+	r.Warnings = append(r.Warnings, tooOld+".")
+	return nil
+}
+
+// missingOffloads returns a line for each host whose uplink lacks an offload that VXLAN traffic uses.
+func (p *nodePair) missingOffloads() (lines []string) {
+	for _, h := range []*overlaydv1.BenchHost{p.session.Sender, p.session.Receiver} {
+		var off []string
+		for _, name := range []string{"tx-tcp-segmentation", "tx-udp_tnl-segmentation", "tx-udp-segmentation", "rx-gro"} {
+			if on, known := h.Offloads[name]; known && !on {
+				off = append(off, name)
+			}
+		}
+		if off != nil {
+			lines = append(lines, fmt.Sprintf("%s on %s lacks these offloads: %s", h.Device, h.Node, strings.Join(off, ", ")))
+		}
+	}
+	return lines
 }
 
 func (p *nodePair) openSession(run context.Context) error {
@@ -148,11 +189,14 @@ func (p *nodePair) measure(ctx context.Context, contender string, l *overlaydv1.
 
 func (p *nodePair) conclude(r *report.Report) {
 	r.Method.Notes = append(r.Method.Notes, "The underlay and the kernel's device share the hosts with overlayd, so their packets pass its BPF programs and conntrack.")
+	r.Method.Notes = append(r.Method.Notes, p.missingOffloads()...)
 	r.Overview.Bottlenecks = bottlenecks(r, p.session.Sender, p.session.Receiver, p.view.rate)
 }
 
 func (p *nodePair) close() error {
-	p.end()
+	if p.end != nil {
+		p.end()
+	}
 	p.watching.Wait()
 	p.client.Close()
 	return nil

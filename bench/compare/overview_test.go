@@ -1,12 +1,21 @@
 package compare
 
 import (
+	"context"
+	"io"
+	"maps"
+	"net"
+	"net/http"
+	"path/filepath"
 	"regexp"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/overlayd/overlayd/bench/report"
+	"github.com/overlayd/overlayd/controlplane/api"
 	overlaydv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1/overlaydv1connect"
 )
 
 func TestModeRefusals(t *testing.T) {
@@ -20,11 +29,96 @@ func TestModeRefusals(t *testing.T) {
 		"--to h2 --port 7801":          "choose two ports",
 		"--to h2 --workloads table-1m": "choose from tcp-1, tcp-4, rtt-tcp",
 		"--overview --contenders veth": "underlay, kernel",
+		"--loaded":                     "add --overview",
+		"--wires vm":                   "add --overview",
+		"--to h2 --wires vm":           "--wires has no effect with --to",
+		"--overview --wires veth":      `no wire "veth": choose from card, vm`,
+		"--overview --wires=":          "--wires is empty",
 		"show a.json b.json --chart":   "draws one run",
 	} {
 		if _, _, err := bench(t, strings.Fields(flags)...); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: got %v, want %q", flags, err, want)
 		}
+	}
+}
+
+// recorder is a hostPair that records the loads of each contender, as kind and congestion control.
+type recorder struct {
+	hostPair
+	loads map[string][]string
+}
+
+func (p *recorder) measure(_ context.Context, contender string, l *overlaydv1.BenchLoad) (*overlaydv1.MeasureResponse, error) {
+	p.loads[contender] = append(p.loads[contender], strings.TrimPrefix(l.Kind.String(), "KIND_")+":"+l.CongestionControl)
+	return &overlaydv1.MeasureResponse{Rate: 1e9, RoundTrips: []float64{1}}, nil
+}
+
+func TestOverviewChoice(t *testing.T) {
+	const summary, sweep = "TCP: TCP: ROUND_TRIP: CONNECT: UDP:", " UDP: UDP: UDP: UDP:"
+	for _, c := range []struct {
+		wires, workloads, congestion string
+		loaded                       bool
+		want                         map[string]string
+	}{
+		{wires: "card", want: map[string]string{"underlay": summary + sweep, "kernel": summary + sweep}},
+		{wires: "vm card", loaded: true, want: map[string]string{
+			"underlay": summary + sweep + " LOADED_ROUND_TRIP:cubic", "kernel": summary + sweep + " LOADED_ROUND_TRIP:cubic", "kernel-vm": summary + " LOADED_ROUND_TRIP:cubic",
+		}},
+		{wires: "vm", workloads: "rtt-tcp-busy", want: map[string]string{"underlay-vm": "LOADED_ROUND_TRIP:cubic", "kernel-vm": "LOADED_ROUND_TRIP:cubic"}},
+		{wires: "card", workloads: "tcp-1", loaded: true, congestion: "bbr", want: map[string]string{"underlay": "TCP:bbr LOADED_ROUND_TRIP:bbr", "kernel": "TCP:bbr LOADED_ROUND_TRIP:bbr"}},
+	} {
+		v, err := newOverview(&settings{overview: true, wires: strings.Fields(c.wires), loaded: c.loaded, Options: Options{
+			Contenders: []string{underlayName}, Workloads: strings.Fields(c.workloads), Congestion: c.congestion, Rounds: 1, Duration: time.Second, Progress: io.Discard,
+		}})
+		if err != nil {
+			t.Fatal(err)
+		}
+		hosts, mtus, got := &recorder{loads: map[string][]string{}}, map[string]int{}, map[string]string{}
+		for _, c := range v.contenders {
+			mtus[c.name] = 1450
+		}
+		err = v.measure(t.Context(), hosts, &report.Report{Overview: new(report.Overview)}, mtus)
+		for name, loads := range hosts.loads {
+			got[name] = strings.Join(loads, " ")
+		}
+		if err != nil || !maps.Equal(got, c.want) {
+			t.Errorf("%+v: got %q, %v", c, got, err)
+		}
+	}
+}
+
+// oldDaemon refuses a load as be8732c does if it does not know the kind.
+type oldDaemon struct {
+	overlaydv1connect.UnimplementedBenchServiceHandler
+}
+
+func (oldDaemon) Measure(context.Context, *overlaydv1.MeasureRequest) (*overlaydv1.MeasureResponse, error) {
+	return nil, api.Errorf(api.Invalid, "load", "the kind of load is missing or unknown")
+}
+
+func TestLoadedWithOldDaemon(t *testing.T) {
+	socket := filepath.Join(t.TempDir(), "s")
+	ln, err := net.Listen("unix", socket)
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, handler := overlaydv1connect.NewBenchServiceHandler(oldDaemon{})
+	server := &http.Server{Handler: handler, Protocols: new(http.Protocols)}
+	server.Protocols.SetHTTP1(true)
+	server.Protocols.SetUnencryptedHTTP2(true)
+	go server.Serve(ln)
+	defer server.Close()
+	p, r := &nodePair{view: &overview{loads: []loadSpec{connectLoad(), loadedLoad("")}}, client: api.NewClient(socket)}, new(report.Report)
+	defer p.client.Close()
+	if err := p.checkLoaded(t.Context(), r); err != nil || len(p.view.loads) != 1 || len(r.Warnings) != 1 {
+		t.Errorf("want the other workload and a warning: %v, %v, %q", err, p.view.loads, r.Warnings)
+	}
+	p.view.loads = []loadSpec{loadedLoad("")}
+	if _, err := p.open(t.Context(), r); err == nil || !strings.Contains(err.Error(), "Upgrade") {
+		t.Errorf("with nothing left to measure: %v", err)
+	}
+	if err := p.close(); err != nil {
+		t.Error(err)
 	}
 }
 

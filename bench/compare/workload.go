@@ -58,7 +58,7 @@ func workloads() []workload {
 		bulk("tcp-1-back", 1, load.Reverse), bulk("tcp-4-back", 4, load.Reverse), bulk("tcp-16-back", 16, load.Reverse),
 		packets("udp-64", 64, 1), packets("udp-512", 512, 1), packets("udp-mtu", fullDatagram, 1), packets("udp-64-flows", 64, 64),
 		plain("plain-64", 64, 0), plain("plain-64-50k", 64, 50_000), plain("plain-mtu", fullDatagram, 0),
-		roundTrips("rtt-tcp", false), roundTrips("rtt-tcp-busy", true),
+		roundTrips("rtt-tcp", false), roundTrips(loadedWorkload, true),
 		connections(),
 		connectBurst("connects", 10_000, 20),
 		egressBulk("tcp-out", load.Forward), egressBulk("tcp-in", load.Reverse),
@@ -69,10 +69,10 @@ func workloads() []workload {
 
 // chooseWorkloads returns the named workloads, or all of them if names is empty.
 func chooseWorkloads(names []string) ([]workload, error) {
-	return chooseNamed(workloads(), names, func(w workload) string { return w.Name })
+	return chooseNamed("workload", workloads(), names, func(w workload) string { return w.Name })
 }
 
-func chooseNamed[W any](all []W, names []string, nameOf func(W) string) ([]W, error) {
+func chooseNamed[W any](what string, all []W, names []string, nameOf func(W) string) ([]W, error) {
 	if len(names) == 0 {
 		return all, nil
 	}
@@ -82,7 +82,7 @@ func chooseNamed[W any](all []W, names []string, nameOf func(W) string) ([]W, er
 	}
 	for _, name := range names {
 		if !slices.Contains(known, name) {
-			return nil, fmt.Errorf("there is no workload %q: choose from %s", name, strings.Join(known, ", "))
+			return nil, fmt.Errorf("there is no %s %q: choose from %s", what, name, strings.Join(known, ", "))
 		}
 	}
 	return slices.DeleteFunc(all, func(w W) bool { return !slices.Contains(names, nameOf(w)) }), nil

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 )
@@ -32,11 +33,11 @@ type Client struct {
 // Check returns an error if a load is outside the limits.
 func Check(l *overlaydv1.BenchLoad) error {
 	switch d, warmup := l.GetDuration().AsDuration(), l.GetWarmup().AsDuration(); {
-	case l.GetKind() < overlaydv1.BenchLoad_KIND_TCP || l.Kind > overlaydv1.BenchLoad_KIND_CONNECT:
+	case l.GetKind() < overlaydv1.BenchLoad_KIND_TCP || l.Kind > overlaydv1.BenchLoad_KIND_LOADED_ROUND_TRIP:
 		return errors.New("the kind of load is missing or unknown")
 	case d <= 0 || warmup < 0 || d > maxLoadTime-warmup:
 		return fmt.Errorf("a duration of %v after a warm-up of %v is out of range: give at most %v for both together", d, warmup, maxLoadTime)
-	case l.Kind == overlaydv1.BenchLoad_KIND_TCP && (l.Flows < 1 || l.Flows > maxTCPFlows):
+	case (l.Kind == overlaydv1.BenchLoad_KIND_TCP || l.Kind == overlaydv1.BenchLoad_KIND_LOADED_ROUND_TRIP) && (l.Flows < 1 || l.Flows > maxTCPFlows):
 		return fmt.Errorf("%d flows are out of range: give 1 to %d", l.Flows, maxTCPFlows)
 	case l.Kind == overlaydv1.BenchLoad_KIND_UDP && (l.Size < MinUDP || l.Size > maxUDP):
 		return fmt.Errorf("a payload of %d bytes is out of range: give %d to %d", l.Size, MinUDP, maxUDP)
@@ -54,6 +55,7 @@ func (c Client) Run(ctx context.Context, l *overlaydv1.BenchLoad) (*overlaydv1.M
 	run := map[overlaydv1.BenchLoad_Kind]func(context.Context, *overlaydv1.BenchLoad, *overlaydv1.MeasureResponse) error{
 		overlaydv1.BenchLoad_KIND_TCP: c.bulk, overlaydv1.BenchLoad_KIND_UDP: c.datagrams,
 		overlaydv1.BenchLoad_KIND_ROUND_TRIP: c.roundTrips, overlaydv1.BenchLoad_KIND_CONNECT: c.connections,
+		overlaydv1.BenchLoad_KIND_LOADED_ROUND_TRIP: c.loadedRoundTrips,
 	}[l.Kind]
 	res := new(overlaydv1.MeasureResponse)
 	return res, c.From.Do(func() error { return run(ctx, l, res) })
@@ -97,12 +99,25 @@ func setBulkOptions(fd int, l *overlaydv1.BenchLoad) error {
 		unix.SetsockoptInt(fd, unix.IPPROTO_TCP, unix.TCP_MAXSEG, int(min(l.Size, maxMSS))))
 }
 
-// bulk counts the bytes that the Server acknowledges after the warm-up.
 func (c Client) bulk(ctx context.Context, l *overlaydv1.BenchLoad, res *overlaydv1.MeasureResponse) error {
+	return c.bulkDuring(ctx, l, 0, res, func(ctx context.Context) error { return pause(ctx, l.Duration.AsDuration()) })
+}
+
+// loadedRoundTrips opens its connections as those of the two kinds that it combines, so a Server of any release answers them.
+func (c Client) loadedRoundTrips(ctx context.Context, l *overlaydv1.BenchLoad, res *overlaydv1.MeasureResponse) error {
+	flows := proto.CloneOf(l)
+	flows.Kind = overlaydv1.BenchLoad_KIND_TCP
+	return c.bulkDuring(ctx, flows, loadedStream, res, func(ctx context.Context) error {
+		return c.timeRoundTrips(ctx, &overlaydv1.BenchLoad{Kind: overlaydv1.BenchLoad_KIND_ROUND_TRIP, Duration: l.Duration}, loadedStream, res)
+	})
+}
+
+// bulkDuring calls window after the warm-up, and counts the bytes that the Server acknowledges until it returns.
+func (c Client) bulkDuring(ctx context.Context, l *overlaydv1.BenchLoad, stream uint64, res *overlaydv1.MeasureResponse, window func(context.Context) error) error {
 	var fds []int
 	defer func() { closeAll(fds) }()
 	for range l.Flows {
-		fd, err := c.dial(ctx, l, 0)
+		fd, err := c.dial(ctx, l, stream)
 		if err != nil {
 			return err
 		}
@@ -116,15 +131,19 @@ func (c Client) bulk(ctx context.Context, l *overlaydv1.BenchLoad, res *overlayd
 	_, _ = rand.NewChaCha8([32]byte{}).Read(buf) // never fails
 	for _, fd := range fds {
 		senders.Go(func() {
+			write := unix.Write
+			if stream == loadedStream {
+				write = directWrite
+				defer addProcessor()()
+			}
 			for ctx.Err() == nil {
-				if _, err := unix.Write(fd, buf); err != nil && !again(err) {
+				if _, err := write(fd, buf); err != nil && !again(err) {
 					stop(fmt.Errorf("send: %w", err))
 				}
 			}
 		})
 	}
-	after := func(d time.Duration) (_ time.Time, sum unix.TCPInfo) {
-		_ = pause(ctx, d) // the cause is returned below
+	snapshot := func() (_ time.Time, sum unix.TCPInfo) {
 		for _, fd := range fds {
 			if info, err := unix.GetsockoptTCPInfo(fd, unix.IPPROTO_TCP, unix.TCP_INFO); err == nil {
 				sum.Bytes_acked += info.Bytes_acked + uint64(info.Sacked)*uint64(info.Snd_mss)
@@ -134,11 +153,13 @@ func (c Client) bulk(ctx context.Context, l *overlaydv1.BenchLoad, res *overlayd
 		}
 		return time.Now(), sum
 	}
-	start, first := after(l.Warmup.AsDuration())
-	end, last := after(l.Duration.AsDuration())
+	_ = pause(ctx, l.Warmup.AsDuration()) // the cause is returned below
+	start, first := snapshot()
+	err := window(ctx)
+	end, last := snapshot()
 	res.Rate = perSecond(8*max(0, float64(last.Bytes_acked)-float64(first.Bytes_acked)), end.Sub(start))
 	res.Sent, res.Lost = uint64(last.Data_segs_out-first.Data_segs_out), uint64(last.Total_retrans-first.Total_retrans)
-	return context.Cause(ctx)
+	return cmp.Or(context.Cause(ctx), err)
 }
 
 func (c Client) datagrams(ctx context.Context, l *overlaydv1.BenchLoad, res *overlaydv1.MeasureResponse) error {
@@ -167,12 +188,16 @@ func (c Client) datagrams(ctx context.Context, l *overlaydv1.BenchLoad, res *ove
 }
 
 func (c Client) roundTrips(ctx context.Context, l *overlaydv1.BenchLoad, res *overlaydv1.MeasureResponse) error {
-	fd, err := c.dial(ctx, l, 0)
+	defer stayOnHalf(0)()
+	return c.timeRoundTrips(ctx, l, 0, res)
+}
+
+func (c Client) timeRoundTrips(ctx context.Context, l *overlaydv1.BenchLoad, stream uint64, res *overlaydv1.MeasureResponse) error {
+	fd, err := c.dial(ctx, l, stream)
 	if err != nil {
 		return err
 	}
 	defer reset(fd)
-	defer stayOnHalf(0)()
 	times, _, err := measure(ctx, RoundTripConfig{Size: roundTripSize, Warmup: 2, Duration: l.Duration.AsDuration()}, fd)
 	slices.Sort(times)
 	for i := 0; i < 1000 && len(times) > 0; i++ {

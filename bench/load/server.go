@@ -21,8 +21,12 @@ type hello struct {
 	Token  uint64
 	Kind   overlaydv1.BenchLoad_Kind
 	Size   uint32 // of a datagram
-	Stream uint64 // the token in the datagrams
+	Stream uint64 // the token in the datagrams; for TCP and round trips, 0 or loadedStream
 }
+
+// loadedStream marks the connections of round trips beside a bulk flow. The round trips may then run on any core, and the flow
+// makes direct calls. Otherwise the waits for a core would hide the queues of the path. Older Servers ignore the mark.
+const loadedStream = 1
 
 // arrived is the Server's answer to the number of datagrams that were sent.
 type arrived struct {
@@ -115,10 +119,17 @@ func (s *Server) serve(ctx context.Context, fd int) {
 	}
 	switch h.Kind {
 	case overlaydv1.BenchLoad_KIND_TCP:
-		for buf := make([]byte, chunk); ctx.Err() == nil && readAll(ctx, unix.Read, fd, buf, 0) == nil; {
+		read := unix.Read
+		if h.Stream == loadedStream {
+			read = directRead
+			defer addProcessor()()
+		}
+		for buf := make([]byte, chunk); ctx.Err() == nil && readAll(ctx, read, fd, buf, 0) == nil; {
 		}
 	case overlaydv1.BenchLoad_KIND_ROUND_TRIP:
-		defer stayOnHalf(1)()
+		if h.Stream != loadedStream {
+			defer stayOnHalf(1)()
+		}
 		_ = answer(ctx, fd, roundTripSize)
 	case overlaydv1.BenchLoad_KIND_UDP:
 		s.count(ctx, fd, h)

@@ -14,15 +14,16 @@ func (r *Report) HTML(w io.Writer, old *Report) (err error) {
 	page := struct {
 		*Report
 		Title, Started, Theory string
-		Machines, Verdict      []string
-		Summary, Sweep         []row
+		Machines               []string
+		Sections               []section
+		Sweep                  []row
 		Bars, Lines            []*plot
 		Comparison             *comparison
 	}{Report: r, Title: "overlayd beside the kernel's VXLAN", Started: r.started(), Machines: r.machines()}
 	page.Bars, page.Lines = r.plots()
 	if o := r.Overview; o != nil {
 		page.Title, page.Theory, page.Sweep = o.Title, o.theory(), r.sweepRows()
-		page.Summary, page.Verdict = r.summary()
+		page.Sections = r.sections()
 	}
 	if old != nil {
 		if page.Comparison, err = r.compare(old); err != nil {

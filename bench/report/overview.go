@@ -4,7 +4,9 @@ import (
 	"cmp"
 	"fmt"
 	"math"
+	"slices"
 	"strings"
+	"unicode/utf8"
 )
 
 // overviewWidth is the width of an overview and of a comparison, in columns.
@@ -14,7 +16,7 @@ const overviewWidth = 100
 type Overview struct {
 	Title       string       `json:"title"`
 	Hosts       []string     `json:"hosts"`   // a line for each machine
-	Subject     string       `json:"subject"` // the contender that the summary compares with its baseline
+	Subject     string       `json:"subject"` // the contender that the summary compares with its baseline; on a further wire, its name ends in "-" and the wire's
 	Bottlenecks []Bottleneck `json:"bottlenecks,omitempty"`
 	// The theoretical goodput of a payload is LinkRate * payload / (payload + Headers + Overhead).
 	LinkRate float64 `json:"link_gbps"`      // the highest rate of Ethernet frames in any TCP workload
@@ -31,6 +33,63 @@ type Bottleneck struct {
 
 // The workloads of a size sweep have these metrics.
 const sizeMetric, goodputMetric = "size", "goodput"
+
+// loadedWorkload measures latency under load.
+const loadedWorkload = "rtt-tcp-busy"
+
+// byWire groups the contenders by their wire. There is at least one group.
+func (r *Report) byWire() [][]Contender {
+	groups := [][]Contender{nil}
+	for i, c := range r.Contenders {
+		if i > 0 && c.Wire != r.Contenders[i-1].Wire {
+			groups = append(groups, nil)
+		}
+		groups[len(groups)-1] = append(groups[len(groups)-1], c)
+	}
+	return groups
+}
+
+// section is the summary of one wire.
+type section struct {
+	Title   string
+	Rows    []row
+	Verdict []string
+}
+
+func (r *Report) sections() (all []section) {
+	for i, contenders := range r.byWire() {
+		s, subject := section{Title: r.Overview.Title}, r.Overview.Subject
+		if i > 0 {
+			s.Title, subject = "The same on a "+r.wireAbout(contenders[0].Wire), subject+"-"+contenders[0].Wire
+		}
+		s.Rows, s.Verdict = r.summary(contenders, subject)
+		all = append(all, s)
+	}
+	return all
+}
+
+// fold splits a table into several that fit the width. Each repeats the first column.
+func (p *printer) fold(rows []row) {
+	width := func(column int) (most int) {
+		for _, cells := range rows {
+			most = max(most, 2+utf8.RuneCountInString(cells[column]))
+		}
+		return most
+	}
+	for from, to := 1, 1; ; from = to {
+		for used := width(0); to < len(rows[0]) && (to == from || used+width(to) <= p.width); to++ {
+			used += width(to)
+		}
+		var part []row
+		for _, cells := range rows {
+			part = append(part, slices.Concat(cells[:1], cells[from:to]))
+		}
+		if p.table(part); to == len(rows[0]) {
+			return
+		}
+		p.printf("\n")
+	}
+}
 
 // efficiency is the share of the link that a payload of this size can have.
 func (o *Overview) efficiency(size float64) float64 {
@@ -65,12 +124,17 @@ func (p *printer) overview(r *Report) {
 	}
 	p.failures(r)
 	p.warnings(r)
-	p.printf("\n")
-	p.text("", o.Title)
-	rows, verdict := r.summary()
-	p.table(rows)
-	for _, line := range verdict {
-		p.text("", line)
+	for _, s := range r.sections() {
+		p.printf("\n")
+		p.text("", s.Title)
+		p.fold(s.Rows)
+		for _, line := range s.Verdict {
+			p.text("", line)
+		}
+	}
+	if w := r.workload(loadedWorkload); w != nil {
+		p.printf("\n")
+		p.text("LOADED: ", w.About)
 	}
 	for _, b := range o.Bottlenecks {
 		p.printf("\n")
@@ -87,16 +151,17 @@ func (o *Overview) theory() string {
 		short(o.LinkRate), o.Headers, o.Overhead)
 }
 
-// sweepRows returns a row for each size. The largest size differs between contenders, so its row shows the subject's.
+// sweepRows returns a row for each size, on the first wire. The largest size differs between contenders, so its row shows
+// the subject's.
 func (r *Report) sweepRows() []row {
-	o, title := r.Overview, row{"BYTES"}
-	for _, c := range r.Contenders {
+	o, title, contenders := r.Overview, row{"BYTES"}, r.byWire()[0]
+	for _, c := range contenders {
 		title = append(title, c.Name)
 	}
 	rows := []row{append(title, "theory", "of the wire")}
 	for _, w := range r.Workloads {
 		size, cells := r.Result(o.Subject, w.Name, sizeMetric), row{""}
-		for _, c := range r.Contenders {
+		for _, c := range contenders {
 			size, cells = cmp.Or(size, r.Result(c.Name, w.Name, sizeMetric)), append(cells, r.Result(c.Name, w.Name, goodputMetric).median())
 		}
 		if size != nil {
@@ -111,12 +176,12 @@ func (r *Report) sweepRows() []row {
 }
 
 // summary returns a table of the headline metrics, and sentences that say which differences exceed the noise.
-func (r *Report) summary() (rows []row, verdict []string) {
+func (r *Report) summary(contenders []Contender, subjectName string) (rows []row, verdict []string) {
 	rows = []row{{""}}
-	for _, c := range r.Contenders {
+	for _, c := range contenders {
 		rows = append(rows, row{c.Name})
 	}
-	subject := cmp.Or(r.contender(r.Overview.Subject), new(Contender))
+	subject := cmp.Or(r.contender(subjectName), new(Contender))
 	ratios, by := row{subject.Name + "/" + subject.Baseline}, map[string][]string{}
 	for _, w := range r.Workloads {
 		for _, m := range w.Metrics {
@@ -124,7 +189,7 @@ func (r *Report) summary() (rows []row, verdict []string) {
 				continue
 			}
 			rows[0] = append(rows[0], m.Headline)
-			for i, c := range r.Contenders {
+			for i, c := range contenders {
 				rows[i+1] = append(rows[i+1], r.Result(c.Name, w.Name, m.Name).median())
 			}
 			cell, own, base := "-", r.Result(subject.Name, w.Name, m.Name), r.Result(subject.Baseline, w.Name, m.Name)

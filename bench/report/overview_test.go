@@ -55,6 +55,47 @@ func TestOverview(t *testing.T) {
 	}
 }
 
+// twoWires adds a wire on which the subject has a quarter of the kernel's throughput.
+func twoWires() *Report {
+	r := overviewRun(1.9, 2, 2.1)
+	r.Environment.Wires = []Wire{{Name: "vm", About: "slow wire " + hostile}}
+	for i, name := range []string{"kernel-vm", "overlayd-vm"} {
+		r.Contenders = append(r.Contenders, Contender{Name: name, Wire: "vm", Baseline: "kernel-vm"})
+		r.Add(name, "tcp-1", 1, []float64{4 - 3*float64(i)})
+		r.Add(name, "rtt", 1, []float64{30, 20, 900})
+	}
+	r.Summarise()
+	return r
+}
+
+func TestTwoWires(t *testing.T) {
+	var text, page, chart strings.Builder
+	r := twoWires()
+	if err := errors.Join(r.Print(&text), r.HTML(&page, nil), r.Chart(&chart)); err != nil {
+		t.Fatal(err)
+	}
+	for out, want := range map[*strings.Builder]string{
+		&text:  `(?s)overlayd/kernel +0\.50.*The same on a slow wire.*overlayd-vm/kernel-vm +0\.25`,
+		&page:  `(?s)overlayd/kernel.*0\.50.*The same on a slow wire.*overlayd-vm/kernel-vm.*0\.25`,
+		&chart: `(?s)-vm: on a slow wire.*>overlayd-vm</text>\n<rect[^>]*#e69f00.*(latency distribution, us</text>.*){2}`,
+	} {
+		if !regexp.MustCompile(want).MatchString(out.String()) {
+			t.Errorf("no %q in:\n%s", want, out)
+		}
+	}
+	if first, _, _ := strings.Cut(text.String(), "The same"); strings.Contains(first, "-vm") {
+		t.Errorf("the tables of the first wire show the second:\n%s", first)
+	}
+}
+
+func TestFold(t *testing.T) {
+	var out strings.Builder
+	(&printer{w: &out, width: 13}).fold([]row{{"", "AAA", "BBB", "CCC"}, {"x", "1", "2", "3"}})
+	if want := "     AAA  BBB\n  x    1    2\n\n     CCC\n  x    3\n"; out.String() != want {
+		t.Errorf("got:\n%swant:\n%s", &out, want)
+	}
+}
+
 func TestComparison(t *testing.T) {
 	for want, rounds := range map[string][]float64{
 		`\+50 % .* better`: {2.9, 3, 3.1}, `-50 % .* worse`: {0.9, 1, 1.1}, `\+50 % .* within the noise`: {1.5, 3, 4}, `\+50 % .* unknown`: {3},
@@ -96,8 +137,10 @@ func TestNoiseIsRare(t *testing.T) {
 
 // FuzzShow checks that every report which Decode accepts can be shown in every way.
 func FuzzShow(f *testing.F) {
-	seed, _ := json.Marshal(overviewRun(1, 2))
-	f.Add(seed)
+	for _, r := range []*Report{overviewRun(1, 2), twoWires()} {
+		seed, _ := json.Marshal(r)
+		f.Add(seed)
+	}
 	f.Fuzz(func(t *testing.T, data []byte) {
 		r, err := Decode(bytes.NewReader(data))
 		if err != nil {

@@ -21,8 +21,12 @@ const (
 	curveArea  = 190 // height
 )
 
-// color returns the color of the contender with an index. The colors stay distinct for color-blind readers.
-func color(i int) string {
+// color returns the color of a contender, which in an overview is the same on every wire. The colors stay distinct for
+// color-blind readers.
+func (r *Report) color(c *Contender) string {
+	i := slices.IndexFunc(r.Contenders, func(x Contender) bool {
+		return x.Name == c.Name || r.Overview != nil && x.Name+"-"+c.Wire == c.Name
+	})
 	return []string{"#8c8c8c", "#e69f00", "#0072b2", "#56b4e9", "#009e73", "#cc79a7", "#d55e00"}[i%7]
 }
 
@@ -62,9 +66,12 @@ func (r *Report) bars(w *Workload, m *Metric) *plot {
 		if res == nil {
 			continue
 		}
+		if r.Overview != nil && i > 0 && c.Wire != r.Contenders[i-1].Wire {
+			p.y += barRow / 2
+		}
 		p.text(0, p.y+13, "", c.Name)
 		p.printf(`<rect class="bar" x="%d" y="%d" width="%.1f" height="16" fill="%s"><title>%s to %s</title></rect>`+"\n",
-			left, p.y, x(res.Median)-x(0), color(i), short(res.Min), short(res.Max))
+			left, p.y, x(res.Median)-x(0), r.color(&c), short(res.Min), short(res.Max))
 		p.printf(`<path class="spread" d="M%.1f %dv8m0-4H%.1fm0-4v8" stroke="currentColor" fill="none"/>`+"\n", x(res.Min), p.y+4, x(res.Max))
 		p.text(plotWidth, p.y+13, `text-anchor="end"`, res.median())
 		p.y += barRow
@@ -141,24 +148,25 @@ func curves(title, xTitle string, ticks []tick, all []curve) *plot {
 }
 
 // contenderCurves returns an empty curve for each contender.
-func (r *Report) contenderCurves() (all []curve) {
-	for i, c := range r.Contenders {
-		all = append(all, curve{name: c.Name, style: `stroke="` + color(i) + `"`})
+func (r *Report) contenderCurves(contenders []Contender) (all []curve) {
+	for _, c := range contenders {
+		all = append(all, curve{name: c.Name, style: `stroke="` + r.color(&c) + `"`})
 	}
 	return all
 }
 
-// sweep draws the goodput over the payload size, or returns nil.
+// sweep draws the goodput over the payload size on the first wire, or returns nil.
 func (r *Report) sweep() *plot {
 	o := r.Overview
 	if o == nil {
 		return nil
 	}
 	var ticks []tick
-	all, theory := r.contenderCurves(), curve{name: "theory", style: `stroke="currentColor" stroke-dasharray="4 3"`}
+	contenders := r.byWire()[0]
+	all, theory := r.contenderCurves(contenders), curve{name: "theory", style: `stroke="currentColor" stroke-dasharray="4 3"`}
 	for _, w := range r.Workloads {
 		named := 0.0
-		for i, c := range r.Contenders {
+		for i, c := range contenders {
 			if size, goodput := r.Result(c.Name, w.Name, sizeMetric), r.Result(c.Name, w.Name, goodputMetric); size != nil && goodput != nil && size.Median > 0 {
 				all[i].points = append(all[i].points, [2]float64{math.Log2(size.Median), goodput.Median})
 				if named == 0 || c.Name == o.Subject {
@@ -175,9 +183,9 @@ func (r *Report) sweep() *plot {
 }
 
 // distribution draws the metrics of a workload that are named as percentiles, such as p50 and p999. It returns nil if there are none.
-func (r *Report) distribution(w *Workload) *plot {
+func (r *Report) distribution(w *Workload, contenders []Contender) *plot {
 	var ticks []tick
-	all := r.contenderCurves()
+	all := r.contenderCurves(contenders)
 	for _, m := range w.Metrics {
 		digits, ok := strings.CutPrefix(m.Name, "p")
 		q, err := strconv.ParseFloat("0."+digits, 64)
@@ -186,7 +194,7 @@ func (r *Report) distribution(w *Workload) *plot {
 		}
 		at := math.Log(q / (1 - q)) // stretches the tails
 		ticks = append(ticks, tick{at, fmt.Sprintf("%.4g", 100*q)})
-		for i, c := range r.Contenders {
+		for i, c := range contenders {
 			if res := r.Result(c.Name, w.Name, m.Name); res != nil {
 				all[i].points = append(all[i].points, [2]float64{at, res.Median})
 			}
@@ -197,17 +205,38 @@ func (r *Report) distribution(w *Workload) *plot {
 
 // plots returns the bars of the compared metrics, and the curves. An overview has bars only for its headline metrics.
 func (r *Report) plots() (bars, lines []*plot) {
-	lines = append(lines, r.sweep())
+	groups := [][]Contender{r.Contenders}
+	if r.Overview != nil {
+		groups = r.byWire()
+	}
 	for _, w := range r.Workloads {
-		lines = append(lines, r.distribution(&w))
+		for _, contenders := range groups {
+			lines = append(lines, r.distribution(&w, contenders))
+		}
 		for _, m := range w.Metrics {
 			if m.Headline != "" || m.Compared && r.Overview == nil {
 				bars = append(bars, r.bars(&w, &m))
 			}
 		}
 	}
+	if len(groups) == 1 {
+		lines = slices.Insert(lines, 0, r.sweep())
+	} else { // the distributions of two wires stay side by side
+		lines = append(lines, r.sweep())
+	}
 	missing := func(p *plot) bool { return p == nil }
 	return slices.DeleteFunc(bars, missing), slices.DeleteFunc(lines, missing)
+}
+
+// captions explains the names in a chart that do not explain themselves.
+func (r *Report) captions() (lines []string) {
+	for _, contenders := range r.byWire()[1:] {
+		lines = append(lines, fmt.Sprintf("-%s: on a %s", contenders[0].Wire, r.wireAbout(contenders[0].Wire)))
+	}
+	if w := r.workload(loadedWorkload); w != nil {
+		lines = append(lines, w.Name+": "+w.About)
+	}
+	return lines
 }
 
 // overviewChart arranges the plots of an overview as one SVG image with two columns.
@@ -216,6 +245,10 @@ func (r *Report) overviewChart(w io.Writer) error {
 	var body strings.Builder
 	bars, lines := r.plots()
 	y := gap
+	for _, line := range r.captions() {
+		fmt.Fprintf(&body, `<text x="%d" y="%d" fill="currentColor" font-family="sans-serif" font-size="12">%s</text>`+"\n", gap, y, html.EscapeString(line))
+		y += 18
+	}
 	for _, group := range [][]*plot{bars, lines} {
 		for pair := range slices.Chunk(group, 2) {
 			height := 0

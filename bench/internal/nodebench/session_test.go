@@ -19,6 +19,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/overlayd/overlayd/bench/load"
+	"github.com/overlayd/overlayd/bench/testbed"
 	"github.com/overlayd/overlayd/controlplane/api"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1/peerv1connect"
 	overlaydv1 "github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
@@ -84,7 +85,7 @@ func TestLeave(t *testing.T) {
 
 // TestBenchTo runs all workloads beside a ping, which loses nothing.
 func TestBenchTo(t *testing.T) {
-	l := up(t, nil)
+	l := up(t, func(sc *testbed.Scenario) { sc.Hosts[1].Offloads = map[string]bool{"uso": false} })
 	pinging, stop := context.WithCancel(t.Context())
 	defer stop()
 	pinged := make(chan load.PingResult, 1)
@@ -92,18 +93,21 @@ func TestBenchTo(t *testing.T) {
 		r, _ := load.Ping(pinging, load.PingConfig{From: l.Container("c1"), To: l.Container("c2").Overlays("blue")[0], Count: 1 << 16, Interval: 5 * time.Millisecond})
 		pinged <- r
 	}()
-	r := l.bench(brief)
+	r := l.bench(brief + "--loaded")
 	l.awaitClean("h1", "h2")
 	stop()
 	if p := <-pinged; p.Received == 0 || p.Sent-p.Received > 1 { // one may be in flight
 		t.Errorf("ping: %+v", p)
 	}
 	for _, c := range r.Contenders {
-		for _, m := range [][2]string{{"tcp-1", "throughput"}, {"tcp-4", "cpu_per_gb_receiver"}, {"rtt-tcp", "p99"}, {"new-conn", "connections"}, {"size-64", "received"}} {
+		for _, m := range [][2]string{{"tcp-1", "throughput"}, {"tcp-4", "cpu_per_gb_receiver"}, {"rtt-tcp", "p99"}, {"new-conn", "connections"}, {"size-64", "received"}, {"rtt-tcp-busy", "p99"}} {
 			if r.Result(c.Name, m[0], m[1]) == nil {
 				t.Errorf("%s has no %v", c.Name, m)
 			}
 		}
+	}
+	if notes := strings.Join(r.Method.Notes, "\n"); !strings.HasSuffix(notes, "conntrack.\neth0 on h2 lacks these offloads: tx-udp-segmentation") {
+		t.Errorf("the notes do not name the missing offload:\n%s", notes)
 	}
 	for _, h := range l.Hosts() {
 		if log, _ := os.ReadFile(h.LogPath()); regexp.MustCompile(`level=(WARN|ERROR).*bench`).Match(log) {

@@ -25,11 +25,12 @@ const (
 type BenchLoad_Kind int32
 
 const (
-	BenchLoad_KIND_UNSPECIFIED BenchLoad_Kind = 0
-	BenchLoad_KIND_TCP         BenchLoad_Kind = 1 // bulk transfer
-	BenchLoad_KIND_UDP         BenchLoad_Kind = 2 // one datagram a system call
-	BenchLoad_KIND_ROUND_TRIP  BenchLoad_Kind = 3 // 64 bytes each way over TCP, one at a time
-	BenchLoad_KIND_CONNECT     BenchLoad_Kind = 4 // connections with one request each, one at a time
+	BenchLoad_KIND_UNSPECIFIED       BenchLoad_Kind = 0
+	BenchLoad_KIND_TCP               BenchLoad_Kind = 1 // bulk transfer
+	BenchLoad_KIND_UDP               BenchLoad_Kind = 2 // one datagram a system call
+	BenchLoad_KIND_ROUND_TRIP        BenchLoad_Kind = 3 // 64 bytes each way over TCP, one at a time
+	BenchLoad_KIND_CONNECT           BenchLoad_Kind = 4 // connections with one request each, one at a time
+	BenchLoad_KIND_LOADED_ROUND_TRIP BenchLoad_Kind = 5 // KIND_ROUND_TRIP beside KIND_TCP; the fields for TCP describe the bulk transfer
 )
 
 // Enum value maps for BenchLoad_Kind.
@@ -40,13 +41,15 @@ var (
 		2: "KIND_UDP",
 		3: "KIND_ROUND_TRIP",
 		4: "KIND_CONNECT",
+		5: "KIND_LOADED_ROUND_TRIP",
 	}
 	BenchLoad_Kind_value = map[string]int32{
-		"KIND_UNSPECIFIED": 0,
-		"KIND_TCP":         1,
-		"KIND_UDP":         2,
-		"KIND_ROUND_TRIP":  3,
-		"KIND_CONNECT":     4,
+		"KIND_UNSPECIFIED":       0,
+		"KIND_TCP":               1,
+		"KIND_UDP":               2,
+		"KIND_ROUND_TRIP":        3,
+		"KIND_CONNECT":           4,
+		"KIND_LOADED_ROUND_TRIP": 5,
 	}
 )
 
@@ -691,7 +694,7 @@ const file_overlayd_v1_bench_proto_rawDesc = "" +
 	"\x0eMeasureRequest\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x1c\n" +
 	"\tcontender\x18\x02 \x01(\tR\tcontender\x12*\n" +
-	"\x04load\x18\x03 \x01(\v2\x16.overlayd.v1.BenchLoadR\x04load\"\xf4\x02\n" +
+	"\x04load\x18\x03 \x01(\v2\x16.overlayd.v1.BenchLoadR\x04load\"\x90\x03\n" +
 	"\tBenchLoad\x12/\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x1b.overlayd.v1.BenchLoad.KindR\x04kind\x125\n" +
 	"\bduration\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\bduration\x121\n" +
@@ -699,13 +702,14 @@ const file_overlayd_v1_bench_proto_rawDesc = "" +
 	"\x05flows\x18\x04 \x01(\rR\x05flows\x12\x12\n" +
 	"\x04size\x18\x05 \x01(\rR\x04size\x12\x12\n" +
 	"\x04rate\x18\x06 \x01(\x01R\x04rate\x12-\n" +
-	"\x12congestion_control\x18\a \x01(\tR\x11congestionControl\"_\n" +
+	"\x12congestion_control\x18\a \x01(\tR\x11congestionControl\"{\n" +
 	"\x04Kind\x12\x14\n" +
 	"\x10KIND_UNSPECIFIED\x10\x00\x12\f\n" +
 	"\bKIND_TCP\x10\x01\x12\f\n" +
 	"\bKIND_UDP\x10\x02\x12\x13\n" +
 	"\x0fKIND_ROUND_TRIP\x10\x03\x12\x10\n" +
-	"\fKIND_CONNECT\x10\x04\"\xd0\x01\n" +
+	"\fKIND_CONNECT\x10\x04\x12\x1a\n" +
+	"\x16KIND_LOADED_ROUND_TRIP\x10\x05\"\xd0\x01\n" +
 	"\x0fMeasureResponse\x12\x12\n" +
 	"\x04rate\x18\x01 \x01(\x01R\x04rate\x12\x12\n" +
 	"\x04sent\x18\x02 \x01(\x04R\x04sent\x12\x12\n" +
