@@ -169,7 +169,7 @@ bench-all: build ## run the full matrix of contenders and workloads, in half an 
 .PHONY: bench-tools
 bench-tools: ## compare the figures of overlayctl bench --to with those of iperf3 and sockperf (root)
 	@$(need-root)
-	$(GO) test $(TAGS) -run '^$$' -bench '^BenchmarkAgreement$$/$(BENCH)' -benchtime 1x -timeout 30m ./bench/internal/nodebench
+	$(GO) test $(TAGS) -run '^$$' -bench '^BenchmarkAgreement$$/$(BENCH)' -benchtime 9x -timeout 30m ./bench/internal/nodebench
 
 .PHONY: bench-micro
 bench-micro: ## run the Go benchmarks of the packet path and the control plane: time and allocations
