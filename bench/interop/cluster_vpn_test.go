@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -20,16 +21,27 @@ import (
 	"github.com/overlayd/overlayd/vtep/link/linktest"
 )
 
-const vpnPrefix = "203.0.113.0/24"
+const vpnPrefix, vpnMTU = "203.0.113.0/24", 1420
 
 // tunVPN connects hosts by tun devices. Its packets pass through the test's process, so the lab's router sees none of them.
 type tunVPN struct {
 	t       *testing.T
-	devices sync.Map // *os.File by address
+	observe func(packet []byte) // gets each packet until offloadUDP; may be nil
+
+	devices   sync.Map // *os.File by address
+	offloaded atomic.Bool
 }
 
-// connect gives a host a new tun device. The returned function removes it, as the end of a VPN client does.
+// connect gives a host a new tun device with an address. The returned function removes it, as the end of a VPN client does.
 func (v *tunVPN) connect(m *member, name, address string) (disconnect func()) {
+	v.t.Helper()
+	disconnect = v.open(m, name, address)
+	shell(v.t, m.host, fmt.Sprintf("ip address add %s/24 dev %s", address, name))
+	return disconnect
+}
+
+// open is connect, but leaves it to the caller to assign the address.
+func (v *tunVPN) open(m *member, name, address string) (disconnect func()) {
 	v.t.Helper()
 	var tun *os.File
 	on(v.t, m.host, func() error {
@@ -38,7 +50,7 @@ func (v *tunVPN) connect(m *member, name, address string) (disconnect func()) {
 			return err
 		}
 		req, _ := unix.NewIfreq(name)
-		req.SetUint16(unix.IFF_TUN | unix.IFF_NO_PI)
+		req.SetUint16(unix.IFF_TUN | unix.IFF_NO_PI | unix.IFF_VNET_HDR)
 		err = unix.IoctlIfreq(fd, unix.TUNSETIFF, req)
 		tun = os.NewFile(uintptr(fd), name)
 		return err
@@ -46,17 +58,37 @@ func (v *tunVPN) connect(m *member, name, address string) (disconnect func()) {
 	v.devices.Store(netip.MustParseAddr(address), tun)
 	var reading sync.WaitGroup
 	reading.Go(func() {
-		packet := make([]byte, 1<<16)
-		for n, err := tun.Read(packet); err == nil; n, err = tun.Read(packet) {
-			if to, ok := v.devices.Load(netip.AddrFrom4([4]byte(packet[16:]))); ok && packet[0]>>4 == 4 {
-				_, _ = to.(*os.File).Write(packet[:n]) // that end may be down
+		const vnetLen = 10
+		buffer := make([]byte, vnetLen+1<<16)
+		for n, err := tun.Read(buffer); err == nil; n, err = tun.Read(buffer) {
+			packet := buffer[vnetLen:n]
+			address := netip.AddrFrom4([4]byte(packet[16:]))
+			if packet[0]>>4 == 6 {
+				address = netip.AddrFrom16([16]byte(packet[24:]))
+			}
+			if v.observe != nil && !v.offloaded.Load() {
+				v.observe(packet)
+			}
+			if to, ok := v.devices.Load(address); ok {
+				_, _ = to.(*os.File).Write(buffer[:n]) // that end may be down
 			}
 		}
 	})
 	disconnect = func() { tun.Close(); reading.Wait() }
 	v.t.Cleanup(disconnect)
-	shell(v.t, m.host, fmt.Sprintf("ip link set %[1]s up mtu 1420; ip address add %[2]s/24 dev %[1]s", name, address))
+	shell(v.t, m.host, fmt.Sprintf("ip link set %s up mtu %d txqueuelen 10000", name, vpnMTU))
 	return disconnect
+}
+
+// offloadUDP makes the devices pass UDP GSO batches whole, as wireguard-go does. Before Linux 6.2 it has no effect.
+func (v *tunVPN) offloadUDP() {
+	v.offloaded.Store(true)
+	for _, tun := range v.devices.Range {
+		raw, err := tun.(*os.File).SyscallConn()
+		linktest.Must(v.t, err, raw.Control(func(fd uintptr) {
+			_ = unix.IoctlSetInt(int(fd), unix.TUNSETOFFLOAD, unix.TUN_F_CSUM|unix.TUN_F_USO4|unix.TUN_F_USO6)
+		}))
+	}
 }
 
 // TestVPN forms a cluster over a VPN, on hosts that have public addresses of both families, and breaks the VPN in several ways.
@@ -94,7 +126,8 @@ func TestVPN(t *testing.T) {
 	}
 	works := func(after string) {
 		t.Helper()
-		if meet(t, containers); leaked() {
+		meet(t, containers)
+		if (&duo{manager: manager, worker: worker, plain: couple(containers)}).awaitFastPath(t); leaked() {
 			t.Fatalf("traffic has left the VPN after %s: %s", after, shellIn(t, l.Router(), "nft list set inet public flows"))
 		}
 	}

@@ -156,10 +156,8 @@ func TestFirewallBehindBridgeUplink(t *testing.T) {
 	linktest.Need(t, "nft", "ip")
 	d := newDuo(t, lab.IPv4, func(d *duo) {
 		d.worker.more = "disable: [path-probes]\n"
-		shellIn(t, d.worker.host, `routes=$(ip route | grep ' via ' | sed 's/dev eth0.*//'); ip addr flush eth0
-			ip link add br0 address $(ip -br link show eth0 | awk '{print $3}') type bridge; ip link set eth0 master br0; ip link set br0 up
-			ip addr add `+d.worker.host.Underlay()[0].String()+` dev br0; echo "$routes" | while read r; do [ -z "$r" ] || ip route add $r; done
-			echo 1 >/proc/sys/net/bridge/bridge-nf-call-iptables`)
+		d.worker.bridgeUplink(t)
+		shellIn(t, d.worker.host, "echo 1 >/proc/sys/net/bridge/bridge-nf-call-iptables")
 	})
 	d.awaitFastPath(t)
 	for range 20 { // several checks of 250 ms

@@ -28,9 +28,9 @@ func TestKernelForwarding(t *testing.T) {
 			t.Run(name+"/"+string(outer), func(t *testing.T) {
 				d := newDuo(t, outer, func(d *duo) {
 					d.manager.more, d.worker.more = config, config
-					addKernelVXLAN(t, d.worker, d.manager, 2) // before the daemon
+					addKernelVXLAN(t, d.worker, d.manager, "eth0", 2) // before the daemon
 				})
-				addKernelVXLAN(t, d.manager, d.worker, 1) // after the daemon
+				addKernelVXLAN(t, d.manager, d.worker, "eth0", 1) // after the daemon
 				tcx := d.checkFeatures(t, config != "")
 				d.awaitFastPath(t)
 				for _, a := range d.plain[1].addresses(t) {
@@ -103,11 +103,13 @@ func (d *duo) checkFeatures(t *testing.T, classic bool) (tcx bool) {
 	return tcx
 }
 
+const kernelVNI = 7
+
 // addKernelVXLAN gives a host a VXLAN device of the kernel on overlayd's port, with the address 10.7.0.N.
-func addKernelVXLAN(t *testing.T, m, peer *member, n int) {
+func addKernelVXLAN(t *testing.T, m, peer *member, uplink string, n int) {
 	t.Helper()
-	shell(t, m.host, fmt.Sprintf(`ip link add vx7 type vxlan id 7 dstport 4789 local %s remote %s dev eth0
-		ip address add 10.7.0.%d/24 dev vx7; ip link set vx7 up`, m.address(), peer.address(), n))
+	shell(t, m.host, fmt.Sprintf(`ip link add vx7 type vxlan id %d dstport 4789 local %s remote %s dev %s
+		ip address add 10.7.0.%d/24 dev vx7; ip link set vx7 up`, kernelVNI, m.address(), peer.address(), uplink, n))
 }
 
 // statistics returns the counters of a device.

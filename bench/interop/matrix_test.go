@@ -28,8 +28,10 @@ var offloads = []struct {
 }{
 	{"all", map[string]bool{}, false, 200 * megabyte},
 	{"no tunnel", map[string]bool{"tunnel": false}, false, 20 * megabyte},
-	{"none", map[string]bool{"tunnel": false, "checksum": false, "tso": false, "uso": false}, true, 200 * megabyte},
+	{"none", noOffloads, true, 200 * megabyte},
 }
+
+var noOffloads = map[string]bool{"tunnel": false, "checksum": false, "tso": false, "uso": false}
 
 // TestMatrix moves all kinds of traffic between every two kinds of VXLAN speakers, over both address families
 // and with the offloads of the links on and off.
@@ -52,6 +54,9 @@ func TestMatrix(t *testing.T) {
 					t.Run("kernel and overlayd", func(t *testing.T) { pair(t, w, h3, h2, 0) })
 					t.Run("all at once", func(t *testing.T) { groups(t, w, l) })
 					t.Run("ECN", func(t *testing.T) { congestion(t, w, h1, h2, h3) })
+					if o.finished {
+						w.wantSegments(t)
+					}
 					seen := w.end(t)
 					if total(seen.unfinished) == 0 != o.finished || total(seen.superframes) == 0 != (len(o.set) > 0) {
 						t.Errorf("offloads %s, and %d packets were unfinished, %d superframes", o.name, total(seen.unfinished), total(seen.superframes))

@@ -32,13 +32,15 @@ import (
 type wire struct {
 	senders  map[netip.Addr]sender
 	finished bool // the links have no offloads, so every packet must be finished
+	cluster  bool // only frames are checked, and none of the kernel's device
 	captures []*capture.Capture
 
 	mu     sync.Mutex
 	faults []string // the first ones
 	count  int      // of all faults
 	seen   sightings
-	ports  map[flow]uint16 // outer source port
+	ports  map[flow]uint16      // outer source port
+	last   map[flow]lastSegment // of TCP
 }
 
 // sender is what is known of a host that sends VXLAN.
@@ -60,6 +62,7 @@ type sightings struct {
 	inner       map[string]int     // frames by kind, such as arp
 	ecn         [4]int             // datagrams by outer ECN field
 	missed      uint64
+	joinable    map[bool]int // TCP segments without an outer checksum that GRO can append to the previous one, by whether they are IPv6
 }
 
 // flow is an inner flow as its sender sees it.
@@ -68,6 +71,12 @@ type flow struct {
 	protocol uint8
 	src, dst string
 	ports    [2]uint16
+}
+
+// lastSegment is what the next TCP segment of a flow is compared with.
+type lastSegment struct {
+	next             uint32 // sequence number
+	outerID, innerID uint16 // of IPv4
 }
 
 // fastPath reports whether the settings allow the fast path.
@@ -93,23 +102,28 @@ func watch(t *testing.T, l *lab.Lab, finished bool) *wire {
 		w.senders[underlay(h)] = s
 	}
 	for _, h := range l.Hosts() {
-		c, err := capture.Open(l.Router(), h.Name(), capture.Received, w.packet)
-		if err != nil {
-			w.stop()
-			t.Fatal(err)
-		}
-		w.captures = append(w.captures, c)
+		w.capture(t, l.Router(), h.Name())
 	}
-	t.Cleanup(func() { w.stop() }) // the second time it does nothing
 	return w
+}
+
+// capture checks what a device receives.
+func (w *wire) capture(t *testing.T, ns capture.Namespace, device string) {
+	t.Helper()
+	c, err := capture.Open(ns, device, capture.Received, w.packet)
+	if err != nil {
+		t.Fatal(err)
+	}
+	w.captures = append(w.captures, c)
+	t.Cleanup(func() { _ = c.Stop() }) // the second time it does nothing
 }
 
 func newWire(finished bool) *wire {
 	return &wire{
-		senders: map[netip.Addr]sender{}, finished: finished, ports: map[flow]uint16{},
+		senders: map[netip.Addr]sender{}, finished: finished, ports: map[flow]uint16{}, last: map[flow]lastSegment{},
 		seen: sightings{
 			trains: map[netip.Addr]int{}, superframes: map[netip.Addr]int{},
-			unfinished: map[netip.Addr]int{}, inner: map[string]int{},
+			unfinished: map[netip.Addr]int{}, inner: map[string]int{}, joinable: map[bool]int{},
 		},
 	}
 }
@@ -145,6 +159,17 @@ func (w *wire) end(t *testing.T) sightings {
 	return w.seen
 }
 
+// wantSegments is end for links on which the kernel has segmented GSO packets of the fast path, with both families inside.
+func (w *wire) wantSegments(t *testing.T) {
+	t.Helper()
+	eventually(t, "consecutive TCP segments of the fast path on the wire", func() (bool, string) {
+		w.mu.Lock()
+		defer w.mu.Unlock()
+		return len(w.seen.joinable) == 2 || w.count > 0, fmt.Sprint(w.seen.joinable)
+	})
+	w.end(t)
+}
+
 // soFar returns the number of frames of a kind seen so far.
 func (w *wire) soFar(kind string) int {
 	w.mu.Lock()
@@ -174,6 +199,9 @@ func (w *wire) packet(p *capture.Packet) {
 
 // check validates one packet. It completes a partial checksum in place, like a NIC, so a wrong partial sum is detected.
 func (w *wire) check(p *capture.Packet) error {
+	if w.cluster && !isOverlaydFrame(p.Data) {
+		return nil
+	}
 	o := p.Offload
 	if w.finished && (o.Flags&header.VirtioFlagNeedsCsum != 0 || o.GSOType != header.GSONone) {
 		return errors.New("unfinished, though the link has no offloads")
@@ -217,6 +245,19 @@ func (w *wire) check(p *capture.Packet) error {
 		w.seen.unfinished[src]++
 	}
 	return w.datagrams(p, outer, src, s)
+}
+
+// isOverlaydFrame reports whether a packet is VXLAN with another VNI than that of addKernelVXLAN. Path probes have none.
+func isOverlaydFrame(b []byte) bool {
+	protocol, udp := header.EthernetLen+9, header.EthernetLen+header.IPv4MinLen
+	if header.Ethernet(b).EtherType() == header.EtherTypeIPv6 {
+		protocol, udp = header.EthernetLen+6, header.EthernetLen+header.IPv6Len
+	}
+	if len(b) < udp+header.UDPLen || b[protocol] != header.ProtoUDP || header.UDP(b[udp:]).DstPort() != header.VXLANPort {
+		return false
+	}
+	vni, _, _ := frametest.Datagram(b[udp+header.UDPLen:])
+	return !probe.Is(b[udp+header.UDPLen:]) && vni != kernelVNI
 }
 
 // verifyOuter is frametest.Verify for a tunnel, which may leave out the UDP checksum over IPv6 (RFC 6935).
@@ -325,7 +366,7 @@ func (w *wire) datagram(b []byte, outer *frametest.Packet, src netip.Addr, s sen
 	if err != nil {
 		return err
 	}
-	if got != vni {
+	if got != vni && !w.cluster {
 		return fmt.Errorf("VNI %v, want %d", got, vni)
 	}
 	in, err := frametest.Verify(frame)
@@ -358,6 +399,29 @@ func (w *wire) datagram(b []byte, outer *frametest.Packet, src netip.Addr, s sen
 		return fmt.Errorf("outer source port %d, and %d before for the same flow %+v", outer.UDP.SrcPort, port, f)
 	}
 	w.ports[f] = uint16(outer.UDP.SrcPort)
+	return w.follows(f, outer, in)
+}
+
+// follows compares a TCP segment with the previous one of its flow. GRO appends it if the IDs of IPv4 count up.
+func (w *wire) follows(f flow, outer, in *frametest.Packet) error {
+	if in.TCP == nil || len(in.Payload) == 0 {
+		return nil
+	}
+	last, known := w.last[f]
+	now := lastSegment{next: in.TCP.Seq + uint32(len(in.Payload)), outerID: last.outerID + 1, innerID: last.innerID + 1}
+	if outer.IPv4 != nil {
+		now.outerID = outer.IPv4.Id
+	}
+	if in.IPv4 != nil {
+		now.innerID = in.IPv4.Id
+	}
+	switch w.last[f] = now; {
+	case !known || in.TCP.Seq != last.next:
+	case now.innerID == last.innerID:
+		return fmt.Errorf("two consecutive segments have the inner ID %d", now.innerID)
+	case now.innerID == last.innerID+1 && now.outerID == last.outerID+1 && outer.UDP.Checksum == 0:
+		w.seen.joinable[in.IPv6 != nil]++
+	}
 	return nil
 }
 

@@ -39,6 +39,15 @@ func (h Hop) MaxPacket() int {
 	return longest
 }
 
+// RawIP reports whether a device is a WireGuard or tun device, whose packets begin with the IP header.
+func RawIP(l netlink.Link) bool {
+	return l.Attrs().EncapType == "none" && (l.Type() == "wireguard" || l.Type() == "tuntap")
+}
+
+// Supported reports whether the programs can use a device. Other devices without an Ethernet header need more than the
+// packet: an XFRM interface checks policies, and a tunnel in mode "external" takes its endpoint from the route.
+func Supported(l netlink.Link) bool { return l.Attrs().EncapType == "ether" || RawIP(l) }
+
 // Find returns the first hop from local to peer. The error says why only a socket can send the datagrams: IPsec covers them, or
 // the route depends on more than the addresses. The Hop then has what is known.
 func (s *Survey) Find(local, peer netip.Addr) (Hop, error) {

@@ -18,7 +18,7 @@ var segmenting = &health.Check{Message: "segmenting superframes in userspace for
 // bypass is how the fast path reaches a peer.
 type bypass struct {
 	direct *tables.Route // nil = the fast path must not send there
-	device int           // index of the Ethernet device towards the peer; 0 = none, or IPsec covers the peer
+	device int           // index of the uplink towards the peer; 0 = the programs cannot use it, or IPsec covers the peer
 }
 
 // between returns the fast-path route if it matches this endpoint and address. After either changes, the bypass is
@@ -106,14 +106,17 @@ func (t *Table) findBypass(s *nexthop.Survey, p *peer) (b bypass) {
 		return b
 	}
 	out := hop.Link.Attrs()
-	if out.EncapType != "ether" || !t.host.scope.Load().Allows(out.Name, remote) { // the programs send by this device only
+	if !nexthop.Supported(hop.Link) || !t.host.scope.Load().Allows(out.Name, remote) { // the programs send by this device only
 		return b
 	}
 	b.device = out.Index
 	if !t.cfg.FastPath() || !p.zeroChecksum {
 		return b
 	}
-	direct := &tables.Route{Device: out.Index, Local: e.Local, Peer: remote, NextHop: hop.Neighbor, TTL: t.cfg.TTL, MaxPacket: hop.MaxPacket()}
+	direct := &tables.Route{
+		Device: out.Index, RawIP: nexthop.RawIP(hop.Link), MaxPacket: hop.MaxPacket(),
+		Local: e.Local, Peer: remote, NextHop: hop.Neighbor, TTL: t.cfg.TTL,
+	}
 	if !t.setFilter(direct, p, out.Name) {
 		return b
 	}

@@ -33,8 +33,18 @@ const Ctx = asm.R6
 // Program is a BPF program that is being assembled. Stack offsets are negative. The methods may change R0 to R5.
 type Program struct {
 	asm.Instructions
+	RawIP bool // it runs on a device whose packets have no Ethernet header
+
 	label  string // of the next instruction
 	labels int    // that NewLabel has made
+}
+
+// IPOffset returns the offset of the first IP header in a packet.
+func (p *Program) IPOffset() int16 {
+	if p.RawIP {
+		return 0
+	}
+	return 14
 }
 
 // Add appends instructions.

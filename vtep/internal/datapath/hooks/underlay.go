@@ -13,11 +13,13 @@ import (
 	"time"
 
 	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
 
 	"github.com/overlayd/overlayd/internal/health"
 	"github.com/overlayd/overlayd/internal/loop"
 	"github.com/overlayd/overlayd/vtep/internal/datapath/bpf"
 	"github.com/overlayd/overlayd/vtep/internal/datapath/tables"
+	"github.com/overlayd/overlayd/vtep/internal/nexthop"
 )
 
 var (
@@ -41,7 +43,7 @@ type underlay struct {
 
 	mu       sync.Mutex
 	routed   map[int]bool // devices with a route of the fast path, by index
-	others   []int        // Ethernet devices on the route to any peer
+	others   []int        // uplinks on the route to any peer
 	wanted   int          // how many devices should have the program
 	attached map[int]bool
 	retry    loop.Backoff
@@ -130,9 +132,11 @@ func (u *underlay) attach(now time.Time) {
 	u.attached, u.wanted = map[int]bool{}, len(wanted)
 	failed := false
 	for index := range wanted {
-		err := bpf.Hook{Device: index}.Attach(s.cfg.Tables.Arrive, bpf.Options{
-			Classic: s.cfg.Classic, Replace: func(bpf.Attached) bool { return false },
-		})
+		err := u.attachTo(index)
+		if _, gone := errors.AsType[netlink.LinkNotFoundError](err); gone || errors.Is(err, unix.ENODEV) {
+			u.wanted-- // as when a VPN client ends; the routes follow
+			continue
+		}
 		if failed = s.report(deviceFailed, fmt.Sprint("fast path of device ", index), err, "device", index) || failed; err == nil {
 			u.attached[index] = true
 		}
@@ -144,8 +148,24 @@ func (u *underlay) attach(now time.Time) {
 	}
 }
 
+// attachTo attaches the variant for the device that has the index now, which may be newer than the routes.
+func (u *underlay) attachTo(index int) error {
+	t := u.set.cfg.Tables
+	l, err := netlink.LinkByIndex(index)
+	if err != nil {
+		return fmt.Errorf("looking up the device with index %d: %w", index, err)
+	}
+	prog := t.Arrive
+	if nexthop.RawIP(l) {
+		if prog, err = t.ArriveVPN(); err != nil {
+			return err
+		}
+	}
+	return bpf.Hook{Device: index}.Attach(prog, bpf.Options{Classic: u.set.cfg.Classic, Replace: func(bpf.Attached) bool { return false }})
+}
+
 func (u *underlay) detach(index int) error {
-	return bpf.Hook{Device: index}.Remove(bpf.Is(u.set.cfg.Tables.Arrive))
+	return bpf.Hook{Device: index}.Remove(u.set.cfg.Tables.IsArrive)
 }
 
 func (u *underlay) close() (err error) {
@@ -164,17 +184,13 @@ func (u *underlay) reconcile() (swept bool) {
 	s := u.set
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	own := func(bpf.Attached) bool { return false }
 	if t := s.cfg.Tables; t != nil && t.Missed() {
 		s.cfg.Suspend(u.ahead())
 	} else {
 		s.cfg.Suspend("")
 	}
 	if !u.swept && s.ready() {
-		if t := s.cfg.Tables; t != nil {
-			own = bpf.Is(t.Arrive)
-		}
-		alive, err := removeLeftovers(own)
+		alive, err := removeLeftovers(s.cfg.Tables.IsArrive)
 		s.cfg.Health.Set(cannotRemove, "underlay", err)
 		u.swept = err == nil && (!alive || time.Since(s.opened) >= takeoverWait) // a killed daemon has a heartbeat for a moment
 	}
@@ -183,7 +199,7 @@ func (u *underlay) reconcile() (swept bool) {
 
 // ahead describes the foreign programs that run before overlayd's, or returns "".
 func (u *underlay) ahead() string {
-	own := bpf.Is(u.set.cfg.Tables.Arrive)
+	own := u.set.cfg.Tables.IsArrive
 	var devices []string
 	for index := range u.attached {
 		all, _ := bpf.Hook{Device: index}.List()

@@ -73,7 +73,7 @@ const (
 	assigned   = 0x6f76
 )
 
-// Divert assembles the beginning of a tc program at the ingress of an Ethernet device. It ends the program for the frames of
+// Divert assembles the beginning of a tc program at the ingress of an uplink. It ends the program for the frames of
 // other VXLAN devices, and gives them to the kernel's socket. It changes the stack and all registers but bpf.Ctx. stations has
 // the registered stations, by the VNI in host byte order, the MAC address and two zero bytes.
 func (p *Port) Divert(b *bpf.Program, stations *ebpf.Map) {
@@ -108,6 +108,7 @@ func (p *Port) parse(b *bpf.Program, other string) {
 		offset6        = 0xfff8
 		fragmentLen    = 8
 	)
+	ip := int32(b.IPOffset())
 	b.Field(asm.R1, bpf.SkbPktType)
 	b.Field(asm.R2, bpf.SkbVLAN)
 	b.Add(asm.JNE.Imm(asm.R1, unix.PACKET_HOST, other), asm.JNE.Imm(asm.R2, 0, other))
@@ -117,20 +118,20 @@ func (p *Port) parse(b *bpf.Program, other string) {
 		b.Block(func(notIPv4 string) {
 			b.Field(asm.R1, bpf.SkbProtocol)
 			b.Add(asm.JNE.Imm(asm.R1, int32(bpf.Swap16(header.EtherTypeIPv4)), notIPv4))
-			b.Read(header.EthernetLen, ipAt, header.IPv4MinLen, other)
+			b.Read(ip, ipAt, header.IPv4MinLen, other)
 			b.Get(asm.R1, ipAt+9, asm.Byte)
 			b.GetBE(fragment, ipAt+6, asm.Half)
 			b.Get(udpOffset, ipAt, asm.Byte)
 			b.Add(
 				asm.JNE.Imm(asm.R1, unix.IPPROTO_UDP, other), asm.JSet.Imm(fragment, offset4, other), asm.And.Imm(fragment, more4),
-				asm.And.Imm(udpOffset, 0xf), asm.LSh.Imm(udpOffset, 2), asm.Add.Imm(udpOffset, header.EthernetLen),
+				asm.And.Imm(udpOffset, 0xf), asm.LSh.Imm(udpOffset, 2), asm.Add.Imm(udpOffset, ip),
 			)
 			b.Move(sourceAt+addressLen-4, ipAt+12, 4)
 			b.Move(socketAt+addressLen-4, ipAt+16, 4)
 			b.Jump(udp)
 		})
 		b.Add(asm.JNE.Imm(asm.R1, int32(bpf.Swap16(header.EtherTypeIPv6)), other))
-		b.Read(header.EthernetLen, ipAt, header.IPv6Len, other)
+		b.Read(ip, ipAt, header.IPv6Len, other)
 		b.Move(sourceAt, ipAt+8, addressLen)
 		b.Move(socketAt, ipAt+24, addressLen)
 		// A destination in ::/96 would find the sockets of an IPv4 address.
@@ -139,10 +140,10 @@ func (p *Port) parse(b *bpf.Program, other string) {
 		b.Add(asm.Or.Reg(asm.R1, asm.R2), asm.JEq.Imm(asm.R1, 0, other))
 		b.Get(asm.R1, ipAt+6, asm.Byte)
 		b.Add(
-			asm.Mov.Imm(fragment, 0), asm.Mov.Imm(udpOffset, header.EthernetLen+header.IPv6Len),
+			asm.Mov.Imm(fragment, 0), asm.Mov.Imm(udpOffset, ip+header.IPv6Len),
 			asm.JEq.Imm(asm.R1, unix.IPPROTO_UDP, udp), asm.JNE.Imm(asm.R1, unix.IPPROTO_FRAGMENT, other),
 		)
-		b.Read(header.EthernetLen+header.IPv6Len, ipAt, fragmentLen, other)
+		b.Read(ip+header.IPv6Len, ipAt, fragmentLen, other)
 		b.Get(asm.R1, ipAt, asm.Byte)
 		b.GetBE(asm.R2, ipAt+2, asm.Half)
 		b.Add(

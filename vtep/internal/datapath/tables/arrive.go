@@ -10,24 +10,34 @@ import (
 // bulkFrom is the length from which a datagram with TCP inside counts as bulk traffic; see steer.Port.Bulk.
 const bulkFrom = 1000
 
-// arriveProgram decapsulates datagrams. split selects the variant for a train that the transit veth has segmented. Such
-// datagrams can no longer go to the workers.
-func (t *Tables) arriveProgram(split bool) *program {
+// entrance is the kind of device on which a variant of the program runs.
+type entrance int
+
+const (
+	fromEthernet entrance = iota
+	fromVPN               // WireGuard or tun: packets have no Ethernet header
+	fromTransit           // the transit veth has segmented a UDP GSO batch, whose datagrams can no longer go to the workers
+)
+
+func (t *Tables) arriveProgram(from entrance) *program {
 	p := t.newProgram()
-	if !split {
+	p.RawIP = from == fromVPN
+	if from != fromTransit {
 		t.cfg.Steer.Divert(&p.Program, t.stations.m)
 	}
 	p.Field(asm.R1, bpf.SkbProtocol)
 	p.Add(asm.JEq.Imm(asm.R1, int32(bpf.Swap16(header.EtherTypeIPv6)), "ipv6"))
-	p.Include(&t.arriveOver(over4, split).Program, " over IPv4")
+	p.Include(&t.arriveOver(over4, from).Program, " over IPv4")
 	p.At("ipv6")
-	p.Include(&t.arriveOver(over6, split).Program, " over IPv6")
+	p.Include(&t.arriveOver(over6, from).Program, " over IPv6")
 	return p
 }
 
-func (t *Tables) arriveOver(f family, split bool) *program {
-	p := &program{t: t}
-	inner, vxlan := f.encap()+header.EthernetLen, outerIPAt+f.ipLen+header.UDPLen
+func (t *Tables) arriveOver(f family, from entrance) *program {
+	p, split := &program{t: t}, from == fromTransit
+	p.RawIP = from == fromVPN
+	vxlan := p.IPOffset() + f.ipLen + header.UDPLen
+	inner := vxlan + header.VXLANLen + header.EthernetLen
 	if !split {
 		p.Field(asm.R1, bpf.SkbPktType)
 		p.Field(asm.R2, bpf.SkbVLAN)
@@ -48,6 +58,7 @@ func (t *Tables) arriveOver(f family, split bool) *program {
 	}
 	p.findSource(f, "slow")
 	if !split {
+		p.checkDevice("slow")
 		p.noteBulk(f)
 	}
 	p.checkKind("slow")
@@ -64,7 +75,7 @@ func (t *Tables) arriveOver(f family, split bool) *program {
 	p.checkRemoteSender("slow")
 	p.findReceiver("slow")
 	if !split { // only if its first frame can be delivered: the socket may keep other trains for the next daemon
-		p.splitTrain(inner)
+		p.splitTrain(f, inner)
 	}
 	p.checkWellFormed(inner, "slow")
 	p.load(asm.R4, netReg, networkMTU)
@@ -90,7 +101,7 @@ func (t *Tables) arriveOver(f family, split bool) *program {
 	p.dropLost(countLostIn)
 	p.At("slow")
 	p.Field(asm.R3, bpf.SkbLen) // gates count bytes here, which segmentation does not change
-	p.Add(asm.Sub.Imm(asm.R3, int32(vxlan-outerAt)))
+	p.Add(asm.Sub.Imm(asm.R3, int32(vxlan)))
 	p.countSlow()
 	p.At("next")
 	t.cfg.Steer.Assign(&p.Program)
@@ -104,7 +115,7 @@ func (p *program) parseOuter(f family, fail string) {
 	const ip = outerIPAt
 	udp := ip + f.ipLen
 	vxlan := udp + header.UDPLen
-	p.Read(0, outerAt, f.encap()+header.EthernetLen, fail)
+	p.Read(0, ip-p.IPOffset(), p.IPOffset()+f.encap(), fail)
 	p.GetBE(asm.R1, udp+2, asm.Half)
 	p.Add(asm.JNE.Imm(asm.R1, int32(p.t.cfg.Port), fail))
 	p.Get(asm.R1, ip, asm.Byte)
@@ -120,7 +131,12 @@ func (p *program) parseOuter(f family, fail string) {
 		p.Get(asm.R2, ip+9, asm.Byte)
 		p.GetBE(asm.R3, ip+6, asm.Half)
 		p.Add(asm.JNE.Imm(asm.R1, 0x45, fail), asm.JNE.Imm(asm.R2, int32(header.ProtoUDP), fail), asm.JSet.Imm(asm.R3, fragmentBits4, fail))
-		p.Expect(outerAt+12, []byte{8, 0}, fail)
+		if p.RawIP {
+			p.Field(asm.R1, bpf.SkbProtocol)
+			p.Add(asm.JNE.Imm(asm.R1, int32(bpf.Swap16(f.etherType)), fail))
+		} else {
+			p.Expect(outerAt+12, []byte{8, 0}, fail)
+		}
 		p.checkIPv4Sum(ip, fail)
 	}
 	p.Expect(vxlan, []byte{header.VXLANFlagVNI, 0, 0, 0}, fail)
@@ -164,6 +180,18 @@ func (p *program) findSource(f family, fail string) {
 	p.Lookup(p.t.members.m, keyAt, fail)
 }
 
+// checkDevice jumps to fail unless a peer behind a VPN sends by that device, and any other peer by an Ethernet device. The VPN
+// authenticates its addresses, so the kernel's reverse path filter and firewall must judge them on other devices.
+func (p *program) checkDevice(fail string) {
+	p.load(asm.R1, heldReg, sourceVPN)
+	if p.RawIP {
+		p.Field(asm.R2, bpf.SkbDevice)
+		p.Add(asm.JNE.Reg(asm.R1, asm.R2, fail))
+	} else {
+		p.Add(asm.JNE.Imm(asm.R1, 0, fail))
+	}
+}
+
 func (p *program) noteBulk(f family) {
 	if p.t.cfg.Steer == nil {
 		return
@@ -178,7 +206,7 @@ func (p *program) noteBulk(f family) {
 
 // splitTrain ends a headless program by sending a train of datagrams over the transit veth, which segments it. BPF
 // cannot segment packets itself.
-func (p *program) splitTrain(inner int16) {
+func (p *program) splitTrain(f family, inner int16) {
 	p.Block(func(end string) {
 		p.ifAlive(end)
 		p.ifFlag(onHost, end)
@@ -188,6 +216,12 @@ func (p *program) splitTrain(inner int16) {
 		// The pieces are datagrams only if the first one has room for its frame: see forward.VXLANBadTrain.
 		p.Add(asm.Sub.Imm(asm.R1, header.VXLANLen+header.EthernetLen), asm.JSLT.Reg(asm.R1, asm.R2, end))
 		p.Add(asm.Add.Imm(asm.R2, int32(inner)), asm.JGE.Reg(asm.R2, asm.R3, end))
+		if p.RawIP {
+			p.pushEthernet(end)
+			p.Zero(outerAt, header.EthernetLen-2)
+			p.Set(outerAt+12, int32(bpf.Swap16(f.etherType)), asm.Half)
+			p.Write(outerAt, header.EthernetLen, "lost")
+		}
 		p.load(asm.R1, netReg, networkDevice)
 		p.redirect(asm.FnRedirect, 0)
 	})
@@ -196,7 +230,7 @@ func (p *program) splitTrain(inner int16) {
 // checkOuter jumps to fail if an outer length is wrong, or if the outer ECN field changes the inner one (RFC 6040, figure 4).
 func (p *program) checkOuter(f family, fail string) {
 	p.Field(asm.R2, bpf.SkbLen)
-	p.Add(asm.Sub.Imm(asm.R2, int32(header.EthernetLen+f.ipLen)))
+	p.Add(asm.Sub.Imm(asm.R2, int32(p.IPOffset()+f.ipLen)))
 	if f.six {
 		p.GetBE(asm.R1, outerIPAt+4, asm.Half)
 	} else {
@@ -318,20 +352,27 @@ func (p *program) checkFinal(fail string) {
 	})
 }
 
+// pushEthernet adds room for an Ethernet header, or jumps to fail with the packet unchanged. The packet must not be passed on
+// afterwards, because other programs at the device expect none.
+func (p *program) pushEthernet(fail string) {
+	p.Add(asm.Mov.Reg(asm.R1, ctx), asm.Mov.Imm(asm.R2, header.EthernetLen), asm.Mov.Imm(asm.R3, 0), asm.FnSkbChangeHead.Call())
+	p.Add(asm.JNE.Imm(asm.R0, 0, fail))
+}
+
 // unwrap removes the outer headers. It jumps to fail with the packet unchanged if the kernel refuses.
 func (p *program) unwrap(f family, fail string) {
-	flags := fixedGSO | keepChecksum | p.t.decapUDP
-	other, otherType, six := over6, header.EtherTypeIPv6, int32(0)
-	if f.six {
-		other, otherType, six = over4, header.EtherTypeIPv4, 1
+	flags, other := fixedGSO|keepChecksum|p.t.decapUDP, f.other()
+	if p.RawIP {
+		p.pushEthernet(fail)
+		fail = "lost"
 	}
 	p.Block(func(end string) {
 		p.Block(func(mixed string) {
-			p.jumpIf(sixAt, asm.JNE, six, mixed)
+			p.jumpIf(sixAt, asm.JNE, int32(flagIf(f.six, 1)), mixed)
 			p.adjustRoom(-f.encap(), flags, fail)
 			p.Jump(end)
 		})
-		p.changeProtocol(otherType, fail) // before Linux 6.3, adjustRoom cannot
+		p.changeProtocol(other.etherType, fail) // before Linux 6.3, adjustRoom cannot
 		p.adjustRoom(-other.encap(), flags, "lost")
 	})
 	// The outer checksum does not count for the inner one. If the card has verified both, the receiver need not.

@@ -1,6 +1,7 @@
 package tables
 
 import (
+	"bytes"
 	"fmt"
 	"log/slog"
 	"net/netip"
@@ -9,6 +10,8 @@ import (
 
 	"github.com/cilium/ebpf"
 	"github.com/google/gopacket/layers"
+	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
 
 	"github.com/overlayd/overlayd/dataplane/addr"
 	"github.com/overlayd/overlayd/dataplane/fdb"
@@ -66,7 +69,7 @@ func flippedIP(a netip.Addr, at int) netip.Addr {
 }
 
 var (
-	everyWay = []way{fromTAP, fromPort, arrives4, arrives6, splitOff}
+	everyWay = []way{fromTAP, fromPort, arrives4, arrives6, byVPN4, byVPN6, splitOff}
 	stranger = frametest.MAC(9)
 )
 
@@ -329,6 +332,7 @@ func TestOuterHeaderChecks(t *testing.T) {
 		{"GSO packet with the UDP length of a segment", tcp4(opts{Payload: 3000}), fast, both(gso(1000), outerUDP(4, 4))},
 		{"peer outside the network", frame, refused, func(s *scene) { s.net.SetMembers([]fdb.VTEPID{1, 3}) }},
 		{"peer without a route", frame, refused, noRoute},
+		{"peer behind a VPN", frame, refused, routedBy(99, true)},
 		{"no anchor", frame, refused, unanchored},
 		{"no entry of the network", frame, refused, networkMTUIs(0)},
 		{"workers are behind", frame, workersFirst, workersBehind(1)},
@@ -374,7 +378,51 @@ func TestOuterHeaderChecks(t *testing.T) {
 	s.check([]check{
 		{"no entry of the network", frame, refused, networkMTUIs(0)},
 		{"no anchor", frame, fast, unanchored},
+		{"peer behind a VPN", frame, fast, routedBy(99, true)},
 	}, splitOff, way{UplinkName, 2})
+	s.check(append([]check{
+		{"peer behind an Ethernet device", frame, refused, routedBy(9, false)},
+		{"wrong IP length", frame, refused, outer(func(b []byte) []byte { return append(b, 0) })},
+		{"another protocol", frame, ignored, notIP},
+		{"too long for the kernel to add a header", udp4(opts{Payload: 60000}), refused, networkMTUIs(65000)},
+	}, rows[1:]...), byVPN4, byVPN6)
+}
+
+// A packet from a VPN device gets an Ethernet header before it goes on. A veth stands in for the TAP and the transit veth.
+func TestVPNDeliveryChecks(t *testing.T) {
+	linktest.Enter(t)
+	const transit = 6
+	linktest.Must(t, netlink.LinkAdd(&netlink.Veth{LinkAttrs: netlink.LinkAttrs{Name: "transit", Index: transit}, PeerName: "tap"}))
+	tap := linktest.Device(t, "tap")
+	linktest.Must(t, netlink.LinkSetUp(tap), netlink.LinkSetUp(linktest.Device(t, "transit")))
+	linktest.Carrier(t, "tap", "transit")
+	socket, s := bpftest.Socket(t, tap.Attrs().Index, unix.ETH_P_ALL), newScene(t, Config{})
+	arrives := func(want []byte) {
+		t.Helper()
+		got := make([]byte, 2048)
+		linktest.Await(t, fmt.Sprintf("frame %x", want), func() bool {
+			n, err := unix.Read(socket, got)
+			return err == nil && bytes.Equal(got[:n], want)
+		})
+	}
+	onTAP := func(s *scene) {
+		hostTAP(s)
+		linktest.Must(t, s.mirror.Enable(Target{TAP: tap.Attrs().Index}))
+	}
+	for _, w := range []way{byVPN6, byVPN4} {
+		for _, frame := range [][]byte{tcp4(opts{DstMAC: tapMAC, Payload: 9}), tcp6(opts{DstMAC: tapMAC, Payload: 9})} {
+			s.check([]check{{"for a TAP on the host", frame, fast, onTAP}}, w)
+			arrives(frame)
+			arrives(frame) // without the heartbeat
+		}
+	}
+
+	s.populate(false, shapes["isolated"])
+	s.alive(false)
+	frame := tcp4(opts{})
+	batch := wrapped(vteps[0], locals[false], sources[0], 0, slices.Concat(frame, make([]byte, header.VXLANLen), frame))
+	s.tun.Receive(bpftest.Packet{Data: batch, GSOSize: header.VXLANLen + len(frame)})
+	arrives(patch(batch, 0, make([]byte, 12)...))
 }
 
 func TestArriveChecks(t *testing.T) {

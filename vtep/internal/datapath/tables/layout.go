@@ -146,9 +146,10 @@ const (
 type source struct {
 	Peer, MaxIP uint32
 	Filter      Filter
+	VPN         uint32 // index of the device without an Ethernet header that leads to the peer; 0 = an Ethernet device does
 }
 
-const sourcePeer, sourceMaxIP, sourceFilter = 0, 4, 8
+const sourcePeer, sourceMaxIP, sourceFilter, sourceVPN = 0, 4, 8, 12
 
 // leaseKey names the datagrams of one network, peer and direction. Its value is one of the states below.
 type leaseKey struct {
@@ -187,19 +188,27 @@ const (
 
 // family is what differs between IPv4 and IPv6 as the outer protocol.
 type family struct {
-	six    bool
-	ipLen  int16 // of the outer IP header
-	source int16 // offset of the source address in it; the destination follows
-	size   int16 // of an address
+	six       bool
+	etherType uint16
+	ipLen     int16 // of the outer IP header
+	source    int16 // offset of the source address in it; the destination follows
+	size      int16 // of an address
 }
 
 var (
-	over4 = family{ipLen: header.IPv4MinLen, source: 12, size: 4}
-	over6 = family{six: true, ipLen: header.IPv6Len, source: 8, size: 16}
+	over4 = family{etherType: header.EtherTypeIPv4, ipLen: header.IPv4MinLen, source: 12, size: 4}
+	over6 = family{six: true, etherType: header.EtherTypeIPv6, ipLen: header.IPv6Len, source: 8, size: 16}
 )
 
 // encap returns the encapsulation overhead in bytes.
 func (f family) encap() int16 { return header.EthernetLen + f.ipLen + header.UDPLen + header.VXLANLen }
+
+func (f family) other() family {
+	if f.six {
+		return over4
+	}
+	return over6
+}
 
 func familyOf(a netip.Addr) family {
 	if a.Is4() {

@@ -158,9 +158,9 @@ func (p *program) admitAndWrap(vni addr.VNI, fail string) {
 // The kernel marks a packet as encapsulated only once, so it refuses those of a container's own tunnel. The workers take them.
 // A headless program adds plain bytes instead, which is enough for a packet that needs no segmentation.
 func (p *program) makeRoom(f family, fail string) {
-	flags, other, etherType := int64(encapIPv4), over6, header.EtherTypeIPv4
+	flags, other := int64(encapIPv4), f.other()
 	if f.six {
-		flags, other, etherType = encapIPv6, over4, header.EtherTypeIPv6
+		flags = encapIPv6
 	}
 	p.Block(func(end string) {
 		p.Block(func(refused string) {
@@ -176,7 +176,7 @@ func (p *program) makeRoom(f family, fail string) {
 			p.Jump(end)
 		})
 		p.adjustRoom(other.encap(), 0, fail)
-		p.changeProtocol(etherType, "lost")
+		p.changeProtocol(f.etherType, "lost")
 	})
 }
 

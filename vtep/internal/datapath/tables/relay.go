@@ -89,6 +89,6 @@ func (t *Tables) uplinkProgram() *program {
 	p.At("drop")
 	p.Return(bpf.Drop)
 	p.At("split")
-	p.Include(&t.arriveProgram(true).Program, " of a train")
+	p.Include(&t.arriveProgram(fromTransit).Program, " of a train")
 	return p
 }

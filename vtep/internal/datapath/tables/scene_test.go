@@ -69,7 +69,11 @@ var (
 	fromTAP, fromPort  = way{LeaveName, 0}, way{PortName, 2}
 	arrives4, arrives6 = way{ArriveName, 0}, way{ArriveName, 2}
 	splitOff           = way{UplinkName, 0} // a datagram of a UDP GSO batch that the transit veth has segmented
+	byVPN4, byVPN6     = way{vpnName, 0}, way{vpnName, 2}
 )
+
+// vpnName stands for overlayd_arrive on a tun device.
+const vpnName = ArriveName + " on a VPN"
 
 func (w way) leaves() bool   { return w.program == LeaveName || w.program == PortName }
 func (w way) family() family { return familyOf(vteps[w.peer]) }
@@ -85,6 +89,7 @@ type scene struct {
 	*world
 	way
 	runner   *bpftest.Runner
+	tun      *bpftest.Tun
 	programs map[string]*ebpf.Program
 	row
 }
@@ -110,6 +115,11 @@ func (s *scene) check(rows []check, ways ...way) {
 	for _, s.way = range ways {
 		if load := map[string]func(Outlet) (*ebpf.Program, error){LeaveName: s.tables.LoadLeave, PortName: s.tables.LoadPort}[s.program]; load != nil {
 			s.programs[s.program] = s.load(load(Outlet{VNI: vni, Relay: 7}))
+		}
+		if s.program == vpnName && s.tun == nil {
+			prog, err := s.tables.ArriveVPN()
+			linktest.Must(s.t, err)
+			s.tun = bpftest.NewTun(s.t, prog)
 		}
 		for i, c := range rows {
 			if i == 0 || rows[i-1].given != nil {
@@ -143,6 +153,9 @@ func (s *scene) populate(onHost bool, shape func(*forward.Network)) {
 	s.setNetwork(onHost, shape)
 	s.tables.state.all[0].watchers.Store(0)
 	s.routes[s.peer].NextHop, s.routes[s.peer].MaxPacket = nextHop, 1<<20
+	if s.program == vpnName {
+		s.routes[s.peer].Device, s.routes[s.peer].RawIP = s.tun.Index, true
+	}
 	s.setRoutes()
 	pathCarries(1430)(s)
 	senderMay(addr.Permit{})(s)
@@ -173,6 +186,8 @@ func (s *scene) try(c check, alive bool) error {
 	switch {
 	case s.program == PortName && want == queued: // the program of the TAP counts it
 		want = passed
+	case s.program == vpnName && (p.GSOSize > 0 || p.Tagged): // a tun device cannot receive these
+		return nil
 	case s.program == UplinkName && (alive || s.real):
 		return nil
 	case s.program == UplinkName:
@@ -185,9 +200,13 @@ func (s *scene) try(c check, alive bool) error {
 	gate := &gates.all[hash>>gateShift&(gateCount-1)]
 	gate.slow.Store(s.behind)
 	got, r := passed, bpftest.Result{Verdict: bpf.Next, Data: p.Data}
-	if s.real {
+	switch {
+	case s.program == vpnName:
+		s.real = true
+		s.tun.Receive(p)
+	case s.real:
 		s.runner.Send(s.programs[s.program], p)
-	} else {
+	default:
 		r = s.runner.Run(s.programs[s.program], p)
 	}
 	counted := s.mirror.counted.advance(s.tables.networkCounts, uint32(vni))
@@ -318,6 +337,14 @@ func pathCarries(n int) given {
 func deviceTakes(n int) given {
 	return func(s *scene) {
 		s.routes[s.peer].MaxPacket = n
+		s.setRoutes()
+	}
+}
+
+// routedBy sets the device that leads to the peer.
+func routedBy(device int, rawIP bool) given {
+	return func(s *scene) {
+		s.routes[s.peer].Device, s.routes[s.peer].RawIP = device, rawIP
 		s.setRoutes()
 	}
 }

@@ -58,6 +58,9 @@ type Tables struct {
 	changed  loop.Signal
 	missed   atomic.Bool
 
+	loading   sync.Mutex
+	arriveVPN *ebpf.Program // guarded by loading; nil until a device needs it
+
 	state                     shared[state]
 	leaveGates, arriveGates   gates
 	anchors                   *ebpf.Map // VNI -> device
@@ -110,7 +113,7 @@ func (t *Tables) open() (err error) {
 	if !t.cfg.keepsTunnelMarks && t.accepts(func(p *program) { p.adjustRoom(-over4.encap(), fixedGSO|decapUDP, "refused") }) {
 		t.decapUDP = decapUDP
 	}
-	if t.Arrive, err = t.arriveProgram(false).Load(ArriveName); err != nil {
+	if t.Arrive, err = t.arriveProgram(fromEthernet).Load(ArriveName); err != nil {
 		return err
 	}
 	if !t.accepts(func(p *program) {
@@ -123,6 +126,27 @@ func (t *Tables) open() (err error) {
 	}
 	t.Down, err = t.downProgram().Load(downName)
 	return err
+}
+
+// ArriveVPN returns the variant of Arrive for devices without an Ethernet header. Few hosts need it, so the first call loads it.
+// It has the same name, by which every release finds the programs of its predecessor.
+func (t *Tables) ArriveVPN() (_ *ebpf.Program, err error) {
+	t.loading.Lock()
+	defer t.loading.Unlock()
+	if t.arriveVPN == nil {
+		t.arriveVPN, err = t.arriveProgram(fromVPN).Load(ArriveName)
+	}
+	return t.arriveVPN, err
+}
+
+// IsArrive reports whether a program is Arrive or its variant. It is false for a nil Tables.
+func (t *Tables) IsArrive(a bpf.Attached) bool {
+	if t == nil {
+		return false
+	}
+	t.loading.Lock()
+	defer t.loading.Unlock()
+	return bpf.Is(t.Arrive)(a) || t.arriveVPN != nil && bpf.Is(t.arriveVPN)(a)
 }
 
 // accepts runs a test on an IPv4 packet, and reports whether that ends without a jump to "refused".
@@ -155,6 +179,9 @@ func (t *Tables) Close() error {
 		t.state.all[0].expires.Store(0)
 	}
 	errs := []error{t.state.unmap(), t.leaveGates.unmap(), t.arriveGates.unmap(), t.Arrive.Close(), t.Uplink.Close(), t.Down.Close()}
+	t.loading.Lock()
+	errs = append(errs, t.arriveVPN.Close())
+	t.loading.Unlock()
 	for _, m := range t.maps {
 		errs = append(errs, m.Close())
 	}

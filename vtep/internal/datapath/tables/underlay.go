@@ -22,6 +22,7 @@ const maxWrapped = header.MaxIPPacket + header.EthernetLen
 // Route says how the programs reach a peer.
 type Route struct {
 	Device      int        // index of the underlay device
+	RawIP       bool       // it is a VPN device without an Ethernet header
 	Local, Peer netip.Addr // outer addresses, of one family
 	NextHop     netip.Addr // optional; over IPv4 it saves a route lookup for each packet
 	TTL         int
@@ -72,8 +73,8 @@ func (r *Route) filtered() bool {
 
 // Same reports whether r and o are equal, ignoring their source ports.
 func (r *Route) Same(o *Route) bool {
-	return r.Device == o.Device && r.Local == o.Local && r.Peer == o.Peer && r.NextHop == o.NextHop && r.TTL == o.TTL && r.MaxPacket == o.MaxPacket &&
-		r.Filter == o.Filter && slices.Equal(r.Exempt, o.Exempt) && maps.Equal(r.From, o.From) && maps.EqualFunc(r.Closed, o.Closed, slices.Equal)
+	return r.Device == o.Device && r.RawIP == o.RawIP && r.Local == o.Local && r.Peer == o.Peer && r.NextHop == o.NextHop && r.TTL == o.TTL &&
+		r.MaxPacket == o.MaxPacket && r.Filter == o.Filter && slices.Equal(r.Exempt, o.Exempt) && maps.Equal(r.From, o.From) && maps.EqualFunc(r.Closed, o.Closed, slices.Equal)
 }
 
 // underlay holds the entries that all networks share.
@@ -178,7 +179,7 @@ func (t *Tables) SyncPeers() {
 				own, _ := outerAddrOf(l)
 				delete(locals, own)
 			}
-			sources[outer] = source{key, maxIP, filter}
+			sources[outer] = source{key, maxIP, filter, flagIf(r.RawIP, uint32(r.Device))}
 		}
 	}
 	t.cfg.Health.Set(incomplete, "fast path of the peers",
