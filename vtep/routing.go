@@ -18,7 +18,7 @@ func (v *VTEP) route(n *network, spec *RoutedSpec) error {
 		host.Set(spec)
 		return nil
 	}
-	host, err := routed.Open(n.cfg.Name, n.cfg.VNI, spec, v.rules, v.log, v.health)
+	host, err := routed.Open(n.cfg.Name, n.cfg.VNI, spec, v.rules, n.fast.Tables, v.log, v.health)
 	drops, _ := ruleset.ReadDrops()                             // after an error, older drops count as new ones
 	n.routedDrops.sinceRules(drops.OfRouted(uint32(n.cfg.VNI))) // skip drops from before the restart
 	n.routed.Store(host)

@@ -23,7 +23,7 @@ func TestDebianKernel(t *testing.T) {
 	if goruntime.GOARCH != "amd64" {
 		linktest.Skip(t, "needs amd64")
 	}
-	linktest.Need(t, "qemu-system-x86_64", "apt-get", "busybox", "dash", "ip", "wg")
+	linktest.Need(t, "qemu-system-x86_64", "apt-get", "busybox", "dash", "ip", "wg", "/usr/lib/cni/ptp")
 	ctl, err := buildCtl()
 	folder := t.TempDir()
 	files := filepath.Join(folder, "root", "test")

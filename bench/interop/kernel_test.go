@@ -14,6 +14,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/safchain/ethtool"
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
@@ -69,6 +70,9 @@ func TestKernelForwarding(t *testing.T) {
 				d.worker.start()
 				d.awaitFastPath(t)
 				d.worker.awaitPrograms(t, "the restart", before)
+				if name == "default" {
+					t.Run("pods", d.reachesPods)
+				}
 			})
 		}
 	}
@@ -200,6 +204,37 @@ func (d *duo) routesOn(t *testing.T) {
 	d.manager.sh("endpoint rm red target router")
 	d.manager.sh("endpoint rm %s c%d-0 c%[2]d-1", network, d.couples)
 	d.worker.awaitPrograms(t, "the router", before)
+}
+
+// reachesPods checks that the worker's kernel delivers GSO packets to the pod of a routed network, although the host routes them.
+func (d *duo) reachesPods(t *testing.T) {
+	linktest.Need(t, "/usr/lib/cni/ptp")
+	d.manager.sh("network create pods --subnet 10.44.0.0/16 --internal")
+	var pods couple
+	for i, m := range d.members() {
+		pods[i] = routeNetwork(t, m, "pods").pod(t, fmt.Sprint("p", i))
+	}
+	awaitPing(t, pods[0], pods[1].ip, 56)
+	settled(t, "GSO packets on the fast path", func() (bool, string) {
+		_, in := d.worker.fastBytes(t, "pods")
+		before := statistics(t, pods[1], "eth0").RxPackets
+		bulk(t, pods[0], pods[1], pods[1].ip)
+		_, now := d.worker.fastBytes(t, "pods")
+		packets := statistics(t, pods[1], "eth0").RxPackets - before
+		return now-in >= bulkBytes && packets < bulkBytes/1500, fmt.Sprintf("%d bytes in; the pod got %d packets", now-in, packets)
+	})
+	on(t, pods[1], func() error {
+		tool, err := ethtool.NewEthtool()
+		if err != nil {
+			return err
+		}
+		defer tool.Close()
+		features, err := tool.Features("eth0")
+		if features["tx-udp_tnl-segmentation"] {
+			t.Error("the pod could forward a GSO packet with its tunnel type")
+		}
+		return err
+	})
 }
 
 // awaitPrograms waits until a host has the BPF programs that it had before an event.

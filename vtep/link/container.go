@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/overlayd/overlayd/dataplane/addr"
+	"github.com/overlayd/overlayd/vtep/internal/offload"
 )
 
 // configure reconciles the container interface with this index in the thread's namespace, and records the repairs in
@@ -37,7 +38,7 @@ func configure(index int, v Veth, up bool, out *Connected) error {
 	}
 	r.setMTU(l, v)
 	if out.Made {
-		segmentTunnels(out.Interface)
+		_ = offload.SegmentTunnels(out.Interface) // few containers depend on it
 	}
 	if v.Router {
 		r.fail(prepareGateway(l, v.ID))

@@ -9,6 +9,8 @@ import (
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
+
+	"github.com/overlayd/overlayd/vtep/internal/offload"
 )
 
 // Offer creates a veth with one end in the sandbox and the other, called v.Interface, in the calling thread's
@@ -36,7 +38,7 @@ func (s *Sandbox) Offer(v Veth) (out Connected, err error) {
 	if err != nil {
 		return out, errors.Join(err, s.Disconnect(v.ID))
 	}
-	segmentTunnels(v.Interface)
+	_ = offload.SegmentTunnels(v.Interface) // few containers depend on it
 	out.Made = true
 	return out, nil
 }

@@ -15,6 +15,7 @@ import (
 
 	"github.com/overlayd/overlayd/dataplane/mtu"
 	"github.com/overlayd/overlayd/internal/route"
+	"github.com/overlayd/overlayd/vtep/internal/offload"
 	"github.com/overlayd/overlayd/vtep/link"
 )
 
@@ -55,6 +56,7 @@ type sizes struct{ mtu, gso int }
 type fitted struct {
 	name string
 	sizes
+	segments bool // its container has no tunnel offloads
 }
 
 // fit applies the sizes to the containers that do not have them yet.
@@ -65,19 +67,31 @@ func (h *Host) fit(containers map[int][]netip.Addr, device *netlink.LinkAttrs) (
 		if old := h.veths[index]; old.sizes == want {
 			veths[index] = old
 		} else if veth := vethAt(index); veth != nil {
-			veths[index], due[veth.NetNsID] = fitted{veth.Name, want}, append(due[veth.NetNsID], veth)
+			veths[index], due[veth.NetNsID] = fitted{name: veth.Name, sizes: want}, append(due[veth.NetNsID], veth)
 		}
 	}
 	for id, netns := range link.NamespacesByID(slices.Collect(maps.Keys(due))...) {
 		for _, veth := range due[id] {
 			if failed := resize(veth, netns, want, slices.ContainsFunc(containers[veth.Index], netip.Addr.Is6)); failed != nil {
 				veths[veth.Index] = fitted{name: veth.Name}
-				err = cmp.Or(err, fmt.Errorf("set the MTU of the container with %v: %w", containers[veth.Index][0], failed))
+				err = cmp.Or(err, fmt.Errorf("set the MTU and the offloads of the container with %v: %w", containers[veth.Index][0], failed))
+			} else {
+				veths[veth.Index] = fitted{veth.Name, want, true}
 			}
 		}
 	}
 	h.veths = veths
 	return err
+}
+
+// segmenting returns the addresses of the containers that have no tunnel offloads.
+func (h *Host) segmenting(containers map[int][]netip.Addr) (all []netip.Addr) {
+	for index, addresses := range containers {
+		if h.veths[index].segments {
+			all = append(all, addresses...)
+		}
+	}
+	return all
 }
 
 // limitMark is the alias prefix of a veth, followed by the largest MTU that its container may get. A container that
@@ -111,6 +125,9 @@ func resize(veth *netlink.LinkAttrs, netns string, want sizes, ipv6 bool) error 
 			return err
 		}
 		_ = netlink.LinkSetGSOMaxSize(inner, want.gso) // only speed depends on it
+		if err := offload.SegmentTunnels(inner.Attrs().Name); err != nil {
+			return err
+		}
 		// Keep a smaller MTU that is set only on the container's end, for example by the tuning plugin.
 		if have := inner.Attrs().MTU; have < min(veth.MTU, size) {
 			return nil

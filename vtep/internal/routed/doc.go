@@ -2,7 +2,7 @@
 // describes the network to package ruleset, which writes the rules and routes. See docs/adr/0024-routed-networks-by-stock-plugins.md.
 //
 //	host.go       the desired state, and the loop that reconciles it
-//	containers.go finds containers by their routes, and sets their MTU
+//	containers.go finds containers by their routes, and sets their MTU and offloads
 //	conflist.go   reads the operator's settings
 //	network.go    turns all that into the input of package ruleset
 //

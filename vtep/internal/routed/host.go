@@ -20,6 +20,7 @@ import (
 	"github.com/overlayd/overlayd/internal/netfilter/ruleset"
 	"github.com/overlayd/overlayd/internal/nft"
 	"github.com/overlayd/overlayd/internal/route"
+	"github.com/overlayd/overlayd/vtep/internal/datapath/tables"
 	"github.com/overlayd/overlayd/vtep/link"
 )
 
@@ -61,6 +62,7 @@ type Host struct {
 	network string
 	vni     addr.VNI
 	rules   *ruleset.Applier
+	fast    *tables.Network
 	health  *health.Tracker
 	spec    atomic.Pointer[Spec]
 	wake    loop.Signal
@@ -73,15 +75,15 @@ type Host struct {
 	failed   bool           // in the last pass
 }
 
-// Open applies a spec, and keeps it applied until Close.
-func Open(network string, vni addr.VNI, spec *Spec, rules *ruleset.Applier, log *slog.Logger, tracker *health.Tracker) (*Host, error) {
+// Open applies a spec, and keeps it applied until Close. fast may be nil.
+func Open(network string, vni addr.VNI, spec *Spec, rules *ruleset.Applier, fast *tables.Network, log *slog.Logger, tracker *health.Tracker) (*Host, error) {
 	ctx, stop := context.WithCancel(context.Background())
 	changes, err := link.Watch(ctx, log)
 	if err != nil {
 		stop()
 		return nil, err
 	}
-	h := &Host{network: network, vni: vni, rules: rules, health: tracker, wake: loop.NewSignal(), stop: stop}
+	h := &Host{network: network, vni: vni, rules: rules, fast: fast, health: tracker, wake: loop.NewSignal(), stop: stop}
 	h.spec.Store(spec)
 	next := h.reconcile()
 	h.running.Go(func() {
@@ -144,6 +146,9 @@ func (h *Host) apply(spec *Spec) error {
 	}
 	containers := containersOf(routes, spec.Blocks)
 	err = h.fit(containers, device.Attrs())
+	var mac addr.MAC
+	copy(mac[:], device.Attrs().HardwareAddr)
+	h.fast.SetPods(mac, h.segmenting(containers))
 	return errors.Join(err, h.setRules(spec, &snapshot{device: *device.Attrs(), containers: containers, veths: h.veths}), forward(spec))
 }
 
@@ -181,6 +186,7 @@ func (h *Host) Close(remove bool) (err error) {
 	h.running.Wait()
 	h.health.Set(cannotRoute, h.network, nil)
 	if remove {
+		h.fast.SetPods(addr.MAC{}, nil)
 		err = h.rules.SetRouted(uint32(h.vni), nil)
 	}
 	return err

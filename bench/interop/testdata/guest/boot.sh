@@ -33,6 +33,7 @@ for program in dash ip wg; do
 	cp "$path" root/bin
 	ldd "$path" | grep -o '/[^ ]*' | xargs cp --dereference --parents --target-directory root
 done
+cp --parents /usr/lib/cni/{ptp,host-local,portmap} root # they need no further libraries
 ln -s dash root/bin/sh
 
 cat >root/init <<'X'

@@ -332,7 +332,7 @@ func (p *program) ifStaysTunnelled(label string) {
 	})
 }
 
-// checkFinal is ifStaysTunnelled for a packet whose IP destination is not the receiver's own.
+// checkFinal is ifStaysTunnelled for a packet whose IP destination is neither the receiver's own nor that of a pod behind it.
 func (p *program) checkFinal(fail string) {
 	if p.t.decapUDP != 0 {
 		return
@@ -347,7 +347,13 @@ func (p *program) checkFinal(fail string) {
 			p.jumpIf(sixAt, asm.JNE, 0, end)
 			p.takeIPv4(l3At + 16)
 		})
-		p.findOwner(fail)
+		p.Block(func(found string) {
+			p.Block(func(unregistered string) {
+				p.findOwner(unregistered)
+				p.Jump(found)
+			})
+			p.Lookup(p.t.pods.m, addressKeyAt, fail)
+		})
 		p.Equal(dstAt, asm.R0, 0, 6, fail)
 	})
 }

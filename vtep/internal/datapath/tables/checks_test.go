@@ -433,6 +433,13 @@ func TestArriveChecks(t *testing.T) {
 	toGateway := func(s *scene) {
 		s.mirror.SetPort(receiver.String(), &Port{Device: ownPort, MACs: []addr.MAC{receiver}, Router: true})
 	}
+	forPod := tcp4(opts{Dst: frametest.IP4(9), Payload: 3000})
+	podsOf := func(mac addr.MAC) given {
+		return func(s *scene) {
+			s.mirror.SetPods(mac, []netip.Addr{frametest.IP4(9), frametest.IP6(9)})
+			s.tables.Sync()
+		}
+	}
 	batch := func(first []byte) []byte { return slices.Concat(first, make([]byte, header.VXLANLen), first) }
 	batchOf := func(size int) given { return func(s *scene) { s.packet.GSOSize = header.VXLANLen + size } }
 	newScene(t, Config{keepsTunnelMarks: true}).check(slices.Concat([]check{
@@ -459,7 +466,11 @@ func TestArriveChecks(t *testing.T) {
 		// A GSO packet keeps its tunnel GSO type here, so it must not reach a station that may forward it.
 		{"GSO packet for the receiver's address", large, fast, gso(1000)},
 		{"GSO packet for the receiver's IPv6 address", tcp6(opts{Payload: 3000}), fast, gso(1000)},
-		{"GSO packet for another address", tcp4(opts{Dst: frametest.IP4(9), Payload: 3000}), workersFirst, gso(1000)},
+		{"GSO packet for another address", forPod, workersFirst, gso(1000)},
+		{"GSO packet for a pod", forPod, fast, both(gso(1000), podsOf(receiver))},
+		{"GSO packet for a pod's IPv6 address", tcp6(opts{Dst: frametest.IP6(9), Payload: 3000}), fast, both(gso(1000), podsOf(receiver))},
+		{"GSO packet for a pod of another station", forPod, workersFirst, both(gso(1000), podsOf(stranger))},
+		{"GSO packet for a pod that is gone", forPod, workersFirst, both(gso(1000), podsOf(receiver), func(s *scene) { s.mirror.SetPods(receiver, nil) })},
 		{"single packet for another address", tcp4(opts{Dst: frametest.IP4(9)}), fast, nil},
 		{"GSO packet for the gateway interface", large, workersFirst, both(gso(1000), toGateway)},
 		{"single packet for the gateway interface", frame, fast, toGateway},
@@ -473,7 +484,7 @@ func TestArriveChecks(t *testing.T) {
 	}), each(0, 6, func(at int) check {
 		return check{"receiver similar to a TAP on the host", tcp4(opts{DstMAC: flippedMAC(tapMAC, at)}), refused, hostTAP}
 	}), each(0, 6, func(at int) check {
-		return check{"GSO packet for the address of a similar MAC", tcp4(opts{Dst: frametest.IP4(9), Payload: 3000}), workersFirst,
+		return check{"GSO packet for the address of a similar MAC", forPod, workersFirst,
 			both(gso(1000), stationAt(fdb.Local, flippedMAC(receiver, at), frametest.IP4(9)))}
 	})), arrives4, arrives6)
 }

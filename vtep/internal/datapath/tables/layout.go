@@ -16,6 +16,7 @@ const (
 	maxStations  = 1 << 17
 	maxLearned   = maxStations / 2 // a flood of MAC addresses leaves room for registered stations
 	maxAddresses = 1 << 18
+	maxPods      = 1 << 13
 	maxPermits   = 1 << 16
 	maxMembers   = 1 << 17
 	maxPeers     = 1 << 13
@@ -86,7 +87,7 @@ const (
 	stationSeen  = int16(unsafe.Offsetof(station{}.Seen))
 )
 
-// addressKey names an inner address. Its value is the owner.
+// addressKey names an inner address. Its value is the owner, or for a pod the station that routes to it.
 type addressKey struct {
 	VNI uint32
 	IP  [16]byte // IPv4 is mapped into IPv6

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"maps"
 	"net/netip"
 	"slices"
 	"sync"
@@ -41,6 +42,7 @@ type Network struct {
 	target    Target
 	ports     map[string]*Port // by the ID of the endpoint
 	portOf    map[addr.MAC]*Port
+	wantPods  map[addressKey]owner
 	behind    map[uint32]int // how many stations each peer has
 	filled    bool           // the first sync has ended
 	failed    error          // an entry is missing
@@ -49,6 +51,7 @@ type Network struct {
 	entry     part[uint32, network]
 	stations  part[stationKey, station]
 	addresses part[addressKey, owner]
+	pods      part[addressKey, owner]
 	permits   part[permitKey, uint32]
 	members   part[memberKey, uint32]
 }
@@ -62,7 +65,8 @@ func (t *Tables) NewNetwork(fwd *forward.Network, own []netip.Addr) *Network {
 	n := &Network{
 		t: t, fwd: fwd, vni: uint32(fwd.VNI), own: own, changes: changes{wake: t.changed},
 		ports: map[string]*Port{}, portOf: map[addr.MAC]*Port{}, behind: map[uint32]int{},
-		entry: t.networks.part(), stations: t.stations.part(), addresses: t.addresses.part(), permits: t.permits.part(), members: t.members.part(),
+		entry: t.networks.part(), stations: t.stations.part(), addresses: t.addresses.part(),
+		pods: t.pods.part(), permits: t.permits.part(), members: t.members.part(),
 	}
 	fwd.Changed, fwd.FDB.ChangedMAC, fwd.Neighbors.ChangedIP = n.changes.settings, n.changes.station, n.changes.address
 	fwd.FDB.QuietMoves = true // the workers call Moved
@@ -101,7 +105,7 @@ func (n *Network) Disable() (err error) {
 		err = n.entry.replace(nil) // first, so that the programs leave everything to the workers
 		n.count()
 		_, _ = t.anchors.Delete(n.vni), t.networkCounts.Delete(n.vni) // the kernel may have removed the anchor
-		err = errors.Join(err, n.stations.replace(nil), n.addresses.replace(nil), n.permits.replace(nil), n.members.replace(nil))
+		err = errors.Join(err, n.stations.replace(nil), n.addresses.replace(nil), n.pods.replace(nil), n.permits.replace(nil), n.members.replace(nil))
 		err = errors.Join(err, t.leases.remove(func(k leaseKey) bool { return k.VNI == n.vni }))
 		clear(n.behind)
 		delete(t.enabled, n.fwd.VNI)
@@ -159,6 +163,25 @@ func (n *Network) SetPort(id string, port *Port) {
 	}
 }
 
+// SetPods sets the addresses that a station of this host routes to local containers without tunnel offloads. GSO packets for them
+// cannot reach a network card, so they may keep their tunnel GSO type.
+func (n *Network) SetPods(station addr.MAC, addresses []netip.Addr) {
+	if n == nil {
+		return
+	}
+	want := map[addressKey]owner{}
+	for _, a := range addresses {
+		want[addressKey{n.vni, a.As16()}] = owner{MAC: station}
+	}
+	n.t.mu.Lock()
+	same := maps.Equal(n.wantPods, want)
+	n.wantPods = want
+	n.t.mu.Unlock()
+	if !same {
+		n.changes.settings()
+	}
+}
+
 // Moved writes the entry of a station at once, so that replies already go to its new location.
 func (n *Network) Moved(mac addr.MAC) {
 	if n != nil {
@@ -210,7 +233,10 @@ func (n *Network) Sync() {
 	if !c.all && !c.other {
 		return
 	}
-	write(func() error { return cmp.Or(n.writeMembers(), n.writePermits()) })
+	write(func() error {
+		_ = n.pods.replace(n.wantPods) // a missing entry costs only speed
+		return cmp.Or(n.writeMembers(), n.writePermits())
+	})
 	write(func() error {
 		if n.filled = true; c.all && before != nil {
 			n.failed = failed

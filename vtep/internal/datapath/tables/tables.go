@@ -72,6 +72,7 @@ type Tables struct {
 	networks  table[uint32, network]
 	stations  table[stationKey, station]
 	addresses table[addressKey, owner]
+	pods      table[addressKey, owner]
 	permits   table[permitKey, uint32]
 	members   table[memberKey, uint32]
 	leases    leases
@@ -100,6 +101,7 @@ func (t *Tables) open() (err error) {
 	t.networks.open(k, "overlayd_nets", ebpf.Hash, maxNetworks)
 	t.stations.open(k, "overlayd_macs", ebpf.Hash, maxStations)
 	t.addresses.open(k, "overlayd_ips", ebpf.Hash, maxAddresses)
+	t.pods.open(k, "overlayd_pods", ebpf.Hash, maxPods)
 	t.permits.open(k, "overlayd_permit", ebpf.LPMTrie, maxPermits)
 	t.members.open(k, "overlayd_member", ebpf.Hash, maxMembers)
 	t.leases.entries = newPart[leaseKey, uint32](k, "overlayd_leases", maxLeases)

@@ -1,0 +1,4 @@
+// Package offload changes the offloads of containers' interfaces.
+//
+// It acts on the network namespace of the calling thread, starts no goroutines and imports nothing of this module.
+package offload
