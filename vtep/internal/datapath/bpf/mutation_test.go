@@ -35,7 +35,8 @@ var unobservable = []string{
 	`(readEthernet|uplinkProgram): p\.Read\(0,.*, never$`,
 	// These calls change bytes that have been read before, and fail only if the kernel is out of memory.
 	`: p\.Write(At)?\(.*"lost"\).*, never$`,
-	`unwrap: p\.adjustRoom\(.*"lost"\).*, never$`,
+	`decapsulate: p\.adjustRoom\(.*"lost"\).*, never$`,
+	`^splitBatch > pushEthernet: .*, never$`,
 	`checkMSS: asm.JNE.Imm\(asm.R0, 0, fail\).*, never$`,
 	// The target is the next instruction.
 	`noteSegmentSize: b\.WriteAt\(`,
@@ -187,8 +188,11 @@ type jump struct {
 
 // jumps returns those jumps in the output of package mutant that belong to a package.
 func (s *sources) jumps(dir, output string) []jump {
-	// The helpers in these files emit jumps on behalf of their callers.
-	helper := regexp.MustCompile(`^internal/(bpf|tables)/program\.go:`).MatchString
+	// These functions emit jumps on behalf of their callers.
+	shorthands := strings.Fields("jumpIf ifHeadless ifAlive ifFlag unlessFlag findNetwork findStation count countForwarded dropLost adjustRoom changeProtocol checkIPv4Sum")
+	helper := func(at string) bool {
+		return strings.HasPrefix(at, "internal/datapath/bpf/") || strings.HasPrefix(at, "internal/datapath/tables/") && slices.Contains(shorthands, s.function[at])
+	}
 	found := map[string]jump{}
 	for line := range strings.Lines(output) {
 		line, is := strings.CutPrefix(line, "jump ")

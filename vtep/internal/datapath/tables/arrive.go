@@ -1,5 +1,38 @@
 package tables
 
+// The program overlayd_arrive runs at the ingress of each uplink. It has the code once for each outer family. steps.go has the steps
+// that it shares with other programs, and package steer those named steer_*.
+//
+//	steer_divert(skb);                                   // ends the program for frames of other VXLAN devices
+//	if (!is_vxlan_for_this_host(skb) || !parse(inner))
+//		goto next;
+//	gate = arrive_gates[hash(saddr, sport, vni)];
+//	net = networks[vni], from = sources[saddr];
+//	if (!net || !from || !members[vni, from->peer] || from->vpn != (raw_ip ? skb->ifindex : 0))
+//		goto slow;
+//	steer_bulk(skb);
+//	if (!kind_allowed() || gate_closed() || !has_lease() || !outer_lengths_and_ecn_ok())
+//		goto slow;
+//	if (!is_behind(src_mac, from->peer) || !owns(src_mac, src_ip))
+//		goto slow;
+//	to = stations[vni, dst_mac];
+//	if (!can_receive(to) || (alive && keeps_tunnel_gso_type(skb) && may_route(to, dst_ip)))
+//		goto slow;
+//	if (!alive && is_udp_gso_batch(skb))
+//		return redirect(transit_veth);               // that segments it; each piece returns by overlayd_uplink
+//	if (!well_formed() || !fits(net->mtu) || !mss_ok() || !decapsulate(skb))
+//		goto slow;
+//	if (net->on_host)
+//		return redirect(tap, INGRESS);
+//	skb->mark = to->port && !capturing ? to->port : tap | TAP;
+//	return redirect_peer(transit_veth);                  // to overlayd_down
+//	slow:
+//	if (alive && is_plain(inner))
+//		gate->slow += length;
+//	next:
+//	steer_assign(skb);                                   // to a worker's socket
+//	return NEXT;
+
 import (
 	"github.com/cilium/ebpf/asm"
 
@@ -47,7 +80,7 @@ func (t *Tables) arriveOver(f family, from entrance) *program {
 	p.parse(inner, "next")
 	p.hashOuter(f)
 	p.findGate(t.arriveGates.m, "next")
-	if split { // a daemon may have started since a headless program sent the train to the transit veth
+	if split { // a daemon may have started since a headless program sent the batch to the transit veth
 		p.Add(asm.LoadMapPtr(asm.R1, t.anchors.FD())) // only so that Evict finds the map by this program
 		p.set(headlessAt, 1)
 		p.Lookup(t.networks.m, vniAt, "slow")
@@ -74,15 +107,15 @@ func (t *Tables) arriveOver(f family, from entrance) *program {
 	p.checkUnicast("slow")
 	p.checkRemoteSender("slow")
 	p.findReceiver("slow")
-	if !split { // only if its first frame can be delivered: the socket may keep other trains for the next daemon
-		p.splitTrain(f, inner)
+	if !split { // only if its first frame can be delivered: the socket may keep other batches for the next daemon
+		p.splitBatch(f, inner)
 	}
 	p.checkWellFormed(inner, "slow")
 	p.load(asm.R4, netReg, networkMTU)
 	p.checkSize(inner, "slow")
 	p.load(asm.R4, heldReg, sourceMaxIP)
 	p.checkMSS("slow")
-	p.unwrap(f, "slow")
+	p.decapsulate(f, "slow")
 	p.countForwarded(countIn)
 	if split { // the transit veth has marked the packet PACKET_OTHERHOST
 		p.Add(asm.Mov.Reg(asm.R1, ctx), asm.Mov.Imm(asm.R2, packetHost), asm.FnSkbChangeType.Call())
@@ -204,29 +237,6 @@ func (p *program) noteBulk(f family) {
 	})
 }
 
-// splitTrain ends a headless program by sending a train of datagrams over the transit veth, which segments it. BPF
-// cannot segment packets itself.
-func (p *program) splitTrain(f family, inner int16) {
-	p.Block(func(end string) {
-		p.ifAlive(end)
-		p.ifFlag(onHost, end)
-		p.Field(asm.R1, bpf.SkbGSOSize)
-		p.get(asm.R2, ipLenAt)
-		p.Field(asm.R3, bpf.SkbLen)
-		// The pieces are datagrams only if the first one has room for its frame: see forward.VXLANBadTrain.
-		p.Add(asm.Sub.Imm(asm.R1, header.VXLANLen+header.EthernetLen), asm.JSLT.Reg(asm.R1, asm.R2, end))
-		p.Add(asm.Add.Imm(asm.R2, int32(inner)), asm.JGE.Reg(asm.R2, asm.R3, end))
-		if p.RawIP {
-			p.pushEthernet(end)
-			p.Zero(outerAt, header.EthernetLen-2)
-			p.Set(outerAt+12, int32(bpf.Swap16(f.etherType)), asm.Half)
-			p.Write(outerAt, header.EthernetLen, "lost")
-		}
-		p.load(asm.R1, netReg, networkDevice)
-		p.redirect(asm.FnRedirect, 0)
-	})
-}
-
 // checkOuter jumps to fail if an outer length is wrong, or if the outer ECN field changes the inner one (RFC 6040, figure 4).
 func (p *program) checkOuter(f family, fail string) {
 	p.Field(asm.R2, bpf.SkbLen)
@@ -238,7 +248,7 @@ func (p *program) checkOuter(f family, fail string) {
 		p.Add(asm.Sub.Imm(asm.R1, header.IPv4MinLen))
 	}
 	p.Add(asm.JNE.Reg(asm.R1, asm.R2, fail))
-	p.Block(func(end string) { // a superframe's UDP length may be per segment
+	p.Block(func(end string) { // a GSO packet's UDP length may be per segment
 		p.Field(asm.R1, bpf.SkbGSOSize)
 		p.Add(asm.JNE.Imm(asm.R1, 0, end))
 		p.GetBE(asm.R1, outerIPAt+f.ipLen+4, asm.Half)
@@ -319,7 +329,7 @@ func (p *program) findReceiver(fail string) {
 	})
 }
 
-// ifStaysTunnelled jumps for a superframe that would keep its tunnel GSO type, unless the program is headless. If a
+// ifStaysTunnelled jumps for a GSO packet that would keep its tunnel GSO type, unless the program is headless. If a
 // station forwarded it, a NIC could look for headers that are gone. The workers deliver it without that type.
 func (p *program) ifStaysTunnelled(label string) {
 	if p.t.decapUDP != 0 {
@@ -358,6 +368,29 @@ func (p *program) checkFinal(fail string) {
 	})
 }
 
+// splitBatch ends a headless program by sending a UDP GSO batch over the transit veth, which segments it. BPF
+// cannot segment packets itself.
+func (p *program) splitBatch(f family, inner int16) {
+	p.Block(func(end string) {
+		p.ifAlive(end)
+		p.ifFlag(onHost, end)
+		p.Field(asm.R1, bpf.SkbGSOSize)
+		p.get(asm.R2, ipLenAt)
+		p.Field(asm.R3, bpf.SkbLen)
+		// The pieces are datagrams only if the first one has room for its frame: see forward.VXLANBadTrain.
+		p.Add(asm.Sub.Imm(asm.R1, header.VXLANLen+header.EthernetLen), asm.JSLT.Reg(asm.R1, asm.R2, end))
+		p.Add(asm.Add.Imm(asm.R2, int32(inner)), asm.JGE.Reg(asm.R2, asm.R3, end))
+		if p.RawIP {
+			p.pushEthernet(end)
+			p.Zero(outerAt, header.EthernetLen-2)
+			p.Set(outerAt+12, int32(bpf.Swap16(f.etherType)), asm.Half)
+			p.Write(outerAt, header.EthernetLen, "lost")
+		}
+		p.load(asm.R1, netReg, networkDevice)
+		p.redirect(asm.FnRedirect, 0)
+	})
+}
+
 // pushEthernet adds room for an Ethernet header, or jumps to fail with the packet unchanged. The packet must not be passed on
 // afterwards, because other programs at the device expect none.
 func (p *program) pushEthernet(fail string) {
@@ -365,8 +398,8 @@ func (p *program) pushEthernet(fail string) {
 	p.Add(asm.JNE.Imm(asm.R0, 0, fail))
 }
 
-// unwrap removes the outer headers. It jumps to fail with the packet unchanged if the kernel refuses.
-func (p *program) unwrap(f family, fail string) {
+// decapsulate removes the outer headers. It jumps to fail with the packet unchanged if the kernel refuses.
+func (p *program) decapsulate(f family, fail string) {
 	flags, other := fixedGSO|keepChecksum|p.t.decapUDP, f.other()
 	if p.RawIP {
 		p.pushEthernet(fail)
@@ -384,4 +417,26 @@ func (p *program) unwrap(f family, fail string) {
 	// The outer checksum does not count for the inner one. If the card has verified both, the receiver need not.
 	p.Add(asm.Mov.Reg(asm.R1, ctx), asm.Mov.Imm(asm.R2, checksumDown), asm.FnCsumLevel.Call())
 	p.Write(ethAt, header.EthernetLen, "lost")
+}
+
+// deliver ends the program by sending a decapsulated packet to its receiver.
+func (p *program) deliver() {
+	p.Block(func(sandbox string) {
+		p.unlessFlag(onHost, sandbox)
+		p.load(asm.R1, netReg, networkDevice)
+		p.redirect(asm.FnRedirect, redirectIngress)
+	})
+	p.Block(func(end string) {
+		p.get(asm.R2, portAt)
+		p.Block(func(tap string) {
+			p.Add(asm.JEq.Imm(asm.R2, 0, tap))
+			p.ifWatched(tap)
+			p.Jump(end)
+		})
+		p.load(asm.R2, netReg, networkTAP)
+		p.Add(asm.Or.Imm(asm.R2, markTAP))
+	})
+	p.Add(asm.StoreMem(ctx, bpf.SkbMark, asm.R2, asm.Word))
+	p.load(asm.R1, netReg, networkDevice)
+	p.redirect(asm.FnRedirectPeer, 0)
 }

@@ -5,26 +5,28 @@
 // place. They pass everything else to the workers, which forward it or count the drop. Encrypted networks have no
 // entries.
 //
-//	program          hook                           job
-//	overlayd_port    container port, ingress        encapsulates, sends to the transit veth (leave.go); ARP, ND (answer.go)
-//	overlayd_leave   TAP, egress                    encapsulates, sends to the transit veth or the underlay (leave.go)
-//	overlayd_uplink  host transit veth, ingress     sends to the underlay device (relay.go)
-//	overlayd_arrive  underlay device, ingress       decapsulates, sends to the transit veth or a host TAP (arrive.go)
-//	overlayd_down    sandbox transit veth, ingress  sends to a container, or to the TAP's ingress (relay.go)
+// Package datapath shows how a packet passes the five programs. Each has one file, with pseudo-C at its top:
+//
+//	port.go, leave.go, uplink.go   outgoing packets
+//	arrive.go, down.go             incoming packets
+//	steps.go                       the steps that several programs share
+//	layout.go                      the maps, the transit veth, the registers and the stack
+//
+// The other files are the daemon's side of the maps.
 //
 // # With and without the daemon
 //
 // While the daemon runs, the programs forward only plain packets: TCP, UDP and ICMP echo, without options, extension headers or
 // fragments. The daemon writes a heartbeat. Once that has expired the programs are headless, and also forward what they would
-// leave to the workers: fragments, other IP protocols, and superframes that the kernel has to segment. They clamp the MSS
+// leave to the workers: fragments, other IP protocols, and all GSO packets. They clamp the MSS
 // themselves. The source checks are the same in both modes.
 //
 // The programs serve a network only while its anchor exists. The anchor is a device in a devmap, whose entry the kernel
 // removes when the device is deleted. A network anchored to its transit veth outlives the daemon; one anchored to its
 // TAP does not.
 //
-// A process never forwards with the maps of another, so their layout may change between releases. Only relay.go and
-// predecessor.go have parts that must stay compatible.
+// A process never forwards with the maps of another, so their layout may change between releases. Only the conventions of
+// the transit veth (layout.go) and predecessor.go must stay compatible.
 //
 // # The host's firewall
 //
@@ -38,7 +40,7 @@
 // A fast-path packet could overtake packets of its flow that are still queued for the workers. So each flow hashes to
 // an ordering gate. There the programs count the plain packets that they pass to the workers, and the workers count
 // those they have handled. The gate is closed while the workers are behind. Both sides must count the same packets, so
-// the parser exists in BPF (parse.go) and in Go (gates.go). Headless programs ignore gates.
+// the parser exists in BPF (steps.go) and in Go (gates.go). Headless programs ignore gates.
 //
 // # Outer headers
 //

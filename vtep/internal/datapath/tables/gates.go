@@ -6,9 +6,6 @@ import (
 	"sync/atomic"
 	"unsafe"
 
-	"github.com/cilium/ebpf"
-	"github.com/cilium/ebpf/asm"
-
 	"github.com/overlayd/overlayd/dataplane/forward"
 	"github.com/overlayd/overlayd/dataplane/frame"
 	"github.com/overlayd/overlayd/dataplane/header"
@@ -105,7 +102,7 @@ func (t *Tables) Arrived(buffers []forward.Received, since Epoch) {
 	}
 }
 
-// plainHash is program.parse and program.hashFlow in Go.
+// plainHash is program.parse and program.hashFlow of steps.go in Go.
 func (t *Tables) plainHash(b []byte) (_ uint32, plain bool) {
 	if len(b) < header.EthernetLen+header.IPv4MinLen {
 		return 0, false
@@ -148,33 +145,4 @@ func outerHash(from netip.Addr, port uint16, vni uint32) uint32 {
 		hash = frame.Mix(hash, uint64(binary.BigEndian.Uint32(a[at:])))
 	}
 	return uint32(frame.Mix(hash, uint64(vni)<<16|uint64(port)))
-}
-
-// findGate leaves the gate of hashAt in gateReg. It never jumps to fail, but the verifier does not know that.
-func (p *program) findGate(m *ebpf.Map, fail string) {
-	p.get(asm.R1, hashAt)
-	p.Add(asm.RSh.Imm(asm.R1, gateShift), asm.And.Imm(asm.R1, gateCount-1))
-	p.put(keyAt, asm.R1)
-	p.Lookup(m, keyAt, fail)
-	p.Add(asm.Mov.Reg(gateReg, asm.R0))
-}
-
-// checkGate jumps to fail while the workers have packets of the flow.
-func (p *program) checkGate(fail string) {
-	p.Block(func(end string) {
-		p.ifHeadless(end)
-		p.Add(
-			asm.LoadMem(asm.R1, gateReg, gateSlow, asm.DWord), asm.LoadMem(asm.R2, gateReg, gateDone, asm.DWord),
-			asm.Sub.Reg(asm.R1, asm.R2), asm.JSGT.Imm(asm.R1, 0, fail),
-		)
-	})
-}
-
-// countSlow adds R3 to the gate, for a plain packet that goes to the workers.
-func (p *program) countSlow() {
-	p.Block(func(end string) {
-		p.ifHeadless(end)
-		p.jumpIf(kindAt, asm.JNE, kindPlain, end)
-		p.Add(asm.AddAtomic.Mem(gateReg, asm.R3, asm.DWord, gateSlow))
-	})
 }

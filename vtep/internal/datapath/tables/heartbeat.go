@@ -6,7 +6,6 @@ import (
 	"time"
 	"unsafe"
 
-	"github.com/cilium/ebpf/asm"
 	"golang.org/x/sys/unix"
 
 	"github.com/overlayd/overlayd/internal/loop"
@@ -62,27 +61,4 @@ func (t *Tables) Watch() (end func()) {
 	}
 	add(1)
 	return func() { add(-1) }
-}
-
-// readHeartbeat sets headlessAt and tickAt.
-func (p *program) readHeartbeat() {
-	p.Add(
-		asm.FnKtimeGetCoarseNs.Call(),
-		asm.LoadMapValue(asm.R1, p.t.state.m.FD(), stateExpires), asm.LoadMem(asm.R1, asm.R1, 0, asm.DWord),
-		asm.Sub.Reg(asm.R1, asm.R0), asm.RSh.Imm(asm.R1, 63), // the sign
-		asm.RSh.Imm(asm.R0, tickShift),
-	)
-	p.put(headlessAt, asm.R1)
-	p.put(tickAt, asm.R0)
-}
-
-// tickShift turns nanoseconds into ticks of about half a second.
-const tickShift = 29
-
-// ifWatched jumps while the daemon runs and a capture is open. It changes only R1.
-func (p *program) ifWatched(label string) {
-	p.Block(func(end string) {
-		p.ifHeadless(end)
-		p.Add(asm.LoadMapValue(asm.R1, p.t.state.m.FD(), stateWatchers), asm.LoadMem(asm.R1, asm.R1, 0, asm.DWord), asm.JNE.Imm(asm.R1, 0, label))
-	})
 }

@@ -4,11 +4,15 @@ import (
 	"net/netip"
 	"unsafe"
 
+	"github.com/cilium/ebpf/asm"
+
 	"github.com/overlayd/overlayd/dataplane/addr"
 	"github.com/overlayd/overlayd/dataplane/header"
+	"github.com/overlayd/overlayd/vtep/internal/datapath/bpf"
 )
 
-// The keys and values of the maps. Numbers are in host byte order.
+// The data of the programs: the keys and values of the maps, what crosses the transit veth, the registers and the stack. Numbers
+// are in host byte order.
 
 // Sizes of the maps, for all networks together. Traffic without an entry takes the slow path.
 const (
@@ -217,3 +221,96 @@ func familyOf(a netip.Addr) family {
 	}
 	return over6
 }
+
+// tickShift turns nanoseconds into ticks of about half a second.
+const tickShift = 29
+
+// Packets cross between a sandbox and the host on the transit veth (link.Relay). During a restart the programs of two
+// releases meet there, so these conventions must not change.
+//
+//   - An encapsulated packet has the index of the underlay device in its source MAC address, at deviceAt. Its destination
+//     MAC address has the IPv4 next hop at nextHopAt, or zeros.
+//   - A decapsulated packet has the index of the receiver's port as its mark, or that of the TAP with markTAP.
+//   - A packet that the host end transmits normally has no mark, because a veth clears it. It comes back with markSplit
+//     and is dropped unless it is a valid datagram. So the host's own packets, such as DHCP requests, reach no
+//     container.
+const (
+	nextHopAt = 2
+	deviceAt  = 8
+	markTAP   = 1 << 30
+	markSplit = 1 << 29
+)
+
+// Names of the programs.
+const (
+	PortName   = "overlayd_port"
+	LeaveName  = "overlayd_leave"
+	ArriveName = "overlayd_arrive"
+	UplinkName = "overlayd_uplink"
+	downName   = "overlayd_down"
+)
+
+// Arguments of helpers (include/uapi/linux/bpf.h).
+const (
+	packetHost      = 0 // PACKET_HOST
+	redirectIngress = 1 // BPF_F_INGRESS
+	checksumDown    = 2 // BPF_CSUM_LEVEL_DEC
+
+	roomMAC      = 1 // BPF_ADJ_ROOM_MAC, and the flags of bpf_skb_adjust_room
+	fixedGSO     = 1 << 0
+	encapIPv4    = 1 << 1
+	encapIPv6    = 1 << 2
+	encapUDP     = 1 << 4
+	keepChecksum = 1 << 5
+	encapEther   = 1 << 6
+	decapUDP     = 1 << 10
+	encapL2Shift = 56
+)
+
+// Registers that survive calls.
+const (
+	ctx     = bpf.Ctx
+	heldReg = asm.R7 // the flow's hash, and then the entry of a peer or a station
+	gateReg = asm.R8
+	netReg  = asm.R9 // the entry of the network
+)
+
+// The stack. Each IP header is aligned to 8 bytes.
+const (
+	l3At      = -96 // inner IP header, or ARP
+	l4At      = l3At + header.IPv6Len
+	ethAt     = l3At - header.EthernetLen // inner Ethernet header
+	dstAt     = ethAt
+	srcAt     = ethAt + 6
+	outerIPAt = -184
+	outerAt   = outerIPAt - header.EthernetLen // all outer headers, and the inner Ethernet header
+
+	stationKeyAt = -216 // begins with the VNI, so it is the key of a network, too
+	vniAt        = stationKeyAt
+	addressKeyAt = -240
+	ipAt         = addressKeyAt + 4 // the inner source address, unless a check has put another one there
+	permitKeyAt  = -272
+	keyAt        = -288 // any other key
+	scratchAt    = -320 // 32 bytes for steer.Port.Bulk, a leaseKey, or the argument of a helper
+
+	leaseSourceAt = scratchAt + 8 // leaseKey.Source
+)
+
+// Variables of 32 bits. The verifier does not track values at these offsets, so it merges paths, and loading takes less time.
+const (
+	headlessAt = -324 - 8*iota
+	kindAt
+	sixAt // 1: the inner packet is IPv6
+	protoAt
+	ipLenAt // by the inner IP header
+	ecnAt
+	l4OffAt // offset of the transport header in the packet
+	l4LenAt // length of that header
+	mssAt   // MSS of a SYN; 0 = not a SYN
+	hashAt
+	tickAt // of the monotonic clock
+	peerAt
+	portAt // index of the receiver's port
+	framesAt
+	bytesAt
+)

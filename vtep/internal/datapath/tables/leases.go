@@ -9,8 +9,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/cilium/ebpf/asm"
-
 	"github.com/overlayd/overlayd/dataplane/addr"
 	"github.com/overlayd/overlayd/dataplane/fdb"
 	"github.com/overlayd/overlayd/internal/health"
@@ -163,36 +161,4 @@ func (t *Tables) ageLeases() {
 		}
 	}
 	t.cfg.Health.Set(cannotRevoke, "expired leases", err)
-}
-
-// leaseSourceAt is the stack offset of leaseKey.Source.
-const leaseSourceAt = scratchAt + 8
-
-// checkLease jumps to fail if the packet has to pass the host's firewall. heldReg is an entry with the peer's Filter at the
-// offset filter. source fills leaseSourceAt.
-//
-//	if the peer has no Filter, or the program is headless and the Filter is not Strict: go on
-//	if the network is exempt: go on
-//	if there is no lease: fail
-//	if the lease is due or metered, and the daemon runs: fail
-func (p *program) checkLease(filter int16, source func(), fail string) {
-	p.Block(func(end string) {
-		p.load(asm.R2, heldReg, filter)
-		p.Add(asm.JEq.Imm(asm.R2, 0, end))
-		p.Block(func(needed string) {
-			p.Add(asm.JSet.Imm(asm.R2, int32(Strict), needed))
-			p.ifHeadless(end)
-		})
-		p.Move(scratchAt, vniAt, 4)
-		p.Move(scratchAt+4, peerAt, 4)
-		p.Block(func(needed string) { // a leaseKey begins with a memberKey
-			p.Lookup(p.t.exempt.m, scratchAt, needed)
-			p.Jump(end)
-		})
-		source()
-		p.Lookup(p.t.leases.entries.m, scratchAt, fail)
-		p.ifHeadless(end)
-		p.load(asm.R1, asm.R0, 0)
-		p.Add(asm.JNE.Imm(asm.R1, int32(leaseValid), fail))
-	})
 }

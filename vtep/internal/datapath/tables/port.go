@@ -1,11 +1,74 @@
 package tables
 
+// The program overlayd_port runs at the ingress of each container's port in the bridge namespace. What it passes on reaches the bridge,
+// and then overlayd_leave. steps.go has the steps that it shares with other programs.
+//
+//	if (skb->vlan_present)
+//		return NEXT;
+//	if (is_multicast(dst_mac))
+//		goto answer;
+//	to = stations[vni, dst_mac];
+//	if (!to || to->peer == LOCAL || !networks[vni] || stations[vni, src_mac].port != skb->ifindex)
+//		return NEXT;
+//	if (!parse(skb) || !admit_outgoing(skb) || !encapsulate(skb, peers[to->peer]))
+//		return NEXT;
+//	return redirect_peer(transit_veth);                  // to overlayd_uplink
+//	answer:
+//	if (capturing || !networks[vni] || stations[vni, src_mac].port != skb->ifindex)
+//		return NEXT;
+//	if (!is_arp_request(skb) && !is_neighbor_solicitation(skb))
+//		return NEXT;
+//	if (!owns(src_mac, sender_ip) || target_ip == sender_ip || !is_remote(addresses[vni, target_ip]))
+//		return NEXT;
+//	make_reply(skb);
+//	return redirect(skb->ifindex);
+
 import (
+	"github.com/cilium/ebpf"
 	"github.com/cilium/ebpf/asm"
 
 	"github.com/overlayd/overlayd/dataplane/header"
 	"github.com/overlayd/overlayd/vtep/internal/datapath/bpf"
 )
+
+// LoadPort returns the program for the ingress of all ports of a sandbox.
+func (t *Tables) LoadPort(o Outlet) (*ebpf.Program, error) { return t.portProgram(o).Load(PortName) }
+
+// portProgram does not count at the gates, because the packets that it passes reach leaveProgram next. It runs before
+// the port's guard rules, so it checks the sender itself.
+func (t *Tables) portProgram(o Outlet) *program {
+	p := t.newProgram()
+	p.readEthernet(o.VNI, "next")
+	p.Get(asm.R1, dstAt, asm.Byte)
+	p.Add(asm.JSet.Imm(asm.R1, 1, "multicast"))
+	p.findPeer("next") // first, so that traffic within the host costs little
+	p.readHeartbeat()
+	p.findNetwork("next")
+	p.checkPort("next")
+	p.parse(header.EthernetLen, "next")
+	p.hashFlow()
+	p.findGate(t.leaveGates.m, "next")
+	p.admitOutgoing("next")
+	p.encapsulate(o.VNI, "next")
+	p.mark(0)
+	p.Add(asm.Mov.Imm(asm.R1, int32(o.Relay)))
+	p.redirect(asm.FnRedirectPeer, 0)
+
+	p.At("multicast")
+	p.answer("next")
+	p.dropLost(countLostOut)
+	p.At("next")
+	p.Return(bpf.Next)
+	return p
+}
+
+// checkPort is checkSender for a station at the port that the packet came from.
+func (p *program) checkPort(fail string) {
+	p.checkSender(fail)
+	p.load(asm.R1, asm.R0, stationPort)
+	p.Field(asm.R2, bpf.SkbDevice)
+	p.Add(asm.JNE.Reg(asm.R1, asm.R2, fail))
+}
 
 // answer ends the program with the reply to an ARP request or neighbour solicitation for a station on another host. It answers
 // the common forms as package suppress does, and jumps to fail with all others. Duplicate address detection is among those.
