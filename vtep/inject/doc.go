@@ -1,6 +1,6 @@
 // Package inject is a frozen way to send superframes, which overlayd does not use.
 //
-// Use vtep.VTEP, whose fast path is in vtep/internal/datapath. This package keeps its released behaviour and gets
+// Deprecated: use vtep.VTEP, whose fast path is in vtep/internal/datapath. This package keeps its released behaviour and gets
 // no new features (ADR 0048).
 //
 // It passes encapsulated superframes to the kernel without segmenting them. As with the kernel's VXLAN device, the NIC

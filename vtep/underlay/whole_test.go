@@ -1,5 +1,7 @@
 package underlay
 
+//lint:file-ignore SA1019 the released field Destination.Whole needs package inject
+
 import (
 	"bytes"
 	"encoding/binary"
