@@ -3,8 +3,9 @@
 //
 // Where to look:
 //
-//   - userspace forwarding: worker.go; the fast path: packages internal/datapath/tables and internal/datapath/hooks; frames that wait for
+//   - userspace forwarding: worker.go, tapreader.go, socketreader.go; queueing by flow: intake.go; frames that wait for
 //     a mapping: waits.go
+//   - the fast path: package internal/datapath
 //   - desired state: spec.go, apply.go (Apply and Prune)
 //   - networks: networks.go (add, remove, peers, mappings), network.go (the TAP), package stations (MAC to VTEP),
 //     announce.go

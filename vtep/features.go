@@ -30,6 +30,8 @@ const (
 
 	FeatureTCX                  = "tcx"                   // the programs are attached by tcx; without it, as classic tc filters
 	FeaturePersistentForwarding = "persistent-forwarding" // the programs go on forwarding for containers while no daemon runs
+	FeatureCoDel                = "codel"                 // a flow with a standing queue in a worker gets ECN marks or drops
+	FeatureBulkThrottle         = "bulk-throttle"         // without an idle core, bulk traffic gives way to interactive programs
 )
 
 // featureTable lists all features and their dependencies.
@@ -57,6 +59,8 @@ var featureTable = []struct {
 	{name: FeatureDNS},
 	{FeatureTCX, []string{FeatureFastPath}},
 	{FeaturePersistentForwarding, []string{FeatureFastPath}},
+	{name: FeatureCoDel},
+	{name: FeatureBulkThrottle},
 }
 
 // FeatureNames returns the names of all features, in the order in which they are listed.

@@ -52,7 +52,7 @@ func emptyQueues(workers []*worker) {
 	const limit = 100 * time.Millisecond // slow-path traffic may never stop
 	for end, idle := time.Now().Add(limit), 0; idle < 2 && time.Now().Before(end); {
 		var read atomic.Int64
-		_ = onEach(workers, func(w *worker) error { read.Add(int64(w.read)); return nil }) // a round follows
+		_ = onEach(workers, func(w *worker) error { w.flush(); read.Add(int64(w.read)); return nil }) // a round follows
 		if idle++; read.Load() > 0 {
 			idle = 0
 		}

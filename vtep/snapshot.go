@@ -110,7 +110,7 @@ func countersOf(c *forward.Counters) Counters {
 		UnderlayIn: trafficOf(&c.UnderlayIn), UnderlayOut: trafficOf(&c.UnderlayOut),
 		Created: c.Created.Load(), Suppressed: c.Suppressed.Load(),
 		MSSClamped: c.MSSClamped.Load(), ICMPSent: c.ICMPSent.Load(), ICMPLimited: c.ICMPLimited.Load(),
-		Fragmented: c.Fragmented.Load(), Resegmented: c.Resegmented.Load(), Split: c.Split.Load(),
+		Fragmented: c.Fragmented.Load(), Resegmented: c.Resegmented.Load(), Split: c.Split.Load(), ECNMarked: c.ECNMarked.Load(),
 	}
 	for r := range forward.NumReasons {
 		out.Drops[r], _ = c.Drops.Get(r)

@@ -36,6 +36,7 @@ type Counters struct {
 	Fragmented              uint64 // IPv4 packets that were fragmented
 	Resegmented             uint64 // TCP superframes whose segment size was reduced
 	Split                   uint64 // single TCP segments that were split
+	ECNMarked               uint64 // frames that were marked instead of dropped as queue_delay
 	Drops                   [forward.NumReasons]uint64
 }
 

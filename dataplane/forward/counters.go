@@ -48,6 +48,7 @@ type Counters struct {
 	Created                 atomic.Uint64
 	Suppressed              atomic.Uint64
 	Drops                   Drops
+	ECNMarked               atomic.Uint64 // frames that were marked instead of dropped as QueueDelay
 
 	// Path MTU handling.
 	MSSClamped  atomic.Uint64 // SYNs whose MSS option was lowered

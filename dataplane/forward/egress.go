@@ -237,8 +237,11 @@ func (e *Egress) one(f *frame.Frame) {
 				return
 			}
 			s.VTEP, e.known = id, true
+			if f.Congested && !e.signalCongestion(b, size, &s) {
+				return
+			}
 			e.clamp(b, e.net.room(&e.view.vteps[id]))
-			e.created += e.send(f, size, s) - frames
+			e.created += e.send(f, size, s) - s.Frames
 			return
 		}
 		if e.net.Isolate {
@@ -353,16 +356,20 @@ func (e *Egress) limit(b []byte, size, frames int) int {
 		return n
 	}
 	e.drop(BUMRateLimited, frames-n, b, nil)
-	if n == 0 {
-		return 0
+	if n > 0 {
+		e.truncate(b, size, n)
 	}
+	return n
+}
+
+// truncate shortens the superframe b, as e.p describes it, to its first n segments.
+func (e *Egress) truncate(b []byte, size, n int) {
 	e.p.End = int(e.p.PayloadOff) + n*size
 	if e.p.Proto == header.ProtoTCP {
 		// FIN and PSH belong to the last segment, which was dropped.
 		tcp := header.TCP(b[e.p.L4Off:])
 		tcp.SetFlags(tcp.Flags() &^ (header.TCPFin | header.TCPPsh))
 	}
-	return n
 }
 
 // segmentSize validates a superframe's offload header and returns its GSO size, or 0 for a SYN. A SYN with data (RFC

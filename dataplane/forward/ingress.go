@@ -29,6 +29,8 @@ type Received struct {
 	TOS    uint8 // traffic class of the outer header
 	// Segment is the inner GSO size if Data is one datagram that holds a superframe. It is 0 if unknown.
 	Segment int
+	// Congested asks for a congestion signal to the sender of the first valid frame: an ECN mark, or else its loss.
+	Congested bool
 
 	key *opening // the key that decrypted Data, if any
 }
@@ -95,6 +97,7 @@ type Ingress struct {
 	vtep        fdb.VTEPID // ID of that source
 	known       bool       // vtep is valid
 	tos         uint8
+	congested   bool // the current buffer has yet to signal congestion
 	sealed      sealedIn
 	learned     struct { // last source learned in this batch, so that a train is learned once
 		mac  addr.MAC
@@ -169,7 +172,7 @@ func (in *Ingress) forget() {
 
 // receive determines whether r is a train or a superframe, and handles each datagram.
 func (in *Ingress) receive(r *Received) {
-	if r.key != nil {
+	if in.congested = r.Congested; r.key != nil {
 		in.receiveOpened(r)
 		return
 	}
@@ -279,6 +282,9 @@ func (in *Ingress) datagram(b []byte, size int) {
 	}
 	o.in.frames += frames
 	o.in.bytes += bytes
+	if reason == NotDropped && in.congested {
+		reason = in.signalCongestion(o.net, f, frames)
+	}
 	if reason != NotDropped {
 		in.drop(o.net, reason, frames, b)
 		return

@@ -47,6 +47,7 @@ var reasons = [NumReasons]struct{ name, help string }{
 	SendDenied:          {"send_denied", "A local firewall rule refused the datagram (EPERM): allow UDP to the VXLAN port."},
 	SendUnreachable:     {"send_unreachable", "No route to the VTEP, or its network is down."},
 	SendOutsideUnderlay: {"send_outside_underlay", "The route to the VTEP leaves the allowed underlay, as it does while a VPN is down: overlayctl doctor names the interface."},
+	QueueDelay:          {"queue_delay", "A flow without ECN sends faster than overlayd's workers forward, and this drop tells it to slow down (CoDel): normal for bulk TCP on an encrypted network. With net.ipv4.tcp_ecn=1 in the container, packets are marked instead."},
 	SendTooBig:          {"send_too_big", "Datagram larger than the underlay device's MTU (EMSGSIZE): the MTU was just lowered."},
 	SendFailed:          {"send_failed", "The kernel refused the datagram for another reason; the log has the error."},
 	TAPDown:             {"tap_down", "The TAP is down: run ip link set DEVICE up."},

@@ -75,6 +75,7 @@ const (
 
 	// Not handed to the kernel.
 	SendOutsideUnderlay // the route leaves the allowed underlay
+	QueueDelay          // congestion signal to a flow without ECN that keeps a standing queue in a worker
 
 	NumReasons // number of reasons; not a reason itself
 )

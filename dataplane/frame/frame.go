@@ -12,6 +12,8 @@ const Headroom = header.VXLANLen
 type Frame struct {
 	Buf     []byte
 	Offload header.VirtioNet
+	// Congested asks for a congestion signal to the sender: an ECN mark, or else the loss of one segment.
+	Congested bool
 }
 
 // Bytes returns the frame from its Ethernet header on.

@@ -43,6 +43,17 @@ type Item struct {
 	merged bool
 }
 
+// Flow returns the item's frame.Parsed.FlowHash, and whether it is unicast IP with data for the receiver. A bare TCP
+// acknowledgement and an item from AddCut are not.
+func (it *Item) Flow() (hash uint32, data bool) {
+	p := &it.parsed
+	bare := p.Proto == header.ProtoTCP && it.end == int(p.PayloadOff) && p.TCPFlags&header.TCPSyn == 0
+	if p.L4Off == 0 || bare || header.Ethernet(it.first).Dst().IsMulticast() {
+		return 0, false
+	}
+	return p.FlowHash(it.first), true
+}
+
 // Coalescer collects the frames of one batch that go to one TAP.
 type Coalescer struct {
 	kinds Kinds

@@ -83,6 +83,25 @@ func (s *Set) Wait(bulk bool) (ready []int, woken bool, err error) {
 		}
 		s.sparse = s.sparse && time.Since(start) > time.Millisecond
 	}
+	return s.result(n, errno)
+}
+
+// WaitFor is Wait for a caller that has other work. It blocks for at most limit, which is below a millisecond and may be 0.
+func (s *Set) WaitFor(limit time.Duration) (ready []int, woken bool, err error) {
+	if limit > 0 { // epoll_pwait counts in milliseconds, and epoll_pwait2 needs Linux 5.11
+		fd, timeout := unix.PollFd{Fd: int32(s.epoll), Events: unix.POLLIN}, unix.NsecToTimespec(int64(limit))
+		// epollWait reports the errors that matter.
+		_, _, _ = unix.RawSyscall6(unix.SYS_PPOLL, uintptr(unsafe.Pointer(&fd)), 1, uintptr(unsafe.Pointer(&timeout)), 0, 0, 0)
+	}
+	n, errno := s.epollWait(0)
+	if errno == unix.EINTR {
+		n, errno = 0, 0
+	}
+	return s.result(n, errno)
+}
+
+// result interprets the return values of epoll_wait.
+func (s *Set) result(n int, errno unix.Errno) (ready []int, woken bool, err error) {
 	if errno != 0 {
 		return nil, false, fmt.Errorf("waiting for descriptors: %w", errno)
 	}

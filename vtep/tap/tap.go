@@ -29,6 +29,12 @@ type Queue interface {
 	Write(offload *header.VirtioNet, pieces [][]byte) error
 }
 
+// SingleReader is a Queue that can read into the caller's memory. The vnet backend has it.
+type SingleReader interface {
+	// ReadInto is Read for one frame. buffer has room for the largest: 65,612 bytes.
+	ReadInto(f *frame.Frame, buffer []byte) error
+}
+
 // Config configures a TAP.
 type Config struct {
 	Name   string // of the interface, at most 15 bytes

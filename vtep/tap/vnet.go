@@ -147,30 +147,35 @@ func (q *vnetQueue) FD() int { return q.fd }
 
 // Read reads until the batch is full or the queue is empty. An error after the first frame is left for the next Read.
 func (q *vnetQueue) Read(frames []frame.Frame) (int, error) {
-	k, off := 0, 0
-	for k < len(frames) && off < readBudget {
-		// RawSyscall is safe because the descriptor is non-blocking: see package poll.
-		r, _, errno := unix.RawSyscall(unix.SYS_READ, uintptr(q.fd), uintptr(unsafe.Pointer(&q.mem[off])), uintptr(len(q.mem)-off))
-		if errno == unix.EINTR {
-			continue
+	k := 0
+	for off := 0; k < len(frames) && off < readBudget; k++ {
+		if err := q.ReadInto(&frames[k], q.mem[off:]); err != nil && k > 0 {
+			break
+		} else if err != nil {
+			return 0, err
 		}
-		if errno != 0 && k > 0 {
-			return k, nil
-		}
-		if errno != 0 {
-			return 0, errno
-		}
-		n := int(r)
-		if n < vnetHeader {
-			return k, fmt.Errorf("a frame of %d bytes is shorter than its virtio-net header: %w", n, unix.EIO)
-		}
-		f := &frames[k]
-		f.Offload.Decode(q.mem[off : off+vnetHeader])
-		f.Buf = q.mem[off+vnetHeader-frame.Headroom : off+n : off+n]
-		k++
-		off += (n + 63) &^ 63
+		off += (vnetHeader - frame.Headroom + len(frames[k].Buf) + 63) &^ 63
 	}
 	return k, nil
+}
+
+// ReadInto implements SingleReader.
+func (q *vnetQueue) ReadInto(f *frame.Frame, buffer []byte) error {
+	for {
+		// RawSyscall is safe because the descriptor is non-blocking: see package poll.
+		n, _, errno := unix.RawSyscall(unix.SYS_READ, uintptr(q.fd), uintptr(unsafe.Pointer(&buffer[0])), uintptr(len(buffer)))
+		switch {
+		case errno == unix.EINTR:
+			continue
+		case errno != 0:
+			return errno
+		case n < vnetHeader:
+			return fmt.Errorf("a frame of %d bytes is shorter than its virtio-net header: %w", n, unix.EIO)
+		}
+		*f = frame.Frame{Buf: buffer[vnetHeader-frame.Headroom : n : n]}
+		f.Offload.Decode(buffer[:vnetHeader])
+		return nil
+	}
 }
 
 func (q *vnetQueue) Write(offload *header.VirtioNet, pieces [][]byte) error {

@@ -16,7 +16,7 @@ const (
 	// bufferLen holds the largest UDP payload.
 	bufferLen = 65536
 	// bufferStride is an odd number of cache lines, so that the buffer starts, which small datagrams use, map to
-	// different cache sets.
+	// different cache sets. It equals fq.BufferLen, because a worker exchanges buffers with its queue.
 	bufferStride = bufferLen + 576
 	controlLen   = 128
 	// cacheBudget is the batch size in bytes that stays in the core's cache until it is forwarded.
@@ -37,7 +37,7 @@ type Receiver struct {
 
 // buffers holds the memory for one recvmmsg.
 type buffers struct {
-	mem  []byte
+	mem  [][]byte
 	msgs []unix.Mmsghdr
 	iov  []unix.Iovec
 	name []byte
@@ -46,14 +46,15 @@ type buffers struct {
 
 func newBuffers(n int) *buffers {
 	b := &buffers{
-		mem:  make([]byte, n*bufferStride),
+		mem:  make([][]byte, n),
 		msgs: make([]unix.Mmsghdr, n),
 		iov:  make([]unix.Iovec, n),
 		name: make([]byte, n*nameLen),
 		ctl:  make([]byte, n*controlLen),
 	}
+	all := make([]byte, n*bufferStride)
 	for i := range n {
-		b.iov[i].Base = &b.mem[i*bufferStride]
+		b.mem[i] = all[i*bufferStride:][:bufferStride:bufferStride]
 		b.iov[i].SetLen(bufferLen)
 		h := &b.msgs[i].Hdr
 		h.Iov = &b.iov[i]
@@ -86,7 +87,7 @@ func (r *Receiver) Receive(batch []forward.Received) (int, error) {
 	n := min(len(batch), r.batch, r.next)
 	for i := range n {
 		h := &r.msgs[i].Hdr
-		h.Namelen = nameLen
+		h.Iov.Base, h.Namelen = &r.mem[i][0], nameLen
 		h.SetControllen(controlLen)
 	}
 	for {
@@ -113,6 +114,10 @@ func (r *Receiver) Receive(batch []forward.Received) (int, error) {
 	}
 }
 
+// Buffer returns the buffer of batch[i] of the last Receive. The caller may keep it, if it puts another of the same length in
+// its place.
+func (r *Receiver) Buffer(i int) *[]byte { return &r.mem[i] }
+
 // adapt chooses how many buffers the next receive may fill: many small datagrams, or few trains. A batch
 // that outgrows the cache is read from memory again when it is processed.
 func (r *Receiver) adapt(n, bytes int) {
@@ -126,9 +131,8 @@ func (r *Receiver) adapt(n, bytes int) {
 // decode reads the i-th message into out.
 func (r *Receiver) decode(i int, out *forward.Received) {
 	m := &r.msgs[i]
-	at := i * bufferStride
-	out.Data = r.mem[at : at+int(m.Len) : at+bufferLen]
-	out.Stride, out.TOS = 0, 0
+	out.Data = r.mem[i][:m.Len:bufferLen]
+	out.Stride, out.Segment, out.TOS, out.Congested = 0, 0, 0, false
 	name := r.name[i*nameLen:]
 	// struct sockaddr_in and sockaddr_in6: family in host order, port, then the address.
 	out.Port = binary.BigEndian.Uint16(name[2:])

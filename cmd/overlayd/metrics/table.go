@@ -119,6 +119,8 @@ var table = []metric{
 		func(t vtep.Traffic) uint64 { return t.Frames }),
 	perFastPath("network_fast_path_bytes_total", "Bytes of the frames on the fast path; the other counters include them.",
 		func(t vtep.Traffic) uint64 { return t.Bytes }),
+	perNetwork("ecn_marked_total", "Frames that got an ECN mark, because their flow kept a standing queue in a worker.",
+		func(n *vtep.NetworkStatus) float64 { return float64(n.Counters.ECNMarked) }),
 	perNetwork("mss_clamped_total", "TCP SYNs whose MSS was clamped.",
 		func(n *vtep.NetworkStatus) float64 { return float64(n.Counters.MSSClamped) }),
 	perNetwork("icmp_errors_sent_total", "ICMP errors returned to senders of oversized packets.",

@@ -1,0 +1,194 @@
+package vtep
+
+import (
+	"errors"
+	"net/netip"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/overlayd/overlayd/dataplane/forward"
+	"github.com/overlayd/overlayd/dataplane/gro"
+	"github.com/overlayd/overlayd/dataplane/header"
+	"github.com/overlayd/overlayd/vtep/internal/datapath/tables"
+	"github.com/overlayd/overlayd/vtep/internal/fq"
+	"github.com/overlayd/overlayd/vtep/sched"
+	"github.com/overlayd/overlayd/vtep/underlay"
+)
+
+// socketReader is the ingress half: it receives from one socket and writes to the TAPs.
+type socketReader struct {
+	w        *worker
+	local    netip.Addr
+	receiver *underlay.Receiver
+	ingress  *forward.Ingress
+	lane     fq.Lane
+	epoch    tables.Epoch // when the socket was last seen empty
+	notified [256]int64   // second of the last key notice, from 1; indexed by the last byte of the host's address
+}
+
+func (w *worker) newSocketReader(e *underlay.Endpoint, i int, class *fq.Class) *socketReader {
+	in := &socketReader{
+		w: w, local: e.Local, receiver: e.Receivers[i],
+		ingress: forward.NewIngress(w.v.tables, &w.v.drops, w.v.samples, forward.Options{Port: w.v.cfg.Underlay.Port, Arena: w.arena, Backlog: w.backlog}),
+	}
+	in.lane = fq.Lane{Class: class, Forward: in.forwardQueued}
+	in.noteEpoch()
+	return in
+}
+
+// noteEpoch enters the current epoch if the socket and its lane are empty. A waiting datagram may have passed older firewall rules.
+func (in *socketReader) noteEpoch() {
+	if now := in.w.v.fast.Epoch(); now != in.epoch && in.lane.Empty() && !readable(in.FD()) {
+		in.epoch = now
+	}
+}
+
+// noteEpoch makes the workers check their sockets, so that the next datagram can earn a lease. workers may be nil.
+func noteEpoch(workers *[]*worker) {
+	if workers == nil {
+		return
+	}
+	for _, w := range *workers {
+		w.do(func() error {
+			for _, s := range w.sources {
+				if in, ok := s.(*socketReader); ok {
+					in.noteEpoch()
+				}
+			}
+			return nil
+		})
+	}
+}
+
+func (in *socketReader) FD() int { return in.receiver.FD() }
+
+func (in *socketReader) handle() error { return in.w.intake(&in.lane, in) }
+
+func (in *socketReader) read() (batch, error) {
+	k, err := in.receiver.Receive(in.w.buffers)
+	if err != nil && err != unix.EAGAIN {
+		// Asynchronous socket errors, such as ICMP errors, are not fatal.
+		in.w.v.log.Debug("cannot receive from the underlay", "error", err)
+	}
+	var b batch
+	for i := range in.w.buffers[:k] {
+		b.add(len(in.w.buffers[i].Data))
+	}
+	in.w.v.port.TakeSegmentSizes(in.w.buffers[:k])
+	return b, nil
+}
+
+func (in *socketReader) setCongested(i int) { in.w.buffers[i].Congested = true }
+
+func (in *socketReader) enqueue(packets int, now int64) {
+	for i := range packets {
+		in.w.queue.PushDatagram(&in.lane, &in.w.buffers[i], in.receiver.Buffer(i), now)
+	}
+}
+
+func (in *socketReader) forwardQueued(packets []*fq.Packet) {
+	for i, p := range packets {
+		in.w.buffers[i] = p.Datagram
+	}
+	in.forward(len(packets))
+}
+
+// forward handles the first buffers of the worker's batch.
+func (in *socketReader) forward(packets int) {
+	v, buffers := in.w.v, in.w.buffers[:packets]
+	for i := range buffers {
+		in.w.count(len(buffers[i].Data))
+	}
+	in.ingress.Process(buffers, v.now())
+	v.received.Add(uint64(in.ingress.Datagrams))
+	for _, s := range in.ingress.Moved {
+		if n := in.w.networks[s.Net]; n != nil {
+			n.fast.Tables.Moved(s.MAC) // before a reply is sent
+		}
+	}
+	for i := range in.ingress.Probes {
+		v.receivedProbe(in.local, in.ingress.Probes[i].Remote, in.ingress.Probes[i].Payload)
+	}
+	for i := range in.ingress.UnknownKeys {
+		in.unknownKey(&in.ingress.UnknownKeys[i])
+	}
+	for i := range in.ingress.ReplayedKeys {
+		in.replayedKey(&in.ingress.ReplayedKeys[i])
+	}
+	in.deliver()
+	in.findInteractive()
+	v.fast.Arrived(buffers, in.epoch)
+	in.noteEpoch()
+}
+
+// deliver writes the last batch to the TAPs.
+func (in *socketReader) deliver() {
+	var readers sched.Yielder
+	for i := range in.ingress.Deliveries {
+		d := &in.ingress.Deliveries[i]
+		n := in.w.networks[d.Net]
+		for j := range d.Items {
+			in.ingress.Report(d.Net, &d.Items[j], in.w.v.write(n, in.w.index, &d.Items[j]))
+			// On other networks, programs with small buffers get their datagrams by the fast path.
+			if d.Net.Sealed && d.Items[j].Offload.GSOType == header.GSOUDPL4 {
+				readers.Delivered(d.Items[j].Frames)
+			}
+		}
+	}
+}
+
+// findInteractive looks for interactive flows among the deliveries of the last batch.
+func (in *socketReader) findInteractive() {
+	w, now := in.w, in.w.v.now()
+	if !w.trigger.Watching(now) {
+		return
+	}
+	for _, d := range in.ingress.Deliveries {
+		for i := range d.Items {
+			if flow, data := d.Items[i].Flow(); data && w.trigger.Delivered(now, flow, d.Items[i].Frames, d.Items[i].Bytes) {
+				w.throttle.Interactive(now)
+			}
+		}
+	}
+}
+
+// retry processes the backlogged datagrams again. If last is set, unresolved datagrams are dropped.
+func (in *socketReader) retry(last bool) {
+	for left := in.ingress.Waiting(); left > 0; left -= batchSize {
+		in.ingress.Retry(min(left, batchSize), in.w.v.now(), last)
+		in.deliver()
+	}
+}
+
+// icmpErrors reads the ICMP errors for datagrams that the fast path sent from a socket's port.
+type icmpErrors struct{ underlay.Source }
+
+func (c icmpErrors) handle() error {
+	c.Hear()
+	return nil
+}
+
+// write writes item to the TAP of n. A worker always uses the same queue, so flows stay in order.
+func (v *VTEP) write(n *network, worker int, item *gro.Item) forward.DropReason {
+	p := n.tap.Load()
+	if p == nil {
+		return forward.TAPDown
+	}
+	q := worker % len(p.Queues)
+	p.writing[q].Lock()
+	err := p.Queues[q].Write(&item.Offload, item.Pieces)
+	p.writing[q].Unlock()
+	switch {
+	case err == nil:
+		return forward.NotDropped
+	case errors.Is(err, unix.EIO):
+		return forward.TAPDown
+	case errors.Is(err, unix.ENOBUFS), errors.Is(err, unix.ENOMEM), errors.Is(err, unix.EAGAIN):
+		return forward.TAPFull
+	}
+	n.refused.Do(func() {
+		v.log.Warn("the kernel refused a frame at the TAP; counting further ones as tap_rejected",
+			"network", n.cfg.Name, "device", n.cfg.Device, "error", err)
+	})
+	return forward.TAPRejected
+}
