@@ -52,7 +52,8 @@ func (w *worker) intake(l *fq.Lane, r batchReader) error {
 		w.trigger.Backlog(now, l, b.more())
 		keepsUp := !b.more() && w.queue.Empty() && (fq.IsSmall(b.bytes) || w.throttle.Hold(now) == 0)
 		if !queueing || keepsUp {
-			if w.queue.Bypass(now, l, b.packets, b.bytes, b.more()) {
+			full := b.more() && !fq.IsSmall(b.longest)
+			if w.full = w.full || full; w.queue.Bypass(now, l, b.bytes, full) {
 				r.setCongested(b.largest)
 			}
 			r.forward(b.packets)

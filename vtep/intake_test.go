@@ -66,9 +66,9 @@ func (s *stepped) flow(port uint16, tos int) func(payload int) {
 	}
 }
 
-// step runs one round.
+// step runs one round. It blocks while there is nothing to do.
 func (s *stepped) step() {
-	ready, _, err := s.set.WaitFor(0)
+	ready, _, err := s.wait()
 	linktest.Must(s.t, err, s.round(ready))
 }
 
@@ -148,6 +148,30 @@ func TestStandingQueueIsSignaled(t *testing.T) {
 			}
 			conserved(t, "blue", s.v.Networks()[0].Counters)
 		})
+	}
+}
+
+// A sender of large bursts, such as a video stream, fills every batch. It has no standing queue if the worker waits in between.
+func TestBurstsAreNotSignaled(t *testing.T) {
+	s := newStepped(t)
+	video := s.flow(1001, 0)
+	defer s.end()
+	for burst, end := 0, time.Now().Add(time.Second); burst < 60 || time.Now().Before(end); burst++ {
+		// The wait ends with the wake-up, and the burst is there when the round begins.
+		time.AfterFunc(5*time.Millisecond, s.remind)
+		for woken := false; !woken; {
+			var ready []int
+			var err error
+			if ready, woken, err = s.wait(); woken {
+				video(60 * 1000)
+				video(60 * 1000)
+				ready = []int{s.n.tap.Load().Queues[0].FD()}
+			}
+			linktest.Must(t, err, s.round(ready))
+		}
+	}
+	if drops, _ := s.n.fwd.Counters.Drops.Get(forward.QueueDelay); drops > 0 {
+		t.Errorf("%d drops", drops)
 	}
 }
 

@@ -49,10 +49,11 @@ type worker struct {
 	sealer   *forward.Sealer // nil until there is an encrypted network
 	backlog  *forward.Backlog
 	waits    waits
-	moved    int // bytes forwarded in this round
-	large    int // those in large packets
-	read     int // frames or receive buffers forwarded in this round
-	bulk     int // polling threshold; see the constant bulk
+	moved    int  // bytes forwarded in this round
+	large    int  // those in large packets
+	read     int  // frames or receive buffers forwarded in this round
+	full     bool // a lane had a full batch of large packets in this round
+	bulk     int  // polling threshold; see the constant bulk
 	pace     sched.Pace
 	throttle *throttle.Throttle // nil = off
 	done     chan struct{}      // closed when run returns
@@ -165,7 +166,14 @@ func (w *worker) schedule(preferred bool) {
 
 // wait returns the ready descriptors. With queued packets it blocks only while the throttle holds them.
 func (w *worker) wait() (ready []int, woken bool, err error) {
+	w.queue.Polled()
 	if w.queue.Empty() {
+		if w.full { // a blocking wait would hide that the lanes are empty
+			if ready, woken, err = w.set.WaitFor(0); len(ready) > 0 || woken || err != nil {
+				return ready, woken, err
+			}
+			w.queue.Polled()
+		}
 		return w.set.Wait(w.moved >= w.bulk && w.v.now() >= w.throttle.ActiveUntil())
 	}
 	hold := w.throttle.Hold(w.v.now())
@@ -203,7 +211,7 @@ func (w *worker) raisePriority() bool {
 
 // round reads from each ready descriptor, and then forwards one quantum of the queued packets.
 func (w *worker) round(ready []int) error {
-	w.moved, w.large, w.read = 0, 0, 0
+	w.moved, w.large, w.read, w.full = 0, 0, 0, false
 	for _, fd := range ready {
 		if s := w.sources[fd]; s != nil { // otherwise removed by a pending function
 			if err := s.handle(); err != nil {

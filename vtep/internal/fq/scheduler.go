@@ -43,8 +43,9 @@ type Lane struct {
 	// Forward handles dequeued packets, which are valid until it returns. It must not call the Scheduler.
 	Forward func(batch []*Packet)
 
-	held  int   // bytes of buffers
-	codel codel // for packets that are not queued
+	held   int    // bytes of buffers
+	codel  codel  // for packets that are not queued
+	polled uint64 // Scheduler.polls at the last of those
 }
 
 // Empty reports whether the Scheduler holds no packet of l.
@@ -73,6 +74,7 @@ type Scheduler struct {
 
 	ring   ring[band]
 	held   int // bytes of buffers
+	polls  uint64
 	unused pool
 	batch  [maxBatch]*Packet
 }
@@ -87,10 +89,16 @@ func (s *Scheduler) HasRoom(l *Lane) bool { return l.held < laneLimit && s.held 
 // IsSmall reports whether packets of this total length take so little time that they need not wait for their turn.
 func IsSmall(bytes int) bool { return bytes <= smallPacket }
 
-// Bypass records a batch of l that is forwarded without queueing, and reports whether to set Congested on its largest packet. The
-// kernel does not tell how long it waited. So the lane counts as congested until a read empties it, which more denies.
-func (s *Scheduler) Bypass(now int64, l *Lane, packets, bytes int, more bool) bool {
-	return !s.NoSignals && l.codel.signal(now, more, max(packets, bytes/usualFrame), bypassInterval)
+// Polled records that the worker has polled its lanes. A lane that it does not read next was empty.
+func (s *Scheduler) Polled() { s.polls++ }
+
+// Bypass records a batch of l that is forwarded without queueing, and reports whether to set Congested on its largest packet.
+// The kernel does not tell how long the batch waited. So a lane counts as congested while each poll finds a full batch with large
+// packets in it, which full reports.
+func (s *Scheduler) Bypass(now int64, l *Lane, bytes int, full bool) bool {
+	late := full && l.polled+1 == s.polls
+	l.polled = s.polls
+	return !s.NoSignals && l.codel.signal(now, late, bytes/usualFrame, bypassInterval)
 }
 
 func (s *Scheduler) push(l *Lane, p *Packet, hash uint32, now int64) {

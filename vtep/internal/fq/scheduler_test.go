@@ -223,7 +223,7 @@ func TestBurstsLoseNothing(t *testing.T) {
 		}
 	}
 	for i := range 4096 / 63 {
-		if b.Bypass(int64(i)*50*ms, l, 63, 63*1500, true) {
+		if b.Polled(); b.Bypass(int64(i)*50*ms, l, 63*1500, true) {
 			t.Fatalf("batch %d was congested", i)
 		}
 	}
@@ -235,7 +235,7 @@ func TestBypassSignalsUntilTheLaneEmpties(t *testing.T) {
 		var l Lane
 		var got []int64
 		for now := range int64(1600) {
-			if s.Bypass(now*ms, &l, 2, 2*large, now%emptyEvery != 0) {
+			if s.Polled(); s.Bypass(now*ms, &l, 2*large, now%emptyEvery != 0) {
 				got = append(got, now)
 			}
 		}
