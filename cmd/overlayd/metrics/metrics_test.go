@@ -42,7 +42,7 @@ func (source) Networks() []vtep.NetworkStatus {
 		TAPIn: vtep.Traffic{Frames: 10, Bytes: 1000}, TAPOut: vtep.Traffic{Frames: 9, Bytes: 900},
 		UnderlayIn: vtep.Traffic{Frames: 11, Bytes: 1100}, UnderlayOut: vtep.Traffic{Frames: 12, Bytes: 1200},
 		Created: 2, Suppressed: 1,
-		MSSClamped: 21, ICMPSent: 22, ICMPLimited: 23, Fragmented: 24, Resegmented: 25, Split: 26,
+		MSSClamped: 21, ICMPSent: 22, ICMPLimited: 23, Fragmented: 24, Resegmented: 25, Split: 26, ECNMarked: 27,
 	}
 	n.Counters.Drops[forward.FrameRunt] = 2
 	return []vtep.NetworkStatus{n}
@@ -102,6 +102,9 @@ overlayd_bytes_total{direction="underlay_out",network="blue"} 1200
 # TYPE overlayd_datagrams_total counter
 overlayd_datagrams_total{direction="in"} 7
 overlayd_datagrams_total{direction="out"} 8
+# HELP overlayd_ecn_marked_total Frames that got an ECN mark, because their flow kept a standing queue in a worker.
+# TYPE overlayd_ecn_marked_total counter
+overlayd_ecn_marked_total{network="blue"} 27
 # HELP overlayd_fdb_entries Entries in the forwarding database.
 # TYPE overlayd_fdb_entries gauge
 overlayd_fdb_entries{network="blue"} 3
