@@ -72,7 +72,9 @@ func (b *Balancer) Run(ctx context.Context) {
 	running.Go(func() { expire(ctx, b.cp, c, b.log) })
 	running.Go(func() {
 		c.Nodes.Run(ctx, b.controlPorts, func(node string, now liveness.State) {
-			b.log.Info("the state of a host with replicas has changed", "node", b.cp.Tables().Node(node).GetName(), "state", now)
+			if n := b.cp.Tables().Node(node); n != nil {
+				b.log.Info("the state of a host with replicas has changed", "node", n.Name, "state", now)
+			}
 			c.Changed.Notify()
 		})
 	})

@@ -40,6 +40,7 @@ type Monitor struct {
 	probed   map[string]*history
 	gossip   map[string]bool
 	gossipAt time.Time
+	presumed map[string]bool // the nodes that State has reported as Down by gossip alone
 }
 
 type history struct {
@@ -57,9 +58,27 @@ func (m *Monitor) State(node string) State {
 		return h.state
 	}
 	if alive, known := m.gossiped(node); known && !alive {
+		if m.presumed == nil {
+			m.presumed = map[string]bool{}
+		}
+		m.presumed[node] = true
 		return Down
 	}
 	return Up
+}
+
+// revived returns the nodes that were Down by gossip alone, and no longer are. No probe may follow that would report it.
+func (m *Monitor) revived() (nodes []string) {
+	m.mu.Lock()
+	presumed := m.presumed
+	m.presumed = nil
+	m.mu.Unlock()
+	for node := range presumed {
+		if m.State(node) != Down {
+			nodes = append(nodes, node)
+		}
+	}
+	return nodes
 }
 
 // gossiped reports what gossip says. For a minute after a start it knows only the nodes that it has heard. m.mu is held.
@@ -88,6 +107,9 @@ func (m *Monitor) Run(ctx context.Context, targets func() map[string]netip.AddrP
 			})
 		}
 		round.Wait()
+		for _, node := range m.revived() {
+			changed(node, m.State(node))
+		}
 		return loop.UntilWhole(start, every) - time.Since(start)
 	})
 }

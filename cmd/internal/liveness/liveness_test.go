@@ -1,10 +1,13 @@
 package liveness
 
 import (
+	"context"
 	"fmt"
+	"net/netip"
 	"os"
 	"syscall"
 	"testing"
+	"time"
 )
 
 func TestStates(t *testing.T) {
@@ -31,5 +34,22 @@ func TestStates(t *testing.T) {
 		if got != c.want {
 			t.Errorf("%s: %s, want %s", c.what, got, c.want)
 		}
+	}
+}
+
+// Rules that were written while gossip had a node as dead must be written again, even if the node is not probed.
+func TestRevivalByGossipIsReported(t *testing.T) {
+	alive := false
+	m := Monitor{Gossip: func() map[string]bool { return map[string]bool{"n": alive} }}
+	if m.State("n") != Down {
+		t.Fatal("a node that gossip has as dead is not down")
+	}
+	alive, m.gossipAt = true, time.Time{}
+	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
+	defer cancel()
+	got := Down
+	m.Run(ctx, func() map[string]netip.AddrPort { return nil }, func(_ string, now State) { got = now; cancel() })
+	if got != Up {
+		t.Error("the change was not reported")
 	}
 }

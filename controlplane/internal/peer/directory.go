@@ -173,7 +173,7 @@ func (d *Directory) Alive() Liveness {
 		}
 	}
 	for _, m := range g.Members() {
-		out[m.NodeID] = m.State == gossip.Alive || m.State == gossip.Suspect
+		out[m.NodeID] = m.State == gossip.Alive || m.State == gossip.Suspect || m.NodeID == d.Self.ID // it leaves while its gossip restarts
 	}
 	return out
 }
