@@ -16,28 +16,29 @@ import (
 func TestSilentStationsAreForgotten(t *testing.T) {
 	virtualtest.Run(t, func(t *testing.T) {
 		table := fdb.NewTable(10)
-		v := &VTEP{start: time.Now(), networks: []*network{{fwd: &forward.Network{FDB: table}, fast: new(hooks.Network)}}}
+		c := clock{time.Now()}
+		list := &networkList{networks: []*network{{fwd: &forward.Network{FDB: table}, fast: new(hooks.Network)}}}
 		ctx, cancel := context.WithCancel(t.Context())
 		done := make(chan struct{})
 		go func() {
 			defer close(done)
-			v.age(ctx)
+			list.age(ctx, c)
 		}()
 		silent, talker, stated := frametest.MAC(1), frametest.MAC(2), frametest.MAC(3)
 		table.SetStatic(stated, 1)
-		table.Learn(silent, 1, uint32(v.now()/1e9))
-		for v.now() < int64(ageLimit-time.Second) {
-			table.Learn(talker, 1, uint32(v.now()/1e9))
+		table.Learn(silent, 1, uint32(c.now()/1e9))
+		for c.now() < int64(ageLimit-time.Second) {
+			table.Learn(talker, 1, uint32(c.now()/1e9))
 			time.Sleep(time.Second)
 		}
 		if n := table.Len(); n != 3 {
-			t.Errorf("%d of 3 are left after %v", n, time.Duration(v.now()))
+			t.Errorf("%d of 3 are left after %v", n, time.Duration(c.now()))
 		}
 		time.Sleep(2*ageEvery + time.Second)
 		for mac, want := range map[string]bool{"silent": false, "talker": true, "stated": true} {
 			station := map[string][6]byte{"silent": silent, "talker": talker, "stated": stated}[mac]
 			if _, ok := table.Lookup(station); ok != want {
-				t.Errorf("after %v the %s station is known: %v", time.Duration(v.now()), mac, ok)
+				t.Errorf("after %v the %s station is known: %v", time.Duration(c.now()), mac, ok)
 			}
 		}
 		time.Sleep(ageLimit + ageEvery)

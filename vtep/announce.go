@@ -3,11 +3,9 @@ package vtep
 import (
 	"context"
 	"net/netip"
-	"slices"
 	"sync"
 
 	"github.com/overlayd/overlayd/dataplane/addr"
-	"github.com/overlayd/overlayd/dataplane/forward"
 	"github.com/overlayd/overlayd/dataplane/gro"
 	"github.com/overlayd/overlayd/dataplane/suppress"
 	"github.com/overlayd/overlayd/internal/loop"
@@ -26,11 +24,15 @@ type announcement struct {
 	mac addr.MAC
 }
 
-// announcements is the queue of unsent announcements. It keeps callers from blocking.
-type announcements struct {
+// announcer queues announcements, so that callers do not block, and writes them to the TAPs.
+type announcer struct {
+	change   sync.Locker // VTEP.change
+	list     *networkList
+	counters *counters
+	came     loop.Signal
+
 	mu      sync.Mutex
 	waiting []announcement
-	came    loop.Signal
 }
 
 // newAddresses returns the addresses that the tables of n do not assign to mac. It does not check whether they
@@ -46,11 +48,10 @@ func newAddresses(n *network, mac addr.MAC, ips []netip.Addr) []netip.Addr {
 }
 
 // announce tells the containers of a network that addresses now belong to mac.
-func (v *VTEP) announce(n *network, mac addr.MAC, ips []netip.Addr) {
+func (a *announcer) announce(n *network, mac addr.MAC, ips []netip.Addr) {
 	if len(ips) == 0 {
 		return
 	}
-	a := &v.announcements
 	a.mu.Lock()
 	for _, ip := range ips[:min(len(ips), maxAnnouncements-len(a.waiting))] {
 		a.waiting = append(a.waiting, announcement{n, ip, mac})
@@ -59,40 +60,29 @@ func (v *VTEP) announce(n *network, mac addr.MAC, ips []netip.Addr) {
 	a.came.Notify()
 }
 
-// announcer is the goroutine that sends announcements.
-func (v *VTEP) announcer(ctx context.Context) {
-	for loop.Wait(ctx, v.announcements.came, loop.Idle) {
-		v.makeAnnouncements()
+// run is the goroutine that sends announcements.
+func (a *announcer) run(ctx context.Context) {
+	for loop.Wait(ctx, a.came, loop.Idle) {
+		a.send()
 	}
 }
 
-// makeAnnouncements writes the waiting announcements to the TAPs, which are not closed meanwhile. They stay on this
+// send writes the waiting announcements to the TAPs, which are not closed meanwhile. They stay on this
 // host, because a bridge does not send a frame back to the TAP that it came from.
-func (v *VTEP) makeAnnouncements() {
-	v.change.Lock()
-	defer v.change.Unlock()
-	a := &v.announcements
+func (a *announcer) send() {
+	a.change.Lock()
+	defer a.change.Unlock()
 	a.mu.Lock()
 	waiting := a.waiting
 	a.waiting = nil
 	a.mu.Unlock()
 	out := make([]byte, suppress.MaxReplyLen)
 	for _, w := range waiting {
-		if owner, ok := w.n.fwd.Neighbors.Lookup(w.ip); !ok || owner != w.mac || !slices.Contains(v.networks, w.n) {
+		if owner, ok := w.n.fwd.Neighbors.Lookup(w.ip); !ok || owner != w.mac || a.list.get(w.n.cfg.Name) != w.n {
 			continue // the announcement is stale
 		}
-		frame, ok := suppress.Announce(w.ip, w.mac, out)
-		if !ok {
-			continue
+		if frame, ok := suppress.Announce(w.ip, w.mac, out); ok {
+			a.counters.created(w.n, frame, w.n.write(0, &gro.Item{Pieces: [][]byte{frame}}))
 		}
-		c := w.n.fwd.Counters
-		c.Created.Add(1)
-		reason := v.write(w.n, 0, &gro.Item{Pieces: [][]byte{frame}})
-		if reason == forward.NotDropped {
-			c.TAPOut.Add(1, len(frame))
-			continue
-		}
-		c.Drops.Add(reason, 1, v.now())
-		v.samples.Add(forward.Sample{Time: v.now(), Network: w.n.fwd.Name, Reason: reason}, frame)
 	}
 }

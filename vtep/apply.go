@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"net/netip"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -39,7 +38,7 @@ func (v *VTEP) Apply(specs ...NetworkSpec) []NetworkResult {
 	var jobs, missing []*job
 	var newPeers []string
 	for i := range specs {
-		j := &job{spec: &specs[i], n: v.names[specs[i].Name]}
+		j := &job{spec: &specs[i], n: v.list.get(specs[i].Name)}
 		switch jobs = append(jobs, j); {
 		case j.n == nil && j.spec.Partial:
 			j.Err = fmt.Errorf("%w: %s: it needs a spec with all mappings", ErrNoNetwork, j.spec.Name)
@@ -51,22 +50,24 @@ func (v *VTEP) Apply(specs ...NetworkSpec) []NetworkResult {
 			if !slices.Equal(j.n.peers, j.spec.Peers) {
 				newPeers = append(newPeers, j.spec.Name)
 			}
-			j.Err = v.updateNetwork(j.n, j.spec)
+			j.Err = v.writer.update(j.n, j.spec)
 		}
 	}
-	v.followPeers(newPeers...)
-	v.addNetworks(missing)
+	v.paths.followPeers(newPeers...)
+	v.lifecycle.add(missing)
 	for _, j := range missing {
 		if j.Err != nil {
 			j.Err = fmt.Errorf("adding network %q: %w", j.spec.Name, j.Err)
-			v.keepFailed(j.spec)
+			if v.lifecycle.keepFailed(&j.spec.Network) {
+				v.attacher.keepRules(j.spec)
+			}
 		}
 	}
-	v.applyAttachments(slices.DeleteFunc(slices.Clone(jobs), func(j *job) bool { return j.n == nil }))
+	v.attacher.apply(slices.DeleteFunc(slices.Clone(jobs), func(j *job) bool { return j.n == nil }))
 	results := make([]NetworkResult, len(jobs))
 	for i, j := range jobs {
 		if j.n != nil {
-			if err := v.route(j.n, j.spec.Routed); err != nil {
+			if err := j.n.route(j.spec.Routed, v.rules, v.health); err != nil {
 				j.Err = errors.Join(j.Err, err)
 			}
 		}
@@ -81,12 +82,12 @@ func (v *VTEP) Apply(specs ...NetworkSpec) []NetworkResult {
 func (v *VTEP) Prune(keep []addr.VNI) error {
 	v.change.Lock()
 	defer v.change.Unlock()
-	v.pruned = true
+	v.attacher.pruned = true
 	v.hooks.Complete()
 	var errs []error
-	keep = slices.AppendSeq(slices.Clone(keep), maps.Values(v.failed))
-	for _, n := range v.networks {
-		if errs = append(errs, v.detachUnwanted(n)); n.routed.Load() != nil {
+	keep = slices.AppendSeq(slices.Clone(keep), maps.Values(v.lifecycle.failed))
+	for _, n := range v.list.all() {
+		if errs = append(errs, v.attacher.detachUnwanted(n)); n.routed.Load() != nil {
 			keep = append(keep, n.cfg.VNI)
 		}
 	}
@@ -97,6 +98,45 @@ func (v *VTEP) Prune(keep []addr.VNI) error {
 		routed[i] = uint32(vni)
 	}
 	return errors.Join(append(errs, err, v.egress.Write(), v.rules.PruneRouted(routed))...)
+}
+
+// RemoveNetwork removes a network with its TAP, bridge and sandbox, and the interfaces of its containers. Frames that
+// wait in the TAP are still sent. The error wraps ErrNoNetwork if there is no such network. After any other error the
+// network is gone as far as possible.
+func (v *VTEP) RemoveNetwork(name string) error {
+	v.change.Lock()
+	defer v.change.Unlock()
+	vni, found, err := v.lifecycle.remove(name)
+	if !found {
+		return err
+	}
+	v.egress.Retain(vni, func(string) bool { return false })
+	if v.egress.Write() != nil {
+		v.dirty.Notify()
+	}
+	if err != nil {
+		return fmt.Errorf("removing network %q: %w", name, err)
+	}
+	return nil
+}
+
+// HasNetwork reports whether there is a network of this name.
+func (v *VTEP) HasNetwork(name string) bool {
+	_, err := v.list.named(name)
+	return err == nil
+}
+
+// Attachments returns the attachments of a network, sorted by ID, or nil if the network does not exist.
+func (v *VTEP) Attachments(network string) (out []Attached) {
+	n, err := v.list.named(network)
+	if err != nil {
+		return nil
+	}
+	for _, i := range n.sandbox.All() {
+		out = append(out, v.attacher.status(n, i))
+	}
+	slices.SortFunc(out, func(a, b Attached) int { return cmp.Compare(a.ID, b.ID) })
+	return out
 }
 
 // Problems returns the current failures that cost traffic, or put it at risk.
@@ -126,32 +166,4 @@ func overlap[T any](items []T, f func(T)) {
 		}
 	}
 	_ = work()
-}
-
-// updateNetwork applies the flood rate, the peers and the mappings. If the peers differ, the caller calls followPeers.
-func (v *VTEP) updateNetwork(n *network, spec *NetworkSpec) (err error) {
-	if spec.FloodRate != n.floodRate {
-		err = v.setFloodRate(n, spec.FloodRate)
-	}
-	if !slices.Equal(n.peers, spec.Peers) {
-		if err := v.checkPeers(spec.Peers); err != nil {
-			return fmt.Errorf("setting the peers of network %q: %w", spec.Name, err)
-		}
-		// Frames of a station that moves are accepted from both hosts until its mapping has changed.
-		both := slices.Concat(n.peers, spec.Peers)
-		slices.SortFunc(both, netip.Addr.Compare)
-		v.setPeers(n, slices.Compact(both))
-		defer v.setPeers(n, spec.Peers)
-	}
-	unmapped := spec.Unmapped
-	if !spec.Partial {
-		unmapped = n.stationsBesides(spec.Mappings)
-	}
-	for _, mac := range unmapped { // first, because another station may have its addresses now
-		n.stations.Remove(n.fwd, mac, false)
-	}
-	for _, m := range spec.Mappings {
-		err = cmp.Or(err, v.setMapping(n, m))
-	}
-	return err
 }

@@ -1,7 +1,6 @@
 package vtep
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"net/netip"
@@ -10,6 +9,7 @@ import (
 
 	"github.com/overlayd/overlayd/dataplane/addr"
 	"github.com/overlayd/overlayd/dataplane/fdb"
+	"github.com/overlayd/overlayd/internal/loop"
 	"github.com/overlayd/overlayd/internal/netfilter/ruleset"
 	"github.com/overlayd/overlayd/vtep/internal/egress"
 	"github.com/overlayd/overlayd/vtep/internal/sandbox"
@@ -24,8 +24,18 @@ const hostNetNS = "/proc/thread-self/ns/net"
 
 func gatewayDevice(vni addr.VNI) string { return ruleset.DevicePrefix + vni.String() }
 
-// applyAttachments detaches, then attaches gateway interfaces, and then containers. v.change is held.
-func (v *VTEP) applyAttachments(jobs []*job) {
+// attacher connects containers and gateway interfaces to their networks. VTEP.change guards it, except for status.
+type attacher struct {
+	egress    *egress.Egress
+	workers   *workerPool
+	announcer *announcer
+	dirty     loop.Signal // wakes the reconciler
+
+	pruned bool // see VTEP.Prune
+}
+
+// apply detaches, then attaches gateway interfaces, and then containers.
+func (at *attacher) apply(jobs []*job) {
 	var shrinking []*job
 	for _, j := range jobs {
 		j.Attachments = make([]AttachmentResult, len(j.spec.Attachments))
@@ -36,21 +46,21 @@ func (v *VTEP) applyAttachments(jobs []*job) {
 		for _, id := range j.spec.Keep {
 			j.n.wanted[id] = true
 		}
-		if len(v.unwanted(j.n)) > 0 {
+		if len(at.unwanted(j.n)) > 0 {
 			shrinking = append(shrinking, j)
 		}
 	}
-	overlap(shrinking, func(j *job) { j.Err = errors.Join(j.Err, v.detachUnwanted(j.n)) })
+	overlap(shrinking, func(j *job) { j.Err = errors.Join(j.Err, at.detachUnwanted(j.n)) })
 	for _, j := range jobs {
-		v.egress.Retain(j.n.cfg.VNI, func(id string) bool { return j.n.wanted[id] || j.n.sandbox.Get(id) != nil })
+		at.egress.Retain(j.n.cfg.VNI, func(id string) bool { return j.n.wanted[id] || j.n.sandbox.Get(id) != nil })
 	}
 	for _, gateways := range []bool{true, false} {
-		v.attachAll(jobs, gateways)
+		at.attachAll(jobs, gateways)
 		// A new gateway interface needs its rules before containers get a default route through it.
 		if gateways && !slices.ContainsFunc(jobs, func(j *job) bool { return len(j.undo) > 0 }) {
 			continue
 		}
-		err := v.egress.Write()
+		err := at.egress.Write()
 		for _, j := range jobs {
 			for _, undo := range j.undo {
 				if err != nil {
@@ -60,21 +70,21 @@ func (v *VTEP) applyAttachments(jobs []*job) {
 			j.undo = nil
 		}
 		if err != nil {
-			v.dirty.Notify()
+			at.dirty.Notify()
 		}
 	}
 	for _, j := range jobs {
 		for k := range j.Attachments {
 			if i := j.n.sandbox.Get(j.spec.Attachments[k].ID); i != nil {
-				j.Attachments[k].Attached = v.status(j.n, i)
+				j.Attachments[k].Attached = at.status(j.n, i)
 			}
 		}
 	}
 }
 
 // unwanted returns the interfaces that the last spec of a network has not named. Those of an earlier process wait for Prune.
-func (v *VTEP) unwanted(n *network) (ids []string) {
-	if v.pruned {
+func (at *attacher) unwanted(n *network) (ids []string) {
+	if at.pruned {
 		ids = slices.DeleteFunc(n.sandbox.Left(), func(id string) bool { return n.wanted[id] })
 	}
 	for _, i := range n.sandbox.All() {
@@ -85,15 +95,15 @@ func (v *VTEP) unwanted(n *network) (ids []string) {
 	return ids
 }
 
-func (v *VTEP) detachUnwanted(n *network) (err error) {
-	for _, id := range v.unwanted(n) {
-		err = errors.Join(err, v.detach(n, id))
+func (at *attacher) detachUnwanted(n *network) (err error) {
+	for _, id := range at.unwanted(n) {
+		err = errors.Join(err, at.detach(n, id))
 	}
 	return err
 }
 
 // detach removes an interface and its station, unless that is mapped to another host by now.
-func (v *VTEP) detach(n *network, id string) error {
+func (at *attacher) detach(n *network, id string) error {
 	old := n.sandbox.Get(id)
 	if err := n.sandbox.Detach(id); err != nil {
 		return err
@@ -101,12 +111,12 @@ func (v *VTEP) detach(n *network, id string) error {
 	if old != nil {
 		n.stations.Remove(n.fwd, old.MAC, true)
 	}
-	v.egress.Retain(n.cfg.VNI, func(other string) bool { return other != id })
+	at.egress.Retain(n.cfg.VNI, func(other string) bool { return other != id })
 	return nil
 }
 
 // attachAll applies the gateway interfaces of all networks, or their containers.
-func (v *VTEP) attachAll(jobs []*job, gateways bool) {
+func (at *attacher) attachAll(jobs []*job, gateways bool) {
 	var batches [][]func()
 	for _, j := range jobs {
 		var batch []func()
@@ -127,7 +137,7 @@ func (v *VTEP) attachAll(jobs []*job, gateways bool) {
 				mode = sandbox.Verify
 			}
 			if mode != sandbox.Trust || !j.n.sandbox.Current(&spec, routed) {
-				batch = append(batch, func() { v.attach(j, &j.Attachments[k], spec, mode) })
+				batch = append(batch, func() { at.attach(j, &j.Attachments[k], spec, mode) })
 			} else if j.n.unregistered(a) {
 				j.n.stations.Set(j.n.fwd, a.MAC, fdb.Local, addressesOf(a.Addresses), clonePermit(a.Permit))
 			}
@@ -144,7 +154,7 @@ func (v *VTEP) attachAll(jobs []*job, gateways bool) {
 	for _, j := range jobs { // in order, so that the first one wins a port
 		for k := range j.spec.Attachments {
 			if a := &j.spec.Attachments[k]; a.Router == gateways {
-				v.setEgress(j, a, &j.Attachments[k])
+				at.setEgress(j, a, &j.Attachments[k])
 			}
 		}
 	}
@@ -178,25 +188,25 @@ func clonePermit(p addr.Permit) addr.Permit {
 }
 
 // attach applies one attachment that is new or has changed.
-func (v *VTEP) attach(j *job, r *AttachmentResult, spec sandbox.Spec, mode sandbox.Mode) {
+func (at *attacher) attach(j *job, r *AttachmentResult, spec sandbox.Spec, mode sandbox.Mode) {
 	fail := func(err error) {
 		r.Err = fmt.Errorf("attaching endpoint %q to network %q: %w", spec.ID, j.n.cfg.Name, err)
 	}
 	spec.Addresses, spec.Gateways, spec.Permit = slices.Clone(spec.Addresses), slices.Clone(spec.Gateways), clonePermit(spec.Permit)
 	isNew := j.n.sandbox.Get(spec.ID) == nil
-	created, err := v.connect(j.n, spec, mode)
+	created, err := at.connect(j.n, spec, mode)
 	if ns, is := errors.AsType[*sandbox.NamespaceError](err); is {
 		err = &ConfigError{"netns", ns.Err}
 	}
 	if err != nil {
 		fail(err)
 	} else if created && isNew && j.n.sandbox.Gateway() != nil {
-		j.undo = append(j.undo, func(err error) { fail(errors.Join(err, v.detach(j.n, spec.ID))) })
+		j.undo = append(j.undo, func(err error) { fail(errors.Join(err, at.detach(j.n, spec.ID))) })
 	}
 }
 
 // connect registers the station and attaches its interface. After an error the tables are as they were.
-func (v *VTEP) connect(n *network, spec sandbox.Spec, mode sandbox.Mode) (created bool, err error) {
+func (at *attacher) connect(n *network, spec sandbox.Spec, mode sandbox.Mode) (created bool, err error) {
 	if err := n.checkAttachment(&spec); err != nil {
 		return false, err
 	}
@@ -207,7 +217,7 @@ func (v *VTEP) connect(n *network, spec sandbox.Spec, mode sandbox.Mode) (create
 				return false, &HostError{fmt.Sprintf("addresses[%d]", i), fmt.Errorf("the subnet %v overlaps with the route %s of this host, which could not tell the two apart: remove that route, or use another subnet", p.Masked(), r)}
 			}
 		}
-		if err := v.egress.Route(spec.Addresses); err != nil {
+		if err := at.egress.Route(spec.Addresses); err != nil {
 			return false, &HostError{"router", err}
 		}
 	}
@@ -223,16 +233,16 @@ func (v *VTEP) connect(n *network, spec sandbox.Spec, mode sandbox.Mode) (create
 		n.stations.Remove(n.fwd, old.MAC, true)
 	}
 	n.fast.Tables.Sync()
-	v.tablesChanged()
+	at.workers.tablesChanged()
 	if !adopting { // a restart moves no address
-		v.announce(n, spec.MAC, moved)
+		at.announcer.announce(n, spec.MAC, moved)
 	}
 	return created, nil
 }
 
 // setEgress passes the addresses and published ports of an attachment to package egress. A failed attachment keeps the
 // rules that an earlier process wrote for its interface.
-func (v *VTEP) setEgress(j *job, a *Attachment, r *AttachmentResult) {
+func (at *attacher) setEgress(j *job, a *Attachment, r *AttachmentResult) {
 	var e egress.Endpoint
 	if i := j.n.sandbox.Get(a.ID); i != nil {
 		e = egressOf(&j.n.cfg, a, i.Addresses, i.Aside)
@@ -244,7 +254,7 @@ func (v *VTEP) setEgress(j *job, a *Attachment, r *AttachmentResult) {
 	fail := func(err error) {
 		r.PortErr = fmt.Errorf("publishing ports of endpoint %q of network %q: %w", a.ID, j.n.cfg.Name, err)
 	}
-	undo, err := v.egress.Set(j.n.cfg.VNI, e, j.force)
+	undo, err := at.egress.Set(j.n.cfg.VNI, e, j.force)
 	switch refused, is := errors.AsType[*egress.PortError](err); {
 	case !is:
 		r.PortErr = err
@@ -265,45 +275,27 @@ func egressOf(c *Network, a *Attachment, addresses []netip.Prefix, aside []netip
 	return egress.Endpoint{ID: a.ID, Name: a.Name, Network: c.Name, Addresses: addresses, Aside: aside, Ports: a.Published, PortsHeld: a.PortsHeld}
 }
 
-// keepFailed preserves the existing sandbox and NAT rules of a network that could not be created. It derives the rules
-// from the spec. v.change is held.
-func (v *VTEP) keepFailed(spec *NetworkSpec) {
-	if !spec.Sandbox || slices.ContainsFunc(v.networks, func(n *network) bool { return n.cfg.VNI == spec.VNI }) {
-		return
-	}
-	v.failed[spec.Name] = spec.VNI
+// keepRules preserves the NAT rules of a network that could not be created. It derives them from the spec.
+func (at *attacher) keepRules(spec *NetworkSpec) {
 	_, gone := link.MTU(gatewayDevice(spec.VNI))
 	kept := map[string]bool{}
 	for i := range spec.Attachments {
 		if a := &spec.Attachments[i]; gone == nil && checkAddresses(a.Addresses) == nil {
 			kept[a.ID] = true
 			// The Apply that creates the network reports the ports that are taken.
-			_, _ = v.egress.Set(spec.VNI, egressOf(&spec.Network, a, slices.Clone(a.Addresses), addressesOf(a.Addresses)), true)
+			_, _ = at.egress.Set(spec.VNI, egressOf(&spec.Network, a, slices.Clone(a.Addresses), addressesOf(a.Addresses)), true)
 		}
 	}
-	v.egress.Retain(spec.VNI, func(id string) bool { return kept[id] })
+	at.egress.Retain(spec.VNI, func(id string) bool { return kept[id] })
 }
 
-// Attachments returns the attachments of a network, sorted by ID, or nil if the network does not exist.
-func (v *VTEP) Attachments(network string) (out []Attached) {
-	n, err := v.named(network)
-	if err != nil {
-		return nil
-	}
-	for _, i := range n.sandbox.All() {
-		out = append(out, v.status(n, i))
-	}
-	slices.SortFunc(out, func(a, b Attached) int { return cmp.Compare(a.ID, b.ID) })
-	return out
-}
-
-func (v *VTEP) status(n *network, i *sandbox.Interface) Attached {
+func (at *attacher) status(n *network, i *sandbox.Interface) Attached {
 	a := Attached{
 		ID: i.ID, Name: i.Name, NetNS: i.NetNS, Interface: i.Device, MAC: i.MAC, Addresses: slices.Clone(i.Addresses),
 		Gateways: slices.Clone(i.Gateways), Permit: i.Permit, Router: i.Router, MTU: i.MTU, Problem: i.Problem, Gone: i.Problem == sandbox.Gone,
 	}
 	var missing error
-	if a.Published, missing = v.egress.Published(n.cfg.VNI, i.ID); missing != nil && !a.Gone {
+	if a.Published, missing = at.egress.Published(n.cfg.VNI, i.ID); missing != nil && !a.Gone {
 		a.Problem = joinProblems(a.Problem, missing.Error())
 	}
 	return a

@@ -259,7 +259,7 @@ func TestFailedAttachmentsLeaveNothing(t *testing.T) {
 	_, err := v.Attach("blue", endpoint(1, taken))
 	linktest.Must(t, err)
 	linktest.Must(t, v.SetMapping("blue", *mapping(0, 1)), v.SetMapping("blue", *mapping(5, 1)))
-	n, _ := v.named("blue")
+	n, _ := v.list.named("blue")
 	before := tablesOf(n.fwd)
 	container := linktest.Named(t, "c0")
 	for name, c := range map[string]struct {
@@ -374,7 +374,7 @@ func TestContainersThatAreGone(t *testing.T) {
 	}
 	linktest.Delete(t, first)
 	linktest.Await(t, "end of the namespace", func() bool {
-		ids, err := v.names["blue"].sandbox.Endpoints()
+		ids, err := v.list.get("blue").sandbox.Endpoints()
 		return err == nil && len(ids) == 1
 	})
 	if n, err := v.Reconcile(); n != 0 || err != nil {

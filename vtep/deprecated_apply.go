@@ -19,7 +19,7 @@ func (v *VTEP) AddNetwork(n Network) error {
 	v.change.Lock()
 	defer v.change.Unlock()
 	j := &job{spec: &NetworkSpec{Network: n}}
-	if v.addNetworks([]*job{j}); j.Err != nil {
+	if v.lifecycle.add([]*job{j}); j.Err != nil {
 		return fmt.Errorf("adding network %q: %w", n.Name, j.Err)
 	}
 	v.guessEndOfRestart(j.n.sandbox != nil && j.n.sandbox.Adopted)
@@ -30,7 +30,7 @@ func (v *VTEP) AddNetwork(n Network) error {
 func (v *VTEP) changeNetwork(name string, f func(*network) error) error {
 	v.change.Lock()
 	defer v.change.Unlock()
-	n, err := v.named(name)
+	n, err := v.list.named(name)
 	if err != nil {
 		return err
 	}
@@ -40,26 +40,26 @@ func (v *VTEP) changeNetwork(name string, f func(*network) error) error {
 // SetPeers sets Network.Peers. The error wraps ErrNoNetwork or a *ConfigError, and then nothing has changed.
 func (v *VTEP) SetPeers(name string, peers []netip.Addr) error {
 	return v.changeNetwork(name, func(n *network) error {
-		defer v.followPeers(name)
-		return v.updateNetwork(n, &NetworkSpec{Network: Network{Name: name, Peers: peers, FloodRate: n.floodRate}, Partial: true})
+		defer v.paths.followPeers(name)
+		return v.writer.update(n, &NetworkSpec{Network: Network{Name: name, Peers: peers, FloodRate: n.floodRate}, Partial: true})
 	})
 }
 
 // SetFloodRate sets Network.FloodRate, and the burst to its default. The error wraps ErrNoNetwork or a *ConfigError.
 func (v *VTEP) SetFloodRate(name string, rate int) error {
-	return v.changeNetwork(name, func(n *network) error { return v.setFloodRate(n, rate) })
+	return v.changeNetwork(name, func(n *network) error { return v.writer.setFloodRate(n, rate) })
 }
 
 // SetMapping adds or replaces one of Network.Mappings. m.VTEP need not be a peer yet, but frames from it are accepted only when
 // it is. The error wraps ErrNoNetwork or a *ConfigError, and then nothing has changed.
 func (v *VTEP) SetMapping(name string, m addr.Mapping) error {
-	return v.changeNetwork(name, func(n *network) error { return v.setMapping(n, m) })
+	return v.changeNetwork(name, func(n *network) error { return v.writer.setMapping(n, m) })
 }
 
 // RemoveMapping removes a station behind another host. It is not an error if the station is unknown, or attached to this
 // host now. The error wraps ErrNoNetwork.
 func (v *VTEP) RemoveMapping(name string, mac addr.MAC) error {
-	n, err := v.named(name)
+	n, err := v.list.named(name)
 	if err == nil {
 		n.stations.Remove(n.fwd, mac, false)
 	}
@@ -72,7 +72,7 @@ func (v *VTEP) applyOne(n *network, force bool, attachments ...Attachment) *job 
 	for _, i := range n.sandbox.All() {
 		j.spec.Keep = append(j.spec.Keep, i.ID)
 	}
-	v.applyAttachments([]*job{j})
+	v.attacher.apply([]*job{j})
 	v.guessEndOfRestart(false)
 	return j
 }
@@ -98,7 +98,7 @@ func (v *VTEP) Detach(name, id string) error {
 			return nil
 		}
 		defer v.applyOne(n, false)
-		return v.detach(n, id)
+		return v.attacher.detach(n, id)
 	})
 }
 
@@ -156,7 +156,7 @@ func (v *VTEP) RemoveOrphans(keep []addr.VNI) (removed []addr.VNI, err error) {
 const claimTime = 30 * time.Second
 
 // guessEndOfRestart stands in for Prune. It replaces the NAT rules of an earlier process when all its interfaces are attached
-// again or gone, or after claimTime. v.change is held.
+// again or gone, or after claimTime. VTEP.change is held.
 func (v *VTEP) guessEndOfRestart(adopted bool) {
 	left, err := v.egress.Left()
 	if len(left) == 0 && err == nil {
@@ -168,7 +168,7 @@ func (v *VTEP) guessEndOfRestart(adopted bool) {
 		v.claim.Reset(claimTime)
 	}
 	attached := map[string]bool{}
-	for _, n := range v.networks {
+	for _, n := range v.list.all() {
 		if g := n.sandbox.Gateway(); g != nil {
 			attached[g.Device] = true
 			ids, failed := n.unclaimed()

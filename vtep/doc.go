@@ -1,20 +1,32 @@
 // Package vtep implements the VXLAN tunnel endpoint. It owns the file descriptors and goroutines between the TAPs of
 // its networks and the UDP sockets of the underlay. dataplane/forward decides what happens to each frame.
 //
-// Where to look:
+// A VTEP is made of parts. vtep.go connects them, run.go starts their goroutines, and the exported methods call them. A part holds
+// only what it uses, and none refers to the VTEP. Each uses only parts above it in this table:
+//
+//	type         files                     owns                                            lock
+//	networkList  list.go, network.go       the networks, by name and in order              its own
+//	counters     counters.go, guarding.go  drop counters and samples, also of nftables     its own
+//	sockets      sockets.go                the UDP sockets, and the one for each peer      its own
+//	workerPool   workers.go, restart.go    the workers                                     one in each worker
+//	announcer    announce.go               announcements of addresses that have moved      its own
+//	taps         taps.go, queues.go        the TAP and the sandbox of each network         VTEP.change
+//	mtus         mtu.go                    the MTU and GSO size of each network            VTEP.change
+//	paths        paths.go                  the choice of this host's underlay addresses    VTEP.change
+//	tableWriter  mappings.go               each network's peers and mappings               VTEP.change
+//	attacher     attach.go                 containers and gateway interfaces               VTEP.change
+//	lifecycle    lifecycle.go              the order in which a network comes and goes     VTEP.change
+//	reconciler   reconcile.go, follow.go   repairs, and reactions to changes of the host   takes VTEP.change
+//
+// Where else to look:
 //
 //   - userspace forwarding: worker.go, tapreader.go, socketreader.go; queueing by flow: intake.go; frames that wait for
 //     a mapping: waits.go
-//   - the fast path: package internal/datapath
-//   - desired state: spec.go, apply.go (Apply and Prune)
-//   - networks: networks.go (add, remove, peers, mappings), network.go (the TAP), package stations (MAC to VTEP),
-//     announce.go
-//   - containers: attach.go, and from there packages internal/sandbox (bridge, veths, guard rules) and internal/egress
-//     (masquerade, DNAT for published ports); resolver.go (DNS)
-//   - MTUs: mtu.go (of a network's interfaces), package internal/peers (what the paths carry)
-//   - remote hosts: peers.go and package internal/peers (addresses, routes, probes), keys.go (encryption);
-//     this host's addresses: readdress.go; its sockets: endpoint.go and package internal/datapath/steer
-//   - repairs: reconcile.go. Start and end: vtep.go, run.go, restart.go, features.go, validate.go
+//   - the fast path: package internal/datapath; sharing the VXLAN port: sharing.go and package internal/datapath/steer
+//   - desired state: spec.go, apply.go (Apply and Prune), validate.go, features.go; package stations (MAC to VTEP)
+//   - containers: packages internal/sandbox (bridge, veths, guard rules) and internal/egress (masquerade, DNAT for
+//     published ports); resolver.go (DNS); routing.go (routed networks)
+//   - remote hosts: peers.go and package internal/peers (addresses, routes, probes, path MTUs), keys.go (encryption)
 //   - for operators: snapshot.go, status.go; package internal/trace follows and captures packets
 //
 // Run starts these goroutines and waits for them before it returns:
@@ -70,7 +82,7 @@
 // settled path MTU. During a path MTU search, the packet path makes frames fit.
 //
 // Workers share forward.Tables, which they read without locks. Each queue of a TAP has a mutex for writing, because a
-// TAP may have fewer queues than there are workers. Senders hold a read lock for a batch, so that sockets can be
+// TAP may have fewer queues than there are workers. Senders hold the read lock of sockets for a batch, so that they can be
 // replaced.
 //
 // The package must not import controlplane, cmd or bench. Linux only.

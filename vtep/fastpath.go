@@ -16,8 +16,8 @@ func (v *VTEP) openFastPath() {
 	if v.features.on(FeatureFastPath) {
 		var err error
 		v.fast, err = tables.Open(tables.Config{
-			Port: v.cfg.Underlay.Port, Tables: v.tables, Now: v.now, Received: &v.received, Health: v.health, Steer: v.port,
-			Revoked: func() { noteEpoch(v.workers.Load()) },
+			Port: v.cfg.Underlay.Port, Tables: v.tables, Now: v.clock.now, Received: &v.counters.received, Health: v.health, Steer: v.port,
+			Revoked: v.workers.noteEpoch,
 		})
 		v.features.missing(FeatureFastPath, err)
 	}

@@ -5,6 +5,8 @@ import (
 	"slices"
 	"strings"
 	"sync"
+
+	"github.com/overlayd/overlayd/vtep/tap"
 )
 
 // The names of the features that can be turned off, one by one.
@@ -148,4 +150,20 @@ func (f *features) list() []Feature {
 		out = append(out, Feature{Name: name, On: on, Reason: why})
 	}
 	return out
+}
+
+// lanes returns how many queues and sockets of each kind one of so many workers reads.
+func (f *features) lanes(workers int) int {
+	if f.on(FeatureFairQueues) {
+		return max(1, min(lanes, tap.MaxQueues/workers))
+	}
+	return 1
+}
+
+// buckets returns how many source ports flows are spread over.
+func (f *features) buckets() int {
+	if f.on(FeatureSourcePorts) {
+		return sourcePorts
+	}
+	return 1
 }

@@ -3,7 +3,6 @@ package vtep
 import (
 	"errors"
 	"fmt"
-	"slices"
 
 	"github.com/overlayd/overlayd/dataplane/addr"
 	"github.com/overlayd/overlayd/dataplane/forward"
@@ -16,44 +15,44 @@ import (
 
 // ignoreOldDrops takes the baseline of the guard counters, which may include drops under an earlier process. It also
 // detects a kernel that does not support the rules.
-func (v *VTEP) ignoreOldDrops(n *network) {
+func (c *counters) ignoreOldDrops(n *network) {
 	if !n.sandbox.Guarded() {
 		return
 	}
-	if _, err := v.newlyGuarded(n); nft.Unsupported(err) {
-		v.features.missing(FeaturePortGuard, err)
+	if _, err := c.newlyGuarded(n); nft.Unsupported(err) {
+		c.features.missing(FeaturePortGuard, err)
 	} else if err != nil {
-		v.log.Warn("cannot read the drop counters at the containers' ports; older drops will count as new ones", "network", n.cfg.Name, "error", err)
+		c.log.Warn("cannot read the drop counters at the containers' ports; older drops will count as new ones", "network", n.cfg.Name, "error", err)
 	}
 }
 
 // countGuarded adds new drops by the rules to the network's counters, as frames that came from containers and were
 // dropped.
-func (v *VTEP) countGuarded(n *network) {
+func (c *counters) countGuarded(n *network) {
 	if !n.sandbox.Guarded() {
 		return
 	}
-	fresh, err := v.newlyGuarded(n)
+	fresh, err := c.newlyGuarded(n)
 	if err != nil {
-		v.log.Debug("cannot read the drop counters at the containers' ports", "network", n.cfg.Name, "error", err)
+		c.log.Debug("cannot read the drop counters at the containers' ports", "network", n.cfg.Name, "error", err)
 	}
-	v.addDrops(n, fresh)
+	c.addDrops(n, fresh)
 }
 
 // addDrops counts frames that were dropped before they reached the VTEP.
-func (v *VTEP) addDrops(n *network, fresh map[forward.DropReason]guard.Count) {
-	for reason, c := range fresh {
-		n.fwd.Counters.TAPIn.Add(int(c.Frames), int(c.Bytes))
-		n.fwd.Counters.Drops.Add(reason, int(c.Frames), v.now())
+func (c *counters) addDrops(n *network, fresh map[forward.DropReason]guard.Count) {
+	for reason, count := range fresh {
+		n.fwd.Counters.TAPIn.Add(int(count.Frames), int(count.Bytes))
+		n.fwd.Counters.Drops.Add(reason, int(count.Frames), c.clock.now())
 	}
 }
 
-func (v *VTEP) newlyGuarded(n *network) (map[forward.DropReason]guard.Count, error) {
-	fresh, err := n.guarded.since(func() (c ruleCounters, err error) {
-		if c.byReason, err = n.sandbox.Rules.Counts(); c.byReason[forward.SourceSpoofed].Frames > 0 {
-			c.byMAC, err = n.sandbox.Rules.Strangers()
+func (c *counters) newlyGuarded(n *network) (map[forward.DropReason]guard.Count, error) {
+	fresh, err := n.guarded.since(func() (read ruleCounters, err error) {
+		if read.byReason, err = n.sandbox.Rules.Counts(); read.byReason[forward.SourceSpoofed].Frames > 0 {
+			read.byMAC, err = n.sandbox.Rules.Strangers()
 		}
-		return c, err
+		return read, err
 	}, func(m addr.MAC) bool { _, is := n.fwd.FDB.LookupStatic(m); return is })
 	if err != nil {
 		return nil, fmt.Errorf("network %s: %w", n.cfg.Name, err)
@@ -62,27 +61,27 @@ func (v *VTEP) newlyGuarded(n *network) (map[forward.DropReason]guard.Count, err
 }
 
 // countRuleDrops adds the new drops of the guard and NAT rules to the counters of the networks.
-func (v *VTEP) countRuleDrops(networks []*network) {
-	v.countingNAT.Lock() // an older reading that came second would look like a reset of the counters
-	defer v.countingNAT.Unlock()
+func (c *counters) countRuleDrops(networks []*network) {
+	c.mu.Lock() // an older reading that came second would look like a reset of the counters
+	defer c.mu.Unlock()
 	for _, n := range networks {
-		v.countGuarded(n)
+		c.countGuarded(n)
 	}
 	all, err := ruleset.ReadDrops()
 	if err != nil {
-		v.log.Debug("cannot read the drop counters of the host's rules", "error", err)
+		c.log.Debug("cannot read the drop counters of the host's rules", "error", err)
 		return
 	}
 	for _, n := range networks {
 		if n.routed.Load() != nil {
-			v.addDrops(n, n.routedDrops.sinceRules(all.OfRouted(uint32(n.cfg.VNI))))
+			c.addDrops(n, n.routedDrops.sinceRules(all.OfRouted(uint32(n.cfg.VNI))))
 		}
 		if g := n.sandbox.Gateway(); g != nil {
-			v.addDrops(n, n.bridgedDrops.sinceRules(all.OfBridged(g.Device)))
+			c.addDrops(n, n.bridgedDrops.sinceRules(all.OfBridged(g.Device)))
 		}
 	}
-	for reason, c := range v.hostDrops.sinceRules(all.OfHost()) {
-		v.drops.Add(reason, int(c.Frames), v.now())
+	for reason, count := range c.hostDrops.sinceRules(all.OfHost()) {
+		c.drops.Add(reason, int(count.Frames), c.clock.now())
 	}
 }
 
@@ -90,7 +89,7 @@ func (v *VTEP) countRuleDrops(networks []*network) {
 func (v *VTEP) Obstacles() (out []string) {
 	var gateways []firewalls.Gateway
 	var err error
-	for _, n := range v.all() {
+	for _, n := range v.list.all() {
 		if g := n.sandbox.Gateway(); g != nil {
 			gateways = append(gateways, firewalls.Gateway{Device: g.Device, Subnets: g.Addresses})
 		}
@@ -111,18 +110,14 @@ func (v *VTEP) Obstacles() (out []string) {
 
 // bridgeObstacles lists the foreign firewall rules that block traffic between a host TAP and the other ports of its
 // bridge, each with a fix.
-func (v *VTEP) bridgeObstacles(n *network) []string {
+func (n *network) bridgeObstacles() []string {
 	bridge := link.BridgeOf(n.cfg.Device)
 	if bridge == "" {
 		return nil
 	}
 	out, err := firewalls.BridgeObstacles(bridge)
 	if err != nil {
-		v.log.Debug("cannot look for firewall rules that block a bridge", "bridge", bridge, "error", err)
+		n.log.Debug("cannot look for firewall rules that block a bridge", "bridge", bridge, "error", err)
 	}
 	return out
-}
-
-func (v *VTEP) hasGateways() bool {
-	return slices.ContainsFunc(v.all(), func(n *network) bool { return n.sandbox.Gateway() != nil })
 }

@@ -223,7 +223,7 @@ func TestBadMappings(t *testing.T) {
 		c.change(&m)
 		wantField(t, name, v.SetMapping("blue", m), c.field)
 	}
-	n, _ := v.named("blue")
+	n, _ := v.list.named("blue")
 	if rows, err := v.FDB("blue"); err != nil || len(rows) != 1 || !rows[0].Local || rows[0].VTEP != underlays["IPv4"][0] || n.fwd.FDB.Len() != 1 {
 		t.Errorf("FDB %+v, %v; only the gateway should be there", rows, err)
 	}

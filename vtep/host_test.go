@@ -258,7 +258,7 @@ func (s *served) do(q *request, a *response) (err error) {
 
 // spoil corrupts the forwarding tables.
 func (s *served) spoil(q *request) error {
-	n, err := s.v.named(q.Name)
+	n, err := s.v.list.named(q.Name)
 	if err != nil {
 		return err
 	}
@@ -276,7 +276,7 @@ func (s *served) spoil(q *request) error {
 // timeOf returns a timer value of a network in milliseconds: the last sandbox check, or the backoff for attaching
 // programs.
 func (s *served) timeOf(q *request, what func(n *network) int64) (int, error) {
-	n, err := s.v.named(q.Name)
+	n, err := s.v.list.named(q.Name)
 	if err != nil {
 		return 0, err
 	}

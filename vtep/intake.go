@@ -39,7 +39,7 @@ type batchReader interface {
 // intake reads from a lane. It forwards one batch at once, or reads ahead into the worker's queue, which chooses among the
 // flows.
 func (w *worker) intake(l *fq.Lane, r batchReader) error {
-	now := w.v.now()
+	now := w.env.now()
 	for packets, bytes := 0, 0; packets < aheadPackets && bytes < aheadBytes; {
 		queueing := w.trigger.On(now) && w.queue.HasRoom(l)
 		if !queueing && !l.Empty() { // the queued packets go first

@@ -21,6 +21,7 @@ import (
 type stepped struct {
 	*worker
 	t   *testing.T
+	v   *VTEP
 	n   *network
 	far *net.UDPConn // the VXLAN port of the peer
 }
@@ -40,8 +41,8 @@ func newStepped(t *testing.T, disable ...string) *stepped {
 	linktest.Must(t, err)
 	t.Cleanup(func() { v.Close() })
 	linktest.Must(t, v.AddNetwork(blue(0, "IPv4")))
-	s.n = v.networks[0]
-	s.worker, err = newWorker(v, 0)
+	s.v, s.n = v, v.list.all()[0]
+	s.worker, err = newWorker(&v.workers.env, 0)
 	linktest.Must(t, err, s.serve(s.n))
 	t.Cleanup(func() { s.set.Close() })
 	mac := frametest.MAC(9)
@@ -74,7 +75,7 @@ func (s *stepped) step() {
 
 // queueByFlow turns the trigger on for good, as interactive traffic beside a transfer would for a while.
 func (s *stepped) queueByFlow() {
-	at := s.v.now() + int64(time.Hour)
+	at := s.env.now() + int64(time.Hour)
 	s.trigger.Bulk(at)
 	s.trigger.Delivered(at+int64(99*time.Millisecond), 0, 1, 1)
 }

@@ -3,7 +3,6 @@ package vtep
 import (
 	"fmt"
 	"net/netip"
-	"slices"
 	"time"
 
 	"github.com/overlayd/overlayd/dataplane/fdb"
@@ -31,7 +30,7 @@ var ErrKeyIndex = keys.ErrIndex
 type KeyStatus = keys.Status
 
 // Keys returns the state of the keys for all peers of encrypted networks, sorted by address.
-func (v *VTEP) Keys() []KeyStatus { return v.keys.Status(v.encryptedPeers()) }
+func (v *VTEP) Keys() []KeyStatus { return v.keys.Status(v.list.encryptedPeers()) }
 
 // OnKeysWanted makes the VTEP call f with the peers of encrypted networks that need a sending key: there is none, it is
 // due (after 120 seconds with traffic, or 256 GiB), or the peer does not know it. f is called at once for a new peer,
@@ -61,7 +60,7 @@ func (v *VTEP) SealWith(peer netip.Addr, k seal.Key) error {
 	if err != nil {
 		return fmt.Errorf("installing the sending key for %v (%v): %w", peer, k, err)
 	}
-	v.tablesChanged() // frames may wait for it
+	v.workers.tablesChanged() // frames may wait for it
 	return nil
 }
 
@@ -69,7 +68,7 @@ func (v *VTEP) SealWith(peer netip.Addr, k seal.Key) error {
 // more. OnKeysWanted goes on naming the peer while it takes part in an encrypted network.
 func (v *VTEP) ForgetKeys(peer netip.Addr) {
 	v.keys.Forget(peer)
-	v.syncWorkers()
+	v.locked(v.workers.sync)
 }
 
 // keyPeerID returns the ID of a remote VTEP, which need not be a member of any network yet.
@@ -80,39 +79,25 @@ func (v *VTEP) keyPeerID(peer netip.Addr) (fdb.VTEPID, error) {
 	return v.peers.Add(peer), nil
 }
 
-// encryptedPeers returns the peers of all encrypted networks.
-func (v *VTEP) encryptedPeers() []netip.Addr {
-	v.mu.RLock()
-	defer v.mu.RUnlock()
-	var all []netip.Addr
-	for _, n := range v.networks {
-		if n.cfg.Sealed {
-			all = append(all, n.peers...)
-		}
-	}
-	slices.SortFunc(all, netip.Addr.Compare)
-	return slices.Compact(all)
-}
-
 // unknownKey notifies a sender that this host lacks the key for its datagrams. The notice needs path probes. Without
 // them the sender rekeys when its key is 120 seconds old.
 func (in *socketReader) unknownKey(k *forward.UnknownKey) {
 	if in.mayNotify(k.From) {
-		in.w.v.prober.Rekey(in.local, k.From, k.Index)
+		in.w.env.prober.Rekey(in.local, k.From, k.Index)
 	}
 }
 
 // replayedKey notifies a sender that some of its encrypted datagrams were replayed.
 func (in *socketReader) replayedKey(k *forward.ReplayedKey) {
 	if in.mayNotify(k.From) {
-		in.w.v.prober.Replayed(in.local, k.From, k.Key.Index(), uint32(k.Key.Seen()))
+		in.w.env.prober.Replayed(in.local, k.From, k.Key.Index(), uint32(k.Key.Seen()))
 	}
 }
 
 // mayNotify limits key notices to one per second and address, because the source address can be spoofed.
 func (in *socketReader) mayNotify(to netip.Addr) bool {
-	at, second := to.As16()[15], in.w.v.now()/1e9+1
-	if in.w.v.prober == nil || in.notified[at] == second {
+	at, second := to.As16()[15], in.w.env.now()/1e9+1
+	if in.w.env.prober == nil || in.notified[at] == second {
 		return false
 	}
 	in.notified[at] = second

@@ -8,22 +8,32 @@ import (
 	"github.com/overlayd/overlayd/dataplane/header"
 	"github.com/overlayd/overlayd/dataplane/mtu"
 	"github.com/overlayd/overlayd/internal/health"
+	"github.com/overlayd/overlayd/vtep/internal/peers"
 	"github.com/overlayd/overlayd/vtep/link"
 	"github.com/overlayd/overlayd/vtep/underlay"
 )
 
 var mtuFailed = &health.Check{Level: slog.LevelWarn, Message: "cannot adjust the MTU of a network to its underlay; large frames may be dropped"}
 
-// applyMTU derives a network's MTU and GSO size from the current paths, and sets them on the TAP, the bridge and the containers.
-func (v *VTEP) applyMTU(n *network) error {
-	m, err := v.peers.MTU(n.cfg.Name)
+// mtus sets the MTU and the GSO size of each network to what its paths carry. Callers hold VTEP.change.
+type mtus struct {
+	list     *networkList
+	peers    *peers.Table
+	features *features
+	health   *health.Tracker
+	log      *slog.Logger
+}
+
+// apply derives a network's MTU and GSO size from the current paths, and sets them on the TAP, the bridge and the containers.
+func (s *mtus) apply(n *network) error {
+	m, err := s.peers.MTU(n.cfg.Name)
 	if err != nil {
 		return err
 	}
 	if n.mtuCap != 0 {
 		m = min(m, n.mtuCap)
 	}
-	old, gso := n.fwd.MTU(), v.gsoMaxSize(n, m)
+	old, gso := n.fwd.MTU(), s.gsoMaxSize(n, m)
 	if m == old && gso == n.gso {
 		return nil
 	}
@@ -39,53 +49,46 @@ func (v *VTEP) applyMTU(n *network) error {
 	n.fwd.SetMTU(m)
 	if n.gso = gso; gso != 0 {
 		if err := n.in(func() error { return link.SetGSOMaxSize(n.cfg.Device, gso) }); err != nil {
-			v.features.missing(FeatureGSOMaxSize, err)
+			s.features.missing(FeatureGSOMaxSize, err)
 			n.gso = 0
 		}
 	}
 	if n.sandbox != nil && old != 0 {
 		if err := n.sandbox.SetMTU(m, n.gso); err != nil {
-			v.log.Warn("cannot set the MTU in a sandbox; will retry", "network", n.cfg.Name, "error", err)
+			s.log.Warn("cannot set the MTU in a sandbox; will retry", "network", n.cfg.Name, "error", err)
 		}
 	}
 	if m == old {
 		return nil
 	}
 	if !m.CarriesIPv6() && slices.ContainsFunc(n.cfg.Addresses, func(p netip.Prefix) bool { return p.Addr().Is6() }) {
-		v.log.Warn("the MTU is too small for IPv6, which will not work on this network; raise the MTU of the underlay",
+		s.log.Warn("the MTU is too small for IPv6, which will not work on this network; raise the MTU of the underlay",
 			"network", n.cfg.Name, "mtu", m, "minimum", mtu.MinIPv6)
 	}
 	if old != 0 {
-		v.log.Info("adjusted a network's MTU to its underlay", "network", n.cfg.Name, "mtu", m, "was", old)
+		s.log.Info("adjusted a network's MTU to its underlay", "network", n.cfg.Name, "mtu", m, "was", old)
 	}
 	return nil
 }
 
-// followMTU is applyMTU for peers.Table.Resize. After a failure the network keeps its MTU. v.change is held.
-func (v *VTEP) followMTU(name string) (done bool) {
+// follow is apply for peers.Table.Resize. After a failure the network keeps its MTU.
+func (s *mtus) follow(name string) (done bool) {
 	var err error
-	if n := v.names[name]; n != nil {
-		err = v.applyMTU(n)
+	if n := s.list.get(name); n != nil {
+		err = s.apply(n)
 	}
-	v.health.Set(mtuFailed, name, err, "network", name)
+	s.health.Set(mtuFailed, name, err, "network", name)
 	return err == nil
 }
 
-// resize applies new path MTUs to the networks.
-func (v *VTEP) resize() {
-	v.change.Lock()
-	defer v.change.Unlock()
-	v.peers.Resize(v.followMTU)
-}
-
 // gsoMaxSize returns the gso_max_size for the interfaces of n at the MTU m, or 0 if it is not to be set.
-func (v *VTEP) gsoMaxSize(n *network, m mtu.OverlayMTU) int {
-	if p := n.tap.Load(); p == nil || !p.Offload.TSO || !v.features.on(FeatureGSOMaxSize) {
+func (s *mtus) gsoMaxSize(n *network, m mtu.OverlayMTU) int {
+	if p := n.tap.Load(); p == nil || !p.Offload.TSO || !s.features.on(FeatureGSOMaxSize) {
 		return n.gso
 	}
 	size := gsoMaxSize(m, n.cfg.Sealed)
 	if n.fast.Tables != nil { // the fast path is not limited to one send
-		size = max(size, v.peers.OffloadSize())
+		size = max(size, s.peers.OffloadSize())
 	}
 	return size
 }

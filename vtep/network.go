@@ -2,24 +2,19 @@ package vtep
 
 import (
 	"encoding/binary"
-	"errors"
 	"fmt"
 	"hash/fnv"
+	"log/slog"
 	"net/netip"
 	"os"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
-	"golang.org/x/sys/unix"
-
 	"github.com/overlayd/overlayd/dataplane/addr"
 	"github.com/overlayd/overlayd/dataplane/fdb"
 	"github.com/overlayd/overlayd/dataplane/forward"
-	"github.com/overlayd/overlayd/dataplane/gro"
 	"github.com/overlayd/overlayd/dataplane/mtu"
-	"github.com/overlayd/overlayd/internal/fdstore"
 	"github.com/overlayd/overlayd/internal/loop"
 	"github.com/overlayd/overlayd/vtep/internal/datapath/hooks"
 	"github.com/overlayd/overlayd/vtep/internal/routed"
@@ -66,6 +61,8 @@ type network struct {
 	stations stations.Table
 	repairs  atomic.Uint64
 	fast     *hooks.Network
+	log      *slog.Logger
+	wake     loop.Signal // wakes the reconciler
 
 	sandbox      *sandbox.Sandbox // nil: the TAP is an interface of the host
 	guarded      ruleDrops        // drops by the port guard rules
@@ -83,82 +80,9 @@ type network struct {
 	capEnds   time.Time
 	retry     loop.Backoff // backoff after a failed TAP repair
 
-	// As v.networks: guarded by VTEP.mu, and written with VTEP.change held.
+	// Guarded by networkList.mu, and written with VTEP.change held.
 	peers   []netip.Addr
 	members []fdb.VTEPID
-}
-
-// newNetwork creates a network with empty tables. others is the number of existing networks.
-func (v *VTEP) newNetwork(c Network, others int) *network {
-	n := &network{single: others >= manyQueues, floodRate: c.FloodRate, retry: loop.Backoff{Min: reconcileEvery, Max: checkEvery}}
-	if c.Sandbox && c.FloodRate == 0 {
-		c.FloodRate = v.cfg.FloodRate
-	}
-	c.Mappings = nil
-	c.setDefaults()
-	n.cfg = c
-	n.fwd = &forward.Network{
-		Name: c.Name, VNI: c.VNI, LocalMAC: stationMAC(c.VNI, v.endpoints[0].Local, machineID()),
-		Learning: c.Learning, Isolate: c.Isolate, AllowNested: c.AllowNested, Sealed: c.Sealed, Subnets: c.Subnets,
-		FDB:       fdb.NewTable(maxLearned),
-		Neighbors: fdb.NewNeighbors(),
-		Counters:  new(forward.Counters),
-		Limit:     forward.NewLimiter(c.FloodRate, c.FloodBurst),
-	}
-	if len(c.Gateways) > 0 || c.Sandbox && v.features.on(FeatureDNS) { // before the fast path's goroutine can read it
-		n.fwd.GatewayMAC = gatewayMAC(c.VNI)
-	}
-	fast := v.fast
-	if c.Userspace {
-		fast = nil
-	}
-	n.fast = v.hooks.NewNetwork(c.Name, c.VNI, fast.NewNetwork(n.fwd, addressesOf(c.Addresses)))
-	n.fwd.SetMSS(c.MSS)
-	return n
-}
-
-// openNetwork opens the sandbox and the TAP of a new network. at is the prefix of its fields in errors.
-func (v *VTEP) openNetwork(n *network, at string) (err error) {
-	if c := &n.cfg; c.Sandbox {
-		n.sandbox, err = v.sandboxes.Open(sandbox.Config{
-			Network: c.Name, VNI: c.VNI, TAP: c.Device, TxQueueLen: queueLength, Isolate: c.Isolate, GatewayMAC: gatewayMAC(c.VNI), Gateways: c.Gateways,
-			Changed: n.fast.PortChanged,
-		})
-		if err != nil {
-			return &HostError{at + "sandbox", err}
-		}
-		if c.MTU == 0 {
-			n.mtuCap = n.sandbox.LeftMTU
-		}
-	}
-	if err := v.createTAP(n); err != nil {
-		return &HostError{at + "device", err}
-	}
-	o := n.tap.Load().Offload
-	n.fwd.TAP = forward.Offload{Checksum: o.Checksum, Super: gro.Kinds{TCP: o.TSO, UDP: o.USO}}
-	return nil
-}
-
-// closeNetwork undoes openNetwork. The sandbox stays for the next process, unless remove is set.
-func (v *VTEP) closeNetwork(n *network, remove bool) error {
-	why := hooks.Stopping
-	if remove {
-		why = hooks.Removed
-	} else if v.cfg.Store.Restarting() {
-		why = hooks.Restarting
-	}
-	err := errors.Join(n.routed.Swap(nil).Close(remove), n.fast.Close(why))
-	if p := n.tap.Swap(nil); p != nil { // no worker uses it
-		err = errors.Join(err, p.Close())
-	}
-	v.queues.release(n.tapKey())
-	switch {
-	case n.sandbox == nil:
-		return err
-	case remove:
-		return errors.Join(err, n.sandbox.Remove())
-	}
-	return errors.Join(err, n.sandbox.Close())
 }
 
 // in calls f in the TAP's network namespace.
@@ -169,111 +93,9 @@ func (n *network) in(f func() error) error {
 	return n.sandbox.Do(f)
 }
 
-// createTAP takes over the TAP of the previous process, or creates one, which is not up yet.
-func (v *VTEP) createTAP(n *network) error {
-	return n.in(func() error {
-		slot, first := v.tapSlot(n), 0
-		if queues := slot.Len(); queues > 0 { // the networks may come in another order than before the restart
-			n.single = queues == 1
-		}
-		all := v.cfg.Queues * v.lanes()
-		queues := all
-		if n.single || !v.features.on(FeatureTAPMultiqueue) {
-			queues = 1
-		}
-		if queues = v.queues.take(n.tapKey(), slot.Len(), queues); queues < all {
-			first = int(n.cfg.VNI) % v.cfg.Queues // spreads the networks over the workers
-		}
-		dev, err := v.openTAP(n, queues, first, slot)
-		if err != nil {
-			return err
-		}
-		if !dev.Inherited {
-			if err := errors.Join(link.SetMAC(n.cfg.Device, n.fwd.LocalMAC), link.SetNoQueue(n.cfg.Device)); err != nil {
-				return errors.Join(err, dev.Close())
-			}
-			if n.sandbox != nil {
-				n.fast.PrepareTAP(n.cfg.Device)
-			}
-			dev.Store()
-		}
-		n.tap.Store(&openedTAP{Device: dev, writing: make([]sync.Mutex, len(dev.Queues)), first: first})
-		return nil
-	})
-}
-
 // hookTAP puts a new TAP on the fast path. With later set, reconcile attaches the programs.
 func (n *network) hookTAP(later bool) {
 	n.fast.SetTAP(hooks.TAP{Device: n.cfg.Device, Sandbox: n.sandbox, USO: n.tap.Load().Offload.USO}, later)
-}
-
-func (v *VTEP) openTAP(n *network, queues, first int, slot fdstore.Slot) (*tap.Device, error) {
-	name := n.cfg.Device
-	t := tap.Config{
-		Name:    name,
-		Slot:    slot,
-		Queues:  queues,
-		Readers: v.cfg.Queues,
-		Memory:  slices.Concat(v.memory[first:], v.memory[:first]),
-		VNet:    v.features.on(FeatureTAPVNet),
-		TSO:     v.features.on(FeatureTAPTSO),
-		USO:     v.features.on(FeatureTAPUSO),
-	}
-	dev, err := tap.Open(t)
-	if err != nil && t.VNet && !isTaken(err) && !errors.Is(err, tap.ErrNoDevice) && !errors.Is(err, unix.EPERM) {
-		// A kernel that rejects the virtio-net header may still support a plain TAP.
-		t.VNet = false
-		refused := err
-		if dev, err = tap.Open(t); err == nil {
-			v.features.missing(FeatureTAPVNet, refused)
-		}
-	}
-	if isTaken(err) {
-		if owner := link.DeviceOwner(name); owner != "" {
-			err = fmt.Errorf("%w (%s): remove it, or choose another device", err, owner)
-		}
-	}
-	if err != nil {
-		return nil, err
-	}
-	v.features.missing(FeatureTAPTSO, dev.Missing["tso"])
-	v.features.missing(FeatureTAPUSO, dev.Missing["uso"])
-	v.features.missing(FeatureTAPMultiqueue, dev.Missing["multiqueue"])
-	v.features.missing(FeatureFairQueues, dev.Missing["steering"])
-	return dev, nil
-}
-
-// lanes returns how many queues and sockets a worker reads of each kind.
-func (v *VTEP) lanes() int {
-	if v.features.on(FeatureFairQueues) {
-		return max(1, min(lanes, tap.MaxQueues/v.cfg.Queues))
-	}
-	return 1
-}
-
-// isTaken reports whether err means that there is an interface of this name.
-func isTaken(err error) bool { return errors.Is(err, unix.EBUSY) || errors.Is(err, unix.EEXIST) }
-
-// fillTables gives a new network its peers, the stations behind them, and the addresses of its bridge.
-func (v *VTEP) fillTables(n *network, mappings []addr.Mapping) error {
-	v.setPeers(n, n.cfg.Peers)
-	byMAC := map[addr.MAC][]netip.Addr{}
-	for _, m := range mappings {
-		id, ok := v.tables.Lookup(m.VTEP)
-		if !ok {
-			return fmt.Errorf("endpoint %v: %v is not a peer", m.MAC, m.VTEP)
-		}
-		byMAC[m.MAC] = append(byMAC[m.MAC], m.IPs...)
-		n.stations.Set(n.fwd, m.MAC, id, byMAC[m.MAC], m.Permit)
-	}
-	own := slices.Clone(n.cfg.Gateways)
-	if n.sandbox != nil && v.features.on(FeatureDNS) {
-		own = append(own, sandbox.Resolvers()...)
-	}
-	if len(own) > 0 {
-		n.stations.Set(n.fwd, n.fwd.GatewayMAC, fdb.Local, own, addr.Permit{})
-	}
-	return nil
 }
 
 // stationMAC returns the MAC of this host's TAP in network vni. It is stable across restarts, so ARP caches stay valid,
@@ -304,7 +126,7 @@ var machineID = sync.OnceValue(func() []byte {
 
 // up assigns the TAP's addresses and sets it up, or adds it to the bridge of its sandbox. at is the prefix of the
 // network's fields in errors.
-func (v *VTEP) up(n *network, at string) error {
+func (n *network) up(at string) error {
 	if n.sandbox != nil {
 		if err := n.sandbox.Start(n.fwd.MTU(), n.gso); err != nil {
 			return &HostError{at + "sandbox", err}
@@ -324,7 +146,7 @@ func (v *VTEP) up(n *network, at string) error {
 }
 
 // assignAddresses assigns the TAP's addresses. It skips IPv6 addresses if the MTU m is too small for IPv6, because the
-// kernel would reject them. applyMTU adds them when the MTU grows.
+// kernel would reject them. mtus.apply adds them when the MTU grows.
 func (n *network) assignAddresses(at string, m mtu.OverlayMTU) error {
 	for i, p := range n.cfg.Addresses {
 		if p.Addr().Is6() && !m.CarriesIPv6() {
@@ -335,4 +157,10 @@ func (n *network) assignAddresses(at string, m mtu.OverlayMTU) error {
 		}
 	}
 	return nil
+}
+
+// markDirty requests a check of a network's TAP. It never blocks.
+func (n *network) markDirty() {
+	n.dirty.Store(true)
+	n.wake.Notify()
 }

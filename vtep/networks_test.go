@@ -84,7 +84,7 @@ func TestNetworksThatCannotBeAdded(t *testing.T) {
 	if all := v.Networks(); len(all) != 1 || all[0].Name != "blue" {
 		t.Errorf("networks %+v", all)
 	}
-	left, err := link.Sandboxes(v.host)
+	left, err := link.Sandboxes(v.sandboxes.Namespace)
 	if err != nil || !slices.Equal(left, []addr.VNI{42}) {
 		t.Errorf("sandboxes %v, %v", left, err)
 	}
@@ -257,9 +257,9 @@ func TestRemovalSendsWhatWaits(t *testing.T) {
 	linktest.Must(t, err)
 	defer v.Close()
 	linktest.Must(t, v.AddNetwork(blue(0, "IPv4")))
-	n := v.networks[0]
+	n := v.list.all()[0]
 	// Simulate the time between two rounds: frames are queued, and the worker has not read them.
-	w, err := newWorker(v, 0)
+	w, err := newWorker(&v.workers.env, 0)
 	linktest.Must(t, err)
 	linktest.Must(t, w.serve(n))
 	s := linktest.UDP(t, netip.AddrPortFrom(overlay(0), 0))

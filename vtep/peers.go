@@ -7,8 +7,8 @@ import (
 	"net/netip"
 	"slices"
 
-	"github.com/overlayd/overlayd/dataplane/header"
 	"github.com/overlayd/overlayd/dataplane/probe"
+	"github.com/overlayd/overlayd/internal/route"
 	"github.com/overlayd/overlayd/vtep/internal/datapath/tables"
 	"github.com/overlayd/overlayd/vtep/internal/peers"
 	"github.com/overlayd/overlayd/vtep/pathmtu"
@@ -21,10 +21,14 @@ const maxCandidates = 16
 // openPeers creates the table of remote VTEPs. The endpoints and the fast path are open.
 func (v *VTEP) openPeers() (err error) {
 	cfg := peers.Config{
-		Tables: v.tables, Start: v.start, Port: v.cfg.Underlay.Port, TTL: v.cfg.Underlay.TTL, Checksum: v.cfg.Underlay.Checksum != ChecksumOff,
+		Tables: v.tables, Start: v.clock.start, Port: v.cfg.Underlay.Port, TTL: v.cfg.Underlay.TTL, Checksum: v.cfg.Underlay.Checksum != ChecksumOff,
 		ZeroChecksum: v.fast != nil && v.features.on(FeatureSourcePorts), File: v.cfg.PathsFile,
 		Fast: v.fast, FastPath: func() bool { return v.features.on(FeatureFastPath) },
-		Publish: v.setDestinations, Health: v.health, Log: v.log,
+		Health: v.health, Log: v.log,
+		Publish: func(locals []netip.Addr, dests []underlay.Destination, direct []*tables.Route, devices []int) {
+			v.sockets.setDestinations(dests)
+			v.hooks.SetRoutes(locals, direct, devices)
+		},
 	}
 	if v.features.on(FeaturePathProbes) {
 		cfg.Probes = &pathmtu.Config{Rekeyed: v.keys.Unknown, Replayed: v.keys.Replayed, SourcePorts: 1}
@@ -32,19 +36,11 @@ func (v *VTEP) openPeers() (err error) {
 			cfg.Probes.SourcePorts = 2 * sourcePorts // encrypted datagrams have their own
 		}
 	}
-	if v.peers, err = peers.New(cfg, v.endpoints); err == nil {
-		v.prober = v.peers.Prober
+	if v.peers, err = peers.New(cfg, v.sockets.all()); err == nil {
+		v.sockets.prober = v.peers.Prober
 		v.peers.SetScope(v.cfg.Scope)
 	}
 	return err
-}
-
-// setDestinations is peers.Config.Publish.
-func (v *VTEP) setDestinations(locals []netip.Addr, dests []underlay.Destination, direct []*tables.Route, devices []int) {
-	v.sendMu.Lock()
-	v.dests = dests
-	v.sendMu.Unlock()
-	v.hooks.SetRoutes(locals, direct, devices)
 }
 
 // SetNode replaces the candidate addresses of a remote host. A peer without a node is reached at its identifying
@@ -57,29 +53,10 @@ func (v *VTEP) SetNode(n Node) error {
 	}
 	v.change.Lock()
 	defer v.change.Unlock()
-	if err := v.checkNode(&n); err != nil {
+	if err := v.paths.checkNode(&n); err != nil {
 		return fmt.Errorf("setting the addresses of host %v: %w", n.Address, err)
 	}
-	v.setNode(n)
-	return nil
-}
-
-func (v *VTEP) checkNode(n *Node) error {
-	if err := unicast(n.Address); err != nil {
-		return &ConfigError{"address", err}
-	}
-	if v.endpoints.At(n.Address) != nil {
-		return &ConfigError{"address", fmt.Errorf("%v is this host's own address: list remote hosts only", n.Address)}
-	}
-	if len(n.Candidates) > maxCandidates {
-		return &ConfigError{"candidates", fmt.Errorf("%d are listed, but at most %d are probed: remove the unreachable ones", len(n.Candidates), maxCandidates)}
-	}
-	if err := validateAddresses("candidates", n.Candidates); err != nil {
-		return err
-	}
-	if !slices.Contains(n.Candidates, n.Address) {
-		return &ConfigError{"candidates", errors.New("the address that names the host is missing: add it")}
-	}
+	v.paths.setNode(n)
 	return nil
 }
 
@@ -87,16 +64,7 @@ func (v *VTEP) checkNode(n *Node) error {
 func (v *VTEP) RemoveNode(address netip.Addr) {
 	v.change.Lock()
 	defer v.change.Unlock()
-	v.setNode(Node{Address: address})
-}
-
-// setNode sets a node, or removes one without candidates. v.change is held.
-func (v *VTEP) setNode(n Node) {
-	if v.peers.SetNode(n) {
-		v.followAddresses(false)
-		v.peers.RefreshNode(n.Address)
-		v.peers.Resize(v.followMTU)
-	}
+	v.paths.setNode(Node{Address: address})
 }
 
 // SetProbeKeys sets the 32-byte keys that authenticate path probes. The first is used for sending, and all are
@@ -107,8 +75,8 @@ func (v *VTEP) SetProbeKeys(keys [][]byte, self netip.Addr) error {
 	if err != nil {
 		return fmt.Errorf("setting the keys of path probes: %w", err)
 	}
-	if v.prober != nil {
-		v.prober.SetKeys(k, self)
+	if v.peers.Prober != nil {
+		v.peers.Prober.SetKeys(k, self)
 	}
 	return nil
 }
@@ -116,34 +84,45 @@ func (v *VTEP) SetProbeKeys(keys [][]byte, self netip.Addr) error {
 // TestPaths exchanges small and full-size test packets with the remote VTEPs and confirms their path MTUs. Paths
 // returns the results. TestPaths blocks for at most 3 s, or until ctx ends.
 func (v *VTEP) TestPaths(ctx context.Context) {
-	if v.prober != nil {
-		v.prober.Test(ctx)
+	if v.peers.Prober != nil {
+		v.peers.Prober.Test(ctx)
 	}
 }
 
 // ProbeCounters returns the path probe counters, which are zero if probes are off.
 func (v *VTEP) ProbeCounters() pathmtu.Counters {
-	if v.prober == nil {
+	if v.peers.Prober == nil {
 		return pathmtu.Counters{}
 	}
-	return v.prober.Counters()
+	return v.peers.Prober.Counters()
 }
 
-// receivedProbe passes a probe that a worker has received to the prober.
-func (v *VTEP) receivedProbe(local, remote netip.Addr, payload []byte) {
-	if v.prober == nil {
-		return
+// SetAddresses replaces Config.Underlay.Addresses, before or during Run. Sockets on unchanged addresses stay open. If a
+// new address is not usable yet, SetAddresses returns an error and the old addresses stay in use. The VTEP then retries
+// whenever links, addresses or routes change. After a *ConfigError nothing has changed.
+func (v *VTEP) SetAddresses(addresses []netip.Addr) error {
+	v.change.Lock()
+	defer v.change.Unlock()
+	if len(addresses) == 0 {
+		return &ConfigError{"underlay.addresses", errors.New("the list is empty: give at least one address")}
 	}
-	size := len(payload) + header.UDPLen + header.IPv4MinLen
-	if local.Is6() {
-		size += header.IPv6Len - header.IPv4MinLen
+	if err := validateAddresses("underlay.addresses", addresses); err != nil {
+		return err
 	}
-	v.prober.Receive(local, remote, payload, size)
+	v.paths.configured = slices.Clone(addresses)
+	v.paths.followRoutes()
+	for _, a := range addresses {
+		if !v.sockets.has(a) {
+			return fmt.Errorf("cannot use the underlay address %v: see the log for the reason", a)
+		}
+	}
+	return nil
 }
 
-// hint is underlay.Config.Hint.
-func (v *VTEP) hint(remote netip.Addr, path int, quoted []byte) {
-	if v.prober != nil {
-		v.prober.Hint(remote, path, quoted)
-	}
+// SetScope replaces Config.Scope, before or during Run. Frames for a peer whose route leaves it are dropped.
+func (v *VTEP) SetScope(s *route.Scope) {
+	v.change.Lock()
+	defer v.change.Unlock()
+	v.peers.SetScope(s)
+	v.paths.followRoutes()
 }

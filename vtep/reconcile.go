@@ -7,15 +7,20 @@ import (
 	"log/slog"
 	"net/netip"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/overlayd/overlayd/dataplane/addr"
 	"github.com/overlayd/overlayd/internal/health"
 	"github.com/overlayd/overlayd/internal/loop"
+	"github.com/overlayd/overlayd/vtep/internal/datapath/hooks"
+	"github.com/overlayd/overlayd/vtep/internal/egress"
+	"github.com/overlayd/overlayd/vtep/internal/peers"
+	"github.com/overlayd/overlayd/vtep/internal/sandbox"
 	"github.com/overlayd/overlayd/vtep/link"
 )
 
-// reconcile compares the tables with the configured state every reconcileEvery. With large tables the interval grows up
+// The reconciler compares the tables with the configured state every reconcileEvery. With large tables the interval grows up
 // to reconcileMost, to keep CPU use below 5 % of a core. Without networks it is idle.
 const (
 	reconcileEvery = 2 * time.Second
@@ -41,16 +46,34 @@ const probeTime = 3 * time.Second
 
 var cannotRepair = &health.Check{Level: slog.LevelWarn, Message: "cannot repair a network's settings; will retry"}
 
-// reconcile is the goroutine that restores the desired state.
-func (v *VTEP) reconcile(ctx context.Context) {
-	defer v.sandboxes.Unwatch()
+// reconciler repairs what the kernel or another program has changed. Its methods take VTEP.change where they need it.
+type reconciler struct {
+	change    sync.Locker // VTEP.change
+	dirty     loop.Signal // wakes run
+	list      *networkList
+	sockets   *sockets
+	taps      *taps
+	paths     *paths
+	mtus      *mtus
+	counters  *counters
+	peers     *peers.Table
+	hooks     *hooks.Set
+	egress    *egress.Egress
+	sandboxes *sandbox.Host
+	health    *health.Tracker
+	log       *slog.Logger
+}
+
+// run is the goroutine that restores the desired state.
+func (r *reconciler) run(ctx context.Context) {
+	defer r.sandboxes.Unwatch()
 	for {
 		begin := time.Now()
-		v.sandboxes.Watch()
-		_, checked, _ := v.reconcileOnce(ctx, begin, false) // errors are logged for each network
-		v.peers.Check(begin)
-		wait, wake := untilNext(begin, time.Now()), v.dirty
-		if len(v.all()) == 0 {
+		r.sandboxes.Watch()
+		_, checked, _ := r.once(ctx, begin, false) // errors are logged for each network
+		r.peers.Check(begin)
+		wait, wake := untilNext(begin, time.Now()), r.dirty
+		if len(r.list.all()) == 0 {
 			wait = loop.Idle
 		} else if checked {
 			wake = nil // constant changes must not keep this goroutine busy
@@ -71,23 +94,17 @@ func untilNext(begin, now time.Time) time.Duration {
 	return loop.UntilWhole(now, reconcileEvery)
 }
 
-// markDirty requests a check of a network's TAP. It never blocks.
-func (v *VTEP) markDirty(n *network) {
-	n.dirty.Store(true)
-	v.dirty.Notify()
-}
-
 // Reconcile compares the tables of every network, its sandbox and its containers with the desired state. It repairs
 // differences and returns how many there were. Run does this by itself.
 func (v *VTEP) Reconcile() (healed int, err error) {
-	healed, _, err = v.reconcileOnce(context.Background(), time.Now(), true)
+	healed, _, err = v.reconciler.once(context.Background(), time.Now(), true)
 	return healed, err
 }
 
-// reconcileOnce is Reconcile, but checks only the networks that are due, unless force is set. It reports whether it
+// once is Reconcile, but checks only the networks that are due, unless force is set. It reports whether it
 // checked any.
-func (v *VTEP) reconcileOnce(ctx context.Context, now time.Time, force bool) (repairs int, checked bool, err error) {
-	networks := v.all()
+func (r *reconciler) once(ctx context.Context, now time.Time, force bool) (repairs int, checked bool, err error) {
+	networks := r.list.all()
 	size := len(networks)
 	for _, n := range networks {
 		size += len(n.sandbox.All())
@@ -101,54 +118,54 @@ func (v *VTEP) reconcileOnce(ctx context.Context, now time.Time, force bool) (re
 			every = 0
 		}
 		entries := n.stations.Heal(n.fwd)
-		settings, did, failed := v.checkNetwork(ctx, n, now, every)
+		settings, did, failed := r.checkNetwork(ctx, n, now, every)
 		if checked = checked || did; failed != nil {
 			err = errors.Join(err, fmt.Errorf("network %s: %w", n.cfg.Name, failed))
 		}
 		if k := entries + len(settings); k > 0 {
 			n.repairs.Add(uint64(k))
 			repairs += k
-			v.log.Warn("repaired settings that something else had changed", "network", n.cfg.Name, "entries", entries, "settings", strings.Join(settings, ", "))
+			r.log.Warn("repaired settings that something else had changed", "network", n.cfg.Name, "entries", entries, "settings", strings.Join(settings, ", "))
 		}
 	}
-	v.hooks.RepairUnderlay(now, false)
-	v.change.Lock() // in the middle of Apply, egress would turn off the forwarding that a new gateway interface needs
-	defer v.change.Unlock()
-	return repairs + v.egress.Reconcile(now, force), checked, err
+	r.hooks.RepairUnderlay(now, false)
+	r.change.Lock() // in the middle of Apply, egress would turn off the forwarding that a new gateway interface needs
+	defer r.change.Unlock()
+	return repairs + r.egress.Reconcile(now, force), checked, err
 }
 
 // checkNetwork repairs the kernel state of a network if a check is due, and describes each repair. every is the
-// interval of full checks. v.change is released during the sandbox check, so Apply does not wait for all containers.
-func (v *VTEP) checkNetwork(ctx context.Context, n *network, now time.Time, every time.Duration) (repaired []string, checked bool, err error) {
+// interval of full checks. VTEP.change is released during the sandbox check, so Apply does not wait for all containers.
+func (r *reconciler) checkNetwork(ctx context.Context, n *network, now time.Time, every time.Duration) (repaired []string, checked bool, err error) {
 	due, full := every == 0, every == 0
 	if n.sandbox != nil && !full {
 		due, full = n.sandbox.Due(now, every)
 	}
-	v.change.Lock()
-	defer v.change.Unlock()
-	if v.names[n.cfg.Name] != n {
+	r.change.Lock()
+	defer r.change.Unlock()
+	if r.list.get(n.cfg.Name) != n {
 		return nil, false, nil
 	}
 	if n.checked.IsZero() {
 		n.capEnds = now.Add(probeTime)
 	} else if n.mtuCap != 0 && now.After(n.capEnds) {
 		n.mtuCap = 0
-		v.followMTU(n.cfg.Name)
+		r.mtus.follow(n.cfg.Name)
 	}
 	if !n.dirty.Swap(false) && !due && !n.lost.Load() && !n.retry.Due(now) && !n.fast.Due(now) {
 		return nil, false, nil
 	}
-	if repaired, err = v.checkTAP(n, now); err != nil {
+	if repaired, err = r.checkTAP(n, now); err != nil {
 		n.retry.Fail(now)
 	} else {
 		n.retry.Reset()
 	}
 	if n.checked = now; n.sandbox != nil {
-		v.change.Unlock()
-		v.countGuarded(n)
+		r.change.Unlock()
+		r.counters.countGuarded(n)
 		more, noTAP, failed := n.sandbox.Check(ctx, now, full)
-		v.change.Lock()
-		if v.names[n.cfg.Name] != n {
+		r.change.Lock()
+		if r.list.get(n.cfg.Name) != n {
 			return nil, true, nil
 		}
 		if noTAP {
@@ -156,20 +173,20 @@ func (v *VTEP) checkNetwork(ctx context.Context, n *network, now time.Time, ever
 		}
 		for _, i := range n.sandbox.All() {
 			if !i.Router {
-				v.egress.SetAside(n.cfg.VNI, i.ID, i.Aside)
+				r.egress.SetAside(n.cfg.VNI, i.ID, i.Aside)
 			}
 		}
 		repaired, err = append(repaired, more...), errors.Join(err, failed)
 	}
-	v.health.Set(cannotRepair, n.cfg.Name, err, "network", n.cfg.Name)
+	r.health.Set(cannotRepair, n.cfg.Name, err, "network", n.cfg.Name)
 	return repaired, true, err
 }
 
-// checkTAP repairs the TAP of a network, and its fast path. v.change is held.
-func (v *VTEP) checkTAP(n *network, now time.Time) (repaired []string, err error) {
+// checkTAP repairs the TAP of a network, and its fast path. VTEP.change is held.
+func (r *reconciler) checkTAP(n *network, now time.Time) (repaired []string, err error) {
 	n.fwd.SetMembers(n.members) // it is cheap, and cannot be compared
 	if n.lost.Load() {
-		if err := v.replaceTAP(n); err != nil {
+		if err := r.taps.replace(n); err != nil {
 			return nil, err
 		}
 		repaired = append(repaired, "the TAP")
@@ -204,29 +221,4 @@ func (n *network) station(device string, mac addr.MAC, addresses []netip.Prefix)
 		}
 	}
 	return s
-}
-
-// replaceTAP replaces a TAP that was deleted. v.change is held.
-func (v *VTEP) replaceTAP(n *network) error {
-	old := n.tap.Swap(nil) // frames for it now count as dropped, because the TAP is down
-	err := v.onWorkers(func(w *worker) error { return w.unplug(n) })
-	if old != nil {
-		err = errors.Join(err, old.Close())
-	}
-	if err != nil {
-		return err
-	}
-	if err := v.createTAP(n); err != nil {
-		return err
-	}
-	n.hookTAP(false)
-	n.lost.Store(false)
-	err = v.up(n, "")
-	if err == nil {
-		err = v.onWorkers(func(w *worker) error { return w.serve(n) })
-	}
-	if err != nil {
-		n.lost.Store(true) // no worker reads the new TAP
-	}
-	return err
 }

@@ -23,7 +23,7 @@ func IsResolver(a netip.Addr) bool { return slices.Contains(sandbox.Resolvers(),
 func (v *VTEP) ListenDNS(network string) (net.PacketConn, net.Listener, error) {
 	v.change.Lock()
 	defer v.change.Unlock()
-	n, err := v.named(network)
+	n, err := v.list.named(network)
 	if err != nil {
 		return nil, nil, err
 	}

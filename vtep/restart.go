@@ -2,7 +2,6 @@ package vtep
 
 import (
 	"context"
-	"net/netip"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -32,27 +31,27 @@ func (n *network) tapKey() string {
 	return hostTAPKey + n.cfg.Device
 }
 
-// tapSlot returns the place of a network's TAP in the store. The calling thread is in the namespace of the TAP.
-func (v *VTEP) tapSlot(n *network) fdstore.Slot {
+// slot returns the place of a network's TAP in the store. The calling thread is in the namespace of the TAP.
+func (t *taps) slot(n *network) fdstore.Slot {
 	c := &n.cfg
-	return v.cfg.Store.Slot(n.tapKey(), c.Name, c.VNI, c.Sealed, c.Addresses, n.fwd.LocalMAC, v.cfg.Queues, v.cfg.Disable)
+	return t.store.Slot(n.tapKey(), c.Name, c.VNI, c.Sealed, c.Addresses, n.fwd.LocalMAC, len(t.memory), t.disabled)
 }
 
 // drain waits for the frames in the backlogs of the workers.
-func (v *VTEP) drain(workers []*worker) {
+func (p *workerPool) drain() {
 	waiting := func(w *worker) bool { return w.waits.some.Load() }
-	for end := v.now() + forward.HoldTime; slices.ContainsFunc(workers, waiting) && v.now() < end; {
+	for end := p.env.now() + forward.HoldTime; slices.ContainsFunc(p.list(), waiting) && p.env.now() < end; {
 		time.Sleep(restartPoll)
 	}
 }
 
 // emptyQueues lets the workers forward the packets that the fast path queued before it became headless. Without a
 // descriptor store, the queues are lost at exit.
-func emptyQueues(workers []*worker) {
+func (p *workerPool) emptyQueues() {
 	const limit = 100 * time.Millisecond // slow-path traffic may never stop
 	for end, idle := time.Now().Add(limit), 0; idle < 2 && time.Now().Before(end); {
 		var read atomic.Int64
-		_ = onEach(workers, func(w *worker) error { w.flush(); read.Add(int64(w.read)); return nil }) // a round follows
+		_ = p.each(func(w *worker) error { w.flush(); read.Add(int64(w.read)); return nil }) // a round follows
 		if idle++; read.Load() > 0 {
 			idle = 0
 		}
@@ -60,16 +59,16 @@ func emptyQueues(workers []*worker) {
 }
 
 // awaitKeys makes the workers read each of the paused TAPs once its network has all sending keys, or after keyWait.
-func (v *VTEP) awaitKeys(ctx context.Context, workers []*worker, paused map[*network]*openedTAP) {
+func (p *workerPool) awaitKeys(ctx context.Context, paused map[*network]*openedTAP, hasKeys func(*network) bool) {
 	for end := time.Now().Add(keyWait); len(paused) > 0 && loop.Sleep(ctx, restartPoll); {
-		for n, p := range paused {
-			if time.Now().Before(end) && !v.keys.CanSeal(v.peersOf(n)) {
+		for n, t := range paused {
+			if time.Now().Before(end) && !hasKeys(n) {
 				continue
 			}
 			delete(paused, n)
-			for _, w := range workers {
+			for _, w := range p.list() {
 				w.do(func() error {
-					if w.networks[n.fwd] != n || n.tap.Load() != p { // removed or replaced meanwhile
+					if w.networks[n.fwd] != n || n.tap.Load() != t { // removed or replaced meanwhile
 						return nil
 					}
 					return w.serve(n)
@@ -77,10 +76,4 @@ func (v *VTEP) awaitKeys(ctx context.Context, workers []*worker, paused map[*net
 			}
 		}
 	}
-}
-
-func (v *VTEP) peersOf(n *network) []netip.Addr {
-	v.mu.RLock()
-	defer v.mu.RUnlock()
-	return n.peers
 }

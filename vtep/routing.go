@@ -1,6 +1,7 @@
 package vtep
 
 import (
+	"github.com/overlayd/overlayd/internal/health"
 	"github.com/overlayd/overlayd/internal/netfilter/ruleset"
 	"github.com/overlayd/overlayd/vtep/internal/routed"
 	"github.com/overlayd/overlayd/vtep/internal/trace"
@@ -10,7 +11,7 @@ import (
 type RoutedSpec = routed.Spec
 
 // route starts, updates or ends the host's routing for a network.
-func (v *VTEP) route(n *network, spec *RoutedSpec) error {
+func (n *network) route(spec *RoutedSpec, rules *ruleset.Applier, problems *health.Tracker) error {
 	switch host := n.routed.Load(); {
 	case spec == nil:
 		return n.routed.Swap(nil).Close(true)
@@ -18,7 +19,7 @@ func (v *VTEP) route(n *network, spec *RoutedSpec) error {
 		host.Set(spec)
 		return nil
 	}
-	host, err := routed.Open(n.cfg.Name, n.cfg.VNI, spec, v.rules, n.fast.Tables, v.log, v.health)
+	host, err := routed.Open(n.cfg.Name, n.cfg.VNI, spec, rules, n.fast.Tables, n.log, problems)
 	drops, _ := ruleset.ReadDrops()                             // after an error, older drops count as new ones
 	n.routedDrops.sinceRules(drops.OfRouted(uint32(n.cfg.VNI))) // skip drops from before the restart
 	n.routed.Store(host)

@@ -2,9 +2,7 @@ package vtep
 
 import (
 	"bytes"
-	"net/netip"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/overlayd/overlayd/dataplane/fdb"
@@ -15,27 +13,16 @@ import (
 // Status returns a snapshot of the VTEP as a whole.
 func (v *VTEP) Status() Status {
 	v.fast.Count()
-	v.noteDegraded()
+	v.sockets.noteDegraded()
 	s := Status{
-		Port:            v.cfg.Underlay.Port,
-		Features:        v.features.list(),
-		DatagramsIn:     v.received.Load(),
-		ReceiveOverflow: v.retired.Load(),
+		Port:         v.cfg.Underlay.Port,
+		Features:     v.features.list(),
+		DatagramsIn:  v.counters.received.Load(),
+		DatagramsOut: v.list.datagramsSent(),
 	}
-	v.mu.RLock()
-	s.DatagramsOut = v.sent
-	for _, n := range v.networks {
-		s.DatagramsOut += n.fwd.Counters.UnderlayOut.Frames.Load() // one frame per datagram
-	}
-	v.mu.RUnlock()
-	v.sendMu.RLock()
-	defer v.sendMu.RUnlock()
-	for _, e := range v.endpoints {
-		s.Addresses = append(s.Addresses, e.Local)
-		s.ReceiveOverflow += e.Overflow()
-	}
+	s.Addresses, s.ReceiveOverflow = v.sockets.status()
 	for r := range forward.NumReasons {
-		s.Unattributed[r], _ = v.drops.Get(r)
+		s.Unattributed[r], _ = v.counters.drops.Get(r)
 	}
 	return s
 }
@@ -43,8 +30,8 @@ func (v *VTEP) Status() Status {
 // Networks returns a snapshot of every network, in the order in which they were added.
 func (v *VTEP) Networks() []NetworkStatus {
 	v.fast.Count()
-	networks := v.all()
-	v.countRuleDrops(networks)
+	networks := v.list.all()
+	v.counters.countRuleDrops(networks)
 	out := make([]NetworkStatus, 0, len(networks))
 	for _, n := range networks {
 		fastOut, fastIn := n.fast.Tables.Traffic()
@@ -60,9 +47,7 @@ func (v *VTEP) Networks() []NetworkStatus {
 		if p := n.tap.Load(); p != nil {
 			s.Backend, s.Queues = p.Backend, len(p.Queues)
 		}
-		v.mu.RLock()
-		s.Peers = slices.Clone(n.peers)
-		v.mu.RUnlock()
+		s.Peers = slices.Clone(v.list.peersOf(n))
 		s.Attachments, s.Problem = len(n.sandbox.All()), joinProblems(v.health.Text(cannotRepair, n.cfg.Name), n.sandbox.Troubles())
 		if n.sandbox.Gateway() != nil {
 			s.Attachments-- // the gateway interface is not a container
@@ -70,7 +55,7 @@ func (v *VTEP) Networks() []NetworkStatus {
 		if n.sandbox != nil {
 			s.Sandbox = n.sandbox.Name()
 		} else {
-			s.Problem = joinProblems(append([]string{s.Problem}, v.bridgeObstacles(n)...)...)
+			s.Problem = joinProblems(append([]string{s.Problem}, n.bridgeObstacles()...)...)
 		}
 		// A TAP's TX drops are frames that overflowed its queue to userspace.
 		_ = n.in(func() error {
@@ -81,23 +66,6 @@ func (v *VTEP) Networks() []NetworkStatus {
 		out = append(out, s)
 	}
 	return out
-}
-
-// noteDegraded records the destinations for which UDP GSO is currently unavailable.
-func (v *VTEP) noteDegraded() {
-	v.sendMu.RLock()
-	defer v.sendMu.RUnlock()
-	var refused []string
-	for _, e := range v.endpoints {
-		for _, a := range e.Refused() {
-			refused = append(refused, a.String())
-		}
-	}
-	why := ""
-	if len(refused) > 0 {
-		why = "not towards " + strings.Join(refused, ", ") + ": IPsec covers it, or checksum offload is off at the device"
-	}
-	v.features.suspend(FeatureUDPGSO, why)
 }
 
 func trafficOf(t *forward.Traffic) Traffic {
@@ -120,17 +88,17 @@ func countersOf(c *forward.Counters) Counters {
 
 // FDB returns the forwarding database of the named network, sorted by MAC. The error wraps ErrNoNetwork.
 func (v *VTEP) FDB(name string) ([]FDBEntry, error) {
-	n, err := v.named(name)
+	n, err := v.list.named(name)
 	if err != nil {
 		return nil, err
 	}
 	n.fast.Tables.RefreshAges()
-	now := uint32(v.now() / 1e9)
+	now := uint32(v.clock.now() / 1e9)
 	var out []FDBEntry
 	for e := range n.fwd.FDB.All() {
 		row := FDBEntry{MAC: e.MAC, Static: e.Static, Local: e.VTEP == fdb.Local, IPs: n.stations.Addresses(e.MAC)}
 		if row.Local {
-			row.VTEP = v.here()
+			row.VTEP = v.sockets.here()
 		} else {
 			row.VTEP = v.tables.VTEP(e.VTEP).Name
 		}
@@ -143,16 +111,6 @@ func (v *VTEP) FDB(name string) ([]FDBEntry, error) {
 	return out, nil
 }
 
-// here returns the first underlay address of this host.
-func (v *VTEP) here() netip.Addr {
-	v.sendMu.RLock()
-	defer v.sendMu.RUnlock()
-	if len(v.endpoints) == 0 {
-		return netip.Addr{}
-	}
-	return v.endpoints[0].Local
-}
-
 // Drops returns one row for each non-zero drop counter. Networks appear in the order in which they were added, followed
 // by unattributed drops.
 func (v *VTEP) Drops() []DropCount {
@@ -161,25 +119,25 @@ func (v *VTEP) Drops() []DropCount {
 	add := func(network string, d *forward.Drops) {
 		for r := range forward.NumReasons {
 			if count, last := d.Get(r); count > 0 {
-				out = append(out, DropCount{Network: network, Reason: r, Count: count, Last: v.start.Add(time.Duration(last))})
+				out = append(out, DropCount{Network: network, Reason: r, Count: count, Last: v.clock.time(last)})
 			}
 		}
 	}
-	networks := v.all()
-	v.countRuleDrops(networks)
+	networks := v.list.all()
+	v.counters.countRuleDrops(networks)
 	for _, n := range networks {
 		add(n.cfg.Name, &n.fwd.Counters.Drops)
 	}
-	add("", &v.drops)
+	add("", &v.counters.drops)
 	return out
 }
 
 // Samples returns the first bytes of recently dropped frames with a Seq above after, oldest first.
 func (v *VTEP) Samples(after uint64) []DropSample {
 	var out []DropSample
-	for _, s := range v.samples.After(after) {
+	for _, s := range v.counters.samples.After(after) {
 		out = append(out, DropSample{
-			Seq: s.Seq, Time: v.start.Add(time.Duration(s.Time)), Network: s.Network, Reason: s.Reason,
+			Seq: s.Seq, Time: v.clock.time(s.Time), Network: s.Network, Reason: s.Reason,
 			Egress: s.Egress, Outer: s.Outer, Sealed: s.Sealed, Peer: s.Peer, Length: s.Length, Data: slices.Clone(s.Data[:s.Kept]),
 		})
 	}

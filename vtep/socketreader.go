@@ -29,7 +29,7 @@ type socketReader struct {
 func (w *worker) newSocketReader(e *underlay.Endpoint, i int, class *fq.Class) *socketReader {
 	in := &socketReader{
 		w: w, local: e.Local, receiver: e.Receivers[i],
-		ingress: forward.NewIngress(w.v.tables, &w.v.drops, w.v.samples, forward.Options{Port: w.v.cfg.Underlay.Port, Arena: w.arena, Backlog: w.backlog}),
+		ingress: forward.NewIngress(w.env.tables, &w.env.counters.drops, w.env.counters.samples, forward.Options{Port: w.env.vxlanPort, Arena: w.arena, Backlog: w.backlog}),
 	}
 	in.lane = fq.Lane{Class: class, Forward: in.forwardQueued}
 	in.noteEpoch()
@@ -38,25 +38,8 @@ func (w *worker) newSocketReader(e *underlay.Endpoint, i int, class *fq.Class) *
 
 // noteEpoch enters the current epoch if the socket and its lane are empty. A waiting datagram may have passed older firewall rules.
 func (in *socketReader) noteEpoch() {
-	if now := in.w.v.fast.Epoch(); now != in.epoch && in.lane.Empty() && !readable(in.FD()) {
+	if now := in.w.env.fast.Epoch(); now != in.epoch && in.lane.Empty() && !readable(in.FD()) {
 		in.epoch = now
-	}
-}
-
-// noteEpoch makes the workers check their sockets, so that the next datagram can earn a lease. workers may be nil.
-func noteEpoch(workers *[]*worker) {
-	if workers == nil {
-		return
-	}
-	for _, w := range *workers {
-		w.do(func() error {
-			for _, s := range w.sources {
-				if in, ok := s.(*socketReader); ok {
-					in.noteEpoch()
-				}
-			}
-			return nil
-		})
 	}
 }
 
@@ -68,13 +51,13 @@ func (in *socketReader) read() (batch, error) {
 	k, err := in.receiver.Receive(in.w.buffers)
 	if err != nil && err != unix.EAGAIN {
 		// Asynchronous socket errors, such as ICMP errors, are not fatal.
-		in.w.v.log.Debug("cannot receive from the underlay", "error", err)
+		in.w.env.log.Debug("cannot receive from the underlay", "error", err)
 	}
 	var b batch
 	for i := range in.w.buffers[:k] {
 		b.add(len(in.w.buffers[i].Data))
 	}
-	in.w.v.port.TakeSegmentSizes(in.w.buffers[:k])
+	in.w.env.port.TakeSegmentSizes(in.w.buffers[:k])
 	return b, nil
 }
 
@@ -95,19 +78,19 @@ func (in *socketReader) forwardQueued(packets []*fq.Packet) {
 
 // forward handles the first buffers of the worker's batch.
 func (in *socketReader) forward(packets int) {
-	v, buffers := in.w.v, in.w.buffers[:packets]
+	env, buffers := in.w.env, in.w.buffers[:packets]
 	for i := range buffers {
 		in.w.count(len(buffers[i].Data))
 	}
-	in.ingress.Process(buffers, v.now())
-	v.received.Add(uint64(in.ingress.Datagrams))
+	in.ingress.Process(buffers, env.now())
+	env.counters.received.Add(uint64(in.ingress.Datagrams))
 	for _, s := range in.ingress.Moved {
 		if n := in.w.networks[s.Net]; n != nil {
 			n.fast.Tables.Moved(s.MAC) // before a reply is sent
 		}
 	}
 	for i := range in.ingress.Probes {
-		v.receivedProbe(in.local, in.ingress.Probes[i].Remote, in.ingress.Probes[i].Payload)
+		in.receivedProbe(in.ingress.Probes[i].Remote, in.ingress.Probes[i].Payload)
 	}
 	for i := range in.ingress.UnknownKeys {
 		in.unknownKey(&in.ingress.UnknownKeys[i])
@@ -117,8 +100,20 @@ func (in *socketReader) forward(packets int) {
 	}
 	in.deliver()
 	in.findInteractive()
-	v.fast.Arrived(buffers, in.epoch)
+	env.fast.Arrived(buffers, in.epoch)
 	in.noteEpoch()
+}
+
+// receivedProbe passes a path probe to the prober.
+func (in *socketReader) receivedProbe(remote netip.Addr, payload []byte) {
+	if in.w.env.prober == nil {
+		return
+	}
+	size := len(payload) + header.UDPLen + header.IPv4MinLen
+	if in.local.Is6() {
+		size += header.IPv6Len - header.IPv4MinLen
+	}
+	in.w.env.prober.Receive(in.local, remote, payload, size)
 }
 
 // deliver writes the last batch to the TAPs.
@@ -128,7 +123,7 @@ func (in *socketReader) deliver() {
 		d := &in.ingress.Deliveries[i]
 		n := in.w.networks[d.Net]
 		for j := range d.Items {
-			in.ingress.Report(d.Net, &d.Items[j], in.w.v.write(n, in.w.index, &d.Items[j]))
+			in.ingress.Report(d.Net, &d.Items[j], n.write(in.w.index, &d.Items[j]))
 			// On other networks, programs with small buffers get their datagrams by the fast path.
 			if d.Net.Sealed && d.Items[j].Offload.GSOType == header.GSOUDPL4 {
 				readers.Delivered(d.Items[j].Frames)
@@ -139,7 +134,7 @@ func (in *socketReader) deliver() {
 
 // findInteractive looks for interactive flows among the deliveries of the last batch.
 func (in *socketReader) findInteractive() {
-	w, now := in.w, in.w.v.now()
+	w, now := in.w, in.w.env.now()
 	if !w.trigger.Watching(now) {
 		return
 	}
@@ -155,7 +150,7 @@ func (in *socketReader) findInteractive() {
 // retry processes the backlogged datagrams again. If last is set, unresolved datagrams are dropped.
 func (in *socketReader) retry(last bool) {
 	for left := in.ingress.Waiting(); left > 0; left -= batchSize {
-		in.ingress.Retry(min(left, batchSize), in.w.v.now(), last)
+		in.ingress.Retry(min(left, batchSize), in.w.env.now(), last)
 		in.deliver()
 	}
 }
@@ -169,7 +164,7 @@ func (c icmpErrors) handle() error {
 }
 
 // write writes item to the TAP of n. A worker always uses the same queue, so flows stay in order.
-func (v *VTEP) write(n *network, worker int, item *gro.Item) forward.DropReason {
+func (n *network) write(worker int, item *gro.Item) forward.DropReason {
 	p := n.tap.Load()
 	if p == nil {
 		return forward.TAPDown
@@ -187,7 +182,7 @@ func (v *VTEP) write(n *network, worker int, item *gro.Item) forward.DropReason 
 		return forward.TAPFull
 	}
 	n.refused.Do(func() {
-		v.log.Warn("the kernel refused a frame at the TAP; counting further ones as tap_rejected",
+		n.log.Warn("the kernel refused a frame at the TAP; counting further ones as tap_rejected",
 			"network", n.cfg.Name, "device", n.cfg.Device, "error", err)
 	})
 	return forward.TAPRejected

@@ -31,8 +31,8 @@ func (w *worker) newTAPReader(n *network, q tap.Queue, class *fq.Class) *tapRead
 	}
 	o := &tapReader{
 		w: w, n: n, queue: q,
-		egress: forward.NewEgress(w.v.tables, n.fwd, w.v.samples, forward.Options{
-			Port: w.v.cfg.Underlay.Port, Buckets: w.v.buckets(), MaxSegments: underlay.MaxSegments, Arena: w.arena, Backlog: w.backlog,
+		egress: forward.NewEgress(w.env.tables, n.fwd, w.env.counters.samples, forward.Options{
+			Port: w.env.vxlanPort, Buckets: w.env.features.buckets(), MaxSegments: underlay.MaxSegments, Arena: w.arena, Backlog: w.backlog,
 			Sealer: w.sealer, Scratch: w.scratch,
 		}),
 	}
@@ -49,7 +49,7 @@ func (o *tapReader) handle() error {
 	}
 	// overlayd owns every device in a sandbox, so reconcile recreates the TAP.
 	o.n.lost.Store(true)
-	o.w.v.log.Warn("lost a TAP; will create it again", "network", o.n.cfg.Name, "error", err)
+	o.w.env.log.Warn("lost a TAP; will create it again", "network", o.n.cfg.Name, "error", err)
 	return o.w.remove(o.FD())
 }
 
@@ -122,30 +122,30 @@ func (o *tapReader) forwardQueued(packets []*fq.Packet) {
 
 // forward handles the first frames of the worker's batch.
 func (o *tapReader) forward(packets int) {
-	v, frames := o.w.v, o.w.frames[:packets]
+	env, frames := o.w.env, o.w.frames[:packets]
 	for i := range frames {
 		o.w.count(len(frames[i].Buf))
 	}
-	o.send(func() { o.egress.Process(frames, v.now()) })
+	o.send(func() { o.egress.Process(frames, env.now()) })
 	if o.n.fast.Tables != nil {
-		v.fast.Left(frames)
+		env.fast.Left(frames)
 	}
 }
 
 // send calls decide, then passes the resulting datagrams and replies to the kernel.
 func (o *tapReader) send(decide func()) {
-	v, e := o.w.v, o.egress
-	v.sendMu.RLock()
+	env, e := o.w.env, o.egress
+	env.sockets.mu.RLock()
 	decide()
-	o.epoch = v.fast.Epoch()
+	o.epoch = env.fast.Epoch()
 	for more := true; more; more = e.Seal() {
 		if len(e.Sends) > 0 {
-			o.w.sender.Send(e.Sends, e.Pieces, v.dests, o)
+			o.w.sender.Send(e.Sends, e.Pieces, env.sockets.dests, o)
 		}
 	}
-	v.sendMu.RUnlock()
+	env.sockets.mu.RUnlock()
 	for i := range e.Answers {
-		outcome := v.write(o.n, o.w.index, &gro.Item{Pieces: e.Answers[i : i+1]})
+		outcome := o.n.write(o.w.index, &gro.Item{Pieces: e.Answers[i : i+1]})
 		e.ReportAnswer(e.Answers[i], outcome)
 	}
 }
@@ -160,6 +160,6 @@ func (o *tapReader) Report(s *forward.Send, frames, bytes int, outcome forward.D
 // retry processes the backlogged frames again. If last is set, unresolved frames are dropped.
 func (o *tapReader) retry(last bool) {
 	for left := o.egress.Waiting(); left > 0; left -= batchSize {
-		o.send(func() { o.egress.Retry(min(left, batchSize), o.w.v.now(), last) })
+		o.send(func() { o.egress.Retry(min(left, batchSize), o.w.env.now(), last) })
 	}
 }

@@ -1,11 +1,6 @@
 package vtep
 
-import (
-	"net/netip"
-
-	"github.com/overlayd/overlayd/dataplane/fdb"
-	"github.com/overlayd/overlayd/vtep/internal/trace"
-)
+import "github.com/overlayd/overlayd/vtep/internal/trace"
 
 // openTrace gives package trace its view of the VTEP. The fast path is open.
 func (v *VTEP) openTrace() {
@@ -13,28 +8,21 @@ func (v *VTEP) openTrace() {
 		return trace.Network{Tables: n.fwd, Device: n.cfg.Device, Sandbox: n.sandbox, Gateways: n.cfg.Gateways, Routed: n.routed.Load()}
 	}
 	v.trace = &trace.Host{
-		Tables: v.tables, Samples: v.samples, Start: v.start, Port: v.cfg.Underlay.Port, Fast: v.fast, Log: v.log, Attachments: v.Attachments,
+		Tables: v.tables, Samples: v.counters.samples, Start: v.clock.start, Port: v.cfg.Underlay.Port, Fast: v.fast, Log: v.log, Attachments: v.Attachments,
 		Network: func(name string) (trace.Network, error) {
-			n, err := v.named(name)
+			n, err := v.list.named(name)
 			if err != nil {
 				return trace.Network{}, err
 			}
 			return view(n), nil
 		},
 		Networks: func() (all []trace.Network) {
-			for _, n := range v.all() {
+			for _, n := range v.list.all() {
 				all = append(all, view(n))
 			}
 			return all
 		},
-		Source: func(id fdb.VTEPID) (local netip.Addr) {
-			v.sendMu.RLock()
-			defer v.sendMu.RUnlock()
-			if int(id) < len(v.dests) && v.dests[id].Endpoint != nil {
-				local = v.dests[id].Endpoint.Local
-			}
-			return local
-		},
+		Source: v.sockets.source,
 	}
 	v.flows = trace.NewFlows(v.trace)
 }

@@ -5,10 +5,10 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"net/netip"
 	"runtime"
 	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/overlayd/overlayd/dataplane/addr"
@@ -26,10 +26,8 @@ import (
 	"github.com/overlayd/overlayd/vtep/internal/sandbox"
 	"github.com/overlayd/overlayd/vtep/internal/trace"
 	"github.com/overlayd/overlayd/vtep/link"
-	"github.com/overlayd/overlayd/vtep/pathmtu"
 	"github.com/overlayd/overlayd/vtep/sched"
 	"github.com/overlayd/overlayd/vtep/tap"
-	"github.com/overlayd/overlayd/vtep/underlay"
 )
 
 const (
@@ -67,57 +65,43 @@ var ErrNoNetwork = errors.New("no such network")
 // VTEP forwards between the TAPs of its networks and the underlay. Its methods are safe for concurrent use, except Run
 // and Close.
 type VTEP struct {
-	cfg      Config
+	cfg      Config // as New completed it
 	log      *slog.Logger
 	health   *health.Tracker
-	start    time.Time // zero of the packet path's clock
+	clock    clock
 	features *features
 	tables   *forward.Tables
-	samples  *forward.Samples
-	drops    forward.Drops // of datagrams that belong to no network
-	received atomic.Uint64 // datagrams
-	trace    *trace.Host
-	host     uint64 // ID of the network namespace that New was called in
 
-	countingNAT sync.Mutex // held by countRuleDrops
-	hostDrops   ruleDrops  // by the host's rules, of no network
+	// change serialises changes to networks, attachments, endpoints and MTUs. It is taken before the lock of any part.
+	change sync.Mutex
+	claim  *time.Timer // see guessEndOfRestart; guarded by change
+	dirty  loop.Signal // wakes the reconciler
 
-	// change serialises changes to networks, attachments, endpoints and MTUs. Writers of the fields under mu or sendMu
-	// also hold change, so holding change is enough to read them.
-	change  sync.Mutex
-	workers atomic.Pointer[[]*worker] // running workers, or nil; written with change held
-	unknown atomic.Pointer[func()]    // see OnUnknown
-	memory  [][]byte                  // TAP read buffer of each worker
-	// All of these are guarded by change, too.
-	pruned bool                // see Prune
-	failed map[string]addr.VNI // networks that Apply could not create, by name
-	claim  *time.Timer         // see guessEndOfRestart
+	// The parts in this package; doc.go describes them. Each uses only parts above it.
+	list       networkList
+	counters   counters
+	sockets    sockets
+	workers    workerPool
+	announcer  announcer
+	taps       taps
+	mtus       mtus
+	paths      paths
+	writer     tableWriter
+	attacher   attacher
+	lifecycle  lifecycle
+	reconciler reconciler
 
-	queues    *queueBudget
+	// The parts in other packages.
 	sandboxes *sandbox.Host
 	rules     *ruleset.Applier // Config.Rules, or the VTEP's own
 	egress    *egress.Egress
 	keys      *keys.Ring
+	trace     *trace.Host
 	flows     *trace.Flows
-	prober    *pathmtu.Prober // nil: path probes are off
 	peers     *peers.Table
 	hooks     *hooks.Set
 	fast      *tables.Tables // nil: the feature is off
 	port      *steer.Port    // nil: tunnel-gro is off
-
-	announcements announcements
-	dirty         loop.Signal // wakes reconcile
-
-	// sendMu guards the fields below. Workers hold the read lock while they send a batch.
-	sendMu    sync.RWMutex
-	endpoints peers.Endpoints
-	dests     []underlay.Destination
-	retired   atomic.Uint64 // receive overflow of endpoints that are gone
-
-	mu       sync.RWMutex
-	networks []*network // in the order in which they were added; replaced as a whole
-	names    map[string]*network
-	sent     uint64 // datagrams of networks that are gone
 }
 
 // New creates the sockets and TAPs of cfg, with their addresses and MTUs. Forwarding starts with Run. On error nothing
@@ -136,19 +120,13 @@ func New(cfg Config) (*VTEP, error) {
 		return nil, err
 	}
 	v := &VTEP{
-		cfg: cfg, log: cfg.Log, health: health.New(cfg.Log), start: time.Now(),
-		features: f,
-		queues:   newQueueBudget(cfg.Store),
-		tables:   forward.NewTables(),
-		samples:  forward.NewSamples(sampleCount),
-		names:    map[string]*network{},
-		failed:   map[string]addr.VNI{},
-
-		announcements: announcements{came: loop.NewSignal()},
-		dirty:         loop.NewSignal(),
+		cfg: cfg, log: cfg.Log, health: health.New(cfg.Log), clock: clock{time.Now()}, features: f,
+		tables: forward.NewTables(), dirty: loop.NewSignal(),
 	}
+	v.counters = counters{clock: v.clock, features: f, log: v.log, samples: forward.NewSamples(sampleCount)}
+	v.taps = taps{workers: &v.workers, queues: newQueueBudget(cfg.Store), store: cfg.Store, disabled: cfg.Disable, features: f}
 	for range cfg.Queues {
-		v.memory = append(v.memory, tap.NewMemory())
+		v.taps.memory = append(v.taps.memory, tap.NewMemory())
 	}
 	v.keys = keys.New(v.tables, cfg.Queues, v.log)
 	if v.rules = cfg.Rules; v.rules == nil {
@@ -164,17 +142,25 @@ func New(cfg Config) (*VTEP, error) {
 	return v, nil
 }
 
+// open opens the sockets and the fast path, connects the parts, and adds the networks of the Config.
 func (v *VTEP) open() error {
-	var err error
-	if v.host, err = link.NamespaceID(); err != nil {
+	host, err := link.NamespaceID()
+	if err != nil {
 		return err
 	}
 	v.sandboxes = &sandbox.Host{
-		Namespace: v.host, DNS: v.features.on(FeatureDNS), Wake: v.dirty.Notify, Log: v.log, Health: v.health,
+		Namespace: host, DNS: v.features.on(FeatureDNS), Wake: v.dirty.Notify, Log: v.log, Health: v.health,
 		Guard:   func() bool { return v.features.on(FeaturePortGuard) },
 		NoGuard: func(err error) { v.features.missing(FeaturePortGuard, err) },
 	}
-	locals, err := v.localAddresses(true)
+	v.taps.sandboxes = v.sandboxes
+	locals, err := localAddresses(v.cfg.Underlay.Addresses, func() ([]netip.Addr, error) {
+		var all []netip.Addr
+		for _, n := range v.cfg.Networks {
+			all = append(all, n.Peers...)
+		}
+		return peers.Sources(all, v.cfg.Underlay.Port)
+	})
 	if err != nil {
 		return err
 	}
@@ -186,28 +172,26 @@ func (v *VTEP) open() error {
 		}
 	}
 	if v.features.on(FeatureTunnelGRO) {
-		v.port, err = steer.New(v.cfg.Underlay.Port, v.cfg.Queues*v.lanes(), v.health)
+		v.port, err = steer.New(v.cfg.Underlay.Port, v.cfg.Queues*v.features.lanes(v.cfg.Queues), v.health)
 		v.features.missing(FeatureTunnelGRO, err)
 	}
 	v.change.Lock()
 	defer v.change.Unlock()
 	v.openFastPath()
-	for _, a := range locals {
-		e, err := v.openEndpoint(a)
-		if err != nil {
-			return err
-		}
-		v.endpoints = append(v.endpoints, e)
+	v.sockets = sockets{cfg: v.cfg.Underlay, workers: v.cfg.Queues, port: v.port, store: v.cfg.Store, features: v.features, log: v.log}
+	if _, _, err := v.sockets.move(locals); err != nil {
+		return err
 	}
 	v.openTrace()
 	if err := v.openPeers(); err != nil {
 		return err
 	}
+	v.wire()
 	var jobs []*job
 	for i, c := range v.cfg.Networks {
 		jobs = append(jobs, &job{spec: &NetworkSpec{Network: c}, at: fmt.Sprintf("networks[%d].", i)})
 	}
-	v.addNetworks(jobs)
+	v.lifecycle.add(jobs)
 	for _, j := range jobs {
 		if j.Err != nil {
 			return j.Err
@@ -219,12 +203,44 @@ func (v *VTEP) open() error {
 	return nil
 }
 
+// wire gives the remaining parts what they use. The sockets, the fast path and the table of peers are open.
+func (v *VTEP) wire() {
+	v.workers.env = workerEnv{
+		clock: v.clock, workers: v.cfg.Queues, busyPoll: v.cfg.BusyPoll, vxlanPort: v.cfg.Underlay.Port, tables: v.tables,
+		counters: &v.counters, sockets: &v.sockets, fast: v.fast, port: v.port, prober: v.peers.Prober, features: v.features, log: v.log,
+	}
+	v.announcer = announcer{change: &v.change, list: &v.list, counters: &v.counters, came: loop.NewSignal()}
+	v.mtus = mtus{list: &v.list, peers: v.peers, features: v.features, health: v.health, log: v.log}
+	v.paths = paths{configured: v.cfg.Underlay.Addresses, peers: v.peers, sockets: &v.sockets, workers: &v.workers, mtus: &v.mtus, log: v.log}
+	v.writer = tableWriter{
+		floodRate: v.cfg.FloodRate, tables: v.tables, peers: v.peers, keys: v.keys, features: v.features,
+		list: &v.list, sockets: &v.sockets, paths: &v.paths, workers: &v.workers, announcer: &v.announcer,
+	}
+	v.attacher = attacher{egress: v.egress, workers: &v.workers, announcer: &v.announcer, dirty: v.dirty}
+	v.lifecycle = lifecycle{
+		floodRate: v.cfg.FloodRate, tables: v.tables, peers: v.peers, fast: v.fast, hooks: v.hooks, port: v.port,
+		list: &v.list, sockets: &v.sockets, taps: &v.taps, writer: &v.writer, paths: &v.paths, mtus: &v.mtus, workers: &v.workers,
+		counters: &v.counters, dirty: v.dirty, features: v.features, health: v.health, log: v.log, failed: map[string]addr.VNI{},
+	}
+	v.reconciler = reconciler{
+		change: &v.change, dirty: v.dirty, list: &v.list, sockets: &v.sockets, taps: &v.taps, paths: &v.paths, mtus: &v.mtus,
+		counters: &v.counters, peers: v.peers, hooks: v.hooks, egress: v.egress, sandboxes: v.sandboxes, health: v.health, log: v.log,
+	}
+}
+
+// locked calls f with v.change held.
+func (v *VTEP) locked(f func()) {
+	v.change.Lock()
+	defer v.change.Unlock()
+	f()
+}
+
 // abandon closes a VTEP after New has failed. Unlike Close, it also removes the sandboxes that New created.
 func (v *VTEP) abandon() error {
 	var errs []error
-	for _, n := range v.networks {
+	for _, n := range v.list.all() {
 		if n.sandbox != nil && !n.sandbox.Adopted {
-			errs = append(errs, v.closeNetwork(n, true))
+			errs = append(errs, v.taps.close(n, true))
 		}
 	}
 	return errors.Join(append(errs, v.Close())...)
@@ -246,13 +262,11 @@ func (v *VTEP) Close() error {
 			errs = append(errs, fmt.Errorf("%s: %w", fmt.Sprintf(doing, args...), err))
 		}
 	}
-	overlap(v.networks, func(n *network) {
-		note(v.closeNetwork(n, false), "network %s: removing %s", n.cfg.Name, n.cfg.Device)
+	overlap(v.list.all(), func(n *network) {
+		note(v.taps.close(n, false), "network %s: removing %s", n.cfg.Name, n.cfg.Device)
 	})
 	note(v.keys.Save(v.cfg.Store, time.Now()), "saving the receiving keys for the next process")
-	for _, e := range v.endpoints {
-		note(e.Close(), "closing the sockets of %v", e.Local)
-	}
+	errs = append(errs, v.sockets.close())
 	note(v.port.Close(), "ending %s", FeatureTunnelGRO)
 	note(v.egress.Close(), "releasing published ports")
 	if v.cfg.Rules == nil {
@@ -264,22 +278,6 @@ func (v *VTEP) Close() error {
 	if v.peers != nil {
 		v.peers.Close()
 	}
-	v.mu.Lock()
-	v.networks, v.names = nil, map[string]*network{}
-	v.mu.Unlock()
-	v.sendMu.Lock()
-	v.endpoints = nil
-	v.sendMu.Unlock()
+	v.list.clear()
 	return errors.Join(errs...)
 }
-
-// buckets returns how many source ports flows are spread over.
-func (v *VTEP) buckets() int {
-	if v.features.on(FeatureSourcePorts) {
-		return sourcePorts
-	}
-	return 1
-}
-
-// now returns the time of the packet path's clock, in nanoseconds since New.
-func (v *VTEP) now() int64 { return int64(time.Since(v.start)) }

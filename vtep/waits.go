@@ -22,20 +22,7 @@ type waits struct {
 
 // OnUnknown sets a function that is called when frames wait for unknown stations, and repeatedly while they do. They
 // wait for two seconds. f must not block. Call OnUnknown before you add a network.
-func (v *VTEP) OnUnknown(f func()) { v.unknown.Store(&f) }
-
-// tablesChanged makes the workers retry waiting frames after a change of the tables.
-func (v *VTEP) tablesChanged() {
-	workers := v.workers.Load()
-	if workers == nil {
-		return
-	}
-	for _, w := range *workers {
-		if w.waits.some.Load() {
-			w.remind()
-		}
-	}
-}
+func (v *VTEP) OnUnknown(f func()) { v.workers.env.unknown.Store(&f) }
 
 // remind wakes the worker to retry its backlog.
 func (w *worker) remind() {
@@ -89,10 +76,10 @@ func (w *worker) await() {
 		s.wanted, w.backlog.Wanted = false, false
 		return
 	}
-	now := w.v.now()
+	now := w.env.now()
 	if w.backlog.Wanted || s.wanted && now-s.asked >= int64(retryEvery) {
 		s.wanted, s.asked, w.backlog.Wanted = true, now, false
-		if f := w.v.unknown.Load(); f != nil {
+		if f := w.env.unknown.Load(); f != nil {
 			(*f)()
 		}
 	}

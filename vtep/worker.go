@@ -2,15 +2,21 @@ package vtep
 
 import (
 	"errors"
+	"log/slog"
 	"math"
 	"runtime"
 	"sync"
+	"sync/atomic"
+	"time"
 
 	"github.com/overlayd/overlayd/dataplane/forward"
 	"github.com/overlayd/overlayd/dataplane/frame"
 	"github.com/overlayd/overlayd/dataplane/gso"
+	"github.com/overlayd/overlayd/vtep/internal/datapath/steer"
+	"github.com/overlayd/overlayd/vtep/internal/datapath/tables"
 	"github.com/overlayd/overlayd/vtep/internal/fq"
 	"github.com/overlayd/overlayd/vtep/internal/throttle"
+	"github.com/overlayd/overlayd/vtep/pathmtu"
 	"github.com/overlayd/overlayd/vtep/poll"
 	"github.com/overlayd/overlayd/vtep/sched"
 	"github.com/overlayd/overlayd/vtep/underlay"
@@ -30,10 +36,27 @@ type source interface {
 	handle() error
 }
 
+// workerEnv is what all workers share. Only unknown changes after New.
+type workerEnv struct {
+	clock
+	workers   int // how many there are
+	busyPoll  time.Duration
+	vxlanPort uint16
+	tables    *forward.Tables
+	counters  *counters
+	sockets   *sockets
+	fast      *tables.Tables  // nil: the feature is off
+	port      *steer.Port     // nil: tunnel-gro is off
+	prober    *pathmtu.Prober // nil: path probes are off
+	features  *features
+	log       *slog.Logger
+	unknown   atomic.Pointer[func()] // see VTEP.OnUnknown
+}
+
 // worker forwards the traffic of its share of the descriptors. It reads from each ready descriptor in turn,
 // so none starves. docs/adr/0002-workers-wait-in-epoll.md explains why both directions share one worker.
 type worker struct {
-	v        *VTEP
+	env      *workerEnv
 	index    int
 	set      *poll.Set
 	sources  map[int]source // by descriptor
@@ -64,17 +87,17 @@ type worker struct {
 	ended   bool // the worker must not be woken
 }
 
-func newWorker(v *VTEP, index int) (*worker, error) {
-	set, err := poll.NewSet(v.cfg.BusyPoll)
+func newWorker(env *workerEnv, index int) (*worker, error) {
+	set, err := poll.NewSet(env.busyPoll)
 	if err != nil {
 		return nil, err
 	}
 	limit := bulk
-	if !v.features.on(FeatureBulkPoll) {
+	if !env.features.on(FeatureBulkPoll) {
 		limit = math.MaxInt
 	}
 	return &worker{
-		v: v, index: index, set: set, bulk: limit,
+		env: env, index: index, set: set, bulk: limit,
 		sources:  map[int]source{},
 		networks: map[*forward.Network]*network{},
 		frames:   make([]frame.Frame, batchSize),
@@ -83,7 +106,7 @@ func newWorker(v *VTEP, index int) (*worker, error) {
 		scratch:  forward.NewScratch(),
 		arena:    forward.NewArena(),
 		backlog:  forward.NewBacklog(),
-		queue:    fq.Scheduler{NoSignals: !v.features.on(FeatureCoDel)},
+		queue:    fq.Scheduler{NoSignals: !env.features.on(FeatureCoDel)},
 		done:     make(chan struct{}),
 	}, nil
 }
@@ -153,7 +176,7 @@ func (w *worker) run() error {
 
 // schedule adapts the worker's use of the CPU to the last round. preferred means that it has a raised priority.
 func (w *worker) schedule(preferred bool) {
-	now := w.v.now()
+	now := w.env.now()
 	if w.large > 0 {
 		w.trigger.Bulk(now)
 		w.throttle.Bulk(now, w.large)
@@ -174,36 +197,36 @@ func (w *worker) wait() (ready []int, woken bool, err error) {
 			}
 			w.queue.Polled()
 		}
-		return w.set.Wait(w.moved >= w.bulk && w.v.now() >= w.throttle.ActiveUntil())
+		return w.set.Wait(w.moved >= w.bulk && w.env.now() >= w.throttle.ActiveUntil())
 	}
-	hold := w.throttle.Hold(w.v.now())
+	hold := w.throttle.Hold(w.env.now())
 	if ready, woken, err = w.set.WaitFor(hold); hold > 0 {
-		w.throttle.Waited(w.v.now())
+		w.throttle.Waited(w.env.now())
 	}
 	return ready, woken, err
 }
 
 // startThrottle gives the worker its throttle if the feature is on.
 func (w *worker) startThrottle() {
-	if !w.v.features.on(FeatureBulkThrottle) {
+	if !w.env.features.on(FeatureBulkThrottle) {
 		return
 	}
 	thread, err := throttle.LockThread()
-	if w.v.features.missing(FeatureBulkThrottle, err); err == nil {
-		w.throttle = throttle.New(thread, w.v.now)
+	if w.env.features.missing(FeatureBulkThrottle, err); err == nil {
+		w.throttle = throttle.New(thread, w.env.now)
 	}
 }
 
 // raisePriority raises the worker's scheduling priority if the feature is on, and reports success. The worker is then locked
 // to its thread, which exits with it.
 func (w *worker) raisePriority() bool {
-	if !w.v.features.on(FeaturePrecedence) {
+	if !w.env.features.on(FeaturePrecedence) {
 		return false
 	}
 	runtime.LockOSThread()
 	if err := sched.PreferThread(); err != nil {
 		runtime.UnlockOSThread()
-		w.v.features.missing(FeaturePrecedence, err)
+		w.env.features.missing(FeaturePrecedence, err)
 		return false
 	}
 	return true
@@ -220,8 +243,8 @@ func (w *worker) round(ready []int) error {
 		}
 	}
 	if !w.queue.Empty() {
-		w.queue.ServeSparse(w.v.now())
-		if now := w.v.now(); w.throttle.Hold(now) == 0 {
+		w.queue.ServeSparse(w.env.now())
+		if now := w.env.now(); w.throttle.Hold(now) == 0 {
 			w.queue.ServeBulk(now)
 		}
 	}
@@ -237,7 +260,7 @@ func (w *worker) count(bytes int) {
 }
 
 // flush forwards all queued packets.
-func (w *worker) flush() { w.queue.Flush(w.v.now()) }
+func (w *worker) flush() { w.queue.Flush(w.env.now()) }
 
 // serve registers n with the worker, which then writes to the TAP and reads its share of the queues.
 func (w *worker) serve(n *network) error {
@@ -248,7 +271,7 @@ func (w *worker) serve(n *network) error {
 	}
 	class := &fq.Class{VNI: n.cfg.VNI}
 	for i, q := range p.Queues {
-		if (p.first+i)%w.v.cfg.Queues != w.index {
+		if (p.first+i)%w.env.workers != w.index {
 			continue
 		}
 		if err := w.add(w.newTAPReader(n, q, class)); err != nil {
@@ -261,12 +284,12 @@ func (w *worker) serve(n *network) error {
 // listen starts receiving on e.
 func (w *worker) listen(e *underlay.Endpoint) error {
 	class := new(fq.Class)
-	for i := w.index; i < len(e.Receivers); i += w.v.cfg.Queues {
+	for i := w.index; i < len(e.Receivers); i += w.env.workers {
 		if err := w.add(w.newSocketReader(e, i, class)); err != nil {
 			return err
 		}
 	}
-	if w.index == 0 && w.v.fast != nil {
+	if w.index == 0 && w.env.fast != nil {
 		for _, s := range e.SourceSockets() {
 			if err := w.add(icmpErrors{s}); err != nil {
 				return err
@@ -280,12 +303,12 @@ func (w *worker) listen(e *underlay.Endpoint) error {
 func (w *worker) stopListening(e *underlay.Endpoint) error {
 	w.flush()
 	var errs []error
-	if w.index == 0 && w.v.fast != nil {
+	if w.index == 0 && w.env.fast != nil {
 		for _, s := range e.SourceSockets() {
 			errs = append(errs, w.remove(s.FD()))
 		}
 	}
-	for i := w.index; i < len(e.Receivers); i += w.v.cfg.Queues {
+	for i := w.index; i < len(e.Receivers); i += w.env.workers {
 		if in, ok := w.sources[e.Receivers[i].FD()].(*socketReader); ok {
 			in.retry(true)
 		}
