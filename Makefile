@@ -62,8 +62,10 @@ TAGS   := -tags=e2e,soak
 PROTO  := controlplane/api
 UNITS  := overlayd.service overlayd-routes.service
 
-# Go derives the version from the git tag or commit. Without git it is 0.0.0.
-staged-version = $$($(GO) version -m $(STAGE)/bin/overlayd | awk '$$1 == "mod" { print $$3 == "(devel)" ? "0.0.0" : substr($$3, 2) }')
+# The programs have the number compiled in, so it is no setting.
+override version = $(shell sed -n 's/^const Number = "\(.*\)"$$/\1/p' internal/version/version.go)
+# The package of a later commit upgrades that of an earlier one, also within one version.
+package-release = $$(TZ=UTC git log -1 --format=%cd --date=format-local:%Y%m%d%H%M%S 2>/dev/null || echo 1)
 commit-time = $$(git log -1 --format=%ct 2>/dev/null || echo 0)
 need-root = if [ "$$(id -u)" != 0 ]; then echo 'make $@ creates network namespaces and devices, which needs root; run: sudo make $@' >&2; exit 1; fi
 # has PROGRAM WHAT says that a check is left out if the program is missing. With CI=true that is a failure.
@@ -99,13 +101,13 @@ stage:
 package: stage ## build dist/overlayd_*.deb and .rpm for this machine, or for ARCH=arm64
 	@rm -f '$(DIST)'/overlayd*.{deb,rpm}
 	@for kind in deb rpm; do \
-		BUILD=$(STAGE) ARCH=$(ARCH) VERSION=$(staged-version) $(NFPM) package --config $(PACKAGE)/nfpm.yaml --packager $$kind --target '$(DIST)/'; \
+		BUILD=$(STAGE) ARCH=$(ARCH) VERSION=$(version) RELEASE=$(package-release) $(NFPM) package --config $(PACKAGE)/nfpm.yaml --packager $$kind --target '$(DIST)/'; \
 	done
 
 # The archive has the original units, which expect the binaries in /usr/local/bin.
 .PHONY: archive
 archive: stage ## build dist/overlayd_*.tar.gz with the binaries, units, manual pages and license
-	@name=overlayd_$(staged-version)_linux_$(ARCH); \
+	@name=overlayd_$(version)_linux_$(ARCH); \
 	tar -czf "$(DIST)/$$name.tar.gz" --transform "s|^|$$name/|" --sort=name --owner=root:0 --group=root:0 --mode=u=rwX,go=rX --mtime=@$(commit-time) \
 		LICENSE -C '$(CURDIR)/docs/deploy' $(UNITS) -C '$(abspath $(STAGE))' bin completion man; \
 	echo "created archive: $(DIST)/$$name.tar.gz"
@@ -119,8 +121,8 @@ image: ## build dist/overlayd-image.tar for Kubernetes, for this machine or for 
 	GOARCH=$(ARCH) $(GO) build -trimpath -buildvcs=false -ldflags "-s -w" -modfile=$(PACKAGE)/cni.mod -o "$$usr/libexec/cni/" tool; \
 	install -Dm644 LICENSE "$$usr/share/licenses/overlayd/LICENSE"; \
 	install -Dm644 "$$($(GO) list -modfile=$(PACKAGE)/cni.mod -m -f '{{.Dir}}' github.com/containernetworking/plugins)/LICENSE" "$$usr/share/licenses/cni-plugins/LICENSE"; \
-	$(GO) run -trimpath ./.ci/image '$(IMAGE)' $(ARCH) "$$work/root" overlayd > "$$work/image.tar"; \
-	install -Dm644 "$$work/image.tar" '$(IMAGEFILE)'; echo '$(IMAGEFILE): $(IMAGE) for $(ARCH)'
+	$(GO) run -trimpath ./.ci/image -version $(version) '$(IMAGE)' $(ARCH) "$$work/root" overlayd > "$$work/image.tar"; \
+	install -Dm644 "$$work/image.tar" '$(IMAGEFILE)'; echo '$(IMAGEFILE): $(IMAGE) for $(ARCH), version $(version)'
 
 # SHA256SUMS is written last, so an incomplete release has none.
 .PHONY: release
@@ -129,7 +131,7 @@ release: ## build packages, archives, images and SHA256SUMS for amd64 and arm64 
 	@for arch in amd64 arm64; do \
 		out='$(DIST)/release'/$$arch; \
 		$(MAKE) --no-print-directory package archive ARCH=$$arch DIST="$$out" STAGE=$(STAGE); \
-		$(MAKE) --no-print-directory image ARCH=$$arch IMAGEFILE="$$out/overlayd-image_$(staged-version)_$$arch.tar"; \
+		$(MAKE) --no-print-directory image ARCH=$$arch IMAGEFILE="$$out/overlayd-image_$(version)_$$arch.tar"; \
 		mv "$$out"/* '$(DIST)/release'; rmdir "$$out"; \
 	done
 	@cd '$(DIST)/release'; sha256sum overlayd* | tee SHA256SUMS

@@ -9,7 +9,7 @@ import (
 	"slices"
 )
 
-// releases are the commits whose exported names are promised, oldest first.
+// releases are the commits whose exported names are promised: 0.1.0, 0.2.0 and 0.3.0.
 var releases = []string{"0dd08cc", "e12dd05", "be8732c"}
 
 func main() {

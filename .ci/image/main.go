@@ -7,6 +7,7 @@ import (
 	"crypto/sha256"
 	"encoding/json"
 	"errors"
+	"flag"
 	"fmt"
 	"io"
 	"io/fs"
@@ -16,11 +17,14 @@ import (
 )
 
 func main() {
-	if len(os.Args) < 5 {
-		fmt.Fprintln(os.Stderr, "usage: image NAME:TAG ARCH ROOT COMMAND...")
+	version := flag.String("version", "", "version of the programs in the image")
+	flag.Parse()
+	args := flag.Args()
+	if len(args) < 4 {
+		fmt.Fprintln(os.Stderr, "usage: image [-version VERSION] NAME:TAG ARCH ROOT COMMAND...")
 		os.Exit(2)
 	}
-	if err := write(os.Stdout, os.Args[1], os.Args[2], os.DirFS(os.Args[3]), os.Args[4:]); err != nil {
+	if err := write(os.Stdout, args[0], *version, args[1], os.DirFS(args[2]), args[3:]); err != nil {
 		fmt.Fprintln(os.Stderr, "image:", err)
 		os.Exit(1)
 	}
@@ -33,7 +37,7 @@ func encode(value any) []byte {
 	return b
 }
 
-func write(w io.Writer, name, arch string, root fs.FS, command []string) error {
+func write(w io.Writer, name, version, arch string, root fs.FS, command []string) error {
 	_, tag, ok := strings.Cut(name[strings.LastIndexByte(name, '/')+1:], ":")
 	if !ok || !strings.Contains(name, "/") {
 		return fmt.Errorf("%q lacks a registry or a tag: write it as in registry.example.com/overlayd:1", name)
@@ -51,8 +55,12 @@ func write(w io.Writer, name, arch string, root fs.FS, command []string) error {
 		return object{"mediaType": "application/vnd.oci.image." + kind, "digest": "sha256:" + sum, "size": len(data)}, "blobs/sha256/" + sum
 	}
 	layer, layerPath := blob("layer.v1.tar+gzip", packed.Bytes())
+	process := object{"Env": []string{"PATH=/usr/bin"}, "Cmd": command}
+	if version != "" {
+		process["Labels"] = object{"org.opencontainers.image.version": version}
+	}
 	config, configPath := blob("config.v1+json", encode(object{
-		"architecture": arch, "os": "linux", "config": object{"Env": []string{"PATH=/usr/bin"}, "Cmd": command},
+		"architecture": arch, "os": "linux", "config": process,
 		"rootfs": object{"type": "layers", "diff_ids": []string{fmt.Sprintf("sha256:%x", unpacked.Sum(nil))}},
 	}))
 	manifest, _ := blob("manifest.v1+json", encode(object{

@@ -6,10 +6,11 @@ import (
 	"os/exec"
 	"testing"
 
+	"github.com/overlayd/overlayd/internal/version"
 	"github.com/overlayd/overlayd/vtep/link/linktest"
 )
 
-// TestMakeRelease unpacks every file of a release, and checks its contents, architecture and checksum.
+// TestMakeRelease unpacks every file of a release, and checks its contents, version, architecture and checksum.
 func TestMakeRelease(t *testing.T) {
 	for _, program := range []string{"dpkg-deb", "rpm2archive"} {
 		if _, err := exec.LookPath(program); err != nil {
@@ -18,5 +19,5 @@ func TestMakeRelease(t *testing.T) {
 	}
 	dist := t.TempDir()
 	linktest.Must(t, runIn("../..", "make release DIST="+dist))
-	linktest.Must(t, runIn("testdata/package", "./release.sh "+dist))
+	linktest.Must(t, runIn("testdata/package", "./release.sh "+dist+" "+version.Number))
 }

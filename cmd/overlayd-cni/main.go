@@ -1,6 +1,7 @@
 package main
 
 import (
+	"fmt"
 	"os"
 
 	"github.com/containernetworking/cni/pkg/skel"
@@ -10,6 +11,10 @@ import (
 )
 
 func main() {
+	if len(os.Args) == 2 && os.Args[1] == "--version" {
+		fmt.Println("overlayd-cni", api.VersionLine(api.BuildVersion()))
+		return
+	}
 	if len(os.Args) > 1 {
 		if netavark(os.Args[1:], os.Stdin, os.Stdout) != nil {
 			os.Exit(1)

@@ -12,9 +12,14 @@ import (
 	"time"
 
 	"github.com/overlayd/overlayd/cmd/overlayd/docker"
+	"github.com/overlayd/overlayd/controlplane/api"
 )
 
 func main() {
+	if len(os.Args) == 2 && os.Args[1] == "--version" {
+		fmt.Println("overlayd-swarm", api.VersionLine(api.BuildVersion()))
+		return
+	}
 	relay := docker.Relay
 	if len(os.Args) == 4 && os.Args[3] == "global" {
 		relay = docker.StackRelay

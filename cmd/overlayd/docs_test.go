@@ -152,7 +152,7 @@ func TestDocsFlags(t *testing.T) {
 // documents lists the pages of the manual.
 func documents(t *testing.T) []string {
 	t.Helper()
-	out := []string{"README.md", "CHANGELOG.md", "CONTRIBUTING.md"}
+	out := []string{"README.md", "CHANGELOG.md", "CONTRIBUTING.md", "SECURITY.md"}
 	err := filepath.WalkDir(filepath.Join(root, "docs"), func(path string, d fs.DirEntry, err error) error {
 		if err == nil && filepath.Ext(path) == ".md" {
 			rel, _ := filepath.Rel(root, path) // both begin with root

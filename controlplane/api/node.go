@@ -1,12 +1,12 @@
 package api
 
 import (
-	"cmp"
 	"errors"
 	"runtime/debug"
 
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 	"github.com/overlayd/overlayd/dataplane/addr"
+	"github.com/overlayd/overlayd/internal/version"
 )
 
 // ErrNoNetwork is returned by Tables.FDB for an unknown network.
@@ -44,26 +44,15 @@ type Node interface {
 	DropLog
 }
 
-// BuildVersion returns the version from the binary's Go build information.
+// BuildVersion returns overlayd's version number, and the commit and Go version from the binary's build information. In a program
+// of another module, it returns the version of that module.
 func BuildVersion() *overlaydv1.Version {
 	info, ok := debug.ReadBuildInfo()
 	if !ok {
 		return &overlaydv1.Version{Version: "(unknown)"}
 	}
-	v := &overlaydv1.Version{Version: cmp.Or(info.Main.Version, "(devel)"), GoVersion: info.GoVersion}
-	dirty := false
-	for _, s := range info.Settings {
-		switch s.Key {
-		case "vcs.revision":
-			v.Revision = s.Value
-		case "vcs.modified":
-			dirty = s.Value == "true"
-		}
-	}
-	if dirty && v.Revision != "" {
-		v.Revision += "-dirty"
-	}
-	return v
+	number, revision := version.Of(info)
+	return &overlaydv1.Version{Version: number, Revision: revision, GoVersion: info.GoVersion}
 }
 
 // VersionLine formats a version on one line, without a newline.

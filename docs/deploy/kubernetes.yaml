@@ -74,7 +74,7 @@ subjects: [{kind: ServiceAccount, name: overlayd, namespace: overlayd}]
 ---
 apiVersion: apps/v1
 kind: DaemonSet
-metadata: {name: overlayd, namespace: overlayd}
+metadata: {name: overlayd, namespace: overlayd, labels: {app.kubernetes.io/version: 0.4.0}}
 spec:
   selector:
     matchLabels: {app: overlayd}
@@ -83,7 +83,7 @@ spec:
     rollingUpdate: {maxUnavailable: 1}
   template:
     metadata:
-      labels: {app: overlayd}
+      labels: {app: overlayd, app.kubernetes.io/version: 0.4.0}
       annotations: {kubectl.kubernetes.io/default-container: agent}
     spec:
       hostNetwork: true

@@ -1,7 +1,8 @@
-# Contents of the .deb and the .rpm. `make package` sets VERSION, ARCH and BUILD, the staging folder.
+# Contents of the .deb and the .rpm. `make package` sets VERSION, RELEASE, ARCH and BUILD, the staging folder.
 name: overlayd
 arch: ${ARCH}
 version: ${VERSION}
+release: ${RELEASE}
 section: net
 maintainer: The authors of overlayd
 description: |

@@ -9,7 +9,7 @@ installed() { [ "$1" = 1 ] || { [ "$1" = configure ] && { [ -z "$2" ] || [ -e $r
 masked() { systemctl is-enabled overlayd.service 2>/dev/null | grep -q ^masked; }
 
 # After a downgrade, postremove.sh needs this version's overlayctl. rpm runs no script of this version before it replaces the files.
-# The copy of be8732c has another name, because rpm runs that version's script first.
+# The copy of 0.3.0 has another name, because rpm runs that version's script first.
 kept=/usr/libexec/overlayd/last-overlayctl
 ln -f /usr/bin/overlayctl $kept 2>/dev/null || cp -f /usr/bin/overlayctl $kept
 rm -f /usr/libexec/overlayd/overlayctl

@@ -25,7 +25,7 @@ if systemd; then
 	systemctl daemon-reload
 fi
 case "$1" in upgrade | [1-9]*)
-	# No older version has this flag.
+	# No release before 0.4.0 has this flag.
 	[ ! -x $kept ] || /usr/bin/overlayctl init --help | grep -q -e --underlay || downgrade
 	;;
 esac

@@ -80,6 +80,14 @@ echo "man-db man-db/auto-update boolean false" | debconf-set-selections # which 
 apt-get install -y --no-install-recommends /out/overlayd.deb
 systemctl is-active overlayd
 systemctl is-enabled overlayd
+version=$(dpkg-query --show --showformat '${source:Upstream-Version}' overlayd)
+[ "$(overlayctl version | awk '{ print $2 }' | xargs)" = "v$version v$version" ]
+[ "$(rpm --query --package --queryformat '%{VERSION}' /out/overlayd.rpm)" = "$version" ]
+for program in overlayd overlayctl overlayd-cni overlayd-swarm; do
+	$program --version | grep -F "$program v$version "
+done
+# Packages up to release 0.3.0 have the version 0.0.0, or 0.0.0~TIME-COMMIT if they were built from git.
+dpkg --compare-versions "$version" gt 0.0.0
 older_cluster
 overlayctl network create blue --subnet 10.42.0.0/24 --subnet fd00:42::/64
 overlayctl endpoint add blue --netns c1 --name one --ip 10.42.0.11

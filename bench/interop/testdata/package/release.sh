@@ -1,7 +1,7 @@
 #!/bin/bash
-# release.sh DIST: checks DIST/release, and unpacks it into DIST.
+# release.sh DIST VERSION: checks DIST/release, and unpacks it into DIST.
 set -euxo pipefail
-release=$1/release
+release=$1/release version=$2
 cd "$release"
 sha256sum --check --strict SHA256SUMS
 [ "$(wc -l <SHA256SUMS) $(ls | wc -l)" = '8 9' ]
@@ -10,12 +10,15 @@ for names in amd64:x86_64 arm64:aarch64; do
 	arch=${names%:*} machine=${names#*:}
 	mkdir -p "$1/$arch"/{deb,rpm,archive,oci,image}
 	cd "$1/$arch"
-	dpkg-deb -x "$release"/*_"$arch".deb deb
-	rpm2archive - <"$release"/*."$machine".rpm | tar -xzC rpm
-	tar -xf "$release"/*_linux_"$arch".tar.gz -C archive --strip-components 1
-	tar -xf "$release"/overlayd-image_*_"$arch".tar -C oci
+	dpkg-deb -x "$release/overlayd_$version"-*_"$arch".deb deb
+	rpm2archive - <"$release/overlayd-$version"-*."$machine".rpm | tar -xzC rpm
+	tar -xf "$release/overlayd_${version}_linux_$arch.tar.gz" -C archive --strip-components 1
+	tar -xf "$release/overlayd-image_${version}_$arch.tar" -C oci
 	tar -xf "oci/$(grep -oP '"Layers":\["\K[^"]+' oci/manifest.json)" -C image
 	grep -q "\"architecture\":\"$arch\"" oci/index.json
+	grep -qF "\"org.opencontainers.image.version\":\"$version\"" "oci/$(grep -oP '"Config":"\K[^"]+' oci/manifest.json)"
+	# The manifests of all releases name this image.
+	grep -qF '"localhost/overlayd:latest"' oci/index.json
 
 	for program in {deb/usr,rpm/usr,archive}/bin/overlay{d,ctl,d-cni,d-swarm} image/usr/{bin/overlay{d,ctl,d-kube},libexec/cni/ptp}; do
 		[ -x "$program" ]
@@ -27,4 +30,6 @@ for names in amd64:x86_64 arm64:aarch64; do
 		grep ^ExecStart=/usr/bin/overlayd deb/usr/lib/systemd/system/$unit
 	done
 done
-"$1/$(go env GOHOSTARCH)/archive/bin/overlayd" --version
+for program in "$1/$(go env GOHOSTARCH)"/{deb/usr,rpm/usr,archive,image/usr}/bin/*; do
+	"$program" --version | grep -F "${program##*/} v$version "
+done

@@ -106,7 +106,7 @@ func (x *GetVersionResponse) GetVersion() *Version {
 // Version identifies a build of the daemon.
 type Version struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Version       string                 `protobuf:"bytes,1,opt,name=version,proto3" json:"version,omitempty"`   // module version, such as v0.3.1; "(devel)" for a build from a working tree
+	Version       string                 `protobuf:"bytes,1,opt,name=version,proto3" json:"version,omitempty"`   // such as v0.4.0; releases up to 0.3.0 report v0.0.0-TIME-COMMIT or "(devel)"
 	Revision      string                 `protobuf:"bytes,2,opt,name=revision,proto3" json:"revision,omitempty"` // VCS revision, if recorded; ends in "-dirty" for uncommitted changes
 	GoVersion     string                 `protobuf:"bytes,3,opt,name=go_version,json=goVersion,proto3" json:"go_version,omitempty"`
 	unknownFields protoimpl.UnknownFields
