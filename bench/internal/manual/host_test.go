@@ -39,13 +39,20 @@ func read(t *testing.T, path string) string {
 
 // host is a testbed host with private processes and files.
 type host struct {
-	t   *testing.T
-	pid int    // of its process 1
-	dir string // working directory
+	t    *testing.T
+	pid  int    // of its process 1
+	dir  string // working directory
+	home string // the path of dir on the host
 }
 
 // twoHosts starts h1 (192.0.2.1) and h2 (192.0.2.2) without daemons. They share a working directory, so no file needs copying.
 func twoHosts(t *testing.T) map[string]host {
+	dir := t.TempDir()
+	return startHosts(t, func(h *testbed.Host) host { return host{t, boot(t, h), dir, dir} })
+}
+
+// startHosts connects h1 and h2, and calls start for each.
+func startHosts(t *testing.T, start func(*testbed.Host) host) map[string]host {
 	if os.Geteuid() != 0 {
 		t.Skip("needs root")
 	}
@@ -54,7 +61,6 @@ func twoHosts(t *testing.T) map[string]host {
 			t.Skipf("needs %s", program)
 		}
 	}
-	dir := t.TempDir()
 	scenario, err := testbed.Parse(fmt.Appendf(nil, `{name: manual-%d, topology: direct,
 hosts: [{name: h1, underlay: [192.0.2.1/24]}, {name: h2, underlay: [192.0.2.2/24]}]}`, os.Getpid()))
 	linktest.Must(t, err)
@@ -63,7 +69,7 @@ hosts: [{name: h1, underlay: [192.0.2.1/24]}, {name: h2, underlay: [192.0.2.2/24
 	t.Cleanup(func() { linktest.Must(t, lab.Close()) })
 	hosts := map[string]host{}
 	for _, h := range lab.Hosts() {
-		hosts[h.Name()] = host{t, boot(t, h), dir}
+		hosts[h.Name()] = start(h)
 	}
 	return hosts
 }
@@ -94,9 +100,9 @@ func (h host) try(line string) (string, error) {
 	out, err := os.CreateTemp(h.dir, "output") // a background process would keep a pipe open
 	linktest.Must(h.t, err)
 	defer out.Close()
-	cmd := exec.CommandContext(ctx, "nsenter", "--target", strconv.Itoa(h.pid), "--mount", "--net", "--pid", "--uts",
+	cmd := exec.CommandContext(ctx, "nsenter", "--target", strconv.Itoa(h.pid), "--mount", "--net", "--pid", "--uts", "--root", "--wd",
 		"bash", "-eo", "pipefail", "-c", "cd; "+line)
-	cmd.Env = []string{"HOME=" + h.dir, "PATH=" + os.Getenv("PATH")}
+	cmd.Env = []string{"HOME=" + h.home, "PATH=" + os.Getenv("PATH")}
 	cmd.Stdout, cmd.Stderr = out, out
 	err = cmd.Run()
 	return read(h.t, out.Name()), err

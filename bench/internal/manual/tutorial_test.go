@@ -40,16 +40,21 @@ func split(page string) (code, prose string) {
 }
 
 func TestTutorial(t *testing.T) {
+	hosts := twoHosts(t)
+	install(t)
+	for _, h := range hosts {
+		h.startDaemon()
+	}
+	runTutorial(t, hosts)
+}
+
+// runTutorial runs the commands of the page on hosts whose daemons run, and compares their output.
+func runTutorial(t *testing.T, hosts map[string]host) {
 	code, _ := split(read(t, root+"docs/tutorial.md"))
 	prompt := regexp.MustCompile(`(?m)^(h[12])# (.*)\n`)
 	steps, outputs := prompt.FindAllStringSubmatch(code, -1), prompt.Split(code, -1)
 	if len(steps) == 0 || outputs[0] != "" {
 		t.Fatal("the first code block must begin with the prompt h1# or h2#")
-	}
-	hosts := twoHosts(t)
-	install(t)
-	for _, h := range hosts {
-		h.startDaemon()
 	}
 	for i, step := range steps {
 		h, line, want := hosts[step[1]], step[2], outputs[i+1]
