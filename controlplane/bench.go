@@ -32,7 +32,7 @@ func (n *Node) Bench(ctx context.Context, x *statev1.Node, f func(context.Contex
 	case !coded:
 		return err
 	case e.Code() == connect.CodeUnimplemented:
-		return fmt.Errorf("%s runs an older release, which cannot take part in a benchmark: upgrade overlayd there", x.Name)
+		return fmt.Errorf("%s runs an older release, which cannot take part in a benchmark: upgrade overlayd there to 0.3.0 or later", x.Name)
 	case connect.IsWireError(err) && e.Code() != connect.CodeCanceled:
 		return fmt.Errorf("%s: %s", x.Name, e.Message())
 	}

@@ -68,7 +68,7 @@ func (n *Node) Capture(ctx context.Context, id string, req *peerv1.CaptureReques
 		case context.Cause(ctx) == noAnswer:
 			return noAnswer
 		case connect.CodeOf(err) == connect.CodeUnimplemented:
-			return errors.New("it runs an older release, which cannot capture packets: upgrade overlayd there")
+			return errors.New("it runs an older release, which cannot capture packets: upgrade overlayd there to 0.2.0 or later")
 		case err == nil:
 			return errors.New("it ended the capture: see its log")
 		case connect.CodeOf(err) == connect.CodeUnavailable && !connect.IsWireError(err):
@@ -94,7 +94,7 @@ func (n *Node) AskExplainer(ctx context.Context, node string, ask func(context.C
 	case err == nil:
 		return nil
 	case coded && e.Code() == connect.CodeUnimplemented:
-		return fmt.Errorf("%s runs an older release, which cannot follow a packet: upgrade overlayd there", x.Name)
+		return fmt.Errorf("%s runs an older release, which cannot follow a packet: upgrade overlayd there to 0.2.0 or later", x.Name)
 	case connect.IsWireError(err):
 		return errors.New(e.Message())
 	}

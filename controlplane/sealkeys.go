@@ -45,7 +45,7 @@ func (n *Node) SealKey(ctx context.Context, node string, askBack bool) (seal.Key
 	random := newSealRandom()
 	res, err := peer.Ask(ctx, m.peers.Node(other, peer.CallTimeout), peer.Conn.GetSealKey, &peerv1.GetSealKeyRequest{Random: random, AskBack: askBack})
 	if connect.CodeOf(err) == connect.CodeUnimplemented {
-		return seal.Key{}, errors.New("it runs a release that does not know encrypted networks: upgrade overlayd there")
+		return seal.Key{}, errors.New("it runs a release that does not know encrypted networks: upgrade overlayd there to 0.2.0 or later")
 	}
 	if err != nil {
 		return seal.Key{}, err

@@ -93,7 +93,7 @@ func (p *nodePair) checkLoaded(ctx context.Context, r *report.Report) error {
 	if _, err := p.client.Measure(ctx, &overlaydv1.MeasureRequest{Load: l}); connect.CodeOf(err) != connect.CodeInvalidArgument {
 		return nil // openSession explains any other failure
 	}
-	const tooOld = "latency under load was not measured: the overlayd of this host is too old for it. Upgrade and restart it, or run the benchmark on an upgraded node"
+	const tooOld = "latency under load was not measured: the overlayd of this host is too old for it. Upgrade it to 0.4.0 or later and restart it, or run the benchmark on an upgraded node"
 	if v.leaveOut(loadedWorkload); len(v.loads) == 0 {
 		return errors.New(tooOld)
 	}

@@ -41,7 +41,7 @@ overlayctl join with a new token. It keeps its endpoints.`,
 			return a.change(cmd.Context(), func(ctx context.Context, c *api.Client) error {
 				res, err := c.RotateAuthority(ctx, req)
 				if connect.CodeOf(err) == connect.CodeUnimplemented {
-					return errors.New("the daemon of this host runs an older release: upgrade it first")
+					return errors.New("the daemon of this host runs an older release: upgrade it first, to 0.2.0 or later")
 				}
 				if err != nil {
 					return err

@@ -137,7 +137,7 @@ version, and lists those nodes.`,
 			return a.change(cmd.Context(), func(ctx context.Context, c *api.Client) error {
 				res, err := c.FinishUpgrade(ctx, &overlaydv1.FinishUpgradeRequest{})
 				if connect.CodeOf(err) == connect.CodeUnimplemented {
-					return errors.New("the daemon of this host runs an older release: upgrade it first")
+					return errors.New("the daemon of this host runs an older release: upgrade it first, to 0.2.0 or later")
 				}
 				if err != nil {
 					return err

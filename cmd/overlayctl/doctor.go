@@ -150,7 +150,7 @@ func (a *app) snapshot(ctx context.Context, standalone bool) (s *facts.Snapshot,
 		failure = a.within(ctx, callTimeout, func(ctx context.Context, c *api.Client) error {
 			res, err := c.GetSnapshot(ctx, &overlaydv1.GetSnapshotRequest{})
 			if connect.CodeOf(err) == connect.CodeUnimplemented {
-				return errors.New("it runs an older release")
+				return errors.New("it runs a release before 0.4.0")
 			} else if err == nil {
 				s, err = facts.Load(bytes.NewReader(res.Snapshot))
 			}

@@ -36,7 +36,7 @@ func (p *place) supported(ctx context.Context, c *api.Client) error {
 	}
 	res, err := c.GetStatus(ctx, &overlaydv1.GetStatusRequest{})
 	if err == nil && res.GetStatus().GetUnderlay().GetAllowed() == nil {
-		return errors.New("the daemon runs an older release that ignores --underlay: upgrade overlayd and restart it")
+		return errors.New("the daemon runs an older release that ignores --underlay: upgrade overlayd to 0.4.0 or later, and restart it")
 	}
 	return err
 }
@@ -92,7 +92,7 @@ they join. init fails if this host can neither bind nor share that port.`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return request(cmd, a, changeTimeout, p.init, &overlaydv1.InitRequest{Advertise: p.advertise, Underlay: p.underlay, Name: p.name, VxlanPort: port}, func(res *overlaydv1.InitResponse) error {
 				if got := res.GetNode().GetVxlanPort(); port != 0 && got != port {
-					return fmt.Errorf("the daemon runs an older release that ignores --vxlan-port, and has created the cluster on port %d: run `overlayctl leave --destroy-cluster`, upgrade overlayd and run init again", got)
+					return fmt.Errorf("the daemon runs an older release that ignores --vxlan-port, and has created the cluster on port %d: run `overlayctl leave --destroy-cluster`, upgrade overlayd to 0.3.0 or later, and run init again", got)
 				}
 				return a.answer(res, "%s is now the first manager of the cluster %s.%s\n\n%s", res.GetNode().GetName(), res.ClusterId, p.note(res.Node), strings.TrimSuffix(joinText(res.GetTokens()), "\n"))
 			})

@@ -31,8 +31,8 @@ runtime configuration. Stop overlayd first.
 
 With --fast-path-only, containers keep their interfaces but cannot reach other
 hosts until overlayd starts again. Use it before a downgrade that does not go
-through the package manager. It also removes the routes that an older release
-would leave behind. A firewall rule guards encrypted subnets in their place.
+through the package manager. It also removes the routes that releases before
+0.4.0 can leave behind. A firewall rule guards encrypted subnets in their place.
 
 uninstall keeps /var/lib/overlayd and /etc/overlayd. To remove the host from its
 cluster, run overlayctl leave before you stop overlayd.`,

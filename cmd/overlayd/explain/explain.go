@@ -125,7 +125,7 @@ func (x *Explainer) between(ctx context.Context, req *overlaydv1.ExplainRequest,
 	if err != nil {
 		w, s := &walk{Explainer: x, from: from, to: to, addresses: want}, verdict.Unknown("ask", "the packet cannot be traced: "+err.Error(), "")
 		if strings.Contains(a+b, "=") && strings.Contains(err.Error(), "=") {
-			s.Reason = "an older release traces only the first address of an endpoint"
+			s.Reason = "releases before 0.4.0 trace only the first address of an endpoint"
 		}
 		w.steps = verdict.At(w.nodeName(first), "overlayd", s)
 		return w.response(), nil

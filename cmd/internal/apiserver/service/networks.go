@@ -70,7 +70,7 @@ func (s *Service) CreateNetwork(ctx context.Context, req *overlaydv1.CreateNetwo
 	var warnings []string
 	if create.WayOut && !create.Metadata && create.FloodRate == 0 && !create.Encrypted && !create.ServiceAddresses && !create.Ingress && s.cp.Tables().Rules() < egressVersion {
 		create.WayOut = false // the default must not prevent nodes from going back to their old release
-		warnings = append(warnings, fmt.Sprintf("%s has no egress, because the upgrade of the cluster is not finished: once all nodes run this release, enable it with `overlayctl network update %s --internal=false`", req.Name, req.Name))
+		warnings = append(warnings, fmt.Sprintf("%s has no egress, because the upgrade of the cluster is not finished: once all nodes run 0.2.0 or later, enable it with `overlayctl network update %s --internal=false`", req.Name, req.Name))
 	}
 	res, err := s.createNetwork(ctx, create)
 	if err != nil {

@@ -54,7 +54,7 @@ func NewNetworks(cfg Config) *Networks {
 	return &Networks{Config: cfg, assigned: map[string]adoption{}, waiting: map[string]time.Time{}}
 }
 
-var errUpgrade = errors.New("networks that Docker creates need a finished upgrade: run `overlayctl cluster finish-upgrade` when all nodes run this release")
+var errUpgrade = errors.New("networks that Docker creates need a finished upgrade: run `overlayctl cluster finish-upgrade` when all nodes run 0.3.0 or later")
 
 // adoption is the last attempt to create a cluster network.
 type adoption struct {

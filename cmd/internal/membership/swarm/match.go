@@ -180,7 +180,7 @@ func (s snapshot) obstacles() (problems []string) {
 	for _, m := range s.members {
 		n := s.nodes[s.matches[m.ID].Node]
 		if delete(unmatched, n.id); s.unproven(m) && n.ready && !m.Manager && m.Down == 0 {
-			problems = append(problems, fmt.Sprintf("%s has not confirmed that it is a Swarm manager: upgrade overlayd there, or run `overlayctl node promote %[1]s`", m.Name))
+			problems = append(problems, fmt.Sprintf("%s has not confirmed that it is a Swarm manager: upgrade overlayd there to 0.4.0 or later, or run `overlayctl node promote %[1]s`", m.Name))
 		}
 	}
 	for _, n := range unmatched {

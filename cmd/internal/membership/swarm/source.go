@@ -83,7 +83,7 @@ func (s *source) Renumber(ctx context.Context, step membership.Step) error {
 	return s.census.cluster.AskSwarmNode(ctx, x, func(ctx context.Context, c peerv1connect.SwarmNodeServiceClient) error {
 		_, err := c.Renumber(ctx, &peerv1.RenumberRequest{Address: address})
 		if connect.CodeOf(err) == connect.CodeUnimplemented {
-			return fmt.Errorf("it runs an older release: run `overlayctl node update --advertise %s` there", address)
+			return fmt.Errorf("it runs a release before 0.4.0: run `overlayctl node update --advertise %s` there", address)
 		}
 		return err
 	})
