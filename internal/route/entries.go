@@ -11,6 +11,8 @@ import (
 
 	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
+
+	"github.com/overlayd/overlayd/internal/nldump"
 )
 
 const (
@@ -64,13 +66,8 @@ func tableOf(attrs map[uint16][]byte) int {
 }
 
 // Entries returns the unicast routes of all tables whose destination wanted selects. It resolves nexthop objects.
-func Entries(wanted func(netip.Prefix) bool) (all []Entry, err error) {
-	const attempts = 5 // the tables may change meanwhile
-	for range attempts {
-		if all, err = entries(wanted); !errors.Is(err, nl.ErrDumpInterrupted) {
-			break
-		}
-	}
+func Entries(wanted func(netip.Prefix) bool) ([]Entry, error) {
+	all, err := nldump.Retry(func() ([]Entry, error) { return entries(wanted) })
 	if err != nil {
 		return nil, fmt.Errorf("list the routes: %w", err)
 	}

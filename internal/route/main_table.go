@@ -3,22 +3,18 @@
 package route
 
 import (
-	"errors"
 	"fmt"
 	"net"
 	"net/netip"
 
 	"github.com/vishvananda/netlink"
+
+	"github.com/overlayd/overlayd/internal/nldump"
 )
 
 // Main lists the main routing table, in both families.
-func Main() (routes []netlink.Route, err error) {
-	const attempts = 5 // the table may change meanwhile
-	for range attempts {
-		if routes, err = netlink.RouteList(nil, netlink.FAMILY_ALL); !errors.Is(err, netlink.ErrDumpInterrupted) {
-			break
-		}
-	}
+func Main() ([]netlink.Route, error) {
+	routes, err := nldump.Retry(func() ([]netlink.Route, error) { return netlink.RouteList(nil, netlink.FAMILY_ALL) })
 	if err != nil {
 		return nil, fmt.Errorf("list the routes: %w", err)
 	}

@@ -78,20 +78,6 @@ func (s *Sandbox) Repair(want Layout) (repaired []string, err error) {
 	return repaired, err
 }
 
-// maxInterrupted limits the attempts at an interrupted netlink dump.
-const maxInterrupted = 10
-
-// retryDump retries a netlink dump until it is not interrupted. An incomplete dump would make existing devices look
-// missing.
-func retryDump[T any](list func() ([]T, error)) (out []T, err error) {
-	for range maxInterrupted {
-		if out, err = list(); !errors.Is(err, netlink.ErrDumpInterrupted) {
-			break
-		}
-	}
-	return out, err
-}
-
 // repair is a Repair in progress, in the namespace of the sandbox.
 type repair struct {
 	br     int  // index of the bridge

@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/overlayd/overlayd/dataplane/addr"
+	"github.com/overlayd/overlayd/internal/nldump"
 	"github.com/overlayd/overlayd/vtep/internal/offload"
 )
 
@@ -127,7 +128,7 @@ func (r *repair) ownAddresses(l netlink.Link, v Veth, made bool) {
 	conf := "net/ipv6/conf/" + name + "/"
 	// overlayd sets the routes. The link-local address follows from the MAC, as other hosts expect.
 	r.fail(setSysctls("", sysctlValue{conf + "accept_ra", "0"}, sysctlValue{conf + "addr_gen_mode", "0"}))
-	have, err := retryDump(func() ([]netlink.Addr, error) { return addressesOf(l) })
+	have, err := nldump.Retry(func() ([]netlink.Addr, error) { return addressesOf(l) })
 	if err == nil && !made && slices.ContainsFunc(v.Addresses, func(p netip.Prefix) bool { return !hasAddress(have, l, p) }) {
 		have, err = listAddresses(nil)
 	}

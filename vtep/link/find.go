@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/overlayd/overlayd/dataplane/addr"
+	"github.com/overlayd/overlayd/internal/nldump"
 	"github.com/overlayd/overlayd/vtep/link/netname"
 )
 
@@ -123,7 +124,7 @@ func (s *Sandbox) survivors(vni addr.VNI, known map[string]bool) (out []Survivor
 	peers := map[string]int{} // the index of the container's end, by ID
 	in := map[int][]string{}  // by the nsid of the container's namespace in the sandbox
 	err = s.Do(func() error {
-		links, err := retryDump(netlink.LinkList)
+		links, err := nldump.Retry(netlink.LinkList)
 		if err != nil {
 			return fmt.Errorf("list the devices of bridge namespace %s: %w", s.name, err)
 		}

@@ -7,6 +7,8 @@ import (
 	"net"
 
 	"github.com/vishvananda/netlink"
+
+	"github.com/overlayd/overlayd/internal/nldump"
 )
 
 // ForeignUplinks lists the namespace's default routes through devices that another program provided: physical devices,
@@ -22,7 +24,7 @@ func (n *Namespace) ForeignUplinks() (names []string, err error) {
 	defer host.Close()
 	var parents []int
 	err = n.Do(func() error {
-		routes, err := retryDump(func() ([]netlink.Route, error) { return netlink.RouteList(nil, netlink.FAMILY_ALL) })
+		routes, err := nldump.Retry(func() ([]netlink.Route, error) { return netlink.RouteList(nil, netlink.FAMILY_ALL) })
 		if err != nil {
 			return err
 		}

@@ -8,6 +8,8 @@ import (
 	"strings"
 
 	"github.com/vishvananda/netlink"
+
+	"github.com/overlayd/overlayd/internal/nldump"
 )
 
 // The gateway interface is a veth into the sandbox, like a container's. The host routes through it, so it needs its own
@@ -40,7 +42,7 @@ func prepareGateway(l netlink.Link, id string) error {
 
 // Routers returns the names of the gateway interfaces in the calling thread's namespace.
 func Routers() ([]string, error) {
-	links, err := retryDump(netlink.LinkList)
+	links, err := nldump.Retry(netlink.LinkList)
 	if err != nil {
 		return nil, fmt.Errorf("list devices: %w", err)
 	}

@@ -17,6 +17,7 @@ import (
 
 	"github.com/overlayd/overlayd/dataplane/addr"
 	"github.com/overlayd/overlayd/internal/holders"
+	"github.com/overlayd/overlayd/internal/nldump"
 )
 
 // Inside is the present state of a container's end of a veth.
@@ -130,7 +131,7 @@ func (c *Namespace) WayTo(src, dst netip.Addr) (Way, error) {
 
 // neighbor fills in the next hop's MAC address from the neighbour table.
 func (w *Way) neighbor(device int) error {
-	all, err := retryDump(func() ([]netlink.Neigh, error) { return netlink.NeighList(device, familyOf(w.NextHop)) })
+	all, err := nldump.Retry(func() ([]netlink.Neigh, error) { return netlink.NeighList(device, familyOf(w.NextHop)) })
 	if err != nil {
 		return fmt.Errorf("list the neighbour table: %w", err)
 	}

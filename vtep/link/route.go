@@ -17,6 +17,7 @@ import (
 
 	"github.com/overlayd/overlayd/dataplane/header"
 	"github.com/overlayd/overlayd/dataplane/mtu"
+	"github.com/overlayd/overlayd/internal/nldump"
 	"github.com/overlayd/overlayd/internal/route"
 )
 
@@ -65,7 +66,7 @@ func HasAddress(a netip.Addr) (device string, ok bool) {
 	if !a.IsValid() {
 		return "", false
 	}
-	addrs, err := retryDump(func() ([]netlink.Addr, error) { return netlink.AddrList(nil, familyOf(a)) })
+	addrs, err := nldump.Retry(func() ([]netlink.Addr, error) { return netlink.AddrList(nil, familyOf(a)) })
 	if err != nil {
 		return "", false
 	}
@@ -123,14 +124,14 @@ func carries(size int, a netip.Addr) bool { return !a.Is6() || size >= int(mtu.M
 
 // listRoutes returns the routes of a's family in a table.
 func listRoutes(a netip.Addr, table int) ([]netlink.Route, error) {
-	return retryDump(func() ([]netlink.Route, error) {
+	return nldump.Retry(func() ([]netlink.Route, error) {
 		return netlink.RouteListFiltered(familyOf(a), &netlink.Route{Table: table}, netlink.RT_FILTER_TABLE)
 	})
 }
 
 // listAddresses returns the addresses of a device, or of all if l is nil.
 func listAddresses(l netlink.Link) ([]netlink.Addr, error) {
-	return retryDump(func() ([]netlink.Addr, error) { return netlink.AddrList(l, netlink.FAMILY_ALL) })
+	return nldump.Retry(func() ([]netlink.Addr, error) { return netlink.AddrList(l, netlink.FAMILY_ALL) })
 }
 
 // routesOf returns the routes of a device in one table, or in all with RT_TABLE_UNSPEC. The kernel filters the dump,
@@ -142,7 +143,7 @@ func routesOf(l netlink.Link, table int) ([]netlink.Route, error) {
 	}
 	defer h.Close()
 	_ = h.SetStrictCheck(true) // older kernels send all routes, and the library filters them
-	all, err := retryDump(func() ([]netlink.Route, error) {
+	all, err := nldump.Retry(func() ([]netlink.Route, error) {
 		return h.RouteListFiltered(netlink.FAMILY_ALL, &netlink.Route{LinkIndex: l.Attrs().Index}, netlink.RT_FILTER_OIF|netlink.RT_FILTER_TABLE)
 	})
 	return slices.DeleteFunc(all, func(r netlink.Route) bool { return table != unix.RT_TABLE_UNSPEC && r.Table != table }), err

@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/overlayd/overlayd/dataplane/addr"
+	"github.com/overlayd/overlayd/internal/nldump"
 	"github.com/overlayd/overlayd/vtep/link/netname"
 )
 
@@ -168,7 +169,7 @@ func (s *Sandbox) Remove() error {
 	defer unlock()
 	// Delete the devices explicitly. Namespace cleanup is asynchronous, and waits for the last user.
 	err = s.Do(func() error {
-		links, err := retryDump(netlink.LinkList)
+		links, err := nldump.Retry(netlink.LinkList)
 		if err != nil {
 			return fmt.Errorf("list devices: %w", err)
 		}

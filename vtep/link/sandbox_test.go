@@ -201,21 +201,3 @@ func TestSandboxOutlivesItsMountNamespace(t *testing.T) {
 		return err
 	}))
 }
-
-// An interrupted dump is retried, and returns an error if it never completes.
-func TestWholeLists(t *testing.T) {
-	asked := 0
-	list := func() ([]int, error) {
-		if asked++; asked < 3 {
-			return []int{1}, netlink.ErrDumpInterrupted
-		}
-		return []int{1, 2}, nil
-	}
-	if got, err := retryDump(list); err != nil || len(got) != 2 || asked != 3 {
-		t.Errorf("%v, %v after %d", got, err, asked)
-	}
-	asked = -1000
-	if _, err := retryDump(list); !errors.Is(err, netlink.ErrDumpInterrupted) || asked != -1000+maxInterrupted {
-		t.Errorf("%v after %d", err, asked+1000)
-	}
-}

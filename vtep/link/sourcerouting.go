@@ -10,6 +10,8 @@ import (
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
+
+	"github.com/overlayd/overlayd/internal/nldump"
 )
 
 // A container may have several interfaces on one network. By default the kernel sends all traffic for the subnet
@@ -48,7 +50,7 @@ func (r *repair) ownTable(l netlink.Link, v Veth, p netip.Prefix) error {
 	if err != nil {
 		return err
 	}
-	rules, err := retryDump(func() ([]netlink.Rule, error) { return netlink.RuleList(family) })
+	rules, err := nldump.Retry(func() ([]netlink.Rule, error) { return netlink.RuleList(family) })
 	if err != nil {
 		return err
 	}

@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/overlayd/overlayd/dataplane/addr"
+	"github.com/overlayd/overlayd/internal/nldump"
 	"github.com/overlayd/overlayd/internal/printable"
 )
 
@@ -31,7 +32,7 @@ type Devices struct {
 
 // ListDevices returns the devices and addresses of the calling thread's namespace.
 func ListDevices() (*Devices, error) {
-	links, err := retryDump(netlink.LinkList)
+	links, err := nldump.Retry(netlink.LinkList)
 	if err != nil {
 		return nil, fmt.Errorf("list the host's devices: %w", err)
 	}

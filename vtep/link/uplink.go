@@ -9,6 +9,8 @@ import (
 	"github.com/vishvananda/netlink"
 	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
+
+	"github.com/overlayd/overlayd/internal/nldump"
 )
 
 // Uplink returns the device and MTU of the IPv4 default route, or else of the IPv6 one. The name is "" if there is
@@ -56,7 +58,7 @@ type Device struct {
 
 // RoutedBridges lists the bridges that have an address, and so are routed by this host.
 func RoutedBridges() ([]Device, error) {
-	bridges, err := retryDump(func() ([][]byte, error) { // the kernel filters them: there may be thousands of other devices
+	bridges, err := nldump.Retry(func() ([][]byte, error) { // the kernel filters them: there may be thousands of other devices
 		req, kind := nl.NewNetlinkRequest(unix.RTM_GETLINK, unix.NLM_F_DUMP), nl.NewRtAttr(unix.IFLA_LINKINFO, nil)
 		kind.AddRtAttr(nl.IFLA_INFO_KIND, nl.ZeroTerminated("bridge"))
 		req.AddData(nl.NewIfInfomsg(unix.AF_UNSPEC))

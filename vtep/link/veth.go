@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/overlayd/overlayd/dataplane/addr"
+	"github.com/overlayd/overlayd/internal/nldump"
 )
 
 // ErrNotConnected means that a container has no interface of that ID.
@@ -254,7 +255,7 @@ func removeVeth(dev, mark string) error {
 func (s *Sandbox) Inventory() (tags map[string]uint32, mtu int, err error) {
 	tags = map[string]uint32{}
 	err = s.Do(func() error {
-		links, err := retryDump(netlink.LinkList)
+		links, err := nldump.Retry(netlink.LinkList)
 		if err != nil {
 			return fmt.Errorf("list the devices of bridge namespace %s: %w", s.name, err)
 		}

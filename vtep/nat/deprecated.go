@@ -10,6 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/overlayd/overlayd/dataplane/forward"
+	"github.com/overlayd/overlayd/internal/nldump"
 )
 
 // Apply is Keeper.Apply for a single use.
@@ -28,26 +29,18 @@ func Counts(device string) (map[forward.DropReason]Count, error) {
 	return all[device], err
 }
 
-// addressLists is how often Forget lists the addresses at most. A list may skip an address while others change.
-const addressLists = 3
-
 // Forget removes tracked UDP flows to this port of the host. The kernel does not read rules for flows that it tracks,
 // so they would still go to their old destination.
 //
 // Deprecated: each call reads the whole conntrack table. A VTEP removes stale flows by itself.
 func Forget(port uint16) error {
 	to := datagramsTo{port: port}
-	for range addressLists {
-		own, err := netlink.AddrList(nil, netlink.FAMILY_ALL)
-		for _, a := range own {
-			to.host = append(to.host, a.IP)
-		}
-		if err == nil {
-			break
-		}
-		if !errors.Is(err, netlink.ErrDumpInterrupted) {
-			return fmt.Errorf("listing the addresses of this host: %w", err)
-		}
+	own, err := nldump.BestEffort(func() ([]netlink.Addr, error) { return netlink.AddrList(nil, netlink.FAMILY_ALL) })
+	if err != nil {
+		return fmt.Errorf("listing the addresses of this host: %w", err)
+	}
+	for _, a := range own {
+		to.host = append(to.host, a.IP)
 	}
 	for _, family := range []netlink.InetFamily{unix.AF_INET, unix.AF_INET6} {
 		if _, err := netlink.ConntrackDeleteFilters(netlink.ConntrackTable, family, to); err != nil {

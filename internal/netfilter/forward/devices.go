@@ -10,6 +10,7 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
+	"github.com/overlayd/overlayd/internal/nldump"
 	"github.com/overlayd/overlayd/internal/route"
 )
 
@@ -67,8 +68,8 @@ func uplinks(all []device) []string {
 }
 
 func readDevices() ([]device, error) {
-	links, err := complete(netlink.LinkList)
-	addresses, aerr := complete(func() ([]netlink.Addr, error) { return netlink.AddrList(nil, netlink.FAMILY_ALL) })
+	links, err := nldump.Retry(netlink.LinkList)
+	addresses, aerr := nldump.Retry(func() ([]netlink.Addr, error) { return netlink.AddrList(nil, netlink.FAMILY_ALL) })
 	routes, rerr := route.Main()
 	if err := errors.Join(err, aerr, rerr); err != nil {
 		return nil, fmt.Errorf("list the devices that lead out of this host: %w", err)
@@ -103,14 +104,4 @@ func readDevices() ([]device, error) {
 		out[i] = device{a.Name, subnets[a.Index], uplink[a.Index], l.Type() == "bridge" && !open[a.Index]}
 	}
 	return out, nil
-}
-
-// complete repeats a listing that a change has interrupted.
-func complete[T any](list func() ([]T, error)) (all []T, err error) {
-	for range 5 {
-		if all, err = list(); !errors.Is(err, netlink.ErrDumpInterrupted) {
-			break
-		}
-	}
-	return all, err
 }

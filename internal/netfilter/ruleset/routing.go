@@ -11,34 +11,22 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
+	"github.com/overlayd/overlayd/internal/nldump"
 	lookup "github.com/overlayd/overlayd/internal/route"
 )
 
-const (
-	// maxDumps limits the attempts to list a table that changes meanwhile.
-	maxDumps = 5
-	// defaultMetric6 is the metric of an IPv6 route that was added without one.
-	defaultMetric6 = 1024
-)
-
-func dump(list func() error) (err error) {
-	for range maxDumps {
-		if err = list(); !errors.Is(err, netlink.ErrDumpInterrupted) {
-			break
-		}
-	}
-	return err
-}
+// defaultMetric6 is the metric of an IPv6 route that was added without one.
+const defaultMetric6 = 1024
 
 func prefixOf(n *net.IPNet) netip.Prefix { return lookup.Destination(&netlink.Route{Dst: n}) }
 
 // readRouting returns the rules that may be this package's, its routes if routes is set, and the operator's Uplinks.
 func readRouting(routes bool) (have routing, uplinks []Uplink, err error) {
-	err = dump(func() error {
-		if have.routes = nil; !routes {
-			return nil
+	have.routes, err = nldump.Retry(func() (own []route, err error) {
+		if !routes {
+			return nil, nil
 		}
-		return netlink.RouteListFilteredIter(netlink.FAMILY_ALL, &netlink.Route{Table: unix.RT_TABLE_UNSPEC}, netlink.RT_FILTER_TABLE, func(r netlink.Route) bool {
+		err = netlink.RouteListFilteredIter(netlink.FAMILY_ALL, &netlink.Route{Table: unix.RT_TABLE_UNSPEC}, netlink.RT_FILTER_TABLE, func(r netlink.Route) bool {
 			found := route{routeKey: routeKey{r.Table, prefixOf(r.Dst), r.Priority}, kind: r.Type, protocol: int(r.Protocol)}
 			if found.dst.Addr().Is6() && found.metric == defaultMetric6 {
 				found.metric = 0
@@ -47,17 +35,17 @@ func readRouting(routes bool) (have routing, uplinks []Uplink, err error) {
 				found.via, found.device = via.Unmap(), r.LinkIndex
 			}
 			if _, ours := found.part(); ours {
-				have.routes = append(have.routes, found)
+				own = append(own, found)
 			}
 			return true
 		})
+		return own, err
 	})
 	if err != nil {
 		return have, nil, fmt.Errorf("list the routes: %w", err)
 	}
 	for _, family := range []int{unix.AF_INET, unix.AF_INET6} {
-		var rules []netlink.Rule
-		err := dump(func() (err error) { rules, err = netlink.RuleList(family); return err })
+		rules, err := nldump.Retry(func() ([]netlink.Rule, error) { return netlink.RuleList(family) })
 		if err != nil && !errors.Is(err, unix.EOPNOTSUPP) && !errors.Is(err, unix.EAFNOSUPPORT) { // a kernel may lack policy routing or IPv6
 			return have, nil, fmt.Errorf("list the routing rules: %w", err)
 		}

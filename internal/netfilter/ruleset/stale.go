@@ -1,7 +1,6 @@
 package ruleset
 
 import (
-	"errors"
 	"fmt"
 	"net/netip"
 	"slices"
@@ -11,6 +10,7 @@ import (
 
 	"github.com/overlayd/overlayd/internal/ctflow"
 	"github.com/overlayd/overlayd/internal/netfilter/balance"
+	"github.com/overlayd/overlayd/internal/nldump"
 )
 
 // The kernel consults NAT rules only for the first packet of a flow, and each further packet renews the conntrack entry. So a UDP flow
@@ -168,18 +168,16 @@ func (s *prefixes) contain(a netip.Addr) bool { return s.find(a).IsValid() }
 
 // localPrefixes returns the destinations of the local routes.
 func localPrefixes() (local prefixes, err error) {
-	for range 3 { // a dump may skip a route while others change
-		filter := &netlink.Route{Table: unix.RT_TABLE_LOCAL, Type: unix.RTN_LOCAL}
+	filter := &netlink.Route{Table: unix.RT_TABLE_LOCAL, Type: unix.RTN_LOCAL}
+	local, err = nldump.Retry(func() (found prefixes, err error) {
 		err = netlink.RouteListFilteredIter(netlink.FAMILY_ALL, filter, netlink.RT_FILTER_TABLE|netlink.RT_FILTER_TYPE, func(r netlink.Route) bool {
 			if p, err := netip.ParsePrefix(r.Dst.String()); err == nil {
-				local.add(p)
+				found.add(p)
 			}
 			return true
 		})
-		if !errors.Is(err, netlink.ErrDumpInterrupted) {
-			break
-		}
-	}
+		return found, err
+	})
 	if err != nil {
 		return local, fmt.Errorf("listing the addresses of this host: %w", err)
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/vishvananda/netlink"
 
 	"github.com/overlayd/overlayd/internal/netfilter/ruleset"
+	"github.com/overlayd/overlayd/internal/nldump"
 	"github.com/overlayd/overlayd/internal/route"
 )
 
@@ -101,11 +102,11 @@ func (h *host) defaults() map[*device][]netip.Prefix {
 // inspect calls use with a snapshot of this host. port is the VXLAN port, which routing rules may match. After an error the
 // caller must discard what use has computed.
 func inspect(port uint16, use func(*host)) (failed error) {
-	links, err := dump(netlink.LinkList)
+	links, err := nldump.Retry(netlink.LinkList)
 	if err != nil {
 		return fmt.Errorf("list the interfaces: %w", err)
 	}
-	addresses, err := dump(func() ([]netlink.Addr, error) { return netlink.AddrList(nil, netlink.FAMILY_ALL) })
+	addresses, err := nldump.Retry(func() ([]netlink.Addr, error) { return netlink.AddrList(nil, netlink.FAMILY_ALL) })
 	if err != nil {
 		return fmt.Errorf("list the addresses: %w", err)
 	}
@@ -148,14 +149,4 @@ func inspect(port uint16, use func(*host)) (failed error) {
 func isTunnel(l netlink.Link) bool {
 	return !slices.Contains([]string{"ether", "infiniband", "loopback"}, l.Attrs().EncapType) ||
 		slices.Contains([]string{"tuntap", "tun", "gretap", "ip6gretap", "vxlan", "geneve", "macsec"}, l.Type())
-}
-
-func dump[T any](list func() ([]T, error)) (all []T, err error) {
-	const attempts = 5 // the list may change meanwhile
-	for range attempts {
-		if all, err = list(); !errors.Is(err, netlink.ErrDumpInterrupted) {
-			break
-		}
-	}
-	return all, err
 }

@@ -3,7 +3,6 @@ package collect
 import (
 	"cmp"
 	"encoding/binary"
-	"errors"
 	"net/netip"
 	"slices"
 	"strings"
@@ -14,6 +13,7 @@ import (
 
 	"github.com/overlayd/overlayd/cmd/internal/doctor/facts"
 	"github.com/overlayd/overlayd/internal/nft"
+	"github.com/overlayd/overlayd/internal/nldump"
 	"github.com/overlayd/overlayd/internal/vxlans"
 )
 
@@ -26,20 +26,10 @@ type device struct {
 	linked int
 }
 
-// consistent repeats a dump that a concurrent change has interrupted. It takes the last answer on a host that never stops changing.
-func consistent[T any](dump func() ([]T, error)) (out []T, err error) {
-	for range 5 {
-		if out, err = dump(); !errors.Is(err, netlink.ErrDumpInterrupted) {
-			return out, err
-		}
-	}
-	return out, nil
-}
-
 // devices lists the links of the namespace with an ID, by index. The kernel gives IDs to the namespaces of their peers.
 func devices(id int) ([]device, error) {
 	const skipStats = 1 << 3 // RTEXT_FILTER_SKIP_STATS
-	messages, err := consistent(func() ([][]byte, error) {
+	messages, err := nldump.BestEffort(func() ([][]byte, error) {
 		req := nl.NewNetlinkRequest(unix.RTM_GETLINK, unix.NLM_F_DUMP)
 		req.AddData(nl.NewIfInfomsg(unix.AF_UNSPEC))
 		req.AddData(nl.NewRtAttr(unix.IFLA_EXT_MASK, nl.Uint32Attr(skipStats)))

@@ -9,6 +9,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/overlayd/overlayd/cmd/internal/doctor/facts"
+	"github.com/overlayd/overlayd/internal/nldump"
 	"github.com/overlayd/overlayd/internal/route"
 )
 
@@ -23,7 +24,7 @@ func readTables(n *facts.Namespace) error {
 		return err
 	}
 	defer h.Close()
-	addresses, errAddresses := consistent(func() ([]netlink.Addr, error) { return h.AddrList(nil, netlink.FAMILY_ALL) })
+	addresses, errAddresses := nldump.BestEffort(func() ([]netlink.Addr, error) { return h.AddrList(nil, netlink.FAMILY_ALL) })
 	for _, a := range addresses {
 		if l := n.Link(a.LinkIndex); l != nil {
 			bits, _ := a.Mask.Size()
@@ -31,7 +32,7 @@ func readTables(n *facts.Namespace) error {
 		}
 	}
 	var errRoutes error
-	n.Routes, errRoutes = consistent(func() ([]facts.Route, error) { return routes(h) })
+	n.Routes, errRoutes = nldump.BestEffort(func() ([]facts.Route, error) { return routes(h) })
 	return errors.Join(errAddresses, errRoutes, readNeighbors(h, n))
 }
 
@@ -64,7 +65,7 @@ func gateway(ip []byte, other netlink.Destination) netip.Addr {
 // readNeighbors replaces the neighbours and the FDB of n.
 func readNeighbors(h *netlink.Handle, n *facts.Namespace) error {
 	n.Neighbors, n.FDB = nil, nil
-	all, err := consistent(func() ([]netlink.Neigh, error) { return h.NeighList(0, netlink.FAMILY_ALL) })
+	all, err := nldump.BestEffort(func() ([]netlink.Neigh, error) { return h.NeighList(0, netlink.FAMILY_ALL) })
 	for _, e := range all {
 		if e.State&unix.NUD_NOARP == 0 || e.Flags&unix.NTF_EXT_LEARNED != 0 { // the others are multicast and loopback addresses
 			n.Neighbors = append(n.Neighbors, facts.Neighbor{Link: e.LinkIndex, Address: address(e.IP), MAC: e.HardwareAddr.String(), State: e.State})
@@ -73,7 +74,7 @@ func readNeighbors(h *netlink.Handle, n *facts.Namespace) error {
 	if len(n.Tunnels()) == 0 {
 		return err
 	}
-	all, errFDB := consistent(func() ([]netlink.Neigh, error) { return h.NeighList(0, unix.AF_BRIDGE) })
+	all, errFDB := nldump.BestEffort(func() ([]netlink.Neigh, error) { return h.NeighList(0, unix.AF_BRIDGE) })
 	for _, e := range all {
 		if l := n.Link(e.LinkIndex); l != nil && l.VXLAN != nil && e.IP != nil {
 			n.FDB = append(n.FDB, facts.FDBEntry{Link: e.LinkIndex, MAC: e.HardwareAddr.String(), Remote: address(e.IP), Static: e.State&(unix.NUD_PERMANENT|unix.NUD_NOARP) != 0})

@@ -2,7 +2,6 @@ package trace
 
 import (
 	"cmp"
-	"errors"
 	"fmt"
 	"maps"
 	"net"
@@ -16,6 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/overlayd/overlayd/dataplane/addr"
+	"github.com/overlayd/overlayd/internal/nldump"
 	"github.com/overlayd/overlayd/internal/printable"
 	"github.com/overlayd/overlayd/vtep/link"
 	"github.com/overlayd/overlayd/vtep/link/netname"
@@ -87,8 +87,8 @@ func (p *Place) list() error {
 	if err := unix.Stat("/proc/thread-self/ns/net", &st); err != nil {
 		return err
 	}
-	links, err := netlink.LinkList()
-	if err != nil && !errors.Is(err, netlink.ErrDumpInterrupted) {
+	links, err := nldump.BestEffort(netlink.LinkList)
+	if err != nil {
 		return fmt.Errorf("list the devices of %s: %w", p.Name, err)
 	}
 	p.inode, p.devices = st.Ino, map[int]*device{}
@@ -109,8 +109,8 @@ func (p *Place) list() error {
 			p.devices[l.Attrs().Index].bridge = master
 		}
 	}
-	addresses, err := netlink.AddrList(nil, netlink.FAMILY_ALL)
-	if err != nil && !errors.Is(err, netlink.ErrDumpInterrupted) {
+	addresses, err := nldump.BestEffort(func() ([]netlink.Addr, error) { return netlink.AddrList(nil, netlink.FAMILY_ALL) })
+	if err != nil {
 		return fmt.Errorf("list the addresses of %s: %w", p.Name, err)
 	}
 	for _, a := range addresses {

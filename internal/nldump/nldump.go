@@ -1,0 +1,28 @@
+package nldump
+
+import (
+	"errors"
+
+	"github.com/vishvananda/netlink"
+)
+
+const attempts = 10
+
+// Retry calls dump until it is not interrupted, ten times at most. It returns the last result and its error.
+func Retry[T any](dump func() (T, error)) (result T, err error) {
+	for range attempts {
+		if result, err = dump(); !errors.Is(err, netlink.ErrDumpInterrupted) {
+			break
+		}
+	}
+	return result, err
+}
+
+// BestEffort is Retry for a caller that only reports. It accepts the last result on a host that never stops changing.
+func BestEffort[T any](dump func() (T, error)) (T, error) {
+	result, err := Retry(dump)
+	if errors.Is(err, netlink.ErrDumpInterrupted) {
+		err = nil
+	}
+	return result, err
+}
