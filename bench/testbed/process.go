@@ -5,13 +5,14 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/overlayd/overlayd/internal/nsfile"
 )
 
 const (
@@ -107,28 +108,13 @@ func awaitEnd(pidfds []int, timeout time.Duration) []int {
 }
 
 // inside lists the processes in the given namespaces, except the caller.
-func inside(inodes []uint64) []process {
-	entries, err := os.ReadDir("/proc")
-	if err != nil {
-		return nil
-	}
-	var out []process
-	for _, e := range entries {
-		pid, err := strconv.Atoi(e.Name())
-		if err != nil || pid == os.Getpid() {
+func inside(inodes []uint64) (out []process) {
+	for f := range nsfile.OfProcesses() {
+		if f.PID == os.Getpid() || !slices.Contains(inodes, f.Inode) {
 			continue
 		}
-		target, err := os.Readlink(filepath.Join("/proc", e.Name(), "ns/net"))
-		if err != nil {
-			continue // it has ended
-		}
-		digits := strings.TrimSuffix(strings.TrimPrefix(target, "net:["), "]")
-		inode, err := strconv.ParseUint(digits, 10, 64)
-		if err != nil || !slices.Contains(inodes, inode) {
-			continue
-		}
-		if start, ok := startOf(pid); ok {
-			out = append(out, process{PID: pid, Start: start})
+		if start, ok := startOf(f.PID); ok {
+			out = append(out, process{PID: f.PID, Start: start})
 		}
 	}
 	return out

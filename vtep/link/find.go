@@ -5,11 +5,9 @@ package link
 import (
 	"errors"
 	"fmt"
+	"iter"
 	"maps"
-	"os"
-	"path/filepath"
 	"slices"
-	"strconv"
 	"strings"
 
 	"github.com/vishvananda/netlink"
@@ -17,6 +15,7 @@ import (
 
 	"github.com/overlayd/overlayd/dataplane/addr"
 	"github.com/overlayd/overlayd/internal/nldump"
+	"github.com/overlayd/overlayd/internal/nsfile"
 	"github.com/overlayd/overlayd/vtep/link/netname"
 )
 
@@ -40,53 +39,31 @@ func (n *Namespace) Identity() (Identity, error) {
 // FindNamespace returns a name or a path of a network namespace, or "" if it has neither a name nor a process. It
 // searches all of /proc.
 func FindNamespace(id Identity) string {
-	found := ""
-	eachNamespace(func(path string, inode uint64) bool {
-		if inode != id.Inode {
-			return true
-		}
-		if n, err := OpenNamespace(path); err == nil {
-			if n.ID() == id.Cookie {
-				found = path
-			}
-			n.Close()
-		}
-		return found == ""
-	})
-	return found
-}
-
-// eachNamespace calls f with a name or a path of each network namespace that has a name or a process, and the number of its
-// inode, until f returns false.
-func eachNamespace(f func(nameOrPath string, inode uint64) bool) {
-	seen := map[uint64]bool{}
-	visit := func(path string, inode uint64) bool {
-		if seen[inode] {
-			return true
-		}
-		seen[inode] = true
-		return f(path, inode)
-	}
-	named, _ := os.ReadDir(netname.Dir) // there may be none
-	for _, e := range named {
-		var st unix.Stat_t
-		if unix.Stat(filepath.Join(netname.Dir, e.Name()), &st) == nil && !visit(e.Name(), st.Ino) {
-			return
-		}
-	}
-	procs, _ := os.ReadDir("/proc")
-	for _, p := range procs {
-		if _, err := strconv.Atoi(p.Name()); err != nil {
+	for name, f := range namespaces() {
+		if f.Inode != id.Inode {
 			continue
 		}
-		path := filepath.Join("/proc", p.Name(), "ns/net")
-		to, err := os.Readlink(path)
-		if err != nil {
-			continue // the process has exited
+		if n, err := OpenNamespace(name); err == nil {
+			cookie := n.ID()
+			if n.Close(); cookie == id.Cookie {
+				return name
+			}
 		}
-		inode, err := strconv.ParseUint(strings.TrimSuffix(strings.TrimPrefix(to, "net:["), "]"), 10, 64)
-		if err == nil && !visit(path, inode) {
-			return
+	}
+	return ""
+}
+
+// namespaces lists each network namespace that has a name or a process once, under its name or else its path.
+func namespaces() iter.Seq2[string, nsfile.File] {
+	return func(yield func(string, nsfile.File) bool) {
+		seen := map[uint64]bool{}
+		for _, files := range []iter.Seq[nsfile.File]{nsfile.Named(netname.Dir), nsfile.OfProcesses()} {
+			for f := range files {
+				if !seen[f.Inode] && !yield(strings.TrimPrefix(f.Path, netname.Dir+"/"), f) {
+					return
+				}
+				seen[f.Inode] = true
+			}
 		}
 	}
 }
@@ -175,20 +152,12 @@ func NamespacesByID(ids ...int) map[int]string {
 	if len(ids) == 0 {
 		return out
 	}
-	eachNamespace(func(nameOrPath string, _ uint64) bool {
-		path := nameOrPath
-		if !filepath.IsAbs(path) {
-			path = filepath.Join(netname.Dir, path)
+	for name, f := range namespaces() {
+		if id := nsfile.ID(f.Path); id != nsfile.NoID && slices.Contains(ids, id) {
+			if out[id] = name; len(out) == len(ids) {
+				break
+			}
 		}
-		fd, err := unix.Open(path, unix.O_RDONLY|unix.O_NONBLOCK|unix.O_CLOEXEC, 0)
-		if err != nil {
-			return true // the namespace is gone
-		}
-		defer unix.Close(fd)
-		if id, err := netlink.GetNetNsIdByFd(fd); err == nil && slices.Contains(ids, id) {
-			out[id] = nameOrPath
-		}
-		return len(out) < len(ids)
-	})
+	}
 	return out
 }

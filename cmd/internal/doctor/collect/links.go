@@ -14,11 +14,12 @@ import (
 	"github.com/overlayd/overlayd/cmd/internal/doctor/facts"
 	"github.com/overlayd/overlayd/internal/nft"
 	"github.com/overlayd/overlayd/internal/nldump"
+	"github.com/overlayd/overlayd/internal/nsfile"
 	"github.com/overlayd/overlayd/internal/vxlans"
 )
 
 // here stands for the ID of the caller's own namespace.
-const here = -1
+const here = nsfile.NoID
 
 // device is a link with the ID that the namespace of its peer or of its socket has for the caller.
 type device struct {

@@ -3,9 +3,11 @@ package collect
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -13,23 +15,24 @@ import (
 
 	"github.com/overlayd/overlayd/cmd/internal/docker/dockerapi"
 	"github.com/overlayd/overlayd/cmd/internal/doctor/facts"
+	"github.com/overlayd/overlayd/internal/nsfile"
 	"github.com/overlayd/overlayd/internal/osthread"
 )
 
 // dockerTime is how long a collector waits for Docker.
 const dockerTime = 3 * time.Second
 
-// name returns the hostname of a container, which for a pod is its name. A namespace that somebody has named keeps that name.
-func (f nsFile) name() string {
-	base := filepath.Base(f.path)
+// containerName returns the hostname of a container, which for a pod is its name. A namespace that somebody has named keeps that name.
+func containerName(f nsfile.File) string {
+	base := filepath.Base(f.Path)
 	generated := strings.HasPrefix(base, "cni-") || strings.HasPrefix(base, "netns-") || len(base) >= len("00000000-0000-0000-0000-000000000000")
-	if filepath.Dir(f.path) == netnsDir && !generated {
+	if filepath.Dir(f.Path) == netnsDir && !generated {
 		return base
 	}
-	if f.pid == "" {
+	if f.PID == 0 {
 		return base
 	}
-	if uts := "/proc/" + f.pid + "/ns/uts"; inode(uts) != inode("/proc/self/ns/uts") {
+	if uts := fmt.Sprintf("/proc/%d/ns/uts", f.PID); nsfile.Inode(uts) != nsfile.Inode("/proc/self/ns/uts") {
 		var names unix.Utsname
 		err := osthread.Disposable(func() error {
 			file, err := os.Open(uts)
@@ -43,7 +46,7 @@ func (f nsFile) name() string {
 			return unix.ByteSliceToString(names.Nodename[:])
 		}
 	}
-	return "of process " + f.pid
+	return "of process " + strconv.Itoa(f.PID)
 }
 
 // nameByMAC gives each container the name that belongs to one of its MAC addresses.

@@ -1,20 +1,17 @@
 package collect
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
-	"os"
 	"path/filepath"
 	"slices"
-	"strconv"
 	"strings"
-
-	"github.com/vishvananda/netlink"
-	"golang.org/x/sys/unix"
 
 	"github.com/overlayd/overlayd/cmd/internal/doctor/facts"
 	"github.com/overlayd/overlayd/internal/firewall"
+	"github.com/overlayd/overlayd/internal/nsfile"
 	"github.com/overlayd/overlayd/internal/route"
 	"github.com/overlayd/overlayd/internal/vxlans"
 	"github.com/overlayd/overlayd/vtep/link"
@@ -63,7 +60,7 @@ func scanHost() (*facts.Namespace, []device, error) {
 	if err != nil {
 		return nil, nil, fmt.Errorf("list the network devices: %w", err)
 	}
-	host := &facts.Namespace{Role: facts.Host, Inode: inode("/proc/self/ns/net")}
+	host := &facts.Namespace{Role: facts.Host, Inode: nsfile.Inode("/proc/self/ns/net")}
 	for _, d := range all {
 		host.Links = append(host.Links, d.Link)
 	}
@@ -101,7 +98,7 @@ func Scan(o Options) (host *facts.Namespace, inner []*facts.Namespace, err error
 	}
 	bridges := map[int]bool{}
 	for sandbox, network := range o.Networks {
-		if id := assignID(filepath.Join(netnsDir, sandbox)); visit(id, facts.Network, network) != nil {
+		if id := nsfile.AssignID(filepath.Join(netnsDir, sandbox)); visit(id, facts.Network, network) != nil {
 			bridges[id] = true
 		}
 	}
@@ -121,10 +118,10 @@ func Scan(o Options) (host *facts.Namespace, inner []*facts.Namespace, err error
 		}
 	}
 	files := namespaceFiles(host.Inode)
-	ids, self := map[int]nsFile{}, namespaceID("/proc/self/ns/net")
+	ids, self := map[int]nsfile.File{}, nsfile.ID("/proc/self/ns/net")
 	identify := func() {
-		files = slices.DeleteFunc(files, func(f nsFile) bool {
-			id := namespaceID(f.path)
+		files = slices.DeleteFunc(files, func(f nsfile.File) bool {
+			id := nsfile.ID(f.Path)
 			ids[id] = f
 			return id != here
 		})
@@ -136,7 +133,7 @@ func Scan(o Options) (host *facts.Namespace, inner []*facts.Namespace, err error
 			continue
 		}
 		f := visit(d.linked, facts.Container, "")
-		switch name := filepath.Base(ids[d.linked].path); {
+		switch name := filepath.Base(ids[d.linked].Path); {
 		case f == nil:
 		case strings.HasPrefix(name, vxlans.OwnPrefix+"-"):
 			f.Role, f.Name, bridges[d.linked] = facts.Network, name, true
@@ -167,7 +164,7 @@ func Scan(o Options) (host *facts.Namespace, inner []*facts.Namespace, err error
 		case d.linked == self:
 			return host.Inode
 		case all[d.linked] != nil:
-			return ids[d.linked].inode
+			return ids[d.linked].Inode
 		}
 		return 0
 	}
@@ -178,7 +175,7 @@ func Scan(o Options) (host *facts.Namespace, inner []*facts.Namespace, err error
 	}
 	for _, id := range slices.Sorted(maps.Keys(all)) {
 		f, file := all[id], ids[id]
-		f.Inode, f.Path = file.inode, file.path
+		f.Inode, f.Path = file.Inode, file.Path
 		for _, d := range f.devices {
 			if d.Kind == "veth" {
 				d.Peer.Namespace = inodeOf(d, f.Inode)
@@ -186,7 +183,7 @@ func Scan(o Options) (host *facts.Namespace, inner []*facts.Namespace, err error
 			f.Links = append(f.Links, d.Link)
 		}
 		if f.Role == facts.Container {
-			f.Name = file.name()
+			f.Name = containerName(file)
 		}
 		if f.Role != facts.Network && Enter(f.Namespace, func() error { return readTables(f.Namespace) }) != nil && f.Role == facts.Container {
 			continue // it has stopped, or its file is not visible
@@ -216,76 +213,15 @@ func uplinksOf(host *facts.Namespace) map[int]bool {
 	return out
 }
 
-// nsFile is a way to open a network namespace.
-type nsFile struct {
-	inode uint64
-	path  string
-	pid   string // of a process in it; "" = none
-}
-
 // namespaceFiles lists the machine's other namespaces. It prefers mounts, which outlast processes.
-func namespaceFiles(own uint64) (out []nsFile) {
+func namespaceFiles(own uint64) (out []nsfile.File) {
 	index := map[uint64]int{}
-	add := func(path, pid string) {
-		n := inode(path)
-		if i, known := index[n]; known {
-			if out[i].pid == "" {
-				out[i].pid = pid
-			}
-		} else if n != 0 && n != own {
-			index[n], out = len(out), append(out, nsFile{n, path, pid})
-		}
-	}
-	mounts, _ := os.ReadFile("/proc/self/mountinfo")
-	for line := range strings.Lines(string(mounts)) {
-		if f := strings.Fields(line); len(f) > 4 && strings.HasPrefix(f[3], "net:[") {
-			if path, err := strconv.Unquote(`"` + strings.ReplaceAll(f[4], `"`, `\"`) + `"`); err == nil { // the kernel writes a space as \040
-				add(path, "")
-			}
-		}
-	}
-	processes, _ := os.ReadDir("/proc")
-	for _, p := range processes {
-		if _, err := strconv.Atoi(p.Name()); err == nil {
-			add("/proc/"+p.Name()+"/ns/net", p.Name())
+	for _, f := range slices.AppendSeq(slices.Collect(nsfile.Mounted()), nsfile.OfProcesses()) {
+		if i, known := index[f.Inode]; known {
+			out[i].PID = cmp.Or(out[i].PID, f.PID)
+		} else if f.Inode != own {
+			index[f.Inode], out = len(out), append(out, f)
 		}
 	}
 	return out
-}
-
-// inode returns 0 for a file that is gone.
-func inode(path string) uint64 {
-	var st unix.Stat_t
-	if unix.Stat(path, &st) != nil {
-		return 0
-	}
-	return st.Ino
-}
-
-// withFile calls f with an open namespace, and returns here if that is gone.
-func withFile(path string, f func(fd int) int) int {
-	fd, err := unix.Open(path, unix.O_RDONLY|unix.O_NONBLOCK|unix.O_CLOEXEC, 0)
-	if err != nil {
-		return here
-	}
-	defer unix.Close(fd)
-	return f(fd)
-}
-
-func idOf(fd int) int {
-	if id, err := netlink.GetNetNsIdByFd(fd); err == nil {
-		return id
-	}
-	return here
-}
-
-// namespaceID returns here for a namespace without an ID.
-func namespaceID(path string) int { return withFile(path, idOf) }
-
-// assignID lets the kernel choose an ID for a namespace, as it does when a veth leads there.
-func assignID(path string) int {
-	return withFile(path, func(fd int) int {
-		_ = netlink.SetNetNsIdByFd(fd, here) // it may have one
-		return idOf(fd)
-	})
 }

@@ -14,13 +14,12 @@ import (
 	"strings"
 	"time"
 
-	"golang.org/x/sys/unix"
-
 	"github.com/overlayd/overlayd/cmd/internal/docker/dockerapi"
 	"github.com/overlayd/overlayd/cmd/internal/doctor/collect"
 	"github.com/overlayd/overlayd/cmd/internal/doctor/facts"
 	"github.com/overlayd/overlayd/cmd/internal/doctor/merge"
 	"github.com/overlayd/overlayd/cmd/internal/doctor/trace"
+	"github.com/overlayd/overlayd/internal/nsfile"
 	"github.com/overlayd/overlayd/internal/printable"
 	"github.com/overlayd/overlayd/vtep/link"
 	"github.com/overlayd/overlayd/vtep/link/netname"
@@ -173,7 +172,7 @@ func (h *host) at(path, kind, name string) (*end, error) {
 	}
 	defer ns.Close()
 	for _, n := range append([]*facts.Namespace{h.own}, h.inner...) {
-		if n.Inode == inode(path) {
+		if n.Inode == nsfile.Inode(path) {
 			return endOf(n), nil
 		}
 	}
@@ -187,15 +186,6 @@ func (h *host) at(path, kind, name string) (*end, error) {
 		}
 		return err
 	})
-}
-
-// inode returns 0 for a file that is gone.
-func inode(path string) uint64 {
-	var st unix.Stat_t
-	if unix.Stat(path, &st) != nil {
-		return 0
-	}
-	return st.Ino
 }
 
 // sendFrom restricts a client to one of its addresses, if text is that.

@@ -3,6 +3,7 @@ package standalone
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"io"
 	"net/netip"
 	"os"
@@ -14,6 +15,7 @@ import (
 	"github.com/miekg/dns"
 	"golang.org/x/sys/unix"
 
+	"github.com/overlayd/overlayd/internal/nsfile"
 	"github.com/overlayd/overlayd/vtep/link"
 )
 
@@ -29,11 +31,10 @@ const (
 func (e *end) config(name string) string {
 	var roots []string
 	if e.Path != "" {
-		processes, _ := filepath.Glob("/proc/[0-9]*") // the pattern is valid
-		own := inode(e.Path)
-		for _, p := range processes {
-			if inode(p+"/ns/net") == own && inode(p+"/ns/mnt") != inode("/proc/self/ns/mnt") {
-				roots = append(roots, p+"/root")
+		own, mounts := nsfile.Inode(e.Path), nsfile.Inode("/proc/self/ns/mnt")
+		for f := range nsfile.OfProcesses() {
+			if dir := fmt.Sprint("/proc/", f.PID); f.Inode == own && nsfile.Inode(dir+"/ns/mnt") != mounts {
+				roots = append(roots, dir+"/root")
 			}
 		}
 	}

@@ -1,0 +1,6 @@
+// Package nsfile finds the files by which the network namespaces of this machine can be opened: mounts, and entries of /proc.
+//
+// Namespaces and processes may end at any time, so the listings skip what they cannot read.
+//
+// There is no state and there are no goroutines. The package imports nothing of this module. Linux only.
+package nsfile
