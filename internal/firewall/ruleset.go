@@ -147,6 +147,18 @@ func (r *Ruleset) Through(p Packet, hooks ...Hook) Result {
 	return w.Result
 }
 
+// DNATRule returns the rule that translates the destination of a packet, or nil.
+func (r *Ruleset) DNATRule(p Packet) *Rule {
+	hook := Prerouting
+	if p.FromLocal {
+		hook = Output
+	}
+	if result := r.Only(func(c *Chain) bool { return c.NAT }).Through(p, hook); len(result.Targets) > 0 {
+		return &result.Rule
+	}
+	return nil
+}
+
 // Follow follows a packet through one base chain.
 func (c *Chain) Follow(p Packet) Result {
 	w := newWalk(p)

@@ -63,7 +63,7 @@ func (h *Host) Pass(device string, p Packet) (*Passage, error) {
 		q.Out, there, back = out.Way.Device, outbound, inbound
 	}
 	if r := rules.Through(q, there[0]); len(r.Targets) > 0 { // DNAT comes before the route
-		out.Led, out.Stack.DNAT = r.Targets[0], translator(rules, q)
+		out.Led, out.Stack.DNAT = r.Targets[0], rules.DNATRule(q)
 		out.Way, out.NoWay = ns.WayTo(netip.Addr{}, out.Led.Addr())
 	}
 	if !out.Way.Here {

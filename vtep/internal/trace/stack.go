@@ -53,7 +53,7 @@ func readStack(p firewall.Packet) (s Stack) {
 	} else {
 		s.Handshake = rules.Connect(p, inbound, outbound)
 	}
-	s.DNAT = translator(rules, p)
+	s.DNAT = rules.DNATRule(p)
 	if rules.FiltersARP && p.Dst.Is4() {
 		s.Opaque = append(s.Opaque, "the rules for ARP (`nft list ruleset arp`)")
 	}
@@ -62,15 +62,6 @@ func readStack(p firewall.Packet) (s Stack) {
 	}
 	s.Opaque = slices.Concat(s.Opaque, opaqueDevice(p.In+p.Out, p.Dst.Is4()), opaqueRouting(p))
 	return s
-}
-
-// translator returns the rule that translates the destination of a packet, or nil.
-func translator(rules *firewall.Ruleset, p firewall.Packet) *firewall.Rule {
-	hook := map[bool]firewall.Hook{true: firewall.Output, false: firewall.Prerouting}[p.FromLocal]
-	if r := rules.Only(func(c *firewall.Chain) bool { return c.NAT }).Through(p, hook); len(r.Targets) > 0 {
-		return &r.Rule
-	}
-	return nil
 }
 
 func sysctl(path string) string {

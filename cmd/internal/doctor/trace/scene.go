@@ -199,9 +199,7 @@ func (s *scene) readStack(in *device, client netip.AddrPort) {
 		first, p.Out = firewall.Output, nameOf(k.route.out)
 	}
 	early := rules.Through(p, first)
-	if r := rules.Only(func(c *firewall.Chain) bool { return c.NAT }).Through(p, first); len(r.Targets) > 0 {
-		k.dnat = &r.Rule
-	}
+	k.dnat = rules.DNATRule(p)
 	switch after := early.Packet; {
 	case s.drop != nil && s.drop.Destination.IsValid() && s.drop.Protocol != header.ProtoICMP && s.drop.Protocol == s.flow.Protocol:
 		k.after.Dst = netip.AddrPortFrom(s.drop.Destination, s.drop.Port)
