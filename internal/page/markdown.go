@@ -5,55 +5,45 @@ import (
 	"strings"
 	"unicode/utf8"
 
+	"github.com/overlayd/overlayd/internal/markdown"
 	"github.com/overlayd/overlayd/internal/printable"
 )
 
 var (
-	listItem = regexp.MustCompile(`^(?:[-*]|\d+\.) +`)
 	word     = regexp.MustCompile("(?:`[^`]+`|\\S)+") // a code span is not broken
-	emphasis = regexp.MustCompile("`[^`]+`|\\*\\*")
+	emphasis = regexp.MustCompile(markdown.Inline)
 )
 
 // Markdown writes paragraphs and list items wrapped to width, and headings. Blocks that are fenced or indented by four spaces stay
 // as they are. On a terminal, `code` and **bold** get a style instead of their marks.
 func (p *Page) Markdown(text string, width int) {
-	var paragraph []string
-	flush := func() {
-		if len(paragraph) > 0 {
-			p.paragraph(strings.Join(paragraph, " "), width)
-		}
-		paragraph = nil
-	}
-	fenced := false
-	for line := range strings.Lines(strings.Trim(text, "\n")) {
-		line = strings.TrimRight(line, " \t\r\n")
-		switch {
-		case strings.HasPrefix(line, "```"):
-			flush()
-			fenced = !fenced
-		case line == "":
-			flush()
+	for _, b := range markdown.Blocks(strings.Trim(text, "\n")) {
+		switch b.Kind {
+		case markdown.Blank:
 			p.Printf("\n")
-		case fenced:
-			p.Printf("    %s\n", p.Style(Cyan, line))
-		case len(paragraph) == 0 && (strings.HasPrefix(line, "    ") || line[0] == '\t'):
-			p.Printf("%s\n", p.Style(Cyan, line))
-		case strings.HasPrefix(strings.TrimLeft(line, "#"), " ") && line[0] == '#':
-			flush()
-			p.Printf("%s\n", p.Style(Bold, strings.TrimLeft(line, "# ")))
-		case listItem.MatchString(line):
-			flush()
-			fallthrough
+		case markdown.Heading:
+			p.Printf("%s\n", p.Style(Bold, b.Text))
+		case markdown.Code:
+			p.code(b.Text)
+		case markdown.Paragraph:
+			p.paragraph(b.Text, 0, width)
 		default:
-			paragraph = append(paragraph, line)
+			p.paragraph(b.Mark+" "+b.Text, len(b.Mark)+1, width)
 		}
 	}
-	flush()
 }
 
-// paragraph wraps one paragraph, or one list item with a hanging indent.
-func (p *Page) paragraph(text string, width int) {
-	indent := len(listItem.FindString(text))
+func (p *Page) code(text string) {
+	for line := range strings.Lines(text) {
+		if line = strings.TrimSuffix(line, "\n"); line != "" {
+			p.Printf("    %s", p.Style(Cyan, line))
+		}
+		p.Printf("\n")
+	}
+}
+
+// paragraph wraps text, and indents all lines but the first.
+func (p *Page) paragraph(text string, indent, width int) {
 	var out strings.Builder
 	column, bold := 0, false
 	for i, w := range word.FindAllString(printable.Text(text), -1) {

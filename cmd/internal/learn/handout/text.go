@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"github.com/overlayd/overlayd/cmd/internal/learn/lesson"
+	"github.com/overlayd/overlayd/internal/markdown"
 	"github.com/overlayd/overlayd/internal/printable"
 )
 
@@ -34,10 +35,8 @@ type span struct {
 }
 
 var (
-	listItem = regexp.MustCompile(`^(?:[-*]|\d+\.) +`)
-	heading  = regexp.MustCompile(`^(#+) +`)
-	markup   = regexp.MustCompile("`[^`]+`|\\*\\*|https?://[-\\w.~:/?#@!$&+,;=%]*[\\w/=]")
-	value    = regexp.MustCompile(lesson.ValueStart + "[^" + lesson.ValueStart + lesson.ValueEnd + "]*" + lesson.ValueEnd)
+	markup = regexp.MustCompile(markdown.Inline + `|https?://[-\w.~:/?#@!$&+,;=%]*[\w/=]`)
+	value  = regexp.MustCompile(lesson.ValueStart + "[^" + lesson.ValueStart + lesson.ValueEnd + "]*" + lesson.ValueEnd)
 )
 
 // parser reads the lessons' Markdown. It knows no HTML, images or hidden link targets, so these stay text.
@@ -45,53 +44,28 @@ type parser struct {
 	formulas bool // show how a value is calculated; otherwise it is a blank
 }
 
-// blocks splits a text as page.Markdown does. Its headings get at least this level.
-func (p parser) blocks(text string, level int) []block {
-	var blocks []block
-	var lines []string
-	open, fenced := paragraph, false
-	flush := func(next kind) {
-		if text := strings.Trim(strings.Join(lines, "\n"), "\n"); open == code && text != "" {
-			blocks = append(blocks, block{code, p.literal(text)})
-		} else if text != "" {
-			blocks = append(blocks, p.line(open, text))
-		}
-		lines, open = nil, next
-	}
-	for line := range strings.Lines(text) {
-		line = strings.TrimRight(line, " \t\r\n")
-		indented := strings.HasPrefix(line, "    ") || strings.HasPrefix(line, "\t")
-		if open == code && !fenced && !indented && line != "" {
-			flush(paragraph)
-		}
-		switch {
-		case strings.HasPrefix(line, "```"):
-			fenced = !fenced
-			flush(code)
-		case fenced, line == "" && open == code:
-			lines = append(lines, line)
-		case line == "":
-			flush(paragraph)
-		case indented && (open == code || len(lines) == 0):
-			open, lines = code, append(lines, line[min(4, strings.IndexByte(line+"    \t", '\t')+1):])
-		case heading.MatchString(line):
-			flush(paragraph)
+// blocks reads a text. Its headings get at least this level.
+func (p parser) blocks(text string, level int) (blocks []block) {
+	for _, b := range markdown.Blocks(text) {
+		switch b.Kind {
+		case markdown.Paragraph:
+			blocks = append(blocks, p.line(paragraph, b.Text))
+		case markdown.Heading:
 			k := heading2
-			if max(level, strings.IndexByte(line, ' ')) > 2 {
+			if max(level, len(b.Mark)) > 2 {
 				k = heading3
 			}
-			blocks = append(blocks, block{k, p.inline(heading.ReplaceAllString(line, ""))})
-		case listItem.MatchString(line) && (line[0] == '-' || line[0] == '*'):
-			flush(item)
-			lines = append(lines, listItem.ReplaceAllString(line, ""))
-		case listItem.MatchString(line):
-			flush(numbered)
-			fallthrough
-		default:
-			lines = append(lines, strings.TrimSpace(line))
+			blocks = append(blocks, p.line(k, b.Text))
+		case markdown.Bullet:
+			blocks = append(blocks, p.line(item, b.Text))
+		case markdown.Numbered:
+			blocks = append(blocks, p.line(numbered, b.Mark+" "+b.Text))
+		case markdown.Code:
+			if text := strings.Trim(b.Text, "\n"); text != "" {
+				blocks = append(blocks, block{code, p.literal(text)})
+			}
 		}
 	}
-	flush(paragraph)
 	return blocks
 }
 
