@@ -2,68 +2,35 @@ package capture
 
 import (
 	"bytes"
-	"errors"
 	"net"
-	"os"
-	"runtime"
 	"testing"
 
-	"github.com/vishvananda/netlink"
-	"github.com/vishvananda/netns"
 	"go.uber.org/goleak"
 	"golang.org/x/sys/unix"
 
 	"github.com/overlayd/overlayd/dataplane/header"
+	"github.com/overlayd/overlayd/vtep/link"
+	"github.com/overlayd/overlayd/vtep/link/linktest"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// fresh is a network namespace with nothing but a loopback.
-type fresh struct{ handle netns.NsHandle }
-
-func (f fresh) Do(fn func() error) error {
-	done := make(chan error, 1)
-	go func() {
-		runtime.LockOSThread() // never unlocked: the thread ends with the goroutine
-		if err := netns.Set(f.handle); err != nil {
-			done <- err
-			return
-		}
-		done <- fn()
-	}()
-	return <-done
-}
-
-// loopback makes a fresh namespace; without root it skips, or fails where CI=true.
-func loopback(t *testing.T) fresh {
+// loopback returns a new network namespace with nothing but a loopback.
+func loopback(t *testing.T) *link.Namespace {
 	t.Helper()
-	var f fresh
-	made := make(chan error, 1)
-	go func() {
-		runtime.LockOSThread() // never unlocked
+	var ns *link.Namespace
+	linktest.Return(t, func() {
 		var err error
-		if f.handle, err = netns.New(); err == nil {
-			var lo netlink.Link
-			if lo, err = netlink.LinkByName("lo"); err == nil {
-				err = netlink.LinkSetUp(lo)
-			}
-		}
-		made <- err
-	}()
-	if err := <-made; errors.Is(err, unix.EPERM) {
-		if os.Getenv("CI") == "true" {
-			t.Fatal("needs root")
-		}
-		t.Skip("needs root")
-	} else if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { f.handle.Close() })
-	return f
+		linktest.New(t)
+		ns, err = link.OpenNamespace("/proc/thread-self/ns/net")
+		linktest.Must(t, err)
+	})
+	t.Cleanup(func() { ns.Close() })
+	return ns
 }
 
 // send sends one UDP buffer to a closed loopback port, with the given GSO size unless that is 0.
-func send(t *testing.T, ns fresh, payload []byte, size int) {
+func send(t *testing.T, ns *link.Namespace, payload []byte, size int) {
 	t.Helper()
 	if err := ns.Do(func() error {
 		conn, err := net.DialUDP("udp4", nil, &net.UDPAddr{IP: net.IPv4(127, 0, 0, 1), Port: 9})
@@ -97,7 +64,7 @@ type record struct {
 }
 
 // recorder starts a capture of the loopback that keeps UDP packets.
-func recorder(t *testing.T, ns fresh, d Direction) (*Capture, *[]record) {
+func recorder(t *testing.T, ns *link.Namespace, d Direction) (*Capture, *[]record) {
 	t.Helper()
 	var seen []record
 	c, err := Open(ns, "lo", d, func(p *Packet) {

@@ -6,61 +6,31 @@ import (
 	"errors"
 	"hash/crc32"
 	"net/netip"
-	"os"
-	"runtime"
 	"testing"
 	"time"
 
 	"github.com/vishvananda/netlink"
-	"github.com/vishvananda/netns"
 	"go.uber.org/goleak"
 	"golang.org/x/sys/unix"
+
+	"github.com/overlayd/overlayd/vtep/link"
+	"github.com/overlayd/overlayd/vtep/link/linktest"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// fresh is a network namespace with nothing but a loopback.
-type fresh struct{ handle netns.NsHandle }
-
-func (f fresh) Do(fn func() error) error {
-	done := make(chan error, 1)
-	go func() {
-		runtime.LockOSThread() // never unlocked: the thread ends with the goroutine
-		if err := netns.Set(f.handle); err != nil {
-			done <- err
-			return
-		}
-		done <- fn()
-	}()
-	return <-done
-}
-
-// loopback makes a fresh namespace; without root it skips, or fails where CI=true.
-func loopback(t *testing.T) fresh {
+// loopback returns a new network namespace with nothing but a loopback.
+func loopback(t *testing.T) *link.Namespace {
 	t.Helper()
-	var f fresh
-	made := make(chan error, 1)
-	go func() {
-		runtime.LockOSThread() // never unlocked
+	var ns *link.Namespace
+	linktest.Return(t, func() {
 		var err error
-		if f.handle, err = netns.New(); err == nil {
-			var lo netlink.Link
-			if lo, err = netlink.LinkByName("lo"); err == nil {
-				err = netlink.LinkSetUp(lo)
-			}
-		}
-		made <- err
-	}()
-	if err := <-made; errors.Is(err, unix.EPERM) {
-		if os.Getenv("CI") == "true" {
-			t.Fatal("needs root")
-		}
-		t.Skip("needs root")
-	} else if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { f.handle.Close() })
-	return f
+		linktest.New(t)
+		ns, err = link.OpenNamespace("/proc/thread-self/ns/net")
+		linktest.Must(t, err)
+	})
+	t.Cleanup(func() { ns.Close() })
+	return ns
 }
 
 var (

@@ -17,6 +17,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/overlayd/overlayd/cmd/internal/agent/endpoint"
+	"github.com/overlayd/overlayd/cmd/internal/agent/keyexchange/keyexchangetest"
 	"github.com/overlayd/overlayd/controlplane"
 	statev1 "github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
 	"github.com/overlayd/overlayd/dataplane/addr"
@@ -30,7 +31,7 @@ func TestMain(m *testing.M) {
 
 // fake is a VTEP and its Underlay. It records calls and rejects what a real VTEP would.
 type fake struct {
-	fakeKeys
+	keyexchangetest.Store
 	mu    sync.Mutex
 	calls []string
 	fail  map[string]error // by the first word of the call, or the call

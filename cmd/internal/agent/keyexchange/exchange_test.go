@@ -12,86 +12,11 @@ import (
 	"testing"
 	"time"
 
+	"github.com/overlayd/overlayd/cmd/internal/agent/keyexchange/keyexchangetest"
 	"github.com/overlayd/overlayd/controlplane"
 	"github.com/overlayd/overlayd/controlplane/api"
 	"github.com/overlayd/overlayd/dataplane/seal"
-	"github.com/overlayd/overlayd/vtep"
 )
-
-// fakeKeys is the key store of a fake VTEP.
-type fakeKeys struct {
-	mu       sync.Mutex
-	opens    map[netip.Addr][]seal.Key
-	seals    map[netip.Addr]seal.Key
-	want     func([]netip.Addr)
-	partners map[netip.Addr]bool
-}
-
-func (k *fakeKeys) OpenWith(peer netip.Addr, key seal.Key) error {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	if k.opens == nil {
-		k.opens = map[netip.Addr][]seal.Key{}
-	}
-	k.opens[peer] = append(k.opens[peer], key)
-	return nil
-}
-
-func (k *fakeKeys) SealWith(peer netip.Addr, key seal.Key) error {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	if k.seals == nil {
-		k.seals = map[netip.Addr]seal.Key{}
-	}
-	k.seals[peer] = key
-	return nil
-}
-
-func (k *fakeKeys) ForgetKeys(peer netip.Addr) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	delete(k.opens, peer)
-	delete(k.seals, peer)
-}
-
-func (k *fakeKeys) OnKeysWanted(f func([]netip.Addr)) { k.want = f }
-
-func (k *fakeKeys) Keys() (out []vtep.KeyStatus) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	for a := range k.partners {
-		s := vtep.KeyStatus{Peer: a, Opens: len(k.opens[a])}
-		if _, sealed := k.seals[a]; sealed {
-			s.Sealed = time.Now()
-		}
-		out = append(out, s)
-	}
-	return out
-}
-
-// needs makes the VTEP request keys for peers.
-func (k *fakeKeys) needs(peers ...netip.Addr) {
-	k.mu.Lock()
-	k.partners = map[netip.Addr]bool{}
-	for _, a := range peers {
-		k.partners[a] = true
-	}
-	k.mu.Unlock()
-	k.want(peers)
-}
-
-// sealedFor returns the key with which this host encrypts for a peer; 0 = none.
-func (k *fakeKeys) sealedFor(peer netip.Addr) uint32 {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	return k.seals[peer].Index
-}
-
-func (k *fakeKeys) openedFor(peer netip.Addr) int {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	return len(k.opens[peer])
-}
 
 // town is a set of hosts that exchange keys in memory.
 type town struct {
@@ -103,7 +28,7 @@ type town struct {
 
 type townHost struct {
 	*Exchange
-	fakeKeys
+	keyexchangetest.Store
 	town   *town
 	id     string
 	at     netip.Addr
@@ -126,7 +51,7 @@ func (w *town) start(id string, at netip.Addr) *townHost {
 	h := &townHost{town: w, id: id, at: at}
 	r := New(h, slog.New(slog.NewTextHandler(io.Discard, nil)))
 	h.Exchange = r
-	r.Use(&h.fakeKeys)
+	r.Use(&h.Store)
 	w.mu.Lock()
 	w.host[id] = h
 	var all []*townHost
@@ -188,15 +113,7 @@ func (w *town) agree(a, b string) {
 	w.t.Helper()
 	for _, x := range [][2]*townHost{{w.host[a], w.host[b]}, {w.host[b], w.host[a]}} {
 		until(w.t, fmt.Sprintf("a key of %s for %s", x[1].id, x[0].id), func() bool {
-			k := x[0].sealedFor(x[1].at)
-			x[1].fakeKeys.mu.Lock()
-			defer x[1].fakeKeys.mu.Unlock()
-			for _, o := range x[1].opens[x[0].at] {
-				if o.Index == k {
-					return true
-				}
-			}
-			return false
+			return x[1].Opens(x[0].at, x[0].SealedFor(x[1].at))
 		})
 	}
 }
@@ -206,33 +123,33 @@ func (w *town) agree(a, b string) {
 func TestKeyring(t *testing.T) {
 	w := newTown(t, "a", "b", "c")
 	a, b, c := w.host["a"], w.host["b"], w.host["c"]
-	a.needs(b.at)
+	a.Need(b.at)
 	w.agree("a", "b") // although b has not heard of the endpoint
-	if c.questions() > 0 || a.sealedFor(c.at) != 0 {
+	if c.questions() > 0 || a.SealedFor(c.at) != 0 {
 		t.Error("hosts without a common network have keys")
 	}
 
-	old := a.sealedFor(b.at)
-	a.needs(b.at) // the key is about to expire
-	until(t, "another key", func() bool { return a.sealedFor(b.at) != old })
+	old := a.SealedFor(b.at)
+	a.Need(b.at) // the key is about to expire
+	until(t, "another key", func() bool { return a.SealedFor(b.at) != old })
 
-	a.fakeKeys.ForgetKeys(b.at) // as after a revert to a snapshot: both directions get new keys
-	a.needs(b.at)
+	a.Store.ForgetKeys(b.at) // as after a revert to a snapshot: both directions get new keys
+	a.Need(b.at)
 	w.agree("a", "b")
 
 	b.stop()
 	b = w.start("b", b.at)
-	b.needs(a.at)
+	b.Need(a.at)
 	w.agree("a", "b")
 
 	a.RemoveNode("b")
-	if a.sealedFor(b.at) != 0 || a.openedFor(b.at) != 0 {
+	if a.SealedFor(b.at) != 0 || a.OpenedFor(b.at) != 0 {
 		t.Error("the keys of a node that was removed are still used")
 	}
-	if _, err := b.SealKey(t.Context(), "a", true); err == nil || a.openedFor(b.at) != 0 {
+	if _, err := b.SealKey(t.Context(), "a", true); err == nil || a.OpenedFor(b.at) != 0 {
 		t.Errorf("a node that was removed gets a key: %v", err)
 	}
-	a.needs(b.at)
+	a.Need(b.at)
 	if asked := a.questions(); a.begin(func(string, *keyPeer, bool) { t.Error("a node that was removed is asked") }) < 0 || a.questions() != asked {
 		t.Error("a node that was removed is asked")
 	}
@@ -245,7 +162,7 @@ func TestNoKey(t *testing.T) {
 	w.mu.Lock()
 	b.down = true
 	w.mu.Unlock()
-	a.needs(b.at)
+	a.Need(b.at)
 	until(t, "several questions", func() bool { return a.questions() > 2 })
 	a.Exchange.mu.Lock()
 	a.Exchange.peers["b"].since = time.Now().Add(-2 * reportAfter)
