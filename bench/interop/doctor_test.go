@@ -22,6 +22,7 @@ import (
 	lab "github.com/overlayd/overlayd/bench/testbed"
 	"github.com/overlayd/overlayd/dataplane/header"
 	"github.com/overlayd/overlayd/dataplane/mtu"
+	"github.com/overlayd/overlayd/internal/hostfacts"
 	"github.com/overlayd/overlayd/vtep/hostnet"
 	"github.com/overlayd/overlayd/vtep/link/linktest"
 )
@@ -284,7 +285,7 @@ func crowd(t *testing.T, m *member) (leave func()) {
 			if err != nil {
 				return err
 			}
-			tables, err := hostnet.ReadNeighbors()
+			tables, err := hostfacts.ReadNeighbors()
 			if err != nil {
 				return err
 			}

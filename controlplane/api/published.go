@@ -12,9 +12,6 @@ type PublishedPort = portspec.Pair
 // ParsePublished reads one pair of ports: [ADDRESS:]PORT:PORT[/PROTOCOL].
 func ParsePublished(s string) (PublishedPort, error) { return onePort(s, portspec.Parse) }
 
-// ParseHostPort parses [ADDRESS:]PORT[/PROTOCOL]. It also accepts the ParsePublished form, which listings show.
-func ParseHostPort(s string) (PublishedPort, error) { return onePort(s, portspec.ParseHost) }
-
 func onePort(s string, parse func(string) (portspec.Spec, error)) (PublishedPort, error) {
 	p, err := parse(s)
 	switch {

@@ -8,14 +8,8 @@ import (
 	"time"
 )
 
-// dialTime limits Dial, even if its context has no deadline.
+// dialTime limits Connect, even if its context has no deadline.
 const dialTime = 10 * time.Second
-
-// Dial connects to a node's control port, host:port, and negotiates TLS and the protocol. The server verifies the
-// client certificate afterwards, so a rejection appears on the first Read.
-func Dial(ctx context.Context, address string, cfg *tls.Config, protocol string) (*tls.Conn, error) {
-	return (*Network)(nil).Connect(ctx, address, cfg, protocol)
-}
 
 func (n *Network) connect(ctx context.Context, address string, cfg *tls.Config, protocol string) (*tls.Conn, error) {
 	if cfg == nil {

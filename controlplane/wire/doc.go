@@ -1,5 +1,5 @@
 // Package wire implements the control port, the TCP port for calls between nodes. Its TLS 1.3 listener dispatches each
-// connection by ALPN protocol (RFC 7301). Dial is the client side.
+// connection by ALPN protocol (RFC 7301). Network.Connect is the client side.
 //
 // A connection is dispatched only after its handshake completes and Config.Check accepts it. Unauthenticated clients
 // are limited in handshake time and size, concurrent handshakes, and connections without a certificate, per source and

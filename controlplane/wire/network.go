@@ -35,7 +35,8 @@ func (n *Network) DialTCP(ctx context.Context, address string) (net.Conn, error)
 	return (&net.Dialer{Control: clampMSS}).DialContext(ctx, "tcp", address)
 }
 
-// Connect is Dial on this network.
+// Connect connects to a node's control port, host:port, and negotiates TLS and the protocol. The server verifies the
+// client certificate afterwards, so a rejection appears on the first Read.
 func (n *Network) Connect(ctx context.Context, address string, cfg *tls.Config, protocol string) (*tls.Conn, error) {
 	c, err := n.connect(ctx, address, cfg, protocol)
 	if err != nil {
@@ -44,7 +45,7 @@ func (n *Network) Connect(ctx context.Context, address string, cfg *tls.Config, 
 	return c, nil
 }
 
-// ConnectAny is DialAny on this network.
+// ConnectAny is Connect for a node with several addresses, in order of preference. The first successful handshake wins.
 func (n *Network) ConnectAny(ctx context.Context, addresses []string, cfg *tls.Config, protocol string) (*tls.Conn, error) {
 	c, err := First(ctx, addresses, func(ctx context.Context, address string) (*tls.Conn, error) {
 		return n.connect(ctx, address, cfg, protocol)

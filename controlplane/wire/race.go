@@ -2,7 +2,6 @@ package wire
 
 import (
 	"context"
-	"crypto/tls"
 	"errors"
 	"io"
 	"time"
@@ -61,9 +60,4 @@ func First[C io.Closer](ctx context.Context, addresses []string, dial func(ctx c
 		return none, errors.New("there is no address to connect to")
 	}
 	return none, errors.Join(errs...)
-}
-
-// DialAny is like Dial for a node with several addresses, in order of preference. The first successful handshake wins.
-func DialAny(ctx context.Context, addresses []string, cfg *tls.Config, protocol string) (*tls.Conn, error) {
-	return (*Network)(nil).ConnectAny(ctx, addresses, cfg, protocol)
 }

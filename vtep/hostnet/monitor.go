@@ -23,9 +23,6 @@ type Neighbors = hostfacts.Neighbors
 // ReadTracking returns the current state, without Predictable. It is zero if conntrack is not loaded.
 func ReadTracking() Tracking { return hostfacts.ReadTracking() }
 
-// ReadNeighbors returns the tables of IPv4 and IPv6.
-func ReadNeighbors() ([]Neighbors, error) { return hostfacts.ReadNeighbors() }
-
 // recent is how long a loss is reported.
 const recent = 10 * time.Minute
 

@@ -7,8 +7,10 @@ import (
 	"fmt"
 	"log/slog"
 	"maps"
+	"net/netip"
 	"slices"
 
+	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 )
 
@@ -36,4 +38,12 @@ func WatchRules(log *slog.Logger, changed func()) (*Watching, error) {
 	w := &Watching{end: cancel}
 	w.follow(ctx, filter, func([]byte) bool { return true }, changed, log)
 	return w, nil
+}
+
+// IsNeighbor reports whether dst is on-link.
+//
+// Deprecated: it ignores routing rules that select by source address or port.
+func IsNeighbor(dst netip.Addr) bool {
+	routes, err := netlink.RouteGet(dst.AsSlice())
+	return err == nil && len(routes) > 0 && routes[0].Gw == nil && routes[0].Via == nil
 }

@@ -54,12 +54,6 @@ func getRoute(dst netip.Addr, opts *netlink.RouteGetOptions) (*netlink.Route, ne
 	return &routes[0], l, nil
 }
 
-// IsNeighbor reports whether dst is on-link.
-func IsNeighbor(dst netip.Addr) bool {
-	routes, err := netlink.RouteGet(dst.AsSlice())
-	return err == nil && len(routes) > 0 && routes[0].Gw == nil && routes[0].Via == nil
-}
-
 // HasAddress reports whether a is assigned to this host, and to which device. It returns false if the lookup fails.
 func HasAddress(a netip.Addr) (device string, ok bool) {
 	a = a.Unmap()

@@ -44,6 +44,8 @@ type Buffer struct {
 
 // ReceiveBuffer returns the buffer of the socket that gets UDP datagrams between these addresses. Its size is 0 if there
 // is no such socket in the calling thread's network namespace.
+//
+// Deprecated: no program of this module uses it.
 func ReceiveBuffer(from, to netip.AddrPort) (Buffer, error) {
 	q := &socketQuery{Family: uint8(familyOf(to.Addr())), Protocol: unix.IPPROTO_UDP, Attributes: 1 << (netlink.INET_DIAG_SKMEMINFO - 1), States: ^uint32(0)}
 	q.Cookie = [2]uint32{^uint32(0), ^uint32(0)} // INET_DIAG_NOCOOKIE
