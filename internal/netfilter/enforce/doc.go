@@ -1,0 +1,11 @@
+// Package enforce turns a policy.Filter into nftables rules, and reads what they have denied. The files in testdata show the result.
+//
+//	base chain -> map of isolated subjects -> class -> list of each policy -> ports -> accept
+//	                                            '-> deny or audit
+//
+// rules.go has what all networks share. On a routed network the rules are a part of the host's table, and find a subject by its address
+// (routed.go). On a bridged one they are a table of the bridge namespace, and find it by its port (bridged.go). That covers
+// multicast, and link-local and floating addresses.
+//
+// The functions that return rules are pure. Those of denials.go read the network namespace of the calling thread. Linux only.
+package enforce

@@ -1,0 +1,49 @@
+package enforce
+
+import (
+	"github.com/google/nftables"
+	"github.com/google/nftables/expr"
+
+	"github.com/overlayd/overlayd/internal/nft"
+	"github.com/overlayd/overlayd/internal/policy"
+)
+
+// Routed returns the objects for a table of the family inet on a host that routes for the subjects. The forward hook lies between
+// DNAT and SNAT, so the rules see the pods behind a Service. It does not see the host's own packets, which are therefore allowed.
+func Routed(filter *policy.Filter) *nft.Ruleset {
+	if filter == nil {
+		return new(nft.Ruleset)
+	}
+	b := newBuilder(filter, false)
+	for _, f := range b.families {
+		self := nft.Set{Set: concatSet(f.name("self"), f.kind(), f.kind()), Elements: map[string]string{}}
+		for i := range filter.Isolated {
+			for _, a := range f.addresses(&filter.Isolated[i]) {
+				self.Elements[a+a] = ""
+			}
+		}
+		b.Sets = append(b.Sets, self)
+	}
+	for _, d := range policy.Directions() {
+		if !b.isolates(d) {
+			continue
+		}
+		var rules nft.Rules
+		rules.Add("open connections, replies and related ICMP", established, accept)
+		for _, f := range b.families {
+			lookup := b.dispatch(nftables.Set{Name: f.name("isolated_" + d.String()), KeyType: f.kind()}, d, f.addresses)
+			rules.Add("", b.is(f), []expr.Any{f.peer(1 - d).Load()}, lookup)
+		}
+		b.chain(baseChain(d, *nftables.ChainPriorityFilter+1), nil, func(r *nft.Rules) { *r = rules }) // after the isolation of networks
+	}
+	return &b.Ruleset
+}
+
+func (f family) addresses(s *policy.Isolated) (keys []string) {
+	for _, a := range s.Addresses {
+		if f.has(a) {
+			keys = append(keys, string(a.AsSlice()))
+		}
+	}
+	return keys
+}

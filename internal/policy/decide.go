@@ -1,0 +1,104 @@
+package policy
+
+import (
+	"net/netip"
+	"slices"
+)
+
+// Packet is the first packet of a connection, after DNAT and before SNAT.
+type Packet struct {
+	Src, Dst netip.Addr
+	Protocol Protocol
+	Port     uint16 // of the destination
+}
+
+// Peer returns the other end, for a subject that sees the packet in a direction.
+func (p Packet) Peer(d Direction) netip.Addr {
+	if d == Ingress {
+		return p.Src
+	}
+	return p.Dst
+}
+
+// Verdict is the decision of one end of a connection.
+type Verdict struct {
+	Isolating []*Policy // none = no policy isolates the subject in this direction
+	Allowing  *Policy   // the first of them that allows the packet, or nil
+	Denied    bool
+	Audited   bool // it passes, but would be denied if Isolating were enforced
+}
+
+// At returns the subject that has an address, or nil.
+func (w *World) At(a netip.Addr) *Subject {
+	for i := range w.Subjects {
+		if slices.Contains(w.Subjects[i].Addresses, a) {
+			return &w.Subjects[i]
+		}
+	}
+	return nil
+}
+
+// Allows reports whether both ends let a connection pass.
+func (w *World) Allows(p Packet) bool {
+	return !w.Decide(w.At(p.Src), Egress, p).Denied && !w.Decide(w.At(p.Dst), Ingress, p).Denied
+}
+
+// Decide returns the verdict of the policies of s, which is the source for Egress and the destination for Ingress. s may be nil.
+func (w *World) Decide(s *Subject, d Direction, p Packet) (v Verdict) {
+	if s == nil || p.Src == p.Dst { // a subject may always reach itself
+		return v
+	}
+	var audited []*Policy
+	for i := range w.Policies {
+		switch policy := &w.Policies[i]; {
+		case !policy.Isolates[d] || !policy.Selects(s):
+		case policy.Audit:
+			audited = append(audited, policy)
+		default:
+			v.Isolating = append(v.Isolating, policy)
+		}
+	}
+	enforced := len(v.Isolating) > 0 || s.Closed[d]
+	if !enforced {
+		v.Isolating = audited
+	}
+	peer, destination := w.At(p.Peer(d)), s
+	if d == Egress {
+		destination = peer
+	}
+	for _, policy := range v.Isolating {
+		for _, r := range policy.Rules[d] {
+			if (len(r.Peers) == 0 || slices.ContainsFunc(r.Peers, func(x Peer) bool { return w.isPeer(&x, policy.Group, p.Peer(d), peer) })) &&
+				(len(r.Ports) == 0 || slices.ContainsFunc(r.Ports, func(x Port) bool { return x.matches(p, destination) })) {
+				v.Allowing = policy
+				return v
+			}
+		}
+	}
+	v.Denied, v.Audited = enforced, !enforced && len(audited) > 0
+	return v
+}
+
+func (w *World) isPeer(p *Peer, group string, a netip.Addr, s *Subject) bool {
+	switch {
+	case p.Block.IsValid():
+		return p.Block.Contains(a) && !slices.ContainsFunc(p.Except, func(x netip.Prefix) bool { return x.Contains(a) })
+	case s == nil || !p.Subjects.matches(s):
+		return false
+	case p.Groups == nil:
+		return s.Group == group
+	}
+	return p.Groups.matchesLabels(w.Groups[s.Group])
+}
+
+func (x Port) matches(p Packet, destination *Subject) bool {
+	switch {
+	case x.Protocol == ICMP:
+		return p.Protocol == ICMP || p.Protocol == ICMPv6
+	case x.Protocol != p.Protocol:
+		return false
+	case x.Name != "":
+		return destination != nil && slices.Contains(destination.Ports, NamedPort{x.Name, p.Protocol, p.Port}) && slices.Contains(destination.Addresses, p.Dst)
+	}
+	return x.First == 0 || x.First <= p.Port && p.Port <= x.Last
+}

@@ -1,0 +1,13 @@
+// Package policy is the model of network policy, for pods and for the containers of bridged networks. See docs/policy.md and
+// docs/adr/0054-one-policy-model.md.
+//
+//	Kubernetes API ----.            .-> Compile -> Filter -> package enforce -> nftables
+//	                    +-> World --+
+//	policies in Raft --'            '-> Decide -> explain
+//
+// model.go has the input. compile.go derives the sets and rules for the subjects of one host. decide.go answers for one packet by
+// reading the policies directly, so each of the two tests the other. text.go describes policies to people, and package policyfile
+// parses those that they write.
+//
+// Everything here is pure, and safe for concurrent use. The package imports nothing of this module.
+package policy

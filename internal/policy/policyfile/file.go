@@ -1,0 +1,103 @@
+package policyfile
+
+import (
+	"errors"
+	"fmt"
+	"regexp"
+	"strings"
+
+	"github.com/overlayd/overlayd/internal/policy"
+	"github.com/overlayd/overlayd/internal/yamlfile"
+)
+
+// MaxSpec bounds the stored form of one policy, in bytes.
+const MaxSpec = 32 << 10
+
+// File is the content of a file.
+type File struct {
+	Network  string // as NetworkKey returns it
+	Policies []Stored
+}
+
+// Stored is a policy with its stored form.
+type Stored struct {
+	policy.Policy
+	Spec string
+}
+
+var policyName = regexp.MustCompile(`^[a-z0-9]([a-z0-9_-]{0,61}[a-z0-9])?$`)
+
+// NetworkKey returns the name under which a network's policies are stored. It is the same for shop_default and shop-default.
+func NetworkKey(name string) string {
+	return strings.NewReplacer("_", "-", ".", "-").Replace(strings.ToLower(name))
+}
+
+// Parse reads a file. The error is a *yamlfile.Error.
+func Parse(data []byte) (*File, error) {
+	var raw struct {
+		Network  string       `yaml:"network"`
+		Policies []definition `yaml:"policies"`
+	}
+	lines, err := yamlfile.Decoder{RequireValues: true}.Decode(data, &raw)
+	if err != nil {
+		if k, _ := errors.AsType[*yamlfile.Error](err); k != nil && strings.Contains(k.Key, "apiVersion") {
+			k.Err = errors.New("this is a Kubernetes object: apply it with kubectl")
+		}
+		return nil, err
+	}
+	fail := func(key string, err error) (*File, error) {
+		line, _ := lines.Find(key)
+		return nil, &yamlfile.Error{Line: max(line, 1), Key: key, Err: err}
+	}
+	f := &File{Network: NetworkKey(raw.Network)}
+	if !namePattern.MatchString(f.Network) {
+		return fail("network", errors.New("give the name of a network, as `overlayctl network ls` or `docker network ls` shows it"))
+	}
+	if len(raw.Policies) == 0 {
+		return fail("policies", errors.New("there is none: list at least one, or use `overlayctl policy remove`"))
+	}
+	seen := map[string]bool{}
+	for i, d := range raw.Policies {
+		at := fmt.Sprintf("policies[%d]", i)
+		switch {
+		case !policyName.MatchString(d.Name):
+			return fail(at+".name", fmt.Errorf("%.80q is not a name: use 1 to 63 lower-case letters, digits, hyphens and underscores", d.Name))
+		case seen[d.Name]:
+			return fail(at+".name", fmt.Errorf("the file has a policy %s already: choose another name", d.Name))
+		}
+		seen[d.Name] = true
+		d.keepNulls(func(key string) bool { _, is := lines.Find(at + "." + key); return is })
+		p, bad := d.policy()
+		if bad != nil {
+			return fail(at+"."+bad.Key, bad.Err)
+		}
+		if d.Mode == Enforce {
+			d.Mode = ""
+		}
+		p.Group, p.Name = f.Network, d.Name
+		if f.Policies = append(f.Policies, Stored{p, d.spec()}); len(f.Policies[i].Spec) > MaxSpec {
+			return fail(at, fmt.Errorf("it has more than %d KiB: split it into several policies, which add up", MaxSpec>>10))
+		}
+	}
+	return f, nil
+}
+
+// keepNulls turns a key without a value into an empty list. Someone who deletes the last item does not mean "all".
+func (d *definition) keepNulls(has func(key string) bool) {
+	if d.Ingress == nil && has("ingress") {
+		d.Ingress = []ingress{}
+	}
+	if d.Egress == nil && has("egress") {
+		d.Egress = []egress{}
+	}
+	for i := range d.Ingress {
+		if d.Ingress[i].Ports == nil && has(fmt.Sprintf("ingress[%d].ports", i)) {
+			d.Ingress[i].Ports = []string{}
+		}
+	}
+	for i := range d.Egress {
+		if d.Egress[i].Ports == nil && has(fmt.Sprintf("egress[%d].ports", i)) {
+			d.Egress[i].Ports = []string{}
+		}
+	}
+}

@@ -1,0 +1,116 @@
+package policyfile
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/overlayd/overlayd/internal/policy"
+	"github.com/overlayd/overlayd/internal/yamlfile"
+)
+
+// The modes of a policy.
+const (
+	Enforce = "enforce"
+	Audit   = "audit"
+)
+
+// definition is a policy as people write it. Its JSON is the stored format of cluster version 5, which this package calls a spec.
+// A list that is nil leaves its direction open.
+type definition struct {
+	Name    string    `yaml:"name" json:"-"`
+	Select  string    `yaml:"select" json:"select"`
+	Mode    string    `yaml:"mode" json:"mode,omitempty"`
+	Ingress []ingress `yaml:"ingress" json:"ingress,omitzero"`
+	Egress  []egress  `yaml:"egress" json:"egress,omitzero"`
+}
+
+type ingress struct {
+	Peers []string `yaml:"from,single" json:"from"`
+	Ports []string `yaml:"ports,single" json:"ports,omitzero"`
+}
+
+type egress struct {
+	Peers []string `yaml:"to,single" json:"to"`
+	Ports []string `yaml:"ports,single" json:"ports,omitzero"`
+}
+
+func (d *definition) spec() string {
+	b, _ := json.Marshal(d) // strings always encode
+	return string(b)
+}
+
+func errorAt(key string, err error) *yamlfile.Error { return &yamlfile.Error{Key: key, Err: err} }
+
+// policy returns an error whose Key is relative to d.
+func (d *definition) policy() (p policy.Policy, bad *yamlfile.Error) {
+	var err error
+	if p.Selector, err = parseSelector(d.Select); err != nil {
+		return p, errorAt("select", err)
+	}
+	if p.Audit = d.Mode == Audit; !p.Audit && d.Mode != "" && d.Mode != Enforce {
+		return p, errorAt("mode", yamlfile.Unknown("mode", d.Mode, []string{Enforce, Audit}))
+	}
+	if p.Isolates = [2]bool{policy.Ingress: d.Ingress != nil, policy.Egress: d.Egress != nil}; p.Isolates == [2]bool{} {
+		return p, errorAt("ingress", errors.New("the policy has no effect: give ingress, egress or both; `ingress: []` allows nothing"))
+	}
+	for i, r := range d.Ingress {
+		if bad := addRule(&p, policy.Ingress, fmt.Sprintf("ingress[%d].", i), "from", r); bad != nil {
+			return p, bad
+		}
+	}
+	for i, r := range d.Egress {
+		if bad := addRule(&p, policy.Egress, fmt.Sprintf("egress[%d].", i), "to", ingress(r)); bad != nil {
+			return p, bad
+		}
+	}
+	return p, nil
+}
+
+// addRule refuses empty lists, which look as if they allowed nothing.
+func addRule(p *policy.Policy, d policy.Direction, at, peersKey string, r ingress) *yamlfile.Error {
+	var rule policy.Rule
+	if len(r.Peers) == 0 {
+		return errorAt(at+peersKey, errors.New("the rule has no peer: give one, or the word "+anywhere))
+	}
+	if r.Ports != nil && len(r.Ports) == 0 {
+		return errorAt(at+"ports", errors.New("the list is empty: give a port, or remove the key to allow all"))
+	}
+	for i, text := range r.Peers {
+		peers, err := parsePeers(text)
+		if err != nil {
+			return errorAt(fmt.Sprintf("%s%s[%d]", at, peersKey, i), err)
+		}
+		rule.Peers = append(rule.Peers, peers...)
+	}
+	if len(r.Peers) == 1 && len(rule.Peers) > 1 { // anywhere
+		rule.Peers = nil
+	}
+	for i, text := range r.Ports {
+		port, err := parsePort(text)
+		if err != nil {
+			return errorAt(fmt.Sprintf("%sports[%d]", at, i), err)
+		}
+		rule.Ports = append(rule.Ports, port)
+	}
+	p.Rules[d] = append(p.Rules[d], rule)
+	return nil
+}
+
+// Load returns the policy of a spec. With an error it returns one that isolates all containers and allows nothing.
+func Load(group, name, spec string) (policy.Policy, error) {
+	var d definition
+	in := json.NewDecoder(strings.NewReader(spec))
+	in.DisallowUnknownFields()
+	err := in.Decode(&d)
+	p, bad := d.policy()
+	if err == nil && bad != nil {
+		err = bad
+	}
+	if err != nil {
+		p = policy.Policy{Isolates: [2]bool{true, true}}
+	}
+	p.Group, p.Name = group, name
+	return p, err
+}
