@@ -1,4 +1,4 @@
-// Package state is the cluster's replicated state machine: networks, nodes, endpoints and their addresses. It runs in
+// Package state is the cluster's replicated state machine: networks, nodes, endpoints, addresses and policies. It runs in
 // memory and is deterministic: the same commands in the same order produce byte-identical snapshots.
 //
 // Store is the managers' state. Only Store.Apply changes it, one Raft log entry at a time. A command may use the state,
@@ -12,7 +12,7 @@
 //
 // Files:
 //
-//   - commands: store.go (Apply), then networks.go, nodes.go, endpoints.go, services.go, secrets.go, version.go
+//   - commands: store.go (Apply), then networks.go, nodes.go, endpoints.go, services.go, policies.go, secrets.go, version.go
 //   - records and validation: network.go, node.go, endpoint.go, aliases.go, rights.go, workload.go, docker.go, check.go
 //   - allocation: ipam.go, bitmap.go; lookup: tables.go, index.go
 //   - replicas and snapshots: replica.go, ring.go, digest.go, snapshot.go, restore.go

@@ -98,7 +98,8 @@ func (e *endpoint) message() *statev1.Endpoint {
 		AllowAddresses: e.rights.granted().list(), Router: e.rights.granted().router,
 		AllowMacs: e.rights.granted().macList(),
 	}
-	if m.Container, m.Service = e.workload.get(); e.isService() {
+	w := e.workload.get()
+	if m.Container, m.Service, m.Traits = w.GetContainer(), w.GetService(), w.GetTraits(); e.isService() {
 		m.Name, m.Node = "", ""
 	}
 	for _, a := range e.ips() {
@@ -248,8 +249,7 @@ func (c *content) endpointConflict(e *endpoint, ips []netip.Addr) *refusal {
 
 // label identifies the endpoint in messages by its ID and its name, container name or first alias.
 func (e *endpoint) label() string {
-	container, _ := e.workload.get()
-	name := cmp.Or(e.name, container.GetName())
+	name := cmp.Or(e.name, e.workload.get().GetContainer().GetName())
 	if names := e.aliases.list(); name == "" && len(names) > 0 {
 		name = names[0]
 	}

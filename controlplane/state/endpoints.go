@@ -155,9 +155,10 @@ func (c *command) updateEndpoint(k *statev1.UpdateEndpoint) *refusal {
 			return bad.under("taken")
 		}
 	}
-	if k.Container != nil {
-		if e.workload, bad = parseContainer(k.Container); bad != nil {
-			return bad.under("container")
+	if k.Container != nil || k.Traits != nil {
+		w := e.workload.get()
+		if e.workload, bad = parseContainer(cmp.Or(k.Container, w.GetContainer()), cmp.Or(k.Traits, w.GetTraits())); bad != nil {
+			return bad
 		}
 	}
 	g := e.rights.granted()

@@ -92,7 +92,7 @@ func (c *content) applyDelta(d *statev1.Delta, index uint64) (undo func(), err e
 		return nil, fmt.Errorf("its index is %d: it belongs to another batch", d.GetIndex())
 	}
 	set := 0
-	for _, is := range []bool{d.Network != nil, d.Node != nil, d.Endpoint != nil, d.RemovedNetwork != "", d.RemovedNode != "", d.RemovedEndpoint != "", d.Rules != 0} {
+	for _, is := range []bool{d.Network != nil, d.Node != nil, d.Endpoint != nil, d.RemovedNetwork != "", d.RemovedNode != "", d.RemovedEndpoint != "", d.Rules != 0, d.Policy != nil, d.RemovedPolicy != nil} {
 		if is {
 			set++
 		}
@@ -108,6 +108,10 @@ func (c *content) applyDelta(d *statev1.Delta, index uint64) (undo func(), err e
 		return applyRecord("node", d.Node, index, parseNode, c.nodeConflict, c.putNode, c.dropNode)
 	case d.Endpoint != nil:
 		return applyRecord("endpoint", d.Endpoint, index, parseEndpoint, c.whole, c.putEndpoint, c.dropEndpoint)
+	case d.Policy != nil:
+		return applyRecord("policy", d.Policy, index, parsePolicy, func(*policy) *refusal { return nil }, c.putPolicy, c.dropPolicy)
+	case d.RemovedPolicy != nil:
+		return c.applyPolicyRemoval(d.RemovedPolicy)
 	case d.Rules != 0:
 		return c.applyVersion(d.Rules)
 	}
@@ -117,7 +121,7 @@ func (c *content) applyDelta(d *statev1.Delta, index uint64) (undo func(), err e
 // diverged returns the error for a valid record that conflicts with the replica.
 func diverged(bad *refusal) error { return fmt.Errorf("%w: %w", bad.err(), ErrDiverged) }
 
-// applyRecord is applyDelta for the network, node or endpoint m, which is in a field of a delta.
+// applyRecord is applyDelta for the record m, which is in a field of a delta.
 func applyRecord[M interface{ GetIndex() uint64 }, R any](field string, m M, index uint64,
 	parse func(M) (*R, *refusal), conflict func(*R) *refusal, put func(*R) (old *R), drop func(*R)) (undo func(), err error) {
 	r, bad := parse(m)
@@ -238,7 +242,7 @@ func difference(from, to *content) []*statev1.Delta {
 		old := from.byID.find(e)
 		return old != nil && *old == *e || add(&statev1.Delta{Endpoint: e.message()})
 	})
-	return out
+	return append(out, policyDifference(from, to)...)
 }
 
 // WriteTo writes the replica in the format of PublicSnapshot, for Load. It returns the number of bytes written.

@@ -29,6 +29,7 @@ const (
 	placeNodes
 	placeNetworks // and pools
 	placeEndpoints
+	placePolicies
 	placeRequests
 	placeTrailer
 )
@@ -159,6 +160,8 @@ func placeOf(m *statev1.Snapshot) int {
 		return placeNetworks
 	case *statev1.Snapshot_Endpoint:
 		return placeEndpoints
+	case *statev1.Snapshot_Policy:
+		return placePolicies
 	case *statev1.Snapshot_Request:
 		return placeRequests
 	case *statev1.Snapshot_Trailer:
@@ -287,6 +290,8 @@ func (x *restored) add(m *statev1.Snapshot, place int) error {
 		}
 		x.putEndpoint(e)
 		return x.ordered("endpoint", e.id, e.index)
+	case *statev1.Snapshot_Policy:
+		return x.restorePolicy(part.Policy).under("policy").err()
 	case *statev1.Snapshot_Request:
 		return x.requests.restore(part.Request).under("request").err()
 	}

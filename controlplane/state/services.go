@@ -81,7 +81,7 @@ func (c *command) portConflict(n *network, s *statev1.Service) *refusal {
 		wanted[[2]uint32{p.Protocol, p.Published}] = true
 	}
 	for e := range c.onNode(0) {
-		_, other := e.workload.get()
+		other := e.workload.get().GetService()
 		for _, p := range other.Ports {
 			if other.Name != s.Name && wanted[[2]uint32{p.Protocol, p.Published}] {
 				return refuse(statev1.Error_KIND_EXISTS, "service.ports", "service %s publishes port %d already: choose another port", other.Name, p.Published)

@@ -25,6 +25,7 @@ type Frozen struct {
 	networks  *btree.BTreeG[*network]
 	pools     []*statev1.Pool
 	endpoints *btree.BTreeG[*endpoint]
+	policies  *btree.BTreeG[*policy]
 	requests  []*statev1.AppliedRequest
 }
 
@@ -36,6 +37,7 @@ func (c *content) freeze() *Frozen {
 		nodes:     c.nodes.Clone(),
 		networks:  c.networks.Clone(),
 		endpoints: c.byID.Clone(),
+		policies:  c.policies.Clone(),
 	}
 }
 
@@ -64,8 +66,8 @@ func (s *Store) PublicSnapshot() *Frozen {
 func (f *Frozen) Release() { *f = Frozen{} }
 
 // WriteTo writes the snapshot as length-delimited statev1.Snapshot messages. It makes one write per record, so w should
-// be buffered. The order is header, cursors, secrets, nodes, each network with its pool, endpoints, requests, and the
-// trailer with the checksum. It returns the number of bytes written.
+// be buffered. The order is header, cursors, secrets, nodes, each network with its pool, endpoints, policies, requests,
+// and the trailer with the checksum. It returns the number of bytes written.
 func (f *Frozen) WriteTo(w io.Writer) (int64, error) {
 	if f.header == nil {
 		return 0, errors.New("write a snapshot of the state: it was released; take another one")
@@ -93,6 +95,9 @@ func (f *Frozen) WriteTo(w io.Writer) (int64, error) {
 	})
 	f.endpoints.Ascend(func(e *endpoint) bool {
 		return p.write(&statev1.Snapshot{Part: &statev1.Snapshot_Endpoint{Endpoint: e.message()}})
+	})
+	f.policies.Ascend(func(x *policy) bool {
+		return p.write(&statev1.Snapshot{Part: &statev1.Snapshot_Policy{Policy: x.msg}})
 	})
 	for _, r := range f.requests {
 		p.write(&statev1.Snapshot{Part: &statev1.Snapshot_Request{Request: r}})

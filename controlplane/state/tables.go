@@ -34,7 +34,7 @@ type content struct {
 	nodeKeys  map[string]*node
 	nodeAddrs *btree.BTreeG[nodeAddr]
 	managers  int
-	nodeSum   uint64 // sum of the digests of the nodes
+	nodeSum   uint64 // sum of the digests of the nodes, the cluster version and the policies
 
 	networks *btree.BTreeG[*network]
 	segments map[uint64]*segment
@@ -49,6 +49,8 @@ type content struct {
 	byMAC                   *index       // keyed per network
 	byIP4, byIP6            *index       // keyed per network; endpoints with that family only
 	byName                  *index       // keyed per network; named endpoints only
+
+	policies *btree.BTreeG[*policy]
 
 	alloc *allocator // nil in a replica, which does not allocate
 }
@@ -104,6 +106,8 @@ func newContent(alloc *allocator) *content {
 		byIP6:  newIndex(func(e *endpoint) [16]byte { return e.ip6 }),
 		byName: newIndex(func(e *endpoint) string { return e.name }),
 		alloc:  alloc,
+
+		policies: newPolicyTree(),
 	}
 }
 
@@ -111,7 +115,7 @@ func newContent(alloc *allocator) *content {
 // copy-on-write. The caller must hold the write lock, because Clone modifies a tree's metadata.
 func (c *content) share() *content {
 	out := *c
-	out.alloc = nil
+	out.alloc, out.policies = nil, c.policies.Clone()
 	out.nodes, out.nodeAddrs = c.nodes.Clone(), c.nodeAddrs.Clone()
 	out.nodeNames, out.nodeKeys = maps.Clone(c.nodeNames), maps.Clone(c.nodeKeys)
 	out.networks, out.subnets, out.swarmSubnets = c.networks.Clone(), c.subnets.Clone(), c.swarmSubnets.Clone()

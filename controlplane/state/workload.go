@@ -16,9 +16,10 @@ const (
 	maxText     = 255 // bytes of a name or ID from Docker
 	maxPorts    = 4096
 	maxDraining = 1024
+	maxTraits   = 32 << 10 // bytes
 )
 
-// workload is the Container or the Service of an endpoint, in wire form, so that records stay comparable. The zero value is none.
+// workload is the Container and the Traits, or the Service, of an endpoint, in wire form, so that records stay comparable. The zero value is none.
 type workload unique.Handle[string]
 
 func newWorkload(m *statev1.Endpoint) workload {
@@ -26,17 +27,19 @@ func newWorkload(m *statev1.Endpoint) workload {
 	return workload(unique.Make(string(b)))
 }
 
-func (w workload) get() (*statev1.Container, *statev1.Service) {
-	if w == (workload{}) {
-		return nil, nil
+// get returns nil for none.
+func (w workload) get() (m *statev1.Endpoint) {
+	if w != (workload{}) {
+		m = new(statev1.Endpoint)
+		_ = proto.Unmarshal([]byte(unique.Handle[string](w).Value()), m) // newWorkload wrote it
 	}
-	var m statev1.Endpoint
-	_ = proto.Unmarshal([]byte(unique.Handle[string](w).Value()), &m) // newWorkload wrote it
-	return m.Container, m.Service
+	return m
 }
 
 func (f form) workload(w workload) form {
-	c, s := w.get()
+	m := w.get()
+	c, s := m.GetContainer(), m.GetService()
+	f = f.later("labels", m.GetTraits().GetLabels()...).later("policy", m.GetTraits().GetPolicy())
 	if c != nil {
 		f = f.text("container").text(c.Name).text(c.Task).texts(c.Services).text(yes(c.Unready)).later("IPv4 only", yes(c.Ipv4Only))
 	}
@@ -49,27 +52,38 @@ func (f form) workload(w workload) form {
 	return f
 }
 
-// parseWorkload reads the Container or Service of a stored endpoint.
+// parseWorkload reads the workload of a stored endpoint.
 func (e *endpoint) parseWorkload(m *statev1.Endpoint) (bad *refusal) {
 	if m.Service == nil {
-		e.workload, bad = parseContainer(m.Container)
-		return bad.under("container")
+		e.workload, bad = parseContainer(m.Container, m.Traits)
+		return bad
 	}
-	if m.Node != "" || m.Name != "" || m.Container != nil || m.Host || m.Spare || m.LeaseEnd != nil || len(m.Aliases) > 0 {
+	if m.Node != "" || m.Name != "" || m.Container != nil || m.Traits != nil || m.Host || m.Spare || m.LeaseEnd != nil || len(m.Aliases) > 0 {
 		return invalid("service", "a service has no node, container, lease or other name")
 	}
 	return e.parseService(m.Service).under("service")
 }
 
-func parseContainer(m *statev1.Container) (workload, *refusal) {
-	if m.GetName() == "" && !m.GetUnready() {
+func parseContainer(m *statev1.Container, t *statev1.Traits) (workload, *refusal) {
+	out := new(statev1.Endpoint)
+	if m.GetName() != "" || m.GetUnready() {
+		services, bad := parseAliases("services", m.Services)
+		if bad := cmp.Or(bad, checkDockerName("name", m.Name), checkDockerName("task", m.Task)); bad != nil {
+			return workload{}, bad.under("container")
+		}
+		out.Container = &statev1.Container{Name: m.Name, Task: m.Task, Services: services.list(), Unready: m.Unready, Ipv4Only: m.Ipv4Only}
+	}
+	if size := proto.Size(t); size > maxTraits {
+		return workload{}, invalid("traits", "the labels and the policy have %d bytes: give at most %d", size, maxTraits)
+	} else if i := slices.IndexFunc(t.GetLabels(), func(l string) bool { return !strings.Contains(l, "=") }); i >= 0 {
+		return workload{}, invalid(element("traits.labels", i), "%s is not a label: write KEY=VALUE", show(t.Labels[i]))
+	} else if len(t.GetLabels()) > 0 || t.GetPolicy() != "" {
+		out.Traits = &statev1.Traits{Labels: slices.Sorted(slices.Values(t.Labels)), Policy: t.Policy}
+	}
+	if out.Container == nil && out.Traits == nil {
 		return workload{}, nil
 	}
-	services, bad := parseAliases("services", m.Services)
-	if bad := cmp.Or(bad, checkDockerName("name", m.Name), checkDockerName("task", m.Task)); bad != nil {
-		return workload{}, bad
-	}
-	return newWorkload(&statev1.Endpoint{Container: &statev1.Container{Name: m.Name, Task: m.Task, Services: services.list(), Unready: m.Unready, Ipv4Only: m.Ipv4Only}}), nil
+	return newWorkload(out), nil
 }
 
 func (e *endpoint) parseService(m *statev1.Service) *refusal {

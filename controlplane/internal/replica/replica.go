@@ -50,6 +50,9 @@ func (r *Replica) whole() (uint64, []*statev1.Delta) {
 	for _, x := range r.Tables.Endpoints("", "") {
 		out = append(out, &statev1.Delta{Index: x.Index, Endpoint: x})
 	}
+	for _, x := range r.Tables.Policies() {
+		out = append(out, &statev1.Delta{Index: x.Index, Policy: x})
+	}
 	return index, out
 }
 

@@ -2014,6 +2014,7 @@ type Endpoint struct {
 	AllowMacs      []string               `protobuf:"bytes,32,rep,name=allow_macs,json=allowMacs,proto3" json:"allow_macs,omitempty"`                // as in AddEndpointRequest
 	Container      string                 `protobuf:"bytes,33,opt,name=container,proto3" json:"container,omitempty"`                                 // name of its Docker container, as in `docker ps`
 	Services       []string               `protobuf:"bytes,34,rep,name=services,proto3" json:"services,omitempty"`                                   // the Swarm or Compose services of that container
+	Labels         []string               `protobuf:"bytes,35,rep,name=labels,proto3" json:"labels,omitempty"`                                       // as in AddEndpointRequest; on other hosts only those that a policy tests
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -2202,6 +2203,13 @@ func (x *Endpoint) GetServices() []string {
 	return nil
 }
 
+func (x *Endpoint) GetLabels() []string {
+	if x != nil {
+		return x.Labels
+	}
+	return nil
+}
+
 type AddEndpointRequest struct {
 	state           protoimpl.MessageState `protogen:"open.v1"`
 	Network         string                 `protobuf:"bytes,1,opt,name=network,proto3" json:"network,omitempty"`                                          // name or ID
@@ -2226,7 +2234,8 @@ type AddEndpointRequest struct {
 	AllowMacs      []string `protobuf:"bytes,32,rep,name=allow_macs,json=allowMacs,proto3" json:"allow_macs,omitempty"` // additional MAC addresses behind the interface, for a macvlan or a virtual machine in the container
 	Router         bool     `protobuf:"varint,31,opt,name=router,proto3" json:"router,omitempty"`                       // it forwards for networks behind it, and so may send from any address outside of the network
 	// For the host's own endpoint on a routed network: the absolute path of the conflist, where "ipMasq": false turns SNAT off.
-	CniConfig     string `protobuf:"bytes,33,opt,name=cni_config,json=cniConfig,proto3" json:"cni_config,omitempty"`
+	CniConfig     string   `protobuf:"bytes,33,opt,name=cni_config,json=cniConfig,proto3" json:"cni_config,omitempty"`
+	Labels        []string `protobuf:"bytes,34,rep,name=labels,proto3" json:"labels,omitempty"` // KEY=VALUE, by which network policies select it
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2359,6 +2368,13 @@ func (x *AddEndpointRequest) GetCniConfig() string {
 	return ""
 }
 
+func (x *AddEndpointRequest) GetLabels() []string {
+	if x != nil {
+		return x.Labels
+	}
+	return nil
+}
+
 type AddEndpointResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Endpoint      *Endpoint              `protobuf:"bytes,1,opt,name=endpoint,proto3" json:"endpoint,omitempty"`
@@ -2422,6 +2438,8 @@ type UpdateEndpointRequest struct {
 	Router            *bool                  `protobuf:"varint,7,opt,name=router,proto3,oneof" json:"router,omitempty"`                                         // as in AddEndpointRequest; unset = unchanged
 	AllowMacs         []string               `protobuf:"bytes,8,rep,name=allow_macs,json=allowMacs,proto3" json:"allow_macs,omitempty"`                         // MAC addresses to add, as in AddEndpointRequest
 	DisallowMacs      []string               `protobuf:"bytes,9,rep,name=disallow_macs,json=disallowMacs,proto3" json:"disallow_macs,omitempty"`                // MAC addresses to remove
+	Labels            []string               `protobuf:"bytes,10,rep,name=labels,proto3" json:"labels,omitempty"`                                               // labels to set, as in AddEndpointRequest; only on the endpoint's host
+	RemoveLabels      []string               `protobuf:"bytes,11,rep,name=remove_labels,json=removeLabels,proto3" json:"remove_labels,omitempty"`               // keys
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
 }
@@ -2515,6 +2533,20 @@ func (x *UpdateEndpointRequest) GetAllowMacs() []string {
 func (x *UpdateEndpointRequest) GetDisallowMacs() []string {
 	if x != nil {
 		return x.DisallowMacs
+	}
+	return nil
+}
+
+func (x *UpdateEndpointRequest) GetLabels() []string {
+	if x != nil {
+		return x.Labels
+	}
+	return nil
+}
+
+func (x *UpdateEndpointRequest) GetRemoveLabels() []string {
+	if x != nil {
+		return x.RemoveLabels
 	}
 	return nil
 }
@@ -3637,7 +3669,7 @@ const file_overlayd_v1_cluster_proto_rawDesc = "" +
 	"\anetwork\x18\x01 \x01(\v2\x1b.overlayd.v1.ClusterNetworkR\anetwork\"0\n" +
 	"\x14RemoveNetworkRequest\x12\x18\n" +
 	"\anetwork\x18\x01 \x01(\tR\anetwork\"\x17\n" +
-	"\x15RemoveNetworkResponse\"\xb8\x04\n" +
+	"\x15RemoveNetworkResponse\"\xd0\x04\n" +
 	"\bEndpoint\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +
 	"\anetwork\x18\x02 \x01(\tR\anetwork\x12\x1d\n" +
@@ -3665,7 +3697,8 @@ const file_overlayd_v1_cluster_proto_rawDesc = "" +
 	"\n" +
 	"allow_macs\x18  \x03(\tR\tallowMacs\x12\x1c\n" +
 	"\tcontainer\x18! \x01(\tR\tcontainer\x12\x1a\n" +
-	"\bservices\x18\" \x03(\tR\bservices\"\x9b\x03\n" +
+	"\bservices\x18\" \x03(\tR\bservices\x12\x16\n" +
+	"\x06labels\x18# \x03(\tR\x06labels\"\xb3\x03\n" +
 	"\x12AddEndpointRequest\x12\x18\n" +
 	"\anetwork\x18\x01 \x01(\tR\anetwork\x12\x14\n" +
 	"\x05netns\x18\x02 \x01(\tR\x05netns\x12\x12\n" +
@@ -3682,10 +3715,11 @@ const file_overlayd_v1_cluster_proto_rawDesc = "" +
 	"allow_macs\x18  \x03(\tR\tallowMacs\x12\x16\n" +
 	"\x06router\x18\x1f \x01(\bR\x06router\x12\x1d\n" +
 	"\n" +
-	"cni_config\x18! \x01(\tR\tcniConfig\"d\n" +
+	"cni_config\x18! \x01(\tR\tcniConfig\x12\x16\n" +
+	"\x06labels\x18\" \x03(\tR\x06labels\"d\n" +
 	"\x13AddEndpointResponse\x121\n" +
 	"\bendpoint\x18\x01 \x01(\v2\x15.overlayd.v1.EndpointR\bendpoint\x12\x1a\n" +
-	"\bwarnings\x18\x02 \x03(\tR\bwarnings\"\xc9\x02\n" +
+	"\bwarnings\x18\x02 \x03(\tR\bwarnings\"\x86\x03\n" +
 	"\x15UpdateEndpointRequest\x12\x18\n" +
 	"\anetwork\x18\x01 \x01(\tR\anetwork\x12\x1a\n" +
 	"\bendpoint\x18\x02 \x01(\tR\bendpoint\x12\x18\n" +
@@ -3696,7 +3730,10 @@ const file_overlayd_v1_cluster_proto_rawDesc = "" +
 	"\x06router\x18\a \x01(\bH\x00R\x06router\x88\x01\x01\x12\x1d\n" +
 	"\n" +
 	"allow_macs\x18\b \x03(\tR\tallowMacs\x12#\n" +
-	"\rdisallow_macs\x18\t \x03(\tR\fdisallowMacsB\t\n" +
+	"\rdisallow_macs\x18\t \x03(\tR\fdisallowMacs\x12\x16\n" +
+	"\x06labels\x18\n" +
+	" \x03(\tR\x06labels\x12#\n" +
+	"\rremove_labels\x18\v \x03(\tR\fremoveLabelsB\t\n" +
 	"\a_router\"K\n" +
 	"\x16UpdateEndpointResponse\x121\n" +
 	"\bendpoint\x18\x01 \x01(\v2\x15.overlayd.v1.EndpointR\bendpoint\"\x80\x01\n" +

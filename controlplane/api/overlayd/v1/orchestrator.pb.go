@@ -292,6 +292,102 @@ func (x *Backend) GetPorts() map[string]uint32 {
 	return nil
 }
 
+type AdmitPodRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"` // NAMESPACE/NAME
+	Uid           string                 `protobuf:"bytes,2,opt,name=uid,proto3" json:"uid,omitempty"`   // may be empty
+	Ips           []string               `protobuf:"bytes,3,rep,name=ips,proto3" json:"ips,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AdmitPodRequest) Reset() {
+	*x = AdmitPodRequest{}
+	mi := &file_overlayd_v1_orchestrator_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AdmitPodRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AdmitPodRequest) ProtoMessage() {}
+
+func (x *AdmitPodRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_overlayd_v1_orchestrator_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AdmitPodRequest.ProtoReflect.Descriptor instead.
+func (*AdmitPodRequest) Descriptor() ([]byte, []int) {
+	return file_overlayd_v1_orchestrator_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *AdmitPodRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *AdmitPodRequest) GetUid() string {
+	if x != nil {
+		return x.Uid
+	}
+	return ""
+}
+
+func (x *AdmitPodRequest) GetIps() []string {
+	if x != nil {
+		return x.Ips
+	}
+	return nil
+}
+
+type AdmitPodResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AdmitPodResponse) Reset() {
+	*x = AdmitPodResponse{}
+	mi := &file_overlayd_v1_orchestrator_proto_msgTypes[6]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AdmitPodResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AdmitPodResponse) ProtoMessage() {}
+
+func (x *AdmitPodResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_overlayd_v1_orchestrator_proto_msgTypes[6]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AdmitPodResponse.ProtoReflect.Descriptor instead.
+func (*AdmitPodResponse) Descriptor() ([]byte, []int) {
+	return file_overlayd_v1_orchestrator_proto_rawDescGZIP(), []int{6}
+}
+
 type ListProblemsRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -300,7 +396,7 @@ type ListProblemsRequest struct {
 
 func (x *ListProblemsRequest) Reset() {
 	*x = ListProblemsRequest{}
-	mi := &file_overlayd_v1_orchestrator_proto_msgTypes[5]
+	mi := &file_overlayd_v1_orchestrator_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -312,7 +408,7 @@ func (x *ListProblemsRequest) String() string {
 func (*ListProblemsRequest) ProtoMessage() {}
 
 func (x *ListProblemsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_v1_orchestrator_proto_msgTypes[5]
+	mi := &file_overlayd_v1_orchestrator_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -325,7 +421,7 @@ func (x *ListProblemsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListProblemsRequest.ProtoReflect.Descriptor instead.
 func (*ListProblemsRequest) Descriptor() ([]byte, []int) {
-	return file_overlayd_v1_orchestrator_proto_rawDescGZIP(), []int{5}
+	return file_overlayd_v1_orchestrator_proto_rawDescGZIP(), []int{7}
 }
 
 type ListProblemsResponse struct {
@@ -337,7 +433,7 @@ type ListProblemsResponse struct {
 
 func (x *ListProblemsResponse) Reset() {
 	*x = ListProblemsResponse{}
-	mi := &file_overlayd_v1_orchestrator_proto_msgTypes[6]
+	mi := &file_overlayd_v1_orchestrator_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -349,7 +445,7 @@ func (x *ListProblemsResponse) String() string {
 func (*ListProblemsResponse) ProtoMessage() {}
 
 func (x *ListProblemsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_v1_orchestrator_proto_msgTypes[6]
+	mi := &file_overlayd_v1_orchestrator_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -362,7 +458,7 @@ func (x *ListProblemsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListProblemsResponse.ProtoReflect.Descriptor instead.
 func (*ListProblemsResponse) Descriptor() ([]byte, []int) {
-	return file_overlayd_v1_orchestrator_proto_rawDescGZIP(), []int{6}
+	return file_overlayd_v1_orchestrator_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *ListProblemsResponse) GetFindings() []*Finding {
@@ -397,13 +493,19 @@ const file_overlayd_v1_orchestrator_proto_rawDesc = "" +
 	"\n" +
 	"PortsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\rR\x05value:\x028\x01\"\x15\n" +
+	"\x05value\x18\x02 \x01(\rR\x05value:\x028\x01\"I\n" +
+	"\x0fAdmitPodRequest\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x10\n" +
+	"\x03uid\x18\x02 \x01(\tR\x03uid\x12\x10\n" +
+	"\x03ips\x18\x03 \x03(\tR\x03ips\"\x12\n" +
+	"\x10AdmitPodResponse\"\x15\n" +
 	"\x13ListProblemsRequest\"H\n" +
 	"\x14ListProblemsResponse\x120\n" +
-	"\bfindings\x18\x01 \x03(\v2\x14.overlayd.v1.FindingR\bfindings2\xc2\x01\n" +
+	"\bfindings\x18\x01 \x03(\v2\x14.overlayd.v1.FindingR\bfindings2\x8b\x02\n" +
 	"\x13OrchestratorService\x12V\n" +
 	"\rListWorkloads\x12!.overlayd.v1.ListWorkloadsRequest\x1a\".overlayd.v1.ListWorkloadsResponse\x12S\n" +
-	"\fListProblems\x12 .overlayd.v1.ListProblemsRequest\x1a!.overlayd.v1.ListProblemsResponseBFZDgithub.com/overlayd/overlayd/controlplane/api/overlayd/v1;overlaydv1b\x06proto3"
+	"\fListProblems\x12 .overlayd.v1.ListProblemsRequest\x1a!.overlayd.v1.ListProblemsResponse\x12G\n" +
+	"\bAdmitPod\x12\x1c.overlayd.v1.AdmitPodRequest\x1a\x1d.overlayd.v1.AdmitPodResponseBFZDgithub.com/overlayd/overlayd/controlplane/api/overlayd/v1;overlaydv1b\x06proto3"
 
 var (
 	file_overlayd_v1_orchestrator_proto_rawDescOnce sync.Once
@@ -417,33 +519,37 @@ func file_overlayd_v1_orchestrator_proto_rawDescGZIP() []byte {
 	return file_overlayd_v1_orchestrator_proto_rawDescData
 }
 
-var file_overlayd_v1_orchestrator_proto_msgTypes = make([]protoimpl.MessageInfo, 8)
+var file_overlayd_v1_orchestrator_proto_msgTypes = make([]protoimpl.MessageInfo, 10)
 var file_overlayd_v1_orchestrator_proto_goTypes = []any{
 	(*ListWorkloadsRequest)(nil),  // 0: overlayd.v1.ListWorkloadsRequest
 	(*ListWorkloadsResponse)(nil), // 1: overlayd.v1.ListWorkloadsResponse
 	(*Pod)(nil),                   // 2: overlayd.v1.Pod
 	(*PodService)(nil),            // 3: overlayd.v1.PodService
 	(*Backend)(nil),               // 4: overlayd.v1.Backend
-	(*ListProblemsRequest)(nil),   // 5: overlayd.v1.ListProblemsRequest
-	(*ListProblemsResponse)(nil),  // 6: overlayd.v1.ListProblemsResponse
-	nil,                           // 7: overlayd.v1.Backend.PortsEntry
-	(*Finding)(nil),               // 8: overlayd.v1.Finding
+	(*AdmitPodRequest)(nil),       // 5: overlayd.v1.AdmitPodRequest
+	(*AdmitPodResponse)(nil),      // 6: overlayd.v1.AdmitPodResponse
+	(*ListProblemsRequest)(nil),   // 7: overlayd.v1.ListProblemsRequest
+	(*ListProblemsResponse)(nil),  // 8: overlayd.v1.ListProblemsResponse
+	nil,                           // 9: overlayd.v1.Backend.PortsEntry
+	(*Finding)(nil),               // 10: overlayd.v1.Finding
 }
 var file_overlayd_v1_orchestrator_proto_depIdxs = []int32{
-	2, // 0: overlayd.v1.ListWorkloadsResponse.pods:type_name -> overlayd.v1.Pod
-	3, // 1: overlayd.v1.ListWorkloadsResponse.services:type_name -> overlayd.v1.PodService
-	4, // 2: overlayd.v1.PodService.backends:type_name -> overlayd.v1.Backend
-	7, // 3: overlayd.v1.Backend.ports:type_name -> overlayd.v1.Backend.PortsEntry
-	8, // 4: overlayd.v1.ListProblemsResponse.findings:type_name -> overlayd.v1.Finding
-	0, // 5: overlayd.v1.OrchestratorService.ListWorkloads:input_type -> overlayd.v1.ListWorkloadsRequest
-	5, // 6: overlayd.v1.OrchestratorService.ListProblems:input_type -> overlayd.v1.ListProblemsRequest
-	1, // 7: overlayd.v1.OrchestratorService.ListWorkloads:output_type -> overlayd.v1.ListWorkloadsResponse
-	6, // 8: overlayd.v1.OrchestratorService.ListProblems:output_type -> overlayd.v1.ListProblemsResponse
-	7, // [7:9] is the sub-list for method output_type
-	5, // [5:7] is the sub-list for method input_type
-	5, // [5:5] is the sub-list for extension type_name
-	5, // [5:5] is the sub-list for extension extendee
-	0, // [0:5] is the sub-list for field type_name
+	2,  // 0: overlayd.v1.ListWorkloadsResponse.pods:type_name -> overlayd.v1.Pod
+	3,  // 1: overlayd.v1.ListWorkloadsResponse.services:type_name -> overlayd.v1.PodService
+	4,  // 2: overlayd.v1.PodService.backends:type_name -> overlayd.v1.Backend
+	9,  // 3: overlayd.v1.Backend.ports:type_name -> overlayd.v1.Backend.PortsEntry
+	10, // 4: overlayd.v1.ListProblemsResponse.findings:type_name -> overlayd.v1.Finding
+	0,  // 5: overlayd.v1.OrchestratorService.ListWorkloads:input_type -> overlayd.v1.ListWorkloadsRequest
+	7,  // 6: overlayd.v1.OrchestratorService.ListProblems:input_type -> overlayd.v1.ListProblemsRequest
+	5,  // 7: overlayd.v1.OrchestratorService.AdmitPod:input_type -> overlayd.v1.AdmitPodRequest
+	1,  // 8: overlayd.v1.OrchestratorService.ListWorkloads:output_type -> overlayd.v1.ListWorkloadsResponse
+	8,  // 9: overlayd.v1.OrchestratorService.ListProblems:output_type -> overlayd.v1.ListProblemsResponse
+	6,  // 10: overlayd.v1.OrchestratorService.AdmitPod:output_type -> overlayd.v1.AdmitPodResponse
+	8,  // [8:11] is the sub-list for method output_type
+	5,  // [5:8] is the sub-list for method input_type
+	5,  // [5:5] is the sub-list for extension type_name
+	5,  // [5:5] is the sub-list for extension extendee
+	0,  // [0:5] is the sub-list for field type_name
 }
 
 func init() { file_overlayd_v1_orchestrator_proto_init() }
@@ -458,7 +564,7 @@ func file_overlayd_v1_orchestrator_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_overlayd_v1_orchestrator_proto_rawDesc), len(file_overlayd_v1_orchestrator_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   8,
+			NumMessages:   10,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

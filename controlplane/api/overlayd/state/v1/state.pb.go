@@ -184,7 +184,7 @@ func (x Error_Kind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Error_Kind.Descriptor instead.
 func (Error_Kind) EnumDescriptor() ([]byte, []int) {
-	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{32, 0}
+	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{35, 0}
 }
 
 // Network is one virtual Ethernet segment.
@@ -585,6 +585,7 @@ type Endpoint struct {
 	AllowMacs      [][]byte   `protobuf:"bytes,17,rep,name=allow_macs,json=allowMacs,proto3" json:"allow_macs,omitempty"`                // additional MAC addresses behind it; sorted
 	Container      *Container `protobuf:"bytes,18,opt,name=container,proto3" json:"container,omitempty"`
 	Service        *Service   `protobuf:"bytes,19,opt,name=service,proto3" json:"service,omitempty"` // if set, ips are virtual IP addresses, and there is no node and no interface
+	Traits         *Traits    `protobuf:"bytes,20,opt,name=traits,proto3" json:"traits,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -738,6 +739,135 @@ func (x *Endpoint) GetService() *Service {
 	return nil
 }
 
+func (x *Endpoint) GetTraits() *Traits {
+	if x != nil {
+		return x.Traits
+	}
+	return nil
+}
+
+// Traits is what network policies need to know of a container, beside its names.
+type Traits struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Labels        []string               `protobuf:"bytes,1,rep,name=labels,proto3" json:"labels,omitempty"` // KEY=VALUE, sorted; only those that a policy of the network tests
+	Policy        string                 `protobuf:"bytes,2,opt,name=policy,proto3" json:"policy,omitempty"` // the spec that the container's own labels state, as in Policy; "" = none
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Traits) Reset() {
+	*x = Traits{}
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Traits) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Traits) ProtoMessage() {}
+
+func (x *Traits) ProtoReflect() protoreflect.Message {
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Traits.ProtoReflect.Descriptor instead.
+func (*Traits) Descriptor() ([]byte, []int) {
+	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *Traits) GetLabels() []string {
+	if x != nil {
+		return x.Labels
+	}
+	return nil
+}
+
+func (x *Traits) GetPolicy() string {
+	if x != nil {
+		return x.Policy
+	}
+	return ""
+}
+
+// Policy is a network policy. It outlasts its network, and may precede it.
+type Policy struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Network       string                 `protobuf:"bytes,1,opt,name=network,proto3" json:"network,omitempty"` // name, in lower case and with hyphens for underscores and dots
+	Name          string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`       // unique on its network
+	Spec          string                 `protobuf:"bytes,3,opt,name=spec,proto3" json:"spec,omitempty"`       // JSON; see package policyfile
+	Index         uint64                 `protobuf:"varint,4,opt,name=index,proto3" json:"index,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Policy) Reset() {
+	*x = Policy{}
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Policy) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Policy) ProtoMessage() {}
+
+func (x *Policy) ProtoReflect() protoreflect.Message {
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Policy.ProtoReflect.Descriptor instead.
+func (*Policy) Descriptor() ([]byte, []int) {
+	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *Policy) GetNetwork() string {
+	if x != nil {
+		return x.Network
+	}
+	return ""
+}
+
+func (x *Policy) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *Policy) GetSpec() string {
+	if x != nil {
+		return x.Spec
+	}
+	return ""
+}
+
+func (x *Policy) GetIndex() uint64 {
+	if x != nil {
+		return x.Index
+	}
+	return 0
+}
+
 // Container describes an endpoint's container, as reported by Docker. For other runtimes only unready is used.
 type Container struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -752,7 +882,7 @@ type Container struct {
 
 func (x *Container) Reset() {
 	*x = Container{}
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[4]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -764,7 +894,7 @@ func (x *Container) String() string {
 func (*Container) ProtoMessage() {}
 
 func (x *Container) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[4]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -777,7 +907,7 @@ func (x *Container) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Container.ProtoReflect.Descriptor instead.
 func (*Container) Descriptor() ([]byte, []int) {
-	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{4}
+	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *Container) GetName() string {
@@ -831,7 +961,7 @@ type Service struct {
 
 func (x *Service) Reset() {
 	*x = Service{}
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[5]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -843,7 +973,7 @@ func (x *Service) String() string {
 func (*Service) ProtoMessage() {}
 
 func (x *Service) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[5]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -856,7 +986,7 @@ func (x *Service) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Service.ProtoReflect.Descriptor instead.
 func (*Service) Descriptor() ([]byte, []int) {
-	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{5}
+	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *Service) GetName() string {
@@ -920,7 +1050,7 @@ type ServicePort struct {
 
 func (x *ServicePort) Reset() {
 	*x = ServicePort{}
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[6]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -932,7 +1062,7 @@ func (x *ServicePort) String() string {
 func (*ServicePort) ProtoMessage() {}
 
 func (x *ServicePort) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[6]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -945,7 +1075,7 @@ func (x *ServicePort) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServicePort.ProtoReflect.Descriptor instead.
 func (*ServicePort) Descriptor() ([]byte, []int) {
-	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{6}
+	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *ServicePort) GetProtocol() uint32 {
@@ -986,7 +1116,7 @@ type Secrets struct {
 
 func (x *Secrets) Reset() {
 	*x = Secrets{}
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[7]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -998,7 +1128,7 @@ func (x *Secrets) String() string {
 func (*Secrets) ProtoMessage() {}
 
 func (x *Secrets) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[7]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1011,7 +1141,7 @@ func (x *Secrets) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Secrets.ProtoReflect.Descriptor instead.
 func (*Secrets) Descriptor() ([]byte, []int) {
-	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{7}
+	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *Secrets) GetCaCertificate() []byte {
@@ -1082,7 +1212,7 @@ type Succession struct {
 
 func (x *Succession) Reset() {
 	*x = Succession{}
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[8]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1094,7 +1224,7 @@ func (x *Succession) String() string {
 func (*Succession) ProtoMessage() {}
 
 func (x *Succession) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[8]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1107,7 +1237,7 @@ func (x *Succession) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Succession.ProtoReflect.Descriptor instead.
 func (*Succession) Descriptor() ([]byte, []int) {
-	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{8}
+	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *Succession) GetCertificate() []byte {
@@ -1144,7 +1274,7 @@ type GossipRotation struct {
 
 func (x *GossipRotation) Reset() {
 	*x = GossipRotation{}
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[9]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1156,7 +1286,7 @@ func (x *GossipRotation) String() string {
 func (*GossipRotation) ProtoMessage() {}
 
 func (x *GossipRotation) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[9]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1169,7 +1299,7 @@ func (x *GossipRotation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GossipRotation.ProtoReflect.Descriptor instead.
 func (*GossipRotation) Descriptor() ([]byte, []int) {
-	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{9}
+	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *GossipRotation) GetSince() *timestamppb.Timestamp {
@@ -1219,6 +1349,7 @@ type Command struct {
 	//	*Command_UpdateEndpoint
 	//	*Command_UpdateNetwork
 	//	*Command_SetService
+	//	*Command_SetPolicies
 	Kind          isCommand_Kind `protobuf_oneof:"kind"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1226,7 +1357,7 @@ type Command struct {
 
 func (x *Command) Reset() {
 	*x = Command{}
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[10]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1238,7 +1369,7 @@ func (x *Command) String() string {
 func (*Command) ProtoMessage() {}
 
 func (x *Command) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[10]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1251,7 +1382,7 @@ func (x *Command) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Command.ProtoReflect.Descriptor instead.
 func (*Command) Descriptor() ([]byte, []int) {
-	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{10}
+	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *Command) GetVersion() uint32 {
@@ -1433,6 +1564,15 @@ func (x *Command) GetSetService() *SetService {
 	return nil
 }
 
+func (x *Command) GetSetPolicies() *SetPolicies {
+	if x != nil {
+		if x, ok := x.Kind.(*Command_SetPolicies); ok {
+			return x.SetPolicies
+		}
+	}
+	return nil
+}
+
 type isCommand_Kind interface {
 	isCommand_Kind()
 }
@@ -1501,6 +1641,10 @@ type Command_SetService struct {
 	SetService *SetService `protobuf:"bytes,26,opt,name=set_service,json=setService,proto3,oneof"`
 }
 
+type Command_SetPolicies struct {
+	SetPolicies *SetPolicies `protobuf:"bytes,27,opt,name=set_policies,json=setPolicies,proto3,oneof"`
+}
+
 func (*Command_Bootstrap) isCommand_Kind() {}
 
 func (*Command_AddNode) isCommand_Kind() {}
@@ -1533,6 +1677,8 @@ func (*Command_UpdateNetwork) isCommand_Kind() {}
 
 func (*Command_SetService) isCommand_Kind() {}
 
+func (*Command_SetPolicies) isCommand_Kind() {}
+
 // Bootstrap creates the cluster at the command's version. It is valid only as the first command.
 type Bootstrap struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1545,7 +1691,7 @@ type Bootstrap struct {
 
 func (x *Bootstrap) Reset() {
 	*x = Bootstrap{}
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[11]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1557,7 +1703,7 @@ func (x *Bootstrap) String() string {
 func (*Bootstrap) ProtoMessage() {}
 
 func (x *Bootstrap) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[11]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1570,7 +1716,7 @@ func (x *Bootstrap) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Bootstrap.ProtoReflect.Descriptor instead.
 func (*Bootstrap) Descriptor() ([]byte, []int) {
-	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{11}
+	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *Bootstrap) GetClusterId() string {
@@ -1604,7 +1750,7 @@ type AddNode struct {
 
 func (x *AddNode) Reset() {
 	*x = AddNode{}
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[12]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1616,7 +1762,7 @@ func (x *AddNode) String() string {
 func (*AddNode) ProtoMessage() {}
 
 func (x *AddNode) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[12]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1629,7 +1775,7 @@ func (x *AddNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddNode.ProtoReflect.Descriptor instead.
 func (*AddNode) Descriptor() ([]byte, []int) {
-	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{12}
+	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *AddNode) GetNode() *Node {
@@ -1654,7 +1800,7 @@ type UpdateNode struct {
 
 func (x *UpdateNode) Reset() {
 	*x = UpdateNode{}
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[13]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1666,7 +1812,7 @@ func (x *UpdateNode) String() string {
 func (*UpdateNode) ProtoMessage() {}
 
 func (x *UpdateNode) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[13]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1679,7 +1825,7 @@ func (x *UpdateNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateNode.ProtoReflect.Descriptor instead.
 func (*UpdateNode) Descriptor() ([]byte, []int) {
-	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{13}
+	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *UpdateNode) GetId() string {
@@ -1736,7 +1882,7 @@ type RemoveNode struct {
 
 func (x *RemoveNode) Reset() {
 	*x = RemoveNode{}
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[14]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1748,7 +1894,7 @@ func (x *RemoveNode) String() string {
 func (*RemoveNode) ProtoMessage() {}
 
 func (x *RemoveNode) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[14]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1761,7 +1907,7 @@ func (x *RemoveNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveNode.ProtoReflect.Descriptor instead.
 func (*RemoveNode) Descriptor() ([]byte, []int) {
-	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{14}
+	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *RemoveNode) GetId() string {
@@ -1801,7 +1947,7 @@ type CreateNetwork struct {
 
 func (x *CreateNetwork) Reset() {
 	*x = CreateNetwork{}
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[15]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1813,7 +1959,7 @@ func (x *CreateNetwork) String() string {
 func (*CreateNetwork) ProtoMessage() {}
 
 func (x *CreateNetwork) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[15]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1826,7 +1972,7 @@ func (x *CreateNetwork) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateNetwork.ProtoReflect.Descriptor instead.
 func (*CreateNetwork) Descriptor() ([]byte, []int) {
-	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{15}
+	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *CreateNetwork) GetName() string {
@@ -1934,7 +2080,7 @@ type UpdateNetwork struct {
 
 func (x *UpdateNetwork) Reset() {
 	*x = UpdateNetwork{}
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[16]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1946,7 +2092,7 @@ func (x *UpdateNetwork) String() string {
 func (*UpdateNetwork) ProtoMessage() {}
 
 func (x *UpdateNetwork) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[16]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1959,7 +2105,7 @@ func (x *UpdateNetwork) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateNetwork.ProtoReflect.Descriptor instead.
 func (*UpdateNetwork) Descriptor() ([]byte, []int) {
-	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{16}
+	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *UpdateNetwork) GetId() string {
@@ -2007,7 +2153,7 @@ type RemoveNetwork struct {
 
 func (x *RemoveNetwork) Reset() {
 	*x = RemoveNetwork{}
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[17]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2019,7 +2165,7 @@ func (x *RemoveNetwork) String() string {
 func (*RemoveNetwork) ProtoMessage() {}
 
 func (x *RemoveNetwork) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[17]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2032,7 +2178,7 @@ func (x *RemoveNetwork) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveNetwork.ProtoReflect.Descriptor instead.
 func (*RemoveNetwork) Descriptor() ([]byte, []int) {
-	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{17}
+	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *RemoveNetwork) GetId() string {
@@ -2064,7 +2210,7 @@ type AddEndpoint struct {
 
 func (x *AddEndpoint) Reset() {
 	*x = AddEndpoint{}
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[18]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2076,7 +2222,7 @@ func (x *AddEndpoint) String() string {
 func (*AddEndpoint) ProtoMessage() {}
 
 func (x *AddEndpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[18]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2089,7 +2235,7 @@ func (x *AddEndpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddEndpoint.ProtoReflect.Descriptor instead.
 func (*AddEndpoint) Descriptor() ([]byte, []int) {
-	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{18}
+	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *AddEndpoint) GetNetwork() string {
@@ -2186,13 +2332,14 @@ type UpdateEndpoint struct {
 	AllowMacs      *MACs                  `protobuf:"bytes,5,opt,name=allow_macs,json=allowMacs,proto3" json:"allow_macs,omitempty"`
 	Taken          *Taken                 `protobuf:"bytes,14,opt,name=taken,proto3" json:"taken,omitempty"`
 	Container      *Container             `protobuf:"bytes,6,opt,name=container,proto3" json:"container,omitempty"` // an empty one clears it
+	Traits         *Traits                `protobuf:"bytes,7,opt,name=traits,proto3" json:"traits,omitempty"`       // an empty one clears it
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
 
 func (x *UpdateEndpoint) Reset() {
 	*x = UpdateEndpoint{}
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[19]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2204,7 +2351,7 @@ func (x *UpdateEndpoint) String() string {
 func (*UpdateEndpoint) ProtoMessage() {}
 
 func (x *UpdateEndpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[19]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2217,7 +2364,7 @@ func (x *UpdateEndpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateEndpoint.ProtoReflect.Descriptor instead.
 func (*UpdateEndpoint) Descriptor() ([]byte, []int) {
-	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{19}
+	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *UpdateEndpoint) GetId() string {
@@ -2269,6 +2416,66 @@ func (x *UpdateEndpoint) GetContainer() *Container {
 	return nil
 }
 
+func (x *UpdateEndpoint) GetTraits() *Traits {
+	if x != nil {
+		return x.Traits
+	}
+	return nil
+}
+
+// SetPolicies creates, replaces and removes policies, either all or none.
+type SetPolicies struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Put           []*Policy              `protobuf:"bytes,1,rep,name=put,proto3" json:"put,omitempty"`
+	Remove        []*Policy              `protobuf:"bytes,2,rep,name=remove,proto3" json:"remove,omitempty"` // only network and name
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SetPolicies) Reset() {
+	*x = SetPolicies{}
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[22]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SetPolicies) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SetPolicies) ProtoMessage() {}
+
+func (x *SetPolicies) ProtoReflect() protoreflect.Message {
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[22]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SetPolicies.ProtoReflect.Descriptor instead.
+func (*SetPolicies) Descriptor() ([]byte, []int) {
+	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{22}
+}
+
+func (x *SetPolicies) GetPut() []*Policy {
+	if x != nil {
+		return x.Put
+	}
+	return nil
+}
+
+func (x *SetPolicies) GetRemove() []*Policy {
+	if x != nil {
+		return x.Remove
+	}
+	return nil
+}
+
 // SetService creates or updates a service. RemoveEndpoint deletes it.
 type SetService struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -2281,7 +2488,7 @@ type SetService struct {
 
 func (x *SetService) Reset() {
 	*x = SetService{}
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[20]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2293,7 +2500,7 @@ func (x *SetService) String() string {
 func (*SetService) ProtoMessage() {}
 
 func (x *SetService) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[20]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2306,7 +2513,7 @@ func (x *SetService) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetService.ProtoReflect.Descriptor instead.
 func (*SetService) Descriptor() ([]byte, []int) {
-	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{20}
+	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *SetService) GetNetwork() string {
@@ -2340,7 +2547,7 @@ type MACs struct {
 
 func (x *MACs) Reset() {
 	*x = MACs{}
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[21]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2352,7 +2559,7 @@ func (x *MACs) String() string {
 func (*MACs) ProtoMessage() {}
 
 func (x *MACs) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[21]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2365,7 +2572,7 @@ func (x *MACs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MACs.ProtoReflect.Descriptor instead.
 func (*MACs) Descriptor() ([]byte, []int) {
-	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{21}
+	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *MACs) GetMacs() [][]byte {
@@ -2385,7 +2592,7 @@ type Addresses struct {
 
 func (x *Addresses) Reset() {
 	*x = Addresses{}
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[22]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2397,7 +2604,7 @@ func (x *Addresses) String() string {
 func (*Addresses) ProtoMessage() {}
 
 func (x *Addresses) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[22]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2410,7 +2617,7 @@ func (x *Addresses) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Addresses.ProtoReflect.Descriptor instead.
 func (*Addresses) Descriptor() ([]byte, []int) {
-	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{22}
+	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *Addresses) GetPrefixes() []string {
@@ -2431,7 +2638,7 @@ type Taken struct {
 
 func (x *Taken) Reset() {
 	*x = Taken{}
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[23]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2443,7 +2650,7 @@ func (x *Taken) String() string {
 func (*Taken) ProtoMessage() {}
 
 func (x *Taken) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[23]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2456,7 +2663,7 @@ func (x *Taken) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Taken.ProtoReflect.Descriptor instead.
 func (*Taken) Descriptor() ([]byte, []int) {
-	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{23}
+	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *Taken) GetName() string {
@@ -2476,7 +2683,7 @@ type Aliases struct {
 
 func (x *Aliases) Reset() {
 	*x = Aliases{}
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[24]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2488,7 +2695,7 @@ func (x *Aliases) String() string {
 func (*Aliases) ProtoMessage() {}
 
 func (x *Aliases) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[24]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2501,7 +2708,7 @@ func (x *Aliases) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Aliases.ProtoReflect.Descriptor instead.
 func (*Aliases) Descriptor() ([]byte, []int) {
-	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{24}
+	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *Aliases) GetNames() []string {
@@ -2522,7 +2729,7 @@ type ConfirmEndpoint struct {
 
 func (x *ConfirmEndpoint) Reset() {
 	*x = ConfirmEndpoint{}
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[25]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2534,7 +2741,7 @@ func (x *ConfirmEndpoint) String() string {
 func (*ConfirmEndpoint) ProtoMessage() {}
 
 func (x *ConfirmEndpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[25]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2547,7 +2754,7 @@ func (x *ConfirmEndpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConfirmEndpoint.ProtoReflect.Descriptor instead.
 func (*ConfirmEndpoint) Descriptor() ([]byte, []int) {
-	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{25}
+	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *ConfirmEndpoint) GetId() string {
@@ -2576,7 +2783,7 @@ type MoveEndpoint struct {
 
 func (x *MoveEndpoint) Reset() {
 	*x = MoveEndpoint{}
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[26]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2588,7 +2795,7 @@ func (x *MoveEndpoint) String() string {
 func (*MoveEndpoint) ProtoMessage() {}
 
 func (x *MoveEndpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[26]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2601,7 +2808,7 @@ func (x *MoveEndpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveEndpoint.ProtoReflect.Descriptor instead.
 func (*MoveEndpoint) Descriptor() ([]byte, []int) {
-	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{26}
+	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *MoveEndpoint) GetId() string {
@@ -2635,7 +2842,7 @@ type RemoveEndpoint struct {
 
 func (x *RemoveEndpoint) Reset() {
 	*x = RemoveEndpoint{}
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[27]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2647,7 +2854,7 @@ func (x *RemoveEndpoint) String() string {
 func (*RemoveEndpoint) ProtoMessage() {}
 
 func (x *RemoveEndpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[27]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2660,7 +2867,7 @@ func (x *RemoveEndpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveEndpoint.ProtoReflect.Descriptor instead.
 func (*RemoveEndpoint) Descriptor() ([]byte, []int) {
-	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{27}
+	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *RemoveEndpoint) GetId() string {
@@ -2681,7 +2888,7 @@ type CollectLeases struct {
 
 func (x *CollectLeases) Reset() {
 	*x = CollectLeases{}
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[28]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2693,7 +2900,7 @@ func (x *CollectLeases) String() string {
 func (*CollectLeases) ProtoMessage() {}
 
 func (x *CollectLeases) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[28]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2706,7 +2913,7 @@ func (x *CollectLeases) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CollectLeases.ProtoReflect.Descriptor instead.
 func (*CollectLeases) Descriptor() ([]byte, []int) {
-	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{28}
+	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *CollectLeases) GetSpares() bool {
@@ -2726,7 +2933,7 @@ type SetSecrets struct {
 
 func (x *SetSecrets) Reset() {
 	*x = SetSecrets{}
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[29]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2738,7 +2945,7 @@ func (x *SetSecrets) String() string {
 func (*SetSecrets) ProtoMessage() {}
 
 func (x *SetSecrets) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[29]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2751,7 +2958,7 @@ func (x *SetSecrets) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetSecrets.ProtoReflect.Descriptor instead.
 func (*SetSecrets) Descriptor() ([]byte, []int) {
-	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{29}
+	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *SetSecrets) GetSecrets() *Secrets {
@@ -2772,7 +2979,7 @@ type RaiseRules struct {
 
 func (x *RaiseRules) Reset() {
 	*x = RaiseRules{}
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[30]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2784,7 +2991,7 @@ func (x *RaiseRules) String() string {
 func (*RaiseRules) ProtoMessage() {}
 
 func (x *RaiseRules) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[30]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2797,7 +3004,7 @@ func (x *RaiseRules) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RaiseRules.ProtoReflect.Descriptor instead.
 func (*RaiseRules) Descriptor() ([]byte, []int) {
-	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{30}
+	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *RaiseRules) GetVersion() uint32 {
@@ -2829,7 +3036,7 @@ type Result struct {
 
 func (x *Result) Reset() {
 	*x = Result{}
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[31]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2841,7 +3048,7 @@ func (x *Result) String() string {
 func (*Result) ProtoMessage() {}
 
 func (x *Result) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[31]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2854,7 +3061,7 @@ func (x *Result) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Result.ProtoReflect.Descriptor instead.
 func (*Result) Descriptor() ([]byte, []int) {
-	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{31}
+	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *Result) GetIndex() uint64 {
@@ -2911,7 +3118,7 @@ type Error struct {
 
 func (x *Error) Reset() {
 	*x = Error{}
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[32]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2923,7 +3130,7 @@ func (x *Error) String() string {
 func (*Error) ProtoMessage() {}
 
 func (x *Error) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[32]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2936,7 +3143,7 @@ func (x *Error) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Error.ProtoReflect.Descriptor instead.
 func (*Error) Descriptor() ([]byte, []int) {
-	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{32}
+	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *Error) GetKind() Error_Kind {
@@ -2971,13 +3178,15 @@ type Delta struct {
 	RemovedNode     string                 `protobuf:"bytes,6,opt,name=removed_node,json=removedNode,proto3" json:"removed_node,omitempty"`
 	RemovedEndpoint string                 `protobuf:"bytes,7,opt,name=removed_endpoint,json=removedEndpoint,proto3" json:"removed_endpoint,omitempty"`
 	Rules           uint32                 `protobuf:"varint,8,opt,name=rules,proto3" json:"rules,omitempty"` // the new cluster version
+	Policy          *Policy                `protobuf:"bytes,9,opt,name=policy,proto3" json:"policy,omitempty"`
+	RemovedPolicy   *Policy                `protobuf:"bytes,10,opt,name=removed_policy,json=removedPolicy,proto3" json:"removed_policy,omitempty"` // only network and name
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
 
 func (x *Delta) Reset() {
 	*x = Delta{}
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[33]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2989,7 +3198,7 @@ func (x *Delta) String() string {
 func (*Delta) ProtoMessage() {}
 
 func (x *Delta) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[33]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3002,7 +3211,7 @@ func (x *Delta) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Delta.ProtoReflect.Descriptor instead.
 func (*Delta) Descriptor() ([]byte, []int) {
-	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{33}
+	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *Delta) GetIndex() uint64 {
@@ -3061,6 +3270,20 @@ func (x *Delta) GetRules() uint32 {
 	return 0
 }
 
+func (x *Delta) GetPolicy() *Policy {
+	if x != nil {
+		return x.Policy
+	}
+	return nil
+}
+
+func (x *Delta) GetRemovedPolicy() *Policy {
+	if x != nil {
+		return x.RemovedPolicy
+	}
+	return nil
+}
+
 // Batch holds the changes of one Raft entry. It advances a replica from previous to index.
 type Batch struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -3074,7 +3297,7 @@ type Batch struct {
 
 func (x *Batch) Reset() {
 	*x = Batch{}
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[34]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3086,7 +3309,7 @@ func (x *Batch) String() string {
 func (*Batch) ProtoMessage() {}
 
 func (x *Batch) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[34]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3099,7 +3322,7 @@ func (x *Batch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Batch.ProtoReflect.Descriptor instead.
 func (*Batch) Descriptor() ([]byte, []int) {
-	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{34}
+	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *Batch) GetClusterId() string {
@@ -3142,7 +3365,7 @@ type SignedBatch struct {
 
 func (x *SignedBatch) Reset() {
 	*x = SignedBatch{}
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[35]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3154,7 +3377,7 @@ func (x *SignedBatch) String() string {
 func (*SignedBatch) ProtoMessage() {}
 
 func (x *SignedBatch) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[35]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3167,7 +3390,7 @@ func (x *SignedBatch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SignedBatch.ProtoReflect.Descriptor instead.
 func (*SignedBatch) Descriptor() ([]byte, []int) {
-	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{35}
+	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *SignedBatch) GetBatch() []byte {
@@ -3206,6 +3429,7 @@ type Snapshot struct {
 	//	*Snapshot_Trailer
 	//	*Snapshot_Cursors
 	//	*Snapshot_Pool
+	//	*Snapshot_Policy
 	Part          isSnapshot_Part `protobuf_oneof:"part"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3213,7 +3437,7 @@ type Snapshot struct {
 
 func (x *Snapshot) Reset() {
 	*x = Snapshot{}
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[36]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3225,7 +3449,7 @@ func (x *Snapshot) String() string {
 func (*Snapshot) ProtoMessage() {}
 
 func (x *Snapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[36]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3238,7 +3462,7 @@ func (x *Snapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Snapshot.ProtoReflect.Descriptor instead.
 func (*Snapshot) Descriptor() ([]byte, []int) {
-	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{36}
+	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *Snapshot) GetPart() isSnapshot_Part {
@@ -3329,6 +3553,15 @@ func (x *Snapshot) GetPool() *Pool {
 	return nil
 }
 
+func (x *Snapshot) GetPolicy() *Policy {
+	if x != nil {
+		if x, ok := x.Part.(*Snapshot_Policy); ok {
+			return x.Policy
+		}
+	}
+	return nil
+}
+
 type isSnapshot_Part interface {
 	isSnapshot_Part()
 }
@@ -3369,6 +3602,10 @@ type Snapshot_Pool struct {
 	Pool *Pool `protobuf:"bytes,9,opt,name=pool,proto3,oneof"` // for managers only; follows its network
 }
 
+type Snapshot_Policy struct {
+	Policy *Policy `protobuf:"bytes,10,opt,name=policy,proto3,oneof"`
+}
+
 func (*Snapshot_Header) isSnapshot_Part() {}
 
 func (*Snapshot_Network) isSnapshot_Part() {}
@@ -3387,6 +3624,8 @@ func (*Snapshot_Cursors) isSnapshot_Part() {}
 
 func (*Snapshot_Pool) isSnapshot_Part() {}
 
+func (*Snapshot_Policy) isSnapshot_Part() {}
+
 type SnapshotHeader struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Version       uint32                 `protobuf:"varint,1,opt,name=version,proto3" json:"version,omitempty"` // cluster version
@@ -3399,7 +3638,7 @@ type SnapshotHeader struct {
 
 func (x *SnapshotHeader) Reset() {
 	*x = SnapshotHeader{}
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[37]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3411,7 +3650,7 @@ func (x *SnapshotHeader) String() string {
 func (*SnapshotHeader) ProtoMessage() {}
 
 func (x *SnapshotHeader) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[37]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3424,7 +3663,7 @@ func (x *SnapshotHeader) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotHeader.ProtoReflect.Descriptor instead.
 func (*SnapshotHeader) Descriptor() ([]byte, []int) {
-	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{37}
+	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *SnapshotHeader) GetVersion() uint32 {
@@ -3467,7 +3706,7 @@ type Cursors struct {
 
 func (x *Cursors) Reset() {
 	*x = Cursors{}
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[38]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3479,7 +3718,7 @@ func (x *Cursors) String() string {
 func (*Cursors) ProtoMessage() {}
 
 func (x *Cursors) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[38]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3492,7 +3731,7 @@ func (x *Cursors) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cursors.ProtoReflect.Descriptor instead.
 func (*Cursors) Descriptor() ([]byte, []int) {
-	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{38}
+	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *Cursors) GetNextVni() uint32 {
@@ -3520,7 +3759,7 @@ type Pool struct {
 
 func (x *Pool) Reset() {
 	*x = Pool{}
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[39]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3532,7 +3771,7 @@ func (x *Pool) String() string {
 func (*Pool) ProtoMessage() {}
 
 func (x *Pool) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[39]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3545,7 +3784,7 @@ func (x *Pool) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Pool.ProtoReflect.Descriptor instead.
 func (*Pool) Descriptor() ([]byte, []int) {
-	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{39}
+	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *Pool) GetNetwork() string {
@@ -3572,7 +3811,7 @@ type SnapshotTrailer struct {
 
 func (x *SnapshotTrailer) Reset() {
 	*x = SnapshotTrailer{}
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[40]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3584,7 +3823,7 @@ func (x *SnapshotTrailer) String() string {
 func (*SnapshotTrailer) ProtoMessage() {}
 
 func (x *SnapshotTrailer) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[40]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3597,7 +3836,7 @@ func (x *SnapshotTrailer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotTrailer.ProtoReflect.Descriptor instead.
 func (*SnapshotTrailer) Descriptor() ([]byte, []int) {
-	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{40}
+	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *SnapshotTrailer) GetParts() uint64 {
@@ -3625,7 +3864,7 @@ type AppliedRequest struct {
 
 func (x *AppliedRequest) Reset() {
 	*x = AppliedRequest{}
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[41]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3637,7 +3876,7 @@ func (x *AppliedRequest) String() string {
 func (*AppliedRequest) ProtoMessage() {}
 
 func (x *AppliedRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_overlayd_state_v1_state_proto_msgTypes[41]
+	mi := &file_overlayd_state_v1_state_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3650,7 +3889,7 @@ func (x *AppliedRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AppliedRequest.ProtoReflect.Descriptor instead.
 func (*AppliedRequest) Descriptor() ([]byte, []int) {
-	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{41}
+	return file_overlayd_state_v1_state_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *AppliedRequest) GetRequestId() string {
@@ -3729,7 +3968,7 @@ const file_overlayd_state_v1_state_proto_rawDesc = "" +
 	"public_key\x18\t \x01(\fR\tpublicKey\x12\x14\n" +
 	"\x05index\x18\n" +
 	" \x01(\x04R\x05index\x122\n" +
-	"\x06joined\x18\v \x01(\v2\x1a.google.protobuf.TimestampR\x06joined\"\xb5\x04\n" +
+	"\x06joined\x18\v \x01(\v2\x1a.google.protobuf.TimestampR\x06joined\"\xee\x04\n" +
 	"\bEndpoint\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +
 	"\anetwork\x18\x02 \x01(\tR\anetwork\x12\x12\n" +
@@ -3751,7 +3990,16 @@ const file_overlayd_state_v1_state_proto_rawDesc = "" +
 	"\n" +
 	"allow_macs\x18\x11 \x03(\fB\x04\x88\xb5\x18\x02R\tallowMacs\x12@\n" +
 	"\tcontainer\x18\x12 \x01(\v2\x1c.overlayd.state.v1.ContainerB\x04\x88\xb5\x18\x04R\tcontainer\x12:\n" +
-	"\aservice\x18\x13 \x01(\v2\x1a.overlayd.state.v1.ServiceB\x04\x88\xb5\x18\x04R\aservice\"\x8c\x01\n" +
+	"\aservice\x18\x13 \x01(\v2\x1a.overlayd.state.v1.ServiceB\x04\x88\xb5\x18\x04R\aservice\x127\n" +
+	"\x06traits\x18\x14 \x01(\v2\x19.overlayd.state.v1.TraitsB\x04\x88\xb5\x18\x05R\x06traits\"8\n" +
+	"\x06Traits\x12\x16\n" +
+	"\x06labels\x18\x01 \x03(\tR\x06labels\x12\x16\n" +
+	"\x06policy\x18\x02 \x01(\tR\x06policy\"`\n" +
+	"\x06Policy\x12\x18\n" +
+	"\anetwork\x18\x01 \x01(\tR\anetwork\x12\x12\n" +
+	"\x04name\x18\x02 \x01(\tR\x04name\x12\x12\n" +
+	"\x04spec\x18\x03 \x01(\tR\x04spec\x12\x14\n" +
+	"\x05index\x18\x04 \x01(\x04R\x05index\"\x8c\x01\n" +
 	"\tContainer\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04task\x18\x02 \x01(\tR\x04task\x12\x1a\n" +
@@ -3790,7 +4038,7 @@ const file_overlayd_state_v1_state_proto_rawDesc = "" +
 	"\x0eGossipRotation\x120\n" +
 	"\x05since\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x05since\x12\x12\n" +
 	"\x04next\x18\x02 \x01(\bR\x04next\x12\x18\n" +
-	"\aexposed\x18\x03 \x01(\bR\aexposed\"\x8d\n" +
+	"\aexposed\x18\x03 \x01(\bR\aexposed\"\xd8\n" +
 	"\n" +
 	"\aCommand\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\rR\aversion\x12.\n" +
@@ -3819,7 +4067,8 @@ const file_overlayd_state_v1_state_proto_rawDesc = "" +
 	"\x0fupdate_endpoint\x18\x17 \x01(\v2!.overlayd.state.v1.UpdateEndpointB\x04\x88\xb5\x18\x02H\x00R\x0eupdateEndpoint\x12O\n" +
 	"\x0eupdate_network\x18\x19 \x01(\v2 .overlayd.state.v1.UpdateNetworkB\x04\x88\xb5\x18\x02H\x00R\rupdateNetwork\x12F\n" +
 	"\vset_service\x18\x1a \x01(\v2\x1d.overlayd.state.v1.SetServiceB\x04\x88\xb5\x18\x04H\x00R\n" +
-	"setServiceB\x06\n" +
+	"setService\x12I\n" +
+	"\fset_policies\x18\x1b \x01(\v2\x1e.overlayd.state.v1.SetPoliciesB\x04\x88\xb5\x18\x05H\x00R\vsetPoliciesB\x06\n" +
 	"\x04kind\"\x8d\x01\n" +
 	"\tBootstrap\x12\x1d\n" +
 	"\n" +
@@ -3884,7 +4133,7 @@ const file_overlayd_state_v1_state_proto_rawDesc = "" +
 	"\x0fallow_addresses\x18\x0f \x03(\tB\x04\x88\xb5\x18\x02R\x0eallowAddresses\x12\x1c\n" +
 	"\x06router\x18\x10 \x01(\bB\x04\x88\xb5\x18\x02R\x06router\x12#\n" +
 	"\n" +
-	"allow_macs\x18\x11 \x03(\fB\x04\x88\xb5\x18\x02R\tallowMacs\"\xef\x02\n" +
+	"allow_macs\x18\x11 \x03(\fB\x04\x88\xb5\x18\x02R\tallowMacs\"\xa8\x03\n" +
 	"\x0eUpdateEndpoint\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x124\n" +
 	"\aaliases\x18\x02 \x01(\v2\x1a.overlayd.state.v1.AliasesR\aaliases\x12E\n" +
@@ -3893,8 +4142,12 @@ const file_overlayd_state_v1_state_proto_rawDesc = "" +
 	"\n" +
 	"allow_macs\x18\x05 \x01(\v2\x17.overlayd.state.v1.MACsR\tallowMacs\x12.\n" +
 	"\x05taken\x18\x0e \x01(\v2\x18.overlayd.state.v1.TakenR\x05taken\x12@\n" +
-	"\tcontainer\x18\x06 \x01(\v2\x1c.overlayd.state.v1.ContainerB\x04\x88\xb5\x18\x04R\tcontainerB\t\n" +
-	"\a_router\"n\n" +
+	"\tcontainer\x18\x06 \x01(\v2\x1c.overlayd.state.v1.ContainerB\x04\x88\xb5\x18\x04R\tcontainer\x127\n" +
+	"\x06traits\x18\a \x01(\v2\x19.overlayd.state.v1.TraitsB\x04\x88\xb5\x18\x05R\x06traitsB\t\n" +
+	"\a_router\"m\n" +
+	"\vSetPolicies\x12+\n" +
+	"\x03put\x18\x01 \x03(\v2\x19.overlayd.state.v1.PolicyR\x03put\x121\n" +
+	"\x06remove\x18\x02 \x03(\v2\x19.overlayd.state.v1.PolicyR\x06remove\"n\n" +
 	"\n" +
 	"SetService\x12\x18\n" +
 	"\anetwork\x18\x01 \x01(\tR\anetwork\x124\n" +
@@ -3947,7 +4200,7 @@ const file_overlayd_state_v1_state_proto_rawDesc = "" +
 	"\rKIND_CONFLICT\x10\x04\x12\x12\n" +
 	"\x0eKIND_EXHAUSTED\x10\x05\x12\x0f\n" +
 	"\vKIND_IN_USE\x10\x06\x12\x10\n" +
-	"\fKIND_REFUSED\x10\a\"\xcc\x02\n" +
+	"\fKIND_REFUSED\x10\a\"\xcd\x03\n" +
 	"\x05Delta\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\x04R\x05index\x124\n" +
 	"\anetwork\x18\x02 \x01(\v2\x1a.overlayd.state.v1.NetworkR\anetwork\x12+\n" +
@@ -3956,7 +4209,10 @@ const file_overlayd_state_v1_state_proto_rawDesc = "" +
 	"\x0fremoved_network\x18\x05 \x01(\tR\x0eremovedNetwork\x12!\n" +
 	"\fremoved_node\x18\x06 \x01(\tR\vremovedNode\x12)\n" +
 	"\x10removed_endpoint\x18\a \x01(\tR\x0fremovedEndpoint\x12\x1a\n" +
-	"\x05rules\x18\b \x01(\rB\x04\x88\xb5\x18\x02R\x05rules\"\x8a\x01\n" +
+	"\x05rules\x18\b \x01(\rB\x04\x88\xb5\x18\x02R\x05rules\x127\n" +
+	"\x06policy\x18\t \x01(\v2\x19.overlayd.state.v1.PolicyB\x04\x88\xb5\x18\x05R\x06policy\x12F\n" +
+	"\x0eremoved_policy\x18\n" +
+	" \x01(\v2\x19.overlayd.state.v1.PolicyB\x04\x88\xb5\x18\x05R\rremovedPolicy\"\x8a\x01\n" +
 	"\x05Batch\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x1a\n" +
@@ -3966,7 +4222,7 @@ const file_overlayd_state_v1_state_proto_rawDesc = "" +
 	"\vSignedBatch\x12\x14\n" +
 	"\x05batch\x18\x01 \x01(\fR\x05batch\x12\x16\n" +
 	"\x06signer\x18\x02 \x01(\tR\x06signer\x12\x1c\n" +
-	"\tsignature\x18\x03 \x01(\fR\tsignature\"\x8f\x04\n" +
+	"\tsignature\x18\x03 \x01(\fR\tsignature\"\xca\x04\n" +
 	"\bSnapshot\x12;\n" +
 	"\x06header\x18\x01 \x01(\v2!.overlayd.state.v1.SnapshotHeaderH\x00R\x06header\x126\n" +
 	"\anetwork\x18\x02 \x01(\v2\x1a.overlayd.state.v1.NetworkH\x00R\anetwork\x12-\n" +
@@ -3976,7 +4232,9 @@ const file_overlayd_state_v1_state_proto_rawDesc = "" +
 	"\arequest\x18\x06 \x01(\v2!.overlayd.state.v1.AppliedRequestH\x00R\arequest\x12>\n" +
 	"\atrailer\x18\a \x01(\v2\".overlayd.state.v1.SnapshotTrailerH\x00R\atrailer\x126\n" +
 	"\acursors\x18\b \x01(\v2\x1a.overlayd.state.v1.CursorsH\x00R\acursors\x12-\n" +
-	"\x04pool\x18\t \x01(\v2\x17.overlayd.state.v1.PoolH\x00R\x04poolB\x06\n" +
+	"\x04pool\x18\t \x01(\v2\x17.overlayd.state.v1.PoolH\x00R\x04pool\x129\n" +
+	"\x06policy\x18\n" +
+	" \x01(\v2\x19.overlayd.state.v1.PolicyB\x04\x88\xb5\x18\x05H\x00R\x06policyB\x06\n" +
 	"\x04part\"{\n" +
 	"\x0eSnapshotHeader\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\rR\aversion\x12\x1d\n" +
@@ -4021,7 +4279,7 @@ func file_overlayd_state_v1_state_proto_rawDescGZIP() []byte {
 }
 
 var file_overlayd_state_v1_state_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_overlayd_state_v1_state_proto_msgTypes = make([]protoimpl.MessageInfo, 42)
+var file_overlayd_state_v1_state_proto_msgTypes = make([]protoimpl.MessageInfo, 45)
 var file_overlayd_state_v1_state_proto_goTypes = []any{
 	(Role)(0),                         // 0: overlayd.state.v1.Role
 	(Availability)(0),                 // 1: overlayd.state.v1.Availability
@@ -4030,116 +4288,127 @@ var file_overlayd_state_v1_state_proto_goTypes = []any{
 	(*DockerNetwork)(nil),             // 4: overlayd.state.v1.DockerNetwork
 	(*Node)(nil),                      // 5: overlayd.state.v1.Node
 	(*Endpoint)(nil),                  // 6: overlayd.state.v1.Endpoint
-	(*Container)(nil),                 // 7: overlayd.state.v1.Container
-	(*Service)(nil),                   // 8: overlayd.state.v1.Service
-	(*ServicePort)(nil),               // 9: overlayd.state.v1.ServicePort
-	(*Secrets)(nil),                   // 10: overlayd.state.v1.Secrets
-	(*Succession)(nil),                // 11: overlayd.state.v1.Succession
-	(*GossipRotation)(nil),            // 12: overlayd.state.v1.GossipRotation
-	(*Command)(nil),                   // 13: overlayd.state.v1.Command
-	(*Bootstrap)(nil),                 // 14: overlayd.state.v1.Bootstrap
-	(*AddNode)(nil),                   // 15: overlayd.state.v1.AddNode
-	(*UpdateNode)(nil),                // 16: overlayd.state.v1.UpdateNode
-	(*RemoveNode)(nil),                // 17: overlayd.state.v1.RemoveNode
-	(*CreateNetwork)(nil),             // 18: overlayd.state.v1.CreateNetwork
-	(*UpdateNetwork)(nil),             // 19: overlayd.state.v1.UpdateNetwork
-	(*RemoveNetwork)(nil),             // 20: overlayd.state.v1.RemoveNetwork
-	(*AddEndpoint)(nil),               // 21: overlayd.state.v1.AddEndpoint
-	(*UpdateEndpoint)(nil),            // 22: overlayd.state.v1.UpdateEndpoint
-	(*SetService)(nil),                // 23: overlayd.state.v1.SetService
-	(*MACs)(nil),                      // 24: overlayd.state.v1.MACs
-	(*Addresses)(nil),                 // 25: overlayd.state.v1.Addresses
-	(*Taken)(nil),                     // 26: overlayd.state.v1.Taken
-	(*Aliases)(nil),                   // 27: overlayd.state.v1.Aliases
-	(*ConfirmEndpoint)(nil),           // 28: overlayd.state.v1.ConfirmEndpoint
-	(*MoveEndpoint)(nil),              // 29: overlayd.state.v1.MoveEndpoint
-	(*RemoveEndpoint)(nil),            // 30: overlayd.state.v1.RemoveEndpoint
-	(*CollectLeases)(nil),             // 31: overlayd.state.v1.CollectLeases
-	(*SetSecrets)(nil),                // 32: overlayd.state.v1.SetSecrets
-	(*RaiseRules)(nil),                // 33: overlayd.state.v1.RaiseRules
-	(*Result)(nil),                    // 34: overlayd.state.v1.Result
-	(*Error)(nil),                     // 35: overlayd.state.v1.Error
-	(*Delta)(nil),                     // 36: overlayd.state.v1.Delta
-	(*Batch)(nil),                     // 37: overlayd.state.v1.Batch
-	(*SignedBatch)(nil),               // 38: overlayd.state.v1.SignedBatch
-	(*Snapshot)(nil),                  // 39: overlayd.state.v1.Snapshot
-	(*SnapshotHeader)(nil),            // 40: overlayd.state.v1.SnapshotHeader
-	(*Cursors)(nil),                   // 41: overlayd.state.v1.Cursors
-	(*Pool)(nil),                      // 42: overlayd.state.v1.Pool
-	(*SnapshotTrailer)(nil),           // 43: overlayd.state.v1.SnapshotTrailer
-	(*AppliedRequest)(nil),            // 44: overlayd.state.v1.AppliedRequest
-	(*timestamppb.Timestamp)(nil),     // 45: google.protobuf.Timestamp
-	(*descriptorpb.FieldOptions)(nil), // 46: google.protobuf.FieldOptions
+	(*Traits)(nil),                    // 7: overlayd.state.v1.Traits
+	(*Policy)(nil),                    // 8: overlayd.state.v1.Policy
+	(*Container)(nil),                 // 9: overlayd.state.v1.Container
+	(*Service)(nil),                   // 10: overlayd.state.v1.Service
+	(*ServicePort)(nil),               // 11: overlayd.state.v1.ServicePort
+	(*Secrets)(nil),                   // 12: overlayd.state.v1.Secrets
+	(*Succession)(nil),                // 13: overlayd.state.v1.Succession
+	(*GossipRotation)(nil),            // 14: overlayd.state.v1.GossipRotation
+	(*Command)(nil),                   // 15: overlayd.state.v1.Command
+	(*Bootstrap)(nil),                 // 16: overlayd.state.v1.Bootstrap
+	(*AddNode)(nil),                   // 17: overlayd.state.v1.AddNode
+	(*UpdateNode)(nil),                // 18: overlayd.state.v1.UpdateNode
+	(*RemoveNode)(nil),                // 19: overlayd.state.v1.RemoveNode
+	(*CreateNetwork)(nil),             // 20: overlayd.state.v1.CreateNetwork
+	(*UpdateNetwork)(nil),             // 21: overlayd.state.v1.UpdateNetwork
+	(*RemoveNetwork)(nil),             // 22: overlayd.state.v1.RemoveNetwork
+	(*AddEndpoint)(nil),               // 23: overlayd.state.v1.AddEndpoint
+	(*UpdateEndpoint)(nil),            // 24: overlayd.state.v1.UpdateEndpoint
+	(*SetPolicies)(nil),               // 25: overlayd.state.v1.SetPolicies
+	(*SetService)(nil),                // 26: overlayd.state.v1.SetService
+	(*MACs)(nil),                      // 27: overlayd.state.v1.MACs
+	(*Addresses)(nil),                 // 28: overlayd.state.v1.Addresses
+	(*Taken)(nil),                     // 29: overlayd.state.v1.Taken
+	(*Aliases)(nil),                   // 30: overlayd.state.v1.Aliases
+	(*ConfirmEndpoint)(nil),           // 31: overlayd.state.v1.ConfirmEndpoint
+	(*MoveEndpoint)(nil),              // 32: overlayd.state.v1.MoveEndpoint
+	(*RemoveEndpoint)(nil),            // 33: overlayd.state.v1.RemoveEndpoint
+	(*CollectLeases)(nil),             // 34: overlayd.state.v1.CollectLeases
+	(*SetSecrets)(nil),                // 35: overlayd.state.v1.SetSecrets
+	(*RaiseRules)(nil),                // 36: overlayd.state.v1.RaiseRules
+	(*Result)(nil),                    // 37: overlayd.state.v1.Result
+	(*Error)(nil),                     // 38: overlayd.state.v1.Error
+	(*Delta)(nil),                     // 39: overlayd.state.v1.Delta
+	(*Batch)(nil),                     // 40: overlayd.state.v1.Batch
+	(*SignedBatch)(nil),               // 41: overlayd.state.v1.SignedBatch
+	(*Snapshot)(nil),                  // 42: overlayd.state.v1.Snapshot
+	(*SnapshotHeader)(nil),            // 43: overlayd.state.v1.SnapshotHeader
+	(*Cursors)(nil),                   // 44: overlayd.state.v1.Cursors
+	(*Pool)(nil),                      // 45: overlayd.state.v1.Pool
+	(*SnapshotTrailer)(nil),           // 46: overlayd.state.v1.SnapshotTrailer
+	(*AppliedRequest)(nil),            // 47: overlayd.state.v1.AppliedRequest
+	(*timestamppb.Timestamp)(nil),     // 48: google.protobuf.Timestamp
+	(*descriptorpb.FieldOptions)(nil), // 49: google.protobuf.FieldOptions
 }
 var file_overlayd_state_v1_state_proto_depIdxs = []int32{
-	45, // 0: overlayd.state.v1.Network.created:type_name -> google.protobuf.Timestamp
+	48, // 0: overlayd.state.v1.Network.created:type_name -> google.protobuf.Timestamp
 	4,  // 1: overlayd.state.v1.Network.docker:type_name -> overlayd.state.v1.DockerNetwork
 	0,  // 2: overlayd.state.v1.Node.role:type_name -> overlayd.state.v1.Role
 	1,  // 3: overlayd.state.v1.Node.availability:type_name -> overlayd.state.v1.Availability
-	45, // 4: overlayd.state.v1.Node.joined:type_name -> google.protobuf.Timestamp
-	45, // 5: overlayd.state.v1.Endpoint.lease_end:type_name -> google.protobuf.Timestamp
-	7,  // 6: overlayd.state.v1.Endpoint.container:type_name -> overlayd.state.v1.Container
-	8,  // 7: overlayd.state.v1.Endpoint.service:type_name -> overlayd.state.v1.Service
-	9,  // 8: overlayd.state.v1.Service.ports:type_name -> overlayd.state.v1.ServicePort
-	11, // 9: overlayd.state.v1.Secrets.succession:type_name -> overlayd.state.v1.Succession
-	12, // 10: overlayd.state.v1.Secrets.gossip_rotation:type_name -> overlayd.state.v1.GossipRotation
-	45, // 11: overlayd.state.v1.GossipRotation.since:type_name -> google.protobuf.Timestamp
-	45, // 12: overlayd.state.v1.Command.time:type_name -> google.protobuf.Timestamp
-	14, // 13: overlayd.state.v1.Command.bootstrap:type_name -> overlayd.state.v1.Bootstrap
-	15, // 14: overlayd.state.v1.Command.add_node:type_name -> overlayd.state.v1.AddNode
-	16, // 15: overlayd.state.v1.Command.update_node:type_name -> overlayd.state.v1.UpdateNode
-	17, // 16: overlayd.state.v1.Command.remove_node:type_name -> overlayd.state.v1.RemoveNode
-	18, // 17: overlayd.state.v1.Command.create_network:type_name -> overlayd.state.v1.CreateNetwork
-	20, // 18: overlayd.state.v1.Command.remove_network:type_name -> overlayd.state.v1.RemoveNetwork
-	21, // 19: overlayd.state.v1.Command.add_endpoint:type_name -> overlayd.state.v1.AddEndpoint
-	28, // 20: overlayd.state.v1.Command.confirm_endpoint:type_name -> overlayd.state.v1.ConfirmEndpoint
-	29, // 21: overlayd.state.v1.Command.move_endpoint:type_name -> overlayd.state.v1.MoveEndpoint
-	30, // 22: overlayd.state.v1.Command.remove_endpoint:type_name -> overlayd.state.v1.RemoveEndpoint
-	31, // 23: overlayd.state.v1.Command.collect_leases:type_name -> overlayd.state.v1.CollectLeases
-	32, // 24: overlayd.state.v1.Command.set_secrets:type_name -> overlayd.state.v1.SetSecrets
-	33, // 25: overlayd.state.v1.Command.raise_rules:type_name -> overlayd.state.v1.RaiseRules
-	22, // 26: overlayd.state.v1.Command.update_endpoint:type_name -> overlayd.state.v1.UpdateEndpoint
-	19, // 27: overlayd.state.v1.Command.update_network:type_name -> overlayd.state.v1.UpdateNetwork
-	23, // 28: overlayd.state.v1.Command.set_service:type_name -> overlayd.state.v1.SetService
-	5,  // 29: overlayd.state.v1.Bootstrap.node:type_name -> overlayd.state.v1.Node
-	10, // 30: overlayd.state.v1.Bootstrap.secrets:type_name -> overlayd.state.v1.Secrets
-	5,  // 31: overlayd.state.v1.AddNode.node:type_name -> overlayd.state.v1.Node
-	0,  // 32: overlayd.state.v1.UpdateNode.role:type_name -> overlayd.state.v1.Role
-	1,  // 33: overlayd.state.v1.UpdateNode.availability:type_name -> overlayd.state.v1.Availability
-	4,  // 34: overlayd.state.v1.CreateNetwork.docker:type_name -> overlayd.state.v1.DockerNetwork
-	45, // 35: overlayd.state.v1.AddEndpoint.lease_end:type_name -> google.protobuf.Timestamp
-	27, // 36: overlayd.state.v1.UpdateEndpoint.aliases:type_name -> overlayd.state.v1.Aliases
-	25, // 37: overlayd.state.v1.UpdateEndpoint.allow_addresses:type_name -> overlayd.state.v1.Addresses
-	24, // 38: overlayd.state.v1.UpdateEndpoint.allow_macs:type_name -> overlayd.state.v1.MACs
-	26, // 39: overlayd.state.v1.UpdateEndpoint.taken:type_name -> overlayd.state.v1.Taken
-	7,  // 40: overlayd.state.v1.UpdateEndpoint.container:type_name -> overlayd.state.v1.Container
-	8,  // 41: overlayd.state.v1.SetService.service:type_name -> overlayd.state.v1.Service
-	10, // 42: overlayd.state.v1.SetSecrets.secrets:type_name -> overlayd.state.v1.Secrets
-	35, // 43: overlayd.state.v1.Result.error:type_name -> overlayd.state.v1.Error
-	5,  // 44: overlayd.state.v1.Result.node:type_name -> overlayd.state.v1.Node
-	3,  // 45: overlayd.state.v1.Result.network:type_name -> overlayd.state.v1.Network
-	6,  // 46: overlayd.state.v1.Result.endpoint:type_name -> overlayd.state.v1.Endpoint
-	2,  // 47: overlayd.state.v1.Error.kind:type_name -> overlayd.state.v1.Error.Kind
-	3,  // 48: overlayd.state.v1.Delta.network:type_name -> overlayd.state.v1.Network
-	5,  // 49: overlayd.state.v1.Delta.node:type_name -> overlayd.state.v1.Node
-	6,  // 50: overlayd.state.v1.Delta.endpoint:type_name -> overlayd.state.v1.Endpoint
-	36, // 51: overlayd.state.v1.Batch.deltas:type_name -> overlayd.state.v1.Delta
-	40, // 52: overlayd.state.v1.Snapshot.header:type_name -> overlayd.state.v1.SnapshotHeader
-	3,  // 53: overlayd.state.v1.Snapshot.network:type_name -> overlayd.state.v1.Network
-	5,  // 54: overlayd.state.v1.Snapshot.node:type_name -> overlayd.state.v1.Node
-	6,  // 55: overlayd.state.v1.Snapshot.endpoint:type_name -> overlayd.state.v1.Endpoint
-	10, // 56: overlayd.state.v1.Snapshot.secrets:type_name -> overlayd.state.v1.Secrets
-	44, // 57: overlayd.state.v1.Snapshot.request:type_name -> overlayd.state.v1.AppliedRequest
-	43, // 58: overlayd.state.v1.Snapshot.trailer:type_name -> overlayd.state.v1.SnapshotTrailer
-	41, // 59: overlayd.state.v1.Snapshot.cursors:type_name -> overlayd.state.v1.Cursors
-	42, // 60: overlayd.state.v1.Snapshot.pool:type_name -> overlayd.state.v1.Pool
-	34, // 61: overlayd.state.v1.AppliedRequest.result:type_name -> overlayd.state.v1.Result
-	46, // 62: overlayd.state.v1.since:extendee -> google.protobuf.FieldOptions
-	63, // [63:63] is the sub-list for method output_type
-	63, // [63:63] is the sub-list for method input_type
-	63, // [63:63] is the sub-list for extension type_name
-	62, // [62:63] is the sub-list for extension extendee
-	0,  // [0:62] is the sub-list for field type_name
+	48, // 4: overlayd.state.v1.Node.joined:type_name -> google.protobuf.Timestamp
+	48, // 5: overlayd.state.v1.Endpoint.lease_end:type_name -> google.protobuf.Timestamp
+	9,  // 6: overlayd.state.v1.Endpoint.container:type_name -> overlayd.state.v1.Container
+	10, // 7: overlayd.state.v1.Endpoint.service:type_name -> overlayd.state.v1.Service
+	7,  // 8: overlayd.state.v1.Endpoint.traits:type_name -> overlayd.state.v1.Traits
+	11, // 9: overlayd.state.v1.Service.ports:type_name -> overlayd.state.v1.ServicePort
+	13, // 10: overlayd.state.v1.Secrets.succession:type_name -> overlayd.state.v1.Succession
+	14, // 11: overlayd.state.v1.Secrets.gossip_rotation:type_name -> overlayd.state.v1.GossipRotation
+	48, // 12: overlayd.state.v1.GossipRotation.since:type_name -> google.protobuf.Timestamp
+	48, // 13: overlayd.state.v1.Command.time:type_name -> google.protobuf.Timestamp
+	16, // 14: overlayd.state.v1.Command.bootstrap:type_name -> overlayd.state.v1.Bootstrap
+	17, // 15: overlayd.state.v1.Command.add_node:type_name -> overlayd.state.v1.AddNode
+	18, // 16: overlayd.state.v1.Command.update_node:type_name -> overlayd.state.v1.UpdateNode
+	19, // 17: overlayd.state.v1.Command.remove_node:type_name -> overlayd.state.v1.RemoveNode
+	20, // 18: overlayd.state.v1.Command.create_network:type_name -> overlayd.state.v1.CreateNetwork
+	22, // 19: overlayd.state.v1.Command.remove_network:type_name -> overlayd.state.v1.RemoveNetwork
+	23, // 20: overlayd.state.v1.Command.add_endpoint:type_name -> overlayd.state.v1.AddEndpoint
+	31, // 21: overlayd.state.v1.Command.confirm_endpoint:type_name -> overlayd.state.v1.ConfirmEndpoint
+	32, // 22: overlayd.state.v1.Command.move_endpoint:type_name -> overlayd.state.v1.MoveEndpoint
+	33, // 23: overlayd.state.v1.Command.remove_endpoint:type_name -> overlayd.state.v1.RemoveEndpoint
+	34, // 24: overlayd.state.v1.Command.collect_leases:type_name -> overlayd.state.v1.CollectLeases
+	35, // 25: overlayd.state.v1.Command.set_secrets:type_name -> overlayd.state.v1.SetSecrets
+	36, // 26: overlayd.state.v1.Command.raise_rules:type_name -> overlayd.state.v1.RaiseRules
+	24, // 27: overlayd.state.v1.Command.update_endpoint:type_name -> overlayd.state.v1.UpdateEndpoint
+	21, // 28: overlayd.state.v1.Command.update_network:type_name -> overlayd.state.v1.UpdateNetwork
+	26, // 29: overlayd.state.v1.Command.set_service:type_name -> overlayd.state.v1.SetService
+	25, // 30: overlayd.state.v1.Command.set_policies:type_name -> overlayd.state.v1.SetPolicies
+	5,  // 31: overlayd.state.v1.Bootstrap.node:type_name -> overlayd.state.v1.Node
+	12, // 32: overlayd.state.v1.Bootstrap.secrets:type_name -> overlayd.state.v1.Secrets
+	5,  // 33: overlayd.state.v1.AddNode.node:type_name -> overlayd.state.v1.Node
+	0,  // 34: overlayd.state.v1.UpdateNode.role:type_name -> overlayd.state.v1.Role
+	1,  // 35: overlayd.state.v1.UpdateNode.availability:type_name -> overlayd.state.v1.Availability
+	4,  // 36: overlayd.state.v1.CreateNetwork.docker:type_name -> overlayd.state.v1.DockerNetwork
+	48, // 37: overlayd.state.v1.AddEndpoint.lease_end:type_name -> google.protobuf.Timestamp
+	30, // 38: overlayd.state.v1.UpdateEndpoint.aliases:type_name -> overlayd.state.v1.Aliases
+	28, // 39: overlayd.state.v1.UpdateEndpoint.allow_addresses:type_name -> overlayd.state.v1.Addresses
+	27, // 40: overlayd.state.v1.UpdateEndpoint.allow_macs:type_name -> overlayd.state.v1.MACs
+	29, // 41: overlayd.state.v1.UpdateEndpoint.taken:type_name -> overlayd.state.v1.Taken
+	9,  // 42: overlayd.state.v1.UpdateEndpoint.container:type_name -> overlayd.state.v1.Container
+	7,  // 43: overlayd.state.v1.UpdateEndpoint.traits:type_name -> overlayd.state.v1.Traits
+	8,  // 44: overlayd.state.v1.SetPolicies.put:type_name -> overlayd.state.v1.Policy
+	8,  // 45: overlayd.state.v1.SetPolicies.remove:type_name -> overlayd.state.v1.Policy
+	10, // 46: overlayd.state.v1.SetService.service:type_name -> overlayd.state.v1.Service
+	12, // 47: overlayd.state.v1.SetSecrets.secrets:type_name -> overlayd.state.v1.Secrets
+	38, // 48: overlayd.state.v1.Result.error:type_name -> overlayd.state.v1.Error
+	5,  // 49: overlayd.state.v1.Result.node:type_name -> overlayd.state.v1.Node
+	3,  // 50: overlayd.state.v1.Result.network:type_name -> overlayd.state.v1.Network
+	6,  // 51: overlayd.state.v1.Result.endpoint:type_name -> overlayd.state.v1.Endpoint
+	2,  // 52: overlayd.state.v1.Error.kind:type_name -> overlayd.state.v1.Error.Kind
+	3,  // 53: overlayd.state.v1.Delta.network:type_name -> overlayd.state.v1.Network
+	5,  // 54: overlayd.state.v1.Delta.node:type_name -> overlayd.state.v1.Node
+	6,  // 55: overlayd.state.v1.Delta.endpoint:type_name -> overlayd.state.v1.Endpoint
+	8,  // 56: overlayd.state.v1.Delta.policy:type_name -> overlayd.state.v1.Policy
+	8,  // 57: overlayd.state.v1.Delta.removed_policy:type_name -> overlayd.state.v1.Policy
+	39, // 58: overlayd.state.v1.Batch.deltas:type_name -> overlayd.state.v1.Delta
+	43, // 59: overlayd.state.v1.Snapshot.header:type_name -> overlayd.state.v1.SnapshotHeader
+	3,  // 60: overlayd.state.v1.Snapshot.network:type_name -> overlayd.state.v1.Network
+	5,  // 61: overlayd.state.v1.Snapshot.node:type_name -> overlayd.state.v1.Node
+	6,  // 62: overlayd.state.v1.Snapshot.endpoint:type_name -> overlayd.state.v1.Endpoint
+	12, // 63: overlayd.state.v1.Snapshot.secrets:type_name -> overlayd.state.v1.Secrets
+	47, // 64: overlayd.state.v1.Snapshot.request:type_name -> overlayd.state.v1.AppliedRequest
+	46, // 65: overlayd.state.v1.Snapshot.trailer:type_name -> overlayd.state.v1.SnapshotTrailer
+	44, // 66: overlayd.state.v1.Snapshot.cursors:type_name -> overlayd.state.v1.Cursors
+	45, // 67: overlayd.state.v1.Snapshot.pool:type_name -> overlayd.state.v1.Pool
+	8,  // 68: overlayd.state.v1.Snapshot.policy:type_name -> overlayd.state.v1.Policy
+	37, // 69: overlayd.state.v1.AppliedRequest.result:type_name -> overlayd.state.v1.Result
+	49, // 70: overlayd.state.v1.since:extendee -> google.protobuf.FieldOptions
+	71, // [71:71] is the sub-list for method output_type
+	71, // [71:71] is the sub-list for method input_type
+	71, // [71:71] is the sub-list for extension type_name
+	70, // [70:71] is the sub-list for extension extendee
+	0,  // [0:70] is the sub-list for field type_name
 }
 
 func init() { file_overlayd_state_v1_state_proto_init() }
@@ -4147,7 +4416,7 @@ func file_overlayd_state_v1_state_proto_init() {
 	if File_overlayd_state_v1_state_proto != nil {
 		return
 	}
-	file_overlayd_state_v1_state_proto_msgTypes[10].OneofWrappers = []any{
+	file_overlayd_state_v1_state_proto_msgTypes[12].OneofWrappers = []any{
 		(*Command_Bootstrap)(nil),
 		(*Command_AddNode)(nil),
 		(*Command_UpdateNode)(nil),
@@ -4164,10 +4433,11 @@ func file_overlayd_state_v1_state_proto_init() {
 		(*Command_UpdateEndpoint)(nil),
 		(*Command_UpdateNetwork)(nil),
 		(*Command_SetService)(nil),
+		(*Command_SetPolicies)(nil),
 	}
-	file_overlayd_state_v1_state_proto_msgTypes[16].OneofWrappers = []any{}
-	file_overlayd_state_v1_state_proto_msgTypes[19].OneofWrappers = []any{}
-	file_overlayd_state_v1_state_proto_msgTypes[36].OneofWrappers = []any{
+	file_overlayd_state_v1_state_proto_msgTypes[18].OneofWrappers = []any{}
+	file_overlayd_state_v1_state_proto_msgTypes[21].OneofWrappers = []any{}
+	file_overlayd_state_v1_state_proto_msgTypes[39].OneofWrappers = []any{
 		(*Snapshot_Header)(nil),
 		(*Snapshot_Network)(nil),
 		(*Snapshot_Node)(nil),
@@ -4177,6 +4447,7 @@ func file_overlayd_state_v1_state_proto_init() {
 		(*Snapshot_Trailer)(nil),
 		(*Snapshot_Cursors)(nil),
 		(*Snapshot_Pool)(nil),
+		(*Snapshot_Policy)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
@@ -4184,7 +4455,7 @@ func file_overlayd_state_v1_state_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_overlayd_state_v1_state_proto_rawDesc), len(file_overlayd_state_v1_state_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   42,
+			NumMessages:   45,
 			NumExtensions: 1,
 			NumServices:   0,
 		},

@@ -39,6 +39,9 @@ const (
 	// OrchestratorServiceListProblemsProcedure is the fully-qualified name of the OrchestratorService's
 	// ListProblems RPC.
 	OrchestratorServiceListProblemsProcedure = "/overlayd.v1.OrchestratorService/ListProblems"
+	// OrchestratorServiceAdmitPodProcedure is the fully-qualified name of the OrchestratorService's
+	// AdmitPod RPC.
+	OrchestratorServiceAdmitPodProcedure = "/overlayd.v1.OrchestratorService/AdmitPod"
 )
 
 // OrchestratorServiceClient is a client for the overlayd.v1.OrchestratorService service.
@@ -47,6 +50,8 @@ type OrchestratorServiceClient interface {
 	ListWorkloads(context.Context, *v1.ListWorkloadsRequest) (*v1.ListWorkloadsResponse, error)
 	// ListProblems returns the agent's problems, for doctor.
 	ListProblems(context.Context, *v1.ListProblemsRequest) (*v1.ListProblemsResponse, error)
+	// AdmitPod is for the CNI plugin. It returns when this node enforces the policies of a pod that is about to start.
+	AdmitPod(context.Context, *v1.AdmitPodRequest) (*v1.AdmitPodResponse, error)
 }
 
 // NewOrchestratorServiceClient constructs a client for the overlayd.v1.OrchestratorService service.
@@ -72,6 +77,12 @@ func NewOrchestratorServiceClient(httpClient connect.HTTPClient, baseURL string,
 			connect.WithSchema(orchestratorServiceMethods.ByName("ListProblems")),
 			connect.WithClientOptions(opts...),
 		),
+		admitPod: connect.NewClient[v1.AdmitPodRequest, v1.AdmitPodResponse](
+			httpClient,
+			baseURL+OrchestratorServiceAdmitPodProcedure,
+			connect.WithSchema(orchestratorServiceMethods.ByName("AdmitPod")),
+			connect.WithClientOptions(opts...),
+		),
 	}
 }
 
@@ -79,6 +90,7 @@ func NewOrchestratorServiceClient(httpClient connect.HTTPClient, baseURL string,
 type orchestratorServiceClient struct {
 	listWorkloads *connect.Client[v1.ListWorkloadsRequest, v1.ListWorkloadsResponse]
 	listProblems  *connect.Client[v1.ListProblemsRequest, v1.ListProblemsResponse]
+	admitPod      *connect.Client[v1.AdmitPodRequest, v1.AdmitPodResponse]
 }
 
 // ListWorkloads calls overlayd.v1.OrchestratorService.ListWorkloads.
@@ -99,12 +111,23 @@ func (c *orchestratorServiceClient) ListProblems(ctx context.Context, req *v1.Li
 	return nil, err
 }
 
+// AdmitPod calls overlayd.v1.OrchestratorService.AdmitPod.
+func (c *orchestratorServiceClient) AdmitPod(ctx context.Context, req *v1.AdmitPodRequest) (*v1.AdmitPodResponse, error) {
+	response, err := c.admitPod.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
 // OrchestratorServiceHandler is an implementation of the overlayd.v1.OrchestratorService service.
 type OrchestratorServiceHandler interface {
 	// ListWorkloads returns pods and Services. The list of all namespaces may be some seconds old.
 	ListWorkloads(context.Context, *v1.ListWorkloadsRequest) (*v1.ListWorkloadsResponse, error)
 	// ListProblems returns the agent's problems, for doctor.
 	ListProblems(context.Context, *v1.ListProblemsRequest) (*v1.ListProblemsResponse, error)
+	// AdmitPod is for the CNI plugin. It returns when this node enforces the policies of a pod that is about to start.
+	AdmitPod(context.Context, *v1.AdmitPodRequest) (*v1.AdmitPodResponse, error)
 }
 
 // NewOrchestratorServiceHandler builds an HTTP handler from the service implementation. It returns
@@ -126,12 +149,20 @@ func NewOrchestratorServiceHandler(svc OrchestratorServiceHandler, opts ...conne
 		connect.WithSchema(orchestratorServiceMethods.ByName("ListProblems")),
 		connect.WithHandlerOptions(opts...),
 	)
+	orchestratorServiceAdmitPodHandler := connect.NewUnaryHandlerSimple(
+		OrchestratorServiceAdmitPodProcedure,
+		svc.AdmitPod,
+		connect.WithSchema(orchestratorServiceMethods.ByName("AdmitPod")),
+		connect.WithHandlerOptions(opts...),
+	)
 	return "/overlayd.v1.OrchestratorService/", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch r.URL.Path {
 		case OrchestratorServiceListWorkloadsProcedure:
 			orchestratorServiceListWorkloadsHandler.ServeHTTP(w, r)
 		case OrchestratorServiceListProblemsProcedure:
 			orchestratorServiceListProblemsHandler.ServeHTTP(w, r)
+		case OrchestratorServiceAdmitPodProcedure:
+			orchestratorServiceAdmitPodHandler.ServeHTTP(w, r)
 		default:
 			http.NotFound(w, r)
 		}
@@ -147,4 +178,8 @@ func (UnimplementedOrchestratorServiceHandler) ListWorkloads(context.Context, *v
 
 func (UnimplementedOrchestratorServiceHandler) ListProblems(context.Context, *v1.ListProblemsRequest) (*v1.ListProblemsResponse, error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("overlayd.v1.OrchestratorService.ListProblems is not implemented"))
+}
+
+func (UnimplementedOrchestratorServiceHandler) AdmitPod(context.Context, *v1.AdmitPodRequest) (*v1.AdmitPodResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("overlayd.v1.OrchestratorService.AdmitPod is not implemented"))
 }
