@@ -66,6 +66,7 @@ func (c *counters) countRuleDrops(networks []*network) {
 	defer c.mu.Unlock()
 	for _, n := range networks {
 		c.countGuarded(n)
+		c.countDenied(n)
 	}
 	all, err := ruleset.ReadDrops()
 	if err != nil {

@@ -69,6 +69,7 @@ type network struct {
 	routedDrops  ruleDrops        // drops by the host's rules for a routed network
 	routed       atomic.Pointer[routed.Host]
 	bridgedDrops ruleDrops   // the same for the gateway interface
+	policyDrops  ruleDrops   // the same for network policy
 	dirty        atomic.Bool // the TAP or its programs need a check
 
 	// Guarded by VTEP.change.

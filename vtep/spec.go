@@ -1,6 +1,11 @@
 package vtep
 
-import "github.com/overlayd/overlayd/dataplane/addr"
+import (
+	"net/netip"
+
+	"github.com/overlayd/overlayd/dataplane/addr"
+	"github.com/overlayd/overlayd/internal/policy"
+)
 
 // NetworkSpec is the desired state of a network with a sandbox. See VTEP.Apply.
 type NetworkSpec struct {
@@ -20,6 +25,10 @@ type NetworkSpec struct {
 	Check []string
 	// Routed is set if the host routes for an address block through one of the attachments.
 	Routed *RoutedSpec
+	// Policy is the network policy for the attachments, which it names by their IDs. nil = none. Only overlayd itself can set it.
+	Policy *policy.Filter
+	// Released are the addresses that have lost their owner since the last spec. Policy forgets their connections.
+	Released []netip.Addr
 }
 
 // NetworkResult is the result of applying a NetworkSpec.

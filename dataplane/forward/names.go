@@ -56,6 +56,8 @@ var reasons = [NumReasons]struct{ name, help string }{
 	LoopbackClosed:      {"loopback_closed", "A container sent a packet to or from 127.0.0.0/8: containers may not use the host's loopback addresses."},
 	ConntrackInvalid:    {"conntrack_invalid", "Egress packet that is invalid or untracked in conntrack, so it cannot be masqueraded: usually a late FIN or RST, which is harmless."},
 	VXLANPortClosed:     {"vxlan_port_closed", "A container sent a datagram to the VXLAN port of a node, which would take it for this host's. A tunnel of containers needs another port, or the addresses of a network."},
+	PolicyIngress:       {"policy_ingress", "A network policy isolates the destination, and none allows this connection: `overlayctl policy denials` lists the packets and the policies."},
+	PolicyEgress:        {"policy_egress", "A network policy isolates the source, and none allows this connection: `overlayctl policy denials` lists the packets and the policies."},
 }
 
 // String returns the stable snake_case name that metrics and listings use.

@@ -77,5 +77,9 @@ const (
 	SendOutsideUnderlay // the route leaves the allowed underlay
 	QueueDelay          // congestion signal to a flow without ECN that keeps a standing queue in a worker
 
+	// Denied by network policy.
+	PolicyIngress // by the destination's policies
+	PolicyEgress  // by the source's policies
+
 	NumReasons // number of reasons; not a reason itself
 )

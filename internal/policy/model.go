@@ -125,7 +125,9 @@ func (s *Selector) matches(x *Subject) bool {
 }
 
 // Selects reports whether the policy applies to a subject.
-func (p *Policy) Selects(s *Subject) bool { return s.Group == p.Group && !s.Host && p.Selector.matches(s) }
+func (p *Policy) Selects(s *Subject) bool {
+	return s.Group == p.Group && !s.Host && p.Selector.matches(s)
+}
 
 // LabelKeys adds the keys of the subjects' labels that the policy tests.
 func (p *Policy) LabelKeys(keys map[string]bool) {

@@ -16,14 +16,9 @@ import (
 // BridgeTable is the name of the table of Bridged, and of that of Tracking.
 const BridgeTable = "overlayd-policy"
 
-// The marks of packets in a bridge namespace. A veth clears them.
 const (
-	// MarkFast is set by the fast path on a packet that it wants back at Bridge.Transit.
-	MarkFast        = 1
-	markEstablished = 2
-)
-
-const (
+	// markEstablished is the mark that Tracking sets. Packets enter the bridge without one, and a veth clears it.
+	markEstablished = 1
 	// The priorities of the family bridge: filter, and before that family's conntrack. br_netfilter has -1 and 0.
 	bridgeFilter, bridgeRaw nftables.ChainPriority = -200, -300
 	// firstEphemeral is the default lower end of net.ipv4.ip_local_port_range.
@@ -34,15 +29,11 @@ const (
 type Bridge struct {
 	Port func(id string) string // returns the device of a subject
 	MACs [][6]byte              // behind the ports of the isolated subjects
-	// Unknown unicast is flooded to these two ports. Packets with MarkFast leave by Transit, and all others by TAP.
-	TAP, Transit string
 	// Conntrack says that the kernel has nf_conntrack_bridge. Without it, br_netfilter has to run the table of Tracking.
 	Conntrack bool
 }
 
-func marked(bit uint32) []expr.Any {
-	return nft.Not(nft.Masked(&expr.Meta{Key: expr.MetaKeyMARK, Register: 1}, binary.NativeEndian.AppendUint32(nil, bit), make([]byte, 4)))
-}
+func mark() []byte { return binary.NativeEndian.AppendUint32(nil, markEstablished) }
 
 func ifname(key expr.MetaKey) []expr.Any { return []expr.Any{&expr.Meta{Key: key, Register: 1}} }
 
@@ -56,18 +47,16 @@ func Bridged(filter *policy.Filter, br Bridge) *nft.Ruleset {
 	port := func(s *policy.Isolated) []string { return []string{string(nft.DeviceName(br.Port(s.ID)))} }
 	b.skipConntrack(br.MACs, port)
 	for _, d := range policy.Directions() {
-		if d == policy.Ingress && !b.isolates(d) {
+		if !b.isolates(d) {
 			continue
 		}
 		var rules nft.Rules
-		device, open := expr.MetaKeyOIFNAME, marked(markEstablished)
+		device, open := expr.MetaKeyOIFNAME, nft.Meta(expr.MetaKeyMARK, mark()...)
 		if br.Conntrack {
 			open = established
 		}
 		if d == policy.Egress {
 			device = expr.MetaKeyIIFNAME
-			rules.Add("the TAP gets this packet", nft.Device(expr.MetaKeyOIFNAME, br.Transit), nft.Not(marked(MarkFast)), drop)
-			rules.Add("the fast path gets this packet", nft.Device(expr.MetaKeyOIFNAME, br.TAP), marked(MarkFast), drop)
 		}
 		rules.Add("open connections, replies and related ICMP", open, accept)
 		allowLink(&rules)
@@ -78,7 +67,7 @@ func Bridged(filter *policy.Filter, br Bridge) *nft.Ruleset {
 				between(nft.DestinationPort(), nft.U16(firstEphemeral), nft.U16(1<<16-1)), accept)
 		}
 		rules.Add("", ifname(device), b.dispatch(portSet("isolated_"+d.String()), d, port))
-		b.chain(baseChain(d, bridgeFilter), []any{br.TAP, br.Transit, br.Conntrack}, func(r *nft.Rules) { *r = rules })
+		b.chain(baseChain(d, bridgeFilter), br.Conntrack, func(r *nft.Rules) { *r = rules })
 	}
 	return &b.Ruleset
 }
@@ -116,12 +105,9 @@ func Tracking() *nft.Ruleset {
 	chain := func(name string, hook *nftables.ChainHook, priority *nftables.ChainPriority, rule ...[]expr.Any) nft.Chain {
 		return nft.Chain{Chain: nft.BaseChain(Prefix+name, nftables.ChainTypeFilter, hook, priority), Rules: func(r *nft.Rules) { r.Add("", slices.Concat(rule...)) }}
 	}
-	bit := binary.NativeEndian.AppendUint32(nil, markEstablished)
 	return &nft.Ruleset{Chains: []nft.Chain{
 		chain("mark", nftables.ChainHookPrerouting, nftables.ChainPriorityMangle, established, []expr.Any{
-			&expr.Meta{Key: expr.MetaKeyMARK, Register: 1},
-			&expr.Bitwise{SourceRegister: 1, DestRegister: 1, Len: 4, Mask: binary.NativeEndian.AppendUint32(nil, ^uint32(markEstablished)), Xor: bit},
-			&expr.Meta{Key: expr.MetaKeyMARK, Register: 1, SourceRegister: true},
+			&expr.Immediate{Register: 1, Data: mark()}, &expr.Meta{Key: expr.MetaKeyMARK, Register: 1, SourceRegister: true},
 		}),
 		chain("dns", nftables.ChainHookOutput, nftables.ChainPriorityRaw, []expr.Any{&expr.Notrack{}}),
 	}}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"log/slog"
 	"maps"
+	"net/netip"
 	"reflect"
 	"slices"
 	"sync"
@@ -13,7 +14,9 @@ import (
 	"github.com/overlayd/overlayd/internal/health"
 	"github.com/overlayd/overlayd/internal/loop"
 	"github.com/overlayd/overlayd/internal/netfilter/balance"
+	"github.com/overlayd/overlayd/internal/netfilter/enforce"
 	"github.com/overlayd/overlayd/internal/nft"
+	"github.com/overlayd/overlayd/internal/policy"
 )
 
 const (
@@ -123,6 +126,17 @@ func (a *Applier) SetUnderlay(u Underlay) error {
 	return a.err(underlayPart)
 }
 
+// SetPods sets the network policy of Kubernetes. The connections of released addresses are forgotten in the background.
+func (a *Applier) SetPods(f *policy.Filter, released []netip.Addr) error {
+	rules := enforce.Routed(f)
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.spec.Pods = rules; f != nil {
+		defer a.flows.release(released)
+	}
+	return a.set(policyPart, false)
+}
+
 // update sets a field of the Spec, unless it has that value.
 func update[T any](a *Applier, p part, field *T, value T) {
 	if !a.known[p] || !reflect.DeepEqual(*field, value) {
@@ -196,6 +210,7 @@ func (a *Applier) writeRoutes(s *Spec) {
 		}
 		delete(a.routeErrors, bridgedPart) // these have no routes
 		delete(a.routeErrors, servicesPart)
+		delete(a.routeErrors, policyPart)
 		return
 	}
 	s.Uplinks = uplinks

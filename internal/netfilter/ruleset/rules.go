@@ -42,6 +42,9 @@ func (s *Spec) rules(include func(part) bool) *nft.Ruleset {
 	if include(uplinksPart) {
 		b.markReplies(s)
 	}
+	if include(policyPart) && s.Pods != nil {
+		b.Chains, b.Sets, b.Counters = append(b.Chains, s.Pods.Chains...), append(b.Sets, s.Pods.Sets...), append(b.Counters, s.Pods.Counters...)
+	}
 	return &b.Ruleset
 }
 

@@ -7,6 +7,8 @@ import (
 	"strings"
 
 	"github.com/overlayd/overlayd/internal/netfilter/balance"
+	"github.com/overlayd/overlayd/internal/netfilter/enforce"
+	"github.com/overlayd/overlayd/internal/nft"
 )
 
 // DevicePrefix is the name prefix of gateway interfaces. The VNI follows.
@@ -23,6 +25,8 @@ type Spec struct {
 	Underlay Underlay
 	// Uplinks are the operator's routing rules that choose a table by source address.
 	Uplinks []Uplink
+	// Pods is the network policy of Kubernetes, as enforce.Routed returns it. nil = none.
+	Pods *nft.Ruleset
 }
 
 // Network is a network on which the host has an interface.
@@ -118,6 +122,7 @@ const (
 	clusterPart  part = "cluster_"
 	underlayPart part = "underlay_"
 	uplinksPart  part = "uplinks_"
+	policyPart   part = enforce.Prefix
 	routedPrefix      = "routed_"
 )
 
@@ -133,7 +138,7 @@ func partOf(name string) part {
 	if rest, ok := strings.CutPrefix(name, routedPrefix); ok {
 		return part(name[:len(routedPrefix)+strings.Index(rest, "_")+1])
 	}
-	for _, p := range []part{servicesPart, clusterPart, underlayPart, uplinksPart} {
+	for _, p := range []part{servicesPart, clusterPart, underlayPart, uplinksPart, policyPart} {
 		if strings.HasPrefix(name, string(p)) {
 			return p
 		}

@@ -54,6 +54,7 @@ type changes struct {
 	gap      bool                // rules were missing for some time, or may have been
 	ports    map[port]bool       // published, unpublished or moved
 	gone     map[netip.Addr]bool // addresses of detached containers, which the next container may get
+	released map[netip.Addr]bool // addresses of pods on any host, whose successors must not inherit what network policy has allowed
 	services map[uint32]*serviceChange
 }
 
@@ -109,7 +110,7 @@ func (j *judge) stale(f ctflow.Flow) bool {
 		return true
 	}
 	from, to := f.Original.Src.Addr(), f.Reply.Src.Addr()
-	if keepsPorts(f.Original.Protocol) && (j.gone[from] || j.gone[to] || j.wrongDNAT(f)) {
+	if j.released[from] || j.released[to] || keepsPorts(f.Original.Protocol) && (j.gone[from] || j.gone[to] || j.wrongDNAT(f)) {
 		return true
 	}
 	if !j.gap || j.local.contain(from) || j.local.contain(to) {

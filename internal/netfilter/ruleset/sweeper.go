@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"log/slog"
+	"maps"
 	"net/netip"
 	"slices"
 	"sync"
@@ -44,11 +45,11 @@ func newSweeper(log *slog.Logger) *sweeper {
 }
 
 func noChanges() changes {
-	return changes{ports: map[port]bool{}, gone: map[netip.Addr]bool{}, services: map[uint32]*serviceChange{}}
+	return changes{ports: map[port]bool{}, gone: map[netip.Addr]bool{}, released: map[netip.Addr]bool{}, services: map[uint32]*serviceChange{}}
 }
 
 func (c changes) none() bool {
-	return !c.gap && len(c.ports) == 0 && len(c.gone) == 0 && len(c.services) == 0
+	return !c.gap && len(c.ports) == 0 && len(c.gone) == 0 && len(c.released) == 0 && len(c.services) == 0
 }
 
 // update records that the rules for networks are installed, and returns without waiting for the sweep. gap means that
@@ -79,6 +80,16 @@ func (s *sweeper) updateServices(services map[uint32]*balance.Services, gap bool
 		}
 	}
 	s.services = services
+	s.start()
+}
+
+// release records that addresses have lost their pods.
+func (s *sweeper) release(addresses []netip.Addr) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, a := range addresses {
+		s.pending.released[a] = true
+	}
 	s.start()
 }
 
@@ -150,9 +161,8 @@ func (s *sweeper) run() {
 		}
 		s.mu.Lock()
 		s.pending.gap = true // which covers all ports
-		for a := range c.gone {
-			s.pending.gone[a] = true
-		}
+		maps.Copy(s.pending.gone, c.gone)
+		maps.Copy(s.pending.released, c.released)
 		for vni, change := range c.services {
 			for _, old := range change.before {
 				s.pending.noteServices(vni, old, cmp.Or(s.services[vni], new(balance.Services)))

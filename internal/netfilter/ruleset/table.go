@@ -3,6 +3,7 @@ package ruleset
 import (
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strconv"
 	"strings"
@@ -10,7 +11,9 @@ import (
 	"github.com/google/nftables"
 	"golang.org/x/sys/unix"
 
+	"github.com/overlayd/overlayd/internal/netfilter/enforce"
 	"github.com/overlayd/overlayd/internal/nft"
+	"github.com/overlayd/overlayd/internal/policy"
 )
 
 // TableName is the name of the table, of the family inet. Every release replaces all of that table when it starts, so a rollback leaves
@@ -145,8 +148,13 @@ func (d Drops) OfRouted(vni uint32) map[string]nft.Count {
 
 // OfHost returns the drops that belong to no network.
 func (d Drops) OfHost() map[string]nft.Count {
-	return d.of(clusterPart.name, []string{vxlanPortClosed})
+	out := d.of(func(reason string) string { return reason }, []string{enforce.Counter(policy.Ingress), enforce.Counter(policy.Egress)})
+	maps.Copy(out, d.of(clusterPart.name, []string{vxlanPortClosed}))
+	return out
 }
+
+// ReadDenials returns what the network policy of Kubernetes has recently denied.
+func ReadDenials() ([]enforce.Denial, error) { return nft.With(family, TableName, enforce.Denials) }
 
 func (d Drops) of(name func(string) string, reasons []string) map[string]nft.Count {
 	out := map[string]nft.Count{}

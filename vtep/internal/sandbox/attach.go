@@ -92,6 +92,11 @@ func (s *Sandbox) Attach(spec Spec, mode Mode) (created bool, err error) {
 		s.adopt(next, tag)
 		return false, nil
 	}
+	if old == nil && !left {
+		if err := s.Filter.refuse(spec.ID); err != nil {
+			return false, err
+		}
+	}
 	var got link.Connected
 	var ns *link.Namespace
 	switch {

@@ -155,6 +155,9 @@ func (s *Sandbox) checkBridge(p *pending, full bool) (repaired []string, missing
 		more, absent, failed := s.repairPorts(ports)
 		repaired, missing, err = append(repaired, more...), absent, errors.Join(err, failed)
 	}
+	written, failed := s.Filter.check(p)
+	err = errors.Join(err, failed)
+	note(written, "rules of network policy")
 	if full { // the kernel reports no change of a sysctl
 		err = errors.Join(err, s.RestoreSysctls())
 	}

@@ -31,6 +31,9 @@ type Host struct {
 	observer  *link.Observer // nil: nothing reports changes in containers
 	filtering bool           // br_netfilter was loaded at the last Watch
 
+	probe              sync.Once
+	hasBridgeConntrack bool
+
 	mu        sync.Mutex
 	sandboxes map[addr.VNI]*Sandbox
 	changed   map[uint64]bool // IDs of container namespaces; 0 = any

@@ -53,10 +53,11 @@ type Config struct {
 	TAP        string
 	TxQueueLen int
 	Isolate    bool
+	FastPath   bool
 	GatewayMAC addr.MAC
 	Gateways   []netip.Addr
-	// Changed is called for each interface that was attached, checked or detached. gone means that its previous port no
-	// longer exists.
+	// Changed is called for each interface that was attached, checked or detached. gone means that the fast path must
+	// stop using its port as before.
 	Changed func(id string, gone bool)
 }
 
@@ -66,6 +67,7 @@ type Sandbox struct {
 	Adopted bool           // an earlier process left it
 	LeftMTU mtu.OverlayMTU // of its bridge then; 0 for a new one
 	Rules   *guard.Keeper  // not nil if Guarded
+	Filter  *Filter
 
 	host     *Host
 	cfg      Config
@@ -89,6 +91,7 @@ type Sandbox struct {
 // Open adopts the sandbox that an earlier process left for the network, or creates it.
 func (h *Host) Open(c Config) (_ *Sandbox, err error) {
 	s := &Sandbox{host: h, cfg: c, attached: map[string]*Interface{}, retry: loop.Backoff{Min: retryMin, Max: retryMax}}
+	s.Filter = &Filter{box: s}
 	if s.Sandbox, s.Adopted, err = link.OpenSandbox(c.VNI, h.Namespace); err != nil {
 		return nil, err
 	}
@@ -134,6 +137,8 @@ func (s *Sandbox) end(how func() error) error {
 	defer s.work.Unlock()
 	s.closed = true
 	s.unwatch()
+	s.Filter.close()
+	s.host.Health.Set(unenforced, s.cfg.Network, nil)
 	if s.Rules != nil {
 		_ = s.Rules.Close() // nothing is pending
 	}
@@ -254,6 +259,9 @@ func (s *Sandbox) repairPorts(ports []*Interface) (repaired []string, missing li
 		}
 	}
 	for _, i := range ports {
+		if s.Filter.blocks(i.ID) {
+			continue
+		}
 		l.Further[i.port] = i.Permit.MACs
 		l.Ports = append(l.Ports, link.Port{
 			Device: i.port, MTU: m, TxQueueLen: c.TxQueueLen, GSOMaxSize: s.portGSO(), Learning: !c.Isolate, Flood: !c.Isolate, MAC: i.MAC,

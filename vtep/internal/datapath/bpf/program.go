@@ -24,6 +24,7 @@ const (
 const (
 	Next       = -1 // the next program gets the packet, and then the stack
 	Drop       = 2
+	Consumed   = 4 // the packet is freed, and does not count as dropped
 	Redirected = 7
 )
 

@@ -51,6 +51,8 @@ type Network struct {
 	tap     TAP
 	program *ebpf.Program // for the ports; nil unless the programs of a sandbox are attached
 	retry   loop.Backoff
+	outlet  tables.Outlet // for the transit port
+	transit int           // index of the transit port that has a program for outlet; 0 = none
 }
 
 // NewNetwork returns a Network without attachments. t is nil if it has no fast path.
@@ -186,6 +188,10 @@ func (n *Network) attach() error {
 	_ = n.program.Close() // the ports keep it until they get the new one
 	if n.program, err = t.LoadPort(outlet); err == nil {
 		n.outside.Store(int32(relay.Outside))
+		n.outlet, n.transit = outlet, 0
+		n.outlet.TAP = tap
+		_, transit := box.Filter.Isolates("")
+		err = in(func() error { return n.attachTransit(transit) }) // its former program may lead to another TAP
 		for _, i := range box.All() {
 			n.PortChanged(i.ID, false)
 		}
@@ -235,7 +241,10 @@ func (n *Network) detach() error {
 	err := errors.Join(n.Tables.Disable(), n.program.Close())
 	n.program = nil
 	if n.outside.Store(0); n.tap.Sandbox != nil {
-		err = errors.Join(err, n.tap.Sandbox.CloseRelay())
+		box := n.tap.Sandbox
+		if err = errors.Join(err, box.CloseRelay()); n.transit != 0 {
+			n.transit, err = 0, errors.Join(err, box.Do(func() error { return box.Filter.Divert(0) }))
+		}
 	}
 	return err
 }

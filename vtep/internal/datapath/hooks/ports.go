@@ -85,7 +85,15 @@ func (n *Network) attachNextPort() (more bool) {
 		if err != nil {
 			return err
 		}
-		n.setPort(id, epoch, &tables.Port{Device: l.Attrs().Index, MACs: slices.Concat([]addr.MAC{i.MAC}, i.Permit.MACs), Router: i.Router})
+		port := &tables.Port{Device: l.Attrs().Index, MACs: slices.Concat([]addr.MAC{i.MAC}, i.Permit.MACs), Router: i.Router}
+		if isolated, transit := n.tap.Sandbox.Filter.Isolates(id); isolated {
+			if err := n.attachTransit(transit); err != nil || transit == 0 {
+				n.Tables.SetPort(id, nil) // its packets pass the bridge and the TAP
+				return err
+			}
+			port.Transit = transit
+		}
+		n.setPort(id, epoch, port)
 		return bpf.Hook{Device: l.Attrs().Index}.Attach(n.program, bpf.Options{Classic: n.set.cfg.Classic})
 	})
 	if _, absent := errors.AsType[netlink.LinkNotFoundError](err); absent || errors.Is(err, unix.ENODEV) {
@@ -94,6 +102,25 @@ func (n *Network) attachNextPort() (more bool) {
 	}
 	n.set.cfg.Health.Set(portFailed, n.subject(), err, "network", n.name, "endpoint", id)
 	return true
+}
+
+// attachTransit gives the transit port its program. n.mu is held, and the thread is in the sandbox.
+func (n *Network) attachTransit(device int) error {
+	if device == 0 || device == n.transit {
+		return nil
+	}
+	program, err := n.set.cfg.Tables.LoadLeave(n.outlet)
+	if err != nil {
+		return err
+	}
+	defer program.Close()
+	if err := (bpf.Hook{Device: device, Egress: true}).Attach(program, bpf.Options{Classic: n.set.cfg.Classic}); err != nil {
+		return err
+	}
+	if err = n.tap.Sandbox.Filter.Divert(device); err == nil {
+		n.transit = device
+	}
+	return err
 }
 
 // setPort writes a port's entries. If any port was removed since epoch, it schedules another check instead.

@@ -24,7 +24,7 @@ package tables
 //		goto slow;
 //	if (net->on_host)
 //		return redirect(tap, INGRESS);
-//	skb->mark = to->port && !capturing ? to->port : tap | TAP;
+//	skb->mark = to->mark && !capturing ? to->mark : tap | TAP; // to->mark: its port, or with a policy transit_port | TAP
 //	return redirect_peer(transit_veth);                  // to overlayd_down
 //	slow:
 //	if (alive && is_plain(inner))
@@ -312,7 +312,7 @@ func (p *program) findReceiver(fail string) {
 			p.findStation(dstAt, elsewhere)
 			p.load(asm.R1, asm.R0, stationPeer)
 			p.Add(asm.JNE.Imm(asm.R1, local, elsewhere))
-			p.load(asm.R1, asm.R0, stationPort)
+			p.load(asm.R1, asm.R0, stationMark)
 			p.put(portAt, asm.R1)
 			p.load(asm.R1, asm.R0, stationFlags)
 			p.Add(asm.And.Imm(asm.R1, router), asm.JEq.Imm(asm.R1, 0, end))

@@ -72,6 +72,7 @@ type stationKey struct {
 type station struct {
 	Peer  uint32 // its fdb.VTEPID plus 1, or local
 	Port  uint32 // index of a local station's port; 0 = deliver through the TAP
+	Mark  uint32 // that leads a decapsulated packet to it; 0 = as for Port
 	Flags uint32
 	Seen  uint32 // when it last sent, in ticks (see tickShift); the programs write it on learning networks
 }
@@ -82,11 +83,13 @@ const local = 0
 const (
 	sharedGateway = 1 << iota // every host has this MAC address, so it must not send to other hosts
 	router                    // after NAT, it may forward packets addressed to its own IP address
+	filtered                  // the bridge applies network policy to its packets
 )
 
 const (
 	stationPeer  = int16(unsafe.Offsetof(station{}.Peer))
 	stationPort  = int16(unsafe.Offsetof(station{}.Port))
+	stationMark  = int16(unsafe.Offsetof(station{}.Mark))
 	stationFlags = int16(unsafe.Offsetof(station{}.Flags))
 	stationSeen  = int16(unsafe.Offsetof(station{}.Seen))
 )
@@ -230,7 +233,7 @@ const tickShift = 29
 //
 //   - An encapsulated packet has the index of the underlay device in its source MAC address, at deviceAt. Its destination
 //     MAC address has the IPv4 next hop at nextHopAt, or zeros.
-//   - A decapsulated packet has the index of the receiver's port as its mark, or that of the TAP with markTAP.
+//   - A decapsulated packet has the index of the receiver's port as its mark, or that of the TAP or the transit port with markTAP.
 //   - A packet that the host end transmits normally has no mark, because a veth clears it. It comes back with markSplit
 //     and is dropped unless it is a valid datagram. So the host's own packets, such as DHCP requests, reach no
 //     container.
@@ -310,7 +313,7 @@ const (
 	hashAt
 	tickAt // of the monotonic clock
 	peerAt
-	portAt // index of the receiver's port
+	portAt // station.Mark of the receiver
 	framesAt
 	bytesAt
 )

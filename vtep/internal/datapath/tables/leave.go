@@ -16,6 +16,9 @@ package tables
 //	if (alive && is_plain(skb))
 //		gate->slow++;                                // the flow stays behind this packet
 //	return NEXT;
+//
+// While a network policy selects a container, the bridge sends unicast to its transit port, which outlives the daemon. A variant runs
+// there. It discards multicast, of which the TAP has a copy, and redirects to the TAP what it cannot encapsulate.
 
 import (
 	"github.com/cilium/ebpf"
@@ -31,14 +34,19 @@ type Outlet struct {
 	VNI   addr.VNI
 	Relay int  // index of the transit veth in the sandbox; 0 = the TAP is on the host
 	NoUSO bool // the kernel segments UDP superframes before the TAP
+	TAP   int  // its index, for the variant at the transit port; otherwise 0
 }
 
-// LoadLeave returns the program for the egress of a TAP.
+// LoadLeave returns the program for the egress of a TAP, or of the transit port.
 func (t *Tables) LoadLeave(o Outlet) (*ebpf.Program, error) { return t.leaveProgram(o).Load(LeaveName) }
 
 func (t *Tables) leaveProgram(o Outlet) *program {
 	p := t.newProgram()
 	p.readEthernet(o.VNI, "next")
+	if o.TAP != 0 {
+		p.Get(asm.R1, dstAt, asm.Byte)
+		p.Add(asm.JSet.Imm(asm.R1, 1, "copy"))
+	}
 	p.parse(header.EthernetLen, "next")
 	p.hashFlow()
 	p.findGate(t.leaveGates.m, "next")
@@ -61,6 +69,14 @@ func (t *Tables) leaveProgram(o Outlet) *program {
 	p.dropLost(countLostOut)
 
 	p.At("slow")
+	if o.TAP != 0 {
+		p.At("next")
+		p.Add(asm.Mov.Imm(asm.R1, int32(o.TAP)))
+		p.redirect(asm.FnRedirect, 0)
+		p.At("copy")
+		p.Return(bpf.Consumed)
+		return p
+	}
 	p.Add(asm.Mov.Imm(asm.R3, 1))
 	if o.NoUSO {
 		p.Block(func(end string) {

@@ -10,6 +10,8 @@ package tables
 //	to = stations[vni, dst_mac];
 //	if (!to || to->peer == LOCAL || !networks[vni] || stations[vni, src_mac].port != skb->ifindex)
 //		return NEXT;
+//	if (stations[vni, src_mac].filtered)                 // the bridge applies network policy
+//		return NEXT;
 //	if (!parse(skb) || !admit_outgoing(skb) || !encapsulate(skb, peers[to->peer]))
 //		return NEXT;
 //	return redirect_peer(transit_veth);                  // to overlayd_uplink
@@ -45,6 +47,8 @@ func (t *Tables) portProgram(o Outlet) *program {
 	p.readHeartbeat()
 	p.findNetwork("next")
 	p.checkPort("next")
+	p.load(asm.R1, asm.R0, stationFlags)
+	p.Add(asm.JSet.Imm(asm.R1, filtered, "next"))
 	p.parse(header.EthernetLen, "next")
 	p.hashFlow()
 	p.findGate(t.leaveGates.m, "next")

@@ -1,0 +1,156 @@
+package sandbox
+
+import (
+	"errors"
+	"fmt"
+	"net"
+	"os"
+	"time"
+
+	"github.com/vishvananda/netlink"
+	"github.com/vishvananda/netlink/nl"
+	"golang.org/x/sys/unix"
+
+	"github.com/overlayd/overlayd/internal/nft"
+	"github.com/overlayd/overlayd/vtep/link"
+)
+
+// The devices and settings of a bridge that filters. These functions act on the network namespace of the calling thread.
+
+// The transit port connects the bridge to the fast path, for the packets of isolated interfaces. The TAP would do, but it ends with
+// the daemon. The port's peer only provides a carrier.
+const transitPort, transitPeer = "policy0", "policy1"
+
+// openTransit creates or repairs the transit port, and returns its index once it forwards. fresh means that it was no port before.
+func openTransit() (index int, fresh bool, err error) {
+	defer func() {
+		if err != nil {
+			index, err = 0, fmt.Errorf("setting up the device %s: %w", transitPort, err)
+		}
+	}()
+	port, err := netlink.LinkByName(transitPort)
+	if isAbsent(err) {
+		attrs := netlink.LinkAttrs{Name: transitPort, MTU: 65535, TxQLen: -1, NumTxQueues: 1, NumRxQueues: 1}
+		if err = netlink.LinkAdd(&netlink.Veth{LinkAttrs: attrs, PeerName: transitPeer, PeerTxQLen: -1}); err == nil {
+			port, err = netlink.LinkByName(transitPort)
+		}
+	}
+	if err != nil {
+		return 0, fresh, err
+	}
+	bridge, err := netlink.LinkByName(link.SandboxBridge)
+	if err != nil {
+		return 0, fresh, err
+	}
+	if a := port.Attrs(); a.RawFlags&unix.IFF_LOWER_UP == 0 || a.Flags&net.FlagUp == 0 {
+		err = errors.Join(netlink.LinkSetUp(&netlink.Device{LinkAttrs: netlink.LinkAttrs{Index: a.ParentIndex}}), netlink.LinkSetUp(port))
+	}
+	if fresh = port.Attrs().MasterIndex != bridge.Attrs().Index; err == nil && fresh {
+		err = errors.Join(netlink.LinkSetMaster(port, bridge), netlink.LinkSetLearning(port, false))
+	}
+	for end := time.Now().Add(readyTime); err == nil && port.Attrs().OperState != netlink.OperUp; time.Sleep(time.Millisecond) {
+		if port, err = netlink.LinkByName(transitPort); err == nil && time.Now().After(end) {
+			err = errors.New("it does not come up")
+		}
+	}
+	if err != nil {
+		return 0, fresh, err
+	}
+	return port.Attrs().Index, fresh, nil
+}
+
+func isAbsent(err error) bool {
+	_, is := errors.AsType[netlink.LinkNotFoundError](err)
+	return is || errors.Is(err, unix.ENODEV)
+}
+
+// change calls f with a device, unless that is absent.
+func change(device, what string, f func(netlink.Link) error) error {
+	l, err := netlink.LinkByName(device)
+	if err == nil {
+		err = f(l)
+	}
+	if err != nil && !isAbsent(err) {
+		return fmt.Errorf("device %q: %s: %w", device, what, err)
+	}
+	return nil
+}
+
+// linkInfo returns IFLA_LINKINFO, of which the library decodes too little. Callers write only a difference, because each write is
+// reported as a change of the device.
+func linkInfo(l netlink.Link) (nft.Attrs, error) {
+	get := nl.NewNetlinkRequest(unix.RTM_GETLINK, 0)
+	get.AddData(linkHeader(l))
+	answers, err := get.Execute(unix.NETLINK_ROUTE, unix.RTM_NEWLINK)
+	if err != nil || len(answers) == 0 {
+		return nil, err
+	}
+	return nft.Attrs(answers[0][unix.SizeofIfInfomsg:]).Get(unix.IFLA_LINKINFO), nil
+}
+
+func linkHeader(l netlink.Link) *nl.IfInfomsg {
+	header := nl.NewIfInfomsg(unix.AF_UNSPEC)
+	header.Index = int32(l.Attrs().Index)
+	return header
+}
+
+// floodTo sends unknown unicast to one port, and then no longer to another. So a packet may be duplicated, but none is lost.
+func floodTo(port, former string) error {
+	set := func(device string, on bool) error {
+		return change(device, "set its flood flag", func(l netlink.Link) error {
+			info, err := linkInfo(l)
+			if err != nil || l.Attrs().MasterIndex == 0 || (info.Get(unix.IFLA_INFO_SLAVE_DATA).Get(unix.IFLA_BRPORT_UNICAST_FLOOD).Number() != 0) == on {
+				return err
+			}
+			return netlink.LinkSetFlood(l, on)
+		})
+	}
+	if err := set(port, true); err != nil {
+		return err
+	}
+	return set(former, false)
+}
+
+func unplug(port string) error {
+	return change(port, "take it off the bridge", func(l netlink.Link) error {
+		if l.Attrs().MasterIndex == 0 {
+			return nil
+		}
+		return netlink.LinkSetNoMaster(l)
+	})
+}
+
+// callNetfilter sets whether br_netfilter passes the bridge's packets to the hooks of IPv4 and IPv6.
+func callNetfilter(on bool) error {
+	return change(link.SandboxBridge, "set its nf_call_iptables", func(l netlink.Link) error {
+		var value byte
+		if on {
+			value = 1
+		}
+		have, err := linkInfo(l)
+		is := func(kind uint16) bool { return have.Get(unix.IFLA_INFO_DATA).Get(kind).Number() == uint64(value) }
+		if err != nil || is(unix.IFLA_BR_NF_CALL_IPTABLES) && is(unix.IFLA_BR_NF_CALL_IP6TABLES) {
+			return err
+		}
+		info := nl.NewRtAttr(unix.IFLA_LINKINFO, nil)
+		info.AddRtAttr(unix.IFLA_INFO_KIND, nl.NonZeroTerminated("bridge"))
+		data := info.AddRtAttr(unix.IFLA_INFO_DATA, nil)
+		data.AddRtAttr(unix.IFLA_BR_NF_CALL_IPTABLES, []byte{value})
+		data.AddRtAttr(unix.IFLA_BR_NF_CALL_IP6TABLES, []byte{value})
+		set := nl.NewNetlinkRequest(unix.RTM_NEWLINK, unix.NLM_F_ACK)
+		set.AddData(linkHeader(l))
+		set.AddData(info)
+		_, err = set.Execute(unix.NETLINK_ROUTE, 0)
+		return err
+	})
+}
+
+// setConntrackSysctls keeps conntrack from ending flows that would last without it. The timeouts are those of service addresses.
+func setConntrackSysctls() error {
+	for name, value := range map[string]string{"tcp_be_liberal": "1", "tcp_timeout_close_wait": "3600", "udp_timeout_stream": "300"} {
+		if err := os.WriteFile("/proc/sys/net/netfilter/nf_conntrack_"+name, []byte(value), 0); err != nil && !errors.Is(err, os.ErrNotExist) {
+			return fmt.Errorf("setting a sysctl of conntrack: %w", err)
+		}
+	}
+	return nil
+}
