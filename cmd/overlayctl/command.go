@@ -160,7 +160,7 @@ command line is wrong.`,
 	root.PersistentFlags().StringVar(&a.socket, "socket", socket, "`path` of the daemon's socket; the environment variable "+socketEnv+" sets the default")
 	addGroup(root, "Troubleshoot", a.doctorCommand(), a.eventsCommand(), a.explainCommand(), a.captureCommand(), a.dropsCommand())
 	addGroup(root, "Show status", a.statusCommand(), a.uiCommand(), a.peersCommand(), a.mtuCommand(), a.fdbCommand(), a.versionCommand())
-	addGroup(root, "Connect containers", a.networkCommand(), a.endpointCommand(), a.serviceCommand(), a.dockerCommand(), a.cniCommand())
+	addGroup(root, "Connect containers", a.networkCommand(), a.endpointCommand(), a.serviceCommand(), a.policyCommand(), a.dockerCommand(), a.cniCommand())
 	addGroup(root, "Add and remove hosts", a.initCommand(), a.joinCommand(), a.tokenCommand(), a.leaveCommand(), a.uninstallCommand())
 	addGroup(root, "Maintain the cluster", a.nodeCommand(), a.clusterCommand(), a.backupCommand(), a.restoreCommand())
 	bench := compare.Command()

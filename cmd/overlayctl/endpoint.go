@@ -58,7 +58,7 @@ macvlan or a virtual machine in the container; allow its IP address too.`,
 			req.Network = args[0]
 			return request(cmd, a, changeTimeout, (*api.Client).AddEndpoint, req, func(res *overlaydv1.AddEndpointResponse) error {
 				e := res.GetEndpoint()
-				if err := a.warn(append(res.GetWarnings(), portWarnings(req.Publish, e)...)); err != nil {
+				if err := cmp.Or(a.warn(append(res.GetWarnings(), portWarnings(req.Publish, e)...)), checkLabelled(req.Labels, e)); err != nil {
 					return err
 				}
 				return a.answer(res, "%s in %s is on %s: %s, MAC %s, MTU %d, endpoint %s.%s",
@@ -76,9 +76,10 @@ macvlan or a virtual machine in the container; allow its IP address too.`,
 	addPortsFlag(f, &req.Publish, "publish", publishHelp)
 	f.StringSliceVar(&req.AllowAddresses, "allow-address", nil, allowHelp)
 	f.StringSliceVar(&req.AllowMacs, "allow-mac", nil, allowMACHelp)
+	f.StringSliceVar(&req.Labels, "label", nil, labelHelp)
 	f.BoolVar(&req.Router, "router", false, routerHelp)
 	completeFlag(cmd, "netns", a.completeNetNS())
-	for _, name := range []string{"name", "alias", "ip", "mac", "interface", "publish", "allow-address", "allow-mac"} {
+	for _, name := range []string{"name", "alias", "ip", "mac", "interface", "publish", "allow-address", "allow-mac", "label"} {
 		completeFlag(cmd, name, completeNothing())
 	}
 	a.addOutput(cmd)
@@ -128,10 +129,12 @@ the host of the endpoint, so run the command there to change them.`,
 			}
 			return request(cmd, a, changeTimeout, (*api.Client).UpdateEndpoint, req, func(res *overlaydv1.UpdateEndpointResponse) error {
 				e := res.GetEndpoint()
-				if err := a.warn(portWarnings(req.Publish, e)); err != nil {
+				if err := cmp.Or(a.warn(portWarnings(req.Publish, e)), checkLabelled(req.Labels, e)); err != nil {
 					return err
 				}
 				switch ports := len(req.Publish) + len(req.Unpublish); {
+				case ports == 0 && len(req.Labels)+len(req.RemoveLabels) > 0:
+					return a.answer(res, "%s has the labels: %s.", endpointName(e), cmp.Or(strings.Join(e.GetLabels(), ", "), "none"))
 				case ports == 0:
 					return a.answer(res, "Besides its own addresses, %s may use: %s.", endpointName(e), cmp.Or(allowed(e), "none"))
 				case len(e.GetPublished()) == 0:
@@ -147,8 +150,10 @@ the host of the endpoint, so run the command there to change them.`,
 	cmd.Flags().StringSliceVar(&req.DisallowAddresses, "disallow-address", nil, "`address` or prefix to remove from the allowed list")
 	cmd.Flags().StringSliceVar(&req.AllowMacs, "allow-mac", nil, allowMACHelp)
 	cmd.Flags().StringSliceVar(&req.DisallowMacs, "disallow-mac", nil, "MAC `address` to remove from the allowed list")
+	cmd.Flags().StringSliceVar(&req.Labels, "label", nil, labelHelp)
+	cmd.Flags().StringSliceVar(&req.RemoveLabels, "label-rm", nil, "`key` of a label to remove")
 	cmd.Flags().BoolVar(&router, "router", false, routerHelp)
-	for _, name := range []string{"publish", "unpublish", "allow-address", "disallow-address", "allow-mac", "disallow-mac"} {
+	for _, name := range []string{"publish", "unpublish", "allow-address", "disallow-address", "allow-mac", "disallow-mac", "label", "label-rm"} {
 		completeFlag(cmd, name, completeNothing())
 	}
 	a.addOutput(cmd)

@@ -16,11 +16,13 @@ import (
 	"github.com/overlayd/overlayd/cmd/internal/agent/endpoint"
 	"github.com/overlayd/overlayd/cmd/internal/agent/hostaddr"
 	"github.com/overlayd/overlayd/cmd/internal/agent/uplink"
+	"github.com/overlayd/overlayd/cmd/internal/apiserver/policies"
 	"github.com/overlayd/overlayd/cmd/internal/apiserver/service"
 	"github.com/overlayd/overlayd/cmd/internal/cni/pods"
 	"github.com/overlayd/overlayd/cmd/internal/discovery/balancer"
 	"github.com/overlayd/overlayd/cmd/internal/docker/dockerapi"
 	"github.com/overlayd/overlayd/cmd/internal/membership/swarm"
+	"github.com/overlayd/overlayd/cmd/internal/netpolicy"
 	"github.com/overlayd/overlayd/cmd/overlayd/config"
 	"github.com/overlayd/overlayd/cmd/overlayd/explain"
 	"github.com/overlayd/overlayd/cmd/overlayd/names"
@@ -48,6 +50,7 @@ type member struct {
 
 	explains *explain.Explainer
 	pods     *pods.Directory
+	policies *policies.Service
 }
 
 // newMember returns nil if there is no data directory.
@@ -94,7 +97,8 @@ func newMember(cfg *config.Config, tun *late, log *slog.Logger) (*member, error)
 	confined := newUplinks(cfg, cp, tun, a.SelfChanged.Notify, log).Confine(here)
 	m := &member{cp: cp, agent: a, underlay: confined, serves: service.New(cp, a, here, name, log), at: advertise.New(cp, a, a.SelfChanged, confined, log)}
 	m.pods = &pods.Directory{Tables: cp.Tables, Agent: api.NewClient(pods.Socket(cfg.Socket))}
-	m.explains = &explain.Explainer{Cluster: cp, Directory: m.serves, Host: tun.followed, Pods: m.pods}
+	m.policies = &policies.Service{Cluster: cp, Agent: a, Pods: &netpolicy.Pods{File: netpolicy.PodFile(cfg.Socket), Rules: tun.cfg.Rules, Health: a.Health}}
+	m.explains = &explain.Explainer{Cluster: cp, Directory: m.serves, Host: tun.followed, Pods: m.pods, Policies: m.policies}
 	cp.SetExplainer(m.explains)
 	return m, nil
 }
@@ -139,6 +143,7 @@ func (m *member) networkID(name string) string {
 func (m *member) Run(ctx context.Context, dog *watchdog.Watchdog, ready func()) error {
 	group, ctx := errgroup.WithContext(ctx)
 	group.Go(func() error { return m.cp.Run(ctx) })
+	_ = m.policies.Pods.Reload() // it reports a failure as a problem
 	m.agent.Restore(ready)
 	if m.balancer != nil {
 		m.balancer.Restore()

@@ -196,6 +196,7 @@ func serve(ctx context.Context, cfg *config.Config, sys system, log *slog.Logger
 	if member != nil {
 		bench := hostbench.New(member.cp, func() hostbench.VTEP { return tun.now() }, log)
 		server.WithBench(bench)
+		server.WithPolicy(member.policies)
 		server.WithSwarm(swarmService{swarm.Service{Follower: member.swarm}, member.protection()})
 		member.cp.SetBenchReceiver(bench.Receive)
 		tun.closing = bench.End

@@ -210,8 +210,8 @@ func checkUpdateEndpoint(req *overlaydv1.UpdateEndpointRequest) error {
 	if err := cmp.Or(checkDockerRef("network", req.Network), checkDockerRef("endpoint", req.Endpoint)); err != nil {
 		return err
 	}
-	if len(req.Publish)+len(req.Unpublish)+len(req.AllowAddresses)+len(req.DisallowAddresses)+len(req.AllowMacs)+len(req.DisallowMacs) == 0 && req.Router == nil {
-		return invalid("publish", "nothing is set, so nothing would change; set a port, an address, a MAC address or router")
+	if len(req.Publish)+len(req.Unpublish)+len(req.AllowAddresses)+len(req.DisallowAddresses)+len(req.AllowMacs)+len(req.DisallowMacs)+len(req.Labels)+len(req.RemoveLabels) == 0 && req.Router == nil {
+		return invalid("publish", "nothing is set, so nothing would change; set a port, an address, a MAC address, a label or router")
 	}
 	return cmp.Or(
 		checkMACs("allow_macs", req.AllowMacs),

@@ -23,6 +23,7 @@ type Server struct {
 	cluster    Cluster
 	bench      overlaydv1connect.BenchServiceHandler
 	swarm      overlaydv1connect.SwarmServiceHandler
+	policy     overlaydv1connect.PolicyServiceHandler
 	log        *slog.Logger
 	stop       chan struct{} // closed when Serve stops, to end the streams
 	clusterErr error         // why this member runs without its cluster
@@ -46,6 +47,9 @@ func (s *Server) WithBench(h overlaydv1connect.BenchServiceHandler) { s.bench = 
 
 // WithSwarm adds overlayd.v1.SwarmService to a server with a Cluster. Call it before Serve.
 func (s *Server) WithSwarm(h overlaydv1connect.SwarmServiceHandler) { s.swarm = h }
+
+// WithPolicy adds overlayd.v1.PolicyService to a server with a Cluster. Call it before Serve.
+func (s *Server) WithPolicy(h overlaydv1connect.PolicyServiceHandler) { s.policy = h }
 
 // refusing answers every call with one error.
 type refusing struct{ err error }
@@ -108,6 +112,9 @@ func (s *Server) handler() http.Handler {
 		if s.swarm != nil {
 			mux.Handle(overlaydv1connect.NewSwarmServiceHandler(s.swarm, strict...))
 		}
+		if s.policy != nil {
+			mux.Handle(overlaydv1connect.NewPolicyServiceHandler(s.policy, strict...))
+		}
 		if a, ok := s.cluster.(Authorities); ok {
 			mux.Handle(overlaydv1connect.NewAuthorityServiceHandler(authorityService{service, a}, strict...))
 		}
@@ -121,6 +128,7 @@ func (s *Server) handler() http.Handler {
 		mux.Handle(overlaydv1connect.NewClusterServiceHandler(overlaydv1connect.UnimplementedClusterServiceHandler{}, strict...))
 		mux.Handle(overlaydv1connect.NewCatalogServiceHandler(overlaydv1connect.UnimplementedCatalogServiceHandler{}, strict...))
 		mux.Handle(overlaydv1connect.NewBenchServiceHandler(overlaydv1connect.UnimplementedBenchServiceHandler{}, strict...))
+		mux.Handle(overlaydv1connect.NewPolicyServiceHandler(overlaydv1connect.UnimplementedPolicyServiceHandler{}, strict...))
 	}
 	return newLimiter(mux)
 }

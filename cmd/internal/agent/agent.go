@@ -20,6 +20,7 @@ import (
 	"github.com/overlayd/overlayd/dataplane/addr"
 	"github.com/overlayd/overlayd/internal/health"
 	"github.com/overlayd/overlayd/internal/loop"
+	"github.com/overlayd/overlayd/internal/netfilter/enforce"
 	"github.com/overlayd/overlayd/vtep"
 )
 
@@ -55,6 +56,7 @@ type VTEP interface {
 	Status() vtep.Status
 	Paths() []vtep.PathStatus
 	Obstacles() []string
+	Denials(network string) ([]enforce.Denial, error)
 	Problems() []health.Problem
 }
 
@@ -89,6 +91,7 @@ type Agent struct {
 	Registrar *Registrar
 	// Provisional has the endpoints that the managers have not granted yet.
 	Provisional *Provisional
+	Policies    *Policies
 	// SelfChanged is notified when the managers' record of this node may have changed.
 	SelfChanged loop.Signal
 	// Balance returns when a container's rules for services are up to date. Package balancer sets it.
@@ -118,7 +121,7 @@ func New(cfg Config) *Agent {
 	a.Catalog = catalog.New(&liveness.Monitor{Gossip: func() map[string]bool { return a.cp.Alive() }})
 	a.DNS = directory.New(a.cp.Tables(), a.cp.IsEarlyNetwork, a.Catalog, cfg.Host.Home, a.log)
 	a.Keys = keyexchange.New(a.cp, a.log)
-	a.Provisional = newProvisional(a)
+	a.Provisional, a.Policies = newProvisional(a), newPolicies(a)
 	a.Registrar = &Registrar{cp: a.cp, table: a.Table, ipam: a.IPAM, log: a.log, sync: a.sync, retry: a.retry, accepted: a.Provisional.accepted}
 	a.view, a.Balance = newView(), func(context.Context, string) {}
 	return a
@@ -135,6 +138,7 @@ func (a *Agent) Run(ctx context.Context) error {
 	var running sync.WaitGroup
 	defer running.Wait()
 	running.Go(func() { a.Keys.Run(ctx) })
+	running.Go(func() { a.Policies.share(ctx) })
 	running.Go(func() { a.Provisional.exchange.Run(ctx) })
 	running.Go(func() {
 		for next := time.Now().Add(retryEvery); loop.Wait(ctx, a.retry, time.Until(next)); {

@@ -128,7 +128,9 @@ func (a *Agent) apply(check ...string) (got results, changed bool) {
 		if now := n.meshOptions(); now != n.options { // they affect all mappings
 			n.options, n.before = now, nil
 		}
-		spec := plan(v, v.patched(n), on)
+		patched := v.patched(n)
+		spec := plan(v, patched, on)
+		spec.Policy, spec.Released = a.Policies.plan(n, patched.endpoints, on)
 		for _, r := range on {
 			if slices.Contains(check, r.ID) {
 				spec.Check = append(spec.Check, r.VTEPID())
@@ -224,6 +226,7 @@ func asRequested(x vtep.Attached, r *endpoint.Record) vtep.Attached {
 
 // removeNetwork removes a network from the VTEP, because it is gone or this host has no containers on it.
 func (a *Agent) removeNetwork(id string, n *network) {
+	a.Policies.forget(id)
 	if n.before = nil; n.applied != "" {
 		a.DNS.Stop(id)
 		if err := a.vtep.RemoveNetwork(n.applied); err != nil && !errors.Is(err, vtep.ErrNoNetwork) {

@@ -76,6 +76,7 @@ func (a *Agent) Findings() []*overlaydv1.Finding {
 		add("names", p)
 	}
 	add("endpoint", a.Registrar.losses()...)
+	out = append(out, a.Policies.findings()...)
 	var names []string
 	for _, e := range a.Detached() {
 		names = append(names, convert.Title(e))

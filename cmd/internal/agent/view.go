@@ -12,6 +12,7 @@ import (
 	"github.com/overlayd/overlayd/cmd/internal/agent/endpoint"
 	"github.com/overlayd/overlayd/cmd/internal/agent/ipam"
 	"github.com/overlayd/overlayd/cmd/internal/discovery/catalog"
+	"github.com/overlayd/overlayd/cmd/internal/netpolicy"
 	"github.com/overlayd/overlayd/controlplane"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
 	"github.com/overlayd/overlayd/controlplane/state"
@@ -30,6 +31,8 @@ type view struct {
 	changes  []catalog.Change    // of the last update
 	patch    announce.Patch      // what the hosts have announced; the other fields do not include it
 
+	policies netpolicy.Stored
+
 	dirty      map[string]bool // IDs of the networks that need a pass
 	dirtyNodes map[string]bool
 	deleted    map[string]bool // IDs of this node's endpoints that a command of the last update has deleted
@@ -44,14 +47,15 @@ type network struct {
 
 	// before holds the previous version of each endpoint that changed since the last pass, so a pass can skip the rest,
 	// which may number 100,000. It is nil if the VTEP needs all mappings.
-	before  map[string]*statev1.Endpoint
-	options meshOptions // of the last pass
-	applied string      // its name in the VTEP; "" if not applied
+	before   map[string]*statev1.Endpoint
+	labelled int         // how many endpoints state a policy of their own
+	options  meshOptions // of the last pass
+	applied  string      // its name in the VTEP; "" if not applied
 }
 
 func newView() view {
 	return view{
-		nodes: map[string]*statev1.Node{}, networks: map[string]*network{}, of: map[string]*network{},
+		policies: netpolicy.Stored{}, nodes: map[string]*statev1.Node{}, networks: map[string]*network{}, of: map[string]*network{},
 		dirty: map[string]bool{}, dirtyNodes: map[string]bool{}, deleted: map[string]bool{}, ipv4Only: !ruleset.HasIPv6(),
 	}
 }
@@ -68,13 +72,18 @@ func (v *view) apply(u controlplane.Update) {
 		for _, n := range v.networks {
 			n.Network = nil
 		}
+		v.policies = netpolicy.Stored{}
 	}
+	policies := false
 	for _, d := range u.Deltas {
 		switch {
 		case d.Network != nil:
 			v.network(d.Network.Id).Network = d.Network
 		case d.RemovedNetwork != "":
 			v.network(d.RemovedNetwork).Network = nil
+		case d.Policy != nil, d.RemovedPolicy != nil:
+			v.policies.Apply(d)
+			policies = true
 		case d.Node != nil:
 			v.setNode(d.Node.Id, d.Node)
 		case d.RemovedNode != "":
@@ -87,6 +96,10 @@ func (v *view) apply(u controlplane.Update) {
 			}
 		}
 	}
+	if policies { // after a crash, an older replica would open what they have closed
+		v.durable = true
+		v.markNetworks()
+	}
 }
 
 // network returns a network and marks it for the next pass.
@@ -96,6 +109,13 @@ func (v *view) network(id string) *network {
 		v.networks[id] = &network{endpoints: map[string]*statev1.Endpoint{}, on: map[string]map[string]*statev1.Endpoint{}}
 	}
 	return v.networks[id]
+}
+
+// markNetworks makes the next pass cover every network.
+func (v *view) markNetworks() {
+	for id := range v.networks {
+		v.network(id)
+	}
 }
 
 // markAll makes the next pass cover every node and mapping.
@@ -140,7 +160,13 @@ func (v *view) setEndpoint(id string, e *statev1.Endpoint) (old *statev1.Endpoin
 	dirty := v.dirty[known.Network]
 	n = v.network(known.Network)
 	v.durable = v.durable || old.GetNode() == v.self && old.GetSpare() && !e.GetSpare() || e != nil && e.Node == v.self && (e.Host || n.on[v.self] == nil)
-	if !dirty && n.Network != nil && !n.Ingress && !known.Host && known.Node == v.self && (old == nil || old.Node == v.self) {
+	if old.GetTraits().GetPolicy() != "" {
+		n.labelled--
+	}
+	if e.GetTraits().GetPolicy() != "" {
+		n.labelled++
+	}
+	if !dirty && n.Network != nil && !n.Ingress && !v.policed(n) && !known.Host && known.Node == v.self && (old == nil || old.Node == v.self) {
 		delete(v.dirty, known.Network) // the endpoint table tells when a container of this host needs a pass
 	} else if _, noted := n.before[id]; n.before != nil && !noted {
 		n.before[id] = old
@@ -161,6 +187,9 @@ func (v *view) setEndpoint(id string, e *statev1.Endpoint) (old *statev1.Endpoin
 	}
 	return old
 }
+
+// policed reports whether the cluster has a policy for a network.
+func (v *view) policed(n *network) bool { return n.labelled > 0 || v.policies.Has(n.Network) }
 
 // Endpoint returns an endpoint of a network that exists, or nil.
 func (v *view) Endpoint(id string) *statev1.Endpoint {

@@ -13,6 +13,7 @@ import (
 	"github.com/overlayd/overlayd/dataplane/addr"
 	"github.com/overlayd/overlayd/dataplane/seal"
 	"github.com/overlayd/overlayd/internal/health"
+	"github.com/overlayd/overlayd/internal/netfilter/enforce"
 	"github.com/overlayd/overlayd/vtep"
 )
 
@@ -69,6 +70,9 @@ func (u underlay) Open(addresses []netip.Addr) (agent.VTEP, error) {
 
 type encrypting = keyexchange.VTEP
 
+// Denials returns nothing, because Apply refuses network policy.
+func (*adapter) Denials(string) ([]enforce.Denial, error) { return nil, nil }
+
 // noKeys stands in for the keys of a VTEP that cannot encrypt.
 type noKeys struct{}
 
@@ -122,6 +126,9 @@ func (a *adapter) Apply(specs ...vtep.NetworkSpec) []vtep.NetworkResult {
 }
 
 func (a *adapter) network(s *vtep.NetworkSpec) (*applied, error) {
+	if s.Policy != nil {
+		return nil, errors.New("it has a network policy, which this implementation of VTEP cannot enforce")
+	}
 	if n := a.networks[s.Name]; n != nil {
 		return n, nil
 	}

@@ -19,6 +19,7 @@ import (
 	"github.com/overlayd/overlayd/dataplane/forward"
 	"github.com/overlayd/overlayd/dataplane/header"
 	"github.com/overlayd/overlayd/dataplane/probe"
+	"github.com/overlayd/overlayd/internal/policy"
 	"github.com/overlayd/overlayd/vtep"
 	"github.com/overlayd/overlayd/vtep/pathmtu"
 )
@@ -130,13 +131,16 @@ func (x *Explainer) Arrives(_ context.Context, req *peerv1.ArriveRequest) (*peer
 	if err != nil {
 		return nil, err
 	}
+	decision := x.containerPolicy(to, policy.Ingress, a.Packet)
 	switch {
 	case a.Reason != forward.NotDropped:
 		res.Steps = verdict.At("", x.place(to), dropped("arrive", a.Reason))
+	case verdict.Ended(decision):
+		res.Steps = verdict.At("", x.place(to), decision...)
 	case a.Uplink != "":
 		res.Steps = verdict.At("", x.place(to), broken("bridge", "it does not get from overlayd to the bridge of the network", a.Uplink))
 	default:
-		res.Steps = verdict.At("", x.place(to), verdict.Passes("arrive", "overlayd takes it, and the bridge of the network delivers it", ""))
+		res.Steps = verdict.At("", x.place(to), append(decision, verdict.Passes("arrive", "overlayd takes it, and the bridge of the network delivers it", ""))...)
 		var steps []*overlaydv1.Step
 		var d *vtep.Departure
 		if pods.Is(to) {

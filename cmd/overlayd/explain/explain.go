@@ -48,6 +48,7 @@ type Explainer struct {
 	Directory Directory
 	Host      func() Host     // returns nil while there is none
 	Pods      *pods.Directory // may be nil
+	Policies  policies        // may be nil
 }
 
 var (

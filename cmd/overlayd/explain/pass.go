@@ -22,6 +22,7 @@ import (
 	"github.com/overlayd/overlayd/internal/holders"
 	"github.com/overlayd/overlayd/internal/netfilter/balance"
 	"github.com/overlayd/overlayd/internal/netfilter/ruleset"
+	"github.com/overlayd/overlayd/internal/policy"
 	"github.com/overlayd/overlayd/vtep"
 	"github.com/overlayd/overlayd/vtep/link"
 )
@@ -43,6 +44,9 @@ func (w *walk) pass(ctx context.Context, host Host, device string, p vtep.Packet
 				step(verdict.Warns("subnet", "this host routes it into network "+n.Name, reason, remedy))
 			}
 		}
+	}
+	if w.here("this host", w.podPolicy(r, p)...); w.over() {
+		return
 	}
 	switch {
 	case r.Dropped && r.Reason != forward.NotDropped:
@@ -222,6 +226,11 @@ func (w *walk) hand(host Host, to *statev1.Endpoint, packet []byte, routed bool)
 	if !ok {
 		w.here(place, verdict.Unknown("deliver", fmt.Sprintf("%s is on %s, and this host does not follow it there", place, w.nodeName(to.Node)), ""))
 		return
+	}
+	if p, err := vtep.ParsePacket(packet); err == nil {
+		if w.here(w.place(to), w.containerPolicy(to, policy.Ingress, p)...); w.over() {
+			return
+		}
 	}
 	var a vtep.Arrival
 	if err := host.Deliver(&a, network, id, packet); err != nil {

@@ -163,7 +163,9 @@ func (x *Explainer) receivePod(host Host, pod *statev1.Endpoint, a *vtep.Arrival
 	case r.NoWay != nil:
 		steps = append(steps, verdict.Drops("pass", "this host does not route it to the pod", r.NoWay.Error(), ""))
 	default:
-		steps = verdict.Filtered(r.Stack.Handshake, nil, verdict.OnHost)
+		if steps = x.podPolicy(r, a.Packet); !verdict.Ended(steps) {
+			steps = append(steps, verdict.Filtered(r.Stack.Handshake, nil, verdict.OnHost)...)
+		}
 	}
 	if verdict.Ended(verdict.At("", "this host", steps...)) {
 		return steps, nil

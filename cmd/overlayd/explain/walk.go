@@ -16,6 +16,7 @@ import (
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 	"github.com/overlayd/overlayd/controlplane/state"
 	"github.com/overlayd/overlayd/dataplane/forward"
+	"github.com/overlayd/overlayd/internal/policy"
 	"github.com/overlayd/overlayd/vtep"
 )
 
@@ -212,6 +213,11 @@ func duplicate(d *vtep.Departure, address netip.Addr) *overlaydv1.Step {
 
 // carry follows a packet from the sender's port through the overlay.
 func (w *walk) carry(ctx context.Context, host Host, network string, d *vtep.Departure) {
+	if p, err := vtep.ParsePacket(d.Packet); err == nil && (d.Reason == forward.NotDropped || d.Reason == forward.DestinationLocal) {
+		if w.here("network "+network, w.containerPolicy(w.from, policy.Egress, p)...); w.over() {
+			return
+		}
+	}
 	if w.bridged(ctx, host, network, d); !w.over() && len(d.Peers) > 0 {
 		w.cross(ctx, host, d)
 	}

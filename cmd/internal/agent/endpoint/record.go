@@ -60,6 +60,17 @@ type Data struct {
 	// Provisional means that Docker assigned the addresses while there was no leader, and that the endpoint is not confirmed yet.
 	Provisional bool     `json:"provisional,omitempty"`
 	Workload    Workload `json:"workload,omitzero"` // only while the record is Announced
+
+	Identity Identity `json:"identity,omitzero"`
+}
+
+// Identity is what this host knows of a container for network policy. It takes effect here without the managers.
+type Identity struct {
+	Described bool              `json:"described,omitempty"` // Docker has said what the container is
+	Names     []string          `json:"names,omitempty"`
+	Labels    map[string]string `json:"labels,omitempty"`
+	Policy    string            `json:"policy,omitempty"`  // the spec that its labels state; see package policyfile
+	Problem   string            `json:"problem,omitempty"` // why that spec allows nothing
 }
 
 // Workload is what Docker says of a container that the managers do not know yet.

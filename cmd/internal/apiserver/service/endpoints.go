@@ -17,6 +17,7 @@ import (
 	"github.com/overlayd/overlayd/cmd/internal/convert"
 	"github.com/overlayd/overlayd/cmd/internal/discovery/balancer"
 	"github.com/overlayd/overlayd/cmd/internal/discovery/directory"
+	"github.com/overlayd/overlayd/cmd/internal/netpolicy"
 	"github.com/overlayd/overlayd/controlplane"
 	"github.com/overlayd/overlayd/controlplane/api"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
@@ -72,6 +73,10 @@ func (s *Service) AddEndpoint(ctx context.Context, req *overlaydv1.AddEndpointRe
 	if req.AliasesOptional && s.cp.Tables().Rules() < aliasVersion {
 		req.Aliases = nil
 	}
+	labels, err := netpolicy.EditLabels(nil, req.Labels, nil)
+	if err != nil {
+		return nil, err
+	}
 	self, _ := s.cp.Self()
 	add := &statev1.AddEndpoint{
 		Network: n.Id, Node: self, Name: req.Name, Ips: req.Ips, Aliases: req.Aliases, AllowAddresses: req.AllowAddresses, Router: req.Router,
@@ -112,7 +117,9 @@ func (s *Service) AddEndpoint(ctx context.Context, req *overlaydv1.AddEndpointRe
 	if err != nil {
 		return nil, err
 	}
-	got, err := s.agent.Attach(ctx, e, endpoint.Data{NetNS: req.Netns, Namespace: ns, Interface: req.Interface, PortsHeld: req.PublishHeld, CNIConfig: req.CniConfig})
+	got, err := s.agent.Attach(ctx, e, endpoint.Data{
+		NetNS: req.Netns, Namespace: ns, Interface: req.Interface, PortsHeld: req.PublishHeld, CNIConfig: req.CniConfig, Identity: endpoint.Identity{Labels: labels},
+	})
 	if err != nil {
 		return nil, errors.Join(api.Errorf(api.Refused, "netns", "attach %s to %s: %w", req.Netns, n.Name, err), s.release(e.Id))
 	}
@@ -181,7 +188,7 @@ func (s *Service) confirmed(ctx context.Context, e *statev1.Endpoint, got vtep.A
 	return &overlaydv1.AddEndpointResponse{Endpoint: s.showEndpoint(e, map[string]vtep.Attached{e.Id: got})}, nil
 }
 
-// UpdateEndpoint changes the published ports and the permissions of an endpoint, either all or nothing.
+// UpdateEndpoint changes the published ports, the permissions and the labels of an endpoint, either all or nothing.
 func (s *Service) UpdateEndpoint(ctx context.Context, req *overlaydv1.UpdateEndpointRequest) (*overlaydv1.UpdateEndpointResponse, error) {
 	if err := s.fresh(ctx); err != nil {
 		return nil, err
@@ -194,6 +201,10 @@ func (s *Service) UpdateEndpoint(ctx context.Context, req *overlaydv1.UpdateEndp
 		return nil, dockerPublishes(n)
 	}
 	permit, err := permitted(e, req)
+	if err != nil {
+		return nil, err
+	}
+	relabel, err := s.relabel(e, req.Labels, req.RemoveLabels)
 	if err != nil {
 		return nil, err
 	}
@@ -212,7 +223,25 @@ func (s *Service) UpdateEndpoint(ctx context.Context, req *overlaydv1.UpdateEndp
 			s.log.Debug("an endpoint is changed, but this host has not followed yet", "endpoint", e.Id)
 		}
 	}
+	if err := relabel(); err != nil {
+		return nil, err
+	}
 	return &overlaydv1.UpdateEndpointResponse{Endpoint: s.showEndpoint(e, s.agent.Attached())}, nil
+}
+
+// relabel checks a change of an endpoint's labels, and returns the function that makes it.
+func (s *Service) relabel(e *statev1.Endpoint, set, remove []string) (func() error, error) {
+	r := s.agent.Table.Get(e.Id)
+	switch {
+	case len(set)+len(remove) == 0:
+		return func() error { return nil }, nil
+	case r == nil:
+		return nil, api.Errorf(api.Refused, "labels", "%s is not attached on this host: run this on node %s", convert.Title(e), s.cp.Tables().Node(e.Node).GetName())
+	case r.Handover:
+		return nil, api.Errorf(api.Refused, "labels", "%s has the labels of its Docker container: set them with `docker run --label`", convert.Title(e))
+	}
+	labels, err := netpolicy.EditLabels(r.Identity.Labels, set, remove)
+	return func() error { return s.agent.Policies.Describe(map[string]endpoint.Identity{e.Id: {Labels: labels}}) }, err
 }
 
 // permitted returns the command that changes the permissions of an endpoint; nil if they stay the same.
@@ -337,7 +366,11 @@ func (s *Service) makeRoom(ctx context.Context, req *overlaydv1.AddEndpointReque
 					return nil, convert.APIError(err)
 				}
 			}
-			if err := s.permitAgain(ctx, e, add); err != nil {
+			relabel, err := s.relabel(e, req.Labels, nil)
+			if err == nil {
+				err = cmp.Or(s.permitAgain(ctx, e, add), relabel())
+			}
+			if err != nil {
 				return nil, err
 			}
 			return s.confirmed(ctx, e, got)
@@ -390,7 +423,10 @@ func (s *Service) showEndpoint(e *statev1.Endpoint, here map[string]vtep.Attache
 		Generation: e.Generation, Status: api.EndpointAttached, Aliases: e.Aliases, Host: e.Host,
 		AllowAddresses: withoutLength(e.AllowAddresses), Router: e.Router, AllowMacs: convert.MACTexts(e.AllowMacs),
 		Network: t.Network(e.Network).GetName(), Node: t.Node(e.Node).GetName(),
-		Container: e.Container.GetName(), Services: e.Container.GetServices(),
+		Container: e.Container.GetName(), Services: e.Container.GetServices(), Labels: e.Traits.GetLabels(),
+	}
+	if r := s.agent.Table.Get(e.Id); r != nil && !r.Handover {
+		out.Labels = netpolicy.LabelTexts(r.Identity.Labels, nil)
 	}
 	if e.LeaseEnd != nil {
 		out.Status = api.EndpointPending

@@ -23,6 +23,8 @@ type Container struct {
 	Service  string // of that task, in lower case
 	Unready  bool
 	Networks []Attachment
+	Labels   map[string]string // with those of its image
+	Image    string            // ID
 
 	stopSignal string
 	links      []string // aliases by --link
@@ -64,7 +66,7 @@ func (d *details) container(o origin) *Container {
 	health := d.State.Health.Status
 	c := &Container{
 		Name: strings.TrimPrefix(d.Name, "/"), Sandbox: d.NetworkSettings.SandboxKey, stopSignal: d.Config.StopSignal,
-		Task: o.task, Service: o.service,
+		Task: o.task, Service: o.service, Labels: d.Config.Labels, Image: d.Image,
 		Unready: d.State.Paused || health == "starting" || health == "unhealthy",
 	}
 	for network, n := range d.NetworkSettings.Networks {

@@ -26,6 +26,8 @@ const (
 
 // Inventory has the running containers of one engine.
 type Inventory struct {
+	Labels *Labels
+
 	engine  dockerapi.Client
 	changed func()
 	wake    loop.Signal
@@ -43,13 +45,14 @@ type Inventory struct {
 // New returns an Inventory that calls changed, which must not block, after each change.
 func New(engine dockerapi.Client, changed func()) *Inventory {
 	return &Inventory{
-		engine: engine, changed: changed, wake: loop.NewSignal(),
+		Labels: &Labels{engine: engine}, engine: engine, changed: changed, wake: loop.NewSignal(),
 		dirty: map[string]bool{}, running: map[string]*Container{}, stopping: map[string]time.Time{}, swarm: map[string]bool{},
 	}
 }
 
 // Observe processes an engine event.
 func (v *Inventory) Observe(e dockerapi.Event) {
+	v.Labels.observe(e)
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	id := e.Actor.ID
@@ -111,6 +114,9 @@ func (v *Inventory) refresh(ctx context.Context) error {
 		}
 		for _, c := range list {
 			ids[c.ID] = true
+		}
+		if err := v.Labels.resync(ctx); err != nil {
+			return err
 		}
 	}
 	var reads errgroup.Group // in parallel, because inspecting a starting or stopping container blocks

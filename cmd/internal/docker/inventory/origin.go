@@ -36,17 +36,25 @@ func readOrigin(ctx context.Context, engine dockerapi.Client, d *details) (origi
 	if !d.claimsCompose() {
 		return origin{}, nil
 	}
-	var image struct {
-		Config struct{ Labels map[string]string }
-	}
-	if err := engine.Get(ctx, "/images/"+url.PathEscape(d.Image)+"/json", &image); err != nil && !dockerapi.IsNotFound(err) {
+	image, err := imageLabels(ctx, engine, d.Image)
+	if err != nil {
 		return origin{}, err
 	}
-	inherited := func(key string) bool { return labels[key] == image.Config.Labels[key] }
+	inherited := func(key string) bool { return labels[key] == image[key] }
 	if inherited(labelCompose) && inherited(labelConfig) && inherited(labelImage) {
 		return origin{}, nil
 	}
 	return origin{compose: labels[labelCompose]}, nil
+}
+
+func imageLabels(ctx context.Context, engine dockerapi.Client, id string) (map[string]string, error) {
+	var image struct {
+		Config struct{ Labels map[string]string }
+	}
+	if err := engine.Get(ctx, "/images/"+url.PathEscape(id)+"/json", &image); err != nil && !dockerapi.IsNotFound(err) {
+		return nil, err
+	}
+	return image.Config.Labels, nil
 }
 
 // isTask asks whether a Swarm has created a container. The engine records that itself, on workers too, but reveals it only

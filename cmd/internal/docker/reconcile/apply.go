@@ -85,6 +85,9 @@ func (a *applier) apply(ctx context.Context, s *snapshot, c *changes) {
 	for _, set := range c.services {
 		a.fail("service "+set.Service.Name, driver.Propose(ctx, a.Cluster, &statev1.Command{Kind: &statev1.Command_SetService{SetService: set}}))
 	}
+	if len(c.identities) > 0 {
+		a.fail("", a.Agent.Policies.Describe(c.identities))
+	}
 	a.fail("", a.report(ctx, c.reports...))
 	if s.host != nil {
 		var problem error

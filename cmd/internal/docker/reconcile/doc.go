@@ -8,6 +8,7 @@
 //	  services.go    addresses, ports and replicas of a Swarm's services
 //	  labels.go      options of their published ports
 //	  containers.go  names, health and ingress interfaces of this host's containers
+//	  identity.go    what network policy needs to know of them
 //	  networks.go    networks, in both directions
 //	  fixed.go       fixed addresses of stopped containers
 //	apply.go       writes the changes

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
+	"github.com/overlayd/overlayd/internal/policy/policyfile"
 )
 
 // The labels of a Swarm service that set the options of its published ports.
@@ -21,6 +22,9 @@ const (
 // setOptions sets the options of a service's record on the ingress network, which may be nil. A wrong label sets nothing.
 func setOptions(mesh *statev1.Service, labels map[string]string) (problems error) {
 	for _, key := range slices.Sorted(maps.Keys(labels)) {
+		if strings.HasPrefix(key, policyfile.LabelPrefix) {
+			problems = errors.Join(problems, fmt.Errorf("the label %.80q has no effect on a service: move it from `deploy: labels:` to `labels:`, or use --container-label", key))
+		}
 		if !strings.HasPrefix(key, meshLabels) {
 			continue
 		}

@@ -37,6 +37,9 @@ type hostState struct {
 	listed    bool // running is complete
 	endpoints []localEndpoint
 	detached  []*statev1.Endpoint // the cluster has them on this node, but the host has no record
+	// policed has the IDs of the networks with policies, and images the labels of the images that matter there.
+	policed map[string]bool
+	images  map[string]map[string]string
 }
 
 // localEndpoint is an endpoint that has a container.
@@ -87,6 +90,8 @@ type changes struct {
 	createIngress  bool
 	services       []*statev1.SetService
 	newer          []*statev1.SetService // with options that raise the cluster version; last, because that asks all nodes
+
+	identities map[string]endpoint.Identity // by the ID of the endpoint; before reports, which open a new container
 
 	reports  []report
 	unusable []string // names that DNS cannot carry

@@ -28,14 +28,16 @@ func (r *Reconciler) hostState() *hostState {
 	return h
 }
 
-func (r *Reconciler) readHost(_ context.Context, p *pass) error {
+func (r *Reconciler) readHost(ctx context.Context, p *pass) (err error) {
 	p.host = r.hostState()
 	for id, e := range r.Agent.Detached() {
 		if r.Agent.Table.Get(id) == nil {
 			p.host.detached = append(p.host.detached, e)
 		}
 	}
-	return nil
+	p.host.policed = r.Agent.Policies.Networks()
+	p.host.images, err = r.Inventory.Labels.OfImages(ctx, neededImages(p.host))
+	return err
 }
 
 func (r *Reconciler) readMesh(_ context.Context, p *pass) error {

@@ -100,6 +100,8 @@ func New(cfg Config) *Reconciler {
 	r.swarm = scope{loop.NewSignal(), r.readSwarm, servicesCheck}
 	r.fixed = scope{loop.NewSignal(), r.readFixed, fixedCheck}
 	r.Inventory = inventory.New(cfg.Engine, r.wakeContainers)
+	r.Inventory.Labels.Expect = cfg.Agent.Policies.ExpectLabels
+	cfg.Agent.Policies.OnActivation(r.host.Notify)
 	r.adopted = driver.NewNetworks(driver.Config{Cluster: cfg.Cluster, Agent: cfg.Agent, ClampBridge: cfg.Clamp, Wake: r.wakeNetworks, Log: cfg.Log})
 	return r
 }

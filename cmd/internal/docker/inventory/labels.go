@@ -1,0 +1,78 @@
+package inventory
+
+import (
+	"context"
+	"fmt"
+	"sync"
+
+	"github.com/overlayd/overlayd/cmd/internal/docker/dockerapi"
+	"github.com/overlayd/overlayd/internal/policy/policyfile"
+)
+
+// Labels has what network policy needs beside the labels of running containers.
+type Labels struct {
+	// Expect is told whether a container has a policy label, running or not. Docker reports a creation before it starts the
+	// container. It may be nil.
+	Expect func(bool)
+
+	engine dockerapi.Client
+
+	mu      sync.Mutex
+	created int                          // counts the labelled containers that events have reported
+	images  map[string]map[string]string // by ID
+}
+
+func (l *Labels) observe(e dockerapi.Event) {
+	if _, has := e.Actor.Attributes[policyfile.IngressLabel]; has && e.Type == "container" && e.Action == "create" && l.Expect != nil {
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		l.created++
+		l.Expect(true)
+	}
+}
+
+func (l *Labels) resync(ctx context.Context) error {
+	if l.Expect == nil {
+		return nil
+	}
+	l.mu.Lock()
+	before := l.created
+	l.images = nil // some may be gone
+	l.mu.Unlock()
+	var list []struct{}
+	err := l.engine.Get(ctx, "/containers/json?all=1&"+dockerapi.Filters(map[string][]string{"label": {policyfile.IngressLabel}}), &list)
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if err == nil && l.created == before {
+		l.Expect(len(list) > 0)
+	}
+	return err
+}
+
+// OfImages returns the labels of images by their IDs. After an error it lacks some.
+func (l *Labels) OfImages(ctx context.Context, ids []string) (map[string]map[string]string, error) {
+	ctx, cancel := context.WithTimeout(ctx, readTime)
+	defer cancel()
+	out := map[string]map[string]string{}
+	var failed error
+	for _, id := range ids {
+		l.mu.Lock()
+		labels, known := l.images[id]
+		l.mu.Unlock()
+		if !known {
+			var err error
+			if labels, err = imageLabels(ctx, l.engine, id); err != nil {
+				failed = fmt.Errorf("reading the labels of image %s for network policy: %w", id, err)
+				continue
+			}
+			l.mu.Lock()
+			if l.images == nil {
+				l.images = map[string]map[string]string{}
+			}
+			l.images[id] = labels
+			l.mu.Unlock()
+		}
+		out[id] = labels
+	}
+	return out, failed
+}

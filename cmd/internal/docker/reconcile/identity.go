@@ -1,0 +1,85 @@
+package reconcile
+
+import (
+	"fmt"
+	"reflect"
+	"slices"
+	"strings"
+
+	"github.com/overlayd/overlayd/cmd/internal/agent/endpoint"
+	"github.com/overlayd/overlayd/cmd/internal/docker/inventory"
+	"github.com/overlayd/overlayd/internal/policy/policyfile"
+)
+
+// stackLabel has the stack of a task. Its service is called STACK_NAME, and has NAME as an alias.
+const stackLabel = "com.docker.stack.namespace"
+
+// matters reports whether network policy needs to know a container. Others cost no request and no write.
+func (h *hostState) matters(r localEndpoint, x *inventory.Container) bool {
+	for key := range x.Labels {
+		if strings.HasPrefix(key, policyfile.LabelPrefix) {
+			return true
+		}
+	}
+	return h.policed[r.Network]
+}
+
+// neededImages returns the IDs of the images whose labels planIdentity needs.
+func neededImages(h *hostState) (ids []string) {
+	bySandbox := map[string]*inventory.Container{}
+	for i := range h.running {
+		if len(h.running[i].Networks) > 0 { // as in planNames
+			bySandbox[h.running[i].Sandbox] = &h.running[i]
+		}
+	}
+	for _, r := range h.endpoints {
+		if x := bySandbox[r.NetNS]; x != nil && r.Handover && len(x.Labels) > 0 && h.matters(r, x) {
+			ids = append(ids, x.Image)
+		}
+	}
+	return ids
+}
+
+// planIdentity gives an endpoint the names and the labels of its container. It reports false if the image is not read yet. The
+// container must then stay unknown, and so closed.
+func planIdentity(h *hostState, r localEndpoint, x *inventory.Container, at *inventory.Attachment, c *changes) bool {
+	if !h.matters(r, x) {
+		return true
+	}
+	image, read := h.images[x.Image]
+	if !read && len(x.Labels) > 0 {
+		return false
+	}
+	if want := identityOf(x, at, image); !reflect.DeepEqual(want, r.Identity) {
+		if c.identities == nil {
+			c.identities = map[string]endpoint.Identity{}
+		}
+		c.identities[r.ID] = want
+	}
+	return true
+}
+
+// identityOf leaves out the labels that the image has with the same value, and those that no policy can name.
+func identityOf(x *inventory.Container, at *inventory.Attachment, image map[string]string) endpoint.Identity {
+	inherited := func(key string) bool { value, has := image[key]; return has && value == x.Labels[key] }
+	out := endpoint.Identity{Described: true, Names: append(slices.Clone(at.Aliases), strings.ToLower(x.Name))}
+	if x.Task != "" {
+		out.Names = append(out.Names, x.Service)
+		if short, is := strings.CutPrefix(x.Service, strings.ToLower(x.Labels[stackLabel])+"_"); is && !inherited(stackLabel) {
+			out.Names = append(out.Names, short)
+		}
+	}
+	for key, value := range x.Labels {
+		if parsed, _, err := policyfile.ParseLabel(key + "=" + value); err == nil && parsed == key && !inherited(key) {
+			if out.Labels == nil {
+				out.Labels = map[string]string{}
+			}
+			out.Labels[key] = value
+		}
+	}
+	var err error
+	if out.Policy, err = policyfile.FromLabels(x.Labels, inherited); err != nil {
+		out.Problem = fmt.Sprintf("container %s: %v", x.Name, err)
+	}
+	return out
+}
