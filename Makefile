@@ -119,6 +119,7 @@ image: ## build dist/overlayd-image.tar for Kubernetes, for this machine or for 
 	work=$$(mktemp -d); trap 'rm -rf "$$work"' EXIT; usr=$$work/root/usr; export CGO_ENABLED=0; \
 	GOARCH=$(ARCH) $(GO) build -trimpath $(STAMP) -ldflags "-s -w" -o "$$usr/bin/" ./cmd/overlayd ./cmd/overlayctl ./cmd/overlayd-kube; \
 	GOARCH=$(ARCH) $(GO) build -trimpath -buildvcs=false -ldflags "-s -w" -modfile=$(PACKAGE)/cni.mod -o "$$usr/libexec/cni/" tool; \
+	GOARCH=$(ARCH) $(GO) build -trimpath -buildvcs=false -ldflags "-s -w" -o "$$usr/libexec/cni/" ./cmd/overlayd-policy; \
 	install -Dm644 LICENSE "$$usr/share/licenses/overlayd/LICENSE"; \
 	install -Dm644 "$$($(GO) list -modfile=$(PACKAGE)/cni.mod -m -f '{{.Dir}}' github.com/containernetworking/plugins)/LICENSE" "$$usr/share/licenses/cni-plugins/LICENSE"; \
 	$(GO) run -trimpath ./.ci/image -version $(version) '$(IMAGE)' $(ARCH) "$$work/root" overlayd > "$$work/image.tar"; \

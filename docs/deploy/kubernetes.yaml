@@ -19,14 +19,15 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata: {name: overlayd}
 rules:
-  # Addresses and podCIDRs; three annotations and the condition NetworkUnavailable.
+  # Addresses and podCIDRs; four annotations and the condition NetworkUnavailable.
   - {apiGroups: [""], resources: [nodes], verbs: [list, watch]}
   - {apiGroups: [""], resources: [nodes/status], verbs: [patch]}
   # Names for explain, capture and the live page.
   - {apiGroups: [""], resources: [pods, services], verbs: [list]}
   - {apiGroups: [discovery.k8s.io], resources: [endpointslices], verbs: [list]}
-  # The warning about policies that nothing enforces.
+  # Network policy. The agents watch pods and namespaces only while policies exist.
   - {apiGroups: [networking.k8s.io], resources: [networkpolicies], verbs: [list, watch]}
+  - {apiGroups: [""], resources: [pods, namespaces], verbs: [list, watch]}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding
@@ -112,11 +113,13 @@ spec:
           imagePullPolicy: IfNotPresent
           command: [overlayd-kube]
           env:
-            # These two have no value here, so that `kubectl apply` keeps what `kubectl set env` has set.
+            # These three have no value here, so that `kubectl apply` keeps what `kubectl set env` has set.
             # value: "true" encrypts all traffic between the pods of different nodes. Only "false" turns that off again.
             - {name: OVERLAYD_ENCRYPT}
             # The --cluster-cidr of kube-controller-manager. Default: kubeadm's value, or else the /16 and /56 around a podCIDR.
             - {name: OVERLAYD_SUBNETS}
+            # What becomes of NetworkPolicies: enforce, audit or off. Default: enforce, or audit after an upgrade from 0.3.0.
+            - {name: OVERLAYD_POLICY}
             - {name: NODE_NAME, valueFrom: {fieldRef: {fieldPath: spec.nodeName}}}
             - {name: POD_NAMESPACE, valueFrom: {fieldRef: {fieldPath: metadata.namespace}}}
           securityContext: {privileged: true}

@@ -18,6 +18,7 @@ import (
 	"k8s.io/klog/v2"
 
 	"github.com/overlayd/overlayd/cmd/internal/cni/pods"
+	"github.com/overlayd/overlayd/cmd/internal/netpolicy"
 	"github.com/overlayd/overlayd/controlplane/api"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1/overlaydv1connect"
@@ -61,13 +62,18 @@ func Run(ctx context.Context, log *slog.Logger) error {
 	}
 	var ready atomic.Bool
 	g.Go(func() error { return serveProbe(ctx, ready.Load) })
-	g.Go(func() error { return serveDaemon(ctx, &workloads{kube: c}, p) })
+	network := &podNetwork{kube: c, daemon: daemon, log: log}
+	policies := &enforcer{kube: c, daemon: daemon, problems: p, file: netpolicy.PodFile(daemonSocket), gate: network.setGate}
+	g.Go(func() error { return serveDaemon(ctx, &workloads{kube: c}, p, policies) })
 	start("events", time.Second, func(ctx context.Context) error { return p.post(ctx, c) })
 	v, err := readVariables(os.Getenv)
 	if err != nil { // the pod does not become ready, so a rollout stops at this node
 		p.set("settings", &problem{reason: "InvalidSetting", text: err.Error()})
 	} else if cache.WaitForCacheSync(ctx.Done(), c.nodes.HasSynced, c.secrets.HasSynced) {
-		j, network := &joiner{kube: c, daemon: daemon, variables: v, log: log}, &podNetwork{kube: c, daemon: daemon, log: log}
+		v.policy = choosePolicyMode(v.policy, node, c.cachedNodes())
+		log.Info("network policy", "mode", v.policy)
+		g.Go(func() error { policies.run(ctx, v.policy); return nil })
+		j := &joiner{kube: c, daemon: daemon, variables: v, log: log}
 		start("node", time.Second, func(ctx context.Context) error {
 			err := reconcileNode(ctx, j, network)
 			known, _ := errors.AsType[*problem](err)
@@ -78,7 +84,7 @@ func Run(ctx context.Context, log *slog.Logger) error {
 		start("hints", time.Second, func(ctx context.Context) error { return sendHints(ctx, c, daemon) })
 		start("leader", time.Second, (&leader{kube: c, daemon: daemon, variables: v, log: log}).reconcile)
 		start("doctor", 10*time.Second, (&doctor{kube: c, daemon: daemon, problems: p}).reconcile)
-		start("policies", 3*time.Second, (&policyCheck{kube: c}).reconcile)
+		start("policies", 3*time.Second, (&policyCheck{kube: c, mode: v.policy}).reconcile)
 	}
 	return g.Wait()
 }
@@ -133,7 +139,7 @@ func serveProbe(ctx context.Context, ready func() bool) error {
 	}))
 }
 
-func serveDaemon(ctx context.Context, w *workloads, p *problems) error {
+func serveDaemon(ctx context.Context, w *workloads, p *problems, e *enforcer) error {
 	socket := pods.Socket(daemonSocket)
 	_ = os.Remove(socket) // of an agent that was killed
 	l, err := net.Listen("unix", socket)
@@ -146,7 +152,8 @@ func serveDaemon(ctx context.Context, w *workloads, p *problems) error {
 	_, handler := overlaydv1connect.NewOrchestratorServiceHandler(struct {
 		*workloads
 		*problems
-	}{w, p})
+		*enforcer
+	}{w, p, e})
 	return serve(ctx, l, handler)
 }
 

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net"
 	"net/url"
+	"reflect"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -21,6 +22,9 @@ import (
 	"k8s.io/client-go/rest"
 	"k8s.io/client-go/tools/cache"
 	"k8s.io/client-go/tools/pager"
+
+	"github.com/overlayd/overlayd/cmd/internal/kube/netpol"
+	"github.com/overlayd/overlayd/internal/loop"
 )
 
 // client is the Kubernetes API. It has clients for three groups only, because the full clientset doubles the size of the program.
@@ -29,6 +33,7 @@ type client struct {
 	namespace, node             string // of this pod
 
 	nodes, secrets, policies watched
+	policyChanged            loop.Signal // an object that policies depend on
 }
 
 // watched is the cache of one resource.
@@ -38,7 +43,7 @@ type watched struct {
 }
 
 func newClient(config *rest.Config, namespace, node string, p *problems) (*client, error) {
-	c, scheme := &client{namespace: namespace, node: node}, runtime.NewScheme()
+	c, scheme := &client{namespace: namespace, node: node, policyChanged: loop.NewSignal()}, runtime.NewScheme()
 	err := errors.Join(corev1.AddToScheme(scheme), discoveryv1.AddToScheme(scheme), networkingv1.AddToScheme(scheme))
 	// A connection to the ClusterIP hangs if it begins before kube-proxy has its rules. A watch does not report such a timeout.
 	config.Dial = func(ctx context.Context, network, address string) (net.Conn, error) {
@@ -62,14 +67,23 @@ func newClient(config *rest.Config, namespace, node string, p *problems) (*clien
 		return opened
 	}
 	c.core, c.discovery, c.networking = open("/api", corev1.SchemeGroupVersion), open("/apis", discoveryv1.SchemeGroupVersion), open("/apis", networkingv1.SchemeGroupVersion)
-	c.nodes = newWatched(c.core, "nodes", "", fields.Everything(), new(corev1.Node), p)
-	c.secrets = newWatched(c.core, "secrets", namespace, fields.OneTermEqualSelector("metadata.name", secretName), new(corev1.Secret), p)
-	c.policies = newWatched(c.networking, "networkpolicies", "", fields.Everything(), new(networkingv1.NetworkPolicy), p)
+	c.nodes = newWatched(c.core, "nodes", "", fields.Everything(), new(corev1.Node), p, nil)
+	c.secrets = newWatched(c.core, "secrets", namespace, fields.OneTermEqualSelector("metadata.name", secretName), new(corev1.Secret), p, nil)
+	c.policies = newWatched(c.networking, "networkpolicies", "", fields.Everything(), new(networkingv1.NetworkPolicy), p, c.policyChanged.Notify)
 	return c, err
 }
 
-// newWatched reports failed requests as a problem, because an informer retries them silently.
-func newWatched(c *rest.RESTClient, resource, namespace string, selector fields.Selector, kind runtime.Object, p *problems) (w watched) {
+// newWatched reports failed requests as a problem, because an informer retries them silently. changed may be nil.
+func newWatched(c *rest.RESTClient, resource, namespace string, selector fields.Selector, kind runtime.Object, p *problems, changed func()) (w watched) {
+	var handler cache.ResourceEventHandlerFuncs
+	if changed != nil {
+		handler.AddFunc, handler.DeleteFunc = func(any) { changed() }, func(any) { changed() }
+		handler.UpdateFunc = func(old, now any) {
+			if !reflect.DeepEqual(old, now) {
+				changed()
+			}
+		}
+	}
 	plain := cache.NewListWatchFromClient(c, resource, namespace, selector)
 	failed := func(ctx context.Context, err error) {
 		if problem, lasts := errors.AsType[*problem](apiProblem(err)); lasts && ctx.Err() == nil {
@@ -77,7 +91,7 @@ func newWatched(c *rest.RESTClient, resource, namespace string, selector fields.
 		}
 	}
 	w.Store, w.Controller = cache.NewInformerWithOptions(cache.InformerOptions{
-		ObjectType: kind, Handler: cache.ResourceEventHandlerFuncs{}, Transform: trim,
+		ObjectType: kind, Handler: handler, Transform: trim,
 		ListerWatcher: &cache.ListWatch{
 			ListWithContextFunc: func(ctx context.Context, o metav1.ListOptions) (runtime.Object, error) {
 				list, err := plain.ListWithContext(ctx, o)
@@ -102,7 +116,11 @@ func trim(object any) (any, error) {
 	case *corev1.Node:
 		o.ManagedFields, o.Status.Images = nil, nil
 	case *networkingv1.NetworkPolicy:
-		o.ManagedFields, o.Spec = nil, networkingv1.NetworkPolicySpec{}
+		o.ManagedFields, o.Annotations = nil, nil
+	case *corev1.Namespace:
+		o.ManagedFields, o.Annotations = nil, nil
+	case *corev1.Pod:
+		return netpol.Trim(o), nil
 	}
 	return object, nil
 }

@@ -15,7 +15,9 @@
 //	cni.go        the plugins, and the configuration of other pod networks
 //	forward.go    asks package forward to accept the pods
 //	problems.go   log lines and Events
-//	doctor.go     doctor's findings as Events, and the check for NetworkPolicies
+//	doctor.go     doctor's findings as Events
+//	policy.go     passes NetworkPolicies to the daemon, by package netpol, and admits new pods
+//	policymode.go whether they are enforced, and the problems if not
 //	workloads.go  answers the daemon's questions about pods and Services
 //	uninstall.go  cleans a node
 //

@@ -2,15 +2,11 @@ package kube
 
 import (
 	"context"
-	"net"
-	"regexp"
-	"slices"
 	"strings"
 	"time"
 
 	"github.com/overlayd/overlayd/controlplane/api"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
-	"github.com/overlayd/overlayd/internal/firewall"
 )
 
 // findingsSource is the source of doctor's findings among the problems.
@@ -55,34 +51,4 @@ func (d *doctor) reconcile(ctx context.Context) error {
 	d.seen = seen
 	d.problems.replace(findingsSource, reports)
 	return nil
-}
-
-// policyRules matches the tables and chains of kube-router, kube-network-policies and Calico.
-var policyRules = regexp.MustCompile(`^KUBE-ROUTER-FORWARD$|^kube-router|network-policies$|^cali-FORWARD$|^calico$`)
-
-// policyCheck finds NetworkPolicies that no controller enforces on this node.
-type policyCheck struct {
-	kube     *client
-	enforced time.Time // when a controller's rules were last seen; they can be large
-}
-
-func (p *policyCheck) reconcile(context.Context) error {
-	if len(p.kube.policies.ListKeys()) == 0 || time.Since(p.enforced) < time.Minute {
-		return nil
-	}
-	_, noCilium := net.InterfaceByName("cilium_host")
-	found := noCilium == nil
-	rules, err := firewall.Read(func(c *firewall.Chain) bool {
-		found = found || policyRules.MatchString(c.Table.Name)
-		return c.Name == "FORWARD" && c.Table.Name == "filter"
-	})
-	if err != nil {
-		return err
-	}
-	if found || slices.ContainsFunc(rules.Chains, func(c *firewall.Chain) bool { return slices.ContainsFunc(c.Table.Chains(), policyRules.MatchString) }) {
-		p.enforced = time.Now()
-		return nil
-	}
-	return &problem{"PolicyNotEnforced", "NetworkPolicies exist, but nothing enforces them on this node, so its pods accept all connections",
-		"run a policy controller beside overlayd, such as kube-router with --run-firewall: see docs/kubernetes.md"}
 }

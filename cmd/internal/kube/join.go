@@ -98,7 +98,7 @@ func (j *joiner) identify(ctx context.Context, self *corev1.Node) error {
 	if err != nil {
 		return err
 	}
-	return j.kube.annotate(ctx, self, annotations(view.GetNodeId(), j.variables.annotation(existing), r))
+	return j.kube.annotate(ctx, self, annotations(view.GetNodeId(), j.variables.annotation(existing), j.variables.policy, r))
 }
 
 // existing returns the settings that the pod network has, or had before the Secret was deleted.

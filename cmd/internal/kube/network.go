@@ -10,6 +10,7 @@ import (
 	"os"
 	"slices"
 	"strings"
+	"sync"
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
@@ -43,6 +44,10 @@ type podNetwork struct {
 	prepared bool // the plugins are installed, and the subnets closed
 	shapes   bool // the kernel has what the plugin bandwidth needs
 	forward  podForwarding
+
+	writing    sync.Mutex // the conflist
+	configured bool       // by this process, which has thus installed its plugins
+	gate       *bool      // whether the conflist has the plugin overlayd-policy; nil = not known yet
 }
 
 func conflist() string { return cniconf.File(confDir, networkName) }
@@ -138,11 +143,16 @@ func (p *podNetwork) take(ctx context.Context, node membership.Node) error {
 
 // configure writes the conflist. It keeps what others have added, such as the plugin of a service mesh.
 func (p *podNetwork) configure() error {
+	p.writing.Lock()
+	defer p.writing.Unlock()
 	list, err := cniconf.Read(conflist())
 	if err != nil {
 		return err
 	}
 	fresh := list.PTP() == nil
+	if fresh && p.gate == nil {
+		return errWaiting // the first pods must not miss their policies
+	}
 	list.Name(networkName)
 	versions := []string{cniVersion}
 	if !fresh {
@@ -155,6 +165,27 @@ func (p *podNetwork) configure() error {
 		delete(ptp, "dns")
 		ptp["ipam"].(map[string]any)["dataDir"] = leaseDir
 	}
+	if p.gate != nil {
+		list.SetPolicyGate(*p.gate)
+	}
+	err = list.Write()
+	p.configured = p.configured || err == nil
+	return err
+}
+
+// setGate makes new pods wait for their policies, or ends that. It does not wait for the next reconcile.
+func (p *podNetwork) setGate(on bool) error {
+	p.writing.Lock()
+	defer p.writing.Unlock()
+	changed := p.gate == nil || *p.gate != on
+	if p.gate = &on; !changed || !p.configured {
+		return nil
+	}
+	list, err := cniconf.Read(conflist())
+	if err != nil || list.PTP() == nil {
+		return err
+	}
+	list.SetPolicyGate(on)
 	return list.Write()
 }
 

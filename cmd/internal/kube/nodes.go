@@ -22,6 +22,7 @@ const (
 	memberAnnotation   = "overlayd/member"   // the ID of its daemon in the cluster
 	settingsAnnotation = "overlayd/settings" // what it wants the pod network to have
 	membersAnnotation  = "overlayd/members"  // on a manager, a copy of record.Members, with spaces
+	policyAnnotation   = "overlayd/policy"   // its policyMode; it appears together with memberAnnotation
 )
 
 // The reasons of the condition NetworkUnavailable. The leader sets reasonUnreachable, and only the leader clears it.
@@ -119,8 +120,8 @@ func (c *client) patch(ctx context.Context, n *corev1.Node, change object) error
 }
 
 // annotations returns what the Node of a member should have. An empty record leaves the copy of the members as it is.
-func annotations(member, settings string, r *record) map[string]string {
-	want := map[string]string{memberAnnotation: member, settingsAnnotation: settings}
+func annotations(member, settings string, mode policyMode, r *record) map[string]string {
+	want := map[string]string{memberAnnotation: member, settingsAnnotation: settings, policyAnnotation: string(mode)}
 	if r != nil && len(r.Members) > 0 {
 		if want[membersAnnotation] = ""; slices.Contains(r.Managers, member) {
 			want[membersAnnotation] = strings.Join(r.Members, " ")

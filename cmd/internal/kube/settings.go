@@ -25,6 +25,7 @@ type settings struct {
 type variables struct {
 	subnets string
 	encrypt *bool
+	policy  policyMode
 }
 
 func readVariables(getenv func(string) string) (v variables, err error) {
@@ -35,6 +36,9 @@ func readVariables(getenv func(string) string) (v variables, err error) {
 			return v, fmt.Errorf("%s is %.40q: set it to true or false in the DaemonSet", encrypt, getenv(encrypt))
 		}
 		v.encrypt = &on
+	}
+	if v.policy = policyMode(strings.ToLower(strings.TrimSpace(getenv(policyVariable)))); v.policy != "" && !slices.Contains(policyModes, v.policy) {
+		return v, fmt.Errorf("%s is %.40q: set it to enforce, audit or off in the DaemonSet", policyVariable, getenv(policyVariable))
 	}
 	if v.subnets, err = parseSubnets(getenv(subnets)); err != nil {
 		return v, fmt.Errorf("%s: %w: set it in the DaemonSet as in 10.244.0.0/16,fd00:244::/56", subnets, err)

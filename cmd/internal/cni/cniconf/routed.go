@@ -115,6 +115,16 @@ func (c *List) SetBandwidth(on bool) {
 	}
 }
 
+// SetPolicyGate adds the plugin overlayd-policy to the chain, or removes it.
+func (c *List) SetPolicyGate(on bool) {
+	const kind = "overlayd-policy"
+	if !on {
+		c.plugins = slices.DeleteFunc(c.plugins, isPlugin(kind))
+	} else if c.plugin(kind) == nil {
+		c.plugins = append(c.plugins, map[string]any{"type": kind})
+	}
+}
+
 // RoutedVersions looks for the plugins of the CNI project, and returns the versions of CNI that all of them know, oldest first. At
 // least one is not newer than routedVersion.
 func RoutedVersions(ctx context.Context, folders []string) ([]string, error) {

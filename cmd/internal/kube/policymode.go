@@ -1,0 +1,103 @@
+package kube
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/overlayd/overlayd/internal/firewall"
+)
+
+// policyMode says what becomes of NetworkPolicies. The values are a stored format.
+type policyMode string
+
+const (
+	policyEnforce policyMode = "enforce"
+	policyAudit   policyMode = "audit"
+	policyOff     policyMode = "off"
+)
+
+const policyVariable = "OVERLAYD_POLICY"
+
+var policyModes = []policyMode{policyEnforce, policyAudit, policyOff}
+
+// choosePolicyMode returns the mode for the life of this process. Without the variable, a node keeps its mode, and a new node takes
+// that of the others. Policies had no effect before release 0.4.0, so its upgrade must not begin to deny.
+func choosePolicyMode(variable policyMode, node string, nodes []*corev1.Node) policyMode {
+	if variable != "" {
+		return variable
+	}
+	found := map[policyMode]bool{}
+	for _, n := range nodes {
+		mode := policyMode(n.Annotations[policyAnnotation])
+		if found[mode] = true; n.Name == node && slices.Contains(policyModes, mode) {
+			return mode
+		}
+	}
+	if i := slices.IndexFunc(policyModes, func(m policyMode) bool { return found[m] }); i >= 0 {
+		return policyModes[i]
+	}
+	if len(byMember(nodes)) > 0 {
+		return policyAudit
+	}
+	return policyEnforce
+}
+
+// policyRules matches the tables and chains of kube-router, kube-network-policies and Calico.
+var policyRules = regexp.MustCompile(`^KUBE-ROUTER-FORWARD$|^kube-router|network-policies$|^cali-FORWARD$|^calico$`)
+
+// policyCheck finds NetworkPolicies that are not enforced.
+type policyCheck struct {
+	kube     *client
+	mode     policyMode
+	enforced time.Time // when another controller's rules were last seen; they can be large
+}
+
+func (p *policyCheck) reconcile(context.Context) error {
+	switch {
+	case len(p.kube.policies.ListKeys()) == 0, time.Since(p.enforced) < time.Minute:
+		return nil
+	case p.mode == policyEnforce:
+		return tooOld(p.kube.cachedNodes())
+	}
+	_, noCilium := net.InterfaceByName("cilium_host")
+	found := noCilium == nil
+	rules, err := firewall.Read(func(c *firewall.Chain) bool {
+		found = found || policyRules.MatchString(c.Table.Name)
+		return c.Name == "FORWARD" && c.Table.Name == "filter"
+	})
+	if err != nil {
+		return err
+	}
+	if found || slices.ContainsFunc(rules.Chains, func(c *firewall.Chain) bool { return slices.ContainsFunc(c.Table.Chains(), policyRules.MatchString) }) {
+		p.enforced = time.Now()
+		return nil
+	}
+	text, remedy := "nothing enforces them", "run `kubectl -n "+p.kube.namespace+" set env daemonset/overlayd -c agent "+policyVariable+"=enforce`"
+	if p.mode == policyAudit {
+		text, remedy = "overlayd only audits them", "see what they would deny with `overlayctl policy denials` on each node, and then "+remedy
+	}
+	return &problem{"PolicyNotEnforced", "NetworkPolicies exist, but " + text + " on this node, so its pods accept all connections", remedy}
+}
+
+// tooOld names the nodes whose agents know no policy.
+func tooOld(nodes []*corev1.Node) error {
+	var names []string
+	for _, n := range byMember(nodes) {
+		if n.Annotations[policyAnnotation] == "" {
+			names = append(names, n.Name)
+		}
+	}
+	if len(names) == 0 {
+		return nil
+	}
+	slices.Sort(names)
+	return &problem{"PolicyNodeTooOld", fmt.Sprintf("NetworkPolicies are not enforced on these nodes, whose overlayd is older than 0.4.0: %.300s", strings.Join(names, ", ")),
+		"finish the rollout of the DaemonSet"}
+}

@@ -1,0 +1,104 @@
+package main
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"time"
+
+	"github.com/containernetworking/cni/pkg/skel"
+	"github.com/containernetworking/cni/pkg/types"
+	current "github.com/containernetworking/cni/pkg/types/100"
+	"github.com/containernetworking/cni/pkg/version"
+)
+
+const (
+	agentSocket = "/run/overlayd/orchestrator.sock"
+	admitURL    = "http://overlayd/overlayd.v1.OrchestratorService/AdmitPod"
+	// addTime covers a restart of the agent, and its own wait.
+	addTime    = 45 * time.Second
+	retryPause = 100 * time.Millisecond
+)
+
+func main() {
+	nothing := func(*skel.CmdArgs) error { return nil }
+	skel.PluginMainFuncs(skel.CNIFuncs{Add: add, Check: nothing, Del: nothing, GC: nothing, Status: nothing},
+		version.VersionsStartingFrom("0.3.0"), "CNI overlayd-policy plugin")
+}
+
+// request is overlayd.v1.AdmitPodRequest.
+type request struct {
+	Name string   `json:"name"`
+	UID  string   `json:"uid"`
+	IPs  []string `json:"ips"`
+}
+
+func add(a *skel.CmdArgs) error {
+	var conf types.PluginConf
+	var args struct {
+		types.CommonArgs
+		K8S_POD_NAMESPACE, K8S_POD_NAME, K8S_POD_UID types.UnmarshallableString
+	}
+	err := json.Unmarshal(a.StdinData, &conf)
+	if err == nil && a.Args != "" {
+		err = types.LoadArgs(a.Args+";IgnoreUnknown=true", &args)
+	}
+	if err = cmp.Or(err, version.ParsePrevResult(&conf)); err != nil {
+		return types.NewError(types.ErrDecodingFailure, "overlayd-policy cannot read its input", err.Error())
+	}
+	if conf.PrevResult == nil {
+		return types.NewError(types.ErrInvalidNetworkConfig, "overlayd-policy needs the pod's addresses", "list it after the plugin ptp")
+	}
+	result, err := current.NewResultFromResult(conf.PrevResult)
+	if err != nil {
+		return err
+	}
+	if args.K8S_POD_NAMESPACE != "" { // no policy selects other containers
+		req := request{Name: fmt.Sprint(args.K8S_POD_NAMESPACE, "/", args.K8S_POD_NAME), UID: string(args.K8S_POD_UID)}
+		for _, ip := range result.IPs {
+			req.IPs = append(req.IPs, ip.Address.IP.String())
+		}
+		ctx, cancel := context.WithTimeout(context.Background(), addTime)
+		defer cancel()
+		if err := admit(ctx, agentSocket, req); err != nil {
+			return types.NewError(types.ErrTryAgainLater, "the pod waits for its NetworkPolicies", err.Error()+": see the log of this node's overlayd pod")
+		}
+	}
+	return types.PrintResult(result, conf.CNIVersion)
+}
+
+// admit waits for an agent that does not run.
+func admit(ctx context.Context, socket string, r request) error {
+	client := &http.Client{Transport: &http.Transport{DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
+		return new(net.Dialer).DialContext(ctx, "unix", socket)
+	}}}
+	body, _ := json.Marshal(r) // strings always encode
+	for ; ; time.Sleep(retryPause) {
+		req, err := http.NewRequestWithContext(ctx, http.MethodPost, admitURL, bytes.NewReader(body))
+		if err != nil {
+			return err
+		}
+		req.Header.Set("Content-Type", "application/json")
+		res, err := client.Do(req)
+		if err == nil {
+			return verdict(res)
+		} else if ctx.Err() != nil {
+			return fmt.Errorf("overlayd-kube does not answer on %s", socket)
+		}
+	}
+}
+
+func verdict(res *http.Response) error {
+	defer res.Body.Close()
+	if res.StatusCode == http.StatusOK || res.StatusCode == http.StatusNotFound { // the latter after a rollback to a release without policy
+		return nil
+	}
+	var refusal struct{ Message string }
+	_ = json.NewDecoder(io.LimitReader(res.Body, 4096)).Decode(&refusal) // the status remains
+	return fmt.Errorf("%s", cmp.Or(refusal.Message, res.Status))
+}
