@@ -41,15 +41,15 @@ func TestOnlyFalseTurnsEncryptionOff(t *testing.T) {
 
 func TestMembersOutlastTheSecret(t *testing.T) {
 	full, n := &record{Managers: []string{"1"}, Members: []string{"1", "2"}}, new(corev1.Node)
-	n.Annotations = annotations("1", "{}", full)
+	n.Annotations = annotations("1", "{}", policyEnforce, full)
 	if got := admitted(&record{}, []*corev1.Node{n}); !slices.Equal(got, full.Members) {
 		t.Errorf("a manager has the copy %v", got)
 	}
-	if got, set := annotations("2", "{}", full)[membersAnnotation]; got != "" || !set {
+	if got, set := annotations("2", "{}", policyEnforce, full)[membersAnnotation]; got != "" || !set {
 		t.Error("a worker keeps a copy")
 	}
 	for _, empty := range []*record{nil, {}} {
-		if _, set := annotations("1", "{}", empty)[membersAnnotation]; set {
+		if _, set := annotations("1", "{}", policyEnforce, empty)[membersAnnotation]; set {
 			t.Errorf("the record %v changes the copy", empty)
 		}
 	}

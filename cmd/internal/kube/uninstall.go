@@ -10,6 +10,7 @@ import (
 	"os/exec"
 	"path/filepath"
 
+	"github.com/overlayd/overlayd/cmd/internal/netpolicy"
 	"github.com/overlayd/overlayd/internal/netfilter/forward"
 )
 
@@ -29,7 +30,7 @@ func Uninstall(ctx context.Context, log *slog.Logger) error {
 	for _, e := range entries { // the folder is a mount
 		err = errors.Join(err, os.RemoveAll(filepath.Join(dataDir, e.Name())))
 	}
-	if err := errors.Join(err, removePlugins(pluginDir), forward.Remove(ctx, nodeRoot), closeSubnets(nil), removeShapers(devices)); err != nil {
+	if err := errors.Join(err, os.RemoveAll(netpolicy.PodFile(daemonSocket)), removePlugins(pluginDir), forward.Remove(ctx, nodeRoot), closeSubnets(nil), removeShapers(devices)); err != nil {
 		return err
 	}
 	log.Info("removed overlayd from this node")
