@@ -63,14 +63,10 @@ func (v *VTEP) Apply(specs ...NetworkSpec) []NetworkResult {
 			}
 		}
 	}
-	present := slices.DeleteFunc(slices.Clone(jobs), func(j *job) bool { return j.n == nil })
-	for _, j := range present {
-		j.n.setPolicy(j.spec)
-	}
+	v.attacher.apply(slices.DeleteFunc(slices.Clone(jobs), func(j *job) bool { return j.n == nil }))
 	for _, j := range missing {
 		v.counters.ignoreOldDenials(j.n)
 	}
-	v.attacher.apply(present)
 	results := make([]NetworkResult, len(jobs))
 	for i, j := range jobs {
 		if j.n != nil {

@@ -52,6 +52,7 @@ func (at *attacher) apply(jobs []*job) {
 	}
 	overlap(shrinking, func(j *job) { j.Err = errors.Join(j.Err, at.detachUnwanted(j.n)) })
 	for _, j := range jobs {
+		j.n.setPolicy(j.spec)
 		at.egress.Retain(j.n.cfg.VNI, func(id string) bool { return j.n.wanted[id] || j.n.sandbox.Get(id) != nil })
 	}
 	for _, gateways := range []bool{true, false} {

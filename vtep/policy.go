@@ -8,7 +8,8 @@ import (
 	"github.com/overlayd/overlayd/vtep/internal/sandbox"
 )
 
-// setPolicy passes the policy of a spec to the sandbox. It precedes the attachments, so that a new container has its rules first.
+// setPolicy passes the policy of a spec to the sandbox. Call it after detaching and before attaching, so that no container is
+// without its rules.
 func (n *network) setPolicy(spec *NetworkSpec) {
 	p := sandbox.Policy{Filter: spec.Policy, Released: spec.Released}
 	if p.Filter != nil {

@@ -51,7 +51,7 @@ type Filter struct {
 	rules    *nft.Table      // nil while there are none
 	isolated map[string]bool // by ID: whether the policies are enforced, and not only audited
 	covered  map[string]bool // isolated as of the rules in the kernel
-	transit  int             // index of the transit port; 0 = none
+	index    int             // index of the policy port; 0 = none
 	diverted int             // the same, once the fast path serves it
 }
 
@@ -74,45 +74,45 @@ func (s *Sandbox) SetPolicy(p Policy) {
 	}
 }
 
-// Isolates reports whether the packets of an interface have to pass the bridge. If so, transit is the port by which the fast path
+// Isolates reports whether the packets of an interface have to pass the bridge. If so, index is the port by which the fast path
 // passes them on, or 0.
-func (f *Filter) Isolates(id string) (isolated bool, transit int) {
+func (f *Filter) Isolates(id string) (isolated bool, index int) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	_, isolated = f.isolated[id]
-	return isolated, f.transit
+	return isolated, f.index
 }
 
-// Divert makes the bridge send unicast for other hosts to the transit port with this index, which has its program now. With 0 that
+// Divert makes the bridge send unicast for other hosts to the policy port with this index, which has its program now. With 0 that
 // goes to the TAP again. The calling thread is in the sandbox.
-func (f *Filter) Divert(transit int) error {
+func (f *Filter) Divert(index int) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if transit != 0 && transit != f.transit { // it has been replaced meanwhile
+	if index != 0 && index != f.index { // it has been replaced meanwhile
 		return nil
 	}
-	if f.diverted = transit; transit == 0 {
-		return floodTo(f.box.cfg.TAP, transitPort)
+	if f.diverted = index; index == 0 {
+		return floodTo(f.box.cfg.TAP, policyPort)
 	}
-	return floodTo(transitPort, f.box.cfg.TAP)
+	return floodTo(policyPort, f.box.cfg.TAP)
 }
 
-// openTransit also repairs the diversion. That of an earlier process stays, because its programs still forward.
-func (f *Filter) openTransit() (index int, err error) {
-	index, fresh, err := openTransit()
+// openPolicyPort also repairs the diversion. That of an earlier process stays, because its programs still forward.
+func (f *Filter) openPolicyPort() (index int, err error) {
+	index, fresh, err := openPolicyPort()
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	switch {
 	case index != 0 && index == f.diverted:
-		err = floodTo(transitPort, f.box.cfg.TAP)
+		err = floodTo(policyPort, f.box.cfg.TAP)
 	case fresh:
-		err = errors.Join(err, floodTo(f.box.cfg.TAP, transitPort))
+		err = errors.Join(err, floodTo(f.box.cfg.TAP, policyPort))
 	}
 	return index, err
 }
 
-func (f *Filter) closeTransit() error {
-	return change(transitPort, "remove it", func(l netlink.Link) error { return errors.Join(f.Divert(0), netlink.LinkDel(l)) })
+func (f *Filter) closePolicyPort() error {
+	return change(policyPort, "remove it", func(l netlink.Link) error { return errors.Join(f.Divert(0), netlink.LinkDel(l)) })
 }
 
 // blocks reports whether an interface must stay off the bridge, because its rules could not be written.
@@ -140,10 +140,10 @@ func (f *Filter) reconcile() (written bool) {
 			isolated[filter.Isolated[i].ID] = filter.Enforces(&filter.Isolated[i])
 		}
 	}
-	transit, covered := 0, f.covered
+	index, covered := 0, f.covered
 	f.err = s.Do(func() (err error) {
 		if len(isolated) == 0 {
-			f.publish(isolated, nil, 0) // first, so that the fast path leaves the transit port
+			f.publish(isolated, nil, 0) // first, so that the fast path leaves the policy port
 			covered, f.want.Released = nil, nil
 			return f.remove()
 		}
@@ -151,13 +151,13 @@ func (f *Filter) reconcile() (written bool) {
 			return err
 		}
 		if covered = isolated; s.cfg.FastPath {
-			transit, err = f.openTransit()
+			index, err = f.openPolicyPort()
 		} else {
-			err = f.closeTransit() // of an earlier process
+			err = f.closePolicyPort() // of an earlier process
 		}
 		return errors.Join(err, f.track(), f.forget())
 	})
-	f.publish(isolated, covered, transit)
+	f.publish(isolated, covered, index)
 	for _, i := range s.All() {
 		if f.blocks(i.ID) {
 			f.err = errors.Join(f.err, s.Do(func() error { return unplug(i.port) }))
@@ -172,10 +172,10 @@ func (f *Filter) reconcile() (written bool) {
 }
 
 // publish sets the state that the fast path reads, and tells that of each interface for which it has changed.
-func (f *Filter) publish(isolated, covered map[string]bool, transit int) {
+func (f *Filter) publish(isolated, covered map[string]bool, index int) {
 	f.mu.Lock()
-	before, wasCovered, moved := f.isolated, f.covered, f.transit != transit
-	f.isolated, f.covered, f.transit = isolated, covered, transit
+	before, wasCovered, moved := f.isolated, f.covered, f.index != index
+	f.isolated, f.covered, f.index = isolated, covered, index
 	f.mu.Unlock()
 	for _, i := range f.box.All() {
 		_, was := before[i.ID]
@@ -281,7 +281,7 @@ func (f *Filter) remove() error {
 	if f.close(); nft.Unsupported(err) || err == nil && len(chains) == 0 {
 		return nil
 	}
-	err = errors.Join(err, f.Divert(0), f.closeTransit(), nft.Delete(nftables.TableFamilyBridge, enforce.BridgeTable), nft.Delete(nftables.TableFamilyINet, enforce.BridgeTable), callNetfilter(false))
+	err = errors.Join(err, f.Divert(0), f.closePolicyPort(), nft.Delete(nftables.TableFamilyBridge, enforce.BridgeTable), nft.Delete(nftables.TableFamilyINet, enforce.BridgeTable), callNetfilter(false))
 	if _, failed := ctflow.Delete(func(ctflow.Flow) bool { return true }); !errors.Is(failed, unix.EINVAL) { // addresses get other owners until the next policy
 		err = errors.Join(err, failed)
 	}
@@ -300,9 +300,9 @@ func (f *Filter) close() {
 	f.rules, f.tracking = nil, nil
 }
 
-// check repairs the rules, the bridge's setting and the transit port if they may have changed.
+// check repairs the rules, the bridge's setting and the policy port if they may have changed.
 func (f *Filter) check(p *pending) (repaired bool, err error) {
-	devices := []string{link.SandboxBridge, f.box.cfg.TAP, transitPort, transitPeer}
+	devices := []string{link.SandboxBridge, f.box.cfg.TAP, policyPort, policyPeer}
 	if f.known && (f.err != nil || f.want.Filter != nil && (p.all || slices.ContainsFunc(devices, func(d string) bool { return p.changes[link.Change{Device: d}] }))) {
 		failed := f.err != nil
 		repaired = f.reconcile() && !failed

@@ -47,12 +47,12 @@ type Network struct {
 	evicted sync.Once
 	outside atomic.Int32 // index of the transit veth on the host; 0 = none
 
-	mu      sync.Mutex // held while programs are attached
-	tap     TAP
-	program *ebpf.Program // for the ports; nil unless the programs of a sandbox are attached
-	retry   loop.Backoff
-	outlet  tables.Outlet // for the transit port
-	transit int           // index of the transit port that has a program for outlet; 0 = none
+	mu         sync.Mutex // held while programs are attached
+	tap        TAP
+	program    *ebpf.Program // for the ports; nil unless the programs of a sandbox are attached
+	retry      loop.Backoff
+	outlet     tables.Outlet // for the policy port
+	policyPort int           // index of the policy port that has a program for outlet; 0 = none
 }
 
 // NewNetwork returns a Network without attachments. t is nil if it has no fast path.
@@ -188,10 +188,10 @@ func (n *Network) attach() error {
 	_ = n.program.Close() // the ports keep it until they get the new one
 	if n.program, err = t.LoadPort(outlet); err == nil {
 		n.outside.Store(int32(relay.Outside))
-		n.outlet, n.transit = outlet, 0
+		n.outlet, n.policyPort = outlet, 0
 		n.outlet.TAP = tap
-		_, transit := box.Filter.Isolates("")
-		err = in(func() error { return n.attachTransit(transit) }) // its former program may lead to another TAP
+		_, index := box.Filter.Isolates("")
+		err = in(func() error { return n.attachPolicyPort(index) }) // its former program may lead to another TAP
 		for _, i := range box.All() {
 			n.PortChanged(i.ID, false)
 		}
@@ -242,8 +242,8 @@ func (n *Network) detach() error {
 	n.program = nil
 	if n.outside.Store(0); n.tap.Sandbox != nil {
 		box := n.tap.Sandbox
-		if err = errors.Join(err, box.CloseRelay()); n.transit != 0 {
-			n.transit, err = 0, errors.Join(err, box.Do(func() error { return box.Filter.Divert(0) }))
+		if err = errors.Join(err, box.CloseRelay()); n.policyPort != 0 {
+			n.policyPort, err = 0, errors.Join(err, box.Do(func() error { return box.Filter.Divert(0) }))
 		}
 	}
 	return err

@@ -86,12 +86,12 @@ func (n *Network) attachNextPort() (more bool) {
 			return err
 		}
 		port := &tables.Port{Device: l.Attrs().Index, MACs: slices.Concat([]addr.MAC{i.MAC}, i.Permit.MACs), Router: i.Router}
-		if isolated, transit := n.tap.Sandbox.Filter.Isolates(id); isolated {
-			if err := n.attachTransit(transit); err != nil || transit == 0 {
+		if isolated, index := n.tap.Sandbox.Filter.Isolates(id); isolated {
+			if err := n.attachPolicyPort(index); err != nil || index == 0 {
 				n.Tables.SetPort(id, nil) // its packets pass the bridge and the TAP
 				return err
 			}
-			port.Transit = transit
+			port.PolicyPort = index
 		}
 		n.setPort(id, epoch, port)
 		return bpf.Hook{Device: l.Attrs().Index}.Attach(n.program, bpf.Options{Classic: n.set.cfg.Classic})
@@ -104,9 +104,9 @@ func (n *Network) attachNextPort() (more bool) {
 	return true
 }
 
-// attachTransit gives the transit port its program. n.mu is held, and the thread is in the sandbox.
-func (n *Network) attachTransit(device int) error {
-	if device == 0 || device == n.transit {
+// attachPolicyPort gives the policy port its program. n.mu is held, and the thread is in the sandbox.
+func (n *Network) attachPolicyPort(device int) error {
+	if device == 0 || device == n.policyPort {
 		return nil
 	}
 	program, err := n.set.cfg.Tables.LoadLeave(n.outlet)
@@ -118,7 +118,7 @@ func (n *Network) attachTransit(device int) error {
 		return err
 	}
 	if err = n.tap.Sandbox.Filter.Divert(device); err == nil {
-		n.transit = device
+		n.policyPort = device
 	}
 	return err
 }

@@ -24,7 +24,7 @@ package tables
 //		goto slow;
 //	if (net->on_host)
 //		return redirect(tap, INGRESS);
-//	skb->mark = to->mark && !capturing ? to->mark : tap | TAP; // to->mark: its port, or with a policy transit_port | TAP
+//	skb->mark = to->mark && !capturing ? to->mark : tap | TAP; // to->mark: its port, or with a policy policy_port | TAP
 //	return redirect_peer(transit_veth);                  // to overlayd_down
 //	slow:
 //	if (alive && is_plain(inner))

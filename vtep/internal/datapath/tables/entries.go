@@ -59,8 +59,8 @@ func (n *Network) writeStation(mac addr.MAC) error {
 	s := station{Peer: peerOf(id), Flags: flagIf(n.fwd.Isolate && mac == n.fwd.GatewayMAC, sharedGateway)}
 	if port := n.portOf[mac]; port != nil && s.Peer == local {
 		s.Port, s.Flags = uint32(port.Device), s.Flags|flagIf(port.Router, router)
-		if s.Mark = s.Port; port.Transit != 0 {
-			s.Mark, s.Flags = uint32(port.Transit)|markTAP, s.Flags|filtered
+		if s.Mark = s.Port; port.PolicyPort != 0 {
+			s.Mark, s.Flags = uint32(port.PolicyPort)|markTAP, s.Flags|filtered
 		}
 	}
 	return n.stations.set(key, s)

@@ -233,7 +233,7 @@ const tickShift = 29
 //
 //   - An encapsulated packet has the index of the underlay device in its source MAC address, at deviceAt. Its destination
 //     MAC address has the IPv4 next hop at nextHopAt, or zeros.
-//   - A decapsulated packet has the index of the receiver's port as its mark, or that of the TAP or the transit port with markTAP.
+//   - A decapsulated packet has the index of the receiver's port as its mark, or that of the TAP or the policy port with markTAP.
 //   - A packet that the host end transmits normally has no mark, because a veth clears it. It comes back with markSplit
 //     and is dropped unless it is a valid datagram. So the host's own packets, such as DHCP requests, reach no
 //     container.

@@ -17,7 +17,7 @@ package tables
 //		gate->slow++;                                // the flow stays behind this packet
 //	return NEXT;
 //
-// While a network policy selects a container, the bridge sends unicast to its transit port, which outlives the daemon. A variant runs
+// While a network policy selects a container, the bridge sends unicast to its policy port, which outlives the daemon. A variant runs
 // there. It discards multicast, of which the TAP has a copy, and redirects to the TAP what it cannot encapsulate.
 
 import (
@@ -34,10 +34,10 @@ type Outlet struct {
 	VNI   addr.VNI
 	Relay int  // index of the transit veth in the sandbox; 0 = the TAP is on the host
 	NoUSO bool // the kernel segments UDP superframes before the TAP
-	TAP   int  // its index, for the variant at the transit port; otherwise 0
+	TAP   int  // its index, for the variant at the policy port; otherwise 0
 }
 
-// LoadLeave returns the program for the egress of a TAP, or of the transit port.
+// LoadLeave returns the program for the egress of a TAP, or of the policy port.
 func (t *Tables) LoadLeave(o Outlet) (*ebpf.Program, error) { return t.leaveProgram(o).Load(LeaveName) }
 
 func (t *Tables) leaveProgram(o Outlet) *program {

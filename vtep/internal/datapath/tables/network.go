@@ -25,8 +25,8 @@ type Port struct {
 	Device int
 	MACs   []addr.MAC // of the stations behind it
 	Router bool       // it is the gateway interface
-	// Transit is set if network policy filters its packets. They then pass the bridge, between Device and this port of it.
-	Transit int
+	// PolicyPort is set if network policy filters its packets. They then pass the bridge, between Device and this port of it.
+	PolicyPort int
 }
 
 // Network mirrors the forwarding tables of one network. A nil *Network has no fast path.

@@ -17,22 +17,22 @@ import (
 
 // The devices and settings of a bridge that filters. These functions act on the network namespace of the calling thread.
 
-// The transit port connects the bridge to the fast path, for the packets of isolated interfaces. The TAP would do, but it ends with
+// The policy port connects the bridge to the fast path, for the packets of isolated interfaces. The TAP would do, but it ends with
 // the daemon. The port's peer only provides a carrier.
-const transitPort, transitPeer = "policy0", "policy1"
+const policyPort, policyPeer = "policy0", "policy1"
 
-// openTransit creates or repairs the transit port, and returns its index once it forwards. fresh means that it was no port before.
-func openTransit() (index int, fresh bool, err error) {
+// openPolicyPort creates or repairs the policy port, and returns its index once it forwards. fresh means that it was no port before.
+func openPolicyPort() (index int, fresh bool, err error) {
 	defer func() {
 		if err != nil {
-			index, err = 0, fmt.Errorf("setting up the device %s: %w", transitPort, err)
+			index, err = 0, fmt.Errorf("setting up the device %s: %w", policyPort, err)
 		}
 	}()
-	port, err := netlink.LinkByName(transitPort)
+	port, err := netlink.LinkByName(policyPort)
 	if isAbsent(err) {
-		attrs := netlink.LinkAttrs{Name: transitPort, MTU: 65535, TxQLen: -1, NumTxQueues: 1, NumRxQueues: 1}
-		if err = netlink.LinkAdd(&netlink.Veth{LinkAttrs: attrs, PeerName: transitPeer, PeerTxQLen: -1}); err == nil {
-			port, err = netlink.LinkByName(transitPort)
+		attrs := netlink.LinkAttrs{Name: policyPort, MTU: 65535, TxQLen: -1, NumTxQueues: 1, NumRxQueues: 1}
+		if err = netlink.LinkAdd(&netlink.Veth{LinkAttrs: attrs, PeerName: policyPeer, PeerTxQLen: -1}); err == nil {
+			port, err = netlink.LinkByName(policyPort)
 		}
 	}
 	if err != nil {
@@ -49,7 +49,7 @@ func openTransit() (index int, fresh bool, err error) {
 		err = errors.Join(netlink.LinkSetMaster(port, bridge), netlink.LinkSetLearning(port, false))
 	}
 	for end := time.Now().Add(readyTime); err == nil && port.Attrs().OperState != netlink.OperUp; time.Sleep(time.Millisecond) {
-		if port, err = netlink.LinkByName(transitPort); err == nil && time.Now().After(end) {
+		if port, err = netlink.LinkByName(policyPort); err == nil && time.Now().After(end) {
 			err = errors.New("it does not come up")
 		}
 	}
