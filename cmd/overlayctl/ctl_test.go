@@ -322,9 +322,9 @@ func TestFaults(t *testing.T) {
 		{"lab upp", exitUsage, `overlayctl lab has no command "upp": choose from down, exec, run, status, up`},
 		{"lab up", exitUsage, `accepts 1 arg(s), received 0`},
 		{"network remake", exitUsage, `overlayctl network has no command "remake": choose from create, inspect, ls, rm, update`},
-		{"", exitUsage, `overlayctl needs one of the commands backup, bench, capture, cluster, cni, completion, docker, doctor, drops, endpoint, events, explain, fdb, init, join, lab, learn, leave, mtu, network, node, peers, restore, service, status, token, ui, uninstall, version`},
+		{"", exitUsage, `overlayctl needs one of the commands backup, bench, capture, cluster, cni, completion, docker, doctor, drops, endpoint, events, explain, fdb, init, join, lab, learn, leave, mtu, network, node, peers, policy, restore, service, status, token, ui, uninstall, version`},
 		{"stat", exitUsage, `overlayctl has no command "stat": did you mean status?`},
-		{"quux", exitUsage, `overlayctl has no command "quux": choose from backup, bench, capture, cluster, cni, completion, docker, doctor, drops, endpoint, events, explain, fdb, init, join, lab, learn, leave, mtu, network, node, peers, restore, service, status, token, ui, uninstall, version`},
+		{"quux", exitUsage, `overlayctl has no command "quux": choose from backup, bench, capture, cluster, cni, completion, docker, doctor, drops, endpoint, events, explain, fdb, init, join, lab, learn, leave, mtu, network, node, peers, policy, restore, service, status, token, ui, uninstall, version`},
 	} {
 		if c.code == exitUsage {
 			c.want += seeHelp(c.args)

@@ -9,6 +9,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
+	"github.com/overlayd/overlayd/internal/policy"
 	"github.com/overlayd/overlayd/internal/portspec"
 	"github.com/overlayd/overlayd/internal/route"
 )
@@ -200,6 +201,7 @@ func checkAddEndpoint(req *overlaydv1.AddEndpointRequest) error {
 	}
 	return cmp.Or(
 		checkInterface("interface", req.Interface),
+		checkLabels("labels", req.Labels, true),
 		checkAllowed("allow_addresses", req.AllowAddresses),
 		checkMACs("allow_macs", req.AllowMacs),
 		checkPorts("publish", req.Publish, portspec.Parse),
@@ -216,6 +218,8 @@ func checkUpdateEndpoint(req *overlaydv1.UpdateEndpointRequest) error {
 	return cmp.Or(
 		checkMACs("allow_macs", req.AllowMacs),
 		checkMACs("disallow_macs", req.DisallowMacs),
+		checkLabels("labels", req.Labels, true),
+		checkLabels("remove_labels", req.RemoveLabels, false),
 		checkAllowed("allow_addresses", req.AllowAddresses),
 		checkAllowed("disallow_addresses", req.DisallowAddresses),
 		checkPorts("publish", req.Publish, portspec.Parse),
@@ -252,3 +256,18 @@ func invalid(field, format string, args ...any) error { return Errorf(Invalid, f
 
 // element is the name of one element of a repeated field.
 func element(field string, i int) string { return fmt.Sprintf("%s[%d]", field, i) }
+
+// checkLabels checks a list of KEY=VALUE, or of keys.
+func checkLabels(field string, list []string, values bool) error {
+	const most = 64
+	if err := atMost(field, len(list), most); err != nil {
+		return err
+	}
+	for i, s := range list {
+		if key, value, has := strings.Cut(s, "="); has != values || !policy.IsLabel(key, value) {
+			form := map[bool]string{true: "KEY=VALUE, each", false: "only the key,"}[values]
+			return invalid(element(field, i), "%s is not a label; write %s with at most %d letters, digits and _ . / @ + -", show(s), form, policy.MaxLabel)
+		}
+	}
+	return nil
+}

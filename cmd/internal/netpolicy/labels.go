@@ -4,16 +4,16 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 
 	"github.com/overlayd/overlayd/controlplane/api"
 	"github.com/overlayd/overlayd/internal/policy"
-	"github.com/overlayd/overlayd/internal/policy/policyfile"
 )
 
 // maxLabels is how many labels `overlayctl endpoint` gives an endpoint.
 const maxLabels = 48
 
-// EditLabels returns the labels after a request, or an error of the API.
+// EditLabels returns the labels after a request whose syntax the API has checked, or an error of the API.
 func EditLabels(old policy.Labels, set, remove []string) (policy.Labels, error) {
 	labels := policy.Labels{}
 	maps.Copy(labels, old)
@@ -23,11 +23,8 @@ func EditLabels(old policy.Labels, set, remove []string) (policy.Labels, error) 
 		}
 		delete(labels, key)
 	}
-	for i, text := range set {
-		key, value, err := policyfile.ParseLabel(text)
-		if err != nil {
-			return nil, api.Errorf(api.Invalid, fmt.Sprintf("labels[%d]", i), "%w", err)
-		}
+	for _, text := range set {
+		key, value, _ := strings.Cut(text, "=")
 		labels[key] = value
 	}
 	switch {

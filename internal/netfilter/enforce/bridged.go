@@ -2,6 +2,7 @@ package enforce
 
 import (
 	"encoding/binary"
+	"net/netip"
 	"slices"
 
 	"github.com/google/nftables"
@@ -72,10 +73,10 @@ func Bridged(filter *policy.Filter, br Bridge) *nft.Ruleset {
 	return &b.Ruleset
 }
 
-// allowLink accepts what a link needs to work.
+// allowLink accepts what a link needs to work. Hosts route none of it.
 func allowLink(r *nft.Rules) {
 	r.Add("", etherType(unix.ETH_P_ARP), accept)
-	r.Add("", nft.Protocol(unix.IPPROTO_IGMP), accept)
+	r.Add("", etherType(unix.ETH_P_IP), nft.Destination(ipv4.Addr).Within(netip.MustParsePrefix("224.0.0.0/4")), nft.Protocol(unix.IPPROTO_IGMP), accept)
 	const mldQuery, neighborAdvertisement, mldv2Report = 130, 136, 143
 	kind, icmp := nft.Field{Base: expr.PayloadBaseTransportHeader, Size: 1}, nft.Protocol(unix.IPPROTO_ICMPV6)
 	r.Add("MLD and neighbour discovery", icmp, between(kind, []byte{mldQuery}, []byte{neighborAdvertisement}), accept)

@@ -3,7 +3,6 @@ package policyfile
 import (
 	"errors"
 	"fmt"
-	"regexp"
 	"strings"
 
 	"github.com/overlayd/overlayd/internal/policy"
@@ -25,7 +24,8 @@ type Stored struct {
 	Spec string
 }
 
-var policyName = regexp.MustCompile(`^[a-z0-9]([a-z0-9_-]{0,61}[a-z0-9])?$`)
+// maxName is the length of a DNS label, which names of networks and policies are.
+const maxName = 63
 
 // NetworkKey returns the name under which a network's policies are stored. It is the same for shop_default and shop-default.
 func NetworkKey(name string) string {
@@ -50,7 +50,7 @@ func Parse(data []byte) (*File, error) {
 		return nil, &yamlfile.Error{Line: max(line, 1), Key: key, Err: err}
 	}
 	f := &File{Network: NetworkKey(raw.Network)}
-	if !namePattern.MatchString(f.Network) {
+	if !isName(f.Network, maxName, "") {
 		return fail("network", errors.New("give the name of a network, as `overlayctl network ls` or `docker network ls` shows it"))
 	}
 	if len(raw.Policies) == 0 {
@@ -60,7 +60,7 @@ func Parse(data []byte) (*File, error) {
 	for i, d := range raw.Policies {
 		at := fmt.Sprintf("policies[%d]", i)
 		switch {
-		case !policyName.MatchString(d.Name):
+		case !isName(d.Name, maxName, ""):
 			return fail(at+".name", fmt.Errorf("%.80q is not a name: use 1 to 63 lower-case letters, digits, hyphens and underscores", d.Name))
 		case seen[d.Name]:
 			return fail(at+".name", fmt.Errorf("the file has a policy %s already: choose another name", d.Name))

@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
-	"regexp"
 	"strconv"
 	"strings"
 
@@ -18,24 +17,14 @@ const (
 	anywhere   = "anywhere"
 )
 
-// MaxLabel bounds the key and the value of a label, in bytes.
-const MaxLabel = 255
-
-var (
-	namePattern  = regexp.MustCompile(`^[a-z0-9_][a-z0-9_.-]{0,252}$`)
-	labelPattern = regexp.MustCompile(`^[A-Za-z0-9_][A-Za-z0-9_./-]*=[A-Za-z0-9_./@+-]*$`)
-	// numeric matches a mistyped IPv4 address, and a port in the place of a peer.
-	numeric = regexp.MustCompile(`^[0-9.]+$`)
-)
-
-// ParseLabel reads KEY=VALUE.
-func ParseLabel(text string) (key, value string, err error) {
-	key, value, _ = strings.Cut(text, "=")
-	if !labelPattern.MatchString(text) || max(len(key), len(value)) > MaxLabel {
-		return "", "", fmt.Errorf("%.80q is not a label: write KEY=VALUE, each with at most %d letters, digits and _ . / -", text, MaxLabel)
-	}
-	return key, value, nil
+// isName reports whether text is a name in lower case with at most limit bytes. more has the bytes that it may have beside letters,
+// digits, underscores and inner hyphens.
+func isName(text string, limit int, more string) bool {
+	return text != "" && len(text) <= limit && strings.Trim(text, "-"+more) == text && strings.Trim(text, "abcdefghijklmnopqrstuvwxyz0123456789_-"+more) == ""
 }
+
+// isNumeric reports whether a word is a mistyped IPv4 address, or a port in the place of a peer.
+func isNumeric(word string) bool { return strings.Trim(word, "0123456789.") == "" }
 
 // parseSelector reads a name, labels, both, or Containers.
 func parseSelector(text string) (s policy.Selector, err error) {
@@ -49,12 +38,12 @@ func parseSelector(text string) (s policy.Selector, err error) {
 	for _, word := range words {
 		switch name := strings.ToLower(word); {
 		case strings.Contains(word, "="):
-			key, value, err := ParseLabel(word)
-			if err != nil {
-				return s, err
+			key, value, _ := strings.Cut(word, "=")
+			if !policy.IsLabel(key, value) {
+				return s, fmt.Errorf("%.80q is not a label: write KEY=VALUE, each with at most %d letters, digits and _ . / @ + -", word, policy.MaxLabel)
 			}
 			s.Labels = append(s.Labels, policy.Requirement{Key: key, Values: []string{value}})
-		case name == Containers, name == hosts, name == anywhere, !namePattern.MatchString(name), numeric.MatchString(name):
+		case name == Containers, name == hosts, name == anywhere, !isName(name, 253, "."), isNumeric(name):
 			return s, fmt.Errorf("%.80q does not select containers: give a name such as api, a label such as tier=db, or only the word %s", word, Containers)
 		case s.Name != "":
 			return s, fmt.Errorf("%.80q has two names: give one, and separate peers by commas", text)
@@ -73,7 +62,7 @@ func parsePeers(text string) ([]policy.Peer, error) {
 		return []policy.Peer{{Subjects: policy.Selector{Hosts: true}}}, nil
 	case len(words) == 1 && words[0] == anywhere:
 		return []policy.Peer{{Block: netip.PrefixFrom(netip.IPv4Unspecified(), 0)}, {Block: netip.PrefixFrom(netip.IPv6Unspecified(), 0)}}, nil
-	case len(words) == 0 || strings.Contains(words[0], "=") || !strings.ContainsAny(words[0], "/:") && !numeric.MatchString(words[0]):
+	case len(words) == 0 || strings.Contains(words[0], "=") || !strings.ContainsAny(words[0], "/:") && !isNumeric(words[0]):
 		s, err := parseSelector(text)
 		return []policy.Peer{{Subjects: s}}, err
 	}
