@@ -45,8 +45,11 @@ type Service struct {
 	Spec struct {
 		Name         string
 		Labels       map[string]string
-		TaskTemplate struct{ Networks []Attachment }
-		Networks     []Attachment // where clients before API 1.25 put them
+		TaskTemplate struct {
+			Networks      []Attachment
+			ContainerSpec struct{ Labels map[string]string }
+		}
+		Networks []Attachment // where clients before API 1.25 put them
 	}
 	Endpoint struct {
 		Ports []struct {

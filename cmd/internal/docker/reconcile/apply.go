@@ -112,6 +112,19 @@ func (a *applier) apply(ctx context.Context, s *snapshot, c *changes) {
 		a.fail(x.ip.String(), service.Displace(ctx, service.Containers{Service: a.Service}, x.network, x.ip))
 	}
 	a.raiseFor(ctx, c.newer)
+	a.requirePolicy(ctx, c.labelled)
+}
+
+// requirePolicy raises the cluster version for some services. The refusal names the nodes on which their tasks would be open.
+func (a *applier) requirePolicy(ctx context.Context, services []string) {
+	if len(services) == 0 {
+		return
+	}
+	soon, cancel := context.WithTimeout(ctx, raiseTime)
+	defer cancel()
+	if err := driver.Propose(soon, a.Cluster, &statev1.Command{Kind: &statev1.Command_RaiseRules{RaiseRules: &statev1.RaiseRules{Version: policyRules}}}); err != nil {
+		a.failed.add(labelsCheck, "service "+agent.FirstOf(services, 3), fmt.Errorf("a node may ignore its policy label: %w", err))
+	}
 }
 
 // raiseFor stores the first of some records, which raises the cluster version. The next pass then stores the others.

@@ -8,11 +8,15 @@ import (
 
 	"github.com/overlayd/overlayd/cmd/internal/agent/endpoint"
 	"github.com/overlayd/overlayd/cmd/internal/docker/inventory"
+	"github.com/overlayd/overlayd/internal/policy"
 	"github.com/overlayd/overlayd/internal/policy/policyfile"
 )
 
 // stackLabel has the stack of a task. Its service is called STACK_NAME, and has NAME as an alias.
 const stackLabel = "com.docker.stack.namespace"
+
+// policyRules is the cluster version from which all nodes enforce network policy.
+const policyRules = 5
 
 // matters reports whether network policy needs to know a container. Others cost no request and no write.
 func (h *hostState) matters(r localEndpoint, x *inventory.Container) bool {
@@ -70,7 +74,7 @@ func identityOf(x *inventory.Container, at *inventory.Attachment, image map[stri
 		}
 	}
 	for key, value := range x.Labels {
-		if parsed, _, err := policyfile.ParseLabel(key + "=" + value); err == nil && parsed == key && !inherited(key) {
+		if policy.IsLabel(key, value) && !inherited(key) {
 			if out.Labels == nil {
 				out.Labels = map[string]string{}
 			}

@@ -90,6 +90,7 @@ type changes struct {
 	createIngress  bool
 	services       []*statev1.SetService
 	newer          []*statev1.SetService // with options that raise the cluster version; last, because that asks all nodes
+	labelled       []string              // names of the services with a policy label, while a node may not know that label
 
 	identities map[string]endpoint.Identity // by the ID of the endpoint; before reports, which open a new container
 

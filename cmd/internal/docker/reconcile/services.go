@@ -19,6 +19,7 @@ import (
 	"github.com/overlayd/overlayd/cmd/internal/docker/published"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/state/v1"
 	"github.com/overlayd/overlayd/controlplane/state"
+	"github.com/overlayd/overlayd/internal/policy/policyfile"
 )
 
 // A Swarm service gets its address and its backends in three steps:
@@ -160,6 +161,9 @@ func wantedRecords(s *snapshot, c *changes) (out []*statev1.SetService) {
 			mesh = records[last]
 		}
 		c.conflicts.add(labelsCheck, "service "+strings.ToLower(x.Spec.Name), setOptions(mesh.GetService(), x.Spec.Labels))
+		if _, has := x.Spec.TaskTemplate.ContainerSpec.Labels[policyfile.IngressLabel]; has && s.rules < policyRules {
+			c.labelled = append(c.labelled, strings.ToLower(x.Spec.Name))
+		}
 		for _, set := range records {
 			if set.Network = cmp.Or(set.Network, ingress.GetId()); set.Network == "" {
 				c.createIngress = true
