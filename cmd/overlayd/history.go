@@ -280,7 +280,7 @@ func (s *sampler) counters() *history.Counters {
 // dropSeverity returns "" for drops that healthy traffic causes.
 func dropSeverity(r forward.DropReason) history.Severity {
 	switch r {
-	case forward.DestinationLocal, forward.NoPeers, forward.QueueDelay, forward.ConntrackInvalid:
+	case forward.DestinationLocal, forward.NoPeers, forward.QueueDelay, forward.ConntrackInvalid, forward.PolicyIngress, forward.PolicyEgress:
 		return ""
 	case forward.BadChecksum, forward.BUMRateLimited, forward.SealForged, forward.SendNoBuffer, forward.SendDenied, forward.SendUnreachable,
 		forward.SendOutsideUnderlay, forward.SendFailed, forward.TAPDown, forward.TAPFull, forward.TAPRejected:
