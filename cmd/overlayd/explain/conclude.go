@@ -7,6 +7,7 @@ import (
 
 	"github.com/overlayd/overlayd/cmd/internal/doctor/trace"
 	"github.com/overlayd/overlayd/cmd/internal/doctor/verdict"
+	"github.com/overlayd/overlayd/cmd/internal/netpolicy"
 	"github.com/overlayd/overlayd/controlplane/api"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/peer/v1"
 	"github.com/overlayd/overlayd/controlplane/api/overlayd/v1"
@@ -50,7 +51,7 @@ func (e *evidence) conclude(out *overlaydv1.ExplainResponse) {
 	}
 	loss := e.loss(out.Sightings)
 	switch {
-	case loss != nil && doomed && predicted.Node == loss.Node && (predicted.Place == loss.Place || loss.Place == trace.HostName || predicted.Check == "path" && loss.Check == "path") && (predicted.Check == loss.Check || loss.KernelReason == "" || predicted.Place != loss.Place):
+	case loss != nil && doomed && predicted.Node == loss.Node && (predicted.Place == loss.Place || loss.Place == trace.HostName || predicted.Check == "path" && loss.Check == "path") && (sameCause(predicted, loss) || loss.KernelReason == "" || predicted.Place != loss.Place):
 		predicted.Observed, predicted.KernelReason = true, loss.KernelReason // the prediction knows overlayd's part in it
 	case loss != nil && doomed && misdirects(predicted, loss, out.Arrived):
 		predicted.Observed, predicted.KernelReason = true, loss.KernelReason
@@ -91,6 +92,11 @@ func (e *evidence) conclude(out *overlaydv1.ExplainResponse) {
 	default:
 		end(verdict.Drops(verdict.CheckSend, "a real one did not reach its destination", "no drop was seen"+lastSeen(out.Sightings), "run `overlayctl capture` and `overlayctl doctor --cluster`"))
 	}
+}
+
+// sameCause reports whether a loss is of the predicted kind. To a trace, the rules of a network policy are a firewall.
+func sameCause(predicted, loss *overlaydv1.Step) bool {
+	return predicted.Check == loss.Check || predicted.Check == netpolicy.Check && loss.Check == "firewall"
 }
 
 // misdirects reports whether a predicted step sends the frame to the wrong station, so that a loss further on is its effect.

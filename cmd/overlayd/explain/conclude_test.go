@@ -38,6 +38,17 @@ func TestConcludeStale(t *testing.T) {
 	}
 }
 
+// TestConcludePolicy checks that the drop by a policy's rule keeps the step that names the policy.
+func TestConcludePolicy(t *testing.T) {
+	loss := verdict.At("n1", trace.HostName, verdict.Drops("firewall", "its firewall drops it", "", ""))[0]
+	loss.KernelReason = "NETFILTER_DROP"
+	out := &overlaydv1.ExplainResponse{Outcome: "drops", Steps: verdict.At("n1", trace.HostName, verdict.Drops("policy", "overlayd drops it", "", ""))}
+	(&evidence{near: trace.Fate{Located: true, End: loss}}).conclude(out)
+	if end := verdict.Last(out.Steps); end.Check != "policy" || !end.Observed {
+		t.Error(out)
+	}
+}
+
 // TestConclude checks that a real packet overrules the prediction, and that only its destination can tell that it arrives.
 func TestConclude(t *testing.T) {
 	at := func(node, place string, s *overlaydv1.Step) *overlaydv1.Step { return verdict.At(node, place, s)[0] }
